@@ -5,7 +5,10 @@ use std::path::Path;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=console/src");
-    std::fs::write(Path::new(&std::env::var("OUT_DIR")?).join("console.rs"), format!("&[{}]", console_files("")?))?;
+    std::fs::write(
+        Path::new(&std::env::var("OUT_DIR")?).join("console.rs"),
+        format!("&[{}]", console_files("")?),
+    )?;
     Ok(())
 }
 
@@ -26,8 +29,11 @@ fn console_files(directory: &str) -> std::io::Result<String> {
             Some("svg") => "image/svg+xml",
             _ => continue,
         };
-        let content = format!(r#"include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/console/src{path}"))"#);
-        rows.push(format!(r#"("/console{path}", "{media_type}; charset=utf-8", {content}),"#));
+        let content =
+            format!(r#"include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/console/src{path}"))"#);
+        rows.push(format!(
+            r#"("/console{path}", "{media_type}; charset=utf-8", {content}),"#
+        ));
     }
     rows.sort();
     Ok(rows.concat())

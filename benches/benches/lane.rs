@@ -9,7 +9,11 @@ fn crossing(c: &mut Criterion) {
     let mut element = Some(Box::new(1));
     c.bench_function("lane/send_and_receive", |b| {
         b.iter(|| {
-            assert!(sender.send(black_box(element.take().expect("given back below"))).is_ok());
+            assert!(
+                sender
+                    .send(black_box(element.take().expect("given back below")))
+                    .is_ok()
+            );
             element = receiver.receive();
         });
     });

@@ -9,7 +9,11 @@ use std::hint::black_box;
 const BATCH: u64 = 512;
 
 fn filled(keys: u64) -> Shard {
-    let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 1 });
+    let mut shard = Shard::new(ShardConfig {
+        key_seed: KeySeed::new(1),
+        chance_seed: 2,
+        db_count: 1,
+    });
     for number in 0..keys {
         let name = key(number);
         let hashed = shard.key(&name);
@@ -35,7 +39,11 @@ fn scattered(step: u64, keys: u64) -> u64 {
 
 fn reads(c: &mut Criterion) {
     // The small one fits the cache, the large one does not; a test run makes do with the small one.
-    let sizes: &[u64] = if std::env::args().any(|arg| arg == "--bench") { &[1 << 17, 1 << 23] } else { &[1 << 12] };
+    let sizes: &[u64] = if std::env::args().any(|arg| arg == "--bench") {
+        &[1 << 17, 1 << 23]
+    } else {
+        &[1 << 12]
+    };
     let mut group = c.benchmark_group("table/read");
     group.throughput(Throughput::Elements(BATCH));
     for &keys in sizes {
@@ -66,7 +74,11 @@ fn reads(c: &mut Criterion) {
                     shard.prefetch_record(Db(0), *slot, *hash);
                 }
                 for (name, hash, slot) in &names {
-                    let hashed = shards::Key { bytes: name, hash: *hash, slot: *slot };
+                    let hashed = shards::Key {
+                        bytes: name,
+                        hash: *hash,
+                        slot: *slot,
+                    };
                     assert!(black_box(shard.read(Db(0), &hashed, 0)).is_some());
                 }
             });
@@ -85,7 +97,14 @@ fn writes(c: &mut Criterion) {
             step += 1;
             let name = key(scattered(step, 1 << 12));
             let hashed = shard.key(&name);
-            shard.put(Db(0), &hashed, Kind::String, black_box(&[b'w'; 16]), Expiry::Never, 0);
+            shard.put(
+                Db(0),
+                &hashed,
+                Kind::String,
+                black_box(&[b'w'; 16]),
+                Expiry::Never,
+                0,
+            );
         });
     });
     group.bench_function("insert_and_delete", |b| {
@@ -93,7 +112,14 @@ fn writes(c: &mut Criterion) {
             step += 1;
             let name = key(1 << 20 | step & 0xFFFF);
             let hashed = shard.key(&name);
-            shard.put(Db(0), &hashed, Kind::String, black_box(&[b'w'; 16]), Expiry::Never, 0);
+            shard.put(
+                Db(0),
+                &hashed,
+                Kind::String,
+                black_box(&[b'w'; 16]),
+                Expiry::Never,
+                0,
+            );
             assert!(shard.delete(Db(0), &hashed, 0));
         });
     });

@@ -7,7 +7,12 @@ use std::hint::black_box;
 
 fn requests(c: &mut Criterion) {
     let get = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000012345\r\n";
-    let set = [&b"*3\r\n$3\r\nSET\r\n$16\r\nkey:000000012345\r\n$64\r\n"[..], &[b'x'; 64], b"\r\n"].concat();
+    let set = [
+        &b"*3\r\n$3\r\nSET\r\n$16\r\nkey:000000012345\r\n$64\r\n"[..],
+        &[b'x'; 64],
+        b"\r\n",
+    ]
+    .concat();
     let mut group = c.benchmark_group("wire/request");
     for (name, request) in [("get", &get[..]), ("set_64b", &set)] {
         group.throughput(Throughput::Bytes(request.len() as u64));

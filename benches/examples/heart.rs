@@ -1,10 +1,13 @@
-//! Measures a shard on this machine: bytes per key-value pair, read and write latency, longest pause, and expiry timing.
+//! Measures a shard on this machine: bytes per key-value pair, read and write latency, longest
+//! pause, and expiry timing.
 //!
-//! Run `cargo run --release -p benches -F examples --example heart -- 10000000 [--deadlines | --fields]`, pinned with `taskset -c 1`. Keys and values
-//! are 16 bytes each. With `--fields`, that many hash fields expire at once: first in one hash, then two per hash.
+//! Run `cargo run --release -p benches -F examples --example heart -- 10000000 [--deadlines |
+//! --fields]`, pinned with `taskset -c 1`. Keys and values are 16 bytes each. With `--fields`, that
+//! many hash fields expire at once: first in one hash, then two per hash.
 //!
-//! It prints one line per figure. Resident memory is the process's growth since before the first key. Pauses that include a context switch
-//! are counted separately, so that results are meaningful on a busy machine.
+//! It prints one line per figure. Resident memory is the process's growth since before the first
+//! key. Pauses that include a context switch are counted separately, so that results are meaningful
+//! on a busy machine.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
 use shards::shard::Expiry;
@@ -17,9 +20,15 @@ const BATCH: usize = 16;
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let keys: u64 = args.first().map_or(1_000_000, |count| count.parse().expect("a number of keys"));
+    let keys: u64 = args
+        .first()
+        .map_or(1_000_000, |count| count.parse().expect("a number of keys"));
     let deadlines = args.iter().any(|arg| arg == "--deadlines");
-    let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed: 7, db_count: 16 });
+    let mut shard = Shard::new(ShardConfig {
+        key_seed: KeySeed::new(7),
+        chance_seed: 7,
+        db_count: 16,
+    });
 
     if args.iter().any(|arg| arg == "--fields") {
         expire_fields(&mut shard, "one hash", keys, keys);
@@ -31,8 +40,14 @@ fn main() {
     insert(&mut shard, keys, deadlines);
     let memory = shard.memory();
     let per_key = |bytes: usize| bytes as f64 / keys as f64;
-    println!("resident, process     {:8.2} B a pair", per_key(resident_bytes() - before));
-    println!("resident, own account {:8.2} B a pair", per_key(memory.resident));
+    println!(
+        "resident, process     {:8.2} B a pair",
+        per_key(resident_bytes() - before)
+    );
+    println!(
+        "resident, own account {:8.2} B a pair",
+        per_key(memory.resident)
+    );
     println!(
         "used {:.2} = records {:.2} + buckets {:.2} + directories {:.2} + wheel {:.2} B a pair",
         per_key(shard.used_bytes()),
@@ -56,7 +71,10 @@ fn main() {
     } else {
         delete(&mut shard, keys);
     }
-    println!("resident afterwards   {:8.2} MiB", (resident_bytes().saturating_sub(before)) as f64 / 1048576.0);
+    println!(
+        "resident afterwards   {:8.2} MiB",
+        (resident_bytes().saturating_sub(before)) as f64 / 1048576.0
+    );
 }
 
 fn hash_keys(shard: &Shard) {
@@ -75,7 +93,8 @@ fn hash_keys(shard: &Shard) {
     rounds.print("hash and slot of a key");
 }
 
-/// Time per operation over short rounds. On a busy machine, the 10th percentile reflects the real cost.
+/// Time per operation over short rounds. On a busy machine, the 10th percentile reflects the real
+/// cost.
 #[derive(Default)]
 struct Rounds(Vec<f64>);
 
@@ -102,11 +121,18 @@ fn insert(shard: &mut Shard, keys: u64, deadlines: bool) {
         let begun = Instant::now();
         let key = shard.key(&bytes);
         // Expiry times start ten minutes ahead and are spread over an hour.
-        let expiry = if deadlines { Expiry::At(Deadline(START_MS + 600_000 + mix(index) % 3_600_000)) } else { Expiry::Never };
+        let expiry = if deadlines {
+            Expiry::At(Deadline(START_MS + 600_000 + mix(index) % 3_600_000))
+        } else {
+            Expiry::Never
+        };
         shard.put(Db(0), &key, Kind::String, &bytes, expiry, START_MS);
         pauses.record(begun.elapsed());
     }
-    println!("insert                {:8.1} ns", start.elapsed().as_nanos() as f64 / keys as f64);
+    println!(
+        "insert                {:8.1} ns",
+        start.elapsed().as_nanos() as f64 / keys as f64
+    );
     pauses.print("insert");
 }
 
@@ -121,7 +147,12 @@ struct Pauses {
 
 impl Pauses {
     fn new() -> Pauses {
-        Pauses { counts: vec![0; 1 << 17], longest: Duration::ZERO, interrupted: 0, switches: switches() }
+        Pauses {
+            counts: vec![0; 1 << 17],
+            longest: Duration::ZERO,
+            interrupted: 0,
+            switches: switches(),
+        }
     }
 
     fn record(&mut self, took: Duration) {
@@ -145,46 +176,74 @@ impl Pauses {
                 at -= 1;
                 left -= self.counts[at];
             }
-            println!("{name} p{:<8.3} {:10.1} us", share * 100.0, at as f64 / 10.0);
+            println!(
+                "{name} p{:<8.3} {:10.1} us",
+                share * 100.0,
+                at as f64 / 10.0
+            );
         }
         let longest = self.longest.as_nanos() as f64 / 1000.0;
-        println!("{name} longest {longest:14.1} us ({} interrupted by others left out)", self.interrupted);
+        println!(
+            "{name} longest {longest:14.1} us ({} interrupted by others left out)",
+            self.interrupted
+        );
     }
 }
 
 /// The number of context switches of this thread.
 fn switches() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/status").expect("a Linux machine");
-    text.lines().filter(|line| line.contains("ctxt_switches")).filter_map(|line| line.split_whitespace().last()?.parse::<u64>().ok()).sum()
+    text.lines()
+        .filter(|line| line.contains("ctxt_switches"))
+        .filter_map(|line| line.split_whitespace().last()?.parse::<u64>().ok())
+        .sum()
 }
 
 fn read(shard: &mut Shard, keys: u64, prefetch: bool) {
     let mut rounds = Rounds::default();
     for round in 0..1500 {
         let batches: Vec<[[u8; 16]; BATCH]> = (0..64u64)
-            .map(|batch| std::array::from_fn(|index| key_bytes(mix((round * 64 + batch) * BATCH as u64 + index as u64) % keys)))
+            .map(|batch| {
+                std::array::from_fn(|index| {
+                    key_bytes(mix((round * 64 + batch) * BATCH as u64 + index as u64) % keys)
+                })
+            })
             .collect();
         let (start, mut hits) = (Instant::now(), 0);
         for bytes in &batches {
             let batch: [Key<'_>; BATCH] = std::array::from_fn(|index| shard.key(&bytes[index]));
             if prefetch {
-                batch.iter().for_each(|key| shard.prefetch_bucket(Db(0), key.slot, key.hash));
-                batch.iter().for_each(|key| shard.prefetch_record(Db(0), key.slot, key.hash));
+                batch
+                    .iter()
+                    .for_each(|key| shard.prefetch_bucket(Db(0), key.slot, key.hash));
+                batch
+                    .iter()
+                    .for_each(|key| shard.prefetch_record(Db(0), key.slot, key.hash));
             }
             for key in &batch {
-                hits += u64::from(shard.read(Db(0), key, START_MS).is_some_and(|found| found.value == key.bytes));
+                hits += u64::from(
+                    shard
+                        .read(Db(0), key, START_MS)
+                        .is_some_and(|found| found.value == key.bytes),
+                );
             }
         }
         rounds.record(start.elapsed(), 64 * BATCH as u64);
         assert_eq!(hits, 64 * BATCH as u64);
     }
-    rounds.print(if prefetch { "get, batch prefetched" } else { "get, one by one" });
+    rounds.print(if prefetch {
+        "get, batch prefetched"
+    } else {
+        "get, one by one"
+    });
 }
 
 fn overwrite(shard: &mut Shard, keys: u64) {
     let mut rounds = Rounds::default();
     for round in 0..500 {
-        let bytes: Vec<[u8; 16]> = (0..1024).map(|index| key_bytes(mix(round * 1024 + index) % keys)).collect();
+        let bytes: Vec<[u8; 16]> = (0..1024)
+            .map(|index| key_bytes(mix(round * 1024 + index) % keys))
+            .collect();
         let start = Instant::now();
         for bytes in &bytes {
             let key = shard.key(bytes);
@@ -205,7 +264,10 @@ fn delete(shard: &mut Shard, keys: u64) {
         assert!(shard.delete(Db(0), &key, START_MS));
         pauses.record(begun.elapsed());
     }
-    println!("delete                {:8.1} ns", start.elapsed().as_nanos() as f64 / keys as f64);
+    println!(
+        "delete                {:8.1} ns",
+        start.elapsed().as_nanos() as f64 / keys as f64
+    );
     pauses.print("delete");
 }
 
@@ -220,12 +282,16 @@ fn expire(shard: &mut Shard, keys: u64) {
         pauses.record(begun.elapsed());
     }
     assert_eq!(shard.counts().expired, keys);
-    println!("expire                {:8.1} ns", start.elapsed().as_nanos() as f64 / keys as f64);
+    println!(
+        "expire                {:8.1} ns",
+        start.elapsed().as_nanos() as f64 / keys as f64
+    );
     pauses.print("tick of 1000");
     println!("at most {late_max} overdue after one");
 }
 
-/// Creates hashes with `fields` fields that expire together and one persistent field each, then expires them.
+/// Creates hashes with `fields` fields that expire together and one persistent field each, then
+/// expires them.
 fn expire_fields(shard: &mut Shard, name: &str, fields: u64, per_hash: u64) {
     const FIELDS_PER_COMMAND: u64 = 500;
     let at = (START_MS + 1000).to_string();
@@ -235,7 +301,14 @@ fn expire_fields(shard: &mut Shard, name: &str, fields: u64, per_hash: u64) {
         let key = key_bytes(first / per_hash);
         let count = (last - first).to_string();
         let timed: Vec<[u8; 16]> = (first..last).map(key_bytes).collect();
-        let mut words: Vec<&[u8]> = vec![b"HSETEX", &key, b"PXAT", at.as_bytes(), b"FIELDS", count.as_bytes()];
+        let mut words: Vec<&[u8]> = vec![
+            b"HSETEX",
+            &key,
+            b"PXAT",
+            at.as_bytes(),
+            b"FIELDS",
+            count.as_bytes(),
+        ];
         words.extend(timed.iter().flat_map(|field| [&field[..], &field[..]]));
         run(shard, &words, &mut reply);
         run(shard, &[b"HSET", &key, b"stays", b"here"], &mut reply);
@@ -246,7 +319,10 @@ fn expire_fields(shard: &mut Shard, name: &str, fields: u64, per_hash: u64) {
         shard.tick(START_MS + 1000, 1024);
         pauses.record(begun.elapsed());
     }
-    println!("{name}: {:8.1} ns a field", start.elapsed().as_nanos() as f64 / fields as f64);
+    println!(
+        "{name}: {:8.1} ns a field",
+        start.elapsed().as_nanos() as f64 / fields as f64
+    );
     pauses.print("tick of 1024");
     shard.clear(Db(0));
     while shard.tick(START_MS + 1000, 1_000_000) > 0 || shard.backlog() > 0 {}
@@ -257,15 +333,31 @@ fn expire_fields(shard: &mut Shard, name: &str, fields: u64, per_hash: u64) {
 fn run(shard: &mut Shard, words: &[&[u8]], reply: &mut Vec<u8>) {
     let (mut bytes, mut spans) = (Vec::new(), Vec::new());
     for word in words {
-        spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+        spans.push(Span {
+            start: bytes.len() as u32,
+            len: word.len() as u32,
+        });
         bytes.extend_from_slice(word);
     }
     let args = Args::new(&bytes, &spans);
-    let Resolved::Command(number) = resolve(args) else { panic!("unknown command") };
-    let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else { panic!("not a shard command") };
+    let Resolved::Command(number) = resolve(args) else {
+        panic!("unknown command")
+    };
+    let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else {
+        panic!("not a shard command")
+    };
     reply.clear();
     let key = shard.key(args.get(1));
-    handler(shard, &mut Call { args, key, db: Db(0), now: START_MS, reply: Reply::new(reply, Proto::Resp2) });
+    handler(
+        shard,
+        &mut Call {
+            args,
+            key,
+            db: Db(0),
+            now: START_MS,
+            reply: Reply::new(reply, Proto::Resp2),
+        },
+    );
     assert_eq!(reply.first(), Some(&b':'), "{}", reply.escape_ascii());
 }
 
@@ -287,5 +379,9 @@ fn mix(index: u64) -> u64 {
 
 fn resident_bytes() -> usize {
     let text = std::fs::read_to_string("/proc/self/statm").expect("a Linux machine");
-    text.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok()).expect("resident pages") * 4096
+    text.split(' ')
+        .nth(1)
+        .and_then(|pages| pages.parse::<usize>().ok())
+        .expect("resident pages")
+        * 4096
 }

@@ -1,4 +1,5 @@
-//! Measures the CPU time of a periodic tick with more and more idle connections, on the simulated network.
+//! Measures the CPU time of a periodic tick with more and more idle connections, on the simulated
+//! network.
 //!
 //! `cargo run --release -p benches -F simulation --example idle_connections`
 
@@ -9,8 +10,17 @@ use std::time::{Duration, Instant};
 const TICKS: u32 = 2000;
 
 fn main() {
-    let network = SimOptions { conns_per_core_max: usize::MAX, ..SimOptions::default() };
-    let recipe = Recipe { network, ..Recipe::new(1, 1) }.set("maxclients", "2000000").set("maxmemory", "8gb").set("timeout", "86400");
+    let network = SimOptions {
+        conns_per_core_max: usize::MAX,
+        ..SimOptions::default()
+    };
+    let recipe = Recipe {
+        network,
+        ..Recipe::new(1, 1)
+    }
+    .set("maxclients", "2000000")
+    .set("maxmemory", "8gb")
+    .set("timeout", "86400");
     let mut world = World::new(recipe);
     let mut clients = Vec::new();
     println!("connections  microseconds per tick");
@@ -21,9 +31,16 @@ fn main() {
         }
         world.pass(Duration::from_secs(1));
         let info = world.ask(&mut clients[0], "INFO clients").text();
-        assert!(info.lines().any(|line| line == format!("connected_clients:{count}")), "{info}");
+        assert!(
+            info.lines()
+                .any(|line| line == format!("connected_clients:{count}")),
+            "{info}"
+        );
         let started = Instant::now();
         world.pass(Duration::from_millis(100) * TICKS);
-        println!("{count:>11}  {:.1}", (started.elapsed() / TICKS).as_secs_f64() * 1e6);
+        println!(
+            "{count:>11}  {:.1}",
+            (started.elapsed() / TICKS).as_secs_f64() * 1e6
+        );
     }
 }

@@ -1,9 +1,10 @@
 //! The floor: a server that answers `+OK` to every command without looking at it.
 //!
-//! It is what a Redis-speaking server on `netio` would cost if parsing, hashing, tables and replies were
-//! free, so every performance bar of the real server is stated above it. It counts commands by the stars
-//! that begin a line, which is exact for RESP arrays whose values contain no line that begins with a star,
-//! such as those of `redis-benchmark`; inline commands are not counted and not answered.
+//! It is what a Redis-speaking server on `netio` would cost if parsing, hashing, tables and replies
+//! were free, so every performance bar of the real server is stated above it. It counts commands by
+//! the stars that begin a line, which is exact for RESP arrays whose values contain no line that
+//! begins with a star, such as those of `redis-benchmark`; inline commands are not counted and not
+//! answered.
 //!
 //! ```text
 //! cargo run --release -p benches -F examples --example floor -- --port 7999 --io uring
@@ -14,8 +15,8 @@ use netio::{Backend, Choice, ConnId, Epoll, Event, Kernel, Listen, Options, Sent
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
-const USAGE: &str = "floor [--port N] [--core N] [--io auto|uring|epoll] [--spin TURNS] [--buffers N] [--buffer-bytes N] \
-                     [--without multishot,defer,registered,gathering]";
+const USAGE: &str = "floor [--port N] [--core N] [--io auto|uring|epoll] [--spin TURNS] [--buffers \
+    N] [--buffer-bytes N] [--without multishot,defer,registered,gathering]";
 const REPLY: &[u8] = b"+OK\r\n";
 /// Replies that leave in one send; more leave in several.
 const REPLIES_PER_SEND_MAX: usize = 4096;
@@ -51,7 +52,10 @@ fn serve(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
     }
     match netio::choose(arguments.choice)? {
         Backend::Uring => run(Uring::open(arguments.options.clone())?, &arguments),
-        Backend::Epoll { stepped_down } => run(Epoll::open(arguments.options.clone(), stepped_down)?, &arguments),
+        Backend::Epoll { stepped_down } => run(
+            Epoll::open(arguments.options.clone(), stepped_down)?,
+            &arguments,
+        ),
     }
 }
 
@@ -67,17 +71,32 @@ struct Peer {
 }
 
 fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>> {
-    kernel.listen(&Listen::Tcp(SocketAddr::from(([127, 0, 0, 1], arguments.port))))?;
+    kernel.listen(&Listen::Tcp(SocketAddr::from((
+        [127, 0, 0, 1],
+        arguments.port,
+    ))))?;
     let facts = kernel.facts();
-    let missing: Vec<_> = facts.features.iter().filter(|feature| !feature.present).map(|feature| feature.name).collect();
-    println!("floor: {} on Linux {}, without {missing:?}, port {}", facts.backend, facts.release, arguments.port);
+    let missing: Vec<_> = facts
+        .features
+        .iter()
+        .filter(|feature| !feature.present)
+        .map(|feature| feature.name)
+        .collect();
+    println!(
+        "floor: {} on Linux {}, without {missing:?}, port {}",
+        facts.backend, facts.release, arguments.port
+    );
     let replies = REPLY.repeat(REPLIES_PER_SEND_MAX);
     let mut peers: Vec<Peer> = Vec::new();
     let mut owing: Vec<ConnId> = Vec::new();
     let mut events = Vec::new();
     let mut idle_turns = 0;
     loop {
-        let wait = if idle_turns < arguments.spin_turns { Wait::Poll } else { Wait::Forever };
+        let wait = if idle_turns < arguments.spin_turns {
+            Wait::Poll
+        } else {
+            Wait::Forever
+        };
         kernel.turn(wait, &mut events)?;
         idle_turns = if events.is_empty() { idle_turns + 1 } else { 0 };
         for event in events.drain(..) {
@@ -87,7 +106,11 @@ fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn st
                     if peers.len() <= index {
                         peers.resize(index + 1, Peer::default());
                     }
-                    peers[index] = Peer { id: Some(conn), at_line_start: true, ..Peer::default() };
+                    peers[index] = Peer {
+                        id: Some(conn),
+                        at_line_start: true,
+                        ..Peer::default()
+                    };
                 }
                 Event::Received { conn, buffer } => {
                     let peer = &mut peers[conn.index as usize];
@@ -112,7 +135,9 @@ fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn st
                     }
                 }
                 Event::Woken => {}
-                Event::File { token, .. } => unreachable!("request {token} to a file was never made"),
+                Event::File { token, .. } => {
+                    unreachable!("request {token} to a file was never made")
+                }
             }
         }
         for conn in owing.drain(..) {
@@ -137,20 +162,46 @@ fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn st
 
 /// Stars that begin a line.
 fn commands_in(bytes: &[u8], at_line_start: bool) -> usize {
-    memchr::memchr_iter(b'*', bytes).filter(|at| if *at == 0 { at_line_start } else { bytes[at - 1] == b'\n' }).count()
+    memchr::memchr_iter(b'*', bytes)
+        .filter(|at| {
+            if *at == 0 {
+                at_line_start
+            } else {
+                bytes[at - 1] == b'\n'
+            }
+        })
+        .count()
 }
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
-    let mut arguments = Arguments { port: 7999, core: None, choice: Choice::Auto, spin_turns: 0, options: Options::default() };
+    let mut arguments = Arguments {
+        port: 7999,
+        core: None,
+        choice: Choice::Auto,
+        spin_turns: 0,
+        options: Options::default(),
+    };
     while let Some(word) = words.next() {
-        let value = words.next().ok_or_else(|| format!("{word} needs a value"))?;
-        let number = || value.parse::<u32>().map_err(|e| format!("{word} {value}: {e}"));
+        let value = words
+            .next()
+            .ok_or_else(|| format!("{word} needs a value"))?;
+        let number = || {
+            value
+                .parse::<u32>()
+                .map_err(|e| format!("{word} {value}: {e}"))
+        };
         match word.as_str() {
-            "--port" => arguments.port = u16::try_from(number()?).map_err(|e| format!("{word} {value}: {e}"))?,
+            "--port" => {
+                arguments.port =
+                    u16::try_from(number()?).map_err(|e| format!("{word} {value}: {e}"))?
+            }
             "--core" => arguments.core = Some(number()? as usize),
             "--io" => arguments.choice = value.parse()?,
             "--spin" => arguments.spin_turns = number()?,
-            "--buffers" => arguments.options.receive_buffers = u16::try_from(number()?).map_err(|e| format!("{word} {value}: {e}"))?,
+            "--buffers" => {
+                arguments.options.receive_buffers =
+                    u16::try_from(number()?).map_err(|e| format!("{word} {value}: {e}"))?
+            }
             "--buffer-bytes" => arguments.options.receive_buffer_bytes = number()?,
             "--without" => {
                 arguments.options.without = Without {

@@ -1,6 +1,8 @@
-//! One function a boundary, run a thousand times: `ci/perf/instructions` counts their instructions under callgrind.
+//! One function a boundary, run a thousand times: `ci/perf/instructions` counts their instructions
+//! under callgrind.
 //!
-//! No harness of ours or of a library: the functions are never inlined, so that the tool can count each by its name.
+//! No harness of ours or of a library: the functions are never inlined, so that the tool can count
+//! each by its name.
 
 use shards::command::{Resolved, resolve};
 use shards::shard::Expiry;
@@ -12,7 +14,11 @@ const ROUNDS: usize = 1000;
 const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000012345\r\n";
 
 fn main() {
-    let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 1 });
+    let mut shard = Shard::new(ShardConfig {
+        key_seed: KeySeed::new(1),
+        chance_seed: 2,
+        db_count: 1,
+    });
     let mut spans = Vec::with_capacity(8);
     let mut out = Vec::with_capacity(256);
     table_write(&mut shard);
@@ -28,8 +34,14 @@ fn main() {
 #[inline(never)]
 fn wire_request(spans: &mut Vec<Span>) {
     spans.clear();
-    assert!(matches!(parse(black_box(GET), &Limits::OPEN, spans), Parsed::Request { .. }));
-    assert!(matches!(resolve(Args::new(GET, spans)), Resolved::Command(_)));
+    assert!(matches!(
+        parse(black_box(GET), &Limits::OPEN, spans),
+        Parsed::Request { .. }
+    ));
+    assert!(matches!(
+        resolve(Args::new(GET, spans)),
+        Resolved::Command(_)
+    ));
 }
 
 #[inline(never)]
@@ -47,5 +59,12 @@ fn table_read(shard: &mut Shard) {
 #[inline(never)]
 fn table_write(shard: &mut Shard) {
     let key = shard.key(black_box(b"key:000000012345"));
-    shard.put(Db(0), &key, Kind::String, black_box(&[b'w'; 64]), Expiry::Never, 0);
+    shard.put(
+        Db(0),
+        &key,
+        Kind::String,
+        black_box(&[b'w'; 64]),
+        Expiry::Never,
+        0,
+    );
 }

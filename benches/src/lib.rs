@@ -1,1 +1,2 @@
-//! Microbenchmarks for the RESP codec, hash table and SPSC queue, an instruction counter, and the `floor` baseline server.
+//! Microbenchmarks for the RESP codec, hash table and SPSC queue, an instruction counter, and the
+//! `floor` baseline server.

@@ -25,7 +25,8 @@ impl Error {
     /// Puts `subject` before the message.
     pub(crate) fn about(mut self, subject: impl fmt::Display) -> Error {
         use Error::*;
-        let (Usage(text) | Transient(text) | Fenced(text) | Stale(text) | InvalidValue(text) | Fatal(text)) = &mut self;
+        let (Usage(text) | Transient(text) | Fenced(text) | Stale(text) | InvalidValue(text)
+        | Fatal(text)) = &mut self;
         *text = format!("{subject}: {text}");
         self
     }
@@ -34,7 +35,8 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use Error::*;
-        let (Usage(text) | Transient(text) | Fenced(text) | Stale(text) | InvalidValue(text) | Fatal(text)) = self;
+        let (Usage(text) | Transient(text) | Fenced(text) | Stale(text) | InvalidValue(text)
+        | Fatal(text)) = self;
         f.write_str(text)
     }
 }
@@ -43,8 +45,12 @@ impl From<io::Error> for Error {
     fn from(error: io::Error) -> Error {
         match error.kind() {
             // TLS and protocol errors.
-            io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => Error::Fatal(error.to_string()),
-            io::ErrorKind::UnexpectedEof => Error::Transient("the server closed the connection".into()),
+            io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
+                Error::Fatal(error.to_string())
+            }
+            io::ErrorKind::UnexpectedEof => {
+                Error::Transient("the server closed the connection".into())
+            }
             io::ErrorKind::WouldBlock => Error::Transient("timed out".into()),
             _ => Error::Transient(error.to_string()),
         }
@@ -66,6 +72,9 @@ impl Backoff {
             log!("retrying: {message}");
         }
         std::thread::sleep(Duration::from_millis(10 << self.failures.min(7)));
-        *self = Backoff { failures: self.failures + 1, last_message: message };
+        *self = Backoff {
+            failures: self.failures + 1,
+            last_message: message,
+        };
     }
 }

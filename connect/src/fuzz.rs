@@ -1,5 +1,5 @@
-//! Seeded fuzzing of the parsers: valid input must round-trip, truncated input must fail, and corrupt input must not panic.
-//! `COREWHEEL_FUZZ_SEED` selects other cases.
+//! Seeded fuzzing of the parsers: valid input must round-trip, truncated input must fail, and
+//! corrupt input must not panic. `COREWHEEL_FUZZ_SEED` selects other cases.
 
 use crate::corewheel::dump::Value;
 use crate::corewheel::resp::{Args, Reply};
@@ -11,7 +11,9 @@ use crate::url::Url;
 use fastrand::Rng;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-const FRAGMENTS: [&str; 14] = ["", "a", "é", ":", "%", "%3A", "%25", "3A", "\r\n", "@", "/", "?", "[", "-1"];
+const FRAGMENTS: [&str; 14] = [
+    "", "a", "é", ":", "%", "%3A", "%25", "3A", "\r\n", "@", "/", "?", "[", "-1",
+];
 
 #[test]
 fn replication_messages() {
@@ -33,7 +35,15 @@ fn resp_replies() {
     }
     for_each_case(|rng, texts| {
         let bytes = Args::of(texts).request();
-        assert_eq!(Reply::read(&mut &bytes[..]).unwrap().items().iter().map(Reply::text).collect::<Vec<_>>(), texts);
+        assert_eq!(
+            Reply::read(&mut &bytes[..])
+                .unwrap()
+                .items()
+                .iter()
+                .map(Reply::text)
+                .collect::<Vec<_>>(),
+            texts
+        );
         assert!(Reply::read(&mut &bytes[..rng.usize(..bytes.len())]).is_err());
         let _ = Reply::read(&mut &corrupt(rng, &bytes)[..]);
     });
@@ -45,15 +55,27 @@ fn keys() {
         let encoded = key::encode("t:", texts.iter().copied()).into_bytes();
         assert_eq!(key::decode("t:", &encoded).unwrap(), texts);
         let other = corrupt(rng, &encoded);
-        assert_eq!(key::decode("t:", &other).is_some_and(|values| values == texts), other == encoded);
+        assert_eq!(
+            key::decode("t:", &other).is_some_and(|values| values == texts),
+            other == encoded
+        );
     });
 }
 
 #[test]
 fn urls() {
     for_each_case(|_, texts| {
-        let url = format!("a://user:{}@host", utf8_percent_encode(texts[0], NON_ALPHANUMERIC));
-        assert_eq!(Url::parse(&url, &["a"], 1).unwrap().password.unwrap_or_default(), texts[0]);
+        let url = format!(
+            "a://user:{}@host",
+            utf8_percent_encode(texts[0], NON_ALPHANUMERIC)
+        );
+        assert_eq!(
+            Url::parse(&url, &["a"], 1)
+                .unwrap()
+                .password
+                .unwrap_or_default(),
+            texts[0]
+        );
         let _ = Url::parse(&texts.concat(), &["a"], 1);
     });
 }
@@ -63,18 +85,36 @@ fn sink_values() {
     assert!(value::decode("list", &[b'['; 100_000]).is_err());
     for_each_case(|rng, texts| {
         // The index keeps the fields of a hash distinct and sorted.
-        let element = |(index, text): (u8, &&str)| [&[b'0' + index], text.as_bytes(), &[rng.u8(..150)]].concat();
+        let element = |(index, text): (u8, &&str)| {
+            [&[b'0' + index], text.as_bytes(), &[rng.u8(..150)]].concat()
+        };
         let elements: Vec<_> = (0..).zip(texts).map(element).collect();
         let random = f64::from_bits(rng.u64(..));
-        let score = rng.choice([f64::INFINITY, f64::NEG_INFINITY, random]).filter(|score| !score.is_nan()).unwrap_or(0.1);
+        let score = rng
+            .choice([f64::INFINITY, f64::NEG_INFINITY, random])
+            .filter(|score| !score.is_nan())
+            .unwrap_or(0.1);
         let (kind, original) = match rng.u8(..5) {
             0 => ("list", Value::List(elements)),
             1 => ("set", Value::Set(elements)),
-            2 => ("hash", Value::Hash(elements.iter().cloned().zip(elements.iter().rev().cloned()).collect())),
-            3 => ("zset", Value::SortedSet(elements.into_iter().map(|member| (member, score)).collect())),
+            2 => (
+                "hash",
+                Value::Hash(
+                    elements
+                        .iter()
+                        .cloned()
+                        .zip(elements.iter().rev().cloned())
+                        .collect(),
+                ),
+            ),
+            3 => (
+                "zset",
+                Value::SortedSet(elements.into_iter().map(|member| (member, score)).collect()),
+            ),
             _ => ("hash", Value::Dump(elements.concat())),
         };
-        let key_expires_at = (matches!(original, Value::Dump(_)) && rng.bool()).then(|| rng.i64(0..));
+        let key_expires_at =
+            (matches!(original, Value::Dump(_)) && rng.bool()).then(|| rng.i64(0..));
         let bytes = value::encode(original.clone(), key_expires_at);
         assert_eq!(value::decode(kind, &bytes), Ok((original, key_expires_at)));
         assert!(value::decode(kind, &bytes[..rng.usize(..bytes.len())]).is_err());
@@ -86,26 +126,49 @@ fn sink_values() {
 fn sink_pages() {
     for_each_case(|rng, texts| {
         let kind = rng.choice(["list", "set", "hash", "zset"]).unwrap();
-        let head = format!("*6\r\n+cursor\r\n:9\r\n:2\r\n:1\r\n*1\r\n:255\r\n*2\r\n*1\r\n+k\r\n*5\r\n+k\r\n+{kind}\r\n:7\r\n:0\r\n");
+        let head = format!(
+            "*6\r\n+cursor\r\n:9\r\n:2\r\n:1\r\n*1\r\n:255\r\n*2\r\n*1\r\n+k\r\n*5\r\n+k\r\n\
+             +{kind}\r\n:7\r\n:0\r\n"
+        );
         let bytes = [head.into_bytes(), Args::of(&[texts[0], "1.5"]).request()].concat();
         let page = Page::parse(&Reply::read(&mut &bytes[..]).unwrap()).unwrap();
-        assert_eq!(page.changes[&b"k"[..]].as_ref().expect("the later entry wins").kind, kind);
+        assert_eq!(
+            page.changes[&b"k"[..]]
+                .as_ref()
+                .expect("the later entry wins")
+                .kind,
+            kind
+        );
         let _ = Reply::read(&mut &corrupt(rng, &bytes)[..]).map(|reply| Page::parse(&reply));
     });
 }
 
 fn for_each_case(check: impl Fn(&mut Rng, &[&str])) {
-    let mut rng = Rng::with_seed(std::env::var("COREWHEEL_FUZZ_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    let mut rng = Rng::with_seed(
+        std::env::var("COREWHEEL_FUZZ_SEED").map_or(1, |seed| seed.parse().unwrap()),
+    );
     for _ in 0..50_000 {
-        let texts: Vec<String> = (0..rng.u8(1..5)).map(|_| (0..rng.u8(..4)).filter_map(|_| rng.choice(FRAGMENTS)).collect()).collect();
-        check(&mut rng, &texts.iter().map(String::as_str).collect::<Vec<_>>());
+        let texts: Vec<String> = (0..rng.u8(1..5))
+            .map(|_| {
+                (0..rng.u8(..4))
+                    .filter_map(|_| rng.choice(FRAGMENTS))
+                    .collect()
+            })
+            .collect();
+        check(
+            &mut rng,
+            &texts.iter().map(String::as_str).collect::<Vec<_>>(),
+        );
     }
 }
 
 fn corrupt(rng: &mut Rng, bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..rng.u8(1..4) {
-        let (at, choices) = (rng.usize(..bytes.len()), [0, 0xff, rng.u8(..), bytes[rng.usize(..bytes.len())]]);
+        let (at, choices) = (
+            rng.usize(..bytes.len()),
+            [0, 0xff, rng.u8(..), bytes[rng.usize(..bytes.len())]],
+        );
         bytes.splice(at..at + rng.usize(..2), rng.choice(choices));
     }
     bytes
@@ -113,7 +176,11 @@ fn corrupt(rng: &mut Rng, bytes: &[u8]) -> Vec<u8> {
 
 fn random_event<'a>(rng: &mut Rng, texts: &[&'a str], out: &mut Vec<u8>) -> Event<'a> {
     let (tag, lsn, oid) = (rng.choice(*b"kBCRTIUD").unwrap(), rng.u64(..), rng.u32(..));
-    let (lsn_bytes, oid_bytes, count) = (lsn.to_be_bytes(), oid.to_be_bytes(), (texts.len() as u16).to_be_bytes());
+    let (lsn_bytes, oid_bytes, count) = (
+        lsn.to_be_bytes(),
+        oid.to_be_bytes(),
+        (texts.len() as u16).to_be_bytes(),
+    );
     if tag == b'k' {
         out.clear();
     }
@@ -122,7 +189,10 @@ fn random_event<'a>(rng: &mut Rng, texts: &[&'a str], out: &mut Vec<u8>) -> Even
     match tag {
         b'k' => {
             put(&[&lsn_bytes, &[0; 8], &[1]]);
-            Event::Keepalive { sent: Lsn(lsn), wants_reply: true }
+            Event::Keepalive {
+                sent: Lsn(lsn),
+                wants_reply: true,
+            }
         }
         b'B' => {
             put(&[&lsn_bytes, &[0; 12]]);
@@ -134,8 +204,13 @@ fn random_event<'a>(rng: &mut Rng, texts: &[&'a str], out: &mut Vec<u8>) -> Even
         }
         b'R' => {
             put(&[&oid_bytes, b"schema\0table\0d", &count]);
-            texts.iter().for_each(|name| put(&[&[1], name.as_bytes(), &[0], &oid_bytes, &[0xff; 4]]));
-            Event::Relation { oid, columns: texts.iter().map(|name| (*name, oid)).collect() }
+            texts
+                .iter()
+                .for_each(|name| put(&[&[1], name.as_bytes(), &[0], &oid_bytes, &[0xff; 4]]));
+            Event::Relation {
+                oid,
+                columns: texts.iter().map(|name| (*name, oid)).collect(),
+            }
         }
         b'T' => {
             put(&[&[0, 0], &count, &[0], &oid_bytes.repeat(texts.len())]);
@@ -143,18 +218,31 @@ fn random_event<'a>(rng: &mut Rng, texts: &[&'a str], out: &mut Vec<u8>) -> Even
         }
         _ => {
             put(&[&oid_bytes]);
-            let old_tag = rng.choice(*b"KO").filter(|_| tag == b'D' || (tag == b'U' && rng.bool()));
+            let old_tag = rng
+                .choice(*b"KO")
+                .filter(|_| tag == b'D' || (tag == b'U' && rng.bool()));
             let mut tuple = |tag| {
                 put(&[&[tag], &count]);
-                let row: Vec<_> = texts.iter().filter_map(|text| rng.choice([Datum::Null, Datum::Unchanged, Datum::Text(text)])).collect();
+                let row: Vec<_> = texts
+                    .iter()
+                    .filter_map(|text| {
+                        rng.choice([Datum::Null, Datum::Unchanged, Datum::Text(text)])
+                    })
+                    .collect();
                 row.iter().for_each(|datum| match datum {
                     Datum::Null => put(&[b"n"]),
                     Datum::Unchanged => put(&[b"u"]),
-                    Datum::Text(text) => put(&[b"t", &(text.len() as u32).to_be_bytes(), text.as_bytes()]),
+                    Datum::Text(text) => {
+                        put(&[b"t", &(text.len() as u32).to_be_bytes(), text.as_bytes()])
+                    }
                 });
                 row
             };
-            Event::Change { oid, old: old_tag.map(&mut tuple), new: (tag != b'D').then(|| tuple(b'N')) }
+            Event::Change {
+                oid,
+                old: old_tag.map(&mut tuple),
+                new: (tag != b'D').then(|| tuple(b'N')),
+            }
         }
     }
 }

@@ -1,9 +1,13 @@
-//! `corewheel-connect`, which `corewheel connect` runs. Each connector is a module on top of the clients in `corewheel` and `postgres`.
+//! `corewheel-connect`, which `corewheel connect` runs. Each connector is a module on top of the
+//! clients in `corewheel` and `postgres`.
 
 /// Prints a line to standard error. A closed pipe must not stop a connector.
 macro_rules! log {
     ($($argument:tt)*) => {{
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), (format!($($argument)*) + "\n").as_bytes());
+        let _ = std::io::Write::write_all(
+            &mut std::io::stderr(),
+            (format!($($argument)*) + "\n").as_bytes()
+        );
     }};
 }
 
@@ -41,7 +45,13 @@ fn main() -> ExitCode {
         Command::Sink(options) => sink::follow::run(&options),
         Command::Load(options) => sink::load::run(&options),
     };
-    let Err(error) = result else { return ExitCode::SUCCESS };
+    let Err(error) = result else {
+        return ExitCode::SUCCESS;
+    };
     log!("corewheel: {error}");
-    ExitCode::from(if matches!(error, Error::Usage(_)) { 2 } else { 1 })
+    ExitCode::from(if matches!(error, Error::Usage(_)) {
+        2
+    } else {
+        1
+    })
 }

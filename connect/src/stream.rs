@@ -22,7 +22,10 @@ impl Address {
     /// Parses `HOST:PORT`.
     pub(crate) fn parse(text: &str) -> Option<Address> {
         let (host, port) = text.rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
-        Some(Address { host: host.trim_matches(['[', ']']).to_owned(), port: port.parse().ok()? })
+        Some(Address {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: port.parse().ok()?,
+        })
     }
 
     pub(crate) fn is_loopback(&self) -> bool {
@@ -33,7 +36,11 @@ impl Address {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Address { host, port } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+        if host.contains(':') {
+            write!(f, "[{host}]:{port}")
+        } else {
+            write!(f, "{host}:{port}")
+        }
     }
 }
 
@@ -53,19 +60,31 @@ impl Stream {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(timeout))?;
         let probe_interval = DEAD_HOST_TIMEOUT / 3;
-        SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(probe_interval).with_interval(probe_interval))?;
+        SockRef::from(&socket).set_tcp_keepalive(
+            &TcpKeepalive::new()
+                .with_time(probe_interval)
+                .with_interval(probe_interval),
+        )?;
         SockRef::from(&socket).set_tcp_user_timeout(Some(DEAD_HOST_TIMEOUT))?;
         Ok(Stream { socket, tls: None })
     }
 
     pub(crate) fn start_tls(&mut self, config: &Arc<ClientConfig>, name: &str) -> io::Result<()> {
-        let name = name.to_owned().try_into().map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+        let name = name
+            .to_owned()
+            .try_into()
+            .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
         let session = ClientConnection::new(config.clone(), name).map_err(io::Error::other)?;
-        self.tls.insert(session).complete_io(&mut self.socket).map(drop)
+        self.tls
+            .insert(session)
+            .complete_io(&mut self.socket)
+            .map(drop)
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let Some(session) = &mut self.tls else { return self.socket.write_all(bytes) };
+        let Some(session) = &mut self.tls else {
+            return self.socket.write_all(bytes);
+        };
         let mut stream = rustls::Stream::new(session, &mut self.socket);
         stream.write_all(bytes)?;
         stream.flush()

@@ -43,26 +43,45 @@ impl TlsFiles {
             return Err(Error::Usage("no usable CA certificate found".into()));
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = Arc::new(Verifier { verify, roots, algorithms: provider.signature_verification_algorithms });
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("ring supports them");
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-        let Some(cert) = &self.cert else { return Ok(Arc::new(builder.with_no_client_auth())) };
+        let verifier = Arc::new(Verifier {
+            verify,
+            roots,
+            algorithms: provider.signature_verification_algorithms,
+        });
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("ring supports them");
+        let builder = builder
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        let Some(cert) = &self.cert else {
+            return Ok(Arc::new(builder.with_no_client_auth()));
+        };
         let chain = load_chain(cert)?;
         let key = load_key(self.key.as_ref().unwrap_or(cert))?;
-        builder.with_client_auth_cert(chain, key).map(Arc::new).map_err(|error| invalid(cert, error))
+        builder
+            .with_client_auth_cert(chain, key)
+            .map(Arc::new)
+            .map_err(|error| invalid(cert, error))
     }
 }
 
 // The parser's errors can quote the file, which may hold a key, so they are not passed on.
 fn load_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let text = text_file::read(path)?;
-    let chain: Vec<_> =
-        CertificateDer::pem_slice_iter(&text).collect::<std::result::Result<_, _>>().map_err(|_| invalid(path, "malformed PEM"))?;
-    if chain.is_empty() { Err(invalid(path, "no PEM certificate found")) } else { Ok(chain) }
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(&text)
+        .collect::<std::result::Result<_, _>>()
+        .map_err(|_| invalid(path, "malformed PEM"))?;
+    if chain.is_empty() {
+        Err(invalid(path, "no PEM certificate found"))
+    } else {
+        Ok(chain)
+    }
 }
 
 fn load_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_slice(&text_file::read(path)?).map_err(|_| invalid(path, "no unencrypted PEM private key found"))
+    PrivateKeyDer::from_pem_slice(&text_file::read(path)?)
+        .map_err(|_| invalid(path, "no unencrypted PEM private key found"))
 }
 
 #[derive(Debug)]
@@ -85,7 +104,13 @@ impl ServerCertVerifier for Verifier {
     ) -> Verdict<ServerCertVerified> {
         let certificate = ParsedCertificate::try_from(certificate)?;
         if self.verify != Verify::Nothing {
-            verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, self.algorithms.all)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &certificate,
+                &self.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
         }
         if self.verify == Verify::ChainAndName {
             verify_server_name(&certificate, name)?;
@@ -93,11 +118,21 @@ impl ServerCertVerifier for Verifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, message: &[u8], certificate: &CertificateDer<'_>, signature: &DigitallySignedStruct) -> Verdict {
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Verdict {
         verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
-    fn verify_tls13_signature(&self, message: &[u8], certificate: &CertificateDer<'_>, signature: &DigitallySignedStruct) -> Verdict {
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Verdict {
         verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 

@@ -1,4 +1,5 @@
-//! Public paths of earlier releases, re-exported so that code written against them still compiles. Do not use them in new code.
+//! Public paths of earlier releases, re-exported so that code written against them still compiles.
+//! Do not use them in new code.
 
 #![allow(missing_docs)]
 
@@ -11,8 +12,9 @@ pub use moved::{auth, clock, config, fault_injection, persistence, telemetry};
 
 pub mod access {
     pub use ::auth::{
-        Access, AclDenial as Refusal, AclLog as Refusals, Caller, Context, DEFAULT_USER, Defaults, JwtSettings, Lockout, LoginLimits,
-        Origin, Password, Roles, Token, User, Users, Verdict, VerifiedIdentity as Proven, Verifier,
+        Access, AclDenial as Refusal, AclLog as Refusals, Caller, Context, DEFAULT_USER, Defaults,
+        JwtSettings, Lockout, LoginLimits, Origin, Password, Roles, Token, User, Users, Verdict,
+        VerifiedIdentity as Proven, Verifier,
     };
 }
 
@@ -34,7 +36,9 @@ pub mod board {
 }
 
 pub mod connection {
-    pub use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Names, OUTPUT_BURST_BYTES, Pending, Stalls, Totals};
+    pub use crate::net::connection::{
+        AHEAD_BYTES_MAX, Connection, Modes, Names, OUTPUT_BURST_BYTES, Pending, Stalls, Totals,
+    };
 }
 
 pub mod core {
@@ -42,7 +46,9 @@ pub mod core {
 }
 
 pub mod directory {
-    pub use ::persistence::data_dir::{DataDir as Directory, KEPT, UNFINISHED, kept, replace, unfinished};
+    pub use ::persistence::data_dir::{
+        DataDir as Directory, KEPT, UNFINISHED, kept, replace, unfinished,
+    };
 }
 
 pub mod durability {
@@ -54,7 +60,9 @@ pub mod entry_clock {
 }
 
 pub mod executor {
-    pub use crate::exec::executor::{Executor, OUT_OF_MEMORY, TOO_FEW_REPLICAS, TimingBatch as Streak};
+    pub use crate::exec::executor::{
+        Executor, OUT_OF_MEMORY, TOO_FEW_REPLICAS, TimingBatch as Streak,
+    };
     pub use ::base::request::Job;
 }
 
@@ -64,7 +72,9 @@ pub mod follow {
 }
 
 pub mod gateway {
-    pub use ::config::gateway_socket::{GatewayConfig, GatewayPort as FacePort, GatewaySocket as Door};
+    pub use ::config::gateway_socket::{
+        GatewayConfig, GatewayPort as FacePort, GatewaySocket as Door,
+    };
 }
 
 pub mod heat {
@@ -73,8 +83,9 @@ pub mod heat {
 
 pub mod hold {
     pub use crate::txn::locks::{
-        Busy, Commit as Settle, KeyLocks as Holds, KeyView as Sight, LockOutcome as HoldOutcome, LockReply as Held, LockRequest as Hold,
-        LockScope as Extent, ReadKind as Look, Replacement, Waiter, Work,
+        Busy, Commit as Settle, KeyLocks as Holds, KeyView as Sight, LockOutcome as HoldOutcome,
+        LockReply as Held, LockRequest as Hold, LockScope as Extent, ReadKind as Look, Replacement,
+        Waiter, Work,
     };
     pub use ::base::request::{DbKey, Request, TxnId as JointId};
 }
@@ -84,12 +95,16 @@ pub mod input {
 }
 
 pub mod journal {
-    pub use ::persistence::wal::buffer::{DISK_FULL, FRAME_BYTES_TARGET, PartTag, Payload, WalBuffer as Journal};
+    pub use ::persistence::wal::buffer::{
+        DISK_FULL, FRAME_BYTES_TARGET, PartTag, Payload, WalBuffer as Journal,
+    };
 }
 
 pub mod journey {
     pub use ::base::request::{Arrival, Departure};
-    pub use ::telemetry::request_trace::{Times, Trace, TraceCompletion as Fate, TraceSample as Noticed, Tracer};
+    pub use ::telemetry::request_trace::{
+        Times, Trace, TraceCompletion as Fate, TraceSample as Noticed, Tracer,
+    };
 }
 
 pub mod keys {
@@ -101,7 +116,9 @@ pub mod lane {
 }
 
 pub mod latency {
-    pub use ::telemetry::latency::{Event, LatencyEventKind as Moment, LatencyMonitor, SAMPLES_MAX, Sample};
+    pub use ::telemetry::latency::{
+        Event, LatencyEventKind as Moment, LatencyMonitor, SAMPLES_MAX, Sample,
+    };
 }
 
 pub mod line {
@@ -110,8 +127,8 @@ pub mod line {
 
 pub mod load {
     pub use ::persistence::recovery::{
-        Damage, History, Loss, Missing, NodeIdentity as Birth, RecoveryError as Refusal, RecoveryState as Loading,
-        RequiredStream as Needed, cut_text, generation_of,
+        Damage, History, Loss, Missing, NodeIdentity as Birth, RecoveryError as Refusal,
+        RecoveryState as Loading, RequiredStream as Needed, cut_text, generation_of,
     };
 }
 
@@ -125,7 +142,9 @@ pub mod log {
 }
 
 pub mod logging {
-    pub use ::telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, Levels, LogConfig as Manner, begin, switch};
+    pub use ::telemetry::logging::{
+        FORMAT_VARIABLE, LEVELS_VARIABLE, Levels, LogConfig as Manner, begin, switch,
+    };
 }
 
 pub mod machine {
@@ -146,8 +165,9 @@ pub mod notices {
 
 pub mod options {
     pub use ::config::args::{
-        ConfigError as Unusable, ConfigSources as Said, CpuList, FIXED, Fixed, IoChoice, ServerConfig, ServerOptions, Source as Place,
-        Switch, check_bytes, human_bytes, ranges, read_given_keys,
+        ConfigError as Unusable, ConfigSources as Said, CpuList, FIXED, Fixed, IoChoice,
+        ServerConfig, ServerOptions, Source as Place, Switch, check_bytes, human_bytes, ranges,
+        read_given_keys,
     };
 }
 
@@ -157,7 +177,9 @@ pub mod outlook {
 
 pub mod parcel {
     pub use crate::mesh::message::{MeshMessage as Item, MessageBatch as Parcel};
-    pub use ::base::mesh::batch::{BATCH_BYTES_TARGET as PARCEL_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX as PARCELS_IN_FLIGHT_MAX};
+    pub use ::base::mesh::batch::{
+        BATCH_BYTES_TARGET as PARCEL_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX as PARCELS_IN_FLIGHT_MAX,
+    };
     pub use ::base::request::{ForwardedRequest as Ask, ReplyHandle as Ticket};
 }
 
@@ -178,14 +200,17 @@ pub mod prefixes {
 }
 
 pub mod remote {
-    pub use ::upstream::{Address, Answer, CommandClass as Meaning, Next, Password, Requests, UpstreamError as Trouble, put_store};
+    pub use ::upstream::{
+        Address, Answer, CommandClass as Meaning, Next, Password, Requests,
+        UpstreamError as Trouble, put_store,
+    };
     pub type Peer<S = std::net::TcpStream> = upstream::Peer<S>;
 }
 
 pub mod replica {
     pub use crate::psync::primary::{
-        Chunk, Effects, Piece, PrimaryStatus as Standing, PsyncMessage as Note, ReplicaId, ReplicaStatus as Follower, Stage, SyncCounts,
-        SyncRequest as Wish,
+        Chunk, Effects, Piece, PrimaryStatus as Standing, PsyncMessage as Note, ReplicaId,
+        ReplicaStatus as Follower, Stage, SyncCounts, SyncRequest as Wish,
     };
 }
 
@@ -196,9 +221,10 @@ pub mod seal {
 
 pub mod settings {
     pub use ::config::settings::{
-        Change, ClientClass, ClientShare, ConfiguredPasswords as SaidPasswords, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN,
-        LatestSettings as Newest, Origin, OutputLimit, SETTINGS, Secret, Setting, Settings, addresses, bind_word, bind_words, parse_bytes,
-        read_keys,
+        Change, ClientClass, ClientShare, ConfiguredPasswords as SaidPasswords, HIDDEN, Kind,
+        LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, LatestSettings as Newest, Origin,
+        OutputLimit, SETTINGS, Secret, Setting, Settings, addresses, bind_word, bind_words,
+        parse_bytes, read_keys,
     };
 }
 
@@ -211,12 +237,15 @@ pub mod snapshot {
 }
 
 pub mod succession {
-    pub use crate::net::hot_restart::{HotRestart as Succession, RestartMessage as Word, TransferredClient as Guest};
+    pub use crate::net::hot_restart::{
+        HotRestart as Succession, RestartMessage as Word, TransferredClient as Guest,
+    };
 }
 
 pub mod survey {
     pub use crate::mesh::scatter_gather::{
-        ClientFilter, ClientKind, CoreStats, DbStats, LISTENED_MAX, Population, ShardQuery as Question, ShardResponse as Finding,
+        ClientFilter, ClientKind, CoreStats, DbStats, LISTENED_MAX, Population,
+        ShardQuery as Question, ShardResponse as Finding,
     };
     pub use ::persistence::wal::LogStats;
 }
@@ -226,7 +255,10 @@ pub mod tls {
 }
 
 pub mod tracking {
-    pub use crate::pubsub::tracking::{Concern, Invalidation as Stale, KeysRead, TrackingClient as Cacher, TrackingOptions as Caching};
+    pub use crate::pubsub::tracking::{
+        Concern, Invalidation as Stale, KeysRead, TrackingClient as Cacher,
+        TrackingOptions as Caching,
+    };
 }
 
 pub mod transaction {
@@ -270,11 +302,23 @@ mod key_locks {
             self.enqueue(Waiter::Hold(Box::new(lock)));
         }
 
-        pub fn wait_to_answer(&mut self, from: CoreId, header: ForwardedRequest, db: Db, key: &[u8], request: Request) {
+        pub fn wait_to_answer(
+            &mut self,
+            from: CoreId,
+            header: ForwardedRequest,
+            db: Db,
+            key: &[u8],
+            request: Request,
+        ) {
             self.wait(db, key, Waiter::Ask(from, header, request));
         }
 
-        pub fn in_the_way<'a>(&'a self, from: CoreId, conn: ConnId, held: Option<(Db, &'a [u8])>) -> Option<(Db, &'a [u8])> {
+        pub fn in_the_way<'a>(
+            &'a self,
+            from: CoreId,
+            conn: ConnId,
+            held: Option<(Db, &'a [u8])>,
+        ) -> Option<(Db, &'a [u8])> {
             let awaited = |waiter: &'a Waiter| match waiter {
                 Waiter::Ask(core, header, _) if (*core, header.ticket.conn) == (from, conn) => {
                     Some((header.db, waiter.footprint().keys.pop()?))
@@ -285,7 +329,8 @@ mod key_locks {
         }
 
         pub fn is_asking(&self, from: CoreId, conn: ConnId) -> bool {
-            self.queued().any(|waiter| waiter.footprint().client == Some((from, conn)))
+            self.queued()
+                .any(|waiter| waiter.footprint().client == Some((from, conn)))
         }
 
         /// Not needed: a request stops counting as waiting when it leaves the queue.
@@ -298,12 +343,14 @@ mod key_locks {
 
         pub fn narrow(&mut self, txn: TxnId, keys: Vec<DbKey>) -> VecDeque<Waiter> {
             let waiters = self.release(txn);
-            self.hold(txn, &LockScope::Keys(keys)).expect("the operation held the whole shard");
+            self.hold(txn, &LockScope::Keys(keys))
+                .expect("the operation held the whole shard");
             waiters
         }
 
         pub fn take_impatient(&mut self) -> Vec<Waiter> {
-            self.extract(|_, waiter| !matches!(waiter, Waiter::Hold(lock) if lock.patient)).into()
+            self.extract(|_, waiter| !matches!(waiter, Waiter::Hold(lock) if lock.patient))
+                .into()
         }
 
         /// Always `None`: `release` returns whole-shard requests like any other waiter.
@@ -314,7 +361,11 @@ mod key_locks {
         fn extract(&mut self, is_taken: impl Fn(&KeyLocks, &Waiter) -> bool) -> VecDeque<Waiter> {
             let mut taken = VecDeque::new();
             for waiter in self.take_waiters() {
-                if is_taken(self, &waiter) { taken.push_back(waiter) } else { self.enqueue(waiter) }
+                if is_taken(self, &waiter) {
+                    taken.push_back(waiter)
+                } else {
+                    self.enqueue(waiter)
+                }
             }
             taken
         }

@@ -1,7 +1,9 @@
-//! The server runtime: worker event loops, networking, cross-shard execution, persistence and configuration.
+//! The server runtime: worker event loops, networking, cross-shard execution, persistence and
+//! configuration.
 //!
-//! A [`runtime::core::Core`] is the state of one worker thread. It does I/O through `netio::Kernel`, so the same code runs on
-//! io_uring, on epoll and in the simulator. It sends requests to other workers through [`mesh::channels::Mesh`].
+//! A [`runtime::core::Core`] is the state of one worker thread. It does I/O through
+//! `netio::Kernel`, so the same code runs on io_uring, on epoll and in the simulator. It sends
+//! requests to other workers through [`mesh::channels::Mesh`].
 
 pub mod cluster;
 mod commands;

@@ -1,7 +1,7 @@
 //! State shared by all cores.
 //!
-//! Each core writes only its own counters, mostly on the periodic tick or when a connection opens or closes. The request fast
-//! path does not read the counters.
+//! Each core writes only its own counters, mostly on the periodic tick or when a connection opens
+//! or closes. The request fast path does not read the counters.
 
 use crate::cluster::ClusterState;
 use crate::condition::Condition;
@@ -197,8 +197,20 @@ impl Total {
 
 impl SharedState {
     /// Creates the state for the cores of `placement`. `entropy` returns 64 random bits per call.
-    pub fn new(placement: SlotMap, started_wall: WallMs, started: MonotonicNs, mut entropy: impl FnMut() -> u64) -> SharedState {
-        let mut name = || format!("{:016x}{:016x}{:08x}", entropy(), entropy(), entropy() as u32);
+    pub fn new(
+        placement: SlotMap,
+        started_wall: WallMs,
+        started: MonotonicNs,
+        mut entropy: impl FnMut() -> u64,
+    ) -> SharedState {
+        let mut name = || {
+            format!(
+                "{:016x}{:016x}{:08x}",
+                entropy(),
+                entropy(),
+                entropy() as u32
+            )
+        };
         let run_id = name();
         let node_ids = placement.cores().map(|_| name()).collect();
         let cores = placement.cores().map(|_| CoreCounters::default()).collect();
@@ -276,7 +288,9 @@ impl SharedState {
     /// Starts the final snapshot, if stopping without one would lose data.
     pub fn save_if_needed(&self, settings: &Settings, after: AfterSave) -> Option<SaveOutcome> {
         // A hot restart hands over all data, including the caches that a shutdown would not save.
-        let hands_over_unlogged = after == AfterSave::StayPaused && settings.dir.is_some() && !settings.ladder().logs_all();
+        let hands_over_unlogged = after == AfterSave::StayPaused
+            && settings.dir.is_some()
+            && !settings.ladder().logs_all();
         let is_needed = hands_over_unlogged || FinalSave::is_needed(settings, &self.snapshots);
         (self.loading.is_over() && is_needed).then(|| self.final_save.request(after))
     }
@@ -307,19 +321,28 @@ impl SharedState {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// Reports that a stopping core has no clients and no cross-shard operations left. Returns whether all cores have reported.
+    /// Reports that a stopping core has no clients and no cross-shard operations left. Returns
+    /// whether all cores have reported.
     pub fn publish_quiet(&self, core: CoreId) -> bool {
         self.counters(core).quiet.store(true, Ordering::Release);
-        self.cores.iter().all(|counters| counters.quiet.load(Ordering::Acquire))
+        self.cores
+            .iter()
+            .all(|counters| counters.quiet.load(Ordering::Acquire))
     }
 
-    /// Reports that a stopping core has sent all its writes to the replication coordinator. Returns whether all cores have.
+    /// Reports that a stopping core has sent all its writes to the replication coordinator. Returns
+    /// whether all cores have.
     pub fn publish_said(&self, core: CoreId) -> bool {
-        self.counters(core).has_sent_final_writes.store(true, Ordering::Release);
-        self.cores.iter().all(|counters| counters.has_sent_final_writes.load(Ordering::Acquire))
+        self.counters(core)
+            .has_sent_final_writes
+            .store(true, Ordering::Release);
+        self.cores
+            .iter()
+            .all(|counters| counters.has_sent_final_writes.load(Ordering::Acquire))
     }
 
-    /// Records that the replication coordinator has passed the final writes on to replicas, up to stream offset `offset`.
+    /// Records that the replication coordinator has passed the final writes on to replicas, up to
+    /// stream offset `offset`.
     pub fn pass_on(&self, offset: u64) {
         self.succession.set_final_offset(offset);
         self.passed_on.store(true, Ordering::Release);
@@ -330,14 +353,19 @@ impl SharedState {
         self.passed_on.load(Ordering::Acquire)
     }
 
-    /// Sets whether a core acts as a replica: it applies the primary's stream, and rejects other writes unless they are allowed.
+    /// Sets whether a core acts as a replica: it applies the primary's stream, and rejects other
+    /// writes unless they are allowed.
     pub fn publish_follows(&self, core: CoreId, is_replica: bool) {
-        self.counters(core).is_replica.store(is_replica, Ordering::Release);
+        self.counters(core)
+            .is_replica
+            .store(is_replica, Ordering::Release);
     }
 
     /// Whether all cores act as replicas.
     pub fn all_follow(&self) -> bool {
-        self.cores.iter().all(|counters| counters.is_replica.load(Ordering::Acquire))
+        self.cores
+            .iter()
+            .all(|counters| counters.is_replica.load(Ordering::Acquire))
     }
 
     /// Connections of all cores.
@@ -362,17 +390,24 @@ impl SharedState {
 
     /// The highest value of [`SharedState::memory_bytes`].
     pub fn memory_bytes_peak(&self) -> u64 {
-        self.cores.iter().map(|counters| counters.memory_bytes_peak.load(Ordering::Relaxed)).max().unwrap_or(0)
+        self.cores
+            .iter()
+            .map(|counters| counters.memory_bytes_peak.load(Ordering::Relaxed))
+            .max()
+            .unwrap_or(0)
     }
 
     /// Publishes a core's connection count.
     pub fn publish_clients(&self, core: CoreId, count: usize) {
-        self.counters(core).clients.store(count as u64, Ordering::Relaxed);
+        self.counters(core)
+            .clients
+            .store(count as u64, Ordering::Relaxed);
     }
 
     /// Publishes how many of a core's replicas have recently acknowledged an offset.
     pub fn publish_replicas(&self, core: CoreId, count: usize) {
-        self.replicas_following.update(&self.counters(core).replicas_following, count);
+        self.replicas_following
+            .update(&self.counters(core).replicas_following, count);
     }
 
     /// The total of [`SharedState::publish_replicas`], up to 100 ms old.
@@ -382,7 +417,9 @@ impl SharedState {
 
     /// Publishes a core's number of `MONITOR` clients.
     pub fn publish_monitors(&self, core: CoreId, count: usize) {
-        self.counters(core).monitors.store(count as u64, Ordering::Relaxed);
+        self.counters(core)
+            .monitors
+            .store(count as u64, Ordering::Relaxed);
     }
 
     /// Publishes a core's memory use. Returns the total of all cores.
@@ -390,13 +427,16 @@ impl SharedState {
         let counters = self.counters(core);
         counters.memory_bytes.store(bytes, Ordering::Relaxed);
         let total = self.memory_bytes();
-        counters.memory_bytes_peak.fetch_max(total, Ordering::Relaxed);
+        counters
+            .memory_bytes_peak
+            .fetch_max(total, Ordering::Relaxed);
         total
     }
 
     /// Publishes the memory of a core's clients. Called only if client memory is limited.
     pub fn publish_client_bytes(&self, core: CoreId, bytes: usize) {
-        self.client_bytes.update(&self.counters(core).client_bytes, bytes);
+        self.client_bytes
+            .update(&self.counters(core).client_bytes, bytes);
     }
 
     /// The memory of all clients.
@@ -406,19 +446,28 @@ impl SharedState {
 
     /// Publishes the memory of a core's largest evictable client.
     pub fn publish_largest_client(&self, core: CoreId, bytes: usize) {
-        self.counters(core).client_bytes_largest.store(bytes as u64, Ordering::Relaxed);
+        self.counters(core)
+            .client_bytes_largest
+            .store(bytes as u64, Ordering::Relaxed);
     }
 
     /// Raises the published size of a core's largest client to at least `bytes`.
     pub fn raise_largest_client(&self, core: CoreId, bytes: usize) {
-        self.counters(core).client_bytes_largest.fetch_max(bytes as u64, Ordering::Relaxed);
+        self.counters(core)
+            .client_bytes_largest
+            .fetch_max(bytes as u64, Ordering::Relaxed);
     }
 
     /// The core that reports the largest evictable client; `None` if there is no such client.
     pub fn core_of_largest_client(&self) -> Option<CoreId> {
-        let largest = |counters: &CoreCounters| counters.client_bytes_largest.load(Ordering::Relaxed);
-        let found = (0..).zip(self.cores.iter().map(largest)).filter(|(_, bytes)| *bytes > 0);
-        found.max_by_key(|(core, bytes)| (*bytes, std::cmp::Reverse(*core))).map(|(core, _)| CoreId(core))
+        let largest =
+            |counters: &CoreCounters| counters.client_bytes_largest.load(Ordering::Relaxed);
+        let found = (0..)
+            .zip(self.cores.iter().map(largest))
+            .filter(|(_, bytes)| *bytes > 0);
+        found
+            .max_by_key(|(core, bytes)| (*bytes, std::cmp::Reverse(*core)))
+            .map(|(core, _)| CoreId(core))
     }
 
     /// WAL bytes written by all cores since startup, as of their last periodic ticks.
@@ -435,7 +484,9 @@ impl SharedState {
     pub fn publish_log(&self, core: CoreId, bytes: u64, changes_unsaved: u64) {
         let counters = self.counters(core);
         counters.log_bytes.store(bytes, Ordering::Relaxed);
-        counters.changes_unsaved.store(changes_unsaved, Ordering::Relaxed);
+        counters
+            .changes_unsaved
+            .store(changes_unsaved, Ordering::Relaxed);
     }
 
     fn counters(&self, core: CoreId) -> &CoreCounters {
@@ -443,7 +494,10 @@ impl SharedState {
     }
 
     fn sum(&self, field: impl Fn(&CoreCounters) -> &AtomicU64) -> u64 {
-        self.cores.iter().map(|counters| field(counters).load(Ordering::Relaxed)).sum()
+        self.cores
+            .iter()
+            .map(|counters| field(counters).load(Ordering::Relaxed))
+            .sum()
     }
 }
 
@@ -480,11 +534,19 @@ impl Server for SharedState {
         self.system.is_restored()
     }
 
-    fn restore_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+    fn restore_records(
+        &self,
+        stored: &Records,
+        settings: &Arc<Settings>,
+    ) -> Result<(), SystemRecordError> {
         self.definitions().restore(stored, settings)
     }
 
-    fn follow_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+    fn follow_records(
+        &self,
+        stored: &Records,
+        settings: &Arc<Settings>,
+    ) -> Result<(), SystemRecordError> {
         self.definitions().follow(stored, settings)
     }
 }
@@ -499,6 +561,9 @@ mod tests {
         for (core, bytes) in [(0, 100), (0, 10), (1, 95), (1, 20)] {
             shared.publish_memory(CoreId(core), bytes);
         }
-        assert_eq!((shared.memory_bytes(), shared.memory_bytes_peak()), (30, 105));
+        assert_eq!(
+            (shared.memory_bytes(), shared.memory_bytes_peak()),
+            (30, 105)
+        );
     }
 }

@@ -25,12 +25,27 @@ impl GroupCalls {
     const NAME: &str = "group-calls";
 
     pub(crate) fn of(&self, group: GroupId) -> Shares {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(|| Shares::new(Self::NAME)).clone()
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(group)
+            .or_insert_with(|| Shares::new(Self::NAME))
+            .clone()
     }
 
     fn report(&self) -> ShareReport {
-        let usages: Vec<Usage> = self.0.lock().unwrap_or_else(PoisonError::into_inner).values().map(Shares::usage).collect();
-        (Self::NAME.into(), usages.iter().map(|usage| usage.used).sum(), usages.iter().map(|usage| usage.limited).sum())
+        let usages: Vec<Usage> = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .map(Shares::usage)
+            .collect();
+        (
+            Self::NAME.into(),
+            usages.iter().map(|usage| usage.used).sum(),
+            usages.iter().map(|usage| usage.limited).sum(),
+        )
     }
 }
 
@@ -57,7 +72,13 @@ impl ServerShares {
                 .map(|usage| (usage.name.into(), usage.used, usage.limited)),
         );
         reports.push(self.group_calls.report());
-        out.add_each(catalog::SHARE_USED, reports.iter().map(|(name, used, _)| (name, *used)));
-        out.add_each(catalog::SHARE_LIMITED_TOTAL, reports.iter().map(|(name, _, limited)| (name, *limited)));
+        out.add_each(
+            catalog::SHARE_USED,
+            reports.iter().map(|(name, used, _)| (name, *used)),
+        );
+        out.add_each(
+            catalog::SHARE_LIMITED_TOTAL,
+            reports.iter().map(|(name, _, limited)| (name, *limited)),
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Change detection for `WATCH`.
 //!
-//! A key's owner keeps its watcher count and version. The connection stores the version it saw and sends it with the transaction,
-//! which compares the two when it runs.
+//! A key's owner keeps its watcher count and version. The connection stores the version it saw and
+//! sends it with the transaction, which compares the two when it runs.
 
 use base::request::{DbKey, TxnId};
 use shards::Shard;
@@ -50,15 +50,27 @@ impl Watches {
     /// Adds a watcher to a key, until [`Watches::leave`].
     pub(crate) fn watch(&mut self, shard: &Shard, key: DbKey, now: u64) -> Watched {
         let exists = exists(shard, &key, now);
-        let watch = self.keys.entry(key.clone()).or_insert(Watch { watchers: 0, touched: self.touches, exists });
+        let watch = self.keys.entry(key.clone()).or_insert(Watch {
+            watchers: 0,
+            touched: self.touches,
+            exists,
+        });
         watch.watchers += 1;
         watch.exists = exists;
-        Watched { key, touched: watch.touched, existed: exists, hold: None }
+        Watched {
+            key,
+            touched: watch.touched,
+            existed: exists,
+            hold: None,
+        }
     }
 
     /// Removes a watcher.
     pub(crate) fn leave(&mut self, watched: &Watched) {
-        let watch = self.keys.get_mut(&watched.key).expect("an entry exists while the key has watchers");
+        let watch = self
+            .keys
+            .get_mut(&watched.key)
+            .expect("an entry exists while the key has watchers");
         watch.watchers -= 1;
         if watch.watchers == 0 {
             self.keys.remove(&watched.key);
@@ -70,7 +82,9 @@ impl Watches {
         match touch {
             Touch::Key(_, _, Fate::Joined | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded) => {}
             Touch::Key(db, key, fate) => {
-                let Some(watch) = self.keys.get_mut(&(db, Box::from(key))) else { return };
+                let Some(watch) = self.keys.get_mut(&(db, Box::from(key))) else {
+                    return;
+                };
                 let exists = matches!(fate, Fate::Written | Fate::FieldsExpired);
                 // Removing a key that had expired before it was watched is not a change.
                 if exists || watch.exists {
@@ -95,13 +109,18 @@ impl Watches {
     /// Treats the selected keys as modified.
     pub(crate) fn invalidate(&mut self, select: impl Fn(&[u8]) -> bool) {
         self.touches += 1;
-        self.keys.iter_mut().filter(|(key, _)| select(&key.1)).for_each(|(_, watch)| watch.touched = self.touches);
+        self.keys
+            .iter_mut()
+            .filter(|(key, _)| select(&key.1))
+            .for_each(|(_, watch)| watch.touched = self.touches);
     }
 
     /// Whether a key has changed since it was watched.
     pub(crate) fn is_changed(&self, shard: &Shard, watched: &Watched, now: u64) -> bool {
         // The client has disconnected.
-        let Some(watch) = self.keys.get(&watched.key) else { return true };
+        let Some(watch) = self.keys.get(&watched.key) else {
+            return true;
+        };
         // The key may have expired without being removed yet.
         watch.touched != watched.touched || (watched.existed && !exists(shard, &watched.key, now))
     }
@@ -124,9 +143,16 @@ mod tests {
 
     impl Fixture {
         fn new() -> Fixture {
-            let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 2 });
+            let mut shard = Shard::new(ShardConfig {
+                key_seed: KeySeed::new(1),
+                chance_seed: 1,
+                db_count: 2,
+            });
             shard.note_touched(true);
-            Fixture { shard, watches: Watches::default() }
+            Fixture {
+                shard,
+                watches: Watches::default(),
+            }
         }
 
         fn put(&mut self, key: &str, expiry: Expiry, now: u64) {
@@ -137,11 +163,14 @@ mod tests {
 
         fn deliver_changes(&mut self, now: u64) {
             let touched = self.shard.take_touched();
-            touched.iter().for_each(|touch| self.watches.note(&self.shard, touch, now));
+            touched
+                .iter()
+                .for_each(|touch| self.watches.note(&self.shard, touch, now));
         }
 
         fn watch(&mut self, key: &str, now: u64) -> Watched {
-            self.watches.watch(&self.shard, (Db(0), key.as_bytes().into()), now)
+            self.watches
+                .watch(&self.shard, (Db(0), key.as_bytes().into()), now)
         }
 
         fn is_changed(&self, watched: &Watched, now: u64) -> bool {
@@ -156,8 +185,14 @@ mod tests {
         let other = fixture.watch("b", 1);
         fixture.put("a", Expiry::Never, 1);
         let second = fixture.watch("a", 1);
-        assert!(fixture.is_changed(&first, 1) && !fixture.is_changed(&second, 1) && !fixture.is_changed(&other, 1));
-        [&first, &second, &other].into_iter().for_each(|watched| fixture.watches.leave(watched));
+        assert!(
+            fixture.is_changed(&first, 1)
+                && !fixture.is_changed(&second, 1)
+                && !fixture.is_changed(&other, 1)
+        );
+        [&first, &second, &other]
+            .into_iter()
+            .for_each(|watched| fixture.watches.leave(watched));
         assert!(fixture.watches.is_empty());
     }
 
@@ -168,7 +203,10 @@ mod tests {
         fixture.put("late", Expiry::At(Deadline(50)), 1);
         let (early, late) = (fixture.watch("early", 10), fixture.watch("late", 10));
         assert!(!fixture.is_changed(&early, 10) && !fixture.is_changed(&late, 10));
-        assert!(fixture.is_changed(&late, 60), "expired, but not yet removed");
+        assert!(
+            fixture.is_changed(&late, 60),
+            "expired, but not yet removed"
+        );
         fixture.shard.tick(60, usize::MAX);
         fixture.deliver_changes(60);
         assert!(!fixture.is_changed(&early, 60) && fixture.is_changed(&late, 60));

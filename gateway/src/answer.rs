@@ -51,12 +51,21 @@ pub(crate) struct Fields<'a>(HashMap<&'a str, &'a str>);
 impl<'a> Fields<'a> {
     /// Parses a line such as `keys=1,expires=0`.
     pub(crate) fn of_line(line: &'a str, gap: char) -> Fields<'a> {
-        Fields(line.trim_end().split(gap).filter_map(|field| field.split_once('=')).collect())
+        Fields(
+            line.trim_end()
+                .split(gap)
+                .filter_map(|field| field.split_once('='))
+                .collect(),
+        )
     }
 
     /// Parses an `INFO` reply.
     pub(crate) fn of_info(text: &'a str) -> Fields<'a> {
-        Fields(text.lines().filter_map(|line| line.split_once(':')).collect())
+        Fields(
+            text.lines()
+                .filter_map(|line| line.split_once(':'))
+                .collect(),
+        )
     }
 
     /// The field's value; empty if missing.
@@ -66,12 +75,20 @@ impl<'a> Fields<'a> {
 
     /// The field as a number; zero if missing or invalid.
     pub(crate) fn number<T: std::str::FromStr + Default>(&self, name: &str) -> T {
-        self.0.get(name).and_then(|text| text.parse().ok()).unwrap_or_default()
+        self.0
+            .get(name)
+            .and_then(|text| text.parse().ok())
+            .unwrap_or_default()
     }
 
     /// Fields whose names are a word and a number, such as `core0`, by that number.
     pub(crate) fn numbered(&self, word: &str) -> Vec<(u16, Fields<'a>)> {
-        let found = self.0.iter().filter_map(|(name, line)| Some((name.strip_prefix(word)?.parse().ok()?, Fields::of_line(line, ','))));
+        let found = self.0.iter().filter_map(|(name, line)| {
+            Some((
+                name.strip_prefix(word)?.parse().ok()?,
+                Fields::of_line(line, ','),
+            ))
+        });
         let mut found: Vec<(u16, Fields<'a>)> = found.collect();
         found.sort_by_key(|(number, _)| *number);
         found
@@ -84,17 +101,36 @@ mod tests {
 
     #[test]
     fn fields_are_found_by_name_and_number() {
-        let fields = Fields::of_info("# Keyspace\r\ndb10:keys=3,expires=1\r\ndb2:keys=5,expires=0\r\nrole:master\r\n");
-        assert_eq!((fields.text("role"), fields.text("none"), fields.number::<u64>("role")), ("master".to_owned(), String::new(), 0));
-        let dbs: Vec<(u16, u64)> = fields.numbered("db").iter().map(|(db, line)| (*db, line.number("keys"))).collect();
+        let fields = Fields::of_info(
+            "# Keyspace\r\ndb10:keys=3,expires=1\r\ndb2:keys=5,expires=0\r\nrole:master\r\n",
+        );
+        assert_eq!(
+            (
+                fields.text("role"),
+                fields.text("none"),
+                fields.number::<u64>("role")
+            ),
+            ("master".to_owned(), String::new(), 0)
+        );
+        let dbs: Vec<(u16, u64)> = fields
+            .numbered("db")
+            .iter()
+            .map(|(db, line)| (*db, line.number("keys")))
+            .collect();
         assert_eq!(dbs, [(2, 5), (10, 3)]);
     }
 
     #[test]
     fn names_without_a_value_are_odd() {
         let word = |text: &str| Value::Bulk(text.as_bytes().to_vec());
-        assert_eq!(pairs(Value::Array(vec![word("a"), Value::Integer(1)])), Ok(vec![("a".to_owned(), Value::Integer(1))]));
+        assert_eq!(
+            pairs(Value::Array(vec![word("a"), Value::Integer(1)])),
+            Ok(vec![("a".to_owned(), Value::Integer(1))])
+        );
         assert_eq!(pairs(Value::Array(vec![word("a")])), Err(PoolError::Odd));
-        assert_eq!((bytes(Value::NullBulk), text(Value::NullBulk)), (Ok(None), Err(PoolError::Odd)));
+        assert_eq!(
+            (bytes(Value::NullBulk), text(Value::NullBulk)),
+            (Ok(None), Err(PoolError::Odd))
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Runs `corewheel backup` for HTTP clients. Only the server's configuration chooses the store.
 //!
-//! A backup is slow and CPU-bound, so it runs in a subprocess. At most one backup or verification and one listing run at a time.
-//! Subprocesses are killed with the gateway; an interrupted backup is never listed.
+//! A backup is slow and CPU-bound, so it runs in a subprocess. At most one backup or verification
+//! and one listing run at a time. Subprocesses are killed with the gateway; an interrupted backup
+//! is never listed.
 
 use crate::answer;
 use crate::caller::Caller;
@@ -85,7 +86,12 @@ pub(crate) struct Backups {
 
 impl Backups {
     pub(crate) fn new(source: Option<Source>) -> Arc<Backups> {
-        Arc::new(Backups { source, work: Arc::new(Semaphore::new(1)), lists: Semaphore::new(1), failure: Mutex::default() })
+        Arc::new(Backups {
+            source,
+            work: Arc::new(Semaphore::new(1)),
+            lists: Semaphore::new(1),
+            failure: Mutex::default(),
+        })
     }
 
     /// Whether a backup or verification is in progress.
@@ -95,7 +101,10 @@ impl Backups {
 
     /// Error from the last backup or verification, if it failed.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failure
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Lists readable backups, oldest first, with an error message if some are unreadable.
@@ -108,29 +117,57 @@ impl Backups {
     /// Creates a backup. Returns `None` if it is still running after [`ANSWER_WITHIN`].
     pub(crate) async fn create(self: &Arc<Self>) -> Result<Option<Backup>, BackupError> {
         let Source { dir, store } = self.source.clone().ok_or(BackupError::NoStore)?;
-        self.begin("create", async move { run(&["create", "--dir", &dir, "--to", &store], WORK_WITHIN).await }).await
+        self.begin("create", async move {
+            run(&["create", "--dir", &dir, "--to", &store], WORK_WITHIN).await
+        })
+        .await
     }
 
     /// Like [`Self::create`], for all groups of a sharded cluster.
-    pub(crate) async fn create_for_cluster(self: &Arc<Self>, pool: Pool, caller: Caller) -> Result<Option<Backup>, BackupError> {
+    pub(crate) async fn create_for_cluster(
+        self: &Arc<Self>,
+        pool: Pool,
+        caller: Caller,
+    ) -> Result<Option<Backup>, BackupError> {
         self.source.as_ref().ok_or(BackupError::NoStore)?;
         let all = self.clone();
         let job = async move {
             let id = back_up_cluster(&pool, &caller).await?;
             let (listed, _) = all.list().await?;
-            let missing = || BackupError::Failed(format!("cluster backup {id} is not in this node's store; all nodes must share one"));
-            let backup = listed.into_iter().find(|backup| backup.id == id).ok_or_else(missing)?;
+            let missing = || {
+                BackupError::Failed(format!(
+                    "cluster backup {id} is not in this node's store; all nodes must share one"
+                ))
+            };
+            let backup = listed
+                .into_iter()
+                .find(|backup| backup.id == id)
+                .ok_or_else(missing)?;
             Ok((vec![backup], None))
         };
         self.begin("create", job).await
     }
 
-    /// Verifies a backup; `id` must come from [`Self::list`]. Returns `None` if it is still running.
+    /// Verifies a backup; `id` must come from [`Self::list`]. Returns `None` if it is still
+    /// running.
     pub(crate) async fn verify(self: &Arc<Self>, id: &str) -> Result<Option<Backup>, BackupError> {
         let Source { store, .. } = self.source.clone().ok_or(BackupError::NoStore)?;
         let id = id.to_owned();
         // A trial restore would compete with the server for memory.
-        let job = async move { run(&["verify", "--checksums-only", "--from", &store, "--backup", &id], WORK_WITHIN).await };
+        let job = async move {
+            run(
+                &[
+                    "verify",
+                    "--checksums-only",
+                    "--from",
+                    &store,
+                    "--backup",
+                    &id,
+                ],
+                WORK_WITHIN,
+            )
+            .await
+        };
         self.begin("verify", job).await
     }
 
@@ -140,7 +177,11 @@ impl Backups {
         action: &'static str,
         job: impl Future<Output = Report> + Send + 'static,
     ) -> Result<Option<Backup>, BackupError> {
-        let place = self.work.clone().try_acquire_owned().map_err(|_| BackupError::UnderWay)?;
+        let place = self
+            .work
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| BackupError::UnderWay)?;
         let all = self.clone();
         let work = tokio::spawn(async move {
             let done = job.await;
@@ -158,7 +199,9 @@ impl Backups {
         });
         match timeout(ANSWER_WITHIN, work).await {
             Ok(Ok(done)) => done.map(|(mut told, _)| told.pop()),
-            Ok(Err(_)) => Err(BackupError::Failed("the backup task was interrupted".to_owned())),
+            Ok(Err(_)) => Err(BackupError::Failed(
+                "the backup task was interrupted".to_owned(),
+            )),
             Err(_) => Ok(None),
         }
     }
@@ -170,37 +213,73 @@ async fn back_up_cluster(pool: &Pool, caller: &Caller) -> Result<String, BackupE
     struct Created {
         id: String,
     }
-    let json = match pool.ask_blocking(&caller.renewed(WORK_WITHIN), &["REPLICASET", "BACKUP"]).await.and_then(answer::text) {
+    let json = match pool
+        .ask_blocking(&caller.renewed(WORK_WITHIN), &["REPLICASET", "BACKUP"])
+        .await
+        .and_then(answer::text)
+    {
         Ok(json) => json,
         Err(error) if error.code() == "NOPERM" => return Err(BackupError::Denied(error)),
         Err(error) => return Err(BackupError::Failed(error.to_string())),
     };
-    let created: Created = serde_json::from_str(&json).map_err(|error| BackupError::Failed(format!("invalid backup report: {error}")))?;
+    let created: Created = serde_json::from_str(&json)
+        .map_err(|error| BackupError::Failed(format!("invalid backup report: {error}")))?;
     Ok(created.id)
 }
 
-/// Runs `corewheel backup` and returns its results and last error. A failure without results is an error.
+/// Runs `corewheel backup` and returns its results and last error. A failure without results is an
+/// error.
 async fn run(words: &[&str], within: Duration) -> Report {
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("corewheel").arg("backup").args(words).arg("--json").stdin(Stdio::null()).kill_on_drop(true);
+    command
+        .arg0("corewheel")
+        .arg("backup")
+        .args(words)
+        .arg("--json")
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
     let output = match timeout(within, command.output()).await {
         Ok(Ok(output)) => output,
-        Ok(Err(error)) => return Err(BackupError::Failed(format!("cannot start the backup process: {error}"))),
-        Err(_) => return Err(BackupError::Failed(format!("the backup process timed out after {} s", within.as_secs()))),
+        Ok(Err(error)) => {
+            return Err(BackupError::Failed(format!(
+                "cannot start the backup process: {error}"
+            )));
+        }
+        Err(_) => {
+            return Err(BackupError::Failed(format!(
+                "the backup process timed out after {} s",
+                within.as_secs()
+            )));
+        }
     };
     read(&output.stdout, &output.stderr, output.status.success())
 }
 
 fn read(told: &[u8], complaints: &[u8], is_well: bool) -> Report {
-    let lines = told.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let backups = lines.map(serde_json::from_slice).collect::<Result<Vec<Backup>, _>>();
-    let backups = backups.map_err(|error| BackupError::Failed(format!("invalid output from the backup process: {error}")))?;
+    let lines = told
+        .split(|byte| *byte == b'\n')
+        .filter(|line| !line.is_empty());
+    let backups = lines
+        .map(serde_json::from_slice)
+        .collect::<Result<Vec<Backup>, _>>();
+    let backups = backups.map_err(|error| {
+        BackupError::Failed(format!("invalid output from the backup process: {error}"))
+    })?;
     if is_well {
         return Ok((backups, None));
     }
     let complaints = String::from_utf8_lossy(complaints);
-    let last = complaints.lines().last().unwrap_or("the backup process was killed").trim_start_matches("corewheel: ").to_owned();
-    if backups.is_empty() { Err(BackupError::Failed(last)) } else { Ok((backups, Some(last))) }
+    let last = complaints
+        .lines()
+        .last()
+        .unwrap_or("the backup process was killed")
+        .trim_start_matches("corewheel: ")
+        .to_owned();
+    if backups.is_empty() {
+        Err(BackupError::Failed(last))
+    } else {
+        Ok((backups, Some(last)))
+    }
 }
 
 #[cfg(test)]
@@ -211,12 +290,31 @@ mod tests {
 
     #[test]
     fn what_was_told_counts_also_when_something_is_wrong() {
-        let [one] = &read(LINE, b"", true).unwrap().0[..] else { panic!("one line is one backup") };
-        assert_eq!((one.id.as_str(), one.stored_bytes, one.files_damaged), ("a", 5, None));
-        let (some, why) = read(&[LINE, b"\n", LINE, b"\n"].concat(), b"first\ncorewheel: 1 of 3 cannot be read\n", false).unwrap();
-        assert_eq!((some.len(), why.as_deref()), (2, Some("1 of 3 cannot be read")));
+        let [one] = &read(LINE, b"", true).unwrap().0[..] else {
+            panic!("one line is one backup")
+        };
+        assert_eq!(
+            (one.id.as_str(), one.stored_bytes, one.files_damaged),
+            ("a", 5, None)
+        );
+        let (some, why) = read(
+            &[LINE, b"\n", LINE, b"\n"].concat(),
+            b"first\ncorewheel: 1 of 3 cannot be read\n",
+            false,
+        )
+        .unwrap();
+        assert_eq!(
+            (some.len(), why.as_deref()),
+            (2, Some("1 of 3 cannot be read"))
+        );
         assert_eq!(read(b"", b"", true), Ok((vec![], None)));
-        assert_eq!(read(b"", b"corewheel: no room\n", false), Err(BackupError::Failed("no room".to_owned())));
-        assert!(matches!(read(b"{}", b"", true), Err(BackupError::Failed(_))));
+        assert_eq!(
+            read(b"", b"corewheel: no room\n", false),
+            Err(BackupError::Failed("no room".to_owned()))
+        );
+        assert!(matches!(
+            read(b"{}", b"", true),
+            Err(BackupError::Failed(_))
+        ));
     }
 }

@@ -63,14 +63,19 @@ impl Proof {
     pub fn read(header: &str) -> Option<Proof> {
         let (scheme, word) = header.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {
-            return Some(Proof::Token(Zeroizing::new(word.trim().to_owned()))).filter(|_| !word.trim().is_empty());
+            return Some(Proof::Token(Zeroizing::new(word.trim().to_owned())))
+                .filter(|_| !word.trim().is_empty());
         }
         if !scheme.eq_ignore_ascii_case("basic") {
             return None;
         }
-        let text = Zeroizing::new(String::from_utf8(BASE64_STANDARD.decode(word.trim()).ok()?).ok()?);
+        let text =
+            Zeroizing::new(String::from_utf8(BASE64_STANDARD.decode(word.trim()).ok()?).ok()?);
         let (user, password) = text.split_once(':')?;
-        Some(Proof::Password { user: user.to_owned(), password: Zeroizing::new(password.to_owned()) })
+        Some(Proof::Password {
+            user: user.to_owned(),
+            password: Zeroizing::new(password.to_owned()),
+        })
     }
 }
 
@@ -88,17 +93,29 @@ impl std::fmt::Debug for Proof {
 impl Caller {
     /// The same client with a new deadline, for the next call of a stream.
     pub fn renewed(&self, timeout: Duration) -> Caller {
-        Caller { until: Instant::now() + timeout, ..self.clone() }
+        Caller {
+            until: Instant::now() + timeout,
+            ..self.clone()
+        }
     }
 
-    /// Appends the `GATEWAY AS` command that identifies this caller. With an empty `namespace`, it only asks for the user's name.
+    /// Appends the `GATEWAY AS` command that identifies this caller. With an empty `namespace`, it
+    /// only asks for the user's name.
     pub(crate) fn introduce(&self, namespace: &str, out: &mut Vec<u8>) {
         let origin = self.origin.to_string();
-        let mut words: Vec<&[u8]> = vec![b"GATEWAY", b"AS", namespace.as_bytes(), origin.as_bytes()];
+        let mut words: Vec<&[u8]> =
+            vec![b"GATEWAY", b"AS", namespace.as_bytes(), origin.as_bytes()];
         match &self.proof {
             Proof::None => {}
             Proof::Password { user, password } => {
-                words.extend([if user.is_empty() { b"default" } else { user.as_bytes() }, password.as_bytes()]);
+                words.extend([
+                    if user.is_empty() {
+                        b"default"
+                    } else {
+                        user.as_bytes()
+                    },
+                    password.as_bytes(),
+                ]);
             }
             Proof::Certificate(user) => words.push(user.as_bytes()),
             // An empty username marks a token.
@@ -119,10 +136,27 @@ mod tests {
             Some(Proof::Token(token)) => format!("token {}", *token),
             _ => "none".to_owned(),
         };
-        assert_eq!(read(&format!("basic {}", BASE64_STANDARD.encode("alice:a:b"))), "alice/a:b");
-        assert_eq!(read(&format!("Basic {}", BASE64_STANDARD.encode(":pw"))), "/pw");
-        assert_eq!((read("Bearer a.b.c"), read("bearer  x ")), ("token a.b.c".to_owned(), "token x".to_owned()));
-        for wrong in ["", "Basic", "Basic !", "Bearer", "Bearer ", "Digest abc", &format!("Basic {}", BASE64_STANDARD.encode("alice"))] {
+        assert_eq!(
+            read(&format!("basic {}", BASE64_STANDARD.encode("alice:a:b"))),
+            "alice/a:b"
+        );
+        assert_eq!(
+            read(&format!("Basic {}", BASE64_STANDARD.encode(":pw"))),
+            "/pw"
+        );
+        assert_eq!(
+            (read("Bearer a.b.c"), read("bearer  x ")),
+            ("token a.b.c".to_owned(), "token x".to_owned())
+        );
+        for wrong in [
+            "",
+            "Basic",
+            "Basic !",
+            "Bearer",
+            "Bearer ",
+            "Digest abc",
+            &format!("Basic {}", BASE64_STANDARD.encode("alice")),
+        ] {
             assert_eq!(read(wrong), "none", "{wrong}");
         }
     }

@@ -44,19 +44,37 @@ struct Known {
 
 impl Certificates {
     pub(crate) fn new(pool: Pool, certify: Certify) -> Certificates {
-        Certificates { pool, certify, known: Mutex::default() }
+        Certificates {
+            pool,
+            certify,
+            known: Mutex::default(),
+        }
     }
 
     /// Returns the configuration for a new connection.
     pub(crate) async fn newest(&self) -> Option<Tls> {
         let mut known = self.known.lock().await;
-        let asked = timeout(ASK_WITHIN, self.pool.ask_as_gateway(&["GATEWAY", "TLS", &known.reading])).await;
+        let asked = timeout(
+            ASK_WITHIN,
+            self.pool
+                .ask_as_gateway(&["GATEWAY", "TLS", &known.reading]),
+        )
+        .await;
         match asked.map_or(Err(PoolError::Late), |told| told.and_then(read)) {
             Ok(None) => {}
             Ok(Some((reading, settings))) => match (self.certify)(&settings) {
-                Ok(tls) => *known = Known { reading, tls: tls.map(with_protocols) },
+                Ok(tls) => {
+                    *known = Known {
+                        reading,
+                        tls: tls.map(with_protocols),
+                    }
+                }
                 // The files may be in the middle of a rotation. The next connection retries.
-                Err(why) => tracing::warn!("gateway cannot load the new certificate; keeping the previous one: {why}"),
+                Err(why) => {
+                    tracing::warn!(
+                        "gateway cannot load the new certificate; keeping the previous one: {why}"
+                    )
+                }
             },
             Err(error) => tracing::debug!(%error, "cannot check for a new certificate"),
         }
@@ -77,12 +95,17 @@ fn read(told: Value) -> Result<Option<Reading>, PoolError> {
         return Err(PoolError::Odd);
     }
     let reading = answer::text(parts.remove(0))?;
-    let settings = answer::pairs(Value::Array(parts))?.into_iter().map(|(name, value)| Ok((name, answer::text(value)?)));
+    let settings = answer::pairs(Value::Array(parts))?
+        .into_iter()
+        .map(|(name, value)| Ok((name, answer::text(value)?)));
     Ok(Some((reading, settings.collect::<Result<_, PoolError>>()?)))
 }
 
 fn with_protocols(tls: Tls) -> Tls {
     let mut config = ServerConfig::clone(&tls.config);
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-    Tls { config: Arc::new(config), ..tls }
+    Tls {
+        config: Arc::new(config),
+        ..tls
+    }
 }

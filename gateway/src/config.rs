@@ -20,7 +20,8 @@ pub struct Setup {
     pub rcp: RcpConfig,
     /// Number of threads that serve clients.
     pub threads: usize,
-    /// Secret for etcd authentication tokens, if all nodes share one. Otherwise the leader supplies it. Never logged.
+    /// Secret for etcd authentication tokens, if all nodes share one. Otherwise the leader supplies
+    /// it. Never logged.
     pub token_secret: Option<Vec<u8>>,
     /// Whether calls go to the leader of a replica set.
     pub is_replica_set: bool,
@@ -31,7 +32,8 @@ pub struct Setup {
     pub diagnose: Option<Diagnose>,
 }
 
-/// Turns the replies to `INFO everything`, `CONFIG GET *` and `ACL LIST` into a JSON array of findings. May block.
+/// Turns the replies to `INFO everything`, `CONFIG GET *` and `ACL LIST` into a JSON array of
+/// findings. May block.
 pub type Diagnose = fn(&Value, &Value, &Value) -> serde_json::Value;
 
 /// A setting with its documentation.
@@ -41,7 +43,8 @@ pub struct SettingInfo {
     pub name: String,
     /// The value; redacted if it is a secret.
     pub value: String,
-    /// A flag, an environment variable, a file, `default`, `derived` (from the host or other settings) or `runtime` (changed since startup).
+    /// A flag, an environment variable, a file, `default`, `derived` (from the host or other
+    /// settings) or `runtime` (changed since startup).
     pub source: String,
     /// What the setting does.
     pub summary: String,
@@ -82,7 +85,12 @@ pub struct RcpConfig {
 
 impl Default for RcpConfig {
     fn default() -> RcpConfig {
-        RcpConfig { core: 0, namespace: "0".to_owned(), connections_max: 1000, idle_timeout_s: 0 }
+        RcpConfig {
+            core: 0,
+            namespace: "0".to_owned(),
+            connections_max: 1000,
+            idle_timeout_s: 0,
+        }
     }
 }
 
@@ -152,7 +160,11 @@ pub struct Collector {
 
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HTTP at {:?}, gRPC at {:?}, via {}", self.http, self.grpc, self.door)
+        write!(
+            f,
+            "HTTP at {:?}, gRPC at {:?}, via {}",
+            self.http, self.grpc, self.door
+        )
     }
 }
 

@@ -42,7 +42,8 @@ pub(crate) enum Route {
     Core(u16),
     /// The leader of another group of a sharded cluster.
     Group(u16),
-    /// Another member of this group. Unless it leads, the connection lasts for one election timeout.
+    /// Another member of this group. Unless it leads, the connection lasts for one election
+    /// timeout.
     Member(u64),
 }
 
@@ -77,8 +78,14 @@ pub(crate) async fn connect(target: &Target) -> Result<UnixStream, PoolError> {
         let Config { door, secret, .. } = &*target.config;
         let name = door.trim_start_matches('@');
         let (socket, destination) = match target.route {
-            Route::Group(group) => (format!("{name}.route"), [&b"G"[..], &group.to_be_bytes()].concat()),
-            Route::Member(id) => (format!("{name}.route"), [&b"M"[..], &id.to_be_bytes()].concat()),
+            Route::Group(group) => (
+                format!("{name}.route"),
+                [&b"G"[..], &group.to_be_bytes()].concat(),
+            ),
+            Route::Member(id) => (
+                format!("{name}.route"),
+                [&b"M"[..], &id.to_be_bytes()].concat(),
+            ),
             _ if target.follows_leader => (format!("{name}.leader"), Vec::new()),
             _ => (target.socket(), Vec::new()),
         };
@@ -91,7 +98,11 @@ pub(crate) async fn connect(target: &Target) -> Result<UnixStream, PoolError> {
                 Err(_) => open(name, secret, &[]).await?,
             };
         }
-        if reply == *b"+OK\r\n" { Ok(stream) } else { Err(io::Error::from(io::ErrorKind::PermissionDenied)) }
+        if reply == *b"+OK\r\n" {
+            Ok(stream)
+        } else {
+            Err(io::Error::from(io::ErrorKind::PermissionDenied))
+        }
     };
     connected.await.map_err(|error| {
         tracing::debug!(%error, "cannot connect to the server");
@@ -133,8 +144,14 @@ pub(crate) async fn run(target: Target, calls: flume::Receiver<Call>) {
     }
 }
 
-/// Forwards calls until the connection fails or is retired, or the queue closes. Dropping the calls in flight reports them as lost.
-async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiver<Call>, target: &Target) -> io::Result<()> {
+/// Forwards calls until the connection fails or is retired, or the queue closes. Dropping the calls
+/// in flight reports them as lost.
+async fn pipeline(
+    mut stream: UnixStream,
+    mut first: Call,
+    calls: &flume::Receiver<Call>,
+    target: &Target,
+) -> io::Result<()> {
     if first.answer.is_closed() {
         return Ok(());
     }
@@ -145,7 +162,8 @@ async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiv
     let mut is_retired = false;
     while !is_retired || !in_flight.is_empty() {
         tokio::select! {
-            // Reading comes first, so that a call is not sent on a connection that the server has closed.
+            // Reading comes first, so that a call is not sent on a connection that the server has
+            // closed.
             biased;
             filled = reader.fill(&mut from) => {
                 filled?;
@@ -161,9 +179,14 @@ async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiv
                 written?;
                 output = io::Cursor::default();
             }
-            call = calls.recv_async(), if !is_retired && output.get_ref().is_empty() && in_flight.len() < IN_FLIGHT_MAX => {
+            call = calls.recv_async(),
+                if !is_retired
+                    && output.get_ref().is_empty()
+                    && in_flight.len() < IN_FLIGHT_MAX => {
                 let Ok(call) = call else { return Ok(()) };
-                for mut call in std::iter::once(call).chain(calls.try_iter()).filter(|call| !call.answer.is_closed()) {
+                for mut call in std::iter::once(call).chain(calls.try_iter()).filter(
+                    |call| !call.answer.is_closed()
+                ) {
                     let (batch, bytes) = (output.get_mut(), std::mem::take(&mut call.bytes));
                     if batch.is_empty() { *batch = bytes } else { batch.extend(bytes) }
                     in_flight.push_back(call);
@@ -198,23 +221,36 @@ impl ReplyReader {
             self.buffer.shrink_to(RETAINED_BYTES_MAX);
         }
         self.buffer.reserve(READ_BYTES_MIN);
-        if from.read_buf(&mut self.buffer).await? == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+        if from.read_buf(&mut self.buffer).await? == 0 {
+            Err(io::ErrorKind::UnexpectedEof.into())
+        } else {
+            Ok(())
+        }
     }
 
-    /// The next `count` replies, or `None` if more input is needed. A reply that cannot be decoded fails only its own call, as long as
-    /// its end can be found.
-    pub(crate) fn take(&mut self, count: usize) -> io::Result<Option<Result<Vec<Value>, PoolError>>> {
+    /// The next `count` replies, or `None` if more input is needed. A reply that cannot be decoded
+    /// fails only its own call, as long as its end can be found.
+    pub(crate) fn take(
+        &mut self,
+        count: usize,
+    ) -> io::Result<Option<Result<Vec<Value>, PoolError>>> {
         let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         while self.replies.len() < count {
             let input = &self.buffer[self.consumed..];
-            let Some(length) = self.extent.find(input).map_err(malformed)? else { return Ok(None) };
+            let Some(length) = self.extent.find(input).map_err(malformed)? else {
+                return Ok(None);
+            };
             self.extent = Extent::default();
             self.consumed += length;
             self.reply_bytes += length;
             match (self.reply_bytes <= REPLY_BYTES_MAX).then(|| Value::take(&input[..length])) {
                 Some(Ok(Some((value, _)))) => self.replies.push(value),
                 undecoded => {
-                    self.error = Some(if undecoded.is_none() { PoolError::Large } else { PoolError::Odd });
+                    self.error = Some(if undecoded.is_none() {
+                        PoolError::Large
+                    } else {
+                        PoolError::Odd
+                    });
                     self.replies.push(Value::Null);
                 }
             }
@@ -237,6 +273,11 @@ mod tests {
         let commands = [["DEEP"], ["PING"], ["PING"]].repeat(30);
         let replies = join_all(commands.iter().map(|command| pool.ask(&caller, command))).await;
         let ok = Ok(Value::Status("OK".to_owned()));
-        assert!(replies.chunks(3).all(|chunk| chunk == [Err(PoolError::Odd), ok.clone(), ok.clone()]), "{replies:?}");
+        assert!(
+            replies
+                .chunks(3)
+                .all(|chunk| chunk == [Err(PoolError::Odd), ok.clone(), ok.clone()]),
+            "{replies:?}"
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! Runs the state machine commands that involve several stores, on a thread of the server's process.
+//! Runs the state machine commands that involve several stores, on a thread of the server's
+//! process.
 //!
-//! It sends each store its own request as the client's user, so the server authorizes, meters and audits those as usual. The pool finds
-//! their groups and leaders. See `docs/internals/versioned-store.md`.
+//! It sends each store its own request as the client's user, so the server authorizes, meters and
+//! audits those as usual. The pool finds their groups and leaders. See
+//! `docs/internals/versioned-store.md`.
 
 mod admin;
 mod history;
@@ -42,22 +44,48 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Starts the thread. It connects to the server's internal socket when it gets its first command.
+    /// Starts the thread. It connects to the server's internal socket when it gets its first
+    /// command.
     ///
     /// # Errors
     /// If the thread or its runtime cannot be created.
-    pub fn start(socket: impl Into<String>, secret: &str, is_replica_set: bool) -> io::Result<Coordinator> {
+    pub fn start(
+        socket: impl Into<String>,
+        secret: &str,
+        is_replica_set: bool,
+    ) -> io::Result<Coordinator> {
         let (http, grpc, takes_over, only_tls, collector, backups) = Default::default();
-        let config = Config { door: socket.into(), secret: secret.to_owned(), http, grpc, takes_over, only_tls, collector, backups };
+        let config = Config {
+            door: socket.into(),
+            secret: secret.to_owned(),
+            http,
+            grpc,
+            takes_over,
+            only_tls,
+            collector,
+            backups,
+        };
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (pool, handle) = (runtime.block_on(async { Pool::start(&config, is_replica_set) }), runtime.handle().clone());
-        thread::Builder::new().name("coordinator".to_owned()).spawn(move || runtime.block_on(future::pending::<()>()))?;
+        let (pool, handle) = (
+            runtime.block_on(async { Pool::start(&config, is_replica_set) }),
+            runtime.handle().clone(),
+        );
+        thread::Builder::new()
+            .name("coordinator".to_owned())
+            .spawn(move || runtime.block_on(future::pending::<()>()))?;
         let commands = pool.tenants().resource("multi-store-commands", COMMANDS);
         let store_requests = pool.tenants().resource("store-requests", STORE_REQUESTS);
-        Ok(Coordinator { runtime: handle, pool, commands, store_requests, submitted: AtomicUsize::new(0) })
+        Ok(Coordinator {
+            runtime: handle,
+            pool,
+            commands,
+            store_requests,
+            submitted: AtomicUsize::new(0),
+        })
     }
 
-    /// Starts an admitted command in a namespace with `count` stores of its own. Dropping the result cancels a watch.
+    /// Starts an admitted command in a namespace with `count` stores of its own. Dropping the
+    /// result cancels a watch.
     pub fn submit(
         &self,
         user: Vec<u8>,
@@ -67,23 +95,59 @@ impl Coordinator {
         args: Args<'_>,
         respond: Box<dyn FnOnce(Vec<u8>) + Send>,
     ) -> oneshot::Sender<()> {
-        let (tenant, origin) = (Tenant::User(user[..].into()), address.parse().unwrap_or((Ipv4Addr::LOCALHOST, 0).into()));
-        let (permit, request) = (self.commands.try_take(&tenant, 1), Request::parse(args.iter_from(0)));
-        let (pool, requests, number) = (self.pool.clone(), self.store_requests.clone(), self.submitted.fetch_add(1, Ordering::Relaxed));
+        let (tenant, origin) = (
+            Tenant::User(user[..].into()),
+            address.parse().unwrap_or((Ipv4Addr::LOCALHOST, 0).into()),
+        );
+        let (permit, request) = (
+            self.commands.try_take(&tenant, 1),
+            Request::parse(args.iter_from(0)),
+        );
+        let (pool, requests, number) = (
+            self.pool.clone(),
+            self.store_requests.clone(),
+            self.submitted.fetch_add(1, Ordering::Relaxed),
+        );
         let (guard, cancelled) = oneshot::channel();
         let outcome = async move {
-            let (_permit, user) = (permit?, String::from_utf8(user).map_err(|_| bad_request("the user's name is not valid UTF-8"))?);
+            let (_permit, user) = (
+                permit?,
+                String::from_utf8(user)
+                    .map_err(|_| bad_request("the user's name is not valid UTF-8"))?,
+            );
             // As for a certificate, the server takes the name without a password.
-            let caller =
-                Caller { origin, namespace: db.to_string(), proof: Proof::Certificate(user.into()), trace: None, until: Instant::now() };
-            run(Stores { pool, caller, tenant, requests, count: count.into() }, request?, number, cancelled).await
+            let caller = Caller {
+                origin,
+                namespace: db.to_string(),
+                proof: Proof::Certificate(user.into()),
+                trace: None,
+                until: Instant::now(),
+            };
+            run(
+                Stores {
+                    pool,
+                    caller,
+                    tenant,
+                    requests,
+                    count: count.into(),
+                },
+                request?,
+                number,
+                cancelled,
+            )
+            .await
         };
         self.runtime.spawn(async { respond(encode(outcome.await)) });
         guard
     }
 }
 
-async fn run(mut stores: Stores, request: Request, number: usize, cancelled: oneshot::Receiver<()>) -> Result<String> {
+async fn run(
+    mut stores: Stores,
+    request: Request,
+    number: usize,
+    cancelled: oneshot::Receiver<()>,
+) -> Result<String> {
     if stores.count == 0 && matches!(request.name(), "SM.CONFIG" | "SM.DEFINE") {
         stores.claim(&request).await?;
     }
@@ -101,11 +165,15 @@ async fn run(mut stores: Stores, request: Request, number: usize, cancelled: one
             page = history::watch(&stores, request) => page,
             _ = cancelled => Err(PoolError::Lost),
         },
-        // A create without an ID or a key, which is the only command here that is not safe to repeat.
-        _ => stores.ask_one(request.to(scatter(number) % stores.count)).await.map_err(|error| match error {
-            PoolError::Late | PoolError::Lost => PoolError::Refused(format!("UNKNOWN {error}")),
-            error => error,
-        }),
+        // A create without an ID or a key, which is the only command here that is not safe to
+        // repeat.
+        _ => stores
+            .ask_one(request.to(scatter(number) % stores.count))
+            .await
+            .map_err(|error| match error {
+                PoolError::Late | PoolError::Lost => PoolError::Refused(format!("UNKNOWN {error}")),
+                error => error,
+            }),
     }
 }
 
@@ -120,7 +188,9 @@ fn encode(outcome: Result<String>) -> Vec<u8> {
     match outcome {
         Ok(json) => reply.bulk(json.as_bytes()),
         Err(PoolError::Refused(error)) => reply.error(&error),
-        Err(PoolError::Large) => reply.error("TOOLARGE the stores' pages exceed 128 MiB together; lower the LIMIT"),
+        Err(PoolError::Large) => {
+            reply.error("TOOLARGE the stores' pages exceed 128 MiB together; lower the LIMIT")
+        }
         Err(error) => reply.error(&format!("TRYAGAIN {error}")),
     }
     bytes

@@ -1,6 +1,8 @@
-//! Dedicated connections for calls that would stall or break a shared one: blocking or slow commands, and large requests.
+//! Dedicated connections for calls that would stall or break a shared one: blocking or slow
+//! commands, and large requests.
 //!
-//! A call owns its connection. Dropping the call closes it, which cancels the command in the server.
+//! A call owns its connection. Dropping the call closes it, which cancels the command in the
+//! server.
 
 use crate::connection::{ReplyReader, Route, Target, connect};
 use crate::pool::PoolError;
@@ -23,14 +25,25 @@ pub(crate) struct Dedicated {
 
 impl Dedicated {
     /// Sends encoded commands and waits for `count` replies.
-    pub(crate) async fn call(&self, target: &Target, commands: &[u8], count: usize, is_reusable: bool) -> Result<Vec<Value>, PoolError> {
+    pub(crate) async fn call(
+        &self,
+        target: &Target,
+        commands: &[u8],
+        count: usize,
+        is_reusable: bool,
+    ) -> Result<Vec<Value>, PoolError> {
         let mut stream = match self.take_idle(target.route) {
             Some(stream) => stream,
             None => connect(target).await?,
         };
-        let replies = exchange(&mut stream, &mut ReplyReader::default(), commands, count).await.map_err(|_| PoolError::Lost)?;
+        let replies = exchange(&mut stream, &mut ReplyReader::default(), commands, count)
+            .await
+            .map_err(|_| PoolError::Lost)?;
         // The server closes the connection after this error.
-        let is_closed = matches!(replies.as_deref(), Ok([.., Value::Error(why)]) if why.starts_with("ERR Protocol error"));
+        let is_closed = matches!(
+            replies.as_deref(),
+            Ok([.., Value::Error(why)]) if why.starts_with("ERR Protocol error")
+        );
         let mut idle = self.idle();
         if target.is_stale(&replies) {
             idle.clear();
@@ -47,7 +60,10 @@ impl Dedicated {
         loop {
             let position = idle.iter().position(|(each, _)| *each == route)?;
             let (_, stream) = idle.remove(position)?;
-            if stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+            if stream
+                .try_read(&mut [0])
+                .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+            {
                 return Some(stream);
             }
         }
@@ -67,10 +83,24 @@ pub(crate) struct Exclusive {
 
 impl Exclusive {
     /// Connects, sends encoded commands and waits for `count` replies.
-    pub(crate) async fn open(target: &Target, permit: Permit, commands: &[u8], count: usize) -> Result<(Vec<Value>, Exclusive), PoolError> {
+    pub(crate) async fn open(
+        target: &Target,
+        permit: Permit,
+        commands: &[u8],
+        count: usize,
+    ) -> Result<(Vec<Value>, Exclusive), PoolError> {
         let (mut stream, mut reader) = (connect(target).await?, ReplyReader::default());
-        let replies = exchange(&mut stream, &mut reader, commands, count).await.map_err(|_| PoolError::Lost)??;
-        Ok((replies, Exclusive { stream, reader, _permit: permit }))
+        let replies = exchange(&mut stream, &mut reader, commands, count)
+            .await
+            .map_err(|_| PoolError::Lost)??;
+        Ok((
+            replies,
+            Exclusive {
+                stream,
+                reader,
+                _permit: permit,
+            },
+        ))
     }
 
     /// Waits for one more reply.
@@ -79,7 +109,10 @@ impl Exclusive {
             if let Some(replies) = self.reader.take(1).map_err(|_| PoolError::Odd)? {
                 return replies?.pop().ok_or(PoolError::Odd);
             }
-            self.reader.fill(&mut self.stream).await.map_err(|_| PoolError::Lost)?;
+            self.reader
+                .fill(&mut self.stream)
+                .await
+                .map_err(|_| PoolError::Lost)?;
         }
     }
 }

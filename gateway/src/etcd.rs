@@ -1,4 +1,5 @@
-//! The etcd v3 API: gRPC and etcd's JSON gateway on one port, translated to the commands of the versioned store.
+//! The etcd v3 API: gRPC and etcd's JSON gateway on one port, translated to the commands of the
+//! versioned store.
 
 mod accounts;
 mod auth;
@@ -61,44 +62,81 @@ pub(crate) fn router(pool: &Pool, stores: Arc<Stores>, token_secret: Option<&[u8
         limits: transport::Limits::new(pool.tenants()),
     };
     Router::new()
-        .route("/version", get(async || Json(json!({"etcdserver": VERSION, "etcdcluster": "3.5.0"}))))
+        .route(
+            "/version",
+            get(async || Json(json!({"etcdserver": VERSION, "etcdcluster": "3.5.0"}))),
+        )
         .route("/health", get(health))
         .route("/livez", get(probes::probe))
         .route("/livez/{check}", get(probes::probe))
         .route("/readyz", get(probes::probe))
         .route("/readyz/{check}", get(probes::probe))
-        .route("/metrics", get(crate::http::metrics).with_state(pool.clone()))
-        .route_service("/grpc.health.v1.Health/{method}", crate::grpc::health_service(pool.clone()))
+        .route(
+            "/metrics",
+            get(crate::http::metrics).with_state(pool.clone()),
+        )
+        .route_service(
+            "/grpc.health.v1.Health/{method}",
+            crate::grpc::health_service(pool.clone()),
+        )
         .fallback(post(serve))
         .with_state(Arc::new(api))
 }
 
 async fn health(State(api): State<Arc<Api>>, RawQuery(query): RawQuery) -> Response {
-    match api.members.check_health().await.and(api.members.check_alarms(query.as_deref()).await) {
+    match api
+        .members
+        .check_health()
+        .await
+        .and(api.members.check_alarms(query.as_deref()).await)
+    {
         Ok(()) => Json(json!({"health": "true", "reason": ""})).into_response(),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"health": "false", "reason": reason}))).into_response(),
+        Err(reason) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            Json(json!({"health": "false", "reason": reason})),
+        )
+            .into_response(),
     }
 }
 
 async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
     let format = Format::of(&request);
-    dispatch(&api, format, request).await.unwrap_or_else(|status| format.error_response(status))
+    dispatch(&api, format, request)
+        .await
+        .unwrap_or_else(|status| format.error_response(status))
 }
 
 async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Response, Status> {
     // Browsers cannot read or send gRPC, but could reach the JSON gateway.
-    if format == Format::Json && (crate::http::is_cross_origin(request.headers()) || crate::http::may_be_dns_rebinding(&request)) {
+    if format == Format::Json
+        && (crate::http::is_cross_origin(request.headers())
+            || crate::http::may_be_dns_rebinding(&request))
+    {
         return Err(Status::permission_denied(
-            "cross-origin requests, and anonymous loopback requests to a foreign host name, are not allowed",
+            "cross-origin requests, and anonymous loopback requests to a foreign host name, are \
+             not allowed",
         ));
     }
     let (parts, body) = request.into_parts();
-    let unimplemented = || Status::unimplemented(format!("{} is not implemented by Corewheel", parts.uri.path()));
-    let method = api.schema.method(parts.uri.path()).ok_or_else(unimplemented)?;
+    let unimplemented = || {
+        Status::unimplemented(format!(
+            "{} is not implemented by Corewheel",
+            parts.uri.path()
+        ))
+    };
+    let method = api
+        .schema
+        .method(parts.uri.path())
+        .ok_or_else(unimplemented)?;
     // Only the methods that need a caller report invalid credentials.
     let caller = api.auth.caller(&parts).await;
-    let tenant = api.pool.tenants().of_request(caller.as_ref().ok(), &parts.extensions);
-    Admission::charge_request(&parts.extensions, &tenant).await.map_err(error::IntoStatus::into_status)?;
+    let tenant = api
+        .pool
+        .tenants()
+        .of_request(caller.as_ref().ok(), &parts.extensions);
+    Admission::charge_request(&parts.extensions, &tenant)
+        .await
+        .map_err(error::IntoStatus::into_status)?;
     let mut call = Call::new(api.clone(), method.clone(), format, &parts, body, &tenant)?;
     if call.requires_leader {
         api.leader.require().await?;
@@ -110,7 +148,9 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
         ($request:pat => $handler:expr) => {{
             let $request = call.input.only().await?;
             // Boxed, so that the rarer handlers do not enlarge every request's future.
-            let mut response = Box::pin($handler).await.map_err(error::IntoStatus::into_status)?;
+            let mut response = Box::pin($handler)
+                .await
+                .map_err(error::IntoStatus::into_status)?;
             response.header = api.members.header(pb::revision(response.header)).await;
             call.reply(&response)
         }};
@@ -121,10 +161,14 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
         "DeleteRange" => unary!(request => store(caller?).delete(request)),
         "Txn" => unary!(request => store(caller?).txn(request)),
         "Compact" => unary!(request => store(caller?).compact(request)),
-        "Watch" => Ok(call.stream(store(caller?), |store, input, output| Box::pin(watch::serve(store, input, output)))),
+        "Watch" => Ok(call.stream(store(caller?), |store, input, output| {
+            Box::pin(watch::serve(store, input, output))
+        })),
         "LeaseGrant" => unary!(request => lease::grant(store(caller?), request)),
         "LeaseRevoke" => unary!(request => lease::revoke(store(caller?), request)),
-        "LeaseKeepAlive" => Ok(call.stream(store(caller?), |store, input, output| Box::pin(lease::keep_alive(store, input, output)))),
+        "LeaseKeepAlive" => Ok(call.stream(store(caller?), |store, input, output| {
+            Box::pin(lease::keep_alive(store, input, output))
+        })),
         "LeaseTimeToLive" => unary!(request => lease::time_to_live(store(caller?), request)),
         "LeaseLeases" => unary!(pb::LeaseLeasesRequest {} => lease::list(store(caller?))),
         "Lock" => unary!(request => concurrency::lock(store(caller?), request)),
@@ -132,7 +176,9 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
         "Campaign" => unary!(request => concurrency::campaign(store(caller?), request)),
         "Proclaim" => unary!(request => concurrency::proclaim(store(caller?), request)),
         "Leader" => unary!(request => concurrency::leader(store(caller?), request)),
-        "Observe" => Ok(call.stream(store(caller?), |store, input, output| Box::pin(concurrency::observe(store, input, output)))),
+        "Observe" => Ok(call.stream(store(caller?), |store, input, output| {
+            Box::pin(concurrency::observe(store, input, output))
+        })),
         "Resign" => unary!(request => concurrency::resign(store(caller?), request)),
         "MemberList" => unary!(pb::MemberListRequest {} => api.members.list(&parts)),
         "Status" => unary!(pb::StatusRequest {} => api.members.status(store(caller?))),

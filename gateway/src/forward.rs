@@ -1,7 +1,8 @@
 //! Routing of calls to the leader of a replica set.
 //!
-//! A connection reaches the node that led when it was opened, and is retired when that node refuses a command because it no longer
-//! leads. A call is repeated only if it provably did not execute. A lost connection or a timeout is reported to the caller.
+//! A connection reaches the node that led when it was opened, and is retired when that node refuses
+//! a command because it no longer leads. A call is repeated only if it provably did not execute. A
+//! lost connection or a timeout is reported to the caller.
 
 use crate::pool::PoolError;
 use shards::wire::Value;
@@ -35,16 +36,27 @@ type Replies = Result<Vec<Value>, PoolError>;
 
 /// Whether a command must run on this node even if another one leads.
 pub(crate) fn is_local<W: AsRef<[u8]>>(args: &[W]) -> bool {
-    args.first().is_some_and(|name| LOCAL_COMMANDS.iter().any(|local| local.as_bytes().eq_ignore_ascii_case(name.as_ref())))
+    args.first().is_some_and(|name| {
+        LOCAL_COMMANDS
+            .iter()
+            .any(|local| local.as_bytes().eq_ignore_ascii_case(name.as_ref()))
+    })
 }
 
 /// A script can write and then return any error, so no reply proves that it did not run.
 pub(crate) fn is_script<W: AsRef<[u8]>>(args: &[W]) -> bool {
-    args.first().is_some_and(|name| ["EVAL", "EVALSHA", "FCALL"].iter().any(|each| each.as_bytes().eq_ignore_ascii_case(name.as_ref())))
+    args.first().is_some_and(|name| {
+        ["EVAL", "EVALSHA", "FCALL"]
+            .iter()
+            .any(|each| each.as_bytes().eq_ignore_ascii_case(name.as_ref()))
+    })
 }
 
 /// Repeats `attempt` until a leader takes it. Its replies must exclude the preamble.
-pub(crate) async fn on_leader<F: Future<Output = Replies>>(deadline: Instant, attempt: impl Fn() -> F) -> Replies {
+pub(crate) async fn on_leader<F: Future<Output = Replies>>(
+    deadline: Instant,
+    attempt: impl Fn() -> F,
+) -> Replies {
     let deadline = deadline.min(Instant::now() + LEADER_WAIT);
     loop {
         let replies = attempt().await;
@@ -53,7 +65,9 @@ pub(crate) async fn on_leader<F: Future<Output = Replies>>(deadline: Instant, at
         }
         sleep(RETRY_DELAY).await;
         if Instant::now() >= deadline {
-            return Err(PoolError::Refused("CLUSTERDOWN no leader is reachable; the request was not executed".to_owned()));
+            return Err(PoolError::Refused(
+                "CLUSTERDOWN no leader is reachable; the request was not executed".to_owned(),
+            ));
         }
     }
 }
@@ -79,12 +93,17 @@ fn is_follower_error(reply: &Value) -> bool {
 }
 
 fn is_not_leader(error: &str) -> bool {
-    matches!(cause(error).split(' ').next(), Some("READONLY" | "CLUSTERDOWN" | "LOADING"))
+    matches!(
+        cause(error).split(' ').next(),
+        Some("READONLY" | "CLUSTERDOWN" | "LOADING")
+    )
 }
 
 /// The error itself, or the one for which `EXEC` was refused.
 pub(crate) fn cause(error: &str) -> &str {
-    error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error)
+    error
+        .strip_prefix("EXECABORT Transaction discarded because of: ")
+        .unwrap_or(error)
 }
 
 #[cfg(test)]
@@ -93,19 +112,38 @@ mod tests {
 
     #[test]
     fn only_calls_that_did_not_execute_are_repeated() {
-        let reply = |text: &str| text.strip_prefix('-').map_or(Value::Status(text.to_owned()), |error| Value::Error(error.to_owned()));
+        let reply = |text: &str| {
+            text.strip_prefix('-')
+                .map_or(Value::Status(text.to_owned()), |error| {
+                    Value::Error(error.to_owned())
+                })
+        };
         for (replies, expected) in [
             ("-READONLY follower", true),
             ("-CLUSTERDOWN no leader,-LOADING data", true),
-            ("OK,QUEUED,-READONLY follower,-EXECABORT previous errors", true),
-            ("OK,QUEUED,-EXECABORT Transaction discarded because of: READONLY follower", true),
+            (
+                "OK,QUEUED,-READONLY follower,-EXECABORT previous errors",
+                true,
+            ),
+            (
+                "OK,QUEUED,-EXECABORT Transaction discarded because of: READONLY follower",
+                true,
+            ),
             ("OK,-READONLY follower", false),
             ("-CLUSTERDOWN no leader,OK", false),
             ("OK,-NOPERM key,-EXECABORT previous errors", false),
             ("-WRONGTYPE key", false),
         ] {
-            assert_eq!(may_repeat(&Ok(replies.split(',').map(reply).collect())), expected, "{replies}");
+            assert_eq!(
+                may_repeat(&Ok(replies.split(',').map(reply).collect())),
+                expected,
+                "{replies}"
+            );
         }
-        assert!(may_repeat(&Err(PoolError::Away)) && !may_repeat(&Err(PoolError::Lost)) && !may_repeat(&Err(PoolError::Late)));
+        assert!(
+            may_repeat(&Err(PoolError::Away))
+                && !may_repeat(&Err(PoolError::Lost))
+                && !may_repeat(&Err(PoolError::Late))
+        );
     }
 }

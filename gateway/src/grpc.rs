@@ -40,13 +40,25 @@ pub(crate) fn router(pool: Pool) -> Router {
             .register_encoded_file_descriptor_set(wire::FILES)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    let store = wire::kv_store_server::KvStoreServer::new(Store(pool.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let limiter = (pool.clone(), pool.tenants().resource("grpc-requests", REQUESTS));
+    let store = wire::kv_store_server::KvStoreServer::new(Store(pool.clone()))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let limiter = (
+        pool.clone(),
+        pool.tenants().resource("grpc-requests", REQUESTS),
+    );
     Routes::new(store)
         .add_service(health_service(pool))
-        .add_service(describe().build_v1().expect("the built-in descriptors are valid"))
+        .add_service(
+            describe()
+                .build_v1()
+                .expect("the built-in descriptors are valid"),
+        )
         // Most tools still use v1alpha.
-        .add_service(describe().build_v1alpha().expect("the built-in descriptors are valid"))
+        .add_service(
+            describe()
+                .build_v1alpha()
+                .expect("the built-in descriptors are valid"),
+        )
         .into_axum_router()
         .layer(from_fn_with_state(limiter, enforce_limits))
 }
@@ -57,20 +69,31 @@ pub(crate) fn health_service(pool: Pool) -> HealthServer<impl Health> {
 }
 
 /// Middleware that enforces the concurrency limit and timeouts.
-async fn enforce_limits(State((pool, requests)): State<(Pool, Resource)>, request: axum::extract::Request, next: Next) -> Response {
+async fn enforce_limits(
+    State((pool, requests)): State<(Pool, Resource)>,
+    request: axum::extract::Request,
+    next: Next,
+) -> Response {
     // The handler reports malformed credentials.
     let caller = read_caller(request.headers(), request.extensions());
-    let tenant = pool.tenants().of_request(caller.ok().as_ref(), request.extensions());
+    let tenant = pool
+        .tenants()
+        .of_request(caller.ok().as_ref(), request.extensions());
     // Reflection streams may stay idle.
     let is_store = request.uri().path().starts_with("/kvstore.");
-    let (request, late) = if is_store { pace(request) } else { (request, Late::default()) };
+    let (request, late) = if is_store {
+        pace(request)
+    } else {
+        (request, Late::default())
+    };
     let served = timeout(REQUEST_WITHIN, async {
         let (parts, body) = request.into_parts();
         if let Err(error) = Admission::charge_request(&parts.extensions, &tenant).await {
             return Status::from(error).into_http();
         }
         let _permit = requests.take(&tenant, 1).await;
-        next.run(axum::extract::Request::from_parts(parts, body)).await
+        next.run(axum::extract::Request::from_parts(parts, body))
+            .await
     });
     match served.await {
         Ok(response) if !late.is_set() => response,
@@ -84,24 +107,46 @@ fn caller_of<T>(request: &Request<T>) -> Result<Caller, Status> {
 }
 
 fn read_caller(metadata: &HeaderMap, extensions: &Extensions) -> Result<Caller, Status> {
-    let Some(ConnectInfo(origin)) = extensions.get::<ConnectInfo<SocketAddr>>() else { return Err(PoolError::Odd.into()) };
+    let Some(ConnectInfo(origin)) = extensions.get::<ConnectInfo<SocketAddr>>() else {
+        return Err(PoolError::Odd.into());
+    };
     let said = |name| said(metadata, name);
     let proof = match said("authorization")? {
-        None => extensions.get::<TlsInfo>().map_or(Proof::None, TlsInfo::proof),
-        Some(word) => Proof::read(word)
-            .ok_or_else(|| Status::unauthenticated("authorization: expected Bearer with a token, or Basic with base64 of user:password"))?,
+        None => extensions
+            .get::<TlsInfo>()
+            .map_or(Proof::None, TlsInfo::proof),
+        Some(word) => Proof::read(word).ok_or_else(|| {
+            Status::unauthenticated(
+                "authorization: expected Bearer with a token, or Basic with base64 of user:password"
+            )
+        })?,
     };
     let namespace = said("namespace")?.unwrap_or("0").to_owned();
     let time_limit = match said("grpc-timeout")? {
         None => TIMEOUT,
-        Some(word) => parse_timeout(word).ok_or_else(|| Status::invalid_argument("grpc-timeout: expected up to 8 digits and a unit"))?,
+        Some(word) => parse_timeout(word).ok_or_else(|| {
+            Status::invalid_argument("grpc-timeout: expected up to 8 digits and a unit")
+        })?,
     };
     let trace = said("traceparent").ok().flatten().and_then(parent_of);
-    Ok(Caller { origin: *origin, namespace, proof, trace, until: Instant::now() + time_limit.min(REQUEST_WITHIN) })
+    Ok(Caller {
+        origin: *origin,
+        namespace,
+        proof,
+        trace,
+        until: Instant::now() + time_limit.min(REQUEST_WITHIN),
+    })
 }
 
 fn said<'a>(metadata: &'a HeaderMap, name: &'static str) -> Result<Option<&'a str>, Status> {
-    metadata.get(name).map(|value| value.to_str().map_err(|_| Status::invalid_argument(format!("{name}: expected ASCII text")))).transpose()
+    metadata
+        .get(name)
+        .map(|value| {
+            value
+                .to_str()
+                .map_err(|_| Status::invalid_argument(format!("{name}: expected ASCII text")))
+        })
+        .transpose()
 }
 
 /// Parses a `grpc-timeout` value.
@@ -127,7 +172,9 @@ impl From<PoolError> for Status {
                 "NOPERM" | "DENIED" => Code::PermissionDenied,
                 "WRONGTYPE" | "READONLY" => Code::FailedPrecondition,
                 "OOM" | "MISCONF" | "LIMIT" | "LOCKED" => Code::ResourceExhausted,
-                "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => Code::Unavailable,
+                "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => {
+                    Code::Unavailable
+                }
                 "UNKNOWN" => Code::Unknown,
                 _ => Code::InvalidArgument,
             },
@@ -148,7 +195,13 @@ mod tests {
 
     #[test]
     fn timeout_is_digits_and_a_unit() {
-        assert_eq!((parse_timeout("250m"), parse_timeout("2M")), (Some(Duration::from_millis(250)), Some(Duration::from_secs(120))));
+        assert_eq!(
+            (parse_timeout("250m"), parse_timeout("2M")),
+            (
+                Some(Duration::from_millis(250)),
+                Some(Duration::from_secs(120))
+            )
+        );
         for wrong in ["", "m", "5", "5x", "-5S", "123456789S", "5µ"] {
             assert_eq!(parse_timeout(wrong), None, "{wrong}");
         }

@@ -1,4 +1,5 @@
-//! The HTTP API: health, keys and administration. Each route maps to RESP commands, and the server enforces the ACL.
+//! The HTTP API: health, keys and administration. Each route maps to RESP commands, and the server
+//! enforces the ACL.
 
 mod backups;
 mod batch;
@@ -67,7 +68,10 @@ pub(crate) fn router(pool: Pool, stores: Arc<Stores>, backups: Arc<Backups>) -> 
         .layer(Extension(backups))
         .layer(Extension(stores))
         .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
-        .layer(from_fn_with_state(Limiter::new(pool.clone()), limits::enforce_limits))
+        .layer(from_fn_with_state(
+            Limiter::new(pool.clone()),
+            limits::enforce_limits,
+        ))
         .layer(from_fn(console::suppress_login_dialog))
         .with_state(pool)
 }
@@ -132,11 +136,18 @@ fn described_routes() -> OpenApiRouter<Pool> {
         .chain(machines::routes())
         .chain(jobs::routes())
         .map(strict::enforce)
-        .fold(OpenApiRouter::with_openapi(openapi::opening()), OpenApiRouter::routes)
+        .fold(
+            OpenApiRouter::with_openapi(openapi::opening()),
+            OpenApiRouter::routes,
+        )
 }
 
 async fn unknown() -> ApiError {
-    ApiError::new(StatusCode::NOT_FOUND, "no_such_route", "no such route; GET / lists the available routes")
+    ApiError::new(
+        StatusCode::NOT_FOUND,
+        "no_such_route",
+        "no such route; GET / lists the available routes",
+    )
 }
 
 /// Handles an unsupported method, and `OPTIONS`. Axum adds the `Allow` header.
@@ -144,6 +155,10 @@ async fn method_not_allowed(method: Method) -> Response {
     if method == Method::OPTIONS {
         return StatusCode::NO_CONTENT.into_response();
     }
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", format!("{method} is not allowed on this route; see the Allow header"))
-        .into_response()
+    ApiError::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "no_such_method",
+        format!("{method} is not allowed on this route; see the Allow header"),
+    )
+    .into_response()
 }

@@ -1,7 +1,8 @@
 //! The gateway for HTTP, gRPC, RCP and the etcd API.
 //!
-//! It runs as a separate process, so overload or a crash here does not affect the workers; the server restarts it. The gateway is a RESP
-//! client on an authenticated internal socket. It identifies the caller before each request, and the server makes all access decisions.
+//! It runs as a separate process, so overload or a crash here does not affect the workers; the
+//! server restarts it. The gateway is a RESP client on an authenticated internal socket. It
+//! identifies the caller before each request, and the server makes all access decisions.
 
 #![forbid(unsafe_code)]
 
@@ -63,7 +64,8 @@ use tokio::runtime::Builder;
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// A tenant's connections per HTTP or gRPC listener, unless the settings give `http-max-connections`.
+/// A tenant's connections per HTTP or gRPC listener, unless the settings give
+/// `http-max-connections`.
 const CONNECTIONS_MAX: usize = 1024;
 /// Concurrent HTTP/2 streams per connection.
 const STREAMS_MAX: u32 = 64;
@@ -88,8 +90,8 @@ impl std::fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Serves until `until_orphaned`, which runs on its own thread and waits for the parent to exit, returns. `certify` loads certificates, and
-/// `tell` receives the bound addresses.
+/// Serves until `until_orphaned`, which runs on its own thread and waits for the parent to exit,
+/// returns. `certify` loads certificates, and `tell` receives the bound addresses.
 ///
 /// # Errors
 /// If startup fails.
@@ -99,7 +101,9 @@ pub fn run(
     certify: Certify,
     tell: impl FnOnce(&Listening),
 ) -> Result<(), Failure> {
-    serve(&config.into(), until_orphaned, certify, |bound| tell(&bound.standard))
+    serve(&config.into(), until_orphaned, certify, |bound| {
+        tell(&bound.standard)
+    })
 }
 
 /// Like [`run`], with the optional protocols and several threads.
@@ -133,41 +137,94 @@ pub fn serve_with_checks(
 ) -> Result<(), Failure> {
     let config = &setup.config;
     // The single-threaded scheduler needs less CPU per request.
-    let mut runtime = if setup.threads > 1 { Builder::new_multi_thread() } else { Builder::new_current_thread() };
-    let runtime = runtime.worker_threads(setup.threads.max(1)).thread_name("gateway").enable_all().build().map_err(Failure::Runtime)?;
+    let mut runtime = if setup.threads > 1 {
+        Builder::new_multi_thread()
+    } else {
+        Builder::new_current_thread()
+    };
+    let runtime = runtime
+        .worker_threads(setup.threads.max(1))
+        .thread_name("gateway")
+        .enable_all()
+        .build()
+        .map_err(Failure::Runtime)?;
     runtime.block_on(async {
         let pool = Pool::start(config, setup.is_replica_set);
-        let setting = |name| setup.settings.iter().find(|setting| setting.name == name).map_or("", |setting| &setting.value);
-        let resource = otlp::resource(if setting("port") == "0" { setting("tls-port") } else { setting("port") });
+        let setting = |name| {
+            setup
+                .settings
+                .iter()
+                .find(|setting| setting.name == name)
+                .map_or("", |setting| &setting.value)
+        };
+        let resource = otlp::resource(if setting("port") == "0" {
+            setting("tls-port")
+        } else {
+            setting("port")
+        });
         if let Some(collector) = config.collector.clone() {
             tokio::spawn(traces::export(pool.clone(), collector, resource.clone()));
         }
         if let Ok(every_s @ 1..) = setting("otlp-metrics-every-s").parse() {
-            tokio::spawn(otlp::export_metrics(pool.clone(), config.collector.clone(), resource, Duration::from_secs(every_s)));
+            tokio::spawn(otlp::export_metrics(
+                pool.clone(),
+                config.collector.clone(),
+                resource,
+                Duration::from_secs(every_s),
+            ));
         }
         let certificates = Arc::new(Certificates::new(pool.clone(), certify));
         let start = |addresses: &[SocketAddr], handler, name, connections_max| {
-            let endpoint = Endpoint { handler, certificates: certificates.clone(), only_tls: config.only_tls };
+            let endpoint = Endpoint {
+                handler,
+                certificates: certificates.clone(),
+                only_tls: config.only_tls,
+            };
             listen(addresses, config.takes_over, &Arc::new(endpoint), || {
                 Connections::new(pool.tenants(), name, Limit::per_tenant(connections_max))
             })
         };
-        let connections_max = setting("http-max-connections").parse().unwrap_or(CONNECTIONS_MAX);
+        let connections_max = setting("http-max-connections")
+            .parse()
+            .unwrap_or(CONNECTIONS_MAX);
         let mut bound = Bound::default();
         let stores = store::Stores::new(pool.on_core(setup.store_core));
-        let rest = http::router(pool.clone(), stores.clone(), Backups::new(config.backups.clone()));
-        let rest = rest.layer(axum::Extension(Arc::new(setup.clone()))).layer(axum::Extension(check_health));
-        bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), "http-connections", connections_max)?;
-        bound.standard.grpc =
-            start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), "grpc-connections", connections_max)?;
+        let rest = http::router(
+            pool.clone(),
+            stores.clone(),
+            Backups::new(config.backups.clone()),
+        );
+        let rest = rest
+            .layer(axum::Extension(Arc::new(setup.clone())))
+            .layer(axum::Extension(check_health));
+        bound.standard.http = start(
+            &config.http,
+            listener::http(rest, STREAMS_MAX),
+            "http-connections",
+            connections_max,
+        )?;
+        bound.standard.grpc = start(
+            &config.grpc,
+            listener::http(grpc::router(pool.clone()), STREAMS_MAX),
+            "grpc-connections",
+            connections_max,
+        )?;
         for (protocol, addresses) in &setup.optional {
             let addresses = match protocol {
-                Protocol::Rcp => start(addresses, rcp::handler(&pool, &setup.rcp), "rcp-connections", setup.rcp.connections_max.into())?,
+                Protocol::Rcp => start(
+                    addresses,
+                    rcp::handler(&pool, &setup.rcp),
+                    "rcp-connections",
+                    setup.rcp.connections_max.into(),
+                )?,
                 Protocol::Etcd => {
                     let router = etcd::router(&pool, stores.clone(), setup.token_secret.as_deref());
                     start(
                         addresses,
-                        etcd::accept_url_authority(listener::streaming_http(router, etcd::STREAMS_MAX)),
+                        etcd::accept_url_authority(listener::streaming_http(
+                            router,
+                            etcd::STREAMS_MAX,
+                        )),
                         "etcd-connections",
                         etcd::CONNECTIONS_MAX,
                     )?
@@ -191,16 +248,23 @@ fn listen(
     let mut taken: Vec<SocketAddr> = Vec::new();
     for addr in wanted {
         // With port 0, all addresses share the port picked for the first.
-        let addr = SocketAddr::new(addr.ip(), taken.first().map_or(addr.port(), SocketAddr::port));
+        let addr = SocketAddr::new(
+            addr.ip(),
+            taken.first().map_or(addr.port(), SocketAddr::port),
+        );
         let listener = bind(addr, takes_over).map_err(|error| Failure::Listen(addr, error))?;
-        taken.push(listener.local_addr().map_err(|error| Failure::Listen(addr, error))?);
+        taken.push(
+            listener
+                .local_addr()
+                .map_err(|error| Failure::Listen(addr, error))?,
+        );
         tokio::spawn(listener::serve(listener, endpoint.clone(), connections()));
     }
     Ok(taken)
 }
 
-/// Binds one address family, so that `0.0.0.0` and `::` can coexist. `SO_REUSEPORT` allows a hot restart; otherwise an exclusive trial bind
-/// checks that the port is free.
+/// Binds one address family, so that `0.0.0.0` and `::` can coexist. `SO_REUSEPORT` allows a hot
+/// restart; otherwise an exclusive trial bind checks that the port is free.
 fn bind(addr: SocketAddr, takes_over: bool) -> io::Result<TcpListener> {
     let open = |shares: bool| {
         let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;

@@ -29,8 +29,9 @@ const STUCK_MAX: Duration = Duration::from_secs(60);
 /// Delay after a failed accept, such as when file descriptors run out.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// HTTP/2 receive windows for long streams of small messages. The HTTP/2 library charges 256 bytes for each small unread frame against
-/// half the connection's window, and closes the connection when that runs out. With these, flow control stops a stream long before.
+/// HTTP/2 receive windows for long streams of small messages. The HTTP/2 library charges 256 bytes
+/// for each small unread frame against half the connection's window, and closes the connection when
+/// that runs out. With these, flow control stops a stream long before.
 const SMALL_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 const LARGE_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
@@ -38,7 +39,8 @@ const LARGE_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 const HANDSHAKE: u8 = 0x16;
 
 /// Serves one connection of some protocol.
-pub(crate) type Handler = Arc<dyn Fn(Client) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+pub(crate) type Handler =
+    Arc<dyn Fn(Client) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// The protocol and TLS settings of a listener.
 pub(crate) struct Endpoint {
@@ -62,7 +64,11 @@ pub(crate) struct Client {
 }
 
 /// The accept loop.
-pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>, connections: Connections) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    endpoint: Arc<Endpoint>,
+    connections: Connections,
+) {
     loop {
         let (stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -72,15 +78,21 @@ pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>, connec
                 continue;
             }
         };
-        let Ok(admission) = connections.enter(peer.ip()) else { continue };
+        let Ok(admission) = connections.enter(peer.ip()) else {
+            continue;
+        };
         let socket = socket2::SockRef::from(&stream);
-        // The options are best effort. Keepalive frees the slot of an idle client whose host has gone.
+        // The options are best effort. Keepalive frees the slot of an idle client whose host has
+        // gone.
         let _ = socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(STUCK_MAX));
-        let _ = stream.set_nodelay(true).and_then(|()| socket.set_tcp_user_timeout(Some(STUCK_MAX)));
+        let _ = stream
+            .set_nodelay(true)
+            .and_then(|()| socket.set_tcp_user_timeout(Some(STUCK_MAX)));
         let endpoint = endpoint.clone();
         tokio::spawn(async move {
             if admission.wait().await.is_ok()
-                && let Ok(Some(client)) = timeout(HEAD_WITHIN, endpoint.open(stream, peer, admission.clone())).await
+                && let Ok(Some(client)) =
+                    timeout(HEAD_WITHIN, endpoint.open(stream, peer, admission.clone())).await
             {
                 tokio::select! {
                     () = (endpoint.handler)(client) => {}
@@ -93,17 +105,43 @@ pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>, connec
 
 impl Endpoint {
     /// Detects TLS and completes the handshake. Returns `None` if the connection is rejected.
-    async fn open(&self, stream: TcpStream, peer: SocketAddr, admission: Admission) -> Option<Client> {
+    async fn open(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        admission: Admission,
+    ) -> Option<Client> {
         let mut first = [0];
         let has_spoken = stream.peek(&mut first).await.ok()? > 0;
         if !has_spoken || first[0] != HANDSHAKE {
-            return (has_spoken && !self.only_tls).then(|| Client { stream: Box::new(stream), peer, tls: TlsInfo::default(), admission });
+            return (has_spoken && !self.only_tls).then(|| Client {
+                stream: Box::new(stream),
+                peer,
+                tls: TlsInfo::default(),
+                admission,
+            });
         }
         let Tls { config, user_of } = self.certificates.newest().await?;
-        let stream = TlsAcceptor::from(config).accept(stream).await.map_err(|error| log_tls_failure(peer, error)).ok()?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(|certificates| certificates.first());
-        let user = user_of.zip(shown).and_then(|(user_of, certificate)| user_of(certificate)).map(Arc::from);
-        Some(Client { stream: Box::new(stream), peer, tls: TlsInfo { is_tls: true, user }, admission })
+        let stream = TlsAcceptor::from(config)
+            .accept(stream)
+            .await
+            .map_err(|error| log_tls_failure(peer, error))
+            .ok()?;
+        let shown = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(|certificates| certificates.first());
+        let user = user_of
+            .zip(shown)
+            .and_then(|(user_of, certificate)| user_of(certificate))
+            .map(Arc::from);
+        Some(Client {
+            stream: Box::new(stream),
+            peer,
+            tls: TlsInfo { is_tls: true, user },
+            admission,
+        })
     }
 }
 
@@ -116,18 +154,34 @@ pub(crate) fn http(router: Router, streams_max: u32) -> Handler {
 /// Like [`http`], for requests that stream many small messages.
 pub(crate) fn streaming_http(router: Router, streams_max: u32) -> Handler {
     let mut http = http_builder(streams_max);
-    http.http2().initial_stream_window_size(SMALL_STREAM_WINDOW_BYTES).initial_connection_window_size(LARGE_CONNECTION_WINDOW_BYTES);
+    http.http2()
+        .initial_stream_window_size(SMALL_STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(LARGE_CONNECTION_WINDOW_BYTES);
     Arc::new(move |client| Box::pin(serve_http(http.clone(), router.clone(), client)))
 }
 
 fn http_builder(streams_max: u32) -> Builder<TokioExecutor> {
     let mut http = Builder::new(TokioExecutor::new());
-    http.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN);
-    http.http2().timer(TokioTimer::new()).keep_alive_interval(HEAD_WITHIN).max_concurrent_streams(streams_max);
+    http.http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_WITHIN);
+    http.http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(HEAD_WITHIN)
+        .max_concurrent_streams(streams_max);
     http
 }
 
-async fn serve_http(http: Builder<TokioExecutor>, router: Router, Client { stream, peer, tls, admission }: Client) {
+async fn serve_http(
+    http: Builder<TokioExecutor>,
+    router: Router,
+    Client {
+        stream,
+        peer,
+        tls,
+        admission,
+    }: Client,
+) {
     let router = TowerToHyperService::new(router);
     let has_request = Arc::new(AtomicBool::new(false));
     let on_request = has_request.clone();
@@ -153,6 +207,10 @@ fn log_tls_failure(peer: SocketAddr, error: std::io::Error) {
         && last.is_none_or(|last| last.elapsed() >= Duration::from_secs(1))
     {
         *last = Some(Instant::now());
-        tracing::warn!(%peer, "TLS connection to the gateway failed: {}", client::certificate::explain(&error));
+        tracing::warn!(
+            %peer,
+            "TLS connection to the gateway failed: {}",
+            client::certificate::explain(&error)
+        );
     }
 }

@@ -36,7 +36,8 @@ enum Kind {
     Names,
 }
 
-/// A parameter's name, its keyword in the command, and its type. Those without a keyword are required.
+/// A parameter's name, its keyword in the command, and its type. Those without a keyword are
+/// required.
 type Parameter = (&'static str, &'static str, Kind);
 
 const ID: Parameter = ("instance_id", "", Text);
@@ -60,14 +61,56 @@ fn signature(op: &str) -> Option<(&'static str, &'static [Parameter])> {
         "PUT_MACHINE" => ("SM.DEFINE", &[MACHINE, VERSION, DEFINITION]),
         "VALIDATE_MACHINE" => ("SM.VALIDATE", &[DEFINITION]),
         "GET_MACHINE" => ("SM.MACHINE", &[MACHINE, OPTIONAL_VERSION]),
-        "GRAPH_MACHINE" => ("SM.GRAPH", &[MACHINE, OPTIONAL_VERSION, ("format", "FORMAT", Text)]),
+        "GRAPH_MACHINE" => (
+            "SM.GRAPH",
+            &[MACHINE, OPTIONAL_VERSION, ("format", "FORMAT", Text)],
+        ),
         "LIST_MACHINES" => ("SM.MACHINES", &[AFTER]),
         "COUNT_INSTANCES" => ("SM.COUNTS", &[MACHINE]),
-        "CREATE_INSTANCE" => ("SM.CREATE", &[MACHINE, OPTIONAL_ID, OPTIONAL_VERSION, ("initial_ctx", "CTX", Raw), KEY]),
-        "GET_INSTANCE" => ("SM.GET", &[ID, ("at_offset", "OFFSET", Number), ("at_time", "TIME", Number)]),
-        "LIST_INSTANCES" => ("SM.LIST", &[("machine", "MACHINE", Text), STATE, AFTER, ("offset", "SKIP", Number), LIMIT]),
-        "APPLY_EVENT" => ("SM.APPLY", &[ID, ("event", "", Text), PAYLOAD, ("event_id", "EVENTID", Text), IF_STATE, IF_OFFSET, KEY]),
-        "MIGRATE_INSTANCE" => ("SM.MIGRATE", &[ID, VERSION, STATE, PAYLOAD, IF_STATE, IF_OFFSET, KEY]),
+        "CREATE_INSTANCE" => (
+            "SM.CREATE",
+            &[
+                MACHINE,
+                OPTIONAL_ID,
+                OPTIONAL_VERSION,
+                ("initial_ctx", "CTX", Raw),
+                KEY,
+            ],
+        ),
+        "GET_INSTANCE" => (
+            "SM.GET",
+            &[
+                ID,
+                ("at_offset", "OFFSET", Number),
+                ("at_time", "TIME", Number),
+            ],
+        ),
+        "LIST_INSTANCES" => (
+            "SM.LIST",
+            &[
+                ("machine", "MACHINE", Text),
+                STATE,
+                AFTER,
+                ("offset", "SKIP", Number),
+                LIMIT,
+            ],
+        ),
+        "APPLY_EVENT" => (
+            "SM.APPLY",
+            &[
+                ID,
+                ("event", "", Text),
+                PAYLOAD,
+                ("event_id", "EVENTID", Text),
+                IF_STATE,
+                IF_OFFSET,
+                KEY,
+            ],
+        ),
+        "MIGRATE_INSTANCE" => (
+            "SM.MIGRATE",
+            &[ID, VERSION, STATE, PAYLOAD, IF_STATE, IF_OFFSET, KEY],
+        ),
         "DELETE_INSTANCE" => ("SM.DELETE", &[ID, IF_STATE, IF_OFFSET, KEY]),
         "INSTANCE_HISTORY" => ("SM.HISTORY", &[ID, FROM, LIMIT]),
         "WAL_READ" => ("SM.LOG", &[FROM, CURSOR, LIMIT]),
@@ -104,7 +147,9 @@ impl Params {
     }
 
     pub(crate) fn take<T: DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, PoolError> {
-        self.take_raw(name).map(|value| parse(name, &value)).transpose()
+        self.take_raw(name)
+            .map(|value| parse(name, &value))
+            .transpose()
     }
 
     pub(crate) fn require<T: DeserializeOwned>(&mut self, name: &str) -> Result<T, PoolError> {
@@ -112,7 +157,10 @@ impl Params {
     }
 
     pub(crate) fn with(mut self, name: &str, value: impl serde::Serialize) -> Params {
-        self.0.get_or_insert_default().insert(name.to_owned(), serde_json::value::to_raw_value(&value).ok());
+        self.0.get_or_insert_default().insert(
+            name.to_owned(),
+            serde_json::value::to_raw_value(&value).ok(),
+        );
         self
     }
 }
@@ -142,48 +190,88 @@ pub(crate) fn is_command(op: &str) -> bool {
     signature(op).is_some()
 }
 
-pub(crate) fn command(op: &str, mut params: Params, dialect: Dialect) -> Result<Command, PoolError> {
-    let (name, parameters) = signature(op).ok_or_else(|| bad_request(format!("unknown operation `{op}`")))?;
+pub(crate) fn command(
+    op: &str,
+    mut params: Params,
+    dialect: Dialect,
+) -> Result<Command, PoolError> {
+    let (name, parameters) =
+        signature(op).ok_or_else(|| bad_request(format!("unknown operation `{op}`")))?;
     let mut command = vec![name.to_owned()];
     for &(name, keyword, kind) in parameters {
-        let mut push = |value: String| command.extend((!keyword.is_empty()).then(|| keyword.to_owned()).into_iter().chain([value]));
+        let mut push = |value: String| {
+            command.extend(
+                (!keyword.is_empty())
+                    .then(|| keyword.to_owned())
+                    .into_iter()
+                    .chain([value]),
+            )
+        };
         match (params.take_raw(name), kind) {
             (None, _) if keyword.is_empty() => return Err(missing(name)),
             (None, _) if keyword == "CTX" && dialect == Dialect::Rcp => push("null".to_owned()),
             (None, _) => {}
             (Some(value), Text) => push(parse(name, &value)?),
             (Some(value), Number) => push(parse::<u64>(name, &value)?.to_string()),
-            (Some(value), Names) => parse::<Vec<String>>(name, &value)?.into_iter().for_each(push),
+            (Some(value), Names) => parse::<Vec<String>>(name, &value)?
+                .into_iter()
+                .for_each(push),
             (Some(value), Document) if value.get().starts_with('"') => push(parse(name, &value)?),
             (Some(value), Raw | Document) => push(Box::<str>::from(value).into()),
         }
     }
     match (dialect, params.0.iter().flatten().next()) {
-        (Dialect::Rest, Some((name, _))) => return Err(bad_request(format!("unknown field `{name}`"))),
+        (Dialect::Rest, Some((name, _))) => {
+            return Err(bad_request(format!("unknown field `{name}`")));
+        }
         (Dialect::Rcp, _) if op == "PUT_MACHINE" => command.push("LENIENT".to_owned()),
         _ => {}
     }
     Ok(command)
 }
 
-/// Whether two commands may share a pipeline. Stores can be in different groups, so a command for all of them could overtake others.
+/// Whether two commands may share a pipeline. Stores can be in different groups, so a command for
+/// all of them could overtake others.
 pub(crate) fn may_pipeline(first: &Command, second: &Command) -> bool {
-    const FOR_ONE_INSTANCE: [&str; 6] = ["SM.APPLY", "SM.CREATE", "SM.DELETE", "SM.GET", "SM.HISTORY", "SM.MIGRATE"];
-    first[0] == second[0] || [first, second].iter().all(|command| FOR_ONE_INSTANCE.contains(&command[0].as_str()))
+    const FOR_ONE_INSTANCE: [&str; 6] = [
+        "SM.APPLY",
+        "SM.CREATE",
+        "SM.DELETE",
+        "SM.GET",
+        "SM.HISTORY",
+        "SM.MIGRATE",
+    ];
+    first[0] == second[0]
+        || [first, second]
+            .iter()
+            .all(|command| FOR_ONE_INSTANCE.contains(&command[0].as_str()))
 }
 
 pub(crate) fn check_batch_size(operations: usize) -> Result<(), PoolError> {
-    if operations > BATCH_OPS_MAX { Err(bad_request(format!("a batch has at most {BATCH_OPS_MAX} operations"))) } else { Ok(()) }
+    if operations > BATCH_OPS_MAX {
+        Err(bad_request(format!(
+            "a batch has at most {BATCH_OPS_MAX} operations"
+        )))
+    } else {
+        Ok(())
+    }
 }
 
-pub(crate) fn atomic_batch(operations: Vec<MachineOperation>, dialect: Dialect) -> Result<Command, PoolError> {
+pub(crate) fn atomic_batch(
+    operations: Vec<MachineOperation>,
+    dialect: Dialect,
+) -> Result<Command, PoolError> {
     check_batch_size(operations.len())?;
     let mut batch = vec!["SM.BATCH".to_owned()];
     for MachineOperation { op, params } in operations {
         let mut part = match op.as_str() {
             "PING" => vec![op],
             op if is_command(op) => command(op, params, dialect)?,
-            op => return Err(bad_request(format!("`{op}` is not allowed in an atomic batch"))),
+            op => {
+                return Err(bad_request(format!(
+                    "`{op}` is not allowed in an atomic batch"
+                )));
+            }
         };
         part[0] = part[0].replace("SM.", "");
         batch.push(part.len().to_string());
@@ -193,6 +281,10 @@ pub(crate) fn atomic_batch(operations: Vec<MachineOperation>, dialect: Dialect) 
 }
 
 /// Runs a command and returns its JSON reply.
-pub(crate) async fn call(pool: &Pool, caller: &Caller, command: &[impl AsRef<[u8]>]) -> Result<String, PoolError> {
+pub(crate) async fn call(
+    pool: &Pool,
+    caller: &Caller,
+    command: &[impl AsRef<[u8]>],
+) -> Result<String, PoolError> {
     answer::text(pool.ask(caller, command).await?)
 }

@@ -1,4 +1,5 @@
-//! Sends traces and metrics to an OpenTelemetry collector, using OTLP/HTTP with JSON. What the collector does not accept is dropped.
+//! Sends traces and metrics to an OpenTelemetry collector, using OTLP/HTTP with JSON. What the
+//! collector does not accept is dropped.
 
 use crate::config::Collector;
 use crate::pool::Pool;
@@ -26,41 +27,74 @@ impl Exporter {
     pub(crate) fn new(signal: &'static str, url: String) -> Option<Exporter> {
         // A provider may already be installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = reqwest::Client::builder().timeout(EXPORT_TIMEOUT).default_headers(headers(signal));
+        let mut builder = reqwest::Client::builder()
+            .timeout(EXPORT_TIMEOUT)
+            .default_headers(headers(signal));
         if url.starts_with("http://") {
             // Plain HTTP must also work on a system without CA certificates.
             builder = builder.tls_certs_only([]);
         }
-        let client = builder.build().inspect_err(|error| tracing::error!(%error, "cannot export {signal}: cannot create the HTTP client"));
-        Some(Exporter { signal, client: client.ok()?, url, is_failing: false })
+        let client = builder.build().inspect_err(
+            |error| tracing::error!(%error, "cannot export {signal}: cannot create the HTTP client")
+        );
+        Some(Exporter {
+            signal,
+            client: client.ok()?,
+            url,
+            is_failing: false,
+        })
     }
 
     pub(crate) async fn send(&mut self, request: &Json) {
-        let sent = self.client.post(&self.url).header(CONTENT_TYPE, "application/json").body(request.to_string()).send().await;
+        let sent = self
+            .client
+            .post(&self.url)
+            .header(CONTENT_TYPE, "application/json")
+            .body(request.to_string())
+            .send()
+            .await;
         let error = match sent {
             Ok(response) if response.status().is_success() => None,
             Ok(mut response) => {
                 let body = response.chunk().await.ok().flatten().unwrap_or_default();
-                Some(format!("{}: {}", response.status(), body[..body.len().min(REASON_BYTES_MAX)].escape_ascii()))
+                Some(format!(
+                    "{}: {}",
+                    response.status(),
+                    body[..body.len().min(REASON_BYTES_MAX)].escape_ascii()
+                ))
             }
             // The address may have a password in it.
             Err(error) => Some(error.without_url().to_string()),
         };
         if let Some(error) = error.as_ref().filter(|_| !self.is_failing) {
-            tracing::warn!(%error, "export failed; dropping {} until the collector recovers", self.signal);
+            tracing::warn!(
+                %error,
+                "export failed; dropping {} until the collector recovers",
+                self.signal
+            );
         }
         self.is_failing = error.is_some();
     }
 }
 
-/// The specification treats a signal's own variable as a complete URL, and any other endpoint as a base URL.
+/// The specification treats a signal's own variable as a complete URL, and any other endpoint as a
+/// base URL.
 pub(crate) fn traces_url(collector: &Collector) -> String {
-    variable("TRACES_ENDPOINT").filter(|url| *url == collector.endpoint).unwrap_or_else(|| with_path(&collector.endpoint, "traces"))
+    variable("TRACES_ENDPOINT")
+        .filter(|url| *url == collector.endpoint)
+        .unwrap_or_else(|| with_path(&collector.endpoint, "traces"))
 }
 
 fn metrics_url(collector: Option<&Collector>) -> Option<String> {
-    let base = collector.map(|collector| collector.endpoint.clone()).filter(|url| variable("TRACES_ENDPOINT").as_ref() != Some(url));
-    variable("METRICS_ENDPOINT").or_else(|| Some(with_path(&base.or_else(|| variable("ENDPOINT"))?, "metrics")))
+    let base = collector
+        .map(|collector| collector.endpoint.clone())
+        .filter(|url| variable("TRACES_ENDPOINT").as_ref() != Some(url));
+    variable("METRICS_ENDPOINT").or_else(|| {
+        Some(with_path(
+            &base.or_else(|| variable("ENDPOINT"))?,
+            "metrics",
+        ))
+    })
 }
 
 fn with_path(base: &str, signal: &str) -> String {
@@ -68,19 +102,29 @@ fn with_path(base: &str, signal: &str) -> String {
 }
 
 fn variable(name: &str) -> Option<String> {
-    std::env::var(format!("OTEL_EXPORTER_OTLP_{name}")).ok().filter(|value| !value.is_empty())
+    std::env::var(format!("OTEL_EXPORTER_OTLP_{name}"))
+        .ok()
+        .filter(|value| !value.is_empty())
 }
 
 /// Parses a percent-encoded `name=value` list.
 fn pairs(list: &str) -> impl Iterator<Item = (&str, String)> {
     list.split(',').filter_map(|pair| {
         let (name, value) = pair.split_once('=')?;
-        Some((name.trim(), percent_decode_str(value.trim()).decode_utf8().ok()?.into_owned()))
+        Some((
+            name.trim(),
+            percent_decode_str(value.trim())
+                .decode_utf8()
+                .ok()?
+                .into_owned(),
+        ))
     })
 }
 
 fn headers(signal: &str) -> HeaderMap {
-    let list = variable(&format!("{}_HEADERS", signal.to_uppercase())).or_else(|| variable("HEADERS")).unwrap_or_default();
+    let list = variable(&format!("{}_HEADERS", signal.to_uppercase()))
+        .or_else(|| variable("HEADERS"))
+        .unwrap_or_default();
     let header = |(name, value): (&str, String)| {
         let mut value = HeaderValue::from_str(&value).ok()?;
         value.set_sensitive(true);
@@ -89,14 +133,26 @@ fn headers(signal: &str) -> HeaderMap {
     pairs(&list).filter_map(header).collect()
 }
 
-/// What identifies this server. `OTEL_RESOURCE_ATTRIBUTES` and `OTEL_SERVICE_NAME` override the defaults.
+/// What identifies this server. `OTEL_RESOURCE_ATTRIBUTES` and `OTEL_SERVICE_NAME` override the
+/// defaults.
 pub(crate) fn resource(port: &str) -> Json {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let given = std::env::var("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
-    let defaults = [("service.name", "corewheel".to_owned()), ("service.instance.id", format!("{}:{port}", host.trim()))];
-    let name = std::env::var("OTEL_SERVICE_NAME").ok().map(|name| ("service.name", name));
-    let attributes: std::collections::BTreeMap<&str, String> = defaults.into_iter().chain(pairs(&given)).chain(name).collect();
-    json!({"attributes": attributes.iter().map(|(key, value)| attribute(key, value)).collect::<Json>()})
+    let defaults = [
+        ("service.name", "corewheel".to_owned()),
+        ("service.instance.id", format!("{}:{port}", host.trim())),
+    ];
+    let name = std::env::var("OTEL_SERVICE_NAME")
+        .ok()
+        .map(|name| ("service.name", name));
+    let attributes: std::collections::BTreeMap<&str, String> = defaults
+        .into_iter()
+        .chain(pairs(&given))
+        .chain(name)
+        .collect();
+    json!({
+        "attributes": attributes.iter().map(|(key, value)| attribute(key, value)).collect::<Json>()
+    })
 }
 
 pub(crate) fn scope() -> Json {
@@ -108,25 +164,51 @@ pub(crate) fn attribute(key: &str, value: &str) -> Json {
 }
 
 /// Sends all metrics at each interval. They are cumulative, so a dropped export loses only detail.
-pub(crate) async fn export_metrics(pool: Pool, collector: Option<Collector>, resource: Json, every: Duration) {
-    let equals = |name, expected: &str| std::env::var(name).is_ok_and(|value| value.eq_ignore_ascii_case(expected));
+pub(crate) async fn export_metrics(
+    pool: Pool,
+    collector: Option<Collector>,
+    resource: Json,
+    every: Duration,
+) {
+    let equals = |name, expected: &str| {
+        std::env::var(name).is_ok_and(|value| value.eq_ignore_ascii_case(expected))
+    };
     if equals("OTEL_SDK_DISABLED", "true") || equals("OTEL_METRICS_EXPORTER", "none") {
-        return tracing::info!("not exporting metrics, because of OTEL_SDK_DISABLED or OTEL_METRICS_EXPORTER");
+        return tracing::info!(
+            "not exporting metrics, because of OTEL_SDK_DISABLED or OTEL_METRICS_EXPORTER"
+        );
     }
     let Some(url) = metrics_url(collector.as_ref()) else {
-        return tracing::error!("otlp-metrics-every-s needs --otlp-endpoint or OTEL_EXPORTER_OTLP_METRICS_ENDPOINT");
+        return tracing::error!(
+            "otlp-metrics-every-s needs --otlp-endpoint or OTEL_EXPORTER_OTLP_METRICS_ENDPOINT"
+        );
     };
-    let Some(mut exporter) = Exporter::new("metrics", url) else { return };
+    let Some(mut exporter) = Exporter::new("metrics", url) else {
+        return;
+    };
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {
         ticks.tick().await;
         let shares = pool.tenants().metrics();
-        let command: Vec<&str> = ["GATEWAY", "METRICS", "OTLP"].into_iter().chain(shares.iter().map(String::as_str)).collect();
-        let text = pool.ask_as_gateway(&command).await.and_then(crate::answer::text);
-        if let Some(metrics) = text.ok().and_then(|text| serde_json::from_str::<Json>(&text).ok()) {
+        let command: Vec<&str> = ["GATEWAY", "METRICS", "OTLP"]
+            .into_iter()
+            .chain(shares.iter().map(String::as_str))
+            .collect();
+        let text = pool
+            .ask_as_gateway(&command)
+            .await
+            .and_then(crate::answer::text);
+        if let Some(metrics) = text
+            .ok()
+            .and_then(|text| serde_json::from_str::<Json>(&text).ok())
+        {
             let scoped = json!({"scope": scope(), "metrics": metrics});
-            exporter.send(&json!({"resourceMetrics": [{"resource": resource, "scopeMetrics": [scoped]}]})).await;
+            exporter
+                .send(
+                    &json!({"resourceMetrics": [{"resource": resource, "scopeMetrics": [scoped]}]}),
+                )
+                .await;
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The calls that wait for one route, in a bounded queue per tenant.
 //!
-//! The server runs a connection's commands in order, so a slow one delays all that follow it. Each queue therefore has its own
-//! connections: one for each concurrent call, up to the route's limit. An idle queue is closed.
+//! The server runs a connection's commands in order, so a slow one delays all that follow it. Each
+//! queue therefore has its own connections: one for each concurrent call, up to the route's limit.
+//! An idle queue is closed.
 
 use crate::connection::{self, Target};
 use crate::pool::{Call, PoolError};
@@ -16,7 +17,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The capacity of a queue. Further calls wait for space until their deadline.
 const CALLS_WAITING_MAX: usize = 1024;
 
-/// Queues per route for users, and as many for addresses. Further tenants with calls in progress use the common queue.
+/// Queues per route for users, and as many for addresses. Further tenants with calls in progress
+/// use the common queue.
 const QUEUES_MAX: usize = 128;
 
 /// How long an unused queue keeps its connections.
@@ -58,7 +60,12 @@ impl Queue {
         }
         let by_tenant = Arc::default();
         tokio::spawn(close_idle(Arc::downgrade(&by_tenant)));
-        Queue { target, connections_max, common, by_tenant }
+        Queue {
+            target,
+            connections_max,
+            common,
+            by_tenant,
+        }
     }
 
     /// Sends encoded commands and waits for `replies` replies.
@@ -71,7 +78,16 @@ impl Queue {
     ) -> Result<Vec<Value>, PoolError> {
         let own = tenant.and_then(|tenant| self.sender_of(tenant));
         let (answer, answered) = oneshot::channel();
-        match timeout_at(until, own.as_ref().unwrap_or(&self.common).send_async(Call { bytes, replies, answer })).await {
+        match timeout_at(
+            until,
+            own.as_ref().unwrap_or(&self.common).send_async(Call {
+                bytes,
+                replies,
+                answer,
+            }),
+        )
+        .await
+        {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(PoolError::Away),
             Err(_) => return Err(PoolError::Busy),
@@ -90,7 +106,11 @@ impl Queue {
         }
         let queue = queues.entry(tenant.clone()).or_insert_with(|| {
             let (sender, receiver) = flume::bounded(CALLS_WAITING_MAX);
-            TenantQueue { sender, receiver, used: Instant::now() }
+            TenantQueue {
+                sender,
+                receiver,
+                used: Instant::now(),
+            }
         });
         queue.used = Instant::now();
         if queue.connections() <= queue.calls() && queue.connections() < self.connections_max {
@@ -103,18 +123,27 @@ impl Queue {
 /// Whether `tenant` can get a queue, if need be in place of an unused one.
 fn make_room(queues: &mut HashMap<Tenant, TenantQueue>, tenant: &Tenant) -> bool {
     let is_user = |tenant: &Tenant| matches!(tenant, Tenant::User(_));
-    let same_kind = || queues.iter().filter(|(other, _)| is_user(other) == is_user(tenant));
+    let same_kind = || {
+        queues
+            .iter()
+            .filter(|(other, _)| is_user(other) == is_user(tenant))
+    };
     if same_kind().count() < QUEUES_MAX {
         return true;
     }
-    let unused = same_kind().filter(|(_, queue)| queue.calls() == 0).min_by_key(|(_, queue)| queue.used).map(|(other, _)| other.clone());
+    let unused = same_kind()
+        .filter(|(_, queue)| queue.calls() == 0)
+        .min_by_key(|(_, queue)| queue.used)
+        .map(|(other, _)| other.clone());
     unused.and_then(|other| queues.remove(&other)).is_some()
 }
 
 async fn close_idle(queues: Weak<Queues>) {
     loop {
         sleep(IDLE_TIMEOUT).await;
-        let Some(queues) = queues.upgrade() else { return };
+        let Some(queues) = queues.upgrade() else {
+            return;
+        };
         lock(&queues).retain(|_, queue| queue.calls() > 0 || queue.used.elapsed() < IDLE_TIMEOUT);
     }
 }

@@ -1,4 +1,5 @@
-//! The RCP listener, which serves rstmdb's clients. This file moves a connection's bytes; `session` runs its requests.
+//! The RCP listener, which serves rstmdb's clients. This file moves a connection's bytes; `session`
+//! runs its requests.
 
 mod admin;
 mod session;
@@ -22,12 +23,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 use watch::Subscriptions;
 use wire::Decoder;
 
-/// A larger request needs authentication and one of the [`LARGE_REQUESTS`] permits, which bounds the buffered input.
+/// A larger request needs authentication and one of the [`LARGE_REQUESTS`] permits, which bounds
+/// the buffered input.
 const SMALL_REQUEST_BYTES: usize = 64 * 1024;
 const LARGE_REQUESTS: Limit = Limit::with_reserve(16, 4);
 const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 8 * 1024;
-/// How long input is discarded before closing. Closing with unread input would reset the connection and lose the last response.
+/// How long input is discarded before closing. Closing with unread input would reset the connection
+/// and lose the last response.
 const LINGER: Duration = Duration::from_secs(1);
 
 struct Shared {
@@ -41,17 +44,43 @@ pub(crate) fn handler(pool: &Pool, config: &RcpConfig) -> Handler {
     let shared = Arc::new(Shared {
         pool: pool.on_core(config.core),
         config: config.clone(),
-        large_requests: pool.tenants().resource("rcp-large-requests", LARGE_REQUESTS),
-        subscriptions: pool.tenants().resource("rcp-subscriptions", watch::SUBSCRIPTIONS),
+        large_requests: pool
+            .tenants()
+            .resource("rcp-large-requests", LARGE_REQUESTS),
+        subscriptions: pool
+            .tenants()
+            .resource("rcp-subscriptions", watch::SUBSCRIPTIONS),
     });
     Arc::new(move |client| Box::pin(serve(shared.clone(), client)))
 }
 
-async fn serve(shared: Arc<Shared>, Client { stream, peer, tls, admission }: Client) {
-    let caller =
-        Caller { origin: peer, namespace: shared.config.namespace.clone(), proof: tls.proof(), trace: None, until: Instant::now() };
-    let session = Session::new(shared.pool.clone(), caller, Subscriptions::new(shared.subscriptions.clone()));
-    let mut connection = Connection { stream, admission, session, decoder: Decoder::default() };
+async fn serve(
+    shared: Arc<Shared>,
+    Client {
+        stream,
+        peer,
+        tls,
+        admission,
+    }: Client,
+) {
+    let caller = Caller {
+        origin: peer,
+        namespace: shared.config.namespace.clone(),
+        proof: tls.proof(),
+        trace: None,
+        until: Instant::now(),
+    };
+    let session = Session::new(
+        shared.pool.clone(),
+        caller,
+        Subscriptions::new(shared.subscriptions.clone()),
+    );
+    let mut connection = Connection {
+        stream,
+        admission,
+        session,
+        decoder: Decoder::default(),
+    };
     match connection.run(&shared).await {
         Ok(()) => {}
         Err(Fatal::Io(error)) => return tracing::debug!(%peer, %error, "lost an RCP connection"),
@@ -97,13 +126,19 @@ impl Connection {
             let buffer = self.decoder.buffer();
             if large.is_none() && buffer.len() > SMALL_REQUEST_BYTES {
                 self.session.check_login().await?;
-                large = Some((shared.large_requests.take(&self.session.tenant(), 1).await, Instant::now() + LARGE_REQUEST_TIMEOUT));
+                large = Some((
+                    shared.large_requests.take(&self.session.tenant(), 1).await,
+                    Instant::now() + LARGE_REQUEST_TIMEOUT,
+                ));
             } else if large.is_none() {
                 buffer.shrink_to(SMALL_REQUEST_BYTES);
             }
             buffer.reserve(READ_BYTES);
             let may_idle = idle_timeout.is_zero() || !self.session.subscriptions.is_empty();
-            let deadline = large.as_ref().map(|(_, deadline)| *deadline).or_else(|| (!may_idle).then(|| Instant::now() + idle_timeout));
+            let deadline = large
+                .as_ref()
+                .map(|(_, deadline)| *deadline)
+                .or_else(|| (!may_idle).then(|| Instant::now() + idle_timeout));
             tokio::select! {
                 read = self.stream.read_buf(buffer) => if read? == 0 { return Ok(()) },
                 events = self.session.subscriptions.next() => self.send(events?).await?,
@@ -118,14 +153,21 @@ impl Connection {
     async fn answer_buffered(&mut self) -> Result<bool, Fatal> {
         let mut has_answered = false;
         while !self.session.is_closing {
-            let (ids, operations): (Vec<_>, Vec<_>) = self.decoder.next_group()?.into_iter().unzip();
+            let (ids, operations): (Vec<_>, Vec<_>) =
+                self.decoder.next_group()?.into_iter().unzip();
             if ids.is_empty() {
                 break;
             }
             has_answered = true;
             self.session.uses_lines |= self.decoder.has_read_lines();
             let results = self.session.run(operations).await;
-            self.send(ids.into_iter().zip(results).map(|(id, result)| wire::response(id, result)).collect::<Vec<_>>()).await?;
+            self.send(
+                ids.into_iter()
+                    .zip(results)
+                    .map(|(id, result)| wire::response(id, result))
+                    .collect::<Vec<_>>(),
+            )
+            .await?;
             // One of the requests may have been a login.
             self.admission.charge(&self.session.tenant()).await?;
         }

@@ -36,7 +36,8 @@ pub(crate) struct Page {
     pub(crate) next: Option<String>,
 }
 
-/// A decoded cursor: keys left over from the previous page, and the `SCAN` cursor unless the scan has finished.
+/// A decoded cursor: keys left over from the previous page, and the `SCAN` cursor unless the scan
+/// has finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Start {
     rest: Vec<Vec<u8>>,
@@ -46,11 +47,22 @@ pub(crate) struct Start {
 /// Decodes a cursor. The empty string starts a scan.
 pub(crate) fn start_of(next: &str) -> Option<Start> {
     if next.is_empty() {
-        return Some(Start { rest: Vec::new(), cursor: Some(0) });
+        return Some(Start {
+            rest: Vec::new(),
+            cursor: Some(0),
+        });
     }
     let mut words = next.split('.');
-    let cursor = words.next().filter(|cursor| !cursor.is_empty()).map(str::parse).transpose().ok()?;
-    let rest = words.map(|word| BASE64_URL_SAFE_NO_PAD.decode(word)).collect::<Result<_, _>>().ok()?;
+    let cursor = words
+        .next()
+        .filter(|cursor| !cursor.is_empty())
+        .map(str::parse)
+        .transpose()
+        .ok()?;
+    let rest = words
+        .map(|word| BASE64_URL_SAFE_NO_PAD.decode(word))
+        .collect::<Result<_, _>>()
+        .ok()?;
     Some(Start { rest, cursor })
 }
 
@@ -60,26 +72,55 @@ impl Start {
         if self.rest.is_empty() && self.cursor.is_none() {
             return None;
         }
-        let cursor = self.cursor.map_or_else(String::new, |cursor| cursor.to_string());
-        Some(self.rest.iter().fold(cursor, |told, key| format!("{told}.{}", BASE64_URL_SAFE_NO_PAD.encode(key))))
+        let cursor = self
+            .cursor
+            .map_or_else(String::new, |cursor| cursor.to_string());
+        Some(self.rest.iter().fold(cursor, |told, key| {
+            format!("{told}.{}", BASE64_URL_SAFE_NO_PAD.encode(key))
+        }))
     }
 }
 
 impl Pool {
-    /// Returns one page. It exceeds the page size only if the leftover keys are too long for a cursor.
+    /// Returns one page. It exceeds the page size only if the leftover keys are too long for a
+    /// cursor.
     ///
     /// # Errors
     /// If there is no reply, or it is an error.
-    pub(crate) async fn walk(&self, caller: &Caller, walk: &KeyScan<'_>, start: Start) -> Result<Page, PoolError> {
-        let Start { rest: mut keys, mut cursor } = start;
+    pub(crate) async fn walk(
+        &self,
+        caller: &Caller,
+        walk: &KeyScan<'_>,
+        start: Start,
+    ) -> Result<Page, PoolError> {
+        let Start {
+            rest: mut keys,
+            mut cursor,
+        } = start;
         let mut look_at = walk.keys_max.min(STEP_KEYS_MAX);
         for _ in 0..STEPS_MAX {
-            let Some(at) = cursor.filter(|_| keys.len() < walk.keys_max) else { break };
+            let Some(at) = cursor.filter(|_| keys.len() < walk.keys_max) else {
+                break;
+            };
             let missing = walk.keys_max - keys.len();
             let map = self.partition_map(Duration::ZERO).await;
-            let pools: Vec<Pool> = map.groups().into_iter().map(|group| self.in_group(group)).collect();
-            let steps: Vec<_> =
-                pools.iter().map(|pool| pool.step(caller, walk.kind, walk.pattern, at, look_at.div_ceil(pools.len()))).collect();
+            let pools: Vec<Pool> = map
+                .groups()
+                .into_iter()
+                .map(|group| self.in_group(group))
+                .collect();
+            let steps: Vec<_> = pools
+                .iter()
+                .map(|pool| {
+                    pool.step(
+                        caller,
+                        walk.kind,
+                        walk.pattern,
+                        at,
+                        look_at.div_ceil(pools.len()),
+                    )
+                })
+                .collect();
             let (next, found) = merge(&map, try_join_all(steps).await?);
             if found.len() > missing && look_at > missing {
                 // Too many keys: repeat the step with a smaller count.
@@ -96,14 +137,24 @@ impl Pool {
         if rest.iter().map(Vec::len).sum::<usize>() > REST_BYTES_MAX {
             keys.append(&mut rest);
         }
-        Ok(Page { keys, next: Start { rest, cursor }.told() })
+        Ok(Page {
+            keys,
+            next: Start { rest, cursor }.told(),
+        })
     }
 
     /// The number of keys in the caller's namespace, in all groups.
     pub(crate) async fn count_keys(&self, caller: &Caller) -> Result<i64, PoolError> {
-        let count = |group| async move { answer::integer(self.in_group(group).ask(caller, &["DBSIZE"]).await?) };
+        let count = |group| async move {
+            answer::integer(self.in_group(group).ask(caller, &["DBSIZE"]).await?)
+        };
         let groups = self.partition_map(MAP_TTL).await.groups();
-        Ok(try_join_all(groups.into_iter().map(count).collect::<Vec<_>>()).await?.into_iter().sum())
+        Ok(
+            try_join_all(groups.into_iter().map(count).collect::<Vec<_>>())
+                .await?
+                .into_iter()
+                .sum(),
+        )
     }
 
     async fn step(
@@ -115,25 +166,45 @@ impl Pool {
         look_at: usize,
     ) -> Result<(u64, Vec<Vec<u8>>), PoolError> {
         let (at, look_at) = (at.to_string(), look_at.to_string());
-        let mut words: Vec<&[u8]> = vec![b"SCAN", at.as_bytes(), b"MATCH", pattern, b"COUNT", look_at.as_bytes()];
+        let mut words: Vec<&[u8]> = vec![
+            b"SCAN",
+            at.as_bytes(),
+            b"MATCH",
+            pattern,
+            b"COUNT",
+            look_at.as_bytes(),
+        ];
         if let Some(kind) = kind {
             words.extend([b"TYPE", kind.as_bytes()]);
         }
         let mut parts = answer::parts(self.ask(caller, &words).await?)?.into_iter();
-        let (Some(next), Some(keys)) = (parts.next(), parts.next()) else { return Err(PoolError::Odd) };
+        let (Some(next), Some(keys)) = (parts.next(), parts.next()) else {
+            return Err(PoolError::Odd);
+        };
         let next = answer::text(next)?.parse().map_err(|_| PoolError::Odd)?;
-        let keys = answer::parts(keys)?.into_iter().map(|key| answer::bytes(key)?.ok_or(PoolError::Odd));
+        let keys = answer::parts(keys)?
+            .into_iter()
+            .map(|key| answer::bytes(key)?.ok_or(PoolError::Odd));
         Ok((next, keys.collect::<Result<_, _>>()?))
     }
 }
 
-/// Combines the steps that all groups took from one cursor, whose high half is a partition. The scan continues where the slowest
-/// group stopped, so keys that the others found beyond that point are left for a later step.
+/// Combines the steps that all groups took from one cursor, whose high half is a partition. The
+/// scan continues where the slowest group stopped, so keys that the others found beyond that point
+/// are left for a later step.
 fn merge(map: &PartitionMap, steps: Vec<(u64, Vec<Vec<u8>>)>) -> (u64, Vec<Vec<u8>>) {
-    let next = steps.iter().map(|(cursor, _)| *cursor).filter(|cursor| *cursor != 0).min().unwrap_or(0);
+    let next = steps
+        .iter()
+        .map(|(cursor, _)| *cursor)
+        .filter(|cursor| *cursor != 0)
+        .min()
+        .unwrap_or(0);
     let mut found = Vec::new();
     for (cursor, keys) in steps {
-        found.extend(keys.into_iter().filter(|key| cursor == next || (map.partition(Slot::of(key)) as u64) < next >> 32));
+        found
+            .extend(keys.into_iter().filter(|key| {
+                cursor == next || (map.partition(Slot::of(key)) as u64) < next >> 32
+            }));
     }
     (next, found)
 }
@@ -157,11 +228,25 @@ mod tests {
 
     #[test]
     fn a_page_begins_where_the_one_before_said() {
-        for (rest, cursor) in [(vec![], Some(7)), (vec![b"a.b".to_vec(), vec![0xff]], Some(u64::MAX)), (vec![vec![]], None)] {
+        for (rest, cursor) in [
+            (vec![], Some(7)),
+            (vec![b"a.b".to_vec(), vec![0xff]], Some(u64::MAX)),
+            (vec![vec![]], None),
+        ] {
             let start = Start { rest, cursor };
-            assert_eq!(start_of(&start.told().expect("something is left")), Some(start));
+            assert_eq!(
+                start_of(&start.told().expect("something is left")),
+                Some(start)
+            );
         }
-        assert_eq!(Start { rest: vec![], cursor: None }.told(), None);
+        assert_eq!(
+            Start {
+                rest: vec![],
+                cursor: None
+            }
+            .told(),
+            None
+        );
         assert_eq!(start_of("").and_then(|start| start.cursor), Some(0));
         for wrong in ["x", "-1", "1.!", "99999999999999999999"] {
             assert_eq!(start_of(wrong), None, "{wrong}");

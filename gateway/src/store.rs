@@ -1,6 +1,7 @@
 //! A typed client of the versioned store, shared by the etcd API and the REST routes.
 //!
-//! Calls ride out a failover: until the caller's deadline, a command is retried if it is idempotent or is known not to have run.
+//! Calls ride out a failover: until the caller's deadline, a command is retried if it is idempotent
+//! or is known not to have run.
 
 mod command;
 mod fanout;
@@ -75,11 +76,17 @@ pub(crate) struct Ownership {
 impl Stores {
     /// `pool` should lead to the core that owns the stores.
     pub(crate) fn new(pool: Pool) -> Arc<Stores> {
-        Arc::new(Stores { feeds: watch::Feeds::new(&pool), pool })
+        Arc::new(Stores {
+            feeds: watch::Feeds::new(&pool),
+            pool,
+        })
     }
 
     pub(crate) fn open(self: &Arc<Self>, caller: Caller) -> Store {
-        Store { stores: self.clone(), caller }
+        Store {
+            stores: self.clone(),
+            caller,
+        }
     }
 }
 
@@ -99,24 +106,50 @@ impl Store {
     }
 
     /// Runs a command that is safe to repeat.
-    pub(crate) async fn call_idempotent<T: FromReply>(&self, command: Command) -> Result<T, PoolError> {
+    pub(crate) async fn call_idempotent<T: FromReply>(
+        &self,
+        command: Command,
+    ) -> Result<T, PoolError> {
         T::from_reply(self.send(command, true).await?)
     }
 
     /// Runs several commands in one round trip, without retrying.
-    pub(crate) async fn pipeline<T: FromReply>(&self, commands: Vec<Command>) -> Result<Vec<T>, PoolError> {
+    pub(crate) async fn pipeline<T: FromReply>(
+        &self,
+        commands: Vec<Command>,
+    ) -> Result<Vec<T>, PoolError> {
         let commands: Vec<_> = commands.into_iter().map(|command| command.0).collect();
-        let replies = self.stores.pool.ask_all(&self.caller, &commands).await?.into_iter();
-        replies.map(|reply| if let Value::Error(why) = reply { Err(PoolError::Refused(why)) } else { T::from_reply(reply) }).collect()
+        let replies = self
+            .stores
+            .pool
+            .ask_all(&self.caller, &commands)
+            .await?
+            .into_iter();
+        replies
+            .map(|reply| {
+                if let Value::Error(why) = reply {
+                    Err(PoolError::Refused(why))
+                } else {
+                    T::from_reply(reply)
+                }
+            })
+            .collect()
     }
 
     /// Runs commands that are safe to repeat in one round trip, and returns each one's result.
-    pub(crate) async fn pipeline_idempotent<T: FromReply>(&self, commands: Vec<Command>) -> Result<Vec<Result<T, PoolError>>, PoolError> {
+    pub(crate) async fn pipeline_idempotent<T: FromReply>(
+        &self,
+        commands: Vec<Command>,
+    ) -> Result<Vec<Result<T, PoolError>>, PoolError> {
         let commands: Vec<_> = commands.into_iter().map(|command| command.0).collect();
         loop {
             let replies = self.stores.pool.ask_all(&self.caller, &commands).await;
             // Leadership can end in the middle of the pipeline.
-            let results = if forward::is_from_follower(&replies) { Err(PoolError::Away) } else { replies };
+            let results = if forward::is_from_follower(&replies) {
+                Err(PoolError::Away)
+            } else {
+                replies
+            };
             let results = results.and_then(|replies| {
                 let results = replies.into_iter().map(|reply| match reply {
                     Value::Error(why) => Err(PoolError::Refused(why)),
@@ -146,9 +179,12 @@ impl Store {
     async fn retry(&self, command: &Command, is_idempotent: bool) -> Result<Value, PoolError> {
         loop {
             match self.stores.pool.ask(&self.caller, &command.0).await {
-                Err(error @ (PoolError::Lost | PoolError::Late)) if !is_idempotent => return Err(error),
+                Err(error @ (PoolError::Lost | PoolError::Late)) if !is_idempotent => {
+                    return Err(error);
+                }
                 // Each attempt checks a further part of a large comparison.
-                Err(error) if error.code() == "INCOMPLETE" && Instant::now() < self.caller.until => {}
+                Err(error)
+                    if error.code() == "INCOMPLETE" && Instant::now() < self.caller.until => {}
                 Err(error) if self.may_retry(&error) => sleep(RETRY_DELAY).await,
                 result => return result,
             }
@@ -159,13 +195,21 @@ impl Store {
         error.is_transient() && Instant::now() + RETRY_DELAY < self.caller.until
     }
 
-    /// Runs an idempotent command that blocks for up to `wait`. Fails if the server stays unavailable for the request timeout.
+    /// Runs an idempotent command that blocks for up to `wait`. Fails if the server stays
+    /// unavailable for the request timeout.
     async fn block<T: FromReply>(&self, command: Command, wait: Duration) -> Result<T, PoolError> {
         let until = Instant::now() + wait;
         loop {
             let remaining = until.saturating_duration_since(Instant::now());
-            let command = command.clone().option("BLOCK", Some(remaining.as_millis() as i64 + 1));
-            match self.stores.pool.ask_blocking(&self.caller.renewed(remaining + TIMEOUT), &command.0).await {
+            let command = command
+                .clone()
+                .option("BLOCK", Some(remaining.as_millis() as i64 + 1));
+            match self
+                .stores
+                .pool
+                .ask_blocking(&self.caller.renewed(remaining + TIMEOUT), &command.0)
+                .await
+            {
                 Err(error) if error.is_transient() && error != PoolError::Busy => {
                     sleep(RETRY_DELAY).await;
                     if let Err(error) = self.renewed().status().await
@@ -174,7 +218,11 @@ impl Store {
                         return Err(error);
                     }
                 }
-                Err(error) => return T::from_reply(Box::pin(self.read_large_revision(&command, error)).await?),
+                Err(error) => {
+                    return T::from_reply(
+                        Box::pin(self.read_large_revision(&command, error)).await?,
+                    );
+                }
                 Ok(reply) => return T::from_reply(reply),
             }
         }
@@ -182,7 +230,16 @@ impl Store {
 
     pub(crate) async fn status(&self) -> Result<StoreStatus, PoolError> {
         let fields = answer::pairs(self.call_idempotent(Command::new("KV.STATUS")).await?)?;
-        let field = |name| answer::integer(fields.iter().find(|field| field.0 == name).ok_or(PoolError::Odd)?.1.clone());
+        let field = |name| {
+            answer::integer(
+                fields
+                    .iter()
+                    .find(|field| field.0 == name)
+                    .ok_or(PoolError::Odd)?
+                    .1
+                    .clone(),
+            )
+        };
         Ok(StoreStatus {
             revision: field("revision")?,
             compacted: field("compacted")?,
@@ -194,21 +251,44 @@ impl Store {
 
     /// Reads one bounded page of a range in key order.
     pub(crate) async fn page(&self, request: &pb::RangeRequest) -> Result<Page, PoolError> {
-        let RangePage { response, cursor } = self.call_idempotent(Command::new("KV.RANGE").range(request, false)).await?;
-        let after_last = response.kvs.last().filter(|_| response.more).map(|last| [&last.key[..], b"\0"].concat().into());
-        let revision = if request.revision > 0 { request.revision } else { pb::revision(response.header) };
-        Ok(Page { revision, entries: response.kvs, next: after_last.or(cursor) })
+        let RangePage { response, cursor } = self
+            .call_idempotent(Command::new("KV.RANGE").range(request, false))
+            .await?;
+        let after_last = response
+            .kvs
+            .last()
+            .filter(|_| response.more)
+            .map(|last| [&last.key[..], b"\0"].concat().into());
+        let revision = if request.revision > 0 {
+            request.revision
+        } else {
+            pb::revision(response.header)
+        };
+        Ok(Page {
+            revision,
+            entries: response.kvs,
+            next: after_last.or(cursor),
+        })
     }
 
     pub(crate) async fn put(&self, request: pb::PutRequest) -> Result<pb::PutResponse, PoolError> {
         self.call(Command::new("KV.PUT").put(&request)).await
     }
 
-    pub(crate) async fn compact(&self, request: pb::CompactionRequest) -> Result<pb::CompactionResponse, PoolError> {
-        Ok(pb::CompactionResponse { header: pb::header(self.call(Command::new("KV.COMPACT").number(request.revision)).await?) })
+    pub(crate) async fn compact(
+        &self,
+        request: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, PoolError> {
+        Ok(pb::CompactionResponse {
+            header: pb::header(
+                self.call(Command::new("KV.COMPACT").number(request.revision))
+                    .await?,
+            ),
+        })
     }
 
-    /// Acquires a lock or, with a `value`, wins an election. Returns `None` if that takes longer than `wait`.
+    /// Acquires a lock or, with a `value`, wins an election. Returns `None` if that takes longer
+    /// than `wait`.
     pub(crate) async fn acquire(
         &self,
         name: Bytes,
@@ -217,15 +297,30 @@ impl Store {
         wait: Duration,
     ) -> Result<Option<Ownership>, PoolError> {
         let command = match value {
-            Some(value) => Command::new("ELECTION.CAMPAIGN").arg(name).number(lease).arg(value),
+            Some(value) => Command::new("ELECTION.CAMPAIGN")
+                .arg(name)
+                .number(lease)
+                .arg(value),
             None => Command::new("LOCK.ACQUIRE").arg(name).number(lease),
         };
-        let reply: Option<_> = if wait.is_zero() { self.call_idempotent(command).await? } else { self.block(command, wait).await? };
-        Ok(reply.map(|(revision, key, token)| Ownership { revision, key, token }))
+        let reply: Option<_> = if wait.is_zero() {
+            self.call_idempotent(command).await?
+        } else {
+            self.block(command, wait).await?
+        };
+        Ok(reply.map(|(revision, key, token)| Ownership {
+            revision,
+            key,
+            token,
+        }))
     }
 
     /// The current revision, and the entry of an election's leader or a lock's holder.
-    pub(crate) async fn leader(&self, name: Bytes) -> Result<(i64, Option<pb::KeyValue>), PoolError> {
-        self.call_idempotent(Command::new("ELECTION.LEADER").arg(name)).await
+    pub(crate) async fn leader(
+        &self,
+        name: Bytes,
+    ) -> Result<(i64, Option<pb::KeyValue>), PoolError> {
+        self.call_idempotent(Command::new("ELECTION.LEADER").arg(name))
+            .await
     }
 }

@@ -17,13 +17,18 @@ impl BodySender {
         self.send_with(|| frame).await;
     }
 
-    /// Sends a server-sent event. Compact JSON has no line breaks, so keys and values cannot forge one.
+    /// Sends a server-sent event. Compact JSON has no line breaks, so keys and values cannot forge
+    /// one.
     pub(crate) async fn send_event(&self, name: &str, id: Option<i64>, data: serde_json::Value) {
         let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
-        self.send(Frame::data(format!("event: {name}\n{id}data: {data}\n\n").into())).await;
+        self.send(Frame::data(
+            format!("event: {name}\n{id}data: {data}\n\n").into(),
+        ))
+        .await;
     }
 
-    /// Makes the frame once there is space for it, so that nothing is lost if the call is cancelled.
+    /// Makes the frame once there is space for it, so that nothing is lost if the call is
+    /// cancelled.
     pub(crate) async fn send_with(&self, frame: impl FnOnce() -> Frame<Bytes>) {
         // If the body is gone, this task is about to be aborted.
         if let Ok(space) = self.0.reserve().await {
@@ -33,9 +38,14 @@ impl BodySender {
 }
 
 /// Runs `produce` until it returns or the client goes away.
-pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(produce: impl FnOnce(BodySender) -> F) -> Body {
+pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(
+    produce: impl FnOnce(BodySender) -> F,
+) -> Body {
     let (sender, frames) = mpsc::channel(1);
-    Body::new(TaskBody { frames, task: tokio::spawn(produce(BodySender(sender))).abort_handle() })
+    Body::new(TaskBody {
+        frames,
+        task: tokio::spawn(produce(BodySender(sender))).abort_handle(),
+    })
 }
 
 struct TaskBody {
@@ -47,7 +57,10 @@ impl HttpBody for TaskBody {
     type Data = Bytes;
     type Error = Infallible;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         self.frames.poll_recv(context).map(|frame| frame.map(Ok))
     }
 }

@@ -1,7 +1,8 @@
 //! Which tenant a client is, and the gateway's resources that tenants share.
 //!
-//! Only the server can verify credentials, so the gateway remembers its answers. They serve accounting alone: the server still
-//! authenticates every call. A client whose credentials have not been verified counts as its address.
+//! Only the server can verify credentials, so the gateway remembers its answers. They serve
+//! accounting alone: the server still authenticates every call. A client whose credentials have not
+//! been verified counts as its address.
 
 use crate::caller::{Caller, Proof};
 use crate::pool::PoolError;
@@ -41,12 +42,22 @@ pub(crate) struct Resource {
 impl Tenants {
     /// The caller's user if it is known, or else its address.
     pub(crate) fn of(&self, caller: &Caller) -> Tenant {
-        self.user(&caller.proof).unwrap_or_else(|| Tenant::at(Some(caller.origin.ip())))
+        self.user(&caller.proof)
+            .unwrap_or_else(|| Tenant::at(Some(caller.origin.ip())))
     }
 
     /// Like [`Tenants::of`], for an HTTP request whose credentials may be malformed.
     pub(crate) fn of_request(&self, caller: Option<&Caller>, extensions: &Extensions) -> Tenant {
-        caller.map_or_else(|| Tenant::at(extensions.get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0.ip())), |caller| self.of(caller))
+        caller.map_or_else(
+            || {
+                Tenant::at(
+                    extensions
+                        .get::<ConnectInfo<SocketAddr>>()
+                        .map(|peer| peer.0.ip()),
+                )
+            },
+            |caller| self.of(caller),
+        )
     }
 
     /// The user that `proof` was last found to identify.
@@ -55,7 +66,10 @@ impl Tenants {
         if let Some(user) = identities.newer.get(&key) {
             return Some(user.clone());
         }
-        identities.older.remove(&key).inspect(|user| identities.insert(key, user.clone()))
+        identities
+            .older
+            .remove(&key)
+            .inspect(|user| identities.insert(key, user.clone()))
     }
 
     pub(crate) fn remember(&self, proof: &Proof, user: Tenant) {
@@ -64,7 +78,8 @@ impl Tenants {
         }
     }
 
-    /// Call when the server has rejected `proof`, so that its holder stops using its former user's shares.
+    /// Call when the server has rejected `proof`, so that its holder stops using its former user's
+    /// shares.
     pub(crate) fn forget(&self, proof: &Proof) {
         if let Some(key) = self.key(proof) {
             let mut identities = lock(&self.identities);
@@ -90,14 +105,24 @@ impl Tenants {
         Resource { shares, limit }
     }
 
-    /// The arguments that report the resources to `GATEWAY METRICS`. Those of the same name are added up.
+    /// The arguments that report the resources to `GATEWAY METRICS`. Those of the same name are
+    /// added up.
     pub(crate) fn metrics(&self) -> Vec<String> {
         let mut sums = BTreeMap::<_, (u64, u64)>::new();
         for usage in lock(&self.resources).iter().map(Shares::usage) {
             let sum = sums.entry(usage.name).or_default();
             *sum = (sum.0 + usage.used, sum.1 + usage.limited);
         }
-        sums.into_iter().flat_map(|(name, (used, limited))| ["SHARE".into(), name.into(), used.to_string(), limited.to_string()]).collect()
+        sums.into_iter()
+            .flat_map(|(name, (used, limited))| {
+                [
+                    "SHARE".into(),
+                    name.into(),
+                    used.to_string(),
+                    limited.to_string(),
+                ]
+            })
+            .collect()
     }
 }
 
@@ -128,9 +153,13 @@ impl From<Refusal> for PoolError {
 }
 
 impl PoolError {
-    /// Whether a namespace's rate limit refused the call. Unlike a share that is used up, that passes by itself.
+    /// Whether a namespace's rate limit refused the call. Unlike a share that is used up, that
+    /// passes by itself.
     pub(crate) fn is_throttled(&self) -> bool {
-        matches!(self, PoolError::Refused(why) if self.code() == "LIMIT" && !why.starts_with(REFUSAL_PREFIX))
+        matches!(
+            self,
+            PoolError::Refused(why) if self.code() == "LIMIT" && !why.starts_with(REFUSAL_PREFIX)
+        )
     }
 }
 

@@ -17,12 +17,30 @@ pub(crate) fn pool(name: &str) -> Pool {
         }
     });
     let (door, secret, http, grpc) = (name, String::new(), Vec::new(), Vec::new());
-    Pool::connect(&Config { door, secret, http, grpc, only_tls: false, collector: None, backups: None, takes_over: false })
+    Pool::connect(&Config {
+        door,
+        secret,
+        http,
+        grpc,
+        only_tls: false,
+        collector: None,
+        backups: None,
+        takes_over: false,
+    })
 }
 
 pub(crate) fn caller(user: &str) -> Caller {
-    let (origin, until) = (([127, 0, 0, 1], 1).into(), Instant::now() + Duration::from_secs(3600));
-    Caller { origin, namespace: "0".to_owned(), proof: Proof::Certificate(user.into()), trace: None, until }
+    let (origin, until) = (
+        ([127, 0, 0, 1], 1).into(),
+        Instant::now() + Duration::from_secs(3600),
+    );
+    Caller {
+        origin,
+        namespace: "0".to_owned(),
+        proof: Proof::Certificate(user.into()),
+        trace: None,
+        until,
+    }
 }
 
 async fn serve(mut stream: UnixStream) -> Option<()> {
@@ -30,7 +48,11 @@ async fn serve(mut stream: UnixStream) -> Option<()> {
     loop {
         reader.fill(&mut stream).await.ok()?;
         while let Some(request) = reader.take(1).unwrap() {
-            let args: Vec<String> = request.unwrap()[0].parts().iter().map(Value::text).collect();
+            let args: Vec<String> = request.unwrap()[0]
+                .parts()
+                .iter()
+                .map(Value::text)
+                .collect();
             let reply = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 ["GATEWAY", "AS", "", _, user] => format!("${}\r\n{user}\r\n", user.len()),
                 ["KV.WATCH", .., "BLOCK", _] => continue,

@@ -1,6 +1,7 @@
 //! Exports request traces to an OpenTelemetry collector once a second.
 //!
-//! Each request is a span with one child per latency phase, named by OpenTelemetry's database conventions.
+//! Each request is a span with one child per latency phase, named by OpenTelemetry's database
+//! conventions.
 
 use crate::answer::{integer, parts, text};
 use crate::config::Collector;
@@ -22,35 +23,57 @@ const KIND_INTERNAL: u8 = 1;
 const KIND_SERVER: u8 = 2;
 const STATUS_ERROR: u8 = 2;
 
-/// Validates a `traceparent` header. Returns `None` if it is unsampled or invalid, which W3C requires to be ignored.
+/// Validates a `traceparent` header. Returns `None` if it is unsampled or invalid, which W3C
+/// requires to be ignored.
 pub(crate) fn parent_of(header: &str) -> Option<String> {
     let header = header.trim();
     let (trace, span, flags) = split(header)?;
-    let is_hex = |word: &str| word.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    let is_hex = |word: &str| {
+        word.bytes()
+            .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+    };
     let is_id = |word: &str| is_hex(word) && word.bytes().any(|byte| byte != b'0');
     let is_sampled = u8::from_str_radix(flags, 16).is_ok_and(|flags| flags & 1 == 1);
-    (is_id(trace) && is_id(span) && is_sampled && !header.starts_with("ff")).then(|| header[..55].to_owned())
+    (is_id(trace) && is_id(span) && is_sampled && !header.starts_with("ff"))
+        .then(|| header[..55].to_owned())
 }
 
 /// The trace, the span and the flags of a `traceparent`.
 fn split(header: &str) -> Option<(&str, &str, &str)> {
     let (head, rest) = header.split_at_checked(55)?;
     let mut words = head.split('-');
-    let (version, trace, span, flags) = (words.next()?, words.next()?, words.next()?, words.next()?);
+    let (version, trace, span, flags) =
+        (words.next()?, words.next()?, words.next()?, words.next()?);
     let is_whole = version.len() == 2 && trace.len() == 32 && span.len() == 16 && flags.len() == 2;
     // Only later versions may have extra fields.
-    (is_whole && (rest.is_empty() || (version != "00" && rest.starts_with('-')))).then_some((trace, span, flags))
+    (is_whole && (rest.is_empty() || (version != "00" && rest.starts_with('-'))))
+        .then_some((trace, span, flags))
 }
 
 /// The export loop.
 pub(crate) async fn export(pool: Pool, collector: Collector, resource: Json) {
-    let Some(mut exporter) = Exporter::new("traces", traces_url(&collector)) else { return };
+    let Some(mut exporter) = Exporter::new("traces", traces_url(&collector)) else {
+        return;
+    };
     let writer = Writer::new(&collector);
     loop {
         tokio::time::sleep(EVERY).await;
-        let Ok(Ok(spans)) = pool.ask_as_gateway(&["GATEWAY", "TRACES"]).await.map(|told| writer.spans(told)) else { continue };
+        let Ok(Ok(spans)) = pool
+            .ask_as_gateway(&["GATEWAY", "TRACES"])
+            .await
+            .map(|told| writer.spans(told))
+        else {
+            continue;
+        };
         if !spans.is_empty() {
-            exporter.send(&json!({"resourceSpans": [{"resource": resource, "scopeSpans": [{"scope": scope(), "spans": spans}]}]})).await;
+            exporter
+                .send(&json!({
+                    "resourceSpans": [{
+                        "resource": resource,
+                        "scopeSpans": [{"scope": scope(), "spans": spans}]
+                    }]
+                }))
+                .await;
         }
     }
 }
@@ -65,7 +88,11 @@ struct Writer {
 
 impl Writer {
     fn new(collector: &Collector) -> Writer {
-        Writer { collector: collector.clone(), id_hasher: RandomState::new(), drawn: 0.into() }
+        Writer {
+            collector: collector.clone(),
+            id_hasher: RandomState::new(),
+            drawn: 0.into(),
+        }
     }
 
     fn id(&self) -> String {
@@ -81,9 +108,14 @@ impl Writer {
         Ok(spans)
     }
 
-    /// Appends a request span and consecutive child spans for its nonzero phases. `hop` covers both directions.
+    /// Appends a request span and consecutive child spans for its nonzero phases. `hop` covers both
+    /// directions.
     fn put(&self, told: Vec<Value>, spans: &mut Vec<Json>) -> Result<(), PoolError> {
-        let Ok([parent, command, db, error, core, came, times @ ..]) = <[Value; 12]>::try_from(told) else { return Err(PoolError::Odd) };
+        let Ok([parent, command, db, error, core, came, times @ ..]) =
+            <[Value; 12]>::try_from(told)
+        else {
+            return Err(PoolError::Odd);
+        };
         let (parent, error) = (text(parent)?, text(error)?);
         let (trace, above) = match split(&parent) {
             Some((trace, above, _)) => (trace.to_owned(), above.to_owned()),
@@ -97,7 +129,11 @@ impl Writer {
             let ns = integer(ns)?;
             if ns > 0 {
                 children.push(json!({
-                    "traceId": trace, "spanId": self.id(), "parentSpanId": own, "name": name, "kind": KIND_INTERNAL,
+                    "traceId": trace,
+                    "spanId": self.id(),
+                    "parentSpanId": own,
+                    "name": name,
+                    "kind": KIND_INTERNAL,
                     "startTimeUnixNano": at.to_string(), "endTimeUnixNano": (at + ns).to_string(),
                 }));
             }
@@ -110,16 +146,29 @@ impl Writer {
             number("corewheel.core", integer(core)?),
         ];
         if let Some(server) = self.collector.server {
-            attributes.extend([attribute("server.address", &server.ip().to_string()), number("server.port", server.port().into())]);
+            attributes.extend([
+                attribute("server.address", &server.ip().to_string()),
+                number("server.port", server.port().into()),
+            ]);
         }
         let mut status = json!({});
         if !error.is_empty() {
-            attributes.extend([attribute("db.response.status_code", &error), attribute("error.type", &error)]);
+            attributes.extend([
+                attribute("db.response.status_code", &error),
+                attribute("error.type", &error),
+            ]);
             status = json!({"code": STATUS_ERROR, "message": error});
         }
         spans.push(json!({
-            "traceId": trace, "spanId": own, "parentSpanId": above, "name": command, "kind": KIND_SERVER,
-            "startTimeUnixNano": came.to_string(), "endTimeUnixNano": at.to_string(), "attributes": attributes, "status": status,
+            "traceId": trace,
+            "spanId": own,
+            "parentSpanId": above,
+            "name": command,
+            "kind": KIND_SERVER,
+            "startTimeUnixNano": came.to_string(),
+            "endTimeUnixNano": at.to_string(),
+            "attributes": attributes,
+            "status": status,
         }));
         spans.append(&mut children);
         Ok(())
@@ -140,7 +189,10 @@ mod tests {
     #[test]
     fn only_a_sampled_parent_that_makes_sense_is_followed() {
         assert_eq!(parent_of(PARENT).as_deref(), Some(PARENT));
-        assert_eq!(parent_of(&format!("01{}-more", &PARENT[2..])).map(|parent| parent.len()), Some(55));
+        assert_eq!(
+            parent_of(&format!("01{}-more", &PARENT[2..])).map(|parent| parent.len()),
+            Some(55)
+        );
         let wrong = [
             PARENT.replace("-01", "-00"),
             PARENT.replace("0af7", "0AF7"),
@@ -151,26 +203,76 @@ mod tests {
             "é".repeat(40),
             String::new(),
         ];
-        wrong.iter().for_each(|header| assert_eq!(parent_of(header), None, "{header}"));
+        wrong
+            .iter()
+            .for_each(|header| assert_eq!(parent_of(header), None, "{header}"));
     }
 
     #[test]
     fn a_request_is_a_span_with_its_parts_below() {
         let word = |text: &str| Value::Bulk(text.into());
-        let mut told = vec![word(PARENT), word("config|get"), Value::Integer(3), word("ERR"), Value::Integer(1), Value::Integer(1000)];
+        let mut told = vec![
+            word(PARENT),
+            word("config|get"),
+            Value::Integer(3),
+            word("ERR"),
+            Value::Integer(1),
+            Value::Integer(1000),
+        ];
         told.extend([10, 0, 20, 5, 0, 7].map(Value::Integer));
-        let writer = Writer::new(&Collector { endpoint: String::new(), server: "127.0.0.1:6379".parse().ok() });
-        let spans = writer.spans(Value::Array(vec![Value::Array(told)])).unwrap();
+        let writer = Writer::new(&Collector {
+            endpoint: String::new(),
+            server: "127.0.0.1:6379".parse().ok(),
+        });
+        let spans = writer
+            .spans(Value::Array(vec![Value::Array(told)]))
+            .unwrap();
         let shown: Vec<String> = spans
             .iter()
             .map(|span| {
-                format!("{} {} {}", span["name"].as_str().unwrap(), span["startTimeUnixNano"], span["endTimeUnixNano"]).replace('"', "")
+                format!(
+                    "{} {} {}",
+                    span["name"].as_str().unwrap(),
+                    span["startTimeUnixNano"],
+                    span["endTimeUnixNano"]
+                )
+                .replace('"', "")
             })
             .collect();
-        assert_eq!(shown, ["CONFIG GET 1000 1042", "parse 1000 1010", "hop 1010 1030", "apply 1030 1035", "send 1035 1042"]);
-        assert_eq!((&spans[0]["parentSpanId"], &spans[0]["status"]["code"]), (&json!("b7ad6b7169203331"), &json!(2)));
-        assert!(spans[1..].iter().all(|span| span["parentSpanId"] == spans[0]["spanId"] && span["traceId"] == spans[0]["traceId"]));
-        let wants = [("db.operation.name", "CONFIG GET"), ("db.namespace", "3"), ("error.type", "ERR"), ("server.address", "127.0.0.1")];
-        wants.iter().for_each(|(key, value)| assert!(spans[0]["attributes"].as_array().unwrap().contains(&attribute(key, value)), "{key}"));
+        assert_eq!(
+            shown,
+            [
+                "CONFIG GET 1000 1042",
+                "parse 1000 1010",
+                "hop 1010 1030",
+                "apply 1030 1035",
+                "send 1035 1042"
+            ]
+        );
+        assert_eq!(
+            (&spans[0]["parentSpanId"], &spans[0]["status"]["code"]),
+            (&json!("b7ad6b7169203331"), &json!(2))
+        );
+        assert!(
+            spans[1..]
+                .iter()
+                .all(|span| span["parentSpanId"] == spans[0]["spanId"]
+                    && span["traceId"] == spans[0]["traceId"])
+        );
+        let wants = [
+            ("db.operation.name", "CONFIG GET"),
+            ("db.namespace", "3"),
+            ("error.type", "ERR"),
+            ("server.address", "127.0.0.1"),
+        ];
+        wants.iter().for_each(|(key, value)| {
+            assert!(
+                spans[0]["attributes"]
+                    .as_array()
+                    .unwrap()
+                    .contains(&attribute(key, value)),
+                "{key}"
+            )
+        });
     }
 }

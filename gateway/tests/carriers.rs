@@ -1,4 +1,5 @@
-//! The way to the cores, tried on a server that does what cores seldom do: breaks off, answers late, does not read, does not answer.
+//! The way to the cores, tried on a server that does what cores seldom do: breaks off, answers
+//! late, does not read, does not answer.
 
 use gateway::{Caller, Config, Pool, PoolError, Proof};
 use shards::wire::Value;
@@ -27,17 +28,33 @@ impl Server {
     /// A server by this name, which no other test may have, and the way to it.
     fn new(name: &str) -> (Server, Pool) {
         let name = format!("corewheel-test-{name}-{}", std::process::id());
-        let listener = StdListener::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+        let listener =
+            StdListener::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         listener.set_nonblocking(true).unwrap();
         let (door, secret) = (format!("@{name}"), "open".to_owned());
-        let plan =
-            Config { door, secret, http: Vec::new(), grpc: Vec::new(), only_tls: false, collector: None, backups: None, takes_over: false };
-        (Server { listener: UnixListener::from_std(listener).unwrap() }, Pool::connect(&plan))
+        let plan = Config {
+            door,
+            secret,
+            http: Vec::new(),
+            grpc: Vec::new(),
+            only_tls: false,
+            collector: None,
+            backups: None,
+            takes_over: false,
+        };
+        (
+            Server {
+                listener: UnixListener::from_std(listener).unwrap(),
+            },
+            Pool::connect(&plan),
+        )
     }
 
     /// The next connection, which has proven what it is.
     async fn accept(&self) -> Connection {
-        let mut connection = Connection { stream: BufStream::new(self.listener.accept().await.unwrap().0) };
+        let mut connection = Connection {
+            stream: BufStream::new(self.listener.accept().await.unwrap().0),
+        };
         assert_eq!(connection.request().await, "GATEWAY OPEN open");
         connection.reply("+OK").await;
         connection
@@ -53,10 +70,22 @@ impl Connection {
 
     /// The next request, its words with spaces between them.
     async fn request(&mut self) -> String {
-        let count: usize = self.line().await.strip_prefix('*').expect("a request").parse().unwrap();
+        let count: usize = self
+            .line()
+            .await
+            .strip_prefix('*')
+            .expect("a request")
+            .parse()
+            .unwrap();
         let mut words = Vec::new();
         for _ in 0..count {
-            let length: usize = self.line().await.strip_prefix('$').expect("a word").parse().unwrap();
+            let length: usize = self
+                .line()
+                .await
+                .strip_prefix('$')
+                .expect("a word")
+                .parse()
+                .unwrap();
             let mut word = vec![0; length + 2];
             self.stream.read_exact(&mut word).await.unwrap();
             words.push(String::from_utf8(word[..length].to_vec()).unwrap());
@@ -65,7 +94,10 @@ impl Connection {
     }
 
     async fn reply(&mut self, text: &str) {
-        self.stream.write_all(format!("{text}\r\n").as_bytes()).await.unwrap();
+        self.stream
+            .write_all(format!("{text}\r\n").as_bytes())
+            .await
+            .unwrap();
         self.stream.flush().await.unwrap();
     }
 
@@ -77,12 +109,19 @@ impl Connection {
             self.reply("+OK").await;
             word = self.request().await;
         }
-        self.reply(&format!("+OK\r\n+{}", word.rsplit(' ').next().unwrap())).await;
+        self.reply(&format!("+OK\r\n+{}", word.rsplit(' ').next().unwrap()))
+            .await;
     }
 }
 
 fn caller(until: Instant) -> Caller {
-    Caller { origin: "127.0.0.1:1".parse().unwrap(), namespace: "0".to_owned(), proof: Proof::None, trace: None, until }
+    Caller {
+        origin: "127.0.0.1:1".parse().unwrap(),
+        namespace: "0".to_owned(),
+        proof: Proof::None,
+        trace: None,
+        until,
+    }
 }
 
 /// Somebody who waits for as long as it takes.
@@ -113,7 +152,9 @@ async fn a_broken_connection_loses_what_was_under_way_and_nothing_after() {
     connection.request().await;
     drop(connection);
     assert_eq!(asking.await.unwrap(), Err(PoolError::Lost));
-    let (answered, ()) = tokio::join!(get(shards.clone(), "b"), async { server.accept().await.echo().await });
+    let (answered, ()) = tokio::join!(get(shards.clone(), "b"), async {
+        server.accept().await.echo().await
+    });
     assert_eq!(answered, said("b"));
 }
 
@@ -149,7 +190,9 @@ async fn a_server_that_does_not_read_holds_up_one_connection() {
     let mut first = server.accept().await;
     first.request().await;
     assert_eq!(first.request().await, "GATEWAY RESERVE");
-    let (answered, ()) = tokio::join!(get(shards.clone(), "b"), async { server.accept().await.echo().await });
+    let (answered, ()) = tokio::join!(get(shards.clone(), "b"), async {
+        server.accept().await.echo().await
+    });
     assert_eq!(answered, said("b"));
     assert_eq!(first.request().await.len(), "ECHO ".len() + large.len());
     first.reply("+OK\r\n+OK\r\n+read").await;
@@ -159,7 +202,9 @@ async fn a_server_that_does_not_read_holds_up_one_connection() {
 #[tokio::test]
 async fn a_full_queue_refuses_and_loses_nobody_who_waits() {
     let (server, shards) = Server::new("full");
-    let asking: Vec<_> = (0..QUEUE + CARRIERS).map(|_| tokio::spawn(get(shards.clone(), "a"))).collect();
+    let asking: Vec<_> = (0..QUEUE + CARRIERS)
+        .map(|_| tokio::spawn(get(shards.clone(), "a")))
+        .collect();
     // Nobody is let in yet: each connection holds a request, and the queue fills.
     let mut refused = shards.ask(&hasty(), &["GET", "b"]).await;
     for _ in 0..QUEUE {
@@ -198,7 +243,9 @@ async fn nobody_waits_longer_than_they_said() {
 async fn who_is_not_let_in_has_done_nothing() {
     let (server, shards) = Server::new("refuses");
     let refusing = async {
-        let mut connection = Connection { stream: BufStream::new(server.listener.accept().await.unwrap().0) };
+        let mut connection = Connection {
+            stream: BufStream::new(server.listener.accept().await.unwrap().0),
+        };
         connection.request().await;
         connection.reply("-ERR no").await;
     };
@@ -221,8 +268,14 @@ async fn a_blocking_call_has_its_own_connection_and_closes_it_when_cancelled() {
     let second = block("b");
     dedicated.request().await;
     assert_eq!(dedicated.request().await, "GATEWAY RESERVE");
-    assert_eq!(dedicated.request().await, "BLPOP b", "the idle connection is reused");
-    let (answered, ()) = tokio::join!(get(pool.clone(), "c"), async { server.accept().await.echo().await });
+    assert_eq!(
+        dedicated.request().await,
+        "BLPOP b",
+        "the idle connection is reused"
+    );
+    let (answered, ()) = tokio::join!(get(pool.clone(), "c"), async {
+        server.accept().await.echo().await
+    });
     assert_eq!(answered, said("c"));
     second.abort();
     assert_eq!(dedicated.stream.read(&mut [0]).await.unwrap(), 0);

@@ -1,6 +1,7 @@
 //! A user-supplied command template (`--command`), such as `LPUSH list:__key__ __data__`.
 //!
-//! The template is parsed once and filled in for each request. Encoding allocates only to grow the output buffer.
+//! The template is parsed once and filled in for each request. Encoding allocates only to grow the
+//! output buffer.
 
 use crate::request::{KeyName, Op, Payload, write_number};
 
@@ -49,16 +50,24 @@ impl Command {
             if let [] | [Piece::Text(_)] = pieces.as_slice() {
                 frame.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
             } else {
-                parts.extend([Part::Frame(std::mem::take(&mut frame)), Part::Template(pieces)]);
+                parts.extend([
+                    Part::Frame(std::mem::take(&mut frame)),
+                    Part::Template(pieces),
+                ]);
             }
         }
         parts.push(Part::Frame(frame));
-        Ok(Command { text: text.to_string(), parts })
+        Ok(Command {
+            text: text.to_string(),
+            parts,
+        })
     }
 
     /// Whether an argument is exactly `__key__`, so that the command can be routed by key.
     pub(crate) fn has_key_argument(&self) -> bool {
-        self.parts.iter().any(|part| matches!(part, Part::Template(pieces) if *pieces == [Piece::Key]))
+        self.parts
+            .iter()
+            .any(|part| matches!(part, Part::Template(pieces) if *pieces == [Piece::Key]))
     }
 
     /// Appends the request of `op`, in RESP.
@@ -104,8 +113,15 @@ fn pieces(arg: &str) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut rest = arg;
     while !rest.is_empty() {
-        let placeholders = [(KEY, Piece::Key), (DATA, Piece::Data), (RAND_INT, Piece::RandInt)];
-        let first = placeholders.into_iter().filter_map(|(name, piece)| Some((rest.find(name)?, name, piece))).min_by_key(|(at, ..)| *at);
+        let placeholders = [
+            (KEY, Piece::Key),
+            (DATA, Piece::Data),
+            (RAND_INT, Piece::RandInt),
+        ];
+        let first = placeholders
+            .into_iter()
+            .filter_map(|(name, piece)| Some((rest.find(name)?, name, piece)))
+            .min_by_key(|(at, ..)| *at);
         let Some((at, name, piece)) = first else {
             pieces.push(Piece::Text(rest.as_bytes().to_vec()));
             break;
@@ -126,8 +142,19 @@ mod tests {
 
     fn request(text: &str) -> String {
         let mut out = Vec::new();
-        let op = Op { kind: Kind::Command, key: 7, run: 1, size: 3, ttl_ms: None };
-        Command::parse(text).unwrap().encode(&op, &KeyName::new("key:", 4), &Payload::new(64), &mut out);
+        let op = Op {
+            kind: Kind::Command,
+            key: 7,
+            run: 1,
+            size: 3,
+            ttl_ms: None,
+        };
+        Command::parse(text).unwrap().encode(
+            &op,
+            &KeyName::new("key:", 4),
+            &Payload::new(64),
+            &mut out,
+        );
         String::from_utf8(out).unwrap()
     }
 
@@ -136,11 +163,20 @@ mod tests {
         let payload = Payload::new(64);
         let value = std::str::from_utf8(payload.of(7, 3)).unwrap();
         assert_eq!(request("PING"), "*1\r\n$4\r\nPING\r\n");
-        assert_eq!(request("SET 'a b' \"\""), "*3\r\n$3\r\nSET\r\n$3\r\na b\r\n$0\r\n\r\n");
-        assert_eq!(request("SADD set __rand_int__"), "*3\r\n$4\r\nSADD\r\n$3\r\nset\r\n$12\r\n000000000007\r\n");
+        assert_eq!(
+            request("SET 'a b' \"\""),
+            "*3\r\n$3\r\nSET\r\n$3\r\na b\r\n$0\r\n\r\n"
+        );
+        assert_eq!(
+            request("SADD set __rand_int__"),
+            "*3\r\n$4\r\nSADD\r\n$3\r\nset\r\n$12\r\n000000000007\r\n"
+        );
         assert_eq!(
             request("HSET {a}__key__:x f <__data__> g __data____data__"),
-            format!("*6\r\n$4\r\nHSET\r\n$13\r\n{{a}}key:0007:x\r\n$1\r\nf\r\n$5\r\n<{value}>\r\n$1\r\ng\r\n$6\r\n{value}{value}\r\n")
+            format!(
+                "*6\r\n$4\r\nHSET\r\n$13\r\n{{a}}key:0007:x\r\n$1\r\nf\r\n$5\r\n<{value}>\r\n$1\r\n\
+                 g\r\n$6\r\n{value}{value}\r\n"
+            )
         );
     }
 
@@ -148,7 +184,10 @@ mod tests {
     fn rejects_invalid_templates() {
         assert!(Command::parse("GET 'a").unwrap_err().contains("quote"));
         for empty in ["", "  ", "''"] {
-            assert!(Command::parse(empty).unwrap_err().contains("no command"), "'{empty}'");
+            assert!(
+                Command::parse(empty).unwrap_err().contains("no command"),
+                "'{empty}'"
+            );
         }
     }
 

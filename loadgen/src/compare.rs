@@ -1,6 +1,7 @@
 //! `bench compare`: shows two results side by side, with a ratio and a verdict for each metric.
 //!
-//! Results measured with different settings are not comparable, and are rejected with a list of the differences.
+//! Results measured with different settings are not comparable, and are rejected with a list of the
+//! differences.
 
 use std::path::Path;
 
@@ -69,17 +70,28 @@ fn read(path: &Path) -> Result<Report, String> {
 }
 
 fn parse(text: &[u8], shown: &dyn std::fmt::Display) -> Result<Report, String> {
-    let value: serde_json::Value =
-        serde_json::from_slice(client::without_bom(text)).map_err(|error| format!("{shown} is not JSON: {error}"))?;
+    let value: serde_json::Value = serde_json::from_slice(client::without_bom(text))
+        .map_err(|error| format!("{shown} is not JSON: {error}"))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
         Some(format) if format == u64::from(FORMAT) => {}
-        Some(format) => return Err(format!("{shown} has format {format}; this version reads format {FORMAT}")),
-        None if value.get("hit_ratio").is_some() => {
-            return Err(format!("{shown} is the result of a trace, which has no latencies to compare"));
+        Some(format) => {
+            return Err(format!(
+                "{shown} has format {format}; this version reads format {FORMAT}"
+            ));
         }
-        None => return Err(format!("{shown} is not a result of 'corewheel bench --json'")),
+        None if value.get("hit_ratio").is_some() => {
+            return Err(format!(
+                "{shown} is the result of a trace, which has no latencies to compare"
+            ));
+        }
+        None => {
+            return Err(format!(
+                "{shown} is not a result of 'corewheel bench --json'"
+            ));
+        }
     }
-    serde_json::from_value(value).map_err(|error| format!("{shown} is an incomplete result: {error}"))
+    serde_json::from_value(value)
+        .map_err(|error| format!("{shown} is an incomplete result: {error}"))
 }
 
 /// Lists the settings that differ. Seed and address are ignored, because users often vary them.
@@ -95,38 +107,66 @@ fn differences(before: &Report, after: &Report) -> Vec<String> {
         .iter()
         .filter(|(name, _)| name.as_str() != "seed")
         .filter(|(name, value)| right.get(*name) != Some(value))
-        .map(|(name, value)| format!("{name}: {value} before, {} after", right.get(name).unwrap_or(&serde_json::Value::Null)))
+        .map(|(name, value)| {
+            format!(
+                "{name}: {value} before, {} after",
+                right.get(name).unwrap_or(&serde_json::Value::Null)
+            )
+        })
         .collect();
     let (left, right) = (&before.environment.machine, &after.environment.machine);
-    for (name, left, right) in [("cpu", &left.cpu, &right.cpu), ("kernel", &left.kernel, &right.kernel)] {
+    for (name, left, right) in [
+        ("cpu", &left.cpu, &right.cpu),
+        ("kernel", &left.kernel, &right.kernel),
+    ] {
         if left != right {
             differences.push(format!("{name}: '{left}' before, '{right}' after"));
         }
     }
     if (left.cpus, &left.cpus_allowed) != (right.cpus, &right.cpus_allowed) {
-        differences.push(format!("cpus: {} of {} before, {} of {} after", left.cpus_allowed, left.cpus, right.cpus_allowed, right.cpus));
+        differences.push(format!(
+            "cpus: {} of {} before, {} of {} after",
+            left.cpus_allowed, left.cpus, right.cpus_allowed, right.cpus
+        ));
     }
     differences
 }
 
 fn compare(before: &Report, after: &Report, noise: f64) -> Comparison {
-    let mut rows: Vec<[String; 6]> = vec![["operation", "what", "before", "after", "ratio", "verdict"].map(str::to_string)];
+    let mut rows: Vec<[String; 6]> =
+        vec![["operation", "what", "before", "after", "ratio", "verdict"].map(str::to_string)];
     let mut counts = Counts::default();
     let generator_limited = before.generator.bottleneck || after.generator.bottleneck;
     let closed = before.settings.loop_kind == "closed";
-    let mut lines: Vec<(&str, &Line, &Line)> =
-        before.operations.iter().filter_map(|(name, line)| after.operations.get(name).map(|other| (name.as_str(), line, other))).collect();
+    let mut lines: Vec<(&str, &Line, &Line)> = before
+        .operations
+        .iter()
+        .filter_map(|(name, line)| {
+            after
+                .operations
+                .get(name)
+                .map(|other| (name.as_str(), line, other))
+        })
+        .collect();
     if lines.len() != 1 {
         lines.push(("total", &before.total, &after.total));
     }
     for (name, left, right) in lines {
-        // In an open loop the schedule sets the throughput: higher is no improvement, but lower is a regression.
+        // In an open loop the schedule sets the throughput: higher is no improvement, but lower is
+        // a regression.
         let mut verdict = classify(left.throughput_ops_s, right.throughput_ops_s, noise, true);
         if verdict == Verdict::Better && !closed {
             verdict = Verdict::Same;
         }
         verdict = counts.count(verdict, generator_limited);
-        rows.push(row(name, "throughput", left.throughput_ops_s, right.throughput_ops_s, verdict, |v| format!("{}/s", count_text(v))));
+        rows.push(row(
+            name,
+            "throughput",
+            left.throughput_ops_s,
+            right.throughput_ops_s,
+            verdict,
+            |v| format!("{}/s", count_text(v)),
+        ));
         let failed = |line: &Line| (line.errors + line.unfinished) as f64;
         if failed(left) + failed(right) > 0.0 {
             let share = |line: &Line| failed(line) / (line.ops as f64 + failed(line)).max(1.0);
@@ -136,49 +176,99 @@ fn compare(before: &Report, after: &Report, noise: f64) -> Comparison {
                 _ => Verdict::Same,
             };
             let verdict = counts.count(verdict, false);
-            rows.push(row("", "errors and unfinished", failed(left), failed(right), verdict, count_text));
+            rows.push(row(
+                "",
+                "errors and unfinished",
+                failed(left),
+                failed(right),
+                verdict,
+                count_text,
+            ));
         }
-        for (which, left_times, right_times) in [("response", &left.response, &right.response), ("service", &left.service, &right.service)]
-        {
-            let columns = left_times.latency_us.columns().into_iter().zip(right_times.latency_us.columns());
+        for (which, left_times, right_times) in [
+            ("response", &left.response, &right.response),
+            ("service", &left.service, &right.service),
+        ] {
+            let columns = left_times
+                .latency_us
+                .columns()
+                .into_iter()
+                .zip(right_times.latency_us.columns());
             for ((percentile, a), (_, b)) in columns {
                 let verdict = match tail_share(percentile) {
                     // The maximum is a single sample, so it is shown without a verdict.
                     None => Verdict::TooFew,
-                    Some(share) if (left.ops.min(right.ops) as f64) * share < TAIL_SAMPLES_MIN => Verdict::TooFew,
+                    Some(share) if (left.ops.min(right.ops) as f64) * share < TAIL_SAMPLES_MIN => {
+                        Verdict::TooFew
+                    }
                     Some(_) if (a - b).abs() < LATENCY_US_MIN => Verdict::Same,
                     // Tail percentiles are noisier than the median.
-                    Some(share) => classify(a, b, if share < 0.05 { noise * 2.0 } else { noise }, false),
+                    Some(share) => {
+                        classify(a, b, if share < 0.05 { noise * 2.0 } else { noise }, false)
+                    }
                 };
                 let verdict = counts.count(verdict, generator_limited);
-                rows.push(row("", &format!("{which} {percentile}"), a, b, verdict, micros_text));
+                rows.push(row(
+                    "",
+                    &format!("{which} {percentile}"),
+                    a,
+                    b,
+                    verdict,
+                    micros_text,
+                ));
             }
         }
     }
     let cpu = |report: &Report| report.environment.target.cpu_us_per_op;
     if let (Some(a), Some(b)) = (cpu(before), cpu(after)) {
         let verdict = counts.count(classify(a, b, noise, false), false);
-        rows.push(row("target", "CPU per operation", a, b, verdict, |us| format!("{us:.3}us")));
+        rows.push(row("target", "CPU per operation", a, b, verdict, |us| {
+            format!("{us:.3}us")
+        }));
     }
     let mut text = align(&rows, 2..5);
     let only = |left: &Report, right: &Report| -> Vec<String> {
-        left.operations.keys().filter(|name| !right.operations.contains_key(*name)).cloned().collect()
+        left.operations
+            .keys()
+            .filter(|name| !right.operations.contains_key(*name))
+            .cloned()
+            .collect()
     };
-    for (which, names) in [("before", only(before, after)), ("after", only(after, before))] {
+    for (which, names) in [
+        ("before", only(before, after)),
+        ("after", only(after, before)),
+    ] {
         if !names.is_empty() {
             text.push_str(&format!("only {which}: {}\n", names.join(", ")));
         }
     }
     for (which, report) in [("before", before), ("after", after)] {
         let target = &report.environment.target;
-        text.push_str(&format!("{which}: {} at {}, {}\n", target.name(), target.address, report.started));
+        text.push_str(&format!(
+            "{which}: {} at {}, {}\n",
+            target.name(),
+            target.address,
+            report.started
+        ));
         if report.generator.bottleneck {
-            text.push_str(&format!("note: {which}, the generator was the bottleneck\n"));
+            text.push_str(&format!(
+                "note: {which}, the generator was the bottleneck\n"
+            ));
         }
     }
-    let Counts { better, worse, same, inconclusive } = counts;
-    text.push_str(&format!("{better} better, {worse} worse, {same} unchanged, {inconclusive} inconclusive\n"));
-    Comparison { text, worse: worse > 0 }
+    let Counts {
+        better,
+        worse,
+        same,
+        inconclusive,
+    } = counts;
+    text.push_str(&format!(
+        "{better} better, {worse} worse, {same} unchanged, {inconclusive} inconclusive\n"
+    ));
+    Comparison {
+        text,
+        worse: worse > 0,
+    }
 }
 
 /// Number of metrics with each verdict.
@@ -191,7 +281,8 @@ struct Counts {
 }
 
 impl Counts {
-    /// Counts a verdict and returns it. A difference is inconclusive if a run was generator-limited.
+    /// Counts a verdict and returns it. A difference is inconclusive if a run was
+    /// generator-limited.
     fn count(&mut self, verdict: Verdict, generator_limited: bool) -> Verdict {
         let verdict = match verdict {
             Verdict::Better | Verdict::Worse if generator_limited => Verdict::GeneratorLimited,
@@ -209,7 +300,11 @@ impl Counts {
 
 /// The fraction of operations above a percentile.
 fn tail_share(percentile: &str) -> Option<f64> {
-    percentile.strip_prefix('p')?.parse::<f64>().ok().map(|percent| 1.0 - percent / 100.0)
+    percentile
+        .strip_prefix('p')?
+        .parse::<f64>()
+        .ok()
+        .map(|percent| 1.0 - percent / 100.0)
 }
 
 fn classify(before: f64, after: f64, noise: f64, more_is_better: bool) -> Verdict {
@@ -226,9 +321,27 @@ fn classify(before: f64, after: f64, noise: f64, more_is_better: bool) -> Verdic
     }
 }
 
-fn row(name: &str, what: &str, before: f64, after: f64, verdict: Verdict, text: impl Fn(f64) -> String) -> [String; 6] {
-    let ratio = if before > 0.0 { format!("{:.2}x", after / before) } else { "-".to_string() };
-    [name.to_string(), what.to_string(), text(before), text(after), ratio, verdict.text().to_string()]
+fn row(
+    name: &str,
+    what: &str,
+    before: f64,
+    after: f64,
+    verdict: Verdict,
+    text: impl Fn(f64) -> String,
+) -> [String; 6] {
+    let ratio = if before > 0.0 {
+        format!("{:.2}x", after / before)
+    } else {
+        "-".to_string()
+    };
+    [
+        name.to_string(),
+        what.to_string(),
+        text(before),
+        text(after),
+        ratio,
+        verdict.text().to_string(),
+    ]
 }
 
 #[cfg(test)]
@@ -237,14 +350,21 @@ mod tests {
     use crate::report::tests::example;
 
     fn verdict_of(comparison: &Comparison, what: &str) -> String {
-        let line = comparison.text.lines().find(|line| line.contains(what)).unwrap_or_else(|| panic!("{what}"));
+        let line = comparison
+            .text
+            .lines()
+            .find(|line| line.contains(what))
+            .unwrap_or_else(|| panic!("{what}"));
         line.rsplit("x  ").next().unwrap().trim().to_string()
     }
 
     #[test]
     fn a_result_may_have_a_byte_order_mark() {
         let json = serde_json::to_string(&example(100, 5_000)).unwrap();
-        assert_eq!(parse(format!("\u{feff}{json}").as_bytes(), &"file").map(|report| report.total.ops), Ok(5_000));
+        assert_eq!(
+            parse(format!("\u{feff}{json}").as_bytes(), &"file").map(|report| report.total.ops),
+            Ok(5_000)
+        );
     }
 
     #[test]
@@ -265,7 +385,10 @@ mod tests {
         let comparison = compare(&example(100, 5_000), &example(103, 5_000), 0.05);
         assert!(!comparison.worse);
         assert_eq!(verdict_of(&comparison, "response p50"), "same");
-        assert_eq!(verdict_of(&comparison, "response p99.99"), "too few samples");
+        assert_eq!(
+            verdict_of(&comparison, "response p99.99"),
+            "too few samples"
+        );
         assert_eq!(verdict_of(&comparison, "response max"), "too few samples");
         assert_eq!(classify(0.0, 0.0, 0.05, true), Verdict::Same);
     }
@@ -277,7 +400,11 @@ mod tests {
         let comparison = compare(&fast, &slow, 0.05);
         assert!(!comparison.worse);
         assert_eq!(verdict_of(&comparison, "response p50"), "generator-limited");
-        assert!(comparison.text.contains("after, the generator was the bottleneck"));
+        assert!(
+            comparison
+                .text
+                .contains("after, the generator was the bottleneck")
+        );
     }
 
     #[test]
@@ -292,7 +419,12 @@ mod tests {
         after.environment.machine.cpus = 99;
         let found = differences(&before, &after);
         assert_eq!(found.len(), 3, "{found:?}");
-        assert!(found.iter().any(|line| line == "pipeline: 1 before, 16 after"), "{found:?}");
+        assert!(
+            found
+                .iter()
+                .any(|line| line == "pipeline: 1 before, 16 after"),
+            "{found:?}"
+        );
     }
 
     #[test]
@@ -308,7 +440,11 @@ mod tests {
         assert!(file("b.json", "{}").contains("not a result"));
         assert!(file("c.json", "{\"format\":99}").contains("format 99"));
         assert!(file("d.json", "{\"format\":1}").contains("incomplete result"));
-        assert!(read(&folder.join("none.json")).unwrap_err().contains("cannot read"));
+        assert!(
+            read(&folder.join("none.json"))
+                .unwrap_err()
+                .contains("cannot read")
+        );
         let valid = folder.join("e.json");
         std::fs::write(&valid, serde_json::to_string(&example(1, 10)).unwrap()).unwrap();
         assert!(read(&valid).is_ok());

@@ -1,4 +1,5 @@
-//! Blocking requests outside the measured load: the connection handshake, `INFO` and `CLUSTER SLOTS`.
+//! Blocking requests outside the measured load: the connection handshake, `INFO` and
+//! `CLUSTER SLOTS`.
 
 use client::{Connection, Error, Stream};
 use shards::wire::Value;
@@ -16,7 +17,10 @@ pub(crate) struct Control {
 
 impl Control {
     pub(crate) fn new(stream: Stream, peer: String) -> Control {
-        Control { connection: Connection::with_reply_limit(stream, REPLY_BYTES_MAX), peer }
+        Control {
+            connection: Connection::with_reply_limit(stream, REPLY_BYTES_MAX),
+            peer,
+        }
     }
 
     /// Runs a command and returns its reply, including error replies.
@@ -27,30 +31,46 @@ impl Control {
         }
     }
 
-    /// Runs a command that must succeed. `name` appears in the error instead of the arguments, which may include a password.
+    /// Runs a command that must succeed. `name` appears in the error instead of the arguments,
+    /// which may include a password.
     pub(crate) fn expect_ok(&mut self, name: &str, args: &[&str]) -> Result<Value, String> {
-        self.connection.call(args).map_err(|error| format!("{name} failed on {}: {error}", self.peer))
+        self.connection
+            .call(args)
+            .map_err(|error| format!("{name} failed on {}: {error}", self.peer))
     }
 
-    /// Sends a memcached request and returns the lines before the first that starts with one of `ends`.
+    /// Sends a memcached request and returns the lines before the first that starts with one of
+    /// `ends`.
     pub(crate) fn lines(&mut self, request: &str, ends: &[&str]) -> Result<Vec<String>, String> {
         let failed = |error| format!("{}: {error}", self.peer);
-        self.connection.send_raw(format!("{request}\r\n").as_bytes()).map_err(failed)?;
+        self.connection
+            .send_raw(format!("{request}\r\n").as_bytes())
+            .map_err(failed)?;
         let mut lines = Vec::new();
         while lines.len() < LINES_MAX {
-            let line = String::from_utf8_lossy(&self.connection.line().map_err(failed)?).into_owned();
+            let line =
+                String::from_utf8_lossy(&self.connection.line().map_err(failed)?).into_owned();
             if ends.iter().any(|end| line.starts_with(end)) {
                 return Ok(lines);
             }
             lines.push(line);
         }
-        Err(format!("{}: the reply exceeds {LINES_MAX} lines", self.peer))
+        Err(format!(
+            "{}: the reply exceeds {LINES_MAX} lines",
+            self.peer
+        ))
     }
 
     /// Ends the handshake and returns the stream in non-blocking mode.
     pub(crate) fn into_stream(self) -> Result<Stream, String> {
-        let stream = self.connection.into_stream().ok_or_else(|| format!("{} sent an unsolicited reply", self.peer))?;
-        stream.socket().set_nonblocking(true).map_err(|error| format!("{}: {error}", self.peer))?;
+        let stream = self
+            .connection
+            .into_stream()
+            .ok_or_else(|| format!("{} sent an unsolicited reply", self.peer))?;
+        stream
+            .socket()
+            .set_nonblocking(true)
+            .map_err(|error| format!("{}: {error}", self.peer))?;
         Ok(stream)
     }
 }

@@ -67,17 +67,35 @@ impl Machine {
         };
         let memory_kib = read("/proc/meminfo")
             .lines()
-            .find_map(|line| line.strip_prefix("MemTotal:")?.trim().trim_end_matches(" kB").parse::<u64>().ok())
+            .find_map(|line| {
+                line.strip_prefix("MemTotal:")?
+                    .trim()
+                    .trim_end_matches(" kB")
+                    .parse::<u64>()
+                    .ok()
+            })
             .unwrap_or(0);
         Machine {
-            cpu: field("model name").or_else(|| field("CPU part")).unwrap_or_else(|| std::env::consts::ARCH.to_string()),
-            cpus: cpuinfo.lines().filter(|line| line.starts_with("processor")).count(),
+            cpu: field("model name")
+                .or_else(|| field("CPU part"))
+                .unwrap_or_else(|| std::env::consts::ARCH.to_string()),
+            cpus: cpuinfo
+                .lines()
+                .filter(|line| line.starts_with("processor"))
+                .count(),
             cpus_allowed: cpu_text(&machine::cpus_allowed()),
             memory_bytes: memory_kib * 1024,
             kernel: read("/proc/sys/kernel/osrelease").trim().to_string(),
-            clock: read("/sys/devices/system/clocksource/clocksource0/current_clocksource").trim().to_string(),
-            virtualized: field("flags").is_some_and(|flags| flags.split(' ').any(|flag| flag == "hypervisor")),
-            load_average: read("/proc/loadavg").split(' ').next().and_then(|text| text.parse().ok()).unwrap_or(0.0),
+            clock: read("/sys/devices/system/clocksource/clocksource0/current_clocksource")
+                .trim()
+                .to_string(),
+            virtualized: field("flags")
+                .is_some_and(|flags| flags.split(' ').any(|flag| flag == "hypervisor")),
+            load_average: read("/proc/loadavg")
+                .split(' ')
+                .next()
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(0.0),
         }
     }
 }
@@ -94,15 +112,22 @@ type InfoFields = Vec<(String, String)>;
 impl TargetProbe {
     /// Connects, and so detects an unreachable target or an authentication failure early.
     pub(crate) fn open(plan: &Plan) -> Result<TargetProbe, String> {
-        let control = plan.handshake.open(&plan.endpoint, plan.protocol, CONNECT_TIMEOUT)?;
-        Ok(TargetProbe { controls: vec![control], protocol: plan.protocol })
+        let control = plan
+            .handshake
+            .open(&plan.endpoint, plan.protocol, CONNECT_TIMEOUT)?;
+        Ok(TargetProbe {
+            controls: vec![control],
+            protocol: plan.protocol,
+        })
     }
 
     /// Adds the other processes of a cluster. Nodes that share a process are counted once.
     pub(crate) fn add_nodes(&mut self, plan: &Plan, nodes: &[SocketAddr]) -> Result<(), String> {
         let mut known = vec![identity(&fetch_info(&mut self.controls[0], self.protocol)?)];
         for &node in nodes {
-            let mut control = plan.handshake.open(&Endpoint::Tcp(node), plan.protocol, CONNECT_TIMEOUT)?;
+            let mut control =
+                plan.handshake
+                    .open(&Endpoint::Tcp(node), plan.protocol, CONNECT_TIMEOUT)?;
             let identity = identity(&fetch_info(&mut control, self.protocol)?);
             if identity.is_some() && !known.contains(&identity) {
                 known.push(identity);
@@ -112,15 +137,18 @@ impl TargetProbe {
         Ok(())
     }
 
-    /// Identifies the target. One that supports only data commands stays unidentified; one that requires a password or uses another
-    /// protocol is an error.
+    /// Identifies the target. One that supports only data commands stays unidentified; one that
+    /// requires a password or uses another protocol is an error.
     pub(crate) fn target(&mut self, plan: &Plan) -> Result<Target, String> {
         let info = fetch_info(&mut self.controls[0], self.protocol)?;
         let (software, version) = match self.protocol {
             Protocol::Memcached => ("memcached".to_string(), find(&info, "version")),
             Protocol::Resp => ["corewheel", "valkey", "dragonfly", "redis"]
                 .iter()
-                .find_map(|name| find(&info, &format!("{name}_version")).map(|version| (name.to_string(), Some(version))))
+                .find_map(|name| {
+                    find(&info, &format!("{name}_version"))
+                        .map(|version| (name.to_string(), Some(version)))
+                })
                 .unwrap_or_default(),
         };
         Ok(Target {
@@ -156,7 +184,9 @@ impl TargetProbe {
 }
 
 fn find(info: &InfoFields, name: &str) -> Option<String> {
-    info.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone())
+    info.iter()
+        .find(|(key, _)| key == name)
+        .map(|(_, value)| value.clone())
 }
 
 /// An identifier that distinguishes server processes.
@@ -169,14 +199,26 @@ fn fetch_info(control: &mut Control, protocol: Protocol) -> Result<InfoFields, S
     match protocol {
         Protocol::Memcached => {
             let lines = control.lines("stats", &["END", "ERROR"])?;
-            Ok(lines.iter().filter_map(|line| line.strip_prefix("STAT ")?.split_once(' ')).map(pair).collect())
+            Ok(lines
+                .iter()
+                .filter_map(|line| line.strip_prefix("STAT ")?.split_once(' '))
+                .map(pair)
+                .collect())
         }
         Protocol::Resp => match control.command(&["INFO"])? {
-            Value::Bulk(text) | Value::Verbatim(text) => {
-                Ok(String::from_utf8_lossy(&text).lines().filter_map(|line| line.split_once(':')).map(pair).collect())
-            }
-            Value::Error(text) if ["NOAUTH", "WRONGPASS", "DENIED"].iter().any(|code| text.starts_with(code)) => {
-                Err(format!("the target requires a password ({text}); use --password-file"))
+            Value::Bulk(text) | Value::Verbatim(text) => Ok(String::from_utf8_lossy(&text)
+                .lines()
+                .filter_map(|line| line.split_once(':'))
+                .map(pair)
+                .collect()),
+            Value::Error(text)
+                if ["NOAUTH", "WRONGPASS", "DENIED"]
+                    .iter()
+                    .any(|code| text.starts_with(code)) =>
+            {
+                Err(format!(
+                    "the target requires a password ({text}); use --password-file"
+                ))
             }
             _ => Ok(Vec::new()),
         },
@@ -195,7 +237,10 @@ mod tests {
 
     #[test]
     fn timestamps_are_utc_with_whole_seconds() {
-        assert_eq!(now_utc().replace(|char: char| char.is_ascii_digit(), "0"), "0000-00-00T00:00:00Z");
+        assert_eq!(
+            now_utc().replace(|char: char| char.is_ascii_digit(), "0"),
+            "0000-00-00T00:00:00Z"
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Tracks in-flight requests and matches replies to them.
 //!
-//! Holds the state of one thread's connections and its [`Tally`]. Every request sent ends in success, an error reply, a redirection or a
-//! lost connection, and is counted exactly once.
+//! Holds the state of one thread's connections and its [`Tally`]. Every request sent ends in
+//! success, an error reply, a redirection or a lost connection, and is counted exactly once.
 
 use std::collections::VecDeque;
 use std::io;
@@ -70,7 +70,8 @@ pub(crate) struct Connection {
     pub(crate) batches: u32,
     /// Whether it is in its node's `available` queue.
     is_queued: bool,
-    /// When it last gained capacity. Any send delay after both this and the intended start is the generator's own.
+    /// When it last gained capacity. Any send delay after both this and the intended start is the
+    /// generator's own.
     pub(crate) available_since_ns: u64,
     /// Requests encoded and not yet handed to the port.
     pub(crate) out: Vec<u8>,
@@ -158,7 +159,8 @@ impl Flight {
 
     /// Registers `slot` as connected to `node` and available.
     pub(crate) fn opened(&mut self, slot: usize, node: u16, now_ns: u64) {
-        self.connections.resize_with(self.connections.len().max(slot + 1), Connection::default);
+        self.connections
+            .resize_with(self.connections.len().max(slot + 1), Connection::default);
         let connection = &mut self.connections[slot];
         assert!(!connection.open && connection.pending.is_empty());
         connection.open = true;
@@ -167,8 +169,8 @@ impl Flight {
         self.mark_available(slot);
     }
 
-    /// Takes the longest idle connection to `node` that has capacity for a batch. It is requeued by [`Flight::mark_available`], or when a
-    /// batch completes.
+    /// Takes the longest idle connection to `node` that has capacity for a batch. It is requeued by
+    /// [`Flight::mark_available`], or when a batch completes.
     #[inline]
     pub(crate) fn take_available(&mut self, node: u16) -> Option<usize> {
         let available = self.available.get_mut(usize::from(node))?;
@@ -206,31 +208,55 @@ impl Flight {
         for slot in 0..self.connections.len() {
             for pending in std::mem::take(&mut self.connections[slot].pending) {
                 if pending.phase != Phase::Asking {
-                    self.unfinished(pending.op.kind, pending.intended_ns, Some(pending.sent_ns), now_ns);
+                    self.unfinished(
+                        pending.op.kind,
+                        pending.intended_ns,
+                        Some(pending.sent_ns),
+                        now_ns,
+                    );
                 }
             }
         }
         for retry in std::mem::take(&mut self.retries) {
-            self.unfinished(retry.pending.op.kind, retry.pending.intended_ns, Some(retry.pending.sent_ns), now_ns);
+            self.unfinished(
+                retry.pending.op.kind,
+                retry.pending.intended_ns,
+                Some(retry.pending.sent_ns),
+                now_ns,
+            );
         }
     }
 
     /// Records an abandoned operation. The wait so far is a lower bound on its response time.
-    pub(crate) fn unfinished(&mut self, kind: Kind, intended_ns: u64, sent_ns: Option<u64>, now_ns: u64) {
+    pub(crate) fn unfinished(
+        &mut self,
+        kind: Kind,
+        intended_ns: u64,
+        sent_ns: Option<u64>,
+        now_ns: u64,
+    ) {
         if intended_ns < self.record_from_ns {
             return;
         }
         let row = self.tally.row(kind);
         row.unfinished += 1;
-        row.response.saturating_record(now_ns.saturating_sub(intended_ns));
+        row.response
+            .saturating_record(now_ns.saturating_sub(intended_ns));
         if let Some(sent_ns) = sent_ns {
-            row.service.saturating_record(now_ns.saturating_sub(sent_ns));
+            row.service
+                .saturating_record(now_ns.saturating_sub(sent_ns));
         }
     }
 
-    /// Processes all complete replies in `bytes`. Returns the bytes consumed and the minimum length of the next reply.
+    /// Processes all complete replies in `bytes`. Returns the bytes consumed and the minimum length
+    /// of the next reply.
     #[inline]
-    fn consume(&mut self, slot: usize, bytes: &[u8], now_ns: u64) -> Result<(usize, usize), Malformed> {
+    fn consume(
+        &mut self,
+        slot: usize,
+        bytes: &[u8],
+        now_ns: u64,
+    ) -> Result<(usize, usize), Malformed> {
         let mut at = 0;
         let mut needed = 1;
         while at < bytes.len() {
@@ -260,7 +286,8 @@ impl Flight {
         }
         let connection = &mut self.connections[slot];
         let Some(pending) = connection.pending.pop_front() else {
-            // More replies than requests: the stream is out of sync. A target at its connection limit sends such an error.
+            // More replies than requests: the stream is out of sync. A target at its connection
+            // limit sends such an error.
             if let Answer::Error(text) = answer {
                 self.tally.sample(&String::from_utf8_lossy(text));
             }
@@ -322,7 +349,8 @@ impl Flight {
                     if pending.check {
                         let key = pending.op.key + index as u64;
                         tally.verified += 1;
-                        tally.mismatched += u64::from(!encoder.payload().matches(key, value, sizes));
+                        tally.mismatched +=
+                            u64::from(!encoder.payload().matches(key, value, sizes));
                     }
                 });
             }
@@ -331,8 +359,12 @@ impl Flight {
                 reply::memcached_values(bytes, |key, value| {
                     found += 1;
                     if pending.check {
-                        // Missing keys are omitted from the reply, so each value is verified against its own key.
-                        let is_match = encoder.key_name().read(key).is_some_and(|key| encoder.payload().matches(key, value, sizes));
+                        // Missing keys are omitted from the reply, so each value is verified
+                        // against its own key.
+                        let is_match = encoder
+                            .key_name()
+                            .read(key)
+                            .is_some_and(|key| encoder.payload().matches(key, value, sizes));
                         tally.verified += 1;
                         tally.mismatched += u64::from(!is_match);
                     }
@@ -350,15 +382,28 @@ impl Flight {
         if !self.encoder.payload().matches(key, value, &self.sizes) {
             self.tally.mismatched += 1;
             let shown = String::from_utf8_lossy(&value[..value.len().min(40)]).into_owned();
-            self.tally.sample(&format!("key number {key} returned an unexpected value of {} bytes: '{shown}'", value.len()));
+            self.tally.sample(&format!(
+                "key number {key} returned an unexpected value of {} bytes: '{shown}'",
+                value.len()
+            ));
         }
     }
 
     fn write_back(&mut self, slot: usize, pending: Pending) {
         let connection = &mut self.connections[slot];
-        self.encoder.write_back(pending.op.key, pending.op.size, pending.op.ttl_ms, &mut connection.out);
-        // Replies arrive in send order, so the write-back is queued last. It inherits `last` from its read.
-        connection.pending.push_back(Pending { phase: Phase::WriteBack, check: false, ..pending });
+        self.encoder.write_back(
+            pending.op.key,
+            pending.op.size,
+            pending.op.ttl_ms,
+            &mut connection.out,
+        );
+        // Replies arrive in send order, so the write-back is queued last. It inherits `last` from
+        // its read.
+        connection.pending.push_back(Pending {
+            phase: Phase::WriteBack,
+            check: false,
+            ..pending
+        });
         self.waiting += 1;
         if self.dirty.last() != Some(&slot) {
             self.dirty.push(slot);
@@ -370,7 +415,11 @@ impl Flight {
             && let Some(redirection) = Redirection::parse(text)
         {
             self.tally.redirected += 1;
-            self.retries.push_back(Retry { pending, redirection, from: self.connections[slot].node });
+            self.retries.push_back(Retry {
+                pending,
+                redirection,
+                from: self.connections[slot].node,
+            });
             return;
         }
         self.fail(&pending, &String::from_utf8_lossy(text));
@@ -416,7 +465,9 @@ impl Flight {
             }
         }
         if recorded {
-            self.interval.response.saturating_record_n(response_ns, total);
+            self.interval
+                .response
+                .saturating_record_n(response_ns, total);
             self.interval.service.saturating_record_n(service_ns, total);
             self.tally.last_ns = now_ns;
         }
@@ -488,7 +539,9 @@ mod tests {
 
     fn flight(protocol: Protocol, cluster: bool) -> Flight {
         let mut flight = Flight::new(FlightConfig {
-            clock: Clock { epoch: Instant::now() },
+            clock: Clock {
+                epoch: Instant::now(),
+            },
             record_from_ns: 0,
             window: 1,
             protocol,
@@ -505,7 +558,13 @@ mod tests {
         let slot = flight.take_available(0).expect("a connection is available");
         let last = kinds.len() - 1;
         for (index, &kind) in kinds.iter().enumerate() {
-            let op = Op { kind, key: 7, run: 2, size: 5, ttl_ms: None };
+            let op = Op {
+                kind,
+                key: 7,
+                run: 2,
+                size: 5,
+                ttl_ms: None,
+            };
             flight.connections[slot].pending.push_back(Pending {
                 op,
                 intended_ns: 0,
@@ -525,16 +584,32 @@ mod tests {
         let stream = format!("$5\r\n{value}\r\n+OK\r\n$-1\r\n-ERR no\r\n$5\r\nwrong\r\n");
         for cut in 0..stream.len() {
             let mut flight = flight(Protocol::Resp, false);
-            sent(&mut flight, &[Kind::Get, Kind::Set, Kind::Get, Kind::Set, Kind::Get]);
+            sent(
+                &mut flight,
+                &[Kind::Get, Kind::Set, Kind::Get, Kind::Set, Kind::Get],
+            );
             assert_eq!(flight.take_available(0), None, "one batch at a time");
             assert_eq!(flight.received(0, &stream.as_bytes()[..cut]), Verdict::Keep);
             assert_eq!(flight.received(0, &stream.as_bytes()[cut..]), Verdict::Keep);
             assert_eq!((flight.waiting, flight.finished, flight.errors), (0, 4, 1));
             let tally = &mut flight.tally;
-            assert_eq!((tally.hits, tally.misses, tally.verified, tally.mismatched), (2, 1, 2, 1));
-            assert_eq!((tally.row(Kind::Get).ops, tally.row(Kind::Set).ops, tally.row(Kind::Set).errors), (3, 1, 1));
+            assert_eq!(
+                (tally.hits, tally.misses, tally.verified, tally.mismatched),
+                (2, 1, 2, 1)
+            );
+            assert_eq!(
+                (
+                    tally.row(Kind::Get).ops,
+                    tally.row(Kind::Set).ops,
+                    tally.row(Kind::Set).errors
+                ),
+                (3, 1, 1)
+            );
             assert_eq!(tally.samples.len(), 2, "{:?}", tally.samples);
-            assert!(flight.take_available(0).is_some(), "the connection is available again");
+            assert!(
+                flight.take_available(0).is_some(),
+                "the connection is available again"
+            );
         }
     }
 
@@ -545,7 +620,11 @@ mod tests {
         flight.received(0, b"$-1\r\n");
         assert_eq!((flight.waiting, flight.finished), (1, 0));
         assert_eq!(flight.dirty, [0]);
-        assert!(flight.connections[0].out.starts_with(b"*3\r\n$3\r\nSET\r\n$8\r\nkey:0007\r\n$5\r\n"));
+        assert!(
+            flight.connections[0]
+                .out
+                .starts_with(b"*3\r\n$3\r\nSET\r\n$8\r\nkey:0007\r\n$5\r\n")
+        );
         flight.received(0, b"+OK\r\n");
         assert_eq!((flight.waiting, flight.finished), (0, 1));
         assert_eq!(flight.tally.row(Kind::Rmw).ops, 1);
@@ -560,7 +639,14 @@ mod tests {
         let mut cluster = flight(Protocol::Resp, true);
         sent(&mut cluster, &[Kind::Get]);
         cluster.received(0, b"-MOVED 1 127.0.0.1:7001\r\n");
-        assert_eq!((cluster.errors, cluster.retries.len(), cluster.tally.redirected), (0, 1, 1));
+        assert_eq!(
+            (
+                cluster.errors,
+                cluster.retries.len(),
+                cluster.tally.redirected
+            ),
+            (0, 1, 1)
+        );
     }
 
     #[test]
@@ -568,7 +654,10 @@ mod tests {
         let mut flight = flight(Protocol::Resp, false);
         sent(&mut flight, &[Kind::Get, Kind::Set]);
         flight.closed(0, io::ErrorKind::UnexpectedEof.into());
-        assert_eq!((flight.waiting, flight.errors, flight.tally.broken), (0, 2, 1));
+        assert_eq!(
+            (flight.waiting, flight.errors, flight.tally.broken),
+            (0, 2, 1)
+        );
         assert_eq!(flight.tally.row(Kind::Get).errors, 1);
         assert_eq!(flight.take_available(0), None);
         flight.opened(0, 0, 5);
@@ -578,9 +667,16 @@ mod tests {
     #[test]
     fn malformed_or_unsolicited_reply_closes_connection() {
         let mut flight = flight(Protocol::Resp, false);
-        assert_eq!(flight.received(0, b"+OK\r\n"), Verdict::Close, "unsolicited reply");
+        assert_eq!(
+            flight.received(0, b"+OK\r\n"),
+            Verdict::Close,
+            "unsolicited reply"
+        );
         sent(&mut flight, &[Kind::Get]);
-        assert_eq!(flight.received(0, b"HTTP/1.1 400 Bad Request\r\n"), Verdict::Close);
+        assert_eq!(
+            flight.received(0, b"HTTP/1.1 400 Bad Request\r\n"),
+            Verdict::Close
+        );
     }
 
     #[test]
@@ -593,7 +689,10 @@ mod tests {
         sent(&mut flight, &[Kind::Mget]);
         flight.received(0, &reply);
         let tally = &flight.tally;
-        assert_eq!((tally.hits, tally.misses, tally.verified, tally.mismatched), (1, 1, 1, 0));
+        assert_eq!(
+            (tally.hits, tally.misses, tally.verified, tally.mismatched),
+            (1, 1, 1, 0)
+        );
     }
 
     #[test]

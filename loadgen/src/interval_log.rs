@@ -1,6 +1,7 @@
 //! `--hdr`: writes an HdrHistogram interval log with one compressed histogram per second.
 //!
-//! Values are nanoseconds. Lines tagged `response` and `service` each hold one second of all operations.
+//! Values are nanoseconds. Lines tagged `response` and `service` each hold one second of all
+//! operations.
 
 use std::io::Write;
 use std::time::{Duration, SystemTime};
@@ -11,7 +12,11 @@ use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 use crate::tally::Interval;
 
 /// Writes all of `intervals` (start and length since the pass began) to `out`.
-pub(crate) fn write(out: &mut impl Write, started: SystemTime, intervals: &[(Duration, Duration, Interval)]) -> Result<(), String> {
+pub(crate) fn write(
+    out: &mut impl Write,
+    started: SystemTime,
+    intervals: &[(Duration, Duration, Interval)],
+) -> Result<(), String> {
     let mut serializer = V2DeflateSerializer::new();
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment("corewheel bench; values in nanoseconds, maxima in milliseconds")
@@ -21,8 +26,12 @@ pub(crate) fn write(out: &mut impl Write, started: SystemTime, intervals: &[(Dur
         .begin_log_with(out, &mut serializer)
         .map_err(|error| error.to_string())?;
     for (start, length, interval) in intervals {
-        for (tag, histogram) in [("response", &interval.response), ("service", &interval.service)] {
-            log.write_histogram(histogram, *start, *length, Tag::new(tag)).map_err(|error| format!("{error:?}"))?;
+        for (tag, histogram) in [
+            ("response", &interval.response),
+            ("service", &interval.service),
+        ] {
+            log.write_histogram(histogram, *start, *length, Tag::new(tag))
+                .map_err(|error| format!("{error:?}"))?;
         }
     }
     Ok(())
@@ -45,11 +54,16 @@ mod tests {
         for entry in IntervalLogIterator::new(&out) {
             if let LogEntry::Interval(entry) = entry.unwrap() {
                 let bytes = decode(entry.encoded_histogram());
-                let histogram: hdrhistogram::Histogram<u64> = Deserializer::new().deserialize(&mut bytes.as_slice()).unwrap();
+                let histogram: hdrhistogram::Histogram<u64> = Deserializer::new()
+                    .deserialize(&mut bytes.as_slice())
+                    .unwrap();
                 found.push((entry.tag().unwrap().as_str().to_string(), histogram.len()));
             }
         }
-        assert_eq!(found, [("response".to_string(), 7), ("service".to_string(), 0)]);
+        assert_eq!(
+            found,
+            [("response".to_string(), 7), ("service".to_string(), 0)]
+        );
     }
 
     /// Decodes Base64, to avoid a dependency for this test.

@@ -1,7 +1,8 @@
 //! Key distributions over key numbers `0..count`: uniform, zipf, sequential and latest.
 //!
-//! Zipf ranks are drawn by rejection-inversion (Hörmann and Derflinger, 1996), which is exact for every θ > 0 and needs neither a table nor
-//! YCSB's O(n) zeta sum. Ranks are then permuted over the key space so that hot keys are not adjacent.
+//! Zipf ranks are drawn by rejection-inversion (Hörmann and Derflinger, 1996), which is exact for
+//! every θ > 0 and needs neither a table nor YCSB's O(n) zeta sum. Ranks are then permuted over the
+//! key space so that hot keys are not adjacent.
 
 use crate::random::Random;
 
@@ -32,10 +33,15 @@ impl KeyShape {
             None => (text, None),
         };
         let theta = || -> Result<f64, String> {
-            let Some(text) = parameter else { return Ok(THETA_YCSB) };
+            let Some(text) = parameter else {
+                return Ok(THETA_YCSB);
+            };
             match crate::quantity::number(text) {
                 Ok(theta) if theta > 0.0 && theta <= 10.0 => Ok(theta),
-                _ => Err(format!("invalid skew '{text}': expected a number above 0 and at most 10, such as zipf:0.99")),
+                _ => Err(format!(
+                    "invalid skew '{text}': expected a number above 0 and at most 10, such as \
+                     zipf:0.99"
+                )),
             }
         };
         match name.to_ascii_lowercase().as_str() {
@@ -43,8 +49,13 @@ impl KeyShape {
             "latest" => Ok(KeyShape::Latest { theta: theta()? }),
             "uniform" | "random" if parameter.is_none() => Ok(KeyShape::Uniform),
             "sequential" | "seq" if parameter.is_none() => Ok(KeyShape::Sequential),
-            "uniform" | "random" | "sequential" | "seq" => Err(format!("'{name}' takes no parameter")),
-            _ => Err(format!("unknown key distribution '{text}'; expected uniform, zipf[:THETA], sequential or latest[:THETA]")),
+            "uniform" | "random" | "sequential" | "seq" => {
+                Err(format!("'{name}' takes no parameter"))
+            }
+            _ => Err(format!(
+                "unknown key distribution '{text}'; expected uniform, zipf[:THETA], sequential or \
+                 latest[:THETA]"
+            )),
         }
     }
 }
@@ -79,22 +90,43 @@ enum Shape {
 }
 
 impl KeySource {
-    /// Creates the source for thread `thread` of `threads`. Only `Sequential` partitions the key space.
+    /// Creates the source for thread `thread` of `threads`. Only `Sequential` partitions the key
+    /// space.
     ///
     /// # Panics
     /// If `count` is 0 or `thread` is not below `threads`.
-    pub(crate) fn new(shape: KeyShape, count: u64, thread: u64, threads: u64, random: Random) -> KeySource {
+    pub(crate) fn new(
+        shape: KeyShape,
+        count: u64,
+        thread: u64,
+        threads: u64,
+        random: Random,
+    ) -> KeySource {
         assert!(count > 0);
         assert!(thread < threads);
         let shape = match shape {
             KeyShape::Uniform => Shape::Uniform { count },
-            KeyShape::Zipf { theta } => Shape::Zipf { zipf: Zipf::new(count, theta), scatter: Scatter::new(count) },
-            KeyShape::Latest { theta } => Shape::Latest { zipf: Zipf::new(count, theta) },
+            KeyShape::Zipf { theta } => Shape::Zipf {
+                zipf: Zipf::new(count, theta),
+                scatter: Scatter::new(count),
+            },
+            KeyShape::Latest { theta } => Shape::Latest {
+                zipf: Zipf::new(count, theta),
+            },
             KeyShape::Sequential => {
                 let (first, end) = share_of(count, thread, threads);
-                // With more threads than keys, a thread with an empty share cycles through all keys.
-                let (first, end) = if first == end { (0, count) } else { (first, end) };
-                Shape::Sequential { next: first, first, end }
+                // With more threads than keys, a thread with an empty share cycles through all
+                // keys.
+                let (first, end) = if first == end {
+                    (0, count)
+                } else {
+                    (first, end)
+                };
+                Shape::Sequential {
+                    next: first,
+                    first,
+                    end,
+                }
             }
         };
         KeySource { shape, random }
@@ -116,13 +148,15 @@ impl KeySource {
     }
 }
 
-/// The subrange of `0..count` for `thread`. Subranges are contiguous, cover the range and differ in length by at most one.
+/// The subrange of `0..count` for `thread`. Subranges are contiguous, cover the range and differ in
+/// length by at most one.
 pub(crate) fn share_of(count: u64, thread: u64, threads: u64) -> (u64, u64) {
     let at = |n: u64| (u128::from(count) * u128::from(n) / u128::from(threads)) as u64;
     (at(thread), at(thread + 1))
 }
 
-/// Samples ranks `0..count`, with rank 0 the most likely. A draw takes about 40 ns regardless of `count`.
+/// Samples ranks `0..count`, with rank 0 the most likely. A draw takes about 40 ns regardless of
+/// `count`.
 #[derive(Clone, Debug)]
 pub(crate) struct Zipf {
     theta: f64,
@@ -138,7 +172,13 @@ impl Zipf {
     pub(crate) fn new(count: u64, theta: f64) -> Zipf {
         assert!(count > 0);
         assert!(theta > 0.0);
-        let mut zipf = Zipf { theta, last: count as f64, integral_first: 0.0, integral_last: 0.0, accept: 0.0 };
+        let mut zipf = Zipf {
+            theta,
+            last: count as f64,
+            integral_first: 0.0,
+            integral_last: 0.0,
+            accept: 0.0,
+        };
         zipf.integral_first = zipf.integral(1.5) - 1.0;
         zipf.integral_last = zipf.integral(count as f64 + 0.5);
         zipf.accept = 2.0 - zipf.inverse(zipf.integral(2.5) - zipf.density(2.0));
@@ -182,13 +222,21 @@ impl Zipf {
 /// (e^x - 1) / x, accurate near 0.
 #[inline]
 fn expm1_over(x: f64) -> f64 {
-    if x.abs() > 1e-8 { x.exp_m1() / x } else { 1.0 + x * 0.5 * (1.0 + x / 3.0) }
+    if x.abs() > 1e-8 {
+        x.exp_m1() / x
+    } else {
+        1.0 + x * 0.5 * (1.0 + x / 3.0)
+    }
 }
 
 /// ln(1 + x) / x, accurate near 0.
 #[inline]
 fn ln1p_over(x: f64) -> f64 {
-    if x.abs() > 1e-8 { x.ln_1p() / x } else { 1.0 - x * (0.5 - x / 3.0) }
+    if x.abs() > 1e-8 {
+        x.ln_1p() / x
+    } else {
+        1.0 - x * (0.5 - x / 3.0)
+    }
 }
 
 /// A permutation of `0..count` that maps adjacent ranks far apart.
@@ -200,12 +248,16 @@ struct Scatter {
 
 impl Scatter {
     fn new(count: u64) -> Scatter {
-        // Any step coprime with `count` gives a permutation; one near count / φ spreads adjacent ranks evenly.
+        // Any step coprime with `count` gives a permutation; one near count / φ spreads adjacent
+        // ranks evenly.
         let mut step = ((count as f64 * 0.618_033_988_749_895) as u64).max(1);
         while gcd(step, count) != 1 {
             step += 1;
         }
-        Scatter { count, step: step % count.max(1) }
+        Scatter {
+            count,
+            step: step % count.max(1),
+        }
     }
 
     #[inline]
@@ -232,7 +284,14 @@ mod tests {
 
     #[test]
     fn zipf_top_ranks_match_theory() {
-        for (count, theta) in [(1_000u64, 0.99), (1_000, 0.5), (1_000, 1.0), (100, 1.4), (100_000, 0.99), (2, 0.99)] {
+        for (count, theta) in [
+            (1_000u64, 0.99),
+            (1_000, 0.5),
+            (1_000, 1.0),
+            (100, 1.4),
+            (100_000, 0.99),
+            (2, 0.99),
+        ] {
             let zipf = Zipf::new(count, theta);
             let sum: f64 = (1..=count).map(|rank| (rank as f64).powf(-theta)).sum();
             let mut random = Random::new(11, 5);
@@ -247,9 +306,14 @@ mod tests {
                 }
                 let probability = (rank as f64).powf(-theta) / sum;
                 let found = f64::from(seen[rank as usize - 1]) / f64::from(draws);
-                // Five binomial standard deviations: a correct sampler stays within this, and an incorrect one is far outside.
-                let slack = 5.0 * (probability * (1.0 - probability) / f64::from(draws)).sqrt() + 1e-6;
-                assert!((found - probability).abs() <= slack, "n={count} θ={theta} rank {rank}: {found} for {probability}");
+                // Five binomial standard deviations: a correct sampler stays within this, and an
+                // incorrect one is far outside.
+                let slack =
+                    5.0 * (probability * (1.0 - probability) / f64::from(draws)).sqrt() + 1e-6;
+                assert!(
+                    (found - probability).abs() <= slack,
+                    "n={count} θ={theta} rank {rank}: {found} for {probability}"
+                );
             }
         }
     }
@@ -257,7 +321,8 @@ mod tests {
     #[test]
     fn single_key_space_always_yields_zero() {
         for shape in ["uniform", "zipf:0.99", "zipf:1", "sequential", "latest"] {
-            let mut keys = KeySource::new(KeyShape::parse(shape).unwrap(), 1, 0, 1, Random::new(1, 1));
+            let mut keys =
+                KeySource::new(KeyShape::parse(shape).unwrap(), 1, 0, 1, Random::new(1, 1));
             for _ in 0..100 {
                 assert_eq!(keys.next(1), 0, "{shape}");
             }
@@ -280,7 +345,13 @@ mod tests {
 
     #[test]
     fn latest_favors_newest_existing_keys() {
-        let mut keys = KeySource::new(KeyShape::Latest { theta: 0.99 }, 1_000, 0, 1, Random::new(2, 2));
+        let mut keys = KeySource::new(
+            KeyShape::Latest { theta: 0.99 },
+            1_000,
+            0,
+            1,
+            Random::new(2, 2),
+        );
         let newest = 5_000;
         let mut hits = 0;
         for _ in 0..10_000 {
@@ -294,7 +365,10 @@ mod tests {
     #[test]
     fn parses_and_validates_distributions() {
         assert_eq!(KeyShape::parse("zipf"), Ok(KeyShape::Zipf { theta: 0.99 }));
-        assert_eq!(KeyShape::parse("zipf:1.4"), Ok(KeyShape::Zipf { theta: 1.4 }));
+        assert_eq!(
+            KeyShape::parse("zipf:1.4"),
+            Ok(KeyShape::Zipf { theta: 1.4 })
+        );
         for wrong in ["zipf:0", "zipf:x", "zipf:-1", "uniform:3", "gauss"] {
             assert!(KeyShape::parse(wrong).is_err(), "{wrong}");
         }
@@ -314,7 +388,8 @@ mod tests {
 
         #[test]
         fn zipf_draws_stay_in_range(count in 1u64..1_000_000, theta in 0.01f64..3.0, seed: u64) {
-            let mut keys = KeySource::new(KeyShape::Zipf { theta }, count, 0, 1, Random::new(seed, 0));
+            let mut keys =
+                KeySource::new(KeyShape::Zipf { theta }, count, 0, 1, Random::new(seed, 0));
             for _ in 0..200 {
                 prop_assert!(keys.next(count) < count);
             }

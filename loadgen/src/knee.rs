@@ -1,7 +1,8 @@
 //! Searches for the knee: the highest rate that still meets the SLO.
 //!
-//! The rate grows by a constant factor until a step fails, then the interval is bisected geometrically until it is narrow. A failed rate is
-//! retried once, so that a transient stall does not decide the result.
+//! The rate grows by a constant factor until a step fails, then the interval is bisected
+//! geometrically until it is narrow. A failed rate is retried once, so that a transient stall does
+//! not decide the result.
 
 use crate::report::Step;
 
@@ -24,10 +25,19 @@ pub(crate) struct SearchResult<T> {
 }
 
 /// Searches `from..=to` with `try_rate`, which runs and evaluates one pass.
-pub(crate) fn find<T>(from: f64, to: f64, mut try_rate: impl FnMut(f64) -> Result<(Step, T), String>) -> Result<SearchResult<T>, String> {
+pub(crate) fn find<T>(
+    from: f64,
+    to: f64,
+    mut try_rate: impl FnMut(f64) -> Result<(Step, T), String>,
+) -> Result<SearchResult<T>, String> {
     let (from, to) = (from.min(to), from.max(to));
     let factor = (to / from).powf(1.0 / GROWTH_STEPS).clamp(1.1, 2.0);
-    let mut found = SearchResult { best: None, lowest: None, beyond: false, steps: Vec::new() };
+    let mut found = SearchResult {
+        best: None,
+        lowest: None,
+        beyond: false,
+        steps: Vec::new(),
+    };
     let mut failed: Option<f64> = None;
     let mut rate = from;
     while found.steps.len() < STEPS_MAX {
@@ -66,7 +76,14 @@ mod tests {
     use super::*;
 
     fn step(rate: f64, met: bool) -> Step {
-        Step { rate_ops_s: rate, throughput_ops_s: rate, response_p50_us: 1.0, response_p99_us: 1.0, met, breaches: vec![] }
+        Step {
+            rate_ops_s: rate,
+            throughput_ops_s: rate,
+            response_p50_us: 1.0,
+            response_p99_us: 1.0,
+            met,
+            breaches: vec![],
+        }
     }
 
     fn search(from: f64, to: f64, capacity: f64) -> SearchResult<f64> {
@@ -79,7 +96,10 @@ mod tests {
             let found = search(1_000.0, 1_000_000.0, capacity);
             let (best, result) = found.best.unwrap();
             assert_eq!(best, result);
-            assert!(best <= capacity && best * GAP >= capacity * 0.999, "{best} for {capacity}");
+            assert!(
+                best <= capacity && best * GAP >= capacity * 0.999,
+                "{best} for {capacity}"
+            );
             assert!(!found.beyond);
             assert!(found.steps.len() <= 25, "{}", found.steps.len());
         }

@@ -1,8 +1,9 @@
 //! An open-loop load generator that avoids coordinated omission.
 //!
-//! `corewheel bench` sends requests on a schedule that the server cannot slow down, and measures response time from each request's intended
-//! start. It supports RESP and memcached's text protocol, so that different servers are measured the same way. The measured path shares no
-//! code with the server except the key-to-slot hash.
+//! `corewheel bench` sends requests on a schedule that the server cannot slow down, and measures
+//! response time from each request's intended start. It supports RESP and memcached's text
+//! protocol, so that different servers are measured the same way. The measured path shares no code
+//! with the server except the key-to-slot hash.
 //!
 //! ```text
 //! options ── plan ── session ── pass ── worker ─┬─ arrivals   start times
@@ -12,10 +13,12 @@
 //!                       └─ report (table, markdown, plot, interval log), knee, compare
 //! ```
 //!
-//! A pass never drops a scheduled request. If no connection has capacity, the request is sent as soon as one does, and the wait counts
-//! toward its response time. An unanswered request is recorded with the time waited until the pass ended.
+//! A pass never drops a scheduled request. If no connection has capacity, the request is sent as
+//! soon as one does, and the wait counts toward its response time. An unanswered request is
+//! recorded with the time waited until the pass ended.
 
-#![deny(unsafe_code)] // Allowed in `port::ring`, `port::poll` and `machine`, which make system calls.
+// Allowed in `port::ring`, `port::poll` and `machine`, which make system calls.
+#![deny(unsafe_code)]
 
 // Replaces the print macros with versions that tolerate a closed pipe.
 #[macro_use]

@@ -6,16 +6,20 @@ use std::time::Duration;
 
 /// CPUs this process may run on, ascending.
 pub(crate) fn cpus_allowed() -> Vec<usize> {
-    // SAFETY: `cpu_set_t` is plain bits for which all zero is valid; the call fills it within the size given.
+    // SAFETY: `cpu_set_t` is plain bits for which all zero is valid; the call fills it within the
+    // size given.
     let set = unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         if libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut set) != 0 {
-            return (0..std::thread::available_parallelism().map_or(1, |count| count.get())).collect();
+            return (0..std::thread::available_parallelism().map_or(1, |count| count.get()))
+                .collect();
         }
         set
     };
     // SAFETY: `cpu` is below the number of bits in the set.
-    (0..libc::CPU_SETSIZE as usize).filter(|&cpu| unsafe { libc::CPU_ISSET(cpu, &set) }).collect()
+    (0..libc::CPU_SETSIZE as usize)
+        .filter(|&cpu| unsafe { libc::CPU_ISSET(cpu, &set) })
+        .collect()
 }
 
 /// Pins the calling thread to `cpu`.
@@ -29,18 +33,27 @@ pub(crate) fn pin(cpu: usize) -> std::io::Result<()> {
         libc::CPU_SET(cpu, &mut set);
         libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set) != 0
     };
-    if failed { Err(std::io::Error::last_os_error()) } else { Ok(()) }
+    if failed {
+        Err(std::io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
-/// Reduces the calling thread's timer slack from the default 50 µs, so that it wakes within a microsecond of a timeout.
+/// Reduces the calling thread's timer slack from the default 50 µs, so that it wakes within a
+/// microsecond of a timeout.
 pub(crate) fn minimize_timer_slack() {
-    // SAFETY: the call takes only integers. If it fails, wake-ups are merely later, which is reported as send delay.
+    // SAFETY: the call takes only integers. If it fails, wake-ups are merely later, which is
+    // reported as send delay.
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1usize, 0usize, 0usize, 0usize) };
 }
 
 /// CPU time the calling thread has used.
 pub(crate) fn thread_cpu() -> Duration {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
     // SAFETY: `time` is valid for the call.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
@@ -48,13 +61,19 @@ pub(crate) fn thread_cpu() -> Duration {
 
 /// Raises the open file limit to the hard limit and returns it.
 pub(crate) fn files_max() -> u64 {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    let mut limit = libc::rlimit {
+        rlim_cur: 0,
+        rlim_max: 0,
+    };
     // SAFETY: `limit` is valid for both calls.
     unsafe {
         if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) != 0 {
             return 1024;
         }
-        let raised = libc::rlimit { rlim_cur: limit.rlim_max, rlim_max: limit.rlim_max };
+        let raised = libc::rlimit {
+            rlim_cur: limit.rlim_max,
+            rlim_max: limit.rlim_max,
+        };
         if libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) == 0 {
             return raised.rlim_cur;
         }

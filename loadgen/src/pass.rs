@@ -1,4 +1,5 @@
-//! Runs one pass: connects the worker threads, starts them together, monitors them and merges their results.
+//! Runs one pass: connects the worker threads, starts them together, monitors them and merges their
+//! results.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -15,7 +16,8 @@ use crate::port::ring::RingPort;
 use crate::tally::{Interval, Tally, histogram};
 use crate::worker::{self, WorkerResult};
 
-/// State shared between the workers, which publish statistics, and the monitor, which reads them. Neither blocks the other.
+/// State shared between the workers, which publish statistics, and the monitor, which reads them.
+/// Neither blocks the other.
 pub(crate) struct Shared {
     /// Requests a graceful early stop.
     pub(crate) stop: AtomicBool,
@@ -44,7 +46,8 @@ pub(crate) struct Outcome {
     /// CPU time of all threads while measuring, without and with spinning.
     pub(crate) busy: Duration,
     pub(crate) cpu: Duration,
-    /// Fraction of time in which a request was due but no connection had capacity, for the worst thread.
+    /// Fraction of time in which a request was due but no connection had capacity, for the worst
+    /// thread.
     pub(crate) blocked_share: f64,
     pub(crate) offered: u64,
     /// The duration used to compute throughput.
@@ -77,18 +80,32 @@ pub(crate) fn run(
 ) -> Result<Outcome, String> {
     let uring = match plan.io {
         Io::Epoll => false,
-        Io::Uring => worker::probe::<RingPort>().map(|()| true).map_err(|error| format!("io_uring is unavailable: {error}"))?,
+        Io::Uring => worker::probe::<RingPort>()
+            .map(|()| true)
+            .map_err(|error| format!("io_uring is unavailable: {error}"))?,
         Io::Auto => worker::probe::<RingPort>().is_ok(),
     };
-    let shared = Arc::new(Shared { stop: AtomicBool::new(false), workers: (0..plan.threads).map(|_| WorkerStats::default()).collect() });
+    let shared = Arc::new(Shared {
+        stop: AtomicBool::new(false),
+        workers: (0..plan.threads).map(|_| WorkerStats::default()).collect(),
+    });
     let (ready_send, ready) = mpsc::channel();
     let mut threads = Vec::new();
     let mut starts = Vec::new();
     for thread in 0..plan.threads {
         let (start_send, start) = mpsc::channel();
         starts.push(start_send);
-        let (plan, pass, shared, ready) = (plan.clone(), pass.clone(), shared.clone(), ready_send.clone());
-        let run = if uring { worker::run::<RingPort> } else { worker::run::<PollPort> };
+        let (plan, pass, shared, ready) = (
+            plan.clone(),
+            pass.clone(),
+            shared.clone(),
+            ready_send.clone(),
+        );
+        let run = if uring {
+            worker::run::<RingPort>
+        } else {
+            worker::run::<PollPort>
+        };
         let handle = std::thread::Builder::new()
             .name(format!("bench-{thread}"))
             .spawn(move || run(plan, pass, shared, thread, &ready, &start))
@@ -97,17 +114,24 @@ pub(crate) fn run(
     }
     drop(ready_send);
     for _ in 0..plan.threads {
-        // If a thread fails, returning here drops the start senders, which makes the other threads exit.
-        ready.recv().map_err(|_| "a generator thread died".to_string())??;
+        // If a thread fails, returning here drops the start senders, which makes the other threads
+        // exit.
+        ready
+            .recv()
+            .map_err(|_| "a generator thread died".to_string())??;
     }
     let epoch = Instant::now();
     for start in starts {
-        start.send(epoch).map_err(|_| "a generator thread died".to_string())?;
+        start
+            .send(epoch)
+            .map_err(|_| "a generator thread died".to_string())?;
     }
     let intervals = watch_until_done(&threads, pass, &shared, epoch, &mut at_start, &mut watch);
     let mut results = Vec::new();
     for thread in threads {
-        let result = thread.join().map_err(|_| "a generator thread panicked".to_string())?;
+        let result = thread
+            .join()
+            .map_err(|_| "a generator thread panicked".to_string())?;
         results.push(result.ok_or("a generator thread died")?);
     }
     Ok(merge(pass, results, intervals))
@@ -144,8 +168,19 @@ fn watch_until_done<T>(
             }
             taken_at = elapsed;
         }
-        let sum = |read: fn(&WorkerStats) -> &AtomicU64| shared.workers.iter().map(|stats| read(stats).load(Ordering::Relaxed)).sum();
-        let behind_ns = shared.workers.iter().map(|stats| stats.behind_ns.load(Ordering::Relaxed)).max().unwrap_or(0);
+        let sum = |read: fn(&WorkerStats) -> &AtomicU64| {
+            shared
+                .workers
+                .iter()
+                .map(|stats| read(stats).load(Ordering::Relaxed))
+                .sum()
+        };
+        let behind_ns = shared
+            .workers
+            .iter()
+            .map(|stats| stats.behind_ns.load(Ordering::Relaxed))
+            .max()
+            .unwrap_or(0);
         watch(Snapshot {
             elapsed,
             finished: sum(|stats| &stats.finished),
@@ -157,11 +192,16 @@ fn watch_until_done<T>(
             return intervals;
         }
         let warmup_left = pass.warmup.saturating_sub(epoch.elapsed());
-        let pause =
-            if started || warmup_left > SNAPSHOT_INTERVAL { SNAPSHOT_INTERVAL } else { warmup_left.max(Duration::from_micros(100)) };
+        let pause = if started || warmup_left > SNAPSHOT_INTERVAL {
+            SNAPSHOT_INTERVAL
+        } else {
+            warmup_left.max(Duration::from_micros(100))
+        };
         // Sleep in short steps so that a short pass does not wait for the next snapshot.
         let pause_end = Instant::now() + pause;
-        while Instant::now() < pause_end && !threads.iter().all(std::thread::JoinHandle::is_finished) {
+        while Instant::now() < pause_end
+            && !threads.iter().all(std::thread::JoinHandle::is_finished)
+        {
             std::thread::sleep(Duration::from_millis(5).min(pause));
         }
     }
@@ -181,8 +221,13 @@ fn take_interval(shared: &Shared) -> Option<Interval> {
     all
 }
 
-fn merge(pass: &PassPlan, results: Vec<WorkerResult>, intervals: Vec<(Duration, Duration, Interval)>) -> Outcome {
-    let share = |part: Duration, whole: Duration| part.as_secs_f64() / whole.as_secs_f64().max(1e-9);
+fn merge(
+    pass: &PassPlan,
+    results: Vec<WorkerResult>,
+    intervals: Vec<(Duration, Duration, Interval)>,
+) -> Outcome {
+    let share =
+        |part: Duration, whole: Duration| part.as_secs_f64() / whole.as_secs_f64().max(1e-9);
     let mut outcome = Outcome {
         tally: Tally::new(&[]),
         late: histogram(),
@@ -202,17 +247,21 @@ fn merge(pass: &PassPlan, results: Vec<WorkerResult>, intervals: Vec<(Duration, 
         outcome.busy_share = outcome.busy_share.max(share(result.busy, result.wall));
         outcome.busy += result.busy;
         outcome.cpu += result.cpu;
-        outcome.blocked_share = outcome.blocked_share.max(share(result.blocked, result.wall).min(1.0));
+        outcome.blocked_share = outcome
+            .blocked_share
+            .max(share(result.blocked, result.wall).min(1.0));
         outcome.offered += result.offered;
         outcome.io = result.io;
         outcome.failures.extend(result.failure);
     }
-    // Measure from the end of the warm-up to the last reply. An open loop counts at least its planned duration, because an idle period at
-    // its end is part of the schedule.
+    // Measure from the end of the warm-up to the last reply. An open loop counts at least its
+    // planned duration, because an idle period at its end is part of the schedule.
     let warmup_ns = pass.warmup.as_nanos() as u64;
     let replied_ns = outcome.tally.last_ns.saturating_sub(warmup_ns);
     let planned_ns = match (pass.pace, pass.duration, pass.requests) {
-        (Pace::Open(..), Some(duration), None) if !machine::interrupted() => duration.as_nanos() as u64,
+        (Pace::Open(..), Some(duration), None) if !machine::interrupted() => {
+            duration.as_nanos() as u64
+        }
         _ => 0,
     };
     outcome.measured = Duration::from_nanos(replied_ns.max(planned_ns));

@@ -22,8 +22,8 @@ use crate::workload::{Kind, Mix, Sizes, Ttls, YCSB_VALUE};
 pub(crate) const BATCH_BYTES_MAX: usize = 256 << 20;
 /// Maximum threads per generator; use another machine for more.
 pub(crate) const THREADS_MAX: usize = 256;
-/// Default spin time before an intended start; longer than a thread takes to wake. Not used if the target may share the generator's CPUs,
-/// because spinning would take CPU time from it.
+/// Default spin time before an intended start; longer than a thread takes to wake. Not used if the
+/// target may share the generator's CPUs, because spinning would take CPU time from it.
 const SPIN: Duration = Duration::from_micros(100);
 /// File descriptors reserved for uses other than connections.
 const FILES_SPARE: u64 = 64;
@@ -96,15 +96,23 @@ impl Plan {
         let (threads, cpus) = threads(load)?;
         let connections = load.connections;
         if connections < threads {
-            return Err(format!("--connections {connections} is below --threads {threads}: each thread needs a connection"));
+            return Err(format!(
+                "--connections {connections} is below --threads {threads}: each thread needs a \
+                 connection"
+            ));
         }
         let files = machine::files_max();
         if connections as u64 + FILES_SPARE > files {
-            return Err(format!("--connections {connections} exceeds the open file limit of {files}"));
-        }
-        if load.pipeline as usize * workload.sizes.largest() > BATCH_BYTES_MAX && workload.mix.kinds().iter().any(|kind| kind.writes()) {
             return Err(format!(
-                "--pipeline {} with values of up to {} bytes exceeds 256 MiB per connection; reduce either",
+                "--connections {connections} exceeds the open file limit of {files}"
+            ));
+        }
+        if load.pipeline as usize * workload.sizes.largest() > BATCH_BYTES_MAX
+            && workload.mix.kinds().iter().any(|kind| kind.writes())
+        {
+            return Err(format!(
+                "--pipeline {} with values of up to {} bytes exceeds 256 MiB per connection; \
+                 reduce either",
                 load.pipeline,
                 workload.sizes.largest()
             ));
@@ -125,8 +133,20 @@ impl Plan {
             window: load.in_flight,
             encoder: Encoder::new(protocol, key_name, payload, command),
             workload,
-            verify_every: load.verify.map_or(0, |share| if share == 0.0 { 0 } else { (1.0 / share).round() as u32 }),
-            spin: load.spin.unwrap_or(if machine::cpus_allowed().len() > threads { SPIN } else { Duration::ZERO }),
+            verify_every: load.verify.map_or(0, |share| {
+                if share == 0.0 {
+                    0
+                } else {
+                    (1.0 / share).round() as u32
+                }
+            }),
+            spin: load
+                .spin
+                .unwrap_or(if machine::cpus_allowed().len() > threads {
+                    SPIN
+                } else {
+                    Duration::ZERO
+                }),
             drain: load.drain,
         })
     }
@@ -156,38 +176,63 @@ fn url(load: &Load) -> Result<Url, String> {
         Protocol::Resp => client::DEFAULT_PORT,
         Protocol::Memcached => 11211,
     });
-    Ok(Url { host: load.host.trim_matches(['[', ']']).to_owned(), port, db: load.database, ..Url::default() })
+    Ok(Url {
+        host: load.host.trim_matches(['[', ']']).to_owned(),
+        port,
+        db: load.database,
+        ..Url::default()
+    })
 }
 
 fn handshake(load: &Load, url: Url) -> Result<Handshake, String> {
     let password = match &load.password_file {
         None => url.password,
         Some(path) => {
-            let text =
-                client::read_password_file(path).map_err(|error| format!("cannot read --password-file {}: {error}", path.display()))?;
-            Some(client::password_in(&text).ok_or_else(|| format!("--password-file {} is empty", path.display()))?.to_vec())
+            let text = client::read_password_file(path).map_err(|error| {
+                format!("cannot read --password-file {}: {error}", path.display())
+            })?;
+            Some(
+                client::password_in(&text)
+                    .ok_or_else(|| format!("--password-file {} is empty", path.display()))?
+                    .to_vec(),
+            )
         }
     };
-    let password = password.map(String::from_utf8).transpose().map_err(|_| "the password is not valid UTF-8")?;
+    let password = password
+        .map(String::from_utf8)
+        .transpose()
+        .map_err(|_| "the password is not valid UTF-8")?;
     let user = load.user.clone().or(url.user);
     if user.is_some() && password.is_none() {
         return Err("a username requires --password-file".to_string());
     }
-    let mut tls = load.tls.resolve(url.tls).map_err(|error| error.to_string())?;
+    let mut tls = load
+        .tls
+        .resolve(url.tls)
+        .map_err(|error| error.to_string())?;
     if url.host.parse::<std::net::IpAddr>().is_err() {
         // Connections use resolved addresses, but certificates are issued for the hostname.
         tls = tls.map(|tls| tls.or_server_name(&url.host));
     }
     if load.protocol == Protocol::Memcached {
-        for (given, flag) in
-            [(password.is_some(), "--password-file"), (load.resp3, "--resp3"), (url.db != 0, "--db"), (load.cluster, "--cluster")]
-        {
+        for (given, flag) in [
+            (password.is_some(), "--password-file"),
+            (load.resp3, "--resp3"),
+            (url.db != 0, "--db"),
+            (load.cluster, "--cluster"),
+        ] {
             if given {
                 return Err(format!("{flag} is not part of memcached's text protocol"));
             }
         }
     }
-    Ok(Handshake { tls, user, password, resp3: load.resp3, database: url.db })
+    Ok(Handshake {
+        tls,
+        user,
+        password,
+        resp3: load.resp3,
+        database: url.db,
+    })
 }
 
 fn workload(load: &Load) -> Result<Workload, String> {
@@ -198,10 +243,17 @@ fn workload(load: &Load) -> Result<Workload, String> {
         (None, None, None) if load.command.is_some() => Mix::new(&[(Kind::Command, 1.0)]),
         (None, None, None) => Mix::new(&[(Kind::Get, 9.0), (Kind::Set, 1.0)]),
     };
-    let shape = load.key_distribution.or(load.ycsb.map(|ycsb| ycsb.keys())).unwrap_or(KeyShape::Uniform);
+    let shape = load
+        .key_distribution
+        .or(load.ycsb.map(|ycsb| ycsb.keys()))
+        .unwrap_or(KeyShape::Uniform);
     let sizes = match &load.value_size {
         Some(sizes) => sizes.clone(),
-        None => Sizes::parse(if load.ycsb.is_some() { YCSB_VALUE } else { "64" })?,
+        None => Sizes::parse(if load.ycsb.is_some() {
+            YCSB_VALUE
+        } else {
+            "64"
+        })?,
     };
     Ok(Workload {
         mix,
@@ -224,10 +276,13 @@ fn key_name(load: &Load, workload: &Workload) -> Result<KeyName, String> {
     let needed = (workload.keys.max(10).ilog10() + 2) as usize;
     let digits = match load.key_bytes {
         None => DIGITS.max(needed),
-        Some(bytes) if bytes >= prefix.len() + needed && bytes - prefix.len() <= 20 => bytes - prefix.len(),
+        Some(bytes) if bytes >= prefix.len() + needed && bytes - prefix.len() <= 20 => {
+            bytes - prefix.len()
+        }
         Some(bytes) => {
             return Err(format!(
-                "--key-bytes {bytes} is out of range: with the prefix '{prefix}', keys are {} to {} bytes long",
+                "--key-bytes {bytes} is out of range: with the prefix '{prefix}', keys are {} to \
+                 {} bytes long",
                 prefix.len() + needed,
                 prefix.len() + 20
             ));
@@ -235,24 +290,32 @@ fn key_name(load: &Load, workload: &Workload) -> Result<KeyName, String> {
     };
     if load.protocol == Protocol::Memcached {
         if prefix.len() + digits > 250 {
-            return Err("memcached keys are limited to 250 bytes; shorten --key-prefix".to_string());
+            return Err(
+                "memcached keys are limited to 250 bytes; shorten --key-prefix".to_string(),
+            );
         }
         if prefix.bytes().any(|byte| byte <= b' ' || byte == 127) {
-            return Err("memcached keys cannot contain spaces or control characters; change --key-prefix".to_string());
+            return Err(
+                "memcached keys cannot contain spaces or control characters; change --key-prefix"
+                    .to_string(),
+            );
         }
     }
     Ok(KeyName::new(prefix, digits))
 }
 
 fn check_pace(load: &Load) -> Result<(), String> {
-    if load.ramp.is_some() && !load.find_knee && load.duration.is_none() && load.requests.is_some() {
+    if load.ramp.is_some() && !load.find_knee && load.duration.is_none() && load.requests.is_some()
+    {
         return Err("--ramp with --requests also requires --duration".to_string());
     }
     if let Some((from, to)) = load.ramp
         && load.find_knee
         && from >= to
     {
-        return Err(format!("--find-knee requires an increasing ramp, not {from}..{to}"));
+        return Err(format!(
+            "--find-knee requires an increasing ramp, not {from}..{to}"
+        ));
     }
     Ok(())
 }
@@ -260,14 +323,25 @@ fn check_pace(load: &Load) -> Result<(), String> {
 /// Checks before the run that the output files are writable.
 fn check_outputs(load: &Load) -> Result<(), String> {
     let outputs = [&load.json, &load.markdown, &load.svg, &load.hdr];
-    let standard = outputs.iter().filter(|path| path.as_deref() == Some(Path::new("-"))).count();
+    let standard = outputs
+        .iter()
+        .filter(|path| path.as_deref() == Some(Path::new("-")))
+        .count();
     if standard > 1 {
         return Err("only one result can go to standard output".to_string());
     }
-    for path in outputs.into_iter().flatten().filter(|path| path.as_path() != Path::new("-")) {
+    for path in outputs
+        .into_iter()
+        .flatten()
+        .filter(|path| path.as_path() != Path::new("-"))
+    {
         let cannot = |error: std::io::Error| format!("cannot write {}: {error}", path.display());
         let existed = path.exists();
-        std::fs::OpenOptions::new().append(true).create(true).open(path).map_err(cannot)?;
+        std::fs::OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(path)
+            .map_err(cannot)?;
         if !existed {
             // A failed run must not leave an empty result file.
             std::fs::remove_file(path).map_err(cannot)?;
@@ -279,11 +353,15 @@ fn check_outputs(load: &Load) -> Result<(), String> {
 fn check_kinds(load: &Load, mix: &Mix, key_name: &KeyName) -> Result<(), String> {
     for &kind in mix.kinds() {
         if !Encoder::supports(load.protocol, kind) {
-            return Err(format!("memcached's text protocol has no '{}'", kind.name()));
+            return Err(format!(
+                "memcached's text protocol has no '{}'",
+                kind.name()
+            ));
         }
         if kind.many() && load.cluster && !key_name.one_slot() {
             return Err(format!(
-                "'{}' uses several keys, which must share a slot in cluster mode; use a --key-prefix with a hash tag, such as '{{app}}:'",
+                "'{}' uses several keys, which must share a slot in cluster mode; use a \
+                 --key-prefix with a hash tag, such as '{{app}}:'",
                 kind.name()
             ));
         }
@@ -293,10 +371,13 @@ fn check_kinds(load: &Load, mix: &Mix, key_name: &KeyName) -> Result<(), String>
     }
     match (&load.command, mix.kinds().contains(&Kind::Command)) {
         (None, true) => Err("'command' in --mix needs a --command".to_string()),
-        (Some(_), false) => Err("--command is never sent: give 'command' a weight in --mix, or leave --mix out".to_string()),
-        (Some(command), true) if load.cluster && !command.has_key_argument() => {
-            Err(format!("'{command}' has no __key__ argument and cannot be routed in cluster mode"))
-        }
+        (Some(_), false) => Err(
+            "--command is never sent: give 'command' a weight in --mix, or leave --mix out"
+                .to_string(),
+        ),
+        (Some(command), true) if load.cluster && !command.has_key_argument() => Err(format!(
+            "'{command}' has no __key__ argument and cannot be routed in cluster mode"
+        )),
         _ => Ok(()),
     }
 }
@@ -308,20 +389,36 @@ fn threads(load: &Load) -> Result<(usize, Vec<Option<usize>>), String> {
         Some("none") => Some(Vec::new()),
         Some(text) => Some(cpu_list(text)?),
     };
-    let threads = load.threads.unwrap_or(chosen.as_ref().map_or(1, |cpus| cpus.len().max(1)));
+    let threads = load
+        .threads
+        .unwrap_or(chosen.as_ref().map_or(1, |cpus| cpus.len().max(1)));
     if threads == 0 || threads > THREADS_MAX {
-        return Err(format!("--threads {threads} must be between 1 and {THREADS_MAX}"));
+        return Err(format!(
+            "--threads {threads} must be between 1 and {THREADS_MAX}"
+        ));
     }
     let cpus = match chosen {
         Some(cpus) if cpus.is_empty() => vec![None; threads],
         Some(cpus) => {
             if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-                return Err(format!("--cpus includes CPU {cpu}, but this process may run only on {}", cpu_text(&allowed)));
+                return Err(format!(
+                    "--cpus includes CPU {cpu}, but this process may run only on {}",
+                    cpu_text(&allowed)
+                ));
             }
-            (0..threads).map(|thread| Some(cpus[thread % cpus.len()])).collect()
+            (0..threads)
+                .map(|thread| Some(cpus[thread % cpus.len()]))
+                .collect()
         }
-        // Use the highest CPUs, because servers usually take the lowest. Do not pin if no CPU would be left over.
-        None if allowed.len() > threads => allowed.iter().rev().take(threads).copied().map(Some).collect(),
+        // Use the highest CPUs, because servers usually take the lowest. Do not pin if no CPU would
+        // be left over.
+        None if allowed.len() > threads => allowed
+            .iter()
+            .rev()
+            .take(threads)
+            .copied()
+            .map(Some)
+            .collect(),
         None => vec![None; threads],
     };
     Ok((threads, cpus))
@@ -329,7 +426,12 @@ fn threads(load: &Load) -> Result<(usize, Vec<Option<usize>>), String> {
 
 /// Parses a CPU list such as `0-3,8`.
 fn cpu_list(text: &str) -> Result<Vec<usize>, String> {
-    let invalid = |part: &str| format!("invalid CPU '{part}' in --cpus '{text}': expected numbers and ranges such as 1,4-7, or none");
+    let invalid = |part: &str| {
+        format!(
+            "invalid CPU '{part}' in --cpus '{text}': expected numbers and ranges such as 1,4-7, \
+             or none"
+        )
+    };
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -373,14 +475,19 @@ mod tests {
 
     fn plan(line: &str) -> Result<Plan, String> {
         let command = Options::augment_args(clap::Command::new("bench"));
-        let matches = command.try_get_matches_from(std::iter::once("bench").chain(line.split_whitespace()));
-        let options = Options::from_arg_matches(&matches.map_err(|error| error.to_string())?).unwrap();
+        let matches =
+            command.try_get_matches_from(std::iter::once("bench").chain(line.split_whitespace()));
+        let options =
+            Options::from_arg_matches(&matches.map_err(|error| error.to_string())?).unwrap();
         Plan::new(&options.load)
     }
 
     #[test]
     fn builds_plan_from_options() {
-        let plan = plan("--connections 10 --pipeline 4 --keys 1000 --ycsb f --cpus none --threads 2 --verify").unwrap();
+        let plan = plan(
+            "--connections 10 --pipeline 4 --keys 1000 --ycsb f --cpus none --threads 2 --verify",
+        )
+        .unwrap();
         assert_eq!((plan.connections, plan.pipeline, plan.threads), (10, 4, 2));
         assert_eq!(plan.cpus, [None, None]);
         assert_eq!(plan.workload.sizes.largest(), 1000);
@@ -419,7 +526,9 @@ mod tests {
             ("--conections 5", "similar argument"),
             ("--protocol memcache", "similar value"),
         ] {
-            let Err(error) = plan(line) else { panic!("'{line}' was accepted") };
+            let Err(error) = plan(line) else {
+                panic!("'{line}' was accepted")
+            };
             assert!(error.contains(reason), "{line}: {error}");
         }
         assert!(plan("--cluster --ycsb e --key-prefix {a}:").is_ok());

@@ -1,7 +1,8 @@
 //! A trait for one thread's socket I/O, implemented on io_uring and, as a fallback, on epoll.
 //!
-//! A port owns descriptors and transfers bytes; it has no knowledge of replies, keys or the schedule. Connections are numbered slots. A
-//! slot may be reused only after [`Sink::closed`] reports that it has no I/O in flight.
+//! A port owns descriptors and transfers bytes; it has no knowledge of replies, keys or the
+//! schedule. Connections are numbered slots. A slot may be reused only after [`Sink::closed`]
+//! reports that it has no I/O in flight.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -50,14 +51,16 @@ pub(crate) trait Port: Sized {
     /// If the slot is taken.
     fn add(&mut self, slot: usize, fd: OwnedFd);
 
-    /// Queues `bytes` after earlier sends and leaves `bytes` empty. Sending starts no later than the next poll. Bytes for a closed slot are
-    /// dropped; [`Sink::closed`] has been or will be called for it.
+    /// Queues `bytes` after earlier sends and leaves `bytes` empty. Sending starts no later than
+    /// the next poll. Bytes for a closed slot are dropped; [`Sink::closed`] has been or will be
+    /// called for it.
     fn send(&mut self, slot: usize, bytes: &mut Vec<u8>);
 
     /// Closes the connection. [`Sink::closed`] follows in a later poll.
     fn close(&mut self, slot: usize, cause: io::Error);
 
-    /// Submits queued sends, blocks as `wait` allows, and passes all events to `sink`. Returns the number of events.
+    /// Submits queued sends, blocks as `wait` allows, and passes all events to `sink`. Returns the
+    /// number of events.
     fn poll(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize>;
 }
 
@@ -89,9 +92,14 @@ mod tests {
 
     impl Sink for Recorder {
         fn received(&mut self, slot: usize, bytes: &[u8]) -> Verdict {
-            self.bytes.resize_with(self.bytes.len().max(slot + 1), Vec::new);
+            self.bytes
+                .resize_with(self.bytes.len().max(slot + 1), Vec::new);
             self.bytes[slot].extend_from_slice(bytes);
-            if self.close_on.is_some_and(|stop| bytes.contains(&stop)) { Verdict::Close } else { Verdict::Keep }
+            if self.close_on.is_some_and(|stop| bytes.contains(&stop)) {
+                Verdict::Close
+            } else {
+                Verdict::Keep
+            }
         }
 
         fn closed(&mut self, slot: usize, _: io::Error) {
@@ -175,7 +183,11 @@ mod tests {
         }
         assert_eq!(seen.closed, [0, 0, 1]);
         // An idle poll times out.
-        assert_eq!(port.poll(Wait::AtMost(Duration::from_micros(100)), &mut seen).unwrap(), 0);
+        assert_eq!(
+            port.poll(Wait::AtMost(Duration::from_micros(100)), &mut seen)
+                .unwrap(),
+            0
+        );
         // Dropping the port with a send in flight must not hang.
         let (local, _far) = pair();
         port.add(1, local);
@@ -192,12 +204,15 @@ mod tests {
 
     #[test]
     fn uring_moves_bytes_both_ways() {
-        // Sandboxes may forbid io_uring; then the tool itself uses epoll, which the test above covers.
+        // Sandboxes may forbid io_uring; then the tool itself uses epoll, which the test above
+        // covers.
         match ring::RingPort::open(1, 100) {
             Ok(_) => check_port::<ring::RingPort>(),
             Err(error) => {
                 // The harness captures `eprintln!`, and may have left its own line unfinished.
-                let line = format!("\nSKIP io_uring: loadgen port::tests::uring_moves_bytes_both_ways: {error}\n");
+                let line = format!(
+                    "\nSKIP io_uring: loadgen port::tests::uring_moves_bytes_both_ways: {error}\n"
+                );
                 std::io::stderr().write_all(line.as_bytes()).unwrap();
             }
         }

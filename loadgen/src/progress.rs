@@ -31,7 +31,8 @@ impl Progress {
         let terminal = std::io::stderr().is_terminal();
         let bar = (!quiet && terminal).then(|| {
             let bar = ProgressBar::new(1_000);
-            let style = ProgressStyle::with_template("{prefix:.bold} {bar:24.cyan/dim} {msg}").expect("a constant template");
+            let style = ProgressStyle::with_template("{prefix:.bold} {bar:24.cyan/dim} {msg}")
+                .expect("a constant template");
             bar.set_style(style.progress_chars("━━─"));
             bar.set_prefix(pass.label.clone());
             bar
@@ -60,12 +61,21 @@ impl Progress {
             self.p99_us = quantile_us(&interval.response, 0.99);
         }
         if let Some(bar) = &self.bar {
-            let by_time = self.total.map_or(0.0, |total| snapshot.elapsed.as_secs_f64() / total.as_secs_f64());
-            let by_count = self.requests.map_or(0.0, |requests| snapshot.finished as f64 / requests as f64);
+            let by_time = self.total.map_or(0.0, |total| {
+                snapshot.elapsed.as_secs_f64() / total.as_secs_f64()
+            });
+            let by_count = self
+                .requests
+                .map_or(0.0, |requests| snapshot.finished as f64 / requests as f64);
             bar.set_position((by_time.max(by_count).min(1.0) * 1_000.0) as u64);
             bar.set_message(self.text(snapshot));
         } else if self.plain && snapshot.interval.is_some() {
-            eprintln!("{} {:>5.1}s  {}", self.label, snapshot.elapsed.as_secs_f64(), self.text(snapshot));
+            eprintln!(
+                "{} {:>5.1}s  {}",
+                self.label,
+                snapshot.elapsed.as_secs_f64(),
+                self.text(snapshot)
+            );
         }
     }
 
@@ -78,10 +88,17 @@ impl Progress {
     fn text(&self, snapshot: &Snapshot<'_>) -> String {
         let mut text = format!("{}/s", count_text(self.rate));
         if self.p99_us > 0.0 {
-            text.push_str(&format!("  p50 {}  p99 {}", micros_text(self.p50_us), micros_text(self.p99_us)));
+            text.push_str(&format!(
+                "  p50 {}  p99 {}",
+                micros_text(self.p50_us),
+                micros_text(self.p99_us)
+            ));
         }
         if snapshot.behind >= BEHIND_MIN {
-            text.push_str(&format!("  behind {}", micros_text(snapshot.behind.as_nanos() as f64 / 1e3)));
+            text.push_str(&format!(
+                "  behind {}",
+                micros_text(snapshot.behind.as_nanos() as f64 / 1e3)
+            ));
         }
         if snapshot.errors > 0 {
             text.push_str(&format!("  {} errors", count_text(snapshot.errors as f64)));

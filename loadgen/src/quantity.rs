@@ -12,7 +12,11 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
         "k" => 1e3,
         "m" => 1e6,
         "g" | "b" => 1e9,
-        _ => return Err(format!("unknown unit '{unit}' in '{text}'; a count may end in k, M or G")),
+        _ => {
+            return Err(format!(
+                "unknown unit '{unit}' in '{text}'; a count may end in k, M or G"
+            ));
+        }
     };
     whole(text, number * scale)
 }
@@ -25,7 +29,11 @@ pub(crate) fn bytes(text: &str) -> Result<usize, String> {
         "k" | "kb" | "kib" => 1024.0,
         "m" | "mb" | "mib" => 1024.0 * 1024.0,
         "g" | "gb" | "gib" => 1024.0 * 1024.0 * 1024.0,
-        _ => return Err(format!("unknown unit '{unit}' in '{text}'; a size may end in k, m or g")),
+        _ => {
+            return Err(format!(
+                "unknown unit '{unit}' in '{text}'; a size may end in k, m or g"
+            ));
+        }
     };
     whole(text, number * scale).map(|bytes| bytes as usize)
 }
@@ -38,7 +46,11 @@ pub(crate) fn rate(text: &str) -> Result<f64, String> {
         "" => 1.0,
         "k" => 1e3,
         "m" => 1e6,
-        _ => return Err(format!("unknown unit '{unit}' in '{text}'; a rate may end in k or M (per second)")),
+        _ => {
+            return Err(format!(
+                "unknown unit '{unit}' in '{text}'; a rate may end in k or M (per second)"
+            ));
+        }
     };
     let rate = number * scale;
     if rate <= 0.0 {
@@ -57,7 +69,11 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         "" | "s" => 1e9,
         "m" | "min" => 60e9,
         "h" => 3600e9,
-        _ => return Err(format!("unknown unit '{unit}' in '{text}'; a duration ends in ns, us, ms, s, m or h")),
+        _ => {
+            return Err(format!(
+                "unknown unit '{unit}' in '{text}'; a duration ends in ns, us, ms, s, m or h"
+            ));
+        }
     } * number;
     if nanos > u64::MAX as f64 / 4.0 {
         return Err(format!("duration '{text}' is too long"));
@@ -72,7 +88,9 @@ pub(crate) fn share(text: &str) -> Result<f64, String> {
         None => number(text)?,
     };
     if !(0.0..=1.0).contains(&share) {
-        return Err(format!("invalid percentage '{text}': expected 0% to 100%, or 0.0 to 1.0"));
+        return Err(format!(
+            "invalid percentage '{text}': expected 0% to 100%, or 0.0 to 1.0"
+        ));
     }
     Ok(share)
 }
@@ -114,7 +132,9 @@ pub(crate) fn micros_text(us: f64) -> String {
 /// Splits `1.5k` into 1.5 and `k`.
 fn split(text: &str) -> Result<(f64, &str), String> {
     let text = text.trim();
-    let digits_end = text.find(|c: char| !(c.is_ascii_digit() || c == '.' || c == '_')).unwrap_or(text.len());
+    let digits_end = text
+        .find(|c: char| !(c.is_ascii_digit() || c == '.' || c == '_'))
+        .unwrap_or(text.len());
     let (digits, unit) = text.split_at(digits_end);
     if digits.is_empty() {
         return Err(format!("'{text}' does not start with a number"));

@@ -2,16 +2,19 @@
 //!
 //! Not for cryptographic use.
 
-/// xoshiro256++: 1 ns per number, a period of about 2^256, and sufficient statistical quality for load generation.
+/// xoshiro256++: 1 ns per number, a period of about 2^256, and sufficient statistical quality for
+/// load generation.
 #[derive(Clone, Debug)]
 pub(crate) struct Random {
     state: [u64; 4],
 }
 
 impl Random {
-    /// Creates an independent generator for each (`seed`, `stream`), so that threads do not share a sequence.
+    /// Creates an independent generator for each (`seed`, `stream`), so that threads do not share a
+    /// sequence.
     pub(crate) fn new(seed: u64, stream: u64) -> Random {
-        let mut word = mix64(seed) ^ mix64(stream.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d);
+        let mut word =
+            mix64(seed) ^ mix64(stream.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d);
         let mut state = [0; 4];
         for slot in &mut state {
             word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -85,8 +88,12 @@ impl Weights {
                 (reached / sum * f64::from(SCALE)).round() as u32
             })
             .collect();
-        // Rounding must not leave a gap at the top, so the last index with a nonzero weight takes the remainder.
-        let last = weights.iter().rposition(|&weight| weight > 0.0).expect("checked above");
+        // Rounding must not leave a gap at the top, so the last index with a nonzero weight takes
+        // the remainder.
+        let last = weights
+            .iter()
+            .rposition(|&weight| weight > 0.0)
+            .expect("checked above");
         for bound in &mut bounds[last..] {
             *bound = SCALE;
         }
@@ -100,7 +107,10 @@ impl Weights {
             return 0;
         }
         let point = (random.next() >> 34) as u32;
-        self.bounds.iter().position(|&bound| point < bound).expect("the last bound is above every point")
+        self.bounds
+            .iter()
+            .position(|&bound| point < bound)
+            .expect("the last bound is above every point")
     }
 }
 
@@ -144,6 +154,9 @@ mod tests {
             counts[weights.draw(&mut random)] += 1;
         }
         assert_eq!((counts[1], counts[3]), (0, 0));
-        assert!((f64::from(counts[0]) / 100_000.0 - 0.7).abs() < 0.01, "{counts:?}");
+        assert!(
+            (f64::from(counts[0]) / 100_000.0 - 0.7).abs() < 0.01,
+            "{counts:?}"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Zero-copy reply parsers for RESP2, RESP3 and memcached's text protocol.
 //!
-//! A parser returns either the first reply and its length, or the minimum number of bytes needed before retrying. It does not copy,
-//! allocate or recurse, so a deeply nested or endless reply affects only the connection that sent it.
+//! A parser returns either the first reply and its length, or the minimum number of bytes needed
+//! before retrying. It does not copy, allocate or recurse, so a deeply nested or endless reply
+//! affects only the connection that sent it.
 
 /// Maximum reply size: the largest string plus framing.
 pub(crate) const REPLY_BYTES_MAX: usize = crate::workload::VALUE_BYTES_MAX + (64 << 10);
@@ -13,7 +14,8 @@ const ELEMENTS_MAX: u64 = 16 << 20;
 /// The type and content of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer<'a> {
-    /// Success with nothing to inspect, such as `+OK`, `STORED`, a big number, a boolean or a double.
+    /// Success with nothing to inspect, such as `+OK`, `STORED`, a big number, a boolean or a
+    /// double.
     Done,
     /// A number.
     Number(i64),
@@ -98,15 +100,22 @@ pub(crate) fn resp(bytes: &[u8]) -> Parsed<'_> {
         if bytes[end - 2..end] != *b"\r\n" {
             return Err(Malformed::EndMissing);
         }
-        return Ok(Ok(Reply { answer: Answer::Value(&bytes[at..at + length]), bytes: end }));
+        return Ok(Ok(Reply {
+            answer: Answer::Value(&bytes[at..at + length]),
+            bytes: end,
+        }));
     }
     if bytes.len() >= 5 && bytes[..5] == *b"+OK\r\n" {
-        return Ok(Ok(Reply { answer: Answer::Done, bytes: 5 }));
+        return Ok(Ok(Reply {
+            answer: Answer::Done,
+            bytes: 5,
+        }));
     }
     resp_any(bytes)
 }
 
-/// Calls `each` for every element of an aggregate reply, in order, with `None` for any element that is not a value.
+/// Calls `each` for every element of an aggregate reply, in order, with `None` for any element that
+/// is not a value.
 pub(crate) fn values(bytes: &[u8], mut each: impl FnMut(usize, Option<&[u8]>)) {
     let mut index = 0;
     let mut at = match line(bytes, 0) {
@@ -114,7 +123,9 @@ pub(crate) fn values(bytes: &[u8], mut each: impl FnMut(usize, Option<&[u8]>)) {
         _ => return,
     };
     while at < bytes.len() {
-        let Ok(Ok(reply)) = resp(&bytes[at..]) else { return };
+        let Ok(Ok(reply)) = resp(&bytes[at..]) else {
+            return;
+        };
         match reply.answer {
             Answer::Value(value) => each(index, Some(value)),
             _ => each(index, None),
@@ -126,12 +137,15 @@ pub(crate) fn values(bytes: &[u8], mut each: impl FnMut(usize, Option<&[u8]>)) {
 
 fn resp_any(bytes: &[u8]) -> Parsed<'_> {
     let mut at = 0;
-    // Elements remaining. Nested aggregates just add to this count, because only the end of the whole reply matters.
+    // Elements remaining. Nested aggregates just add to this count, because only the end of the
+    // whole reply matters.
     let mut left: u64 = 1;
     let mut elements: u64 = 0;
     let mut first: Option<Answer<'_>> = None;
     while left > 0 {
-        let Some(&kind) = bytes.get(at) else { return Ok(Err(Partial { bytes_min: at + 1 })) };
+        let Some(&kind) = bytes.get(at) else {
+            return Ok(Err(Partial { bytes_min: at + 1 }));
+        };
         let (text, body) = match line(bytes, at + 1)? {
             Ok(found) => found,
             Err(partial) => return Ok(Err(partial)),
@@ -155,7 +169,11 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
                     }
                     at = end;
                     let payload = &bytes[body..end - 2];
-                    if kind == b'!' { Answer::Error(payload) } else { Answer::Value(payload) }
+                    if kind == b'!' {
+                        Answer::Error(payload)
+                    } else {
+                        Answer::Value(payload)
+                    }
                 }
                 _ => return Err(Malformed::LengthOverMax),
             },
@@ -166,7 +184,8 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
                         let count = count as u64;
                         let more = match kind {
                             b'%' => count * 2,
-                            // An attribute precedes the reply it describes, so count its pairs and that reply.
+                            // An attribute precedes the reply it describes, so count its pairs and
+                            // that reply.
                             b'|' => count * 2 + 1,
                             _ => count,
                         };
@@ -175,7 +194,11 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
                             return Err(Malformed::LengthOverMax);
                         }
                         left += more;
-                        if kind == b'>' { Answer::Push } else { Answer::Many(bytes) }
+                        if kind == b'>' {
+                            Answer::Push
+                        } else {
+                            Answer::Many(bytes)
+                        }
                     }
                     _ => return Err(Malformed::LengthOverMax),
                 }
@@ -191,7 +214,8 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
     Ok(Ok(Reply { answer, bytes: at }))
 }
 
-/// Parses a complete `$` header with a length below 10^7. Returns the length and the payload offset.
+/// Parses a complete `$` header with a length below 10^7. Returns the length and the payload
+/// offset.
 #[inline]
 fn short_length(bytes: &[u8]) -> Option<(usize, usize)> {
     let mut length = 0usize;
@@ -212,15 +236,22 @@ fn line(bytes: &[u8], at: usize) -> Result<Result<(&[u8], usize), Partial>, Malf
     let rest = &bytes[at.min(bytes.len())..];
     let window = &rest[..rest.len().min(LINE_BYTES_MAX)];
     match window.iter().position(|&byte| byte == b'\n') {
-        Some(end) if end > 0 && window[end - 1] == b'\r' => Ok(Ok((&window[..end - 1], at + end + 1))),
+        Some(end) if end > 0 && window[end - 1] == b'\r' => {
+            Ok(Ok((&window[..end - 1], at + end + 1)))
+        }
         Some(_) => Err(Malformed::EndMissing),
         None if window.len() == LINE_BYTES_MAX => Err(Malformed::LineOverMax),
-        None => Ok(Err(Partial { bytes_min: bytes.len().max(at) + 1 })),
+        None => Ok(Err(Partial {
+            bytes_min: bytes.len().max(at) + 1,
+        })),
     }
 }
 
 fn signed(text: &[u8]) -> Result<i64, Malformed> {
-    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or(Malformed::NumberBad)
+    std::str::from_utf8(text)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .ok_or(Malformed::NumberBad)
 }
 
 /// Parses the first memcached text reply in `bytes`.
@@ -238,7 +269,10 @@ pub(crate) fn memcached(bytes: &[u8]) -> Parsed<'_> {
             let mut count = 0u64;
             let mut head = text;
             while head.starts_with(b"VALUE ") {
-                let length = head.split(|&byte| byte == b' ').nth(3).ok_or(Malformed::NumberBad)?;
+                let length = head
+                    .split(|&byte| byte == b' ')
+                    .nth(3)
+                    .ok_or(Malformed::NumberBad)?;
                 let length = signed(length)?;
                 if !(0..=REPLY_BYTES_MAX as i64).contains(&length) {
                     return Err(Malformed::LengthOverMax);
@@ -268,8 +302,15 @@ pub(crate) fn memcached(bytes: &[u8]) -> Parsed<'_> {
                 _ => Answer::Many(&bytes[..at]),
             }
         }
-        _ if text == b"ERROR" || text.starts_with(b"CLIENT_ERROR") || text.starts_with(b"SERVER_ERROR") => Answer::Error(text),
-        _ if !text.is_empty() && text.iter().all(u8::is_ascii_digit) => Answer::Number(signed(text)?),
+        _ if text == b"ERROR"
+            || text.starts_with(b"CLIENT_ERROR")
+            || text.starts_with(b"SERVER_ERROR") =>
+        {
+            Answer::Error(text)
+        }
+        _ if !text.is_empty() && text.iter().all(u8::is_ascii_digit) => {
+            Answer::Number(signed(text)?)
+        }
         _ => return Err(Malformed::LineUnknown),
     };
     Ok(Ok(Reply { answer, bytes: at }))
@@ -280,7 +321,9 @@ pub(crate) fn memcached_values(bytes: &[u8], mut each: impl FnMut(&[u8], &[u8]))
     let mut at = 0;
     while let Ok(Ok((head, next))) = line(bytes, at) {
         let mut words = head.split(|&byte| byte == b' ');
-        let (Some(b"VALUE"), Some(key), _, Some(length)) = (words.next(), words.next(), words.next(), words.next()) else {
+        let (Some(b"VALUE"), Some(key), _, Some(length)) =
+            (words.next(), words.next(), words.next(), words.next())
+        else {
             return;
         };
         let Ok(length) = signed(length) else { return };
@@ -340,18 +383,33 @@ mod tests {
     fn check(parse: fn(&[u8]) -> Parsed<'_>, cases: &[(&[u8], &str)]) {
         for &(bytes, expected) in cases {
             let shown = String::from_utf8_lossy(bytes);
-            let reply = parse(bytes).unwrap().unwrap_or_else(|_| panic!("{shown:?} is complete"));
+            let reply = parse(bytes)
+                .unwrap()
+                .unwrap_or_else(|_| panic!("{shown:?} is complete"));
             assert_eq!(reply.bytes, bytes.len(), "{shown:?}");
-            assert!(format!("{:?}", reply.answer).starts_with(expected), "{shown:?} gave {:?}", reply.answer);
+            assert!(
+                format!("{:?}", reply.answer).starts_with(expected),
+                "{shown:?} gave {:?}",
+                reply.answer
+            );
             // Every prefix is incomplete, and never requests more bytes than the reply has.
             for cut in 0..bytes.len() {
-                let partial = parse(&bytes[..cut]).unwrap().expect_err("a prefix is not a reply");
-                assert!(partial.bytes_min > cut && partial.bytes_min <= bytes.len(), "{shown:?} cut at {cut}: {partial:?}");
+                let partial = parse(&bytes[..cut])
+                    .unwrap()
+                    .expect_err("a prefix is not a reply");
+                assert!(
+                    partial.bytes_min > cut && partial.bytes_min <= bytes.len(),
+                    "{shown:?} cut at {cut}: {partial:?}"
+                );
             }
             // Trailing bytes are not consumed.
             let mut more = bytes.to_vec();
             more.extend_from_slice(b"+NEXT\r\n");
-            assert_eq!(parse(&more).unwrap().unwrap().bytes, bytes.len(), "{shown:?}");
+            assert_eq!(
+                parse(&more).unwrap().unwrap().bytes,
+                bytes.len(),
+                "{shown:?}"
+            );
         }
     }
 
@@ -379,8 +437,14 @@ mod tests {
             assert_eq!(resp(bytes), Err(why), "{}", String::from_utf8_lossy(bytes));
         }
         assert_eq!(memcached(b"WHAT\r\n"), Err(Malformed::LineUnknown));
-        assert_eq!(memcached(b"VALUE k 0 1\r\nx\r\nWHAT\r\n"), Err(Malformed::LineUnknown));
-        assert_eq!(resp(&[b'+'; LINE_BYTES_MAX + 2]), Err(Malformed::LineOverMax));
+        assert_eq!(
+            memcached(b"VALUE k 0 1\r\nx\r\nWHAT\r\n"),
+            Err(Malformed::LineUnknown)
+        );
+        assert_eq!(
+            resp(&[b'+'; LINE_BYTES_MAX + 2]),
+            Err(Malformed::LineOverMax)
+        );
     }
 
     #[test]
@@ -393,13 +457,31 @@ mod tests {
     #[test]
     fn iterates_multi_value_replies() {
         let mut seen = Vec::new();
-        values(b"*3\r\n$1\r\na\r\n$-1\r\n$2\r\nbc\r\n", |index, value| seen.push((index, value.map(<[u8]>::to_vec))));
-        assert_eq!(seen, [(0, Some(b"a".to_vec())), (1, None), (2, Some(b"bc".to_vec()))]);
-        let mut seen = Vec::new();
-        memcached_values(b"VALUE a 0 1\r\nx\r\nVALUE b 0 2\r\nyz\r\nEND\r\n", |key, value| {
-            seen.push((key.to_vec(), value.to_vec()));
+        values(b"*3\r\n$1\r\na\r\n$-1\r\n$2\r\nbc\r\n", |index, value| {
+            seen.push((index, value.map(<[u8]>::to_vec)))
         });
-        assert_eq!(seen, [(b"a".to_vec(), b"x".to_vec()), (b"b".to_vec(), b"yz".to_vec())]);
+        assert_eq!(
+            seen,
+            [
+                (0, Some(b"a".to_vec())),
+                (1, None),
+                (2, Some(b"bc".to_vec()))
+            ]
+        );
+        let mut seen = Vec::new();
+        memcached_values(
+            b"VALUE a 0 1\r\nx\r\nVALUE b 0 2\r\nyz\r\nEND\r\n",
+            |key, value| {
+                seen.push((key.to_vec(), value.to_vec()));
+            },
+        );
+        assert_eq!(
+            seen,
+            [
+                (b"a".to_vec(), b"x".to_vec()),
+                (b"b".to_vec(), b"yz".to_vec())
+            ]
+        );
     }
 
     proptest! {
@@ -411,9 +493,13 @@ mod tests {
 
         #[test]
         fn split_points_do_not_affect_parsing(
-            picks in prop::collection::vec(0..RESP_CASES.len(), 1..12), cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..8),
+            picks in prop::collection::vec(0..RESP_CASES.len(), 1..12),
+            cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..8),
         ) {
-            let stream: Vec<u8> = picks.iter().flat_map(|&pick| RESP_CASES[pick].0.to_vec()).collect();
+            let stream: Vec<u8> = picks
+                .iter()
+                .flat_map(|&pick| RESP_CASES[pick].0.to_vec())
+                .collect();
             let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(stream.len() + 1)).collect();
             cuts.push(stream.len());
             cuts.sort_unstable();

@@ -1,6 +1,7 @@
 //! The persisted result format, written by `--json` and read by `compare`.
 //!
-//! Scripts depend on this schema: fields may be added but never renamed. `format` is the schema version.
+//! Scripts depend on this schema: fields may be added but never renamed. `format` is the schema
+//! version.
 
 use std::collections::BTreeMap;
 
@@ -168,7 +169,8 @@ pub(crate) struct Generator {
     /// Send delay while a connection was available, which is caused by the generator.
     pub(crate) late_us_p99: f64,
     pub(crate) late_us_max: f64,
-    /// Fraction of time in which a request was due but all connections were busy, which is caused by the target.
+    /// Fraction of time in which a request was due but all connections were busy, which is caused
+    /// by the target.
     pub(crate) blocked_share: f64,
     pub(crate) offered_ops: u64,
     pub(crate) bottleneck: bool,
@@ -190,11 +192,22 @@ const FAILED_SHARE_MAX: f64 = 0.001;
 const LATE_US_MIN: f64 = 100.0;
 
 impl Report {
-    pub(crate) fn new(plan: &Plan, pass: &PassPlan, outcome: &Outcome, machine: Machine, target: Target, slo: Option<&Slo>) -> Report {
+    pub(crate) fn new(
+        plan: &Plan,
+        pass: &PassPlan,
+        outcome: &Outcome,
+        machine: Machine,
+        target: Target,
+        slo: Option<&Slo>,
+    ) -> Report {
         let seconds = outcome.measured.as_secs_f64();
         let row = outcome.tally.total();
         let total = Line::new(&row, seconds);
-        let operations = outcome.tally.rows().map(|(kind, row)| (kind.name().to_string(), Line::new(row, seconds))).collect();
+        let operations = outcome
+            .tally
+            .rows()
+            .map(|(kind, row)| (kind.name().to_string(), Line::new(row, seconds)))
+            .collect();
         let generator = Generator::new(plan, pass, outcome, &total);
         let breaches = slo.map(|slo| slo.breaches(slo_outcome(&row, seconds)));
         let mut report = Report {
@@ -218,7 +231,11 @@ impl Report {
                 redirected: outcome.tally.redirected,
                 samples: outcome.tally.samples.clone(),
             },
-            slo: slo.zip(breaches).map(|(slo, breaches)| Verdict { rules: slo.to_string(), met: breaches.is_empty(), breaches }),
+            slo: slo.zip(breaches).map(|(slo, breaches)| Verdict {
+                rules: slo.to_string(),
+                met: breaches.is_empty(),
+                breaches,
+            }),
             knee: None,
             generator,
             environment: Environment { machine, target },
@@ -246,8 +263,12 @@ impl Line {
             throughput_ops_s: per_second(row.ops, seconds),
             errors: row.errors,
             unfinished: row.unfinished,
-            response: Times { latency_us: Latency::new(&row.response) },
-            service: Times { latency_us: Latency::new(&row.service) },
+            response: Times {
+                latency_us: Latency::new(&row.response),
+            },
+            service: Times {
+                latency_us: Latency::new(&row.service),
+            },
         }
     }
 }
@@ -266,7 +287,14 @@ impl Latency {
 
     /// Names and values in order.
     pub(crate) fn columns(&self) -> [(&'static str, f64); 6] {
-        [("p50", self.p50), ("p90", self.p90), ("p99", self.p99), ("p99.9", self.p99_9), ("p99.99", self.p99_99), ("max", self.max)]
+        [
+            ("p50", self.p50),
+            ("p90", self.p90),
+            ("p99", self.p99),
+            ("p99.9", self.p99_9),
+            ("p99.99", self.p99_99),
+            ("max", self.max),
+        ]
     }
 }
 
@@ -285,7 +313,8 @@ impl Generator {
             late_us_max: quantile_us(&outcome.late, 1.0),
             blocked_share: outcome.blocked_share,
             offered_ops: outcome.offered,
-            bottleneck: outcome.busy_share > BUSY_SHARE_MAX || (pass.pace != Pace::Closed && late_matters),
+            bottleneck: outcome.busy_share > BUSY_SHARE_MAX
+                || (pass.pace != Pace::Closed && late_matters),
         }
     }
 }
@@ -303,7 +332,11 @@ fn settings(plan: &Plan, pass: &PassPlan) -> Settings {
         Pace::Open(slope, spacing) => {
             let ops = |batches: f64| (batches * f64::from(pass.pipeline) * 1e3).round() / 1e3;
             let end = (slope.to != slope.from).then(|| ops(slope.to));
-            (Some(ops(slope.from)), end, Some(format!("{spacing:?}").to_lowercase()))
+            (
+                Some(ops(slope.from)),
+                end,
+                Some(format!("{spacing:?}").to_lowercase()),
+            )
         }
     };
     Settings {
@@ -338,33 +371,50 @@ fn notes(pass: &PassPlan, outcome: &Outcome, report: &Report) -> Vec<String> {
     let percent = |share: f64| format!("{:.0}%", share * 100.0);
     if generator.busy_share > BUSY_SHARE_MAX {
         notes.push(format!(
-            "the generator was the bottleneck: its busiest thread was at {} utilization. Increase --threads and --cpus, or --pipeline",
+            "the generator was the bottleneck: its busiest thread was at {} utilization. Increase \
+             --threads and --cpus, or --pipeline",
             percent(generator.busy_share)
         ));
     } else if generator.bottleneck {
         notes.push(format!(
-            "the generator sent requests late (p99 {}), which inflates response times. Give it dedicated CPUs, or lower the rate",
+            "the generator sent requests late (p99 {}), which inflates response times. Give it \
+             dedicated CPUs, or lower the rate",
             crate::quantity::micros_text(generator.late_us_p99)
         ));
     }
-    if pass.pace != Pace::Closed && !generator.bottleneck && generator.blocked_share > BLOCKED_SHARE_MAX {
+    if pass.pace != Pace::Closed
+        && !generator.bottleneck
+        && generator.blocked_share > BLOCKED_SHARE_MAX
+    {
         notes.push(format!(
-            "requests were waiting for a free connection {} of the time: the target stalled or cannot sustain the rate, or there are too few --connections",
+            "requests were waiting for a free connection {} of the time: the target stalled or \
+             cannot sustain the rate, or there are too few --connections",
             percent(generator.blocked_share)
         ));
     }
-    let failed = report.errors.count as f64 / (report.total.ops + report.errors.count).max(1) as f64;
+    let failed =
+        report.errors.count as f64 / (report.total.ops + report.errors.count).max(1) as f64;
     if failed > FAILED_SHARE_MAX {
-        let why = if !report.settings.cluster && report.errors.samples.iter().any(|sample| sample.starts_with("MOVED ")) {
+        let why = if !report.settings.cluster
+            && report
+                .errors
+                .samples
+                .iter()
+                .any(|sample| sample.starts_with("MOVED "))
+        {
             "; the target is a cluster, so use --cluster"
         } else {
             ""
         };
-        notes.push(format!("{:.1}% of the operations failed and are excluded from throughput and latency{why}", failed * 100.0));
+        notes.push(format!(
+            "{:.1}% of the operations failed and are excluded from throughput and latency{why}",
+            failed * 100.0
+        ));
     }
     if report.errors.unfinished > 0 {
         notes.push(format!(
-            "{} operations were unfinished at the end of the run; they count toward response time but not throughput",
+            "{} operations were unfinished at the end of the run; they count toward response time \
+             but not throughput",
             report.errors.unfinished
         ));
     }
@@ -372,19 +422,32 @@ fn notes(pass: &PassPlan, outcome: &Outcome, report: &Report) -> Vec<String> {
     if reads.hits == 0 && reads.misses > 0 {
         notes.push("every read missed; use --load to create the keys first".to_string());
     } else if reads.misses > reads.hits {
-        notes.push(format!("{} of the reads missed", percent(reads.misses as f64 / (reads.hits + reads.misses) as f64)));
+        notes.push(format!(
+            "{} of the reads missed",
+            percent(reads.misses as f64 / (reads.hits + reads.misses) as f64)
+        ));
     }
     if reads.mismatched > 0 {
-        notes.push(format!("{} of {} verified values differ from the values written", reads.mismatched, reads.verified));
+        notes.push(format!(
+            "{} of {} verified values differ from the values written",
+            reads.mismatched, reads.verified
+        ));
     }
     if pass.pace == Pace::Closed {
-        notes.push("closed loop: response times equal service times and hide stalls (coordinated omission)".to_string());
+        notes.push(
+            "closed loop: response times equal service times and hide stalls (coordinated omission)"
+                .to_string(),
+        );
     }
     notes
 }
 
 fn per_second(count: u64, seconds: f64) -> f64 {
-    if seconds > 0.0 { (count as f64 / seconds * 1e3).round() / 1e3 } else { 0.0 }
+    if seconds > 0.0 {
+        (count as f64 / seconds * 1e3).round() / 1e3
+    } else {
+        0.0
+    }
 }
 
 #[cfg(test)]
@@ -429,8 +492,19 @@ pub(crate) mod tests {
             },
             operations: BTreeMap::from([("get".to_string(), total.clone())]),
             total,
-            reads: Reads { hits: ops, misses: 0, verified: 0, mismatched: 0 },
-            errors: Errors { count: 0, unfinished: 0, broken_connections: 0, redirected: 0, samples: vec![] },
+            reads: Reads {
+                hits: ops,
+                misses: 0,
+                verified: 0,
+                mismatched: 0,
+            },
+            errors: Errors {
+                count: 0,
+                unfinished: 0,
+                broken_connections: 0,
+                redirected: 0,
+                samples: vec![],
+            },
             slo: None,
             knee: None,
             generator: Generator {
@@ -445,7 +519,10 @@ pub(crate) mod tests {
                 offered_ops: ops,
                 bottleneck: false,
             },
-            environment: Environment { machine: Machine::default(), target: Target::default() },
+            environment: Environment {
+                machine: Machine::default(),
+                target: Target::default(),
+            },
             notes: vec![],
         }
     }
@@ -467,9 +544,18 @@ pub(crate) mod tests {
                 assert!(latency.values().all(serde_json::Value::is_f64));
             }
         }
-        let p50 = json["total"]["response"]["latency_us"]["p50"].as_f64().unwrap();
+        let p50 = json["total"]["response"]["latency_us"]["p50"]
+            .as_f64()
+            .unwrap();
         assert!((p50 - 100.0).abs() < 0.2, "{p50}");
-        for field in ["settings", "generator", "environment", "errors", "reads", "notes"] {
+        for field in [
+            "settings",
+            "generator",
+            "environment",
+            "errors",
+            "reads",
+            "notes",
+        ] {
             assert!(!json[field].is_null(), "{field}");
         }
         let again: Report = serde_json::from_value(json).unwrap();

@@ -1,7 +1,9 @@
-//! Encodes requests from prebuilt templates, filling in the key, size and payload. No allocation per request.
+//! Encodes requests from prebuilt templates, filling in the key, size and payload. No allocation
+//! per request.
 //!
-//! A key's payload is a slice of one shared pattern, at an offset derived only from the key number. Any reply can therefore be verified
-//! against its key without tracking writes, even across runs and threads.
+//! A key's payload is a slice of one shared pattern, at an offset derived only from the key number.
+//! Any reply can therefore be verified against its key without tracking writes, even across runs
+//! and threads.
 
 use std::sync::Arc;
 
@@ -12,7 +14,9 @@ use crate::random::{Random, mix64};
 use crate::workload::{Kind, Sizes};
 
 /// Which protocol the target speaks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Protocol {
     /// Redis' protocol: Corewheel, Redis, Valkey, Dragonfly, ...
@@ -48,7 +52,10 @@ impl KeyName {
     /// If `digits` is 0 or above 20.
     pub(crate) fn new(prefix: &str, digits: usize) -> KeyName {
         assert!((1..=20).contains(&digits));
-        KeyName { prefix: prefix.as_bytes().to_vec(), digits }
+        KeyName {
+            prefix: prefix.as_bytes().to_vec(),
+            digits,
+        }
     }
 
     /// Length of every key.
@@ -56,7 +63,8 @@ impl KeyName {
         self.prefix.len() + self.digits
     }
 
-    /// Writes the name of key `number`. Excess leading digits are dropped; the plan rejects settings that would cause this.
+    /// Writes the name of key `number`. Excess leading digits are dropped; the plan rejects
+    /// settings that would cause this.
     #[inline]
     pub(crate) fn write(&self, number: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.prefix);
@@ -80,7 +88,9 @@ impl KeyName {
 
     /// The number of a key written by [`KeyName::write`].
     pub(crate) fn read(&self, key: &[u8]) -> Option<u64> {
-        let digits = key.strip_prefix(self.prefix.as_slice()).filter(|digits| digits.len() == self.digits)?;
+        let digits = key
+            .strip_prefix(self.prefix.as_slice())
+            .filter(|digits| digits.len() == self.digits)?;
         std::str::from_utf8(digits).ok()?.parse().ok()
     }
 
@@ -93,8 +103,13 @@ impl KeyName {
 
     /// Whether all keys fall into one slot, because the prefix carries a `{hash tag}`.
     pub(crate) fn one_slot(&self) -> bool {
-        let Some(open) = self.prefix.iter().position(|&byte| byte == b'{') else { return false };
-        self.prefix[open + 1..].iter().position(|&byte| byte == b'}').is_some_and(|length| length > 0)
+        let Some(open) = self.prefix.iter().position(|&byte| byte == b'{') else {
+            return false;
+        };
+        self.prefix[open + 1..]
+            .iter()
+            .position(|&byte| byte == b'}')
+            .is_some_and(|length| length > 0)
     }
 }
 
@@ -109,7 +124,8 @@ static PAIRS: [u8; 200] = {
     pairs
 };
 
-/// Number of payload offsets in the pattern: enough that adjacent keys differ, and few enough to fit in the L2 cache.
+/// Number of payload offsets in the pattern: enough that adjacent keys differ, and few enough to
+/// fit in the L2 cache.
 const OFFSETS: u64 = 64 << 10;
 
 /// Payloads by key.
@@ -119,7 +135,8 @@ pub(crate) struct Payload {
 }
 
 impl Payload {
-    /// Builds the pattern for values of up to `largest` bytes. It is deterministic, so one run can verify data written by another.
+    /// Builds the pattern for values of up to `largest` bytes. It is deterministic, so one run can
+    /// verify data written by another.
     pub(crate) fn new(largest: usize) -> Payload {
         let mut random = Random::new(0x00c0_4e57_8ee1, 0);
         let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -131,7 +148,9 @@ impl Payload {
                 word >>= 6;
             }
         }
-        Payload { pattern: pattern.into() }
+        Payload {
+            pattern: pattern.into(),
+        }
     }
 
     /// The value of key `number` when it is `size` bytes long.
@@ -172,11 +191,25 @@ pub(crate) const EXPIRE_MS: u64 = 60_000;
 pub(crate) const COUNTER_PREFIX: &str = "ctr:";
 
 impl Encoder {
-    /// Builds the templates for `protocol`, with keys named by `key`. `command` is required for [`Kind::Command`] operations.
-    pub(crate) fn new(protocol: Protocol, key: KeyName, payload: Payload, command: Option<Command>) -> Encoder {
-        let counter = KeyName { prefix: COUNTER_PREFIX.as_bytes().to_vec(), digits: key.digits };
+    /// Builds the templates for `protocol`, with keys named by `key`. `command` is required for
+    /// [`Kind::Command`] operations.
+    pub(crate) fn new(
+        protocol: Protocol,
+        key: KeyName,
+        payload: Payload,
+        command: Option<Command>,
+    ) -> Encoder {
+        let counter = KeyName {
+            prefix: COUNTER_PREFIX.as_bytes().to_vec(),
+            digits: key.digits,
+        };
         let head = |argc: usize, verb: &str, key: &KeyName| match protocol {
-            Protocol::Resp => format!("*{argc}\r\n${}\r\n{verb}\r\n${}\r\n", verb.len(), key.bytes()).into_bytes(),
+            Protocol::Resp => format!(
+                "*{argc}\r\n${}\r\n{verb}\r\n${}\r\n",
+                verb.len(),
+                key.bytes()
+            )
+            .into_bytes(),
             Protocol::Memcached => format!("{} ", verb.to_ascii_lowercase()).into_bytes(),
         };
         let memcached = protocol == Protocol::Memcached;
@@ -218,14 +251,18 @@ impl Encoder {
 
     /// Whether `protocol` has a request for `kind`.
     pub(crate) fn supports(protocol: Protocol, kind: Kind) -> bool {
-        protocol == Protocol::Resp || !matches!(kind, Kind::Mset | Kind::Exists | Kind::Ttl | Kind::Command)
+        protocol == Protocol::Resp
+            || !matches!(kind, Kind::Mset | Kind::Exists | Kind::Ttl | Kind::Command)
     }
 
-    /// Appends the request of `op`. A read-modify-write begins with its read; the write is [`Encoder::write_back`].
+    /// Appends the request of `op`. A read-modify-write begins with its read; the write is
+    /// [`Encoder::write_back`].
     #[inline]
     pub(crate) fn encode(&self, op: &Op, out: &mut Vec<u8>) {
         match op.kind {
-            Kind::Get | Kind::Read | Kind::Rmw => self.encode_key(&self.get, &self.key, op.key, out),
+            Kind::Get | Kind::Read | Kind::Rmw => {
+                self.encode_key(&self.get, &self.key, op.key, out)
+            }
             Kind::Set | Kind::Update | Kind::Insert => self.set(op.key, op.size, op.ttl_ms, out),
             Kind::Del => self.encode_key(&self.del, &self.key, op.key, out),
             Kind::Incr => self.incr(op.key, out),
@@ -235,7 +272,10 @@ impl Encoder {
             Kind::Mget | Kind::Scan => self.mget(op, out),
             Kind::Mset => self.mset(op, out),
             Kind::Command => {
-                let command = self.command.as_ref().expect("the plan requires --command for this kind");
+                let command = self
+                    .command
+                    .as_ref()
+                    .expect("the plan requires --command for this kind");
                 command.encode(op, &self.key, &self.payload, out);
             }
             Kind::Ping => out.extend_from_slice(match self.protocol {
@@ -261,7 +301,11 @@ impl Encoder {
     fn set(&self, key: u64, size: usize, ttl_ms: Option<u64>, out: &mut Vec<u8>) {
         match self.protocol {
             Protocol::Resp => {
-                out.extend_from_slice(if ttl_ms.is_some() { &self.set_expiring } else { &self.set });
+                out.extend_from_slice(if ttl_ms.is_some() {
+                    &self.set_expiring
+                } else {
+                    &self.set
+                });
                 self.key.write(key, out);
                 out.extend_from_slice(b"\r\n$");
                 write_number(size as u64, out);
@@ -349,7 +393,8 @@ impl Encoder {
     }
 }
 
-/// memcached TTLs are in seconds. Rounding down would turn a short TTL into 0, which means no expiry.
+/// memcached TTLs are in seconds. Rounding down would turn a short TTL into 0, which means no
+/// expiry.
 fn seconds_up(ms: u64) -> u64 {
     ms.div_ceil(1000)
 }
@@ -388,7 +433,16 @@ mod tests {
     fn text(protocol: Protocol, kind: Kind, ttl_ms: Option<u64>) -> String {
         let encoder = Encoder::new(protocol, KeyName::new("key:", 4), Payload::new(64), None);
         let mut out = Vec::new();
-        encoder.encode(&Op { kind, key: 7, run: 2, size: 3, ttl_ms }, &mut out);
+        encoder.encode(
+            &Op {
+                kind,
+                key: 7,
+                run: 2,
+                size: 3,
+                ttl_ms,
+            },
+            &mut out,
+        );
         String::from_utf8(out).unwrap()
     }
 
@@ -398,19 +452,39 @@ mod tests {
         let value = std::str::from_utf8(payload.of(7, 3)).unwrap();
         let next = std::str::from_utf8(payload.of(8, 3)).unwrap();
         let resp = |kind, ttl| text(Protocol::Resp, kind, ttl);
-        assert_eq!(resp(Kind::Get, None), "*2\r\n$3\r\nGET\r\n$8\r\nkey:0007\r\n");
-        assert_eq!(resp(Kind::Set, None), format!("*3\r\n$3\r\nSET\r\n$8\r\nkey:0007\r\n$3\r\n{value}\r\n"));
+        assert_eq!(
+            resp(Kind::Get, None),
+            "*2\r\n$3\r\nGET\r\n$8\r\nkey:0007\r\n"
+        );
+        assert_eq!(
+            resp(Kind::Set, None),
+            format!("*3\r\n$3\r\nSET\r\n$8\r\nkey:0007\r\n$3\r\n{value}\r\n")
+        );
         assert_eq!(
             resp(Kind::Set, Some(10_000)),
-            format!("*5\r\n$3\r\nSET\r\n$8\r\nkey:0007\r\n$3\r\n{value}\r\n$2\r\nPX\r\n$5\r\n10000\r\n")
+            format!(
+                "*5\r\n$3\r\nSET\r\n$8\r\nkey:0007\r\n$3\r\n{value}\r\n$2\r\nPX\r\n$5\r\n10000\r\n"
+            )
         );
-        assert_eq!(resp(Kind::Expire, Some(5)), "*3\r\n$7\r\nPEXPIRE\r\n$8\r\nkey:0007\r\n$1\r\n5\r\n");
-        assert_eq!(resp(Kind::Mget, None), "*3\r\n$4\r\nMGET\r\n$8\r\nkey:0007\r\n$8\r\nkey:0008\r\n");
+        assert_eq!(
+            resp(Kind::Expire, Some(5)),
+            "*3\r\n$7\r\nPEXPIRE\r\n$8\r\nkey:0007\r\n$1\r\n5\r\n"
+        );
+        assert_eq!(
+            resp(Kind::Mget, None),
+            "*3\r\n$4\r\nMGET\r\n$8\r\nkey:0007\r\n$8\r\nkey:0008\r\n"
+        );
         assert_eq!(
             resp(Kind::Mset, None),
-            format!("*5\r\n$4\r\nMSET\r\n$8\r\nkey:0007\r\n$3\r\n{value}\r\n$8\r\nkey:0008\r\n$3\r\n{next}\r\n")
+            format!(
+                "*5\r\n$4\r\nMSET\r\n$8\r\nkey:0007\r\n$3\r\n{value}\r\n$8\r\nkey:0008\r\n$3\r\n\
+                 {next}\r\n"
+            )
         );
-        assert_eq!(resp(Kind::Incr, None), "*2\r\n$4\r\nINCR\r\n$8\r\nctr:0007\r\n");
+        assert_eq!(
+            resp(Kind::Incr, None),
+            "*2\r\n$4\r\nINCR\r\n$8\r\nctr:0007\r\n"
+        );
     }
 
     #[test]
@@ -419,7 +493,10 @@ mod tests {
         let value = std::str::from_utf8(payload.of(7, 3)).unwrap();
         let memcached = |kind, ttl| text(Protocol::Memcached, kind, ttl);
         assert_eq!(memcached(Kind::Get, None), "get key:0007\r\n");
-        assert_eq!(memcached(Kind::Set, Some(1_500)), format!("set key:0007 0 2 3\r\n{value}\r\n"));
+        assert_eq!(
+            memcached(Kind::Set, Some(1_500)),
+            format!("set key:0007 0 2 3\r\n{value}\r\n")
+        );
         assert_eq!(memcached(Kind::Del, None), "delete key:0007\r\n");
         assert_eq!(memcached(Kind::Scan, None), "get key:0007 key:0008\r\n");
         assert_eq!(memcached(Kind::Incr, None), "incr ctr:0007 1\r\n");
@@ -431,8 +508,14 @@ mod tests {
         let payload = Payload::new(100);
         let sizes = Sizes::parse("10,100").unwrap();
         assert!(payload.matches(5, payload.of(5, 100), &sizes));
-        assert!(!payload.matches(5, payload.of(5, 99), &sizes), "a size never written");
-        assert!(!payload.matches(5, payload.of(6, 10), &sizes), "another key's value");
+        assert!(
+            !payload.matches(5, payload.of(5, 99), &sizes),
+            "a size never written"
+        );
+        assert!(
+            !payload.matches(5, payload.of(6, 10), &sizes),
+            "another key's value"
+        );
     }
 
     proptest! {
@@ -443,7 +526,10 @@ mod tests {
             name.write(number, &mut out);
             prop_assert_eq!(name.read(&out), Some(number));
             prop_assert_eq!(name.read(&out[1..]), None);
-            prop_assert_eq!(String::from_utf8(out).unwrap(), format!("k{number:0digits$}"));
+            prop_assert_eq!(
+                String::from_utf8(out).unwrap(),
+                format!("k{number:0digits$}")
+            );
         }
 
         #[test]
@@ -451,7 +537,10 @@ mod tests {
             let mut out = Vec::new();
             write_bulk_number(number, &mut out);
             let text = number.to_string();
-            prop_assert_eq!(String::from_utf8(out).unwrap(), format!("${}\r\n{text}\r\n", text.len()));
+            prop_assert_eq!(
+                String::from_utf8(out).unwrap(),
+                format!("${}\r\n{text}\r\n", text.len())
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Runs `bench` end to end: validate, connect, load keys, calibrate, measure, report and set the exit status.
+//! Runs `bench` end to end: validate, connect, load keys, calibrate, measure, report and set the
+//! exit status.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -37,7 +38,8 @@ const FILL_PIPELINE: u32 = 64;
 /// Limits on warm-up and drain time for a step of the knee search.
 const STEP_WARMUP: Duration = Duration::from_millis(500);
 const STEP_DRAIN: Duration = Duration::from_secs(1);
-/// A step sustained its rate if nothing was unfinished and it overran by at most this fraction of its duration plus `OVERTIME`.
+/// A step sustained its rate if nothing was unfinished and it overran by at most this fraction of
+/// its duration plus `OVERTIME`.
 const OVERTIME_SHARE: f64 = 0.03;
 const OVERTIME: Duration = Duration::from_millis(20);
 /// Without an SLO, the knee is where p99 exceeds that of the first step by this factor.
@@ -46,13 +48,20 @@ const KNEE_GROWTH: f64 = 10.0;
 /// Runs `corewheel bench`. Prints errors to standard error and returns the exit status.
 pub fn run(options: Options) -> ExitCode {
     if let Some(BenchCommand::Machines(options)) = &options.other {
-        return options.run().map_or_else(|error| failed(EXIT_FAILED, &error.to_string()), |()| ExitCode::SUCCESS);
+        return options.run().map_or_else(
+            |error| failed(EXIT_FAILED, &error.to_string()),
+            |()| ExitCode::SUCCESS,
+        );
     }
     if let Some(BenchCommand::Compare(options)) = &options.other {
         return match compare::run(options) {
             Ok(comparison) => {
                 print!("{}", comparison.text);
-                if comparison.worse && options.fail_on_worse { ExitCode::from(EXIT_SLO) } else { ExitCode::SUCCESS }
+                if comparison.worse && options.fail_on_worse {
+                    ExitCode::from(EXIT_SLO)
+                } else {
+                    ExitCode::SUCCESS
+                }
             }
             Err(error) => failed(EXIT_USAGE, &error),
         };
@@ -75,7 +84,9 @@ fn replay(plan: &Plan, path: &Path, load: &Load) -> Result<(), String> {
         print!("{replay}");
     }
     let json = serde_json::to_string_pretty(&replay).map_err(|error| error.to_string())? + "\n";
-    load.json.as_ref().map_or(Ok(()), |path| write_output(path, json.as_bytes()))
+    load.json
+        .as_ref()
+        .map_or(Ok(()), |path| write_output(path, json.as_bytes()))
 }
 
 fn failed(status: u8, error: &str) -> ExitCode {
@@ -114,7 +125,14 @@ impl<'a> Session<'a> {
             plan.cluster = Some(layout);
         }
         let target = probe.target(&plan)?;
-        Ok(Session { load, plan: Arc::new(plan), machine, target, probe, started: SystemTime::now() })
+        Ok(Session {
+            load,
+            plan: Arc::new(plan),
+            machine,
+            target,
+            probe,
+            started: SystemTime::now(),
+        })
     }
 
     fn run(mut self) -> Result<u8, String> {
@@ -129,10 +147,17 @@ impl<'a> Session<'a> {
             (Some((from, to)), true) => self.find_knee(from, to)?,
             _ => (self.measure_once()?, None),
         };
-        let mut report =
-            Report::new(&self.plan, &measured.pass, &measured.outcome, self.machine.clone(), self.target.clone(), self.load.slo.as_ref());
+        let mut report = Report::new(
+            &self.plan,
+            &measured.pass,
+            &measured.outcome,
+            self.machine.clone(),
+            self.target.clone(),
+            self.load.slo.as_ref(),
+        );
         if let (Some(cpu), true) = (measured.target_cpu, report.total.ops > 0) {
-            report.environment.target.cpu_us_per_op = Some(cpu.as_secs_f64() * 1e6 / report.total.ops as f64);
+            report.environment.target.cpu_us_per_op =
+                Some(cpu.as_secs_f64() * 1e6 / report.total.ops as f64);
         }
         report.knee = found;
         self.write(&report, &measured)?;
@@ -140,15 +165,27 @@ impl<'a> Session<'a> {
         Ok(status(&report, &measured.outcome))
     }
 
-    /// Reports the keys that stay on the target. They are not deleted: later runs reuse them, and some may have existed before.
+    /// Reports the keys that stay on the target. They are not deleted: later runs reuse them, and
+    /// some may have existed before.
     fn note_remaining_keys(&self) {
         let kinds = self.plan.workload.mix.kinds();
-        let writes = self.load.load || kinds.iter().any(|kind| kind.writes() && *kind != Kind::Command);
-        let prefixes = [writes.then_some(self.load.key_prefix.as_str()), kinds.contains(&Kind::Incr).then_some(COUNTER_PREFIX)];
+        let writes = self.load.load
+            || kinds
+                .iter()
+                .any(|kind| kind.writes() && *kind != Kind::Command);
+        let prefixes = [
+            writes.then_some(self.load.key_prefix.as_str()),
+            kinds.contains(&Kind::Incr).then_some(COUNTER_PREFIX),
+        ];
         for prefix in prefixes.into_iter().flatten() {
-            let database =
-                if self.plan.protocol == Protocol::Resp { format!(" in database {}", self.plan.handshake.database) } else { String::new() };
-            self.log(&format!("note: the benchmark's keys ({prefix}<number>) remain on the target{database}"));
+            let database = if self.plan.protocol == Protocol::Resp {
+                format!(" in database {}", self.plan.handshake.database)
+            } else {
+                String::new()
+            };
+            self.log(&format!(
+                "note: the benchmark's keys ({prefix}<number>) remain on the target{database}"
+            ));
         }
         if kinds.contains(&Kind::Command) {
             self.log("note: any keys written by --command remain on the target");
@@ -164,7 +201,10 @@ impl<'a> Session<'a> {
             warmup: Duration::ZERO,
             duration: None,
             requests: None,
-            pipeline: self.plan.pipeline.max(FILL_PIPELINE.min(fill_pipeline_max(&self.plan))),
+            pipeline: self
+                .plan
+                .pipeline
+                .max(FILL_PIPELINE.min(fill_pipeline_max(&self.plan))),
             window: 1,
             stream: 0,
         };
@@ -174,7 +214,11 @@ impl<'a> Session<'a> {
         let seconds = measured.outcome.measured.as_secs_f64();
         let (ops, errors) = (row.ops, row.errors);
         if errors > 0 {
-            return Err(format!("{errors} of {} keys could not be written: {}", self.plan.workload.keys, tally.samples.join("; ")));
+            return Err(format!(
+                "{errors} of {} keys could not be written: {}",
+                self.plan.workload.keys,
+                tally.samples.join("; ")
+            ));
         }
         if !machine::interrupted() {
             self.log(&format!(
@@ -197,7 +241,15 @@ impl<'a> Session<'a> {
         } else if let Some((from, to)) = self.load.ramp {
             let slope_s = duration.unwrap_or(DURATION).as_secs_f64();
             let (from, to) = (self.plan.batches(from), self.plan.batches(to));
-            Pace::Open(Slope { from, to, flat_s: warmup.as_secs_f64(), slope_s }, self.load.arrivals)
+            Pace::Open(
+                Slope {
+                    from,
+                    to,
+                    flat_s: warmup.as_secs_f64(),
+                    slope_s,
+                },
+                self.load.arrivals,
+            )
         } else {
             let rate = match self.load.rate {
                 Some(rate) => rate,
@@ -235,12 +287,16 @@ impl<'a> Session<'a> {
         let row = measured.outcome.tally.total();
         let seconds = measured.outcome.measured.as_secs_f64();
         if row.ops == 0 || seconds == 0.0 {
-            return Err(format!("no operation succeeded: {}", measured.outcome.tally.samples.join("; ")));
+            return Err(format!(
+                "no operation succeeded: {}",
+                measured.outcome.tally.samples.join("; ")
+            ));
         }
         let max_rate = row.ops as f64 / seconds;
         let rate = (max_rate * RATE_SHARE).max(1.0).round();
         self.log(&format!(
-            "closed-loop maximum is {}/s; running open loop at {:.0}% of that, {}/s (override with --rate)",
+            "closed-loop maximum is {}/s; running open loop at {:.0}% of that, {}/s (override with \
+             --rate)",
             count_text(max_rate),
             RATE_SHARE * 100.0,
             count_text(rate)
@@ -271,22 +327,39 @@ impl<'a> Session<'a> {
                 window: self.plan.window,
                 stream,
             })?;
-            let step = evaluate_step(rate, self.load.step, &measured.outcome, slo.as_ref(), &mut first_p99_us);
+            let step = evaluate_step(
+                rate,
+                self.load.step,
+                &measured.outcome,
+                slo.as_ref(),
+                &mut first_p99_us,
+            );
             self.log(&format!(
                 "{:>8}/s offered  {:>8}/s done  response p50 {:>8}  p99 {:>8}  {}",
                 count_text(rate),
                 count_text(step.throughput_ops_s),
                 micros_text(step.response_p50_us),
                 micros_text(step.response_p99_us),
-                if step.met { "met".to_string() } else { step.breaches.join("; ") }
+                if step.met {
+                    "met".to_string()
+                } else {
+                    step.breaches.join("; ")
+                }
             ));
             Ok((step, measured))
         })?;
         let rules = match &self.load.slo {
             Some(slo) => format!("{slo} without falling behind"),
-            None => format!("a p99 below {KNEE_GROWTH}x that of the lowest rate without falling behind"),
+            None => {
+                format!("a p99 below {KNEE_GROWTH}x that of the lowest rate without falling behind")
+            }
         };
-        let knee = Knee { rate_ops_s: found.best.as_ref().map(|(rate, _)| *rate), beyond: found.beyond, rules, steps: found.steps };
+        let knee = Knee {
+            rate_ops_s: found.best.as_ref().map(|(rate, _)| *rate),
+            beyond: found.beyond,
+            rules,
+            steps: found.steps,
+        };
         let measured = match (found.best, found.lowest) {
             (Some((_, measured)), _) | (None, Some(measured)) => measured,
             (None, None) => return Err("no step was run".to_string()),
@@ -298,12 +371,23 @@ impl<'a> Session<'a> {
         let mut progress = Progress::new(&pass, self.load.quiet);
         let (plan, probe) = (&self.plan, &mut self.probe);
         let mut before = None;
-        let outcome = pass::run(plan, &pass, || before = probe.cpu(), |snapshot| progress.update(&snapshot));
+        let outcome = pass::run(
+            plan,
+            &pass,
+            || before = probe.cpu(),
+            |snapshot| progress.update(&snapshot),
+        );
         progress.end();
         let outcome = outcome?;
         let after = probe.cpu();
-        let target_cpu = before.zip(after).and_then(|(before, after)| after.checked_sub(before));
-        Ok(Measured { pass, outcome, target_cpu })
+        let target_cpu = before
+            .zip(after)
+            .and_then(|(before, after)| after.checked_sub(before));
+        Ok(Measured {
+            pass,
+            outcome,
+            target_cpu,
+        })
     }
 
     /// Prints a status message to standard error, unless `--quiet` is set.
@@ -323,7 +407,8 @@ impl<'a> Session<'a> {
             print!("{text}");
         }
         if let Some(path) = &self.load.json {
-            let mut json = serde_json::to_string_pretty(report).map_err(|error| error.to_string())?;
+            let mut json =
+                serde_json::to_string_pretty(report).map_err(|error| error.to_string())?;
             json.push('\n');
             write_output(path, json.as_bytes())?;
         }
@@ -343,10 +428,16 @@ impl<'a> Session<'a> {
 
     fn plot(&self, report: &Report, outcome: &Outcome) -> String {
         let row = outcome.tally.total();
-        let title = format!("{}: latency by percentile", report.environment.target.name());
+        let title = format!(
+            "{}: latency by percentile",
+            report.environment.target.name()
+        );
         let settings = &report.settings;
         let pace = match settings.rate_ops_s {
-            Some(rate) => format!("open loop, {}/s offered", count_text(settings.rate_end_ops_s.unwrap_or(rate))),
+            Some(rate) => format!(
+                "open loop, {}/s offered",
+                count_text(settings.rate_end_ops_s.unwrap_or(rate))
+            ),
             None => "closed loop".to_string(),
         };
         let subtitle = format!(
@@ -367,7 +458,13 @@ fn fill_pipeline_max(plan: &Plan) -> u32 {
     ((4 << 20) / plan.workload.sizes.largest().max(1)).clamp(1, 1024) as u32
 }
 
-fn evaluate_step(rate: f64, duration: Duration, outcome: &Outcome, slo: Option<&Slo>, first_p99_us: &mut Option<f64>) -> Step {
+fn evaluate_step(
+    rate: f64,
+    duration: Duration,
+    outcome: &Outcome,
+    slo: Option<&Slo>,
+    first_p99_us: &mut Option<f64>,
+) -> Step {
     let row = outcome.tally.total();
     let seconds = outcome.measured.as_secs_f64();
     let metrics = slo_outcome(&row, seconds);
@@ -376,11 +473,17 @@ fn evaluate_step(rate: f64, duration: Duration, outcome: &Outcome, slo: Option<&
     if slo.is_none() {
         let first = *first_p99_us.get_or_insert(p99_us);
         if p99_us > first * KNEE_GROWTH {
-            breaches.push(format!("p99 is {:.0}x that of the lowest rate", p99_us / first.max(1e-3)));
+            breaches.push(format!(
+                "p99 is {:.0}x that of the lowest rate",
+                p99_us / first.max(1e-3)
+            ));
         }
     }
     if row.unfinished > 0 || outcome.measured > duration.mul_f64(1.0 + OVERTIME_SHARE) + OVERTIME {
-        breaches.push(format!("only {}/s done", count_text(metrics.throughput_ops_s)));
+        breaches.push(format!(
+            "only {}/s done",
+            count_text(metrics.throughput_ops_s)
+        ));
     }
     Step {
         rate_ops_s: rate,
@@ -393,11 +496,19 @@ fn evaluate_step(rate: f64, duration: Duration, outcome: &Outcome, slo: Option<&
 }
 
 fn status(report: &Report, outcome: &Outcome) -> u8 {
-    if report.total.ops == 0 || report.total.ops < report.errors.count || !outcome.failures.is_empty() {
+    if report.total.ops == 0
+        || report.total.ops < report.errors.count
+        || !outcome.failures.is_empty()
+    {
         EXIT_FAILED
     } else if report.reads.mismatched > 0 {
         EXIT_PAYLOAD
-    } else if report.slo.as_ref().is_some_and(|slo| !slo.met) || report.knee.as_ref().is_some_and(|knee| knee.rate_ops_s.is_none()) {
+    } else if report.slo.as_ref().is_some_and(|slo| !slo.met)
+        || report
+            .knee
+            .as_ref()
+            .is_some_and(|knee| knee.rate_ops_s.is_none())
+    {
         EXIT_SLO
     } else {
         0

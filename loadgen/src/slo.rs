@@ -1,4 +1,5 @@
-//! Service-level objectives: `p99<1ms,p99.9<5ms,max<50ms,errors<0.1%,rate>100k`. Latencies are response times.
+//! Service-level objectives: `p99<1ms,p99.9<5ms,max<50ms,errors<0.1%,rate>100k`. Latencies are
+//! response times.
 
 use hdrhistogram::Histogram;
 
@@ -33,7 +34,10 @@ pub(crate) struct Outcome<'a> {
 impl Slo {
     /// Parses comma-separated rules.
     pub(crate) fn parse(text: &str) -> Result<Slo, String> {
-        let rules: Result<Vec<Rule>, String> = text.split(',').map(|rule| Rule::parse(rule.trim())).collect();
+        let rules: Result<Vec<Rule>, String> = text
+            .split(',')
+            .map(|rule| Rule::parse(rule.trim()))
+            .collect();
         Ok(Slo { rules: rules? })
     }
 
@@ -42,7 +46,10 @@ impl Slo {
         if outcome.ops == 0 {
             return vec!["no operation completed".to_string()];
         }
-        self.rules.iter().filter_map(|rule| rule.breach(outcome)).collect()
+        self.rules
+            .iter()
+            .filter_map(|rule| rule.breach(outcome))
+            .collect()
     }
 
     /// The first latency limit in microseconds, which the plot marks with a line.
@@ -68,17 +75,30 @@ impl Rule {
     fn parse(text: &str) -> Result<Rule, String> {
         const KNOWN: &str = "examples: p99<1ms, max<10ms, errors<0.1%, rate>100k";
         let invalid = |why: &str| format!("invalid rule '{text}': {why}; {KNOWN}");
-        let Some(at) = text.find(['<', '>']) else { return Err(invalid("missing < or >")) };
-        let (name, sign, limit) = (text[..at].trim(), &text[at..=at], text[at + 1..].trim_start_matches('=').trim());
+        let Some(at) = text.find(['<', '>']) else {
+            return Err(invalid("missing < or >"));
+        };
+        let (name, sign, limit) = (
+            text[..at].trim(),
+            &text[at..=at],
+            text[at + 1..].trim_start_matches('=').trim(),
+        );
         let rule = match name {
-            "errors" => Rule::Errors { below: quantity::share(limit)? },
-            "rate" | "throughput" => Rule::Rate { above: quantity::rate(limit)? },
+            "errors" => Rule::Errors {
+                below: quantity::share(limit)?,
+            },
+            "rate" | "throughput" => Rule::Rate {
+                above: quantity::rate(limit)?,
+            },
             _ => {
                 let quantile = match name {
                     "max" => 1.0,
                     _ => {
-                        let digits = name.strip_prefix('p').ok_or_else(|| invalid("unknown metric"))?;
-                        let percent = quantity::number(&digits.replace('_', ".")).map_err(|_| invalid("invalid percentile"))?;
+                        let digits = name
+                            .strip_prefix('p')
+                            .ok_or_else(|| invalid("unknown metric"))?;
+                        let percent = quantity::number(&digits.replace('_', "."))
+                            .map_err(|_| invalid("invalid percentile"))?;
                         if !(percent > 0.0 && percent <= 100.0) {
                             return Err(invalid("the percentile must be above 0 and at most 100"));
                         }
@@ -95,7 +115,11 @@ impl Rule {
                 Rule::Latency { quantile, below_us }
             }
         };
-        let wanted = if matches!(rule, Rule::Rate { .. }) { ">" } else { "<" };
+        let wanted = if matches!(rule, Rule::Rate { .. }) {
+            ">"
+        } else {
+            "<"
+        };
         if sign != wanted {
             return Err(invalid(&format!("'{name}' requires the operator {wanted}")));
         }
@@ -106,15 +130,20 @@ impl Rule {
         match *self {
             Rule::Latency { quantile, below_us } => {
                 let found = quantile_us(outcome.response, quantile);
-                (found >= below_us).then(|| format!("{self}: measured {}", quantity::micros_text(found)))
+                (found >= below_us)
+                    .then(|| format!("{self}: measured {}", quantity::micros_text(found)))
             }
             Rule::Errors { below } => {
                 let share = outcome.failed as f64 / (outcome.ops + outcome.failed) as f64;
-                (share > 0.0 && share >= below).then(|| format!("{self}: measured {:.4}%", share * 100.0))
+                (share > 0.0 && share >= below)
+                    .then(|| format!("{self}: measured {:.4}%", share * 100.0))
             }
-            Rule::Rate { above } => {
-                (outcome.throughput_ops_s < above).then(|| format!("{self}: measured {}/s", quantity::count_text(outcome.throughput_ops_s)))
-            }
+            Rule::Rate { above } => (outcome.throughput_ops_s < above).then(|| {
+                format!(
+                    "{self}: measured {}/s",
+                    quantity::count_text(outcome.throughput_ops_s)
+                )
+            }),
         }
     }
 }
@@ -122,9 +151,17 @@ impl Rule {
 impl std::fmt::Display for Rule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Rule::Latency { quantile: 1.0, below_us } => write!(f, "max<{}", quantity::micros_text(*below_us)),
+            Rule::Latency {
+                quantile: 1.0,
+                below_us,
+            } => write!(f, "max<{}", quantity::micros_text(*below_us)),
             Rule::Latency { quantile, below_us } => {
-                write!(f, "p{}<{}", (quantile * 1e6).round() / 1e4, quantity::micros_text(*below_us))
+                write!(
+                    f,
+                    "p{}<{}",
+                    (quantile * 1e6).round() / 1e4,
+                    quantity::micros_text(*below_us)
+                )
             }
             Rule::Errors { below } => write!(f, "errors<{}%", below * 100.0),
             Rule::Rate { above } => write!(f, "rate>{}", quantity::count_text(*above)),
@@ -141,9 +178,18 @@ mod tests {
     fn parses_rules() {
         let slo = Slo::parse("p99<1ms, p99.9<5ms,max<=50ms,errors<0.1%,rate>100k").unwrap();
         assert_eq!(slo.rules.len(), 5);
-        assert_eq!(slo.rules[0], Rule::Latency { quantile: 0.99, below_us: 1_000.0 });
+        assert_eq!(
+            slo.rules[0],
+            Rule::Latency {
+                quantile: 0.99,
+                below_us: 1_000.0
+            }
+        );
         assert_eq!(slo.rules[4], Rule::Rate { above: 100_000.0 });
-        assert_eq!(slo.to_string(), "p99<1.00ms,p99.9<5.00ms,max<50.0ms,errors<0.1%,rate>100.0k");
+        assert_eq!(
+            slo.to_string(),
+            "p99<1.00ms,p99.9<5.00ms,max<50.0ms,errors<0.1%,rate>100.0k"
+        );
         assert_eq!(Slo::parse("p99_9<1ms"), Slo::parse("p99.9<1ms"));
     }
 
@@ -170,7 +216,12 @@ mod tests {
         let mut response = histogram();
         response.record_n(500_000, 990).unwrap();
         response.record_n(20_000_000, 10).unwrap();
-        let outcome = Outcome { response: &response, ops: 1_000, failed: 10, throughput_ops_s: 5_000.0 };
+        let outcome = Outcome {
+            response: &response,
+            ops: 1_000,
+            failed: 10,
+            throughput_ops_s: 5_000.0,
+        };
         let breaches = |text: &str| Slo::parse(text).unwrap().breaches(outcome);
         assert!(breaches("p50<1ms,p99<1ms,max<1s,errors<2%,rate>4k").is_empty());
         assert_eq!(breaches("p99.5<1ms").len(), 1);

@@ -1,5 +1,6 @@
-//! Generates one thread's operations: either an infinite seeded sequence of kinds, keys, sizes and TTLs, or a fill that writes every key
-//! once. In a cluster it also picks the node for each batch and fills the batch with that node's keys.
+//! Generates one thread's operations: either an infinite seeded sequence of kinds, keys, sizes and
+//! TTLs, or a fill that writes every key once. In a cluster it also picks the node for each batch
+//! and fills the batch with that node's keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -49,9 +50,17 @@ struct Fill {
 const TRIES_MAX: u32 = 10_000;
 
 impl Source {
-    /// Creates a random source for thread `thread` of `threads`. `stream` distinguishes the passes of a run.
-    pub(crate) fn draw(workload: &Workload, name: &KeyName, thread: u64, threads: u64, stream: u64) -> Source {
-        let random = |purpose: u64| Random::new(workload.seed, (stream * 4096 + thread) * 2 + purpose);
+    /// Creates a random source for thread `thread` of `threads`. `stream` distinguishes the passes
+    /// of a run.
+    pub(crate) fn draw(
+        workload: &Workload,
+        name: &KeyName,
+        thread: u64,
+        threads: u64,
+        stream: u64,
+    ) -> Source {
+        let random =
+            |purpose: u64| Random::new(workload.seed, (stream * 4096 + thread) * 2 + purpose);
         Source {
             keys: KeySource::new(workload.shape, workload.keys, thread, threads, random(0)),
             random: random(1),
@@ -67,7 +76,11 @@ impl Source {
     pub(crate) fn fill(workload: &Workload, name: &KeyName, thread: u64, threads: u64) -> Source {
         let mut source = Source::draw(workload, name, thread, threads, u64::from(u32::MAX));
         let (first, end) = share_of(workload.keys, thread, threads);
-        source.fill = Some(Fill { end, cursors: vec![first], next_node: 0 });
+        source.fill = Some(Fill {
+            end,
+            cursors: vec![first],
+            next_node: 0,
+        });
         source
     }
 
@@ -100,7 +113,8 @@ impl Source {
             while self.node_of(layout, key) != node {
                 tries += 1;
                 if kind == Kind::Insert || tries == TRIES_MAX {
-                    // An insert has consumed its key number, so it must still be sent to the node that owns it.
+                    // An insert has consumed its key number, so it must still be sent to the node
+                    // that owns it.
                     self.deferred = Some(self.op(kind, key));
                     return None;
                 }
@@ -128,7 +142,13 @@ impl Source {
 
     #[inline]
     fn op(&mut self, kind: Kind, key: u64) -> Op {
-        let mut op = Op { kind, key, run: 1, size: 0, ttl_ms: None };
+        let mut op = Op {
+            kind,
+            key,
+            run: 1,
+            size: 0,
+            ttl_ms: None,
+        };
         if kind.many() {
             let limit = match kind {
                 Kind::Scan => 1 + self.random.below(YCSB_SCAN_KEYS_MAX),
@@ -200,7 +220,9 @@ mod tests {
 
     fn three_nodes() -> Layout {
         Layout {
-            nodes: (1..=3).map(|port| format!("127.0.0.1:{port}").parse().unwrap()).collect(),
+            nodes: (1..=3)
+                .map(|port| format!("127.0.0.1:{port}").parse().unwrap())
+                .collect(),
             owner: (0..16384).map(|slot| (slot / 5462) as u16).collect(),
         }
     }
@@ -246,7 +268,12 @@ mod tests {
                 }
             }
         }
-        inserted.extend(source.deferred.filter(|op| op.kind == Kind::Insert).map(|op| op.key));
+        inserted.extend(
+            source
+                .deferred
+                .filter(|op| op.kind == Kind::Insert)
+                .map(|op| op.key),
+        );
         inserted.sort_unstable();
         let newest = workload.newest.load(Ordering::Relaxed);
         assert_eq!(inserted, (500..newest).collect::<Vec<_>>());
@@ -269,10 +296,16 @@ mod tests {
     #[test]
     fn same_seed_gives_same_operations() {
         let name = KeyName::new("key:", 12);
-        let workload = workload(Mix::ratio("1:1").unwrap(), 1_000, KeyShape::Zipf { theta: 0.9 });
+        let workload = workload(
+            Mix::ratio("1:1").unwrap(),
+            1_000,
+            KeyShape::Zipf { theta: 0.9 },
+        );
         let take = |stream| {
             let mut source = Source::draw(&workload, &name, 0, 2, stream);
-            (0..100).map(|_| source.head(None).map(|(op, _)| (op.kind, op.key))).collect::<Vec<_>>()
+            (0..100)
+                .map(|_| source.head(None).map(|(op, _)| (op.kind, op.key)))
+                .collect::<Vec<_>>()
         };
         assert_eq!(take(0), take(0));
         assert_ne!(take(0), take(1));

@@ -12,10 +12,22 @@ fn rows(report: &Report) -> Vec<Vec<String>> {
         for (which, times) in [("response", &line.response), ("service", &line.service)] {
             let first = which == "response";
             let mut row = vec![
-                if first { name.to_string() } else { String::new() },
+                if first {
+                    name.to_string()
+                } else {
+                    String::new()
+                },
                 which.to_string(),
-                if first { line.ops.to_string() } else { String::new() },
-                if first { format!("{}/s", count_text(line.throughput_ops_s)) } else { String::new() },
+                if first {
+                    line.ops.to_string()
+                } else {
+                    String::new()
+                },
+                if first {
+                    format!("{}/s", count_text(line.throughput_ops_s))
+                } else {
+                    String::new()
+                },
             ];
             row.extend(times.latency_us.columns().map(|(_, us)| micros_text(us)));
             rows.push(row);
@@ -30,7 +42,18 @@ fn rows(report: &Report) -> Vec<Vec<String>> {
     rows
 }
 
-const HEADERS: [&str; 10] = ["operation", "time", "ops", "throughput", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
+const HEADERS: [&str; 10] = [
+    "operation",
+    "time",
+    "ops",
+    "throughput",
+    "p50",
+    "p90",
+    "p99",
+    "p99.9",
+    "p99.99",
+    "max",
+];
 
 /// Renders plain text.
 pub(crate) fn text(report: &Report) -> String {
@@ -48,8 +71,16 @@ pub(crate) fn text(report: &Report) -> String {
 /// Pads rows of equal length into columns. The columns in `numeric` are right-aligned.
 pub(crate) fn align(rows: &[impl AsRef<[String]>], numeric: Range<usize>) -> String {
     let pad = |(column, cell): (usize, &String)| {
-        let width = rows.iter().map(|row| row.as_ref()[column].len()).max().unwrap_or(0);
-        if numeric.contains(&column) { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
+        let width = rows
+            .iter()
+            .map(|row| row.as_ref()[column].len())
+            .max()
+            .unwrap_or(0);
+        if numeric.contains(&column) {
+            format!("{cell:>width$}")
+        } else {
+            format!("{cell:<width$}")
+        }
     };
     let mut out = String::new();
     for row in rows {
@@ -80,11 +111,22 @@ pub(crate) fn markdown(report: &Report) -> String {
 fn summary(report: &Report) -> Vec<String> {
     let settings = &report.settings;
     let mut lines = Vec::new();
-    let pace = match (settings.rate_ops_s, settings.rate_end_ops_s, &settings.arrivals) {
+    let pace = match (
+        settings.rate_ops_s,
+        settings.rate_end_ops_s,
+        &settings.arrivals,
+    ) {
         (Some(from), Some(to), Some(arrivals)) => {
-            format!("open loop, {}/s rising to {}/s, {arrivals} arrivals", count_text(from), count_text(to))
+            format!(
+                "open loop, {}/s rising to {}/s, {arrivals} arrivals",
+                count_text(from),
+                count_text(to)
+            )
         }
-        (Some(rate), _, Some(arrivals)) => format!("open loop, {}/s offered, {arrivals} arrivals", count_text(rate)),
+        (Some(rate), _, Some(arrivals)) => format!(
+            "open loop, {}/s offered, {arrivals} arrivals",
+            count_text(rate)
+        ),
         _ => "closed loop".to_string(),
     };
     lines.push(format!(
@@ -113,19 +155,30 @@ fn summary(report: &Report) -> Vec<String> {
     let mut line = format!(
         "generator: {}{}, busy {:.0}%, {:.3} us of CPU per operation",
         generator.io,
-        if generator.cpus.is_empty() { String::new() } else { format!(" on CPU {}", generator.cpus) },
+        if generator.cpus.is_empty() {
+            String::new()
+        } else {
+            format!(" on CPU {}", generator.cpus)
+        },
         generator.busy_share * 100.0,
         generator.cpu_us_per_op
     );
     if settings.rate_ops_s.is_some() {
-        line.push_str(&format!(", send delay p99 {} max {}", micros_text(generator.late_us_p99), micros_text(generator.late_us_max)));
+        line.push_str(&format!(
+            ", send delay p99 {} max {}",
+            micros_text(generator.late_us_p99),
+            micros_text(generator.late_us_max)
+        ));
     }
     lines.push(line);
     let reads = &report.reads;
     if reads.hits + reads.misses > 0 {
         let mut line = format!("reads: {} hits, {} misses", reads.hits, reads.misses);
         if reads.verified > 0 {
-            line.push_str(&format!("; {} values verified, {} mismatched", reads.verified, reads.mismatched));
+            line.push_str(&format!(
+                "; {} values verified, {} mismatched",
+                reads.verified, reads.mismatched
+            ));
         }
         lines.push(line);
     }
@@ -136,20 +189,37 @@ fn summary(report: &Report) -> Vec<String> {
             errors.count, errors.broken_connections, errors.redirected
         ));
     }
-    lines.extend(errors.samples.iter().map(|sample| format!("  e.g. {sample}")));
+    lines.extend(
+        errors
+            .samples
+            .iter()
+            .map(|sample| format!("  e.g. {sample}")),
+    );
     if let Some(slo) = &report.slo {
         match slo.met {
             true => lines.push(format!("slo {}: met", slo.rules)),
-            false => lines.extend(slo.breaches.iter().map(|breach| format!("slo missed: {breach}"))),
+            false => lines.extend(
+                slo.breaches
+                    .iter()
+                    .map(|breach| format!("slo missed: {breach}")),
+            ),
         }
     }
     if let Some(knee) = &report.knee {
         lines.push(match knee.rate_ops_s {
             None => format!("knee: not even the lowest rate meets {}", knee.rules),
             Some(rate) if knee.beyond => {
-                format!("knee: beyond {}/s; the whole ramp meets {}", count_text(rate), knee.rules)
+                format!(
+                    "knee: beyond {}/s; the whole ramp meets {}",
+                    count_text(rate),
+                    knee.rules
+                )
             }
-            Some(rate) => format!("knee: {}/s is the highest rate found that meets {}", count_text(rate), knee.rules),
+            Some(rate) => format!(
+                "knee: {}/s is the highest rate found that meets {}",
+                count_text(rate),
+                knee.rules
+            ),
         });
     }
     lines.extend(report.notes.iter().map(|note| format!("note: {note}")));
@@ -169,11 +239,24 @@ mod tests {
         let text = text(&report);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[0].starts_with("operation  time"));
-        assert!(lines[1].starts_with("get        response  10000     1.00k/s"), "{}", lines[1]);
+        assert!(
+            lines[1].starts_with("get        response  10000     1.00k/s"),
+            "{}",
+            lines[1]
+        );
         assert!(lines[5].starts_with("total"), "{}", lines[5]);
-        assert!(lines[1..7].iter().all(|line| line.len() == lines[0].len()), "{text}");
+        assert!(
+            lines[1..7].iter().all(|line| line.len() == lines[0].len()),
+            "{text}"
+        );
         assert!(text.contains("note: look here"));
         let markdown = markdown(&report);
-        assert!(markdown.lines().take(8).all(|line| line.matches('|').count() == HEADERS.len() + 1), "{markdown}");
+        assert!(
+            markdown
+                .lines()
+                .take(8)
+                .all(|line| line.matches('|').count() == HEADERS.len() + 1),
+            "{markdown}"
+        );
     }
 }

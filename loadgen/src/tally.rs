@@ -15,7 +15,8 @@ pub(crate) const SAMPLES_MAX: usize = 5;
 
 /// An empty histogram of nanoseconds.
 pub(crate) fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(LATENCY_NS_MIN, LATENCY_NS_MAX, DIGITS).expect("the constant bounds are valid")
+    Histogram::new_with_bounds(LATENCY_NS_MIN, LATENCY_NS_MAX, DIGITS)
+        .expect("the constant bounds are valid")
 }
 
 /// Statistics for one kind of operation.
@@ -23,7 +24,8 @@ pub(crate) fn histogram() -> Histogram<u64> {
 pub(crate) struct Row {
     /// Completion minus actual send, of completed operations.
     pub(crate) service: Histogram<u64>,
-    /// Completion minus intended start. Unfinished operations count with the time waited until they were abandoned.
+    /// Completion minus intended start. Unfinished operations count with the time waited until they
+    /// were abandoned.
     pub(crate) response: Histogram<u64>,
     /// Completed without error.
     pub(crate) ops: u64,
@@ -35,7 +37,13 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn new() -> Row {
-        Row { service: histogram(), response: histogram(), ops: 0, errors: 0, unfinished: 0 }
+        Row {
+            service: histogram(),
+            response: histogram(),
+            ops: 0,
+            errors: 0,
+            unfinished: 0,
+        }
     }
 
     pub(crate) fn add(&mut self, other: &Row) {
@@ -56,7 +64,10 @@ pub(crate) struct Interval {
 
 impl Interval {
     pub(crate) fn new() -> Interval {
-        Interval { service: histogram(), response: histogram() }
+        Interval {
+            service: histogram(),
+            response: histogram(),
+        }
     }
 
     pub(crate) fn add(&mut self, other: &Interval) {
@@ -91,7 +102,17 @@ impl Tally {
         for &kind in kinds {
             rows[kind as usize] = Some(Box::new(Row::new()));
         }
-        Tally { rows, hits: 0, misses: 0, verified: 0, mismatched: 0, redirected: 0, broken: 0, samples: Vec::new(), last_ns: 0 }
+        Tally {
+            rows,
+            hits: 0,
+            misses: 0,
+            verified: 0,
+            mismatched: 0,
+            redirected: 0,
+            broken: 0,
+            samples: Vec::new(),
+            last_ns: 0,
+        }
     }
 
     /// The row of a kind that is in the mix.
@@ -102,7 +123,9 @@ impl Tally {
 
     /// Rows of all kinds that were in the mix, in order.
     pub(crate) fn rows(&self) -> impl Iterator<Item = (Kind, &Row)> {
-        Kind::ALL.iter().filter_map(|&kind| self.rows[kind as usize].as_deref().map(|row| (kind, row)))
+        Kind::ALL
+            .iter()
+            .filter_map(|&kind| self.rows[kind as usize].as_deref().map(|row| (kind, row)))
     }
 
     /// All kinds together.
@@ -117,8 +140,17 @@ impl Tally {
     /// Retains an error message if it is new and the sample limit is not reached.
     pub(crate) fn sample(&mut self, text: &str) {
         // Errors that differ only in digits (a slot, a port, a key) are duplicates.
-        let letters = |text: &str| text.chars().filter(|c| !c.is_ascii_digit()).collect::<String>();
-        if self.samples.len() < SAMPLES_MAX && !self.samples.iter().any(|known| letters(known) == letters(text)) {
+        let letters = |text: &str| {
+            text.chars()
+                .filter(|c| !c.is_ascii_digit())
+                .collect::<String>()
+        };
+        if self.samples.len() < SAMPLES_MAX
+            && !self
+                .samples
+                .iter()
+                .any(|known| letters(known) == letters(text))
+        {
             self.samples.push(text.to_string());
         }
     }
@@ -142,7 +174,11 @@ impl Tally {
 
 /// The value at `quantile`, in microseconds; 0 for an empty histogram.
 pub(crate) fn quantile_us(histogram: &Histogram<u64>, quantile: f64) -> f64 {
-    if histogram.is_empty() { 0.0 } else { histogram.value_at_quantile(quantile) as f64 / 1e3 }
+    if histogram.is_empty() {
+        0.0
+    } else {
+        histogram.value_at_quantile(quantile) as f64 / 1e3
+    }
 }
 
 #[cfg(test)]
@@ -154,7 +190,9 @@ mod tests {
         let mut one = Tally::new(&[Kind::Get]);
         let mut two = Tally::new(&[Kind::Get, Kind::Set]);
         one.row(Kind::Get).response.saturating_record_n(1_000, 990);
-        two.row(Kind::Get).response.saturating_record_n(1_000_000, 10);
+        two.row(Kind::Get)
+            .response
+            .saturating_record_n(1_000_000, 10);
         two.row(Kind::Set).ops = 3;
         two.sample("ERR x");
         one.sample("ERR x");

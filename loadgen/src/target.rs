@@ -34,16 +34,22 @@ impl Endpoint {
     /// Resolves `host` to its first address.
     pub(crate) fn resolve(host: &str, port: u16) -> Result<Endpoint, String> {
         let bare = host.trim_matches(['[', ']']);
-        let mut found = (bare, port).to_socket_addrs().map_err(|error| format!("cannot resolve '{host}': {error}"))?;
-        found.next().map(Endpoint::Tcp).ok_or_else(|| format!("'{host}' has no address"))
+        let mut found = (bare, port)
+            .to_socket_addrs()
+            .map_err(|error| format!("cannot resolve '{host}': {error}"))?;
+        found
+            .next()
+            .map(Endpoint::Tcp)
+            .ok_or_else(|| format!("'{host}' has no address"))
     }
 
     /// Rejects public addresses, so that a typo cannot send load to someone else's server.
     pub(crate) fn check_private(&self, own_target: bool) -> Result<(), String> {
         match self {
-            Endpoint::Tcp(address) if !own_target && !is_private(address.ip()) => {
-                Err(format!("{address} is not a loopback or private address; use --i-own-target if you are authorized to load-test it"))
-            }
+            Endpoint::Tcp(address) if !own_target && !is_private(address.ip()) => Err(format!(
+                "{address} is not a loopback or private address; use --i-own-target if you are \
+                 authorized to load-test it"
+            )),
             _ => Ok(()),
         }
     }
@@ -73,14 +79,26 @@ pub(crate) struct Handshake {
 
 impl std::fmt::Debug for Handshake {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Handshake {{ resp3: {}, database: {}, .. }}", self.resp3, self.database)
+        write!(
+            f,
+            "Handshake {{ resp3: {}, database: {}, .. }}",
+            self.resp3, self.database
+        )
     }
 }
 
 impl Handshake {
     /// Connects to `endpoint` and performs the handshake. Fails on any error reply.
-    pub(crate) fn open(&self, endpoint: &Endpoint, protocol: Protocol, timeout: Duration) -> Result<Control, String> {
-        let mut control = Control::new(endpoint.connect(Connector::new(timeout, self.tls.as_ref()))?, endpoint.to_string());
+    pub(crate) fn open(
+        &self,
+        endpoint: &Endpoint,
+        protocol: Protocol,
+        timeout: Duration,
+    ) -> Result<Control, String> {
+        let mut control = Control::new(
+            endpoint.connect(Connector::new(timeout, self.tls.as_ref()))?,
+            endpoint.to_string(),
+        );
         if protocol == Protocol::Memcached {
             return Ok(control);
         }
@@ -122,20 +140,45 @@ mod tests {
 
     #[test]
     fn public_addresses_require_opt_in() {
-        for private in ["127.0.0.1", "127.9.9.9", "10.1.2.3", "172.16.0.1", "192.168.7.7", "169.254.1.1", "::1", "fd00::1", "fe80::1"] {
+        for private in [
+            "127.0.0.1",
+            "127.9.9.9",
+            "10.1.2.3",
+            "172.16.0.1",
+            "192.168.7.7",
+            "169.254.1.1",
+            "::1",
+            "fd00::1",
+            "fe80::1",
+        ] {
             assert!(is_private(private.parse().unwrap()), "{private}");
         }
-        for public in ["8.8.8.8", "172.32.0.1", "100.64.0.1", "2001:db8::1", "::ffff:8.8.8.8", "0.0.0.0"] {
+        for public in [
+            "8.8.8.8",
+            "172.32.0.1",
+            "100.64.0.1",
+            "2001:db8::1",
+            "::ffff:8.8.8.8",
+            "0.0.0.0",
+        ] {
             assert!(!is_private(public.parse().unwrap()), "{public}");
             let endpoint = Endpoint::Tcp(SocketAddr::new(public.parse().unwrap(), 6379));
-            assert!(endpoint.check_private(false).unwrap_err().contains("--i-own-target"));
+            assert!(
+                endpoint
+                    .check_private(false)
+                    .unwrap_err()
+                    .contains("--i-own-target")
+            );
             assert_eq!(endpoint.check_private(true), Ok(()));
         }
     }
 
     #[test]
     fn debug_output_omits_password() {
-        let handshake = Handshake { password: Some("secret".into()), ..Handshake::default() };
+        let handshake = Handshake {
+            password: Some("secret".into()),
+            ..Handshake::default()
+        };
         assert!(!format!("{handshake:?}").contains("secret"));
     }
 }

@@ -45,14 +45,21 @@ pub(crate) struct Replay {
 impl std::fmt::Display for Replay {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (ratio, byte_ratio) = (self.hit_ratio * 100.0, self.byte_hit_ratio * 100.0);
-        writeln!(f, "{} requests in {:.1} s, {} hits", self.requests, self.seconds, self.hits)?;
+        writeln!(
+            f,
+            "{} requests in {:.1} s, {} hits",
+            self.requests, self.seconds, self.hits
+        )?;
         writeln!(f, "hit ratio {ratio:.2}%, by bytes {byte_ratio:.2}%")
     }
 }
 
 /// Parses `KEY` or `KEY SIZE`. Returns `None` for a blank line.
 fn parse(line: &[u8]) -> Result<Option<Access>, String> {
-    let line = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
+    let line = line
+        .strip_suffix(b"\r\n")
+        .or(line.strip_suffix(b"\n"))
+        .unwrap_or(line);
     if line.len() > LINE_BYTES_MAX {
         return Err(format!("the line exceeds {LINE_BYTES_MAX} bytes"));
     }
@@ -62,22 +69,35 @@ fn parse(line: &[u8]) -> Result<Option<Access>, String> {
     if line.trim_ascii().contains(&b'\r') {
         return Err("lines must end with LF or CRLF".to_owned());
     }
-    let mut words = client::without_bom(line).split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-    let Some(key) = words.next() else { return Ok(None) };
+    let mut words = client::without_bom(line)
+        .split(u8::is_ascii_whitespace)
+        .filter(|word| !word.is_empty());
+    let Some(key) = words.next() else {
+        return Ok(None);
+    };
     let size = words.next().map(|word| {
         let text = String::from_utf8_lossy(word);
         let size = text.parse().ok().filter(|size| *size <= VALUE_BYTES_MAX);
-        size.ok_or_else(|| format!("'{}' is not a size from 0 to {VALUE_BYTES_MAX} bytes", text.escape_debug()))
+        size.ok_or_else(|| {
+            format!(
+                "'{}' is not a size from 0 to {VALUE_BYTES_MAX} bytes",
+                text.escape_debug()
+            )
+        })
     });
     if words.next().is_some() {
         return Err("expected a key, and optionally a size".to_owned());
     }
     let mut hasher = DefaultHasher::new();
     hasher.write(key);
-    Ok(Some(Access { key: hasher.finish() % KEY_NUMBERS, size: size.transpose()? }))
+    Ok(Some(Access {
+        key: hasher.finish() % KEY_NUMBERS,
+        size: size.transpose()?,
+    }))
 }
 
-/// Fails if the first line shows another format. Each of its lines would pass for a key, and the hit ratio would be meaningless.
+/// Fails if the first line shows another format. Each of its lines would pass for a key, and the
+/// hit ratio would be meaningless.
 fn check_format(first_line: &[u8]) -> Result<(), String> {
     let line = client::without_bom(first_line).trim_ascii();
     // A line with a size is no record of these formats, which lets a trace start with such a key.
@@ -90,7 +110,10 @@ fn check_format(first_line: &[u8]) -> Result<(), String> {
         _ if line.contains(&b',') || line.contains(&b';') => "CSV",
         _ => return Ok(()),
     };
-    Err(format!("this looks like {format}, but each line of a trace is KEY or KEY SIZE; if it is a key, add its size"))
+    Err(format!(
+        "this looks like {format}, but each line of a trace is KEY or KEY SIZE; if it is a key, \
+         add its size"
+    ))
 }
 
 /// Reads the accesses of a trace. Errors name the line.
@@ -100,10 +123,16 @@ fn accesses(mut input: impl BufRead) -> impl Iterator<Item = Result<Access, Stri
     let lines = std::iter::from_fn(move || {
         line.clear();
         number += 1;
-        let parsed = match input.by_ref().take(LINE_BYTES_MAX as u64 + 2).read_until(b'\n', &mut line) {
+        let parsed = match input
+            .by_ref()
+            .take(LINE_BYTES_MAX as u64 + 2)
+            .read_until(b'\n', &mut line)
+        {
             Ok(0) => return None,
             Ok(_) => match parse(&line) {
-                Ok(Some(access)) if std::mem::take(&mut is_first_access) => check_format(&line).map(|()| Some(access)),
+                Ok(Some(access)) if std::mem::take(&mut is_first_access) => {
+                    check_format(&line).map(|()| Some(access))
+                }
                 parsed => parsed,
             },
             Err(error) => Err(error.to_string()),
@@ -123,25 +152,50 @@ struct Cache {
 
 impl Cache {
     fn open(plan: &Plan) -> Result<Cache, String> {
-        let stream = plan.handshake.open(&plan.endpoint, plan.protocol, TIMEOUT)?.into_stream()?;
-        stream.socket().set_nonblocking(false).map_err(|error| error.to_string())?;
+        let stream = plan
+            .handshake
+            .open(&plan.endpoint, plan.protocol, TIMEOUT)?
+            .into_stream()?;
+        stream
+            .socket()
+            .set_nonblocking(false)
+            .map_err(|error| error.to_string())?;
         let payload = Payload::new(VALUE_BYTES_MAX.max(plan.workload.sizes.largest()));
-        let encoder = Encoder::new(plan.protocol, plan.encoder.key_name().clone(), payload, None);
-        Ok(Cache { stream, protocol: plan.protocol, encoder, buffer: Vec::new() })
+        let encoder = Encoder::new(
+            plan.protocol,
+            plan.encoder.key_name().clone(),
+            payload,
+            None,
+        );
+        Ok(Cache {
+            stream,
+            protocol: plan.protocol,
+            encoder,
+            buffer: Vec::new(),
+        })
     }
 
     /// Runs `ops`, and returns those that found no value.
     fn run(&mut self, ops: &[Op]) -> Result<Vec<Op>, String> {
         self.buffer.clear();
-        ops.iter().for_each(|op| self.encoder.encode(op, &mut self.buffer));
-        self.stream.write_all(&self.buffer).map_err(|error| error.to_string())?;
-        let parse = if self.protocol == Protocol::Resp { reply::resp } else { reply::memcached };
+        ops.iter()
+            .for_each(|op| self.encoder.encode(op, &mut self.buffer));
+        self.stream
+            .write_all(&self.buffer)
+            .map_err(|error| error.to_string())?;
+        let parse = if self.protocol == Protocol::Resp {
+            reply::resp
+        } else {
+            reply::memcached
+        };
         let (mut missed, mut answered, mut start, mut end) = (Vec::new(), 0, 0, 0);
         while answered < ops.len() {
             match parse(&self.buffer[start..end]).map_err(|malformed| malformed.to_string())? {
                 Ok(reply) => {
                     match reply.answer {
-                        Answer::Error(text) => return Err(String::from_utf8_lossy(text).into_owned()),
+                        Answer::Error(text) => {
+                            return Err(String::from_utf8_lossy(text).into_owned());
+                        }
                         Answer::Missing => missed.push(ops[answered]),
                         _ => {}
                     }
@@ -151,8 +205,18 @@ impl Cache {
                 Err(partial) => {
                     self.buffer.copy_within(start..end, 0);
                     (start, end) = (0, end - start);
-                    self.buffer.resize(self.buffer.len().max(partial.bytes_min).max(end + READ_BYTES), 0);
-                    end += match self.stream.read(&mut self.buffer[end..]).map_err(|error| error.to_string())? {
+                    self.buffer.resize(
+                        self.buffer
+                            .len()
+                            .max(partial.bytes_min)
+                            .max(end + READ_BYTES),
+                        0,
+                    );
+                    end += match self
+                        .stream
+                        .read(&mut self.buffer[end..])
+                        .map_err(|error| error.to_string())?
+                    {
                         0 => return Err("the connection was closed".to_owned()),
                         count => count,
                     };
@@ -164,24 +228,43 @@ impl Cache {
 }
 
 /// Reads each key of the trace, up to `requests_max`, and writes those that are missing.
-pub(crate) fn replay(plan: &Plan, path: &Path, requests_max: Option<u64>) -> Result<Replay, String> {
+pub(crate) fn replay(
+    plan: &Plan,
+    path: &Path,
+    requests_max: Option<u64>,
+) -> Result<Replay, String> {
     let in_file = |why: String| format!("{}: {why}", path.display());
     let at_server = |why: String| format!("{}: {why}", plan.endpoint);
     let file = File::open(path).map_err(|error| in_file(error.to_string()))?;
-    let mut accesses = accesses(BufReader::new(file)).take(requests_max.map_or(usize::MAX, |count| count as usize)).peekable();
+    let mut accesses = accesses(BufReader::new(file))
+        .take(requests_max.map_or(usize::MAX, |count| count as usize))
+        .peekable();
     let (mut cache, mut random) = (Cache::open(plan)?, Random::new(plan.workload.seed, 0));
-    let (mut replay, mut bytes, mut missed_bytes, started) = (Replay::default(), 0, 0, Instant::now());
+    let (mut replay, mut bytes, mut missed_bytes, started) =
+        (Replay::default(), 0, 0, Instant::now());
     while accesses.peek().is_some() && !machine::interrupted() {
         let (mut reads, mut keys, mut batch_bytes) = (Vec::new(), HashSet::new(), 0);
         // A repeated key starts a new batch, so that it finds the value that its first miss wrote.
         while reads.len() < plan.pipeline as usize
             && batch_bytes < BATCH_BYTES_MAX
-            && let Some(Access { key, size }) =
-                accesses.next_if(|next| next.as_ref().map_or(true, |next| keys.insert(next.key))).transpose().map_err(in_file)?
+            && let Some(Access { key, size }) = accesses
+                .next_if(|next| next.as_ref().map_or(true, |next| keys.insert(next.key)))
+                .transpose()
+                .map_err(in_file)?
         {
             // A key always has the same size.
-            let size = size.unwrap_or_else(|| plan.workload.sizes.draw(&mut Random::new(plan.workload.seed, key)));
-            reads.push(Op { kind: Kind::Get, key, run: 1, size, ttl_ms: None });
+            let size = size.unwrap_or_else(|| {
+                plan.workload
+                    .sizes
+                    .draw(&mut Random::new(plan.workload.seed, key))
+            });
+            reads.push(Op {
+                kind: Kind::Get,
+                key,
+                run: 1,
+                size,
+                ttl_ms: None,
+            });
             batch_bytes += size;
         }
         let mut writes = cache.run(&reads).map_err(at_server)?;
@@ -197,8 +280,16 @@ pub(crate) fn replay(plan: &Plan, path: &Path, requests_max: Option<u64>) -> Res
     if replay.requests == 0 {
         return Err(in_file("the trace has no requests".to_owned()));
     }
-    let (hit_ratio, byte_hit_ratio) = (replay.hits as f64 / replay.requests as f64, (bytes - missed_bytes) as f64 / bytes.max(1) as f64);
-    Ok(Replay { hit_ratio, byte_hit_ratio, seconds: started.elapsed().as_secs_f64(), ..replay })
+    let (hit_ratio, byte_hit_ratio) = (
+        replay.hits as f64 / replay.requests as f64,
+        (bytes - missed_bytes) as f64 / bytes.max(1) as f64,
+    );
+    Ok(Replay {
+        hit_ratio,
+        byte_hit_ratio,
+        seconds: started.elapsed().as_secs_f64(),
+        ..replay
+    })
 }
 
 #[cfg(test)]
@@ -214,7 +305,11 @@ mod tests {
         let plain = read(b"a\nb 10\na\n").unwrap();
         assert_eq!((plain.len(), plain[1].size), (3, Some(10)));
         assert!(plain[0] == plain[2] && plain[0].key != plain[1].key);
-        for variant in ["\u{feff}a\nb 10\na\n", "a\r\nb\t10\r\na", "\n a \n\nb  10\na\n\n"] {
+        for variant in [
+            "\u{feff}a\nb 10\na\n",
+            "a\r\nb\t10\r\na",
+            "\n a \n\nb  10\na\n\n",
+        ] {
             assert_eq!(read(variant.as_bytes()).unwrap(), plain, "{variant:?}");
         }
     }
@@ -254,8 +349,14 @@ mod tests {
     #[test]
     fn the_line_limit_excludes_the_line_ending() {
         for ending in ["", "\n", "\r\n"] {
-            let line = |len: usize| read(("k".repeat(len) + ending).as_bytes()).map(|accesses| accesses.len());
-            assert_eq!((line(4096), line(4097)), (Ok(1), Err("line 1: the line exceeds 4096 bytes".to_owned())), "{ending:?}");
+            let line = |len: usize| {
+                read(("k".repeat(len) + ending).as_bytes()).map(|accesses| accesses.len())
+            };
+            assert_eq!(
+                (line(4096), line(4097)),
+                (Ok(1), Err("line 1: the line exceeds 4096 bytes".to_owned())),
+                "{ending:?}"
+            );
         }
     }
 
@@ -263,7 +364,9 @@ mod tests {
     fn arbitrary_bytes_never_exceed_the_limits() {
         let mut random = Random::new(1, 0);
         for _ in 0..5000 {
-            let text: Vec<u8> = (0..random.below(24)).map(|_| b"k0919 \t\r\n\n\xef\xbb\xbf-"[random.below(14) as usize]).collect();
+            let text: Vec<u8> = (0..random.below(24))
+                .map(|_| b"k0919 \t\r\n\n\xef\xbb\xbf-"[random.below(14) as usize])
+                .collect();
             for access in accesses(&text[..]).flatten() {
                 assert!(access.key < KEY_NUMBERS && access.size.unwrap_or(0) <= VALUE_BYTES_MAX);
             }

@@ -1,4 +1,5 @@
-//! Optional TLS on top of a [`Port`]. Handshakes are completed beforehand by the blocking client; this only handles records.
+//! Optional TLS on top of a [`Port`]. Handshakes are completed beforehand by the blocking client;
+//! this only handles records.
 
 use std::io::{self, BufRead, Write};
 
@@ -16,7 +17,10 @@ pub(crate) struct Transport<P> {
 
 impl<P: Port> Transport<P> {
     pub(crate) fn new(port: P) -> Transport<P> {
-        Transport { port, sessions: Vec::new() }
+        Transport {
+            port,
+            sessions: Vec::new(),
+        }
     }
 
     /// See [`Port::add`].
@@ -25,7 +29,8 @@ impl<P: Port> Transport<P> {
         if let Some(mut session) = session {
             // A batch is encrypted in one step; the plan limits its size.
             session.set_buffer_limit(None);
-            self.sessions.resize_with(self.sessions.len().max(slot + 1), || None);
+            self.sessions
+                .resize_with(self.sessions.len().max(slot + 1), || None);
             self.sessions[slot] = Some(session);
         }
         self.port.add(slot, fd);
@@ -46,7 +51,13 @@ impl<P: Port> Transport<P> {
     /// See [`Port::poll`].
     #[inline]
     pub(crate) fn poll(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize> {
-        self.port.poll(wait, &mut Decrypt { sessions: &mut self.sessions, sink })
+        self.port.poll(
+            wait,
+            &mut Decrypt {
+                sessions: &mut self.sessions,
+                sink,
+            },
+        )
     }
 }
 
@@ -69,9 +80,13 @@ struct Decrypt<'a, S> {
 impl<S: Sink> Sink for Decrypt<'_, S> {
     #[inline]
     fn received(&mut self, slot: usize, mut bytes: &[u8]) -> Verdict {
-        let Some(Some(session)) = self.sessions.get_mut(slot) else { return self.sink.received(slot, bytes) };
+        let Some(Some(session)) = self.sessions.get_mut(slot) else {
+            return self.sink.received(slot, bytes);
+        };
         while !bytes.is_empty() {
-            if !matches!(session.read_tls(&mut bytes), Ok(1..)) || session.process_new_packets().is_err() {
+            if !matches!(session.read_tls(&mut bytes), Ok(1..))
+                || session.process_new_packets().is_err()
+            {
                 return Verdict::Close;
             }
             let mut reader = session.reader();
@@ -88,7 +103,13 @@ impl<S: Sink> Sink for Decrypt<'_, S> {
 
     fn closed(&mut self, slot: usize, cause: io::Error) {
         // A failed session keeps returning its error.
-        let tls_error = self.sessions.get_mut(slot).and_then(|session| session.as_mut()?.process_new_packets().err());
-        self.sink.closed(slot, tls_error.map_or(cause, |error| io::Error::other(client::Error::Tls(error))));
+        let tls_error = self
+            .sessions
+            .get_mut(slot)
+            .and_then(|session| session.as_mut()?.process_new_packets().err());
+        self.sink.closed(
+            slot,
+            tls_error.map_or(cause, |error| io::Error::other(client::Error::Tls(error))),
+        );
     }
 }

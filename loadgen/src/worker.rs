@@ -1,7 +1,8 @@
 //! A generator thread: sends due requests, processes replies and waits for the next event.
 //!
-//! The schedule never waits for the target. A due request that finds no available connection stays in the schedule, which needs no queue,
-//! and its response time counts from its intended start. No request is dropped.
+//! The schedule never waits for the target. A due request that finds no available connection stays
+//! in the schedule, which needs no queue, and its response time counts from its intended start. No
+//! request is dropped.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::target::{CONNECT_TIMEOUT, Endpoint};
 use crate::transport::Transport;
 use crate::workload::Kind;
 
-/// Maximum batches sent per event-loop iteration, so that encoding does not delay reading replies for long.
+/// Maximum batches sent per event-loop iteration, so that encoding does not delay reading replies
+/// for long.
 const BATCHES_PER_ITERATION_MAX: u32 = 16;
 /// Maximum sleep, so that a stop request is noticed.
 const SLEEP_MAX: Duration = Duration::from_millis(50);
@@ -46,7 +48,8 @@ const INTERVAL_NS: u64 = 1_000_000_000;
 /// The result of one worker thread.
 pub(crate) struct WorkerResult {
     pub(crate) tally: Tally,
-    /// Send delay caused by the generator, per batch: the send time minus the later of intended start and connection availability.
+    /// Send delay caused by the generator, per batch: the send time minus the later of intended
+    /// start and connection availability.
     pub(crate) late: Histogram<u64>,
     /// CPU time while measuring, without the time spent spinning on the clock.
     pub(crate) busy: Duration,
@@ -87,14 +90,16 @@ pub(crate) struct Worker<P: Port> {
     blocked_since_ns: Option<u64>,
     blocked_ns: u64,
     offered: u64,
-    /// Broken connections with their retry times, and the earliest time of the next attempt on any of them.
+    /// Broken connections with their retry times, and the earliest time of the next attempt on any
+    /// of them.
     reopen: Vec<(usize, u64)>,
     reopen_from_ns: u64,
     outage_since_ns: Option<u64>,
     spin_ns: u64,
 }
 
-/// Opens a port and all connections of thread `thread`, reports to `ready`, waits for `start`, and runs.
+/// Opens a port and all connections of thread `thread`, reports to `ready`, waits for `start`, and
+/// runs.
 pub(crate) fn run<P: Port>(
     plan: Arc<Plan>,
     pass: PassPlan,
@@ -120,16 +125,23 @@ pub(crate) fn run<P: Port>(
 }
 
 impl<P: Port> Worker<P> {
-    fn connect(plan: Arc<Plan>, pass: PassPlan, shared: Arc<Shared>, thread: usize) -> Result<Worker<P>, String> {
+    fn connect(
+        plan: Arc<Plan>,
+        pass: PassPlan,
+        shared: Arc<Shared>,
+        thread: usize,
+    ) -> Result<Worker<P>, String> {
         if let Some(cpu) = plan.cpus[thread] {
-            machine::pin(cpu).map_err(|error| format!("cannot pin thread {thread} to CPU {cpu}: {error}"))?;
+            machine::pin(cpu)
+                .map_err(|error| format!("cannot pin thread {thread} to CPU {cpu}: {error}"))?;
         }
         machine::minimize_timer_slack();
         let (thread_u64, threads) = (thread as u64, plan.threads as u64);
         let (first, end) = crate::keys::share_of(plan.connections as u64, thread_u64, threads);
         let slots = (end - first) as usize;
         let reply_bytes = plan.workload.sizes.largest() * pass.pipeline as usize;
-        let port = P::open(slots, reply_bytes).map_err(|error| format!("cannot open {}: {error}", P::name()))?;
+        let port = P::open(slots, reply_bytes)
+            .map_err(|error| format!("cannot open {}: {error}", P::name()))?;
         let name = plan.encoder.key_name();
         let source = match pass.fill {
             true => Source::fill(&plan.workload, name, thread_u64, threads),
@@ -138,7 +150,10 @@ impl<P: Port> Worker<P> {
         let arrivals = match pass.pace {
             Pace::Closed => None,
             Pace::Open(slope, spacing) => {
-                let random = Random::new(plan.workload.seed ^ 0xa441_7a15, pass.stream * 4096 + thread_u64);
+                let random = Random::new(
+                    plan.workload.seed ^ 0xa441_7a15,
+                    pass.stream * 4096 + thread_u64,
+                );
                 Some(Arrivals::new(slope, spacing, thread_u64, threads, random))
             }
         };
@@ -150,9 +165,15 @@ impl<P: Port> Worker<P> {
             }
         };
         let warmup_ns = pass.warmup.as_nanos() as u64;
-        let kinds = if pass.fill { vec![Kind::Set] } else { plan.workload.mix.kinds().to_vec() };
+        let kinds = if pass.fill {
+            vec![Kind::Set]
+        } else {
+            plan.workload.mix.kinds().to_vec()
+        };
         let flight = Flight::new(FlightConfig {
-            clock: Clock { epoch: Instant::now() },
+            clock: Clock {
+                epoch: Instant::now(),
+            },
             record_from_ns: warmup_ns,
             window: pass.window,
             protocol: plan.protocol,
@@ -165,7 +186,9 @@ impl<P: Port> Worker<P> {
             port: Transport::new(port),
             layout: plan.cluster.clone(),
             record_from_ns: warmup_ns,
-            end_ns: pass.duration.map_or(u64::MAX, |duration| warmup_ns + duration.as_nanos() as u64),
+            end_ns: pass
+                .duration
+                .map_or(u64::MAX, |duration| warmup_ns + duration.as_nanos() as u64),
             plan,
             pass,
             shared,
@@ -185,7 +208,10 @@ impl<P: Port> Worker<P> {
             outage_since_ns: None,
             spin_ns: 0,
         };
-        let nodes = worker.layout.as_ref().map_or(1, |layout| layout.nodes.len());
+        let nodes = worker
+            .layout
+            .as_ref()
+            .map_or(1, |layout| layout.nodes.len());
         // Each thread needs a connection to every node, even if fewer connections were requested.
         for slot in 0..slots.max(nodes) {
             worker.open(slot, (slot % nodes) as u16, CONNECT_TIMEOUT, 0)?;
@@ -193,13 +219,22 @@ impl<P: Port> Worker<P> {
         Ok(worker)
     }
 
-    fn open(&mut self, slot: usize, node: u16, timeout: Duration, now_ns: u64) -> Result<(), String> {
+    fn open(
+        &mut self,
+        slot: usize,
+        node: u16,
+        timeout: Duration,
+        now_ns: u64,
+    ) -> Result<(), String> {
         let endpoint = match &self.layout {
             None => self.plan.endpoint.clone(),
             Some(layout) => Endpoint::Tcp(layout.nodes[usize::from(node)]),
         };
         endpoint.check_private(self.plan.own_target)?;
-        let control = self.plan.handshake.open(&endpoint, self.plan.protocol, timeout)?;
+        let control = self
+            .plan
+            .handshake
+            .open(&endpoint, self.plan.protocol, timeout)?;
         self.port.add(slot, control.into_stream()?);
         self.flight.opened(slot, node, now_ns);
         Ok(())
@@ -250,7 +285,8 @@ impl<P: Port> Worker<P> {
             let then_ns = now_ns;
             now_ns = self.flight.clock.nanos();
             if wait == Wait::Never && events == 0 && batches_sent == 0 {
-                // A longer iteration means that the thread was descheduled, which its CPU time does not include.
+                // A longer iteration means that the thread was descheduled, which its CPU time does
+                // not include.
                 self.spin_ns += (now_ns - then_ns).min(SPIN_ITERATION_NS_MAX);
                 std::hint::spin_loop();
             }
@@ -261,7 +297,8 @@ impl<P: Port> Worker<P> {
             self.publish(now_ns);
         }
         self.record_unfinished(now_ns);
-        let (cpu_began, spin_began, began_ns) = began.unwrap_or((machine::thread_cpu(), self.spin_ns, now_ns));
+        let (cpu_began, spin_began, began_ns) =
+            began.unwrap_or((machine::thread_cpu(), self.spin_ns, now_ns));
         let cpu = machine::thread_cpu() - cpu_began;
         self.publish_rest();
         self.publish(now_ns);
@@ -285,7 +322,11 @@ impl<P: Port> Worker<P> {
         self.skip_warmup_backlog(now_ns);
         while batches_sent < BATCHES_PER_ITERATION_MAX && self.remaining > 0 {
             let intended_ns = match &self.arrivals {
-                Some(arrivals) if arrivals.next_ns() >= self.end_ns || arrivals.next_ns() > now_ns => break,
+                Some(arrivals)
+                    if arrivals.next_ns() >= self.end_ns || arrivals.next_ns() > now_ns =>
+                {
+                    break;
+                }
                 Some(arrivals) => Some(arrivals.next_ns()),
                 None if now_ns >= self.end_ns => break,
                 None => None,
@@ -322,8 +363,8 @@ impl<P: Port> Worker<P> {
         batches_sent
     }
 
-    /// Skips warm-up requests that are still unsent when the warm-up ends. They would not be recorded, and measurement should not start
-    /// with a backlog.
+    /// Skips warm-up requests that are still unsent when the warm-up ends. They would not be
+    /// recorded, and measurement should not start with a backlog.
     fn skip_warmup_backlog(&mut self, now_ns: u64) {
         if let Some(arrivals) = &mut self.arrivals
             && now_ns >= self.record_from_ns
@@ -338,10 +379,15 @@ impl<P: Port> Worker<P> {
     #[inline]
     fn send_batch(&mut self, slot: usize, node: u16, op: Op, intended_ns: u64, sent_ns: u64) {
         let recorded = intended_ns >= self.record_from_ns;
-        let batch_size = if recorded { u64::from(self.pass.pipeline).min(self.remaining) } else { u64::from(self.pass.pipeline) };
+        let batch_size = if recorded {
+            u64::from(self.pass.pipeline).min(self.remaining)
+        } else {
+            u64::from(self.pass.pipeline)
+        };
         if recorded {
             let available_ns = self.flight.connections[slot].available_since_ns;
-            self.late.saturating_record(sent_ns.saturating_sub(intended_ns.max(available_ns)));
+            self.late
+                .saturating_record(sent_ns.saturating_sub(intended_ns.max(available_ns)));
         }
         let mut count = 0;
         let mut next = Some(op);
@@ -357,9 +403,20 @@ impl<P: Port> Worker<P> {
                     check = true;
                 }
             }
-            next = if count < batch_size { self.source.next_in_batch(self.layout.as_ref(), node) } else { None };
+            next = if count < batch_size {
+                self.source.next_in_batch(self.layout.as_ref(), node)
+            } else {
+                None
+            };
             let last = next.is_none();
-            connection.pending.push_back(Pending { op, intended_ns, sent_ns, check, last, phase: Phase::Main });
+            connection.pending.push_back(Pending {
+                op,
+                intended_ns,
+                sent_ns,
+                check,
+                last,
+                phase: Phase::Main,
+            });
         }
         connection.batches += 1;
         self.flight.waiting += count;
@@ -377,7 +434,9 @@ impl<P: Port> Worker<P> {
     fn issue_retries(&mut self) -> u32 {
         let mut batches_sent = 0;
         for _ in 0..self.flight.retries.len() {
-            let Some(retry) = self.flight.retries.pop_front() else { break };
+            let Some(retry) = self.flight.retries.pop_front() else {
+                break;
+            };
             let node = match self.apply_redirection(&retry) {
                 Ok(node) => node,
                 Err(error) => {
@@ -389,19 +448,35 @@ impl<P: Port> Worker<P> {
                 self.flight.retries.push_back(retry);
                 continue;
             };
-            let Retry { pending, redirection, .. } = retry;
+            let Retry {
+                pending,
+                redirection,
+                ..
+            } = retry;
             let connection = &mut self.flight.connections[slot];
             if redirection.is_ask {
                 connection.out.extend_from_slice(b"*1\r\n$6\r\nASKING\r\n");
-                connection.pending.push_back(Pending { phase: Phase::Asking, last: false, ..pending });
+                connection.pending.push_back(Pending {
+                    phase: Phase::Asking,
+                    last: false,
+                    ..pending
+                });
                 self.flight.waiting += 1;
             }
             if pending.phase == Phase::WriteBack {
-                self.plan.encoder.write_back(pending.op.key, pending.op.size, pending.op.ttl_ms, &mut connection.out);
+                self.plan.encoder.write_back(
+                    pending.op.key,
+                    pending.op.size,
+                    pending.op.ttl_ms,
+                    &mut connection.out,
+                );
             } else {
                 self.plan.encoder.encode(&pending.op, &mut connection.out);
             }
-            connection.pending.push_back(Pending { last: true, ..pending });
+            connection.pending.push_back(Pending {
+                last: true,
+                ..pending
+            });
             connection.batches += 1;
             self.flight.waiting += 1;
             self.port.send(slot, &mut connection.out);
@@ -413,14 +488,21 @@ impl<P: Port> Worker<P> {
 
     /// Applies a redirection and returns the destination node. Connects to the node if it is new.
     fn apply_redirection(&mut self, retry: &Retry) -> Result<u16, String> {
-        let Some(layout) = &mut self.layout else { return Err("received a redirect without --cluster".to_string()) };
+        let Some(layout) = &mut self.layout else {
+            return Err("received a redirect without --cluster".to_string());
+        };
         let origin = layout.nodes[usize::from(retry.from)];
         let address = cluster::address(&retry.redirection.host, retry.redirection.port, origin)?;
         let node = layout.node(address);
         if !retry.redirection.is_ask {
             layout.owner[usize::from(retry.redirection.slot)] = node;
         }
-        if !self.flight.connections.iter().any(|connection| connection.node == node) {
+        if !self
+            .flight
+            .connections
+            .iter()
+            .any(|connection| connection.node == node)
+        {
             let now_ns = self.flight.clock.nanos();
             self.open(self.flight.connections.len(), node, REOPEN_TIMEOUT, now_ns)?;
         }
@@ -441,11 +523,14 @@ impl<P: Port> Worker<P> {
         if self.reopen.is_empty() {
             return;
         }
-        // Reconnect one at a time, because each attempt may block: thousands of closed connections must not starve the others.
+        // Reconnect one at a time, because each attempt may block: thousands of closed connections
+        // must not starve the others.
         if now_ns < self.reopen_from_ns {
             return;
         }
-        let Some(index) = self.reopen.iter().position(|&(_, at_ns)| at_ns <= now_ns) else { return };
+        let Some(index) = self.reopen.iter().position(|&(_, at_ns)| at_ns <= now_ns) else {
+            return;
+        };
         let (slot, _) = self.reopen.swap_remove(index);
         let node = self.flight.connections[slot].node;
         let opened = self.open(slot, node, REOPEN_TIMEOUT, now_ns);
@@ -463,7 +548,9 @@ impl<P: Port> Worker<P> {
             Some(arrivals) => arrivals.next_ns() < self.end_ns,
             None => now_ns < self.end_ns,
         };
-        (self.remaining == 0 || !scheduled) && self.flight.waiting == 0 && self.flight.retries.is_empty()
+        (self.remaining == 0 || !scheduled)
+            && self.flight.waiting == 0
+            && self.flight.retries.is_empty()
     }
 
     /// Whether all connections have been down for longer than `OUTAGE_NS_MAX`.
@@ -505,13 +592,18 @@ impl<P: Port> Worker<P> {
             self.blocked_ns += now_ns - since_ns;
         }
         self.flight.abandon_all(now_ns);
-        let Some(mut arrivals) = self.arrivals.take() else { return };
+        let Some(mut arrivals) = self.arrivals.take() else {
+            return;
+        };
         while arrivals.next_ns() < self.end_ns.min(now_ns) && self.remaining > 0 {
             let batch_size = u64::from(self.pass.pipeline).min(self.remaining);
             let recorded = arrivals.next_ns() >= self.record_from_ns;
             for _ in 0..batch_size {
-                let Some((op, _)) = self.head.take().or_else(|| self.source.head(None)) else { return };
-                self.flight.unfinished(op.kind, arrivals.next_ns(), None, now_ns);
+                let Some((op, _)) = self.head.take().or_else(|| self.source.head(None)) else {
+                    return;
+                };
+                self.flight
+                    .unfinished(op.kind, arrivals.next_ns(), None, now_ns);
             }
             if recorded {
                 self.offered += batch_size;
@@ -527,21 +619,29 @@ impl<P: Port> Worker<P> {
     #[inline]
     fn publish(&self, now_ns: u64) {
         let stats = &self.shared.workers[self.thread];
-        stats.finished.store(self.flight.finished, Ordering::Relaxed);
+        stats
+            .finished
+            .store(self.flight.finished, Ordering::Relaxed);
         stats.errors.store(self.flight.errors, Ordering::Relaxed);
         let behind_ns = match &self.arrivals {
-            Some(arrivals) if arrivals.next_ns() < self.end_ns => now_ns.saturating_sub(arrivals.next_ns()),
+            Some(arrivals) if arrivals.next_ns() < self.end_ns => {
+                now_ns.saturating_sub(arrivals.next_ns())
+            }
             _ => 0,
         };
         stats.behind_ns.store(behind_ns, Ordering::Relaxed);
     }
 
-    /// Publishes the last second's latencies without blocking. If that is not possible, they are merged into the next interval.
+    /// Publishes the last second's latencies without blocking. If that is not possible, they are
+    /// merged into the next interval.
     fn publish_interval(&mut self) {
         if let Ok(mut slot) = self.shared.workers[self.thread].interval.try_lock()
             && slot.is_none()
         {
-            *slot = Some(Box::new(std::mem::replace(&mut self.flight.interval, Interval::new())));
+            *slot = Some(Box::new(std::mem::replace(
+                &mut self.flight.interval,
+                Interval::new(),
+            )));
         }
     }
 

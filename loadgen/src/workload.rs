@@ -1,4 +1,5 @@
-//! Workload definitions: operation kinds and their mix, value sizes, TTLs and the six YCSB workloads.
+//! Workload definitions: operation kinds and their mix, value sizes, TTLs and the six YCSB
+//! workloads.
 //!
 //! Only data and parsers; independent of protocols and sockets.
 
@@ -40,7 +41,8 @@ kinds! {
     Update "update" "YCSB: overwrite a record.",
     Insert "insert" "YCSB: write a new record.",
     Scan "scan" "YCSB: read 1 to 100 consecutive records, as one MGET.",
-    Rmw "read_modify_write" "YCSB: read a record, then write it; both round trips count as one operation.",
+    Rmw "read_modify_write"
+        "YCSB: read a record, then write it; both round trips count as one operation.",
     Command "command" "The command given by `--command`.",
 }
 
@@ -50,7 +52,10 @@ pub(crate) const KIND_COUNT: usize = Kind::ALL.len();
 impl Kind {
     /// Whether the operation may send a value.
     pub(crate) fn writes(self) -> bool {
-        matches!(self, Kind::Set | Kind::Mset | Kind::Update | Kind::Insert | Kind::Rmw | Kind::Command)
+        matches!(
+            self,
+            Kind::Set | Kind::Mset | Kind::Update | Kind::Insert | Kind::Rmw | Kind::Command
+        )
     }
 
     /// Whether one request names several keys.
@@ -61,15 +66,25 @@ impl Kind {
     /// Parses a name as written in `--mix`.
     pub(crate) fn parse(text: &str) -> Result<Kind, String> {
         let wanted = text.trim().to_ascii_lowercase();
-        let wanted = if wanted == "rmw" { "read_modify_write" } else { wanted.as_str() };
+        let wanted = if wanted == "rmw" {
+            "read_modify_write"
+        } else {
+            wanted.as_str()
+        };
         if let Some(&kind) = Kind::ALL.iter().find(|kind| kind.name() == wanted) {
             return Ok(kind);
         }
         let names: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
-        let near = names.iter().min_by_key(|name| strsim::levenshtein(name, wanted)).filter(|name| strsim::levenshtein(name, wanted) <= 2);
+        let near = names
+            .iter()
+            .min_by_key(|name| strsim::levenshtein(name, wanted))
+            .filter(|name| strsim::levenshtein(name, wanted) <= 2);
         Err(match near {
             Some(near) => format!("unknown operation '{text}'; did you mean '{near}'?"),
-            None => format!("unknown operation '{text}'; expected one of {}", names.join(", ")),
+            None => format!(
+                "unknown operation '{text}'; expected one of {}",
+                names.join(", ")
+            ),
         })
     }
 }
@@ -88,19 +103,30 @@ impl Mix {
     /// # Panics
     /// If no weight is above 0.
     pub(crate) fn new(parts: &[(Kind, f64)]) -> Mix {
-        let parts: Vec<(Kind, f64)> = parts.iter().copied().filter(|(_, weight)| *weight > 0.0).collect();
+        let parts: Vec<(Kind, f64)> = parts
+            .iter()
+            .copied()
+            .filter(|(_, weight)| *weight > 0.0)
+            .collect();
         assert!(!parts.is_empty());
         let sum: f64 = parts.iter().map(|(_, weight)| weight).sum();
         let shares: Vec<f64> = parts.iter().map(|(_, weight)| weight / sum).collect();
         let weights = Weights::new(&shares);
-        Mix { kinds: parts.iter().map(|(kind, _)| *kind).collect(), shares, weights }
+        Mix {
+            kinds: parts.iter().map(|(kind, _)| *kind).collect(),
+            shares,
+            weights,
+        }
     }
 
     /// Parses `get=70,set=20,del=10`.
     pub(crate) fn parse(text: &str) -> Result<Mix, String> {
         let mut parts: Vec<(Kind, f64)> = Vec::new();
         for part in text.split(',') {
-            let (name, weight) = part.split_once('=').or_else(|| part.split_once(':')).unwrap_or((part, "1"));
+            let (name, weight) = part
+                .split_once('=')
+                .or_else(|| part.split_once(':'))
+                .unwrap_or((part, "1"));
             let kind = Kind::parse(name)?;
             if parts.iter().any(|(known, _)| *known == kind) {
                 return Err(format!("'{name}' is listed twice"));
@@ -108,7 +134,9 @@ impl Mix {
             parts.push((kind, weight_of(weight)?));
         }
         if parts.iter().all(|(_, weight)| *weight == 0.0) {
-            return Err(format!("invalid mix '{text}': at least one weight must be above 0"));
+            return Err(format!(
+                "invalid mix '{text}': at least one weight must be above 0"
+            ));
         }
         Ok(Mix::new(&parts))
     }
@@ -116,11 +144,15 @@ impl Mix {
     /// Parses `GET:SET`, such as `9:1`.
     pub(crate) fn ratio(text: &str) -> Result<Mix, String> {
         let Some((gets, sets)) = text.split_once(':') else {
-            return Err(format!("invalid ratio '{text}': expected GETS:SETS, such as 9:1"));
+            return Err(format!(
+                "invalid ratio '{text}': expected GETS:SETS, such as 9:1"
+            ));
         };
         let (gets, sets) = (weight_of(gets)?, weight_of(sets)?);
         if gets + sets == 0.0 {
-            return Err(format!("invalid ratio '{text}': at least one side must be above 0"));
+            return Err(format!(
+                "invalid ratio '{text}': at least one side must be above 0"
+            ));
         }
         Ok(Mix::new(&[(Kind::Get, gets), (Kind::Set, sets)]))
     }
@@ -170,7 +202,9 @@ impl Sizes {
                 None => (quantity::bytes(size)?, quantity::bytes(size)?),
             };
             if min > max {
-                return Err(format!("invalid range '{size}': the minimum exceeds the maximum"));
+                return Err(format!(
+                    "invalid range '{size}': the minimum exceeds the maximum"
+                ));
             }
             if max > VALUE_BYTES_MAX {
                 return Err(format!("'{size}' exceeds the maximum value size of 512m"));
@@ -179,21 +213,33 @@ impl Sizes {
             weights.push(weight_of(weight)?);
         }
         if weights.iter().all(|&weight| weight == 0.0) {
-            return Err(format!("invalid sizes '{text}': at least one weight must be above 0"));
+            return Err(format!(
+                "invalid sizes '{text}': at least one weight must be above 0"
+            ));
         }
-        Ok(Sizes { ranges, weights: Weights::new(&weights), text: text.to_string() })
+        Ok(Sizes {
+            ranges,
+            weights: Weights::new(&weights),
+            text: text.to_string(),
+        })
     }
 
     /// The next size in bytes.
     #[inline]
     pub(crate) fn draw(&self, random: &mut Random) -> usize {
         let (min, max) = self.ranges[self.weights.draw(random)];
-        if min == max { min } else { min + random.below((max - min + 1) as u64) as usize }
+        if min == max {
+            min
+        } else {
+            min + random.below((max - min + 1) as u64) as usize
+        }
     }
 
     /// Whether a value of this size could have been drawn.
     pub(crate) fn allows(&self, size: usize) -> bool {
-        self.ranges.iter().any(|&(min, max)| (min..=max).contains(&size))
+        self.ranges
+            .iter()
+            .any(|&(min, max)| (min..=max).contains(&size))
     }
 
     /// The largest size that can be drawn.
@@ -219,7 +265,11 @@ pub(crate) struct Ttls {
 impl Ttls {
     /// Nothing expires.
     pub(crate) fn never() -> Ttls {
-        Ttls { choices: vec![None], weights: Weights::new(&[1.0]), text: "none".to_string() }
+        Ttls {
+            choices: vec![None],
+            weights: Weights::new(&[1.0]),
+            text: "none".to_string(),
+        }
     }
 
     /// Parses `10s` (every write), `10s:50%` or `10s:50%,1m:10%`. The remaining writes have no TTL.
@@ -233,18 +283,27 @@ impl Ttls {
             };
             let ms = quantity::duration(span)?.as_millis() as u64;
             if ms == 0 {
-                return Err(format!("'{span}' is below the minimum TTL of one millisecond"));
+                return Err(format!(
+                    "'{span}' is below the minimum TTL of one millisecond"
+                ));
             }
             choices.push(Some(ms));
             shares.push(share);
         }
         let sum: f64 = shares.iter().sum();
         if sum > 1.000_001 {
-            return Err(format!("'{text}' adds up to {:.4}%, over 100%", sum * 100.0));
+            return Err(format!(
+                "'{text}' adds up to {:.4}%, over 100%",
+                sum * 100.0
+            ));
         }
         choices.push(None);
         shares.push((1.0 - sum).max(0.0));
-        Ok(Ttls { choices, weights: Weights::new(&shares), text: text.to_string() })
+        Ok(Ttls {
+            choices,
+            weights: Weights::new(&shares),
+            text: text.to_string(),
+        })
     }
 
     /// The next expiry in milliseconds, or none.
@@ -312,7 +371,8 @@ impl Ycsb {
 
 fn weight_of(text: &str) -> Result<f64, String> {
     let bare = text.trim().trim_end_matches('%');
-    quantity::number(bare).map_err(|_| format!("invalid weight '{text}': expected a non-negative number"))
+    quantity::number(bare)
+        .map_err(|_| format!("invalid weight '{text}': expected a non-negative number"))
 }
 
 #[cfg(test)]
@@ -367,7 +427,11 @@ mod tests {
         assert!((share(Some(60_000)) - 0.1).abs() < 0.01);
         assert!((share(None) - 0.4).abs() < 0.02);
         assert_eq!(Ttls::parse("5s").unwrap().draw(&mut random), Some(5_000));
-        assert!(Ttls::parse("10s:60%,1m:50%").unwrap_err().contains("over 100%"));
+        assert!(
+            Ttls::parse("10s:60%,1m:50%")
+                .unwrap_err()
+                .contains("over 100%")
+        );
         assert!(Ttls::parse("10us").unwrap_err().contains("millisecond"));
     }
 
@@ -377,8 +441,16 @@ mod tests {
         assert_eq!(mix.kinds(), [Kind::Get, Kind::Set, Kind::Del]);
         assert_eq!(mix.to_string(), "get=70,set=20,del=10");
         assert_eq!(Mix::ratio("1:0").unwrap().kinds(), [Kind::Get]);
-        assert!(Mix::parse("gte=1").unwrap_err().contains("did you mean 'get'"));
-        assert!(Mix::parse("hgetall=1").unwrap_err().contains("expected one of"));
+        assert!(
+            Mix::parse("gte=1")
+                .unwrap_err()
+                .contains("did you mean 'get'")
+        );
+        assert!(
+            Mix::parse("hgetall=1")
+                .unwrap_err()
+                .contains("expected one of")
+        );
         assert!(Mix::parse("get=1,get=2").unwrap_err().contains("twice"));
         assert!(Mix::parse("get=0").unwrap_err().contains("must be above 0"));
         assert!(Mix::ratio("0:0").unwrap_err().contains("must be above 0"));

@@ -15,14 +15,18 @@ impl Address {
             SocketAddr::V4(v4) => Address::from_layout(libc::sockaddr_in {
                 sin_family: libc::AF_INET as libc::sa_family_t,
                 sin_port: v4.port().to_be(),
-                sin_addr: libc::in_addr { s_addr: u32::from_ne_bytes(v4.ip().octets()) },
+                sin_addr: libc::in_addr {
+                    s_addr: u32::from_ne_bytes(v4.ip().octets()),
+                },
                 sin_zero: [0; 8],
             }),
             SocketAddr::V6(v6) => Address::from_layout(libc::sockaddr_in6 {
                 sin6_family: libc::AF_INET6 as libc::sa_family_t,
                 sin6_port: v6.port().to_be(),
                 sin6_flowinfo: v6.flowinfo(),
-                sin6_addr: libc::in6_addr { s6_addr: v6.ip().octets() },
+                sin6_addr: libc::in6_addr {
+                    s6_addr: v6.ip().octets(),
+                },
                 sin6_scope_id: v6.scope_id(),
             }),
         }
@@ -30,8 +34,10 @@ impl Address {
 
     /// A Unix socket path. The caller has checked that it fits with its NUL terminator.
     pub(crate) fn unix_bytes(path: &[u8]) -> Address {
-        let mut layout =
-            libc::sockaddr_un { sun_family: libc::AF_UNIX as libc::sa_family_t, sun_path: [0; crate::listener::UNIX_PATH_BYTES_MAX] };
+        let mut layout = libc::sockaddr_un {
+            sun_family: libc::AF_UNIX as libc::sa_family_t,
+            sun_path: [0; crate::listener::UNIX_PATH_BYTES_MAX],
+        };
         assert!(path.len() < layout.sun_path.len());
         for (to, from) in layout.sun_path.iter_mut().zip(path) {
             *to = *from as libc::c_char;
@@ -39,10 +45,13 @@ impl Address {
         Address::from_layout(layout)
     }
 
-    /// An abstract Unix socket name: a NUL byte, then the name, delimited by the address length. The caller has checked that it fits.
+    /// An abstract Unix socket name: a NUL byte, then the name, delimited by the address length.
+    /// The caller has checked that it fits.
     pub(crate) fn unix_abstract(name: &[u8]) -> Address {
-        let mut layout =
-            libc::sockaddr_un { sun_family: libc::AF_UNIX as libc::sa_family_t, sun_path: [0; crate::listener::UNIX_PATH_BYTES_MAX] };
+        let mut layout = libc::sockaddr_un {
+            sun_family: libc::AF_UNIX as libc::sa_family_t,
+            sun_path: [0; crate::listener::UNIX_PATH_BYTES_MAX],
+        };
         for (to, from) in layout.sun_path[1..].iter_mut().zip(name) {
             *to = *from as libc::c_char;
         }
@@ -58,7 +67,10 @@ impl Address {
         let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
         // SAFETY: the storage is large enough and aligned for `T`, both asserted above.
         unsafe { (&raw mut storage).cast::<T>().write(layout) };
-        Address { storage, len: size_of::<T>() as libc::socklen_t }
+        Address {
+            storage,
+            len: size_of::<T>() as libc::socklen_t,
+        }
     }
 
     pub(crate) fn as_ptr(&self) -> *const libc::sockaddr {
@@ -73,7 +85,8 @@ impl Address {
     fn to_socket_addr(&self) -> Option<SocketAddr> {
         match libc::c_int::from(self.storage.ss_family) {
             libc::AF_INET => {
-                // SAFETY: the family says that this is a sockaddr_in, which the storage is large and aligned enough for.
+                // SAFETY: the family says that this is a sockaddr_in, which the storage is large
+                // and aligned enough for.
                 let v4 = unsafe { &*self.as_ptr().cast::<libc::sockaddr_in>() };
                 let ip = Ipv4Addr::from(v4.sin_addr.s_addr.to_ne_bytes());
                 Some(SocketAddrV4::new(ip, u16::from_be(v4.sin_port)).into())
@@ -100,12 +113,16 @@ pub(crate) fn peer_address(fd: RawFd) -> Option<SocketAddr> {
     query_address(fd, libc::getpeername)
 }
 
-type GetName = unsafe extern "C" fn(libc::c_int, *mut libc::sockaddr, *mut libc::socklen_t) -> libc::c_int;
+type GetName =
+    unsafe extern "C" fn(libc::c_int, *mut libc::sockaddr, *mut libc::socklen_t) -> libc::c_int;
 
 fn query_address(fd: RawFd, get_name: GetName) -> Option<SocketAddr> {
     // SAFETY: an all-zero sockaddr_storage is a valid value of that plain struct.
     let storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
-    let mut address = Address { storage, len: size_of::<libc::sockaddr_storage>() as libc::socklen_t };
+    let mut address = Address {
+        storage,
+        len: size_of::<libc::sockaddr_storage>() as libc::socklen_t,
+    };
     // SAFETY: both pointers are valid for writing, and `len` is the size of the storage.
     let done = unsafe { get_name(fd, (&raw mut address.storage).cast(), &raw mut address.len) };
     if done < 0 {

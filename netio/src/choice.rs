@@ -41,14 +41,20 @@ pub fn choose(choice: Choice) -> Result<Backend, Refused> {
         Choice::Uring => probe().map(|_| Backend::Uring),
         Choice::Auto => Ok(match probe() {
             Ok(_) => Backend::Uring,
-            Err(refused) => Backend::Epoll { stepped_down: Some(refused.to_string()) },
+            Err(refused) => Backend::Epoll {
+                stepped_down: Some(refused.to_string()),
+            },
         }),
     }
 }
 
 /// Opens a small ring, reads its features and closes it.
 pub fn probe() -> Result<Facts, Refused> {
-    let small = Options { receive_buffers: 2, receive_buffer_bytes: 4096, ..Options::default() };
+    let small = Options {
+        receive_buffers: 2,
+        receive_buffer_bytes: 4096,
+        ..Options::default()
+    };
     Uring::open(small).map(|kernel| kernel.facts().clone())
 }
 
@@ -60,7 +66,9 @@ impl FromStr for Choice {
             "auto" => Ok(Choice::Auto),
             "uring" | "io_uring" => Ok(Choice::Uring),
             "epoll" => Ok(Choice::Epoll),
-            other => Err(format!("invalid I/O backend `{other}`: expected auto, uring or epoll")),
+            other => Err(format!(
+                "invalid I/O backend `{other}`: expected auto, uring or epoll"
+            )),
         }
     }
 }
@@ -96,7 +104,11 @@ impl Refused {
                 seccomp: has_seccomp_filter(),
             },
         );
-        Refused { step, cause, message }
+        Refused {
+            step,
+            cause,
+            message,
+        }
     }
 }
 
@@ -118,26 +130,43 @@ struct Environment {
 }
 
 fn explain(step: &str, cause: &io::Error, environment: &Environment) -> String {
-    let Environment { release, disabled, seccomp } = environment;
+    let Environment {
+        release,
+        disabled,
+        seccomp,
+    } = environment;
     match (cause.raw_os_error(), disabled) {
         (Some(libc::EPERM | libc::EACCES), Some(disabled @ 1..)) => {
-            format!("io_uring is switched off by kernel.io_uring_disabled={disabled}; `sysctl kernel.io_uring_disabled=0` switches it on")
+            format!(
+                "io_uring is switched off by kernel.io_uring_disabled={disabled}; `sysctl \
+                 kernel.io_uring_disabled=0` switches it on"
+            )
         }
         (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if *seccomp => String::from(
-            "io_uring is forbidden by a seccomp profile, as is usual in containers; allow io_uring_setup, \
-             io_uring_enter and io_uring_register in the profile to have it",
+            "io_uring is forbidden by a seccomp profile, as is usual in containers; allow \
+             io_uring_setup, io_uring_enter and io_uring_register in the profile to have it",
         ),
-        (Some(libc::EPERM | libc::EACCES), _) => {
-            String::from("io_uring is forbidden to this process, probably by a security module; allow it there to have it")
-        }
+        (Some(libc::EPERM | libc::EACCES), _) => String::from(
+            "io_uring is forbidden to this process, probably by a security module; allow it there \
+             to have it",
+        ),
         (Some(libc::ENOSYS), _) => {
-            format!("kernel {release} has no io_uring, or one without timeouts; Linux 5.19 or newer has what is needed")
+            format!(
+                "kernel {release} has no io_uring, or one without timeouts; Linux 5.19 or newer \
+                 has what is needed"
+            )
         }
         (Some(libc::EINVAL), _) => {
-            format!("kernel {release} is too old for this use of io_uring (cannot {step}); Linux 5.19 or newer has what is needed")
+            format!(
+                "kernel {release} is too old for this use of io_uring (cannot {step}); Linux 5.19 \
+                 or newer has what is needed"
+            )
         }
         (Some(libc::ENOMEM), _) => {
-            format!("io_uring got no memory (cannot {step}); raise the limit on locked memory (`ulimit -l`) to have it")
+            format!(
+                "io_uring got no memory (cannot {step}); raise the limit on locked memory (`ulimit \
+                 -l`) to have it"
+            )
         }
         _ => format!("io_uring failed (cannot {step}): {cause}"),
     }
@@ -149,7 +178,9 @@ fn read_number(path: &str) -> Option<u32> {
 
 fn has_seccomp_filter() -> bool {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    let mode = status.lines().find_map(|line| line.strip_prefix("Seccomp:"));
+    let mode = status
+        .lines()
+        .find_map(|line| line.strip_prefix("Seccomp:"));
     mode.is_some_and(|mode| mode.trim() != "0")
 }
 
@@ -160,12 +191,25 @@ mod tests {
     #[test]
     fn errors_state_cause_and_remedy() {
         let check = |errno, disabled, seccomp, expected: &str| {
-            let environment = Environment { release: String::from("5.15.0"), disabled, seccomp };
-            let message = explain("set up a ring", &io::Error::from_raw_os_error(errno), &environment);
+            let environment = Environment {
+                release: String::from("5.15.0"),
+                disabled,
+                seccomp,
+            };
+            let message = explain(
+                "set up a ring",
+                &io::Error::from_raw_os_error(errno),
+                &environment,
+            );
             assert!(message.contains(expected), "{message:?} lacks {expected:?}");
             assert!(!message.contains('\n'));
         };
-        check(libc::EPERM, Some(2), false, "sysctl kernel.io_uring_disabled=0");
+        check(
+            libc::EPERM,
+            Some(2),
+            false,
+            "sysctl kernel.io_uring_disabled=0",
+        );
         check(libc::EPERM, Some(0), true, "seccomp");
         check(libc::ENOSYS, None, true, "seccomp");
         check(libc::EPERM, None, false, "security module");

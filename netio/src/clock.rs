@@ -1,10 +1,12 @@
 //! Monotonic and wall-clock time, as separate types so that they cannot be mixed.
 
-/// Nanoseconds since an arbitrary point before process start. Never decreases. Use it to measure durations.
+/// Nanoseconds since an arbitrary point before process start. Never decreases. Use it to measure
+/// durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonotonicNs(pub u64);
 
-/// Milliseconds since the Unix epoch. May jump. Use it for expiry times that users and other hosts see.
+/// Milliseconds since the Unix epoch. May jump. Use it for expiry times that users and other hosts
+/// see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WallMs(pub u64);
 
@@ -27,7 +29,8 @@ impl MonotonicNs {
     }
 }
 
-/// Reads the monotonic clock for a rare branch, so that the function around it stays small enough to inline.
+/// Reads the monotonic clock for a rare branch, so that the function around it stays small enough
+/// to inline.
 #[inline(never)]
 pub(crate) fn monotonic() -> MonotonicNs {
     let (seconds, ns) = read(libc::CLOCK_MONOTONIC);
@@ -48,7 +51,8 @@ impl Now {
     }
 }
 
-/// Nanoseconds since boot. Unlike the monotonic clock, it keeps running while the machine is suspended.
+/// Nanoseconds since boot. Unlike the monotonic clock, it keeps running while the machine is
+/// suspended.
 pub fn boottime_ns() -> u64 {
     let (seconds, ns) = read(libc::CLOCK_BOOTTIME);
     seconds * 1_000_000_000 + ns
@@ -56,7 +60,10 @@ pub fn boottime_ns() -> u64 {
 
 /// Seconds and nanoseconds of one clock.
 fn read(clock: libc::clockid_t) -> (u64, u64) {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
     // SAFETY: `time` is valid for writing for the duration of the call.
     let done = unsafe { libc::clock_gettime(clock, &mut time) };
     assert!(done == 0, "a system clock is unavailable");

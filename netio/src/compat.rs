@@ -1,4 +1,5 @@
-//! Public paths of release 0.1.0, re-exported so that code written against it still compiles. Do not use them in new code.
+//! Public paths of release 0.1.0, re-exported so that code written against it still compiles. Do
+//! not use them in new code.
 
 #![allow(missing_docs)]
 

@@ -25,9 +25,17 @@ impl EventFd {
         // SAFETY: errno's location is valid for the calling thread for as long as it runs.
         let errno = unsafe { &mut *libc::__errno_location() };
         let errno_before = *errno;
-        // SAFETY: the eight bytes of `one` are valid for reading. The only possible failure is EAGAIN, which means that the counter is at
-        // its maximum and the eventfd is already signaled.
-        unsafe { libc::syscall(libc::SYS_write, self.0.as_raw_fd(), &raw const one, size_of::<u64>()) };
+        // SAFETY: the eight bytes of `one` are valid for reading. The only possible failure is
+        // EAGAIN, which means that the counter is at its maximum and the eventfd is already
+        // signaled.
+        unsafe {
+            libc::syscall(
+                libc::SYS_write,
+                self.0.as_raw_fd(),
+                &raw const one,
+                size_of::<u64>(),
+            )
+        };
         *errno = errno_before;
     }
 
@@ -35,7 +43,14 @@ impl EventFd {
     pub(crate) fn drain(&self) {
         let mut count: u64 = 0;
         // SAFETY: `count` is valid for writing eight bytes. EAGAIN means that the counter was zero.
-        unsafe { libc::syscall(libc::SYS_read, self.0.as_raw_fd(), &raw mut count, size_of::<u64>()) };
+        unsafe {
+            libc::syscall(
+                libc::SYS_read,
+                self.0.as_raw_fd(),
+                &raw mut count,
+                size_of::<u64>(),
+            )
+        };
     }
 
     pub(crate) fn fd(&self) -> RawFd {

@@ -1,4 +1,5 @@
-//! The backend in use and the kernel features it found, for the banner, `INFO` and performance diagnosis.
+//! The backend in use and the kernel features it found, for the banner, `INFO` and performance
+//! diagnosis.
 
 /// A kernel feature that the backend probed for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,11 @@ pub(crate) fn kernel_release() -> String {
     if unsafe { libc::uname(&mut name) } < 0 {
         return String::from("unknown");
     }
-    let release = name.release.iter().take_while(|c| **c != 0).map(|c| *c as u8).collect();
+    let release = name
+        .release
+        .iter()
+        .take_while(|c| **c != 0)
+        .map(|c| *c as u8)
+        .collect();
     String::from_utf8(release).unwrap_or_else(|_| String::from("unknown"))
 }

@@ -3,8 +3,9 @@
 //! The creator passes the other end to a child process. A reader detects when the peer has exited.
 
 use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags,
-    SocketType, recvmsg, sendmsg, socketpair, sockopt,
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socketpair,
+    sockopt,
 };
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -24,7 +25,12 @@ pub struct FdChannel(OwnedFd);
 impl FdChannel {
     /// Creates a connected pair.
     pub fn open() -> io::Result<(FdChannel, FdChannel)> {
-        let (one, other) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+        let (one, other) = socketpair(
+            AddressFamily::UNIX,
+            SocketType::SEQPACKET,
+            SocketFlags::CLOEXEC,
+            None,
+        )?;
         for end in [&one, &other] {
             sockopt::set_socket_timeout(end, sockopt::Timeout::Send, Some(SEND_TIMEOUT))?;
         }
@@ -36,10 +42,12 @@ impl FdChannel {
         FdChannel(socket)
     }
 
-    /// Sends a message, optionally with a duplicate of a socket. Blocks for up to two seconds if the peer's queue is full.
+    /// Sends a message, optionally with a duplicate of a socket. Blocks for up to two seconds if
+    /// the peer's queue is full.
     ///
     /// # Errors
-    /// If the peer has closed or does not read, or the message is longer than [`MESSAGE_BYTES_MAX`].
+    /// If the peer has closed or does not read, or the message is longer than
+    /// [`MESSAGE_BYTES_MAX`].
     pub fn say(&self, payload: &[u8], socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
         if payload.is_empty() || payload.len() > MESSAGE_BYTES_MAX {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -48,22 +56,36 @@ impl FdChannel {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         if !sockets.is_empty() {
-            assert!(ancillary.push(SendAncillaryMessage::ScmRights(&sockets)), "the buffer fits one descriptor");
+            assert!(
+                ancillary.push(SendAncillaryMessage::ScmRights(&sockets)),
+                "the buffer fits one descriptor"
+            );
         }
-        sendmsg(&self.0, &[IoSlice::new(payload)], &mut ancillary, SendFlags::NOSIGNAL)?;
+        sendmsg(
+            &self.0,
+            &[IoSlice::new(payload)],
+            &mut ancillary,
+            SendFlags::NOSIGNAL,
+        )?;
         Ok(())
     }
 
     /// Waits for the next message. Returns `None` once the peer has closed.
     ///
     /// # Errors
-    /// If `recvmsg` fails. If this process is out of descriptors, the message arrives without its socket.
+    /// If `recvmsg` fails. If this process is out of descriptors, the message arrives without its
+    /// socket.
     pub fn hear(&self) -> io::Result<Option<(Vec<u8>, Option<OwnedFd>)>> {
         let mut payload = vec![0; MESSAGE_BYTES_MAX];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = RecvAncillaryBuffer::new(&mut space);
         let length = loop {
-            match recvmsg(&self.0, &mut [IoSliceMut::new(&mut payload)], &mut ancillary, RecvFlags::CMSG_CLOEXEC) {
+            match recvmsg(
+                &self.0,
+                &mut [IoSliceMut::new(&mut payload)],
+                &mut ancillary,
+                RecvFlags::CMSG_CLOEXEC,
+            ) {
                 Ok(result) => break result.bytes,
                 Err(rustix::io::Errno::INTR) => {}
                 // The peer closed with messages unread.
@@ -108,14 +130,24 @@ mod tests {
         one.say(b"take this", Some(theirs.as_fd())).unwrap();
         drop(theirs);
         one.say(&[7; MESSAGE_BYTES_MAX], None).unwrap();
-        assert_eq!(one.say(&[7; MESSAGE_BYTES_MAX + 1], None).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        assert_eq!(
+            one.say(&[7; MESSAGE_BYTES_MAX + 1], None)
+                .unwrap_err()
+                .kind(),
+            io::ErrorKind::InvalidInput
+        );
         drop(one);
         let (payload, socket) = other.hear().unwrap().unwrap();
         assert_eq!(payload, b"take this");
-        UnixStream::from(socket.unwrap()).write_all(b"hello").unwrap();
+        UnixStream::from(socket.unwrap())
+            .write_all(b"hello")
+            .unwrap();
         let mut received = String::new();
         ours.read_to_string(&mut received).unwrap();
-        assert_eq!(received, "hello", "EOF shows that the passed descriptor was the last copy");
+        assert_eq!(
+            received, "hello",
+            "EOF shows that the passed descriptor was the last copy"
+        );
         let (payload, socket) = other.hear().unwrap().unwrap();
         assert!(payload == [7; MESSAGE_BYTES_MAX] && socket.is_none());
         assert!(other.hear().unwrap().is_none());

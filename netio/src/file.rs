@@ -1,7 +1,7 @@
 //! File I/O requests, their results and the buffers they carry.
 //!
-//! Each request is submitted to [`Kernel::file`](crate::Kernel::file) and completes with one [`Event::File`](crate::Event::File). The
-//! backends do the actual I/O.
+//! Each request is submitted to [`Kernel::file`](crate::Kernel::file) and completes with one
+//! [`Event::File`](crate::Event::File). The backends do the actual I/O.
 
 use crate::slab::Id;
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -39,7 +39,8 @@ pub const FILE_REQUESTS_MAX: usize = 256;
 
 /// An aligned buffer for direct I/O.
 ///
-/// Ownership passes to the backend with a request and returns with the result. The whole capacity is initialized; unwritten bytes are zero.
+/// Ownership passes to the backend with a request and returns with the result. The whole capacity
+/// is initialized; unwritten bytes are zero.
 pub struct Aligned {
     start: NonNull<u8>,
     /// A multiple of [`FILE_ALIGN_BYTES`]. Zero if nothing is allocated.
@@ -57,12 +58,20 @@ impl Aligned {
     pub fn with_capacity(bytes: usize) -> Aligned {
         let capacity = bytes.next_multiple_of(FILE_ALIGN_BYTES);
         if capacity == 0 {
-            return Aligned { start: NonNull::dangling(), capacity: 0, len: 0 };
+            return Aligned {
+                start: NonNull::dangling(),
+                capacity: 0,
+                len: 0,
+            };
         }
         let layout = layout(capacity);
         // SAFETY: the layout's size is not zero.
         let start = unsafe { alloc_zeroed(layout) };
-        Aligned { start: NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout)), capacity, len: 0 }
+        Aligned {
+            start: NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout)),
+            capacity,
+            len: 0,
+        }
     }
 
     /// Bytes it can hold without another allocation.
@@ -104,14 +113,16 @@ impl Aligned {
 /// # Panics
 /// If the size overflows an address space.
 fn layout(capacity: usize) -> Layout {
-    Layout::from_size_align(capacity, FILE_ALIGN_BYTES).expect("a buffer smaller than the address space")
+    Layout::from_size_align(capacity, FILE_ALIGN_BYTES)
+        .expect("a buffer smaller than the address space")
 }
 
 impl Deref for Aligned {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: `len` never exceeds the capacity, all of which is allocated and initialized. A dangling pointer is valid for length zero.
+        // SAFETY: `len` never exceeds the capacity, all of which is allocated and initialized. A
+        // dangling pointer is valid for length zero.
         unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.len) }
     }
 }
@@ -148,15 +159,17 @@ pub enum FileRequest {
         /// Use direct I/O if the file system supports it.
         direct: bool,
     },
-    /// Creates a new file for reading and writing, with direct I/O if the file system supports it. On failure, no file is left behind. The
-    /// name is not durable until [`FileRequest::SyncDirectory`], nor the size until [`FileRequest::Sync`].
+    /// Creates a new file for reading and writing, with direct I/O if the file system supports it.
+    /// On failure, no file is left behind. The name is not durable until
+    /// [`FileRequest::SyncDirectory`], nor the size until [`FileRequest::Sync`].
     Create {
         /// The file to create. It must not exist.
         path: PathBuf,
         /// Bytes to preallocate, which read as zeros. If zero, the file grows as it is written.
         bytes: u64,
     },
-    /// Writes all of the buffer. `at` and its length are multiples of the file's [`FileTraits::align_bytes`].
+    /// Writes all of the buffer. `at` and its length are multiples of the file's
+    /// [`FileTraits::align_bytes`].
     Write {
         /// The file to write.
         file: FileId,
@@ -164,7 +177,8 @@ pub enum FileRequest {
         at: u64,
         /// The data. Must not be empty.
         buffer: Aligned,
-        /// If true, the data is durable on completion. Otherwise it is only visible to readers and survives process exit.
+        /// If true, the data is durable on completion. Otherwise it is only visible to readers and
+        /// survives process exit.
         sync: bool,
     },
     /// Makes durable every request that completed before this one was submitted.
@@ -172,7 +186,8 @@ pub enum FileRequest {
         /// The file to sync.
         file: FileId,
     },
-    /// Fills the buffer, reading less only at the end of the file. `at` and the buffer's length are multiples of the file's alignment.
+    /// Fills the buffer, reading less only at the end of the file. `at` and the buffer's length are
+    /// multiples of the file's alignment.
     Read {
         /// The file to read.
         file: FileId,
@@ -193,7 +208,8 @@ pub enum FileRequest {
         /// The file to close.
         file: FileId,
     },
-    /// Atomically renames a file within its directory, replacing any existing target. Not durable until [`FileRequest::SyncDirectory`].
+    /// Atomically renames a file within its directory, replacing any existing target. Not durable
+    /// until [`FileRequest::SyncDirectory`].
     Rename {
         /// The current path.
         from: PathBuf,
@@ -205,8 +221,8 @@ pub enum FileRequest {
         /// The path to remove.
         path: PathBuf,
     },
-    /// Creates a directory in an existing parent. Succeeds if it already exists. Not durable until the *parent's*
-    /// [`FileRequest::SyncDirectory`].
+    /// Creates a directory in an existing parent. Succeeds if it already exists. Not durable until
+    /// the *parent's* [`FileRequest::SyncDirectory`].
     MakeDirectory {
         /// The directory to create.
         path: PathBuf,
@@ -226,15 +242,16 @@ pub enum FileRequest {
         /// Some file or directory in it.
         path: PathBuf,
     },
-    /// Takes an advisory lock on a file, creating it if needed, and holds it until the backend is dropped. Fails with
-    /// [`io::ErrorKind::WouldBlock`] if another process holds the lock.
+    /// Takes an advisory lock on a file, creating it if needed, and holds it until the backend is
+    /// dropped. Fails with [`io::ErrorKind::WouldBlock`] if another process holds the lock.
     Lock {
         /// The file to lock.
         path: PathBuf,
     },
 }
 
-/// An open file that any worker can read without its event loop; see [`Kernel::blocking_file`](crate::Kernel::blocking_file).
+/// An open file that any worker can read without its event loop; see
+/// [`Kernel::blocking_file`](crate::Kernel::blocking_file).
 #[doc(hidden)]
 pub trait BlockingFile: Send + Sync {
     /// Like [`FileRequest::Read`], on the calling thread.
@@ -329,22 +346,37 @@ pub struct FileFailure {
 
 impl FileFailure {
     pub(crate) fn new(step: &'static str, path: &Path, cause: io::Error) -> FileFailure {
-        FileFailure { step, path: Some(path.to_owned()), cause, buffer: None }
+        FileFailure {
+            step,
+            path: Some(path.to_owned()),
+            cause,
+            buffer: None,
+        }
     }
 
     /// The error for a request on a file that is not open.
     pub(crate) fn not_open(buffer: Option<Aligned>) -> FileFailure {
-        FileFailure { step: "find an open file", path: None, cause: io::Error::from_raw_os_error(libc::EBADF), buffer }
+        FileFailure {
+            step: "find an open file",
+            path: None,
+            cause: io::Error::from_raw_os_error(libc::EBADF),
+            buffer,
+        }
     }
 
     pub(crate) fn with_buffer(self, buffer: Aligned) -> FileFailure {
-        FileFailure { buffer: Some(buffer), ..self }
+        FileFailure {
+            buffer: Some(buffer),
+            ..self
+        }
     }
 }
 
 impl fmt::Display for FileFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { step, path, cause, .. } = self;
+        let Self {
+            step, path, cause, ..
+        } = self;
         match path {
             Some(path) => write!(f, "cannot {step} {}: {cause}", path.display()),
             None => write!(f, "cannot {step}: {cause}"),
@@ -370,7 +402,9 @@ impl FileRequest {
     /// Capacity of the request's buffer.
     pub(crate) fn buffer_bytes(&self) -> usize {
         match self {
-            FileRequest::Write { buffer, .. } | FileRequest::Read { buffer, .. } => buffer.capacity(),
+            FileRequest::Write { buffer, .. } | FileRequest::Read { buffer, .. } => {
+                buffer.capacity()
+            }
             _ => 0,
         }
     }
@@ -384,7 +418,8 @@ impl FileRequest {
     }
 
     /// # Panics
-    /// If the request is invalid for a file with this alignment. That is a caller bug, not an I/O error.
+    /// If the request is invalid for a file with this alignment. That is a caller bug, not an I/O
+    /// error.
     pub(crate) fn assert_valid(&self, align_bytes: u32) {
         match self {
             FileRequest::Write { at, buffer, .. } | FileRequest::Read { at, buffer, .. } => {
@@ -392,9 +427,16 @@ impl FileRequest {
                     at % u64::from(align_bytes) == 0 && buffer.len() % align_bytes as usize == 0,
                     "{self:?} is not aligned to {align_bytes}"
                 );
-                assert!(!buffer.is_empty() && buffer.len() <= FILE_TRANSFER_BYTES_MAX, "{self:?} has an invalid size");
+                assert!(
+                    !buffer.is_empty() && buffer.len() <= FILE_TRANSFER_BYTES_MAX,
+                    "{self:?} has an invalid size"
+                );
             }
-            FileRequest::Rename { from, to } => assert_eq!(from.parent(), to.parent(), "cannot rename across directories"),
+            FileRequest::Rename { from, to } => assert_eq!(
+                from.parent(),
+                to.parent(),
+                "cannot rename across directories"
+            ),
             _ => {}
         }
     }
@@ -404,7 +446,10 @@ impl FileRequest {
 pub(crate) fn returned_buffer_bytes(outcome: &Result<FileDone, FileFailure>) -> usize {
     match outcome {
         Ok(FileDone::Wrote { buffer } | FileDone::Read { buffer }) => buffer.capacity(),
-        Err(FileFailure { buffer: Some(buffer), .. }) => buffer.capacity(),
+        Err(FileFailure {
+            buffer: Some(buffer),
+            ..
+        }) => buffer.capacity(),
         _ => 0,
     }
 }
@@ -428,7 +473,10 @@ mod tests {
         assert_eq!(buffer[4607], 7);
         buffer.resize(20_000);
         assert_eq!(buffer.capacity(), 20_480);
-        assert!(buffer[4608..].iter().all(|byte| *byte == 0), "unwritten memory is zero");
+        assert!(
+            buffer[4608..].iter().all(|byte| *byte == 0),
+            "unwritten memory is zero"
+        );
         assert_eq!(buffer.as_ptr() as usize % FILE_ALIGN_BYTES, 0);
     }
 
@@ -440,7 +488,10 @@ mod tests {
         assert_eq!((buffer.len(), buffer.capacity()), (0, 4096));
         buffer.extend_from_slice(b"x");
         buffer.pad_to(512);
-        assert!(buffer[1..].iter().all(|byte| *byte == 0), "padding must not expose old contents");
+        assert!(
+            buffer[1..].iter().all(|byte| *byte == 0),
+            "padding must not expose old contents"
+        );
         buffer.pad_to(512);
         assert_eq!(buffer.len(), 512, "an aligned length needs no padding");
     }
@@ -459,7 +510,14 @@ mod tests {
     fn failure_message_names_step_and_file() {
         let cause = io::Error::from_raw_os_error(libc::ENOSPC);
         let failure = FileFailure::new("preallocate", Path::new("/data/log/x.log"), cause);
-        assert_eq!(failure.to_string(), "cannot preallocate /data/log/x.log: No space left on device (os error 28)");
-        assert!(FileFailure::not_open(None).to_string().starts_with("cannot find an open file: "));
+        assert_eq!(
+            failure.to_string(),
+            "cannot preallocate /data/log/x.log: No space left on device (os error 28)"
+        );
+        assert!(
+            FileFailure::not_open(None)
+                .to_string()
+                .starts_with("cannot find an open file: ")
+        );
     }
 }

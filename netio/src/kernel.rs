@@ -1,10 +1,11 @@
 //! The interface between a worker and the operating system: one trait with three backends.
 //!
-//! A worker calls [`Kernel::turn`] once per event-loop iteration and receives each completion as an [`Event`]; it never sees a descriptor.
-//! The same worker code runs on io_uring, on epoll and in the simulator, because nothing else in the program may access sockets, clocks or
-//! entropy.
+//! A worker calls [`Kernel::turn`] once per event-loop iteration and receives each completion as an
+//! [`Event`]; it never sees a descriptor. The same worker code runs on io_uring, on epoll and in
+//! the simulator, because nothing else in the program may access sockets, clocks or entropy.
 //!
-//! Each instance belongs to one worker. It is neither `Send` nor `Sync`, and only its [`Waker`]s cross threads.
+//! Each instance belongs to one worker. It is neither `Send` nor `Sync`, and only its [`Waker`]s
+//! cross threads.
 
 use crate::clock::{MonotonicNs, Now};
 use crate::facts::Facts;
@@ -19,7 +20,8 @@ use std::time::Duration;
 /// A handle to a connection. The generation makes stale handles harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnId {
-    /// Index in the backend's slab. Indices are small and dense, so callers may use them to index an array.
+    /// Index in the backend's slab. Indices are small and dense, so callers may use them to index
+    /// an array.
     pub index: u32,
     /// How many times the index was used before.
     pub generation: u32,
@@ -36,15 +38,17 @@ pub struct BufferId(pub u32);
 /// Where to listen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listen {
-    /// A TCP address. Each worker binds its own socket with `SO_REUSEPORT`, so the OS spreads connections over the workers of one process.
-    /// The port cannot be shared with another process; see [`Kernel::listen`].
+    /// A TCP address. Each worker binds its own socket with `SO_REUSEPORT`, so the OS spreads
+    /// connections over the workers of one process. The port cannot be shared with another process;
+    /// see [`Kernel::listen`].
     Tcp(SocketAddr),
-    /// A Unix socket. A path that starts with `@` is an abstract name, to which any local user can connect. The workers of one process
-    /// accept from a shared socket; see [`Kernel::listen`].
+    /// A Unix socket. A path that starts with `@` is an abstract name, to which any local user can
+    /// connect. The workers of one process accept from a shared socket; see [`Kernel::listen`].
     Unix {
         /// The socket path or abstract name.
         path: PathBuf,
-        /// Permission bits of the socket file, such as `0o770`. Connecting requires write permission. If `None`, the umask applies.
+        /// Permission bits of the socket file, such as `0o770`. Connecting requires write
+        /// permission. If `None`, the umask applies.
         mode: Option<u32>,
     },
 }
@@ -64,7 +68,9 @@ impl Wait {
     /// Caps the wait at `deadline`.
     #[inline]
     pub(crate) fn no_later_than(self, deadline: Option<MonotonicNs>) -> Wait {
-        let Some(deadline) = deadline else { return self };
+        let Some(deadline) = deadline else {
+            return self;
+        };
         let left = Duration::from_nanos(deadline.since(crate::clock::monotonic()));
         match self {
             Wait::Poll => Wait::Poll,
@@ -91,7 +97,8 @@ pub enum Event {
         /// The buffer holding the data; see [`Kernel::bytes`].
         buffer: BufferId,
     },
-    /// The peer finished sending, or the connection failed. No more data will arrive. The worker must still call [`Kernel::close`].
+    /// The peer finished sending, or the connection failed. No more data will arrive. The worker
+    /// must still call [`Kernel::close`].
     Ended {
         /// The connection whose stream ended.
         conn: ConnId,
@@ -160,25 +167,29 @@ pub trait Kernel: 'static {
     /// The handle that other threads use to wake this worker.
     type Waker: Wake;
 
-    /// Starts listening and accepting. TCP sockets set `SO_REUSEPORT`, `TCP_NODELAY` and a keep-alive of 300 s.
+    /// Starts listening and accepting. TCP sockets set `SO_REUSEPORT`, `TCP_NODELAY` and a
+    /// keep-alive of 300 s.
     ///
-    /// Listening on a port that another process uses is an error, although `SO_REUSEPORT` alone would share it silently. Before the first
-    /// [`Kernel::turn`], this call retries an address in use for up to half a second, because a killed predecessor may still be exiting.
-    /// Raise the descriptor limit first: io_uring captures it when accepting starts.
+    /// Listening on a port that another process uses is an error, although `SO_REUSEPORT` alone
+    /// would share it silently. Before the first [`Kernel::turn`], this call retries an address in
+    /// use for up to half a second, because a killed predecessor may still be exiting. Raise the
+    /// descriptor limit first: io_uring captures it when accepting starts.
     ///
-    /// A Unix path is bound once per process, and later workers share the first one's socket. A stale socket file is replaced; a live one
-    /// is an error.
+    /// A Unix path is bound once per process, and later workers share the first one's socket. A
+    /// stale socket file is replaced; a live one is an error.
     fn listen(&mut self, at: &Listen) -> Result<ListenerId, ListenError>;
 
     /// The address that a listener is bound to, which matters when port 0 was requested.
     fn listener_addr(&self, listener: ListenerId) -> Option<SocketAddr>;
 
-    /// Takes over a connected socket that this backend did not accept, and starts receiving from it. It may be one end of an in-process
-    /// socket pair, or a socket handed over by another process. Returns `None` if the backend has no real sockets.
+    /// Takes over a connected socket that this backend did not accept, and starts receiving from
+    /// it. It may be one end of an in-process socket pair, or a socket handed over by another
+    /// process. Returns `None` if the backend has no real sockets.
     fn adopt(&mut self, socket: OwnedFd) -> Option<ConnId>;
 
-    /// Releases a connection without closing it and returns its socket, invalidating `conn`. Returns `None` while I/O is in flight; retry
-    /// after the next [`Kernel::turn`]. Data received in the meantime is delivered as usual.
+    /// Releases a connection without closing it and returns its socket, invalidating `conn`.
+    /// Returns `None` while I/O is in flight; retry after the next [`Kernel::turn`]. Data received
+    /// in the meantime is delivered as usual.
     fn detach(&mut self, conn: ConnId) -> Option<OwnedFd>;
 
     /// Stops accepting on one listener and closes it. Existing connections stay open.
@@ -187,19 +198,22 @@ pub trait Kernel: 'static {
     /// Stops accepting on every listener and closes them. Existing connections stay open.
     fn stop_listening(&mut self);
 
-    /// Submits queued work, waits at most `wait` if nothing is ready, and appends the resulting events.
+    /// Submits queued work, waits at most `wait` if nothing is ready, and appends the resulting
+    /// events.
     ///
-    /// The number of events is bounded by the backend's batch limit and shared fairly between connections.
+    /// The number of events is bounded by the backend's batch limit and shared fairly between
+    /// connections.
     fn turn(&mut self, wait: Wait, events: &mut Vec<Event>) -> io::Result<()>;
 
     /// The bytes of a lent buffer. Never empty.
     fn bytes(&self, buffer: BufferId) -> &[u8];
 
-    /// Returns a lent buffer. The worker must do so for every [`Event::Received`], at the latest when it closes the connection. The pool is
-    /// bounded, and an empty pool stops all receiving.
+    /// Returns a lent buffer. The worker must do so for every [`Event::Received`], at the latest
+    /// when it closes the connection. The pool is bounded, and an empty pool stops all receiving.
     fn release(&mut self, buffer: BufferId);
 
-    /// Sends as much as the socket accepts without blocking. Must not be called while a [`Kernel::send_rest`] is pending.
+    /// Sends as much as the socket accepts without blocking. Must not be called while a
+    /// [`Kernel::send_rest`] is pending.
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent;
 
     /// Like [`Kernel::send`], for the concatenation of `parts`.
@@ -209,70 +223,88 @@ pub trait Kernel: 'static {
         for part in parts.into_iter().filter(|part| !part.is_empty()) {
             match self.send(conn, part) {
                 Sent::All => sent_bytes += part.len(),
-                Sent::Part { taken_bytes } => return Sent::Part { taken_bytes: sent_bytes + taken_bytes },
+                Sent::Part { taken_bytes } => {
+                    return Sent::Part {
+                        taken_bytes: sent_bytes + taken_bytes,
+                    };
+                }
                 Sent::Gone => return Sent::Gone,
             }
         }
         Sent::All
     }
 
-    /// A reference to the socket, for another worker's [`Kernel::send_shared`]. This worker must not send meanwhile.
+    /// A reference to the socket, for another worker's [`Kernel::send_shared`]. This worker must
+    /// not send meanwhile.
     #[doc(hidden)]
     fn share_socket(&mut self, _conn: ConnId) -> Option<crate::SharedSocket> {
         None
     }
 
-    /// Sends on another worker's socket without blocking. Returns the bytes sent: zero if the socket is full, broken or closed.
+    /// Sends on another worker's socket without blocking. Returns the bytes sent: zero if the
+    /// socket is full, broken or closed.
     #[doc(hidden)]
     fn send_shared(&mut self, socket: &crate::SharedSocket, bytes: &[u8]) -> usize {
         socket.send(bytes)
     }
 
-    /// Appends up to `bytes_max` bytes that have already arrived to the spare capacity of `into`, without a receive buffer in between.
-    /// Returns their number, which may be zero for any reason; events then deliver the input as usual. The caller must have handled
-    /// every [`Event::Received`] of the connection.
+    /// Appends up to `bytes_max` bytes that have already arrived to the spare capacity of `into`,
+    /// without a receive buffer in between. Returns their number, which may be zero for any reason;
+    /// events then deliver the input as usual. The caller must have handled every
+    /// [`Event::Received`] of the connection.
     #[doc(hidden)]
     fn receive_into(&mut self, _conn: ConnId, _into: &mut Vec<u8>, _bytes_max: usize) -> usize {
         0
     }
 
-    /// Sends `bytes[from..]`, the remainder of a partial [`Kernel::send`], asynchronously. The backend owns `bytes` until
-    /// [`Event::SentRest`]. Each connection can have only one such send pending.
+    /// Sends `bytes[from..]`, the remainder of a partial [`Kernel::send`], asynchronously. The
+    /// backend owns `bytes` until [`Event::SentRest`]. Each connection can have only one such send
+    /// pending.
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize);
 
-    /// Stops receiving, which applies backpressure to the peer. In-flight data may still arrive for an iteration or two.
+    /// Stops receiving, which applies backpressure to the peer. In-flight data may still arrive for
+    /// an iteration or two.
     fn pause_receive(&mut self, conn: ConnId);
 
     /// Resumes receiving.
     fn resume_receive(&mut self, conn: ConnId);
 
-    /// Closes a connection and aborts any pending send. The only later event for it is the [`Event::SentRest`] that returns that send's
-    /// buffer.
+    /// Closes a connection and aborts any pending send. The only later event for it is the
+    /// [`Event::SentRest`] that returns that send's buffer.
     fn close(&mut self, conn: ConnId);
 
-    /// Submits a file request. The call never blocks or fails. Exactly one [`Event::File`] with this token follows, unless the backend is
-    /// dropped. Requests complete in any order, so wait for the event if order matters.
+    /// Submits a file request. The call never blocks or fails. Exactly one [`Event::File`] with
+    /// this token follows, unless the backend is dropped. Requests complete in any order, so wait
+    /// for the event if order matters.
     ///
     /// # Panics
-    /// If more than [`FILE_REQUESTS_MAX`](crate::file::FILE_REQUESTS_MAX) requests are in flight, or the request is invalid: an unaligned
-    /// transfer or a rename across directories.
+    /// If more than [`FILE_REQUESTS_MAX`](crate::file::FILE_REQUESTS_MAX) requests are in flight,
+    /// or the request is invalid: an unaligned transfer or a rename across directories.
     fn file(&mut self, token: u64, request: FileRequest);
 
-    /// Like a [`FileRequest::Rename`] that keeps the old name, may cross directories, and fails if `to` exists. Returns `false`, and no
-    /// event follows, if the backend has no hard links.
+    /// Like a [`FileRequest::Rename`] that keeps the old name, may cross directories, and fails if
+    /// `to` exists. Returns `false`, and no event follows, if the backend has no hard links.
     #[doc(hidden)]
-    fn link_file(&mut self, _token: u64, _from: std::path::PathBuf, _to: std::path::PathBuf) -> bool {
+    fn link_file(
+        &mut self,
+        _token: u64,
+        _from: std::path::PathBuf,
+        _to: std::path::PathBuf,
+    ) -> bool {
         false
     }
 
     /// A handle for blocking reads, which keeps the file open. `None` if the file is not open.
     #[doc(hidden)]
-    fn blocking_file(&self, _file: crate::FileId) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
+    fn blocking_file(
+        &self,
+        _file: crate::FileId,
+    ) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
         None
     }
 
-    /// The peer's address, or `None` for a Unix socket or a closed connection. Makes a system call, so keep it off the data path; it is
-    /// meant for `CLIENT LIST`.
+    /// The peer's address, or `None` for a Unix socket or a closed connection. Makes a system call,
+    /// so keep it off the data path; it is meant for `CLIENT LIST`.
     fn peer_addr(&self, conn: ConnId) -> Option<SocketAddr>;
 
     /// The local address that the peer connected to. Also makes a system call.
@@ -287,8 +319,8 @@ pub trait Kernel: 'static {
     /// The current time, for measuring within an iteration. Takes about 20 ns.
     fn precise_now(&self) -> Now;
 
-    /// Nanoseconds since an arbitrary origin, from the cheapest available clock, for timing single requests. Only the difference between
-    /// two stamps from the same instance is meaningful.
+    /// Nanoseconds since an arbitrary origin, from the cheapest available clock, for timing single
+    /// requests. Only the difference between two stamps from the same instance is meaningful.
     #[inline]
     fn stamp_ns(&self) -> u64 {
         self.precise_now().monotonic.0
@@ -300,13 +332,15 @@ pub trait Kernel: 'static {
     /// A handle that other threads can use to wake this worker.
     fn waker(&self) -> Self::Waker;
 
-    /// Wakes another worker of the same process by the cheapest available mechanism (`MSG_RING`, otherwise eventfd).
+    /// Wakes another worker of the same process by the cheapest available mechanism (`MSG_RING`,
+    /// otherwise eventfd).
     fn wake(&mut self, core: &Self::Waker);
 
     /// Describes the backend and the kernel features it found, for the banner and `INFO`.
     fn facts(&self) -> &Facts;
 
-    /// Memory held by rings, receive buffers, pending sends and in-flight file buffers. Counts toward `maxmemory`.
+    /// Memory held by rings, receive buffers, pending sends and in-flight file buffers. Counts
+    /// toward `maxmemory`.
     fn memory_bytes(&self) -> usize;
 }
 

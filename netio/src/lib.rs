@@ -1,6 +1,7 @@
 //! Operating system I/O: sockets, files, buffers and clocks.
 //!
-//! This crate knows nothing about keys, commands or shards. Workers do their I/O through [`Kernel`], which has three backends:
+//! This crate knows nothing about keys, commands or shards. Workers do their I/O through
+//! [`Kernel`], which has three backends:
 //!
 //! | Backend | Use | Properties |
 //! | --- | --- | --- |
@@ -8,10 +9,12 @@
 //! | [`Epoll`] | Where io_uring is unavailable | One system call per receive, plus one per iteration |
 //! | [`Sim`] | Tests | Deterministic for a given seed; time advances only on request |
 //!
-//! One conformance suite runs against all three. [`choose`] tries io_uring and reports the reason if it falls back to epoll.
+//! One conformance suite runs against all three. [`choose`] tries io_uring and reports the reason
+//! if it falls back to epoll.
 //!
-//! A peer cannot cause a panic, and errors do not cause busy loops. Receive buffers come from a bounded pool and events per iteration
-//! are bounded. Only the per-connection slots and the unsent output that the worker hands over grow with load.
+//! A peer cannot cause a panic, and errors do not cause busy loops. Receive buffers come from a
+//! bounded pool and events per iteration are bounded. Only the per-connection slots and the unsent
+//! output that the worker hands over grow with load.
 
 mod address;
 pub mod choice;
@@ -53,7 +56,9 @@ pub use fd_passing::FdChannel;
 pub use file::BlockingFile;
 pub use file::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits};
 pub use files::disk_space;
-pub use kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
+pub use kernel::{
+    BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
+};
 pub use options::Options;
 pub use process::Process;
 pub use sim::{Sim, SimDisk, SimNet, SimOptions};

@@ -1,16 +1,21 @@
 //! Listening sockets and the process-wide registry of them.
 //!
-//! The io_uring and epoll backends both use this module, which implements the guarantees of [`crate::kernel::Kernel::listen`]:
-//! - Workers of one process share a TCP port through `SO_REUSEPORT`, but the first one binds *without* that option to check that no other
-//!   process listens there. Otherwise a second server run by the same user would silently take a share of the connections. (Two servers
-//!   started within a few microseconds of each other can still miss each other.)
-//! - An immediate restart succeeds. Linux closes a killed process's io_uring sockets shortly after the process exits, so an address in use
-//!   is retried for half a second, provided that no client is being served yet.
-//! - A Unix path is bound once per process. The socket file is removed when the last worker drops it.
-//! - Sockets inherited from the previous process are used first; see [`crate::inherited_listeners`].
+//! The io_uring and epoll backends both use this module, which implements the guarantees of
+//! [`crate::kernel::Kernel::listen`]:
+//! - Workers of one process share a TCP port through `SO_REUSEPORT`, but the first one binds
+//!   *without* that option to check that no other process listens there. Otherwise a second server
+//!   run by the same user would silently take a share of the connections. (Two servers started
+//!   within a few microseconds of each other can still miss each other.)
+//! - An immediate restart succeeds. Linux closes a killed process's io_uring sockets shortly after
+//!   the process exits, so an address in use is retried for half a second, provided that no client
+//!   is being served yet.
+//! - A Unix path is bound once per process. The socket file is removed when the last worker drops
+//!   it.
+//! - Sockets inherited from the previous process are used first; see
+//!   [`crate::inherited_listeners`].
 //!
-//! Options that accepted sockets inherit on Linux (`TCP_NODELAY`, keep-alive) are set on the listener,
-//! which makes them free per connection.
+//! Options that accepted sockets inherit on Linux (`TCP_NODELAY`, keep-alive) are set on the
+//! listener, which makes them free per connection.
 
 use crate::address::{Address, bound_address};
 use crate::inherited_listeners;
@@ -49,22 +54,36 @@ const BIND_ATTEMPTS: u32 = 21;
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(25);
 
 impl Listener {
-    /// Opens, binds and listens. The socket blocks unless `nonblocking`. An address in use is retried only if `may_wait`.
-    pub(crate) fn open(at: &Listen, nonblocking: bool, backlog: u32, may_wait: bool) -> Result<Listener, ListenError> {
+    /// Opens, binds and listens. The socket blocks unless `nonblocking`. An address in use is
+    /// retried only if `may_wait`.
+    pub(crate) fn open(
+        at: &Listen,
+        nonblocking: bool,
+        backlog: u32,
+        may_wait: bool,
+    ) -> Result<Listener, ListenError> {
         let attempts = if may_wait { BIND_ATTEMPTS } else { 1 };
-        let error = |step: &'static str, cause: io::Error| ListenError { at: at.clone(), step, cause };
+        let error = |step: &'static str, cause: io::Error| ListenError {
+            at: at.clone(),
+            step,
+            cause,
+        };
         match at {
             Listen::Tcp(addr) => {
                 let mut sockets = lock(&TCP_SOCKETS);
                 sockets.retain(|(_, socket)| socket.strong_count() > 0);
-                let inherited = inherited_listeners::take(at, nonblocking).map_err(|e| error("take over the socket", e))?;
+                let inherited = inherited_listeners::take(at, nonblocking)
+                    .map_err(|e| error("take over the socket", e))?;
                 let fd = match inherited {
                     Some(fd) => fd,
                     None => {
                         // The wildcard address overlaps every specific address.
                         let overlaps = |(ours, _): &(SocketAddr, Weak<OwnedFd>)| {
-                            let is_wildcard = ours.ip().is_unspecified() || addr.ip().is_unspecified();
-                            ours.port() == addr.port() && ours.is_ipv4() == addr.is_ipv4() && (ours.ip() == addr.ip() || is_wildcard)
+                            let is_wildcard =
+                                ours.ip().is_unspecified() || addr.ip().is_unspecified();
+                            ours.port() == addr.port()
+                                && ours.is_ipv4() == addr.is_ipv4()
+                                && (ours.ip() == addr.ip() || is_wildcard)
                         };
                         if addr.port() != 0 && !sockets.iter().any(overlaps) {
                             retry_while_in_use(attempts, || {
@@ -73,7 +92,8 @@ impl Listener {
                             })
                             .map_err(|e| error("bind", e))?;
                         }
-                        let fd = tcp_socket(*addr, nonblocking).map_err(|e| error("open a socket", e))?;
+                        let fd = tcp_socket(*addr, nonblocking)
+                            .map_err(|e| error("open a socket", e))?;
                         set_option(fd.as_raw_fd(), libc::SOL_SOCKET, libc::SO_REUSEPORT, 1)
                             .map_err(|e| error("share the port between cores", e))?;
                         inherit_options(fd.as_raw_fd()).map_err(|e| error("set options", e))?;
@@ -85,11 +105,17 @@ impl Listener {
                 let bound = bound_address(fd.as_raw_fd()).unwrap_or(*addr);
                 let fd = Arc::new(fd);
                 sockets.push((bound, Arc::downgrade(&fd)));
-                Ok(Listener { addr: Some(bound), socket: Socket::Tcp(fd) })
+                Ok(Listener {
+                    addr: Some(bound),
+                    socket: Socket::Tcp(fd),
+                })
             }
             Listen::Unix { path, mode } => Ok(Listener {
                 addr: None,
-                socket: Socket::Unix(UnixSocket::share(path, *mode, nonblocking, backlog, attempts).map_err(|(step, e)| error(step, e))?),
+                socket: Socket::Unix(
+                    UnixSocket::share(path, *mode, nonblocking, backlog, attempts)
+                        .map_err(|(step, e)| error(step, e))?,
+                ),
             }),
         }
     }
@@ -111,10 +137,15 @@ static TCP_SOCKETS: Mutex<Vec<(SocketAddr, Weak<OwnedFd>)>> = Mutex::new(Vec::ne
 
 /// Every socket on which this process listens, other than those at `except` and `except.SUFFIX`.
 pub(crate) fn all_listeners(except: Option<&Path>) -> Vec<Arc<OwnedFd>> {
-    let mut all: Vec<Arc<OwnedFd>> = lock(&TCP_SOCKETS).iter().filter_map(|(_, socket)| socket.upgrade()).collect();
+    let mut all: Vec<Arc<OwnedFd>> = lock(&TCP_SOCKETS)
+        .iter()
+        .filter_map(|(_, socket)| socket.upgrade())
+        .collect();
     let unix: Vec<Arc<UnixSocket>> = lock(&UNIX_SOCKETS)
         .iter()
-        .filter(|(path, _)| except.is_none_or(|except| *path != except && path.with_extension("") != except))
+        .filter(|(path, _)| {
+            except.is_none_or(|except| *path != except && path.with_extension("") != except)
+        })
         .filter_map(|(_, socket)| socket.upgrade())
         .collect();
     all.extend(unix.iter().map(|socket| socket.fd.clone()));
@@ -141,13 +172,23 @@ impl UnixSocket {
         attempts: u32,
     ) -> Result<Arc<UnixSocket>, (&'static str, io::Error)> {
         let is_abstract = path.as_os_str().as_bytes().starts_with(b"@");
-        let path = if is_abstract { path.to_owned() } else { absolute(path).map_err(|e| ("find the socket directory", e))? };
+        let path = if is_abstract {
+            path.to_owned()
+        } else {
+            absolute(path).map_err(|e| ("find the socket directory", e))?
+        };
         let mut sockets = lock(&UNIX_SOCKETS);
         if let Some(socket) = sockets.get(&path).and_then(Weak::upgrade) {
             return Ok(socket);
         }
-        let inherited =
-            inherited_listeners::take(&Listen::Unix { path: path.clone(), mode }, nonblocking).map_err(|e| ("take over the socket", e))?;
+        let inherited = inherited_listeners::take(
+            &Listen::Unix {
+                path: path.clone(),
+                mode,
+            },
+            nonblocking,
+        )
+        .map_err(|e| ("take over the socket", e))?;
         let fd = match inherited {
             Some(fd) => fd,
             None => {
@@ -155,7 +196,8 @@ impl UnixSocket {
                 let address = Address::unix(&path).map_err(|e| ("bind", e))?;
                 match bind(fd.as_raw_fd(), &address) {
                     Err(e) if e.raw_os_error() == Some(libc::EADDRINUSE) && !is_abstract => {
-                        retry_while_in_use(attempts, || remove_if_stale(&path, &address)).map_err(|e| ("bind", e))?;
+                        retry_while_in_use(attempts, || remove_if_stale(&path, &address))
+                            .map_err(|e| ("bind", e))?;
                         bind(fd.as_raw_fd(), &address).map_err(|e| ("bind", e))?;
                     }
                     other => other.map_err(|e| ("bind", e))?,
@@ -163,13 +205,25 @@ impl UnixSocket {
                 fd
             }
         };
-        let file = std::fs::symlink_metadata(&path).ok().filter(|_| !is_abstract).map(|m| (m.dev(), m.ino()));
-        let socket = UnixSocket { fd: Arc::new(fd), path: path.clone(), file };
-        // Set the permissions before listening, so that no unauthorized client can connect in between.
+        let file = std::fs::symlink_metadata(&path)
+            .ok()
+            .filter(|_| !is_abstract)
+            .map(|m| (m.dev(), m.ino()));
+        let socket = UnixSocket {
+            fd: Arc::new(fd),
+            path: path.clone(),
+            file,
+        };
+        // Set the permissions before listening, so that no unauthorized client can connect in
+        // between.
         let mode = mode.filter(|_| !is_abstract);
-        let permitted = mode.map_or(Ok(()), |mode| std::fs::set_permissions(&socket.path, std::fs::Permissions::from_mode(mode)));
+        let permitted = mode.map_or(Ok(()), |mode| {
+            std::fs::set_permissions(&socket.path, std::fs::Permissions::from_mode(mode))
+        });
         let listens = permitted.map_err(|e| ("set the permissions", e));
-        if let Err(failure) = listens.and_then(|()| listen(socket.fd.as_raw_fd(), backlog).map_err(|e| ("listen", e))) {
+        if let Err(failure) =
+            listens.and_then(|()| listen(socket.fd.as_raw_fd(), backlog).map_err(|e| ("listen", e)))
+        {
             // Dropping `socket` takes the registry lock.
             drop(sockets);
             return Err(failure);
@@ -184,10 +238,16 @@ impl Drop for UnixSocket {
     fn drop(&mut self) {
         // Hold the lock so that no worker rebinds the path between the check and the removal.
         let mut sockets = lock(&UNIX_SOCKETS);
-        if sockets.get(&self.path).is_some_and(|known| known.strong_count() == 0) {
+        if sockets
+            .get(&self.path)
+            .is_some_and(|known| known.strong_count() == 0)
+        {
             sockets.remove(&self.path);
         }
-        let still_ours = std::fs::symlink_metadata(&self.path).ok().map(|m| (m.dev(), m.ino())) == self.file;
+        let still_ours = std::fs::symlink_metadata(&self.path)
+            .ok()
+            .map(|m| (m.dev(), m.ino()))
+            == self.file;
         if self.file.is_some() && still_ours && !inherited_listeners::is_handed_over() {
             // A failure is harmless: the next start replaces a stale file.
             let _ = std::fs::remove_file(&self.path);
@@ -195,11 +255,17 @@ impl Drop for UnixSocket {
     }
 }
 
-/// Retries while the address is in use, long enough for a killed predecessor's sockets to close. Blocks the thread.
-fn retry_while_in_use(attempts: u32, mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+/// Retries while the address is in use, long enough for a killed predecessor's sockets to close.
+/// Blocks the thread.
+fn retry_while_in_use(
+    attempts: u32,
+    mut attempt: impl FnMut() -> io::Result<()>,
+) -> io::Result<()> {
     for _ in 1..attempts {
         match attempt() {
-            Err(cause) if cause.kind() == io::ErrorKind::AddrInUse => std::thread::sleep(BIND_RETRY_DELAY),
+            Err(cause) if cause.kind() == io::ErrorKind::AddrInUse => {
+                std::thread::sleep(BIND_RETRY_DELAY)
+            }
             other => return other,
         }
     }
@@ -209,7 +275,10 @@ fn retry_while_in_use(attempts: u32, mut attempt: impl FnMut() -> io::Result<()>
 /// Removes a stale socket file. A live socket or any other kind of file is an error.
 fn remove_if_stale(path: &Path, address: &Address) -> io::Result<()> {
     if !std::fs::symlink_metadata(path)?.file_type().is_socket() {
-        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the path exists and is not a socket"));
+        return Err(io::Error::new(
+            io::ErrorKind::AlreadyExists,
+            "the path exists and is not a socket",
+        ));
     }
     let probe = open(libc::AF_UNIX, true)?;
     // SAFETY: the address is valid for reading `address.len()` bytes.
@@ -217,12 +286,17 @@ fn remove_if_stale(path: &Path, address: &Address) -> io::Result<()> {
     if done < 0 && io::Error::last_os_error().raw_os_error() == Some(libc::ECONNREFUSED) {
         return std::fs::remove_file(path);
     }
-    Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens on this socket"))
+    Err(io::Error::new(
+        io::ErrorKind::AddrInUse,
+        "another process listens on this socket",
+    ))
 }
 
 /// Canonicalizes the parent directory, so that equivalent paths map to one socket.
 pub(crate) fn absolute(path: &Path) -> io::Result<PathBuf> {
-    let name = path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"))?;
+    let name = path
+        .file_name()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"))?;
     let directory = match path.parent() {
         Some(directory) if !directory.as_os_str().is_empty() => directory,
         _ => Path::new("."),
@@ -231,7 +305,11 @@ pub(crate) fn absolute(path: &Path) -> io::Result<PathBuf> {
 }
 
 fn tcp_socket(addr: SocketAddr, nonblocking: bool) -> io::Result<OwnedFd> {
-    let family = if addr.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
+    let family = if addr.is_ipv4() {
+        libc::AF_INET
+    } else {
+        libc::AF_INET6
+    };
     let fd = open(family, nonblocking)?;
     // Connections of the last run that linger in TIME_WAIT must not keep us from starting.
     set_option(fd.as_raw_fd(), libc::SOL_SOCKET, libc::SO_REUSEADDR, 1)?;
@@ -246,7 +324,12 @@ fn inherit_options(fd: RawFd) -> io::Result<()> {
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)?;
     set_option(fd, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, KEEPALIVE_IDLE_S)?;
-    set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)?;
+    set_option(
+        fd,
+        libc::IPPROTO_TCP,
+        libc::TCP_KEEPINTVL,
+        KEEPALIVE_INTERVAL_S,
+    )?;
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, KEEPALIVE_PROBES)
 }
 
@@ -271,16 +354,34 @@ fn listen(fd: RawFd, backlog: u32) -> io::Result<()> {
     check(unsafe { libc::listen(fd, backlog as libc::c_int) })
 }
 
-fn set_option(fd: RawFd, level: libc::c_int, name: libc::c_int, value: libc::c_int) -> io::Result<()> {
+fn set_option(
+    fd: RawFd,
+    level: libc::c_int,
+    name: libc::c_int,
+    value: libc::c_int,
+) -> io::Result<()> {
     // SAFETY: `value` is valid for reading for the duration of the call.
-    check(unsafe { libc::setsockopt(fd, level, name, (&raw const value).cast(), size_of::<libc::c_int>() as libc::socklen_t) })
+    check(unsafe {
+        libc::setsockopt(
+            fd,
+            level,
+            name,
+            (&raw const value).cast(),
+            size_of::<libc::c_int>() as libc::socklen_t,
+        )
+    })
 }
 
 fn check(done: libc::c_int) -> io::Result<()> {
-    if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if done < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
-/// Locks, ignoring poisoning: these collections are consistent between any two statements, so a panic cannot corrupt them.
+/// Locks, ignoring poisoning: these collections are consistent between any two statements, so a
+/// panic cannot corrupt them.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -294,7 +395,10 @@ impl Address {
         if bytes.len() >= UNIX_PATH_BYTES_MAX || bytes.contains(&0) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("a Unix socket path can be at most {} bytes", UNIX_PATH_BYTES_MAX - 1),
+                format!(
+                    "a Unix socket path can be at most {} bytes",
+                    UNIX_PATH_BYTES_MAX - 1
+                ),
             ));
         }
         Ok(match bytes.strip_prefix(b"@") {

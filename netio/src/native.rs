@@ -1,13 +1,13 @@
 //! io_uring or epoll, chosen at run time.
 //!
-//! The event loop is generic over [`Kernel`], so each backend type costs one compiled copy of it. [`Native`] lets both real backends
-//! share a copy, for one predictable branch per call.
+//! The event loop is generic over [`Kernel`], so each backend type costs one compiled copy of it.
+//! [`Native`] lets both real backends share a copy, for one predictable branch per call.
 
 use crate::epoll::EpollWaker;
 use crate::uring::UringWaker;
 use crate::{
-    Backend, BlockingFile, BufferId, ConnId, Epoll, Event, Facts, FileId, FileRequest, Kernel, Listen, ListenError, ListenerId, Now,
-    Options, Sent, SharedSocket, Uring, Wait, Wake,
+    Backend, BlockingFile, BufferId, ConnId, Epoll, Event, Facts, FileId, FileRequest, Kernel,
+    Listen, ListenError, ListenerId, Now, Options, Sent, SharedSocket, Uring, Wait, Wake,
 };
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +16,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// A worker's I/O backend on the real kernel.
-#[expect(clippy::large_enum_variant, reason = "there is one per worker, and a box would add a load to every call")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "there is one per worker, and a box would add a load to every call"
+)]
 #[repr(u8)] // An explicit tag is cheaper to test than one that is packed into a field.
 pub enum Native {
     /// io_uring.
@@ -29,8 +32,12 @@ impl Native {
     /// Opens `backend` for the calling thread.
     pub fn open(backend: &Backend, options: Options) -> io::Result<Native> {
         match backend {
-            Backend::Uring => Uring::open(options).map(Native::Uring).map_err(io::Error::other),
-            Backend::Epoll { stepped_down } => Epoll::open(options, stepped_down.clone()).map(Native::Epoll),
+            Backend::Uring => Uring::open(options)
+                .map(Native::Uring)
+                .map_err(io::Error::other),
+            Backend::Epoll { stepped_down } => {
+                Epoll::open(options, stepped_down.clone()).map(Native::Epoll)
+            }
         }
     }
 }

@@ -1,11 +1,13 @@
 //! Backend options: sizes and disabled features.
 
-/// Options for one worker's backend. The defaults suit a worker that serves thousands of connections.
+/// Options for one worker's backend. The defaults suit a worker that serves thousands of
+/// connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Size of one receive buffer. A request that fits is parsed in place.
     pub receive_buffer_bytes: u32,
-    /// Receive buffers per worker: a power of two up to [`RECEIVE_BUFFERS_MAX`]. An idle connection holds none.
+    /// Receive buffers per worker: a power of two up to [`RECEIVE_BUFFERS_MAX`]. An idle connection
+    /// holds none.
     pub receive_buffers: u16,
     /// Maximum events per event-loop iteration. The rest wait, in order, for the next one.
     pub events_per_turn_max: usize,
@@ -18,7 +20,8 @@ pub struct Options {
 /// io_uring features to disable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Without {
-    /// If set, the kernel runs completion work at any time, not only when the worker enters the ring.
+    /// If set, the kernel runs completion work at any time, not only when the worker enters the
+    /// ring.
     pub deferred_task_work: bool,
     /// If set, each accept and receive is submitted separately.
     pub multishot: bool,
@@ -52,9 +55,14 @@ impl Options {
     /// # Panics
     /// If a size is invalid. The sizes are our own constants, not user input.
     pub(crate) fn assert_valid(&self) {
-        assert!(self.receive_buffers.is_power_of_two() && self.receive_buffers <= RECEIVE_BUFFERS_MAX);
+        assert!(
+            self.receive_buffers.is_power_of_two() && self.receive_buffers <= RECEIVE_BUFFERS_MAX
+        );
         assert!(self.receive_buffer_bytes >= 64 && self.receive_buffer_bytes <= 1 << 24);
-        assert!(self.events_per_turn_max >= 2, "one connection may have two events");
+        assert!(
+            self.events_per_turn_max >= 2,
+            "one connection may have two events"
+        );
         assert!(self.accept_backlog > 0 && self.accept_backlog <= i32::MAX as u32);
     }
 }

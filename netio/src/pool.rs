@@ -1,13 +1,14 @@
 //! One worker's receive buffers: a single mapping divided into equal slots, each free or lent.
 //!
-//! The pool never grows or moves. Pages are faulted in on first use, so a lightly loaded worker uses little memory. The free list is LIFO,
-//! so the next slot is the one most likely to be cached.
+//! The pool never grows or moves. Pages are faulted in on first use, so a lightly loaded worker
+//! uses little memory. The free list is LIFO, so the next slot is the one most likely to be cached.
 
 use crate::kernel::BufferId;
 use std::io;
 use std::ptr::NonNull;
 
-/// Padding between slots. With a power-of-two stride, all slots would start in the same few cache sets and evict each other.
+/// Padding between slots. With a power-of-two stride, all slots would start in the same few cache
+/// sets and evict each other.
 const STAGGER_BYTES: usize = 5 * 64;
 
 /// A fixed-size pool of receive buffers.
@@ -17,7 +18,8 @@ pub(crate) struct Pool {
     stride_bytes: usize,
     slot_bytes: usize,
     free: Vec<u16>,
-    /// Number of slots ever taken. Used slots are reused first, so they form a prefix of the mapping.
+    /// Number of slots ever taken. Used slots are reused first, so they form a prefix of the
+    /// mapping.
     touched: usize,
     /// Per slot: its data length while lent to the worker, otherwise zero.
     lent_bytes: Vec<u32>,
@@ -26,7 +28,10 @@ pub(crate) struct Pool {
 impl Pool {
     /// Maps `count` free slots of `slot_bytes` each.
     pub(crate) fn map(count: u16, slot_bytes: u32) -> io::Result<Pool> {
-        assert!(count > 0 && slot_bytes > 0, "the pool needs at least one non-empty buffer");
+        assert!(
+            count > 0 && slot_bytes > 0,
+            "the pool needs at least one non-empty buffer"
+        );
         let stride_bytes = slot_bytes as usize + STAGGER_BYTES;
         let mapped_bytes = stride_bytes * usize::from(count);
         let base = map_memory(mapped_bytes)?;
@@ -41,7 +46,8 @@ impl Pool {
         })
     }
 
-    /// Takes a free slot to fill. Return it with [`Pool::lend`] and [`Pool::reclaim`], or with [`Pool::put`].
+    /// Takes a free slot to fill. Return it with [`Pool::lend`] and [`Pool::reclaim`], or with
+    /// [`Pool::put`].
     pub(crate) fn take(&mut self) -> Option<u16> {
         let slot = self.free.pop()?;
         self.touched = self.touched.max(usize::from(slot) + 1);
@@ -79,12 +85,13 @@ impl Pool {
     pub(crate) fn bytes(&self, buffer: BufferId) -> &[u8] {
         let lent_bytes = self.lent_bytes[buffer.0 as usize] as usize;
         assert!(lent_bytes > 0, "buffer {} is not lent", buffer.0);
-        // SAFETY: the slot lies within the mapping, which lives as long as `self`. `lent_bytes` bytes were written before it was lent, and
-        // nothing writes to it while it is lent.
+        // SAFETY: the slot lies within the mapping, which lives as long as `self`. `lent_bytes`
+        // bytes were written before it was lent, and nothing writes to it while it is lent.
         unsafe { std::slice::from_raw_parts(self.start(buffer.0 as u16), lent_bytes) }
     }
 
-    /// The start of a slot. Valid for writing `slot_bytes` bytes while the slot is taken and not lent.
+    /// The start of a slot. Valid for writing `slot_bytes` bytes while the slot is taken and not
+    /// lent.
     pub(crate) fn start(&self, slot: u16) -> *mut u8 {
         let index = usize::from(slot);
         assert!(index < self.lent_bytes.len());
@@ -110,16 +117,25 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        // SAFETY: `base` and `mapped_bytes` are what `map_memory` returned, and no slice outlives `self`.
+        // SAFETY: `base` and `mapped_bytes` are what `map_memory` returned, and no slice outlives
+        // `self`.
         unsafe { unmap_memory(self.base, self.mapped_bytes) };
     }
 }
 
 /// Maps private, zeroed, page-aligned memory that is faulted in on first use.
 pub(crate) fn map_memory(bytes: usize) -> io::Result<NonNull<u8>> {
-    // SAFETY: an anonymous private mapping at a kernel-chosen address cannot overlap existing memory.
+    // SAFETY: an anonymous private mapping at a kernel-chosen address cannot overlap existing
+    // memory.
     let at = unsafe {
-        libc::mmap(std::ptr::null_mut(), bytes, libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1, 0)
+        libc::mmap(
+            std::ptr::null_mut(),
+            bytes,
+            libc::PROT_READ | libc::PROT_WRITE,
+            libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
+            -1,
+            0,
+        )
     };
     if at == libc::MAP_FAILED {
         return Err(io::Error::last_os_error());

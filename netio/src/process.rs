@@ -14,7 +14,10 @@ impl Process {
     /// # Errors
     /// If there is no such process.
     pub fn find(pid: u32) -> io::Result<Process> {
-        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+        let pid = i32::try_from(pid)
+            .ok()
+            .and_then(Pid::from_raw)
+            .ok_or(io::ErrorKind::InvalidInput)?;
         Ok(Process(pidfd_open(pid, PidfdFlags::empty())?))
     }
 

@@ -5,7 +5,8 @@ use std::io;
 use std::mem;
 use std::ptr;
 
-/// `SIGTERM`, `SIGINT`, `SIGHUP` and `SIGUSR2`, blocked for the calling thread and every thread it starts later.
+/// `SIGTERM`, `SIGINT`, `SIGHUP` and `SIGUSR2`, blocked for the calling thread and every thread it
+/// starts later.
 pub struct Signals(libc::sigset_t);
 
 /// The action that a signal requests.
@@ -30,10 +31,11 @@ impl fmt::Display for Signal {
 }
 
 impl Signals {
-    /// Blocks the signals. Call it before starting any thread. Also ignores `SIGPIPE`, so that a closed peer only fails the send.
+    /// Blocks the signals. Call it before starting any thread. Also ignores `SIGPIPE`, so that a
+    /// closed peer only fails the send.
     pub fn block() -> io::Result<Signals> {
-        // SAFETY: the set is initialised by sigemptyset before it is used; the calls only read and write that set and the
-        // calling thread's mask. SIG_IGN is a valid disposition for SIGPIPE.
+        // SAFETY: the set is initialised by sigemptyset before it is used; the calls only read and
+        // write that set and the calling thread's mask. SIG_IGN is a valid disposition for SIGPIPE.
         let (result, set) = unsafe {
             let mut set: libc::sigset_t = mem::zeroed();
             libc::sigemptyset(&mut set);
@@ -42,9 +44,16 @@ impl Signals {
             libc::sigaddset(&mut set, libc::SIGHUP);
             libc::sigaddset(&mut set, libc::SIGUSR2);
             libc::signal(libc::SIGPIPE, libc::SIG_IGN);
-            (libc::pthread_sigmask(libc::SIG_BLOCK, &set, ptr::null_mut()), set)
+            (
+                libc::pthread_sigmask(libc::SIG_BLOCK, &set, ptr::null_mut()),
+                set,
+            )
         };
-        if result == 0 { Ok(Signals(set)) } else { Err(io::Error::from_raw_os_error(result)) }
+        if result == 0 {
+            Ok(Signals(set))
+        } else {
+            Err(io::Error::from_raw_os_error(result))
+        }
     }
 
     /// Waits for the next signal.

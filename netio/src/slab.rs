@@ -1,7 +1,7 @@
 //! A generational slab for connections and files.
 //!
-//! Freed indices are reused in LIFO order, which keeps them dense and the memory cached. The generation distinguishes a stale ID from the
-//! current one.
+//! Freed indices are reused in LIFO order, which keeps them dense and the memory cached. The
+//! generation distinguishes a stale ID from the current one.
 
 use crate::kernel::ConnId;
 use std::marker::PhantomData;
@@ -37,14 +37,21 @@ struct Slot<T> {
 
 impl<T, I: Id> Slab<T, I> {
     pub(crate) fn new() -> Slab<T, I> {
-        Slab { slots: Vec::new(), free: Vec::new(), _id: PhantomData }
+        Slab {
+            slots: Vec::new(),
+            free: Vec::new(),
+            _id: PhantomData,
+        }
     }
 
     /// Stores `item` and returns its ID.
     pub(crate) fn insert(&mut self, item: T) -> I {
         let index = self.free.pop().unwrap_or_else(|| {
             let index = u32::try_from(self.slots.len()).expect("fewer than 2^32 live items");
-            self.slots.push(Slot { generation: 0, item: None });
+            self.slots.push(Slot {
+                generation: 0,
+                item: None,
+            });
             index
         });
         let slot = &mut self.slots[index as usize];

@@ -11,7 +11,8 @@ pub(crate) struct Socket {
     shared: Option<Arc<OwnedFd>>,
 }
 
-/// Another worker's reference to a socket. It keeps the socket open only during a send, and never reaches a reused descriptor.
+/// Another worker's reference to a socket. It keeps the socket open only during a send, and never
+/// reaches a reused descriptor.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct SharedSocket(pub(crate) Target);
@@ -24,16 +25,22 @@ pub(crate) enum Target {
 
 impl Socket {
     pub(crate) fn new(fd: OwnedFd) -> Socket {
-        Socket { sole: Some(fd), shared: None }
+        Socket {
+            sole: Some(fd),
+            shared: None,
+        }
     }
 
     #[inline]
     pub(crate) fn share(&mut self) -> SharedSocket {
-        let shared = self.shared.get_or_insert_with(|| Arc::new(self.sole.take().expect("one field is set")));
+        let shared = self
+            .shared
+            .get_or_insert_with(|| Arc::new(self.sole.take().expect("one field is set")));
         SharedSocket(Target::Descriptor(Arc::downgrade(shared)))
     }
 
-    /// Invalidates every [`SharedSocket`]. Returns `false`, and changes nothing, while another worker is sending.
+    /// Invalidates every [`SharedSocket`]. Returns `false`, and changes nothing, while another
+    /// worker is sending.
     pub(crate) fn unshare(&mut self) -> bool {
         match self.shared.take().map(Arc::try_unwrap) {
             Some(Ok(fd)) => self.sole = Some(fd),
@@ -54,15 +61,21 @@ impl Deref for Socket {
 
     #[inline]
     fn deref(&self) -> &OwnedFd {
-        self.sole.as_ref().unwrap_or_else(|| self.shared.as_deref().expect("one field is set"))
+        self.sole
+            .as_ref()
+            .unwrap_or_else(|| self.shared.as_deref().expect("one field is set"))
     }
 }
 
 impl SharedSocket {
     /// See [`crate::Kernel::send_shared`].
     pub(crate) fn send(&self, bytes: &[u8]) -> usize {
-        let Target::Descriptor(fd) = &self.0 else { return 0 };
-        fd.upgrade().and_then(|fd| try_send(&fd, bytes).ok()).unwrap_or(0)
+        let Target::Descriptor(fd) = &self.0 else {
+            return 0;
+        };
+        fd.upgrade()
+            .and_then(|fd| try_send(&fd, bytes).ok())
+            .unwrap_or(0)
     }
 }
 
@@ -87,7 +100,9 @@ mod tests {
         drop(socket);
         assert_eq!(second.send(b"lost"), 0);
         let mut received = String::new();
-        theirs.read_to_string(&mut received).expect("the stream has ended");
+        theirs
+            .read_to_string(&mut received)
+            .expect("the stream has ended");
         assert_eq!(received, "onetwo");
     }
 }

@@ -1,11 +1,13 @@
 //! A cheap clock for timing single requests, based on the CPU's time stamp counter (TSC).
 //!
-//! Reading the TSC takes about 8 ns, against 25 ns for the vDSO clock, and a whole pipelined request may take 100 ns. It is used only if it
-//! is invariant (same rate on all CPUs at any frequency). Otherwise the monotonic clock is used.
+//! Reading the TSC takes about 8 ns, against 25 ns for the vDSO clock, and a whole pipelined
+//! request may take 100 ns. It is used only if it is invariant (same rate on all CPUs at any
+//! frequency). Otherwise the monotonic clock is used.
 
 use std::sync::OnceLock;
 
-/// Nanoseconds since an arbitrary origin. Only the difference between two stamps is meaningful, with an error of up to 0.01%.
+/// Nanoseconds since an arbitrary origin. Only the difference between two stamps is meaningful,
+/// with an error of up to 0.01%.
 #[inline]
 pub(crate) fn stamp_ns(monotonic_ns: impl FnOnce() -> u64) -> u64 {
     match scale() {
@@ -45,7 +47,8 @@ fn measure() -> Option<Scale> {
     use std::time::{Duration, Instant};
     const PERIOD: Duration = Duration::from_millis(2);
     // Leaf 0x8000_0007, EDX bit 8: invariant TSC. Check the highest extended leaf first.
-    let invariant = __cpuid(0x8000_0000).eax >= 0x8000_0007 && __cpuid(0x8000_0007).edx & (1 << 8) != 0;
+    let invariant =
+        __cpuid(0x8000_0000).eax >= 0x8000_0007 && __cpuid(0x8000_0007).edx & (1 << 8) != 0;
     if !invariant {
         return None;
     }
@@ -57,7 +60,9 @@ fn measure() -> Option<Scale> {
     if elapsed_ticks == 0 {
         return None;
     }
-    Some(Scale { ns_per_tick: ((elapsed.as_nanos() << 32) / u128::from(elapsed_ticks)) as u64 })
+    Some(Scale {
+        ns_per_tick: ((elapsed.as_nanos() << 32) / u128::from(elapsed_ticks)) as u64,
+    })
 }
 
 #[cfg(not(target_arch = "x86_64"))]
@@ -68,7 +73,8 @@ fn measure() -> Option<Scale> {
 #[cfg(target_arch = "x86_64")]
 #[inline]
 fn ticks() -> u64 {
-    // SAFETY: every x86-64 processor has the instruction; it reads a counter and touches nothing else.
+    // SAFETY: every x86-64 processor has the instruction; it reads a counter and touches nothing
+    // else.
     unsafe { std::arch::x86_64::_rdtsc() }
 }
 
@@ -83,9 +89,17 @@ mod tests {
 
     #[test]
     fn scale_converts_ticks_to_nanoseconds() {
-        let scale = Scale { ns_per_tick: (1 << 32) / 3 };
+        let scale = Scale {
+            ns_per_tick: (1 << 32) / 3,
+        };
         assert_eq!(scale.ns(3_000_000_000_000) / 1_000, 999_999_999);
-        assert_eq!(Scale { ns_per_tick: 1 << 31 }.ns(u64::MAX), u64::MAX / 2);
+        assert_eq!(
+            Scale {
+                ns_per_tick: 1 << 31
+            }
+            .ns(u64::MAX),
+            u64::MAX / 2
+        );
     }
 
     #[test]

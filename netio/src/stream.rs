@@ -13,12 +13,16 @@ pub(crate) fn send_now(fd: &OwnedFd, bytes: &[u8]) -> Sent {
 
 /// Like [`send_now`], for the concatenation of `parts`.
 pub(crate) fn send_parts_now(fd: &OwnedFd, parts: [&[u8]; 3]) -> Sent {
-    let mut vectors = parts.map(|part| libc::iovec { iov_base: part.as_ptr().cast_mut().cast(), iov_len: part.len() });
+    let mut vectors = parts.map(|part| libc::iovec {
+        iov_base: part.as_ptr().cast_mut().cast(),
+        iov_len: part.len(),
+    });
     // SAFETY: all zeros are a valid message header, with no address and no control data.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     (message.msg_iov, message.msg_iovlen) = (vectors.as_mut_ptr(), vectors.len() as _);
     // SAFETY: the header and the parts are valid for reading for the duration of the call.
-    let sent = retry_send(|| unsafe { libc::sendmsg(fd.as_raw_fd(), &raw const message, SEND_FLAGS) });
+    let sent =
+        retry_send(|| unsafe { libc::sendmsg(fd.as_raw_fd(), &raw const message, SEND_FLAGS) });
     outcome(sent, parts.iter().map(|part| part.len()).sum())
 }
 
@@ -33,11 +37,20 @@ fn outcome(sent: io::Result<usize>, bytes: usize) -> Sent {
 
 /// Sends as much as the socket accepts without blocking. Returns zero if its buffer is full.
 pub(crate) fn try_send(fd: &OwnedFd, bytes: &[u8]) -> io::Result<usize> {
-    // The raw system call, because the C library's wrapper is a cancellation point, which costs two atomic operations.
-    // SAFETY: `bytes` is valid for reading for the duration of the call, and there is no address.
-    retry_send(
-        || unsafe { libc::syscall(libc::SYS_sendto, fd.as_raw_fd(), bytes.as_ptr(), bytes.len(), SEND_FLAGS, 0usize, 0usize) } as isize
-    )
+    // The raw system call, because the C library's wrapper is a cancellation point, which costs two
+    // atomic operations. SAFETY: `bytes` is valid for reading for the duration of the call, and
+    // there is no address.
+    retry_send(|| unsafe {
+        libc::syscall(
+            libc::SYS_sendto,
+            fd.as_raw_fd(),
+            bytes.as_ptr(),
+            bytes.len(),
+            SEND_FLAGS,
+            0usize,
+            0usize,
+        )
+    } as isize)
 }
 
 #[inline]
@@ -57,14 +70,29 @@ fn retry_send(send: impl Fn() -> isize) -> io::Result<usize> {
     }
 }
 
-/// Receives up to `count` bytes into `into` without blocking. Returns `None` if no data is available, and zero at the end of the stream.
+/// Receives up to `count` bytes into `into` without blocking. Returns `None` if no data is
+/// available, and zero at the end of the stream.
 ///
 /// # Safety
 /// `into` is valid for writing `count` bytes.
-pub(crate) unsafe fn receive_now(fd: &OwnedFd, into: *mut u8, count: usize) -> io::Result<Option<usize>> {
+pub(crate) unsafe fn receive_now(
+    fd: &OwnedFd,
+    into: *mut u8,
+    count: usize,
+) -> io::Result<Option<usize>> {
     loop {
         // SAFETY: by this function's contract; no address is requested.
-        let done = unsafe { libc::syscall(libc::SYS_recvfrom, fd.as_raw_fd(), into, count, libc::MSG_DONTWAIT, 0usize, 0usize) };
+        let done = unsafe {
+            libc::syscall(
+                libc::SYS_recvfrom,
+                fd.as_raw_fd(),
+                into,
+                count,
+                libc::MSG_DONTWAIT,
+                0usize,
+                0usize,
+            )
+        };
         if let Ok(got) = usize::try_from(done) {
             return Ok(Some(got));
         }
@@ -77,20 +105,28 @@ pub(crate) unsafe fn receive_now(fd: &OwnedFd, into: *mut u8, count: usize) -> i
     }
 }
 
-/// See [`crate::Kernel::receive_into`]. After an error, the next receive reports the end of the stream.
+/// See [`crate::Kernel::receive_into`]. After an error, the next receive reports the end of the
+/// stream.
 pub(crate) fn append_now(fd: &OwnedFd, into: &mut Vec<u8>, bytes_max: usize) -> usize {
     let spare = into.spare_capacity_mut();
     // SAFETY: the count is within the spare capacity.
-    let got = unsafe { receive_now(fd, spare.as_mut_ptr().cast(), spare.len().min(bytes_max)) }.ok().flatten().unwrap_or(0);
+    let got = unsafe { receive_now(fd, spare.as_mut_ptr().cast(), spare.len().min(bytes_max)) }
+        .ok()
+        .flatten()
+        .unwrap_or(0);
     // SAFETY: the kernel has initialized that many bytes.
     unsafe { into.set_len(into.len() + got) };
     got
 }
 
-/// Whether the peer has shut down its write side or disconnected, even if no event has reported it yet. Makes a system call, and can be
-/// called from any thread.
+/// Whether the peer has shut down its write side or disconnected, even if no event has reported it
+/// yet. Makes a system call, and can be called from any thread.
 pub fn has_ended(socket: RawFd) -> bool {
-    let mut poll_fd = libc::pollfd { fd: socket, events: libc::POLLRDHUP, revents: 0 };
+    let mut poll_fd = libc::pollfd {
+        fd: socket,
+        events: libc::POLLRDHUP,
+        revents: 0,
+    };
     // SAFETY: there is one element, which lives on this stack.
     let found = unsafe { libc::poll(&raw mut poll_fd, 1, 0) };
     found > 0

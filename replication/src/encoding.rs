@@ -20,10 +20,12 @@ pub trait Encoding: Sized {
 impl<T> Encoding for T
 where
     T: Archive + for<'a> Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, Failure>>,
-    T::Archived: for<'a> CheckBytes<HighValidator<'a, Failure>> + Deserialize<T, HighDeserializer<Failure>>,
+    T::Archived:
+        for<'a> CheckBytes<HighValidator<'a, Failure>> + Deserialize<T, HighDeserializer<Failure>>,
 {
     fn encode(&self, buffer: Vec<u8>) -> Vec<u8> {
-        rkyv::api::high::to_bytes_in(self, buffer).expect("frames are far smaller than rkyv's 2 GiB limit")
+        rkyv::api::high::to_bytes_in(self, buffer)
+            .expect("frames are far smaller than rkyv's 2 GiB limit")
     }
 
     fn decode(bytes: &[u8]) -> Option<T> {

@@ -36,11 +36,19 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-        move |source| Error::Io { action, path: path.to_owned(), source }
+        move |source| Error::Io {
+            action,
+            path: path.to_owned(),
+            source,
+        }
     }
 
     pub(crate) fn unreadable(path: &Path, offset: u64, reason: impl Into<String>) -> Error {
-        Error::Unreadable { path: path.to_owned(), offset, reason: reason.into() }
+        Error::Unreadable {
+            path: path.to_owned(),
+            offset,
+            reason: reason.into(),
+        }
     }
 
     pub(crate) fn runtime(error: impl ToString) -> Error {

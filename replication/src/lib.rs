@@ -1,9 +1,12 @@
-//! The replication shard: one thread that runs Raft for the whole process. See `docs/internals/raft.md`.
+//! The replication shard: one thread that runs Raft for the whole process. See
+//! `docs/internals/raft.md`.
 //!
-//! The leader's cores execute commands and send their WAL entries here as [`Request`]s. The shard batches, stores and replicates
-//! them, and reports commits and changes of role as [`Event`]s. It never accesses a record.
+//! The leader's cores execute commands and send their WAL entries here as [`Request`]s. The shard
+//! batches, stores and replicates them, and reports commits and changes of role as [`Event`]s. It
+//! never accesses a record.
 //!
-//! All I/O, time and randomness go through [`platform::Platform`], so the same code runs on glommio, on tokio and in the simulator.
+//! All I/O, time and randomness go through [`platform::Platform`], so the same code runs on
+//! glommio, on tokio and in the simulator.
 
 mod api;
 pub mod carrier;
@@ -24,10 +27,13 @@ pub use api::address::parse_peers;
 pub use api::address::{check_address, socket_path};
 pub use api::admin::{AdminError, AdminReply, AdminRequest, Digest};
 pub use api::codec::{Codec, FrameDecoder, FrameEncoder, PlainCodec};
-pub use api::config::{Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSource, PeerTls, SECRET_BYTES_MIN, Timeouts};
+pub use api::config::{
+    Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSource, PeerTls,
+    SECRET_BYTES_MIN, Timeouts,
+};
 pub use api::groups::{
-    Admission, CALL_BYTES_MAX, CallError, Directory, DirectoryEntry, GroupId, GroupRequest, REGISTRATION_SERVICE, Registration, Responder,
-    Topology,
+    Admission, CALL_BYTES_MAX, CallError, Directory, DirectoryEntry, GroupId, GroupRequest,
+    REGISTRATION_SERVICE, Registration, Responder, Topology,
 };
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};

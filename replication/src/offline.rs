@@ -2,7 +2,9 @@
 
 use crate::host::disk::HostDisk;
 use crate::log::batch::Assembler;
-use crate::log::record::{Body, Command, Entry, HardState, Membership, Position, Record, StoredSnapshot, Vote};
+use crate::log::record::{
+    Body, Command, Entry, HardState, Membership, Position, Record, StoredSnapshot, Vote,
+};
 use crate::log::recovery::Recovered;
 use crate::log::segment::{self, NewSegment, Segment, SegmentWriter};
 use crate::platform::Disk;
@@ -21,11 +23,15 @@ pub use crate::groups::marker::Marker;
 const READ_ATTEMPTS: usize = 5;
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
-    future.now_or_never().expect("a disk without a thread pool completes every operation at once")
+    future
+        .now_or_never()
+        .expect("a disk without a thread pool completes every operation at once")
 }
 
 fn with_retries<T>(read: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
-    (1..READ_ATTEMPTS).find_map(|_| read().ok()).map_or_else(read, Ok)
+    (1..READ_ATTEMPTS)
+        .find_map(|_| read().ok())
+        .map_or_else(read, Ok)
 }
 
 /// The segments in order, with the archived ones that directly precede them.
@@ -33,11 +39,23 @@ fn segment_paths(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let dir = dir.join(LOG_DIR);
     let names = block_on(HostDisk::default().list(&dir)).map_err(Error::io("list", &dir))?;
     let numbered = |suffix: &str| -> BTreeMap<u64, PathBuf> {
-        names.iter().filter_map(|name| Some((segment::number_of(name.strip_suffix(suffix)?)?, dir.join(name)))).collect()
+        names
+            .iter()
+            .filter_map(|name| {
+                Some((
+                    segment::number_of(name.strip_suffix(suffix)?)?,
+                    dir.join(name),
+                ))
+            })
+            .collect()
     };
     let mut paths = numbered("");
     for (number, path) in numbered(".kept").into_iter().rev() {
-        if paths.keys().next().is_none_or(|&first| first.checked_sub(1) == Some(number)) {
+        if paths
+            .keys()
+            .next()
+            .is_none_or(|&first| first.checked_sub(1) == Some(number))
+        {
             paths.insert(number, path);
         }
     }
@@ -54,7 +72,10 @@ pub fn valid_bytes(path: &Path) -> Result<u64, Error> {
     with_retries(|| {
         let (segment, bytes) = block_on(Segment::load(&HostDisk::default(), path.to_owned()))?;
         let start = SEGMENT_HEADER_BYTES as u64;
-        let end = segment.frames(&bytes[SEGMENT_HEADER_BYTES..], start).last().map_or(start, |frame| frame.range.end);
+        let end = segment
+            .frames(&bytes[SEGMENT_HEADER_BYTES..], start)
+            .last()
+            .map_or(start, |frame| frame.range.end);
         segment.check_tail(&bytes, end).map(|_| end)
     })
 }
@@ -105,25 +126,44 @@ impl Log {
 
     /// What it holds.
     pub fn summary(&self) -> Summary {
-        let Recovered { state, index, torn, last_time_ms, .. } = &self.recovered;
+        let Recovered {
+            state,
+            index,
+            torn,
+            last_time_ms,
+            ..
+        } = &self.recovered;
         let membership = &state.tail.membership;
         Summary {
             id: state.hard.id,
             term: state.hard.vote.term,
-            members: membership.nodes.iter().map(|(&id, info)| (id, info.clone(), membership.is_voter(id))).collect(),
+            members: membership
+                .nodes
+                .iter()
+                .map(|(&id, info)| (id, info.clone(), membership.is_voter(id)))
+                .collect(),
             snapshot: state.hard.snapshot.files(),
             first_index: state.base().index + 1,
             commit_index: state.commit,
             last_index: state.last_index(),
             last_time_ms: *last_time_ms,
             torn: *torn,
-            files: index.segments.iter().map(|indexed| (indexed.segment.path.clone(), indexed.bytes)).collect(),
+            files: index
+                .segments
+                .iter()
+                .map(|indexed| (indexed.segment.path.clone(), indexed.bytes))
+                .collect(),
         }
     }
 
-    /// The snapshots that it mentions, oldest first. The files of all but the last may have been deleted.
+    /// The snapshots that it mentions, oldest first. The files of all but the last may have been
+    /// deleted.
     pub fn snapshots(&self) -> Vec<Snapshot> {
-        self.recovered.snapshots.iter().filter_map(StoredSnapshot::files).collect()
+        self.recovered
+            .snapshots
+            .iter()
+            .filter_map(StoredSnapshot::files)
+            .collect()
     }
 
     /// The notes of its markers, in order.
@@ -133,18 +173,30 @@ impl Log {
         while let entries @ [_, ..] = &self.read(next..self.recovered.state.last_index() + 1)?[..] {
             next += entries.len() as u64;
             notes.extend(entries.iter().filter_map(|entry| match &entry.body {
-                Body::Command(Command::Marker { note, .. }) if !note.is_empty() => Some(note.clone()),
+                Body::Command(Command::Marker { note, .. }) if !note.is_empty() => {
+                    Some(note.clone())
+                }
                 _ => None,
             }));
         }
         Ok(notes)
     }
 
-    /// Whether it has this committed marker. If so, [`Log::replay`] reaches it even if the node had not recorded its commit.
+    /// Whether it has this committed marker. If so, [`Log::replay`] reaches it even if the node had
+    /// not recorded its commit.
     #[doc(hidden)]
     pub fn confirm(&mut self, marker: &Marker) -> Result<bool, Error> {
-        let entries = self.read(marker.index..marker.index.saturating_add(1).min(self.recovered.state.last_index() + 1))?;
-        let is_present = matches!(entries[..], [Entry { body: Body::Command(Command::Marker { id, .. }), .. }] if id == marker.id);
+        let entries = self.read(
+            marker.index
+                ..marker
+                    .index
+                    .saturating_add(1)
+                    .min(self.recovered.state.last_index() + 1),
+        )?;
+        let is_present = matches!(
+            entries[..],
+            [Entry { body: Body::Command(Command::Marker { id, .. }), .. }] if id == marker.id
+        );
         if is_present {
             self.recovered.state.commit = self.recovered.state.commit.max(marker.index);
         }
@@ -153,24 +205,55 @@ impl Log {
 
     /// The first entries of `wanted`, or none if the log does not have them.
     fn read(&self, wanted: Range<u64>) -> Result<Vec<Entry>, Error> {
-        let extent = Some(wanted.start).filter(|_| !wanted.is_empty()).and_then(|index| self.recovered.index.find(index));
-        extent.map_or(Ok(Vec::new()), |extent| block_on(extent.read(&HostDisk::default(), &*self.codec, wanted)))
+        let extent = Some(wanted.start)
+            .filter(|_| !wanted.is_empty())
+            .and_then(|index| self.recovered.index.find(index));
+        extent.map_or(Ok(Vec::new()), |extent| {
+            block_on(extent.read(&HostDisk::default(), &*self.codec, wanted))
+        })
     }
 
-    /// Visits the committed batches after a snapshot, or all of them if the replica set started empty.
-    pub fn replay(&self, from: Option<&Snapshot>, visit: &mut dyn FnMut(Batch) -> ControlFlow<()>) -> Result<(), Error> {
-        let Recovered { state, index, snapshots, .. } = &self.recovered;
+    /// Visits the committed batches after a snapshot, or all of them if the replica set started
+    /// empty.
+    pub fn replay(
+        &self,
+        from: Option<&Snapshot>,
+        visit: &mut dyn FnMut(Batch) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let Recovered {
+            state,
+            index,
+            snapshots,
+            ..
+        } = &self.recovered;
         let start = match from {
             Some(snapshot) => Some(snapshot.start_index),
-            None => snapshots.iter().rfind(|snapshot| snapshot.dir.is_none()).map(StoredSnapshot::index),
+            None => snapshots
+                .iter()
+                .rfind(|snapshot| snapshot.dir.is_none())
+                .map(StoredSnapshot::index),
         };
-        let missing = || Error::Config(format!("the Raft log starts at index {}; replay needs a newer snapshot", state.base().index + 1));
-        let mut assembler = Assembler::new(start.and_then(|start| state.checkpoint(start)).ok_or_else(missing)?);
+        let missing = || {
+            Error::Config(format!(
+                "the Raft log starts at index {}; replay needs a newer snapshot",
+                state.base().index + 1
+            ))
+        };
+        let mut assembler = Assembler::new(
+            start
+                .and_then(|start| state.checkpoint(start))
+                .ok_or_else(missing)?,
+        );
         while assembler.index() < state.commit {
             let wanted = assembler.index() + 1..state.commit + 1;
             let extent = index.find(wanted.start).ok_or_else(missing)?;
             let entries = block_on(extent.read(&HostDisk::default(), &*self.codec, wanted))?;
-            if entries.iter().filter_map(|entry| assembler.push(entry)).try_for_each(&mut *visit).is_break() {
+            if entries
+                .iter()
+                .filter_map(|entry| assembler.push(entry))
+                .try_for_each(&mut *visit)
+                .is_break()
+            {
                 break;
             }
         }
@@ -178,29 +261,71 @@ impl Log {
     }
 }
 
-/// Makes this node the only member of a new replica set, with every entry in its log committed. Writes that it did not receive
-/// are lost. The former members have another cluster ID, and can join only with empty directories.
+/// Makes this node the only member of a new replica set, with every entry in its log committed.
+/// Writes that it did not receive are lost. The former members have another cluster ID, and can
+/// join only with empty directories.
 ///
 /// The caller holds the lock on the data directory.
 pub fn force_recover(dir: &Path, codec: Arc<dyn Codec>) -> Result<Summary, Error> {
     let recovered = Log::open(dir, codec.clone())?.recovered;
     let (state, id) = (&recovered.state, recovered.state.hard.id);
-    let info = state.tail.membership.nodes.get(&id).filter(|_| state.last_index() >= state.hard.snapshot.end_index);
-    let info = info.ok_or_else(|| Error::Config("this node was removed or has not finished catching up; recover another one".into()))?;
-    let position = Position { term: state.hard.vote.term + 1, index: state.last_index() + 1 };
-    let membership = Membership { voters: vec![[id].into()], nodes: [(id, info.clone())].into() };
-    let vote = Vote { term: position.term, candidate: id, elected: false };
+    let info = state
+        .tail
+        .membership
+        .nodes
+        .get(&id)
+        .filter(|_| state.last_index() >= state.hard.snapshot.end_index);
+    let info = info.ok_or_else(|| {
+        Error::Config(
+            "this node was removed or has not finished catching up; recover another one".into(),
+        )
+    })?;
+    let position = Position {
+        term: state.hard.vote.term + 1,
+        index: state.last_index() + 1,
+    };
+    let membership = Membership {
+        voters: vec![[id].into()],
+        nodes: [(id, info.clone())].into(),
+    };
+    let vote = Vote {
+        term: position.term,
+        candidate: id,
+        elected: false,
+    };
     let mut records = state.preamble();
     records.extend([
-        Record::State(Box::new(HardState { cluster: Some(runtime::random_bytes(host::random)), vote, ..state.hard.clone() })),
-        Record::Entry(Entry { position, body: Body::Membership(membership) }),
+        Record::State(Box::new(HardState {
+            cluster: Some(runtime::random_bytes(host::random)),
+            vote,
+            ..state.hard.clone()
+        })),
+        Record::Entry(Entry {
+            position,
+            body: Body::Membership(membership),
+        }),
         Record::Commit(position.index),
     ]);
     if let Some(last) = recovered.index.segments.back() {
-        std::fs::File::open(&last.segment.path).and_then(|file| file.sync_data()).map_err(Error::io("sync", &last.segment.path))?;
+        std::fs::File::open(&last.segment.path)
+            .and_then(|file| file.sync_data())
+            .map_err(Error::io("sync", &last.segment.path))?;
     }
     let (number, first_frame) = (recovered.next_segment(), recovered.next_frame);
-    let new = NewSegment { id, number, first_frame, preallocate: 0, time_ms: host::wall_ms(), random: host::random() };
-    block_on(SegmentWriter::create(&HostDisk::default(), &*codec, &dir.join(LOG_DIR), new, &records))?;
+    let new = NewSegment {
+        id,
+        number,
+        first_frame,
+        preallocate: 0,
+        time_ms: host::wall_ms(),
+        random: host::random(),
+    };
+    block_on(SegmentWriter::create(
+        &HostDisk::default(),
+        &*codec,
+        &dir.join(LOG_DIR),
+        new,
+        &records,
+    ))?;
     Ok(Log::open(dir, codec)?.summary())
 }

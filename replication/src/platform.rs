@@ -1,4 +1,5 @@
-//! What the replication shard needs from its environment. [`Host`](crate::Host) and the simulator implement it.
+//! What the replication shard needs from its environment. [`Host`](crate::Host) and the simulator
+//! implement it.
 
 use std::io;
 use std::ops::Range;
@@ -43,7 +44,8 @@ pub trait Platform {
 pub trait Disk {
     /// Opens a file for reading and syncing, and returns its length too.
     fn open<'a>(&'a self, path: &'a Path) -> Pending<'a, (Box<dyn File>, u64)>;
-    /// Creates a file that does not exist. Only log segments are preallocated, and a write to one must be durable when it completes.
+    /// Creates a file that does not exist. Only log segments are preallocated, and a write to one
+    /// must be durable when it completes.
     fn create<'a>(&'a self, path: &'a Path, preallocate: u64) -> Pending<'a, Box<dyn File>>;
     /// Releases the zeros after `length`, if possible.
     fn trim<'a>(&'a self, path: &'a Path, length: u64) -> Pending<'a, ()>;
@@ -57,7 +59,8 @@ pub trait Disk {
     fn sync_dir<'a>(&'a self, path: &'a Path) -> Pending<'a, ()>;
     /// The names in a directory, sorted.
     fn list<'a>(&'a self, path: &'a Path) -> Pending<'a, Vec<String>>;
-    /// Allocates a range of a file, if the file system can, so that writing it needs no more space. Creates the file if it is missing.
+    /// Allocates a range of a file, if the file system can, so that writing it needs no more space.
+    /// Creates the file if it is missing.
     #[doc(hidden)]
     fn allocate<'a>(&'a self, _path: &'a Path, _range: Range<u64>) -> Pending<'a, ()> {
         Box::pin(async { Ok(()) })

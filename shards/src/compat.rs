@@ -1,15 +1,18 @@
-//! Public paths of earlier releases, re-exported so that code written against them still compiles. Do not use them in new code.
+//! Public paths of earlier releases, re-exported so that code written against them still compiles.
+//! Do not use them in new code.
 
 #![allow(missing_docs)]
 
 pub mod log {
     pub use crate::wal::{
-        Blocks, Body, Cores, Entries, Entry, FRAME_HEADER_BYTES, FRAME_VOUCHED_BYTES, FoundPart, FrameFlags, FrameHeader, FrameKind,
-        FrameSpec, Generation, GenerationManifest as Opening, LogError, Lsn, MANIFEST_NAME, Manifest, NodeId, PARTITION_ALL, Part,
-        PartMode, Plan, SEGMENT_HEADER_BYTES, Scan, Section, SegmentHeader, SegmentKind, StreamId, Tail, TakeBlock, Words, appended,
-        encode, encode_command, end_group, entries, frame_at, frame_bytes, frame_header, gap, gap_filled, gap_of, opening_generation,
-        opening_name, read_block, retired_bytes, segment_name, segment_of, snapshot_file_core, snapshot_file_name, snapshot_id,
-        snapshot_name,
+        Blocks, Body, Cores, Entries, Entry, FRAME_HEADER_BYTES, FRAME_VOUCHED_BYTES, FoundPart,
+        FrameFlags, FrameHeader, FrameKind, FrameSpec, Generation, GenerationManifest as Opening,
+        LogError, Lsn, MANIFEST_NAME, Manifest, NodeId, PARTITION_ALL, Part, PartMode, Plan,
+        SEGMENT_HEADER_BYTES, Scan, Section, SegmentHeader, SegmentKind, StreamId, Tail, TakeBlock,
+        Words, appended, encode, encode_command, end_group, entries, frame_at, frame_bytes,
+        frame_header, gap, gap_filled, gap_of, opening_generation, opening_name, read_block,
+        retired_bytes, segment_name, segment_of, snapshot_file_core, snapshot_file_name,
+        snapshot_id, snapshot_name,
     };
 }
 
@@ -18,7 +21,10 @@ pub mod retold {
 }
 
 pub mod rights {
-    pub use crate::acl::{BadRule, Denial, Find, OrderedMap, Permissions as Rights, Reach, SYNTAX, UNKNOWN_COMMAND, by_number};
+    pub use crate::acl::{
+        BadRule, Denial, Find, OrderedMap, Permissions as Rights, Reach, SYNTAX, UNKNOWN_COMMAND,
+        by_number,
+    };
 }
 
 pub mod touched {

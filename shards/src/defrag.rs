@@ -1,14 +1,17 @@
 //! Incremental defragmentation of a shard.
 //!
-//! A cycle has up to two passes. The first empties sparse pages into each other and reallocates what lives in the global allocator.
-//! If the remaining pages are scattered, the second moves them to the start of the arena; otherwise the kernel would merge them and
-//! the gaps between them into huge pages again.
+//! A cycle has up to two passes. The first empties sparse pages into each other and reallocates
+//! what lives in the global allocator. If the remaining pages are scattered, the second moves them
+//! to the start of the arena; otherwise the kernel would merge them and the gaps between them into
+//! huge pages again.
 //!
-//! A pass visits the timing wheel, the key tables and the large collections. The wheel cannot look up a handle, so a record with an
-//! expiry time moves when the pass reaches its wheel entry. Before that, a sweep frees dead slots and rebuilds the wheel's own chunks.
+//! A pass visits the timing wheel, the key tables and the large collections. The wheel cannot look
+//! up a handle, so a record with an expiry time moves when the pass reaches its wheel entry. Before
+//! that, a sweep frees dead slots and rebuilds the wheel's own chunks.
 //!
-//! A move copies bytes unchanged and keeps every table's order. Snapshots and scans remember keys and hashes, never handles, so they
-//! are unaffected. Any command may run between two steps; an allocation that is missed as a result waits for the next cycle.
+//! A move copies bytes unchanged and keeps every table's order. Snapshots and scans remember keys
+//! and hashes, never handles, so they are unaffected. Any command may run between two steps; an
+//! allocation that is missed as a result waits for the next cycle.
 
 use crate::expire::handle_of;
 use crate::key::{Key, PartitionId};
@@ -83,7 +86,8 @@ impl Shard {
         self.defrag.pass = None;
     }
 
-    /// Visits about `budget` allocations, or fewer large ones. Returns whether the cycle has more work.
+    /// Visits about `budget` allocations, or fewer large ones. Returns whether the cycle has more
+    /// work.
     pub fn defrag_step(&mut self, budget: usize) -> bool {
         let mut work = 0;
         while let Some(pass) = &mut self.defrag.pass {
@@ -116,20 +120,30 @@ impl Shard {
             Position::Wheel { cursor: 0 }
         } else {
             self.wheel.start_sweep();
-            Position::Sweep { entries: 2 * self.wheel.len() }
+            Position::Sweep {
+                entries: 2 * self.wheel.len(),
+            }
         };
-        self.defrag.pass = Some(Box::new(Pass { relocation: Relocation::new(frontier), position, is_last: frontier.is_some() }));
+        self.defrag.pass = Some(Box::new(Pass {
+            relocation: Relocation::new(frontier),
+            position,
+            is_last: frontier.is_some(),
+        }));
     }
 
     /// Processes a few allocations. Returns the next position, or `None` at the end of the pass.
     fn defrag_at(&mut self, position: Position) -> Option<Position> {
         let pass = &mut self.defrag.pass.as_mut()?.relocation;
         Some(match position {
-            Position::Sweep { entries } if entries == 0 || !self.wheel.is_sweeping() => Position::Wheel { cursor: 0 },
+            Position::Sweep { entries } if entries == 0 || !self.wheel.is_sweeping() => {
+                Position::Wheel { cursor: 0 }
+            }
             Position::Sweep { entries } => {
                 pass.work += BATCH;
                 self.sweep(BATCH);
-                Position::Sweep { entries: entries.saturating_sub(BATCH) }
+                Position::Sweep {
+                    entries: entries.saturating_sub(BATCH),
+                }
             }
             Position::Wheel { cursor } => {
                 let next = self.wheel.update_at(cursor, |id| {
@@ -137,20 +151,47 @@ impl Shard {
                     if record::is_dead(self.heap.bytes(handle)) {
                         return;
                     }
-                    let key = Key::new(Record::trusted(self.heap.bytes(handle)).key(), &self.config.key_seed);
+                    let key = Key::new(
+                        Record::trusted(self.heap.bytes(handle)).key(),
+                        &self.config.key_seed,
+                    );
                     let (hash, partition) = (key.hash, key.partition());
                     let moved = self.dbs.iter_mut().find_map(|keyspace| {
-                        let (place, _) = keyspace.table(partition)?.find(hash, |other| other == handle)?;
-                        self.heap.relocate(pass, handle, |_, new| keyspace.replace(partition, place, new))
+                        let (place, _) = keyspace
+                            .table(partition)?
+                            .find(hash, |other| other == handle)?;
+                        self.heap.relocate(pass, handle, |_, new| {
+                            keyspace.replace(partition, place, new)
+                        })
                     });
                     *id = self.defrag.counts.count_key(moved).unwrap_or(handle).bits();
                 });
-                next.map_or(Position::Keys { db: 0, partition: 0, hash: 0 }, |cursor| Position::Wheel { cursor })
+                next.map_or(
+                    Position::Keys {
+                        db: 0,
+                        partition: 0,
+                        hash: 0,
+                    },
+                    |cursor| Position::Wheel { cursor },
+                )
             }
-            Position::Keys { db, partition, hash } => {
-                let Some(keyspace) = self.dbs.get_mut(db) else { return Some(Position::Collections { index: 0, cursor: 0 }) };
+            Position::Keys {
+                db,
+                partition,
+                hash,
+            } => {
+                let Some(keyspace) = self.dbs.get_mut(db) else {
+                    return Some(Position::Collections {
+                        index: 0,
+                        cursor: 0,
+                    });
+                };
                 let Some(table) = keyspace.table_mut(PartitionId(partition)) else {
-                    return Some(Position::Keys { db: db + 1, partition: 0, hash: 0 });
+                    return Some(Position::Keys {
+                        db: db + 1,
+                        partition: 0,
+                        hash: 0,
+                    });
                 };
                 let counts = &mut self.defrag.counts;
                 let next = table.defrag(&mut self.heap, pass, hash, |heap, pass, handle| {
@@ -160,15 +201,24 @@ impl Shard {
                     }
                     counts.count_key(heap.relocate(pass, handle, |_, _| {}))
                 });
-                Position::Keys { db, partition: partition + u16::from(next.is_none()), hash: next.unwrap_or(0) }
+                Position::Keys {
+                    db,
+                    partition: partition + u16::from(next.is_none()),
+                    hash: next.unwrap_or(0),
+                }
             }
             Position::Collections { index, cursor } => {
                 let large = self.larges.slot_mut(index)?.as_mut();
                 if matches!(large, Some(Large::Hash(_))) {
                     self.indexing.invalidate_addresses();
                 }
-                let next = large.and_then(|large| with_large!(large, large => large.defrag(&mut self.heap, pass, cursor)));
-                Position::Collections { index: index + usize::from(next.is_none()), cursor: next.unwrap_or(0) }
+                let next = large.and_then(
+                    |large| with_large!(large, large => large.defrag(&mut self.heap, pass, cursor)),
+                );
+                Position::Collections {
+                    index: index + usize::from(next.is_none()),
+                    cursor: next.unwrap_or(0),
+                }
             }
         })
     }

@@ -1,7 +1,8 @@
 //! Keyspace notification events, with the names that Redis uses.
 //!
-//! Commands do not emit events themselves. Events are derived from the modified keys (see [`crate::modified_keys`]) and the `Events` in
-//! the command's table row, so they cost nothing when notifications are off.
+//! Commands do not emit events themselves. Events are derived from the modified keys (see
+//! [`crate::modified_keys`]) and the `Events` in the command's table row, so they cost nothing when
+//! notifications are off.
 
 use crate::command::properties::Transfer;
 use crate::command::{Command, Spread, keys_of};
@@ -63,8 +64,15 @@ impl Classes {
     pub fn parse(text: &str) -> Option<Classes> {
         let mut classes = Classes(0);
         for letter in text.chars() {
-            let class = Classes::LETTERS.iter().find(|(_, known)| *known == letter).map(|(class, _)| *class);
-            classes.0 |= if letter == 'A' { Classes::ALL.0 } else { class?.0 };
+            let class = Classes::LETTERS
+                .iter()
+                .find(|(_, known)| *known == letter)
+                .map(|(class, _)| *class);
+            classes.0 |= if letter == 'A' {
+                Classes::ALL.0
+            } else {
+                class?.0
+            };
         }
         Some(classes)
     }
@@ -89,7 +97,11 @@ impl fmt::Display for Classes {
             f.write_str("A")?;
         }
         // When printing `A`, Redis omits `n`, although `A` does not include it.
-        let hidden = if all { Classes::ALL.0 | Classes::NEW.0 } else { 0 };
+        let hidden = if all {
+            Classes::ALL.0 | Classes::NEW.0
+        } else {
+            0
+        };
         Classes::LETTERS
             .iter()
             .filter(|(class, _)| self.has(*class) && class.0 & hidden == 0)
@@ -110,18 +122,23 @@ pub struct Event<'a> {
     pub key: &'a [u8],
 }
 
-/// The events that a command emits for each key that it changes. `new`, `del` and `xtrim` are added for all commands, and so is `hdel`
-/// if an expiry time in the past deleted hash fields.
+/// The events that a command emits for each key that it changes. `new`, `del` and `xtrim` are added
+/// for all commands, and so is `hdel` if an expiry time in the past deleted hash fields.
 #[derive(Clone, Copy)]
 pub(crate) enum Events {
-    /// The command only deletes keys, or changes internal state such as a consumer group's read position.
+    /// The command only deletes keys, or changes internal state such as a consumer group's read
+    /// position.
     None,
     /// This event, unless the command deleted the key.
     Write(Classes, &'static str),
     /// This event, also if the command removed the last element and so deleted the key.
     Shrink(Classes, &'static str),
-    /// Generic events for the key that loses its value, in place of `del`, and for the key that receives it.
-    Move { from: &'static str, to: &'static str },
+    /// Generic events for the key that loses its value, in place of `del`, and for the key that
+    /// receives it.
+    Move {
+        from: &'static str,
+        to: &'static str,
+    },
     /// The events depend on the arguments or the key.
     Custom(fn(&mut KeyChange<'_>)),
 }
@@ -152,7 +169,9 @@ impl KeyChange<'_> {
 
     /// The index of the argument after the command's last key.
     pub(crate) fn keys_end(&self) -> usize {
-        keys_of(self.command, self.args).last().map_or(0, |last| last + 1)
+        keys_of(self.command, self.args)
+            .last()
+            .map_or(0, |last| last + 1)
     }
 
     fn emit_all(&mut self, events: Events) {
@@ -161,7 +180,9 @@ impl KeyChange<'_> {
             Events::None => {}
             Events::Write(class, name) => self.emit_if_written(class, name),
             Events::Shrink(class, name) => self.emit(class, name),
-            Events::Move { from, to } => return self.emit(Classes::GENERIC, if is_removed { from } else { to }),
+            Events::Move { from, to } => {
+                return self.emit(Classes::GENERIC, if is_removed { from } else { to });
+            }
             Events::Custom(emit) => emit(self),
         }
         if self.has_ended_fields {
@@ -183,34 +204,97 @@ struct Outcome<'a> {
     has_ended_fields: bool,
 }
 
-/// Converts key changes to events. `by` is the command that made them, or `None` for expiry and eviction.
-pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator<Item = Touch<'a>>, mut emit: impl FnMut(Event<'a>)) {
+/// Converts key changes to events. `by` is the command that made them, or `None` for expiry and
+/// eviction.
+pub fn name_touches<'a>(
+    by: Option<(&Command, Args<'a>)>,
+    touches: impl Iterator<Item = Touch<'a>>,
+    mut emit: impl FnMut(Event<'a>),
+) {
     /// A command touches one key several times in a row, or alternates between two or three.
     const LOOKBACK: usize = 4;
     let mut outcomes: Vec<Outcome<'_>> = Vec::new();
     for touch in touches {
-        let Touch::Key(db, key, fate) = touch else { continue };
+        let Touch::Key(db, key, fate) = touch else {
+            continue;
+        };
         match fate {
-            Fate::Expired => emit(Event { class: Classes::EXPIRED, name: "expired", db, key }),
-            Fate::FieldsExpired => emit(Event { class: Classes::HASH, name: "hexpired", db, key }),
+            Fate::Expired => emit(Event {
+                class: Classes::EXPIRED,
+                name: "expired",
+                db,
+                key,
+            }),
+            Fate::FieldsExpired => emit(Event {
+                class: Classes::HASH,
+                name: "hexpired",
+                db,
+                key,
+            }),
             Fate::Withered => {
-                emit(Event { class: Classes::HASH, name: "hexpired", db, key });
-                emit(Event { class: Classes::GENERIC, name: "del", db, key });
+                emit(Event {
+                    class: Classes::HASH,
+                    name: "hexpired",
+                    db,
+                    key,
+                });
+                emit(Event {
+                    class: Classes::GENERIC,
+                    name: "del",
+                    db,
+                    key,
+                });
             }
-            Fate::Evicted => emit(Event { class: Classes::EVICTED, name: "evicted", db, key }),
-            Fate::Joined => emit(Event { class: Classes::STREAM, name: "xgroup-createconsumer", db, key }),
-            Fate::Missed => emit(Event { class: Classes::MISSED, name: "keymiss", db, key }),
-            Fate::Made | Fate::Written | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded | Fate::Removed => {
-                let (is_new, is_trimmed, has_ended_fields) = (fate == Fate::Made, fate == Fate::Trimmed, fate == Fate::FieldsEnded);
+            Fate::Evicted => emit(Event {
+                class: Classes::EVICTED,
+                name: "evicted",
+                db,
+                key,
+            }),
+            Fate::Joined => emit(Event {
+                class: Classes::STREAM,
+                name: "xgroup-createconsumer",
+                db,
+                key,
+            }),
+            Fate::Missed => emit(Event {
+                class: Classes::MISSED,
+                name: "keymiss",
+                db,
+                key,
+            }),
+            Fate::Made
+            | Fate::Written
+            | Fate::Kept
+            | Fate::Trimmed
+            | Fate::FieldsEnded
+            | Fate::Removed => {
+                let (is_new, is_trimmed, has_ended_fields) = (
+                    fate == Fate::Made,
+                    fate == Fate::Trimmed,
+                    fate == Fate::FieldsEnded,
+                );
                 let fate = Some(fate).filter(|_| !is_new && !is_trimmed && !has_ended_fields);
-                match outcomes.iter_mut().rev().take(LOOKBACK).find(|outcome| (outcome.db, outcome.key) == (db, key)) {
+                match outcomes
+                    .iter_mut()
+                    .rev()
+                    .take(LOOKBACK)
+                    .find(|outcome| (outcome.db, outcome.key) == (db, key))
+                {
                     Some(outcome) => {
                         outcome.is_new |= is_new;
                         outcome.is_trimmed |= is_trimmed;
                         outcome.has_ended_fields |= has_ended_fields;
                         outcome.fate = fate.or(outcome.fate);
                     }
-                    None => outcomes.push(Outcome { db, key, is_new, fate, is_trimmed, has_ended_fields }),
+                    None => outcomes.push(Outcome {
+                        db,
+                        key,
+                        is_new,
+                        fate,
+                        is_trimmed,
+                        has_ended_fields,
+                    }),
                 }
             }
         }
@@ -224,13 +308,36 @@ pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator
         // As in Redis, emit the push before the pop.
         _ => command.spread == Spread::Move && outcome.key != args.get(2),
     });
-    for Outcome { db, key, is_new, fate, is_trimmed, has_ended_fields } in outcomes {
-        let mut event = |class, name| emit(Event { class, name, db, key });
+    for Outcome {
+        db,
+        key,
+        is_new,
+        fate,
+        is_trimmed,
+        has_ended_fields,
+    } in outcomes
+    {
+        let mut event = |class, name| {
+            emit(Event {
+                class,
+                name,
+                db,
+                key,
+            })
+        };
         if is_new {
             event(Classes::NEW, "new");
         }
         if let Some(fate) = fate {
-            KeyChange { command, args, key, fate, has_ended_fields, sink: &mut event }.emit_all(properties.events);
+            KeyChange {
+                command,
+                args,
+                key,
+                fate,
+                has_ended_fields,
+                sink: &mut event,
+            }
+            .emit_all(properties.events);
         }
         if is_trimmed {
             event(Classes::STREAM, "xtrim");

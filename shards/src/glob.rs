@@ -1,10 +1,13 @@
-//! Glob patterns for keys and names: `*`, `?`, `[a-z]`, `[^a-z]` and `\x`, with Redis's semantics, including its edge cases.
+//! Glob patterns for keys and names: `*`, `?`, `[a-z]`, `[^a-z]` and `\x`, with Redis's semantics,
+//! including its edge cases.
 //!
-//! Patterns are untrusted, and `a*a*a*a*b` must not stall a worker. Matching therefore takes O(pattern length × text length) time and does
-//! not recurse. It backtracks only to the last `*`: if what follows it matches nowhere in the remaining text, a longer match for an earlier
-//! `*` cannot help.
+//! Patterns are untrusted, and `a*a*a*a*b` must not stall a worker. Matching therefore takes
+//! O(pattern length × text length) time and does not recurse. It backtracks only to the last `*`:
+//! if what follows it matches nowhere in the remaining text, a longer match for an earlier `*`
+//! cannot help.
 //!
-//! As in Redis, the empty text matches only the empty pattern, not `*`. `KEYS *` and `SCAN` bypass the matcher for `*`.
+//! As in Redis, the empty text matches only the empty pattern, not `*`. `KEYS *` and `SCAN` bypass
+//! the matcher for `*`.
 
 /// Whether the whole of `text` matches `pattern`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
@@ -18,14 +21,20 @@ pub fn matches_in_any_case(pattern: &[u8], text: &[u8]) -> bool {
 
 /// The pattern itself if it is a literal, or `None` if it contains a special character.
 pub fn literal(pattern: &[u8]) -> Option<&[u8]> {
-    pattern.iter().all(|byte| !matches!(byte, b'*' | b'?' | b'[' | b'\\')).then_some(pattern)
+    pattern
+        .iter()
+        .all(|byte| !matches!(byte, b'*' | b'?' | b'[' | b'\\'))
+        .then_some(pattern)
 }
 
-/// Whether `pattern` matches every text that starts with `prefix`. The check is conservative: the pattern must match `prefix` itself and
-/// end with `*`. A pattern with `[` or `\` never qualifies, because its final `*` may be literal. Neither do several patterns that cover
-/// the prefix only in combination.
+/// Whether `pattern` matches every text that starts with `prefix`. The check is conservative: the
+/// pattern must match `prefix` itself and end with `*`. A pattern with `[` or `\` never qualifies,
+/// because its final `*` may be literal. Neither do several patterns that cover the prefix only in
+/// combination.
 pub fn covers(pattern: &[u8], prefix: &[u8]) -> bool {
-    pattern.ends_with(b"*") && !pattern.iter().any(|byte| matches!(byte, b'[' | b'\\')) && matches(pattern, prefix)
+    pattern.ends_with(b"*")
+        && !pattern.iter().any(|byte| matches!(byte, b'[' | b'\\'))
+        && matches(pattern, prefix)
 }
 
 fn match_pattern<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {
@@ -52,11 +61,13 @@ fn match_pattern<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {
             return false;
         }
     }
-    // If the text ran out early, it would run out at every later start too, so there is no backtracking.
+    // If the text ran out early, it would run out at every later start too, so there is no
+    // backtracking.
     !text.is_empty() && rest.iter().all(|byte| *byte == b'*') || pattern.is_empty()
 }
 
-/// Consumes one element other than `*` from the non-empty `pattern`. Returns whether `byte` matches it.
+/// Consumes one element other than `*` from the non-empty `pattern`. Returns whether `byte` matches
+/// it.
 #[inline]
 fn step<const ANY_CASE: bool>(pattern: &mut &[u8], byte: u8) -> bool {
     match **pattern {
@@ -117,7 +128,11 @@ fn class<'a, const ANY_CASE: bool>(pattern: &mut &'a [u8], members: &'a [u8], by
 
 #[inline]
 fn same<const ANY_CASE: bool>(left: u8, right: u8) -> bool {
-    if ANY_CASE { left.eq_ignore_ascii_case(&right) } else { left == right }
+    if ANY_CASE {
+        left.eq_ignore_ascii_case(&right)
+    } else {
+        left == right
+    }
 }
 
 fn lower(byte: i8) -> i8 {
@@ -179,10 +194,17 @@ mod tests {
             ("h[ae]llo*", "hallo world", true),
             ("A", "a", false),
         ] {
-            assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), matched, "{pattern:?} {text:?}");
+            assert_eq!(
+                matches(pattern.as_bytes(), text.as_bytes()),
+                matched,
+                "{pattern:?} {text:?}"
+            );
         }
         assert!(matches_in_any_case(b"MAX[M-p]em*", b"maxMEMory"));
-        assert!(!matches_in_any_case(b"[\\A]", b"a"), "an escaped member is case-sensitive");
+        assert!(
+            !matches_in_any_case(b"[\\A]", b"a"),
+            "an escaped member is case-sensitive"
+        );
         assert!(matches(b"[\x80-\x05]", b"\x00"), "signed: -128 to 5");
         assert!(!matches(b"[\x01-\xff]", b"\x80"), "signed: -1 to 1");
     }
@@ -205,7 +227,11 @@ mod tests {
             ("a[b*", "a*", false),
             ("*", "", false),
         ] {
-            assert_eq!(covers(pattern.as_bytes(), prefix.as_bytes()), covered, "{pattern:?} {prefix:?}");
+            assert_eq!(
+                covers(pattern.as_bytes(), prefix.as_bytes()),
+                covered,
+                "{pattern:?} {prefix:?}"
+            );
         }
     }
 
@@ -216,7 +242,10 @@ mod tests {
         let stars = b"*".repeat(1 << 20);
         assert!(matches(&stars, b"abc"));
         assert!(!matches(&[stars, b"d".to_vec()].concat(), b"abc"));
-        assert!(matches(&[b"*[".to_vec(), b"a-z".repeat(1 << 13)].concat(), &b"q".repeat(100)));
+        assert!(matches(
+            &[b"*[".to_vec(), b"a-z".repeat(1 << 13)].concat(),
+            &b"q".repeat(100)
+        ));
     }
 
     /// Reference model: Redis's recursive matcher, without its guards.
@@ -233,12 +262,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn last_star_backtracking_matches_full_recursion(pattern in "[ab*?\\[\\]^-]{0,9}", text in "[ab]{1,9}") {
-            prop_assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), model(pattern.as_bytes(), text.as_bytes()));
+        fn last_star_backtracking_matches_full_recursion(
+            pattern in "[ab*?\\[\\]^-]{0,9}",
+            text in "[ab]{1,9}"
+        ) {
+            prop_assert_eq!(
+                matches(pattern.as_bytes(), text.as_bytes()),
+                model(pattern.as_bytes(), text.as_bytes())
+            );
         }
 
         #[test]
-        fn covered_prefix_matches_any_suffix(pattern in "[ab*?\\[\\]^\\\\-]{0,5}\\*?", prefix in "[ab*]{0,3}", rest in "[ab*]{0,4}") {
+        fn covered_prefix_matches_any_suffix(
+            pattern in "[ab*?\\[\\]^\\\\-]{0,5}\\*?",
+            prefix in "[ab*]{0,3}",
+            rest in "[ab*]{0,4}"
+        ) {
             if covers(pattern.as_bytes(), prefix.as_bytes()) {
                 prop_assert!(matches(pattern.as_bytes(), (prefix + &rest).as_bytes()));
             }

@@ -1,15 +1,19 @@
 //! HyperLogLog: estimates the number of distinct elements in at most 12 KiB.
 //!
-//! The low bits of an element's hash select one of 16,384 registers. A register holds the longest run of trailing zeros seen in the
-//! remaining bits, plus one. The cardinality is estimated from the histogram of register values, with a standard error of 0.81%, using
-//! Otmar Ertl's estimator ("New cardinality estimation algorithms for HyperLogLog sketches", 2017).
+//! The low bits of an element's hash select one of 16,384 registers. A register holds the longest
+//! run of trailing zeros seen in the remaining bits, plus one. The cardinality is estimated from
+//! the histogram of register values, with a standard error of 0.81%, using Otmar Ertl's estimator
+//! ("New cardinality estimation algorithms for HyperLogLog sketches", 2017).
 //!
-//! The value is a string, byte-identical to what Redis produces for the same additions, so it can be moved between the two. It holds the
-//! magic `HYLL`, the encoding, three zero bytes, the cached cardinality in eight bytes (the top bit marks it as stale), and the registers.
-//! The dense encoding uses six bits per register, least significant first. The sparse encoding is run-length coded: `00nnnnnn` for n+1
-//! zeros, `01nnnnnn nnnnnnnn` for longer runs of zeros, and `1vvvvvnn` for n+1 registers of value v+1.
+//! The value is a string, byte-identical to what Redis produces for the same additions, so it can
+//! be moved between the two. It holds the magic `HYLL`, the encoding, three zero bytes, the cached
+//! cardinality in eight bytes (the top bit marks it as stale), and the registers. The dense
+//! encoding uses six bits per register, least significant first. The sparse encoding is run-length
+//! coded: `00nnnnnn` for n+1 zeros, `01nnnnnn nnnnnnnn` for longer runs of zeros, and `1vvvvvnn`
+//! for n+1 registers of value v+1.
 //!
-//! This module knows nothing about keys. It treats values as untrusted, because a client can write them with `SET`.
+//! This module knows nothing about keys. It treats values as untrusted, because a client can write
+//! them with `SET`.
 
 use std::ops::ControlFlow;
 
@@ -31,12 +35,14 @@ const SPARSE: u8 = 1;
 /// The flag in the last byte of the cached cardinality that marks it as stale.
 const STALE: u8 = 0x80;
 
-/// Limits of the sparse encoding: the length of a one-byte zero run, the length of a value run, and the register value.
+/// Limits of the sparse encoding: the length of a one-byte zero run, the length of a value run, and
+/// the register value.
 const ZEROS_SHORT_MAX: usize = 64;
 const VALUE_RUN_MAX: usize = 4;
 const SPARSE_RANK_MAX: u8 = 32;
 
-/// The maximum size of a sparse value, including the header. Redis's default for `hll-sparse-max-bytes`.
+/// The maximum size of a sparse value, including the header. Redis's default for
+/// `hll-sparse-max-bytes`.
 pub(crate) const SPARSE_BYTES_DEFAULT: usize = 3000;
 
 /// The effect of adding one element: a register is raised to at least `rank`.
@@ -55,7 +61,10 @@ impl Update {
         let hash = murmur64(element, SEED);
         // A sentinel bit bounds the run of zeros.
         let rest = hash >> INDEX_BITS | 1 << (64 - INDEX_BITS);
-        Update { index: hash as usize % REGISTERS, rank: rest.trailing_zeros() as u8 + 1 }
+        Update {
+            index: hash as usize % REGISTERS,
+            rank: rest.trailing_zeros() as u8 + 1,
+        }
     }
 }
 
@@ -116,10 +125,20 @@ fn runs(value: &[u8]) -> impl Iterator<Item = Run> + '_ {
         let head = *value.get(at)?;
         let (bytes, len, rank) = match head >> 6 {
             0 => (1, usize::from(head & 0x3f) + 1, 0),
-            1 => (2, (usize::from(head & 0x3f) << 8 | usize::from(*value.get(at + 1)?)) + 1, 0),
+            1 => (
+                2,
+                (usize::from(head & 0x3f) << 8 | usize::from(*value.get(at + 1)?)) + 1,
+                0,
+            ),
             _ => (1, usize::from(head & 0x03) + 1, (head >> 2 & 0x1f) + 1),
         };
-        let run = Run { at, bytes, first, len, rank };
+        let run = Run {
+            at,
+            bytes,
+            first,
+            len,
+            rank,
+        };
         (at, first) = (at + bytes, first + len);
         Some(run)
     })
@@ -137,8 +156,14 @@ impl<'a> Sketch<'a> {
         match value[ENCODING_AT] {
             DENSE if value.len() == DENSE_BYTES => Ok(Sketch::Dense(value)),
             SPARSE => {
-                let (end, registers) = runs(value).fold((HEADER_BYTES, 0), |_, run| (run.at + run.bytes, run.first + run.len));
-                if end == value.len() && registers == REGISTERS { Ok(Sketch::Sparse(value)) } else { Err(SketchError::Corrupt) }
+                let (end, registers) = runs(value).fold((HEADER_BYTES, 0), |_, run| {
+                    (run.at + run.bytes, run.first + run.len)
+                });
+                if end == value.len() && registers == REGISTERS {
+                    Ok(Sketch::Sparse(value))
+                } else {
+                    Err(SketchError::Corrupt)
+                }
             }
             _ => Err(SketchError::WrongFormat),
         }
@@ -153,7 +178,12 @@ impl<'a> Sketch<'a> {
     pub(crate) fn rank(&self, index: usize) -> u8 {
         match self {
             Sketch::Dense(value) => dense_rank(&value[HEADER_BYTES..], index),
-            Sketch::Sparse(value) => runs(value).find(|run| index < run.first + run.len).expect("the runs cover every register").rank,
+            Sketch::Sparse(value) => {
+                runs(value)
+                    .find(|run| index < run.first + run.len)
+                    .expect("the runs cover every register")
+                    .rank
+            }
         }
     }
 
@@ -162,23 +192,36 @@ impl<'a> Sketch<'a> {
         match self {
             Sketch::Sparse(value) => runs(value).for_each(|run| visit(run.len, run.rank)),
             // Three bytes hold four registers.
-            Sketch::Dense(value) => value[HEADER_BYTES..].as_chunks::<3>().0.iter().for_each(|&[a, b, c]| {
-                let four = u32::from_le_bytes([a, b, c, 0]);
-                (0..4).for_each(|nth| visit(1, (four >> (nth * REGISTER_BITS) & 0x3f) as u8));
-            }),
+            Sketch::Dense(value) => {
+                value[HEADER_BYTES..]
+                    .as_chunks::<3>()
+                    .0
+                    .iter()
+                    .for_each(|&[a, b, c]| {
+                        let four = u32::from_le_bytes([a, b, c, 0]);
+                        (0..4)
+                            .for_each(|nth| visit(1, (four >> (nth * REGISTER_BITS) & 0x3f) as u8));
+                    })
+            }
         }
     }
 
     /// The runs of a sparse value. Empty for a dense one.
     pub(crate) fn runs(&self) -> impl Iterator<Item = Run> + '_ {
-        let value: &[u8] = if let Sketch::Sparse(value) = self { value } else { &[] };
+        let value: &[u8] = if let Sketch::Sparse(value) = self {
+            value
+        } else {
+            &[]
+        };
         runs(value)
     }
 
     /// The cached cardinality, unless it is stale.
     pub(crate) fn cached_count(&self) -> Option<u64> {
         let (Sketch::Sparse(value) | Sketch::Dense(value)) = self;
-        let count: [u8; 8] = value[COUNT_AT..HEADER_BYTES].try_into().expect("eight bytes");
+        let count: [u8; 8] = value[COUNT_AT..HEADER_BYTES]
+            .try_into()
+            .expect("eight bytes");
         (count[7] & STALE == 0).then(|| u64::from_le_bytes(count))
     }
 }
@@ -198,7 +241,9 @@ impl Registers {
         let mut at = 0;
         sketch.visit(&mut |len, rank| {
             if rank > 0 {
-                self.0[at..at + len].iter_mut().for_each(|other| *other = rank.max(*other));
+                self.0[at..at + len]
+                    .iter_mut()
+                    .for_each(|other| *other = rank.max(*other));
             }
             at += len;
         });
@@ -206,7 +251,11 @@ impl Registers {
 
     /// The updates that rebuild these registers in an empty sketch.
     pub(crate) fn updates(&self) -> impl Iterator<Item = Update> + '_ {
-        self.0.iter().enumerate().filter(|(_, rank)| **rank > 0).map(|(index, rank)| Update { index, rank: *rank })
+        self.0
+            .iter()
+            .enumerate()
+            .filter(|(_, rank)| **rank > 0)
+            .map(|(index, rank)| Update { index, rank: *rank })
     }
 
     /// The register values, in order.
@@ -217,7 +266,9 @@ impl Registers {
     /// The estimated cardinality.
     pub(crate) fn count(&self) -> u64 {
         let mut histogram = [0; 64];
-        self.0.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
+        self.0
+            .iter()
+            .for_each(|rank| histogram[usize::from(*rank)] += 1);
         estimate(&histogram)
     }
 }
@@ -285,7 +336,8 @@ pub(crate) fn empty() -> Vec<u8> {
     value
 }
 
-/// Applies an update to a validated value. Converts it to dense if the sparse encoding cannot hold the result in `sparse_bytes_max`.
+/// Applies an update to a validated value. Converts it to dense if the sparse encoding cannot hold
+/// the result in `sparse_bytes_max`.
 pub(crate) fn raise(value: &mut Vec<u8>, update: Update, sparse_bytes_max: usize) {
     if value[ENCODING_AT] == SPARSE {
         if raise_sparse(value, update, sparse_bytes_max).is_continue() {
@@ -321,7 +373,8 @@ pub(crate) fn make_dense(value: &mut Vec<u8>) {
     dense[..HEADER_BYTES].copy_from_slice(&value[..HEADER_BYTES]);
     dense[ENCODING_AT] = DENSE;
     for run in runs(value).filter(|run| run.rank > 0) {
-        (run.first..run.first + run.len).for_each(|index| set_dense(&mut dense[HEADER_BYTES..], index, run.rank));
+        (run.first..run.first + run.len)
+            .for_each(|index| set_dense(&mut dense[HEADER_BYTES..], index, run.rank));
     }
     *value = dense;
 }
@@ -334,14 +387,18 @@ fn dense_rank(registers: &[u8], index: usize) -> u8 {
 
 fn set_dense(registers: &mut [u8], index: usize, rank: u8) {
     let (byte, shift) = (index * REGISTER_BITS / 8, index * REGISTER_BITS % 8);
-    let (mask, bits) = ((0x3f_u16 << shift).to_le_bytes(), (u16::from(rank) << shift).to_le_bytes());
+    let (mask, bits) = (
+        (0x3f_u16 << shift).to_le_bytes(),
+        (u16::from(rank) << shift).to_le_bytes(),
+    );
     registers[byte] = registers[byte] & !mask[0] | bits[0];
     if mask[1] != 0 {
         registers[byte + 1] = registers[byte + 1] & !mask[1] | bits[1];
     }
 }
 
-/// Raises one register of a sparse value. Returns `Break` without changes if the value must become dense.
+/// Raises one register of a sparse value. Returns `Break` without changes if the value must become
+/// dense.
 fn raise_sparse(value: &mut Vec<u8>, update: Update, bytes_max: usize) -> ControlFlow<()> {
     let mut merge_from = HEADER_BYTES;
     let mut found = None;
@@ -383,14 +440,20 @@ fn push_run(out: &mut Vec<u8>, len: usize, rank: u8) {
     }
 }
 
-/// Merges adjacent runs of equal value among the few around a change. It must merge no more than Redis does, or the bytes would differ.
+/// Merges adjacent runs of equal value among the few around a change. It must merge no more than
+/// Redis does, or the bytes would differ.
 fn merge_runs(value: &mut Vec<u8>, mut at: usize) {
     const STEPS: usize = 5;
     for _ in 0..STEPS {
-        let Some(head) = value.get(at).copied() else { return };
+        let Some(head) = value.get(at).copied() else {
+            return;
+        };
         match (head >> 6, value.get(at + 1)) {
             (1, _) => at += 2,
-            (2.., Some(next)) if head & !3 == next & !3 && usize::from((head & 3) + (next & 3)) + 2 <= VALUE_RUN_MAX => {
+            (2.., Some(next))
+                if head & !3 == next & !3
+                    && usize::from((head & 3) + (next & 3)) + 2 <= VALUE_RUN_MAX =>
+            {
                 value[at] = head + (next & 3) + 1;
                 value.remove(at + 1);
             }
@@ -399,7 +462,8 @@ fn merge_runs(value: &mut Vec<u8>, mut at: usize) {
     }
 }
 
-/// Cross-checks the estimator and both encodings, for `PFSELFTEST`. Takes on the order of ten milliseconds.
+/// Cross-checks the estimator and both encodings, for `PFSELFTEST`. Takes on the order of ten
+/// milliseconds.
 ///
 /// # Errors
 /// A description of the failed check.
@@ -420,7 +484,8 @@ pub fn self_test() -> Result<(), String> {
         next_check *= 10;
         let mut counts = Vec::new();
         for value in [&sparse, &dense] {
-            let sketch = Sketch::check(value).map_err(|_| format!("what {number} additions made is none"))?;
+            let sketch = Sketch::check(value)
+                .map_err(|_| format!("what {number} additions made is none"))?;
             let mut registers = Registers::default();
             registers.merge(&sketch);
             if registers.ranks()[..] != plain[..] {
@@ -431,7 +496,10 @@ pub fn self_test() -> Result<(), String> {
         // Allow five standard errors, plus one for small cardinalities.
         let error_max = number as f64 * 5.0 * 1.04 / (REGISTERS as f64).sqrt() + 1.0;
         if counts[0] != counts[1] || (counts[0] as f64 - number as f64).abs() > error_max {
-            return Err(format!("{number} additions are counted as {} and {}", counts[0], counts[1]));
+            return Err(format!(
+                "{number} additions are counted as {} and {}",
+                counts[0], counts[1]
+            ));
         }
     }
     Ok(())
@@ -471,10 +539,25 @@ mod tests {
             value[at] = byte;
             value
         };
-        for wrong_format in [vec![], b"HYLL".to_vec(), with(0, b'x'), with(ENCODING_AT, 2), with(ENCODING_AT, DENSE), cut(&dense)] {
-            assert_eq!(Sketch::check(&wrong_format).unwrap_err(), SketchError::WrongFormat);
+        for wrong_format in [
+            vec![],
+            b"HYLL".to_vec(),
+            with(0, b'x'),
+            with(ENCODING_AT, 2),
+            with(ENCODING_AT, DENSE),
+            cut(&dense),
+        ] {
+            assert_eq!(
+                Sketch::check(&wrong_format).unwrap_err(),
+                SketchError::WrongFormat
+            );
         }
-        for corrupt in [cut(&empty()), [empty(), vec![0]].concat(), with(HEADER_BYTES, 0x40), empty()[..HEADER_BYTES].to_vec()] {
+        for corrupt in [
+            cut(&empty()),
+            [empty(), vec![0]].concat(),
+            with(HEADER_BYTES, 0x40),
+            empty()[..HEADER_BYTES].to_vec(),
+        ] {
             assert_eq!(Sketch::check(&corrupt).unwrap_err(), SketchError::Corrupt);
         }
     }

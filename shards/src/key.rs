@@ -38,7 +38,11 @@ impl<'a> Key<'a> {
     /// Hashes `bytes`. About 10 ns for short keys.
     #[inline(always)]
     pub fn new(bytes: &'a [u8], seed: &KeySeed) -> Key<'a> {
-        Key { bytes, hash: seed.hash(bytes), slot: Slot::of(bytes) }
+        Key {
+            bytes,
+            hash: seed.hash(bytes),
+            slot: Slot::of(bytes),
+        }
     }
 
     /// The partition it belongs to.
@@ -48,7 +52,8 @@ impl<'a> Key<'a> {
     }
 }
 
-/// The process's hash seed. All cores share it, so a key is hashed only once, on the core that receives it.
+/// The process's hash seed. All cores share it, so a key is hashed only once, on the core that
+/// receives it.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySeed(u64);
 

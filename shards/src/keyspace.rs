@@ -27,7 +27,8 @@ pub(crate) struct Keyspace {
     hashes_timed: usize,
     /// Sum of all expiry times, for the mean that `INFO` reports.
     deadline_sum: u128,
-    /// Memory used by records, excluding the elements of large collections. A cold value counts as if it were in memory.
+    /// Memory used by records, excluding the elements of large collections. A cold value counts as
+    /// if it were in memory.
     record_bytes: usize,
 }
 
@@ -87,34 +88,62 @@ impl Keyspace {
         }
     }
 
-    /// Swaps one partition's entries with another database. Reads every record to update the totals.
-    pub(crate) fn swap_partition(&mut self, other: &mut Keyspace, heap: &mut Heap, partition: PartitionId) {
+    /// Swaps one partition's entries with another database. Reads every record to update the
+    /// totals.
+    pub(crate) fn swap_partition(
+        &mut self,
+        other: &mut Keyspace,
+        heap: &mut Heap,
+        partition: PartitionId,
+    ) {
         let index = usize::from(partition.0);
-        let len = |keyspace: &Keyspace| keyspace.lens.get(index).copied().unwrap_or_default() as usize;
+        let len =
+            |keyspace: &Keyspace| keyspace.lens.get(index).copied().unwrap_or_default() as usize;
         if len(self) + len(other) == 0 {
             return;
         }
         self.make_tables(heap);
         other.make_tables(heap);
         let (own, others) = (self.sums_of(heap, index), other.sums_of(heap, index));
-        (self.timed, other.timed) = (self.timed - own.0 + others.0, other.timed - others.0 + own.0);
-        (self.deadline_sum, other.deadline_sum) = (self.deadline_sum - own.1 + others.1, other.deadline_sum - others.1 + own.1);
-        (self.record_bytes, other.record_bytes) = (self.record_bytes - own.2 + others.2, other.record_bytes - others.2 + own.2);
-        (self.hashes_timed, other.hashes_timed) = (self.hashes_timed - own.3 + others.3, other.hashes_timed - others.3 + own.3);
+        (self.timed, other.timed) = (
+            self.timed - own.0 + others.0,
+            other.timed - others.0 + own.0,
+        );
+        (self.deadline_sum, other.deadline_sum) = (
+            self.deadline_sum - own.1 + others.1,
+            other.deadline_sum - others.1 + own.1,
+        );
+        (self.record_bytes, other.record_bytes) = (
+            self.record_bytes - own.2 + others.2,
+            other.record_bytes - others.2 + own.2,
+        );
+        (self.hashes_timed, other.hashes_timed) = (
+            self.hashes_timed - own.3 + others.3,
+            other.hashes_timed - others.3 + own.3,
+        );
         let (own, others) = (len(self), len(other));
         (self.len, other.len) = (self.len - own + others, other.len - others + own);
         std::mem::swap(&mut self.tables[index], &mut other.tables[index]);
         std::mem::swap(&mut self.lens[index], &mut other.lens[index]);
     }
 
-    /// Takes a partition that is empty here from a keyspace that has no other, and is about to be freed. O(1).
-    pub(crate) fn take_partition(&mut self, other: &mut Keyspace, heap: &mut Heap, partition: PartitionId) {
+    /// Takes a partition that is empty here from a keyspace that has no other, and is about to be
+    /// freed. O(1).
+    pub(crate) fn take_partition(
+        &mut self,
+        other: &mut Keyspace,
+        heap: &mut Heap,
+        partition: PartitionId,
+    ) {
         if other.len == 0 {
             return;
         }
         self.make_tables(heap);
         let index = usize::from(partition.0);
-        assert_eq!((self.lens[index], other.lens[index] as usize), (0, other.len));
+        assert_eq!(
+            (self.lens[index], other.lens[index] as usize),
+            (0, other.len)
+        );
         std::mem::swap(&mut self.tables[index], &mut other.tables[index]);
         std::mem::swap(&mut self.lens[index], &mut other.lens[index]);
         self.len += std::mem::take(&mut other.len);
@@ -124,7 +153,8 @@ impl Keyspace {
         self.record_bytes += other.record_bytes;
     }
 
-    /// A table's totals: keys with a TTL, the sum of their expiry times, record memory, and hashes with field TTLs.
+    /// A table's totals: keys with a TTL, the sum of their expiry times, record memory, and hashes
+    /// with field TTLs.
     fn sums_of(&self, heap: &Heap, index: usize) -> (usize, u128, usize, usize) {
         let (mut timed, mut sum, mut bytes, mut hashes_timed) = (0, 0, 0, 0);
         self.tables[index].visit(&mut |entry| {
@@ -152,7 +182,12 @@ impl Keyspace {
         }
     }
 
-    fn resize_table(&mut self, heap: &mut Heap, partition: PartitionId, resize_table: impl FnOnce(&mut Table, &mut Heap)) {
+    fn resize_table(
+        &mut self,
+        heap: &mut Heap,
+        partition: PartitionId,
+        resize_table: impl FnOnce(&mut Table, &mut Heap),
+    ) {
         let table = &mut self.tables[usize::from(partition.0)];
         let before = table.directory_bytes();
         resize_table(table, heap);
@@ -160,7 +195,13 @@ impl Keyspace {
     }
 
     #[inline(always)]
-    pub(crate) fn insert(&mut self, heap: &mut Heap, partition: PartitionId, hash: u32, handle: Handle) {
+    pub(crate) fn insert(
+        &mut self,
+        heap: &mut Heap,
+        partition: PartitionId,
+        hash: u32,
+        handle: Handle,
+    ) {
         self.make_tables(heap);
         let index = usize::from(partition.0);
         let table = &mut self.tables[index];
@@ -173,7 +214,13 @@ impl Keyspace {
     }
 
     #[inline(always)]
-    pub(crate) fn remove(&mut self, heap: &mut Heap, partition: PartitionId, place: Place, handle: Handle) {
+    pub(crate) fn remove(
+        &mut self,
+        heap: &mut Heap,
+        partition: PartitionId,
+        place: Place,
+        handle: Handle,
+    ) {
         let index = usize::from(partition.0);
         let table = &mut self.tables[index];
         let before = table.directory_bytes();
@@ -211,17 +258,26 @@ impl Keyspace {
     /// The first non-empty partition at or after `from`.
     pub(crate) fn partition_from(&self, from: u16) -> Option<PartitionId> {
         let lens = self.lens.get(usize::from(from)..)?;
-        lens.iter().position(|len| *len > 0).map(|ahead| PartitionId(from + ahead as u16))
+        lens.iter()
+            .position(|len| *len > 0)
+            .map(|ahead| PartitionId(from + ahead as u16))
     }
 
-    /// The partition that holds the `nth` key. A random `nth` below `len` picks each partition in proportion to its size.
+    /// The partition that holds the `nth` key. A random `nth` below `len` picks each partition in
+    /// proportion to its size.
     pub(crate) fn partition_of_nth(&self, mut nth: usize) -> Option<PartitionId> {
         // Skips whole groups first, whose sums compile to vector instructions.
         const GROUP: usize = 16;
-        let sum = |group: &[u32; GROUP]| (0..4).map(|lane| (0..4).map(|row| group[4 * row + lane]).sum::<u32>()).sum::<u32>();
+        let sum = |group: &[u32; GROUP]| {
+            (0..4)
+                .map(|lane| (0..4).map(|row| group[4 * row + lane]).sum::<u32>())
+                .sum::<u32>()
+        };
         let mut from = 0;
         for group in self.lens.as_chunks::<GROUP>().0 {
-            let Some(rest) = nth.checked_sub(sum(group) as usize) else { break };
+            let Some(rest) = nth.checked_sub(sum(group) as usize) else {
+                break;
+            };
             (nth, from) = (rest, from + GROUP);
         }
         for (index, len) in self.lens.iter().enumerate().skip(from) {
@@ -237,7 +293,8 @@ impl Keyspace {
         self.tables.iter()
     }
 
-    /// Removes one segment of a database that is being freed; see [`Table::take_segment`]. Returns `false` when nothing is left.
+    /// Removes one segment of a database that is being freed; see [`Table::take_segment`]. Returns
+    /// `false` when nothing is left.
     pub(crate) fn take_segment(&mut self, heap: &mut Heap, handles: &mut Vec<Handle>) -> bool {
         while let Some(table) = self.tables.last_mut() {
             if table.take_segment(heap, handles) {
@@ -262,7 +319,12 @@ impl Keyspace {
 
     /// Memory outside the heap's blocks.
     pub(crate) fn directory_bytes(&self) -> usize {
-        self.tables().map(Table::directory_bytes).sum::<usize>() + if self.tables.is_empty() { 0 } else { TABLES_BYTES }
+        self.tables().map(Table::directory_bytes).sum::<usize>()
+            + if self.tables.is_empty() {
+                0
+            } else {
+                TABLES_BYTES
+            }
     }
 
     /// Asserts that the totals are correct.
@@ -271,7 +333,14 @@ impl Keyspace {
     /// If they are not.
     pub(crate) fn check(&self) {
         self.tables().for_each(Table::check);
-        assert!(self.tables().zip(&self.lens).all(|(table, len)| table.len() == *len as usize));
-        assert_eq!(self.lens.iter().map(|len| *len as usize).sum::<usize>(), self.len);
+        assert!(
+            self.tables()
+                .zip(&self.lens)
+                .all(|(table, len)| table.len() == *len as usize)
+        );
+        assert_eq!(
+            self.lens.iter().map(|len| *len as usize).sum::<usize>(),
+            self.len
+        );
     }
 }

@@ -1,8 +1,9 @@
-//! A shard's data structures and commands: RESP, hash slots, records, hash tables, the timer wheel and file formats.
+//! A shard's data structures and commands: RESP, hash slots, records, hash tables, the timer wheel
+//! and file formats.
 //!
-//! The crate is deterministic: it takes bytes and `now`, and returns replies and counters. It never opens a descriptor, starts a
-//! thread, reads a clock or uses unseeded randomness, so the live server, WAL replay, replicas and the simulator all run the same
-//! code.
+//! The crate is deterministic: it takes bytes and `now`, and returns replies and counters. It never
+//! opens a descriptor, starts a thread, reads a clock or uses unseeded randomness, so the live
+//! server, WAL replay, replicas and the simulator all run the same code.
 
 pub mod acl;
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! Storage for the source code of function libraries.
 //!
-//! Libraries belong to the whole server but are stored with partition [`LIBRARIES_AT`], in its owner's shard, WAL and snapshot
-//! section.
+//! Libraries belong to the whole server but are stored with partition [`LIBRARIES_AT`], in its
+//! owner's shard, WAL and snapshot section.
 
 use crate::key::{Db, PartitionId};
 use crate::replay::refused;
@@ -31,9 +31,17 @@ impl Libraries {
 
     /// The deletions and insertions that turn these libraries into `wanted`. O(n) in their size.
     pub fn steps_to<'a>(&self, wanted: &BTreeMap<&'a [u8], &'a [u8]>) -> Vec<LibraryStep<'a>> {
-        let deleted = self.0.keys().filter(|name| !wanted.contains_key(&***name)).map(|name| (name.clone(), None));
-        let put = wanted.iter().filter(|(name, code)| self.0.get(**name).is_none_or(|known| **known != ***code));
-        deleted.chain(put.map(|(name, code)| ((*name).into(), Some(*code)))).collect()
+        let deleted = self
+            .0
+            .keys()
+            .filter(|name| !wanted.contains_key(&***name))
+            .map(|name| (name.clone(), None));
+        let put = wanted
+            .iter()
+            .filter(|(name, code)| self.0.get(**name).is_none_or(|known| **known != ***code));
+        deleted
+            .chain(put.map(|(name, code)| ((*name).into(), Some(*code))))
+            .collect()
     }
 }
 
@@ -58,12 +66,23 @@ impl Shard {
     }
 
     /// Applies a WAL entry of [`LIBRARIES`].
-    pub(crate) fn replay_library(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
-        let Body::Store { key: name, record: code } = entry.body else {
+    pub(crate) fn replay_library(
+        &mut self,
+        entry: &Entry<'_>,
+        partitions: &dyn Fn(u16) -> bool,
+    ) -> Result<(), LogError> {
+        let Body::Store {
+            key: name,
+            record: code,
+        } = entry.body
+        else {
             return Err(refused("invalid entry type for a function library"));
         };
         if entry.partition != LIBRARIES_AT.0 {
-            return Err(refused(format!("function library entry in unexpected partition {}", entry.partition)));
+            return Err(refused(format!(
+                "function library entry in unexpected partition {}",
+                entry.partition
+            )));
         }
         if partitions(entry.partition) {
             self.store_library(name, code);

@@ -1,8 +1,8 @@
 //! Floating-point numbers with a 64-bit mantissa, like C's `long double` on x86.
 //!
-//! `INCRBYFLOAT` is defined by this arithmetic: with 53 bits, 10.5 + 0.1 would not print as 10.6. The implementation uses integers only, so
-//! every machine, replay and replica produces the same bytes. Every operation rounds to nearest, ties to even. NaN is never parsed or
-//! returned.
+//! `INCRBYFLOAT` is defined by this arithmetic: with 53 bits, 10.5 + 0.1 would not print as 10.6.
+//! The implementation uses integers only, so every machine, replay and replica produces the same
+//! bytes. Every operation rounds to nearest, ties to even. NaN is never parsed or returned.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -28,10 +28,14 @@ const DECIMAL_EXPONENT_MAX: i64 = 5_000;
 
 impl LongDouble {
     /// Zero.
-    pub const ZERO: LongDouble = LongDouble { negative: false, mantissa: 0, exponent: 0 };
+    pub const ZERO: LongDouble = LongDouble {
+        negative: false,
+        mantissa: 0,
+        exponent: 0,
+    };
 
-    /// Parses all of `text` like `strtold`: decimal or hexadecimal with an optional exponent, or `inf`. Returns `None` for other input, for
-    /// NaN, and on overflow or underflow.
+    /// Parses all of `text` like `strtold`: decimal or hexadecimal with an optional exponent, or
+    /// `inf`. Returns `None` for other input, for NaN, and on overflow or underflow.
     pub fn parse(text: &[u8]) -> Option<LongDouble> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
@@ -42,13 +46,20 @@ impl LongDouble {
             _ => (false, text),
         };
         if unsigned.eq_ignore_ascii_case(b"inf") || unsigned.eq_ignore_ascii_case(b"infinity") {
-            return Some(LongDouble { negative, mantissa: 0, exponent: EXPONENT_INFINITE });
+            return Some(LongDouble {
+                negative,
+                mantissa: 0,
+                exponent: EXPONENT_INFINITE,
+            });
         }
         let magnitude = match unsigned {
             [b'0', b'x' | b'X', digits @ ..] => parse_hexadecimal(digits)?,
             digits => parse_decimal(digits)?,
         };
-        magnitude.is_finite().then_some(LongDouble { negative, ..magnitude })
+        magnitude.is_finite().then_some(LongDouble {
+            negative,
+            ..magnitude
+        })
     }
 
     /// The sum, or `None` if it is not finite.
@@ -59,7 +70,11 @@ impl LongDouble {
         if self.mantissa == 0 || other.mantissa == 0 {
             return Some(if self.mantissa == 0 { other } else { self });
         }
-        let (large, small) = if (self.exponent, self.mantissa) < (other.exponent, other.mantissa) { (other, self) } else { (self, other) };
+        let (large, small) = if (self.exponent, self.mantissa) < (other.exponent, other.mantissa) {
+            (other, self)
+        } else {
+            (self, other)
+        };
         // Use 62 guard bits. Any bits of the smaller operand below those can only break a tie.
         const GUARD_BITS: u32 = 62;
         let distance = (large.exponent - small.exponent) as u32;
@@ -74,15 +89,20 @@ impl LongDouble {
             // Subtracting the dropped bits borrows one and leaves a nonzero remainder.
             rounded(wide_large - shifted - u128::from(sticky), sticky, exponent)
         };
-        sum.is_finite().then_some(LongDouble { negative: large.negative && sum.mantissa != 0, ..sum })
+        sum.is_finite().then_some(LongDouble {
+            negative: large.negative && sum.mantissa != 0,
+            ..sum
+        })
     }
 
     /// The nearest `f64`. `None` if that is infinite, or if a nonzero value underflows to zero.
     pub fn to_f64(self) -> Option<f64> {
-        // Scale in two steps, because the power of two alone may underflow where the product does not.
+        // Scale in two steps, because the power of two alone may underflow where the product does
+        // not.
         let (half, rest) = (self.exponent / 2, self.exponent - self.exponent / 2);
         let value = self.mantissa as f64 * 2f64.powi(half) * 2f64.powi(rest);
-        let is_representable = self.is_finite() && value.is_finite() && (value != 0.0 || self.mantissa == 0);
+        let is_representable =
+            self.is_finite() && value.is_finite() && (value != 0.0 || self.mantissa == 0);
         is_representable.then_some(if self.negative { -value } else { value })
     }
 
@@ -105,7 +125,12 @@ fn parse_decimal(text: &[u8]) -> Option<LongDouble> {
     let mut numerator = Natural::of_decimal(&digits.significant);
     let mut denominator = Natural::one();
     let power = exponent - digits.after_point;
-    if power >= 0 { &mut numerator } else { &mut denominator }.mul_pow10(power.unsigned_abs());
+    if power >= 0 {
+        &mut numerator
+    } else {
+        &mut denominator
+    }
+    .mul_pow10(power.unsigned_abs());
     let value = numerator.divide(denominator);
     (value.mantissa != 0).then_some(value)
 }
@@ -117,10 +142,15 @@ fn parse_hexadecimal(text: &[u8]) -> Option<LongDouble> {
     if digits.significant.is_empty() {
         return Some(LongDouble::ZERO);
     }
-    let (kept, dropped) = digits.significant.split_at(digits.significant.len().min(DIGITS_MAX));
-    let value = kept.iter().fold(0u128, |value, digit| value << 4 | u128::from(char::from(*digit).to_digit(16).unwrap_or(0)));
+    let (kept, dropped) = digits
+        .significant
+        .split_at(digits.significant.len().min(DIGITS_MAX));
+    let value = kept.iter().fold(0u128, |value, digit| {
+        value << 4 | u128::from(char::from(*digit).to_digit(16).unwrap_or(0))
+    });
     let sticky = dropped.iter().any(|digit| *digit != b'0');
-    let power = (exponent + 4 * (dropped.len() as i64 - digits.after_point)).clamp(-1_000_000, 1_000_000);
+    let power =
+        (exponent + 4 * (dropped.len() as i64 - digits.after_point)).clamp(-1_000_000, 1_000_000);
     let value = rounded(value, sticky, power as i32);
     (value.mantissa != 0 || !value.is_finite()).then_some(value)
 }
@@ -134,7 +164,9 @@ struct Digits {
 
 /// `digits[.digits][MARK[sign]digits]`, at least one digit before the mark.
 fn split_number(text: &[u8], is_digit: fn(&u8) -> bool, mark: u8) -> Option<(Digits, i64)> {
-    let mark_at = text.iter().position(|byte| byte.eq_ignore_ascii_case(&mark));
+    let mark_at = text
+        .iter()
+        .position(|byte| byte.eq_ignore_ascii_case(&mark));
     let (number, power) = match mark_at {
         Some(at) => (&text[..at], Some(&text[at + 1..])),
         None => (text, None),
@@ -147,7 +179,12 @@ fn split_number(text: &[u8], is_digit: fn(&u8) -> bool, mark: u8) -> Option<(Dig
     if before.len() + after.len() == 0 || !before.iter().chain(after).all(is_digit) {
         return None;
     }
-    let significant = before.iter().chain(after).copied().skip_while(|digit| *digit == b'0').collect();
+    let significant = before
+        .iter()
+        .chain(after)
+        .copied()
+        .skip_while(|digit| *digit == b'0')
+        .collect();
     let exponent = match power {
         None => 0,
         Some(power) => {
@@ -159,22 +196,35 @@ fn split_number(text: &[u8], is_digit: fn(&u8) -> bool, mark: u8) -> Option<(Dig
             if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
                 return None;
             }
-            // The cap is far outside the finite range, yet cannot overflow when the digit count is added.
-            let value = digits.iter().fold(0i64, |value, digit| (value * 10 + i64::from(digit - b'0')).min(1_000_000_000));
+            // The cap is far outside the finite range, yet cannot overflow when the digit count is
+            // added.
+            let value = digits.iter().fold(0i64, |value, digit| {
+                (value * 10 + i64::from(digit - b'0')).min(1_000_000_000)
+            });
             if negative { -value } else { value }
         }
     };
-    Some((Digits { significant, after_point: after.len() as i64 }, exponent))
+    Some((
+        Digits {
+            significant,
+            after_point: after.len() as i64,
+        },
+        exponent,
+    ))
 }
 
-/// Rounds the non-negative `value * 2^exponent`. `sticky` means that nonzero bits were dropped below `value`.
+/// Rounds the non-negative `value * 2^exponent`. `sticky` means that nonzero bits were dropped
+/// below `value`.
 fn rounded(value: u128, sticky: bool, exponent: i32) -> LongDouble {
     if value == 0 {
         return LongDouble::ZERO;
     }
     let bits = u128::BITS - value.leading_zeros();
     let (mut mantissa, mut exponent) = if bits <= u64::BITS {
-        ((value as u64) << (u64::BITS - bits), exponent - (u64::BITS - bits) as i32)
+        (
+            (value as u64) << (u64::BITS - bits),
+            exponent - (u64::BITS - bits) as i32,
+        )
     } else {
         let dropped = bits - u64::BITS;
         let kept = (value >> dropped) as u64;
@@ -196,7 +246,11 @@ fn rounded(value: u128, sticky: bool, exponent: i32) -> LongDouble {
     } else if top_bit < TOP_BIT_MIN {
         (mantissa, exponent) = (0, 0);
     }
-    LongDouble { negative: false, mantissa, exponent }
+    LongDouble {
+        negative: false,
+        mantissa,
+        exponent,
+    }
 }
 
 /// Formats like C's `%.17Lf`, without trailing zeros in the fraction.
@@ -220,7 +274,11 @@ impl fmt::Display for LongDouble {
         let scaled = u128::from(self.mantissa) * SCALE;
         let dropped = self.exponent.unsigned_abs();
         let (kept, low, half) = match dropped {
-            0..128 => (scaled >> dropped, scaled & ((1 << dropped) - 1), 1u128 << (dropped - 1)),
+            0..128 => (
+                scaled >> dropped,
+                scaled & ((1 << dropped) - 1),
+                1u128 << (dropped - 1),
+            ),
             _ => (0, 0, 1),
         };
         let kept = kept + u128::from(low > half || (low == half && kept % 2 == 1));
@@ -236,8 +294,8 @@ impl fmt::Display for LongDouble {
     }
 }
 
-/// An arbitrary-precision unsigned integer, least significant limb first, with just enough arithmetic for parsing and printing. The input
-/// length limit bounds its size.
+/// An arbitrary-precision unsigned integer, least significant limb first, with just enough
+/// arithmetic for parsing and printing. The input length limit bounds its size.
 #[derive(Clone)]
 struct Natural(Vec<u64>);
 
@@ -249,7 +307,9 @@ impl Natural {
     fn of_decimal(digits: &[u8]) -> Natural {
         let mut value = Natural(Vec::new());
         for chunk in digits.chunks(18) {
-            let number = chunk.iter().fold(0u64, |number, digit| number * 10 + u64::from(digit - b'0'));
+            let number = chunk
+                .iter()
+                .fold(0u64, |number, digit| number * 10 + u64::from(digit - b'0'));
             value.mul_add(10u64.pow(chunk.len() as u32), number);
         }
         value
@@ -290,7 +350,8 @@ impl Natural {
         self.0.splice(0..0, std::iter::repeat_n(0, limbs));
     }
 
-    /// The rounded quotient. 67 steps of long division yield more bits than the mantissa holds, and the remainder gives the sticky bit.
+    /// The rounded quotient. 67 steps of long division yield more bits than the mantissa holds, and
+    /// the remainder gives the sticky bit.
     fn divide(mut self, mut divisor: Natural) -> LongDouble {
         const QUOTIENT_BITS: u32 = 67;
         let scale = QUOTIENT_BITS as i32 - 1 - (self.bits() as i32 - divisor.bits() as i32);
@@ -320,7 +381,8 @@ impl Natural {
     fn subtract(&mut self, other: &Natural) {
         let mut borrow = false;
         for (index, limb) in self.0.iter_mut().enumerate() {
-            let (difference, under) = limb.overflowing_sub(other.0.get(index).copied().unwrap_or(0));
+            let (difference, under) =
+                limb.overflowing_sub(other.0.get(index).copied().unwrap_or(0));
             let (difference, under_again) = difference.overflowing_sub(u64::from(borrow));
             (*limb, borrow) = (difference, under || under_again);
         }
@@ -334,7 +396,10 @@ impl Natural {
             let mut remainder = 0u64;
             for limb in self.0.iter_mut().rev() {
                 let wide = u128::from(remainder) << 64 | u128::from(*limb);
-                (*limb, remainder) = ((wide / u128::from(CHUNK)) as u64, (wide % u128::from(CHUNK)) as u64);
+                (*limb, remainder) = (
+                    (wide / u128::from(CHUNK)) as u64,
+                    (wide % u128::from(CHUNK)) as u64,
+                );
             }
             chunks.push(remainder);
         }
@@ -354,8 +419,13 @@ mod tests {
     #[test]
     fn sums_match_c_long_double() {
         for (left, right, sum) in CASES {
-            let text = match (LongDouble::parse(left.as_bytes()), LongDouble::parse(right.as_bytes())) {
-                (Some(left), Some(right)) => left.sum(right).map_or("infinite".to_string(), |sum| sum.to_string()),
+            let text = match (
+                LongDouble::parse(left.as_bytes()),
+                LongDouble::parse(right.as_bytes()),
+            ) {
+                (Some(left), Some(right)) => left
+                    .sum(right)
+                    .map_or("infinite".to_string(), |sum| sum.to_string()),
                 _ => "invalid".to_string(),
             };
             assert_eq!(&text, sum, "{left} + {right}");
@@ -436,7 +506,11 @@ mod tests {
         ("351083648659277.696705e16", "+453.111", "3510836486592776966943558074368"),
         ("-89.1341", "0.000000000000006187509738963655", "-89.13409999999999381"),
         ("-8758.639434", "-0.000000068991818828718712981633", "-8758.63943406899181809"),
-        ("0.000000000000000000032798268349", "-53778945.775813e21", "-53778945775812999999316295680"),
+        (
+            "0.000000000000000000032798268349",
+            "-53778945.775813e21",
+            "-53778945775812999999316295680",
+        ),
         ("-8.261552518152211", "-513.9608", "-522.22235251815221097"),
         ("-791.68", "8.614", "-783.066"),
         ("3.70", "3657", "3660.69999999999999996"),

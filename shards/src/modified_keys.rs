@@ -1,7 +1,9 @@
-//! Records key changes that blocked clients, `WATCH` and client tracking must see before the next command runs.
+//! Records key changes that blocked clients, `WATCH` and client tracking must see before the next
+//! command runs.
 //!
-//! When there are no observers, nothing is recorded and each operation costs one extra branch. Overwriting a value or expiry time with
-//! an identical one counts as a change; reading a key does not.
+//! When there are no observers, nothing is recorded and each operation costs one extra branch.
+//! Overwriting a value or expiry time with an identical one counts as a change; reading a key does
+//! not.
 
 use crate::key::Db;
 use crate::shard::Shard;
@@ -22,15 +24,18 @@ pub enum Fate {
     Withered,
     /// The key was evicted.
     Evicted,
-    /// The key is new; the event for the write follows. Recorded only if enabled by [`Shard::note_news`].
+    /// The key is new; the event for the write follows. Recorded only if enabled by
+    /// [`Shard::note_news`].
     Made,
     /// A consumer was added to a stream's group. This does not count as a modification.
     Joined,
-    /// A stream's groups or metadata changed but its entries did not. As in Redis, `WATCH` and client tracking ignore this.
+    /// A stream's groups or metadata changed but its entries did not. As in Redis, `WATCH` and
+    /// client tracking ignore this.
     Kept,
     /// Adding an entry trimmed a stream. Follows a [`Fate::Written`] event.
     Trimmed,
-    /// A command deleted hash fields by setting an expiry time in the past. Follows the key's write or removal event.
+    /// A command deleted hash fields by setting an expiry time in the past. Follows the key's write
+    /// or removal event.
     FieldsEnded,
     /// A read found no key. Recorded only if enabled, like [`Fate::Made`].
     Missed,
@@ -48,7 +53,8 @@ pub enum Touch<'a> {
 /// A reusable buffer of the events recorded since it was last drained.
 #[derive(Debug, Default)]
 pub struct ModifiedKeys {
-    /// Each event and the end offset of its key in `keys`. A key starts where the previous one ends.
+    /// Each event and the end offset of its key in `keys`. A key starts where the previous one
+    /// ends.
     marks: Vec<(Db, Option<Fate>, usize)>,
     keys: Vec<u8>,
     /// Number of events already processed for keyspace notifications.
@@ -57,7 +63,8 @@ pub struct ModifiedKeys {
     ranks: Vec<Rank>,
 }
 
-/// Orders the events that one transaction causes on several shards: by command, then by the key's position in it.
+/// Orders the events that one transaction causes on several shards: by command, then by the key's
+/// position in it.
 pub type Rank = (u64, u32);
 
 /// The key buffer capacity retained between commands.
@@ -80,17 +87,26 @@ impl ModifiedKeys {
 
     /// Each event with its rank. Unranked events sort last.
     pub fn ranked(&self) -> impl Iterator<Item = (Touch<'_>, Rank)> {
-        self.iter().zip(self.ranks.iter().copied().chain(std::iter::repeat((u64::MAX, 0))))
+        self.iter().zip(
+            self.ranks
+                .iter()
+                .copied()
+                .chain(std::iter::repeat((u64::MAX, 0))),
+        )
     }
 
     fn iter_from(&self, index: usize) -> impl Iterator<Item = Touch<'_>> {
-        let first = index.checked_sub(1).map_or(0, |before| self.marks[before].2);
+        let first = index
+            .checked_sub(1)
+            .map_or(0, |before| self.marks[before].2);
         let marks = &self.marks[index..];
         let starts = std::iter::once(first).chain(marks.iter().map(|(.., end)| *end));
-        starts.zip(marks).map(|(start, (db, fate, end))| match fate {
-            Some(fate) => Touch::Key(*db, &self.keys[start..*end], *fate),
-            None => Touch::Database(*db),
-        })
+        starts
+            .zip(marks)
+            .map(|(start, (db, fate, end))| match fate {
+                Some(fate) => Touch::Key(*db, &self.keys[start..*end], *fate),
+                None => Touch::Database(*db),
+            })
     }
 
     /// Whether there are no events.
@@ -119,8 +135,9 @@ impl ModifiedKeys {
 }
 
 impl Shard {
-    /// Sets whether key changes are buffered for [`Shard::take_touched`]. If enabled, the caller must take them after every command and
-    /// every [`Shard::tick`], because nothing else bounds the buffer. Disabling discards it.
+    /// Sets whether key changes are buffered for [`Shard::take_touched`]. If enabled, the caller
+    /// must take them after every command and every [`Shard::tick`], because nothing else bounds
+    /// the buffer. Disabling discards it.
     pub fn note_touched(&mut self, noted: bool) {
         (self.touches_noted, self.is_observed) = (noted, noted || self.indexing.is_on());
         if !noted {
@@ -161,16 +178,21 @@ impl Shard {
         (self.made_noted, self.missed_noted) = (made, missed);
     }
 
-    /// Suspends hit and miss counting and key-miss events, for internal lookups that Redis does not make. Pass the result to
-    /// [`Shard::resume_lookup_counts`].
+    /// Suspends hit and miss counting and key-miss events, for internal lookups that Redis does not
+    /// make. Pass the result to [`Shard::resume_lookup_counts`].
     pub fn pause_lookup_counts(&mut self) -> LookupCounts {
         let missed_noted = std::mem::take(&mut self.missed_noted);
-        LookupCounts { hits: self.counts.hits, misses: self.counts.misses, missed_noted }
+        LookupCounts {
+            hits: self.counts.hits,
+            misses: self.counts.misses,
+            missed_noted,
+        }
     }
 
     /// Resumes hit and miss counting.
     pub fn resume_lookup_counts(&mut self, counts: LookupCounts) {
-        (self.counts.hits, self.counts.misses, self.missed_noted) = (counts.hits, counts.misses, counts.missed_noted);
+        (self.counts.hits, self.counts.misses, self.missed_noted) =
+            (counts.hits, counts.misses, counts.missed_noted);
     }
 
     /// The events since the last call. They remain in the buffer.
@@ -188,7 +210,11 @@ impl Shard {
 
     /// The event for an expired record.
     pub(crate) fn fate_of(record: Record<'_>) -> Fate {
-        if record.ends_at() == record.deadline() { Fate::Expired } else { Fate::Withered }
+        if record.ends_at() == record.deadline() {
+            Fate::Expired
+        } else {
+            Fate::Withered
+        }
     }
 
     #[inline]
@@ -204,7 +230,12 @@ impl Shard {
         if !matches!(fate, Fate::Missed | Fate::Made | Fate::Removed) {
             self.indexing.note_key(db, key);
         }
-        if self.change_index.is_capturing && matches!(fate, Fate::Written | Fate::Removed | Fate::Kept | Fate::Joined) {
+        if self.change_index.is_capturing
+            && matches!(
+                fate,
+                Fate::Written | Fate::Removed | Fate::Kept | Fate::Joined
+            )
+        {
             self.change_index.capture(db, key);
         }
         if self.touches_noted {

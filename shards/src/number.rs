@@ -1,20 +1,24 @@
 //! Number parsing and formatting that match Redis exactly.
 //!
-//! Integers are parsed strictly (no `+`, whitespace or leading zeros), so every accepted string is the canonical text of its value.
-//! `INCRBYFLOAT` needs more than a 64-bit float and uses [`crate::long_double`].
+//! Integers are parsed strictly (no `+`, whitespace or leading zeros), so every accepted string is
+//! the canonical text of its value. `INCRBYFLOAT` needs more than a 64-bit float and uses
+//! [`crate::long_double`].
 
 use crate::long_double::LongDouble;
 
 /// The maximum length of an `i64` as text: a sign and 19 digits.
 pub const I64_BYTES_MAX: usize = 20;
 
-/// Parses an `i64` like Redis's `string2ll`: an optional `-`, and no `+`, whitespace or leading zeros.
+/// Parses an `i64` like Redis's `string2ll`: an optional `-`, and no `+`, whitespace or leading
+/// zeros.
 #[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     match text {
         [b'0'] => Some(0),
         [b'-', digits @ ..] => match parse_magnitude(digits)? {
-            magnitude if magnitude <= i64::MIN.unsigned_abs() => Some((magnitude as i64).wrapping_neg()),
+            magnitude if magnitude <= i64::MIN.unsigned_abs() => {
+                Some((magnitude as i64).wrapping_neg())
+            }
             _ => None,
         },
         digits => i64::try_from(parse_magnitude(digits)?).ok(),
@@ -23,7 +27,11 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
 
 /// Parses a non-negative integer, such as a cursor.
 pub fn parse_u64(text: &[u8]) -> Option<u64> {
-    if text == b"0" { Some(0) } else { parse_magnitude(text) }
+    if text == b"0" {
+        Some(0)
+    } else {
+        parse_magnitude(text)
+    }
 }
 
 /// Parses digits without a leading zero.
@@ -45,7 +53,9 @@ fn parse_magnitude(digits: &[u8]) -> Option<u64> {
     }
     match last {
         [] => Some(value),
-        [byte] if byte.is_ascii_digit() => value.checked_mul(10)?.checked_add(u64::from(byte - b'0')),
+        [byte] if byte.is_ascii_digit() => {
+            value.checked_mul(10)?.checked_add(u64::from(byte - b'0'))
+        }
         _ => None,
     }
 }
@@ -68,8 +78,9 @@ fn parse_exact(text: &[u8]) -> Option<f64> {
     Some(value as f64)
 }
 
-/// Parses a float like Redis's `getDoubleFromObject`: `strtod` must consume all input, and leading whitespace and NaN are rejected.
-/// Infinity is accepted only by name (`inf`, `+infinity`); overflow and underflow are rejected.
+/// Parses a float like Redis's `getDoubleFromObject`: `strtod` must consume all input, and leading
+/// whitespace and NaN are rejected. Infinity is accepted only by name (`inf`, `+infinity`);
+/// overflow and underflow are rejected.
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
     if let Some(whole) = parse_exact(text) {
         return Some(whole);
@@ -79,8 +90,16 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
     }
     let value: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     let named = text.iter().any(|byte| matches!(byte, b'i' | b'I'));
-    let has_nonzero_digit = || text.iter().take_while(|byte| !matches!(byte, b'e' | b'E')).any(|byte| matches!(byte, b'1'..=b'9'));
-    if value.is_nan() || (value.is_infinite() && !named) || (value == 0.0 && has_nonzero_digit()) { None } else { Some(value) }
+    let has_nonzero_digit = || {
+        text.iter()
+            .take_while(|byte| !matches!(byte, b'e' | b'E'))
+            .any(|byte| matches!(byte, b'1'..=b'9'))
+    };
+    if value.is_nan() || (value.is_infinite() && !named) || (value == 0.0 && has_nonzero_digit()) {
+        None
+    } else {
+        Some(value)
+    }
 }
 
 /// Truncates `text` at its first NUL, like a C string.
@@ -113,7 +132,10 @@ impl Digits {
             start -= 1;
             bytes[start] = b'0' + value as u8;
         }
-        Digits { bytes, start: start as u8 }
+        Digits {
+            bytes,
+            start: start as u8,
+        }
     }
 
     /// The digits of `value`, with its sign.
@@ -143,13 +165,17 @@ pub fn write_u64(out: &mut Vec<u8>, value: u64) {
 /// Appends the text of `value`.
 #[inline]
 pub fn write_i64(out: &mut Vec<u8>, value: i64) {
-    if value < 0 { write_between(out, b"-", value.unsigned_abs(), &[]) } else { write_between(out, &[], value as u64, &[]) }
+    if value < 0 {
+        write_between(out, b"-", value.unsigned_abs(), &[])
+    } else {
+        write_between(out, &[], value as u64, &[])
+    }
 }
 
 /// Appends `before`, the text of `value`, and `after`.
 ///
-/// The digits are written in place. Copying them from a temporary buffer would cause a store-forwarding stall, which costs more than the
-/// divisions.
+/// The digits are written in place. Copying them from a temporary buffer would cause a
+/// store-forwarding stall, which costs more than the divisions.
 #[inline]
 pub fn write_between<const BEFORE: usize, const AFTER: usize>(
     out: &mut Vec<u8>,
@@ -161,8 +187,15 @@ pub fn write_between<const BEFORE: usize, const AFTER: usize>(
     const WORD_BYTES: usize = size_of::<u128>();
     const { assert!(BEFORE + 8 + AFTER <= WORD_BYTES) };
     if let Some((text, digits)) = short_text(value) {
-        let word = |bytes: &[u8]| bytes.iter().rev().fold(0u128, |word, byte| (word << 8) | u128::from(*byte));
-        let whole = word(before) | (u128::from(text) << (8 * BEFORE)) | (word(after) << (8 * (BEFORE + digits)));
+        let word = |bytes: &[u8]| {
+            bytes
+                .iter()
+                .rev()
+                .fold(0u128, |word, byte| (word << 8) | u128::from(*byte))
+        };
+        let whole = word(before)
+            | (u128::from(text) << (8 * BEFORE))
+            | (word(after) << (8 * (BEFORE + digits)));
         let from = out.len();
         out.extend_from_slice(&whole.to_le_bytes());
         return out.truncate(from + BEFORE + digits + AFTER);
@@ -188,24 +221,29 @@ pub fn write_between<const BEFORE: usize, const AFTER: usize>(
     }
 }
 
-/// The text of a number of up to eight digits, with the first digit in the lowest byte, and the digit count. `None` for larger numbers.
+/// The text of a number of up to eight digits, with the first digit in the lowest byte, and the
+/// digit count. `None` for larger numbers.
 #[inline]
 fn short_text(value: u64) -> Option<(u64, usize)> {
     if value >= 100_000_000 {
         return None;
     }
-    // Splits into groups of four, two and one digits. Each step divides all groups at once, multiplying by a rounded-up reciprocal.
+    // Splits into groups of four, two and one digits. Each step divides all groups at once,
+    // multiplying by a rounded-up reciprocal.
     let halves = (value / 10_000) | ((value % 10_000) << 32);
     let high = ((halves * 10_486) >> 20) & 0x0000_007F_0000_007F;
     let quarters = high | ((halves - 100 * high) << 16);
     let high = ((quarters * 103) >> 10) & 0x000F_000F_000F_000F;
     let digits = high | ((quarters - 10 * high) << 8);
     let zeros = (digits.trailing_zeros() / 8).min(7);
-    Some(((digits | 0x3030_3030_3030_3030) >> (8 * zeros), 8 - zeros as usize))
+    Some((
+        (digits | 0x3030_3030_3030_3030) >> (8 * zeros),
+        8 - zeros as usize,
+    ))
 }
 
-/// Appends the shortest text that round-trips to `value`, formatted like Redis 7.4: integers without a point, `1e+20`, `1.5e-7`, `inf`,
-/// `-inf`, `nan`, `-0`.
+/// Appends the shortest text that round-trips to `value`, formatted like Redis 7.4: integers
+/// without a point, `1e+20`, `1.5e-7`, `inf`, `-inf`, `nan`, `-0`.
 pub fn write_f64(out: &mut Vec<u8>, value: f64) {
     /// Larger integers are formatted like any other float.
     const INTEGER_MAX: f64 = (i64::MAX / 2) as f64;
@@ -216,14 +254,20 @@ pub fn write_f64(out: &mut Vec<u8>, value: f64) {
         return out.extend_from_slice(if value > 0.0 { b"inf" } else { b"-inf" });
     }
     if value == 0.0 {
-        return out.extend_from_slice(if value.is_sign_negative() { b"-0" } else { b"0" });
+        return out.extend_from_slice(if value.is_sign_negative() {
+            b"-0"
+        } else {
+            b"0"
+        });
     }
     if value.abs() <= INTEGER_MAX && value as i64 as f64 == value {
         return write_i64(out, value as i64);
     }
     let mut shortest = Shortest::default();
-    // Gets the shortest digits and the exponent without allocating. The longest form is `-d.ddde-ddd`.
-    std::fmt::Write::write_fmt(&mut shortest, format_args!("{:e}", value.abs())).expect("17 digits and an exponent fit");
+    // Gets the shortest digits and the exponent without allocating. The longest form is
+    // `-d.ddde-ddd`.
+    std::fmt::Write::write_fmt(&mut shortest, format_args!("{:e}", value.abs()))
+        .expect("17 digits and an exponent fit");
     let (digits, exponent) = shortest.parts();
     if value < 0.0 {
         out.push(b'-');
@@ -271,7 +315,14 @@ struct Shortest {
 
 impl Shortest {
     fn parts(&self) -> (&[u8], i32) {
-        (&self.digits[..self.digit_count], if self.exponent_negative { -self.exponent } else { self.exponent })
+        (
+            &self.digits[..self.digit_count],
+            if self.exponent_negative {
+                -self.exponent
+            } else {
+                self.exponent
+            },
+        )
     }
 }
 
@@ -281,9 +332,14 @@ impl std::fmt::Write for Shortest {
             match byte {
                 b'e' => self.in_exponent = true,
                 b'-' => self.exponent_negative = true,
-                b'0'..=b'9' if self.in_exponent => self.exponent = self.exponent * 10 + i32::from(byte - b'0'),
+                b'0'..=b'9' if self.in_exponent => {
+                    self.exponent = self.exponent * 10 + i32::from(byte - b'0')
+                }
                 b'0'..=b'9' => {
-                    *self.digits.get_mut(self.digit_count).ok_or(std::fmt::Error)? = byte;
+                    *self
+                        .digits
+                        .get_mut(self.digit_count)
+                        .ok_or(std::fmt::Error)? = byte;
                     self.digit_count += 1;
                 }
                 _ => {}
@@ -343,9 +399,14 @@ mod tests {
         let check = |value: u64| {
             let mut out = b"before".to_vec();
             write_between(&mut out, b":", value, b"\r\n");
-            assert_eq!(String::from_utf8(out).unwrap(), format!("before:{value}\r\n"));
+            assert_eq!(
+                String::from_utf8(out).unwrap(),
+                format!("before:{value}\r\n")
+            );
         };
-        (0..20_000).chain((0..1_000_000_000).step_by(99_991)).for_each(check);
+        (0..20_000)
+            .chain((0..1_000_000_000).step_by(99_991))
+            .for_each(check);
         for power in (1..20).map(|digits| 10u64.pow(digits)) {
             (power - 2..power + 2).for_each(check);
         }
@@ -428,7 +489,10 @@ mod tests {
         #[test]
         fn numbers_round_trip(value: i64, magnitude: u64, fraction: f64) {
             prop_assert_eq!(parse_i64(Digits::of_i64(value).as_bytes()), Some(value));
-            prop_assert_eq!(parse_u64(Digits::of_u64(magnitude).as_bytes()), Some(magnitude));
+            prop_assert_eq!(
+                parse_u64(Digits::of_u64(magnitude).as_bytes()),
+                Some(magnitude)
+            );
             let text = value.to_string();
             prop_assert!(Digits::of_i64(value).as_bytes() == text.as_bytes());
             let mut out = Vec::new();
@@ -436,7 +500,10 @@ mod tests {
                 write_i64(&mut out, value);
             }
             write_u64(&mut out, magnitude);
-            prop_assert_eq!(String::from_utf8(out).unwrap(), format!("{value}0{}{}{magnitude}", i64::MIN, i64::MAX));
+            prop_assert_eq!(
+                String::from_utf8(out).unwrap(),
+                format!("{value}0{}{}{magnitude}", i64::MIN, i64::MAX)
+            );
             if !fraction.is_nan() {
                 let mut out = Vec::new();
                 write_f64(&mut out, fraction);

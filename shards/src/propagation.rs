@@ -1,7 +1,8 @@
 //! Rewrites commands for propagation to the WAL and replicas.
 //!
-//! A command that is random (`SPOP`), moves data between partitions (`LMOVE`) or could compute a different result on a replica
-//! (`HINCRBYFLOAT`) records its effects as deterministic single-key commands. These form one atomic group.
+//! A command that is random (`SPOP`), moves data between partitions (`LMOVE`) or could compute a
+//! different result on a replica (`HINCRBYFLOAT`) records its effects as deterministic single-key
+//! commands. These form one atomic group.
 
 use crate::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use crate::shard::Shard;
@@ -11,7 +12,8 @@ use crate::wire::{Args, Span};
 pub struct Propagation {
     /// Whether a WAL or replica needs the rewrite. If not, nothing is recorded.
     is_enabled: bool,
-    /// [`Shard::changes`] after the rewritten command, which prevents attributing the rewrite to a later command.
+    /// [`Shard::changes`] after the rewritten command, which prevents attributing the rewrite to a
+    /// later command.
     changes: u64,
     bytes: Vec<u8>,
     spans: Vec<Span>,
@@ -21,7 +23,13 @@ pub struct Propagation {
 
 impl Default for Propagation {
     fn default() -> Propagation {
-        Propagation { is_enabled: true, changes: 0, bytes: Vec::new(), spans: Vec::new(), ends: Vec::new() }
+        Propagation {
+            is_enabled: true,
+            changes: 0,
+            bytes: Vec::new(),
+            spans: Vec::new(),
+            ends: Vec::new(),
+        }
     }
 }
 
@@ -32,13 +40,19 @@ impl Propagation {
     /// The commands, in order. [`key_of`] returns the key of each.
     pub fn commands(&self) -> impl ExactSizeIterator<Item = Args<'_>> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
-        starts.zip(&self.ends).map(|(from, to)| Args::new(&self.bytes, &self.spans[from..*to])).collect::<Vec<_>>().into_iter()
+        starts
+            .zip(&self.ends)
+            .map(|(from, to)| Args::new(&self.bytes, &self.spans[from..*to]))
+            .collect::<Vec<_>>()
+            .into_iter()
     }
 }
 
 /// The single key of a rewritten command.
 pub fn key_of(args: Args<'_>) -> &[u8] {
-    let Resolved::Command(number) = resolve(args) else { unreachable!("a rewritten command is a known command") };
+    let Resolved::Command(number) = resolve(args) else {
+        unreachable!("a rewritten command is a known command")
+    };
     let key = keys_of(COMMANDS_BY_NUMBER[usize::from(number)], args).next();
     args.get(key.expect("a rewritten command has a key"))
 }
@@ -53,7 +67,10 @@ impl Propagation {
 
     #[inline]
     fn push(&mut self, word: &[u8]) {
-        self.spans.push(Span { start: self.bytes.len() as u32, len: word.len() as u32 });
+        self.spans.push(Span {
+            start: self.bytes.len() as u32,
+            len: word.len() as u32,
+        });
         self.bytes.extend_from_slice(word);
     }
 }
@@ -65,7 +82,8 @@ impl Shard {
         self.propagation.is_enabled = is_enabled;
     }
 
-    /// Records the single-key commands to propagate in place of the running command. Call it after the command's last change.
+    /// Records the single-key commands to propagate in place of the running command. Call it after
+    /// the command's last change.
     pub(crate) fn retell(&mut self, commands: &[&[&[u8]]]) {
         if !self.propagation.is_enabled {
             return;
@@ -78,7 +96,8 @@ impl Shard {
         }
     }
 
-    /// Like [`Shard::retell`], for a command that propagates as itself with the argument at `index` replaced.
+    /// Like [`Shard::retell`], for a command that propagates as itself with the argument at `index`
+    /// replaced.
     pub(crate) fn retell_with(&mut self, args: Args<'_>, index: usize, word: &[u8]) {
         if !self.propagation.is_enabled {
             return;

@@ -1,7 +1,9 @@
-//! The RDB serialization format: `DUMP` payloads here, and whole files through [`Reader`] and [`Writer`].
+//! The RDB serialization format: `DUMP` payloads here, and whole files through [`Reader`] and
+//! [`Writer`].
 //!
-//! Reads Redis' versions 1 to 14 and Valkey's version 80. Writes the plain encodings, which every server reads; [`Dialect`] covers the
-//! exceptions. Input is untrusted: a declared length never reserves memory, and malformed input never panics.
+//! Reads Redis' versions 1 to 14 and Valkey's version 80. Writes the plain encodings, which every
+//! server reads; [`Dialect`] covers the exceptions. Input is untrusted: a declared length never
+//! reserves memory, and malformed input never panics.
 
 mod chunks;
 mod collection;
@@ -61,7 +63,9 @@ impl Decoded<'_> {
     pub fn value(&self) -> Value<'_> {
         match self {
             Decoded::String(text) => Value::String(text),
-            Decoded::Collection { kind, packed } => Value::Collection(Collection::trusted(*kind, packed)),
+            Decoded::Collection { kind, packed } => {
+                Value::Collection(Collection::trusted(*kind, packed))
+            }
             Decoded::TimedHash(packed) => Value::Collection(Collection::timed(packed)),
         }
     }
@@ -94,7 +98,8 @@ impl RdbError {
     }
 }
 
-/// The RDB version in the footers that we write. The string encoding has not changed since, so old servers can restore them.
+/// The RDB version in the footers that we write. The string encoding has not changed since, so old
+/// servers can restore them.
 pub(crate) const VERSION_WRITTEN: u16 = 9;
 /// Redis 8.8.
 const VERSION_REDIS_MAX: u16 = 14;
@@ -140,7 +145,12 @@ pub(crate) struct Encoder<'o> {
 
 impl Encoder<'_> {
     fn new(dialect: Dialect, out: &mut Vec<u8>) -> Encoder<'_> {
-        Encoder { dialect, back: dialect.back_length(), text: encode_text, out }
+        Encoder {
+            dialect,
+            back: dialect.back_length(),
+            text: encode_text,
+            out,
+        }
     }
 
     /// Appends what follows a value's type byte and key.
@@ -161,7 +171,8 @@ impl Encoder<'_> {
         with_type!(value_type, T => T::encode_rdb_elements(&Pack::trusted(packed), self));
     }
 
-    /// Appends a collection in its plain encoding, which every version reads: a count, then the elements.
+    /// Appends a collection in its plain encoding, which every version reads: a count, then the
+    /// elements.
     pub(crate) fn collection<T: ValueType>(&mut self, packed: &[u8]) {
         let pack = Pack::trusted(packed);
         self.length(pack.len());
@@ -213,8 +224,12 @@ fn append_footer(version: u16, from: usize, out: &mut Vec<u8>) {
 
 /// Validates a payload's footer and returns its body and version.
 fn open(payload: &[u8]) -> Result<(&[u8], u16), RdbError> {
-    let (body, footer) = payload.split_last_chunk::<FOOTER_BYTES>().ok_or(RdbError::Footer)?;
-    let (version, checksum) = footer.split_first_chunk::<2>().expect("the footer starts with a two-byte version");
+    let (body, footer) = payload
+        .split_last_chunk::<FOOTER_BYTES>()
+        .ok_or(RdbError::Footer)?;
+    let (version, checksum) = footer
+        .split_first_chunk::<2>()
+        .expect("the footer starts with a two-byte version");
     let version = u16::from_le_bytes(*version);
     if version > VERSION_REDIS_MAX && version != VERSION_VALKEY {
         return Err(RdbError::Footer);
@@ -231,7 +246,10 @@ pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
         (Type::String, text) => Ok(Decoded::String(text)),
         (Type::TimedHash, packed) => Ok(Decoded::TimedHash(packed.into_owned())),
         (value_type, _) if value_type.tag().is_extension() => Err(RdbError::Format),
-        (value_type, packed) => Ok(Decoded::Collection { kind: value_type.tag().kind(), packed: packed.into_owned() }),
+        (value_type, packed) => Ok(Decoded::Collection {
+            kind: value_type.tag().kind(),
+            packed: packed.into_owned(),
+        }),
     }
 }
 
@@ -247,7 +265,15 @@ pub(crate) fn decode_packed(payload: &[u8]) -> Result<(Type, Cow<'_, [u8]>), Rdb
     let (value_type, packed) = match *kind {
         TYPE_STRING => return Ok((Type::String, decode_text(encoded)?)),
         TYPE_MODULE => decode_module(encoded),
-        number => decode_collection(number, if version == VERSION_VALKEY { Family::Valkey } else { Family::Redis }, encoded),
+        number => decode_collection(
+            number,
+            if version == VERSION_VALKEY {
+                Family::Valkey
+            } else {
+                Family::Redis
+            },
+            encoded,
+        ),
     }
     .ok_or(RdbError::Format)?;
     Ok((value_type, packed.into()))
@@ -263,8 +289,12 @@ fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Option<(Type
     let (kind, form) = collection::form_of(number, family)?;
     let mut source = source::Source::new(encoded, 0, 0);
     match collection::read(&mut source, kind, form, &mut Vec::new()) {
-        Ok(collection::Read::Packed(packed)) if source.input.is_empty() => Some((Type::of_kind(kind), packed)),
-        Ok(collection::Read::Timed(packed)) if source.input.is_empty() => Some((Type::TimedHash, packed)),
+        Ok(collection::Read::Packed(packed)) if source.input.is_empty() => {
+            Some((Type::of_kind(kind), packed))
+        }
+        Ok(collection::Read::Timed(packed)) if source.input.is_empty() => {
+            Some((Type::TimedHash, packed))
+        }
         _ => None,
     }
 }
@@ -273,16 +303,23 @@ fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Option<(Type
 fn decode_module(mut encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
     let id = decode_length(&mut encoded).ok()? as u64;
     let value_type = type_of_module(id)?;
-    let data = encoded.strip_prefix(&[MODULE_OPCODE_STRING as u8])?.strip_suffix(&[MODULE_OPCODE_END as u8])?;
+    let data = encoded
+        .strip_prefix(&[MODULE_OPCODE_STRING as u8])?
+        .strip_suffix(&[MODULE_OPCODE_END as u8])?;
     let data = decode_text(data).ok()?.into_owned();
-    Some((value_type, with_type!(value_type, T => T::decode_rdb_module(id % MODULE_VERSIONS, data))?))
+    Some((
+        value_type,
+        with_type!(value_type, T => T::decode_rdb_module(id % MODULE_VERSIONS, data))?,
+    ))
 }
 
 /// A module ID ends with the version of its encoding.
 pub(crate) const MODULE_VERSIONS: u64 = 1 << 10;
 
 fn type_of_module(id: u64) -> Option<Type> {
-    Type::ALL.iter().copied().find(|value_type| with_type!(value_type, T => T::RDB_MODULE).is_some_and(|own| own ^ id < MODULE_VERSIONS))
+    Type::ALL.iter().copied().find(|value_type| {
+        with_type!(value_type, T => T::RDB_MODULE).is_some_and(|own| own ^ id < MODULE_VERSIONS)
+    })
 }
 
 fn encode_text(value: &[u8], out: &mut Vec<u8>) {
@@ -311,7 +348,9 @@ fn encode_text_plain(value: &[u8], out: &mut Vec<u8>) {
 
 /// Appends the compact integer encoding of `value`, if it has one. Returns whether it did.
 fn encode_integer(value: &[u8], out: &mut Vec<u8>) -> bool {
-    let Some(number) = number::parse_i64(value) else { return false };
+    let Some(number) = number::parse_i64(value) else {
+        return false;
+    };
     if let Ok(small) = i8::try_from(number) {
         out.extend_from_slice(&[ENCODED_I8, small as u8]);
     } else if let Ok(small) = i16::try_from(number) {
@@ -329,7 +368,9 @@ fn encode_integer(value: &[u8], out: &mut Vec<u8>) -> bool {
 fn encode_length(length: usize, out: &mut Vec<u8>) {
     match length {
         0..0x40 => out.push(length as u8),
-        0x40..0x4000 => out.extend_from_slice(&[LEN_14_BIT << 6 | (length >> 8) as u8, length as u8]),
+        0x40..0x4000 => {
+            out.extend_from_slice(&[LEN_14_BIT << 6 | (length >> 8) as u8, length as u8])
+        }
         0x4000..=0xFFFF_FFFF => {
             out.push(LEN_32_BIT);
             out.extend_from_slice(&(length as u32).to_be_bytes());
@@ -367,7 +408,11 @@ fn decode_text(encoded: &[u8]) -> Result<Cow<'_, [u8]>, RdbError> {
             Cow::Borrowed(value)
         }
     };
-    if rest.is_empty() { Ok(text) } else { Err(RdbError::Format) }
+    if rest.is_empty() {
+        Ok(text)
+    } else {
+        Err(RdbError::Format)
+    }
 }
 
 fn decode_length(rest: &mut &[u8]) -> Result<usize, RdbError> {
@@ -376,15 +421,22 @@ fn decode_length(rest: &mut &[u8]) -> Result<usize, RdbError> {
     match first >> 6 {
         LEN_6_BIT => take::<0>(rest, 1).map(|_| low),
         LEN_14_BIT => take(rest, 1).map(|[next]| low << 8 | usize::from(next)),
-        LEN_32_OR_64_BIT if first == LEN_32_BIT => take(rest, 1).map(|bytes| u32::from_be_bytes(bytes) as usize),
-        LEN_32_OR_64_BIT if first == LEN_64_BIT => usize::try_from(u64::from_be_bytes(take(rest, 1)?)).map_err(|_| RdbError::Format),
+        LEN_32_OR_64_BIT if first == LEN_32_BIT => {
+            take(rest, 1).map(|bytes| u32::from_be_bytes(bytes) as usize)
+        }
+        LEN_32_OR_64_BIT if first == LEN_64_BIT => {
+            usize::try_from(u64::from_be_bytes(take(rest, 1)?)).map_err(|_| RdbError::Format)
+        }
         LEN_32_OR_64_BIT | ENCODED.. => Err(RdbError::Format),
     }
 }
 
 /// Skips `skipped` bytes and takes the next `N`.
 fn take<const N: usize>(rest: &mut &[u8], skipped: usize) -> Result<[u8; N], RdbError> {
-    let (taken, after) = rest.get(skipped..).and_then(<[u8]>::split_first_chunk::<N>).ok_or(RdbError::Format)?;
+    let (taken, after) = rest
+        .get(skipped..)
+        .and_then(<[u8]>::split_first_chunk::<N>)
+        .ok_or(RdbError::Format)?;
     *rest = after;
     Ok(*taken)
 }
@@ -402,14 +454,19 @@ mod tests {
     }
 
     fn hex(text: &str) -> Vec<u8> {
-        (0..text.len() / 2).map(|index| u8::from_str_radix(&text[2 * index..2 * index + 2], 16).unwrap()).collect()
+        (0..text.len() / 2)
+            .map(|index| u8::from_str_radix(&text[2 * index..2 * index + 2], 16).unwrap())
+            .collect()
     }
 
     /// Hexadecimal `DUMP` payloads from redis-server 7.0.15, with their values.
     const REDIS_DUMPS: &[(&str, &[u8])] = &[
         ("00000a005d9b5c400f7fa2da", b""),
         ("0001610a00bffeef9b8f367db4", b"a"),
-        ("000b68656c6c6f20776f726c640a000bfc49b9a6c7a034", b"hello world"),
+        (
+            "000b68656c6c6f20776f726c640a000bfc49b9a6c7a034",
+            b"hello world",
+        ),
         ("00c0000a009840a778f8500308", b"0"),
         ("00c0ff0a000c937e2485089dc5", b"-1"),
         ("00c07f0a000db5eb315254c514", b"127"),
@@ -418,18 +475,40 @@ mod tests {
         ("00c1ff7f0a00495a37da17f4d52b", b"32767"),
         ("00c2ff7fffff0a00aee34c4d06c68536", b"-32769"),
         ("00c2ffffff7f0a002c74e59ee02eada1", b"2147483647"),
-        ("000b2d323134373438333634390a00c261377908f2028c", b"-2147483649"),
-        ("0013393232333337323033363835343737353830370a003a657e9481e85f22", b"9223372036854775807"),
-        ("00033030370a007258e27b4c69bad9", b"007"),
-        ("001478787878787878787878787878787878787878780a005b3c81eca58cc56b", b"xxxxxxxxxxxxxxxxxxxx"),
-        ("00c30615017878e00a000a00941a83676017192f", b"xxxxxxxxxxxxxxxxxxxxx"),
-        ("00c30b405a0361626361e04b020162630a00238036f9e2d0c780", &repeated::<90>(b"abc")),
-        ("00c310425802616261e0ff01e0ff01e03a010161620a003897a9748ed12c00", &repeated::<600>(b"ab")),
         (
-            "004040000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f0a008c0c07acf508b445",
+            "000b2d323134373438333634390a00c261377908f2028c",
+            b"-2147483649",
+        ),
+        (
+            "0013393232333337323033363835343737353830370a003a657e9481e85f22",
+            b"9223372036854775807",
+        ),
+        ("00033030370a007258e27b4c69bad9", b"007"),
+        (
+            "001478787878787878787878787878787878787878780a005b3c81eca58cc56b",
+            b"xxxxxxxxxxxxxxxxxxxx",
+        ),
+        (
+            "00c30615017878e00a000a00941a83676017192f",
+            b"xxxxxxxxxxxxxxxxxxxxx",
+        ),
+        (
+            "00c30b405a0361626361e04b020162630a00238036f9e2d0c780",
+            &repeated::<90>(b"abc"),
+        ),
+        (
+            "00c310425802616261e0ff01e0ff01e03a010161620a003897a9748ed12c00",
+            &repeated::<600>(b"ab"),
+        ),
+        (
+            "004040000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f2021222324252627\
+             28292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f0a008c0c07acf508b445",
             &repeated::<64>(&ASCENDING),
         ),
-        ("00c31b4140103031323334353637383961626364656630e0ff0fe11c0f0165660a008b885a67d6b555f1", &repeated::<320>(b"0123456789abcdef")),
+        (
+            "00c31b4140103031323334353637383961626364656630e0ff0fe11c0f0165660a008b885a67d6b555f1",
+            &repeated::<320>(b"0123456789abcdef"),
+        ),
     ];
 
     const ASCENDING: [u8; 64] = {
@@ -455,7 +534,12 @@ mod tests {
     #[test]
     fn decodes_redis_dumps() {
         for (dumped, value) in REDIS_DUMPS {
-            assert_eq!(decode(&hex(dumped)), Ok(Decoded::String(value.to_vec().into())), "{}", value.escape_ascii());
+            assert_eq!(
+                decode(&hex(dumped)),
+                Ok(Decoded::String(value.to_vec().into())),
+                "{}",
+                value.escape_ascii()
+            );
         }
     }
 
@@ -467,7 +551,10 @@ mod tests {
             assert!(decode(&payload(b"\x00\x03abc", version)).is_ok());
         }
         for version in [15, 79, 81, u16::MAX] {
-            assert_eq!(decode(&payload(b"\x00\x03abc", version)), Err(RdbError::Footer));
+            assert_eq!(
+                decode(&payload(b"\x00\x03abc", version)),
+                Err(RdbError::Footer)
+            );
         }
         for length in 0..good.len() {
             assert_eq!(decode(&good[..length]), Err(RdbError::Footer));
@@ -501,7 +588,12 @@ mod tests {
             b"\x00\xc4\x00",
             b"\x00\xff",
         ] {
-            assert_eq!(decode(&payload(body, 11)), Err(RdbError::Format), "{}", body.escape_ascii());
+            assert_eq!(
+                decode(&payload(body, 11)),
+                Err(RdbError::Format),
+                "{}",
+                body.escape_ascii()
+            );
         }
     }
 
@@ -509,11 +601,22 @@ mod tests {
     fn boundary_lengths_round_trip() {
         for length in [0, 1, 20, 21, 63, 64, 16_383, 16_384, 100_000] {
             // Half of the bytes are compressible.
-            let value: Vec<u8> =
-                (0..length as u32).map(|index| if index % 2 == 0 { b'x' } else { (index.wrapping_mul(index) / 7) as u8 }).collect();
+            let value: Vec<u8> = (0..length as u32)
+                .map(|index| {
+                    if index % 2 == 0 {
+                        b'x'
+                    } else {
+                        (index.wrapping_mul(index) / 7) as u8
+                    }
+                })
+                .collect();
             let mut payload = Vec::new();
             encode_string(&value, &mut payload);
-            assert_eq!(decode(&payload), Ok(Decoded::String(value.into())), "{length}");
+            assert_eq!(
+                decode(&payload),
+                Ok(Decoded::String(value.into())),
+                "{length}"
+            );
         }
     }
 
@@ -535,14 +638,21 @@ mod tests {
             let mut payload = Vec::new();
             encode_string(value.as_bytes(), &mut payload);
             assert_eq!(payload.len(), 1 + bytes + FOOTER_BYTES, "{value}");
-            assert_eq!(decode(&payload), Ok(Decoded::String(value.as_bytes().into())));
+            assert_eq!(
+                decode(&payload),
+                Ok(Decoded::String(value.as_bytes().into()))
+            );
         }
     }
 
     proptest! {
         #[test]
         fn strings_round_trip(value: Vec<u8>, repeated in "[ab]{0,400}", number: i64) {
-            for value in [value, repeated.into_bytes(), number.to_string().into_bytes()] {
+            for value in [
+                value,
+                repeated.into_bytes(),
+                number.to_string().into_bytes(),
+            ] {
                 let mut payload = b"kept".to_vec();
                 encode_string(&value, &mut payload);
                 prop_assert_eq!(&payload[..4], b"kept");

@@ -1,7 +1,9 @@
-//! WAL replay: runs each entry through the normal command handler at the entry's timestamp, and discards the reply.
+//! WAL replay: runs each entry through the normal command handler at the entry's timestamp, and
+//! discards the reply.
 //!
-//! Replay ignores the memory limit, because evictions are logged. The caller must not run [`Shard::tick`] between the WALs of different
-//! cores: their clocks differ, so a key that has expired in one may still be alive for the next entry of another.
+//! Replay ignores the memory limit, because evictions are logged. The caller must not run
+//! [`Shard::tick`] between the WALs of different cores: their clocks differ, so a key that has
+//! expired in one may still be alive for the next entry of another.
 
 mod skew;
 
@@ -33,24 +35,41 @@ pub(crate) struct ReplayBuffers {
 const REPLY_BYTES_KEPT: usize = 64 * 1024;
 
 pub(crate) fn refused(why: impl Into<String>) -> LogError {
-    LogError { place: 0, why: why.into().into() }
+    LogError {
+        place: 0,
+        why: why.into().into(),
+    }
 }
 
 impl Shard {
-    /// Applies an entry to the partitions that `partitions` selects: its own, or each selected one if it applies to all. Costs about as
-    /// much as the command.
+    /// Applies an entry to the partitions that `partitions` selects: its own, or each selected one
+    /// if it applies to all. Costs about as much as the command.
     ///
     /// # Errors
-    /// If this version could not have written the entry. Nothing is changed then, and the shard no longer matches the WAL.
-    pub fn replay(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
-        self.replay_with(entry, partitions, |shard, command| command.run(shard, entry.clock_ms).map(drop).map_err(refused))
+    /// If this version could not have written the entry. Nothing is changed then, and the shard no
+    /// longer matches the WAL.
+    pub fn replay(
+        &mut self,
+        entry: &Entry<'_>,
+        partitions: &dyn Fn(u16) -> bool,
+    ) -> Result<(), LogError> {
+        self.replay_with(entry, partitions, |shard, command| {
+            command
+                .run(shard, entry.clock_ms)
+                .map(drop)
+                .map_err(refused)
+        })
     }
 
     /// Like [`Shard::replay`], but the inner error is that of a valid command which failed.
     ///
     /// # Errors
     /// If the entry is malformed, or names an unknown command or database.
-    pub fn try_replay(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<Result<(), String>, LogError> {
+    pub fn try_replay(
+        &mut self,
+        entry: &Entry<'_>,
+        partitions: &dyn Fn(u16) -> bool,
+    ) -> Result<Result<(), String>, LogError> {
         let mut outcome = Ok(());
         self.replay_with(entry, partitions, |shard, command| {
             outcome = command.run(shard, entry.clock_ms).map(drop);
@@ -59,16 +78,27 @@ impl Shard {
         Ok(outcome)
     }
 
-    /// Starts to read the cold values that replaying an entry needs. Returns whether there is nothing to wait for.
+    /// Starts to read the cold values that replaying an entry needs. Returns whether there is
+    /// nothing to wait for.
     #[doc(hidden)]
     pub fn prefetch_entry(&self, entry: &Entry<'_>) -> bool {
         if let Body::StoreChange { name, effects } = entry.body {
-            return !self.stores().has_spilled() || self.stores().prefetch_replay(&StoreId { db: entry.db.0, name: name.into() }, effects);
+            return !self.stores().has_spilled()
+                || self.stores().prefetch_replay(
+                    &StoreId {
+                        db: entry.db.0,
+                        name: name.into(),
+                    },
+                    effects,
+                );
         }
-        let (Body::Command(words), true) = (entry.body, entry.db.0 < self.db_count()) else { return true };
+        let (Body::Command(words), true) = (entry.body, entry.db.0 < self.db_count()) else {
+            return true;
+        };
         let mut spans = Vec::new();
         let args = words.spans(&mut spans);
-        !command_of(args).is_ok_and(|(command, _)| self.awaits_disk(command, args, entry.db, Reader::Background))
+        !command_of(args)
+            .is_ok_and(|(command, _)| self.awaits_disk(command, args, entry.db, Reader::Background))
     }
 
     /// Validates and applies an entry, leaving commands on keys to `run`.
@@ -89,12 +119,15 @@ impl Shard {
             return self.replay_library(entry, partitions);
         }
         if entry.is_erasure() {
-            self.spill_log().filter(|_| (0..PARTITION_COUNT).any(partitions)).inspect(|log| log.request_erasure());
+            self.spill_log()
+                .filter(|_| (0..PARTITION_COUNT).any(partitions))
+                .inspect(|log| log.request_erasure());
             return Ok(());
         }
         if entry.db.0 >= self.db_count() {
             return Err(refused(format!(
-                "entry for database {}, but only {} are configured: set `databases` to its previous value",
+                "entry for database {}, but only {} are configured: set `databases` to its \
+                 previous value",
                 entry.db.0,
                 self.db_count()
             )));
@@ -110,20 +143,38 @@ impl Shard {
         }
         match entry.body {
             Body::Command(words) => {
-                let ReplayBuffers { mut spans, mut reply } = std::mem::take(&mut self.replay_buffers);
-                let result = self.logged_command(entry, words.spans(&mut spans), &mut reply).and_then(|mut logged| {
-                    let is_lost = self.loses_command(logged.command, logged.args, entry.db, entry.clock_ms);
-                    if is_lost { Ok(()) } else { run(self, &mut logged) }
-                });
+                let ReplayBuffers {
+                    mut spans,
+                    mut reply,
+                } = std::mem::take(&mut self.replay_buffers);
+                let result = self
+                    .logged_command(entry, words.spans(&mut spans), &mut reply)
+                    .and_then(|mut logged| {
+                        let is_lost = self.loses_command(
+                            logged.command,
+                            logged.args,
+                            entry.db,
+                            entry.clock_ms,
+                        );
+                        if is_lost {
+                            Ok(())
+                        } else {
+                            run(self, &mut logged)
+                        }
+                    });
                 reply.clear();
                 reply.shrink_to(REPLY_BYTES_KEPT);
                 self.replay_buffers = ReplayBuffers { spans, reply };
                 result
             }
-            Body::Store { key, record: Some(record) } => {
+            Body::Store {
+                key,
+                record: Some(record),
+            } => {
                 let key = self.key_in(entry, key)?;
                 self.forget_lost_key(entry.db, key.bytes);
-                self.import(entry.db, &key, record, entry.clock_ms).map_err(|_| refused("malformed record"))
+                self.import(entry.db, &key, record, entry.clock_ms)
+                    .map_err(|_| refused("malformed record"))
             }
             Body::Store { key, record: None } | Body::Evict { key } => {
                 let key = self.key_in(entry, key)?;
@@ -143,36 +194,72 @@ impl Shard {
         }
     }
 
-    fn logged_command<'a>(&self, entry: &Entry<'_>, args: Args<'a>, reply: &'a mut Vec<u8>) -> Result<LoggedCommand<'a>, LogError> {
+    fn logged_command<'a>(
+        &self,
+        entry: &Entry<'_>,
+        args: Args<'a>,
+        reply: &'a mut Vec<u8>,
+    ) -> Result<LoggedCommand<'a>, LogError> {
         let (command, handler) = command_of(args)?;
         let mut keys = keys_of(command, args);
-        let Some(first) = keys.next() else { return Err(refused(format!("{} has no keys", command.full_name))) };
+        let Some(first) = keys.next() else {
+            return Err(refused(format!("{} has no keys", command.full_name)));
+        };
         let key = self.key_in(entry, args.get(first))?;
         for index in keys {
             in_partition(entry, Slot::of(args.get(index)))?;
         }
-        Ok(LoggedCommand { command, handler, args, key, db: entry.db, reply })
+        Ok(LoggedCommand {
+            command,
+            handler,
+            args,
+            key,
+            db: entry.db,
+            reply,
+        })
     }
 
     /// Applies a whole-database command to the selected partitions only.
-    fn replay_everywhere(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
+    fn replay_everywhere(
+        &mut self,
+        entry: &Entry<'_>,
+        partitions: &dyn Fn(u16) -> bool,
+    ) -> Result<(), LogError> {
         let Body::Command(words) = entry.body else {
-            return if entry.body == Body::Tick { Ok(()) } else { Err(refused("one key cannot be in all partitions")) };
+            return if entry.body == Body::Tick {
+                Ok(())
+            } else {
+                Err(refused("one key cannot be in all partitions"))
+            };
         };
         let mut spans = Vec::new();
         let args = words.spans(&mut spans);
         let (command, _) = command_of(args)?;
         match command.properties().action {
             Action::Keyspace(KeyspaceAction::Flush) => self.clear_partitions(entry.db, partitions),
-            Action::Keyspace(KeyspaceAction::FlushAll) => (0..self.db_count()).for_each(|db| self.clear_partitions(Db(db), partitions)),
+            Action::Keyspace(KeyspaceAction::FlushAll) => {
+                (0..self.db_count()).for_each(|db| self.clear_partitions(Db(db), partitions))
+            }
             Action::Keyspace(KeyspaceAction::Swap) => {
-                let [first, second] = [1, 2].map(|index| std::str::from_utf8(args.get(index)).ok().and_then(|text| text.parse().ok()));
-                match (first.and_then(|db| Call::db_of(self, db)), second.and_then(|db| Call::db_of(self, db))) {
+                let [first, second] = [1, 2].map(|index| {
+                    std::str::from_utf8(args.get(index))
+                        .ok()
+                        .and_then(|text| text.parse().ok())
+                });
+                match (
+                    first.and_then(|db| Call::db_of(self, db)),
+                    second.and_then(|db| Call::db_of(self, db)),
+                ) {
                     (Some(first), Some(second)) => self.swap_partitions(first, second, partitions),
                     _ => return Err(refused("swapdb names a database that does not exist")),
                 }
             }
-            _ => return Err(refused(format!("{} does not apply to all partitions", command.full_name))),
+            _ => {
+                return Err(refused(format!(
+                    "{} does not apply to all partitions",
+                    command.full_name
+                )));
+            }
         }
         Ok(())
     }
@@ -183,7 +270,11 @@ impl Shard {
         self.move_lost_keys(partitions, |of| (of != db).then_some(of));
         let mut cleared = Keyspace::default();
         for partition in (0..PARTITION_COUNT).filter(|partition| partitions(*partition)) {
-            self.dbs[usize::from(db.0)].swap_partition(&mut cleared, &mut self.heap, PartitionId(partition));
+            self.dbs[usize::from(db.0)].swap_partition(
+                &mut cleared,
+                &mut self.heap,
+                PartitionId(partition),
+            );
         }
         if cleared.has_tables() {
             self.assign_larges(&cleared, None);
@@ -199,7 +290,12 @@ impl Shard {
             _ if of == b => Some(a),
             _ => Some(of),
         });
-        let Ok([one, other]) = self.dbs.get_disjoint_mut([a, b].map(|db| usize::from(db.0))) else { return };
+        let Ok([one, other]) = self
+            .dbs
+            .get_disjoint_mut([a, b].map(|db| usize::from(db.0)))
+        else {
+            return;
+        };
         for partition in (0..PARTITION_COUNT).filter(|partition| partitions(*partition)) {
             one.swap_partition(other, &mut self.heap, PartitionId(partition));
         }
@@ -231,9 +327,14 @@ impl Shard {
     }
 }
 
-/// Entries are filtered by partition, so a key outside its entry's partition would be replayed on the wrong shard.
+/// Entries are filtered by partition, so a key outside its entry's partition would be replayed on
+/// the wrong shard.
 fn in_partition(entry: &Entry<'_>, slot: Slot) -> Result<(), LogError> {
-    if PartitionId::of(slot).0 == entry.partition { Ok(()) } else { Err(refused("a key outside its entry's partition")) }
+    if PartitionId::of(slot).0 == entry.partition {
+        Ok(())
+    } else {
+        Err(refused("a key outside its entry's partition"))
+    }
 }
 
 /// A validated command from the WAL.
@@ -253,10 +354,23 @@ impl LoggedCommand<'_> {
         self.reply.clear();
         // The command was admitted when it was logged.
         let headroom = shard.headroom.take();
-        (self.handler)(shard, &mut Call { args: self.args, key: self.key, db: self.db, now, reply: Reply::new(self.reply, Proto::Resp2) });
+        (self.handler)(
+            shard,
+            &mut Call {
+                args: self.args,
+                key: self.key,
+                db: self.db,
+                now,
+                reply: Reply::new(self.reply, Proto::Resp2),
+            },
+        );
         shard.headroom = headroom;
         match self.reply.first() {
-            Some(b'-') => Err(format!("{} failed with {}", self.command.full_name, String::from_utf8_lossy(self.reply).trim_end())),
+            Some(b'-') => Err(format!(
+                "{} failed with {}",
+                self.command.full_name,
+                String::from_utf8_lossy(self.reply).trim_end()
+            )),
             _ => Ok(shard.changes() != changes),
         }
     }
@@ -267,7 +381,9 @@ type ShardHandler = fn(&mut Shard, &mut Call<'_, '_>);
 fn command_of(args: Args<'_>) -> Result<(&'static Command, ShardHandler), LogError> {
     let Resolved::Command(number) = resolve(args) else {
         let name = String::from_utf8_lossy(&args.get(0)[..args.get(0).len().min(64)]).into_owned();
-        return Err(refused(format!("'{name}' is an unknown command or has the wrong number of arguments")));
+        return Err(refused(format!(
+            "'{name}' is an unknown command or has the wrong number of arguments"
+        )));
     };
     let command = COMMANDS_BY_NUMBER[usize::from(number)];
     match command.handler {

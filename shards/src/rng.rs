@@ -32,7 +32,8 @@ mod tests {
     #[test]
     fn same_seed_gives_same_sequence() {
         let mut rng = Rng::new(7);
-        // The published first output of SplitMix64 for seed 7 pins the stream: replicas depend on it.
+        // The published first output of SplitMix64 for seed 7 pins the stream: replicas depend on
+        // it.
         let first: Vec<u64> = (0..3).map(|_| rng.next()).collect();
         let mut again = Rng::new(7);
         assert_eq!(first, (0..3).map(|_| again.next()).collect::<Vec<_>>());

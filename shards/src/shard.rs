@@ -1,9 +1,11 @@
 //! The data that one core owns, and the primitive operations that commands are built from.
 //!
-//! An operation never fails halfway: memory is freed before a command runs (see [`Shard::make_room`]), so nothing can fail after the first
-//! change. No operation reads a clock. `now` is the WAL entry's timestamp, so replay produces the same bytes.
+//! An operation never fails halfway: memory is freed before a command runs (see
+//! [`Shard::make_room`]), so nothing can fail after the first change. No operation reads a clock.
+//! `now` is the WAL entry's timestamp, so replay produces the same bytes.
 //!
-//! Export and import are in `transfer`, expiry in `expire`, scans in `scan`, and the memory limit in `evict`.
+//! Export and import are in `transfer`, expiry in `expire`, scans in `scan`, and the memory limit
+//! in `evict`.
 
 use crate::cold::stub::{Stub, charged_bytes};
 use crate::cold::{Cold, Deferred, Reader};
@@ -71,7 +73,8 @@ pub struct Found<'a> {
     pub is_large: bool,
     /// The key's expiry time.
     pub deadline: Option<Deadline>,
-    /// When the key disappears. A hash whose fields all have TTLs also disappears when the last one expires.
+    /// When the key disappears. A hash whose fields all have TTLs also disappears when the last one
+    /// expires.
     pub ends_at: Option<Deadline>,
     /// Whether it is a hash with field TTLs.
     pub is_timed: bool,
@@ -96,9 +99,19 @@ impl<'a> Found<'a> {
     /// Like [`Found::new`], for a raw record. The value of a stub is empty.
     #[inline]
     pub(crate) fn of_raw(record: Record<'a>) -> Found<'a> {
-        let Some(stub) = Stub::of(record) else { return Found::new(record) };
+        let Some(stub) = Stub::of(record) else {
+            return Found::new(record);
+        };
         let deadline = record.deadline();
-        Found { key: record.key(), kind: stub.tag.kind(), value: &[], is_large: false, deadline, ends_at: deadline, is_timed: false }
+        Found {
+            key: record.key(),
+            kind: stub.tag.kind(),
+            value: &[],
+            is_large: false,
+            deadline,
+            ends_at: deadline,
+            is_timed: false,
+        }
     }
 
     /// Whether the key, or all of its fields, has expired.
@@ -126,7 +139,8 @@ pub struct Inspected {
     pub usage: Usage,
 }
 
-/// A `SCAN` cursor. It follows hash order, so it survives table resizing. Zero is both the start and the end.
+/// A `SCAN` cursor. It follows hash order, so it survives table resizing. Zero is both the start
+/// and the end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor(pub u64);
 
@@ -147,7 +161,8 @@ pub struct Counts {
     pub removed_large: u64,
 }
 
-/// A deleted collection up to this length is freed almost immediately, and is not counted in [`Counts::removed_large`].
+/// A deleted collection up to this length is freed almost immediately, and is not counted in
+/// [`Counts::removed_large`].
 const AT_ONCE_LEN_MAX: usize = 64;
 
 /// A breakdown of a shard's memory, in bytes.
@@ -155,7 +170,8 @@ const AT_ONCE_LEN_MAX: usize = 64;
 pub struct Memory {
     /// Record slots and allocations, including dead ones, and versioned stores.
     pub records: usize,
-    /// The part of `records` in dead slots, which new records reuse until the timer wheel drops their entries.
+    /// The part of `records` in dead slots, which new records reuse until the timer wheel drops
+    /// their entries.
     pub dead: usize,
     /// Hash table buckets.
     pub buckets: usize,
@@ -207,7 +223,8 @@ pub struct Shard {
     /// See [`Shard::drain_expired_fields`].
     pub(crate) expired_fields: Victims,
     pub(crate) touches_noted: bool,
-    /// Whether `touches_noted`, `indexing` or the capture of `change_index` is on, so that a write checks one flag.
+    /// Whether `touches_noted`, `indexing` or the capture of `change_index` is on, so that a write
+    /// checks one flag.
     pub(crate) is_observed: bool,
     pub(crate) indexing: crate::indexing::Indexing,
     pub(crate) change_index: crate::change_index::ChangeIndex,
@@ -231,7 +248,8 @@ pub struct Shard {
     pub(crate) is_passive: bool,
     /// The memory limit, if any.
     pub(crate) budget_bytes: Option<usize>,
-    /// Set if the limit is shared. `budget_bytes` is then the usage at which to consult the ledger again.
+    /// Set if the limit is shared. `budget_bytes` is then the usage at which to consult the ledger
+    /// again.
     pub(crate) membership: Option<Box<Membership>>,
     /// Set if large writes are admitted by their size.
     pub(crate) headroom: Option<Box<crate::headroom::Headroom>>,
@@ -296,7 +314,8 @@ impl Shard {
         }
     }
 
-    /// The handle that prefaults the memory this shard will use next; see [`Prefaulter::prepare_next`].
+    /// The handle that prefaults the memory this shard will use next; see
+    /// [`Prefaulter::prepare_next`].
     pub fn ground(&self) -> Prefaulter {
         self.heap.prefaulter()
     }
@@ -307,11 +326,15 @@ impl Shard {
         Key::new(bytes, &self.config.key_seed)
     }
 
-    /// First prefetch stage before a batch runs: prefetches the key's bucket. Takes the parts of a [`Key`], because batching callers often
-    /// keep only those.
+    /// First prefetch stage before a batch runs: prefetches the key's bucket. Takes the parts of a
+    /// [`Key`], because batching callers often keep only those.
     #[inline]
     pub fn prefetch_bucket(&self, db: Db, slot: Slot, hash: u32) {
-        if let Some(table) = self.dbs.get(usize::from(db.0)).and_then(|keyspace| keyspace.table(PartitionId::of(slot))) {
+        if let Some(table) = self
+            .dbs
+            .get(usize::from(db.0))
+            .and_then(|keyspace| keyspace.table(PartitionId::of(slot)))
+        {
             table.prefetch(hash);
         }
     }
@@ -319,21 +342,28 @@ impl Shard {
     /// Second stage, a few keys later: prefetches the records that match the key's hash.
     #[inline]
     pub fn prefetch_record(&self, db: Db, slot: Slot, hash: u32) {
-        if let Some(table) = self.dbs.get(usize::from(db.0)).and_then(|keyspace| keyspace.table(PartitionId::of(slot))) {
+        if let Some(table) = self
+            .dbs
+            .get(usize::from(db.0))
+            .and_then(|keyspace| keyspace.table(PartitionId::of(slot)))
+        {
             table.prefetch_records(hash, &self.heap);
         }
     }
 
-    /// Reads a key for a client: counts a hit or a miss and updates the access data. An expired key is removed and never returned.
+    /// Reads a key for a client: counts a hit or a miss and updates the access data. An expired key
+    /// is removed and never returned.
     #[inline]
     pub fn read(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
-        self.read_record(db, key, now).map(|(_, record)| Found::new(record))
+        self.read_record(db, key, now)
+            .map(|(_, record)| Found::new(record))
     }
 
-    /// Like [`Shard::read`], for metadata commands: counts a hit or a miss, but leaves the access data unchanged. A cold
-    /// value is not read, and appears empty.
+    /// Like [`Shard::read`], for metadata commands: counts a hit or a miss, but leaves the access
+    /// data unchanged. A cold value is not read, and appears empty.
     pub(crate) fn look(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
-        self.count_lookup(db, key, now).map(|(_, handle, _)| Found::of_raw(self.raw_record(handle)))
+        self.count_lookup(db, key, now)
+            .map(|(_, handle, _)| Found::of_raw(self.raw_record(handle)))
     }
 
     /// Like [`Shard::read`], but returns the record's handle.
@@ -344,11 +374,17 @@ impl Shard {
 
     /// Like [`Shard::read`], but returns the record undecoded.
     #[inline(always)]
-    pub(crate) fn read_record(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<(Handle, Record<'_>)> {
+    pub(crate) fn read_record(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Option<(Handle, Record<'_>)> {
         self.read_or_defer(db, key, now, false).unwrap_or(None)
     }
 
-    /// Like [`Shard::read_record`]. With `may_defer`, a value that has yet to be read from the disk is only prefetched.
+    /// Like [`Shard::read_record`]. With `may_defer`, a value that has yet to be read from the disk
+    /// is only prefetched.
     #[inline(always)]
     pub(crate) fn read_or_defer(
         &mut self,
@@ -357,7 +393,9 @@ impl Shard {
         now: u64,
         may_defer: bool,
     ) -> Result<Option<(Handle, Record<'_>)>, Deferred> {
-        let Some((place, handle, (access, is_stub))) = self.count_lookup(db, key, now) else { return Ok(None) };
+        let Some((place, handle, (access, is_stub))) = self.count_lookup(db, key, now) else {
+            return Ok(None);
+        };
         if is_stub {
             return self.read_cold(db, key, (place, handle), now, may_defer);
         }
@@ -393,9 +431,15 @@ impl Shard {
         Ok(Some((handle, self.record(handle))))
     }
 
-    /// Counts a hit or a miss. Also returns the live record's access bits, and whether it is a stub.
+    /// Counts a hit or a miss. Also returns the live record's access bits, and whether it is a
+    /// stub.
     #[inline(always)]
-    fn count_lookup(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<(Place, Handle, (u32, bool))> {
+    fn count_lookup(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Option<(Place, Handle, (u32, bool))> {
         let Some((place, handle)) = self.locate_inlined(db, key) else {
             self.note_miss(db, key);
             return None;
@@ -426,7 +470,8 @@ impl Shard {
         }
     }
 
-    /// Sets whether reads and writes leave access data unchanged, for `CLIENT NO-TOUCH`. New keys and [`Shard::touch`] still update it.
+    /// Sets whether reads and writes leave access data unchanged, for `CLIENT NO-TOUCH`. New keys
+    /// and [`Shard::touch`] still update it.
     pub fn set_no_touch(&mut self, on: bool) {
         self.no_touch = on;
     }
@@ -434,25 +479,29 @@ impl Shard {
     /// Looks up a key without side effects, for conditions and `OBJECT`.
     #[inline]
     pub fn peek(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
-        self.locate_live(db, key, now).map(|(_, handle)| Found::new(self.record(handle)))
+        self.locate_live(db, key, now)
+            .map(|(_, handle)| Found::new(self.record(handle)))
     }
 
     /// Like [`Shard::peek`], but a cold value is not read, and appears empty.
     #[doc(hidden)]
     #[inline]
     pub fn peek_metadata(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
-        self.locate_live(db, key, now).map(|(_, handle)| Found::of_raw(self.raw_record(handle)))
+        self.locate_live(db, key, now)
+            .map(|(_, handle)| Found::of_raw(self.raw_record(handle)))
     }
 
-    /// A counter that increases with every client-visible change, so a command must be logged exactly if it advanced the counter. It
-    /// ignores expiry, which follows from the clock; eviction, which is reported separately (see [`Shard::note_victims`]); and access data.
+    /// A counter that increases with every client-visible change, so a command must be logged
+    /// exactly if it advanced the counter. It ignores expiry, which follows from the clock;
+    /// eviction, which is reported separately (see [`Shard::note_victims`]); and access data.
     #[inline]
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Resizes the value to `value_bytes`, zero-filling new bytes, and returns it for writing. Creates a string if the key is absent, and
-    /// keeps the TTL. Growth is amortized, so `APPEND` in a loop is linear.
+    /// Resizes the value to `value_bytes`, zero-filling new bytes, and returns it for writing.
+    /// Creates a string if the key is absent, and keeps the TTL. Growth is amortized, so `APPEND`
+    /// in a loop is linear.
     ///
     /// The caller must have checked the type.
     pub fn resize(&mut self, db: Db, key: &Key<'_>, value_bytes: usize, now: u64) -> &mut [u8] {
@@ -466,9 +515,17 @@ impl Shard {
         self.resize_at(db, key, (place, old), value_bytes, now).1
     }
 
-    /// Like [`Shard::resize`], for a live record of any type that has already been looked up. Also returns the record's handle, which may
-    /// have changed. Its position in the table does not. The value must be [resident](Shard::make_resident).
-    pub(crate) fn resize_at(&mut self, db: Db, key: &Key<'_>, found: (Place, Handle), value_bytes: usize, now: u64) -> (Handle, &mut [u8]) {
+    /// Like [`Shard::resize`], for a live record of any type that has already been looked up. Also
+    /// returns the record's handle, which may have changed. Its position in the table does not. The
+    /// value must be [resident](Shard::make_resident).
+    pub(crate) fn resize_at(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        found: (Place, Handle),
+        value_bytes: usize,
+        now: u64,
+    ) -> (Handle, &mut [u8]) {
         let (place, old) = found;
         self.changes += 1;
         self.touch_key(db, key.bytes, Fate::Written);
@@ -481,21 +538,36 @@ impl Shard {
         let record = self.raw_record(old);
         assert!(!record.is_stub(), "a cold value cannot change in place");
         let (shape, deadline) = (record.shape(), record.deadline());
-        let bytes = Shape { value_bytes, ..shape }.bytes();
+        let bytes = Shape {
+            value_bytes,
+            ..shape
+        }
+        .bytes();
         let (capacity, is_large) = (self.heap.capacity(old), self.heap.is_large(old));
         let is_wasteful = capacity > 2 * bytes.max(RECORD_BYTES_MAX / 16);
         let mut handle = old;
-        if !shape.keeps_layout(value_bytes) || (!is_large && (bytes > capacity || is_wasteful)) || (is_large && bytes <= RECORD_BYTES_MAX) {
+        if !shape.keeps_layout(value_bytes)
+            || (!is_large && (bytes > capacity || is_wasteful))
+            || (is_large && bytes <= RECORD_BYTES_MAX)
+        {
             handle = self.heap.take(capacity_for(bytes, shape.bytes()));
             let (source, target) = self.heap.bytes_pair(old, handle);
             let record = Record::trusted(source);
-            let start = record::write_front(target, record.tag(), record.access(), deadline, record.key(), value_bytes);
+            let start = record::write_front(
+                target,
+                record.tag(),
+                record.access(),
+                deadline,
+                record.key(),
+                value_bytes,
+            );
             let kept = value_bytes.min(shape.value_bytes);
             target[start..start + kept].copy_from_slice(&record.value()[..kept]);
             self.replace(db, key.partition(), place, old, handle, now);
         } else if bytes > capacity || is_wasteful {
             let before = self.heap.bytes_of(handle);
-            self.heap.resize_large(handle, capacity_for(bytes, shape.bytes()));
+            self.heap
+                .resize_large(handle, capacity_for(bytes, shape.bytes()));
             self.dbs[usize::from(db.0)].note_bytes(before, self.heap.bytes_of(handle));
         }
         let value = record::set_value_bytes(self.heap.bytes_mut(handle), value_bytes);
@@ -507,7 +579,10 @@ impl Shard {
 
     /// The value of a record for writing, after [`Shard::before_change`].
     pub(crate) fn value_mut(&mut self, handle: Handle) -> &mut [u8] {
-        assert!(!self.raw_record(handle).is_stub(), "a cold value cannot change in place");
+        assert!(
+            !self.raw_record(handle).is_stub(),
+            "a cold value cannot change in place"
+        );
         let value_bytes = self.raw_record(handle).shape().value_bytes;
         record::set_value_bytes(self.heap.bytes_mut(handle), value_bytes)
     }
@@ -518,7 +593,9 @@ impl Shard {
         if self.change_index.is_capturing {
             self.change_index.capture(db, key.bytes);
         }
-        let Some((place, handle)) = self.locate(db, key) else { return false };
+        let Some((place, handle)) = self.locate(db, key) else {
+            return false;
+        };
         if self.raw_record(handle).is_over(now) {
             self.expire_at(db, key.partition(), place, handle);
             return false;
@@ -530,11 +607,20 @@ impl Shard {
     }
 
     /// Sets or clears a live key's expiry time. Returns whether the key exists.
-    pub fn set_deadline(&mut self, db: Db, key: &Key<'_>, deadline: Option<Deadline>, now: u64) -> bool {
-        let Some((place, old)) = self.locate_live(db, key, now) else { return false };
+    pub fn set_deadline(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        deadline: Option<Deadline>,
+        now: u64,
+    ) -> bool {
+        let Some((place, old)) = self.locate_live(db, key, now) else {
+            return false;
+        };
         let deadline = deadline.map(Deadline::clamped);
         let record = self.raw_record(old);
-        let (old_deadline, old_first_expiry, armed) = (record.deadline(), record.first_expiry(), record.is_armed());
+        let (old_deadline, old_first_expiry, armed) =
+            (record.deadline(), record.first_expiry(), record.is_armed());
         let wake = earlier(deadline, record.field_ends().and_then(|ends| ends.first));
         if old_deadline == deadline {
             return true;
@@ -545,7 +631,12 @@ impl Shard {
             self.before_write(db, key, Some(old));
         }
         self.drop_cold_copy(old);
-        let bytes = Shape::new(key.bytes.len(), self.raw_record(old).shape().value_bytes, deadline).bytes();
+        let bytes = Shape::new(
+            key.bytes.len(),
+            self.raw_record(old).shape().value_bytes,
+            deadline,
+        )
+        .bytes();
         self.dbs[usize::from(db.0)].note_deadline(old_deadline, deadline);
         if let (Some(before), Some(later)) = (old_deadline, deadline)
             && before.is_wide() == later.is_wide()
@@ -557,7 +648,14 @@ impl Shard {
         let (new, is_armed) = self.take_slot(bytes, wake, now);
         let (source, target) = self.heap.bytes_pair(old, new);
         let record = Record::trusted(source);
-        record::write(target, record.tag(), record.access(), deadline, record.key(), record.value());
+        record::write(
+            target,
+            record.tag(),
+            record.access(),
+            deadline,
+            record.key(),
+            record.value(),
+        );
         record::set_armed(target, is_armed);
         self.replace(db, key.partition(), place, old, new, now);
         true
@@ -565,7 +663,9 @@ impl Shard {
 
     /// Updates a key's access data, for `TOUCH`. Returns whether the key exists.
     pub fn touch(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
-        let Some((_, handle)) = self.locate_live(db, key, now) else { return false };
+        let Some((_, handle)) = self.locate_live(db, key, now) else {
+            return false;
+        };
         self.mark_used(handle, now);
         true
     }
@@ -575,21 +675,39 @@ impl Shard {
         let (_, handle) = self.locate_live(db, key, now)?;
         let record = self.raw_record(handle);
         let usage = self.access.usage(record.access(), now);
-        let timer_bytes = if record.is_armed() { size_of::<u32>() } else { 0 };
-        let large_bytes = if record.tag().is_large() { self.larges.get(LargeId::of(record)).bytes(&self.heap) } else { 0 };
-        Some(Inspected { memory_bytes: charged_bytes(record, self.heap.bytes_of(handle)) + ENTRY_BYTES + timer_bytes + large_bytes, usage })
+        let timer_bytes = if record.is_armed() {
+            size_of::<u32>()
+        } else {
+            0
+        };
+        let large_bytes = if record.tag().is_large() {
+            self.larges.get(LargeId::of(record)).bytes(&self.heap)
+        } else {
+            0
+        };
+        Some(Inspected {
+            memory_bytes: charged_bytes(record, self.heap.bytes_of(handle))
+                + ENTRY_BYTES
+                + timer_bytes
+                + large_bytes,
+            usage,
+        })
     }
 
-    /// Sets a live key's access data, for `RESTORE`. Ignored if the policy uses the other variant. Returns whether the key exists.
+    /// Sets a live key's access data, for `RESTORE`. Ignored if the policy uses the other variant.
+    /// Returns whether the key exists.
     pub fn set_usage(&mut self, db: Db, key: &Key<'_>, usage: Usage, now: u64) -> bool {
-        let Some((_, handle)) = self.locate_live(db, key, now) else { return false };
+        let Some((_, handle)) = self.locate_live(db, key, now) else {
+            return false;
+        };
         if let Some(access) = self.access.access_for(usage, now) {
             record::set_access(self.heap.head_mut(handle), access);
         }
         true
     }
 
-    /// The number of keys in a database. As in Redis, it includes expired keys that have not been removed.
+    /// The number of keys in a database. As in Redis, it includes expired keys that have not been
+    /// removed.
     pub fn len(&self, db: Db) -> usize {
         self.dbs[usize::from(db.0)].len()
     }
@@ -606,7 +724,9 @@ impl Shard {
 
     /// The mean remaining TTL of a database's keys, for `INFO keyspace`. Zero if no key has one.
     pub fn ttl_ms_mean(&self, db: Db, now: u64) -> u64 {
-        self.dbs[usize::from(db.0)].deadline_mean().map_or(0, |mean| mean.saturating_sub(now))
+        self.dbs[usize::from(db.0)]
+            .deadline_mean()
+            .map_or(0, |mean| mean.saturating_sub(now))
     }
 
     /// The number of databases.
@@ -657,7 +777,10 @@ impl Shard {
     /// The bytes in use, which the budget limits.
     #[inline]
     pub fn used_bytes(&self) -> usize {
-        self.heap.bytes_records() - self.dead.bytes + self.heap.bytes_blocks() + self.heap.bytes_directories() + self.wheel.bytes_used()
+        self.heap.bytes_records() - self.dead.bytes
+            + self.heap.bytes_blocks()
+            + self.heap.bytes_directories()
+            + self.wheel.bytes_used()
     }
 
     /// The statistics counters.
@@ -676,7 +799,11 @@ impl Shard {
     #[inline(always)]
     pub(crate) fn record(&self, handle: Handle) -> Record<'_> {
         let record = self.raw_record(handle);
-        if record.is_stub() { self.resolve(record) } else { record }
+        if record.is_stub() {
+            self.resolve(record)
+        } else {
+            record
+        }
     }
 
     /// A record as it is in memory, which may be a [stub](crate::cold::stub).
@@ -705,7 +832,11 @@ impl Shard {
     #[inline]
     pub(crate) fn locate_live(&self, db: Db, key: &Key<'_>, now: u64) -> Option<(Place, Handle)> {
         let (place, handle) = self.locate(db, key)?;
-        if self.raw_record(handle).is_over(now) { None } else { Some((place, handle)) }
+        if self.raw_record(handle).is_over(now) {
+            None
+        } else {
+            Some((place, handle))
+        }
     }
 
     #[inline]
@@ -716,14 +847,23 @@ impl Shard {
     #[inline(always)]
     fn update_access(&mut self, handle: Handle, access: u32, now: u64) {
         let used = self.access.used(access, now, &mut self.rng);
-        // Reads of a hot key mostly leave the access bits unchanged. Skipping the write keeps the cache line clean.
+        // Reads of a hot key mostly leave the access bits unchanged. Skipping the write keeps the
+        // cache line clean.
         if used != access {
             record::set_access(self.heap.head_mut(handle), used);
         }
     }
 
     /// Points the table entry at `new`, arms it, and releases `old`.
-    pub(crate) fn replace(&mut self, db: Db, partition: PartitionId, place: Place, old: Handle, new: Handle, now: u64) {
+    pub(crate) fn replace(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        place: Place,
+        old: Handle,
+        new: Handle,
+        now: u64,
+    ) {
         let keyspace = &mut self.dbs[usize::from(db.0)];
         keyspace.replace(partition, place, new);
         keyspace.note_bytes(self.heap.bytes_of(old), self.heap.bytes_of(new));
@@ -733,7 +873,13 @@ impl Shard {
 
     /// Removes a record, which invalidates its handle.
     #[inline]
-    pub(crate) fn remove_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
+    pub(crate) fn remove_at(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        place: Place,
+        handle: Handle,
+    ) {
         if self.is_scanned(partition) {
             self.before_removal(db, handle);
         }
@@ -741,7 +887,8 @@ impl Shard {
         self.unlink_at(db, partition, place, handle);
     }
 
-    /// Like [`Shard::remove_at`], but does not free the record's large collection, which already has another owner.
+    /// Like [`Shard::remove_at`], but does not free the record's large collection, which already
+    /// has another owner.
     #[inline(always)]
     fn unlink_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
         self.unindex(db, handle);
@@ -756,15 +903,18 @@ impl Shard {
 
     /// The record of a live key.
     pub(crate) fn live_record(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Record<'_>> {
-        self.locate_live(db, key, now).map(|(_, handle)| self.record(handle))
+        self.locate_live(db, key, now)
+            .map(|(_, handle)| self.record(handle))
     }
 
     /// Like [`Shard::live_record`], but it may be a stub.
     pub(crate) fn live_raw_record(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Record<'_>> {
-        self.locate_live(db, key, now).map(|(_, handle)| self.raw_record(handle))
+        self.locate_live(db, key, now)
+            .map(|(_, handle)| self.raw_record(handle))
     }
 
-    /// Call before a key's value changes in place, so that a snapshot or digest in progress gets the old value.
+    /// Call before a key's value changes in place, so that a snapshot or digest in progress gets
+    /// the old value.
     #[inline]
     pub(crate) fn before_change(&mut self, db: Db, key: &Key<'_>) {
         if self.is_scanned(key.partition()) {
@@ -786,7 +936,14 @@ impl Shard {
 
     /// Like [`Shard::note_change`], for a record that has already been looked up.
     #[inline]
-    pub(crate) fn note_change_at(&mut self, db: Db, key: &Key<'_>, handle: Handle, fate: Fate, now: u64) {
+    pub(crate) fn note_change_at(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        handle: Handle,
+        fate: Fate,
+        now: u64,
+    ) {
         self.changes += 1;
         self.touch_key(db, key.bytes, fate);
         if !self.no_touch {
@@ -799,7 +956,8 @@ impl Shard {
         self.larges.removed_len()
     }
 
-    /// Frees a record's cold value, or schedules its large collection to be freed. `db` is `None` if the database was flushed.
+    /// Frees a record's cold value, or schedules its large collection to be freed. `db` is `None`
+    /// if the database was flushed.
     #[inline(always)]
     pub(crate) fn free_outside_record(&mut self, db: Option<Db>, handle: Handle) {
         let record = self.raw_record(handle);
@@ -813,17 +971,22 @@ impl Shard {
     }
 }
 
-/// Whether a record's existing wheel entry is still usable, which requires that it fires no later than the new expiry time. The scheduled
-/// time is unknown, but is never later than any expiry time the record has had since it was armed.
+/// Whether a record's existing wheel entry is still usable, which requires that it fires no later
+/// than the new expiry time. The scheduled time is unknown, but is never later than any expiry time
+/// the record has had since it was armed.
 #[inline]
 pub(crate) fn may_stay_armed(armed: bool, old: Option<Deadline>, new: Option<Deadline>) -> bool {
     !armed || new.is_none_or(|new| old.is_some_and(|old| new >= old))
 }
 
-/// The capacity for a record that grows to `bytes`. A large record gets a quarter extra, unless it at least doubles, which is rarely the
-/// start of repeated growth.
+/// The capacity for a record that grows to `bytes`. A large record gets a quarter extra, unless it
+/// at least doubles, which is rarely the start of repeated growth.
 fn capacity_for(bytes: usize, bytes_before: usize) -> usize {
-    if bytes > RECORD_BYTES_MAX && bytes > bytes_before && bytes < bytes_before * 2 { bytes + bytes / 4 } else { bytes }
+    if bytes > RECORD_BYTES_MAX && bytes > bytes_before && bytes < bytes_before * 2 {
+        bytes + bytes / 4
+    } else {
+        bytes
+    }
 }
 
 #[cfg(test)]

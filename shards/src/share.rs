@@ -1,6 +1,8 @@
-//! Accounts of how much of a limited resource each tenant holds, so that no tenant can exhaust it. [`Limit`] has the rule.
+//! Accounts of how much of a limited resource each tenant holds, so that no tenant can exhaust it.
+//! [`Limit`] has the rule.
 //!
-//! The engine and the gateway both use it. It takes a lock, so it is not for the path of ordinary commands.
+//! The engine and the gateway both use it. It takes a lock, so it is not for the path of ordinary
+//! commands.
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
@@ -82,46 +84,86 @@ pub struct Usage {
 impl Shares {
     /// `name` appears in refusals and metrics.
     pub fn new(name: &'static str) -> Shares {
-        Shares(Arc::new(Resource { name, accounts: Mutex::default() }))
+        Shares(Arc::new(Resource {
+            name,
+            accounts: Mutex::default(),
+        }))
     }
 
     /// Takes `amount` units now.
     ///
     /// # Errors
     /// If they exceed the tenant's share.
-    pub fn try_take(&self, limit: Limit, tenant: &Tenant, amount: usize) -> Result<Permit, Refusal> {
+    pub fn try_take(
+        &self,
+        limit: Limit,
+        tenant: &Tenant,
+        amount: usize,
+    ) -> Result<Permit, Refusal> {
         self.try_take_of(limit, tenant, amount, None)
     }
 
-    /// Like [`Shares::try_take`]. `used` replaces the sum of the accounts, for a resource that also has uncharged users.
+    /// Like [`Shares::try_take`]. `used` replaces the sum of the accounts, for a resource that also
+    /// has uncharged users.
     ///
     /// # Errors
     /// If the units exceed the tenant's share.
-    pub fn try_take_of(&self, limit: Limit, tenant: &Tenant, amount: usize, used: Option<usize>) -> Result<Permit, Refusal> {
+    pub fn try_take_of(
+        &self,
+        limit: Limit,
+        tenant: &Tenant,
+        amount: usize,
+        used: Option<usize>,
+    ) -> Result<Permit, Refusal> {
         let mut accounts = self.accounts();
-        if limit.admits(accounts.held_by(tenant), used.unwrap_or(accounts.used), amount) {
+        if limit.admits(
+            accounts.held_by(tenant),
+            used.unwrap_or(accounts.used),
+            amount,
+        ) {
             return Ok(self.grant(&mut accounts, tenant, amount));
         }
         accounts.limited += 1;
-        Err(Refusal { name: self.0.name, limit })
+        Err(Refusal {
+            name: self.0.name,
+            limit,
+        })
     }
 
-    /// Waits for `amount` units, behind the tenant's earlier requests but not those of others. Dropping the future cancels it.
+    /// Waits for `amount` units, behind the tenant's earlier requests but not those of others.
+    /// Dropping the future cancels it.
     ///
     /// # Panics
     /// If the amount could never be granted.
     pub async fn take(&self, limit: Limit, tenant: &Tenant, amount: usize) -> Permit {
-        assert!(amount <= limit.each(), "the amount exceeds the limit of {}", self.0.name);
-        let mut waiter = Waiter { shares: self, tenant, number: None };
+        assert!(
+            amount <= limit.each(),
+            "the amount exceeds the limit of {}",
+            self.0.name
+        );
+        let mut waiter = Waiter {
+            shares: self,
+            tenant,
+            number: None,
+        };
         std::future::poll_fn(|context| {
             let accounts = &mut *self.accounts();
-            let first = accounts.waiting.get(tenant).and_then(|queue| queue.keys().next().copied());
-            if first == waiter.number && limit.admits(accounts.held_by(tenant), accounts.used, amount) {
+            let first = accounts
+                .waiting
+                .get(tenant)
+                .and_then(|queue| queue.keys().next().copied());
+            if first == waiter.number
+                && limit.admits(accounts.held_by(tenant), accounts.used, amount)
+            {
                 return Poll::Ready(self.grant(accounts, tenant, amount));
             }
             accounts.limited += u64::from(waiter.number.is_none());
             let number = *waiter.number.get_or_insert(accounts.limited);
-            accounts.waiting.entry(tenant.clone()).or_default().insert(number, context.waker().clone());
+            accounts
+                .waiting
+                .entry(tenant.clone())
+                .or_default()
+                .insert(number, context.waker().clone());
             Poll::Pending
         })
         .await
@@ -130,17 +172,28 @@ impl Shares {
     /// The current totals.
     pub fn usage(&self) -> Usage {
         let accounts = self.accounts();
-        Usage { name: self.0.name, used: accounts.used as u64, limited: accounts.limited }
+        Usage {
+            name: self.0.name,
+            used: accounts.used as u64,
+            limited: accounts.limited,
+        }
     }
 
     fn grant(&self, accounts: &mut Accounts, tenant: &Tenant, amount: usize) -> Permit {
         accounts.used += amount;
         *accounts.held.entry(tenant.clone()).or_default() += amount;
-        Permit { shares: self.clone(), tenant: tenant.clone(), amount }
+        Permit {
+            shares: self.clone(),
+            tenant: tenant.clone(),
+            amount,
+        }
     }
 
     fn accounts(&self) -> MutexGuard<'_, Accounts> {
-        self.0.accounts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .accounts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -161,7 +214,10 @@ impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         let Some(number) = self.number else { return };
         let mut accounts = self.shares.accounts();
-        let queue = accounts.waiting.get_mut(self.tenant).expect("a numbered request is queued");
+        let queue = accounts
+            .waiting
+            .get_mut(self.tenant)
+            .expect("a numbered request is queued");
         queue.remove(&number);
         match queue.values().next() {
             Some(next) => next.wake_by_ref(),
@@ -186,7 +242,11 @@ impl Drop for Permit {
             _ => drop(accounts.held.remove(&self.tenant)),
         }
         // The oldest request is woken first, so that no tenant starves.
-        let heads: BTreeMap<_, _> = accounts.waiting.values().filter_map(BTreeMap::first_key_value).collect();
+        let heads: BTreeMap<_, _> = accounts
+            .waiting
+            .values()
+            .filter_map(BTreeMap::first_key_value)
+            .collect();
         heads.into_values().for_each(Waker::wake_by_ref);
     }
 }
@@ -194,7 +254,11 @@ impl Drop for Permit {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, each) = (self.name, self.limit.each());
-        write!(f, "{REFUSAL_PREFIX}{name} is used up; a user or address may hold {each}, or less while others hold some")
+        write!(
+            f,
+            "{REFUSAL_PREFIX}{name} is used up; a user or address may hold {each}, or less while \
+             others hold some"
+        )
     }
 }
 
@@ -222,7 +286,10 @@ mod tests {
         }
     }
 
-    fn poll(future: Pin<&mut impl Future<Output = Permit>>, wakeups: &Arc<Wakeups>) -> Poll<Permit> {
+    fn poll(
+        future: Pin<&mut impl Future<Output = Permit>>,
+        wakeups: &Arc<Wakeups>,
+    ) -> Poll<Permit> {
         future.poll(&mut Context::from_waker(&wakeups.clone().into()))
     }
 
@@ -230,10 +297,23 @@ mod tests {
     fn a_refusal_names_the_limit_and_a_dropped_permit_leaves_no_account() {
         let shares = Shares::new("things");
         let all = shares.try_take(LIMIT, &user("a"), 16).unwrap();
-        let refusal = shares.try_take(LIMIT, &user("a"), 1).unwrap_err().to_string();
-        assert!(refusal.starts_with("LIMIT share of things is used up; a user or address may hold 16"), "{refusal}");
+        let refusal = shares
+            .try_take(LIMIT, &user("a"), 1)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refusal.starts_with("LIMIT share of things is used up; a user or address may hold 16"),
+            "{refusal}"
+        );
         let other = shares.try_take(LIMIT, &user("b"), 1).unwrap();
-        assert_eq!(shares.usage(), Usage { name: "things", used: 17, limited: 1 });
+        assert_eq!(
+            shares.usage(),
+            Usage {
+                name: "things",
+                used: 17,
+                limited: 1
+            }
+        );
         drop((all, other));
         assert!(shares.accounts().held.is_empty() && shares.usage().used == 0);
     }
@@ -243,23 +323,46 @@ mod tests {
         let (shares, a, b) = (Shares::new("things"), user("a"), user("b"));
         let [for_large, for_small] = [(); 2].map(|()| Arc::new(Wakeups::default()));
         let held = shares.try_take(LIMIT, &a, 10).unwrap();
-        let (mut large, mut small) = (pin!(shares.take(LIMIT, &a, 10)), pin!(shares.take(LIMIT, &a, 1)));
-        assert!(poll(large.as_mut(), &for_large).is_pending() && poll(small.as_mut(), &for_small).is_pending());
+        let (mut large, mut small) = (
+            pin!(shares.take(LIMIT, &a, 10)),
+            pin!(shares.take(LIMIT, &a, 1)),
+        );
+        assert!(
+            poll(large.as_mut(), &for_large).is_pending()
+                && poll(small.as_mut(), &for_small).is_pending()
+        );
         let other = poll(pin!(shares.take(LIMIT, &b, 1)), &Arc::default());
         assert!(other.is_ready());
         drop(held);
-        assert_eq!((for_large.0.load(Relaxed), for_small.0.load(Relaxed)), (1, 0));
+        assert_eq!(
+            (for_large.0.load(Relaxed), for_small.0.load(Relaxed)),
+            (1, 0)
+        );
         let granted = poll(large, &for_large);
-        assert!(granted.is_ready() && for_small.0.load(Relaxed) == 1 && poll(small, &for_small).is_ready());
+        assert!(
+            granted.is_ready()
+                && for_small.0.load(Relaxed) == 1
+                && poll(small, &for_small).is_ready()
+        );
         assert!(shares.accounts().waiting.is_empty());
     }
 
     #[test]
     fn a_cancelled_request_lets_the_next_one_through() {
-        let (shares, a, wakeups) = (Shares::new("things"), user("a"), Arc::new(Wakeups::default()));
+        let (shares, a, wakeups) = (
+            Shares::new("things"),
+            user("a"),
+            Arc::new(Wakeups::default()),
+        );
         let _held = shares.try_take(LIMIT, &a, 10).unwrap();
-        let (mut large, mut small) = (Box::pin(shares.take(LIMIT, &a, 10)), pin!(shares.take(LIMIT, &a, 1)));
-        assert!(poll(large.as_mut(), &Arc::default()).is_pending() && poll(small.as_mut(), &wakeups).is_pending());
+        let (mut large, mut small) = (
+            Box::pin(shares.take(LIMIT, &a, 10)),
+            pin!(shares.take(LIMIT, &a, 1)),
+        );
+        assert!(
+            poll(large.as_mut(), &Arc::default()).is_pending()
+                && poll(small.as_mut(), &wakeups).is_pending()
+        );
         drop(large);
         assert!(wakeups.0.load(Relaxed) == 1 && poll(small, &wakeups).is_ready());
     }

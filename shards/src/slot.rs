@@ -8,7 +8,8 @@ pub const SLOT_COUNT: u16 = 16_384;
 pub struct Slot(pub u16);
 
 impl Slot {
-    /// The slot of a key. Only the part between the first `{` and the next `}` counts, if that part is not empty.
+    /// The slot of a key. Only the part between the first `{` and the next `}` counts, if that part
+    /// is not empty.
     #[inline(always)]
     pub fn of(key: &[u8]) -> Slot {
         let (crc, has_brace) = scan(key);
@@ -22,7 +23,9 @@ fn tagged_crc(key: &[u8]) -> u16 {
 }
 
 fn braced(key: &[u8]) -> &[u8] {
-    let Some(open) = memchr::memchr(b'{', key) else { return key };
+    let Some(open) = memchr::memchr(b'{', key) else {
+        return key;
+    };
     let rest = &key[open + 1..];
     match memchr::memchr(b'}', rest) {
         None | Some(0) => key,
@@ -30,7 +33,8 @@ fn braced(key: &[u8]) -> &[u8] {
     }
 }
 
-/// The CRC-16/XMODEM (polynomial 0x1021, start 0, not reflected), and whether there is a `{`. Reads eight bytes at a time.
+/// The CRC-16/XMODEM (polynomial 0x1021, start 0, not reflected), and whether there is a `{`. Reads
+/// eight bytes at a time.
 #[inline(always)]
 fn scan(bytes: &[u8]) -> (u16, bool) {
     let (first, eights) = bytes.as_rchunks::<8>();
@@ -50,13 +54,14 @@ fn scan(bytes: &[u8]) -> (u16, bool) {
             ^ CRC16_TABLES[1][eight[6] as usize]
             ^ CRC16_TABLES[0][eight[7] as usize];
         braces |= own;
-        crc = own ^ CRC16_TABLES[7][(crc >> 8) as u8 as usize] ^ CRC16_TABLES[6][crc as u8 as usize];
+        crc =
+            own ^ CRC16_TABLES[7][(crc >> 8) as u8 as usize] ^ CRC16_TABLES[6][crc as u8 as usize];
     }
     (crc as u16, braces >> 16 != 0)
 }
 
-/// `CRC16_TABLES[n][b]` is the checksum of byte `b` followed by `n` zeros, which is that byte's contribution to the result. The entry of
-/// `{` also has bit `16 + n` set.
+/// `CRC16_TABLES[n][b]` is the checksum of byte `b` followed by `n` zeros, which is that byte's
+/// contribution to the result. The entry of `{` also has bit `16 + n` set.
 static CRC16_TABLES: [[u32; 256]; 8] = {
     let mut tables = [[0; 256]; 8];
     let mut index = 0;
@@ -64,10 +69,15 @@ static CRC16_TABLES: [[u32; 256]; 8] = {
         let mut crc = (index as u16) << 8;
         let mut bit = 0;
         while bit < 64 {
-            crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            crc = if crc & 0x8000 != 0 {
+                (crc << 1) ^ 0x1021
+            } else {
+                crc << 1
+            };
             bit += 1;
             if bit % 8 == 0 {
-                tables[bit / 8 - 1][index] = crc as u32 | ((index == b'{' as usize) as u32) << (15 + bit / 8);
+                tables[bit / 8 - 1][index] =
+                    crc as u32 | ((index == b'{' as usize) as u32) << (15 + bit / 8);
             }
         }
         index += 1;
@@ -87,19 +97,43 @@ mod tests {
         let bytes = *b"corewheel turns on every core";
         for len in 0..bytes.len() {
             let bitwise = bytes[..len].iter().fold(0u16, |crc, byte| {
-                (0..8).fold(crc ^ u16::from(*byte) << 8, |crc, _| if crc & 0x8000 != 0 { crc << 1 ^ 0x1021 } else { crc << 1 })
+                (0..8).fold(crc ^ u16::from(*byte) << 8, |crc, _| {
+                    if crc & 0x8000 != 0 {
+                        crc << 1 ^ 0x1021
+                    } else {
+                        crc << 1
+                    }
+                })
             });
             assert_eq!(scan(&bytes[..len]).0, bitwise, "{len} bytes");
         }
-        for (key, slot) in [("foo", 12182), ("{foo}bar", 12182), ("", 0), ("{}foo", Slot::of(b"{}foo").0), ("a{b}{c}", Slot::of(b"b").0)] {
+        for (key, slot) in [
+            ("foo", 12182),
+            ("{foo}bar", 12182),
+            ("", 0),
+            ("{}foo", Slot::of(b"{}foo").0),
+            ("a{b}{c}", Slot::of(b"b").0),
+        ] {
             assert_eq!(Slot::of(key.as_bytes()), Slot(slot), "{key}");
         }
-        assert_ne!(Slot::of(b"{}foo"), Slot::of(b"foo"), "an empty tag is no tag");
+        assert_ne!(
+            Slot::of(b"{}foo"),
+            Slot::of(b"foo"),
+            "an empty tag is no tag"
+        );
         for before in 0..20 {
             let key = [vec![b'|'; before], b"{tag}rest of it".to_vec()].concat();
-            assert_eq!(Slot::of(&key), Slot::of(b"tag"), "{before} bytes before the tag");
+            assert_eq!(
+                Slot::of(&key),
+                Slot::of(b"tag"),
+                "{before} bytes before the tag"
+            );
             let key = [b"{{tag}".to_vec(), vec![b'{'; before]].concat();
-            assert_eq!(Slot::of(&key).0, scan(b"{tag").0 % SLOT_COUNT, "{before} braces after the tag");
+            assert_eq!(
+                Slot::of(&key).0,
+                scan(b"{tag").0 % SLOT_COUNT,
+                "{before} braces after the tag"
+            );
         }
     }
 }

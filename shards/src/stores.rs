@@ -1,7 +1,8 @@
 //! Hosts a shard's versioned stores and runs the services' commands on them.
 //!
-//! Stores are outside the keyspace, so eviction, key commands, RDB files and `PSYNC` never see them. A store belongs to the hash slot
-//! of its name, and is logged and snapshotted with that slot's partition.
+//! Stores are outside the keyspace, so eviction, key commands, RDB files and `PSYNC` never see
+//! them. A store belongs to the hash slot of its name, and is logged and snapshotted with that
+//! slot's partition.
 
 mod layouts;
 
@@ -24,7 +25,10 @@ pub use layouts::{Layouts, StoreCounts};
 pub use store::layout::STORES_MAX;
 #[doc(hidden)]
 pub use store::limits::{Allocation, Allowance, TransientBudget, TransientUsage};
-pub use store::{Access, Accesses, Attempt, Authorizer, KeyRange, Revision, Snapshot, StoreId, Stores, Wait, Waiters};
+pub use store::{
+    Access, Accesses, Attempt, Authorizer, KeyRange, Revision, Snapshot, StoreId, Stores, Wait,
+    Waiters,
+};
 #[doc(hidden)]
 pub use store::{Erasure, Tally};
 
@@ -38,7 +42,12 @@ pub(crate) struct StoreHost {
 
 impl Default for StoreHost {
     fn default() -> StoreHost {
-        StoreHost { stores: Stores::new(SERVICES), layouts: Layouts::default(), attempt: Attempt::default(), wait: None }
+        StoreHost {
+            stores: Stores::new(SERVICES),
+            layouts: Layouts::default(),
+            attempt: Attempt::default(),
+            wait: None,
+        }
     }
 }
 
@@ -53,13 +62,28 @@ impl ServiceCommand {
     /// The declaration behind a row of the command table, if it has [`Flags::SERVICE`].
     #[inline]
     pub fn of(row: &Command) -> Option<ServiceCommand> {
-        if row.flags.has(Flags::SERVICE) { ServiceCommand::named(row.name.as_bytes()) } else { None }
+        if row.flags.has(Flags::SERVICE) {
+            ServiceCommand::named(row.name.as_bytes())
+        } else {
+            None
+        }
     }
 
     fn named(name: &[u8]) -> Option<ServiceCommand> {
         static BY_NUMBER: LazyLock<Vec<Option<ServiceCommand>>> = LazyLock::new(|| {
-            let all = SERVICES.iter().flat_map(|service| service.commands.iter().map(move |command| ServiceCommand { service, command }));
-            COMMANDS.iter().map(|row| all.clone().find(|declared| declared.command.name == row.name)).collect()
+            let all = SERVICES.iter().flat_map(|service| {
+                service
+                    .commands
+                    .iter()
+                    .map(move |command| ServiceCommand { service, command })
+            });
+            COMMANDS
+                .iter()
+                .map(|row| {
+                    all.clone()
+                        .find(|declared| declared.command.name == row.name)
+                })
+                .collect()
         });
         BY_NUMBER[usize::from(find(name)?.0)]
     }
@@ -72,28 +96,44 @@ impl ServiceCommand {
 
     /// The slot of the request's store, unless the namespace has stores of its own.
     pub fn slot(self, args: Args<'_>) -> Slot {
-        Slot::of(&self.service.store_name(self.command, args.iter_from(1).next()))
+        Slot::of(
+            &self
+                .service
+                .store_name(self.command, args.iter_from(1).next()),
+        )
     }
 
     /// The keys that the request names.
     pub fn accesses(self, args: Args<'_>) -> Accesses {
-        self.command.accesses(&args.iter_from(1).collect::<Vec<_>>())
+        self.command
+            .accesses(&args.iter_from(1).collect::<Vec<_>>())
     }
 
     /// What the request needs when memory is exhausted.
     #[doc(hidden)]
     pub fn allocation(self, args: Args<'_>) -> Allocation {
-        self.command.allocation_of(&args.iter_from(1).collect::<Vec<_>>())
+        self.command
+            .allocation_of(&args.iter_from(1).collect::<Vec<_>>())
     }
 
-    /// Whether the request may block. A key or value that reads `BLOCK` gives a harmless false positive.
+    /// Whether the request may block. A key or value that reads `BLOCK` gives a harmless false
+    /// positive.
     pub fn may_block(self, args: Args<'_>) -> bool {
-        self.command.blocks && args.iter_from(1).any(|arg| arg.eq_ignore_ascii_case(b"block"))
+        self.command.blocks
+            && args
+                .iter_from(1)
+                .any(|arg| arg.eq_ignore_ascii_case(b"block"))
     }
 
-    /// Starts to read the cold leaves that the request declares. Returns whether there is nothing to wait for.
+    /// Starts to read the cold leaves that the request declares. Returns whether there is nothing
+    /// to wait for.
     pub(crate) fn prefetch(self, stores: &Stores, args: Args<'_>, db: Db) -> bool {
-        stores.prefetch(self.service, self.command, db.0, &args.iter_from(1).collect::<Vec<_>>())
+        stores.prefetch(
+            self.service,
+            self.command,
+            db.0,
+            &args.iter_from(1).collect::<Vec<_>>(),
+        )
     }
 
     /// Whether it holds something while it is blocked, such as a place in a queue.
@@ -102,7 +142,8 @@ impl ServiceCommand {
         self.command.needs_cancellation()
     }
 
-    /// Whether restricted users may not send it themselves. Their ACL then says what a front end may do for them.
+    /// Whether restricted users may not send it themselves. Their ACL then says what a front end
+    /// may do for them.
     pub fn is_internal(self) -> bool {
         self.command.is_internal
     }
@@ -126,17 +167,28 @@ pub fn partition_of(id: &StoreId) -> PartitionId {
 
 /// The handler of every service command.
 pub(crate) fn execute(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let declared = ServiceCommand::named(call.args.get(0)).expect("only service commands have this handler");
+    let declared =
+        ServiceCommand::named(call.args.get(0)).expect("only service commands have this handler");
     let args: Vec<&[u8]> = call.args.iter_from(1).collect();
     let attempt = std::mem::take(&mut shard.store_host.attempt);
-    let id = shard.layouts().routed_name(declared, &args, call.db, call.key.slot).map(|name| StoreId { db: call.db.0, name: name.into() });
+    let id = shard
+        .layouts()
+        .routed_name(declared, &args, call.db, call.key.slot)
+        .map(|name| StoreId {
+            db: call.db.0,
+            name: name.into(),
+        });
     if shard.may_have_released()
         && declared.command.scope != Scope::Each
-        && id.as_ref().is_ok_and(|id| shard.has_released(partition_of(id)))
+        && id
+            .as_ref()
+            .is_ok_and(|id| shard.has_released(partition_of(id)))
     {
         return call.reply.raw(RELEASED);
     }
-    match shard.change_stores(|stores| stores.execute_on(id, declared.command, &args, call.now, &attempt)) {
+    match shard
+        .change_stores(|stores| stores.execute_on(id, declared.command, &args, call.now, &attempt))
+    {
         Ok(Outcome::Reply(value)) => write_value(&value, &mut call.reply),
         Ok(Outcome::Wait(id, wait)) => {
             shard.store_host.wait = Some((id, wait));
@@ -198,7 +250,8 @@ impl Shard {
         let (version, bytes) = (stores.version(), stores.resident_bytes());
         let result = change(stores);
         self.changes += stores.version() - version;
-        // Shares the counter for memory outside the heap, so that the memory check of a write gains no term.
+        // Shares the counter for memory outside the heap, so that the memory check of a write gains
+        // no term.
         self.heap.note_directory(bytes, stores.resident_bytes());
         result
     }
@@ -241,14 +294,34 @@ impl Shard {
     /// If the chunk is invalid or its database does not exist.
     pub fn load_store(&mut self, db: Db, name: &[u8], chunk: &[u8]) -> Result<(), LogError> {
         if db.0 >= self.db_count() {
-            return Err(refused(format!("a versioned store is in database {}: set `databases` to its previous value", db.0)));
+            return Err(refused(format!(
+                "a versioned store is in database {}: set `databases` to its previous value",
+                db.0
+            )));
         }
-        self.change_stores(|stores| stores.load(&StoreId { db: db.0, name: name.into() }, chunk))
-            .map_err(|error| refused(error.to_string()))
+        self.change_stores(|stores| {
+            stores.load(
+                &StoreId {
+                    db: db.0,
+                    name: name.into(),
+                },
+                chunk,
+            )
+        })
+        .map_err(|error| refused(error.to_string()))
     }
 
-    pub(crate) fn replay_store(&mut self, db: Db, name: &[u8], effects: &[u8]) -> Result<(), LogError> {
-        let id = StoreId { db: db.0, name: name.into() };
-        self.change_stores(|stores| stores.replay(&id, effects)).map_err(|error| refused(error.to_string()))
+    pub(crate) fn replay_store(
+        &mut self,
+        db: Db,
+        name: &[u8],
+        effects: &[u8],
+    ) -> Result<(), LogError> {
+        let id = StoreId {
+            db: db.0,
+            name: name.into(),
+        };
+        self.change_stores(|stores| stores.replay(&id, effects))
+            .map_err(|error| refused(error.to_string()))
     }
 }

@@ -1,7 +1,9 @@
-//! System records: named values that describe the server rather than a keyspace, such as users and namespace definitions.
+//! System records: named values that describe the server rather than a keyspace, such as users and
+//! namespace definitions.
 //!
-//! They are stored with partition [`SYSTEM_PARTITION`], in its owner's shard, WAL and snapshot section. No key command can read or
-//! delete them. The values are opaque here; the engine defines and versions their format.
+//! They are stored with partition [`SYSTEM_PARTITION`], in its owner's shard, WAL and snapshot
+//! section. No key command can read or delete them. The values are opaque here; the engine defines
+//! and versions their format.
 
 use crate::key::{Db, PartitionId};
 use crate::replay::refused;
@@ -45,9 +47,17 @@ impl Shard {
     }
 
     /// Applies a WAL entry of [`SYSTEM_DB`].
-    pub(crate) fn replay_system_record(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
-        let (Body::Store { key, record }, SYSTEM_PARTITION) = (entry.body, PartitionId(entry.partition)) else {
-            return Err(refused("a system record entry has an invalid type or partition"));
+    pub(crate) fn replay_system_record(
+        &mut self,
+        entry: &Entry<'_>,
+        partitions: &dyn Fn(u16) -> bool,
+    ) -> Result<(), LogError> {
+        let (Body::Store { key, record }, SYSTEM_PARTITION) =
+            (entry.body, PartitionId(entry.partition))
+        else {
+            return Err(refused(
+                "a system record entry has an invalid type or partition",
+            ));
         };
         if partitions(entry.partition) {
             self.store_system_record(key, record);

@@ -1,4 +1,5 @@
-//! Runs any simulation with every value on disk: for one test with [`with_all_cold`], or for all with `COREWHEEL_SIM_COLD=1`.
+//! Runs any simulation with every value on disk: for one test with [`with_all_cold`], or for all
+//! with `COREWHEEL_SIM_COLD=1`.
 
 use config::settings::Settings;
 use std::cell::Cell;

@@ -1,7 +1,9 @@
-//! Reference model and workload for lists, sets, hashes and sorted sets. Streams are in [`streams`].
+//! Reference model and workload for lists, sets, hashes and sorted sets. Streams are in
+//! [`streams`].
 //!
-//! A value is one line of text: its type, then its elements, each after a space. List elements keep their order. Others are sorted
-//! bytewise, each followed by its value or score. Two collections are therefore equal exactly when their texts are.
+//! A value is one line of text: its type, then its elements, each after a space. List elements keep
+//! their order. Others are sorted bytewise, each followed by its value or score. Two collections
+//! are therefore equal exactly when their texts are.
 
 use crate::history::State;
 use crate::streams;
@@ -11,9 +13,11 @@ use std::collections::BTreeMap;
 
 /// Keys per type. A command only names keys of its own type.
 const KEYS: u64 = 2;
-/// Size range of the occasional bulk insert, large enough that a shard serializes the collection in several chunks.
+/// Size range of the occasional bulk insert, large enough that a shard serializes the collection in
+/// several chunks.
 const MANY: u64 = 400;
-/// Maximum age, in generated values, of an element that a command refers to. Some of those elements still exist.
+/// Maximum age, in generated values, of an element that a command refers to. Some of those elements
+/// still exist.
 const AGE_MAX: u64 = 400;
 
 /// Generates a random collection command.
@@ -21,7 +25,11 @@ pub fn generate(rng: &mut Rng, next_value: &mut u64) -> Vec<String> {
     if rng.one_in(4) {
         return streams::generate(rng, next_value);
     }
-    let count = if rng.one_in(5) { 100 + rng.below(MANY) } else { 1 + rng.below(3) };
+    let count = if rng.one_in(5) {
+        100 + rng.below(MANY)
+    } else {
+        1 + rng.below(3)
+    };
     let known = format!("e{}", next_value.saturating_sub(rng.below(AGE_MAX)));
     let mut new = |each: &dyn Fn(u64) -> String| {
         let from = *next_value + 1;
@@ -41,10 +49,16 @@ pub fn generate(rng: &mut Rng, next_value: &mut u64) -> Vec<String> {
         9..11 => format!("SADD set{key} {}", new(&|number| format!("e{number}"))),
         11 => format!("SREM set{key} {known}"),
         12 => format!("SMOVE set{key} set{other} {known}"),
-        13..15 => format!("HSET hash{key} {}", new(&|number| format!("e{number} {number}"))),
+        13..15 => format!(
+            "HSET hash{key} {}",
+            new(&|number| format!("e{number} {number}"))
+        ),
         15 => format!("HSET hash{key} {known} {number}"),
         16 => format!("HDEL hash{key} {known}"),
-        17..19 => format!("ZADD sorted{key} {}", new(&|number| format!("{} e{number}", number * 7 % 50))),
+        17..19 => format!(
+            "ZADD sorted{key} {}",
+            new(&|number| format!("{} e{number}", number * 7 % 50))
+        ),
         19 => format!("ZADD sorted{key} {number} {known}"),
         20 => format!("ZREM sorted{key} {known}"),
         21 => format!("RENAME {kind}{key} {kind}{other}"),
@@ -54,7 +68,8 @@ pub fn generate(rng: &mut Rng, next_value: &mut u64) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
-/// Applies a collection command to the model and returns its reply, or `None` for any other command.
+/// Applies a collection command to the model and returns its reply, or `None` for any other
+/// command.
 pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String> {
     if let Some(reply) = streams::apply(state, db, args) {
         return Some(reply);
@@ -78,11 +93,15 @@ pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String>
                 map.0.len() - before
             }
             ("HSET", pairs) => {
-                pairs.chunks_exact(2).for_each(|pair| map.put(pair[0], pair[1]));
+                pairs
+                    .chunks_exact(2)
+                    .for_each(|pair| map.put(pair[0], pair[1]));
                 map.0.len() - before
             }
             ("ZADD", pairs) => {
-                pairs.chunks_exact(2).for_each(|pair| map.put(pair[1], pair[0]));
+                pairs
+                    .chunks_exact(2)
+                    .for_each(|pair| map.put(pair[1], pair[0]));
                 map.0.len() - before
             }
             ("SMOVE", [other, member]) => {
@@ -96,7 +115,10 @@ pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String>
                 }
                 usize::from(is_member)
             }
-            (_, members) => members.iter().filter(|member| map.0.remove(**member).is_some()).count(),
+            (_, members) => members
+                .iter()
+                .filter(|member| map.0.remove(**member).is_some())
+                .count(),
         };
         map.store(state, db_key, kind);
         return Some(format!(":{reply}"));
@@ -132,7 +154,10 @@ pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String>
                 list.push(element);
             } else {
                 let other = (db, (*other).to_owned());
-                let target = elements(state.get(&other)).chain([element.as_str()]).collect::<Vec<_>>().join(" ");
+                let target = elements(state.get(&other))
+                    .chain([element.as_str()])
+                    .collect::<Vec<_>>()
+                    .join(" ");
                 state.insert(other, format!("{kind} {target}"));
             }
             reply
@@ -154,11 +179,24 @@ pub fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
         if command[0] == b"RESTORE" {
             return stream = Some(streams::render(command[3]));
         }
-        let args: Vec<&str> = command.iter().map(|word| std::str::from_utf8(word).expect("text")).collect();
+        let args: Vec<&str> = command
+            .iter()
+            .map(|word| std::str::from_utf8(word).expect("text"))
+            .collect();
         let pairs = || args[2..].chunks_exact(2);
         match args[0] {
-            "RPUSH" => (kind, _) = ("list", list.extend(args[2..].iter().map(|element| (*element).to_owned()))),
-            "SADD" => (kind, _) = ("set", args[2..].iter().for_each(|member| map.put(member, ""))),
+            "RPUSH" => {
+                (kind, _) = (
+                    "list",
+                    list.extend(args[2..].iter().map(|element| (*element).to_owned())),
+                )
+            }
+            "SADD" => {
+                (kind, _) = (
+                    "set",
+                    args[2..].iter().for_each(|member| map.put(member, "")),
+                )
+            }
             "HSET" => (kind, _) = ("hash", pairs().for_each(|pair| map.put(pair[0], pair[1]))),
             "ZADD" => (kind, _) = ("sorted", pairs().for_each(|pair| map.put(pair[1], pair[0]))),
             _ => {}
@@ -167,7 +205,11 @@ pub fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
     if let Some(stream) = stream {
         return stream;
     }
-    if kind == "list" { format!("{kind} {}", list.join(" ")) } else { map.text(kind) }
+    if kind == "list" {
+        format!("{kind} {}", list.join(" "))
+    } else {
+        map.text(kind)
+    }
 }
 
 fn elements(value: Option<&String>) -> impl Iterator<Item = &str> {
@@ -192,7 +234,9 @@ impl Map {
     }
 
     fn text(&self, kind: &str) -> String {
-        self.0.iter().fold(kind.to_owned(), |text, (member, data)| text + " " + member + "=" + data)
+        self.0.iter().fold(kind.to_owned(), |text, (member, data)| {
+            text + " " + member + "=" + data
+        })
     }
 
     /// Writes the collection to `state`, or deletes the key if the collection is empty.

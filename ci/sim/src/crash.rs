@@ -1,8 +1,10 @@
-//! Crash simulation: a server restarts repeatedly on one disk while its clients record what it acknowledged.
+//! Crash simulation: a server restarts repeatedly on one disk while its clients record what it
+//! acknowledged.
 //!
-//! [`CrashWorld::run`] executes a [`Plan`]. It starts a server, runs clients, crashes at some file operation and restarts, possibly with a
-//! different core count and a shifted clock. It then checks the recovered data against the [`Model`]. The same seed gives the same history.
-//! A failure is returned as a [`Finding`] rather than a panic, so that a test can expect one.
+//! [`CrashWorld::run`] executes a [`Plan`]. It starts a server, runs clients, crashes at some file
+//! operation and restarts, possibly with a different core count and a shifted clock. It then checks
+//! the recovered data against the [`Model`]. The same seed gives the same history. A failure is
+//! returned as a [`Finding`] rather than a panic, so that a test can expect one.
 
 use crate::cold::is_all_cold;
 use crate::model::{Aftermath, DBS_EACH, Model, Moment, Place, Seen};
@@ -72,8 +74,19 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Report { crashes, refused, turns, answers, lost, digest } = self;
-        write!(f, "{crashes} crashes, {answers} commands answered, {lost} permitted write losses, {refused} damaged disks refused")?;
+        let Report {
+            crashes,
+            refused,
+            turns,
+            answers,
+            lost,
+            digest,
+        } = self;
+        write!(
+            f,
+            "{crashes} crashes, {answers} commands answered, {lost} permitted write losses, \
+             {refused} damaged disks refused"
+        )?;
         write!(f, ", {turns} iterations, digest {digest:016x}")
     }
 }
@@ -91,7 +104,11 @@ pub struct Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "COREWHEEL_SIM_SEED={}: found in life {}: {}\n{}", self.plan.seed, self.life, self.why, self.plan)
+        write!(
+            f,
+            "COREWHEEL_SIM_SEED={}: found in life {}: {}\n{}",
+            self.plan.seed, self.life, self.why, self.plan
+        )
     }
 }
 
@@ -114,7 +131,8 @@ pub struct CrashWorld {
     has_served: bool,
     /// Whether the last server stopped because of `SHUTDOWN`.
     shut_down_cleanly: bool,
-    /// A check has read cold values since the last pass, which the cores do not expect between iterations.
+    /// A check has read cold values since the last pass, which the cores do not expect between
+    /// iterations.
     has_read_cold: Cell<bool>,
     /// An earlier process has evicted a key because its cold value was unreadable.
     has_evicted_damaged_key: bool,
@@ -122,7 +140,8 @@ pub struct CrashWorld {
     corrupted_files: Vec<PathBuf>,
     /// How the last life ended.
     end: End,
-    /// The data after the last reply. Recorded only when eviction is enabled and all writes are durable.
+    /// The data after the last reply. Recorded only when eviction is enabled and all writes are
+    /// durable.
     before: Option<BTreeMap<Place, Seen>>,
     /// Event-loop iterations until the crash.
     iterations_left: Option<u64>,
@@ -189,12 +208,19 @@ impl Clock {
         let (ns, wall_ms) = (now.monotonic.0, now.wall.0);
         let elapsed_ms = |since_ns: u64| (ns - since_ns) / 1_000_000;
         // Cores count whole milliseconds and may round either way.
-        let clock_min = (self.min.1 + elapsed_ms(self.min.0)).saturating_sub(1).max(wall_ms);
+        let clock_min = (self.min.1 + elapsed_ms(self.min.0))
+            .saturating_sub(1)
+            .max(wall_ms);
         let clock_max = (self.max.1 + elapsed_ms(self.max.0) + 2).max(wall_ms);
-        Moment { ns, clock_min, clock_max }
+        Moment {
+            ns,
+            clock_min,
+            clock_max,
+        }
     }
 
-    /// Resets the bounds for a new process, which so far knows only the wall clock. That clock may have moved.
+    /// Resets the bounds for a new process, which so far knows only the wall clock. That clock may
+    /// have moved.
     fn restart(&mut self, before: Moment, net: &SimNet) {
         let now = net.now();
         self.min = (now.monotonic.0, now.wall.0);
@@ -229,18 +255,32 @@ impl From<String> for Stopped {
 }
 
 impl CrashWorld {
-    /// Runs a plan to its end, or until the server legitimately refuses to start on corrupt files. If `is_persistent` is false, the server
-    /// has no data directory, which lets tests confirm that data loss is detected.
+    /// Runs a plan to its end, or until the server legitimately refuses to start on corrupt files.
+    /// If `is_persistent` is false, the server has no data directory, which lets tests confirm that
+    /// data loss is detected.
     pub fn run(plan: &Plan, is_persistent: bool) -> Result<Report, Box<Finding>> {
         let mut world = CrashWorld::new(plan.clone(), is_persistent);
         // A final life without commands checks what the last crash left.
-        let last = Life { commands: 0, crash_in_loading: None, crash_at: None, wall_jump_ms: 0, ..plan.lives[0].clone() };
+        let last = Life {
+            commands: 0,
+            crash_in_loading: None,
+            crash_at: None,
+            wall_jump_ms: 0,
+            ..plan.lives[0].clone()
+        };
         for (index, life) in plan.lives.iter().chain([&last]).enumerate() {
-            match world.run_life_to_damage(life).or_else(|stopped| world.check_stop(stopped)) {
+            match world
+                .run_life_to_damage(life)
+                .or_else(|stopped| world.check_stop(stopped))
+            {
                 Ok(()) => world.crash(life.end),
                 Err(Stopped::Refused) => break,
                 Err(Stopped::Violation(why) | Stopped::Failed(why) | Stopped::Damaged(why)) => {
-                    return Err(Box::new(Finding { plan: Box::new(plan.clone()), life: index, why }));
+                    return Err(Box::new(Finding {
+                        plan: Box::new(plan.clone()),
+                        life: index,
+                        why,
+                    }));
                 }
                 Err(Stopped::Crashed) => unreachable!("a planned crash is never an error"),
             }
@@ -251,24 +291,38 @@ impl CrashWorld {
 
     fn new(plan: Plan, is_persistent: bool) -> CrashWorld {
         let mut rng = Rng::new(plan.seed ^ 0xC4A5_0002);
-        let network = SimOptions { delay_ns: 1_000..=50_000, ..SimOptions::default() };
+        let network = SimOptions {
+            delay_ns: 1_000..=50_000,
+            ..SimOptions::default()
+        };
         let net = SimNet::new(rng.bits(), network);
         let disk = SimDisk::new(rng.bits(), plan.fault.options());
         net.insert_disk(0, disk.clone());
-        let mut settings = Settings { memory_bytes_max: 1 << 30, db_count: plan.db_count(), ..Settings::default() };
+        let mut settings = Settings {
+            memory_bytes_max: 1 << 30,
+            db_count: plan.db_count(),
+            ..Settings::default()
+        };
         if is_persistent {
             settings.dir = Some(PathBuf::from("/data"));
             settings.log_segment_bytes = SEGMENT_BYTES;
             settings.snapshot_log_bytes = plan.snapshot_log_bytes;
             settings.snapshot_keep = plan.snapshot_keep;
-            settings = settings.changed(&[("maxmemory-policy".to_owned(), plan.policy.to_owned())]).expect("a policy");
+            settings = settings
+                .changed(&[("maxmemory-policy".to_owned(), plan.policy.to_owned())])
+                .expect("a policy");
             settings.log_compression = plan.compression.parse().expect("a compression");
             let durability = ("durability".to_owned(), plan.ladder.to_string());
-            settings = settings.changed(&[durability]).expect("a displayed policy can be parsed");
+            settings = settings
+                .changed(&[durability])
+                .expect("a displayed policy can be parsed");
         }
         let core_of = |key: &str, cores| SlotMap::new(cores).core_of(Slot::of(key.as_bytes())).0;
         let now = net.now();
-        let clock = Clock { min: (now.monotonic.0, now.wall.0), max: (now.monotonic.0, now.wall.0) };
+        let clock = Clock {
+            min: (now.monotonic.0, now.wall.0),
+            max: (now.monotonic.0, now.wall.0),
+        };
         let mut model = Model::new(plan.ladder.clone(), usize::from(plan.clients), core_of);
         model.let_keys_go(plan.room_bytes.is_some());
         let crashed = clock.at(&net);
@@ -305,9 +359,16 @@ impl CrashWorld {
         match stopped {
             Stopped::Crashed => Ok(()),
             // A server exits after a failed write or sync, and when the disk is full at startup.
-            Stopped::Failed(_) if self.plan.fault == Fault::Fails || (self.plan.fault == Fault::Full && self.writers.is_empty()) => Ok(()),
+            Stopped::Failed(_)
+                if self.plan.fault == Fault::Fails
+                    || (self.plan.fault == Fault::Full && self.writers.is_empty()) =>
+            {
+                Ok(())
+            }
             Stopped::Failed(why) => Err(format!("a core failed: {why}").into()),
-            Stopped::Damaged(why) => Err(format!("corruption reported on a disk that corrupts nothing: {why}").into()),
+            Stopped::Damaged(why) => {
+                Err(format!("corruption reported on a disk that corrupts nothing: {why}").into())
+            }
             Stopped::Refused => {
                 self.report.refused += 1;
                 Err(Stopped::Refused)
@@ -320,14 +381,17 @@ impl CrashWorld {
         self.clock.at(&self.net)
     }
 
-    /// Like [`CrashWorld::run_life`]. On a disk that corrupts files, a server may also stop when it reads cold data, or evict its key.
+    /// Like [`CrashWorld::run_life`]. On a disk that corrupts files, a server may also stop when it
+    /// reads cold data, or evict its key.
     fn run_life_to_damage(&mut self, life: &Life) -> Result<(), Stopped> {
         let may_damage = self.plan.fault.may_damage();
         let is_detected = |why: &String| may_damage && why.contains("cannot read cold data");
         match catch_unwind(AssertUnwindSafe(|| self.run_life(life))) {
             Ok(Err(Stopped::Failed(why))) if is_detected(&why) => Err(Stopped::Refused),
             // The model does not know which key that was, so it cannot follow any further.
-            Ok(Err(Stopped::Violation(_))) if may_damage && self.has_counted_damage() => Err(Stopped::Refused),
+            Ok(Err(Stopped::Violation(_))) if may_damage && self.has_counted_damage() => {
+                Err(Stopped::Refused)
+            }
             Ok(result) => result,
             // A blocking read panics.
             Err(panic) if panic.downcast_ref().is_some_and(is_detected) => Err(Stopped::Refused),
@@ -337,7 +401,8 @@ impl CrashWorld {
 
     fn has_counted_damage(&self) -> bool {
         let mut shards = self.cores.iter().map(Core::shard);
-        self.has_evicted_damaged_key || shards.any(|shard| shard.spills() && shard.damage_evictions() > 0)
+        self.has_evicted_damaged_key
+            || shards.any(|shard| shard.spills() && shard.damage_evictions() > 0)
     }
 
     /// Runs one life, from startup to the crash.
@@ -360,7 +425,9 @@ impl CrashWorld {
         let after = self.aftermath(&seen, self.crashed)?;
         let verdict = self.model.judge(&after)?;
         if std::mem::take(&mut self.shut_down_cleanly) && verdict.lost > 0 {
-            return Err(format!("{} writes are lost despite a clean shutdown", verdict.lost).into());
+            return Err(
+                format!("{} writes are lost despite a clean shutdown", verdict.lost).into(),
+            );
         }
         if let Some(before) = self.before.take() {
             self.compare_evicted(&before, &seen)?;
@@ -376,7 +443,12 @@ impl CrashWorld {
         if life.end == End::Shutdown {
             self.shut_down()?;
         }
-        let is_safe = life.end == End::Shutdown || self.model.ladder().levels().all(|level| level == Level::Batch);
+        let is_safe = life.end == End::Shutdown
+            || self
+                .model
+                .ladder()
+                .levels()
+                .all(|level| level == Level::Batch);
         if self.plan.room_bytes.is_some() && is_safe && !self.plan.operated {
             self.before = Some(self.scan_keys()?);
         }
@@ -392,8 +464,17 @@ impl CrashWorld {
             self.settings.keys = Keyring::parse(&self.keys_text).expect("numbered keys");
         }
         // Allocating receive buffers dominates the startup cost here, so use as few as possible.
-        let options = Options { receive_buffers: 64, ..Options::default() };
-        (self.cores, _) = open_cores(&self.net, cores, self.settings.clone(), options, self.rng.bits());
+        let options = Options {
+            receive_buffers: 64,
+            ..Options::default()
+        };
+        (self.cores, _) = open_cores(
+            &self.net,
+            cores,
+            self.settings.clone(),
+            options,
+            self.rng.bits(),
+        );
     }
 
     /// Schedules a crash `at` file operations from now.
@@ -414,27 +495,46 @@ impl CrashWorld {
             match self.pass() {
                 Err(Stopped::Failed(why) | Stopped::Damaged(why)) if self.has_intact_snapshot() => {
                     return Err(Stopped::Violation(format!(
-                        "startup failed although only snapshots are corrupt and a retained one is intact: {why}"
+                        "startup failed although only snapshots are corrupt and a retained one is \
+                         intact: {why}"
                     )));
                 }
-                Err(Stopped::Failed(_) | Stopped::Damaged(_)) if self.plan.fault.may_damage() => return Err(Stopped::Refused),
+                Err(Stopped::Failed(_) | Stopped::Damaged(_)) if self.plan.fault.may_damage() => {
+                    return Err(Stopped::Refused);
+                }
                 other => other?,
             }
         }
         Err("the server does not start".to_owned().into())
     }
 
-    /// Whether only snapshots are corrupt and a retained one is intact. That snapshot and its WAL must suffice for recovery.
+    /// Whether only snapshots are corrupt and a retained one is intact. That snapshot and its WAL
+    /// must suffice for recovery.
     fn has_intact_snapshot(&self) -> bool {
         // Snapshots share their spill segments.
-        let of_snapshot = |path: &PathBuf| path.starts_with("/data/snap") && path.extension() != Some("spill".as_ref());
+        let of_snapshot = |path: &PathBuf| {
+            path.starts_with("/data/snap") && path.extension() != Some("spill".as_ref())
+        };
         let files = self.disk.files();
-        let manifests = files.iter().map(|(path, _)| path).filter(|path| path.ends_with("manifest") && of_snapshot(path));
+        let manifests = files
+            .iter()
+            .map(|(path, _)| path)
+            .filter(|path| path.ends_with("manifest") && of_snapshot(path));
         let mut folders: Vec<_> = manifests.filter_map(|path| path.parent()).collect();
         folders.sort_unstable();
-        let mut kept = folders.into_iter().rev().take(self.plan.snapshot_keep as usize);
-        let is_intact = |folder: &std::path::Path| !self.corrupted_files.iter().any(|path| path.starts_with(folder));
-        !self.corrupted_files.is_empty() && self.corrupted_files.iter().all(of_snapshot) && kept.any(is_intact)
+        let mut kept = folders
+            .into_iter()
+            .rev()
+            .take(self.plan.snapshot_keep as usize);
+        let is_intact = |folder: &std::path::Path| {
+            !self
+                .corrupted_files
+                .iter()
+                .any(|path| path.starts_with(folder))
+        };
+        !self.corrupted_files.is_empty()
+            && self.corrupted_files.iter().all(of_snapshot)
+            && kept.any(is_intact)
     }
 
     /// Runs one event-loop iteration on every core, and advances time if there is no work.
@@ -442,10 +542,13 @@ impl CrashWorld {
         let must_poll = self.has_read_cold.take();
         for core in self.cores.iter_mut().filter(|core| !core.is_stopped()) {
             let wait = if must_poll { Wait::Poll } else { core.wait() };
-            core.turn(wait).map_err(|error| Stopped::Failed(error.to_string()))?;
+            core.turn(wait)
+                .map_err(|error| Stopped::Failed(error.to_string()))?;
             self.report.turns += 1;
             match core.refusal() {
-                Some(damage @ RecoveryError::Damaged(_)) => return Err(Stopped::Damaged(damage.to_string())),
+                Some(damage @ RecoveryError::Damaged(_)) => {
+                    return Err(Stopped::Damaged(damage.to_string()));
+                }
                 Some(refusal) => return Err(Stopped::Failed(refusal.to_string())),
                 None => {}
             }
@@ -460,7 +563,11 @@ impl CrashWorld {
         if !self.net.busy() || self.cores.iter().any(Core::is_stopped) {
             self.net.advance_to_next_event();
         }
-        if self.disk.crashed() { Err(Stopped::Crashed) } else { Ok(()) }
+        if self.disk.crashed() {
+            Err(Stopped::Crashed)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns all visible keys.
@@ -475,21 +582,33 @@ impl CrashWorld {
             for db in 0..self.settings.db_count {
                 let mut cursor = Cursor::default();
                 loop {
-                    cursor = shard.scan(Db(db), cursor, usize::MAX, core.clock_ms(), &mut |found| {
-                        let key = String::from_utf8_lossy(found.key).into_owned();
-                        if placement.core_of(Slot::of(found.key)) != id {
-                            misplaced = Some(format!("core {} has {db}/{key}, which belongs to another core", id.0));
-                        }
-                        let value = match found.kind {
-                            // A scan does not read cold values.
-                            Kind::String => {
-                                let whole = shard.peek(Db(db), &shard.key(found.key), core.clock_ms()).expect("the scan found it");
-                                String::from_utf8_lossy(whole.value).into_owned()
+                    cursor =
+                        shard.scan(Db(db), cursor, usize::MAX, core.clock_ms(), &mut |found| {
+                            let key = String::from_utf8_lossy(found.key).into_owned();
+                            if placement.core_of(Slot::of(found.key)) != id {
+                                misplaced = Some(format!(
+                                    "core {} has {db}/{key}, which belongs to another core",
+                                    id.0
+                                ));
                             }
-                            _ => collections::render(shard, Db(db), found.key, core.clock_ms()),
-                        };
-                        seen.insert((db, key), Seen { value, deadline: found.deadline.map(|deadline| deadline.0) });
-                    });
+                            let value = match found.kind {
+                                // A scan does not read cold values.
+                                Kind::String => {
+                                    let whole = shard
+                                        .peek(Db(db), &shard.key(found.key), core.clock_ms())
+                                        .expect("the scan found it");
+                                    String::from_utf8_lossy(whole.value).into_owned()
+                                }
+                                _ => collections::render(shard, Db(db), found.key, core.clock_ms()),
+                            };
+                            seen.insert(
+                                (db, key),
+                                Seen {
+                                    value,
+                                    deadline: found.deadline.map(|deadline| deadline.0),
+                                },
+                            );
+                        });
                     if cursor == Cursor::default() {
                         break;
                     }
@@ -499,16 +618,31 @@ impl CrashWorld {
         misplaced.map_or(Ok(seen), |why| Err(Stopped::Violation(why)))
     }
 
-    fn aftermath<'s>(&self, seen: &'s BTreeMap<Place, Seen>, crashed: Moment) -> Result<Aftermath<'s>, Stopped> {
+    fn aftermath<'s>(
+        &self,
+        seen: &'s BTreeMap<Place, Seen>,
+        crashed: Moment,
+    ) -> Result<Aftermath<'s>, Stopped> {
         let clocks = || self.cores.iter().map(Core::clock_ms);
         let clock_ms = clocks().min().unwrap_or(0)..=clocks().max().unwrap_or(0);
         let ahead = self.now().clock_max;
         if *clock_ms.end() > ahead {
-            return Err(format!("the entry clock is at {}, above its upper bound {ahead}", clock_ms.end()).into());
+            return Err(format!(
+                "the entry clock is at {}, above its upper bound {ahead}",
+                clock_ms.end()
+            )
+            .into());
         }
         let syncs_late = matches!(self.plan.fault, Fault::Slow | Fault::Full);
         let page_cache = self.end != End::PowerLoss && self.plan.fault == Fault::Nothing;
-        Ok(Aftermath { crashed, clock_ms, seen, syncs_late, page_cache, keys_go: self.plan.room_bytes.is_some() })
+        Ok(Aftermath {
+            crashed,
+            clock_ms,
+            seen,
+            syncs_late,
+            page_cache,
+            keys_go: self.plan.room_bytes.is_some(),
+        })
     }
 
     fn connect_clients(&mut self) {
@@ -518,17 +652,30 @@ impl CrashWorld {
             let db = client_id * DBS_EACH;
             let mut client = Client::connect(&self.net, at);
             client.send_words(&[b"SELECT", db.to_string().as_bytes()]);
-            Writer { client, db, pending: VecDeque::from([Pending::Select]), paused_until_ns: 0 }
+            Writer {
+                client,
+                db,
+                pending: VecDeque::from([Pending::Select]),
+                paused_until_ns: 0,
+            }
         };
         self.writers = (0..self.plan.clients).map(writer).collect();
-        self.reader = Some(Reader { client: Client::connect(&self.net, at), pending: None });
+        self.reader = Some(Reader {
+            client: Client::connect(&self.net, at),
+            pending: None,
+        });
         let operates = self.is_persistent && self.plan.operated;
-        self.operator = operates.then(|| Operator { client: Client::connect(&self.net, at), pending: None });
+        self.operator = operates.then(|| Operator {
+            client: Client::connect(&self.net, at),
+            pending: None,
+        });
     }
 
     /// Sets `maxmemory` slightly above the current usage, to force evictions.
     fn limit_memory(&mut self) -> Result<(), Stopped> {
-        let Some(room_bytes) = self.plan.room_bytes.filter(|_| self.is_persistent) else { return Ok(()) };
+        let Some(room_bytes) = self.plan.room_bytes.filter(|_| self.is_persistent) else {
+            return Ok(());
+        };
         let mut client = Client::connect(&self.net, MAIN.parse().expect("an address"));
         // By then, all cores have exchanged their memory usage.
         let until_ns = self.net.now().monotonic.0 + 2 * TICK_NS;
@@ -537,12 +684,21 @@ impl CrashWorld {
         }
         let info = self.ask(&mut client, &["INFO", "memory"])?;
         let field = |name: &str| {
-            let bytes = info.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
+            let bytes = info
+                .lines()
+                .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
             bytes.ok_or_else(|| format!("no {name} in {info}"))
         };
         let max = field("used_memory:")? - field("mem_not_counted_for_evict:")? + room_bytes;
-        let set = self.ask(&mut client, &["CONFIG", "SET", "maxmemory", &max.to_string()])?;
-        if set == "+OK" { Ok(()) } else { Err(format!("maxmemory {max} was answered with {set}").into()) }
+        let set = self.ask(
+            &mut client,
+            &["CONFIG", "SET", "maxmemory", &max.to_string()],
+        )?;
+        if set == "+OK" {
+            Ok(())
+        } else {
+            Err(format!("maxmemory {max} was answered with {set}").into())
+        }
     }
 
     /// Sends a command and waits for its reply while the other clients are idle.
@@ -552,22 +708,43 @@ impl CrashWorld {
         for _ in 0..passes_max() {
             client.pump();
             match client.take_reply() {
-                Some(Value::Bulk(bytes) | Value::Verbatim(bytes)) => return Ok(String::from_utf8_lossy(&bytes).into_owned()),
+                Some(Value::Bulk(bytes) | Value::Verbatim(bytes)) => {
+                    return Ok(String::from_utf8_lossy(&bytes).into_owned());
+                }
                 Some(reply) => return Ok(reply.to_string()),
                 None => self.pass()?,
             }
         }
-        Err("timed out waiting for the operator's reply".to_owned().into())
+        Err("timed out waiting for the operator's reply"
+            .to_owned()
+            .into())
     }
 
-    /// Checks that keys present after the last reply survived, and that evicted keys stay gone after a clean shutdown.
-    fn compare_evicted(&self, before: &BTreeMap<Place, Seen>, seen: &BTreeMap<Place, Seen>) -> Result<(), Stopped> {
-        let is_logged = |(place, _): &(&Place, &Seen)| self.plan.ladder.level(Db(place.0)) != Level::None;
-        let lost = before.iter().filter(is_logged).find(|(place, was)| was.deadline.is_none() && seen.get(*place) != Some(*was));
-        let resurrected = seen.iter().filter(is_logged).find(|(place, is)| is.deadline.is_none() && !before.contains_key(*place));
+    /// Checks that keys present after the last reply survived, and that evicted keys stay gone
+    /// after a clean shutdown.
+    fn compare_evicted(
+        &self,
+        before: &BTreeMap<Place, Seen>,
+        seen: &BTreeMap<Place, Seen>,
+    ) -> Result<(), Stopped> {
+        let is_logged =
+            |(place, _): &(&Place, &Seen)| self.plan.ladder.level(Db(place.0)) != Level::None;
+        let lost = before
+            .iter()
+            .filter(is_logged)
+            .find(|(place, was)| was.deadline.is_none() && seen.get(*place) != Some(*was));
+        let resurrected = seen
+            .iter()
+            .filter(is_logged)
+            .find(|(place, is)| is.deadline.is_none() && !before.contains_key(*place));
         match (lost, resurrected) {
-            (Some((place, _)), _) => Err(format!("{place:?} existed when the server stopped, but is missing or changed").into()),
-            (_, Some((place, _))) if self.end == End::Shutdown => Err(format!("{place:?} was evicted, but reappeared").into()),
+            (Some((place, _)), _) => Err(format!(
+                "{place:?} existed when the server stopped, but is missing or changed"
+            )
+            .into()),
+            (_, Some((place, _))) if self.end == End::Shutdown => {
+                Err(format!("{place:?} was evicted, but reappeared").into())
+            }
             _ => Ok(()),
         }
     }
@@ -584,7 +761,10 @@ impl CrashWorld {
                     _ => 0,
                 };
                 // The records that vouch for the last writes must not be misdirected.
-                self.disk.set_options(DiskOptions { misdirect_one_in: 0, ..self.plan.fault.options() });
+                self.disk.set_options(DiskOptions {
+                    misdirect_one_in: 0,
+                    ..self.plan.fault.options()
+                });
                 let until_ns = self.net.now().monotonic.0 + idle_ns;
                 while self.net.now().monotonic.0 < until_ns {
                     self.pass()?;
@@ -593,7 +773,8 @@ impl CrashWorld {
             }
             for index in 0..self.writers.len() {
                 let writer = &self.writers[index];
-                let can_send = (writer.pending.len() as u64) < self.plan.open_max && writer.paused_until_ns <= self.net.now().monotonic.0;
+                let can_send = (writer.pending.len() as u64) < self.plan.open_max
+                    && writer.paused_until_ns <= self.net.now().monotonic.0;
                 if can_send && left > 0 && self.rng.one_in(2) {
                     left -= 1;
                     self.command(index);
@@ -639,7 +820,11 @@ impl CrashWorld {
     fn compare(&self) -> Result<(), Stopped> {
         let seen = self.scan_keys()?;
         let verdict = self.model.judge(&self.aftermath(&seen, self.now())?)?;
-        if verdict.lost == 0 { Ok(()) } else { Err(format!("{} writes had no effect", verdict.lost).into()) }
+        if verdict.lost == 0 {
+            Ok(())
+        } else {
+            Err(format!("{} writes had no effect", verdict.lost).into())
+        }
     }
 
     fn take_replies(&mut self) -> Result<(), Stopped> {
@@ -652,12 +837,19 @@ impl CrashWorld {
                 match writer.pending.pop_front() {
                     Some(Pending::Command) => self.model.answer(client_id, &reply, now)?,
                     Some(Pending::Select) if reply == "+OK" => {}
-                    pending => return Err(format!("client {client_id} got {reply}, pending: {pending:?}").into()),
+                    pending => {
+                        return Err(format!(
+                            "client {client_id} got {reply}, pending: {pending:?}"
+                        )
+                        .into());
+                    }
                 }
             }
         }
         self.take_operator_replies()?;
-        let Some(reader) = &mut self.reader else { return Ok(()) };
+        let Some(reader) = &mut self.reader else {
+            return Ok(());
+        };
         reader.client.pump();
         while let Some(reply) = reader.client.take_reply() {
             // Ignore the reply to `SELECT`.
@@ -674,19 +866,28 @@ impl CrashWorld {
 
     /// Occasionally makes the reader fetch a key of a random writer.
     fn read_random_key(&mut self) {
-        let Some(reader) = &mut self.reader else { return };
+        let Some(reader) = &mut self.reader else {
+            return;
+        };
         if reader.pending.is_some() || !self.rng.one_in(4) {
             return;
         }
         let client_id = self.rng.below(u64::from(self.plan.clients)) as usize;
-        let place = (client_id as u16 * DBS_EACH + self.rng.below(u64::from(DBS_EACH)) as u16, key(&mut self.rng, 0));
-        reader.client.send_words(&[b"SELECT", place.0.to_string().as_bytes()]);
+        let place = (
+            client_id as u16 * DBS_EACH + self.rng.below(u64::from(DBS_EACH)) as u16,
+            key(&mut self.rng, 0),
+        );
+        reader
+            .client
+            .send_words(&[b"SELECT", place.0.to_string().as_bytes()]);
         reader.client.send_words(&[b"GET", place.1.as_bytes()]);
         reader.pending = Some((client_id, place));
     }
 
     fn take_operator_replies(&mut self) -> Result<(), Stopped> {
-        let Some(operator) = &mut self.operator else { return Ok(()) };
+        let Some(operator) = &mut self.operator else {
+            return Ok(());
+        };
         operator.client.pump();
         while let Some(reply) = operator.client.take_reply() {
             let reply = reply.to_string();
@@ -695,8 +896,12 @@ impl CrashWorld {
                 Some(AdminRequest::Set) if reply == "+OK" => {}
                 Some(AdminRequest::Durability) if reply == "+OK" => self.model.answer_ladder(),
                 Some(AdminRequest::Base) if reply.contains("log_base_pending:1") => {}
-                Some(AdminRequest::Base) if reply.contains("log_base_pending:0") => self.model.note_base(),
-                request => return Err(format!("the operator got {reply}, pending: {request:?}").into()),
+                Some(AdminRequest::Base) if reply.contains("log_base_pending:0") => {
+                    self.model.note_base()
+                }
+                request => {
+                    return Err(format!("the operator got {reply}, pending: {request:?}").into());
+                }
             }
         }
         Ok(())
@@ -705,17 +910,44 @@ impl CrashWorld {
     /// Occasionally makes the operator take a snapshot, or query or change the WAL settings.
     fn operate(&mut self) {
         let now = self.now();
-        let CrashWorld { rng, operator, model, plan, .. } = self;
-        let Some(operator) = operator.as_mut().filter(|operator| operator.pending.is_none()) else { return };
+        let CrashWorld {
+            rng,
+            operator,
+            model,
+            plan,
+            ..
+        } = self;
+        let Some(operator) = operator
+            .as_mut()
+            .filter(|operator| operator.pending.is_none())
+        else {
+            return;
+        };
         if !rng.one_in(60) {
             return;
         }
-        let set = |name: &str, value: String| vec!["CONFIG".to_owned(), "SET".to_owned(), name.to_owned(), value];
+        let set = |name: &str, value: String| {
+            vec![
+                "CONFIG".to_owned(),
+                "SET".to_owned(),
+                name.to_owned(),
+                value,
+            ]
+        };
         let (request, args) = match rng.below(8) {
             0 => (AdminRequest::Save, vec!["SAVE".to_owned()]),
             1 => (AdminRequest::Save, vec!["BGSAVE".to_owned()]),
-            2 => (AdminRequest::Set, set("log-compression", ["none", "lz4", "zstd"][rng.below(3) as usize].to_owned())),
-            3 | 4 => (AdminRequest::Base, vec!["INFO".to_owned(), "persistence".to_owned()]),
+            2 => (
+                AdminRequest::Set,
+                set(
+                    "log-compression",
+                    ["none", "lz4", "zstd"][rng.below(3) as usize].to_owned(),
+                ),
+            ),
+            3 | 4 => (
+                AdminRequest::Base,
+                vec!["INFO".to_owned(), "persistence".to_owned()],
+            ),
             _ => {
                 let next = next_policy(rng, &plan.ladder, plan.clients);
                 let args = set("durability", next.to_string());
@@ -731,18 +963,28 @@ impl CrashWorld {
     /// Makes a writer send a random command.
     fn command(&mut self, client_id: usize) {
         let now = self.now();
-        let CrashWorld { rng, writers, model, plan, next_value, .. } = self;
+        let CrashWorld {
+            rng,
+            writers,
+            model,
+            plan,
+            next_value,
+            ..
+        } = self;
         let writer = &mut writers[client_id];
         if rng.one_in(8) {
             writer.paused_until_ns = now.ns + rng.below(PAUSE_NS_MAX);
         }
         if rng.one_in(8) {
             writer.db ^= 1;
-            writer.client.send_words(&[b"SELECT", writer.db.to_string().as_bytes()]);
+            writer
+                .client
+                .send_words(&[b"SELECT", writer.db.to_string().as_bytes()]);
             writer.pending.push_back(Pending::Select);
         }
         let alone = plan.clients == 1;
-        let stays = |key: &str| model.stays_until(client_id, writer.db, key, now.clock_max + LONG_MS / 2);
+        let stays =
+            |key: &str| model.stays_until(client_id, writer.db, key, now.clock_max + LONG_MS / 2);
         let args = match plan.room_bytes {
             Some(_) => generate_for_eviction(rng, next_value),
             None if plan.collections && rng.one_in(2) => collections::generate(rng, next_value),
@@ -760,9 +1002,14 @@ impl CrashWorld {
         if std::mem::take(&mut self.has_served) {
             (self.crashed, self.end) = (now, end);
         } else {
-            // Losses are measured from when clients were last served, assuming the most severe crash since then.
+            // Losses are measured from when clients were last served, assuming the most severe
+            // crash since then.
             self.crashed.clock_max = now.clock_max;
-            self.end = if self.end == End::PowerLoss { self.end } else { end };
+            self.end = if self.end == End::PowerLoss {
+                self.end
+            } else {
+                end
+            };
         }
         self.report.crashes += 1;
         self.has_evicted_damaged_key = self.has_counted_damage();
@@ -773,14 +1020,23 @@ impl CrashWorld {
         }
         self.disk.set_options(self.plan.fault.options());
         if self.plan.fault == Fault::Rots {
-            let files: Vec<(PathBuf, u64)> = self.disk.files().into_iter().filter(|(_, bytes)| *bytes > 0).collect();
-            if let Some((path, bytes)) = files.get(self.rng.below(files.len().max(1) as u64) as usize) {
+            let files: Vec<(PathBuf, u64)> = self
+                .disk
+                .files()
+                .into_iter()
+                .filter(|(_, bytes)| *bytes > 0)
+                .collect();
+            if let Some((path, bytes)) =
+                files.get(self.rng.below(files.len().max(1) as u64) as usize)
+            {
                 let (at, bit) = (self.rng.below(*bytes), self.rng.below(8) as u32);
                 self.disk.flip_bit(path, at, bit).expect("the file exists");
                 self.corrupted_files.push(path.clone());
             }
         }
-        while self.writers.iter().any(|writer| !writer.client.is_closed()) && self.net.advance_to_next_event() {
+        while self.writers.iter().any(|writer| !writer.client.is_closed())
+            && self.net.advance_to_next_event()
+        {
             if self.take_replies().is_err() {
                 break;
             }

@@ -1,7 +1,8 @@
 //! Compares a server's live state with its replayed state while the cores' clocks drift apart.
 //!
-//! Clients race single-shard commands, cross-shard commands, transactions and scripts against keys that expire within the drift. They
-//! keep moving on to new keys, so that a divergence is not overwritten before the comparison.
+//! Clients race single-shard commands, cross-shard commands, transactions and scripts against keys
+//! that expire within the drift. They keep moving on to new keys, so that a divergence is not
+//! overwritten before the comparison.
 
 use crate::{Client, Recipe, World};
 use netio::sim::Rng;
@@ -45,8 +46,16 @@ pub struct Comparison {
 /// Runs the workload of a seed, cuts the power, and recovers on a random number of cores.
 pub fn compare(seed: u64) -> Comparison {
     let mut rng = Rng::new(seed);
-    let durability = if rng.one_in(3) { "periodic:20" } else { "batch" };
-    let mut world = World::new(Recipe::new(seed, 2 + rng.below(3) as u16).with_directory("/data").set("durability", durability));
+    let durability = if rng.one_in(3) {
+        "periodic:20"
+    } else {
+        "batch"
+    };
+    let mut world = World::new(
+        Recipe::new(seed, 2 + rng.below(3) as u16)
+            .with_directory("/data")
+            .set("durability", durability),
+    );
     world.recover();
     // The jump keeps the lag from looking like a clock that was set back.
     world.net.move_wall_clock(DRIFT_MS as i64);
@@ -57,7 +66,10 @@ pub fn compare(seed: u64) -> Comparison {
         if round == snapshot_round {
             world.ask(&mut clients[0], "BGSAVE");
         }
-        let sent: Vec<usize> = clients.iter_mut().map(|client| send(client, &mut rng, round / ROUNDS_PER_KEY_SET)).collect();
+        let sent: Vec<usize> = clients
+            .iter_mut()
+            .map(|client| send(client, &mut rng, round / ROUNDS_PER_KEY_SET))
+            .collect();
         for (client, count) in clients.iter_mut().zip(sent) {
             (0..count).for_each(|_| drop(world.reply(client)));
         }
@@ -68,12 +80,17 @@ pub fn compare(seed: u64) -> Comparison {
     world.pass(Duration::from_millis(300));
     let live = digest(&mut world);
     world.power_cycle(1 + rng.below(4) as u16);
-    Comparison { live, replayed: digest(&mut world), report: world.shared.loading.report().lines().collect() }
+    Comparison {
+        live,
+        replayed: digest(&mut world),
+        report: world.shared.loading.report().lines().collect(),
+    }
 }
 
 /// Sends one line of the workload and returns the number of commands in it.
 fn send(client: &mut Client, rng: &mut Rng, key_set: u64) -> usize {
-    let mut line = WORKLOAD[rng.below(WORKLOAD.len() as u64) as usize].replace("$t", &(1 + rng.below(DRIFT_MS)).to_string());
+    let mut line = WORKLOAD[rng.below(WORKLOAD.len() as u64) as usize]
+        .replace("$t", &(1 + rng.below(DRIFT_MS)).to_string());
     for name in ["$a", "$b"] {
         line = line.replace(name, &format!("k{key_set}:{}", rng.below(3)));
     }

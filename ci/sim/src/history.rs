@@ -1,8 +1,9 @@
 //! A linearizability checker for client histories.
 //!
-//! A history is linearizable if each operation can be assigned a point between its call and its return such that a sequential map,
-//! executing them in that order, gives the same replies (Herlihy and Wing, 1990). The checker uses Wing and Gong's backtracking search with
-//! Lowe's memoization. It only suits small histories: a few clients, each with one operation in flight.
+//! A history is linearizable if each operation can be assigned a point between its call and its
+//! return such that a sequential map, executing them in that order, gives the same replies (Herlihy
+//! and Wing, 1990). The checker uses Wing and Gong's backtracking search with Lowe's memoization.
+//! It only suits small histories: a few clients, each with one operation in flight.
 
 use crate::collections;
 use std::collections::{BTreeMap, HashSet};
@@ -27,7 +28,12 @@ pub type State = BTreeMap<(u16, String), String>;
 
 /// Returns a linearization as indices into `history`, or `None` if there is none.
 pub fn explain(history: &[Operation]) -> Option<Vec<usize>> {
-    let mut search = Search { history, order: Vec::new(), done: vec![false; history.len()], visited: HashSet::new() };
+    let mut search = Search {
+        history,
+        order: Vec::new(),
+        done: vec![false; history.len()],
+        visited: HashSet::new(),
+    };
     search.extend_order(&State::new()).then_some(search.order)
 }
 
@@ -47,8 +53,16 @@ impl Search<'_> {
             return false;
         }
         // The next operation must have been called before any other pending operation returned.
-        let pending = |search: &Self| (0..search.history.len()).filter(|index| !search.done[*index]).collect::<Vec<_>>();
-        let first_return = pending(self).into_iter().map(|index| self.history[index].returned).min().expect("an operation is pending");
+        let pending = |search: &Self| {
+            (0..search.history.len())
+                .filter(|index| !search.done[*index])
+                .collect::<Vec<_>>()
+        };
+        let first_return = pending(self)
+            .into_iter()
+            .map(|index| self.history[index].returned)
+            .min()
+            .expect("an operation is pending");
         for index in pending(self) {
             let operation = &self.history[index];
             if operation.called > first_return {
@@ -70,14 +84,17 @@ impl Search<'_> {
     }
 }
 
-/// Applies a command to database `db` of the model, and returns the reply as text. Supports the commands that the workloads use.
+/// Applies a command to database `db` of the model, and returns the reply as text. Supports the
+/// commands that the workloads use.
 ///
 /// # Panics
 /// On any other command.
 pub fn apply(state: &mut State, db: u16, args: &[String]) -> String {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let at = |key: &str| (db, key.to_owned());
-    let quoted = |value: Option<&String>| value.map_or_else(|| "nil".to_owned(), |value| format!("\"{value}\""));
+    let quoted = |value: Option<&String>| {
+        value.map_or_else(|| "nil".to_owned(), |value| format!("\"{value}\""))
+    };
     if let Some(reply) = collections::apply(state, db, &args) {
         return reply;
     }
@@ -94,13 +111,23 @@ pub fn apply(state: &mut State, db: u16, args: &[String]) -> String {
         }
         ["INCR", key] => {
             let value = state.entry(at(key)).or_insert_with(|| "0".to_owned());
-            let Some(next) = value.parse().ok().and_then(|number: i64| number.checked_add(1)) else {
+            let Some(next) = value
+                .parse()
+                .ok()
+                .and_then(|number: i64| number.checked_add(1))
+            else {
                 return "-ERR value is not an integer or out of range".to_owned();
             };
             *value = next.to_string();
             format!(":{next}")
         }
-        ["MGET", keys @ ..] => format!("[{}]", keys.iter().map(|key| quoted(state.get(&at(key)))).collect::<Vec<_>>().join(" ")),
+        ["MGET", keys @ ..] => format!(
+            "[{}]",
+            keys.iter()
+                .map(|key| quoted(state.get(&at(key))))
+                .collect::<Vec<_>>()
+                .join(" ")
+        ),
         ["MSET", pairs @ ..] => {
             for pair in pairs.chunks_exact(2) {
                 state.insert(at(pair[0]), pair[1].to_owned());
@@ -108,7 +135,10 @@ pub fn apply(state: &mut State, db: u16, args: &[String]) -> String {
             "+OK".to_owned()
         }
         ["MSETNX", pairs @ ..] => {
-            if pairs.chunks_exact(2).any(|pair| state.contains_key(&at(pair[0]))) {
+            if pairs
+                .chunks_exact(2)
+                .any(|pair| state.contains_key(&at(pair[0])))
+            {
                 return ":0".to_owned();
             }
             for pair in pairs.chunks_exact(2) {
@@ -116,8 +146,18 @@ pub fn apply(state: &mut State, db: u16, args: &[String]) -> String {
             }
             ":1".to_owned()
         }
-        ["DEL", keys @ ..] => format!(":{}", keys.iter().filter(|key| state.remove(&at(key)).is_some()).count()),
-        ["EXISTS", keys @ ..] => format!(":{}", keys.iter().filter(|key| state.contains_key(&at(key))).count()),
+        ["DEL", keys @ ..] => format!(
+            ":{}",
+            keys.iter()
+                .filter(|key| state.remove(&at(key)).is_some())
+                .count()
+        ),
+        ["EXISTS", keys @ ..] => format!(
+            ":{}",
+            keys.iter()
+                .filter(|key| state.contains_key(&at(key)))
+                .count()
+        ),
         ["RENAME", from, to] => match state.remove(&at(from)) {
             Some(value) => {
                 state.insert(at(to), value);
@@ -125,7 +165,9 @@ pub fn apply(state: &mut State, db: u16, args: &[String]) -> String {
             }
             None => "-ERR no such key".to_owned(),
         },
-        ["COPY", from, to] if from == to => "-ERR source and destination objects are the same".to_owned(),
+        ["COPY", from, to] if from == to => {
+            "-ERR source and destination objects are the same".to_owned()
+        }
         ["COPY", from, to] => match (state.get(&at(from)).cloned(), state.contains_key(&at(to))) {
             (Some(value), false) => {
                 state.insert(at(to), value);
@@ -152,19 +194,29 @@ pub fn apply(state: &mut State, db: u16, args: &[String]) -> String {
                     db
                 }
             };
-            *state = std::mem::take(state).into_iter().map(|((db, key), value)| ((swapped(db), key), value)).collect();
+            *state = std::mem::take(state)
+                .into_iter()
+                .map(|((db, key), value)| ((swapped(db), key), value))
+                .collect();
             "+OK".to_owned()
         }
         ["BLPOP", keys @ .., _] => keys
             .iter()
             .find_map(|key| {
-                let popped = collections::apply(state, db, &["LPOP", key]).filter(|reply| reply != "nil")?;
+                let popped =
+                    collections::apply(state, db, &["LPOP", key]).filter(|reply| reply != "nil")?;
                 Some(format!("[\"{key}\" {popped}]"))
             })
             .unwrap_or_else(|| "nil[]".to_owned()),
         // A transaction or a script: each argument is a command.
         ["MULTI" | "EVAL" | "EVAL UNDECLARED", lines @ ..] => {
-            let replies = lines.iter().map(|line| apply(state, db, &line.split(' ').map(str::to_owned).collect::<Vec<_>>()));
+            let replies = lines.iter().map(|line| {
+                apply(
+                    state,
+                    db,
+                    &line.split(' ').map(str::to_owned).collect::<Vec<_>>(),
+                )
+            });
             format!("[{}]", replies.collect::<Vec<_>>().join(" "))
         }
         other => panic!("the model does not support {other:?}"),

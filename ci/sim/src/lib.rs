@@ -1,7 +1,9 @@
-//! Deterministic simulation of a whole server and its clients, with any number of workers on one thread.
+//! Deterministic simulation of a whole server and its clients, with any number of workers on one
+//! thread.
 //!
-//! Simulated time advances only when there is no work, so tests never sleep and a seed reproduces a failure. A test drives the event
-//! loops with [`World::ask`], [`World::run_until`] or [`World::pass`].
+//! Simulated time advances only when there is no work, so tests never sleep and a seed reproduces a
+//! failure. A test drives the event loops with [`World::ask`], [`World::run_until`] or
+//! [`World::pass`].
 
 #[doc(hidden)]
 pub mod cold;
@@ -54,17 +56,30 @@ pub struct Recipe {
 impl Recipe {
     /// A server with `cores` cores and the default network faults.
     pub fn new(seed: u64, cores: u16) -> Recipe {
-        let settings = Settings { memory_bytes_max: 1 << 30, ..Settings::default() };
-        Recipe { seed, cores, cluster_ports: false, network: SimOptions::default(), settings }
+        let settings = Settings {
+            memory_bytes_max: 1 << 30,
+            ..Settings::default()
+        };
+        Recipe {
+            seed,
+            cores,
+            cluster_ports: false,
+            network: SimOptions::default(),
+            settings,
+        }
     }
 
     /// Changes a setting by its `CONFIG` name.
     pub fn set(mut self, name: &str, value: &str) -> Recipe {
-        self.settings = self.settings.changed(&[(name.to_owned(), value.to_owned())]).expect("a valid setting");
+        self.settings = self
+            .settings
+            .changed(&[(name.to_owned(), value.to_owned())])
+            .expect("a valid setting");
         self
     }
 
-    /// Enables persistence in this directory of the simulated disk, with the minimum WAL segment size.
+    /// Enables persistence in this directory of the simulated disk, with the minimum WAL segment
+    /// size.
     pub fn with_directory(mut self, path: &str) -> Recipe {
         self.settings.dir = Some(path.into());
         self.settings.log_segment_bytes = LOG_SEGMENT_BYTES_MIN;
@@ -95,26 +110,53 @@ pub struct World {
 impl World {
     /// Starts a listening server without clients.
     pub fn new(recipe: Recipe) -> World {
-        let Recipe { seed, cores, cluster_ports, network, mut settings } = recipe;
+        let Recipe {
+            seed,
+            cores,
+            cluster_ports,
+            network,
+            mut settings,
+        } = recipe;
         let net = SimNet::new(seed, network);
         settings.cluster_port_first = cluster_ports.then_some(CLUSTER_PORT_FIRST);
-        let (cores, shared) = open_cores(&net, cores, settings.clone(), Options::default(), seed ^ 0x5eed);
-        World { net, cores, seed, settings, starts: 1, shared }
+        let (cores, shared) = open_cores(
+            &net,
+            cores,
+            settings.clone(),
+            Options::default(),
+            seed ^ 0x5eed,
+        );
+        World {
+            net,
+            cores,
+            seed,
+            settings,
+            starts: 1,
+            shared,
+        }
     }
 
-    /// Kills the server and restarts it on the same disk with `cores` cores. All connections are lost.
+    /// Kills the server and restarts it on the same disk with `cores` cores. All connections are
+    /// lost.
     pub fn restart(&mut self, cores: u16) {
         self.cores.clear();
         self.starts += 1;
-        (self.cores, self.shared) =
-            open_cores(&self.net, cores, self.settings.clone(), Options::default(), self.seed ^ 0x5eed ^ self.starts << 32);
+        (self.cores, self.shared) = open_cores(
+            &self.net,
+            cores,
+            self.settings.clone(),
+            Options::default(),
+            self.seed ^ 0x5eed ^ self.starts << 32,
+        );
     }
 
     /// Runs until recovery has finished, and panics if it fails.
     #[track_caller]
     pub fn recover(&mut self) {
         let shared = self.shared.clone();
-        self.run_until("recovery", |_| shared.loading.is_over() || shared.loading.refusal().is_some());
+        self.run_until("recovery", |_| {
+            shared.loading.is_over() || shared.loading.refusal().is_some()
+        });
         assert_eq!(shared.loading.refusal(), None, "seed {}", self.seed);
         self.turn_all();
     }
@@ -155,9 +197,17 @@ impl World {
     /// # Panics
     /// If no gateway socket is configured.
     pub fn gateway(&mut self) -> Client {
-        let gateway = self.settings.door.clone().expect("a gateway socket is configured");
+        let gateway = self
+            .settings
+            .door
+            .clone()
+            .expect("a gateway socket is configured");
         let mut client = Client::of(&self.net, self.net.connect_unix(&gateway.socket));
-        assert_eq!(self.ask(&mut client, &format!("GATEWAY OPEN {}", gateway.secret())).to_string(), "+OK");
+        assert_eq!(
+            self.ask(&mut client, &format!("GATEWAY OPEN {}", gateway.secret()))
+                .to_string(),
+            "+OK"
+        );
         client
     }
 
@@ -224,13 +274,20 @@ impl World {
     pub fn turn_all(&mut self) {
         for core in &mut self.cores {
             let wait = core.wait();
-            core.turn(wait).expect("a simulated iteration does not fail");
+            core.turn(wait)
+                .expect("a simulated iteration does not fail");
         }
     }
 }
 
 /// Creates the cores of one server and makes them listen.
-fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options, seed: u64) -> (Vec<Core<Sim>>, Arc<SharedState>) {
+fn open_cores(
+    net: &SimNet,
+    cores: u16,
+    mut settings: Settings,
+    options: Options,
+    seed: u64,
+) -> (Vec<Core<Sim>>, Arc<SharedState>) {
     let placement = SlotMap::new(cores);
     let main: SocketAddr = MAIN.parse().expect("an address");
     settings.listens = vec![Listen::Tcp(main)];
@@ -241,8 +298,13 @@ fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options
     let settings = Arc::new(settings);
     let now = net.now();
     let mut rng = Rng::new(seed);
-    let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || rng.bits()));
-    let kernels: Vec<Sim> = placement.cores().map(|_| net.kernel(options.clone())).collect();
+    let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || {
+        rng.bits()
+    }));
+    let kernels: Vec<Sim> = placement
+        .cores()
+        .map(|_| net.kernel(options.clone()))
+        .collect();
     let wakers: Vec<_> = kernels.iter().map(Kernel::waker).collect();
     let cores = placement
         .cores()
@@ -250,7 +312,14 @@ fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options
         .zip(Mesh::all(placement))
         .map(|((id, kernel), mut peers)| {
             peers.set_wakers(&wakers);
-            let mut core = Core::new(id, placement, kernel, settings.clone(), shared.clone(), peers);
+            let mut core = Core::new(
+                id,
+                placement,
+                kernel,
+                settings.clone(),
+                shared.clone(),
+                peers,
+            );
             core.listen().expect("the simulated ports are free");
             core
         })
@@ -264,7 +333,8 @@ pub struct Client {
     id: ClientId,
     unsent: Vec<u8>,
     received: Vec<u8>,
-    /// The length of `received` when it last held only part of a reply. Parsing it again can wait until that changes.
+    /// The length of `received` when it last held only part of a reply. Parsing it again can wait
+    /// until that changes.
     partial_bytes: usize,
 }
 
@@ -275,7 +345,13 @@ impl Client {
     }
 
     fn of(net: &SimNet, id: ClientId) -> Client {
-        Client { net: net.clone(), id, unsent: Vec::new(), received: Vec::new(), partial_bytes: 0 }
+        Client {
+            net: net.clone(),
+            id,
+            unsent: Vec::new(),
+            received: Vec::new(),
+            partial_bytes: 0,
+        }
     }
 
     /// Sends a command line of space-separated arguments, quoted where needed.
@@ -322,7 +398,8 @@ impl Client {
             return None;
         }
         self.partial_bytes = self.received.len();
-        let (value, length) = Value::take(&self.received).unwrap_or_else(|garbled| panic!("{garbled}"))?;
+        let (value, length) =
+            Value::take(&self.received).unwrap_or_else(|garbled| panic!("{garbled}"))?;
         self.received.drain(..length);
         self.partial_bytes = 0;
         Some(value)
@@ -360,13 +437,17 @@ pub fn check(script: &str) {
 
 /// Runs a script of `CLIENT> COMMAND` lines, each followed by `= REPLY`.
 ///
-/// A client connects when it is first named, and `CLIENT@N>` connects to core N's own port. `…` in a reply is a wildcard. A bare `=`
-/// expects no reply, and `= CLOSED` expects the connection to close.
+/// A client connects when it is first named, and `CLIENT@N>` connects to core N's own port. `…` in
+/// a reply is a wildcard. A bare `=` expects no reply, and `= CLOSED` expects the connection to
+/// close.
 #[track_caller]
 pub fn play(world: &mut World, script: &str) {
     let mut clients: Vec<(String, Client)> = Vec::new();
     let mut current = 0;
-    let lines = script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines = script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut last = "";
     for line in lines {
         if let Some(expected) = line.strip_prefix('=') {
@@ -376,7 +457,12 @@ pub fn play(world: &mut World, script: &str) {
                 "" => {
                     // Any reply to the last command would arrive before this one's.
                     client.send("ECHO nothing-before-this");
-                    assert_eq!(world.reply(client).to_string(), "\"nothing-before-this\"", "{last}; seed {}", world.seed);
+                    assert_eq!(
+                        world.reply(client).to_string(),
+                        "\"nothing-before-this\"",
+                        "{last}; seed {}",
+                        world.seed
+                    );
                 }
                 "CLOSED" => world.closed(client),
                 _ => {
@@ -410,8 +496,12 @@ pub fn play(world: &mut World, script: &str) {
 /// Whether `got` matches `expected`, in which `…` is a wildcard.
 fn matches_pattern(expected: &str, got: &str) -> bool {
     let parts: Vec<&str> = expected.split('…').collect();
-    let [first, middle @ .., last] = &parts[..] else { return expected == got };
-    let Some(mut rest) = got.strip_prefix(first) else { return false };
+    let [first, middle @ .., last] = &parts[..] else {
+        return expected == got;
+    };
+    let Some(mut rest) = got.strip_prefix(first) else {
+        return false;
+    };
     for part in middle {
         match rest.find(part) {
             Some(at) => rest = &rest[at + part.len()..],

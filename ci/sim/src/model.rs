@@ -1,9 +1,10 @@
 //! A model of client writes that decides which states are valid after a crash.
 //!
-//! Each client owns its keys, so its writes form one sequence. So does each core's WAL. After a crash, a client's keys on one core must
-//! therefore reflect a prefix of its writes on that core, and the prefixes of all cores must agree on every cross-core write. The
-//! durability policy bounds how short a prefix may be. Writes are recorded as effects rather than commands, because that is what a WAL
-//! prefix restores, whatever was lost on other cores.
+//! Each client owns its keys, so its writes form one sequence. So does each core's WAL. After a
+//! crash, a client's keys on one core must therefore reflect a prefix of its writes on that core,
+//! and the prefixes of all cores must agree on every cross-core write. The durability policy bounds
+//! how short a prefix may be. Writes are recorded as effects rather than commands, because that is
+//! what a WAL prefix restores, whatever was lost on other cores.
 
 mod effect;
 
@@ -63,7 +64,8 @@ pub struct Aftermath<'a> {
     pub clock_ms: RangeInclusive<u64>,
     /// All visible keys.
     pub seen: &'a BTreeMap<Place, Seen>,
-    /// Whether syncs may be slow. If so, the policy bounds only the span of unsynced writes, not their age at the crash.
+    /// Whether syncs may be slow. If so, the policy bounds only the span of unsynced writes, not
+    /// their age at the crash.
     pub syncs_late: bool,
     /// Whether the page cache survived, and with it all written data, synced or not.
     pub page_cache: bool,
@@ -74,8 +76,8 @@ pub struct Aftermath<'a> {
 /// The result of a successful check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// Keys that may have expired at a clock value that no WAL records, and so may reappear. A key can have several candidate values,
-    /// because the surviving prefix is not always known.
+    /// Keys that may have expired at a clock value that no WAL records, and so may reappear. A key
+    /// can have several candidate values, because the surviving prefix is not always known.
     hidden: Vec<(Place, Stored)>,
     /// The number of lost writes, all of which the policy permits.
     pub lost: u64,
@@ -111,7 +113,8 @@ struct Op {
     words: Vec<String>,
     /// The guaranteed durability level. Also `None` if a policy change left it uncertain.
     level: Level,
-    /// Its namespace was unlogged at startup, but is now logged and has a base snapshot. See [`Model::note_base`].
+    /// Its namespace was unlogged at startup, but is now logged and has a base snapshot. See
+    /// [`Model::note_base`].
     has_base: bool,
     called: Moment,
     returned: Option<Moment>,
@@ -126,7 +129,8 @@ struct Op {
 struct ClientState {
     /// The keys observed after the last restart.
     base: BTreeMap<Place, Stored>,
-    /// Expired values that may reappear (see [`Verdict`]). That takes a restart, because a running core's clock never goes back.
+    /// Expired values that may reappear (see [`Verdict`]). That takes a restart, because a running
+    /// core's clock never goes back.
     hidden: Hidden,
     /// The keys after all operations since the restart.
     now: BTreeMap<Place, Stored>,
@@ -136,10 +140,12 @@ struct ClientState {
     read: BTreeMap<u16, usize>,
 }
 
-/// How soon an observed expiry must be reflected in the WAL, in nanoseconds. The clock is logged every 100 ms.
+/// How soon an observed expiry must be reflected in the WAL, in nanoseconds. The clock is logged
+/// every 100 ms.
 const TICK_NS: u64 = 250_000_000;
 
-/// The maximum age of an entry that a killed process has not yet written, in nanoseconds: 10 ms plus the write latency.
+/// The maximum age of an entry that a killed process has not yet written, in nanoseconds: 10 ms
+/// plus the write latency.
 const WRITTEN_NS: u64 = 15_000_000;
 
 /// All clients and their keys.
@@ -153,7 +159,8 @@ pub struct Model {
     policy_changed: bool,
     /// Namespaces that were unlogged at startup, and are now logged and have a base snapshot.
     has_base: BTreeSet<u16>,
-    /// Whether any key may be evicted at any time. Once a client has observed an eviction, the key stays gone.
+    /// Whether any key may be evicted at any time. Once a client has observed an eviction, the key
+    /// stays gone.
     keys_go: bool,
     clients: Vec<ClientState>,
     core_of: fn(&str, u16) -> u16,
@@ -184,7 +191,8 @@ struct PrefixState<'a> {
 }
 
 impl Model {
-    /// Creates a model of `clients` clients without keys. `core_of` maps a key and a core count to the key's core.
+    /// Creates a model of `clients` clients without keys. `core_of` maps a key and a core count to
+    /// the key's core.
     pub fn new(policy: DurabilityPolicy, clients: usize, core_of: fn(&str, u16) -> u16) -> Model {
         let client = || ClientState {
             base: BTreeMap::new(),
@@ -227,7 +235,8 @@ impl Model {
         &self.policy
     }
 
-    /// Records a request to change the durability policy. Until its reply, either policy may apply on any core.
+    /// Records a request to change the durability policy. Until its reply, either policy may apply
+    /// on any core.
     pub fn ask_ladder(&mut self, next: DurabilityPolicy, requested: Moment) {
         for op in self.clients.iter_mut().flat_map(|client| &mut client.ops) {
             let is_durable = op.returned.is_some() && op.level == Level::Batch;
@@ -236,17 +245,24 @@ impl Model {
             }
         }
         self.policy_changed = true;
-        self.has_base.retain(|db| next.level(Db(*db)) != Level::None);
+        self.has_base
+            .retain(|db| next.level(Db(*db)) != Level::None);
         self.pending_policy = Some((next, requested));
     }
 
-    /// Completes a policy change. If the policy differs from the old one, writes acknowledged before the request are now durable.
+    /// Completes a policy change. If the policy differs from the old one, writes acknowledged
+    /// before the request are now durable.
     pub fn answer_ladder(&mut self) {
-        let Some((next, requested)) = self.pending_policy.take() else { return };
+        let Some((next, requested)) = self.pending_policy.take() else {
+            return;
+        };
         if next != self.policy {
             let ops = self.clients.iter_mut().flat_map(|client| &mut client.ops);
             let logged = ops.filter(|op| self.initial_policy.level(Db(op.db)) != Level::None);
-            for op in logged.filter(|op| op.returned.is_some_and(|returned| returned.ns <= requested.ns)) {
+            for op in logged.filter(|op| {
+                op.returned
+                    .is_some_and(|returned| returned.ns <= requested.ns)
+            }) {
                 op.level = Level::Batch;
             }
         }
@@ -256,13 +272,18 @@ impl Model {
     /// Records that every newly logged namespace has its base snapshot.
     pub fn note_base(&mut self) {
         let dbs = 0..self.clients.len() as u16 * DBS_EACH;
-        self.has_base = dbs.filter(|db| !self.is_logged(*db) && self.policy.level(Db(*db)) != Level::None).collect();
+        self.has_base = dbs
+            .filter(|db| !self.is_logged(*db) && self.policy.level(Db(*db)) != Level::None)
+            .collect();
     }
 
     /// The durability level that is certain to apply to a namespace.
     fn level(&self, db: u16) -> Level {
         let level = self.policy.level(Db(db));
-        let next = self.pending_policy.as_ref().map_or(level, |(next, _)| next.level(Db(db)));
+        let next = self
+            .pending_policy
+            .as_ref()
+            .map_or(level, |(next, _)| next.level(Db(db)));
         if next == level { level } else { Level::None }
     }
 
@@ -274,7 +295,11 @@ impl Model {
     /// Whether a key exists and is certain not to expire by `clock_ms`.
     pub fn stays_until(&self, client: usize, db: u16, key: &str, clock_ms: u64) -> bool {
         let stored = self.clients[client].now.get(&(db, key.to_owned()));
-        stored.is_some_and(|stored| stored.deadline.is_none_or(|deadline| deadline.earliest > clock_ms))
+        stored.is_some_and(|stored| {
+            stored
+                .deadline
+                .is_none_or(|deadline| deadline.earliest > clock_ms)
+        })
     }
 
     /// Records that a client sent a command.
@@ -282,8 +307,22 @@ impl Model {
         let (level, expected) = (self.level(db), Expected::Text(String::new()));
         let has_base = self.has_base.contains(&db);
         // The server rejects this, and a crash may lose the reply.
-        let refused = words[0] == "SWAPDB" && self.pending_policy.is_none() && self.policy.logs() && !self.policy.logs_all();
-        let op = Op { db, words, level, has_base, called, returned: None, refused, found_evicted: false, expected, changes: Vec::new() };
+        let refused = words[0] == "SWAPDB"
+            && self.pending_policy.is_none()
+            && self.policy.logs()
+            && !self.policy.logs_all();
+        let op = Op {
+            db,
+            words,
+            level,
+            has_base,
+            called,
+            returned: None,
+            refused,
+            found_evicted: false,
+            expected,
+            changes: Vec::new(),
+        };
         self.clients[client].ops.push(op);
         let last = self.clients[client].ops.len() - 1;
         if !refused {
@@ -305,8 +344,17 @@ impl Model {
             .into_iter()
             .filter(|place| state.now.get(*place) != after.get(*place))
             .map(|place| {
-                let (core, logged) = (core_of(&place.1, cores), policy.level(Db(place.0)) != Level::None);
-                Change { place: place.clone(), core, logged, from: state.now.get(place).cloned(), to: after.get(place).cloned() }
+                let (core, logged) = (
+                    core_of(&place.1, cores),
+                    policy.level(Db(place.0)) != Level::None,
+                );
+                Change {
+                    place: place.clone(),
+                    core,
+                    logged,
+                    from: state.now.get(place).cloned(),
+                    to: after.get(place).cloned(),
+                }
             })
             .collect();
         op.expected = expected;
@@ -318,9 +366,20 @@ impl Model {
         let state = &mut self.clients[client];
         let index = state.answered;
         state.answered += 1;
-        let op = state.ops.get_mut(index).ok_or("a reply without a request")?;
+        let op = state
+            .ops
+            .get_mut(index)
+            .ok_or("a reply without a request")?;
         op.returned = Some(returned);
-        if ["-LOADING", "-MISCONF", "-OOM", "-ERR namespaces cannot be swapped"].iter().any(|code| reply.starts_with(code)) {
+        if [
+            "-LOADING",
+            "-MISCONF",
+            "-OOM",
+            "-ERR namespaces cannot be swapped",
+        ]
+        .iter()
+        .any(|code| reply.starts_with(code))
+        {
             op.refused = true;
             self.reevaluate(client);
             return Ok(());
@@ -331,35 +390,52 @@ impl Model {
             self.reevaluate(client);
             return self.answer(client, reply, returned);
         }
-        if self.keys_go && matches!((op.words[0].as_str(), reply), ("GET", "nil") | ("DEL", ":0")) {
+        if self.keys_go
+            && matches!(
+                (op.words[0].as_str(), reply),
+                ("GET", "nil") | ("DEL", ":0")
+            )
+        {
             op.found_evicted = true;
             self.reevaluate(client);
             return Ok(());
         }
-        let mismatch =
-            |op: &Op| Err(brief(&format!("client {client}: {} was answered with {reply}, expected {:?}", op.brief(), op.expected)));
+        let mismatch = |op: &Op| {
+            Err(brief(&format!(
+                "client {client}: {} was answered with {reply}, expected {:?}",
+                op.brief(),
+                op.expected
+            )))
+        };
         match &op.expected {
-            Expected::Removed(deadline) if reply == ":0" && deadline.earliest <= returned.clock_max => {
+            Expected::Removed(deadline)
+                if reply == ":0" && deadline.earliest <= returned.clock_max =>
+            {
                 // The key had expired, so nothing was removed or logged.
-                self.observed_expiries.push((returned.ns, deadline.earliest));
+                self.observed_expiries
+                    .push((returned.ns, deadline.earliest));
                 op.refused = true;
                 self.reevaluate(client);
                 return Ok(());
             }
-            Expected::Removed(deadline) if reply == ":1" && deadline.latest > op.called.clock_min => {}
+            Expected::Removed(deadline)
+                if reply == ":1" && deadline.latest > op.called.clock_min => {}
             Expected::Removed(_) => return mismatch(op),
             Expected::Text(text) if text == reply => {}
             Expected::Text(_) => return mismatch(op),
             Expected::Timed(stored) => {
                 let deadline = stored.deadline.expect("a timed value has an expiry time");
                 if reply == "nil" && deadline.earliest <= returned.clock_max {
-                    self.observed_expiries.push((returned.ns, deadline.earliest));
+                    self.observed_expiries
+                        .push((returned.ns, deadline.earliest));
                     if op.words[0] == "GETEX" {
                         op.refused = true;
                         self.reevaluate(client);
                         return Ok(());
                     }
-                } else if reply != format!("\"{}\"", stored.value) || deadline.latest <= op.called.clock_min {
+                } else if reply != format!("\"{}\"", stored.value)
+                    || deadline.latest <= op.called.clock_min
+                {
                     return mismatch(op);
                 }
             }
@@ -368,7 +444,10 @@ impl Model {
         if let Some(ms) = ms {
             // The reply bounds when the command ran, and therefore the expiry time.
             let latest = returned.clock_max + ms;
-            let changed = op.changes.iter_mut().filter_map(|change| change.to.as_mut());
+            let changed = op
+                .changes
+                .iter_mut()
+                .filter_map(|change| change.to.as_mut());
             for stored in changed.chain(state.now.values_mut()) {
                 if let Some(deadline) = &mut stored.deadline
                     && deadline.earliest == op.called.clock_min + ms
@@ -381,7 +460,8 @@ impl Model {
         Ok(())
     }
 
-    /// Recomputes all operations of a client after one turned out to be rejected or to have a different effect.
+    /// Recomputes all operations of a client after one turned out to be rejected or to have a
+    /// different effect.
     fn reevaluate(&mut self, client: usize) {
         self.clients[client].now = self.clients[client].base.clone();
         for index in 0..self.clients[client].ops.len() {
@@ -394,14 +474,22 @@ impl Model {
     }
 
     /// Records a read by another client. Fails if the key's owner never wrote that value.
-    pub fn read(&mut self, client: usize, place: &Place, reply: &str, at: Moment) -> Result<(), String> {
+    pub fn read(
+        &mut self,
+        client: usize,
+        place: &Place,
+        reply: &str,
+        at: Moment,
+    ) -> Result<(), String> {
         if self.keys_go && reply == "nil" {
             return Ok(());
         }
         let level = self.level(place.0);
         let state = &mut self.clients[client];
         let fits = |stored: Option<&Stored>| match stored {
-            Some(stored) if reply == "nil" => stored.deadline.is_some_and(|deadline| deadline.earliest <= at.clock_max),
+            Some(stored) if reply == "nil" => stored
+                .deadline
+                .is_some_and(|deadline| deadline.earliest <= at.clock_max),
             Some(stored) => reply == format!("\"{}\"", stored.value),
             None => reply == "nil",
         };
@@ -409,7 +497,9 @@ impl Model {
             return Ok(());
         }
         for (index, op) in state.ops.iter().enumerate() {
-            let Some(change) = op.changes.iter().find(|change| change.place == *place) else { continue };
+            let Some(change) = op.changes.iter().find(|change| change.place == *place) else {
+                continue;
+            };
             if fits(change.to.as_ref()) {
                 if level == Level::Batch {
                     let seen = state.read.entry(change.core).or_default();
@@ -418,10 +508,13 @@ impl Model {
                 return Ok(());
             }
         }
-        Err(format!("{place:?} was read as {reply}, which client {client} never wrote"))
+        Err(format!(
+            "{place:?} was read as {reply}, which client {client} never wrote"
+        ))
     }
 
-    /// Checks the observed state against the model. Returns the number of lost writes and the clock floor that the WAL implies.
+    /// Checks the observed state against the model. Returns the number of lost writes and the clock
+    /// floor that the WAL implies.
     pub fn judge(&self, after: &Aftermath<'_>) -> Result<Verdict, String> {
         let mut cuts: Vec<Vec<(Cut, usize)>> = Vec::new();
         for client in 0..self.clients.len() {
@@ -431,24 +524,50 @@ impl Model {
         let clock_floor = self.logged_clock_floor(&cuts, after);
         let clock_ms = *after.clock_ms.start();
         if clock_ms < clock_floor {
-            return Err(format!("the entry clock went back to {clock_ms}, {} ms too far", clock_floor - clock_ms));
+            return Err(format!(
+                "the entry clock went back to {clock_ms}, {} ms too far",
+                clock_floor - clock_ms
+            ));
         }
-        let all_hidden =
-            cuts.iter().flatten().flat_map(|(cut, _)| &cut.hidden).flat_map(|(place, all)| all.iter().map(move |one| (place, one)));
-        let may_show = |stored: &Stored| stored.deadline.is_some_and(|deadline| deadline.latest > clock_floor);
-        let hidden = all_hidden.map(|(place, stored)| (place.clone(), stored.clone())).chain(self.unlogged(after)?);
+        let all_hidden = cuts
+            .iter()
+            .flatten()
+            .flat_map(|(cut, _)| &cut.hidden)
+            .flat_map(|(place, all)| all.iter().map(move |one| (place, one)));
+        let may_show = |stored: &Stored| {
+            stored
+                .deadline
+                .is_some_and(|deadline| deadline.latest > clock_floor)
+        };
+        let hidden = all_hidden
+            .map(|(place, stored)| (place.clone(), stored.clone()))
+            .chain(self.unlogged(after)?);
         let hidden = hidden.filter(|(_, stored)| may_show(stored)).collect();
-        Ok(Verdict { lost, clock_floor, hidden })
+        Ok(Verdict {
+            lost,
+            clock_floor,
+            hidden,
+        })
     }
 
     /// Adopts the recovered state as the new baseline, after [`Model::judge`] has accepted it.
     pub fn go_on(&mut self, verdict: &Verdict, after: &Aftermath<'_>) {
         self.clock_floor = verdict.clock_floor;
         for (index, client) in self.clients.iter_mut().enumerate() {
-            let own = after.seen.iter().filter(|((db, _), _)| usize::from(*db / DBS_EACH) == index);
-            let stored =
-                |seen: &Seen| Stored { value: seen.value.clone(), deadline: seen.deadline.map(|ms| Deadline { earliest: ms, latest: ms }) };
-            client.base = own.map(|(place, seen)| (place.clone(), stored(seen))).collect();
+            let own = after
+                .seen
+                .iter()
+                .filter(|((db, _), _)| usize::from(*db / DBS_EACH) == index);
+            let stored = |seen: &Seen| Stored {
+                value: seen.value.clone(),
+                deadline: seen.deadline.map(|ms| Deadline {
+                    earliest: ms,
+                    latest: ms,
+                }),
+            };
+            client.base = own
+                .map(|(place, seen)| (place.clone(), stored(seen)))
+                .collect();
             client.now = client.base.clone();
             client.hidden.clear();
             client.ops.clear();
@@ -457,25 +576,38 @@ impl Model {
         }
         for (place, stored) in &verdict.hidden {
             let client = &mut self.clients[usize::from(place.0 / DBS_EACH)];
-            client.hidden.entry(place.clone()).or_default().push(stored.clone());
+            client
+                .hidden
+                .entry(place.clone())
+                .or_default()
+                .push(stored.clone());
         }
         self.observed_expiries.clear();
     }
 
-    /// Returns one client's cut points on every core, each with a number of surviving writes that is consistent across cores.
+    /// Returns one client's cut points on every core, each with a number of surviving writes that
+    /// is consistent across cores.
     fn cuts(&self, client: usize, after: &Aftermath<'_>) -> Result<Vec<(Cut, usize)>, String> {
         let state = &self.clients[client];
         let mut cuts = Vec::new();
         for core in 0..self.cores {
             let cut = self.cut(client, core, after);
             let least = self.least(state, core, &cut.ops);
-            let counts: Vec<usize> = cut.counts.iter().copied().filter(|count| *count >= least).collect();
+            let counts: Vec<usize> = cut
+                .counts
+                .iter()
+                .copied()
+                .filter(|count| *count >= least)
+                .collect();
             if counts.is_empty() {
                 let why = match cut.counts.first() {
                     Some(most) => format!("only {most} writes are left"),
                     None => "what is left is no prefix".to_owned(),
                 };
-                return Err(format!("client {client}, core {core}: {why}, {least} must be; {}", self.describe(client, core, after)));
+                return Err(format!(
+                    "client {client}, core {core}: {why}, {least} must be; {}",
+                    self.describe(client, core, after)
+                ));
             }
             cuts.push(Cut { counts, ..cut });
         }
@@ -484,9 +616,12 @@ impl Model {
             return Ok(cuts.into_iter().zip(chosen).collect());
         }
         let ends: Vec<&Vec<usize>> = cuts.iter().map(|cut| &cut.counts).collect();
-        let descriptions: Vec<String> = (0..self.cores).map(|core| self.describe(client, core, after)).collect();
+        let descriptions: Vec<String> = (0..self.cores)
+            .map(|core| self.describe(client, core, after))
+            .collect();
         Err(format!(
-            "client {client}: a write over several cores is left on some only; left per core: {ends:?}; {}",
+            "client {client}: a write over several cores is left on some only; left per core: \
+             {ends:?}; {}",
             descriptions.join("; ")
         ))
     }
@@ -494,21 +629,47 @@ impl Model {
     /// Finds the prefixes that match the observed state of one core.
     fn cut(&self, client: usize, core: u16, after: &Aftermath<'_>) -> Cut {
         let state = &self.clients[client];
-        let here = |place: &&Place| (self.core_of)(&place.1, self.cores) == core && self.is_logged(place.0);
-        let own = after.seen.keys().filter(|place| usize::from(place.0 / DBS_EACH) == client);
-        let places = state.base.keys().chain(own).chain(state.ops.iter().flat_map(|op| op.changes.iter().map(|change| &change.place)));
-        let mut left = PrefixState {
-            shown: places.filter(here).map(|place| (place.clone(), state.base.get(place))).collect(),
-            hidden: state.hidden.iter().filter(|(place, _)| here(place)).map(|(place, all)| (place.clone(), all.clone())).collect(),
+        let here = |place: &&Place| {
+            (self.core_of)(&place.1, self.cores) == core && self.is_logged(place.0)
         };
-        let mut cut = Cut { ops: Vec::new(), counts: Vec::new(), hidden: Hidden::new() };
+        let own = after
+            .seen
+            .keys()
+            .filter(|place| usize::from(place.0 / DBS_EACH) == client);
+        let places = state.base.keys().chain(own).chain(
+            state
+                .ops
+                .iter()
+                .flat_map(|op| op.changes.iter().map(|change| &change.place)),
+        );
+        let mut left = PrefixState {
+            shown: places
+                .filter(here)
+                .map(|place| (place.clone(), state.base.get(place)))
+                .collect(),
+            hidden: state
+                .hidden
+                .iter()
+                .filter(|(place, _)| here(place))
+                .map(|(place, all)| (place.clone(), all.clone()))
+                .collect(),
+        };
+        let mut cut = Cut {
+            ops: Vec::new(),
+            counts: Vec::new(),
+            hidden: Hidden::new(),
+        };
         left.compare(after, &mut cut);
         for (index, op) in state.ops.iter().enumerate() {
             if op.words[0] == "SWAPDB" && !op.refused {
                 left.swap_hidden();
             }
             let mut changed = false;
-            for change in op.changes.iter().filter(|change| change.core == core && change.logged) {
+            for change in op
+                .changes
+                .iter()
+                .filter(|change| change.core == core && change.logged)
+            {
                 left.shown.insert(change.place.clone(), change.to.as_ref());
                 if op.words[0] != "SWAPDB" {
                     left.hidden.remove(&change.place);
@@ -552,30 +713,51 @@ impl Model {
         false
     }
 
-    /// Whether an operation survives on all of its cores or on none, and, if it survives, the write that it read does too.
+    /// Whether an operation survives on all of its cores or on none, and, if it survives, the write
+    /// that it read does too.
     fn agrees(&self, state: &ClientState, cuts: &[Cut], chosen: &[usize], index: usize) -> bool {
         let op = &state.ops[index];
         let survives = |core: u16, index: usize| {
             let core = usize::from(core);
             cuts[core].ops.partition_point(|other| *other < index) < chosen[core]
         };
-        let mut left = op.changes.iter().filter(|change| change.logged).map(|change| survives(change.core, index));
-        let Some(first) = left.next() else { return true };
+        let mut left = op
+            .changes
+            .iter()
+            .filter(|change| change.logged)
+            .map(|change| survives(change.core, index));
+        let Some(first) = left.next() else {
+            return true;
+        };
         if left.any(|other| other != first) {
             return false;
         }
-        if !first || op.level != Level::Batch || !matches!(op.words[0].as_str(), "COPY" | "RENAME") {
+        if !first || op.level != Level::Batch || !matches!(op.words[0].as_str(), "COPY" | "RENAME")
+        {
             return true;
         }
         // A surviving copy implies that its source was durable.
         let source = (op.db, op.words[1].clone());
-        let changes = |before: &usize| state.ops[*before].changes.iter().any(|change| change.place == source);
-        (0..index).rev().find(changes).is_none_or(|before| survives((self.core_of)(&source.1, self.cores), before))
+        let changes = |before: &usize| {
+            state.ops[*before]
+                .changes
+                .iter()
+                .any(|change| change.place == source)
+        };
+        (0..index)
+            .rev()
+            .find(changes)
+            .is_none_or(|before| survives((self.core_of)(&source.1, self.cores), before))
     }
 
-    /// Checks that the surviving writes of all clients form a prefix of each core's WAL, and that the prefix is as long as the weaker
-    /// durability levels guarantee. Returns the number of lost writes.
-    fn check_order(&self, cuts: &[Vec<(Cut, usize)>], after: &Aftermath<'_>) -> Result<u64, String> {
+    /// Checks that the surviving writes of all clients form a prefix of each core's WAL, and that
+    /// the prefix is as long as the weaker durability levels guarantee. Returns the number of lost
+    /// writes.
+    fn check_order(
+        &self,
+        cuts: &[Vec<(Cut, usize)>],
+        after: &Aftermath<'_>,
+    ) -> Result<u64, String> {
         let mut lost_count = 0;
         for core in 0..self.cores {
             let (mut lost, mut left): (Vec<&Op>, Vec<&Op>) = (Vec::new(), Vec::new());
@@ -593,10 +775,16 @@ impl Model {
             if let (Some(first), Some(last)) = (first_lost, last_left)
                 && ended(first) < last.called.ns
             {
-                return Err(format!("core {core}: {} is lost, {} is left, which came after it", first.brief(), last.brief()));
+                return Err(format!(
+                    "core {core}: {} is lost, {} is left, which came after it",
+                    first.brief(),
+                    last.brief()
+                ));
             }
             self.check_weak(core, &lost, after).map_err(|why| {
-                let descriptions: Vec<String> = (0..self.clients.len()).map(|client| self.describe(client, core, after)).collect();
+                let descriptions: Vec<String> = (0..self.clients.len())
+                    .map(|client| self.describe(client, core, after))
+                    .collect();
                 format!("{why}; {}", descriptions.join("\n"))
             })?;
         }
@@ -605,29 +793,56 @@ impl Model {
 
     /// Checks that one core lost no more acknowledged writes than their durability level allows.
     fn check_weak(&self, core: u16, lost: &[&Op], after: &Aftermath<'_>) -> Result<(), String> {
-        let answered = lost.iter().filter_map(|op| op.returned).map(|moment| moment.ns).min();
-        if let Some(first) = answered.filter(|first| after.page_cache && first + WRITTEN_NS < after.crashed.ns) {
+        let answered = lost
+            .iter()
+            .filter_map(|op| op.returned)
+            .map(|moment| moment.ns)
+            .min();
+        if let Some(first) =
+            answered.filter(|first| after.page_cache && first + WRITTEN_NS < after.crashed.ns)
+        {
             let age_ms = (after.crashed.ns - first) / 1_000_000;
-            return Err(format!("core {core}: a write acknowledged {age_ms} ms ago was not even written: {:?}", summaries(lost)));
+            return Err(format!(
+                "core {core}: a write acknowledged {age_ms} ms ago was not even written: {:?}",
+                summaries(lost)
+            ));
         }
         for level in lost.iter().map(|op| op.level) {
             let own = lost.iter().filter(|op| op.level == level);
             match level {
                 Level::Every { n } => {
-                    let count = own.filter(|op| op.changes.iter().any(Change::is_certain)).count();
+                    let count = own
+                        .filter(|op| op.changes.iter().any(Change::is_certain))
+                        .count();
                     if count >= n as usize {
-                        return Err(format!("core {core}: {count} acknowledged writes are lost at {level}: {:?}", summaries(lost)));
+                        return Err(format!(
+                            "core {core}: {count} acknowledged writes are lost at {level}: {:?}",
+                            summaries(lost)
+                        ));
                     }
                 }
                 Level::Periodic { ms } => {
                     let bound_ns = u64::from(ms) * 1_000_000;
-                    let ended: Vec<u64> = own.clone().filter_map(|op| op.returned.map(|moment| moment.ns)).collect();
+                    let ended: Vec<u64> = own
+                        .clone()
+                        .filter_map(|op| op.returned.map(|moment| moment.ns))
+                        .collect();
                     let called = own.map(|op| op.called.ns).max().unwrap_or(0);
-                    let Some(first) = ended.into_iter().min() else { continue };
-                    let open_until = if after.syncs_late { called } else { after.crashed.ns };
+                    let Some(first) = ended.into_iter().min() else {
+                        continue;
+                    };
+                    let open_until = if after.syncs_late {
+                        called
+                    } else {
+                        after.crashed.ns
+                    };
                     if first + bound_ns < open_until {
                         let age_ms = (open_until - first) / 1_000_000;
-                        return Err(format!("core {core}: a write acknowledged {age_ms} ms ago is lost at {level}: {:?}", summaries(lost)));
+                        return Err(format!(
+                            "core {core}: a write acknowledged {age_ms} ms ago is lost at {level}: \
+                             {:?}",
+                            summaries(lost)
+                        ));
                     }
                 }
                 Level::None | Level::Batch => {}
@@ -636,32 +851,64 @@ impl Model {
         Ok(())
     }
 
-    /// Checks the namespaces that were unlogged at startup, and returns their possibly hidden values.
+    /// Checks the namespaces that were unlogged at startup, and returns their possibly hidden
+    /// values.
     ///
-    /// A key must hold its value from the last restart, or a later one that a snapshot may have captured. Once the namespace is logged, the
-    /// value must not be older than the last write acknowledged at `batch`.
+    /// A key must hold its value from the last restart, or a later one that a snapshot may have
+    /// captured. Once the namespace is logged, the value must not be older than the last write
+    /// acknowledged at `batch`.
     fn unlogged(&self, after: &Aftermath<'_>) -> Result<Vec<(Place, Stored)>, String> {
         let mut hidden = Vec::new();
         for (client, state) in self.clients.iter().enumerate() {
-            let own = after.seen.keys().filter(|place| usize::from(place.0 / DBS_EACH) == client);
+            let own = after
+                .seen
+                .keys()
+                .filter(|place| usize::from(place.0 / DBS_EACH) == client);
             let changes = || state.ops.iter().flat_map(|op| &op.changes);
-            let places = state.base.keys().chain(state.hidden.keys()).chain(own).chain(changes().map(|change| &change.place));
-            for place in places.filter(|place| !self.is_logged(place.0)).collect::<BTreeSet<_>>() {
-                let ops = state.ops.iter().filter_map(|op| Some((op, op.changes.iter().find(|change| change.place == *place)?)));
+            let places = state
+                .base
+                .keys()
+                .chain(state.hidden.keys())
+                .chain(own)
+                .chain(changes().map(|change| &change.place));
+            for place in places
+                .filter(|place| !self.is_logged(place.0))
+                .collect::<BTreeSet<_>>()
+            {
+                let ops = state.ops.iter().filter_map(|op| {
+                    Some((op, op.changes.iter().find(|change| change.place == *place)?))
+                });
                 let held: Vec<(&Op, &Change)> = ops.collect();
-                let is_durable = |op: &Op| op.has_base && op.level == Level::Batch && op.returned.is_some();
+                let is_durable =
+                    |op: &Op| op.has_base && op.level == Level::Batch && op.returned.is_some();
                 let safe = held.iter().rposition(|(op, _)| is_durable(op));
                 let hidden_values = state.hidden.get(place).into_iter().flatten().map(Some);
-                let before = std::iter::once(state.base.get(place)).chain(hidden_values).filter(|_| safe.is_none());
-                let since = held[safe.unwrap_or(0)..].iter().map(|(_, change)| change.to.as_ref());
+                let before = std::iter::once(state.base.get(place))
+                    .chain(hidden_values)
+                    .filter(|_| safe.is_none());
+                let since = held[safe.unwrap_or(0)..]
+                    .iter()
+                    .map(|(_, change)| change.to.as_ref());
                 let candidates: Vec<Option<&Stored>> = before.chain(since).collect();
                 let seen = after.seen.get(place);
                 let was_evicted = after.keys_go && seen.is_none();
-                if !was_evicted && !candidates.iter().any(|stored| matches_seen(*stored, seen, *after.clock_ms.end())) {
-                    return Err(brief(&format!("client {client}: unlogged key {place:?} is {seen:?}, expected one of {candidates:?}")));
+                if !was_evicted
+                    && !candidates
+                        .iter()
+                        .any(|stored| matches_seen(*stored, seen, *after.clock_ms.end()))
+                {
+                    return Err(brief(&format!(
+                        "client {client}: unlogged key {place:?} is {seen:?}, expected one of \
+                         {candidates:?}"
+                    )));
                 }
                 if seen.is_none() {
-                    hidden.extend(candidates.into_iter().flatten().map(|stored| (place.clone(), stored.clone())));
+                    hidden.extend(
+                        candidates
+                            .into_iter()
+                            .flatten()
+                            .map(|stored| (place.clone(), stored.clone())),
+                    );
                 }
             }
         }
@@ -674,14 +921,22 @@ impl Model {
         for (state, cuts) in self.clients.iter().zip(cuts) {
             for (cut, _) in cuts {
                 let min_survivors = cut.counts[cut.counts.len() - 1];
-                // An operation that finds its key evicted does not reveal when the eviction happened.
-                let logged_ops = cut.ops[..min_survivors].iter().map(|index| &state.ops[*index]).filter(|op| !op.found_evicted);
+                // An operation that finds its key evicted does not reveal when the eviction
+                // happened.
+                let logged_ops = cut.ops[..min_survivors]
+                    .iter()
+                    .map(|index| &state.ops[*index])
+                    .filter(|op| !op.found_evicted);
                 let clocks = logged_ops.map(|op| op.called.clock_min);
                 floor = clocks.fold(floor, u64::max);
             }
         }
-        let logged = !self.policy_changed && self.policy.levels().all(|level| level == Level::Batch);
-        let long_ago = self.observed_expiries.iter().filter(|(seen_ns, _)| logged && after.crashed.ns.saturating_sub(*seen_ns) > TICK_NS);
+        let logged =
+            !self.policy_changed && self.policy.levels().all(|level| level == Level::Batch);
+        let long_ago = self
+            .observed_expiries
+            .iter()
+            .filter(|(seen_ns, _)| logged && after.crashed.ns.saturating_sub(*seen_ns) > TICK_NS);
         long_ago.fold(floor, |floor, (_, deadline)| floor.max(*deadline))
     }
 
@@ -691,28 +946,57 @@ impl Model {
         let mut lines = vec![format!("core {core} showed:")];
         let here = |place: &Place| (self.core_of)(&place.1, self.cores) == core;
         let show = |stored: &Stored| match stored.deadline {
-            Some(deadline) => format!("\"{}\" until {}..{}", stored.value, deadline.earliest, deadline.latest),
+            Some(deadline) => format!(
+                "\"{}\" until {}..{}",
+                stored.value, deadline.earliest, deadline.latest
+            ),
             None => format!("\"{}\"", stored.value),
         };
         let at = |place: &Place| format!("{}/{}", place.0, place.1);
-        lines.extend(state.base.iter().filter(|(place, _)| here(place)).map(|(place, stored)| format!("{} = {}", at(place), show(stored))));
+        lines.extend(
+            state
+                .base
+                .iter()
+                .filter(|(place, _)| here(place))
+                .map(|(place, stored)| format!("{} = {}", at(place), show(stored))),
+        );
         lines.push("then".to_owned());
         for (index, op) in state.ops.iter().enumerate() {
             let changes: Vec<String> = (op.changes.iter())
                 .filter(|change| change.core == core)
-                .map(|change| format!("{} = {}", at(&change.place), change.to.as_ref().map_or_else(|| "nothing".to_owned(), show)))
+                .map(|change| {
+                    format!(
+                        "{} = {}",
+                        at(&change.place),
+                        change
+                            .to
+                            .as_ref()
+                            .map_or_else(|| "nothing".to_owned(), show)
+                    )
+                })
                 .collect();
             if !changes.is_empty() {
                 let ms = |ns: u64| after.crashed.ns.abs_diff(ns) / 1_000_000;
                 let timing = match op.returned {
-                    Some(returned) => format!("{} to {} ms before the crash", ms(op.called.ns), ms(returned.ns)),
+                    Some(returned) => format!(
+                        "{} to {} ms before the crash",
+                        ms(op.called.ns),
+                        ms(returned.ns)
+                    ),
                     None => format!("{} ms before the crash, not acknowledged", ms(op.called.ns)),
                 };
-                lines.push(format!("#{index} {}, {timing}: {}", op.words.join(" "), changes.join(", ")));
+                lines.push(format!(
+                    "#{index} {}, {timing}: {}",
+                    op.words.join(" "),
+                    changes.join(", ")
+                ));
             }
         }
         lines.push(format!("and after the restart, at {:?}:", after.clock_ms));
-        let own = after.seen.iter().filter(|(place, _)| usize::from(place.0 / DBS_EACH) == client && here(place));
+        let own = after
+            .seen
+            .iter()
+            .filter(|(place, _)| usize::from(place.0 / DBS_EACH) == client && here(place));
         lines.extend(own.map(|(place, seen)| match seen.deadline {
             Some(deadline) => format!("{} = \"{}\" until {deadline}", at(place), seen.value),
             None => format!("{} = \"{}\"", at(place), seen.value),
@@ -727,16 +1011,37 @@ impl PrefixState<'_> {
         let clock_ms = *after.clock_ms.end();
         let may_be = |place: &Place, stored: Option<&Stored>| {
             let seen = after.seen.get(place);
-            let hidden = || self.hidden.get(place).into_iter().flatten().any(|stored| matches_seen(Some(stored), seen, clock_ms));
-            matches_seen(stored, seen, clock_ms) || (stored.is_none() && hidden()) || (after.keys_go && seen.is_none())
+            let hidden = || {
+                self.hidden
+                    .get(place)
+                    .into_iter()
+                    .flatten()
+                    .any(|stored| matches_seen(Some(stored), seen, clock_ms))
+            };
+            matches_seen(stored, seen, clock_ms)
+                || (stored.is_none() && hidden())
+                || (after.keys_go && seen.is_none())
         };
-        if !self.shown.iter().all(|(place, stored)| may_be(place, *stored)) {
+        if !self
+            .shown
+            .iter()
+            .all(|(place, stored)| may_be(place, *stored))
+        {
             return;
         }
         cut.counts.push(cut.ops.len());
-        let unseen = self.shown.iter().filter_map(|(place, stored)| Some((place, (*stored)?)));
-        let hidden = self.hidden.iter().flat_map(|(place, all)| all.iter().map(move |stored| (place, stored)));
-        for (place, stored) in unseen.chain(hidden).filter(|(place, _)| !after.seen.contains_key(*place)) {
+        let unseen = self
+            .shown
+            .iter()
+            .filter_map(|(place, stored)| Some((place, (*stored)?)));
+        let hidden = self
+            .hidden
+            .iter()
+            .flat_map(|(place, all)| all.iter().map(move |stored| (place, stored)));
+        for (place, stored) in unseen
+            .chain(hidden)
+            .filter(|(place, _)| !after.seen.contains_key(*place))
+        {
             let all = cut.hidden.entry(place.clone()).or_default();
             if !all.contains(stored) {
                 all.push(stored.clone());
@@ -744,21 +1049,28 @@ impl PrefixState<'_> {
         }
     }
 
-    /// After `SWAPDB`, which may have been a no-op on empty databases, a hidden value can be in either database.
+    /// After `SWAPDB`, which may have been a no-op on empty databases, a hidden value can be in
+    /// either database.
     fn swap_hidden(&mut self) {
         for ((db, key), all) in self.hidden.clone() {
             let other = self.hidden.entry((db ^ 1, key)).or_default();
-            all.into_iter().for_each(|stored| other.extend((!other.contains(&stored)).then_some(stored)));
+            all.into_iter()
+                .for_each(|stored| other.extend((!other.contains(&stored)).then_some(stored)));
         }
     }
 }
 
 impl Change {
-    /// Whether this is certain to be a change. Setting the same TTL twice within a millisecond is not: the second is never logged.
+    /// Whether this is certain to be a change. Setting the same TTL twice within a millisecond is
+    /// not: the second is never logged.
     fn is_certain(&self) -> bool {
-        let (Some(from), Some(to)) = (&self.from, &self.to) else { return true };
+        let (Some(from), Some(to)) = (&self.from, &self.to) else {
+            return true;
+        };
         match (from.deadline, to.deadline) {
-            (Some(before), Some(after)) if from.value == to.value => before.latest < after.earliest || after.latest < before.earliest,
+            (Some(before), Some(after)) if from.value == to.value => {
+                before.latest < after.earliest || after.latest < before.earliest
+            }
             _ => true,
         }
     }
@@ -778,7 +1090,9 @@ fn summaries(ops: &[&Op]) -> Vec<String> {
 fn brief(text: &str) -> String {
     let mut brief = text.to_owned();
     while let Some(at) = brief.find("xxxx") {
-        let run = brief[at..].find(|letter| letter != 'x').map_or(brief.len(), |end| at + end);
+        let run = brief[at..]
+            .find(|letter| letter != 'x')
+            .map_or(brief.len(), |end| at + end);
         brief.replace_range(at..run, "…");
     }
     brief
@@ -789,7 +1103,9 @@ fn matches_seen(stored: Option<&Stored>, seen: Option<&Seen>, clock_ms: u64) -> 
     match (stored, seen) {
         (None, None) => true,
         (None, Some(_)) => false,
-        (Some(stored), None) => stored.deadline.is_some_and(|deadline| deadline.earliest <= clock_ms),
+        (Some(stored), None) => stored
+            .deadline
+            .is_some_and(|deadline| deadline.earliest <= clock_ms),
         (Some(stored), Some(seen)) => {
             let timed = match (stored.deadline, seen.deadline) {
                 (None, None) => true,

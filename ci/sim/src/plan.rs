@@ -1,4 +1,5 @@
-//! The crash scenario that a seed generates: disk faults, durability policy, and the server's lives and how they end.
+//! The crash scenario that a seed generates: disk faults, durability policy, and the server's lives
+//! and how they end.
 
 use crate::model::DBS_EACH;
 use config::durability::{DurabilityPolicy, Level};
@@ -29,7 +30,8 @@ pub struct Plan {
     pub encrypted: bool,
     /// The frame compression: `none`, `lz4` or `zstd`.
     pub compression: &'static str,
-    /// Free bytes below `maxmemory` when clients connect, to force evictions. With `None`, all keys fit.
+    /// Free bytes below `maxmemory` when clients connect, to force evictions. With `None`, all keys
+    /// fit.
     pub room_bytes: Option<u64>,
     /// The eviction policy.
     pub policy: &'static str,
@@ -61,13 +63,30 @@ pub enum Fault {
 impl Fault {
     /// The simulated disk's options for this fault.
     pub fn options(self) -> DiskOptions {
-        let good = DiskOptions { latency_ns: 10_000..=200_000, ..DiskOptions::default() };
+        let good = DiskOptions {
+            latency_ns: 10_000..=200_000,
+            ..DiskOptions::default()
+        };
         match self {
             Fault::Nothing | Fault::Rots => good,
-            Fault::Slow => DiskOptions { slow_one_in: 20, slow_ns: 1_000_000..=300_000_000, ..good },
-            Fault::Fails => DiskOptions { sync_error_one_in: 150, write_error_one_in: 150, ..good },
-            Fault::Full => DiskOptions { full_one_in: 6, ..good },
-            Fault::Misdirects => DiskOptions { misdirect_one_in: 100, ..good },
+            Fault::Slow => DiskOptions {
+                slow_one_in: 20,
+                slow_ns: 1_000_000..=300_000_000,
+                ..good
+            },
+            Fault::Fails => DiskOptions {
+                sync_error_one_in: 150,
+                write_error_one_in: 150,
+                ..good
+            },
+            Fault::Full => DiskOptions {
+                full_one_in: 6,
+                ..good
+            },
+            Fault::Misdirects => DiskOptions {
+                misdirect_one_in: 100,
+                ..good
+            },
             Fault::Lies => DiskOptions { lies: true, ..good },
         }
     }
@@ -91,7 +110,8 @@ pub struct Life {
     pub wall_jump_within_ms: i64,
     /// The number of commands that clients send.
     pub commands: u64,
-    /// The file operation to crash at, counted from when clients are served. With `None`, the crash follows the last reply.
+    /// The file operation to crash at, counted from when clients are served. With `None`, the crash
+    /// follows the last reply.
     pub crash_at: Option<u64>,
     /// How it ends.
     pub end: End,
@@ -130,16 +150,27 @@ impl Plan {
             _ => Fault::Nothing,
         };
         let fault = forced_fault.unwrap_or(fault);
-        // Falling back to an older snapshot reverts unlogged namespaces, which is indistinguishable from corruption.
+        // Falling back to an older snapshot reverts unlogged namespaces, which is indistinguishable
+        // from corruption.
         let durability_policy = random_policy(&mut rng, clients, !fault.may_damage());
         let open_max = 1 + rng.below(4);
-        let snapshot_log_bytes = if rng.one_in(3) { 0 } else { 2_000 + rng.below(10_000) };
+        let snapshot_log_bytes = if rng.one_in(3) {
+            0
+        } else {
+            2_000 + rng.below(10_000)
+        };
         let lives = (0..crashes).map(|_| life(&mut rng, fault)).collect();
         let snapshot_keep = 1 + rng.below(3) as u32;
         let (operated, encrypted) = (rng.one_in(3), rng.one_in(4));
         let compression = ["none", "none", "lz4", "zstd"][rng.below(4) as usize];
         let room_bytes = rng.one_in(8).then(|| rng.below(40_000));
-        let policy = ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-ttl", "allkeys-adaptive"][rng.below(5) as usize];
+        let policy = [
+            "allkeys-lru",
+            "allkeys-lfu",
+            "allkeys-random",
+            "volatile-ttl",
+            "allkeys-adaptive",
+        ][rng.below(5) as usize];
         let collections = rng.one_in(2);
         Plan {
             seed,
@@ -171,31 +202,62 @@ fn random_policy(rng: &mut Rng, clients: u16, allow_unlogged: bool) -> Durabilit
     if level(rng) == Level::Batch {
         return DurabilityPolicy::of(default);
     }
-    // Each client gets its own level. Client 0 is always logged, so that there is something to check.
+    // Each client gets its own level. Client 0 is always logged, so that there is something to
+    // check.
     let is_unlogged = |rng: &mut Rng, client: u16| allow_unlogged && client > 0 && rng.one_in(4);
-    per_client_policy(default, (0..clients).map(|client| if is_unlogged(rng, client) { Level::None } else { level(rng) }))
+    per_client_policy(
+        default,
+        (0..clients).map(|client| {
+            if is_unlogged(rng, client) {
+                Level::None
+            } else {
+                level(rng)
+            }
+        }),
+    )
 }
 
-/// Generates a policy to switch to at runtime. A namespace that was logged `at_start` stays logged. For the others, logging may be turned
-/// on and off.
-pub(crate) fn next_policy(rng: &mut Rng, at_start: &DurabilityPolicy, clients: u16) -> DurabilityPolicy {
-    let mut other = |at_start: Level| if at_start == Level::None && rng.one_in(2) { at_start } else { level(rng) };
+/// Generates a policy to switch to at runtime. A namespace that was logged `at_start` stays logged.
+/// For the others, logging may be turned on and off.
+pub(crate) fn next_policy(
+    rng: &mut Rng,
+    at_start: &DurabilityPolicy,
+    clients: u16,
+) -> DurabilityPolicy {
+    let mut other = |at_start: Level| {
+        if at_start == Level::None && rng.one_in(2) {
+            at_start
+        } else {
+            level(rng)
+        }
+    };
     let default = other(at_start.default_level());
-    per_client_policy(default, (0..clients).map(|client| other(at_start.level(Db(client * DBS_EACH)))))
+    per_client_policy(
+        default,
+        (0..clients).map(|client| other(at_start.level(Db(client * DBS_EACH)))),
+    )
 }
 
 fn level(rng: &mut Rng) -> Level {
     match rng.below(8) {
-        0 => Level::Every { n: 1 + rng.below(8) as u32 },
-        1 | 2 => Level::Periodic { ms: 5 + rng.below(100) as u32 },
+        0 => Level::Every {
+            n: 1 + rng.below(8) as u32,
+        },
+        1 | 2 => Level::Periodic {
+            ms: 5 + rng.below(100) as u32,
+        },
         _ => Level::Batch,
     }
 }
 
 fn per_client_policy(default: Level, own: impl Iterator<Item = Level>) -> DurabilityPolicy {
     let own = (0..).zip(own);
-    let own = own.flat_map(|(client, level): (u16, Level)| (0..DBS_EACH).map(move |db| format!(" {}={level}", client * DBS_EACH + db)));
-    format!("{default}{}", own.collect::<String>()).parse().expect("a displayed policy can be parsed")
+    let own = own.flat_map(|(client, level): (u16, Level)| {
+        (0..DBS_EACH).map(move |db| format!(" {}={level}", client * DBS_EACH + db))
+    });
+    format!("{default}{}", own.collect::<String>())
+        .parse()
+        .expect("a displayed policy can be parsed")
 }
 
 fn life(rng: &mut Rng, fault: Fault) -> Life {
@@ -213,8 +275,10 @@ fn life(rng: &mut Rng, fault: Fault) -> Life {
         wall_jump_within_ms,
         crash_in_loading: rng.one_in(6).then(|| 1 + rng.below(40)),
         commands,
-        // Corruption is detectable only once a later record on the disk vouches for the affected data.
-        crash_at: (commands > 0 && !rng.one_in(5) && !fault.may_damage()).then(|| 1 + rng.below(60)),
+        // Corruption is detectable only once a later record on the disk vouches for the affected
+        // data.
+        crash_at: (commands > 0 && !rng.one_in(5) && !fault.may_damage())
+            .then(|| 1 + rng.below(60)),
         end: match rng.below(7) {
             0 => End::Shutdown,
             1 | 2 => End::Kill,
@@ -242,18 +306,48 @@ impl fmt::Display for Plan {
             collections,
             lives,
         } = self;
-        write!(f, "seed {seed}: {durability_policy}, {clients} clients with up to {open_max} commands in flight, disk fault {fault:?}")?;
-        write!(f, ", a snapshot every {snapshot_log_bytes} bytes of log, {snapshot_keep} kept, compression {compression}")?;
-        write!(f, "{}{}", if *encrypted { ", encrypted" } else { "" }, if *operated { ", operated" } else { "" })?;
-        write!(f, "{}", if *collections { ", with collections" } else { "" })?;
+        write!(
+            f,
+            "seed {seed}: {durability_policy}, {clients} clients with up to {open_max} commands in \
+             flight, disk fault {fault:?}"
+        )?;
+        write!(
+            f,
+            ", a snapshot every {snapshot_log_bytes} bytes of log, {snapshot_keep} kept, \
+             compression {compression}"
+        )?;
+        write!(
+            f,
+            "{}{}",
+            if *encrypted { ", encrypted" } else { "" },
+            if *operated { ", operated" } else { "" }
+        )?;
+        write!(
+            f,
+            "{}",
+            if *collections {
+                ", with collections"
+            } else {
+                ""
+            }
+        )?;
         if let Some(bytes) = room_bytes {
             write!(f, ", {bytes} bytes free, {policy}")?;
         }
         for (index, life) in lives.iter().enumerate() {
-            let Life { cores, wall_jump_ms, wall_jump_within_ms, crash_in_loading, commands, crash_at, end } = life;
+            let Life {
+                cores,
+                wall_jump_ms,
+                wall_jump_within_ms,
+                crash_in_loading,
+                commands,
+                crash_at,
+                end,
+            } = life;
             write!(
                 f,
-                "\n  life {index}: {cores} cores, the clock {wall_jump_ms:+} ms, later {wall_jump_within_ms:+} ms, {commands} commands"
+                "\n  life {index}: {cores} cores, the clock {wall_jump_ms:+} ms, later \
+                 {wall_jump_within_ms:+} ms, {commands} commands"
             )?;
             if let Some(at) = crash_in_loading {
                 write!(f, ", a crash during startup at operation {at}")?;

@@ -5,7 +5,8 @@ use netio::sim::Rng;
 /// Keys per client and database. The first `KEYS_TIMED` of them sometimes have a TTL.
 const KEYS: u64 = 6;
 const KEYS_TIMED: u64 = 2;
-/// TTLs are either long or very short. A run's clock jumps add up to less than the long TTL, but exceed the short one.
+/// TTLs are either long or very short. A run's clock jumps add up to less than the long TTL, but
+/// exceed the short one.
 pub(crate) const LONG_MS: u64 = 100 * 3_600_000;
 const SHORT_MS_MAX: u64 = 40;
 
@@ -23,7 +24,13 @@ pub(crate) fn generate_for_eviction(rng: &mut Rng, next_value: &mut u64) -> Vec<
     let plain = |rng: &mut Rng| key(rng, KEYS_TIMED);
     match rng.below(10) {
         0..4 => vec!["SET".to_owned(), plain(rng), value(rng)],
-        4 => vec!["SET".to_owned(), key(rng, 0), value(rng), "PX".to_owned(), LONG_MS.to_string()],
+        4 => vec![
+            "SET".to_owned(),
+            key(rng, 0),
+            value(rng),
+            "PX".to_owned(),
+            LONG_MS.to_string(),
+        ],
         5 => {
             let pairs = (0..1 + rng.below(3)).flat_map(|_| [plain(rng), value(rng)]);
             std::iter::once("MSET".to_owned()).chain(pairs).collect()
@@ -33,18 +40,40 @@ pub(crate) fn generate_for_eviction(rng: &mut Rng, next_value: &mut u64) -> Vec<
     }
 }
 
-/// Generates a random command. Keys with a TTL appear only in single-key commands, because they may already have expired.
-pub(crate) fn generate(rng: &mut Rng, db: u16, alone: bool, next_value: &mut u64, stays: impl Fn(&str) -> bool) -> Vec<String> {
+/// Generates a random command. Keys with a TTL appear only in single-key commands, because they may
+/// already have expired.
+pub(crate) fn generate(
+    rng: &mut Rng,
+    db: u16,
+    alone: bool,
+    next_value: &mut u64,
+    stays: impl Fn(&str) -> bool,
+) -> Vec<String> {
     let mut value = |rng: &mut Rng| {
         *next_value += 1;
         // Occasionally make the value span several sectors.
-        let padding = if rng.one_in(12) { rng.below(3_000) as usize } else { 0 };
+        let padding = if rng.one_in(12) {
+            rng.below(3_000) as usize
+        } else {
+            0
+        };
         format!("v{next_value}{}", "x".repeat(padding))
     };
     let plain = |rng: &mut Rng| key(rng, KEYS_TIMED);
     let timed = |rng: &mut Rng| format!("k{}", rng.below(KEYS_TIMED));
-    let ms = |rng: &mut Rng| if rng.one_in(2) { LONG_MS } else { 1 + rng.below(SHORT_MS_MAX) }.to_string();
-    let keys = |rng: &mut Rng| -> Vec<String> { (0..1 + rng.below(3)).map(|_| key(rng, KEYS_TIMED)).collect() };
+    let ms = |rng: &mut Rng| {
+        if rng.one_in(2) {
+            LONG_MS
+        } else {
+            1 + rng.below(SHORT_MS_MAX)
+        }
+        .to_string()
+    };
+    let keys = |rng: &mut Rng| -> Vec<String> {
+        (0..1 + rng.below(3))
+            .map(|_| key(rng, KEYS_TIMED))
+            .collect()
+    };
     let arg = |text: &str| text.to_owned();
     let (name, args): (&str, Vec<String>) = match rng.below(22) {
         0..4 => ("SET", vec![plain(rng), value(rng)]),
@@ -52,8 +81,20 @@ pub(crate) fn generate(rng: &mut Rng, db: u16, alone: bool, next_value: &mut u64
         6 => ("SET", vec![timed(rng), value(rng)]),
         7 => ("APPEND", vec![plain(rng), format!("+{}", value(rng))]),
         8 | 9 => ("INCR", vec![arg("number")]),
-        10 | 11 => ("MSET", keys(rng).into_iter().flat_map(|key| [key, value(rng)]).collect()),
-        12 => ("MSETNX", keys(rng).into_iter().flat_map(|key| [key, value(rng)]).collect()),
+        10 | 11 => (
+            "MSET",
+            keys(rng)
+                .into_iter()
+                .flat_map(|key| [key, value(rng)])
+                .collect(),
+        ),
+        12 => (
+            "MSETNX",
+            keys(rng)
+                .into_iter()
+                .flat_map(|key| [key, value(rng)])
+                .collect(),
+        ),
         13 => ("DEL", keys(rng)),
         14 | 15 => ("RENAME", vec![plain(rng), plain(rng)]),
         16 => ("COPY", vec![plain(rng), plain(rng)]),

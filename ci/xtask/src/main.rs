@@ -1,11 +1,12 @@
 //! The gate's own tools. Names nothing of ours, is named by nobody, and is not needed to build.
 //!
-//! - `cargo xtask tidy` proves the rules of the house: who may name whom, where `unsafe` may stand, what pure code
-//!   may not touch. A rule that matters is checked here; the rest stays taste.
-//! - `cargo xtask api DIR [PREVIOUS]` prints the public Rust API of a source tree, as the listing that `tidy` checks against.
+//! - `cargo xtask tidy` proves the rules of the house: who may name whom, where `unsafe` may stand,
+//!   what pure code may not touch. A rule that matters is checked here; the rest stays taste.
+//! - `cargo xtask api DIR [PREVIOUS]` prints the public Rust API of a source tree, as the listing
+//!   that `tidy` checks against.
 //! - `cargo xtask protobuf` regenerates `gateway/proto/generated`.
-//! - `cargo xtask sim --seed N --minutes M` drives the simulator in `ci/sim` beyond what the gate has time for; with `--crash` only
-//!   its servers that crash, ten times each.
+//! - `cargo xtask sim --seed N --minutes M` drives the simulator in `ci/sim` beyond what the gate
+//!   has time for; with `--crash` only its servers that crash, ten times each.
 //! - `cargo xtask check` is everything a merge needs, here and in CI: it runs `.ci/run`.
 
 use std::env;
@@ -19,14 +20,16 @@ mod protobuf;
 mod tidy;
 
 const USAGE: &str = "\
-usage: cargo xtask <command>
+    usage: cargo xtask <command>
 
   tidy                          check the rules of the house over every file git knows
-  api DIR [PREVIOUS]            print the public Rust API of the source tree in DIR; with the previous
+  api DIR [PREVIOUS]            print the public Rust API of the source tree in DIR; with the \
+    previous
                                 release's listing, omit the hidden items that are not in it
   protobuf                      regenerate gateway/proto/generated
   sim [--crash] [--seed N] [--minutes M]
-                                run the simulator from seed N (default 1) for M minutes (default 1); with
+                                run the simulator from seed N (default 1) for M minutes (default \
+    1); with
                                 --crash only servers that crash, ten times each
   check                         everything a merge needs: the same as `bash .ci/run`
 ";
@@ -73,7 +76,11 @@ fn tidy(root: &Path) -> Result<(), String> {
         println!("tidy: {} files, nothing to report", files.len());
         Ok(())
     } else {
-        Err(format!("tidy: {} findings in {} files", findings.len(), files.len()))
+        Err(format!(
+            "tidy: {} findings in {} files",
+            findings.len(),
+            files.len()
+        ))
     }
 }
 
@@ -95,7 +102,11 @@ struct SimPlan {
 
 impl SimPlan {
     fn from_flags(mut flags: &[&str]) -> Result<SimPlan, String> {
-        let mut plan = SimPlan { seed: 1, minutes: 1, crash: false };
+        let mut plan = SimPlan {
+            seed: 1,
+            minutes: 1,
+            crash: false,
+        };
         loop {
             flags = match flags {
                 [] => return Ok(plan),
@@ -104,7 +115,9 @@ impl SimPlan {
                     rest
                 }
                 [flag, value, rest @ ..] => {
-                    let number = value.parse().map_err(|_| format!("{flag} wants a number, not {value}"))?;
+                    let number = value
+                        .parse()
+                        .map_err(|_| format!("{flag} wants a number, not {value}"))?;
                     match *flag {
                         "--seed" => plan.seed = number,
                         "--minutes" => plan.minutes = number,
@@ -117,21 +130,32 @@ impl SimPlan {
         }
     }
 
-    /// Seeds that one run of the test program takes: few enough that the end is met, so many that starting it does not count.
+    /// Seeds that one run of the test program takes: few enough that the end is met, so many that
+    /// starting it does not count.
     fn seeds_per_run(&self) -> u64 {
         if self.crash { 512 } else { 64 }
     }
 
     fn arguments(&self) -> &'static [&'static str] {
         const WHOLE: &[&str] = &["test", "--quiet", "--release", "--package", "simulation"];
-        const CRASH: &[&str] =
-            &["test", "--quiet", "--release", "--package", "simulation", "--test", "simulator", "crash::", "--", "--nocapture"];
+        const CRASH: &[&str] = &[
+            "test",
+            "--quiet",
+            "--release",
+            "--package",
+            "simulation",
+            "--test",
+            "simulator",
+            "crash::",
+            "--",
+            "--nocapture",
+        ];
         if self.crash { CRASH } else { WHOLE }
     }
 }
 
-/// Runs the simulator's tests on batch after batch of seeds until the time is over. The seed that failed is in the
-/// output of the test that failed.
+/// Runs the simulator's tests on batch after batch of seeds until the time is over. The seed that
+/// failed is in the output of the test that failed.
 fn sim(root: &Path, plan: SimPlan) -> Result<(), String> {
     let end = Instant::now() + Duration::from_secs(plan.minutes * 60);
     let mut seed = plan.seed;
@@ -141,7 +165,12 @@ fn sim(root: &Path, plan: SimPlan) -> Result<(), String> {
             .env("COREWHEEL_SIM_SEED", seed.to_string())
             .env("COREWHEEL_SIM_SEEDS", plan.seeds_per_run().to_string())
             .current_dir(root))
-        .map_err(|cause| format!("seeds {seed} to {}: {cause}", seed + plan.seeds_per_run() - 1))?;
+        .map_err(|cause| {
+            format!(
+                "seeds {seed} to {}: {cause}",
+                seed + plan.seeds_per_run() - 1
+            )
+        })?;
         seed += plan.seeds_per_run();
         if Instant::now() >= end {
             println!("sim: seeds {} to {} passed", plan.seed, seed - 1);
@@ -151,8 +180,14 @@ fn sim(root: &Path, plan: SimPlan) -> Result<(), String> {
 }
 
 fn run(command: &mut Command) -> Result<(), String> {
-    let status = command.status().map_err(|cause| format!("{command:?} did not start: {cause}"))?;
-    if status.success() { Ok(()) } else { Err(format!("{command:?} ended with {status}")) }
+    let status = command
+        .status()
+        .map_err(|cause| format!("{command:?} did not start: {cause}"))?;
+    if status.success() {
+        Ok(())
+    } else {
+        Err(format!("{command:?} ended with {status}"))
+    }
 }
 
 fn usage(wrong: &str) -> ExitCode {

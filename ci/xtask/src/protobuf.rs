@@ -1,4 +1,5 @@
-//! Generates code and descriptors from `gateway/proto`. The output is committed, so that building the server builds no protobuf compiler.
+//! Generates code and descriptors from `gateway/proto`. The output is committed, so that building
+//! the server builds no protobuf compiler.
 
 use protox::prost::Message;
 use std::error::Error;
@@ -15,14 +16,21 @@ pub(crate) fn update(root: &Path) -> Result<(), Box<dyn Error>> {
 
 fn generate(sources: &Path, output: &Path) -> Result<(), Box<dyn Error>> {
     fs::create_dir_all(output)?;
-    let builder = || tonic_prost_build::configure().out_dir(output).build_client(false);
+    let builder = || {
+        tonic_prost_build::configure()
+            .out_dir(output)
+            .build_client(false)
+    };
 
     let kvstore = protox::compile(["kvstore.proto"], [sources])?;
     fs::write(output.join("kvstore.bin"), kvstore.encode_to_vec())?;
     builder().build_transport(false).compile_fds(kvstore)?;
 
     let mut compiler = protox::Compiler::new([sources])?;
-    let etcd = compiler.include_imports(true).open_files(["etcd/lock.proto", "etcd/election.proto"])?.file_descriptor_set();
+    let etcd = compiler
+        .include_imports(true)
+        .open_files(["etcd/lock.proto", "etcd/election.proto"])?
+        .file_descriptor_set();
     fs::write(output.join("etcd.bin"), etcd.encode_to_vec())?;
     // The gateway routes etcd's calls itself, so it needs only the messages.
     builder().build_server(false).bytes(".").compile_fds(etcd)?;
@@ -37,7 +45,9 @@ mod tests {
 
     fn contents(directory: &Path) -> BTreeMap<OsString, Vec<u8>> {
         let entries = fs::read_dir(directory).unwrap().map(Result::unwrap);
-        entries.map(|entry| (entry.file_name(), fs::read(entry.path()).unwrap())).collect()
+        entries
+            .map(|entry| (entry.file_name(), fs::read(entry.path()).unwrap()))
+            .collect()
     }
 
     #[test]
@@ -46,6 +56,9 @@ mod tests {
         let fresh = tempfile::tempdir().unwrap();
         generate(&root.join(SOURCES), fresh.path()).unwrap();
         let is_current = contents(fresh.path()) == contents(&root.join(OUTPUT));
-        assert!(is_current, "{OUTPUT} is outdated: delete it and run `cargo xtask protobuf`");
+        assert!(
+            is_current,
+            "{OUTPUT} is outdated: delete it and run `cargo xtask protobuf`"
+        );
     }
 }

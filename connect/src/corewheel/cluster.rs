@@ -1,7 +1,7 @@
 //! Finds the leader that serves each partition, and finds it again after a failure.
 //!
-//! The addresses come from `ROLE` and `MOVED`, which name main ports and take TLS into account. `CLUSTER SLOTS` names per-core ports,
-//! where a script cannot span slots.
+//! The addresses come from `ROLE` and `MOVED`, which name main ports and take TLS into account.
+//! `CLUSTER SLOTS` names per-core ports, where a script cannot span slots.
 
 use super::connection::{Config, Connection};
 use super::partition;
@@ -28,8 +28,19 @@ pub(crate) struct Cluster {
 /// A clone opens its own connections.
 impl Clone for Cluster {
     fn clone(&self) -> Cluster {
-        let (config, partition_keys, known_nodes) = (self.config.clone(), self.partition_keys.clone(), self.known_nodes.clone());
-        Cluster { config, partition_keys, known_nodes, owners: self.owners.clone(), connections: BTreeMap::new(), ..*self }
+        let (config, partition_keys, known_nodes) = (
+            self.config.clone(),
+            self.partition_keys.clone(),
+            self.known_nodes.clone(),
+        );
+        Cluster {
+            config,
+            partition_keys,
+            known_nodes,
+            owners: self.owners.clone(),
+            connections: BTreeMap::new(),
+            ..*self
+        }
     }
 }
 
@@ -46,8 +57,12 @@ impl Cluster {
         }
     }
 
-    /// Repeats `step` while it fails with a transient error. It must be safe to repeat after an unknown outcome.
-    pub(crate) fn retry<T>(&mut self, mut step: impl FnMut(&mut Cluster) -> Result<T>) -> Result<T> {
+    /// Repeats `step` while it fails with a transient error. It must be safe to repeat after an
+    /// unknown outcome.
+    pub(crate) fn retry<T>(
+        &mut self,
+        mut step: impl FnMut(&mut Cluster) -> Result<T>,
+    ) -> Result<T> {
         let mut backoff = Backoff::default();
         loop {
             match self.attempt(&mut step) {
@@ -59,7 +74,12 @@ impl Cluster {
 
     /// Runs `step` once. A failure closes all connections, since they may have unread replies.
     pub(crate) fn attempt<T>(&mut self, step: impl FnOnce(&mut Cluster) -> Result<T>) -> Result<T> {
-        let result = if self.owners.is_empty() { self.discover() } else { Ok(()) }.and_then(|()| step(self));
+        let result = if self.owners.is_empty() {
+            self.discover()
+        } else {
+            Ok(())
+        }
+        .and_then(|()| step(self));
         if result.is_err() {
             self.owners.clear();
             self.connections.clear();
@@ -67,7 +87,8 @@ impl Cluster {
         result
     }
 
-    /// Sends a lease or lock command. These all belong to one partition, which the first redirect reveals.
+    /// Sends a lease or lock command. These all belong to one partition, which the first redirect
+    /// reveals.
     pub(crate) fn call_lock_service(&mut self, args: &Args) -> Result<Reply> {
         loop {
             let asked = self.lock_partition;
@@ -75,13 +96,16 @@ impl Cluster {
             connection.send(&args.request())?;
             let reply = connection.receive_unchecked()?;
             match reply.redirect() {
-                Some((slot, _)) if partition::of_slot(slot) != asked => self.lock_partition = partition::of_slot(slot),
+                Some((slot, _)) if partition::of_slot(slot) != asked => {
+                    self.lock_partition = partition::of_slot(slot)
+                }
                 _ => return connection.check(reply),
             }
         }
     }
 
-    /// Sends each group one request for its share of `partitions`, in parallel. Returns the shares with their replies.
+    /// Sends each group one request for its share of `partitions`, in parallel. Returns the shares
+    /// with their replies.
     pub(crate) fn scatter(
         &mut self,
         partitions: impl Iterator<Item = usize>,
@@ -91,23 +115,34 @@ impl Cluster {
         for share in &shares {
             self.owner(share[0])?.send(&request(share).request())?;
         }
-        shares.into_iter().map(|share| self.owner(share[0])?.receive().map(|reply| (share, reply))).collect()
+        shares
+            .into_iter()
+            .map(|share| self.owner(share[0])?.receive().map(|reply| (share, reply)))
+            .collect()
     }
 
     /// Splits `partitions` by their leader.
     pub(crate) fn by_group(&self, partitions: impl Iterator<Item = usize>) -> Vec<Vec<usize>> {
         let mut shares: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-        partitions.for_each(|partition| shares.entry(&self.owners[partition]).or_default().push(partition));
+        partitions.for_each(|partition| {
+            shares
+                .entry(&self.owners[partition])
+                .or_default()
+                .push(partition)
+        });
         shares.into_values().collect()
     }
 
     /// The connection to a partition's leader. Call it within [`Cluster::attempt`].
     pub(crate) fn owner(&mut self, partition: usize) -> Result<&mut Connection> {
-        let leader = self.owners[partition].clone().ok_or_else(|| Error::Transient("a Corewheel group has no leader".into()))?;
+        let leader = self.owners[partition]
+            .clone()
+            .ok_or_else(|| Error::Transient("a Corewheel group has no leader".into()))?;
         self.node(leader)
     }
 
-    /// Refreshes the routes and returns each group's version of the partition map. Fails while partitions move.
+    /// Refreshes the routes and returns each group's version of the partition map. Fails while
+    /// partitions move.
     pub(crate) fn settled_epochs(&mut self) -> Result<Vec<Option<u64>>> {
         self.discover()?;
         let mut epochs = Vec::new();
@@ -123,7 +158,14 @@ impl Cluster {
 
     pub(crate) fn discover(&mut self) -> Result<()> {
         let mut nodes = self.config.seeds.clone();
-        nodes.extend(self.known_nodes.lock().expect("no holder panics").iter().filter(|node| !self.config.seeds.contains(node)).cloned());
+        nodes.extend(
+            self.known_nodes
+                .lock()
+                .expect("no holder panics")
+                .iter()
+                .filter(|node| !self.config.seeds.contains(node))
+                .cloned(),
+        );
         // A node that is cut off has an outdated view, so start with another one each time.
         let first = self.discoveries % nodes.len();
         self.discoveries += 1;
@@ -145,17 +187,24 @@ impl Cluster {
             self.owners = vec![Some(node); partition::COUNT];
             return Ok(());
         }
-        let address = |host: &Reply, port: &Reply| Address::parse(&format!("{}:{}", host.text(), port.text()));
+        let address = |host: &Reply, port: &Reply| {
+            Address::parse(&format!("{}:{}", host.text(), port.text()))
+        };
         let no_leader = Error::Transient(format!("Corewheel at {node} has no leader"));
         let mut role = connection.call(&Args::of(&["ROLE"]))?;
-        if let ("slave", Some(leader)) = (role.item(0).text(), address(role.item(1), role.item(2))) {
+        if let ("slave", Some(leader)) = (role.item(0).text(), address(role.item(1), role.item(2)))
+        {
             node = leader;
             role = self.node(node.clone())?.call(&Args::of(&["ROLE"]))?;
         }
         if role.item(0).text() != "master" {
             return Err(no_leader);
         }
-        let probes: Vec<u8> = self.partition_keys.iter().flat_map(|key| Args::of(&["EXISTS", key]).request()).collect();
+        let probes: Vec<u8> = self
+            .partition_keys
+            .iter()
+            .flat_map(|key| Args::of(&["EXISTS", key]).request())
+            .collect();
         let connection = self.node(node.clone())?;
         connection.send(&probes)?;
         let read_owner = |_| match connection.receive_unchecked()? {
@@ -165,9 +214,18 @@ impl Cluster {
                 None => connection.check(reply).map(|_| Some(node.clone())),
             },
         };
-        self.owners = (0..partition::COUNT).map(read_owner).collect::<Result<_>>()?;
-        let followers = role.item(2).items().iter().filter_map(|follower| address(follower.item(0), follower.item(1)));
-        let found: BTreeSet<_> = followers.chain(self.owners.iter().flatten().cloned()).chain([node]).collect();
+        self.owners = (0..partition::COUNT)
+            .map(read_owner)
+            .collect::<Result<_>>()?;
+        let followers = role
+            .item(2)
+            .items()
+            .iter()
+            .filter_map(|follower| address(follower.item(0), follower.item(1)));
+        let found: BTreeSet<_> = followers
+            .chain(self.owners.iter().flatten().cloned())
+            .chain([node])
+            .collect();
         // A leader that is cut off lists no followers, and they are the ones to ask next.
         let mut known = self.known_nodes.lock().expect("no holder panics");
         if !found.is_subset(&known) {
@@ -179,7 +237,8 @@ impl Cluster {
     fn node(&mut self, address: Address) -> Result<&mut Connection> {
         match self.connections.entry(address) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
-            Entry::Vacant(entry) => Connection::open(&self.config, entry.key()).map(|connection| entry.insert(connection)),
+            Entry::Vacant(entry) => Connection::open(&self.config, entry.key())
+                .map(|connection| entry.insert(connection)),
         }
     }
 }
@@ -187,7 +246,10 @@ impl Cluster {
 /// Null for a standalone server.
 fn replica_set_status(connection: &mut Connection) -> Result<serde_json::Value> {
     match connection.call(&Args::of(&["REPLICASET", "STATUS"])) {
-        Err(Error::Fatal(text)) if text.contains("not part of a replica set") => Ok(serde_json::Value::Null),
-        reply => serde_json::from_slice(reply?.bytes()).map_err(|error| Error::Fatal(format!("invalid replica set status: {error}"))),
+        Err(Error::Fatal(text)) if text.contains("not part of a replica set") => {
+            Ok(serde_json::Value::Null)
+        }
+        reply => serde_json::from_slice(reply?.bytes())
+            .map_err(|error| Error::Fatal(format!("invalid replica set status: {error}"))),
     }
 }

@@ -18,7 +18,13 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 #[command(next_help_heading = "Corewheel", disable_help_flag = true)]
 pub(crate) struct ServerOptions {
     /// A node's main port: HOST:PORT, redis://user@host:port/namespace, or rediss:// for TLS
-    #[arg(long = "url", short = 'u', visible_aliases = ["to", "from"], value_name = "URL", default_value = "127.0.0.1:6379")]
+    #[arg(
+        long = "url",
+        short = 'u',
+        visible_aliases = ["to", "from"],
+        value_name = "URL",
+        default_value = "127.0.0.1:6379"
+    )]
     server_url: String,
     /// Hostname, instead of a URL
     #[arg(long, short, conflicts_with = "server_url")]
@@ -66,24 +72,42 @@ pub(crate) struct Config {
 impl ServerOptions {
     pub(crate) fn resolve(&self) -> Result<Config> {
         let mut url = Url::parse(&self.server_url, &["redis", "rediss"], 6379)?;
-        url.address = Address { host: self.host.clone().unwrap_or(url.address.host), port: self.port.unwrap_or(url.address.port) };
-        (url.user, url.password) = (self.user.clone().or(url.user), self.password.clone().or(url.password));
+        url.address = Address {
+            host: self.host.clone().unwrap_or(url.address.host),
+            port: self.port.unwrap_or(url.address.port),
+        };
+        (url.user, url.password) = (
+            self.user.clone().or(url.user),
+            self.password.clone().or(url.password),
+        );
         let is_tls = self.use_tls || url.scheme == "rediss";
         let password = url.find_password(self.password_file.as_deref(), "COREWHEEL_PASSWORD")?;
         if !url.parameters.is_empty() {
             return Err(Error::Usage("a Corewheel URL takes no parameters".into()));
         }
         if !is_tls && (self.tls != TlsFiles::default() || self.sni.is_some()) {
-            return Err(Error::Usage("TLS options require --tls or a rediss:// URL".into()));
+            return Err(Error::Usage(
+                "TLS options require --tls or a rediss:// URL".into(),
+            ));
         }
         if url.user.is_some() && password.is_none() {
-            return Err(Error::Usage("a username requires a password: use --password-file or COREWHEEL_PASSWORD".into()));
+            return Err(Error::Usage(
+                "a username requires a password: use --password-file or COREWHEEL_PASSWORD".into(),
+            ));
         }
         Ok(Config {
             seeds: [&[url.address], &self.seeds[..]].concat(),
-            namespace: self.namespace.clone().or(url.database).unwrap_or("0".into()),
-            auth: password.map(|password| Args::of(&["AUTH", url.user.as_deref().unwrap_or("default"), &password])),
-            tls: is_tls.then(|| self.tls.load(Verify::ChainAndName)).transpose()?,
+            namespace: self
+                .namespace
+                .clone()
+                .or(url.database)
+                .unwrap_or("0".into()),
+            auth: password.map(|password| {
+                Args::of(&["AUTH", url.user.as_deref().unwrap_or("default"), &password])
+            }),
+            tls: is_tls
+                .then(|| self.tls.load(Verify::ChainAndName))
+                .transpose()?,
             sni: self.sni.clone(),
         })
     }
@@ -104,15 +128,26 @@ impl Connection {
                 .start_tls(tls, config.sni.as_ref().unwrap_or(&address.host))
                 .map_err(|error| Error::from(error).about("TLS").about(&label))?;
         }
-        let mut connection = Connection { input: BufReader::new(stream), label };
+        let mut connection = Connection {
+            input: BufReader::new(stream),
+            label,
+        };
         if let Some(auth) = &config.auth {
             connection.call(auth)?;
         }
-        connection.call(&Args::of(&["SELECT", &config.namespace])).map_err(|error| match error {
-            Error::Fatal(_) => error.about(format!("cannot select namespace {}", config.namespace)),
-            _ => error,
-        })?;
-        connection.input.get_ref().socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        connection
+            .call(&Args::of(&["SELECT", &config.namespace]))
+            .map_err(|error| match error {
+                Error::Fatal(_) => {
+                    error.about(format!("cannot select namespace {}", config.namespace))
+                }
+                _ => error,
+            })?;
+        connection
+            .input
+            .get_ref()
+            .socket
+            .set_read_timeout(Some(REPLY_TIMEOUT))?;
         Ok(connection)
     }
 
@@ -122,7 +157,10 @@ impl Connection {
     }
 
     pub(crate) fn send(&mut self, requests: &[u8]) -> Result<()> {
-        self.input.get_mut().send(requests).map_err(|error| Error::from(error).about(&self.label))
+        self.input
+            .get_mut()
+            .send(requests)
+            .map_err(|error| Error::from(error).about(&self.label))
     }
 
     pub(crate) fn receive(&mut self) -> Result<Reply> {
@@ -133,13 +171,17 @@ impl Connection {
         Reply::read(&mut self.input).map_err(|error| Error::from(error).about(&self.label))
     }
 
-    /// Turns an error reply into an error. `FENCED` and `STALE` come from a connector's own scripts.
+    /// Turns an error reply into an error. `FENCED` and `STALE` come from a connector's own
+    /// scripts.
     pub(crate) fn check(&self, reply: Reply) -> Result<Reply> {
-        let Reply::Error(text) = reply else { return Ok(reply) };
+        let Reply::Error(text) = reply else {
+            return Ok(reply);
+        };
         let kind = match text.split(' ').next().unwrap_or_default() {
             "FENCED" | "NOLEASE" => Error::Fenced,
             "STALE" => Error::Stale,
-            "MOVED" | "CROSSSLOT" | "READONLY" | "CLUSTERDOWN" | "MASTERDOWN" | "TRYAGAIN" | "LOADING" => Error::Transient,
+            "MOVED" | "CROSSSLOT" | "READONLY" | "CLUSTERDOWN" | "MASTERDOWN" | "TRYAGAIN"
+            | "LOADING" => Error::Transient,
             "OOM" | "MISCONF" | "NOREPLICAS" | "BUSY" | "LIMIT" | "NOSINK" => Error::Transient,
             _ if text.starts_with("ERR max number of clients") => Error::Transient,
             _ => Error::Fatal,

@@ -1,4 +1,5 @@
-//! The value of a key, and its `RESTORE` payload. One `RESTORE` sets a whole key and its expiry time atomically.
+//! The value of a key, and its `RESTORE` payload. One `RESTORE` sets a whole key and its expiry
+//! time atomically.
 
 use crc::{CRC_64_REDIS, Crc};
 
@@ -36,15 +37,24 @@ impl Value {
         let mut out = match self {
             Value::Dump(payload) => return payload,
             Value::String(bytes) => [&[RdbType::String as u8][..], &string(&bytes)].concat(),
-            Value::List(elements) => collection(RdbType::List, elements, |element| string(&element)),
+            Value::List(elements) => {
+                collection(RdbType::List, elements, |element| string(&element))
+            }
             Value::Set(members) => collection(RdbType::Set, members, |member| string(&member)),
-            Value::Hash(pairs) => collection(RdbType::Hash, pairs, |(field, value)| [string(&field), string(&value)].concat()),
-            Value::SortedSet(pairs) => {
-                collection(RdbType::SortedSet, pairs, |(member, score)| [&string(&member)[..], &score.to_le_bytes()].concat())
-            }
-            Value::Json(text) => {
-                [&[RdbType::Module as u8][..], &length(JSON_MODULE_ID), &[MODULE_STRING], &string(&text), &[MODULE_END]].concat()
-            }
+            Value::Hash(pairs) => collection(RdbType::Hash, pairs, |(field, value)| {
+                [string(&field), string(&value)].concat()
+            }),
+            Value::SortedSet(pairs) => collection(RdbType::SortedSet, pairs, |(member, score)| {
+                [&string(&member)[..], &score.to_le_bytes()].concat()
+            }),
+            Value::Json(text) => [
+                &[RdbType::Module as u8][..],
+                &length(JSON_MODULE_ID),
+                &[MODULE_STRING],
+                &string(&text),
+                &[MODULE_END],
+            ]
+            .concat(),
         };
         out.extend(RDB_VERSION.to_le_bytes());
         out.extend(CRC.checksum(&out).to_le_bytes());

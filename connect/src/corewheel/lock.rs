@@ -1,4 +1,5 @@
-//! The lock that keeps one connector active. A holder can lose it without noticing, so it must also fence its writes with the token.
+//! The lock that keeps one connector active. A holder can lose it without noticing, so it must also
+//! fence its writes with the token.
 
 use super::cluster::Cluster;
 use super::resp::{Args, Reply};
@@ -31,18 +32,38 @@ impl Lock {
     /// Waits for as long as another connector holds the lock.
     pub(crate) fn acquire(mut cluster: Cluster, name: &str, ttl: Duration) -> Result<Lock> {
         let grant = Args::of(&["LEASE.GRANT", &ttl.as_millis().to_string()]);
-        let lease = cluster.retry(|cluster| cluster.call_lock_service(&grant))?.item(1).text().to_owned();
+        let lease = cluster
+            .retry(|cluster| cluster.call_lock_service(&grant))?
+            .item(1)
+            .text()
+            .to_owned();
         *LEASE.lock().expect("no holder panics") = Some(lease.clone());
         let (_stop_renewing, stopped) = mpsc::channel();
         let renewer = thread::spawn({
             let (mut cluster, lease) = (cluster.clone(), lease.clone());
-            move || while stopped.recv_timeout(ttl / 4) == Err(RecvTimeoutError::Timeout) && renew(&mut cluster, &lease).is_ok() {}
+            move || {
+                while stopped.recv_timeout(ttl / 4) == Err(RecvTimeoutError::Timeout)
+                    && renew(&mut cluster, &lease).is_ok()
+                {}
+            }
         });
-        let mut lock = Lock { cluster, lease, token: String::new(), stamps: Cell::new(0), renewer, _stop_renewing };
+        let mut lock = Lock {
+            cluster,
+            lease,
+            token: String::new(),
+            stamps: Cell::new(0),
+            renewer,
+            _stop_renewing,
+        };
         let acquire = Args::of(&["LOCK.ACQUIRE", name, &lock.lease, "BLOCK", "1000", "STAY"]);
         for attempt in 0u64.. {
-            match lock.cluster.retry(|cluster| cluster.call_lock_service(&acquire))? {
-                Reply::Null if attempt == 0 => log!("standing by: another connector holds the lock"),
+            match lock
+                .cluster
+                .retry(|cluster| cluster.call_lock_service(&acquire))?
+            {
+                Reply::Null if attempt == 0 => {
+                    log!("standing by: another connector holds the lock")
+                }
                 Reply::Null => {}
                 reply => {
                     lock.token = reply.item(2).text().to_owned();
@@ -54,9 +75,15 @@ impl Lock {
         Ok(lock)
     }
 
-    /// A unique mark for a write: `TOKEN-LEASE NUMBER`. It includes the lease, because a server that has lost its data repeats tokens.
+    /// A unique mark for a write: `TOKEN-LEASE NUMBER`. It includes the lease, because a server
+    /// that has lost its data repeats tokens.
     pub(crate) fn next_stamp(&self) -> String {
-        format!("{}-{} {}", self.token, self.lease, self.stamps.replace(self.stamps.get() + 1))
+        format!(
+            "{}-{} {}",
+            self.token,
+            self.lease,
+            self.stamps.replace(self.stamps.get() + 1)
+        )
     }
 
     /// Asks the server whether the lock is still held.
@@ -66,17 +93,25 @@ impl Lock {
 
     /// Fails if a renewal has shown that the lock is lost.
     pub(crate) fn check(&self) -> Result<()> {
-        if self.renewer.is_finished() { Err(Error::Fenced("the lock was lost".into())) } else { Ok(()) }
+        if self.renewer.is_finished() {
+            Err(Error::Fenced("the lock was lost".into()))
+        } else {
+            Ok(())
+        }
     }
 }
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        revoke(self.cluster.clone(), LEASE.lock().expect("no holder panics").take());
+        revoke(
+            self.cluster.clone(),
+            LEASE.lock().expect("no holder panics").take(),
+        );
     }
 }
 
-/// Makes `SIGTERM` and `SIGINT` release the lock and exit. A connector tolerates a crash at any point, so nothing else needs to finish.
+/// Makes `SIGTERM` and `SIGINT` release the lock and exit. A connector tolerates a crash at any
+/// point, so nothing else needs to finish.
 pub(crate) fn release_on_signal(cluster: Cluster) -> Result<()> {
     let mut signals = signal_hook::iterator::Signals::new([SIGTERM, SIGINT])?;
     thread::spawn(move || {
@@ -91,13 +126,20 @@ pub(crate) fn release_on_signal(cluster: Cluster) -> Result<()> {
 }
 
 fn renew(cluster: &mut Cluster, lease: &str) -> Result<()> {
-    cluster.retry(|cluster| cluster.call_lock_service(&Args::of(&["LEASE.RENEW", lease]))).map(drop)
+    cluster
+        .retry(|cluster| cluster.call_lock_service(&Args::of(&["LEASE.RENEW", lease])))
+        .map(drop)
 }
 
 /// If this fails, the lease expires.
 fn revoke(mut cluster: Cluster, lease: Option<String>) {
     let Some(lease) = lease else { return };
     let (done, finished) = mpsc::channel();
-    thread::spawn(move || done.send(cluster.retry(|cluster| cluster.call_lock_service(&Args::of(&["LEASE.REVOKE", &lease])))));
+    thread::spawn(move || {
+        done.send(
+            cluster
+                .retry(|cluster| cluster.call_lock_service(&Args::of(&["LEASE.REVOKE", &lease]))),
+        )
+    });
     let _ = finished.recv_timeout(RELEASE_TIMEOUT);
 }

@@ -21,9 +21,18 @@ impl Settings {
         for partitions in cluster.by_group(0..partition::COUNT) {
             let leader = cluster.owner(partitions[0])?;
             let info = leader.call(&request)?;
-            let option = |name| info.items().chunks_exact(2).find(|pair| pair[0].text() == name).map_or("", |pair| pair[1].text());
+            let option = |name| {
+                info.items()
+                    .chunks_exact(2)
+                    .find(|pair| pair[0].text() == name)
+                    .map_or("", |pair| pair[1].text())
+            };
             let keeps_keys = match option("eviction") {
-                "default" => leader.call(&Args::of(&["INFO", "memory"]))?.text().lines().any(|line| line == "maxmemory_policy:noeviction"),
+                "default" => leader
+                    .call(&Args::of(&["INFO", "memory"]))?
+                    .text()
+                    .lines()
+                    .any(|line| line == "maxmemory_policy:noeviction"),
                 policy => policy == "noeviction",
             };
             settings.evicts |= !keeps_keys;

@@ -12,8 +12,12 @@ pub(crate) fn of_slot(slot: usize) -> usize {
 
 pub(crate) fn of_key(key: &[u8]) -> usize {
     let after_brace = key.splitn(2, |byte| *byte == b'{').nth(1);
-    let tag = after_brace.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
-    of_slot(CRC.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(key)).into())
+    let tag =
+        after_brace.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
+    of_slot(
+        CRC.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(key))
+            .into(),
+    )
 }
 
 /// One key in each partition, in order. `prefix` must not contain a brace.
@@ -34,9 +38,20 @@ mod tests {
 
     #[test]
     fn hash_tags_follow_the_redis_cluster_rule() {
-        for (key, slot) in [("foo", 12182), ("a{foo}{b}", 12182), ("}{foo}", 12182), ("foo{}{bar}", 8363), ("foo{{bar}}zap", 4015)] {
+        for (key, slot) in [
+            ("foo", 12182),
+            ("a{foo}{b}", 12182),
+            ("}{foo}", 12182),
+            ("foo{}{bar}", 8363),
+            ("foo{{bar}}zap", 4015),
+        ] {
             assert_eq!(of_key(key.as_bytes()), slot / 64, "{key}");
         }
-        assert!(keys("p").iter().map(|key| of_key(key.as_bytes())).eq(0..COUNT));
+        assert!(
+            keys("p")
+                .iter()
+                .map(|key| of_key(key.as_bytes()))
+                .eq(0..COUNT)
+        );
     }
 }

@@ -59,14 +59,25 @@ impl Reply {
     }
 
     fn read_nested(input: &mut impl BufRead, depth: u32) -> io::Result<Reply> {
-        let invalid = || io::Error::new(ErrorKind::InvalidData, "the reply is not RESP; check the port, and whether it requires TLS");
+        let invalid = || {
+            io::Error::new(
+                ErrorKind::InvalidData,
+                "the reply is not RESP; check the port, and whether it requires TLS",
+            )
+        };
         let mut line = Vec::new();
         input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
         if line.first().is_some_and(|kind| !b"+-:$*".contains(kind)) {
             return Err(invalid());
         }
-        let [kind, text @ .., b'\r', b'\n'] = &line[..] else { return Err(ErrorKind::UnexpectedEof.into()) };
-        let length = || String::from_utf8_lossy(text).parse::<u64>().map_err(|_| invalid());
+        let [kind, text @ .., b'\r', b'\n'] = &line[..] else {
+            return Err(ErrorKind::UnexpectedEof.into());
+        };
+        let length = || {
+            String::from_utf8_lossy(text)
+                .parse::<u64>()
+                .map_err(|_| invalid())
+        };
         match kind {
             b'+' | b':' => Ok(Reply::Scalar(text.to_vec())),
             b'-' => Ok(Reply::Error(String::from_utf8_lossy(text).into_owned())),
@@ -78,13 +89,20 @@ impl Reply {
                 Ok(Reply::Scalar(bytes))
             }
             _ if depth == DEPTH_MAX => Err(invalid()),
-            _ => (0..length()?).map(|_| Reply::read_nested(input, depth + 1)).collect::<io::Result<_>>().map(Reply::Array),
+            _ => (0..length()?)
+                .map(|_| Reply::read_nested(input, depth + 1))
+                .collect::<io::Result<_>>()
+                .map(Reply::Array),
         }
     }
 
     /// Empty unless this is a scalar.
     pub(crate) fn bytes(&self) -> &[u8] {
-        if let Reply::Scalar(bytes) = self { bytes } else { &[] }
+        if let Reply::Scalar(bytes) = self {
+            bytes
+        } else {
+            &[]
+        }
     }
 
     /// Empty unless this is a scalar in UTF-8.
@@ -94,7 +112,11 @@ impl Reply {
 
     /// Empty unless this is an array.
     pub(crate) fn items(&self) -> &[Reply] {
-        if let Reply::Array(items) = self { items } else { &[] }
+        if let Reply::Array(items) = self {
+            items
+        } else {
+            &[]
+        }
     }
 
     /// Null if there is no such element.
@@ -104,7 +126,9 @@ impl Reply {
 
     /// The slot and address of a `MOVED` error.
     pub(crate) fn redirect(&self) -> Option<(usize, &str)> {
-        let Reply::Error(text) = self else { return None };
+        let Reply::Error(text) = self else {
+            return None;
+        };
         let (slot, address) = text.strip_prefix("MOVED ")?.split_once(' ')?;
         Some((slot.parse().ok()?, address))
     }

@@ -5,12 +5,19 @@ use super::partition;
 use super::resp::{Args, Reply};
 use crate::error::Result;
 
-/// Visits each page of keys. A cursor is valid on one node, so a failed scan starts over. A partition that moves can be missed.
-pub(crate) fn keys(cluster: &mut Cluster, pattern: &str, mut visit: impl FnMut(&[Reply]) -> Result<()>) -> Result<()> {
+/// Visits each page of keys. A cursor is valid on one node, so a failed scan starts over. A
+/// partition that moves can be missed.
+pub(crate) fn keys(
+    cluster: &mut Cluster,
+    pattern: &str,
+    mut visit: impl FnMut(&[Reply]) -> Result<()>,
+) -> Result<()> {
     for partitions in cluster.by_group(0..partition::COUNT) {
         let mut cursor = Some("0".to_owned());
         while let Some(from) = cursor {
-            let page = cluster.owner(partitions[0])?.call(&Args::of(&["SCAN", &from, "MATCH", pattern, "COUNT", "1000"]))?;
+            let page = cluster.owner(partitions[0])?.call(&Args::of(&[
+                "SCAN", &from, "MATCH", pattern, "COUNT", "1000",
+            ]))?;
             visit(page.item(1).items())?;
             cursor = Some(page.item(0).text().to_owned()).filter(|next| next != "0");
         }
@@ -20,7 +27,18 @@ pub(crate) fn keys(cluster: &mut Cluster, pattern: &str, mut visit: impl FnMut(&
 
 /// The glob pattern for the keys that start with `prefix` and have at least `key_bytes_min` bytes.
 pub(crate) fn prefix_pattern(prefix: &str, key_bytes_min: usize) -> String {
-    let escape = |character| r"\*?[]".contains(character).then_some('\\').into_iter().chain([character]);
+    let escape = |character| {
+        r"\*?[]"
+            .contains(character)
+            .then_some('\\')
+            .into_iter()
+            .chain([character])
+    };
     let padding = std::iter::repeat_n('?', key_bytes_min.saturating_sub(prefix.len()));
-    prefix.chars().flat_map(escape).chain(padding).chain(['*']).collect()
+    prefix
+        .chars()
+        .flat_map(escape)
+        .chain(padding)
+        .chain(['*'])
+        .collect()
 }

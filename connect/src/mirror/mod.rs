@@ -1,4 +1,5 @@
-//! `corewheel connect mirror`: takes the lock, then resumes from the stored position or makes a new copy.
+//! `corewheel connect mirror`: takes the lock, then resumes from the stored position or makes a new
+//! copy.
 //!
 //! All state is in the two servers, so recovery from any error is the same as a start.
 
@@ -49,11 +50,20 @@ pub(crate) fn run(options: &Options) -> Result<Infallible> {
     }
 }
 
-fn session(options: &Options, postgres: &Config, cluster: &Cluster, lock_name: &str) -> Result<Infallible> {
+fn session(
+    options: &Options,
+    postgres: &Config,
+    cluster: &Cluster,
+    lock_name: &str,
+) -> Result<Infallible> {
     // A connector that cannot use PostgreSQL must not take the lock from one that can.
     Source::open(options, postgres)?.schema()?;
     let _watchdog = Watchdog::start(postgres.clone(), options.postgres_name());
-    let lock = Lock::acquire(cluster.clone(), lock_name, Duration::from_secs(options.lock_ttl))?;
+    let lock = Lock::acquire(
+        cluster.clone(),
+        lock_name,
+        Duration::from_secs(options.lock_ttl),
+    )?;
     loop {
         let mut target = Target::claim(cluster.clone(), &lock, options)?;
         if target.needs_upgrade() {
@@ -61,7 +71,9 @@ fn session(options: &Options, postgres: &Config, cluster: &Cluster, lock_name: &
             upgrade::run(&schema.tables, &mut target)?;
         }
         let Err(error) = replay::run(&mut Source::open(options, postgres)?, &mut target);
-        let Error::Stale(reason) = error else { return Err(error) };
+        let Error::Stale(reason) = error else {
+            return Err(error);
+        };
         log!("copying: {reason}");
         // The failed batch may have been applied in some groups, so read the state again.
         let mut target = Target::claim(cluster.clone(), &lock, options)?;

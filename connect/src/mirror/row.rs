@@ -1,4 +1,5 @@
-//! How a row is stored, as a hash or a JSON document, and the operations of `apply.lua` that store it.
+//! How a row is stored, as a hash or a JSON document, and the operations of `apply.lua` that store
+//! it.
 
 use super::catalog::{Column, Table};
 use crate::corewheel::resp::{Args, Reply};
@@ -31,7 +32,10 @@ impl Operation {
     pub(super) const DELETE: &str = "delete";
 
     pub(super) fn delete() -> Operation {
-        Operation { name: Operation::DELETE, args: Args::default() }
+        Operation {
+            name: Operation::DELETE,
+            args: Args::default(),
+        }
     }
 
     /// Records the key as the mirror's if it holds a row with this primary key.
@@ -43,7 +47,10 @@ impl Operation {
             args.push(json_path(name));
             args.push(value);
         }
-        Operation { name: "adopt", args }
+        Operation {
+            name: "adopt",
+            args,
+        }
     }
 }
 
@@ -60,15 +67,29 @@ impl Format {
     }
 
     pub(super) fn write(self, table: &Table, fields: &[Field<'_>]) -> Operation {
-        let named = || table.columns.iter().map(|column| column.name.as_str()).zip(fields);
-        let values = named().filter_map(|(name, field)| if let Field::Value(value) = field { Some((name, &**value)) } else { None });
+        let named = || {
+            table
+                .columns
+                .iter()
+                .map(|column| column.name.as_str())
+                .zip(fields)
+        };
+        let values = named().filter_map(|(name, field)| {
+            if let Field::Value(value) = field {
+                Some((name, &**value))
+            } else {
+                None
+            }
+        });
         let mut args = Args::default();
         let name = match self {
             Format::Hash => {
                 let unchanged = named().filter(|(_, field)| **field == Field::Unchanged);
                 args.push(unchanged.clone().count().to_string());
                 unchanged.for_each(|(name, _)| args.push(name));
-                values.flat_map(|(name, value)| [name, value]).for_each(|text| args.push(text));
+                values
+                    .flat_map(|(name, value)| [name, value])
+                    .for_each(|text| args.push(text));
                 "hash"
             }
             Format::Json if fields.contains(&Field::Unchanged) => {
@@ -79,7 +100,9 @@ impl Format {
                 "members"
             }
             Format::Json => {
-                let members: Vec<_> = values.map(|(name, value)| format!("{}:{value}", json_string(name))).collect();
+                let members: Vec<_> = values
+                    .map(|(name, value)| format!("{}:{value}", json_string(name)))
+                    .collect();
                 args.push(format!("{{{}}}", members.join(",")));
                 "document"
             }
@@ -99,7 +122,11 @@ impl Format {
     pub(super) fn parse(self, reply: &Reply) -> Option<Field<'static>> {
         let value = match self {
             Format::Hash => Some(reply.text()).filter(|_| *reply != Reply::Null),
-            Format::Json => reply.text().strip_prefix('[')?.strip_suffix(']').filter(|value| !value.is_empty()),
+            Format::Json => reply
+                .text()
+                .strip_prefix('[')?
+                .strip_suffix(']')
+                .filter(|value| !value.is_empty()),
         };
         value.map(|value| Field::Value(value.to_owned().into()))
     }

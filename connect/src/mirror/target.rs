@@ -1,16 +1,21 @@
 //! Writes rows to Corewheel in fenced batches.
 //!
-//! Each partition has a state key with the lock's holder, a batch number, the position up to which the partition has all changes, and the
-//! digest of the schema. It fails over, moves and is restored together with the partition's rows. A batch is one script per group, which
-//! compares the state keys, writes the rows and replaces the state keys:
+//! Each partition has a state key with the lock's holder, a batch number, the position up to which
+//! the partition has all changes, and the digest of the schema. It fails over, moves and is
+//! restored together with the partition's rows. A batch is one script per group, which compares the
+//! state keys, writes the rows and replaces the state keys:
 //!
-//! - The old value: the batch is applied. A script that fails halfway leaves the old value, and its writes can be repeated.
+//! - The old value: the batch is applied. A script that fails halfway leaves the old value, and its
+//!   writes can be repeated.
 //! - The new value: only the reply to an earlier attempt was lost, so the partition is skipped.
-//! - Anything else: a later holder has claimed the partition, or it has lost writes. The batch is rejected.
+//! - Anything else: a later holder has claimed the partition, or it has lost writes. The batch is
+//!   rejected.
 //!
-//! A position is confirmed to PostgreSQL only when all partitions have it. A partition that is behind the slot has therefore lost data.
+//! A position is confirmed to PostgreSQL only when all partitions have it. A partition that is
+//! behind the slot has therefore lost data.
 //!
-//! Each partition also has an ownership set with the keys that the mirror wrote. The script maintains it, and refuses to change other keys.
+//! Each partition also has an ownership set with the keys that the mirror wrote. The script
+//! maintains it, and refuses to change other keys.
 
 use super::catalog::Column;
 use super::options::Options;
@@ -24,7 +29,8 @@ use crate::error::{Error, Result};
 use crate::postgres::pgoutput::Lsn;
 use std::collections::BTreeMap;
 
-/// A script pauses the shards that it uses, so batches are small. One grows to twice this to avoid splitting a transaction.
+/// A script pauses the shards that it uses, so batches are small. One grows to twice this to avoid
+/// splitting a transaction.
 const BATCH_ROWS: usize = 250;
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -32,10 +38,12 @@ const SCRIPT: &str = concat!("#!lua\n", include_str!("apply.lua"));
 /// Deletes and checkpoints must pass on a full server.
 const SCRIPT_ALLOW_OOM: &str = concat!("#!lua flags=allow-oom\n", include_str!("apply.lua"));
 
-/// The last field of a state. Release 0.2.0 omits it, also after a downgrade, which shows that the ownership sets are incomplete.
+/// The last field of a state. Release 0.2.0 omits it, also after a downgrade, which shows that the
+/// ownership sets are incomplete.
 const STATE_VERSION: &str = "2";
 
-/// Covers the transactions that committed before `lsn`, and the first `step` writes of the one that commits there.
+/// Covers the transactions that committed before `lsn`, and the first `step` writes of the one that
+/// commits there.
 /// The default means that there is no complete copy.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
@@ -60,20 +68,42 @@ impl State {
         if let [_holder, _batch, _lsn, _step, _digest, version, ..] = fields[..]
             && version != STATE_VERSION
         {
-            return Err(Error::Fatal(format!("the mirror's state has version {version:?}, which needs a later release")));
+            return Err(Error::Fatal(format!(
+                "the mirror's state has version {version:?}, which needs a later release"
+            )));
         }
         let parse = || {
-            let [_holder, _batch, lsn, step, digest, ..] = fields[..] else { return None };
-            Some((Position { lsn: Lsn::parse(lsn).ok()?, step: step.parse().ok()? }, digest.parse().ok()?))
+            let [_holder, _batch, lsn, step, digest, ..] = fields[..] else {
+                return None;
+            };
+            Some((
+                Position {
+                    lsn: Lsn::parse(lsn).ok()?,
+                    step: step.parse().ok()?,
+                },
+                digest.parse().ok()?,
+            ))
         };
         let (position, digest) = parse().unwrap_or_default();
         let needs_upgrade = matches!(fields[..], [_holder, _batch, _lsn, _step, _digest]);
-        Ok(State { stored: stored.to_owned(), position, digest, needs_upgrade })
+        Ok(State {
+            stored: stored.to_owned(),
+            position,
+            digest,
+            needs_upgrade,
+        })
     }
 
     fn encode(&self, stamp: &str) -> String {
-        let fields = format!("{stamp} {} {} {}", self.position.lsn, self.position.step, self.digest);
-        if self.needs_upgrade { fields } else { format!("{fields} {STATE_VERSION}") }
+        let fields = format!(
+            "{stamp} {} {} {}",
+            self.position.lsn, self.position.step, self.digest
+        );
+        if self.needs_upgrade {
+            fields
+        } else {
+            format!("{fields} {STATE_VERSION}")
+        }
     }
 }
 
@@ -96,10 +126,17 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Puts the lock's token into every partition, which rejects all later writes of earlier holders.
+    /// Puts the lock's token into every partition, which rejects all later writes of earlier
+    /// holders.
     pub(super) fn claim(cluster: Cluster, lock: &'a Lock, options: &Options) -> Result<Target<'a>> {
-        let mut target =
-            Target { cluster, format: options.format, may_replace: options.replace, lock, states: Vec::new(), batch: Batch::default() };
+        let mut target = Target {
+            cluster,
+            format: options.format,
+            may_replace: options.replace,
+            lock,
+            states: Vec::new(),
+            batch: Batch::default(),
+        };
         target.check_settings()?;
         target.states = target.read_states()?;
         // The lock was still ours after the read, so none of these values is from a later holder.
@@ -115,18 +152,28 @@ impl<'a> Target<'a> {
     /// Records that the ownership sets are complete.
     pub(super) fn finish_upgrade(&mut self) -> Result<()> {
         self.flush()?;
-        self.states.iter_mut().for_each(|state| state.needs_upgrade = false);
+        self.states
+            .iter_mut()
+            .for_each(|state| state.needs_upgrade = false);
         self.write_states()
     }
 
     /// The position that all partitions have reached.
     pub(super) fn resume_from(&self, digest: u64) -> Result<Lsn> {
-        let lsn = self.states.iter().map(|state| state.position.lsn).min().unwrap_or_default();
+        let lsn = self
+            .states
+            .iter()
+            .map(|state| state.position.lsn)
+            .min()
+            .unwrap_or_default();
         if lsn == Lsn::default() {
             return Err(Error::Stale("Corewheel has no complete copy".into()));
         }
         if self.states.iter().any(|state| state.digest != digest) {
-            return Err(Error::Stale("the tables, the publication, the PostgreSQL server or the options have changed".into()));
+            return Err(Error::Stale(
+                "the tables, the publication, the PostgreSQL server or the options have changed"
+                    .into(),
+            ));
         }
         Ok(lsn)
     }
@@ -134,28 +181,47 @@ impl<'a> Target<'a> {
     /// Sets all partitions to a position, which may be earlier than their current one.
     pub(super) fn reset(&mut self, lsn: Lsn, digest: u64) -> Result<()> {
         self.flush()?;
-        self.states.iter_mut().for_each(|state| (state.position, state.digest) = (Position { lsn, step: 0 }, digest));
+        self.states
+            .iter_mut()
+            .for_each(|state| (state.position, state.digest) = (Position { lsn, step: 0 }, digest));
         self.write_states()
     }
 
-    /// Records that every transaction before `lsn` is applied. Without progress, it only checks that the state is intact.
+    /// Records that every transaction before `lsn` is applied. Without progress, it only checks
+    /// that the state is intact.
     pub(super) fn checkpoint(&mut self, lsn: Lsn) -> Result<()> {
         self.flush()?;
         let position = Position { lsn, step: 0 };
         if self.states.iter().any(|state| state.position < position) {
-            self.states.iter_mut().for_each(|state| state.position = state.position.max(position));
+            self.states
+                .iter_mut()
+                .for_each(|state| state.position = state.position.max(position));
             return self.write_states();
         }
-        let is_intact = self.read_states()?.iter().zip(&self.states).all(|(found, expected)| found.stored == expected.stored);
-        if is_intact { self.lock.check() } else { Err(state_changed()) }
+        let is_intact = self
+            .read_states()?
+            .iter()
+            .zip(&self.states)
+            .all(|(found, expected)| found.stored == expected.stored);
+        if is_intact {
+            self.lock.check()
+        } else {
+            Err(state_changed())
+        }
     }
 
     pub(super) fn has_reached(&self, key: &str, position: Position) -> bool {
         self.states[partition::of_key(key.as_bytes())].position >= position
     }
 
-    /// Adds an operation to the batch, unless its partition is already past `position`. The rows of a copy have no position.
-    pub(super) fn push(&mut self, key: Vec<u8>, operation: Operation, position: Option<Position>) -> Result<()> {
+    /// Adds an operation to the batch, unless its partition is already past `position`. The rows of
+    /// a copy have no position.
+    pub(super) fn push(
+        &mut self,
+        key: Vec<u8>,
+        operation: Operation,
+        position: Option<Position>,
+    ) -> Result<()> {
         if self.batch.rows >= 2 * BATCH_ROWS || self.batch.bytes >= 2 * BATCH_BYTES {
             self.flush()?;
         }
@@ -167,13 +233,21 @@ impl<'a> Target<'a> {
         }
         self.batch.rows += 1;
         self.batch.bytes += key.len() + operation.args.size_bytes();
-        self.batch.partitions.entry(partition).or_default().push((key, operation));
+        self.batch
+            .partitions
+            .entry(partition)
+            .or_default()
+            .push((key, operation));
         Ok(())
     }
 
     /// Makes sure that a transaction of up to `BATCH_ROWS` and `BATCH_BYTES` fits into the batch.
     pub(super) fn reserve(&mut self) -> Result<()> {
-        if self.batch.rows >= BATCH_ROWS || self.batch.bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+        if self.batch.rows >= BATCH_ROWS || self.batch.bytes >= BATCH_BYTES {
+            self.flush()
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns once Corewheel has committed the batch.
@@ -214,8 +288,14 @@ impl<'a> Target<'a> {
             request.append(&args);
             request
         };
-        self.cluster.retry(|cluster| self.lock.check().and_then(|()| cluster.scatter(batch.keys().copied(), request)))?;
-        batch.into_keys().for_each(|partition| self.states[partition].stored = self.states[partition].encode(&stamp));
+        self.cluster.retry(|cluster| {
+            self.lock
+                .check()
+                .and_then(|()| cluster.scatter(batch.keys().copied(), request))
+        })?;
+        batch.into_keys().for_each(|partition| {
+            self.states[partition].stored = self.states[partition].encode(&stamp)
+        });
         Ok(())
     }
 
@@ -223,7 +303,10 @@ impl<'a> Target<'a> {
     pub(super) fn read_field(&mut self, key: &str, column: &Column) -> Result<Field<'static>> {
         self.flush()?;
         let partition = partition::of_key(key.as_bytes());
-        let requests = [self.format.read(key, column), Args::of(&["GET", &self.cluster.partition_keys[partition]])];
+        let requests = [
+            self.format.read(key, column),
+            Args::of(&["GET", &self.cluster.partition_keys[partition]]),
+        ];
         let (field, state) = self.cluster.retry(|cluster| {
             let connection = cluster.owner(partition)?;
             connection.send(&requests.each_ref().map(Args::request).concat())?;
@@ -232,14 +315,20 @@ impl<'a> Target<'a> {
         if state.text() != self.states[partition].stored {
             return Err(state_changed());
         }
-        self.format.parse(&field).ok_or_else(|| Error::Stale(format!("the mirrored row {key:?} is missing")))
+        self.format
+            .parse(&field)
+            .ok_or_else(|| Error::Stale(format!("the mirrored row {key:?} is missing")))
     }
 
-    /// Fails if rows can be evicted or expire. Some may already be gone, so that also invalidates the copy.
+    /// Fails if rows can be evicted or expire. Some may already be gone, so that also invalidates
+    /// the copy.
     pub(super) fn check_settings(&mut self) -> Result<()> {
-        let Some(problem) = self.cluster.retry(settings_problem)? else { return Ok(()) };
+        let Some(problem) = self.cluster.retry(settings_problem)? else {
+            return Ok(());
+        };
         let invalidate = Args::of(&["UNLINK", &self.cluster.partition_keys[0]]);
-        self.cluster.retry(|cluster| cluster.owner(0)?.call(&invalidate))?;
+        self.cluster
+            .retry(|cluster| cluster.owner(0)?.call(&invalidate))?;
         Err(Error::Fatal(problem))
     }
 
@@ -247,11 +336,16 @@ impl<'a> Target<'a> {
         let keys = self.cluster.partition_keys.clone();
         let request = |partitions: &[usize]| {
             let mut request = Args::of(&["MGET"]);
-            partitions.iter().for_each(|partition| request.push(&keys[*partition]));
+            partitions
+                .iter()
+                .for_each(|partition| request.push(&keys[*partition]));
             request
         };
         let mut states = vec![State::default(); partition::COUNT];
-        for (partitions, values) in self.cluster.retry(|cluster| cluster.scatter(0..partition::COUNT, request))? {
+        for (partitions, values) in self
+            .cluster
+            .retry(|cluster| cluster.scatter(0..partition::COUNT, request))?
+        {
             for (partition, value) in partitions.into_iter().zip(values.items()) {
                 states[partition] = State::parse(value.text())?;
             }
@@ -261,7 +355,9 @@ impl<'a> Target<'a> {
 
     fn write_states(&mut self) -> Result<()> {
         assert!(self.batch.partitions.is_empty(), "the batch was flushed");
-        self.batch.partitions.extend((0..partition::COUNT).map(|partition| (partition, Vec::new())));
+        self.batch
+            .partitions
+            .extend((0..partition::COUNT).map(|partition| (partition, Vec::new())));
         self.flush()
     }
 }
@@ -279,10 +375,14 @@ fn settings_problem(cluster: &mut Cluster) -> Result<Option<String>> {
     let settings = Settings::read(cluster)?;
     let namespace = &cluster.config.namespace;
     if settings.evicts {
-        return Ok(Some(format!("a mirror requires noeviction; run: NAMESPACE CONFIG {namespace} eviction noeviction")));
+        return Ok(Some(format!(
+            "a mirror requires noeviction; run: NAMESPACE CONFIG {namespace} eviction noeviction"
+        )));
     }
     if settings.expires {
-        return Ok(Some(format!("mirrored rows must not expire, but namespace {namespace} has default-ttl or retention")));
+        return Ok(Some(format!(
+            "mirrored rows must not expire, but namespace {namespace} has default-ttl or retention"
+        )));
     }
     Ok(None)
 }

@@ -1,4 +1,5 @@
-//! Builds the ownership sets for rows that release 0.2.0 wrote. It kept no record of them, so they are recognized by their contents.
+//! Builds the ownership sets for rows that release 0.2.0 wrote. It kept no record of them, so they
+//! are recognized by their contents.
 
 use super::catalog::Table;
 use super::row::Operation;
@@ -10,7 +11,10 @@ use crate::error::{Error, Result};
 /// Safe to interrupt: the state keys keep their old format until the end.
 pub(super) fn run(tables: &[Table], target: &mut Target<'_>) -> Result<()> {
     for table in tables {
-        log!("{}: recording the keys that an earlier release wrote", table.name);
+        log!(
+            "{}: recording the keys that an earlier release wrote",
+            table.name
+        );
         adopt_rows(table, target)?;
     }
     target.finish_upgrade()

@@ -26,7 +26,12 @@ impl Config {
                 "sslrootcert" => files.cacert = Some(value.into()),
                 "sslcert" => files.cert = Some(value.into()),
                 "sslkey" => files.key = Some(value.into()),
-                _ => return Err(Error::Usage("a PostgreSQL URL takes only sslmode, sslrootcert, sslcert and sslkey".into())),
+                _ => {
+                    return Err(Error::Usage(
+                        "a PostgreSQL URL takes only sslmode, sslrootcert, sslcert and sslkey"
+                            .into(),
+                    ));
+                }
             }
         }
         let verify = match mode {
@@ -35,11 +40,22 @@ impl Config {
             Some("require") if files.cacert.is_none() => Some(Verify::Nothing),
             Some("require" | "verify-ca") if files.cacert.is_some() => Some(Verify::Chain),
             None | Some("verify-full") => Some(Verify::ChainAndName),
-            Some(_) => return Err(Error::Usage("sslmode must be disable, require, verify-full, or verify-ca with sslrootcert".into())),
+            Some(_) => {
+                return Err(Error::Usage(
+                    "sslmode must be disable, require, verify-full, or verify-ca with sslrootcert"
+                        .into(),
+                ));
+            }
         };
         let password = url.find_password(password_file, "PGPASSWORD")?;
         let user = url.user.unwrap_or("postgres".into());
         let tls = verify.map(|verify| files.load(verify)).transpose()?;
-        Ok(Config { address: url.address, database: url.database.unwrap_or(user.clone()), user, password, tls })
+        Ok(Config {
+            address: url.address,
+            database: url.database.unwrap_or(user.clone()),
+            user,
+            password,
+            tls,
+        })
     }
 }

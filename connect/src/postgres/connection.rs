@@ -15,7 +15,8 @@ use std::time::Duration;
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 << 10;
-/// The acknowledgements of this many statements fit into a socket buffer, so sending cannot deadlock.
+/// The acknowledgements of this many statements fit into a socket buffer, so sending cannot
+/// deadlock.
 const PIPELINE_DEPTH: usize = 500;
 const TEXT_FORMAT: i16 = 0;
 const BINARY_FORMAT: i16 = 1;
@@ -38,7 +39,8 @@ const SETTINGS: [(&str, &str); 14] = [
     ("lock_timeout", "0"),
     ("idle_in_transaction_session_timeout", "0"),
     ("idle_session_timeout", "0"),
-    // The cost of recursive catalog queries is overestimated, and compiling them takes far longer than running them.
+    // The cost of recursive catalog queries is overestimated, and compiling them takes far longer
+    // than running them.
     ("jit", "off"),
 ];
 
@@ -51,9 +53,18 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn open(config: &Config, settings: &[(&str, &str)]) -> Result<Connection> {
         let failed = |error: Error| error.about(format!("PostgreSQL at {}", config.address));
-        let mut connection = Connection { stream: connect(config).map_err(failed)?, input: BytesMut::new(), chunk: vec![0; READ_BYTES] };
-        let login = [("user", config.user.as_str()), ("database", &config.database)];
-        connection.send(|out| frontend::startup_message([&login[..], &SETTINGS, settings].concat(), out))?;
+        let mut connection = Connection {
+            stream: connect(config).map_err(failed)?,
+            input: BytesMut::new(),
+            chunk: vec![0; READ_BYTES],
+        };
+        let login = [
+            ("user", config.user.as_str()),
+            ("database", &config.database),
+        ];
+        connection.send(|out| {
+            frontend::startup_message([&login[..], &SETTINGS, settings].concat(), out)
+        })?;
         connection.authenticate(config)?;
         connection.read_rows(|_| Ok(()))?;
         connection.stream.socket.set_read_timeout(None)?;
@@ -63,7 +74,13 @@ impl Connection {
     fn authenticate(&mut self, config: &Config) -> Result<()> {
         let fatal = |text: &str| Error::Fatal(format!("PostgreSQL {text}"));
         let missing = || fatal("requires a password: use --postgres-password-file or PGPASSWORD");
-        let password = || config.password.as_deref().map(str::as_bytes).ok_or_else(missing);
+        let password = || {
+            config
+                .password
+                .as_deref()
+                .map(str::as_bytes)
+                .ok_or_else(missing)
+        };
         let unexpected = || fatal("did not complete the authentication");
         match self.receive()? {
             Message::AuthenticationOk => return Ok(()),
@@ -77,30 +94,61 @@ impl Connection {
             }
             Message::AuthenticationSasl(_) => {
                 let mut scram = ScramSha256::new(password()?, ChannelBinding::unsupported());
-                self.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out))?;
-                let Message::AuthenticationSaslContinue(body) = self.receive()? else { return Err(unexpected()) };
+                self.send(|out| {
+                    frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)
+                })?;
+                let Message::AuthenticationSaslContinue(body) = self.receive()? else {
+                    return Err(unexpected());
+                };
                 scram.update(body.data()).map_err(io_error)?;
                 self.send(|out| frontend::sasl_response(scram.message(), out))?;
-                let Message::AuthenticationSaslFinal(body) = self.receive()? else { return Err(unexpected()) };
+                let Message::AuthenticationSaslFinal(body) = self.receive()? else {
+                    return Err(unexpected());
+                };
                 scram.finish(body.data()).map_err(io_error)?;
             }
-            _ => return Err(fatal("asks for an unsupported authentication method; use scram-sha-256, md5, cert, or password with TLS")),
+            _ => {
+                return Err(fatal(
+                    "asks for an unsupported authentication method; use scram-sha-256, md5, cert, \
+                     or password with TLS",
+                ));
+            }
         }
-        if matches!(self.receive()?, Message::AuthenticationOk) { Ok(()) } else { Err(unexpected()) }
+        if matches!(self.receive()?, Message::AuthenticationOk) {
+            Ok(())
+        } else {
+            Err(unexpected())
+        }
     }
 
     /// Returns rows of `N` columns, with NULL as an empty string.
-    pub(crate) fn query<const N: usize>(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<[String; N]>> {
+    pub(crate) fn query<const N: usize>(
+        &mut self,
+        sql: &str,
+        parameters: &[&str],
+    ) -> Result<Vec<[String; N]>> {
         let mut rows = Vec::new();
         self.for_each_row(sql, parameters, |row| {
-            rows.push(std::array::from_fn(|index| row.get(index).copied().flatten().unwrap_or_default().to_owned()));
+            rows.push(std::array::from_fn(|index| {
+                row.get(index)
+                    .copied()
+                    .flatten()
+                    .unwrap_or_default()
+                    .to_owned()
+            }));
             Ok(())
         })?;
         Ok(rows)
     }
 
-    pub(crate) fn query_one<const N: usize>(&mut self, sql: &str, parameters: &[&str]) -> Result<[String; N]> {
-        self.query(sql, parameters)?.pop().ok_or_else(|| Error::Fatal(format!("PostgreSQL returned no row for {sql}")))
+    pub(crate) fn query_one<const N: usize>(
+        &mut self,
+        sql: &str,
+        parameters: &[&str],
+    ) -> Result<[String; N]> {
+        self.query(sql, parameters)?
+            .pop()
+            .ok_or_else(|| Error::Fatal(format!("PostgreSQL returned no row for {sql}")))
     }
 
     pub(crate) fn execute(&mut self, sql: &str) -> Result<()> {
@@ -117,15 +165,31 @@ impl Connection {
         if parameters.is_empty() {
             self.send(|out| frontend::query(sql, out))?;
         } else {
-            self.send_statement(sql, TEXT_FORMAT, &[parameters.iter().map(|text| Some(text.as_bytes())).collect()])?;
+            self.send_statement(
+                sql,
+                TEXT_FORMAT,
+                &[parameters
+                    .iter()
+                    .map(|text| Some(text.as_bytes()))
+                    .collect()],
+            )?;
         }
         self.read_rows(|row| {
-            let text = |range| str::from_utf8(&row.buffer()[range]).map_err(|error| io::Error::new(ErrorKind::InvalidData, error));
-            visit(&row.ranges().map(|range| range.map(text).transpose()).collect::<Vec<_>>().map_err(io_error)?)
+            let text = |range| {
+                str::from_utf8(&row.buffer()[range])
+                    .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+            };
+            visit(
+                &row.ranges()
+                    .map(|range| range.map(text).transpose())
+                    .collect::<Vec<_>>()
+                    .map_err(io_error)?,
+            )
         })
     }
 
-    /// Runs a statement once for each list of parameters. Values are in the binary format: for `text` and `bytea`, their bytes.
+    /// Runs a statement once for each list of parameters. Values are in the binary format: for
+    /// `text` and `bytea`, their bytes.
     pub(crate) fn run_binary(
         &mut self,
         sql: &str,
@@ -135,20 +199,35 @@ impl Connection {
         runs.chunks(PIPELINE_DEPTH).try_for_each(|runs| {
             self.send_statement(sql, BINARY_FORMAT, runs)?;
             self.read_rows(|row| {
-                visit(&row.ranges().map(|range| Ok(range.map(|range| &row.buffer()[range]))).collect::<Vec<_>>().map_err(io_error)?)
+                visit(
+                    &row.ranges()
+                        .map(|range| Ok(range.map(|range| &row.buffer()[range])))
+                        .collect::<Vec<_>>()
+                        .map_err(io_error)?,
+                )
             })
         })
     }
 
-    fn send_statement(&mut self, sql: &str, format: i16, runs: &[Vec<Option<&[u8]>>]) -> Result<()> {
+    fn send_statement(
+        &mut self,
+        sql: &str,
+        format: i16,
+        runs: &[Vec<Option<&[u8]>>],
+    ) -> Result<()> {
         let put = |value: &Option<&[u8]>, out: &mut BytesMut| {
             out.extend_from_slice(value.unwrap_or_default());
-            Ok(if value.is_some() { IsNull::No } else { IsNull::Yes })
+            Ok(if value.is_some() {
+                IsNull::No
+            } else {
+                IsNull::Yes
+            })
         };
         self.send(|out| {
             frontend::parse("", sql, [], out)?;
             for parameters in runs {
-                frontend::bind("", "", [format], parameters, put, [format], out).map_err(|_| ErrorKind::InvalidInput)?;
+                frontend::bind("", "", [format], parameters, put, [format], out)
+                    .map_err(|_| ErrorKind::InvalidInput)?;
                 frontend::execute("", 0, out)?;
             }
             frontend::sync(out);
@@ -163,17 +242,23 @@ impl Connection {
                 Ok(Message::ReadyForQuery(_)) => return Ok(()),
                 Ok(_) => {}
                 // The only error after which callers go on using the connection.
-                Err(error @ Error::InvalidValue(_)) => return self.read_rows(visit).and(Err(error)),
+                Err(error @ Error::InvalidValue(_)) => {
+                    return self.read_rows(visit).and(Err(error));
+                }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Runs `START_REPLICATION`. From then on, [`Connection::fill`] waits for at most `poll_interval`.
+    /// Runs `START_REPLICATION`. From then on, [`Connection::fill`] waits for at most
+    /// `poll_interval`.
     pub(crate) fn start_copy_both(&mut self, command: &str, poll_interval: Duration) -> Result<()> {
         self.send(|out| frontend::query(command, out))?;
         loop {
-            match Header::parse(&self.input).map_err(io_error)?.filter(|header| self.input.len() > header.len() as usize) {
+            match Header::parse(&self.input)
+                .map_err(io_error)?
+                .filter(|header| self.input.len() > header.len() as usize)
+            {
                 Some(header) if header.tag() == COPY_BOTH_RESPONSE_TAG => {
                     self.input.advance(header.len() as usize + 1);
                     return Ok(self.stream.socket.set_read_timeout(Some(poll_interval))?);
@@ -191,7 +276,11 @@ impl Connection {
                 None => return Ok(None),
                 Some(Message::CopyData(body)) => return Ok(Some(body.into_bytes())),
                 Some(Message::NoticeResponse(_) | Message::ParameterStatus(_)) => {}
-                Some(_) => return Err(Error::Transient("PostgreSQL ended the replication stream".into())),
+                Some(_) => {
+                    return Err(Error::Transient(
+                        "PostgreSQL ended the replication stream".into(),
+                    ));
+                }
             }
         }
     }
@@ -232,7 +321,9 @@ impl Connection {
 
     fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
         let mut out = BytesMut::new();
-        encode(&mut out).and_then(|()| self.stream.send(&out)).map_err(io_error)
+        encode(&mut out)
+            .and_then(|()| self.stream.send(&out))
+            .map_err(io_error)
     }
 }
 
@@ -247,14 +338,18 @@ impl Drop for Connection {
 
 fn connect(config: &Config) -> Result<Stream> {
     let mut stream = Stream::connect(&config.address, LOGIN_TIMEOUT)?;
-    let Some(tls) = &config.tls else { return Ok(stream) };
+    let Some(tls) = &config.tls else {
+        return Ok(stream);
+    };
     let (mut request, mut answer) = (BytesMut::new(), [0]);
     frontend::ssl_request(&mut request);
     stream.send(&request)?;
     // Exactly one byte, so that no plaintext is mistaken for data from the TLS session.
     stream.read_exact(&mut answer)?;
     if answer != *b"S" {
-        return Err(Error::Fatal("the server does not offer TLS; add ?sslmode=disable to connect without it".into()));
+        return Err(Error::Fatal(
+            "the server does not offer TLS; add ?sslmode=disable to connect without it".into(),
+        ));
     }
     stream.start_tls(tls, &config.address.host)?;
     Ok(stream)
@@ -265,7 +360,17 @@ fn io_error(error: io::Error) -> Error {
 }
 
 fn server_error(body: &ErrorResponseBody) -> Error {
-    let field = |tag| Some(String::from_utf8_lossy(body.fields().find(|field| Ok(field.type_() == tag)).ok()??.value_bytes()).into_owned());
+    let field = |tag| {
+        Some(
+            String::from_utf8_lossy(
+                body.fields()
+                    .find(|field| Ok(field.type_() == tag))
+                    .ok()??
+                    .value_bytes(),
+            )
+            .into_owned(),
+        )
+    };
     let code = field(b'C').unwrap_or_default();
     let kind = match code.get(..2) {
         // Connection failures, deadlocks, exhausted resources and shutdowns.

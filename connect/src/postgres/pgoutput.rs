@@ -1,6 +1,7 @@
 //! The messages of streaming replication, with version 1 of the pgoutput format inside.
 //!
-//! In version 1, PostgreSQL sends only committed transactions, whole and in commit order, so the receiver need not buffer them.
+//! In version 1, PostgreSQL sends only committed transactions, whole and in commit order, so the
+//! receiver need not buffer them.
 
 use crate::error::{Error, Result};
 use std::fmt;
@@ -16,7 +17,9 @@ pub(crate) struct Lsn(pub(crate) u64);
 impl Lsn {
     pub(crate) fn parse(text: &str) -> Result<Lsn> {
         let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
-        let lsn = text.split_once('/').and_then(|(high, low)| Some(Lsn(half(high)? << 32 | half(low)?)));
+        let lsn = text
+            .split_once('/')
+            .and_then(|(high, low)| Some(Lsn(half(high)? << 32 | half(low)?)));
         lsn.ok_or_else(|| Error::Fatal(format!("invalid WAL position {text:?}")))
     }
 }
@@ -44,10 +47,17 @@ pub(crate) enum Event<'a> {
     /// `end` is where it ends.
     Commit { end: Lsn },
     /// The names and type OIDs of the columns in the following changes.
-    Relation { oid: u32, columns: Vec<(&'a str, u32)> },
-    /// An insert has no `old`, and a delete no `new`. An update may omit `old` if the key is the same. In `old`, columns outside the
-    /// replica identity are null.
-    Change { oid: u32, old: Option<Vec<Datum<'a>>>, new: Option<Vec<Datum<'a>>> },
+    Relation {
+        oid: u32,
+        columns: Vec<(&'a str, u32)>,
+    },
+    /// An insert has no `old`, and a delete no `new`. An update may omit `old` if the key is the
+    /// same. In `old`, columns outside the replica identity are null.
+    Change {
+        oid: u32,
+        old: Option<Vec<Datum<'a>>>,
+        new: Option<Vec<Datum<'a>>>,
+    },
     /// One or more published tables were emptied.
     Truncate,
     /// The name of a type or of a replication origin.
@@ -57,13 +67,26 @@ pub(crate) enum Event<'a> {
 /// Parses the contents of one `CopyData` message.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Event<'_>> {
     let mut reader = Reader(bytes);
-    reader.event().filter(|_| reader.0.is_empty()).ok_or_else(|| Error::Fatal("PostgreSQL sent an invalid replication message".into()))
+    reader
+        .event()
+        .filter(|_| reader.0.is_empty())
+        .ok_or_else(|| Error::Fatal("PostgreSQL sent an invalid replication message".into()))
 }
 
 /// A standby status update, which lets PostgreSQL discard the WAL before `confirmed`.
 pub(crate) fn status_update(confirmed: Lsn) -> Vec<u8> {
-    let now_us = (SystemTime::UNIX_EPOCH + POSTGRES_EPOCH).elapsed().unwrap_or_default().as_micros() as u64;
-    [b"r", [confirmed.0, confirmed.0, confirmed.0, now_us].map(u64::to_be_bytes).as_flattened(), &[0]].concat()
+    let now_us = (SystemTime::UNIX_EPOCH + POSTGRES_EPOCH)
+        .elapsed()
+        .unwrap_or_default()
+        .as_micros() as u64;
+    [
+        b"r",
+        [confirmed.0, confirmed.0, confirmed.0, now_us]
+            .map(u64::to_be_bytes)
+            .as_flattened(),
+        &[0],
+    ]
+    .concat()
 }
 
 struct Reader<'a>(&'a [u8]);
@@ -73,9 +96,14 @@ impl<'a> Reader<'a> {
         match self.byte()? {
             b'k' => {
                 let (sent, _time) = (self.lsn()?, self.take(8)?);
-                Some(Event::Keepalive { sent, wants_reply: self.byte()? != 0 })
+                Some(Event::Keepalive {
+                    sent,
+                    wants_reply: self.byte()? != 0,
+                })
             }
-            b'w' => self.take(24).and_then(|_positions_and_time| self.logical_event()),
+            b'w' => self
+                .take(24)
+                .and_then(|_positions_and_time| self.logical_event()),
             _ => None,
         }
     }
@@ -91,19 +119,40 @@ impl<'a> Reader<'a> {
                 Event::Commit { end }
             }
             b'R' => {
-                let (oid, _schema, _name, _identity) = (self.u32()?, self.string()?, self.string()?, self.byte()?);
-                Event::Relation { oid, columns: self.list(Reader::column)? }
+                let (oid, _schema, _name, _identity) =
+                    (self.u32()?, self.string()?, self.string()?, self.byte()?);
+                Event::Relation {
+                    oid,
+                    columns: self.list(Reader::column)?,
+                }
             }
-            b'I' => Event::Change { oid: self.u32()?, old: None, new: Some(self.tuple(b"N")?) },
+            b'I' => Event::Change {
+                oid: self.u32()?,
+                old: None,
+                new: Some(self.tuple(b"N")?),
+            },
             b'U' => {
                 let oid = self.u32()?;
-                let old = if self.0.starts_with(b"N") { None } else { Some(self.tuple(b"KO")?) };
-                Event::Change { oid, old, new: Some(self.tuple(b"N")?) }
+                let old = if self.0.starts_with(b"N") {
+                    None
+                } else {
+                    Some(self.tuple(b"KO")?)
+                };
+                Event::Change {
+                    oid,
+                    old,
+                    new: Some(self.tuple(b"N")?),
+                }
             }
-            b'D' => Event::Change { oid: self.u32()?, old: Some(self.tuple(b"KO")?), new: None },
+            b'D' => Event::Change {
+                oid: self.u32()?,
+                old: Some(self.tuple(b"KO")?),
+                new: None,
+            },
             b'T' => {
                 let count = self.u32()? as usize;
-                self.take(1 + 4 * count).map(|_options_and_oids| Event::Truncate)?
+                self.take(1 + 4 * count)
+                    .map(|_options_and_oids| Event::Truncate)?
             }
             b'Y' | b'O' => self.take(self.0.len()).map(|_| Event::Ignored)?,
             _ => return None,
@@ -111,7 +160,8 @@ impl<'a> Reader<'a> {
     }
 
     fn column(&mut self) -> Option<(&'a str, u32)> {
-        let (_flags, name, type_oid, _modifier) = (self.byte()?, self.string()?, self.u32()?, self.u32()?);
+        let (_flags, name, type_oid, _modifier) =
+            (self.byte()?, self.string()?, self.u32()?, self.u32()?);
         Some((name, type_oid))
     }
 
@@ -120,17 +170,23 @@ impl<'a> Reader<'a> {
         self.list(|reader| match reader.byte()? {
             b'n' => Some(Datum::Null),
             b'u' => Some(Datum::Unchanged),
-            b't' => reader.u32().and_then(|length| reader.text(length as usize)).map(Datum::Text),
+            b't' => reader
+                .u32()
+                .and_then(|length| reader.text(length as usize))
+                .map(Datum::Text),
             _ => None,
         })
     }
 
     fn list<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        (0..u16::from_be_bytes(self.array()?)).map(|_| item(self)).collect()
+        (0..u16::from_be_bytes(self.array()?))
+            .map(|_| item(self))
+            .collect()
     }
 
     fn string(&mut self) -> Option<&'a str> {
-        self.text(self.0.iter().position(|byte| *byte == 0)? + 1)?.strip_suffix('\0')
+        self.text(self.0.iter().position(|byte| *byte == 0)? + 1)?
+            .strip_suffix('\0')
     }
 
     fn text(&mut self, length: usize) -> Option<&'a str> {

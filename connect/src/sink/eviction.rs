@@ -1,4 +1,5 @@
-//! Warns when the namespace evicts. The server does not read an evicted key back, so the next write to it replaces the stored value.
+//! Warns when the namespace evicts. The server does not read an evicted key back, so the next write
+//! to it replaces the stored value.
 
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::namespace::Settings;
@@ -6,8 +7,8 @@ use crate::error::{Error, Result};
 use std::time::{Duration, Instant};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const RISK: &str = "rows can be overwritten: INCR or HSET on an evicted key starts a new value, which replaces the stored one. \
-    EXPIRE on an evicted key returns 0 and leaves its row unchanged";
+const RISK: &str = "rows can be overwritten: INCR or HSET on an evicted key starts a new value, \
+    which replaces the stored one. EXPIRE on an evicted key returns 0 and leaves its row unchanged";
 
 #[derive(Default)]
 pub(super) struct EvictionCheck {
@@ -18,14 +19,19 @@ pub(super) struct EvictionCheck {
 impl EvictionCheck {
     /// Checks periodically, since the policy can change at run time or with a failover. Warns once.
     pub(super) fn poll(&mut self, cluster: &mut Cluster) -> Result<()> {
-        if self.has_warned || self.checked_at.is_some_and(|time| time.elapsed() < CHECK_INTERVAL) {
+        if self.has_warned
+            || self
+                .checked_at
+                .is_some_and(|time| time.elapsed() < CHECK_INTERVAL)
+        {
             return Ok(());
         }
         let namespace = cluster.config.namespace.clone();
         let warning = match Settings::read(cluster) {
             Ok(settings) if settings.evicts => {
                 format!(
-                    "namespace {namespace} evicts keys, so {RISK}. To prevent that, run: NAMESPACE CONFIG {namespace} eviction noeviction"
+                    "namespace {namespace} evicts keys, so {RISK}. To prevent that, run: NAMESPACE \
+                     CONFIG {namespace} eviction noeviction"
                 )
             }
             Ok(_) => {
@@ -34,7 +40,10 @@ impl EvictionCheck {
             }
             // A sink needs these permissions for nothing else, so it runs without them.
             Err(Error::Fatal(cause)) => {
-                format!("cannot read the eviction policy, which needs +info and +namespace|info ({cause}). If it evicts, {RISK}")
+                format!(
+                    "cannot read the eviction policy, which needs +info and +namespace|info \
+                     ({cause}). If it evicts, {RISK}"
+                )
             }
             Err(error) => return Err(error),
         };

@@ -1,7 +1,9 @@
-//! `corewheel connect sink`: polls each group's leader, and commits each page together with its cursor.
+//! `corewheel connect sink`: polls each group's leader, and commits each page together with its
+//! cursor.
 //!
-//! Passing a cursor to the server acknowledges it, so only committed cursors are passed. After any error, including a commit whose outcome
-//! is unknown, the connector reconnects and reads the stored one.
+//! Passing a cursor to the server acknowledges it, so only committed cursors are passed. After any
+//! error, including a commit whose outcome is unknown, the connector reconnects and reads the
+//! stored one.
 
 use super::eviction::EvictionCheck;
 use super::gaps::Gaps;
@@ -24,55 +26,80 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// A standby resumes when the stored cursor has not changed for this long.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
-/// After the server has lost a sink, a competing connector can still commit the page that it has read.
+/// After the server has lost a sink, a competing connector can still commit the page that it has
+/// read.
 const LATE_COMMITS_MAX: usize = 1;
 
 pub(crate) fn run(options: &SinkOptions) -> Result<()> {
     let (location, mut cluster) = options.endpoints.resolve(&options.prefix)?;
     let is_continuous = !options.once && !options.drop;
     for signal in [SIGTERM, SIGINT] {
-        signal_hook::flag::register_conditional_shutdown(signal, (!is_continuous).into(), Arc::new(true.into()))?;
+        signal_hook::flag::register_conditional_shutdown(
+            signal,
+            (!is_continuous).into(),
+            Arc::new(true.into()),
+        )?;
     }
     let mut was_registered = false;
     let mut own_sink = None;
     let mut progress = Progress::default();
     let mut eviction = EvictionCheck::default();
     let mut gaps = Gaps::default();
-    retry(options.endpoints.retry_limit(is_continuous), |has_progressed| {
-        let mut table = Table { database: location.open(!options.drop)?, name: &options.endpoints.table, prefix: &options.prefix };
-        cluster.attempt(|cluster| {
-            if options.drop {
-                return drop_sink(options, &mut table, cluster);
-            }
-            let name = create_sink(options, &mut table, cluster, was_registered)?;
-            if !std::mem::replace(&mut was_registered, true) {
-                log!("sink {name} writes the prefix {:?} to {}", table.prefix, table.name);
-            }
-            let cursor = registry::cursor(&mut table)?;
-            let mut session = Session {
-                table,
-                cluster,
-                name,
-                cursor,
-                own_sink: &mut own_sink,
-                options,
-                progress: &mut progress,
-                eviction: &mut eviction,
-                gaps: &mut gaps,
+    retry(
+        options.endpoints.retry_limit(is_continuous),
+        |has_progressed| {
+            let mut table = Table {
+                database: location.open(!options.drop)?,
+                name: &options.endpoints.table,
+                prefix: &options.prefix,
             };
-            session.follow(has_progressed)
-        })
-    })?;
+            cluster.attempt(|cluster| {
+                if options.drop {
+                    return drop_sink(options, &mut table, cluster);
+                }
+                let name = create_sink(options, &mut table, cluster, was_registered)?;
+                if !std::mem::replace(&mut was_registered, true) {
+                    log!(
+                        "sink {name} writes the prefix {:?} to {}",
+                        table.prefix,
+                        table.name
+                    );
+                }
+                let cursor = registry::cursor(&mut table)?;
+                let mut session = Session {
+                    table,
+                    cluster,
+                    name,
+                    cursor,
+                    own_sink: &mut own_sink,
+                    options,
+                    progress: &mut progress,
+                    eviction: &mut eviction,
+                    gaps: &mut gaps,
+                };
+                session.follow(has_progressed)
+            })
+        },
+    )?;
     gaps.outcome()
 }
 
-/// Also recreates a sink that the server has lost. The registry's lock keeps that from undoing a concurrent `--drop`.
-fn create_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster, was_registered: bool) -> Result<String> {
+/// Also recreates a sink that the server has lost. The registry's lock keeps that from undoing a
+/// concurrent `--drop`.
+fn create_sink(
+    options: &SinkOptions,
+    table: &mut Table<'_>,
+    cluster: &mut Cluster,
+    was_registered: bool,
+) -> Result<String> {
     let name = match registry::lock(table, &cluster.config.namespace, options.name.as_deref())? {
         Some(name) => name,
         None if was_registered => return Err(registry::dropped()),
         None => {
-            let name = options.name.clone().map_or_else(|| registry::default_name(table), Ok)?;
+            let name = options
+                .name
+                .clone()
+                .map_or_else(|| registry::default_name(table), Ok)?;
             registry::insert(table, &cluster.config.namespace, &name)?;
             name
         }
@@ -81,20 +108,28 @@ fn create_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Clust
         table.create()?;
         registry::reset_cursors(table)?;
     }
-    cluster.owner(0)?.call(&Args::of(&["SINK", "CREATE", &name, table.prefix]))?;
+    cluster
+        .owner(0)?
+        .call(&Args::of(&["SINK", "CREATE", &name, table.prefix]))?;
     table.database.execute("COMMIT")?;
     Ok(name)
 }
 
 fn drop_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster) -> Result<()> {
-    let Some(name) = registry::lock(table, &cluster.config.namespace, options.name.as_deref())? else {
-        return Err(Error::Fatal(format!("{} has no sink with the prefix {:?}", table.name, table.prefix)));
+    let Some(name) = registry::lock(table, &cluster.config.namespace, options.name.as_deref())?
+    else {
+        return Err(Error::Fatal(format!(
+            "{} has no sink with the prefix {:?}",
+            table.name, table.prefix
+        )));
     };
     registry::remove(table)?;
     let leader = cluster.owner(0)?;
     leader.send(&Args::of(&["SINK", "DROP", &name]).request())?;
     match leader.receive_unchecked()? {
-        Reply::Error(text) if text.starts_with("NOSINK") => log!("warning: this Corewheel server has no sink {name}"),
+        Reply::Error(text) if text.starts_with("NOSINK") => {
+            log!("warning: this Corewheel server has no sink {name}")
+        }
         reply => drop(leader.check(reply)?),
     }
     table.database.execute("COMMIT")?;
@@ -124,11 +159,16 @@ impl Session<'_> {
             let (mut served, mut complete, mut now_ms) = (0, 0, u64::MAX);
             for share in self.cluster.by_group(0..partition::COUNT) {
                 let page = self.transfer_page(share[0])?;
-                (served, complete, now_ms) = (served + page.served, complete + page.complete, now_ms.min(page.now_ms));
+                (served, complete, now_ms) = (
+                    served + page.served,
+                    complete + page.complete,
+                    now_ms.min(page.now_ms),
+                );
             }
             *has_progressed = true;
             let is_caught_up = complete == partition::COUNT && served == complete;
-            let is_done = self.options.once && is_caught_up && self.is_map_unchanged(&mut epochs)?;
+            let is_done =
+                self.options.once && is_caught_up && self.is_map_unchanged(&mut epochs)?;
             if is_done || maintained_at.elapsed() >= MAINTENANCE_INTERVAL {
                 self.table.delete_expired(now_ms)?;
                 if served < partition::COUNT {
@@ -159,13 +199,17 @@ impl Session<'_> {
             let starts_copy = sink_of(&self.cursor) != sink || !page.flushed.is_empty();
             if !page.flushed.is_empty() && !self.options.delete_on_flush {
                 // The table may hold the only copy, and emptying a cache is routine.
-                log!("warning: the namespace was flushed or swapped, but its rows stay; --delete-on-flush would have deleted them");
+                log!(
+                    "warning: the namespace was flushed or swapped, but its rows stay; \
+                     --delete-on-flush would have deleted them"
+                );
                 page.flushed.clear();
             }
             if starts_copy {
                 self.gaps.check_long_keys(self.cluster, self.table.prefix)?;
             }
-            let is_empty = page.cursor == self.cursor && page.changes.is_empty() && page.flushed.is_empty();
+            let is_empty =
+                page.cursor == self.cursor && page.changes.is_empty() && page.flushed.is_empty();
             if is_empty || registry::commit(&mut self.table, &self.cursor, &page)? {
                 self.cursor.clone_from(&page.cursor);
                 *self.own_sink = sink;
@@ -180,15 +224,17 @@ impl Session<'_> {
         !self.cursor.is_empty() && sink_of(&self.cursor) != sink
     }
 
-    /// The stored cursor is not from the server's sink: either the server has lost its data, or another cluster writes the table.
-    /// Fails on evidence of the latter. Returns false if a competing connector has taken over first.
+    /// The stored cursor is not from the server's sink: either the server has lost its data, or
+    /// another cluster writes the table. Fails on evidence of the latter. Returns false if a
+    /// competing connector has taken over first.
     fn prepare_takeover(&mut self, sink: Option<SinkId>) -> Result<bool> {
         // This server still has its sink, so it has lost nothing.
         if *self.own_sink == sink {
             return Err(self.shared_table());
         }
         // A connector that has followed this server has seen it lose its data.
-        let is_allowed = self.options.take_over || self.own_sink.is_some() || !self.may_have_keys()?;
+        let is_allowed =
+            self.options.take_over || self.own_sink.is_some() || !self.may_have_keys()?;
         for _ in 0..=LATE_COMMITS_MAX {
             sleep(STANDBY_INTERVAL);
             let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
@@ -197,14 +243,16 @@ impl Session<'_> {
             }
             if previous == self.cursor && !is_allowed {
                 return Err(Error::Fatal(format!(
-                    "another cluster wrote {}, or this one has lost its data, so its keys could overwrite newer rows; \
-                    pass --take-over to go ahead, or run SINK DROP {} and use another --table",
+                    "another cluster wrote {}, or this one has lost its data, so its keys could \
+                     overwrite newer rows; pass --take-over to go ahead, or run SINK DROP {} and \
+                     use another --table",
                     self.table.name, self.name
                 )));
             }
             if previous == self.cursor {
                 log!(
-                    "warning: Corewheel has lost the sink that wrote {}, or is another cluster; its keys now overwrite their rows",
+                    "warning: Corewheel has lost the sink that wrote {}, or is another cluster; \
+                     its keys now overwrite their rows",
                     self.table.name
                 );
                 return Ok(true);
@@ -215,10 +263,14 @@ impl Session<'_> {
 
     fn may_have_keys(&mut self) -> Result<bool> {
         let mut has_keys = false;
-        let scanned = scan::keys(self.cluster, &scan::prefix_pattern(self.table.prefix, 0), |keys| {
-            has_keys |= !keys.is_empty();
-            Ok(())
-        });
+        let scanned = scan::keys(
+            self.cluster,
+            &scan::prefix_pattern(self.table.prefix, 0),
+            |keys| {
+                has_keys |= !keys.is_empty();
+                Ok(())
+            },
+        );
         match scanned {
             // The user lacks `+scan`.
             Err(Error::Fatal(_)) => Ok(true),
@@ -227,8 +279,14 @@ impl Session<'_> {
     }
 
     fn shared_table(&self) -> Error {
-        let conflict = format!("another cluster writes the prefix {:?} to {}", self.table.prefix, self.table.name);
-        Error::Fatal(format!("{conflict}; give one of the two another --table, and run SINK DROP {} there", self.name))
+        let conflict = format!(
+            "another cluster writes the prefix {:?} to {}",
+            self.table.prefix, self.table.name
+        );
+        Error::Fatal(format!(
+            "{conflict}; give one of the two another --table, and run SINK DROP {} there",
+            self.name
+        ))
     }
 
     /// Adopts the cursor of a competing connector.
@@ -243,10 +301,14 @@ impl Session<'_> {
         }
     }
 
-    /// Whether no partition has moved since the previous call. A pass during a move can count one partition twice and miss another.
-    /// The first call returns false, so a further pass also acknowledges the final cursor.
+    /// Whether no partition has moved since the previous call. A pass during a move can count one
+    /// partition twice and miss another. The first call returns false, so a further pass also
+    /// acknowledges the final cursor.
     fn is_map_unchanged(&mut self, previous: &mut Option<Vec<Option<u64>>>) -> Result<bool> {
-        let epochs = self.cluster.settled_epochs().inspect_err(|_| sleep(MAINTENANCE_INTERVAL))?;
+        let epochs = self
+            .cluster
+            .settled_epochs()
+            .inspect_err(|_| sleep(MAINTENANCE_INTERVAL))?;
         Ok(previous.replace(epochs) == *previous)
     }
 }

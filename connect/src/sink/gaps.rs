@@ -14,7 +14,8 @@ pub(super) struct Gaps {
 }
 
 impl Gaps {
-    /// Counts the keys that are too long. The server refuses to create one under a sink, so this is needed only when a copy starts.
+    /// Counts the keys that are too long. The server refuses to create one under a sink, so this is
+    /// needed only when a copy starts.
     pub(super) fn check_long_keys(&mut self, cluster: &mut Cluster, prefix: &str) -> Result<()> {
         let pattern = scan::prefix_pattern(prefix, KEY_BYTES_MAX + 1);
         let mut count = 0;
@@ -29,10 +30,18 @@ impl Gaps {
         match (scanned, example) {
             (Ok(()), None) => {}
             (Ok(()), Some(example)) => {
-                self.report(&format!("{count} keys are not copied, because they are longer than 16 KiB; one is {example}"));
+                self.report(&format!(
+                    "{count} keys are not copied, because they are longer than 16 KiB; one is \
+                     {example}"
+                ));
             }
             // The sink needs this permission for nothing else, so it runs without it.
-            (Err(Error::Fatal(cause)), _) => log!("warning: keys above 16 KiB are not copied, and looking for them needs +scan ({cause})"),
+            (Err(Error::Fatal(cause)), _) => {
+                log!(
+                    "warning: keys above 16 KiB are not copied, and looking for them needs +scan \
+                     ({cause})"
+                )
+            }
             (Err(error), _) => return Err(error),
         }
         Ok(())
@@ -40,7 +49,13 @@ impl Gaps {
 
     /// The outcome of a run that has caught up.
     pub(super) fn outcome(&self) -> Result<()> {
-        if self.has_found_any { Err(Error::Fatal("the table may be incomplete; see the warnings above".into())) } else { Ok(()) }
+        if self.has_found_any {
+            Err(Error::Fatal(
+                "the table may be incomplete; see the warnings above".into(),
+            ))
+        } else {
+            Ok(())
+        }
     }
 
     fn report(&mut self, warning: &str) {

@@ -1,4 +1,5 @@
-//! `corewheel connect load`: streams the rows and sends one `RESTORE` for each, in pipelined batches.
+//! `corewheel connect load`: streams the rows and sends one `RESTORE` for each, in pipelined
+//! batches.
 
 use super::database::Cell;
 use super::page::VALUE_BYTES_MAX;
@@ -20,12 +21,20 @@ const REJECTED_ROWS_MAX: u64 = 100;
 pub(crate) fn run(options: &LoadOptions) -> Result<()> {
     let (location, mut cluster) = options.endpoints.resolve(&options.prefix)?;
     let (limit, mut most_rows) = (options.endpoints.retry_limit(false), 0);
-    // A failure of the database restarts the scan. A failure of Corewheel repeats only the unconfirmed keys.
+    // A failure of the database restarts the scan. A failure of Corewheel repeats only the
+    // unconfirmed keys.
     let counts = retry(limit, |has_progressed| {
-        let mut table = Table { database: location.open(false)?, name: &options.endpoints.table, prefix: &options.prefix };
-        let (mut batch, mut counts, mut rows, mut reported_at) = (Batch::default(), Counts::default(), 0u64, Instant::now());
+        let mut table = Table {
+            database: location.open(false)?,
+            name: &options.endpoints.table,
+            prefix: &options.prefix,
+        };
+        let (mut batch, mut counts, mut rows, mut reported_at) =
+            (Batch::default(), Counts::default(), 0u64, Instant::now());
         let mut flush = |mut batch: Batch, counts: &mut Counts| {
-            retry(limit, |has_progressed| cluster.attempt(|cluster| batch.send(cluster, counts, has_progressed)))
+            retry(limit, |has_progressed| {
+                cluster.attempt(|cluster| batch.send(cluster, counts, has_progressed))
+            })
         };
         table.scan(&mut |row| {
             rows += 1;
@@ -60,13 +69,23 @@ struct Restore {
 
 impl Restore {
     fn of_row(row: &[Cell<'_>], replace: bool) -> std::result::Result<Restore, String> {
-        let &[Some(key), Some(kind), Some(value), expires_at] = row else { return Err("the type or the value is NULL".into()) };
+        let &[Some(key), Some(kind), Some(value), expires_at] = row else {
+            return Err("the type or the value is NULL".into());
+        };
         if value.len() > VALUE_BYTES_MAX {
             return Err(format!("the value exceeds {} MiB", VALUE_BYTES_MAX >> 20));
         }
-        let parse_time = |text| String::from_utf8_lossy(text).parse().ok().filter(|time| *time > 0);
-        let expires_at =
-            expires_at.map(|text| parse_time(text).ok_or("expires_at must be NULL or Unix time in milliseconds")).transpose()?;
+        let parse_time = |text| {
+            String::from_utf8_lossy(text)
+                .parse()
+                .ok()
+                .filter(|time| *time > 0)
+        };
+        let expires_at = expires_at
+            .map(|text| {
+                parse_time(text).ok_or("expires_at must be NULL or Unix time in milliseconds")
+            })
+            .transpose()?;
         let (value, key_expires_at) = value::decode(&String::from_utf8_lossy(kind), value)?;
         let mut args = Args::of(&["RESTORE"]);
         args.push(key);
@@ -76,7 +95,11 @@ impl Restore {
         if replace {
             args.push("REPLACE");
         }
-        Ok(Restore { key: key.into(), expires_at, request: args.request() })
+        Ok(Restore {
+            key: key.into(),
+            expires_at,
+            request: args.request(),
+        })
     }
 }
 
@@ -92,22 +115,37 @@ impl Batch {
     fn push(&mut self, restore: Restore) {
         self.rows += 1;
         self.bytes += restore.request.len();
-        self.pending.insert((partition::of_key(&restore.key), self.rows), restore);
+        self.pending
+            .insert((partition::of_key(&restore.key), self.rows), restore);
     }
 
-    fn send(&mut self, cluster: &mut Cluster, counts: &mut Counts, has_progressed: &mut bool) -> Result<()> {
+    fn send(
+        &mut self,
+        cluster: &mut Cluster,
+        counts: &mut Counts,
+        has_progressed: &mut bool,
+    ) -> Result<()> {
         self.skip_expired(cluster, counts)?;
         let mut result = Ok(());
         for share in cluster.by_group(self.pending.keys().map(|(partition, _)| *partition)) {
             let leader = cluster.owner(share[0])?;
-            let ids: Vec<_> = self.pending.keys().copied().filter(|(partition, _)| share.binary_search(partition).is_ok()).collect();
-            leader.send(&Vec::from_iter(ids.iter().map(|id| &self.pending[id].request[..])).concat())?;
+            let ids: Vec<_> = self
+                .pending
+                .keys()
+                .copied()
+                .filter(|(partition, _)| share.binary_search(partition).is_ok())
+                .collect();
+            leader.send(
+                &Vec::from_iter(ids.iter().map(|id| &self.pending[id].request[..])).concat(),
+            )?;
             for id in ids {
                 match leader.receive_unchecked()? {
                     Reply::Error(text) if text.starts_with("BUSYKEY") => counts.existing += 1,
                     reply => match leader.check(reply) {
                         Ok(_) => counts.loaded += 1,
-                        Err(Error::Fatal(cause)) => counts.reject(&self.pending[&id].key, &cause)?,
+                        Err(Error::Fatal(cause)) => {
+                            counts.reject(&self.pending[&id].key, &cause)?
+                        }
                         Err(error) => {
                             result = Err(error.about(describe_key(&self.pending[&id].key)));
                             continue;
@@ -124,11 +162,17 @@ impl Batch {
     /// The server would not create these keys either, but `REPLACE` would delete existing ones.
     fn skip_expired(&mut self, cluster: &mut Cluster, counts: &mut Counts) -> Result<()> {
         let time = cluster.owner(0)?.call(&Args::of(&["TIME"]))?;
-        let [Ok(seconds), Ok(micros)] = [0, 1].map(|index| time.item(index).text().parse::<u32>().map(i64::from)) else {
+        let [Ok(seconds), Ok(micros)] =
+            [0, 1].map(|index| time.item(index).text().parse::<u32>().map(i64::from))
+        else {
             return Err(Error::Fatal("the reply to TIME is malformed".into()));
         };
         let before = self.pending.len();
-        self.pending.retain(|_, restore| restore.expires_at.is_none_or(|at| at > seconds * 1000 + micros / 1000));
+        self.pending.retain(|_, restore| {
+            restore
+                .expires_at
+                .is_none_or(|at| at > seconds * 1000 + micros / 1000)
+        });
         counts.expired += (before - self.pending.len()) as u64;
         Ok(())
     }
@@ -146,13 +190,28 @@ impl Counts {
     fn reject(&mut self, key: &[u8], cause: &str) -> Result<()> {
         log!("cannot load {}: {cause}", describe_key(key));
         self.rejected += 1;
-        if self.rejected < REJECTED_ROWS_MAX { Ok(()) } else { Err(Error::Fatal(format!("stopped after too many errors: {self}"))) }
+        if self.rejected < REJECTED_ROWS_MAX {
+            Ok(())
+        } else {
+            Err(Error::Fatal(format!(
+                "stopped after too many errors: {self}"
+            )))
+        }
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { loaded, existing, expired, rejected } = self;
-        write!(f, "{loaded} keys loaded, {existing} already existed, {expired} expired, {rejected} rejected")
+        let Counts {
+            loaded,
+            existing,
+            expired,
+            rejected,
+        } = self;
+        write!(
+            f,
+            "{loaded} keys loaded, {existing} already existed, {expired} expired, {rejected} \
+             rejected"
+        )
     }
 }

@@ -20,6 +20,13 @@ const KEY_BYTES_SHOWN: usize = 200;
 
 /// Names a key in a message, without control characters.
 fn describe_key(key: &[u8]) -> String {
-    let ellipsis = if key.len() > KEY_BYTES_SHOWN { "..." } else { "" };
-    format!("key \"{}\"{ellipsis}", key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii())
+    let ellipsis = if key.len() > KEY_BYTES_SHOWN {
+        "..."
+    } else {
+        ""
+    };
+    format!(
+        "key \"{}\"{ellipsis}",
+        key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii()
+    )
 }

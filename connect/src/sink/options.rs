@@ -25,7 +25,8 @@ pub(crate) struct SinkOptions {
     /// Write the keys that start with this text; '' selects all
     #[arg(long)]
     pub(super) prefix: String,
-    /// The sink's name in Corewheel; no other table may use it [default: derived from the table and prefix]
+    /// The sink's name in Corewheel; no other table may use it [default: derived from the table and
+    /// prefix]
     #[arg(long)]
     pub(super) name: Option<String>,
     /// Exit once the table has caught up; the server keeps retaining changes
@@ -67,7 +68,8 @@ pub(super) struct Endpoints {
     /// File whose first line is PostgreSQL's password [default: the URL's, or $PGPASSWORD]
     #[arg(long, value_name = "FILE")]
     postgres_password_file: Option<PathBuf>,
-    /// Fail after retrying for this long without progress [default: 30, but no limit for a continuous sink]
+    /// Fail after retrying for this long without progress [default: 30, but no limit for a
+    /// continuous sink]
     #[arg(long, value_name = "SECONDS")]
     retry_for: Option<u64>,
     #[command(flatten)]
@@ -79,18 +81,36 @@ impl Endpoints {
         if prefix.ends_with('*') {
             log!("warning: --prefix is not a pattern, so its * matches only an asterisk");
         }
-        // Discovery needs a readable key in every partition, which a prefix with a hash tag does not have.
-        let probe_prefix = if prefix.contains('{') { "corewheel:sink:" } else { prefix };
-        Ok((Location::parse(&self.url, self.postgres_password_file.as_deref())?, Cluster::new(self.server.resolve()?, probe_prefix)))
+        // Discovery needs a readable key in every partition, which a prefix with a hash tag does
+        // not have.
+        let probe_prefix = if prefix.contains('{') {
+            "corewheel:sink:"
+        } else {
+            prefix
+        };
+        Ok((
+            Location::parse(&self.url, self.postgres_password_file.as_deref())?,
+            Cluster::new(self.server.resolve()?, probe_prefix),
+        ))
     }
 
     pub(super) fn retry_limit(&self, is_continuous: bool) -> Duration {
-        Duration::from_secs(self.retry_for.unwrap_or(if is_continuous { u64::MAX } else { RETRY_SECONDS }))
+        Duration::from_secs(self.retry_for.unwrap_or(if is_continuous {
+            u64::MAX
+        } else {
+            RETRY_SECONDS
+        }))
     }
 }
 
-/// Such a name is safe between double quotes, and leaves space for the suffixes of index and sink names.
+/// Such a name is safe between double quotes, and leaves space for the suffixes of index and sink
+/// names.
 fn parse_table(text: &str) -> std::result::Result<String, &'static str> {
-    let is_valid = (1..=40).contains(&text.len()) && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
-    is_valid.then(|| text.to_owned()).ok_or("use up to 40 lowercase letters, digits and underscores")
+    let is_valid = (1..=40).contains(&text.len())
+        && text
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("use up to 40 lowercase letters, digits and underscores")
 }

@@ -30,47 +30,87 @@ pub(crate) struct Row {
 
 impl Page {
     pub(crate) fn parse(reply: &Reply) -> Result<Page> {
-        let [Reply::Scalar(cursor), now, served, complete, Reply::Array(flushed), Reply::Array(entries)] = reply.items() else {
+        let [
+            Reply::Scalar(cursor),
+            now,
+            served,
+            complete,
+            Reply::Array(flushed),
+            Reply::Array(entries),
+        ] = reply.items()
+        else {
             return Err(malformed());
         };
         let mut changes = BTreeMap::new();
         for entry in entries {
-            let [Reply::Scalar(key), state @ ..] = entry.items() else { return Err(malformed()) };
+            let [Reply::Scalar(key), state @ ..] = entry.items() else {
+                return Err(malformed());
+            };
             let row = (!state.is_empty()).then(|| Row::parse(state)).transpose();
-            changes.insert(key.clone(), row.map_err(|error| error.about(describe_key(key)))?);
+            changes.insert(
+                key.clone(),
+                row.map_err(|error| error.about(describe_key(key)))?,
+            );
         }
         let flushed = flushed.iter().map(number).collect::<Result<_>>()?;
-        Ok(Page { cursor: cursor.clone(), now_ms: number(now)?, served: number(served)?, complete: number(complete)?, flushed, changes })
+        Ok(Page {
+            cursor: cursor.clone(),
+            now_ms: number(now)?,
+            served: number(served)?,
+            complete: number(complete)?,
+            flushed,
+            changes,
+        })
     }
 }
 
 impl Row {
     fn parse(state: &[Reply]) -> Result<Row> {
-        let [kind, expires_at, is_dump, reply, key_expires_at @ ..] = state else { return Err(malformed()) };
+        let [kind, expires_at, is_dump, reply, key_expires_at @ ..] = state else {
+            return Err(malformed());
+        };
         let bytes = |reply: &Reply| reply.bytes().to_vec();
         let pairs = reply.items().as_chunks().0.iter();
         let value = match (kind.text(), reply) {
-            (_, Reply::Error(text)) => return Err(Error::Fatal(format!("Corewheel cannot read the value: {text}"))),
+            (_, Reply::Error(text)) => {
+                return Err(Error::Fatal(format!(
+                    "Corewheel cannot read the value: {text}"
+                )));
+            }
             (_, Reply::Scalar(payload)) if is_dump.text() == "1" => Value::Dump(payload.clone()),
             ("string", Reply::Scalar(text)) => Value::String(text.clone()),
             ("ReJSON-RL", Reply::Scalar(text)) => Value::Json(text.clone()),
             ("list", Reply::Array(elements)) => Value::List(elements.iter().map(bytes).collect()),
             ("set", Reply::Array(members)) => Value::Set(members.iter().map(bytes).collect()),
-            ("hash", Reply::Array(_)) => Value::Hash(pairs.map(|[field, value]| (bytes(field), bytes(value))).collect()),
-            ("zset", Reply::Array(_)) => {
-                Value::SortedSet(pairs.map(|[member, score]| Ok((bytes(member), number(score)?))).collect::<Result<_>>()?)
-            }
+            ("hash", Reply::Array(_)) => Value::Hash(
+                pairs
+                    .map(|[field, value]| (bytes(field), bytes(value)))
+                    .collect(),
+            ),
+            ("zset", Reply::Array(_)) => Value::SortedSet(
+                pairs
+                    .map(|[member, score]| Ok((bytes(member), number(score)?)))
+                    .collect::<Result<_>>()?,
+            ),
             _ => return Err(malformed()),
         };
         let value = value::encode(value, key_expires_at.first().map(number).transpose()?);
         if value.len() > VALUE_BYTES_MAX {
-            return Err(Error::Fatal(format!("the value exceeds {} MiB; shrink or delete the key", VALUE_BYTES_MAX >> 20)));
+            return Err(Error::Fatal(format!(
+                "the value exceeds {} MiB; shrink or delete the key",
+                VALUE_BYTES_MAX >> 20
+            )));
         }
-        Ok(Row { kind: kind.text().into(), value, expires_at: (number::<i64>(expires_at)? != 0).then(|| expires_at.text().into()) })
+        Ok(Row {
+            kind: kind.text().into(),
+            value,
+            expires_at: (number::<i64>(expires_at)? != 0).then(|| expires_at.text().into()),
+        })
     }
 }
 
-/// Identifies one creation of a sink on one cluster. A cursor starts with it, and is otherwise opaque.
+/// Identifies one creation of a sink on one cluster. A cursor starts with it, and is otherwise
+/// opaque.
 pub(super) type SinkId = [u8; 8];
 
 /// `None` for the empty cursor of a table that has no copy yet.

@@ -18,16 +18,28 @@ impl Progress {
         self.written += written;
         self.deleted += page.changes.len() - written;
         if !page.flushed.is_empty() {
-            log!("the namespace was flushed: deleted the rows of {} partitions", page.flushed.len());
+            log!(
+                "the namespace was flushed: deleted the rows of {} partitions",
+                page.flushed.len()
+            );
         }
     }
 
     pub(super) fn report(&mut self, is_caught_up: bool, is_final: bool) {
-        let state = if is_caught_up { "caught up" } else { "catching up" };
-        let line = format!("{state}: {} rows written, {} deleted", self.written, self.deleted);
+        let state = if is_caught_up {
+            "caught up"
+        } else {
+            "catching up"
+        };
+        let line = format!(
+            "{state}: {} rows written, {} deleted",
+            self.written, self.deleted
+        );
         let is_urgent = is_final || (is_caught_up && !self.has_caught_up);
         self.has_caught_up |= is_caught_up;
-        if self.last_report.as_ref().is_none_or(|(at, last)| *last != line && (is_urgent || at.elapsed() >= PROGRESS_INTERVAL)) {
+        if self.last_report.as_ref().is_none_or(|(at, last)| {
+            *last != line && (is_urgent || at.elapsed() >= PROGRESS_INTERVAL)
+        }) {
             log!("{line}");
             self.last_report = Some((Instant::now(), line));
         }

@@ -1,4 +1,5 @@
-//! The table `corewheel_sinks`, which holds each sink's name and cursor, and keeps two sinks from writing the same rows.
+//! The table `corewheel_sinks`, which holds each sink's name and cursor, and keeps two sinks from
+//! writing the same rows.
 
 use super::page::Page;
 use super::table::Table;
@@ -7,61 +8,109 @@ use crc::{CRC_64_XZ, Crc};
 
 const OWN_ROW: &str = "table_name = $1 AND prefix = $2";
 
-/// Starts a transaction in which no other connector adds or removes a sink. Returns the name of this one, if it is registered.
-pub(super) fn lock(table: &mut Table<'_>, namespace: &str, wanted_name: Option<&str>) -> Result<Option<String>> {
+/// Starts a transaction in which no other connector adds or removes a sink. Returns the name of
+/// this one, if it is registered.
+pub(super) fn lock(
+    table: &mut Table<'_>,
+    namespace: &str,
+    wanted_name: Option<&str>,
+) -> Result<Option<String>> {
     let dialect = table.database.dialect();
     table.database.execute(dialect.begin_exclusive)?;
     // PostgreSQL's IF NOT EXISTS would require the CREATE privilege at every start.
     if !table.database.has_table("corewheel_sinks")? {
         table.database.execute(&format!(
-            "CREATE TABLE corewheel_sinks (table_name text, prefix text, namespace text NOT NULL, name text NOT NULL, cursor {} NOT NULL,
+            "CREATE TABLE corewheel_sinks (table_name text, prefix text, namespace text NOT NULL, \
+             name text NOT NULL, cursor {} NOT NULL,
             PRIMARY KEY (table_name, prefix), UNIQUE (namespace, name))",
             dialect.bytes_type
         ))?;
     }
     let mut found = None;
-    for row in
-        table.database.query("SELECT name, namespace, prefix FROM corewheel_sinks WHERE table_name = $1", &[table.name.as_bytes()])?
-    {
-        let [name, owner, prefix] = std::array::from_fn(|column| String::from_utf8_lossy(&row[column]).into_owned());
-        if owner == namespace && prefix == table.prefix && wanted_name.is_none_or(|wanted| wanted == name) {
+    for row in table.database.query(
+        "SELECT name, namespace, prefix FROM corewheel_sinks WHERE table_name = $1",
+        &[table.name.as_bytes()],
+    )? {
+        let [name, owner, prefix] =
+            std::array::from_fn(|column| String::from_utf8_lossy(&row[column]).into_owned());
+        if owner == namespace
+            && prefix == table.prefix
+            && wanted_name.is_none_or(|wanted| wanted == name)
+        {
             found = Some(name);
-        } else if owner != namespace || prefix.starts_with(table.prefix) || table.prefix.starts_with(&prefix) {
-            let conflict = format!("sink {name} already writes the prefix {prefix:?} of namespace {owner} to {}", table.name);
-            return Err(Error::Fatal(format!("{conflict}; use another --table, or --drop that sink")));
+        } else if owner != namespace
+            || prefix.starts_with(table.prefix)
+            || table.prefix.starts_with(&prefix)
+        {
+            let conflict = format!(
+                "sink {name} already writes the prefix {prefix:?} of namespace {owner} to {}",
+                table.name
+            );
+            return Err(Error::Fatal(format!(
+                "{conflict}; use another --table, or --drop that sink"
+            )));
         }
     }
     Ok(found)
 }
 
-/// A database that is deleted and created again gets the same name, and so leaves no abandoned sink.
+/// A database that is deleted and created again gets the same name, and so leaves no abandoned
+/// sink.
 pub(super) fn default_name(table: &mut Table<'_>) -> Result<String> {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let identity = [&host, &table.database.identity()?, table.prefix].join("\0");
-    Ok(format!("{}-{:016x}", table.name, Crc::<u64>::new(&CRC_64_XZ).checksum(identity.as_bytes())))
+    Ok(format!(
+        "{}-{:016x}",
+        table.name,
+        Crc::<u64>::new(&CRC_64_XZ).checksum(identity.as_bytes())
+    ))
 }
 
 pub(super) fn insert(table: &mut Table<'_>, namespace: &str, name: &str) -> Result<()> {
-    query(table, "INSERT INTO corewheel_sinks VALUES ($1, $2, $3, $4, '')", &[namespace.as_bytes(), name.as_bytes()]).map(drop)
+    query(
+        table,
+        "INSERT INTO corewheel_sinks VALUES ($1, $2, $3, $4, '')",
+        &[namespace.as_bytes(), name.as_bytes()],
+    )
+    .map(drop)
 }
 
 pub(super) fn remove(table: &mut Table<'_>) -> Result<()> {
-    query(table, &format!("DELETE FROM corewheel_sinks WHERE {OWN_ROW}"), &[]).map(drop)
+    query(
+        table,
+        &format!("DELETE FROM corewheel_sinks WHERE {OWN_ROW}"),
+        &[],
+    )
+    .map(drop)
 }
 
 /// Makes all sinks of the table copy their keys again.
 pub(super) fn reset_cursors(table: &mut Table<'_>) -> Result<()> {
-    table.database.query("UPDATE corewheel_sinks SET cursor = '' WHERE table_name = $1", &[table.name.as_bytes()]).map(drop)
+    table
+        .database
+        .query(
+            "UPDATE corewheel_sinks SET cursor = '' WHERE table_name = $1",
+            &[table.name.as_bytes()],
+        )
+        .map(drop)
 }
 
 pub(super) fn cursor(table: &mut Table<'_>) -> Result<Vec<u8>> {
-    query(table, &format!("SELECT cursor FROM corewheel_sinks WHERE {OWN_ROW}"), &[])?.ok_or_else(dropped)
+    query(
+        table,
+        &format!("SELECT cursor FROM corewheel_sinks WHERE {OWN_ROW}"),
+        &[],
+    )?
+    .ok_or_else(dropped)
 }
 
-/// Commits a page with its cursor. Returns false, and writes nothing, unless the stored cursor is the one that the page was read with.
+/// Commits a page with its cursor. Returns false, and writes nothing, unless the stored cursor is
+/// the one that the page was read with.
 pub(super) fn commit(table: &mut Table<'_>, read_with: &[u8], page: &Page) -> Result<bool> {
     table.database.execute(table.database.dialect().begin)?;
-    let swap = format!("UPDATE corewheel_sinks SET cursor = $4 WHERE {OWN_ROW} AND cursor = $3 RETURNING name");
+    let swap = format!(
+        "UPDATE corewheel_sinks SET cursor = $4 WHERE {OWN_ROW} AND cursor = $3 RETURNING name"
+    );
     let is_swapped = query(table, &swap, &[read_with, &page.cursor])?.is_some();
     if is_swapped {
         table.apply(page)?;
@@ -76,6 +125,15 @@ pub(super) fn dropped() -> Error {
 
 /// Binds the table's name and prefix before `parameters`, and returns a single value.
 fn query(table: &mut Table<'_>, sql: &str, parameters: &[&[u8]]) -> Result<Option<Vec<u8>>> {
-    let parameters = [&[table.name.as_bytes(), table.prefix.as_bytes()], parameters].concat();
-    Ok(table.database.query(sql, &parameters)?.into_iter().flatten().next())
+    let parameters = [
+        &[table.name.as_bytes(), table.prefix.as_bytes()],
+        parameters,
+    ]
+    .concat();
+    Ok(table
+        .database
+        .query(sql, &parameters)?
+        .into_iter()
+        .flatten()
+        .next())
 }

@@ -3,7 +3,8 @@
 use crate::error::{Backoff, Error, Result};
 use std::time::{Duration, Instant};
 
-/// Repeats `step` after transient errors. It sets its argument when it has made progress, which resets the limit and the backoff.
+/// Repeats `step` after transient errors. It sets its argument when it has made progress, which
+/// resets the limit and the backoff.
 pub(super) fn retry<T>(limit: Duration, mut step: impl FnMut(&mut bool) -> Result<T>) -> Result<T> {
     let mut outage = None;
     loop {
@@ -17,7 +18,10 @@ pub(super) fn retry<T>(limit: Duration, mut step: impl FnMut(&mut bool) -> Resul
         }
         let (since, backoff) = outage.get_or_insert_with(|| (Instant::now(), Backoff::default()));
         if since.elapsed() >= limit {
-            return Err(Error::Fatal(format!("{error} (retried for {} s)", limit.as_secs())));
+            return Err(Error::Fatal(format!(
+                "{error} (retried for {} s)",
+                limit.as_secs()
+            )));
         }
         backoff.wait(&error);
     }

@@ -28,18 +28,29 @@ impl Table<'_> {
     pub(super) fn apply(&mut self, page: &Page) -> Result<()> {
         let delete = format!(r#"DELETE FROM "{}" WHERE key = $1"#, self.name);
         if page.flushed.len() == partition::COUNT {
-            self.database.query(&format!("DELETE {}", self.selection()), &[self.prefix.as_bytes()])?;
+            self.database.query(
+                &format!("DELETE {}", self.selection()),
+                &[self.prefix.as_bytes()],
+            )?;
         } else if !page.flushed.is_empty() {
             let is_flushed = |key: &[u8]| page.flushed.contains(&partition::of_key(key));
-            self.database.delete_selected(&format!("SELECT key {}", self.selection()), self.prefix.as_bytes(), &is_flushed, &delete)?;
+            self.database.delete_selected(
+                &format!("SELECT key {}", self.selection()),
+                self.prefix.as_bytes(),
+                &is_flushed,
+                &delete,
+            )?;
         }
         let (mut deleted, mut written) = (Vec::new(), Vec::new());
         for (key, row) in &page.changes {
             let key = Some(&key[..]);
             match row {
-                Some(row) => {
-                    written.push(vec![key, Some(row.kind.as_bytes()), Some(&row.value), row.expires_at.as_deref().map(str::as_bytes)])
-                }
+                Some(row) => written.push(vec![
+                    key,
+                    Some(row.kind.as_bytes()),
+                    Some(&row.value),
+                    row.expires_at.as_deref().map(str::as_bytes),
+                ]),
                 None => deleted.push(vec![key]),
             }
         }
@@ -53,19 +64,36 @@ impl Table<'_> {
         self.database.run(&upsert, &written, &mut |_| Ok(()))
     }
 
-    /// Needs no fencing: if a key's expiry time was extended, that change writes the whole row again.
+    /// Needs no fencing: if a key's expiry time was extended, that change writes the whole row
+    /// again.
     pub(super) fn delete_expired(&mut self, now_ms: u64) -> Result<()> {
-        let sql = format!("DELETE {} AND expires_at < CAST(CAST($2 AS text) AS bigint)", self.selection());
-        self.database.query(&sql, &[self.prefix.as_bytes(), now_ms.to_string().as_bytes()]).map(drop)
+        let sql = format!(
+            "DELETE {} AND expires_at < CAST(CAST($2 AS text) AS bigint)",
+            self.selection()
+        );
+        self.database
+            .query(
+                &sql,
+                &[self.prefix.as_bytes(), now_ms.to_string().as_bytes()],
+            )
+            .map(drop)
     }
 
     /// Streams a snapshot of the four columns.
     pub(super) fn scan(&mut self, visit: Visitor<'_>) -> Result<()> {
-        let sql = format!("SELECT key, type, value, CAST(expires_at AS text) {}", self.selection());
-        self.database.run(&sql, &[vec![Some(self.prefix.as_bytes())]], visit)
+        let sql = format!(
+            "SELECT key, type, value, CAST(expires_at AS text) {}",
+            self.selection()
+        );
+        self.database
+            .run(&sql, &[vec![Some(self.prefix.as_bytes())]], visit)
     }
 
     fn selection(&self) -> String {
-        format!(r#"FROM "{}" WHERE {}"#, self.name, self.database.dialect().has_prefix)
+        format!(
+            r#"FROM "{}" WHERE {}"#,
+            self.name,
+            self.database.dialect().has_prefix
+        )
     }
 }

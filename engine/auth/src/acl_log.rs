@@ -78,14 +78,35 @@ impl AclLog {
         refusal.client = without_tokens(refusal.client);
         let is_alike = |kept: &AclLogEntry| {
             let known = &kept.refusal;
-            (known.reason, known.context, &known.object, &known.user) == (refusal.reason, refusal.context, &refusal.object, &refusal.user)
+            (known.reason, known.context, &known.object, &known.user)
+                == (
+                    refusal.reason,
+                    refusal.context,
+                    &refusal.object,
+                    &refusal.user,
+                )
                 && refusal.last_ms.abs_diff(known.last_ms) <= MERGE_WINDOW_MS
         };
-        match self.kept.iter().take(MERGE_LOOKBACK).position(is_alike).and_then(|place| self.kept.remove(place)) {
-            Some(alike) => self.kept.push_front(AclLogEntry { refusal, count: alike.count + 1, ..alike }),
+        match self
+            .kept
+            .iter()
+            .take(MERGE_LOOKBACK)
+            .position(is_alike)
+            .and_then(|place| self.kept.remove(place))
+        {
+            Some(alike) => self.kept.push_front(AclLogEntry {
+                refusal,
+                count: alike.count + 1,
+                ..alike
+            }),
             None => {
                 let first_ms = refusal.last_ms;
-                self.kept.push_front(AclLogEntry { refusal, count: 1, id: self.id_next, first_ms });
+                self.kept.push_front(AclLogEntry {
+                    refusal,
+                    count: 1,
+                    id: self.id_next,
+                    first_ms,
+                });
                 self.id_next += 1;
             }
         }
@@ -109,7 +130,14 @@ mod tests {
 
     fn refusal(object: &str, last_ms: u64) -> AclDenial {
         let (object, user) = (object.into(), b"me".to_vec());
-        AclDenial { reason: "key", context: Context::TopLevel, object, user, client: String::new(), last_ms }
+        AclDenial {
+            reason: "key",
+            context: Context::TopLevel,
+            object,
+            user,
+            client: String::new(),
+            last_ms,
+        }
     }
 
     #[test]
@@ -118,10 +146,29 @@ mod tests {
         for (object, ms) in [("a", 1), ("b", 2), ("a", 3), ("c", 4), ("a", 70_000)] {
             refusals.note(refusal(object, ms), 3);
         }
-        let entries: Vec<_> = refusals.newest(9).map(|kept| (kept.refusal.object.as_slice(), kept.count, kept.id, kept.first_ms)).collect();
-        assert_eq!(entries, [(&b"a"[..], 1, 3, 70_000), (b"c", 1, 2, 4), (b"a", 2, 0, 1)]);
+        let entries: Vec<_> = refusals
+            .newest(9)
+            .map(|kept| {
+                (
+                    kept.refusal.object.as_slice(),
+                    kept.count,
+                    kept.id,
+                    kept.first_ms,
+                )
+            })
+            .collect();
+        assert_eq!(
+            entries,
+            [(&b"a"[..], 1, 3, 70_000), (b"c", 1, 2, 4), (b"a", 2, 0, 1)]
+        );
         refusals.note(refusal(&"x".repeat(5000), 70_001), 1);
-        assert_eq!(refusals.newest(9).map(|kept| kept.refusal.object.len()).collect::<Vec<_>>(), [OBJECT_BYTES_MAX]);
+        assert_eq!(
+            refusals
+                .newest(9)
+                .map(|kept| kept.refusal.object.len())
+                .collect::<Vec<_>>(),
+            [OBJECT_BYTES_MAX]
+        );
         refusals.clear();
         assert_eq!(refusals.newest(9).len(), 0);
     }

@@ -1,8 +1,9 @@
 //! Authentication: users, roles, passwords, tokens and auditing.
 //!
-//! [`Users`] is an immutable snapshot. A change builds a new one under a lock and then notifies every worker, so changes are atomic
-//! and serialized. The request path takes no lock: each connection holds its [`User`] and a flag that skips the ACL check for
-//! unrestricted users. The engine persists the users as system records.
+//! [`Users`] is an immutable snapshot. A change builds a new one under a lock and then notifies
+//! every worker, so changes are atomic and serialized. The request path takes no lock: each
+//! connection holds its [`User`] and a flag that skips the ACL check for unrestricted users. The
+//! engine persists the users as system records.
 //!
 //! This crate is internal and unstable. Released items keep their paths in `engine`.
 
@@ -65,16 +66,22 @@ pub struct Access {
 }
 
 impl Access {
-    /// The current users. The first call, made before any client is served, initializes them from `settings`.
+    /// The current users. The first call, made before any client is served, initializes them from
+    /// `settings`.
     pub fn users(&self, settings: &dyn UserSettings) -> Arc<Users> {
         self.lock_users(settings).clone()
     }
 
-    /// Changes the users, unless `change` fails. The caller must notify all cores before it replies to the client.
+    /// Changes the users, unless `change` fails. The caller must notify all cores before it replies
+    /// to the client.
     ///
     /// # Errors
     /// Those of `change`.
-    pub fn change<T, E>(&self, settings: &dyn UserSettings, change: impl FnOnce(&mut Users) -> Result<T, E>) -> Result<T, E> {
+    pub fn change<T, E>(
+        &self,
+        settings: &dyn UserSettings,
+        change: impl FnOnce(&mut Users) -> Result<T, E>,
+    ) -> Result<T, E> {
         let mut users = self.lock_users(settings);
         let mut next = Users::clone(&users);
         let made = change(&mut next)?;
@@ -101,8 +108,14 @@ impl Access {
     }
 
     fn lock_users(&self, settings: &dyn UserSettings) -> MutexGuard<'_, Arc<Users>> {
-        let users =
-            self.users.get_or_init(|| Mutex::new(settings.configured_users().cloned().unwrap_or_else(|| Arc::new(Users::new(settings)))));
+        let users = self.users.get_or_init(|| {
+            Mutex::new(
+                settings
+                    .configured_users()
+                    .cloned()
+                    .unwrap_or_else(|| Arc::new(Users::new(settings))),
+            )
+        });
         users.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
 //! Lockout after repeated login failures.
 //!
-//! Failures are counted per source address and username, so an attacker cannot lock out a user at another address. A second count
-//! per address limits password spraying.
+//! Failures are counted per source address and username, so an attacker cannot lock out a user at
+//! another address. A second count per address limits password spraying.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -23,7 +23,10 @@ pub struct LoginLimits {
 
 impl Default for LoginLimits {
     fn default() -> LoginLimits {
-        LoginLimits { failures_max: 100, lockout_s: 60 }
+        LoginLimits {
+            failures_max: 100,
+            lockout_s: 60,
+        }
     }
 }
 
@@ -59,16 +62,31 @@ pub struct Lockout {
 
 impl Lockout {
     /// Seconds until `origin` may try this user again; `None` if it is not locked out.
-    pub fn wait_s(&self, origin: Origin, user: &[u8], limits: LoginLimits, now_ms: u64) -> Option<u64> {
+    pub fn wait_s(
+        &self,
+        origin: Origin,
+        user: &[u8],
+        limits: LoginLimits,
+        now_ms: u64,
+    ) -> Option<u64> {
         if limits.failures_max == 0 || (self.newer.is_empty() && self.older.is_empty()) {
             return None;
         }
         let left = |key: &LockoutKey, count_max: u32| {
-            let failures = self.failures(key, limits, now_ms).filter(|failures| failures.count >= count_max)?;
-            Some((failures.last_ms + u64::from(limits.lockout_s) * 1000).saturating_sub(now_ms).div_ceil(1000))
+            let failures = self
+                .failures(key, limits, now_ms)
+                .filter(|failures| failures.count >= count_max)?;
+            Some(
+                (failures.last_ms + u64::from(limits.lockout_s) * 1000)
+                    .saturating_sub(now_ms)
+                    .div_ceil(1000),
+            )
         };
         let of_user = left(&(origin, Some(user.into())), limits.failures_max);
-        of_user.max(left(&(origin, None), limits.failures_max.saturating_mul(ADDRESS_FACTOR)))
+        of_user.max(left(
+            &(origin, None),
+            limits.failures_max.saturating_mul(ADDRESS_FACTOR),
+        ))
     }
 
     /// Counts a failure. Returns whether the client is now locked out.
@@ -77,16 +95,25 @@ impl Lockout {
             return false;
         }
         for key in [(origin, Some(user.into())), (origin, None)] {
-            let count = self.failures(&key, limits, now_ms).map_or(0, |failures| failures.count);
+            let count = self
+                .failures(&key, limits, now_ms)
+                .map_or(0, |failures| failures.count);
             if self.newer.len() >= COUNTED_MAX / 2 && !self.newer.contains_key(&key) {
                 self.older = std::mem::take(&mut self.newer);
             }
-            self.newer.insert(key, Failures { count: count.saturating_add(1), last_ms: now_ms });
+            self.newer.insert(
+                key,
+                Failures {
+                    count: count.saturating_add(1),
+                    last_ms: now_ms,
+                },
+            );
         }
         self.wait_s(origin, user, limits, now_ms).is_some()
     }
 
-    /// Resets the counts for `user` and the attempted name `tried` after a successful login. The per-address count remains.
+    /// Resets the counts for `user` and the attempted name `tried` after a successful login. The
+    /// per-address count remains.
     pub fn forgive(&mut self, origin: Origin, tried: &[u8], user: &[u8]) {
         if self.newer.is_empty() && self.older.is_empty() {
             return;
@@ -101,7 +128,8 @@ impl Lockout {
     /// The failures that have not expired.
     fn failures(&self, key: &LockoutKey, limits: LoginLimits, now_ms: u64) -> Option<Failures> {
         let known = self.newer.get(key).or_else(|| self.older.get(key))?;
-        Some(*known).filter(|failures| now_ms < failures.last_ms + u64::from(limits.lockout_s) * 1000)
+        Some(*known)
+            .filter(|failures| now_ms < failures.last_ms + u64::from(limits.lockout_s) * 1000)
     }
 }
 
@@ -109,7 +137,10 @@ impl Lockout {
 mod tests {
     use super::*;
 
-    const LIMITS: LoginLimits = LoginLimits { failures_max: 3, lockout_s: 60 };
+    const LIMITS: LoginLimits = LoginLimits {
+        failures_max: 3,
+        lockout_s: 60,
+    };
 
     fn at(ip: &str) -> Origin {
         Origin::new(Some(ip.parse().unwrap()))
@@ -126,8 +157,22 @@ mod tests {
         assert_eq!(lockout.wait_s(here, b"me", LIMITS, 62_000), None);
         assert_eq!(lockout.wait_s(here, b"you", LIMITS, 2500), None);
         assert_eq!(lockout.wait_s(at("10.0.0.2"), b"me", LIMITS, 2500), None);
-        assert_eq!(lockout.wait_s(here, b"me", LoginLimits { failures_max: 0, ..LIMITS }, 2500), None);
-        assert!(!lockout.note(here, b"me", LIMITS, 62_000), "the count restarts");
+        assert_eq!(
+            lockout.wait_s(
+                here,
+                b"me",
+                LoginLimits {
+                    failures_max: 0,
+                    ..LIMITS
+                },
+                2500
+            ),
+            None
+        );
+        assert!(
+            !lockout.note(here, b"me", LIMITS, 62_000),
+            "the count restarts"
+        );
     }
 
     #[test]
@@ -135,7 +180,11 @@ mod tests {
         let mut lockout = Lockout::default();
         let here = at("::1");
         for round in 0..9 {
-            assert!(!lockout.note(here, b"me", LIMITS, round) && !lockout.note(here, b"me", LIMITS, round), "{round}");
+            assert!(
+                !lockout.note(here, b"me", LIMITS, round)
+                    && !lockout.note(here, b"me", LIMITS, round),
+                "{round}"
+            );
             lockout.forgive(here, b"", b"me");
         }
     }
@@ -143,11 +192,17 @@ mod tests {
     #[test]
     fn password_spraying_locks_out_the_address() {
         let mut lockout = Lockout::default();
-        let locked: Vec<bool> = (0..30u8).map(|user| lockout.note(at("10.0.0.1"), &[user], LIMITS, 0)).collect();
+        let locked: Vec<bool> = (0..30u8)
+            .map(|user| lockout.note(at("10.0.0.1"), &[user], LIMITS, 0))
+            .collect();
         assert_eq!(locked.iter().position(|is_over| *is_over), Some(29));
         assert!(
-            lockout.wait_s(at("10.0.0.1"), b"anybody", LIMITS, 0).is_some()
-                && lockout.wait_s(at("10.0.0.2"), b"anybody", LIMITS, 0).is_none()
+            lockout
+                .wait_s(at("10.0.0.1"), b"anybody", LIMITS, 0)
+                .is_some()
+                && lockout
+                    .wait_s(at("10.0.0.2"), b"anybody", LIMITS, 0)
+                    .is_none()
         );
     }
 
@@ -163,7 +218,12 @@ mod tests {
     fn table_size_is_bounded() {
         let mut lockout = Lockout::default();
         for number in 0..100_000u32 {
-            lockout.note(Origin::new(Some(IpAddr::V4(number.into()))), b"me", LIMITS, 0);
+            lockout.note(
+                Origin::new(Some(IpAddr::V4(number.into()))),
+                b"me",
+                LIMITS,
+                0,
+            );
         }
         assert!(lockout.newer.len() + lockout.older.len() <= COUNTED_MAX);
     }

@@ -1,8 +1,10 @@
 //! Password hashes.
 //!
-//! The default is unsalted SHA-256, for compatibility with Redis ACL files and tools; a stolen hash is cheap to attack. With
-//! `acl-password-hash argon2id`, new passwords are salted and take about 20 MB and 20 ms to verify. Both kinds can coexist.
-//! A rule can also give a SCRAM verifier, for SQL clients. Logins with either slow kind run outside the event loop; see [`super::Verifier`].
+//! The default is unsalted SHA-256, for compatibility with Redis ACL files and tools; a stolen hash
+//! is cheap to attack. With `acl-password-hash argon2id`, new passwords are salted and take about
+//! 20 MB and 20 ms to verify. Both kinds can coexist.
+//! A rule can also give a SCRAM verifier, for SQL clients. Logins with either slow kind run outside
+//! the event loop; see [`super::Verifier`].
 
 use super::scram::Scram;
 use argon2::{Algorithm, Argon2, Params, Version};
@@ -53,24 +55,40 @@ impl Password {
 
     /// Hashes a password with SHA-256.
     pub fn sha256(word: &[u8]) -> Password {
-        Password::Sha256(digest(&SHA256, word).as_ref().try_into().expect("SHA-256 has 32 bytes"))
+        Password::Sha256(
+            digest(&SHA256, word)
+                .as_ref()
+                .try_into()
+                .expect("SHA-256 has 32 bytes"),
+        )
     }
 
     /// Hashes a password with Argon2id and a random salt. Takes about 20 ms.
     pub fn argon2id(word: &[u8]) -> Password {
         let mut salt = vec![0; SALT_BYTES];
-        SystemRandom::new().fill(&mut salt).expect("the system RNG is available");
-        let mut slow = Argon2Parts { memory_kib: 19 * 1024, passes: 2, lanes: 1, salt, hash: vec![0; HASH_BYTES] };
+        SystemRandom::new()
+            .fill(&mut salt)
+            .expect("the system RNG is available");
+        let mut slow = Argon2Parts {
+            memory_kib: 19 * 1024,
+            passes: 2,
+            lanes: 1,
+            salt,
+            hash: vec![0; HASH_BYTES],
+        };
         slow.hash = slow.compute(word);
         Password::Argon2id(Argon2Hash(SlowHash::Argon2(slow)))
     }
 
-    /// Parses the text after `#` in a rule: 64 lowercase hexadecimal digits, `$argon2id$v=19$m=…,t=…,p=…$salt$hash`, or
+    /// Parses the text after `#` in a rule: 64 lowercase hexadecimal digits,
+    /// `$argon2id$v=19$m=…,t=…,p=…$salt$hash`, or
     /// `SCRAM-SHA-256$iterations:salt$stored key:server key`.
     pub fn parse(text: &[u8]) -> Option<Password> {
         if text.contains(&b'$') {
             let text = std::str::from_utf8(text).ok()?;
-            let slow = Argon2Parts::parse(text).map(SlowHash::Argon2).or_else(|| Scram::parse(text).map(SlowHash::Scram))?;
+            let slow = Argon2Parts::parse(text)
+                .map(SlowHash::Argon2)
+                .or_else(|| Scram::parse(text).map(SlowHash::Scram))?;
             return Some(Password::Argon2id(Argon2Hash(slow)));
         }
         let digit = |byte: u8| match byte {
@@ -93,7 +111,13 @@ impl Password {
         match self {
             Password::Sha256(hash) => hash.iter().map(|byte| format!("{byte:02x}")).collect(),
             Password::Argon2id(Argon2Hash(SlowHash::Scram(verifier))) => verifier.to_string(),
-            Password::Argon2id(Argon2Hash(SlowHash::Argon2(Argon2Parts { memory_kib, passes, lanes, salt, hash }))) => {
+            Password::Argon2id(Argon2Hash(SlowHash::Argon2(Argon2Parts {
+                memory_kib,
+                passes,
+                lanes,
+                salt,
+                hash,
+            }))) => {
                 let (salt, hash) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(hash));
                 format!("$argon2id$v=19$m={memory_kib},t={passes},p={lanes}${salt}${hash}")
             }
@@ -117,35 +141,72 @@ impl Password {
     pub fn is_of(&self, word: &[u8]) -> bool {
         match self {
             Password::Sha256(_) => self.is_same(&Password::sha256(word)),
-            Password::Argon2id(Argon2Hash(SlowHash::Argon2(slow))) => constant_time_eq(&slow.hash, &slow.compute(word)),
+            Password::Argon2id(Argon2Hash(SlowHash::Argon2(slow))) => {
+                constant_time_eq(&slow.hash, &slow.compute(word))
+            }
             Password::Argon2id(Argon2Hash(SlowHash::Scram(verifier))) => verifier.accepts(word),
         }
     }
 }
 
 pub(super) fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
-    one.len() == other.len() && one.iter().zip(other).fold(0, |difference, (one, other)| difference | (one ^ other)) == 0
+    one.len() == other.len()
+        && one
+            .iter()
+            .zip(other)
+            .fold(0, |difference, (one, other)| difference | (one ^ other))
+            == 0
 }
 
 impl Argon2Parts {
     fn compute(&self, word: &[u8]) -> Vec<u8> {
-        let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(self.hash.len())).expect("parsing validated the costs");
+        let params = Params::new(
+            self.memory_kib,
+            self.passes,
+            self.lanes,
+            Some(self.hash.len()),
+        )
+        .expect("parsing validated the costs");
         let mut hash = vec![0; self.hash.len()];
         let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-        argon2.hash_password_into(word, &self.salt, &mut hash).expect("parsing validated the lengths");
+        argon2
+            .hash_password_into(word, &self.salt, &mut hash)
+            .expect("parsing validated the lengths");
         hash
     }
 
     fn parse(text: &str) -> Option<Argon2Parts> {
-        let ["", "argon2id", "v=19", costs, salt, hash] = text.split('$').collect::<Vec<_>>()[..] else { return None };
-        let [memory, passes, lanes] = costs.split(',').collect::<Vec<_>>()[..] else { return None };
-        let cost = |text: &str, name: &str, max: u32| text.strip_prefix(name)?.parse().ok().filter(|cost| (1..=max).contains(cost));
-        let (memory_kib, passes, lanes) =
-            (cost(memory, "m=", MEMORY_KIB_MAX)?, cost(passes, "t=", PASSES_MAX)?, cost(lanes, "p=", LANES_MAX)?);
-        let (salt, hash) = (STANDARD_NO_PAD.decode(salt).ok()?, STANDARD_NO_PAD.decode(hash).ok()?);
+        let ["", "argon2id", "v=19", costs, salt, hash] = text.split('$').collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let [memory, passes, lanes] = costs.split(',').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let cost = |text: &str, name: &str, max: u32| {
+            text.strip_prefix(name)?
+                .parse()
+                .ok()
+                .filter(|cost| (1..=max).contains(cost))
+        };
+        let (memory_kib, passes, lanes) = (
+            cost(memory, "m=", MEMORY_KIB_MAX)?,
+            cost(passes, "t=", PASSES_MAX)?,
+            cost(lanes, "p=", LANES_MAX)?,
+        );
+        let (salt, hash) = (
+            STANDARD_NO_PAD.decode(salt).ok()?,
+            STANDARD_NO_PAD.decode(hash).ok()?,
+        );
         let is_sound = (8..=64).contains(&salt.len()) && (16..=64).contains(&hash.len());
         let is_possible = Params::new(memory_kib, passes, lanes, Some(hash.len())).is_ok();
-        (is_sound && is_possible).then_some(Argon2Parts { memory_kib, passes, lanes, salt, hash })
+        (is_sound && is_possible).then_some(Argon2Parts {
+            memory_kib,
+            passes,
+            lanes,
+            salt,
+            hash,
+        })
     }
 }
 
@@ -166,7 +227,11 @@ mod tests {
             assert_eq!(Password::parse(kept.text().as_bytes()), Some(kept.clone()));
             assert_eq!(format!("{kept:?}"), "(hidden)");
         }
-        assert_ne!(Password::argon2id(b"pw"), Password::argon2id(b"pw"), "the salt differs");
+        assert_ne!(
+            Password::argon2id(b"pw"),
+            Password::argon2id(b"pw"),
+            "the salt differs"
+        );
     }
 
     #[test]
@@ -182,6 +247,10 @@ mod tests {
         ] {
             assert_eq!(read(wrong), None, "{wrong}");
         }
-        assert_eq!(Password::parse(b"$argon2id$v=19$m=64,t=1,p=1$c29tZXNhbHQ$"), None, "no hash");
+        assert_eq!(
+            Password::parse(b"$argon2id$v=19$m=64,t=1,p=1$c29tZXNhbHQ$"),
+            None,
+            "no hash"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! A queue in which senders take turns, so that one with a backlog delays each other one by at most an item.
+//! A queue in which senders take turns, so that one with a backlog delays each other one by at most
+//! an item.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -11,7 +12,10 @@ pub(super) struct RoundRobin<K, T> {
 
 impl<K: Copy + Eq + Hash, T> RoundRobin<K, T> {
     pub(super) fn new() -> RoundRobin<K, T> {
-        RoundRobin { order: VecDeque::new(), queues: HashMap::new() }
+        RoundRobin {
+            order: VecDeque::new(),
+            queues: HashMap::new(),
+        }
     }
 
     pub(super) fn push(&mut self, sender: K, item: T) {
@@ -24,7 +28,10 @@ impl<K: Copy + Eq + Hash, T> RoundRobin<K, T> {
 
     pub(super) fn pop(&mut self) -> Option<T> {
         let sender = self.order.pop_front()?;
-        let queue = self.queues.get_mut(&sender).expect("a sender with a turn has items");
+        let queue = self
+            .queues
+            .get_mut(&sender)
+            .expect("a sender with a turn has items");
         let item = queue.pop_front();
         if queue.is_empty() {
             self.queues.remove(&sender);
@@ -45,7 +52,10 @@ mod tests {
         (0..4).for_each(|item| queue.push('a', item));
         assert_eq!(queue.pop(), Some(0));
         (10..12).for_each(|item| queue.push('b', item));
-        assert_eq!(std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>(), [1, 10, 2, 11, 3]);
+        assert_eq!(
+            std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>(),
+            [1, 10, 2, 11, 3]
+        );
         assert!(queue.queues.is_empty());
     }
 }

@@ -20,7 +20,11 @@ impl Secret {
 
     /// Hashes the password with the configured algorithm.
     pub fn hash(&self, defaults: Defaults) -> Password {
-        if defaults.slow_passwords { Password::argon2id(&self.0) } else { Password::sha256(&self.0) }
+        if defaults.slow_passwords {
+            Password::argon2id(&self.0)
+        } else {
+            Password::sha256(&self.0)
+        }
     }
 }
 

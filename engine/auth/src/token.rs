@@ -1,6 +1,7 @@
 //! API tokens: named credentials of a user that can be revoked individually.
 //!
-//! The server generates them from 256 random bits, so an unsalted SHA-256 hash is safe to store and fast to look up.
+//! The server generates them from 256 random bits, so an unsalted SHA-256 hash is safe to store and
+//! fast to look up.
 
 use super::roles::role_name_error;
 use base64::Engine;
@@ -18,8 +19,8 @@ const PREFIX: &str = "cwt_";
 /// Random bytes in a token.
 const SECRET_BYTES: usize = 32;
 
-const BAD_TOKEN: BadRule =
-    "A token must have the form name:hash or name:hash:seconds, where hash is its SHA-256 in 64 lowercase hexadecimal digits";
+const BAD_TOKEN: BadRule = "A token must have the form name:hash or name:hash:seconds, where hash \
+    is its SHA-256 in 64 lowercase hexadecimal digits";
 
 /// The SHA-256 hash of a token.
 pub(crate) type TokenHash = [u8; 32];
@@ -42,26 +43,68 @@ impl Token {
     pub fn new(name: &[u8], until_s: Option<u64>) -> Result<(Token, Zeroizing<String>), BadRule> {
         check_name(name)?;
         let mut secret = Zeroizing::new([0; SECRET_BYTES]);
-        SystemRandom::new().fill(&mut *secret).expect("the system RNG is available");
-        let word = Zeroizing::new(format!("{PREFIX}{}", *Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(secret.as_slice()))));
-        Ok((Token { name: name.into(), until_s, hash: hash_of(word.as_bytes()) }, word))
+        SystemRandom::new()
+            .fill(&mut *secret)
+            .expect("the system RNG is available");
+        let word = Zeroizing::new(format!(
+            "{PREFIX}{}",
+            *Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(secret.as_slice()))
+        ));
+        Ok((
+            Token {
+                name: name.into(),
+                until_s,
+                hash: hash_of(word.as_bytes()),
+            },
+            word,
+        ))
     }
 
     /// Parses the text after `token=` in a rule.
     pub(super) fn parse(text: &[u8]) -> Result<Token, BadRule> {
         let mut parts = text.split(|byte| *byte == b':');
-        let (name, hash, until) = (parts.next().unwrap_or_default(), parts.next().ok_or(BAD_TOKEN)?, parts.next());
+        let (name, hash, until) = (
+            parts.next().unwrap_or_default(),
+            parts.next().ok_or(BAD_TOKEN)?,
+            parts.next(),
+        );
         check_name(name)?;
-        let until_s = until.map(|text| std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or(BAD_TOKEN)).transpose()?;
-        let Some(super::Password::Sha256(hash)) = super::Password::parse(hash) else { return Err(BAD_TOKEN) };
-        if parts.next().is_some() { Err(BAD_TOKEN) } else { Ok(Token { name: name.into(), until_s, hash }) }
+        let until_s = until
+            .map(|text| {
+                std::str::from_utf8(text)
+                    .ok()
+                    .and_then(|text| text.parse().ok())
+                    .ok_or(BAD_TOKEN)
+            })
+            .transpose()?;
+        let Some(super::Password::Sha256(hash)) = super::Password::parse(hash) else {
+            return Err(BAD_TOKEN);
+        };
+        if parts.next().is_some() {
+            Err(BAD_TOKEN)
+        } else {
+            Ok(Token {
+                name: name.into(),
+                until_s,
+                hash,
+            })
+        }
     }
 
     /// The ACL rule that defines this token.
     pub(super) fn rule(&self) -> Vec<u8> {
         let hash: String = self.hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        let until = self.until_s.map_or_else(String::new, |until_s| format!(":{until_s}"));
-        [b"token=", &*self.name, b":", hash.as_bytes(), until.as_bytes()].concat()
+        let until = self
+            .until_s
+            .map_or_else(String::new, |until_s| format!(":{until_s}"));
+        [
+            b"token=",
+            &*self.name,
+            b":",
+            hash.as_bytes(),
+            until.as_bytes(),
+        ]
+        .concat()
     }
 
     /// Whether the token has this hash and has not expired.
@@ -81,11 +124,18 @@ pub fn read(word: &[u8]) -> Option<TokenHash> {
 }
 
 pub(super) fn hash_of(word: &[u8]) -> TokenHash {
-    digest(&SHA256, word).as_ref().try_into().expect("SHA-256 has 32 bytes")
+    digest(&SHA256, word)
+        .as_ref()
+        .try_into()
+        .expect("SHA-256 has 32 bytes")
 }
 
 fn check_name(name: &[u8]) -> Result<(), BadRule> {
-    if role_name_error(name).is_some() || name.contains(&b':') { Err(SYNTAX) } else { Ok(()) }
+    if role_name_error(name).is_some() || name.contains(&b':') {
+        Err(SYNTAX)
+    } else {
+        Ok(())
+    }
 }
 
 /// The token that a connection logged in with. The connection ends when it is revoked.
@@ -117,11 +167,18 @@ mod tests {
         for until_s in [None, Some(100)] {
             let (token, word) = Token::new(b"ci", until_s).unwrap();
             let hash = read(word.as_bytes()).expect("a generated token is well-formed");
-            assert!(token.is(&hash, 99) && token.is(&hash, 100) == until_s.is_none() && !token.is(&[0; 32], 0));
+            assert!(
+                token.is(&hash, 99)
+                    && token.is(&hash, 100) == until_s.is_none()
+                    && !token.is(&[0; 32], 0)
+            );
             assert_eq!(Token::parse(&token.rule()[6..]), Ok(token.clone()));
             assert!(!format!("{token:?}").contains(&word[4..]));
         }
-        assert_ne!(Token::new(b"a", None).unwrap().1, Token::new(b"a", None).unwrap().1);
+        assert_ne!(
+            Token::new(b"a", None).unwrap().1,
+            Token::new(b"a", None).unwrap().1
+        );
         assert_eq!((read(b"cwt_short"), read(b"")), (None, None));
     }
 

@@ -6,8 +6,10 @@ use shards::acl::{BadRule, OrderedMap, Permissions};
 use std::mem;
 use std::ops::Bound;
 
-const NO_SUCH_PASSWORD: BadRule = "The password you are trying to remove from the user does not exist";
-const BAD_HASH: BadRule = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
+const NO_SUCH_PASSWORD: BadRule =
+    "The password you are trying to remove from the user does not exist";
+const BAD_HASH: BadRule = "The password hash must be exactly 64 characters and contain only \
+    lowercase hexadecimal characters";
 
 /// An ACL user, indexed by name in [`super::Users`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +22,8 @@ pub struct User {
     pub is_on: bool,
     /// `nopass`: any password is accepted.
     pub needs_no_password: bool,
-    /// `skip-sanitize-payload`. It is only stored and reported: `RESTORE` payloads are always validated.
+    /// `skip-sanitize-payload`. It is only stored and reported: `RESTORE` payloads are always
+    /// validated.
     pub skips_sanitizing: bool,
     /// The accepted password hashes.
     pub passwords: OrderedMap<Password, ()>,
@@ -72,7 +75,12 @@ impl User {
     ///
     /// # Errors
     /// The first invalid rule.
-    pub fn apply_all(&mut self, rules: &[&[u8]], defaults: Defaults, roles: &Roles) -> Result<(), RuleError> {
+    pub fn apply_all(
+        &mut self,
+        rules: &[&[u8]],
+        defaults: Defaults,
+        roles: &Roles,
+    ) -> Result<(), RuleError> {
         let mut next = self.clone();
         for rule in joined(rules)? {
             if let Err(why) = next.apply(&rule, defaults, roles) {
@@ -97,14 +105,17 @@ impl User {
             b"nopass" => (self.needs_no_password, self.passwords) = (true, OrderedMap::default()),
             // Removes every credential, including tokens.
             b"resetpass" => {
-                (self.needs_no_password, self.passwords, self.tokens) = (false, OrderedMap::default(), OrderedMap::default());
+                (self.needs_no_password, self.passwords, self.tokens) =
+                    (false, OrderedMap::default(), OrderedMap::default());
             }
             b"reset" => *self = User::new(&self.name, self.birth, defaults),
             b"resetroles" => self.rights.set_roles(Vec::new()),
             [b'r', b'o', b'l', b'e', b'=', ..] => self.rights.set_roles(roles.named(&rule[5..])?),
             [b't', b'o', b'k', b'e', b'n', b'=', ..] => self.put_token(Token::parse(&rule[6..])?),
             _ => match rule {
-                [b'>', word @ ..] if self.password_of(word).is_some() => self.needs_no_password = false,
+                [b'>', word @ ..] if self.password_of(word).is_some() => {
+                    self.needs_no_password = false
+                }
                 [b'>', word @ ..] if defaults.slow_passwords => self.add(Password::argon2id(word)),
                 [b'>', word @ ..] => self.add(Password::sha256(word)),
                 [b'#', hash @ ..] => self.add(Password::parse(hash).ok_or(BAD_HASH)?),
@@ -119,7 +130,13 @@ impl User {
     /// The stored hash of this password, if any. Each Argon2id hash is slow to check.
     fn password_of(&self, word: &[u8]) -> Option<Password> {
         let quick = Password::sha256(word);
-        if self.passwords.contains(&quick) { Some(quick) } else { self.slow_passwords().find(|known| known.is_of(word)).cloned() }
+        if self.passwords.contains(&quick) {
+            Some(quick)
+        } else {
+            self.slow_passwords()
+                .find(|known| known.is_of(word))
+                .cloned()
+        }
     }
 
     fn add(&mut self, password: Password) {
@@ -130,7 +147,11 @@ impl User {
     }
 
     fn remove(&mut self, password: Option<Password>) -> Result<(), BadRule> {
-        if password.is_some_and(|password| self.passwords.remove(&password)) { Ok(()) } else { Err(NO_SUCH_PASSWORD) }
+        if password.is_some_and(|password| self.passwords.remove(&password)) {
+            Ok(())
+        } else {
+            Err(NO_SUCH_PASSWORD)
+        }
     }
 
     /// Adds a token, replacing any of the same name.
@@ -140,7 +161,10 @@ impl User {
 
     /// Its token with this hash.
     pub fn token(&self, hash: &TokenHash) -> Option<&Token> {
-        self.tokens.iter().map(|(_, token)| token).find(|token| token.hash() == *hash)
+        self.tokens
+            .iter()
+            .map(|(_, token)| token)
+            .find(|token| token.hash() == *hash)
     }
 
     /// Whether the user has an Argon2id password.
@@ -149,14 +173,21 @@ impl User {
     }
 
     fn slow_passwords(&self) -> impl Iterator<Item = &Password> {
-        self.passwords.range((Bound::Excluded(Password::SHA256_MAX), Bound::Unbounded))
+        self.passwords
+            .range((Bound::Excluded(Password::SHA256_MAX), Bound::Unbounded))
     }
 
     /// The user's flags, in the order in which Redis lists them.
     pub fn flags(&self) -> impl Iterator<Item = &'static str> + Clone {
         let on = if self.is_on { "on" } else { "off" };
-        let sanitizing = if self.skips_sanitizing { "skip-sanitize-payload" } else { "sanitize-payload" };
-        std::iter::once(on).chain(self.needs_no_password.then_some("nopass")).chain(std::iter::once(sanitizing))
+        let sanitizing = if self.skips_sanitizing {
+            "skip-sanitize-payload"
+        } else {
+            "sanitize-payload"
+        };
+        std::iter::once(on)
+            .chain(self.needs_no_password.then_some("nopass"))
+            .chain(std::iter::once(sanitizing))
     }
 
     /// The user's ACL line: `user alice on #… ~* &* +@all`.
@@ -189,7 +220,9 @@ pub(super) fn joined(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, RuleError> {
     let mut open: Option<(usize, Vec<u8>)> = None;
     for (index, rule) in rules.iter().enumerate() {
         match &mut open {
-            None if rule.first() == Some(&b'(') && rule.last() != Some(&b')') => open = Some((index, rule.to_vec())),
+            None if rule.first() == Some(&b'(') && rule.last() != Some(&b')') => {
+                open = Some((index, rule.to_vec()))
+            }
             None => all.push(rule.to_vec()),
             Some((_, begun)) => {
                 begun.push(b' ');

@@ -9,7 +9,9 @@ pub use records::DEFAULT_USER_RECORD;
 use super::roles::role_name_error;
 use super::token::TokenHash;
 use super::user::RuleError;
-use super::{DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token, text_file};
+use super::{
+    DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token, text_file,
+};
 use crate::{Secret, UserSettings};
 use shards::acl::{Permissions, UNKNOWN_COMMAND};
 use shards::system::Records;
@@ -20,7 +22,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Revoked tokens and dropped namespaces to remember, so that an outdated ACL file cannot bring them back. The oldest are forgotten first.
+/// Revoked tokens and dropped namespaces to remember, so that an outdated ACL file cannot bring
+/// them back. The oldest are forgotten first.
 const REVOKED_MAX: usize = 10_000;
 
 /// The longest definition of a user or role, which must fit in one WAL entry.
@@ -47,7 +50,8 @@ pub struct Users {
 struct Source {
     /// The definitions that have a line, including any revoked tokens.
     definitions: Records,
-    /// Users' cleartext passwords. Salted hashes differ at each start, so only these show whether a line was edited.
+    /// Users' cleartext passwords. Salted hashes differ at each start, so only these show whether a
+    /// line was edited.
     cleartext: Vec<(Box<[u8]>, Secret)>,
 }
 
@@ -104,10 +108,12 @@ impl Users {
 
     /// The users that have a role.
     pub fn with_role<'a>(&'a self, role: &'a [u8]) -> impl Iterator<Item = &'a Arc<User>> {
-        self.iter().filter(move |user| user.rights.roles().any(|name| name == role))
+        self.iter()
+            .filter(move |user| user.rights.roles().any(|name| name == role))
     }
 
-    /// Authenticates against SHA-256 passwords only. Takes the same time whether or not the user exists.
+    /// Authenticates against SHA-256 passwords only. Takes the same time whether or not the user
+    /// exists.
     pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
         let attempt = Password::sha256(password);
         let user = self.get(name);
@@ -120,20 +126,36 @@ impl Users {
     pub fn by_token(&self, word: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
         let hash = read_token(word)?;
         let user = self.get(self.owners.get(&hash)?)?;
-        let (_, token) = user.tokens.iter().find(|(_, token)| token.is(&hash, now_s))?;
-        Some(VerifiedIdentity { user: user.name.clone(), until_s: token.until_s })
+        let (_, token) = user
+            .tokens
+            .iter()
+            .find(|(_, token)| token.is(&hash, now_s))?;
+        Some(VerifiedIdentity {
+            user: user.name.clone(),
+            until_s: token.until_s,
+        })
     }
 
-    /// Rebuilds the token index after a change. Tokens that have disappeared are recorded as revoked.
+    /// Rebuilds the token index after a change. Tokens that have disappeared are recorded as
+    /// revoked.
     pub(super) fn index_tokens(&mut self) {
-        let owned = self.by_name.values().flat_map(|user| user.tokens.iter().map(|(_, token)| (token.hash(), user.name.clone())));
+        let owned = self.by_name.values().flat_map(|user| {
+            user.tokens
+                .iter()
+                .map(|(_, token)| (token.hash(), user.name.clone()))
+        });
         let before = std::mem::replace(&mut self.owners, owned.collect());
         if before.keys().eq(self.owners.keys()) {
             return;
         }
         // An explicit `ACL SETUSER ... token=` reinstates a token.
         Arc::make_mut(&mut self.revoked).retain(|hash, _| !self.owners.contains_key(hash));
-        self.remember_revoked(before.into_keys().filter(|hash| !self.owners.contains_key(hash)).collect());
+        self.remember_revoked(
+            before
+                .into_keys()
+                .filter(|hash| !self.owners.contains_key(hash))
+                .collect(),
+        );
     }
 
     fn remember_revoked(&mut self, hashes: Vec<TokenHash>) {
@@ -149,9 +171,16 @@ impl Users {
 
     fn drop_revoked_tokens(&mut self) {
         for user in self.by_name.values_mut() {
-            let revoked = user.tokens.iter().filter(|(_, token)| self.revoked.contains_key(&token.hash()));
+            let revoked = user
+                .tokens
+                .iter()
+                .filter(|(_, token)| self.revoked.contains_key(&token.hash()));
             for name in revoked.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-                tracing::warn!("ignoring revoked token '{}' of user '{}'", name.escape_ascii(), user.name.escape_ascii());
+                tracing::warn!(
+                    "ignoring revoked token '{}' of user '{}'",
+                    name.escape_ascii(),
+                    user.name.escape_ascii()
+                );
                 Arc::make_mut(user).tokens.remove(&name);
             }
         }
@@ -159,13 +188,22 @@ impl Users {
 
     /// Checks that the users and roles that differ from `before` are small enough to persist.
     pub fn check_sizes(&self, before: &Users) -> Result<(), Vec<u8>> {
-        if self.records(Some(before)).iter().any(|(name, definition)| name.len() + definition.len() > DEFINITION_BYTES_MAX) {
-            return Err(format!("the definition of a user or role may not exceed {} MiB", DEFINITION_BYTES_MAX >> 20).into_bytes());
+        if self
+            .records(Some(before))
+            .iter()
+            .any(|(name, definition)| name.len() + definition.len() > DEFINITION_BYTES_MAX)
+        {
+            return Err(format!(
+                "the definition of a user or role may not exceed {} MiB",
+                DEFINITION_BYTES_MAX >> 20
+            )
+            .into_bytes());
         }
         Ok(())
     }
 
-    /// Any user with an Argon2id password. If one exists, every failed login takes as long as verifying it.
+    /// Any user with an Argon2id password. If one exists, every failed login takes as long as
+    /// verifying it.
     pub fn slow_example(&self) -> Option<&Arc<User>> {
         self.iter().find(|user| user.has_slow_password())
     }
@@ -186,7 +224,8 @@ impl Users {
         let known = self.by_name.get(name).map(|user| User::clone(user));
         let is_new = known.is_none();
         let mut user = known.unwrap_or_else(|| User::new(name, self.users_created, defaults));
-        user.apply_all(rules, defaults, &self.roles).map_err(|wrong| rule_error_reply("SETUSER", &wrong))?;
+        user.apply_all(rules, defaults, &self.roles)
+            .map_err(|wrong| rule_error_reply("SETUSER", &wrong))?;
         self.users_created += u64::from(is_new);
         self.by_name.insert(name.into(), Arc::new(user));
         Ok(())
@@ -202,18 +241,28 @@ impl Users {
 
     /// Removes a user's token by name. Returns whether it existed.
     pub fn remove_token(&mut self, user: &[u8], name: &[u8]) -> bool {
-        self.by_name.get_mut(user).filter(|user| user.tokens.contains(name)).is_some_and(|user| Arc::make_mut(user).tokens.remove(name))
+        self.by_name
+            .get_mut(user)
+            .filter(|user| user.tokens.contains(name))
+            .is_some_and(|user| Arc::make_mut(user).tokens.remove(name))
     }
 
     /// Applies rules to a role, creating it if needed. The change affects all its members.
     ///
     /// # Errors
     /// If the name or a rule is invalid. Nothing changes then.
-    pub fn set_role(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults) -> Result<(), Vec<u8>> {
+    pub fn set_role(
+        &mut self,
+        name: &[u8],
+        rules: &[&[u8]],
+        defaults: Defaults,
+    ) -> Result<(), Vec<u8>> {
         if let Some(why) = role_name_error(name) {
             return Err(why.into());
         }
-        self.roles.set(name, rules, defaults, false).map_err(|wrong| rule_error_reply("SETROLE", &wrong))?;
+        self.roles
+            .set(name, rules, defaults, false)
+            .map_err(|wrong| rule_error_reply("SETROLE", &wrong))?;
         self.renew_roles();
         Ok(())
     }
@@ -225,7 +274,12 @@ impl Users {
     pub fn remove_roles(&mut self, names: &[&[u8]]) -> Result<usize, Vec<u8>> {
         let assigned: HashSet<&[u8]> = self.iter().flat_map(|user| user.rights.roles()).collect();
         if let Some(name) = names.iter().find(|name| assigned.contains(**name)) {
-            return Err([b"Role '", *name, b"' is assigned to one or more users. Remove it from them first."].concat());
+            return Err([
+                b"Role '",
+                *name,
+                b"' is assigned to one or more users. Remove it from them first.",
+            ]
+            .concat());
         }
         Ok(names.iter().filter(|name| self.roles.remove(name)).count())
     }
@@ -252,12 +306,15 @@ impl Users {
     pub fn set_default_password(&mut self, password: Option<Password>) {
         let mut user = User::clone(self.default_user());
         user.needs_no_password = password.is_none();
-        user.passwords = password.into_iter().map(|password| (password, ())).collect();
+        user.passwords = password
+            .into_iter()
+            .map(|password| (password, ()))
+            .collect();
         self.by_name.insert(DEFAULT_USER.into(), Arc::new(user));
     }
 
-    /// Loads the users of an ACL file. Unchanged users keep their connections. If the file does not define the default user, that user is
-    /// reset to its startup state.
+    /// Loads the users of an ACL file. Unchanged users keep their connections. If the file does not
+    /// define the default user, that user is reset to its startup state.
     ///
     /// # Errors
     /// All errors in the file, on one line, without anything that could be a password.
@@ -266,26 +323,45 @@ impl Users {
     }
 
     /// Like [`Users::read`], for a file that declared `baseline` when it was last read or written.
-    pub fn reload(&self, path: &Path, settings: &dyn UserSettings, baseline: &Records) -> Result<Users, Vec<u8>> {
+    pub fn reload(
+        &self,
+        path: &Path,
+        settings: &dyn UserSettings,
+        baseline: &Records,
+    ) -> Result<Users, Vec<u8>> {
         let shown = path.display();
         let text = fs::read(path).map_err(|error| {
             let why = error.to_string();
             let why = why.split(" (os error").next().unwrap_or_default();
             format!("Error loading ACLs, opening file '{shown}': {why}").into_bytes()
         })?;
-        let text = text_file::strip_bom(&text).map_err(|why| format!("Error loading ACLs from '{shown}': {why}").into_bytes())?;
+        let text = text_file::strip_bom(&text)
+            .map_err(|why| format!("Error loading ACLs from '{shown}': {why}").into_bytes())?;
         // A file with only carriage returns must not be read as one long comment.
         let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
-        let lines = text.split(|byte| *byte == line_end).enumerate().map(|(index, line)| (format!("{shown}:{}", index + 1), line));
-        // `ACL SAVE` on an open server writes a `nopass` default user, which must not defeat a `requirepass` added later.
-        self.parse_lines(lines, settings, settings.default_password(), baseline).map_err(|mut errors| {
-            errors.extend_from_slice(b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed");
-            errors
-        })
+        let lines = text
+            .split(|byte| *byte == line_end)
+            .enumerate()
+            .map(|(index, line)| (format!("{shown}:{}", index + 1), line));
+        // `ACL SAVE` on an open server writes a `nopass` default user, which must not defeat a
+        // `requirepass` added later.
+        self.parse_lines(lines, settings, settings.default_password(), baseline)
+            .map_err(|mut errors| {
+                errors.extend_from_slice(
+                    b"WARNING: ACL errors detected, no change to the previously active ACL rules \
+                      was performed",
+                );
+                errors
+            })
     }
 
-    /// Parses lines such as `user alice on #… ~* +@all`, each paired with its location for error messages.
-    pub fn parse<'a>(&self, lines: impl Iterator<Item = (String, &'a [u8])>, settings: &dyn UserSettings) -> Result<Users, Vec<u8>> {
+    /// Parses lines such as `user alice on #… ~* +@all`, each paired with its location for error
+    /// messages.
+    pub fn parse<'a>(
+        &self,
+        lines: impl Iterator<Item = (String, &'a [u8])>,
+        settings: &dyn UserSettings,
+    ) -> Result<Users, Vec<u8>> {
         self.parse_lines(lines, settings, None, &Records::new())
     }
 
@@ -307,8 +383,9 @@ impl Users {
         };
         let (mut seen, mut errors): (HashSet<&[u8]>, Vec<u8>) = (HashSet::new(), Vec::new());
         // Parse roles first, because users refer to them.
-        let (roles, lines): (Vec<_>, Vec<_>) =
-            lines.map(|(location, line)| (location, split_line(line))).partition(|(_, words)| words.first() == Some(&&b"role"[..]));
+        let (roles, lines): (Vec<_>, Vec<_>) = lines
+            .map(|(location, line)| (location, split_line(line)))
+            .partition(|(_, words)| words.first() == Some(&&b"role"[..]));
         for (location, words) in roles {
             if let Err(why) = users.read_role(&words[1..], &mut seen, defaults) {
                 errors.extend_from_slice(&[location.as_bytes(), b": ", &why, b". "].concat());
@@ -320,40 +397,76 @@ impl Users {
                 [] => continue,
                 [b"user", name, rules @ ..] => (*name, rules),
                 _ => {
-                    errors.extend_from_slice(format!("{location} should start with user keyword followed by the username. ").as_bytes());
+                    errors.extend_from_slice(
+                        format!(
+                            "{location} should start with user keyword followed by the username. "
+                        )
+                        .as_bytes(),
+                    );
                     continue;
                 }
             };
             if !is_name(name) {
-                errors.extend_from_slice(&[b"'", location.as_bytes(), b": username '", name, b"' contains invalid characters. "].concat());
+                errors.extend_from_slice(
+                    &[
+                        b"'",
+                        location.as_bytes(),
+                        b": username '",
+                        name,
+                        b"' contains invalid characters. ",
+                    ]
+                    .concat(),
+                );
                 continue;
             }
             if !seen.insert(name) {
                 let line = location.rsplit(':').next().unwrap_or_default().as_bytes();
-                errors.extend_from_slice(&[b"WARNING: Duplicate user '", name, b"' found on line ", line, b". "].concat());
+                errors.extend_from_slice(
+                    &[
+                        b"WARNING: Duplicate user '",
+                        name,
+                        b"' found on line ",
+                        line,
+                        b". ",
+                    ]
+                    .concat(),
+                );
                 continue;
             }
             let mut user = User::new(name, users.users_created, defaults);
             users.users_created += 1;
-            cleartext.extend(rules.iter().filter_map(|rule| Some((user.name.clone(), Secret::new(rule.strip_prefix(b">")?)))));
+            cleartext.extend(rules.iter().filter_map(|rule| {
+                Some((user.name.clone(), Secret::new(rule.strip_prefix(b">")?)))
+            }));
             match user.apply_all(rules, defaults, &users.roles) {
                 Ok(()) => {
                     users.by_name.insert(name.into(), Arc::new(user));
                 }
-                Err(RuleError::Open(_)) => {
-                    errors.extend_from_slice(format!("{location}: Unmatched parenthesis in selector definition. ").as_bytes())
-                }
+                Err(RuleError::Open(_)) => errors.extend_from_slice(
+                    format!("{location}: Unmatched parenthesis in selector definition. ")
+                        .as_bytes(),
+                ),
                 Err(RuleError::Rule(rule, why)) if why == UNKNOWN_COMMAND => {
-                    let parts = [location.as_bytes(), b": Error in applying operation '", &rule, b"': ", why.as_bytes(), b". "];
+                    let parts = [
+                        location.as_bytes(),
+                        b": Error in applying operation '",
+                        &rule,
+                        b"': ",
+                        why.as_bytes(),
+                        b". ",
+                    ];
                     errors.extend_from_slice(&parts.concat());
                 }
-                Err(RuleError::Rule(_, why)) => errors.extend_from_slice(format!("{location}: {why}. ").as_bytes()),
+                Err(RuleError::Rule(_, why)) => {
+                    errors.extend_from_slice(format!("{location}: {why}. ").as_bytes())
+                }
             }
         }
         if !errors.is_empty() {
             return Err(errors);
         }
-        if let Some(password) = fallback_password.filter(|_| users.default_user().needs_no_password) {
+        if let Some(password) = fallback_password.filter(|_| users.default_user().needs_no_password)
+        {
             users.set_default_password(Some(password.hash(defaults)));
             cleartext.push((DEFAULT_USER.into(), password.clone()));
         }
@@ -361,14 +474,23 @@ impl Users {
         if !seen.contains(DEFAULT_USER) {
             definitions.remove(DEFAULT_USER_RECORD);
         }
-        users.source = Arc::new(Source { definitions, cleartext });
+        users.source = Arc::new(Source {
+            definitions,
+            cleartext,
+        });
         users.drop_revoked_tokens();
         users.withhold_dropped(self, baseline, settings.namespace_names());
         users.resolve_namespaces(settings.namespace_names());
         for user in users.by_name.values_mut() {
-            let before = self.by_name.get(&user.name).filter(|before| before.line() == user.line() || *user.name == *DEFAULT_USER);
+            let before = self
+                .by_name
+                .get(&user.name)
+                .filter(|before| before.line() == user.line() || *user.name == *DEFAULT_USER);
             if let Some(before) = before {
-                *user = Arc::new(User { birth: before.birth, ..User::clone(user) });
+                *user = Arc::new(User {
+                    birth: before.birth,
+                    ..User::clone(user)
+                });
             }
         }
         users.index_tokens();
@@ -376,24 +498,37 @@ impl Users {
     }
 
     /// Adds a role from the words of a line.
-    fn read_role<'a>(&mut self, words: &[&'a [u8]], seen: &mut HashSet<&'a [u8]>, defaults: Defaults) -> Result<(), Vec<u8>> {
-        let Some((name, rules)) = words.split_first() else { return Err(b"a role line requires a role name".to_vec()) };
+    fn read_role<'a>(
+        &mut self,
+        words: &[&'a [u8]],
+        seen: &mut HashSet<&'a [u8]>,
+        defaults: Defaults,
+    ) -> Result<(), Vec<u8>> {
+        let Some((name, rules)) = words.split_first() else {
+            return Err(b"a role line requires a role name".to_vec());
+        };
         if let Some(why) = role_name_error(name) {
             return Err([b"invalid role name: ", why.as_bytes()].concat());
         }
         if !seen.insert(name) {
             return Err([b"Duplicate role '", *name, b"'"].concat());
         }
-        self.roles.set(name, rules, defaults, true).map_err(|wrong| match wrong {
-            RuleError::Open(_) => b"Unmatched parenthesis in selector definition".to_vec(),
-            // Do not quote the rule: it may be a misplaced password.
-            RuleError::Rule(_, why) => [b"Error in role declaration: ", why.as_bytes()].concat(),
-        })
+        self.roles
+            .set(name, rules, defaults, true)
+            .map_err(|wrong| match wrong {
+                RuleError::Open(_) => b"Unmatched parenthesis in selector definition".to_vec(),
+                // Do not quote the rule: it may be a misplaced password.
+                RuleError::Rule(_, why) => {
+                    [b"Error in role declaration: ", why.as_bytes()].concat()
+                }
+            })
     }
 
     /// The ACL file lines, roles first.
     pub fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.roles.lines().chain(self.iter().map(|user| user.line()))
+        self.roles
+            .lines()
+            .chain(self.iter().map(|user| user.line()))
     }
 
     /// Writes the ACL file atomically.
@@ -402,7 +537,12 @@ impl Users {
     /// If an I/O operation fails.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let temporary = base::temporary::beside(path);
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        let mut file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temporary)?;
         if let Ok(previous) = fs::metadata(path) {
             file.set_permissions(previous.permissions())?;
         }
@@ -412,18 +552,25 @@ impl Users {
         }
         file.sync_all()?;
         fs::rename(&temporary, path)?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let folder = path
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty())
+            .unwrap_or(Path::new("."));
         File::open(folder)?.sync_all()
     }
 }
 
-/// Splits a line into words. A comment is a line that starts with `#`, or follows a lone `#`: `#HASH` is a password rule.
+/// Splits a line into words. A comment is a line that starts with `#`, or follows a lone `#`:
+/// `#HASH` is a password rule.
 fn split_line(line: &[u8]) -> Vec<&[u8]> {
     let line = line.trim_ascii();
     if line.starts_with(b"#") {
         return Vec::new();
     }
-    let mut words: Vec<&[u8]> = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
+    let mut words: Vec<&[u8]> = line
+        .split(u8::is_ascii_whitespace)
+        .filter(|word| !word.is_empty())
+        .collect();
     // `ACL SAVE` writes a user with an empty name like this.
     if line.starts_with(b"user  on ") || line.starts_with(b"user  off ") {
         words.insert(1, b"");
@@ -437,14 +584,27 @@ fn split_line(line: &[u8]) -> Vec<&[u8]> {
 /// The error reply for `ACL SETUSER` or `ACL SETROLE`.
 fn rule_error_reply(command: &str, wrong: &RuleError) -> Vec<u8> {
     match wrong {
-        RuleError::Open(rule) => [b"Unmatched parenthesis in acl selector starting at '", rule.as_slice(), b"'."].concat(),
-        RuleError::Rule(rule, why) => {
-            [b"Error in ACL ", command.as_bytes(), b" modifier '", rule.as_slice(), b"': ", why.as_bytes()].concat()
-        }
+        RuleError::Open(rule) => [
+            b"Unmatched parenthesis in acl selector starting at '",
+            rule.as_slice(),
+            b"'.",
+        ]
+        .concat(),
+        RuleError::Rule(rule, why) => [
+            b"Error in ACL ",
+            command.as_bytes(),
+            b" modifier '",
+            rule.as_slice(),
+            b"': ",
+            why.as_bytes(),
+        ]
+        .concat(),
     }
 }
 
 /// Whether a name can be written as one word of an ACL line.
 fn is_name(name: &[u8]) -> bool {
-    !name.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
+    !name
+        .iter()
+        .any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }

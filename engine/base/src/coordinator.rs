@@ -36,7 +36,11 @@ impl Replies {
     pub fn responder(self: &Arc<Self>, handle: ReplyHandle, core: impl Wake) -> Responder {
         let replies = self.clone();
         Box::new(move |reply| {
-            replies.queue.lock().unwrap_or_else(PoisonError::into_inner).push((handle, reply));
+            replies
+                .queue
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push((handle, reply));
             replies.is_ready.store(true, SeqCst);
             core.wake();
         })

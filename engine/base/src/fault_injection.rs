@@ -1,5 +1,5 @@
-//! Injected bugs that verify that the simulator detects them. Without the `planted` feature, which only the simulator enables,
-//! every check is a constant `false`.
+//! Injected bugs that verify that the simulator detects them. Without the `planted` feature, which
+//! only the simulator enables, every check is a constant `false`.
 
 /// An injectable bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,8 @@ pub enum Bug {
     ReadNotParked,
     /// A sync that failed counts as done.
     SyncErrorIgnored,
-    /// Cross-shard writes are logged as if their keys stayed locked until all parts were synced, and so get no barrier.
+    /// Cross-shard writes are logged as if their keys stayed locked until all parts were synced,
+    /// and so get no barrier.
     HoldsReleasedEarly,
     /// Recovery keeps a cross-shard write with missing parts.
     HalfTransactionKept,
@@ -26,9 +27,11 @@ pub enum Bug {
     ClockFloorForgotten,
     /// Data that a killed process left in the page cache is treated as durable.
     TailNotSyncedAfterKill,
-    /// Synced entries count as committed although an incomplete cross-shard write could truncate them.
+    /// Synced entries count as committed although an incomplete cross-shard write could truncate
+    /// them.
     CutTakenForSafe,
-    /// A cross-shard command advances the clock of a participant's WAL, but not the clock that its commands execute with.
+    /// A cross-shard command advances the clock of a participant's WAL, but not the clock that its
+    /// commands execute with.
     ClocksNotMerged,
     /// A core executes request batches by sender instead of in the global order.
     BatchesUnordered,
@@ -94,7 +97,8 @@ pub fn with<T>(bug: Option<Bug>, what: impl FnOnce() -> T) -> T {
 /// An injectable bug of the spill log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpillBug {
-    /// A prefetched value stays after its entry is released, and is given to the next owner of the ID.
+    /// A prefetched value stays after its entry is released, and is given to the next owner of the
+    /// ID.
     ReadOutlivesEntry,
     /// Compaction takes an old entry for the live one with the same ID.
     CompactionRevivesEntry,

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-/// The default `maxmemory`, as a share of available memory. The rest is left for socket buffers and page tables.
+/// The default `maxmemory`, as a share of available memory. The rest is left for socket buffers and
+/// page tables.
 const DEFAULT_SHARE_PERCENT: u64 = 80;
 
 /// The default `maxmemory`: a share of [`available_bytes`].
@@ -14,27 +15,42 @@ pub fn default_bytes_max() -> u64 {
 pub fn available_bytes() -> u64 {
     let machine = total_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
     let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let mut limits: Vec<u64> = group_limit_paths(&group).iter().filter_map(|path| parse_limit(&fs::read_to_string(path).ok()?)).collect();
+    let mut limits: Vec<u64> = group_limit_paths(&group)
+        .iter()
+        .filter_map(|path| parse_limit(&fs::read_to_string(path).ok()?))
+        .collect();
     limits.extend(machine);
     limits.into_iter().min().unwrap_or(1 << 30)
 }
 
-/// Memory that can be allocated now: the minimum of the machine's available memory and the headroom of each enclosing cgroup.
+/// Memory that can be allocated now: the minimum of the machine's available memory and the headroom
+/// of each enclosing cgroup.
 pub fn free_bytes() -> u64 {
     let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let left = |path: &String| {
         let limit = parse_limit(&fs::read_to_string(path).ok()?)?;
-        let used = path.replace("memory.max", "memory.current").replace("memory.limit_in_bytes", "memory.usage_in_bytes");
+        let used = path
+            .replace("memory.max", "memory.current")
+            .replace("memory.limit_in_bytes", "memory.usage_in_bytes");
         Some(limit.saturating_sub(fs::read_to_string(used).ok()?.trim().parse().ok()?))
     };
-    let machine = line_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemAvailable:");
-    group_limit_paths(&group).iter().filter_map(left).chain(machine).min().unwrap_or(u64::MAX)
+    let machine = line_bytes(
+        &fs::read_to_string("/proc/meminfo").unwrap_or_default(),
+        "MemAvailable:",
+    );
+    group_limit_paths(&group)
+        .iter()
+        .filter_map(left)
+        .chain(machine)
+        .min()
+        .unwrap_or(u64::MAX)
 }
 
 /// Resident bytes of this process.
 pub fn resident_bytes() -> u64 {
-    let pages: Option<u64> =
-        fs::read_to_string("/proc/self/statm").ok().and_then(|text| text.split_ascii_whitespace().nth(1)?.parse().ok());
+    let pages: Option<u64> = fs::read_to_string("/proc/self/statm")
+        .ok()
+        .and_then(|text| text.split_ascii_whitespace().nth(1)?.parse().ok());
     pages.unwrap_or(0) * 4096
 }
 
@@ -57,7 +73,11 @@ fn group_limit_paths(proc_self_cgroup: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for line in proc_self_cgroup.lines() {
         let mut fields = line.splitn(3, ':');
-        let (Some(_), Some(controllers), Some(group)) = (fields.next(), fields.next(), fields.next()) else { continue };
+        let (Some(_), Some(controllers), Some(group)) =
+            (fields.next(), fields.next(), fields.next())
+        else {
+            continue;
+        };
         let (root, file) = match controllers {
             "" => ("/sys/fs/cgroup", "memory.max"),
             "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
@@ -76,7 +96,8 @@ fn group_limit_paths(proc_self_cgroup: &str) -> Vec<String> {
 }
 
 fn parse_limit(text: &str) -> Option<u64> {
-    // "No limit" is "max" in v2 and a number near 2^63 in v1, which the minimum with the machine's memory discards.
+    // "No limit" is "max" in v2 and a number near 2^63 in v1, which the minimum with the machine's
+    // memory discards.
     text.trim().parse().ok()
 }
 
@@ -88,11 +109,21 @@ mod tests {
     fn reads_the_limits_of_all_enclosing_cgroups() {
         assert_eq!(
             group_limit_paths("0::/system.slice/a.service\n"),
-            ["/sys/fs/cgroup/system.slice/a.service/memory.max", "/sys/fs/cgroup/system.slice/memory.max", "/sys/fs/cgroup/memory.max"]
+            [
+                "/sys/fs/cgroup/system.slice/a.service/memory.max",
+                "/sys/fs/cgroup/system.slice/memory.max",
+                "/sys/fs/cgroup/memory.max"
+            ]
         );
-        assert_eq!(group_limit_paths("4:memory:/\n3:cpu:/x\n"), ["/sys/fs/cgroup/memory/memory.limit_in_bytes"]);
+        assert_eq!(
+            group_limit_paths("4:memory:/\n3:cpu:/x\n"),
+            ["/sys/fs/cgroup/memory/memory.limit_in_bytes"]
+        );
         assert_eq!(parse_limit("max\n"), None);
         assert_eq!(parse_limit("1048576\n"), Some(1 << 20));
-        assert_eq!(total_bytes("MemTotal:       16000 kB\nMemFree: 1 kB"), Some(16_384_000));
+        assert_eq!(
+            total_bytes("MemTotal:       16000 kB\nMemFree: 1 kB"),
+            Some(16_384_000)
+        );
     }
 }

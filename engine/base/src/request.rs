@@ -26,10 +26,25 @@ pub struct Request {
 
 impl Request {
     /// Builds a request from these arguments, without `CLIENT NO-TOUCH`.
-    pub fn of<'a>(command: u16, db: Db, proto: Proto, args: impl Iterator<Item = &'a [u8]>) -> Request {
-        let mut request = Request { command, db, proto, no_touch: false, bytes: Vec::new(), spans: Vec::new() };
+    pub fn of<'a>(
+        command: u16,
+        db: Db,
+        proto: Proto,
+        args: impl Iterator<Item = &'a [u8]>,
+    ) -> Request {
+        let mut request = Request {
+            command,
+            db,
+            proto,
+            no_touch: false,
+            bytes: Vec::new(),
+            spans: Vec::new(),
+        };
         for arg in args {
-            request.spans.push(Span { start: request.bytes.len() as u32, len: arg.len() as u32 });
+            request.spans.push(Span {
+                start: request.bytes.len() as u32,
+                len: arg.len() as u32,
+            });
             request.bytes.extend_from_slice(arg);
         }
         request
@@ -58,7 +73,10 @@ impl Request {
         self.bytes.clear();
         self.spans.clear();
         for word in words {
-            self.spans.push(Span { start: self.bytes.len() as u32, len: word.len() as u32 });
+            self.spans.push(Span {
+                start: self.bytes.len() as u32,
+                len: word.len() as u32,
+            });
             self.bytes.extend_from_slice(word);
         }
     }
@@ -67,7 +85,10 @@ impl Request {
 /// See [`Request::may_read_undeclared_keys`].
 #[inline]
 pub fn may_read_undeclared_keys(command: u16, args: Args<'_>) -> bool {
-    COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args)
+    COMMANDS_BY_NUMBER[usize::from(command)]
+        .flags
+        .has(Flags::TOUCHES_ARBITRARY_KEYS)
+        && sort::names_by_pattern(args)
 }
 
 /// A request ready to execute.
@@ -113,7 +134,10 @@ pub struct ForwardedRequest {
 impl ForwardedRequest {
     /// Copies the request out of its batch.
     pub fn to_request(&self, args: Args<'_>) -> Request {
-        Request { no_touch: self.no_touch, ..Request::of(self.command, self.db, self.proto, args.iter_from(0)) }
+        Request {
+            no_touch: self.no_touch,
+            ..Request::of(self.command, self.db, self.proto, args.iter_from(0))
+        }
     }
 }
 

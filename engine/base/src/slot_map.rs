@@ -49,12 +49,16 @@ impl SlotMap {
     #[inline]
     pub fn core_of_partition(self, partition: PartitionId) -> CoreId {
         // The largest core whose range starts at or before the partition.
-        CoreId(((u32::from(partition.0) * u32::from(self.core_count) + u32::from(self.core_count) - 1) / u32::from(PARTITION_COUNT)) as u16)
+        CoreId(
+            ((u32::from(partition.0) * u32::from(self.core_count) + u32::from(self.core_count) - 1)
+                / u32::from(PARTITION_COUNT)) as u16,
+        )
     }
 
     /// The partitions a core owns.
     pub fn partitions_of(self, core: CoreId) -> Range<u16> {
-        let start = |core: u32| (core * u32::from(PARTITION_COUNT) / u32::from(self.core_count)) as u16;
+        let start =
+            |core: u32| (core * u32::from(PARTITION_COUNT) / u32::from(self.core_count)) as u16;
         start(u32::from(core.0))..start(u32::from(core.0) + 1)
     }
 
@@ -80,7 +84,11 @@ mod tests {
                 assert_eq!(slots.start, next, "ranges are contiguous");
                 assert!(!slots.is_empty(), "every core owns something");
                 for slot in slots.clone() {
-                    assert_eq!(placement.core_of(Slot(slot)), core, "{core_count} cores, slot {slot}");
+                    assert_eq!(
+                        placement.core_of(Slot(slot)),
+                        core,
+                        "{core_count} cores, slot {slot}"
+                    );
                 }
                 next = slots.end;
             }

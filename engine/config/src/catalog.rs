@@ -22,8 +22,12 @@ pub struct Description {
 pub fn descriptions() -> BTreeMap<&'static str, Description> {
     let flags = ServerOptions::augment_args(Command::new("server"));
     let help = |name: &str| {
-        let flag = flags.get_arguments().find(|flag| flag.get_long() == Some(name));
-        flag.and_then(Arg::get_help).map(|help| format!("{help}.")).unwrap_or_default()
+        let flag = flags
+            .get_arguments()
+            .find(|flag| flag.get_long() == Some(name));
+        flag.and_then(Arg::get_help)
+            .map(|help| format!("{help}."))
+            .unwrap_or_default()
     };
     let defaults = Settings::default();
     let settings = SETTINGS.iter().map(|setting| {
@@ -33,28 +37,75 @@ pub fn descriptions() -> BTreeMap<&'static str, Description> {
             "durability" => "batch with dir".to_owned(),
             _ => setting.kind.show(&(setting.get)(&defaults)),
         };
-        (setting.name, Description { summary: setting.summary.to_owned(), kind: setting.kind, default, is_live: setting.is_live() })
+        (
+            setting.name,
+            Description {
+                summary: setting.summary.to_owned(),
+                kind: setting.kind,
+                default,
+                is_live: setting.is_live(),
+            },
+        )
     });
     let process = [
-        ("daemonize", "Run in the background, unless started by systemd with Type=notify or as PID 1.", Kind::Switch),
-        ("logfile", "Append the log to this file instead of standard error.", Kind::Text("a path")),
-        ("pidfile", "File that holds the process ID while the server runs.", Kind::Text("a path")),
+        (
+            "daemonize",
+            "Run in the background, unless started by systemd with Type=notify or as PID 1.",
+            Kind::Switch,
+        ),
+        (
+            "logfile",
+            "Append the log to this file instead of standard error.",
+            Kind::Text("a path"),
+        ),
+        (
+            "pidfile",
+            "File that holds the process ID while the server runs.",
+            Kind::Text("a path"),
+        ),
     ];
     let startup_only = FIXED
         .iter()
         .map(|fixed| (fixed.name, help(fixed.name), fixed.kind))
         .chain(process.map(|(name, summary, kind)| (name, summary.to_owned(), kind)))
         .map(|(name, summary, kind)| {
-            (name, Description { summary, kind, default: defaults.value(name).unwrap_or_default(), is_live: false })
+            (
+                name,
+                Description {
+                    summary,
+                    kind,
+                    default: defaults.value(name).unwrap_or_default(),
+                    is_live: false,
+                },
+            )
         });
     let replica_set = OPTIONS.iter().map(|option| {
-        let (summary, default) = (format!("{}.", option.help), option.kind.show(option.default));
-        (option.name, Description { summary, kind: option.kind, default, is_live: false })
+        let (summary, default) = (
+            format!("{}.", option.help),
+            option.kind.show(option.default),
+        );
+        (
+            option.name,
+            Description {
+                summary,
+                kind: option.kind,
+                default,
+                is_live: false,
+            },
+        )
     });
     settings.chain(startup_only).chain(replica_set).collect()
 }
 
-/// Default values by name, as `CONFIG GET` shows them. A setting that is missing here defaults to the empty string.
+/// Default values by name, as `CONFIG GET` shows them. A setting that is missing here defaults to
+/// the empty string.
 pub fn default_values() -> BTreeMap<&'static str, String> {
-    Settings::default().pairs().chain(OPTIONS.iter().map(|option| (option.name, option.default.to_owned()))).collect()
+    Settings::default()
+        .pairs()
+        .chain(
+            OPTIONS
+                .iter()
+                .map(|option| (option.name, option.default.to_owned())),
+        )
+        .collect()
 }

@@ -32,43 +32,88 @@ impl TlsFile {
             ("tls-cert-file", &tls.cert_file, Contents::Chain),
             ("tls-key-file", &tls.key_file, Contents::Key),
             ("tls-ca-cert-file", &tls.ca_file, Contents::Authorities),
-            ("tls-client-cert-file", &tls.client_cert_file, Contents::Chain),
+            (
+                "tls-client-cert-file",
+                &tls.client_cert_file,
+                Contents::Chain,
+            ),
             ("tls-client-key-file", &tls.client_key_file, Contents::Key),
         ];
-        files.into_iter().filter_map(|(setting, path, contents)| Some(TlsFile { setting, path: path.clone()?, contents })).collect()
+        files
+            .into_iter()
+            .filter_map(|(setting, path, contents)| {
+                Some(TlsFile {
+                    setting,
+                    path: path.clone()?,
+                    contents,
+                })
+            })
+            .collect()
     }
 
-    /// The certificate files of a replica set member. Each new connection to a peer checks them for changes.
+    /// The certificate files of a replica set member. Each new connection to a peer checks them for
+    /// changes.
     pub fn of_peers(settings: &Settings) -> Vec<TlsFile> {
-        let files = [("peer-tls-cert-file", Contents::Chain), ("peer-tls-ca-cert-file", Contents::Authorities)];
+        let files = [
+            ("peer-tls-cert-file", Contents::Chain),
+            ("peer-tls-ca-cert-file", Contents::Authorities),
+        ];
         let file = |(setting, contents)| {
-            let path = settings.fixed.get(setting).filter(|path| !path.is_empty())?;
-            Some(TlsFile { setting, path: path.into(), contents })
+            let path = settings
+                .fixed
+                .get(setting)
+                .filter(|path| !path.is_empty())?;
+            Some(TlsFile {
+                setting,
+                path: path.into(),
+                contents,
+            })
         };
         files.into_iter().filter_map(file).collect()
     }
 
-    /// The Unix time in seconds at which the file stops working. `None` for a key, or if no certificate can be read.
+    /// The Unix time in seconds at which the file stops working. `None` for a key, or if no
+    /// certificate can be read.
     pub fn expiry_s(&self) -> Option<i64> {
         if self.contents == Contents::Key {
             return None;
         }
         let text = std::fs::read(&self.path).ok()?;
         let pem = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
-        let expiry_of = |der: CertificateDer<'_>| Some(X509Certificate::from_der(&der).ok()?.1.validity().not_after.timestamp());
-        let times = CertificateDer::pem_slice_iter(pem).flatten().filter_map(expiry_of);
-        // A chain needs all its certificates. A list of authorities often still has one that was replaced.
-        if self.contents == Contents::Chain { times.min() } else { times.max() }
+        let expiry_of = |der: CertificateDer<'_>| {
+            Some(
+                X509Certificate::from_der(&der)
+                    .ok()?
+                    .1
+                    .validity()
+                    .not_after
+                    .timestamp(),
+            )
+        };
+        let times = CertificateDer::pem_slice_iter(pem)
+            .flatten()
+            .filter_map(expiry_of);
+        // A chain needs all its certificates. A list of authorities often still has one that was
+        // replaced.
+        if self.contents == Contents::Chain {
+            times.min()
+        } else {
+            times.max()
+        }
     }
 }
 
-/// The expiry times of the certificates in use, in Unix seconds, each with the setting that names its file.
+/// The expiry times of the certificates in use, in Unix seconds, each with the setting that names
+/// its file.
 #[derive(Default)]
 pub struct CertificateExpiries(Mutex<Vec<(&'static str, i64)>>);
 
 impl CertificateExpiries {
     pub fn get(&self) -> Vec<(&'static str, i64)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     pub fn set(&self, expiries: Vec<(&'static str, i64)>) {

@@ -16,15 +16,23 @@ pub enum Compression {
 }
 
 impl Compression {
-    pub const ALL: [(Compression, &'static str); 3] = [(Compression::None, "none"), (Compression::Lz4, "lz4"), (Compression::Zstd, "zstd")];
+    pub const ALL: [(Compression, &'static str); 3] = [
+        (Compression::None, "none"),
+        (Compression::Lz4, "lz4"),
+        (Compression::Zstd, "zstd"),
+    ];
 }
 
 impl FromStr for Compression {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Compression, String> {
-        let found = Compression::ALL.iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
-        found.map(|(compression, _)| *compression).ok_or_else(|| "argument(s) must be one of the following: none, lz4, zstd".into())
+        let found = Compression::ALL
+            .iter()
+            .find(|(_, name)| name.eq_ignore_ascii_case(text));
+        found
+            .map(|(compression, _)| *compression)
+            .ok_or_else(|| "argument(s) must be one of the following: none, lz4, zstd".into())
     }
 }
 

@@ -1,7 +1,9 @@
-//! The `disk-limit` file of a data directory, which holds the last configured value of that setting.
+//! The `disk-limit` file of a data directory, which holds the last configured value of that
+//! setting.
 //!
-//! Without the disk tier, an evicting policy would drop all that does not fit in memory. A start that omits the setting therefore
-//! takes it from this file. Recovery writes the file, once it has the directory's lock.
+//! Without the disk tier, an evicting policy would drop all that does not fit in memory. A start
+//! that omits the setting therefore takes it from this file. Recovery writes the file, once it has
+//! the directory's lock.
 
 use crate::ConfigError;
 use crate::args::human_bytes;
@@ -19,14 +21,18 @@ const PREFIX: &str = "corewheel disk-limit ";
 
 /// What the file must contain, or `None` if the directory never had the setting.
 pub fn file_text(settings: &Settings) -> Option<String> {
-    DISK_LIMIT.is_set(settings).then(|| format!("{PREFIX}{}\n", DISK_LIMIT.text(settings)))
+    DISK_LIMIT
+        .is_set(settings)
+        .then(|| format!("{PREFIX}{}\n", DISK_LIMIT.text(settings)))
 }
 
 /// Takes the directory's value unless the setting is configured, and validates the result.
 pub(crate) fn resolve(settings: &mut Settings) -> Result<(), ConfigError> {
     let remembered = settings.dir.as_deref().map(load).transpose()?.flatten();
     if let Some(bytes) = remembered.filter(|_| !DISK_LIMIT.is_set(settings)) {
-        DISK_LIMIT.store(settings, &bytes.to_string()).map_err(ConfigError::Conflict)?;
+        DISK_LIMIT
+            .store(settings, &bytes.to_string())
+            .map_err(ConfigError::Conflict)?;
     }
     let bytes: u64 = DISK_LIMIT.get(settings);
     let bytes_min = DISK_LIMIT_PER_CORE_MIN * settings.cpus.len() as u64;
@@ -34,7 +40,10 @@ pub(crate) fn resolve(settings: &mut Settings) -> Result<(), ConfigError> {
         0 if DISK_SPILL_ALL.text(settings) == "yes" => "disk-spill-all needs --disk-limit".into(),
         0 => return Ok(()),
         _ if settings.dir.is_none() => "--disk-limit needs --dir".into(),
-        _ if bytes < bytes_min => format!("--disk-limit must be at least {} for each core", human_bytes(DISK_LIMIT_PER_CORE_MIN)),
+        _ if bytes < bytes_min => format!(
+            "--disk-limit must be at least {} for each core",
+            human_bytes(DISK_LIMIT_PER_CORE_MIN)
+        ),
         _ => return Ok(()),
     }))
 }
@@ -46,8 +55,11 @@ fn load(dir: &Path) -> Result<Option<u64>, ConfigError> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(ConfigError::read(&path, error)),
     };
-    let why = "it is damaged, or is not Corewheel's, which needs that name; move it away, and set --disk-limit if the directory had one";
-    parse(&contents).map(Some).ok_or_else(|| ConfigError::read(&path, why))
+    let why = "it is damaged, or is not Corewheel's, which needs that name; move it away, and set \
+        --disk-limit if the directory had one";
+    parse(&contents)
+        .map(Some)
+        .ok_or_else(|| ConfigError::read(&path, why))
 }
 
 /// Zeros pad the line, because the file is written with direct I/O.

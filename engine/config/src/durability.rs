@@ -40,8 +40,8 @@ impl Level {
         }
     }
 
-    /// Whether a crash must not truncate the WAL at a cross-shard write. Truncation also loses the later entries, which only a periodic
-    /// level allows.
+    /// Whether a crash must not truncate the WAL at a cross-shard write. Truncation also loses the
+    /// later entries, which only a periodic level allows.
     pub fn holds_parts(self) -> bool {
         matches!(self, Level::Batch | Level::Every { .. })
     }
@@ -62,17 +62,32 @@ impl FromStr for Level {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Level, String> {
-        let wrong = || format!("invalid durability '{text}': expected none, periodic:MILLISECONDS, every:WRITES or batch");
-        let (word, count) = text.split_once(':').map_or((text, None), |(word, count)| (word, Some(count)));
+        let wrong = || {
+            format!(
+                "invalid durability '{text}': expected none, periodic:MILLISECONDS, every:WRITES \
+                 or batch"
+            )
+        };
+        let (word, count) = text
+            .split_once(':')
+            .map_or((text, None), |(word, count)| (word, Some(count)));
         let bounded = |max: u32| {
             let count: u32 = count.ok_or_else(wrong)?.parse().map_err(|_| wrong())?;
-            if (1..=max).contains(&count) { Ok(count) } else { Err(format!("'{text}': the number must be between 1 and {max}")) }
+            if (1..=max).contains(&count) {
+                Ok(count)
+            } else {
+                Err(format!("'{text}': the number must be between 1 and {max}"))
+            }
         };
         match word.to_ascii_lowercase().as_str() {
             "none" if count.is_none() => Ok(Level::None),
             "batch" if count.is_none() => Ok(Level::Batch),
-            "periodic" => Ok(Level::Periodic { ms: bounded(PERIOD_MS_MAX)? }),
-            "every" => Ok(Level::Every { n: bounded(ENTRIES_MAX)? }),
+            "periodic" => Ok(Level::Periodic {
+                ms: bounded(PERIOD_MS_MAX)?,
+            }),
+            "every" => Ok(Level::Every {
+                n: bounded(ENTRIES_MAX)?,
+            }),
             _ => Err(wrong()),
         }
     }
@@ -89,7 +104,10 @@ pub struct DurabilityPolicy {
 impl DurabilityPolicy {
     /// A policy without overrides.
     pub fn of(default: Level) -> DurabilityPolicy {
-        DurabilityPolicy { default, own: Vec::new() }
+        DurabilityPolicy {
+            default,
+            own: Vec::new(),
+        }
     }
 
     /// The level of a namespace.
@@ -98,7 +116,10 @@ impl DurabilityPolicy {
         if self.own.is_empty() {
             return self.default;
         }
-        self.own.iter().find(|(own, _)| *own == db).map_or(self.default, |(_, level)| *level)
+        self.own
+            .iter()
+            .find(|(own, _)| *own == db)
+            .map_or(self.default, |(_, level)| *level)
     }
 
     /// Whether a namespace has an override.
@@ -118,10 +139,17 @@ impl DurabilityPolicy {
         self.default
     }
 
-    /// The policy in a replica set, where every write must reach the log: `none` acts as `periodic:1000`.
+    /// The policy in a replica set, where every write must reach the log: `none` acts as
+    /// `periodic:1000`.
     pub(crate) fn replicated(mut self) -> DurabilityPolicy {
-        let levels = self.own.iter_mut().map(|(_, level)| level).chain([&mut self.default]);
-        levels.filter(|level| **level == Level::None).for_each(|level| *level = Level::Periodic { ms: 1000 });
+        let levels = self
+            .own
+            .iter_mut()
+            .map(|(_, level)| level)
+            .chain([&mut self.default]);
+        levels
+            .filter(|level| **level == Level::None)
+            .for_each(|level| *level = Level::Periodic { ms: 1000 });
         self
     }
 
@@ -132,7 +160,9 @@ impl DurabilityPolicy {
 
     /// The strongest level in use.
     pub fn strongest(&self) -> Level {
-        self.levels().max_by_key(|level| level.strength()).unwrap_or_default()
+        self.levels()
+            .max_by_key(|level| level.strength())
+            .unwrap_or_default()
     }
 
     /// Whether everything is logged.
@@ -157,7 +187,9 @@ impl DurabilityPolicy {
 
     /// The namespaces below `db_count` that are unlogged now and logged under `next`.
     pub fn newly_logged(&self, next: &DurabilityPolicy, db_count: u16) -> impl Iterator<Item = Db> {
-        (0..db_count).map(Db).filter(|db| self.level(*db) == Level::None && next.level(*db) != Level::None)
+        (0..db_count)
+            .map(Db)
+            .filter(|db| self.level(*db) == Level::None && next.level(*db) != Level::None)
     }
 
     /// The highest namespace with an override.
@@ -169,7 +201,9 @@ impl DurabilityPolicy {
 impl fmt::Display for DurabilityPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.default)?;
-        self.own.iter().try_for_each(|(db, level)| write!(f, " {}={level}", db.0))
+        self.own
+            .iter()
+            .try_for_each(|(db, level)| write!(f, " {}={level}", db.0))
     }
 }
 
@@ -187,14 +221,18 @@ impl FromStr for DurabilityPolicy {
                 }
                 continue;
             };
-            let db = Db(db.parse().map_err(|_| format!("'{word}': expected NUMBER=LEVEL"))?);
+            let db = Db(db
+                .parse()
+                .map_err(|_| format!("'{word}': expected NUMBER=LEVEL"))?);
             match policy.own.binary_search_by_key(&db.0, |(own, _)| own.0) {
                 Ok(_) => return Err(format!("'{word}': namespace {} is named twice", db.0)),
                 Err(at) => policy.own.insert(at, (db, level.parse()?)),
             }
         }
-        policy.default =
-            default.ok_or_else(|| "missing default policy: expected none, periodic:MILLISECONDS, every:WRITES or batch".to_owned())?;
+        policy.default = default.ok_or_else(|| {
+            "missing default policy: expected none, periodic:MILLISECONDS, every:WRITES or batch"
+                .to_owned()
+        })?;
         let default = policy.default;
         policy.own.retain(|(_, level)| *level != default);
         Ok(policy)
@@ -211,11 +249,25 @@ mod tests {
 
     #[test]
     fn policy_text_round_trips() {
-        for text in ["none", "batch", "periodic:1000", "every:100", "batch 1=none 2=periodic:1000", "none 3=batch"] {
+        for text in [
+            "none",
+            "batch",
+            "periodic:1000",
+            "every:100",
+            "batch 1=none 2=periodic:1000",
+            "none 3=batch",
+        ] {
             assert_eq!(policy(text).to_string(), text);
         }
-        assert_eq!(policy(" BATCH,2=periodic:5, 1=none").to_string(), "batch 1=none 2=periodic:5");
-        assert_eq!(policy("batch 1=batch"), DurabilityPolicy::of(Level::Batch), "an override equal to the default is dropped");
+        assert_eq!(
+            policy(" BATCH,2=periodic:5, 1=none").to_string(),
+            "batch 1=none 2=periodic:5"
+        );
+        assert_eq!(
+            policy("batch 1=batch"),
+            DurabilityPolicy::of(Level::Batch),
+            "an override equal to the default is dropped"
+        );
     }
 
     #[test]
@@ -241,8 +293,16 @@ mod tests {
     #[test]
     fn each_namespace_has_its_level() {
         let mixed = policy("periodic:10 1=none 2=batch");
-        assert_eq!([0, 1, 2].map(|db| mixed.level(Db(db))), [Level::Periodic { ms: 10 }, Level::None, Level::Batch]);
-        assert!(mixed.strongest() == Level::Batch && mixed.is_mixed() && mixed.parks_reads() && mixed.logs());
+        assert_eq!(
+            [0, 1, 2].map(|db| mixed.level(Db(db))),
+            [Level::Periodic { ms: 10 }, Level::None, Level::Batch]
+        );
+        assert!(
+            mixed.strongest() == Level::Batch
+                && mixed.is_mixed()
+                && mixed.parks_reads()
+                && mixed.logs()
+        );
         let weak = policy("none 4=periodic:10");
         assert!(weak.logs() && !weak.parks_reads() && weak.is_mixed());
         assert!(!policy("none").logs() && !policy("none").is_mixed());

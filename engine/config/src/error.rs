@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// An unusable configuration. A `location` is a file and line, an environment variable or a flag. Messages never contain passwords.
+/// An unusable configuration. A `location` is a file and line, an environment variable or a flag.
+/// Messages never contain passwords.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -40,11 +41,17 @@ pub enum ConfigError {
 
 impl ConfigError {
     pub(super) fn read(path: &Path, reason: impl ToString) -> ConfigError {
-        ConfigError::Read { path: path.to_owned(), reason: reason.to_string() }
+        ConfigError::Read {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
     }
 
     pub(crate) fn syntax(location: impl ToString, reason: impl ToString) -> ConfigError {
-        ConfigError::Syntax { location: location.to_string(), reason: reason.to_string() }
+        ConfigError::Syntax {
+            location: location.to_string(),
+            reason: reason.to_string(),
+        }
     }
 }
 
@@ -68,7 +75,10 @@ pub enum SettingError {
 
 fn suggestion(name: &str) -> String {
     const EDITS_MAX: usize = 3;
-    match super::args::known_names().map(|candidate| (strsim::levenshtein(name, candidate), candidate)).min() {
+    match super::args::known_names()
+        .map(|candidate| (strsim::levenshtein(name, candidate), candidate))
+        .min()
+    {
         Some((..=EDITS_MAX, candidate)) => format!("; did you mean {candidate}?"),
         _ => String::new(),
     }

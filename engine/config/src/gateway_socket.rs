@@ -1,7 +1,7 @@
 //! The internal socket for the gateway, the child process that serves HTTP and gRPC.
 //!
-//! The gateway authenticates with a secret from this server, and identifies its client before each request. The request is then
-//! subject to the usual commands, ACLs, limits and metrics.
+//! The gateway authenticates with a secret from this server, and identifies its client before each
+//! request. The request is then subject to the usual commands, ACLs, limits and metrics.
 
 use ring::digest::{SHA256, digest};
 use ring::hmac;
@@ -54,7 +54,10 @@ impl std::str::FromStr for GatewayPort {
     fn from_str(text: &str) -> Result<GatewayPort, String> {
         match text {
             "off" | "no" => Ok(GatewayPort::Off),
-            _ => text.parse().map(GatewayPort::At).map_err(|_| format!("invalid port '{text}': expected 0 to 65535, or off")),
+            _ => text
+                .parse()
+                .map(GatewayPort::At)
+                .map_err(|_| format!("invalid port '{text}': expected 0 to 65535, or off")),
         }
     }
 }
@@ -77,30 +80,48 @@ impl GatewaySocket {
     /// If the system RNG fails.
     pub fn new() -> GatewaySocket {
         let mut bytes = Zeroizing::new([0; SECRET_BYTES + 8]);
-        SystemRandom::new().fill(&mut *bytes).expect("the system RNG works");
-        let text = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        SystemRandom::new()
+            .fill(&mut *bytes)
+            .expect("the system RNG works");
+        let text = |bytes: &[u8]| {
+            bytes
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>()
+        };
         let (name, secret) = bytes.split_at(8);
-        GatewaySocket { socket: format!("@corewheel-{}", text(name)).into(), secret: Arc::new(Zeroizing::new(text(secret))) }
+        GatewaySocket {
+            socket: format!("@corewheel-{}", text(name)).into(),
+            secret: Arc::new(Zeroizing::new(text(secret))),
+        }
     }
 
-    /// The socket on which only one core accepts, so that the gateway can reach the owner of its data directly.
+    /// The socket on which only one core accepts, so that the gateway can reach the owner of its
+    /// data directly.
     pub fn core_socket(&self, core: u16) -> PathBuf {
         self.socket.with_extension(core.to_string())
     }
 
     /// The socket's name in the abstract namespace.
     pub fn name(&self) -> String {
-        self.socket.to_string_lossy().trim_start_matches('@').to_owned()
+        self.socket
+            .to_string_lossy()
+            .trim_start_matches('@')
+            .to_owned()
     }
 
     /// The request that presents the secret.
     pub fn handshake(&self) -> Vec<u8> {
         let mut request = Vec::new();
-        put_request(&mut request, &[b"GATEWAY", b"OPEN", self.secret().as_bytes()]);
+        put_request(
+            &mut request,
+            &[b"GATEWAY", b"OPEN", self.secret().as_bytes()],
+        );
         request
     }
 
-    /// Opens the leader's end of a tunnel, without blocking. The reply to the handshake travels back to the remote gateway.
+    /// Opens the leader's end of a tunnel, without blocking. The reply to the handshake travels
+    /// back to the remote gateway.
     pub(crate) fn accept_tunnel(&self) -> io::Result<UnixStream> {
         let mut socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
         socket.connect(&SockAddr::unix(format!("\0{}", self.name()))?)?;
@@ -117,7 +138,11 @@ impl GatewaySocket {
     #[doc(hidden)]
     pub fn worker_token(&self) -> String {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.as_bytes());
-        hmac::sign(&key, b"worker").as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+        hmac::sign(&key, b"worker")
+            .as_ref()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect()
     }
 
     /// Checks the secret. Compares digests, so that timing does not reveal a partial match.
@@ -148,6 +173,9 @@ mod tests {
         let (one, other) = (GatewaySocket::new(), GatewaySocket::new());
         assert!(one.opens_to(one.secret().as_bytes()) && !one.opens_to(other.secret().as_bytes()));
         assert!(!one.opens_to(b"") && one.socket != other.socket);
-        assert!(!format!("{one:?}").contains(one.secret()), "Debug output omits the secret");
+        assert!(
+            !format!("{one:?}").contains(one.secret()),
+            "Debug output omits the secret"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Master keys for encryption at rest.
 //!
-//! Each line of input has a key number and 32 bytes in hex. New files use the highest number and record it in their header, so
-//! rotating means adding a key. A master key is never used directly: each file's key is derived from it and the file header.
+//! Each line of input has a key number and 32 bytes in hex. New files use the highest number and
+//! record it in their header, so rotating means adding a key. A master key is never used directly:
+//! each file's key is derived from it and the file header.
 //!
 //! `Debug` output and errors show only key numbers.
 
@@ -20,7 +21,8 @@ const KEY_BYTES: usize = 32;
 pub struct Keyring(Arc<BTreeMap<u32, Zeroizing<[u8; KEY_BYTES]>>>);
 
 impl Keyring {
-    /// Parses lines of a positive key number and 64 hexadecimal digits. Ignores a byte-order mark, empty lines and `#` comments.
+    /// Parses lines of a positive key number and 64 hexadecimal digits. Ignores a byte-order mark,
+    /// empty lines and `#` comments.
     ///
     /// # Errors
     /// Names the invalid line and the problem, but never the line's contents.
@@ -33,21 +35,32 @@ impl Keyring {
             }
             let wrong = |why: &str| format!("line {}: {why}", index + 1);
             let mut words = line.split_ascii_whitespace();
-            let (Some(number), Some(digits), None) = (words.next(), words.next(), words.next()) else {
-                return Err(wrong("expected a key number, a space and 64 hexadecimal digits"));
+            let (Some(number), Some(digits), None) = (words.next(), words.next(), words.next())
+            else {
+                return Err(wrong(
+                    "expected a key number, a space and 64 hexadecimal digits",
+                ));
             };
-            let number: u32 = number.parse().map_err(|_| wrong("the key number must be from 1 to 4294967295"))?;
+            let number: u32 = number
+                .parse()
+                .map_err(|_| wrong("the key number must be from 1 to 4294967295"))?;
             if number == 0 {
                 return Err(wrong("the key number must be from 1 to 4294967295"));
             }
-            let key = from_hex(digits.as_bytes())
-                .ok_or_else(|| wrong("a key must be 64 hexadecimal digits; generate one with `openssl rand -hex 32`"))?;
+            let key = from_hex(digits.as_bytes()).ok_or_else(|| {
+                wrong(
+                    "a key must be 64 hexadecimal digits; generate one with `openssl rand -hex 32`",
+                )
+            })?;
             if keys.insert(number, key).is_some() {
                 return Err(wrong(&format!("duplicate key number {number}")));
             }
         }
         if keys.is_empty() {
-            return Err("no key found: expected a line with a key number, a space and 64 hexadecimal digits".into());
+            return Err(
+                "no key found: expected a line with a key number, a space and 64 hexadecimal digits"
+                    .into(),
+            );
         }
         Ok(Keyring(Arc::new(keys)))
     }
@@ -55,15 +68,20 @@ impl Keyring {
     /// Validates these keys as a replacement for `before` on a running server.
     ///
     /// # Errors
-    /// If a number now refers to a different key, which would make existing files unreadable, or if new files would revert to an older key.
+    /// If a number now refers to a different key, which would make existing files unreadable, or if
+    /// new files would revert to an older key.
     pub fn follow(self, before: &Keyring) -> Result<Keyring, String> {
         for (number, key) in self.0.iter() {
             if before.0.get(number).is_some_and(|known| known != key) {
-                return Err(format!("key {number} has changed: a new key needs a new number"));
+                return Err(format!(
+                    "key {number} has changed: a new key needs a new number"
+                ));
             }
         }
         match (self.newest(), before.newest()) {
-            (now, Some(newest)) if now < Some(newest) => Err(format!("key {newest} is in use and cannot be removed")),
+            (now, Some(newest)) if now < Some(newest) => {
+                Err(format!("key {newest} is in use and cannot be removed"))
+            }
             _ => Ok(self),
         }
     }
@@ -73,15 +91,19 @@ impl Keyring {
         self.0.last_key_value().map(|(number, _)| *number)
     }
 
-    /// Derives a file's key with HKDF-SHA256 (RFC 5869) from the master key named in its header. The salt is the node ID, and the context
-    /// is the header's identity: the parts of the file name, the creation time and the nonce prefix. No two files share a key, even in
-    /// copies of one directory, and a key is useless with another header. `None` if the master key is missing.
+    /// Derives a file's key with HKDF-SHA256 (RFC 5869) from the master key named in its header.
+    /// The salt is the node ID, and the context is the header's identity: the parts of the file
+    /// name, the creation time and the nonce prefix. No two files share a key, even in copies of
+    /// one directory, and a key is useless with another header. `None` if the master key is
+    /// missing.
     pub fn of_file(&self, header: &SegmentHeader) -> Option<LessSafeKey> {
         let key = self.0.get(&header.key_number)?;
         let identity = header.identity();
         let context = [&identity[..]];
         let extracted = Salt::new(HKDF_SHA256, &header.node.0).extract(&key[..]);
-        let expanded = extracted.expand(&context, &AES_256_GCM).expect("the key length is within HKDF's output limit");
+        let expanded = extracted
+            .expand(&context, &AES_256_GCM)
+            .expect("the key length is within HKDF's output limit");
         Some(LessSafeKey::new(UnboundKey::from(expanded)))
     }
 
@@ -103,7 +125,9 @@ impl fmt::Debug for Keyring {
 }
 
 fn from_hex(digits: &[u8]) -> Option<Zeroizing<[u8; KEY_BYTES]>> {
-    let (pairs, []) = digits.as_chunks::<2>() else { return None };
+    let (pairs, []) = digits.as_chunks::<2>() else {
+        return None;
+    };
     if pairs.len() != KEY_BYTES {
         return None;
     }
@@ -124,11 +148,23 @@ mod tests {
 
     #[test]
     fn parses_keys_and_uses_the_highest_number() {
-        let keys = Keyring::parse(&format!("\u{feff}# made in spring\n\n7 {A} # current\r\n  3   {B}  \n")).unwrap();
-        assert_eq!((keys.newest(), keys.said().as_str()), (Some(7), "the keys given are 3 and 7"));
+        let keys = Keyring::parse(&format!(
+            "\u{feff}# made in spring\n\n7 {A} # current\r\n  3   {B}  \n"
+        ))
+        .unwrap();
+        assert_eq!(
+            (keys.newest(), keys.said().as_str()),
+            (Some(7), "the keys given are 3 and 7")
+        );
         assert_eq!(keys.0[&7][..4], [0, 1, 2, 3]);
         assert_eq!(keys.0[&3][0], 0xf0);
-        assert_eq!((Keyring::default().newest(), Keyring::default().said().as_str()), (None, "no key was given"));
+        assert_eq!(
+            (
+                Keyring::default().newest(),
+                Keyring::default().said().as_str()
+            ),
+            (None, "no key was given")
+        );
     }
 
     #[test]
@@ -146,7 +182,10 @@ mod tests {
             (format!("1 {A}\n1 {A}"), "line 2: duplicate key number 1"),
         ] {
             let error = Keyring::parse(&text).expect_err(&text);
-            assert!(error.starts_with(why) && !error.contains(&A[2..10]), "{error}");
+            assert!(
+                error.starts_with(why) && !error.contains(&A[2..10]),
+                "{error}"
+            );
         }
     }
 
@@ -156,11 +195,28 @@ mod tests {
         let more = Keyring::parse(&format!("1 {A}\n2 {B}")).unwrap();
         let later = Keyring::parse(&format!("2 {B}")).unwrap();
         assert_eq!(more.clone().follow(&before).unwrap().newest(), Some(2));
-        assert_eq!(later.follow(&more).unwrap().newest(), Some(2), "the old key may be removed");
-        assert_eq!(before.clone().follow(&Keyring::default()).unwrap().newest(), Some(1));
+        assert_eq!(
+            later.follow(&more).unwrap().newest(),
+            Some(2),
+            "the old key may be removed"
+        );
+        assert_eq!(
+            before.clone().follow(&Keyring::default()).unwrap().newest(),
+            Some(1)
+        );
         let other = Keyring::parse(&format!("1 {B}\n2 {B}")).unwrap();
-        assert!(other.follow(&before).unwrap_err().starts_with("key 1 has changed"));
-        assert!(before.follow(&more).unwrap_err().starts_with("key 2 is in use"));
+        assert!(
+            other
+                .follow(&before)
+                .unwrap_err()
+                .starts_with("key 1 has changed")
+        );
+        assert!(
+            before
+                .follow(&more)
+                .unwrap_err()
+                .starts_with("key 2 is in use")
+        );
     }
 
     #[test]

@@ -22,31 +22,47 @@ const SIGNATURES: &[(&[u8], &str)] = &[
 ];
 
 /// How files that consist of one entry for a password begin.
-const PASSWORD_ENTRIES: &[&str] =
-    &["requirepass ", "masterauth ", "user default ", "REDIS_PASSWORD=", "COREWHEEL_REQUIREPASS=", "{\"password\":"];
+const PASSWORD_ENTRIES: &[&str] = &[
+    "requirepass ",
+    "masterauth ",
+    "user default ",
+    "REDIS_PASSWORD=",
+    "COREWHEEL_REQUIREPASS=",
+    "{\"password\":",
+];
 
 /// The password is the first line. The file is read only once, because it may be a pipe.
 pub(crate) fn read(path: &Path) -> Result<Secret, ConfigError> {
     let shown = path.display();
     let mut bytes = zeroize::Zeroizing::new(Vec::new());
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    let read =
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     read.map_err(|error| ConfigError::Credentials(format!("cannot read {shown}: {error}")))?;
     parse(&bytes).map_err(|reason| ConfigError::Credentials(format!("{shown}: {reason}")))
 }
 
 fn parse(bytes: &[u8]) -> Result<Secret, String> {
     if let Some(kind) = other_kind(strip_bom(bytes)?) {
-        return Err(format!("this is {kind}; the first line must be the password and nothing else"));
+        return Err(format!(
+            "this is {kind}; the first line must be the password and nothing else"
+        ));
     }
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("a password file may have at most {} MiB", FILE_BYTES_MAX >> 20));
+        return Err(format!(
+            "a password file may have at most {} MiB",
+            FILE_BYTES_MAX >> 20
+        ));
     }
-    let password = client::password_in(bytes).ok_or("the first line, which is the password, is empty")?;
+    let password =
+        client::password_in(bytes).ok_or("the first line, which is the password, is empty")?;
     Ok(Secret::new(password))
 }
 
 fn other_kind(bytes: &[u8]) -> Option<&'static str> {
-    if let Some((_, kind)) = SIGNATURES.iter().find(|(signature, _)| bytes.starts_with(signature)) {
+    if let Some((_, kind)) = SIGNATURES
+        .iter()
+        .find(|(signature, _)| bytes.starts_with(signature))
+    {
         return Some(kind);
     }
     let Ok(text) = str::from_utf8(bytes) else {
@@ -59,7 +75,11 @@ fn other_kind(bytes: &[u8]) -> Option<&'static str> {
     // Any other single line may be a passphrase.
     let (first_line, _) = text.trim_end().split_once('\n')?;
     let first_line = first_line.trim();
-    if first_line == "#" || ["# ", "###", "#!/"].iter().any(|start| first_line.starts_with(start)) {
+    if first_line == "#"
+        || ["# ", "###", "#!/"]
+            .iter()
+            .any(|start| first_line.starts_with(start))
+    {
         return Some("a file that starts with a comment");
     }
     starts_configuration(first_line).then_some("a configuration file")
@@ -93,12 +113,19 @@ mod tests {
             (b"bind 127.0.0.1\nport 6379\n", "configuration"),
             (b"daemonize yes\nport 6379\n", "configuration"),
             (b"port = 6379\ntimeout = 5\n", "configuration"),
-            (b"COREWHEEL_MAXMEMORY=1gb\nCOREWHEEL_PORT=1\n", "configuration"),
+            (
+                b"COREWHEEL_MAXMEMORY=1gb\nCOREWHEEL_PORT=1\n",
+                "configuration",
+            ),
             (b"user default off\nuser app on\n", "configuration"),
             (b"{\n\"password\": \"secret\"\n}", "configuration"),
         ];
         for (file, kind) in files {
-            assert!(parse(file).is_err_and(|error| error.contains(kind)), "{}", file.escape_ascii());
+            assert!(
+                parse(file).is_err_and(|error| error.contains(kind)),
+                "{}",
+                file.escape_ascii()
+            );
         }
     }
 
@@ -118,14 +145,22 @@ mod tests {
 
     #[test]
     fn an_endless_file_is_refused() {
-        assert!(read(Path::new("/dev/zero")).unwrap_err().to_string().contains("at most 1 MiB"));
+        assert!(
+            read(Path::new("/dev/zero"))
+                .unwrap_err()
+                .to_string()
+                .contains("at most 1 MiB")
+        );
     }
 
     proptest! {
         #[test]
         fn a_password_is_the_whole_first_line(text in "[#{ =:aé\n]{0,12}") {
             if let Ok(password) = parse(text.as_bytes()) {
-                prop_assert_eq!(Some(password.bytes()), text.lines().next().map(str::as_bytes));
+                prop_assert_eq!(
+                    Some(password.bytes()),
+                    text.lines().next().map(str::as_bytes)
+                );
             }
         }
     }

@@ -63,11 +63,16 @@ pub enum ClientCertificates {
 impl TlsSettings {
     /// The client certificate policy. By default, certificates are required if a CA is configured.
     pub fn clients(&self) -> ClientCertificates {
-        let default = if self.ca_file.is_some() { ClientCertificates::Yes } else { ClientCertificates::No };
+        let default = if self.ca_file.is_some() {
+            ClientCertificates::Yes
+        } else {
+            ClientCertificates::No
+        };
         self.clients_said.unwrap_or(default)
     }
 
-    /// Reloads the certificate files for new connections. On failure, the previous configuration stays in effect.
+    /// Reloads the certificate files for new connections. On failure, the previous configuration
+    /// stays in effect.
     ///
     /// # Errors
     /// Names the file and the cause, without the file's contents.
@@ -78,7 +83,11 @@ impl TlsSettings {
     }
 
     fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
-        if self.only_newest { vec![&TLS13] } else { vec![&TLS13, &TLS12] }
+        if self.only_newest {
+            vec![&TLS13]
+        } else {
+            vec![&TLS13, &TLS12]
+        }
     }
 
     fn read_outgoing(&self) -> Result<Option<TlsConfig>, String> {
@@ -88,19 +97,38 @@ impl TlsSettings {
         let (cert, key) = match (self.client_cert_file.clone(), self.client_key_file.clone()) {
             (None, None) => self.cert_file.clone().zip(self.key_file.clone()).unzip(),
             pair @ (Some(_), Some(_)) => pair,
-            _ => return Err("tls-client-cert-file and tls-client-key-file must be set together".into()),
+            _ => {
+                return Err(
+                    "tls-client-cert-file and tls-client-key-file must be set together".into(),
+                );
+            }
         };
-        let options =
-            TlsOptions { cacert: self.ca_file.clone(), cert, key, no_verify_hostname: self.skips_hostname, ..TlsOptions::default() };
-        options.load(&self.versions()).map(Some).map_err(|error| error.to_string())
+        let options = TlsOptions {
+            cacert: self.ca_file.clone(),
+            cert,
+            key,
+            no_verify_hostname: self.skips_hostname,
+            ..TlsOptions::default()
+        };
+        options
+            .load(&self.versions())
+            .map(Some)
+            .map_err(|error| error.to_string())
     }
 
     /// The configuration for an outgoing link, given its switch (`replication` or `cluster`).
     ///
     /// # Errors
-    /// If TLS is enabled but [`TlsSettings::load`] was not called. A link never falls back to plaintext.
+    /// If TLS is enabled but [`TlsSettings::load`] was not called. A link never falls back to
+    /// plaintext.
     pub fn outgoing(&self, is_enabled: bool) -> Result<Option<TlsConfig>, &'static str> {
-        is_enabled.then(|| self.outgoing.clone().ok_or("ERR the TLS configuration is not loaded")).transpose()
+        is_enabled
+            .then(|| {
+                self.outgoing
+                    .clone()
+                    .ok_or("ERR the TLS configuration is not loaded")
+            })
+            .transpose()
     }
 
     fn read(&self) -> Result<Option<Arc<ServerConfig>>, String> {
@@ -116,15 +144,25 @@ impl TlsSettings {
             (_, None) => return Err("tls-auth-clients requires tls-ca-cert-file".into()),
             (clients, Some(ca_file)) => {
                 let roots = load_roots(ca_file).map_err(|error| error.to_string())?;
-                let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-                let verifier = if clients == ClientCertificates::Optional { verifier.allow_unauthenticated() } else { verifier };
-                verifier.build().map_err(|error| format!("{}: {error}", ca_file.display()))?
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+                let verifier = if clients == ClientCertificates::Optional {
+                    verifier.allow_unauthenticated()
+                } else {
+                    verifier
+                };
+                verifier
+                    .build()
+                    .map_err(|error| format!("{}: {error}", ca_file.display()))?
             }
         };
         let identity = load_identity(cert_file, key_file).map_err(|error| error.to_string())?;
-        let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(identity);
+        let mut config = builder
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(identity);
         // Stateless tickets allow session resumption without a cache shared between cores.
-        config.ticketer = rustls::crypto::ring::Ticketer::new().map_err(|error| error.to_string())?;
+        config.ticketer =
+            rustls::crypto::ring::Ticketer::new().map_err(|error| error.to_string())?;
         Ok(Some(Arc::new(config)))
     }
 

@@ -1,4 +1,5 @@
-//! Reads an XML configuration: a root element with one child per setting. A repeated child makes a list.
+//! Reads an XML configuration: a root element with one child per setting. A repeated child makes a
+//! list.
 
 use crate::redis_conf::directives::canonical_name;
 use quick_xml::Reader;
@@ -8,7 +9,16 @@ use std::collections::BTreeMap;
 use std::error::Error;
 
 /// The settings that may be repeated.
-const LISTS: &[&str] = &["access-log-prefixes", "bind", "join", "leader-region", "node-tags", "peers", "role", "user"];
+const LISTS: &[&str] = &[
+    "access-log-prefixes",
+    "bind",
+    "join",
+    "leader-region",
+    "node-tags",
+    "peers",
+    "role",
+    "user",
+];
 
 /// Errors name the line.
 pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Option<toml::Value>>, String> {
@@ -19,33 +29,61 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Option<toml::Value>>,
     reader.config_mut().expand_empty_elements = true;
     let settings = read_settings(&mut reader).map_err(|error| {
         let read = text.bytes().take(reader.buffer_position() as usize);
-        format!("line {}: {error}", 1 + read.filter(|byte| *byte == b'\n').count())
+        format!(
+            "line {}: {error}",
+            1 + read.filter(|byte| *byte == b'\n').count()
+        )
     })?;
-    let value = |mut items: Vec<String>| if items.len() == 1 { items.remove(0).into() } else { toml::Value::from(items) };
-    Ok(settings.into_iter().map(|(name, items)| (name, Some(value(items)))).collect())
+    let value = |mut items: Vec<String>| {
+        if items.len() == 1 {
+            items.remove(0).into()
+        } else {
+            toml::Value::from(items)
+        }
+    };
+    Ok(settings
+        .into_iter()
+        .map(|(name, items)| (name, Some(value(items))))
+        .collect())
 }
 
-fn read_settings(reader: &mut Reader<&[u8]>) -> Result<BTreeMap<String, Vec<String>>, Box<dyn Error>> {
+fn read_settings(
+    reader: &mut Reader<&[u8]>,
+) -> Result<BTreeMap<String, Vec<String>>, Box<dyn Error>> {
     let (mut settings, mut value) = (BTreeMap::<String, Vec<String>>::new(), String::new());
     let (mut depth, mut has_root) = (0, false);
     loop {
         match reader.read_event()? {
-            Event::Start(_) if depth == 0 && has_root => return Err("there is a second root element".into()),
-            Event::Start(_) if depth == 2 => return Err("a setting has no child elements; repeat it to give a list".into()),
+            Event::Start(_) if depth == 0 && has_root => {
+                return Err("there is a second root element".into());
+            }
+            Event::Start(_) if depth == 2 => {
+                return Err("a setting has no child elements; repeat it to give a list".into());
+            }
             Event::Start(element) if depth == 1 && element.attributes().next().is_some() => {
                 return Err("a setting has no attributes; write <NAME>VALUE</NAME>".into());
             }
-            Event::Start(element) if depth == 0 && element.attributes().flatten().any(|own| !is_about_schema(own.key.as_ref())) => {
+            Event::Start(element)
+                if depth == 0
+                    && element
+                        .attributes()
+                        .flatten()
+                        .any(|own| !is_about_schema(own.key.as_ref())) =>
+            {
                 return Err("settings are child elements of the root, not its attributes".into());
             }
             Event::Start(_) => (depth, has_root) = (depth + 1, true),
             Event::End(element) => {
                 if depth == 2 {
-                    let name = canonical_name(&String::from_utf8_lossy(element.local_name().as_ref()));
+                    let name =
+                        canonical_name(&String::from_utf8_lossy(element.local_name().as_ref()));
                     if settings.contains_key(&name) && !LISTS.contains(&name.as_str()) {
                         return Err(format!("{name} is given twice").into());
                     }
-                    settings.entry(name).or_default().push(std::mem::take(&mut value).trim_ascii().to_owned());
+                    settings
+                        .entry(name)
+                        .or_default()
+                        .push(std::mem::take(&mut value).trim_ascii().to_owned());
                 }
                 depth -= 1;
             }
@@ -54,7 +92,10 @@ fn read_settings(reader: &mut Reader<&[u8]>) -> Result<BTreeMap<String, Vec<Stri
             Event::CData(text) => value += &text.xml10_content()?,
             Event::GeneralRef(reference) => match reference.resolve_char_ref()? {
                 Some(character) => value.push(character),
-                None => value += resolve_predefined_entity(&reference.decode()?).ok_or("unknown entity; write & as &amp;")?,
+                None => {
+                    value += resolve_predefined_entity(&reference.decode()?)
+                        .ok_or("unknown entity; write & as &amp;")?
+                }
             },
             Event::DocType(_) => return Err("a document type declaration is not supported".into()),
             Event::Eof if depth == 0 && has_root => return Ok(settings),
@@ -80,33 +121,55 @@ mod tests {
     fn children_are_settings_and_repeats_are_lists() {
         let text = "<?xml version='1.0'?>\r\n<c xmlns='urn:x'><!-- note --><log_file/>
             <user> a &gt;pw &#x26;* </user><user><![CDATA[b >pw]]></user></c>";
-        let expected = [("log-file".to_owned(), Some("".into())), ("user".to_owned(), Some(vec!["a >pw &*", "b >pw"].into()))];
+        let expected = [
+            ("log-file".to_owned(), Some("".into())),
+            ("user".to_owned(), Some(vec!["a >pw &*", "b >pw"].into())),
+        ];
         assert_eq!(parse(text), Ok(expected.into()));
     }
 
     #[test]
     fn errors_name_the_line_and_the_cause() {
         for (text, cause) in [
-            ("<c>\n<bind><ip>1</ip></bind></c>", "line 2: a setting has no child elements"),
+            (
+                "<c>\n<bind><ip>1</ip></bind></c>",
+                "line 2: a setting has no child elements",
+            ),
             ("<c><port value='1'/></c>", "no attributes"),
             ("<c port='1'/>", "not its attributes"),
             ("<c><port>1</prot></c>", "prot"),
             ("<c><port>1</port>", "not closed"),
             ("<c>port 1</c>", "outside a setting"),
             ("<c/><c/>", "second root"),
-            ("<c><dir>a</dir>\n<dir>b</dir></c>", "line 2: dir is given twice"),
+            (
+                "<c><dir>a</dir>\n<dir>b</dir></c>",
+                "line 2: dir is given twice",
+            ),
             ("\0<\0c\0/\0>", "UTF-8"),
             ("<c><dir>&home;</dir></c>", "unknown entity"),
-            ("<!DOCTYPE c [<!ENTITY e SYSTEM 'file:///x'>]><c/>", "document type"),
+            (
+                "<!DOCTYPE c [<!ENTITY e SYSTEM 'file:///x'>]><c/>",
+                "document type",
+            ),
         ] {
-            assert!(parse(text).is_err_and(|error| error.contains(cause)), "{text}: {:?}", parse(text));
+            assert!(
+                parse(text).is_err_and(|error| error.contains(cause)),
+                "{text}: {:?}",
+                parse(text)
+            );
         }
     }
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "(</?[ab]/?>|&#?[a-z0-9]{0,3};?|<!--|-->|<!\\[CDATA\\[|]]>|[ é\n<>])*") {
-            prop_assert!(parse(&text).err().is_none_or(|error| error.starts_with("line ")));
+        fn any_text_is_read_or_refused(
+            text in "(</?[ab]/?>|&#?[a-z0-9]{0,3};?|<!--|-->|<!\\[CDATA\\[|]]>|[ é\n<>])*"
+        ) {
+            prop_assert!(
+                parse(&text)
+                    .err()
+                    .is_none_or(|error| error.starts_with("line "))
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The status of continuous WAL archiving. The binary uploads on a background thread, so no core waits for it.
+//! The status of continuous WAL archiving. The binary uploads on a background thread, so no core
+//! waits for it.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,7 +30,8 @@ pub struct Gap {
 /// A copy of the values in an [`Archive`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveStats {
-    /// The entry clock up to which the archive is complete, in Unix milliseconds; 0 before the first run.
+    /// The entry clock up to which the archive is complete, in Unix milliseconds; 0 before the
+    /// first run.
     pub until_ms: u64,
     /// Bytes of files that the server no longer needs and the archive does not have.
     pub kept_bytes: u64,
@@ -54,9 +56,14 @@ impl Archive {
         self.on.load(Ordering::Acquire)
     }
 
-    /// Records the result of a run: the timestamp up to which the archive is complete, or the error.
+    /// Records the result of a run: the timestamp up to which the archive is complete, or the
+    /// error.
     pub fn note_round(&self, round: Result<u64, String>) {
-        let count = if round.is_ok() { &self.rounds } else { &self.failures };
+        let count = if round.is_ok() {
+            &self.rounds
+        } else {
+            &self.failures
+        };
         count.fetch_add(1, Ordering::Relaxed);
         if let Ok(until_ms) = round {
             self.until_ms.fetch_max(until_ms, Ordering::Relaxed);
@@ -95,7 +102,11 @@ impl Archive {
             rounds: read(&self.rounds),
             failures: read(&self.failures),
             gaps: read(&self.gaps),
-            failure: self.failure.lock().expect("the lock is not poisoned").clone(),
+            failure: self
+                .failure
+                .lock()
+                .expect("the lock is not poisoned")
+                .clone(),
         })
     }
 }
@@ -112,7 +123,15 @@ mod tests {
         archive.begin();
         archive.note_round(Err("away".into()));
         let stats = archive.stats().unwrap();
-        assert_eq!((stats.until_ms, stats.rounds, stats.failures, stats.failure.as_deref()), (5, 1, 1, Some("away")));
+        assert_eq!(
+            (
+                stats.until_ms,
+                stats.rounds,
+                stats.failures,
+                stats.failure.as_deref()
+            ),
+            (5, 1, 1, Some("away"))
+        );
         archive.note_round(Ok(6));
         assert_eq!(archive.stats().unwrap().failure, None);
     }

@@ -1,8 +1,9 @@
 //! The interface for waiting until an LSN is committed.
 //!
-//! A command executes first and replies later. Whatever reveals its effect (a reply, a notification, a lock grant) is held back until
-//! [`CommitLog::committed`] reaches the command's LSN. Callers do not know what a commit takes: for the local WAL it is an fsync
-//! and, after a cross-shard write, a durability barrier; a replicated log waits for a quorum.
+//! A command executes first and replies later. Whatever reveals its effect (a reply, a
+//! notification, a lock grant) is held back until [`CommitLog::committed`] reaches the command's
+//! LSN. Callers do not know what a commit takes: for the local WAL it is an fsync and, after a
+//! cross-shard write, a durability barrier; a replicated log waits for a quorum.
 
 use shards::wal::Lsn;
 
@@ -11,8 +12,8 @@ pub trait CommitLog {
     /// The LSN of the newest entry.
     fn appended(&self) -> Lsn;
 
-    /// The LSN up to which entries survive any failure that the log protects against. It never decreases. After it advances, the
-    /// event loop must release the commit queue.
+    /// The LSN up to which entries survive any failure that the log protects against. It never
+    /// decreases. After it advances, the event loop must release the commit queue.
     fn committed(&self) -> Lsn;
 
     /// Asks the log to commit up to `lsn` now, without waiting for its sync period.

@@ -1,10 +1,14 @@
 //! The layout of the data directory.
 //!
-//! `lock` · `node` · `following` · `unlogged` · `namespaces` · `disk-limit` · `log/g{generation}-c{core}-{seq}.log` ·
-//! `log/g{generation}.open` · `snap/{id}/c{core}.snap` · `snap/{id}/manifest` · `c{core}.graph` · `spill/c{core}-{seq}.spill`. Files
-//! ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be archived.
+//! `lock` · `node` · `following` · `unlogged` · `namespaces` · `disk-limit` ·
+//! `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
+//! `snap/{id}/manifest` · `c{core}.graph` · `spill/c{core}-{seq}.spill`. Files ending in `.tmp` are
+//! incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be archived.
 
-use shards::wal::{Generation, LinkedSegment, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
+use shards::wal::{
+    Generation, LinkedSegment, MANIFEST_NAME, StreamId, opening_name, segment_name,
+    snapshot_file_name, snapshot_name,
+};
 use shards::wal::{opening_generation, segment_of, snapshot_id};
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -36,7 +40,10 @@ impl DataDir {
 
     /// The parent directory.
     pub fn parent(&self) -> &Path {
-        self.root.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+        self.root
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty())
+            .unwrap_or(Path::new("."))
     }
 
     /// The lock file, held by the running server.
@@ -77,7 +84,14 @@ impl DataDir {
 
     /// Whether `name` is a state file or the spill folder in the root.
     pub(crate) fn is_own_entry(&self, name: &str) -> bool {
-        let fixed = [self.node(), self.following(), self.namespaces(), self.disk_limit(), self.unlogged(), self.spill()];
+        let fixed = [
+            self.node(),
+            self.following(),
+            self.namespaces(),
+            self.disk_limit(),
+            self.unlogged(),
+            self.spill(),
+        ];
         fixed.contains(&self.root.join(name)) || graph_file_core(name).is_some()
     }
 
@@ -121,17 +135,22 @@ impl DataDir {
         self.snapshot(id).join(MANIFEST_NAME)
     }
 
-    /// Whether a server has used the directory, even if the `node` file is lost. Blocks on the file system.
+    /// Whether a server has used the directory, even if the `node` file is lost. Blocks on the file
+    /// system.
     #[doc(hidden)]
     pub fn is_used(&self) -> bool {
-        self.node().exists() || names_in(&self.log()).any(|name| is_log_file(&name)) || self.snapshot_ids().next().is_some()
+        self.node().exists()
+            || names_in(&self.log()).any(|name| is_log_file(&name))
+            || self.snapshot_ids().next().is_some()
     }
 
     /// Whether the last run or a snapshot has left spill segments. Blocks on the file system.
     #[doc(hidden)]
     pub fn has_cold_data(&self) -> bool {
-        let has_segments = |id| names_in(&self.snapshot(id)).any(|name| LinkedSegment::of_name(&name).is_some());
-        names_in(&self.spill()).any(|name| crate::spill::is_file_name(&name)) || self.snapshot_ids().any(has_segments)
+        let has_segments =
+            |id| names_in(&self.snapshot(id)).any(|name| LinkedSegment::of_name(&name).is_some());
+        names_in(&self.spill()).any(|name| crate::spill::is_file_name(&name))
+            || self.snapshot_ids().any(has_segments)
     }
 
     fn snapshot_ids(&self) -> impl Iterator<Item = u64> {
@@ -141,7 +160,11 @@ impl DataDir {
 
 /// The entries of a folder. One that cannot be read counts as empty; recovery reports it.
 fn names_in(folder: &Path) -> impl Iterator<Item = String> + use<> {
-    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned())
+    fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.file_name().to_string_lossy().into_owned())
 }
 
 /// Whether `name` is a WAL segment or a generation manifest.
@@ -160,7 +183,12 @@ pub(crate) fn graph_file_core(name: &str) -> Option<u16> {
 /// # Errors
 /// Any I/O error.
 pub fn create_private(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+    File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)
 }
 
 /// Creates a directory and its missing parents, accessible only to their owner.
@@ -168,7 +196,10 @@ pub fn create_private(path: &Path) -> io::Result<File> {
 /// # Errors
 /// Any I/O error.
 pub fn create_private_dir(path: impl AsRef<Path>) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
 }
 
 /// Atomically and durably replaces a small file.
@@ -181,15 +212,22 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&aside, path)?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let folder = path
+        .parent()
+        .filter(|folder| !folder.as_os_str().is_empty())
+        .unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()
 }
 
-/// The size of the files directly in `folder`, without spill segments. What cannot be read counts as empty.
+/// The size of the files directly in `folder`, without spill segments. What cannot be read counts
+/// as empty.
 pub(crate) fn folder_bytes(folder: &Path) -> u64 {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
-    let loaded = files.filter(|file| LinkedSegment::of_name(&file.file_name().to_string_lossy()).is_none());
-    loaded.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+    let loaded =
+        files.filter(|file| LinkedSegment::of_name(&file.file_name().to_string_lossy()).is_none());
+    loaded
+        .filter_map(|file| Some(file.metadata().ok()?.len()))
+        .sum()
 }
 
 /// `path` with the suffix of an incomplete file.
@@ -215,7 +253,13 @@ mod tests {
     #[test]
     fn builds_parent_and_temporary_paths() {
         assert_eq!(DataDir::new("data").parent(), Path::new("."));
-        assert_eq!(DataDir::new("/var/lib/data").parent(), Path::new("/var/lib"));
-        assert_eq!(unfinished(&DataDir::new("/d").manifest(3)), Path::new("/d/snap/00000003/manifest.tmp"));
+        assert_eq!(
+            DataDir::new("/var/lib/data").parent(),
+            Path::new("/var/lib")
+        );
+        assert_eq!(
+            unfinished(&DataDir::new("/d").manifest(3)),
+            Path::new("/d/snap/00000003/manifest.tmp")
+        );
     }
 }

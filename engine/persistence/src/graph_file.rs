@@ -1,7 +1,9 @@
-//! The file in which a core saves the links of its vector graphs, so that a restart need not build them again.
+//! The file in which a core saves the links of its vector graphs, so that a restart need not build
+//! them again.
 //!
-//! It holds derived data: no error in it fails recovery, and backups and replication ignore it. Its header and blocks are those of a
-//! snapshot file, with checksums and encryption. The first block is [`FORMAT`] and the last is [`END`]; the caller supplies the others.
+//! It holds derived data: no error in it fails recovery, and backups and replication ignore it. Its
+//! header and blocks are those of a snapshot file, with checksums and encryption. The first block
+//! is [`FORMAT`] and the last is [`END`]; the caller supplies the others.
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::data_dir::{DataDir, UNFINISHED, graph_file_core, unfinished};
@@ -12,7 +14,10 @@ use crate::wal::FileOwner;
 use config::compression::Compression;
 use config::keyring::Keyring;
 use netio::{Aligned, FileRequest, Kernel};
-use shards::wal::{Blocks, FrameFlags, FrameSpec, Lsn, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, frame_header};
+use shards::wal::{
+    Blocks, FrameFlags, FrameSpec, Lsn, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId,
+    frame_header,
+};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -39,29 +44,53 @@ pub struct GraphFile {
 
 impl GraphFile {
     pub fn new(directory: DataDir, identity: NodeIdentity) -> GraphFile {
-        GraphFile { directory, identity, queue: Queue::default(), task: None, tasks: 0 }
+        GraphFile {
+            directory,
+            identity,
+            queue: Queue::default(),
+            task: None,
+            tasks: 0,
+        }
     }
 
-    /// Starts reading. The blocks arrive through [`GraphFile::take_block`]. A missing file has none.
+    /// Starts reading. The blocks arrive through [`GraphFile::take_block`]. A missing file has
+    /// none.
     pub fn begin_read<K, S>(&mut self, cx: &Context<'_, K, S>) {
-        let (path, expected, keys, queue) =
-            (self.directory.graph_file(cx.id.0), self.header(cx), cx.state.settings.keys.clone(), self.queue.clone());
+        let (path, expected, keys, queue) = (
+            self.directory.graph_file(cx.id.0),
+            self.header(cx),
+            cx.state.settings.keys.clone(),
+            self.queue.clone(),
+        );
         self.start(|ctx| read(ctx, path, expected, keys, queue));
     }
 
     /// Starts replacing the file with the blocks of [`GraphFile::put_block`].
     pub fn begin_write<K: Kernel, S>(&mut self, cx: &mut Context<'_, K, S>) {
-        let (directory, keys, queue) = (self.directory.clone(), cx.state.settings.keys.clone(), self.queue.clone());
+        let (directory, keys, queue) = (
+            self.directory.clone(),
+            cx.state.settings.keys.clone(),
+            self.queue.clone(),
+        );
         // The header determines the file's key, so no two files may have the same one.
-        let header = SegmentHeader { seq: cx.kernel.entropy(), key_number: keys.newest().unwrap_or(0), ..self.header(cx) };
+        let header = SegmentHeader {
+            seq: cx.kernel.entropy(),
+            key_number: keys.newest().unwrap_or(0),
+            ..self.header(cx)
+        };
         queue.borrow_mut().push_back(FORMAT.into());
         self.start(|ctx| async move {
-            let (path, first_unused) = (directory.graph_file(header.stream.core), header.core_count);
+            let (path, first_unused) =
+                (directory.graph_file(header.stream.core), header.core_count);
             // A crash may have left it.
             _ = ctx.unlink(&unfinished(&path)).await;
             let written = write(&ctx, &unfinished(&path), header, keys, queue).await;
             if written.is_ok() {
-                ctx.ask(FileRequest::Rename { from: unfinished(&path), to: path }).await?;
+                ctx.ask(FileRequest::Rename {
+                    from: unfinished(&path),
+                    to: path,
+                })
+                .await?;
             } else {
                 _ = ctx.unlink(&unfinished(&path)).await;
             }
@@ -71,7 +100,8 @@ impl GraphFile {
 
     /// Starts removing the file.
     pub fn begin_remove<K, S>(&mut self, cx: &Context<'_, K, S>) {
-        let (directory, core, first_unused) = (self.directory.clone(), cx.id.0, cx.placement.core_count());
+        let (directory, core, first_unused) =
+            (self.directory.clone(), cx.id.0, cx.placement.core_count());
         self.start(|ctx| async move { remove(&ctx, &directory, first_unused, Some(core)).await });
     }
 
@@ -79,7 +109,10 @@ impl GraphFile {
         SegmentHeader {
             kind: SegmentKind::Snapshot,
             node: self.identity.node,
-            stream: StreamId { generation: self.identity.generation, core: cx.id.0 },
+            stream: StreamId {
+                generation: self.identity.generation,
+                core: cx.id.0,
+            },
             core_count: cx.placement.core_count(),
             partitions: cx.placement.partitions_of(cx.id),
             seq: 0,
@@ -94,7 +127,8 @@ impl GraphFile {
     fn start<F: Future<Output = Ended> + 'static>(&mut self, steps: impl FnOnce(TaskContext) -> F) {
         assert!(self.task.is_none(), "the previous operation has ended");
         self.tasks += 1;
-        self.task = Some(Task::new(FileOwner::Graph, steps).numbered_from((self.tasks % (1 << 24)) << 32));
+        self.task =
+            Some(Task::new(FileOwner::Graph, steps).numbered_from((self.tasks % (1 << 24)) << 32));
     }
 
     /// Passes the next block that was read to `take`, which returns false to see it again later.
@@ -122,19 +156,32 @@ impl GraphFile {
 
     /// Whether an operation can continue without waiting for the disk.
     pub fn is_runnable(&self) -> bool {
-        self.task.as_ref().is_some_and(|task| task.rest() != Rest::Files)
+        self.task
+            .as_ref()
+            .is_some_and(|task| task.rest() != Rest::Files)
     }
 
     /// Advances the operation. Returns its result when it ends.
     pub fn poll<K: Kernel, S>(&mut self, cx: &mut Context<'_, K, S>) -> Option<Result<(), String>> {
-        let ended = self.task.as_mut()?.step(cx.kernel, &mut cx.state, cx.now.wall.0)?;
+        let ended = self
+            .task
+            .as_mut()?
+            .step(cx.kernel, &mut cx.state, cx.now.wall.0)?;
         self.task = None;
         self.queue.borrow_mut().clear();
-        Some(ended.map_err(|why| format!("{}: {why}", self.directory.graph_file(cx.id.0).display())))
+        Some(
+            ended.map_err(|why| format!("{}: {why}", self.directory.graph_file(cx.id.0).display())),
+        )
     }
 }
 
-async fn read(ctx: TaskContext, path: PathBuf, expected: SegmentHeader, keys: Keyring, queue: Queue) -> Ended {
+async fn read(
+    ctx: TaskContext,
+    path: PathBuf,
+    expected: SegmentHeader,
+    keys: Keyring,
+    queue: Queue,
+) -> Ended {
     let mut chunks = match Chunks::open(&ctx, &path, 0, false).await {
         Err(failure) if failure.cause.kind() == ErrorKind::NotFound => return Ok(()),
         opened => opened?,
@@ -144,20 +191,29 @@ async fn read(ctx: TaskContext, path: PathBuf, expected: SegmentHeader, keys: Ke
     if header.partitions != expected.partitions {
         return Err("it was written with another number of cores".into());
     }
-    let (mut blocks, mut decoder) = (Blocks::begin(&header, seed), Decoder::of(&header, &keys).ok_or("its encryption key is missing")?);
+    let (mut blocks, mut decoder) = (
+        Blocks::begin(&header, seed),
+        Decoder::of(&header, &keys).ok_or("its encryption key is missing")?,
+    );
     let (mut from, mut has_format, mut has_end) = (SEGMENT_HEADER_BYTES, None, false);
     loop {
         for slice in chunk.get(from..).unwrap_or_default().chunks(SLICE_BYTES) {
             blocks.feed(slice, &mut |header, stored| {
-                let block = decoder.open(header, stored).map_err(DecodeError::into_error)?;
+                let block = decoder
+                    .open(header, stored)
+                    .map_err(DecodeError::into_error)?;
                 has_end = block == END;
-                queue.borrow_mut().extend((has_format == Some(true) && !has_end).then(|| block.to_vec()));
+                queue
+                    .borrow_mut()
+                    .extend((has_format == Some(true) && !has_end).then(|| block.to_vec()));
                 has_format.get_or_insert(block == FORMAT);
                 Ok(())
             })?;
             ctx.until(|| queue.borrow().is_empty().then_some(())).await;
         }
-        let Some(next) = chunks.next().await? else { break };
+        let Some(next) = chunks.next().await? else {
+            break;
+        };
         chunks.recycle(std::mem::replace(&mut chunk, next));
         from = 0;
     }
@@ -168,10 +224,18 @@ async fn read(ctx: TaskContext, path: PathBuf, expected: SegmentHeader, keys: Ke
     }
 }
 
-async fn write(ctx: &TaskContext, path: &Path, header: SegmentHeader, keys: Keyring, queue: Queue) -> Ended {
+async fn write(
+    ctx: &TaskContext,
+    path: &Path,
+    header: SegmentHeader,
+    keys: Keyring,
+    queue: Queue,
+) -> Ended {
     let open = ctx.create(path, 0).await?;
-    let (mut encoder, mut buffer) =
-        (Encoder::of(&header, &keys).expect("the keyring has its newest key"), Aligned::with_capacity(SLICE_BYTES));
+    let (mut encoder, mut buffer) = (
+        Encoder::of(&header, &keys).expect("the keyring has its newest key"),
+        Aligned::with_capacity(SLICE_BYTES),
+    );
     buffer.extend_from_slice(&header.to_bytes());
     let mut at = 0;
     for number in 0.. {
@@ -190,9 +254,18 @@ async fn write(ctx: &TaskContext, path: &Path, header: SegmentHeader, keys: Keyr
         buffer.extend_from_slice(&frame_header(&spec, stored, header.seed()));
         buffer.extend_from_slice(stored);
         buffer.pad_to(header.align_bytes as usize);
-        let (full, is_last) = (std::mem::replace(&mut buffer, Aligned::with_capacity(SLICE_BYTES)), block == END);
+        let (full, is_last) = (
+            std::mem::replace(&mut buffer, Aligned::with_capacity(SLICE_BYTES)),
+            block == END,
+        );
         let end = at + full.len() as u64;
-        ctx.ask(FileRequest::Write { file: open.file, at, buffer: full, sync: false }).await?;
+        ctx.ask(FileRequest::Write {
+            file: open.file,
+            at,
+            buffer: full,
+            sync: false,
+        })
+        .await?;
         at = end;
         if is_last {
             break;
@@ -202,7 +275,12 @@ async fn write(ctx: &TaskContext, path: &Path, header: SegmentHeader, keys: Keyr
 }
 
 /// Removes the file of `core`, and those that a server with more cores has left.
-async fn remove(ctx: &TaskContext, directory: &DataDir, first_unused: u16, core: Option<u16>) -> Ended {
+async fn remove(
+    ctx: &TaskContext,
+    directory: &DataDir,
+    first_unused: u16,
+    core: Option<u16>,
+) -> Ended {
     for entry in ctx.list(directory.root()).await? {
         let owner = graph_file_core(entry.name.trim_end_matches(UNFINISHED));
         if owner.is_some_and(|owner: u16| owner >= first_unused || Some(owner) == core) {

@@ -1,5 +1,5 @@
-//! Persists the primary's address and whether a full sync is incomplete, so that a restart resumes replication and never serves partial
-//! data.
+//! Persists the primary's address and whether a full sync is incomplete, so that a restart resumes
+//! replication and never serves partial data.
 
 use crate::data_dir::{DataDir, replace};
 use config::settings::Origin;
@@ -34,17 +34,29 @@ impl StateFile {
             Err(error) => return Err(error),
         };
         let state_file = StateFile::parse(&text);
-        state_file.map(Some).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid replication state file"))
+        state_file.map(Some).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, "invalid replication state file")
+        })
     }
 
     fn parse(text: &str) -> Option<StateFile> {
         let (origin, state) = text.trim_end().split_once('\n')?;
-        let is_half = [(WHOLE, false), (HALF, true)].into_iter().find(|(word, _)| *word == state)?.1;
-        Some(StateFile { origin: origin.parse().ok()?, is_half })
+        let is_half = [(WHOLE, false), (HALF, true)]
+            .into_iter()
+            .find(|(word, _)| *word == state)?
+            .1;
+        Some(StateFile {
+            origin: origin.parse().ok()?,
+            is_half,
+        })
     }
 
     fn text(&self) -> String {
-        format!("{}\n{}\n", self.origin, if self.is_half { HALF } else { WHOLE })
+        format!(
+            "{}\n{}\n",
+            self.origin,
+            if self.is_half { HALF } else { WHOLE }
+        )
     }
 
     /// Writes the file durably.
@@ -71,10 +83,22 @@ mod tests {
     #[test]
     fn state_file_round_trips_and_rejects_invalid_text() {
         for is_half in [false, true] {
-            let state_file = StateFile { origin: Origin { host: "::1".into(), port: 7 }, is_half };
+            let state_file = StateFile {
+                origin: Origin {
+                    host: "::1".into(),
+                    port: 7,
+                },
+                is_half,
+            };
             assert_eq!(StateFile::parse(&state_file.text()), Some(state_file));
         }
-        for text in ["", "host 7", "host 7\nperhaps\n", "host\nwhole\n", "host 70000\nwhole\n"] {
+        for text in [
+            "",
+            "host 7",
+            "host 7\nperhaps\n",
+            "host\nwhole\n",
+            "host 70000\nwhole\n",
+        ] {
             assert_eq!(StateFile::parse(text), None, "{text:?}");
         }
     }

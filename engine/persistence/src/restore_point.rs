@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct RestorePoint {
     /// Each group's name and marker. The first group comes first.
     pub markers: Vec<(String, Marker)>,
-    /// When the cluster last [forked](crate::timeline), which distinguishes a restored cluster's points from its original's.
+    /// When the cluster last [forked](crate::timeline), which distinguishes a restored cluster's
+    /// points from its original's.
     #[serde(default)]
     pub forked_ms: u64,
 }
@@ -16,7 +17,9 @@ pub struct RestorePoint {
 impl RestorePoint {
     /// Parses the note of a marker.
     pub fn from_note(note: &[u8]) -> Option<RestorePoint> {
-        serde_json::from_slice(note).ok().filter(|point: &RestorePoint| !point.markers.is_empty())
+        serde_json::from_slice(note)
+            .ok()
+            .filter(|point: &RestorePoint| !point.markers.is_empty())
     }
 
     /// The time on the first group's leader, in Unix milliseconds.

@@ -1,4 +1,5 @@
-//! A fair lock for a shard's point-in-time scan. Snapshots and full syncs take turns, one partition at a time.
+//! A fair lock for a shard's point-in-time scan. Snapshots and full syncs take turns, one partition
+//! at a time.
 
 /// A user of the scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +48,10 @@ mod tests {
         assert!(lock.enter(Scanner::Snapshot));
         assert!(!lock.enter(Scanner::Replica));
         lock.leave(Scanner::Snapshot);
-        assert!(!lock.enter(Scanner::Snapshot), "the waiting scanner is next");
+        assert!(
+            !lock.enter(Scanner::Snapshot),
+            "the waiting scanner is next"
+        );
         assert!(lock.enter(Scanner::Replica));
         lock.leave(Scanner::Replica);
         assert!(lock.enter(Scanner::Snapshot));

@@ -52,17 +52,26 @@ pub trait Server: Send + Sync + 'static {
     /// The replication shard, or `None` on a standalone server.
     fn raft(&self) -> Option<&replication::Handle>;
 
-    /// The snapshot of standalone data on which a replica set is founded, relative to the data directory.
+    /// The snapshot of standalone data on which a replica set is founded, relative to the data
+    /// directory.
     fn initial_snapshot(&self) -> Option<&str>;
 
     /// Whether the stored users and namespaces are in force.
     fn has_system_records(&self) -> bool;
 
     /// Merges recovered system records with the configuration, and puts the result in force.
-    fn restore_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError>;
+    fn restore_records(
+        &self,
+        stored: &Records,
+        settings: &Arc<Settings>,
+    ) -> Result<(), SystemRecordError>;
 
     /// Puts a replica set's committed system records in force.
-    fn follow_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError>;
+    fn follow_records(
+        &self,
+        stored: &Records,
+        settings: &Arc<Settings>,
+    ) -> Result<(), SystemRecordError>;
 
     /// Whether this server is a member of a replica set.
     fn is_member(&self) -> bool {

@@ -1,15 +1,18 @@
 //! A minimal async executor for long-running work such as recovery and snapshots.
 //!
-//! A [`Task`] is a future that only its own core polls. It can await file I/O, the next event-loop iteration or other cores, and
-//! accesses the shard by submitting closures. Task code is thus sequential and never blocks the event loop. There is no waker:
-//! the core polls after every event and as [`Task::rest`] indicates.
+//! A [`Task`] is a future that only its own core polls. It can await file I/O, the next event-loop
+//! iteration or other cores, and accesses the shard by submitting closures. Task code is thus
+//! sequential and never blocks the event loop. There is no waker: the core polls after every event
+//! and as [`Task::rest`] indicates.
 
 use crate::data_dir::{kept, unfinished};
 
 use crate::server::ShardState;
 use crate::wal::FileOwner;
 use netio::file::{FILE_ALIGN_BYTES, Listed};
-use netio::{Aligned, BlockingFile, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel};
+use netio::{
+    Aligned, BlockingFile, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel,
+};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::future::Future;
@@ -74,7 +77,10 @@ pub struct Task<T> {
 
 impl<T> Task<T> {
     /// Creates a task that has not started. `owner` tags its file requests.
-    pub fn new<F: Future<Output = T> + 'static>(owner: FileOwner, steps: impl FnOnce(TaskContext) -> F) -> Task<T> {
+    pub fn new<F: Future<Output = T> + 'static>(
+        owner: FileOwner,
+        steps: impl FnOnce(TaskContext) -> F,
+    ) -> Task<T> {
         let state = State {
             requests: Vec::new(),
             answers: HashMap::new(),
@@ -87,7 +93,11 @@ impl<T> Task<T> {
             blocking: None,
         };
         let ctx = TaskContext(Rc::new(RefCell::new(state)));
-        Task { future: Box::pin(steps(ctx.clone())), ctx, owner }
+        Task {
+            future: Box::pin(steps(ctx.clone())),
+            ctx,
+            owner,
+        }
     }
 
     /// Numbers the task's file requests from `number` on.
@@ -109,9 +119,15 @@ impl<T> Task<T> {
         }
     }
 
-    /// Runs the task until it has to wait, or for about two milliseconds. Returns its result once it has finished; it must not be stepped
-    /// again after that. Loading also waits while memory is over its limit and spilling can free some.
-    pub fn step<K: Kernel>(&mut self, kernel: &mut K, state: &mut ShardState<'_>, now_ms: u64) -> Option<T> {
+    /// Runs the task until it has to wait, or for about two milliseconds. Returns its result once
+    /// it has finished; it must not be stepped again after that. Loading also waits while memory is
+    /// over its limit and spilling can free some.
+    pub fn step<K: Kernel>(
+        &mut self,
+        kernel: &mut K,
+        state: &mut ShardState<'_>,
+        now_ms: u64,
+    ) -> Option<T> {
         self.ctx.0.borrow_mut().now_ms = now_ms;
         let started_ns = kernel.stamp_ns();
         loop {
@@ -120,7 +136,10 @@ impl<T> Task<T> {
                 return None;
             }
             self.ctx.0.borrow_mut().rest = Rest::Files;
-            let polled = self.future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            let polled = self
+                .future
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()));
             let (requests, act) = {
                 let mut state = self.ctx.0.borrow_mut();
                 if let Some(file) = state.blocking_wanted.take() {
@@ -134,7 +153,15 @@ impl<T> Task<T> {
                     Request::Link { from, to } => {
                         if !kernel.link_file(self.owner.token(number), from, to) {
                             let cause = std::io::ErrorKind::Unsupported.into();
-                            self.take(number, Err(FileFailure { step: "link", path: None, cause, buffer: None }));
+                            self.take(
+                                number,
+                                Err(FileFailure {
+                                    step: "link",
+                                    path: None,
+                                    cause,
+                                    buffer: None,
+                                }),
+                            );
                             self.ctx.0.borrow_mut().rest = Rest::Turn;
                         }
                     }
@@ -169,7 +196,12 @@ impl TaskContext {
         if self.is_read_only() {
             return Ok(());
         }
-        self.submit(Request::Link { from: from.to_owned(), to: to.to_owned() }).await.map(drop)
+        self.submit(Request::Link {
+            from: from.to_owned(),
+            to: to.to_owned(),
+        })
+        .await
+        .map(drop)
     }
 
     fn submit(&self, request: Request) -> Answer {
@@ -178,7 +210,10 @@ impl TaskContext {
         state.number_next = number + 1;
         state.answers.insert(number, None);
         state.requests.push((number, request));
-        Answer { ctx: self.clone(), number }
+        Answer {
+            ctx: self.clone(),
+            number,
+        }
     }
 
     /// Submits a request and waits for its result.
@@ -186,7 +221,8 @@ impl TaskContext {
         self.begin(request).await
     }
 
-    /// Makes [`TaskContext::change`], [`TaskContext::write_file`] and the methods built on them succeed without doing anything.
+    /// Makes [`TaskContext::change`], [`TaskContext::write_file`] and the methods built on them
+    /// succeed without doing anything.
     pub(crate) fn set_read_only(&self) {
         self.0.borrow_mut().read_only = true;
     }
@@ -197,35 +233,63 @@ impl TaskContext {
 
     /// Performs a request that changes the file system and returns no data.
     pub(crate) async fn change(&self, request: FileRequest) -> Result<(), FileFailure> {
-        if self.is_read_only() { Ok(()) } else { self.ask(request).await.map(drop) }
+        if self.is_read_only() {
+            Ok(())
+        } else {
+            self.ask(request).await.map(drop)
+        }
     }
 
     /// Opens a file for reading.
     pub(crate) async fn open(&self, path: &Path, direct: bool) -> Result<Open, FileFailure> {
-        self.opened(FileRequest::OpenRead { path: path.to_owned(), direct }).await
+        self.opened(FileRequest::OpenRead {
+            path: path.to_owned(),
+            direct,
+        })
+        .await
     }
 
     /// Opens a file for direct reads, synchronous ones too.
-    pub(crate) async fn open_blocking(&self, path: &Path) -> Result<(Open, Arc<dyn BlockingFile>), FileFailure> {
+    pub(crate) async fn open_blocking(
+        &self,
+        path: &Path,
+    ) -> Result<(Open, Arc<dyn BlockingFile>), FileFailure> {
         let open = self.open(path, true).await?;
         self.0.borrow_mut().blocking_wanted = Some(open.file);
         self.yield_now().await;
-        Ok((open, self.0.borrow_mut().blocking.take().expect("the file is open")))
+        Ok((
+            open,
+            self.0
+                .borrow_mut()
+                .blocking
+                .take()
+                .expect("the file is open"),
+        ))
     }
 
     /// Creates a file for writing.
     pub(crate) async fn create(&self, path: &Path, bytes: u64) -> Result<Open, FileFailure> {
-        self.opened(FileRequest::Create { path: path.to_owned(), bytes }).await
+        self.opened(FileRequest::Create {
+            path: path.to_owned(),
+            bytes,
+        })
+        .await
     }
 
     async fn opened(&self, request: FileRequest) -> Result<Open, FileFailure> {
         match self.ask(request).await? {
-            FileDone::Opened { file, traits } => Ok(Open { ctx: self.clone(), file, traits, is_owned: true }),
+            FileDone::Opened { file, traits } => Ok(Open {
+                ctx: self.clone(),
+                file,
+                traits,
+                is_owned: true,
+            }),
             other => unreachable!("unexpected open completion: {other:?}"),
         }
     }
 
-    /// Atomically and durably creates or replaces a small file. It is padded with zeros to a multiple of 4096 bytes.
+    /// Atomically and durably creates or replaces a small file. It is padded with zeros to a
+    /// multiple of 4096 bytes.
     pub(crate) async fn write_file(&self, path: &Path, bytes: &[u8]) -> Result<(), FileFailure> {
         if self.is_read_only() {
             return Ok(());
@@ -235,48 +299,88 @@ impl TaskContext {
         let mut buffer = Aligned::with_capacity(bytes.len());
         buffer.extend_from_slice(bytes);
         buffer.pad_to(FILE_ALIGN_BYTES);
-        self.ask(FileRequest::Write { file: open.file, at: 0, buffer, sync: true }).await?;
+        self.ask(FileRequest::Write {
+            file: open.file,
+            at: 0,
+            buffer,
+            sync: true,
+        })
+        .await?;
         drop(open);
-        self.ask(FileRequest::Rename { from: begun, to: path.to_owned() }).await?;
-        self.sync_directory(path.parent().expect("a file is in a directory")).await
+        self.ask(FileRequest::Rename {
+            from: begun,
+            to: path.to_owned(),
+        })
+        .await?;
+        self.sync_directory(path.parent().expect("a file is in a directory"))
+            .await
     }
 
     /// Creates a directory unless it exists.
     pub(crate) async fn make_directory(&self, path: &Path) -> Result<(), FileFailure> {
-        self.change(FileRequest::MakeDirectory { path: path.to_owned() }).await
+        self.change(FileRequest::MakeDirectory {
+            path: path.to_owned(),
+        })
+        .await
     }
 
     /// Makes a directory's entries durable.
     pub(crate) async fn sync_directory(&self, path: &Path) -> Result<(), FileFailure> {
-        self.change(FileRequest::SyncDirectory { path: path.to_owned() }).await
+        self.change(FileRequest::SyncDirectory {
+            path: path.to_owned(),
+        })
+        .await
     }
 
     /// Removes a file, or an empty directory.
     pub(crate) async fn unlink(&self, path: &Path) -> Result<(), FileFailure> {
-        self.change(FileRequest::Unlink { path: path.to_owned() }).await
+        self.change(FileRequest::Unlink {
+            path: path.to_owned(),
+        })
+        .await
     }
 
     /// Deletes an obsolete WAL file, or renames it for the archive.
-    pub(crate) async fn retire_wal_file(&self, path: &Path, is_archived: bool) -> Result<(), FileFailure> {
+    pub(crate) async fn retire_wal_file(
+        &self,
+        path: &Path,
+        is_archived: bool,
+    ) -> Result<(), FileFailure> {
         if !is_archived {
             return self.unlink(path).await;
         }
-        self.change(FileRequest::Rename { from: path.to_owned(), to: kept(path) }).await
+        self.change(FileRequest::Rename {
+            from: path.to_owned(),
+            to: kept(path),
+        })
+        .await
     }
 
     /// Lists a directory, sorted by name.
     pub(crate) async fn list(&self, path: &Path) -> Result<Vec<Listed>, FileFailure> {
-        match self.ask(FileRequest::List { path: path.to_owned() }).await {
+        match self
+            .ask(FileRequest::List {
+                path: path.to_owned(),
+            })
+            .await
+        {
             Ok(FileDone::Listed(listed)) => Ok(listed),
             // The task only pretended to create it.
-            Err(failure) if self.is_read_only() && failure.cause.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(failure)
+                if self.is_read_only() && failure.cause.kind() == std::io::ErrorKind::NotFound =>
+            {
+                Ok(Vec::new())
+            }
             Err(failure) => Err(failure),
             Ok(other) => unreachable!("unexpected list completion: {other:?}"),
         }
     }
 
     /// Runs a closure on this core's shard, within the task's time budget.
-    pub(crate) async fn with_shard<R: 'static>(&self, act: impl FnOnce(&mut ShardState<'_>) -> R + 'static) -> R {
+    pub(crate) async fn with_shard<R: 'static>(
+        &self,
+        act: impl FnOnce(&mut ShardState<'_>) -> R + 'static,
+    ) -> R {
         let result = Rc::new(Cell::new(None));
         let slot = result.clone();
         self.0.borrow_mut().act = Some(Box::new(move |state| slot.set(Some(act(state)))));
@@ -327,7 +431,10 @@ impl Future for Answer {
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Outcome> {
         let mut state = self.ctx.0.borrow_mut();
-        let slot = state.answers.get_mut(&self.number).expect("the slot exists until the future is dropped");
+        let slot = state
+            .answers
+            .get_mut(&self.number)
+            .expect("the slot exists until the future is dropped");
         slot.take().map_or(Poll::Pending, Poll::Ready)
     }
 }
@@ -373,9 +480,17 @@ mod tests {
     fn run<T, F: Future<Output = T> + 'static>(steps: impl FnOnce(TaskContext) -> F) -> (T, usize) {
         let net = SimNet::new(1, SimOptions::default());
         let mut kernel = net.kernel(Options::default());
-        let shard = &mut Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
-        let mut state =
-            ShardState { shard, wal_buffer: &mut WalBuffer::default(), scan_lock: &mut ScanLock::default(), settings: &Arc::default() };
+        let shard = &mut Shard::new(ShardConfig {
+            key_seed: KeySeed::new(1),
+            chance_seed: 1,
+            db_count: 1,
+        });
+        let mut state = ShardState {
+            shard,
+            wal_buffer: &mut WalBuffer::default(),
+            scan_lock: &mut ScanLock::default(),
+            settings: &Arc::default(),
+        };
         let mut task = Task::new(FileOwner::Load, steps);
         let mut events = Vec::new();
         for turns in 1.. {
@@ -385,9 +500,13 @@ mod tests {
             if task.rest() == Rest::Files {
                 net.advance_to_next_event();
             }
-            kernel.turn(Wait::Poll, &mut events).expect("simulated polling does not fail");
+            kernel
+                .turn(Wait::Poll, &mut events)
+                .expect("simulated polling does not fail");
             for event in events.drain(..) {
-                let Event::File { token, outcome } = event else { panic!("only file I/O is requested") };
+                let Event::File { token, outcome } = event else {
+                    panic!("only file I/O is requested")
+                };
                 let (owner, number) = FileOwner::of(token);
                 assert_eq!(owner, FileOwner::Load);
                 task.take(number, outcome);
@@ -403,17 +522,30 @@ mod tests {
             let mut buffer = Aligned::with_capacity(1024);
             buffer.extend_from_slice(&[1; 512]);
             buffer.extend_from_slice(&[2; 512]);
-            ctx.ask(FileRequest::Write { file: file.file, at: 0, buffer, sync: true }).await.expect("written");
+            ctx.ask(FileRequest::Write {
+                file: file.file,
+                at: 0,
+                buffer,
+                sync: true,
+            })
+            .await
+            .expect("written");
             let read = |at| {
                 let mut buffer = Aligned::with_capacity(512);
                 buffer.resize(512);
-                ctx.begin(FileRequest::Read { file: file.file, at, buffer })
+                ctx.begin(FileRequest::Read {
+                    file: file.file,
+                    at,
+                    buffer,
+                })
             };
             let (first, second) = (read(0), read(512));
             // The completions may arrive in any order.
             let mut bytes = Vec::new();
             for answer in [second, first] {
-                let Ok(FileDone::Read { buffer }) = answer.await else { panic!("read") };
+                let Ok(FileDone::Read { buffer }) = answer.await else {
+                    panic!("read")
+                };
                 bytes.push(buffer[0]);
             }
             bytes
@@ -426,9 +558,14 @@ mod tests {
         let (failed, _) = run(|ctx| async move {
             for _ in 0..500 {
                 drop(ctx.create(Path::new("a"), 0).await.expect("a new file"));
-                ctx.ask(FileRequest::Unlink { path: "a".into() }).await.expect("removed");
+                ctx.ask(FileRequest::Unlink { path: "a".into() })
+                    .await
+                    .expect("removed");
             }
-            ctx.open(Path::new("a"), false).await.map(|_| ()).map_err(|failure| failure.step)
+            ctx.open(Path::new("a"), false)
+                .await
+                .map(|_| ())
+                .map_err(|failure| failure.step)
         });
         assert_eq!(failed, Err("open"));
     }
@@ -439,7 +576,14 @@ mod tests {
             let put = |state: &mut ShardState<'_>| {
                 let shard = &mut *state.shard;
                 let key = shard.key(b"k");
-                shard.put(shards::Db(0), &key, shards::Kind::String, b"v", shards::shard::Expiry::Never, 1);
+                shard.put(
+                    shards::Db(0),
+                    &key,
+                    shards::Kind::String,
+                    b"v",
+                    shards::shard::Expiry::Never,
+                    1,
+                );
             };
             ctx.with_shard(put).await;
             ctx.yield_now().await;
@@ -449,7 +593,10 @@ mod tests {
                 (polls == 5).then_some(())
             })
             .await;
-            (ctx.with_shard(|state| state.shard.len(shards::Db(0))).await, polls)
+            (
+                ctx.with_shard(|state| state.shard.len(shards::Db(0))).await,
+                polls,
+            )
         });
         assert_eq!((keys, polls), (1, 5));
         assert_eq!(turns, 6, "one yield and four unsuccessful polls");

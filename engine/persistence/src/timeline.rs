@@ -1,7 +1,8 @@
-//! The timeline file, by which a directory knows that it has *forked*: it is a copy, or has gone back in time.
+//! The timeline file, by which a directory knows that it has *forked*: it is a copy, or has gone
+//! back in time.
 //!
-//! The file records its own creation time, which no file copy preserves. The server turns a fork into system records when it leads.
-//! See `docs/internals/backups.md`.
+//! The file records its own creation time, which no file copy preserves. The server turns a fork
+//! into system records when it leads. See `docs/internals/backups.md`.
 
 use crate::data_dir::{create_private, unfinished};
 use base::clock::boot;
@@ -56,15 +57,19 @@ impl Timeline {
             return Ok(timeline);
         }
         tracing::warn!(
-            "{} is a copy, or its {FILE_NAME} is damaged; its backups get a new node ID. If the original served after the copy was made, \
-             revisions, fencing tokens and job IDs are issued again; a backup and `corewheel restore` raise them",
+            "{} is a copy, or its {FILE_NAME} is damaged; its backups get a new node ID. If the \
+             original served after the copy was made, revisions, fencing tokens and job IDs are \
+             issued again; a backup and `corewheel restore` raise them",
             dir.display()
         );
-        let forked = timeline.renamed().forked(boot::now().wall.0, Counters::Keep);
+        let forked = timeline
+            .renamed()
+            .forked(boot::now().wall.0, Counters::Keep);
         forked.save(dir).map(|()| forked)
     }
 
-    /// The ID of a directory's backups, unless that is its node ID. A copy that no server has opened still has the original's.
+    /// The ID of a directory's backups, unless that is its node ID. A copy that no server has
+    /// opened still has the original's.
     pub fn backup_id(dir: &Path) -> io::Result<Option<NodeId>> {
         let (timeline, _) = read(dir).map_err(about(dir))?;
         Ok(timeline.backup_id.map(NodeId))
@@ -73,14 +78,26 @@ impl Timeline {
     /// Separates its backups from those made so far.
     pub fn renamed(self) -> Timeline {
         let id = u128::from(boot::entropy()) << u64::BITS | u128::from(boot::entropy());
-        Timeline { backup_id: Some(id.to_le_bytes()), ..self }
+        Timeline {
+            backup_id: Some(id.to_le_bytes()),
+            ..self
+        }
     }
 
-    /// No counter advances faster than once a microsecond, so the time in microseconds exceeds all that were issued, even lost ones.
+    /// No counter advances faster than once a microsecond, so the time in microseconds exceeds all
+    /// that were issued, even lost ones.
     pub fn forked(self, now_ms: u64, counters: Counters) -> Timeline {
         let forked_ms = now_ms.max(self.forked_ms) + 1;
-        let counter_floor = if counters == Counters::Raise { forked_ms * 1000 } else { self.counter_floor };
-        Timeline { forked_ms, counter_floor, ..self }
+        let counter_floor = if counters == Counters::Raise {
+            forked_ms * 1000
+        } else {
+            self.counter_floor
+        };
+        Timeline {
+            forked_ms,
+            counter_floor,
+            ..self
+        }
     }
 
     /// Replaces the file atomically and durably.
@@ -88,7 +105,11 @@ impl Timeline {
         let path = dir.join(FILE_NAME);
         let write = || {
             let mut file = create_private(&unfinished(&path))?;
-            let contents = Contents { version: FORMAT_VERSION, file: FileIdentity::of(&file)?, timeline: self };
+            let contents = Contents {
+                version: FORMAT_VERSION,
+                file: FileIdentity::of(&file)?,
+                timeline: self,
+            };
             file.write_all(contents.encode().as_bytes())?;
             file.sync_all()?;
             fs::rename(unfinished(&path), &path)?;
@@ -110,14 +131,26 @@ fn read(dir: &Path) -> io::Result<(Timeline, bool)> {
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     match Contents::decode(&bytes) {
-        Some(Contents { version: FORMAT_VERSION, file, timeline }) => Ok((timeline, file.is_same(identity))),
-        Some(_) => Err(io::Error::new(ErrorKind::InvalidData, "unsupported format version; use a newer release")),
+        Some(Contents {
+            version: FORMAT_VERSION,
+            file,
+            timeline,
+        }) => Ok((timeline, file.is_same(identity))),
+        Some(_) => Err(io::Error::new(
+            ErrorKind::InvalidData,
+            "unsupported format version; use a newer release",
+        )),
         None => Ok((Timeline::default(), false)),
     }
 }
 
 fn about(dir: &Path) -> impl FnOnce(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("{}: {error}", dir.join(FILE_NAME).display()))
+    move |error| {
+        io::Error::new(
+            error.kind(),
+            format!("{}: {error}", dir.join(FILE_NAME).display()),
+        )
+    }
 }
 
 impl Contents {
@@ -128,7 +161,9 @@ impl Contents {
 
     fn decode(bytes: &[u8]) -> Option<Contents> {
         let (json, checksum) = str::from_utf8(bytes).ok()?.split_once('\n')?;
-        serde_json::from_str(json).ok().filter(|_| checksum == checksum_line(json))
+        serde_json::from_str(json)
+            .ok()
+            .filter(|_| checksum == checksum_line(json))
     }
 }
 
@@ -139,8 +174,16 @@ fn checksum_line(json: &str) -> String {
 impl FileIdentity {
     fn of(file: &File) -> io::Result<FileIdentity> {
         let metadata = file.metadata()?;
-        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        Ok(FileIdentity { inode: metadata.ino(), created_ns: created.map(|since| since.as_nanos() as u64).filter(|ns| *ns > 0) })
+        let created = metadata
+            .created()
+            .ok()
+            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Ok(FileIdentity {
+            inode: metadata.ino(),
+            created_ns: created
+                .map(|since| since.as_nanos() as u64)
+                .filter(|ns| *ns > 0),
+        })
     }
 
     fn is_same(self, other: FileIdentity) -> bool {
@@ -158,8 +201,19 @@ mod tests {
 
     #[test]
     fn contents_round_trip_and_any_damage_is_detected() {
-        let timeline = Timeline { backup_id: Some([7; 16]), ..Timeline::default() }.forked(1000, Counters::Raise);
-        let contents = Contents { version: FORMAT_VERSION, file: FileIdentity { inode: 5, created_ns: Some(6) }, timeline };
+        let timeline = Timeline {
+            backup_id: Some([7; 16]),
+            ..Timeline::default()
+        }
+        .forked(1000, Counters::Raise);
+        let contents = Contents {
+            version: FORMAT_VERSION,
+            file: FileIdentity {
+                inode: 5,
+                created_ns: Some(6),
+            },
+            timeline,
+        };
         let bytes = contents.encode().into_bytes();
         assert_eq!(Contents::decode(&bytes), Some(contents));
         for at in 0..bytes.len() {

@@ -19,18 +19,33 @@ pub fn quoted(name: &[u8]) -> String {
 
 /// Validates peer addresses that are separated by commas.
 pub fn addresses(list: &[u8]) -> Result<Vec<String>, String> {
-    let parsed = if list.len() > ADDRESSES_BYTES_MAX { Vec::new() } else { parse_peers(&text(list)).map_err(|error| error.to_string())? };
-    if parsed.is_empty() { Err(format!("expected HOST:PORT[,HOST:PORT...] of at most {ADDRESSES_BYTES_MAX} bytes")) } else { Ok(parsed) }
+    let parsed = if list.len() > ADDRESSES_BYTES_MAX {
+        Vec::new()
+    } else {
+        parse_peers(&text(list)).map_err(|error| error.to_string())?
+    };
+    if parsed.is_empty() {
+        Err(format!(
+            "expected HOST:PORT[,HOST:PORT...] of at most {ADDRESSES_BYTES_MAX} bytes"
+        ))
+    } else {
+        Ok(parsed)
+    }
 }
 
 /// `args` are `region addresses [EXPEL seconds]`.
 pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> Result<(), String> {
     let (region, addresses) = (text(args[0]), addresses(args[1])?.join(","));
     let expel_after_ms = match args[2..] {
-        [] => definition.link(&region).map_or(EXPEL_AFTER_MS, |link| link.expel_after_ms),
+        [] => definition
+            .link(&region)
+            .map_or(EXPEL_AFTER_MS, |link| link.expel_after_ms),
         [option, seconds] if option.eq_ignore_ascii_case(b"expel") => {
-            let seconds = parse_u64(seconds).filter(|seconds| (1..=EXPEL_SECONDS_MAX).contains(seconds));
-            seconds.ok_or_else(|| format!("a region can be expelled after 1 to {EXPEL_SECONDS_MAX} seconds"))? * 1000
+            let seconds =
+                parse_u64(seconds).filter(|seconds| (1..=EXPEL_SECONDS_MAX).contains(seconds));
+            seconds.ok_or_else(|| {
+                format!("a region can be expelled after 1 to {EXPEL_SECONDS_MAX} seconds")
+            })? * 1000
         }
         _ => return Err("syntax error".into()),
     };
@@ -39,21 +54,53 @@ pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> 
         definition.region = own_region;
     }
     if region == definition.region {
-        return Err(format!("this cluster is region '{region}' too; linked clusters need different --region names"));
+        return Err(format!(
+            "this cluster is region '{region}' too; linked clusters need different --region names"
+        ));
     }
-    match definition.links.iter_mut().find(|link| link.region == region) {
+    match definition
+        .links
+        .iter_mut()
+        .find(|link| link.region == region)
+    {
         Some(link) => (link.addresses, link.expel_after_ms) = (addresses, expel_after_ms),
-        None => definition.links.push(Link { id: definition.version, region, addresses, expel_after_ms }),
+        None => definition.links.push(Link {
+            id: definition.version,
+            region,
+            addresses,
+            expel_after_ms,
+        }),
     }
     Ok(())
 }
 
 /// Removes the link with this region's name or one of its addresses.
-pub fn unlink(definition: &mut Definition, name: &[u8], is_suspended: impl Fn(u64) -> bool) -> Result<(), String> {
-    let is_named = |link: &Link| link.addresses.split(',').chain([&*link.region]).any(|own| own.as_bytes() == name);
-    let missing = || format!("the selected namespace has no link to {}; choose another with SELECT or --namespace", quoted(name));
-    let removed = definition.links.remove(definition.links.iter().position(is_named).ok_or_else(missing)?);
-    // The region's own shares are outdated. Over a new link, its next increment would replace the newer ones in the other regions.
+pub fn unlink(
+    definition: &mut Definition,
+    name: &[u8],
+    is_suspended: impl Fn(u64) -> bool,
+) -> Result<(), String> {
+    let is_named = |link: &Link| {
+        link.addresses
+            .split(',')
+            .chain([&*link.region])
+            .any(|own| own.as_bytes() == name)
+    };
+    let missing = || {
+        format!(
+            "the selected namespace has no link to {}; choose another with SELECT or --namespace",
+            quoted(name)
+        )
+    };
+    let removed = definition.links.remove(
+        definition
+            .links
+            .iter()
+            .position(is_named)
+            .ok_or_else(missing)?,
+    );
+    // The region's own shares are outdated. Over a new link, its next increment would replace the
+    // newer ones in the other regions.
     if definition.links.is_empty() && is_suspended(removed.id) {
         definition.counters.clear();
     }
@@ -62,15 +109,29 @@ pub fn unlink(definition: &mut Definition, name: &[u8], is_suspended: impl Fn(u6
 
 pub fn clear_counters(definition: &mut Definition) -> Result<(), String> {
     definition.counters.clear();
-    if definition.links.is_empty() { Ok(()) } else { Err("counters cannot be cleared while the namespace has links".into()) }
+    if definition.links.is_empty() {
+        Ok(())
+    } else {
+        Err("counters cannot be cleared while the namespace has links".into())
+    }
 }
 
 pub fn create_sink(definition: &mut Definition, name: &[u8], prefix: &[u8]) -> Result<(), String> {
     check_region(&text(name)).map_err(|why| why.replace("region", "sink"))?;
     match definition.sink(name) {
-        Some(sink) if sink.prefix != prefix => return Err(format!("sink {} has the prefix {}", quoted(name), quoted(&sink.prefix))),
+        Some(sink) if sink.prefix != prefix => {
+            return Err(format!(
+                "sink {} has the prefix {}",
+                quoted(name),
+                quoted(&sink.prefix)
+            ));
+        }
         Some(_) => {}
-        None => definition.sinks.push(Sink { id: definition.version, name: text(name), prefix: prefix.to_vec() }),
+        None => definition.sinks.push(Sink {
+            id: definition.version,
+            name: text(name),
+            prefix: prefix.to_vec(),
+        }),
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
-//! Active-active links: carries the pages of the [change index](shards::change_index) between clusters. See
-//! `docs/internals/change-index.md`.
+//! Active-active links: carries the pages of the [change index](shards::change_index) between
+//! clusters. See `docs/internals/change-index.md`.
 //!
-//! Each core of a leader has one `sender` task per link on the replication shard. Any node runs a `receiver` for such a connection, and
-//! passes its pages to the cores that own them. Unstable: this crate may change in any release.
+//! Each core of a leader has one `sender` task per link on the replication shard. Any node runs a
+//! `receiver` for such a connection, and passes its pages to the cores that own them. Unstable:
+//! this crate may change in any release.
 
 #![doc(hidden)]
 
@@ -43,13 +44,20 @@ pub trait Node: Send + Sync + 'static {
     }
 
     fn all_groups(&self) -> Vec<GroupId> {
-        self.view().map_or(vec![GroupId::FIRST], |view| view.map.joined_groups().map(|group| group.id).collect())
+        self.view().map_or(vec![GroupId::FIRST], |view| {
+            view.map.joined_groups().map(|group| group.id).collect()
+        })
     }
 
-    /// The name that a namespace takes with its first link: the node's region, or else its replica set's ID.
+    /// The name that a namespace takes with its first link: the node's region, or else its replica
+    /// set's ID.
     fn region(&self) -> String {
         let status = self.raft().status();
-        let region = status.members.iter().find(|member| member.id == status.id).and_then(|member| member.info.region());
+        let region = status
+            .members
+            .iter()
+            .find(|member| member.id == status.id)
+            .and_then(|member| member.info.region());
         region.unwrap_or(&status.cluster_id).to_owned()
     }
 }
@@ -58,7 +66,11 @@ async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>
     select(pin!(first), pin!(second)).await.factor_first().0
 }
 
-async fn within<T>(network: &Network, limit: Duration, future: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn within<T>(
+    network: &Network,
+    limit: Duration,
+    future: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
     let timeout = async {
         network.sleep(limit).await;
         Err(format!("no answer for {} s", limit.as_secs()))

@@ -1,7 +1,7 @@
 //! The messages between regions, and the requests of their tasks to the cores.
 //!
-//! A connection starts with a [`Hello`] and a `Result<Welcome, String>`, in JSON. Batches of pages follow. The receiver sends an empty
-//! message every second, and an error's text before it closes.
+//! A connection starts with a [`Hello`] and a `Result<Welcome, String>`, in JSON. Batches of pages
+//! follow. The receiver sends an empty message every second, and an error's text before it closes.
 
 use replication::{Bytes, Encoding, GroupId, Network};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -33,10 +33,16 @@ pub(crate) struct Welcome {
 
 #[derive(Clone, Archive, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Replies with the namespace's database, its region's name, and the ID of its link to `caller`.
+    /// Replies with the namespace's database, its region's name, and the ID of its link to
+    /// `caller`.
     Identify { namespace: String, caller: String },
     /// Replies with a [`Batch`] once there is one. The first request of a connection has the epoch.
-    Read { term: u64, db: u16, link: u64, epoch: Option<u64> },
+    Read {
+        term: u64,
+        db: u16,
+        link: u64,
+        epoch: Option<u64>,
+    },
     /// Replies with the partitions whose pages it has applied.
     Apply {
         peer: (u16, u64, u64),
@@ -45,7 +51,8 @@ pub(crate) enum Request {
     },
     /// Replies with the node's reports.
     Status { db: u16 },
-    /// Replies with whether a service has data on this core, and with the next core's first partition.
+    /// Replies with whether a service has data on this core, and with the next core's first
+    /// partition.
     FindServices { db: u16 },
     /// Expels a region from this core's partitions. Replies like `FindServices`, with `false`.
     Expel { peer: (u16, u64, u64) },
@@ -60,12 +67,20 @@ pub(crate) struct Batch {
 }
 
 pub(crate) fn peer((db, link, epoch): (u16, u64, u64)) -> Peer {
-    Peer { db: Db(db), link, epoch }
+    Peer {
+        db: Db(db),
+        link,
+        epoch,
+    }
 }
 
 impl Request {
     /// Sends it to each core of a group's leader, until one replies with `true`.
-    pub(crate) async fn send_to_cores(&self, network: &Network, group: GroupId) -> Result<bool, String> {
+    pub(crate) async fn send_to_cores(
+        &self,
+        network: &Network,
+        group: GroupId,
+    ) -> Result<bool, String> {
         let (mut is_found, mut partition) = (false, 0);
         while !is_found && partition < PARTITION_COUNT {
             (is_found, partition) = self.clone().send(network, group, partition).await?;
@@ -73,8 +88,16 @@ impl Request {
         Ok(is_found)
     }
 
-    pub(crate) async fn send<T: Encoding>(self, network: &Network, group: GroupId, partition: u16) -> Result<T, String> {
-        let reply = network.call(group, partition, SERVICE, self.encode(Vec::new())).await.map_err(|error| error.to_string())?;
+    pub(crate) async fn send<T: Encoding>(
+        self,
+        network: &Network,
+        group: GroupId,
+        partition: u16,
+    ) -> Result<T, String> {
+        let reply = network
+            .call(group, partition, SERVICE, self.encode(Vec::new()))
+            .await
+            .map_err(|error| error.to_string())?;
         T::decode(&reply).ok_or_else(|| "malformed message between groups".into())
     }
 }
@@ -84,5 +107,6 @@ pub(crate) fn to_json(message: &impl serde::Serialize) -> Vec<u8> {
 }
 
 pub(crate) fn from_json<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(bytes).map_err(|error| format!("malformed message from the other region: {error}"))
+    serde_json::from_slice(bytes)
+        .map_err(|error| format!("malformed message from the other region: {error}"))
 }

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// An idle sender repeats its positions much more often. This also bounds the transfer of one batch.
+/// An idle sender repeats its positions much more often. This also bounds the transfer of one
+/// batch.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(120);
 /// A page waits for a locked key, a moving partition or a pause of writes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
@@ -20,7 +21,9 @@ const RETRIES_MAX: usize = 2000;
 
 /// Lets other regions connect to this node.
 pub fn accept(node: Arc<dyn Node>, placement: SlotMap) {
-    let cores = (0..PARTITION_COUNT).map(|partition| placement.core_of_partition(PartitionId(partition)).0).collect();
+    let cores = (0..PARTITION_COUNT)
+        .map(|partition| placement.core_of_partition(PartitionId(partition)).0)
+        .collect();
     let weak = Arc::downgrade(&node);
     node.raft().spawn(move |network| async move {
         let start = move |network, reader, writer| {
@@ -29,7 +32,9 @@ pub fn accept(node: Arc<dyn Node>, placement: SlotMap) {
                 if let Some(node) = node {
                     serve(&network, &*node, reader, writer)
                         .await
-                        .unwrap_or_else(|error| tracing::debug!("link from another region: {error}"));
+                        .unwrap_or_else(|error| {
+                            tracing::debug!("link from another region: {error}")
+                        });
                 }
             }) as _
         };
@@ -37,11 +42,29 @@ pub fn accept(node: Arc<dyn Node>, placement: SlotMap) {
     });
 }
 
-async fn serve(network: &Network, node: &dyn Node, mut reader: RegionReader, mut writer: RegionWriter) -> Result<(), String> {
+async fn serve(
+    network: &Network,
+    node: &dyn Node,
+    mut reader: RegionReader,
+    mut writer: RegionWriter,
+) -> Result<(), String> {
     let hello: Hello = from_json(&within(network, BATCH_TIMEOUT, reader.receive()).await?)?;
     let answer = identify(network, node, &hello).await;
-    writer.send(&to_json(&answer.as_ref().map(|(_, welcome)| welcome))).await?;
-    let ((db, Welcome { link: Some(link), .. }), Some((_, epoch))) = (answer?, hello.link) else { return Ok(()) };
+    writer
+        .send(&to_json(&answer.as_ref().map(|(_, welcome)| welcome)))
+        .await?;
+    let (
+        (
+            db,
+            Welcome {
+                link: Some(link), ..
+            },
+        ),
+        Some((_, epoch)),
+    ) = (answer?, hello.link)
+    else {
+        return Ok(());
+    };
     let receive = async {
         loop {
             let batch = within(network, BATCH_TIMEOUT, reader.receive()).await?;
@@ -65,25 +88,69 @@ async fn serve(network: &Network, node: &dyn Node, mut reader: RegionReader, mut
     within(network, PING_INTERVAL, explain).await.or(Err(error))
 }
 
-async fn identify(network: &Network, node: &dyn Node, hello: &Hello) -> Result<(u16, Welcome), String> {
+async fn identify(
+    network: &Network,
+    node: &dyn Node,
+    hello: &Hello,
+) -> Result<(u16, Welcome), String> {
     if hello.version != VERSION {
-        return Err(format!("it supports version {VERSION} of links, not {}; upgrade the older region", hello.version));
+        return Err(format!(
+            "it supports version {VERSION} of links, not {}; upgrade the older region",
+            hello.version
+        ));
     }
     // The first group's leader names the region when it is linked.
-    let (group, caller) = hello.link.clone().map_or((GroupId::FIRST, String::new()), |(caller, _)| (node.own_group(), caller));
-    let (db, region, link) = Request::Identify { namespace: hello.namespace.clone(), caller }.send(network, group, 0).await?;
-    let addresses = node.raft().status().members.iter().map(|member| member.info.peer_address.clone()).collect();
-    Ok((db, Welcome { region, link, addresses }))
+    let (group, caller) = hello
+        .link
+        .clone()
+        .map_or((GroupId::FIRST, String::new()), |(caller, _)| {
+            (node.own_group(), caller)
+        });
+    let (db, region, link) = Request::Identify {
+        namespace: hello.namespace.clone(),
+        caller,
+    }
+    .send(network, group, 0)
+    .await?;
+    let addresses = node
+        .raft()
+        .status()
+        .members
+        .iter()
+        .map(|member| member.info.peer_address.clone())
+        .collect();
+    Ok((
+        db,
+        Welcome {
+            region,
+            link,
+            addresses,
+        },
+    ))
 }
 
 /// Offers a group's pages to the owner of the first, until all are applied.
-async fn apply(network: &Network, node: &dyn Node, peer: (u16, u64, u64), batch: &[u8]) -> Result<(), String> {
+async fn apply(
+    network: &Network,
+    node: &dyn Node,
+    peer: (u16, u64, u64),
+    batch: &[u8],
+) -> Result<(), String> {
     let (mut waiting, mut retries) = (Page::split(batch).ok_or("a batch is malformed")?, 0);
     while let Some(first) = waiting.first().map(|page| page.partition) {
         let (view, mut pages) = (node.view(), Vec::new());
-        let owner = |partition: PartitionId| view.as_ref().map_or(GroupId::FIRST, |view| view.map.owners[usize::from(partition.0)]);
-        waiting.iter().filter(|page| owner(page.partition) == owner(first)).for_each(|page| page.put(&mut pages));
-        let applied: Vec<u16> = Request::Apply { peer, pages }.send(network, owner(first), first.0).await?;
+        let owner = |partition: PartitionId| {
+            view.as_ref().map_or(GroupId::FIRST, |view| {
+                view.map.owners[usize::from(partition.0)]
+            })
+        };
+        waiting
+            .iter()
+            .filter(|page| owner(page.partition) == owner(first))
+            .for_each(|page| page.put(&mut pages));
+        let applied: Vec<u16> = Request::Apply { peer, pages }
+            .send(network, owner(first), first.0)
+            .await?;
         waiting.retain(|page| !applied.contains(&page.partition.0));
         if applied.is_empty() {
             retries += 1;

@@ -20,7 +20,8 @@ const EXPEL_INTERVAL: Duration = Duration::from_secs(5);
 const ERROR_BYTES_MAX: usize = 512;
 /// The receiver pings every second. A partition that has just moved here is verified within two.
 const UNVERIFIED_PINGS_MAX: u32 = 4;
-const UNVERIFIED: &str = "that region has not connected to this one, so changes are held back; see `corewheel region status` there";
+const UNVERIFIED: &str = "that region has not connected to this one, so changes are held back; see \
+    `corewheel region status` there";
 
 /// A task ends when any of this changes.
 #[derive(Clone, PartialEq, Eq)]
@@ -40,26 +41,57 @@ fn printable(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(ERROR_BYTES_MAX)]).replace(char::is_control, " ")
 }
 
-async fn greet(network: &Network, address: &str, hello: Hello) -> Result<(RegionReader, RegionWriter, Welcome), String> {
+async fn greet(
+    network: &Network,
+    address: &str,
+    hello: Hello,
+) -> Result<(RegionReader, RegionWriter, Welcome), String> {
     let (mut reader, mut writer) = network.dial_region(address).await?;
     writer.send(&to_json(&hello)).await?;
-    let answer: Result<Welcome, String> = from_json(&within(network, ANSWER_TIMEOUT, reader.receive()).await?)?;
+    let answer: Result<Welcome, String> =
+        from_json(&within(network, ANSWER_TIMEOUT, reader.receive()).await?)?;
     let mut welcome = answer.map_err(|error| printable(error.as_bytes()))?;
     replication::check_region(&welcome.region)?;
     // Behind a proxy or NAT, the addresses that the nodes know of themselves are of no use here.
     let is_direct = welcome.addresses.iter().any(|member| member == address);
-    welcome.addresses.truncate(if is_direct { MEMBERS_MAX } else { 0 });
+    welcome
+        .addresses
+        .truncate(if is_direct { MEMBERS_MAX } else { 0 });
     Ok((reader, writer, welcome))
 }
 
 /// What `corewheel region link` needs to know about both sides.
-pub async fn probe(network: &Network, node: &dyn Node, address: &str, db: Db, namespace: String) -> Result<Value, String> {
-    let greeted = greet(network, address, Hello { version: VERSION, namespace, link: None }).await;
-    let ((.., welcome), mut has_services) = (greeted.map_err(|error| format!("{address}: {error}"))?, false);
+pub async fn probe(
+    network: &Network,
+    node: &dyn Node,
+    address: &str,
+    db: Db,
+    namespace: String,
+) -> Result<Value, String> {
+    let greeted = greet(
+        network,
+        address,
+        Hello {
+            version: VERSION,
+            namespace,
+            link: None,
+        },
+    )
+    .await;
+    let ((.., welcome), mut has_services) = (
+        greeted.map_err(|error| format!("{address}: {error}"))?,
+        false,
+    );
     for group in node.all_groups() {
-        has_services |= Request::FindServices { db: db.0 }.send_to_cores(network, group).await?;
+        has_services |= Request::FindServices { db: db.0 }
+            .send_to_cores(network, group)
+            .await?;
     }
-    Ok(json!({ "region": welcome.region, "addresses": welcome.addresses, "has_services": has_services }))
+    Ok(json!({
+        "region": welcome.region,
+        "addresses": welcome.addresses,
+        "has_services": has_services
+    }))
 }
 
 impl Sender {
@@ -67,25 +99,48 @@ impl Sender {
         if self.is_suspended {
             self.report(node, |report| report.error = Some(LINK_SUSPENDED.into()));
             if self.core == 0 {
-                tracing::warn!("namespace {}: the link to region {} is suspended: {LINK_SUSPENDED}", self.namespace, self.link.region);
+                tracing::warn!(
+                    "namespace {}: the link to region {} is suspended: {LINK_SUSPENDED}",
+                    self.namespace,
+                    self.link.region
+                );
             }
             return;
         }
-        race(self.reconnect(network, node), self.spread_expulsion(network, node)).await;
+        race(
+            self.reconnect(network, node),
+            self.spread_expulsion(network, node),
+        )
+        .await;
     }
 
-    /// Only a partition with a backlog notices an absence, but all must refuse the region: its outdated keys would undo deletes.
+    /// Only a partition with a backlog notices an absence, but all must refuse the region: its
+    /// outdated keys would undo deletes.
     async fn spread_expulsion(&self, network: &Network, node: &dyn Node) {
         let mut logged = None;
         loop {
             network.next_tick().await;
-            let Some(epoch) = self.report(node, |report| report.expelled) else { continue };
+            let Some(epoch) = self.report(node, |report| report.expelled) else {
+                continue;
+            };
             if logged.replace(epoch) != Some(epoch) && self.core == 0 {
-                tracing::warn!("namespace {}: region {} is {EXPELLED}", self.namespace, self.link.region);
+                tracing::warn!(
+                    "namespace {}: region {} is {EXPELLED}",
+                    self.namespace,
+                    self.link.region
+                );
             }
             for group in node.all_groups() {
-                if let Err(error) = (Request::Expel { peer: (self.db.0, self.link.id, epoch) }).send_to_cores(network, group).await {
-                    tracing::debug!("cannot expel region {} in group {group}: {error}", self.link.region);
+                if let Err(error) = (Request::Expel {
+                    peer: (self.db.0, self.link.id, epoch),
+                })
+                .send_to_cores(network, group)
+                .await
+                {
+                    tracing::debug!(
+                        "cannot expel region {} in group {group}: {error}",
+                        self.link.region
+                    );
                 }
             }
             network.sleep(EXPEL_INTERVAL).await;
@@ -95,13 +150,29 @@ impl Sender {
     async fn reconnect(&self, network: &Network, node: &dyn Node) {
         let (mut learned, mut is_first) = (Vec::new(), true);
         loop {
-            let mut addresses: Vec<String> = self.link.addresses.split(',').map(str::to_owned).collect();
-            addresses.extend(learned.iter().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
+            let mut addresses: Vec<String> =
+                self.link.addresses.split(',').map(str::to_owned).collect();
+            addresses.extend(
+                learned
+                    .iter()
+                    .filter(|address| !addresses.contains(address))
+                    .cloned()
+                    .collect::<Vec<_>>(),
+            );
             for address in addresses {
                 let Err(error) = self.connect(network, node, &address, &mut learned).await;
-                let was_up = self.report(node, |report| report.error.replace(format!("{address}: {error}")).is_none());
+                let was_up = self.report(node, |report| {
+                    report
+                        .error
+                        .replace(format!("{address}: {error}"))
+                        .is_none()
+                });
                 if (std::mem::take(&mut is_first) || was_up) && self.core == 0 {
-                    tracing::warn!("namespace {}: the link to region {} is down: {address}: {error}", self.namespace, self.link.region);
+                    tracing::warn!(
+                        "namespace {}: the link to region {} is down: {address}: {error}",
+                        self.namespace,
+                        self.link.region
+                    );
                 }
                 network.sleep(RETRY_INTERVAL).await;
             }
@@ -109,22 +180,47 @@ impl Sender {
     }
 
     fn report<T: Default>(&self, node: &dyn Node, change: impl FnOnce(&mut Report) -> T) -> T {
-        node.reports().change((self.db, self.link.id, self.core), change)
+        node.reports()
+            .change((self.db, self.link.id, self.core), change)
     }
 
-    async fn connect(&self, network: &Network, node: &dyn Node, address: &str, learned: &mut Vec<String>) -> Result<Infallible, String> {
+    async fn connect(
+        &self,
+        network: &Network,
+        node: &dyn Node,
+        address: &str,
+        learned: &mut Vec<String>,
+    ) -> Result<Infallible, String> {
         // The reply waits until the link's definition is committed.
-        let identify = Request::Identify { namespace: self.db.0.to_string(), caller: String::new() };
-        identify.send::<(u16, String, Option<u64>)>(network, node.own_group(), 0).await?;
-        let hello = Hello { version: VERSION, namespace: self.namespace.clone(), link: Some((self.own_region.clone(), self.link.id)) };
+        let identify = Request::Identify {
+            namespace: self.db.0.to_string(),
+            caller: String::new(),
+        };
+        identify
+            .send::<(u16, String, Option<u64>)>(network, node.own_group(), 0)
+            .await?;
+        let hello = Hello {
+            version: VERSION,
+            namespace: self.namespace.clone(),
+            link: Some((self.own_region.clone(), self.link.id)),
+        };
         let (reader, writer, welcome) = greet(network, address, hello).await?;
         if welcome.region != self.link.region {
             return Err(format!("this node is in region {}", welcome.region));
         }
         *learned = welcome.addresses;
-        let epoch = welcome.link.ok_or_else(|| format!("it has no link to {}; run `corewheel region link` there", self.own_region))?;
+        let epoch = welcome.link.ok_or_else(|| {
+            format!(
+                "it has no link to {}; run `corewheel region link` there",
+                self.own_region
+            )
+        })?;
         let is_unverified = Cell::new(true);
-        race(self.listen(network, node, reader, &is_unverified), self.stream(network, node, writer, epoch, &is_unverified)).await
+        race(
+            self.listen(network, node, reader, &is_unverified),
+            self.stream(network, node, writer, epoch, &is_unverified),
+        )
+        .await
     }
 
     /// Reports the link's state at each of the receiver's pings.
@@ -150,7 +246,11 @@ impl Sender {
             }
             unverified_pings = 0;
             if self.report(node, |report| report.error.take()).is_some() && self.core == 0 {
-                tracing::info!("namespace {}: the link to region {} is up", self.namespace, self.link.region);
+                tracing::info!(
+                    "namespace {}: the link to region {} is up",
+                    self.namespace,
+                    self.link.region
+                );
             }
         }
     }
@@ -166,12 +266,20 @@ impl Sender {
         let mut epoch = Some(epoch);
         loop {
             let next_ns = network.now_ns() + BATCH_INTERVAL_NS;
-            let read = Request::Read { term: self.term, db: self.db.0, link: self.link.id, epoch: epoch.take() };
+            let read = Request::Read {
+                term: self.term,
+                db: self.db.0,
+                link: self.link.id,
+                epoch: epoch.take(),
+            };
             let batch: Batch = read.send(network, node.own_group(), self.partition).await?;
             is_unverified.set(batch.is_unverified);
             let bytes = writer.send_compressed(&batch.pages).await?;
             self.report(node, |report| report.sent_bytes += bytes as u64);
-            if let Some(ns) = next_ns.checked_sub(network.now_ns()).filter(|_| !batch.is_behind) {
+            if let Some(ns) = next_ns
+                .checked_sub(network.now_ns())
+                .filter(|_| !batch.is_behind)
+            {
                 network.sleep(Duration::from_nanos(ns)).await;
             }
         }

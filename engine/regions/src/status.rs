@@ -6,15 +6,19 @@ use config::settings::Settings;
 use replication::Network;
 use serde_json::{Value, json};
 use shards::Db;
-use shards::change_index::{Backlog, Counts, Definition, Definitions, EXPELLED, ROLLED_BACK, SINK_ROLLED_BACK};
+use shards::change_index::{
+    Backlog, Counts, Definition, Definitions, EXPELLED, ROLLED_BACK, SINK_ROLLED_BACK,
+};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use telemetry::prometheus::{Sample, Scrape, catalog};
 
-pub(crate) const LINK_SUSPENDED: &str = "this data was restored, recovered or copied; to replace the original, unlink, empty the \
-    namespace and link again, or run `corewheel region resume --nothing-lost` if it was only moved";
-pub const SINK_SUSPENDED: &str = "this data was restored, recovered or copied, and could overwrite newer rows; to replace the original, \
-    run `connect load --replace` and `connect sink --drop`, or `corewheel region resume --nothing-lost` if it was only moved";
+pub(crate) const LINK_SUSPENDED: &str = "this data was restored, recovered or copied; to replace \
+    the original, unlink, empty the namespace and link again, or run `corewheel region resume \
+    --nothing-lost` if it was only moved";
+pub const SINK_SUSPENDED: &str = "this data was restored, recovered or copied, and could overwrite \
+    newer rows; to replace the original, run `connect load --replace` and `connect sink --drop`, \
+    or `corewheel region resume --nothing-lost` if it was only moved";
 
 /// One link or sink on one core, or the sum over several.
 #[derive(Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, serde::Serialize)]
@@ -43,36 +47,56 @@ pub struct Reports(Mutex<BTreeMap<Id, Report>>);
 impl Report {
     /// `None` if no core reports on it.
     fn sum(reports: &[(u64, Report)], id: u64) -> Option<Report> {
-        reports.iter().filter(|(other, _)| *other == id).map(|(_, report)| report.clone()).reduce(|all, one| Report {
-            // A rollback causes the other cores' errors.
-            error: if one.is_rolled_back() { one.error } else { all.error.or(one.error) },
-            expelled: all.expelled.max(one.expelled),
-            pending: all.pending + one.pending,
-            lag_ms: all.lag_ms.max(one.lag_ms),
-            copying_partitions: all.copying_partitions + one.copying_partitions,
-            sent: all.sent + one.sent,
-            sent_bytes: all.sent_bytes + one.sent_bytes,
-            received: all.received + one.received,
-            conflicts: all.conflicts + one.conflicts,
-            oversized: all.oversized + one.oversized,
-        })
+        reports
+            .iter()
+            .filter(|(other, _)| *other == id)
+            .map(|(_, report)| report.clone())
+            .reduce(|all, one| Report {
+                // A rollback causes the other cores' errors.
+                error: if one.is_rolled_back() {
+                    one.error
+                } else {
+                    all.error.or(one.error)
+                },
+                expelled: all.expelled.max(one.expelled),
+                pending: all.pending + one.pending,
+                lag_ms: all.lag_ms.max(one.lag_ms),
+                copying_partitions: all.copying_partitions + one.copying_partitions,
+                sent: all.sent + one.sent,
+                sent_bytes: all.sent_bytes + one.sent_bytes,
+                received: all.received + one.received,
+                conflicts: all.conflicts + one.conflicts,
+                oversized: all.oversized + one.oversized,
+            })
     }
 
     fn unconnected() -> Report {
-        Report { error: Some("not connected yet".into()), ..Report::default() }
+        Report {
+            error: Some("not connected yet".into()),
+            ..Report::default()
+        }
     }
 
     fn is_rolled_back(&self) -> bool {
-        self.error.as_ref().is_some_and(|error| error.ends_with(ROLLED_BACK))
+        self.error
+            .as_ref()
+            .is_some_and(|error| error.ends_with(ROLLED_BACK))
     }
 
     fn state(&self) -> &'static str {
         match self {
-            Report { expelled: Some(_), .. } => "expelled",
-            Report { error: Some(error), .. } if error.ends_with(EXPELLED) => "expelled",
+            Report {
+                expelled: Some(_), ..
+            } => "expelled",
+            Report {
+                error: Some(error), ..
+            } if error.ends_with(EXPELLED) => "expelled",
             report if report.is_rolled_back() => "suspended",
             Report { error: Some(_), .. } => "down",
-            Report { copying_partitions: 1.., .. } => "copying",
+            Report {
+                copying_partitions: 1..,
+                ..
+            } => "copying",
             _ => "up",
         }
     }
@@ -85,8 +109,11 @@ impl Reports {
 
     pub(crate) fn define(&self, core: u16, definitions: &Definitions) {
         let mut reports = self.lock();
-        let mut previous: BTreeMap<Id, Report> = reports.extract_if(.., |id, _| id.2 == core).collect();
-        for id in definitions.iter().flat_map(|(db, definition)| definition.consumers().map(|consumer| (*db, consumer, core))) {
+        let mut previous: BTreeMap<Id, Report> =
+            reports.extract_if(.., |id, _| id.2 == core).collect();
+        for id in definitions.iter().flat_map(|(db, definition)| {
+            definition.consumers().map(|consumer| (*db, consumer, core))
+        }) {
             reports.insert(id, previous.remove(&id).unwrap_or_else(Report::unconnected));
         }
     }
@@ -95,18 +122,44 @@ impl Reports {
         self.lock().get_mut(&id).map(change).unwrap_or_default()
     }
 
-    pub(crate) fn publish(&self, core: u16, backlogs: &BTreeMap<(Db, u64), Backlog>, counts: &BTreeMap<(Db, u64), Counts>) {
+    pub(crate) fn publish(
+        &self,
+        core: u16,
+        backlogs: &BTreeMap<(Db, u64), Backlog>,
+        counts: &BTreeMap<(Db, u64), Counts>,
+    ) {
         for (&(db, id, _), report) in self.lock().iter_mut().filter(|(id, _)| id.2 == core) {
-            let Backlog { changes, lag_ms, copying, expelled, is_rolled_back } = backlogs.get(&(db, id)).copied().unwrap_or_default();
+            let Backlog {
+                changes,
+                lag_ms,
+                copying,
+                expelled,
+                is_rolled_back,
+            } = backlogs.get(&(db, id)).copied().unwrap_or_default();
             if is_rolled_back {
                 report.error = Some(ROLLED_BACK.into());
             } else if report.is_rolled_back() {
                 // A link's sender reports its new state.
                 report.error = Report::unconnected().error;
             }
-            let Counts { sent, received, conflicts, oversized } = counts.get(&(db, id)).copied().unwrap_or_default();
+            let Counts {
+                sent,
+                received,
+                conflicts,
+                oversized,
+            } = counts.get(&(db, id)).copied().unwrap_or_default();
             let (pending, copying_partitions, rest) = (changes, copying, std::mem::take(report));
-            *report = Report { expelled, pending, lag_ms, copying_partitions, sent, received, conflicts, oversized, ..rest };
+            *report = Report {
+                expelled,
+                pending,
+                lag_ms,
+                copying_partitions,
+                sent,
+                received,
+                conflicts,
+                oversized,
+                ..rest
+            };
         }
     }
 
@@ -117,7 +170,10 @@ impl Reports {
 
     /// The reports of a namespace, with the IDs of their links and sinks.
     pub fn of(&self, db: Db) -> Vec<(u64, Report)> {
-        self.lock().range((db, 0, 0)..=(db, u64::MAX, u16::MAX)).map(|(id, report)| (id.1, report.clone())).collect()
+        self.lock()
+            .range((db, 0, 0)..=(db, u64::MAX, u16::MAX))
+            .map(|(id, report)| (id.1, report.clone()))
+            .collect()
     }
 
     /// Adds this group's metrics, if the node leads it.
@@ -125,31 +181,71 @@ impl Reports {
         let (mut links, mut sinks) = (Vec::new(), Vec::new());
         for (db, definition) in definitions {
             let reports = self.of(*db);
-            let series = |id, name: &String| Some((vec![settings.namespaces.title(*db), name.clone()], Report::sum(&reports, id)?));
-            links.extend(definition.links.iter().filter_map(|link| series(link.id, &link.region)));
-            sinks.extend(definition.sinks.iter().filter_map(|sink| series(sink.id, &sink.name)));
+            let series = |id, name: &String| {
+                Some((
+                    vec![settings.namespaces.title(*db), name.clone()],
+                    Report::sum(&reports, id)?,
+                ))
+            };
+            links.extend(
+                definition
+                    .links
+                    .iter()
+                    .filter_map(|link| series(link.id, &link.region)),
+            );
+            sinks.extend(
+                definition
+                    .sinks
+                    .iter()
+                    .filter_map(|sink| series(sink.id, &sink.name)),
+            );
         }
         let mut add = |metric, of: &[(Vec<String>, Report)], sample: fn(&Report) -> Sample| {
             if !of.is_empty() {
-                out.add_series(metric, of.iter().map(|(labels, report)| (labels.clone(), sample(report))).collect());
+                out.add_series(
+                    metric,
+                    of.iter()
+                        .map(|(labels, report)| (labels.clone(), sample(report)))
+                        .collect(),
+                );
             }
         };
         let lag = |report: &Report| Sample::Float(report.lag_ms as f64 / 1000.0);
-        add(catalog::REGION_LINK_UP, &links, |report| u8::from(report.error.is_none() && report.expelled.is_none()).into());
+        add(catalog::REGION_LINK_UP, &links, |report| {
+            u8::from(report.error.is_none() && report.expelled.is_none()).into()
+        });
         add(catalog::REGION_LAG_SECONDS, &links, lag);
-        add(catalog::REGION_PENDING_CHANGES, &links, |report| report.pending.into());
-        add(catalog::REGION_SENT_CHANGES_TOTAL, &links, |report| report.sent.into());
-        add(catalog::REGION_SENT_BYTES_TOTAL, &links, |report| report.sent_bytes.into());
-        add(catalog::REGION_RECEIVED_CHANGES_TOTAL, &links, |report| report.received.into());
-        add(catalog::REGION_CONFLICTS_TOTAL, &links, |report| report.conflicts.into());
-        add(catalog::REGION_OVERSIZED_VALUES_TOTAL, &links, |report| report.oversized.into());
+        add(catalog::REGION_PENDING_CHANGES, &links, |report| {
+            report.pending.into()
+        });
+        add(catalog::REGION_SENT_CHANGES_TOTAL, &links, |report| {
+            report.sent.into()
+        });
+        add(catalog::REGION_SENT_BYTES_TOTAL, &links, |report| {
+            report.sent_bytes.into()
+        });
+        add(catalog::REGION_RECEIVED_CHANGES_TOTAL, &links, |report| {
+            report.received.into()
+        });
+        add(catalog::REGION_CONFLICTS_TOTAL, &links, |report| {
+            report.conflicts.into()
+        });
+        add(catalog::REGION_OVERSIZED_VALUES_TOTAL, &links, |report| {
+            report.oversized.into()
+        });
         add(catalog::SINK_LAG_SECONDS, &sinks, lag);
-        add(catalog::SINK_PENDING_CHANGES, &sinks, |report| report.pending.into());
+        add(catalog::SINK_PENDING_CHANGES, &sinks, |report| {
+            report.pending.into()
+        });
     }
 }
 
 /// The reports of a namespace in all groups.
-pub async fn gather(network: &Network, node: &dyn Node, db: Db) -> Result<Vec<(u64, Report)>, String> {
+pub async fn gather(
+    network: &Network,
+    node: &dyn Node,
+    db: Db,
+) -> Result<Vec<(u64, Report)>, String> {
     let mut reports = Vec::new();
     for group in node.all_groups() {
         reports.append(&mut Request::Status { db: db.0 }.send(network, group, 0).await?);
@@ -158,7 +254,12 @@ pub async fn gather(network: &Network, node: &dyn Node, db: Db) -> Result<Vec<(u
 }
 
 /// A namespace's part of the reply to `REGION STATUS`.
-pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Report)], is_suspended: impl Fn(u64) -> bool) -> Value {
+pub fn describe(
+    namespace: &str,
+    definition: &Definition,
+    reports: &[(u64, Report)],
+    is_suspended: impl Fn(u64) -> bool,
+) -> Value {
     let links = definition.links.iter().map(|link| {
         let report = Report::sum(reports, link.id).unwrap_or_else(Report::unconnected);
         let mut fields = json!(report);
@@ -177,8 +278,17 @@ pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Repor
     });
     let sinks = definition.sinks.iter().map(|sink| {
         let report = Report::sum(reports, sink.id).unwrap_or_default();
-        let error = if is_suspended(sink.id) { Some(SINK_SUSPENDED) } else { report.is_rolled_back().then_some(SINK_ROLLED_BACK) };
-        let Report { pending, lag_ms, copying_partitions, .. } = report;
+        let error = if is_suspended(sink.id) {
+            Some(SINK_SUSPENDED)
+        } else {
+            report.is_rolled_back().then_some(SINK_ROLLED_BACK)
+        };
+        let Report {
+            pending,
+            lag_ms,
+            copying_partitions,
+            ..
+        } = report;
         let prefix = String::from_utf8_lossy(&sink.prefix);
         json!({
             "name": sink.name,
@@ -192,7 +302,12 @@ pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Repor
     json!({
         "namespace": namespace,
         "region": (!definition.links.is_empty()).then_some(&definition.region),
-        "counters": Vec::from_iter(definition.counters.iter().map(|prefix| String::from_utf8_lossy(prefix))),
+        "counters": Vec::from_iter(
+            definition
+                .counters
+                .iter()
+                .map(|prefix| String::from_utf8_lossy(prefix)),
+        ),
         "links": Vec::from_iter(links),
         "sinks": Vec::from_iter(sinks),
     })

@@ -9,10 +9,17 @@ pub(super) type Differences<'a> = BTreeMap<&'a str, Vec<(&'a str, String)>>;
 
 pub(super) fn find(view: &ClusterView) -> Differences<'_> {
     // These settings take effect only on a leader.
-    let may_lead = |member: &&Member| member.role != Role::Learner || !member.info.permanent_learner;
+    let may_lead =
+        |member: &&Member| member.role != Role::Learner || !member.info.permanent_learner;
     let members = view.members.iter().filter(may_lead);
-    let profiles: Vec<(&str, &Profile)> =
-        members.filter_map(|member| Some((member.info.peer_address.as_str(), &**view.diagnosis.profiles.get(&member.id)?))).collect();
+    let profiles: Vec<(&str, &Profile)> = members
+        .filter_map(|member| {
+            Some((
+                member.info.peer_address.as_str(),
+                &**view.diagnosis.profiles.get(&member.id)?,
+            ))
+        })
+        .collect();
 
     let mut found = Differences::new();
     for &(peer, profile) in &profiles {
@@ -23,10 +30,20 @@ pub(super) fn find(view: &ClusterView) -> Differences<'_> {
     found.retain(|_, values| values.iter().any(|(_, value)| *value != values[0].1));
 
     let mut compare_limit = |name, limit_of: fn(Capacity) -> u64| {
-        let limits = profiles.iter().map(|&(peer, profile)| (peer, limit_of(profile.capacity)));
+        let limits = profiles
+            .iter()
+            .map(|&(peer, profile)| (peer, limit_of(profile.capacity)));
         let lowest_bytes = limits.clone().map(|(_, bytes)| bytes).min().unwrap_or(0);
-        if limits.clone().any(|(_, bytes)| Capacity::exceeds(bytes, lowest_bytes)) {
-            found.insert(name, limits.map(|(peer, bytes)| (peer, bytes.to_string())).collect());
+        if limits
+            .clone()
+            .any(|(_, bytes)| Capacity::exceeds(bytes, lowest_bytes))
+        {
+            found.insert(
+                name,
+                limits
+                    .map(|(peer, bytes)| (peer, bytes.to_string()))
+                    .collect(),
+            );
         }
     };
     compare_limit("maxmemory", |capacity| capacity.memory_bytes);

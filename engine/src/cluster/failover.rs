@@ -1,4 +1,5 @@
-//! What each core has seen of the leadership, so that it can make its clients follow a change of leader.
+//! What each core has seen of the leadership, so that it can make its clients follow a change of
+//! leader.
 
 use super::ClusterState;
 use base::request::ReplyHandle;
@@ -11,13 +12,19 @@ use replication::{Member, Status};
 const ISOLATED_NS: u64 = 1_000_000_000;
 
 impl ClusterState {
-    /// Whether this node has just become isolated: it led last and knows no successor, so it can neither redirect clients nor deliver
-    /// messages to subscribers.
+    /// Whether this node has just become isolated: it led last and knows no successor, so it can
+    /// neither redirect clients nor deliver messages to subscribers.
     pub(crate) fn detect_isolation(&self, core: CoreId, status: &Status, now: MonotonicNs) -> bool {
         self.with_core(core, |state| {
-            let is_deposed = status.leader.is_none() && state.leader.as_ref().is_some_and(|leader| leader.id == status.id);
+            let is_deposed = status.leader.is_none()
+                && state
+                    .leader
+                    .as_ref()
+                    .is_some_and(|leader| leader.id == status.id);
             state.leaderless_since = is_deposed.then(|| state.leaderless_since.unwrap_or(now));
-            let is_isolated = state.leaderless_since.is_some_and(|since| now.since(since) >= ISOLATED_NS);
+            let is_isolated = state
+                .leaderless_since
+                .is_some_and(|since| now.since(since) >= ISOLATED_NS);
             !std::mem::replace(&mut state.is_isolated, is_isolated) && is_isolated
         })
     }
@@ -26,11 +33,24 @@ impl ClusterState {
         self.with_core(core, |state| state.is_isolated)
     }
 
-    /// Takes the replies that `core` must send, and the previous leader if `status` names a new one.
-    pub(crate) fn poll(&self, core: CoreId, status: &Status) -> (Vec<(ReplyHandle, Vec<u8>)>, Option<Member>) {
+    /// Takes the replies that `core` must send, and the previous leader if `status` names a new
+    /// one.
+    pub(crate) fn poll(
+        &self,
+        core: CoreId,
+        status: &Status,
+    ) -> (Vec<(ReplyHandle, Vec<u8>)>, Option<Member>) {
         self.with_core(core, |state| {
-            let new_leader = status.leader().filter(|leader| state.leader.as_ref().is_none_or(|known| known.id != leader.id));
-            (std::mem::take(&mut state.replies), new_leader.and_then(|leader| state.leader.replace(leader.clone())))
+            let new_leader = status.leader().filter(|leader| {
+                state
+                    .leader
+                    .as_ref()
+                    .is_none_or(|known| known.id != leader.id)
+            });
+            (
+                std::mem::take(&mut state.replies),
+                new_leader.and_then(|leader| state.leader.replace(leader.clone())),
+            )
         })
     }
 }

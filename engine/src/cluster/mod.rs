@@ -1,6 +1,8 @@
-//! What clients and operators see of a replica set: its topology, failover notifications, reports and gateway forwarding.
+//! What clients and operators see of a replica set: its topology, failover notifications, reports
+//! and gateway forwarding.
 //!
-//! Everything here derives from the replication shard's [`Status`]. The data path is in [`crate::replica_set`].
+//! Everything here derives from the replication shard's [`Status`]. The data path is in
+//! [`crate::replica_set`].
 
 mod differences;
 mod failover;
@@ -58,7 +60,8 @@ struct PerCore {
     leader: Option<Member>,
     /// Since when this node, which led last, has known no leader.
     leaderless_since: Option<MonotonicNs>,
-    /// Whether that has lasted longer than an election, so that it is probably cut off from its successor.
+    /// Whether that has lasted longer than an election, so that it is probably cut off from its
+    /// successor.
     is_isolated: bool,
     /// Replies to administrative commands, which the core has yet to send.
     replies: Vec<(ReplyHandle, Vec<u8>)>,
@@ -87,7 +90,13 @@ impl ClusterState {
     }
 
     fn with_core<T>(&self, core: CoreId, change: impl FnOnce(&mut PerCore) -> T) -> T {
-        change(self.cores.lock().unwrap_or_else(PoisonError::into_inner).entry(core).or_default())
+        change(
+            self.cores
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .entry(core)
+                .or_default(),
+        )
     }
 }
 
@@ -105,12 +114,21 @@ impl ClusterView {
         if status.role == Role::Leader && !set.is_leading() {
             Arc::make_mut(&mut status).role = Role::Candidate;
         }
-        Some(ClusterView { status, diagnosis: set.diagnosis()?, feature_level: set.raft().feature_level().get() })
+        Some(ClusterView {
+            status,
+            diagnosis: set.diagnosis()?,
+            feature_level: set.raft().feature_level().get(),
+        })
     }
 
-    /// Whether this node leads and answers requests. With a full disk, it stays only if it has no successor, and then serves reads.
+    /// Whether this node leads and answers requests. With a full disk, it stays only if it has no
+    /// successor, and then serves reads.
     pub(crate) fn is_serving(&self) -> bool {
-        self.role == Role::Leader && !self.diagnosis.problem.is_some_and(|problem| problem.stops_writes() && problem != Problem::DiskFull)
+        self.role == Role::Leader
+            && !self
+                .diagnosis
+                .problem
+                .is_some_and(|problem| problem.stops_writes() && problem != Problem::DiskFull)
     }
 }
 

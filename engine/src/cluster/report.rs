@@ -13,20 +13,31 @@ use telemetry::prometheus::{Sample, Scrape, catalog};
 
 /// Why the readiness probe should fail.
 pub(crate) fn not_ready(node: &impl Node, view: &ClusterView) -> Option<&'static str> {
-    if node.is_removed() { Some("this group was removed from the cluster") } else { view.diagnosis.not_ready }
+    if node.is_removed() {
+        Some("this group was removed from the cluster")
+    } else {
+        view.diagnosis.not_ready
+    }
 }
 
 /// The reply to `REPLICASET STATUS`.
 pub(crate) fn status(node: &impl Node, status: &ClusterView) -> Value {
     let mut report = json!(**status);
-    report["members"] = status.members.iter().map(|each| member(each, &status.diagnosis)).collect();
+    report["members"] = status
+        .members
+        .iter()
+        .map(|each| member(each, &status.diagnosis))
+        .collect();
     report["serving"] = (status.is_serving() && !node.is_removed()).into();
     report["not_ready"] = not_ready(node, status).into();
     report["feature_level"] = status.feature_level.0.into();
     report["highest_feature_level"] = FeatureLevel::LATEST.0.into();
     if let Some(fields) = report.as_object_mut() {
         fields.remove("history");
-        fields.extend(node.sharding_summary().map(|summary| ("sharding".to_owned(), summary)));
+        fields.extend(
+            node.sharding_summary()
+                .map(|summary| ("sharding".to_owned(), summary)),
+        );
     }
     report
 }
@@ -34,12 +45,23 @@ pub(crate) fn status(node: &impl Node, status: &ClusterView) -> Value {
 /// Replaces the metadata with typed fields.
 fn member(member: &Member, diagnosis: &Diagnosis) -> Value {
     let (mut report, metadata) = (json!(member), &member.info.metadata);
-    let ports = metadata.iter().filter_map(|(name, port)| Some((name.strip_prefix(PORT_KEY)?, port.parse::<u16>().ok()?)));
+    let ports = metadata
+        .iter()
+        .filter_map(|(name, port)| Some((name.strip_prefix(PORT_KEY)?, port.parse::<u16>().ok()?)));
     report["ports"] = json!(BTreeMap::from_iter(ports));
-    report["problem"] = diagnosis.problems.get(&member.id).copied().map(Problem::description).into();
+    report["problem"] = diagnosis
+        .problems
+        .get(&member.id)
+        .copied()
+        .map(Problem::description)
+        .into();
     report["undersized"] = diagnosis.undersized.contains(&member.id).into();
     report["clock_offset_ms"] = diagnosis.clock_offsets_ms.get(&member.id).copied().into();
-    report["cores"] = json!(metadata.get(CORES_KEY).and_then(|cores| cores.parse::<u16>().ok()));
+    report["cores"] = json!(
+        metadata
+            .get(CORES_KEY)
+            .and_then(|cores| cores.parse::<u16>().ok())
+    );
     if let Some(fields) = report.as_object_mut() {
         fields.remove("metadata");
     }
@@ -47,41 +69,95 @@ fn member(member: &Member, diagnosis: &Diagnosis) -> Value {
 }
 
 /// The reply to `REPLICASET VERIFY`. A member that did not answer makes the result inconsistent.
-pub(crate) fn digests(status: &Status, index: u64, members: &[(MemberId, Option<Digest>)]) -> Value {
+pub(crate) fn digests(
+    status: &Status,
+    index: u64,
+    members: &[(MemberId, Option<Digest>)],
+) -> Value {
     let row = |(id, digest): &(MemberId, Option<Digest>)| {
         json!({
             "id": id,
-            "peer_address": status.members.iter().find(|member| member.id == *id).map(|member| &member.info.peer_address),
+            "peer_address": status
+                .members
+                .iter()
+                .find(|member| member.id == *id)
+                .map(|member| &member.info.peer_address),
             "digest": digest.map(|digest| format!("{:016x}", digest.digest)),
             "keys": digest.map(|digest| digest.keys),
         })
     };
-    let consistent = members.iter().all(|(_, digest)| digest.is_some() && *digest == members[0].1);
-    json!({ "index": index, "consistent": consistent, "members": members.iter().map(row).collect::<Value>() })
+    let consistent = members
+        .iter()
+        .all(|(_, digest)| digest.is_some() && *digest == members[0].1);
+    json!({
+        "index": index,
+        "consistent": consistent,
+        "members": members.iter().map(row).collect::<Value>()
+    })
 }
 
 /// The reply to `REPLICASET FORCE-RECOVER`: what this node has, and what may be lost.
-pub(crate) fn recovery(status: &Status, counters: Counters, level: FeatureLevel, started: bool) -> Value {
-    let Status { id, last_index, commit_index, .. } = status;
+pub(crate) fn recovery(
+    status: &Status,
+    counters: Counters,
+    level: FeatureLevel,
+    started: bool,
+) -> Value {
+    let Status {
+        id,
+        last_index,
+        commit_index,
+        ..
+    } = status;
     let others = || status.members.iter().filter(|member| member.id != *id);
-    let mut warnings = vec![format!("Writes after log index {last_index} are lost, even if other nodes acknowledged them.")];
+    let mut warnings = vec![format!(
+        "Writes after log index {last_index} are lost, even if other nodes acknowledged them."
+    )];
     if last_index > commit_index {
-        warnings.push(format!("Log entries {} to {last_index} take effect, although they may not have committed.", commit_index + 1));
+        warnings.push(format!(
+            "Log entries {} to {last_index} take effect, although they may not have committed.",
+            commit_index + 1
+        ));
     }
-    for Member { info, synced_index, .. } in others().filter(|member| member.synced_index > *last_index) {
-        warnings.push(format!("{} has reached log index {synced_index}; recovering that node would lose less.", info.peer_address));
+    for Member {
+        info, synced_index, ..
+    } in others().filter(|member| member.synced_index > *last_index)
+    {
+        warnings.push(format!(
+            "{} has reached log index {synced_index}; recovering that node would lose less.",
+            info.peer_address
+        ));
     }
-    warnings.extend(fork_warnings(counters, level).into_iter().map(str::to_owned));
-    warnings.push("If a majority still runs behind a partition, two replica sets will accept writes. Stop the other nodes first.".into());
-    warnings.push("The other members are removed. They can only rejoin with empty data directories.".into());
+    warnings.extend(
+        fork_warnings(counters, level)
+            .into_iter()
+            .map(str::to_owned),
+    );
+    warnings.push(
+        "If a majority still runs behind a partition, two replica sets will accept writes. Stop \
+         the other nodes first."
+            .into(),
+    );
+    warnings.push(
+        "The other members are removed. They can only rejoin with empty data directories.".into(),
+    );
     let removed: Vec<_> = others().map(|member| &member.info.peer_address).collect();
-    json!({ "id": id, "started": started, "last_index": last_index, "commit_index": commit_index, "removed": removed, "warnings": warnings })
+    json!({
+        "id": id,
+        "started": started,
+        "last_index": last_index,
+        "commit_index": commit_index,
+        "removed": removed,
+        "warnings": warnings
+    })
 }
 
 /// What a forced recovery does to counters, history, links and sinks.
 fn fork_warnings(counters: Counters, level: FeatureLevel) -> Vec<&'static str> {
     let mut warnings = vec![match counters {
-        Counters::Raise => "Revisions, fencing tokens and job IDs continue above any issued before.",
+        Counters::Raise => {
+            "Revisions, fencing tokens and job IDs continue above any issued before."
+        }
         Counters::Keep => "Fencing tokens and job IDs repeat, and watchers can miss changes.",
     }];
     if level >= FeatureLevel::V6 {
@@ -89,12 +165,18 @@ fn fork_warnings(counters: Counters, level: FeatureLevel) -> Vec<&'static str> {
         return warnings;
     }
     warnings.push(match counters {
-        Counters::Raise => "Below feature level 6, that discards the history of versioned keys and state machines.",
+        Counters::Raise => {
+            "Below feature level 6, that discards the history of versioned keys and state machines."
+        }
         Counters::Keep => {
-            "--raise-counters prevents that, but below feature level 6 it discards the history of versioned keys and state machines."
+            "--raise-counters prevents that, but below feature level 6 it discards the history of \
+             versioned keys and state machines."
         }
     });
-    warnings.push("Links to other regions and sinks are suspended. A leader of an older release ignores that, so add only upgraded nodes.");
+    warnings.push(
+        "Links to other regions and sinks are suspended. A leader of an older release ignores \
+         that, so add only upgraded nodes.",
+    );
     warnings
 }
 
@@ -107,30 +189,52 @@ pub(crate) fn info(node: &impl Node, status: &ClusterView, text: &mut Vec<u8>) {
     }
     raft_info(status, text);
     profile_info(status, text);
-    let _ = write!(text, "replica_set_feature_level:{}\r\n", status.feature_level);
+    let _ = write!(
+        text,
+        "replica_set_feature_level:{}\r\n",
+        status.feature_level
+    );
     node.sharding_info(text);
     for (index, follower) in topology::connected_followers(status).enumerate() {
         let Address { host, port } = Address::of_member(follower, false);
-        let state = if follower.synced_index == 0 { "send_bulk" } else { "online" };
-        let (offset, lag) = (follower.synced_index.min(status.commit_index), follower.silent_ms / 1000);
-        let _ = write!(text, "slave{index}:ip={host},port={port},state={state},offset={offset},lag={lag}\r\n");
+        let state = if follower.synced_index == 0 {
+            "send_bulk"
+        } else {
+            "online"
+        };
+        let (offset, lag) = (
+            follower.synced_index.min(status.commit_index),
+            follower.silent_ms / 1000,
+        );
+        let _ = write!(
+            text,
+            "slave{index}:ip={host},port={port},state={state},offset={offset},lag={lag}\r\n"
+        );
     }
 }
 
 fn follower_info(status: &Status, is_loading: bool, text: &mut Vec<u8>) {
     let leader = topology::followed(status);
-    let Address { host, port } = topology::last_leader(status).map(|leader| Address::of_member(leader, false)).unwrap_or_default();
+    let Address { host, port } = topology::last_leader(status)
+        .map(|leader| Address::of_member(leader, false))
+        .unwrap_or_default();
     let _ = write!(
         text,
-        "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:{}\r\nmaster_last_io_seconds_ago:{}\r\n\
-         master_sync_in_progress:{}\r\nslave_read_repl_offset:{}\r\nslave_repl_offset:{}\r\nslave_priority:{}\r\nslave_read_only:1\r\n\
+        "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:{}\r\n\
+         master_last_io_seconds_ago:{}\r\n\
+         master_sync_in_progress:{}\r\nslave_read_repl_offset:{}\r\nslave_repl_offset:{}\r\n\
+         slave_priority:{}\r\nslave_read_only:1\r\n\
          replica_announced:1\r\n",
         if leader.is_some() { "up" } else { "down" },
         leader.map_or(-1, |leader| (leader.silent_ms / 1000) as i64),
         u8::from(is_loading),
         status.last_index,
         status.applied_index,
-        status.members.iter().find(|member| member.id == status.id).map_or(0, topology::sentinel_priority),
+        status
+            .members
+            .iter()
+            .find(|member| member.id == status.id)
+            .map_or(0, topology::sentinel_priority),
     );
 }
 
@@ -141,21 +245,48 @@ fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
         ("node_id", status.id.to_string()),
         ("role", name(status.role)),
         ("term", status.term.to_string()),
-        ("leader", status.leader.map(|id| id.to_string()).unwrap_or_default()),
+        (
+            "leader",
+            status.leader.map(|id| id.to_string()).unwrap_or_default(),
+        ),
         ("commit_index", status.commit_index.to_string()),
         ("applied_index", status.applied_index.to_string()),
         ("voters", voters.to_string()),
         ("voters_alive", alive.to_string()),
-        ("voter_regions", topology::voter_regions(&status.members).unwrap_or_default()),
-        ("problem", status.problem.as_deref().unwrap_or_default().replace(char::is_control, " ")),
+        (
+            "voter_regions",
+            topology::voter_regions(&status.members).unwrap_or_default(),
+        ),
+        (
+            "problem",
+            status
+                .problem
+                .as_deref()
+                .unwrap_or_default()
+                .replace(char::is_control, " "),
+        ),
     ];
     for (field, value) in fields {
         let _ = write!(text, "replica_set_{field}:{value}\r\n");
     }
-    for (index, Member { id, info, role, health, lag_entries, .. }) in status.members.iter().enumerate() {
+    for (
+        index,
+        Member {
+            id,
+            info,
+            role,
+            health,
+            lag_entries,
+            ..
+        },
+    ) in status.members.iter().enumerate()
+    {
         let (peer, role, health) = (&info.peer_address, name(role), name(health));
         let problem = problem_name(status, *id);
-        let fields = format!("id={id},peer={peer},role={role},health={health},lag_entries={lag_entries},problem={problem}");
+        let fields = format!(
+            "id={id},peer={peer},role={role},health={health},lag_entries={lag_entries},\
+             problem={problem}"
+        );
         let _ = write!(text, "replica_set_member{index}:{fields}\r\n");
     }
 }
@@ -163,25 +294,49 @@ fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
 /// Rows for what is wrong with the members' configuration.
 fn profile_info(view: &ClusterView, text: &mut Vec<u8>) {
     let differences = differences::find(view);
-    let rows = differences.iter().flat_map(|(setting, values)| values.iter().map(move |(peer, value)| (setting, peer, value)));
+    let rows = differences.iter().flat_map(|(setting, values)| {
+        values
+            .iter()
+            .map(move |(peer, value)| (setting, peer, value))
+    });
     for (index, (setting, peer, value)) in rows.enumerate() {
         // A comma would end the subfield.
         let value = value.replace(',', " ");
-        let _ = write!(text, "replica_set_difference{index}:setting={setting},peer={peer},value={value}\r\n");
+        let _ = write!(
+            text,
+            "replica_set_difference{index}:setting={setting},peer={peer},value={value}\r\n"
+        );
     }
     for (index, Member { id, info, .. }) in view.members.iter().enumerate() {
         if view.diagnosis.undersized.contains(id) {
-            let _ = write!(text, "replica_set_undersized{index}:peer={}\r\n", info.peer_address);
+            let _ = write!(
+                text,
+                "replica_set_undersized{index}:peer={}\r\n",
+                info.peer_address
+            );
         }
         // `INFO server` has this node's own certificates.
-        if *id != view.id && view.diagnosis.profiles.get(id).is_some_and(|profile| profile.has_expired_certificate) {
-            let _ = write!(text, "replica_set_expired_certificate{index}:peer={}\r\n", info.peer_address);
+        if *id != view.id
+            && view
+                .diagnosis
+                .profiles
+                .get(id)
+                .is_some_and(|profile| profile.has_expired_certificate)
+        {
+            let _ = write!(
+                text,
+                "replica_set_expired_certificate{index}:peer={}\r\n",
+                info.peer_address
+            );
         }
     }
 }
 
 fn problem_name(view: &ClusterView, id: MemberId) -> String {
-    view.diagnosis.problems.get(&id).map_or_else(|| "none".to_owned(), name)
+    view.diagnosis
+        .problems
+        .get(&id)
+        .map_or_else(|| "none".to_owned(), name)
 }
 
 /// The name that an enum variant has in JSON.
@@ -192,12 +347,18 @@ fn name(variant: impl serde::Serialize) -> String {
 pub(crate) fn metrics(status: &ClusterView, out: &mut Scrape) {
     let ((alive, voters), counters) = (topology::voters(status), status.counters);
     let values = [
-        (catalog::RAFT_IS_LEADER, u64::from(status.role == Role::Leader)),
+        (
+            catalog::RAFT_IS_LEADER,
+            u64::from(status.role == Role::Leader),
+        ),
         (catalog::RAFT_HAS_LEADER, u64::from(status.leader.is_some())),
         (catalog::RAFT_TERM, status.term),
         (catalog::RAFT_VOTERS, voters as u64),
         (catalog::RAFT_VOTERS_ALIVE, alive as u64),
-        (catalog::RAFT_DIFFERING_SETTINGS, differences::find(status).len() as u64),
+        (
+            catalog::RAFT_DIFFERING_SETTINGS,
+            differences::find(status).len() as u64,
+        ),
         (catalog::RAFT_COMMIT_INDEX, status.commit_index),
         (catalog::RAFT_APPLIED_INDEX, status.applied_index),
         (catalog::RAFT_LOG_BYTES, status.log_bytes),
@@ -206,25 +367,50 @@ pub(crate) fn metrics(status: &ClusterView, out: &mut Scrape) {
         (catalog::RAFT_LEADER_CHANGES_TOTAL, counters.leader_changes),
         (catalog::RAFT_RELOADS_TOTAL, counters.reloads),
         (catalog::RAFT_SNAPSHOTS_SENT_TOTAL, counters.snapshots_sent),
-        (catalog::RAFT_SNAPSHOTS_RECEIVED_TOTAL, counters.snapshots_received),
-        (catalog::RAFT_PEERS_REFUSED_TOTAL, counters.refused_connections),
-        (catalog::RAFT_MESSAGES_DROPPED_TOTAL, counters.dropped_broadcasts),
+        (
+            catalog::RAFT_SNAPSHOTS_RECEIVED_TOTAL,
+            counters.snapshots_received,
+        ),
+        (
+            catalog::RAFT_PEERS_REFUSED_TOTAL,
+            counters.refused_connections,
+        ),
+        (
+            catalog::RAFT_MESSAGES_DROPPED_TOTAL,
+            counters.dropped_broadcasts,
+        ),
     ];
-    values.into_iter().for_each(|(metric, value)| out.add(metric, value));
+    values
+        .into_iter()
+        .for_each(|(metric, value)| out.add(metric, value));
     let mut each = |metric, sample: fn(&Member) -> Sample| {
-        let series = |member: &Member| (vec![member.id.to_string(), member.info.peer_address.clone()], sample(member));
+        let series = |member: &Member| {
+            (
+                vec![member.id.to_string(), member.info.peer_address.clone()],
+                sample(member),
+            )
+        };
         out.add_series(metric, status.members.iter().map(series).collect());
     };
-    each(catalog::RAFT_MEMBER_UP, |member| (member.health == Health::Alive).into());
-    each(catalog::RAFT_MEMBER_LAG_ENTRIES, |member| member.lag_entries.into());
-    each(catalog::RAFT_MEMBER_SILENT_SECONDS, |member| Sample::Float(member.silent_ms as f64 / 1000.0));
+    each(catalog::RAFT_MEMBER_UP, |member| {
+        (member.health == Health::Alive).into()
+    });
+    each(catalog::RAFT_MEMBER_LAG_ENTRIES, |member| {
+        member.lag_entries.into()
+    });
+    each(catalog::RAFT_MEMBER_SILENT_SECONDS, |member| {
+        Sample::Float(member.silent_ms as f64 / 1000.0)
+    });
     let (mut problems, mut offsets) = (Vec::new(), Vec::new());
     for member in &status.members {
         let labels = vec![member.id.to_string(), member.info.peer_address.clone()];
         let offset_ms = status.diagnosis.clock_offsets_ms.get(&member.id);
         offsets.extend(offset_ms.map(|&ms| (labels.clone(), Sample::Float(ms as f64 / 1000.0))));
         let has_problem = status.diagnosis.problems.contains_key(&member.id);
-        problems.push(([labels, vec![problem_name(status, member.id)]].concat(), Sample::from(has_problem)));
+        problems.push((
+            [labels, vec![problem_name(status, member.id)]].concat(),
+            Sample::from(has_problem),
+        ));
     }
     out.add_series(catalog::RAFT_MEMBER_PROBLEM, problems);
     out.add_series(catalog::RAFT_MEMBER_CLOCK_OFFSET_SECONDS, offsets);
@@ -237,8 +423,20 @@ mod tests {
     #[test]
     fn a_different_or_missing_digest_is_inconsistent() {
         let of = |digest| Some(Digest { digest, keys: 1 });
-        for (first, second, expected) in [(of(7), of(7), true), (of(7), of(8), false), (of(7), None, false), (None, None, false)] {
-            assert_eq!(digests(&Status::default(), 1, &[(MemberId(1), first), (MemberId(2), second)])["consistent"], expected);
+        for (first, second, expected) in [
+            (of(7), of(7), true),
+            (of(7), of(8), false),
+            (of(7), None, false),
+            (None, None, false),
+        ] {
+            assert_eq!(
+                digests(
+                    &Status::default(),
+                    1,
+                    &[(MemberId(1), first), (MemberId(2), second)]
+                )["consistent"],
+                expected
+            );
         }
     }
 }

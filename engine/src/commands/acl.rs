@@ -17,34 +17,52 @@ const NO_SUCH_USER: &[u8] = b"There is no such user";
 /// The longest finite token lifetime: ten years.
 const TOKEN_S_MAX: u64 = 10 * 366 * 86_400;
 
-const NO_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command \
-                       and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in the \
-                       Redis configuration.";
+const NO_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. You may want \
+    to specify users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you \
+    have a Redis configuration file set) in order to store users in the Redis configuration.";
 
 /// `ACL WHOAMI`
-pub(super) fn whoami<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn whoami<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let Some(conn) = ctx.connection() else { return };
     Reply::new(out, request.proto).bulk(conn.user_name());
 }
 
 /// `ACL USERS`
-pub(super) fn users<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn users<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     reply.array(ctx.users().iter().len());
     ctx.users().iter().for_each(|user| reply.bulk(&user.name));
 }
 
 /// `ACL LIST`: also lists the roles that differ from their initial definitions.
-pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn list<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     reply.array(ctx.users().lines().count());
     ctx.users().lines().for_each(|line| reply.bulk(&line));
 }
 
 /// `ACL GETUSER username`
-pub(super) fn getuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn getuser<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(user) = ctx.users().get(request.args().get(2)) else { return reply.null() };
+    let Some(user) = ctx.users().get(request.args().get(2)) else {
+        return reply.null();
+    };
     let (rules, roles) = (user.rights.root_rules(), user.rights.roles());
     let more = usize::from(roles.len() > 0) + usize::from(!user.tokens.is_empty());
     reply.map(3 + rules_len(&rules) + more);
@@ -53,7 +71,9 @@ pub(super) fn getuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     user.flags().for_each(|flag| reply.bulk(flag.as_bytes()));
     reply.bulk(b"passwords");
     reply.array(user.passwords.len());
-    user.passwords.keys().for_each(|password| reply.bulk(password.text().as_bytes()));
+    user.passwords
+        .keys()
+        .for_each(|password| reply.bulk(password.text().as_bytes()));
     write_permissions(&user.rights, &mut reply);
     if roles.len() > 0 {
         reply.bulk(b"roles");
@@ -67,33 +87,62 @@ pub(super) fn getuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     }
 }
 
-/// `ACL ADDTOKEN username name [EX seconds]`: returns the token. It is shown only once and never stored.
-pub(super) fn addtoken<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `ACL ADDTOKEN username name [EX seconds]`: returns the token. It is shown only once and never
+/// stored.
+pub(super) fn addtoken<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let seconds = match args.len() {
         4 => None,
         6 if args.get(4).eq_ignore_ascii_case(b"ex") => {
-            match number::parse_u64(args.get(5)).filter(|seconds| (1..=TOKEN_S_MAX).contains(seconds)) {
+            match number::parse_u64(args.get(5))
+                .filter(|seconds| (1..=TOKEN_S_MAX).contains(seconds))
+            {
                 Some(seconds) => Some(seconds),
                 None => return reply.error("ERR invalid expire time in 'acl|addtoken' command"),
             }
         }
         _ => return reply.error(errors::SYNTAX),
     };
-    let (token, secret) = match Token::new(args.get(3), seconds.map(|seconds| ctx.now_ms() / 1000 + seconds)) {
+    let (token, secret) = match Token::new(
+        args.get(3),
+        seconds.map(|seconds| ctx.now_ms() / 1000 + seconds),
+    ) {
         Ok(result) => result,
-        Err(_) => return reply.error("ERR Token names must be printable ASCII without spaces, quotes, backslashes, commas or colons"),
+        Err(_) => {
+            return reply.error(
+                "ERR Token names must be printable ASCII without spaces, quotes, backslashes, \
+                 commas or colons",
+            );
+        }
     };
-    let add = |users: &mut Users| if users.add_token(args.get(2), token) { Ok(secret) } else { Err(NO_SUCH_USER.to_vec()) };
-    ctx.change_users(request, out, add, |secret, reply| reply.bulk(secret.as_bytes()));
+    let add = |users: &mut Users| {
+        if users.add_token(args.get(2), token) {
+            Ok(secret)
+        } else {
+            Err(NO_SUCH_USER.to_vec())
+        }
+    };
+    ctx.change_users(request, out, add, |secret, reply| {
+        reply.bulk(secret.as_bytes())
+    });
 }
 
 /// `ACL DELTOKEN username name`: later logins with the token are rejected.
-pub(super) fn deltoken<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn deltoken<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let remove = |users: &mut Users| Ok(users.remove_token(args.get(2), args.get(3)));
-    ctx.change_users(request, out, remove, |removed, reply| reply.integer(removed.into()));
+    ctx.change_users(request, out, remove, |removed, reply| {
+        reply.integer(removed.into())
+    });
 }
 
 fn write_permissions(permissions: &Permissions, reply: &mut Reply<'_>) {
@@ -107,20 +156,29 @@ fn write_permissions(permissions: &Permissions, reply: &mut Reply<'_>) {
     }
 }
 
-/// The number of rule fields. `databases` is included only if access is restricted, because Redis has no such field.
+/// The number of rule fields. `databases` is included only if access is restricted, because Redis
+/// has no such field.
 fn rules_len([_, _, _, dbs]: &[Vec<u8>; 4]) -> usize {
     3 + usize::from(dbs != b"alldbs")
 }
 
 fn write_rules(rules: &[Vec<u8>; 4], reply: &mut Reply<'_>) {
-    for (field, value) in ["commands", "keys", "channels", "databases"].into_iter().zip(rules).take(rules_len(rules)) {
+    for (field, value) in ["commands", "keys", "channels", "databases"]
+        .into_iter()
+        .zip(rules)
+        .take(rules_len(rules))
+    {
         reply.bulk(field.as_bytes());
         reply.bulk(value);
     }
 }
 
 /// `ACL ROLES`
-pub(super) fn roles<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn roles<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     let names = ctx.users().roles().names();
     reply.array(names.len());
@@ -128,33 +186,61 @@ pub(super) fn roles<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 }
 
 /// `ACL GETROLE role`
-pub(super) fn getrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn getrole<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     let name = request.args().get(2);
-    let Some(permissions) = ctx.users().roles().get(name) else { return reply.null() };
+    let Some(permissions) = ctx.users().roles().get(name) else {
+        return reply.null();
+    };
     reply.map(2 + rules_len(&permissions.root_rules()));
     write_permissions(permissions, &mut reply);
     reply.bulk(b"users");
     reply.array(ctx.users().with_role(name).count());
-    ctx.users().with_role(name).for_each(|user| reply.bulk(&user.name));
+    ctx.users()
+        .with_role(name)
+        .for_each(|user| reply.bulk(&user.name));
 }
 
-/// `ACL SETROLE role [rule ...]`: applied on every core, and to every user with the role, before the reply.
-pub(super) fn setrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `ACL SETROLE role [rule ...]`: applied on every core, and to every user with the role, before
+/// the reply.
+pub(super) fn setrole<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let rules: Vec<&[u8]> = args.iter_from(3).collect();
     let defaults = ctx.settings().user_defaults;
-    ctx.change_users(request, out, |users| users.set_role(args.get(2), &rules, defaults), |(), reply| reply.ok());
+    ctx.change_users(
+        request,
+        out,
+        |users| users.set_role(args.get(2), &rules, defaults),
+        |(), reply| reply.ok(),
+    );
 }
 
 /// `ACL DELROLE role [role ...]`
-pub(super) fn delrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn delrole<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let names: Vec<&[u8]> = request.args().iter_from(2).collect();
-    ctx.change_users(request, out, |users| users.remove_roles(&names), |count, reply| reply.integer(count as i64));
+    ctx.change_users(
+        request,
+        out,
+        |users| users.remove_roles(&names),
+        |count, reply| reply.integer(count as i64),
+    );
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Validates and applies a change to the users. Replies once every core has applied it, or with the error.
+    /// Validates and applies a change to the users. Replies once every core has applied it, or with
+    /// the error.
     fn change_users<T: Send + 'static>(
         &mut self,
         request: &Request,
@@ -167,8 +253,15 @@ impl<K: Kernel> CommandContext<'_, K> {
             let before = users.clone();
             let result = change(users)?;
             users.resolve_namespaces(&settings.namespaces);
-            if let Some(name) = users.unknown_namespaces().difference(&before.unknown_namespaces()).next() {
-                return Err(format!("Syntax error in a db= rule: there is no namespace '{name:.64}'").into_bytes());
+            if let Some(name) = users
+                .unknown_namespaces()
+                .difference(&before.unknown_namespaces())
+                .next()
+            {
+                return Err(format!(
+                    "Syntax error in a db= rule: there is no namespace '{name:.64}'"
+                )
+                .into_bytes());
             }
             if is_stored {
                 users.check_sizes(&before)?;
@@ -178,7 +271,8 @@ impl<K: Kernel> CommandContext<'_, K> {
         self.replace_users(request, out, checked, respond);
     }
 
-    /// Like `change_users`, without its checks. `change` gets the latest settings, which stay the same meanwhile.
+    /// Like `change_users`, without its checks. `change` gets the latest settings, which stay the
+    /// same meanwhile.
     fn replace_users<T: Send + 'static>(
         &mut self,
         request: &Request,
@@ -196,36 +290,63 @@ impl<K: Kernel> CommandContext<'_, K> {
             }
             Ok(result)
         };
-        match shared.settings.hold(self.settings(), |settings| shared.access.change(settings, |users| apply(users, settings))) {
-            Ok(result) => self.scatter(ShardQuery::Users, self.after_users_apply(Box::new(move |_, _, reply| respond(result, reply)))),
-            Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
+        match shared.settings.hold(self.settings(), |settings| {
+            shared
+                .access
+                .change(settings, |users| apply(users, settings))
+        }) {
+            Ok(result) => self.scatter(
+                ShardQuery::Users,
+                self.after_users_apply(Box::new(move |_, _, reply| respond(result, reply))),
+            ),
+            Err(why) => {
+                Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat())
+            }
         }
     }
 }
 
-/// Checks that every member would read from the WAL the permissions that `users` have gained or lost since `before`.
+/// Checks that every member would read from the WAL the permissions that `users` have gained or
+/// lost since `before`.
 fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(), Vec<u8>> {
     const UPGRADE: &str = "needs `corewheel cluster finalize-upgrade`";
     if level >= FeatureLevel::V6 {
         return Ok(());
     }
     let records = users.records(None);
-    let rules = records.values().flat_map(|line| line.split(|byte| *byte == b' ')).filter_map(|rule| str::from_utf8(rule).ok());
-    let is_too_new = |name: &&str| is_level_6(name) || (level < FeatureLevel::V4 && is_level_4(name));
-    if let Some(name) = rules.filter_map(|rule| rule.trim_matches(['(', ')']).strip_prefix(['+', '-'])).find(is_too_new) {
+    let rules = records
+        .values()
+        .flat_map(|line| line.split(|byte| *byte == b' '))
+        .filter_map(|rule| str::from_utf8(rule).ok());
+    let is_too_new =
+        |name: &&str| is_level_6(name) || (level < FeatureLevel::V4 && is_level_4(name));
+    if let Some(name) = rules
+        .filter_map(|rule| rule.trim_matches(['(', ')']).strip_prefix(['+', '-']))
+        .find(is_too_new)
+    {
         return Err(format!("a rule for '{name:.64}' {UPGRADE}").into_bytes());
     }
     if level >= FeatureLevel::V4 {
         return Ok(());
     }
     if let Some(user) = users.newly_limiting_roles(before).map(<[u8]>::escape_ascii) {
-        return Err(format!("limiting the roles of user '{user}' with db= {UPGRADE}; until then, put db= in the role").into_bytes());
+        return Err(format!(
+            "limiting the roles of user '{user}' with db= {UPGRADE}; until then, put db= in the \
+             role"
+        )
+        .into_bytes());
     }
-    if users.iter().any(|user| user.passwords.keys().any(auth::Password::is_scram)) {
+    if users
+        .iter()
+        .any(|user| user.passwords.keys().any(auth::Password::is_scram))
+    {
         return Err(format!("a SCRAM password {UPGRADE}").into_bytes());
     }
     match users.unknown_namespaces().first() {
-        Some(name) => Err(format!("there is no namespace '{name:.64}', and naming a future one {UPGRADE}").into_bytes()),
+        Some(name) => Err(format!(
+            "there is no namespace '{name:.64}', and naming a future one {UPGRADE}"
+        )
+        .into_bytes()),
         None => Ok(()),
     }
 }
@@ -235,50 +356,96 @@ fn is_level_6(name: &str) -> bool {
     ["client|restore-expiry", "region|resume"].contains(&name)
 }
 
-/// Whether the release of level 3 does not know this command or category, and so could not load a rule that names it.
+/// Whether the release of level 3 does not know this command or category, and so could not load a
+/// rule that names it.
 fn is_level_4(name: &str) -> bool {
-    const OLDER_SEARCH: [&str; 6] = ["ft._list", "ft.aggregate", "ft.create", "ft.dropindex", "ft.info", "ft.search"];
-    const SUBCOMMANDS: [&str; 4] = ["replicaset|finalize-upgrade", "replicaset|pin", "replicaset|reset-clock", "replicaset|unpin"];
-    const NEWER_SQL: [&str; 10] = ["changes", "clock", "finish", "prepare", "resolve", "sample", "stores", "sweep", "validate", "waits"];
+    const OLDER_SEARCH: [&str; 6] = [
+        "ft._list",
+        "ft.aggregate",
+        "ft.create",
+        "ft.dropindex",
+        "ft.info",
+        "ft.search",
+    ];
+    const SUBCOMMANDS: [&str; 4] = [
+        "replicaset|finalize-upgrade",
+        "replicaset|pin",
+        "replicaset|reset-clock",
+        "replicaset|unpin",
+    ];
+    const NEWER_SQL: [&str; 10] = [
+        "changes", "clock", "finish", "prepare", "resolve", "sample", "stores", "sweep",
+        "validate", "waits",
+    ];
     let command = name.split('|').next().unwrap_or(name);
     (command.starts_with("ft.") && !OLDER_SEARCH.contains(&command))
         || command.starts_with("json.")
         || is_level_6(name)
-        || matches!(command, "@json" | "kv.import" | "kv.ingest" | "region" | "sink")
-        || command.strip_prefix("sql.").is_some_and(|name| NEWER_SQL.contains(&name))
+        || matches!(
+            command,
+            "@json" | "kv.import" | "kv.ingest" | "region" | "sink"
+        )
+        || command
+            .strip_prefix("sql.")
+            .is_some_and(|name| NEWER_SQL.contains(&name))
         || matches!(name, "gateway|full" | "gateway|reserve" | "gateway|stores")
         || SUBCOMMANDS.contains(&name)
 }
 
 /// `ACL SETUSER username [rule ...]`: applied on every core before the reply.
-pub(super) fn setuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn setuser<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let rules: Vec<&[u8]> = args.iter_from(3).collect();
     let defaults = ctx.settings().user_defaults;
-    ctx.change_users(request, out, |users| users.set(args.get(2), &rules, defaults), |(), reply| reply.ok());
+    ctx.change_users(
+        request,
+        out,
+        |users| users.set(args.get(2), &rules, defaults),
+        |(), reply| reply.ok(),
+    );
 }
 
 /// `ACL DELUSER username [username ...]`: the users' connections are closed before the reply.
-pub(super) fn deluser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn deluser<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     if args.iter_from(2).any(|name| name == DEFAULT_USER) {
         return Reply::new(out, request.proto).error("ERR The 'default' user cannot be removed");
     }
-    let remove = |users: &mut Users| Ok(args.iter_from(2).filter(|name| users.remove(name)).count());
-    ctx.change_users(request, out, remove, |removed, reply| reply.integer(removed as i64));
+    let remove =
+        |users: &mut Users| Ok(args.iter_from(2).filter(|name| users.remove(name)).count());
+    ctx.change_users(request, out, remove, |removed, reply| {
+        reply.integer(removed as i64)
+    });
 }
 
-/// `ACL LOAD`: applies the whole file or nothing. Connections of removed or changed users are closed.
-pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `ACL LOAD`: applies the whole file or nothing. Connections of removed or changed users are
+/// closed.
+pub(super) fn load<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let settings = ctx.settings().clone();
-    let Some(path) = &settings.acl_file else { return Reply::new(out, request.proto).error(NO_FILE) };
+    let Some(path) = &settings.acl_file else {
+        return Reply::new(out, request.proto).error(NO_FILE);
+    };
     let shared = ctx.shared().clone();
     let read = |users: &mut Users, settings: &Settings| {
         let loaded = users.reload(path, settings, &shared.system.configured_users())?;
         loaded.check_sizes(users)?;
         check_level(&loaded, users, shared.feature_level())?;
         loaded.warn_of_unknown_namespaces();
-        shared.system.set_configured_users(loaded.declared_definitions());
+        shared
+            .system
+            .set_configured_users(loaded.declared_definitions());
         *users = loaded;
         Ok(())
     };
@@ -286,23 +453,38 @@ pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 }
 
 /// `ACL SAVE`
-pub(super) fn save<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn save<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(path) = &ctx.settings().acl_file else { return reply.error(NO_FILE) };
+    let Some(path) = &ctx.settings().acl_file else {
+        return reply.error(NO_FILE);
+    };
     match ctx.users().write(path) {
         Ok(()) => {
-            ctx.shared().system.set_configured_users(ctx.users().definitions());
+            ctx.shared()
+                .system
+                .set_configured_users(ctx.users().definitions());
             ctx.scatter(ShardQuery::Users, Box::new(|_, _, reply| reply.ok()));
         }
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "ACL SAVE failed");
-            reply.error("ERR There was an error trying to save the ACLs. Please check the server logs for more information");
+            reply.error(
+                "ERR There was an error trying to save the ACLs. Please check the server logs for \
+                 more information",
+            );
         }
     }
 }
 
 /// `ACL CAT [category]`
-pub(super) fn cat<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn cat<K: Kernel>(
+    _ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     match args.len() {
@@ -315,7 +497,11 @@ pub(super) fn cat<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request
                 let name = &args.get(2)[..args.get(2).len().min(128)];
                 return reply.error_bytes(&[b"ERR Unknown category '", name, b"'"].concat());
             };
-            let listed = || COMMANDS_BY_NUMBER.iter().filter(|command| categories::contains(category, command));
+            let listed = || {
+                COMMANDS_BY_NUMBER
+                    .iter()
+                    .filter(|command| categories::contains(category, command))
+            };
             reply.array(listed().count());
             listed().for_each(|command| reply.bulk(command.full_name.as_bytes()));
         }
@@ -324,11 +510,20 @@ pub(super) fn cat<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request
 }
 
 fn unknown_subcommand(args: Args<'_>) -> Vec<u8> {
-    [b"ERR unknown subcommand or wrong number of arguments for '", args.get(1), b"'. Try ACL HELP."].concat()
+    [
+        b"ERR unknown subcommand or wrong number of arguments for '",
+        args.get(1),
+        b"'. Try ACL HELP.",
+    ]
+    .concat()
 }
 
 /// `ACL GENPASS [bits]`
-pub(super) fn genpass<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn genpass<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let bits = match args.len() {
@@ -340,7 +535,10 @@ pub(super) fn genpass<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
         _ => return reply.error_bytes(&unknown_subcommand(args)),
     };
     if !(1..=4096).contains(&bits) {
-        return reply.error("ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096");
+        return reply.error(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a \
+             positive number up to 4096",
+        );
     }
     let digits = (bits as usize).div_ceil(4);
     let mut text = String::new();
@@ -351,7 +549,11 @@ pub(super) fn genpass<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 }
 
 /// `ACL DRYRUN username command [arg ...]`
-pub(super) fn dryrun<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn dryrun<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let Some(user) = ctx.users().get(args.get(2)) else {
@@ -361,16 +563,31 @@ pub(super) fn dryrun<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     let command = match resolve(command_args) {
         Resolved::Command(command) => command,
         wrong @ Resolved::WrongArity { .. } => return wrong.refuse(command_args, &mut reply),
-        _ => return reply.error_bytes(&[b"ERR Command '", command_args.get(0), b"' not found"].concat()),
+        _ => {
+            return reply
+                .error_bytes(&[b"ERR Command '", command_args.get(0), b"' not found"].concat());
+        }
     };
-    match user.rights.check(command, command_args, request.db, &|word| ctx.settings().db_meant(word)) {
+    match user
+        .rights
+        .check(command, command_args, request.db, &|word| {
+            ctx.settings().db_meant(word)
+        }) {
         Ok(()) => reply.ok(),
-        Err(denial) => reply.bulk(&denial.explained(&user.name, COMMANDS_BY_NUMBER[usize::from(command)], command_args)),
+        Err(denial) => reply.bulk(&denial.explained(
+            &user.name,
+            COMMANDS_BY_NUMBER[usize::from(command)],
+            command_args,
+        )),
     }
 }
 
 /// `ACL LOG [count | RESET]`
-pub(super) fn log<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn log<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     /// The default number of entries.
     const COUNT: i64 = 10;
     let args = request.args();
@@ -410,7 +627,11 @@ pub(super) fn log<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
         reply.double(now.saturating_sub(refusal.last_ms) as f64 / 1000.0);
         reply.bulk(b"client-info");
         reply.bulk(refusal.client.as_bytes());
-        for (field, value) in [("entry-id", entry.id), ("timestamp-created", entry.first_ms), ("timestamp-last-updated", refusal.last_ms)] {
+        for (field, value) in [
+            ("entry-id", entry.id),
+            ("timestamp-created", entry.first_ms),
+            ("timestamp-last-updated", refusal.last_ms),
+        ] {
             reply.bulk(field.as_bytes());
             reply.integer(value as i64);
         }
@@ -423,9 +644,16 @@ mod tests {
     fn rules_need_the_level_that_released_their_command() {
         let level_3 = include_str!("../../../ci/fixtures/released/6a969a0/surface.txt");
         let level_5 = include_str!("../../../ci/fixtures/released/9c5a79c/surface.txt");
-        for command in shards::command::COMMANDS_BY_NUMBER.iter().filter(|command| command.subcommands.is_empty()) {
+        for command in shards::command::COMMANDS_BY_NUMBER
+            .iter()
+            .filter(|command| command.subcommands.is_empty())
+        {
             let name = command.full_name;
-            let is_in = |surface: &str| surface.lines().any(|line| line.strip_prefix("command ") == Some(name));
+            let is_in = |surface: &str| {
+                surface
+                    .lines()
+                    .any(|line| line.strip_prefix("command ") == Some(name))
+            };
             assert_ne!(is_in(level_5), super::is_level_6(name), "{name}");
             assert_ne!(is_in(level_3), super::is_level_4(name), "{name}");
         }

@@ -1,4 +1,5 @@
-//! The `REGION` and `SINK` commands, which define and consume the selected namespace's change index.
+//! The `REGION` and `SINK` commands, which define and consume the selected namespace's change
+//! index.
 
 use super::CommandContext;
 use super::groups::json_reply;
@@ -17,42 +18,75 @@ use std::sync::Arc;
 /// An error's text, with its code.
 type Outcome<T = ()> = Result<T, String>;
 
-pub(super) fn handle<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn handle<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     run(ctx, request, out).unwrap_or_else(|error| Reply::new(out, request.proto).error(&error));
 }
 
-fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) -> Outcome {
+fn run<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) -> Outcome {
     let (args, db): (Vec<&[u8]>, _) = (request.args().iter_from(2).collect(), request.db);
     match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
         "region|status" => report(ctx, request, &args, out),
-        "region|link" | "region|probe" | "region|counter" if ctx.shared().replica_set.handle().is_none() => {
-            Err("ERR links between regions need a peer port; start the server with --dir and --peer-listen".into())
+        "region|link" | "region|probe" | "region|counter"
+            if ctx.shared().replica_set.handle().is_none() =>
+        {
+            Err(
+                "ERR links between regions need a peer port; start the server with --dir and \
+                 --peer-listen"
+                    .into(),
+            )
         }
-        _ if ctx.settings().origin.is_some() => Err("READONLY a replica has no links or sinks".into()),
+        _ if ctx.settings().origin.is_some() => {
+            Err("READONLY a replica has no links or sinks".into())
+        }
         "region|probe" => {
             authorize(ctx, request, b"", Access::ReadWrite)?;
-            let address = edits::addresses(args[0]).map_err(|why| format!("ERR {why}"))?.swap_remove(0);
+            let address = edits::addresses(args[0])
+                .map_err(|why| format!("ERR {why}"))?
+                .swap_remove(0);
             let namespace = ctx.settings().namespaces.title(db);
             ctx.reply_from_task(move |network, shared| async move {
-                Ok(json_reply(&regions::probe(&network, &*shared, &address, db, namespace).await.map_err(CallError::Refused)?))
+                Ok(json_reply(
+                    &regions::probe(&network, &*shared, &address, db, namespace)
+                        .await
+                        .map_err(CallError::Refused)?,
+                ))
             });
             Ok(())
         }
         "region|link" => {
             let region = ctx.shared().region();
-            edit(ctx, request, (b"", Access::ReadWrite), |definition| edits::link(definition, region, &args))
+            edit(ctx, request, (b"", Access::ReadWrite), |definition| {
+                edits::link(definition, region, &args)
+            })
         }
         "region|unlink" => {
             let suspended = suspended_links(ctx, request);
-            edit(ctx, request, (b"", Access::ReadWrite), |definition| edits::unlink(definition, args[0], |id| suspended.contains(&id)))
+            edit(ctx, request, (b"", Access::ReadWrite), |definition| {
+                edits::unlink(definition, args[0], |id| suspended.contains(&id))
+            })
         }
         "region|resume" => resume(ctx, request, args[0]),
-        "region|nocounters" => edit(ctx, request, (b"", Access::ReadWrite), edits::clear_counters),
+        "region|nocounters" => edit(
+            ctx,
+            request,
+            (b"", Access::ReadWrite),
+            edits::clear_counters,
+        ),
         "region|counter" => edit(ctx, request, (args[0], Access::ReadWrite), |definition| {
             definition.counters.push(args[0].to_vec());
             Ok(())
         }),
-        "sink|create" => edit(ctx, request, (args[1], Access::Read), |definition| edits::create_sink(definition, args[0], args[1])),
+        "sink|create" => edit(ctx, request, (args[1], Access::Read), |definition| {
+            edits::create_sink(definition, args[0], args[1])
+        }),
         "sink|drop" => {
             let sink = named_sink(ctx, request)?;
             edit(ctx, request, (&sink.prefix, Access::Read), |definition| {
@@ -64,19 +98,44 @@ fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut 
     }
 }
 
-fn authorize<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, prefix: &[u8], access: Access) -> Outcome {
+fn authorize<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    prefix: &[u8],
+    access: Access,
+) -> Outcome {
     let user = ctx.connection().and_then(|conn| conn.user.as_ref());
-    let is_allowed = user.is_none_or(|user| user.rights.allows_key_range(request.command, request.db, &KeyRange::prefix(prefix), access));
-    if is_allowed { Ok(()) } else { Err("NOPERM this command needs access to all keys that the link, counter or sink covers".into()) }
+    let is_allowed = user.is_none_or(|user| {
+        user.rights.allows_key_range(
+            request.command,
+            request.db,
+            &KeyRange::prefix(prefix),
+            access,
+        )
+    });
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(
+            "NOPERM this command needs access to all keys that the link, counter or sink covers"
+                .into(),
+        )
+    }
 }
 
 fn suspended_links<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request) -> Vec<u64> {
     let shared = ctx.shared();
     let catalog = shared.catalog.get();
-    let links = catalog.changes().get(&request.db).into_iter().flat_map(|definition| &definition.links);
+    let links = catalog
+        .changes()
+        .get(&request.db)
+        .into_iter()
+        .flat_map(|definition| &definition.links);
     links
         .map(|link| link.id)
-        .filter(|id| shared.is_suspended(request.db, *id) || shared.reports().is_rolled_back(request.db, *id))
+        .filter(|id| {
+            shared.is_suspended(request.db, *id) || shared.reports().is_rolled_back(request.db, *id)
+        })
         .collect()
 }
 
@@ -94,40 +153,80 @@ fn edit<K: Kernel>(
     change: impl FnOnce(&mut Definition) -> Result<(), String>,
 ) -> Outcome {
     authorize(ctx, request, prefix, access)?;
-    ctx.shared().feature_level().require(FeatureLevel::V4, "a link, counter or sink").map_err(|error| error.to_string())?;
-    // A new link or sink must not look older than a fork, which another machine's clock may have dated.
-    let now = ctx.now_ms().max(ctx.shared().catalog.get().fork().time_ms());
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V4, "a link, counter or sink")
+        .map_err(|error| error.to_string())?;
+    // A new link or sink must not look older than a fork, which another machine's clock may have
+    // dated.
+    let now = ctx
+        .now_ms()
+        .max(ctx.shared().catalog.get().fork().time_ms());
     let entropy = ctx.entropy();
-    let edited = ctx.shared().catalog.change(|catalog| catalog.edit_changes(request.db, |known| known.edited(now, entropy, change)));
+    let edited = ctx.shared().catalog.change(|catalog| {
+        catalog.edit_changes(request.db, |known| known.edited(now, entropy, change))
+    });
     edited.map_err(|why| format!("ERR {why}"))?;
-    ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));
+    ctx.scatter(
+        ShardQuery::Settings(ctx.settings().clone()),
+        Box::new(|_, _, reply| reply.ok()),
+    );
     Ok(())
 }
 
 /// `REGION RESUME NOTHING-LOST`
-fn resume<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, confirmation: &[u8]) -> Outcome {
+fn resume<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    confirmation: &[u8],
+) -> Outcome {
     if !confirmation.eq_ignore_ascii_case(b"nothing-lost") {
         return Err(errors::SYNTAX.into());
     }
     authorize(ctx, request, b"", Access::ReadWrite)?;
-    ctx.shared().feature_level().require(FeatureLevel::V6, "REGION RESUME").map_err(|error| error.to_string())?;
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V6, "REGION RESUME")
+        .map_err(|error| error.to_string())?;
     let now = ctx.now_ms();
-    ctx.shared().catalog.change(|catalog| catalog.resume(request.db, now));
-    ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));
+    ctx.shared()
+        .catalog
+        .change(|catalog| catalog.resume(request.db, now));
+    ctx.scatter(
+        ShardQuery::Settings(ctx.settings().clone()),
+        Box::new(|_, _, reply| reply.ok()),
+    );
     Ok(())
 }
 
 /// `REGION STATUS [ALL]`
-fn report<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]], out: &mut Vec<u8>) -> Outcome {
+fn report<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+    out: &mut Vec<u8>,
+) -> Outcome {
     if !(args.is_empty() || matches!(args, [word] if word.eq_ignore_ascii_case(b"all"))) {
         return Err(errors::SYNTAX.into());
     }
     let catalog = ctx.shared().catalog.get();
-    let selected = catalog.changes().iter().filter(|(db, definition)| !definition.is_empty() && (**db == request.db || !args.is_empty()));
-    let selected: Vec<_> = selected.map(|(db, definition)| (*db, ctx.settings().namespaces.title(*db), Arc::clone(definition))).collect();
+    let selected = catalog.changes().iter().filter(|(db, definition)| {
+        !definition.is_empty() && (**db == request.db || !args.is_empty())
+    });
+    let selected: Vec<_> = selected
+        .map(|(db, definition)| {
+            (
+                *db,
+                ctx.settings().namespaces.title(*db),
+                Arc::clone(definition),
+            )
+        })
+        .collect();
     if ctx.shared().replica_set.handle().is_none() {
         let namespaces = selected.iter().map(|(db, name, definition)| {
-            status::describe(name, definition, &ctx.shared().reports().of(*db), |id| catalog.fork().suspends(*db, id))
+            status::describe(name, definition, &ctx.shared().reports().of(*db), |id| {
+                catalog.fork().suspends(*db, id)
+            })
         });
         out.extend(json_reply(&namespaces.collect()));
         return Ok(());
@@ -135,8 +234,12 @@ fn report<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &
     ctx.reply_from_task(move |network, shared| async move {
         let mut namespaces = Vec::new();
         for (db, name, definition) in selected {
-            let reports = status::gather(&network, &*shared, db).await.map_err(CallError::Unavailable)?;
-            namespaces.push(status::describe(&name, &definition, &reports, |id| shared.is_suspended(db, id)));
+            let reports = status::gather(&network, &*shared, db)
+                .await
+                .map_err(CallError::Unavailable)?;
+            namespaces.push(status::describe(&name, &definition, &reports, |id| {
+                shared.is_suspended(db, id)
+            }));
         }
         Ok(json_reply(&namespaces.into()))
     });
@@ -147,16 +250,40 @@ fn report<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &
 fn read<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Outcome {
     let sink = named_sink(ctx, request)?;
     authorize(ctx, request, &sink.prefix, Access::Read)?;
-    let cursor = SinkCursor::decode(request.args().get(3), &sink).ok_or("ERR invalid sink cursor")?;
-    // A backup from before the sink's creation lacks it, and only the cursor shows that the original wrote the table.
+    let cursor =
+        SinkCursor::decode(request.args().get(3), &sink).ok_or("ERR invalid sink cursor")?;
+    // A backup from before the sink's creation lacks it, and only the cursor shows that the
+    // original wrote the table.
     let issuer = SinkCursor::issuer(request.args().get(3)).unwrap_or(sink.id);
     if ctx.shared().is_suspended(request.db, sink.id.min(issuer)) {
         return Err(format!("SUSPENDED {}", status::SINK_SUSPENDED));
     }
-    let (query, now) = (Request::of(request.command, request.db, request.proto, [&cursor.encode()[..]].into_iter()), ctx.now_ms());
-    let page = |response| if let ShardResponse::Reply { bytes, .. } = response { SinkPage::decode(&bytes) } else { None };
-    let then =
-        move |responses: Vec<_>, reply: &mut Reply<'_>| cursor.reply(&Vec::from_iter(responses.into_iter().filter_map(page)), now, reply);
-    ctx.scatter(ShardQuery::Run(query, now), Box::new(|_, responses, reply| then(responses, reply)));
+    let (query, now) = (
+        Request::of(
+            request.command,
+            request.db,
+            request.proto,
+            [&cursor.encode()[..]].into_iter(),
+        ),
+        ctx.now_ms(),
+    );
+    let page = |response| {
+        if let ShardResponse::Reply { bytes, .. } = response {
+            SinkPage::decode(&bytes)
+        } else {
+            None
+        }
+    };
+    let then = move |responses: Vec<_>, reply: &mut Reply<'_>| {
+        cursor.reply(
+            &Vec::from_iter(responses.into_iter().filter_map(page)),
+            now,
+            reply,
+        )
+    };
+    ctx.scatter(
+        ShardQuery::Run(query, now),
+        Box::new(|_, responses, reply| then(responses, reply)),
+    );
     Ok(())
 }

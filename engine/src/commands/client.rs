@@ -22,7 +22,11 @@ pub(super) fn id<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, 
 }
 
 /// `CLIENT GETNAME`
-pub(super) fn getname<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn getname<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     let Some(conn) = ctx.connection() else { return };
     match conn.names.as_ref().map(|names| names.name.as_str()) {
@@ -32,7 +36,11 @@ pub(super) fn getname<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 }
 
 /// `CLIENT SETNAME connection-name`
-pub(super) fn setname<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn setname<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     let name = match checked_name(request.args().get(2)) {
         Ok(name) => name,
@@ -61,7 +69,11 @@ fn is_plain(name: &[u8]) -> bool {
 }
 
 /// `CLIENT SETINFO (LIB-NAME libname | LIB-VER libver)`
-pub(super) fn setinfo<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn setinfo<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let (option, value) = (args.get(2), args.get(3));
@@ -71,10 +83,14 @@ pub(super) fn setinfo<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     }
     let shown = if is_name { "lib-name" } else { "lib-ver" };
     if !is_plain(value) {
-        return reply.error(&format!("ERR {shown} cannot contain spaces, newlines or special characters."));
+        return reply.error(&format!(
+            "ERR {shown} cannot contain spaces, newlines or special characters."
+        ));
     }
     if value.len() > NAME_BYTES_MAX {
-        return reply.error(&format!("ERR {shown} cannot be longer than {NAME_BYTES_MAX} bytes."));
+        return reply.error(&format!(
+            "ERR {shown} cannot be longer than {NAME_BYTES_MAX} bytes."
+        ));
     }
     let value = String::from_utf8(value.to_vec()).expect("plain names are ASCII");
     let Some(conn) = ctx.connection() else { return };
@@ -88,13 +104,21 @@ pub(super) fn setinfo<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 }
 
 /// `CLIENT INFO`
-pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn info<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let line = ctx.client_line();
     Reply::new(out, request.proto).verbatim(line.unwrap_or_default().as_bytes());
 }
 
 /// `CLIENT LIST [TYPE type] [ID client-id ...]`
-pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn list<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let mut filter = ClientFilter::default();
@@ -146,22 +170,45 @@ fn kind_at(args: Args<'_>, index: usize, reply: &mut Reply<'_>) -> Option<Client
 }
 
 /// `CLIENT KILL (ip:port | filter ...)`
-pub(super) fn kill<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn kill<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let own = ctx.connection().map_or(0, |conn| conn.client_id);
     if args.len() == 3 {
         let addr = String::from_utf8_lossy(args.get(2)).into_owned();
-        let filter = ClientFilter { addr: Some(addr), ..ClientFilter::default() };
-        let then = |killed: u64, reply: &mut Reply<'_>| if killed == 0 { reply.error("ERR No such client") } else { reply.ok() };
+        let filter = ClientFilter {
+            addr: Some(addr),
+            ..ClientFilter::default()
+        };
+        let then = |killed: u64, reply: &mut Reply<'_>| {
+            if killed == 0 {
+                reply.error("ERR No such client")
+            } else {
+                reply.ok()
+            }
+        };
         return ctx.kill_clients(filter, then);
     }
-    let Some(filter) = parse_kill(ctx.users(), args, own, &mut reply) else { return };
+    let Some(filter) = parse_kill(ctx.users(), args, own, &mut reply) else {
+        return;
+    };
     ctx.kill_clients(filter, |killed, reply| reply.integer(killed as i64));
 }
 
-fn parse_kill(users: &Users, args: Args<'_>, own: u64, reply: &mut Reply<'_>) -> Option<ClientFilter> {
-    let mut filter = ClientFilter { skip: Some(own), ..ClientFilter::default() };
+fn parse_kill(
+    users: &Users,
+    args: Args<'_>,
+    own: u64,
+    reply: &mut Reply<'_>,
+) -> Option<ClientFilter> {
+    let mut filter = ClientFilter {
+        skip: Some(own),
+        ..ClientFilter::default()
+    };
     for index in (2..args.len()).step_by(2) {
         let word = args.get(index).to_ascii_lowercase();
         if index + 1 >= args.len() {
@@ -211,7 +258,11 @@ fn parse_kill(users: &Users, args: Args<'_>, own: u64, reply: &mut Reply<'_>) ->
 }
 
 /// `CLIENT REPLY (ON | OFF | SKIP)`
-pub(super) fn reply<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn reply<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     let Some(conn) = ctx.connection() else { return };
     match request.args().get(2).to_ascii_lowercase().as_slice() {
@@ -231,19 +282,33 @@ pub(super) fn reply<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 }
 
 /// `CLIENT NO-EVICT (ON | OFF)`
-pub(super) fn no_evict<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn no_evict<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     set_mode(ctx, request, Modes::NO_EVICT, out);
 }
 
 /// `CLIENT NO-TOUCH (ON | OFF)`
-pub(super) fn no_touch<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn no_touch<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     set_mode(ctx, request, Modes::NO_TOUCH, out);
 }
 
 /// `CLIENT RESTORE-EXPIRY (ON | OFF)`
-pub(super) fn restore_expiry<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn restore_expiry<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(on) = on_off(request.args().get(2)) else { return reply.error(errors::SYNTAX) };
+    let Some(on) = on_off(request.args().get(2)) else {
+        return reply.error(errors::SYNTAX);
+    };
     let Some(conn) = ctx.connection() else { return };
     // The gateway's connections outlive the clients that use them.
     if conn.is_gateway() {
@@ -261,9 +326,16 @@ pub(super) fn restore_expiry<K: Kernel>(ctx: &mut CommandContext<'_, K>, request
     set_mode(ctx, request, Modes::IMPORTER, out);
 }
 
-fn set_mode<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, mode: Modes, out: &mut Vec<u8>) {
+fn set_mode<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    mode: Modes,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(on) = on_off(request.args().get(2)) else { return reply.error(errors::SYNTAX) };
+    let Some(on) = on_off(request.args().get(2)) else {
+        return reply.error(errors::SYNTAX);
+    };
     let Some(conn) = ctx.connection() else { return };
     conn.modes.set(mode, on);
     reply.ok();
@@ -277,9 +349,14 @@ fn on_off(word: &[u8]) -> Option<bool> {
     }
 }
 
-/// `CLIENT PAUSE timeout [WRITE | ALL]`: pauses client commands on all cores. Administrative commands still run, so that an operator can
-/// inspect the server and unpause it. In Redis, a pause of all commands ends only by timeout.
-pub(super) fn pause<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `CLIENT PAUSE timeout [WRITE | ALL]`: pauses client commands on all cores. Administrative
+/// commands still run, so that an operator can inspect the server and unpause it. In Redis, a pause
+/// of all commands ends only by timeout.
+pub(super) fn pause<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let writes_only = match args.len() {
@@ -292,18 +369,44 @@ pub(super) fn pause<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     let Some(ms) = number::parse_i64(args.get(2)) else {
         return reply.error("ERR timeout is not an integer or out of range");
     };
-    let Ok(ms) = u64::try_from(ms) else { return reply.error("ERR timeout is negative") };
-    let until_ns = ctx.now().monotonic.0.saturating_add(ms.saturating_mul(1_000_000));
-    ctx.scatter(ShardQuery::Pause { until_ns, writes_only }, Box::new(|_, _, reply| reply.ok()));
+    let Ok(ms) = u64::try_from(ms) else {
+        return reply.error("ERR timeout is negative");
+    };
+    let until_ns = ctx
+        .now()
+        .monotonic
+        .0
+        .saturating_add(ms.saturating_mul(1_000_000));
+    ctx.scatter(
+        ShardQuery::Pause {
+            until_ns,
+            writes_only,
+        },
+        Box::new(|_, _, reply| reply.ok()),
+    );
 }
 
 /// `CLIENT UNPAUSE`
-pub(super) fn unpause<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ctx.scatter(ShardQuery::Pause { until_ns: 0, writes_only: false }, Box::new(|_, _, reply| reply.ok()));
+pub(super) fn unpause<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
+    ctx.scatter(
+        ShardQuery::Pause {
+            until_ns: 0,
+            writes_only: false,
+        },
+        Box::new(|_, _, reply| reply.ok()),
+    );
 }
 
 /// `CLIENT UNBLOCK client-id [TIMEOUT | ERROR]`
-pub(super) fn unblock<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn unblock<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let ending = match args.len() {
@@ -313,19 +416,34 @@ pub(super) fn unblock<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
         4 => return reply.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
         _ => return reply.error(errors::SYNTAX),
     };
-    let Some(client_id) = number::parse_i64(args.get(2)) else { return reply.error(errors::NOT_INTEGER) };
-    let Ok(client_id @ 1..) = u64::try_from(client_id) else { return reply.integer(0) };
+    let Some(client_id) = number::parse_i64(args.get(2)) else {
+        return reply.error(errors::NOT_INTEGER);
+    };
+    let Ok(client_id @ 1..) = u64::try_from(client_id) else {
+        return reply.integer(0);
+    };
     // The client ID determines the connection's core; see `Core::accept`.
     let conn_core = CoreId(((client_id - 1) % u64::from(ctx.slot_map().core_count())) as u16);
-    let respond = |responses: &[ShardResponse], reply: &mut Reply<'_>| reply.integer(sum_of(responses) as i64);
+    let respond = |responses: &[ShardResponse], reply: &mut Reply<'_>| {
+        reply.integer(sum_of(responses) as i64)
+    };
     ctx.scatter_to(
         &[conn_core],
         ShardQuery::Unblock(client_id, ending),
         Box::new(move |ctx, responses, reply| match responses[..] {
-            // The keys are on another core, and only that core knows whether the client is still blocked.
+            // The keys are on another core, and only that core knows whether the client is still
+            // blocked.
             [ShardResponse::Waits(at, handle)] => {
-                let query = ShardQuery::EndWait { home: conn_core, ticket: handle, ending };
-                ctx.scatter_to(&[at], query, Box::new(move |_, responses, reply| respond(&responses, reply)));
+                let query = ShardQuery::EndWait {
+                    home: conn_core,
+                    ticket: handle,
+                    ending,
+                };
+                ctx.scatter_to(
+                    &[at],
+                    query,
+                    Box::new(move |_, responses, reply| respond(&responses, reply)),
+                );
             }
             _ => respond(&responses, reply),
         }),
@@ -333,7 +451,11 @@ pub(super) fn unblock<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 }
 
 /// `CLIENT MAINT_NOTIFICATIONS (ON | OFF) [...]`: accepted, but no notification is ever sent.
-pub(super) fn maint_notifications<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn maint_notifications<K: Kernel>(
+    _ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     match on_off(request.args().get(2)) {
         Some(_) => reply.ok(),
@@ -346,7 +468,16 @@ impl<K: Kernel> CommandContext<'_, K> {
         self.scatter(
             ShardQuery::Kill(filter, self.now().monotonic),
             Box::new(move |_, responses, reply| {
-                let killed = responses.iter().map(|response| if let ShardResponse::Killed(count) = response { *count } else { 0 }).sum();
+                let killed = responses
+                    .iter()
+                    .map(|response| {
+                        if let ShardResponse::Killed(count) = response {
+                            *count
+                        } else {
+                            0
+                        }
+                    })
+                    .sum();
                 then(killed, reply);
             }),
         );

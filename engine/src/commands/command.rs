@@ -9,7 +9,11 @@ use shards::wire::{Args, Reply};
 macro_rules! introspection_handlers {
     ($($(#[$doc:meta])* $name:ident;)*) => {
         $($(#[$doc])*
-        pub(super) fn $name<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+        pub(super) fn $name<K: Kernel>(
+            _ctx: &mut CommandContext<'_, K>,
+            request: &Request,
+            out: &mut Vec<u8>
+        ) {
             let handler: fn(Args<'_>, &mut Reply<'_>) = introspect::$name;
             handler(request.args(), &mut Reply::new(out, request.proto));
         })*
@@ -34,7 +38,11 @@ introspection_handlers! {
 }
 
 /// `HELP` of any command that has subcommands.
-pub(super) fn help<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn help<K: Kernel>(
+    _ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let container = table::container_of(request.command).expect("only subcommands are called HELP");
     help::help(container, &mut Reply::new(out, request.proto));
 }

@@ -1,4 +1,5 @@
-//! Connection commands: `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT`, `QUIT`, `RESET` and the cluster client modes.
+//! Connection commands: `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT`, `QUIT`, `RESET` and the cluster
+//! client modes.
 
 use crate::commands::{CommandContext, NO_CLUSTER, REDIS_VERSION, client};
 use crate::net::connection::{Modes, Names};
@@ -10,10 +11,16 @@ use shards::wire::{Proto, Reply};
 use shards::{Db, number};
 
 /// `PING [message]`
-pub(super) fn ping<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn ping<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let is_confined = ctx.connection().is_some_and(|conn| conn.modes.has(Modes::CONFINED));
+    let is_confined = ctx
+        .connection()
+        .is_some_and(|conn| conn.modes.has(Modes::CONFINED));
     match args.len() {
         // A subscribed client's library expects the reply in the format of a pub/sub message.
         1 | 2 if is_confined => {
@@ -28,20 +35,28 @@ pub(super) fn ping<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 }
 
 /// `ECHO message`
-pub(super) fn echo<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn echo<K: Kernel>(
+    _ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     Reply::new(out, request.proto).bulk(request.args().get(1));
 }
 
 /// `AUTH [username] password`, or `AUTH token`, where the token identifies the user.
-pub(super) fn auth<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn auth<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let (user, password) = match args.len() {
         2 if ctx.is_token(args.get(1)) => (None, args.get(1)),
         2 if ctx.users().default_user().needs_no_password => {
             return reply.error(
-                "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is \
-                 correct?",
+                "ERR AUTH <password> called without any password configured for the default user. \
+                 Are you sure your configuration is correct?",
             );
         }
         2 => (Some(DEFAULT_USER), args.get(1)),
@@ -55,13 +70,26 @@ pub(super) fn auth<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     }
 }
 
-/// Authenticates the connection, and charges it to its new user. Returns `None` while verification continues in the background.
-fn log_in<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, user: Option<&[u8]>, secret: &[u8]) -> Option<Result<(), String>> {
-    Some(ctx.log_in(request, user, secret)?.and_then(|()| ctx.admit_connection().map_err(|error| error.to_string())))
+/// Authenticates the connection, and charges it to its new user. Returns `None` while verification
+/// continues in the background.
+fn log_in<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    user: Option<&[u8]>,
+    secret: &[u8],
+) -> Option<Result<(), String>> {
+    Some(
+        ctx.log_in(request, user, secret)?
+            .and_then(|()| ctx.admit_connection().map_err(|error| error.to_string())),
+    )
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME clientname]]`
-pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn hello<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let mut proto = None;
@@ -88,7 +116,8 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             }
             index += 2;
         } else {
-            return reply.error_bytes(&[b"ERR Syntax error in HELLO option '", word, b"'"].concat());
+            return reply
+                .error_bytes(&[b"ERR Syntax error in HELLO option '", word, b"'"].concat());
         }
     }
     if let Some((user, password)) = login {
@@ -100,13 +129,19 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     }
     let server = ctx.settings().hello_server.clone();
     let is_sharded = ctx.shared().groups.is_sharded();
-    let is_follower = ctx.shared().replica_set.is_member() && !ctx.shared().replica_set.is_leading();
-    let role: &[u8] = if is_follower || ctx.settings().origin.is_some() { b"replica" } else { b"master" };
+    let is_follower =
+        ctx.shared().replica_set.is_member() && !ctx.shared().replica_set.is_leading();
+    let role: &[u8] = if is_follower || ctx.settings().origin.is_some() {
+        b"replica"
+    } else {
+        b"master"
+    };
     let Some(conn) = ctx.connection() else { return };
     if !conn.authenticated {
         return reply.error(
-            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option \
-             can be used to authenticate the client and select the RESP protocol version at the same time",
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
+             HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and \
+             select the RESP protocol version at the same time",
         );
     }
     if let Some(name) = name {
@@ -114,7 +149,11 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     }
     conn.proto = proto.unwrap_or(conn.proto);
     conn.mark_listener();
-    let mode = if is_sharded || conn.modes.has(Modes::CLUSTER_PORT) { "cluster" } else { "standalone" };
+    let mode = if is_sharded || conn.modes.has(Modes::CLUSTER_PORT) {
+        "cluster"
+    } else {
+        "standalone"
+    };
     let (client_id, proto) = (conn.client_id, conn.proto);
     let mut reply = Reply::new(out, proto);
     reply.map(7);
@@ -135,12 +174,17 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 }
 
 /// `SELECT index`, or the name of a namespace.
-pub(super) fn select<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn select<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     let (word, settings) = (request.args().get(1), ctx.settings().clone());
     let db = match number::parse_i64(word) {
         Some(index) if i32::try_from(index).is_err() => {
-            return reply.error("ERR value is out of range, value must between -2147483648 and 2147483647");
+            return reply
+                .error("ERR value is out of range, value must between -2147483648 and 2147483647");
         }
         Some(_) => settings.db_meant(word),
         None => match settings.db_meant(word) {
@@ -148,19 +192,32 @@ pub(super) fn select<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
             named => named,
         },
     };
-    if ctx.connection().is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT)) && db != Some(Db(0)) {
+    if ctx
+        .connection()
+        .is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT))
+        && db != Some(Db(0))
+    {
         return reply.error("ERR SELECT is not allowed in cluster mode");
     }
-    let Some(db) = db else { return reply.error(errors::DB_OUT_OF_RANGE) };
+    let Some(db) = db else {
+        return reply.error(errors::DB_OUT_OF_RANGE);
+    };
     if ctx.enter_namespace(db) {
         reply.ok();
     } else {
-        reply.error(&format!("ERR max number of clients reached for namespace {}", settings.namespaces.title(db)));
+        reply.error(&format!(
+            "ERR max number of clients reached for namespace {}",
+            settings.namespaces.title(db)
+        ));
     }
 }
 
 /// `QUIT`
-pub(super) fn quit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn quit<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     if let Some(conn) = ctx.connection() {
         conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
     }
@@ -168,7 +225,11 @@ pub(super) fn quit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 }
 
 /// `RESET`: restores the connection's initial state, except for the library name and version.
-pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn reset<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     ctx.stop_monitoring();
     if let Some(conn) = ctx.connection() {
         conn.catch_up();
@@ -176,7 +237,10 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     ctx.unsubscribe_all();
     ctx.stop_tracking();
     ctx.forget_multi();
-    if let Some(conn) = ctx.connection().filter(|conn| conn.modes.has(Modes::IMPORTER)) {
+    if let Some(conn) = ctx
+        .connection()
+        .filter(|conn| conn.modes.has(Modes::IMPORTER))
+    {
         conn.modes.set(Modes::IMPORTER, false);
         ctx.shared().importers.abandon();
     }
@@ -185,18 +249,28 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         // The client will be unauthenticated, which namespace 0 is not charged for.
         ctx.leave_namespace();
     } else if !ctx.enter_namespace(Db(0)) {
-        return Reply::new(out, request.proto).error("ERR max number of clients reached for namespace 0");
+        return Reply::new(out, request.proto)
+            .error("ERR max number of clients reached for namespace 0");
     }
     let Some(conn) = ctx.connection() else { return };
     conn.proto = Proto::Resp2;
     conn.reset_to_default_user(default);
-    for mode in
-        [Modes::REPLY_OFF, Modes::REPLY_SKIP, Modes::REPLY_SKIP_NEXT, Modes::NO_EVICT, Modes::NO_TOUCH, Modes::READONLY, Modes::ASKING]
-    {
+    for mode in [
+        Modes::REPLY_OFF,
+        Modes::REPLY_SKIP,
+        Modes::REPLY_SKIP_NEXT,
+        Modes::NO_EVICT,
+        Modes::NO_TOUCH,
+        Modes::READONLY,
+        Modes::ASKING,
+    ] {
         conn.modes.set(mode, false);
     }
     if let Some(names) = &mut conn.names {
-        **names = Names { name: String::new(), ..std::mem::take(&mut **names) };
+        **names = Names {
+            name: String::new(),
+            ..std::mem::take(&mut **names)
+        };
     }
     match ctx.admit_connection() {
         Ok(()) => Reply::new(out, Proto::Resp2).status("RESET"),
@@ -205,7 +279,11 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 }
 
 /// `ASKING`, `READONLY`, `READWRITE`
-pub(super) fn set_cluster_mode<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn set_cluster_mode<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     if !ctx.sees_cluster() && !ctx.shared().replica_set.is_member() {
         return reply.error(NO_CLUSTER);

@@ -1,7 +1,8 @@
 //! What a command handler may see and do.
 //!
-//! Handlers get read access to the server's state, their own connection, and the operations listed here. They cannot reach the
-//! shard, other connections or a subsystem's state, so this file is the complete interface between commands and the engine.
+//! Handlers get read access to the server's state, their own connection, and the operations listed
+//! here. They cannot reach the shard, other connections or a subsystem's state, so this file is the
+//! complete interface between commands and the engine.
 
 use super::GatherCallback;
 use crate::exec::admission::{Admission, Source};
@@ -40,24 +41,37 @@ pub(crate) struct CommandContext<'a, K: Kernel> {
     conn: ConnId,
 }
 
-/// Exposes the methods of the same names that [`Core`] has, or its part at the path in brackets, or the context that a `with_` method
-/// lends. With `conn`, the calling connection is passed as their first argument.
+/// Exposes the methods of the same names that [`Core`] has, or its part at the path in brackets, or
+/// the context that a `with_` method lends. With `conn`, the calling connection is passed as their
+/// first argument.
 macro_rules! forward {
     ($target:tt $($conn:ident)? {}) => {};
-    ($target:tt $($conn:ident)? { fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
+    (
+        $target:tt $($conn:ident)? {
+            fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?;
+            $($rest:tt)*
+        }
+    ) => {
         pub(crate) fn $name(&self $(, $arg: $ty)*) $(-> $result)? {
             forward!(@call self $target $name($(self.$conn,)? $($arg),*))
         }
         forward!($target $($conn)? { $($rest)* });
     };
-    ($target:tt $($conn:ident)? { fn $name:ident(&mut self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
+    (
+        $target:tt $($conn:ident)? {
+            fn $name:ident(&mut self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?;
+            $($rest:tt)*
+        }
+    ) => {
         pub(crate) fn $name(&mut self $(, $arg: $ty)*) $(-> $result)? {
             forward!(@call self $target $name($(self.$conn,)? $($arg),*))
         }
         forward!($target $($conn)? { $($rest)* });
     };
     (@call $self:ident [$($part:tt)*] $name:ident $args:tt) => { $self.core$($part)*.$name $args };
-    (@call $self:ident $with:ident $name:ident $args:tt) => { $self.core.$with(|feature| feature.$name $args) };
+    (@call $self:ident $with:ident $name:ident $args:tt) => {
+        $self.core.$with(|feature| feature.$name $args)
+    };
 }
 
 impl<'a, K: Kernel> CommandContext<'a, K> {
@@ -131,18 +145,28 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
 
     /// Charges one request to the rate limit of `db`. Returns false if it is used up.
     pub(super) fn take_rate_token(&mut self, db: Db) -> bool {
-        self.core.executor.quotas.take_one(db, self.core.now.monotonic)
+        self.core
+            .executor
+            .quotas
+            .take_one(db, self.core.now.monotonic)
     }
 
-    /// Whether writes that need memory are refused in a namespace or, given `None`, in the whole server.
+    /// Whether writes that need memory are refused in a namespace or, given `None`, in the whole
+    /// server.
     pub(super) fn is_memory_full(&self, scope: Option<Db>) -> bool {
         self.core.executor.is_memory_full(&self.core.shared, scope)
     }
 
     /// The namespaces that refuse writes at their memory quota.
     pub(super) fn full_namespaces(&self) -> impl Iterator<Item = Db> {
-        let limited = self.settings().namespaces.iter().filter(|namespace| namespace.bytes_max > 0);
-        limited.map(|namespace| namespace.db).filter(|db| self.is_memory_full(Some(*db)))
+        let limited = self
+            .settings()
+            .namespaces
+            .iter()
+            .filter(|namespace| namespace.bytes_max > 0);
+        limited
+            .map(|namespace| namespace.db)
+            .filter(|db| self.is_memory_full(Some(*db)))
     }
 
     /// Turns on per-stage timing of requests on this core.
@@ -150,7 +174,8 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         self.core.executor.times_requests = true;
     }
 
-    /// The LSN that must commit before all earlier writes of this core may be revealed; zero if they may now.
+    /// The LSN that must commit before all earlier writes of this core may be revealed; zero if
+    /// they may now.
     pub(super) fn take_uncommitted_lsn(&mut self) -> Lsn {
         self.core.executor.depend_on_all();
         self.core.executor.take_depends()
@@ -162,11 +187,15 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     }
 
     pub(super) fn start_monitoring(&mut self) {
-        self.core.monitors.add(self.conn, self.core.id, &self.core.shared);
+        self.core
+            .monitors
+            .add(self.conn, self.core.id, &self.core.shared);
     }
 
     pub(super) fn stop_monitoring(&mut self) {
-        self.core.monitors.remove(self.conn, self.core.id, &self.core.shared);
+        self.core
+            .monitors
+            .remove(self.conn, self.core.id, &self.core.shared);
         if let Some(conn) = self.connection() {
             conn.modes.set(Modes::MONITOR, false);
         }
@@ -181,30 +210,49 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         self.core.replication.set_handshake(self.conn, handshake);
     }
 
-    /// Completes `handle` and makes this server a primary once the link to the former primary is released.
+    /// Completes `handle` and makes this server a primary once the link to the former primary is
+    /// released.
     pub(super) fn wait_for_promotion(&mut self, handle: ReplyHandle, release: Release) {
         self.core.promotions.add(handle, release);
     }
 
     pub(super) fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool {
-        self.core.shared.interest.has_remote_subscribers(self.core.id, &self.core.executor.shard, is_shard, channel)
+        self.core.shared.interest.has_remote_subscribers(
+            self.core.id,
+            &self.core.executor.shard,
+            is_shard,
+            channel,
+        )
     }
 
     /// Compiles the script or finds the function that `request` runs, and returns its flags.
     pub(super) fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String> {
-        let Core { scripts, shared, id, .. } = self.core;
+        let Core {
+            scripts,
+            shared,
+            id,
+            ..
+        } = self.core;
         scripts.vm(shared, *id).check(&shared.scripts, request)
     }
 
     /// Shows the function libraries with their code.
     pub(super) fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)])) {
-        let Core { scripts, shared, id, .. } = self.core;
+        let Core {
+            scripts,
+            shared,
+            id,
+            ..
+        } = self.core;
         show(&scripts.vm(shared, *id).libraries(&shared.scripts));
     }
 
     /// Moves the caller to `db`. Returns false if that namespace has its maximum of connections.
     pub(super) fn enter_namespace(&mut self, db: Db) -> bool {
-        self.core.clients.get_mut(self.conn).is_some_and(|conn| conn.enter_namespace(&mut self.core.executor.quotas, db))
+        self.core
+            .clients
+            .get_mut(self.conn)
+            .is_some_and(|conn| conn.enter_namespace(&mut self.core.executor.quotas, db))
     }
 
     pub(super) fn leave_namespace(&mut self) {
@@ -214,7 +262,11 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     }
 
     pub(super) fn migrate(&mut self, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>) {
-        self.core.run_migration_step(self.conn, self.core.migrations.first_step(plan, keys), reply);
+        self.core.run_migration_step(
+            self.conn,
+            self.core.migrations.first_step(plan, keys),
+            reply,
+        );
     }
 
     /// Records the time and the result of a command that ran on every shard.
@@ -222,15 +274,23 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         context!(self.core).report_gathered(&self.core.clients, self.conn, request, ns, has_failed);
     }
 
-    /// Sends `query` to every core; `then` builds the reply. The connection runs nothing else meanwhile.
+    /// Sends `query` to every core; `then` builds the reply. The connection runs nothing else
+    /// meanwhile.
     pub(super) fn scatter(&mut self, query: ShardQuery, then: GatherCallback<K>) {
         let cores: Vec<CoreId> = self.slot_map().cores().collect();
         self.scatter_to(&cores, query, then);
     }
 
     /// [`CommandContext::scatter`] for some cores.
-    pub(super) fn scatter_to(&mut self, cores: &[CoreId], query: ShardQuery, then: GatherCallback<K>) {
-        let then: OnGathered<K> = Box::new(|core, conn, responses, reply| then(&mut CommandContext::new(core, conn), responses, reply));
+    pub(super) fn scatter_to(
+        &mut self,
+        cores: &[CoreId],
+        query: ShardQuery,
+        then: GatherCallback<K>,
+    ) {
+        let then: OnGathered<K> = Box::new(|core, conn, responses, reply| {
+            then(&mut CommandContext::new(core, conn), responses, reply)
+        });
         self.core.scatter_to(self.conn, cores, query, then);
     }
 
@@ -248,7 +308,12 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn note_watched(&mut self, watched: Vec<Watched>);
     });
     forward!([.sessions()] conn {
-        fn log_in(&mut self, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>>;
+        fn log_in(
+            &mut self,
+            request: &Request,
+            name: Option<&[u8]>,
+            word: &[u8],
+        ) -> Option<Result<(), String>>;
         fn forget_caller(&mut self);
         fn count_deferred(&mut self, request: &Request, ns: u64, has_failed: bool);
         fn denial(&mut self, command: u16, args: Args<'_>) -> Option<Vec<u8>>;

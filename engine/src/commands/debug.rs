@@ -17,35 +17,53 @@ const SLEEP_BOUNDS: &str = "ERR the time to sleep must be between 0 and 60 secon
 
 fn seconds_of(text: &[u8]) -> Option<Duration> {
     // The hiredis tests send the number with a trailing newline.
-    number::parse_f64(text.trim_ascii()).filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds)).map(Duration::from_secs_f64)
+    number::parse_f64(text.trim_ascii())
+        .filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds))
+        .map(Duration::from_secs_f64)
 }
 
 /// `DEBUG subcommand [arg ...]`
-pub(super) fn debug<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn debug<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     if !ctx.may_debug() {
         return reply.error(
-            "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a local \
-             connection, otherwise you need to set this option in the configuration file, and then restart the server.",
+            "ERR DEBUG command not allowed. If the enable-debug-command option is set to \
+             \"local\", you can run it from a local connection, otherwise you need to set this \
+             option in the configuration file, and then restart the server.",
         );
     }
     let name = args.get(1).to_ascii_lowercase();
     match (name.as_slice(), args.len()) {
         (b"sleep", 3) => match seconds_of(args.get(2)) {
             Some(time) => {
-                ctx.scatter(ShardQuery::Sleep { ns: time.as_nanos() as u64 }, Box::new(|_, _, reply| reply.ok()));
+                ctx.scatter(
+                    ShardQuery::Sleep {
+                        ns: time.as_nanos() as u64,
+                    },
+                    Box::new(|_, _, reply| reply.ok()),
+                );
             }
             None => reply.error(SLEEP_BOUNDS),
         },
         (b"object", 3 | 4) => ctx.debug_object(request),
         (b"set-active-expire", 3) => {
             let on = args.get(2) != b"0";
-            ctx.scatter(ShardQuery::ActiveExpire(on), Box::new(|_, _, reply| reply.ok()));
+            ctx.scatter(
+                ShardQuery::ActiveExpire(on),
+                Box::new(|_, _, reply| reply.ok()),
+            );
         }
         (b"set-disable-deny-scripts", 3) => {
             let on = args.get(2) != b"0";
-            ctx.scatter(ShardQuery::DebugInScripts(on), Box::new(|_, _, reply| reply.ok()));
+            ctx.scatter(
+                ShardQuery::DebugInScripts(on),
+                Box::new(|_, _, reply| reply.ok()),
+            );
         }
         (b"stringmatch-len", 4) => match number::parse_u64(args.get(2)) {
             Some(bytes) if bytes <= 1 << 24 => {
@@ -57,25 +75,43 @@ pub(super) fn debug<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         (b"digest", 2) => ctx.scatter(
             ShardQuery::Digest,
             Box::new(|_, responses, reply| {
-                let digest = responses.iter().fold(0, |all, each| all ^ if let ShardResponse::Count(part) = each { *part } else { 0 });
+                let digest = responses.iter().fold(0, |all, each| {
+                    all ^ if let ShardResponse::Count(part) = each {
+                        *part
+                    } else {
+                        0
+                    }
+                });
                 reply.status(&format!("{digest:040x}"));
             }),
         ),
         (b"digest-value", _) => {
             let keys = args.iter_from(2).map(<[u8]>::to_vec).collect();
-            ctx.scatter(ShardQuery::DigestValues(request.db, keys), Box::new(|_, responses, reply| write_digests(&responses, reply)));
+            ctx.scatter(
+                ShardQuery::DigestValues(request.db, keys),
+                Box::new(|_, responses, reply| write_digests(&responses, reply)),
+            );
         }
         (b"reload" | b"loadaof", _) => ctx.scatter(
             ShardQuery::Reload,
             Box::new(|_, responses, reply| {
-                match responses.iter().find_map(|each| if let ShardResponse::Failed(why) = each { Some(why) } else { None }) {
+                match responses.iter().find_map(|each| {
+                    if let ShardResponse::Failed(why) = each {
+                        Some(why)
+                    } else {
+                        None
+                    }
+                }) {
                     Some(why) => reply.error(why),
                     None => reply.ok(),
                 }
             }),
         ),
         (b"populate", 3..=5) => match Population::parse(request) {
-            Some(population) => ctx.scatter(ShardQuery::Populate(Arc::new(population)), Box::new(|_, _, reply| reply.ok())),
+            Some(population) => ctx.scatter(
+                ShardQuery::Populate(Arc::new(population)),
+                Box::new(|_, _, reply| reply.ok()),
+            ),
             None => reply.error("ERR value is out of range, must be positive"),
         },
         (b"protocol", 3) => protocol(&args.get(2).to_ascii_lowercase(), &mut reply),
@@ -85,11 +121,18 @@ pub(super) fn debug<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             reply.ok();
         }
         // These tune Redis internals and have no visible effect.
-        (b"quicklist-packed-threshold" | b"change-repl-id" | b"pause-cron" | b"replybuffer", _) => reply.ok(),
-        (b"help", 2) => help(&mut reply),
-        _ => {
-            reply.error_bytes(&[b"ERR unknown subcommand or wrong number of arguments for '", args.get(1), b"'. Try DEBUG HELP."].concat())
+        (b"quicklist-packed-threshold" | b"change-repl-id" | b"pause-cron" | b"replybuffer", _) => {
+            reply.ok()
         }
+        (b"help", 2) => help(&mut reply),
+        _ => reply.error_bytes(
+            &[
+                b"ERR unknown subcommand or wrong number of arguments for '",
+                args.get(1),
+                b"'. Try DEBUG HELP.",
+            ]
+            .concat(),
+        ),
     }
 }
 
@@ -109,7 +152,11 @@ pub(crate) fn debug_in_script(args: Args<'_>, reply: &mut Reply<'_>) {
 }
 
 /// `PFSELFTEST`
-pub(super) fn pfselftest<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn pfselftest<K: Kernel>(
+    _ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     match shards::hyperloglog::self_test() {
         Ok(()) => reply.ok(),
@@ -117,9 +164,18 @@ pub(super) fn pfselftest<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &
     }
 }
 
-/// Replies with each value's digest. Every core returns the digests of its own keys, and zero for the others.
+/// Replies with each value's digest. Every core returns the digests of its own keys, and zero for
+/// the others.
 fn write_digests(responses: &[ShardResponse], reply: &mut Reply<'_>) {
-    let counts = || responses.iter().filter_map(|response| if let ShardResponse::Counts(counts) = response { Some(counts) } else { None });
+    let counts = || {
+        responses.iter().filter_map(|response| {
+            if let ShardResponse::Counts(counts) = response {
+                Some(counts)
+            } else {
+                None
+            }
+        })
+    };
     let len = counts().next().map_or(0, Vec::len);
     reply.array(len);
     for index in 0..len {
@@ -162,7 +218,9 @@ fn protocol(kind: &[u8], reply: &mut Reply<'_>) {
             }
             reply.bulk(b"Some real reply following the attribute");
         }
-        b"push" if reply.proto() == Proto::Resp2 => reply.error("ERR RESP2 is not supported by this command"),
+        b"push" if reply.proto() == Proto::Resp2 => {
+            reply.error("ERR RESP2 is not supported by this command")
+        }
         b"push" => {
             reply.push(2);
             reply.bulk(b"server-cpu-usage");
@@ -183,10 +241,23 @@ fn protocol(kind: &[u8], reply: &mut Reply<'_>) {
 impl Population {
     fn parse(request: &Request) -> Option<Population> {
         let args = request.args();
-        let number = |index: usize| if index < args.len() { number::parse_u64(args.get(index)) } else { Some(0) };
-        let value_bytes = usize::try_from(number(4)?).ok().filter(|bytes| *bytes <= STRING_BYTES_MAX)?;
+        let number = |index: usize| {
+            if index < args.len() {
+                number::parse_u64(args.get(index))
+            } else {
+                Some(0)
+            }
+        };
+        let value_bytes = usize::try_from(number(4)?)
+            .ok()
+            .filter(|bytes| *bytes <= STRING_BYTES_MAX)?;
         let prefix = if args.len() > 3 { args.get(3) } else { b"key" };
-        Some(Population { db: request.db, count: number(2)?, prefix: prefix.to_vec(), value_bytes })
+        Some(Population {
+            db: request.db,
+            count: number(2)?,
+            prefix: prefix.to_vec(),
+            value_bytes,
+        })
     }
 }
 
@@ -228,7 +299,9 @@ impl<K: Kernel> CommandContext<'_, K> {
     fn may_debug(&mut self) -> bool {
         let local = match self.kernel().peer_addr(self.conn_id()) {
             Some(addr) => addr.ip().to_canonical().is_loopback(),
-            None => self.connection().is_some_and(|conn| conn.modes.has(Modes::UNIX)),
+            None => self
+                .connection()
+                .is_some_and(|conn| conn.modes.has(Modes::UNIX)),
         };
         match self.settings().debug_command.as_str() {
             "yes" => true,

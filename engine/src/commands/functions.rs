@@ -13,34 +13,61 @@ use std::collections::BTreeMap;
 
 /// `FUNCTION LOAD [REPLACE] code`, `FUNCTION DELETE library`, `FUNCTION FLUSH [ASYNC | SYNC]`,
 /// `FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]`
-pub(super) fn change<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    if let Err(why) = Change::of(request).and_then(|change| change.check_level(ctx.shared().feature_level())) {
+pub(super) fn change<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
+    if let Err(why) =
+        Change::of(request).and_then(|change| change.check_level(ctx.shared().feature_level()))
+    {
         return Reply::new(out, request.proto).error_bytes(&why);
     }
     ctx.scatter_to(
         &[LIBRARY_CORE],
         ShardQuery::ChangeLibraries(request.clone()),
         Box::new(|_, responses, reply| {
-            let Some(ShardResponse::Reply { bytes, .. }) = responses.first() else { unreachable!("the query returns a reply") };
+            let Some(ShardResponse::Reply { bytes, .. }) = responses.first() else {
+                unreachable!("the query returns a reply")
+            };
             reply.raw(bytes);
         }),
     );
 }
 
 /// `FUNCTION DUMP`
-pub(super) fn dump<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn dump<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut payload = Vec::new();
-    ctx.with_libraries(|libraries| encode_functions(libraries.iter().map(|(_, library)| library.code()), &mut payload));
+    ctx.with_libraries(|libraries| {
+        encode_functions(
+            libraries.iter().map(|(_, library)| library.code()),
+            &mut payload,
+        )
+    });
     Reply::new(out, request.proto).bulk(&payload);
 }
 
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
-pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn list<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
-    let Some((pattern, with_code)) = list_options(request.args(), &mut reply) else { return };
+    let Some((pattern, with_code)) = list_options(request.args(), &mut reply) else {
+        return;
+    };
     ctx.with_libraries(|libraries| {
-        let shown: Vec<_> =
-            libraries.iter().filter(|(name, _)| pattern.is_none_or(|pattern| glob::matches_in_any_case(pattern, name))).collect();
+        let shown: Vec<_> = libraries
+            .iter()
+            .filter(|(name, _)| {
+                pattern.is_none_or(|pattern| glob::matches_in_any_case(pattern, name))
+            })
+            .collect();
         reply.array(shown.len());
         for (name, library) in shown {
             show(name, library, with_code, &mut reply);
@@ -91,7 +118,9 @@ fn show(name: &[u8], library: &Library, with_code: bool, reply: &mut Reply<'_>) 
         reply.bulk(b"flags");
         let flags: Vec<&str> = function.flags().names().collect();
         reply.set(flags.len());
-        flags.into_iter().for_each(|flag| reply.bulk(flag.as_bytes()));
+        flags
+            .into_iter()
+            .for_each(|flag| reply.bulk(flag.as_bytes()));
     }
     if with_code {
         reply.bulk(b"library_code");
@@ -100,12 +129,29 @@ fn show(name: &[u8], library: &Library, with_code: bool, reply: &mut Reply<'_>) 
 }
 
 /// `FUNCTION STATS`
-pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ctx.scatter(ShardQuery::RunningScript, Box::new(|ctx, responses, reply| write_stats(ctx, &responses, reply)));
+pub(super) fn stats<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
+    ctx.scatter(
+        ShardQuery::RunningScript,
+        Box::new(|ctx, responses, reply| write_stats(ctx, &responses, reply)),
+    );
 }
 
-fn write_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, responses: &[ShardResponse], reply: &mut Reply<'_>) {
-    let running = responses.iter().find_map(|each| if let ShardResponse::Running(running) = each { running.as_deref() } else { None });
+fn write_stats<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    responses: &[ShardResponse],
+    reply: &mut Reply<'_>,
+) {
+    let running = responses.iter().find_map(|each| {
+        if let ShardResponse::Running(running) = each {
+            running.as_deref()
+        } else {
+            None
+        }
+    });
     reply.map(2);
     reply.bulk(b"running_script");
     match running {
@@ -143,10 +189,18 @@ fn write_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, responses: &[ShardRes
 }
 
 fn engine_of(library: &Library) -> &'static str {
-    if Library::is_wasm(library.code()) { "WASM" } else { "LUA" }
+    if Library::is_wasm(library.code()) {
+        "WASM"
+    } else {
+        "LUA"
+    }
 }
 
 /// `FUNCTION KILL`
-pub(super) fn kill<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn kill<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     ctx.kill_running_script(true);
 }

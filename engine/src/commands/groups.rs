@@ -1,4 +1,5 @@
-//! Commands that involve several groups of a sharded cluster. The connection waits while a task on the replication shard runs them.
+//! Commands that involve several groups of a sharded cluster. The connection waits while a task on
+//! the replication shard runs them.
 
 use crate::commands::CommandContext;
 use crate::commands::keyspace::merge_core_replies;
@@ -19,12 +20,18 @@ use shards::wire::{Proto, Reply};
 use shards::{Slot, number};
 use std::sync::Arc;
 
-/// `REPLICASET GROUPS`, `CANCEL`, `BACKUP`, `FINALIZE-UPGRADE [DRYRUN]`, `REBALANCE [DRYRUN] [RATE bytes]` and
-/// `DRAIN group [DRYRUN] [RATE bytes]`
-pub(super) fn administer<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, reply: &mut Reply<'_>) {
+/// `REPLICASET GROUPS`, `CANCEL`, `BACKUP`, `FINALIZE-UPGRADE [DRYRUN]`,
+/// `REBALANCE [DRYRUN] [RATE bytes]` and `DRAIN group [DRYRUN] [RATE bytes]`
+pub(super) fn administer<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    reply: &mut Reply<'_>,
+) {
     let (subcommand, job) = (request.args().get(1).to_ascii_lowercase(), ctx.entropy());
     let plan = match plan_request(request, subcommand == b"drain") {
-        Ok(plan) if subcommand == b"finalize-upgrade" && plan.bytes_per_second.is_some() => return reply.error(errors::SYNTAX),
+        Ok(plan) if subcommand == b"finalize-upgrade" && plan.bytes_per_second.is_some() => {
+            return reply.error(errors::SYNTAX);
+        }
         Ok(plan) => plan,
         Err(why) => return reply.error(&why),
     };
@@ -41,21 +48,42 @@ pub(super) fn administer<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
 }
 
 /// `REPLICASET PIN partition group` and `UNPIN partition`
-pub(super) fn pin<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, reply: &mut Reply<'_>) {
-    let group = request.args().iter_from(3).next().map(|name| String::from_utf8_lossy(name).into_owned());
-    match (number::parse_u64(request.args().get(2)).and_then(|number| u8::try_from(number).ok()), group.as_deref().map(check_name)) {
+pub(super) fn pin<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    reply: &mut Reply<'_>,
+) {
+    let group = request
+        .args()
+        .iter_from(3)
+        .next()
+        .map(|name| String::from_utf8_lossy(name).into_owned());
+    match (
+        number::parse_u64(request.args().get(2)).and_then(|number| u8::try_from(number).ok()),
+        group.as_deref().map(check_name),
+    ) {
         (None, _) => reply.error("ERR the partition must be a number from 0 to 255"),
         (_, Some(Err(why))) => reply.error(&format!("ERR {why}")),
         (Some(partition), _) => ctx.reply_from_task(move |network, shared| async move {
-            pins::set(&network, &shared, partition.into(), group).await.map(|report| json_reply(&report))
+            pins::set(&network, &shared, partition.into(), group)
+                .await
+                .map(|report| json_reply(&report))
         }),
     }
 }
 
 /// `REPLICASET FORCE-RECOVER` on a node that waits for a place in a group.
-pub(super) fn replace_group<K: Kernel>(ctx: &mut CommandContext<'_, K>, id: MemberId, is_confirmed: bool) {
+pub(super) fn replace_group<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    id: MemberId,
+    is_confirmed: bool,
+) {
     let group = ctx.settings().group_name().to_owned();
-    ctx.reply_from_task(move |network, _| async move { Ok(json_reply(&Replacement::request(&network, group, id, is_confirmed).await?)) });
+    ctx.reply_from_task(move |network, _| async move {
+        Ok(json_reply(
+            &Replacement::request(&network, group, id, is_confirmed).await?,
+        ))
+    });
 }
 
 pub(super) fn json_reply(report: &serde_json::Value) -> Vec<u8> {
@@ -67,13 +95,21 @@ pub(super) fn json_reply(report: &serde_json::Value) -> Vec<u8> {
 fn plan_request(request: &Request, is_drain: bool) -> Result<PlanRequest, String> {
     let (mut plan, mut args) = (PlanRequest::default(), request.args().iter_from(2));
     if is_drain {
-        let name = plan.drain.insert(String::from_utf8_lossy(args.next().unwrap_or_default()).into_owned());
+        let name = plan
+            .drain
+            .insert(String::from_utf8_lossy(args.next().unwrap_or_default()).into_owned());
         check_name(name).map_err(|why| format!("ERR {why}"))?;
     }
     while let Some(option) = args.next() {
         match option.to_ascii_lowercase().as_slice() {
             b"dryrun" => plan.is_dry_run = true,
-            b"rate" => plan.bytes_per_second = Some(args.next().and_then(number::parse_u64).ok_or("ERR RATE takes bytes per second")?),
+            b"rate" => {
+                plan.bytes_per_second = Some(
+                    args.next()
+                        .and_then(number::parse_u64)
+                        .ok_or("ERR RATE takes bytes per second")?,
+                )
+            }
             _ => return Err(errors::SYNTAX.to_owned()),
         }
     }
@@ -81,33 +117,59 @@ fn plan_request(request: &Request, is_drain: bool) -> Result<PlanRequest, String
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// In a sharded cluster, takes over a command that changes cluster-wide definitions. Returns whether it did.
+    /// In a sharded cluster, takes over a command that changes cluster-wide definitions. Returns
+    /// whether it did.
     pub(crate) fn forward_definition(&mut self, request: &Request, out: &mut Vec<u8>) -> bool {
-        // A forwarded command arrives on a gateway connection, so its handler could not refuse other senders.
+        // A forwarded command arrives on a gateway connection, so its handler could not refuse
+        // other senders.
         let is_refused = properties_of(request.command).has(Attribute::Gateway)
-            && !self.connection().is_some_and(|conn| conn.is_gateway() && conn.authenticated);
+            && !self
+                .connection()
+                .is_some_and(|conn| conn.is_gateway() && conn.authenticated);
         let is_definition = changes_definitions(request) && !is_refused;
         if is_definition && self.spans_groups() {
-            let (client, settings, request) = (self.client(request), self.settings().clone(), request.clone());
-            self.reply_from_task(move |network, shared| async move { client.change(&network, &shared, &settings, &request).await });
+            let (client, settings, request) = (
+                self.client(request),
+                self.settings().clone(),
+                request.clone(),
+            );
+            self.reply_from_task(move |network, shared| async move {
+                client.change(&network, &shared, &settings, &request).await
+            });
             return true;
         }
         // A script cannot wait, and one `CONFIG SET` may also name settings of this node.
-        let is_local_change = (is_definition && self.connection().is_none()) || sets_replicated_setting(request);
-        if !is_local_change || self.shared().groups.view().is_none_or(|view| view.own == GroupId::FIRST) {
+        let is_local_change =
+            (is_definition && self.connection().is_none()) || sets_replicated_setting(request);
+        if !is_local_change
+            || self
+                .shared()
+                .groups
+                .view()
+                .is_none_or(|view| view.own == GroupId::FIRST)
+        {
             return false;
         }
         let is_tls = self.is_tls();
-        let leader = self.shared().group_address(GroupId::FIRST, Slot(0), false, is_tls);
-        let address = leader.map(|(host, port)| format!(", {host}:{port}")).unwrap_or_default();
-        Reply::new(out, request.proto).error(&format!("ERR this change is cluster-wide; make it on the first group's leader{address}"));
+        let leader = self
+            .shared()
+            .group_address(GroupId::FIRST, Slot(0), false, is_tls);
+        let address = leader
+            .map(|(host, port)| format!(", {host}:{port}"))
+            .unwrap_or_default();
+        Reply::new(out, request.proto).error(&format!(
+            "ERR this change is cluster-wide; make it on the first group's leader{address}"
+        ));
         true
     }
 
-    /// Whether the command may involve other groups: there are some, and it comes neither from one of them nor from a script.
+    /// Whether the command may involve other groups: there are some, and it comes neither from one
+    /// of them nor from a script.
     pub(super) fn spans_groups(&mut self) -> bool {
         self.shared().groups.is_sharded()
-            && self.connection().is_some_and(|conn| !conn.origin().is_some_and(|at| at.starts_with(FORWARDED)))
+            && self
+                .connection()
+                .is_some_and(|conn| !conn.origin().is_some_and(|at| at.starts_with(FORWARDED)))
     }
 
     /// Runs a command that lists stores, such as job queues, in all groups.
@@ -115,16 +177,30 @@ impl<K: Kernel> CommandContext<'_, K> {
         let (client, proto) = (self.client(&request), request.proto);
         self.reply_from_task(move |network, shared| async move {
             let args: Vec<&[u8]> = request.args().iter_from(0).collect();
-            let lists = client.run_everywhere(&network, &shared, proto, &args).await?;
+            let lists = client
+                .run_everywhere(&network, &shared, proto, &args)
+                .await?;
             let mut out = Vec::new();
-            merge_core_replies(Action::None, lists.into_iter().map(|list| (list, 0)).collect(), proto, 0, &mut Reply::new(&mut out, proto));
+            merge_core_replies(
+                Action::None,
+                lists.into_iter().map(|list| (list, 0)).collect(),
+                proto,
+                0,
+                &mut Reply::new(&mut out, proto),
+            );
             Ok(out)
         });
     }
 
     pub(super) fn client(&mut self, request: &Request) -> Client {
-        let peer = self.kernel().peer_addr(self.conn_id()).map_or_else(|| "unix".to_owned(), |address| address.to_string());
-        let (is_cluster_client, calls) = (self.sees_cluster(), self.shared().shares.group_calls.clone());
+        let peer = self
+            .kernel()
+            .peer_addr(self.conn_id())
+            .map_or_else(|| "unix".to_owned(), |address| address.to_string());
+        let (is_cluster_client, calls) = (
+            self.sees_cluster(),
+            self.shared().shares.group_calls.clone(),
+        );
         let conn = self.connection().expect("the command spans groups");
         Client {
             user: conn.user_name().to_vec(),
@@ -135,24 +211,37 @@ impl<K: Kernel> CommandContext<'_, K> {
         }
     }
 
-    pub(super) fn reply_from_task<F>(&mut self, task: impl FnOnce(Network, Arc<SharedState>) -> F + Send + 'static)
-    where
+    pub(super) fn reply_from_task<F>(
+        &mut self,
+        task: impl FnOnce(Network, Arc<SharedState>) -> F + Send + 'static,
+    ) where
         F: Future<Output = Result<Vec<u8>, CallError>> + 'static,
     {
-        self.wait_for_timeout(NEVER, b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec());
+        self.wait_for_timeout(
+            NEVER,
+            b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec(),
+        );
         let (shared, core) = (self.shared().clone(), self.core_id());
-        let Some((shard, handle)) = self.shared().replica_set.handle().zip(self.gather_of()) else { return };
+        let Some((shard, handle)) = self.shared().replica_set.handle().zip(self.gather_of()) else {
+            return;
+        };
         let queued = shared.groups.enqueue_task(core, handle.conn);
         shard.spawn(move |network| async move {
             let _running = queued.await;
-            let reply = task(network.clone(), shared.clone()).await.unwrap_or_else(|error| {
-                let code = match error {
-                    CallError::Unavailable(_) => "CLUSTERDOWN",
-                    CallError::Refused(_) => "ERR",
-                    CallError::Unknown(_) => "UNKNOWN",
-                };
-                format!("-{code} {}\r\n", error.to_string().replace(char::is_control, " ")).into_bytes()
-            });
+            let reply = task(network.clone(), shared.clone())
+                .await
+                .unwrap_or_else(|error| {
+                    let code = match error {
+                        CallError::Unavailable(_) => "CLUSTERDOWN",
+                        CallError::Refused(_) => "ERR",
+                        CallError::Unknown(_) => "UNKNOWN",
+                    };
+                    format!(
+                        "-{code} {}\r\n",
+                        error.to_string().replace(char::is_control, " ")
+                    )
+                    .into_bytes()
+                });
             shared.cluster.complete(core, handle, reply);
             network.notify(core.0);
         });

@@ -14,17 +14,35 @@ const COUNT_DEFAULT: usize = 10;
 const COUNT_MAX: usize = 1000;
 
 /// `HOTKEYS [COUNT count]`
-pub(super) fn hotkeys<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let Some(count_max) = count_of(request, out) else { return };
+pub(super) fn hotkeys<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
+    let Some(count_max) = count_of(request, out) else {
+        return;
+    };
     ctx.scatter(
         ShardQuery::HotKeys { count_max },
         Box::new(move |_, responses, reply| {
-            let found = responses.into_iter().flat_map(|each| if let ShardResponse::HotKeys(some) = each { some } else { Vec::new() });
+            let found = responses.into_iter().flat_map(|each| {
+                if let ShardResponse::HotKeys(some) = each {
+                    some
+                } else {
+                    Vec::new()
+                }
+            });
             let mut all: Vec<HotKey> = found.collect();
             all.sort_by(|a, b| (b.reads + b.writes).total_cmp(&(a.reads + a.writes)));
             all.truncate(count_max);
             reply.array(all.len());
-            for HotKey { db, key, reads, writes } in &all {
+            for HotKey {
+                db,
+                key,
+                reads,
+                writes,
+            } in &all
+            {
                 reply.map(4);
                 write_key(key, db.0, reply);
                 reply.bulk(b"reads-per-second");
@@ -37,17 +55,35 @@ pub(super) fn hotkeys<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 }
 
 /// `BIGKEYS [COUNT count]`
-pub(super) fn bigkeys<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let Some(count_max) = count_of(request, out) else { return };
+pub(super) fn bigkeys<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
+    let Some(count_max) = count_of(request, out) else {
+        return;
+    };
     ctx.scatter(
         ShardQuery::BigKeys { count_max },
         Box::new(move |_, responses, reply| {
-            let found = responses.into_iter().flat_map(|each| if let ShardResponse::BigKeys(some) = each { some } else { Vec::new() });
+            let found = responses.into_iter().flat_map(|each| {
+                if let ShardResponse::BigKeys(some) = each {
+                    some
+                } else {
+                    Vec::new()
+                }
+            });
             let mut all: Vec<BigKey> = found.collect();
             all.sort_by_key(|big| std::cmp::Reverse(big.bytes));
             all.truncate(count_max);
             reply.array(all.len());
-            for BigKey { db, key, bytes, kind } in &all {
+            for BigKey {
+                db,
+                key,
+                bytes,
+                kind,
+            } in &all
+            {
                 reply.map(4);
                 write_key(key, db.0, reply);
                 reply.bulk(b"type");
@@ -80,7 +116,8 @@ fn count_of(request: &Request, out: &mut Vec<u8>) -> Option<usize> {
     };
     let count = count.filter(|count| (1..=COUNT_MAX as u64).contains(count));
     if count.is_none() {
-        Reply::new(out, request.proto).error(&format!("ERR count should be between 1 and {COUNT_MAX}"));
+        Reply::new(out, request.proto)
+            .error(&format!("ERR count should be between 1 and {COUNT_MAX}"));
     }
     count.map(|count| count as usize)
 }

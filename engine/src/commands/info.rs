@@ -1,6 +1,7 @@
 //! `INFO`: the standard Redis sections, plus `engine`, `cores` and, with `disk-limit`, `spill`.
 //!
-//! Fields for features that do not exist here, such as forks, have the value that Redis reports when they are unused.
+//! Fields for features that do not exist here, such as forks, have the value that Redis reports
+//! when they are unused.
 
 use crate::cluster::report as cluster_report;
 use crate::commands::memory::Usage;
@@ -46,7 +47,11 @@ const SECTIONS: &[&str] = &[
 const NOT_BY_DEFAULT: &[&str] = &["commandstats", "latencystats"];
 
 /// `INFO [section ...]`
-pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn info<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    _out: &mut Vec<u8>,
+) {
     let mut wanted = wanted_sections(request.args().iter_from(1));
     wanted.retain(|section| *section != "spill" || ctx.shared().spill.is_on());
     ctx.scatter(
@@ -75,7 +80,11 @@ fn wanted_sections<'a>(words: impl Iterator<Item = &'a [u8]>) -> Vec<&'static st
     let has_arg = |word: &str| words.iter().any(|arg| arg == word.as_bytes());
     let all = has_arg("all") || has_arg("everything");
     let default = words.is_empty() || has_arg("default");
-    SECTIONS.iter().filter(|section| all || (default && !NOT_BY_DEFAULT.contains(section)) || has_arg(section)).copied().collect()
+    SECTIONS
+        .iter()
+        .filter(|section| all || (default && !NOT_BY_DEFAULT.contains(section)) || has_arg(section))
+        .copied()
+        .collect()
 }
 
 /// The statistics gathered for one `INFO` reply.
@@ -90,7 +99,9 @@ struct View {
 }
 
 macro_rules! fields {
-    ($text:expr, $($name:literal: $value:expr),* $(,)?) => {{ $( let _ = write!($text, concat!($name, ":{}\r\n"), $value); )* }};
+    ($text:expr, $($name:literal: $value:expr),* $(,)?) => {{
+        $( let _ = write!($text, concat!($name, ":{}\r\n"), $value); )*
+    }};
 }
 
 fn write_spill(report: &SpillReport, text: &mut Vec<u8>) {
@@ -98,7 +109,13 @@ fn write_spill(report: &SpillReport, text: &mut Vec<u8>) {
     fields!(text,
         "disk_limit": report.limit_bytes,
         "spill_capacity_bytes": report.live_bytes_max,
-        "spill_status": if logs.is_failing { "failing" } else if logs.is_full { "full" } else { "ok" },
+        "spill_status": if logs.is_failing {
+            "failing"
+        } else if logs.is_full {
+            "full"
+        } else {
+            "ok"
+        },
         "spill_entries": logs.entries,
         "spill_live_bytes": logs.live_bytes,
         "spill_file_bytes": logs.file_bytes,
@@ -144,7 +161,12 @@ impl View {
         }
     }
 
-    fn write_section<K: Kernel>(&self, ctx: &CommandContext<'_, K>, section: &str, text: &mut Vec<u8>) {
+    fn write_section<K: Kernel>(
+        &self,
+        ctx: &CommandContext<'_, K>,
+        section: &str,
+        text: &mut Vec<u8>,
+    ) {
         let mut heading = section.to_owned();
         heading[..1].make_ascii_uppercase();
         if section == "cpu" {
@@ -159,13 +181,20 @@ impl View {
             "stats" => self.write_stats(ctx, text),
             "replication" => self.write_replication(ctx, text),
             "cpu" => write_cpu(text),
-            "spill" => ctx.shared().spill.report().iter().for_each(|report| write_spill(report, text)),
+            "spill" => ctx
+                .shared()
+                .spill
+                .report()
+                .iter()
+                .for_each(|report| write_spill(report, text)),
             "modules" => super::module::write_info(text),
             "commandstats" => self.write_commandstats(text),
             "errorstats" => self.write_errorstats(text),
             "latencystats" => self.write_latencystats(&ctx.settings().latency_percentiles, text),
             "cluster" if ctx.shared().groups.view().is_some() => {
-                let fields = [("cluster_enabled", u64::from(self.sees_cluster))].into_iter().chain(ctx.shared().moves.info());
+                let fields = [("cluster_enabled", u64::from(self.sees_cluster))]
+                    .into_iter()
+                    .chain(ctx.shared().moves.info());
                 fields.for_each(|(name, value)| _ = write!(text, "{name}:{value}\r\n"));
             }
             "cluster" => fields!(text, "cluster_enabled": u8::from(self.sees_cluster)),
@@ -180,9 +209,19 @@ impl View {
         let settings = ctx.settings();
         let facts = ctx.kernel().facts();
         let port = ctx.main_port().unwrap_or(settings.port);
-        let path = |path: Option<&std::path::Path>| path.map_or_else(String::new, |path| path.display().to_string());
-        let mode = if self.sees_cluster { "cluster" } else { "standalone" };
-        let bind: String = settings.bind.iter().map(|addr| format!(",bind={addr}")).collect();
+        let path = |path: Option<&std::path::Path>| {
+            path.map_or_else(String::new, |path| path.display().to_string())
+        };
+        let mode = if self.sees_cluster {
+            "cluster"
+        } else {
+            "standalone"
+        };
+        let bind: String = settings
+            .bind
+            .iter()
+            .map(|addr| format!(",bind={addr}"))
+            .collect();
         fields!(text,
             "redis_version": REDIS_VERSION,
             "server_name": "corewheel",
@@ -213,8 +252,12 @@ impl View {
         if let Some(socket) = &settings.unix_socket {
             fields!(text, "listener1": format_args!("name=unix,bind={}", socket.display()));
         }
-        for (number, (setting, expiry_s)) in ctx.shared().certificates.get().into_iter().enumerate() {
-            let _ = write!(text, "certificate{number}:setting={setting},expires_at={expiry_s}\r\n");
+        for (number, (setting, expiry_s)) in ctx.shared().certificates.get().into_iter().enumerate()
+        {
+            let _ = write!(
+                text,
+                "certificate{number}:setting={setting},expires_at={expiry_s}\r\n"
+            );
         }
     }
 
@@ -237,14 +280,29 @@ impl View {
     }
 
     fn write_memory<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
-        let Usage { shard_bytes, held, resident_bytes: resident, .. } = self.usage;
+        let Usage {
+            shard_bytes,
+            held,
+            resident_bytes: resident,
+            ..
+        } = self.usage;
         let settings = ctx.settings();
-        let (script_vm, function_vm) = (self.sum(|core| core.script_vm_bytes), self.sum(|core| core.function_vm_bytes));
-        let ((scripts, scripts_bytes), (libraries, libraries_bytes)) = (ctx.shared().scripts.texts(), ctx.shared().scripts.libraries());
+        let (script_vm, function_vm) = (
+            self.sum(|core| core.script_vm_bytes),
+            self.sum(|core| core.function_vm_bytes),
+        );
+        let ((scripts, scripts_bytes), (libraries, libraries_bytes)) = (
+            ctx.shared().scripts.texts(),
+            ctx.shared().scripts.libraries(),
+        );
         let used = self.usage.used_bytes();
         let peak = ctx.shared().memory_bytes_peak().max(used);
-        let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64);
-        let (excess, pressure) = (resident as i64 - used as i64, ctx.shared().memory_pressure.stats());
+        let percent =
+            |part: u64, whole: u64| format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64);
+        let (excess, pressure) = (
+            resident as i64 - used as i64,
+            ctx.shared().memory_pressure.stats(),
+        );
         fields!(text,
             "used_memory": used,
             "used_memory_human": human(used),
@@ -289,13 +347,26 @@ impl View {
             "mem_fragmentation_ratio": format_args!("{:.2}", self.usage.fragmentation()),
             "mem_fragmentation_bytes": excess,
             "mem_not_counted_for_evict": used - self.usage.limited_bytes(),
-            "mem_replication_backlog": self.primary_status().map_or(0, |primary_status| primary_status.kept_bytes),
+            "mem_replication_backlog": self
+                .primary_status()
+                .map_or(0, |primary_status| primary_status.kept_bytes),
             "mem_total_replication_buffers": held.backlog + held.replicas,
             "mem_clients_slaves": held.replicas,
             "mem_clients_normal": held.connections,
             "mem_cluster_links": 0,
-            "mem_aof_buffer": held.log.saturating_sub(ctx.shared().spill.report().map_or(0, |spill| spill.logs.memory_bytes)),
-            "memory_full_in_s": forecast(ctx.shared().outlook.memory_full_in_s(ctx.shared().spill.available_bytes((self.usage.limited_bytes(), settings.memory_bytes_max)))),
+            "mem_aof_buffer": held.log.saturating_sub(
+                ctx.shared()
+                    .spill
+                    .report()
+                    .map_or(0, |spill| spill.logs.memory_bytes),
+            ),
+            "memory_full_in_s": forecast(
+                ctx.shared().outlook.memory_full_in_s(
+                    ctx.shared()
+                        .spill
+                        .available_bytes((self.usage.limited_bytes(), settings.memory_bytes_max)),
+                ),
+            ),
             "memory_full": u8::from(ctx.is_memory_full(None)),
             "memory_full_namespaces": ctx.full_namespaces().count(),
             "mem_history": pressure.history_bytes,
@@ -305,7 +376,12 @@ impl View {
             "timers_deferred": pressure.deferred_timers,
             "mem_allocator": "mimalloc",
             "mem_overhead_db_hashtable_rehashing": 0,
-            "active_defrag_running": self.cores.iter().map(|core| core.defrag.cpu_percent).max().unwrap_or(0),
+            "active_defrag_running": self
+                .cores
+                .iter()
+                .map(|core| core.defrag.cpu_percent)
+                .max()
+                .unwrap_or(0),
             "lazyfree_pending_objects": self.sum(|core| core.removed_large),
             "lazyfreed_objects": self.counts.removed_large,
         );
@@ -316,8 +392,19 @@ impl View {
         let logs = || self.cores.iter().filter_map(|core| core.log.as_ref());
         let progress = ctx.shared().snapshots.progress();
         let seconds = |ms: Option<u64>| ms.map_or(-1, |ms| (ms / 1000) as i64);
-        let current = seconds(progress.begun_ms.map(|begun| ctx.now().wall.0.saturating_sub(begun)));
-        let (last, status) = (seconds(progress.took_ms), if progress.failure.is_some() { "err" } else { "ok" });
+        let current = seconds(
+            progress
+                .begun_ms
+                .map(|begun| ctx.now().wall.0.saturating_sub(begun)),
+        );
+        let (last, status) = (
+            seconds(progress.took_ms),
+            if progress.failure.is_some() {
+                "err"
+            } else {
+                "ok"
+            },
+        );
         let in_progress = u8::from(progress.begun_ms.is_some());
         fields!(text,
             "loading": u8::from(ctx.is_loading() || ctx.shared().following.is_half()),
@@ -376,17 +463,37 @@ impl View {
             "disk_free_bytes": ctx.shared().outlook.disk_free_bytes(),
             "disk_full_in_s": forecast(ctx.shared().outlook.disk_full_in_s()),
             "log_refuses_writes": u8::from(logs().any(|log| log.refuses)),
-            "entry_clock_ahead_ms": self.cores.iter().map(|core| core.clock_ahead_ms).max().unwrap_or(0),
+            "entry_clock_ahead_ms": self
+                .cores
+                .iter()
+                .map(|core| core.clock_ahead_ms)
+                .max()
+                .unwrap_or(0),
         );
-        for (core, log) in self.cores.iter().filter_map(|core| Some((core.core.0, core.log.as_ref()?))) {
-            let _ = write!(text, "log_core{core}:lsn={},synced_lsn={}\r\n", log.lsn, log.synced_lsn);
+        for (core, log) in self
+            .cores
+            .iter()
+            .filter_map(|core| Some((core.core.0, core.log.as_ref()?)))
+        {
+            let _ = write!(
+                text,
+                "log_core{core}:lsn={},synced_lsn={}\r\n",
+                log.lsn, log.synced_lsn
+            );
         }
     }
 
     fn write_stats<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
-        let Metrics { rate, rate_in, rate_out, .. } = &self.metrics;
+        let Metrics {
+            rate,
+            rate_in,
+            rate_out,
+            ..
+        } = &self.metrics;
         let metrics = &self.metrics;
-        let syncs = self.primary_status().map_or_else(SyncCounts::default, |primary_status| primary_status.counts);
+        let syncs = self
+            .primary_status()
+            .map_or_else(SyncCounts::default, |primary_status| primary_status.counts);
         fields!(text,
             "total_connections_received": metrics.connections_total,
             "total_commands_processed": metrics.commands_total,
@@ -426,11 +533,26 @@ impl View {
             "active_defrag_misses": self.sum(|core| core.defrag.counts.misses),
             "active_defrag_key_hits": self.sum(|core| core.defrag.counts.key_hits),
             "active_defrag_key_misses": self.sum(|core| core.defrag.counts.key_misses),
-            "total_active_defrag_time": self.cores.iter().map(|core| core.defrag.total_ms).max().unwrap_or(0),
-            "current_active_defrag_time": self.cores.iter().map(|core| core.defrag.current_ms).max().unwrap_or(0),
+            "total_active_defrag_time": self
+                .cores
+                .iter()
+                .map(|core| core.defrag.total_ms)
+                .max()
+                .unwrap_or(0),
+            "current_active_defrag_time": self
+                .cores
+                .iter()
+                .map(|core| core.defrag.current_ms)
+                .max()
+                .unwrap_or(0),
             "tracking_total_keys": self.sum(|core| core.copies.0),
             "tracking_total_items": self.sum(|core| core.copies.1),
-            "tracking_total_prefixes": self.cores.iter().map(|core| core.prefixes).max().unwrap_or(0),
+            "tracking_total_prefixes": self
+                .cores
+                .iter()
+                .map(|core| core.prefixes)
+                .max()
+                .unwrap_or(0),
             "unexpected_error_replies": 0,
             "total_error_replies": metrics.errors_total,
             "dump_payload_sanitizations": 0,
@@ -444,7 +566,8 @@ impl View {
             "reply_buffer_expands": 0,
             "eventloop_cycles": metrics.turns,
             "eventloop_duration_sum": metrics.busy_ns / 1000,
-            "eventloop_duration_cmd_sum": metrics.commands.iter().map(|count| count.ns).sum::<u64>() / 1000,
+            "eventloop_duration_cmd_sum":
+                metrics.commands.iter().map(|count| count.ns).sum::<u64>() / 1000,
             "acl_access_denied_auth": metrics.auth_failures,
             "acl_access_denied_cmd": metrics.denied_commands,
             "acl_access_denied_key": metrics.denied_keys,
@@ -454,19 +577,29 @@ impl View {
     }
 
     fn primary_status(&self) -> Option<&PrimaryStatus> {
-        self.cores.iter().find_map(|core| core.replication.as_deref())
+        self.cores
+            .iter()
+            .find_map(|core| core.replication.as_deref())
     }
 
     fn write_replication<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
-        let Some(primary_status) = self.primary_status() else { return };
-        let report = ctx.settings().origin.as_ref().map(|origin| write_primary_link(ctx, origin, text));
+        let Some(primary_status) = self.primary_status() else {
+            return;
+        };
+        let report = ctx
+            .settings()
+            .origin
+            .as_ref()
+            .map(|origin| write_primary_link(ctx, origin, text));
         let status = ctx.shared().cluster_status();
         match &status {
             Some(status) => cluster_report::info(ctx.shared(), status, text),
             None if report.is_none() => fields!(text, "role": "master"),
             None => {}
         }
-        let members = status.as_deref().map_or(0, |status| connected_followers(status).count());
+        let members = status
+            .as_deref()
+            .map_or(0, |status| connected_followers(status).count());
         let offset = status.map_or(primary_status.offset, |status| status.commit_index);
         fields!(text, "connected_slaves": members + primary_status.followers.len());
         for (index, follower) in (members..).zip(&primary_status.followers) {
@@ -475,11 +608,24 @@ impl View {
                 FollowerStage::Sending => "send_bulk",
                 FollowerStage::Online => "online",
             };
-            let ReplicaStatus { address, port, acked, acked_at, .. } = follower;
+            let ReplicaStatus {
+                address,
+                port,
+                acked,
+                acked_at,
+                ..
+            } = follower;
             let lag = ctx.now().monotonic.since(*acked_at) / 1_000_000_000;
-            let _ = write!(text, "slave{index}:ip={address},port={port},state={state},offset={acked},lag={lag}\r\n");
+            let _ = write!(
+                text,
+                "slave{index}:ip={address},port={port},state={state},offset={acked},lag={lag}\r\n"
+            );
         }
-        let first = if primary_status.is_kept { primary_status.offset - primary_status.kept_bytes + 1 } else { 0 };
+        let first = if primary_status.is_kept {
+            primary_status.offset - primary_status.kept_bytes + 1
+        } else {
+            0
+        };
         fields!(text,
             "master_failover_state": "no-failover",
             "master_replid": report.as_ref().map_or(&primary_status.id, |report| &report.id),
@@ -500,7 +646,8 @@ impl View {
             }
             let _ = write!(
                 text,
-                "cmdstat_{}:calls={},usec={},usec_per_call={:.2},rejected_calls={},failed_calls={}\r\n",
+                "cmdstat_{}:calls={},usec={},usec_per_call={:.2},rejected_calls={},\
+                 failed_calls={}\r\n",
                 command.full_name,
                 count.calls,
                 count.ns / 1000,
@@ -516,23 +663,52 @@ impl View {
         errors.sort();
         for (name, count) in errors {
             text.extend_from_slice(b"errorstat_");
-            text.extend(name.iter().map(|byte| if *byte == b':' || byte.is_ascii_whitespace() { b'_' } else { *byte }));
+            text.extend(name.iter().map(|byte| {
+                if *byte == b':' || byte.is_ascii_whitespace() {
+                    b'_'
+                } else {
+                    *byte
+                }
+            }));
             let _ = write!(text, ":count={count}\r\n");
         }
     }
 
     fn write_latencystats(&self, percentiles: &[f64], text: &mut Vec<u8>) {
         for (command, count) in COMMANDS_BY_NUMBER.iter().zip(&self.metrics.commands) {
-            let Some(latency) = &count.latency else { continue };
-            let values = percentiles.iter().map(|each| format!("p{each}={:.3}", latency.quantile(each / 100.0) as f64 / 1000.0));
-            let _ = write!(text, "latency_percentiles_usec_{}:{}\r\n", command.full_name, values.collect::<Vec<_>>().join(","));
+            let Some(latency) = &count.latency else {
+                continue;
+            };
+            let values = percentiles.iter().map(|each| {
+                format!(
+                    "p{each}={:.3}",
+                    latency.quantile(each / 100.0) as f64 / 1000.0
+                )
+            });
+            let _ = write!(
+                text,
+                "latency_percentiles_usec_{}:{}\r\n",
+                command.full_name,
+                values.collect::<Vec<_>>().join(",")
+            );
         }
     }
 
     fn write_engine<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let facts = ctx.kernel().facts();
-        let missing: Vec<&str> = facts.features.iter().filter(|feature| !feature.present).map(|feature| feature.name).collect();
-        let none = |words: String| if words.is_empty() { "none".to_owned() } else { words };
+        let missing: Vec<&str> = facts
+            .features
+            .iter()
+            .filter(|feature| !feature.present)
+            .map(|feature| feature.name)
+            .collect();
+        let none = |words: String| {
+            if words.is_empty() {
+                "none".to_owned()
+            } else {
+                words
+            }
+        };
         let metrics = &self.metrics;
         let mean = self.cores.iter().map(utilisation).sum::<f64>() / self.cores.len().max(1) as f64;
         fields!(text,
@@ -544,7 +720,13 @@ impl View {
             "utilisation": format_args!("{mean:.4}"),
             "turns": metrics.turns,
             "turn_max_usec": metrics.turn_ns_max / 1000,
-            "command_max_usec": metrics.commands.iter().map(|count| count.ns_max).max().unwrap_or(0) / 1000,
+            "command_max_usec": metrics
+                .commands
+                .iter()
+                .map(|count| count.ns_max)
+                .max()
+                .unwrap_or(0)
+                / 1000,
             "hops": metrics.hops,
             "joints": metrics.joints,
             "joints_ordered": metrics.joints_ordered,
@@ -565,7 +747,8 @@ impl View {
             "client_pauses": metrics.pauses,
             "clients_closed_stuck": metrics.closed_stuck,
             "clients_closed_idle": metrics.closed_idle,
-            "clients_closed_over_limit": metrics.closed_input_over_limit + metrics.closed_output_over_limit,
+            "clients_closed_over_limit":
+                metrics.closed_input_over_limit + metrics.closed_output_over_limit,
             "monitor_lines_dropped": self.sum(|core| core.monitor_lines_dropped),
             "messages_dropped": self.sum(|core| core.messages_dropped),
             "wheel_backlog": metrics.wheel_backlog,
@@ -578,8 +761,8 @@ impl View {
             let metrics = &stats.metrics;
             let _ = write!(
                 text,
-                "core{}:utilisation={:.4},cpu={},clients={},keys={keys},memory={},commands={},hops={},turns={},turn_max_usec={},\
-                 wheel_backlog={}\r\n",
+                "core{}:utilisation={:.4},cpu={},clients={},keys={keys},memory={},commands={},\
+                 hops={},turns={},turn_max_usec={},wheel_backlog={}\r\n",
                 stats.core.0,
                 utilisation(stats),
                 ctx.cpu_of(stats.core),
@@ -595,9 +778,23 @@ impl View {
     }
 
     fn write_keyspace(&self, text: &mut Vec<u8>) {
-        for (db, DbStats { keys, timed, hashes_timed, ttl_ms_mean, .. }) in merged_dbs(&self.cores).into_iter().enumerate() {
+        for (
+            db,
+            DbStats {
+                keys,
+                timed,
+                hashes_timed,
+                ttl_ms_mean,
+                ..
+            },
+        ) in merged_dbs(&self.cores).into_iter().enumerate()
+        {
             if keys > 0 {
-                let _ = write!(text, "db{db}:keys={keys},expires={timed},avg_ttl={ttl_ms_mean},subexpiry={hashes_timed}\r\n");
+                let _ = write!(
+                    text,
+                    "db{db}:keys={keys},expires={timed},avg_ttl={ttl_ms_mean},\
+                     subexpiry={hashes_timed}\r\n"
+                );
             }
         }
     }
@@ -607,7 +804,10 @@ impl View {
         let listened = || self.cores.iter().map(|core| &core.listened[space]);
         let is_complete = |(hashes, count): &(Vec<u32>, u64)| hashes.len() as u64 == *count;
         if listened().all(is_complete) {
-            return listened().flat_map(|(hashes, _)| hashes).collect::<HashSet<_>>().len();
+            return listened()
+                .flat_map(|(hashes, _)| hashes)
+                .collect::<HashSet<_>>()
+                .len();
         }
         listened().map(|(_, count)| *count as usize).sum()
     }
@@ -657,9 +857,15 @@ fn write_loading<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
     );
 }
 
-/// Writes the CPU time of the process and of the calling core's thread. The kernel's resolution is 10 ms.
+/// Writes the CPU time of the process and of the calling core's thread. The kernel's resolution is
+/// 10 ms.
 fn write_cpu(text: &mut Vec<u8>) {
-    let times = |path: &str| fs::read_to_string(path).ok().and_then(|stat| cpu_times(&stat)).unwrap_or([0.0; 4]);
+    let times = |path: &str| {
+        fs::read_to_string(path)
+            .ok()
+            .and_then(|stat| cpu_times(&stat))
+            .unwrap_or([0.0; 4])
+    };
     let [user, system, user_children, system_children] = times("/proc/self/stat");
     let [user_main, system_main, ..] = times("/proc/thread-self/stat");
     for (name, seconds) in [
@@ -674,7 +880,8 @@ fn write_cpu(text: &mut Vec<u8>) {
     }
 }
 
-/// Parses a procfs `stat` file: user and system time of the process, then of its terminated children, in seconds.
+/// Parses a procfs `stat` file: user and system time of the process, then of its terminated
+/// children, in seconds.
 pub(super) fn cpu_times(stat: &str) -> Option<[f64; 4]> {
     /// Linux's `USER_HZ`.
     const TICKS: f64 = 100.0;
@@ -686,7 +893,12 @@ pub(super) fn cpu_times(stat: &str) -> Option<[f64; 4]> {
 
 /// Formats a size as Redis does: `1.50M`.
 fn human(bytes: u64) -> String {
-    let units = [("T", 1u64 << 40), ("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10)];
+    let units = [
+        ("T", 1u64 << 40),
+        ("G", 1 << 30),
+        ("M", 1 << 20),
+        ("K", 1 << 10),
+    ];
     match units.iter().find(|(_, unit)| bytes >= *unit) {
         Some((name, unit)) => format!("{:.2}{name}", bytes as f64 / *unit as f64),
         None => format!("{bytes}B"),
@@ -694,9 +906,23 @@ fn human(bytes: u64) -> String {
 }
 
 /// Writes a replica's fields: its primary, link status and offset.
-fn write_primary_link<K: Kernel>(ctx: &CommandContext<'_, K>, origin: &Origin, text: &mut Vec<u8>) -> Report {
-    let (report, settings, now) = (ctx.shared().following.report(), ctx.settings(), ctx.now().wall.0);
-    let seconds_since = |ms: u64| if ms == 0 { -1 } else { (now.saturating_sub(ms) / 1000) as i64 };
+fn write_primary_link<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    origin: &Origin,
+    text: &mut Vec<u8>,
+) -> Report {
+    let (report, settings, now) = (
+        ctx.shared().following.report(),
+        ctx.settings(),
+        ctx.now().wall.0,
+    );
+    let seconds_since = |ms: u64| {
+        if ms == 0 {
+            -1
+        } else {
+            (now.saturating_sub(ms) / 1000) as i64
+        }
+    };
     let is_up = report.stage == Stage::Connected;
     fields!(text,
         "role": "slave",
@@ -735,12 +961,16 @@ mod tests {
 
     #[track_caller]
     fn check(words: &str, expected: &str) {
-        assert_eq!(wanted_sections(words.split_ascii_whitespace().map(str::as_bytes)).join(" "), expected);
+        assert_eq!(
+            wanted_sections(words.split_ascii_whitespace().map(str::as_bytes)).join(" "),
+            expected
+        );
     }
 
     #[test]
     fn sections_are_chosen_as_in_redis() {
-        let default = "server clients memory persistence stats replication cpu modules errorstats cluster engine cores spill keyspace";
+        let default = "server clients memory persistence stats replication cpu modules errorstats \
+            cluster engine cores spill keyspace";
         let all = SECTIONS.join(" ");
         check("", default);
         check("default", default);
@@ -753,7 +983,10 @@ mod tests {
 
     #[test]
     fn formats_sizes_and_parses_cpu_times() {
-        assert_eq!([human(5), human(1536), human(3 << 30)], ["5B", "1.50K", "3.00G"]);
+        assert_eq!(
+            [human(5), human(1536), human(3 << 30)],
+            ["5B", "1.50K", "3.00G"]
+        );
         let stat = "12 (a) b) S 1 2 3 4 5 6 7 8 9 10 250 150 7 8 20 0";
         assert_eq!(cpu_times(stat), Some([2.5, 1.5, 0.07, 0.08]));
         assert_eq!(cpu_times("nonsense"), None);

@@ -1,7 +1,8 @@
-//! `KEYS` outside transactions and scripts, as a series of `SCAN` steps between which other clients are served.
+//! `KEYS` outside transactions and scripts, as a series of `SCAN` steps between which other clients
+//! are served.
 //!
-//! The first step runs on all shards at one point in time, so a small keyspace is listed atomically. For a larger one the guarantee is
-//! that of `SCAN`, without duplicates.
+//! The first step runs on all shards at one point in time, so a small keyspace is listed
+//! atomically. For a larger one the guarantee is that of `SCAN`, without duplicates.
 
 use super::keyspace::{SCAN_ENDED, core_of_cursor, integer_of, line_bytes};
 use crate::commands::CommandContext;
@@ -35,7 +36,14 @@ impl Listing {
     fn step(&self, cursor: u64) -> Request {
         let (scan, _) = find(b"scan").expect("SCAN is a known command");
         let (cursor, count) = (cursor.to_string(), KEYS_SLICE.to_string());
-        let words = [b"scan", cursor.as_bytes(), b"match", self.request.args().get(1), b"count", count.as_bytes()];
+        let words = [
+            b"scan",
+            cursor.as_bytes(),
+            b"match",
+            self.request.args().get(1),
+            b"count",
+            count.as_bytes(),
+        ];
         Request::of(scan, self.request.db, self.request.proto, words.into_iter())
     }
 
@@ -63,20 +71,39 @@ impl<K: Kernel> CommandContext<'_, K> {
     }
 
     fn is_on_core_port(&mut self) -> bool {
-        self.connection().is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT))
+        self.connection()
+            .is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT))
     }
 
     /// Starts the listing. A cluster client treats each core as a node, and asks them all itself.
     pub(super) fn list_keys(&mut self, request: Request) {
-        let cores: Vec<CoreId> = if self.is_on_core_port() { vec![self.core_id()] } else { self.slot_map().cores().collect() };
-        self.continue_listing(&cores, 0, Listing { request, cursors: Vec::new(), count: 0, pieces: Vec::new(), ns: 0 });
+        let cores: Vec<CoreId> = if self.is_on_core_port() {
+            vec![self.core_id()]
+        } else {
+            self.slot_map().cores().collect()
+        };
+        self.continue_listing(
+            &cores,
+            0,
+            Listing {
+                request,
+                cursors: Vec::new(),
+                count: 0,
+                pieces: Vec::new(),
+                ns: 0,
+            },
+        );
     }
 
     fn continue_listing(&mut self, cores: &[CoreId], cursor: u64, mut listing: Listing) {
         let query = ShardQuery::Run(listing.step(cursor), self.now_ms());
-        let then = move |ctx: &mut CommandContext<'_, K>, responses: Vec<ShardResponse>, reply: &mut Reply<'_>| {
+        let then = move |ctx: &mut CommandContext<'_, K>,
+                         responses: Vec<ShardResponse>,
+                         reply: &mut Reply<'_>| {
             for response in responses {
-                let ShardResponse::Part { bytes, ns, .. } = response else { unreachable!("the query returns a reply") };
+                let ShardResponse::Part { bytes, ns, .. } = response else {
+                    unreachable!("the query returns a reply")
+                };
                 if bytes.starts_with(b"-") {
                     return reply.raw(&bytes);
                 }
@@ -84,18 +111,35 @@ impl<K: Kernel> CommandContext<'_, K> {
                 listing.add(&bytes);
             }
             match listing.cursors.pop() {
-                Some(cursor) => ctx.continue_listing(&[core_of_cursor(ctx.slot_map(), cursor)], cursor, listing),
+                Some(cursor) => {
+                    ctx.continue_listing(&[core_of_cursor(ctx.slot_map(), cursor)], cursor, listing)
+                }
                 None => ctx.finish_listing(listing, reply),
             }
         };
         self.scatter_to(cores, query, Box::new(then));
     }
 
-    fn finish_listing(&mut self, Listing { request, count, mut pieces, ns, .. }: Listing, reply: &mut Reply<'_>) {
+    fn finish_listing(
+        &mut self,
+        Listing {
+            request,
+            count,
+            mut pieces,
+            ns,
+            ..
+        }: Listing,
+        reply: &mut Reply<'_>,
+    ) {
         self.report_gathered(&request, ns, false);
         let last = pieces.pop().unwrap_or_default();
-        let is_next = |conn: &&mut Connection| conn.pending.len() == 1 && conn.is_next_reply(conn.sequence_front);
-        if let Some(conn) = self.connection().filter(|conn| !pieces.is_empty() && is_next(conn) && conn.may_send_shared()) {
+        let is_next = |conn: &&mut Connection| {
+            conn.pending.len() == 1 && conn.is_next_reply(conn.sequence_front)
+        };
+        if let Some(conn) = self
+            .connection()
+            .filter(|conn| !pieces.is_empty() && is_next(conn) && conn.may_send_shared())
+        {
             let mut header = Vec::new();
             Reply::new(&mut header, request.proto).array(count);
             conn.send_shared(&mut header, pieces.into_iter().map(Piece::Owned));

@@ -1,5 +1,6 @@
-//! Whole-keyspace reads. `DBSIZE` and `RANDOMKEY` use scatter-gather, `SCAN` visits shards in order, and `KEYS` is in `keys`. They take no
-//! locks. Writes such as `FLUSHALL` lock every shard; see [`crate::txn::coordinator`].
+//! Whole-keyspace reads. `DBSIZE` and `RANDOMKEY` use scatter-gather, `SCAN` visits shards in
+//! order, and `KEYS` is in `keys`. They take no locks. Writes such as `FLUSHALL` lock every shard;
+//! see [`crate::txn::coordinator`].
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -14,7 +15,11 @@ use shards::{PartitionId, number};
 impl<K: Kernel> CommandContext<'_, K> {
     /// Runs a request on every core and merges the replies.
     pub(crate) fn run_on_all_cores(&mut self, request: Request) {
-        if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::SERVICE) && self.spans_groups() {
+        if COMMANDS_BY_NUMBER[usize::from(request.command)]
+            .flags
+            .has(Flags::SERVICE)
+            && self.spans_groups()
+        {
             return self.list_stores_of_groups(request);
         }
         let action = properties_of(request.command).action;
@@ -35,15 +40,20 @@ impl<K: Kernel> CommandContext<'_, K> {
                         _ => unreachable!("the query returns a reply"),
                     })
                     .collect();
-                ctx.report_gathered(&request, durations.iter().sum(), parts.iter().any(|(bytes, _)| bytes.starts_with(b"-")));
+                ctx.report_gathered(
+                    &request,
+                    durations.iter().sum(),
+                    parts.iter().any(|(bytes, _)| bytes.starts_with(b"-")),
+                );
                 let random = ctx.entropy();
                 merge_core_replies(action, parts, proto, random, reply);
             }),
         );
     }
 
-    /// Runs `SCAN` on the core that owns the cursor. If that shard is exhausted before `COUNT` is reached, continues on the next core, so
-    /// that a small keyspace fits in one reply, as clients of a single-threaded server expect.
+    /// Runs `SCAN` on the core that owns the cursor. If that shard is exhausted before `COUNT` is
+    /// reached, continues on the next core, so that a small keyspace fits in one reply, as clients
+    /// of a single-threaded server expect.
     fn start_scan(&mut self, request: Request) {
         self.continue_scan(request.clone(), request, ScanPage::default());
     }
@@ -51,14 +61,22 @@ impl<K: Kernel> CommandContext<'_, K> {
     /// `step` is the client's `request` with the cursor reached so far.
     fn continue_scan(&mut self, request: Request, step: Request, mut found: ScanPage) {
         let placement = self.slot_map();
-        let core = core_of_cursor(placement, number::parse_u64(step.args().get(1)).unwrap_or(0));
+        let core = core_of_cursor(
+            placement,
+            number::parse_u64(step.args().get(1)).unwrap_or(0),
+        );
         let query = ShardQuery::Run(step, self.now_ms());
-        let then = move |ctx: &mut CommandContext<'_, K>, responses: Vec<ShardResponse>, reply: &mut Reply<'_>| {
+        let then = move |ctx: &mut CommandContext<'_, K>,
+                         responses: Vec<ShardResponse>,
+                         reply: &mut Reply<'_>| {
             let Some(ShardResponse::Part { bytes, ns, .. }) = responses.into_iter().next() else {
                 unreachable!("the query returns a reply")
             };
             found.ns += ns;
-            let Some(elements) = bytes.strip_prefix(SCAN_ENDED).filter(|_| core.0 + 1 < placement.core_count()) else {
+            let Some(elements) = bytes
+                .strip_prefix(SCAN_ENDED)
+                .filter(|_| core.0 + 1 < placement.core_count())
+            else {
                 ctx.report_gathered(&request, found.ns, bytes.starts_with(b"-"));
                 return found.write_with_last(&bytes, reply);
             };
@@ -69,8 +87,14 @@ impl<K: Kernel> CommandContext<'_, K> {
                 return found.write_page(cursor.as_bytes(), reply);
             }
             let args = request.args();
-            let words = args.iter_from(0).enumerate().map(|(index, word)| if index == 1 { cursor.as_bytes() } else { word });
-            let next = Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words) };
+            let words = args
+                .iter_from(0)
+                .enumerate()
+                .map(|(index, word)| if index == 1 { cursor.as_bytes() } else { word });
+            let next = Request {
+                no_touch: request.no_touch,
+                ..Request::of(request.command, request.db, request.proto, words)
+            };
             ctx.continue_scan(request, next, found);
         };
         self.scatter_to(&[core], query, Box::new(then));
@@ -121,12 +145,18 @@ impl ScanPage {
 /// The `COUNT` of a `SCAN`, or its default.
 fn scan_count(args: Args<'_>) -> usize {
     const COUNT_DEFAULT: usize = 10;
-    let position = (2..args.len() - 1).step_by(2).rev().find(|index| args.get(*index).eq_ignore_ascii_case(b"count"));
+    let position = (2..args.len() - 1)
+        .step_by(2)
+        .rev()
+        .find(|index| args.get(*index).eq_ignore_ascii_case(b"count"));
     let count = position.and_then(|index| number::parse_u64(args.get(index + 1)));
-    count.map_or(COUNT_DEFAULT, |count| usize::try_from(count).unwrap_or(usize::MAX))
+    count.map_or(COUNT_DEFAULT, |count| {
+        usize::try_from(count).unwrap_or(usize::MAX)
+    })
 }
 
-/// A cursor's high half is its partition. Cores own ascending partition ranges, so the cursor identifies its core.
+/// A cursor's high half is its partition. Cores own ascending partition ranges, so the cursor
+/// identifies its core.
 const PARTITION_SHIFT: u32 = 32;
 
 /// The core that owns a `SCAN` cursor.
@@ -139,12 +169,22 @@ fn cursor_of_core(placement: SlotMap, core: CoreId) -> u64 {
     u64::from(placement.partitions_of(core).start) << PARTITION_SHIFT
 }
 
-/// Writes a core's `SCAN` reply. If its shard is exhausted, substitutes the first cursor of the next core, if any.
-pub(crate) fn pass_cursor_on(placement: SlotMap, core: CoreId, bytes: &[u8], reply: &mut Reply<'_>) {
+/// Writes a core's `SCAN` reply. If its shard is exhausted, substitutes the first cursor of the
+/// next core, if any.
+pub(crate) fn pass_cursor_on(
+    placement: SlotMap,
+    core: CoreId,
+    bytes: &[u8],
+    reply: &mut Reply<'_>,
+) {
     match bytes.strip_prefix(SCAN_ENDED) {
         Some(keys) if core.0 + 1 < placement.core_count() => {
             reply.array(2);
-            reply.bulk(cursor_of_core(placement, CoreId(core.0 + 1)).to_string().as_bytes());
+            reply.bulk(
+                cursor_of_core(placement, CoreId(core.0 + 1))
+                    .to_string()
+                    .as_bytes(),
+            );
             reply.raw(keys);
         }
         _ => reply.raw(bytes),
@@ -155,16 +195,31 @@ pub(crate) fn pass_cursor_on(placement: SlotMap, core: CoreId, bytes: &[u8], rep
 type Part = (Vec<u8>, u64);
 
 /// Merges the replies of all cores.
-pub(crate) fn merge_core_replies(action: Action, parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
+pub(crate) fn merge_core_replies(
+    action: Action,
+    parts: Vec<Part>,
+    proto: Proto,
+    random: u64,
+    reply: &mut Reply<'_>,
+) {
     if let Some(error) = parts.iter().find(|(bytes, _)| bytes.first() == Some(&b'-')) {
         return reply.raw(&error.0);
     }
     match action {
-        Action::Keyspace(KeyspaceAction::Count) => reply.integer(parts.iter().map(|(bytes, _)| integer_of(bytes)).sum()),
+        Action::Keyspace(KeyspaceAction::Count) => {
+            reply.integer(parts.iter().map(|(bytes, _)| integer_of(bytes)).sum())
+        }
         // `KEYS`, and service commands that list stores.
         _ if parts[0].0.first() == Some(&b'*') => {
-            reply.array(parts.iter().map(|(bytes, _)| integer_of(bytes) as usize).sum());
-            parts.iter().for_each(|(bytes, _)| reply.raw(&bytes[line_bytes(bytes)..]));
+            reply.array(
+                parts
+                    .iter()
+                    .map(|(bytes, _)| integer_of(bytes) as usize)
+                    .sum(),
+            );
+            parts
+                .iter()
+                .for_each(|(bytes, _)| reply.raw(&bytes[line_bytes(bytes)..]));
         }
         Action::Keyspace(KeyspaceAction::Sample) => pick(parts, proto, random, reply),
         // Write commands return the same reply on every core.
@@ -176,7 +231,10 @@ pub(crate) fn merge_core_replies(action: Action, parts: Vec<Part>, proto: Proto,
 fn pick(parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
     let mut none = Vec::new();
     Reply::new(&mut none, proto).null();
-    let found: Vec<Part> = parts.into_iter().filter(|(bytes, keys)| *bytes != none && *keys > 0).collect();
+    let found: Vec<Part> = parts
+        .into_iter()
+        .filter(|(bytes, keys)| *bytes != none && *keys > 0)
+        .collect();
     let total: u64 = found.iter().map(|(_, keys)| keys).sum();
     if total == 0 {
         return reply.null();
@@ -193,11 +251,18 @@ fn pick(parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
 
 /// The number in a first line such as `:12` or `*12`.
 pub(super) fn integer_of(reply: &[u8]) -> i64 {
-    std::str::from_utf8(&reply[1..line_bytes(reply) - 2]).expect("a shard's reply is valid RESP").parse().expect("an integer")
+    std::str::from_utf8(&reply[1..line_bytes(reply) - 2])
+        .expect("a shard's reply is valid RESP")
+        .parse()
+        .expect("an integer")
 }
 
 pub(super) fn line_bytes(reply: &[u8]) -> usize {
-    reply.windows(2).position(|pair| pair == b"\r\n").expect("a shard's reply is valid RESP") + 2
+    reply
+        .windows(2)
+        .position(|pair| pair == b"\r\n")
+        .expect("a shard's reply is valid RESP")
+        + 2
 }
 
 #[cfg(test)]
@@ -222,16 +287,30 @@ mod tests {
     fn randomkey_is_weighted_by_key_count() {
         let parts = || {
             let part = |bytes: &[u8], keys| (bytes.to_vec(), keys);
-            vec![part(b"$1\r\na\r\n", 3), part(b"$-1\r\n", 0), part(b"$1\r\nb\r\n", 1)]
+            vec![
+                part(b"$1\r\na\r\n", 3),
+                part(b"$-1\r\n", 0),
+                part(b"$1\r\nb\r\n", 1),
+            ]
         };
         let picked = |random| {
             let mut out = Vec::new();
-            pick(parts(), Proto::Resp2, random, &mut Reply::new(&mut out, Proto::Resp2));
+            pick(
+                parts(),
+                Proto::Resp2,
+                random,
+                &mut Reply::new(&mut out, Proto::Resp2),
+            );
             out[4]
         };
         assert_eq!([0, 1, 2, 3, 4].map(picked), *b"aaaba");
         let mut out = Vec::new();
-        pick(Vec::new(), Proto::Resp3, 0, &mut Reply::new(&mut out, Proto::Resp3));
+        pick(
+            Vec::new(),
+            Proto::Resp3,
+            0,
+            &mut Reply::new(&mut out, Proto::Resp3),
+        );
         assert_eq!(out, b"_\r\n");
     }
 }

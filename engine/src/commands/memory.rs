@@ -81,11 +81,19 @@ impl Usage {
 }
 
 /// `MEMORY STATS`
-pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn stats<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     gather_stats(ctx, |ctx, cores, reply| {
         let usage = Usage::of(&cores, &ctx.shared().memory_accounts);
         let dbs = super::merged_dbs(&cores);
-        let shown: Vec<(usize, &DbStats)> = dbs.iter().enumerate().filter(|(_, db)| db.keys > 0).collect();
+        let shown: Vec<(usize, &DbStats)> = dbs
+            .iter()
+            .enumerate()
+            .filter(|(_, db)| db.keys > 0)
+            .collect();
         let used = usage.used_bytes();
         let peak = ctx.shared().memory_bytes_peak().max(used);
         let memory = usage.memory;
@@ -129,10 +137,16 @@ pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reque
             ("allocator.allocated", used),
             ("allocator.active", usage.resident_bytes),
             ("allocator.resident", usage.resident_bytes),
-            ("allocator-fragmentation.bytes", usage.resident_bytes.saturating_sub(used)),
+            (
+                "allocator-fragmentation.bytes",
+                usage.resident_bytes.saturating_sub(used),
+            ),
             ("allocator-rss.bytes", 0),
             ("rss-overhead.bytes", 0),
-            ("fragmentation.bytes", usage.resident_bytes.saturating_sub(used)),
+            (
+                "fragmentation.bytes",
+                usage.resident_bytes.saturating_sub(used),
+            ),
         ] {
             reply.bulk(name.as_bytes());
             reply.integer(bytes as i64);
@@ -140,7 +154,8 @@ pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reque
         for (name, value) in [
             ("dataset.percentage", share(usage.shard_bytes, used)),
             ("peak.percentage", share(used, peak)),
-            // The allocator reports only resident memory, so all of the excess counts as fragmentation, as in INFO.
+            // The allocator reports only resident memory, so all of the excess counts as
+            // fragmentation, as in INFO.
             ("allocator-fragmentation.ratio", usage.fragmentation()),
             ("allocator-rss.ratio", 1.0),
             ("rss-overhead.ratio", 1.0),
@@ -153,48 +168,72 @@ pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reque
 }
 
 /// `MEMORY DOCTOR`
-pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn doctor<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     gather_stats(ctx, |ctx, cores, reply| {
         let settings = ctx.settings();
         let machine = base::host_memory::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
-        let (policy, can_spill) = (config::settings::extended::policy_name(settings), ctx.shared().spill.has_relief());
-        reply.verbatim(advice(&Usage::of(&cores, &ctx.shared().memory_accounts), max, machine, policy, evicted, can_spill).as_bytes());
+        let (policy, can_spill) = (
+            config::settings::extended::policy_name(settings),
+            ctx.shared().spill.has_relief(),
+        );
+        reply.verbatim(
+            advice(
+                &Usage::of(&cores, &ctx.shared().memory_accounts),
+                max,
+                machine,
+                policy,
+                evicted,
+                can_spill,
+            )
+            .as_bytes(),
+        );
     });
 }
 
-fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64, can_spill: bool) -> String {
+fn advice(
+    usage: &Usage,
+    max: u64,
+    machine: u64,
+    policy: &str,
+    evicted: u64,
+    can_spill: bool,
+) -> String {
     const MIB: u64 = 1024 * 1024;
     let (used, limited) = (usage.used_bytes(), usage.limited_bytes());
     let mut found = Vec::new();
     if limited > max / 100 * 90 && !can_spill {
         found.push(if policy == "noeviction" {
             format!(
-                "Memory is {} % full and eviction is disabled, so writes will soon fail with OOM. Raise maxmemory, let keys \
-                 expire, or choose a maxmemory-policy that evicts.",
+                "Memory is {} % full and eviction is disabled, so writes will soon fail with OOM. \
+                 Raise maxmemory, let keys expire, or choose a maxmemory-policy that evicts.",
                 100 * limited / max.max(1)
             )
         } else {
             format!(
-                "Memory is {} % full; {evicted} keys were evicted by {policy}. This is normal for a cache. If the hit rate \
-                 drops (keyspace_misses in INFO stats), raise maxmemory.",
+                "Memory is {} % full; {evicted} keys were evicted by {policy}. This is normal for \
+                 a cache. If the hit rate drops (keyspace_misses in INFO stats), raise maxmemory.",
                 100 * limited / max.max(1)
             )
         });
     }
     if max > machine / 100 * 95 {
         found.push(format!(
-            "maxmemory is {} MiB, but this machine or container has {} MiB. The OOM killer may stop the server before it \
-             evicts; leave 10 % for socket buffers and page tables.",
+            "maxmemory is {} MiB, but this machine or container has {} MiB. The OOM killer may \
+             stop the server before it evicts; leave 10 % for socket buffers and page tables.",
             max / MIB,
             machine / MIB
         ));
     }
     if usage.held.connections > (used / 2).max(64 * MIB) {
         found.push(format!(
-            "Client buffers use {} MiB, more than the dataset. Check qbuf and omem in CLIENT LIST, and set \
-             client-output-buffer-limit to close slow readers earlier.",
+            "Client buffers use {} MiB, more than the dataset. Check qbuf and omem in CLIENT LIST, \
+             and set client-output-buffer-limit to close slow readers earlier.",
             usage.held.connections / MIB
         ));
     }
@@ -206,8 +245,8 @@ fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64, can
     }
     if usage.resident_bytes > used.saturating_add(256 * MIB) && usage.fragmentation() > 1.5 {
         found.push(format!(
-            "Resident memory exceeds used memory by {} MiB, because freed memory has not been returned to the OS. Run MEMORY \
-             PURGE, or restart the server if that does not help.",
+            "Resident memory exceeds used memory by {} MiB, because freed memory has not been \
+             returned to the OS. Run MEMORY PURGE, or restart the server if that does not help.",
             (usage.resident_bytes - used) / MIB
         ));
     }
@@ -222,14 +261,26 @@ fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64, can
 }
 
 /// `MEMORY MALLOC-STATS`
-pub(super) fn malloc_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn malloc_stats<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     gather_stats(ctx, |ctx, cores, reply| {
         let usage = Usage::of(&cores, &ctx.shared().memory_accounts);
-        let mut text = format!("allocator: mimalloc for buffers, each core's own arenas for records\nresident: {}\n", usage.resident_bytes);
+        let mut text = format!(
+            "allocator: mimalloc for buffers, each core's own arenas for records\nresident: {}\n",
+            usage.resident_bytes
+        );
         for core in &cores {
             text += &format!(
-                "core {}: records and tables {}, connections {}, kernel buffers {}, cross-core queues {}\n",
-                core.core.0, core.memory.resident, core.held.connections, core.held.kernel, core.held.lanes
+                "core {}: records and tables {}, connections {}, kernel buffers {}, cross-core \
+                 queues {}\n",
+                core.core.0,
+                core.memory.resident,
+                core.held.connections,
+                core.held.kernel,
+                core.held.lanes
             );
         }
         reply.verbatim(text.as_bytes());
@@ -237,16 +288,26 @@ pub(super) fn malloc_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request:
 }
 
 /// `MEMORY PURGE`: starts a defragmentation cycle on every core, without waiting for it to finish.
-pub(super) fn purge<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn purge<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     ctx.shared().defrag.request_cycle();
-    ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));
+    ctx.scatter(
+        ShardQuery::Settings(ctx.settings().clone()),
+        Box::new(|_, _, reply| reply.ok()),
+    );
 }
 
 fn gather_stats<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     then: impl FnOnce(&mut CommandContext<'_, K>, Vec<CoreStats>, &mut Reply<'_>) + Send + 'static,
 ) {
-    ctx.scatter(ShardQuery::Stats, Box::new(move |ctx, responses, reply| then(ctx, super::stats_of(responses), reply)));
+    ctx.scatter(
+        ShardQuery::Stats,
+        Box::new(move |ctx, responses, reply| then(ctx, super::stats_of(responses), reply)),
+    );
 }
 
 #[cfg(test)]
@@ -259,7 +320,10 @@ mod tests {
         Usage {
             memory: Memory::default(),
             shard_bytes,
-            held: MemoryUsage { connections: connection_bytes, ..MemoryUsage::default() },
+            held: MemoryUsage {
+                connections: connection_bytes,
+                ..MemoryUsage::default()
+            },
             fixed_bytes: 0,
             client_input_max: 0,
             client_output_max: 0,
@@ -270,16 +334,37 @@ mod tests {
 
     #[test]
     fn doctor_reports_each_memory_problem() {
-        assert!(advice(&usage(GIB / 2, 0), GIB, 4 * GIB, "noeviction", 0, false).starts_with("No memory problems"));
+        assert!(
+            advice(&usage(GIB / 2, 0), GIB, 4 * GIB, "noeviction", 0, false)
+                .starts_with("No memory problems")
+        );
         assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "noeviction", 0, false).contains("OOM"));
-        assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "allkeys-lru", 7, false).contains("7 keys were evicted"));
-        assert!(advice(&usage(GIB / 4, 0), GIB, GIB, "noeviction", 0, false).contains("OOM killer"));
-        assert!(advice(&usage(GIB / 8, GIB / 4), GIB, 4 * GIB, "noeviction", 0, false).contains("Client buffers use"));
+        assert!(
+            advice(&usage(GIB, 0), GIB, 4 * GIB, "allkeys-lru", 7, false)
+                .contains("7 keys were evicted")
+        );
+        assert!(
+            advice(&usage(GIB / 4, 0), GIB, GIB, "noeviction", 0, false).contains("OOM killer")
+        );
+        assert!(
+            advice(
+                &usage(GIB / 8, GIB / 4),
+                GIB,
+                4 * GIB,
+                "noeviction",
+                0,
+                false
+            )
+            .contains("Client buffers use")
+        );
         let mut bloated = usage(GIB / 2, 0);
         bloated.resident_bytes = 2 * GIB;
         assert!(advice(&bloated, GIB, 4 * GIB, "noeviction", 0, false).contains("MEMORY PURGE"));
         let mut slow = usage(GIB / 2, 0);
         slow.client_output_max = 33 << 20;
-        assert!(advice(&slow, GIB, 4 * GIB, "noeviction", 0, false).contains("33 MiB of unread replies"));
+        assert!(
+            advice(&slow, GIB, 4 * GIB, "noeviction", 0, false)
+                .contains("33 MiB of unread replies")
+        );
     }
 }

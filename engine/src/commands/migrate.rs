@@ -14,13 +14,19 @@ use zeroize::Zeroizing;
 /// The default timeout of each step.
 const TIMEOUT_MS: u64 = 1000;
 
-/// `MIGRATE host port key | "" destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2 username password] [KEYS key [key ...]]`
-pub(super) fn migrate<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `MIGRATE host port key | "" destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2
+/// username password] [KEYS key [key ...]]`
+pub(super) fn migrate<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     match plan_of(args, &ctx.settings().tls) {
         Ok(plan) => {
-            let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).map(|index| args.get(index));
+            let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args)
+                .map(|index| args.get(index));
             ctx.migrate(plan, in_db(request.db, keys), &mut reply);
         }
         Err(why) => reply.error(why),
@@ -44,7 +50,10 @@ fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
             () if is("AUTH") => 1,
             () if is("AUTH2") => 2,
             () if is("KEYS") && !args.get(3).is_empty() => {
-                return Err("ERR When using MIGRATE KEYS option, the key argument must be set to the empty string");
+                return Err(
+                    "ERR When using MIGRATE KEYS option, the key argument must be set to the empty \
+                     string",
+                );
             }
             () if is("KEYS") => break,
             () => return Err(errors::SYNTAX),
@@ -53,19 +62,25 @@ fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
             return Err(errors::SYNTAX);
         }
         if words > 0 {
-            login = (index + 1..=index + words).map(|word| Zeroizing::new(args.get(word).to_vec())).collect();
+            login = (index + 1..=index + words)
+                .map(|word| Zeroizing::new(args.get(word).to_vec()))
+                .collect();
         }
         index += 1 + words;
     }
     let timeout = number::parse_i64(args.get(5)).ok_or(errors::NOT_INTEGER)?;
     let db = number::parse_i64(args.get(4)).ok_or(errors::NOT_INTEGER)?;
-    let timeout_ms = u64::try_from(timeout).ok().filter(|ms| *ms > 0).unwrap_or(TIMEOUT_MS);
+    let timeout_ms = u64::try_from(timeout)
+        .ok()
+        .filter(|ms| *ms > 0)
+        .unwrap_or(TIMEOUT_MS);
     let port = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok());
     let target = Target {
         host: String::from_utf8_lossy(args.get(1)).into_owned(),
         // An invalid port becomes 0, so the client gets a connection error.
         port: port.unwrap_or(0),
-        db: u64::try_from(db).map_err(|_| "ERR Target instance replied with error: ERR DB index is out of range")?,
+        db: u64::try_from(db)
+            .map_err(|_| "ERR Target instance replied with error: ERR DB index is out of range")?,
         timeout: Duration::from_millis(timeout_ms),
         tls: tls.outgoing(tls.cluster)?,
         login,

@@ -1,6 +1,8 @@
-//! Commands that the engine handles rather than a shard: connections, settings, statistics and administration.
+//! Commands that the engine handles rather than a shard: connections, settings, statistics and
+//! administration.
 //!
-//! Each is a [`CommandHandler`]. Those that need data from every core finish in a [`GatherCallback`].
+//! Each is a [`CommandHandler`]. Those that need data from every core finish in a
+//! [`GatherCallback`].
 
 mod acl;
 mod changes;
@@ -52,7 +54,8 @@ use shards::stores::ServiceCommand;
 use shards::wire::Reply;
 use telemetry::metrics::Metrics;
 
-/// The advertised Redis version. Some clients require a minimum, but it must not promise unimplemented features.
+/// The advertised Redis version. Some clients require a minimum, but it must not promise
+/// unimplemented features.
 pub(crate) const REDIS_VERSION: &str = "7.4.1";
 
 /// The error for cluster commands outside cluster mode. Clients match this exact text.
@@ -60,16 +63,23 @@ const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 
 /// Handles one command.
 ///
-/// Writes exactly one reply to the last argument, unless it starts a scatter-gather query that will reply.
+/// Writes exactly one reply to the last argument, unless it starts a scatter-gather query that will
+/// reply.
 pub(crate) type CommandHandler<K> = fn(&mut CommandContext<'_, K>, &Request, &mut Vec<u8>);
 
-/// Builds the reply from the cores' responses, which arrive in any order. Writes nothing if it starts another query.
-pub(crate) type GatherCallback<K> = Box<dyn FnOnce(&mut CommandContext<'_, K>, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
+/// Builds the reply from the cores' responses, which arrive in any order. Writes nothing if it
+/// starts another query.
+pub(crate) type GatherCallback<K> =
+    Box<dyn FnOnce(&mut CommandContext<'_, K>, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
 
 /// The handlers by command number.
 pub(crate) fn table<K: Kernel>() -> Vec<Option<CommandHandler<K>>> {
-    let of_service = |command| ServiceCommand::of(command).map(|_| machines::coordinate as CommandHandler<K>);
-    COMMANDS_BY_NUMBER.iter().map(|command| handler_of(command.full_name).or(of_service(command))).collect()
+    let of_service =
+        |command| ServiceCommand::of(command).map(|_| machines::coordinate as CommandHandler<K>);
+    COMMANDS_BY_NUMBER
+        .iter()
+        .map(|command| handler_of(command.full_name).or(of_service(command)))
+        .collect()
 }
 
 /// The handler of a command the engine answers, by full name.
@@ -151,7 +161,9 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "gateway|tokenkey" => gateway::token_key,
         "gateway|trace" => gateway::trace,
         "gateway|traces" => gateway::traces,
-        "function|delete" | "function|flush" | "function|load" | "function|restore" => functions::change,
+        "function|delete" | "function|flush" | "function|load" | "function|restore" => {
+            functions::change
+        }
         "function|dump" => functions::dump,
         "function|kill" => functions::kill,
         "function|list" => functions::list,
@@ -214,7 +226,12 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "watch" => multi::watch,
         _ if name.ends_with("|help") => command::help,
         _ if name.starts_with("replicaset|") => replica_set::replicaset,
-        _ if name.starts_with("ft.") && !["ft.config", "ft.cursor"].contains(&name) && !name.starts_with("ft.sug") => search::handle,
+        _ if name.starts_with("ft.")
+            && !["ft.config", "ft.cursor"].contains(&name)
+            && !name.starts_with("ft.sug") =>
+        {
+            search::handle
+        }
         _ if name.starts_with("region|") || name.starts_with("sink|") => changes::handle,
         _ if name.starts_with("sentinel|") => sentinel::sentinel,
         _ if name.starts_with("cluster|") => cluster::cluster,
@@ -238,7 +255,9 @@ fn stats_of(responses: Vec<ShardResponse>) -> Vec<CoreStats> {
 /// The metrics of all cores, merged.
 fn merged_metrics(responses: Vec<ShardResponse>) -> Metrics {
     let mut metrics = Metrics::default();
-    stats_of(responses).iter().for_each(|stats| metrics.merge(&stats.metrics));
+    stats_of(responses)
+        .iter()
+        .for_each(|stats| metrics.merge(&stats.metrics));
     metrics
 }
 
@@ -246,14 +265,25 @@ fn merged_metrics(responses: Vec<ShardResponse>) -> Metrics {
 fn merged_dbs(cores: &[CoreStats]) -> Vec<DbStats> {
     let mut dbs = vec![DbStats::default(); cores.first().map_or(0, |core| core.dbs.len())];
     for core in cores {
-        dbs.iter_mut().zip(&core.dbs).for_each(|(all, one)| all.merge(one));
+        dbs.iter_mut()
+            .zip(&core.dbs)
+            .for_each(|(all, one)| all.merge(one));
     }
     dbs
 }
 
 /// The sum of the cores' counts.
 fn sum_of(responses: &[ShardResponse]) -> u64 {
-    responses.iter().map(|response| if let ShardResponse::Count(count) = response { *count } else { 0 }).sum()
+    responses
+        .iter()
+        .map(|response| {
+            if let ShardResponse::Count(count) = response {
+                *count
+            } else {
+                0
+            }
+        })
+        .sum()
 }
 
 #[cfg(test)]

@@ -22,14 +22,24 @@ use std::sync::Arc;
 const PASSES_MAX: u64 = 8;
 
 /// `NAMESPACE CREATE name [DB index] [setting value ...]`
-pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn create<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let name = String::from_utf8_lossy(args.get(2)).into_owned();
     let wants_db = args.len() > 4 && args.get(3).eq_ignore_ascii_case(b"db");
-    let Some(pairs) = settings_from(args, if wants_db { 5 } else { 3 }) else { return reply.error(errors::SYNTAX) };
+    let Some(pairs) = settings_from(args, if wants_db { 5 } else { 3 }) else {
+        return reply.error(errors::SYNTAX);
+    };
     let db_count = ctx.settings().db_count;
-    let number_at = |index: usize| number::parse_u64(args.get(index)).and_then(|db| u16::try_from(db).ok()).map(Db);
+    let number_at = |index: usize| {
+        number::parse_u64(args.get(index))
+            .and_then(|db| u16::try_from(db).ok())
+            .map(Db)
+    };
     let wanted = if wants_db { number_at(4) } else { None };
     if wants_db && wanted.is_none_or(|db| db.0 >= db_count) {
         return reply.error(errors::DB_OUT_OF_RANGE);
@@ -42,50 +52,94 @@ pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         let held = merged_dbs(&stats_of(responses));
         let mut chosen = Db(0);
         let change = |namespaces: &mut Namespaces| {
-            let is_free = |db: &Db| namespaces.get(*db).is_none() && !has_data(&held[usize::from(db.0)]);
-            let free =
-                || (1..db_count).map(Db).find(is_free).ok_or_else(|| "every database is in use; choose one with the DB option".to_owned());
+            let is_free =
+                |db: &Db| namespaces.get(*db).is_none() && !has_data(&held[usize::from(db.0)]);
+            let free = || {
+                (1..db_count).map(Db).find(is_free).ok_or_else(|| {
+                    "every database is in use; choose one with the DB option".to_owned()
+                })
+            };
             chosen = wanted.map_or_else(free, Ok)?;
-            if let Some(existing) = namespaces.get(chosen).filter(|existing| !existing.name.is_empty()) {
-                return Err(format!("namespace {} is already named {}", existing.db.0, existing.name));
+            if let Some(existing) = namespaces
+                .get(chosen)
+                .filter(|existing| !existing.name.is_empty())
+            {
+                return Err(format!(
+                    "namespace {} is already named {}",
+                    existing.db.0, existing.name
+                ));
             }
             namespaces.change(chosen, |namespace| {
                 namespace.set("name", &name)?;
-                pairs.iter().try_for_each(|(setting, value)| namespace.set(setting, value))
+                pairs
+                    .iter()
+                    .try_for_each(|(setting, value)| namespace.set(setting, value))
             })
         };
         match ctx.change_namespaces(None, change) {
-            Ok(next) => ctx.broadcast(next, ctx.after_users_apply(Box::new(move |_, _, reply| reply.integer(i64::from(chosen.0))))),
+            Ok(next) => ctx.broadcast(
+                next,
+                ctx.after_users_apply(Box::new(move |_, _, reply| {
+                    reply.integer(i64::from(chosen.0))
+                })),
+            ),
             Err(why) => reply.error(&format!("ERR {why}")),
         }
     });
     ctx.scatter(ShardQuery::Stats, then);
 }
 
-/// `NAMESPACE CONFIG namespace setting value [setting value ...]`: atomic, and applied on every core before the reply.
-pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `NAMESPACE CONFIG namespace setting value [setting value ...]`: atomic, and applied on every
+/// core before the reply.
+pub(super) fn configure<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = resolve_namespace(ctx, args, &mut reply) else { return };
-    let Some(pairs) = settings_from(args, 3) else { return reply.error(errors::SYNTAX) };
-    let change = |namespace: &mut Namespace| pairs.iter().try_for_each(|(setting, value)| namespace.set(setting, value));
+    let Some(db) = resolve_namespace(ctx, args, &mut reply) else {
+        return;
+    };
+    let Some(pairs) = settings_from(args, 3) else {
+        return reply.error(errors::SYNTAX);
+    };
+    let change = |namespace: &mut Namespace| {
+        pairs
+            .iter()
+            .try_for_each(|(setting, value)| namespace.set(setting, value))
+    };
     match ctx.change_namespaces(None, |namespaces| namespaces.change(db, change)) {
-        Ok(next) => ctx.broadcast(next, ctx.after_users_apply(Box::new(|_, _, reply| reply.ok()))),
+        Ok(next) => ctx.broadcast(
+            next,
+            ctx.after_users_apply(Box::new(|_, _, reply| reply.ok())),
+        ),
         Err(why) => reply.error(&format!("ERR {why}")),
     }
 }
 
 /// `NAMESPACE DROP namespace`: leaves an empty, plain database that no ACL rule names.
-pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn remove<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = resolve_namespace(ctx, request.args(), &mut reply) else { return };
+    let Some(db) = resolve_namespace(ctx, request.args(), &mut reply) else {
+        return;
+    };
     let proto = request.proto;
     let change = |namespaces: &mut Namespaces| {
         namespaces.remove(db);
         Ok(())
     };
-    // The other groups copy their users from the first. Nothing takes the place of an unnamed database 0, so that is only emptied.
-    let defines_users = ctx.shared().groups.view().is_none_or(|view| view.own == GroupId::FIRST);
+    // The other groups copy their users from the first. Nothing takes the place of an unnamed
+    // database 0, so that is only emptied.
+    let defines_users = ctx
+        .shared()
+        .groups
+        .view()
+        .is_none_or(|view| view.own == GroupId::FIRST);
     let revokes = defines_users && (db != Db(0) || ctx.settings().namespaces.name(db).is_some());
     match ctx.change_namespaces(revokes.then_some(db), change) {
         Ok(next) => {
@@ -93,33 +147,62 @@ pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
             ctx.shared().cursors.close(|other, _| other == db);
             let emptied: GatherCallback<K> = Box::new(move |ctx, _, _| {
                 let (flush, _) = find(b"flushdb").expect("FLUSHDB is in the command table");
-                ctx.begin_cross_shard(Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
+                ctx.begin_cross_shard(Request::of(
+                    flush,
+                    db,
+                    proto,
+                    std::iter::once(&b"FLUSHDB"[..]),
+                ));
             });
-            ctx.broadcast(next, ctx.after_users_apply(Box::new(move |ctx, _, _| ctx.scatter(ShardQuery::DropStores(db), emptied))));
+            ctx.broadcast(
+                next,
+                ctx.after_users_apply(Box::new(move |ctx, _, _| {
+                    ctx.scatter(ShardQuery::DropStores(db), emptied)
+                })),
+            );
         }
         Err(why) => reply.error(&format!("ERR {why}")),
     }
 }
 
 /// `NAMESPACE INFO namespace`
-pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let Some(db) = resolve_namespace(ctx, request.args(), &mut Reply::new(out, request.proto)) else { return };
+pub(super) fn info<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
+    let Some(db) = resolve_namespace(ctx, request.args(), &mut Reply::new(out, request.proto))
+    else {
+        return;
+    };
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         let held = merged_dbs(&stats_of(responses));
-        describe(&ctx.settings().namespaces, db, &held[usize::from(db.0)], reply);
+        describe(
+            &ctx.settings().namespaces,
+            db,
+            &held[usize::from(db.0)],
+            reply,
+        );
     });
     ctx.scatter(ShardQuery::Stats, then);
 }
 
 /// `NAMESPACE LIST`
-pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn list<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     let then: GatherCallback<K> = Box::new(|ctx, responses, reply| {
         let held = merged_dbs(&stats_of(responses));
         let namespaces = &ctx.settings().namespaces;
-        let is_listed = |(db, stats): &(Db, &DbStats)| has_data(stats) || namespaces.get(*db).is_some();
+        let is_listed =
+            |(db, stats): &(Db, &DbStats)| has_data(stats) || namespaces.get(*db).is_some();
         let listed: Vec<(Db, &DbStats)> = (0..).map(Db).zip(&held).filter(is_listed).collect();
         reply.array(listed.len());
-        listed.into_iter().for_each(|(db, stats)| describe(namespaces, db, stats, reply));
+        listed
+            .into_iter()
+            .for_each(|(db, stats)| describe(namespaces, db, stats, reply));
     });
     ctx.scatter(ShardQuery::Stats, then);
 }
@@ -131,7 +214,10 @@ fn has_data(stats: &DbStats) -> bool {
 
 /// Writes a namespace's usage and settings.
 fn describe(namespaces: &Namespaces, db: Db, held: &DbStats, reply: &mut Reply<'_>) {
-    let plain = Namespace { db, ..Namespace::default() };
+    let plain = Namespace {
+        db,
+        ..Namespace::default()
+    };
     let namespace = namespaces.get(db).unwrap_or(&plain);
     let used = [
         ("number", u64::from(db.0)),
@@ -169,7 +255,8 @@ struct Erasure {
     matched: u64,
     /// The cursors of the cores that have not finished this pass.
     places: Vec<(CoreId, Cursor)>,
-    /// The cores whose versioned stores this pass has yet to finish, and the position in the last one's.
+    /// The cores whose versioned stores this pass has yet to finish, and the position in the last
+    /// one's.
     store_cores: Vec<CoreId>,
     store_position: Vec<u8>,
     /// In the order of [`Tally::NAMES`].
@@ -177,51 +264,98 @@ struct Erasure {
     may_write_all_keys: bool,
 }
 
-/// `NAMESPACE ERASE namespace prefix`: scans the keys and the services' stores until a pass finds nothing to erase, and reports.
-pub(super) fn erase<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `NAMESPACE ERASE namespace prefix`: scans the keys and the services' stores until a pass finds
+/// nothing to erase, and reports.
+pub(super) fn erase<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = resolve_namespace(ctx, args, &mut reply) else { return };
+    let Some(db) = resolve_namespace(ctx, args, &mut reply) else {
+        return;
+    };
     if args.get(3).is_empty() {
         return reply.error("ERR the prefix is empty; NAMESPACE DROP or FLUSHDB removes every key");
     }
     let user = ctx.connection().and_then(|conn| conn.user.as_ref());
-    let may_write_all_keys = user.is_none_or(|user| user.rights.allows_key_range(request.command, db, &KeyRange::ALL, Access::Write));
+    let may_write_all_keys = user.is_none_or(|user| {
+        user.rights
+            .allows_key_range(request.command, db, &KeyRange::ALL, Access::Write)
+    });
     let store_counts = vec![0; Tally::NAMES.len()];
-    let mut erasure = Erasure { db, prefix: args.get(3).into(), store_counts, may_write_all_keys, ..Erasure::default() };
+    let mut erasure = Erasure {
+        db,
+        prefix: args.get(3).into(),
+        store_counts,
+        may_write_all_keys,
+        ..Erasure::default()
+    };
     erasure.begin_pass(ctx);
     erase_keys(ctx, erasure);
 }
 
 fn erase_keys<K: Kernel>(ctx: &mut CommandContext<'_, K>, erasure: Erasure) {
     let cores: Vec<CoreId> = erasure.places.iter().map(|(core, _)| *core).collect();
-    let query = ShardQuery::Erase { db: erasure.db, prefix: erasure.prefix.clone(), places: erasure.places.as_slice().into() };
+    let query = ShardQuery::Erase {
+        db: erasure.db,
+        prefix: erasure.prefix.clone(),
+        places: erasure.places.as_slice().into(),
+    };
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         let mut erasure = erasure;
         erasure.places.clear();
-        responses.iter().filter_map(Erased::of).for_each(|(erased, documents)| erasure.take(&erased, documents));
-        if erasure.places.is_empty() { erase_stores(ctx, erasure, reply) } else { erase_keys(ctx, erasure) }
+        responses
+            .iter()
+            .filter_map(Erased::of)
+            .for_each(|(erased, documents)| erasure.take(&erased, documents));
+        if erasure.places.is_empty() {
+            erase_stores(ctx, erasure, reply)
+        } else {
+            erase_keys(ctx, erasure)
+        }
     });
     ctx.scatter_to(&cores, query, then);
 }
 
-/// Erases the next slice of the versioned stores. After the last one, it starts another pass or replies.
-fn erase_stores<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut erasure: Erasure, reply: &mut Reply<'_>) {
+/// Erases the next slice of the versioned stores. After the last one, it starts another pass or
+/// replies.
+fn erase_stores<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    mut erasure: Erasure,
+    reply: &mut Reply<'_>,
+) {
     let Some(&core) = erasure.store_cores.last() else {
         if erasure.matched == 0 || erasure.passes == PASSES_MAX {
             ctx.shared().cursors.close(|db, _| db == erasure.db);
             // A sink's table may have rows of evicted keys.
             let (catalog, prefix) = (ctx.shared().catalog.get(), &erasure.prefix);
-            let sinks = catalog.changes().get(&erasure.db).into_iter().flat_map(|definition| &definition.sinks);
-            let overlapping = sinks.filter(|sink| sink.prefix.starts_with(prefix) || prefix.starts_with(&sink.prefix));
+            let sinks = catalog
+                .changes()
+                .get(&erasure.db)
+                .into_iter()
+                .flat_map(|definition| &definition.sinks);
+            let overlapping = sinks
+                .filter(|sink| sink.prefix.starts_with(prefix) || prefix.starts_with(&sink.prefix));
             erasure.store_counts[Tally::Skipped as usize] += overlapping.count() as u64;
             return erasure.report(ctx.settings(), reply);
         }
         erasure.begin_pass(ctx);
         return erase_keys(ctx, erasure);
     };
-    let Erasure { db, may_write_all_keys, .. } = erasure;
-    let query = StoreErasure { db, prefix: &erasure.prefix, may_write_all_keys, position: &erasure.store_position }.to_query();
+    let Erasure {
+        db,
+        may_write_all_keys,
+        ..
+    } = erasure;
+    let query = StoreErasure {
+        db,
+        prefix: &erasure.prefix,
+        may_write_all_keys,
+        position: &erasure.store_position,
+    }
+    .to_query();
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         erasure.take_stores(StoresErased::of(&responses));
         erase_stores(ctx, erasure, reply);
@@ -231,7 +365,11 @@ fn erase_stores<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut erasure: Erasure
 
 impl Erasure {
     fn begin_pass<K: Kernel>(&mut self, ctx: &CommandContext<'_, K>) {
-        self.places = ctx.slot_map().cores().map(|core| (core, Cursor::default())).collect();
+        self.places = ctx
+            .slot_map()
+            .cores()
+            .map(|core| (core, Cursor::default()))
+            .collect();
         self.store_cores = ctx.slot_map().cores().collect();
         // Every pass counts these again.
         for tally in [Tally::Left, Tally::Skipped] {
@@ -243,7 +381,10 @@ impl Erasure {
 
     fn take(&mut self, erased: &Erased, documents: u64) {
         self.documents += documents;
-        self.keys.iter_mut().zip(erased.keys).for_each(|(all, more)| *all += more);
+        self.keys
+            .iter_mut()
+            .zip(erased.keys)
+            .for_each(|(all, more)| *all += more);
         self.bytes += erased.bytes;
         self.matched += erased.held + documents + erased.keys.iter().sum::<u64>();
         if erased.next != Cursor::default() {
@@ -252,20 +393,33 @@ impl Erasure {
     }
 
     fn take_stores(&mut self, StoresErased { next, counts }: StoresErased) {
-        self.matched += counts.iter().sum::<u64>() - counts[Tally::Left as usize] - counts[Tally::Skipped as usize];
-        self.store_counts.iter_mut().zip(counts).for_each(|(all, more)| *all += more);
+        self.matched += counts.iter().sum::<u64>()
+            - counts[Tally::Left as usize]
+            - counts[Tally::Skipped as usize];
+        self.store_counts
+            .iter_mut()
+            .zip(counts)
+            .for_each(|(all, more)| *all += more);
         self.store_cores.pop_if(|_| next.is_empty());
         self.store_position = next;
     }
 
-    /// Replies with the counts by kind, whether the last pass found nothing, and how many snapshots it takes until none holds the data.
+    /// Replies with the counts by kind, whether the last pass found nothing, and how many snapshots
+    /// it takes until none holds the data.
     fn report(&self, settings: &Settings, reply: &mut Reply<'_>) {
-        let snapshots = if settings.dir.is_some() { u64::from(settings.snapshot_keep) } else { 0 };
+        let snapshots = if settings.dir.is_some() {
+            u64::from(settings.snapshot_keep)
+        } else {
+            0
+        };
         let sums = [
             ("keys", self.keys.iter().sum::<u64>() + self.documents),
             ("memory", self.bytes),
             ("passes", self.passes),
-            ("complete", u64::from(self.matched == 0 && self.store_counts[Tally::Left as usize] == 0)),
+            (
+                "complete",
+                u64::from(self.matched == 0 && self.store_counts[Tally::Left as usize] == 0),
+            ),
             ("snapshots-until-gone", snapshots),
         ];
         reply.map(3 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
@@ -273,9 +427,15 @@ impl Erasure {
         reply.bulk(settings.namespaces.title(self.db).as_bytes());
         reply.bulk(b"prefix");
         reply.bulk(&self.prefix);
-        let stores = Tally::NAMES.iter().copied().zip(self.store_counts.iter().copied());
-        for (name, count) in
-            sums.into_iter().chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys)).chain(stores).chain([("json", self.documents)])
+        let stores = Tally::NAMES
+            .iter()
+            .copied()
+            .zip(self.store_counts.iter().copied());
+        for (name, count) in sums
+            .into_iter()
+            .chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys))
+            .chain(stores)
+            .chain([("json", self.documents)])
         {
             reply.bulk(name.as_bytes());
             reply.integer(count as i64);
@@ -284,7 +444,11 @@ impl Erasure {
 }
 
 /// Resolves the namespace name or number in argument 2. If it is unknown, writes the error reply.
-fn resolve_namespace<K: Kernel>(ctx: &CommandContext<'_, K>, args: Args<'_>, reply: &mut Reply<'_>) -> Option<Db> {
+fn resolve_namespace<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Option<Db> {
     let settings = ctx.settings();
     let found = settings.db_meant(args.get(2));
     if found.is_none() {
@@ -295,13 +459,21 @@ fn resolve_namespace<K: Kernel>(ctx: &CommandContext<'_, K>, args: Args<'_>, rep
 
 /// Parses the name-value pairs that start at argument `from`.
 fn settings_from(args: Args<'_>, from: usize) -> Option<Vec<(String, String)>> {
-    let words: Vec<String> = args.iter_from(from).map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+    let words: Vec<String> = args
+        .iter_from(from)
+        .map(|word| String::from_utf8_lossy(word).into_owned())
+        .collect();
     let pairs = words.chunks_exact(2);
-    pairs.remainder().is_empty().then(|| pairs.map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+    pairs.remainder().is_empty().then(|| {
+        pairs
+            .map(|pair| (pair[0].clone(), pair[1].clone()))
+            .collect()
+    })
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Changes the definitions, and revokes access to `dropped`. Returns the settings to send to every core.
+    /// Changes the definitions, and revokes access to `dropped`. Returns the settings to send to
+    /// every core.
     fn change_namespaces(
         &self,
         dropped: Option<Db>,
@@ -317,10 +489,18 @@ impl<K: Kernel> CommandContext<'_, K> {
         })
     }
 
-    /// Adapts the `db=` rules to changed namespaces. Call it within the change of the settings, so that both are logged together.
-    pub(super) fn update_db_rules(&self, before: &Settings, next: &Settings, dropped: impl IntoIterator<Item = Db>) {
+    /// Adapts the `db=` rules to changed namespaces. Call it within the change of the settings, so
+    /// that both are logged together.
+    pub(super) fn update_db_rules(
+        &self,
+        before: &Settings,
+        next: &Settings,
+        dropped: impl IntoIterator<Item = Db>,
+    ) {
         let update = |users: &mut Users| {
-            dropped.into_iter().for_each(|db| users.revoke_database(db, before.namespaces.name(db), |_| false));
+            dropped
+                .into_iter()
+                .for_each(|db| users.revoke_database(db, before.namespaces.name(db), |_| false));
             users.resolve_namespaces(&next.namespaces);
             Ok::<(), Infallible>(())
         };

@@ -11,16 +11,29 @@ use shards::wire::Reply;
 const NO_DIRECTORY: &str = "ERR cannot save without a data directory (start the server with --dir)";
 
 /// `SAVE`: blocks only the calling client, until the snapshot is committed.
-pub(super) fn save<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let Some(number) = begin(ctx, request, false, out) else { return };
+pub(super) fn save<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
+    let Some(number) = begin(ctx, request, false, out) else {
+        return;
+    };
     let Some(conn) = ctx.connection() else { return };
-    let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+    let handle = ReplyHandle {
+        conn: conn.id,
+        sequence: conn.reserve_reply(),
+    };
     ctx.stall(Stalls::JOINT);
     ctx.wait_for_snapshot(handle, number);
 }
 
 /// `BGSAVE [SCHEDULE]`: replies immediately.
-pub(super) fn bgsave<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn bgsave<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let scheduled = args.len() == 2 && args.get(1).eq_ignore_ascii_case(b"schedule");
     if args.len() > 2 || (args.len() == 2 && !scheduled) {
@@ -35,7 +48,11 @@ pub(super) fn bgsave<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
 }
 
 /// `BGREWRITEAOF`: takes a snapshot, which is how the WAL is truncated.
-pub(super) fn bgrewriteaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn bgrewriteaof<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     if ctx.shared().snapshots.want_next(true) {
         Reply::new(out, request.proto).status("Background append only file rewriting scheduled");
     } else if begin(ctx, request, true, out).is_some() {
@@ -43,14 +60,25 @@ pub(super) fn bgrewriteaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
     }
 }
 
-/// `LASTSAVE`: the time of the last snapshot or, as in Redis, the server's start time if there is none.
-pub(super) fn lastsave<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `LASTSAVE`: the time of the last snapshot or, as in Redis, the server's start time if there is
+/// none.
+pub(super) fn lastsave<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let saved_ms = ctx.last_save_ms();
     Reply::new(out, request.proto).integer((saved_ms / 1000) as i64);
 }
 
-/// Requests a snapshot and returns its number. Writes an error reply if one is in progress or there is no data directory.
-fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, rewrites: bool, out: &mut Vec<u8>) -> Option<u64> {
+/// Requests a snapshot and returns its number. Writes an error reply if one is in progress or there
+/// is no data directory.
+fn begin<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    rewrites: bool,
+    out: &mut Vec<u8>,
+) -> Option<u64> {
     let number = ctx.shared().snapshots.want(rewrites);
     if number.is_none() {
         let busy = if rewrites {
@@ -58,7 +86,11 @@ fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, rewrites
         } else {
             "ERR Background save already in progress"
         };
-        let why = if ctx.settings().dir.is_none() { NO_DIRECTORY } else { busy };
+        let why = if ctx.settings().dir.is_none() {
+            NO_DIRECTORY
+        } else {
+            busy
+        };
         Reply::new(out, request.proto).error(why);
     }
     number
@@ -68,6 +100,10 @@ impl<K: Kernel> CommandContext<'_, K> {
     /// The time of the last snapshot, or else of the server's start, in Unix milliseconds.
     pub(super) fn last_save_ms(&self) -> u64 {
         let saved_ms = self.shared().snapshots.progress().saved_ms;
-        if saved_ms > 0 { saved_ms } else { self.shared().started_wall.0 }
+        if saved_ms > 0 {
+            saved_ms
+        } else {
+            self.shared().started_wall.0
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Replication commands: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF` and `FAILOVER`. See [`crate::psync`].
+//! Replication commands: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF` and `FAILOVER`.
+//! See [`crate::psync`].
 
 use crate::commands::server::timeout_of;
 use crate::commands::{CommandContext, replica_set};
@@ -21,14 +22,23 @@ use shards::wire::{Args, Reply};
 const ADDRESS_BYTES_MAX: usize = 255;
 
 /// `REPLCONF option value ...`
-pub(super) fn replconf<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn replconf<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let option = args.get(1.min(args.len() - 1)).to_ascii_lowercase();
     match option.as_slice() {
         // The replica reports its offset and gets no reply.
         b"ack" => {
-            if let Some(offset) = args.len().gt(&2).then(|| number::parse_u64(args.get(2))).flatten() {
+            if let Some(offset) = args
+                .len()
+                .gt(&2)
+                .then(|| number::parse_u64(args.get(2)))
+                .flatten()
+            {
                 ctx.on_replica_ack(offset);
             }
         }
@@ -42,7 +52,10 @@ pub(super) fn replconf<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
 }
 
 /// Records the options that a replica announces during its handshake.
-fn record_handshake<K: Kernel>(ctx: &mut CommandContext<'_, K>, args: Args<'_>) -> Result<(), String> {
+fn record_handshake<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    args: Args<'_>,
+) -> Result<(), String> {
     let words: Vec<&[u8]> = args.iter_from(1).collect();
     let mut handshake = ctx.handshake();
     for pair in words.chunks_exact(2) {
@@ -52,20 +65,36 @@ fn record_handshake<K: Kernel>(ctx: &mut CommandContext<'_, K>, args: Args<'_>) 
                 handshake.port = port.ok_or(errors::NOT_INTEGER)?;
             }
             b"ip-address" => {
-                let is_plain = pair[1].len() <= ADDRESS_BYTES_MAX && pair[1].iter().all(u8::is_ascii_graphic);
+                let is_plain =
+                    pair[1].len() <= ADDRESS_BYTES_MAX && pair[1].iter().all(u8::is_ascii_graphic);
                 let address = is_plain.then(|| String::from_utf8_lossy(pair[1]).into_owned());
-                handshake.address = Some(address.ok_or("ERR REPLCONF ip-address is not an address")?);
+                handshake.address =
+                    Some(address.ok_or("ERR REPLCONF ip-address is not an address")?);
             }
             b"capa" if pair[1].eq_ignore_ascii_case(b"eof") => handshake.knows_eof = true,
             b"capa" if pair[1].eq_ignore_ascii_case(b"psync2") => handshake.knows_psync2 = true,
-            b"capa" if pair[1].eq_ignore_ascii_case(b"any-listpack") => handshake.reads_any_listpack = true,
-            b"capa" | b"version" => handshake.is_recent = true,
-            b"rdb-only" => handshake.keys_only = number::parse_i64(pair[1]).ok_or(errors::NOT_INTEGER)? != 0,
-            b"rdb-filter-only" => {
-                let wants = |part: &[u8]| pair[1].split(|byte| *byte == b' ').any(|word| word.eq_ignore_ascii_case(part));
-                (handshake.no_keys, handshake.no_libraries) = (!wants(b"data"), !wants(b"functions"));
+            b"capa" if pair[1].eq_ignore_ascii_case(b"any-listpack") => {
+                handshake.reads_any_listpack = true
             }
-            _ => return Err(format!("ERR Unrecognized REPLCONF option: {}", String::from_utf8_lossy(pair[0]).escape_default())),
+            b"capa" | b"version" => handshake.is_recent = true,
+            b"rdb-only" => {
+                handshake.keys_only = number::parse_i64(pair[1]).ok_or(errors::NOT_INTEGER)? != 0
+            }
+            b"rdb-filter-only" => {
+                let wants = |part: &[u8]| {
+                    pair[1]
+                        .split(|byte| *byte == b' ')
+                        .any(|word| word.eq_ignore_ascii_case(part))
+                };
+                (handshake.no_keys, handshake.no_libraries) =
+                    (!wants(b"data"), !wants(b"functions"));
+            }
+            _ => {
+                return Err(format!(
+                    "ERR Unrecognized REPLCONF option: {}",
+                    String::from_utf8_lossy(pair[0]).escape_default()
+                ));
+            }
         }
     }
     ctx.set_handshake(handshake);
@@ -73,30 +102,50 @@ fn record_handshake<K: Kernel>(ctx: &mut CommandContext<'_, K>, args: Args<'_>) 
 }
 
 /// `PSYNC replicationid offset`
-pub(super) fn psync<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn psync<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     if args.len() > 3 {
         return reply.error("ERR PSYNC FAILOVER can't be sent to a master.");
     }
-    let Some(from) = number::parse_i64(args.get(2)) else { return reply.error(errors::NOT_INTEGER) };
+    let Some(from) = number::parse_i64(args.get(2)) else {
+        return reply.error(errors::NOT_INTEGER);
+    };
     // The offset is that of the first byte that the replica lacks.
-    let known = u64::try_from(from).ok().filter(|from| *from > 0).map(|from| {
-        let name = String::from_utf8_lossy(args.get(1)).into_owned();
-        (name, from - 1)
-    });
+    let known = u64::try_from(from)
+        .ok()
+        .filter(|from| *from > 0)
+        .map(|from| {
+            let name = String::from_utf8_lossy(args.get(1)).into_owned();
+            (name, from - 1)
+        });
     admit(ctx, known, false, &mut reply);
 }
 
 /// `SYNC`
-pub(super) fn sync<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn sync<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     admit(ctx, None, true, &mut Reply::new(out, request.proto));
 }
 
-/// Turns the client into a replica, or replies with an error. On success, the replication stream takes the place of a reply.
-fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)>, is_plain: bool, reply: &mut Reply<'_>) {
+/// Turns the client into a replica, or replies with an error. On success, the replication stream
+/// takes the place of a reply.
+fn admit<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    known: Option<(String, u64)>,
+    is_plain: bool,
+    reply: &mut Reply<'_>,
+) {
     let handshake = ctx.handshake();
-    // Otherwise two servers that replicate from each other, or one that replicates from itself, would lose all data.
+    // Otherwise two servers that replicate from each other, or one that replicates from itself,
+    // would lose all data.
     let following = &ctx.shared().following;
     if ctx.settings().origin.is_some() && (following.is_half() || !following.is_up()) {
         return reply.error("NOMASTERLINK Can't SYNC while not connected with my master");
@@ -105,8 +154,14 @@ fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)
     if !conn.pending.is_empty() {
         return reply.error("ERR SYNC and PSYNC are invalid with pending output");
     }
-    let handshake = Handshake { is_plain, ..handshake };
-    let peer = ctx.kernel().peer_addr(ctx.conn_id()).map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
+    let handshake = Handshake {
+        is_plain,
+        ..handshake
+    };
+    let peer = ctx
+        .kernel()
+        .peer_addr(ctx.conn_id())
+        .map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
     let sync_request = SyncRequest {
         id: handshake.replica_id(ctx.core_id(), ctx.conn_id()),
         address: handshake.address.clone().unwrap_or(peer),
@@ -120,8 +175,13 @@ fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)
     ctx.request_sync(sync_request);
 }
 
-/// `REPLICAOF (host port | NO ONE)`, `SLAVEOF`: makes this server a replica or a primary. See [`crate::psync::replica`].
-pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `REPLICAOF (host port | NO ONE)`, `SLAVEOF`: makes this server a replica or a primary. See
+/// [`crate::psync::replica`].
+pub(super) fn replicaof<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let settings = ctx.settings();
@@ -131,22 +191,40 @@ pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
         }
         let release = ReplicaControl::release(ctx.shared());
         let Some(conn) = ctx.connection() else { return };
-        let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+        let handle = ReplyHandle {
+            conn: conn.id,
+            sequence: conn.reserve_reply(),
+        };
         ctx.stall(Stalls::JOINT);
         return ctx.wait_for_promotion(handle, release);
     }
-    let Some(port) = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok()) else {
+    let Some(port) = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok())
+    else {
         return reply.error("ERR Invalid master port");
     };
-    let Some(host) =
-        std::str::from_utf8(args.get(1)).ok().filter(|host| !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic()))
+    let Some(host) = std::str::from_utf8(args.get(1))
+        .ok()
+        .filter(|host| !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic()))
     else {
         return reply.error("ERR Invalid master host");
     };
-    if ctx.shared().catalog.get().changes().values().any(|definition| !definition.is_empty()) {
-        return reply.error("ERR a replica cannot have sinks, links or counters; remove those in REGION STATUS ALL first");
+    if ctx
+        .shared()
+        .catalog
+        .get()
+        .changes()
+        .values()
+        .any(|definition| !definition.is_empty())
+    {
+        return reply.error(
+            "ERR a replica cannot have sinks, links or counters; remove those in REGION STATUS ALL \
+             first",
+        );
     }
-    let origin = Origin { host: host.to_owned(), port };
+    let origin = Origin {
+        host: host.to_owned(),
+        port,
+    };
     if settings.origin.as_ref() == Some(&origin) {
         return reply.status("OK Already connected to specified master");
     }
@@ -154,11 +232,16 @@ pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     ctx.set_primary(Some(origin));
 }
 
-/// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`: transfers the leadership of a replica set. A standalone
-/// server validates the arguments as Redis does, and then refuses.
-pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`: transfers the leadership of a
+/// replica set. A standalone server validates the arguments as Redis does, and then refuses.
+pub(super) fn failover<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     if ctx.settings().origin.is_some() {
-        return Reply::new(out, request.proto).error("ERR FAILOVER is not valid when server is a replica.");
+        return Reply::new(out, request.proto)
+            .error("ERR FAILOVER is not valid when server is a replica.");
     }
     let options = match FailoverArgs::of(request.args()) {
         Ok(options) => options,
@@ -169,13 +252,21 @@ pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
         if options.is_forced || options.has_timeout {
             return reply.error("ERR FORCE and TIMEOUT are not supported in a replica set");
         }
-        return replica_set::failover(ctx, options.target.map(|(host, port)| Address { host, port }.to_string()), &mut reply);
+        return replica_set::failover(
+            ctx,
+            options
+                .target
+                .map(|(host, port)| Address { host, port }.to_string()),
+            &mut reply,
+        );
     }
     ctx.scatter_to(
         &[CoreId(0)],
         ShardQuery::Standing,
         Box::new(move |_, responses, reply| {
-            let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else { unreachable!("core 0 has the status") };
+            let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else {
+                unreachable!("core 0 has the status")
+            };
             reply.error(options.rejection(&status.followers));
         }),
     );
@@ -190,7 +281,11 @@ struct FailoverArgs {
 
 impl FailoverArgs {
     fn of(args: Args<'_>) -> Result<FailoverArgs, &'static str> {
-        let mut options = FailoverArgs { target: None, has_timeout: false, is_forced: false };
+        let mut options = FailoverArgs {
+            target: None,
+            has_timeout: false,
+            is_forced: false,
+        };
         let (mut aborts, mut index) = (false, 1);
         while index < args.len() {
             let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
@@ -204,7 +299,10 @@ impl FailoverArgs {
             } else if is("TO") && more > 1 && options.target.is_none() {
                 let port = number::parse_i64(args.get(index + 2)).ok_or(errors::NOT_INTEGER)?;
                 // An out-of-range port becomes 0 instead of matching a replica's port.
-                options.target = Some((String::from_utf8_lossy(args.get(index + 1)).into_owned(), u16::try_from(port).unwrap_or(0)));
+                options.target = Some((
+                    String::from_utf8_lossy(args.get(index + 1)).into_owned(),
+                    u16::try_from(port).unwrap_or(0),
+                ));
                 index += 2;
             } else if is("FORCE") && !options.is_forced {
                 options.is_forced = true;
@@ -215,7 +313,11 @@ impl FailoverArgs {
             }
             index += 1;
         }
-        if aborts { Err("ERR No failover in progress.") } else { Ok(options) }
+        if aborts {
+            Err("ERR No failover in progress.")
+        } else {
+            Ok(options)
+        }
     }
 
     fn rejection(&self, followers: &[ReplicaStatus]) -> &'static str {
@@ -226,22 +328,34 @@ impl FailoverArgs {
             return "ERR FAILOVER with force option requires both a timeout and target HOST and IP.";
         }
         if let Some((host, port)) = &self.target {
-            match followers.iter().find(|follower| (&follower.address, follower.port) == (host, *port)) {
+            match followers
+                .iter()
+                .find(|follower| (&follower.address, follower.port) == (host, *port))
+            {
                 None => return "ERR FAILOVER target HOST and PORT is not a replica.",
-                Some(follower) if follower.stage != Stage::Online => return "ERR FAILOVER target replica is not online.",
+                Some(follower) if follower.stage != Stage::Online => {
+                    return "ERR FAILOVER target replica is not online.";
+                }
                 Some(_) => {}
             }
         }
-        "ERR coordinated failover is not supported; stop writes, run WAIT, run REPLICAOF NO ONE on the replica, and \
-         redirect clients to it"
+        "ERR coordinated failover is not supported; stop writes, run WAIT, run REPLICAOF NO ONE on \
+         the replica, and redirect clients to it"
     }
 }
 
-/// `WAIT numreplicas timeout`: waits until that many replicas have acknowledged all earlier writes, from any client on any core.
-pub(super) fn wait<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `WAIT numreplicas timeout`: waits until that many replicas have acknowledged all earlier writes,
+/// from any client on any core.
+pub(super) fn wait<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some(replicas) = number::parse_i64(args.get(1)) else { return reply.error(errors::NOT_INTEGER) };
+    let Some(replicas) = number::parse_i64(args.get(1)) else {
+        return reply.error(errors::NOT_INTEGER);
+    };
     let Some(timeout) = number::parse_i64(args.get(2)) else {
         return reply.error("ERR timeout is not an integer or out of range");
     };
@@ -250,17 +364,28 @@ pub(super) fn wait<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     }
     if ctx.settings().origin.is_some() {
         return reply.error(
-            "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is configured to be \
-             writable (which is not the default) writes to replicas are just local and are not propagated.",
+            "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 \
+             if a replica is configured to be writable (which is not the default) writes to \
+             replicas are just local and are not propagated.",
         );
     }
     if ctx.shared().replica_set.is_member() {
-        return ctx.wait_for_members(WaitTarget { local: None, replicas: replicas.max(0) as usize }, timeout_of(ctx, timeout));
+        return ctx.wait_for_members(
+            WaitTarget {
+                local: None,
+                replicas: replicas.max(0) as usize,
+            },
+            timeout_of(ctx, timeout),
+        );
     }
     let mut none = Vec::new();
     Reply::new(&mut none, request.proto).integer(0);
     // With `numreplicas` 0, the reply is the current count, as soon as it is known.
-    let until = if replicas <= 0 { NEVER } else { timeout_of(ctx, timeout) };
+    let until = if replicas <= 0 {
+        NEVER
+    } else {
+        timeout_of(ctx, timeout)
+    };
     ctx.wait_for_timeout(until, none);
     if let Some(handle) = ctx.gather_of() {
         ctx.wait_for_replicas(handle, replicas.max(0) as u64);
@@ -268,29 +393,47 @@ pub(super) fn wait<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 }
 
 /// `ROLE`: a primary reports its replicas; a replica reports its primary and offset.
-pub(super) fn role<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn role<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     if let Some(status) = ctx.shared().cluster_status() {
         return replica_set::role(ctx, &status, &mut Reply::new(out, request.proto));
     }
     if let Some(origin) = &ctx.settings().origin {
-        let (report, mut reply) = (ctx.shared().following.report(), Reply::new(out, request.proto));
+        let (report, mut reply) = (
+            ctx.shared().following.report(),
+            Reply::new(out, request.proto),
+        );
         reply.array(5);
         reply.bulk(b"slave");
         reply.bulk(origin.host.as_bytes());
         reply.integer(origin.port.into());
         reply.bulk(report.stage.name().as_bytes());
-        return reply.integer(if report.id.is_empty() { -1 } else { report.offset as i64 });
+        return reply.integer(if report.id.is_empty() {
+            -1
+        } else {
+            report.offset as i64
+        });
     }
     ctx.scatter_to(
         &[CoreId(0)],
         ShardQuery::Standing,
         Box::new(|_, responses, reply| {
-            let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else { unreachable!("core 0 has the status") };
-            let PrimaryStatus { offset, followers, .. } = *status;
+            let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else {
+                unreachable!("core 0 has the status")
+            };
+            let PrimaryStatus {
+                offset, followers, ..
+            } = *status;
             reply.array(3);
             reply.bulk(b"master");
             reply.integer(offset as i64);
-            let online: Vec<&ReplicaStatus> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
+            let online: Vec<&ReplicaStatus> = followers
+                .iter()
+                .filter(|follower| follower.stage == Stage::Online)
+                .collect();
             reply.array(online.len());
             for follower in online {
                 reply.array(3);

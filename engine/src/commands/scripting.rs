@@ -13,7 +13,11 @@ use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use shards::wire::Reply;
 
 /// `EVAL script numkeys [key ...] [arg ...]`, `EVALSHA`, `FCALL` and their read-only variants.
-pub(super) fn eval<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn eval<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
@@ -26,21 +30,35 @@ pub(super) fn eval<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     }
     let node = ctx.sees_cluster().then_some(ctx.core_id());
     if node.is_some() {
-        let slots: Vec<Slot> = keys_of(command, args).map(|index| Slot::of(args.get(index))).collect();
+        let slots: Vec<Slot> = keys_of(command, args)
+            .map(|index| Slot::of(args.get(index)))
+            .collect();
         if slots.iter().any(|slot| *slot != slots[0]) {
             return reply.error("CROSSSLOT Keys in request don't hash to the same slot");
         }
-        if let Some(slot) = slots.first().filter(|slot| ctx.slot_map().core_of(**slot) != ctx.core_id()) {
+        if let Some(slot) = slots
+            .first()
+            .filter(|slot| ctx.slot_map().core_of(**slot) != ctx.core_id())
+        {
             let (host, port) = ctx.node_address(ctx.slot_map().core_of(*slot));
             return reply.error(&format!("MOVED {} {host}:{port}", slot.0));
         }
     }
-    let transaction = Transaction { caller: ctx.caller(), requests: [request.clone()].into(), node, ..Transaction::default() };
+    let transaction = Transaction {
+        caller: ctx.caller(),
+        requests: [request.clone()].into(),
+        node,
+        ..Transaction::default()
+    };
     ctx.begin_transaction(RunningExec::standalone(transaction), out);
 }
 
 /// `SCRIPT LOAD script`
-pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn load<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     match ctx.load_script(request.args().get(2)) {
         Ok(digest) => reply.bulk(&digest),
@@ -49,18 +67,28 @@ pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 }
 
 /// `SCRIPT EXISTS sha1 [sha1 ...]`
-pub(super) fn exists<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn exists<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     reply.array(args.len() - 2);
-    args.iter_from(2).for_each(|digest| reply.integer(ctx.shared().scripts.get(digest).is_some().into()));
+    args.iter_from(2)
+        .for_each(|digest| reply.integer(ctx.shared().scripts.get(digest).is_some().into()));
 }
 
 /// `SCRIPT FLUSH [ASYNC | SYNC]`
-pub(super) fn flush<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn flush<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let is_known = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
+    let is_known =
+        |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
     if args.len() > 3 || args.iter_from(2).any(|word| !is_known(word)) {
         return reply.error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
@@ -69,7 +97,11 @@ pub(super) fn flush<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 }
 
 /// `SCRIPT DEBUG YES | SYNC | NO`
-pub(super) fn debug<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn debug<K: Kernel>(
+    _ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     match request.args().get(2).to_ascii_lowercase().as_slice() {
         b"no" => reply.ok(),
@@ -79,20 +111,31 @@ pub(super) fn debug<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Reque
 }
 
 /// `SCRIPT KILL`
-pub(super) fn kill<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn kill<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     ctx.kill_running_script(false);
 }
 
 /// Builds the reply to `SCRIPT KILL` or `FUNCTION KILL` from the cores' results.
 fn kill_reply(responses: &[ShardResponse], functions: bool, reply: &mut Reply<'_>) {
-    let any_result = |wanted: Killed| responses.iter().any(|each| matches!(each, ShardResponse::Killing(killed) if *killed == wanted));
+    let any_result = |wanted: Killed| {
+        responses
+            .iter()
+            .any(|each| matches!(each, ShardResponse::Killing(killed) if *killed == wanted))
+    };
     match () {
         () if any_result(Killed::Yes) => reply.ok(),
         () if any_result(Killed::HasWritten) => reply.error(
-            "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script termination or \
-             kill the server in a hard way using the SHUTDOWN NOSAVE command.",
+            "UNKILLABLE Sorry the script already executed write commands against the dataset. You \
+             can either wait the script termination or kill the server in a hard way using the \
+             SHUTDOWN NOSAVE command.",
         ),
-        () if any_result(Killed::Other) => reply.raw(if functions { BUSY } else { BUSY_WITH_FUNCTION }),
+        () if any_result(Killed::Other) => {
+            reply.raw(if functions { BUSY } else { BUSY_WITH_FUNCTION })
+        }
         () => reply.error("NOTBUSY No scripts in execution right now."),
     }
 }
@@ -100,6 +143,9 @@ fn kill_reply(responses: &[ShardResponse], functions: bool, reply: &mut Reply<'_
 impl<K: Kernel> CommandContext<'_, K> {
     /// Kills the long-running script or function on any core, and replies with the result.
     pub(super) fn kill_running_script(&mut self, functions: bool) {
-        self.scatter(ShardQuery::KillScript { functions }, Box::new(move |_, responses, reply| kill_reply(&responses, functions, reply)));
+        self.scatter(
+            ShardQuery::KillScript { functions },
+            Box::new(move |_, responses, reply| kill_reply(&responses, functions, reply)),
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! `SENTINEL` discovery, for clients that locate the primary through a Sentinel.
 //!
-//! A standalone server reports itself at the address that the client connected to. It does no monitoring, voting or failover.
+//! A standalone server reports itself at the address that the client connected to. It does no
+//! monitoring, voting or failover.
 
 mod replica_set;
 
@@ -19,17 +20,27 @@ const UNKNOWN: &str = "ERR No such master with that name";
 type Fields = Vec<(&'static str, String)>;
 
 /// `SENTINEL` and its subcommands.
-pub(super) fn sentinel<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn sentinel<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let is_tls = ctx.is_tls();
     let settings = ctx.settings();
     if settings.sentinel_master_name.is_empty() {
-        // Some clients treat any server that answers this as a Sentinel only. StackExchange.Redis probes every server.
+        // Some clients treat any server that answers this as a Sentinel only. StackExchange.Redis
+        // probes every server.
         return Resolved::UnknownCommand.refuse(args, &mut reply);
     }
     if let Some(status) = ctx.shared().cluster_status() {
-        return replica_set::View { status: &status, name: &settings.sentinel_master_name, is_tls }.answer(args, &mut reply);
+        return replica_set::View {
+            status: &status,
+            name: &settings.sentinel_master_name,
+            is_tls,
+        }
+        .answer(args, &mut reply);
     }
     let is_ours = args.len() > 2 && args.get(2) == settings.sentinel_master_name.as_bytes();
     match args.get(1).to_ascii_lowercase().as_slice() {
@@ -53,12 +64,16 @@ pub(super) fn sentinel<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
             write_fields(&leader, reply);
         }),
         _ if !is_ours => reply.error(UNKNOWN),
-        b"ckquorum" => reply.status("OK 1 usable Sentinels. Quorum and failover authorization can be reached"),
+        b"ckquorum" => {
+            reply.status("OK 1 usable Sentinels. Quorum and failover authorization can be reached")
+        }
         b"sentinels" => reply.array(0),
         b"master" => ctx.with_replication_status(|leader, _, reply| write_fields(&leader, reply)),
         _ => ctx.with_replication_status(|_, replicas, reply| {
             reply.array(replicas.len());
-            replicas.iter().for_each(|replica| write_fields(replica, reply));
+            replicas
+                .iter()
+                .for_each(|replica| write_fields(replica, reply));
         }),
     }
 }
@@ -72,25 +87,41 @@ fn write_fields(fields: &Fields, reply: &mut Reply<'_>) {
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Fetches the replication status, then calls `respond` with the fields of the primary and its replicas.
+    /// Fetches the replication status, then calls `respond` with the fields of the primary and its
+    /// replicas.
     fn with_replication_status(&mut self, respond: fn(Fields, Vec<Fields>, &mut Reply<'_>)) {
         let (address, own) = (self.primary_address(), self.own_address());
         let is_replica = self.settings().origin.is_some();
-        let (name, run_id) = (self.settings().sentinel_master_name.clone(), self.shared().run_id.clone());
+        let (name, run_id) = (
+            self.settings().sentinel_master_name.clone(),
+            self.shared().run_id.clone(),
+        );
         self.scatter_to(
             &[CoreId(0)],
             ShardQuery::Standing,
             Box::new(move |_, responses, reply| {
-                let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else { unreachable!("core 0 has it") };
+                let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next()
+                else {
+                    unreachable!("core 0 has it")
+                };
                 let PrimaryStatus { followers, .. } = *status;
-                let online: Vec<&ReplicaStatus> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
+                let online: Vec<&ReplicaStatus> = followers
+                    .iter()
+                    .filter(|follower| follower.stage == Stage::Online)
+                    .collect();
                 let mut replicas: Vec<Fields> = Vec::new();
                 if is_replica {
                     replicas.push(replica_fields((&own.0, own.1), 0, &address));
                 }
-                replicas.extend(online.iter().map(|follower| replica_fields((&follower.address, follower.port), follower.acked, &address)));
+                replicas.extend(online.iter().map(|follower| {
+                    replica_fields((&follower.address, follower.port), follower.acked, &address)
+                }));
                 let run_id = if is_replica { "" } else { &run_id };
-                respond(primary_fields(&name, &address, run_id, replicas.len()), replicas, reply);
+                respond(
+                    primary_fields(&name, &address, run_id, replicas.len()),
+                    replicas,
+                    reply,
+                );
             }),
         );
     }
@@ -128,7 +159,12 @@ fn common_fields(name: String, (host, port): (&str, u16), run_id: &str, role: &s
     ]
 }
 
-fn primary_fields(name: &str, (host, port): &(String, u16), run_id: &str, replicas: usize) -> Fields {
+fn primary_fields(
+    name: &str,
+    (host, port): &(String, u16),
+    run_id: &str,
+    replicas: usize,
+) -> Fields {
     let mut fields = common_fields(name.to_owned(), (host, *port), run_id, "master");
     fields.extend([
         ("config-epoch", "0".into()),
@@ -141,7 +177,11 @@ fn primary_fields(name: &str, (host, port): &(String, u16), run_id: &str, replic
     fields
 }
 
-fn replica_fields((host, port): (&str, u16), offset: u64, (master_host, master_port): &(String, u16)) -> Fields {
+fn replica_fields(
+    (host, port): (&str, u16),
+    offset: u64,
+    (master_host, master_port): &(String, u16),
+) -> Fields {
     let mut fields = common_fields(format!("{host}:{port}"), (host, port), "", "slave");
     fields.extend([
         ("master-link-down-time", "0".into()),

@@ -13,7 +13,11 @@ use shards::number;
 use shards::wire::{Proto, Reply};
 
 /// `TIME`
-pub(super) fn time<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn time<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     write_time(ctx.kernel().now(), &mut Reply::new(out, request.proto));
 }
 
@@ -30,17 +34,28 @@ pub(crate) fn write_time(now: Now, reply: &mut Reply<'_>) {
 pub(super) fn timeout_of<K: Kernel>(ctx: &CommandContext<'_, K>, ms: i64) -> MonotonicNs {
     match ms {
         0 => NEVER,
-        ms => MonotonicNs(ctx.now().monotonic.0.saturating_add((ms as u64).saturating_mul(1_000_000))),
+        ms => MonotonicNs(
+            ctx.now()
+                .monotonic
+                .0
+                .saturating_add((ms as u64).saturating_mul(1_000_000)),
+        ),
     }
 }
 
-/// `WAITAOF numlocal numreplicas timeout`: waits until every core's WAL is durable locally. `PSYNC` replicas never count toward
-/// `numreplicas`, because they are not asked for their fsync offset.
-pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `WAITAOF numlocal numreplicas timeout`: waits until every core's WAL is durable locally. `PSYNC`
+/// replicas never count toward `numreplicas`, because they are not asked for their fsync offset.
+pub(super) fn waitaof<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let numbers = [1, 2].map(|index| number::parse_i64(args.get(index)));
-    let [Some(local), Some(replicas)] = numbers else { return reply.error(errors::NOT_INTEGER) };
+    let [Some(local), Some(replicas)] = numbers else {
+        return reply.error(errors::NOT_INTEGER);
+    };
     if !(0..=1).contains(&local) {
         return reply.error("ERR value is out of range, must be between 0 and 1");
     }
@@ -52,14 +67,24 @@ pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     }
     let logs = ctx.wal().is_on();
     if local > 0 && !logs {
-        return reply.error("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
+        return reply
+            .error("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
     }
     if local > 0 && ctx.wal().has_gap(request.db) {
-        return reply.error("ERR the WAL is not durable until its base snapshot completes; see log_base_pending in INFO persistence");
+        return reply.error(
+            "ERR the WAL is not durable until its base snapshot completes; see log_base_pending in \
+             INFO persistence",
+        );
     }
     let (until, proto) = (timeout_of(ctx, timeout), request.proto);
     if ctx.shared().replica_set.is_member() {
-        return ctx.wait_for_members(WaitTarget { local: Some(local > 0), replicas: replicas.max(0) as usize }, until);
+        return ctx.wait_for_members(
+            WaitTarget {
+                local: Some(local > 0),
+                replicas: replicas.max(0) as usize,
+            },
+            until,
+        );
     }
     match (local, replicas) {
         // A script cannot block, and its writes are not logged before it ends.
@@ -69,17 +94,29 @@ pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
         (0, ..=0) => ctx.scatter(
             ShardQuery::Stats,
             Box::new(|_, responses, reply| {
-                write_synced(stats_of(responses).iter().filter_map(|core| core.log).all(|log| log.synced_lsn >= log.lsn), reply);
+                write_synced(
+                    stats_of(responses)
+                        .iter()
+                        .filter_map(|core| core.log)
+                        .all(|log| log.synced_lsn >= log.lsn),
+                    reply,
+                );
             }),
         ),
         (0, _) => ctx.wait_for_timeout(until, synced_reply(false, proto)),
         (_, ..=0) => {
-            ctx.scatter(ShardQuery::Sync, Box::new(|_, _, reply| write_synced(true, reply)));
+            ctx.scatter(
+                ShardQuery::Sync,
+                Box::new(|_, _, reply| write_synced(true, reply)),
+            );
             ctx.set_gather_timeout(until, synced_reply(false, proto));
         }
         (_, _) => {
             // The reply is sent at the timeout, and reports whether the WAL was synced by then.
-            ctx.scatter(ShardQuery::Sync, Box::new(move |ctx, _, _| ctx.wait_for_timeout(until, synced_reply(true, proto))));
+            ctx.scatter(
+                ShardQuery::Sync,
+                Box::new(move |ctx, _, _| ctx.wait_for_timeout(until, synced_reply(true, proto))),
+            );
             ctx.set_gather_timeout(until, synced_reply(false, proto));
         }
     }
@@ -98,8 +135,13 @@ fn write_synced(is_synced: bool, reply: &mut Reply<'_>) {
     reply.integer(0);
 }
 
-/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`: on success, the connection closes without a reply.
-pub(super) fn shutdown<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`: on success, the connection closes without a
+/// reply.
+pub(super) fn shutdown<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let (mut save, mut nosave, mut abort, mut now, mut force) = (false, false, false, false, false);
@@ -117,31 +159,53 @@ pub(super) fn shutdown<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
         return reply.error(errors::SYNTAX);
     }
     if abort {
-        return if ctx.shared().final_save.abort() { reply.status("OK") } else { reply.error("ERR No shutdown in progress.") };
+        return if ctx.shared().final_save.abort() {
+            reply.status("OK")
+        } else {
+            reply.error("ERR No shutdown in progress.")
+        };
     }
     let settings = ctx.settings();
     if save && !force && settings.dir.is_none() {
-        return reply.error("ERR Errors trying to SHUTDOWN. The server has no data directory (--dir) to save to. Use SHUTDOWN NOSAVE.");
+        return reply.error(
+            "ERR Errors trying to SHUTDOWN. The server has no data directory (--dir) to save to. \
+             Use SHUTDOWN NOSAVE.",
+        );
     }
     tracing::info!("SHUTDOWN requested by a client");
     let can_save = settings.dir.is_some() && !ctx.is_loading() && !ctx.shared().is_stopping();
     if can_save && !nosave && (save || FinalSave::is_needed(settings, &ctx.shared().snapshots)) {
         let Some(conn) = ctx.connection() else { return };
-        let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+        let handle = ReplyHandle {
+            conn: conn.id,
+            sequence: conn.reserve_reply(),
+        };
         ctx.stall(Stalls::JOINT);
-        return ctx.save_and_stop(handle, if force { AfterSave::ForceStop } else { AfterSave::Stop });
+        return ctx.save_and_stop(
+            handle,
+            if force {
+                AfterSave::ForceStop
+            } else {
+                AfterSave::Stop
+            },
+        );
     }
     ctx.shared().stop();
     ctx.begin_stop();
 }
 
 /// `LOLWUT [VERSION n] [...]`
-pub(super) fn lolwut<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn lolwut<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let cores = usize::from(ctx.slot_map().core_count());
     let rim: String = "─".repeat(cores.min(16) * 4 + 1);
     let hubs: String = (0..cores.min(16)).map(|_| "│ ◉ ").collect();
     let text = format!(
-        "┌{rim}┐\n│ {hubs}\n└{rim}┘\nEvery core turns its own wheel; none waits for another.\n\nCorewheel ver. {}, which speaks as Redis ver. {}\n",
+        "┌{rim}┐\n│ {hubs}\n└{rim}┘\nEvery core turns its own wheel; none waits for another.\n\n\
+         Corewheel ver. {}, which speaks as Redis ver. {}\n",
         env!("CARGO_PKG_VERSION"),
         super::REDIS_VERSION
     );

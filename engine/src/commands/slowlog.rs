@@ -14,17 +14,30 @@ use telemetry::slowlog::SlowRequest;
 const COUNT_DEFAULT: usize = 10;
 
 /// `SLOWLOG GET [count]`; -1 for all.
-pub(super) fn get<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn get<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     list(ctx, request, out, write_entry);
 }
 
-/// `SLOWLOG TIMES [count]`: the slow log with per-stage timings. It is separate from `GET` because clients parse that reply by position,
-/// and an extra field breaks some of them.
-pub(super) fn times<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `SLOWLOG TIMES [count]`: the slow log with per-stage timings. It is separate from `GET` because
+/// clients parse that reply by position, and an extra field breaks some of them.
+pub(super) fn times<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     list(ctx, request, out, write_times);
 }
 
-fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>, write_entry: fn(&SlowRequest, &mut Reply<'_>)) {
+fn list<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+    write_entry: fn(&SlowRequest, &mut Reply<'_>),
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let count_max = match args.len() {
@@ -36,7 +49,10 @@ fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut
         },
         _ => {
             let name = String::from_utf8_lossy(args.get(1)).to_lowercase();
-            return reply.error(&format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try SLOWLOG HELP."));
+            return reply.error(&format!(
+                "ERR unknown subcommand or wrong number of arguments for '{name}'. Try SLOWLOG \
+                 HELP."
+            ));
         }
     };
     // Each core retains the full maximum, because the newest entries may all come from one core.
@@ -70,10 +86,17 @@ fn write_entry(slow: &SlowRequest, reply: &mut Reply<'_>) {
 }
 
 fn write_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
-    let integers = [("id", slow.id), ("at-ms", slow.at_ms), ("total-us", slow.times.total_ns() / 1000)];
+    let integers = [
+        ("id", slow.id),
+        ("at-ms", slow.at_ms),
+        ("total-us", slow.times.total_ns() / 1000),
+    ];
     reply.map(integers.len() + Times::NAMES.len() + 3);
     let parts = Times::NAMES.map(|name| format!("{name}-us"));
-    let parts = parts.iter().map(String::as_str).zip(slow.times.parts().map(|ns| ns / 1000));
+    let parts = parts
+        .iter()
+        .map(String::as_str)
+        .zip(slow.times.parts().map(|ns| ns / 1000));
     for (name, value) in integers.into_iter().chain(parts) {
         reply.bulk(name.as_bytes());
         reply.integer(value as i64);
@@ -88,15 +111,25 @@ fn write_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
 }
 
 /// `SLOWLOG LEN`
-pub(super) fn len<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn len<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     let entries_max = ctx.settings().slowlog_entries_max as u64;
     ctx.scatter(
         ShardQuery::SlowlogLen,
-        Box::new(move |_, responses, reply| reply.integer(super::sum_of(&responses).min(entries_max) as i64)),
+        Box::new(move |_, responses, reply| {
+            reply.integer(super::sum_of(&responses).min(entries_max) as i64)
+        }),
     );
 }
 
 /// `SLOWLOG RESET`
-pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn reset<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    _request: &Request,
+    _out: &mut Vec<u8>,
+) {
     ctx.scatter(ShardQuery::SlowlogReset, Box::new(|_, _, reply| reply.ok()));
 }

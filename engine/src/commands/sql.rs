@@ -15,8 +15,10 @@ use shards::{Db, Slot};
 
 /// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
 /// - `LEVEL` returns the feature level.
-/// - `SNAPSHOTSONLY` returns whether a restart finds each store as of another moment, because there are snapshots but no WAL.
-/// - `LOCATE store` returns the name of this group, the core that owns the store, the group's number and the query worker's token.
+/// - `SNAPSHOTSONLY` returns whether a restart finds each store as of another moment, because there
+///   are snapshots but no WAL.
+/// - `LOCATE store` returns the name of this group, the core that owns the store, the group's
+///   number and the query worker's token.
 /// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
 /// - `USERS` lists those who may use SQL. `USERS GENERATIONS` pairs each with its generation.
 /// - `GENERATION name` returns a number that rises whenever a user with that name is deleted.
@@ -26,9 +28,15 @@ use shards::{Db, Slot};
 /// - `AUDIT user origin result database statement` adds to the audit log.
 /// - `METRICS value...` stores the process's counters.
 /// - `CUSTOM database (is-counter name value)...` records the metrics of its WebAssembly functions.
-pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn serve<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let (args, mut reply) = (request.args(), Reply::new(out, request.proto));
-    let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
+    let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else {
+        return reply.error(NOT_THE_GATEWAY);
+    };
     match (args.get(2), args.len()) {
         (b"ATTACH", 4) => {
             (conn.authenticated, conn.user, conn.token) = (true, None, None);
@@ -37,23 +45,44 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
         }
         (b"LEVEL", 3) => reply.integer(ctx.shared().feature_level().0.into()),
-        (b"SNAPSHOTSONLY", 3) => {
-            reply.integer((ctx.settings().dir.is_some() && ctx.settings().ladder().level(Db(0)) == Level::None).into())
-        }
+        (b"SNAPSHOTSONLY", 3) => reply.integer(
+            (ctx.settings().dir.is_some() && ctx.settings().ladder().level(Db(0)) == Level::None)
+                .into(),
+        ),
         (b"LOCATE", 4) => {
             reply.array(4);
             reply.bulk(ctx.settings().group_name().as_bytes());
             reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
-            reply.integer(ctx.shared().groups.view().map_or(0, |view| view.own.0.into()));
-            reply.bulk(ctx.settings().door.as_ref().map(|socket| socket.worker_token()).unwrap_or_default().as_bytes());
+            reply.integer(
+                ctx.shared()
+                    .groups
+                    .view()
+                    .map_or(0, |view| view.own.0.into()),
+            );
+            reply.bulk(
+                ctx.settings()
+                    .door
+                    .as_ref()
+                    .map(|socket| socket.worker_token())
+                    .unwrap_or_default()
+                    .as_bytes(),
+            );
         }
         (b"LOGIN", 3) => {
             let Some(user) = conn.user.clone().filter(|_| conn.authenticated) else {
                 return reply.error("NOAUTH Authentication required.");
             };
-            let expiry_s = conn.names.as_ref().and_then(|names| names.until_s).unwrap_or(0);
-            let denial = (!may_run(&user, b"sql.get", args)).then_some("-NOPERM this user may not use SQL\r\n");
-            ctx.audit_event(vec!["login".to_owned(), cut(&user.name), "sql".to_owned()], denial.unwrap_or("+OK").as_bytes());
+            let expiry_s = conn
+                .names
+                .as_ref()
+                .and_then(|names| names.until_s)
+                .unwrap_or(0);
+            let denial = (!may_run(&user, b"sql.get", args))
+                .then_some("-NOPERM this user may not use SQL\r\n");
+            ctx.audit_event(
+                vec!["login".to_owned(), cut(&user.name), "sql".to_owned()],
+                denial.unwrap_or("+OK").as_bytes(),
+            );
             if let Some(denial) = denial {
                 return reply.raw(denial.as_bytes());
             }
@@ -61,11 +90,15 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             describe(&user, args, &mut reply);
             reply.integer(expiry_s.try_into().unwrap_or(0));
         }
-        (b"USERS" | b"GENERATION" | b"SCRAM", _) if !ctx.knows_users() => reply.error("LOADING Corewheel is loading the dataset in memory"),
+        (b"USERS" | b"GENERATION" | b"SCRAM", _) if !ctx.knows_users() => {
+            reply.error("LOADING Corewheel is loading the dataset in memory")
+        }
         (b"USERS", 3) => {
             let users = sql_users(ctx.users(), args);
             reply.array(users.len());
-            users.into_iter().for_each(|user| describe(user, args, &mut reply));
+            users
+                .into_iter()
+                .for_each(|user| describe(user, args, &mut reply));
         }
         (b"USERS", 4) if args.get(3) == b"GENERATIONS" => {
             let users = sql_users(ctx.users(), args);
@@ -77,27 +110,54 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             }
         }
         (b"GENERATION", 4) => reply.integer(ctx.users().generation(args.get(3)) as i64),
-        (b"SCRAM", 4) => match ctx.users().get(args.get(3)).and_then(|user| user.passwords.keys().filter(|kept| kept.is_scram()).last()) {
+        (b"SCRAM", 4) => match ctx
+            .users()
+            .get(args.get(3))
+            .and_then(|user| user.passwords.keys().filter(|kept| kept.is_scram()).last())
+        {
             Some(verifier) => reply.bulk(verifier.text().as_bytes()),
             None => reply.null(),
         },
-        (b"REVOKED", 5) => reply.integer((ctx.knows_users() && is_token_revoked(ctx, args.get(3), args.get(4))).into()),
-        (b"MAYDROP", 4) => reply.integer(ctx.users().get(args.get(3)).is_some_and(|user| may_run(user, b"sql.destroy", args)).into()),
+        (b"REVOKED", 5) => reply
+            .integer((ctx.knows_users() && is_token_revoked(ctx, args.get(3), args.get(4))).into()),
+        (b"MAYDROP", 4) => reply.integer(
+            ctx.users()
+                .get(args.get(3))
+                .is_some_and(|user| may_run(user, b"sql.destroy", args))
+                .into(),
+        ),
         (b"AUDIT", 8) => {
             let what = vec!["sql".to_owned(), cut(args.get(6)), cut(args.get(7))];
-            ctx.shared().audit.enqueue(ctx.now_ms(), args.get(3), cut(args.get(4)), None, what, cut(args.get(5)));
+            ctx.shared().audit.enqueue(
+                ctx.now_ms(),
+                args.get(3),
+                cut(args.get(4)),
+                None,
+                what,
+                cut(args.get(5)),
+            );
             reply.ok();
         }
         (b"METRICS", _) => {
-            ctx.shared().sql.set(args.iter_from(3).map_while(|value| str::from_utf8(value).ok()?.parse().ok()));
+            ctx.shared().sql.set(
+                args.iter_from(3)
+                    .map_while(|value| str::from_utf8(value).ok()?.parse().ok()),
+            );
             reply.ok();
         }
         (b"CUSTOM", 4..) => {
             let words: Vec<_> = args.iter_from(3).map(String::from_utf8_lossy).collect();
-            ctx.shared().custom_metrics.record(words[1..].chunks_exact(3).filter_map(|sample| {
-                let (library, name) = (format!("sql:{}", words[0]), sample[1].to_string());
-                Some(telemetry::custom::CustomSample { library, is_counter: sample[0] == "1", name, value: sample[2].parse().ok()? })
-            }));
+            ctx.shared()
+                .custom_metrics
+                .record(words[1..].chunks_exact(3).filter_map(|sample| {
+                    let (library, name) = (format!("sql:{}", words[0]), sample[1].to_string());
+                    Some(telemetry::custom::CustomSample {
+                        library,
+                        is_counter: sample[0] == "1",
+                        name,
+                        value: sample[2].parse().ok()?,
+                    })
+                }));
             reply.ok();
         }
         _ => reply.error(errors::SYNTAX),
@@ -110,12 +170,24 @@ fn is_token_revoked<K: Kernel>(ctx: &CommandContext<'_, K>, user: &[u8], secret:
     if !(read_token(secret).is_some() || is_jwt(secret)) || users.log_in(user, secret).is_some() {
         return false;
     }
-    let by_jwt = || ctx.shared().access.verifier.verify_token(ctx.settings().jwt.trust(secret)?, secret, now_s);
-    users.by_token(secret, now_s).or_else(by_jwt).is_none_or(|proven| *proven.user != *user)
+    let by_jwt = || {
+        ctx.shared()
+            .access
+            .verifier
+            .verify_token(ctx.settings().jwt.trust(secret)?, secret, now_s)
+    };
+    users
+        .by_token(secret, now_s)
+        .or_else(by_jwt)
+        .is_none_or(|proven| *proven.user != *user)
 }
 
 fn sql_users<'a>(users: &'a Users, args: Args<'_>) -> Vec<&'a User> {
-    users.iter().map(|user| &**user).filter(|user| user.is_on && may_run(user, b"sql.get", args)).collect()
+    users
+        .iter()
+        .map(|user| &**user)
+        .filter(|user| user.is_on && may_run(user, b"sql.get", args))
+        .collect()
 }
 
 /// Writes `[name, is superuser, may write]`.
@@ -128,5 +200,6 @@ fn describe(user: &User, args: Args<'_>, reply: &mut Reply<'_>) {
 
 /// The SQL commands name no keys, so any arguments will do.
 fn may_run(user: &User, command: &[u8], args: Args<'_>) -> bool {
-    find(command).is_some_and(|(number, _)| user.rights.check(number, args, Db(0), &by_number).is_ok())
+    find(command)
+        .is_some_and(|(number, _)| user.rights.check(number, args, Db(0), &by_number).is_ok())
 }

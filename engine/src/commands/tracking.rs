@@ -10,11 +10,18 @@ use shards::command::errors;
 use shards::number;
 use shards::wire::{Args, Reply};
 
-/// `CLIENT TRACKING (ON | OFF) [REDIRECT client-id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
-pub(super) fn tracking<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `CLIENT TRACKING (ON | OFF) [REDIRECT client-id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT]
+/// [NOLOOP]`
+pub(super) fn tracking<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some((options, redirect)) = parse(args, &mut reply) else { return };
+    let Some((options, redirect)) = parse(args, &mut reply) else {
+        return;
+    };
     if args.get(2).eq_ignore_ascii_case(b"off") {
         ctx.stop_tracking();
         return reply.ok();
@@ -22,23 +29,30 @@ pub(super) fn tracking<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     if !args.get(2).eq_ignore_ascii_case(b"on") {
         return reply.error(errors::SYNTAX);
     }
-    let Some(client_id) = redirect else { return begin(ctx, options, &mut reply) };
+    let Some(client_id) = redirect else {
+        return begin(ctx, options, &mut reply);
+    };
     // The client ID determines the connection's core.
-    let Some(number) = u64::try_from(client_id).ok().and_then(|client_id| client_id.checked_sub(1)) else {
+    let Some(number) = u64::try_from(client_id)
+        .ok()
+        .and_then(|client_id| client_id.checked_sub(1))
+    else {
         return reply.error(NO_CLIENT);
     };
     let owner = CoreId((number % u64::from(ctx.slot_map().core_count())) as u16);
     ctx.scatter_to(
         &[owner],
         ShardQuery::FindClient(number + 1),
-        Box::new(move |ctx, responses, reply| match responses.into_iter().next() {
-            Some(ShardResponse::Client(Some(conn))) => {
-                let mut options = options;
-                options.redirect = Some((number + 1, TrackingClient { core: owner, conn }));
-                begin(ctx, options, reply);
-            }
-            _ => reply.error(NO_CLIENT),
-        }),
+        Box::new(
+            move |ctx, responses, reply| match responses.into_iter().next() {
+                Some(ShardResponse::Client(Some(conn))) => {
+                    let mut options = options;
+                    options.redirect = Some((number + 1, TrackingClient { core: owner, conn }));
+                    begin(ctx, options, reply);
+                }
+                _ => reply.error(NO_CLIENT),
+            },
+        ),
     );
 }
 
@@ -81,8 +95,13 @@ fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(TrackingOptions, Opti
     Some((options, redirect))
 }
 
-/// Validates and applies the tracking options. In broadcast mode, replies once every core has registered the prefixes.
-fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut options: TrackingOptions, reply: &mut Reply<'_>) {
+/// Validates and applies the tracking options. In broadcast mode, replies once every core has
+/// registered the prefixes.
+fn begin<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    mut options: TrackingOptions,
+    reply: &mut Reply<'_>,
+) {
     let Some(conn) = ctx.connection() else { return };
     if let Err(text) = check(&options, conn.caching.as_deref()) {
         return reply.error_bytes(&text);
@@ -105,8 +124,14 @@ fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut options: TrackingOption
     if prefixes.is_empty() {
         return reply.ok();
     }
-    let client = TrackingClient { core: ctx.core_id(), conn: ctx.conn_id() };
-    ctx.scatter(ShardQuery::Listen(client, prefixes), Box::new(|_, _, reply| reply.ok()));
+    let client = TrackingClient {
+        core: ctx.core_id(),
+        conn: ctx.conn_id(),
+    };
+    ctx.scatter(
+        ShardQuery::Listen(client, prefixes),
+        Box::new(|_, _, reply| reply.ok()),
+    );
 }
 
 /// Validates the requested options against the current ones.
@@ -117,7 +142,8 @@ fn check(options: &TrackingOptions, now: Option<&TrackingOptions>) -> Result<(),
     }
     if now.is_some_and(|now| now.is_broadcast != options.is_broadcast) {
         return text(
-            "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling it with a different mode.",
+            "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and \
+             then re-enabling it with a different mode.",
         );
     }
     if options.is_broadcast && (options.opts_in || options.opts_out) {
@@ -126,16 +152,26 @@ fn check(options: &TrackingOptions, now: Option<&TrackingOptions>) -> Result<(),
     if options.opts_in && options.opts_out {
         return text("ERR You can't specify both OPTIN mode and OPTOUT mode");
     }
-    if now.is_some_and(|now| (now.opts_in && options.opts_out) || (now.opts_out && options.opts_in)) {
+    if now.is_some_and(|now| (now.opts_in && options.opts_out) || (now.opts_out && options.opts_in))
+    {
         return text(
-            "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it with a different mode.",
+            "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and \
+             then re-enabling it with a different mode.",
         );
     }
     let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
     for (index, prefix) in options.prefixes.iter().enumerate() {
-        let existing = now.into_iter().flat_map(|now| &now.prefixes).map(|known| ("an existing", known));
-        let provided = options.prefixes[index + 1..].iter().map(|other| ("another provided", other));
-        if let Some((which, other)) = existing.chain(provided).find(|(_, other)| overlap(prefix, other)) {
+        let existing = now
+            .into_iter()
+            .flat_map(|now| &now.prefixes)
+            .map(|known| ("an existing", known));
+        let provided = options.prefixes[index + 1..]
+            .iter()
+            .map(|other| ("another provided", other));
+        if let Some((which, other)) = existing
+            .chain(provided)
+            .find(|(_, other)| overlap(prefix, other))
+        {
             let parts: [&[u8]; 7] = [
                 b"ERR Prefix '",
                 prefix,
@@ -152,24 +188,46 @@ fn check(options: &TrackingOptions, now: Option<&TrackingOptions>) -> Result<(),
 }
 
 /// `CLIENT CACHING (YES | NO)`
-pub(super) fn caching<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn caching<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
-    let caching = ctx.connection().and_then(|conn| conn.caching.as_mut()).filter(|caching| caching.opts_in || caching.opts_out);
+    let caching = ctx
+        .connection()
+        .and_then(|conn| conn.caching.as_mut())
+        .filter(|caching| caching.opts_in || caching.opts_out);
     let Some(caching) = caching else {
-        return reply.error("ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled");
+        return reply.error(
+            "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN \
+             or OPTOUT mode enabled",
+        );
     };
     match request.args().get(2).to_ascii_lowercase().as_slice() {
         b"yes" if caching.opts_in => caching.next = Some(true),
-        b"yes" => return reply.error("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."),
+        b"yes" => {
+            return reply.error(
+                "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
+            );
+        }
         b"no" if caching.opts_out => caching.next = Some(false),
-        b"no" => return reply.error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."),
+        b"no" => {
+            return reply.error(
+                "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
+            );
+        }
         _ => return reply.error(errors::SYNTAX),
     }
     reply.ok();
 }
 
 /// `CLIENT TRACKINGINFO`
-pub(super) fn trackinginfo<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn trackinginfo<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let mut reply = Reply::new(out, request.proto);
     let caching = ctx.connection().and_then(|conn| conn.caching.as_deref());
     let flags: Vec<&str> = match caching {
@@ -180,7 +238,10 @@ pub(super) fn trackinginfo<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
             (caching.opts_in, "optin"),
             (caching.opts_in && caching.next == Some(true), "caching-yes"),
             (caching.opts_out, "optout"),
-            (caching.opts_out && caching.next == Some(false), "caching-no"),
+            (
+                caching.opts_out && caching.next == Some(false),
+                "caching-no",
+            ),
             (caching.no_loop, "noloop"),
             (caching.redirect_lost, "broken_redirect"),
         ]
@@ -201,7 +262,11 @@ pub(super) fn trackinginfo<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
 }
 
 /// `CLIENT GETREDIR`
-pub(super) fn getredir<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn getredir<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let redirect = redirect_of(ctx.connection().and_then(|conn| conn.caching.as_deref()));
     Reply::new(out, request.proto).integer(redirect);
 }

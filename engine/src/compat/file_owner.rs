@@ -12,11 +12,25 @@ pub enum FileOwner {
 
 impl FileOwner {
     pub fn token(self, number: u64) -> u64 {
-        [wal::FileOwner::Log, wal::FileOwner::Snapshot, wal::FileOwner::Load, wal::FileOwner::Keeper][self as usize].token(number)
+        [
+            wal::FileOwner::Log,
+            wal::FileOwner::Snapshot,
+            wal::FileOwner::Load,
+            wal::FileOwner::Keeper,
+        ][self as usize]
+            .token(number)
     }
 
     pub fn of(token: u64) -> (FileOwner, u64) {
         let (owner, number) = wal::FileOwner::of(token);
-        ([FileOwner::Log, FileOwner::Snapshot, FileOwner::Load, FileOwner::Keeper][owner as usize], number)
+        (
+            [
+                FileOwner::Log,
+                FileOwner::Snapshot,
+                FileOwner::Load,
+                FileOwner::Keeper,
+            ][owner as usize],
+            number,
+        )
     }
 }

@@ -11,5 +11,7 @@ use std::sync::Arc;
 /// # Errors
 /// If a socket or a thread cannot be created.
 pub fn start(shared: &Arc<SharedState>, gateway: &GatewaySocket) -> io::Result<()> {
-    [false, true].into_iter().try_for_each(|is_routed| listen(shared.clone(), gateway.clone(), is_routed))
+    [false, true]
+        .into_iter()
+        .try_for_each(|is_routed| listen(shared.clone(), gateway.clone(), is_routed))
 }

@@ -2,8 +2,9 @@
 
 pub mod auth {
     pub use ::auth::{
-        Access, AclDenial, AclLog, Caller, Context, DEFAULT_USER, Defaults, JwtSettings, Lockout, LoginLimits, Origin, Password, Roles,
-        Token, User, Users, Verdict, VerifiedIdentity, Verifier,
+        Access, AclDenial, AclLog, Caller, Context, DEFAULT_USER, Defaults, JwtSettings, Lockout,
+        LoginLimits, Origin, Password, Roles, Token, User, Users, Verdict, VerifiedIdentity,
+        Verifier,
     };
     pub use ::config::protection::Protection;
 
@@ -31,8 +32,9 @@ pub mod config {
 
     pub mod args {
         pub use ::config::args::{
-            ConfigError, ConfigSources, CpuList, FIXED, Fixed, IoChoice, LoadedConfig, ServerArgs, ServerConfig, ServerOptions, Source,
-            Switch, check_bytes, human_bytes, ranges, read_given_keys,
+            ConfigError, ConfigSources, CpuList, FIXED, Fixed, IoChoice, LoadedConfig, ServerArgs,
+            ServerConfig, ServerOptions, Source, Switch, check_bytes, human_bytes, ranges,
+            read_given_keys,
         };
     }
 
@@ -42,7 +44,9 @@ pub mod config {
 
     pub mod redis_conf {
         pub mod directives {
-            pub use ::config::redis_conf::directives::{PROCESS, UNSUPPORTED, Unsupported, without_effect};
+            pub use ::config::redis_conf::directives::{
+                PROCESS, UNSUPPORTED, Unsupported, without_effect,
+            };
         }
     }
 
@@ -52,9 +56,10 @@ pub mod config {
 
     pub mod settings {
         pub use ::config::settings::{
-            Change, ClientClass, ClientShare, ConfiguredPasswords, DefragSettings, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX,
-            LOG_SEGMENT_BYTES_MIN, LatestSettings, Origin, OutputLimit, SETTINGS, Secret, Setting, Settings, addresses, bind_word,
-            bind_words, parse_bytes, read_keys,
+            Change, ClientClass, ClientShare, ConfiguredPasswords, DefragSettings, HIDDEN, Kind,
+            LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, LatestSettings, Origin, OutputLimit,
+            SETTINGS, Secret, Setting, Settings, addresses, bind_word, bind_words, parse_bytes,
+            read_keys,
         };
     }
 }
@@ -77,7 +82,10 @@ pub mod persistence {
     }
 
     pub mod data_dir {
-        pub use ::persistence::data_dir::{DataDir, KEPT, UNFINISHED, create_private, create_private_dir, kept, replace, unfinished};
+        pub use ::persistence::data_dir::{
+            DataDir, KEPT, UNFINISHED, create_private, create_private_dir, kept, replace,
+            unfinished,
+        };
     }
 
     pub mod keyring {
@@ -86,8 +94,8 @@ pub mod persistence {
 
     pub mod recovery {
         pub use ::persistence::recovery::{
-            Damage, FAILED_ENTRY_ADVICE, History, Loss, Missing, NodeIdentity, RecoveryError, RecoveryState, ReplayReport, RequiredStream,
-            cut_text, generation_of, repair_marker,
+            Damage, FAILED_ENTRY_ADVICE, History, Loss, Missing, NodeIdentity, RecoveryError,
+            RecoveryState, ReplayReport, RequiredStream, cut_text, generation_of, repair_marker,
         };
     }
 
@@ -96,7 +104,9 @@ pub mod persistence {
     }
 
     pub mod snapshot {
-        pub use ::persistence::snapshot::{AfterSave, FinalSave, Progress, SaveOutcome, Snapshots, Unlogged};
+        pub use ::persistence::snapshot::{
+            AfterSave, FinalSave, Progress, SaveOutcome, Snapshots, Unlogged,
+        };
     }
 
     pub mod wal {
@@ -108,7 +118,9 @@ pub mod persistence {
         }
 
         pub mod buffer {
-            pub use ::persistence::wal::buffer::{DISK_FULL, FRAME_BYTES_TARGET, PartTag, Payload, WalBuffer};
+            pub use ::persistence::wal::buffer::{
+                DISK_FULL, FRAME_BYTES_TARGET, PartTag, Payload, WalBuffer,
+            };
         }
 
         pub mod policy {
@@ -127,11 +139,15 @@ pub mod telemetry {
     }
 
     pub mod latency {
-        pub use ::telemetry::latency::{Event, LatencyEventKind, LatencyMonitor, SAMPLES_MAX, Sample};
+        pub use ::telemetry::latency::{
+            Event, LatencyEventKind, LatencyMonitor, SAMPLES_MAX, Sample,
+        };
     }
 
     pub mod logging {
-        pub use ::telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, Levels, LogConfig, begin, hide_user_data, switch};
+        pub use ::telemetry::logging::{
+            FORMAT_VARIABLE, LEVELS_VARIABLE, Levels, LogConfig, begin, hide_user_data, switch,
+        };
     }
 
     pub mod metrics {
@@ -165,7 +181,9 @@ pub(crate) mod in_cluster {
 pub(crate) mod in_groups {
     pub mod map {
         pub use ::config::replica_set::group_name::check_name;
-        pub use ::persistence::records::cluster_map::{ClusterMap, GROUPS_MAX, Group, GroupState, Move, Planned, View};
+        pub use ::persistence::records::cluster_map::{
+            ClusterMap, GROUPS_MAX, Group, GroupState, Move, Planned, View,
+        };
     }
 }
 
@@ -200,8 +218,8 @@ pub(crate) mod in_net {
 pub(crate) mod in_psync {
     pub mod upstream {
         pub use ::upstream::{
-            Address, Answer, CommandClass, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_store,
-            replay_arguments, stream_database,
+            Address, Answer, CommandClass, Next, Password, Peer, Requests, UpstreamError,
+            announce_capabilities, put_store, replay_arguments, stream_database,
         };
     }
 }

@@ -1,6 +1,8 @@
-//! Replies and messages that wait for a commit, because they reveal a write that a crash could still lose.
+//! Replies and messages that wait for a commit, because they reveal a write that a crash could
+//! still lose.
 //!
-//! A connection's own replies wait in the connection (see [`Pending`]); the queue holds its ID while the first of them waits.
+//! A connection's own replies wait in the connection (see [`Pending`]); the queue holds its ID
+//! while the first of them waits.
 
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::net::connection::{Connection, Pending};
@@ -29,7 +31,8 @@ pub(crate) enum CommitWaiter {
     Outcome(CoreId, ReplyHandle, Box<Outcome>),
     /// A scatter-gather response.
     Finding(CoreId, ReplyHandle, Box<ShardResponse>),
-    /// A pub/sub message that reveals a write. With a handle, the publisher awaits the receiver count.
+    /// A pub/sub message that reveals a write. With a handle, the publisher awaits the receiver
+    /// count.
     Publication(Option<ReplyHandle>, Publication),
     /// Keyspace notifications, with their group if they are part of a cross-shard transaction.
     Notifications(Option<std::sync::Arc<PushGroup>>, Vec<KeyPush>),
@@ -45,8 +48,9 @@ pub(crate) enum CommitWaiter {
     Settled(TxnId, Vec<u8>),
 }
 
-/// One core's commit waiters. Bounded indirectly: connections limit their pending replies, requests from other cores stop while
-/// [`CommitQueue::is_full`], and a cross-shard operation adds one waiter.
+/// One core's commit waiters. Bounded indirectly: connections limit their pending replies, requests
+/// from other cores stop while [`CommitQueue::is_full`], and a cross-shard operation adds one
+/// waiter.
 #[derive(Default)]
 pub(crate) struct CommitQueue {
     waiting: Vec<(Lsn, CommitWaiter)>,
@@ -80,7 +84,11 @@ impl CommitQueue {
     /// Drops the waiters that `keep` rejects.
     pub(crate) fn retain(&mut self, keep: impl Fn(&CommitWaiter) -> bool) {
         self.waiting.retain(|(_, waiter)| keep(waiter));
-        self.answer_bytes = self.waiting.iter().map(|(_, waiter)| waiter.answer_bytes()).sum();
+        self.answer_bytes = self
+            .waiting
+            .iter()
+            .map(|(_, waiter)| waiter.answer_bytes())
+            .sum();
     }
 
     /// The number of waiters.
@@ -88,7 +96,8 @@ impl CommitQueue {
         self.waiting.len()
     }
 
-    /// Whether to stop accepting requests from other cores. Only a commit clears this, so it does not depend on the mesh.
+    /// Whether to stop accepting requests from other cores. Only a commit clears this, so it does
+    /// not depend on the mesh.
     pub(crate) fn is_full(&self) -> bool {
         self.answer_bytes > ANSWER_BYTES_MAX
     }
@@ -98,7 +107,8 @@ impl CommitQueue {
         self.waiting.capacity() * size_of::<(Lsn, CommitWaiter)>() + self.answer_bytes
     }
 
-    /// Removes the committed waiters in arrival order. A linear scan suffices, since each sync releases about half of them.
+    /// Removes the committed waiters in arrival order. A linear scan suffices, since each sync
+    /// releases about half of them.
     pub(crate) fn release(&mut self, log: &impl CommitLog) -> Vec<CommitWaiter> {
         let committed = log.committed();
         let mut released = Vec::new();
@@ -120,9 +130,9 @@ impl CommitQueue {
 impl CommitWaiter {
     fn answer_bytes(&self) -> usize {
         match self {
-            CommitWaiter::Answer(_, _, bytes) | CommitWaiter::Part(_, _, bytes) | CommitWaiter::Reply(_, bytes) => {
-                bytes.len() + size_of::<CommitWaiter>()
-            }
+            CommitWaiter::Answer(_, _, bytes)
+            | CommitWaiter::Part(_, _, bytes)
+            | CommitWaiter::Reply(_, bytes) => bytes.len() + size_of::<CommitWaiter>(),
             CommitWaiter::Outcome(_, _, outcome) => outcome.bytes() + size_of::<CommitWaiter>(),
             _ => 0,
         }
@@ -135,7 +145,10 @@ mod tests {
     use persistence::wal::buffer::WalBuffer;
 
     fn conn(index: u32) -> CommitWaiter {
-        CommitWaiter::Conn(ConnId { index, generation: 0 })
+        CommitWaiter::Conn(ConnId {
+            index,
+            generation: 0,
+        })
     }
 
     #[test]
@@ -148,7 +161,15 @@ mod tests {
         let mut released = |parking: &mut CommitQueue, synced| {
             log.note_synced(Lsn(synced));
             let all = parking.release(&log);
-            all.iter().map(|parked| if let CommitWaiter::Conn(id) = parked { id.index } else { u32::MAX }).collect::<Vec<_>>()
+            all.iter()
+                .map(|parked| {
+                    if let CommitWaiter::Conn(id) = parked {
+                        id.index
+                    } else {
+                        u32::MAX
+                    }
+                })
+                .collect::<Vec<_>>()
         };
         assert_eq!(released(&mut parking, 2), [0; 0]);
         assert_eq!(released(&mut parking, 7), [0, 1, 2]);
@@ -159,9 +180,19 @@ mod tests {
     #[test]
     fn answers_that_wait_have_a_bound() {
         let (mut parking, mut log) = (CommitQueue::default(), WalBuffer::default());
-        let handle = ReplyHandle { conn: ConnId { index: 0, generation: 0 }, sequence: 0 };
+        let handle = ReplyHandle {
+            conn: ConnId {
+                index: 0,
+                generation: 0,
+            },
+            sequence: 0,
+        };
         while !parking.is_full() {
-            parking.park(&mut log, Lsn(1), CommitWaiter::Answer(CoreId(1), handle, vec![0; 1000]));
+            parking.park(
+                &mut log,
+                Lsn(1),
+                CommitWaiter::Answer(CoreId(1), handle, vec![0; 1000]),
+            );
         }
         assert!(parking.memory_bytes() < 2 * ANSWER_BYTES_MAX + (1 << 20));
         log.note_synced(Lsn(1));

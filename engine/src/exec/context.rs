@@ -23,10 +23,35 @@ pub(crate) struct WorkerContext<'a, K> {
 impl<K: Kernel> WorkerContext<'_, K> {
     /// Runs a request on this shard immediately. Returns the LSN that the reply must wait for.
     #[inline]
-    pub(crate) fn execute(&mut self, request: &Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
-        let (&Request { command, db, proto, no_touch, .. }, args) = (request, request.args());
-        let job = Job { command, args, key: first_key(command, args, hash, slot), db, proto, now: self.now.wall.0, no_touch };
-        self.executor.run(&job, reply, self.kernel.stamp_ns(), || self.kernel.stamp_ns());
+    pub(crate) fn execute(
+        &mut self,
+        request: &Request,
+        hash: u32,
+        slot: Slot,
+        reply: &mut Vec<u8>,
+    ) -> Lsn {
+        let (
+            &Request {
+                command,
+                db,
+                proto,
+                no_touch,
+                ..
+            },
+            args,
+        ) = (request, request.args());
+        let job = Job {
+            command,
+            args,
+            key: first_key(command, args, hash, slot),
+            db,
+            proto,
+            now: self.now.wall.0,
+            no_touch,
+        };
+        self.executor.run(&job, reply, self.kernel.stamp_ns(), || {
+            self.kernel.stamp_ns()
+        });
         self.executor.take_depends()
     }
 }

@@ -1,7 +1,8 @@
 //! The connection's side of [direct replies](base::mesh::direct_reply).
 //!
-//! A core offers a socket only when a forwarded request is all that an iteration has received, because with more traffic one wakeup
-//! serves many replies. The core then sleeps without waiting for the reply, and finds the offer answered when it next wakes.
+//! A core offers a socket only when a forwarded request is all that an iteration has received,
+//! because with more traffic one wakeup serves many replies. The core then sleeps without waiting
+//! for the reply, and finds the offer answered when it next wakes.
 
 use crate::exec::executor::Executor;
 use crate::mesh::channels::{Channel, Mesh};
@@ -20,7 +21,8 @@ use std::sync::Arc;
 pub(crate) struct DirectReply(Option<Arc<SocketOffer>>);
 
 impl DirectReply {
-    /// Offers the socket of `conn`, whose only request has just been queued for the core `to`, if nothing else may write to it.
+    /// Offers the socket of `conn`, whose only request has just been queued for the core `to`, if
+    /// nothing else may write to it.
     #[inline(never)]
     pub(crate) fn offer<W: Wake>(
         &mut self,
@@ -30,9 +32,14 @@ impl DirectReply {
         kernel: &mut impl Kernel,
         settings: &Settings,
     ) {
-        let handle = ReplyHandle { conn: conn.id, sequence: conn.sequence_front };
-        let is_plain =
-            conn.tls.is_none() && conn.ear.is_none() && conn.output_bytes() == 0 && conn.output_bytes_max(settings) == usize::MAX;
+        let handle = ReplyHandle {
+            conn: conn.id,
+            sequence: conn.sequence_front,
+        };
+        let is_plain = conn.tls.is_none()
+            && conn.ear.is_none()
+            && conn.output_bytes() == 0
+            && conn.output_bytes_max(settings) == usize::MAX;
         if self.0.is_none()
             && is_plain
             && conn.is_next_reply(handle.sequence)
@@ -41,7 +48,11 @@ impl DirectReply {
             && batch.len() == 1
             && let Some(socket) = kernel.share_socket(conn.id)
         {
-            batch.offer_socket(self.0.insert(Arc::new(SocketOffer::new(handle, socket))).clone());
+            batch.offer_socket(
+                self.0
+                    .insert(Arc::new(SocketOffer::new(handle, socket)))
+                    .clone(),
+            );
         }
     }
 
@@ -50,10 +61,14 @@ impl DirectReply {
         self.0.is_some()
     }
 
-    /// Ends the offer once its reply has arrived in either way. Returns a reply that was sent while other work waited for it; the caller
-    /// completes it with no bytes.
+    /// Ends the offer once its reply has arrived in either way. Returns a reply that was sent while
+    /// other work waited for it; the caller completes it with no bytes.
     #[inline(never)]
-    pub(crate) fn poll(&mut self, clients: &mut Clients, executor: &mut Executor) -> Option<ReplyHandle> {
+    pub(crate) fn poll(
+        &mut self,
+        clients: &mut Clients,
+        executor: &mut Executor,
+    ) -> Option<ReplyHandle> {
         let offer = self.0.take()?;
         let (handle, is_answered) = (offer.handle, offer.is_answered());
         let conn = clients.get_mut(handle.conn)?;
@@ -72,12 +87,22 @@ impl DirectReply {
         is_answered.then_some(handle)
     }
 
-    /// Withdraws the offer unless this core may sleep through the reply, and then polls it, because the owner may just have answered.
-    /// Anything but a quiet iteration may have begun to wait for the reply.
+    /// Withdraws the offer unless this core may sleep through the reply, and then polls it, because
+    /// the owner may just have answered. Anything but a quiet iteration may have begun to wait for
+    /// the reply.
     #[inline]
-    pub(crate) fn withdraw_if_awaited(&mut self, clients: &mut Clients, executor: &mut Executor, is_quiet: bool) -> Option<ReplyHandle> {
+    pub(crate) fn withdraw_if_awaited(
+        &mut self,
+        clients: &mut Clients,
+        executor: &mut Executor,
+        is_quiet: bool,
+    ) -> Option<ReplyHandle> {
         let offer = self.0.as_ref()?;
-        if is_quiet && clients.get(offer.handle.conn).is_some_and(Connection::waits_for_one_reply) {
+        if is_quiet
+            && clients
+                .get(offer.handle.conn)
+                .is_some_and(Connection::waits_for_one_reply)
+        {
             return None;
         }
         offer.withdraw();
@@ -89,6 +114,7 @@ impl Connection {
     /// Whether one reply is pending, and nothing waits for it.
     #[inline]
     fn waits_for_one_reply(&self) -> bool {
-        self.pending.len() == 1 && !(self.stalls.any() || self.ended || self.modes.has(Modes::CLOSE_AFTER_REPLY))
+        self.pending.len() == 1
+            && !(self.stalls.any() || self.ended || self.modes.has(Modes::CLOSE_AFTER_REPLY))
     }
 }

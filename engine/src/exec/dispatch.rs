@@ -1,4 +1,5 @@
-//! The general request path and the handlers for mesh messages. [`crate::exec::pipeline`] has the fast path.
+//! The general request path and the handlers for mesh messages. [`crate::exec::pipeline`] has the
+//! fast path.
 
 use crate::commands::CommandContext;
 use crate::exec::admission::{Admission, Source};
@@ -25,7 +26,8 @@ use shards::wire::{Malformed, Proto, Reply};
 use telemetry::metrics::Metrics;
 
 impl<K: Kernel> Core<K> {
-    /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply is appended to `output`.
+    /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply
+    /// is appended to `output`.
     pub(crate) fn dispatch(
         &mut self,
         id: ConnId,
@@ -35,15 +37,27 @@ impl<K: Kernel> Core<K> {
         output: &mut Vec<u8>,
     ) -> Option<Stalls> {
         self.timers.end_quiet();
-        let (conn, command) = (self.connection(id)?, Some(request.command).filter(|_| route != Route::Unresolved));
+        let (conn, command) = (
+            self.connection(id)?,
+            Some(request.command).filter(|_| route != Route::Unresolved),
+        );
         // A reply would corrupt a replica's stream.
-        if conn.modes.has(Modes::REPLICA) && command.is_none_or(|command| properties_of(command).action != Action::ReplicaConfig) {
+        if conn.modes.has(Modes::REPLICA)
+            && command.is_none_or(|command| properties_of(command).action != Action::ReplicaConfig)
+        {
             tracing::warn!("a replica sent a command other than REPLCONF; connection closed");
             self.close(id);
             return None;
         }
         conn.last_command = command.or(conn.last_command);
-        let error = match self.admit(Source::Client { conn: id, route, slot: key.1 }, &request) {
+        let error = match self.admit(
+            Source::Client {
+                conn: id,
+                route,
+                slot: key.1,
+            },
+            &request,
+        ) {
             Admission::Run => Vec::new(),
             Admission::Wait(reason) => return Some(reason),
             Admission::Reject(error) => error,
@@ -53,24 +67,51 @@ impl<K: Kernel> Core<K> {
     }
 
     /// `reply` holds the error if the request was rejected, and is empty otherwise.
-    fn answer_request(&mut self, id: ConnId, route: Route, request: Request, key: (u32, Slot), mut reply: Vec<u8>, output: &mut Vec<u8>) {
-        let Some(conn) = self.connection(id) else { return };
+    fn answer_request(
+        &mut self,
+        id: ConnId,
+        route: Route,
+        request: Request,
+        key: (u32, Slot),
+        mut reply: Vec<u8>,
+        output: &mut Vec<u8>,
+    ) {
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
         conn.totals.commands += 1;
-        let ((hash, slot), command, in_multi) = (key, request.command, conn.modes.has(Modes::MULTI));
-        if let Some(caching) = conn.caching.as_deref_mut().filter(|_| route != Route::Unresolved) {
+        let ((hash, slot), command, in_multi) =
+            (key, request.command, conn.modes.has(Modes::MULTI));
+        if let Some(caching) = conn
+            .caching
+            .as_deref_mut()
+            .filter(|_| route != Route::Unresolved)
+        {
             caching.begin(COMMANDS_BY_NUMBER[usize::from(command)], in_multi);
         }
-        if matches!(route, Route::Engine | Route::Everywhere | Route::CrossShard | Route::Wait(_)) {
-            // These routes may complete synchronously, so earlier replies must already be in the connection's output.
+        if matches!(
+            route,
+            Route::Engine | Route::Everywhere | Route::CrossShard | Route::Wait(_)
+        ) {
+            // These routes may complete synchronously, so earlier replies must already be in the
+            // connection's output.
             conn.output.append(output);
         }
         conn.modes.set(Modes::ANSWERING, true);
         self.executor.metrics.count_requests(request.db, 1);
-        let span = self.clients.get(id).and_then(|conn| Span::begin(conn, command, &mut self.executor, &self.kernel));
+        let span = self
+            .clients
+            .get(id)
+            .and_then(|conn| Span::begin(conn, command, &mut self.executor, &self.kernel));
         self.executor.noticed = None;
-        let is_audited_command =
-            route != Route::Unresolved && self.clients.get(id).is_some_and(|conn| self.audit.begin(&context!(self), conn, &request));
-        let skip_before = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLY_SKIP));
+        let is_audited_command = route != Route::Unresolved
+            && self
+                .clients
+                .get(id)
+                .is_some_and(|conn| self.audit.begin(&context!(self), conn, &request));
+        let skip_before = self
+            .connection(id)
+            .is_some_and(|conn| conn.modes.has(Modes::REPLY_SKIP));
         let mut until = Lsn(0);
         if !reply.is_empty() {
             let rejected = match resolve(request.args()) {
@@ -84,12 +125,20 @@ impl<K: Kernel> Core<K> {
             self.clients.mark_multi_aborted(id);
             match rejected.map(|command| properties_of(command).action) {
                 // Cluster clients look for these errors at the start of the reply.
-                Some(Action::Exec) if self.moves.is_restricted() && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) => {
+                Some(Action::Exec)
+                    if self.moves.is_restricted()
+                        && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) =>
+                {
                     self.forget_multi(id)
                 }
                 Some(Action::Exec) => self.abort_multi(id, &mut reply),
-                // The gateway has already sent the remaining commands, and they must not run outside the transaction.
-                Some(Action::Multi) if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.clients.begin_aborted_multi(id),
+                // The gateway has already sent the remaining commands, and they must not run
+                // outside the transaction.
+                Some(Action::Multi)
+                    if self.connection(id).is_some_and(|conn| conn.is_gateway()) =>
+                {
+                    self.clients.begin_aborted_multi(id)
+                }
                 _ => {}
             }
         } else if self.clients.queue_in_multi(
@@ -105,7 +154,12 @@ impl<K: Kernel> Core<K> {
             if self.monitors.is_active()
                 && let Some(conn) = self.clients.get(id)
             {
-                for shown in self.clients.queued_by(id, &request).iter().chain([&request]) {
+                for shown in self
+                    .clients
+                    .queued_by(id, &request)
+                    .iter()
+                    .chain([&request])
+                {
                     self.monitors.record_client(&context!(self), conn, shown);
                 }
             }
@@ -117,18 +171,24 @@ impl<K: Kernel> Core<K> {
                     }
                     self.forward(id, to, request, hash, slot);
                 }
-                Route::CrossShard if request.may_read_undeclared_keys() => {
-                    self.begin_transaction(id, RunningExec::with_undeclared_keys(request), &mut reply)
-                }
+                Route::CrossShard if request.may_read_undeclared_keys() => self.begin_transaction(
+                    id,
+                    RunningExec::with_undeclared_keys(request),
+                    &mut reply,
+                ),
                 Route::CrossShard => self.begin_cross_shard(id, request),
                 Route::Wait(to) => self.begin_wait(id, to, request, hash, slot),
                 Route::Everywhere => CommandContext::new(self, id).run_on_all_cores(request),
-                Route::Engine if self.waits_for_scripts(id, command) => self.serve_after_scripts(id, request),
+                Route::Engine if self.waits_for_scripts(id, command) => {
+                    self.serve_after_scripts(id, request)
+                }
                 Route::Engine => {
                     self.serve(id, request, &mut reply);
                     until = self.executor.take_depends();
                 }
-                Route::Unresolved | Route::Moved | Route::CrossSlot => unreachable!("these routes are not admitted"),
+                Route::Unresolved | Route::Moved | Route::CrossSlot => {
+                    unreachable!("these routes are not admitted")
+                }
             }
         }
         // The flag is still set if the request was forwarded or rejected.
@@ -136,10 +196,14 @@ impl<K: Kernel> Core<K> {
         if is_audited_command && let Some(conn) = self.clients.get(id) {
             self.audit.executed(&context!(self), conn, command, &reply);
         }
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
         // Subscription confirmations are push messages, which `CLIENT REPLY` does not suppress.
-        let is_message =
-            reply.first() != Some(&b'-') && COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::PUBSUB | Flags::NOSCRIPT);
+        let is_message = reply.first() != Some(&b'-')
+            && COMMANDS_BY_NUMBER[usize::from(command)]
+                .flags
+                .has(Flags::PUBSUB | Flags::NOSCRIPT);
         // Checked after execution, so that `CLIENT REPLY ON` gets its reply.
         if (conn.modes.has(Modes::REPLY_SKIP) || conn.modes.has(Modes::REPLY_OFF)) && !is_message {
             reply.clear();
@@ -158,7 +222,9 @@ impl<K: Kernel> Core<K> {
             output.extend_from_slice(&reply);
         } else if !reply.is_empty() {
             let taken = self.executor.journal.taken();
-            let Some(conn) = self.connection(id) else { return };
+            let Some(conn) = self.connection(id) else {
+                return;
+            };
             conn.queue_reply(until, &reply, taken);
             self.park_connection(id);
         }
@@ -166,7 +232,17 @@ impl<K: Kernel> Core<K> {
         if (self.executor.noticed.is_some() || span.is_some())
             && let Some(conn) = self.clients.get(id)
         {
-            self.traces.trace_request(&mut context!(self), conn, Traced { command, until, span, arrival: self.arrival }, &reply);
+            self.traces.trace_request(
+                &mut context!(self),
+                conn,
+                Traced {
+                    command,
+                    until,
+                    span,
+                    arrival: self.arrival,
+                },
+                &reply,
+            );
         }
         if self.executor.shard.has_touched() {
             // Notifications for this client must follow its reply.
@@ -178,8 +254,16 @@ impl<K: Kernel> Core<K> {
         self.track_deferred_reads();
     }
 
-    /// Runs a local request or queues it behind earlier work. Returns the LSN that the reply must wait for.
-    fn run_own_request(&mut self, id: ConnId, request: Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
+    /// Runs a local request or queues it behind earlier work. Returns the LSN that the reply must
+    /// wait for.
+    fn run_own_request(
+        &mut self,
+        id: ConnId,
+        request: Request,
+        hash: u32,
+        slot: Slot,
+        reply: &mut Vec<u8>,
+    ) -> Lsn {
         let (locks, command, args) = (&self.executor.holds, request.command, request.args());
         if !self.runs_directly(id)
             || (!locks.is_empty() && locks.blocks(command, args))
@@ -194,58 +278,107 @@ impl<K: Kernel> Core<K> {
         let is_tracked = self.clients.is_tracked(id, &request);
         let until = context!(self).execute(&request, hash, slot, reply);
         if is_tracked {
-            self.with_pubsub(|pubsub| pubsub.remember_keys(TrackingClient { core: pubsub.id, conn: id }, &keys_read(&request)));
+            self.with_pubsub(|pubsub| {
+                pubsub.remember_keys(
+                    TrackingClient {
+                        core: pubsub.id,
+                        conn: id,
+                    },
+                    &keys_read(&request),
+                )
+            });
         }
         until
     }
 
     fn forward(&mut self, id: ConnId, to: CoreId, request: Request, hash: u32, slot: Slot) {
-        let Some(conn) = self.clients.get_mut(id) else { return };
+        let Some(conn) = self.clients.get_mut(id) else {
+            return;
+        };
         conn.has_queued_locally |= to == self.id;
-        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let handle = ReplyHandle {
+            conn: id,
+            sequence: conn.reserve_reply(),
+        };
         self.send_request(handle, to, request, hash, slot);
     }
 
     /// Forwards a request to another core. The response fills the reserved reply slot.
-    pub(crate) fn send_request(&mut self, handle: ReplyHandle, to: CoreId, request: Request, hash: u32, slot: Slot) {
+    pub(crate) fn send_request(
+        &mut self,
+        handle: ReplyHandle,
+        to: CoreId,
+        request: Request,
+        hash: u32,
+        slot: Slot,
+    ) {
         self.executor.metrics.hops += u64::from(to != self.id);
         if self.clients.is_tracked(handle.conn, &request) {
             // The marker precedes the request on the same queue.
             self.with_pubsub(|pubsub| pubsub.mark_tracked(to, handle));
         }
-        let Request { command, db, proto, no_touch, bytes, spans } = request;
-        self.mesh.outbox(to, Channel::Ask).put_request(&bytes, &spans, |request, spans| ForwardedRequest {
-            ticket: handle,
+        let Request {
             command,
-            proto,
             db,
+            proto,
             no_touch,
-            hash,
-            slot,
-            request,
+            bytes,
             spans,
-        });
+        } = request;
+        self.mesh
+            .outbox(to, Channel::Ask)
+            .put_request(&bytes, &spans, |request, spans| ForwardedRequest {
+                ticket: handle,
+                command,
+                proto,
+                db,
+                no_touch,
+                hash,
+                slot,
+                request,
+                spans,
+            });
     }
 
     /// Sends a message to a core, or handles it directly if that is this core.
     pub(crate) fn send_message(&mut self, to: CoreId, way: Channel, item: MeshMessage) {
-        if to == self.id { self.on_message(to, item, None) } else { self.mesh.put(to, way, item) }
+        if to == self.id {
+            self.on_message(to, item, None)
+        } else {
+            self.mesh.put(to, way, item)
+        }
     }
 
-    pub(crate) fn on_message(&mut self, from: CoreId, item: MeshMessage, batch: Option<&MessageBatch>) {
+    pub(crate) fn on_message(
+        &mut self,
+        from: CoreId,
+        item: MeshMessage,
+        batch: Option<&MessageBatch>,
+    ) {
         self.timers.end_quiet();
         match item {
             MeshMessage::Ask(request) => {
                 let batch = batch.expect("requests travel in batches");
-                self.on_request(from, &request, batch.args(&request), batch.departure, self.kernel.stamp_ns());
+                self.on_request(
+                    from,
+                    &request,
+                    batch.args(&request),
+                    batch.departure,
+                    self.kernel.stamp_ns(),
+                );
             }
-            MeshMessage::Answer { ticket: handle, reply } => {
-                self.complete_reply(handle, batch.expect("replies travel in batches").bytes(&reply))
-            }
+            MeshMessage::Answer {
+                ticket: handle,
+                reply,
+            } => self.complete_reply(
+                handle,
+                batch.expect("replies travel in batches").bytes(&reply),
+            ),
             MeshMessage::Notice => self.executor.notice_next(),
             MeshMessage::Noticed(handle, sample) => {
                 if let Some(conn) = self.clients.get(handle.conn) {
-                    self.traces.hear(conn, handle.sequence, *sample, self.kernel.stamp_ns());
+                    self.traces
+                        .hear(conn, handle.sequence, *sample, self.kernel.stamp_ns());
                 }
             }
             MeshMessage::Fate(fate) => self.executor.slowlog.complete(*fate),
@@ -253,43 +386,72 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Held(held) => self.on_lock_reply(*held),
             MeshMessage::Settle(settle) => self.on_commit(*settle, None),
             MeshMessage::Apply(commit, pushes) => self.on_commit(*commit, pushes),
-            MeshMessage::Settled { joint: txn_id, reply, .. } => self.on_committed(txn_id, from, reply),
+            MeshMessage::Settled {
+                joint: txn_id,
+                reply,
+                ..
+            } => self.on_committed(txn_id, from, reply),
             MeshMessage::Release(txn) => self.wake_waiters(txn),
             MeshMessage::Part(txn) => self.schedule(txn.arrive(self.id, self.now_ms())),
-            MeshMessage::PartReply(slot, range) => {
-                self.on_part_reply(from, slot, Ok(batch.expect("replies travel in batches").data(range)))
-            }
+            MeshMessage::PartReply(slot, range) => self.on_part_reply(
+                from,
+                slot,
+                Ok(batch.expect("replies travel in batches").data(range)),
+            ),
             MeshMessage::PartFailed(slot, error) => self.on_part_reply(from, slot, Err(error)),
-            MeshMessage::Transaction(handle, transaction) => self.schedule(Waiter::Transaction(from, handle, transaction)),
+            MeshMessage::Transaction(handle, transaction) => {
+                self.schedule(Waiter::Transaction(from, handle, transaction))
+            }
             MeshMessage::Outcome(handle, outcome) => self.on_outcome(handle, *outcome),
             MeshMessage::Unwatch(watched) => self.release_watches(&watched),
             MeshMessage::Line(step) => self.on_barrier_step(step),
             MeshMessage::Replay(total) => self.schedule(Waiter::Replay(total)),
             MeshMessage::Move(message) => self.on_move_message(from, message),
             MeshMessage::Wait(step) => self.on_wait_step(from, step),
-            MeshMessage::Question(handle, query) if query.is_ordered() => self.schedule(Waiter::Query(from, handle, query)),
+            MeshMessage::Question(handle, query) if query.is_ordered() => {
+                self.schedule(Waiter::Query(from, handle, query))
+            }
             MeshMessage::Question(handle, shard_query) => self.on_query(from, handle, &shard_query),
-            MeshMessage::Finding(handle, shard_response) => self.on_response(handle, *shard_response),
-            MeshMessage::Feed(lines) => self.monitors.deliver(&lines, &mut self.clients, &self.pubsub),
+            MeshMessage::Finding(handle, shard_response) => {
+                self.on_response(handle, *shard_response)
+            }
+            MeshMessage::Feed(lines) => {
+                self.monitors
+                    .deliver(&lines, &mut self.clients, &self.pubsub)
+            }
             MeshMessage::Replica(note) => self.with_psync(|psync| psync.on_message(from, *note)),
-            MeshMessage::Publication(handle, publication) => self.with_pubsub(|pubsub| pubsub.on_publication(from, handle, &publication)),
+            MeshMessage::Publication(handle, publication) => {
+                self.with_pubsub(|pubsub| pubsub.on_publication(from, handle, &publication))
+            }
             MeshMessage::Heard(handle, receivers) => {
                 if let Some(reply) = self.pubsub.add_receivers(handle, receivers) {
                     self.complete_reply(handle, &reply);
                 }
             }
             MeshMessage::Tracked(handle) => self.tracking.mark(from, handle),
-            MeshMessage::Cached(client, keys) => self.with_pubsub(|pubsub| pubsub.remember_keys(client, &keys)),
-            MeshMessage::Listen(client, prefixes) => self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(client, &prefixes)),
-            MeshMessage::Stale(conn, keys, concern) => self.with_pubsub(|pubsub| pubsub.on_invalidation(conn, keys, concern)),
-            MeshMessage::Redirected(conn, client, keys) => self.with_pubsub(|pubsub| pubsub.on_redirected(conn, client, keys)),
-            MeshMessage::RedirectLost(conn) => self.with_pubsub(|pubsub| pubsub.on_redirect_lost(conn)),
+            MeshMessage::Cached(client, keys) => {
+                self.with_pubsub(|pubsub| pubsub.remember_keys(client, &keys))
+            }
+            MeshMessage::Listen(client, prefixes) => {
+                self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(client, &prefixes))
+            }
+            MeshMessage::Stale(conn, keys, concern) => {
+                self.with_pubsub(|pubsub| pubsub.on_invalidation(conn, keys, concern))
+            }
+            MeshMessage::Redirected(conn, client, keys) => {
+                self.with_pubsub(|pubsub| pubsub.on_redirected(conn, client, keys))
+            }
+            MeshMessage::RedirectLost(conn) => {
+                self.with_pubsub(|pubsub| pubsub.on_redirect_lost(conn))
+            }
             MeshMessage::ScriptQuery(query) => self.on_script_query(from, &query),
             MeshMessage::ScriptResponse(response) => self.scripts.on_response(*response),
             MeshMessage::TrimTracking => self.evict_tracked_keys(),
             MeshMessage::Emptied => self.with_pubsub(|pubsub| pubsub.invalidate_all()),
             MeshMessage::Relieve => {
-                self.spiller.iter_mut().for_each(|spiller| spiller.relieve());
+                self.spiller
+                    .iter_mut()
+                    .for_each(|spiller| spiller.relieve());
                 self.evict_clients();
             }
         }
@@ -297,13 +459,20 @@ impl<K: Kernel> Core<K> {
 
     /// Answers a scatter-gather query once the writes it observed are durable.
     pub(crate) fn on_query(&mut self, from: CoreId, handle: ReplyHandle, shard_query: &ShardQuery) {
-        if !self.transfer.is_available() && !matches!(shard_query, ShardQuery::KillScript { .. } | ShardQuery::RunningScript) {
+        if !self.transfer.is_available()
+            && !matches!(
+                shard_query,
+                ShardQuery::KillScript { .. } | ShardQuery::RunningScript
+            )
+        {
             if self.transfer.is_busy() && shard_query.is_read_only() {
                 return self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
             }
             return self.transfer.defer_query(from, handle, shard_query.clone());
         }
-        if matches!(shard_query, ShardQuery::Users | ShardQuery::Settings(_)) && self.owns_system_records() {
+        if matches!(shard_query, ShardQuery::Users | ShardQuery::Settings(_))
+            && self.owns_system_records()
+        {
             return self.apply_system_change(from, handle, shard_query);
         }
         if let ShardQuery::Clients(filter) = shard_query
@@ -330,7 +499,9 @@ impl<K: Kernel> Core<K> {
             self.traces.answered(handle, reply, self.kernel.stamp_ns());
         }
         let safe = self.executor.journal.committed();
-        let Some(conn) = self.connection(handle.conn) else { return };
+        let Some(conn) = self.connection(handle.conn) else {
+            return;
+        };
         conn.settle_reply(handle.sequence, reply, safe);
         self.after_replies(handle, reply);
     }
@@ -338,13 +509,17 @@ impl<K: Kernel> Core<K> {
     /// Schedules what may follow the reply `handle` and those that were settled before it.
     #[inline]
     pub(super) fn after_replies(&mut self, handle: ReplyHandle, reply: &[u8]) {
-        let Some(conn) = self.connection(handle.conn) else { return };
+        let Some(conn) = self.connection(handle.conn) else {
+            return;
+        };
         if conn.is_corked(0) && !conn.stalls.any() && conn.waits_until().is_none() {
             return;
         }
         self.park_connection(handle.conn);
         self.resume_ordered(handle.conn);
-        let Some(conn) = self.connection(handle.conn) else { return };
+        let Some(conn) = self.connection(handle.conn) else {
+            return;
+        };
         let waits = conn.stalls.has(Stalls::WAIT);
         if !conn.stalls.has(Stalls::OUTPUT) || !conn.output.is_empty() {
             self.clients.mark_dirty(handle.conn);
@@ -357,7 +532,10 @@ impl<K: Kernel> Core<K> {
 
     /// Resumes a connection once its earlier requests have taken effect.
     pub(crate) fn resume_ordered(&mut self, id: ConnId) {
-        if self.connection(id).is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects()) {
+        if self
+            .connection(id)
+            .is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects())
+        {
             self.unstall(id, Stalls::ORDER);
         }
     }
@@ -365,13 +543,20 @@ impl<K: Kernel> Core<K> {
 
 impl Connection {
     /// Reports a protocol error and closes the connection once that is sent.
-    pub(crate) fn hang_up(&mut self, reason: Malformed, output: &mut Vec<u8>, metrics: &mut Metrics) {
+    pub(crate) fn hang_up(
+        &mut self,
+        reason: Malformed,
+        output: &mut Vec<u8>,
+        metrics: &mut Metrics,
+    ) {
         self.modes.set(Modes::CLOSE_AFTER_REPLY, true);
         let mut reply = Vec::new();
         if let Some(text) = reason.text() {
             Reply::new(&mut reply, Proto::Resp2).error(&text);
         } else {
-            tracing::warn!("possible cross-protocol attack: HTTP request on the Redis port; connection closed");
+            tracing::warn!(
+                "possible cross-protocol attack: HTTP request on the Redis port; connection closed"
+            );
         }
         if self.pending.is_empty() {
             output.extend_from_slice(&reply);

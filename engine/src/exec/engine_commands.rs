@@ -1,4 +1,5 @@
-//! Runs the commands that the engine answers itself, and the scatter-gather queries that they start.
+//! Runs the commands that the engine answers itself, and the scatter-gather queries that they
+//! start.
 
 use crate::commands::{CommandContext, CommandHandler};
 use crate::mesh::channels::Channel;
@@ -29,13 +30,21 @@ pub(crate) struct EngineCommands<K: Kernel> {
     pub(crate) delegated: Arc<Replies>,
 }
 
-/// Builds the reply from all responses, which arrive in any order. It writes nothing if it starts another query.
-pub(crate) type OnGathered<K> = Box<dyn FnOnce(&mut Core<K>, ConnId, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
+/// Builds the reply from all responses, which arrive in any order. It writes nothing if it starts
+/// another query.
+pub(crate) type OnGathered<K> =
+    Box<dyn FnOnce(&mut Core<K>, ConnId, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
 
 impl<K: Kernel> EngineCommands<K> {
     pub(crate) fn new() -> EngineCommands<K> {
         let (gathers, delegated) = Default::default();
-        EngineCommands { handlers: crate::commands::table(), gathers, timeout_next: NEVER, script_reply: None, delegated }
+        EngineCommands {
+            handlers: crate::commands::table(),
+            gathers,
+            timeout_next: NEVER,
+            script_reply: None,
+            delegated,
+        }
     }
 
     /// The earliest timeout of a pending query.
@@ -48,9 +57,13 @@ impl<K: Kernel> EngineCommands<K> {
         self.gathers.contains_key(handle)
     }
 
-    /// Makes the connection's pending query time out with `reply` at `until`, or earlier if the client disconnects.
+    /// Makes the connection's pending query time out with `reply` at `until`, or earlier if the
+    /// client disconnects.
     pub(crate) fn set_gather_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
-        if let Some(gather) = self.gather_of(id).and_then(|handle| self.gathers.get_mut(&handle)) {
+        if let Some(gather) = self
+            .gather_of(id)
+            .and_then(|handle| self.gathers.get_mut(&handle))
+        {
             gather.timeout = Some((until, reply));
             self.timeout_next = self.timeout_next.min(until);
         }
@@ -58,7 +71,13 @@ impl<K: Kernel> EngineCommands<K> {
 
     /// Replaces the timeout reply of a pending query. With `at_once`, it times out immediately.
     pub(crate) fn set_timeout_reply(&mut self, handle: ReplyHandle, reply: Vec<u8>, at_once: bool) {
-        let Some(gather) = self.gathers.get_mut(&handle).filter(|gather| gather.timeout.is_some()) else { return };
+        let Some(gather) = self
+            .gathers
+            .get_mut(&handle)
+            .filter(|gather| gather.timeout.is_some())
+        else {
+            return;
+        };
         if let Some((until, last)) = &mut gather.timeout {
             *last = reply;
             if at_once {
@@ -68,17 +87,32 @@ impl<K: Kernel> EngineCommands<K> {
         }
     }
 
-    /// Lets another thread answer the connection's pending query. What `start` returns is dropped when the query ends.
-    pub(crate) fn delegate(&mut self, id: ConnId, waker: K::Waker, start: impl FnOnce(Responder) -> Box<dyn Send>) {
-        let Some(handle) = self.gather_of(id) else { return };
+    /// Lets another thread answer the connection's pending query. What `start` returns is dropped
+    /// when the query ends.
+    pub(crate) fn delegate(
+        &mut self,
+        id: ConnId,
+        waker: K::Waker,
+        start: impl FnOnce(Responder) -> Box<dyn Send>,
+    ) {
+        let Some(handle) = self.gather_of(id) else {
+            return;
+        };
         let job = start(self.delegated.responder(handle, waker));
-        self.gathers.entry(handle).and_modify(|gather| gather.then = Some(Box::new(move |_, _, _, _| drop(job))));
+        self.gathers
+            .entry(handle)
+            .and_modify(|gather| gather.then = Some(Box::new(move |_, _, _, _| drop(job))));
     }
 
     /// The connection's pending query; the newest, if a transaction started several.
     pub(crate) fn gather_of(&self, id: ConnId) -> Option<ReplyHandle> {
-        let waiting = self.gathers.iter().filter(|(handle, gather)| handle.conn == id && gather.then.is_some());
-        waiting.map(|(handle, _)| *handle).max_by_key(|handle| handle.sequence)
+        let waiting = self
+            .gathers
+            .iter()
+            .filter(|(handle, gather)| handle.conn == id && gather.then.is_some());
+        waiting
+            .map(|(handle, _)| *handle)
+            .max_by_key(|handle| handle.sequence)
     }
 }
 
@@ -93,7 +127,10 @@ struct Gather<K: Kernel> {
 }
 
 /// The placeholder connection for commands called by scripts.
-const NO_CONNECTION: ConnId = ConnId { index: u32::MAX, generation: 0 };
+const NO_CONNECTION: ConnId = ConnId {
+    index: u32::MAX,
+    generation: 0,
+};
 
 impl<K: Kernel> Core<K> {
     /// Runs an engine command and records its metrics.
@@ -103,7 +140,9 @@ impl<K: Kernel> Core<K> {
         self.call_handler(id, &request, reply);
         let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
         let tracking = self.executor.settings.latency_tracking;
-        self.executor.metrics.count_run(request.command, ns, tracking);
+        self.executor
+            .metrics
+            .count_run(request.command, ns, tracking);
         if reply.first() == Some(&b'-') {
             self.executor.metrics.commands[usize::from(request.command)].failed += 1;
             if !self.scripts.take_error_counted() {
@@ -115,7 +154,8 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Runs an engine command for a script. See [`Core::responses_for_script`] for its scatter-gather queries.
+    /// Runs an engine command for a script. See [`Core::responses_for_script`] for its
+    /// scatter-gather queries.
     #[cold]
     pub(crate) fn serve_script(&mut self, request: &Request, reply: &mut Vec<u8>) {
         self.commands.script_reply = Some((request.proto, Vec::new()));
@@ -127,39 +167,71 @@ impl<K: Kernel> Core<K> {
 
     /// Calls the handler of an engine command, without counting or timing it.
     pub(crate) fn call_handler(&mut self, id: ConnId, request: &Request, reply: &mut Vec<u8>) {
-        if self.shared.groups.is_sharded() && CommandContext::new(self, id).forward_definition(request, reply) {
+        if self.shared.groups.is_sharded()
+            && CommandContext::new(self, id).forward_definition(request, reply)
+        {
             return;
         }
-        let handler = self.commands.handlers[usize::from(request.command)].expect("every engine command has a handler");
+        let handler = self.commands.handlers[usize::from(request.command)]
+            .expect("every engine command has a handler");
         handler(&mut CommandContext::new(self, id), request, reply);
     }
 
-    /// Queries all cores, including this one. The connection stalls until `then` has built the reply from the responses.
+    /// Queries all cores, including this one. The connection stalls until `then` has built the
+    /// reply from the responses.
     pub(crate) fn scatter(&mut self, id: ConnId, query: ShardQuery, then: OnGathered<K>) {
         let cores: Vec<CoreId> = self.placement.cores().collect();
         self.scatter_to(id, &cores, query, then);
     }
 
     /// Like [`Core::scatter`], for the given cores.
-    pub(crate) fn scatter_to(&mut self, id: ConnId, cores: &[CoreId], query: ShardQuery, then: OnGathered<K>) {
+    pub(crate) fn scatter_to(
+        &mut self,
+        id: ConnId,
+        cores: &[CoreId],
+        query: ShardQuery,
+        then: OnGathered<K>,
+    ) {
         if let Some((proto, mut script_output)) = self.commands.script_reply.take() {
             if let Some(responses) = self.responses_for_script(&query) {
-                then(self, id, responses, &mut Reply::new(&mut script_output, proto));
+                then(
+                    self,
+                    id,
+                    responses,
+                    &mut Reply::new(&mut script_output, proto),
+                );
             }
             self.commands.script_reply = Some((proto, script_output));
             return;
         }
-        let Some(conn) = self.connection(id) else { return };
-        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
+        let handle = ReplyHandle {
+            conn: id,
+            sequence: conn.reserve_reply(),
+        };
         self.clients.stall(id, Stalls::JOINT);
-        self.commands.gathers.insert(handle, Gather { waiting: cores.len(), responses: Vec::new(), then: Some(then), timeout: None });
+        self.commands.gathers.insert(
+            handle,
+            Gather {
+                waiting: cores.len(),
+                responses: Vec::new(),
+                then: Some(then),
+                timeout: None,
+            },
+        );
         let mut own = false;
         for core in cores {
             // A whole-keyspace read needs the same position in the request order on all shards.
             if *core == self.id && !query.is_ordered() {
                 own = true;
             } else {
-                self.mesh.put(*core, Channel::Ask, MeshMessage::Question(handle, Box::new(query.clone())));
+                self.mesh.put(
+                    *core,
+                    Channel::Ask,
+                    MeshMessage::Question(handle, Box::new(query.clone())),
+                );
             }
         }
         if own {
@@ -173,7 +245,12 @@ impl<K: Kernel> Core<K> {
             // A script cannot block, so its timeout expires immediately.
             return script_reply.extend(reply);
         }
-        self.scatter_to(id, &[], ShardQuery::Sync, Box::new(|_, _, _, _| unreachable!("no core was queried")));
+        self.scatter_to(
+            id,
+            &[],
+            ShardQuery::Sync,
+            Box::new(|_, _, _, _| unreachable!("no core was queried")),
+        );
         self.commands.set_gather_timeout(id, until, reply);
     }
 
@@ -186,13 +263,30 @@ impl<K: Kernel> Core<K> {
 
     /// Sends timeout replies for expired queries, for disconnected clients, and during shutdown.
     pub(crate) fn expire_gathers(&mut self) {
-        let now = if self.is_draining() { NEVER } else { self.now.monotonic };
-        let waiting = self.commands.gathers.iter().filter_map(|(handle, gather)| Some((*handle, gather.timeout.as_ref()?.0)));
+        let now = if self.is_draining() {
+            NEVER
+        } else {
+            self.now.monotonic
+        };
+        let waiting = self
+            .commands
+            .gathers
+            .iter()
+            .filter_map(|(handle, gather)| Some((*handle, gather.timeout.as_ref()?.0)));
         let is_gone = |id| self.clients.get(id).is_none_or(|conn| conn.ended);
-        let (ended, lasting): (Vec<_>, Vec<_>) = waiting.partition(|(handle, until)| *until <= now || is_gone(handle.conn));
-        self.commands.timeout_next = lasting.iter().map(|(_, until)| *until).min().unwrap_or(NEVER);
+        let (ended, lasting): (Vec<_>, Vec<_>) =
+            waiting.partition(|(handle, until)| *until <= now || is_gone(handle.conn));
+        self.commands.timeout_next = lasting
+            .iter()
+            .map(|(_, until)| *until)
+            .min()
+            .unwrap_or(NEVER);
         for (handle, _) in ended {
-            let gather = self.commands.gathers.get_mut(&handle).expect("it was just listed");
+            let gather = self
+                .commands
+                .gathers
+                .get_mut(&handle)
+                .expect("it was just listed");
             let (_, reply) = gather.timeout.take().expect("it was just listed");
             gather.then = None;
             if gather.waiting == 0 {
@@ -205,22 +299,42 @@ impl<K: Kernel> Core<K> {
 
     /// Collects one core's response, and replies after the last one.
     pub(crate) fn on_response(&mut self, handle: ReplyHandle, response: ShardResponse) {
-        let gather = self.commands.gathers.get_mut(&handle).expect("a query is pending until its last response");
+        let gather = self
+            .commands
+            .gathers
+            .get_mut(&handle)
+            .expect("a query is pending until its last response");
         gather.responses.push(response);
         gather.waiting -= 1;
         if gather.waiting > 0 {
             return;
         }
-        let Gather { responses, then, .. } = self.commands.gathers.remove(&handle).expect("it was just found");
+        let Gather {
+            responses, then, ..
+        } = self
+            .commands
+            .gathers
+            .remove(&handle)
+            .expect("it was just found");
         let Some(then) = then else { return };
-        let Some(conn) = self.connection(handle.conn) else { return self.send_unwatch(watched_of(responses)) };
+        let Some(conn) = self.connection(handle.conn) else {
+            return self.send_unwatch(watched_of(responses));
+        };
         let proto = conn.proto;
         let mut reply = Vec::new();
-        if responses.iter().any(|response| matches!(response, ShardResponse::Busy)) {
+        if responses
+            .iter()
+            .any(|response| matches!(response, ShardResponse::Busy))
+        {
             self.send_unwatch(watched_of(responses));
             reply.extend_from_slice(BUSY);
         } else {
-            then(self, handle.conn, responses, &mut Reply::new(&mut reply, proto));
+            then(
+                self,
+                handle.conn,
+                responses,
+                &mut Reply::new(&mut reply, proto),
+            );
         }
         if reply.first() == Some(&b'-') {
             self.executor.metrics.count_error(&reply);

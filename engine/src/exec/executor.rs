@@ -1,4 +1,5 @@
-//! Executes one request on this core's shard: admission checks, eviction, the handler, logging and metrics.
+//! Executes one request on this core's shard: admission checks, eviction, the handler, logging and
+//! metrics.
 //!
 //! Local requests, forwarded requests and those that waited for a key lock all take this path.
 
@@ -48,7 +49,8 @@ pub struct Executor {
     pub depends: Lsn,
     /// Key locks of cross-shard operations.
     pub holds: KeyLocks,
-    /// The current cross-shard write already passed its memory check, so this part must not be rejected.
+    /// The current cross-shard write already passed its memory check, so this part must not be
+    /// rejected.
     pub granted: bool,
     /// The current request blocks on a null reply, and is then counted when it completes.
     pub may_wait: bool,
@@ -80,8 +82,8 @@ pub struct Executor {
     pub quotas: Quotas,
 }
 
-/// Consecutive, similar fast requests of one connection are timed together and each is assigned the mean, because a clock read
-/// costs a tenth of such a request.
+/// Consecutive, similar fast requests of one connection are timed together and each is assigned the
+/// mean, because a clock read costs a tenth of such a request.
 #[derive(Default)]
 pub struct TimingBatch {
     /// The slow threshold is high enough to allow batching.
@@ -105,8 +107,18 @@ pub const TOO_FEW_REPLICAS: &[u8] = b"-NOREPLICAS Not enough good replicas to wr
 
 impl Executor {
     /// An executor with an empty shard for core `id`.
-    pub(crate) fn new(id: CoreId, placement: SlotMap, settings: &Arc<Settings>, shared: &SharedState, rng_seed: u64) -> Executor {
-        let config = ShardConfig { key_seed: KeySeed::new(shared.key_seed), chance_seed: rng_seed, db_count: settings.db_count };
+    pub(crate) fn new(
+        id: CoreId,
+        placement: SlotMap,
+        settings: &Arc<Settings>,
+        shared: &SharedState,
+        rng_seed: u64,
+    ) -> Executor {
+        let config = ShardConfig {
+            key_seed: KeySeed::new(shared.key_seed),
+            chance_seed: rng_seed,
+            db_count: settings.db_count,
+        };
         Executor {
             shard: Shard::new(config),
             journal: WalBuffer::default(),
@@ -135,18 +147,32 @@ impl Executor {
     /// The parts that persistence works on.
     #[inline]
     pub(crate) fn shard_state(&mut self) -> ShardState<'_> {
-        ShardState { shard: &mut self.shard, wal_buffer: &mut self.journal, scan_lock: &mut self.turnstile, settings: &self.settings }
+        ShardState {
+            shard: &mut self.shard,
+            wal_buffer: &mut self.journal,
+            scan_lock: &mut self.turnstile,
+            settings: &self.settings,
+        }
     }
 
-    /// Runs a request and appends its reply to `out`. Returns the end time from `clock`, which the caller passes as the next
-    /// `started_ns`, so that a batch reads the clock at most once per request.
+    /// Runs a request and appends its reply to `out`. Returns the end time from `clock`, which the
+    /// caller passes as the next `started_ns`, so that a batch reads the clock at most once per
+    /// request.
     ///
     /// # Panics
     /// If the command is not a shard command.
     #[inline]
-    pub fn run(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+    pub fn run(
+        &mut self,
+        job: &Job<'_>,
+        out: &mut Vec<u8>,
+        started_ns: u64,
+        clock: impl FnOnce() -> u64,
+    ) -> u64 {
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
-        let Handler::Shard(handler) = command.handler else { unreachable!("{} does not run on a shard", command.name) };
+        let Handler::Shard(handler) = command.handler else {
+            unreachable!("{} does not run on a shard", command.name)
+        };
         let reply_from = out.len();
         let evicted_before = self.shard.counts().evicted;
         if self.shard.may_have_released() && self.has_released_keys(job) {
@@ -166,7 +192,10 @@ impl Executor {
             has_rules = self.quotas.rule_writes() && command.flags.has(Flags::WRITE);
         }
         if has_rules {
-            if let Some(error) = self.shard.change_refusal(command, job.args, job.db, &job.key, job.now) {
+            if let Some(error) = self
+                .shard
+                .change_refusal(command, job.args, job.db, &job.key, job.now)
+            {
                 self.tell_removed(job.now);
                 return self.reject(job, &error, out, started_ns, clock);
             }
@@ -184,35 +213,71 @@ impl Executor {
             self.streak.untimed += 1;
             return started_ns;
         }
-        self.conclude(job, &out[reply_from..], (started_ns, clock()), evicted_before, is_due)
+        self.conclude(
+            job,
+            &out[reply_from..],
+            (started_ns, clock()),
+            evicted_before,
+            is_due,
+        )
     }
 
-    /// Ends a timing batch with the request that has just run. `is_due` if it is sampled. Returns the end time.
+    /// Ends a timing batch with the request that has just run. `is_due` if it is sampled. Returns
+    /// the end time.
     #[inline]
-    fn conclude(&mut self, job: &Job<'_>, reply: &[u8], (started_ns, ended_ns): (u64, u64), evicted_before: u64, is_due: bool) -> u64 {
+    fn conclude(
+        &mut self,
+        job: &Job<'_>,
+        reply: &[u8],
+        (started_ns, ended_ns): (u64, u64),
+        evicted_before: u64,
+        is_due: bool,
+    ) -> u64 {
         let batch_ns = ended_ns.saturating_sub(started_ns);
         let together = self.count_run(job.command, batch_ns, 1);
         let is_slow = self.is_slow(batch_ns);
         if is_due || is_slow {
-            // The slow request within a batch is unknown, so the last one is reported with the total time.
-            let ns = if is_slow { batch_ns } else { batch_ns / u64::from(together) };
+            // The slow request within a batch is unknown, so the last one is reported with the
+            // total time.
+            let ns = if is_slow {
+                batch_ns
+            } else {
+                batch_ns / u64::from(together)
+            };
             let evicted = self.shard.counts().evicted > evicted_before;
-            self.record_telemetry(job, reply, Ran { ns, ended_ns, evicted, is_due });
+            self.record_telemetry(
+                job,
+                reply,
+                Ran {
+                    ns,
+                    ended_ns,
+                    evicted,
+                    is_due,
+                },
+            );
         }
         ended_ns
     }
 
-    /// Records the time of `requests` plus the untimed requests of their batch. Returns the total count.
+    /// Records the time of `requests` plus the untimed requests of their batch. Returns the total
+    /// count.
     #[inline]
     fn count_run(&mut self, command: u16, ns: u64, requests: u32) -> u32 {
         let together = std::mem::take(&mut self.streak.untimed) + requests;
-        self.metrics.count_runs(command, ns, together, self.settings.latency_tracking);
+        self.metrics
+            .count_runs(command, ns, together, self.settings.latency_tracking);
         together
     }
 
-    /// Ends an interrupted timing batch of `command` that began at `started_ns`. Returns the next request's start time.
+    /// Ends an interrupted timing batch of `command` that began at `started_ns`. Returns the next
+    /// request's start time.
     #[inline]
-    pub(crate) fn end_timing_batch(&mut self, command: u16, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+    pub(crate) fn end_timing_batch(
+        &mut self,
+        command: u16,
+        started_ns: u64,
+        clock: impl FnOnce() -> u64,
+    ) -> u64 {
         if self.streak.untimed == 0 {
             return started_ns;
         }
@@ -224,23 +289,48 @@ impl Executor {
     /// Records telemetry for a slow or sampled request.
     #[cold]
     fn record_telemetry(&mut self, job: &Job<'_>, reply: &[u8], ran: Ran) {
-        let Ran { ns, ended_ns, evicted, is_due } = ran;
+        let Ran {
+            ns,
+            ended_ns,
+            evicted,
+            is_due,
+        } = ran;
         let mut slow = None;
         if self.is_slow(ns) {
             slow = self.note_slow(job.command, job.args, ns, job.now);
             if evicted {
-                self.latency.note(LatencyEventKind::EvictionCycle, ns, job.now);
+                self.latency
+                    .note(LatencyEventKind::EvictionCycle, ns, job.now);
             }
         }
         let mut is_traced = false;
         if is_due {
-            self.heat.look(&self.shard, COMMANDS_BY_NUMBER[usize::from(job.command)], job.args, job.db, job.now);
-            is_traced = std::mem::take(&mut self.notices_next) || self.tracer.is_due(self.heat.every());
+            self.heat.look(
+                &self.shard,
+                COMMANDS_BY_NUMBER[usize::from(job.command)],
+                job.args,
+                job.db,
+                job.now,
+            );
+            is_traced =
+                std::mem::take(&mut self.notices_next) || self.tracer.is_due(self.heat.every());
         }
         if slow.is_some() || is_traced {
             let error = error_prefix(reply);
-            let times = Times { apply_ns: ns, ..Times::default() };
-            let sample = TraceSample { slow, is_traced, command: job.command, db: job.db, error, times, ended_ns, is_syncing: false };
+            let times = Times {
+                apply_ns: ns,
+                ..Times::default()
+            };
+            let sample = TraceSample {
+                slow,
+                is_traced,
+                command: job.command,
+                db: job.db,
+                error,
+                times,
+                ended_ns,
+                is_syncing: false,
+            };
             self.noticed = Some(Box::new(sample));
         }
     }
@@ -252,7 +342,14 @@ impl Executor {
     }
 
     #[cold]
-    fn reject(&mut self, job: &Job<'_>, error: &[u8], out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+    fn reject(
+        &mut self,
+        job: &Job<'_>,
+        error: &[u8],
+        out: &mut Vec<u8>,
+        started_ns: u64,
+        clock: impl FnOnce() -> u64,
+    ) -> u64 {
         out.extend_from_slice(error);
         self.count_rejection(job.command, error);
         let ended_ns = clock();
@@ -269,17 +366,30 @@ impl Executor {
         has_room
     }
 
-    /// Whether a request must wait for cold values or for spilling, and so must be [scheduled](crate::txn::scheduler). Starts its reads.
+    /// Whether a request must wait for cold values or for spilling, and so must be
+    /// [scheduled](crate::txn::scheduler). Starts its reads.
     #[inline(always)]
     pub(crate) fn awaits_disk(&self, command: u16, args: Args<'_>, db: Db) -> bool {
-        self.shard.spills() && self.shard.awaits_disk(COMMANDS_BY_NUMBER[usize::from(command)], args, db, Reader::Request)
+        self.shard.spills()
+            && self.shard.awaits_disk(
+                COMMANDS_BY_NUMBER[usize::from(command)],
+                args,
+                db,
+                Reader::Request,
+            )
     }
 
-    /// Turns the damaged values that a request uses into misses. A handler cannot stop halfway for one.
+    /// Turns the damaged values that a request uses into misses. A handler cannot stop halfway for
+    /// one.
     #[inline(never)]
     fn evict_unreadable_keys(&mut self, job: &Job<'_>) {
         let evictions = self.shard.damage_evictions();
-        self.shard.evict_unreadable_keys(COMMANDS_BY_NUMBER[usize::from(job.command)], job.args, job.db, job.now);
+        self.shard.evict_unreadable_keys(
+            COMMANDS_BY_NUMBER[usize::from(job.command)],
+            job.args,
+            job.db,
+            job.now,
+        );
         if self.shard.damage_evictions() != evictions {
             self.tell_removed(job.now);
         }
@@ -307,22 +417,44 @@ impl Executor {
 
     /// Records a slow request. Returns its slow log entry, if one was added.
     #[cold]
-    pub fn note_slow(&mut self, command: u16, args: Args<'_>, ns: u64, now: u64) -> Option<SlowlogRef> {
+    pub fn note_slow(
+        &mut self,
+        command: u16,
+        args: Args<'_>,
+        ns: u64,
+        now: u64,
+    ) -> Option<SlowlogRef> {
         let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
-        self.latency.note(if flags.has(Flags::FAST) { LatencyEventKind::FastCommand } else { LatencyEventKind::Command }, ns, now);
+        self.latency.note(
+            if flags.has(Flags::FAST) {
+                LatencyEventKind::FastCommand
+            } else {
+                LatencyEventKind::Command
+            },
+            ns,
+            now,
+        );
         let is_kept = self.slowlog.is_slow(ns) && !flags.has(Flags::SKIP_SLOWLOG);
         is_kept.then(|| self.slowlog.record(args, ns, now))?
     }
 
     /// Applies the slow log, latency and sampling settings.
     pub fn watch_slow(&mut self, settings: &Settings) {
-        self.slowlog.configure(settings.slowlog_slower_than_us, settings.slowlog_entries_max);
+        self.slowlog.configure(
+            settings.slowlog_slower_than_us,
+            settings.slowlog_entries_max,
+        );
         self.latency.configure(settings.latency_threshold_ms);
-        self.slow_ns = self.slowlog.slower_than_ns().min(self.latency.threshold_ns());
+        self.slow_ns = self
+            .slowlog
+            .slower_than_ns()
+            .min(self.latency.threshold_ns());
         self.streak.may_be = self.slow_ns >= TIMING_BATCH_SLOW_NS_MIN;
-        self.heat.configure(settings.heat_sample, settings.trace_sample);
+        self.heat
+            .configure(settings.heat_sample, settings.trace_sample);
         self.tracer.every = settings.trace_sample;
-        self.times_requests = settings.latency_tracking || self.heat.every() > 0 || self.slow_ns != u64::MAX;
+        self.times_requests =
+            settings.latency_tracking || self.heat.every() > 0 || self.slow_ns != u64::MAX;
     }
 }
 
@@ -338,7 +470,10 @@ struct Ran {
 
 /// The error prefix, such as `WRONGTYPE`; `None` if the reply is not an error.
 pub(crate) fn error_prefix(reply: &[u8]) -> Option<Box<str>> {
-    let word = reply.strip_prefix(b"-")?.split(|byte| matches!(byte, b' ' | b'\r')).next()?;
+    let word = reply
+        .strip_prefix(b"-")?
+        .split(|byte| matches!(byte, b' ' | b'\r'))
+        .next()?;
     Some(String::from_utf8_lossy(word).into())
 }
 
@@ -346,15 +481,31 @@ pub(crate) fn error_prefix(reply: &[u8]) -> Option<Box<str>> {
 #[inline]
 pub(crate) fn first_key<'a>(command: u16, args: Args<'a>, hash: u32, slot: Slot) -> Key<'a> {
     let index = keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next();
-    Key { bytes: index.map_or(b"", |index| args.get(index)), hash, slot }
+    Key {
+        bytes: index.map_or(b"", |index| args.get(index)),
+        hash,
+        slot,
+    }
 }
 
-/// The request's first locked key. A keyless request yields an empty key if the whole shard is locked.
-pub(crate) fn held_key<'a>(command: u16, args: Args<'a>, db: Db, holds: &crate::txn::locks::KeyLocks) -> Option<&'a [u8]> {
+/// The request's first locked key. A keyless request yields an empty key if the whole shard is
+/// locked.
+pub(crate) fn held_key<'a>(
+    command: u16,
+    args: Args<'a>,
+    db: Db,
+    holds: &crate::txn::locks::KeyLocks,
+) -> Option<&'a [u8]> {
     if holds.is_held_whole() {
-        return Some(keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next().map_or(b"", |index| args.get(index)));
+        return Some(
+            keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args)
+                .next()
+                .map_or(b"", |index| args.get(index)),
+        );
     }
-    keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).map(|index| args.get(index)).find(|key| holds.is_held(db, key))
+    keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args)
+        .map(|index| args.get(index))
+        .find(|key| holds.is_held(db, key))
 }
 
 #[cfg(test)]

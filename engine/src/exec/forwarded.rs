@@ -1,4 +1,5 @@
-//! Receives message batches: runs the requests that cores have forwarded to this shard, and delivers the replies to this core's.
+//! Receives message batches: runs the requests that cores have forwarded to this shard, and
+//! delivers the replies to this core's.
 
 use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::{CommitQueue, CommitWaiter};
@@ -58,15 +59,47 @@ struct Cursor<'a, 'c> {
 impl<'a> Cursor<'a, '_> {
     #[inline(always)]
     fn job(&self) -> Job<'a> {
-        let (&ForwardedRequest { command, proto, db, no_touch, hash, slot, .. }, args) = (self.request, self.batch.args(self.request));
-        Job { command, args, key: Key { bytes: args.get(1), hash, slot }, db, proto, now: self.now, no_touch }
+        let (
+            &ForwardedRequest {
+                command,
+                proto,
+                db,
+                no_touch,
+                hash,
+                slot,
+                ..
+            },
+            args,
+        ) = (self.request, self.batch.args(self.request));
+        Job {
+            command,
+            args,
+            key: Key {
+                bytes: args.get(1),
+                hash,
+                slot,
+            },
+            db,
+            proto,
+            now: self.now,
+            no_touch,
+        }
     }
 
     /// Sends the reply `out[from..]`, now or once it is committed.
     #[inline(always)]
-    fn answer(&mut self, handle: ReplyHandle, executor: &mut Executor, out: &mut Vec<u8>, from: usize) {
+    fn answer(
+        &mut self,
+        handle: ReplyHandle,
+        executor: &mut Executor,
+        out: &mut Vec<u8>,
+        from: usize,
+    ) {
         if executor.depends == Lsn(0) {
-            return self.answers.push(MeshMessage::Answer { ticket: handle, reply: from as u32..out.len() as u32 });
+            return self.answers.push(MeshMessage::Answer {
+                ticket: handle,
+                reply: from as u32..out.len() as u32,
+            });
         }
         let (until, reply) = (executor.take_depends(), out[from..].to_vec());
         out.truncate(from);
@@ -81,7 +114,9 @@ impl<'a> Cursor<'a, '_> {
 impl<'a> Streak<'a> for Cursor<'a, '_> {
     #[inline(always)]
     fn advance(&mut self, _: &Executor) -> Option<Job<'a>> {
-        let (MeshMessage::Ask(next), following) = self.following.split_first()? else { return None };
+        let (MeshMessage::Ask(next), following) = self.following.split_first()? else {
+            return None;
+        };
         if next.command != self.request.command || next.no_touch {
             return None;
         }
@@ -116,8 +151,16 @@ impl<K: Kernel> Core<K> {
         let (mut items, mut at) = (batch.take_items(), 0);
         while let Some(item) = items.get_mut(at) {
             at += 1;
-            let MeshMessage::Answer { ticket: mut handle, ref reply } = *item else {
-                self.on_message(from, std::mem::replace(item, MeshMessage::Notice), Some(batch));
+            let MeshMessage::Answer {
+                ticket: mut handle,
+                ref reply,
+            } = *item
+            else {
+                self.on_message(
+                    from,
+                    std::mem::replace(item, MeshMessage::Notice),
+                    Some(batch),
+                );
                 continue;
             };
             if batch.has_attachments()
@@ -127,13 +170,21 @@ impl<K: Kernel> Core<K> {
                 continue;
             }
             let (mut reply, committed) = (batch.bytes(reply), self.executor.journal.committed());
-            let is_plain = self.audit.is_empty() && self.traces.is_empty() && !batch.has_attachments();
-            let Some(conn) = self.clients.get_mut(handle.conn).filter(|conn| is_plain && !conn.stalls.has(Stalls::WAIT)) else {
+            let is_plain =
+                self.audit.is_empty() && self.traces.is_empty() && !batch.has_attachments();
+            let Some(conn) = self
+                .clients
+                .get_mut(handle.conn)
+                .filter(|conn| is_plain && !conn.stalls.has(Stalls::WAIT))
+            else {
                 self.complete_reply(handle, reply);
                 continue;
             };
             conn.settle_reply(handle.sequence, reply, committed);
-            while let Some(MeshMessage::Answer { ticket: next, reply: range }) = items.get(at)
+            while let Some(MeshMessage::Answer {
+                ticket: next,
+                reply: range,
+            }) = items.get(at)
                 && next.conn == handle.conn
             {
                 (handle, reply, at) = (*next, batch.bytes(range), at + 1);
@@ -149,13 +200,20 @@ impl<K: Kernel> Core<K> {
     #[cold]
     fn complete_shared_reply(&mut self, handle: ReplyHandle, header: &[u8], value: SharedBytes) {
         let is_audited = !self.audit.is_empty();
-        let Some(conn) = self.connection(handle.conn) else { return self.complete_reply(handle, b"") };
+        let Some(conn) = self.connection(handle.conn) else {
+            return self.complete_reply(handle, b"");
+        };
         if conn.may_share_reply(handle.sequence) && !is_audited {
             conn.begin_shared_reply(handle.sequence, header.to_vec(), value);
             return self.complete_reply(handle, b"\r\n");
         }
         // Only `GET` shares its value, so failing here changes nothing.
-        if self.is_burst_exhausted(self.id, handle.conn) || self.forwarding.burst_total.refuses(value.len(), self.iteration_start_ns) {
+        if self.is_burst_exhausted(self.id, handle.conn)
+            || self
+                .forwarding
+                .burst_total
+                .refuses(value.len(), self.iteration_start_ns)
+        {
             self.executor.metrics.count_error(BURST_TOO_LARGE);
             return self.complete_reply(handle, BURST_TOO_LARGE);
         }
@@ -184,7 +242,9 @@ impl<K: Kernel> Core<K> {
             if self.waits_for_disk() && !self.shared.barrier.is_being_placed() {
                 return;
             }
-            let Some((from, batch)) = self.mesh.next_asks() else { return };
+            let Some((from, batch)) = self.mesh.next_asks() else {
+                return;
+            };
             self.poll_pushes();
             // The sender may have seen recovery finish before this core did.
             self.poll_recovery();
@@ -196,56 +256,97 @@ impl<K: Kernel> Core<K> {
     fn run_request_batch(&mut self, from: CoreId, mut batch: MessageBatch) {
         // One request's end time is the next one's start time.
         let mut stamp_ns = Some(self.kernel.stamp_ns());
-        if let Some(Departure { sent_ns, .. }) = batch.departure.filter(|_| from != self.id && self.executor.settings.latency_tracking) {
-            self.executor.metrics.lane.record(stamp_ns.unwrap_or(0).saturating_sub(sent_ns));
+        if let Some(Departure { sent_ns, .. }) = batch
+            .departure
+            .filter(|_| from != self.id && self.executor.settings.latency_tracking)
+        {
+            self.executor
+                .metrics
+                .lane
+                .record(stamp_ns.unwrap_or(0).saturating_sub(sent_ns));
         }
         let mut items = batch.take_items();
         // The replies to other requests would wake the sender anyway.
         let offer = batch.take_socket().filter(|_| items.len() == 1);
         if !matches!(items[..], [MeshMessage::Ask(_)]) {
-            prefetch_keys(&self.executor.shard, self.id, &items, &mut self.forwarding.hashed_keys);
+            prefetch_keys(
+                &self.executor.shard,
+                self.id,
+                &items,
+                &mut self.forwarding.hashed_keys,
+            );
         }
         let mut at = 0;
         while at < items.len() {
             let MeshMessage::Ask(request) = &items[at] else {
-                self.on_message(from, std::mem::replace(&mut items[at], MeshMessage::Notice), Some(&batch));
+                self.on_message(
+                    from,
+                    std::mem::replace(&mut items[at], MeshMessage::Notice),
+                    Some(&batch),
+                );
                 (at, stamp_ns) = (at + 1, None);
                 continue;
             };
             let started_ns = stamp_ns.unwrap_or_else(|| self.kernel.stamp_ns());
             if let Some(fused) = Fused::numbered(request.command)
                 && may_fuse(&self.executor, fused, request)
-                && !(batch.has_attachments() || self.transfer.is_busy() || self.tracking.has_marks())
+                && !(batch.has_attachments()
+                    || self.transfer.is_busy()
+                    || self.tracking.has_marks())
                 && !self.is_burst_exhausted(from, request.ticket.conn)
             {
                 let following = &items[at + 1..];
-                let (left, ended_ns) = self.run_forwarded_streak((from, offer.as_deref()), &batch, (fused, request), following, started_ns);
+                let (left, ended_ns) = self.run_forwarded_streak(
+                    (from, offer.as_deref()),
+                    &batch,
+                    (fused, request),
+                    following,
+                    started_ns,
+                );
                 (at, stamp_ns) = (items.len() - left, ended_ns);
                 continue;
             }
             self.timers.end_quiet();
             stamp_ns = match batch.take_attachment(request.ticket) {
                 Some(Attachment { bytes, offer, .. }) => {
-                    // A request that has to wait copies its arguments, so its offer must not stay with the shard.
+                    // A request that has to wait copies its arguments, so its offer must not stay
+                    // with the shard.
                     let runs_now = self.executor.holds.is_empty() && self.transfer.is_available();
                     if runs_now {
                         self.executor.shard.offer_buffer(offer);
                     }
-                    let ended_ns = self.on_request(from, request, Args::new(&bytes, batch.spans(request)), batch.departure, started_ns);
+                    let ended_ns = self.on_request(
+                        from,
+                        request,
+                        Args::new(&bytes, batch.spans(request)),
+                        batch.departure,
+                        started_ns,
+                    );
                     if runs_now {
                         self.executor.shard.offer_buffer(None);
                     }
                     ended_ns
                 }
-                None => self.on_request(from, request, batch.args(request), batch.departure, started_ns),
+                None => self.on_request(
+                    from,
+                    request,
+                    batch.args(request),
+                    batch.departure,
+                    started_ns,
+                ),
             };
             at += 1;
         }
         clear_plain(&mut items);
-        if offer.is_some() { self.mesh.return_batch(from, batch, items) } else { self.mesh.recycle(batch, items) }
+        if offer.is_some() {
+            self.mesh.return_batch(from, batch, items)
+        } else {
+            self.mesh.recycle(batch, items)
+        }
     }
 
-    /// Runs a fused request and some of the `following` messages. Returns how many of those are left, and the time if it is known.
+    /// Runs a fused request and some of the `following` messages. Returns how many of those are
+    /// left, and the time if it is known.
     fn run_forwarded_streak(
         &mut self,
         (from, offer): (CoreId, Option<&SocketOffer>),
@@ -254,13 +355,43 @@ impl<K: Kernel> Core<K> {
         following: &[MeshMessage],
         started_ns: u64,
     ) -> (usize, Option<u64>) {
-        let Core { kernel, executor, mesh, commit_queue, forwarding, tracking, id, now, iteration_start_ns, .. } = self;
+        let Core {
+            kernel,
+            executor,
+            mesh,
+            commit_queue,
+            forwarding,
+            tracking,
+            id,
+            now,
+            iteration_start_ns,
+            ..
+        } = self;
         let remote = Some(from).filter(|from| from != id);
-        let outbox = if remote.is_some() { mesh.outbox(from, Channel::Answer) } else { &mut forwarding.local_answers };
+        let outbox = if remote.is_some() {
+            mesh.outbox(from, Channel::Answer)
+        } else {
+            &mut forwarding.local_answers
+        };
         let (out, answers) = outbox.answers_mut();
-        let mut cursor = Cursor { batch, request, previous: request.ticket, following, answers, commit_queue, remote, now: now.wall.0 };
+        let mut cursor = Cursor {
+            batch,
+            request,
+            previous: request.ticket,
+            following,
+            answers,
+            commit_queue,
+            remote,
+            now: now.wall.0,
+        };
         executor.noticed = None;
-        let end = executor.run_streak((fused, cursor.job()), &mut cursor, out, true, (started_ns, || kernel.stamp_ns()));
+        let end = executor.run_streak(
+            (fused, cursor.job()),
+            &mut cursor,
+            out,
+            true,
+            (started_ns, || kernel.stamp_ns()),
+        );
         let deliver_local_answers = |core: &mut Self| {
             let mut answers = std::mem::take(&mut core.forwarding.local_answers);
             let items = core.receive_responses(from, &mut answers);
@@ -273,13 +404,38 @@ impl<K: Kernel> Core<K> {
                 deliver_local_answers(self);
             }
             self.timers.end_quiet();
-            return (left, self.on_request(from, request, batch.args(request), batch.departure, end.ended_ns));
+            return (
+                left,
+                self.on_request(
+                    from,
+                    request,
+                    batch.args(request),
+                    batch.departure,
+                    end.ended_ns,
+                ),
+            );
         }
-        let (handle, left, until) = (cursor.request.ticket, cursor.following.len(), executor.depends);
+        let (handle, left, until) = (
+            cursor.request.ticket,
+            cursor.following.len(),
+            executor.depends,
+        );
         let (sample, has_hooks) = (executor.noticed.take(), executor.shard.has_touched());
-        forwarding.burst_total.limit(request.command, out, end.from, *iteration_start_ns, &mut executor.metrics);
+        forwarding.burst_total.limit(
+            request.command,
+            out,
+            end.from,
+            *iteration_start_ns,
+            &mut executor.metrics,
+        );
         // Nothing else may have to precede or follow a direct reply.
-        let is_plain = || until == Lsn(0) && end.value.is_none() && sample.is_none() && !has_hooks && !tracking.has_pending_broadcasts();
+        let is_plain = || {
+            until == Lsn(0)
+                && end.value.is_none()
+                && sample.is_none()
+                && !has_hooks
+                && !tracking.has_pending_broadcasts()
+        };
         if let Some(offer) = offer.filter(|offer| offer.handle == handle && is_plain()) {
             let Some(rest) = offer.send(kernel, &out[end.from..]) else {
                 out.truncate(end.from);
@@ -292,7 +448,11 @@ impl<K: Kernel> Core<K> {
         let copied_bytes = out.len() - end.from;
         cursor.answer(handle, executor, out, end.from);
         if let Some(bytes) = end.value {
-            outbox.attach(Attachment { handle, bytes, offer: None });
+            outbox.attach(Attachment {
+                handle,
+                bytes,
+                offer: None,
+            });
         }
         self.count_reply(from, handle.conn, copied_bytes);
         // Before the reply slot is filled, so that pushes can be attached to it.
@@ -301,9 +461,16 @@ impl<K: Kernel> Core<K> {
             deliver_local_answers(self);
         }
         if let Some(sample) = sample {
-            self.send_message(from, Channel::Answer, sample_message(handle, *sample, batch.departure, from == self.id, until));
+            self.send_message(
+                from,
+                Channel::Answer,
+                sample_message(handle, *sample, batch.departure, from == self.id, until),
+            );
         }
-        (left, Some(end.ended_ns).filter(|_| !has_hooks && remote.is_some()))
+        (
+            left,
+            Some(end.ended_ns).filter(|_| !has_hooks && remote.is_some()),
+        )
     }
 
     /// Runs or queues a forwarded request. Returns the current time, if it is known.
@@ -316,11 +483,17 @@ impl<K: Kernel> Core<K> {
         started_ns: u64,
     ) -> Option<u64> {
         let locks = &self.executor.holds;
-        let is_blocked = !locks.is_empty() && (locks.blocks(header.command, args) || locks.has_waiter_of(from, header.ticket.conn));
+        let is_blocked = !locks.is_empty()
+            && (locks.blocks(header.command, args)
+                || locks.has_waiter_of(from, header.ticket.conn));
         if is_blocked || self.executor.awaits_disk(header.command, args, header.db) {
             // A deferred request must not pass its trace flag on to the next one.
             self.executor.notices_next = false;
-            let header = ForwardedRequest { request: 0..0, spans: 0..0, ..*header };
+            let header = ForwardedRequest {
+                request: 0..0,
+                spans: 0..0,
+                ..*header
+            };
             let request = header.to_request(args);
             self.schedule(Waiter::Ask(from, header, request));
             return None;
@@ -328,7 +501,8 @@ impl<K: Kernel> Core<K> {
         self.run_forwarded(from, header, args, departure, started_ns)
     }
 
-    /// Executes a request of core `from`, which may be this one, and answers it. Returns the current time, if it is known.
+    /// Executes a request of core `from`, which may be this one, and answers it. Returns the
+    /// current time, if it is known.
     pub(crate) fn run_forwarded(
         &mut self,
         from: CoreId,
@@ -337,14 +511,27 @@ impl<K: Kernel> Core<K> {
         departure: Option<Departure>,
         started_ns: u64,
     ) -> Option<u64> {
-        let ForwardedRequest { ticket: handle, command, proto, db, no_touch, hash, slot, .. } = *header;
+        let ForwardedRequest {
+            ticket: handle,
+            command,
+            proto,
+            db,
+            no_touch,
+            hash,
+            slot,
+            ..
+        } = *header;
         let is_traced = std::mem::take(&mut self.executor.notices_next);
         if self.transfer.is_busy() {
             self.tracking.take_mark(from, handle);
             self.send_reply(from, handle, BUSY, Lsn(0));
             return None;
         }
-        if self.is_burst_exhausted(from, handle.conn) && COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::READONLY) {
+        if self.is_burst_exhausted(from, handle.conn)
+            && COMMANDS_BY_NUMBER[usize::from(command)]
+                .flags
+                .has(Flags::READONLY)
+        {
             self.tracking.take_mark(from, handle);
             self.executor.count_rejection(command, BURST_TOO_LARGE);
             self.send_reply(from, handle, BURST_TOO_LARGE, Lsn(0));
@@ -355,15 +542,38 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks();
             return None;
         }
-        let job = Job { command, args, key: first_key(command, args, hash, slot), db, proto, now: self.now.wall.0, no_touch };
-        let Core { kernel, executor, mesh, txn, id, forwarding, iteration_start_ns, .. } = self;
+        let job = Job {
+            command,
+            args,
+            key: first_key(command, args, hash, slot),
+            db,
+            proto,
+            now: self.now.wall.0,
+            no_touch,
+        };
+        let Core {
+            kernel,
+            executor,
+            mesh,
+            txn,
+            id,
+            forwarding,
+            iteration_start_ns,
+            ..
+        } = self;
         (executor.noticed, executor.notices_next) = (None, is_traced);
         let (mut ended_ns, may_wait_for_commit) = (0, executor.journal.is_on());
         let mut reply_bytes = 0;
         let mut run = |out: &mut Vec<u8>| {
             let start = out.len();
             ended_ns = executor.run(&job, out, started_ns, || kernel.stamp_ns());
-            forwarding.burst_total.limit(command, out, start, *iteration_start_ns, &mut executor.metrics);
+            forwarding.burst_total.limit(
+                command,
+                out,
+                start,
+                *iteration_start_ns,
+                &mut executor.metrics,
+            );
             reply_bytes = out.len() - start;
         };
         let mut held = (from == *id || may_wait_for_commit).then(|| txn.take_buffer());
@@ -371,9 +581,15 @@ impl<K: Kernel> Core<K> {
             Some(reply) => run(reply),
             None => mesh.outbox(from, Channel::Answer).put_answer(handle, run),
         }
-        let (until, sample, has_hooks) = (executor.take_depends(), executor.noticed.take(), executor.shard.has_touched());
+        let (until, sample, has_hooks) = (
+            executor.take_depends(),
+            executor.noticed.take(),
+            executor.shard.has_touched(),
+        );
         self.count_reply(from, handle.conn, reply_bytes);
-        self.end_tracked(from, handle, || named_keys(command, args).map(Box::from).collect());
+        self.end_tracked(from, handle, || {
+            named_keys(command, args).map(Box::from).collect()
+        });
         // Before the reply slot is filled, so that pushes can be attached to it.
         self.run_key_hooks_after(from, handle);
         if let Some(reply) = held {
@@ -381,7 +597,11 @@ impl<K: Kernel> Core<K> {
             self.txn.recycle_buffer(reply);
         }
         if let Some(sample) = sample {
-            self.send_message(from, Channel::Answer, sample_message(handle, *sample, departure, from == self.id, until));
+            self.send_message(
+                from,
+                Channel::Answer,
+                sample_message(handle, *sample, departure, from == self.id, until),
+            );
         }
         (!has_hooks).then_some(ended_ns)
     }
@@ -392,16 +612,26 @@ impl<K: Kernel> Core<K> {
         match (conn_core == self.id, until) {
             (true, Lsn(0)) => self.complete_reply(handle, reply),
             (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),
-            (false, Lsn(0)) => self.mesh.outbox(conn_core, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(reply)),
-            (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply.to_vec())),
+            (false, Lsn(0)) => self
+                .mesh
+                .outbox(conn_core, Channel::Answer)
+                .put_answer(handle, |out| out.extend_from_slice(reply)),
+            (false, _) => self.after_commit(
+                until,
+                CommitWaiter::Answer(conn_core, handle, reply.to_vec()),
+            ),
         }
     }
 }
 
-/// Empties a list in which only messages that own nothing are left, without a destructor call for each.
+/// Empties a list in which only messages that own nothing are left, without a destructor call for
+/// each.
 #[inline]
 fn clear_plain(items: &mut Vec<MeshMessage>) {
-    debug_assert!(items.iter().all(|item| matches!(item, MeshMessage::Ask(_) | MeshMessage::Answer { .. } | MeshMessage::Notice)));
+    debug_assert!(items.iter().all(|item| matches!(
+        item,
+        MeshMessage::Ask(_) | MeshMessage::Answer { .. } | MeshMessage::Notice
+    )));
     items.drain(..).for_each(std::mem::forget);
 }
 
@@ -409,8 +639,13 @@ fn clear_plain(items: &mut Vec<MeshMessage>) {
 fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], keys: &mut Vec<HashedKey>) {
     for item in items {
         match item {
-            &MeshMessage::Ask(ForwardedRequest { hash, slot, db, .. }) => keys.push(HashedKey { hash, slot, db }),
-            MeshMessage::Part(txn) => txn.plan.hashed_keys_on(core).for_each(|part| keys.extend_from_slice(part)),
+            &MeshMessage::Ask(ForwardedRequest { hash, slot, db, .. }) => {
+                keys.push(HashedKey { hash, slot, db })
+            }
+            MeshMessage::Part(txn) => txn
+                .plan
+                .hashed_keys_on(core)
+                .for_each(|part| keys.extend_from_slice(part)),
             _ => {}
         }
     }
@@ -423,16 +658,30 @@ fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], keys: &mut 
 fn may_fuse(executor: &Executor, fused: &Fused, request: &ForwardedRequest) -> bool {
     // Notifications must enter the commit queue before the reply does.
     let has_logged_hooks = executor.shard.notes_touched() && executor.journal.is_on();
-    executor.may_fuse(fused) && executor.holds.is_empty() && !(request.no_touch || executor.notices_next || has_logged_hooks)
+    executor.may_fuse(fused)
+        && executor.holds.is_empty()
+        && !(request.no_touch || executor.notices_next || has_logged_hooks)
 }
 
 /// The trace sample of a forwarded request, for its connection's core.
 #[cold]
-fn sample_message(handle: ReplyHandle, sample: TraceSample, departure: Option<Departure>, is_local: bool, until: Lsn) -> MeshMessage {
+fn sample_message(
+    handle: ReplyHandle,
+    sample: TraceSample,
+    departure: Option<Departure>,
+    is_local: bool,
+    until: Lsn,
+) -> MeshMessage {
     let sample = match departure {
         Some(departure) if is_local => sample.arrived(departure.arrival),
         Some(departure) => sample.with_hop_times(departure),
         None => sample,
     };
-    MeshMessage::Noticed(handle, Box::new(TraceSample { is_syncing: until > Lsn(0), ..sample }))
+    MeshMessage::Noticed(
+        handle,
+        Box::new(TraceSample {
+            is_syncing: until > Lsn(0),
+            ..sample
+        }),
+    )
 }

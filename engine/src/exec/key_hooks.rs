@@ -1,7 +1,9 @@
-//! Notifies key-change observers (`WATCH`, blocked clients, tracking, keyspace notifications) before the next command runs.
+//! Notifies key-change observers (`WATCH`, blocked clients, tracking, keyspace notifications)
+//! before the next command runs.
 //!
-//! While there is an observer, the shard records modified keys (see `shards::modified_keys`). [`Core::run_key_hooks`] delivers
-//! them in order. It must be called after every command on this shard, and after expiry and eviction.
+//! While there is an observer, the shard records modified keys (see `shards::modified_keys`).
+//! [`Core::run_key_hooks`] delivers them in order. It must be called after every command on this
+//! shard, and after expiry and eviction.
 
 use crate::exec::executor::Executor;
 use crate::pubsub::group::{KeyPush, PushGroup};
@@ -21,11 +23,15 @@ impl<K: Kernel> Core<K> {
         if !self.transfer.is_transferred() {
             let classes = self.executor.notices.classes();
             let has_notifications = classes.tells();
-            let has_pushes = has_notifications || !self.tracking.is_idle() || self.pubsub.has_held_pushes();
-            self.executor.shard.note_touched(has_pushes || !self.watches.is_empty() || self.blocked.listens());
+            let has_pushes =
+                has_notifications || !self.tracking.is_idle() || self.pubsub.has_held_pushes();
             self.executor
                 .shard
-                .note_news(has_notifications && classes.has(Classes::NEW), has_notifications && classes.has(Classes::MISSED));
+                .note_touched(has_pushes || !self.watches.is_empty() || self.blocked.listens());
+            self.executor.shard.note_news(
+                has_notifications && classes.has(Classes::NEW),
+                has_notifications && classes.has(Classes::MISSED),
+            );
         }
     }
 
@@ -45,22 +51,36 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Like [`Core::run_key_hooks_for`]. Pushes to that client directly follow the reply `handle`, even in a pipeline.
+    /// Like [`Core::run_key_hooks_for`]. Pushes to that client directly follow the reply `handle`,
+    /// even in a pipeline.
     #[inline]
     pub(crate) fn run_key_hooks_after(&mut self, core: CoreId, handle: ReplyHandle) {
         if self.executor.shard.has_touched() {
             let outer = self.pubsub.replace_cause(Some((core, handle)));
-            self.notify_key_observers(Some(TrackingClient { core, conn: handle.conn }));
+            self.notify_key_observers(Some(TrackingClient {
+                core,
+                conn: handle.conn,
+            }));
             self.pubsub.replace_cause(outer);
         }
     }
 
-    /// Like [`Core::run_key_hooks`], after this core's part of a cross-shard transaction. Every participant must call it once.
+    /// Like [`Core::run_key_hooks`], after this core's part of a cross-shard transaction. Every
+    /// participant must call it once.
     #[cold]
-    pub(crate) fn run_key_hooks_in(&mut self, group: Arc<PushGroup>, author: Option<TrackingClient>) {
-        self.executor.rank_touched(|key| (0, group.write_order.get(key).copied().unwrap_or(0)));
+    pub(crate) fn run_key_hooks_in(
+        &mut self,
+        group: Arc<PushGroup>,
+        author: Option<TrackingClient>,
+    ) {
+        self.executor
+            .rank_touched(|key| (0, group.write_order.get(key).copied().unwrap_or(0)));
         let mut invalidations = Vec::new();
-        let events = if self.executor.shard.has_touched() { self.deliver_changes(author, Some(&mut invalidations)) } else { Vec::new() };
+        let events = if self.executor.shard.has_touched() {
+            self.deliver_changes(author, Some(&mut invalidations))
+        } else {
+            Vec::new()
+        };
         self.with_pubsub(|pubsub| pubsub.deposit_part(group, invalidations, events));
         self.update_key_hooks();
         self.serve_blocked();
@@ -76,13 +96,22 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Returns the keyspace events to publish. With `held`, invalidations are collected instead of sent.
-    fn deliver_changes(&mut self, author: Option<TrackingClient>, held: Option<&mut Vec<KeyPush>>) -> Vec<KeyspaceEvent> {
+    /// Returns the keyspace events to publish. With `held`, invalidations are collected instead of
+    /// sent.
+    fn deliver_changes(
+        &mut self,
+        author: Option<TrackingClient>,
+        held: Option<&mut Vec<KeyPush>>,
+    ) -> Vec<KeyspaceEvent> {
         if self.executor.notices.is_on() {
             // Changes not made by a command: expiry and eviction.
             self.executor.name_events();
         }
-        let (events, touched, now) = (self.executor.notices.take(), self.executor.shard.take_touched(), self.now_ms());
+        let (events, touched, now) = (
+            self.executor.notices.take(),
+            self.executor.shard.take_touched(),
+            self.now_ms(),
+        );
         for touch in touched.iter() {
             self.watches.note(&self.executor.shard, touch, now);
             self.blocked.note(touch);
@@ -105,12 +134,20 @@ impl<K: Kernel> Core<K> {
 impl Executor {
     /// Ranks the shard's new key changes by their keys.
     pub(crate) fn rank_touched(&mut self, rank: impl Fn(&[u8]) -> Rank) {
-        self.shard.rank_touched(|touch| if let Touch::Key(_, key, _) = touch { rank(key) } else { Rank::default() });
+        self.shard.rank_touched(|touch| {
+            if let Touch::Key(_, key, _) = touch {
+                rank(key)
+            } else {
+                Rank::default()
+            }
+        });
     }
 
     /// Creates events for the keys that the server itself has touched since the last command.
     #[inline(never)]
     pub(crate) fn name_events(&mut self) {
-        name_touches(None, self.shard.touched_lately(), |event| self.notices.push(event));
+        name_touches(None, self.shard.touched_lately(), |event| {
+            self.notices.push(event)
+        });
     }
 }

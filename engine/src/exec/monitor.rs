@@ -1,7 +1,8 @@
 //! The `MONITOR` feed.
 //!
-//! A core collects lines during one event-loop iteration and sends them in one message to each core that has a monitor. Lines beyond
-//! the size limit, or for a congested core, are dropped and counted. A monitor that does not read is closed by its output limit.
+//! A core collects lines during one event-loop iteration and sends them in one message to each core
+//! that has a monitor. Lines beyond the size limit, or for a congested core, are dropped and
+//! counted. A monitor that does not read is closed by its output limit.
 
 use crate::exec::context::WorkerContext;
 use crate::mesh::channels::{Channel, Mesh};
@@ -68,7 +69,12 @@ impl Monitors {
 
     /// Adds a client's request to the feed.
     #[cold]
-    pub(super) fn record_client<K: Kernel>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, request: &Request) {
+    pub(super) fn record_client<K: Kernel>(
+        &mut self,
+        cx: &WorkerContext<'_, K>,
+        conn: &Connection,
+        request: &Request,
+    ) {
         let addr = match &cx.executor.settings.unix_socket {
             Some(path) if conn.modes.has(Modes::UNIX) => format!("unix:{}", path.display()),
             _ => conn.peer_text(cx.kernel, &cx.executor.settings),
@@ -89,7 +95,12 @@ impl Monitors {
         }
         let (ms, us_part) = (now.wall.0, now.wall_us_part);
         let us = ms % 1000 * 1000 + u64::from(us_part);
-        let _ = write!(self.feed, "+{}.{us:06} [{} {addr}]", ms / 1000, request.db.0);
+        let _ = write!(
+            self.feed,
+            "+{}.{us:06} [{} {addr}]",
+            ms / 1000,
+            request.db.0
+        );
         for word in redaction::shown(request.command, request.args()) {
             self.feed.push(b' ');
             redaction::quote(&word, &mut self.feed);
@@ -97,14 +108,23 @@ impl Monitors {
         self.feed.extend_from_slice(b"\r\n");
     }
 
-    /// Sends the collected lines to the other cores that have monitors, and returns them for this core's.
+    /// Sends the collected lines to the other cores that have monitors, and returns them for this
+    /// core's.
     #[inline]
-    pub(crate) fn broadcast<W: Wake>(&mut self, mesh: &mut Mesh<W>, shared: &SharedState) -> Option<Arc<[u8]>> {
+    pub(crate) fn broadcast<W: Wake>(
+        &mut self,
+        mesh: &mut Mesh<W>,
+        shared: &SharedState,
+    ) -> Option<Arc<[u8]>> {
         if self.feed.is_empty() {
             return None;
         }
         let feed: Arc<[u8]> = std::mem::take(&mut self.feed).into();
-        for core in mesh.others().filter(|core| shared.monitor_count_of(*core) > 0).collect::<Vec<_>>() {
+        for core in mesh
+            .others()
+            .filter(|core| shared.monitor_count_of(*core) > 0)
+            .collect::<Vec<_>>()
+        {
             if mesh.is_congested(core) {
                 self.lines_dropped += feed.split(|byte| *byte == b'\n').count() as u64 - 1;
             } else {
@@ -118,7 +138,12 @@ impl Monitors {
     pub(crate) fn deliver(&self, feed: &[u8], clients: &mut Clients, pubsub: &Pubsub) {
         for id in self.connections.iter().copied() {
             // A client still awaiting the reply to `MONITOR` would mistake the first line for it.
-            let Some(conn) = clients.get_mut(id).filter(|conn| conn.modes.has(Modes::MONITOR)) else { continue };
+            let Some(conn) = clients
+                .get_mut(id)
+                .filter(|conn| conn.modes.has(Modes::MONITOR))
+            else {
+                continue;
+            };
             if conn.modes.has(Modes::ANSWERING) {
                 // A line must not split a multi-part reply.
                 conn.hear(&pubsub.message(feed.to_vec()));

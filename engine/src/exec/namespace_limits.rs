@@ -34,9 +34,12 @@ impl Executor {
         handler: fn(&mut Shard, &mut Call<'_, '_>),
         out: &mut Vec<u8>,
     ) {
-        let (ruled, changes_before) = (self.keys_with_ttl_rules(job, command), self.shard.changes());
-        let other = other_db(command, job.args).filter(|db| *db != job.db && db.0 < self.shard.db_count());
-        let large_bytes = [Some(job.db), other].map(|db| db.map(|db| (db, self.large_bytes_named(job, command, db))));
+        let (ruled, changes_before) =
+            (self.keys_with_ttl_rules(job, command), self.shard.changes());
+        let other =
+            other_db(command, job.args).filter(|db| *db != job.db && db.0 < self.shard.db_count());
+        let large_bytes = [Some(job.db), other]
+            .map(|db| db.map(|db| (db, self.large_bytes_named(job, command, db))));
         self.perform_indexed(job, command, handler, out);
         self.count_quota_refusal();
         if self.shard.changes() != changes_before {
@@ -51,34 +54,58 @@ impl Executor {
         }
     }
 
-    /// The memory of the large collections that a command names in a namespace, if that has a memory quota.
+    /// The memory of the large collections that a command names in a namespace, if that has a
+    /// memory quota.
     fn large_bytes_named(&self, job: &Job<'_>, command: &Command, db: Db) -> usize {
-        if !self.shard.has_larges() || self.settings.namespaces.get(db).is_none_or(|namespace| namespace.bytes_max == 0) {
+        if !self.shard.has_larges()
+            || self
+                .settings
+                .namespaces
+                .get(db)
+                .is_none_or(|namespace| namespace.bytes_max == 0)
+        {
             return 0;
         }
-        // Not only the written keys: `XREADGROUP` declares its keys as read, and grows their consumer groups.
-        let mut keys: Vec<&[u8]> = keys_of(command, job.args).map(|index| job.args.get(index)).collect();
+        // Not only the written keys: `XREADGROUP` declares its keys as read, and grows their
+        // consumer groups.
+        let mut keys: Vec<&[u8]> = keys_of(command, job.args)
+            .map(|index| job.args.get(index))
+            .collect();
         keys.sort_unstable();
         keys.dedup();
-        keys.iter().map(|key| self.shard.large_bytes_of(db, key, job.now)).sum()
+        keys.iter()
+            .map(|key| self.shard.large_bytes_of(db, key, job.now))
+            .sum()
     }
 
     /// Why a write that may use its namespace's [reserve](crate::memory::reserve) is refused.
-    pub(crate) fn namespace_reserve_error(&mut self, db: Db, owner: Option<CoreId>, now: u64) -> Option<&'static [u8]> {
-        let excess = Some(self.quotas.excess_bytes(&self.shard, db, owner)).filter(|excess| *excess > 0)?;
+    pub(crate) fn namespace_reserve_error(
+        &mut self,
+        db: Db,
+        owner: Option<CoreId>,
+        now: u64,
+    ) -> Option<&'static [u8]> {
+        let excess =
+            Some(self.quotas.excess_bytes(&self.shard, db, owner)).filter(|excess| *excess > 0)?;
         let settings = self.settings.clone();
         let namespace = settings.namespaces.get(db)?;
-        if !self.quotas.reserves().is_exhausted(Some(db), namespace.bytes_max as usize, excess) {
+        if !self
+            .quotas
+            .reserves()
+            .is_exhausted(Some(db), namespace.bytes_max as usize, excess)
+        {
             return None;
         }
         let room = self.shard.make_room_in(db, 0, now);
         if self.journal.is_on() || self.effects.is_on() {
             self.tell_removed(now);
         }
-        room.is_err().then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
+        room.is_err()
+            .then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
     }
 
-    /// Why a command of an admitted script may not create those of its keys that are `mine`. `owner` is as for the memory reserve.
+    /// Why a command of an admitted script may not create those of its keys that are `mine`.
+    /// `owner` is as for the memory reserve.
     pub(crate) fn key_reserve_error(
         &mut self,
         request: &Request,
@@ -86,16 +113,39 @@ impl Executor {
         mine: impl Fn(&[u8]) -> bool,
         now: u64,
     ) -> Option<&'static [u8]> {
-        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        let (command, args) = (
+            COMMANDS_BY_NUMBER[usize::from(request.command)],
+            request.args(),
+        );
         if !adds(command) {
             return None;
         }
-        let (db, settings) = (other_db(command, args).unwrap_or(request.db), self.settings.clone());
-        let namespace = settings.namespaces.get(db).filter(|namespace| namespace.keys_max > 0)?;
-        let is_new = |(of, key): &KeyAt<'_>| *of == db && mine(key) && self.shard.peek_metadata(db, &self.shard.key(key), now).is_none();
-        let keys_new = created_keys(command, args, request.db).into_iter().filter(is_new).count();
-        let keys_max = namespace.keys_max.saturating_add(reserve_keys(namespace.keys_max));
-        if keys_new == 0 || self.quotas.total_keys(&self.shard, db, owner) + keys_new as u64 <= keys_max {
+        let (db, settings) = (
+            other_db(command, args).unwrap_or(request.db),
+            self.settings.clone(),
+        );
+        let namespace = settings
+            .namespaces
+            .get(db)
+            .filter(|namespace| namespace.keys_max > 0)?;
+        let is_new = |(of, key): &KeyAt<'_>| {
+            *of == db
+                && mine(key)
+                && self
+                    .shard
+                    .peek_metadata(db, &self.shard.key(key), now)
+                    .is_none()
+        };
+        let keys_new = created_keys(command, args, request.db)
+            .into_iter()
+            .filter(is_new)
+            .count();
+        let keys_max = namespace
+            .keys_max
+            .saturating_add(reserve_keys(namespace.keys_max));
+        if keys_new == 0
+            || self.quotas.total_keys(&self.shard, db, owner) + keys_new as u64 <= keys_max
+        {
             return None;
         }
         let room = self.shard.make_room_in(db, keys_new, now);
@@ -105,20 +155,34 @@ impl Executor {
         (room == Err(Full::Keys)).then(|| self.refuse(namespace, TOO_MANY_KEYS))
     }
 
-    /// Checks a command against its namespace's limits, evicting first if allowed. Returns the error reply, if any.
-    pub(crate) fn namespace_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
+    /// Checks a command against its namespace's limits, evicting first if allowed. Returns the
+    /// error reply, if any.
+    pub(crate) fn namespace_error(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        db: Db,
+        now: u64,
+    ) -> Option<&'static [u8]> {
         if let Some(why) = self.size_limit_error(command, args, db, now) {
             return Some(why);
         }
         match allocation_of(command, args) {
             Allocation::None => return None,
-            Allocation::Reserve if !moves_data(command) => return self.namespace_reserve_error(db, None, now),
+            Allocation::Reserve if !moves_data(command) => {
+                return self.namespace_reserve_error(db, None, now);
+            }
             _ => {}
         }
-        self.key_limit_error(other_db(command, args).unwrap_or(db), created_keys(command, args, db).into_iter(), now)
+        self.key_limit_error(
+            other_db(command, args).unwrap_or(db),
+            created_keys(command, args, db).into_iter(),
+            now,
+        )
     }
 
-    /// Checks all commands of a transaction up front, for the keys that are `mine`, because none is rejected once it has started.
+    /// Checks all commands of a transaction up front, for the keys that are `mine`, because none is
+    /// rejected once it has started.
     pub(crate) fn transaction_limit_error(
         &mut self,
         requests: &[Request],
@@ -126,12 +190,19 @@ impl Executor {
         now: u64,
     ) -> Option<&'static [u8]> {
         let mut keys: Vec<(Db, &[u8])> = Vec::new();
-        // Rename targets by source key. A rename adds no key, but recreating the source afterwards does.
+        // Rename targets by source key. A rename adds no key, but recreating the source afterwards
+        // does.
         let mut renamed: HashMap<KeyAt<'_>, Vec<KeyAt<'_>>> = HashMap::new();
         for request in requests {
-            let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+            let (command, args) = (
+                COMMANDS_BY_NUMBER[usize::from(request.command)],
+                request.args(),
+            );
             if command.properties().transfer == Transfer::Rename {
-                renamed.entry((request.db, args.get(1))).or_default().push((request.db, args.get(2)));
+                renamed
+                    .entry((request.db, args.get(1)))
+                    .or_default()
+                    .push((request.db, args.get(2)));
             }
             // Scripts are checked per command.
             if matches!(command.handler, Handler::Shard(_)) && adds(command) {
@@ -139,8 +210,14 @@ impl Executor {
                     return Some(why);
                 }
                 let created_keys = created_keys(command, args, request.db);
-                let kept = created_keys.iter().filter_map(|key| renamed.remove(key)).flatten();
-                keys.extend(kept.chain(created_keys.iter().copied()).filter(|(_, key)| mine(key)));
+                let kept = created_keys
+                    .iter()
+                    .filter_map(|key| renamed.remove(key))
+                    .flatten();
+                keys.extend(
+                    kept.chain(created_keys.iter().copied())
+                        .filter(|(_, key)| mine(key)),
+                );
             }
         }
         self.key_limits_error(keys, now)
@@ -150,26 +227,44 @@ impl Executor {
     fn key_limits_error(&mut self, mut keys: Vec<(Db, &[u8])>, now: u64) -> Option<&'static [u8]> {
         keys.sort_unstable();
         keys.dedup();
-        keys.chunk_by(|(one, _), (other, _)| one == other).find_map(|keys| self.key_limit_error(keys[0].0, keys.iter().copied(), now))
+        keys.chunk_by(|(one, _), (other, _)| one == other)
+            .find_map(|keys| self.key_limit_error(keys[0].0, keys.iter().copied(), now))
     }
 
     /// Checks a command's size against `max-value-size` and `max-memory`.
-    pub(crate) fn size_limit_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
+    pub(crate) fn size_limit_error(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        db: Db,
+        now: u64,
+    ) -> Option<&'static [u8]> {
         if !adds(command) {
             return None;
         }
         let settings = self.settings.clone();
         let namespace = settings.namespaces.get(db)?;
-        if namespace.value_bytes_max > 0 && self.writes_more_than(namespace.value_bytes_max, command, args, db, now) {
+        if namespace.value_bytes_max > 0
+            && self.writes_more_than(namespace.value_bytes_max, command, args, db, now)
+        {
             return Some(self.refuse(namespace, TOO_LARGE));
         }
         self.write_size_error(command, args, db, now)
     }
 
     /// Refuses a command that exceeds `max-memory` by itself.
-    pub(crate) fn write_size_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
+    pub(crate) fn write_size_error(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        db: Db,
+        now: u64,
+    ) -> Option<&'static [u8]> {
         let bytes_max = write_bytes_max(self.settings.namespaces.get(db)?);
-        let is_too_large = command.properties().stores_more_than(bytes_max, &self.shard, args, db, now);
+        let is_too_large =
+            command
+                .properties()
+                .stores_more_than(bytes_max, &self.shard, args, db, now);
         if !is_too_large || allocation_of(command, args) != Allocation::Full {
             return None;
         }
@@ -178,13 +273,31 @@ impl Executor {
     }
 
     /// Checks the key and memory limits for a write to these keys of one namespace.
-    fn key_limit_error<'k>(&mut self, db: Db, keys: impl Iterator<Item = (Db, &'k [u8])>, now: u64) -> Option<&'static [u8]> {
+    fn key_limit_error<'k>(
+        &mut self,
+        db: Db,
+        keys: impl Iterator<Item = (Db, &'k [u8])>,
+        now: u64,
+    ) -> Option<&'static [u8]> {
         let settings = self.settings.clone();
-        let namespace = settings.namespaces.get(db).filter(|namespace| namespace.keys_max > 0 || namespace.bytes_max > 0)?;
-        let keys_new = keys.filter(|(of, key)| *of == db && self.shard.peek_metadata(db, &self.shard.key(key), now).is_none()).count();
+        let namespace = settings
+            .namespaces
+            .get(db)
+            .filter(|namespace| namespace.keys_max > 0 || namespace.bytes_max > 0)?;
+        let keys_new = keys
+            .filter(|(of, key)| {
+                *of == db
+                    && self
+                        .shard
+                        .peek_metadata(db, &self.shard.key(key), now)
+                        .is_none()
+            })
+            .count();
         let evicted_before = self.shard.counts().evicted;
         let room = self.quotas.make_room(&mut self.shard, db, keys_new, now);
-        if self.shard.counts().evicted != evicted_before && (self.journal.is_on() || self.effects.is_on()) {
+        if self.shard.counts().evicted != evicted_before
+            && (self.journal.is_on() || self.effects.is_on())
+        {
             self.tell_removed(now);
         }
         match room {
@@ -201,14 +314,26 @@ impl Executor {
     }
 
     /// Whether a command would create a value or element larger than `bytes_max`.
-    fn writes_more_than(&self, bytes_max: u64, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
+    fn writes_more_than(
+        &self,
+        bytes_max: u64,
+        command: &Command,
+        args: Args<'_>,
+        db: Db,
+        now: u64,
+    ) -> bool {
         let is_longer = |index: &usize| args.get(*index).len() as u64 > bytes_max;
-        if (1..args.len()).filter(is_longer).any(|index| !keys_of(command, args).any(|key| key == index)) {
+        if (1..args.len())
+            .filter(is_longer)
+            .any(|index| !keys_of(command, args).any(|key| key == index))
+        {
             return true;
         }
         // A string can grow beyond the size of the arguments.
         let bytes = if command.properties().has(Attribute::Appends) {
-            self.shard.value_bytes(db, &self.shard.key(args.get(1)), now) as u64 + args.get(2).len() as u64
+            self.shard
+                .value_bytes(db, &self.shard.key(args.get(1)), now) as u64
+                + args.get(2).len() as u64
         } else {
             command.properties().padded_bytes(args)
         };
@@ -219,47 +344,89 @@ impl Executor {
     fn keys_with_ttl_rules(&self, job: &Job<'_>, command: &Command) -> Vec<TtlRuleKey> {
         let namespaces = &self.settings.namespaces;
         let other = other_db(command, job.args).filter(|db| db.0 < self.shard.db_count());
-        if ![Some(job.db), other].into_iter().flatten().any(|db| namespaces.get(db).is_some_and(Namespace::has_ttl_rules)) {
+        if ![Some(job.db), other]
+            .into_iter()
+            .flatten()
+            .any(|db| namespaces.get(db).is_some_and(Namespace::has_ttl_rules))
+        {
             return Vec::new();
         }
-        let before = |db: Db, key: &[u8]| match self.shard.peek_metadata(db, &self.shard.key(key), job.now) {
+        let before = |db: Db, key: &[u8]| match self.shard.peek_metadata(
+            db,
+            &self.shard.key(key),
+            job.now,
+        ) {
             None => Before::Absent,
             Some(found) if found.deadline.is_some() => Before::Volatile,
             Some(_) => Before::Persistent,
         };
-        let keys = written_keys(command, job.args, job.db).into_iter().filter(|(db, _)| db.0 < self.shard.db_count());
-        keys.map(|(db, key)| TtlRuleKey { key: (db, key.into()), before: before(db, key) }).collect()
+        let keys = written_keys(command, job.args, job.db)
+            .into_iter()
+            .filter(|(db, _)| db.0 < self.shard.db_count());
+        keys.map(|(db, key)| TtlRuleKey {
+            key: (db, key.into()),
+            before: before(db, key),
+        })
+        .collect()
     }
 
     /// Applies the namespaces' TTL rules to keys that were just written.
     fn apply_ttl_rules(&mut self, ruled: &[TtlRuleKey], job: &Job<'_>, persists: bool) {
         let settings = self.settings.clone();
-        for TtlRuleKey { key: (db, key), before } in ruled {
-            let Some(namespace) = settings.namespaces.get(*db) else { continue };
-            let Some(found) = self.shard.peek_metadata(*db, &self.shard.key(key), job.now) else { continue };
-            if let Some(deadline) = namespace.new_expiry(key, *before, found.deadline, persists, job.now) {
+        for TtlRuleKey {
+            key: (db, key),
+            before,
+        } in ruled
+        {
+            let Some(namespace) = settings.namespaces.get(*db) else {
+                continue;
+            };
+            let Some(found) = self.shard.peek_metadata(*db, &self.shard.key(key), job.now) else {
+                continue;
+            };
+            if let Some(deadline) =
+                namespace.new_expiry(key, *before, found.deadline, persists, job.now)
+            {
                 self.set_expiry(*db, key, deadline, job.now);
             }
         }
     }
 
-    /// Sets a key's expiry time through `PEXPIREAT`, so that the WAL, replicas and subscribers see the change.
+    /// Sets a key's expiry time through `PEXPIREAT`, so that the WAL, replicas and subscribers see
+    /// the change.
     pub(crate) fn set_expiry(&mut self, db: Db, key: &[u8], deadline: Deadline, now: u64) {
-        self.run_internal(db, &[b"PEXPIREAT", key, deadline.0.to_string().as_bytes()], now);
+        self.run_internal(
+            db,
+            &[b"PEXPIREAT", key, deadline.0.to_string().as_bytes()],
+            now,
+        );
     }
 
-    /// Runs an internal single-key command in the middle of a client's command. It is not counted in the statistics, and the reply waits
-    /// for both to commit.
+    /// Runs an internal single-key command in the middle of a client's command. It is not counted
+    /// in the statistics, and the reply waits for both to commit.
     pub(crate) fn run_internal(&mut self, db: Db, words: &[&[u8]], now: u64) {
         let (number, command) = find(words[0]).expect("the internal command exists");
-        let Handler::Shard(handler) = command.handler else { unreachable!("a single-key command has a shard handler") };
+        let Handler::Shard(handler) = command.handler else {
+            unreachable!("a single-key command has a shard handler")
+        };
         let (mut bytes, mut spans) = (Vec::new(), Vec::with_capacity(words.len()));
         for word in words {
-            spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+            spans.push(Span {
+                start: bytes.len() as u32,
+                len: word.len() as u32,
+            });
             bytes.extend_from_slice(word);
         }
         let key = self.shard.key(words[1]);
-        let job = Job { command: number, args: Args::new(&bytes, &spans), key, db, proto: Proto::Resp2, now, no_touch: true };
+        let job = Job {
+            command: number,
+            args: Args::new(&bytes, &spans),
+            key,
+            db,
+            proto: Proto::Resp2,
+            now,
+            no_touch: true,
+        };
         let depends = self.take_depends();
         self.perform_indexed(&job, command, handler, &mut Vec::new());
         self.depends = self.depends.max(depends);

@@ -13,26 +13,41 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Reply;
 
 impl<K: Kernel> Core<K> {
-    /// Whether a request must wait for the pause to end. A write pause only delays commands that may write or propagate.
+    /// Whether a request must wait for the pause to end. A write pause only delays commands that
+    /// may write or propagate.
     pub(crate) fn waits_for_pause(&mut self, id: ConnId, route: Route, request: &Request) -> bool {
-        let Some(Pause { writes_only, .. }) = self.clients.pause() else { return false };
+        let Some(Pause { writes_only, .. }) = self.clients.pause() else {
+            return false;
+        };
         let is_rejected = matches!(route, Route::Unresolved | Route::Moved | Route::CrossSlot);
-        if is_rejected || self.connection(id).is_none_or(|conn| !conn.authenticated || conn.modes.has(Modes::SOURCE)) {
+        if is_rejected
+            || self
+                .connection(id)
+                .is_none_or(|conn| !conn.authenticated || conn.modes.has(Modes::SOURCE))
+        {
             return false;
         }
         if properties_of(request.command).action == Action::Exec {
             let queued = self.clients.queued_by(id, request);
-            return !queued.is_empty() && (!writes_only || queued.iter().any(|queued| self.may_write(queued)));
+            return !queued.is_empty()
+                && (!writes_only || queued.iter().any(|queued| self.may_write(queued)));
         }
-        if writes_only { self.may_write(request) } else { route != Route::Engine || !is_pause_exempt(request) }
+        if writes_only {
+            self.may_write(request)
+        } else {
+            route != Route::Engine || !is_pause_exempt(request)
+        }
     }
 
-    /// Whether the command is a `PING` that must wait until the running scripts end or count as busy.
+    /// Whether the command is a `PING` that must wait until the running scripts end or count as
+    /// busy.
     #[inline]
     pub(super) fn waits_for_scripts(&mut self, id: ConnId, command: u16) -> bool {
         self.shared.suspended_scripts.is_held()
             && properties_of(command).action == Action::Ping
-            && self.connection(id).is_some_and(|conn| !conn.modes.has(Modes::SOURCE))
+            && self
+                .connection(id)
+                .is_some_and(|conn| !conn.modes.has(Modes::SOURCE))
     }
 
     #[cold]
@@ -58,6 +73,12 @@ impl<K: Kernel> Core<K> {
 
 /// Whether a command is exempt from `CLIENT PAUSE ALL`.
 fn is_pause_exempt(request: &Request) -> bool {
-    let (flags, properties) = (COMMANDS_BY_NUMBER[usize::from(request.command)].flags, properties_of(request.command));
-    properties.action != Action::Pause && (flags.has(Flags::ADMIN) || flags.has(Flags::NO_AUTH) || properties.has(Attribute::PauseExempt))
+    let (flags, properties) = (
+        COMMANDS_BY_NUMBER[usize::from(request.command)].flags,
+        properties_of(request.command),
+    );
+    properties.action != Action::Pause
+        && (flags.has(Flags::ADMIN)
+            || flags.has(Flags::NO_AUTH)
+            || properties.has(Attribute::PauseExempt))
 }

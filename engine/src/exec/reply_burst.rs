@@ -1,8 +1,9 @@
 //! Bounds the replies that one client's pipeline gets from this core in one event-loop iteration.
 //!
-//! A local request waits until its client has read the earlier replies. A forwarded one cannot: it has its position in the request order,
-//! and other clients' requests would wait behind it. Its sender limits only the number of requests in flight, as it cannot know the size of
-//! their replies. So once a burst has used up its budget, its further reads fail.
+//! A local request waits until its client has read the earlier replies. A forwarded one cannot: it
+//! has its position in the request order, and other clients' requests would wait behind it. Its
+//! sender limits only the number of requests in flight, as it cannot know the size of their
+//! replies. So once a burst has used up its budget, its further reads fail.
 //! Once the bursts of all clients have used up two budgets, so does any read with a large reply.
 
 use crate::memory::transient::ALLOWANCE_BYTES_MIN;
@@ -18,9 +19,12 @@ const COUNTED_BYTES_MIN: usize = 16 * 1024;
 const BURSTS_MAX: usize = 2;
 
 /// The reply to a read that would add to an exhausted burst.
-pub(crate) const BURST_TOO_LARGE: &[u8] = b"-OOM the replies to this pipeline exceed the memory for client buffers; use a shorter one\r\n";
+pub(crate) const BURST_TOO_LARGE: &[u8] =
+    b"-OOM the replies to this pipeline exceed the memory for client buffers; use a shorter \
+      one\r\n";
 
-/// The latest burst. The requests of one connection follow each other in a batch, so one entry is enough.
+/// The latest burst. The requests of one connection follow each other in a batch, so one entry is
+/// enough.
 #[derive(Default)]
 pub(crate) struct ReplyBurst {
     /// The connection's core and ID, and the start of the iteration.
@@ -46,8 +50,19 @@ impl BurstTotal {
 
     /// Replaces the reply `out[from..]` with the error, if it is that of such a read.
     #[inline]
-    pub(crate) fn limit(&self, command: u16, out: &mut Vec<u8>, from: usize, iteration_ns: u64, metrics: &mut Metrics) {
-        if self.refuses(out.len() - from, iteration_ns) && COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::READONLY) {
+    pub(crate) fn limit(
+        &self,
+        command: u16,
+        out: &mut Vec<u8>,
+        from: usize,
+        iteration_ns: u64,
+        metrics: &mut Metrics,
+    ) {
+        if self.refuses(out.len() - from, iteration_ns)
+            && COMMANDS_BY_NUMBER[usize::from(command)]
+                .flags
+                .has(Flags::READONLY)
+        {
             out.truncate(from);
             out.extend_from_slice(BURST_TOO_LARGE);
             metrics.count_failure(command, BURST_TOO_LARGE);
@@ -69,17 +84,26 @@ impl<K: Kernel> Core<K> {
         let source = Some((from, conn, self.iteration_start_ns));
         let burst = &mut self.forwarding.burst;
         if burst.source != source {
-            *burst = ReplyBurst { source, ..ReplyBurst::default() };
+            *burst = ReplyBurst {
+                source,
+                ..ReplyBurst::default()
+            };
         }
         burst.bytes += bytes;
         let total = &mut self.forwarding.burst_total;
         if total.iteration_ns != self.iteration_start_ns {
-            *total = BurstTotal { iteration_ns: self.iteration_start_ns, ..BurstTotal::default() };
+            *total = BurstTotal {
+                iteration_ns: self.iteration_start_ns,
+                ..BurstTotal::default()
+            };
         }
         total.bytes += bytes;
         // This spares ordinary bursts a visit to every core's account.
         if total.bytes > ALLOWANCE_BYTES_MIN {
-            let bytes_max = self.shared.memory_accounts.burst_bytes_max(self.executor.settings.memory_bytes_max);
+            let bytes_max = self
+                .shared
+                .memory_accounts
+                .burst_bytes_max(self.executor.settings.memory_bytes_max);
             burst.is_exhausted = burst.bytes > bytes_max;
             total.is_exhausted = total.bytes / BURSTS_MAX > bytes_max;
         }

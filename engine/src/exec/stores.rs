@@ -19,8 +19,12 @@ impl<K: Kernel> Core<K> {
         self.serve_store_waiters();
         if self.may_write_stores() && !delays_maintenance(self.spiller.as_deref()) {
             let now = self.now_ms();
-            self.executor.shard.change_stores(|stores| stores.maintain(now));
-            self.executor.journal.record_stores(&self.executor.shard, now);
+            self.executor
+                .shard
+                .change_stores(|stores| stores.maintain(now));
+            self.executor
+                .journal
+                .record_stores(&self.executor.shard, now);
         }
         if self.executor.shard.stores().has_garbage() {
             self.executor.shard.change_stores(Stores::free_garbage);
@@ -34,15 +38,27 @@ impl<K: Kernel> Core<K> {
         let own_ms = if stores.has_garbage() {
             Some(0)
         } else {
-            stores.due().filter(|_| self.may_write_stores() && !delays_maintenance(self.spiller.as_deref()))
+            stores
+                .due()
+                .filter(|_| self.may_write_stores() && !delays_maintenance(self.spiller.as_deref()))
         };
         let own = own_ms.map_or(NEVER, |due_ms| {
-            let ns =
-                due_ms.saturating_sub(self.now.wall.0).saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000);
+            let ns = due_ms
+                .saturating_sub(self.now.wall.0)
+                .saturating_mul(1_000_000)
+                .saturating_sub(u64::from(self.now.wall_us_part) * 1000);
             MonotonicNs(self.now.monotonic.0.saturating_add(ns))
         });
-        let due = own.min(self.blocked.stores.due(self.executor.shard.stores(), || self.may_write_stores()));
-        if due == NEVER || (self.transfer.is_available() && !self.is_loading()) { due } else { NEVER }
+        let due = own.min(
+            self.blocked
+                .stores
+                .due(self.executor.shard.stores(), || self.may_write_stores()),
+        );
+        if due == NEVER || (self.transfer.is_available() && !self.is_loading()) {
+            due
+        } else {
+            NEVER
+        }
     }
 
     /// Whether deadlines, compaction and woken commands may write.
@@ -51,15 +67,22 @@ impl<K: Kernel> Core<K> {
         let wal_is_blocked = journal.refuses_all() || journal.is_full() || self.wal.is_closing();
         // A joining group learns its feature level with the map.
         let may_write = self.member.is_leading() && !self.groups.awaits_map();
-        may_write && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
+        may_write
+            && !(wal_is_blocked
+                || self.is_read_only()
+                || self.is_draining()
+                || self.clients.pause().is_some())
     }
 }
 
 impl Executor {
     /// Removes a namespace's stores from this shard. The response waits for the commit.
     pub(crate) fn drop_stores(&mut self, db: Db, now: u64) {
-        self.shard.change_stores(|stores| stores.drop_namespace(db.0, now));
+        self.shard
+            .change_stores(|stores| stores.drop_namespace(db.0, now));
         self.journal.record_stores(&self.shard, now);
-        self.depends = self.journal.park_until(self.journal.ladder().level(db), self.journal.last());
+        self.depends = self
+            .journal
+            .park_until(self.journal.ladder().level(db), self.journal.last());
     }
 }

@@ -1,14 +1,15 @@
 //! Charges connections to their namespace's connection and rate quotas.
 //!
-//! The rate limit is checked once per batch of requests from a connection. A throttled connection is subject to backpressure: it is
-//! no longer read once its input buffer fills.
+//! The rate limit is checked once per batch of requests from a connection. A throttled connection
+//! is subject to backpressure: it is no longer read once its input buffer fills.
 
 use crate::namespaces::quota::Quotas;
 use crate::net::connection::{Connection, Modes, Stalls};
 use shards::Db;
 
 impl Connection {
-    /// Whether it is one client's own connection: the gateway's serve many, and the link to a primary serves none.
+    /// Whether it is one client's own connection: the gateway's serve many, and the link to a
+    /// primary serves none.
     pub(crate) fn is_client(&self) -> bool {
         !self.modes.has(Modes::DOOR) && !self.modes.has(Modes::SOURCE)
     }
@@ -42,7 +43,8 @@ impl Connection {
         self.modes.set(Modes::UNCOUNTED, false);
         self.db = db;
         if quotas.is_metered(db) {
-            // The requests pipelined after this one were charged to the previous namespace, so they are read again.
+            // The requests pipelined after this one were charged to the previous namespace, so they
+            // are read again.
             self.stalls.set(Stalls::RATE, true);
             quotas.queue(db, self.id);
         }

@@ -1,7 +1,9 @@
-//! Cluster backups. Every leader backs up its own directory, and a manifest then names these backups as one set.
+//! Cluster backups. Every leader backs up its own directory, and a manifest then names these
+//! backups as one set.
 //!
-//! The backups follow a restore point, at which `restore` ends each group's log. Below feature level 4 there is none. The manifest is
-//! then written only if the map did not change meanwhile, so that each partition is in exactly one backup.
+//! The backups follow a restore point, at which `restore` ends each group's log. Below feature
+//! level 4 there is none. The manifest is then written only if the map did not change meanwhile, so
+//! that each partition is in exactly one backup.
 
 use super::control::Control;
 use super::operations::Operation;
@@ -34,7 +36,8 @@ pub type BackupRunner = Arc<dyn Fn(BackupStep) -> Result<String, String> + Send 
 
 /// Like [`BackupStep::Manifest`], with the restore point.
 #[doc(hidden)]
-pub type ManifestWriter = Arc<dyn Fn(Vec<(String, String)>, RestorePoint) -> Result<String, String> + Send + Sync>;
+pub type ManifestWriter =
+    Arc<dyn Fn(Vec<(String, String)>, RestorePoint) -> Result<String, String> + Send + Sync>;
 
 /// A [`BackupStep`], with what feature level 4 added.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,14 +87,26 @@ impl Backups {
 
     /// Starts the step of job `id` unless it has started. Returns `None` while it runs.
     pub(super) fn poll(&self, id: u64, step: Step) -> Result<Option<String>, String> {
-        let runner = self.runner.get().ok_or("no backup store is configured; start every node with --backup-to")?.clone();
+        let runner = self
+            .runner
+            .get()
+            .ok_or("no backup store is configured; start every node with --backup-to")?
+            .clone();
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         match &*latest {
-            Some(job) if job.id == id && job.step == step => return job.result.get().cloned().transpose(),
-            Some(job) if job.result.get().is_none() => return Err("another cluster backup is in progress".to_owned()),
+            Some(job) if job.id == id && job.step == step => {
+                return job.result.get().cloned().transpose();
+            }
+            Some(job) if job.result.get().is_none() => {
+                return Err("another cluster backup is in progress".to_owned());
+            }
             _ => {}
         }
-        let job = Arc::new(Job { id, step, result: OnceLock::new() });
+        let job = Arc::new(Job {
+            id,
+            step,
+            result: OnceLock::new(),
+        });
         let (running, writer) = (job.clone(), self.manifest_writer.get().cloned());
         let run = move || {
             let _ = running.result.set(match (running.step.clone(), writer) {
@@ -100,37 +115,68 @@ impl Backups {
                 (Step::Manifest(groups, _), _) => runner(BackupStep::Manifest(groups)),
             });
         };
-        std::thread::Builder::new().name("backup".to_owned()).spawn(run).map_err(|error| error.to_string())?;
+        std::thread::Builder::new()
+            .name("backup".to_owned())
+            .spawn(run)
+            .map_err(|error| error.to_string())?;
         *latest = Some(job);
         Ok(None)
     }
 }
 
 /// Backs up all groups. `job` is a random number.
-pub(crate) async fn create(network: &Network, node: &dyn Node, job: u64) -> Result<Value, CallError> {
+pub(crate) async fn create(
+    network: &Network,
+    node: &dyn Node,
+    job: u64,
+) -> Result<Value, CallError> {
     // A replica set that is the only group fails here.
     read_map(network).await?;
-    Control::AwaitCopies.send::<()>(network, GroupId::FIRST).await?;
+    Control::AwaitCopies
+        .send::<()>(network, GroupId::FIRST)
+        .await?;
     if node.feature_level() < FeatureLevel::V4 {
         return create_without_point(network, job).await;
     }
     let (point, groups) = create_point(network, node).await?;
-    let backups = groups.iter().zip(&point.markers).map(|(group, (name, marker))| {
-        let request = Operation::Backup { job, term: marker.term, step: Step::Group(name.clone()) };
-        async move {
-            let backup = back_up_group(network, name, async || request.send(network, *group).await).await;
-            // Otherwise frequent backups would prevent compaction altogether.
-            let _ = network.resume(*group, marker.id).await;
-            backup
-        }
-    });
-    let backups = join_all(backups).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let request = Operation::Backup { job, term: point.markers[0].1.term, step: Step::Manifest(backups.clone(), Some(point.clone())) };
-    let id = poll(network, async || request.send(network, GroupId::FIRST).await).await?;
+    let backups = groups
+        .iter()
+        .zip(&point.markers)
+        .map(|(group, (name, marker))| {
+            let request = Operation::Backup {
+                job,
+                term: marker.term,
+                step: Step::Group(name.clone()),
+            };
+            async move {
+                let backup =
+                    back_up_group(network, name, async || request.send(network, *group).await)
+                        .await;
+                // Otherwise frequent backups would prevent compaction altogether.
+                let _ = network.resume(*group, marker.id).await;
+                backup
+            }
+        });
+    let backups = join_all(backups)
+        .await
+        .into_iter()
+        .collect::<Result<Vec<_>, _>>()?;
+    let request = Operation::Backup {
+        job,
+        term: point.markers[0].1.term,
+        step: Step::Manifest(backups.clone(), Some(point.clone())),
+    };
+    let id = poll(network, async || {
+        request.send(network, GroupId::FIRST).await
+    })
+    .await?;
     Ok(report(&id, &backups, Some(point.time_ms())))
 }
 
-async fn create_point(network: &Network, node: &dyn Node) -> Result<(RestorePoint, Vec<GroupId>), CallError> {
+async fn create_point(
+    network: &Network,
+    node: &dyn Node,
+) -> Result<(RestorePoint, Vec<GroupId>), CallError> {
     for _ in 1..POINT_ATTEMPTS {
         match restore_point::create(network, node, true).await {
             Err(CallError::Unavailable(_)) => network.sleep(POINT_RETRY).await,
@@ -143,16 +189,38 @@ async fn create_point(network: &Network, node: &dyn Node) -> Result<(RestorePoin
 async fn create_without_point(network: &Network, job: u64) -> Result<Value, CallError> {
     let map = read_map(network).await?;
     if map.is_moving() {
-        return Err(CallError::Refused("partitions are moving; wait until they have, or cancel the plan".to_owned()));
+        return Err(CallError::Refused(
+            "partitions are moving; wait until they have, or cancel the plan".to_owned(),
+        ));
     }
     let epoch = map.epoch;
     let backups = map.groups.iter().map(|group| {
-        let request = move || Control::Backup { job, epoch, step: BackupStep::Group(group.name.clone()) };
-        back_up_group(network, &group.name, async move || request().send(network, group.id).await)
+        let request = move || Control::Backup {
+            job,
+            epoch,
+            step: BackupStep::Group(group.name.clone()),
+        };
+        back_up_group(network, &group.name, async move || {
+            request().send(network, group.id).await
+        })
     });
-    let backups = join_all(backups).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let request = || Control::Backup { job, epoch, step: BackupStep::Manifest(backups.clone()) };
-    Ok(report(&poll(network, async || request().send(network, GroupId::FIRST).await).await?, &backups, None))
+    let backups = join_all(backups)
+        .await
+        .into_iter()
+        .collect::<Result<Vec<_>, _>>()?;
+    let request = || Control::Backup {
+        job,
+        epoch,
+        step: BackupStep::Manifest(backups.clone()),
+    };
+    Ok(report(
+        &poll(network, async || {
+            request().send(network, GroupId::FIRST).await
+        })
+        .await?,
+        &backups,
+        None,
+    ))
 }
 
 /// A call that starts a step and returns its result, or `None` while it runs.
@@ -161,10 +229,16 @@ trait Poll: AsyncFn() -> Result<Option<String>, CallError> {}
 impl<F: AsyncFn() -> Result<Option<String>, CallError>> Poll for F {}
 
 /// Returns the group's name and backup ID.
-async fn back_up_group(network: &Network, name: &str, call: impl Poll) -> Result<(String, String), CallError> {
+async fn back_up_group(
+    network: &Network,
+    name: &str,
+    call: impl Poll,
+) -> Result<(String, String), CallError> {
     match poll(network, call).await {
         Ok(id) => Ok((name.to_owned(), id)),
-        Err(error) => Err(CallError::Refused(format!("cannot back up group '{name}': {error}"))),
+        Err(error) => Err(CallError::Refused(format!(
+            "cannot back up group '{name}': {error}"
+        ))),
     }
 }
 
@@ -178,6 +252,9 @@ async fn poll(network: &Network, call: impl Poll) -> Result<String, CallError> {
 }
 
 fn report(id: &str, backups: &[(String, String)], restore_point_ms: Option<u64>) -> Value {
-    let groups: Value = backups.iter().map(|(name, id)| json!({ "name": name, "backup": id })).collect();
+    let groups: Value = backups
+        .iter()
+        .map(|(name, id)| json!({ "name": name, "backup": id }))
+        .collect();
     json!({ "id": id, "groups": groups, "restore_point_ms": restore_point_ms })
 }

@@ -18,20 +18,33 @@ pub(super) enum Control {
     ReadMap,
     /// Stores the map if its epoch follows the stored one. Replies with whether it did.
     SwapMap(ClusterMap),
-    /// Replies with an [`Update`] once there is a newer version than the group has committed, or after a few seconds.
+    /// Replies with an [`Update`] once there is a newer version than the group has committed, or
+    /// after a few seconds.
     Fetch { group: GroupId, known: Version },
-    /// Replies once all available groups have committed the current version, or after a few seconds.
+    /// Replies once all available groups have committed the current version, or after a few
+    /// seconds.
     AwaitCopies,
     /// Logs an update, if the receiver still leads in `term`.
-    Install { term: u64, group: GroupId, update: Update },
+    Install {
+        term: u64,
+        group: GroupId,
+        update: Update,
+    },
     /// Replies with the [`Usage`] of the receiving core's partitions.
     Usage,
-    /// Starts a job unless it has started. Replies with its result, or with `None` while it runs. The map must be at `epoch`.
-    Backup { job: u64, epoch: u64, step: BackupStep },
+    /// Starts a job unless it has started. Replies with its result, or with `None` while it runs.
+    /// The map must be at `epoch`.
+    Backup {
+        job: u64,
+        epoch: u64,
+        step: BackupStep,
+    },
 }
 
 /// The state of the first group's definitions. Within a term, the counters only increase.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Archive, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Archive, Serialize, Deserialize,
+)]
 pub(super) struct Version {
     pub(super) term: u64,
     pub(super) map: u64,
@@ -60,17 +73,31 @@ pub(super) struct Usage {
 }
 
 impl Control {
-    pub(super) async fn send<T: Encoding>(self, network: &Network, group: GroupId) -> Result<T, CallError> {
+    pub(super) async fn send<T: Encoding>(
+        self,
+        network: &Network,
+        group: GroupId,
+    ) -> Result<T, CallError> {
         self.send_to_core(network, group, 0).await
     }
 
-    pub(super) async fn send_to_core<T: Encoding>(self, network: &Network, group: GroupId, partition: u16) -> Result<T, CallError> {
-        decode(&network.call(group, partition, SERVICE, self.encode(Vec::new())).await?)
+    pub(super) async fn send_to_core<T: Encoding>(
+        self,
+        network: &Network,
+        group: GroupId,
+        partition: u16,
+    ) -> Result<T, CallError> {
+        decode(
+            &network
+                .call(group, partition, SERVICE, self.encode(Vec::new()))
+                .await?,
+        )
     }
 }
 
 pub(super) fn decode<T: Encoding>(bytes: &[u8]) -> Result<T, CallError> {
-    T::decode(bytes).ok_or_else(|| CallError::Refused("malformed message between groups".to_owned()))
+    T::decode(bytes)
+        .ok_or_else(|| CallError::Refused("malformed message between groups".to_owned()))
 }
 
 /// The committed map, from the first group's leader.
@@ -81,11 +108,15 @@ pub async fn read_map(network: &Network) -> Result<ClusterMap, CallError> {
     Control::ReadMap.send(network, GroupId::FIRST).await
 }
 
-/// Commits a change of the map. `change` sees the new epoch, and runs again after a concurrent change.
+/// Commits a change of the map. `change` sees the new epoch, and runs again after a concurrent
+/// change.
 ///
 /// # Errors
 /// Like [`read_map`]. An error from `change` becomes [`CallError::Refused`].
-pub async fn update_map<T>(network: &Network, mut change: impl FnMut(&mut ClusterMap) -> Result<T, String>) -> Result<T, CallError> {
+pub async fn update_map<T>(
+    network: &Network,
+    mut change: impl FnMut(&mut ClusterMap) -> Result<T, String>,
+) -> Result<T, CallError> {
     loop {
         let mut map = read_map(network).await?;
         map.epoch += 1;

@@ -1,7 +1,9 @@
-//! The control plane of a sharded cluster: its groups, the partition map and the cluster-wide definitions.
+//! The control plane of a sharded cluster: its groups, the partition map and the cluster-wide
+//! definitions.
 //!
-//! The first group stores them as system records, and the leader of every other group copies them into its own log. Cores answer
-//! [`control`] requests; the logic that sends them runs as async tasks on the replication shard. See `docs/internals/sharding.md`.
+//! The first group stores them as system records, and the leader of every other group copies them
+//! into its own log. Cores answer [`control`] requests; the logic that sends them runs as async
+//! tasks on the replication shard. See `docs/internals/sharding.md`.
 
 pub(crate) mod admin;
 pub mod backup;
@@ -60,7 +62,10 @@ pub struct Groups {
 impl Groups {
     /// `None` on a standalone server, and in a replica set that no group has joined.
     pub fn view(&self) -> Option<Arc<View>> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.view
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Whether there is another group.
@@ -68,7 +73,8 @@ impl Groups {
         self.is_sharded.load(SeqCst)
     }
 
-    /// Whether this node's group has left the cluster. Another group may know that before `view` shows it.
+    /// Whether this node's group has left the cluster. Another group may know that before `view`
+    /// shows it.
     pub(crate) fn has_left(&self, view: &View) -> bool {
         view.map.was_removed(view.own) || self.was_removed.load(SeqCst)
     }
@@ -78,12 +84,22 @@ impl Groups {
         self.view().is_some_and(|view| self.has_left(&view))
     }
 
-    /// Orders a task after the connection's earlier ones, which `EXEC` starts all at once if its client has disconnected. The task
-    /// awaits the future, and holds its result until it ends.
-    pub(crate) fn enqueue_task(&self, core: CoreId, conn: ConnId) -> impl Future<Output = flume::Sender<()>> + use<> {
-        let (mut tasks, (running, ended)) = (self.tasks.lock().unwrap_or_else(PoisonError::into_inner), flume::bounded(0));
+    /// Orders a task after the connection's earlier ones, which `EXEC` starts all at once if its
+    /// client has disconnected. The task awaits the future, and holds its result until it ends.
+    pub(crate) fn enqueue_task(
+        &self,
+        core: CoreId,
+        conn: ConnId,
+    ) -> impl Future<Output = flume::Sender<()>> + use<> {
+        let (mut tasks, (running, ended)) = (
+            self.tasks.lock().unwrap_or_else(PoisonError::into_inner),
+            flume::bounded(0),
+        );
         tasks.retain(|(.., ended)| !ended.is_disconnected());
-        let previous = tasks.iter().position(|task| (task.0, task.1) == (core, conn)).map(|position| tasks.swap_remove(position).2);
+        let previous = tasks
+            .iter()
+            .position(|task| (task.0, task.1) == (core, conn))
+            .map(|position| tasks.swap_remove(position).2);
         tasks.push((core, conn, ended));
         async move {
             if let Some(previous) = previous {
@@ -95,7 +111,9 @@ impl Groups {
 
     /// The members of any group, including this node's. Empty if the group has never answered.
     pub(crate) fn topology(&self, set: &ReplicaSet, group: GroupId) -> Arc<Topology> {
-        let Some(handle) = set.handle() else { return Arc::default() };
+        let Some(handle) = set.handle() else {
+            return Arc::default();
+        };
         if group == self.view().map_or(GroupId::FIRST, |view| view.own) {
             Arc::new(Topology::of(&handle.status()))
         } else {
@@ -106,7 +124,11 @@ impl Groups {
     /// Returns the previous view.
     fn publish(&self, view: View) -> Option<Arc<View>> {
         let is_sharded = view.map.groups.iter().any(|group| group.id != view.own);
-        let previous = self.view.lock().unwrap_or_else(PoisonError::into_inner).replace(Arc::new(view));
+        let previous = self
+            .view
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .replace(Arc::new(view));
         self.is_sharded.store(is_sharded, SeqCst);
         self.version.fetch_add(1, SeqCst);
         previous
@@ -145,9 +167,17 @@ pub(crate) trait Node: Send + Sync + 'static {
 }
 
 /// The host and port at which the last known leader of a group serves `slot`.
-pub(crate) fn leader_address(group: &Topology, slot: Slot, per_core_port: bool, is_tls: bool) -> Option<(String, u16)> {
+pub(crate) fn leader_address(
+    group: &Topology,
+    slot: Slot,
+    per_core_port: bool,
+    is_tls: bool,
+) -> Option<(String, u16)> {
     let leader = group.last_leader()?;
-    let Address { host, port } =
-        if per_core_port { Address::of_core(leader, topology::slot_map(leader).core_of(slot)) } else { Address::of_member(leader, is_tls) };
+    let Address { host, port } = if per_core_port {
+        Address::of_core(leader, topology::slot_map(leader).core_of(slot))
+    } else {
+        Address::of_member(leader, is_tls)
+    };
     Some((host, port))
 }

@@ -1,4 +1,5 @@
-//! Requests to a leader's cores that feature level 4 added. They are JSON, and a level 3 leader refuses them.
+//! Requests to a leader's cores that feature level 4 added. They are JSON, and a level 3 leader
+//! refuses them.
 
 use super::backup::Step;
 use super::replace::Replacement;
@@ -17,7 +18,11 @@ pub(super) enum Operation {
     /// Replies with the core's [`Profile`].
     Profile,
     /// Makes the core's ownership records agree with `owners`, if it still leads in `term`.
-    Assign { term: u64, epoch: u64, owners: Vec<GroupId> },
+    Assign {
+        term: u64,
+        epoch: u64,
+        owners: Vec<GroupId>,
+    },
     /// Replies with the core's [`Holdings`](super::replace_first::Holdings).
     Holdings,
     /// Replies with whether this group has left the cluster, according to the receiver's map.
@@ -27,8 +32,12 @@ pub(super) enum Operation {
     /// To the first group. Replies with all pins.
     ReadPins,
     /// The same, after logging this change.
-    Pin { partition: u16, group: Option<String> },
-    /// To any other group than the first, as are the next three. Replies with its [`Survivor`](super::replace_first::Survivor).
+    Pin {
+        partition: u16,
+        group: Option<String>,
+    },
+    /// To any other group than the first, as are the next three. Replies with its
+    /// [`Survivor`](super::replace_first::Survivor).
     ReadCopy,
     /// The same, but refused while a member of the first group answers.
     ConfirmFirstIsLost,
@@ -36,8 +45,9 @@ pub(super) enum Operation {
     Follow(Succession),
     /// Replies with a whole [`Update`](super::control::Update), which is not JSON.
     ReadDefinitions,
-    /// Starts a backup job unless it has started. Replies with its result, or with `None` while it runs. The receiver must lead in
-    /// `term`, since only that leader has retained the files before the restore point.
+    /// Starts a backup job unless it has started. Replies with its result, or with `None` while it
+    /// runs. The receiver must lead in `term`, since only that leader has retained the files before
+    /// the restore point.
     Backup { job: u64, term: u64, step: Step },
 }
 
@@ -70,14 +80,26 @@ impl<T: Serialize> CoreReply<T> {
 }
 
 impl Operation {
-    pub(super) async fn send<T: DeserializeOwned>(&self, network: &Network, group: GroupId) -> Result<T, CallError> {
+    pub(super) async fn send<T: DeserializeOwned>(
+        &self,
+        network: &Network,
+        group: GroupId,
+    ) -> Result<T, CallError> {
         decode(&network.call(group, 0, SERVICE, encode(self)).await?)
     }
 
-    pub(super) async fn send_to_cores<T: DeserializeOwned>(&self, network: &Network, group: GroupId) -> Result<Vec<T>, CallError> {
+    pub(super) async fn send_to_cores<T: DeserializeOwned>(
+        &self,
+        network: &Network,
+        group: GroupId,
+    ) -> Result<Vec<T>, CallError> {
         let (mut values, mut partition) = (Vec::new(), 0);
         while partition < PARTITION_COUNT {
-            let reply: CoreReply<T> = decode(&network.call(group, partition, SERVICE, encode(self)).await?)?;
+            let reply: CoreReply<T> = decode(
+                &network
+                    .call(group, partition, SERVICE, encode(self))
+                    .await?,
+            )?;
             values.push(reply.value);
             partition = reply.next.max(partition + 1);
         }
@@ -90,5 +112,6 @@ pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallError> {
-    serde_json::from_slice(bytes).map_err(|error| CallError::Refused(format!("malformed message between groups: {error}")))
+    serde_json::from_slice(bytes)
+        .map_err(|error| CallError::Refused(format!("malformed message between groups: {error}")))
 }

@@ -8,31 +8,60 @@ use serde_json::{Value, json};
 use shards::wal::FeatureLevel;
 
 pub(super) async fn read(network: &Network, node: &dyn Node) -> Result<Pins, CallError> {
-    if node.feature_level() < FeatureLevel::V4 { Ok(Pins::new()) } else { Operation::ReadPins.send(network, GroupId::FIRST).await }
+    if node.feature_level() < FeatureLevel::V4 {
+        Ok(Pins::new())
+    } else {
+        Operation::ReadPins.send(network, GroupId::FIRST).await
+    }
 }
 
 /// Pins a partition and starts to move it, or without a group, unpins it.
-pub(crate) async fn set(network: &Network, node: &dyn Node, partition: u16, group: Option<String>) -> Result<Value, CallError> {
-    node.feature_level().require(FeatureLevel::V4, "pinning a partition").map_err(|error| CallError::Refused(error.to_string()))?;
-    let pins: Pins = Operation::Pin { partition, group }.send(network, GroupId::FIRST).await?;
-    update_map(network, |map| enforce(map, &pins)).await.map(|()| json!({ "pins": pins }))
+pub(crate) async fn set(
+    network: &Network,
+    node: &dyn Node,
+    partition: u16,
+    group: Option<String>,
+) -> Result<Value, CallError> {
+    node.feature_level()
+        .require(FeatureLevel::V4, "pinning a partition")
+        .map_err(|error| CallError::Refused(error.to_string()))?;
+    let pins: Pins = Operation::Pin { partition, group }
+        .send(network, GroupId::FIRST)
+        .await?;
+    update_map(network, |map| enforce(map, &pins))
+        .await
+        .map(|()| json!({ "pins": pins }))
 }
 
 /// The group with this name, if it can keep a partition.
 pub(super) fn target(map: &ClusterMap, name: &str) -> Result<GroupId, String> {
     match map.groups.iter().find(|group| group.name == name) {
-        Some(group) if group.is_draining => Err(format!("group '{name}' cannot have a pinned partition while it is drained")),
-        Some(group) if group.state != GroupState::Serving => Err(format!("group '{name}' has not finished joining")),
-        found => found.map(|group| group.id).ok_or_else(|| format!("there is no group '{name}'")),
+        Some(group) if group.is_draining => Err(format!(
+            "group '{name}' cannot have a pinned partition while it is drained"
+        )),
+        Some(group) if group.state != GroupState::Serving => {
+            Err(format!("group '{name}' has not finished joining"))
+        }
+        found => found
+            .map(|group| group.id)
+            .ok_or_else(|| format!("there is no group '{name}'")),
     }
 }
 
 /// Changes the pending moves so that each pinned partition ends in its group.
 pub(super) fn enforce(map: &mut ClusterMap, pins: &Pins) -> Result<(), String> {
-    let done = if map.is_moving() { (map.planned as usize).saturating_sub(map.pending.len()) } else { 0 };
+    let done = if map.is_moving() {
+        (map.planned as usize).saturating_sub(map.pending.len())
+    } else {
+        0
+    };
     for (&partition, name) in pins {
         let to = target(map, name).map_err(|why| format!("{why}; unpin partition {partition}"))?;
-        let arriving = map.active.iter().find(|step| step.partition == partition).map(|step| step.to);
+        let arriving = map
+            .active
+            .iter()
+            .find(|step| step.partition == partition)
+            .map(|step| step.to);
         map.pending.retain(|step| step.partition != partition);
         if arriving.or(map.owners.get(usize::from(partition)).copied()) != Some(to) {
             map.pending.insert(0, Planned { partition, to });

@@ -11,10 +11,19 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs once per term, from the moment that the leader has a map or waits for one. `coordinator` carries out the planned moves.
-pub(crate) async fn run(network: &Network, node: &dyn Node, settings: Arc<Settings>, term: u64, coordinator: impl Future<Output = ()>) {
+/// Runs once per term, from the moment that the leader has a map or waits for one. `coordinator`
+/// carries out the planned moves.
+pub(crate) async fn run(
+    network: &Network,
+    node: &dyn Node,
+    settings: Arc<Settings>,
+    term: u64,
+    coordinator: impl Future<Output = ()>,
+) {
     if settings.joins_cluster() {
-        network.during_term(term, replace_first::rebuild(network, node, term)).await;
+        network
+            .during_term(term, replace_first::rebuild(network, node, term))
+            .await;
     }
     let tasks: [LocalBoxFuture<'_, ()>; _] = [
         Box::pin(copy_definitions(network, term)),
@@ -22,10 +31,13 @@ pub(crate) async fn run(network: &Network, node: &dyn Node, settings: Arc<Settin
         Box::pin(restore_point::create_periodically(network, node, settings)),
         Box::pin(coordinator),
     ];
-    network.during_term(term, async { drop(join_all(tasks).await) }).await;
+    network
+        .during_term(term, async { drop(join_all(tasks).await) })
+        .await;
 }
 
-/// Copies from the first group. One update is in flight at a time, so an older one never replaces a newer one.
+/// Copies from the first group. One update is in flight at a time, so an older one never replaces a
+/// newer one.
 async fn copy_definitions(network: &Network, term: u64) {
     let (mut known, mut cluster, mut last_error) = (Version::default(), None, None);
     while network.group() != Some(GroupId::FIRST) {
@@ -52,10 +64,18 @@ async fn copy_next(network: &Network, term: u64, known: Version) -> Result<Versi
         network.sleep(POLL_INTERVAL).await;
         return Ok(known);
     };
-    let update: Update = Control::Fetch { group, known }.send(network, GroupId::FIRST).await?;
+    let update: Update = Control::Fetch { group, known }
+        .send(network, GroupId::FIRST)
+        .await?;
     let version = update.version;
     if version != known {
-        Control::Install { term, group, update }.send::<()>(network, group).await?;
+        Control::Install {
+            term,
+            group,
+            update,
+        }
+        .send::<()>(network, group)
+        .await?;
     }
     Ok(version)
 }
@@ -65,11 +85,19 @@ async fn maintain_map(network: &Network, node: &dyn Node, term: u64) {
     let mut has_claimed = false;
     loop {
         network.next_tick().await;
-        let Some(view) = node.groups().view() else { continue };
+        let Some(view) = node.groups().view() else {
+            continue;
+        };
         let (is_first, peers) = (view.own == GroupId::FIRST, peers(&node.handle().status()));
-        let has_joined = view.own == network.group().unwrap_or(GroupId::FIRST) && (is_first || view.map.id != 0);
-        let is_outdated = view.map.group(view.own).is_some_and(|group| group.state != GroupState::Serving || group.peers != peers);
-        let has_drained = is_first && !view.map.is_moving() && view.map.groups.iter().any(|group| group.is_draining);
+        let has_joined =
+            view.own == network.group().unwrap_or(GroupId::FIRST) && (is_first || view.map.id != 0);
+        let is_outdated = view
+            .map
+            .group(view.own)
+            .is_some_and(|group| group.state != GroupState::Serving || group.peers != peers);
+        let has_drained = is_first
+            && !view.map.is_moving()
+            && view.map.groups.iter().any(|group| group.is_draining);
         if has_joined && !has_claimed && view.map.is_joining(view.own) {
             if let Err(error) = replace::claim_partitions(network, view.own, term).await {
                 tracing::debug!("cannot claim the partitions yet: {error}");
@@ -80,16 +108,23 @@ async fn maintain_map(network: &Network, node: &dyn Node, term: u64) {
         if has_joined && (is_outdated || has_drained) {
             let updated = update_map(network, |map| {
                 if let Some(group) = map.groups.iter_mut().find(|group| group.id == view.own) {
-                    (group.state, group.founder, group.peers) = (GroupState::Serving, None, peers.clone());
+                    (group.state, group.founder, group.peers) =
+                        (GroupState::Serving, None, peers.clone());
                 }
                 map.finish_drains();
                 Ok(())
             });
-            updated.await.unwrap_or_else(|error| tracing::debug!("cannot update the cluster map: {error}"));
+            updated
+                .await
+                .unwrap_or_else(|error| tracing::debug!("cannot update the cluster map: {error}"));
         }
     }
 }
 
 pub(super) fn peers(status: &Status) -> Vec<String> {
-    status.members.iter().map(|member| member.info.peer_address.clone()).collect()
+    status
+        .members
+        .iter()
+        .map(|member| member.info.peer_address.clone())
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! Raises the feature level of a replica set or sharded cluster, once every member supports it. See `docs/internals/upgrades.md`.
+//! Raises the feature level of a replica set or sharded cluster, once every member supports it. See
+//! `docs/internals/upgrades.md`.
 
 use super::control::{Control, decode};
 use super::{Node, read_map};
@@ -23,7 +24,8 @@ pub(super) enum Upgrade {
     Raise(u8),
 }
 
-/// One group's level, and its members' peer addresses with the highest level of each that is reachable.
+/// One group's level, and its members' peer addresses with the highest level of each that is
+/// reachable.
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) struct Support {
     level: u8,
@@ -32,33 +34,62 @@ pub(super) struct Support {
 
 impl Support {
     pub(super) fn of(handle: &Handle) -> Support {
-        let member = |member: &Member| (member.info.peer_address.clone(), handle.highest_level(member).map(|level| level.0));
-        Support { level: handle.feature_level().get().0, members: handle.status().members.iter().map(member).collect() }
+        let member = |member: &Member| {
+            (
+                member.info.peer_address.clone(),
+                handle.highest_level(member).map(|level| level.0),
+            )
+        };
+        Support {
+            level: handle.feature_level().get().0,
+            members: handle.status().members.iter().map(member).collect(),
+        }
     }
 
     /// Why the group cannot run at `target`.
     pub(super) fn obstacles(&self, target: FeatureLevel) -> impl Iterator<Item = String> {
-        self.members.iter().filter_map(move |(address, highest)| match highest {
-            None => Some(format!("{address} is unreachable; start it with the new release, or remove it")),
-            Some(highest) if *highest < target.0 => Some(format!("{address} supports feature levels up to {highest}; upgrade it")),
-            Some(_) => None,
-        })
+        self.members
+            .iter()
+            .filter_map(move |(address, highest)| match highest {
+                None => Some(format!(
+                    "{address} is unreachable; start it with the new release, or remove it"
+                )),
+                Some(highest) if *highest < target.0 => Some(format!(
+                    "{address} supports feature levels up to {highest}; upgrade it"
+                )),
+                Some(_) => None,
+            })
     }
 }
 
 impl Upgrade {
-    async fn send<T: Encoding>(self, network: &Network, group: GroupId, name: &str) -> Result<T, CallError> {
-        match network.call(group, 0, SERVICE, self.encode(Vec::new())).await {
+    async fn send<T: Encoding>(
+        self,
+        network: &Network,
+        group: GroupId,
+        name: &str,
+    ) -> Result<T, CallError> {
+        match network
+            .call(group, 0, SERVICE, self.encode(Vec::new()))
+            .await
+        {
             Err(CallError::Refused(why)) if why == format!("unknown service {SERVICE}") => {
-                Err(CallError::Refused(format!("the leader of {name} runs an older release; upgrade every node first")))
+                Err(CallError::Refused(format!(
+                    "the leader of {name} runs an older release; upgrade every node first"
+                )))
             }
             reply => decode(&reply?),
         }
     }
 }
 
-/// Asks again for a moment, since a member that has just restarted may have closed the connection, or not have been pinged yet.
-async fn query_support(network: &Network, group: GroupId, name: &str) -> Result<Support, CallError> {
+/// Asks again for a moment, since a member that has just restarted may have closed the connection,
+/// or not have been pinged yet.
+async fn query_support(
+    network: &Network,
+    group: GroupId,
+    name: &str,
+) -> Result<Support, CallError> {
     for _ in 1..SUPPORT_POLLS_MAX {
         match Upgrade::Survey.send::<Support>(network, group, name).await {
             Ok(support) if support.members.iter().any(|(_, highest)| highest.is_none()) => {}
@@ -70,25 +101,48 @@ async fn query_support(network: &Network, group: GroupId, name: &str) -> Result<
     Upgrade::Survey.send(network, group, name).await
 }
 
-/// Reports the level in use and what each member supports. Unless it is a dry run, raises the level to this node's highest.
-pub(crate) async fn finalize(network: &Network, node: &dyn Node, is_dry_run: bool) -> Result<Value, CallError> {
-    let map = if node.groups().view().is_some() { Some(read_map(network).await?) } else { None };
+/// Reports the level in use and what each member supports. Unless it is a dry run, raises the level
+/// to this node's highest.
+pub(crate) async fn finalize(
+    network: &Network,
+    node: &dyn Node,
+    is_dry_run: bool,
+) -> Result<Value, CallError> {
+    let map = if node.groups().view().is_some() {
+        Some(read_map(network).await?)
+    } else {
+        None
+    };
     let groups: Vec<(GroupId, String)> = match &map {
-        Some(map) => map.groups.iter().map(|group| (group.id, format!("group '{}'", group.name))).collect(),
+        Some(map) => map
+            .groups
+            .iter()
+            .map(|group| (group.id, format!("group '{}'", group.name)))
+            .collect(),
         None => vec![(GroupId::FIRST, "the replica set".to_owned())],
     };
-    let queries = groups.iter().map(|(group, name)| query_support(network, *group, name));
+    let queries = groups
+        .iter()
+        .map(|(group, name)| query_support(network, *group, name));
     let (supports, target) = (try_join_all(queries).await?, FeatureLevel::LATEST);
     let level = FeatureLevel(supports[0].level);
-    let obstacles: Vec<String> = supports.iter().flat_map(|support| support.obstacles(target)).filter(|_| level < target).collect();
+    let obstacles: Vec<String> = supports
+        .iter()
+        .flat_map(|support| support.obstacles(target))
+        .filter(|_| level < target)
+        .collect();
     let is_raised = !is_dry_run && level < target;
     if is_raised {
         if !obstacles.is_empty() {
             return Err(CallError::Refused(obstacles.join("; ")));
         }
-        Upgrade::Raise(target.0).send::<()>(network, GroupId::FIRST, &groups[0].1).await?;
+        Upgrade::Raise(target.0)
+            .send::<()>(network, GroupId::FIRST, &groups[0].1)
+            .await?;
         if map.is_some() {
-            Control::AwaitCopies.send::<()>(network, GroupId::FIRST).await?;
+            Control::AwaitCopies
+                .send::<()>(network, GroupId::FIRST)
+                .await?;
         }
     }
     let members = supports.iter().flat_map(|support| &support.members);
@@ -96,7 +150,9 @@ pub(crate) async fn finalize(network: &Network, node: &dyn Node, is_dry_run: boo
         "level": if is_raised { target.0 } else { level.0 },
         "target": target.0,
         "raised": is_raised,
-        "members": members.map(|(address, highest)| json!({ "peer_address": address, "highest_level": highest })).collect::<Value>(),
+        "members": members
+            .map(|(address, highest)| json!({ "peer_address": address, "highest_level": highest }))
+            .collect::<Value>(),
         "obstacles": obstacles,
     }))
 }

@@ -1,4 +1,5 @@
-//! The unread rows of aggregations with `WITHCURSOR`. All cores share them, because a client may read through another connection.
+//! The unread rows of aggregations with `WITHCURSOR`. All cores share them, because a client may
+//! read through another connection.
 
 use netio::MonotonicNs;
 use search::{Args, Error, Page, Paging, Record, Result};
@@ -21,7 +22,8 @@ pub(crate) struct Cursors {
     next_expiry_ns: AtomicU64,
 }
 
-/// Who may use a cursor. Its rows were chosen under these permissions, so a change of them invalidates it.
+/// Who may use a cursor. Its rows were chosen under these permissions, so a change of them
+/// invalidates it.
 #[derive(PartialEq)]
 pub(crate) struct Owner {
     pub(crate) db: Db,
@@ -50,34 +52,77 @@ struct Cursor {
 }
 
 impl Cursors {
-    /// Returns the first page of `result`, and the ID under which the rest is kept, or zero if nothing is left.
-    pub(crate) fn open(&self, shares: &Shares, opening: Opening, mut result: Page) -> Result<(Page, u64)> {
-        let Opening { owner, tenant, paging, entropy, at } = opening;
+    /// Returns the first page of `result`, and the ID under which the rest is kept, or zero if
+    /// nothing is left.
+    pub(crate) fn open(
+        &self,
+        shares: &Shares,
+        opening: Opening,
+        mut result: Page,
+    ) -> Result<(Page, u64)> {
+        let Opening {
+            owner,
+            tenant,
+            paging,
+            entropy,
+            at,
+        } = opening;
         if result.records.len() <= paging.count {
             return Ok((result, 0));
         }
         self.expire(at);
         let unread = result.records.split_off(paging.count);
-        let bytes = unread.iter().map(Record::bytes).sum::<usize>().max(CURSOR_BYTES_MIN);
-        let refused = |refusal: Refusal| Error::new("LIMIT", refusal.to_string().trim_start_matches("LIMIT "));
+        let bytes = unread
+            .iter()
+            .map(Record::bytes)
+            .sum::<usize>()
+            .max(CURSOR_BYTES_MIN);
+        let refused = |refusal: Refusal| {
+            Error::new("LIMIT", refusal.to_string().trim_start_matches("LIMIT "))
+        };
         let _permit = shares.try_take(BYTES, &tenant, bytes).map_err(refused)?;
         let mut open = self.lock();
         // JavaScript reads integers of up to 53 bits exactly.
-        let id = ((entropy >> 12) + 1..).find(|id| !open.contains_key(id)).expect("few IDs are in use");
+        let id = ((entropy >> 12) + 1..)
+            .find(|id| !open.contains_key(id))
+            .expect("few IDs are in use");
         let expires_ns = self.schedule(at, paging);
-        open.insert(id, Cursor { owner, paging, total: result.total, unread: unread.into_iter(), expires_ns, _permit });
+        open.insert(
+            id,
+            Cursor {
+                owner,
+                paging,
+                total: result.total,
+                unread: unread.into_iter(),
+                expires_ns,
+                _permit,
+            },
+        );
         Ok((result, id))
     }
 
-    /// Returns the next page, and `id` unless that was the last. `options` may change the page size and the idle time.
-    pub(crate) fn read(&self, id: u64, owner: &Owner, options: &mut Args<'_>, now: MonotonicNs) -> Result<(Page, u64)> {
+    /// Returns the next page, and `id` unless that was the last. `options` may change the page size
+    /// and the idle time.
+    pub(crate) fn read(
+        &self,
+        id: u64,
+        owner: &Owner,
+        options: &mut Args<'_>,
+        now: MonotonicNs,
+    ) -> Result<(Page, u64)> {
         self.expire(now);
         let mut open = self.lock();
         let cursor = open.get_mut(&id).filter(|cursor| cursor.owner == *owner);
         let cursor = cursor.ok_or_else(|| Error::new("Cursor", format!("not found, id: {id}")))?;
-        cursor.paging = cursor.paging.parse(options).and_then(|paging| options.finish().map(|()| paging))?;
+        cursor.paging = cursor
+            .paging
+            .parse(options)
+            .and_then(|paging| options.finish().map(|()| paging))?;
         cursor.expires_ns = self.schedule(now, cursor.paging);
-        let page = Page { total: cursor.total, records: cursor.unread.by_ref().take(cursor.paging.count).collect() };
+        let page = Page {
+            total: cursor.total,
+            records: cursor.unread.by_ref().take(cursor.paging.count).collect(),
+        };
         if cursor.unread.len() > 0 {
             return Ok((page, id));
         }
@@ -86,13 +131,23 @@ impl Cursors {
     }
 
     pub(crate) fn delete(&self, id: u64, owner: &Owner) -> Result<()> {
-        let deleted = self.lock().extract_if(id..=id, |_, cursor| cursor.owner == *owner).next();
-        deleted.map(drop).ok_or_else(|| Error::new("Cursor", "does not exist"))
+        let deleted = self
+            .lock()
+            .extract_if(id..=id, |_, cursor| cursor.owner == *owner)
+            .next();
+        deleted
+            .map(drop)
+            .ok_or_else(|| Error::new("Cursor", "does not exist"))
     }
 
     /// Frees the cursors of the databases and indexes that `is_gone` accepts.
     pub(crate) fn close(&self, is_gone: impl Fn(Db, &str) -> bool) {
-        let closed: Vec<_> = self.lock().extract_if(.., |_, cursor| is_gone(cursor.owner.db, &cursor.owner.index)).collect();
+        let closed: Vec<_> = self
+            .lock()
+            .extract_if(.., |_, cursor| {
+                is_gone(cursor.owner.db, &cursor.owner.index)
+            })
+            .collect();
         drop(closed);
     }
 
@@ -102,16 +157,34 @@ impl Cursors {
             return;
         }
         let mut open = self.lock();
-        let expired: Vec<_> = open.extract_if(.., |_, cursor| cursor.expires_ns <= now.0).collect();
-        self.next_expiry_ns.store(open.values().map(|cursor| cursor.expires_ns).min().unwrap_or(0), Relaxed);
+        let expired: Vec<_> = open
+            .extract_if(.., |_, cursor| cursor.expires_ns <= now.0)
+            .collect();
+        self.next_expiry_ns.store(
+            open.values()
+                .map(|cursor| cursor.expires_ns)
+                .min()
+                .unwrap_or(0),
+            Relaxed,
+        );
         // Other cores need not wait while the rows are freed.
         drop((open, expired));
     }
 
     /// The expiry time of a cursor that is used now. The caller must hold the lock.
     fn schedule(&self, now: MonotonicNs, paging: Paging) -> u64 {
-        let (expires_ns, next_ns) = (now.0 + paging.idle_ms * 1_000_000, self.next_expiry_ns.load(Relaxed));
-        self.next_expiry_ns.store(if next_ns == 0 { expires_ns } else { next_ns.min(expires_ns) }, Relaxed);
+        let (expires_ns, next_ns) = (
+            now.0 + paging.idle_ms * 1_000_000,
+            self.next_expiry_ns.load(Relaxed),
+        );
+        self.next_expiry_ns.store(
+            if next_ns == 0 {
+                expires_ns
+            } else {
+                next_ns.min(expires_ns)
+            },
+            Relaxed,
+        );
         expires_ns
     }
 

@@ -1,7 +1,8 @@
 //! Runs a request on the groups of a sharded cluster, from the replication shard.
 //!
-//! Each group reports which partitions it searched. Groups answer at different times, so a moving partition may be in two results
-//! or in none. A result that overlaps the others is discarded, and the missing partitions are requested again.
+//! Each group reports which partitions it searched. Groups answer at different times, so a moving
+//! partition may be in two results or in none. A result that overlaps the others is discarded, and
+//! the missing partitions are requested again.
 
 use crate::groups::Groups;
 use crate::groups::forward::Client;
@@ -29,7 +30,8 @@ pub(crate) enum FanoutError {
     Moving,
 }
 
-/// The merged result of all partitions. `args` is the client's request. A ranked `plan` gets its statistics.
+/// The merged result of all partitions. `args` is the client's request. A ranked `plan` gets its
+/// statistics.
 pub(crate) async fn run(
     network: &Network,
     groups: &Groups,
@@ -43,14 +45,32 @@ pub(crate) async fn run(
     collect(network, groups, client, plan, args).await
 }
 
-async fn collect(network: &Network, groups: &Groups, client: &Client, plan: &Plan, args: &[&[u8]]) -> Result<Partial, FanoutError> {
-    let (mut merged, deadline_ns) = (Partial::default(), network.now_ns() + plan.timeout_ms * 1_000_000);
+async fn collect(
+    network: &Network,
+    groups: &Groups,
+    client: &Client,
+    plan: &Plan,
+    args: &[&[u8]],
+) -> Result<Partial, FanoutError> {
+    let (mut merged, deadline_ns) = (
+        Partial::default(),
+        network.now_ns() + plan.timeout_ms * 1_000_000,
+    );
     let internal = plan.internal_arguments();
-    let args = &Vec::from_iter(args.iter().copied().chain(internal.iter().map(Vec::as_slice)))[..];
+    let args = &Vec::from_iter(
+        args.iter()
+            .copied()
+            .chain(internal.iter().map(Vec::as_slice)),
+    )[..];
     loop {
         let missing = !merged.partitions;
         let args = [args, &[Plan::PARTIAL.as_bytes(), &missing.0]].concat();
-        let replies = join_all(groups_with_data(groups).into_iter().map(|group| client.run(network, group, Proto::Resp2, &args))).await;
+        let replies = join_all(
+            groups_with_data(groups)
+                .into_iter()
+                .map(|group| client.run(network, group, Proto::Resp2, &args)),
+        )
+        .await;
         let mut failure = None;
         for reply in replies {
             let is_large = reply.as_ref().is_ok_and(|bytes| bytes.len() > YIELD_BYTES);
@@ -75,8 +95,15 @@ async fn collect(network: &Network, groups: &Groups, client: &Client, plan: &Pla
 
 /// Includes the targets of moves, because the local map lags behind them.
 fn groups_with_data(groups: &Groups) -> BTreeSet<GroupId> {
-    let Some(view) = groups.view() else { return BTreeSet::new() };
-    let targets = view.map.active.iter().map(|active| active.to).chain(view.map.pending.iter().map(|planned| planned.to));
+    let Some(view) = groups.view() else {
+        return BTreeSet::new();
+    };
+    let targets = view
+        .map
+        .active
+        .iter()
+        .map(|active| active.to)
+        .chain(view.map.pending.iter().map(|planned| planned.to));
     view.map.owners.iter().copied().chain(targets).collect()
 }
 

@@ -6,7 +6,8 @@ use shards::json::{self, Budget, JsonView, Kind, Path};
 use shards::{Db, PartitionId, Shard};
 use std::cell::{Cell, RefCell};
 
-/// The steps of all paths in one document. It is less than a command gets, because every write to the document pays it for every index.
+/// The steps of all paths in one document. It is less than a command gets, because every write to
+/// the document pays it for every index.
 const STEPS_MAX: usize = 500_000;
 
 // The search crate numbers partitions with a `u8`.
@@ -22,7 +23,12 @@ pub(super) struct Database<'a> {
 
 impl<'a> Database<'a> {
     pub(super) fn new(shard: &'a Shard, db: Db, now: u64) -> Database<'a> {
-        Database { shard, db, now, steps: Cell::new(0) }
+        Database {
+            shard,
+            db,
+            now,
+            steps: Cell::new(0),
+        }
     }
 }
 
@@ -33,7 +39,11 @@ struct StoredValue<'a>(json::Value<'a>);
 
 /// Fails if a field of an index of JSON documents has an invalid path.
 pub(crate) fn check_paths(schema: &Schema) -> Result<()> {
-    schema.json_paths().into_iter().flatten().try_for_each(|path| parse_path(path).map(drop))
+    schema
+        .json_paths()
+        .into_iter()
+        .flatten()
+        .try_for_each(|path| parse_path(path).map(drop))
 }
 
 fn parse_path(path: &str) -> Result<Path> {
@@ -41,7 +51,11 @@ fn parse_path(path: &str) -> Result<Path> {
 }
 
 fn path_error(path: &str, error: &json::Error) -> Error {
-    Error::syntax(format!("path '{}': {}", path.escape_debug(), error.to_string().trim_start_matches("ERR ")))
+    Error::syntax(format!(
+        "path '{}': {}",
+        path.escape_debug(),
+        error.to_string().trim_start_matches("ERR ")
+    ))
 }
 
 impl search::Source for Database<'_> {
@@ -54,11 +68,16 @@ impl search::Source for Database<'_> {
     }
 
     fn scan(&self, partition: u8, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32> {
-        self.shard.scan_partition(self.db, PartitionId(partition.into()), cursor, visit)
+        self.shard
+            .scan_partition(self.db, PartitionId(partition.into()), cursor, visit)
     }
 
     fn json(&self, key: &[u8]) -> Option<Box<dyn search::Json + '_>> {
-        Some(Box::new(StoredJson(self.shard.json_view(self.db, key, self.now)?, RefCell::new(Budget::of(STEPS_MAX)), &self.steps)))
+        Some(Box::new(StoredJson(
+            self.shard.json_view(self.db, key, self.now)?,
+            RefCell::new(Budget::of(STEPS_MAX)),
+            &self.steps,
+        )))
     }
 
     fn path_units(&self) -> usize {
@@ -108,9 +127,16 @@ impl search::Json for StoredJson<'_> {
     fn select(&self, path: &str, visit: JsonVisitor<'_>) -> Result<()> {
         let left = self.1.borrow().left();
         let matches = parse_path(path)?.select(self.0.root, &mut self.1.borrow_mut());
-        self.2.set(self.2.get() + path.len() + left - self.1.borrow().left());
-        let matches = matches.map_err(|_| Error::too_large(format!("the paths need more than {STEPS_MAX} steps in one document")))?;
-        matches.into_iter().try_for_each(|value| visit(&StoredValue(value)))
+        self.2
+            .set(self.2.get() + path.len() + left - self.1.borrow().left());
+        let matches = matches.map_err(|_| {
+            Error::too_large(format!(
+                "the paths need more than {STEPS_MAX} steps in one document"
+            ))
+        })?;
+        matches
+            .into_iter()
+            .try_for_each(|value| visit(&StoredValue(value)))
     }
 }
 
@@ -127,7 +153,9 @@ impl search::JsonValue for StoredValue<'_> {
     }
 
     fn each(&self, visit: JsonVisitor<'_>) -> Result<()> {
-        self.0.children().try_for_each(|element| visit(&StoredValue(element)))
+        self.0
+            .children()
+            .try_for_each(|element| visit(&StoredValue(element)))
     }
 
     fn write(&self, out: &mut Vec<u8>) {

@@ -1,6 +1,8 @@
-//! The global allocator, and the background thread that measures resident memory and makes it return free pages.
+//! The global allocator, and the background thread that measures resident memory and makes it
+//! return free pages.
 //!
-//! mimalloc purges only from inside allocation calls, so an idle server would otherwise keep freed memory indefinitely.
+//! mimalloc purges only from inside allocation calls, so an idle server would otherwise keep freed
+//! memory indefinitely.
 
 use super::Server;
 use base::host_memory::{available_bytes, resident_bytes};
@@ -16,19 +18,21 @@ pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Waste is the minimum of this many samples, so that short-lived buffers start no defragmentation.
 const SAMPLE_COUNT: usize = 4;
 
-/// Above the first share of the available memory, samples are frequent. Above the second, defragmentation is urgent.
+/// Above the first share of the available memory, samples are frequent. Above the second,
+/// defragmentation is urgent.
 const FAST_SAMPLE_PERCENT: u64 = 85;
 const URGENT_PERCENT: u64 = 90;
 const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long freed pages stay resident, so that the next burst of large values need not fault them in again. The second applies above
-/// [`FAST_SAMPLE_PERCENT`].
+/// How long freed pages stay resident, so that the next burst of large values need not fault them
+/// in again. The second applies above [`FAST_SAMPLE_PERCENT`].
 const PURGE_DELAY_MS: c_long = 10_000;
 const SCARCE_PURGE_DELAY_MS: c_long = 1000;
 /// `mi_option_purge_delay`.
 const OPTION_PURGE_DELAY: c_int = 15;
 
-// SAFETY: these match the declarations in `mimalloc.h`, and any thread may call the functions at any time.
+// SAFETY: these match the declarations in `mimalloc.h`, and any thread may call the functions at
+// any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
     safe fn mi_malloc(size: usize) -> *mut u8;
@@ -39,12 +43,17 @@ unsafe extern "C" {
 #[doc(hidden)]
 pub struct Allocator;
 
-// SAFETY: every block of mimalloc is aligned to a word, and may be freed or resized whichever function allocated it.
+// SAFETY: every block of mimalloc is aligned to a word, and may be freed or resized whichever
+// function allocated it.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the contract is the same, here and below.
-        if layout.align() <= size_of::<usize>() { mi_malloc(layout.size()) } else { unsafe { MiMalloc.alloc(layout) } }
+        if layout.align() <= size_of::<usize>() {
+            mi_malloc(layout.size())
+        } else {
+            unsafe { MiMalloc.alloc(layout) }
+        }
     }
 
     #[inline]
@@ -72,28 +81,51 @@ pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
     let run = move || {
         let (mut samples, available, mut is_scarce) = ([0; SAMPLE_COUNT], available_bytes(), false);
         while let Some(shared) = shared.upgrade() {
-            // A forced purge also takes pages that were about to be reused, so it only follows defragmentation or a new shortage.
+            // A forced purge also takes pages that were about to be reused, so it only follows
+            // defragmentation or a new shortage.
             mi_collect(shared.defrag().take_purge());
             samples.rotate_right(1);
             let resident = resident_bytes();
             samples[0] = resident.saturating_sub(shared.used_bytes());
             let is_urgent = resident > available / 100 * URGENT_PERCENT;
-            shared.defrag().publish_sample(if is_urgent { samples[0] } else { samples.into_iter().min().unwrap_or(0) }, is_urgent);
+            shared.defrag().publish_sample(
+                if is_urgent {
+                    samples[0]
+                } else {
+                    samples.into_iter().min().unwrap_or(0)
+                },
+                is_urgent,
+            );
             drop(shared);
-            let was_scarce = std::mem::replace(&mut is_scarce, set_purge_delay(resident, available));
+            let was_scarce =
+                std::mem::replace(&mut is_scarce, set_purge_delay(resident, available));
             if is_scarce && !was_scarce {
                 mi_collect(true);
             }
-            thread::sleep(if is_scarce { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL });
+            thread::sleep(if is_scarce {
+                FAST_SAMPLE_INTERVAL
+            } else {
+                SAMPLE_INTERVAL
+            });
         }
     };
-    thread::Builder::new().name("purge".to_owned()).spawn(run).map(drop)
+    thread::Builder::new()
+        .name("purge".to_owned())
+        .spawn(run)
+        .map(drop)
 }
 
 /// Sets the purge delay that suits the resident size, and returns whether memory is scarce.
 fn set_purge_delay(resident: u64, available: u64) -> bool {
     let is_scarce = resident > available / 100 * FAST_SAMPLE_PERCENT;
-    mi_option_set(OPTION_PURGE_DELAY, if is_scarce { SCARCE_PURGE_DELAY_MS } else { PURGE_DELAY_MS });
+    mi_option_set(
+        OPTION_PURGE_DELAY,
+        if is_scarce {
+            SCARCE_PURGE_DELAY_MS
+        } else {
+            PURGE_DELAY_MS
+        },
+    );
     is_scarce
 }
 
@@ -109,10 +141,14 @@ mod tests {
 
     // SAFETY: this matches the declaration in `mimalloc.h`.
     unsafe extern "C" {
-        fn mi_options_print_out(output: unsafe extern "C" fn(*const c_char, *mut c_void), argument: *mut c_void);
+        fn mi_options_print_out(
+            output: unsafe extern "C" fn(*const c_char, *mut c_void),
+            argument: *mut c_void,
+        );
     }
 
-    /// Reads the option by its name, which shows that [`OPTION_PURGE_DELAY`] is the right number for this version of mimalloc.
+    /// Reads the option by its name, which shows that [`OPTION_PURGE_DELAY`] is the right number
+    /// for this version of mimalloc.
     fn purge_delay_ms() -> u64 {
         unsafe extern "C" fn append(text: *const c_char, listing: *mut c_void) {
             // SAFETY: mimalloc passes a terminated string, and the pointer given below.
@@ -121,14 +157,26 @@ mod tests {
         let mut listing = String::new();
         // SAFETY: the callback runs only during this call.
         unsafe { mi_options_print_out(append, (&raw mut listing).cast()) };
-        let (_, rest) = listing.split_once("'purge_delay':").expect("the option is listed");
-        rest.split_whitespace().next().and_then(|value| value.parse().ok()).expect("the option is a number")
+        let (_, rest) = listing
+            .split_once("'purge_delay':")
+            .expect("the option is listed");
+        rest.split_whitespace()
+            .next()
+            .and_then(|value| value.parse().ok())
+            .expect("the option is a number")
     }
 
     #[test]
     fn freed_pages_are_purged_sooner_while_memory_is_scarce() {
-        for (resident, is_scarce, delay_ms) in [(850, false, 10_000), (851, true, 1000), (100, false, 10_000)] {
-            assert_eq!((set_purge_delay(resident, 1000), purge_delay_ms()), (is_scarce, delay_ms));
+        for (resident, is_scarce, delay_ms) in [
+            (850, false, 10_000),
+            (851, true, 1000),
+            (100, false, 10_000),
+        ] {
+            assert_eq!(
+                (set_purge_delay(resident, 1000), purge_delay_ms()),
+                (is_scarce, delay_ms)
+            );
         }
     }
 }

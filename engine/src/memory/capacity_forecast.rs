@@ -30,12 +30,18 @@ pub struct CapacityForecast {
 impl CapacityForecast {
     /// Seconds until `available_bytes` more memory is used, or `None` if that is not expected.
     pub fn memory_full_in_s(&self, available_bytes: u64) -> Option<u64> {
-        full_in_s(f64::from_bits(self.memory_growth.load(Ordering::Relaxed)), available_bytes)
+        full_in_s(
+            f64::from_bits(self.memory_growth.load(Ordering::Relaxed)),
+            available_bytes,
+        )
     }
 
     /// Seconds until the WAL's disk is full, or `None` if that is not expected.
     pub fn disk_full_in_s(&self) -> Option<u64> {
-        full_in_s(f64::from_bits(self.disk_growth.load(Ordering::Relaxed)), self.disk_free_bytes())
+        full_in_s(
+            f64::from_bits(self.disk_growth.load(Ordering::Relaxed)),
+            self.disk_free_bytes(),
+        )
     }
 
     /// Free space on the WAL's disk. Zero before the first sample, or without a data directory.
@@ -52,20 +58,32 @@ fn full_in_s(growth: f64, available_bytes: u64) -> Option<u64> {
 /// Starts the sampling thread, which exits when the server stops.
 pub(crate) fn start(shared: Arc<impl Server>, settings: &Settings) -> std::io::Result<()> {
     let dir = settings.dir.clone();
-    std::thread::Builder::new().name("outlook".to_owned()).spawn(move || {
-        let (mut memory, mut disk, began) = (Trend::default(), Trend::default(), Instant::now());
-        while shared.is_running() {
-            let at_s = began.elapsed().as_secs_f64();
-            memory.record(at_s, (shared.used_bytes() + shared.cold_bytes()) as f64);
-            shared.forecast().memory_growth.store(memory.growth().to_bits(), Ordering::Relaxed);
-            if let Some(space) = dir.as_deref().and_then(|dir| netio::disk_space(dir).ok()) {
-                disk.record(at_s, -(space.free_bytes as f64));
-                shared.forecast().disk_free_bytes.store(space.free_bytes, Ordering::Relaxed);
-                shared.forecast().disk_growth.store(disk.growth().to_bits(), Ordering::Relaxed);
+    std::thread::Builder::new()
+        .name("outlook".to_owned())
+        .spawn(move || {
+            let (mut memory, mut disk, began) =
+                (Trend::default(), Trend::default(), Instant::now());
+            while shared.is_running() {
+                let at_s = began.elapsed().as_secs_f64();
+                memory.record(at_s, (shared.used_bytes() + shared.cold_bytes()) as f64);
+                shared
+                    .forecast()
+                    .memory_growth
+                    .store(memory.growth().to_bits(), Ordering::Relaxed);
+                if let Some(space) = dir.as_deref().and_then(|dir| netio::disk_space(dir).ok()) {
+                    disk.record(at_s, -(space.free_bytes as f64));
+                    shared
+                        .forecast()
+                        .disk_free_bytes
+                        .store(space.free_bytes, Ordering::Relaxed);
+                    shared
+                        .forecast()
+                        .disk_growth
+                        .store(disk.growth().to_bits(), Ordering::Relaxed);
+                }
+                std::thread::sleep(SAMPLE_INTERVAL);
             }
-            std::thread::sleep(SAMPLE_INTERVAL);
-        }
-    })?;
+        })?;
     Ok(())
 }
 
@@ -90,7 +108,11 @@ impl Trend {
         let mean = |of: fn(&(f64, f64)) -> f64| self.0.iter().map(of).sum::<f64>() / count;
         let (mean_s, mean_value) = (mean(|sample| sample.0), mean(|sample| sample.1));
         let spread: f64 = self.0.iter().map(|(at_s, _)| (at_s - mean_s).powi(2)).sum();
-        self.0.iter().map(|(at_s, value)| (at_s - mean_s) * (value - mean_value)).sum::<f64>() / spread
+        self.0
+            .iter()
+            .map(|(at_s, value)| (at_s - mean_s) * (value - mean_value))
+            .sum::<f64>()
+            / spread
     }
 }
 
@@ -100,7 +122,9 @@ mod tests {
 
     fn growth(values: impl Iterator<Item = f64>) -> f64 {
         let mut trend = Trend::default();
-        values.enumerate().for_each(|(sample, value)| trend.record(10.0 * sample as f64, value));
+        values
+            .enumerate()
+            .for_each(|(sample, value)| trend.record(10.0 * sample as f64, value));
         trend.growth()
     }
 
@@ -109,7 +133,9 @@ mod tests {
         assert!((growth((0..100).map(|sample| 500.0 * f64::from(sample))) - 50.0).abs() < 1e-6);
         assert!((growth((0..1000).map(|sample| -20.0 * f64::from(sample))) + 2.0).abs() < 1e-6);
         // A rising sawtooth, as when files are created and deleted.
-        let saw = growth((0..360).map(|sample| 100.0 * f64::from(sample) + 1000.0 * f64::from(sample % 20)));
+        let saw = growth(
+            (0..360).map(|sample| 100.0 * f64::from(sample) + 1000.0 * f64::from(sample % 20)),
+        );
         assert!((8.0..14.0).contains(&saw), "{saw}");
         assert_eq!(growth((0..11).map(f64::from)), 0.0, "too few samples");
     }
@@ -117,7 +143,12 @@ mod tests {
     #[test]
     fn forecast_requires_growth_within_the_horizon() {
         assert_eq!(
-            [full_in_s(10.0, 36_000), full_in_s(0.0, 1), full_in_s(-5.0, 1), full_in_s(1e-3, 1 << 30)],
+            [
+                full_in_s(10.0, 36_000),
+                full_in_s(0.0, 1),
+                full_in_s(-5.0, 1),
+                full_in_s(1e-3, 1 << 30)
+            ],
             [Some(3600), None, None, None]
         );
     }

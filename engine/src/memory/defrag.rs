@@ -1,8 +1,9 @@
 //! Decides when a core defragments its shard, and how much CPU time that may take.
 //!
-//! *Waste* is the process's resident memory minus its used memory. Some of it cannot be reclaimed (code, stacks, rounding), so the
-//! thresholds apply to the waste above a baseline: what the last cycle that made no difference left behind. Deleted
-//! data may have caused part of the baseline, so it falls by as much as the used memory does.
+//! *Waste* is the process's resident memory minus its used memory. Some of it cannot be reclaimed
+//! (code, stacks, rounding), so the thresholds apply to the waste above a baseline: what the last
+//! cycle that made no difference left behind. Deleted data may have caused part of the baseline, so
+//! it falls by as much as the used memory does.
 
 use super::allocator;
 use config::settings::DefragSettings;
@@ -20,7 +21,8 @@ const PROGRESS_DIVISOR: u64 = 8;
 /// The longest pause between steps, so that a preempted step does not suspend the cycle.
 const PAUSE_NS_MAX: u64 = 50_000_000;
 
-/// When memory is about to run out, waste of one part in this many starts a cycle with this CPU share, whatever the thresholds.
+/// When memory is about to run out, waste of one part in this many starts a cycle with this CPU
+/// share, whatever the thresholds.
 const URGENT_WASTE_DIVISOR: u64 = 50;
 const URGENT_CPU_PERCENT: u64 = 90;
 
@@ -98,32 +100,62 @@ impl Defragmenter {
         used_bytes: u64,
         now: MonotonicNs,
     ) {
-        let (waste_bytes, requests) = (signals.waste_bytes.load(Relaxed), signals.requests.load(Relaxed));
-        if let Some((_, before)) = self.settling.take_if(|(ended, _)| now.since(*ended) >= SETTLE_NS)
+        let (waste_bytes, requests) = (
+            signals.waste_bytes.load(Relaxed),
+            signals.requests.load(Relaxed),
+        );
+        if let Some((_, before)) = self
+            .settling
+            .take_if(|(ended, _)| now.since(*ended) >= SETTLE_NS)
             && before.abs_diff(waste_bytes) <= before / PROGRESS_DIVISOR
         {
             // Deletions during the cycle may have replaced the waste that it removed.
-            (self.baseline_bytes, self.baseline_used_bytes) = (waste_bytes, used_bytes.max(self.used_bytes_before));
+            (self.baseline_bytes, self.baseline_used_bytes) =
+                (waste_bytes, used_bytes.max(self.used_bytes_before));
             // mimalloc skips a purge while another thread is purging.
             signals.needs_purge.store(true, Relaxed);
         }
         self.baseline_bytes = self.baseline_bytes.min(waste_bytes);
-        let excess_bytes = waste_bytes - self.baseline_bytes.saturating_sub(self.baseline_used_bytes.saturating_sub(used_bytes));
+        let excess_bytes = waste_bytes
+            - self
+                .baseline_bytes
+                .saturating_sub(self.baseline_used_bytes.saturating_sub(used_bytes));
         let is_requested = requests != self.requests_seen;
-        let is_urgent = settings.is_enabled && signals.is_urgent.load(Relaxed) && excess_bytes > used_bytes / URGENT_WASTE_DIVISOR;
-        let cpu_percent_max = if is_urgent { settings.cpu_percent_max.max(URGENT_CPU_PERCENT) } else { settings.cpu_percent_max };
-        let effort = if is_requested || is_urgent { Some(cpu_percent_max) } else { cpu_percent(settings, excess_bytes, used_bytes) };
+        let is_urgent = settings.is_enabled
+            && signals.is_urgent.load(Relaxed)
+            && excess_bytes > used_bytes / URGENT_WASTE_DIVISOR;
+        let cpu_percent_max = if is_urgent {
+            settings.cpu_percent_max.max(URGENT_CPU_PERCENT)
+        } else {
+            settings.cpu_percent_max
+        };
+        let effort = if is_requested || is_urgent {
+            Some(cpu_percent_max)
+        } else {
+            cpu_percent(settings, excess_bytes, used_bytes)
+        };
         match (&mut self.cycle, effort) {
             (Some(cycle), _) if !settings.is_enabled && !cycle.is_requested => {
                 shard.defrag_abort();
                 self.finish(now);
                 self.settling = None;
             }
-            (Some(cycle), _) => cycle.cpu_percent = cycle.cpu_percent.max(effort.unwrap_or(0)).min(cpu_percent_max),
+            (Some(cycle), _) => {
+                cycle.cpu_percent = cycle
+                    .cpu_percent
+                    .max(effort.unwrap_or(0))
+                    .min(cpu_percent_max)
+            }
             (None, Some(cpu_percent)) if is_requested || self.settling.is_none() => {
                 shard.defrag_begin();
                 (self.requests_seen, self.used_bytes_before) = (requests, used_bytes);
-                self.cycle = Some(Cycle { started: now, step_next: now, waste_bytes, cpu_percent, is_requested });
+                self.cycle = Some(Cycle {
+                    started: now,
+                    step_next: now,
+                    waste_bytes,
+                    cpu_percent,
+                    is_requested,
+                });
             }
             (None, _) => {}
         }
@@ -154,7 +186,9 @@ impl Defragmenter {
         let has_more = shard.defrag_step(settings.step_len);
         let step_ns = kernel.stamp_ns().saturating_sub(started_ns);
         if has_more && let Some(cycle) = &mut self.cycle {
-            cycle.step_next = MonotonicNs(now.0 + (step_ns * 100 / cycle.cpu_percent.max(1)).min(step_ns + PAUSE_NS_MAX));
+            cycle.step_next = MonotonicNs(
+                now.0 + (step_ns * 100 / cycle.cpu_percent.max(1)).min(step_ns + PAUSE_NS_MAX),
+            );
         } else {
             self.finish(now);
             allocator::release_thread_cache();
@@ -170,9 +204,16 @@ impl Defragmenter {
     }
 
     pub(crate) fn stats(&self, shard: &Shard, now: MonotonicNs) -> DefragStats {
-        let (cpu_percent, current_ns) = self.cycle.as_ref().map_or((0, 0), |cycle| (cycle.cpu_percent, now.since(cycle.started)));
+        let (cpu_percent, current_ns) = self.cycle.as_ref().map_or((0, 0), |cycle| {
+            (cycle.cpu_percent, now.since(cycle.started))
+        });
         let total_ms = (self.total_ns + current_ns) / 1_000_000;
-        DefragStats { counts: shard.defrag_counts(), cpu_percent, current_ms: current_ns / 1_000_000, total_ms }
+        DefragStats {
+            counts: shard.defrag_counts(),
+            cpu_percent,
+            current_ms: current_ns / 1_000_000,
+            total_ms,
+        }
     }
 
     pub(crate) fn reset_stats(&mut self) {
@@ -180,12 +221,23 @@ impl Defragmenter {
     }
 }
 
-/// The CPU share for this much waste, interpolated between the thresholds as in Redis. `None` if no cycle should start.
+/// The CPU share for this much waste, interpolated between the thresholds as in Redis. `None` if no
+/// cycle should start.
 fn cpu_percent(settings: &DefragSettings, waste_bytes: u64, used_bytes: u64) -> Option<u64> {
-    let above = (waste_bytes * 100 / used_bytes.max(1)).checked_sub(settings.waste_percent_lower)?;
-    let range = settings.waste_percent_upper.saturating_sub(settings.waste_percent_lower).max(1);
-    let percent = settings.cpu_percent_min + settings.cpu_percent_max.saturating_sub(settings.cpu_percent_min) * above / range;
-    (settings.is_enabled && waste_bytes > settings.waste_bytes_ignored).then_some(percent.min(settings.cpu_percent_max))
+    let above =
+        (waste_bytes * 100 / used_bytes.max(1)).checked_sub(settings.waste_percent_lower)?;
+    let range = settings
+        .waste_percent_upper
+        .saturating_sub(settings.waste_percent_lower)
+        .max(1);
+    let percent = settings.cpu_percent_min
+        + settings
+            .cpu_percent_max
+            .saturating_sub(settings.cpu_percent_min)
+            * above
+            / range;
+    (settings.is_enabled && waste_bytes > settings.waste_bytes_ignored)
+        .then_some(percent.min(settings.cpu_percent_max))
 }
 
 #[cfg(test)]
@@ -195,17 +247,36 @@ mod tests {
 
     #[test]
     fn unchanged_waste_becomes_the_baseline_unless_data_was_deleted() {
-        for (used_mib, runs_again) in [([400, 400], false), ([400, 390], false), ([300, 300], true), ([400, 300], true), ([500, 400], true)]
-        {
-            let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
-            let (mut defrag, signals, settings) = (Defragmenter::default(), DefragSignals::default(), DefragSettings::default());
+        for (used_mib, runs_again) in [
+            ([400, 400], false),
+            ([400, 390], false),
+            ([300, 300], true),
+            ([400, 300], true),
+            ([500, 400], true),
+        ] {
+            let mut shard = Shard::new(ShardConfig {
+                key_seed: KeySeed::new(1),
+                chance_seed: 1,
+                db_count: 1,
+            });
+            let (mut defrag, signals, settings) = (
+                Defragmenter::default(),
+                DefragSignals::default(),
+                DefragSettings::default(),
+            );
             signals.publish_sample(200 << 20, false);
             defrag.plan(&mut shard, &settings, &signals, 400 << 20, MonotonicNs(0));
             assert!(defrag.due().is_some());
             shard.defrag_abort();
             defrag.finish(MonotonicNs(0));
             for (step, used) in (1..).zip(used_mib) {
-                defrag.plan(&mut shard, &settings, &signals, used << 20, MonotonicNs(step * SETTLE_NS));
+                defrag.plan(
+                    &mut shard,
+                    &settings,
+                    &signals,
+                    used << 20,
+                    MonotonicNs(step * SETTLE_NS),
+                );
             }
             assert_eq!(defrag.due().is_some(), runs_again, "{used_mib:?}");
         }
@@ -213,11 +284,32 @@ mod tests {
 
     #[test]
     fn little_waste_starts_a_fast_cycle_only_when_memory_is_about_to_run_out() {
-        for (is_enabled, is_urgent, expected) in [(true, false, 0), (true, true, URGENT_CPU_PERCENT), (false, true, 0)] {
-            let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
-            let (mut defrag, signals, now) = (Defragmenter::default(), DefragSignals::default(), MonotonicNs(0));
+        for (is_enabled, is_urgent, expected) in [
+            (true, false, 0),
+            (true, true, URGENT_CPU_PERCENT),
+            (false, true, 0),
+        ] {
+            let mut shard = Shard::new(ShardConfig {
+                key_seed: KeySeed::new(1),
+                chance_seed: 1,
+                db_count: 1,
+            });
+            let (mut defrag, signals, now) = (
+                Defragmenter::default(),
+                DefragSignals::default(),
+                MonotonicNs(0),
+            );
             signals.publish_sample(20 << 20, is_urgent);
-            defrag.plan(&mut shard, &DefragSettings { is_enabled, ..DefragSettings::default() }, &signals, 400 << 20, now);
+            defrag.plan(
+                &mut shard,
+                &DefragSettings {
+                    is_enabled,
+                    ..DefragSettings::default()
+                },
+                &signals,
+                400 << 20,
+                now,
+            );
             assert_eq!(defrag.stats(&shard, now).cpu_percent, expected);
         }
     }

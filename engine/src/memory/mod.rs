@@ -15,7 +15,9 @@ pub use crate::compat::in_memory::*;
 #[doc(hidden)]
 pub use allocator::Allocator;
 #[doc(hidden)]
-pub use base::host_memory::{available_bytes, default_bytes_max, free_bytes, machine_bytes, resident_bytes};
+pub use base::host_memory::{
+    available_bytes, default_bytes_max, free_bytes, machine_bytes, resident_bytes,
+};
 pub(crate) use defrag::DefragSignals;
 pub use defrag::DefragStats;
 use defrag::Defragmenter;
@@ -73,7 +75,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) overhead_bytes: usize,
     /// The part of it that counts toward `maxmemory`. The rest is [transient].
     pub(crate) fixed_bytes: usize,
-    /// The part of it that spilling makes room for: the fixed part, and data on its way to or from the disk.
+    /// The part of it that spilling makes room for: the fixed part, and data on its way to or from
+    /// the disk.
     pub(crate) storage_bytes: usize,
     /// The least that the I/O backend has used. The rest depends on the traffic.
     kernel_bytes_min: Option<usize>,
@@ -81,9 +84,18 @@ pub(crate) struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Takes a new measurement. The spill log's table and the retained backlog follow from the data and the settings, not the traffic.
-    pub(crate) fn update(&mut self, usage: &MemoryUsage, spill_table_bytes: usize, backlog_bytes: usize) {
-        let kernel_bytes = self.kernel_bytes_min.unwrap_or(usize::MAX).min(usage.kernel as usize);
+    /// Takes a new measurement. The spill log's table and the retained backlog follow from the data
+    /// and the settings, not the traffic.
+    pub(crate) fn update(
+        &mut self,
+        usage: &MemoryUsage,
+        spill_table_bytes: usize,
+        backlog_bytes: usize,
+    ) {
+        let kernel_bytes = self
+            .kernel_bytes_min
+            .unwrap_or(usize::MAX)
+            .min(usage.kernel as usize);
         self.kernel_bytes_min = Some(kernel_bytes);
         self.overhead_bytes = usage.without_replicas() as usize;
         self.fixed_bytes = kernel_bytes + backlog_bytes + spill_table_bytes;

@@ -6,12 +6,18 @@ use std::thread;
 
 /// Starts the thread. It exits with the last shard, so it is never joined.
 pub(crate) fn start(prefaulters: Vec<Prefaulter>, cores: Vec<usize>) -> io::Result<()> {
-    thread::Builder::new().name("ground".to_owned()).spawn(move || run(&prefaulters, &cores)).map(drop)
+    thread::Builder::new()
+        .name("ground".to_owned())
+        .spawn(move || run(&prefaulters, &cores))
+        .map(drop)
 }
 
 fn run(prefaulters: &[Prefaulter], cores: &[usize]) {
     if let Err(error) = isolate_thread(cores) {
-        tracing::warn!(%error, "cannot isolate the prefault thread from the workers; memory prefaulting is disabled");
+        tracing::warn!(
+            %error,
+            "cannot isolate the prefault thread from the workers; memory prefaulting is disabled"
+        );
         return;
     }
     for prefaulter in prefaulters {
@@ -20,7 +26,9 @@ fn run(prefaulters: &[Prefaulter], cores: &[usize]) {
     }
     while !prefaulters.iter().all(Prefaulter::is_over) {
         // One step per shard in rotation, so that no shard waits for another's second step.
-        let worked = prefaulters.iter().fold(false, |worked, prefaulter| worked | prefaulter.prepare_next());
+        let worked = prefaulters.iter().fold(false, |worked, prefaulter| {
+            worked | prefaulter.prepare_next()
+        });
         if !worked {
             thread::park();
         }
@@ -31,5 +39,9 @@ fn run(prefaulters: &[Prefaulter], cores: &[usize]) {
 fn isolate_thread(cores: &[usize]) -> io::Result<()> {
     let mut free = netio::placement::allowed_cpus()?;
     free.retain(|cpu| !cores.contains(cpu));
-    if free.is_empty() { netio::placement::run_behind_others() } else { netio::placement::pin_thread(&free) }
+    if free.is_empty() {
+        netio::placement::run_behind_others()
+    } else {
+        netio::placement::pin_thread(&free)
+    }
 }

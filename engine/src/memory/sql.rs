@@ -1,4 +1,5 @@
-//! Computes the budgets of SQL's old row versions and staged commits, which the [stores](shards::stores::TransientBudget) enforce.
+//! Computes the budgets of SQL's old row versions and staged commits, which the
+//! [stores](shards::stores::TransientBudget) enforce.
 //!
 //! On the periodic tick, each core publishes its usage and takes its budgets from the sums.
 
@@ -15,9 +16,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const NAMESPACE: Db = Db(0);
 /// The budgets leave this fraction unused, because the sizes that they follow from are estimates.
 const MARGIN_DIVISOR: usize = 16;
-/// History may always take this fraction of a limit. A cache is normally full, and statements must still keep their snapshots.
+/// History may always take this fraction of a limit. A cache is normally full, and statements must
+/// still keep their snapshots.
 const HISTORY_MIN_DIVISOR: usize = 16;
-/// Under a small limit that would be only a few large rows, so history gets this fraction, within these bounds.
+/// Under a small limit that would be only a few large rows, so history gets this fraction, within
+/// these bounds.
 const SMALL_HISTORY_DIVISOR: usize = 4;
 const SMALL_HISTORY_BYTES_MIN: usize = 1 << 20;
 const SMALL_HISTORY_BYTES_MAX: usize = 16 << 20;
@@ -40,7 +43,11 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn of(spill: &SharedSpill) -> Disk {
         let (used_bytes, bytes_max) = spill.live_bytes();
-        Disk { used_bytes: used_bytes as usize, bytes_max: bytes_max as usize, has_relief: spill.has_relief() }
+        Disk {
+            used_bytes: used_bytes as usize,
+            bytes_max: bytes_max as usize,
+            has_relief: spill.has_relief(),
+        }
     }
 }
 
@@ -56,24 +63,37 @@ struct Usage {
 }
 
 impl SqlMemory {
-    /// Publishes a core's usage and renews its budgets. `overhead_bytes` is its charged memory outside the shard.
-    pub(crate) fn update(&self, core: CoreId, shard: &mut Shard, overhead_bytes: usize, disk: Disk, settings: &Settings) {
+    /// Publishes a core's usage and renews its budgets. `overhead_bytes` is its charged memory
+    /// outside the shard.
+    pub(crate) fn update(
+        &self,
+        core: CoreId,
+        shard: &mut Shard,
+        overhead_bytes: usize,
+        disk: Disk,
+        settings: &Settings,
+    ) {
         let renew = |scope, usage, disk| {
             let mut scopes = self.lock();
             let cores = scopes.entry(scope).or_default();
             cores.insert(core, usage);
             limit_of(scope, settings).map(|limit| budget(core, cores, limit, disk))
         };
-        let server = renew(None, Usage::of_server(shard, overhead_bytes), disk).unwrap_or(TransientBudget::UNLIMITED);
+        let server = renew(None, Usage::of_server(shard, overhead_bytes), disk)
+            .unwrap_or(TransientBudget::UNLIMITED);
         let namespace = renew(Some(NAMESPACE), Usage::of_namespace(shard), Disk::default());
-        shard.change_stores(|stores| stores.set_transient_budgets(server, namespace.map(|budget| (NAMESPACE.0, budget))));
+        shard.change_stores(|stores| {
+            stores.set_transient_budgets(server, namespace.map(|budget| (NAMESPACE.0, budget)))
+        });
     }
 
     /// The server's usage, as of the last periodic tick.
     pub(crate) fn total(&self) -> TransientUsage {
         let scopes = self.lock();
         let cores = scopes.get(&None).into_iter().flat_map(BTreeMap::values);
-        cores.flat_map(|usage| &usage.stores).fold(TransientUsage::default(), |total, store| total + *store)
+        cores
+            .flat_map(|usage| &usage.stores)
+            .fold(TransientUsage::default(), |total, store| total + *store)
     }
 
     fn lock(&self) -> MutexGuard<'_, Scopes> {
@@ -83,18 +103,31 @@ impl SqlMemory {
 
 impl Usage {
     fn of_server(shard: &Shard, overhead_bytes: usize) -> Usage {
-        let stores: Vec<_> = shard.stores().transient_usage().map(|(_, usage)| usage).collect();
+        let stores: Vec<_> = shard
+            .stores()
+            .transient_usage()
+            .map(|(_, usage)| usage)
+            .collect();
         Usage {
             used_bytes: shard.used_bytes() + overhead_bytes,
-            history_bytes: stores.iter().map(|store| store.resident_history_bytes).sum(),
+            history_bytes: stores
+                .iter()
+                .map(|store| store.resident_history_bytes)
+                .sum(),
             evictable_bytes: shard.estimate_evictable_bytes(None),
             stores,
         }
     }
 
     fn of_namespace(shard: &Shard) -> Usage {
-        let stores: Vec<_> = shard.stores().transient_usage().filter(|(db, _)| *db == NAMESPACE.0).map(|(_, usage)| usage).collect();
-        let uncharged_bytes = shard.stores().bytes_of(NAMESPACE.0) - shard.stores().charged_bytes_of(NAMESPACE.0);
+        let stores: Vec<_> = shard
+            .stores()
+            .transient_usage()
+            .filter(|(db, _)| *db == NAMESPACE.0)
+            .map(|(_, usage)| usage)
+            .collect();
+        let uncharged_bytes =
+            shard.stores().bytes_of(NAMESPACE.0) - shard.stores().charged_bytes_of(NAMESPACE.0);
         Usage {
             used_bytes: shard.bytes_of_db(NAMESPACE) + uncharged_bytes,
             history_bytes: stores.iter().map(|store| store.history_bytes).sum(),
@@ -104,20 +137,45 @@ impl Usage {
     }
 }
 
-fn budget(core: CoreId, cores: &BTreeMap<CoreId, Usage>, limit: usize, disk: Disk) -> TransientBudget {
+fn budget(
+    core: CoreId,
+    cores: &BTreeMap<CoreId, Usage>,
+    limit: usize,
+    disk: Disk,
+) -> TransientBudget {
     let history_bytes_max = history_bytes_max(cores, limit, disk);
     let evictable_bytes: usize = cores.values().map(|usage| usage.evictable_bytes).sum();
     if evictable_bytes == 0 {
-        // Charging staged writes then costs no key, and keeps other writers from taking the memory that the commit needs.
-        return TransientBudget { history_bytes_max, ..TransientBudget::UNLIMITED };
+        // Charging staged writes then costs no key, and keeps other writers from taking the memory
+        // that the commit needs.
+        return TransientBudget {
+            history_bytes_max,
+            ..TransientBudget::UNLIMITED
+        };
     }
-    let occupied_bytes: usize = cores.values().map(|usage| usage.used_bytes.saturating_sub(usage.history_bytes)).sum();
-    let free_disk_bytes = if disk.has_relief { without_margin(disk.bytes_max).saturating_sub(disk.used_bytes) } else { 0 };
-    let staging_bytes = (limit + without_margin(evictable_bytes) + free_disk_bytes).saturating_sub(occupied_bytes);
-    let other_cores = cores.iter().filter(|(other, usage)| **other != core && !usage.stores.is_empty()).count();
-    // Each of those may have spent a share that it has not published yet, and may spend another before this core's next tick.
+    let occupied_bytes: usize = cores
+        .values()
+        .map(|usage| usage.used_bytes.saturating_sub(usage.history_bytes))
+        .sum();
+    let free_disk_bytes = if disk.has_relief {
+        without_margin(disk.bytes_max).saturating_sub(disk.used_bytes)
+    } else {
+        0
+    };
+    let staging_bytes =
+        (limit + without_margin(evictable_bytes) + free_disk_bytes).saturating_sub(occupied_bytes);
+    let other_cores = cores
+        .iter()
+        .filter(|(other, usage)| **other != core && !usage.stores.is_empty())
+        .count();
+    // Each of those may have spent a share that it has not published yet, and may spend another
+    // before this core's next tick.
     let shares = 1 + 2 * other_cores;
-    let content_bytes: usize = cores[&core].stores.iter().map(|store| store.content_bytes).sum();
+    let content_bytes: usize = cores[&core]
+        .stores
+        .iter()
+        .map(|store| store.content_bytes)
+        .sum();
     TransientBudget {
         history_bytes_max,
         uncharged_staged_bytes_max: usize::MAX,
@@ -128,11 +186,17 @@ fn budget(core: CoreId, cores: &BTreeMap<CoreId, Usage>, limit: usize, disk: Dis
 
 /// Each store's share of what everything else leaves free.
 fn history_bytes_max(cores: &BTreeMap<CoreId, Usage>, limit: usize, disk: Disk) -> usize {
-    let histories: Vec<_> = cores.values().flat_map(|usage| &usage.stores).map(|store| store.history_bytes).collect();
+    let histories: Vec<_> = cores
+        .values()
+        .flat_map(|usage| &usage.stores)
+        .map(|store| store.history_bytes)
+        .collect();
     let history_bytes: usize = histories.iter().sum();
     let used_bytes: usize = cores.values().map(|usage| usage.used_bytes).sum();
-    let mut free_bytes = (without_margin(limit + disk.bytes_max) + history_bytes).saturating_sub(used_bytes + disk.used_bytes);
-    let small_bytes = (limit / SMALL_HISTORY_DIVISOR).clamp(SMALL_HISTORY_BYTES_MIN, SMALL_HISTORY_BYTES_MAX);
+    let mut free_bytes = (without_margin(limit + disk.bytes_max) + history_bytes)
+        .saturating_sub(used_bytes + disk.used_bytes);
+    let small_bytes =
+        (limit / SMALL_HISTORY_DIVISOR).clamp(SMALL_HISTORY_BYTES_MIN, SMALL_HISTORY_BYTES_MAX);
     let bytes_min = small_bytes.max(limit / HISTORY_MIN_DIVISOR);
     // Free disk is of no use to history that does not spill, as that of very large rows.
     if let Some(excess_bytes) = used_bytes.checked_sub(limit + bytes_min) {

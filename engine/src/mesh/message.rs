@@ -70,13 +70,15 @@ pub enum MeshMessage {
     Release(TxnId),
     /// A transaction that needs no locks. The receiver executes its part.
     Part(Arc<OneHopTxn>),
-    /// The response to [`MeshMessage::Part`]: the transaction's slot, and the output's range in the batch's bytes.
+    /// The response to [`MeshMessage::Part`]: the transaction's slot, and the output's range in the
+    /// batch's bytes.
     PartReply(usize, Range<usize>),
     /// The response if the part was not executed: the slot and the error.
     PartFailed(usize, &'static [u8]),
     /// A durability barrier step.
     Line(BarrierStep),
-    /// Concerns a blocked client. Steps sent to its home core use the response channel, as they can end a wait.
+    /// Concerns a blocked client. Steps sent to its home core use the response channel, as they can
+    /// end a wait.
     Wait(WaitStep),
     /// A scatter-gather query.
     Question(ReplyHandle, Box<ShardQuery>),
@@ -126,6 +128,9 @@ impl Message for MeshMessage {
 
     #[inline]
     fn reply(handle: ReplyHandle, bytes: Range<u32>) -> Self {
-        MeshMessage::Answer { ticket: handle, reply: bytes }
+        MeshMessage::Answer {
+            ticket: handle,
+            reply: bytes,
+        }
     }
 }

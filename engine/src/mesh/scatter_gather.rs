@@ -1,4 +1,5 @@
-//! Scatter-gather queries and their per-shard responses. These serve control commands, not the data path.
+//! Scatter-gather queries and their per-shard responses. These serve control commands, not the data
+//! path.
 
 use crate::exec::blocking::{BlockedStats, UnblockReason};
 use crate::memory::MemoryUsage;
@@ -60,7 +61,8 @@ pub enum ShardQuery {
     Sync,
     /// Lists the matching clients.
     Clients(ClientFilter),
-    /// Closes the matching clients that had connected by this time. This spares a client that has reconnected to another core.
+    /// Closes the matching clients that had connected by this time. This spares a client that has
+    /// reconnected to another core.
     Kill(ClientFilter, MonotonicNs),
     /// Unblocks the client with this ID, or returns the core that owns its wait.
     Unblock(u64, UnblockReason),
@@ -179,9 +181,13 @@ pub enum ShardQuery {
 }
 
 impl ShardQuery {
-    /// Whether the query takes a position in the request order: it reads the whole keyspace, or must follow its client's writes.
+    /// Whether the query takes a position in the request order: it reads the whole keyspace, or
+    /// must follow its client's writes.
     pub(crate) fn is_ordered(&self) -> bool {
-        matches!(self, ShardQuery::Run(..) | ShardQuery::Index(_) | ShardQuery::Pin(_))
+        matches!(
+            self,
+            ShardQuery::Run(..) | ShardQuery::Index(_) | ShardQuery::Pin(_)
+        )
     }
 
     /// Whether the query can be rejected without losing a state change.
@@ -365,7 +371,8 @@ pub struct DbStats {
 impl DbStats {
     /// Adds another core's statistics.
     pub fn merge(&mut self, other: &DbStats) {
-        let ttl_ms = u128::from(self.ttl_ms_mean) * u128::from(self.timed) + u128::from(other.ttl_ms_mean) * u128::from(other.timed);
+        let ttl_ms = u128::from(self.ttl_ms_mean) * u128::from(self.timed)
+            + u128::from(other.ttl_ms_mean) * u128::from(other.timed);
         self.keys += other.keys;
         self.timed += other.timed;
         self.hashes_timed += other.hashes_timed;
@@ -378,7 +385,8 @@ impl DbStats {
     }
 }
 
-/// Maximum channel name hashes that a core reports for deduplication across cores. Above it, the counts are summed.
+/// Maximum channel name hashes that a core reports for deduplication across cores. Above it, the
+/// counts are summed.
 pub const LISTENED_MAX: usize = crate::pubsub::NAME_HASHES_MAX;
 
 /// One core's statistics.
@@ -400,7 +408,8 @@ pub struct CoreStats {
     pub monitors: u64,
     /// Connections with subscriptions.
     pub listeners: u64,
-    /// For channels, patterns and shard channels: up to [`LISTENED_MAX`] name hashes, and the number of names.
+    /// For channels, patterns and shard channels: up to [`LISTENED_MAX`] name hashes, and the
+    /// number of names.
     pub listened: [(Vec<u32>, u64); 3],
     /// Connections that track keys.
     pub trackers: u64,

@@ -1,8 +1,9 @@
 //! Executes `MIGRATE`.
 //!
-//! A background thread talks to the target, and the client's core polls for the result. Keys stay available meanwhile. Each is
-//! watched from when it is serialized, and deleted only if unchanged. A changed key is sent again under a key lock, so that a
-//! continuous writer cannot prevent completion. No write is lost, and a key always exists on at least one server.
+//! A background thread talks to the target, and the client's core polls for the result. Keys stay
+//! available meanwhile. Each is watched from when it is serialized, and deleted only if unchanged.
+//! A changed key is sent again under a key lock, so that a continuous writer cannot prevent
+//! completion. No write is lost, and a key always exists on at least one server.
 
 mod pool;
 mod sender;
@@ -38,17 +39,33 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn new(target: Target, copies: bool, replaces: bool) -> Plan {
-        Plan { target: target.into(), copies, replaces, sent: HashSet::new(), refusal: None }
+        Plan {
+            target: target.into(),
+            copies,
+            replaces,
+            sent: HashSet::new(),
+            refusal: None,
+        }
     }
 
-    /// Whether keys are locked when they are serialized: after the first transfer, only keys that were locked or changed remain.
+    /// Whether keys are locked when they are serialized: after the first transfer, only keys that
+    /// were locked or changed remain.
     pub(crate) fn locks_keys(&self) -> bool {
         !self.sent.is_empty()
     }
 
-    /// The step after the shards have serialized keys, or have deleted them and so `packed` is empty. `left` are the keys to retry.
+    /// The step after the shards have serialized keys, or have deleted them and so `packed` is
+    /// empty. `left` are the keys to retry.
     pub(crate) fn send_or_finish(self, packed: Vec<Packed>, left: Vec<DbKey>) -> Step {
-        if packed.is_empty() && left.is_empty() { Step::Finish(self) } else { Step::Send { plan: self, packed, left } }
+        if packed.is_empty() && left.is_empty() {
+            Step::Finish(self)
+        } else {
+            Step::Send {
+                plan: self,
+                packed,
+                left,
+            }
+        }
     }
 
     /// Writes the final reply.
@@ -76,9 +93,17 @@ pub(crate) enum Step {
     /// Ask the keys' owners to serialize them.
     Pack { plan: Plan, keys: Vec<DbKey> },
     /// Reserve a reply and call [`Migrations::send`].
-    Send { plan: Plan, packed: Vec<Packed>, left: Vec<DbKey> },
+    Send {
+        plan: Plan,
+        packed: Vec<Packed>,
+        left: Vec<DbKey>,
+    },
     /// Delete the transferred keys, unless they have changed meanwhile.
-    Delete { plan: Plan, arrived: Vec<Watched>, left: Vec<DbKey> },
+    Delete {
+        plan: Plan,
+        arrived: Vec<Watched>,
+        left: Vec<DbKey>,
+    },
     /// Reply with [`Plan::answer`].
     Finish(Plan),
     /// Reply with this encoded error.
@@ -97,11 +122,14 @@ pub(crate) struct Migration {
 }
 
 impl Migration {
-    /// `None` during the transfer. Then returns the keys that the target is not known to have stored, which must be unwatched.
+    /// `None` during the transfer. Then returns the keys that the target is not known to have
+    /// stored, which must be unwatched.
     pub(crate) fn poll(&mut self) -> Option<Vec<Watched>> {
         let outcome = self.outcome.get()?;
         let watched = std::mem::take(&mut self.watched);
-        let Ok(errors) = outcome else { return Some(watched) };
+        let Ok(errors) = outcome else {
+            return Some(watched);
+        };
         let mut refused = Vec::new();
         for (watched, refusal) in watched.into_iter().zip(errors) {
             if let Some(why) = refusal {
@@ -117,10 +145,20 @@ impl Migration {
 
     /// The step after the transfer. It deletes the keys that are still in `watched`.
     pub(crate) fn next_step(self) -> Step {
-        let Migration { plan, watched, left, outcome, .. } = self;
+        let Migration {
+            plan,
+            watched,
+            left,
+            outcome,
+            ..
+        } = self;
         match outcome.get() {
             Some(Err(why)) => Step::Fail(why.clone()),
-            _ if !watched.is_empty() => Step::Delete { plan, arrived: watched, left },
+            _ if !watched.is_empty() => Step::Delete {
+                plan,
+                arrived: watched,
+                left,
+            },
             _ if !left.is_empty() => Step::Pack { plan, keys: left },
             _ => Step::Finish(plan),
         }
@@ -140,20 +178,39 @@ impl Migrations {
     /// The first step of a new migration.
     pub(crate) fn first_step(&self, plan: Plan, keys: Vec<DbKey>) -> Step {
         if self.0.len() >= IN_PROGRESS_MAX {
-            return Step::Fail("-ERR too many concurrent MIGRATE commands on this core\r\n".to_owned());
+            return Step::Fail(
+                "-ERR too many concurrent MIGRATE commands on this core\r\n".to_owned(),
+            );
         }
-        if keys.is_empty() { Step::Finish(plan) } else { Step::Pack { plan, keys } }
+        if keys.is_empty() {
+            Step::Finish(plan)
+        } else {
+            Step::Pack { plan, keys }
+        }
     }
 
     /// Starts a transfer. Without `packed` keys, it ends at the next poll.
-    pub(crate) fn send(&mut self, server: &Arc<impl Server>, handle: ReplyHandle, plan: Plan, packed: Vec<Packed>, left: Vec<DbKey>) {
+    pub(crate) fn send(
+        &mut self,
+        server: &Arc<impl Server>,
+        handle: ReplyHandle,
+        plan: Plan,
+        packed: Vec<Packed>,
+        left: Vec<DbKey>,
+    ) {
         let outcome = if packed.is_empty() {
             Arc::new(OnceLock::from(Ok(Vec::new())))
         } else {
             let requests = requests_of(&packed, |key| plan.replaces || plan.sent.contains(key));
             sender::send(server.clone(), plan.target.clone(), requests, packed.len())
         };
-        self.push(Migration { handle, plan, watched: packed.into_iter().map(|packed| packed.watched).collect(), left, outcome });
+        self.push(Migration {
+            handle,
+            plan,
+            watched: packed.into_iter().map(|packed| packed.watched).collect(),
+            left,
+            outcome,
+        });
     }
 
     /// Takes all migrations to poll them. Those that still wait must be pushed again.
@@ -169,10 +226,28 @@ impl Migrations {
 /// One `RESTORE` for each key.
 fn requests_of(packed: &[Packed], replaces: impl Fn(&DbKey) -> bool) -> Vec<u8> {
     let mut out = Vec::new();
-    for Packed { watched, payload, ttl_ms } in packed {
+    for Packed {
+        watched,
+        payload,
+        ttl_ms,
+    } in packed
+    {
         let ttl_ms = Digits::of_u64(*ttl_ms);
-        let words: [&[u8]; 5] = [b"RESTORE", &watched.key.1, ttl_ms.as_bytes(), payload, b"REPLACE"];
-        put_request(&mut out, if replaces(&watched.key) { &words } else { &words[..4] });
+        let words: [&[u8]; 5] = [
+            b"RESTORE",
+            &watched.key.1,
+            ttl_ms.as_bytes(),
+            payload,
+            b"REPLACE",
+        ];
+        put_request(
+            &mut out,
+            if replaces(&watched.key) {
+                &words
+            } else {
+                &words[..4]
+            },
+        );
     }
     out
 }

@@ -28,24 +28,35 @@ impl Idle {
         self.0.lock().expect("the pool lock is not poisoned")
     }
 
-    /// Takes a connection to the same server with the same TLS configuration. It may have been closed by the server.
+    /// Takes a connection to the same server with the same TLS configuration. It may have been
+    /// closed by the server.
     pub(super) fn take(&self, target: &Target) -> Option<Stream> {
         let mut pool = self.lock();
-        let index = pool.iter().rposition(|idle| (&idle.host, idle.port, &idle.tls) == (&target.host, target.port, &target.tls))?;
+        let index = pool.iter().rposition(|idle| {
+            (&idle.host, idle.port, &idle.tls) == (&target.host, target.port, &target.tls)
+        })?;
         Some(pool.swap_remove(index).stream)
     }
 
-    /// Returns a connection to the pool. Authenticated ones are dropped, because the next user may have other credentials.
+    /// Returns a connection to the pool. Authenticated ones are dropped, because the next user may
+    /// have other credentials.
     pub(super) fn keep(&self, target: &Target, stream: Stream) {
         let mut kept = self.lock();
         if target.login.is_empty() && kept.len() < CONNECTIONS_MAX {
-            kept.push(Connection { host: target.host.clone(), port: target.port, tls: target.tls.clone(), stream, since: None });
+            kept.push(Connection {
+                host: target.host.clone(),
+                port: target.port,
+                tls: target.tls.clone(),
+                stream,
+                since: None,
+            });
         }
     }
 
     /// Closes connections that have been idle too long.
     pub(crate) fn close_idle(&self, now: MonotonicNs) {
-        self.lock().retain_mut(|kept| now.since(*kept.since.get_or_insert(now)) < IDLE_NS_MAX);
+        self.lock()
+            .retain_mut(|kept| now.since(*kept.since.get_or_insert(now)) < IDLE_NS_MAX);
     }
 
     /// The number of pooled connections.

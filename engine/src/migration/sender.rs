@@ -42,16 +42,28 @@ impl std::fmt::Debug for Target {
     }
 }
 
-/// The target's error for each key (`None` if it was stored), or an encoded `IOERR` reply if the result is unknown.
+/// The target's error for each key (`None` if it was stored), or an encoded `IOERR` reply if the
+/// result is unknown.
 pub(super) type Outcome = Result<Vec<Option<String>>, String>;
 
 /// Starts a thread that sends `requests`, one per key, and stores the outcome.
-pub(super) fn send(server: Arc<impl Server>, target: Arc<Target>, requests: Vec<u8>, keys: usize) -> Arc<OnceLock<Outcome>> {
+pub(super) fn send(
+    server: Arc<impl Server>,
+    target: Arc<Target>,
+    requests: Vec<u8>,
+    keys: usize,
+) -> Arc<OnceLock<Outcome>> {
     let outcome = Arc::new(OnceLock::new());
     let result = outcome.clone();
     let work = move || drop(result.set(transfer(server.pool(), &target, &requests, keys)));
-    if thread::Builder::new().name("migrate".into()).spawn(work).is_err() {
-        let _ = outcome.set(Err("-IOERR cannot start a thread for MIGRATE\r\n".to_owned()));
+    if thread::Builder::new()
+        .name("migrate".into())
+        .spawn(work)
+        .is_err()
+    {
+        let _ = outcome.set(Err(
+            "-IOERR cannot start a thread for MIGRATE\r\n".to_owned()
+        ));
     }
     outcome
 }
@@ -60,29 +72,47 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
     let mut connection = match reuse(pool, target) {
         Some(connection) => connection,
         None => connect(target).map_err(|error| match &error {
-            // Redis only notices a refused connection when it writes, and client test suites expect that text.
-            Error::Io(cause) if cause.kind() == ErrorKind::ConnectionRefused => io_error(WRITING, &error),
+            // Redis only notices a refused connection when it writes, and client test suites expect
+            // that text.
+            Error::Io(cause) if cause.kind() == ErrorKind::ConnectionRefused => {
+                io_error(WRITING, &error)
+            }
             _ => io_error(CONNECTING, &error),
         })?,
     };
     let mut preamble = Zeroizing::new(Vec::new());
     if !target.login.is_empty() {
-        let args: Vec<&[u8]> = std::iter::once(&b"AUTH"[..]).chain(target.login.iter().map(|arg| &arg[..])).collect();
+        let args: Vec<&[u8]> = std::iter::once(&b"AUTH"[..])
+            .chain(target.login.iter().map(|arg| &arg[..]))
+            .collect();
         put_request(&mut preamble, &args);
     }
     let mut adapted = None;
     if dialect::needs_dialect(requests) {
         // A failed AUTH is reported below, where it is sent again.
-        connection.send_raw(&preamble).and_then(|()| connection.send(&["HELLO"])).map_err(|error| io_error(WRITING, &error))?;
-        let mut receive = || connection.receive().map_err(|error| io_error(READING, &error));
+        connection
+            .send_raw(&preamble)
+            .and_then(|()| connection.send(&["HELLO"]))
+            .map_err(|error| io_error(WRITING, &error))?;
+        let mut receive = || {
+            connection
+                .receive()
+                .map_err(|error| io_error(READING, &error))
+        };
         if !target.login.is_empty() {
             receive()?;
         }
         adapted = dialect::adapt(requests, &receive()?);
     }
     let requests = adapted.as_deref().unwrap_or(requests);
-    put_request(&mut preamble, &[b"SELECT", Digits::of_u64(target.db).as_bytes()]);
-    connection.send_raw(&preamble).and_then(|()| connection.send_raw(requests)).map_err(|error| io_error(WRITING, &error))?;
+    put_request(
+        &mut preamble,
+        &[b"SELECT", Digits::of_u64(target.db).as_bytes()],
+    );
+    connection
+        .send_raw(&preamble)
+        .and_then(|()| connection.send_raw(requests))
+        .map_err(|error| io_error(WRITING, &error))?;
     let mut next_error = || match connection.reply() {
         Ok(_) => Ok(None),
         Err(Error::Server(text)) => Ok(Some(text)),
@@ -93,7 +123,9 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
         preamble_error = preamble_error.or(next_error()?);
     }
     // A failed AUTH or SELECT fails every key.
-    let errors = (0..keys).map(|_| Ok(preamble_error.clone().or(next_error()?))).collect::<Outcome>()?;
+    let errors = (0..keys)
+        .map(|_| Ok(preamble_error.clone().or(next_error()?)))
+        .collect::<Outcome>()?;
     if preamble_error.is_none()
         && let Some(stream) = connection.into_stream()
     {
@@ -102,16 +134,21 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
     Ok(errors)
 }
 
-/// Takes a pooled connection and checks it with `PING`: a failure after keys were sent would leave their location unknown.
+/// Takes a pooled connection and checks it with `PING`: a failure after keys were sent would leave
+/// their location unknown.
 fn reuse(pool: &Idle, target: &Target) -> Option<Connection> {
     let stream = pool.take(target)?;
     stream.set_timeout(target.timeout).ok()?;
     let mut connection = Connection::with_reply_limit(stream, REPLY_BYTES_MAX);
-    matches!(connection.call(&["PING"]), Ok(Value::Status(text)) if text == "PONG").then_some(connection)
+    matches!(connection.call(&["PING"]), Ok(Value::Status(text)) if text == "PONG")
+        .then_some(connection)
 }
 
 fn connect(target: &Target) -> Result<Connection, Error> {
-    let endpoint = Endpoint::Tcp { host: target.host.clone(), port: target.port };
+    let endpoint = Endpoint::Tcp {
+        host: target.host.clone(),
+        port: target.port,
+    };
     let stream = Connector::new(target.timeout, target.tls.as_ref()).connect(&endpoint)?;
     Ok(Connection::with_reply_limit(stream, REPLY_BYTES_MAX))
 }

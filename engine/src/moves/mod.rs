@@ -1,7 +1,9 @@
-//! The data plane of a sharded cluster: serving only this group's partitions, and moving them between groups.
+//! The data plane of a sharded cluster: serving only this group's partitions, and moving them
+//! between groups.
 //!
-//! The `coordinator` and the `sender` are tasks on the replication shard. They keep no state that matters after a crash, and call the
-//! cores, which log every step as `source` or `target`. See `docs/internals/sharding.md`.
+//! The `coordinator` and the `sender` are tasks on the replication shard. They keep no state that
+//! matters after a crash, and call the cores, which log every step as `source` or `target`. See
+//! `docs/internals/sharding.md`.
 
 mod assign;
 pub(crate) mod coordinator;
@@ -30,7 +32,8 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 pub enum MoveMessage {
     /// A partition's status has changed.
     Wake,
-    /// Answer with a fence once the requests admitted so far have executed. The number identifies the attempt.
+    /// Answer with a fence once the requests admitted so far have executed. The number identifies
+    /// the attempt.
     Drain(u64),
     /// Follows, in the request order, all the sender's requests for the draining partition.
     Fence(u64),
@@ -86,13 +89,16 @@ impl Status {
         })
     }
 
-    /// The map changes after a move, and not at all while the first group is down, so this group's own record takes precedence.
+    /// The map changes after a move, and not at all while the first group is down, so this group's
+    /// own record takes precedence.
     fn owner(self, view: &View, partition: PartitionId) -> GroupId {
         let mapped = view.map.owners[usize::from(partition.0)];
         match self {
             _ if view.map.was_removed(view.own) => mapped,
             Status::Owned | Status::Draining => view.own,
-            Status::Moved { to, epoch } if mapped == view.own || view.map.epoch <= epoch => GroupId(to),
+            Status::Moved { to, epoch } if mapped == view.own || view.map.epoch <= epoch => {
+                GroupId(to)
+            }
             Status::Initial | Status::Frozen | Status::Moved { .. } => mapped,
         }
     }
@@ -108,8 +114,18 @@ impl Status {
     }
 
     fn from_bits(bits: u64) -> Status {
-        let simple = [Status::Initial, Status::Owned, Status::Draining, Status::Frozen].get(bits as usize).copied();
-        simple.unwrap_or(Status::Moved { to: (bits >> 3) as u16, epoch: bits >> 19 })
+        let simple = [
+            Status::Initial,
+            Status::Owned,
+            Status::Draining,
+            Status::Frozen,
+        ]
+        .get(bits as usize)
+        .copied();
+        simple.unwrap_or(Status::Moved {
+            to: (bits >> 3) as u16,
+            epoch: bits >> 19,
+        })
     }
 }
 
@@ -126,9 +142,18 @@ pub struct SharedMoves {
 
 impl Default for SharedMoves {
     fn default() -> SharedMoves {
-        let statuses = (0..PARTITION_COUNT).map(|_| AtomicU64::new(Status::Initial.to_bits())).collect();
+        let statuses = (0..PARTITION_COUNT)
+            .map(|_| AtomicU64::new(Status::Initial.to_bits()))
+            .collect();
         let (version, steps, sent_bytes, frozen_ns_total, frozen_ns_max) = Default::default();
-        SharedMoves { statuses, version, steps, sent_bytes, frozen_ns_total, frozen_ns_max }
+        SharedMoves {
+            statuses,
+            version,
+            steps,
+            sent_bytes,
+            frozen_ns_total,
+            frozen_ns_max,
+        }
     }
 }
 
@@ -145,8 +170,14 @@ impl SharedMoves {
             ("partitions_received", self.count(Step::Adopt)),
             ("partition_moves_aborted", self.count(Step::Abort)),
             ("partition_bytes_sent", self.sent_bytes.load(Relaxed)),
-            ("partition_frozen_us_total", self.frozen_ns_total.load(Relaxed) / 1000),
-            ("partition_frozen_us_max", self.frozen_ns_max.load(Relaxed) / 1000),
+            (
+                "partition_frozen_us_total",
+                self.frozen_ns_total.load(Relaxed) / 1000,
+            ),
+            (
+                "partition_frozen_us_max",
+                self.frozen_ns_max.load(Relaxed) / 1000,
+            ),
         ]
     }
 
@@ -155,10 +186,19 @@ impl SharedMoves {
         self.status(partition).owner(view, partition)
     }
 
-    /// Whether this group, which is not the first, owns what `map` gives it. Partitions that are moving do not count.
+    /// Whether this group, which is not the first, owns what `map` gives it. Partitions that are
+    /// moving do not count.
     pub(crate) fn agrees_with(&self, map: &ClusterMap, own: GroupId) -> bool {
-        let mut settled = (0..).zip(&map.owners).filter(|(partition, _)| map.active.iter().all(|step| step.partition != *partition));
-        settled.all(|(partition, owner)| (*owner == own) == matches!(self.status(PartitionId(partition)), Status::Owned | Status::Frozen))
+        let mut settled = (0..)
+            .zip(&map.owners)
+            .filter(|(partition, _)| map.active.iter().all(|step| step.partition != *partition));
+        settled.all(|(partition, owner)| {
+            (*owner == own)
+                == matches!(
+                    self.status(PartitionId(partition)),
+                    Status::Owned | Status::Frozen
+                )
+        })
     }
 
     fn record(&self, step: Step) {
@@ -171,7 +211,8 @@ impl SharedMoves {
 
     /// Returns whether the status changed.
     fn publish(&self, partition: PartitionId, status: Status) -> bool {
-        let has_changed = self.statuses[usize::from(partition.0)].swap(status.to_bits(), SeqCst) != status.to_bits();
+        let has_changed = self.statuses[usize::from(partition.0)].swap(status.to_bits(), SeqCst)
+            != status.to_bits();
         self.version.fetch_add(u64::from(has_changed), SeqCst);
         has_changed
     }

@@ -1,4 +1,5 @@
-//! A core's part in moves: answering calls, logging steps, and publishing the status of its partitions.
+//! A core's part in moves: answering calls, logging steps, and publishing the status of its
+//! partitions.
 
 use super::drain::Drain;
 use super::gate::Gate;
@@ -42,7 +43,11 @@ pub(crate) struct Moves {
 impl Moves {
     /// How long the event loop may sleep.
     pub(crate) fn wait_ns(&self) -> u64 {
-        if self.drain.is_some() || self.adopting.is_some() { POLL_NS } else { u64::MAX }
+        if self.drain.is_some() || self.adopting.is_some() {
+            POLL_NS
+        } else {
+            u64::MAX
+        }
     }
 
     /// Whether [`Context::advance`] has anything to do.
@@ -53,7 +58,10 @@ impl Moves {
 
     #[inline]
     fn is_moving(&self) -> bool {
-        self.outgoing.is_some() || self.incoming.is_some() || self.adopting.is_some() || self.needs_recovery
+        self.outgoing.is_some()
+            || self.incoming.is_some()
+            || self.adopting.is_some()
+            || self.needs_recovery
     }
 }
 
@@ -81,7 +89,8 @@ pub(crate) struct Context<'a, K> {
 pub(crate) enum Action {
     /// Send this reply once everything logged so far is committed. A step logs nothing after it.
     RespondWhenCommitted(Responder, Vec<u8>),
-    /// Invalidate the watched and tracked keys of a partition, because this node will not see the next write to them.
+    /// Invalidate the watched and tracked keys of a partition, because this node will not see the
+    /// next write to them.
     Invalidate(PartitionId),
     /// Send this to all cores, including this one, in the request order.
     Broadcast(MoveMessage),
@@ -98,7 +107,8 @@ pub(super) enum Response {
 }
 
 impl<K: Kernel> Context<'_, K> {
-    /// Takes the steps that are due, and publishes changes of ownership. The shard must be on this core.
+    /// Takes the steps that are due, and publishes changes of ownership. The shard must be on this
+    /// core.
     pub(crate) fn advance(&mut self) {
         if self.state.is_moving() {
             if self.is_following {
@@ -116,27 +126,52 @@ impl<K: Kernel> Context<'_, K> {
     /// Forgets the moves of an earlier term.
     pub(crate) fn reset(&mut self, is_promoted: bool) {
         self.take_outgoing();
-        (self.state.incoming, self.state.adopting, self.state.needs_recovery) = (None, None, is_promoted);
+        (
+            self.state.incoming,
+            self.state.adopting,
+            self.state.needs_recovery,
+        ) = (None, None, is_promoted);
         self.publish_ownership();
     }
 
     /// Handles a call, or returns it if it needs memory first.
-    pub(crate) fn on_call<'r>(&mut self, partition: PartitionId, body: &'r [u8], responder: &Responder) -> Option<Import<'r>> {
+    pub(crate) fn on_call<'r>(
+        &mut self,
+        partition: PartitionId,
+        body: &'r [u8],
+        responder: &Responder,
+    ) -> Option<Import<'r>> {
         let mut import = None;
         let mut defer = |checked| {
             import = Some(checked);
             Response::Deferred
         };
         let response = decode(body).and_then(|(call, chunk)| match call {
-            _ if !self.may_log || self.state.needs_recovery || self.groups.view().is_none() => {
-                Err(CallError::Unavailable("the leader is starting or stopping".into()))
-            }
-            Call::Move { to, epoch, bytes_per_second } => self.start_move(partition, to, epoch, bytes_per_second, responder),
+            _ if !self.may_log || self.state.needs_recovery || self.groups.view().is_none() => Err(
+                CallError::Unavailable("the leader is starting or stopping".into()),
+            ),
+            Call::Move {
+                to,
+                epoch,
+                bytes_per_second,
+            } => self.start_move(partition, to, epoch, bytes_per_second, responder),
             Call::Read { token } => self.read_chunk(token),
             Call::Freeze { token } => self.begin_freeze(token, responder),
             Call::Finish { token, outcome } => self.finish_move(token, outcome),
-            Call::Begin { epoch, bytes, databases } => self.check_begin(partition, epoch, bytes, databases).map(&mut defer),
-            Call::Append { token, clock_ms, is_last } => self.check_append(token, clock_ms, is_last, chunk).map(&mut defer),
+            Call::Begin {
+                epoch,
+                bytes,
+                databases,
+            } => self
+                .check_begin(partition, epoch, bytes, databases)
+                .map(&mut defer),
+            Call::Append {
+                token,
+                clock_ms,
+                is_last,
+            } => self
+                .check_append(token, clock_ms, is_last, chunk)
+                .map(&mut defer),
             Call::Resolve { epoch } => Ok(self.resolve_move(partition, epoch)),
         });
         self.respond(responder.clone(), response);
@@ -146,7 +181,9 @@ impl<K: Kernel> Context<'_, K> {
     pub(super) fn respond(&mut self, responder: Responder, response: Result<Response, CallError>) {
         match response {
             Ok(Response::Now(reply)) => responder.send(Ok(reply)),
-            Ok(Response::AfterCommit(reply)) => self.actions.push(Action::RespondWhenCommitted(responder, reply)),
+            Ok(Response::AfterCommit(reply)) => self
+                .actions
+                .push(Action::RespondWhenCommitted(responder, reply)),
             Ok(Response::Deferred) => {}
             Err(error) => responder.send(Err(error)),
         }
@@ -154,13 +191,19 @@ impl<K: Kernel> Context<'_, K> {
 
     /// Applies and logs a step that does not depend on the source's data.
     pub(super) fn log_step(&mut self, partition: PartitionId, change: Change<'_>) {
-        self.try_log_step(partition, change).expect("only appending and adopting can fail");
+        self.try_log_step(partition, change)
+            .expect("only appending and adopting can fail");
     }
 
-    pub(super) fn try_log_step(&mut self, partition: PartitionId, change: Change<'_>) -> Result<(), CallError> {
+    pub(super) fn try_log_step(
+        &mut self,
+        partition: PartitionId,
+        change: Change<'_>,
+    ) -> Result<(), CallError> {
         let applied = self.shard.change_partition(partition, change);
         applied.map_err(|error| CallError::Refused(error.why.into_owned()))?;
-        self.journal.record_partition_change(partition, change, self.now.wall.0);
+        self.journal
+            .record_partition_change(partition, change, self.now.wall.0);
         if matches!(change, Change::Set(_)) {
             self.journal.request_commit(self.journal.last());
         }
@@ -169,7 +212,11 @@ impl<K: Kernel> Context<'_, K> {
 
     pub(super) fn publish_ownership(&mut self) {
         self.state.published_version = self.shard.partitions().version();
-        let draining = self.state.outgoing.as_ref().and_then(|outgoing| outgoing.draining());
+        let draining = self
+            .state
+            .outgoing
+            .as_ref()
+            .and_then(|outgoing| outgoing.draining());
         let mut has_changed = false;
         for partition in self.placement.partitions_of(self.id).map(PartitionId) {
             let status = match self.state.adopting {

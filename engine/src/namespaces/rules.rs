@@ -5,9 +5,11 @@ use shards::command::properties::Transfer;
 use shards::command::{Command, Flags};
 use shards::wire::Args;
 
-pub(crate) const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";
+pub(crate) const TOO_MANY_KEYS: &[u8] =
+    b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";
 pub(crate) const TOO_MUCH_MEMORY: &[u8] = shards::headroom::error_reply(Some(shards::Db(0)));
-pub(crate) const TOO_LARGE: &[u8] = b"-ERR value is larger than the 'max-value-size' of its namespace\r\n";
+pub(crate) const TOO_LARGE: &[u8] =
+    b"-ERR value is larger than the 'max-value-size' of its namespace\r\n";
 
 /// Whether a command may grow its own namespace or another.
 pub(crate) fn adds(command: &Command) -> bool {
@@ -16,11 +18,15 @@ pub(crate) fn adds(command: &Command) -> bool {
 
 /// Whether a command adds to one key or namespace only what it takes from another.
 pub(crate) fn moves_data(command: &Command) -> bool {
-    matches!(command.properties().transfer, Transfer::ToDatabase | Transfer::Member)
+    matches!(
+        command.properties().transfer,
+        Transfer::ToDatabase | Transfer::Member
+    )
 }
 
 /// Like [`adds`], for a core that holds only these of the command's keys.
 pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool {
     (adds(command) || command.flags.has(Flags::MAY_GROW))
-        && (command.properties().transfer != Transfer::Member || keys.iter().any(|(_, key)| **key == *args.get(2)))
+        && (command.properties().transfer != Transfer::Member
+            || keys.iter().any(|(_, key)| **key == *args.get(2)))
 }

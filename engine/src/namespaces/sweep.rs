@@ -26,22 +26,53 @@ pub struct Erased {
 
 impl Erased {
     /// Scans the next slice of a namespace. Returns an empty result, and the keys with this prefix.
-    pub(crate) fn scan(core: CoreId, shard: &mut Shard, db: Db, prefix: &[u8], from: Cursor, now: u64) -> (Erased, Vec<(Vec<u8>, Kind)>) {
+    pub(crate) fn scan(
+        core: CoreId,
+        shard: &mut Shard,
+        db: Db,
+        prefix: &[u8],
+        from: Cursor,
+        now: u64,
+    ) -> (Erased, Vec<(Vec<u8>, Kind)>) {
         let mut found = Vec::new();
         let next = shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
             if record.key.starts_with(prefix) {
                 found.push((record.key.to_vec(), record.kind));
             }
         });
-        (Erased { core, next, keys: [0; Kind::ALL.len()], bytes: 0, held: 0 }, found)
+        (
+            Erased {
+                core,
+                next,
+                keys: [0; Kind::ALL.len()],
+                bytes: 0,
+                held: 0,
+            },
+            found,
+        )
     }
 
-    /// Counts a key that is about to be deleted. A JSON document has no [`Kind`] of its own, and is added to `documents`.
-    pub(crate) fn count(&mut self, documents: &mut u64, shard: &Shard, (db, key): (Db, &[u8]), kind: Kind, now: u64) {
-        self.bytes += shard.inspect(db, &shard.key(key), now).map_or(0, |seen| seen.memory_bytes as u64);
+    /// Counts a key that is about to be deleted. A JSON document has no [`Kind`] of its own, and is
+    /// added to `documents`.
+    pub(crate) fn count(
+        &mut self,
+        documents: &mut u64,
+        shard: &Shard,
+        (db, key): (Db, &[u8]),
+        kind: Kind,
+        now: u64,
+    ) {
+        self.bytes += shard
+            .inspect(db, &shard.key(key), now)
+            .map_or(0, |seen| seen.memory_bytes as u64);
         match kind {
             Kind::Stream if shard.json_view(db, key, now).is_some() => *documents += 1,
-            _ => self.keys[Kind::ALL.iter().position(|other| *other == kind).expect("Kind::ALL lists every kind")] += 1,
+            _ => {
+                self.keys[Kind::ALL
+                    .iter()
+                    .position(|other| *other == kind)
+                    .expect("Kind::ALL lists every kind")] += 1
+            }
         }
     }
 }
@@ -71,18 +102,40 @@ pub(crate) struct RetentionScan {
 }
 
 impl RetentionScan {
-    /// Scans the next slice of keys, which may predate a rule or have been written on another server. Returns the expiry times to set.
-    pub(crate) fn step(&mut self, shard: &mut Shard, settings: &Settings, now: u64) -> Vec<(Db, Vec<u8>, Deadline)> {
-        let rules = |db: Db| settings.namespaces.iter().find(|namespace| namespace.db >= db && !namespace.retention.is_empty());
-        let Some(namespace) = rules(self.db).or_else(|| rules(Db(0))) else { return Vec::new() };
+    /// Scans the next slice of keys, which may predate a rule or have been written on another
+    /// server. Returns the expiry times to set.
+    pub(crate) fn step(
+        &mut self,
+        shard: &mut Shard,
+        settings: &Settings,
+        now: u64,
+    ) -> Vec<(Db, Vec<u8>, Deadline)> {
+        let rules = |db: Db| {
+            settings
+                .namespaces
+                .iter()
+                .find(|namespace| namespace.db >= db && !namespace.retention.is_empty())
+        };
+        let Some(namespace) = rules(self.db).or_else(|| rules(Db(0))) else {
+            return Vec::new();
+        };
         let (db, mut found) = (namespace.db, Vec::new());
-        let from = if db == self.db { self.next } else { Cursor::default() };
+        let from = if db == self.db {
+            self.next
+        } else {
+            Cursor::default()
+        };
         self.next = shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
             // The key was not just written, so the default TTL does not apply.
-            let deadline = namespace.new_expiry(record.key, Before::Persistent, record.deadline, true, now);
+            let deadline =
+                namespace.new_expiry(record.key, Before::Persistent, record.deadline, true, now);
             found.extend(deadline.map(|deadline| (db, record.key.to_vec(), deadline)));
         });
-        self.db = if self.next == Cursor::default() { Db(db.0 + 1) } else { db };
+        self.db = if self.next == Cursor::default() {
+            Db(db.0 + 1)
+        } else {
+            db
+        };
         found
     }
 }

@@ -1,7 +1,8 @@
-//! Connection accounting: a tenant's share of `maxclients`, and a namespace's connection and rate quotas.
+//! Connection accounting: a tenant's share of `maxclients`, and a namespace's connection and rate
+//! quotas.
 //!
-//! A connection counts as its address until it logs in, and then as its user. It counts toward a namespace only while it is
-//! authenticated as a user who may use that namespace.
+//! A connection counts as its address until it logs in, and then as its user. It counts toward a
+//! namespace only while it is authenticated as a user who may use that namespace.
 
 use crate::net::connection::{Connection, Modes};
 use crate::net::sessions::Sessions;
@@ -13,20 +14,26 @@ use shards::share::{Limit, Refusal, Tenant};
 /// Why a connection is rejected. Clients match the start of the text.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AdmissionError {
-    #[error("ERR max number of clients reached for this user or address; the rest of maxclients is reserved for others")]
+    #[error(
+        "ERR max number of clients reached for this user or address; the rest of maxclients is \
+         reserved for others"
+    )]
     Share(#[from] Refusal),
     #[error("ERR max number of clients reached for namespace {0}")]
     Namespace(u16),
 }
 
 impl<K: Kernel> Sessions<'_, K> {
-    /// Charges a client connection to its current identity. Call whenever that changes. After an error, the connection runs no
-    /// further request, and closes once its replies are sent.
+    /// Charges a client connection to its current identity. Call whenever that changes. After an
+    /// error, the connection runs no further request, and closes once its replies are sent.
     pub(crate) fn admit_connection(&mut self, id: ConnId) -> Result<(), AdmissionError> {
         if !self.clients.get(id).is_some_and(Connection::is_client) {
             return Ok(());
         }
-        let result = self.charge_connection(id).map_err(AdmissionError::from).and_then(|()| self.update_membership(id));
+        let result = self
+            .charge_connection(id)
+            .map_err(AdmissionError::from)
+            .and_then(|()| self.update_membership(id));
         if result.is_err()
             && let Some(conn) = self.clients.get_mut(id)
         {
@@ -50,44 +57,73 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// Admits the connections that a change of users has let into their namespace.
     pub(crate) fn admit_newly_permitted(&mut self) {
-        for id in self.clients.ids_where(|conn| conn.modes.has(Modes::UNCOUNTED) && conn.may_use(conn.db)) {
+        for id in self
+            .clients
+            .ids_where(|conn| conn.modes.has(Modes::UNCOUNTED) && conn.may_use(conn.db))
+        {
             self.admit_or_close(id);
         }
     }
 
-    /// Charges the connection to its tenant's share of `maxclients`, in place of any earlier tenant.
+    /// Charges the connection to its tenant's share of `maxclients`, in place of any earlier
+    /// tenant.
     pub(crate) fn charge_connection(&mut self, id: ConnId) -> Result<(), Refusal> {
         let tenant = self.tenant_of(id);
-        let Some(conn) = self.clients.get_mut(id).filter(|conn| conn.share.as_ref().map(|share| share.tenant()) != tenant.as_ref()) else {
+        let Some(conn) = self
+            .clients
+            .get_mut(id)
+            .filter(|conn| conn.share.as_ref().map(|share| share.tenant()) != tenant.as_ref())
+        else {
             return Ok(());
         };
         conn.share = None;
         let Some(tenant) = tenant else { return Ok(()) };
-        // The count includes this connection, and exceeds the limit if that was lowered or the gateway uses its allowance.
+        // The count includes this connection, and exceeds the limit if that was lowered or the
+        // gateway uses its allowance.
         let total = self.cx.executor.settings.clients_max as usize;
-        let others = (self.cx.shared.client_count() as usize).min(total).saturating_sub(1);
-        conn.share = Some(Box::new(self.cx.shared.shares.clients.try_take_of(Limit::within(total), &tenant, 1, Some(others))?));
+        let others = (self.cx.shared.client_count() as usize)
+            .min(total)
+            .saturating_sub(1);
+        conn.share = Some(Box::new(self.cx.shared.shares.clients.try_take_of(
+            Limit::within(total),
+            &tenant,
+            1,
+            Some(others),
+        )?));
         Ok(())
     }
 
-    /// The connection's tenant. `None` if it is authenticated as the server's only user, who needs no fair-share limit.
+    /// The connection's tenant. `None` if it is authenticated as the server's only user, who needs
+    /// no fair-share limit.
     pub(crate) fn tenant_of(&self, id: ConnId) -> Option<Tenant> {
         let (conn, users) = (self.clients.get(id)?, self.auth.users());
         if conn.authenticated && users.iter().len() == 1 {
             return None;
         }
-        if conn.authenticated && !(users.default_user().is_open() && conn.user_name() == auth::DEFAULT_USER) {
+        if conn.authenticated
+            && !(users.default_user().is_open() && conn.user_name() == auth::DEFAULT_USER)
+        {
             return Some(Tenant::User(conn.user_name().into()));
         }
-        let proxied = conn.origin().and_then(|origin| origin.parse::<SocketAddr>().ok());
-        Some(Tenant::at(proxied.or_else(|| self.cx.kernel.peer_addr(id)).map(|peer| peer.ip())))
+        let proxied = conn
+            .origin()
+            .and_then(|origin| origin.parse::<SocketAddr>().ok());
+        Some(Tenant::at(
+            proxied
+                .or_else(|| self.cx.kernel.peer_addr(id))
+                .map(|peer| peer.ip()),
+        ))
     }
 
     fn update_membership(&mut self, id: ConnId) -> Result<(), AdmissionError> {
-        let Some(conn) = self.clients.get_mut(id) else { return Ok(()) };
+        let Some(conn) = self.clients.get_mut(id) else {
+            return Ok(());
+        };
         let counts = conn.may_use(conn.db);
         match (conn.is_tenant(), counts) {
-            (false, true) if !self.cx.executor.quotas.enter(conn.db) => return Err(AdmissionError::Namespace(conn.db.0)),
+            (false, true) if !self.cx.executor.quotas.enter(conn.db) => {
+                return Err(AdmissionError::Namespace(conn.db.0));
+            }
             (true, false) => self.cx.executor.quotas.leave(conn.db),
             _ => {}
         }
@@ -99,6 +135,11 @@ impl<K: Kernel> Sessions<'_, K> {
 impl Connection {
     /// Whether it is authenticated as a user who may use `db`.
     pub(crate) fn may_use(&self, db: Db) -> bool {
-        self.authenticated && (!self.modes.has(Modes::CHECKED) || self.user.as_ref().is_some_and(|user| user.rights.allows_db(db)))
+        self.authenticated
+            && (!self.modes.has(Modes::CHECKED)
+                || self
+                    .user
+                    .as_ref()
+                    .is_some_and(|user| user.rights.allows_db(db)))
     }
 }

@@ -1,4 +1,5 @@
-//! Authenticates connections and authorizes their requests with [`shards::acl::Permissions::check`]. Denials go to `ACL LOG`.
+//! Authenticates connections and authorizes their requests with
+//! [`shards::acl::Permissions::check`]. Denials go to `ACL LOG`.
 
 use crate::groups::forward::FORWARDED;
 use crate::net::connection::{Modes, Stalls};
@@ -33,23 +34,42 @@ fn count_denial(metrics: &mut Metrics, reason: &str) {
 }
 
 impl<K: Kernel> Sessions<'_, K> {
-    /// Authenticates as `name` with the password or token `word`; without a name, as the token's owner. Failures go to `ACL LOG`.
-    /// Returns `None` if verification continues in the background. The request then runs again, so it must have had no effect
-    /// yet.
-    pub(crate) fn log_in(&mut self, id: ConnId, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>> {
-        let (limits, now_ms, origin) = (self.cx.executor.settings.login_limits, self.cx.now.wall.0, self.place_of(id));
+    /// Authenticates as `name` with the password or token `word`; without a name, as the token's
+    /// owner. Failures go to `ACL LOG`. Returns `None` if verification continues in the background.
+    /// The request then runs again, so it must have had no effect yet.
+    pub(crate) fn log_in(
+        &mut self,
+        id: ConnId,
+        request: &Request,
+        name: Option<&[u8]>,
+        word: &[u8],
+    ) -> Option<Result<(), String>> {
+        let (limits, now_ms, origin) = (
+            self.cx.executor.settings.login_limits,
+            self.cx.now.wall.0,
+            self.place_of(id),
+        );
         let tried = name.unwrap_or_default();
         let found = match self.auth.take_verified() {
             Some(found) => found,
             None => {
-                if let Some(wait_s) = self.cx.shared.access.lockout().wait_s(origin, tried, limits, now_ms) {
+                if let Some(wait_s) = self
+                    .cx
+                    .shared
+                    .access
+                    .lockout()
+                    .wait_s(origin, tried, limits, now_ms)
+                {
                     self.cx.executor.metrics.auth_failures += 1;
                     return Some(Err(locked_out(wait_s)));
                 }
                 match self.verify_credential(origin, name, word) {
                     Ok(found) => found,
                     Err(verdict) => {
-                        let handle = ReplyHandle { conn: id, sequence: self.clients.get_mut(id)?.reserve_reply() };
+                        let handle = ReplyHandle {
+                            conn: id,
+                            sequence: self.clients.get_mut(id)?.reserve_reply(),
+                        };
                         self.clients.stall(id, Stalls::JOINT);
                         self.auth.defer(handle, request.clone(), verdict);
                         return None;
@@ -58,17 +78,39 @@ impl<K: Kernel> Sessions<'_, K> {
             }
         };
         let proven = found.filter(|proven| name.is_none_or(|name| *proven.user == *name));
-        let known =
-            proven.and_then(|proven| Some((self.auth.users().get(&proven.user).filter(|user| user.is_on)?.clone(), proven.until_s)));
+        let known = proven.and_then(|proven| {
+            Some((
+                self.auth
+                    .users()
+                    .get(&proven.user)
+                    .filter(|user| user.is_on)?
+                    .clone(),
+                proven.until_s,
+            ))
+        });
         let Some((user, until_s)) = known else {
             self.audit_login(id, tried, b"-wrong password or token, or no such user");
             self.record_denial(id, "auth", Context::TopLevel, request.args().get(0), tried);
-            if self.cx.shared.access.lockout().note(origin, tried, limits, now_ms) {
-                self.audit_login(id, tried, format!("-too many failures, locked out for {} s", limits.lockout_s).as_bytes());
+            if self
+                .cx
+                .shared
+                .access
+                .lockout()
+                .note(origin, tried, limits, now_ms)
+            {
+                self.audit_login(
+                    id,
+                    tried,
+                    format!("-too many failures, locked out for {} s", limits.lockout_s).as_bytes(),
+                );
             }
             return Some(Err(WRONG_PASS.to_owned()));
         };
-        self.cx.shared.access.lockout().forgive(origin, tried, &user.name);
+        self.cx
+            .shared
+            .access
+            .lockout()
+            .forgive(origin, tried, &user.name);
         let name = user.name.clone();
         let token = match read_token(word) {
             Some(hash) => user.token(&hash).map(|_| LoginToken::Api(hash)),
@@ -110,24 +152,40 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// The client's origin for login lockouts. For the gateway, this is the proxied client.
     fn place_of(&self, id: ConnId) -> Origin {
-        let origin_addr = self.clients.get(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
-        Origin::new(origin_addr.or_else(|| self.cx.kernel.peer_addr(id)).map(|peer| peer.ip()))
+        let origin_addr = self
+            .clients
+            .get(id)
+            .and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
+        Origin::new(
+            origin_addr
+                .or_else(|| self.cx.kernel.peer_addr(id))
+                .map(|peer| peer.ip()),
+        )
     }
 
     /// Whether protected mode rejects a client at this address.
     pub(crate) fn protected_mode_rejects_origin(&self, origin: &str) -> bool {
-        let is_near = origin.parse::<SocketAddr>().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
-        self.cx.executor.settings.protected_mode && self.auth.users().default_user().needs_no_password && !is_near
+        let is_near = origin
+            .parse::<SocketAddr>()
+            .is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
+        self.cx.executor.settings.protected_mode
+            && self.auth.users().default_user().needs_no_password
+            && !is_near
     }
 
     /// Whether protected mode rejects this new connection.
     pub(crate) fn protected_mode_rejects(&self, id: ConnId) -> bool {
         self.cx.executor.settings.protected_mode
             && self.auth.users().default_user().needs_no_password
-            && self.cx.kernel.peer_addr(id).is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
+            && self
+                .cx
+                .kernel
+                .peer_addr(id)
+                .is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
     }
 
-    /// Returns the ACL error for this command, if any, and records it in `ACL LOG`. Call before running or queuing any command.
+    /// Returns the ACL error for this command, if any, and records it in `ACL LOG`. Call before
+    /// running or queuing any command.
     pub(crate) fn denial(&mut self, id: ConnId, command: u16, args: Args<'_>) -> Option<Vec<u8>> {
         let conn = self.clients.get_mut(id)?;
         let (context, db) = match conn.multi.as_ref().and_then(|multi| multi.db_next()) {
@@ -135,59 +193,107 @@ impl<K: Kernel> Sessions<'_, K> {
             None => (Context::TopLevel, conn.db),
         };
         let denial = self.denied(id, command, args, db, context)?;
-        Some(denial.error(self.clients.get_mut(id)?.user_name(), COMMANDS_BY_NUMBER[usize::from(command)]))
+        Some(denial.error(
+            self.clients.get_mut(id)?.user_name(),
+            COMMANDS_BY_NUMBER[usize::from(command)],
+        ))
     }
 
     /// Rechecks a queued command at `EXEC`, since permissions may have changed.
     pub(crate) fn denial_at_exec(&mut self, id: ConnId, request: &Request) -> Option<String> {
-        let is_no_auth = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::NO_AUTH);
+        let is_no_auth = COMMANDS_BY_NUMBER[usize::from(request.command)]
+            .flags
+            .has(Flags::NO_AUTH);
         if !is_no_auth && !self.clients.get_mut(id)?.authenticated {
             return Some("NOAUTH Authentication required.".to_owned());
         }
-        let reason = match self.denied(id, request.command, request.args(), request.db, Context::Multi)? {
+        let reason = match self.denied(
+            id,
+            request.command,
+            request.args(),
+            request.db,
+            Context::Multi,
+        )? {
             Denial::Database(_) => "no permission to access the database",
-            Denial::Command | Denial::Setting(_) => "no permission to execute the command or subcommand",
+            Denial::Command | Denial::Setting(_) => {
+                "no permission to execute the command or subcommand"
+            }
             Denial::Key(_) | Denial::Lookup(_) => "no permission to touch the specified keys",
             Denial::Channel(_) => "no permission to access one of the channels used as arguments",
         };
         Some(format!(
-            "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer \
-             allowed for the following reason: {reason}"
+            "NOPERM ACLs rules changed between the moment the transaction was accumulated and the \
+             EXEC call. This command is no longer allowed for the following reason: {reason}"
         ))
     }
 
-    fn denied(&mut self, id: ConnId, command: u16, args: Args<'_>, db: Db, context: Context) -> Option<Denial> {
+    fn denied(
+        &mut self,
+        id: ConnId,
+        command: u16,
+        args: Args<'_>,
+        db: Db,
+        context: Context,
+    ) -> Option<Denial> {
         let settings = &self.cx.executor.settings;
         let conn = self.clients.get(id)?;
-        let denial = conn.check(command, args, db, &|word| settings.db_meant(word)).err()?;
-        // A cluster-wide drop revokes the caller's access before it empties the groups. The node that forwards it has authorized it.
+        let denial = conn
+            .check(command, args, db, &|word| settings.db_meant(word))
+            .err()?;
+        // A cluster-wide drop revokes the caller's access before it empties the groups. The node
+        // that forwards it has authorized it.
         if matches!(denial, Denial::Database(_))
             && properties_of(command).action == Action::Namespace(NamespaceAction::Drop)
-            && conn.origin().is_some_and(|origin| origin.starts_with(FORWARDED))
-            && settings.db_meant(args.get(2)).is_some_and(|db| settings.namespaces.get(db).is_none())
+            && conn
+                .origin()
+                .is_some_and(|origin| origin.starts_with(FORWARDED))
+            && settings
+                .db_meant(args.get(2))
+                .is_some_and(|db| settings.namespaces.get(db).is_none())
         {
             return None;
         }
         let user = conn.user_name().to_vec();
         if !matches!(denial, Denial::Lookup(_)) {
-            self.record_denial(id, denial.reason(), context, &denial.object(COMMANDS_BY_NUMBER[usize::from(command)], args), &user);
+            self.record_denial(
+                id,
+                denial.reason(),
+                context,
+                &denial.object(COMMANDS_BY_NUMBER[usize::from(command)], args),
+                &user,
+            );
         }
         Some(denial)
     }
 
-    /// Captures the connection's identity for checks made later or on another core. `None` if it is unrestricted and auditing is
-    /// off.
+    /// Captures the connection's identity for checks made later or on another core. `None` if it is
+    /// unrestricted and auditing is off.
     pub(crate) fn caller(&mut self, id: ConnId) -> Option<Arc<Caller>> {
         let is_audited = self.cx.shared.audit.is_on();
-        let user = self.clients.get_mut(id).filter(|conn| is_audited || conn.modes.has(Modes::CHECKED))?.user.clone()?;
+        let user = self
+            .clients
+            .get_mut(id)
+            .filter(|conn| is_audited || conn.modes.has(Modes::CHECKED))?
+            .user
+            .clone()?;
         let client = self.client_line(id)?.trim_end().to_owned();
         Some(Arc::new(Caller { user, client }))
     }
 
     /// The ACL error, if any, for a command that a script calls on behalf of `caller`.
-    pub(crate) fn denial_in_script(&mut self, caller: &Caller, request: &Request) -> Option<String> {
+    pub(crate) fn denial_in_script(
+        &mut self,
+        caller: &Caller,
+        request: &Request,
+    ) -> Option<String> {
         let args = request.args();
-        let denial = caller.user.rights.check(request.command, args, request.db, &|word| self.cx.executor.settings.db_meant(word)).err()?;
+        let denial = caller
+            .user
+            .rights
+            .check(request.command, args, request.db, &|word| {
+                self.cx.executor.settings.db_meant(word)
+            })
+            .err()?;
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
         count_denial(&mut self.cx.executor.metrics, denial.reason());
         let refusal = AclDenial {
@@ -198,18 +304,46 @@ impl<K: Kernel> Sessions<'_, K> {
             client: caller.client.clone(),
             last_ms: self.cx.now.wall.0,
         };
-        self.cx.shared.access.refusals().note(refusal, self.cx.executor.settings.refusals_max);
+        self.cx
+            .shared
+            .access
+            .refusals()
+            .note(refusal, self.cx.executor.settings.refusals_max);
         let error = String::from_utf8_lossy(&denial.error(&caller.user.name, spec)).into_owned();
-        let (_, why) = error.split_once(' ').expect("an error begins with its code");
+        let (_, why) = error
+            .split_once(' ')
+            .expect("an error begins with its code");
         Some(format!("ERR ACL failure in script: {why}"))
     }
 
     /// Counts a denial and records it in `ACL LOG`.
-    fn record_denial(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
+    fn record_denial(
+        &mut self,
+        id: ConnId,
+        reason: &'static str,
+        context: Context,
+        object: &[u8],
+        user: &[u8],
+    ) {
         count_denial(&mut self.cx.executor.metrics, reason);
-        let client = self.client_line(id).unwrap_or_default().trim_end().to_owned();
+        let client = self
+            .client_line(id)
+            .unwrap_or_default()
+            .trim_end()
+            .to_owned();
         let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.cx.now.wall.0);
-        let refusal = AclDenial { reason, context, object, user, client, last_ms };
-        self.cx.shared.access.refusals().note(refusal, self.cx.executor.settings.refusals_max);
+        let refusal = AclDenial {
+            reason,
+            context,
+            object,
+            user,
+            client,
+            last_ms,
+        };
+        self.cx
+            .shared
+            .access
+            .refusals()
+            .note(refusal, self.cx.executor.settings.refusals_max);
     }
 }

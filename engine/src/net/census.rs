@@ -1,7 +1,8 @@
 //! Totals and deadlines over all connections of a core, kept without visiting them.
 //!
-//! A connection is *active* from any mutable access until a periodic tick finds it with nothing left to send. All others are *settled*:
-//! they cannot change, and are summed up here. Activating one subtracts exactly what settling it had added.
+//! A connection is *active* from any mutable access until a periodic tick finds it with nothing
+//! left to send. All others are *settled*: they cannot change, and are summed up here. Activating
+//! one subtracts exactly what settling it had added.
 
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::net::quota;
@@ -33,21 +34,43 @@ pub(crate) struct Totals {
 impl Totals {
     /// Adds a connection if `sign` is 1, and subtracts it if it is -1.
     pub(super) fn count(&mut self, conn: &Connection, sign: isize) {
-        let add = |total: &mut usize, amount: usize| *total = total.wrapping_add_signed(sign * amount as isize);
-        add(if conn.modes.has(Modes::REPLICA) { &mut self.replica_bytes } else { &mut self.client_bytes }, conn.memory_bytes());
+        let add = |total: &mut usize, amount: usize| {
+            *total = total.wrapping_add_signed(sign * amount as isize)
+        };
+        add(
+            if conn.modes.has(Modes::REPLICA) {
+                &mut self.replica_bytes
+            } else {
+                &mut self.client_bytes
+            },
+            conn.memory_bytes(),
+        );
         add(&mut self.sending_bytes, conn.sending_bytes);
-        add(&mut self.on_core_port, conn.modes.has(Modes::CLUSTER_PORT).into());
-        add(&mut self.subscribers, conn.modes.has(Modes::LISTENER).into());
+        add(
+            &mut self.on_core_port,
+            conn.modes.has(Modes::CLUSTER_PORT).into(),
+        );
+        add(
+            &mut self.subscribers,
+            conn.modes.has(Modes::LISTENER).into(),
+        );
         add(&mut self.trackers, conn.modes.has(Modes::CACHES).into());
-        add(&mut self.watchers, conn.multi.as_ref().is_some_and(|multi| multi.watched_count() > 0).into());
+        add(
+            &mut self.watchers,
+            conn.multi
+                .as_ref()
+                .is_some_and(|multi| multi.watched_count() > 0)
+                .into(),
+        );
         add(&mut self.paused, conn.stalls.has(Stalls::PAUSE).into());
         add(&mut self.stalled, conn.stalls.any().into());
         let db = usize::from(conn.db.0);
         self.tenants.resize(self.tenants.len().max(db + 1), 0);
         add(&mut self.tenants[db], conn.is_tenant().into());
-        for (counts, capacity) in
-            [(&mut self.input_capacities, conn.input.capacity()), (&mut self.output_capacities, conn.output.capacity())]
-        {
+        for (counts, capacity) in [
+            (&mut self.input_capacities, conn.input.capacity()),
+            (&mut self.output_capacities, conn.output.capacity()),
+        ] {
             if capacity > 0 {
                 let count = counts.entry(capacity).or_default();
                 add(count, 1);
@@ -60,7 +83,8 @@ impl Totals {
 
     /// The capacities of the largest input and output buffers.
     pub(crate) fn buffer_bytes_max(&self) -> [usize; 2] {
-        [&self.input_capacities, &self.output_capacities].map(|counts| counts.last_key_value().map_or(0, |(capacity, _)| *capacity))
+        [&self.input_capacities, &self.output_capacities]
+            .map(|counts| counts.last_key_value().map_or(0, |(capacity, _)| *capacity))
     }
 }
 
@@ -93,7 +117,10 @@ impl Census {
         self.totals.count(conn, sign);
         let bytes = quota::charged_bytes_max(conn, self.core_count);
         if let Some(user) = conn.user.as_ref().filter(|_| bytes > 0) {
-            let (latest, total) = self.by_user.entry(conn.user_name().into()).or_insert_with(|| (user.clone(), 0));
+            let (latest, total) = self
+                .by_user
+                .entry(conn.user_name().into())
+                .or_insert_with(|| (user.clone(), 0));
             *total = total.wrapping_add_signed(sign * bytes as isize);
             if sign > 0 {
                 *latest = user.clone();
@@ -111,14 +138,21 @@ impl Census {
 }
 
 fn update<T: Ord>(set: &mut BTreeSet<T>, entry: T, sign: isize) {
-    let has_changed = if sign > 0 { set.insert(entry) } else { set.remove(&entry) };
+    let has_changed = if sign > 0 {
+        set.insert(entry)
+    } else {
+        set.remove(&entry)
+    };
     debug_assert!(has_changed, "a settled connection has changed");
 }
 
 impl Connection {
     /// Whether the idle timeout applies.
     pub(super) fn may_time_out(&self) -> bool {
-        !(self.modes.has(Modes::LISTENS) || self.modes.has(Modes::SOURCE) || self.is_gateway() || self.sending)
+        !(self.modes.has(Modes::LISTENS)
+            || self.modes.has(Modes::SOURCE)
+            || self.is_gateway()
+            || self.sending)
             && self.pending.is_empty()
             && !self.stalls.has(Stalls::MEMORY)
     }

@@ -40,7 +40,13 @@ impl Listings {
     }
 
     pub(crate) fn begin(&mut self, from: CoreId, handle: ReplyHandle, filter: ClientFilter) {
-        self.0.push_back(Listing { from, handle, filter, next: 0, lines: Vec::new() });
+        self.0.push_back(Listing {
+            from,
+            handle,
+            filter,
+            next: 0,
+            lines: Vec::new(),
+        });
     }
 
     /// Whether these connections are too many to list at once.
@@ -52,21 +58,49 @@ impl Listings {
 impl<K: Kernel> Core<K> {
     /// Continues the oldest `CLIENT LIST`.
     pub(crate) fn list_clients(&mut self) {
-        let Some(mut listing) = self.listings.0.pop_front() else { return };
-        let ids: Vec<ConnId> = self.clients.iter_from(listing.next).take(LISTED_PER_ITERATION).map(|conn| conn.id).collect();
-        listing.lines.extend(self.sessions().lines_of(ids.iter().copied(), &listing.filter));
+        let Some(mut listing) = self.listings.0.pop_front() else {
+            return;
+        };
+        let ids: Vec<ConnId> = self
+            .clients
+            .iter_from(listing.next)
+            .take(LISTED_PER_ITERATION)
+            .map(|conn| conn.id)
+            .collect();
+        listing.lines.extend(
+            self.sessions()
+                .lines_of(ids.iter().copied(), &listing.filter),
+        );
         match ids.get(LISTED_PER_ITERATION - 1) {
-            Some(last) => self.listings.0.push_front(Listing { next: last.index as usize + 1, ..listing }),
-            None => self.send_response(listing.from, listing.handle, Box::new(ShardResponse::Clients(listing.lines)), Lsn(0)),
+            Some(last) => self.listings.0.push_front(Listing {
+                next: last.index as usize + 1,
+                ..listing
+            }),
+            None => self.send_response(
+                listing.from,
+                listing.handle,
+                Box::new(ShardResponse::Clients(listing.lines)),
+                Lsn(0),
+            ),
         }
     }
 
-    /// Closes the matching clients. A client in a cross-shard command (such as the caller) gets its reply first, as does a
-    /// blocked client that was already served. Gateway connections are skipped because many clients share them.
-    pub(crate) fn close_clients(&mut self, filter: &ClientFilter, connected_by: MonotonicNs) -> u64 {
+    /// Closes the matching clients. A client in a cross-shard command (such as the caller) gets its
+    /// reply first, as does a blocked client that was already served. Gateway connections are
+    /// skipped because many clients share them.
+    pub(crate) fn close_clients(
+        &mut self,
+        filter: &ClientFilter,
+        connected_by: MonotonicNs,
+    ) -> u64 {
         let mut closed = 0;
         for id in self.sessions().matching_clients(filter) {
-            let Some(conn) = self.connection(id).filter(|conn| conn.since <= connected_by && !conn.is_gateway()) else { continue };
+            let Some(conn) = self
+                .connection(id)
+                .filter(|conn| conn.since <= connected_by && !conn.is_gateway())
+            else {
+                continue;
+            };
             closed += 1;
             if conn.modes.has(Modes::SOURCE) {
                 // Cut the link to the primary instead. Data already received is still applied.
@@ -84,8 +118,16 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Unblocks a local client, or returns the core that owns its wait.
-    pub(crate) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> ShardResponse {
-        let id = self.clients.iter().find(|conn| conn.client_id == client_id).map(|conn| conn.id);
+    pub(crate) fn unblock_client(
+        &mut self,
+        client_id: u64,
+        ending: UnblockReason,
+    ) -> ShardResponse {
+        let id = self
+            .clients
+            .iter()
+            .find(|conn| conn.client_id == client_id)
+            .map(|conn| conn.id);
         match id.map(|id| self.with_waits(|waits| waits.end_early(id, ending))) {
             Some(Ended::DelegatedTo(at, handle)) => ShardResponse::Waits(at, handle),
             Some(Ended::Decided(ended)) => ShardResponse::Count(u64::from(ended)),
@@ -100,9 +142,17 @@ impl<K: Kernel> Sessions<'_, K> {
         self.lines_of(self.clients.iter().map(|conn| conn.id), filter)
     }
 
-    fn lines_of(&self, ids: impl Iterator<Item = ConnId>, filter: &ClientFilter) -> Vec<(u64, String)> {
-        let conns = ids.filter_map(|id| self.clients.get(id)).filter(|conn| self.matches(conn, filter));
-        conns.filter_map(|conn| Some((conn.client_id, self.client_line(conn.id)?))).collect()
+    fn lines_of(
+        &self,
+        ids: impl Iterator<Item = ConnId>,
+        filter: &ClientFilter,
+    ) -> Vec<(u64, String)> {
+        let conns = ids
+            .filter_map(|id| self.clients.get(id))
+            .filter(|conn| self.matches(conn, filter));
+        conns
+            .filter_map(|conn| Some((conn.client_id, self.client_line(conn.id)?)))
+            .collect()
     }
 
     fn matching_clients(&self, filter: &ClientFilter) -> Vec<ConnId> {
@@ -116,10 +166,19 @@ impl<K: Kernel> Sessions<'_, K> {
             && (filter.ids.is_empty() || filter.ids.contains(&conn.client_id))
             && filter.skip != Some(conn.client_id)
             && filter.kind.is_none_or(|kind| kind == kind_of(conn))
-            && filter.user.as_ref().is_none_or(|user| user == conn.user_name())
-            && filter.age_s_min.is_none_or(|age| now.since(conn.since) / 1_000_000_000 >= age)
-            && filter.addr.as_ref().is_none_or(|addr| *addr == conn.peer_text(self.cx.kernel, &self.cx.executor.settings))
-            && filter.laddr.as_ref().is_none_or(|laddr| *laddr == conn.local_text(self.cx.kernel, &self.cx.executor.settings))
+            && filter
+                .user
+                .as_ref()
+                .is_none_or(|user| user == conn.user_name())
+            && filter
+                .age_s_min
+                .is_none_or(|age| now.since(conn.since) / 1_000_000_000 >= age)
+            && filter.addr.as_ref().is_none_or(|addr| {
+                *addr == conn.peer_text(self.cx.kernel, &self.cx.executor.settings)
+            })
+            && filter.laddr.as_ref().is_none_or(|laddr| {
+                *laddr == conn.local_text(self.cx.kernel, &self.cx.executor.settings)
+            })
     }
 
     /// One line of `CLIENT LIST`, including the newline.
@@ -128,16 +187,26 @@ impl<K: Kernel> Sessions<'_, K> {
         let now = self.cx.now.monotonic;
         let seconds = |since: MonotonicNs| Duration::from_nanos(now.since(since)).as_secs();
         let names = conn.names.as_deref();
-        let listens = |space| conn.ear.as_ref().map_or(0, |subscriber| subscriber.names(space).len());
-        let understood = conn.partial.as_ref().map_or(0, |partial| partial.understood_bytes(conn.input.as_slice()));
+        let listens = |space| {
+            conn.ear
+                .as_ref()
+                .map_or(0, |subscriber| subscriber.names(space).len())
+        };
+        let understood = conn
+            .partial
+            .as_ref()
+            .map_or(0, |partial| partial.understood_bytes(conn.input.as_slice()));
         let output = conn.output_bytes() + conn.pending_bytes;
-        let command = conn.last_command.map_or("NULL", |number| COMMANDS_BY_NUMBER[usize::from(number)].full_name);
+        let command = conn.last_command.map_or("NULL", |number| {
+            COMMANDS_BY_NUMBER[usize::from(number)].full_name
+        });
         let mut line = String::new();
         let _ = writeln!(
             line,
-            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} qbuf={} qbuf-free={} \
-             argv-mem=0 multi-mem=0 rbs={} rbp=0 obl={} oll={} omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} \
-             lib-ver={} durability={}",
+            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} \
+             ssub={} multi={} watch={} qbuf={} qbuf-free={} argv-mem=0 multi-mem=0 rbs={} rbp=0 \
+             obl={} oll={} omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} \
+             lib-name={} lib-ver={} durability={}",
             conn.client_id,
             conn.peer_text(self.cx.kernel, &self.cx.executor.settings),
             conn.local_text(self.cx.kernel, &self.cx.executor.settings),
@@ -150,7 +219,10 @@ impl<K: Kernel> Sessions<'_, K> {
             listens(ChannelKind::Channel),
             listens(ChannelKind::Pattern),
             listens(ChannelKind::Shard),
-            conn.multi.as_ref().filter(|_| conn.modes.has(Modes::MULTI)).map_or(-1, |multi| multi.queued().len() as i64),
+            conn.multi
+                .as_ref()
+                .filter(|_| conn.modes.has(Modes::MULTI))
+                .map_or(-1, |multi| multi.queued().len() as i64),
             conn.multi.as_ref().map_or(0, |multi| multi.watched_count()),
             // As in Redis, `qbuf` counts only unparsed bytes.
             conn.input.len().saturating_sub(understood),
@@ -204,6 +276,14 @@ fn flags_text(conn: &Connection) -> String {
         (has(Modes::NO_EVICT), 'e'),
         (has(Modes::NO_TOUCH), 'T'),
     ];
-    let text: String = marks.iter().filter(|(is_set, _)| *is_set).map(|(_, mark)| *mark).collect();
-    if text.is_empty() { "N".to_owned() } else { text }
+    let text: String = marks
+        .iter()
+        .filter(|(is_set, _)| *is_set)
+        .map(|(_, mark)| *mark)
+        .collect();
+    if text.is_empty() {
+        "N".to_owned()
+    } else {
+        text
+    }
 }

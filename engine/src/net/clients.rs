@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a send must be stalled before the client enters [`Modes::AHEAD`].
 const AHEAD_AFTER_NS: u64 = 50_000_000;
 
-/// Such clients may buffer `maxmemory / AHEAD_SHARE` in total, but each core allows a user at least `AHEAD_CLIENTS_MIN`.
+/// Such clients may buffer `maxmemory / AHEAD_SHARE` in total, but each core allows a user at least
+/// `AHEAD_CLIENTS_MIN`.
 const AHEAD_SHARE: u64 = 16;
 const AHEAD_CLIENTS_MIN: usize = 2;
 
@@ -44,7 +45,8 @@ pub(crate) struct Clients {
     /// Connections stalled by backpressure from the mesh or the WAL.
     backpressured: Vec<ConnId>,
     pause: Option<Pause>,
-    /// The active connections, and some that were closed since the last periodic tick. The census has all others.
+    /// The active connections, and some that were closed since the last periodic tick. The census
+    /// has all others.
     active: Vec<ConnId>,
     pub(super) census: Census,
     pub(super) large_buffers: LargeBuffers,
@@ -62,19 +64,32 @@ fn activate(conn: &mut Connection, census: &mut Census, active: &mut Vec<ConnId>
 
 impl Clients {
     pub(crate) fn new(core_count: u16) -> Clients {
-        Clients { census: Census { core_count, ..Census::default() }, ..Clients::default() }
+        Clients {
+            census: Census {
+                core_count,
+                ..Census::default()
+            },
+            ..Clients::default()
+        }
     }
 
     /// The connection `id`, unless it was closed.
     #[inline]
     pub(crate) fn get(&self, id: ConnId) -> Option<&Connection> {
-        self.slots.get(id.index as usize)?.as_deref().filter(|conn| conn.id.generation == id.generation)
+        self.slots
+            .get(id.index as usize)?
+            .as_deref()
+            .filter(|conn| conn.id.generation == id.generation)
     }
 
     /// See [`Clients::get`].
     #[inline]
     pub(crate) fn get_mut(&mut self, id: ConnId) -> Option<&mut Connection> {
-        let conn = self.slots.get_mut(id.index as usize)?.as_deref_mut().filter(|conn| conn.id.generation == id.generation)?;
+        let conn = self
+            .slots
+            .get_mut(id.index as usize)?
+            .as_deref_mut()
+            .filter(|conn| conn.id.generation == id.generation)?;
         if !conn.is_active {
             activate(conn, &mut self.census, &mut self.active);
         }
@@ -93,7 +108,11 @@ impl Clients {
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.count_visits(self.count);
-        self.slots.iter_mut().flatten().filter(|conn| !conn.is_active).for_each(|conn| activate(conn, &mut self.census, &mut self.active));
+        self.slots
+            .iter_mut()
+            .flatten()
+            .filter(|conn| !conn.is_active)
+            .for_each(|conn| activate(conn, &mut self.census, &mut self.active));
         self.slots.iter_mut().filter_map(Option::as_deref_mut)
     }
 
@@ -120,7 +139,10 @@ impl Clients {
 
     /// The connections that `select` accepts, for a caller that goes on to change or close them.
     pub(crate) fn ids_where(&self, select: impl Fn(&Connection) -> bool) -> Vec<ConnId> {
-        self.iter().filter(|conn| select(conn)).map(|conn| conn.id).collect()
+        self.iter()
+            .filter(|conn| select(conn))
+            .map(|conn| conn.id)
+            .collect()
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -159,7 +181,9 @@ impl Clients {
 
     /// Stops running a connection's requests until `reason`, and every other reason, is cleared.
     pub(crate) fn stall(&mut self, id: ConnId, reason: Stalls) {
-        let Some(conn) = self.get_mut(id).filter(|conn| !conn.stalls.has(reason)) else { return };
+        let Some(conn) = self.get_mut(id).filter(|conn| !conn.stalls.has(reason)) else {
+            return;
+        };
         conn.stalls.set(reason, true);
         if reason == Stalls::LANE {
             self.backpressured.push(id);
@@ -172,7 +196,8 @@ impl Clients {
         !self.backpressured.is_empty()
     }
 
-    /// Call when backpressure has ended. Resumes the connections that have capacity for more pending replies.
+    /// Call when backpressure has ended. Resumes the connections that have capacity for more
+    /// pending replies.
     pub(crate) fn resume_backpressured(&mut self) {
         for id in std::mem::take(&mut self.backpressured) {
             if self.get(id).is_some_and(|conn| !conn.window_is_open()) {
@@ -251,33 +276,66 @@ impl Clients {
     /// Starts a pause. As in Redis, a second pause can only make the first longer and stricter.
     pub(crate) fn extend_pause(&mut self, until: MonotonicNs, writes_only: bool) {
         let before = self.pause.unwrap_or(Pause { until, writes_only });
-        self.pause = Some(Pause { until: until.max(before.until), writes_only: writes_only && before.writes_only });
+        self.pause = Some(Pause {
+            until: until.max(before.until),
+            writes_only: writes_only && before.writes_only,
+        });
     }
 
     /// Ends the pause and resumes the connections that waited for it.
     pub(crate) fn end_pause(&mut self) {
         self.pause = None;
-        self.ids_where(|conn| conn.stalls.has(Stalls::PAUSE)).into_iter().for_each(|id| self.unstall(id, Stalls::PAUSE));
+        self.ids_where(|conn| conn.stalls.has(Stalls::PAUSE))
+            .into_iter()
+            .for_each(|id| self.unstall(id, Stalls::PAUSE));
     }
 
-    /// Settles the active connections, and returns those to close: stuck, idle, over the soft output limit, or with an expired token.
+    /// Settles the active connections, and returns those to close: stuck, idle, over the soft
+    /// output limit, or with an expired token.
     pub(crate) fn sweep<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) -> Vec<ConnId> {
-        let (settings, metrics, now) = (&cx.executor.settings, &mut cx.executor.metrics, cx.now.monotonic);
-        let [idle_ns, stuck_ns] = [settings.idle_timeout_s, settings.stuck_timeout_s].map(|seconds| u64::from(seconds) * 1_000_000_000);
+        let (settings, metrics, now) = (
+            &cx.executor.settings,
+            &mut cx.executor.metrics,
+            cx.now.monotonic,
+        );
+        let [idle_ns, stuck_ns] = [settings.idle_timeout_s, settings.stuck_timeout_s]
+            .map(|seconds| u64::from(seconds) * 1_000_000_000);
         if self.census.by_last_input.is_some() != (idle_ns > 0) {
-            let settled = self.slots.iter().flatten().filter(|conn| !conn.is_active && conn.may_time_out());
-            self.census.by_last_input = (idle_ns > 0).then(|| settled.map(|conn| (conn.active, conn.id)).collect::<BTreeSet<_>>());
+            let settled = self
+                .slots
+                .iter()
+                .flatten()
+                .filter(|conn| !conn.is_active && conn.may_time_out());
+            self.census.by_last_input = (idle_ns > 0).then(|| {
+                settled
+                    .map(|conn| (conn.active, conn.id))
+                    .collect::<BTreeSet<_>>()
+            });
         }
         let mut closing = Vec::new();
         self.count_visits(self.active.len());
         self.active.retain(|id| {
-            let Some(conn) = self.slots[id.index as usize].as_deref_mut().filter(|conn| conn.id == *id) else { return false };
-            if !conn.modes.has(Modes::UNWEIGHED) && conn.is_over_soft_limit(settings.output_limit(conn.class()), now) {
+            let Some(conn) = self.slots[id.index as usize]
+                .as_deref_mut()
+                .filter(|conn| conn.id == *id)
+            else {
+                return false;
+            };
+            if !conn.modes.has(Modes::UNWEIGHED)
+                && conn.is_over_soft_limit(settings.output_limit(conn.class()), now)
+            {
                 metrics.closed_output_over_limit += 1;
                 closing.push(*id);
-            } else if conn.login_expiry_s().is_some_and(|until_s| until_s <= cx.now.wall.0 / 1000) {
+            } else if conn
+                .login_expiry_s()
+                .is_some_and(|until_s| until_s <= cx.now.wall.0 / 1000)
+            {
                 closing.push(*id);
-            } else if stuck_ns > 0 && conn.sending && now.since(conn.progress) > stuck_ns && !conn.modes.has(Modes::REPLICA) {
+            } else if stuck_ns > 0
+                && conn.sending
+                && now.since(conn.progress) > stuck_ns
+                && !conn.modes.has(Modes::REPLICA)
+            {
                 // A replica has `repl-timeout` and its output limit instead.
                 metrics.closed_stuck += 1;
                 closing.push(*id);
@@ -286,22 +344,42 @@ impl Clients {
             }
             conn.is_active
         });
-        let expired = self.census.by_login_expiry.iter().take_while(|(until_s, _)| *until_s <= cx.now.wall.0 / 1000);
+        let expired = self
+            .census
+            .by_login_expiry
+            .iter()
+            .take_while(|(until_s, _)| *until_s <= cx.now.wall.0 / 1000);
         closing.extend(expired.take(CLOSED_PER_TICK_MAX).map(|(_, id)| *id));
-        let (idle, others) = (self.census.by_last_input.iter().flatten().take_while(|(at, _)| now.since(*at) > idle_ns), closing.len());
+        let (idle, others) = (
+            self.census
+                .by_last_input
+                .iter()
+                .flatten()
+                .take_while(|(at, _)| now.since(*at) > idle_ns),
+            closing.len(),
+        );
         closing.extend(idle.take(CLOSED_PER_TICK_MAX).map(|(_, id)| *id));
         metrics.closed_idle += (closing.len() - others) as u64;
         closing
     }
 
-    /// Resumes clients that have not read their replies for a while, within a memory budget. Many clients write a whole pipeline
-    /// before reading, and would otherwise deadlock.
+    /// Resumes clients that have not read their replies for a while, within a memory budget. Many
+    /// clients write a whole pipeline before reading, and would otherwise deadlock.
     pub(crate) fn resume_stalled_writers<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
-        let share_bytes = cx.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(cx.placement.core_count());
-        let limit = Limit::per_tenant((share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN));
+        let share_bytes = cx.executor.settings.memory_bytes_max
+            / AHEAD_SHARE
+            / u64::from(cx.placement.core_count());
+        let limit = Limit::per_tenant(
+            (share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN),
+        );
         let (mut ahead, mut waiting) = (BTreeMap::<Vec<u8>, usize>::new(), Vec::new());
         for id in &self.active {
-            let Some(conn) = self.slots[id.index as usize].as_deref_mut().filter(|conn| conn.id == *id) else { continue };
+            let Some(conn) = self.slots[id.index as usize]
+                .as_deref_mut()
+                .filter(|conn| conn.id == *id)
+            else {
+                continue;
+            };
             if conn.modes.has(Modes::AHEAD) {
                 let is_done = !conn.sending && conn.output.is_empty();
                 conn.modes.set(Modes::AHEAD, !is_done);
@@ -316,15 +394,19 @@ impl Clients {
         }
         let mut used = ahead.values().sum();
         for id in waiting {
-            let Some(conn) = self.get_mut(id) else { continue };
+            let Some(conn) = self.get_mut(id) else {
+                continue;
+            };
             let held = ahead.entry(conn.user_name().into()).or_default();
             if !limit.admits(*held, used, 1) {
                 continue;
             }
             (*held, used) = (*held + 1, used + 1);
             conn.modes.set(Modes::AHEAD, true);
-            let (has_room, resumes_input) =
-                (conn.output_bytes() < AHEAD_BYTES_MAX, conn.paused && conn.input.len() <= conn.input_bytes_piled_max());
+            let (has_room, resumes_input) = (
+                conn.output_bytes() < AHEAD_BYTES_MAX,
+                conn.paused && conn.input.len() <= conn.input_bytes_piled_max(),
+            );
             conn.paused &= !resumes_input;
             if resumes_input {
                 cx.kernel.resume_receive(id);

@@ -94,7 +94,8 @@ pub struct Connection {
     pub(crate) in_flight: u32,
     /// One of those requests may be queued for this core's shard.
     pub(crate) has_queued_locally: bool,
-    /// Output is held back until the replies before this sequence number are complete. See `exec::cork`.
+    /// Output is held back until the replies before this sequence number are complete. See
+    /// `exec::cork`.
     pub(crate) corked_until: Option<u32>,
     /// Bytes of completed replies in `pending`.
     pub pending_bytes: usize,
@@ -191,22 +192,26 @@ modes! {
     GATEWAY = 14;
     /// Carries the replication stream from this server's primary.
     SOURCE = 19;
-    /// Not reading replies, but still served up to [`AHEAD_BYTES_MAX`], since it may write a whole pipeline before reading.
+    /// Not reading replies, but still served up to [`AHEAD_BYTES_MAX`], since it may write a whole
+    /// pipeline before reading.
     AHEAD = 20;
     /// Has subscriptions.
     LISTENER = 16;
-    /// A RESP2 subscriber. Only a few commands are allowed, because replies could be mistaken for messages.
+    /// A RESP2 subscriber. Only a few commands are allowed, because replies could be mistaken for
+    /// messages.
     CONFINED = 17;
     /// `CLIENT TRACKING ON`.
     CACHES = 18;
     /// Requests are traced; see `GATEWAY TRACE`.
     TRACED = 21;
-    /// A reply is being built. Push messages are held back, so that they cannot split a multi-part `EXEC` reply.
+    /// A reply is being built. Push messages are held back, so that they cannot split a multi-part
+    /// `EXEC` reply.
     ANSWERING = 22;
     /// `CLIENT RESTORE-EXPIRY ON`.
     #[doc(hidden)]
     IMPORTER = 23;
-    /// Not charged to the selected namespace, because the client is not authenticated or may not use it.
+    /// Not charged to the selected namespace, because the client is not authenticated or may not
+    /// use it.
     #[doc(hidden)]
     UNCOUNTED = 28;
     /// The user is restricted, so every request needs an ACL check.
@@ -230,14 +235,21 @@ impl Modes {
     );
     /// Modes that need a check before each request can take the fast path.
     pub const LOOKED_AT: Modes = Modes(Self::PER_REQUEST.0 | Self::CHECKED.0);
-    /// Exempt from client limits: replicas have their own, the primary must not be dropped, and the gateway serves many clients.
+    /// Exempt from client limits: replicas have their own, the primary must not be dropped, and the
+    /// gateway serves many clients.
     pub const UNWEIGHED: Modes = Modes(Self::REPLICA.0 | Self::SOURCE.0 | Self::GATEWAY.0);
     /// Clients that mostly receive, and are exempt from the idle timeout.
     pub const LISTENS: Modes = Modes(Self::MONITOR.0 | Self::REPLICA.0 | Self::LISTENER.0);
 
     /// Modes that survive a hot restart: they are either transferred or derived from the user.
     pub const PASSED_ON: Modes = Modes(
-        Self::UNIX.0 | Self::CLUSTER_PORT.0 | Self::READONLY.0 | Self::CHECKED.0 | Self::GUEST.0 | Self::UNCOUNTED.0 | Self::IMPORTER.0,
+        Self::UNIX.0
+            | Self::CLUSTER_PORT.0
+            | Self::READONLY.0
+            | Self::CHECKED.0
+            | Self::GUEST.0
+            | Self::UNCOUNTED.0
+            | Self::IMPORTER.0,
     );
 
     /// Whether these flags are a subset of `modes`.
@@ -252,7 +264,11 @@ impl Modes {
 
     /// Turns `mode` on or off.
     pub fn set(&mut self, mode: Modes, on: bool) {
-        if on { self.0 |= mode.0 } else { self.0 &= !mode.0 }
+        if on {
+            self.0 |= mode.0
+        } else {
+            self.0 &= !mode.0
+        }
     }
 }
 
@@ -263,7 +279,8 @@ pub struct Stalls(u8);
 impl Stalls {
     /// The client reads slowly, so output is waiting for the socket.
     pub const OUTPUT: Stalls = Stalls(1 << 0);
-    /// A cross-shard operation or scatter-gather query is in progress, and later requests must see its effects.
+    /// A cross-shard operation or scatter-gather query is in progress, and later requests must see
+    /// its effects.
     pub const JOINT: Stalls = Stalls(1 << 1);
     /// Backpressure: a mesh queue or the WAL buffer is full, or too many replies are pending.
     pub const LANE: Stalls = Stalls(1 << 2);
@@ -290,7 +307,11 @@ impl Stalls {
 
     /// Adds or removes a reason.
     pub fn set(&mut self, reason: Stalls, on: bool) {
-        if on { self.0 |= reason.0 } else { self.0 &= !reason.0 }
+        if on {
+            self.0 |= reason.0
+        } else {
+            self.0 &= !reason.0
+        }
     }
 }
 
@@ -316,9 +337,11 @@ const TLS_BYTES: usize = 4 * 1024;
 
 /// Input that may pile up before receiving is paused, unless it is one large request.
 const INPUT_BACKLOG_BYTES: usize = 256 * 1024;
-/// The input limit for unauthenticated clients. It fits one request, and is small because there may be thousands of them.
+/// The input limit for unauthenticated clients. It fits one request, and is small because there may
+/// be thousands of them.
 const UNAUTHENTICATED_BACKLOG_BYTES: usize = 32 * 1024;
-const _: () = assert!(UNAUTHENTICATED_BACKLOG_BYTES >= shards::wire::Limits::UNAUTHENTICATED.bulk_bytes_max);
+const _: () =
+    assert!(UNAUTHENTICATED_BACKLOG_BYTES >= shards::wire::Limits::UNAUTHENTICATED.bulk_bytes_max);
 
 /// The largest single reply: a string of the largest size with its header.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024 + 64;
@@ -326,10 +349,12 @@ const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024 + 64;
 /// The input and output limit for a client in [`Modes::AHEAD`].
 pub const AHEAD_BYTES_MAX: usize = 12 * 1024 * 1024;
 
-/// Output is flushed at this size within an iteration. Larger bursts overrun socket buffers and add latency.
+/// Output is flushed at this size within an iteration. Larger bursts overrun socket buffers and add
+/// latency.
 pub const OUTPUT_BURST_BYTES: usize = 256 * 1024;
 
-/// The initial and maximum reply window. The initial value bounds memory use before reply sizes are known.
+/// The initial and maximum reply window. The initial value bounds memory use before reply sizes are
+/// known.
 const WINDOW_START: u16 = 32;
 const WINDOW_MAX: u16 = 1024;
 /// The most output capacity that is reserved for replies that have yet to arrive.
@@ -341,7 +366,9 @@ impl Connection {
     /// Whether the input is TLS. On a port that also accepts plaintext, the first byte decides.
     #[inline]
     pub(crate) fn detect_tls(&mut self, received: &[u8]) -> bool {
-        let Some(tls) = &mut self.tls else { return false };
+        let Some(tls) = &mut self.tls else {
+            return false;
+        };
         if tls.is_plain(received) {
             self.tls = None;
         }
@@ -397,22 +424,26 @@ impl Connection {
         }
     }
 
-    /// The input size at which reading pauses: the limit for this kind of client, or the size of the incomplete request if
-    /// larger.
+    /// The input size at which reading pauses: the limit for this kind of client, or the size of
+    /// the incomplete request if larger.
     pub fn input_bytes_piled_max(&self) -> usize {
         let backlog_max = match self.is_known() {
             true if self.modes.has(Modes::AHEAD) => AHEAD_BYTES_MAX,
             true => INPUT_BACKLOG_BYTES,
             false => UNAUTHENTICATED_BACKLOG_BYTES,
         };
-        // Only the next argument's size is known. An extra eighth avoids pausing, and so copying the buffer, for each argument.
+        // Only the next argument's size is known. An extra eighth avoids pausing, and so copying
+        // the buffer, for each argument.
         backlog_max.max(self.input_bytes_wanted + self.input_bytes_wanted / 8)
     }
 
-    /// Whether the input ends in an argument that is large enough to be read straight from the socket.
+    /// Whether the input ends in an argument that is large enough to be read straight from the
+    /// socket.
     #[inline]
     pub(crate) fn awaits_large_argument(&self) -> bool {
-        self.input_bytes_wanted >= SHARED_BYTES_MIN && self.input_bytes_wanted > self.input.len() + 1 && self.partial.is_some()
+        self.input_bytes_wanted >= SHARED_BYTES_MIN
+            && self.input_bytes_wanted > self.input.len() + 1
+            && self.partial.is_some()
     }
 
     /// The client's output buffer limit class.
@@ -433,8 +464,9 @@ impl Connection {
         self.output.len() + self.shared_output_bytes() + self.sending_bytes + self.told_bytes()
     }
 
-    /// The output size above which the connection is closed. For normal clients and monitors, the configured limit applies
-    /// exactly. For subscribers and replicas, it is raised to fit the largest single reply.
+    /// The output size above which the connection is closed. For normal clients and monitors, the
+    /// configured limit applies exactly. For subscribers and replicas, it is raised to fit the
+    /// largest single reply.
     #[inline]
     pub fn output_bytes_max(&self, settings: &Settings) -> usize {
         if self.is_gateway() {
@@ -452,10 +484,13 @@ impl Connection {
     /// Bytes of queued push messages, which are shared with other subscribers.
     #[inline]
     pub fn told_bytes(&self) -> usize {
-        self.ear.as_ref().map_or(0, |subscriber| subscriber.told_bytes())
+        self.ear
+            .as_ref()
+            .map_or(0, |subscriber| subscriber.told_bytes())
     }
 
-    /// Queues a push message after earlier replies. Returns the unsent bytes and whether the caller must schedule a flush.
+    /// Queues a push message after earlier replies. Returns the unsent bytes and whether the caller
+    /// must schedule a flush.
     pub(crate) fn hear(&mut self, message: &Arc<Message>) -> (usize, bool) {
         let (is_answering, is_free) = (self.modes.has(Modes::ANSWERING), self.can_push_directly());
         let subscriber = self.ear.get_or_insert_default();
@@ -465,23 +500,31 @@ impl Connection {
         }
         if is_free {
             subscriber.hear(message);
-            return (subscriber.told_bytes(), !std::mem::replace(&mut subscriber.is_queued, true));
+            return (
+                subscriber.told_bytes(),
+                !std::mem::replace(&mut subscriber.is_queued, true),
+            );
         }
         self.catch_up();
         self.queue_ready(message.bytes());
         (self.pending_bytes, false)
     }
 
-    /// Whether no reply must precede a new push message. A blocked command does not count, since it may never complete.
+    /// Whether no reply must precede a new push message. A blocked command does not count, since it
+    /// may never complete.
     fn can_push_directly(&self) -> bool {
         self.pending.is_empty() || (self.stalls.has(Stalls::WAIT) && self.pending.len() == 1)
     }
 
-    /// Moves queued push messages to the output, so that later replies follow them. Does nothing while a reply is being built.
+    /// Moves queued push messages to the output, so that later replies follow them. Does nothing
+    /// while a reply is being built.
     #[inline]
     pub fn catch_up(&mut self) {
         if self.may_be_told() {
-            self.ear.as_deref_mut().expect("a push message is queued").move_to(&mut self.output);
+            self.ear
+                .as_deref_mut()
+                .expect("a push message is queued")
+                .move_to(&mut self.output);
         }
     }
 
@@ -496,19 +539,27 @@ impl Connection {
         self.modes.set(Modes::ANSWERING, false);
         if self.told_bytes() > 0 && !self.can_push_directly() {
             let mut pushes = Vec::new();
-            self.ear.as_deref_mut().expect("a push message is queued").move_to(&mut pushes);
+            self.ear
+                .as_deref_mut()
+                .expect("a push message is queued")
+                .move_to(&mut pushes);
             self.queue_ready(&pushes);
         }
     }
 
     /// Updates the subscriber flags after a change of subscriptions or protocol.
     pub fn mark_listener(&mut self) {
-        let listens = self.ear.as_ref().is_some_and(|subscriber| subscriber.listens());
+        let listens = self
+            .ear
+            .as_ref()
+            .is_some_and(|subscriber| subscriber.listens());
         self.modes.set(Modes::LISTENER, listens);
-        self.modes.set(Modes::CONFINED, listens && self.proto == Proto::Resp2);
+        self.modes
+            .set(Modes::CONFINED, listens && self.proto == Proto::Resp2);
     }
 
-    /// Whether the output has exceeded the soft limit for too long. Sampled, so dips between calls go unnoticed.
+    /// Whether the output has exceeded the soft limit for too long. Sampled, so dips between calls
+    /// go unnoticed.
     pub fn is_over_soft_limit(&mut self, limit: OutputLimit, now: MonotonicNs) -> bool {
         if limit.soft_bytes == 0 || self.output_bytes() <= limit.soft_bytes {
             self.over_soft_since = None;
@@ -528,7 +579,10 @@ impl Connection {
     pub fn is_owed_since(&self, sequence: u32) -> bool {
         // Negative if that reply was already sent.
         let first = sequence.wrapping_sub(self.sequence_front) as i32;
-        self.pending.iter().skip(first.max(0) as usize).any(|pending| matches!(pending, Pending::Owed | Pending::OwedSilently))
+        self.pending
+            .iter()
+            .skip(first.max(0) as usize)
+            .any(|pending| matches!(pending, Pending::Owed | Pending::OwedSilently))
     }
 
     /// Reserves the next reply slot and returns its sequence number.
@@ -537,7 +591,11 @@ impl Connection {
         let sequence = self.sequence_next();
         let silent = self.modes.has(Modes::REPLY_OFF) || self.modes.has(Modes::REPLY_SKIP);
         self.in_flight += 1;
-        self.pending.push_back(if silent { Pending::OwedSilently } else { Pending::Owed });
+        self.pending.push_back(if silent {
+            Pending::OwedSilently
+        } else {
+            Pending::Owed
+        });
         sequence
     }
 
@@ -546,24 +604,39 @@ impl Connection {
         let sequence = self.reserve_reply();
         self.in_flight -= 1;
         let last = self.pending.back_mut().expect("just pushed");
-        *last = Pending::OwedCount { silent: matches!(last, Pending::OwedSilently) };
+        *last = Pending::OwedCount {
+            silent: matches!(last, Pending::OwedSilently),
+        };
         sequence
     }
 
     /// The number of the newest reply that is pending, if any is.
     pub fn newest_reply(&self) -> Option<u32> {
-        self.pending.len().checked_sub(1).map(|last| self.sequence_front.wrapping_add(last as u32))
+        self.pending
+            .len()
+            .checked_sub(1)
+            .map(|last| self.sequence_front.wrapping_add(last as u32))
     }
 
     /// Whether this reply is outstanding.
     pub fn owes(&self, sequence: u32) -> bool {
-        let pending = self.pending.get(sequence.wrapping_sub(self.sequence_front) as usize);
-        matches!(pending, Some(Pending::Owed | Pending::OwedSilently | Pending::OwedCount { .. }))
+        let pending = self
+            .pending
+            .get(sequence.wrapping_sub(self.sequence_front) as usize);
+        matches!(
+            pending,
+            Some(Pending::Owed | Pending::OwedSilently | Pending::OwedCount { .. })
+        )
     }
 
     /// Whether an earlier request may be unexecuted or not yet durable.
     pub fn awaits_effects(&self) -> bool {
-        self.pending.iter().any(|pending| matches!(pending, Pending::Owed | Pending::OwedSilently | Pending::Parked(..)))
+        self.pending.iter().any(|pending| {
+            matches!(
+                pending,
+                Pending::Owed | Pending::OwedSilently | Pending::Parked(..)
+            )
+        })
     }
 
     /// Whether the reply window allows forwarding another request.
@@ -572,14 +645,19 @@ impl Connection {
         self.pending.len() < usize::from(self.window) && self.pending_bytes < OUTPUT_BURST_BYTES
     }
 
-    /// Adapts the reply window. Small replies grow it, like TCP slow start. A large one halves it, which limits the memory that
-    /// one client can occupy on other cores.
+    /// Adapts the reply window. Small replies grow it, like TCP slow start. A large one halves it,
+    /// which limits the memory that one client can occupy on other cores.
     #[inline]
     pub(crate) fn adapt_window(&mut self, bytes: usize) {
-        self.window = if bytes > LARGE_REPLY_BYTES { (self.window / 2).max(2) } else { (self.window + 1).min(WINDOW_MAX) };
+        self.window = if bytes > LARGE_REPLY_BYTES {
+            (self.window / 2).max(2)
+        } else {
+            (self.window + 1).min(WINDOW_MAX)
+        };
     }
 
-    /// Fills a reserved slot and moves the replies that are now sendable to `output`. `synced` is the durable LSN.
+    /// Fills a reserved slot and moves the replies that are now sendable to `output`. `synced` is
+    /// the durable LSN.
     ///
     /// # Panics
     /// If the slot does not exist. Each handle must be completed exactly once.
@@ -593,7 +671,11 @@ impl Connection {
         self.has_queued_locally &= self.in_flight > 0;
         if self.output.capacity() == 0 {
             // One allocation for a pipeline of similar replies.
-            self.output.reserve(reply.len().max((reply.len() * self.pending.len()).min(OUTPUT_RESERVED_BYTES_MAX)));
+            self.output.reserve(
+                reply
+                    .len()
+                    .max((reply.len() * self.pending.len()).min(OUTPUT_RESERVED_BYTES_MAX)),
+            );
         }
         self.output.extend_from_slice(reply);
         // `Pending::Owed` has nothing to drop.
@@ -612,13 +694,23 @@ impl Connection {
 
     fn settle_any_reply(&mut self, sequence: u32, reply: &[u8], synced: Lsn) {
         let position = sequence.wrapping_sub(self.sequence_front) as usize;
-        assert!(position < self.pending.len(), "the reply slot is not reserved");
+        assert!(
+            position < self.pending.len(),
+            "the reply slot is not reserved"
+        );
         self.in_flight -= u32::from(!matches!(self.pending[position], Pending::OwedCount { .. }));
         self.has_queued_locally &= self.in_flight > 0;
-        let silent = matches!(self.pending[position], Pending::OwedSilently | Pending::OwedCount { silent: true });
+        let silent = matches!(
+            self.pending[position],
+            Pending::OwedSilently | Pending::OwedCount { silent: true }
+        );
         let mut reply = if silent { &[][..] } else { reply };
         let joined;
-        if let Some(pushes) = self.ear.as_deref_mut().and_then(|subscriber| subscriber.attached.take(sequence)) {
+        if let Some(pushes) = self
+            .ear
+            .as_deref_mut()
+            .and_then(|subscriber| subscriber.attached.take(sequence))
+        {
             joined = [reply, &pushes].concat();
             reply = &joined;
         }
@@ -640,26 +732,34 @@ impl Connection {
         self.queue_reply(Lsn(0), reply, Lsn(u64::MAX));
     }
 
-    /// Queues a local reply that must wait for the LSN `until`. Entries after `taken` usually become durable together, so their
-    /// replies are merged.
+    /// Queues a local reply that must wait for the LSN `until`. Entries after `taken` usually
+    /// become durable together, so their replies are merged.
     pub fn queue_reply(&mut self, until: Lsn, reply: &[u8], taken: Lsn) {
         self.pending_bytes += reply.len();
         // Merging is safe because only reserved slots are looked up by sequence number.
         match self.pending.back_mut() {
             Some(Pending::Ready(last)) if until == Lsn(0) => last.extend_from_slice(reply),
-            Some(Pending::Parked(last_until, last)) if until <= *last_until || *last_until > taken => {
+            Some(Pending::Parked(last_until, last))
+                if until <= *last_until || *last_until > taken =>
+            {
                 *last_until = until.max(*last_until);
                 last.extend_from_slice(reply);
             }
             _ if until == Lsn(0) => self.pending.push_back(Pending::Ready(reply.to_vec())),
-            _ => self.pending.push_back(Pending::Parked(until, reply.to_vec())),
+            _ => self
+                .pending
+                .push_back(Pending::Parked(until, reply.to_vec())),
         }
     }
 
     /// The LSN that the first pending reply waits for, if any.
     #[inline]
     pub fn waits_until(&self) -> Option<Lsn> {
-        if let Some(Pending::Parked(until, _)) = self.pending.front() { Some(*until) } else { None }
+        if let Some(Pending::Parked(until, _)) = self.pending.front() {
+            Some(*until)
+        } else {
+            None
+        }
     }
 
     /// Moves the leading sendable replies to `output`. `synced` is the durable LSN.
@@ -699,32 +799,50 @@ impl Connection {
             + self.sending_bytes
             + self.pending_bytes
             + self.pending.capacity() * size_of::<Pending>()
-            + self.partial.as_ref().map_or(0, |partial| partial.spans.capacity() * 8)
-            + self.ear.as_ref().map_or(0, |subscriber| subscriber.memory_bytes())
+            + self
+                .partial
+                .as_ref()
+                .map_or(0, |partial| partial.spans.capacity() * 8)
+            + self
+                .ear
+                .as_ref()
+                .map_or(0, |subscriber| subscriber.memory_bytes())
             + self.multi.as_ref().map_or(0, |multi| multi.memory_bytes())
-            + self.caching.as_ref().map_or(0, |caching| caching.memory_bytes())
+            + self
+                .caching
+                .as_ref()
+                .map_or(0, |caching| caching.memory_bytes())
     }
 }
-const _: () = assert!(size_of::<Connection>() <= 384, "ten thousand idle connections must fit in little memory");
+const _: () = assert!(
+    size_of::<Connection>() <= 384,
+    "ten thousand idle connections must fit in little memory"
+);
 
 impl Connection {
     /// The client's address as Redis writes it.
     pub(crate) fn peer_text(&self, kernel: &impl Kernel, settings: &Settings) -> String {
         match self.origin() {
             Some(origin) => origin.to_owned(),
-            None => kernel.peer_addr(self.id).map_or_else(|| self.unix_text(settings), |addr| addr.to_string()),
+            None => kernel
+                .peer_addr(self.id)
+                .map_or_else(|| self.unix_text(settings), |addr| addr.to_string()),
         }
     }
 
     /// The server's address on this connection.
     pub(crate) fn local_text(&self, kernel: &impl Kernel, settings: &Settings) -> String {
-        kernel.local_addr(self.id).map_or_else(|| self.unix_text(settings), |addr| addr.to_string())
+        kernel
+            .local_addr(self.id)
+            .map_or_else(|| self.unix_text(settings), |addr| addr.to_string())
     }
 
     fn unix_text(&self, settings: &Settings) -> String {
         match &settings.unix_socket {
             _ if self.modes.has(Modes::SOURCE) => {
-                settings.origin.as_ref().map_or_else(String::new, |origin| format!("{}:{}", origin.host, origin.port))
+                settings.origin.as_ref().map_or_else(String::new, |origin| {
+                    format!("{}:{}", origin.host, origin.port)
+                })
             }
             Some(path) if self.modes.has(Modes::UNIX) => format!("{}:0", path.display()),
             _ => "?:0".to_owned(),
@@ -737,7 +855,15 @@ mod tests {
     use super::*;
 
     fn connection() -> Connection {
-        Connection::new(ConnId { index: 0, generation: 0 }, 1, ListenerId(0), MonotonicNs(0))
+        Connection::new(
+            ConnId {
+                index: 0,
+                generation: 0,
+            },
+            1,
+            ListenerId(0),
+            MonotonicNs(0),
+        )
     }
 
     #[test]
@@ -766,16 +892,26 @@ mod tests {
         conn.queue_reply(Lsn(0), b"b", taken);
         conn.queue_reply(Lsn(12), b"c", taken);
         conn.queue_reply(Lsn(14), b"d", taken);
-        assert_eq!(conn.pending.len(), 2, "replies that become durable together are merged");
+        assert_eq!(
+            conn.pending.len(),
+            2,
+            "replies that become durable together are merged"
+        );
         let owed = conn.reserve_reply();
         conn.queue_reply(Lsn(20), b"f", Lsn(15));
         assert_eq!(conn.waits_until(), Some(Lsn(9)));
         conn.release_ready(Lsn(13));
-        assert_eq!((&conn.output[..], conn.waits_until()), (&b"ab"[..], Some(Lsn(14))));
+        assert_eq!(
+            (&conn.output[..], conn.waits_until()),
+            (&b"ab"[..], Some(Lsn(14)))
+        );
         conn.release_ready(Lsn(14));
         assert_eq!((&conn.output[..], conn.waits_until()), (&b"abcd"[..], None));
         conn.settle_reply(owed, b"e", Lsn(19));
-        assert_eq!((&conn.output[..], conn.waits_until()), (&b"abcde"[..], Some(Lsn(20))));
+        assert_eq!(
+            (&conn.output[..], conn.waits_until()),
+            (&b"abcde"[..], Some(Lsn(20)))
+        );
         conn.release_ready(Lsn(20));
         assert_eq!(conn.output, b"abcdef");
         assert!(conn.pending.is_empty() && conn.pending_bytes == 0);

@@ -1,11 +1,12 @@
 //! The workers' side of a hot restart, which replaces the process while clients stay connected.
 //!
-//! The old server starts the new one and passes it the listening sockets. Without a data directory, it also replicates its keys
-//! to it. It then shuts down normally, but transfers each idle client's socket and session state. Clients that cannot be
-//! transferred get their replies and are closed: TLS clients and those with subscriptions, transactions, tracking or a blocking
-//! command.
+//! The old server starts the new one and passes it the listening sockets. Without a data directory,
+//! it also replicates its keys to it. It then shuts down normally, but transfers each idle client's
+//! socket and session state. Clients that cannot be transferred get their replies and are closed:
+//! TLS clients and those with subscriptions, transactions, tracking or a blocking command.
 //!
-//! Until it has the data, the new server only listens on its gateway socket, and client input waits in the kernel.
+//! Until it has the data, the new server only listens on its gateway socket, and client input waits
+//! in the kernel.
 
 mod clients;
 mod stores;
@@ -64,7 +65,8 @@ pub enum RestartMessage {
     },
     /// Carries a listening socket.
     Listener,
-    /// All listeners were sent. Carries a connection to the old server if keys must be replicated from it.
+    /// All listeners were sent. Carries a connection to the old server if keys must be replicated
+    /// from it.
     Begin,
     /// The new server is ready for the old one to shut down.
     Ready,
@@ -103,7 +105,9 @@ impl RestartMessage {
     /// # Errors
     /// If reading or decoding fails.
     pub fn hear(channel: &FdChannel) -> io::Result<Option<(RestartMessage, Option<OwnedFd>)>> {
-        let Some((words, socket)) = channel.hear()? else { return Ok(None) };
+        let Some((words, socket)) = channel.hear()? else {
+            return Ok(None);
+        };
         Ok(Some((serde_json::from_slice(&words)?, socket)))
     }
 }
@@ -154,7 +158,10 @@ impl HotRestart {
     /// Sets the channel to which clients are transferred at shutdown. Call only once.
     pub fn pass_on_to(&self, successor: FdChannel) {
         let known = self.successor.set(successor);
-        assert!(known.is_ok(), "the channel to the new process is set only once");
+        assert!(
+            known.is_ok(),
+            "the channel to the new process is set only once"
+        );
     }
 
     /// The channel to the new server, during a hot restart.
@@ -162,7 +169,8 @@ impl HotRestart {
         self.successor.get()
     }
 
-    /// Opens an unrestricted in-process connection. Core 0 adopts it on its next periodic tick after recovery.
+    /// Opens an unrestricted in-process connection. Core 0 adopts it on its next periodic tick
+    /// after recovery.
     pub fn call(&self) -> io::Result<UnixStream> {
         let (ours, theirs) = UnixStream::pair()?;
         lock(&self.internal_connections).push(theirs);
@@ -195,7 +203,8 @@ impl SharedState {
         Ok(())
     }
 
-    /// Waits for the rest of the old server's replication stream, up to `final_offset`, then becomes a primary.
+    /// Waits for the rest of the old server's replication stream, up to `final_offset`, then
+    /// becomes a primary.
     ///
     /// # Errors
     /// If data is missing or the cores do not respond. Clients must not be accepted in that case.
@@ -204,8 +213,15 @@ impl SharedState {
             thread::sleep(POLL_INTERVAL);
         }
         let report = self.following.report();
-        if self.following.is_half() || report.stage != Stage::Waiting || report.offset < final_offset {
-            return Err(format!("incomplete replication stream from the old server: expected {final_offset} bytes, got {}", report.offset));
+        if self.following.is_half()
+            || report.stage != Stage::Waiting
+            || report.offset < final_offset
+        {
+            return Err(format!(
+                "incomplete replication stream from the old server: expected {final_offset} bytes, \
+                 got {}",
+                report.offset
+            ));
         }
         let caller = self.succession.call().map_err(|error| error.to_string())?;
         let promoted = Peer::over(caller, "server itself").demand(&[b"REPLICAOF", b"NO", b"ONE"]);
@@ -220,7 +236,8 @@ pub(crate) enum AcceptState {
     Open,
     /// Only on the gateway socket.
     Aside,
-    /// Opened on the last periodic tick. By the next, all cores have claimed their listening sockets.
+    /// Opened on the last periodic tick. By the next, all cores have claimed their listening
+    /// sockets.
     Opened,
 }
 
@@ -238,13 +255,35 @@ impl Connection {
 
 impl TransferredClient {
     fn describe(self, conn: &mut Connection) {
-        let TransferredClient { db, resp3, name, lib_name, lib_version, unix, cluster_port, readonly, .. } = self;
+        let TransferredClient {
+            db,
+            resp3,
+            name,
+            lib_name,
+            lib_version,
+            unix,
+            cluster_port,
+            readonly,
+            ..
+        } = self;
         conn.db = Db(db);
         conn.proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
-        if [&name, &lib_name, &lib_version].iter().any(|text| !text.is_empty()) {
-            conn.names = Some(Box::new(Names { name, lib_name, lib_version, ..Names::default() }));
+        if [&name, &lib_name, &lib_version]
+            .iter()
+            .any(|text| !text.is_empty())
+        {
+            conn.names = Some(Box::new(Names {
+                name,
+                lib_name,
+                lib_version,
+                ..Names::default()
+            }));
         }
-        for (mode, is_on) in [(Modes::UNIX, unix), (Modes::CLUSTER_PORT, cluster_port), (Modes::READONLY, readonly)] {
+        for (mode, is_on) in [
+            (Modes::UNIX, unix),
+            (Modes::CLUSTER_PORT, cluster_port),
+            (Modes::READONLY, readonly),
+        ] {
             conn.modes.set(mode, is_on);
         }
     }

@@ -1,9 +1,12 @@
-//! Tracks the connections of imports that have suspended expiry, so that a killed import cannot leave it suspended.
+//! Tracks the connections of imports that have suspended expiry, so that a killed import cannot
+//! leave it suspended.
 //!
-//! An import suspends expiry by moving expiry times far into the future, and moves them back when it ends. In between, its connection has
-//! `CLIENT RESTORE-EXPIRY ON`. If that connection closes, the suspension is *abandoned*, and a background thread restores the times.
+//! An import suspends expiry by moving expiry times far into the future, and moves them back when
+//! it ends. In between, its connection has `CLIENT RESTORE-EXPIRY ON`. If that connection closes,
+//! the suspension is *abandoned*, and a background thread restores the times.
 //!
-//! That thread never runs beside a registered import: it waits for the last one to end, and a new one must wait for it.
+//! That thread never runs beside a registered import: it waits for the last one to end, and a new
+//! one must wait for it.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -44,13 +47,19 @@ impl Importers {
     /// Counts a connection that is about to suspend expiry, or returns the error reply.
     pub(crate) fn register(&self) -> Result<(), String> {
         self.update(|state| match &state.last_error {
-            _ if !state.has_restorer => Err("ERR this server cannot restore expiry times".to_owned()),
+            _ if !state.has_restorer => {
+                Err("ERR this server cannot restore expiry times".to_owned())
+            }
             _ if !state.status.is_due() => {
                 state.status.connections += 1;
                 Ok(())
             }
-            None => Err("TRYAGAIN the expiry times of an earlier import are being restored".to_owned()),
-            Some(error) => Err(format!("BUSY the expiry times of an earlier import cannot be restored: {error}")),
+            None => {
+                Err("TRYAGAIN the expiry times of an earlier import are being restored".to_owned())
+            }
+            Some(error) => Err(format!(
+                "BUSY the expiry times of an earlier import cannot be restored: {error}"
+            )),
         })
     }
 
@@ -72,7 +81,8 @@ impl Importers {
         });
     }
 
-    /// Announces the thread that restores expiry times. `is_abandoned` is what the previous process has left.
+    /// Announces the thread that restores expiry times. `is_abandoned` is what the previous process
+    /// has left.
     pub fn enable(&self, is_abandoned: bool) {
         self.update(|state| {
             state.has_restorer = true;
@@ -95,7 +105,10 @@ impl Importers {
 
     /// Blocks until the status differs from `known`, or for `timeout`.
     pub fn wait_for_change(&self, known: ImportStatus, timeout: Duration) {
-        drop(self.changed.wait_timeout_while(self.lock(), timeout, |state| state.status == known));
+        drop(
+            self.changed
+                .wait_timeout_while(self.lock(), timeout, |state| state.status == known),
+        );
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
@@ -111,6 +124,10 @@ impl Importers {
 
 impl State {
     fn remove_connection(&mut self) {
-        self.status.connections = self.status.connections.checked_sub(1).expect("every importer was counted");
+        self.status.connections = self
+            .status
+            .connections
+            .checked_sub(1)
+            .expect("every importer was counted");
     }
 }

@@ -1,7 +1,7 @@
 //! A core's listening sockets: the addresses shared by all cores, and its per-core cluster port.
 //!
-//! When `CONFIG SET` changes `port` or `bind`, all cores open the new listeners before any closes an old one, so a failure
-//! changes nothing. Connections outlive their listener.
+//! When `CONFIG SET` changes `port` or `bind`, all cores open the new listeners before any closes
+//! an old one, so a failure changes nothing. Connections outlive their listener.
 
 use crate::exec::context::WorkerContext;
 use crate::net::connection::Modes;
@@ -27,7 +27,15 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     pub(crate) fn new(settings: &Settings) -> Listeners {
-        Listeners { open: Vec::new(), state: if settings.stands_aside { AcceptState::Aside } else { AcceptState::Open }, is_stopped: false }
+        Listeners {
+            open: Vec::new(),
+            state: if settings.stands_aside {
+                AcceptState::Aside
+            } else {
+                AcceptState::Open
+            },
+            is_stopped: false,
+        }
     }
 
     /// How far this core is in taking over from a previous process.
@@ -45,8 +53,13 @@ impl Listeners {
         self.is_stopped = true;
     }
 
-    /// Opens the additional listeners that `settings` need. On failure, closes those it just opened.
-    pub(crate) fn open_all<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, settings: &Settings) -> Result<(), ListenError> {
+    /// Opens the additional listeners that `settings` need. On failure, closes those it just
+    /// opened.
+    pub(crate) fn open_all<K: Kernel>(
+        &mut self,
+        cx: &mut WorkerContext<'_, K>,
+        settings: &Settings,
+    ) -> Result<(), ListenError> {
         if self.is_stopped {
             return Ok(());
         }
@@ -56,20 +69,28 @@ impl Listeners {
                 continue;
             }
             if let Err(error) = self.open_listener(cx, at, modes) {
-                self.open.drain(known..).for_each(|listener| cx.kernel.close_listener(listener.id));
+                self.open
+                    .drain(known..)
+                    .for_each(|listener| cx.kernel.close_listener(listener.id));
                 return Err(error);
             }
         }
         Ok(())
     }
 
-    fn open_listener<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, at: Listen, modes: Modes) -> Result<(), ListenError> {
+    fn open_listener<K: Kernel>(
+        &mut self,
+        cx: &mut WorkerContext<'_, K>,
+        at: Listen,
+        modes: Modes,
+    ) -> Result<(), ListenError> {
         let id = cx.kernel.listen(&at)?;
         self.open.push(Listener { id, at, modes });
         Ok(())
     }
 
-    /// Makes the listeners match the current settings. New ones are already open, unless a concurrent `CONFIG SET` interfered.
+    /// Makes the listeners match the current settings. New ones are already open, unless a
+    /// concurrent `CONFIG SET` interfered.
     pub(crate) fn sync<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
         let settings = cx.executor.settings.clone();
         if let Err(error) = self.open_all(cx, &settings) {
@@ -97,9 +118,24 @@ impl Listeners {
             modes.set(mode, is_on);
             modes
         };
-        let shared = settings.listens.iter().map(|at| (at.clone(), mode(Modes::UNIX, matches!(at, Listen::Unix { .. }))));
-        let plain = settings.listens.iter().filter_map(|at| if let Listen::Tcp(addr) = at { Some(*addr) } else { None });
-        let addrs: Vec<_> = if settings.has_plain_port() { plain.collect() } else { settings.tls_addresses().collect() };
+        let shared = settings.listens.iter().map(|at| {
+            (
+                at.clone(),
+                mode(Modes::UNIX, matches!(at, Listen::Unix { .. })),
+            )
+        });
+        let plain = settings.listens.iter().filter_map(|at| {
+            if let Listen::Tcp(addr) = at {
+                Some(*addr)
+            } else {
+                None
+            }
+        });
+        let addrs: Vec<_> = if settings.has_plain_port() {
+            plain.collect()
+        } else {
+            settings.tls_addresses().collect()
+        };
         let own = settings.cluster_port_first.into_iter().flat_map(|first| {
             let port = first + core.0;
             addrs.iter().map(move |base| {
@@ -108,9 +144,15 @@ impl Listeners {
                 (Listen::Tcp(addr), mode(Modes::CLUSTER_PORT, true))
             })
         });
-        let tls = settings.tls_addresses().map(|addr| (Listen::Tcp(addr), mode(Modes::TLS, true)));
-        let gateway = settings.door.iter().flat_map(|gateway| [gateway.socket.clone(), gateway.core_socket(core.0)]);
-        let gateway = gateway.map(|path| (Listen::Unix { path, mode: None }, mode(Modes::DOOR, true)));
+        let tls = settings
+            .tls_addresses()
+            .map(|addr| (Listen::Tcp(addr), mode(Modes::TLS, true)));
+        let gateway = settings
+            .door
+            .iter()
+            .flat_map(|gateway| [gateway.socket.clone(), gateway.core_socket(core.0)]);
+        let gateway =
+            gateway.map(|path| (Listen::Unix { path, mode: None }, mode(Modes::DOOR, true)));
         if self.state == AcceptState::Aside {
             return gateway.collect();
         }
@@ -119,15 +161,24 @@ impl Listeners {
 
     /// The initial connection modes for a listener; `None` if it was closed.
     pub(crate) fn modes_from(&self, id: ListenerId) -> Option<Modes> {
-        self.open.iter().find(|listener| listener.id == id).map(|listener| listener.modes)
+        self.open
+            .iter()
+            .find(|listener| listener.id == id)
+            .map(|listener| listener.modes)
     }
 
     /// The bound port that all cores share.
     pub(crate) fn main_port(&self, kernel: &impl Kernel) -> Option<u16> {
-        let shared = self.open.iter().filter(|listener| !listener.modes.has(Modes::CLUSTER_PORT) && !listener.modes.has(Modes::DOOR));
-        shared.filter_map(|listener| kernel.listener_addr(listener.id)).map(|addr| addr.port()).next()
+        let shared = self.open.iter().filter(|listener| {
+            !listener.modes.has(Modes::CLUSTER_PORT) && !listener.modes.has(Modes::DOOR)
+        });
+        shared
+            .filter_map(|listener| kernel.listener_addr(listener.id))
+            .map(|addr| addr.port())
+            .next()
     }
-    /// Adopts the surplus listeners of an old server that had more cores, since clients may be queued on any of them.
+    /// Adopts the surplus listeners of an old server that had more cores, since clients may be
+    /// queued on any of them.
     pub(crate) fn open_inherited<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
         let settings = cx.executor.settings.clone();
         for (at, modes) in self.wanted(cx.id, &settings) {

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 /// The error for remote clients in protected mode. Clients match its prefix.
 pub(crate) const PROTECTED: &[u8] =
-    b"-DENIED This server is in protected mode: remote clients are rejected while the default user has no password. Set one \
-      (requirepass), or set protected-mode to no.\r\n";
+    b"-DENIED This server is in protected mode: remote clients are rejected while the default user \
+      has no password. Set one (requirepass), or set protected-mode to no.\r\n";
 
 /// The same error for every failed login, so that usernames cannot be enumerated.
 pub(crate) const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -37,7 +37,13 @@ pub(crate) struct Auth {
 
 impl Auth {
     pub(crate) fn new(users: Arc<Users>) -> Auth {
-        Auth { users, waiting: Vec::new(), verified: None, jwt_epoch: None, rechecks: VecDeque::new() }
+        Auth {
+            users,
+            waiting: Vec::new(),
+            verified: None,
+            jwt_epoch: None,
+            rechecks: VecDeque::new(),
+        }
     }
 
     pub(crate) fn users(&self) -> &Arc<Users> {
@@ -65,9 +71,13 @@ impl Auth {
     }
 
     /// The next finished recheck.
-    pub(crate) fn next_recheck(&mut self) -> Option<(ConnId, LoginToken, Option<VerifiedIdentity>)> {
+    pub(crate) fn next_recheck(
+        &mut self,
+    ) -> Option<(ConnId, LoginToken, Option<VerifiedIdentity>)> {
         let proven = self.rechecks.front()?.2.get()?.clone();
-        self.rechecks.pop_front().map(|(id, token, _)| (id, token, proven))
+        self.rechecks
+            .pop_front()
+            .map(|(id, token, _)| (id, token, proven))
     }
 
     /// Holds a login request until `verdict` is known.
@@ -75,11 +85,14 @@ impl Auth {
         self.waiting.push((handle, request, verdict));
     }
 
-    /// The next login whose verdict is known. The caller runs it again, and it finds the verdict in [`Auth::take_verified`].
-    /// Call until it returns `None`, which discards an unused verdict.
+    /// The next login whose verdict is known. The caller runs it again, and it finds the verdict in
+    /// [`Auth::take_verified`]. Call until it returns `None`, which discards an unused verdict.
     pub(crate) fn next_verified(&mut self) -> Option<(ReplyHandle, Request)> {
         self.verified = None;
-        let position = self.waiting.iter().position(|(_, _, verdict)| verdict.get().is_some())?;
+        let position = self
+            .waiting
+            .iter()
+            .position(|(_, _, verdict)| verdict.get().is_some())?;
         let (handle, request, verdict) = self.waiting.remove(position);
         self.verified = verdict.get().cloned();
         Some((handle, request))
@@ -92,11 +105,24 @@ impl Auth {
 }
 
 impl<K> Sessions<'_, K> {
-    /// The identity that a password or token proves. `Err` is the pending verdict of a slow check on the verifier thread.
-    pub(super) fn verify_credential(&self, origin: Origin, name: Option<&[u8]>, word: &[u8]) -> Result<Option<VerifiedIdentity>, Verdict> {
-        let (users, verifier, now_s) = (&self.auth.users, &self.cx.shared.access.verifier, self.cx.now.wall.0 / 1000);
+    /// The identity that a password or token proves. `Err` is the pending verdict of a slow check
+    /// on the verifier thread.
+    pub(super) fn verify_credential(
+        &self,
+        origin: Origin,
+        name: Option<&[u8]>,
+        word: &[u8],
+    ) -> Result<Option<VerifiedIdentity>, Verdict> {
+        let (users, verifier, now_s) = (
+            &self.auth.users,
+            &self.cx.shared.access.verifier,
+            self.cx.now.wall.0 / 1000,
+        );
         if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
-            return Ok(Some(VerifiedIdentity { user: user.name.clone(), until_s: None }));
+            return Ok(Some(VerifiedIdentity {
+                user: user.name.clone(),
+                until_s: None,
+            }));
         }
         if let Some(proven) = users.by_token(word, now_s) {
             return Ok(Some(proven));
@@ -107,7 +133,9 @@ impl<K> Sessions<'_, K> {
                 .map(Some)
                 .ok_or_else(|| verifier.submit_token_from(Some(origin), trust, word, now_s));
         }
-        let (Some(name), Some(decoy)) = (name, users.slow_example()) else { return Ok(None) };
+        let (Some(name), Some(decoy)) = (name, users.slow_example()) else {
+            return Ok(None);
+        };
         let user = users.get(name).map(|user| &**user);
         user.and_then(|user| verifier.recall_password(user, word))
             .map(Some)
@@ -122,7 +150,8 @@ impl Connection {
         self.user = Some(user);
     }
 
-    /// Assigns the connection to the default user. It is authenticated only if that user needs no password.
+    /// Assigns the connection to the default user. It is authenticated only if that user needs no
+    /// password.
     pub(crate) fn reset_to_default_user(&mut self, default: Arc<User>) {
         self.hold_until(None);
         self.token = None;
@@ -144,22 +173,33 @@ impl Connection {
         }
     }
 
-    /// When the login token expires, in Unix seconds. Gateway clients are exempt, because they present theirs with each request.
+    /// When the login token expires, in Unix seconds. Gateway clients are exempt, because they
+    /// present theirs with each request.
     pub(crate) fn login_expiry_s(&self) -> Option<u64> {
         self.names.as_ref()?.until_s.filter(|_| !self.is_gateway())
     }
 
-    /// Checks a command against the user's permissions for `db` and any other database it names, as [`shards::acl::Permissions::check`]
-    /// does. Costs one flag test for an unrestricted user.
+    /// Checks a command against the user's permissions for `db` and any other database it names, as
+    /// [`shards::acl::Permissions::check`] does. Costs one flag test for an unrestricted user.
     #[inline]
-    pub(crate) fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
+    pub(crate) fn check(
+        &self,
+        command: u16,
+        args: Args<'_>,
+        db: Db,
+        find: Find<'_>,
+    ) -> Result<(), Denial> {
         if !self.modes.has(Modes::CHECKED) {
             return Ok(());
         }
-        if ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(command)]).is_some_and(ServiceCommand::is_internal) {
+        if ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(command)])
+            .is_some_and(ServiceCommand::is_internal)
+        {
             return Err(Denial::Command);
         }
-        self.user.as_ref().map_or(Err(Denial::Command), |user| user.rights.check(command, args, db, find))
+        self.user.as_ref().map_or(Err(Denial::Command), |user| {
+            user.rights.check(command, args, db, find)
+        })
     }
 
     /// Whether the connection has a subscription or feed that its user is no longer permitted.
@@ -167,27 +207,51 @@ impl Connection {
         let Some(user) = &self.user else { return false };
         let may_run_command = |words: &[&[u8]]| {
             let request = Request::of(0, self.db, self.proto, words.iter().copied());
-            matches!(resolve(request.args()), Resolved::Command(command) if user.rights.check(command, request.args(), self.db, &by_number).is_ok())
+            matches!(
+                resolve(request.args()),
+                Resolved::Command(command)
+                    if user.rights.check(command, request.args(), self.db, &by_number).is_ok()
+            )
         };
         if (self.modes.has(Modes::MONITOR) && !may_run_command(&[b"MONITOR"]))
             || (self.modes.has(Modes::REPLICA) && !may_run_command(&[b"PSYNC", b"?", b"-1"]))
-            || (self.caching.as_ref().is_some_and(|caching| caching.is_broadcast)
+            || (self
+                .caching
+                .as_ref()
+                .is_some_and(|caching| caching.is_broadcast)
                 && !may_run_command(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]))
         {
             return true;
         }
-        let Some(subscriber) = &self.ear else { return false };
-        let spaces = [(ChannelKind::Channel, false), (ChannelKind::Pattern, true), (ChannelKind::Shard, false)];
-        spaces.into_iter().any(|(space, is_pattern)| subscriber.names(space).iter().any(|name| !user.rights.may_listen(name, is_pattern)))
+        let Some(subscriber) = &self.ear else {
+            return false;
+        };
+        let spaces = [
+            (ChannelKind::Channel, false),
+            (ChannelKind::Pattern, true),
+            (ChannelKind::Shard, false),
+        ];
+        spaces.into_iter().any(|(space, is_pattern)| {
+            subscriber
+                .names(space)
+                .iter()
+                .any(|name| !user.rights.may_listen(name, is_pattern))
+        })
     }
 
     /// Whether its user may receive the keyspace notifications of `db`.
     pub(crate) fn may_observe(&self, db: Db) -> bool {
-        !self.modes.has(Modes::CHECKED) || self.user.as_ref().is_some_and(|user| user.rights.may_observe(db))
+        !self.modes.has(Modes::CHECKED)
+            || self
+                .user
+                .as_ref()
+                .is_some_and(|user| user.rights.may_observe(db))
     }
 
     /// The name of its user.
     pub(crate) fn user_name(&self) -> &[u8] {
-        self.user.as_ref().map_or(auth::DEFAULT_USER, |user| &user.name)
+        self.user
+            .as_ref()
+            .map_or(auth::DEFAULT_USER, |user| &user.name)
     }
 }

@@ -10,32 +10,55 @@ use shards::command::properties::{Action, NamespaceAction, properties_of};
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// Applies the current users, trusted keys and namespaces to the connections. New permissions apply from the next request.
+    /// Applies the current users, trusted keys and namespaces to the connections. New permissions
+    /// apply from the next request.
     pub(crate) fn refresh_users(&mut self) {
-        let users = self.shared.definitions().committed_users(&self.executor.settings);
+        let users = self
+            .shared
+            .definitions()
+            .committed_users(&self.executor.settings);
         let has_new_users = !Arc::ptr_eq(&users, self.auth.users());
         if has_new_users {
             let dropped = users.dropped_since(self.auth.users(), self.executor.settings.db_count);
-            self.sessions().adopt_users(users).into_iter().for_each(|id| self.revoke(id));
+            self.sessions()
+                .adopt_users(users)
+                .into_iter()
+                .for_each(|id| self.revoke(id));
             for db in dropped {
-                self.sessions().note_dropped(db).into_iter().for_each(|id| self.clients.mark_multi_aborted(id));
+                self.sessions()
+                    .note_dropped(db)
+                    .into_iter()
+                    .for_each(|id| self.clients.mark_multi_aborted(id));
             }
         }
-        let has_new_keys = self.auth.update_jwt_epoch(self.executor.settings.jwt.epoch());
+        let has_new_keys = self
+            .auth
+            .update_jwt_epoch(self.executor.settings.jwt.epoch());
         if has_new_users || has_new_keys {
-            let is_affected = |token: &LoginToken| has_new_keys || matches!(token, LoginToken::Api(_));
-            for id in self.clients.ids_where(|conn| conn.token.as_deref().is_some_and(is_affected)) {
-                self.sessions().recheck_token(id).into_iter().for_each(|id| self.revoke(id));
+            let is_affected =
+                |token: &LoginToken| has_new_keys || matches!(token, LoginToken::Api(_));
+            for id in self
+                .clients
+                .ids_where(|conn| conn.token.as_deref().is_some_and(is_affected))
+            {
+                self.sessions()
+                    .recheck_token(id)
+                    .into_iter()
+                    .for_each(|id| self.revoke(id));
             }
             self.end_forbidden_waits();
         }
-        self.sessions().clients_of_reused_namespaces().into_iter().for_each(|id| self.disconnect(id));
+        self.sessions()
+            .clients_of_reused_namespaces()
+            .into_iter()
+            .for_each(|id| self.disconnect(id));
         if has_new_users {
             self.sessions().admit_newly_permitted();
         }
     }
 
-    /// Acts on finished background verifications: revokes connections whose token failed, and reruns logins.
+    /// Acts on finished background verifications: revokes connections whose token failed, and
+    /// reruns logins.
     pub(crate) fn poll_logins(&mut self) {
         if !self.auth.is_verifying() {
             return;
@@ -58,7 +81,8 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Ends a connection's access. The gateway's connections are shared, and authenticate again before each request.
+    /// Ends a connection's access. The gateway's connections are shared, and authenticate again
+    /// before each request.
     pub(super) fn revoke(&mut self, id: ConnId) {
         let default = self.auth.users().default_user().clone();
         match self.connection(id).filter(|conn| conn.is_gateway()) {
@@ -67,10 +91,16 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Closes a connection. A command in progress, such as the one that caused this, gets its reply first.
+    /// Closes a connection. A command in progress, such as the one that caused this, gets its reply
+    /// first.
     fn disconnect(&mut self, id: ConnId) {
         let default = self.auth.users().default_user().clone();
-        let Some(conn) = self.connection(id).filter(|conn| conn.stalls.has(Stalls::JOINT)) else { return self.close(id) };
+        let Some(conn) = self
+            .connection(id)
+            .filter(|conn| conn.stalls.has(Stalls::JOINT))
+        else {
+            return self.close(id);
+        };
         conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
         conn.log_out(default);
         // That command may be a `WAIT` without a timeout.
@@ -80,7 +110,8 @@ impl<K: Kernel> Core<K> {
 }
 
 impl<K: Kernel> Sessions<'_, K> {
-    /// Returns the connections whose user was deleted, or that subscribe to a channel they may no longer read.
+    /// Returns the connections whose user was deleted, or that subscribe to a channel they may no
+    /// longer read.
     fn adopt_users(&mut self, users: Arc<Users>) -> Vec<ConnId> {
         let mut revoked = Vec::new();
         for conn in self.clients.iter_mut() {
@@ -96,7 +127,8 @@ impl<K: Kernel> Sessions<'_, K> {
                 None => revoked.push(conn.id),
             }
             // Anonymous clients may run commands only while the default user needs no password.
-            if (!conn.authenticated && !conn.modes.has(Modes::DOOR)) || conn.modes.has(Modes::GUEST) {
+            if (!conn.authenticated && !conn.modes.has(Modes::DOOR)) || conn.modes.has(Modes::GUEST)
+            {
                 conn.authenticated = users.default_user().is_open();
                 conn.modes.set(Modes::GUEST, conn.authenticated);
             }
@@ -110,23 +142,38 @@ impl<K: Kernel> Sessions<'_, K> {
         let conn = self.clients.get_mut(id)?;
         match conn.token.as_deref()? {
             LoginToken::Api(hash) => {
-                let Some(token) = conn.user.as_ref().and_then(|user| user.token(hash)) else { return Some(id) };
+                let Some(token) = conn.user.as_ref().and_then(|user| user.token(hash)) else {
+                    return Some(id);
+                };
                 conn.hold_until(token.until_s);
             }
             token @ LoginToken::Jwt(text) => {
-                let Some(trust) = self.cx.executor.settings.jwt.trust(text.as_bytes()) else { return Some(id) };
-                let verdict = self.cx.shared.access.verifier.ask_token(trust, text.as_bytes(), self.cx.now.wall.0 / 1000);
+                let Some(trust) = self.cx.executor.settings.jwt.trust(text.as_bytes()) else {
+                    return Some(id);
+                };
+                let verdict = self.cx.shared.access.verifier.ask_token(
+                    trust,
+                    text.as_bytes(),
+                    self.cx.now.wall.0 / 1000,
+                );
                 self.auth.add_recheck(id, token.clone(), verdict);
             }
         }
         None
     }
 
-    /// Applies the background verifications that [`Sessions::recheck_token`] started, and returns the connections that failed.
+    /// Applies the background verifications that [`Sessions::recheck_token`] started, and returns
+    /// the connections that failed.
     fn finish_token_rechecks(&mut self) -> Vec<ConnId> {
         let mut failed = Vec::new();
         while let Some((id, token, proven)) = self.auth.next_recheck() {
-            let Some(conn) = self.clients.get_mut(id).filter(|conn| conn.token.as_deref() == Some(&token)) else { continue };
+            let Some(conn) = self
+                .clients
+                .get_mut(id)
+                .filter(|conn| conn.token.as_deref() == Some(&token))
+            else {
+                continue;
+            };
             match proven.filter(|proven| *proven.user == *conn.user_name()) {
                 Some(proven) => conn.hold_until(proven.until_s),
                 None => failed.push(id),
@@ -135,33 +182,53 @@ impl<K: Kernel> Sessions<'_, K> {
         failed
     }
 
-    /// Marks the connections that have selected a dropped namespace, and returns those whose open transaction involves it.
+    /// Marks the connections that have selected a dropped namespace, and returns those whose open
+    /// transaction involves it.
     fn note_dropped(&mut self, db: Db) -> Vec<ConnId> {
-        for conn in self.clients.iter_mut().filter(|conn| conn.db == db && !conn.is_changing_namespaces()) {
+        for conn in self
+            .clients
+            .iter_mut()
+            .filter(|conn| conn.db == db && !conn.is_changing_namespaces())
+        {
             conn.dropped_db = Some(db);
         }
         self.clients.dropped_dbs.insert(db);
         self.clients.ids_where(|conn| {
-            conn.multi.as_ref().is_some_and(|multi| multi.db_next() == Some(db) || multi.queued().iter().any(|request| request.db == db))
+            conn.multi.as_ref().is_some_and(|multi| {
+                multi.db_next() == Some(db) || multi.queued().iter().any(|request| request.db == db)
+            })
         })
     }
 
-    /// The connections that are still in a dropped namespace's database when a new namespace takes it.
+    /// The connections that are still in a dropped namespace's database when a new namespace takes
+    /// it.
     fn clients_of_reused_namespaces(&mut self) -> Vec<ConnId> {
         if self.clients.dropped_dbs.is_empty() {
             return Vec::new();
         }
         // This core may learn of the drop before it applies the settings that came with it.
         let settings = self.cx.shared.settings.get(&self.cx.executor.settings);
-        if self.clients.dropped_dbs.extract_if(.., |db| settings.namespaces.name(*db).is_some()).count() == 0 {
+        if self
+            .clients
+            .dropped_dbs
+            .extract_if(.., |db| settings.namespaces.name(*db).is_some())
+            .count()
+            == 0
+        {
             return Vec::new();
         }
         let mut marked = self.clients.ids_where(|conn| conn.dropped_db.is_some());
         marked.retain(|id| {
             let conn = self.clients.get_mut(*id).expect("it was just listed");
-            let reused = conn.dropped_db.take_if(|db| settings.namespaces.name(*db).is_some());
+            let reused = conn
+                .dropped_db
+                .take_if(|db| settings.namespaces.name(*db).is_some());
             // An idle gateway connection selects a namespace again before each request.
-            let is_in_use = if conn.is_client() { !conn.is_changing_namespaces() } else { conn.stalls.has(Stalls::WAIT) };
+            let is_in_use = if conn.is_client() {
+                !conn.is_changing_namespaces()
+            } else {
+                conn.stalls.has(Stalls::WAIT)
+            };
             reused == Some(conn.db) && is_in_use
         });
         marked
@@ -172,7 +239,13 @@ impl Connection {
     /// Whether its own command is creating or dropping a namespace.
     fn is_changing_namespaces(&self) -> bool {
         use NamespaceAction::{Configure, Create, Drop};
-        let action = self.last_command.map(|command| properties_of(command).action);
-        self.stalls.has(Stalls::JOINT) && matches!(action, Some(Action::SetConfig | Action::Namespace(Configure | Create | Drop)))
+        let action = self
+            .last_command
+            .map(|command| properties_of(command).action);
+        self.stalls.has(Stalls::JOINT)
+            && matches!(
+                action,
+                Some(Action::SetConfig | Action::Namespace(Configure | Create | Drop))
+            )
     }
 }

@@ -7,7 +7,8 @@ use crate::net::login::Auth;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 
-/// One core's connections and their logins. Its methods run no command and close no connection: they return those to close.
+/// One core's connections and their logins. Its methods run no command and close no connection:
+/// they return those to close.
 pub(crate) struct Sessions<'a, K> {
     pub(crate) cx: WorkerContext<'a, K>,
     pub(crate) clients: &'a mut Clients,
@@ -25,9 +26,15 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// The address at which this connection's client reaches a core.
     pub(crate) fn node_address(&self, id: ConnId, core: CoreId) -> (String, u16) {
-        let host = self.cx.kernel.local_addr(id).map_or_else(|| "127.0.0.1".to_owned(), |addr| addr.ip().to_string());
+        let host = self
+            .cx
+            .kernel
+            .local_addr(id)
+            .map_or_else(|| "127.0.0.1".to_owned(), |addr| addr.ip().to_string());
         let settings = &self.cx.executor.settings;
-        let port = settings.cluster_port_first.map_or(settings.port, |first| first + core.0);
+        let port = settings
+            .cluster_port_first
+            .map_or(settings.port, |first| first + core.0);
         (host, port)
     }
 }

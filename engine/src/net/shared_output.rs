@@ -1,6 +1,8 @@
-//! Sends a large reply from where it is: a value from its record, or a long listing from the pieces in which it was built.
+//! Sends a large reply from where it is: a value from its record, or a long listing from the pieces
+//! in which it was built.
 //!
-//! Whenever the socket is full, the next few bytes are copied and sent asynchronously. Their completion signals that there is space again.
+//! Whenever the socket is full, the next few bytes are copied and sent asynchronously. Their
+//! completion signals that there is space again.
 
 use crate::net::connection::{Connection, Pending};
 use netio::{Kernel, Sent};
@@ -9,7 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// How much is copied to wait for the socket.
 const COPIED_BYTES: usize = 4096;
-/// One flush sends no further pieces after this much, so that a fast reader does not delay other clients.
+/// One flush sends no further pieces after this much, so that a fast reader does not delay other
+/// clients.
 const FLUSH_BYTES: usize = 1 << 20;
 /// A header and a value.
 const USUAL_PIECES: usize = 2;
@@ -39,7 +42,11 @@ pub(crate) struct SharedOutput {
 
 impl SharedOutput {
     fn new() -> SharedOutput {
-        SharedOutput { pieces: VecDeque::with_capacity(USUAL_PIECES), sent_bytes: 0, unsent_bytes: 0 }
+        SharedOutput {
+            pieces: VecDeque::with_capacity(USUAL_PIECES),
+            sent_bytes: 0,
+            unsent_bytes: 0,
+        }
     }
 
     #[inline]
@@ -57,14 +64,19 @@ impl SharedOutput {
     fn advance(&mut self, bytes: usize) {
         self.unsent_bytes -= bytes;
         self.sent_bytes += bytes;
-        while let Some(rest) = self.pieces.front().and_then(|piece| self.sent_bytes.checked_sub(piece.bytes().len())) {
+        while let Some(rest) = self
+            .pieces
+            .front()
+            .and_then(|piece| self.sent_bytes.checked_sub(piece.bytes().len()))
+        {
             self.sent_bytes = rest;
             self.pieces.pop_front();
         }
     }
 }
 
-/// Large values that arrived before an earlier reply, each with its header, by sequence number. Their reply slots hold only the line ending.
+/// Large values that arrived before an earlier reply, each with its header, by sequence number.
+/// Their reply slots hold only the line ending.
 pub(crate) type EarlyValues = BTreeMap<u32, (Vec<u8>, SharedBytes)>;
 
 /// The outcome of [`Connection::flush_shared`].
@@ -77,14 +89,19 @@ pub(super) enum Flushed {
 }
 
 impl Connection {
-    /// Whether [`Connection::send_shared`] may be called. TLS copies anyway, and push messages have their own order.
+    /// Whether [`Connection::send_shared`] may be called. TLS copies anyway, and push messages have
+    /// their own order.
     pub(crate) fn may_send_shared(&self) -> bool {
         self.tls.is_none() && self.ear.is_none()
     }
 
-    /// Appends `more` and then `pieces` to the output. The caller must append the end of the reply as usual, so that `output` is not empty
-    /// while any piece is unsent.
-    pub(crate) fn send_shared(&mut self, more: &mut Vec<u8>, pieces: impl IntoIterator<Item = Piece>) {
+    /// Appends `more` and then `pieces` to the output. The caller must append the end of the reply
+    /// as usual, so that `output` is not empty while any piece is unsent.
+    pub(crate) fn send_shared(
+        &mut self,
+        more: &mut Vec<u8>,
+        pieces: impl IntoIterator<Item = Piece>,
+    ) {
         let mut earlier = std::mem::take(&mut self.output);
         // Usually `more` is just a header, and copying it costs less than growing a buffer.
         if earlier.is_empty() {
@@ -93,7 +110,9 @@ impl Connection {
         } else {
             earlier.append(more);
         }
-        let shared = self.shared_output.get_or_insert_with(|| Box::new(SharedOutput::new()));
+        let shared = self
+            .shared_output
+            .get_or_insert_with(|| Box::new(SharedOutput::new()));
         shared.push(Piece::Owned(earlier));
         pieces.into_iter().for_each(|piece| shared.push(piece));
         self.corked_until = None;
@@ -101,24 +120,40 @@ impl Connection {
 
     /// Whether [`Connection::begin_shared_reply`] may be called for a reply slot.
     pub(crate) fn may_share_reply(&self, sequence: u32) -> bool {
-        let slot = self.pending.get(sequence.wrapping_sub(self.sequence_front) as usize);
+        let slot = self
+            .pending
+            .get(sequence.wrapping_sub(self.sequence_front) as usize);
         self.may_send_shared() && matches!(slot, Some(Pending::Owed))
     }
 
-    /// Begins a reply with a header and a value that is not copied. The caller must then fill its slot with the line ending.
-    pub(crate) fn begin_shared_reply(&mut self, sequence: u32, mut header: Vec<u8>, value: SharedBytes) {
+    /// Begins a reply with a header and a value that is not copied. The caller must then fill its
+    /// slot with the line ending.
+    pub(crate) fn begin_shared_reply(
+        &mut self,
+        sequence: u32,
+        mut header: Vec<u8>,
+        value: SharedBytes,
+    ) {
         self.adapt_window(value.len());
         if self.is_next_reply(sequence) {
             return self.send_shared(&mut header, [Piece::Shared(value)]);
         }
         self.pending_bytes += header.len() + value.len();
-        self.early_values.get_or_insert_default().insert(sequence, (header, value));
+        self.early_values
+            .get_or_insert_default()
+            .insert(sequence, (header, value));
     }
 
     /// Outputs the early value of the reply at [`Connection::sequence_front`], if it has one.
     #[cold]
     pub(super) fn release_early_value(&mut self) {
-        let Some((mut header, value)) = self.early_values.as_mut().and_then(|values| values.remove(&self.sequence_front)) else { return };
+        let Some((mut header, value)) = self
+            .early_values
+            .as_mut()
+            .and_then(|values| values.remove(&self.sequence_front))
+        else {
+            return;
+        };
         self.early_values.take_if(|values| values.is_empty());
         self.pending_bytes -= header.len() + value.len();
         // The client may have subscribed meanwhile.
@@ -133,25 +168,46 @@ impl Connection {
     /// The unsent part of the shared output.
     #[inline]
     pub(super) fn shared_output_bytes(&self) -> usize {
-        self.shared_output.as_ref().map_or(0, |shared| shared.unsent_bytes)
+        self.shared_output
+            .as_ref()
+            .map_or(0, |shared| shared.unsent_bytes)
     }
 
     /// The part of [`Connection::memory_bytes`] that refers to stored values. O(n) in their number.
     pub(super) fn borrowed_bytes(&self) -> usize {
-        let early_bytes: usize = self.early_values.iter().flat_map(|values| values.values()).map(|(_, value)| value.len()).sum();
+        let early_bytes: usize = self
+            .early_values
+            .iter()
+            .flat_map(|values| values.values())
+            .map(|(_, value)| value.len())
+            .sum();
         let pieces = self.shared_output.iter().flat_map(|shared| &shared.pieces);
-        let owned_bytes: usize = pieces.filter(|piece| matches!(piece, Piece::Owned(_))).map(|piece| piece.bytes().len()).sum();
+        let owned_bytes: usize = pieces
+            .filter(|piece| matches!(piece, Piece::Owned(_)))
+            .map(|piece| piece.bytes().len())
+            .sum();
         early_bytes + self.shared_output_bytes().saturating_sub(owned_bytes)
     }
 
-    /// Sends the shared output and what follows it. Also returns the number of bytes that the caller should count as sent.
+    /// Sends the shared output and what follows it. Also returns the number of bytes that the
+    /// caller should count as sent.
     #[cold]
     pub(super) fn flush_shared(&mut self, kernel: &mut impl Kernel) -> (Flushed, usize) {
-        let Some(shared) = self.shared_output.as_deref_mut() else { return (Flushed::All, 0) };
+        let Some(shared) = self.shared_output.as_deref_mut() else {
+            return (Flushed::All, 0);
+        };
         let unsent_before = shared.unsent_bytes;
         loop {
             let [first, second] = shared.front();
-            let parts = [first, second, if shared.pieces.len() <= 2 { &self.output } else { &[] }];
+            let parts = [
+                first,
+                second,
+                if shared.pieces.len() <= 2 {
+                    &self.output
+                } else {
+                    &[]
+                },
+            ];
             let (taken_bytes, is_full) = match kernel.send_parts(self.id, parts) {
                 Sent::All => (parts.iter().map(|part| part.len()).sum(), false),
                 Sent::Part { taken_bytes } => (taken_bytes, true),

@@ -1,7 +1,7 @@
 //! Socket I/O: receiving, sending and closing.
 //!
-//! A stalled connection buffers input up to a limit, and is scheduled again when its last stall reason clears. Connections that
-//! stop reading or stay idle for too long are closed.
+//! A stalled connection buffers input up to a limit, and is scheduled again when its last stall
+//! reason clears. Connections that stop reading or stay idle for too long are closed.
 
 use crate::exec::blocking::UnblockReason;
 use crate::exec::pipeline::Batch;
@@ -46,18 +46,27 @@ impl<K: Kernel> Core<K> {
         match event {
             Event::Accepted { listener, conn } => self.accept(listener, conn),
             Event::Ended { conn, error } => self.end(conn, error.is_some()),
-            Event::SentRest { conn, bytes, result } => self.sent_rest(conn, bytes, result.is_ok()),
+            Event::SentRest {
+                conn,
+                bytes,
+                result,
+            } => self.sent_rest(conn, bytes, result.is_ok()),
             Event::File { token, outcome } => self.on_file_done(token, outcome),
-            Event::Woken => {
-                self.commands.delegated.take().into_iter().for_each(|(to, reply)| self.commands.set_timeout_reply(to, reply, true))
-            }
+            Event::Woken => self
+                .commands
+                .delegated
+                .take()
+                .into_iter()
+                .for_each(|(to, reply)| self.commands.set_timeout_reply(to, reply, true)),
             Event::Received { .. } => unreachable!("the caller handles it"),
         }
     }
 
     #[inline(never)]
     fn accept(&mut self, listener: ListenerId, id: ConnId) {
-        let Some(modes) = self.listeners.modes_from(listener) else { return self.kernel.close(id) };
+        let Some(modes) = self.listeners.modes_from(listener) else {
+            return self.kernel.close(id);
+        };
         let is_stopping = self.is_draining();
         if let Some(id) = self.sessions().accept(listener, modes, id, is_stopping) {
             self.close(id);
@@ -84,18 +93,30 @@ impl<K: Kernel> Core<K> {
             self.receive_tls(id, buffer);
         } else if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
             self.kernel.release(buffer);
-        } else if conn.input.is_empty() && !conn.queued && !conn.stalls.any() && later.first().and_then(continuation).is_none() {
+        } else if conn.input.is_empty()
+            && !conn.queued
+            && !conn.stalls.any()
+            && later.first().and_then(continuation).is_none()
+        {
             conn.queued = true;
-            self.batch.take_buffer(id, conn.db, buffer, self.iteration_start_ns);
+            self.batch
+                .take_buffer(id, conn.db, buffer, self.iteration_start_ns);
         } else {
             conn.input.came(self.iteration_start_ns);
-            // A large request arrives in many buffers at once. Allocate for all of them, and check the limits after the last.
+            // A large request arrives in many buffers at once. Allocate for all of them, and check
+            // the limits after the last.
             if conn.input.spare_capacity() < bytes.len() {
-                let later_bytes: usize = later.iter().map_while(continuation).map(|buffer| self.kernel.bytes(buffer).len()).sum();
+                let later_bytes: usize = later
+                    .iter()
+                    .map_while(continuation)
+                    .map(|buffer| self.kernel.bytes(buffer).len())
+                    .sum();
                 if conn.awaits_large_argument() {
-                    conn.input.reserve_towards(conn.input_bytes_wanted, bytes.len() + later_bytes);
+                    conn.input
+                        .reserve_towards(conn.input_bytes_wanted, bytes.len() + later_bytes);
                 } else {
-                    conn.input.grow_towards(conn.input_bytes_wanted, bytes.len() + later_bytes);
+                    conn.input
+                        .grow_towards(conn.input_bytes_wanted, bytes.len() + later_bytes);
                 }
             }
             conn.input.extend(bytes);
@@ -110,8 +131,12 @@ impl<K: Kernel> Core<K> {
     #[inline(never)]
     fn receive_tls(&mut self, id: ConnId, buffer: BufferId) {
         let mut plain = std::mem::take(&mut self.tls_buffer);
-        let Core { clients, kernel, .. } = self;
-        let conn = clients.get_mut(id).expect("the caller found the connection");
+        let Core {
+            clients, kernel, ..
+        } = self;
+        let conn = clients
+            .get_mut(id)
+            .expect("the caller found the connection");
         let tls = conn.tls.as_deref_mut().expect("the connection uses TLS");
         let opened = tls.open(kernel.bytes(buffer), &mut plain);
         if opened == Opened::Broken {
@@ -123,7 +148,8 @@ impl<K: Kernel> Core<K> {
         if accepts_input && !plain.is_empty() {
             conn.input.came(self.iteration_start_ns);
             if conn.awaits_large_argument() {
-                conn.input.reserve_towards(conn.input_bytes_wanted, plain.len());
+                conn.input
+                    .reserve_towards(conn.input_bytes_wanted, plain.len());
             }
             conn.input.extend(&plain);
         }
@@ -159,14 +185,23 @@ impl<K: Kernel> Core<K> {
     /// [`Core::flush`] for TLS clients: encrypts all output into one buffer.
     #[inline(never)]
     fn flush_tls(&mut self, id: ConnId, more: &mut Vec<u8>) {
-        let Core { clients, kernel, executor, .. } = self;
+        let Core {
+            clients,
+            kernel,
+            executor,
+            ..
+        } = self;
         let Some(conn) = clients.get_mut(id) else {
             return more.clear();
         };
         conn.output.append(more);
         conn.catch_up();
         let plain = std::mem::take(&mut conn.output);
-        let Some(tls) = conn.tls.as_deref_mut().filter(|tls| !plain.is_empty() || tls.wants_write()) else {
+        let Some(tls) = conn
+            .tls
+            .as_deref_mut()
+            .filter(|tls| !plain.is_empty() || tls.wants_write())
+        else {
             if conn.stalls.has(Stalls::OUTPUT) {
                 self.unstall(id, Stalls::OUTPUT);
             }
@@ -187,7 +222,9 @@ impl<K: Kernel> Core<K> {
 
     /// Enforces the input limits, and schedules the connection unless it is stalled.
     fn input_grew(&mut self, id: ConnId) {
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
         let is_backlogged = conn.input.len() > conn.input_bytes_piled_max() && !conn.paused;
         conn.paused |= is_backlogged;
         if is_backlogged {
@@ -204,12 +241,19 @@ impl<K: Kernel> Core<K> {
 
     /// Closes a connection whose input exceeds `client-query-buffer-limit`.
     fn check_input_size(&mut self, id: ConnId) {
-        let is_over = |conn: &Connection| conn.input.len() > self.executor.settings.query_bytes_max && !conn.modes.has(Modes::SOURCE);
+        let is_over = |conn: &Connection| {
+            conn.input.len() > self.executor.settings.query_bytes_max
+                && !conn.modes.has(Modes::SOURCE)
+        };
         if self.clients.get(id).is_some_and(is_over) {
             self.executor.metrics.closed_input_over_limit += 1;
             return self.close(id);
         }
-        if self.clients.get(id).is_some_and(|conn| conn.input.len() > LARGE_BYTES_MIN && conn.partial.is_some()) {
+        if self
+            .clients
+            .get(id)
+            .is_some_and(|conn| conn.input.len() > LARGE_BYTES_MIN && conn.partial.is_some())
+        {
             self.sessions().admit_input(id);
         }
         self.account_client(id);
@@ -220,7 +264,9 @@ impl<K: Kernel> Core<K> {
             self.close(id);
             return;
         }
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
         conn.ended = true;
         let has_runs = conn.queued;
         self.with_waits(|waits| waits.leave(id, UnblockReason::Gone));
@@ -235,7 +281,9 @@ impl<K: Kernel> Core<K> {
 
     fn sent_rest(&mut self, id: ConnId, mut bytes: Vec<u8>, sent: bool) {
         let now = self.now.monotonic;
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
         conn.sending = false;
         conn.sending_bytes = 0;
         conn.progress = now;
@@ -254,17 +302,22 @@ impl<K: Kernel> Core<K> {
     /// Runs the buffered input of the connections that are no longer stalled.
     #[inline(never)]
     pub(crate) fn run_ready(&mut self) {
-        // Connections that become ready meanwhile wait for the next iteration, so that I/O is not starved.
+        // Connections that become ready meanwhile wait for the next iteration, so that I/O is not
+        // starved.
         let ready = self.clients.take_ready();
         for id in &ready {
-            let Some(conn) = self
-                .clients
-                .get_mut(*id)
-                .filter(|conn| conn.awaits_large_argument() && conn.tls.is_none() && !conn.stalls.has(Stalls::MEMORY))
-            else {
+            let Some(conn) = self.clients.get_mut(*id).filter(|conn| {
+                conn.awaits_large_argument()
+                    && conn.tls.is_none()
+                    && !conn.stalls.has(Stalls::MEMORY)
+            }) else {
                 continue;
             };
-            let received = conn.input.fill(conn.input_bytes_wanted, DIRECT_BYTES_MAX, |into, max| self.kernel.receive_into(*id, into, max));
+            let received =
+                conn.input
+                    .fill(conn.input_bytes_wanted, DIRECT_BYTES_MAX, |into, max| {
+                        self.kernel.receive_into(*id, into, max)
+                    });
             conn.totals.bytes_in += received as u64;
             self.executor.metrics.bytes_in += received as u64;
             self.executor.metrics.reads_total += u64::from(received > 0);
@@ -273,8 +326,11 @@ impl<K: Kernel> Core<K> {
         // Before a buffered request runs, which would free its buffer.
         self.evict_clients();
         for id in ready {
-            let Some(conn) = self.clients.get_mut(id) else { continue };
-            // A connection can be listed twice. The second time, its input is in the batch and only looks empty.
+            let Some(conn) = self.clients.get_mut(id) else {
+                continue;
+            };
+            // A connection can be listed twice. The second time, its input is in the batch and only
+            // looks empty.
             if conn.stalls.any() || conn.queued {
                 continue;
             }
@@ -283,7 +339,8 @@ impl<K: Kernel> Core<K> {
                 self.kernel.resume_receive(id);
             }
             if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
-                // Discard earlier input: an unblocked client would mistake the next reply for the one it never got.
+                // Discard earlier input: an unblocked client would mistake the next reply for the
+                // one it never got.
                 conn.input = ReadBuffer::default();
             }
             if !conn.input.is_empty() {
@@ -303,7 +360,8 @@ impl<K: Kernel> Core<K> {
         if self.clients.large_buffers.has_waiting() {
             self.sessions().resume_next_upload();
         }
-        if self.clients.has_backpressured() && !self.mesh.any_congested() && !self.waits_for_disk() {
+        if self.clients.has_backpressured() && !self.mesh.any_congested() && !self.waits_for_disk()
+        {
             self.clients.resume_backpressured();
         }
     }
@@ -326,7 +384,8 @@ impl<K: Kernel> Core<K> {
         self.clients.recycle_dirty(dirty);
     }
 
-    /// Sends the connection's output followed by `more`, and buffers what the socket does not accept.
+    /// Sends the connection's output followed by `more`, and buffers what the socket does not
+    /// accept.
     pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
         // Invalidations must be on their way before the write is acknowledged.
         self.broadcast_invalidations();
@@ -353,7 +412,11 @@ impl<K: Kernel> Core<K> {
             return conn.output.append(more);
         }
         let output_bytes = conn.output_bytes() + more.len();
-        if output_bytes == 0 && conn.shared_output.is_none() && conn.tls.is_none() && !conn.stalls.any() {
+        if output_bytes == 0
+            && conn.shared_output.is_none()
+            && conn.tls.is_none()
+            && !conn.stalls.any()
+        {
             return;
         }
         if conn.sending || !conn.output.is_empty() || conn.shared_output.is_some() {
@@ -402,7 +465,11 @@ impl<K: Kernel> Core<K> {
                 netio::Sent::Part { taken_bytes } => {
                     conn.totals.bytes_out += bytes.len() as u64;
                     self.executor.metrics.bytes_out += bytes.len() as u64;
-                    let rest = if own { std::mem::take(bytes) } else { bytes.split_off(0) };
+                    let rest = if own {
+                        std::mem::take(bytes)
+                    } else {
+                        bytes.split_off(0)
+                    };
                     return self.send_rest(id, rest, taken_bytes);
                 }
                 netio::Sent::Gone => {
@@ -417,15 +484,21 @@ impl<K: Kernel> Core<K> {
         } else if !conn.stalls.has(Stalls::OUTPUT) {
             return;
         }
-        if self.connection(id).is_some_and(|conn| !conn.sending && conn.stalls.has(Stalls::OUTPUT)) {
+        if self
+            .connection(id)
+            .is_some_and(|conn| !conn.sending && conn.stalls.has(Stalls::OUTPUT))
+        {
             self.unstall(id, Stalls::OUTPUT);
         }
     }
 
-    /// Sends the remainder asynchronously. The connection stalls until that completes or `Clients::resume_stalled_writers` resumes it.
+    /// Sends the remainder asynchronously. The connection stalls until that completes or
+    /// `Clients::resume_stalled_writers` resumes it.
     pub(crate) fn send_rest(&mut self, id: ConnId, rest: Vec<u8>, from: usize) {
         let now = self.now.monotonic;
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
         conn.sending = true;
         conn.sending_bytes = rest.capacity();
         conn.progress = now;
@@ -434,13 +507,23 @@ impl<K: Kernel> Core<K> {
             conn.stalls.set(Stalls::OUTPUT, true);
             self.executor.metrics.pauses += 1;
         }
-        if self.sessions().admit_output(id, 0) { self.kernel.send_rest(id, rest, from) } else { self.close(id) }
+        if self.sessions().admit_output(id, 0) {
+            self.kernel.send_rest(id, rest, from)
+        } else {
+            self.close(id)
+        }
     }
 
     /// Closes a connection that either side has ended, once all replies are sent.
     #[inline]
     pub(crate) fn close_if_finished(&mut self, id: ConnId) {
-        let Some(conn) = self.clients.get(id).filter(|conn| conn.ended || conn.modes.has(Modes::CLOSE_AFTER_REPLY)) else { return };
+        let Some(conn) = self
+            .clients
+            .get(id)
+            .filter(|conn| conn.ended || conn.modes.has(Modes::CLOSE_AFTER_REPLY))
+        else {
+            return;
+        };
         let answered = !conn.sending && conn.output.is_empty() && conn.pending.is_empty();
         let waiting = conn.stalls.any() || (!conn.input.is_empty() && self.clients.is_ready(id));
         if answered && (conn.modes.has(Modes::CLOSE_AFTER_REPLY) || (conn.ended && !waiting)) {
@@ -474,7 +557,10 @@ impl<K: Kernel> Core<K> {
         if let Some(conn) = closed.as_ref().filter(|conn| conn.is_tenant()) {
             self.executor.quotas.leave(conn.db);
         }
-        if closed.as_ref().is_some_and(|conn| conn.modes.has(Modes::IMPORTER)) {
+        if closed
+            .as_ref()
+            .is_some_and(|conn| conn.modes.has(Modes::IMPORTER))
+        {
             self.shared.importers.abandon();
         }
         self.shared.publish_clients(self.id, self.clients.count());

@@ -33,12 +33,17 @@ pub(crate) enum Opened {
 }
 
 impl Session {
-    /// Starts a session; `None` without a certificate. With `may_be_plain`, the first byte decides whether TLS is used.
+    /// Starts a session; `None` without a certificate. With `may_be_plain`, the first byte decides
+    /// whether TLS is used.
     pub(crate) fn accept(settings: &TlsSettings, may_be_plain: bool) -> Option<Session> {
         let mut tls = ServerConnection::new(settings.config()?.clone()).ok()?;
         // The connection's output buffer limits apply instead.
         tls.set_buffer_limit(None);
-        Some(Session { tls, names_user: settings.logs_in_by_certificate(), may_be_plain })
+        Some(Session {
+            tls,
+            names_user: settings.logs_in_by_certificate(),
+            may_be_plain,
+        })
     }
 
     /// Whether the first bytes are plaintext. Call before [`Session::open`].
@@ -53,7 +58,9 @@ impl Session {
             if self.tls.read_tls(&mut encrypted).is_err() {
                 return Opened::Broken;
             }
-            let Ok(state) = self.tls.process_new_packets() else { return Opened::Broken };
+            let Ok(state) = self.tls.process_new_packets() else {
+                return Opened::Broken;
+            };
             let (from, more) = (plain.len(), state.plaintext_bytes_to_read());
             plain.resize(from + more, 0);
             if self.tls.reader().read_exact(&mut plain[from..]).is_err() {
@@ -66,7 +73,8 @@ impl Session {
         Opened::Open
     }
 
-    /// Logs why the session is [`Opened::Broken`], at most once per second on each core. Traffic that is not TLS is ignored.
+    /// Logs why the session is [`Opened::Broken`], at most once per second on each core. Traffic
+    /// that is not TLS is ignored.
     #[cold]
     pub(crate) fn log_failure(&mut self, peer: Option<impl std::fmt::Display>, now_ns: u64) {
         thread_local!(static LAST_SECOND: Cell<Option<u64>> = const { Cell::new(None) });
@@ -76,7 +84,11 @@ impl Session {
             && !matches!(error, rustls::Error::InvalidMessage(_))
             && LAST_SECOND.replace(Some(second)) != Some(second)
         {
-            tracing::warn!(peer = peer.map(tracing::field::display), "TLS connection failed: {}", explain(&error));
+            tracing::warn!(
+                peer = peer.map(tracing::field::display),
+                "TLS connection failed: {}",
+                explain(&error)
+            );
         }
     }
 
@@ -96,7 +108,10 @@ impl Session {
 
     /// Appends pending records and the encryption of `plain` to `encrypted`.
     pub(crate) fn seal(&mut self, plain: &[u8], encrypted: &mut Vec<u8>) {
-        self.tls.writer().write_all(plain).expect("the buffer is unlimited");
+        self.tls
+            .writer()
+            .write_all(plain)
+            .expect("the buffer is unlimited");
         self.write_records(encrypted);
     }
 

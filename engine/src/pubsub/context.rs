@@ -1,4 +1,5 @@
-//! What a pub/sub step borrows from its core, the messages that it sends, and the actions that it leaves to the event loop.
+//! What a pub/sub step borrows from its core, the messages that it sends, and the actions that it
+//! leaves to the event loop.
 
 use super::group::{KeyPush, PushGroup};
 use super::tracking::{Concern, Invalidation, TrackingClient, TrackingTable};
@@ -83,7 +84,11 @@ pub(crate) trait Envelope: batch::Message {
 impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     /// Sends a message in the request order, or handles it directly if `to` is this core.
     pub(super) fn send(&mut self, to: CoreId, message: PubsubMessage) {
-        if to == self.id { self.on_own_message(message) } else { self.mesh.put(to, Channel::Ask, M::wrap(message)) }
+        if to == self.id {
+            self.on_own_message(message)
+        } else {
+            self.mesh.put(to, Channel::Ask, M::wrap(message))
+        }
     }
 
     /// Sends a message through a core's push queue, or handles it directly if that is this core.
@@ -91,16 +96,21 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         if to == self.id && !self.state.queues_local_pushes {
             self.on_own_message(message)
         } else {
-            self.mesh.push(to, M::wrap(message), self.state.cause_on(to), bytes)
+            self.mesh
+                .push(to, M::wrap(message), self.state.cause_on(to), bytes)
         }
     }
 
     fn on_own_message(&mut self, message: PubsubMessage) {
         match message {
-            PubsubMessage::Publication(..) | PubsubMessage::Heard(..) => unreachable!("publications always use the mesh"),
+            PubsubMessage::Publication(..) | PubsubMessage::Heard(..) => {
+                unreachable!("publications always use the mesh")
+            }
             PubsubMessage::Tracked(handle) => self.tracking.mark(self.id, handle),
             PubsubMessage::Cached(client, keys) => self.remember_keys(client, &keys),
-            PubsubMessage::Listen(client, prefixes) => self.on_broadcast_prefixes(client, &prefixes),
+            PubsubMessage::Listen(client, prefixes) => {
+                self.on_broadcast_prefixes(client, &prefixes)
+            }
             PubsubMessage::Stale(conn, keys, concern) => self.on_invalidation(conn, keys, concern),
             PubsubMessage::Redirected(conn, client, keys) => self.on_redirected(conn, client, keys),
             PubsubMessage::RedirectLost(conn) => self.on_redirect_lost(conn),
@@ -114,7 +124,8 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         self.stop_tracking(id);
     }
 
-    /// Closes a client after this step. It is deregistered now, so that the rest of the step adds nothing to its output.
+    /// Closes a client after this step. It is deregistered now, so that the rest of the step adds
+    /// nothing to its output.
     pub(super) fn close_over_limit(&mut self, id: ConnId) {
         self.deregister(id);
         self.actions.push(Action::CloseOverLimit(id));
@@ -122,6 +133,8 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
 
     /// Whether this step has called [`Context::close_over_limit`] for a client.
     pub(super) fn is_closing(&self, id: ConnId) -> bool {
-        self.actions.iter().any(|action| matches!(action, Action::CloseOverLimit(closing) if *closing == id))
+        self.actions
+            .iter()
+            .any(|action| matches!(action, Action::CloseOverLimit(closing) if *closing == id))
     }
 }

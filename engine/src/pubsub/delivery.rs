@@ -19,13 +19,16 @@ use std::sync::Arc;
 
 /// The database of a keyspace notification channel, such as `__keyspace@1__:cart`.
 fn notified_database(channel: &[u8]) -> Option<Db> {
-    let number = channel.strip_prefix(b"__keyspace@").or_else(|| channel.strip_prefix(b"__keyevent@"))?;
+    let number = channel
+        .strip_prefix(b"__keyspace@")
+        .or_else(|| channel.strip_prefix(b"__keyevent@"))?;
     by_number(number.split(|byte| *byte == b'_').next()?)
 }
 
 impl<K: Kernel, M: Envelope> Context<'_, K, M> {
-    /// Publishes to the subscribers on all cores. With a `handle`, which must be a reserved reply, the connection gets the total receiver
-    /// count once it is known. Without one, any reply is up to the caller, which learns only this core's count.
+    /// Publishes to the subscribers on all cores. With a `handle`, which must be a reserved reply,
+    /// the connection gets the total receiver count once it is known. Without one, any reply is up
+    /// to the caller, which learns only this core's count.
     ///
     /// Clients, transactions, scripts and keyspace notifications all publish through this function.
     pub(crate) fn publish(&mut self, publication: Publication, handle: Option<ReplyHandle>) -> u64 {
@@ -35,37 +38,66 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         self.publish_on_node(publication, handle)
     }
 
-    /// Delivers a message that was published on another node of the replica set, unless it is an event outside this node's scope.
+    /// Delivers a message that was published on another node of the replica set, unless it is an
+    /// event outside this node's scope.
     pub(crate) fn on_peer_publication(&mut self, message: &[u8]) {
         match Publication::decode(message) {
-            Some(publication) if publication.scoped_slot(self.settings).is_some_and(self.is_in_other_group) => {}
+            Some(publication)
+                if publication
+                    .scoped_slot(self.settings)
+                    .is_some_and(self.is_in_other_group) => {}
             Some(publication) => _ = self.publish_on_node(publication, None),
             None => self.state.dropped += 1,
         }
     }
 
     /// [`Context::publish`] for this node's subscribers only.
-    pub(crate) fn publish_on_node(&mut self, publication: Publication, handle: Option<ReplyHandle>) -> u64 {
+    pub(crate) fn publish_on_node(
+        &mut self,
+        publication: Publication,
+        handle: Option<ReplyHandle>,
+    ) -> u64 {
         let key = self.shard.key(publication.channel());
         let bucket = subscriptions::bucket_of(publication.kind(), &key);
         let queued_here = self.state.queues_local_pushes.then_some(self.id);
-        let receivers = if queued_here.is_some() { 0 } else { self.deliver_locally(&publication) };
+        let receivers = if queued_here.is_some() {
+            0
+        } else {
+            self.deliver_locally(&publication)
+        };
         let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
         let (mut publication, mut shared_publication, mut cores) = (Some(publication), None, 0);
-        for core in self.interest.cores(self.id, bucket, patterned).chain(queued_here) {
+        for core in self
+            .interest
+            .cores(self.id, bucket, patterned)
+            .chain(queued_here)
+        {
             if handle.is_none() && self.mesh.push_bytes(core) > WAITING_BYTES_MAX {
                 self.state.dropped += 1;
                 continue;
             }
-            let publication = shared_publication.get_or_insert_with(|| Arc::new(publication.take().expect("taken once")));
-            self.mesh.push(core, M::wrap(PubsubMessage::Publication(handle, publication.clone())), self.state.cause_on(core), bytes);
+            let publication = shared_publication
+                .get_or_insert_with(|| Arc::new(publication.take().expect("taken once")));
+            self.mesh.push(
+                core,
+                M::wrap(PubsubMessage::Publication(handle, publication.clone())),
+                self.state.cause_on(core),
+                bytes,
+            );
             cores += 1;
         }
         if let Some(handle) = handle {
             if cores == 0 {
-                self.actions.push(Action::CompleteReply(handle, count_reply(receivers)));
+                self.actions
+                    .push(Action::CompleteReply(handle, count_reply(receivers)));
             } else {
-                self.state.receiver_counts.insert(handle, ReceiverCount { waiting: cores, receivers });
+                self.state.receiver_counts.insert(
+                    handle,
+                    ReceiverCount {
+                        waiting: cores,
+                        receivers,
+                    },
+                );
             }
         }
         receivers
@@ -86,19 +118,31 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     /// Whether this non-shard channel may have subscribers.
     pub(super) fn has_subscribers(&self, channel: &[u8]) -> bool {
         self.state.table.read().covers(channel)
-            || self.interest.has_remote_subscribers(self.id, self.shard, false, channel)
+            || self
+                .interest
+                .has_remote_subscribers(self.id, self.shard, false, channel)
             || self.peers.is_some()
     }
 
     /// Delivers a publication from another core.
-    pub(crate) fn on_publication(&mut self, from: CoreId, handle: Option<ReplyHandle>, publication: &Publication) {
+    pub(crate) fn on_publication(
+        &mut self,
+        from: CoreId,
+        handle: Option<ReplyHandle>,
+        publication: &Publication,
+    ) {
         let receivers = self.deliver_locally(publication);
         if let Some(handle) = handle {
-            self.mesh.put(from, Channel::Answer, M::wrap(PubsubMessage::Heard(handle, receivers)));
+            self.mesh.put(
+                from,
+                Channel::Answer,
+                M::wrap(PubsubMessage::Heard(handle, receivers)),
+            );
         }
     }
 
-    /// Delivers a publication to this core's subscribers, and returns the number of matching subscriptions.
+    /// Delivers a publication to this core's subscribers, and returns the number of matching
+    /// subscriptions.
     fn deliver_locally(&mut self, publication: &Publication) -> u64 {
         let table = self.interest.subscriptions(self.id).read();
         if table.is_empty() {
@@ -107,12 +151,20 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         let (channel, message) = (publication.channel(), publication.message());
         let bytes_max = self.settings.output_limit(ClientClass::Pubsub).hard_bytes;
         // The subscribers on this core's port do not get the scoped events of other cores.
-        let skips_core_port = publication.scoped_slot(self.settings).is_some_and(|slot| self.placement.core_of(slot) != self.id);
+        let skips_core_port = publication
+            .scoped_slot(self.settings)
+            .is_some_and(|slot| self.placement.core_of(slot) != self.id);
         let (mut receivers, mut over, db) = (0, Vec::new(), notified_database(channel));
         let mut enqueue = |subscribers: &BTreeSet<ConnId>, words: &[&[u8]]| {
-            let mut encoded = EncodedMessage { words, encodings: [None, None] };
+            let mut encoded = EncodedMessage {
+                words,
+                encodings: [None, None],
+            };
             for id in subscribers {
-                let conn = self.clients.get_mut(*id).expect("a closed connection has no subscriptions");
+                let conn = self
+                    .clients
+                    .get_mut(*id)
+                    .expect("a closed connection has no subscriptions");
                 if db.is_some_and(|db| !conn.may_observe(db)) {
                     continue;
                 }
@@ -120,35 +172,55 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
                     continue;
                 }
                 let message = encoded.for_protocol(conn.proto, &self.state.message_bytes);
-                if !self.state.enqueue(conn, message, PushKind::Publication, bytes_max) {
+                if !self
+                    .state
+                    .enqueue(conn, message, PushKind::Publication, bytes_max)
+                {
                     over.push(*id);
                 }
             }
             receivers += subscribers.len() as u64;
         };
         if let Some(subscribers) = table.of(publication.kind(), channel) {
-            let word: &[u8] = if publication.is_shard { b"smessage" } else { b"message" };
+            let word: &[u8] = if publication.is_shard {
+                b"smessage"
+            } else {
+                b"message"
+            };
             enqueue(subscribers, &[word, channel, message]);
         }
         if !publication.is_shard {
-            table.matching(channel).for_each(|(pattern, ids)| enqueue(ids, &[&b"pmessage"[..], &**pattern, channel, message]));
+            table.matching(channel).for_each(|(pattern, ids)| {
+                enqueue(ids, &[&b"pmessage"[..], &**pattern, channel, message])
+            });
         }
         drop(table);
         over.into_iter().for_each(|id| self.close_over_limit(id));
         receivers
     }
 
-    /// Sends a client's queued messages while its socket accepts them. Its replies must already have been sent.
+    /// Sends a client's queued messages while its socket accepts them. Its replies must already
+    /// have been sent.
     pub(crate) fn flush_subscriber(&mut self, id: ConnId) {
-        let Some(conn) = self.clients.get_mut(id) else { return };
-        while let Some(burst) = conn.ear.as_deref_mut().and_then(|subscriber| subscriber.next_burst(&mut self.state.buffer)) {
+        let Some(conn) = self.clients.get_mut(id) else {
+            return;
+        };
+        while let Some(burst) = conn
+            .ear
+            .as_deref_mut()
+            .and_then(|subscriber| subscriber.next_burst(&mut self.state.buffer))
+        {
             let bytes = burst.bytes();
             conn.totals.bytes_out += bytes.len() as u64;
             self.metrics.bytes_out += bytes.len() as u64;
             self.metrics.sends_total += 1;
             match self.kernel.send(id, bytes) {
                 Sent::All => {}
-                Sent::Part { taken_bytes } => return self.actions.push(Action::SendRest(id, bytes[taken_bytes..].to_vec())),
+                Sent::Part { taken_bytes } => {
+                    return self
+                        .actions
+                        .push(Action::SendRest(id, bytes[taken_bytes..].to_vec()));
+                }
                 Sent::Gone => return self.actions.push(Action::Close(id)),
             }
         }
@@ -156,10 +228,19 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
 
     /// Subscribes a client, unless it already is. Returns the subscription count for the reply.
     pub(crate) fn subscribe(&mut self, id: ConnId, kind: ChannelKind, name: &[u8]) -> usize {
-        let conn = self.clients.get_mut(id).expect("the requesting connection exists");
+        let conn = self
+            .clients
+            .get_mut(id)
+            .expect("the requesting connection exists");
         let subscriber = conn.ear.get_or_insert_default();
         if !subscriber.names(kind).contains(name) {
-            let name = self.state.table.write().join(kind, &self.shard.key(name), id, self.interest, self.id);
+            let name = self.state.table.write().join(
+                kind,
+                &self.shard.key(name),
+                id,
+                self.interest,
+                self.id,
+            );
             subscriber.add(kind, name);
         }
         let count = subscriber.count(kind);
@@ -169,10 +250,18 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
 
     /// Unsubscribes a client, if it is subscribed. Returns the subscription count for the reply.
     pub(crate) fn unsubscribe(&mut self, id: ConnId, kind: ChannelKind, name: &[u8]) -> usize {
-        let conn = self.clients.get_mut(id).expect("the requesting connection exists");
-        let Some(subscriber) = conn.ear.as_deref_mut() else { return 0 };
+        let conn = self
+            .clients
+            .get_mut(id)
+            .expect("the requesting connection exists");
+        let Some(subscriber) = conn.ear.as_deref_mut() else {
+            return 0;
+        };
         if subscriber.remove(kind, name) {
-            self.state.table.write().leave(kind, &self.shard.key(name), id, self.interest, self.id);
+            self.state
+                .table
+                .write()
+                .leave(kind, &self.shard.key(name), id, self.interest, self.id);
         }
         let count = subscriber.count(kind);
         conn.mark_listener();
@@ -181,11 +270,25 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
 
     /// Removes all of a client's subscriptions without replying.
     pub(crate) fn unsubscribe_all(&mut self, id: ConnId) {
-        let Some(conn) = self.clients.get_mut(id) else { return };
-        let Some(subscriber) = conn.ear.take() else { return };
-        for kind in [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard] {
+        let Some(conn) = self.clients.get_mut(id) else {
+            return;
+        };
+        let Some(subscriber) = conn.ear.take() else {
+            return;
+        };
+        for kind in [
+            ChannelKind::Channel,
+            ChannelKind::Pattern,
+            ChannelKind::Shard,
+        ] {
             for name in subscriber.names(kind) {
-                self.state.table.write().leave(kind, &self.shard.key(name), id, self.interest, self.id);
+                self.state.table.write().leave(
+                    kind,
+                    &self.shard.key(name),
+                    id,
+                    self.interest,
+                    self.id,
+                );
             }
         }
         conn.mark_listener();

@@ -1,7 +1,8 @@
 //! Sends the pushes of one cross-shard transaction in the order that a single shard would.
 //!
-//! Each participant deposits its pushes in a shared [`PushGroup`] before it replies, and the last one sends them all, sorted. Nobody
-//! waits: a core that changes a key again while its pushes are held sends the deposits so far, which keeps each key's pushes in order.
+//! Each participant deposits its pushes in a shared [`PushGroup`] before it replies, and the last
+//! one sends them all, sorted. Nobody waits: a core that changes a key again while its pushes are
+//! held sends the deposits so far, which keeps each key's pushes in order.
 
 use super::tracking::{Broadcasts, Concern, PrefixMatch, TrackingClient};
 use super::{Action, Context, Envelope, Name, Publication};
@@ -54,35 +55,65 @@ pub(crate) struct KeyPush {
 
 #[derive(Debug)]
 pub(super) enum Content {
-    Invalidation { client: TrackingClient, is_own: bool },
+    Invalidation {
+        client: TrackingClient,
+        is_own: bool,
+    },
     Notification(Publication),
     Broadcast(PrefixMatch),
 }
 
-/// This core's keys whose pushes a group may still hold, and since when. Pruned on every periodic tick.
+/// This core's keys whose pushes a group may still hold, and since when. Pruned on every periodic
+/// tick.
 pub(super) type HeldKeys = BTreeMap<Name, (Arc<PushGroup>, MonotonicNs)>;
 
 impl PushGroup {
-    pub(crate) fn new(participants: usize, cause: Option<(CoreId, ReplyHandle)>, write_order: WriteOrder) -> Arc<PushGroup> {
-        let deposits = [(); 2].map(|()| Mutex::new(Deposits { pending: participants, pushes: Vec::new() }));
-        Arc::new(PushGroup { cause, write_order, deposits })
+    pub(crate) fn new(
+        participants: usize,
+        cause: Option<(CoreId, ReplyHandle)>,
+        write_order: WriteOrder,
+    ) -> Arc<PushGroup> {
+        let deposits = [(); 2].map(|()| {
+            Mutex::new(Deposits {
+                pending: participants,
+                pushes: Vec::new(),
+            })
+        });
+        Arc::new(PushGroup {
+            cause,
+            write_order,
+            deposits,
+        })
     }
 
     fn lock(&self, stage: Stage) -> MutexGuard<'_, Deposits> {
-        self.deposits[stage as usize].lock().expect("a panic stops the server")
+        self.deposits[stage as usize]
+            .lock()
+            .expect("a panic stops the server")
     }
 
     fn is_empty(&self) -> bool {
-        [Stage::Applied, Stage::Committed].into_iter().all(|stage| self.lock(stage).pushes.is_empty())
+        [Stage::Applied, Stage::Committed]
+            .into_iter()
+            .all(|stage| self.lock(stage).pushes.is_empty())
     }
 }
 
 impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     /// Adds this core's pushes, and sends all of them if it is the last participant.
-    pub(crate) fn deposit_pushes(&mut self, group: &Arc<PushGroup>, stage: Stage, pushes: Vec<KeyPush>) {
+    pub(crate) fn deposit_pushes(
+        &mut self,
+        group: &Arc<PushGroup>,
+        stage: Stage,
+        pushes: Vec<KeyPush>,
+    ) {
         for push in &pushes {
-            let earlier = self.state.held.insert(push.key.clone(), (group.clone(), self.now.monotonic));
-            if let Some((earlier, _)) = earlier.filter(|(earlier, _)| !Arc::ptr_eq(earlier, group)) {
+            let earlier = self
+                .state
+                .held
+                .insert(push.key.clone(), (group.clone(), self.now.monotonic));
+            if let Some((earlier, _)) = earlier.filter(|(earlier, _)| !Arc::ptr_eq(earlier, group))
+            {
                 self.flush_group(&earlier);
             }
         }
@@ -105,7 +136,9 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     pub(crate) fn flush_pushes_of(&mut self, keys: &[DbKey]) {
         keys.iter().for_each(|(_, key)| self.flush_held_pushes(key));
         if keys.is_empty() {
-            std::mem::take(&mut self.state.held).into_values().for_each(|(group, _)| self.flush_group(&group));
+            std::mem::take(&mut self.state.held)
+                .into_values()
+                .for_each(|(group, _)| self.flush_group(&group));
         }
     }
 
@@ -121,12 +154,15 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     }
 
     fn flush_group(&mut self, group: &PushGroup) {
-        [Stage::Applied, Stage::Committed].into_iter().for_each(|stage| self.send_deposits(group, group.lock(stage)));
+        [Stage::Applied, Stage::Committed]
+            .into_iter()
+            .for_each(|stage| self.send_deposits(group, group.lock(stage)));
         self.actions.push(Action::UpdateKeyHooks);
     }
 
-    /// Queues the pushes under the lock, so that a core that finds none cannot overtake them. Local delivery can run key hooks, and
-    /// therefore goes through this core's own push queue. The rest of the step must not deliver directly, which would overtake them.
+    /// Queues the pushes under the lock, so that a core that finds none cannot overtake them. Local
+    /// delivery can run key hooks, and therefore goes through this core's own push queue. The rest
+    /// of the step must not deliver directly, which would overtake them.
     fn send_deposits(&mut self, group: &PushGroup, mut deposits: MutexGuard<'_, Deposits>) {
         let mut pushes = std::mem::take(&mut deposits.pushes);
         pushes.sort_by_key(|push| (matches!(push.content, Content::Notification(_)), push.rank));
@@ -141,9 +177,15 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
 
     /// Sends notifications that belong to no group.
     pub(crate) fn send_notifications(&mut self, pushes: Vec<KeyPush>) {
-        pushes.iter().for_each(|push| self.flush_held_pushes(&push.key));
+        pushes
+            .iter()
+            .for_each(|push| self.flush_held_pushes(&push.key));
         // Held pushes that were just sent are still in this core's push queue.
-        if self.actions.is_empty() { self.send_key_pushes(pushes) } else { self.actions.push(Action::SendKeyPushes(pushes)) }
+        if self.actions.is_empty() {
+            self.send_key_pushes(pushes)
+        } else {
+            self.actions.push(Action::SendKeyPushes(pushes))
+        }
     }
 
     /// Sends pushes in the given order, with the broadcast invalidations last.
@@ -151,7 +193,9 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         let mut broadcasts = Broadcasts::default();
         for KeyPush { key, content, .. } in pushes {
             match content {
-                Content::Invalidation { client, is_own } => self.send_invalidation(client, Some(Arc::new([key])), Concern::Read { is_own }),
+                Content::Invalidation { client, is_own } => {
+                    self.send_invalidation(client, Some(Arc::new([key])), Concern::Read { is_own })
+                }
                 Content::Notification(publication) => _ = self.publish(publication, None),
                 Content::Broadcast(matched) => broadcasts.add(matched, &key),
             }

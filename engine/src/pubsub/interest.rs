@@ -1,7 +1,8 @@
 //! A shared bitmap of the cores that have subscribers, so that publishers can skip the rest.
 //!
-//! Channels hash to buckets with one bit per core. False positives are possible, false negatives are not. A core changes only its
-//! own bits, and only for a bucket's first or last subscription, so the bitmap usually stays in every core's cache.
+//! Channels hash to buckets with one bit per core. False positives are possible, false negatives
+//! are not. A core changes only its own bits, and only for a bucket's first or last subscription,
+//! so the bitmap usually stays in every core's cache.
 
 use super::Publication;
 use super::keyspace_events::KeyspaceEvents;
@@ -42,37 +43,93 @@ impl Interest {
     }
 
     /// The names that have subscribers on `core` and match `pattern`.
-    pub(crate) fn names(&self, core: CoreId, kind: ChannelKind, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
-        let matches = |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
-        self.subscriptions(core).read().names(kind).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
+    pub(crate) fn names(
+        &self,
+        core: CoreId,
+        kind: ChannelKind,
+        pattern: Option<&[u8]>,
+    ) -> Vec<Vec<u8>> {
+        let matches =
+            |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
+        self.subscriptions(core)
+            .read()
+            .names(kind)
+            .filter(|name| matches(name))
+            .map(|name| name.to_vec())
+            .collect()
     }
 
     /// The number of subscribers to each name on `core`.
     pub(crate) fn counts(&self, core: CoreId, kind: ChannelKind, names: &[Vec<u8>]) -> Vec<u64> {
         let table = self.subscriptions(core).read();
-        names.iter().map(|name| table.of(kind, name).map_or(0, |subscribers| subscribers.len() as u64)).collect()
+        names
+            .iter()
+            .map(|name| {
+                table
+                    .of(kind, name)
+                    .map_or(0, |subscribers| subscribers.len() as u64)
+            })
+            .collect()
     }
 
     /// Whether cores other than `me` may have subscribers to this channel.
-    pub(crate) fn has_remote_subscribers(&self, me: CoreId, shard: &Shard, is_shard: bool, channel: &[u8]) -> bool {
-        let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
-        self.cores(me, bucket_of(kind, &shard.key(channel)), !is_shard).next().is_some()
+    pub(crate) fn has_remote_subscribers(
+        &self,
+        me: CoreId,
+        shard: &Shard,
+        is_shard: bool,
+        channel: &[u8],
+    ) -> bool {
+        let kind = if is_shard {
+            ChannelKind::Shard
+        } else {
+            ChannelKind::Channel
+        };
+        self.cores(me, bucket_of(kind, &shard.key(channel)), !is_shard)
+            .next()
+            .is_some()
     }
 
     /// The number of subscriptions on all cores that a publication would reach.
-    pub(crate) fn count_subscribers(&self, me: CoreId, shard: &Shard, publication: &Publication) -> usize {
+    pub(crate) fn count_subscribers(
+        &self,
+        me: CoreId,
+        shard: &Shard,
+        publication: &Publication,
+    ) -> usize {
         let (channel, matches_patterns) = (publication.channel(), !publication.is_shard);
         let count_on = |core| {
             let table = self.subscriptions(core).read();
-            let by_pattern = if matches_patterns { table.matching(channel).map(|(_, subscribers)| subscribers.len()).sum() } else { 0 };
-            table.of(publication.kind(), channel).map_or(0, BTreeSet::len) + by_pattern
+            let by_pattern = if matches_patterns {
+                table
+                    .matching(channel)
+                    .map(|(_, subscribers)| subscribers.len())
+                    .sum()
+            } else {
+                0
+            };
+            table
+                .of(publication.kind(), channel)
+                .map_or(0, BTreeSet::len)
+                + by_pattern
         };
-        self.cores(me, bucket_of(publication.kind(), &shard.key(channel)), matches_patterns).chain([me]).map(count_on).sum()
+        self.cores(
+            me,
+            bucket_of(publication.kind(), &shard.key(channel)),
+            matches_patterns,
+        )
+        .chain([me])
+        .map(count_on)
+        .sum()
     }
 
     /// Whether a transaction can cause pushes on any core.
     #[inline]
-    pub(crate) fn may_cause_pushes(&self, events: &KeyspaceEvents, writes: impl FnOnce() -> bool) -> bool {
+    pub(crate) fn may_cause_pushes(
+        &self,
+        events: &KeyspaceEvents,
+        writes: impl FnOnce() -> bool,
+    ) -> bool {
         events.is_on() || (self.tracking.in_use.is_held() && writes())
     }
 
@@ -90,11 +147,22 @@ impl Interest {
         set(&self.patterns, core, on);
     }
 
-    /// The cores other than `me` that may have subscribers in this bucket, including pattern subscribers if `patterned`.
-    pub(super) fn cores(&self, me: CoreId, bucket: usize, patterned: bool) -> impl Iterator<Item = CoreId> + '_ {
+    /// The cores other than `me` that may have subscribers in this bucket, including pattern
+    /// subscribers if `patterned`.
+    pub(super) fn cores(
+        &self,
+        me: CoreId,
+        bucket: usize,
+        patterned: bool,
+    ) -> impl Iterator<Item = CoreId> + '_ {
         (0..self.words).flat_map(move |word| {
-            let patterns = if patterned { self.patterns[word].load(Ordering::Acquire) } else { 0 };
-            let mut bits = self.buckets[bucket * self.words + word].load(Ordering::Acquire) | patterns;
+            let patterns = if patterned {
+                self.patterns[word].load(Ordering::Acquire)
+            } else {
+                0
+            };
+            let mut bits =
+                self.buckets[bucket * self.words + word].load(Ordering::Acquire) | patterns;
             std::iter::from_fn(move || {
                 let bit = bits.trailing_zeros() as u16;
                 bits &= bits.wrapping_sub(1);
@@ -122,7 +190,12 @@ mod tests {
     #[test]
     fn finds_exactly_the_cores_with_subscribers() {
         let interest = Interest::new(130);
-        let cores = |me, bucket, patterned| interest.cores(CoreId(me), bucket, patterned).map(|core| core.0).collect::<Vec<_>>();
+        let cores = |me, bucket, patterned| {
+            interest
+                .cores(CoreId(me), bucket, patterned)
+                .map(|core| core.0)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(cores(0, 7, true), [0; 0]);
         for core in [0, 63, 64, 129] {
             interest.listen(CoreId(core), 7, true);

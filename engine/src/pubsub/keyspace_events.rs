@@ -1,8 +1,8 @@
 //! Keyspace notifications.
 //!
-//! `shards::events` names the events where the command runs. They are published after its reply, and for a cross-shard command
-//! after all parts are applied. Like replies, they wait for the namespace's durability level. There is no cost while
-//! `notify-keyspace-events` is empty.
+//! `shards::events` names the events where the command runs. They are published after its reply,
+//! and for a cross-shard command after all parts are applied. Like replies, they wait for the
+//! namespace's durability level. There is no cost while `notify-keyspace-events` is empty.
 
 use super::group::{Content, KeyPush, PushGroup, Stage};
 use super::{Action, Context, Envelope, Publication};
@@ -52,7 +52,12 @@ impl KeyspaceEvents {
     /// Queues an event if its class is enabled.
     pub(crate) fn push(&mut self, event: Event<'_>) {
         if self.classes.has(event.class) {
-            self.pending.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into(), rank: Rank::default() });
+            self.pending.push(KeyspaceEvent {
+                name: event.name,
+                db: event.db,
+                key: event.key.into(),
+                rank: Rank::default(),
+            });
         }
     }
 
@@ -64,7 +69,9 @@ impl KeyspaceEvents {
 
     /// Ranks the pending events after the first `from` by their keys.
     pub(crate) fn rank_from(&mut self, from: usize, rank: impl Fn(&[u8]) -> Rank) {
-        self.pending[from..].iter_mut().for_each(|event| event.rank = rank(&event.key));
+        self.pending[from..]
+            .iter_mut()
+            .for_each(|event| event.rank = rank(&event.key));
     }
 
     /// Sorts the pending events after the first `from` by rank.
@@ -84,7 +91,8 @@ impl KeyspaceEvents {
 }
 
 impl<K: Kernel, M: Envelope> Context<'_, K, M> {
-    /// Publishes an event once its key's last write is committed. Each event needs its own step, since it may queue local pushes.
+    /// Publishes an event once its key's last write is committed. Each event needs its own step,
+    /// since it may queue local pushes.
     pub(crate) fn publish_event(&mut self, event: KeyspaceEvent) {
         let mut pushes = Vec::new();
         match self.add_notifications(event, &mut pushes) {
@@ -93,11 +101,25 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         }
     }
 
-    /// Makes this core's deposits for a cross-shard transaction, given its invalidations and events.
-    pub(crate) fn deposit_part(&mut self, group: Arc<PushGroup>, mut applied: Vec<KeyPush>, events: Vec<KeyspaceEvent>) {
+    /// Makes this core's deposits for a cross-shard transaction, given its invalidations and
+    /// events.
+    pub(crate) fn deposit_part(
+        &mut self,
+        group: Arc<PushGroup>,
+        mut applied: Vec<KeyPush>,
+        events: Vec<KeyspaceEvent>,
+    ) {
         let mut notifications = Vec::new();
-        if let Some(until) = events.into_iter().filter_map(|event| self.add_notifications(event, &mut notifications)).max() {
-            self.actions.push(Action::NotifyAfter(until, Some(group.clone()), notifications));
+        if let Some(until) = events
+            .into_iter()
+            .filter_map(|event| self.add_notifications(event, &mut notifications))
+            .max()
+        {
+            self.actions.push(Action::NotifyAfter(
+                until,
+                Some(group.clone()),
+                notifications,
+            ));
         } else {
             applied.append(&mut notifications);
             self.deposit_pushes(&group, Stage::Committed, Vec::new());
@@ -105,9 +127,23 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         self.deposit_pushes(&group, Stage::Applied, applied);
     }
 
-    /// Appends an event's messages that may have subscribers. Returns the LSN that they must wait for, if any.
-    fn add_notifications(&mut self, event: KeyspaceEvent, pushes: &mut Vec<KeyPush>) -> Option<Lsn> {
-        let (KeyspaceEvent { name, db, key, rank }, classes, from) = (event, self.event_classes, pushes.len());
+    /// Appends an event's messages that may have subscribers. Returns the LSN that they must wait
+    /// for, if any.
+    fn add_notifications(
+        &mut self,
+        event: KeyspaceEvent,
+        pushes: &mut Vec<KeyPush>,
+    ) -> Option<Lsn> {
+        let (
+            KeyspaceEvent {
+                name,
+                db,
+                key,
+                rank,
+            },
+            classes,
+            from,
+        ) = (event, self.event_classes, pushes.len());
         let mut add = |channel: &[u8], message: &[u8]| {
             if self.has_subscribers(channel) && !self.is_demoting {
                 pushes.push(KeyPush {
@@ -118,7 +154,10 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
             }
         };
         if classes.has(Classes::BY_KEY) {
-            add(&[format!("__keyspace@{}__:", db.0).as_bytes(), &key].concat(), name.as_bytes());
+            add(
+                &[format!("__keyspace@{}__:", db.0).as_bytes(), &key].concat(),
+                name.as_bytes(),
+            );
         }
         if classes.has(Classes::BY_EVENT) {
             add(format!("__keyevent@{}__:{name}", db.0).as_bytes(), &key);
@@ -126,16 +165,23 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         // Keys of other cores are durable by now.
         let key = self.wal.is_on().then(|| self.shard.key(&key))?;
         self.wal.observe_key(self.shard, db, &key, self.now.wall.0);
-        let until = self.wal.park_until(self.wal.ladder().level(db), self.wal.fresh_of(&key));
+        let until = self
+            .wal
+            .park_until(self.wal.ladder().level(db), self.wal.fresh_of(&key));
         (pushes.len() > from && until > self.wal.committed()).then_some(until)
     }
 }
 
 impl Publication {
-    /// The slot of an event's key under `notify-keyspace-scope primary`, where a subscriber gets only the events of keys that its
-    /// port serves. Events are filtered on delivery, so the setting concerns one node and needs no agreement between the groups.
+    /// The slot of an event's key under `notify-keyspace-scope primary`, where a subscriber gets
+    /// only the events of keys that its port serves. Events are filtered on delivery, so the
+    /// setting concerns one node and needs no agreement between the groups.
     pub(super) fn scoped_slot(&self, settings: &Settings) -> Option<Slot> {
-        let (kind, rest) = self.channel().strip_prefix(b"__key").filter(|_| !self.is_shard)?.split_at_checked(6)?;
+        let (kind, rest) = self
+            .channel()
+            .strip_prefix(b"__key")
+            .filter(|_| !self.is_shard)?
+            .split_at_checked(6)?;
         let key = match kind {
             b"space@" => rest.splitn(2, |byte| *byte == b':').nth(1)?,
             b"event@" => self.message(),

@@ -1,12 +1,14 @@
 //! Pub/sub delivery across cores. The commands are in `commands::pubsub`.
 //!
-//! Subscriptions live on the connection's core. A message is delivered locally at once, and sent as one shared allocation to the
-//! cores that may have subscribers. Push queues are FIFO, so a subscriber gets each publisher's messages once and in order. A
-//! publish waits for the client's earlier requests (see [`Stalls::ORDER`](crate::net::connection::Stalls::ORDER)).
+//! Subscriptions live on the connection's core. A message is delivered locally at once, and sent as
+//! one shared allocation to the cores that may have subscribers. Push queues are FIFO, so a
+//! subscriber gets each publisher's messages once and in order. A publish waits for the client's
+//! earlier requests (see [`Stalls::ORDER`](crate::net::connection::Stalls::ORDER)).
 //!
-//! A message is encoded once per protocol version and core. Slow subscribers block nobody; they are closed at their output limit.
-//! Each event-loop iteration flushes a limited number of subscribers, so that a large fan-out does not delay other clients.
-//! Messages that accumulate meanwhile are sent together.
+//! A message is encoded once per protocol version and core. Slow subscribers block nobody; they are
+//! closed at their output limit. Each event-loop iteration flushes a limited number of subscribers,
+//! so that a large fan-out does not delay other clients. Messages that accumulate meanwhile are
+//! sent together.
 
 mod context;
 mod delivery;
@@ -48,8 +50,8 @@ pub(crate) const NAME_HASHES_MAX: usize = 4096;
 /// Deliveries per iteration after which publishers wait for the next.
 const DELIVERIES_PER_ITERATION_MAX: usize = 16 * 1024;
 
-/// The limit on messages queued for one congested core; more are dropped. Only sources without backpressure reach it: keyspace
-/// notifications and scripts.
+/// The limit on messages queued for one congested core; more are dropped. Only sources without
+/// backpressure reach it: keyspace notifications and scripts.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// One core's pub/sub state.
@@ -91,16 +93,28 @@ pub struct Publication {
 impl Publication {
     /// A message for a shard channel, or for an ordinary channel, which patterns also match.
     pub fn new(is_shard: bool, channel: &[u8], message: &[u8]) -> Publication {
-        Publication { is_shard, channel_bytes: channel.len(), bytes: [channel, message].concat().into() }
+        Publication {
+            is_shard,
+            channel_bytes: channel.len(),
+            bytes: [channel, message].concat().into(),
+        }
     }
 
-    /// The format between nodes: 1 for a shard channel or else 0, the channel's length as a little-endian `u32`, channel, message.
+    /// The format between nodes: 1 for a shard channel or else 0, the channel's length as a
+    /// little-endian `u32`, channel, message.
     fn encode(&self) -> Vec<u8> {
-        [&[u8::from(self.is_shard)][..], &(self.channel_bytes as u32).to_le_bytes(), &self.bytes].concat()
+        [
+            &[u8::from(self.is_shard)][..],
+            &(self.channel_bytes as u32).to_le_bytes(),
+            &self.bytes,
+        ]
+        .concat()
     }
 
     fn decode(encoded: &[u8]) -> Option<Publication> {
-        let ([kind @ 0..=1, length @ ..], rest) = encoded.split_first_chunk::<5>()? else { return None };
+        let ([kind @ 0..=1, length @ ..], rest) = encoded.split_first_chunk::<5>()? else {
+            return None;
+        };
         let (channel, message) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         Some(Publication::new(*kind == 1, channel, message))
     }
@@ -114,7 +128,11 @@ impl Publication {
     }
 
     fn kind(&self) -> ChannelKind {
-        if self.is_shard { ChannelKind::Shard } else { ChannelKind::Channel }
+        if self.is_shard {
+            ChannelKind::Shard
+        } else {
+            ChannelKind::Channel
+        }
     }
 }
 
@@ -128,7 +146,12 @@ impl EncodedMessage<'_> {
     fn for_protocol(&mut self, proto: Proto, total: &Arc<AtomicUsize>) -> &Arc<Message> {
         self.encodings[usize::from(proto == Proto::Resp3)].get_or_insert_with(|| {
             const FRAME_BYTES_MAX: usize = 32;
-            let mut bytes = Vec::with_capacity(self.words.iter().map(|word| word.len() + FRAME_BYTES_MAX).sum());
+            let mut bytes = Vec::with_capacity(
+                self.words
+                    .iter()
+                    .map(|word| word.len() + FRAME_BYTES_MAX)
+                    .sum(),
+            );
             let mut reply = Reply::new(&mut bytes, proto);
             reply.push(self.words.len());
             self.words.iter().for_each(|word| reply.bulk(word));
@@ -161,14 +184,20 @@ impl Pubsub {
         }
     }
 
-    /// Attributes the following pushes to a request. The caller must restore the returned value afterwards.
-    pub(crate) fn replace_cause(&mut self, cause: Option<(CoreId, ReplyHandle)>) -> Option<(CoreId, ReplyHandle)> {
+    /// Attributes the following pushes to a request. The caller must restore the returned value
+    /// afterwards.
+    pub(crate) fn replace_cause(
+        &mut self,
+        cause: Option<(CoreId, ReplyHandle)>,
+    ) -> Option<(CoreId, ReplyHandle)> {
         std::mem::replace(&mut self.cause, cause)
     }
 
     /// The request that causes the current pushes, if its connection is on `core`.
     pub(crate) fn cause_on(&self, core: CoreId) -> Option<ReplyHandle> {
-        self.cause.filter(|(conn_core, _)| *conn_core == core).map(|(_, handle)| handle)
+        self.cause
+            .filter(|(conn_core, _)| *conn_core == core)
+            .map(|(_, handle)| handle)
     }
 
     /// Whether a [`group::PushGroup`] may hold pushes about this core's keys.
@@ -192,11 +221,16 @@ impl Pubsub {
         let table = self.table.read();
         let names = || table.names(kind);
         let count = names().count();
-        let hashes = if count > NAME_HASHES_MAX { Vec::new() } else { names().map(|name| shard.key(name).hash).collect() };
+        let hashes = if count > NAME_HASHES_MAX {
+            Vec::new()
+        } else {
+            names().map(|name| shard.key(name).hash).collect()
+        };
         (hashes, count as u64)
     }
 
-    /// Whether this iteration has delivered so many messages that publishers should wait for the next.
+    /// Whether this iteration has delivered so many messages that publishers should wait for the
+    /// next.
     pub(crate) fn is_delivery_budget_spent(&self) -> bool {
         self.deliveries >= DELIVERIES_PER_ITERATION_MAX
     }
@@ -217,24 +251,38 @@ impl Pubsub {
         self.deliveries = 0;
     }
 
-    /// Takes the next subscriber that awaits a flush. It may have been closed or flushed since it was queued.
+    /// Takes the next subscriber that awaits a flush. It may have been closed or flushed since it
+    /// was queued.
     #[inline]
     pub(crate) fn next_subscriber(&mut self) -> Option<ConnId> {
         self.subscribers.pop_front()
     }
 
-    /// Adds another core's receiver count for a publication. After the last one, returns the publisher's reply.
+    /// Adds another core's receiver count for a publication. After the last one, returns the
+    /// publisher's reply.
     pub(crate) fn add_receivers(&mut self, handle: ReplyHandle, receivers: u64) -> Option<Vec<u8>> {
-        let count = self.receiver_counts.get_mut(&handle).expect("a receiver count exists until its last core replies");
+        let count = self
+            .receiver_counts
+            .get_mut(&handle)
+            .expect("a receiver count exists until its last core replies");
         count.receivers += receivers;
         count.waiting -= 1;
-        if count.waiting > 0 { None } else { self.receiver_counts.remove(&handle).map(|count| count_reply(count.receivers)) }
+        if count.waiting > 0 {
+            None
+        } else {
+            self.receiver_counts
+                .remove(&handle)
+                .map(|count| count_reply(count.receivers))
+        }
     }
 
     /// Sends the pushes that were held for a blocking request, because it stays blocked.
     pub(crate) fn release_pushes(&mut self, clients: &mut Clients, handle: ReplyHandle) {
         if let Some(conn) = clients.get_mut(handle.conn)
-            && let Some(pushes) = conn.ear.as_deref_mut().and_then(|subscriber| subscriber.attached.take(handle.sequence))
+            && let Some(pushes) = conn
+                .ear
+                .as_deref_mut()
+                .and_then(|subscriber| subscriber.attached.take(handle.sequence))
         {
             // They were checked against the output limit when they were held.
             self.enqueue(conn, &self.message(pushes), PushKind::Publication, 0);
@@ -242,13 +290,24 @@ impl Pubsub {
     }
 
     /// Queues a message for a client. Returns `false` if the client now exceeds its output limit.
-    fn enqueue(&mut self, conn: &mut Connection, message: &Arc<Message>, kind: PushKind, bytes_max: usize) -> bool {
+    fn enqueue(
+        &mut self,
+        conn: &mut Connection,
+        message: &Arc<Message>,
+        kind: PushKind,
+        bytes_max: usize,
+    ) -> bool {
         self.deliveries += 1;
         if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
             return true;
         }
-        let cause = self.cause_on(self.core).filter(|handle| handle.conn == conn.id).map(|handle| handle.sequence);
-        let (waiting, is_new) = conn.attach_push(message.bytes(), kind, cause).map_or_else(|| conn.hear(message), |bytes| (bytes, false));
+        let cause = self
+            .cause_on(self.core)
+            .filter(|handle| handle.conn == conn.id)
+            .map(|handle| handle.sequence);
+        let (waiting, is_new) = conn
+            .attach_push(message.bytes(), kind, cause)
+            .map_or_else(|| conn.hear(message), |bytes| (bytes, false));
         if is_new {
             self.subscribers.push_back(conn.id);
         }
@@ -264,7 +323,9 @@ mod tests {
     fn damaged_peer_messages_are_rejected_or_round_trip() {
         let encoded = Publication::new(true, b"channel", b"message").encode();
         assert_eq!(Publication::decode(&encoded).unwrap().message(), b"message");
-        for (position, byte) in (0..encoded.len()).flat_map(|position| (0..=255).map(move |byte| (position, byte))) {
+        for (position, byte) in
+            (0..encoded.len()).flat_map(|position| (0..=255).map(move |byte| (position, byte)))
+        {
             let mut damaged = encoded.clone();
             damaged[position] = byte;
             for input in [&damaged[..], &damaged[..position]] {

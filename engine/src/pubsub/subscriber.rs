@@ -1,7 +1,7 @@
 //! One client's subscriptions and unsent push messages.
 //!
-//! Subscribers share messages, so a slow client holds only references. Its queue is moved to its output before its next requests
-//! run, which keeps replies and messages in order.
+//! Subscribers share messages, so a slow client holds only references. Its queue is moved to its
+//! output before its next requests run, which keeps replies and messages in order.
 
 use super::order::AttachedPushes;
 use super::subscriptions::{ChannelKind, Name};
@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The limit for coalescing messages into one send. Larger messages are sent alone.
 const BURST_BYTES: usize = 64 * 1024;
 
-/// What one subscription costs besides its name: its entries in the client's set and in the core's table.
+/// What one subscription costs besides its name: its entries in the client's set and in the core's
+/// table.
 const SUBSCRIPTION_BYTES: usize = 192;
 
 /// An encoded message, shared by its recipients.
@@ -26,7 +27,10 @@ impl Message {
     /// Counts `bytes` in `total` until the message is dropped.
     pub(crate) fn new(bytes: Vec<u8>, total: &Arc<AtomicUsize>) -> Arc<Message> {
         total.fetch_add(bytes.capacity(), Ordering::Relaxed);
-        Arc::new(Message { bytes, total: total.clone() })
+        Arc::new(Message {
+            bytes,
+            total: total.clone(),
+        })
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -36,7 +40,8 @@ impl Message {
 
 impl Drop for Message {
     fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes.capacity(), Ordering::Relaxed);
+        self.total
+            .fetch_sub(self.bytes.capacity(), Ordering::Relaxed);
     }
 }
 
@@ -90,7 +95,11 @@ impl Subscriber {
 
     /// The count in subscription replies. Shard channels are counted separately.
     pub(crate) fn count(&self, kind: ChannelKind) -> usize {
-        if kind == ChannelKind::Shard { self.shards.len() } else { self.channels.len() + self.patterns.len() }
+        if kind == ChannelKind::Shard {
+            self.shards.len()
+        } else {
+            self.channels.len() + self.patterns.len()
+        }
     }
 
     /// Whether the client has any subscription.
@@ -109,21 +118,31 @@ impl Subscriber {
         self.told_bytes
     }
 
-    /// The size of the queued messages, each divided among those that hold it. O(n) in the messages.
+    /// The size of the queued messages, each divided among those that hold it. O(n) in the
+    /// messages.
     pub(crate) fn shared_message_bytes(&self) -> usize {
-        self.queue.iter().map(|message| message.bytes.len() / Arc::strong_count(message)).sum()
+        self.queue
+            .iter()
+            .map(|message| message.bytes.len() / Arc::strong_count(message))
+            .sum()
     }
 
-    /// Memory used by the queue and the subscriptions. The core accounts for the messages themselves.
+    /// Memory used by the queue and the subscriptions. The core accounts for the messages
+    /// themselves.
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<Subscriber>() + self.attached.bytes() + self.queue.capacity() * size_of::<Arc<Message>>() + self.subscription_bytes
+        size_of::<Subscriber>()
+            + self.attached.bytes()
+            + self.queue.capacity() * size_of::<Arc<Message>>()
+            + self.subscription_bytes
     }
 
     /// The next bytes to send, if any. Several messages are coalesced in `buffer`.
     pub(crate) fn next_burst<'a>(&mut self, buffer: &'a mut Vec<u8>) -> Option<Burst<'a>> {
         let first = self.queue.pop_front()?;
         self.told_bytes -= first.bytes.len();
-        let fits = |bytes: usize, next: Option<&Arc<Message>>| next.is_some_and(|next| bytes + next.bytes.len() <= BURST_BYTES);
+        let fits = |bytes: usize, next: Option<&Arc<Message>>| {
+            next.is_some_and(|next| bytes + next.bytes.len() <= BURST_BYTES)
+        };
         if !fits(first.bytes.len(), self.queue.front()) {
             if self.queue.is_empty() {
                 // Free the queue's allocation while it is empty.
@@ -178,7 +197,17 @@ mod tests {
     fn messages_are_sent_once_in_order_and_freed() {
         let total = Arc::new(AtomicUsize::new(0));
         let mut subscriber = Subscriber::default();
-        let sizes = [1, 10, BURST_BYTES, 3, BURST_BYTES + 1, BURST_BYTES / 2, BURST_BYTES / 2 - 1, 2, 7];
+        let sizes = [
+            1,
+            10,
+            BURST_BYTES,
+            3,
+            BURST_BYTES + 1,
+            BURST_BYTES / 2,
+            BURST_BYTES / 2 - 1,
+            2,
+            7,
+        ];
         let mut expected = Vec::new();
         for (mark, size) in (0..).zip(sizes) {
             let message = Message::new(vec![mark; size], &total);
@@ -193,6 +222,9 @@ mod tests {
             sends += 1;
         }
         assert_eq!((sent == expected, sends), (true, 6));
-        assert_eq!((subscriber.told_bytes(), total.load(Ordering::Relaxed)), (0, 0));
+        assert_eq!(
+            (subscriber.told_bytes(), total.load(Ordering::Relaxed)),
+            (0, 0)
+        );
     }
 }

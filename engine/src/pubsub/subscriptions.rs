@@ -1,6 +1,7 @@
 //! One core's subscription table.
 //!
-//! Subscribers share one copy of each name. A bucket's first and last subscription update [`Interest`].
+//! Subscribers share one copy of each name. A bucket's first and last subscription update
+//! [`Interest`].
 
 use super::interest::{BUCKET_COUNT, Interest};
 use base::slot_map::CoreId;
@@ -23,7 +24,8 @@ pub enum ChannelKind {
     Shard,
 }
 
-/// A core's table. Other cores read it only for `PUBLISH` and `PUBSUB` in scripts, so the lock is rarely contended.
+/// A core's table. Other cores read it only for `PUBLISH` and `PUBSUB` in scripts, so the lock is
+/// rarely contended.
 #[derive(Default)]
 #[repr(align(128))]
 pub(super) struct SharedSubscriptions(RwLock<Subscriptions>);
@@ -50,19 +52,36 @@ pub(crate) struct Subscriptions {
 
 impl Subscriptions {
     /// Subscribes `conn` to `key`. Returns the shared name, to be stored with the connection.
-    pub(crate) fn join(&mut self, kind: ChannelKind, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) -> Name {
+    pub(crate) fn join(
+        &mut self,
+        kind: ChannelKind,
+        key: &Key<'_>,
+        conn: ConnId,
+        interest: &Interest,
+        me: CoreId,
+    ) -> Name {
         if kind == ChannelKind::Pattern {
             if self.patterns.is_empty() {
                 interest.listen_to_patterns(me, true);
             }
-            let name = self.patterns.get_key_value(key.bytes).map_or_else(|| Name::from(key.bytes), |(name, _)| name.clone());
+            let name = self
+                .patterns
+                .get_key_value(key.bytes)
+                .map_or_else(|| Name::from(key.bytes), |(name, _)| name.clone());
             self.patterns.entry(name.clone()).or_default().insert(conn);
             return name;
         }
-        let names = if kind == ChannelKind::Shard { &mut self.shards } else { &mut self.channels };
+        let names = if kind == ChannelKind::Shard {
+            &mut self.shards
+        } else {
+            &mut self.channels
+        };
         if let Some((name, _)) = names.get_key_value(key.bytes) {
             let name = name.clone();
-            names.get_mut(key.bytes).expect("the name was just found").insert(conn);
+            names
+                .get_mut(key.bytes)
+                .expect("the name was just found")
+                .insert(conn);
             return name;
         }
         let name = Name::from(key.bytes);
@@ -79,9 +98,19 @@ impl Subscriptions {
     }
 
     /// Removes an existing subscription of `conn` to `key`.
-    pub(crate) fn leave(&mut self, kind: ChannelKind, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) {
+    pub(crate) fn leave(
+        &mut self,
+        kind: ChannelKind,
+        key: &Key<'_>,
+        conn: ConnId,
+        interest: &Interest,
+        me: CoreId,
+    ) {
         if kind == ChannelKind::Pattern {
-            let subscribers = self.patterns.get_mut(key.bytes).expect("the subscription exists");
+            let subscribers = self
+                .patterns
+                .get_mut(key.bytes)
+                .expect("the subscription exists");
             subscribers.remove(&conn);
             if subscribers.is_empty() {
                 self.patterns.remove(key.bytes);
@@ -91,7 +120,11 @@ impl Subscriptions {
             }
             return;
         }
-        let names = if kind == ChannelKind::Shard { &mut self.shards } else { &mut self.channels };
+        let names = if kind == ChannelKind::Shard {
+            &mut self.shards
+        } else {
+            &mut self.channels
+        };
         let subscribers = names.get_mut(key.bytes).expect("the subscription exists");
         subscribers.remove(&conn);
         if !subscribers.is_empty() {
@@ -125,8 +158,13 @@ impl Subscriptions {
     }
 
     /// The patterns that match a channel, with their subscribers. O(n) in the patterns.
-    pub(crate) fn matching(&self, channel: &[u8]) -> impl Iterator<Item = (&Name, &BTreeSet<ConnId>)> {
-        self.patterns.iter().filter(move |(pattern, _)| glob::matches(pattern, channel))
+    pub(crate) fn matching(
+        &self,
+        channel: &[u8],
+    ) -> impl Iterator<Item = (&Name, &BTreeSet<ConnId>)> {
+        self.patterns
+            .iter()
+            .filter(move |(pattern, _)| glob::matches(pattern, channel))
     }
 
     /// The subscribed names, in no particular order.
@@ -153,17 +191,30 @@ mod tests {
     fn interest_tracks_subscriptions_and_unsubscribing_leaves_nothing() {
         let (interest, me, other) = (Interest::new(2), CoreId(1), CoreId(0));
         let seed = KeySeed::new(7);
-        let conn = |index| ConnId { index, generation: 0 };
+        let conn = |index| ConnId {
+            index,
+            generation: 0,
+        };
         let mut subscriptions = Subscriptions::default();
-        for kind in [ChannelKind::Channel, ChannelKind::Shard, ChannelKind::Pattern] {
-            let keys: Vec<Vec<u8>> = (0..100_u32).map(|number| number.to_le_bytes().to_vec()).collect();
+        for kind in [
+            ChannelKind::Channel,
+            ChannelKind::Shard,
+            ChannelKind::Pattern,
+        ] {
+            let keys: Vec<Vec<u8>> = (0..100_u32)
+                .map(|number| number.to_le_bytes().to_vec())
+                .collect();
             let heard = |key: &[u8]| {
                 let key = Key::new(key, &seed);
-                interest.cores(other, bucket_of(kind, &key), kind != ChannelKind::Shard).next() == Some(me)
+                interest
+                    .cores(other, bucket_of(kind, &key), kind != ChannelKind::Shard)
+                    .next()
+                    == Some(me)
             };
             for key in &keys {
                 for index in 0..3 {
-                    let name = subscriptions.join(kind, &Key::new(key, &seed), conn(index), &interest, me);
+                    let name =
+                        subscriptions.join(kind, &Key::new(key, &seed), conn(index), &interest, me);
                     assert_eq!(*name, key[..]);
                 }
                 subscriptions.join(kind, &Key::new(key, &seed), conn(0), &interest, me);
@@ -173,7 +224,9 @@ mod tests {
             assert_eq!(subscriptions.names(kind).count(), keys.len());
             for index in 0..3 {
                 assert!(keys.iter().all(|key| heard(key)));
-                keys.iter().for_each(|key| subscriptions.leave(kind, &Key::new(key, &seed), conn(index), &interest, me));
+                keys.iter().for_each(|key| {
+                    subscriptions.leave(kind, &Key::new(key, &seed), conn(index), &interest, me)
+                });
             }
             assert!(!keys.iter().any(|key| heard(key)));
             assert!(subscriptions.is_empty());

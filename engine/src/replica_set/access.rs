@@ -22,10 +22,15 @@ pub(crate) enum Access {
 
 impl Access {
     pub(super) fn of(request: &Request) -> Access {
-        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        let (command, args) = (
+            COMMANDS_BY_NUMBER[usize::from(request.command)],
+            request.args(),
+        );
         let writes = match command.properties().action {
             Action::SetConfig | Action::GatewayConfig => sets_replicated_setting(request),
-            Action::Debug => args.len() > 1 && is_any(args.get(1), &["loadaof", "populate", "reload"]),
+            Action::Debug => {
+                args.len() > 1 && is_any(args.get(1), &["loadaof", "populate", "reload"])
+            }
             _ => return Access::at_most(command),
         };
         if writes { Access::Write } else { Access::Local }
@@ -34,12 +39,19 @@ impl Access {
     /// The most that a command needs with any arguments.
     pub(crate) fn at_most(command: &Command) -> Access {
         let (flags, properties) = (command.flags, command.properties());
-        let uses_data = matches!(command.handler, Handler::Shard(_)) || matches!(properties.action, Action::RunScript(_));
-        if flags.has(Flags::WRITE) || properties.has(Attribute::ChangesDefinitions) || properties.has(Attribute::NeedsLeader) {
+        let uses_data = matches!(command.handler, Handler::Shard(_))
+            || matches!(properties.action, Action::RunScript(_));
+        if flags.has(Flags::WRITE)
+            || properties.has(Attribute::ChangesDefinitions)
+            || properties.has(Attribute::NeedsLeader)
+        {
             Access::Write
         } else if uses_data && flags.has(Flags::MAY_REPLICATE) {
             Access::MayWrite
-        } else if uses_data || flags.has(Flags::READONLY) || properties.has(Attribute::ReadsReplicatedState) {
+        } else if uses_data
+            || flags.has(Flags::READONLY)
+            || properties.has(Attribute::ReadsReplicatedState)
+        {
             Access::Read
         } else {
             Access::Local
@@ -50,7 +62,11 @@ impl Access {
 /// Whether a request changes a setting that is stored in system records.
 pub(crate) fn sets_replicated_setting(request: &Request) -> bool {
     let args = request.args();
-    let names_one = |first| args.iter_from(first).step_by(2).any(|name| is_any(name, &REPLICATED_SETTINGS));
+    let names_one = |first| {
+        args.iter_from(first)
+            .step_by(2)
+            .any(|name| is_any(name, &REPLICATED_SETTINGS))
+    };
     match properties_of(request.command).action {
         Action::SetConfig => names_one(2),
         Action::GatewayConfig => args.len() > 3 && is_any(args.get(2), &["set"]) && names_one(3),
@@ -59,5 +75,7 @@ pub(crate) fn sets_replicated_setting(request: &Request) -> bool {
 }
 
 fn is_any(arg: &[u8], words: &[&str]) -> bool {
-    words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
+    words
+        .iter()
+        .any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
 }

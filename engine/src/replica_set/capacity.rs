@@ -1,6 +1,7 @@
 //! This member's profile, and the memory limit that it enforces as a leader.
 //!
-//! A leader's evictions apply to every member. One that has lower limits than another voter therefore does not enforce them.
+//! A leader's evictions apply to every member. One that has lower limits than another voter
+//! therefore does not enforce them.
 
 use super::{Context, ReplicaSet};
 use config::settings::Settings;
@@ -10,10 +11,16 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// Settings of one node that decide what data survives while it leads.
-const COMPARED_SETTINGS: [&str; 4] = ["databases", "durability", "history-max-percent", "maxmemory-policy"];
+const COMPARED_SETTINGS: [&str; 4] = [
+    "databases",
+    "durability",
+    "history-max-percent",
+    "maxmemory-policy",
+];
 
 impl ReplicaSet {
-    /// Publishes this node's profile. `unspillable_bytes` is its charged memory, or `None` while data can move to disk.
+    /// Publishes this node's profile. `unspillable_bytes` is its charged memory, or `None` while
+    /// data can move to disk.
     pub(crate) fn report_profile(
         &self,
         settings: &Settings,
@@ -22,14 +29,27 @@ impl ReplicaSet {
         forked_ms: u64,
     ) {
         let capacity = capacity(settings);
-        let is_overfull = unspillable_bytes.is_some_and(|bytes| Capacity::exceeds(bytes, capacity.memory_bytes));
-        let values = BTreeMap::from(COMPARED_SETTINGS.map(|name| (name.to_owned(), settings.value(name).expect("it is a setting"))));
-        self.raft().report_profile(Profile { capacity, is_overfull, has_expired_certificate, forked_ms, settings: values });
+        let is_overfull =
+            unspillable_bytes.is_some_and(|bytes| Capacity::exceeds(bytes, capacity.memory_bytes));
+        let values = BTreeMap::from(COMPARED_SETTINGS.map(|name| {
+            (
+                name.to_owned(),
+                settings.value(name).expect("it is a setting"),
+            )
+        }));
+        self.raft().report_profile(Profile {
+            capacity,
+            is_overfull,
+            has_expired_certificate,
+            forked_ms,
+            settings: values,
+        });
     }
 }
 
 impl Context<'_> {
-    /// The limit that a leader enforces; zero for none. `fixed_bytes` is the server's charged memory outside the shards.
+    /// The limit that a leader enforces; zero for none. `fixed_bytes` is the server's charged
+    /// memory outside the shards.
     pub(crate) fn memory_bytes_max(&self, fixed_bytes: u64) -> u64 {
         let capacity = capacity(self.state.settings);
         let bytes_max = match self.set.raft().larger_voter(capacity) {
@@ -38,7 +58,12 @@ impl Context<'_> {
             LargerVoter::Available => 0,
             // The data stays for that voter's return, but must not grow without a limit.
             LargerVoter::Unavailable => {
-                let held_bytes: u64 = self.set.cores.iter().map(|core| core.held_bytes.load(SeqCst)).sum();
+                let held_bytes: u64 = self
+                    .set
+                    .cores
+                    .iter()
+                    .map(|core| core.held_bytes.load(SeqCst))
+                    .sum();
                 return capacity.memory_bytes.max(held_bytes + fixed_bytes);
             }
         };
@@ -47,10 +72,16 @@ impl Context<'_> {
     }
 
     pub(super) fn publish_held_bytes(&self) {
-        self.set.progress(self.id).held_bytes.store(self.state.shard.used_bytes() as u64, SeqCst);
+        self.set
+            .progress(self.id)
+            .held_bytes
+            .store(self.state.shard.used_bytes() as u64, SeqCst);
     }
 }
 
 fn capacity(settings: &Settings) -> Capacity {
-    Capacity { memory_bytes: settings.memory_bytes_max, disk_bytes: DISK_LIMIT.get(settings) }
+    Capacity {
+        memory_bytes: settings.memory_bytes_max,
+        disk_bytes: DISK_LIMIT.get(settings),
+    }
 }

@@ -1,8 +1,9 @@
 //! Keeps a wrong system clock out of the log, and resets a logged clock that is ahead.
 //!
-//! Expiry is derived from logged timestamps, and nodes free expired keys at different moments. If the clock simply went back, a key
-//! would come back to life on some nodes only. A reset therefore logs a `Tick` for each single partition, which removes everything in
-//! it that has expired. Later entries may have any timestamp.
+//! Expiry is derived from logged timestamps, and nodes free expired keys at different moments. If
+//! the clock simply went back, a key would come back to life on some nodes only. A reset therefore
+//! logs a `Tick` for each single partition, which removes everything in it that has expired. Later
+//! entries may have any timestamp.
 
 use super::Context;
 use super::member::Role;
@@ -18,10 +19,13 @@ impl Context<'_> {
         self.now.wall.0.saturating_sub(kernel.now().wall.0)
     }
 
-    /// A follower's clock only hides keys from reads, so it may return to a system clock that was corrected.
+    /// A follower's clock only hides keys from reads, so it may return to a system clock that was
+    /// corrected.
     #[inline]
     pub(crate) fn must_rewind_clock(&self, kernel: &impl Kernel) -> bool {
-        self.member.is_passive() && self.has_shard && self.clock_lead_ms(kernel) > self.set.raft().clock_skew_ms()
+        self.member.is_passive()
+            && self.has_shard
+            && self.clock_lead_ms(kernel) > self.set.raft().clock_skew_ms()
     }
 
     /// Continues from the entry clock, which has been raised for a new term.
@@ -34,8 +38,13 @@ impl Context<'_> {
         }
     }
 
-    /// Whether a drained leader sets its clock back to the system's now. It refuses during a snapshot or a partition move.
-    pub(crate) fn accepts_clock_reset(&self, kernel: &impl Kernel, is_moving: impl FnOnce() -> bool) -> bool {
+    /// Whether a drained leader sets its clock back to the system's now. It refuses during a
+    /// snapshot or a partition move.
+    pub(crate) fn accepts_clock_reset(
+        &self,
+        kernel: &impl Kernel,
+        is_moving: impl FnOnce() -> bool,
+    ) -> bool {
         if !self.set.raft().resets_clock() || self.clock_lead_ms(kernel) < RESET_LEAD_MS_MIN {
             return false;
         }
@@ -55,8 +64,8 @@ impl Context<'_> {
         self.snapshots.request_compaction();
     }
 
-    /// Runs on every periodic tick. Followers free keys by the oldest clock among the leader's cores that they replay. So when keys
-    /// expire on one core, the idle ones log their clocks too.
+    /// Runs on every periodic tick. Followers free keys by the oldest clock among the leader's
+    /// cores that they replay. So when keys expire on one core, the idle ones log their clocks too.
     pub(crate) fn log_expiry_tick(&mut self) {
         if self.member.role != Role::Leader || self.is_stopping {
             return;

@@ -33,7 +33,11 @@ impl Context<'_> {
     /// Handles an event that cannot wait behind a transition, or queues an ordered one.
     pub(crate) fn receive(&mut self, event: Event) {
         match event {
-            Event::Commit { index, lsn } => self.wal.replicated_mut().commit(index, lsn, self.state.wal_buffer),
+            Event::Commit { index, lsn } => {
+                self.wal
+                    .replicated_mut()
+                    .commit(index, lsn, self.state.wal_buffer)
+            }
             Event::SnapshotWanted => self.snapshots.request_compaction(),
             Event::SnapshotRecorded(_) => self.snapshots.set_recorded(),
             Event::Failed(why) => self.wal.fail(why),
@@ -48,13 +52,18 @@ impl Context<'_> {
         }
         self.state.shard.set_passive(self.member.is_following());
         if self.id == CoreId(0) {
-            self.set.codec.configure(settings.keys.clone(), settings.log_compression);
+            self.set
+                .codec
+                .configure(settings.keys.clone(), settings.log_compression);
         }
     }
 
     /// Shows the other cores how much of the log this shard contains.
     pub(crate) fn publish_index(&mut self) {
-        self.set.progress(self.id).next_index.store(self.wal.replicated_mut().index + 1, SeqCst);
+        self.set
+            .progress(self.id)
+            .next_index
+            .store(self.wal.replicated_mut().index + 1, SeqCst);
     }
 
     pub(crate) fn send(&self, request: Request) {
@@ -64,7 +73,9 @@ impl Context<'_> {
     pub(super) fn set_role(&mut self, role: Role) {
         self.member.role = role;
         let progress = self.set.progress(self.id);
-        progress.is_leading.store(matches!(role, Role::Leader | Role::Draining), SeqCst);
+        progress
+            .is_leading
+            .store(matches!(role, Role::Leader | Role::Draining), SeqCst);
         if role == Role::Unloaded {
             progress.next_index.store(0, SeqCst);
         }

@@ -1,6 +1,7 @@
 //! A follower's work: loading a snapshot, applying batches and freeing expired keys.
 //!
-//! Between these steps the shard is passive: reads hide what has expired by the local clock, but change nothing.
+//! Between these steps the shard is passive: reads hide what has expired by the local clock, but
+//! change nothing.
 
 use super::member::{Role, Transition};
 use super::{Context, Member, ReplicaSet};
@@ -24,7 +25,8 @@ use std::sync::atomic::Ordering::SeqCst;
 const APPLY_BYTES: usize = 256 << 10;
 /// Keys freed per iteration. Enough to keep up with [`APPLY_BYTES`] of short-lived keys.
 const EXPIRY_BUDGET: usize = 8192;
-/// If catching up stalls for this long, the users replayed so far take effect, so that an operator can log in.
+/// If catching up stalls for this long, the users replayed so far take effect, so that an operator
+/// can log in.
 const STALLED_NS: u64 = 2_000_000_000;
 const REPLACE_ADVICE: &str = "to replace this node, empty its data directory and start it again";
 
@@ -40,15 +42,33 @@ pub(crate) enum Replay {
 impl Context<'_> {
     /// Turns an unload into the load of its snapshot.
     pub(crate) fn begin_load(&mut self, server: Arc<impl Server>) {
-        let Some(Transition::Unload(snapshot)) = self.member.transition.take() else { unreachable!("a load follows an unload") };
-        self.wal.replicated_mut().index = snapshot.as_ref().map_or(0, |snapshot| snapshot.start_index);
-        let directory = DataDir::new(self.state.settings.dir.clone().expect("a member has a data directory"));
+        let Some(Transition::Unload(snapshot)) = self.member.transition.take() else {
+            unreachable!("a load follows an unload")
+        };
+        self.wal.replicated_mut().index =
+            snapshot.as_ref().map_or(0, |snapshot| snapshot.start_index);
+        let directory = DataDir::new(
+            self.state
+                .settings
+                .dir
+                .clone()
+                .expect("a member has a data directory"),
+        );
         let folder = snapshot.map(|snapshot| directory.root().join(snapshot.dir));
         let partitions = self.placement.partitions_of(self.id);
         // Later on, the replication shard may be sending an older snapshot, and deletes it itself.
-        let cleans_up = folder.is_some() && !std::mem::replace(&mut self.member.has_loaded, true) && self.id == CoreId(0);
+        let cleans_up = folder.is_some()
+            && !std::mem::replace(&mut self.member.has_loaded, true)
+            && self.id == CoreId(0);
         let task = Task::new(FileOwner::Load, |task| async move {
-            let manifest = load_snapshot(&task, &directory, folder.as_deref(), partitions, server.recovery()).await?;
+            let manifest = load_snapshot(
+                &task,
+                &directory,
+                folder.as_deref(),
+                partitions,
+                server.recovery(),
+            )
+            .await?;
             if let Some(folder) = folder.filter(|_| cleans_up && server.snapshots().begun() == 0)
                 && let Err(error) = delete_superseded(&task, &directory, &folder).await
             {
@@ -56,13 +76,22 @@ impl Context<'_> {
             }
             Ok(manifest)
         });
-        self.member.transition = Some(Transition::Load(task.numbered_from((self.member.transitions % (1 << 23) + 1) << 32)));
+        self.member.transition = Some(Transition::Load(
+            task.numbered_from((self.member.transitions % (1 << 23) + 1) << 32),
+        ));
     }
 
     /// Loads the next slice. Returns the result once the task has ended.
-    pub(crate) fn step_load(&mut self, kernel: &mut impl Kernel) -> Option<Result<Option<Manifest>, RecoveryError>> {
-        let Some(Transition::Load(task)) = &mut self.member.transition else { unreachable!("only a load has this step") };
-        as_leader(&mut self.state, |state| task.step(kernel, state, self.now.wall.0))
+    pub(crate) fn step_load(
+        &mut self,
+        kernel: &mut impl Kernel,
+    ) -> Option<Result<Option<Manifest>, RecoveryError>> {
+        let Some(Transition::Load(task)) = &mut self.member.transition else {
+            unreachable!("only a load has this step")
+        };
+        as_leader(&mut self.state, |state| {
+            task.step(kernel, state, self.now.wall.0)
+        })
     }
 
     /// Takes the result of [`Context::step_load`], and starts to catch up.
@@ -71,8 +100,17 @@ impl Context<'_> {
             Ok(manifest) => {
                 let log = self.wal.replicated_mut();
                 log.positions.borrow_mut().applied = Position::all_after(manifest.as_ref());
-                self.snapshots.note_loaded(log.index, manifest.map_or(0, |manifest| manifest.created_ms));
-                self.member.changed = Changed { system_records: true, cluster_map: true, libraries: true, databases: true, clock: false };
+                self.snapshots.note_loaded(
+                    log.index,
+                    manifest.map_or(0, |manifest| manifest.created_ms),
+                );
+                self.member.changed = Changed {
+                    system_records: true,
+                    cluster_map: true,
+                    libraries: true,
+                    databases: true,
+                    clock: false,
+                };
                 // The snapshot may be from after a reset of the clock.
                 self.state.shard.rewind_expiry();
                 self.member.progress_at = self.now.monotonic;
@@ -80,14 +118,20 @@ impl Context<'_> {
                 self.send(Request::Loaded);
             }
             Err(RecoveryError::Damaged(damage)) => {
-                self.wal.fail(format!("{} is damaged at byte {}: {}; {REPLACE_ADVICE}", damage.file.display(), damage.at, damage.why));
+                self.wal.fail(format!(
+                    "{} is damaged at byte {}: {}; {REPLACE_ADVICE}",
+                    damage.file.display(),
+                    damage.at,
+                    damage.why
+                ));
             }
             Err(error) => self.wal.fail(error.to_string()),
         }
     }
 
-    /// Reports the batches at the front of the queue as ready. The last core to do so gets their total, and must give them a place in
-    /// the global request order, so that a read of several shards sees each batch on all of them or on none.
+    /// Reports the batches at the front of the queue as ready. The last core to do so gets their
+    /// total, and must give them a place in the global request order, so that a read of several
+    /// shards sees each batch on all of them or on none.
     pub(crate) fn offer_batches(&mut self) -> Option<u64> {
         self.member.awaits_disk = false;
         if self.member.transition.is_some() || self.member.events.is_empty() {
@@ -95,21 +139,41 @@ impl Context<'_> {
         }
         let (mut offered, mut bytes) = (self.member.batches_applied, 0);
         let mut events = self.member.events.iter();
-        let (shard, partitions, mut is_ready) = (&*self.state.shard, self.placement.partitions_of(self.id), true);
+        let (shard, partitions, mut is_ready) = (
+            &*self.state.shard,
+            self.placement.partitions_of(self.id),
+            true,
+        );
         while let Some(Event::Apply(batch)) = events.next().filter(|_| bytes < APPLY_BYTES) {
-            bytes += batch.payloads.iter().map(|payload| payload.bytes.len()).sum::<usize>();
-            // An offer is never withdrawn. A batch that needs the disk holds up those after it, whose reads start too.
+            bytes += batch
+                .payloads
+                .iter()
+                .map(|payload| payload.bytes.len())
+                .sum::<usize>();
+            // An offer is never withdrawn. A batch that needs the disk holds up those after it,
+            // whose reads start too.
             is_ready &= offered < self.member.batches_offered
                 || !shard.spills()
                 || (prefetch(batch, shard, &partitions) && !shard.is_spill_behind());
             offered += u64::from(is_ready);
         }
         self.member.awaits_disk = !is_ready;
-        if std::mem::replace(&mut self.member.batches_offered, offered) == offered || self.is_stopping {
+        if std::mem::replace(&mut self.member.batches_offered, offered) == offered
+            || self.is_stopping
+        {
             return None;
         }
-        self.set.progress(self.id).batches_offered.store(offered, SeqCst);
-        let total = self.set.cores.iter().map(|core| core.batches_offered.load(SeqCst)).min().unwrap_or(0);
+        self.set
+            .progress(self.id)
+            .batches_offered
+            .store(offered, SeqCst);
+        let total = self
+            .set
+            .cores
+            .iter()
+            .map(|core| core.batches_offered.load(SeqCst))
+            .min()
+            .unwrap_or(0);
         (self.set.batches_ordered.fetch_max(total, SeqCst) < total).then_some(total)
     }
 
@@ -120,11 +184,27 @@ impl Context<'_> {
 
     /// Applies the next offered batch, unless `total` have been applied.
     pub(crate) fn apply_batch(&mut self, total: u64) -> Option<Result<Arc<Batch>, ApplyError>> {
-        let Event::Apply(batch) = self.member.events.front().filter(|_| self.member.batches_applied < total)? else { return None };
-        let (partitions, positions) =
-            (self.placement.partitions_of(self.id), &mut self.wal.replicated_mut().positions.borrow_mut().applied);
+        let Event::Apply(batch) = self
+            .member
+            .events
+            .front()
+            .filter(|_| self.member.batches_applied < total)?
+        else {
+            return None;
+        };
+        let (partitions, positions) = (
+            self.placement.partitions_of(self.id),
+            &mut self.wal.replicated_mut().positions.borrow_mut().applied,
+        );
         let applied = as_leader(&mut self.state, |state| {
-            apply(batch, state.shard, state.settings.pack_limits, &partitions, positions, &mut self.member.changed)
+            apply(
+                batch,
+                state.shard,
+                state.settings.pack_limits,
+                &partitions,
+                positions,
+                &mut self.member.changed,
+            )
         });
         Some(applied.map(|()| batch.clone()))
     }
@@ -135,7 +215,9 @@ impl Context<'_> {
             Ok(batch) => batch,
             Err(error) => {
                 self.set_role(Role::Unloaded);
-                self.wal.fail(format!("{error}; upgrade this node if the leader is newer; otherwise, {REPLACE_ADVICE}"));
+                self.wal.fail(format!(
+                    "{error}; upgrade this node if the leader is newer; otherwise, {REPLACE_ADVICE}"
+                ));
                 return false;
             }
         };
@@ -143,10 +225,17 @@ impl Context<'_> {
         self.member.batches_applied += 1;
         let (log, slots) = (self.wal.replicated_mut(), self.placement.slots_of(self.id));
         log.index = batch.index;
-        for payload in batch.payloads.iter().filter(|payload| slots.contains(&payload.slots.start)) {
+        for payload in batch
+            .payloads
+            .iter()
+            .filter(|payload| slots.contains(&payload.slots.start))
+        {
             log.count(payload);
             if self.member.is_loading() {
-                self.loading.note_progress(payload.bytes.len() as u64, payload.last_lsn.0 + 1 - payload.first_lsn.0);
+                self.loading.note_progress(
+                    payload.bytes.len() as u64,
+                    payload.last_lsn.0 + 1 - payload.first_lsn.0,
+                );
             }
         }
         true
@@ -166,7 +255,9 @@ impl Context<'_> {
     pub(crate) fn discard_log(&mut self) -> bool {
         let had_writes = self.wal.replicated_mut().discard(self.state.wal_buffer);
         if had_writes {
-            self.wal.fail("a follower executed a write; restart it to reload the replicated data".to_owned());
+            self.wal.fail(
+                "a follower executed a write; restart it to reload the replicated data".to_owned(),
+            );
         }
         !had_writes
     }
@@ -179,7 +270,13 @@ impl Context<'_> {
         } else if self.wal.replicated_mut().index >= self.member.ready_index {
             Some(Replay::Consistent)
         } else {
-            Some(if self.now.monotonic.since(self.member.progress_at) >= STALLED_NS { Replay::Stalled } else { Replay::Behind })
+            Some(
+                if self.now.monotonic.since(self.member.progress_at) >= STALLED_NS {
+                    Replay::Stalled
+                } else {
+                    Replay::Behind
+                },
+            )
         }
     }
 
@@ -191,24 +288,33 @@ impl Context<'_> {
         }
     }
 
-    /// Frees what has expired by the leader's logged clock, and flushed databases. Returns whether it ran.
+    /// Frees what has expired by the leader's logged clock, and flushed databases. Returns whether
+    /// it ran.
     pub(crate) fn free_expired(&mut self) -> bool {
         if !self.member.has_expiry_work {
             return false;
         }
         let (clock_ms, _) = self.replayed_clocks();
         let before = (self.expired_count(), self.state.shard.backlog());
-        as_leader(&mut self.state, |state| state.shard.tick(clock_ms, EXPIRY_BUDGET));
+        as_leader(&mut self.state, |state| {
+            state.shard.tick(clock_ms, EXPIRY_BUDGET)
+        });
         let shard = &self.state.shard;
-        self.member.has_expiry_work = (self.expired_count(), shard.backlog()) != before || shard.next_deadline().is_some();
+        self.member.has_expiry_work =
+            (self.expired_count(), shard.backlog()) != before || shard.next_deadline().is_some();
         true
     }
 
     /// The earliest and latest logged clock of this core's partitions.
     pub(super) fn replayed_clocks(&mut self) -> (u64, u64) {
         let positions = self.wal.replicated_mut().positions.borrow();
-        let clocks = self.placement.partitions_of(self.id).map(|partition| positions.applied[usize::from(partition)].clock_ms);
-        clocks.fold((u64::MAX, 0), |(earliest, latest), clock_ms| (earliest.min(clock_ms), latest.max(clock_ms)))
+        let clocks = self
+            .placement
+            .partitions_of(self.id)
+            .map(|partition| positions.applied[usize::from(partition)].clock_ms);
+        clocks.fold((u64::MAX, 0), |(earliest, latest), clock_ms| {
+            (earliest.min(clock_ms), latest.max(clock_ms))
+        })
     }
 }
 
@@ -222,8 +328,14 @@ impl ReplicaSet {
 impl Member {
     /// Whether replay up to `total` batches must wait for cold values. Starts their reads.
     ///
-    /// The values were in memory when this core offered the batches, but some may have been spilled while it waited for the other cores.
-    pub(crate) fn replay_awaits_disk(&self, total: u64, shard: &Shard, partitions: &Range<u16>) -> bool {
+    /// The values were in memory when this core offered the batches, but some may have been spilled
+    /// while it waited for the other cores.
+    pub(crate) fn replay_awaits_disk(
+        &self,
+        total: u64,
+        shard: &Shard,
+        partitions: &Range<u16>,
+    ) -> bool {
         let unapplied = total.saturating_sub(self.batches_applied) as usize;
         let mut is_ready = true;
         for event in self.events.iter().take(unapplied) {
@@ -233,14 +345,16 @@ impl Member {
         !is_ready
     }
 
-    /// Whether definitions were announced since the last call. The caller must then apply the newest settings.
+    /// Whether definitions were announced since the last call. The caller must then apply the
+    /// newest settings.
     pub(crate) fn adopts_definitions(&mut self, set: &ReplicaSet) -> bool {
         let version = set.definitions_version.load(SeqCst);
         std::mem::replace(&mut self.definitions_version, version) != version
     }
 }
 
-/// Runs `change` with the shard behaving as the leader's did. The event loop must run the key hooks next.
+/// Runs `change` with the shard behaving as the leader's did. The event loop must run the key hooks
+/// next.
 fn as_leader<R>(state: &mut ShardState<'_>, change: impl FnOnce(&mut ShardState<'_>) -> R) -> R {
     state.shard.set_passive(false);
     state.shard.heed_retold(false);

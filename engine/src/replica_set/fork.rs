@@ -1,7 +1,7 @@
 //! A follower takes the [fork time](persistence::timeline) in its leader's profile.
 //!
-//! A member that was only moved thus forgets its fork. A member that joins a recovered leader learns of one, even below the feature level
-//! at which the leader can log it.
+//! A member that was only moved thus forgets its fork. A member that joins a recovered leader
+//! learns of one, even below the feature level at which the leader can log it.
 
 use super::ReplicaSet;
 use persistence::records::catalog::SharedCatalog;
@@ -20,11 +20,22 @@ impl Default for ForkSignal {
 }
 
 impl ReplicaSet {
-    /// Adopts the leader's fork time. A leader of an older release has no profile, and changes nothing.
+    /// Adopts the leader's fork time. A leader of an older release has no profile, and changes
+    /// nothing.
     pub(crate) fn inherit_fork(&self, catalog: &SharedCatalog) {
         let status = self.raft().status();
-        let Some(leader) = status.leader.filter(|leader| *leader != status.id) else { return };
-        let Some(forked_ms) = self.raft().diagnosis(None).profiles.get(&leader).map(|profile| profile.forked_ms) else { return };
+        let Some(leader) = status.leader.filter(|leader| *leader != status.id) else {
+            return;
+        };
+        let Some(forked_ms) = self
+            .raft()
+            .diagnosis(None)
+            .profiles
+            .get(&leader)
+            .map(|profile| profile.forked_ms)
+        else {
+            return;
+        };
         if forked_ms != catalog.get().fork().local_ms() {
             catalog.set_local_fork(forked_ms);
             _ = self.fork_signal.sender.try_send(());
@@ -33,7 +44,10 @@ impl ReplicaSet {
 
     /// Blocks until [`ReplicaSet::inherit_fork`] has changed the time, and returns it.
     pub(crate) fn wait_for_inherited_fork(&self, catalog: &SharedCatalog) -> u64 {
-        self.fork_signal.receiver.recv().expect("the sender is in the same struct");
+        self.fork_signal
+            .receiver
+            .recv()
+            .expect("the sender is in the same struct");
         catalog.get().fork().local_ms()
     }
 }

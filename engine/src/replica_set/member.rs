@@ -42,7 +42,8 @@ pub(super) enum Transition {
     /// Ending all use of the shard, before loading this snapshot.
     Unload(Option<Snapshot>),
     Load(Task<Result<Option<Manifest>, RecoveryError>>),
-    /// Waiting to start the digest for this log index and leader time, and on a leader for the other cores to start theirs.
+    /// Waiting to start the digest for this log index and leader time, and on a leader for the
+    /// other cores to start theirs.
     Digest(u64, u64),
 }
 
@@ -84,7 +85,8 @@ pub(crate) struct Member {
     pub(super) transitions: u64,
     /// How many rendezvous of the transition this core has reached.
     pub(super) round: u8,
-    /// How many batches this core has replayed since it started, and how many it has reported as ready.
+    /// How many batches this core has replayed since it started, and how many it has reported as
+    /// ready.
     pub(super) batches_applied: u64,
     pub(super) batches_offered: u64,
     /// The next batch waits for cold values or for spilling.
@@ -136,26 +138,35 @@ impl Member {
         self.role != Role::Standalone
     }
 
-    /// Whether background work may change data: on a standalone server, or on a leader that is not draining.
+    /// Whether background work may change data: on a standalone server, or on a leader that is not
+    /// draining.
     #[inline]
     pub(crate) fn is_leading(&self) -> bool {
         matches!(self.role, Role::Standalone | Role::Leader)
     }
 
-    /// Whether another server decides which keys exist, so that this one must neither evict nor enforce quotas.
+    /// Whether another server decides which keys exist, so that this one must neither evict nor
+    /// enforce quotas.
     pub(crate) fn is_replica(&self, settings: &Settings) -> bool {
         settings.origin.is_some() || self.is_following()
     }
 
-    /// Whether the shard is passive: it follows the log, and no command of an earlier term is still finishing.
+    /// Whether the shard is passive: it follows the log, and no command of an earlier term is still
+    /// finishing.
     pub(crate) fn is_passive(&self) -> bool {
-        matches!(self.role, Role::Unloaded | Role::CatchingUp | Role::Follower)
+        matches!(
+            self.role,
+            Role::Unloaded | Role::CatchingUp | Role::Follower
+        )
     }
 
     /// Whether only the log may change the shard.
     #[inline]
     pub(crate) fn is_following(&self) -> bool {
-        matches!(self.role, Role::Unloaded | Role::CatchingUp | Role::Follower | Role::Demoting)
+        matches!(
+            self.role,
+            Role::Unloaded | Role::CatchingUp | Role::Follower | Role::Demoting
+        )
     }
 
     #[inline]
@@ -188,7 +199,8 @@ impl Member {
         self.gate != Gate::Open
     }
 
-    /// Whether background work such as a snapshot may run. In the other states, it could capture uncommitted data or log after a drain.
+    /// Whether background work such as a snapshot may run. In the other states, it could capture
+    /// uncommitted data or log after a drain.
     pub(crate) fn is_steady(&self) -> bool {
         matches!(self.role, Role::Standalone | Role::Follower | Role::Leader)
     }
@@ -219,7 +231,12 @@ impl Member {
                 }
             }
             None if has_shard && self.has_expiry_work => 0,
-            None if self.has_held_clients || !self.waits.is_empty() || self.role == Role::CatchingUp => POLL_NS,
+            None if self.has_held_clients
+                || !self.waits.is_empty()
+                || self.role == Role::CatchingUp =>
+            {
+                POLL_NS
+            }
             None => u64::MAX,
         }
     }

@@ -1,7 +1,9 @@
-//! The data path of a replica set member. The `replication` crate runs Raft; this module follows its events on every core.
+//! The data path of a replica set member. The `replication` crate runs Raft; this module follows
+//! its events on every core.
 //!
-//! A leader executes commands as a standalone server does, and its replies wait for a quorum instead of an fsync. A follower replays
-//! committed batches. `runtime::features::replica_set` runs the steps that involve other subsystems.
+//! A leader executes commands as a standalone server does, and its replies wait for a quorum
+//! instead of an fsync. A follower replays committed batches. `runtime::features::replica_set` runs
+//! the steps that involve other subsystems.
 //! See `docs/internals/replica-data-path.md`.
 
 mod access;
@@ -88,13 +90,16 @@ impl ReplicaSet {
         }
     }
 
-    /// Makes this server a member. Call it before the cores are created. Without `lease_clock`, the replication shard must run on
-    /// the kernel's monotonic clock.
+    /// Makes this server a member. Call it before the cores are created. Without `lease_clock`, the
+    /// replication shard must run on the kernel's monotonic clock.
     ///
     /// # Panics
     /// If it is called twice.
     pub fn attach(&self, handle: Handle, lease_clock: Option<LeaseClock>) {
-        assert!(self.link.set((handle, lease_clock)).is_ok(), "a server has one replication shard");
+        assert!(
+            self.link.set((handle, lease_clock)).is_ok(),
+            "a server has one replication shard"
+        );
     }
 
     /// The replication shard, or `None` on a standalone server.
@@ -117,7 +122,8 @@ impl ReplicaSet {
         self.codec.clone()
     }
 
-    /// Founds the replica set on this snapshot of standalone data. `dir` is relative to the data directory.
+    /// Founds the replica set on this snapshot of standalone data. `dir` is relative to the data
+    /// directory.
     pub fn set_initial_snapshot(&self, dir: String) {
         self.initial_snapshot.get_or_init(|| dir);
     }
@@ -133,7 +139,11 @@ impl ReplicaSet {
 
     /// Whether this member is loading a snapshot, or replaying the log that makes it consistent.
     pub fn is_loading(&self) -> bool {
-        self.is_member() && self.cores.iter().any(|core| core.next_index.load(SeqCst) == 0)
+        self.is_member()
+            && self
+                .cores
+                .iter()
+                .any(|core| core.next_index.load(SeqCst) == 0)
     }
 
     fn progress(&self, core: CoreId) -> &CoreProgress {
@@ -142,12 +152,16 @@ impl ReplicaSet {
 
     /// Whether every core has reached this rendezvous or a later one.
     fn all_reached(&self, rendezvous: u64) -> bool {
-        self.cores.iter().all(|core| core.rendezvous.load(SeqCst) >= rendezvous)
+        self.cores
+            .iter()
+            .all(|core| core.rendezvous.load(SeqCst) >= rendezvous)
     }
 
     /// The members' health, or `None` on a standalone server.
     pub(crate) fn diagnosis(&self) -> Option<Arc<Diagnosis>> {
-        self.link.get().map(|(handle, clock)| handle.diagnosis(clock.map(|now_ns| now_ns())))
+        self.link
+            .get()
+            .map(|(handle, clock)| handle.diagnosis(clock.map(|now_ns| now_ns())))
     }
 
     fn knows_other_leader(&self) -> bool {
@@ -157,12 +171,21 @@ impl ReplicaSet {
 
     /// The latest timestamp in the log, once every core has begun its promotion.
     pub(crate) fn logged_ms(&self) -> u64 {
-        self.cores.iter().map(|core| core.logged_ms.load(SeqCst)).max().unwrap_or(0)
+        self.cores
+            .iter()
+            .map(|core| core.logged_ms.load(SeqCst))
+            .max()
+            .unwrap_or(0)
     }
 
     /// The highest log index that any core knows to be committed.
     pub(crate) fn commit_index(&self) -> u64 {
-        self.cores.iter().map(|core| core.next_index.load(SeqCst)).max().unwrap_or(0).saturating_sub(1)
+        self.cores
+            .iter()
+            .map(|core| core.next_index.load(SeqCst))
+            .max()
+            .unwrap_or(0)
+            .saturating_sub(1)
     }
 
     /// Excuses a core that has stopped from all further rendezvous.

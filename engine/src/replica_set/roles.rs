@@ -1,7 +1,8 @@
 //! Role changes: promotion, drain, demotion and reload.
 //!
-//! The cores go through a transition in rounds. A core starts a round once all have finished the previous one. A round is a list of
-//! [`Step`]s, which the event loop runs in order. If one must wait, the round starts over in a later iteration.
+//! The cores go through a transition in rounds. A core starts a round once all have finished the
+//! previous one. A round is a list of [`Step`]s, which the event loop runs in order. If one must
+//! wait, the round starts over in a later iteration.
 
 use super::member::{Role, Transition};
 use super::{Context, Member, ReplicaSet};
@@ -10,8 +11,9 @@ use persistence::commit::CommitLog;
 use replication::{Event, Request};
 use std::sync::atomic::Ordering::SeqCst;
 
-/// After this many rounds in which every core was idle, no command is in progress. Each round delivers the messages of the one
-/// before. The longest chain that no core tracks is a request, its response, and the cross-shard operation that this starts.
+/// After this many rounds in which every core was idle, no command is in progress. Each round
+/// delivers the messages of the one before. The longest chain that no core tracks is a request, its
+/// response, and the cross-shard operation that this starts.
 const IDLE_ROUNDS: u8 = 4;
 /// How long a drained leader holds commands after its demotion, so that it can redirect them.
 const HANDOVER_NS: u64 = 500_000_000;
@@ -37,7 +39,8 @@ pub(crate) enum Step {
     /// Puts the replayed changes in force, and publishes this shard's log index and clock.
     PublishReplayed,
     BeginTerm,
-    /// Resumes the work that only a leader does. This runs on each core before any of them serves as the leader.
+    /// Resumes the work that only a leader does. This runs on each core before any of them serves
+    /// as the leader.
     ResumeWork,
     Lead,
     /// Requests a commit of everything logged, and waits for it unless the drain was cancelled.
@@ -47,7 +50,8 @@ pub(crate) enum Step {
     ReportDrained,
     /// Closes the connections that wait for a leadership confirmation.
     CloseUnconfirmed,
-    /// Ends everything that waits for a commit. Every core must have disconnected its waiting clients.
+    /// Ends everything that waits for a commit. Every core must have disconnected its waiting
+    /// clients.
     AbandonUncommitted,
     EndTerm,
     Follow,
@@ -65,28 +69,38 @@ pub(crate) enum Step {
 pub(crate) enum Clients {
     /// Those that watch keys, because replay does not report every change to them.
     Watching,
-    /// Replicas, and those that wait for replicated data. Their outcome is unknown, and an error would invite a duplicate write.
+    /// Replicas, and those that wait for replicated data. Their outcome is unknown, and an error
+    /// would invite a duplicate write.
     Waiting,
 }
 
 impl Context<'_> {
-    /// The steps of the current round. Starts the next queued transition if there is none. `None` if the queue is empty
-    /// or begins with a batch.
+    /// The steps of the current round. Starts the next queued transition if there is none. `None`
+    /// if the queue is empty or begins with a batch.
     #[inline]
     pub(crate) fn next_round(&mut self) -> Option<&'static [Step]> {
         while self.member.transition.is_none() {
-            self.member.events.front().filter(|event| !matches!(event, Event::Apply(_)))?;
+            self.member
+                .events
+                .front()
+                .filter(|event| !matches!(event, Event::Apply(_)))?;
             let event = self.member.events.pop_front()?;
             self.begin_transition(event);
         }
-        self.member.transition.as_ref().map(|transition| self.steps(transition))
+        self.member
+            .transition
+            .as_ref()
+            .map(|transition| self.steps(transition))
     }
 
     /// Lets the other cores start the next round. Call it when all steps of a round have finished.
     pub(crate) fn finish_round(&mut self) {
         if self.member.transition.is_some() {
             self.member.round += 1;
-            self.set.progress(self.id).rendezvous.fetch_max(self.rendezvous(), SeqCst);
+            self.set
+                .progress(self.id)
+                .rendezvous
+                .fetch_max(self.rendezvous(), SeqCst);
         }
     }
 
@@ -98,7 +112,10 @@ impl Context<'_> {
         self.member.transitions += 1;
         self.member.round = 0;
         self.member.transition = match event {
-            Event::Load { snapshot, ready_index } => {
+            Event::Load {
+                snapshot,
+                ready_index,
+            } => {
                 self.set_role(Role::Unloaded);
                 self.member.ready_index = ready_index;
                 Some(Transition::Unload(snapshot))
@@ -119,7 +136,8 @@ impl Context<'_> {
                 if self.member.role == Role::Draining {
                     self.member.handover_until = MonotonicNs(self.now.monotonic.0 + HANDOVER_NS);
                 }
-                self.member.demotion_holds_until = MonotonicNs(self.now.monotonic.0 + DEMOTION_HOLD_NS);
+                self.member.demotion_holds_until =
+                    MonotonicNs(self.now.monotonic.0 + DEMOTION_HOLD_NS);
                 self.set_role(Role::Demoting);
                 self.wal.replicated_mut().depose(self.state.wal_buffer);
                 Some(Transition::Demote)
@@ -136,7 +154,9 @@ impl Context<'_> {
         let may_start = round == 0 || self.set.all_reached(self.rendezvous());
         match (transition, round) {
             (Drain, _) if matches!(events.front(), Some(Event::Demote)) => &[End],
-            (Digest(..), 1..) if events.iter().any(|event| matches!(event, Event::Demote)) => &[End],
+            (Digest(..), 1..) if events.iter().any(|event| matches!(event, Event::Demote)) => {
+                &[End]
+            }
             (Demote | Unload(_), 2..) if !may_start => &[AbandonUncommitted, Wait],
             _ if !may_start => &[Wait],
 
@@ -145,22 +165,27 @@ impl Context<'_> {
             (Promote, 1) => &[AwaitShard, BeginTerm, ApplySettings, ResumeWork],
             (Promote, _) => &[AwaitShard, Lead, End],
 
-            // The commands in progress finish and commit, so that a demotion closes no connection and needs no reload.
+            // The commands in progress finish and commit, so that a demotion closes no connection
+            // and needs no reload.
             (Drain, ..DRAINED_ROUND) if self.is_drain_cancelled() => &[Commit],
             (Drain, _) if self.is_drain_cancelled() => &[Commit, ReportDrained, End],
             (Drain, ..IDLE_ROUNDS) => &[Commit, AwaitIdle],
-            // The second attempt undoes a timestamp that came from a core which had yet to make its first.
+            // The second attempt undoes a timestamp that came from a core which had yet to make its
+            // first.
             (Drain, ..DRAINED_ROUND) => &[Commit, AwaitIdle, ResetClock],
             (Drain, _) => &[Commit, AwaitIdle, ReportDrained, End],
 
             (Demote | Unload(_), 0) => &[CloseUnconfirmed, Disconnect(Clients::Waiting)],
             (Demote | Unload(_), ..=IDLE_ROUNDS) => &[AbandonUncommitted, AwaitIdle],
-            (Demote, _) if round == IDLE_ROUNDS + 1 => &[AbandonUncommitted, AwaitShard, EndTerm, ApplySettings],
+            (Demote, _) if round == IDLE_ROUNDS + 1 => {
+                &[AbandonUncommitted, AwaitShard, EndTerm, ApplySettings]
+            }
             (Demote, _) => &[AbandonUncommitted, AwaitShard, Follow, End],
             (Unload(_), _) => &[AbandonUncommitted, BeginLoad, Load, End],
             (Transition::Load(_), _) => &[Load, End],
 
-            // No core of a leader resumes until all have begun, or its writes could reach a core that has not seen the request yet.
+            // No core of a leader resumes until all have begun, or its writes could reach a core
+            // that has not seen the request yet.
             (Digest(..), 0) if self.member.role == Role::Draining => &[BeginDigest],
             (Digest(..), 0) => &[BeginDigest, End],
             (Digest(..), _) => &[End],
@@ -171,23 +196,30 @@ impl Context<'_> {
         matches!(self.member.events.front(), Some(Event::Resume))
     }
 
-    /// Whether no reply waits for a confirmation, and no snapshot reads data that is being unloaded.
+    /// Whether no reply waits for a confirmation, and no snapshot reads data that is being
+    /// unloaded.
     pub(crate) fn is_idle(&self) -> bool {
         let has_snapshot = self.member.role == Role::Unloaded && self.snapshots.is_in_progress();
         self.member.confirmations.placeholders.is_empty() && !has_snapshot
     }
 
-    /// Publishes the log index, the size of the data and the latest timestamp that a new term continues from.
+    /// Publishes the log index, the size of the data and the latest timestamp that a new term
+    /// continues from.
     pub(crate) fn publish_position(&mut self) {
         self.publish_index();
         self.publish_held_bytes();
         let (_, latest_ms) = self.replayed_clocks();
-        self.set.progress(self.id).logged_ms.store(latest_ms, SeqCst);
+        self.set
+            .progress(self.id)
+            .logged_ms
+            .store(latest_ms, SeqCst);
     }
 
     pub(crate) fn begin_term(&mut self) {
         self.begin_term_clock();
-        self.wal.replicated_mut().begin_term(self.member.term, self.state.wal_buffer);
+        self.wal
+            .replicated_mut()
+            .begin_term(self.member.term, self.state.wal_buffer);
         self.set_role(Role::Promoting);
         self.member.has_expiry_work = false;
     }
@@ -205,14 +237,20 @@ impl Context<'_> {
 
     pub(crate) fn end_term(&mut self) {
         if self.wal.replicated_mut().end_term(self.state.wal_buffer) {
-            self.set.dirty_transition.store(self.member.transitions, SeqCst);
+            self.set
+                .dirty_transition
+                .store(self.member.transitions, SeqCst);
         }
     }
 
     /// Ends a demotion. The data must be reloaded if any core had uncommitted changes.
     pub(crate) fn follow(&mut self) {
         let dirty = self.set.dirty_transition.load(SeqCst) == self.member.transitions;
-        self.set_role(if dirty { Role::Unloaded } else { Role::Follower });
+        self.set_role(if dirty {
+            Role::Unloaded
+        } else {
+            Role::Follower
+        });
         // A change of users may have been made in memory and never logged.
         self.member.changed.system_records = true;
         self.send(Request::Demoted { dirty });

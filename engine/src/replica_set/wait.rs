@@ -1,5 +1,5 @@
-//! `WAIT`, `WAITAOF` and `min-replicas-to-write` on a leader. Members acknowledge only after fsync, so both commands count the same
-//! replicas.
+//! `WAIT`, `WAITAOF` and `min-replicas-to-write` on a leader. Members acknowledge only after fsync,
+//! so both commands count the same replicas.
 
 use super::{Member, ReplicaSet};
 use base::request::ReplyHandle;
@@ -33,8 +33,13 @@ impl Member {
         self.waits.push((handle, index, target));
     }
 
-    /// Forgets the clients that no longer wait. Returns each other client's reply as of now, and whether its target is met.
-    pub(crate) fn poll_waits(&mut self, raft: &Handle, is_waiting: impl Fn(&ReplyHandle) -> bool) -> Vec<(ReplyHandle, Vec<u8>, bool)> {
+    /// Forgets the clients that no longer wait. Returns each other client's reply as of now, and
+    /// whether its target is met.
+    pub(crate) fn poll_waits(
+        &mut self,
+        raft: &Handle,
+        is_waiting: impl Fn(&ReplyHandle) -> bool,
+    ) -> Vec<(ReplyHandle, Vec<u8>, bool)> {
         self.waits.retain(|(handle, ..)| is_waiting(handle));
         let progress = |&(handle, index, target): &(ReplyHandle, u64, WaitTarget)| {
             let synced = raft.synced(index);
@@ -47,8 +52,16 @@ impl Member {
 impl ReplicaSet {
     /// The other members that have answered within `min-replicas-max-lag`.
     pub(crate) fn responsive_members(&self, settings: &Settings) -> usize {
-        let Some(status) = self.handle().map(Handle::status) else { return 0 };
+        let Some(status) = self.handle().map(Handle::status) else {
+            return 0;
+        };
         let lag_max_ms = u64::from(settings.replicas_lag_max_s) * 1000;
-        status.members.iter().filter(|member| member.id != status.id && (lag_max_ms == 0 || member.silent_ms <= lag_max_ms)).count()
+        status
+            .members
+            .iter()
+            .filter(|member| {
+                member.id != status.id && (lag_max_ms == 0 || member.silent_ms <= lag_max_ms)
+            })
+            .count()
     }
 }

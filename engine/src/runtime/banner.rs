@@ -16,7 +16,11 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 const RESTORE_WAIT: Duration = Duration::from_secs(3);
 
 /// The protection in force, or `None` if recovery has not restored the users in time.
-fn protection(Server { shared, settings, .. }: &Server) -> Option<Protection> {
+fn protection(
+    Server {
+        shared, settings, ..
+    }: &Server,
+) -> Option<Protection> {
     let started = Instant::now();
     while settings.dir.is_some() && !shared.system.is_restored() {
         if started.elapsed() > RESTORE_WAIT || shared.loading.refusal().is_some() {
@@ -30,7 +34,9 @@ fn protection(Server { shared, settings, .. }: &Server) -> Option<Protection> {
 /// Describes what a crash can lose.
 fn durability(settings: &Settings) -> String {
     let policy = settings.ladder();
-    let Some(dir) = &settings.dir else { return "none: all data is lost on restart".to_owned() };
+    let Some(dir) = &settings.dir else {
+        return "none: all data is lost on restart".to_owned();
+    };
     let means = match policy.default_level() {
         Level::None => "a crash loses the writes since the last snapshot".to_owned(),
         Level::Periodic { ms } => format!("a crash can lose the last {ms} ms of writes"),
@@ -42,7 +48,9 @@ fn durability(settings: &Settings) -> String {
 
 /// The banner of a running server whose gateway serves HTTP and gRPC at these addresses.
 pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> String {
-    let Server { facts, settings, .. } = machine;
+    let Server {
+        facts, settings, ..
+    } = machine;
     let protection = protection(machine);
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
@@ -52,34 +60,69 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
         .features
         .iter()
         .filter(|feature| !feature.present)
-        .map(|feature| if feature.remark.is_empty() { feature.name.to_owned() } else { format!("{} ({})", feature.name, feature.remark) })
+        .map(|feature| {
+            if feature.remark.is_empty() {
+                feature.name.to_owned()
+            } else {
+                format!("{} ({})", feature.name, feature.remark)
+            }
+        })
         .collect();
-    line("io", format!("{} on Linux {}", facts.backend, facts.release));
+    line(
+        "io",
+        format!("{} on Linux {}", facts.backend, facts.release),
+    );
     if let Some(why) = &facts.stepped_down {
         line("", why.clone());
     }
     if !missing.is_empty() {
         line("without", missing.join(", "));
     }
-    let cpus = if settings.pins_workers { format!("CPUs {}", ranges(&settings.cpus)) } else { "cgroup CPU quota, not pinned".to_owned() };
+    let cpus = if settings.pins_workers {
+        format!("CPUs {}", ranges(&settings.cpus))
+    } else {
+        "cgroup CPU quota, not pinned".to_owned()
+    };
     line("cores", format!("{} ({cpus})", settings.cpus.len()));
-    let plain = settings.has_plain_port().then(|| format!("{} port {}", settings.bind.join(" and "), settings.port));
-    line("listening", plain.unwrap_or_else(|| "no plaintext TCP port".to_owned()));
+    let plain = settings
+        .has_plain_port()
+        .then(|| format!("{} port {}", settings.bind.join(" and "), settings.port));
+    line(
+        "listening",
+        plain.unwrap_or_else(|| "no plaintext TCP port".to_owned()),
+    );
     if let Some(path) = &settings.unix_socket {
         line("", format!("unix socket {}", path.display()));
     }
     if let Some(port) = settings.tls.port {
-        line("tls", format!("{} port {port}", settings.bind.join(" and ")));
+        line(
+            "tls",
+            format!("{} port {port}", settings.bind.join(" and ")),
+        );
     }
     if let Some(first) = settings.cluster_port_first {
         let last = first + settings.cpus.len() as u16 - 1;
         line("cluster", format!("one port per core, {first} to {last}"));
     }
     if settings.is_replica_set() {
-        line("peers", format!("{}; `corewheel cluster status` shows the replica set", settings.fixed["peer-listen"]));
+        line(
+            "peers",
+            format!(
+                "{}; `corewheel cluster status` shows the replica set",
+                settings.fixed["peer-listen"]
+            ),
+        );
     }
     if let Some(first) = http.first() {
-        let scheme = if settings.fixed.get("http-plain").is_some_and(|value| value == "off") { "https" } else { "http" };
+        let scheme = if settings
+            .fixed
+            .get("http-plain")
+            .is_some_and(|value| value == "off")
+        {
+            "https"
+        } else {
+            "http"
+        };
         line("http", format!("{scheme}://{first}"));
     }
     if let Some(first) = grpc.first() {
@@ -87,10 +130,26 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
     }
     line(
         "memory",
-        format!("limit {}, eviction policy {}", human_bytes(settings.memory_bytes_max), config::settings::extended::policy_name(settings)),
+        format!(
+            "limit {}, eviction policy {}",
+            human_bytes(settings.memory_bytes_max),
+            config::settings::extended::policy_name(settings)
+        ),
     );
-    line("durability", durability(&machine.shared.settings.get(settings)));
-    line("password", protection.as_ref().map_or_else(|| "unknown until the stored users are loaded".to_owned(), Protection::to_string));
-    protection.iter().flat_map(Protection::warnings).for_each(|warning| line("WARNING", warning.clone()));
+    line(
+        "durability",
+        durability(&machine.shared.settings.get(settings)),
+    );
+    line(
+        "password",
+        protection.as_ref().map_or_else(
+            || "unknown until the stored users are loaded".to_owned(),
+            Protection::to_string,
+        ),
+    );
+    protection
+        .iter()
+        .flat_map(Protection::warnings)
+        .for_each(|warning| line("WARNING", warning.clone()));
     format!("corewheel {VERSION}\n{text}")
 }

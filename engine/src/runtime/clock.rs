@@ -1,12 +1,14 @@
 //! Clock merging for cross-shard operations.
 //!
-//! Each core reads the system clock once per event-loop iteration, so the cores' clocks differ. Expiry is not logged: replay derives it
-//! from the timestamps of WAL entries. That reproduces execution only if time never goes backwards on a shard, for reads and active
-//! expiry as well as for writes. A core therefore merges every timestamp it receives into its own clock before touching its shard, and
-//! a transferred shard carries its owner's clock to the coordinator.
+//! Each core reads the system clock once per event-loop iteration, so the cores' clocks differ.
+//! Expiry is not logged: replay derives it from the timestamps of WAL entries. That reproduces
+//! execution only if time never goes backwards on a shard, for reads and active expiry as well as
+//! for writes. A core therefore merges every timestamp it receives into its own clock before
+//! touching its shard, and a transferred shard carries its owner's clock to the coordinator.
 //!
-//! A cross-shard command runs at one time on all shards: the timestamp of its publication (see `mesh::sequencer`). A core's clock
-//! therefore does not pass the timestamp of a request batch that the core has yet to run.
+//! A cross-shard command runs at one time on all shards: the timestamp of its publication (see
+//! `mesh::sequencer`). A core's clock therefore does not pass the timestamp of a request batch that
+//! the core has yet to run.
 
 use crate::runtime::core::Core;
 use base::fault_injection::{Bug, planted};
@@ -24,11 +26,20 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(super) fn read_clock(&mut self) {
         // Copied by field, which keeps them in registers.
-        let Now { monotonic, wall, wall_us_part } = self.entry_clock.advance(self.kernel.now());
+        let Now {
+            monotonic,
+            wall,
+            wall_us_part,
+        } = self.entry_clock.advance(self.kernel.now());
         if wall > self.now.wall {
-            self.now = self.hold_for_backlog(Now { monotonic, wall, wall_us_part });
+            self.now = self.hold_for_backlog(Now {
+                monotonic,
+                wall,
+                wall_us_part,
+            });
         } else {
-            (self.now.monotonic, self.now.wall, self.now.wall_us_part) = (monotonic, wall, wall_us_part);
+            (self.now.monotonic, self.now.wall, self.now.wall_us_part) =
+                (monotonic, wall, wall_us_part);
         }
     }
 
@@ -42,13 +53,22 @@ impl<K: Kernel> Core<K> {
         if self.mesh.is_unused() {
             return now;
         }
-        match self.mesh.announce_time(now.wall.0).filter(|oldest_ms| *oldest_ms < now.wall.0 && !planted(Bug::ClocksNotMerged)) {
-            Some(oldest_ms) => Now { wall: self.now.wall.max(WallMs(oldest_ms)), wall_us_part: 0, ..now },
+        match self
+            .mesh
+            .announce_time(now.wall.0)
+            .filter(|oldest_ms| *oldest_ms < now.wall.0 && !planted(Bug::ClocksNotMerged))
+        {
+            Some(oldest_ms) => Now {
+                wall: self.now.wall.max(WallMs(oldest_ms)),
+                wall_us_part: 0,
+                ..now
+            },
             None => now,
         }
     }
 
-    /// Advances the clock to the next request batch's timestamp, or past the backlog once that has run.
+    /// Advances the clock to the next request batch's timestamp, or past the backlog once that has
+    /// run.
     #[inline]
     pub(crate) fn follow_request_order(&mut self) {
         let ordered_ms = self.mesh.ordered_time_ms();

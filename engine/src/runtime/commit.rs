@@ -15,18 +15,26 @@ use shards::wal::Lsn;
 impl<K: Kernel> Core<K> {
     /// Delivers `waiter` once the log has committed `until`.
     pub(crate) fn after_commit(&mut self, until: Lsn, waiter: CommitWaiter) {
-        self.commit_queue.park(&mut self.executor.journal, until, waiter);
+        self.commit_queue
+            .park(&mut self.executor.journal, until, waiter);
     }
 
     /// Queues a connection if its first pending reply waits for a commit.
     pub(crate) fn park_connection(&mut self, id: ConnId) {
         if let Some(conn) = self.clients.get_mut(id) {
-            self.commit_queue.park_connection(&mut self.executor.journal, conn);
+            self.commit_queue
+                .park_connection(&mut self.executor.journal, conn);
         }
     }
 
     /// Answers a shard query once `until` is committed.
-    pub(crate) fn send_response(&mut self, to: CoreId, handle: ReplyHandle, response: Box<ShardResponse>, until: Lsn) {
+    pub(crate) fn send_response(
+        &mut self,
+        to: CoreId,
+        handle: ReplyHandle,
+        response: Box<ShardResponse>,
+        until: Lsn,
+    ) {
         if until > self.executor.journal.committed() {
             return self.after_commit(until, CommitWaiter::Finding(to, handle, response));
         }
@@ -52,35 +60,52 @@ impl<K: Kernel> Core<K> {
                     self.send_message(from, Channel::Answer, MeshMessage::Outcome(handle, outcome))
                 }
                 CommitWaiter::Answer(from, handle, reply) => {
-                    self.mesh.outbox(from, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(&reply));
+                    self.mesh
+                        .outbox(from, Channel::Answer)
+                        .put_answer(handle, |out| out.extend_from_slice(&reply));
                 }
-                CommitWaiter::Finding(from, handle, response) => {
-                    self.send_message(from, Channel::Answer, MeshMessage::Finding(handle, response))
-                }
+                CommitWaiter::Finding(from, handle, response) => self.send_message(
+                    from,
+                    Channel::Answer,
+                    MeshMessage::Finding(handle, response),
+                ),
                 CommitWaiter::Publication(handle, publication) => {
                     self.with_pubsub(|pubsub| pubsub.publish(publication, handle));
                 }
-                CommitWaiter::Notifications(None, pushes) => self.with_pubsub(|pubsub| pubsub.send_notifications(pushes)),
-                CommitWaiter::Notifications(Some(group), pushes) => {
-                    self.with_pubsub(|pubsub| pubsub.deposit_pushes(&group, Stage::Committed, pushes))
+                CommitWaiter::Notifications(None, pushes) => {
+                    self.with_pubsub(|pubsub| pubsub.send_notifications(pushes))
                 }
+                CommitWaiter::Notifications(Some(group), pushes) => self
+                    .with_pubsub(|pubsub| pubsub.deposit_pushes(&group, Stage::Committed, pushes)),
                 CommitWaiter::HeldPushes(keys) => {
                     if self.pubsub.has_held_pushes() {
                         self.with_pubsub(|pubsub| pubsub.flush_pushes_of(&keys));
                     }
                 }
                 CommitWaiter::Users(users) => self.shared.system.commit_users(users),
-                CommitWaiter::Libraries(library_version, sources) => self.shared.scripts.put_libraries(library_version, sources),
-                CommitWaiter::Part(conn_core, slot, output) => self.send_part_reply(conn_core, slot, &output),
-                CommitWaiter::Settled(txn, reply) => {
-                    self.send_message(txn.core, Channel::Answer, MeshMessage::Settled { joint: txn, reply, late: false })
+                CommitWaiter::Libraries(library_version, sources) => {
+                    self.shared.scripts.put_libraries(library_version, sources)
                 }
+                CommitWaiter::Part(conn_core, slot, output) => {
+                    self.send_part_reply(conn_core, slot, &output)
+                }
+                CommitWaiter::Settled(txn, reply) => self.send_message(
+                    txn.core,
+                    Channel::Answer,
+                    MeshMessage::Settled {
+                        joint: txn,
+                        reply,
+                        late: false,
+                    },
+                ),
             }
         }
     }
 
     fn release_connection(&mut self, id: ConnId, safe: Lsn) {
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
         conn.parked = false;
         conn.release_ready(safe);
         self.clients.mark_dirty(id);

@@ -54,7 +54,8 @@ use shards::{Lfu, Prefaulter, Shard};
 use std::sync::Arc;
 use telemetry::logging;
 
-/// One worker: a shard and the subsystems around it. It runs on its own thread, or in the simulator with all others on one.
+/// One worker: a shard and the subsystems around it. It runs on its own thread, or in the simulator
+/// with all others on one.
 ///
 /// Each subsystem keeps its state private; `Core` only owns them and passes control between them.
 pub struct Core<K: Kernel> {
@@ -135,7 +136,8 @@ pub struct Core<K: Kernel> {
     pub(crate) direct_reply: DirectReply,
 }
 
-/// Borrows the `WorkerContext` of a [`Core`]. This is a macro so that the subsystem fields can be borrowed at the same time.
+/// Borrows the `WorkerContext` of a [`Core`]. This is a macro so that the subsystem fields can be
+/// borrowed at the same time.
 macro_rules! context {
     ($core:expr) => {
         $crate::exec::context::WorkerContext {
@@ -184,11 +186,25 @@ impl<K: Kernel> Core<K> {
         mesh: Mesh<K::Waker>,
     ) -> Core<K> {
         let mut executor = Executor::new(id, placement, &settings, &shared, kernel.entropy());
-        executor.shard.change_stores(|stores| stores.share_level(shared.definitions().shared_level().clone()));
-        executor.shard.change_stores(|stores| stores.share_counter_floor(shared.counter_floor.clone()));
-        let layouts = Layouts::new(shared.catalog.store_counts(), shared.definitions().shared_level(), COORDINATOR.get().is_some());
+        executor.shard.change_stores(|stores| {
+            stores.share_level(shared.definitions().shared_level().clone())
+        });
+        executor
+            .shard
+            .change_stores(|stores| stores.share_counter_floor(shared.counter_floor.clone()));
+        let layouts = Layouts::new(
+            shared.catalog.store_counts(),
+            shared.definitions().shared_level(),
+            COORDINATOR.get().is_some(),
+        );
         executor.shard.share_layouts(&layouts);
-        let spiller = Spiller::attach(id, placement.core_count(), &settings, &shared.spill, &mut executor.shard);
+        let spiller = Spiller::attach(
+            id,
+            placement.core_count(),
+            &settings,
+            &shared.spill,
+            &mut executor.shard,
+        );
         let now = kernel.now();
         let pubsub = Pubsub::new(id, &shared.interest);
         let stream_id = shared.run_id.clone();
@@ -232,7 +248,13 @@ impl<K: Kernel> Core<K> {
             member,
             groups,
             regions: Default::default(),
-            replication: Replication::new(id, placement.core_count(), stream_id, now.monotonic, &settings),
+            replication: Replication::new(
+                id,
+                placement.core_count(),
+                stream_id,
+                now.monotonic,
+                &settings,
+            ),
             promotions: Promotions::default(),
             migrations: Migrations::default(),
             moves: Moves::default(),
@@ -279,7 +301,10 @@ impl<K: Kernel> Core<K> {
 
     #[doc(hidden)]
     pub fn work_counts(&self) -> WorkCounts {
-        WorkCounts { fused_requests: self.executor.fused_total(), connection_visits: self.clients.visits() }
+        WorkCounts {
+            fused_requests: self.executor.fused_total(),
+            connection_visits: self.clients.visits(),
+        }
     }
 
     /// Whether clients are served.
@@ -312,13 +337,20 @@ impl<K: Kernel> Core<K> {
     /// Borrows the connections and their logins.
     #[inline]
     pub(crate) fn sessions(&mut self) -> Sessions<'_, K> {
-        Sessions { cx: context!(self), clients: &mut self.clients, auth: &mut self.auth }
+        Sessions {
+            cx: context!(self),
+            clients: &mut self.clients,
+            auth: &mut self.auth,
+        }
     }
 
     /// Applies new settings.
     pub(crate) fn apply_settings(&mut self, settings: Arc<Settings>) {
         self.executor.watch_slow(&settings);
-        let lfu = Lfu { log_factor: settings.lfu_log_factor.into(), decay_minutes: settings.lfu_decay_minutes.into() };
+        let lfu = Lfu {
+            log_factor: settings.lfu_log_factor.into(),
+            decay_minutes: settings.lfu_decay_minutes.into(),
+        };
         if is_adaptive(&settings) {
             self.executor.shard.set_adaptive_eviction();
         } else {
@@ -330,7 +362,9 @@ impl<K: Kernel> Core<K> {
         self.executor.notices.set_classes(settings.notices);
         self.update_key_hooks();
         self.follow(&settings);
-        if self.id == CoreId(0) && self.executor.settings.hides_user_data != settings.hides_user_data {
+        if self.id == CoreId(0)
+            && self.executor.settings.hides_user_data != settings.hides_user_data
+        {
             logging::hide_user_data(settings.hides_user_data);
         }
         if self.id == CoreId(0) && self.executor.settings.logging != settings.logging {
@@ -344,7 +378,11 @@ impl<K: Kernel> Core<K> {
 
     /// Stops accepting clients and starts draining.
     pub(crate) fn begin_stop(&mut self) {
-        if !(self.shared.has_failed() || self.member.resign(&self.shared.replica_set, self.now.monotonic)) {
+        if !(self.shared.has_failed()
+            || self
+                .member
+                .resign(&self.shared.replica_set, self.now.monotonic))
+        {
             return;
         }
         self.listeners.stop(&mut self.kernel);
@@ -356,18 +394,38 @@ impl<K: Kernel> Core<K> {
         let (transferred, is_passing_on) = self.sessions().transfer_clients();
         // Their sockets are already detached, so this only frees their state.
         transferred.into_iter().for_each(|id| self.close(id));
-        let is_busy = |conn: &Connection| conn.sending || !conn.output.is_empty() || !conn.pending.is_empty();
+        let is_busy =
+            |conn: &Connection| conn.sending || !conn.output.is_empty() || !conn.pending.is_empty();
         let is_client = |conn: &Connection| !conn.modes.has(Modes::REPLICA);
-        if (is_passing_on || self.clients.iter().any(|conn| is_client(conn) && is_busy(conn))) && self.now.monotonic < until {
+        if (is_passing_on
+            || self
+                .clients
+                .iter()
+                .any(|conn| is_client(conn) && is_busy(conn)))
+            && self.now.monotonic < until
+        {
             return;
         }
-        self.clients.ids_where(is_client).into_iter().for_each(|id| self.close(id));
+        self.clients
+            .ids_where(is_client)
+            .into_iter()
+            .for_each(|id| self.close(id));
         // Clients are done. Now send replicas the rest of the stream.
-        if self.replication.must_flush(self.id, &self.executor.effects, &mut self.clients, &*self.shared) && self.now.monotonic < until {
+        if self.replication.must_flush(
+            self.id,
+            &self.executor.effects,
+            &mut self.clients,
+            &*self.shared,
+        ) && self.now.monotonic < until
+        {
             return;
         }
-        self.clients.ids_where(|_| true).into_iter().for_each(|id| self.close(id));
-        // No timeout: cross-shard writes already in other WALs must finish. After a core has failed, that is impossible.
+        self.clients
+            .ids_where(|_| true)
+            .into_iter()
+            .for_each(|id| self.close(id));
+        // No timeout: cross-shard writes already in other WALs must finish. After a core has
+        // failed, that is impossible.
         if self.shared.has_failed() || self.end_log() {
             self.stop = Stop::Stopped;
         }

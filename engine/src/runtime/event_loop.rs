@@ -1,7 +1,9 @@
-//! The event loop: the order in which one iteration visits the subsystems, and how long it may sleep.
+//! The event loop: the order in which one iteration visits the subsystems, and how long it may
+//! sleep.
 //!
-//! Most iterations are *quiet*: they serve only [fused](crate::exec::executor::fused) requests, which can give work to few subsystems. The
-//! others are skipped until their earliest deadline, or until anything else happens; see [`Timers::end_quiet`].
+//! Most iterations are *quiet*: they serve only [fused](crate::exec::executor::fused) requests,
+//! which can give work to few subsystems. The others are skipped until their earliest deadline, or
+//! until anything else happens; see [`Timers::end_quiet`].
 
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
@@ -23,7 +25,8 @@ use telemetry::latency::LatencyEventKind;
 /// Maximum keys expired per iteration: about 0.1 ms at 100 ns each.
 const WHEEL_BUDGET: usize = 1024;
 
-/// The polling interval while a client waits for a background thread, such as password verification or `MIGRATE`.
+/// The polling interval while a client waits for a background thread, such as password verification
+/// or `MIGRATE`.
 const THREAD_POLL_NS: u64 = 1_000_000;
 
 /// The interval of periodic maintenance: rates, idle clients, the memory budget.
@@ -34,7 +37,8 @@ const IDLE_NS: u64 = 2_000_000_000;
 
 /// The event loop's own deadlines.
 pub(crate) struct Timers {
-    /// The earliest deadline of the subsystems that a quiet iteration skips, or zero if any may have work.
+    /// The earliest deadline of the subsystems that a quiet iteration skips, or zero if any may
+    /// have work.
     quiet_until: MonotonicNs,
     /// When the shard next had work, as of the last [`Core::wait`].
     expiry_ms: u64,
@@ -72,12 +76,20 @@ impl Timers {
         now < self.quiet_until
     }
 
-    /// Adds this core's share to the metrics history. `overhead_bytes` is its memory outside the shard.
+    /// Adds this core's share to the metrics history. `overhead_bytes` is its memory outside the
+    /// shard.
     fn record_history<K>(&mut self, cx: &WorkerContext<'_, K>, overhead_bytes: u64) {
         let Executor { metrics, shard, .. } = &*cx.executor;
         let memory_bytes = shard.memory().used() as u64 + overhead_bytes;
-        let reading = Reading::new(cx.now.wall.0, metrics, (shard.counts().hits, shard.counts().misses), memory_bytes);
-        cx.shared.history.record(cx.id.0, &self.history_last, &reading);
+        let reading = Reading::new(
+            cx.now.wall.0,
+            metrics,
+            (shard.counts().hits, shard.counts().misses),
+            memory_bytes,
+        );
+        cx.shared
+            .history
+            .record(cx.id.0, &self.history_last, &reading);
         *self.history_last = reading;
     }
 
@@ -102,13 +114,15 @@ impl<K: Kernel> Core<K> {
         Ok(())
     }
 
-    /// Runs one iteration. Each stage drains its queues and fills those of later stages; only the first may block.
+    /// Runs one iteration. Each stage drains its queues and fills those of later stages; only the
+    /// first may block.
     pub fn turn(&mut self, wait: Wait) -> Result<(), FatalError> {
         let worked = self.begin_iteration(wait)?;
         self.finish_iteration(worked)
     }
 
-    /// Takes in I/O and role changes, and returns whether there was I/O. The simulator preempts cores after this.
+    /// Takes in I/O and role changes, and returns whether there was I/O. The simulator preempts
+    /// cores after this.
     #[doc(hidden)]
     #[inline]
     pub fn begin_iteration(&mut self, wait: Wait) -> Result<bool, FatalError> {
@@ -119,7 +133,8 @@ impl<K: Kernel> Core<K> {
         Ok(worked)
     }
 
-    /// Executes requests, including those that other cores have sent since [`Core::begin_iteration`], and sends the output.
+    /// Executes requests, including those that other cores have sent since
+    /// [`Core::begin_iteration`], and sends the output.
     #[doc(hidden)]
     #[inline]
     pub fn finish_iteration(&mut self, worked: bool) -> Result<(), FatalError> {
@@ -139,20 +154,50 @@ impl<K: Kernel> Core<K> {
         } else {
             self.visit_all_subsystems();
         }
-        // While data is loaded, read buffers and the cores' shares of memory change too quickly for the periodic tick.
-        if let Core { spiller: Some(spiller), kernel, executor, transfer, timers, memory, wal, mesh, now, .. } = self
-            && ((SpillHost { kernel, executor, transfer, timers, memory, wal, mesh, now: *now }).poll(spiller) || self.is_loading())
+        // While data is loaded, read buffers and the cores' shares of memory change too quickly for
+        // the periodic tick.
+        if let Core {
+            spiller: Some(spiller),
+            kernel,
+            executor,
+            transfer,
+            timers,
+            memory,
+            wal,
+            mesh,
+            now,
+            ..
+        } = self
+            && ((SpillHost {
+                kernel,
+                executor,
+                transfer,
+                timers,
+                memory,
+                wal,
+                mesh,
+                now: *now,
+            })
+            .poll(spiller)
+                || self.is_loading())
         {
             self.share_memory();
         }
-        if let Some(handle) =
-            self.direct_reply.withdraw_if_awaited(&mut self.clients, &mut self.executor, self.timers.is_quiet(self.now.monotonic))
-        {
+        if let Some(handle) = self.direct_reply.withdraw_if_awaited(
+            &mut self.clients,
+            &mut self.executor,
+            self.timers.is_quiet(self.now.monotonic),
+        ) {
             self.complete_reply(handle, b"");
         }
         if worked {
             self.timers.worked_at = self.now.monotonic;
-            let (ns, metrics) = (self.kernel.stamp_ns().saturating_sub(self.iteration_start_ns), &mut self.executor.metrics);
+            let (ns, metrics) = (
+                self.kernel
+                    .stamp_ns()
+                    .saturating_sub(self.iteration_start_ns),
+                &mut self.executor.metrics,
+            );
             metrics.turns += 1;
             metrics.busy_ns += ns;
             metrics.turn_ns_max = metrics.turn_ns_max.max(ns);
@@ -190,7 +235,9 @@ impl<K: Kernel> Core<K> {
             self.publish_messages();
         }
         let shard = &self.executor.shard;
-        let is_due = self.timers.expiry_ms <= self.now_ms() || shard.is_over_budget() || self.wal.has_unlogged_expiry(shard);
+        let is_due = self.timers.expiry_ms <= self.now_ms()
+            || shard.is_over_budget()
+            || self.wal.has_unlogged_expiry(shard);
         if is_due && self.may_expire_keys() {
             self.expire();
         }
@@ -206,19 +253,25 @@ impl<K: Kernel> Core<K> {
         self.blocked.begin_turn();
         let worked = !events.is_empty();
         self.iteration_start_ns = self.kernel.stamp_ns();
-        self.arrival = Arrival { came_ns: self.iteration_start_ns, parse_ns: 0 };
+        self.arrival = Arrival {
+            came_ns: self.iteration_start_ns,
+            parse_ns: 0,
+        };
         self.on_io_events(&mut events);
         // What it replaces is empty, and not worth a destructor call.
         std::mem::forget(std::mem::replace(&mut self.events, events));
         Ok(worked)
     }
 
-    /// Handles messages from other cores, then this core's clients, then a slice of each long-running script.
+    /// Handles messages from other cores, then this core's clients, then a slice of each
+    /// long-running script.
     fn execute_requests(&mut self) {
         self.check_memory();
         if !self.mesh.is_unused() || self.executor.holds.needs_retry() {
             if self.direct_reply.is_offered()
-                && let Some(handle) = self.direct_reply.poll(&mut self.clients, &mut self.executor)
+                && let Some(handle) = self
+                    .direct_reply
+                    .poll(&mut self.clients, &mut self.executor)
             {
                 self.complete_reply(handle, b"");
             }
@@ -246,8 +299,17 @@ impl<K: Kernel> Core<K> {
 
     /// Resumes clients that waited for a rate limit, a timeout or a background thread.
     fn resume_waiting_clients(&mut self) {
-        if self.executor.quotas.due().is_some_and(|due| due <= self.now.monotonic) {
-            self.executor.quotas.call(self.now.monotonic).into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
+        if self
+            .executor
+            .quotas
+            .due()
+            .is_some_and(|due| due <= self.now.monotonic)
+        {
+            self.executor
+                .quotas
+                .call(self.now.monotonic)
+                .into_iter()
+                .for_each(|id| self.unstall(id, Stalls::RATE));
         }
         if self.now.monotonic >= self.blocked.due() {
             self.expire_waits();
@@ -293,8 +355,15 @@ impl<K: Kernel> Core<K> {
     fn publish_messages(&mut self) {
         // Invalidations must be on their way before the write is acknowledged.
         self.broadcast_invalidations();
-        self.txn.publish_write_admission(&self.executor, &self.transfer, &self.shared.write_admission);
-        let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.iteration_start_ns, ..self.arrival });
+        self.txn.publish_write_admission(
+            &self.executor,
+            &self.transfer,
+            &self.shared.write_admission,
+        );
+        let arrival = self.executor.times_requests.then_some(Arrival {
+            came_ns: self.iteration_start_ns,
+            ..self.arrival
+        });
         self.mesh.publish(&mut self.kernel, arrival);
         self.executor.metrics.mesh_messages += self.mesh.take_messages_sent();
     }
@@ -305,21 +374,34 @@ impl<K: Kernel> Core<K> {
         let now = self.now.monotonic;
         let others_due = if self.timers.is_quiet(now) {
             if cfg!(feature = "planted") {
-                // Only in the simulator, where no other thread changes shared state meanwhile. Clocks may differ by a few milliseconds.
-                assert!(self.timers.quiet_until.since(self.other_deadline()) < 5_000_000, "work arose in a quiet iteration");
+                // Only in the simulator, where no other thread changes shared state meanwhile.
+                // Clocks may differ by a few milliseconds.
+                assert!(
+                    self.timers.quiet_until.since(self.other_deadline()) < 5_000_000,
+                    "work arose in a quiet iteration"
+                );
             }
             self.timers.quiet_until
         } else {
             let due = self.other_deadline();
-            let may_be_quiet = self.is_serving() && self.recovery.is_none() && !self.member.is_member() && self.transfer.is_available();
+            let may_be_quiet = self.is_serving()
+                && self.recovery.is_none()
+                && !self.member.is_member()
+                && self.transfer.is_available();
             self.timers.quiet_until = if may_be_quiet { due } else { MonotonicNs(0) };
             due
         };
-        let expiry_ms = if self.executor.metrics.wheel_backlog > 0 { 0 } else { self.executor.shard.next_work_ms() };
+        let expiry_ms = if self.executor.metrics.wheel_backlog > 0 {
+            0
+        } else {
+            self.executor.shard.next_work_ms()
+        };
         self.timers.expiry_ms = expiry_ms;
         if others_due <= now
             || self.clients.has_work()
-            || self.replication.has_work(&self.executor.effects, &self.executor.journal)
+            || self
+                .replication
+                .has_work(&self.executor.effects, &self.executor.journal)
             || self.has_index_work()
             || self.has_quota_work()
             || self.executor.shard.has_ledger_work() && self.may_reclaim_memory(Reclaim::Evict)
@@ -328,15 +410,20 @@ impl<K: Kernel> Core<K> {
         }
         let mut until_ns = others_due.since(now);
         if expiry_ms <= self.now_ms() + 2 * PERIODIC_TICK_NS / 1_000_000 && self.may_expire_keys() {
-            // Sleep until the expiry millisecond starts. Waking earlier would find nothing due and spin.
+            // Sleep until the expiry millisecond starts. Waking earlier would find nothing due and
+            // spin.
             let ms = expiry_ms.saturating_sub(self.executor.holds.expiry_clock_ms(self.now_ms()));
-            until_ns = until_ns.min(ms.saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000));
+            until_ns = until_ns.min(
+                ms.saturating_mul(1_000_000)
+                    .saturating_sub(u64::from(self.now.wall_us_part) * 1000),
+            );
         }
         if self.wal.exists() {
             until_ns = until_ns.min(self.log_due().map_or(u64::MAX, |due| due.since(now)));
         }
         until_ns = until_ns.min(self.corks.due().map_or(u64::MAX, |due| due.since(now)));
-        let spins = now.since(self.timers.worked_at) < u64::from(self.executor.settings.spin_us) * 1000;
+        let spins =
+            now.since(self.timers.worked_at) < u64::from(self.executor.settings.spin_us) * 1000;
         if until_ns == 0 || spins || !self.mesh.may_sleep() {
             return Wait::Poll;
         }
@@ -357,17 +444,39 @@ impl<K: Kernel> Core<K> {
         {
             return now;
         }
-        let is_idle = self.member.is_member() && now.since(self.timers.worked_at) >= IDLE_NS && self.clients.pause().is_none();
-        let tick = MonotonicNs(self.timers.tick_next.0 + if is_idle { PERIODIC_TICK_NS } else { 0 });
-        let mut due = tick.min(self.commands.timeout_next()).min(self.blocked.due()).min(self.stores_due());
+        let is_idle = self.member.is_member()
+            && now.since(self.timers.worked_at) >= IDLE_NS
+            && self.clients.pause().is_none();
+        let tick =
+            MonotonicNs(self.timers.tick_next.0 + if is_idle { PERIODIC_TICK_NS } else { 0 });
+        let mut due = tick
+            .min(self.commands.timeout_next())
+            .min(self.blocked.due())
+            .min(self.stores_due());
         due = due.min(self.executor.quotas.due().unwrap_or(due));
-        due = due.min(self.spiller.as_ref().and_then(|spiller| spiller.due()).unwrap_or(due));
-        due = due.min(self.memory.defrag.due().filter(|_| self.may_reclaim_memory(Reclaim::Defragment)).unwrap_or(due));
+        due = due.min(
+            self.spiller
+                .as_ref()
+                .and_then(|spiller| spiller.due())
+                .unwrap_or(due),
+        );
+        due = due.min(
+            self.memory
+                .defrag
+                .due()
+                .filter(|_| self.may_reclaim_memory(Reclaim::Defragment))
+                .unwrap_or(due),
+        );
         let mut until_ns = self.recovery.as_ref().map_or(u64::MAX, Recovery::wait_ns);
         if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
             until_ns = until_ns.min(THREAD_POLL_NS);
         }
-        until_ns = until_ns.min(self.snapshotter.as_deref().and_then(|snapshotter| snapshotter.wait_ns(now)).unwrap_or(u64::MAX));
+        until_ns = until_ns.min(
+            self.snapshotter
+                .as_deref()
+                .and_then(|snapshotter| snapshotter.wait_ns(now))
+                .unwrap_or(u64::MAX),
+        );
         due.min(MonotonicNs(now.0.saturating_add(until_ns)))
     }
 
@@ -398,8 +507,9 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Whether active expiry may run. It stops while the WAL closes, or the keys would reappear after a restart. It also stops
-    /// while a replica attaches, or a large hash would be resent for every batch of expired fields.
+    /// Whether active expiry may run. It stops while the WAL closes, or the keys would reappear
+    /// after a restart. It also stops while a replica attaches, or a large hash would be resent for
+    /// every batch of expired fields.
     fn may_expire_keys(&self) -> bool {
         self.active_expire
             && self.clients.pause().is_none()
@@ -416,12 +526,16 @@ impl<K: Kernel> Core<K> {
     fn expire(&mut self) {
         let watched = self.executor.latency.is_on();
         let started_ns = if watched { self.kernel.stamp_ns() } else { 0 };
-        self.executor.metrics.wheel_backlog =
-            self.executor.shard.tick(self.executor.holds.expiry_clock_ms(self.now_ms()), WHEEL_BUDGET) as u64;
+        self.executor.metrics.wheel_backlog = self.executor.shard.tick(
+            self.executor.holds.expiry_clock_ms(self.now_ms()),
+            WHEEL_BUDGET,
+        ) as u64;
         if watched {
             let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
             let now = self.now_ms();
-            self.executor.latency.note(LatencyEventKind::ExpireCycle, ns, now);
+            self.executor
+                .latency
+                .note(LatencyEventKind::ExpireCycle, ns, now);
         }
         let now = self.now_ms();
         self.executor.tell_removed(now);
@@ -442,9 +556,18 @@ impl<K: Kernel> Core<K> {
         metrics.rate_busy.sample(metrics.busy_ns, elapsed_ns);
         self.monitors.set_active(self.shared.monitor_count() > 0);
         self.clients.resume_stalled_writers(&mut context!(self));
-        self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
-        self.sessions().over_quota().into_iter().for_each(|id| self.close(id));
-        self.sessions().over_budget().into_iter().for_each(|id| self.close(id));
+        self.clients
+            .sweep(&mut context!(self))
+            .into_iter()
+            .for_each(|id| self.close(id));
+        self.sessions()
+            .over_quota()
+            .into_iter()
+            .for_each(|id| self.close(id));
+        self.sessions()
+            .over_budget()
+            .into_iter()
+            .for_each(|id| self.close(id));
         if let Some(id) = self.sessions().review_large_buffers() {
             self.close(id);
         }
@@ -462,7 +585,9 @@ impl<K: Kernel> Core<K> {
         if self.transfer.is_available() {
             self.executor.shard.age_access_times(self.now.wall.0);
             self.share_memory();
-            self.executor.quotas.share(&mut self.executor.shard, elapsed_ns, self.now.wall.0);
+            self.executor
+                .quotas
+                .share(&mut self.executor.shard, elapsed_ns, self.now.wall.0);
             self.update_memory_pressure(false);
             self.timers.key_stats_tick(&mut self.executor, self.now);
             if self.timers.history_last.is_outdated(self.now_ms()) {
@@ -475,7 +600,11 @@ impl<K: Kernel> Core<K> {
         if self.may_expire_keys() {
             self.retention_step();
         }
-        if self.executor.shard.has_change_indexes() && self.transfer.is_available() && !self.is_loading() && self.may_write_stores() {
+        if self.executor.shard.has_change_indexes()
+            && self.transfer.is_available()
+            && !self.is_loading()
+            && self.may_write_stores()
+        {
             self.with_regions(|regions| regions.maintain());
         }
         self.poll_final_save();

@@ -8,7 +8,8 @@ use std::io;
 pub enum FatalError {
     /// The I/O backend failed, or cold data could not be read.
     Kernel(io::Error),
-    /// A WAL write or sync failed; names the step, file and OS error. No reply that waited for it was sent.
+    /// A WAL write or sync failed; names the step, file and OS error. No reply that waited for it
+    /// was sent.
     Log(String),
 }
 
@@ -32,7 +33,13 @@ impl From<io::Error> for FatalError {
 impl fmt::Display for FatalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FatalError::Kernel(error) if error.get_ref().is_some_and(|cause| cause.is::<SpillError>()) => error.fmt(f),
+            FatalError::Kernel(error)
+                if error
+                    .get_ref()
+                    .is_some_and(|cause| cause.is::<SpillError>()) =>
+            {
+                error.fmt(f)
+            }
             FatalError::Kernel(error) => write!(f, "I/O polling failed: {error}"),
             FatalError::Log(why) => write!(f, "fatal WAL error: {why}"),
         }

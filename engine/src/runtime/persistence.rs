@@ -17,7 +17,8 @@ use persistence::wal::FileOwner;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::{Generation, NodeId};
 
-/// Borrows the persistence [`Context`] of a [`Core`]. This is a macro so that the WAL can be borrowed at the same time.
+/// Borrows the persistence [`Context`] of a [`Core`]. This is a macro so that the WAL can be
+/// borrowed at the same time.
 macro_rules! persistence_context {
     ($core:expr) => {
         Context {
@@ -34,11 +35,24 @@ macro_rules! persistence_context {
 impl<K: Kernel> Core<K> {
     /// Starts recovery, if there is a data directory.
     pub(crate) fn begin_recovery(&mut self, settings: &Settings) {
-        let Some(dir) = &settings.dir else { return self.shared.system.start_in_memory(&self.executor.settings, self.auth.users()) };
+        let Some(dir) = &settings.dir else {
+            return self
+                .shared
+                .system
+                .start_in_memory(&self.executor.settings, self.auth.users());
+        };
         self.shared.loading.begin();
-        let random = (u128::from(self.kernel.entropy()) << 64 | u128::from(self.kernel.entropy())).to_le_bytes();
-        self.recovery =
-            Some(Recovery::new(self.id, self.placement, self.shared.clone(), DataDir::new(dir), settings.keys.clone(), random, self.now));
+        let random = (u128::from(self.kernel.entropy()) << 64 | u128::from(self.kernel.entropy()))
+            .to_le_bytes();
+        self.recovery = Some(Recovery::new(
+            self.id,
+            self.placement,
+            self.shared.clone(),
+            DataDir::new(dir),
+            settings.keys.clone(),
+            random,
+            self.now,
+        ));
     }
 
     /// Whether recovery is in progress.
@@ -46,7 +60,8 @@ impl<K: Kernel> Core<K> {
         self.recovery.is_some() || self.member.is_loading()
     }
 
-    /// Whether this worker can authenticate clients. During recovery, that requires the stored users.
+    /// Whether this worker can authenticate clients. During recovery, that requires the stored
+    /// users.
     pub(crate) fn knows_users(&self) -> bool {
         self.recovery.as_ref().is_none_or(Recovery::knows_users)
     }
@@ -56,26 +71,40 @@ impl<K: Kernel> Core<K> {
         self.shared.loading.refusal()
     }
 
-    /// Whether to delay a request until recovery ends. This spares `LOADING` errors for applications started together with a new
-    /// server.
+    /// Whether to delay a request until recovery ends. This spares `LOADING` errors for
+    /// applications started together with a new server.
     pub(crate) fn waits_for_load(&mut self, id: ConnId, request: &Request) -> bool {
-        if let Some(recovery) = self.recovery.as_ref().filter(|recovery| !recovery.knows_users()) {
+        if let Some(recovery) = self
+            .recovery
+            .as_ref()
+            .filter(|recovery| !recovery.knows_users())
+        {
             return system::waits_for_users(
                 COMMANDS_BY_NUMBER[usize::from(request.command)],
                 self.clients.get(id).is_some_and(|conn| conn.is_gateway()),
                 recovery.delays_requests(),
             );
         }
-        let is_delayed = self.recovery.as_ref().is_some_and(Recovery::delays_requests)
-            && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::LOADING)
-            && self.connection(id).is_some_and(|conn| conn.authenticated && !conn.modes.has(Modes::SOURCE));
+        let is_delayed = self
+            .recovery
+            .as_ref()
+            .is_some_and(Recovery::delays_requests)
+            && !COMMANDS_BY_NUMBER[usize::from(request.command)]
+                .flags
+                .has(Flags::LOADING)
+            && self
+                .connection(id)
+                .is_some_and(|conn| conn.authenticated && !conn.modes.has(Modes::SOURCE));
         is_delayed || self.waits_for_leadership(id, request)
     }
 
     /// Advances recovery. This core starts serving once every core has finished.
     pub(crate) fn poll_recovery(&mut self) {
-        // After a failure `recovery` stays set, so that the rest of the iteration serves no requests.
-        let Some(mut recovery) = self.recovery.take_if(|_| self.stop != Stop::Stopped) else { return };
+        // After a failure `recovery` stays set, so that the rest of the iteration serves no
+        // requests.
+        let Some(mut recovery) = self.recovery.take_if(|_| self.stop != Stop::Stopped) else {
+            return;
+        };
         let step = recovery.step(&mut persistence_context!(self));
         // Before the WAL opens, because namespaces have durability levels.
         if recovery.poll_system_records(&*self.shared) {
@@ -86,7 +115,8 @@ impl<K: Kernel> Core<K> {
                 self.begin_log(identity.node, identity.generation, identity.clock_ms);
                 self.snapshotter = Some(snapshotter);
                 if let Some(dir) = &self.executor.settings.dir {
-                    self.indexes.open_graph_file(GraphFile::new(DataDir::new(dir), identity));
+                    self.indexes
+                        .open_graph_file(GraphFile::new(DataDir::new(dir), identity));
                 }
                 self.open_libraries();
             }
@@ -94,7 +124,8 @@ impl<K: Kernel> Core<K> {
             RecoveryStep::Pending => {}
         }
         let delayed = recovery.delays_requests();
-        let is_ready = self.wal.is_open() && !self.member.is_loading() && !self.has_lost_protected_keys();
+        let is_ready =
+            self.wal.is_open() && !self.member.is_loading() && !self.has_lost_protected_keys();
         let is_over = recovery.poll_ready(&mut persistence_context!(self), is_ready);
         let releases = delayed && !recovery.delays_requests();
         self.recovery = Some(recovery).filter(|_| !is_over);
@@ -112,9 +143,18 @@ impl<K: Kernel> Core<K> {
 
     /// Opens the WAL and raises the clock to the highest value in the recovered data.
     fn begin_log(&mut self, node: NodeId, generation: Generation, clock_floor_ms: u64) {
-        let clock_floor_ms = if planted(Bug::ClockFloorForgotten) { 0 } else { clock_floor_ms };
+        let clock_floor_ms = if planted(Bug::ClockFloorForgotten) {
+            0
+        } else {
+            clock_floor_ms
+        };
         self.raise_clock(clock_floor_ms);
-        self.wal.open(&mut persistence_context!(self), node, generation, clock_floor_ms);
+        self.wal.open(
+            &mut persistence_context!(self),
+            node,
+            generation,
+            clock_floor_ms,
+        );
         self.flush_wal();
     }
 
@@ -126,10 +166,13 @@ impl<K: Kernel> Core<K> {
 
     /// Applies the durability settings.
     pub(crate) fn apply_durability(&mut self, settings: &Settings) {
-        self.executor.journal.set_budget(settings.memory_bytes_max, self.placement.core_count());
+        self.executor
+            .journal
+            .set_budget(settings.memory_bytes_max, self.placement.core_count());
         let gaps = self.wal.configure(&mut self.executor.journal, settings);
         if let Some(snapshotter) = &mut self.snapshotter {
-            gaps.into_iter().for_each(|db| snapshotter.open_gap(&mut persistence_context!(self), db));
+            gaps.into_iter()
+                .for_each(|db| snapshotter.open_gap(&mut persistence_context!(self), db));
         }
     }
 
@@ -138,7 +181,8 @@ impl<K: Kernel> Core<K> {
         self.poll_barriers();
         self.wal.flush(&mut persistence_context!(self));
         if self.member.is_member() {
-            self.member.request_confirmation(&self.shared.replica_set, self.id);
+            self.member
+                .request_confirmation(&self.shared.replica_set, self.id);
         }
         if planted(Bug::AckedBeforeSync) {
             self.release_committed();
@@ -160,7 +204,11 @@ impl<K: Kernel> Core<K> {
         self.wal
             .due(&self.executor.journal)
             .into_iter()
-            .chain(self.txn.barriers.due(&self.executor.journal, &self.shared.barrier, self.is_draining()))
+            .chain(self.txn.barriers.due(
+                &self.executor.journal,
+                &self.shared.barrier,
+                self.is_draining(),
+            ))
             .chain(member_due)
             .min()
     }
@@ -168,7 +216,8 @@ impl<K: Kernel> Core<K> {
     /// Closes the WAL once no core will append to it any more. Returns whether it is closed.
     pub(crate) fn end_log(&mut self) -> bool {
         if !self.wal.exists() {
-            // A core that stops during recovery may have no WAL while others do, and those wait for it.
+            // A core that stops during recovery may have no WAL while others do, and those wait for
+            // it.
             self.shared.publish_quiet(self.id);
             return true;
         }
@@ -177,7 +226,10 @@ impl<K: Kernel> Core<K> {
             return self.wal.close(&self.executor.journal) || self.member.is_member();
         }
         // Parts logged for other cores end with the operations that those cores coordinate.
-        if self.txn.is_coordinating() || !self.barriers_are_settled() || !self.shared.publish_quiet(self.id) {
+        if self.txn.is_coordinating()
+            || !self.barriers_are_settled()
+            || !self.shared.publish_quiet(self.id)
+        {
             return false;
         }
         let is_idle = self.executor.holds.is_empty() && self.commit_queue.is_empty();
@@ -193,7 +245,11 @@ impl<K: Kernel> Core<K> {
         let (owner, number) = FileOwner::of(token);
         match owner {
             FileOwner::Spill => {
-                if self.spiller.as_mut().is_some_and(|spiller| spiller.take_file(&mut self.kernel, number, outcome)) {
+                if self
+                    .spiller
+                    .as_mut()
+                    .is_some_and(|spiller| spiller.take_file(&mut self.kernel, number, outcome))
+                {
                     self.executor.holds.request_retry();
                 }
             }
@@ -204,11 +260,16 @@ impl<K: Kernel> Core<K> {
                 }
             }
             FileOwner::Log => {
-                if self.wal.on_file_done(&mut persistence_context!(self), number, outcome) {
+                if self
+                    .wal
+                    .on_file_done(&mut persistence_context!(self), number, outcome)
+                {
                     self.release_committed();
                 }
             }
-            FileOwner::Load if self.member.is_member() && self.wal.exists() => self.member.take_file(number, outcome),
+            FileOwner::Load if self.member.is_member() && self.wal.exists() => {
+                self.member.take_file(number, outcome)
+            }
             // A request that recovery abandoned may complete after recovery has ended.
             FileOwner::Load => {
                 if let Some(recovery) = &mut self.recovery {
@@ -220,17 +281,25 @@ impl<K: Kernel> Core<K> {
 
     /// Advances the snapshot in progress and answers finished `SAVE` commands.
     pub(crate) fn poll_snapshot(&mut self) {
-        let Some(snapshotter) = &mut self.snapshotter else { return };
+        let Some(snapshotter) = &mut self.snapshotter else {
+            return;
+        };
         if self.member.cancels_snapshots() {
             self.shared.snapshots.cancel("the data is being reloaded");
         } else if !self.member.is_steady() {
             return;
         }
         let (counts, metrics) = (self.executor.shard.counts(), &self.executor.metrics);
-        snapshotter.note_requests(metrics.commands_total + counts.hits + counts.misses + self.executor.shard.changes(), self.now.monotonic);
+        snapshotter.note_requests(
+            metrics.commands_total + counts.hits + counts.misses + self.executor.shard.changes(),
+            self.now.monotonic,
+        );
         let may_run = self.stop == Stop::Running && self.transfer.is_available();
-        let replies =
-            if may_run { snapshotter.poll(&mut persistence_context!(self), &mut self.wal) } else { snapshotter.abandon_waiters() };
+        let replies = if may_run {
+            snapshotter.poll(&mut persistence_context!(self), &mut self.wal)
+        } else {
+            snapshotter.abandon_waiters()
+        };
         for (handle, reply) in replies {
             if self.connection(handle.conn).is_some() {
                 self.complete_reply(handle, reply.as_bytes());
@@ -254,8 +323,13 @@ impl<K: Kernel> Core<K> {
             self.refresh_users();
         }
         member!(self).log_expiry_tick();
-        self.shared.publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
-        if let Some(snapshotter) = self.snapshotter.as_mut().filter(|_| self.member.is_steady()) {
+        self.shared
+            .publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
+        if let Some(snapshotter) = self
+            .snapshotter
+            .as_mut()
+            .filter(|_| self.member.is_steady())
+        {
             snapshotter.tick(&mut persistence_context!(self));
         }
         // Also without an index, whose file a crash may have left.
@@ -265,13 +339,18 @@ impl<K: Kernel> Core<K> {
     /// Advances the saving or restoring of vector graphs.
     pub(crate) fn poll_graphs(&mut self) {
         let may_start = !self.is_loading() && !self.is_draining();
-        self.indexes.poll_graphs(&mut persistence_context!(self), may_start);
+        self.indexes
+            .poll_graphs(&mut persistence_context!(self), may_start);
     }
 
     /// Changes to this core's shard since the last snapshot.
     pub(crate) fn changes_unsaved(&self) -> u64 {
         // While a script has the shard, this wraps around and the script adds the shard's count.
-        self.executor.shard.changes().wrapping_sub(self.snapshotter.as_deref().map_or(0, Snapshotter::changes_saved))
+        self.executor.shard.changes().wrapping_sub(
+            self.snapshotter
+                .as_deref()
+                .map_or(0, Snapshotter::changes_saved),
+        )
     }
 
     /// Periodic maintenance of the WAL's segment files.

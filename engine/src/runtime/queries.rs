@@ -20,7 +20,9 @@ impl<K: Kernel> Core<K> {
     /// Computes this core's response to a query.
     pub(crate) fn answer_query(&mut self, query: &ShardQuery) -> ShardResponse {
         match query {
-            ShardQuery::Run(request, _) if properties_of(request.command).action == Action::ReadSink => {
+            ShardQuery::Run(request, _)
+                if properties_of(request.command).action == Action::ReadSink =>
+            {
                 let response = self.with_regions(|regions| read_sink(regions, request));
                 self.executor.depend_on_all();
                 return response;
@@ -36,25 +38,60 @@ impl<K: Kernel> Core<K> {
                 self.executor.shard.reset_counts();
                 self.memory.defrag.reset_stats();
             }
-            ShardQuery::Clients(filter) => return ShardResponse::Clients(self.sessions().client_lines(filter)),
-            ShardQuery::Kill(filter, connected_by) => return ShardResponse::Killed(self.close_clients(filter, *connected_by)),
-            ShardQuery::Unblock(client_id, ending) => return self.unblock_client(*client_id, *ending),
-            ShardQuery::EndWait { home: conn_core, ticket: handle, ending } => {
-                return ShardResponse::Count(u64::from(self.end_wait_of(*conn_core, *handle, *ending)));
+            ShardQuery::Clients(filter) => {
+                return ShardResponse::Clients(self.sessions().client_lines(filter));
+            }
+            ShardQuery::Kill(filter, connected_by) => {
+                return ShardResponse::Killed(self.close_clients(filter, *connected_by));
+            }
+            ShardQuery::Unblock(client_id, ending) => {
+                return self.unblock_client(*client_id, *ending);
+            }
+            ShardQuery::EndWait {
+                home: conn_core,
+                ticket: handle,
+                ending,
+            } => {
+                return ShardResponse::Count(u64::from(
+                    self.end_wait_of(*conn_core, *handle, *ending),
+                ));
             }
             ShardQuery::Slowlog { count_max } => {
-                return ShardResponse::Slowlog(self.executor.slowlog.requests().take(*count_max).cloned().collect());
+                return ShardResponse::Slowlog(
+                    self.executor
+                        .slowlog
+                        .requests()
+                        .take(*count_max)
+                        .cloned()
+                        .collect(),
+                );
             }
-            ShardQuery::HotKeys { count_max } => return ShardResponse::HotKeys(self.executor.heat.hottest(*count_max)),
+            ShardQuery::HotKeys { count_max } => {
+                return ShardResponse::HotKeys(self.executor.heat.hottest(*count_max));
+            }
             ShardQuery::BigKeys { count_max } => {
-                let Executor { heat: key_stats, shard, .. } = &self.executor;
-                return ShardResponse::BigKeys(key_stats.biggest(shard, self.now.wall.0, *count_max));
+                let Executor {
+                    heat: key_stats,
+                    shard,
+                    ..
+                } = &self.executor;
+                return ShardResponse::BigKeys(key_stats.biggest(
+                    shard,
+                    self.now.wall.0,
+                    *count_max,
+                ));
             }
             ShardQuery::Traces => return ShardResponse::Traces(self.traces.take_finished()),
-            ShardQuery::SlowlogLen => return ShardResponse::Count(self.executor.slowlog.requests().len() as u64),
+            ShardQuery::SlowlogLen => {
+                return ShardResponse::Count(self.executor.slowlog.requests().len() as u64);
+            }
             ShardQuery::SlowlogReset => self.executor.slowlog.clear(),
-            ShardQuery::Latency => return ShardResponse::Latency(self.executor.latency.events().to_vec()),
-            ShardQuery::LatencyReset(names) => return ShardResponse::Count(self.executor.latency.reset(names) as u64),
+            ShardQuery::Latency => {
+                return ShardResponse::Latency(self.executor.latency.events().to_vec());
+            }
+            ShardQuery::LatencyReset(names) => {
+                return ShardResponse::Count(self.executor.latency.reset(names) as u64);
+            }
             ShardQuery::Sync => self.executor.depend_on_all(),
             ShardQuery::OpenListeners(settings) => {
                 if let Err(error) = self.listeners.open_all(&mut context!(self), settings) {
@@ -72,19 +109,28 @@ impl<K: Kernel> Core<K> {
                 self.apply_settings(settings);
                 self.listeners.sync(&mut context!(self));
                 let bytes_max = self.executor.settings.client_bytes_max();
-                self.client_memory = ClientMemory::measure_all(&self.clients, bytes_max, self.id, &self.shared);
+                self.client_memory =
+                    ClientMemory::measure_all(&self.clients, bytes_max, self.id, &self.shared);
                 self.evict_clients();
             }
             ShardQuery::Users => self.refresh_users(),
             ShardQuery::Ping => {}
             ShardQuery::Pause { until_ns: 0, .. } => self.unpause_clients(),
-            ShardQuery::Pause { until_ns, writes_only } => {
+            ShardQuery::Pause {
+                until_ns,
+                writes_only,
+            } => {
                 // Another core may have seen the previous pause end first.
-                if self.clients.pause().is_some_and(|pause| pause.until <= self.now.monotonic) {
+                if self
+                    .clients
+                    .pause()
+                    .is_some_and(|pause| pause.until <= self.now.monotonic)
+                {
                     self.unpause_clients();
                 }
                 if *until_ns > self.now.monotonic.0 {
-                    self.clients.extend_pause(MonotonicNs(*until_ns), *writes_only);
+                    self.clients
+                        .extend_pause(MonotonicNs(*until_ns), *writes_only);
                 }
             }
             ShardQuery::Monitored => {
@@ -97,23 +143,41 @@ impl<K: Kernel> Core<K> {
             }
             ShardQuery::Pin(request) => {
                 let pinned = pin(&self.executor.shard, request, self.now_ms());
-                return ShardResponse::Pinned(self.id, pinned.args().iter_from(0).map(<[u8]>::to_vec).collect());
+                return ShardResponse::Pinned(
+                    self.id,
+                    pinned.args().iter_from(0).map(<[u8]>::to_vec).collect(),
+                );
             }
             ShardQuery::ChangeLibraries(request) => return self.change_libraries(request),
             ShardQuery::Pack { keys, holds } => return self.pack(keys, *holds),
             ShardQuery::LetGo(watched) => return self.remove_unchanged(watched),
-            ShardQuery::KillScript { functions } => return ShardResponse::Killing(self.txn.kill_scripts(*functions)),
-            ShardQuery::RunningScript => return ShardResponse::Running(self.txn.running_script(self.now_ms()).map(Box::new)),
+            ShardQuery::KillScript { functions } => {
+                return ShardResponse::Killing(self.txn.kill_scripts(*functions));
+            }
+            ShardQuery::RunningScript => {
+                return ShardResponse::Running(
+                    self.txn.running_script(self.now_ms()).map(Box::new),
+                );
+            }
             ShardQuery::Watch(keys) => {
                 let (placement, id) = (self.placement, self.id);
-                let mine = keys.iter().filter(|(_, key)| placement.core_of(Slot::of(key)) == id).cloned();
+                let mine = keys
+                    .iter()
+                    .filter(|(_, key)| placement.core_of(Slot::of(key)) == id)
+                    .cloned();
                 return ShardResponse::Watched(self.watch_local_keys(&mine.collect::<Vec<_>>()));
             }
-            ShardQuery::Digest => return ShardResponse::Count(digest(&self.executor.shard, self.now.wall.0)),
+            ShardQuery::Digest => {
+                return ShardResponse::Count(digest(&self.executor.shard, self.now.wall.0));
+            }
             ShardQuery::DigestValues(db, keys) => {
                 let now = self.now_ms();
                 let shard = &self.executor.shard;
-                return ShardResponse::Counts(keys.iter().map(|key| shard.digest_of_value(*db, &shard.key(key), now)).collect());
+                return ShardResponse::Counts(
+                    keys.iter()
+                        .map(|key| shard.digest_of_value(*db, &shard.key(key), now))
+                        .collect(),
+                );
             }
             ShardQuery::Reload => {
                 let now = self.now_ms();
@@ -126,14 +190,24 @@ impl<K: Kernel> Core<K> {
                 self.executor.depend_on_all();
             }
             ShardQuery::Index(_) => unreachable!("index queries run in slices"),
-            ShardQuery::Standing => return ShardResponse::Standing(self.replication.status().map(Box::new)),
+            ShardQuery::Standing => {
+                return ShardResponse::Standing(self.replication.status().map(Box::new));
+            }
             ShardQuery::DropStores(db) => self.executor.drop_stores(*db, self.now.wall.0),
             ShardQuery::Erase { db, prefix, places } => {
-                let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("every queried core has a cursor");
+                let (_, from) = places
+                    .iter()
+                    .find(|(core, _)| *core == self.id)
+                    .expect("every queried core has a cursor");
                 return self.erase_step(*db, prefix, *from);
             }
             ShardQuery::KeysInSlot { slot, count_max } => {
-                return ShardResponse::Keys(keys_in_slot(&mut self.executor.shard, *slot, *count_max, self.now.wall.0));
+                return ShardResponse::Keys(keys_in_slot(
+                    &mut self.executor.shard,
+                    *slot,
+                    *count_max,
+                    self.now.wall.0,
+                ));
             }
             ShardQuery::Sleep { ns } => std::thread::sleep(Duration::from_nanos(*ns)),
             ShardQuery::ActiveExpire(on) => self.active_expire = *on,
@@ -143,14 +217,25 @@ impl<K: Kernel> Core<K> {
                 return run_debug_object(&mut self.executor.shard, request, now);
             }
             ShardQuery::FindClient(client_id) => {
-                let found = self.clients.iter().find(|conn| conn.client_id == *client_id);
+                let found = self
+                    .clients
+                    .iter()
+                    .find(|conn| conn.client_id == *client_id);
                 return ShardResponse::Client(found.map(|conn| conn.id));
             }
-            ShardQuery::Listen(client, prefixes) => self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(*client, prefixes)),
-            ShardQuery::Listened { space, pattern } => {
-                return ShardResponse::Keys(self.shared.interest.names(self.id, *space, pattern.as_deref()));
+            ShardQuery::Listen(client, prefixes) => {
+                self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(*client, prefixes))
             }
-            ShardQuery::Listeners { space, names } => return ShardResponse::Counts(self.shared.interest.counts(self.id, *space, names)),
+            ShardQuery::Listened { space, pattern } => {
+                return ShardResponse::Keys(self.shared.interest.names(
+                    self.id,
+                    *space,
+                    pattern.as_deref(),
+                ));
+            }
+            ShardQuery::Listeners { space, names } => {
+                return ShardResponse::Counts(self.shared.interest.counts(self.id, *space, names));
+            }
         }
         ShardResponse::Done
     }
@@ -160,22 +245,37 @@ impl<K: Kernel> Core<K> {
         let now = self.now_ms();
         let shard = &self.executor.shard;
         let totals = self.clients.totals();
-        let [client_input_max, client_output_max] = totals.buffer_bytes_max().map(|bytes| bytes as u64);
-        let clients = totals.tenants.iter().map(|count| *count as u64).chain(std::iter::repeat(0));
-        let dbs = (0..shard.db_count()).map(Db).zip(shard.bytes_by_db()).zip(clients).map(|((db, bytes), clients)| {
-            let quota_counts = self.executor.quotas.counts(db);
-            DbStats {
-                keys: shard.len(db) as u64,
-                timed: shard.len_with_deadline(db) as u64,
-                hashes_timed: shard.len_with_field_deadlines(db) as u64,
-                ttl_ms_mean: shard.ttl_ms_mean(db, now),
-                bytes: bytes as u64,
-                clients,
-                commands: self.executor.metrics.commands_by_db.get(usize::from(db.0)).copied().unwrap_or(0),
-                waits: quota_counts.waits,
-                refusals: quota_counts.refusals,
-            }
-        });
+        let [client_input_max, client_output_max] =
+            totals.buffer_bytes_max().map(|bytes| bytes as u64);
+        let clients = totals
+            .tenants
+            .iter()
+            .map(|count| *count as u64)
+            .chain(std::iter::repeat(0));
+        let dbs = (0..shard.db_count())
+            .map(Db)
+            .zip(shard.bytes_by_db())
+            .zip(clients)
+            .map(|((db, bytes), clients)| {
+                let quota_counts = self.executor.quotas.counts(db);
+                DbStats {
+                    keys: shard.len(db) as u64,
+                    timed: shard.len_with_deadline(db) as u64,
+                    hashes_timed: shard.len_with_field_deadlines(db) as u64,
+                    ttl_ms_mean: shard.ttl_ms_mean(db, now),
+                    bytes: bytes as u64,
+                    clients,
+                    commands: self
+                        .executor
+                        .metrics
+                        .commands_by_db
+                        .get(usize::from(db.0))
+                        .copied()
+                        .unwrap_or(0),
+                    waits: quota_counts.waits,
+                    refusals: quota_counts.refusals,
+                }
+            });
         let dbs = dbs.collect();
         CoreStats {
             core: self.id,
@@ -186,10 +286,17 @@ impl<K: Kernel> Core<K> {
             cluster_clients: totals.on_core_port as u64,
             monitors: self.monitors.connections().len() as u64,
             listeners: totals.subscribers as u64,
-            listened: [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard]
-                .map(|space| self.pubsub.subscribed_hashes(shard, space)),
+            listened: [
+                ChannelKind::Channel,
+                ChannelKind::Pattern,
+                ChannelKind::Shard,
+            ]
+            .map(|space| self.pubsub.subscribed_hashes(shard, space)),
             trackers: totals.trackers as u64,
-            copies: (self.tracking.counts().0 as u64, self.tracking.counts().1 as u64),
+            copies: (
+                self.tracking.counts().0 as u64,
+                self.tracking.counts().1 as u64,
+            ),
             watchers: totals.watchers as u64,
             watched_keys: self.watches.len() as u64,
             script_vm_bytes: self.scripts.vm_bytes(),
@@ -208,7 +315,9 @@ impl<K: Kernel> Core<K> {
             client_input_max,
             client_output_max,
             monitor_lines_dropped: self.monitors.lines_dropped(),
-            log: self.wal.stats(&self.executor.journal, self.commit_queue.len()),
+            log: self
+                .wal
+                .stats(&self.executor.journal, self.commit_queue.len()),
             replication: self.replication.status().map(Box::new),
             changes_unsaved: self.changes_unsaved(),
             clock_ahead_ms: self.entry_clock.ahead_ms(),
@@ -219,8 +328,14 @@ impl<K: Kernel> Core<K> {
     /// Runs this shard's part of a whole-keyspace request.
     fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
         let (mut bytes, now) = (Vec::new(), self.merge_clock(now));
-        let ns = self.runner().run_timed_part(request, false, now, &mut bytes);
-        ShardResponse::Part { bytes, keys: self.executor.shard.len(request.db) as u64, ns }
+        let ns = self
+            .runner()
+            .run_timed_part(request, false, now, &mut bytes);
+        ShardResponse::Part {
+            bytes,
+            keys: self.executor.shard.len(request.db) as u64,
+            ns,
+        }
     }
 
     /// Creates this shard's keys for `DEBUG POPULATE` by running `SET NX`.
@@ -236,7 +351,12 @@ impl<K: Kernel> Core<K> {
             if population.value_bytes > 0 {
                 value.resize(population.value_bytes, 0);
             }
-            let request = Request::of(set, population.db, Proto::Resp2, [&b"SET"[..], &key, &value, b"NX"].into_iter());
+            let request = Request::of(
+                set,
+                population.db,
+                Proto::Resp2,
+                [&b"SET"[..], &key, &value, b"NX"].into_iter(),
+            );
             let hashed = self.executor.shard.key(&key);
             context!(self).execute(&request, hashed.hash, hashed.slot, &mut reply);
             reply.clear();
@@ -259,7 +379,9 @@ fn keys_in_slot(shard: &mut Shard, slot: Slot, count_max: usize, now: u64) -> Ve
 /// A digest of all databases on this shard.
 fn digest(shard: &Shard, now: u64) -> u64 {
     // Rotate by the database number, so that moving a key changes the digest.
-    (0..shard.db_count()).fold(0, |all, db| all ^ shard.digest(Db(db), now).rotate_left(u32::from(db)))
+    (0..shard.db_count()).fold(0, |all, db| {
+        all ^ shard.digest(Db(db), now).rotate_left(u32::from(db))
+    })
 }
 
 /// Runs `DEBUG OBJECT` on this core's shard.
@@ -269,6 +391,15 @@ fn run_debug_object(shard: &mut Shard, request: &Request, now: u64) -> ShardResp
     let args: Args<'_> = request.args();
     let key = shard.key(args.get(2));
     let reply = Reply::new(&mut bytes, request.proto);
-    object::debug_object(shard, &mut shards::command::Call { args, key, db: request.db, now, reply });
+    object::debug_object(
+        shard,
+        &mut shards::command::Call {
+            args,
+            key,
+            db: request.db,
+            now,
+            reply,
+        },
+    );
     ShardResponse::Reply { bytes, keys: 0 }
 }

@@ -39,7 +39,8 @@ enum Mode {
     Member(Box<MemberSetup>),
     /// Standalone and without listeners.
     Offline,
-    /// Standalone, for a task of this process before the real server starts. It leaves no background thread behind.
+    /// Standalone, for a task of this process before the real server starts. It leaves no
+    /// background thread behind.
     Private,
 }
 
@@ -71,16 +72,31 @@ impl fmt::Display for ServerError {
             ServerError::Listen(error) => {
                 write!(f, "{error}")?;
                 if error.cause.kind() == io::ErrorKind::AddrInUse {
-                    write!(f, "\n  The address is in use. Choose another port with --port, or stop the other server.")?;
+                    write!(
+                        f,
+                        "\n  The address is in use. Choose another port with --port, or stop the \
+                         other server."
+                    )?;
                 }
                 Ok(())
             }
             ServerError::ListenAsNode(core, error) => {
-                write!(f, "{error}\n  This is the cluster port of core {}. ", core.0)?;
-                write!(f, "Move the per-core ports with --cluster-port-first, or disable them with --cluster-ports off.")
+                write!(
+                    f,
+                    "{error}\n  This is the cluster port of core {}. ",
+                    core.0
+                )?;
+                write!(
+                    f,
+                    "Move the per-core ports with --cluster-port-first, or disable them with \
+                     --cluster-ports off."
+                )
             }
             ServerError::Thread(error) => write!(f, "cannot start a thread: {error}"),
-            ServerError::Note(error) => write!(f, "cannot read the file `following` in the directory: {error}"),
+            ServerError::Note(error) => write!(
+                f,
+                "cannot read the file `following` in the directory: {error}"
+            ),
             ServerError::Turn(core, fatal) => write!(f, "core {}: {fatal}", core.0),
             ServerError::Lost(core) => write!(f, "core {}: its thread ended unexpectedly", core.0),
             ServerError::Refused(refusal) => write!(f, "{refusal}"),
@@ -104,18 +120,25 @@ enum WorkerEvent<W> {
 }
 
 impl Server {
-    /// Starts a server on io_uring or epoll. Unlike [`Server::start`], this does not compile the event loop into the caller's crate.
+    /// Starts a server on io_uring or epoll. Unlike [`Server::start`], this does not compile the
+    /// event loop into the caller's crate.
     #[doc(hidden)]
     #[inline(never)]
     pub fn start_native(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
         Server::start(settings, native_opener(backend))
     }
 
-    /// Starts a standalone server that is meant to end with [`Server::save_and_stop`] before another one starts in this process.
+    /// Starts a standalone server that is meant to end with [`Server::save_and_stop`] before
+    /// another one starts in this process.
     #[doc(hidden)]
     #[inline(never)]
     pub fn start_private(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
-        Server::launch(&Arc::new(settings), &native_opener(backend), Mode::Private, false)
+        Server::launch(
+            &Arc::new(settings),
+            &native_opener(backend),
+            Mode::Private,
+            false,
+        )
     }
 
     /// Starts a server. Each worker calls `open` on its own thread to create its I/O backend.
@@ -137,24 +160,42 @@ impl Server {
         }
         let is_half = remembered.is_some_and(|note| note.is_half);
         let settings = Arc::new(settings);
-        let save_standalone = || Server::launch(&settings, &open, Mode::Offline, false)?.save_and_stop();
-        let mode = MemberSetup::new(&settings, save_standalone)?.map_or(Mode::Standalone, |setup| Mode::Member(Box::new(setup)));
+        let save_standalone =
+            || Server::launch(&settings, &open, Mode::Offline, false)?.save_and_stop();
+        let mode = MemberSetup::new(&settings, save_standalone)?
+            .map_or(Mode::Standalone, |setup| Mode::Member(Box::new(setup)));
         let server = Server::launch(&settings, &open, mode, is_half)?;
-        replica::start(&server.shared, server.settings.port, settings.dir.clone()).map_err(ServerError::Thread)?;
+        replica::start(&server.shared, server.settings.port, settings.dir.clone())
+            .map_err(ServerError::Thread)?;
         Ok(server)
     }
 
     /// `is_half` means that a full sync from a primary was interrupted.
-    fn launch<K, F>(settings: &Arc<Settings>, open: &F, mode: Mode, is_half: bool) -> Result<Server, ServerError>
+    fn launch<K, F>(
+        settings: &Arc<Settings>,
+        open: &F,
+        mode: Mode,
+        is_half: bool,
+    ) -> Result<Server, ServerError>
     where
         K: Kernel + 'static,
         F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
     {
         let placement = SlotMap::new(settings.cpus.len() as u16);
         let now = base::clock::boot::now();
-        let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, base::clock::boot::entropy));
-        // The offline run has a lower feature level, at which raising the counters discards history. The member does that later.
-        if let Some(dir) = settings.dir.as_ref().filter(|_| !matches!(mode, Mode::Offline)) {
+        let shared = Arc::new(SharedState::new(
+            placement,
+            now.wall,
+            now.monotonic,
+            base::clock::boot::entropy,
+        ));
+        // The offline run has a lower feature level, at which raising the counters discards
+        // history. The member does that later.
+        if let Some(dir) = settings
+            .dir
+            .as_ref()
+            .filter(|_| !matches!(mode, Mode::Offline))
+        {
             shared.adopt_timeline(Timeline::open(dir).map_err(|error| refused(error.to_string()))?);
         }
         if settings.stands_aside {
@@ -164,10 +205,18 @@ impl Server {
         let listens = !matches!(mode, Mode::Offline);
         let has_background_threads = listens && !matches!(mode, Mode::Private);
         if !listens {
-            // A replica set's first snapshot precedes the choice of its feature level, so it must not be incremental.
-            shared.definitions().shared_level().set(shards::wal::FeatureLevel::V4);
+            // A replica set's first snapshot precedes the choice of its feature level, so it must
+            // not be incremental.
+            shared
+                .definitions()
+                .shared_level()
+                .set(shards::wal::FeatureLevel::V4);
         }
-        let idle_shard = if let Mode::Member(setup) = mode { Some(setup.attach(&shared)?) } else { None };
+        let idle_shard = if let Mode::Member(setup) = mode {
+            Some(setup.attach(&shared)?)
+        } else {
+            None
+        };
         let (events, event_receiver) = mpsc::channel();
         let mut command_senders = Vec::new();
         let mut threads = Vec::new();
@@ -178,7 +227,11 @@ impl Server {
             let (settings, shared, open) = (settings.clone(), shared.clone(), open.clone());
             let thread = thread::Builder::new()
                 .name(format!("core-{}", core.0))
-                .spawn(move || run_core(core, placement, settings, shared, peers, open, &events, &commands))
+                .spawn(move || {
+                    run_core(
+                        core, placement, settings, shared, peers, open, &events, &commands,
+                    )
+                })
                 .map_err(ServerError::Thread)?;
             threads.push(thread);
         }
@@ -194,7 +247,9 @@ impl Server {
                     }
                 }
                 Ok(WorkerEvent::Failed(failure)) => return Err(failure),
-                Ok(WorkerEvent::Listening(..)) | Err(_) => return Err(ServerError::Lost(CoreId(0))),
+                Ok(WorkerEvent::Listening(..)) | Err(_) => {
+                    return Err(ServerError::Lost(CoreId(0)));
+                }
             }
         }
         let wakers: Vec<K::Waker> = wakers.into_iter().flatten().collect();
@@ -202,7 +257,10 @@ impl Server {
         let mut prefaulters = Vec::new();
         // Bind sequentially, so that the first core detects another process on the port.
         for sender in &command_senders {
-            let _ = sender.send(WorkerCommand::Start { wakers: wakers.clone(), listens });
+            let _ = sender.send(WorkerCommand::Start {
+                wakers: wakers.clone(),
+                listens,
+            });
             match event_receiver.recv() {
                 Ok(WorkerEvent::Listening(core, bound, ground)) => {
                     prefaulters.push(ground);
@@ -215,7 +273,11 @@ impl Server {
             }
         }
         if has_background_threads {
-            let pinned_cpus = if settings.pins_workers { settings.cpus.clone() } else { Vec::new() };
+            let pinned_cpus = if settings.pins_workers {
+                settings.cpus.clone()
+            } else {
+                Vec::new()
+            };
             prefault::start(prefaulters, pinned_cpus).map_err(ServerError::Thread)?;
             memory::allocator::start(&shared).map_err(ServerError::Thread)?;
         }
@@ -223,10 +285,23 @@ impl Server {
         for sender in &command_senders {
             let _ = sender.send(WorkerCommand::Serve);
         }
-        let settings = Arc::new(Settings { port, ..Settings::clone(settings) });
-        let mut server = Server { shared, facts: facts.expect("core 0 opened"), settings, threads, replication_shard: None };
+        let settings = Arc::new(Settings {
+            port,
+            ..Settings::clone(settings)
+        });
+        let mut server = Server {
+            shared,
+            facts: facts.expect("core 0 opened"),
+            settings,
+            threads,
+            replication_shard: None,
+        };
         if let Some(shard) = idle_shard {
-            server.replication_shard = Some(shard.spawn(&server.facts, wakers).inspect_err(|_| server.shared.fail())?);
+            server.replication_shard = Some(
+                shard
+                    .spawn(&server.facts, wakers)
+                    .inspect_err(|_| server.shared.fail())?,
+            );
         }
         Ok(server)
     }
@@ -234,12 +309,20 @@ impl Server {
     /// Takes a snapshot as soon as recovery has finished, then stops.
     #[doc(hidden)]
     pub fn save_and_stop(self) -> Result<(), ServerError> {
-        while !self.shared.loading.is_over() && !self.threads.iter().any(thread::JoinHandle::is_finished) {
+        while !self.shared.loading.is_over()
+            && !self.threads.iter().any(thread::JoinHandle::is_finished)
+        {
             thread::sleep(Duration::from_millis(10));
         }
-        let outcome = self.shared.loading.is_over().then(|| self.shared.final_save.request(AfterSave::ForceStop));
+        let outcome = self
+            .shared
+            .loading
+            .is_over()
+            .then(|| self.shared.final_save.request(AfterSave::ForceStop));
         self.join()?;
-        let saved = outcome.and_then(|outcome| outcome.get().cloned()).unwrap_or_else(|| Err("the server stopped".to_owned()));
+        let saved = outcome
+            .and_then(|outcome| outcome.get().cloned())
+            .unwrap_or_else(|| Err("the server stopped".to_owned()));
         saved.map_err(|why| refused(format!("cannot save the standalone data: {why}")))
     }
 
@@ -259,7 +342,8 @@ impl Server {
                 }
             }
         }
-        if let Some((thread, handle)) = self.replication_shard.zip(self.shared.replica_set.handle()) {
+        if let Some((thread, handle)) = self.replication_shard.zip(self.shared.replica_set.handle())
+        {
             handle.stop();
             match thread.join() {
                 Ok(Ok(())) => {}
@@ -272,11 +356,16 @@ impl Server {
     }
 }
 
-fn native_opener(backend: Backend) -> impl Fn(CoreId) -> Result<Native, String> + Clone + Send + 'static {
+fn native_opener(
+    backend: Backend,
+) -> impl Fn(CoreId) -> Result<Native, String> + Clone + Send + 'static {
     move |_| Native::open(&backend, Options::default()).map_err(|error| error.to_string())
 }
 
-#[expect(clippy::too_many_arguments, reason = "the worker thread's startup inputs")]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the worker thread's startup inputs"
+)]
 fn run_core<K: Kernel>(
     id: CoreId,
     placement: SlotMap,
@@ -298,23 +387,39 @@ fn run_core<K: Kernel>(
             return Ok(());
         }
     };
-    let _ = events.send(WorkerEvent::Open(id, kernel.waker(), kernel.facts().clone()));
-    let Ok(WorkerCommand::Start { wakers, listens }) = commands.recv() else { return Ok(()) };
+    let _ = events.send(WorkerEvent::Open(
+        id,
+        kernel.waker(),
+        kernel.facts().clone(),
+    ));
+    let Ok(WorkerCommand::Start { wakers, listens }) = commands.recv() else {
+        return Ok(());
+    };
     peers.set_wakers(&wakers);
     let own_port = settings.cluster_port_first.map(|first| first + id.0);
     let mut core = Core::new(id, placement, kernel, settings, shared, peers);
     match if listens { core.listen() } else { Ok(()) } {
         Ok(()) => {
-            let _ = events.send(WorkerEvent::Listening(id, core.listeners.main_port(&core.kernel), core.ground()));
+            let _ = events.send(WorkerEvent::Listening(
+                id,
+                core.listeners.main_port(&core.kernel),
+                core.ground(),
+            ));
         }
         Err(error) => {
             let is_own = matches!(&error.at, Listen::Tcp(addr) if Some(addr.port()) == own_port);
-            let failure = if is_own { ServerError::ListenAsNode(id, error) } else { ServerError::Listen(error) };
+            let failure = if is_own {
+                ServerError::ListenAsNode(id, error)
+            } else {
+                ServerError::Listen(error)
+            };
             let _ = events.send(WorkerEvent::Failed(failure));
             return Ok(());
         }
     }
-    let Ok(WorkerCommand::Serve) = commands.recv() else { return Ok(()) };
+    let Ok(WorkerCommand::Serve) = commands.recv() else {
+        return Ok(());
+    };
     let ended = core.run();
     if let Err(fatal) = &ended {
         // One shard is unavailable, so the other cores must stop too.

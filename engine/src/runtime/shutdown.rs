@@ -9,17 +9,22 @@ use persistence::snapshot::{AfterSave, SaveStep};
 /// The write pause is renewed at every periodic tick, and lapses this long after a save has failed.
 const PAUSE_NS: u64 = 200_000_000;
 
-/// The save waits for a script until it has run this long: half the stop timeout of the packaged services.
+/// The save waits for a script until it has run this long: half the stop timeout of the packaged
+/// services.
 const SCRIPT_NS_MAX: u64 = 30_000_000_000;
 
 impl<K: Kernel> Core<K> {
     /// Saves and stops for a client, which gets a reply only if the shutdown fails.
     pub(crate) fn save_and_stop(&mut self, handle: ReplyHandle, after: AfterSave) {
         let outcome = self.shared.final_save.request(after);
-        self.snapshotter.as_mut().expect("recovery has finished").await_final_save(handle, outcome);
+        self.snapshotter
+            .as_mut()
+            .expect("recovery has finished")
+            .await_final_save(handle, outcome);
     }
 
-    /// Ends a `CLIENT PAUSE`. Writes stay paused during a final save, which would otherwise miss them.
+    /// Ends a `CLIENT PAUSE`. Writes stay paused during a final save, which would otherwise miss
+    /// them.
     pub(super) fn unpause_clients(&mut self) {
         self.clients.end_pause();
         if self.shared.final_save.is_requested() {
@@ -28,7 +33,8 @@ impl<K: Kernel> Core<K> {
     }
 
     fn pause_for_final_save(&mut self) {
-        self.clients.extend_pause(MonotonicNs(self.now.monotonic.0 + PAUSE_NS), true);
+        self.clients
+            .extend_pause(MonotonicNs(self.now.monotonic.0 + PAUSE_NS), true);
     }
 
     /// Runs at every periodic tick, before the write pause is checked for expiry.
@@ -36,13 +42,30 @@ impl<K: Kernel> Core<K> {
         if self.transfer.is_stuck(self.now.monotonic, SCRIPT_NS_MAX) {
             self.shared.final_save.fail("a script is still running");
         }
-        // System records keep changing during the pause, but they are in the WAL under every durability policy.
-        let has_changed = self.snapshotter.as_ref().is_some_and(|snapshotter| snapshotter.has_unsaved_data(&self.executor.shard));
-        // The replication stream is not paused, and a replica fetches what it missed from its primary.
-        let has_unsaved = self.transfer.is_available().then_some(has_changed && self.executor.settings.origin.is_none());
+        // System records keep changing during the pause, but they are in the WAL under every
+        // durability policy.
+        let has_changed = self
+            .snapshotter
+            .as_ref()
+            .is_some_and(|snapshotter| snapshotter.has_unsaved_data(&self.executor.shard));
+        // The replication stream is not paused, and a replica fetches what it missed from its
+        // primary.
+        let has_unsaved = self
+            .transfer
+            .is_available()
+            .then_some(has_changed && self.executor.settings.origin.is_none());
         // Collected first, so that the step below reflects their outcome.
-        let clients = self.snapshotter.as_mut().map(|snapshotter| snapshotter.take_final_save_clients()).unwrap_or_default();
-        let step = self.shared.final_save.poll(&self.shared.snapshots, self.placement, self.id, has_unsaved);
+        let clients = self
+            .snapshotter
+            .as_mut()
+            .map(|snapshotter| snapshotter.take_final_save_clients())
+            .unwrap_or_default();
+        let step = self.shared.final_save.poll(
+            &self.shared.snapshots,
+            self.placement,
+            self.id,
+            has_unsaved,
+        );
         if matches!(step, SaveStep::PauseWrites | SaveStep::Stop) {
             self.pause_for_final_save();
         }

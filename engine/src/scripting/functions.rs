@@ -1,8 +1,8 @@
 //! Changes to function libraries, serialized on the core that owns their partition.
 //!
-//! A change is validated in a dedicated Lua VM and applied to the shard and WAL. Once committed, it is published to the shared
-//! script cache (see [`crate::scripting::host`]), from which each core loads it. Clients therefore never see a function before it
-//! is committed.
+//! A change is validated in a dedicated Lua VM and applied to the shard and WAL. Once committed, it
+//! is published to the shared script cache (see [`crate::scripting::host`]), from which each core
+//! loads it. Clients therefore never see a function before it is committed.
 
 use crate::scripting::host::{Listener, ScriptCache};
 use base::request::Request;
@@ -17,10 +17,12 @@ use shards::wire::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The owner of the libraries. [`shards::LIBRARIES_AT`] is the first partition, which always belongs to core 0.
+/// The owner of the libraries. [`shards::LIBRARIES_AT`] is the first partition, which always
+/// belongs to core 0.
 pub(crate) const LIBRARY_CORE: CoreId = CoreId(0);
 
-/// The libraries that one version changes: each name with its new source, or `None` if it was deleted.
+/// The libraries that one version changes: each name with its new source, or `None` if it was
+/// deleted.
 pub(crate) type Sources = Vec<(Box<[u8]>, Option<Arc<[u8]>>)>;
 
 /// The owning core's state for changing libraries.
@@ -49,19 +51,30 @@ impl FunctionRegistry {
 
     /// The number of registered functions.
     pub(crate) fn function_count(&self) -> u64 {
-        self.runtime.iter().flat_map(Runtime::libraries).map(|(_, library)| library.functions().len() as u64).sum()
+        self.runtime
+            .iter()
+            .flat_map(Runtime::libraries)
+            .map(|(_, library)| library.functions().len() as u64)
+            .sum()
     }
 
     /// Whether the libraries stay within their part of `maxmemory` after a change.
-    pub(crate) fn has_capacity(&self, change: &Change<'_>, core_count: u16, memory_bytes_max: u64) -> bool {
+    pub(crate) fn has_capacity(
+        &self,
+        change: &Change<'_>,
+        core_count: u16,
+        memory_bytes_max: u64,
+    ) -> bool {
         // Every core has a copy, and the owner has two more.
         let copies = u64::from(core_count) + 2;
-        let sources_bytes = self.runtime.as_ref().map_or(0, Runtime::libraries_bytes) + change.new_bytes();
+        let sources_bytes =
+            self.runtime.as_ref().map_or(0, Runtime::libraries_bytes) + change.new_bytes();
         let bytes_max = memory_bytes_max / MEMORY_PART;
         change.new_bytes() == 0 || bytes_max == 0 || sources_bytes as u64 * copies <= bytes_max
     }
 
-    /// Applies a change to the validation VM and writes the reply. Returns the changes for [`FunctionRegistry::store`].
+    /// Applies a change to the validation VM and writes the reply. Returns the changes for
+    /// [`FunctionRegistry::store`].
     pub(crate) fn apply(
         &mut self,
         change: &Change<'_>,
@@ -78,20 +91,39 @@ impl FunctionRegistry {
         }
         match (change, changed) {
             (_, Err(_)) => Vec::new(),
-            (Change::Load { code, .. }, Ok(Some(name))) => vec![(name.into(), Some((*code).into()))],
+            (Change::Load { code, .. }, Ok(Some(name))) => {
+                vec![(name.into(), Some((*code).into()))]
+            }
             (Change::Delete { name }, _) => vec![((*name).into(), None)],
             _ => {
-                let wanted: BTreeMap<&[u8], &[u8]> = runtime.libraries().map(|(name, library)| (name, library.code())).collect();
+                let wanted: BTreeMap<&[u8], &[u8]> = runtime
+                    .libraries()
+                    .map(|(name, library)| (name, library.code()))
+                    .collect();
                 let mut steps = shard.libraries().steps_to(&wanted);
                 // Only a flush deletes libraries that failed to load.
-                steps.retain(|(name, code)| code.is_some() || matches!(change, Change::Flush) || !self.unloadable.contains(name));
-                steps.into_iter().map(|(name, code)| (name, code.map(Arc::from))).collect()
+                steps.retain(|(name, code)| {
+                    code.is_some()
+                        || matches!(change, Change::Flush)
+                        || !self.unloadable.contains(name)
+                });
+                steps
+                    .into_iter()
+                    .map(|(name, code)| (name, code.map(Arc::from)))
+                    .collect()
             }
         }
     }
 
-    /// Applies changes to the shard and the WAL. Returns their version, to be published once it is committed.
-    pub(crate) fn store(&mut self, steps: &Sources, shard: &mut Shard, wal: &mut WalBuffer, now: u64) -> u64 {
+    /// Applies changes to the shard and the WAL. Returns their version, to be published once it is
+    /// committed.
+    pub(crate) fn store(
+        &mut self,
+        steps: &Sources,
+        shard: &mut Shard,
+        wal: &mut WalBuffer,
+        now: u64,
+    ) -> u64 {
         let logs = wal.is_on();
         if logs {
             wal.begin_group();
@@ -117,7 +149,12 @@ impl FunctionRegistry {
     }
 
     /// Publishes the shard's libraries in place of the previous ones, after recovery or replay.
-    pub(crate) fn open(&mut self, shard: &Shard, cache: &ScriptCache, new_runtime: impl FnOnce() -> Runtime) {
+    pub(crate) fn open(
+        &mut self,
+        shard: &Shard,
+        cache: &ScriptCache,
+        new_runtime: impl FnOnce() -> Runtime,
+    ) {
         if shard.libraries().iter().next().is_none() && self.runtime.is_none() {
             return;
         }
@@ -126,12 +163,25 @@ impl FunctionRegistry {
         for (name, code) in shard.libraries().iter() {
             if let Err(why) = runtime.library_load(code, false, &mut Listener) {
                 self.unloadable.insert(name.into());
-                tracing::error!("skipping function library {}, which this version cannot load: {why}", String::from_utf8_lossy(name));
+                tracing::error!(
+                    "skipping function library {}, which this version cannot load: {why}",
+                    String::from_utf8_lossy(name)
+                );
             }
         }
         self.library_version += 1;
-        let previous = self.runtime.iter().flat_map(Runtime::libraries).map(|(name, _)| (name.into(), None));
-        let sources = previous.chain(runtime.libraries().map(|(name, library)| (name.into(), Some(library.code().into())))).collect();
+        let previous = self
+            .runtime
+            .iter()
+            .flat_map(Runtime::libraries)
+            .map(|(name, _)| (name.into(), None));
+        let sources = previous
+            .chain(
+                runtime
+                    .libraries()
+                    .map(|(name, library)| (name.into(), Some(library.code().into()))),
+            )
+            .collect();
         cache.put_libraries(self.library_version, sources);
         self.runtime = Some(runtime);
     }
@@ -142,28 +192,51 @@ const MEMORY_PART: u64 = 4;
 
 /// A requested change.
 pub(crate) enum Change<'a> {
-    Load { code: &'a [u8], replaces: bool },
-    Delete { name: &'a [u8] },
+    Load {
+        code: &'a [u8],
+        replaces: bool,
+    },
+    Delete {
+        name: &'a [u8],
+    },
     Flush,
-    Restore { codes: Vec<Vec<u8>>, restore: Restore },
+    Restore {
+        codes: Vec<Vec<u8>>,
+        restore: Restore,
+    },
 }
 
 impl Change<'_> {
     /// Parses a request. The error is a reply line without its `-`.
     pub(crate) fn of(request: &Request) -> Result<Change<'_>, Vec<u8>> {
         let args = request.args();
-        let usage = |word: &[u8]| [b"ERR unknown subcommand or wrong number of arguments for '", word, b"'. Try FUNCTION HELP."].concat();
+        let usage = |word: &[u8]| {
+            [
+                b"ERR unknown subcommand or wrong number of arguments for '",
+                word,
+                b"'. Try FUNCTION HELP.",
+            ]
+            .concat()
+        };
         match properties_of(request.command).action {
             Action::Library(LibraryAction::Load) => {
                 let (options, last) = (2..args.len() - 1, args.len() - 1);
-                if let Some(unknown) = options.clone().find(|index| !args.get(*index).eq_ignore_ascii_case(b"replace")) {
+                if let Some(unknown) = options
+                    .clone()
+                    .find(|index| !args.get(*index).eq_ignore_ascii_case(b"replace"))
+                {
                     return Err([b"ERR Unknown option given: ", args.get(unknown)].concat());
                 }
-                Ok(Change::Load { code: args.get(last), replaces: !options.is_empty() })
+                Ok(Change::Load {
+                    code: args.get(last),
+                    replaces: !options.is_empty(),
+                })
             }
             Action::Library(LibraryAction::Delete) => Ok(Change::Delete { name: args.get(2) }),
             Action::Library(LibraryAction::Flush) => {
-                let is_known = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
+                let is_known = |word: &[u8]| {
+                    word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync")
+                };
                 if args.len() > 3 {
                     return Err(usage(args.get(1)));
                 }
@@ -173,15 +246,26 @@ impl Change<'_> {
                 Ok(Change::Flush)
             }
             Action::Library(LibraryAction::Restore) => {
-                let restore = match args.iter_from(3).map(<[u8]>::to_ascii_lowercase).collect::<Vec<_>>().as_slice() {
+                let restore = match args
+                    .iter_from(3)
+                    .map(<[u8]>::to_ascii_lowercase)
+                    .collect::<Vec<_>>()
+                    .as_slice()
+                {
                     [] => Restore::Append,
                     [word] if word == b"append" => Restore::Append,
                     [word] if word == b"replace" => Restore::Replace,
                     [word] if word == b"flush" => Restore::Flush,
-                    [_] => return Err(b"ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.".to_vec()),
+                    [_] => {
+                        return Err(
+                            b"ERR Wrong restore policy given, value should be either FLUSH, APPEND \
+                              or REPLACE.".to_vec(),
+                        );
+                    }
                     _ => return Err(usage(args.get(1))),
                 };
-                let codes = decode_functions(args.get(2)).map_err(|_| b"ERR DUMP payload version or checksum are wrong".to_vec())?;
+                let codes = decode_functions(args.get(2))
+                    .map_err(|_| b"ERR DUMP payload version or checksum are wrong".to_vec())?;
                 if codes.iter().map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
                     return Err(TOO_LARGE[1..].trim_ascii_end().to_vec());
                 }
@@ -198,8 +282,14 @@ impl Change<'_> {
             Change::Restore { codes, .. } => codes.iter().any(|code| Library::is_wasm(code)),
             Change::Delete { .. } | Change::Flush => false,
         };
-        let needed = if adds_wasm { FeatureLevel::V4 } else { FeatureLevel::OLDEST };
-        level.require(needed, "a WebAssembly library").map_err(|error| error.to_string().into_bytes())
+        let needed = if adds_wasm {
+            FeatureLevel::V4
+        } else {
+            FeatureLevel::OLDEST
+        };
+        level
+            .require(needed, "a WebAssembly library")
+            .map_err(|error| error.to_string().into_bytes())
     }
 
     /// The size of the sources that it adds.
@@ -214,8 +304,12 @@ impl Change<'_> {
     /// Applies the change atomically. Returns the library's name for `FUNCTION LOAD`.
     fn apply(&self, runtime: &mut Runtime) -> Result<Option<Vec<u8>>, String> {
         match self {
-            Change::Load { code, replaces } => runtime.library_load(code, *replaces, &mut Listener).map(Some),
-            Change::Delete { name } if !runtime.library_delete(name) => Err("ERR Library not found".to_owned()),
+            Change::Load { code, replaces } => runtime
+                .library_load(code, *replaces, &mut Listener)
+                .map(Some),
+            Change::Delete { name } if !runtime.library_delete(name) => {
+                Err("ERR Library not found".to_owned())
+            }
             Change::Delete { .. } => Ok(None),
             Change::Flush => {
                 runtime.libraries_flush();
@@ -223,7 +317,9 @@ impl Change<'_> {
             }
             Change::Restore { codes, restore } => {
                 let codes: Vec<&[u8]> = codes.iter().map(|code| &code[..]).collect();
-                runtime.libraries_restore(&codes, *restore, &mut Listener).map(|()| None)
+                runtime
+                    .libraries_restore(&codes, *restore, &mut Listener)
+                    .map(|()| None)
             }
         }
     }

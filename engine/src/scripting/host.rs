@@ -45,7 +45,11 @@ impl ScriptCache {
     /// Caches a script. If `stays` is set, only `SCRIPT FLUSH` removes it.
     pub(crate) fn put(&self, digest: Digest, text: &[u8], stays: bool) {
         let mut texts = self.texts.lock().expect("the lock is not poisoned");
-        let Texts { by_digest, evictable, .. } = &mut *texts;
+        let Texts {
+            by_digest,
+            evictable,
+            ..
+        } = &mut *texts;
         let entry = by_digest.entry(digest).or_insert_with(|| {
             evictable.push_back(digest);
             (text.into(), false)
@@ -66,44 +70,82 @@ impl ScriptCache {
         self.put(scripts::digest_of(text), text, stays);
     }
 
-    /// Takes what `SCRIPT LOAD` costs a tenant, unless the script is already loaded. The error is a reply without its `-`.
-    pub(crate) fn permit(&self, shares: &Shares, tenant: Option<Tenant>, text: &[u8]) -> Result<Option<Permit>, String> {
+    /// Takes what `SCRIPT LOAD` costs a tenant, unless the script is already loaded. The error is a
+    /// reply without its `-`.
+    pub(crate) fn permit(
+        &self,
+        shares: &Shares,
+        tenant: Option<Tenant>,
+        text: &[u8],
+    ) -> Result<Option<Permit>, String> {
         let tenant = tenant.filter(|_| !self.is_pinned(&scripts::digest_of(text)));
-        let take = |tenant| shares.try_take(SCRIPT_BYTES, &tenant, text.len() + SCRIPT_OVERHEAD_BYTES);
-        tenant.map(take).transpose().map_err(|refusal| refusal.to_string())
+        let take =
+            |tenant| shares.try_take(SCRIPT_BYTES, &tenant, text.len() + SCRIPT_OVERHEAD_BYTES);
+        tenant
+            .map(take)
+            .transpose()
+            .map_err(|refusal| refusal.to_string())
     }
 
     /// Whether `SCRIPT LOAD` has loaded this script.
     fn is_pinned(&self, digest: &Digest) -> bool {
-        self.texts.lock().expect("the lock is not poisoned").by_digest.get(digest).is_some_and(|(_, stays)| *stays)
+        self.texts
+            .lock()
+            .expect("the lock is not poisoned")
+            .by_digest
+            .get(digest)
+            .is_some_and(|(_, stays)| *stays)
     }
 
     /// Keeps `permit` until the cache is flushed.
     pub(super) fn charge(&self, digest: Digest, permit: Permit) {
-        self.texts.lock().expect("the lock is not poisoned").charges.insert(digest, permit);
+        self.texts
+            .lock()
+            .expect("the lock is not poisoned")
+            .charges
+            .insert(digest, permit);
     }
 
     /// All sources, each with whether it is pinned.
     pub fn all(&self) -> Vec<(Arc<[u8]>, bool)> {
-        self.texts.lock().expect("the lock is not poisoned").by_digest.values().cloned().collect()
+        self.texts
+            .lock()
+            .expect("the lock is not poisoned")
+            .by_digest
+            .values()
+            .cloned()
+            .collect()
     }
 
     /// The source with this digest, ignoring case.
     pub(crate) fn get(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
-        let digest = Digest::try_from(digest).ok()?.map(|digit| digit.to_ascii_lowercase());
-        self.texts.lock().expect("the lock is not poisoned").by_digest.get(&digest).map(|(text, _)| text.clone())
+        let digest = Digest::try_from(digest)
+            .ok()?
+            .map(|digit| digit.to_ascii_lowercase());
+        self.texts
+            .lock()
+            .expect("the lock is not poisoned")
+            .by_digest
+            .get(&digest)
+            .map(|(text, _)| text.clone())
     }
 
     /// Publishes the changes of one version to all cores.
     pub(crate) fn put_libraries(&self, library_version: u64, sources: Sources) {
         let mut libraries = self.libraries.lock().expect("the lock is not poisoned");
-        self.library_version.store(libraries.publish(library_version, sources), Ordering::Release);
+        self.library_version.store(
+            libraries.publish(library_version, sources),
+            Ordering::Release,
+        );
     }
 
     /// The number and total size of the cached sources.
     pub(crate) fn texts(&self) -> (usize, usize) {
         let texts = self.texts.lock().expect("the lock is not poisoned");
-        (texts.by_digest.len(), texts.by_digest.values().map(|(text, _)| text.len()).sum())
+        (
+            texts.by_digest.len(),
+            texts.by_digest.values().map(|(text, _)| text.len()).sum(),
+        )
     }
 
     /// The number and total size of the function libraries.
@@ -122,15 +164,17 @@ impl ScriptCache {
 /// Explains why a script is slow.
 pub(crate) fn log_restart(request: &Request) {
     tracing::info!(
-        "script {} needs other shards than that of its declared keys and must lock all shards, which is slower; \
-         give its keys a common {{hash tag}}. Further cases are counted in script_restarts in INFO",
+        "script {} needs other shards than that of its declared keys and must lock all shards, \
+         which is slower; give its keys a common {{hash tag}}. Further cases are counted in \
+         script_restarts in INFO",
         String::from_utf8_lossy(&digest_of_request(request))
     );
 }
 
 fn digest_of_request(request: &Request) -> Digest {
     let args = request.args();
-    let is_by_digest = properties_of(request.command).action == Action::RunScript(ScriptSource::Digest);
+    let is_by_digest =
+        properties_of(request.command).action == Action::RunScript(ScriptSource::Digest);
     match Digest::try_from(args.get(1)) {
         Ok(digest) if is_by_digest => digest.map(|digit| digit.to_ascii_lowercase()),
         _ => scripts::digest_of(args.get(1)),

@@ -1,7 +1,8 @@
 //! The function libraries that all cores share.
 //!
-//! Every change gets the next version number. A core remembers the version that it last saw and compiles only the libraries that
-//! changed since, so the cost of a `FUNCTION LOAD` does not grow with the number of libraries.
+//! Every change gets the next version number. A core remembers the version that it last saw and
+//! compiles only the libraries that changed since, so the cost of a `FUNCTION LOAD` does not grow
+//! with the number of libraries.
 
 use super::functions::Sources;
 use super::host::Listener;
@@ -25,7 +26,8 @@ pub(super) struct SharedLibraries {
 }
 
 impl SharedLibraries {
-    /// Applies the changes of a version once all earlier versions are applied. Returns the current version.
+    /// Applies the changes of a version once all earlier versions are applied. Returns the current
+    /// version.
     pub(super) fn publish(&mut self, library_version: u64, changes: Sources) -> u64 {
         self.pending.insert(library_version, changes);
         while let Some(changes) = self.pending.remove(&(self.library_version + 1)) {
@@ -35,7 +37,8 @@ impl SharedLibraries {
                     self.sources.remove(&(stored_in, name));
                 }
                 if let Some(code) = code {
-                    self.stored_versions.insert(name.clone(), self.library_version);
+                    self.stored_versions
+                        .insert(name.clone(), self.library_version);
                     self.sources.insert((self.library_version, name), code);
                 } else {
                     self.last_deletion = self.library_version;
@@ -45,21 +48,34 @@ impl SharedLibraries {
         self.library_version
     }
 
-    /// Brings a runtime from version `seen` to the current version, which is returned. It can be retried after an error.
+    /// Brings a runtime from version `seen` to the current version, which is returned. It can be
+    /// retried after an error.
     pub(super) fn update(&self, runtime: &mut Runtime, seen: u64) -> Result<u64, String> {
         if seen < self.last_deletion {
             let names = runtime.libraries().map(|(name, _)| name);
-            let deleted: Vec<LibraryName> = names.filter(|name| !self.stored_versions.contains_key(*name)).map(Box::from).collect();
+            let deleted: Vec<LibraryName> = names
+                .filter(|name| !self.stored_versions.contains_key(*name))
+                .map(Box::from)
+                .collect();
             for name in deleted {
                 runtime.library_delete(&name);
             }
         }
-        let changed: Vec<&[u8]> = self.sources.range((seen + 1, LibraryName::default())..).map(|(_, code)| &code[..]).collect();
-        runtime.libraries_restore(&changed, Restore::Replace, &mut Listener).map(|()| self.library_version)
+        let changed: Vec<&[u8]> = self
+            .sources
+            .range((seen + 1, LibraryName::default())..)
+            .map(|(_, code)| &code[..])
+            .collect();
+        runtime
+            .libraries_restore(&changed, Restore::Replace, &mut Listener)
+            .map(|()| self.library_version)
     }
 
     /// The number of libraries and the total size of their sources.
     pub(super) fn usage(&self) -> (usize, usize) {
-        (self.sources.len(), self.sources.values().map(|code| code.len()).sum())
+        (
+            self.sources.len(),
+            self.sources.values().map(|code| code.len()).sum(),
+        )
     }
 }

@@ -26,7 +26,10 @@ pub(crate) struct ScriptReads {
 impl ScriptReads {
     /// Records the keys of a read-only command.
     pub(crate) fn record_read(&mut self, request: &Request) {
-        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        let (command, args) = (
+            COMMANDS_BY_NUMBER[usize::from(request.command)],
+            request.args(),
+        );
         if !command.flags.has(Flags::READONLY) {
             return;
         }
@@ -61,6 +64,10 @@ impl ScriptReads {
         if self.bytes > BYTES_MAX {
             return vec![None];
         }
-        self.keys.iter().filter(|(_, is_stale)| **is_stale).map(|(key, _)| Some([Arc::from(&**key)].into())).collect()
+        self.keys
+            .iter()
+            .filter(|(_, is_stale)| **is_stale)
+            .map(|(key, _)| Some([Arc::from(&**key)].into()))
+            .collect()
     }
 }

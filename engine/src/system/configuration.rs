@@ -1,5 +1,6 @@
-//! Keeps the baseline in step with a configuration that is rewritten or reloaded at run time. Otherwise the next start would take
-//! the difference for a new edit, and discard the changes made since.
+//! Keeps the baseline in step with a configuration that is rewritten or reloaded at run time.
+//! Otherwise the next start would take the difference for a new edit, and discard the changes made
+//! since.
 
 use super::SystemRecords;
 use auth::{DEFAULT_USER_RECORD, Users};
@@ -18,7 +19,8 @@ pub(crate) enum RewriteError {
     #[error("a restart with the same flags and environment would fail: {0}")]
     Invalid(#[from] ConfigError),
     #[error(
-        "flags or environment variables override its users or roles, so a restart would undo the change to '{}'; remove them first",
+        "flags or environment variables override its users or roles, so a restart would undo the \
+         change to '{}'; remove them first",
         .0.escape_ascii()
     )]
     Overridden(Vec<u8>),
@@ -30,23 +32,36 @@ impl SystemRecords {
         self.lock().baseline.acl.clone()
     }
 
-    /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it overrides.
+    /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it
+    /// overrides.
     pub(crate) fn set_arguments(&self, arguments: ServerArgs) {
         self.arguments.get_or_init(|| arguments);
     }
 
     /// Notes that the `requirepass` of the configuration `loaded` has been applied.
     pub(crate) fn set_configured_password(&self, loaded: &Settings) {
-        let hash = loaded.password.as_ref().map(|password| password.hash(loaded.user_defaults));
+        let hash = loaded
+            .password
+            .as_ref()
+            .map(|password| password.hash(loaded.user_defaults));
         Arc::make_mut(&mut self.lock().baseline).set_password(hash);
     }
 
     /// The running namespaces with the edits of the configuration `loaded`, merged as at startup.
-    pub(crate) fn reloaded_namespaces(&self, running: &Settings, loaded: &Settings) -> Result<Namespaces, SystemRecordError> {
+    pub(crate) fn reloaded_namespaces(
+        &self,
+        running: &Settings,
+        loaded: &Settings,
+    ) -> Result<Namespaces, SystemRecordError> {
         let previous = self.lock().baseline.clone();
         let mut current = Baseline::clone(&previous);
         current.namespaces = namespace_records(&loaded.namespaces);
-        merge::namespaces(namespace_records(&running.namespaces), &previous, &current, running)
+        merge::namespaces(
+            namespace_records(&running.namespaces),
+            &previous,
+            &current,
+            running,
+        )
     }
 
     /// Notes that the namespaces of the configuration `loaded` have been applied.
@@ -54,14 +69,36 @@ impl SystemRecords {
         Arc::make_mut(&mut self.lock().baseline).namespaces = namespace_records(&loaded.namespaces);
     }
 
-    /// Sets the baseline to what the next start will read, now that `running` and `users` have been written to the file.
-    pub(crate) fn note_config_rewrite(&self, running: &Settings, users: &Users) -> Result<(), RewriteError> {
-        let file_only = || ServerOptions { dir: running.dir.clone(), ..ServerOptions::default() }.into();
-        let (next, sources) = self.arguments.get().cloned().unwrap_or_else(file_only).load_definitions(running)?;
+    /// Sets the baseline to what the next start will read, now that `running` and `users` have been
+    /// written to the file.
+    pub(crate) fn note_config_rewrite(
+        &self,
+        running: &Settings,
+        users: &Users,
+    ) -> Result<(), RewriteError> {
+        let file_only = || {
+            ServerOptions {
+                dir: running.dir.clone(),
+                ..ServerOptions::default()
+            }
+            .into()
+        };
+        let (next, sources) = self
+            .arguments
+            .get()
+            .cloned()
+            .unwrap_or_else(file_only)
+            .load_definitions(running)?;
         if running.acl_file.is_none() {
-            self.set_configured_users(next.users.as_deref().map(Users::declared_definitions).unwrap_or_default());
+            self.set_configured_users(
+                next.users
+                    .as_deref()
+                    .map(Users::declared_definitions)
+                    .unwrap_or_default(),
+            );
         }
-        // A different password is either the one from startup, or an edit that has yet to be applied.
+        // A different password is either the one from startup, or an edit that has yet to be
+        // applied.
         if next.password == running.password {
             self.set_configured_password(&next);
         }
@@ -71,7 +108,8 @@ impl SystemRecords {
         if running.dir.is_some() || running.acl_file.is_some() {
             return Ok(());
         }
-        first_lost_change(running, users, &next).map_or(Ok(()), |name| Err(RewriteError::Overridden(name)))
+        first_lost_change(running, users, &next)
+            .map_or(Ok(()), |name| Err(RewriteError::Overridden(name)))
     }
 }
 
@@ -79,11 +117,24 @@ impl SystemRecords {
 fn first_lost_change(running: &Settings, users: &Users, next: &Settings) -> Option<Vec<u8>> {
     let configured = next.users.as_deref()?;
     // The running users have numbers in place of namespace names.
-    let (current, lines, mut declared) = (users.definitions(), configured.declared_definitions(), configured.definitions());
+    let (current, lines, mut declared) = (
+        users.definitions(),
+        configured.declared_definitions(),
+        configured.definitions(),
+    );
     declared.retain(|name, _| lines.contains_key(name));
     let is_kept = |name: &[u8]| match (current.get(name), declared.get(name)) {
         (Some(current), Some(declared)) => configured.is_same_definition(name, current, declared),
-        _ => name == DEFAULT_USER_RECORD && [running, next].iter().any(|settings| settings.recreates_default_user(users.default_user())),
+        _ => {
+            name == DEFAULT_USER_RECORD
+                && [running, next]
+                    .iter()
+                    .any(|settings| settings.recreates_default_user(users.default_user()))
+        }
     };
-    current.keys().chain(declared.keys()).find(|name| !is_kept(name)).cloned()
+    current
+        .keys()
+        .chain(declared.keys())
+        .find(|name| !is_kept(name))
+        .cloned()
 }

@@ -13,7 +13,9 @@ impl<'a> SharedDefinitions<'a> {
     }
 
     pub(crate) fn shared_level(&self) -> &'a SharedLevel {
-        self.raft.map_or(&self.records.standalone_level, |handle| handle.feature_level())
+        self.raft.map_or(&self.records.standalone_level, |handle| {
+            handle.feature_level()
+        })
     }
 
     /// On a member, adopts the level in the committed system records.
@@ -24,7 +26,8 @@ impl<'a> SharedDefinitions<'a> {
         Ok(())
     }
 
-    /// On a leader, selects the initial level if the replica set is new. A new group instead copies the first group's level.
+    /// On a leader, selects the initial level if the replica set is new. A new group instead copies
+    /// the first group's level.
     pub(super) fn choose_first_level(&self, stored: &Records, joins_cluster: bool) {
         if self.raft.is_some() && !joins_cluster && !replicated::has_had_leader(stored) {
             self.records.lock().level = Some(FeatureLevel::LATEST);

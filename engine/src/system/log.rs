@@ -1,4 +1,5 @@
-//! The workers' side of system records: logging changes, and holding clients back until recovery has restored the users.
+//! The workers' side of system records: logging changes, and holding clients back until recovery
+//! has restored the users.
 
 use super::{SharedDefinitions, difference, replicated};
 use auth::Users;
@@ -18,7 +19,8 @@ use std::sync::Arc;
 /// The first worker owns the system partition, whatever the number of workers.
 const OWNER: CoreId = CoreId(0);
 
-/// A change larger than this is split into several WAL groups, because a group must fit in one frame.
+/// A change larger than this is split into several WAL groups, because a group must fit in one
+/// frame.
 const GROUP_BYTES_MAX: usize = 128 << 20;
 
 /// Whether worker `id` logs the system records.
@@ -34,7 +36,8 @@ pub(crate) struct Context<'a> {
     pub(crate) now_ms: u64,
     /// False while a transaction has transferred the shard to another core.
     pub(crate) has_shard: bool,
-    /// Whether the WAL accepts entries. Recovery relies on no worker writing one before every worker has created its first segment.
+    /// Whether the WAL accepts entries. Recovery relies on no worker writing one before every
+    /// worker has created its first segment.
     pub(crate) is_wal_ready: bool,
     /// Whether this member replays another's log.
     pub(crate) is_follower: bool,
@@ -51,9 +54,11 @@ pub(crate) enum Action {
 }
 
 impl Context<'_> {
-    /// Logs the definitions that changed since the last call. Returns whether an fsync is all they need to survive a crash.
+    /// Logs the definitions that changed since the last call. Returns whether an fsync is all they
+    /// need to survive a crash.
     ///
-    /// That is not so during recovery, nor after logging was switched on and before its base snapshot is complete.
+    /// That is not so during recovery, nor after logging was switched on and before its base
+    /// snapshot is complete.
     pub(crate) fn log_changes(&mut self) -> bool {
         if self.is_follower {
             // Commands that change definitions are refused here.
@@ -62,27 +67,37 @@ impl Context<'_> {
         self.choose_first_level();
         let (current, now) = (self.shared.current(self.state.settings), self.now_ms);
         let mut state = self.shared.records.lock();
-        let is_unchanged = state.seen.as_ref().is_none_or(|seen| seen.is_same(&current));
+        let is_unchanged = state
+            .seen
+            .as_ref()
+            .is_none_or(|seen| seen.is_same(&current));
         if !self.is_wal_ready || self.is_demoting || !self.has_shard {
             return is_unchanged && !state.is_after_gap;
         }
-        let ShardState { shard, wal_buffer, .. } = &mut self.state;
+        let ShardState {
+            shard, wal_buffer, ..
+        } = &mut self.state;
         let changes = match state.seen.as_ref().filter(|_| state.is_logged) {
             Some(_) if is_unchanged => Vec::new(),
             Some(seen) => difference(&seen.encode(Some(&current)), current.encode(Some(seen))),
             None => {
                 let mut records = current.encode(None);
-                records.extend(persistence::records::cluster_map::retained_records(shard.system_records(), current.is_replicated));
+                records.extend(persistence::records::cluster_map::retained_records(
+                    shard.system_records(),
+                    current.is_replicated,
+                ));
                 records.extend(counter_floor::record(shard));
                 difference(shard.system_records(), records)
             }
         };
-        state.is_after_gap = wal_buffer.has_gap(SYSTEM_DB) && (state.is_after_gap || !changes.is_empty());
+        state.is_after_gap =
+            wal_buffer.has_gap(SYSTEM_DB) && (state.is_after_gap || !changes.is_empty());
         let mut changes = changes.into_iter().peekable();
         while changes.peek().is_some() {
             let limit = wal_buffer.waiting_bytes() + GROUP_BYTES_MAX;
             wal_buffer.begin_group();
-            while let Some((name, value)) = changes.next_if(|_| wal_buffer.waiting_bytes() < limit) {
+            while let Some((name, value)) = changes.next_if(|_| wal_buffer.waiting_bytes() < limit)
+            {
                 shard.store_system_record(&name, value.as_deref());
                 wal_buffer.store_system_record(&name, value.as_deref(), now);
             }
@@ -92,7 +107,8 @@ impl Context<'_> {
         }
         if !is_unchanged {
             if state.lsn > wal_buffer.committed() {
-                self.actions.push(Action::CommitUsers(state.lsn, current.users.clone()));
+                self.actions
+                    .push(Action::CommitUsers(state.lsn, current.users.clone()));
             } else {
                 state.committed_users = Some(current.users.clone());
             }
@@ -101,14 +117,19 @@ impl Context<'_> {
         !state.is_after_gap
     }
 
-    /// On the first leader of a replica set, puts its feature level in force. Other workers than the owner do nothing.
+    /// On the first leader of a replica set, puts its feature level in force. Other workers than
+    /// the owner do nothing.
     pub(crate) fn choose_first_level(&self) {
         if is_owner(self.id, self.state.settings) && self.has_shard && !self.is_demoting {
-            self.shared.choose_first_level(self.state.shard.system_records(), self.state.settings.joins_cluster());
+            self.shared.choose_first_level(
+                self.state.shard.system_records(),
+                self.state.settings.joins_cluster(),
+            );
         }
     }
 
-    /// On a leader, logs a higher feature level. The caller puts it in force once it is committed. Returns whether it was logged.
+    /// On a leader, logs a higher feature level. The caller puts it in force once it is committed.
+    /// Returns whether it was logged.
     pub(crate) fn log_feature_level(&mut self, level: FeatureLevel) -> bool {
         let mut state = self.shared.records.lock();
         state.level = state.level.max(Some(level));
@@ -120,13 +141,27 @@ impl Context<'_> {
     pub(crate) fn flush(&mut self) {
         if is_owner(self.id, self.state.settings) && self.log_changes() {
             let deferred = std::mem::take(&mut self.shared.records.lock().deferred);
-            self.actions.extend(deferred.into_iter().map(|(from, handle)| Action::Respond(from, handle)));
+            self.actions.extend(
+                deferred
+                    .into_iter()
+                    .map(|(from, handle)| Action::Respond(from, handle)),
+            );
         }
     }
 
-    /// On a new leader of `group`, logs the user `rescue` if the startup settings declare it. Returns whether it did.
-    pub(crate) fn log_rescue_user(&mut self, configured: &Settings, group: Option<GroupId>) -> bool {
-        let ShardState { shard, wal_buffer, settings, .. } = &mut self.state;
+    /// On a new leader of `group`, logs the user `rescue` if the startup settings declare it.
+    /// Returns whether it did.
+    pub(crate) fn log_rescue_user(
+        &mut self,
+        configured: &Settings,
+        group: Option<GroupId>,
+    ) -> bool {
+        let ShardState {
+            shard,
+            wal_buffer,
+            settings,
+            ..
+        } = &mut self.state;
         if !is_owner(self.id, settings) {
             return false;
         }
@@ -144,8 +179,9 @@ impl Context<'_> {
     }
 }
 
-/// Whether `command` must wait while the stored users are unknown. Commands that do not wait are rejected, except for the
-/// gateway's health checks. Those share connections with HTTP requests, which therefore wait only if recovery `is_short`.
+/// Whether `command` must wait while the stored users are unknown. Commands that do not wait are
+/// rejected, except for the gateway's health checks. Those share connections with HTTP requests,
+/// which therefore wait only if recovery `is_short`.
 pub(crate) fn waits_for_users(command: &Command, is_gateway: bool, is_short: bool) -> bool {
     let properties = command.properties();
     match properties.action {

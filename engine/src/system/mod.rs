@@ -1,7 +1,8 @@
 //! Persistence of users, roles, tokens and namespace definitions as system records.
 //!
-//! Commands change the in-memory definitions, which all workers share. Worker 0 then appends the difference to its WAL as one
-//! atomic group, at every durability level, and the reply waits for the commit.
+//! Commands change the in-memory definitions, which all workers share. Worker 0 then appends the
+//! difference to its WAL as one atomic group, at every durability level, and the reply waits for
+//! the commit.
 //! Changed users take effect only then. Snapshots carry the records with partition 0.
 //!
 //! [`persistence::records`] describes their format.
@@ -24,7 +25,9 @@ use persistence::records;
 pub use persistence::records::SystemRecordError;
 use persistence::records::catalog::{Catalog, SharedCatalog};
 use persistence::records::merge::Baseline;
-use persistence::records::{CONFIGURED, FORMAT_VERSION, NAMESPACE, decode, merge, namespace_records};
+use persistence::records::{
+    CONFIGURED, FORMAT_VERSION, NAMESPACE, decode, merge, namespace_records,
+};
 use replication::Handle;
 use shards::snapshot::SnapshotItem;
 use shards::system::Records;
@@ -95,38 +98,64 @@ impl Definitions {
             && (!self.is_replicated || self.settings.pack_limits == other.settings.pack_limits)
     }
 
-    /// Encodes the definitions. Parts shared with `except` are skipped, so that changing one user does not encode all users.
+    /// Encodes the definitions. Parts shared with `except` are skipped, so that changing one user
+    /// does not encode all users.
     fn encode(&self, except: Option<&Definitions>) -> Records {
         let mut records = self.users.records(except.map(|other| &*other.users));
         records.extend(namespace_records(&self.settings.namespaces));
         records.extend(self.catalog.records());
-        records.extend(self.catalog.fork().records(self.level.unwrap_or(FeatureLevel::LATEST)));
+        records.extend(
+            self.catalog
+                .fork()
+                .records(self.level.unwrap_or(FeatureLevel::LATEST)),
+        );
         if self.is_replicated {
             records.extend(replicated::setting_records(&self.settings));
         }
         if !except.is_some_and(|other| Arc::ptr_eq(&self.baseline, &other.baseline)) {
-            records.extend(self.baseline.iter().map(|(name, value)| ([CONFIGURED, name].concat(), value.clone())));
+            records.extend(
+                self.baseline
+                    .iter()
+                    .map(|(name, value)| ([CONFIGURED, name].concat(), value.clone())),
+            );
         }
-        records.values_mut().for_each(|value| value.insert(0, FORMAT_VERSION));
-        records.extend(self.level.and_then(records::level::encode).map(|value| (records::level::RECORD.to_vec(), value)));
+        records
+            .values_mut()
+            .for_each(|value| value.insert(0, FORMAT_VERSION));
+        records.extend(
+            self.level
+                .and_then(records::level::encode)
+                .map(|value| (records::level::RECORD.to_vec(), value)),
+        );
         records
     }
 }
 
 /// The writes and deletions that turn `before` into `after`.
 pub(crate) fn difference(before: &Records, after: Records) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-    let mut changes: Vec<_> = before.keys().filter(|name| !after.contains_key(*name)).map(|name| (name.clone(), None)).collect();
-    changes.extend(after.into_iter().filter(|(name, value)| before.get(name) != Some(value)).map(|(name, value)| (name, Some(value))));
+    let mut changes: Vec<_> = before
+        .keys()
+        .filter(|name| !after.contains_key(*name))
+        .map(|name| (name.clone(), None))
+        .collect();
+    changes.extend(
+        after
+            .into_iter()
+            .filter(|(name, value)| before.get(name) != Some(value))
+            .map(|(name, value)| (name, Some(value))),
+    );
     changes
 }
 
 impl SystemRecords {
-    /// Whether the stored definitions are in force. Until then, a server with a data directory cannot authenticate clients.
+    /// Whether the stored definitions are in force. Until then, a server with a data directory
+    /// cannot authenticate clients.
     pub(crate) fn is_restored(&self) -> bool {
         self.is_restored.load(Ordering::Acquire)
     }
 
-    /// Sets the baseline of a server without a data directory, which needs it only for a hot restart.
+    /// Sets the baseline of a server without a data directory, which needs it only for a hot
+    /// restart.
     pub(crate) fn start_in_memory(&self, settings: &Arc<Settings>, users: &Users) {
         if self.in_memory.set(settings.clone()).is_ok() {
             users.warn_of_unknown_namespaces();
@@ -134,7 +163,8 @@ impl SystemRecords {
         }
     }
 
-    /// Notes that the configuration now declares these users and roles, because it was just loaded or saved.
+    /// Notes that the configuration now declares these users and roles, because it was just loaded
+    /// or saved.
     pub(crate) fn set_configured_users(&self, definitions: Records) {
         Arc::make_mut(&mut self.lock().baseline).acl = definitions;
     }
@@ -149,7 +179,8 @@ impl SystemRecords {
         self.lock().lsn
     }
 
-    /// Notes a query whose change cannot be made durable yet. [`Context::flush`] releases its response.
+    /// Notes a query whose change cannot be made durable yet. [`Context::flush`] releases its
+    /// response.
     pub(crate) fn defer(&self, from: CoreId, handle: ReplyHandle) {
         self.lock().deferred.push((from, handle));
     }
@@ -160,7 +191,8 @@ impl SystemRecords {
 }
 
 impl SharedDefinitions<'_> {
-    /// The users to authorize with. A change takes effect only once no crash or failover can undo it.
+    /// The users to authorize with. A change takes effect only once no crash or failover can undo
+    /// it.
     pub(crate) fn committed_users(&self, settings: &Settings) -> Arc<Users> {
         let committed = self.records.lock().committed_users.clone();
         committed.unwrap_or_else(|| self.access.users(settings))
@@ -171,26 +203,57 @@ impl SharedDefinitions<'_> {
         let baseline = self.records.lock().baseline.clone();
         let level = self.records.lock().level;
         // A namespace and the ACL rules that name it change together.
-        let (users, settings) = self.settings.hold(known, |settings| (self.access.users(known), settings.clone()));
-        Definitions { users, catalog: self.catalog.get(), settings, baseline, level, is_replicated: self.raft.is_some() }
+        let (users, settings) = self.settings.hold(known, |settings| {
+            (self.access.users(known), settings.clone())
+        });
+        Definitions {
+            users,
+            catalog: self.catalog.get(),
+            settings,
+            baseline,
+            level,
+            is_replicated: self.raft.is_some(),
+        }
     }
 
-    /// Merges `stored` with the startup configuration and publishes the result. Workers adopt it when they next apply settings.
-    pub(crate) fn restore(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+    /// Merges `stored` with the startup configuration and publishes the result. Workers adopt it
+    /// when they next apply settings.
+    pub(crate) fn restore(
+        &self,
+        stored: &Records,
+        settings: &Arc<Settings>,
+    ) -> Result<(), SystemRecordError> {
         let (definitions, previous) = decode(stored)?;
-        let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
+        let (namespaces, acl) = definitions
+            .into_iter()
+            .partition(|(name, _)| name.starts_with(NAMESPACE));
         let configured = self.access.users(settings);
         let baseline = Baseline::of(settings, &configured).retaining(&previous, settings);
         let mut users = merge::users(acl, &previous, &baseline, &configured, settings)?;
-        let stored_namespaces = merge::namespaces(Records::clone(&namespaces), &previous, &Baseline::default(), settings)?;
+        let stored_namespaces = merge::namespaces(
+            Records::clone(&namespaces),
+            &previous,
+            &Baseline::default(),
+            settings,
+        )?;
         let namespaces = merge::namespaces(namespaces, &previous, &baseline, settings)?;
-        merge::db_rules(&mut users, &stored_namespaces, &namespaces, &previous, &configured);
+        merge::db_rules(
+            &mut users,
+            &stored_namespaces,
+            &namespaces,
+            &previous,
+            &configured,
+        );
         let protection = Protection::of(&users, settings);
         tracing::info!("users and namespaces loaded; password {protection}");
-        protection.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        protection
+            .warnings()
+            .iter()
+            .for_each(|warning| tracing::warn!("{warning}"));
         self.settings.change(settings, |now| {
             let mut next = Settings::clone(now);
-            next.set_namespaces(namespaces).map_err(|why| SystemRecordError::Invalid(NAMESPACE.to_vec(), why))?;
+            next.set_namespaces(namespaces)
+                .map_err(|why| SystemRecordError::Invalid(NAMESPACE.to_vec(), why))?;
             Ok(Arc::new(next))
         })?;
         self.catalog.replace(Catalog::from_records(stored)?);
@@ -198,7 +261,8 @@ impl SharedDefinitions<'_> {
         self.records.lock().baseline = Arc::new(baseline);
         self.records.lock().level = settings.dir.is_some().then(|| self.feature_level());
         let restored = self.current(settings);
-        self.records.lock().committed_users = settings.dir.is_some().then(|| restored.users.clone());
+        self.records.lock().committed_users =
+            settings.dir.is_some().then(|| restored.users.clone());
         self.records.lock().seen = Some(restored);
         self.records.is_restored.store(true, Ordering::Release);
         Ok(())
@@ -216,11 +280,17 @@ impl SharedDefinitions<'_> {
     }
 
     /// Restores the output of [`SharedDefinitions::export`].
-    pub(crate) fn import(&self, mut bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+    pub(crate) fn import(
+        &self,
+        mut bytes: &[u8],
+        settings: &Arc<Settings>,
+    ) -> Result<(), SystemRecordError> {
         let mut records = Records::new();
         loop {
             match SnapshotItem::take(&mut bytes) {
-                Ok(Some(SnapshotItem::System { name, value })) => records.insert(name.to_vec(), value.to_vec()),
+                Ok(Some(SnapshotItem::System { name, value })) => {
+                    records.insert(name.to_vec(), value.to_vec())
+                }
                 Ok(Some(SnapshotItem::End { .. })) => return self.restore(&records, settings),
                 _ => return Err(SystemRecordError::Truncated),
             };

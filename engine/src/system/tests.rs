@@ -7,8 +7,12 @@ use proptest::prelude::*;
 const VERSION_1: &str = include_str!("records-v1.tsv");
 
 fn fixture() -> Records {
-    let pairs = VERSION_1.lines().map(|line| line.split_once('\t').unwrap_or((line, "")));
-    pairs.map(|(name, value)| (name.into(), [&[1], value.as_bytes()].concat())).collect()
+    let pairs = VERSION_1
+        .lines()
+        .map(|line| line.split_once('\t').unwrap_or((line, "")));
+    pairs
+        .map(|(name, value)| (name.into(), [&[1], value.as_bytes()].concat()))
+        .collect()
 }
 
 #[derive(Default)]
@@ -21,7 +25,13 @@ struct Server {
 
 impl Server {
     fn definitions(&self) -> SharedDefinitions<'_> {
-        SharedDefinitions { records: &self.system, access: &self.access, settings: &self.settings, catalog: &self.catalog, raft: None }
+        SharedDefinitions {
+            records: &self.system,
+            access: &self.access,
+            settings: &self.settings,
+            catalog: &self.catalog,
+            raft: None,
+        }
     }
 }
 
@@ -34,7 +44,10 @@ fn version_1_loads_and_is_written_back_unchanged() {
     let (shared, settings) = server();
     shared.definitions().restore(&fixture(), &settings).unwrap();
     let restored = shared.definitions().current(&settings);
-    assert!(restored.users.log_in(b"app", b"secret").is_some() && !restored.users.default_user().is_open());
+    assert!(
+        restored.users.log_in(b"app", b"secret").is_some()
+            && !restored.users.default_user().is_open()
+    );
     assert_eq!(restored.settings.db_meant(b"shop"), Some(shards::Db(1)));
     assert_eq!(restored.encode(None), fixture());
 }
@@ -42,46 +55,82 @@ fn version_1_loads_and_is_written_back_unchanged() {
 #[test]
 fn unknown_versions_and_types_are_refused() {
     for (name, value, expected) in [
-        ("user/app", "\x02on", "'user/app' has an unsupported format version"),
+        (
+            "user/app",
+            "\x02on",
+            "'user/app' has an unsupported format version",
+        ),
         ("policy/x", "\x01", "'policy/x': unknown record type"),
-        ("user/app", "\x01on +nosuchcommand", "'user/app': Unknown command"),
+        (
+            "user/app",
+            "\x01on +nosuchcommand",
+            "'user/app': Unknown command",
+        ),
     ] {
         let (shared, settings) = server();
-        let error = shared.definitions().restore(&Records::from([(name.into(), value.into())]), &settings).unwrap_err();
-        assert!(error.to_string().contains(expected) && !shared.system.is_restored(), "{error}");
+        let error = shared
+            .definitions()
+            .restore(&Records::from([(name.into(), value.into())]), &settings)
+            .unwrap_err();
+        assert!(
+            error.to_string().contains(expected) && !shared.system.is_restored(),
+            "{error}"
+        );
     }
 }
 
 #[test]
 fn a_truncated_handover_is_refused() {
     let ((old, settings), (new, _)) = (server(), server());
-    old.system.start_in_memory(&settings, &Users::new(&settings));
+    old.system
+        .start_in_memory(&settings, &Users::new(&settings));
     old.definitions().restore(&fixture(), &settings).unwrap();
     let bytes = old.definitions().export().unwrap();
-    assert!((0..bytes.len()).all(|length| new.definitions().import(&bytes[..length], &settings).is_err()));
+    assert!((0..bytes.len()).all(|length| {
+        new.definitions()
+            .import(&bytes[..length], &settings)
+            .is_err()
+    }));
     new.definitions().import(&bytes, &settings).unwrap();
     assert_eq!(new.definitions().current(&settings).encode(None), fixture());
 }
 
-const RULE: &str =
-    "(on|nopass|>a|role=admin|resetdbs|db=1,2|[+-](@all|@read|get|config\\|get)|(~|%R~|%W~|%RW~|&|\\+select\\|)[*a() #]{0,2})";
+const RULE: &str = "(on|nopass|>a|role=admin|resetdbs|db=1,2|[+-](@all|@read|get|config\\|get)|(~|\
+    %R~|%W~|%RW~|&|\\+select\\|)[*a() #]{0,2})";
 
 proptest! {
     #[test]
-    fn every_accepted_user_survives_a_round_trip(name in "[a(/#]{0,2}", rules in prop::collection::vec((RULE, RULE, any::<bool>()), 0..24)) {
+    fn every_accepted_user_survives_a_round_trip(
+        name in "[a(/#]{0,2}",
+        rules in prop::collection::vec((RULE, RULE, any::<bool>()), 0..24)
+    ) {
         let settings = Settings::default();
         let mut users = Users::new(&settings);
         for (first, second, is_selector) in rules {
-            let rule = if is_selector { format!("({first} {second})") } else { first };
+            let rule = if is_selector {
+                format!("({first} {second})")
+            } else {
+                first
+            };
             let _ = users.set(name.as_bytes(), &[rule.as_bytes()], settings.user_defaults);
         }
-        prop_assert_eq!(users.with_records(&users.records(None)).unwrap().definitions(), users.definitions());
+        prop_assert_eq!(
+            users
+                .with_records(&users.records(None))
+                .unwrap()
+                .definitions(),
+            users.definitions()
+        );
     }
 
     #[test]
     fn corrupt_records_never_panic(which: prop::sample::Index, at: prop::sample::Index, byte: u8) {
         let ((shared, settings), mut records) = (server(), fixture());
-        let name = records.keys().nth(which.index(records.len())).unwrap().clone();
+        let name = records
+            .keys()
+            .nth(which.index(records.len()))
+            .unwrap()
+            .clone();
         *at.get_mut(records.get_mut(&name).unwrap()) = byte;
         let result = shared.definitions().restore(&records, &settings);
         prop_assert_eq!(result.is_ok(), shared.system.is_restored());

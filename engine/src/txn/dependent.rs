@@ -1,7 +1,9 @@
-//! Commands whose effect on one shard depends on the data of another, such as `RENAME`, `SINTERSTORE` and `LMOVE`.
+//! Commands whose effect on one shard depends on the data of another, such as `RENAME`,
+//! `SINTERSTORE` and `LMOVE`.
 //!
-//! Each shard provides [`Excerpt`]s of its keys, [`Runner::decide`] turns them into work for the shards, and [`Runner::apply_work`]
-//! executes it. The steps are the same under key locks and on transferred shards.
+//! Each shard provides [`Excerpt`]s of its keys, [`Runner::decide`] turns them into work for the
+//! shards, and [`Runner::apply_work`] executes it. The steps are the same under key locks and on
+//! transferred shards.
 
 use crate::exec::executor::Executor;
 use crate::pubsub::group::WriteOrder;
@@ -41,18 +43,44 @@ pub(super) struct Decision {
 impl Decision {
     /// No work.
     pub(super) fn reply(reply: Vec<u8>) -> Decision {
-        Decision { reply, ..Decision::default() }
+        Decision {
+            reply,
+            ..Decision::default()
+        }
     }
 
     /// These cores run the request as it is, and all give the same reply.
     pub(super) fn run(cores: impl IntoIterator<Item = CoreId>, request: &Request) -> Decision {
-        Decision { work: cores.into_iter().map(|core| (core, Work::Run(request.clone()))).collect(), ..Decision::default() }
+        Decision {
+            work: cores
+                .into_iter()
+                .map(|core| (core, Work::Run(request.clone())))
+                .collect(),
+            ..Decision::default()
+        }
     }
 
     /// Each core runs its subcommands.
     pub(super) fn split(plan: Arc<SplitPlan>, as_group: bool, is_retry: bool) -> Decision {
-        let work = plan.cores().iter().map(|core| (*core, Work::Split { plan: plan.clone(), as_group, is_retry })).collect();
-        Decision { work, split: Some((plan, SplitReplies::default())), ..Decision::default() }
+        let work = plan
+            .cores()
+            .iter()
+            .map(|core| {
+                (
+                    *core,
+                    Work::Split {
+                        plan: plan.clone(),
+                        as_group,
+                        is_retry,
+                    },
+                )
+            })
+            .collect();
+        Decision {
+            work,
+            split: Some((plan, SplitReplies::default())),
+            ..Decision::default()
+        }
     }
 
     /// Adds the output of [`Runner::apply_work`].
@@ -60,7 +88,9 @@ impl Decision {
         if let Some((plan, replies)) = &mut self.split {
             return replies.add(plan, core, output);
         }
-        let Some((range, ns)) = frame_at(output, 0) else { return };
+        let Some((range, ns)) = frame_at(output, 0) else {
+            return;
+        };
         self.ns += ns;
         if self.reply.is_empty() || output[range.clone()].starts_with(b"-") {
             self.reply = output[range].to_vec();
@@ -69,7 +99,9 @@ impl Decision {
 
     /// The execution time of the command at `index`, once all work is done.
     pub(super) fn duration_ns(&self, index: usize) -> u64 {
-        self.split.as_ref().map_or(self.ns, |(plan, replies)| replies.duration_ns(plan, index))
+        self.split
+            .as_ref()
+            .map_or(self.ns, |(plan, replies)| replies.duration_ns(plan, index))
     }
 
     /// Appends the reply to the command at `index`, once all work is done.
@@ -84,8 +116,13 @@ impl Decision {
 /// The keys that a request names, each in the databases where it is used.
 pub(super) fn db_keys(request: &Request, db_count: u16) -> Vec<DbKey> {
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-    let mut keys: Vec<DbKey> = named_keys(request.command, request.args()).map(|key| (request.db, key.into())).collect();
-    match (validate::target_db(command, request.args(), db_count), &mut keys[..]) {
+    let mut keys: Vec<DbKey> = named_keys(request.command, request.args())
+        .map(|key| (request.db, key.into()))
+        .collect();
+    match (
+        validate::target_db(command, request.args(), db_count),
+        &mut keys[..],
+    ) {
         (Ok(Some(db)), [_, target]) => target.0 = db,
         (Ok(Some(db)), _) => keys.push((db, request.args().get(1).into())),
         _ => {}
@@ -96,7 +133,10 @@ pub(super) fn db_keys(request: &Request, db_count: u16) -> Vec<DbKey> {
 /// Another request from the same client.
 fn replaced_by(request: &Request, args: &[&[u8]]) -> Request {
     let (command, _) = find(args[0]).expect("a known command");
-    Request { no_touch: request.no_touch, ..Request::of(command, request.db, request.proto, args.iter().copied()) }
+    Request {
+        no_touch: request.no_touch,
+        ..Request::of(command, request.db, request.proto, args.iter().copied())
+    }
 }
 
 /// Groups keys by their owner, without repeats.
@@ -104,63 +144,134 @@ pub(super) fn keys_by_core(mut keys: Vec<DbKey>, slots: SlotMap) -> BTreeMap<Cor
     keys.sort_unstable();
     keys.dedup();
     let mut by_core: BTreeMap<CoreId, Vec<DbKey>> = BTreeMap::new();
-    keys.into_iter().for_each(|key| by_core.entry(slots.core_of(Slot::of(&key.1))).or_default().push(key));
+    keys.into_iter().for_each(|key| {
+        by_core
+            .entry(slots.core_of(Slot::of(&key.1)))
+            .or_default()
+            .push(key)
+    });
     by_core
 }
 
-/// The single-key command with which `request` changed `key`, if it moved one element. The scratch shard then has only an excerpt.
+/// The single-key command with which `request` changed `key`, if it moved one element. The scratch
+/// shard then has only an excerpt.
 fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> {
-    let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+    let (command, args) = (
+        COMMANDS_BY_NUMBER[usize::from(request.command)],
+        request.args(),
+    );
     let is_source = key == args.get(1);
     if command.properties().transfer == Transfer::Member {
-        return Some(replaced_by(request, &[if is_source { b"SREM" } else { b"SADD" }, key, args.get(3)]));
+        return Some(replaced_by(
+            request,
+            &[if is_source { b"SREM" } else { b"SADD" }, key, args.get(3)],
+        ));
     }
-    let halves = if command.spread == Spread::Move { MoveApart::of(args)? } else { return None };
-    Some(replaced_by(request, &if is_source { halves.take() } else { halves.put(bulk_of(reply)) }))
+    let halves = if command.spread == Spread::Move {
+        MoveApart::of(args)?
+    } else {
+        return None;
+    };
+    Some(replaced_by(
+        request,
+        &if is_source {
+            halves.take()
+        } else {
+            halves.put(bulk_of(reply))
+        },
+    ))
 }
 
 impl<K: Kernel> Runner<'_, K> {
-    /// Determines the effects of a command from the excerpts of all its keys. `rank` is its place in the transaction.
-    pub(super) fn decide(&mut self, request: &Request, excerpts: &Excerpts, rank: u64, now: u64) -> Decision {
-        let (command, args, slots) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), self.placement);
+    /// Determines the effects of a command from the excerpts of all its keys. `rank` is its place
+    /// in the transaction.
+    pub(super) fn decide(
+        &mut self,
+        request: &Request,
+        excerpts: &Excerpts,
+        rank: u64,
+        now: u64,
+    ) -> Decision {
+        let (command, args, slots) = (
+            COMMANDS_BY_NUMBER[usize::from(request.command)],
+            request.args(),
+            self.placement,
+        );
         let owner = |key: &[u8]| slots.core_of(Slot::of(key));
-        let existing = || excerpts.iter().filter(|(_, excerpt)| excerpt.is_some()).map(|((_, key), _)| &**key).collect::<HashSet<_>>();
+        let existing = || {
+            excerpts
+                .iter()
+                .filter(|(_, excerpt)| excerpt.is_some())
+                .map(|((_, key), _)| &**key)
+                .collect::<HashSet<_>>()
+        };
         if command.keys == Keys::Streams {
             let existing = existing();
             return match streams::first_rejected(args, |key| existing.contains(key)) {
                 Some((key, args)) => Decision::run([owner(key)], &replaced_by(request, &args)),
-                None => Decision::split(Arc::new(SplitPlan::of_validated(request, rank, slots, &self.executor.shard)), false, false),
+                None => Decision::split(
+                    Arc::new(SplitPlan::of_validated(
+                        request,
+                        rank,
+                        slots,
+                        &self.executor.shard,
+                    )),
+                    false,
+                    false,
+                ),
             };
         }
         if command.spread == Spread::First {
-            // To the owner of the first existing key, the keys of other shards look missing, which gives the same result.
+            // To the owner of the first existing key, the keys of other shards look missing, which
+            // gives the same result.
             let existing = existing();
-            if let Some(key) = named_keys(request.command, args).find(|key| existing.contains(key)) {
+            if let Some(key) = named_keys(request.command, args).find(|key| existing.contains(key))
+            {
                 return Decision::run([owner(key)], request);
             }
         }
         let started_ns = self.kernel.stamp_ns();
         let (reply, changed) = self.run_on_scratch(request, excerpts, now);
-        if changed.iter().flat_map(|change| &change.record).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
+        if changed
+            .iter()
+            .flat_map(|change| &change.record)
+            .map(Vec::len)
+            .sum::<usize>()
+            > COMMAND_BYTES_MAX
+        {
             self.executor.notices.take();
             return Decision::reply(TOO_LARGE.to_vec());
         }
-        let mut decision = Decision { ns: self.kernel.stamp_ns().saturating_sub(started_ns), ..Decision::reply(reply) };
-        if self.shared.interest.may_cause_pushes(&self.executor.notices, || true) {
-            decision.write_order = changed.iter().map(|change| change.key.clone()).zip(0..).collect();
+        let mut decision = Decision {
+            ns: self.kernel.stamp_ns().saturating_sub(started_ns),
+            ..Decision::reply(reply)
+        };
+        if self
+            .shared
+            .interest
+            .may_cause_pushes(&self.executor.notices, || true)
+        {
+            decision.write_order = changed
+                .iter()
+                .map(|change| change.key.clone())
+                .zip(0..)
+                .collect();
         }
         for change in changed {
             let core = owner(&change.key);
             if let Some(edit) = element_edit(request, &change.key, &decision.reply) {
                 decision.work.insert(core, Work::Edit(edit));
-            } else if let Work::Store(records) = decision.work.entry(core).or_insert(Work::Store(Vec::new())) {
+            } else if let Work::Store(records) =
+                decision.work.entry(core).or_insert(Work::Store(Vec::new()))
+            {
                 records.push(change);
             }
         }
         decision
     }
 
-    /// Executes the work of `core` on the executor's shard. Returns its output and the LSN that the reply must wait for.
+    /// Executes the work of `core` on the executor's shard. Returns its output and the LSN that the
+    /// reply must wait for.
     pub(super) fn apply_work(&mut self, core: CoreId, work: &Work, now: u64) -> (Vec<u8>, Lsn) {
         let (mut output, mut until) = (Vec::new(), Lsn(0));
         match work {
@@ -171,23 +282,46 @@ impl<K: Kernel> Runner<'_, K> {
                 self.kernel.stamp_ns().saturating_sub(started_ns)
             }),
             Work::Run(request) => {
-                framed(&mut output, |out| self.run_timed_part(request, true, now, out));
+                framed(&mut output, |out| {
+                    self.run_timed_part(request, true, now, out)
+                });
                 until = self.executor.take_depends();
             }
             Work::Edit(request) => {
-                // The scratch shard has already produced the reply, the statistics and the keyspace events.
+                // The scratch shard has already produced the reply, the statistics and the keyspace
+                // events.
                 let events = std::mem::take(&mut self.executor.notices);
-                framed(&mut output, |_| self.run_timed_part(request, false, now, &mut Vec::new()));
+                framed(&mut output, |_| {
+                    self.run_timed_part(request, false, now, &mut Vec::new())
+                });
                 self.executor.notices = events;
                 until = self.executor.take_depends();
             }
-            Work::Split { plan, as_group, is_retry } => {
-                let Runner { executor, kernel, txn, .. } = self;
+            Work::Split {
+                plan,
+                as_group,
+                is_retry,
+            } => {
+                let Runner {
+                    executor,
+                    kernel,
+                    txn,
+                    ..
+                } = self;
                 let paused = is_retry.then(|| executor.shard.pause_lookup_counts());
                 until = executor.grouped(*as_group, now, |executor| {
-                    plan.run(core, executor, &mut txn.discarded_counts, now, &mut output, || kernel.stamp_ns())
+                    plan.run(
+                        core,
+                        executor,
+                        &mut txn.discarded_counts,
+                        now,
+                        &mut output,
+                        || kernel.stamp_ns(),
+                    )
                 });
-                paused.into_iter().for_each(|counts| executor.shard.resume_lookup_counts(counts));
+                paused
+                    .into_iter()
+                    .for_each(|counts| executor.shard.resume_lookup_counts(counts));
             }
         }
         if self.executor.notices.is_on() {
@@ -205,11 +339,17 @@ impl Executor {
             if self.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
                 self.revive(*db, key, now);
             }
-            if self.shard.evict_unreadable_input(command, request.args(), *db, key, now) {
+            if self
+                .shard
+                .evict_unreadable_input(command, request.args(), *db, key, now)
+            {
                 self.tell_removed(now);
             }
-            let excerpt = self.shard.excerpt(command, request.args(), *db, &self.shard.key(key), now);
-            self.metrics.cross_shard_bytes += excerpt.as_ref().map_or(0, Excerpt::size_bytes) as u64;
+            let excerpt =
+                self.shard
+                    .excerpt(command, request.args(), *db, &self.shard.key(key), now);
+            self.metrics.cross_shard_bytes +=
+                excerpt.as_ref().map_or(0, Excerpt::size_bytes) as u64;
             ((*db, key.clone()), excerpt)
         };
         keys.iter().map(excerpt).collect()
@@ -217,10 +357,15 @@ impl Executor {
 
     /// Stores or deletes whole records. Returns the LSN that the reply must wait for.
     pub(crate) fn store_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
-        for Replacement { db, key, record, .. } in records {
+        for Replacement {
+            db, key, record, ..
+        } in records
+        {
             let key = self.shard.key(key);
             self.replace_key(*db, key.bytes, now, |shard| match record {
-                Some(bytes) => shard.import(*db, &key, bytes, now).expect("a shard exported it"),
+                Some(bytes) => shard
+                    .import(*db, &key, bytes, now)
+                    .expect("a shard exported it"),
                 None => _ = shard.delete(*db, &key, now),
             });
             self.metrics.cross_shard_bytes += record.as_ref().map_or(0, Vec::len) as u64;
@@ -229,28 +374,60 @@ impl Executor {
     }
 
     /// Changes a key outside a command's handler, and keeps the usage of its namespace up to date.
-    pub(super) fn replace_key<R>(&mut self, db: Db, key: &[u8], now: u64, replace: impl FnOnce(&mut Shard) -> R) -> R {
+    pub(super) fn replace_key<R>(
+        &mut self,
+        db: Db,
+        key: &[u8],
+        now: u64,
+        replace: impl FnOnce(&mut Shard) -> R,
+    ) -> R {
         if !self.quotas.rule_writes() {
             return replace(&mut self.shard);
         }
         let before = self.shard.large_bytes_of(db, key, now);
         let result = replace(&mut self.shard);
-        self.shard.note_large_change(db, before, self.shard.large_bytes_of(db, key, now));
+        self.shard
+            .note_large_change(db, before, self.shard.large_bytes_of(db, key, now));
         self.shard.sync_headroom(Some(db));
         result
     }
 
     /// Passes stored records on to the change index, the WAL, the quotas and replicas.
     pub(super) fn propagate_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
-        records.iter().for_each(|record| self.shard.capture_key(record.db, &record.key));
+        records
+            .iter()
+            .for_each(|record| self.shard.capture_key(record.db, &record.key));
         self.indexed(now, |executor| executor.log_records(records, now))
     }
 
     fn log_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
-        let logged: Vec<&Replacement> = records.iter().filter(|record| self.logs(record.db)).collect();
-        let (Executor { shard, journal, quotas, .. }, mut until) = (&mut *self, Lsn(0));
-        for (nth, Replacement { db, key, record, .. }) in logged.iter().enumerate() {
-            journal.store(*db, &shard.key(key), record.as_deref(), now, nth + 1 < logged.len());
+        let logged: Vec<&Replacement> = records
+            .iter()
+            .filter(|record| self.logs(record.db))
+            .collect();
+        let (
+            Executor {
+                shard,
+                journal,
+                quotas,
+                ..
+            },
+            mut until,
+        ) = (&mut *self, Lsn(0));
+        for (
+            nth,
+            Replacement {
+                db, key, record, ..
+            },
+        ) in logged.iter().enumerate()
+        {
+            journal.store(
+                *db,
+                &shard.key(key),
+                record.as_deref(),
+                now,
+                nth + 1 < logged.len(),
+            );
             until = until.max(journal.park_until(journal.ladder().level(*db), journal.last()));
         }
         if quotas.rule_writes() {
@@ -258,7 +435,10 @@ impl Executor {
         }
         if self.effects.is_on() && !records.is_empty() {
             self.tell_removed(now);
-            let keys: Vec<(Db, &[u8])> = records.iter().map(|record| (record.db, &*record.key)).collect();
+            let keys: Vec<(Db, &[u8])> = records
+                .iter()
+                .map(|record| (record.db, &*record.key))
+                .collect();
             self.effects.record_keys(&self.shard, &keys, now);
         }
         until
@@ -269,7 +449,9 @@ impl Executor {
         let is_logged = |request: &Request| {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
             command.flags.has(Flags::WRITE)
-                && (self.logs(request.db) || command.spread == Spread::Everywhere || other_db(command, request.args()).is_some())
+                && (self.logs(request.db)
+                    || command.spread == Spread::Everywhere
+                    || other_db(command, request.args()).is_some())
         };
         self.journal.is_on() && requests.iter().any(is_logged)
     }

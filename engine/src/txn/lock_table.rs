@@ -1,8 +1,9 @@
 //! One shard's key locks, and the FIFO queue of work that waits for them.
 //!
-//! Work arrives in the global request order (see [`base::mesh::sequencer`]). It waits if it conflicts with a lock or with an earlier
-//! waiter, and then reserves its own keys. Execution is therefore equivalent to that order, and since work only ever waits for earlier
-//! work, there is no deadlock or starvation.
+//! Work arrives in the global request order (see [`base::mesh::sequencer`]). It waits if it
+//! conflicts with a lock or with an earlier waiter, and then reserves its own keys. Execution is
+//! therefore equivalent to that order, and since work only ever waits for earlier work, there is no
+//! deadlock or starvation.
 
 use crate::txn::locks::{Busy, LockScope, Waiter};
 use crate::txn::scheduler::ordering_keys;
@@ -108,20 +109,30 @@ impl KeyLocks {
         self.locked.get(key).is_some_and(|dbs| dbs.contains(&db))
     }
 
-    /// Locks all of `scope`, or nothing if another lock conflicts. The caller must have checked for earlier waiters.
+    /// Locks all of `scope`, or nothing if another lock conflicts. The caller must have checked for
+    /// earlier waiters.
     pub fn hold(&mut self, txn: TxnId, scope: &LockScope) -> Result<(), Busy> {
         if self.whole.is_some() {
             return Err(Busy::Whole);
         }
-        if let Some(key) = scope.keys().iter().find(|(db, key)| self.is_locked(*db, key)) {
+        if let Some(key) = scope
+            .keys()
+            .iter()
+            .find(|(db, key)| self.is_locked(*db, key))
+        {
             return Err(Busy::Key(key.clone()));
         }
         match scope {
             LockScope::Whole if !self.holders.is_empty() => return Err(Busy::Keys),
             LockScope::Whole => self.whole = Some(txn),
-            LockScope::Keys(keys) => keys.iter().for_each(|(db, key)| self.locked.entry(key.clone()).or_default().push(*db)),
+            LockScope::Keys(keys) => keys
+                .iter()
+                .for_each(|(db, key)| self.locked.entry(key.clone()).or_default().push(*db)),
         }
-        assert!(self.holders.insert(txn, scope.keys().to_vec()).is_none(), "an operation locks once per shard");
+        assert!(
+            self.holders.insert(txn, scope.keys().to_vec()).is_none(),
+            "an operation locks once per shard"
+        );
         Ok(())
     }
 
@@ -137,7 +148,9 @@ impl KeyLocks {
         self.request_retry();
         let keys = self.holders.remove(&txn).unwrap_or_default();
         for (db, key) in &keys {
-            let Some(dbs) = self.locked.get_mut(key) else { continue };
+            let Some(dbs) = self.locked.get_mut(key) else {
+                continue;
+            };
             dbs.retain(|locked| locked != db);
             if dbs.is_empty() {
                 self.locked.remove(key);
@@ -150,13 +163,20 @@ impl KeyLocks {
     pub(crate) fn conflicts(&self, footprint: &Footprint<'_>) -> bool {
         let reserved = &self.reserved;
         let on_keys = match footprint.reach {
-            Reach::Barrier => return (reserved.part || !self.writers.is_empty()) && !planted(Bug::BarrierOvertakesWrites),
+            Reach::Barrier => {
+                return (reserved.part || !self.writers.is_empty())
+                    && !planted(Bug::BarrierOvertakesWrites);
+            }
             _ if self.is_held_whole() => return true,
             Reach::Keys => footprint.keys.iter().any(|key| self.is_contended(key)),
             Reach::ReadsAll => !self.writers.is_empty() || !reserved.keys.is_empty(),
             Reach::WritesAll => !self.holders.is_empty() || !reserved.keys.is_empty(),
         };
-        on_keys || (footprint.logs_part && reserved.barrier) || footprint.client.is_some_and(|client| reserved.clients.contains(&client))
+        on_keys
+            || (footprint.logs_part && reserved.barrier)
+            || footprint
+                .client
+                .is_some_and(|client| reserved.clients.contains(&client))
     }
 
     /// Appends a waiter and reserves its footprint.
@@ -167,7 +187,9 @@ impl KeyLocks {
         reserved.whole |= matches!(footprint.reach, Reach::ReadsAll | Reach::WritesAll);
         if !reserved.whole && !planted(Bug::WaitersOvertaken) {
             reserved.clients.extend(footprint.client);
-            reserved.keys.extend(footprint.keys.into_iter().map(Box::from));
+            reserved
+                .keys
+                .extend(footprint.keys.into_iter().map(Box::from));
         }
         self.queue.push_back(waiter);
     }
@@ -188,13 +210,15 @@ impl KeyLocks {
         self.needs_retry
     }
 
-    /// Removes all waiters and their reservations. The caller must schedule them again, in order, before any other work.
+    /// Removes all waiters and their reservations. The caller must schedule them again, in order,
+    /// before any other work.
     pub(crate) fn take_waiters(&mut self) -> VecDeque<Waiter> {
         (self.reserved, self.needs_retry) = (Reservations::default(), false);
         std::mem::take(&mut self.queue)
     }
 
-    /// Whether the request for this reply slot is waiting. `from` is `None` for a connection of this core.
+    /// Whether the request for this reply slot is waiting. `from` is `None` for a connection of
+    /// this core.
     pub fn has_request(&self, from: Option<CoreId>, handle: ReplyHandle) -> bool {
         self.queue.iter().any(|waiter| match waiter {
             Waiter::Own(own, ..) => from.is_none() && *own == handle,
@@ -215,11 +239,19 @@ mod tests {
     use crate::txn::locks::{LockRequest, ReadKind};
 
     fn txn(number: u64) -> TxnId {
-        TxnId { core: CoreId(0), number }
+        TxnId {
+            core: CoreId(0),
+            number,
+        }
     }
 
     fn keys(names: &str) -> LockScope {
-        LockScope::Keys(names.split(' ').map(|name| (Db(0), name.as_bytes().into())).collect())
+        LockScope::Keys(
+            names
+                .split(' ')
+                .map(|name| (Db(0), name.as_bytes().into()))
+                .collect(),
+        )
     }
 
     fn waiter(extent: LockScope, write: bool) -> Waiter {
@@ -241,7 +273,10 @@ mod tests {
     fn all_keys_are_locked_or_none() {
         let mut locks = KeyLocks::default();
         locks.hold(txn(1), &keys("a b")).unwrap();
-        assert_eq!(locks.hold(txn(2), &keys("c b")), Err(Busy::Key((Db(0), b"b".as_slice().into()))));
+        assert_eq!(
+            locks.hold(txn(2), &keys("c b")),
+            Err(Busy::Key((Db(0), b"b".as_slice().into())))
+        );
         assert_eq!(locks.hold(txn(2), &LockScope::Whole), Err(Busy::Keys));
         assert!(!locks.is_held(Db(0), b"c") && !locks.is_held(Db(1), b"a"));
         locks.unlock(txn(1));
@@ -269,6 +304,9 @@ mod tests {
         locks.enqueue(waiter(keys("a"), true));
         assert!(locks.conflicts(&Waiter::Barrier.footprint()));
         locks.enqueue(Waiter::Barrier);
-        assert!(locks.conflicts(&waiter(keys("b"), true).footprint()) && !locks.conflicts(&waiter(keys("b"), false).footprint()));
+        assert!(
+            locks.conflicts(&waiter(keys("b"), true).footprint())
+                && !locks.conflicts(&waiter(keys("b"), false).footprint())
+        );
     }
 }

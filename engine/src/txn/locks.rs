@@ -1,4 +1,5 @@
-//! The messages of cross-shard operations under locks, and the kinds of work that can wait for a lock.
+//! The messages of cross-shard operations under locks, and the kinds of work that can wait for a
+//! lock.
 
 pub use crate::txn::lock_table::KeyLocks;
 #[doc(hidden)]

@@ -84,8 +84,14 @@ impl Transactions {
     /// Kills the suspended scripts, or functions, that have not written yet.
     pub(crate) fn kill_scripts(&mut self, functions: bool) -> Killed {
         let mut killed = Killed::None;
-        for progress in self.suspended.iter_mut().map(|suspended| &mut suspended.progress) {
-            let is_target = progress.running().is_some_and(|request| is_function(request) == functions);
+        for progress in self
+            .suspended
+            .iter_mut()
+            .map(|suspended| &mut suspended.progress)
+        {
+            let is_target = progress
+                .running()
+                .is_some_and(|request| is_function(request) == functions);
             let scope = &mut progress.scope;
             scope.is_killed |= is_target && !scope.has_written;
             let this = match (is_target, scope.is_killed) {
@@ -98,14 +104,24 @@ impl Transactions {
         killed
     }
 
-    /// Kills the suspended scripts, even those that have written. The caller must discard their writes.
+    /// Kills the suspended scripts, even those that have written. The caller must discard their
+    /// writes.
     pub(crate) fn abort_scripts(&mut self) {
-        self.suspended.iter_mut().for_each(|suspended| suspended.progress.scope.is_killed = true);
+        self.suspended
+            .iter_mut()
+            .for_each(|suspended| suspended.progress.scope.is_killed = true);
     }
 
     /// The suspended script's request, and its run time in milliseconds.
     pub(crate) fn running_script(&self, now_ms: u64) -> Option<(Request, u64)> {
-        let progress = self.suspended.iter().map(|suspended| &suspended.progress).find(|progress| progress.running().is_some())?;
-        Some((progress.running()?.clone(), now_ms.saturating_sub(progress.now)))
+        let progress = self
+            .suspended
+            .iter()
+            .map(|suspended| &suspended.progress)
+            .find(|progress| progress.running().is_some())?;
+        Some((
+            progress.running()?.clone(),
+            now_ms.saturating_sub(progress.now),
+        ))
     }
 }

@@ -1,10 +1,12 @@
 //! Cross-shard transactions that take one round trip and no locks.
 //!
-//! The connection's core sends a [`SplitPlan`] to its participants in one publication of the mesh. Every shard executes publications in
-//! the same order (see [`base::mesh::sequencer`]), so the transaction is atomic, and the connection need not wait for it.
+//! The connection's core sends a [`SplitPlan`] to its participants in one publication of the mesh.
+//! Every shard executes publications in the same order (see [`base::mesh::sequencer`]), so the
+//! transaction is atomic, and the connection need not wait for it.
 //!
-//! No participant can veto a write, because others may have applied theirs. A core that would reject writes therefore announces it in
-//! [`WriteAdmission`], and until that ends, writes go through [`crate::txn::coordinator`], which asks first.
+//! No participant can veto a write, because others may have applied theirs. A core that would
+//! reject writes therefore announces it in [`WriteAdmission`], and until that ends, writes go
+//! through [`crate::txn::coordinator`], which asks first.
 
 use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
@@ -35,14 +37,17 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::slowlog::Deferred;
 
-/// A slot keeps its buffers for reuse if the request and the reply together are no larger than this.
+/// A slot keeps its buffers for reuse if the request and the reply together are no larger than
+/// this.
 const REUSED_BYTES_MAX: usize = 4096;
 /// The number of slots that keep their buffers.
 const REUSED_SLOTS_MAX: usize = 256;
 
-const INTERRUPTED: &[u8] = b"-ERR the server is stopping: the command may or may not have taken effect\r\n";
+const INTERRUPTED: &[u8] =
+    b"-ERR the server is stopping: the command may or may not have taken effect\r\n";
 
-/// The number of cores that may reject a write, because of memory, disk space or a long-running script.
+/// The number of cores that may reject a write, because of memory, disk space or a long-running
+/// script.
 #[derive(Default)]
 #[repr(align(128))]
 pub(crate) struct WriteAdmission(AtomicU16);
@@ -100,10 +105,28 @@ impl OneHop {
         })
     }
 
-    /// Writes the reply of a transaction that all participants have answered, collects its slow commands and frees its slot.
-    fn finish(&mut self, slot: usize, executor: &mut Executor, slow: &mut Deferred, reply: &mut Vec<u8>) -> ReplyHandle {
-        let InFlight { txn, replies, error, .. } = &mut self.slots[slot];
-        let OneHopTxn { ref plan, handle, is_multi, now, .. } = **txn.as_ref().expect("the slot is in use");
+    /// Writes the reply of a transaction that all participants have answered, collects its slow
+    /// commands and frees its slot.
+    fn finish(
+        &mut self,
+        slot: usize,
+        executor: &mut Executor,
+        slow: &mut Deferred,
+        reply: &mut Vec<u8>,
+    ) -> ReplyHandle {
+        let InFlight {
+            txn,
+            replies,
+            error,
+            ..
+        } = &mut self.slots[slot];
+        let OneHopTxn {
+            ref plan,
+            handle,
+            is_multi,
+            now,
+            ..
+        } = **txn.as_ref().expect("the slot is in use");
         match error.take() {
             Some(BUSY) if is_multi => exec_abort(BUSY, &mut Reply::new(reply, Proto::Resp2)),
             Some(error) => {
@@ -116,7 +139,13 @@ impl OneHop {
                 }
                 for index in 0..plan.command_count() {
                     let (command, args) = plan.command(index);
-                    executor.defer_if_slow(slow, command, args, replies.duration_ns(plan, index), now);
+                    executor.defer_if_slow(
+                        slow,
+                        command,
+                        args,
+                        replies.duration_ns(plan, index),
+                        now,
+                    );
                     replies.merge(plan, index, reply);
                 }
             }
@@ -127,7 +156,10 @@ impl OneHop {
 
     fn release(&mut self, slot: usize) {
         let InFlight { txn, replies, .. } = &mut self.slots[slot];
-        if replies.clear() + txn.as_ref().map_or(0, |txn| txn.plan.request_bytes()) > REUSED_BYTES_MAX || slot >= REUSED_SLOTS_MAX {
+        if replies.clear() + txn.as_ref().map_or(0, |txn| txn.plan.request_bytes())
+            > REUSED_BYTES_MAX
+            || slot >= REUSED_SLOTS_MAX
+        {
             self.slots[slot] = InFlight::default();
         }
         self.free.push(slot);
@@ -163,8 +195,16 @@ impl OneHopTxn {
     }
 
     pub(super) fn footprint(&self, core: CoreId) -> Footprint<'_> {
-        let (keys, client) = (self.plan.keys_on(core).collect(), Some((self.conn_core, self.handle.conn)));
-        Footprint { keys, client, logs_part: self.tag.is_some(), ..Footprint::default() }
+        let (keys, client) = (
+            self.plan.keys_on(core).collect(),
+            Some((self.conn_core, self.handle.conn)),
+        );
+        Footprint {
+            keys,
+            client,
+            logs_part: self.tag.is_some(),
+            ..Footprint::default()
+        }
     }
 
     /// Whether `core` can reject its part without leaving the transaction half applied.
@@ -174,18 +214,32 @@ impl OneHopTxn {
 }
 
 impl Transactions {
-    /// Whether no participant is expected to reject the plan. `maxmemory` is one limit, so any shard can check it.
-    fn admits(&self, plan: &SplitPlan, executor: &mut Executor, transfer: &ShardTransfer, shared: &WriteAdmission, now: u64) -> bool {
+    /// Whether no participant is expected to reject the plan. `maxmemory` is one limit, so any
+    /// shard can check it.
+    fn admits(
+        &self,
+        plan: &SplitPlan,
+        executor: &mut Executor,
+        transfer: &ShardTransfer,
+        shared: &WriteAdmission,
+        now: u64,
+    ) -> bool {
         if !plan.has(Flags::WRITE) {
             return true;
         }
         // Only the owners know how much of a large write replaces existing values.
-        if plan.request_bytes() > SMALL_WRITE_BYTES_MAX && plan.request_bytes() > executor.shard.server_headroom_bytes() {
+        if plan.request_bytes() > SMALL_WRITE_BYTES_MAX
+            && plan.request_bytes() > executor.shard.server_headroom_bytes()
+        {
             return false;
         }
-        let may_fail = executor.may_refuse_writes() || self.rejects_writes(executor, transfer) || shared.0.load(Ordering::Acquire) > 0;
+        let may_fail = executor.may_refuse_writes()
+            || self.rejects_writes(executor, transfer)
+            || shared.0.load(Ordering::Acquire) > 0;
         let may_allocate = plan.has(Flags::DENYOOM) || plan.has(Flags::MAY_GROW);
-        !may_fail && (!may_allocate || (!transfer.is_transferred() && executor.admit(Demand::Memory, now).is_ok()))
+        !may_fail
+            && (!may_allocate
+                || (!transfer.is_transferred() && executor.admit(Demand::Memory, now).is_ok()))
     }
 
     fn rejects_writes(&self, executor: &Executor, transfer: &ShardTransfer) -> bool {
@@ -193,12 +247,21 @@ impl Transactions {
         is_full || executor.journal.refuses_all() || self.has_suspended() || transfer.is_busy()
     }
 
-    /// Tells the other cores whether this one may reject writes. Call before this iteration's messages are sent.
+    /// Tells the other cores whether this one may reject writes. Call before this iteration's
+    /// messages are sent.
     #[inline]
-    pub(crate) fn publish_write_admission(&mut self, executor: &Executor, transfer: &ShardTransfer, shared: &WriteAdmission) {
+    pub(crate) fn publish_write_admission(
+        &mut self,
+        executor: &Executor,
+        transfer: &ShardTransfer,
+        shared: &WriteAdmission,
+    ) {
         let rejects = self.rejects_writes(executor, transfer);
         self.one_hop.cannot_evict &= rejects;
-        match (std::mem::replace(&mut self.one_hop.rejects_writes, rejects), rejects) {
+        match (
+            std::mem::replace(&mut self.one_hop.rejects_writes, rejects),
+            rejects,
+        ) {
             (false, true) => _ = shared.0.fetch_add(1, Ordering::Release),
             (true, false) => _ = shared.0.fetch_sub(1, Ordering::Release),
             _ => {}
@@ -207,40 +270,101 @@ impl Transactions {
 }
 
 impl KeyLocks {
-    /// The time up to which active expiry may free keys. A part that waits for a lock reads them as of its timestamp.
+    /// The time up to which active expiry may free keys. A part that waits for a lock reads them as
+    /// of its timestamp.
     #[inline]
     pub(crate) fn expiry_clock_ms(&self, now: u64) -> u64 {
-        let oldest = self.queued().find_map(|waiter| if let Waiter::Part(_, txn) = waiter { txn.ordered_ms.get() } else { None });
+        let oldest = self.queued().find_map(|waiter| {
+            if let Waiter::Part(_, txn) = waiter {
+                txn.ordered_ms.get()
+            } else {
+                None
+            }
+        });
         oldest.map_or(now, |oldest_ms| now.min(*oldest_ms))
     }
 }
 
 impl<K: Kernel> Core<K> {
-    /// Starts a command, or the commands of an `EXEC`, in one hop. Returns `false`, having done nothing, if they need locks.
-    /// `hashed` may have the keys of a single command whose arguments are all keys.
-    pub(crate) fn try_one_hop(&mut self, id: ConnId, requests: &[Request], hashed: &[HashedKey], is_multi: bool) -> bool {
+    /// Starts a command, or the commands of an `EXEC`, in one hop. Returns `false`, having done
+    /// nothing, if they need locks. `hashed` may have the keys of a single command whose arguments
+    /// are all keys.
+    pub(crate) fn try_one_hop(
+        &mut self,
+        id: ConnId,
+        requests: &[Request],
+        hashed: &[HashedKey],
+        is_multi: bool,
+    ) -> bool {
         // A tracking client's reads are registered while the keys are locked.
-        let Some(conn) = self.clients.get(id).filter(|conn| !conn.modes.has(Modes::CACHES) && !requests.is_empty()) else { return false };
-        let (handle, slot) = (ReplyHandle { conn: id, sequence: conn.sequence_next() }, self.txn.one_hop.allocate());
-        let mut shared = self.txn.one_hop.slots[slot].txn.take().unwrap_or_else(|| Arc::new(OneHopTxn::empty(self.id, handle, slot)));
-        let txn = Arc::get_mut(&mut shared).expect("participants drop a transaction before they reply");
-        if !txn.plan.build(requests, hashed, self.placement, &self.executor.shard)
-            || !self.txn.admits(&txn.plan, &mut self.executor, &self.transfer, &self.shared.write_admission, self.now.wall.0)
+        let Some(conn) = self
+            .clients
+            .get(id)
+            .filter(|conn| !conn.modes.has(Modes::CACHES) && !requests.is_empty())
+        else {
+            return false;
+        };
+        let (handle, slot) = (
+            ReplyHandle {
+                conn: id,
+                sequence: conn.sequence_next(),
+            },
+            self.txn.one_hop.allocate(),
+        );
+        let mut shared = self.txn.one_hop.slots[slot]
+            .txn
+            .take()
+            .unwrap_or_else(|| Arc::new(OneHopTxn::empty(self.id, handle, slot)));
+        let txn =
+            Arc::get_mut(&mut shared).expect("participants drop a transaction before they reply");
+        if !txn
+            .plan
+            .build(requests, hashed, self.placement, &self.executor.shard)
+            || !self.txn.admits(
+                &txn.plan,
+                &mut self.executor,
+                &self.transfer,
+                &self.shared.write_admission,
+                self.now.wall.0,
+            )
         {
             self.txn.one_hop.release(slot);
             return false;
         }
         txn.writers.clear();
-        txn.writers.extend(txn.plan.cores().iter().filter(|core| txn.plan.writes_on(**core)));
-        let txn_id = TxnId { core: self.id, number: self.txn.next_number() };
-        txn.tag =
-            if self.executor.may_log(requests) { self.txn.barriers.part_tag(&self.executor.journal, txn_id, &txn.writers) } else { None };
-        (txn.handle, txn.is_multi, txn.now, txn.barrier) = (handle, is_multi, self.now_ms(), OnceLock::new());
+        txn.writers.extend(
+            txn.plan
+                .cores()
+                .iter()
+                .filter(|core| txn.plan.writes_on(**core)),
+        );
+        let txn_id = TxnId {
+            core: self.id,
+            number: self.txn.next_number(),
+        };
+        txn.tag = if self.executor.may_log(requests) {
+            self.txn
+                .barriers
+                .part_tag(&self.executor.journal, txn_id, &txn.writers)
+        } else {
+            None
+        };
+        (txn.handle, txn.is_multi, txn.now, txn.barrier) =
+            (handle, is_multi, self.now_ms(), OnceLock::new());
         txn.ordered_ms = OnceLock::new();
 
-        let is_grouped =
-            txn.plan.cores().len() > 1 && self.shared.interest.may_cause_pushes(&self.executor.notices, || !txn.writers.is_empty());
-        txn.pushes = is_grouped.then(|| PushGroup::new(txn.plan.cores().len(), Some((self.id, handle)), WriteOrder::new()));
+        let is_grouped = txn.plan.cores().len() > 1
+            && self
+                .shared
+                .interest
+                .may_cause_pushes(&self.executor.notices, || !txn.writers.is_empty());
+        txn.pushes = is_grouped.then(|| {
+            PushGroup::new(
+                txn.plan.cores().len(),
+                Some((self.id, handle)),
+                WriteOrder::new(),
+            )
+        });
         let cores = shared.plan.cores();
         let conn = self.clients.get_mut(id).expect("checked above");
         conn.reserve_reply();
@@ -250,7 +374,10 @@ impl<K: Kernel> Core<K> {
             _ => self.executor.metrics.joints += 1,
         }
         for core in cores {
-            self.mesh.outbox(*core, Channel::Ask).put_heavy(MeshMessage::Part(shared.clone()), shared.plan.request_bytes() / cores.len());
+            self.mesh.outbox(*core, Channel::Ask).put_heavy(
+                MeshMessage::Part(shared.clone()),
+                shared.plan.request_bytes() / cores.len(),
+            );
         }
         let in_flight = &mut self.txn.one_hop.slots[slot];
         in_flight.pending = cores.len();
@@ -260,40 +387,85 @@ impl<K: Kernel> Core<K> {
 
     /// Executes this shard's part, and replies once it is committed.
     pub(super) fn run_part(&mut self, txn: Arc<OneHopTxn>) {
-        let OneHopTxn { conn_core, handle, slot, .. } = *txn;
-        let tag = txn.tag.clone().filter(|tag| tag.participants.contains(&self.id));
+        let OneHopTxn {
+            conn_core,
+            handle,
+            slot,
+            ..
+        } = *txn;
+        let tag = txn
+            .tag
+            .clone()
+            .filter(|tag| tag.participants.contains(&self.id));
         if self.transfer.is_busy() {
-            // A part that must not fail only gets here if a shutdown has aborted the script, which leaves the shard unusable.
-            let error = if txn.may_fail_on(self.id) { BUSY } else { INTERRUPTED };
+            // A part that must not fail only gets here if a shutdown has aborted the script, which
+            // leaves the shard unusable.
+            let error = if txn.may_fail_on(self.id) {
+                BUSY
+            } else {
+                INTERRUPTED
+            };
             if tag.is_some() {
                 self.shared.barrier.abandon();
             }
             drop(txn);
-            return self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, error));
+            return self.send_message(
+                conn_core,
+                Channel::Answer,
+                MeshMessage::PartFailed(slot, error),
+            );
         }
         // Every participant must add its part to a group of pushes.
         let may_fail = txn.writers.is_empty() && txn.pushes.is_none();
         if may_fail && self.is_burst_exhausted(conn_core, handle.conn) {
             drop(txn);
-            return self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, BURST_TOO_LARGE));
+            return self.send_message(
+                conn_core,
+                Channel::Answer,
+                MeshMessage::PartFailed(slot, BURST_TOO_LARGE),
+            );
         }
         let ordered_ms = txn.ordered_ms.get().copied().unwrap_or(txn.now);
         let shard_ms = self.merge_clock(ordered_ms);
-        // After a wait, the shard's clock may be later. A write cannot go back, since it is logged with its time.
-        let now = if txn.plan.writes_on(self.id) { shard_ms } else { ordered_ms };
+        // After a wait, the shard's clock may be later. A write cannot go back, since it is logged
+        // with its time.
+        let now = if txn.plan.writes_on(self.id) {
+            shard_ms
+        } else {
+            ordered_ms
+        };
         if self.executor.shard.is_over_budget() && txn.plan.has(Flags::DENYOOM) {
             self.txn.one_hop.cannot_evict = !self.executor.has_room(now);
         }
-        let is_tagged = tag.map(|tag| begin_part(&mut self.executor.journal, tag, now)).is_some();
+        let is_tagged = tag
+            .map(|tag| begin_part(&mut self.executor.journal, tag, now))
+            .is_some();
         if cfg!(feature = "planted") && is_tagged {
             let (barrier, _) = self.executor.journal.last_barrier();
-            assert_eq!(*txn.barrier.get_or_init(|| barrier), barrier, "a barrier splits a transaction");
+            assert_eq!(
+                *txn.barrier.get_or_init(|| barrier),
+                barrier,
+                "a barrier splits a transaction"
+            );
         }
         let mut output = self.txn.take_buffer();
-        let Core { executor, kernel, txn: state, id, .. } = self;
+        let Core {
+            executor,
+            kernel,
+            txn: state,
+            id,
+            ..
+        } = self;
         executor.granted = true;
         let until = executor.grouped(txn.is_multi, now, |executor| {
-            txn.plan.run(*id, executor, &mut state.discarded_counts, now, &mut output, || kernel.stamp_ns())
+            txn.plan.run(
+                *id,
+                executor,
+                &mut state.discarded_counts,
+                now,
+                &mut output,
+                || kernel.stamp_ns(),
+            )
         });
         executor.granted = false;
         if is_tagged {
@@ -303,11 +475,19 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks_in(group.clone(), None);
         }
         drop(txn);
-        let is_refused = may_fail && self.forwarding.burst_total.refuses(output.len(), self.iteration_start_ns);
+        let is_refused = may_fail
+            && self
+                .forwarding
+                .burst_total
+                .refuses(output.len(), self.iteration_start_ns);
         self.count_reply(conn_core, handle.conn, output.len());
         self.run_key_hooks_after(conn_core, handle);
         if is_refused {
-            self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, BURST_TOO_LARGE));
+            self.send_message(
+                conn_core,
+                Channel::Answer,
+                MeshMessage::PartFailed(slot, BURST_TOO_LARGE),
+            );
         } else if until > Lsn(0) {
             self.after_commit(until, CommitWaiter::Part(conn_core, slot, output.clone()));
         } else {
@@ -320,21 +500,41 @@ impl<K: Kernel> Core<K> {
         if conn_core == self.id {
             return self.on_part_reply(conn_core, slot, Ok(output));
         }
-        self.mesh.outbox(conn_core, Channel::Answer).put_data(output, |range| MeshMessage::PartReply(slot, range));
+        self.mesh
+            .outbox(conn_core, Channel::Answer)
+            .put_data(output, |range| MeshMessage::PartReply(slot, range));
     }
 
     /// Records a participant's result, and answers the client after the last.
-    pub(crate) fn on_part_reply(&mut self, from: CoreId, slot: usize, result: Result<&[u8], &'static [u8]>) {
-        let InFlight { txn, replies, pending, error } = &mut self.txn.one_hop.slots[slot];
+    pub(crate) fn on_part_reply(
+        &mut self,
+        from: CoreId,
+        slot: usize,
+        result: Result<&[u8], &'static [u8]>,
+    ) {
+        let InFlight {
+            txn,
+            replies,
+            pending,
+            error,
+        } = &mut self.txn.one_hop.slots[slot];
         match result {
-            Ok(output) => replies.add(&txn.as_ref().expect("the slot is in use").plan, from, output),
+            Ok(output) => replies.add(
+                &txn.as_ref().expect("the slot is in use").plan,
+                from,
+                output,
+            ),
             Err(reason) => *error = Some(reason),
         }
         *pending -= 1;
         if *pending == 0 {
             let (mut reply, mut slow) = (self.txn.take_buffer(), Deferred::new());
-            let handle = self.txn.one_hop.finish(slot, &mut self.executor, &mut slow, &mut reply);
-            self.executor.log_deferred(&self.kernel, &self.clients, handle.conn, &slow);
+            let handle = self
+                .txn
+                .one_hop
+                .finish(slot, &mut self.executor, &mut slow, &mut reply);
+            self.executor
+                .log_deferred(&self.kernel, &self.clients, handle.conn, &slow);
             self.complete_reply(handle, &reply);
             self.txn.recycle_buffer(reply);
         }

@@ -1,4 +1,5 @@
-//! The context in which cross-shard commands execute. Nothing that runs in it can re-enter the event loop.
+//! The context in which cross-shard commands execute. Nothing that runs in it can re-enter the
+//! event loop.
 
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
@@ -11,7 +12,8 @@ use base::request::Request;
 use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
 
-/// Runs commands, or their parts, on this core's shard, on transferred shards and on the scratch shard.
+/// Runs commands, or their parts, on this core's shard, on transferred shards and on the scratch
+/// shard.
 pub(crate) struct Runner<'a, K: Kernel> {
     pub(super) id: CoreId,
     pub(super) placement: SlotMap,
@@ -24,15 +26,36 @@ pub(crate) struct Runner<'a, K: Kernel> {
 
 impl<'a, K: Kernel> Runner<'a, K> {
     #[inline]
-    pub(crate) fn new(worker: WorkerContext<'a, K>, txn: &'a mut Transactions, mesh: &'a mut Mesh<K::Waker>) -> Self {
-        let WorkerContext { id, placement, kernel, executor, shared, .. } = worker;
-        Runner { id, placement, kernel, executor, txn, shared, mesh }
+    pub(crate) fn new(
+        worker: WorkerContext<'a, K>,
+        txn: &'a mut Transactions,
+        mesh: &'a mut Mesh<K::Waker>,
+    ) -> Self {
+        let WorkerContext {
+            id,
+            placement,
+            kernel,
+            executor,
+            shared,
+            ..
+        } = worker;
+        Runner {
+            id,
+            placement,
+            kernel,
+            executor,
+            txn,
+            shared,
+            mesh,
+        }
     }
 
     /// After a flush through a per-core port, invalidates the tracking clients of the other cores.
     pub(super) fn invalidate_other_cores(&mut self, request: &Request) {
         if request.empties() {
-            self.mesh.others().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Emptied));
+            self.mesh
+                .others()
+                .for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Emptied));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Runs work on this shard in the global request order, or queues it in the [lock table](crate::txn::lock_table).
+//! Runs work on this shard in the global request order, or queues it in the [lock
+//! table](crate::txn::lock_table).
 
 use crate::exec::executor::Executor;
 use crate::replica_set::Member;
@@ -26,19 +27,33 @@ pub(super) fn ordering_keys(command: u16, args: Args<'_>) -> impl Iterator<Item 
 }
 
 impl Transaction {
-    /// See [`Waiter::awaits_disk`]. The keys of other shards are not found in this one, so they need no filter.
+    /// See [`Waiter::awaits_disk`]. The keys of other shards are not found in this one, so they
+    /// need no filter.
     pub(crate) fn awaits_disk(&self, executor: &Executor) -> bool {
-        let waiting = self.requests.iter().filter(|request| executor.awaits_disk(request.command, request.args(), request.db));
+        let waiting = self
+            .requests
+            .iter()
+            .filter(|request| executor.awaits_disk(request.command, request.args(), request.db));
         // A script may write, although its command has no write flag.
-        let may_write =
-            |request: &Request| is_script(request) && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY);
-        waiting.count() > 0 || (executor.shard.is_spill_behind() && self.requests.iter().any(may_write))
+        let may_write = |request: &Request| {
+            is_script(request)
+                && !COMMANDS_BY_NUMBER[usize::from(request.command)]
+                    .flags
+                    .has(Flags::READONLY)
+        };
+        waiting.count() > 0
+            || (executor.shard.is_spill_behind() && self.requests.iter().any(may_write))
     }
 
-    /// Whether a follower's shard has [released](Shard::has_released) a declared key. Those of other shards are unknown to it.
+    /// Whether a follower's shard has [released](Shard::has_released) a declared key. Those of
+    /// other shards are unknown to it.
     pub(crate) fn has_released_keys(&self, shard: &Shard) -> bool {
-        let mut keys = self.requests.iter().flat_map(|request| named_keys(request.command, request.args()));
-        shard.may_have_released() && keys.any(|key| shard.has_released(PartitionId::of(Slot::of(key))))
+        let mut keys = self
+            .requests
+            .iter()
+            .flat_map(|request| named_keys(request.command, request.args()));
+        shard.may_have_released()
+            && keys.any(|key| shard.has_released(PartitionId::of(Slot::of(key))))
     }
 
     pub(crate) fn footprint(&self) -> Footprint<'_> {
@@ -48,10 +63,21 @@ impl Transaction {
                 || COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere
         };
         if self.requests.iter().any(is_unbounded) {
-            return Footprint { reach: Reach::WritesAll, ..Footprint::default() };
+            return Footprint {
+                reach: Reach::WritesAll,
+                ..Footprint::default()
+            };
         }
-        let named = self.requests.iter().flat_map(|request| ordering_keys(request.command, request.args()));
-        Footprint { keys: named.chain(self.watched.iter().map(|watched| &*watched.key.1)).collect(), ..Footprint::default() }
+        let named = self
+            .requests
+            .iter()
+            .flat_map(|request| ordering_keys(request.command, request.args()));
+        Footprint {
+            keys: named
+                .chain(self.watched.iter().map(|watched| &*watched.key.1))
+                .collect(),
+            ..Footprint::default()
+        }
     }
 }
 
@@ -71,18 +97,27 @@ impl Waiter {
     /// Whether it must wait for cold values or for spilling. Starts the reads of its declared keys.
     fn awaits_disk(&self, executor: &Executor, member: &Member, partitions: &Range<u16>) -> bool {
         match self {
-            Waiter::Own(.., request) | Waiter::Ask(.., request) => executor.awaits_disk(request.command, request.args(), request.db),
+            Waiter::Own(.., request) | Waiter::Ask(.., request) => {
+                executor.awaits_disk(request.command, request.args(), request.db)
+            }
             Waiter::Part(core, txn) => {
-                txn.plan.commands_on(*core).filter(|(number, args, db)| executor.awaits_disk(*number, *args, *db)).count() > 0
+                txn.plan
+                    .commands_on(*core)
+                    .filter(|(number, args, db)| executor.awaits_disk(*number, *args, *db))
+                    .count()
+                    > 0
             }
             Waiter::Transaction(.., transaction) => transaction.awaits_disk(executor),
             Waiter::Hold(lock) => match &lock.look {
-                ReadKind::Loan(transaction) | ReadKind::Admission(_, transaction) | ReadKind::Excerpts(_, transaction) => {
-                    transaction.awaits_disk(executor)
-                }
+                ReadKind::Loan(transaction)
+                | ReadKind::Admission(_, transaction)
+                | ReadKind::Excerpts(_, transaction) => transaction.awaits_disk(executor),
                 _ => false,
             },
-            Waiter::Replay(total) => executor.shard.spills() && member.replay_awaits_disk(*total, &executor.shard, partitions),
+            Waiter::Replay(total) => {
+                executor.shard.spills()
+                    && member.replay_awaits_disk(*total, &executor.shard, partitions)
+            }
             Waiter::Query(..) | Waiter::Barrier | Waiter::Fence(_) => false,
         }
     }
@@ -90,7 +125,10 @@ impl Waiter {
     pub(crate) fn footprint(&self) -> Footprint<'_> {
         let none = Footprint::default();
         match self {
-            Waiter::Own(.., request) => Footprint { keys: ordering_keys(request.command, request.args()).collect(), ..none },
+            Waiter::Own(.., request) => Footprint {
+                keys: ordering_keys(request.command, request.args()).collect(),
+                ..none
+            },
             Waiter::Ask(from, header, request) => Footprint {
                 keys: ordering_keys(request.command, request.args()).collect(),
                 client: Some((*from, header.ticket.conn)),
@@ -98,25 +136,44 @@ impl Waiter {
             },
             Waiter::Hold(lock) => Footprint {
                 keys: lock.extent.keys().iter().map(|(_, key)| &**key).collect(),
-                reach: if matches!(lock.extent, LockScope::Whole) { Reach::WritesAll } else { Reach::Keys },
+                reach: if matches!(lock.extent, LockScope::Whole) {
+                    Reach::WritesAll
+                } else {
+                    Reach::Keys
+                },
                 logs_part: lock.may_write(),
                 client: match lock.look {
-                    ReadKind::Admission(conn, _) | ReadKind::Excerpts(conn, _) => Some((lock.joint.core, conn)),
+                    ReadKind::Admission(conn, _) | ReadKind::Excerpts(conn, _) => {
+                        Some((lock.joint.core, conn))
+                    }
                     _ => None,
                 },
             },
             Waiter::Part(core, txn) => txn.footprint(*core),
-            Waiter::Transaction(from, handle, transaction) => Footprint { client: Some((*from, handle.conn)), ..transaction.footprint() },
-            Waiter::Query(..) => Footprint { reach: Reach::ReadsAll, ..none },
-            Waiter::Barrier => Footprint { reach: Reach::Barrier, ..none },
-            Waiter::Replay(_) | Waiter::Fence(_) => Footprint { reach: Reach::WritesAll, ..none },
+            Waiter::Transaction(from, handle, transaction) => Footprint {
+                client: Some((*from, handle.conn)),
+                ..transaction.footprint()
+            },
+            Waiter::Query(..) => Footprint {
+                reach: Reach::ReadsAll,
+                ..none
+            },
+            Waiter::Barrier => Footprint {
+                reach: Reach::Barrier,
+                ..none
+            },
+            Waiter::Replay(_) | Waiter::Fence(_) => Footprint {
+                reach: Reach::WritesAll,
+                ..none
+            },
         }
     }
 }
 
 impl<K: Kernel> Core<K> {
-    /// Whether a connection's next request may use this shard now. If not, it must be sent to this core through the mesh, which
-    /// orders it after the connection's earlier requests and after everything that its client may have observed.
+    /// Whether a connection's next request may use this shard now. If not, it must be sent to this
+    /// core through the mesh, which orders it after the connection's earlier requests and after
+    /// everything that its client may have observed.
     pub(crate) fn runs_directly(&self, id: ConnId) -> bool {
         !self.mesh.has_backlog() && self.clients.get(id).is_none_or(|conn| conn.in_flight == 0)
     }
@@ -127,29 +184,62 @@ impl<K: Kernel> Core<K> {
         // This comes first, so that the reads of all waiters overlap.
         if let Some(spiller) = &mut self.spiller
             && !self.transfer.is_busy()
-            && work.awaits_disk(&self.executor, &self.member, &self.placement.partitions_of(self.id))
+            && work.awaits_disk(
+                &self.executor,
+                &self.member,
+                &self.placement.partitions_of(self.id),
+            )
         {
             spiller.note_waiter(&self.executor.shard);
             return self.executor.holds.enqueue(work);
         }
-        if !locks.is_empty() && !work.fails_as_busy(&self.transfer, self.is_draining()) && locks.conflicts(&work.footprint()) {
+        if !locks.is_empty()
+            && !work.fails_as_busy(&self.transfer, self.is_draining())
+            && locks.conflicts(&work.footprint())
+        {
             return self.executor.holds.enqueue(work);
         }
         match work {
             Waiter::Own(reply_handle, hash, slot, request) => {
-                let Request { command, proto, db, no_touch, .. } = request;
-                let header =
-                    ForwardedRequest { ticket: reply_handle, command, proto, db, no_touch, hash, slot, request: 0..0, spans: 0..0 };
-                self.run_forwarded(self.id, &header, request.args(), None, self.kernel.stamp_ns());
+                let Request {
+                    command,
+                    proto,
+                    db,
+                    no_touch,
+                    ..
+                } = request;
+                let header = ForwardedRequest {
+                    ticket: reply_handle,
+                    command,
+                    proto,
+                    db,
+                    no_touch,
+                    hash,
+                    slot,
+                    request: 0..0,
+                    spans: 0..0,
+                };
+                self.run_forwarded(
+                    self.id,
+                    &header,
+                    request.args(),
+                    None,
+                    self.kernel.stamp_ns(),
+                );
             }
             Waiter::Ask(from, header, request) => {
                 self.run_forwarded(from, &header, request.args(), None, self.kernel.stamp_ns());
             }
             Waiter::Hold(lock) => self.grant(&lock),
             Waiter::Part(_, txn) => self.run_part(txn),
-            Waiter::Transaction(from, handle, transaction) => self.on_transaction(from, handle, &transaction),
+            Waiter::Transaction(from, handle, transaction) => {
+                self.on_transaction(from, handle, &transaction)
+            }
             Waiter::Query(from, handle, query) => self.on_query(from, handle, &query),
-            Waiter::Barrier => self.txn.barriers.place(&mut self.executor.journal, &self.shared.barrier),
+            Waiter::Barrier => self
+                .txn
+                .barriers
+                .place(&mut self.executor.journal, &self.shared.barrier),
             Waiter::Replay(total) => self.apply_batches(total),
             Waiter::Fence(token) => {
                 if self.moves.count_fence(token) && self.transfer.is_available() {

@@ -1,4 +1,5 @@
-//! A temporary shard on which a command's ordinary handler runs against the excerpts of its keys. See [`crate::txn::dependent`].
+//! A temporary shard on which a command's ordinary handler runs against the excerpts of its keys.
+//! See [`crate::txn::dependent`].
 
 use crate::exec::executor::Executor;
 use crate::txn::dependent::Excerpts;
@@ -20,7 +21,8 @@ pub(crate) struct ScratchShard(Option<Shard>);
 
 impl ScratchShard {
     pub(super) fn get(&mut self, executor: &Executor, key_seed: u64) -> &mut Shard {
-        self.0.get_or_insert_with(|| empty_shard(executor, key_seed))
+        self.0
+            .get_or_insert_with(|| empty_shard(executor, key_seed))
     }
 
     /// Adds the keyspace hits and misses to a real shard's, or discards them.
@@ -34,16 +36,37 @@ impl ScratchShard {
 }
 
 impl<K: Kernel> Runner<'_, K> {
-    /// Returns the reply and the records written, in order. That includes unchanged values, since `WATCH` must notice the write.
-    pub(super) fn run_on_scratch(&mut self, request: &Request, excerpts: &Excerpts, now: u64) -> (Vec<u8>, Vec<Replacement>) {
-        let Runner { executor, kernel, txn, shared, placement, .. } = self;
+    /// Returns the reply and the records written, in order. That includes unchanged values, since
+    /// `WATCH` must notice the write.
+    pub(super) fn run_on_scratch(
+        &mut self,
+        request: &Request,
+        excerpts: &Excerpts,
+        now: u64,
+    ) -> (Vec<u8>, Vec<Replacement>) {
+        let Runner {
+            executor,
+            kernel,
+            txn,
+            shared,
+            placement,
+            ..
+        } = self;
         let scratch = txn.scratch.get(executor, shared.key_seed);
         scratch.set_pack_limits(executor.settings.pack_limits);
-        let targets = written_keys(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), request.db);
-        let owner = targets.last().map_or(0, |(_, key)| placement.core_of(Slot::of(key)).0);
+        let targets = written_keys(
+            COMMANDS_BY_NUMBER[usize::from(request.command)],
+            request.args(),
+            request.db,
+        );
+        let owner = targets
+            .last()
+            .map_or(0, |(_, key)| placement.core_of(Slot::of(key)).0);
         scratch.borrow_headroom(&shared.headroom, usize::from(owner));
         for ((db, key), excerpt) in excerpts {
-            excerpt.iter().for_each(|excerpt| scratch.put_excerpt(*db, &scratch.key(key), excerpt, now));
+            excerpt
+                .iter()
+                .for_each(|excerpt| scratch.put_excerpt(*db, &scratch.key(key), excerpt, now));
         }
         let classes = executor.notices.classes();
         scratch.note_touched(true);
@@ -54,7 +77,11 @@ impl<K: Kernel> Runner<'_, K> {
         std::mem::swap(scratch, &mut executor.shard);
         executor.journal.mute(true);
         executor.effects.mute(true);
-        executor.unlogged(|executor| executor.run_request(request, now, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns()));
+        executor.unlogged(|executor| {
+            executor.run_request(request, now, &mut reply, kernel.stamp_ns(), || {
+                kernel.stamp_ns()
+            })
+        });
         executor.journal.mute(false);
         executor.effects.mute(false);
         std::mem::swap(scratch, &mut executor.shard);
@@ -62,10 +89,18 @@ impl<K: Kernel> Runner<'_, K> {
 
         let touched = scratch.take_touched();
         scratch.note_touched(false);
-        let writes = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
+        let writes = COMMANDS_BY_NUMBER[usize::from(request.command)]
+            .flags
+            .has(Flags::WRITE);
         let mut written: Vec<(Db, &[u8])> = touched
             .iter()
-            .filter_map(|touch| if let Touch::Key(db, key, Fate::Written | Fate::Removed) = touch { Some((db, key)) } else { None })
+            .filter_map(|touch| {
+                if let Touch::Key(db, key, Fate::Written | Fate::Removed) = touch {
+                    Some((db, key))
+                } else {
+                    None
+                }
+            })
             .collect();
         drop_repeats(&mut written);
         let export = |(db, key): (Db, &[u8])| Replacement {
@@ -75,7 +110,9 @@ impl<K: Kernel> Runner<'_, K> {
             is_kept: false,
         };
         let changed = written.into_iter().filter(|_| writes).map(export).collect();
-        excerpts.iter().for_each(|((db, key), _)| _ = scratch.delete(*db, &scratch.key(key), now));
+        excerpts
+            .iter()
+            .for_each(|((db, key), _)| _ = scratch.delete(*db, &scratch.key(key), now));
         // Nothing else frees this shard's deleted collections.
         scratch.tick(now, usize::MAX);
         (reply, changed)
@@ -84,7 +121,11 @@ impl<K: Kernel> Runner<'_, K> {
 
 /// An empty shard that hashes keys as the real ones do.
 pub(super) fn empty_shard(executor: &Executor, key_seed: u64) -> Shard {
-    Shard::new(ShardConfig { key_seed: KeySeed::new(key_seed), chance_seed: 0, db_count: executor.settings.db_count })
+    Shard::new(ShardConfig {
+        key_seed: KeySeed::new(key_seed),
+        chance_seed: 0,
+        db_count: executor.settings.db_count,
+    })
 }
 
 /// The first key of a request, hashed.

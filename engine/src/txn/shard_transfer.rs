@@ -1,10 +1,12 @@
-//! Shard ownership transfer, for scripts on several shards and for commands that read large collections across shards.
+//! Shard ownership transfer, for scripts on several shards and for commands that read large
+//! collections across shards.
 //!
-//! The transaction locks each shard whole (see [`crate::txn::locks`]), and the grant moves the shard to the coordinator without
-//! copying or sharing it. The coordinator runs the commands in order, then returns each shard with its WAL entries.
+//! The transaction locks each shard whole (see [`crate::txn::locks`]), and the grant moves the
+//! shard to the coordinator without copying or sharing it. The coordinator runs the commands in
+//! order, then returns each shard with its WAL entries.
 //!
-//! Meanwhile the owner's event loop still sends replies and writes its WAL, but grants no locks. Requests wait for the lock, and
-//! shard queries wait here. Scans and expiry are suspended.
+//! Meanwhile the owner's event loop still sends replies and writes its WAL, but grants no locks.
+//! Requests wait for the lock, and shard queries wait here. Scans and expiry are suspended.
 
 mod commands;
 
@@ -22,11 +24,13 @@ use shards::wal::Lsn;
 use std::fmt;
 
 /// The error while a long-running script has the shard.
-pub(crate) const BUSY: &[u8] = b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n";
+pub(crate) const BUSY: &[u8] =
+    b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n";
 
 /// The error while a long-running function has the shard.
 pub(crate) const BUSY_WITH_FUNCTION: &[u8] =
-    b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n";
+    b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN \
+      NOSAVE.\r\n";
 
 /// A transferred shard and the side effects to return with it.
 pub struct TransferredShard {
@@ -55,7 +59,9 @@ impl fmt::Debug for TransferredShard {
 
 impl TransferredShard {
     pub(super) fn shard(&mut self) -> &mut Shard {
-        self.shard.as_mut().expect("the scratch shard has returned it")
+        self.shard
+            .as_mut()
+            .expect("the scratch shard has returned it")
     }
 
     /// Whether it has entries for the owner's WAL.
@@ -63,23 +69,34 @@ impl TransferredShard {
         !self.transcript.is_blank()
     }
 
-    /// The earliest time at which commands may run on it: keys that expire before then may already be gone.
+    /// The earliest time at which commands may run on it: keys that expire before then may already
+    /// be gone.
     pub(crate) fn clock_ms(&self) -> u64 {
         self.clock_ms
     }
 
-    /// Makes the changes until each [`TransferredShard::end_group`] atomic for replicas. A WAL transcript is always one group.
+    /// Makes the changes until each [`TransferredShard::end_group`] atomic for replicas. A WAL
+    /// transcript is always one group.
     pub(crate) fn begin_groups(shards: &mut [CoreShard]) {
-        shards.iter_mut().for_each(|(_, transferred)| transferred.effects.begin_group());
-        WalBuffer::share_refusal(shards.iter_mut().map(|(_, transferred)| &mut transferred.transcript).collect());
+        shards
+            .iter_mut()
+            .for_each(|(_, transferred)| transferred.effects.begin_group());
+        WalBuffer::share_refusal(
+            shards
+                .iter_mut()
+                .map(|(_, transferred)| &mut transferred.transcript)
+                .collect(),
+        );
     }
 
     /// Ends the atomic group.
     pub(crate) fn end_group(&mut self, now: u64) {
-        self.effects.end_group(self.shard.as_ref().expect("no command is running"), now);
+        self.effects
+            .end_group(self.shard.as_ref().expect("no command is running"), now);
     }
 
-    /// Discards the group's WAL entries and replication effects. The shard must not serve requests afterwards.
+    /// Discards the group's WAL entries and replication effects. The shard must not serve requests
+    /// afterwards.
     pub(crate) fn forget_group(&mut self) {
         self.is_poisoned = true;
         self.transcript = self.transcript.transcript();
@@ -87,13 +104,18 @@ impl TransferredShard {
         self.effects.begin_group();
     }
 
-    /// Discards the group's replication effects for a rollback. Returns the keys that were evicted or expired in the group.
+    /// Discards the group's replication effects for a rollback. Returns the keys that were evicted
+    /// or expired in the group.
     pub(super) fn forget_effects(&mut self) -> Vec<DbKey> {
         self.effects.forget_group()
     }
 
     /// Runs `access` with this shard swapped into the executor.
-    pub(crate) fn with<R>(&mut self, executor: &mut Executor, access: impl FnOnce(&mut Executor) -> R) -> R {
+    pub(crate) fn with<R>(
+        &mut self,
+        executor: &mut Executor,
+        access: impl FnOnce(&mut Executor) -> R,
+    ) -> R {
         self.swap(executor);
         let result = access(executor);
         self.swap(executor);
@@ -107,7 +129,9 @@ impl TransferredShard {
         std::mem::swap(&mut self.effects, &mut executor.effects);
         executor.quotas.toggle_other_shard();
         // The shard's owner may have adopted a link or sink before this core.
-        executor.quotas.set_rules(executor.quotas.rule_writes() || executor.shard.tracks_changes());
+        executor
+            .quotas
+            .set_rules(executor.quotas.rule_writes() || executor.shard.tracks_changes());
     }
 }
 
@@ -119,7 +143,8 @@ pub(crate) struct ShardTransfer {
     since: MonotonicNs,
     /// The transfer has lasted so long that requests get `BUSY`.
     is_busy: bool,
-    /// The shard has partial writes of a script aborted by shutdown. It must not be read or used again.
+    /// The shard has partial writes of a script aborted by shutdown. It must not be read or used
+    /// again.
     is_poisoned: bool,
     /// An empty placeholder shard, used only for routing.
     placeholder_shard: Option<Shard>,
@@ -132,14 +157,24 @@ pub(crate) struct ShardTransfer {
 }
 
 impl ShardTransfer {
-    /// Takes the executor's shard. `transcript` receives its WAL entries meanwhile. The caller holds the whole-shard lock.
-    pub(super) fn begin(&mut self, executor: &mut Executor, transcript: WalBuffer, key_seed: u64, now: Now) -> Box<TransferredShard> {
+    /// Takes the executor's shard. `transcript` receives its WAL entries meanwhile. The caller
+    /// holds the whole-shard lock.
+    pub(super) fn begin(
+        &mut self,
+        executor: &mut Executor,
+        transcript: WalBuffer,
+        key_seed: u64,
+        now: Now,
+    ) -> Box<TransferredShard> {
         let placeholder_shard = self.placeholder_shard.take().unwrap_or_else(|| {
             let mut shard = empty_shard(executor, key_seed);
             shard.share_layouts(executor.shard.layouts());
             shard
         });
-        assert!(!std::mem::replace(&mut self.is_transferred, true), "the whole-shard lock is exclusive");
+        assert!(
+            !std::mem::replace(&mut self.is_transferred, true),
+            "the whole-shard lock is exclusive"
+        );
         executor.metrics.shard_transfers += 1;
         self.since = now.monotonic;
         Box::new(TransferredShard {
@@ -158,7 +193,8 @@ impl ShardTransfer {
         self.is_transferred
     }
 
-    /// Whether requests get `BUSY` instead of waiting: a script has run for too long, or was aborted.
+    /// Whether requests get `BUSY` instead of waiting: a script has run for too long, or was
+    /// aborted.
     #[inline]
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy || self.is_poisoned
@@ -195,31 +231,52 @@ impl<K: Kernel> Core<K> {
     /// Reinstalls the returned shard and logs its changes.
     pub(super) fn reinstall_shard(&mut self, transferred: TransferredShard) {
         let transcript = self.swap_shard_in(transferred);
-        self.executor.journal.append_transcript(&self.executor.shard, transcript);
+        self.executor
+            .journal
+            .append_transcript(&self.executor.shard, transcript);
     }
 
     /// Reinstalls the returned shard, and returns its WAL entries without logging them.
     pub(super) fn swap_shard_in(&mut self, transferred: TransferredShard) -> WalBuffer {
-        let TransferredShard { shard, transcript, effects, is_poisoned, has_moved, .. } = transferred;
-        assert!(std::mem::take(&mut self.transfer.is_transferred), "only a transferred shard can be returned");
+        let TransferredShard {
+            shard,
+            transcript,
+            effects,
+            is_poisoned,
+            has_moved,
+            ..
+        } = transferred;
+        assert!(
+            std::mem::take(&mut self.transfer.is_transferred),
+            "only a transferred shard can be returned"
+        );
         self.transfer.is_busy = false;
-        self.transfer.placeholder_shard = Some(std::mem::replace(&mut self.executor.shard, shard.expect("no command is running")));
+        self.transfer.placeholder_shard = Some(std::mem::replace(
+            &mut self.executor.shard,
+            shard.expect("no command is running"),
+        ));
         self.executor.effects = effects;
         if is_poisoned {
             self.transfer.is_poisoned = true;
             self.refuse_waiters();
         }
         if has_moved {
-            self.executor.quotas.note_moved(&self.executor.shard, |_| true);
+            self.executor
+                .quotas
+                .note_moved(&self.executor.shard, |_| true);
         }
         self.update_key_hooks();
         transcript
     }
 
-    /// Once a script has had this core's shard for too long, fails the waiting requests and all later ones with `BUSY`.
+    /// Once a script has had this core's shard for too long, fails the waiting requests and all
+    /// later ones with `BUSY`.
     pub(crate) fn check_transfer_timeout(&mut self) {
         let limit_ns = u64::from(self.executor.settings.busy_ms) * 1_000_000;
-        if !self.transfer.is_transferred || self.transfer.is_busy || self.now.monotonic.since(self.transfer.since) < limit_ns {
+        if !self.transfer.is_transferred
+            || self.transfer.is_busy
+            || self.now.monotonic.since(self.transfer.since) < limit_ns
+        {
             return;
         }
         self.transfer.is_busy = true;
@@ -227,8 +284,9 @@ impl<K: Kernel> Core<K> {
     }
 
     fn refuse_waiters(&mut self) {
-        let (refused, waiting): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.transfer.queries).into_iter().partition(|(_, _, query)| query.is_read_only());
+        let (refused, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut self.transfer.queries)
+            .into_iter()
+            .partition(|(_, _, query)| query.is_read_only());
         self.transfer.queries = waiting;
         for (from, handle, _) in refused {
             self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
@@ -236,7 +294,8 @@ impl<K: Kernel> Core<K> {
         self.executor.holds.request_retry();
     }
 
-    /// Runs the work deferred during a transfer. Call before the next transfer, or back-to-back transfers would starve it.
+    /// Runs the work deferred during a transfer. Call before the next transfer, or back-to-back
+    /// transfers would starve it.
     pub(super) fn run_deferred_work(&mut self) {
         if std::mem::take(&mut self.transfer.is_behind) {
             self.use_shard();

@@ -42,7 +42,14 @@ impl Executor {
 
     /// Adds a command to `entries` if its parts together were slow.
     #[inline]
-    pub(super) fn defer_if_slow(&mut self, entries: &mut Deferred, command: u16, args: Args<'_>, ns: u64, now: u64) {
+    pub(super) fn defer_if_slow(
+        &mut self,
+        entries: &mut Deferred,
+        command: u16,
+        args: Args<'_>,
+        ns: u64,
+        now: u64,
+    ) {
         if self.is_slow(ns) {
             self.slowlog.begin_deferring(entries);
             self.note_slow(command, args, ns, now);
@@ -52,7 +59,13 @@ impl Executor {
 
     /// Logs the slow commands of a local client's transaction.
     #[inline]
-    pub(super) fn log_slow_commands(&mut self, kernel: &impl Kernel, clients: &Clients, id: ConnId, outcome: &Outcome) {
+    pub(super) fn log_slow_commands(
+        &mut self,
+        kernel: &impl Kernel,
+        clients: &Clients,
+        id: ConnId,
+        outcome: &Outcome,
+    ) {
         if let Outcome::Done(replies) = outcome {
             self.log_deferred(kernel, clients, id, &replies.slow);
         }
@@ -60,30 +73,58 @@ impl Executor {
 
     /// Adds a local client's entries to the slow log.
     #[inline]
-    pub(super) fn log_deferred(&mut self, kernel: &impl Kernel, clients: &Clients, id: ConnId, entries: &Deferred) {
+    pub(super) fn log_deferred(
+        &mut self,
+        kernel: &impl Kernel,
+        clients: &Clients,
+        id: ConnId,
+        entries: &Deferred,
+    ) {
         if entries.is_empty() {
             return;
         }
         let conn = clients.get(id);
         let addr = conn.map_or_else(String::new, |conn| conn.peer_text(kernel, &self.settings));
-        self.slowlog.adopt(entries, &addr, conn.and_then(|conn| conn.names.as_ref()).map_or("", |names| &names.name));
+        self.slowlog.adopt(
+            entries,
+            &addr,
+            conn.and_then(|conn| conn.names.as_ref())
+                .map_or("", |names| &names.name),
+        );
     }
 }
 
 impl<K: Kernel> Runner<'_, K> {
-    /// Runs `request` as one shard's part of a command, and returns its duration. At most one part may count the call and its error.
-    pub(crate) fn run_timed_part(&mut self, request: &Request, is_counted: bool, now: u64, out: &mut Vec<u8>) -> u64 {
-        let Runner { executor, kernel, txn, .. } = self;
+    /// Runs `request` as one shard's part of a command, and returns its duration. At most one part
+    /// may count the call and its error.
+    pub(crate) fn run_timed_part(
+        &mut self,
+        request: &Request,
+        is_counted: bool,
+        now: u64,
+        out: &mut Vec<u8>,
+    ) -> u64 {
+        let Runner {
+            executor,
+            kernel,
+            txn,
+            ..
+        } = self;
         let started_ns = kernel.stamp_ns();
         let mut run = |executor: &mut Executor| {
             executor
-                .unlogged(|executor| executor.run_request(request, now, out, started_ns, || kernel.stamp_ns()))
+                .unlogged(|executor| {
+                    executor.run_request(request, now, out, started_ns, || kernel.stamp_ns())
+                })
                 .saturating_sub(started_ns)
         };
         if is_counted {
             return run(executor);
         }
-        let errors = (executor.metrics.errors_total, std::mem::take(&mut executor.metrics.errors));
+        let errors = (
+            executor.metrics.errors_total,
+            std::mem::take(&mut executor.metrics.errors),
+        );
         let ns = executor.counted_if(false, request.command, &mut txn.discarded_counts, run);
         (executor.metrics.errors_total, executor.metrics.errors) = errors;
         ns
@@ -92,11 +133,30 @@ impl<K: Kernel> Runner<'_, K> {
 
 impl<K: Kernel> WorkerContext<'_, K> {
     /// Counts and logs a whole-keyspace read whose parts took `ns` in total.
-    pub(crate) fn report_gathered(&mut self, clients: &Clients, id: ConnId, request: &Request, ns: u64, has_failed: bool) {
-        self.executor.metrics.count_run(request.command, ns, self.executor.settings.latency_tracking);
-        self.executor.metrics.commands[usize::from(request.command)].failed += u64::from(has_failed);
+    pub(crate) fn report_gathered(
+        &mut self,
+        clients: &Clients,
+        id: ConnId,
+        request: &Request,
+        ns: u64,
+        has_failed: bool,
+    ) {
+        self.executor.metrics.count_run(
+            request.command,
+            ns,
+            self.executor.settings.latency_tracking,
+        );
+        self.executor.metrics.commands[usize::from(request.command)].failed +=
+            u64::from(has_failed);
         let mut entries = Deferred::new();
-        self.executor.defer_if_slow(&mut entries, request.command, request.args(), ns, self.now.wall.0);
-        self.executor.log_deferred(self.kernel, clients, id, &entries);
+        self.executor.defer_if_slow(
+            &mut entries,
+            request.command,
+            request.args(),
+            ns,
+            self.now.wall.0,
+        );
+        self.executor
+            .log_deferred(self.kernel, clients, id, &entries);
     }
 }

@@ -12,17 +12,28 @@ impl<K: Kernel> Core<K> {
     /// Watches keys of this core.
     pub(crate) fn watch_local_keys(&mut self, keys: &[DbKey]) -> Vec<Watched> {
         let now = self.now_ms();
-        let Core { watches, executor, .. } = self;
-        let watched = keys.iter().map(|key| watches.watch(&executor.shard, key.clone(), now)).collect();
+        let Core {
+            watches, executor, ..
+        } = self;
+        let watched = keys
+            .iter()
+            .map(|key| watches.watch(&executor.shard, key.clone(), now))
+            .collect();
         self.update_key_hooks();
         watched
     }
 
-    /// Removes one watcher from each of these local keys, and releases the locks held for those watches.
+    /// Removes one watcher from each of these local keys, and releases the locks held for those
+    /// watches.
     pub(crate) fn release_watches(&mut self, watched: &[Watched]) {
-        watched.iter().for_each(|watched| self.watches.leave(watched));
+        watched
+            .iter()
+            .for_each(|watched| self.watches.leave(watched));
         self.update_key_hooks();
-        watched.iter().filter_map(|watched| watched.hold).for_each(|hold| self.wake_waiters(hold));
+        watched
+            .iter()
+            .filter_map(|watched| watched.hold)
+            .for_each(|hold| self.wake_waiters(hold));
     }
 
     /// Asks the owners of these keys to remove one watcher from each.

@@ -1,7 +1,7 @@
 //! The metrics that WebAssembly functions report.
 //!
-//! The number of series is limited. At a limit, a new series replaces the one that was updated longest ago, so those of deleted
-//! functions make way.
+//! The number of series is limited. At a limit, a new series replaces the one that was updated
+//! longest ago, so those of deleted functions make way.
 
 use super::prometheus::{Sample, Scrape, catalog};
 use std::collections::BTreeMap;
@@ -29,18 +29,34 @@ type Series = Recent<(bool, String), f64>;
 impl CustomMetrics {
     pub fn record(&self, samples: impl IntoIterator<Item = CustomSample>) {
         let mut libraries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for CustomSample { library, is_counter, name, value } in samples {
-            let known = libraries.touch(library, LIBRARIES_MAX).touch((is_counter, name), LIBRARY_SERIES_MAX);
+        for CustomSample {
+            library,
+            is_counter,
+            name,
+            value,
+        } in samples
+        {
+            let known = libraries
+                .touch(library, LIBRARIES_MAX)
+                .touch((is_counter, name), LIBRARY_SERIES_MAX);
             *known = if is_counter { *known + value } else { value };
         }
     }
 
     pub fn collect(&self, out: &mut Scrape) {
         let libraries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for (metric, wants_counters) in [(catalog::FUNCTION_COUNTER_TOTAL, true), (catalog::FUNCTION_GAUGE, false)] {
+        for (metric, wants_counters) in [
+            (catalog::FUNCTION_COUNTER_TOTAL, true),
+            (catalog::FUNCTION_GAUGE, false),
+        ] {
             let series = libraries.entries.iter().flat_map(|(library, (_, series))| {
-                let wanted = series.entries.iter().filter(|((is_counter, _), _)| *is_counter == wants_counters);
-                wanted.map(|((_, name), (_, value))| (vec![library.clone(), name.clone()], Sample::Float(*value)))
+                let wanted = series
+                    .entries
+                    .iter()
+                    .filter(|((is_counter, _), _)| *is_counter == wants_counters);
+                wanted.map(|((_, name), (_, value))| {
+                    (vec![library.clone(), name.clone()], Sample::Float(*value))
+                })
             });
             out.add_series(metric, series.collect());
         }
@@ -57,7 +73,11 @@ struct Recent<K, V> {
 impl<K: Ord + Clone, V: Default> Recent<K, V> {
     fn touch(&mut self, key: K, entries_max: usize) -> &mut V {
         if self.entries.len() == entries_max && !self.entries.contains_key(&key) {
-            let oldest = self.entries.iter().min_by_key(|(_, (used, _))| *used).map(|(key, _)| key.clone());
+            let oldest = self
+                .entries
+                .iter()
+                .min_by_key(|(_, (used, _))| *used)
+                .map(|(key, _)| key.clone());
             oldest.and_then(|oldest| self.entries.remove(&oldest));
         }
         self.uses += 1;
@@ -74,15 +94,30 @@ mod tests {
 
     #[test]
     fn a_library_with_too_many_series_displaces_only_its_own() {
-        let sample =
-            |library: &str, is_counter, name: &str| CustomSample { library: library.into(), is_counter, name: name.into(), value: 2.0 };
+        let sample = |library: &str, is_counter, name: &str| CustomSample {
+            library: library.into(),
+            is_counter,
+            name: name.into(),
+            value: 2.0,
+        };
         let (metrics, mut scrape) = (CustomMetrics::default(), Scrape::default());
-        metrics.record([true, true, false, false].map(|is_counter| sample("modest", is_counter, "hits")));
+        metrics.record(
+            [true, true, false, false].map(|is_counter| sample("modest", is_counter, "hits")),
+        );
         metrics.record((0..1000).map(|number| sample("greedy", true, &format!("n{number}"))));
         metrics.collect(&mut scrape);
         let text = scrape.into_text(Format::Prometheus);
-        assert!(text.contains("corewheel_function_counter_total{library=\"modest\",name=\"hits\"} 4"), "{text}");
-        assert!(text.contains("corewheel_function_gauge{library=\"modest\",name=\"hits\"} 2"), "{text}");
-        assert_eq!((text.matches("greedy").count(), text.contains("n999")), (LIBRARY_SERIES_MAX, true));
+        assert!(
+            text.contains("corewheel_function_counter_total{library=\"modest\",name=\"hits\"} 4"),
+            "{text}"
+        );
+        assert!(
+            text.contains("corewheel_function_gauge{library=\"modest\",name=\"hits\"} 2"),
+            "{text}"
+        );
+        assert_eq!(
+            (text.matches("greedy").count(), text.contains("n999")),
+            (LIBRARY_SERIES_MAX, true)
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Per-core hot-key and big-key statistics.
 //!
-//! They come from request sampling and an incremental scan on each periodic tick. Memory use is bounded, and an unsampled request
-//! costs one subtraction.
+//! They come from request sampling and an incremental scan on each periodic tick. Memory use is
+//! bounded, and an unsampled request costs one subtraction.
 
 use shards::command::{Command, Flags, keys_of};
 use shards::key::PARTITION_COUNT;
@@ -16,7 +16,8 @@ const KEYS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 1024;
 /// Maximum keys sampled per request.
 const KEYS_PER_SAMPLE: usize = 8;
-/// This many bytes count as one more request for sampling, so that large writes are likely to be seen.
+/// This many bytes count as one more request for sampling, so that large writes are likely to be
+/// seen.
 const REQUEST_BYTES: usize = 4096;
 /// The decay factor per second, which gives a window of about eight seconds.
 const DECAY: f32 = 0.875;
@@ -63,7 +64,8 @@ pub struct KeyStats {
     rng: u32,
     hot: Vec<HotKey>,
     hot_index: HotIndex,
-    /// The decayed request count of each partition, and of the samples behind them. Empty before the first sample.
+    /// The decayed request count of each partition, and of the samples behind them. Empty before
+    /// the first sample.
     partitions: Vec<f32>,
     samples: f32,
     big: Vec<SizedKey>,
@@ -75,7 +77,8 @@ pub struct KeyStats {
     cursor: (Db, Cursor),
 }
 
-/// A big key, ranked by value size. Its memory use is computed on demand, since that is slower for large collections.
+/// A big key, ranked by value size. Its memory use is computed on demand, since that is slower for
+/// large collections.
 #[derive(Debug)]
 struct SizedKey {
     db: Db,
@@ -93,7 +96,10 @@ struct HotIndex {
 
 impl Default for HotIndex {
     fn default() -> HotIndex {
-        HotIndex { hashes: [0; KEYS_MAX], weights: [0.0; KEYS_MAX] }
+        HotIndex {
+            hashes: [0; KEYS_MAX],
+            weights: [0.0; KEYS_MAX],
+        }
     }
 }
 
@@ -102,25 +108,47 @@ impl HotIndex {
     fn find(&self, hash: u32, from: usize) -> Option<usize> {
         const STEP: usize = 16;
         // Tests a whole chunk without a branch per element.
-        let is_in = |part: &[u32]| part.iter().fold(false, |found, other| found | (*other == hash));
-        let begin = (from..KEYS_MAX).step_by(STEP).find(|at| is_in(&self.hashes[*at..KEYS_MAX.min(at + STEP)]))?;
+        let is_in = |part: &[u32]| {
+            part.iter()
+                .fold(false, |found, other| found | (*other == hash))
+        };
+        let begin = (from..KEYS_MAX)
+            .step_by(STEP)
+            .find(|at| is_in(&self.hashes[*at..KEYS_MAX.min(at + STEP)]))?;
         (begin..KEYS_MAX).find(|at| self.hashes[*at] == hash)
     }
 
     /// The index of the lowest weight.
     fn least(&self) -> usize {
         // Non-negative floats sort like their bit patterns, and integer comparisons vectorize.
-        let least = self.weights.iter().fold(i32::MAX, |least, weight| least.min(weight.to_bits().cast_signed()));
-        self.weights.iter().position(|weight| weight.to_bits().cast_signed() == least).expect("the minimum is in the array")
+        let least = self.weights.iter().fold(i32::MAX, |least, weight| {
+            least.min(weight.to_bits().cast_signed())
+        });
+        self.weights
+            .iter()
+            .position(|weight| weight.to_bits().cast_signed() == least)
+            .expect("the minimum is in the array")
     }
 }
 
 impl KeyStats {
-    /// Samples one request in `sample`, or one in `traced` if that is more frequent. Zero disables either.
+    /// Samples one request in `sample`, or one in `traced` if that is more frequent. Zero disables
+    /// either.
     pub fn configure(&mut self, sample: u32, traced: u32) {
-        let (every, records_keys) = ([sample, traced].into_iter().filter(|every| *every > 0).min().unwrap_or(0), sample > 0);
+        let (every, records_keys) = (
+            [sample, traced]
+                .into_iter()
+                .filter(|every| *every > 0)
+                .min()
+                .unwrap_or(0),
+            sample > 0,
+        );
         if (every, records_keys) != (self.every, self.records_keys) {
-            *self = KeyStats { every, records_keys, ..KeyStats::default() };
+            *self = KeyStats {
+                every,
+                records_keys,
+                ..KeyStats::default()
+            };
         }
         self.reset_countdown();
     }
@@ -159,7 +187,9 @@ impl KeyStats {
         }
         // For a request with many keys, sample a consecutive run from a random start.
         let (from, taken) = (self.rng as usize % count, count.min(KEYS_PER_SAMPLE));
-        let requests = (self.every as f32 / weight_of(args.size_bytes()) as f32).max(1.0) * count as f32 / taken as f32;
+        let requests = (self.every as f32 / weight_of(args.size_bytes()) as f32).max(1.0)
+            * count as f32
+            / taken as f32;
         for (number, index) in keys_of(command, args).enumerate() {
             let name = args.get(index);
             if (number + count - from) % count < taken && name.len() <= NAME_BYTES_MAX {
@@ -178,7 +208,8 @@ impl KeyStats {
         }
         self.remeasure(shard, now);
         let (db, from) = self.cursor;
-        // Skip values too small for the big-key list. A multi-part collection or a cold value appears empty, and may have any size.
+        // Skip values too small for the big-key list. A multi-part collection or a cold value
+        // appears empty, and may have any size.
         let least = self.big_bytes_min;
         let mut found: Vec<Box<[u8]>> = Vec::new();
         let next = shard.scan(db, from, KEYS_PER_SCAN, now, &mut |record| {
@@ -187,14 +218,24 @@ impl KeyStats {
                 found.push(record.key.into());
             }
         });
-        found.iter().for_each(|name| self.measure(shard, db, &shard.key(name), now));
-        self.cursor = if next == Cursor::default() { (Db((db.0 + 1) % shard.db_count()), next) } else { (db, next) };
+        found
+            .iter()
+            .for_each(|name| self.measure(shard, db, &shard.key(name), now));
+        self.cursor = if next == Cursor::default() {
+            (Db((db.0 + 1) % shard.db_count()), next)
+        } else {
+            (db, next)
+        };
     }
 
     /// Decays all counts. Call it once per second.
     pub fn cool(&mut self) {
         for count in self.partitions.iter_mut().chain([&mut self.samples]) {
-            *count = if *count < COUNT_MIN / 100.0 { 0.0 } else { *count * DECAY };
+            *count = if *count < COUNT_MIN / 100.0 {
+                0.0
+            } else {
+                *count * DECAY
+            };
         }
         for at in (0..self.hot.len()).rev() {
             self.hot_index.weights[at] *= DECAY;
@@ -211,7 +252,13 @@ impl KeyStats {
 
     /// The estimated requests per second of each partition, and the number of recent samples.
     pub fn partition_loads(&self) -> (Vec<f32>, f32) {
-        (self.partitions.iter().map(|count| count * (1.0 - DECAY)).collect(), self.samples)
+        (
+            self.partitions
+                .iter()
+                .map(|count| count * (1.0 - DECAY))
+                .collect(),
+            self.samples,
+        )
     }
 
     fn count_partition(&mut self, partition: PartitionId, requests: f32) {
@@ -224,7 +271,9 @@ impl KeyStats {
     pub fn hottest(&self, count_max: usize) -> Vec<HotKey> {
         let rate = |count: f32| count * (1.0 - DECAY);
         let mut hottest = self.hot.clone();
-        hottest.iter_mut().for_each(|hot| (hot.reads, hot.writes) = (rate(hot.reads), rate(hot.writes)));
+        hottest
+            .iter_mut()
+            .for_each(|hot| (hot.reads, hot.writes) = (rate(hot.reads), rate(hot.writes)));
         hottest.sort_by(|a, b| (b.reads + b.writes).total_cmp(&(a.reads + a.writes)));
         hottest.truncate(count_max);
         hottest
@@ -234,8 +283,15 @@ impl KeyStats {
     pub fn biggest(&self, shard: &Shard, now: u64, count_max: usize) -> Vec<BigKey> {
         let describe = |SizedKey { db, key, .. }: &SizedKey| {
             let hashed = shard.key(key);
-            let (inspected, kind) = shard.inspect(*db, &hashed, now).zip(shard.type_name(*db, &hashed, now))?;
-            Some(BigKey { db: *db, key: key.clone(), bytes: inspected.memory_bytes, kind })
+            let (inspected, kind) = shard
+                .inspect(*db, &hashed, now)
+                .zip(shard.type_name(*db, &hashed, now))?;
+            Some(BigKey {
+                db: *db,
+                key: key.clone(),
+                bytes: inspected.memory_bytes,
+                kind,
+            })
         };
         let mut biggest: Vec<BigKey> = self.big.iter().filter_map(describe).collect();
         biggest.sort_by_key(|big| std::cmp::Reverse(big.bytes));
@@ -243,7 +299,8 @@ impl KeyStats {
         biggest
     }
 
-    /// Picks the distance to the next sample. It is random, so that sampling cannot lock onto a pattern in a pipeline.
+    /// Picks the distance to the next sample. It is random, so that sampling cannot lock onto a
+    /// pattern in a pipeline.
     fn reset_countdown(&mut self) {
         // Marsaglia's xorshift. The state must not be zero, which is a fixed point.
         let mut rng = self.rng.max(1);
@@ -251,18 +308,28 @@ impl KeyStats {
         rng ^= rng >> 17;
         rng ^= rng << 5;
         self.rng = rng;
-        self.left = if self.every == 0 { u32::MAX } else { rng % (self.every.saturating_mul(2) - 1) };
+        self.left = if self.every == 0 {
+            u32::MAX
+        } else {
+            rng % (self.every.saturating_mul(2) - 1)
+        };
     }
 
     fn count(&mut self, db: Db, key: &Key<'_>, requests: f32, writes: bool) {
         let at = self.known(db, key).unwrap_or_else(|| {
-            let hot = HotKey { db, key: key.bytes.into(), reads: 0.0, writes: 0.0 };
+            let hot = HotKey {
+                db,
+                key: key.bytes.into(),
+                reads: 0.0,
+                writes: 0.0,
+            };
             let at = if self.hot.len() < KEYS_MAX {
                 self.hot.push(hot);
                 self.hot_index.weights[self.hot.len() - 1] = 0.0;
                 self.hot.len() - 1
             } else {
-                // Space-Saving: a new key replaces the lightest and inherits its weight. A hot key then rises; a cold one is evicted next.
+                // Space-Saving: a new key replaces the lightest and inherits its weight. A hot key
+                // then rises; a cold one is evicted next.
                 let least = self.hot_index.least();
                 self.hot[least] = hot;
                 least
@@ -272,14 +339,22 @@ impl KeyStats {
         });
         self.hot_index.weights[at] += requests;
         let hot = &mut self.hot[at];
-        *(if writes { &mut hot.writes } else { &mut hot.reads }) += requests;
+        *(if writes {
+            &mut hot.writes
+        } else {
+            &mut hot.reads
+        }) += requests;
     }
 
     /// The index of a key in the hot-key list.
     fn known(&self, db: Db, key: &Key<'_>) -> Option<usize> {
         let mut from = 0;
         while let Some(at) = self.hot_index.find(key.hash, from) {
-            if self.hot.get(at).is_some_and(|hot| hot.db == db && *hot.key == *key.bytes) {
+            if self
+                .hot
+                .get(at)
+                .is_some_and(|hot| hot.db == db && *hot.key == *key.bytes)
+            {
                 return Some(at);
             }
             from = at + 1;
@@ -293,22 +368,39 @@ impl KeyStats {
         if value_bytes <= self.big_bytes_min {
             return;
         }
-        if let Some(known) = self.big.iter_mut().find(|big| big.db == db && *big.key == *key.bytes) {
+        if let Some(known) = self
+            .big
+            .iter_mut()
+            .find(|big| big.db == db && *big.key == *key.bytes)
+        {
             known.value_bytes = value_bytes;
         } else {
             if self.big.len() == KEYS_MAX {
-                let least = (0..KEYS_MAX).min_by_key(|index| self.big[*index].value_bytes).expect("the list is full");
+                let least = (0..KEYS_MAX)
+                    .min_by_key(|index| self.big[*index].value_bytes)
+                    .expect("the list is full");
                 self.big.swap_remove(least);
             }
-            self.big.push(SizedKey { db, key: key.bytes.into(), value_bytes });
+            self.big.push(SizedKey {
+                db,
+                key: key.bytes.into(),
+                value_bytes,
+            });
         }
         self.update_big_threshold();
     }
 
-    /// Measures the next big key again, since it may have shrunk or been deleted. Each is revisited every few seconds.
+    /// Measures the next big key again, since it may have shrunk or been deleted. Each is revisited
+    /// every few seconds.
     fn remeasure(&mut self, shard: &Shard, now: u64) {
-        self.big_next = if self.big_next < self.big.len() { self.big_next } else { 0 };
-        let Some(big) = self.big.get_mut(self.big_next) else { return };
+        self.big_next = if self.big_next < self.big.len() {
+            self.big_next
+        } else {
+            0
+        };
+        let Some(big) = self.big.get_mut(self.big_next) else {
+            return;
+        };
         big.value_bytes = shard.value_bytes(big.db, &shard.key(&big.key), now);
         if big.value_bytes == 0 {
             self.big.swap_remove(self.big_next);
@@ -319,7 +411,12 @@ impl KeyStats {
     }
 
     fn update_big_threshold(&mut self) {
-        let least = self.big.iter().map(|big| big.value_bytes).min().filter(|_| self.big.len() == KEYS_MAX);
+        let least = self
+            .big
+            .iter()
+            .map(|big| big.value_bytes)
+            .min()
+            .filter(|_| self.big.len() == KEYS_MAX);
         self.big_bytes_min = least.unwrap_or(0);
     }
 }
@@ -346,24 +443,49 @@ mod tests {
         fn new(every: u32) -> Bench {
             let mut stats = KeyStats::default();
             stats.configure(every, 0);
-            Bench { stats, shard: Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 2 }) }
+            Bench {
+                stats,
+                shard: Shard::new(ShardConfig {
+                    key_seed: KeySeed::new(1),
+                    chance_seed: 1,
+                    db_count: 2,
+                }),
+            }
         }
 
         fn put(&mut self, db: u16, name: &str, bytes: usize) {
             let key = self.shard.key(name.as_bytes());
-            self.shard.put(Db(db), &key, Kind::String, &vec![b'x'; bytes], Expiry::Never, 0);
+            self.shard.put(
+                Db(db),
+                &key,
+                Kind::String,
+                &vec![b'x'; bytes],
+                Expiry::Never,
+                0,
+            );
         }
 
         fn run(&mut self, line: &str) {
             let (mut bytes, mut spans) = (Vec::new(), Vec::new());
             for word in line.split(' ') {
-                spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+                spans.push(Span {
+                    start: bytes.len() as u32,
+                    len: word.len() as u32,
+                });
                 bytes.extend_from_slice(word.as_bytes());
             }
             let args = Args::new(&bytes, &spans);
-            let Resolved::Command(number) = resolve(args) else { panic!("{line}") };
+            let Resolved::Command(number) = resolve(args) else {
+                panic!("{line}")
+            };
             if self.stats.is_due(args.size_bytes()) {
-                self.stats.look(&self.shard, COMMANDS_BY_NUMBER[usize::from(number)], args, Db(0), 0);
+                self.stats.look(
+                    &self.shard,
+                    COMMANDS_BY_NUMBER[usize::from(number)],
+                    args,
+                    Db(0),
+                    0,
+                );
             }
         }
     }
@@ -376,7 +498,11 @@ mod tests {
         (0..1000).for_each(|_| bench.run("GET key"));
         assert!(bench.stats.hottest(10).is_empty());
         bench.stats.configure(256, 5);
-        assert_eq!(bench.stats.every(), 5, "the shorter tracing interval applies");
+        assert_eq!(
+            bench.stats.every(),
+            5,
+            "the shorter tracing interval applies"
+        );
         bench.stats.configure(256, 10_000);
         assert_eq!(bench.stats.every(), 256);
     }
@@ -396,8 +522,14 @@ mod tests {
         }
         let hottest = bench.stats.hottest(2);
         assert_eq!([&*hottest[0].key, &*hottest[1].key], [&b"hot"[..], b"warm"]);
-        assert!((3000.0..4000.0).contains(&hottest[0].reads) && hottest[0].writes == 0.0, "{hottest:?}");
-        assert!((700.0..1100.0).contains(&hottest[1].writes) && hottest[1].reads == 0.0, "{hottest:?}");
+        assert!(
+            (3000.0..4000.0).contains(&hottest[0].reads) && hottest[0].writes == 0.0,
+            "{hottest:?}"
+        );
+        assert!(
+            (700.0..1100.0).contains(&hottest[1].writes) && hottest[1].reads == 0.0,
+            "{hottest:?}"
+        );
         assert!(bench.stats.hot.len() <= KEYS_MAX);
         (0..200).for_each(|_| bench.stats.cool());
         assert_eq!(bench.stats.hottest(10), []);
@@ -409,7 +541,11 @@ mod tests {
         let key = bench.shard.key(b"a");
         for requests in 1..=3 {
             // The same name has the same hash in every database.
-            (0..2).for_each(|db| bench.stats.count(Db(db), &key, 10.0 * f32::from(requests * (db + 1)), false));
+            (0..2).for_each(|db| {
+                bench
+                    .stats
+                    .count(Db(db), &key, 10.0 * f32::from(requests * (db + 1)), false)
+            });
         }
         let weights: Vec<f32> = bench.stats.hot.iter().map(|hot| hot.reads).collect();
         assert_eq!(weights, [60.0, 120.0]);
@@ -424,7 +560,10 @@ mod tests {
         let hottest = bench.stats.hottest(64);
         assert_eq!(hottest.len(), 20);
         let mean = hottest.iter().map(|hot| hot.reads).sum::<f32>() / 20.0;
-        assert!((mean / (300.0 * (1.0 - DECAY)) - 1.0).abs() < 0.01, "{hottest:?}");
+        assert!(
+            (mean / (300.0 * (1.0 - DECAY)) - 1.0).abs() < 0.01,
+            "{hottest:?}"
+        );
     }
 
     #[test]
@@ -434,7 +573,16 @@ mod tests {
         bench.run(&format!("SET large {}", "x".repeat(600_000)));
         let describe = |bench: &mut Bench| {
             let biggest = bench.stats.biggest(&bench.shard, 0, 10);
-            biggest.iter().map(|big| (String::from_utf8_lossy(&big.key).into_owned(), big.bytes / 100_000, big.kind)).collect::<Vec<_>>()
+            biggest
+                .iter()
+                .map(|big| {
+                    (
+                        String::from_utf8_lossy(&big.key).into_owned(),
+                        big.bytes / 100_000,
+                        big.kind,
+                    )
+                })
+                .collect::<Vec<_>>()
         };
         assert_eq!(describe(&mut bench), [("large".to_owned(), 6, "string")]);
         bench.put(0, "large", 300_000);
@@ -452,7 +600,13 @@ mod tests {
         bench.put(0, "large", 40_000);
         (0..20).for_each(|_| bench.stats.stroll(&bench.shard, 0));
         let biggest = bench.stats.biggest(&bench.shard, 0, 2);
-        assert_eq!([(biggest[0].db, &*biggest[0].key), (biggest[1].db, &*biggest[1].key)], [(Db(1), &b"other"[..]), (Db(0), b"large")]);
+        assert_eq!(
+            [
+                (biggest[0].db, &*biggest[0].key),
+                (biggest[1].db, &*biggest[1].key)
+            ],
+            [(Db(1), &b"other"[..]), (Db(0), b"large")]
+        );
     }
 
     #[test]
@@ -475,6 +629,8 @@ mod tests {
         bench.put(0, "a", 10);
         bench.run("GET a");
         bench.stats.stroll(&bench.shard, 0);
-        assert!(bench.stats.hottest(1).is_empty() && bench.stats.biggest(&bench.shard, 0, 1).is_empty());
+        assert!(
+            bench.stats.hottest(1).is_empty() && bench.stats.biggest(&bench.shard, 0, 1).is_empty()
+        );
     }
 }

@@ -72,14 +72,21 @@ pub struct LatencyMonitor {
 
 impl Default for LatencyMonitor {
     fn default() -> LatencyMonitor {
-        LatencyMonitor { threshold_ns: u64::MAX, events: Vec::new() }
+        LatencyMonitor {
+            threshold_ns: u64::MAX,
+            events: Vec::new(),
+        }
     }
 }
 
 impl LatencyMonitor {
     /// Sets the threshold; 0 disables recording.
     pub fn configure(&mut self, threshold_ms: u64) {
-        self.threshold_ns = if threshold_ms == 0 { u64::MAX } else { threshold_ms.saturating_mul(1_000_000) };
+        self.threshold_ns = if threshold_ms == 0 {
+            u64::MAX
+        } else {
+            threshold_ms.saturating_mul(1_000_000)
+        };
     }
 
     /// Whether recording is enabled.
@@ -98,11 +105,22 @@ impl LatencyMonitor {
         if ns < self.threshold_ns {
             return;
         }
-        let sample = Sample { at_s: at_ms / 1000, ms: ns / 1_000_000 };
-        let index = self.events.iter().position(|event| event.moment == moment).unwrap_or_else(|| {
-            self.events.push(Event { moment, samples: VecDeque::new(), ms_max: 0 });
-            self.events.len() - 1
-        });
+        let sample = Sample {
+            at_s: at_ms / 1000,
+            ms: ns / 1_000_000,
+        };
+        let index = self
+            .events
+            .iter()
+            .position(|event| event.moment == moment)
+            .unwrap_or_else(|| {
+                self.events.push(Event {
+                    moment,
+                    samples: VecDeque::new(),
+                    ms_max: 0,
+                });
+                self.events.len() - 1
+            });
         let event = &mut self.events[index];
         event.ms_max = event.ms_max.max(sample.ms);
         match event.samples.back_mut() {
@@ -124,7 +142,9 @@ impl LatencyMonitor {
     /// Clears the named events, or all if `names` is empty. Returns the number cleared.
     pub fn reset(&mut self, names: &[String]) -> usize {
         let before = self.events.len();
-        self.events.retain(|event| !names.is_empty() && !names.iter().any(|name| name == event.moment.name()));
+        self.events.retain(|event| {
+            !names.is_empty() && !names.iter().any(|name| name == event.moment.name())
+        });
         before - self.events.len()
     }
 }
@@ -145,7 +165,10 @@ mod tests {
             monitor.note(LatencyEventKind::Command, ms * 1_000_000, at_ms);
         }
         let samples: Vec<Sample> = monitor.events()[0].samples.iter().copied().collect();
-        assert_eq!(samples, [Sample { at_s: 1, ms: 30 }, Sample { at_s: 2, ms: 12 }]);
+        assert_eq!(
+            samples,
+            [Sample { at_s: 1, ms: 30 }, Sample { at_s: 2, ms: 12 }]
+        );
         for second in 0..1000 {
             monitor.note(LatencyEventKind::ExpireCycle, 10_000_000, second * 1000);
         }
@@ -158,12 +181,21 @@ mod tests {
     fn cores_are_merged_second_by_second() {
         let event = |samples: &[(u64, u64)]| Event {
             moment: LatencyEventKind::Command,
-            samples: samples.iter().map(|(at_s, ms)| Sample { at_s: *at_s, ms: *ms }).collect(),
+            samples: samples
+                .iter()
+                .map(|(at_s, ms)| Sample {
+                    at_s: *at_s,
+                    ms: *ms,
+                })
+                .collect(),
             ms_max: samples.iter().map(|(_, ms)| *ms).max().unwrap_or(0),
         };
         let mut merged = event(&[(1, 10), (3, 30)]);
         merged.merge(&event(&[(1, 50), (2, 20)]));
-        assert_eq!(Vec::from(merged.samples), Vec::from(event(&[(1, 50), (2, 20), (3, 30)]).samples));
+        assert_eq!(
+            Vec::from(merged.samples),
+            Vec::from(event(&[(1, 50), (2, 20), (3, 30)]).samples)
+        );
         assert_eq!(merged.ms_max, 50);
     }
 }

@@ -20,7 +20,8 @@ pub const LEVELS_VARIABLE: &str = "COREWHEEL_LOG";
 /// The environment variable that selects JSON output with the value `json`.
 pub const FORMAT_VARIABLE: &str = "COREWHEEL_LOG_FORMAT";
 
-/// Hides the retries of the object store client and the Raft library. Their callers report the failures that matter.
+/// Hides the retries of the object store client and the Raft library. Their callers report the
+/// failures that matter.
 const ALWAYS: &str = "object_store=error,openraft=off,";
 
 static RELOAD_HANDLE: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
@@ -40,19 +41,35 @@ pub struct LogConfig {
 impl LogConfig {
     /// Reads the configuration from the environment variables.
     pub fn of_environment() -> LogConfig {
-        let levels = std::env::var(LEVELS_VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
-        LogConfig { levels, is_json: std::env::var(FORMAT_VARIABLE).is_ok_and(|format| format.eq_ignore_ascii_case("json")) }
+        let levels = std::env::var(LEVELS_VARIABLE)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .unwrap_or_default();
+        LogConfig {
+            levels,
+            is_json: std::env::var(FORMAT_VARIABLE)
+                .is_ok_and(|format| format.eq_ignore_ascii_case("json")),
+        }
     }
 
     /// The current configuration of this process.
     pub fn now() -> LogConfig {
-        CURRENT.lock().expect("the lock is not poisoned").clone().unwrap_or_else(LogConfig::of_environment)
+        CURRENT
+            .lock()
+            .expect("the lock is not poisoned")
+            .clone()
+            .unwrap_or_else(LogConfig::of_environment)
     }
 }
 
 impl fmt::Display for LogConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", if self.is_json { "json" } else { "text" }, self.levels)
+        write!(
+            f,
+            "{} {}",
+            if self.is_json { "json" } else { "text" },
+            self.levels
+        )
     }
 }
 
@@ -60,8 +77,14 @@ impl FromStr for LogConfig {
     type Err = String;
 
     fn from_str(text: &str) -> Result<LogConfig, String> {
-        let (format, levels) = text.trim_end().split_once(' ').ok_or("expected a log format and levels")?;
-        Ok(LogConfig { levels: levels.parse()?, is_json: format == "json" })
+        let (format, levels) = text
+            .trim_end()
+            .split_once(' ')
+            .ok_or("expected a log format and levels")?;
+        Ok(LogConfig {
+            levels: levels.parse()?,
+            is_json: format == "json",
+        })
     }
 }
 
@@ -92,14 +115,18 @@ impl FromStr for Levels {
 
     fn from_str(text: &str) -> Result<Levels, String> {
         let text = text.to_ascii_lowercase().replace(' ', "");
-        let is_level = |word: &str| matches!(word, "trace" | "debug" | "info" | "warn" | "error" | "off");
+        let is_level =
+            |word: &str| matches!(word, "trace" | "debug" | "info" | "warn" | "error" | "off");
         let is_known = |part: &str| match part.split_once('=') {
             Some((module, level)) => !module.is_empty() && is_level(level),
             None => is_level(part),
         };
         match text.split(',').find(|part| !is_known(part)) {
             None => Ok(Levels(text)),
-            Some(part) => Err(format!("'{part}': expected a comma-separated list of trace, debug, info, warn, error, off or MODULE=LEVEL")),
+            Some(part) => Err(format!(
+                "'{part}': expected a comma-separated list of trace, debug, info, warn, error, off \
+                 or MODULE=LEVEL"
+            )),
         }
     }
 }
@@ -117,9 +144,18 @@ pub fn begin() {
     let _ = RELOAD_HANDLE.set(switch);
     IS_JSON.store(config.is_json, Ordering::Relaxed);
     let text = Format::default().with_target(false);
-    let json = Format::default().json().flatten_event(true).with_current_span(false).with_span_list(false);
-    let lines = tracing_subscriber::fmt::layer().with_writer(|| RedactingStderr).with_ansi(stderr().is_terminal());
-    tracing_subscriber::registry().with(targets).with(lines.event_format(Lines { text, json })).init();
+    let json = Format::default()
+        .json()
+        .flatten_event(true)
+        .with_current_span(false)
+        .with_span_list(false);
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(|| RedactingStderr)
+        .with_ansi(stderr().is_terminal());
+    tracing_subscriber::registry()
+        .with(targets)
+        .with(lines.event_format(Lines { text, json }))
+        .init();
 }
 
 /// Standard error without tokens. Each write is one whole event.
@@ -127,7 +163,9 @@ struct RedactingStderr;
 
 impl Write for RedactingStderr {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        stderr().write_all(&redact_tokens(event)).map(|()| event.len())
+        stderr()
+            .write_all(&redact_tokens(event))
+            .map(|()| event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -150,12 +188,17 @@ pub fn hide_user_data(hides: bool) {
     HIDES_USER_DATA.store(hides, Ordering::Relaxed);
 }
 
-/// Text for the log that may contain keys or values. Error replies count, because they can quote arguments.
+/// Text for the log that may contain keys or values. Error replies count, because they can quote
+/// arguments.
 pub struct UserData<T>(pub T);
 
 impl<T: fmt::Display> fmt::Display for UserData<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if hides_user_data() { f.write_str("*redacted*") } else { self.0.fmt(f) }
+        if hides_user_data() {
+            f.write_str("*redacted*")
+        } else {
+            self.0.fmt(f)
+        }
     }
 }
 
@@ -164,22 +207,38 @@ pub fn hides_user_data() -> bool {
 }
 
 fn targets(levels: &Levels) -> Targets {
-    let given: Targets = format!("{ALWAYS}{levels}").parse().expect("levels are checked when they are read");
+    let given: Targets = format!("{ALWAYS}{levels}")
+        .parse()
+        .expect("levels are checked when they are read");
     let renamed = with_new_names(given, RENAMED_MODULES);
     with_new_names(renamed, MOVED_MODULES)
 }
 
-/// Applies the levels of each old module name, and of the modules within it, to the new name. A level given for a new name wins.
+/// Applies the levels of each old module name, and of the modules within it, to the new name. A
+/// level given for a new name wins.
 fn with_new_names(given: Targets, names: &[(&str, &str)]) -> Targets {
     let mut added = Vec::new();
     for &(old, new) in names {
-        let inherited = given.iter().filter(|(module, _)| old.starts_with(module)).max_by_key(|(module, _)| module.len());
-        added.extend(inherited.filter(|(module, _)| !new.starts_with(module)).map(|(_, level)| (new.to_owned(), level)));
+        let inherited = given
+            .iter()
+            .filter(|(module, _)| old.starts_with(module))
+            .max_by_key(|(module, _)| module.len());
         added.extend(
-            given.iter().filter_map(|(module, level)| Some((format!("{new}::{}", module.strip_prefix(old)?.strip_prefix("::")?), level))),
+            inherited
+                .filter(|(module, _)| !new.starts_with(module))
+                .map(|(_, level)| (new.to_owned(), level)),
         );
+        added.extend(given.iter().filter_map(|(module, level)| {
+            Some((
+                format!("{new}::{}", module.strip_prefix(old)?.strip_prefix("::")?),
+                level,
+            ))
+        }));
     }
-    Targets::new().with_targets(added).with_targets(given.iter()).with_default(given.default_level().unwrap_or(LevelFilter::OFF))
+    Targets::new()
+        .with_targets(added)
+        .with_targets(given.iter())
+        .with_default(given.default_level().unwrap_or(LevelFilter::OFF))
 }
 
 /// Formats each event as one line of text or JSON.
@@ -193,7 +252,12 @@ where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
-    fn format_event(&self, context: &FmtContext<'_, S, N>, writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
         if IS_JSON.load(Ordering::Relaxed) {
             self.json.format_event(context, writer, event)
         } else {
@@ -202,20 +266,36 @@ where
     }
 }
 
-/// The old and new names of modules that log and have moved, so that released log filters keep working.
+/// The old and new names of modules that log and have moved, so that released log filters keep
+/// working.
 const MOVED_MODULES: &[(&str, &str)] = &[
     ("corewheel::tools", "tools"),
     ("engine::auth", "auth"),
     ("engine::config", "config"),
     ("engine::groups::driver", "engine::groups::requests"),
     ("engine::moves::driver", "engine::moves"),
-    ("engine::net::hot_restart::driver", "engine::net::hot_restart::clients"),
+    (
+        "engine::net::hot_restart::driver",
+        "engine::net::hot_restart::clients",
+    ),
     ("engine::persistence", "persistence"),
-    ("engine::psync::primary::connection::driver", "engine::psync::primary::connection"),
-    ("engine::psync::primary::driver", "engine::psync::primary::connection"),
-    ("engine::psync::replica::state::driver", "engine::psync::replica::state"),
+    (
+        "engine::psync::primary::connection::driver",
+        "engine::psync::primary::connection",
+    ),
+    (
+        "engine::psync::primary::driver",
+        "engine::psync::primary::connection",
+    ),
+    (
+        "engine::psync::replica::state::driver",
+        "engine::psync::replica::state",
+    ),
     ("engine::replica_set::driver", "engine::replica_set"),
-    ("engine::scripting::functions::driver", "engine::scripting::functions"),
+    (
+        "engine::scripting::functions::driver",
+        "engine::scripting::functions",
+    ),
     ("engine::scripting::host::driver", "engine::scripting::host"),
     ("engine::system::merge", "persistence::records::merge"),
 ];
@@ -233,21 +313,39 @@ const RENAMED_MODULES: &[(&str, &str)] = &[
     ("corewheel::handover", "corewheel::hot_restart"),
     ("engine::libraries", "engine::scripting::functions"),
     ("engine::listeners", "engine::net::listeners"),
-    ("engine::load::home", "engine::persistence::recovery::inventory"),
+    (
+        "engine::load::home",
+        "engine::persistence::recovery::inventory",
+    ),
     ("engine::load", "engine::persistence::recovery"),
     ("engine::log::writer", "engine::persistence::wal::writer"),
     ("engine::machine", "engine::runtime::server"),
-    ("corewheel::offline::archive", "corewheel::tools::backup::archive"),
-    ("engine::replica::home", "engine::psync::primary::connection"),
-    ("engine::replica::keeper", "engine::psync::primary::coordinator"),
+    (
+        "corewheel::offline::archive",
+        "corewheel::tools::backup::archive",
+    ),
+    (
+        "engine::replica::home",
+        "engine::psync::primary::connection",
+    ),
+    (
+        "engine::replica::keeper",
+        "engine::psync::primary::coordinator",
+    ),
     ("engine::replica", "engine::psync::primary"),
     ("engine::script", "engine::scripting::host"),
     ("engine::serve::access", "engine::commands::acl"),
     ("engine::serve::config", "engine::commands::config"),
     ("engine::serve::debug", "engine::commands::debug"),
-    ("engine::serve::replication", "engine::commands::replication"),
+    (
+        "engine::serve::replication",
+        "engine::commands::replication",
+    ),
     ("engine::serve::server", "engine::commands::server"),
-    ("engine::snapshot::keeper", "engine::persistence::snapshot::coordinator"),
+    (
+        "engine::snapshot::keeper",
+        "engine::persistence::snapshot::coordinator",
+    ),
     ("engine::snapshot", "engine::persistence::snapshot"),
     ("engine::succession", "engine::net::hot_restart"),
     ("corewheel::supervisor", "corewheel::sd_notify"),
@@ -260,7 +358,11 @@ mod tests {
 
     #[test]
     fn released_module_names_select_the_moved_modules() {
-        let targets = targets(&"warn,engine=info,engine::follow=debug,engine::follow::inlet=off".parse().unwrap());
+        let targets = targets(
+            &"warn,engine=info,engine::follow=debug,engine::follow::inlet=off"
+                .parse()
+                .unwrap(),
+        );
         assert!(targets.would_enable("engine::psync::replica::link", &tracing::Level::DEBUG));
         assert!(!targets.would_enable("engine::psync::replica::applier", &tracing::Level::ERROR));
         assert!(!targets.would_enable("engine::psync::primary", &tracing::Level::DEBUG));
@@ -268,25 +370,51 @@ mod tests {
 
     #[test]
     fn released_module_names_select_other_crates() {
-        let is_debug = |levels: &str, module| targets(&levels.parse().unwrap()).would_enable(module, &tracing::Level::DEBUG);
-        for levels in
-            ["engine=debug", "engine::persistence=debug", "engine::persistence::wal=debug", "engine::log=debug", "persistence=debug"]
-        {
-            assert!(is_debug(&format!("warn,{levels}"), "persistence::wal::writer"), "{levels}");
+        let is_debug = |levels: &str, module| {
+            targets(&levels.parse().unwrap()).would_enable(module, &tracing::Level::DEBUG)
+        };
+        for levels in [
+            "engine=debug",
+            "engine::persistence=debug",
+            "engine::persistence::wal=debug",
+            "engine::log=debug",
+            "persistence=debug",
+        ] {
+            assert!(
+                is_debug(&format!("warn,{levels}"), "persistence::wal::writer"),
+                "{levels}"
+            );
         }
-        assert!(!is_debug("warn,engine::persistence::wal=debug", "persistence::recovery"));
-        assert!(!is_debug("engine=debug,persistence=warn", "persistence::recovery"));
+        assert!(!is_debug(
+            "warn,engine::persistence::wal=debug",
+            "persistence::recovery"
+        ));
+        assert!(!is_debug(
+            "engine=debug,persistence=warn",
+            "persistence::recovery"
+        ));
         assert!(is_debug("debug,engine::persistence=warn", "auth::audit"));
-        assert!(is_debug("warn,engine::moves::driver::source=debug", "engine::moves::source"));
+        assert!(is_debug(
+            "warn,engine::moves::driver::source=debug",
+            "engine::moves::source"
+        ));
     }
 
     #[test]
     fn levels_parse_with_module_overrides() {
         let levels: Levels = "Info, engine::psync::replica=debug".parse().unwrap();
-        assert_eq!((levels.to_string().as_str(), levels.redis_word()), ("info,engine::psync::replica=debug", "notice"));
-        assert!(targets(&levels).would_enable("engine::psync::replica::link", &tracing::Level::DEBUG));
+        assert_eq!(
+            (levels.to_string().as_str(), levels.redis_word()),
+            ("info,engine::psync::replica=debug", "notice")
+        );
+        assert!(
+            targets(&levels).would_enable("engine::psync::replica::link", &tracing::Level::DEBUG)
+        );
         assert!(!targets(&levels).would_enable("engine::runtime::core", &tracing::Level::DEBUG));
-        let config = LogConfig { levels, is_json: true };
+        let config = LogConfig {
+            levels,
+            is_json: true,
+        };
         assert_eq!(format!("{config}\n").parse(), Ok(config));
         for wrong in ["", "loud", "info,", "=debug", "engine=loud", "engine"] {
             assert!(wrong.parse::<Levels>().is_err(), "{wrong}");

@@ -1,12 +1,15 @@
-//! Per-core counters and histograms. They are not shared; other cores read them through scatter-gather.
+//! Per-core counters and histograms. They are not shared; other cores read them through
+//! scatter-gather.
 
 use shards::Db;
 use shards::command::COMMAND_COUNT;
 
-/// Buckets of a latency histogram: bucket `n` counts durations below `2^n` ns (and at least half of that).
+/// Buckets of a latency histogram: bucket `n` counts durations below `2^n` ns (and at least half of
+/// that).
 pub const LATENCY_BUCKETS: usize = 48;
 
-/// Durations by power of two, from 1 ns to 39 hours. Two cache lines of counts are touched per command at most.
+/// Durations by power of two, from 1 ns to 39 hours. Two cache lines of counts are touched per
+/// command at most.
 #[derive(Clone, Debug)]
 pub struct Latency {
     buckets: [u64; LATENCY_BUCKETS],
@@ -14,7 +17,9 @@ pub struct Latency {
 
 impl Default for Latency {
     fn default() -> Latency {
-        Latency { buckets: [0; LATENCY_BUCKETS] }
+        Latency {
+            buckets: [0; LATENCY_BUCKETS],
+        }
     }
 }
 
@@ -41,21 +46,33 @@ impl Latency {
 
     /// Upper bound in nanoseconds and count of every bucket that is not empty, ascending.
     pub fn counted(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
-        self.buckets.iter().enumerate().filter(|(_, count)| **count > 0).map(|(bucket, count)| (1 << bucket, *count))
+        self.buckets
+            .iter()
+            .enumerate()
+            .filter(|(_, count)| **count > 0)
+            .map(|(bucket, count)| (1 << bucket, *count))
     }
 
-    /// Upper bounds in seconds, from 64 ns to 34 s, and their counts. They are always the same, so that histograms can be added up.
+    /// Upper bounds in seconds, from 64 ns to 34 s, and their counts. They are always the same, so
+    /// that histograms can be added up.
     pub(crate) fn fixed_buckets(&self) -> impl Iterator<Item = (f64, u64)> + '_ {
         const FIRST: usize = 6;
         const LAST: usize = 35;
-        let count = |bucket| self.buckets[if bucket == FIRST { 0 } else { bucket }..=bucket].iter().sum();
-        let finite = (FIRST..=LAST).map(move |bucket| ((1u64 << bucket) as f64 / 1e9, count(bucket)));
+        let count = |bucket| {
+            self.buckets[if bucket == FIRST { 0 } else { bucket }..=bucket]
+                .iter()
+                .sum()
+        };
+        let finite =
+            (FIRST..=LAST).map(move |bucket| ((1u64 << bucket) as f64 / 1e9, count(bucket)));
         finite.chain([(f64::INFINITY, self.buckets[LAST + 1..].iter().sum())])
     }
 
     /// The approximate total duration, using the midpoint of each bucket.
     pub fn sum_ns_about(&self) -> u64 {
-        self.counted().map(|(bound, count)| (bound - bound / 4).saturating_mul(count)).fold(0, u64::saturating_add)
+        self.counted()
+            .map(|(bound, count)| (bound - bound / 4).saturating_mul(count))
+            .fold(0, u64::saturating_add)
     }
 
     /// The bound below which `share` of all durations lie; 0 when there are none.
@@ -248,13 +265,20 @@ impl Metrics {
     /// Records `times` runs (at least one) that took `ns` in total. Each counts as the mean.
     #[inline]
     pub fn count_runs(&mut self, command: u16, ns: u64, times: u32, tracking: bool) {
-        let each_ns = if times == 1 { ns } else { ns / u64::from(times) };
+        let each_ns = if times == 1 {
+            ns
+        } else {
+            ns / u64::from(times)
+        };
         let count = &mut self.commands[usize::from(command)];
         count.calls += u64::from(times);
         count.ns += ns;
         count.ns_max = count.ns_max.max(each_ns);
         if tracking {
-            count.latency.get_or_insert_default().record_many(each_ns, u64::from(times));
+            count
+                .latency
+                .get_or_insert_default()
+                .record_many(each_ns, u64::from(times));
         }
     }
 
@@ -287,7 +311,10 @@ impl Metrics {
     #[cold]
     pub fn count_error(&mut self, reply: &[u8]) {
         self.errors_total += 1;
-        let name = reply[1..].split(|byte| matches!(byte, b' ' | b'\r')).next().unwrap_or_default();
+        let name = reply[1..]
+            .split(|byte| matches!(byte, b' ' | b'\r'))
+            .next()
+            .unwrap_or_default();
         if let Some((_, count)) = self.errors.iter_mut().find(|(known, _)| *known == name) {
             *count += 1;
         } else if self.errors.len() < ERROR_NAMES_MAX {
@@ -347,7 +374,8 @@ impl Metrics {
 
     /// `CONFIG RESETSTAT`: resets everything except the rates.
     pub fn reset(&mut self) {
-        let rates = [&self.rate, &self.rate_in, &self.rate_out, &self.rate_busy].map(Rate::restarted);
+        let rates =
+            [&self.rate, &self.rate_in, &self.rate_out, &self.rate_busy].map(Rate::restarted);
         *self = Metrics::default();
         [self.rate, self.rate_in, self.rate_out, self.rate_busy] = rates;
     }
@@ -365,7 +393,8 @@ impl Rate {
     /// Samples a monotonic counter.
     pub fn sample(&mut self, total: u64, elapsed_ns: u64) {
         if elapsed_ns > 0 {
-            self.samples[self.next % 16] = total.saturating_sub(self.last) as f64 * 1e9 / elapsed_ns as f64;
+            self.samples[self.next % 16] =
+                total.saturating_sub(self.last) as f64 * 1e9 / elapsed_ns as f64;
             self.next += 1;
         }
         self.last = total;
@@ -378,7 +407,10 @@ impl Rate {
 
     /// A copy for a counter that has just been reset to zero.
     fn restarted(&self) -> Rate {
-        Rate { last: 0, ..self.clone() }
+        Rate {
+            last: 0,
+            ..self.clone()
+        }
     }
 
     fn merge(&mut self, other: &Rate) {

@@ -16,15 +16,24 @@ pub fn shown<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     let properties = properties_of(command);
     let kept = args.len().min(ARGS_MAX);
     let mut words: Vec<Cow<'a, [u8]>> = (0..kept)
-        .map(|index| if properties.is_secret(args, index) { Cow::Borrowed(REDACTED) } else { shortened(args.get(index)) })
+        .map(|index| {
+            if properties.is_secret(args, index) {
+                Cow::Borrowed(REDACTED)
+            } else {
+                shortened(args.get(index))
+            }
+        })
         .collect();
     if kept < args.len() {
-        words.push(Cow::Owned(format!("... ({} more arguments)", args.len() - kept).into_bytes()));
+        words.push(Cow::Owned(
+            format!("... ({} more arguments)", args.len() - kept).into_bytes(),
+        ));
     }
     words
 }
 
-/// Like [`shown`], but the audit log also gets the name and rules of an ACL change, except rules that could be passwords.
+/// Like [`shown`], but the audit log also gets the name and rules of an ACL change, except rules
+/// that could be passwords.
 pub fn audited<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     let mut words = shown(command, args);
     if properties_of(command).has(Attribute::TakesAclRules) {
@@ -37,10 +46,19 @@ pub fn audited<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     words
 }
 
-/// Whether a rule is a permission or a keyword without a secret. A password that lacks its `>` prefix is neither.
+/// Whether a rule is a permission or a keyword without a secret. A password that lacks its `>`
+/// prefix is neither.
 fn is_plain_rule(rule: &[u8]) -> bool {
-    const WORDS: [&[u8]; 6] = [b"on", b"off", b"nopass", b"resetpass", b"reset", b"resetroles"];
-    let is_word = WORDS.iter().any(|word| rule.eq_ignore_ascii_case(word)) || rule.starts_with(b"role=");
+    const WORDS: [&[u8]; 6] = [
+        b"on",
+        b"off",
+        b"nopass",
+        b"resetpass",
+        b"reset",
+        b"resetroles",
+    ];
+    let is_word =
+        WORDS.iter().any(|word| rule.eq_ignore_ascii_case(word)) || rule.starts_with(b"role=");
     is_word || Permissions::none(false).apply(rule, false).is_ok()
 }
 
@@ -52,7 +70,9 @@ fn shortened(arg: &[u8]) -> Cow<'_, [u8]> {
 pub(crate) fn shortened_to(arg: &[u8], bytes_max: usize) -> Cow<'_, [u8]> {
     let mut shown = redact_prefix(arg, bytes_max);
     if arg.len() > bytes_max {
-        shown.to_mut().extend_from_slice(format!("... ({} more bytes)", arg.len() - bytes_max).as_bytes());
+        shown
+            .to_mut()
+            .extend_from_slice(format!("... ({} more bytes)", arg.len() - bytes_max).as_bytes());
     }
     shown
 }
@@ -79,7 +99,12 @@ pub fn quote(arg: &[u8], out: &mut Vec<u8>) {
             b' '..=b'~' => out.push(*byte),
             _ => {
                 const DIGITS: &[u8; 16] = b"0123456789abcdef";
-                out.extend_from_slice(&[b'\\', b'x', DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+                out.extend_from_slice(&[
+                    b'\\',
+                    b'x',
+                    DIGITS[usize::from(byte >> 4)],
+                    DIGITS[usize::from(byte & 15)],
+                ]);
             }
         }
     }
@@ -97,8 +122,13 @@ mod tests {
     #[track_caller]
     fn check(words: &str, expected: &str) {
         let request = Request::of(0, Db(0), Proto::Resp2, words.split(' ').map(str::as_bytes));
-        let Resolved::Command(command) = resolve(request.args()) else { panic!("{words} is not a command") };
-        let shown: Vec<String> = shown(command, request.args()).iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+        let Resolved::Command(command) = resolve(request.args()) else {
+            panic!("{words} is not a command")
+        };
+        let shown: Vec<String> = shown(command, request.args())
+            .iter()
+            .map(|word| String::from_utf8_lossy(word).into_owned())
+            .collect();
         assert_eq!(shown.join(" "), expected);
     }
 
@@ -106,24 +136,66 @@ mod tests {
     fn secrets_are_never_shown() {
         check("AUTH pw", "AUTH (redacted)");
         check("auth user pw", "auth (redacted) (redacted)");
-        check("HELLO 3 AUTH default pw SETNAME x", "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
-        check("hello 3 setname auth auth u p", "hello 3 setname auth (redacted) (redacted) (redacted)");
-        check("CONFIG SET requirepass pw timeout 5", "CONFIG SET requirepass (redacted) timeout 5");
-        check("config set timeout 5 RequirePass pw", "config set timeout 5 RequirePass (redacted)");
-        check("GATEWAY CONFIG SET timeout 5 masterauth pw", "GATEWAY CONFIG SET timeout 5 masterauth (redacted)");
-        check("ACL SETUSER me on >pw", "ACL SETUSER (redacted) (redacted) (redacted)");
-        check("MIGRATE h 1 k 0 5 COPY AUTH pw REPLACE", "MIGRATE h 1 k 0 5 COPY AUTH (redacted) REPLACE");
-        check("MIGRATE h 1 k 0 5 AUTH2 keys pw", "MIGRATE h 1 k 0 5 AUTH2 (redacted) (redacted)");
-        check("MIGRATE h 1 k 0 5 AUTH2 me pw KEYS auth a", "MIGRATE h 1 k 0 5 AUTH2 (redacted) (redacted) KEYS auth a");
+        check(
+            "HELLO 3 AUTH default pw SETNAME x",
+            "HELLO 3 AUTH (redacted) (redacted) SETNAME x",
+        );
+        check(
+            "hello 3 setname auth auth u p",
+            "hello 3 setname auth (redacted) (redacted) (redacted)",
+        );
+        check(
+            "CONFIG SET requirepass pw timeout 5",
+            "CONFIG SET requirepass (redacted) timeout 5",
+        );
+        check(
+            "config set timeout 5 RequirePass pw",
+            "config set timeout 5 RequirePass (redacted)",
+        );
+        check(
+            "GATEWAY CONFIG SET timeout 5 masterauth pw",
+            "GATEWAY CONFIG SET timeout 5 masterauth (redacted)",
+        );
+        check(
+            "ACL SETUSER me on >pw",
+            "ACL SETUSER (redacted) (redacted) (redacted)",
+        );
+        check(
+            "MIGRATE h 1 k 0 5 COPY AUTH pw REPLACE",
+            "MIGRATE h 1 k 0 5 COPY AUTH (redacted) REPLACE",
+        );
+        check(
+            "MIGRATE h 1 k 0 5 AUTH2 keys pw",
+            "MIGRATE h 1 k 0 5 AUTH2 (redacted) (redacted)",
+        );
+        check(
+            "MIGRATE h 1 k 0 5 AUTH2 me pw KEYS auth a",
+            "MIGRATE h 1 k 0 5 AUTH2 (redacted) (redacted) KEYS auth a",
+        );
         check("SET auth requirepass", "SET auth requirepass");
     }
 
     #[test]
     fn audit_log_shows_acl_rules_but_no_passwords() {
-        let request = Request::of(0, Db(0), Proto::Resp2, "ACL SETUSER me on >pw pw -pw +get ~a (+set #pw".split(' ').map(str::as_bytes));
-        let Resolved::Command(command) = resolve(request.args()) else { panic!("not a command") };
-        let words: Vec<String> = audited(command, request.args()).iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
-        assert_eq!(words.join(" ").replace("(redacted)", "?"), "ACL SETUSER me on ? ? ? +get ~a ? ?");
+        let request = Request::of(
+            0,
+            Db(0),
+            Proto::Resp2,
+            "ACL SETUSER me on >pw pw -pw +get ~a (+set #pw"
+                .split(' ')
+                .map(str::as_bytes),
+        );
+        let Resolved::Command(command) = resolve(request.args()) else {
+            panic!("not a command")
+        };
+        let words: Vec<String> = audited(command, request.args())
+            .iter()
+            .map(|word| String::from_utf8_lossy(word).into_owned())
+            .collect();
+        assert_eq!(
+            words.join(" ").replace("(redacted)", "?"),
+            "ACL SETUSER me on ? ? ? +get ~a ? ?"
+        );
     }
 
     #[test]

@@ -28,7 +28,14 @@ impl Times {
 
     /// The stage durations, in the order of [`Times::NAMES`].
     pub fn parts(&self) -> [u64; 6] {
-        [self.parse_ns, self.queue_ns, self.hop_ns, self.apply_ns, self.sync_ns, self.send_ns]
+        [
+            self.parse_ns,
+            self.queue_ns,
+            self.hop_ns,
+            self.apply_ns,
+            self.sync_ns,
+            self.send_ns,
+        ]
     }
 
     /// The time from the arrival of the request's last byte until its reply was sent.
@@ -61,7 +68,10 @@ pub struct TraceSample {
 impl TraceSample {
     /// Fills in the parse and queue times of a locally executed request.
     pub fn arrived(mut self, arrival: Arrival) -> TraceSample {
-        let waited_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(arrival.came_ns);
+        let waited_ns = self
+            .ended_ns
+            .saturating_sub(self.times.apply_ns)
+            .saturating_sub(arrival.came_ns);
         self.times.parse_ns = arrival.parse_ns.min(waited_ns);
         self.times.queue_ns = waited_ns - self.times.parse_ns;
         self
@@ -70,9 +80,14 @@ impl TraceSample {
     /// Fills in the parse, queue and hop times of a request forwarded from another core.
     pub fn with_hop_times(mut self, departure: Departure) -> TraceSample {
         let Departure { arrival, sent_ns } = departure;
-        self.times.hop_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(sent_ns);
+        self.times.hop_ns = self
+            .ended_ns
+            .saturating_sub(self.times.apply_ns)
+            .saturating_sub(sent_ns);
         self.times.parse_ns = arrival.parse_ns;
-        self.times.queue_ns = sent_ns.saturating_sub(arrival.came_ns).saturating_sub(arrival.parse_ns);
+        self.times.queue_ns = sent_ns
+            .saturating_sub(arrival.came_ns)
+            .saturating_sub(arrival.parse_ns);
         self
     }
 }
@@ -135,7 +150,10 @@ mod tests {
 
     #[test]
     fn tracer_samples_at_its_interval() {
-        let mut tracer = Tracer { every: 1000, ..Tracer::default() };
+        let mut tracer = Tracer {
+            every: 1000,
+            ..Tracer::default()
+        };
         assert_eq!((0..1000).filter(|_| tracer.is_due(64)).count(), 62);
         tracer.every = 0;
         assert!(!(0..1000).any(|_| tracer.is_due(64)));

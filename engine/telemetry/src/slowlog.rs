@@ -25,7 +25,8 @@ pub struct SlowRequest {
     pub args: Vec<Vec<u8>>,
     /// The time per stage. Stages other than execution are added later, and not for every request.
     pub times: Times,
-    /// The client's address, empty until its reply has been sent when the request came from another core.
+    /// The client's address, empty until its reply has been sent when the request came from another
+    /// core.
     pub client_addr: String,
     /// The client's name.
     pub client_name: String,
@@ -33,8 +34,19 @@ pub struct SlowRequest {
 
 impl SlowRequest {
     fn new(args: Args<'_>, ns: u64, at_ms: u64) -> SlowRequest {
-        let times = Times { apply_ns: ns, ..Times::default() };
-        SlowRequest { id: 0, at_ms, ns, args: shorten_all(args), times, client_addr: String::new(), client_name: String::new() }
+        let times = Times {
+            apply_ns: ns,
+            ..Times::default()
+        };
+        SlowRequest {
+            id: 0,
+            at_ms,
+            ns,
+            args: shorten_all(args),
+            times,
+            client_addr: String::new(),
+            client_name: String::new(),
+        }
     }
 }
 
@@ -67,12 +79,21 @@ pub struct Slowlog {
 impl Slowlog {
     /// Creates one core's empty log. `id_next` is shared by all cores.
     pub fn new(core: CoreId, id_next: Arc<AtomicU64>) -> Slowlog {
-        Slowlog { core, requests: VecDeque::new(), entries_max: 0, slower_than_ns: u64::MAX, id_next, is_muted: false, deferred: None }
+        Slowlog {
+            core,
+            requests: VecDeque::new(),
+            entries_max: 0,
+            slower_than_ns: u64::MAX,
+            id_next,
+            is_muted: false,
+            deferred: None,
+        }
     }
 
     /// Sets the threshold and maximum length. A negative threshold disables the log.
     pub fn configure(&mut self, slower_than_us: i64, entries_max: usize) {
-        self.slower_than_ns = u64::try_from(slower_than_us).map_or(u64::MAX, |us| us.saturating_mul(1000));
+        self.slower_than_ns =
+            u64::try_from(slower_than_us).map_or(u64::MAX, |us| us.saturating_mul(1000));
         self.entries_max = entries_max;
         self.requests.truncate(entries_max);
     }
@@ -98,13 +119,24 @@ impl Slowlog {
         let id = self.id_next.fetch_add(1, Ordering::Relaxed);
         self.requests.push_front(SlowRequest { id, ..entry });
         self.requests.truncate(self.entries_max);
-        SlowlogRef { core: self.core, id }
+        SlowlogRef {
+            core: self.core,
+            id,
+        }
     }
 
     /// Adds the final timings and client details to an entry, if it is still in the log.
     pub fn complete(&mut self, completion: TraceCompletion) {
-        if let Some(slow) = self.requests.iter_mut().find(|slow| slow.id == completion.slow) {
-            (slow.times, slow.client_addr, slow.client_name) = (completion.times, completion.client_addr, completion.client_name);
+        if let Some(slow) = self
+            .requests
+            .iter_mut()
+            .find(|slow| slow.id == completion.slow)
+        {
+            (slow.times, slow.client_addr, slow.client_name) = (
+                completion.times,
+                completion.client_addr,
+                completion.client_name,
+            );
         }
     }
 
@@ -118,7 +150,9 @@ impl Slowlog {
         if self.is_muted {
             return None;
         }
-        let Some(entries) = &mut self.deferred else { return Some(self.note(args, ns, at_ms)) };
+        let Some(entries) = &mut self.deferred else {
+            return Some(self.note(args, ns, at_ms));
+        };
         entries.push_front(SlowRequest::new(args, ns, at_ms));
         entries.truncate(self.entries_max);
         None
@@ -130,7 +164,8 @@ impl Slowlog {
         std::mem::replace(&mut self.is_muted, is_muted)
     }
 
-    /// Collects new entries in `entries`, which [`Slowlog::end_deferring`] gives back. Calls do not nest.
+    /// Collects new entries in `entries`, which [`Slowlog::end_deferring`] gives back. Calls do not
+    /// nest.
     #[inline]
     pub fn begin_deferring(&mut self, entries: &mut Deferred) {
         self.deferred = Some(std::mem::take(entries));
@@ -145,7 +180,11 @@ impl Slowlog {
     #[cold]
     pub fn adopt(&mut self, entries: &Deferred, addr: &str, name: &str) {
         for entry in entries.iter().rev() {
-            self.insert(SlowRequest { client_addr: addr.to_owned(), client_name: name.to_owned(), ..entry.clone() });
+            self.insert(SlowRequest {
+                client_addr: addr.to_owned(),
+                client_name: name.to_owned(),
+                ..entry.clone()
+            });
         }
     }
 
@@ -161,7 +200,11 @@ impl Slowlog {
 }
 
 fn shorten_all(args: Args<'_>) -> Vec<Vec<u8>> {
-    let count = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
+    let count = if args.len() > ARGS_MAX {
+        ARGS_MAX - 1
+    } else {
+        args.len()
+    };
     let mut shown: Vec<Vec<u8>> = args.iter_from(0).take(count).map(shorten).collect();
     if count < args.len() {
         shown.push(format!("... ({} more arguments)", args.len() - count).into_bytes());
@@ -185,14 +228,21 @@ mod tests {
         log.configure(10, 2);
         assert!(!log.is_slow(9_999) && log.is_slow(10_000));
         let bytes = vec![b'x'; 1000];
-        let long = [Span { start: 0, len: 1000 }];
+        let long = [Span {
+            start: 0,
+            len: 1000,
+        }];
         let many = [Span { start: 0, len: 1 }; 40];
         log.note(Args::new(&bytes, &long), 1, 0);
         log.note(Args::new(&bytes, &many), 2, 0);
         ids.fetch_add(1, Ordering::Relaxed);
         log.note(Args::new(&bytes, &long), 3, 0);
         let kept: Vec<&SlowRequest> = log.requests().collect();
-        assert_eq!(kept.iter().map(|slow| slow.id).collect::<Vec<_>>(), [8, 6], "newest first, and another core took the ID between them");
+        assert_eq!(
+            kept.iter().map(|slow| slow.id).collect::<Vec<_>>(),
+            [8, 6],
+            "newest first, and another core took the ID between them"
+        );
         assert!(kept[0].args[0].ends_with(b"... (872 more bytes)"));
         assert_eq!(kept[1].args.len(), 32);
         assert_eq!(kept[1].args[31], b"... (9 more arguments)");

@@ -24,13 +24,24 @@ pub struct SqlMetrics(OnceLock<[AtomicU64; METRICS.len()]>);
 
 impl SqlMetrics {
     pub fn set(&self, values: impl Iterator<Item = u64>) {
-        self.0.get_or_init(Default::default).iter().zip(values).for_each(|(stored, value)| stored.store(value, Ordering::Relaxed));
+        self.0
+            .get_or_init(Default::default)
+            .iter()
+            .zip(values)
+            .for_each(|(stored, value)| stored.store(value, Ordering::Relaxed));
     }
 
     pub fn collect(&self, out: &mut Scrape) {
         for (metric, value) in METRICS.into_iter().zip(self.0.get().into_iter().flatten()) {
             let value = value.load(Ordering::Relaxed);
-            out.add(metric, if metric.name.contains("_seconds") { Sample::seconds(value) } else { value.into() });
+            out.add(
+                metric,
+                if metric.name.contains("_seconds") {
+                    Sample::seconds(value)
+                } else {
+                    value.into()
+                },
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! ACL users and roles. Tests also run on several cores, so that an administrator and the affected client are rarely on the same one.
+//! ACL users and roles. Tests also run on several cores, so that an administrator and the affected
+//! client are rarely on the same one.
 
 mod revocation;
 
@@ -69,11 +70,28 @@ fn pipelined_requests_are_authorized_individually() {
     let mut world = World::new(Recipe::new(3, 3));
     let (mut a, mut b) = (world.client(), world.client());
     world.ask(&mut a, "ACL SETUSER me on nopass ~a* +set +get");
-    for line in ["AUTH me x", "SET a1 1", "SET b1 1", "GET a1", "AUTH default x", "GET b1"] {
+    for line in [
+        "AUTH me x",
+        "SET a1 1",
+        "SET b1 1",
+        "GET a1",
+        "AUTH default x",
+        "GET b1",
+    ] {
         b.send(line);
     }
     let replies: Vec<String> = (0..6).map(|_| world.reply(&mut b).to_string()).collect();
-    assert_eq!(replies, ["+OK", "+OK", "-NOPERM No permissions to access a key", "\"1\"", "+OK", "nil"]);
+    assert_eq!(
+        replies,
+        [
+            "+OK",
+            "+OK",
+            "-NOPERM No permissions to access a key",
+            "\"1\"",
+            "+OK",
+            "nil"
+        ]
+    );
 }
 
 #[test]

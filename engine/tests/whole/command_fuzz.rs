@@ -1,8 +1,9 @@
 //! Seeded fuzzer driven by the command table.
 //!
-//! Requests are generated from each command's syntax and then mutated: wrong argument counts, types and ranges. Six simulated servers
-//! receive the same requests: directly, inside `MULTI` and from a script, on one core and on three. No server may panic or stop
-//! answering, and a data command must fail with the same error everywhere.
+//! Requests are generated from each command's syntax and then mutated: wrong argument counts, types
+//! and ranges. Six simulated servers receive the same requests: directly, inside `MULTI` and from a
+//! script, on one core and on three. No server may panic or stop answering, and a data command must
+//! fail with the same error everywhere.
 //!
 //! `FUZZ_SEED` and `FUZZ_CASES` (requests per command) select a different or longer run.
 
@@ -14,10 +15,24 @@ use simulation::{Client, Recipe, Value, World};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Commands that open connections, stop the server, or take seconds and have no arguments.
-const EXCLUDED: &[&str] = &["failover", "migrate", "replicaof", "slaveof", "shutdown", "pfselftest"];
+const EXCLUDED: &[&str] = &[
+    "failover",
+    "migrate",
+    "replicaof",
+    "slaveof",
+    "shutdown",
+    "pfselftest",
+];
 
-/// Commands that can lock clients out or change limits. The servers are replaced after each of them.
-const DISRUPTIVE: &[&str] = &["acl|setuser", "client|pause", "config|set", "namespace|config", "namespace|drop"];
+/// Commands that can lock clients out or change limits. The servers are replaced after each of
+/// them.
+const DISRUPTIVE: &[&str] = &[
+    "acl|setuser",
+    "client|pause",
+    "config|set",
+    "namespace|config",
+    "namespace|drop",
+];
 
 /// With three cores, each of these hash tags belongs to a different core.
 const TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
@@ -31,17 +46,28 @@ const FIXTURES: &[(&str, &[&str])] = &[
     ("sorted-set", &["ZADD % 1 1 2 m 3 g"]),
     ("geo", &["GEOADD % 1 1 1 2 2 m 3 3 g"]),
     ("hyperloglog", &["PFADD % m g"]),
-    ("stream", &["XADD % 1 m 1", "XADD % 2 m 2", "XADD % 3 m 3", "XGROUP CREATE % g 0", "XREADGROUP GROUP g m COUNT 2 STREAMS % >"]),
+    (
+        "stream",
+        &[
+            "XADD % 1 m 1",
+            "XADD % 2 m 2",
+            "XADD % 3 m 3",
+            "XGROUP CREATE % g 0",
+            "XREADGROUP GROUP g m COUNT 2 STREAMS % >",
+        ],
+    ),
 ];
 
 /// Boundary values. None of them is a valid size that would allocate hundreds of megabytes.
-const NUMBERS: &str = "-1 -2 0 15 16 255 256 16384 65535 65536 4294967296 -2147483649 281474976710655 4611686018427387904 \
-                       9223372036854775 9223372036854775807 -9223372036854775807 -9223372036854775808 18446744073709551615 \
-                       0.5 1e308 -1e308 inf -inf nan";
-const STRINGS: &str = "m g x  * $ > - + (1 [m ( # 1-* 0-0 18446744073709551615-18446744073709551615 u8 i64 #1 [a- {a}* a\r\nb \0 é";
+const NUMBERS: &str = "-1 -2 0 15 16 255 256 16384 65535 65536 4294967296 -2147483649 \
+    281474976710655 4611686018427387904 9223372036854775 9223372036854775807 -9223372036854775807 \
+    -9223372036854775808 18446744073709551615 0.5 1e308 -1e308 inf -inf nan";
+const STRINGS: &str = "m g x  * $ > - + (1 [m ( # 1-* 0-0 \
+    18446744073709551615-18446744073709551615 u8 i64 #1 [a- {a}* a\r\nb \0 é";
 
 const FORWARD: &str = "return redis.pcall(unpack(ARGV))";
-const LIBRARY: &str = "FUNCTION LOAD REPLACE \"#!lua name=l\\nredis.register_function('f', function(keys) return keys end)\"";
+const LIBRARY: &str = "FUNCTION LOAD REPLACE \"#!lua name=l\\nredis.register_function('f', \
+    function(keys) return keys end)\"";
 
 /// Simulated time after which a request counts as blocked.
 const TIMEOUT_NS: u64 = 200_000_000;
@@ -83,8 +109,13 @@ impl Generator {
             (_, "db" | "destination-db" | "index1" | "index2") => self.pick("0 1 15 16 65535"),
             (_, "group") => "g".to_owned(),
             (_, "encoding" | "type") => self.pick("u1 u63 i8 i64 string"),
-            (_, "parameter") => self.pick("maxmemory timeout hz slowlog-max-len stream-node-max-entries list-max-listpack-size"),
-            (ArgumentKind::String | ArgumentKind::Pattern, _) if self.rng.one_in(4) => self.pick(STRINGS),
+            (_, "parameter") => self.pick(
+                "maxmemory timeout hz slowlog-max-len stream-node-max-entries \
+                 list-max-listpack-size",
+            ),
+            (ArgumentKind::String | ArgumentKind::Pattern, _) if self.rng.one_in(4) => {
+                self.pick(STRINGS)
+            }
             _ => self.pick("0 1 1 1 2 2 3"),
         }
     }
@@ -101,7 +132,10 @@ impl Generator {
             }
             match argument.kind {
                 ArgumentKind::PureToken => {}
-                ArgumentKind::Block => argument.arguments.iter().for_each(|part| self.expand(part, out)),
+                ArgumentKind::Block => argument
+                    .arguments
+                    .iter()
+                    .for_each(|part| self.expand(part, out)),
                 ArgumentKind::OneOf => {
                     let choice = self.below(argument.arguments.len());
                     self.expand(&argument.arguments[choice], out);
@@ -113,7 +147,9 @@ impl Generator {
 
     fn request(&mut self) -> Vec<String> {
         let mut args = Vec::new();
-        syntax::parse(self.command.syntax).iter().for_each(|argument| self.expand(argument, &mut args));
+        syntax::parse(self.command.syntax)
+            .iter()
+            .for_each(|argument| self.expand(argument, &mut args));
         let at = self.below(args.len() + 1);
         match self.below(10) {
             0 => args.truncate(at),
@@ -122,7 +158,12 @@ impl Generator {
             3 | 4 if at < args.len() => args[at] = self.any(),
             _ => {}
         }
-        self.command.full_name.split('|').map(str::to_owned).chain(args).collect()
+        self.command
+            .full_name
+            .split('|')
+            .map(str::to_owned)
+            .chain(args)
+            .collect()
     }
 }
 
@@ -142,28 +183,56 @@ struct Server {
 impl Server {
     fn all(seed: u64, has_wal: bool) -> Vec<Server> {
         let start = |cores, context| {
-            let mut world = if has_wal { durable::world(seed, cores, "batch") } else { World::new(Recipe::new(seed, cores)) };
+            let mut world = if has_wal {
+                durable::world(seed, cores, "batch")
+            } else {
+                World::new(Recipe::new(seed, cores))
+            };
             let mut client = world.client();
             // Namespace rules read a command's keys before its handler runs.
-            assert_eq!(world.ask(&mut client, "NAMESPACE CONFIG 0 default-ttl 1000000 max-keys 1000000").to_string(), "+OK");
+            assert_eq!(
+                world
+                    .ask(
+                        &mut client,
+                        "NAMESPACE CONFIG 0 default-ttl 1000000 max-keys 1000000"
+                    )
+                    .to_string(),
+                "+OK"
+            );
             assert_eq!(world.ask(&mut client, LIBRARY).to_string(), "\"l\"");
             world.ask(&mut client, "SCRIPT LOAD 'return 1'");
-            Server { world, client, context }
+            Server {
+                world,
+                client,
+                context,
+            }
         };
         [1, 3]
             .into_iter()
-            .flat_map(|cores| [Context::Direct, Context::Multi, Context::Script].map(|context| start(cores, context)))
+            .flat_map(|cores| {
+                [Context::Direct, Context::Multi, Context::Script]
+                    .map(|context| start(cores, context))
+            })
             .collect()
     }
 
-    /// Creates `key` with the type that the group works on and `other` with a different type, on every core.
+    /// Creates `key` with the type that the group works on and `other` with a different type, on
+    /// every core.
     fn load_fixtures(&mut self, group: &str, fallback: usize) {
-        let own = FIXTURES.iter().position(|(name, _)| *name == group.replace("bitmap", "string")).unwrap_or(fallback);
+        let own = FIXTURES
+            .iter()
+            .position(|(name, _)| *name == group.replace("bitmap", "string"))
+            .unwrap_or(fallback);
         let mut lines = Vec::new();
         for tag in TAGS {
             lines.push(format!("DEL {tag}key {tag}other {tag}missing"));
             for (name, fixture) in [("key", own), ("other", usize::from(own == 0))] {
-                lines.extend(FIXTURES[fixture].1.iter().map(|line| line.replace('%', &format!("{tag}{name}"))));
+                lines.extend(
+                    FIXTURES[fixture]
+                        .1
+                        .iter()
+                        .map(|line| line.replace('%', &format!("{tag}{name}"))),
+                );
             }
         }
         lines.iter().for_each(|line| self.client.send(line));
@@ -175,7 +244,11 @@ impl Server {
 
     /// Sends a request in this server's context and returns its error, if it fails.
     fn error_of(&mut self, command: &Command, request: &[String]) -> Option<String> {
-        let Server { world, client, context } = self;
+        let Server {
+            world,
+            client,
+            context,
+        } = self;
         let args: Vec<&[u8]> = request.iter().map(String::as_bytes).collect();
         match context {
             Context::Direct => client.send_words(&args),
@@ -185,7 +258,8 @@ impl Server {
                 client.send("EXEC");
             }
             Context::Script => {
-                // A declared key makes the script start on that key's core. A unique text keeps it from being known as cross-shard.
+                // A declared key makes the script start on that key's core. A unique text keeps it
+                // from being known as cross-shard.
                 let key = args.get(1).copied().unwrap_or_default();
                 let script = format!("{FORWARD} -- {}", world.net.now().monotonic.0);
                 client.send_words(&[&[b"EVAL", script.as_bytes(), b"1", key], &args[..]].concat());
@@ -199,11 +273,16 @@ impl Server {
         let (mut replies, timeout) = (Vec::new(), world.net.now().monotonic.0 + TIMEOUT_NS);
         world.run_until("replies", |net| {
             client.pump();
-            replies.extend(std::iter::from_fn(|| is_resp.then(|| client.take_reply()).flatten()));
+            replies.extend(std::iter::from_fn(|| {
+                is_resp.then(|| client.take_reply()).flatten()
+            }));
             replies.len() >= expected || client.is_closed() || net.now().monotonic.0 > timeout
         });
         let may_block = command.flags.has(Flags::BLOCKING) && *context == Context::Direct;
-        assert!(!is_data || may_block || replies.len() == expected, "replies: {replies:?}");
+        assert!(
+            !is_data || may_block || replies.len() == expected,
+            "replies: {replies:?}"
+        );
         if !is_data || replies.is_empty() {
             std::mem::replace(client, world.client()).close();
             if is_data {
@@ -216,7 +295,11 @@ impl Server {
             reply => reply,
         };
         // As in Redis, an error that passes through a script ends at its first NUL.
-        if let Value::Error(error) = reply { error.split('\0').next().map(str::to_owned) } else { None }
+        if let Value::Error(error) = reply {
+            error.split('\0').next().map(str::to_owned)
+        } else {
+            None
+        }
     }
 }
 
@@ -224,12 +307,22 @@ impl Server {
 fn run_case(servers: &mut [Server], command: &Command, request: &[String], step: &mut String) {
     let mut errors = Vec::new();
     for server in servers {
-        *step = format!("{request:?}, {:?}, {} cores", server.context, server.world.cores.len());
+        *step = format!(
+            "{request:?}, {:?}, {} cores",
+            server.context,
+            server.world.cores.len()
+        );
         errors.push(server.error_of(command, request));
     }
     if is_keyspace_command(command) {
         // Each context has its own text for a wrong argument count.
-        let agrees = |error: &Option<String>| if command.takes(request.len()) { *error == errors[0] } else { error.is_some() };
+        let agrees = |error: &Option<String>| {
+            if command.takes(request.len()) {
+                *error == errors[0]
+            } else {
+                error.is_some()
+            }
+        };
         assert!(errors.iter().all(agrees), "{request:?}: {errors:?}");
     }
 }
@@ -240,8 +333,13 @@ fn is_keyspace_command(command: &Command) -> bool {
 }
 
 fn fuzz(data_commands: bool, default_cases: u64) {
-    let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let (seed, cases) = (setting("FUZZ_SEED", 1), setting("FUZZ_CASES", default_cases));
+    let setting = |name, default| {
+        std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
+    };
+    let (seed, cases) = (
+        setting("FUZZ_SEED", 1),
+        setting("FUZZ_CASES", default_cases),
+    );
     let mut rng = Rng::new(seed);
     let mut servers = Server::all(seed, data_commands);
     let mut failures = Vec::new();
@@ -249,15 +347,22 @@ fn fuzz(data_commands: bool, default_cases: u64) {
         if EXCLUDED.contains(&command.full_name) || is_keyspace_command(command) != data_commands {
             continue;
         }
-        let mut generator = Generator { rng: rng.fork(), command };
+        let mut generator = Generator {
+            rng: rng.fork(),
+            command,
+        };
         let mut step = format!("fixtures for {}", command.full_name);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             let fallback = generator.below(FIXTURES.len());
             // The servers' clocks differ, so a short TTL must not carry over to the next case.
-            let sets_ttl = command.syntax.contains("seconds") && command.flags.has(Flags::WRITE) && !command.flags.has(Flags::BLOCKING);
+            let sets_ttl = command.syntax.contains("seconds")
+                && command.flags.has(Flags::WRITE)
+                && !command.flags.has(Flags::BLOCKING);
             for case in 0..if command.syntax.is_empty() { 2 } else { cases } {
                 if case == 0 || sets_ttl {
-                    servers.iter_mut().for_each(|server| server.load_fixtures(command.group, fallback));
+                    servers
+                        .iter_mut()
+                        .for_each(|server| server.load_fixtures(command.group, fallback));
                 }
                 run_case(&mut servers, command, &generator.request(), &mut step);
             }
@@ -272,7 +377,9 @@ fn fuzz(data_commands: bool, default_cases: u64) {
     assert!(failures.is_empty(), "seed {seed}:\n{}", failures.join("\n"));
     if data_commands {
         // Everything that was logged must replay.
-        servers.iter_mut().for_each(|server| durable::lose_power(&mut server.world, 2));
+        servers
+            .iter_mut()
+            .for_each(|server| durable::lose_power(&mut server.world, 2));
     }
 }
 

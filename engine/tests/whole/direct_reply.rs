@@ -23,7 +23,12 @@ impl Stepped {
         let mut world = World::new(recipe);
         let mut client = world.client();
         world.ask(&mut client, "MSET a of-a b of-b");
-        let mut stepped = Stepped { world, client, home: 0, owner: 1 };
+        let mut stepped = Stepped {
+            world,
+            client,
+            home: 0,
+            owner: 1,
+        };
         stepped.client.send("PING");
         stepped.run(0);
         if stepped.replies().is_empty() {
@@ -47,10 +52,13 @@ impl Stepped {
     fn replies(&mut self) -> Vec<String> {
         self.world.net.advance(Duration::from_micros(50));
         self.client.pump();
-        std::iter::from_fn(|| self.client.take_reply()).map(|reply| reply.to_string()).collect()
+        std::iter::from_fn(|| self.client.take_reply())
+            .map(|reply| reply.to_string())
+            .collect()
     }
 
-    /// Sends a `GET` of the key on `core`, and lets the connection's core receive it. Returns the expected reply.
+    /// Sends a `GET` of the key on `core`, and lets the connection's core receive it. Returns the
+    /// expected reply.
     fn get(&mut self, core: usize) -> String {
         self.client.send(&format!("GET {}", KEYS[core]));
         self.run(self.home);
@@ -93,8 +101,15 @@ fn a_client_that_has_finished_sending_gets_its_reply_and_is_closed() {
         let mut stepped = Stepped::new(seed);
         let reply = stepped.get(stepped.owner);
         stepped.client.finish();
-        let order = if seed % 2 == 0 { [stepped.home, stepped.owner] } else { [stepped.owner, stepped.home] };
-        order.into_iter().chain([stepped.home]).for_each(|core| stepped.run(core));
+        let order = if seed % 2 == 0 {
+            [stepped.home, stepped.owner]
+        } else {
+            [stepped.owner, stepped.home]
+        };
+        order
+            .into_iter()
+            .chain([stepped.home])
+            .for_each(|core| stepped.run(core));
         assert_eq!(stepped.replies(), [reply]);
         assert!(stepped.client.is_closed());
     }
@@ -103,17 +118,35 @@ fn a_client_that_has_finished_sending_gets_its_reply_and_is_closed() {
 /// The default network often accepts only part of a send.
 #[test]
 fn partly_sent_replies_are_completed_and_counted() {
-    let counter = |info: &str, name: &str| info.lines().find_map(|line| line.strip_prefix(name)).unwrap().parse::<usize>().unwrap();
+    let counter = |info: &str, name: &str| {
+        info.lines()
+            .find_map(|line| line.strip_prefix(name))
+            .unwrap()
+            .parse::<usize>()
+            .unwrap()
+    };
     let mut world = World::new(Recipe::new(1, 2));
     let (mut client, value) = (world.client(), "v".repeat(900));
     world.ask(&mut client, &format!("MSET a {value} b {value}"));
     let before = world.ask(&mut client, "INFO everything").text();
     for index in 0..200 {
-        assert_eq!(world.ask(&mut client, &format!("GET {}", KEYS[index % 2])).text(), value);
+        assert_eq!(
+            world
+                .ask(&mut client, &format!("GET {}", KEYS[index % 2]))
+                .text(),
+            value
+        );
     }
     let after = world.ask(&mut client, "INFO everything").text();
     let growth = |name| counter(&after, name) - counter(&before, name);
     let bulk_bytes = |text: &str| format!("${}\r\n{text}\r\n", text.len()).len();
-    assert_eq!(growth("total_net_output_bytes:"), 200 * bulk_bytes(&value) + bulk_bytes(&before));
-    assert!((105..180).contains(&growth("mesh_messages:")), "100 requests, and the rest of some replies: {}", growth("mesh_messages:"));
+    assert_eq!(
+        growth("total_net_output_bytes:"),
+        200 * bulk_bytes(&value) + bulk_bytes(&before)
+    );
+    assert!(
+        (105..180).contains(&growth("mesh_messages:")),
+        "100 requests, and the rest of some replies: {}",
+        growth("mesh_messages:")
+    );
 }

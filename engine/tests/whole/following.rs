@@ -1,4 +1,5 @@
-//! Client-visible behavior of a replica. Its primary is unreachable here; `ci/conformance` tests the replication itself.
+//! Client-visible behavior of a replica. Its primary is unreachable here; `ci/conformance` tests
+//! the replication itself.
 
 use simulation::{Recipe, World, play};
 use std::time::Duration;
@@ -84,15 +85,35 @@ fn replica_hides_expired_keys_without_deleting_them() {
     let mut world = World::new(Recipe::new(4, 2));
     let mut client = world.client();
     for index in 0..20 {
-        assert_eq!(world.ask(&mut client, &format!("SET k:{index} v PX 100")).to_string(), "+OK");
+        assert_eq!(
+            world
+                .ask(&mut client, &format!("SET k:{index} v PX 100"))
+                .to_string(),
+            "+OK"
+        );
     }
-    assert_eq!(world.ask(&mut client, "REPLICAOF leader 6379").to_string(), "+OK");
+    assert_eq!(
+        world.ask(&mut client, "REPLICAOF leader 6379").to_string(),
+        "+OK"
+    );
     world.pass(Duration::from_secs(2));
     for index in 0..20 {
-        assert_eq!(world.ask(&mut client, &format!("EXISTS k:{index}")).integer(), 0);
+        assert_eq!(
+            world
+                .ask(&mut client, &format!("EXISTS k:{index}"))
+                .integer(),
+            0
+        );
     }
-    assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 20, "the primary has not deleted them");
-    assert_eq!(world.ask(&mut client, "REPLICAOF NO ONE").to_string(), "+OK");
+    assert_eq!(
+        world.ask(&mut client, "DBSIZE").integer(),
+        20,
+        "the primary has not deleted them"
+    );
+    assert_eq!(
+        world.ask(&mut client, "REPLICAOF NO ONE").to_string(),
+        "+OK"
+    );
     world.pass(Duration::from_secs(1));
     assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 0);
 }
@@ -104,7 +125,16 @@ fn replicaof_unblocks_blocked_clients() {
         let (mut waiting, mut client) = (world.client(), world.client());
         waiting.send("BLPOP a b c 0");
         world.pass(Duration::from_millis(10));
-        assert_eq!(world.ask(&mut client, "REPLICAOF leader 6379").to_string(), "+OK");
-        assert!(world.reply(&mut waiting).to_string().starts_with("-UNBLOCKED force unblock"), "{cores} cores");
+        assert_eq!(
+            world.ask(&mut client, "REPLICAOF leader 6379").to_string(),
+            "+OK"
+        );
+        assert!(
+            world
+                .reply(&mut waiting)
+                .to_string()
+                .starts_with("-UNBLOCKED force unblock"),
+            "{cores} cores"
+        );
     }
 }

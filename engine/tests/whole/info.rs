@@ -6,7 +6,11 @@ use std::time::Duration;
 /// A field of `INFO`, as text.
 fn field(world: &mut World, client: &mut Client, section: &str, name: &str) -> Option<String> {
     let info = world.ask(client, &format!("INFO {section}"));
-    info.text().lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':').map(str::to_owned))
+    info.text().lines().find_map(|line| {
+        line.strip_prefix(name)?
+            .strip_prefix(':')
+            .map(str::to_owned)
+    })
 }
 
 #[test]
@@ -29,7 +33,10 @@ fn subexpiry_counts_hashes_with_field_ttls() {
             let reply = world.ask(&mut client, line).to_string();
             assert!(!reply.starts_with('-'), "{line}: {reply}");
             let stats = field(&mut world, &mut client, "keyspace", "db0").expect("there are keys");
-            assert!(stats.ends_with(&format!(",subexpiry={expected}")), "{line}: {stats}");
+            assert!(
+                stats.ends_with(&format!(",subexpiry={expected}")),
+                "{line}: {stats}"
+            );
         }
         world.pass(Duration::from_millis(500));
         let stats = field(&mut world, &mut client, "keyspace", "db0").expect("there are keys");
@@ -41,7 +48,11 @@ fn subexpiry_counts_hashes_with_field_ttls() {
 fn errorstats_preserves_non_utf8_names() {
     let mut world = World::new(Recipe::new(3, 2));
     let mut client = world.client();
-    client.send_words(&[b"EVAL", b"return redis.error_reply('\xff\xfeBAD oops')", b"0"]);
+    client.send_words(&[
+        b"EVAL",
+        b"return redis.error_reply('\xff\xfeBAD oops')",
+        b"0",
+    ]);
     world.reply(&mut client);
     client.send("INFO errorstats");
     let mut received = Vec::new();
@@ -59,11 +70,26 @@ fn moving_an_element_counts_as_one_change() {
     let mut client = world.client();
     world.ask(&mut client, "RPUSH l 1 2 3");
     let mut changes = |world: &mut World| -> u64 {
-        field(world, &mut client, "persistence", "rdb_changes_since_last_save").and_then(|text| text.parse().ok()).expect("a number")
+        field(
+            world,
+            &mut client,
+            "persistence",
+            "rdb_changes_since_last_save",
+        )
+        .and_then(|text| text.parse().ok())
+        .expect("a number")
     };
     let before = changes(&mut world);
     let mut other = world.client();
-    for (moved, line) in ["LMOVE l m LEFT RIGHT", "LMOVE l l LEFT RIGHT", "RPOPLPUSH l m", "RPOPLPUSH l m"].into_iter().enumerate() {
+    for (moved, line) in [
+        "LMOVE l m LEFT RIGHT",
+        "LMOVE l l LEFT RIGHT",
+        "RPOPLPUSH l m",
+        "RPOPLPUSH l m",
+    ]
+    .into_iter()
+    .enumerate()
+    {
         world.ask(&mut other, line);
         assert_eq!(changes(&mut world), before + moved as u64 + 1, "{line}");
     }

@@ -22,48 +22,120 @@ fn token(world: &mut World, admin: &mut Client, rest: &str) -> String {
 #[test]
 fn token_authenticates_until_revoked() {
     let (mut world, mut admin) = world(Recipe::new(1, 3));
-    assert_eq!(world.ask(&mut admin, "ACL SETUSER app on ~* +get +acl|whoami").to_string(), "+OK");
-    let (first, second) = (token(&mut world, &mut admin, "ci"), token(&mut world, &mut admin, "cron"));
-    for login in [format!("AUTH {first}"), format!("AUTH app {first}"), format!("HELLO 2 AUTH app {second}")] {
+    assert_eq!(
+        world
+            .ask(&mut admin, "ACL SETUSER app on ~* +get +acl|whoami")
+            .to_string(),
+        "+OK"
+    );
+    let (first, second) = (
+        token(&mut world, &mut admin, "ci"),
+        token(&mut world, &mut admin, "cron"),
+    );
+    for login in [
+        format!("AUTH {first}"),
+        format!("AUTH app {first}"),
+        format!("HELLO 2 AUTH app {second}"),
+    ] {
         let mut client = world.client();
-        assert!(!matches!(world.ask(&mut client, &login), Value::Error(_)), "{login}");
+        assert!(
+            !matches!(world.ask(&mut client, &login), Value::Error(_)),
+            "{login}"
+        );
         assert_eq!(world.ask(&mut client, "ACL WHOAMI").to_string(), "\"app\"");
     }
     let user_info = world.ask(&mut admin, "ACL GETUSER app").to_string();
-    assert!(user_info.ends_with("\"tokens\" [\"ci\" \"cron\"]]"), "{user_info}");
-    let acl_list = world.ask(&mut admin, "ACL LIST").to_string();
-    assert!(acl_list.contains(" token=ci:") && !acl_list.contains(&first) && !acl_list.contains(&first[4..]), "{acl_list}");
-    assert_eq!(world.ask(&mut admin, "ACL DELTOKEN app ci").to_string(), ":1");
-    assert_eq!(world.ask(&mut admin, "ACL DELTOKEN app ci").to_string(), ":0");
-    let mut client = world.client();
-    assert!(world.ask(&mut client, &format!("AUTH {first}")).to_string().starts_with("-WRONGPASS"));
     assert!(
-        world.ask(&mut client, &format!("AUTH default {second}")).to_string().starts_with("-WRONGPASS"),
+        user_info.ends_with("\"tokens\" [\"ci\" \"cron\"]]"),
+        "{user_info}"
+    );
+    let acl_list = world.ask(&mut admin, "ACL LIST").to_string();
+    assert!(
+        acl_list.contains(" token=ci:")
+            && !acl_list.contains(&first)
+            && !acl_list.contains(&first[4..]),
+        "{acl_list}"
+    );
+    assert_eq!(
+        world.ask(&mut admin, "ACL DELTOKEN app ci").to_string(),
+        ":1"
+    );
+    assert_eq!(
+        world.ask(&mut admin, "ACL DELTOKEN app ci").to_string(),
+        ":0"
+    );
+    let mut client = world.client();
+    assert!(
+        world
+            .ask(&mut client, &format!("AUTH {first}"))
+            .to_string()
+            .starts_with("-WRONGPASS")
+    );
+    assert!(
+        world
+            .ask(&mut client, &format!("AUTH default {second}"))
+            .to_string()
+            .starts_with("-WRONGPASS"),
         "the token belongs to another user"
     );
-    assert_eq!(world.ask(&mut client, &format!("AUTH {second}")).to_string(), "+OK");
+    assert_eq!(
+        world
+            .ask(&mut client, &format!("AUTH {second}"))
+            .to_string(),
+        "+OK"
+    );
     // `resetpass` also removes all tokens.
-    assert_eq!(world.ask(&mut admin, "ACL SETUSER app resetpass").to_string(), "+OK");
+    assert_eq!(
+        world
+            .ask(&mut admin, "ACL SETUSER app resetpass")
+            .to_string(),
+        "+OK"
+    );
     world.closed(&mut client);
     client = world.client();
-    assert!(world.ask(&mut client, &format!("AUTH {second}")).to_string().starts_with("-WRONGPASS"));
+    assert!(
+        world
+            .ask(&mut client, &format!("AUTH {second}"))
+            .to_string()
+            .starts_with("-WRONGPASS")
+    );
 }
 
 #[test]
 fn token_expiry_closes_its_connections() {
     let (mut world, mut admin) = world(Recipe::new(2, 2));
-    assert_eq!(world.ask(&mut admin, "ACL SETUSER app on >pw ~* +get").to_string(), "+OK");
+    assert_eq!(
+        world
+            .ask(&mut admin, "ACL SETUSER app on >pw ~* +get")
+            .to_string(),
+        "+OK"
+    );
     let token = token(&mut world, &mut admin, "ci EX 100");
     let (mut short, mut long, mut other) = (world.client(), world.client(), world.client());
-    assert_eq!(world.ask(&mut short, &format!("AUTH {token}")).to_string(), "+OK");
-    assert_eq!(world.ask(&mut long, &format!("AUTH {token}")).to_string(), "+OK");
+    assert_eq!(
+        world.ask(&mut short, &format!("AUTH {token}")).to_string(),
+        "+OK"
+    );
+    assert_eq!(
+        world.ask(&mut long, &format!("AUTH {token}")).to_string(),
+        "+OK"
+    );
     assert_eq!(world.ask(&mut long, "AUTH app pw").to_string(), "+OK");
     world.pass(Duration::from_secs(95));
     assert_eq!(world.ask(&mut short, "GET a").to_string(), "nil");
     world.pass(Duration::from_secs(10));
     world.closed(&mut short);
-    assert_eq!(world.ask(&mut long, "GET a").to_string(), "nil", "a password login does not expire");
-    assert!(world.ask(&mut other, &format!("AUTH {token}")).to_string().starts_with("-WRONGPASS"));
+    assert_eq!(
+        world.ask(&mut long, "GET a").to_string(),
+        "nil",
+        "a password login does not expire"
+    );
+    assert!(
+        world
+            .ask(&mut other, &format!("AUTH {token}"))
+            .to_string()
+            .starts_with("-WRONGPASS")
+    );
 }
 
 #[test]
@@ -91,7 +163,10 @@ fn tokens_are_named_and_defined_by_rules() {
 
 #[test]
 fn repeated_login_failures_cause_a_lockout() {
-    let recipe = Recipe::new(3, 2).set("login-failures-max", "3").set("login-lockout", "60").set("requirepass", "secret");
+    let recipe = Recipe::new(3, 2)
+        .set("login-failures-max", "3")
+        .set("login-lockout", "60")
+        .set("requirepass", "secret");
     let mut world = World::new(recipe);
     play(
         &mut world,

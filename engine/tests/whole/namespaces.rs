@@ -34,7 +34,8 @@ fn create_select_configure_and_drop() {
         a> SELECT store
         = +OK
         b> NAMESPACE INFO store
-        = [\"number\" :1 \"keys\" :1 \"expiring\" :0 \"ttl-ms-mean\" :0 \"memory\" :… \"clients\" :2 …
+        = [\"number\" :1 \"keys\" :1 \"expiring\" :0 \"ttl-ms-mean\" :0 \"memory\" :… \"clients\" \
+         :2 …
         b> NAMESPACE DROP nobody
         = -ERR there is no namespace 'nobody'
         b> NAMESPACE DROP store
@@ -44,7 +45,8 @@ fn create_select_configure_and_drop() {
         b> NAMESPACE LIST
         = []
         b> CONFIG SET namespaces \"3 name=x durability=batch\"
-        = -ERR CONFIG SET failed (possibly related to argument 'namespaces') - persistence requires a data directory; …
+        = -ERR CONFIG SET failed (possibly related to argument 'namespaces') - persistence \
+         requires a data directory; …
         ",
     );
 }
@@ -54,17 +56,31 @@ fn full_namespace_rejects_only_its_own_writes() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         // Cores that write in sequence each round up their share of the remaining quota.
         let keys_max = 10 + usize::from(cores) - 1;
-        let mut world = World::new(Recipe::new(seed, cores).set("namespaces", "1 name=small max-keys=10 max-value-size=100"));
+        let mut world = World::new(
+            Recipe::new(seed, cores)
+                .set("namespaces", "1 name=small max-keys=10 max-value-size=100"),
+        );
         let mut client = world.client();
         world.ask(&mut client, "SELECT small");
         let mut replies: Vec<String> = Vec::new();
         for number in 0..20 {
-            replies.push(world.ask(&mut client, &format!("SET key:{number} x")).to_string());
+            replies.push(
+                world
+                    .ask(&mut client, &format!("SET key:{number} x"))
+                    .to_string(),
+            );
             world.pass(Duration::from_millis(200));
         }
         let accepted = replies.iter().filter(|reply| *reply == "+OK").count();
-        assert!((10..=keys_max).contains(&accepted), "{replies:?}; seed {seed}");
-        assert!(replies[19].starts_with("-OOM") && replies[19].contains("max-keys"), "{}", replies[19]);
+        assert!(
+            (10..=keys_max).contains(&accepted),
+            "{replies:?}; seed {seed}"
+        );
+        assert!(
+            replies[19].starts_with("-OOM") && replies[19].contains("max-keys"),
+            "{}",
+            replies[19]
+        );
         if cores > 1 {
             continue;
         }
@@ -127,7 +143,11 @@ fn full_namespace_rejects_only_its_own_writes() {
             (format!("MSET key:0 x key:2 {}", "v".repeat(101)), true),
         ] {
             let reply = world.ask(&mut client, &line).to_string();
-            assert_eq!(reply.contains("max-value-size"), is_refused, "{line}: {reply}; seed {seed}");
+            assert_eq!(
+                reply.contains("max-value-size"),
+                is_refused,
+                "{line}: {reply}; seed {seed}"
+            );
         }
     }
 }
@@ -142,10 +162,14 @@ fn cross_core_rename_does_not_bypass_max_keys() {
         world.ask(&mut client, &format!("RENAME a z{number}"));
     }
     let key_count = world.ask(&mut client, "DBSIZE").integer();
-    assert!((3..=4).contains(&key_count), "{key_count}: each core rounds up its share of the remaining quota");
+    assert!(
+        (3..=4).contains(&key_count),
+        "{key_count}: each core rounds up its share of the remaining quota"
+    );
 }
 
-/// Here, shard ownership is transferred to a transaction, or to a script whose first write needs free quota.
+/// Here, shard ownership is transferred to a transaction, or to a script whose first write needs
+/// free quota.
 #[test]
 fn transactions_and_scripts_do_not_bypass_max_keys() {
     for cores in [2, 3] {
@@ -178,21 +202,43 @@ fn transactions_and_scripts_do_not_bypass_max_keys() {
 
 #[test]
 fn a_script_exceeds_max_keys_only_by_the_reserve() {
-    let bodies = ["'SET', 'k' .. i, 1", "'SET', '{a}' .. i, 1", "'MSET', 'k' .. i, 1, 'l' .. i, 1", "'RPUSH', 'k' .. i, 1"];
+    let bodies = [
+        "'SET', 'k' .. i, 1",
+        "'SET', '{a}' .. i, 1",
+        "'MSET', 'k' .. i, 1, 'l' .. i, 1",
+        "'RPUSH', 'k' .. i, 1",
+    ];
     for (cores, body, eviction) in [1, 3]
         .into_iter()
         .flat_map(|cores| bodies.map(|body| (cores, body)))
-        .flat_map(|(cores, body)| ["noeviction", "allkeys-lru"].map(|eviction| (cores, body, eviction)))
+        .flat_map(|(cores, body)| {
+            ["noeviction", "allkeys-lru"].map(|eviction| (cores, body, eviction))
+        })
     {
-        let mut world = World::new(Recipe::new(11, cores).set("namespaces", &format!("1 max-keys=50 eviction={eviction}")));
+        let mut world = World::new(
+            Recipe::new(11, cores).set("namespaces", &format!("1 max-keys=50 eviction={eviction}")),
+        );
         let mut client = world.client();
         world.ask(&mut client, "SELECT 1");
-        let reply = world.ask(&mut client, &format!("EVAL \"for i = 1, 1500 do redis.call({body}) end\" 0")).to_string();
-        let (key_count, context) = (world.ask(&mut client, "DBSIZE").integer(), format!("{body}; {cores} cores, {eviction}: {reply}"));
-        assert_eq!(reply.contains("max-keys"), eviction == "noeviction", "{context}");
+        let reply = world
+            .ask(
+                &mut client,
+                &format!("EVAL \"for i = 1, 1500 do redis.call({body}) end\" 0"),
+            )
+            .to_string();
+        let (key_count, context) = (
+            world.ask(&mut client, "DBSIZE").integer(),
+            format!("{body}; {cores} cores, {eviction}: {reply}"),
+        );
+        assert_eq!(
+            reply.contains("max-keys"),
+            eviction == "noeviction",
+            "{context}"
+        );
         // A core does not see the keys of the other cores' last commands.
         assert!(
-            key_count <= 1050 + 2 * i64::from(cores - 1) && (key_count >= 1048 || eviction != "noeviction"),
+            key_count <= 1050 + 2 * i64::from(cores - 1)
+                && (key_count >= 1048 || eviction != "noeviction"),
             "{key_count} keys; {context}"
         );
     }
@@ -207,29 +253,45 @@ fn smove_to_a_new_set_needs_quota() {
         for number in 0..100 {
             world.ask(&mut client, &format!("SADD from {number}"));
             world.ask(&mut client, &format!("SMOVE from to{number} {number}"));
-            for line in ["MULTI".to_owned(), format!("SADD from {number}"), format!("SMOVE from also{number} {number}"), "EXEC".to_owned()]
-            {
+            for line in [
+                "MULTI".to_owned(),
+                format!("SADD from {number}"),
+                format!("SMOVE from also{number} {number}"),
+                "EXEC".to_owned(),
+            ] {
                 world.ask(&mut client, &line);
             }
         }
         let key_count = world.ask(&mut client, "DBSIZE").integer();
-        assert!((3..3 + i64::from(cores)).contains(&key_count), "{key_count}: each core rounds up its share of the remaining quota");
+        assert!(
+            (3..3 + i64::from(cores)).contains(&key_count),
+            "{key_count}: each core rounds up its share of the remaining quota"
+        );
         // Existing sets still accept members.
         assert_eq!(world.ask(&mut client, "SADD to0 a").to_string(), ":1");
-        assert_eq!(world.ask(&mut client, "SMOVE to0 also0 a").to_string(), ":1");
+        assert_eq!(
+            world.ask(&mut client, "SMOVE to0 also0 a").to_string(),
+            ":1"
+        );
     }
 }
 
 #[test]
 fn a_namespace_evicts_its_own_keys_only() {
-    let mut world = World::new(Recipe::new(3, 2).set("namespaces", "1 max-keys=50 eviction=allkeys-lru"));
+    let mut world =
+        World::new(Recipe::new(3, 2).set("namespaces", "1 max-keys=50 eviction=allkeys-lru"));
     let mut client = world.client();
     for number in 0..100 {
         world.ask(&mut client, &format!("SET key:{number} x"));
     }
     world.ask(&mut client, "SELECT 1");
     for number in 0..300 {
-        assert_eq!(world.ask(&mut client, &format!("SET key:{number} x")).to_string(), "+OK");
+        assert_eq!(
+            world
+                .ask(&mut client, &format!("SET key:{number} x"))
+                .to_string(),
+            "+OK"
+        );
         world.pass(Duration::from_millis(20));
     }
     let key_count = world.ask(&mut client, "DBSIZE").integer();
@@ -294,7 +356,12 @@ fn max_ops_throttles_without_dropping_requests() {
     assert!((950..=1050).contains(&rate), "{rate} per second");
     assert_eq!(world.ask(&mut other, "PING").to_string(), "+PONG");
     // Without the limit, all remaining requests are answered.
-    assert_eq!(world.ask(&mut other, "NAMESPACE CONFIG 1 max-ops 0").to_string(), "+OK");
+    assert_eq!(
+        world
+            .ask(&mut other, "NAMESPACE CONFIG 1 max-ops 0")
+            .to_string(),
+        "+OK"
+    );
     let rate = answered_per_second(&mut world, &mut flood, Duration::from_millis(500));
     assert!(rate > 30_000, "{rate} per second");
     assert_eq!(world.ask(&mut flood[0], "PING").to_string(), "+PONG");
@@ -317,7 +384,9 @@ fn max_ops_applies_across_all_cores() {
 #[test]
 fn default_ttl_and_retention_apply_to_keys() {
     for (seed, cores) in [(6, 1), (7, 3)] {
-        let mut world = World::new(Recipe::new(seed, cores).set("namespaces", "1 default-ttl=100 retention=user::10"));
+        let mut world = World::new(
+            Recipe::new(seed, cores).set("namespaces", "1 default-ttl=100 retention=user::10"),
+        );
         play(
             &mut world,
             "
@@ -368,7 +437,13 @@ fn default_ttl_and_retention_apply_to_keys() {
         world.pass(Duration::from_secs(11));
         let mut client = world.client();
         world.ask(&mut client, "SELECT 1");
-        assert_eq!(world.ask(&mut client, "EXISTS user:1 user:2 user:3 a").integer(), 1, "seed {seed}");
+        assert_eq!(
+            world
+                .ask(&mut client, "EXISTS user:1 user:2 user:3 a")
+                .integer(),
+            1,
+            "seed {seed}"
+        );
     }
 }
 
@@ -380,15 +455,25 @@ fn retention_applies_to_existing_keys() {
         world.ask(&mut client, &format!("SET user:{number} x"));
         world.ask(&mut client, &format!("SET kept:{number} x"));
     }
-    assert_eq!(world.ask(&mut client, "NAMESPACE CONFIG 0 retention user::5").to_string(), "+OK");
+    assert_eq!(
+        world
+            .ask(&mut client, "NAMESPACE CONFIG 0 retention user::5")
+            .to_string(),
+        "+OK"
+    );
     world.pass(Duration::from_secs(7));
     assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 50);
 }
 
 /// A field of a report.
 fn field(report: &Value, name: &str) -> String {
-    let Value::Array(parts) = report else { panic!("{report}") };
-    let at = parts.chunks_exact(2).find(|pair| pair[0].text() == name).unwrap_or_else(|| panic!("no {name} in {report}"));
+    let Value::Array(parts) = report else {
+        panic!("{report}")
+    };
+    let at = parts
+        .chunks_exact(2)
+        .find(|pair| pair[0].text() == name)
+        .unwrap_or_else(|| panic!("no {name} in {report}"));
     at[1].to_string()
 }
 
@@ -406,10 +491,18 @@ fn erase_reports_deleted_keys() {
             world.reply(&mut client);
         }
         let report = world.ask(&mut client, "NAMESPACE ERASE 0 user:42:");
-        let counts = ["keys", "string", "list", "hash", "complete"].map(|name| field(&report, name));
-        assert_eq!(counts, [":2001", ":2000", ":1", ":0", ":1"], "{report}; seed {seed}");
+        let counts =
+            ["keys", "string", "list", "hash", "complete"].map(|name| field(&report, name));
+        assert_eq!(
+            counts,
+            [":2001", ":2000", ":1", ":0", ":1"],
+            "{report}; seed {seed}"
+        );
         assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 2000);
         let again = world.ask(&mut client, "NAMESPACE ERASE 0 user:42:");
-        assert_eq!((field(&again, "keys"), field(&again, "passes")), (":0".to_owned(), ":1".to_owned()));
+        assert_eq!(
+            (field(&again, "keys"), field(&again, "passes")),
+            (":0".to_owned(), ":1".to_owned())
+        );
     }
 }

@@ -29,7 +29,8 @@ fn notifications_are_off_by_default() {
     );
 }
 
-/// Holds whichever cores own the keys, and whether the command runs on one of them, on a scratch shard or in a transaction.
+/// Holds whichever cores own the keys, and whether the command runs on one of them, on a scratch
+/// shard or in a transaction.
 #[test]
 fn each_key_is_notified_once() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 5)] {
@@ -37,12 +38,24 @@ fn each_key_is_notified_once() {
         let (mut subscriber, mut writer) = (world.client(), world.client());
         world.ask(&mut subscriber, "PSUBSCRIBE __keyevent@*");
         for (lines, expected) in [
-            (&["MSET a 1 b 2 c 3 d 4"][..], &["set a", "set b", "set c", "set d"][..]),
+            (
+                &["MSET a 1 b 2 c 3 d 4"][..],
+                &["set a", "set b", "set c", "set d"][..],
+            ),
             (&["RENAME a e"], &["rename_from a", "rename_to e"]),
             (&["DEL b c none"], &["del b", "del c"]),
-            (&["RPUSH l 1 2", "RPUSH m 3", "LMOVE l m LEFT RIGHT"], &["rpush l", "rpush m", "rpush m", "lpop l"]),
-            (&["SADD s x", "SADD t y", "SUNIONSTORE u s t"], &["sadd s", "sadd t", "sunionstore u"]),
-            (&["MULTI", "SET x 1", "INCR y", "EXEC"], &["set x", "incrby y"]),
+            (
+                &["RPUSH l 1 2", "RPUSH m 3", "LMOVE l m LEFT RIGHT"],
+                &["rpush l", "rpush m", "rpush m", "lpop l"],
+            ),
+            (
+                &["SADD s x", "SADD t y", "SUNIONSTORE u s t"],
+                &["sadd s", "sadd t", "sunionstore u"],
+            ),
+            (
+                &["MULTI", "SET x 1", "INCR y", "EXEC"],
+                &["set x", "incrby y"],
+            ),
             (&["GET x", "DBSIZE", "FLUSHALL"], &[]),
         ] {
             for line in lines {
@@ -53,14 +66,22 @@ fn each_key_is_notified_once() {
             for _ in expected {
                 let message = world.reply(&mut subscriber);
                 let event = message.parts()[2].text();
-                events.push(format!("{} {}", event.trim_start_matches("__keyevent@0__:"), message.parts()[3].text()));
+                events.push(format!(
+                    "{} {}",
+                    event.trim_start_matches("__keyevent@0__:"),
+                    message.parts()[3].text()
+                ));
             }
             // Events from different cores arrive in any order.
             let mut expected: Vec<&str> = expected.to_vec();
             events.sort_unstable();
             expected.sort_unstable();
             assert_eq!(events, expected, "{lines:?}, seed {seed}, {cores} cores");
-            assert_eq!(world.ask(&mut subscriber, "PING").to_string(), "[\"pong\" \"\"]", "{lines:?}: nothing more");
+            assert_eq!(
+                world.ask(&mut subscriber, "PING").to_string(),
+                "[\"pong\" \"\"]",
+                "{lines:?}: nothing more"
+            );
         }
     }
 }
@@ -72,14 +93,24 @@ fn key_expiry_is_notified_on_time() {
         let (mut subscriber, mut writer) = (world.client(), world.client());
         world.ask(&mut subscriber, "SUBSCRIBE __keyevent@0__:expired");
         for number in 0..20 {
-            world.ask(&mut writer, &format!("SET k:{number} v PX {}", 1000 + 10 * number));
+            world.ask(
+                &mut writer,
+                &format!("SET k:{number} v PX {}", 1000 + 10 * number),
+            );
         }
         let start = world.net.now().monotonic;
         for number in 0..20 {
-            assert_eq!(world.reply(&mut subscriber).parts()[2].text(), format!("k:{number}"), "{cores} cores");
+            assert_eq!(
+                world.reply(&mut subscriber).parts()[2].text(),
+                format!("k:{number}"),
+                "{cores} cores"
+            );
         }
         let ms = world.net.now().monotonic.since(start) / 1_000_000;
-        assert!((1000..1300).contains(&ms), "{ms} ms, without any access to the keys");
+        assert!(
+            (1000..1300).contains(&ms),
+            "{ms} ms, without any access to the keys"
+        );
     }
 }
 
@@ -89,17 +120,36 @@ fn field_expiry_is_notified_on_time() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores).set("notify-keyspace-events", "EA"));
         let (mut subscriber, mut writer) = (world.client(), world.client());
-        for line in ["HSET h a 1 b 2 c 3", "HPEXPIRE h 1000 FIELDS 1 a", "HPEXPIRE h 2000 FIELDS 2 b c", "HSET k a 1 b 2", "PEXPIRE k 3000"]
-        {
-            assert!(!world.ask(&mut writer, line).to_string().starts_with('-'), "{line}");
+        for line in [
+            "HSET h a 1 b 2 c 3",
+            "HPEXPIRE h 1000 FIELDS 1 a",
+            "HPEXPIRE h 2000 FIELDS 2 b c",
+            "HSET k a 1 b 2",
+            "PEXPIRE k 3000",
+        ] {
+            assert!(
+                !world.ask(&mut writer, line).to_string().starts_with('-'),
+                "{line}"
+            );
         }
         world.ask(&mut subscriber, "PSUBSCRIBE __keyevent@*");
         let start = world.net.now().monotonic;
-        for (event, key, ms) in [("hexpired", "h", 1000), ("hexpired", "h", 2000), ("del", "h", 2000), ("expired", "k", 3000)] {
+        for (event, key, ms) in [
+            ("hexpired", "h", 1000),
+            ("hexpired", "h", 2000),
+            ("del", "h", 2000),
+            ("expired", "k", 3000),
+        ] {
             let message = world.reply(&mut subscriber);
-            assert_eq!((message.parts()[2].text(), message.parts()[3].text()), (format!("__keyevent@0__:{event}"), key.to_owned()));
+            assert_eq!(
+                (message.parts()[2].text(), message.parts()[3].text()),
+                (format!("__keyevent@0__:{event}"), key.to_owned())
+            );
             let passed_ms = world.net.now().monotonic.since(start) / 1_000_000;
-            assert!((ms - 5..ms + 100).contains(&passed_ms), "{event} after {passed_ms} ms, {cores} cores");
+            assert!(
+                (ms - 5..ms + 100).contains(&passed_ms),
+                "{event} after {passed_ms} ms, {cores} cores"
+            );
         }
         // Fields that expire lazily on access are notified too.
         world.ask(&mut writer, "DEBUG SET-ACTIVE-EXPIRE 0");
@@ -108,7 +158,10 @@ fn field_expiry_is_notified_on_time() {
         world.pass(Duration::from_millis(50));
         world.ask(&mut writer, "HSET h c 3");
         while world.reply(&mut subscriber).parts()[2].text() != "__keyevent@0__:hexpired" {}
-        assert_eq!(world.reply(&mut subscriber).parts()[2].text(), "__keyevent@0__:hset");
+        assert_eq!(
+            world.reply(&mut subscriber).parts()[2].text(),
+            "__keyevent@0__:hset"
+        );
     }
 }
 
@@ -126,15 +179,20 @@ fn writer_gets_its_notification_after_the_reply() {
         = null
         = >["pmessage" "__keyevent@*" "__keyevent@0__:keymiss" "none"]
     "#;
-    play(&mut World::new(Recipe::new(6, 1).set("notify-keyspace-events", "EAm")), script);
+    play(
+        &mut World::new(Recipe::new(6, 1).set("notify-keyspace-events", "EAm")),
+        script,
+    );
 }
 
-/// As in redis-server 7.0.15, `XREAD` looks up a stream twice, and moving an element does not count as a read.
+/// As in redis-server 7.0.15, `XREAD` looks up a stream twice, and moving an element does not count
+/// as a read.
 #[test]
 fn reads_of_missing_keys_notify_keymiss() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(7, cores).set("notify-keyspace-events", "Em"));
-        let (mut subscriber, mut reader, mut writer) = (world.client(), world.client(), world.client());
+        let (mut subscriber, mut reader, mut writer) =
+            (world.client(), world.client(), world.client());
         world.ask(&mut subscriber, "SUBSCRIBE __keyevent@0__:keymiss");
         for (line, expected) in [
             ("GET a", "a"),
@@ -149,12 +207,20 @@ fn reads_of_missing_keys_notify_keymiss() {
             ("RPOPLPUSH b c", ""),
         ] {
             world.ask(&mut reader, line);
-            assert_eq!(missed(&mut world, &mut subscriber), expected, "{line}, {cores} cores");
+            assert_eq!(
+                missed(&mut world, &mut subscriber),
+                expected,
+                "{line}, {cores} cores"
+            );
         }
         // A woken reader does not report its misses again.
         reader.send("XREAD BLOCK 0 STREAMS a b c 0 0 0");
         world.pass(Duration::from_millis(10));
-        assert_eq!(missed(&mut world, &mut subscriber), "a a b b c c", "{cores} cores");
+        assert_eq!(
+            missed(&mut world, &mut subscriber),
+            "a a b b c c",
+            "{cores} cores"
+        );
         world.ask(&mut writer, "XADD b 1-1 f v");
         assert!(world.reply(&mut reader).to_string().contains("1-1"));
         assert_eq!(missed(&mut world, &mut subscriber), "", "{cores} cores");
@@ -165,7 +231,9 @@ fn reads_of_missing_keys_notify_keymiss() {
 fn missed(world: &mut World, subscriber: &mut Client) -> String {
     world.pass(Duration::from_millis(10));
     subscriber.pump();
-    let mut keys: Vec<String> = std::iter::from_fn(|| subscriber.take_reply()).map(|message| message.parts()[2].text()).collect();
+    let mut keys: Vec<String> = std::iter::from_fn(|| subscriber.take_reply())
+        .map(|message| message.parts()[2].text())
+        .collect();
     keys.sort_unstable();
     keys.join(" ")
 }
@@ -190,8 +258,15 @@ fn only_durable_writes_are_notified() {
         crate::durable::lose_power(&mut world, 2);
         let mut reader = world.client();
         for key in events {
-            assert_eq!(world.ask(&mut reader, &format!("GET {key}")).to_string(), "\"v\"", "{key}, seed {seed}");
+            assert_eq!(
+                world.ask(&mut reader, &format!("GET {key}")).to_string(),
+                "\"v\"",
+                "{key}, seed {seed}"
+            );
         }
     }
-    assert!(notified > 100, "{notified}: the power failed before enough notifications were sent");
+    assert!(
+        notified > 100,
+        "{notified}: the power failed before enough notifications were sent"
+    );
 }

@@ -19,9 +19,12 @@ fn drifting(seed: u64, cores: u16) -> World {
 fn exec(world: &mut World, client: &mut Client, commands: &[&str]) -> Vec<Value> {
     world.ask(client, "MULTI");
     for command in commands {
-        KEYS.iter().for_each(|key| _ = world.ask(client, &command.replace("$key", key)));
+        KEYS.iter()
+            .for_each(|key| _ = world.ask(client, &command.replace("$key", key)));
     }
-    let Value::Array(mut replies) = world.ask(client, "EXEC") else { panic!("the transaction failed") };
+    let Value::Array(mut replies) = world.ask(client, "EXEC") else {
+        panic!("the transaction failed")
+    };
     replies.split_off(replies.len() - KEYS.len())
 }
 
@@ -38,8 +41,15 @@ fn equal_ttls_give_equal_expiry_times() {
             if watches {
                 world.ask(&mut client, "WATCH {b}other");
             }
-            let times = exec(&mut world, &mut client, &["SET $key 1 PX 60000", "PEXPIRETIME $key"]);
-            assert!(are_equal(&times), "{cores} cores, WATCH {watches}: {times:?}");
+            let times = exec(
+                &mut world,
+                &mut client,
+                &["SET $key 1 PX 60000", "PEXPIRETIME $key"],
+            );
+            assert!(
+                are_equal(&times),
+                "{cores} cores, WATCH {watches}: {times:?}"
+            );
             world.net.advance(Duration::from_micros(700));
         }
     }
@@ -51,14 +61,24 @@ fn keys_with_one_expiry_time_vanish_together() {
     let reads = [
         (format!("EXISTS {keys}"), [":4", ":0"]),
         (format!("SUNIONSTORE {{a}}out {keys}"), [":4", ":0"]),
-        (format!("EVAL \"return redis.call('exists', unpack(KEYS))\" 4 {keys}"), [":4", ":0"]),
+        (
+            format!("EVAL \"return redis.call('exists', unpack(KEYS))\" 4 {keys}"),
+            [":4", ":0"],
+        ),
     ];
-    for (cores, (read, [alive, expired])) in [2, 4].into_iter().flat_map(|cores| reads.iter().map(move |read| (cores, read))) {
+    for (cores, (read, [alive, expired])) in [2, 4]
+        .into_iter()
+        .flat_map(|cores| reads.iter().map(move |read| (cores, read)))
+    {
         let mut world = drifting(cores.into(), cores);
         for _ in 0..12 {
             let mut client = world.client();
             let at_ms = world.net.now().wall.0 + 3;
-            exec(&mut world, &mut client, &["SADD $key $key", &format!("PEXPIREAT $key {at_ms}")]);
+            exec(
+                &mut world,
+                &mut client,
+                &["SADD $key $key", &format!("PEXPIREAT $key {at_ms}")],
+            );
             while let reply = world.ask(&mut client, read).to_string()
                 && reply != *expired
             {
@@ -76,7 +96,8 @@ fn script_time_is_frozen_and_matches_its_ttls() {
         while os.clock() < start + 0.02 do end
         redis.call('SET', KEYS[1], 1, 'PX', 1000)
         local last = redis.call('TIME')
-        return {last[1] - first[1], last[2] - first[2], redis.call('PEXPIRETIME', KEYS[1]) - last[1] * 1000 - math.floor(last[2] / 1000)}";
+        return {last[1] - first[1], last[2] - first[2], redis.call('PEXPIRETIME', KEYS[1]) - \
+        last[1] * 1000 - math.floor(last[2] / 1000)}";
     let mut world = drifting(1, 2);
     let mut client = world.client();
     client.send_words(&[b"EVAL", SCRIPT.as_bytes(), b"1", b"k"]);
@@ -94,7 +115,12 @@ fn script_time_is_frozen_and_matches_its_ttls() {
 fn scripts_in_one_iteration_see_different_microseconds() {
     let mut world = World::new(Recipe::new(1, 1));
     let mut client = world.client();
-    (0..20).for_each(|_| client.send("EVAL \"return redis.call('SADD', KEYS[1], table.concat(redis.call('TIME'), '.'))\" 1 times"));
+    (0..20).for_each(|_| {
+        client.send(
+            "EVAL \"return redis.call('SADD', KEYS[1], table.concat(redis.call('TIME'), '.'))\" 1 \
+             times",
+        )
+    });
     assert!((0..20).all(|_| world.reply(&mut client).to_string() == ":1"));
 }
 
@@ -104,7 +130,11 @@ fn rerun_script_logs_its_cached_count() {
     world.recover();
     let mut client = world.client();
     world.ask(&mut client, "PFADD {a}visitors 1 2 3");
-    world.ask(&mut client, "EVAL \"redis.call('pfcount', KEYS[1]) return redis.call('get', '{b}other')\" 1 {a}visitors");
+    world.ask(
+        &mut client,
+        "EVAL \"redis.call('pfcount', KEYS[1]) return redis.call('get', '{b}other')\" 1 \
+         {a}visitors",
+    );
     let live = world.ask(&mut client, "GET {a}visitors");
     world.pass(Duration::from_millis(300));
     world.power_cycle(2);

@@ -1,4 +1,5 @@
-//! Recovery from WAL files that the tests construct: what is applied, what is skipped, and what prevents startup.
+//! Recovery from WAL files that the tests construct: what is applied, what is skipped, and what
+//! prevents startup.
 
 use base::slot_map::SlotMap;
 use netio::sim::DiskOptions;
@@ -7,8 +8,9 @@ use persistence::data_dir::DataDir;
 use persistence::recovery::{Damage, Loss, RecoveryError};
 use shards::key::PartitionId;
 use shards::wal::{
-    Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, Lsn, NodeId, Part, PartMode, SEGMENT_HEADER_BYTES,
-    SegmentHeader, SegmentKind, StreamId, Words, encode, frame_header,
+    Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, Lsn, NodeId, Part,
+    PartMode, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, Words, encode,
+    frame_header,
 };
 use shards::wire::{Args, Span};
 use shards::{Db, Slot};
@@ -37,19 +39,25 @@ impl Disk {
         for path in [DIR, "/data/log", "/data/snap"] {
             disk.ask(FileRequest::MakeDirectory { path: path.into() });
         }
-        disk.write(directory().node(), &header(SegmentKind::Node, stream(0, 0), 0, 0..0).to_bytes());
+        disk.write(
+            directory().node(),
+            &header(SegmentKind::Node, stream(0, 0), 0, 0..0).to_bytes(),
+        );
         disk
     }
 
     fn ask(&mut self, request: FileRequest) -> FileDone {
-        self.try_request(request).expect("the file request succeeds")
+        self.try_request(request)
+            .expect("the file request succeeds")
     }
 
     fn try_request(&mut self, request: FileRequest) -> Result<FileDone, FileFailure> {
         self.kernel.file(1, request);
         let mut events = Vec::new();
         loop {
-            self.kernel.turn(Wait::Poll, &mut events).expect("a simulated iteration does not fail");
+            self.kernel
+                .turn(Wait::Poll, &mut events)
+                .expect("a simulated iteration does not fail");
             if let Some(Event::File { outcome, .. }) = events.pop() {
                 return outcome;
             }
@@ -59,30 +67,53 @@ impl Disk {
 
     fn write(&mut self, path: PathBuf, bytes: &[u8]) {
         let _ = self.try_request(FileRequest::Unlink { path: path.clone() });
-        let FileDone::Opened { file, .. } = self.ask(FileRequest::Create { path, bytes: 0 }) else { panic!("created") };
+        let FileDone::Opened { file, .. } = self.ask(FileRequest::Create { path, bytes: 0 }) else {
+            panic!("created")
+        };
         let mut buffer = Aligned::with_capacity(bytes.len());
         buffer.extend_from_slice(bytes);
         buffer.pad_to(ALIGN_BYTES as usize);
-        self.ask(FileRequest::Write { file, at: 0, buffer, sync: true });
+        self.ask(FileRequest::Write {
+            file,
+            at: 0,
+            buffer,
+            sync: true,
+        });
         self.ask(FileRequest::Close { file });
     }
 
     fn read(&mut self, path: PathBuf) -> Vec<u8> {
-        let FileDone::Opened { file, .. } = self.ask(FileRequest::OpenRead { path, direct: false }) else { panic!("opened") };
+        let FileDone::Opened { file, .. } = self.ask(FileRequest::OpenRead {
+            path,
+            direct: false,
+        }) else {
+            panic!("opened")
+        };
         let mut buffer = Aligned::with_capacity(1 << 20);
         buffer.resize(1 << 20);
-        let FileDone::Read { buffer } = self.ask(FileRequest::Read { file, at: 0, buffer }) else { panic!("read") };
+        let FileDone::Read { buffer } = self.ask(FileRequest::Read {
+            file,
+            at: 0,
+            buffer,
+        }) else {
+            panic!("read")
+        };
         self.ask(FileRequest::Close { file });
         buffer.to_vec()
     }
 
     fn names(&mut self, path: &str) -> Vec<String> {
-        let FileDone::Listed(listed) = self.ask(FileRequest::List { path: path.into() }) else { panic!("listed") };
+        let FileDone::Listed(listed) = self.ask(FileRequest::List { path: path.into() }) else {
+            panic!("listed")
+        };
         listed.into_iter().map(|entry| entry.name).collect()
     }
 
     fn put(&mut self, log: &Log) {
-        self.write(directory().segment(log.header.stream, log.header.seq), &log.bytes);
+        self.write(
+            directory().segment(log.header.stream, log.header.seq),
+            &log.bytes,
+        );
     }
 
     /// Writes the manifests of generations 1 to `newest`, each with an empty recovery plan.
@@ -96,7 +127,10 @@ impl Disk {
                 clock_ms: 0,
                 created_ms: 0,
             };
-            self.write(directory().opening(Generation(generation)), &manifest.to_bytes());
+            self.write(
+                directory().opening(Generation(generation)),
+                &manifest.to_bytes(),
+            );
         }
     }
 
@@ -123,7 +157,13 @@ impl Disk {
         let refusal = self.start();
         assert_eq!(refusal, None);
         let mut client = self.world.client();
-        keys.iter().map(|key| self.world.ask(&mut client, &format!("GET {key}")).to_string()).collect()
+        keys.iter()
+            .map(|key| {
+                self.world
+                    .ask(&mut client, &format!("GET {key}"))
+                    .to_string()
+            })
+            .collect()
     }
 
     #[track_caller]
@@ -140,10 +180,18 @@ fn directory() -> DataDir {
 }
 
 fn stream(generation: u64, core: u16) -> StreamId {
-    StreamId { generation: Generation(generation), core }
+    StreamId {
+        generation: Generation(generation),
+        core,
+    }
 }
 
-fn header(kind: SegmentKind, stream: StreamId, core_count: u16, partitions: std::ops::Range<u16>) -> SegmentHeader {
+fn header(
+    kind: SegmentKind,
+    stream: StreamId,
+    core_count: u16,
+    partitions: std::ops::Range<u16>,
+) -> SegmentHeader {
     SegmentHeader {
         kind,
         node: NODE,
@@ -171,14 +219,32 @@ impl Log {
     /// The first segment of a core's WAL.
     fn new(generation: u64, core: u16, core_count: u16) -> Log {
         let placement = SlotMap::new(core_count);
-        let header = header(SegmentKind::Log, stream(generation, core), core_count, placement.partitions_of(base::slot_map::CoreId(core)));
-        Log { bytes: header.to_bytes().to_vec(), header, next: 1, synced: 0 }
+        let header = header(
+            SegmentKind::Log,
+            stream(generation, core),
+            core_count,
+            placement.partitions_of(base::slot_map::CoreId(core)),
+        );
+        Log {
+            bytes: header.to_bytes().to_vec(),
+            header,
+            next: 1,
+            synced: 0,
+        }
     }
 
     /// The segment that follows this one.
     fn next_segment(&self) -> Log {
-        let header = SegmentHeader { seq: self.header.seq + 1, ..self.header.clone() };
-        Log { bytes: header.to_bytes().to_vec(), header, next: self.next, synced: self.synced }
+        let header = SegmentHeader {
+            seq: self.header.seq + 1,
+            ..self.header.clone()
+        };
+        Log {
+            bytes: header.to_bytes().to_vec(),
+            header,
+            next: self.next,
+            synced: self.synced,
+        }
     }
 
     /// Appends a frame with one entry per command. The frame marks all earlier entries as synced.
@@ -195,11 +261,27 @@ impl Log {
     }
 
     /// Appends a frame with this core's part of a cross-shard command.
-    fn part(&mut self, command: &str, number: u64, mode: PartMode, participants: &[u16]) -> &mut Log {
+    fn part(
+        &mut self,
+        command: &str,
+        number: u64,
+        mode: PartMode,
+        participants: &[u16],
+    ) -> &mut Log {
         let mut buffer = Vec::new();
         let participants = Cores::write(participants.iter().copied(), &mut buffer);
         let mut payload = Vec::new();
-        encode_words(command, CLOCK_MS, Some(Part { origin: 0, number, mode, participants }), &mut payload);
+        encode_words(
+            command,
+            CLOCK_MS,
+            Some(Part {
+                origin: 0,
+                number,
+                mode,
+                participants,
+            }),
+            &mut payload,
+        );
         self.append_frame(CLOCK_MS, 1, &payload)
     }
 
@@ -215,9 +297,11 @@ impl Log {
             flags: FrameFlags::ENTRIES,
             key_number: 0,
         };
-        self.bytes.extend_from_slice(&frame_header(&spec, payload, seed));
+        self.bytes
+            .extend_from_slice(&frame_header(&spec, payload, seed));
         self.bytes.extend_from_slice(payload);
-        self.bytes.resize(self.bytes.len().next_multiple_of(ALIGN_BYTES as usize), 0);
+        self.bytes
+            .resize(self.bytes.len().next_multiple_of(ALIGN_BYTES as usize), 0);
         self.next += u64::from(entry_count);
         self.synced = self.next - 1;
         self
@@ -229,14 +313,32 @@ fn encode_words(command: &str, clock_ms: u64, part: Option<Part<'_>>, payload: &
     let mut bytes = Vec::new();
     let mut spans = Vec::new();
     for word in &words {
-        spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+        spans.push(Span {
+            start: bytes.len() as u32,
+            len: word.len() as u32,
+        });
         bytes.extend_from_slice(word);
     }
     let everywhere = words.len() < 2;
-    let partition = if everywhere { shards::wal::PARTITION_ALL } else { PartitionId::of(Slot::of(&words[1])).0 };
+    let partition = if everywhere {
+        shards::wal::PARTITION_ALL
+    } else {
+        PartitionId::of(Slot::of(&words[1])).0
+    };
     let mut buffer = Vec::new();
     let body = Body::Command(Words::write(Args::new(&bytes, &spans), &mut buffer));
-    encode(&Entry { partition, db: Db(0), clock_ms, in_group: false, part, body }, clock_ms, payload);
+    encode(
+        &Entry {
+            partition,
+            db: Db(0),
+            clock_ms,
+            in_group: false,
+            part,
+            body,
+        },
+        clock_ms,
+        payload,
+    );
 }
 
 /// A key that core `core` of `cores` owns.
@@ -251,13 +353,21 @@ fn key_of(core: u16, cores: u16) -> String {
 #[test]
 fn empty_directory_is_initialized() {
     let mut disk = Disk::new(Recipe::new(1, 2));
-    disk.ask(FileRequest::Unlink { path: directory().node() });
+    disk.ask(FileRequest::Unlink {
+        path: directory().node(),
+    });
     assert_eq!(disk.values(&["a"]), ["nil"]);
     assert!(SegmentHeader::read(&disk.read(directory().node())).is_ok());
-    assert!(disk.names("/data/log").contains(&"g00000001.open".to_owned()));
+    assert!(
+        disk.names("/data/log")
+            .contains(&"g00000001.open".to_owned())
+    );
     disk.world.restart(1);
     assert_eq!(disk.values(&["a"]), ["nil"]);
-    assert!(disk.names("/data/log").contains(&"g00000002.open".to_owned()));
+    assert!(
+        disk.names("/data/log")
+            .contains(&"g00000002.open".to_owned())
+    );
 }
 
 #[test]
@@ -267,13 +377,23 @@ fn two_core_wal_replays_on_any_core_count() {
         let mut disk = Disk::new(Recipe::new(u64::from(cores), cores));
         disk.write_manifests(1);
         let mut first = Log::new(1, 0, 2);
-        first.frame(&[&format!("SET {a} 1"), &format!("INCR {a}")]).frame(&[&format!("APPEND {a} x")]);
+        first
+            .frame(&[&format!("SET {a} 1"), &format!("INCR {a}")])
+            .frame(&[&format!("APPEND {a} x")]);
         disk.put(&first);
         disk.put(Log::new(1, 1, 2).frame(&[&format!("SET {b} other"), &format!("SET {b} last")]));
-        assert_eq!(disk.values(&[&a, &b]), ["\"2x\"", "\"last\""], "{cores} cores");
+        assert_eq!(
+            disk.values(&[&a, &b]),
+            ["\"2x\"", "\"last\""],
+            "{cores} cores"
+        );
         // Recover again on another core count, using the manifest that this start wrote.
         disk.world.restart(cores % 3 + 1);
-        assert_eq!(disk.values(&[&a, &b]), ["\"2x\"", "\"last\""], "{cores} cores, again");
+        assert_eq!(
+            disk.values(&[&a, &b]),
+            ["\"2x\"", "\"last\""],
+            "{cores} cores, again"
+        );
     }
 }
 
@@ -295,10 +415,21 @@ fn expired_keys_stay_expired_with_an_earlier_clock() {
     let now = disk.world.net.now().wall.0;
     let mut log = Log::new(1, 0, 1);
     // The last entry is an hour ahead of the system clock after the restart.
-    log.frame_at(now, &["SET short v PX 1000", "SET long v PX 7200000", "SET kept v PX 10"]).frame_at(now + 5, &["PERSIST kept"]);
+    log.frame_at(
+        now,
+        &[
+            "SET short v PX 1000",
+            "SET long v PX 7200000",
+            "SET kept v PX 10",
+        ],
+    )
+    .frame_at(now + 5, &["PERSIST kept"]);
     log.frame_at(now + 3_600_000, &["SET other v"]);
     disk.put(&log);
-    assert_eq!(disk.values(&["short", "long", "kept", "other"]), ["nil", "\"v\"", "\"v\"", "\"v\""]);
+    assert_eq!(
+        disk.values(&["short", "long", "kept", "other"]),
+        ["nil", "\"v\"", "\"v\"", "\"v\""]
+    );
     let mut client = disk.world.client();
     let left = disk.world.ask(&mut client, "PTTL long").integer();
     assert!((3_500_000..=3_600_000).contains(&left), "{left}");
@@ -337,8 +468,18 @@ fn mid_wal_corruption_reports_location_and_loss() {
         log.bytes[at + FRAME_HEADER_BYTES + 3] ^= 1;
         disk.put(&log);
         let damage = disk.damage();
-        assert_eq!((damage.file, damage.at), (directory().segment(stream(1, 0), 0), at as u64));
-        assert_eq!(damage.loss, Some(Loss { stream: stream(1, 0), from: Lsn(2), known: Lsn(3) }));
+        assert_eq!(
+            (damage.file, damage.at),
+            (directory().segment(stream(1, 0), 0), at as u64)
+        );
+        assert_eq!(
+            damage.loss,
+            Some(Loss {
+                stream: stream(1, 0),
+                from: Lsn(2),
+                known: Lsn(3)
+            })
+        );
         // The failed start changed nothing: with the bit restored, all data is recovered.
         log.bytes[at + FRAME_HEADER_BYTES + 3] ^= 1;
         disk.put(&log);
@@ -365,11 +506,17 @@ fn failed_recovery_serves_no_client() {
                 client.send("GET a");
                 client.pump();
                 while let Some(reply) = client.take_reply() {
-                    assert_eq!(reply.to_string(), "-LOADING Corewheel is loading the dataset in memory");
+                    assert_eq!(
+                        reply.to_string(),
+                        "-LOADING Corewheel is loading the dataset in memory"
+                    );
                     refusals += 1;
                 }
             }
-            assert!(disk.world.cores.iter().all(|core| core.is_loading()), "a core is serving despite the failed recovery");
+            assert!(
+                disk.world.cores.iter().all(|core| core.is_loading()),
+                "a core is serving despite the failed recovery"
+            );
             if !disk.world.net.busy() {
                 disk.world.net.advance_to_next_event();
             }
@@ -392,10 +539,18 @@ fn entries_before_a_recorded_end_are_required() {
     log.bytes.truncate(at);
     disk.put(&log);
     disk.world.restart(1);
-    assert_eq!(disk.damage().loss, Some(Loss { stream: stream(1, 0), from: Lsn(2), known: Lsn(2) }));
+    assert_eq!(
+        disk.damage().loss,
+        Some(Loss {
+            stream: stream(1, 0),
+            from: Lsn(2),
+            known: Lsn(2)
+        })
+    );
 }
 
-/// `corewheel repair` records an end before the corruption, although an older manifest has one after it.
+/// `corewheel repair` records an end before the corruption, although an older manifest has one
+/// after it.
 #[test]
 fn earlier_of_two_recorded_ends_wins() {
     let mut disk = Disk::new(Recipe::new(7, 1));
@@ -408,11 +563,17 @@ fn earlier_of_two_recorded_ends_wins() {
             node: NODE,
             generation: Generation(generation),
             core_count: 1,
-            plan: shards::wal::Plan { ends: vec![(stream(1, 0), Lsn(end))], dropped: vec![] },
+            plan: shards::wal::Plan {
+                ends: vec![(stream(1, 0), Lsn(end))],
+                dropped: vec![],
+            },
             clock_ms: 0,
             created_ms: 0,
         };
-        disk.write(directory().opening(Generation(generation)), &manifest.to_bytes());
+        disk.write(
+            directory().opening(Generation(generation)),
+            &manifest.to_bytes(),
+        );
     }
     for _ in 0..2 {
         assert_eq!(disk.values(&["a"]), ["\"1\""]);
@@ -440,7 +601,13 @@ fn missing_segment_prevents_startup() {
                 disk.put(log);
             }
         }
-        assert_eq!(disk.damage().file, directory().segment(stream(1, 0), missing as u64).as_path().to_owned());
+        assert_eq!(
+            disk.damage().file,
+            directory()
+                .segment(stream(1, 0), missing as u64)
+                .as_path()
+                .to_owned()
+        );
         disk.put(&logs()[missing]);
         disk.world.restart(2);
         assert_eq!(disk.values(&["a"]), ["\"123\""]);
@@ -458,10 +625,19 @@ fn snapshot_without_manifest_is_kept_until_unneeded() {
     second.frame(&["APPEND a 2"]);
     disk.put(&second);
     let folder = directory().snapshot(3);
-    disk.ask(FileRequest::MakeDirectory { path: folder.clone() });
-    disk.write(directory().snapshot_file(3, 0), &[0xAA; SEGMENT_HEADER_BYTES]);
+    disk.ask(FileRequest::MakeDirectory {
+        path: folder.clone(),
+    });
+    disk.write(
+        directory().snapshot_file(3, 0),
+        &[0xAA; SEGMENT_HEADER_BYTES],
+    );
     let damage = disk.damage();
-    assert_eq!(damage.file, directory().manifest(3), "the WAL was truncated for this snapshot");
+    assert_eq!(
+        damage.file,
+        directory().manifest(3),
+        "the WAL was truncated for this snapshot"
+    );
     assert_eq!(disk.names(folder.to_str().unwrap()), ["c0000.snap"]);
     disk.world.restart(1);
     disk.put(&first);
@@ -469,7 +645,8 @@ fn snapshot_without_manifest_is_kept_until_unneeded() {
     assert_eq!(disk.names("/data/snap"), [""; 0]);
 }
 
-/// A segment keeps its preallocated size until the next one has durable data, so a crash cannot leave it shorter before then.
+/// A segment keeps its preallocated size until the next one has durable data, so a crash cannot
+/// leave it shorter before then.
 #[test]
 fn truncated_or_missing_last_segment_prevents_startup() {
     let capacity = SEGMENT_HEADER_BYTES + 8 * ALIGN_BYTES as usize;
@@ -487,18 +664,38 @@ fn truncated_or_missing_last_segment_prevents_startup() {
     disk.write_manifests(1);
     disk.put(&first);
     // Truncate between frames, after the last one, and before the first.
-    for bytes in [full.len() - ALIGN_BYTES as usize, full.len(), capacity - ALIGN_BYTES as usize, SEGMENT_HEADER_BYTES] {
+    for bytes in [
+        full.len() - ALIGN_BYTES as usize,
+        full.len(),
+        capacity - ALIGN_BYTES as usize,
+        SEGMENT_HEADER_BYTES,
+    ] {
         second.bytes = full.clone();
         second.bytes.resize(bytes, 0);
         disk.put(&second);
         let damage = disk.damage();
-        assert_eq!((damage.file, damage.at), (directory().segment(stream(1, 0), 1), bytes as u64));
+        assert_eq!(
+            (damage.file, damage.at),
+            (directory().segment(stream(1, 0), 1), bytes as u64)
+        );
         disk.world.restart(1);
     }
-    disk.ask(FileRequest::Unlink { path: directory().segment(stream(1, 0), 1) });
+    disk.ask(FileRequest::Unlink {
+        path: directory().segment(stream(1, 0), 1),
+    });
     let damage = disk.damage();
-    assert_eq!((damage.file, damage.at), (directory().segment(stream(1, 0), 0), first.bytes.len() as u64));
-    assert!(damage.why.contains("shorter than its preallocated"), "{}", damage.why);
+    assert_eq!(
+        (damage.file, damage.at),
+        (
+            directory().segment(stream(1, 0), 0),
+            first.bytes.len() as u64
+        )
+    );
+    assert!(
+        damage.why.contains("shorter than its preallocated"),
+        "{}",
+        damage.why
+    );
     disk.world.restart(1);
     second.bytes = full;
     second.bytes.resize(capacity, 0);
@@ -512,7 +709,9 @@ fn incomplete_locked_command_is_skipped_alone() {
     let mut disk = Disk::new(Recipe::new(9, 2));
     disk.write_manifests(1);
     let mut first = Log::new(1, 0, 2);
-    first.part(&format!("SET {a} whole"), 1, PartMode::Held, &[0, 1]).part(&format!("SET {a} half"), 2, PartMode::Held, &[0, 1]);
+    first
+        .part(&format!("SET {a} whole"), 1, PartMode::Held, &[0, 1])
+        .part(&format!("SET {a} half"), 2, PartMode::Held, &[0, 1]);
     first.frame(&[&format!("APPEND {a} +")]);
     disk.put(&first);
     disk.put(Log::new(1, 1, 2).part(&format!("SET {b} whole"), 1, PartMode::Held, &[0, 1]));
@@ -528,7 +727,9 @@ fn incomplete_unlocked_command_truncates_its_wal() {
     let mut disk = Disk::new(Recipe::new(10, 3));
     disk.write_manifests(1);
     let mut first = Log::new(1, 0, 2);
-    first.part(&format!("SET {a} whole"), 1, PartMode::Cut, &[0, 1]).part(&format!("SET {a} half"), 2, PartMode::Cut, &[0, 1]);
+    first
+        .part(&format!("SET {a} whole"), 1, PartMode::Cut, &[0, 1])
+        .part(&format!("SET {a} half"), 2, PartMode::Cut, &[0, 1]);
     first.frame(&[&format!("APPEND {a} +")]);
     disk.put(&first);
     disk.put(Log::new(1, 1, 2).part(&format!("SET {b} whole"), 1, PartMode::Cut, &[0, 1]));
@@ -546,7 +747,10 @@ fn foreign_files_prevent_startup() {
     let mut moved = Log::new(1, 0, 1);
     moved.header.stream.core = 1;
     moved.bytes = moved.header.to_bytes().to_vec();
-    for (log, why) in [(other, "a different data directory"), (moved, "does not match the file name")] {
+    for (log, why) in [
+        (other, "a different data directory"),
+        (moved, "does not match the file name"),
+    ] {
         let mut disk = Disk::new(Recipe::new(11, 2));
         disk.write_manifests(1);
         disk.write(directory().segment(stream(1, 0), 0), &log.bytes);
@@ -554,29 +758,46 @@ fn foreign_files_prevent_startup() {
     }
     let mut disk = Disk::new(Recipe::new(12, 1));
     disk.put(Log::new(1, 0, 1).frame(&["SET a 1"]));
-    assert_eq!(disk.damage().file, directory().opening(Generation(1)), "a WAL without its generation manifest");
+    assert_eq!(
+        disk.damage().file,
+        directory().opening(Generation(1)),
+        "a WAL without its generation manifest"
+    );
     let mut disk = Disk::new(Recipe::new(13, 1));
     disk.write_manifests(1);
-    disk.ask(FileRequest::Unlink { path: directory().node() });
+    disk.ask(FileRequest::Unlink {
+        path: directory().node(),
+    });
     assert_eq!(disk.damage().file, directory().node());
 }
 
 #[test]
 fn a_directory_is_served_by_one_process() {
     let mut disk = Disk::new(Recipe::new(14, 2));
-    disk.ask(FileRequest::Lock { path: directory().lock() });
+    disk.ask(FileRequest::Lock {
+        path: directory().lock(),
+    });
     assert_eq!(disk.start(), Some(RecoveryError::InUse(DIR.into())));
 }
 
 #[test]
 fn unfinished_files_are_deleted() {
     let mut disk = Disk::new(Recipe::new(15, 1));
-    for name in ["/data/node.tmp", "/data/log/g00000001-c0000-00000000.log.tmp", "/data/log/g00000001.open.tmp"] {
+    for name in [
+        "/data/node.tmp",
+        "/data/log/g00000001-c0000-00000000.log.tmp",
+        "/data/log/g00000001.open.tmp",
+    ] {
         disk.write(name.into(), &[0xAA; SEGMENT_HEADER_BYTES]);
     }
     assert_eq!(disk.values(&["a"]), ["nil"]);
     for path in [DIR, "/data/log"] {
-        assert!(disk.names(path).iter().all(|name| !name.ends_with(".tmp") || name.starts_with("g00000001-c")), "{path}");
+        assert!(
+            disk.names(path)
+                .iter()
+                .all(|name| !name.ends_with(".tmp") || name.starts_with("g00000001-c")),
+            "{path}"
+        );
     }
 }
 
@@ -592,15 +813,37 @@ fn clients_get_loading_until_recovery_ends() {
         disk.put(&log);
         let mut client = disk.world.client();
         let world = &mut disk.world;
-        assert_eq!(world.ask(&mut client, "GET key:1").to_string(), "-LOADING Corewheel is loading the dataset in memory");
-        assert_eq!(world.ask(&mut client, "DBSIZE").to_string(), "-LOADING Corewheel is loading the dataset in memory");
-        assert_eq!(world.ask(&mut client, "MSET a 1 b 2 c 3").to_string(), "-LOADING Corewheel is loading the dataset in memory");
-        assert!(world.ask(&mut client, "INFO persistence").to_string().contains("loading:1\\r\\n"));
-        assert!(disk.world.cores.iter().any(|core| core.is_loading()), "a disk is slower than a client");
+        assert_eq!(
+            world.ask(&mut client, "GET key:1").to_string(),
+            "-LOADING Corewheel is loading the dataset in memory"
+        );
+        assert_eq!(
+            world.ask(&mut client, "DBSIZE").to_string(),
+            "-LOADING Corewheel is loading the dataset in memory"
+        );
+        assert_eq!(
+            world.ask(&mut client, "MSET a 1 b 2 c 3").to_string(),
+            "-LOADING Corewheel is loading the dataset in memory"
+        );
+        assert!(
+            world
+                .ask(&mut client, "INFO persistence")
+                .to_string()
+                .contains("loading:1\\r\\n")
+        );
+        assert!(
+            disk.world.cores.iter().any(|core| core.is_loading()),
+            "a disk is slower than a client"
+        );
         assert_eq!(disk.start(), None);
         let world = &mut disk.world;
         assert_eq!(world.ask(&mut client, "DBSIZE").to_string(), ":200");
-        assert!(world.ask(&mut client, "INFO persistence").to_string().contains("loading:0\\r\\n"));
+        assert!(
+            world
+                .ask(&mut client, "INFO persistence")
+                .to_string()
+                .contains("loading:0\\r\\n")
+        );
     }
 }
 
@@ -609,7 +852,14 @@ fn requests_as_recovery_ends_see_all_data() {
     let mut disk = Disk::new(Recipe::new(17, 4));
     disk.write_manifests(1);
     let mut log = Log::new(1, 0, 1);
-    log.frame(&(0..50).map(|number| format!("SET key:{number} v")).collect::<Vec<_>>().iter().map(String::as_str).collect::<Vec<_>>());
+    log.frame(
+        &(0..50)
+            .map(|number| format!("SET key:{number} v"))
+            .collect::<Vec<_>>()
+            .iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>(),
+    );
     disk.put(&log);
     let mut clients: Vec<Client> = (0..8).map(|_| disk.world.client()).collect();
     let mut served = 0;
@@ -617,7 +867,10 @@ fn requests_as_recovery_ends_see_all_data() {
         served = 0;
         for client in &mut clients {
             for number in 0..50 {
-                let got = disk.world.ask(client, &format!("GET key:{number}")).to_string();
+                let got = disk
+                    .world
+                    .ask(client, &format!("GET key:{number}"))
+                    .to_string();
                 assert!(got == "\"v\"" || got.starts_with("-LOADING"), "{got}");
                 served += usize::from(got == "\"v\"");
             }
@@ -631,14 +884,23 @@ fn early_clients_wait_for_a_new_directory() {
         let mut disk = Disk::new(Recipe::new(seed, cores));
         let mut client = disk.world.client();
         assert_eq!(disk.world.ask(&mut client, "SET a 1").to_string(), "+OK");
-        assert!(!disk.world.cores.iter().any(|core| core.is_loading()), "the reply came after initialization");
+        assert!(
+            !disk.world.cores.iter().any(|core| core.is_loading()),
+            "the reply came after initialization"
+        );
     }
 }
 
 #[test]
 fn wait_for_a_new_directory_times_out() {
     let mut disk = Disk::new(Recipe::new(1, 2));
-    crate::durable::disk(&disk.world).set_options(DiskOptions { latency_ns: 5_000_000_000..=5_000_000_000, ..crate::durable::DISK });
+    crate::durable::disk(&disk.world).set_options(DiskOptions {
+        latency_ns: 5_000_000_000..=5_000_000_000,
+        ..crate::durable::DISK
+    });
     let mut client = disk.world.client();
-    assert_eq!(disk.world.ask(&mut client, "SET a 1").to_string(), "-LOADING Corewheel is loading the dataset in memory");
+    assert_eq!(
+        disk.world.ask(&mut client, "SET a 1").to_string(),
+        "-LOADING Corewheel is loading the dataset in memory"
+    );
 }

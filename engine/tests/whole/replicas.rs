@@ -1,4 +1,5 @@
-//! Replication to Redis replicas: the RDB file and the command stream must reproduce the server's data.
+//! Replication to Redis replicas: the RDB file and the command stream must reproduce the server's
+//! data.
 
 use netio::sim::Rng;
 use shards::rdb::{Entry, Item, Reader, Value, decode_functions};
@@ -34,12 +35,26 @@ pub(crate) struct Replica {
 impl Replica {
     fn handshake(world: &mut World, client: &mut Client) {
         assert_eq!(world.ask(client, "PING").to_string(), "+PONG");
-        assert_eq!(world.ask(client, "REPLCONF listening-port 7777").to_string(), "+OK");
-        assert_eq!(world.ask(client, "REPLCONF capa eof capa psync2").to_string(), "+OK");
+        assert_eq!(
+            world
+                .ask(client, "REPLCONF listening-port 7777")
+                .to_string(),
+            "+OK"
+        );
+        assert_eq!(
+            world
+                .ask(client, "REPLCONF capa eof capa psync2")
+                .to_string(),
+            "+OK"
+        );
     }
 
     /// Performs a full sync, calling `meanwhile` throughout the transfer, and acknowledges it.
-    pub(crate) fn full_sync(world: &mut World, client: &mut Client, mut meanwhile: impl FnMut(&mut World)) -> Replica {
+    pub(crate) fn full_sync(
+        world: &mut World,
+        client: &mut Client,
+        mut meanwhile: impl FnMut(&mut World),
+    ) -> Replica {
         Replica::handshake(world, client);
         client.send("PSYNC ? -1");
         let mut replica = Replica::default();
@@ -47,7 +62,11 @@ impl Replica {
         loop {
             meanwhile(world);
             replica.receive(world, client);
-            assert!(!client.is_closed(), "the replica was disconnected; seed {}", world.seed);
+            assert!(
+                !client.is_closed(),
+                "the replica was disconnected; seed {}",
+                world.seed
+            );
             if mark.is_none() {
                 mark = replica.take_header();
             }
@@ -83,7 +102,10 @@ impl Replica {
         let args: Vec<&str> = first.split(' ').collect();
         assert_eq!((args[0], args[1].len()), ("+FULLRESYNC", 40), "{first}");
         (self.id, self.offset) = (args[1].to_owned(), args[2].parse().expect("an offset"));
-        let mark = second.strip_prefix("$EOF:").expect("an EOF-delimited transfer").to_owned();
+        let mark = second
+            .strip_prefix("$EOF:")
+            .expect("an EOF-delimited transfer")
+            .to_owned();
         assert_eq!(mark.len(), 40);
         self.bytes.drain(..first.len() + second.len() + 4);
         Some((mark, 1))
@@ -92,13 +114,31 @@ impl Replica {
     fn load(&mut self, file: &[u8]) {
         let mut reader = Reader::begin(file).expect("an RDB header");
         loop {
-            match reader.next().expect("a complete RDB file with a valid checksum") {
-                Item::Key(Entry { db, key, value: Value::String(value), expires_at_ms }) => {
-                    let before = self.keys.insert((db as u16, key.to_vec()), (value.to_vec(), expires_at_ms));
+            match reader
+                .next()
+                .expect("a complete RDB file with a valid checksum")
+            {
+                Item::Key(Entry {
+                    db,
+                    key,
+                    value: Value::String(value),
+                    expires_at_ms,
+                }) => {
+                    let before = self
+                        .keys
+                        .insert((db as u16, key.to_vec()), (value.to_vec(), expires_at_ms));
                     assert!(before.is_none(), "duplicate key: {}", key.escape_ascii());
                 }
-                Item::Key(Entry { db, key, value: Value::Collection(hash), .. }) if hash.kind() == Kind::Hash => {
-                    let fields = hash.pairs().map(|(field, value)| (field.to_vec(), value.to_vec())).collect();
+                Item::Key(Entry {
+                    db,
+                    key,
+                    value: Value::Collection(hash),
+                    ..
+                }) if hash.kind() == Kind::Hash => {
+                    let fields = hash
+                        .pairs()
+                        .map(|(field, value)| (field.to_vec(), value.to_vec()))
+                        .collect();
                     self.hashes.insert((db as u16, key.to_vec()), fields);
                 }
                 Item::Library(code) => self.load_library(code, false),
@@ -111,9 +151,17 @@ impl Replica {
 
     fn load_library(&mut self, code: &[u8], replaces: bool) {
         let text = String::from_utf8_lossy(code);
-        let name = text.lines().next().and_then(|line| line.strip_prefix("#!lua name=")).expect("a library's first line");
+        let name = text
+            .lines()
+            .next()
+            .and_then(|line| line.strip_prefix("#!lua name="))
+            .expect("a library's first line");
         let before = self.libraries.insert(name.to_owned(), code.to_vec());
-        assert!(before.is_none() || replaces, "a replica would refuse {name}: {:?}", self.commands.last());
+        assert!(
+            before.is_none() || replaces,
+            "a replica would refuse {name}: {:?}",
+            self.commands.last()
+        );
     }
 
     fn change_libraries(&mut self, args: &[Vec<u8>]) {
@@ -121,13 +169,20 @@ impl Replica {
             b"load" => self.load_library(args.last().expect("a source"), args.len() > 3),
             b"delete" => {
                 let gone = self.libraries.remove(&*String::from_utf8_lossy(&args[2]));
-                assert!(gone.is_some(), "a replica would refuse {:?}", self.commands.last());
+                assert!(
+                    gone.is_some(),
+                    "a replica would refuse {:?}",
+                    self.commands.last()
+                );
             }
             b"flush" => self.libraries.clear(),
             b"restore" => {
                 assert_eq!(args[3].to_ascii_lowercase(), b"flush");
                 self.libraries.clear();
-                decode_functions(&args[2]).expect("a payload").iter().for_each(|code| self.load_library(code, false));
+                decode_functions(&args[2])
+                    .expect("a payload")
+                    .iter()
+                    .for_each(|code| self.load_library(code, false));
             }
             _ => panic!("a replica was sent {:?}", self.commands.last()),
         }
@@ -145,8 +200,10 @@ impl Replica {
             spans.clear();
             parse(&self.bytes[at..], &Limits::OPEN, &mut spans)
         } {
-            let args: Vec<Vec<u8>> =
-                spans.iter().map(|span| self.bytes[at + span.start as usize..][..span.len as usize].to_vec()).collect();
+            let args: Vec<Vec<u8>> = spans
+                .iter()
+                .map(|span| self.bytes[at + span.start as usize..][..span.len as usize].to_vec())
+                .collect();
             at += bytes;
             self.offset += bytes as u64;
             self.handle_command(args, client);
@@ -155,7 +212,10 @@ impl Replica {
     }
 
     fn handle_command(&mut self, args: Vec<Vec<u8>>, client: &mut Client) {
-        let text: Vec<String> = args.iter().map(|arg| arg.escape_ascii().to_string()).collect();
+        let text: Vec<String> = args
+            .iter()
+            .map(|arg| arg.escape_ascii().to_string())
+            .collect();
         self.commands.push(text.join(" "));
         let name = text[0].to_ascii_lowercase();
         match (&mut self.transaction, name.as_str()) {
@@ -173,31 +233,66 @@ impl Replica {
     fn apply(&mut self, args: &[Vec<u8>]) {
         let name = args[0].to_ascii_lowercase();
         let db = self.db;
-        let number = |arg: &[u8]| String::from_utf8_lossy(arg).parse::<i64>().expect("a number");
+        let number = |arg: &[u8]| {
+            String::from_utf8_lossy(arg)
+                .parse::<i64>()
+                .expect("a number")
+        };
         let key = |index: usize| (db, args[index].clone());
         if matches!(name.as_slice(), b"set" | b"mset" | b"del" | b"unlink") {
-            args[1..].iter().for_each(|arg| drop(self.hashes.remove(&(db, arg.clone()))));
+            args[1..]
+                .iter()
+                .for_each(|arg| drop(self.hashes.remove(&(db, arg.clone()))));
         }
         let is_for_hashes = name.starts_with(b"h");
-        let has_other_type =
-            if is_for_hashes { self.keys.contains_key(&key(1)) } else { args.len() > 1 && self.hashes.contains_key(&key(1)) };
-        assert!(!has_other_type || name.starts_with(b"p"), "a replica would refuse {:?}: wrong type", self.commands.last());
+        let has_other_type = if is_for_hashes {
+            self.keys.contains_key(&key(1))
+        } else {
+            args.len() > 1 && self.hashes.contains_key(&key(1))
+        };
+        assert!(
+            !has_other_type || name.starts_with(b"p"),
+            "a replica would refuse {:?}: wrong type",
+            self.commands.last()
+        );
         match name.as_slice() {
             b"ping" => {}
             b"function" => self.change_libraries(args),
             b"select" => self.db = number(&args[1]) as u16,
             b"set" => {
                 let expires_at = args.get(4).map(|at| number(at) as u64);
-                assert!(args.len() == 3 || (args.len() == 5 && args[3] == b"PXAT"), "{:?}", self.commands.last());
+                assert!(
+                    args.len() == 3 || (args.len() == 5 && args[3] == b"PXAT"),
+                    "{:?}",
+                    self.commands.last()
+                );
                 self.keys.insert(key(1), (args[2].clone(), expires_at));
             }
-            b"del" | b"unlink" => args[1..].iter().for_each(|arg| drop(self.keys.remove(&(db, arg.clone())))),
-            b"mset" => args[1..].chunks(2).for_each(|pair| drop(self.keys.insert((db, pair[0].clone()), (pair[1].clone(), None)))),
-            b"append" => self.keys.entry(key(1)).or_default().0.extend_from_slice(&args[2]),
+            b"del" | b"unlink" => args[1..]
+                .iter()
+                .for_each(|arg| drop(self.keys.remove(&(db, arg.clone())))),
+            b"mset" => args[1..].chunks(2).for_each(|pair| {
+                drop(
+                    self.keys
+                        .insert((db, pair[0].clone()), (pair[1].clone(), None)),
+                )
+            }),
+            b"append" => self
+                .keys
+                .entry(key(1))
+                .or_default()
+                .0
+                .extend_from_slice(&args[2]),
             b"incr" | b"incrby" | b"decr" | b"decrby" => {
                 let by = args.get(2).map_or(1, |by| number(by));
-                let value = &mut self.keys.entry(key(1)).or_insert_with(|| (b"0".to_vec(), None)).0;
-                *value = (number(value) + if name.starts_with(b"decr") { -by } else { by }).to_string().into_bytes();
+                let value = &mut self
+                    .keys
+                    .entry(key(1))
+                    .or_insert_with(|| (b"0".to_vec(), None))
+                    .0;
+                *value = (number(value) + if name.starts_with(b"decr") { -by } else { by })
+                    .to_string()
+                    .into_bytes();
             }
             b"pexpireat" => {
                 if let Some(entry) = self.keys.get_mut(&key(1)) {
@@ -217,7 +312,9 @@ impl Replica {
             }
             b"hset" => {
                 let hash = self.hashes.entry(key(1)).or_default();
-                args[2..].chunks(2).for_each(|pair| drop(hash.insert(pair[0].clone(), pair[1].clone())));
+                args[2..]
+                    .chunks(2)
+                    .for_each(|pair| drop(hash.insert(pair[0].clone(), pair[1].clone())));
             }
             b"hdel" => {
                 if let Some(hash) = self.hashes.get_mut(&key(1)) {
@@ -226,7 +323,12 @@ impl Replica {
                 self.hashes.retain(|_, hash| !hash.is_empty());
             }
             b"hincrby" => {
-                let value = self.hashes.entry(key(1)).or_default().entry(args[2].clone()).or_insert_with(|| b"0".to_vec());
+                let value = self
+                    .hashes
+                    .entry(key(1))
+                    .or_default()
+                    .entry(args[2].clone())
+                    .or_insert_with(|| b"0".to_vec());
                 *value = (number(value) + number(&args[3])).to_string().into_bytes();
             }
             // A replica never expires fields by itself.
@@ -244,7 +346,10 @@ impl Replica {
                         of
                     }
                 };
-                self.keys = std::mem::take(&mut self.keys).into_iter().map(|((of, key), entry)| ((swapped(of), key), entry)).collect();
+                self.keys = std::mem::take(&mut self.keys)
+                    .into_iter()
+                    .map(|((of, key), entry)| ((swapped(of), key), entry))
+                    .collect();
             }
             _ => panic!("a replica was sent {:?}", self.commands.last()),
         }
@@ -262,7 +367,11 @@ impl Replica {
                 assert_eq!(reply.integer(), 1);
                 return;
             }
-            assert!(!client.is_closed(), "the replica was disconnected; seed {}", world.seed);
+            assert!(
+                !client.is_closed(),
+                "the replica was disconnected; seed {}",
+                world.seed
+            );
         }
         panic!("the replica does not catch up; seed {}", world.seed);
     }
@@ -277,7 +386,10 @@ fn contents(world: &mut World, client: &mut Client, dbs: u16) -> Keys {
             let key = key.text();
             let value = world.ask(client, &format!("GET {key}")).text().into_bytes();
             let expires_at = world.ask(client, &format!("PEXPIRETIME {key}")).integer();
-            found.insert((db, key.into_bytes()), (value, u64::try_from(expires_at).ok()));
+            found.insert(
+                (db, key.into_bytes()),
+                (value, u64::try_from(expires_at).ok()),
+            );
         }
     }
     world.ask(client, "SELECT 0");
@@ -291,7 +403,16 @@ pub(crate) fn assert_same(world: &mut World, replica: &Replica) {
     let keys = |keys: &Keys| {
         keys.iter()
             .map(|((db, key), (value, at))| {
-                format!("{db}:{} {:?} {at:?}", key.escape_ascii(), value.escape_ascii().to_string().chars().take(40).collect::<String>())
+                format!(
+                    "{db}:{} {:?} {at:?}",
+                    key.escape_ascii(),
+                    value
+                        .escape_ascii()
+                        .to_string()
+                        .chars()
+                        .take(40)
+                        .collect::<String>()
+                )
             })
             .collect::<Vec<_>>()
     };
@@ -364,7 +485,11 @@ fn full_sync_survives_concurrent_writes() {
         let mut rng = Rng::new(seed);
         let cores = [1, 3, 2, 5][(seed % 4) as usize];
         let recipe = Recipe::new(seed, cores);
-        let mut world = World::new(if seed % 3 == 0 { recipe.with_directory("/data") } else { recipe });
+        let mut world = World::new(if seed % 3 == 0 {
+            recipe.with_directory("/data")
+        } else {
+            recipe
+        });
         world.pass(Duration::from_millis(200));
         let mut first = world.client();
         fill(&mut world, &mut first);
@@ -391,7 +516,13 @@ fn full_sync_survives_concurrent_writes() {
         world.pass(Duration::from_secs(3));
         replica.catch_up(&mut world, &mut client);
         assert_same(&mut world, &replica);
-        assert!(replica.commands.iter().any(|command| command.starts_with("DEL ")), "keys expired");
+        assert!(
+            replica
+                .commands
+                .iter()
+                .any(|command| command.starts_with("DEL ")),
+            "keys expired"
+        );
     }
 }
 
@@ -406,7 +537,10 @@ fn full_sync_survives_concurrent_function_changes() {
         let mut change = |_: &mut World| {
             number += 1;
             let name = format!("f{}", rng.below(4));
-            let code = format!("#!lua name={name}\nredis.register_function('{name}', function() return {number} end)");
+            let code = format!(
+                "#!lua name={name}\nredis.register_function('{name}', function() return {number} \
+                 end)"
+            );
             let args: Vec<&[u8]> = match rng.below(9) {
                 0..4 => vec![b"LOAD", b"REPLACE", code.as_bytes()],
                 4 => vec![b"LOAD", code.as_bytes()],
@@ -429,7 +563,11 @@ fn full_sync_survives_concurrent_function_changes() {
         replica.catch_up(&mut world, &mut client);
         let dumped = world.ask(&mut writer, "FUNCTION DUMP").bytes().to_vec();
         let on_replica: Vec<Vec<u8>> = replica.libraries.values().cloned().collect();
-        assert_eq!(decode_functions(&dumped).expect("a payload"), on_replica, "seed {seed}");
+        assert_eq!(
+            decode_functions(&dumped).expect("a payload"),
+            on_replica,
+            "seed {seed}"
+        );
     }
 }
 
@@ -443,8 +581,14 @@ fn partial_resync_works_within_the_backlog() {
         replica.catch_up(&mut world, &mut client);
         for (line, refusal) in [
             ("FAILOVER", "-ERR coordinated failover is not supported"),
-            ("FAILOVER TO 10.1.1.1 7", "-ERR FAILOVER target HOST and PORT is not a replica."),
-            ("FAILOVER FORCE", "-ERR FAILOVER with force option requires both a timeout and target HOST and IP."),
+            (
+                "FAILOVER TO 10.1.1.1 7",
+                "-ERR FAILOVER target HOST and PORT is not a replica.",
+            ),
+            (
+                "FAILOVER FORCE",
+                "-ERR FAILOVER with force option requires both a timeout and target HOST and IP.",
+            ),
         ] {
             let reply = world.ask(&mut writer, line).to_string();
             assert!(reply.starts_with(refusal), "{line}: {reply}");
@@ -456,20 +600,36 @@ fn partial_resync_works_within_the_backlog() {
         let mut again = world.client();
         Replica::handshake(&mut world, &mut again);
         again.send(&format!("PSYNC {} {}", replica.id, replica.offset + 1));
-        assert_eq!(world.reply(&mut again).to_string(), format!("+CONTINUE {}", replica.id));
+        assert_eq!(
+            world.reply(&mut again).to_string(),
+            format!("+CONTINUE {}", replica.id)
+        );
         replica.catch_up(&mut world, &mut again);
         assert_same(&mut world, &replica);
-        assert!(world.ask(&mut writer, "INFO stats").text().contains("sync_full:1\r\nsync_partial_ok:1\r\nsync_partial_err:0"));
+        assert!(
+            world
+                .ask(&mut writer, "INFO stats")
+                .text()
+                .contains("sync_full:1\r\nsync_partial_ok:1\r\nsync_partial_err:0")
+        );
         again.close();
         for number in 0..400 {
             world.ask(&mut writer, &format!("SET b:{number} {}", "v".repeat(100)));
         }
-        // An offset no longer in the backlog, a different replication ID, and an offset in the future.
-        for (id, offset) in [(replica.id.as_str(), replica.offset + 1), (&"0".repeat(40), 5), (&replica.id, 1 << 40)] {
+        // An offset no longer in the backlog, a different replication ID, and an offset in the
+        // future.
+        for (id, offset) in [
+            (replica.id.as_str(), replica.offset + 1),
+            (&"0".repeat(40), 5),
+            (&replica.id, 1 << 40),
+        ] {
             let mut late = world.client();
             Replica::handshake(&mut world, &mut late);
             late.send(&format!("PSYNC {id} {offset}"));
-            assert!(world.reply(&mut late).text().starts_with("FULLRESYNC "), "{id} {offset}");
+            assert!(
+                world.reply(&mut late).text().starts_with("FULLRESYNC "),
+                "{id} {offset}"
+            );
             late.close();
             world.pass(Duration::from_millis(300));
         }
@@ -517,7 +677,10 @@ fn invalid_replication_requests_are_rejected() {
     let mut world = World::new(Recipe::new(1, 2).set("requirepass", "pw"));
     let mut client = world.client();
     for line in ["PSYNC ? -1", "SYNC", "REPLCONF capa eof"] {
-        assert_eq!(world.ask(&mut client, line).to_string(), "-NOAUTH Authentication required.");
+        assert_eq!(
+            world.ask(&mut client, line).to_string(),
+            "-NOAUTH Authentication required."
+        );
     }
 }
 
@@ -530,17 +693,43 @@ fn replicas_are_listed_killable_and_closed_on_misuse() {
         world.ask(&mut other, "SET a 1");
         replica.catch_up(&mut world, &mut client);
         let info = world.ask(&mut other, "INFO replication").text();
-        assert!(info.contains("role:master\r\nconnected_slaves:1\r\nslave0:ip="), "{info}");
+        assert!(
+            info.contains("role:master\r\nconnected_slaves:1\r\nslave0:ip="),
+            "{info}"
+        );
         let of = |offset: u64| format!(",port=7777,state=online,offset={offset},lag=0\r\n");
-        assert!(info.contains(&of(replica.offset)) && info.contains(&format!("master_replid:{}\r\n", replica.id)), "{info}");
-        assert!(info.contains(&format!("master_repl_offset:{}\r\n", replica.offset)), "{info}");
+        assert!(
+            info.contains(&of(replica.offset))
+                && info.contains(&format!("master_replid:{}\r\n", replica.id)),
+            "{info}"
+        );
+        assert!(
+            info.contains(&format!("master_repl_offset:{}\r\n", replica.offset)),
+            "{info}"
+        );
         let role = world.ask(&mut other, "ROLE").to_string();
-        assert!(role.ends_with(&format!("\"7777\" \"{}\"]]]", replica.offset)), "{role}");
-        assert!(world.ask(&mut other, "CLIENT LIST TYPE replica").text().contains(" flags=S "));
-        assert_eq!(world.ask(&mut other, "CLIENT KILL TYPE replica").integer(), 1);
+        assert!(
+            role.ends_with(&format!("\"7777\" \"{}\"]]]", replica.offset)),
+            "{role}"
+        );
+        assert!(
+            world
+                .ask(&mut other, "CLIENT LIST TYPE replica")
+                .text()
+                .contains(" flags=S ")
+        );
+        assert_eq!(
+            world.ask(&mut other, "CLIENT KILL TYPE replica").integer(),
+            1
+        );
         world.closed(&mut client);
         world.pass(Duration::from_millis(300));
-        assert!(world.ask(&mut other, "INFO replication").text().contains("connected_slaves:0\r\n"));
+        assert!(
+            world
+                .ask(&mut other, "INFO replication")
+                .text()
+                .contains("connected_slaves:0\r\n")
+        );
 
         let mut misbehaving = world.client();
         let _ = Replica::full_sync(&mut world, &mut misbehaving, |_| {});
@@ -555,15 +744,28 @@ fn min_replicas_to_write_rejects_writes() {
         let mut world = World::new(Recipe::new(5, cores));
         let (mut other, mut client) = (world.client(), world.client());
         assert_eq!(world.ask(&mut other, "SET a 1").to_string(), "+OK");
-        assert_eq!(world.ask(&mut other, "CONFIG SET min-replicas-to-write 1").to_string(), "+OK");
+        assert_eq!(
+            world
+                .ask(&mut other, "CONFIG SET min-replicas-to-write 1")
+                .to_string(),
+            "+OK"
+        );
         for line in ["SET a 2", "DEL a b c", "MSET a 1 b 2 c 3", "FLUSHALL"] {
-            assert_eq!(world.ask(&mut other, line).to_string(), "-NOREPLICAS Not enough good replicas to write.", "{line}; {cores} cores");
+            assert_eq!(
+                world.ask(&mut other, line).to_string(),
+                "-NOREPLICAS Not enough good replicas to write.",
+                "{line}; {cores} cores"
+            );
         }
         assert_eq!(world.ask(&mut other, "GET a").to_string(), "\"1\"");
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         replica.catch_up(&mut world, &mut client);
         world.pass(Duration::from_millis(300));
-        assert_eq!(world.ask(&mut other, "SET a 2").to_string(), "+OK", "{cores} cores");
+        assert_eq!(
+            world.ask(&mut other, "SET a 2").to_string(),
+            "+OK",
+            "{cores} cores"
+        );
     }
 }
 
@@ -577,15 +779,22 @@ fn replica_without_eof_gets_length_prefixed_rdb() {
         let mut replica = Replica::default();
         let (start, length) = loop {
             replica.receive(&mut world, &mut client);
-            let Some(at) = replica.bytes.iter().position(|byte| *byte == b'$') else { continue };
+            let Some(at) = replica.bytes.iter().position(|byte| *byte == b'$') else {
+                continue;
+            };
             let (head, rest) = replica.bytes.split_at(at + 1);
             let rest = String::from_utf8_lossy(&rest[..rest.len().min(20)]).into_owned();
-            let Some((length, _)) = rest.split_once("\r\n") else { continue };
+            let Some((length, _)) = rest.split_once("\r\n") else {
+                continue;
+            };
             let start = head.len() + length.len() + 2;
             let length = length.parse::<usize>().expect("a length");
             if replica.bytes.len() >= start + length {
                 let head = String::from_utf8_lossy(head).into_owned();
-                let offset = head.split_ascii_whitespace().nth(2).expect("+FULLRESYNC id offset");
+                let offset = head
+                    .split_ascii_whitespace()
+                    .nth(2)
+                    .expect("+FULLRESYNC id offset");
                 replica.offset = offset.parse().expect("an offset");
                 break (start, length);
             }
@@ -615,14 +824,26 @@ fn rdb_only_sync_closes_after_the_file() {
         world.closed(&mut client);
         let bytes = client.take_bytes();
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        let (head, _) = text.trim_start_matches('\n').split_once("\r\n").expect("a line");
+        let (head, _) = text
+            .trim_start_matches('\n')
+            .split_once("\r\n")
+            .expect("a line");
         let mark = head.strip_prefix("$EOF:").expect("a mark");
         assert!(bytes.ends_with(mark.as_bytes()));
-        let begin = bytes.windows(5).position(|window| window == b"REDIS").expect("a file");
+        let begin = bytes
+            .windows(5)
+            .position(|window| window == b"REDIS")
+            .expect("a file");
         let mut replica = Replica::default();
         replica.load(&bytes[begin..bytes.len() - mark.len()]);
         assert_same(&mut world, &replica);
-        assert!(world.ask(&mut writer, "INFO replication").text().contains("repl_backlog_active:0\r\n"), "no replica needs the backlog");
+        assert!(
+            world
+                .ask(&mut writer, "INFO replication")
+                .text()
+                .contains("repl_backlog_active:0\r\n"),
+            "no replica needs the backlog"
+        );
     }
 }
 
@@ -645,15 +866,31 @@ fn large_collections_are_contiguous_in_the_rdb() {
                 .collect();
             world.ask(&mut writer, &format!("{name} {key} {}", args.join(" ")));
         }
-        expected.insert(key.to_string().into_bytes(), (0..9000).map(|number| element(number).into_bytes()).collect::<Vec<_>>());
-        world.ask(&mut writer, &format!("SET s{key} {}", "v".repeat(1 + key * 100)));
+        expected.insert(
+            key.to_string().into_bytes(),
+            (0..9000)
+                .map(|number| element(number).into_bytes())
+                .collect::<Vec<_>>(),
+        );
+        world.ask(
+            &mut writer,
+            &format!("SET s{key} {}", "v".repeat(1 + key * 100)),
+        );
     }
     for key in 0..3 {
-        (1..=9000).for_each(|number| writer.send(&format!("XADD stream{key} {number}-0 f {}", element(number))));
+        (1..=9000).for_each(|number| {
+            writer.send(&format!(
+                "XADD stream{key} {number}-0 f {}",
+                element(number)
+            ))
+        });
         (1..=9000).for_each(|_| drop(world.reply(&mut writer)));
         world.ask(&mut writer, &format!("XGROUP CREATE stream{key} group 0"));
         for consumer in ["one", "two"] {
-            world.ask(&mut writer, &format!("XREADGROUP GROUP group {consumer} COUNT 4000 STREAMS stream{key} >"));
+            world.ask(
+                &mut writer,
+                &format!("XREADGROUP GROUP group {consumer} COUNT 4000 STREAMS stream{key} >"),
+            );
         }
     }
     let mut client = world.client();
@@ -663,36 +900,72 @@ fn large_collections_are_contiguous_in_the_rdb() {
     client.send("SYNC");
     world.closed(&mut client);
     let bytes = client.take_bytes();
-    let begin = bytes.windows(5).position(|window| window == b"REDIS").expect("a file");
+    let begin = bytes
+        .windows(5)
+        .position(|window| window == b"REDIS")
+        .expect("a file");
     let mut reader = Reader::begin(&bytes[begin..bytes.len() - 40]).expect("an RDB header");
     let (mut strings, mut streams) = (0, 0);
     loop {
-        match reader.next().expect("a complete RDB file with a valid checksum") {
-            Item::Key(Entry { value: Value::Collection(stream), .. }) if stream.kind() == Kind::Stream => {
+        match reader
+            .next()
+            .expect("a complete RDB file with a valid checksum")
+        {
+            Item::Key(Entry {
+                value: Value::Collection(stream),
+                ..
+            }) if stream.kind() == Kind::Stream => {
                 let mut number = 0;
                 stream.visit_entries(&mut |id, fields| {
                     number += 1;
-                    assert_eq!((id.ms, fields.next()), (number as u64, Some((&b"f"[..], element(number).as_bytes()))));
+                    assert_eq!(
+                        (id.ms, fields.next()),
+                        (number as u64, Some((&b"f"[..], element(number).as_bytes())))
+                    );
                 });
                 let mut pending = Vec::new();
                 stream.visit_groups(&mut |_, last, consumers| {
-                    pending.extend(consumers.map(|(name, entries)| (name.to_vec(), entries.len(), last.ms)));
+                    pending.extend(
+                        consumers.map(|(name, entries)| (name.to_vec(), entries.len(), last.ms)),
+                    );
                 });
-                assert_eq!((number, pending), (9000, vec![(b"one".to_vec(), 4000, 8000), (b"two".to_vec(), 4000, 8000)]));
+                assert_eq!(
+                    (number, pending),
+                    (
+                        9000,
+                        vec![(b"one".to_vec(), 4000, 8000), (b"two".to_vec(), 4000, 8000)]
+                    )
+                );
                 streams += 1;
             }
-            Item::Key(Entry { key, value: Value::Collection(collection), .. }) => {
+            Item::Key(Entry {
+                key,
+                value: Value::Collection(collection),
+                ..
+            }) => {
                 let mut wanted = expected.remove(key).expect("each key appears once");
                 let mut found: Vec<Vec<u8>> = match collection.kind() {
-                    Kind::Hash => collection.pairs().map(|(field, _)| field.to_vec()).collect(),
-                    Kind::SortedSet => collection.scored().map(|(member, _)| member.to_vec()).collect(),
+                    Kind::Hash => collection
+                        .pairs()
+                        .map(|(field, _)| field.to_vec())
+                        .collect(),
+                    Kind::SortedSet => collection
+                        .scored()
+                        .map(|(member, _)| member.to_vec())
+                        .collect(),
                     _ => collection.elements().map(<[u8]>::to_vec).collect(),
                 };
                 if matches!(collection.kind(), Kind::Set | Kind::Hash) {
                     found.sort();
                     wanted.sort();
                 }
-                assert!(found == wanted, "{}: {} elements of {}", key.escape_ascii(), found.len(), wanted.len());
+                assert!(
+                    found == wanted,
+                    "{}: {} elements of {}",
+                    key.escape_ascii(),
+                    found.len(),
+                    wanted.len()
+                );
             }
             Item::Key(_) => strings += 1,
             Item::About { .. } => {}
@@ -706,20 +979,35 @@ fn large_collections_are_contiguous_in_the_rdb() {
 #[test]
 fn slow_replica_is_closed_without_affecting_others() {
     for cores in [1, 3] {
-        let mut world = World::new(Recipe::new(7, cores).set("client-output-buffer-limit", "replica 300000 0 0"));
-        let (mut writer, mut stalled, mut healthy) = (world.client(), world.client(), world.client());
+        let mut world = World::new(
+            Recipe::new(7, cores).set("client-output-buffer-limit", "replica 300000 0 0"),
+        );
+        let (mut writer, mut stalled, mut healthy) =
+            (world.client(), world.client(), world.client());
         let mut replica = Replica::full_sync(&mut world, &mut healthy, |_| {});
         let _ = Replica::full_sync(&mut world, &mut stalled, |_| {});
         let value = "v".repeat(1000);
         let mut written = 0;
-        while world.ask(&mut writer, "INFO replication").text().contains("connected_slaves:2") {
+        while world
+            .ask(&mut writer, "INFO replication")
+            .text()
+            .contains("connected_slaves:2")
+        {
             for _ in 0..50 {
                 written += 1;
-                assert_eq!(world.ask(&mut writer, &format!("SET k:{written} {value}")).to_string(), "+OK");
+                assert_eq!(
+                    world
+                        .ask(&mut writer, &format!("SET k:{written} {value}"))
+                        .to_string(),
+                    "+OK"
+                );
                 replica.receive(&mut world, &mut healthy);
                 replica.apply_received(&mut healthy);
             }
-            assert!(written < 3000, "{written} values are buffered for a replica that does not read");
+            assert!(
+                written < 3000,
+                "{written} values are buffered for a replica that does not read"
+            );
         }
         assert!(written > 300, "disconnected after {written} values");
         world.closed(&mut stalled);
@@ -741,7 +1029,12 @@ fn swapdb_aborts_a_full_sync() {
     Replica::handshake(&mut world, &mut client);
     client.send("PSYNC ? -1");
     world.pass(Duration::from_millis(50));
-    assert!(world.ask(&mut writer, "INFO replication").text().contains("state=send_bulk"));
+    assert!(
+        world
+            .ask(&mut writer, "INFO replication")
+            .text()
+            .contains("state=send_bulk")
+    );
     world.ask(&mut writer, "SWAPDB 0 1");
     world.closed(&mut client);
     let mut client = world.client();
@@ -788,7 +1081,10 @@ fn clean_shutdown_replicates_all_acknowledged_writes() {
         let (mut iterations, mut shutdown_sent, mut stopper) = (0, false, world.client());
         while !world.cores.iter().all(|core| core.is_stopped()) {
             iterations += 1;
-            assert!(iterations < 100_000, "the server does not stop; seed {seed}");
+            assert!(
+                iterations < 100_000,
+                "the server does not stop; seed {seed}"
+            );
             for (writer, acknowledged) in writers.iter_mut().zip(&mut acknowledged) {
                 writer.pump();
                 while let Some(reply) = writer.take_reply() {
@@ -809,7 +1105,10 @@ fn clean_shutdown_replicates_all_acknowledged_writes() {
         for (index, acknowledged) in acknowledged.iter().enumerate() {
             for number in 0..*acknowledged {
                 let key = (0, format!("{index}:{number}").into_bytes());
-                assert!(replica.keys.contains_key(&key), "{index}:{number} was acknowledged but not replicated; seed {seed}");
+                assert!(
+                    replica.keys.contains_key(&key),
+                    "{index}:{number} was acknowledged but not replicated; seed {seed}"
+                );
             }
         }
     }
@@ -828,7 +1127,10 @@ fn single_core_flush_forces_a_full_sync() {
     world.closed(&mut client);
     let mut client = world.client();
     let mut again = Replica::full_sync(&mut world, &mut client, |_| {});
-    assert_ne!(again.id, replica.id, "a stream with a gap must not be resumable");
+    assert_ne!(
+        again.id, replica.id,
+        "a stream with a gap must not be resumable"
+    );
     again.catch_up(&mut world, &mut client);
     world.pass(Duration::from_secs(1));
     again.catch_up(&mut world, &mut client);
@@ -841,15 +1143,28 @@ fn expiry_in_a_rerun_script_is_replicated() {
         let mut world = World::new(Recipe::new(9, cores));
         let (mut other, mut client) = (world.client(), world.client());
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
-        assert_eq!(world.ask(&mut other, "DEBUG SET-ACTIVE-EXPIRE 0").to_string(), "+OK");
+        assert_eq!(
+            world
+                .ask(&mut other, "DEBUG SET-ACTIVE-EXPIRE 0")
+                .to_string(),
+            "+OK"
+        );
         for key in 0..20 {
             world.ask(&mut other, &format!("SET {key} v PX 5"));
         }
         world.pass(Duration::from_millis(50));
         for key in 0..20 {
             let (key, next) = (key.to_string(), (key + 1).to_string());
-            let script = format!("redis.call('GET', KEYS[1]) return redis.call('SET', ARGV[1] .. ':{key}', 1)");
-            other.send_words(&[b"EVAL", script.as_bytes(), b"1", key.as_bytes(), next.as_bytes()]);
+            let script = format!(
+                "redis.call('GET', KEYS[1]) return redis.call('SET', ARGV[1] .. ':{key}', 1)"
+            );
+            other.send_words(&[
+                b"EVAL",
+                script.as_bytes(),
+                b"1",
+                key.as_bytes(),
+                next.as_bytes(),
+            ]);
             assert_eq!(world.reply(&mut other).to_string(), "+OK");
         }
         replica.catch_up(&mut world, &mut client);
@@ -864,7 +1179,8 @@ fn flushall_in_a_long_script_keeps_replicas() {
         let (mut other, mut client) = (world.client(), world.client());
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         world.ask(&mut other, "MSET a 1 b 2 c 3");
-        let script = b"for _ = 1, 12000000 do end redis.call('FLUSHALL') return redis.call('SET', KEYS[1], 1)";
+        let script = b"for _ = 1, 12000000 do end redis.call('FLUSHALL') return redis.call('SET', \
+            KEYS[1], 1)";
         other.send_words(&[b"EVAL", script, b"1", b"d"]);
         assert_eq!(world.reply(&mut other).to_string(), "+OK");
         replica.catch_up(&mut world, &mut client);
@@ -894,7 +1210,11 @@ fn only_durable_writes_are_replicated() {
 
 #[test]
 fn a_replica_that_stops_reading_is_kept_until_repl_timeout() {
-    let mut world = World::new(Recipe::new(1, 1).set("stuck-client-timeout", "1").set("repl-timeout", "5"));
+    let mut world = World::new(
+        Recipe::new(1, 1)
+            .set("stuck-client-timeout", "1")
+            .set("repl-timeout", "5"),
+    );
     let mut link = world.client();
     Replica::full_sync(&mut world, &mut link, |_| {});
     let mut client = world.client();
@@ -902,6 +1222,12 @@ fn a_replica_that_stops_reading_is_kept_until_repl_timeout() {
     world.reply(&mut client);
     for expected in ["connected_slaves:1", "connected_slaves:0"] {
         world.pass(Duration::from_secs(3));
-        assert!(world.ask(&mut client, "INFO replication").text().contains(expected), "{expected}");
+        assert!(
+            world
+                .ask(&mut client, "INFO replication")
+                .text()
+                .contains(expected),
+            "{expected}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Connection and server commands: reply texts, RESP2 and RESP3 shapes, and consistency across cores.
+//! Connection and server commands: reply texts, RESP2 and RESP3 shapes, and consistency across
+//! cores.
 
 use simulation::{Recipe, Value, World, check, play};
 use std::time::Duration;
@@ -72,7 +73,8 @@ fn requirepass_is_enforced() {
     check(
         "
         a> AUTH pw
-        = -ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?
+        = -ERR AUTH <password> called without any password configured for the default user. Are \
+         you sure your configuration is correct?
         a> AUTH default pw
         = +OK
         a> AUTH a b c
@@ -89,7 +91,11 @@ fn requirepass_is_enforced() {
 
 #[test]
 fn sentinel_commands_describe_this_server() {
-    let recipe = || Recipe::new(9, 3).set("requirepass", "pw").set("sentinel-master-name", "main");
+    let recipe = || {
+        Recipe::new(9, 3)
+            .set("requirepass", "pw")
+            .set("sentinel-master-name", "main")
+    };
     play(
         &mut World::new(recipe()),
         r#"
@@ -148,25 +154,61 @@ fn client_list_and_kill_span_all_cores() {
     for seed in 1..5 {
         let mut world = World::new(Recipe::new(seed, 3));
         let mut clients: Vec<_> = (0..9).map(|_| world.client()).collect();
-        let ids: Vec<i64> = clients.iter_mut().map(|client| world.ask(client, "CLIENT ID").integer()).collect();
+        let ids: Vec<i64> = clients
+            .iter_mut()
+            .map(|client| world.ask(client, "CLIENT ID").integer())
+            .collect();
         for (index, client) in clients.iter_mut().enumerate() {
-            assert_eq!(world.ask(client, &format!("CLIENT SETNAME c{index}")).to_string(), "+OK");
+            assert_eq!(
+                world
+                    .ask(client, &format!("CLIENT SETNAME c{index}"))
+                    .to_string(),
+                "+OK"
+            );
         }
         let list = world.ask(&mut clients[0], "CLIENT LIST").text();
         assert_eq!(list.lines().count(), 9, "{list}");
         for (index, id) in ids.iter().enumerate() {
             let begin = format!("id={id} addr=");
-            let line = list.lines().find(|line| line.starts_with(&begin)).expect("every client is listed");
+            let line = list
+                .lines()
+                .find(|line| line.starts_with(&begin))
+                .expect("every client is listed");
             assert!(line.contains(&format!(" name=c{index} age=")), "{line}");
         }
         let own = world.ask(&mut clients[3], "CLIENT INFO").text();
-        assert!(own.contains(" name=c3 ") && own.contains(" cmd=client|info user=default redir=-1 resp=2 lib-name= lib-ver="), "{own}");
-        let two = world.ask(&mut clients[0], &format!("CLIENT LIST ID {} {} 99999", ids[2], ids[5])).text();
+        assert!(
+            own.contains(" name=c3 ")
+                && own.contains(" cmd=client|info user=default redir=-1 resp=2 lib-name= lib-ver="),
+            "{own}"
+        );
+        let two = world
+            .ask(
+                &mut clients[0],
+                &format!("CLIENT LIST ID {} {} 99999", ids[2], ids[5]),
+            )
+            .text();
         assert_eq!(two.lines().count(), 2);
-        assert_eq!(world.ask(&mut clients[0], &format!("CLIENT KILL ID {}", ids[7])).integer(), 1);
+        assert_eq!(
+            world
+                .ask(&mut clients[0], &format!("CLIENT KILL ID {}", ids[7]))
+                .integer(),
+            1
+        );
         world.closed(&mut clients[7]);
-        assert_eq!(world.ask(&mut clients[0], "CLIENT KILL TYPE normal").integer(), 7, "all but the one killed and this one");
-        assert_eq!(world.ask(&mut clients[0], "CLIENT KILL TYPE normal SKIPME no").integer(), 1);
+        assert_eq!(
+            world
+                .ask(&mut clients[0], "CLIENT KILL TYPE normal")
+                .integer(),
+            7,
+            "all but the one killed and this one"
+        );
+        assert_eq!(
+            world
+                .ask(&mut clients[0], "CLIENT KILL TYPE normal SKIPME no")
+                .integer(),
+            1
+        );
         world.closed(&mut clients[0]);
     }
 }
@@ -182,7 +224,11 @@ fn disconnected_client_is_not_listed() {
         admin.send("CLIENT LIST");
         // The disconnect and the request both arrive before the next event-loop iteration.
         world.net.advance(Duration::from_millis(1));
-        assert_eq!(world.reply(&mut admin).text().lines().count(), 1, "{cores} cores");
+        assert_eq!(
+            world.reply(&mut admin).text().lines().count(),
+            1,
+            "{cores} cores"
+        );
     }
 }
 
@@ -196,10 +242,17 @@ fn client_kill_closes_a_non_reading_client() {
         slow.send("GET big");
     }
     world.pass(Duration::from_millis(50));
-    assert_eq!(world.ask(&mut a, &format!("CLIENT KILL ID {id}")).integer(), 1);
+    assert_eq!(
+        world.ask(&mut a, &format!("CLIENT KILL ID {id}")).integer(),
+        1
+    );
     world.closed(&mut slow);
     assert_eq!(world.ask(&mut a, "CLIENT LIST").text().lines().count(), 1);
-    assert_eq!(world.ask(&mut a, "CLIENT KILL SKIPME no").integer(), 1, "the reply precedes the close");
+    assert_eq!(
+        world.ask(&mut a, "CLIENT KILL SKIPME no").integer(),
+        1,
+        "the reply precedes the close"
+    );
     world.closed(&mut a);
 }
 
@@ -300,7 +353,12 @@ fn metadata_reads_do_not_reset_idle_time() {
         world.ask(&mut a, line);
     }
     assert!(world.ask(&mut a, "OBJECT IDLETIME k").integer() >= 19);
-    assert!(world.ask(&mut a, "INFO stats").text().contains("keyspace_hits:3\r\n"));
+    assert!(
+        world
+            .ask(&mut a, "INFO stats")
+            .text()
+            .contains("keyspace_hits:3\r\n")
+    );
 }
 
 #[test]
@@ -313,7 +371,10 @@ fn rejected_calls_are_counted_per_command() {
     let report = world.ask(&mut a, "INFO commandstats").text();
     for name in ["set", "client|setname"] {
         assert!(
-            report.contains(&format!("cmdstat_{name}:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1,failed_calls=0\r\n")),
+            report.contains(&format!(
+                "cmdstat_{name}:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1,\
+                 failed_calls=0\r\n"
+            )),
             "{report}"
         );
     }
@@ -326,17 +387,35 @@ fn no_touch_preserves_idle_time() {
         let (mut quiet, mut other) = (world.client(), world.client());
         world.ask(&mut other, "MSET k:1 1 k:2 2 k:3 3 k:4 4 k:5 5 k:6 6");
         world.pass(Duration::from_secs(20));
-        let mut age = |world: &mut World, number: u32| world.ask(&mut other, &format!("OBJECT IDLETIME k:{number}")).integer();
+        let mut age = |world: &mut World, number: u32| {
+            world
+                .ask(&mut other, &format!("OBJECT IDLETIME k:{number}"))
+                .integer()
+        };
         world.ask(&mut quiet, "CLIENT NO-TOUCH ON");
-        for line in ["GET k:1", "GET k:2", "GET k:3", "INCR k:4", "APPEND k:5 x", "MGET k:1 k:2 k:3 k:4 k:5 k:6", "MSET k:1 a k:2 b k:3 c"]
-        {
-            assert!(!world.ask(&mut quiet, line).to_string().starts_with('-'), "{line}");
+        for line in [
+            "GET k:1",
+            "GET k:2",
+            "GET k:3",
+            "INCR k:4",
+            "APPEND k:5 x",
+            "MGET k:1 k:2 k:3 k:4 k:5 k:6",
+            "MSET k:1 a k:2 b k:3 c",
+        ] {
+            assert!(
+                !world.ask(&mut quiet, line).to_string().starts_with('-'),
+                "{line}"
+            );
         }
         for number in 1..=6 {
-            assert!(age(&mut world, number) >= 20, "k:{number} on {cores} cores; seed {seed}");
+            assert!(
+                age(&mut world, number) >= 20,
+                "k:{number} on {cores} cores; seed {seed}"
+            );
         }
         assert_eq!(world.ask(&mut quiet, "TOUCH k:1 k:2 k:3").integer(), 3);
-        (1..=3).for_each(|number| assert_eq!(age(&mut world, number), 0, "TOUCH overrides NO-TOUCH"));
+        (1..=3)
+            .for_each(|number| assert_eq!(age(&mut world, number), 0, "TOUCH overrides NO-TOUCH"));
         world.ask(&mut quiet, "CLIENT NO-TOUCH OFF");
         world.ask(&mut quiet, "MGET k:4 k:5 k:6");
         (4..=6).for_each(|number| assert_eq!(age(&mut world, number), 0, "k:{number}"));
@@ -366,7 +445,12 @@ fn wait_times_out_without_blocking_others() {
         world.pass(Duration::from_secs(60));
         leaver.close();
         world.pass(Duration::from_secs(1));
-        assert!(world.ask(&mut other, "INFO clients").text().contains("connected_clients:2\r"));
+        assert!(
+            world
+                .ask(&mut other, "INFO clients")
+                .text()
+                .contains("connected_clients:2\r")
+        );
         other.send("SHUTDOWN");
         assert_eq!(world.reply(&mut waiter).to_string(), ":0");
         world.closed(&mut waiter);
@@ -378,7 +462,10 @@ fn pause_delays_key_commands_on_every_core() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let (mut a, mut b) = (world.client(), world.client());
-        assert_eq!(world.ask(&mut a, "CLIENT PAUSE 1000 WRITE").to_string(), "+OK");
+        assert_eq!(
+            world.ask(&mut a, "CLIENT PAUSE 1000 WRITE").to_string(),
+            "+OK"
+        );
         assert_eq!(world.ask(&mut b, "GET k").to_string(), "nil");
         b.send("SET k v");
         world.pass(Duration::from_millis(500));
@@ -388,7 +475,11 @@ fn pause_delays_key_commands_on_every_core() {
         assert_eq!(world.reply(&mut b).to_string(), "+OK");
         assert_eq!(world.ask(&mut a, "CLIENT PAUSE 1000").to_string(), "+OK");
         let before = world.net.now().monotonic;
-        assert_eq!(world.ask(&mut b, "GET k").to_string(), "\"v\"", "a pause ends by itself");
+        assert_eq!(
+            world.ask(&mut b, "GET k").to_string(),
+            "\"v\"",
+            "a pause ends by itself"
+        );
         assert!(world.net.now().monotonic.since(before) >= 900_000_000);
     }
 }
@@ -402,7 +493,12 @@ fn pause_all_delays_ping_but_not_admin_commands() {
     world.pass(Duration::from_millis(500));
     b.pump();
     assert_eq!(b.take_reply(), None, "clients use PING to detect a pause");
-    assert!(world.ask(&mut a, "INFO clients").text().contains("blocked_clients:1\r"));
+    assert!(
+        world
+            .ask(&mut a, "INFO clients")
+            .text()
+            .contains("blocked_clients:1\r")
+    );
     assert_eq!(world.ask(&mut a, "CLIENT UNPAUSE").to_string(), "+OK");
     assert_eq!(world.reply(&mut b).to_string(), "+PONG");
 }
@@ -458,8 +554,15 @@ fn similar_pipelined_requests_are_counted_individually() {
     client.send("INFO commandstats");
     let replies: Vec<_> = (0..32).map(|_| world.reply(&mut client)).collect();
     let info = replies[31].text();
-    assert!(info.contains("cmdstat_sadd:calls=21,") && info.contains("cmdstat_lpush:calls=10,"), "{info}");
-    assert!(info.lines().any(|line| line.starts_with("cmdstat_lpush:") && line.ends_with("failed_calls=10")), "{info}");
+    assert!(
+        info.contains("cmdstat_sadd:calls=21,") && info.contains("cmdstat_lpush:calls=10,"),
+        "{info}"
+    );
+    assert!(
+        info.lines()
+            .any(|line| line.starts_with("cmdstat_lpush:") && line.ends_with("failed_calls=10")),
+        "{info}"
+    );
     let histogram = format!("{:?}", world.ask(&mut client, "LATENCY HISTOGRAM sadd"));
     assert!(histogram.contains("21"), "{histogram}");
 
@@ -471,7 +574,10 @@ fn similar_pipelined_requests_are_counted_individually() {
     }
     (0..10).for_each(|_| drop(world.reply(&mut client)));
     let report = world.ask(&mut client, "SLOWLOG GET -1").to_string();
-    assert!((0..10).all(|number| report.contains(&format!("other:{number}"))), "{report}");
+    assert!(
+        (0..10).all(|number| report.contains(&format!("other:{number}"))),
+        "{report}"
+    );
 }
 
 #[test]
@@ -489,17 +595,37 @@ fn counts_are_summed_over_cores() {
         let info = world.ask(&mut a, "INFO everything").text();
         let field = |name: &str| {
             let begin = format!("{name}:");
-            info.lines().find_map(|line| line.strip_prefix(&begin)).unwrap_or_else(|| panic!("no {name} in {info}")).to_owned()
+            info.lines()
+                .find_map(|line| line.strip_prefix(&begin))
+                .unwrap_or_else(|| panic!("no {name} in {info}"))
+                .to_owned()
         };
         let db = field("db0");
-        let left = db.strip_prefix("keys=50,expires=1,avg_ttl=").and_then(|rest| rest.strip_suffix(",subexpiry=0")).expect("one database");
-        assert!((90_000..=100_000).contains(&left.parse::<u32>().expect("milliseconds")), "{db}");
-        assert_eq!((field("keyspace_hits"), field("keyspace_misses")), ("1".into(), "1".into()));
+        let left = db
+            .strip_prefix("keys=50,expires=1,avg_ttl=")
+            .and_then(|rest| rest.strip_suffix(",subexpiry=0"))
+            .expect("one database");
+        assert!(
+            (90_000..=100_000).contains(&left.parse::<u32>().expect("milliseconds")),
+            "{db}"
+        );
+        assert_eq!(
+            (field("keyspace_hits"), field("keyspace_misses")),
+            ("1".into(), "1".into())
+        );
         assert_eq!(field("connected_clients"), "2");
-        assert!(field("cmdstat_set").starts_with("calls=50,usec="), "{}", field("cmdstat_set"));
+        assert!(
+            field("cmdstat_set").starts_with("calls=50,usec="),
+            "{}",
+            field("cmdstat_set")
+        );
         assert!(field("cmdstat_incr").ends_with("rejected_calls=0,failed_calls=1"));
         assert_eq!(field("errorstat_ERR"), "count=1");
-        assert_eq!(field("rdb_changes_since_last_save"), "51", "an error changed nothing");
+        assert_eq!(
+            field("rdb_changes_since_last_save"),
+            "51",
+            "an error changed nothing"
+        );
         assert_eq!(field("io_backend"), "sim");
         for core in 0..3 {
             assert!(field(&format!("core{core}")).contains(",keys="));
@@ -507,7 +633,10 @@ fn counts_are_summed_over_cores() {
         assert_eq!(world.ask(&mut b, "DBSIZE").integer(), 50);
         world.ask(&mut a, "CONFIG RESETSTAT");
         let info = world.ask(&mut b, "INFO stats commandstats").text();
-        assert!(info.contains("keyspace_hits:0\r\n") && !info.contains("cmdstat_set"), "{info}");
+        assert!(
+            info.contains("keyspace_hits:0\r\n") && !info.contains("cmdstat_set"),
+            "{info}"
+        );
     }
 }
 
@@ -525,12 +654,23 @@ fn slowlog_covers_all_cores() {
         assert_eq!(slow.parts().len(), 5);
         let all = world.ask(&mut a, "SLOWLOG GET -1");
         assert!(all.parts().len() >= 21, "{all}");
-        assert!(all.to_string().contains("\"CONFIG\" \"SET\" \"requirepass\" \"(redacted)\""), "{all}");
+        assert!(
+            all.to_string()
+                .contains("\"CONFIG\" \"SET\" \"requirepass\" \"(redacted)\""),
+            "{all}"
+        );
         assert!(!all.to_string().contains("secret"));
         let shape = all.parts()[0].parts();
         assert!(matches!(
             shape,
-            [Value::Integer(_), Value::Integer(_), Value::Integer(_), Value::Array(_), Value::Bulk(_), Value::Bulk(_)]
+            [
+                Value::Integer(_),
+                Value::Integer(_),
+                Value::Integer(_),
+                Value::Array(_),
+                Value::Bulk(_),
+                Value::Bulk(_)
+            ]
         ));
         world.ask(&mut a, "CONFIG SET slowlog-log-slower-than -1");
         world.ask(&mut a, "SLOWLOG RESET");
@@ -549,14 +689,30 @@ fn slowlog_times_breaks_down_latency() {
         }
         world.ask(&mut a, "DBSIZE");
         let all = world.ask(&mut a, "SLOWLOG TIMES -1");
-        let sets: Vec<&Value> = all.parts().iter().filter(|slow| slow.to_string().contains("\"SET\"")).collect();
+        let sets: Vec<&Value> = all
+            .parts()
+            .iter()
+            .filter(|slow| slow.to_string().contains("\"SET\""))
+            .collect();
         assert_eq!(sets.len(), 20, "{all}");
         for slow in sets {
-            let names: Vec<String> = slow.parts().iter().step_by(2).map(Value::to_string).collect();
-            let expected = ["id", "at-ms", "total-us", "parse-us", "queue-us", "hop-us", "apply-us", "sync-us", "send-us", "command"];
+            let names: Vec<String> = slow
+                .parts()
+                .iter()
+                .step_by(2)
+                .map(Value::to_string)
+                .collect();
+            let expected = [
+                "id", "at-ms", "total-us", "parse-us", "queue-us", "hop-us", "apply-us", "sync-us",
+                "send-us", "command",
+            ];
             assert_eq!(names[..10], expected.map(|name| format!("\"{name}\"")));
-            // Whichever core ran the command, the entry names its client as soon as the reply is sent.
-            assert!(slow.to_string().ends_with("\"client-name\" \"me\"]"), "{slow}");
+            // Whichever core ran the command, the entry names its client as soon as the reply is
+            // sent.
+            assert!(
+                slow.to_string().ends_with("\"client-name\" \"me\"]"),
+                "{slow}"
+            );
         }
     }
 }
@@ -567,17 +723,39 @@ fn hotkeys_and_bigkeys_cover_all_cores() {
         let mut world = World::new(Recipe::new(seed, cores).set("hotkeys-sample", "1"));
         let mut a = world.client();
         for number in 0..50 {
-            world.ask(&mut a, &format!("SET key:{number} {}", "x".repeat(10 * (number + 1))));
+            world.ask(
+                &mut a,
+                &format!("SET key:{number} {}", "x".repeat(10 * (number + 1))),
+            );
             world.ask(&mut a, "GET hot");
         }
         let hot = world.ask(&mut a, "HOTKEYS COUNT 3");
         assert_eq!(hot.parts().len(), 3);
-        assert!(hot.to_string().starts_with("[[\"key\" \"hot\" \"db\" :0 \"reads-per-second\" :6 \"writes-per-second\" :0]"), "{hot}");
+        assert!(
+            hot.to_string().starts_with(
+                "[[\"key\" \"hot\" \"db\" :0 \"reads-per-second\" :6 \"writes-per-second\" :0]"
+            ),
+            "{hot}"
+        );
         let big = world.ask(&mut a, "BIGKEYS");
         assert_eq!(big.parts().len(), 10);
-        assert!(big.to_string().starts_with("[[\"key\" \"key:49\" \"db\" :0 \"type\" \"string\" \"bytes\" :"), "{big}");
-        assert!(world.ask(&mut a, "HOTKEYS START METRICS 1 CPU").to_string().starts_with("-ERR syntax"));
-        assert!(world.ask(&mut a, "BIGKEYS COUNT 0").to_string().starts_with("-ERR count"));
+        assert!(
+            big.to_string()
+                .starts_with("[[\"key\" \"key:49\" \"db\" :0 \"type\" \"string\" \"bytes\" :"),
+            "{big}"
+        );
+        assert!(
+            world
+                .ask(&mut a, "HOTKEYS START METRICS 1 CPU")
+                .to_string()
+                .starts_with("-ERR syntax")
+        );
+        assert!(
+            world
+                .ask(&mut a, "BIGKEYS COUNT 0")
+                .to_string()
+                .starts_with("-ERR count")
+        );
         world.ask(&mut a, "CONFIG SET hotkeys-sample 0");
         assert_eq!(world.ask(&mut a, "HOTKEYS").parts().len(), 0);
     }
@@ -704,7 +882,10 @@ fn a_shutdown_ends_every_core() {
     clients[0].send("SHUTDOWN NOSAVE");
     for client in &mut clients {
         world.closed(client);
-        assert!(client.take_bytes().is_empty(), "the connection closes without a reply");
+        assert!(
+            client.take_bytes().is_empty(),
+            "the connection closes without a reply"
+        );
     }
 }
 
@@ -726,7 +907,10 @@ fn monitor_covers_all_cores_and_redacts_secrets() {
         }
         // Lines of different cores may overtake each other.
         lines.sort_by_key(|line| line.split_once("] ").map(|(_, args)| args.to_owned()));
-        let args: Vec<&str> = lines.iter().map(|line| line.split_once("] ").expect("a prefix and arguments").1).collect();
+        let args: Vec<&str> = lines
+            .iter()
+            .map(|line| line.split_once("] ").expect("a prefix and arguments").1)
+            .collect();
         assert_eq!(
             args,
             [
@@ -755,7 +939,11 @@ fn scan_returns_every_key_once() {
         for key in &expected {
             world.ask(&mut a, &format!("SET {key} x"));
         }
-        assert_eq!(world.ask(&mut a, "SCAN 0 COUNT 100000").parts()[0].text(), "0", "a large COUNT finishes in one call");
+        assert_eq!(
+            world.ask(&mut a, "SCAN 0 COUNT 100000").parts()[0].text(),
+            "0",
+            "a large COUNT finishes in one call"
+        );
         let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
         loop {
             let step = world.ask(&mut a, &format!("SCAN {cursor} COUNT 20"));
@@ -768,16 +956,30 @@ fn scan_returns_every_key_once() {
         seen.sort();
         expected.sort();
         assert_eq!(seen, expected, "seed {seed}");
-        let mut keys: Vec<String> = world.ask(&mut a, "KEYS *").parts().iter().map(Value::text).collect();
+        let mut keys: Vec<String> = world
+            .ask(&mut a, "KEYS *")
+            .parts()
+            .iter()
+            .map(Value::text)
+            .collect();
         keys.sort();
         assert_eq!(keys, expected);
         assert!(expected.contains(&world.ask(&mut a, "RANDOMKEY").text()));
-        assert_eq!(world.ask(&mut a, "SCAN x").to_string(), "-ERR invalid cursor");
+        assert_eq!(
+            world.ask(&mut a, "SCAN x").to_string(),
+            "-ERR invalid cursor"
+        );
         assert_eq!(world.ask(&mut a, "FLUSHALL").to_string(), "+OK");
         assert_eq!(world.ask(&mut a, "RANDOMKEY").to_string(), "nil");
         world.ask(&mut a, "MSET foo1 x other x");
-        assert_eq!(world.ask(&mut a, "SCAN 0 MATCH foo*").to_string(), "[\"0\" [\"foo1\"]]");
-        assert_eq!(world.ask(&mut a, "SCAN 0 MATCH bar*").to_string(), "[\"0\" []]");
+        assert_eq!(
+            world.ask(&mut a, "SCAN 0 MATCH foo*").to_string(),
+            "[\"0\" [\"foo1\"]]"
+        );
+        assert_eq!(
+            world.ask(&mut a, "SCAN 0 MATCH bar*").to_string(),
+            "[\"0\" []]"
+        );
     }
 }
 
@@ -833,13 +1035,30 @@ fn cores_appear_as_cluster_nodes() {
     let nodes = world.ask(&mut client, "CLUSTER NODES").text();
     let own = world.ask(&mut client, "CLUSTER MYID").text();
     assert_eq!(nodes.lines().count(), 3);
-    let line = nodes.lines().find(|line| line.starts_with(&own)).expect("its own line");
-    assert_eq!(line, format!("{own} 10.0.0.1:7001@0 myself,master - 0 0 2 connected 5440-10879"));
-    assert_eq!(world.ask(&mut client, &format!("CLUSTER REPLICAS {own}")).to_string(), "[]");
-    assert_eq!(world.ask(&mut client, "CLUSTER REPLICAS nobody").to_string(), "-ERR Unknown node nobody");
+    let line = nodes
+        .lines()
+        .find(|line| line.starts_with(&own))
+        .expect("its own line");
+    assert_eq!(
+        line,
+        format!("{own} 10.0.0.1:7001@0 myself,master - 0 0 2 connected 5440-10879")
+    );
+    assert_eq!(
+        world
+            .ask(&mut client, &format!("CLUSTER REPLICAS {own}"))
+            .to_string(),
+        "[]"
+    );
+    assert_eq!(
+        world
+            .ask(&mut client, "CLUSTER REPLICAS nobody")
+            .to_string(),
+        "-ERR Unknown node nobody"
+    );
 }
 
-/// Otherwise, clients that auto-detect a cluster would stop using databases and cross-core multi-key commands.
+/// Otherwise, clients that auto-detect a cluster would stop using databases and cross-core
+/// multi-key commands.
 #[test]
 fn main_port_does_not_report_cluster_mode() {
     play(
@@ -872,16 +1091,28 @@ fn memory_stats_reports_a_breakdown() {
         let parts = stats.parts();
         assert_eq!(parts.len() % 2, 0);
         let value = |name: &str| {
-            let at = parts.iter().step_by(2).position(|part| part.text() == name).unwrap_or_else(|| panic!("no {name} in {stats}"));
+            let at = parts
+                .iter()
+                .step_by(2)
+                .position(|part| part.text() == name)
+                .unwrap_or_else(|| panic!("no {name} in {stats}"));
             &parts[at * 2 + 1]
         };
         assert_eq!(value("keys.count").integer(), 1);
         assert_eq!(value("db.0").parts().len(), 4);
-        for ratio in ["fragmentation", "allocator-fragmentation.ratio", "allocator-rss.ratio", "rss-overhead.ratio"] {
+        for ratio in [
+            "fragmentation",
+            "allocator-fragmentation.ratio",
+            "allocator-rss.ratio",
+            "rss-overhead.ratio",
+        ] {
             assert_eq!(matches!(value(ratio), Value::Double(_)), proto == 3);
         }
         assert_eq!(value("allocator-rss.bytes").integer(), 0);
         assert!(world.ask(&mut a, "MEMORY USAGE k").integer() > 0);
-        assert!(matches!(world.ask(&mut a, "MEMORY USAGE none"), Value::Null | Value::NullBulk));
+        assert!(matches!(
+            world.ask(&mut a, "MEMORY USAGE none"),
+            Value::Null | Value::NullBulk
+        ));
     }
 }

@@ -30,7 +30,8 @@ fn replies_are_sent_in_request_order() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 3), (5, 5), (6, 1)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut rng = Rng::new(seed);
-        let mut clients: Vec<(Client, Vec<String>)> = (0..4).map(|_| (world.client(), Vec::new())).collect();
+        let mut clients: Vec<(Client, Vec<String>)> =
+            (0..4).map(|_| (world.client(), Vec::new())).collect();
         for (index, (client, expected)) in clients.iter_mut().enumerate() {
             for number in 0..300 {
                 let (request, reply_prefix) = REQUESTS[rng.below(REQUESTS.len() as u64) as usize];
@@ -45,7 +46,10 @@ fn replies_are_sent_in_request_order() {
         for (client, expected) in &mut clients {
             for (position, prefix) in expected.iter().enumerate() {
                 let got = world.reply(client).to_string();
-                assert!(got.starts_with(prefix.as_str()), "reply {position}: wanted {prefix}, got {got}; seed {seed}, {cores} cores");
+                assert!(
+                    got.starts_with(prefix.as_str()),
+                    "reply {position}: wanted {prefix}, got {got}; seed {seed}, {cores} cores"
+                );
             }
         }
     }
@@ -65,12 +69,21 @@ fn cross_shard_xread_reports_the_first_error() {
         }
         for number in 0..4 {
             for (line, prefix) in [
-                (format!("XREAD STREAMS s0 text{number} s1 0 0 x"), "-WRONGTYPE"),
+                (
+                    format!("XREAD STREAMS s0 text{number} s1 0 0 x"),
+                    "-WRONGTYPE",
+                ),
                 (format!("XREAD STREAMS s0 s{number} text1 0 x 0"), BAD_ID),
                 (format!("XREAD STREAMS s1 text{number} s2 x 0 0"), BAD_ID),
-                (format!("XREAD STREAMS s1 text{number} s2 0 x >"), "-WRONGTYPE"),
+                (
+                    format!("XREAD STREAMS s1 text{number} s2 0 x >"),
+                    "-WRONGTYPE",
+                ),
                 (format!("XREAD STREAMS s{number} s1 s2 > $ x"), BAD_SIGN),
-                (format!("XREAD BLOCK 0 STREAMS s{number} s1 s2 $ x >"), BAD_ID),
+                (
+                    format!("XREAD BLOCK 0 STREAMS s{number} s1 s2 $ x >"),
+                    BAD_ID,
+                ),
                 (format!("XREAD STREAMS s{number} s1 s2 $ + 1-1"), "["),
             ] {
                 let got = world.ask(&mut client, &line).to_string();
@@ -80,7 +93,8 @@ fn cross_shard_xread_reports_the_first_error() {
     }
 }
 
-/// Pipelines often repeat a command on one key. The parser handles such a request by comparing it with the previous one.
+/// Pipelines often repeat a command on one key. The parser handles such a request by comparing it
+/// with the previous one.
 #[test]
 fn similar_pipelined_requests_match_sequential_execution() {
     const FORMS: [&str; 16] = [
@@ -111,12 +125,21 @@ fn similar_pipelined_requests_match_sequential_execution() {
                 lines.push(form.replace('#', &word));
             }
         }
-        let (mut together, mut alone) = (World::new(Recipe::new(seed, cores)), World::new(Recipe::new(seed, cores)));
+        let (mut together, mut alone) = (
+            World::new(Recipe::new(seed, cores)),
+            World::new(Recipe::new(seed, cores)),
+        );
         let (mut pipelined, mut sequential) = (together.client(), alone.client());
         lines.iter().for_each(|line| pipelined.send(line));
         for (position, line) in lines.iter().enumerate() {
-            let (got, wanted) = (together.reply(&mut pipelined).to_string(), alone.ask(&mut sequential, line).to_string());
-            assert_eq!(got, wanted, "reply {position}, to {line}; seed {seed}, {cores} cores");
+            let (got, wanted) = (
+                together.reply(&mut pipelined).to_string(),
+                alone.ask(&mut sequential, line).to_string(),
+            );
+            assert_eq!(
+                got, wanted,
+                "reply {position}, to {line}; seed {seed}, {cores} cores"
+            );
         }
     }
 }
@@ -131,13 +154,26 @@ fn requests_before_a_half_close_are_answered() {
             world.pass(Duration::from_millis(1));
             in_pieces.send_bytes(b"ces\r\n");
             in_pieces.finish();
-            assert_eq!(world.reply(&mut in_pieces).to_string(), format!(":{round}"), "{cores} cores");
+            assert_eq!(
+                world.reply(&mut in_pieces).to_string(),
+                format!(":{round}"),
+                "{cores} cores"
+            );
             for line in ["INCR hasty", "CLIENT GETNAME", "PING", "GET hasty"] {
                 pipelined.send(line);
             }
             pipelined.finish();
-            for reply in [&format!(":{round}"), "nil", "+PONG", &format!("\"{round}\"")] {
-                assert_eq!(world.reply(&mut pipelined).to_string(), reply, "{cores} cores");
+            for reply in [
+                &format!(":{round}"),
+                "nil",
+                "+PONG",
+                &format!("\"{round}\""),
+            ] {
+                assert_eq!(
+                    world.reply(&mut pipelined).to_string(),
+                    reply,
+                    "{cores} cores"
+                );
             }
             world.closed(&mut in_pieces);
             world.closed(&mut pipelined);
@@ -150,26 +186,47 @@ fn pipelined_handshake_is_answered_in_order() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(7, cores));
         let mut client = world.client();
-        for line in ["hello 3", "client SETINFO LIB-NAME ioredis", "info", "PING", "SLOWLOG LEN", "DBSIZE", "GET none"] {
+        for line in [
+            "hello 3",
+            "client SETINFO LIB-NAME ioredis",
+            "info",
+            "PING",
+            "SLOWLOG LEN",
+            "DBSIZE",
+            "GET none",
+        ] {
             client.send(line);
         }
-        let prefixes = ["{\"server\"", "+OK", "=txt:# Server", "+PONG", ":0", ":0", "null"];
+        let prefixes = [
+            "{\"server\"",
+            "+OK",
+            "=txt:# Server",
+            "+PONG",
+            ":0",
+            ":0",
+            "null",
+        ];
         for prefix in prefixes {
             let got = world.reply(&mut client).to_string();
-            assert!(got.starts_with(prefix), "wanted {prefix}, got {got}; {cores} cores");
+            assert!(
+                got.starts_with(prefix),
+                "wanted {prefix}, got {got}; {cores} cores"
+            );
         }
     }
 }
 
-/// Writers set all keys to one unique value, and readers must never see two different values. Meanwhile, clients also count, delete and
-/// conditionally set the same keys, and flush or swap databases.
+/// Writers set all keys to one unique value, and readers must never see two different values.
+/// Meanwhile, clients also count, delete and conditionally set the same keys, and flush or swap
+/// databases.
 #[test]
 fn multi_key_commands_are_atomic() {
     const KEYS: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
     for (seed, cores) in [(11, 2), (12, 3), (13, 3), (14, 7), (15, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut rng = Rng::new(seed);
-        let mut clients: Vec<(Client, Vec<Expect>)> = (0..8).map(|_| (world.client(), Vec::new())).collect();
+        let mut clients: Vec<(Client, Vec<Expect>)> =
+            (0..8).map(|_| (world.client(), Vec::new())).collect();
         for round in 0..60 {
             for (index, (client, expectations)) in clients.iter_mut().enumerate() {
                 let mut keys = KEYS;
@@ -177,12 +234,21 @@ fn multi_key_commands_are_atomic() {
                 let (line, expectation) = match (index % 2, rng.below(8)) {
                     (0, 0) => (format!("DEL {}", keys.join(" ")), Expect::NoneOrAll),
                     (0, 1) => {
-                        let pairs: Vec<String> = keys.iter().map(|key| format!("{key} n{index}:{round}")).collect();
+                        let pairs: Vec<String> = keys
+                            .iter()
+                            .map(|key| format!("{key} n{index}:{round}"))
+                            .collect();
                         (format!("MSETNX {}", pairs.join(" ")), Expect::Number)
                     }
-                    (0, 2) => (["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"][rng.below(3) as usize].to_owned(), Expect::Ok),
+                    (0, 2) => (
+                        ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"][rng.below(3) as usize].to_owned(),
+                        Expect::Ok,
+                    ),
                     (0, _) => {
-                        let pairs: Vec<String> = keys.iter().map(|key| format!("{key} w{index}:{round}")).collect();
+                        let pairs: Vec<String> = keys
+                            .iter()
+                            .map(|key| format!("{key} w{index}:{round}"))
+                            .collect();
                         (format!("MSET {}", pairs.join(" ")), Expect::Ok)
                     }
                     (_, 0) => (format!("EXISTS {}", keys.join(" ")), Expect::NoneOrAll),
@@ -207,8 +273,8 @@ fn multi_key_commands_are_atomic() {
     }
 }
 
-/// A request on two keys of one core waits because the first key is locked. The same client's next request, on only the second key, must
-/// not overtake it.
+/// A request on two keys of one core waits because the first key is locked. The same client's next
+/// request, on only the second key, must not overtake it.
 #[test]
 fn request_waiting_for_a_lock_is_not_overtaken() {
     for (seed, cores) in [(21, 2), (22, 3), (23, 4), (24, 5)] {
@@ -221,17 +287,25 @@ fn request_waiting_for_a_lock_is_not_overtaken() {
                 other.send(&format!("MSET {{x}}1 o{index}:{round} a o b o c o d o"));
             }
             for (index, client) in clients.iter_mut().enumerate() {
-                client.send(&format!("MSET {{x}}1 {index}:{round} {{x}}own{index} {round}"));
+                client.send(&format!(
+                    "MSET {{x}}1 {index}:{round} {{x}}own{index} {round}"
+                ));
                 client.send(&format!("GET {{x}}own{index}"));
             }
         }
         for client in &mut clients {
             for round in 0..80 {
                 assert_eq!(world.reply(client).to_string(), "+OK");
-                assert_eq!(world.reply(client).to_string(), format!("\"{round}\""), "seed {seed}, {cores} cores");
+                assert_eq!(
+                    world.reply(client).to_string(),
+                    format!("\"{round}\""),
+                    "seed {seed}, {cores} cores"
+                );
             }
         }
-        others.iter_mut().for_each(|other| (0..80).for_each(|_| assert_eq!(world.reply(other).to_string(), "+OK")));
+        others.iter_mut().for_each(|other| {
+            (0..80).for_each(|_| assert_eq!(world.reply(other).to_string(), "+OK"))
+        });
     }
 }
 
@@ -250,9 +324,24 @@ fn keys_move_between_cores_intact() {
         let mut a = world.client();
         world.ask(&mut a, "SET from value PX 100000");
         for number in 0..20 {
-            let (from, to) = (if number == 0 { "from".to_owned() } else { format!("to:{}", number - 1) }, format!("to:{number}"));
-            assert_eq!(world.ask(&mut a, &format!("RENAME {from} {to}")).to_string(), "+OK");
-            assert_eq!(world.ask(&mut a, &format!("GET {to}")).to_string(), "\"value\"");
+            let (from, to) = (
+                if number == 0 {
+                    "from".to_owned()
+                } else {
+                    format!("to:{}", number - 1)
+                },
+                format!("to:{number}"),
+            );
+            assert_eq!(
+                world
+                    .ask(&mut a, &format!("RENAME {from} {to}"))
+                    .to_string(),
+                "+OK"
+            );
+            assert_eq!(
+                world.ask(&mut a, &format!("GET {to}")).to_string(),
+                "\"value\""
+            );
             assert!(world.ask(&mut a, &format!("PTTL {to}")).integer() > 90_000);
             assert_eq!(world.ask(&mut a, &format!("EXISTS {from}")).integer(), 0);
         }
@@ -260,8 +349,16 @@ fn keys_move_between_cores_intact() {
         assert_eq!(world.ask(&mut a, "COPY to:19 copy").integer(), 0);
         assert_eq!(world.ask(&mut a, "COPY to:19 copy DB 3").integer(), 1);
         assert_eq!(world.ask(&mut a, "BITOP NOT inverse copy").integer(), 5);
-        assert_eq!(world.ask(&mut a, "BITOP XOR both inverse copy to:19").integer(), 5);
-        assert_eq!(world.ask(&mut a, "GET both").to_string(), "\"\\x89\\x9e\\x93\\x8a\\x9a\"");
+        assert_eq!(
+            world
+                .ask(&mut a, "BITOP XOR both inverse copy to:19")
+                .integer(),
+            5
+        );
+        assert_eq!(
+            world.ask(&mut a, "GET both").to_string(),
+            "\"\\x89\\x9e\\x93\\x8a\\x9a\""
+        );
         assert_eq!(world.ask(&mut a, "DBSIZE").integer(), 4);
     }
 }
@@ -288,9 +385,17 @@ fn simulation_is_deterministic() {
 fn mset_without_a_value_is_rejected() {
     let mut world = World::new(Recipe::new(41, 3));
     let mut client = world.client();
-    for line in ["MSET k7 k1 v k0 v", "MSET a 1 b", "MSETNX a 1 b 2 c", "MSET a 1 b 2 c 3 d"] {
+    for line in [
+        "MSET k7 k1 v k0 v",
+        "MSET a 1 b",
+        "MSETNX a 1 b 2 c",
+        "MSET a 1 b 2 c 3 d",
+    ] {
         let got = world.ask(&mut client, line).to_string();
-        assert!(got.starts_with("-ERR wrong number of arguments for 'mset"), "{line}: {got}");
+        assert!(
+            got.starts_with("-ERR wrong number of arguments for 'mset"),
+            "{line}: {got}"
+        );
     }
     assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 0);
 }
@@ -300,7 +405,12 @@ fn per_core_flush_is_local_and_ordered() {
     let mut world = World::new(Recipe::new(42, 3).with_cluster_ports());
     let mut client = world.client();
     for number in 0..50 {
-        assert_eq!(world.ask(&mut client, &format!("SET k:{number} v")).to_string(), "+OK");
+        assert_eq!(
+            world
+                .ask(&mut client, &format!("SET k:{number} v"))
+                .to_string(),
+            "+OK"
+        );
     }
     let mut node = world.client_of_core(1);
     let own = world.ask(&mut node, "DBSIZE").integer();

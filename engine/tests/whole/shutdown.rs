@@ -4,7 +4,10 @@ use netio::sim::DiskOptions;
 use simulation::{Recipe, World, play};
 
 fn snapshot_only(seed: u64, cores: u16) -> Recipe {
-    Recipe::new(seed, cores).with_directory("/data").set("appendonly", "no").set("save", "3600 1")
+    Recipe::new(seed, cores)
+        .with_directory("/data")
+        .set("appendonly", "no")
+        .set("save", "3600 1")
 }
 
 fn start(recipe: Recipe) -> World {
@@ -15,11 +18,23 @@ fn start(recipe: Recipe) -> World {
 
 #[test]
 fn shutdown_saves_according_to_its_options_and_the_settings() {
-    for (interval, option, keys) in [("3600", "", 3), ("3600", "NOSAVE", 0), ("0", "", 0), ("0", "SAVE", 3)] {
+    for (interval, option, keys) in [
+        ("3600", "", 3),
+        ("3600", "NOSAVE", 0),
+        ("0", "", 0),
+        ("0", "SAVE", 3),
+    ] {
         let mut world = start(snapshot_only(1, 3).set("snapshot-interval-s", interval));
-        play(&mut world, &format!("a> MSET a 1 b 2 c 3\n= +OK\na> SHUTDOWN {option}\n= CLOSED"));
+        play(
+            &mut world,
+            &format!("a> MSET a 1 b 2 c 3\n= +OK\na> SHUTDOWN {option}\n= CLOSED"),
+        );
         world.power_cycle(2);
-        assert_eq!(world.ask(&mut world.client(), "DBSIZE").integer(), keys, "SHUTDOWN {option}, interval {interval}");
+        assert_eq!(
+            world.ask(&mut world.client(), "DBSIZE").integer(),
+            keys,
+            "SHUTDOWN {option}, interval {interval}"
+        );
     }
 }
 
@@ -41,14 +56,21 @@ fn writes_acknowledged_during_a_shutdown_are_saved() {
         });
         world.power_cycle(cores);
         assert!(acknowledged > 0);
-        assert_eq!(world.ask(&mut world.client(), "DBSIZE").integer(), 2 * acknowledged, "{cores} cores");
+        assert_eq!(
+            world.ask(&mut world.client(), "DBSIZE").integer(),
+            2 * acknowledged,
+            "{cores} cores"
+        );
     }
 }
 
 #[test]
 fn failed_save_cancels_shutdown_unless_forced() {
     let mut world = start(snapshot_only(1, 3));
-    world.net.disk(0).set_options(DiskOptions { capacity_bytes: 0, ..DiskOptions::default() });
+    world.net.disk(0).set_options(DiskOptions {
+        capacity_bytes: 0,
+        ..DiskOptions::default()
+    });
     play(
         &mut world,
         "a> INCR k
@@ -69,7 +91,10 @@ fn abort_cancels_a_shutdown_that_is_saving() {
     first.send("SHUTDOWN FORCE");
     world.pass(std::time::Duration::from_millis(5));
     assert_eq!(world.ask(&mut second, "SHUTDOWN ABORT").to_string(), "+OK");
-    assert_eq!(world.reply(&mut first).to_string(), "-ERR Errors trying to SHUTDOWN. Check logs.");
+    assert_eq!(
+        world.reply(&mut first).to_string(),
+        "-ERR Errors trying to SHUTDOWN. Check logs."
+    );
     assert_eq!(world.ask(&mut first, "INCR k").integer(), 1);
 }
 
@@ -77,13 +102,25 @@ fn abort_cancels_a_shutdown_that_is_saving() {
 fn unpaused_commands_neither_cancel_shutdown_nor_lose_writes() {
     for cores in [1, 3] {
         let (mut world, writes, _) = shut_down_during(cores, |_| "CLIENT UNPAUSE".to_owned());
-        assert_eq!(world.ask(&mut world.client(), "INCRBY k 0").integer(), writes, "{cores} cores");
-        let (mut world, _, users) = shut_down_during(cores, |number| format!("ACL SETUSER u{number}"));
-        assert_eq!(world.ask(&mut world.client(), &format!("ACL DELUSER u{}", users - 1)).integer(), 1, "{cores} cores");
+        assert_eq!(
+            world.ask(&mut world.client(), "INCRBY k 0").integer(),
+            writes,
+            "{cores} cores"
+        );
+        let (mut world, _, users) =
+            shut_down_during(cores, |number| format!("ACL SETUSER u{number}"));
+        assert_eq!(
+            world
+                .ask(&mut world.client(), &format!("ACL DELUSER u{}", users - 1))
+                .integer(),
+            1,
+            "{cores} cores"
+        );
     }
 }
 
-/// Shuts down while one client repeats `INCR k` and another `command`. Returns the restarted server and both clients' reply counts.
+/// Shuts down while one client repeats `INCR k` and another `command`. Returns the restarted server
+/// and both clients' reply counts.
 fn shut_down_during(cores: u16, command: impl Fn(i64) -> String) -> (World, i64, i64) {
     let mut world = start(snapshot_only(1, cores));
     let (mut operator, mut writer, mut admin) = (world.client(), world.client(), world.client());
@@ -95,7 +132,11 @@ fn shut_down_during(cores: u16, command: impl Fn(i64) -> String) -> (World, i64,
         for client in [&mut operator, &mut writer, &mut admin] {
             client.pump();
         }
-        assert!(operator.take_reply().is_none(), "{} cancelled the shutdown", command(0));
+        assert!(
+            operator.take_reply().is_none(),
+            "{} cancelled the shutdown",
+            command(0)
+        );
         if writer.take_reply().is_some() {
             writes += 1;
             writer.send("INCR k");

@@ -1,4 +1,5 @@
-//! Snapshots on a simulated disk: their contents, WAL truncation, and failures to write or read them.
+//! Snapshots on a simulated disk: their contents, WAL truncation, and failures to write or read
+//! them.
 
 use netio::SimDisk;
 use netio::sim::Rng;
@@ -11,7 +12,9 @@ use std::time::Duration;
 const DIR: &str = "/data";
 
 fn recipe(seed: u64, cores: u16) -> Recipe {
-    Recipe::new(seed, cores).with_directory(DIR).set("log-segment-bytes", "65536")
+    Recipe::new(seed, cores)
+        .with_directory(DIR)
+        .set("log-segment-bytes", "65536")
 }
 
 fn world(recipe: Recipe) -> World {
@@ -48,20 +51,42 @@ fn lose_power(world: &mut World, cores: u16) {
 
 /// IDs of the snapshots that have a manifest.
 fn snapshot_ids(world: &World) -> Vec<u64> {
-    let manifests = disk(world).files().into_iter().map(|(path, _)| path).filter(|path| path.ends_with("manifest"));
-    manifests.filter_map(|path| snapshot_id(path.parent()?.file_name()?.to_str()?)).collect()
+    let manifests = disk(world)
+        .files()
+        .into_iter()
+        .map(|(path, _)| path)
+        .filter(|path| path.ends_with("manifest"));
+    manifests
+        .filter_map(|path| snapshot_id(path.parent()?.file_name()?.to_str()?))
+        .collect()
 }
 
 /// The WAL segments and their sizes.
 fn log_files(world: &World) -> Vec<(PathBuf, u64)> {
-    let is_log = |path: &PathBuf| path.file_name().and_then(|name| name.to_str()).is_some_and(|name| segment_of(name).is_some());
-    disk(world).files().into_iter().filter(|(path, _)| is_log(path)).collect()
+    let is_log = |path: &PathBuf| {
+        path.file_name()
+            .and_then(|name| name.to_str())
+            .is_some_and(|name| segment_of(name).is_some())
+    };
+    disk(world)
+        .files()
+        .into_iter()
+        .filter(|(path, _)| is_log(path))
+        .collect()
 }
 
 fn info(world: &mut World, client: &mut Client, field: &str) -> String {
     let text = world.ask(client, "INFO persistence").to_string();
-    let from = text.find(&format!("{field}:")).unwrap_or_else(|| panic!("no {field} in {text}")) + field.len() + 1;
-    text[from..].split("\\r\\n").next().expect("a value").to_owned()
+    let from = text
+        .find(&format!("{field}:"))
+        .unwrap_or_else(|| panic!("no {field} in {text}"))
+        + field.len()
+        + 1;
+    text[from..]
+        .split("\\r\\n")
+        .next()
+        .expect("a value")
+        .to_owned()
 }
 
 /// A digest of all databases that does not depend on the number of cores.
@@ -78,22 +103,46 @@ fn snapshot_truncates_wal_and_loads_on_any_cores() {
         for number in 0..1500 {
             world.ask(&mut client, &format!("SET k:{number} {value}{number}"));
         }
-        assert!(log_files(&world).len() > 4 * usize::from(cores), "several segments each");
-        assert_eq!(info(&mut world, &mut client, "rdb_changes_since_last_save"), "1501", "with the record of the feature level");
+        assert!(
+            log_files(&world).len() > 4 * usize::from(cores),
+            "several segments each"
+        );
+        assert_eq!(
+            info(&mut world, &mut client, "rdb_changes_since_last_save"),
+            "1501",
+            "with the record of the feature level"
+        );
         let before = world.ask(&mut client, "LASTSAVE").integer();
         world.pass(Duration::from_secs(2));
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
         assert!(world.ask(&mut client, "LASTSAVE").integer() >= before + 2);
-        assert_eq!(info(&mut world, &mut client, "rdb_changes_since_last_save"), "0");
-        assert_eq!((snapshot_ids(&world), info(&mut world, &mut client, "rdb_saves")), (vec![1], "1".to_owned()));
-        assert!(log_files(&world).len() <= 2 * usize::from(cores), "{:?}", log_files(&world));
+        assert_eq!(
+            info(&mut world, &mut client, "rdb_changes_since_last_save"),
+            "0"
+        );
+        assert_eq!(
+            (
+                snapshot_ids(&world),
+                info(&mut world, &mut client, "rdb_saves")
+            ),
+            (vec![1], "1".to_owned())
+        );
+        assert!(
+            log_files(&world).len() <= 2 * usize::from(cores),
+            "{:?}",
+            log_files(&world)
+        );
         world.ask(&mut client, "APPEND k:7 +");
         world.ask(&mut client, "DEL k:8");
         let expected = digest(&mut world, &mut client);
         for cores in [cores, 4, 1] {
             lose_power(&mut world, cores);
             let mut client = world.client();
-            assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}, now {cores} cores");
+            assert_eq!(
+                digest(&mut world, &mut client),
+                expected,
+                "seed {seed}, now {cores} cores"
+            );
             assert_eq!(world.ask(&mut client, "STRLEN k:7").integer(), 302);
         }
         // The second snapshot of this generation deletes the files of earlier generations.
@@ -115,14 +164,24 @@ fn writes_during_snapshots_apply_exactly_once() {
     for seed in 1..=8 {
         let mut rng = Rng::new(seed);
         let cores = 1 + (seed % 4) as u16;
-        let mut world = world(recipe(seed, cores).set("durability", if seed % 3 == 0 { "periodic:50" } else { "batch" }));
+        let mut world = world(recipe(seed, cores).set(
+            "durability",
+            if seed % 3 == 0 {
+                "periodic:50"
+            } else {
+                "batch"
+            },
+        ));
         let mut client = world.client();
         for number in 0..400 {
             world.ask(&mut client, &format!("SET k:{number} 1"));
         }
         let mut writers: Vec<Client> = (0..4).map(|_| world.client()).collect();
         for round in 0..6 {
-            assert_eq!(world.ask(&mut client, "BGSAVE").to_string(), "+Background saving started");
+            assert_eq!(
+                world.ask(&mut client, "BGSAVE").to_string(),
+                "+Background saving started"
+            );
             while info(&mut world, &mut client, "rdb_bgsave_in_progress") == "1"
                 || info(&mut world, &mut client, "rdb_saves") != (round + 1).to_string()
             {
@@ -143,15 +202,25 @@ fn writes_during_snapshots_apply_exactly_once() {
                 }
             }
         }
-        assert_eq!(info(&mut world, &mut client, "rdb_last_bgsave_status"), "ok");
+        assert_eq!(
+            info(&mut world, &mut client, "rdb_last_bgsave_status"),
+            "ok"
+        );
         // Let all TTLs expire, so that the digest is stable.
         world.pass(Duration::from_millis(100));
         let expected = digest(&mut world, &mut client);
-        assert_eq!(world.ask(&mut client, "WAITAOF 1 0 0").to_string(), "[:1 :0]");
+        assert_eq!(
+            world.ask(&mut client, "WAITAOF 1 0 0").to_string(),
+            "[:1 :0]"
+        );
         for cores in [cores % 3 + 1, cores] {
             lose_power(&mut world, cores);
             let mut client = world.client();
-            assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}, {cores} cores");
+            assert_eq!(
+                digest(&mut world, &mut client),
+                expected,
+                "seed {seed}, {cores} cores"
+            );
         }
     }
 }
@@ -167,22 +236,39 @@ fn large_collections_are_saved_while_changing() {
         for from in (0..3000).step_by(250) {
             let args = |of: &dyn Fn(u64) -> String| (from..from + 250).map(of).collect::<String>();
             for line in [
-                format!("RPUSH list{}", args(&|number| format!(" e{number}{}", "-".repeat(number as usize % 50)))),
+                format!(
+                    "RPUSH list{}",
+                    args(&|number| format!(" e{number}{}", "-".repeat(number as usize % 50)))
+                ),
                 format!("SADD set{}", args(&|number| format!(" e{number}"))),
-                format!("HSET hash{}", args(&|number| format!(" e{number} {number}"))),
-                format!("ZADD sorted{}", args(&|number| format!(" {} e{number}", number * 7 % 100))),
+                format!(
+                    "HSET hash{}",
+                    args(&|number| format!(" e{number} {number}"))
+                ),
+                format!(
+                    "ZADD sorted{}",
+                    args(&|number| format!(" {} e{number}", number * 7 % 100))
+                ),
             ] {
                 world.ask(&mut client, &line);
             }
-            (from..from + 250).for_each(|number| client.send(&format!("XADD stream {}-0 f v{number}", number + 1)));
+            (from..from + 250).for_each(|number| {
+                client.send(&format!("XADD stream {}-0 f v{number}", number + 1))
+            });
             (0..250).for_each(|_| drop(world.reply(&mut client)));
         }
-        for line in ["XGROUP CREATE stream group 0", "XREADGROUP GROUP group one COUNT 1500 STREAMS stream >"] {
+        for line in [
+            "XGROUP CREATE stream group 0",
+            "XREADGROUP GROUP group one COUNT 1500 STREAMS stream >",
+        ] {
             world.ask(&mut client, line);
         }
         let mut writer = world.client();
         for round in 0..3 {
-            assert_eq!(world.ask(&mut client, "BGSAVE").to_string(), "+Background saving started");
+            assert_eq!(
+                world.ask(&mut client, "BGSAVE").to_string(),
+                "+Background saving started"
+            );
             let mut changes = 0;
             while info(&mut world, &mut client, "rdb_bgsave_in_progress") == "1"
                 || info(&mut world, &mut client, "rdb_saves") != (round + 1).to_string()
@@ -220,7 +306,11 @@ fn large_collections_are_saved_while_changing() {
         for cores in [cores % 3 + 1, cores] {
             lose_power(&mut world, cores);
             let mut client = world.client();
-            assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}, {cores} cores");
+            assert_eq!(
+                digest(&mut world, &mut client),
+                expected,
+                "seed {seed}, {cores} cores"
+            );
         }
     }
 }
@@ -238,14 +328,24 @@ fn corrupt_snapshot_falls_back_to_the_previous() {
         }
         let expected = digest(&mut world, &mut client);
         assert_eq!(snapshot_ids(&world), [2, 3]);
-        let files: Vec<(PathBuf, u64)> =
-            disk(&world).files().into_iter().filter(|(path, _)| path.starts_with("/data/snap/00000003")).collect();
+        let files: Vec<(PathBuf, u64)> = disk(&world)
+            .files()
+            .into_iter()
+            .filter(|(path, _)| path.starts_with("/data/snap/00000003"))
+            .collect();
         let (path, _) = &files[seed as usize % files.len()];
         // Corrupt the first block, after the two copies of the header.
-        disk(&world).flip_bit(path, 4096 + 100, 3).expect("the file exists");
+        disk(&world)
+            .flip_bit(path, 4096 + 100, 3)
+            .expect("the file exists");
         lose_power(&mut world, 1 + seed as u16 % 3);
         let mut client = world.client();
-        assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}: {}", path.display());
+        assert_eq!(
+            digest(&mut world, &mut client),
+            expected,
+            "seed {seed}: {}",
+            path.display()
+        );
         // New snapshots replace the corrupt one.
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
@@ -253,7 +353,13 @@ fn corrupt_snapshot_falls_back_to_the_previous() {
         // With no usable snapshot and a truncated WAL, the server refuses to start.
         world.cores.clear();
         for snapshot in [4, 5] {
-            disk(&world).flip_bit(&PathBuf::from(format!("/data/snap/{snapshot:08}/c0000.snap")), 4096 + 70, 1).expect("the file exists");
+            disk(&world)
+                .flip_bit(
+                    &PathBuf::from(format!("/data/snap/{snapshot:08}/c0000.snap")),
+                    4096 + 70,
+                    1,
+                )
+                .expect("the file exists");
         }
         world.restart(2);
         let refusal = loop {
@@ -265,29 +371,52 @@ fn corrupt_snapshot_falls_back_to_the_previous() {
                 world.net.advance_to_next_event();
             }
         };
-        let RecoveryError::Damaged(damage) = refusal else { panic!("{refusal:?}") };
+        let RecoveryError::Damaged(damage) = refusal else {
+            panic!("{refusal:?}")
+        };
         assert!(damage.file.starts_with("/data/snap"), "{damage:?}");
     }
 }
 
 #[test]
 fn wal_size_and_interval_trigger_snapshots() {
-    let mut world = world(recipe(1, 2).set("snapshot-log-bytes", "200000").set("snapshot-interval-s", "60"));
+    let mut world = world(
+        recipe(1, 2)
+            .set("snapshot-log-bytes", "200000")
+            .set("snapshot-interval-s", "60"),
+    );
     let mut client = world.client();
     assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
     world.pass(Duration::from_secs(100));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "1", "nothing was written");
+    assert_eq!(
+        info(&mut world, &mut client, "rdb_saves"),
+        "1",
+        "nothing was written"
+    );
     world.ask(&mut client, "SET a 1");
     world.pass(Duration::from_secs(1));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "2", "the interval has passed and there is a change");
+    assert_eq!(
+        info(&mut world, &mut client, "rdb_saves"),
+        "2",
+        "the interval has passed and there is a change"
+    );
     world.pass(Duration::from_secs(100));
     assert_eq!(info(&mut world, &mut client, "rdb_saves"), "2");
-    assert_eq!(world.ask(&mut client, "CONFIG SET snapshot-interval-s 0").to_string(), "+OK");
+    assert_eq!(
+        world
+            .ask(&mut client, "CONFIG SET snapshot-interval-s 0")
+            .to_string(),
+        "+OK"
+    );
     for number in 0..150 {
         world.ask(&mut client, &format!("SET k:{number} {}", "v".repeat(1000)));
     }
     world.pass(Duration::from_secs(1));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "3", "the WAL exceeded its size threshold");
+    assert_eq!(
+        info(&mut world, &mut client, "rdb_saves"),
+        "3",
+        "the WAL exceeded its size threshold"
+    );
     // WAL bytes from before a restart count too.
     for number in 0..60 {
         world.ask(&mut client, &format!("SET k:{number} {}", "w".repeat(1000)));
@@ -327,15 +456,39 @@ fn full_disk_fails_only_the_snapshot() {
     }
     let used: u64 = disk(&world).files().iter().map(|(_, bytes)| bytes).sum();
     let options = disk(&world).options();
-    disk(&world).set_options(netio::sim::DiskOptions { capacity_bytes: used + 100_000, ..options.clone() });
+    disk(&world).set_options(netio::sim::DiskOptions {
+        capacity_bytes: used + 100_000,
+        ..options.clone()
+    });
     let error = world.ask(&mut client, "SAVE").to_string();
-    assert!(error.starts_with("-ERR snapshot failed: cannot "), "{error}");
-    assert_eq!(info(&mut world, &mut client, "rdb_last_bgsave_status"), "err");
-    assert_eq!((snapshot_ids(&world), world.ask(&mut client, "GET k:1").to_string().len()), (vec![], 1002));
-    assert!(!disk(&world).files().iter().any(|(path, _)| path.starts_with("/data/snap")), "the partial snapshot was deleted");
+    assert!(
+        error.starts_with("-ERR snapshot failed: cannot "),
+        "{error}"
+    );
+    assert_eq!(
+        info(&mut world, &mut client, "rdb_last_bgsave_status"),
+        "err"
+    );
+    assert_eq!(
+        (
+            snapshot_ids(&world),
+            world.ask(&mut client, "GET k:1").to_string().len()
+        ),
+        (vec![], 1002)
+    );
+    assert!(
+        !disk(&world)
+            .files()
+            .iter()
+            .any(|(path, _)| path.starts_with("/data/snap")),
+        "the partial snapshot was deleted"
+    );
     disk(&world).set_options(options);
     assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
-    assert_eq!(info(&mut world, &mut client, "rdb_last_bgsave_status"), "ok");
+    assert_eq!(
+        info(&mut world, &mut client, "rdb_last_bgsave_status"),
+        "ok"
+    );
     lose_power(&mut world, 1);
     let mut client = world.client();
     assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 300);
@@ -345,27 +498,59 @@ fn full_disk_fails_only_the_snapshot() {
 fn fail_snapshot(world: &mut World, client: &mut Client) -> netio::sim::DiskOptions {
     let options = disk(world).options();
     let used = disk(world).files().iter().map(|(_, bytes)| bytes).sum();
-    disk(world).set_options(netio::sim::DiskOptions { capacity_bytes: used, ..options.clone() });
-    assert!(world.ask(client, "SAVE").to_string().starts_with("-ERR snapshot failed"));
+    disk(world).set_options(netio::sim::DiskOptions {
+        capacity_bytes: used,
+        ..options.clone()
+    });
+    assert!(
+        world
+            .ask(client, "SAVE")
+            .to_string()
+            .starts_with("-ERR snapshot failed")
+    );
     options
 }
 
 #[test]
 fn failed_snapshot_stops_writes_until_retry_succeeds() {
     for cores in [1, 3] {
-        let mut world = world(recipe(4, cores).set("durability", "none").set("save", "3600 1").set("stop-writes-on-bgsave-error", "yes"));
+        let mut world = world(
+            recipe(4, cores)
+                .set("durability", "none")
+                .set("save", "3600 1")
+                .set("stop-writes-on-bgsave-error", "yes"),
+        );
         let (mut client, mut queued) = (world.client(), world.client());
         for line in ["SET a 1", "SAVE", "MULTI", "SET a 2"] {
             world.ask(&mut queued, line);
         }
         let options = fail_snapshot(&mut world, &mut client);
-        let scripts = [r#"EVAL "return redis.call('set', 'a', 2)" 1 a"#, r##"EVAL "#!lua\nreturn 1" 1 a"##];
-        for line in ["SET a 2", "SET b 2", "SET c 2", "MSET a 2 b 2 c 2", "BLPOP l 1", "FLUSHALL"].into_iter().chain(scripts) {
+        let scripts = [
+            r#"EVAL "return redis.call('set', 'a', 2)" 1 a"#,
+            r##"EVAL "#!lua\nreturn 1" 1 a"##,
+        ];
+        for line in [
+            "SET a 2",
+            "SET b 2",
+            "SET c 2",
+            "MSET a 2 b 2 c 2",
+            "BLPOP l 1",
+            "FLUSHALL",
+        ]
+        .into_iter()
+        .chain(scripts)
+        {
             let reply = world.ask(&mut client, line).to_string();
-            assert!(reply.starts_with("-MISCONF the last snapshot failed"), "{line}: {reply}");
+            assert!(
+                reply.starts_with("-MISCONF the last snapshot failed"),
+                "{line}: {reply}"
+            );
         }
         for (line, expected) in [
-            ("EXEC", "-EXECABORT Transaction discarded because of: MISCONF"),
+            (
+                "EXEC",
+                "-EXECABORT Transaction discarded because of: MISCONF",
+            ),
             ("MULTI", "+OK"),
             ("SET a 2", "-MISCONF"),
             ("EXEC", "-EXECABORT"),
@@ -386,13 +571,20 @@ fn failed_snapshot_stops_writes_until_retry_succeeds() {
 
 #[test]
 fn failed_snapshot_allows_writes_by_default_or_with_wal() {
-    for (name, value) in [("durability", "none"), ("stop-writes-on-bgsave-error", "yes")] {
+    for (name, value) in [
+        ("durability", "none"),
+        ("stop-writes-on-bgsave-error", "yes"),
+    ] {
         let mut world = world(recipe(4, 2).set("save", "3600 1").set(name, value));
         let mut client = world.client();
         world.ask(&mut client, "SET a 1");
         let options = fail_snapshot(&mut world, &mut client);
         disk(&world).set_options(options);
-        assert_eq!(world.ask(&mut client, "SET a 2").to_string(), "+OK", "{name}");
+        assert_eq!(
+            world.ask(&mut client, "SET a 2").to_string(),
+            "+OK",
+            "{name}"
+        );
     }
 }
 
@@ -407,7 +599,10 @@ fn shutdown_cancels_a_pending_save() {
         let (mut saver, mut stopper) = (world.client(), world.client());
         saver.send("SAVE");
         stopper.send("SHUTDOWN NOSAVE");
-        assert_eq!(world.reply(&mut saver).to_string(), "-ERR the server is stopping: snapshot cancelled");
+        assert_eq!(
+            world.reply(&mut saver).to_string(),
+            "-ERR the server is stopping: snapshot cancelled"
+        );
         world.closed(&mut saver);
     }
 }
@@ -442,7 +637,11 @@ fn power_loss_during_a_snapshot_loses_nothing() {
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
         lose_power(&mut world, cores);
         let mut client = world.client();
-        assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}, from the next snapshot");
+        assert_eq!(
+            digest(&mut world, &mut client),
+            expected,
+            "seed {seed}, from the next snapshot"
+        );
     }
 }
 
@@ -453,22 +652,45 @@ fn snapshots_are_exclusive_and_need_a_directory() {
     for number in 0..500 {
         world.ask(&mut client, &format!("SET k:{number} v"));
     }
-    assert_eq!(world.ask(&mut client, "BGREWRITEAOF").to_string(), "+Background append only file rewriting started");
+    assert_eq!(
+        world.ask(&mut client, "BGREWRITEAOF").to_string(),
+        "+Background append only file rewriting started"
+    );
     while info(&mut world, &mut client, "aof_rewrite_in_progress") == "0" {}
-    assert_eq!(world.ask(&mut client, "BGSAVE").to_string(), "-ERR Background save already in progress");
-    assert_eq!(world.ask(&mut client, "SAVE").to_string(), "-ERR Background save already in progress");
-    assert_eq!(world.ask(&mut client, "BGSAVE NONSENSE").to_string(), "-ERR syntax error");
+    assert_eq!(
+        world.ask(&mut client, "BGSAVE").to_string(),
+        "-ERR Background save already in progress"
+    );
+    assert_eq!(
+        world.ask(&mut client, "SAVE").to_string(),
+        "-ERR Background save already in progress"
+    );
+    assert_eq!(
+        world.ask(&mut client, "BGSAVE NONSENSE").to_string(),
+        "-ERR syntax error"
+    );
     while info(&mut world, &mut client, "aof_rewrite_in_progress") == "1" {}
     let mut other = world.client();
     client.send("SAVE");
-    assert_eq!(world.ask(&mut other, "SET during save").to_string(), "+OK", "other clients are still served");
+    assert_eq!(
+        world.ask(&mut other, "SET during save").to_string(),
+        "+OK",
+        "other clients are still served"
+    );
     assert_eq!(world.reply(&mut client).to_string(), "+OK");
-    // Each command is rejected while one of its own kind is running, and is scheduled after one of the other kind.
+    // Each command is rejected while one of its own kind is running, and is scheduled after one of
+    // the other kind.
     for (line, answer) in [
         ("BGSAVE", "+Background saving started"),
         ("BGSAVE", "-ERR Background save already in progress"),
-        ("BGSAVE SCHEDULE", "-ERR Background save already in progress"),
-        ("BGREWRITEAOF", "+Background append only file rewriting scheduled"),
+        (
+            "BGSAVE SCHEDULE",
+            "-ERR Background save already in progress",
+        ),
+        (
+            "BGREWRITEAOF",
+            "+Background append only file rewriting scheduled",
+        ),
     ] {
         assert_eq!(world.ask(&mut client, line).to_string(), answer, "{line}");
     }
@@ -476,6 +698,12 @@ fn snapshots_are_exclusive_and_need_a_directory() {
     let mut world = World::new(Recipe::new(7, 2));
     let mut client = world.client();
     for line in ["SAVE", "BGSAVE", "BGREWRITEAOF"] {
-        assert!(world.ask(&mut client, line).to_string().starts_with("-ERR cannot save without a data directory"), "{line}");
+        assert!(
+            world
+                .ask(&mut client, line)
+                .to_string()
+                .starts_with("-ERR cannot save without a data directory"),
+            "{line}"
+        );
     }
 }

@@ -22,7 +22,8 @@ fn upper_of_two() -> TcpListener {
 #[test]
 fn no_replies_until_every_core_listens() {
     let taken = upper_of_two();
-    let socket = std::env::temp_dir().join(format!("corewheel-machine-{}.sock", std::process::id()));
+    let socket =
+        std::env::temp_dir().join(format!("corewheel-machine-{}.sock", std::process::id()));
     let options = ServerOptions {
         port: Some(0),
         unixsocket: Some(socket.clone()),
@@ -38,7 +39,9 @@ fn no_replies_until_every_core_listens() {
         let client = scope.spawn(|| {
             let mut answer = String::new();
             while !ended.load(Ordering::Relaxed) {
-                let Ok(mut stream) = UnixStream::connect(&socket) else { continue };
+                let Ok(mut stream) = UnixStream::connect(&socket) else {
+                    continue;
+                };
                 let _ = stream.write_all(b"PING\r\nQUIT\r\n");
                 let _ = stream.read_to_string(&mut answer);
                 break;
@@ -47,7 +50,10 @@ fn no_replies_until_every_core_listens() {
         });
         let started = Server::start_native(settings, Backend::Epoll { stepped_down: None });
         ended.store(true, Ordering::Relaxed);
-        (started.err().expect("a port is taken").to_string(), client.join().unwrap())
+        (
+            started.err().expect("a port is taken").to_string(),
+            client.join().unwrap(),
+        )
     });
     assert_eq!(answer, "");
     assert!(failure.contains("--cluster-port-first"), "{failure}");

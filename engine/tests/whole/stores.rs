@@ -24,7 +24,8 @@ fn readers_and_watchers_wait_for_the_commit() {
         let mut world = world(1, cores, "batch");
         let mut watcher = block(&mut world, "KV.WATCH a BLOCK 0");
         disk(&world).set_options(SLOW);
-        let _pending = ["KV.PUT a 1", "KV.GET a", "KV.WATCH a FROM 1"].map(|line| block(&mut world, line));
+        let _pending =
+            ["KV.PUT a 1", "KV.GET a", "KV.WATCH a FROM 1"].map(|line| block(&mut world, line));
         watcher.pump();
         assert!(watcher.take_reply().is_none());
         assert_eq!(world.reply(&mut watcher).parts()[2].parts().len(), 1);
@@ -71,14 +72,26 @@ fn restart_extends_lease_and_expiry_is_logged() {
 #[test]
 fn write_pause_delays_expiry_and_lock_waiters() {
     let mut world = world(1, 2, "batch");
-    for line in ["LEASE.GRANT 100 ID 1", "LEASE.GRANT 9000 ID 2", "LOCK.ACQUIRE m 1"] {
+    for line in [
+        "LEASE.GRANT 100 ID 1",
+        "LEASE.GRANT 9000 ID 2",
+        "LOCK.ACQUIRE m 1",
+    ] {
         ask(&mut world, line);
     }
     let mut waiter = block(&mut world, "LOCK.ACQUIRE m 2 BLOCK 200");
     ask(&mut world, "CLIENT PAUSE 500 WRITE");
-    assert!(world.reply(&mut waiter).to_string().starts_with("-TRYAGAIN"));
+    assert!(
+        world
+            .reply(&mut waiter)
+            .to_string()
+            .starts_with("-TRYAGAIN")
+    );
     assert_ne!(ask(&mut world, "KV.GET m/1"), "nil");
-    assert_eq!(ask(&mut world, "LOCK.ACQUIRE m 2 BLOCK 0"), "[:4 \"m/2\" :3]");
+    assert_eq!(
+        ask(&mut world, "LOCK.ACQUIRE m 2 BLOCK 0"),
+        "[:4 \"m/2\" :3]"
+    );
 }
 
 #[test]
@@ -87,5 +100,10 @@ fn dropping_the_namespace_ends_its_watches() {
     ask(&mut world, "KV.PUT a 1");
     let mut watcher = block(&mut world, "KV.WATCH a BLOCK 0");
     assert_eq!(ask(&mut world, "NAMESPACE DROP 0"), "+OK");
-    assert!(world.reply(&mut watcher).to_string().starts_with("-FUTUREREV"));
+    assert!(
+        world
+            .reply(&mut watcher)
+            .to_string()
+            .starts_with("-FUTUREREV")
+    );
 }

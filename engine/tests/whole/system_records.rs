@@ -9,20 +9,29 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs `COMMAND => REPLY PREFIX` steps, separated by semicolons, on a new connection. The default reply is `+OK`.
+/// Runs `COMMAND => REPLY PREFIX` steps, separated by semicolons, on a new connection. The default
+/// reply is `+OK`.
 #[track_caller]
 pub(crate) fn run(world: &mut World, script: &str) -> Client {
     let mut client = world.client();
     for step in script.split(';') {
         let (command, expected) = step.split_once(" => ").unwrap_or((step, "+OK"));
         let reply = world.ask(&mut client, command.trim()).to_string();
-        assert!(reply.starts_with(expected), "{step}: {reply} (seed {})", world.seed);
+        assert!(
+            reply.starts_with(expected),
+            "{step}: {reply} (seed {})",
+            world.seed
+        );
     }
     client
 }
 
 fn add_token(world: &mut World, client: &mut Client, name: &str) -> String {
-    world.ask(client, &format!("ACL ADDTOKEN app {name}")).to_string().trim_matches('"').to_owned()
+    world
+        .ask(client, &format!("ACL ADDTOKEN app {name}"))
+        .to_string()
+        .trim_matches('"')
+        .to_owned()
 }
 
 fn lose_power(world: &mut World, cores: u16) {
@@ -55,7 +64,9 @@ impl AclFile {
     pub(crate) fn restart_with(&self, world: &mut World, text: &str) {
         std::fs::write(&self.0, text).unwrap();
         let settings = world.settings_mut();
-        settings.users = Some(Arc::new(Users::new(settings).read(&self.0, settings).unwrap()));
+        settings.users = Some(Arc::new(
+            Users::new(settings).read(&self.0, settings).unwrap(),
+        ));
         settings.acl_file = Some(self.0.clone());
         restart(world);
     }
@@ -72,15 +83,31 @@ fn acknowledged_changes_survive_power_loss_at_every_level() {
     for (seed, level) in (1..).zip(["batch", "every:100", "periodic:60000", "none"]) {
         for then in ["FLUSHALL; FUNCTION FLUSH", "SAVE; SAVE; SAVE"] {
             let world = &mut world(seed, 2, level);
-            let mut admin =
-                run(world, "ACL SETROLE reader ~* +get; ACL SETUSER app on role=reader; NAMESPACE CREATE shop max-ops 99 => :1");
-            let (valid, revoked) = (add_token(world, &mut admin, "a"), add_token(world, &mut admin, "b"));
+            let mut admin = run(
+                world,
+                "ACL SETROLE reader ~* +get; ACL SETUSER app on role=reader; NAMESPACE CREATE shop \
+                 max-ops 99 => :1",
+            );
+            let (valid, revoked) = (
+                add_token(world, &mut admin, "a"),
+                add_token(world, &mut admin, "b"),
+            );
             run(world, then);
             disk(world).set_options(SLOW);
-            run(world, "ACL DELTOKEN app b => :1; MULTI; SET k v => +QUEUED; ACL SETUSER default >secret => +QUEUED; EXEC => [");
+            run(
+                world,
+                "ACL DELTOKEN app b => :1; MULTI; SET k v => +QUEUED; ACL SETUSER default >secret \
+                 => +QUEUED; EXEC => [",
+            );
             disk(world).set_options(DISK);
             restart(world);
-            run(world, &format!("GET x => -NOAUTH; AUTH {revoked} => -WRONGPASS; AUTH {valid}; GET x => nil; SET x y => -NOPERM"));
+            run(
+                world,
+                &format!(
+                    "GET x => -NOAUTH; AUTH {revoked} => -WRONGPASS; AUTH {valid}; GET x => nil; \
+                     SET x y => -NOPERM"
+                ),
+            );
             run(world, "AUTH secret; SELECT shop; NAMESPACE DROP shop");
             restart(world);
             run(world, "AUTH secret; SELECT shop => -ERR");
@@ -92,7 +119,10 @@ fn acknowledged_changes_survive_power_loss_at_every_level() {
 fn change_while_enabling_the_wal_survives() {
     let world = &mut world(1, 2, "none");
     disk(world).set_options(SLOW);
-    run(world, "SET k v; CONFIG SET appendonly yes; ACL SETUSER default >secret");
+    run(
+        world,
+        "SET k v; CONFIG SET appendonly yes; ACL SETUSER default >secret",
+    );
     restart(world);
     run(world, "GET k => -NOAUTH");
 }
@@ -123,13 +153,40 @@ fn stored_users_protect_the_server_during_recovery() {
         world.settings_mut().door = Some(GatewaySocket::new());
         lose_power(world, cores);
         let (mut idle, mut gateway) = (world.client(), world.gateway());
-        assert!(world.ask(&mut gateway, "GATEWAY AS 0 127.0.0.1:1").to_string().starts_with("-LOADING"));
-        assert!(world.ask(&mut gateway, "ACL LIST").to_string().starts_with("-NOAUTH"));
-        assert!(world.ask(&mut gateway, "GATEWAY STATE").to_string().starts_with("+loading"));
-        run(world, "ACL SETUSER intruder on nopass +@all => -NOAUTH; AUTH secret; GET k => -LOADING; ACL SETUSER early on >pw");
-        assert!(world.ask(&mut idle, "GET k").to_string().starts_with("-NOAUTH"));
+        assert!(
+            world
+                .ask(&mut gateway, "GATEWAY AS 0 127.0.0.1:1")
+                .to_string()
+                .starts_with("-LOADING")
+        );
+        assert!(
+            world
+                .ask(&mut gateway, "ACL LIST")
+                .to_string()
+                .starts_with("-NOAUTH")
+        );
+        assert!(
+            world
+                .ask(&mut gateway, "GATEWAY STATE")
+                .to_string()
+                .starts_with("+loading")
+        );
+        run(
+            world,
+            "ACL SETUSER intruder on nopass +@all => -NOAUTH; AUTH secret; GET k => -LOADING; ACL \
+             SETUSER early on >pw",
+        );
+        assert!(
+            world
+                .ask(&mut idle, "GET k")
+                .to_string()
+                .starts_with("-NOAUTH")
+        );
         restart(world);
-        let mut admin = run(world, "AUTH early pw; AUTH intruder x => -WRONGPASS; AUTH secret");
+        let mut admin = run(
+            world,
+            "AUTH early pw; AUTH intruder x => -WRONGPASS; AUTH secret",
+        );
         admin.send_words(&[b"INCR", b""]);
         assert_eq!(world.reply(&mut admin).integer(), 2);
     }
@@ -143,26 +200,58 @@ fn protected_mode_rejects_remote_gateway_with_any_password() {
     run(world, "CONFIG SET protected-mode yes");
     let mut gateway = world.gateway();
     for (origin, reply) in [("192.0.2.1:1", "-DENIED"), ("127.0.0.1:1", "+OK")] {
-        assert!(world.ask(&mut gateway, &format!("GATEWAY AS 0 {origin} default anything")).to_string().starts_with(reply));
+        assert!(
+            world
+                .ask(
+                    &mut gateway,
+                    &format!("GATEWAY AS 0 {origin} default anything")
+                )
+                .to_string()
+                .starts_with(reply)
+        );
     }
 }
 
 #[test]
 fn latest_user_change_wins_and_revocations_persist() {
     let (world, file) = (&mut world(4, 2, "batch"), AclFile::new("precedence"));
-    file.restart_with(world, "role reader ~* +get\nuser app on >one\nuser old on >pw");
+    file.restart_with(
+        world,
+        "role reader ~* +get\nuser app on >one\nuser old on >pw",
+    );
     let mut admin = run(world, "ACL SETUSER saved on >pw");
     let token = add_token(world, &mut admin, "ci");
-    run(world, "ACL SAVE; ACL DELTOKEN app ci => :1; ACL DELUSER saved => :1; ACL SETUSER new on >pw role=reader");
+    run(
+        world,
+        "ACL SAVE; ACL DELTOKEN app ci => :1; ACL DELUSER saved => :1; ACL SETUSER new on >pw \
+         role=reader",
+    );
     let saved = std::fs::read_to_string(&file.0).unwrap();
     let still_revoked = format!("AUTH {token} => -WRONGPASS");
     file.restart_with(world, &saved);
-    run(world, &format!("{still_revoked}; AUTH saved pw => -WRONGPASS; AUTH old pw; AUTH new pw; GET k => nil"));
+    run(
+        world,
+        &format!(
+            "{still_revoked}; AUTH saved pw => -WRONGPASS; AUTH old pw; AUTH new pw; GET k => nil"
+        ),
+    );
 
-    let edited = saved.replace("user app on", "user app on >two").replace("user old", "# user old").replace("role reader", "# role");
+    let edited = saved
+        .replace("user app on", "user app on >two")
+        .replace("user old", "# user old")
+        .replace("role reader", "# role");
     file.restart_with(world, &edited);
-    run(world, &format!("{still_revoked}; AUTH app two; AUTH old pw => -WRONGPASS; AUTH new pw; GET k => -NOPERM"));
-    run(world, &format!("ACL LOAD; {still_revoked}; AUTH new pw => -WRONGPASS"));
+    run(
+        world,
+        &format!(
+            "{still_revoked}; AUTH app two; AUTH old pw => -WRONGPASS; AUTH new pw; GET k => \
+             -NOPERM"
+        ),
+    );
+    run(
+        world,
+        &format!("ACL LOAD; {still_revoked}; AUTH new pw => -WRONGPASS"),
+    );
     run(world, "ACL SETUSER app <one");
     file.restart_with(world, &edited);
     run(world, "AUTH app one => -WRONGPASS");
@@ -189,10 +278,20 @@ fn requirepass_applies_if_new_or_server_is_open() {
     let world = &mut world(6, 2, "batch");
     for (password, script) in [
         (Some("first"), "AUTH first; CONFIG SET requirepass rotated"),
-        (Some("first"), "AUTH first => -WRONGPASS; AUTH rotated; ACL SETUSER default -flushall"),
-        (Some("rescue"), "AUTH rotated => -WRONGPASS; AUTH rescue; FLUSHALL => -NOPERM; ACL SETUSER default nopass"),
+        (
+            Some("first"),
+            "AUTH first => -WRONGPASS; AUTH rotated; ACL SETUSER default -flushall",
+        ),
+        (
+            Some("rescue"),
+            "AUTH rotated => -WRONGPASS; AUTH rescue; FLUSHALL => -NOPERM; ACL SETUSER default \
+             nopass",
+        ),
         (Some("rescue"), "GET k => -NOAUTH"),
-        (None, "GET k => -NOAUTH; AUTH rescue; ACL SETUSER default nopass"),
+        (
+            None,
+            "GET k => -NOAUTH; AUTH rescue; ACL SETUSER default nopass",
+        ),
         (None, "GET k => nil"),
     ] {
         world.settings_mut().password = password.map(|text| Secret::new(text.as_bytes()));
@@ -208,9 +307,15 @@ fn requirepass_applies_if_new_or_server_is_open() {
 fn the_most_recent_change_to_a_namespace_wins() {
     let world = &mut world(7, 2, "batch");
     for (configured, script) in [
-        ("1 name=a; 2 name=b", "NAMESPACE CONFIG a name renamed; NAMESPACE CREATE c => :3"),
+        (
+            "1 name=a; 2 name=b",
+            "NAMESPACE CONFIG a name renamed; NAMESPACE CREATE c => :3",
+        ),
         ("1 name=a; 2 name=b", "SELECT renamed; SELECT b; SELECT c"),
-        ("1 name=edited; 4 name=c", "SELECT edited; SELECT b => -ERR; SELECT c; SET k v; SELECT 4; DBSIZE => :1"),
+        (
+            "1 name=edited; 4 name=c",
+            "SELECT edited; SELECT b => -ERR; SELECT c; SET k v; SELECT 4; DBSIZE => :1",
+        ),
         ("", "SELECT edited; SELECT c"),
     ] {
         world.settings_mut().namespaces = configured.parse().unwrap();
@@ -225,13 +330,27 @@ fn acl_file_may_have_comments_and_bom() {
     for line_end in ["\n", "\r\n", "\r"] {
         file.restart_with(
             world,
-            &["\u{feff}#Users", "  # indented", "user\tapp  on >a#b ~* +get # +set", "user default off"].join(line_end),
+            &[
+                "\u{feff}#Users",
+                "  # indented",
+                "user\tapp  on >a#b ~* +get # +set",
+                "user default off",
+            ]
+            .join(line_end),
         );
-        run(world, "GET k => -NOAUTH; AUTH app a#b; GET k => nil; SET k v => -NOPERM");
+        run(
+            world,
+            "GET k => -NOAUTH; AUTH app a#b; GET k => nil; SET k v => -NOPERM",
+        );
     }
     std::fs::write(&file.0, b"\xFF\xFEu\0s\0").unwrap();
     let settings = world.settings_mut();
-    assert!(Users::new(settings).read(&file.0, settings).unwrap_err().ends_with(b"UTF-16; save it as UTF-8"));
+    assert!(
+        Users::new(settings)
+            .read(&file.0, settings)
+            .unwrap_err()
+            .ends_with(b"UTF-16; save it as UTF-8")
+    );
 }
 
 #[test]
@@ -239,7 +358,10 @@ fn a_user_takes_effect_only_after_its_commit() {
     for cores in [1, 3] {
         let world = &mut world(1, cores, "batch");
         let mut admin = run(world, "PING => +PONG");
-        disk(world).set_options(netio::sim::DiskOptions { latency_ns: 500_000_000..=500_000_000, ..DISK });
+        disk(world).set_options(netio::sim::DiskOptions {
+            latency_ns: 500_000_000..=500_000_000,
+            ..DISK
+        });
         admin.send("ACL SETUSER app on nopass +@all");
         admin.pump();
         world.pass(Duration::from_millis(250));

@@ -1,4 +1,5 @@
-//! Request tracing across cores and the WAL. Each request is traced once, under its caller's trace, with only its own error.
+//! Request tracing across cores and the WAL. Each request is traced once, under its caller's trace,
+//! with only its own error.
 
 use crate::durable::SLOW;
 use config::gateway_socket::GatewaySocket;
@@ -31,7 +32,9 @@ fn summarize(trace: &Value) -> Summary {
 
 fn count_summaries(traces: &[Value]) -> BTreeMap<Summary, usize> {
     let mut counts = BTreeMap::new();
-    traces.iter().for_each(|trace| *counts.entry(summarize(trace)).or_default() += 1);
+    traces
+        .iter()
+        .for_each(|trace| *counts.entry(summarize(trace)).or_default() += 1);
     counts
 }
 
@@ -40,8 +43,14 @@ fn gateway_requests_are_traced_once_on_any_core() {
     for cores in [1, 3] {
         for seed in 1..6 {
             // Run both with and without the other instrumentation.
-            let others = if seed % 2 == 0 { ("64", "yes", "10000") } else { ("0", "no", "-1") };
-            let recipe = recipe(seed, cores).set("hotkeys-sample", others.0).set("latency-tracking", others.1);
+            let others = if seed % 2 == 0 {
+                ("64", "yes", "10000")
+            } else {
+                ("0", "no", "-1")
+            };
+            let recipe = recipe(seed, cores)
+                .set("hotkeys-sample", others.0)
+                .set("latency-tracking", others.1);
             let mut world = World::new(recipe.set("slowlog-log-slower-than", others.2));
             let (mut gateway, mut client) = (world.gateway(), world.client());
             let mut expected = BTreeMap::new();
@@ -53,22 +62,42 @@ fn gateway_requests_are_traced_once_on_any_core() {
                     (format!("SET key:{round} x"), "set", ""),
                     (format!("GET key:{round}"), "get", ""),
                     (format!("LPUSH key:{round} x"), "lpush", "WRONGTYPE"),
-                    (format!("MSET key:{round} x other:{round} x third:{round} x"), "mset", ""),
+                    (
+                        format!("MSET key:{round} x other:{round} x third:{round} x"),
+                        "mset",
+                        "",
+                    ),
                     ("DBSIZE".to_owned(), "dbsize", ""),
                 ] {
                     world.ask(&mut gateway, &line);
                     // An untraced client on the same cores.
                     world.ask(&mut client, &format!("GET key:{round}"));
-                    *expected.entry((parent.to_owned(), command.to_owned(), error.to_owned())).or_default() += 1;
+                    *expected
+                        .entry((parent.to_owned(), command.to_owned(), error.to_owned()))
+                        .or_default() += 1;
                 }
                 world.ask(&mut gateway, "GATEWAY AS 0 10.0.0.1:5");
                 world.ask(&mut gateway, &format!("GET key:{round}"));
             }
             let traces = take(&mut world, &mut gateway);
-            assert_eq!(count_summaries(&traces), expected, "seed {seed}, {cores} cores");
-            assert!(traces.iter().all(|trace| trace.parts()[5].integer() > 0 && trace.parts()[6..].iter().all(|part| part.integer() >= 0)));
-            assert_eq!(take(&mut world, &mut gateway).len(), 0, "each trace is returned once");
-            assert!(world.ask(&mut client, "GATEWAY TRACES").to_string().starts_with("-ERR this command is reserved"));
+            assert_eq!(
+                count_summaries(&traces),
+                expected,
+                "seed {seed}, {cores} cores"
+            );
+            assert!(traces.iter().all(|trace| trace.parts()[5].integer() > 0
+                && trace.parts()[6..].iter().all(|part| part.integer() >= 0)));
+            assert_eq!(
+                take(&mut world, &mut gateway).len(),
+                0,
+                "each trace is returned once"
+            );
+            assert!(
+                world
+                    .ask(&mut client, "GATEWAY TRACES")
+                    .to_string()
+                    .starts_with("-ERR this command is reserved")
+            );
         }
     }
 }
@@ -76,11 +105,18 @@ fn gateway_requests_are_traced_once_on_any_core() {
 #[test]
 fn fsync_wait_is_separate_from_cross_core_hop() {
     for cores in [1, 3] {
-        let recipe = recipe(7, cores).with_directory("/data").set("durability", "batch").set("slowlog-log-slower-than", "0");
+        let recipe = recipe(7, cores)
+            .with_directory("/data")
+            .set("durability", "batch")
+            .set("slowlog-log-slower-than", "0");
         let mut world = World::new(recipe);
         let mut gateway = world.gateway();
         world.ask(&mut gateway, "GATEWAY AS 0 10.0.0.1:5");
-        while world.ask(&mut gateway, "DBSIZE").to_string().contains("LOADING") {}
+        while world
+            .ask(&mut gateway, "DBSIZE")
+            .to_string()
+            .contains("LOADING")
+        {}
         world.net.disk(0).set_options(SLOW);
         world.ask(&mut gateway, &format!("GATEWAY TRACE {PARENT}"));
         (0..12).for_each(|number| {
@@ -100,13 +136,25 @@ fn fsync_wait_is_separate_from_cross_core_hop() {
 #[test]
 fn other_requests_are_sampled() {
     for cores in [1, 3] {
-        let mut world = World::new(recipe(3, cores).set("hotkeys-sample", "1").set("trace-sample", "10"));
+        let mut world = World::new(
+            recipe(3, cores)
+                .set("hotkeys-sample", "1")
+                .set("trace-sample", "10"),
+        );
         let (mut gateway, mut client) = (world.gateway(), world.client());
         (0..600).for_each(|number| {
             world.ask(&mut client, &format!("GET key:{number}"));
         });
         let traces = take(&mut world, &mut gateway);
-        assert!((60 - usize::from(cores)..=60).contains(&traces.len()), "{}", traces.len());
-        assert!(traces.iter().all(|trace| summarize(trace) == (String::new(), "get".to_owned(), String::new())));
+        assert!(
+            (60 - usize::from(cores)..=60).contains(&traces.len()),
+            "{}",
+            traces.len()
+        );
+        assert!(
+            traces
+                .iter()
+                .all(|trace| summarize(trace) == (String::new(), "get".to_owned(), String::new()))
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! `MULTI`, `EXEC` and `WATCH`: atomicity with keys on the client's core, on another core, and on several.
+//! `MULTI`, `EXEC` and `WATCH`: atomicity with keys on the client's core, on another core, and on
+//! several.
 
 use crate::durable;
 use netio::sim::Rng;
@@ -32,7 +33,11 @@ fn commands_are_queued_and_run_in_order() {
         ("RENAME a d", "+QUEUED"),
         ("LPUSH b y", "+QUEUED"),
         ("DEL a b c d", "+QUEUED"),
-        ("EXEC", "[+OK :2 +OK [\"2\" \"x\" nil] +OK -WRONGTYPE Operation against a key holding the wrong kind of value :2]"),
+        (
+            "EXEC",
+            "[+OK :2 +OK [\"2\" \"x\" nil] +OK -WRONGTYPE Operation against a key holding the \
+             wrong kind of value :2]",
+        ),
         ("GET d", "nil"),
         ("MULTI", "+OK"),
         ("EXEC", "[]"),
@@ -50,10 +55,17 @@ fn rejected_command_aborts_the_transaction() {
         ("SET a 1", "+QUEUED"),
         ("SET a", "-ERR wrong number of arguments for 'set' command"),
         ("SET b 1", "+QUEUED"),
-        ("EXEC", "-EXECABORT Transaction discarded because of previous errors."),
+        (
+            "EXEC",
+            "-EXECABORT Transaction discarded because of previous errors.",
+        ),
         ("EXISTS a b", ":0"),
         ("MULTI", "+OK"),
-        ("EXEC foo", "-EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command"),
+        (
+            "EXEC foo",
+            "-EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' \
+             command",
+        ),
         ("EXEC", "-ERR EXEC without MULTI"),
         ("MULTI", "+OK"),
         ("WATCH a", "-ERR WATCH inside MULTI is not allowed"),
@@ -73,7 +85,10 @@ fn server_command_replies_keep_their_position() {
         ("CONFIG GET databases", "+QUEUED"),
         ("GET a", "+QUEUED"),
         ("ECHO end", "+QUEUED"),
-        ("EXEC", "[+PONG +OK +OK +OK [\"databases\" \"16\"] \"3\" \"end\"]"),
+        (
+            "EXEC",
+            "[+PONG +OK +OK +OK [\"databases\" \"16\"] \"3\" \"end\"]",
+        ),
         ("GET a", "\"3\""),
         ("SELECT 0", "+OK"),
         ("GET a", "\"1\""),
@@ -84,16 +99,33 @@ fn server_command_replies_keep_their_position() {
 fn transaction_finishes_after_its_client_is_killed() {
     for iterations in 0..24 {
         let mut world = World::new(Recipe::new(iterations, 3));
-        let (mut subscriber, mut publisher, mut killer) = (world.client(), world.client(), world.client());
+        let (mut subscriber, mut publisher, mut killer) =
+            (world.client(), world.client(), world.client());
         world.ask(&mut subscriber, "SUBSCRIBE news");
         world.ask(&mut killer, "PING");
-        ["MULTI", "SET done 1", "CLIENT LIST", "PUBLISH news done", "EXEC"].iter().for_each(|line| publisher.send(line));
+        [
+            "MULTI",
+            "SET done 1",
+            "CLIENT LIST",
+            "PUBLISH news done",
+            "EXEC",
+        ]
+        .iter()
+        .for_each(|line| publisher.send(line));
         (0..iterations).for_each(|_| world.turn_all());
         world.ask(&mut killer, "CLIENT KILL TYPE normal");
         let is_done = world.ask(&mut killer, "EXISTS done").to_string() == ":1";
         world.ask(&mut killer, "PUBLISH news last");
-        let expected = if is_done { "[\"message\" \"news\" \"done\"]" } else { "[\"message\" \"news\" \"last\"]" };
-        assert_eq!(world.reply(&mut subscriber).to_string(), expected, "killed after {iterations} iterations");
+        let expected = if is_done {
+            "[\"message\" \"news\" \"done\"]"
+        } else {
+            "[\"message\" \"news\" \"last\"]"
+        };
+        assert_eq!(
+            world.reply(&mut subscriber).to_string(),
+            expected,
+            "killed after {iterations} iterations"
+        );
     }
 }
 
@@ -106,7 +138,10 @@ fn nothing_blocks_inside_a_transaction() {
         ("BLPOP none 0", "+QUEUED"),
         ("WAIT x 0", "+QUEUED"),
         ("CLIENT UNPAUSE", "+QUEUED"),
-        ("EXEC", "[+OK :0 nil[] -ERR value is not an integer or out of range +OK]"),
+        (
+            "EXEC",
+            "[+OK :0 nil[] -ERR value is not an integer or out of range +OK]",
+        ),
         ("PING", "+PONG"),
     ]);
 }
@@ -148,7 +183,8 @@ fn modified_watched_key_aborts_the_transaction() {
             ("RENAME x b", true),
             ("BITOP OR a a none", true),
             ("BITOP OR other a none", false),
-            // As in redis-server 7.0.15, any trim modifies a list, but a stream is modified only if its entries change.
+            // As in redis-server 7.0.15, any trim modifies a list, but a stream is modified only if
+            // its entries change.
             ("LTRIM list 0 -1", true),
             ("LTRIM none 0 -1", false),
             ("BITFIELD a SET u8 0 49", false),
@@ -157,10 +193,22 @@ fn modified_watched_key_aborts_the_transaction() {
             ("XSETID stream 1-1", false),
             ("XADD stream 1-2 f v", true),
             // Delivering entries to a group is not a modification, whichever cores own the streams.
-            ("XREADGROUP GROUP g c STREAMS stream more further > > >", false),
-            ("XREADGROUP GROUP g c NOACK STREAMS stream more further > > >", false),
-            ("XREADGROUP GROUP g c STREAMS stream more further 0 0 0", false),
-            ("XREADGROUP GROUP end c STREAMS stream more further > > >", false),
+            (
+                "XREADGROUP GROUP g c STREAMS stream more further > > >",
+                false,
+            ),
+            (
+                "XREADGROUP GROUP g c NOACK STREAMS stream more further > > >",
+                false,
+            ),
+            (
+                "XREADGROUP GROUP g c STREAMS stream more further 0 0 0",
+                false,
+            ),
+            (
+                "XREADGROUP GROUP end c STREAMS stream more further > > >",
+                false,
+            ),
         ] {
             let mut world = World::new(Recipe::new(5, cores));
             let (mut client, mut other) = (world.client(), world.client());
@@ -168,13 +216,20 @@ fn modified_watched_key_aborts_the_transaction() {
                 world.ask(&mut client, line);
             }
             for stream in ["stream", "more", "further"] {
-                for line in
-                    [format!("XADD {stream} 1-1 f v"), format!("XGROUP CREATE {stream} g 0"), format!("XGROUP CREATE {stream} end $")]
-                {
+                for line in [
+                    format!("XADD {stream} 1-1 f v"),
+                    format!("XGROUP CREATE {stream} g 0"),
+                    format!("XGROUP CREATE {stream} end $"),
+                ] {
                     world.ask(&mut client, &line);
                 }
             }
-            assert_eq!(world.ask(&mut client, "WATCH a b none list stream more further").to_string(), "+OK");
+            assert_eq!(
+                world
+                    .ask(&mut client, "WATCH a b none list stream more further")
+                    .to_string(),
+                "+OK"
+            );
             // Updating a key's access time is not a modification.
             world.pass(Duration::from_secs(5));
             world.ask(&mut other, touch);
@@ -207,13 +262,24 @@ fn watch_prevents_lost_updates() {
             }
             for client in &mut clients {
                 assert_eq!(world.reply(client).to_string(), "+OK");
-                seen.push(world.reply(client).to_string().trim_matches('"').parse::<i64>().expect("a number"));
+                seen.push(
+                    world
+                        .reply(client)
+                        .to_string()
+                        .trim_matches('"')
+                        .parse::<i64>()
+                        .expect("a number"),
+                );
             }
             for (client, seen) in clients.iter_mut().zip(&seen) {
                 let next = seen + 1;
-                for line in
-                    ["MULTI".to_owned(), format!("SET p {next}"), format!("SET q {next}"), format!("SET r {next}"), "EXEC".to_owned()]
-                {
+                for line in [
+                    "MULTI".to_owned(),
+                    format!("SET p {next}"),
+                    format!("SET q {next}"),
+                    format!("SET r {next}"),
+                    "EXEC".to_owned(),
+                ] {
                     client.send(&line);
                 }
             }
@@ -227,19 +293,28 @@ fn watch_prevents_lost_updates() {
             }
         }
         let last = world.ask(&mut clients[0], "MGET p q r").to_string();
-        assert_eq!(last, format!("[\"{counted}\" \"{counted}\" \"{counted}\"]"), "seed {seed}");
-        assert!(counted >= 40 && failed > 0, "{counted} and {failed}; seed {seed}");
+        assert_eq!(
+            last,
+            format!("[\"{counted}\" \"{counted}\" \"{counted}\"]"),
+            "seed {seed}"
+        );
+        assert!(
+            counted >= 40 && failed > 0,
+            "{counted} and {failed}; seed {seed}"
+        );
     }
 }
 
-/// Cross-shard transactions race with multi-key and single commands. No reader may see two different values.
+/// Cross-shard transactions race with multi-key and single commands. No reader may see two
+/// different values.
 #[test]
 fn transactions_are_atomic() {
     const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
     for (seed, cores) in [(31, 1), (32, 2), (33, 3), (34, 4), (35, 7)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut rng = Rng::new(seed);
-        let mut clients: Vec<(Client, Vec<bool>)> = (0..8).map(|_| (world.client(), Vec::new())).collect();
+        let mut clients: Vec<(Client, Vec<bool>)> =
+            (0..8).map(|_| (world.client(), Vec::new())).collect();
         for round in 0..50 {
             for (index, (client, replies)) in clients.iter_mut().enumerate() {
                 let mut keys = KEYS;
@@ -251,16 +326,24 @@ fn transactions_are_atomic() {
                     replies.push(shows);
                 };
                 match rng.below(5) {
-                    0 => send(format!("MSET {}", keys.map(|key| format!("{key} {value}")).join(" ")), false),
+                    0 => send(
+                        format!(
+                            "MSET {}",
+                            keys.map(|key| format!("{key} {value}")).join(" ")
+                        ),
+                        false,
+                    ),
                     1 => send(format!("MGET {}", keys.join(" ")), true),
                     2 => {
                         send("MULTI".to_owned(), false);
-                        keys.iter().for_each(|key| send(format!("GET {key}"), false));
+                        keys.iter()
+                            .for_each(|key| send(format!("GET {key}"), false));
                         send("EXEC".to_owned(), true);
                     }
                     kind => {
                         send("MULTI".to_owned(), false);
-                        keys.iter().for_each(|key| send(format!("SET {key} {value}"), false));
+                        keys.iter()
+                            .for_each(|key| send(format!("SET {key} {value}"), false));
                         if kind == 3 {
                             send(format!("RENAME {} aside", keys[0]), false);
                             send(format!("RENAME aside {}", keys[0]), false);
@@ -274,14 +357,18 @@ fn transactions_are_atomic() {
             for shows in replies.iter() {
                 let got = world.reply(client);
                 assert!(!got.to_string().starts_with('-'), "{got}; seed {seed}");
-                assert!(!shows || got.parts().iter().all(|part| *part == got.parts()[0]), "{got}; seed {seed}, {cores} cores");
+                assert!(
+                    !shows || got.parts().iter().all(|part| *part == got.parts()[0]),
+                    "{got}; seed {seed}, {cores} cores"
+                );
             }
         }
     }
 }
 
-/// Transactions write one value to keys on all cores, and the power fails at a random time. Afterwards, all keys must hold the same value.
-/// At `batch`, it must not be older than the last acknowledged one.
+/// Transactions write one value to keys on all cores, and the power fails at a random time.
+/// Afterwards, all keys must hold the same value. At `batch`, it must not be older than the last
+/// acknowledged one.
 #[test]
 fn transaction_is_atomic_across_power_loss() {
     const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -297,7 +384,8 @@ fn transaction_is_atomic_across_power_loss() {
             client.send("MULTI");
             let mut keys = KEYS;
             rng.shuffle(&mut keys);
-            keys.iter().for_each(|key| client.send(&format!("SET {key} {number}")));
+            keys.iter()
+                .for_each(|key| client.send(&format!("SET {key} {number}")));
             if rng.one_in(3) {
                 client.send(&format!("RENAME {} aside", keys[0]));
                 client.send(&format!("RENAME aside {}", keys[0]));
@@ -317,15 +405,30 @@ fn transaction_is_atomic_across_power_loss() {
         let mut client = world.client();
         let got = world.ask(&mut client, "MGET a b c d e aside");
         let values = got.parts();
-        assert!(values[..5].iter().all(|value| *value == values[0]), "{got}; seed {seed} at {durability}");
+        assert!(
+            values[..5].iter().all(|value| *value == values[0]),
+            "{got}; seed {seed} at {durability}"
+        );
         let recovered = values[0].to_string().trim_matches('"').parse().unwrap_or(0);
-        assert!(durability != "batch" || recovered >= acked, "{recovered} recovered, {acked} acknowledged; seed {seed}");
-        let counted: i64 = (0..7).map(|key| world.ask(&mut client, &format!("INCRBY count:{key} 0")).integer()).sum();
+        assert!(
+            durability != "batch" || recovered >= acked,
+            "{recovered} recovered, {acked} acknowledged; seed {seed}"
+        );
+        let counted: i64 = (0..7)
+            .map(|key| {
+                world
+                    .ask(&mut client, &format!("INCRBY count:{key} 0"))
+                    .integer()
+            })
+            .sum();
         assert_eq!(counted, i64::from(recovered), "seed {seed} at {durability}");
         acknowledged += acked;
         interrupted += i32::from(recovered > 0 && recovered < 30);
     }
-    assert!(acknowledged > 100 && interrupted > 10, "{acknowledged} acknowledged, {interrupted} runs interrupted midway");
+    assert!(
+        acknowledged > 100 && interrupted > 10,
+        "{acknowledged} acknowledged, {interrupted} runs interrupted midway"
+    );
 }
 
 #[test]
@@ -335,37 +438,85 @@ fn monitor_shows_transaction_commands() {
         let (mut client, mut monitor) = (world.client(), world.client());
         assert_eq!(world.ask(&mut monitor, "MONITOR").to_string(), "+OK");
         world.pass(Duration::from_millis(200));
-        for line in ["MULTI", "SET a 1", "PING", "EXEC", "EVAL return(redis.call([[GET]],KEYS[1])) 1 a"] {
+        for line in [
+            "MULTI",
+            "SET a 1",
+            "PING",
+            "EXEC",
+            "EVAL return(redis.call([[GET]],KEYS[1])) 1 a",
+        ] {
             world.ask(&mut client, line);
         }
-        for shown in ["\"MULTI\"", "\"SET\" \"a\" \"1\"", "\"PING\"", "\"EXEC\"", "\"1\" \"a\"", "[0 lua] \"GET\" \"a\""] {
+        for shown in [
+            "\"MULTI\"",
+            "\"SET\" \"a\" \"1\"",
+            "\"PING\"",
+            "\"EXEC\"",
+            "\"1\" \"a\"",
+            "[0 lua] \"GET\" \"a\"",
+        ] {
             let line = world.reply(&mut monitor).to_string();
-            assert!(line.ends_with(shown), "{line} where {shown} was expected; {cores} cores");
+            assert!(
+                line.ends_with(shown),
+                "{line} where {shown} was expected; {cores} cores"
+            );
         }
     }
 }
 
 #[test]
 fn per_core_port_sees_only_its_own_keys() {
-    let scripts = ["return redis.call('FLUSHALL')", "return redis.call('FLUSHDB')"];
-    let empties: [&[&str]; 3] = [&["FLUSHALL"], &["EVAL", scripts[0], "0"], &["EVAL", scripts[1], "1", "c"]];
+    let scripts = [
+        "return redis.call('FLUSHALL')",
+        "return redis.call('FLUSHDB')",
+    ];
+    let empties: [&[&str]; 3] = [
+        &["FLUSHALL"],
+        &["EVAL", scripts[0], "0"],
+        &["EVAL", scripts[1], "1", "c"],
+    ];
     for empty in empties {
         let mut world = World::new(Recipe::new(5, 3).with_cluster_ports());
         let mut client = world.client();
         // Their slots are 15495, 3300 and 7365: one on each core.
         world.ask(&mut client, "MSET a 1 b 2 c 3 {c}2 4");
         let mut node = world.client_of_core(1);
-        let queued: [&[&str]; 6] = [&["MULTI"], &["DBSIZE"], &["SCAN", "0", "COUNT", "100"], empty, &["KEYS", "*"], &["SET", "c", "5"]];
+        let queued: [&[&str]; 6] = [
+            &["MULTI"],
+            &["DBSIZE"],
+            &["SCAN", "0", "COUNT", "100"],
+            empty,
+            &["KEYS", "*"],
+            &["SET", "c", "5"],
+        ];
         for args in queued {
             node.send_words(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
-            assert!(["+OK", "+QUEUED"].contains(&world.reply(&mut node).to_string().as_str()), "{args:?}");
+            assert!(
+                ["+OK", "+QUEUED"].contains(&world.reply(&mut node).to_string().as_str()),
+                "{args:?}"
+            );
         }
         let ran = world.ask(&mut node, "EXEC");
         let parts = ran.parts();
         assert_eq!(parts[0].to_string(), ":2", "{empty:?}");
-        assert_eq!((parts[1].parts()[0].text(), parts[1].parts()[1].parts().len()), ("0".to_owned(), 2), "{empty:?}");
-        assert_eq!([&parts[2], &parts[3], &parts[4]].map(ToString::to_string), ["+OK", "[]", "+OK"], "{empty:?}");
-        assert_eq!(world.ask(&mut client, "MGET a b c {c}2").to_string(), "[\"1\" \"2\" \"5\" nil]", "{empty:?}");
+        assert_eq!(
+            (
+                parts[1].parts()[0].text(),
+                parts[1].parts()[1].parts().len()
+            ),
+            ("0".to_owned(), 2),
+            "{empty:?}"
+        );
+        assert_eq!(
+            [&parts[2], &parts[3], &parts[4]].map(ToString::to_string),
+            ["+OK", "[]", "+OK"],
+            "{empty:?}"
+        );
+        assert_eq!(
+            world.ask(&mut client, "MGET a b c {c}2").to_string(),
+            "[\"1\" \"2\" \"5\" nil]",
+            "{empty:?}"
+        );
     }
 }
 

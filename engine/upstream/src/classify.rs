@@ -1,4 +1,5 @@
-//! Classifies the commands of a replication stream or AOF. Administrative commands are never executed, whatever the source sends.
+//! Classifies the commands of a replication stream or AOF. Administrative commands are never
+//! executed, whatever the source sends.
 
 use super::UpstreamError;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
@@ -36,8 +37,12 @@ impl<'a> CommandClass<'a> {
     pub fn of(args: Args<'a>) -> Result<CommandClass<'a>, UpstreamError> {
         let is = |wanted: &str| args.get(0).eq_ignore_ascii_case(wanted.as_bytes());
         Ok(if is("SELECT") && args.len() == 2 {
-            let db = std::str::from_utf8(args.get(1)).ok().and_then(|text| text.parse().ok());
-            CommandClass::Select(db.ok_or_else(|| UpstreamError::new("invalid database number in SELECT"))?)
+            let db = std::str::from_utf8(args.get(1))
+                .ok()
+                .and_then(|text| text.parse().ok());
+            CommandClass::Select(
+                db.ok_or_else(|| UpstreamError::new("invalid database number in SELECT"))?,
+            )
         } else if is("MULTI") {
             CommandClass::Begin
         } else if is("EXEC") {
@@ -53,13 +58,21 @@ impl<'a> CommandClass<'a> {
             CommandClass::Tell
         } else {
             match resolve(args) {
-                Resolved::Command(number) if !COMMANDS_BY_NUMBER[usize::from(number)].flags.has(Flags::WRITE) => {
+                Resolved::Command(number)
+                    if !COMMANDS_BY_NUMBER[usize::from(number)]
+                        .flags
+                        .has(Flags::WRITE) =>
+                {
                     CommandClass::Unusable("not a replayable write")
                 }
-                Resolved::Command(_) if is_unreadable_replacement(args) => CommandClass::Remove(args.get(1)),
+                Resolved::Command(_) if is_unreadable_replacement(args) => {
+                    CommandClass::Remove(args.get(1))
+                }
                 Resolved::Command(_) => CommandClass::Change,
                 Resolved::UnknownCommand => CommandClass::Unusable("unsupported command"),
-                Resolved::UnknownSubcommand { .. } | Resolved::WrongArity { .. } => CommandClass::Unusable("unsupported arguments"),
+                Resolved::UnknownSubcommand { .. } | Resolved::WrongArity { .. } => {
+                    CommandClass::Unusable("unsupported arguments")
+                }
             }
         })
     }
@@ -69,19 +82,27 @@ impl<'a> CommandClass<'a> {
 fn is_unreadable_replacement(args: Args<'_>) -> bool {
     args.len() > 4
         && args.get(0).eq_ignore_ascii_case(b"RESTORE")
-        && args.iter_from(4).any(|word| word.eq_ignore_ascii_case(b"REPLACE"))
+        && args
+            .iter_from(4)
+            .any(|word| word.eq_ignore_ascii_case(b"REPLACE"))
         && shards::json::Document::from_dump(args.get(3)).is_none()
         && rdb::decode(args.get(3)).is_err()
 }
 
-/// The arguments of a propagated write without the conditions that the source has already evaluated. `None` if there are none.
+/// The arguments of a propagated write without the conditions that the source has already
+/// evaluated. `None` if there are none.
 ///
-/// A source propagates `PEXPIREAT ... GT|LT` and `XADD ... IDMP` only when they took effect. Evaluating them again needs state that
-/// a replay lacks: the exact expiry time of an overdue key, or the producer's recent IDs.
+/// A source propagates `PEXPIREAT ... GT|LT` and `XADD ... IDMP` only when they took effect.
+/// Evaluating them again needs state that a replay lacks: the exact expiry time of an overdue key,
+/// or the producer's recent IDs.
 pub fn replay_arguments(args: Args<'_>) -> Option<Vec<&[u8]>> {
-    let is = |index: usize, word: &str| index < args.len() && args.get(index).eq_ignore_ascii_case(word.as_bytes());
+    let is = |index: usize, word: &str| {
+        index < args.len() && args.get(index).eq_ignore_ascii_case(word.as_bytes())
+    };
     let dropped = if is(0, "PEXPIREAT") {
-        (3..args.len()).find(|index| is(*index, "GT") || is(*index, "LT")).map(|index| index..index + 1)?
+        (3..args.len())
+            .find(|index| is(*index, "GT") || is(*index, "LT"))
+            .map(|index| index..index + 1)?
     } else if is(0, "XADD") {
         let mut at = 2;
         loop {
@@ -91,7 +112,10 @@ pub fn replay_arguments(args: Args<'_>) -> Option<Vec<&[u8]>> {
                 break at..at + 2;
             } else if is(at, "MAXLEN") || is(at, "MINID") || is(at, "LIMIT") {
                 2 + usize::from(is(at + 1, "=") || is(at + 1, "~"))
-            } else if ["NOMKSTREAM", "KEEPREF", "DELREF", "ACKED"].iter().any(|word| is(at, word)) {
+            } else if ["NOMKSTREAM", "KEEPREF", "DELREF", "ACKED"]
+                .iter()
+                .any(|word| is(at, word))
+            {
                 1
             } else {
                 return None;
@@ -100,7 +124,12 @@ pub fn replay_arguments(args: Args<'_>) -> Option<Vec<&[u8]>> {
     } else {
         return None;
     };
-    Some((0..args.len()).filter(|index| !dropped.contains(index)).map(|index| args.get(index)).collect())
+    Some(
+        (0..args.len())
+            .filter(|index| !dropped.contains(index))
+            .map(|index| args.get(index))
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -111,8 +140,14 @@ mod tests {
     fn classify(words: &[&[u8]]) -> String {
         let (mut bytes, mut spans) = (Vec::new(), Vec::new());
         put_request(&mut bytes, words);
-        assert!(matches!(parse(&bytes, &Limits::OPEN, &mut spans), Parsed::Request { .. }));
-        format!("{:?}", CommandClass::of(Args::new(&bytes, &spans)).expect("SELECT has a valid number"))
+        assert!(matches!(
+            parse(&bytes, &Limits::OPEN, &mut spans),
+            Parsed::Request { .. }
+        ));
+        format!(
+            "{:?}",
+            CommandClass::of(Args::new(&bytes, &spans)).expect("SELECT has a valid number")
+        )
     }
 
     #[test]
@@ -126,8 +161,14 @@ mod tests {
             (&[b"SET", b"k", b"v"], "Change"),
             (&[b"PFCOUNT", b"k"], "Change"),
             (&[b"PUBLISH", b"c", b"m"], "Tell"),
-            (&[b"RESTORE", b"k", b"0", b"rubbish", b"REPLACE"], "Remove([107])"),
-            (&[b"CONFIG", b"SET", b"port", b"1"], "Unusable(\"not a replayable write\")"),
+            (
+                &[b"RESTORE", b"k", b"0", b"rubbish", b"REPLACE"],
+                "Remove([107])",
+            ),
+            (
+                &[b"CONFIG", b"SET", b"port", b"1"],
+                "Unusable(\"not a replayable write\")",
+            ),
             (&[b"SHUTDOWN"], "Unusable(\"not a replayable write\")"),
             (&[b"BF.ADD", b"k"], "Unusable(\"unsupported command\")"),
             (&[b"SET", b"k"], "Unusable(\"unsupported arguments\")"),

@@ -1,4 +1,5 @@
-//! Blocking access to another server and its command stream, for the tools and the replica's link thread. Never used on a core.
+//! Blocking access to another server and its command stream, for the tools and the replica's link
+//! thread. Never used on a core.
 //!
 //! This crate is internal and unstable. Released items keep their paths in `engine`.
 
@@ -33,12 +34,18 @@ pub struct UpstreamError {
 impl UpstreamError {
     /// A runtime error.
     pub fn new(text: impl Into<String>) -> UpstreamError {
-        UpstreamError { text: text.into(), usage: false }
+        UpstreamError {
+            text: text.into(),
+            usage: false,
+        }
     }
 
     /// A command-line usage error.
     pub fn usage(text: impl Into<String>) -> UpstreamError {
-        UpstreamError { text: text.into(), usage: true }
+        UpstreamError {
+            text: text.into(),
+            usage: true,
+        }
     }
 
     /// Returns a function that prefixes an I/O error with the step that failed.

@@ -1,4 +1,5 @@
-//! A connection to another server. Adds RESP2 replies, errors that name the server, and PSYNC framing to the shared client.
+//! A connection to another server. Adds RESP2 replies, errors that name the server, and PSYNC
+//! framing to the shared client.
 
 use super::UpstreamError;
 use super::address::{Address, Password};
@@ -44,7 +45,12 @@ impl Answer {
             Value::Integer(number) => Answer::Integer(number),
             Value::Bulk(bytes) => Answer::Bulk(bytes),
             Value::NullBulk | Value::NullArray => Answer::Null,
-            Value::Array(items) => Answer::Array(items.into_iter().map(Answer::from_value).collect::<Option<_>>()?),
+            Value::Array(items) => Answer::Array(
+                items
+                    .into_iter()
+                    .map(Answer::from_value)
+                    .collect::<Option<_>>()?,
+            ),
             _ => return None,
         })
     }
@@ -60,29 +66,59 @@ pub struct Peer<S = Stream> {
 
 impl Peer<Stream> {
     /// Connects, authenticates and checks the connection with `PING`.
-    pub fn open(name: &str, address: &Address, password: Option<&Password>, tls: Option<&TlsConfig>) -> Result<Self, UpstreamError> {
+    pub fn open(
+        name: &str,
+        address: &Address,
+        password: Option<&Password>,
+        tls: Option<&TlsConfig>,
+    ) -> Result<Self, UpstreamError> {
         Self::dial(name, address, None, tls)?.handshake(address, password)
     }
 
     /// Connects without sending a command, optionally from the local address `source`.
-    pub fn dial(name: &str, address: &Address, source: Option<IpAddr>, tls: Option<&TlsConfig>) -> Result<Self, UpstreamError> {
+    pub fn dial(
+        name: &str,
+        address: &Address,
+        source: Option<IpAddr>,
+        tls: Option<&TlsConfig>,
+    ) -> Result<Self, UpstreamError> {
         let name = format!("{name} at {address}");
-        let failed = |error: Error| UpstreamError::new(format!("cannot connect to the {name}: {error}"));
-        let endpoint = Endpoint::Tcp { host: address.host.clone(), port: address.port };
-        let stream = Connector { timeout: CONNECT_TIMEOUT, tls, source }.connect(&endpoint).map_err(failed)?;
-        stream.set_timeout(IO_TIMEOUT).map_err(|error| failed(error.into()))?;
+        let failed =
+            |error: Error| UpstreamError::new(format!("cannot connect to the {name}: {error}"));
+        let endpoint = Endpoint::Tcp {
+            host: address.host.clone(),
+            port: address.port,
+        };
+        let stream = Connector {
+            timeout: CONNECT_TIMEOUT,
+            tls,
+            source,
+        }
+        .connect(&endpoint)
+        .map_err(failed)?;
+        stream
+            .set_timeout(IO_TIMEOUT)
+            .map_err(|error| failed(error.into()))?;
         Ok(Peer::over(stream, &name))
     }
 }
 
 impl Peer<TcpStream> {
     /// [`Peer::open`] without TLS.
-    pub fn connect(name: &str, address: &Address, password: Option<&Password>) -> Result<Self, UpstreamError> {
+    pub fn connect(
+        name: &str,
+        address: &Address,
+        password: Option<&Password>,
+    ) -> Result<Self, UpstreamError> {
         Self::reach(name, address, None)?.handshake(address, password)
     }
 
     /// [`Peer::dial`] without TLS.
-    pub fn reach(name: &str, address: &Address, from: Option<IpAddr>) -> Result<Self, UpstreamError> {
+    pub fn reach(
+        name: &str,
+        address: &Address,
+        from: Option<IpAddr>,
+    ) -> Result<Self, UpstreamError> {
         let Peer { input, name } = Peer::dial(name, address, from, None)?;
         Ok(Peer::over(input.into_inner().into_parts().0.into(), &name))
     }
@@ -98,21 +134,37 @@ impl<S: AsFd> Peer<S> {
 impl<S: Read + Write> Peer<S> {
     /// Wraps a connected stream.
     pub fn over(stream: S, name: &str) -> Peer<S> {
-        Peer { input: BufReader::with_capacity(INPUT_BYTES, stream), name: name.to_owned() }
+        Peer {
+            input: BufReader::with_capacity(INPUT_BYTES, stream),
+            name: name.to_owned(),
+        }
     }
 
-    fn handshake(mut self, address: &Address, password: Option<&Password>) -> Result<Self, UpstreamError> {
+    fn handshake(
+        mut self,
+        address: &Address,
+        password: Option<&Password>,
+    ) -> Result<Self, UpstreamError> {
         self.log_in(address, password)?;
         self.demand(&[b"PING"])?;
         Ok(self)
     }
 
     /// Sends `AUTH` if there is a password.
-    pub fn log_in(&mut self, address: &Address, password: Option<&Password>) -> Result<(), UpstreamError> {
+    pub fn log_in(
+        &mut self,
+        address: &Address,
+        password: Option<&Password>,
+    ) -> Result<(), UpstreamError> {
         match (address.user.as_deref(), password) {
-            (Some(user), Some(Password(password))) => self.demand(&[b"AUTH", user.as_bytes(), password]).map(drop),
+            (Some(user), Some(Password(password))) => {
+                self.demand(&[b"AUTH", user.as_bytes(), password]).map(drop)
+            }
             (None, Some(Password(password))) => self.demand(&[b"AUTH", password]).map(drop),
-            (Some(_), None) => Err(UpstreamError::usage(format!("{}: a user needs a password", self.name))),
+            (Some(_), None) => Err(UpstreamError::usage(format!(
+                "{}: a user needs a password",
+                self.name
+            ))),
             (None, None) => Ok(()),
         }
     }
@@ -132,7 +184,10 @@ impl<S: Read + Write> Peer<S> {
 
     /// Sends requests that are already encoded.
     pub fn send(&mut self, bytes: &[u8]) -> Result<(), UpstreamError> {
-        self.input.get_mut().write_all(bytes).map_err(|error| self.failed(error))
+        self.input
+            .get_mut()
+            .write_all(bytes)
+            .map_err(|error| self.failed(error))
     }
 
     /// Sends a request and returns its reply, including error replies.
@@ -166,7 +221,10 @@ impl<S: Read + Write> Peer<S> {
             .lines()
             .filter_map(|line| {
                 let (db, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
-                Some((db.parse().ok()?, rest.split(',').next()?.trim().parse().ok()?))
+                Some((
+                    db.parse().ok()?,
+                    rest.split(',').next()?.trim().parse().ok()?,
+                ))
             })
             .collect())
     }
@@ -178,7 +236,9 @@ impl<S: Read + Write> Peer<S> {
 
     /// Reads the next reply.
     pub fn answer(&mut self) -> Result<Answer, UpstreamError> {
-        let value = ReplyReader::new(REPLY_BYTES_MAX).read(&mut self.input).map_err(|error| self.failed(error))?;
+        let value = ReplyReader::new(REPLY_BYTES_MAX)
+            .read(&mut self.input)
+            .map_err(|error| self.failed(error))?;
         Answer::from_value(value).ok_or_else(|| self.nonsense())
     }
 
@@ -187,7 +247,8 @@ impl<S: Read + Write> Peer<S> {
         client::read_line(&mut self.input).map_err(|error| self.failed(error))
     }
 
-    /// Reads the next non-empty line. A primary sends empty lines as keepalives while it prepares an RDB transfer.
+    /// Reads the next non-empty line. A primary sends empty lines as keepalives while it prepares
+    /// an RDB transfer.
     pub fn spoken_line(&mut self) -> Result<String, UpstreamError> {
         loop {
             let line = self.line()?;
@@ -197,16 +258,25 @@ impl<S: Read + Write> Peer<S> {
         }
     }
 
-    /// After reading `bytes` of an RDB transfer, checks the length or end delimiter announced in its header line `head`.
+    /// After reading `bytes` of an RDB transfer, checks the length or end delimiter announced in
+    /// its header line `head`.
     pub fn end_keys(&mut self, head: &str, bytes: u64) -> Result<(), UpstreamError> {
         if let Some(mark) = head.strip_prefix("$EOF:") {
             let mut found = [0; MARK_BYTES];
-            self.input.read_exact(&mut found).map_err(|error| self.failed(error))?;
+            self.input
+                .read_exact(&mut found)
+                .map_err(|error| self.failed(error))?;
             if mark.as_bytes() != found {
-                return Err(UpstreamError::new(format!("the RDB transfer from the {} has the wrong end delimiter", self.name)));
+                return Err(UpstreamError::new(format!(
+                    "the RDB transfer from the {} has the wrong end delimiter",
+                    self.name
+                )));
             }
         } else if head.strip_prefix('$').and_then(|text| text.parse().ok()) != Some(bytes) {
-            return Err(UpstreamError::new(format!("the RDB transfer from the {} does not match its declared length", self.name)));
+            return Err(UpstreamError::new(format!(
+                "the RDB transfer from the {} does not match its declared length",
+                self.name
+            )));
         }
         Ok(())
     }

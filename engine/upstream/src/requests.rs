@@ -33,7 +33,14 @@ pub struct Requests<R> {
 impl<R: Read> Requests<R> {
     /// `at` is the offset of the first byte of `input`.
     pub fn new(input: R, at: u64) -> Requests<R> {
-        Requests { input, buffer: Vec::new(), from: 0, bytes: 0, at, partial: Partial::default() }
+        Requests {
+            input,
+            buffer: Vec::new(),
+            from: 0,
+            bytes: 0,
+            at,
+            partial: Partial::default(),
+        }
     }
 
     /// The offset just past the current command.
@@ -69,7 +76,14 @@ impl<R: Read> Requests<R> {
                 Ok(0) => return Ok(Next::End(self.buffer.len() - self.from)),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => return Ok(Next::Quiet),
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
+                    ) =>
+                {
+                    return Ok(Next::Quiet);
+                }
                 Err(error) => return Err(UpstreamError::new(format!("read failed: {error}"))),
             }
         }
@@ -85,7 +99,10 @@ impl<R: Read> Requests<R> {
             self.partial.clear();
         }
         loop {
-            match self.partial.advance(&self.buffer[self.from..], &Limits::OPEN) {
+            match self
+                .partial
+                .advance(&self.buffer[self.from..], &Limits::OPEN)
+            {
                 Parsed::Request { bytes } => {
                     self.bytes = bytes;
                     return Ok(Next::Command);
@@ -102,7 +119,10 @@ impl<R: Read> Requests<R> {
                 }
                 Parsed::Incomplete => return Ok(Next::Quiet),
                 Parsed::Inline { .. } | Parsed::Malformed(_) => {
-                    return Err(UpstreamError::new(format!("damaged at byte {}: expected a RESP command", self.at)));
+                    return Err(UpstreamError::new(format!(
+                        "damaged at byte {}: expected a RESP command",
+                        self.at
+                    )));
                 }
             }
         }
@@ -142,7 +162,9 @@ mod tests {
             if self.1 && !self.0.is_empty() {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
-            let Some(piece) = (!self.0.is_empty()).then(|| self.0.remove(0)) else { return Ok(0) };
+            let Some(piece) = (!self.0.is_empty()).then(|| self.0.remove(0)) else {
+                return Ok(0);
+            };
             buffer[..piece.len()].copy_from_slice(&piece);
             Ok(piece.len())
         }
@@ -152,11 +174,17 @@ mod tests {
     type Found = (Vec<Vec<u8>>, u64);
 
     fn commands(bytes: &[u8], piece: usize) -> (Vec<Found>, Result<Next, UpstreamError>) {
-        let mut requests = Requests::new(Pieces(bytes.chunks(piece).map(<[u8]>::to_vec).collect(), false), 100);
+        let mut requests = Requests::new(
+            Pieces(bytes.chunks(piece).map(<[u8]>::to_vec).collect(), false),
+            100,
+        );
         let mut found = Vec::new();
         loop {
             match requests.read_next() {
-                Ok(Next::Command) => found.push((requests.args().iter_from(0).map(<[u8]>::to_vec).collect(), requests.at())),
+                Ok(Next::Command) => found.push((
+                    requests.args().iter_from(0).map(<[u8]>::to_vec).collect(),
+                    requests.at(),
+                )),
                 Ok(Next::Quiet) => {}
                 end => return (found, end),
             }
@@ -165,11 +193,16 @@ mod tests {
 
     #[test]
     fn parses_commands_split_across_reads() {
-        let bytes = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:1700000000\r\n\n\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3\r\na\r\n\r\n*1\r\n$4\r\nPI";
+        let bytes = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:1700000000\r\n\n\n*3\r\n$3\r\nSET\r\n\
+            $1\r\nk\r\n$3\r\na\r\n\r\n*1\r\n$4\r\nPI";
         for piece in [1, 2, 5, 1000] {
             let (found, end) = commands(bytes, piece);
             assert_eq!(found[0], (vec![b"SELECT".to_vec(), b"0".to_vec()], 123));
-            assert_eq!(found[1], (vec![b"SET".to_vec(), b"k".to_vec(), b"a\r\n".to_vec()], 170), "{piece}");
+            assert_eq!(
+                found[1],
+                (vec![b"SET".to_vec(), b"k".to_vec(), b"a\r\n".to_vec()], 170),
+                "{piece}"
+            );
             assert_eq!((found.len(), end.unwrap()), (2, Next::End(10)));
         }
     }
@@ -178,6 +211,9 @@ mod tests {
     fn parse_error_reports_the_offset() {
         let (found, end) = commands(b"*1\r\n$4\r\nPING\r\nhello\r\n", 1000);
         assert_eq!(found.len(), 1);
-        assert_eq!(end.unwrap_err().text, "damaged at byte 114: expected a RESP command");
+        assert_eq!(
+            end.unwrap_err().text,
+            "damaged at byte 114: expected a RESP command"
+        );
     }
 }

@@ -3,10 +3,23 @@
 use shards::rdb::Value;
 use shards::wire::put_request;
 
-/// Appends a request that stores a value, overwriting only if `replaces`. Appends nothing for an unsupported type.
-pub fn put_store(out: &mut Vec<u8>, key: &[u8], value: &Value<'_>, expires_at_ms: Option<u64>, replaces: bool) {
+/// Appends a request that stores a value, overwriting only if `replaces`. Appends nothing for an
+/// unsupported type.
+pub fn put_store(
+    out: &mut Vec<u8>,
+    key: &[u8],
+    value: &Value<'_>,
+    expires_at_ms: Option<u64>,
+    replaces: bool,
+) {
     match value {
-        Value::String(value) => put_set(out, key, value, deadline(expires_at_ms).as_deref(), replaces),
+        Value::String(value) => put_set(
+            out,
+            key,
+            value,
+            deadline(expires_at_ms).as_deref(),
+            replaces,
+        ),
         Value::Collection(value) => {
             let mut payload = Vec::new();
             value.encode(&mut payload);
@@ -34,9 +47,23 @@ fn put_set(out: &mut Vec<u8>, key: &[u8], value: &[u8], deadline: Option<&str>, 
     put_request(out, &words[..count]);
 }
 
-/// Appends a request that stores a `DUMP` payload. It is one request regardless of size, so an interrupted transfer leaves no partial value.
-pub fn put_restore(out: &mut Vec<u8>, key: &[u8], payload: &[u8], expires_at_ms: Option<u64>, replaces: bool) {
+/// Appends a request that stores a `DUMP` payload. It is one request regardless of size, so an
+/// interrupted transfer leaves no partial value.
+pub fn put_restore(
+    out: &mut Vec<u8>,
+    key: &[u8],
+    payload: &[u8],
+    expires_at_ms: Option<u64>,
+    replaces: bool,
+) {
     let deadline = deadline(expires_at_ms);
-    let words: [&[u8]; 6] = [b"RESTORE", key, deadline.as_deref().unwrap_or("0").as_bytes(), payload, b"ABSTTL", b"REPLACE"];
+    let words: [&[u8]; 6] = [
+        b"RESTORE",
+        key,
+        deadline.as_deref().unwrap_or("0").as_bytes(),
+        payload,
+        b"ABSTTL",
+        b"REPLACE",
+    ];
     put_request(out, if replaces { &words } else { &words[..5] });
 }

@@ -15,14 +15,32 @@ const DEFAULT_LIMIT: usize = 1000;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn cursor(offsets: impl IntoIterator<Item = u64>) -> String {
-    offsets.into_iter().map(|offset| offset.to_string()).collect::<Vec<_>>().join("-")
+    offsets
+        .into_iter()
+        .map(|offset| offset.to_string())
+        .collect::<Vec<_>>()
+        .join("-")
 }
 
 /// Decodes a cursor. 0 stands for the oldest retained offset of every store.
 pub(super) fn offsets(cursor: &str, count: usize) -> Result<Vec<u64>> {
-    let offsets = if cursor == "0" { Some(vec![0; count]) } else { cursor.split('-').map(|offset| offset.parse().ok()).collect() };
-    let invalid = || bad_request(format!("the namespace has {count} stores, so the offset must be 0 or a cursor from `next_offset`"));
-    offsets.filter(|offsets| offsets.len() == count).ok_or_else(invalid)
+    let offsets = if cursor == "0" {
+        Some(vec![0; count])
+    } else {
+        cursor
+            .split('-')
+            .map(|offset| offset.parse().ok())
+            .collect()
+    };
+    let invalid = || {
+        bad_request(format!(
+            "the namespace has {count} stores, so the offset must be 0 or a cursor from \
+             `next_offset`"
+        ))
+    };
+    offsets
+        .filter(|offsets| offsets.len() == count)
+        .ok_or_else(invalid)
 }
 
 #[derive(Deserialize)]
@@ -51,28 +69,54 @@ struct Reader {
 
 impl Reader {
     fn new(mut request: Request, count: usize) -> Result<Reader> {
-        let next = request.take("FROM")?.map(|cursor| offsets(&cursor, count)).transpose()?.unwrap_or_default();
-        Ok(Reader { limit: request.take_number("LIMIT")?.unwrap_or(DEFAULT_LIMIT).min(ITEMS_MAX), request, next, has_more: false })
+        let next = request
+            .take("FROM")?
+            .map(|cursor| offsets(&cursor, count))
+            .transpose()?
+            .unwrap_or_default();
+        Ok(Reader {
+            limit: request
+                .take_number("LIMIT")?
+                .unwrap_or(DEFAULT_LIMIT)
+                .min(ITEMS_MAX),
+            request,
+            next,
+            has_more: false,
+        })
     }
 
     fn request(&self, store: usize, limit: usize) -> Request {
-        self.request.with("FROM", self.next.get(store)).with("LIMIT", Some(limit))
+        self.request
+            .with("FROM", self.next.get(store))
+            .with("LIMIT", Some(limit))
     }
 
     /// Returns the next items, separated by commas.
     async fn read(&mut self, stores: &Stores) -> Result<String> {
-        let pages = stores.ask_each(|store| self.request(store, stores.page_limit(self.limit)).to(store)).await?;
+        let pages = stores
+            .ask_each(|store| self.request(store, stores.page_limit(self.limit)).to(store))
+            .await?;
         self.merge(&pages)
     }
 
-    /// Takes the oldest items first, in each store's own order, and advances the cursor past those that fit.
+    /// Takes the oldest items first, in each store's own order, and advances the cursor past those
+    /// that fit.
     fn merge(&mut self, pages: &[Page]) -> Result<String> {
-        let queues = pages.iter().map(|page| page.records.iter().map(|item| Ok((parse(item.get())?, item.get()))).collect());
+        let queues = pages.iter().map(|page| {
+            page.records
+                .iter()
+                .map(|item| Ok((parse(item.get())?, item.get())))
+                .collect()
+        });
         let mut queues = queues.collect::<Result<Vec<VecDeque<(Position, &str)>>>>()?;
         let (mut items, mut bytes) = (Vec::new(), 0);
         while items.len() < self.limit
             && bytes < PAGE_BYTES
-            && let Some((_, store)) = queues.iter().enumerate().filter_map(|(store, queue)| Some((queue.front()?.0.time, store))).min()
+            && let Some((_, store)) = queues
+                .iter()
+                .enumerate()
+                .filter_map(|(store, queue)| Some((queue.front()?.0.time, store)))
+                .min()
             && let Some((_, item)) = queues[store].pop_front()
         {
             bytes += item.len();
@@ -80,9 +124,16 @@ impl Reader {
         }
         self.next.resize(pages.len(), 0);
         for ((next, page), queue) in self.next.iter_mut().zip(pages).zip(&queues) {
-            *next = queue.front().map(|(position, _)| position.offset).or(page.next_offset).unwrap_or(*next);
+            *next = queue
+                .front()
+                .map(|(position, _)| position.offset)
+                .or(page.next_offset)
+                .unwrap_or(*next);
         }
-        self.has_more = pages.iter().zip(&queues).any(|(page, queue)| page.has_more || !queue.is_empty());
+        self.has_more = pages
+            .iter()
+            .zip(&queues)
+            .any(|(page, queue)| page.has_more || !queue.is_empty());
         Ok(items.join(","))
     }
 }
@@ -91,20 +142,40 @@ pub(super) async fn log(stores: &Stores, request: Request) -> Result<String> {
     let mut reader = Reader::new(request, stores.count)?;
     let records = reader.read(stores).await?;
     // As with one store, an empty last page has no offset.
-    let next = serde_json::json!((reader.has_more || !records.is_empty()).then(|| cursor(reader.next)));
-    Ok(format!(r#"{{"records":[{records}],"next_offset":{next},"has_more":{}}}"#, reader.has_more))
+    let next =
+        serde_json::json!((reader.has_more || !records.is_empty()).then(|| cursor(reader.next)));
+    Ok(format!(
+        r#"{{"records":[{records}],"next_offset":{next},"has_more":{}}}"#,
+        reader.has_more
+    ))
 }
 
 pub(super) async fn watch(stores: &Stores, mut request: Request) -> Result<String> {
-    let wait =
-        request.take_number("BLOCK")?.map_or(Duration::ZERO, |ms| if ms == 0 { Duration::MAX } else { Duration::from_millis(ms as u64) });
+    let wait = request.take_number("BLOCK")?.map_or(Duration::ZERO, |ms| {
+        if ms == 0 {
+            Duration::MAX
+        } else {
+            Duration::from_millis(ms as u64)
+        }
+    });
     let (mut reader, started) = (Reader::new(request, stores.count)?, Instant::now());
     loop {
-        let (events, left) = (reader.read(stores).await?, wait.saturating_sub(started.elapsed()).min(WAIT_MAX));
+        let (events, left) = (
+            reader.read(stores).await?,
+            wait.saturating_sub(started.elapsed()).min(WAIT_MAX),
+        );
         if !events.is_empty() || left.is_zero() || reader.limit == 0 {
-            return Ok(format!(r#"{{"events":[{events}],"next_offset":"{}"}}"#, cursor(reader.next)));
+            return Ok(format!(
+                r#"{{"events":[{events}],"next_offset":"{}"}}"#,
+                cursor(reader.next)
+            ));
         }
-        timeout(left, stores.wait_for_any(|store| reader.request(store, 1).with("BLOCK", Some(0)).to(store))).await.unwrap_or(Ok(()))?;
+        timeout(
+            left,
+            stores.wait_for_any(|store| reader.request(store, 1).with("BLOCK", Some(0)).to(store)),
+        )
+        .await
+        .unwrap_or(Ok(()))?;
     }
 }
 
@@ -114,15 +185,24 @@ mod tests {
 
     #[test]
     fn the_cursor_stops_at_the_first_item_left_out() {
-        let request = Request::parse("SM.LOG FROM 2-7-9 LIMIT 2".split(' ').map(str::as_bytes)).unwrap();
+        let request =
+            Request::parse("SM.LOG FROM 2-7-9 LIMIT 2".split(' ').map(str::as_bytes)).unwrap();
         let pages = [
             r#"{"records":[{"offset":2,"time":20},{"offset":4,"time":1}],"next_offset":5}"#,
             r#"{"records":[{"offset":7,"time":10}],"next_offset":8}"#,
             r#"{"records":[],"next_offset":null}"#,
         ];
         let mut reader = Reader::new(request, 3).unwrap();
-        let items = reader.merge(&pages.map(|page| parse(page).unwrap())).unwrap();
-        assert_eq!(items, r#"{"store":1,"offset":7,"time":10},{"store":0,"offset":2,"time":20}"#);
-        assert_eq!((cursor(reader.next).as_str(), reader.has_more), ("4-8-9", true));
+        let items = reader
+            .merge(&pages.map(|page| parse(page).unwrap()))
+            .unwrap();
+        assert_eq!(
+            items,
+            r#"{"store":1,"offset":7,"time":10},{"store":0,"offset":2,"time":20}"#
+        );
+        assert_eq!(
+            (cursor(reader.next).as_str(), reader.has_more),
+            ("4-8-9", true)
+        );
     }
 }

@@ -21,28 +21,58 @@ struct Page {
     has_more: bool,
 }
 
-/// Merges pages by their items' member `key`. The result ends where the first incomplete page does, so that it has no gap.
+/// Merges pages by their items' member `key`. The result ends where the first incomplete page does,
+/// so that it has no gap.
 fn merge(pages: Vec<Page>, key: &str) -> Page {
-    let end = pages.iter().filter(|page| page.has_more).filter_map(|page| page.items.last()?[key].as_str()).min().map(str::to_owned);
-    let (total, has_more) = (pages.iter().map(|page| page.total).sum(), pages.iter().any(|page| page.has_more));
+    let end = pages
+        .iter()
+        .filter(|page| page.has_more)
+        .filter_map(|page| page.items.last()?[key].as_str())
+        .min()
+        .map(str::to_owned);
+    let (total, has_more) = (
+        pages.iter().map(|page| page.total).sum(),
+        pages.iter().any(|page| page.has_more),
+    );
     let mut items: Vec<Json> = pages.into_iter().flat_map(|page| page.items).collect();
     items.retain(|item| end.is_none() || item[key].as_str() <= end.as_deref());
     items.sort_by(|a, b| a[key].as_str().cmp(&b[key].as_str()));
-    Page { items, total, has_more }
+    Page {
+        items,
+        total,
+        has_more,
+    }
 }
 
 pub(super) async fn instances(stores: &Stores, mut request: Request) -> Result<String> {
-    let (mut after, mut skip) = (request.take("AFTER")?, request.take_number("SKIP")?.unwrap_or(0));
-    let limit = request.take_number("LIMIT")?.unwrap_or(DEFAULT_LIMIT).min(ITEMS_MAX);
+    let (mut after, mut skip) = (
+        request.take("AFTER")?,
+        request.take_number("SKIP")?.unwrap_or(0),
+    );
+    let limit = request
+        .take_number("LIMIT")?
+        .unwrap_or(DEFAULT_LIMIT)
+        .min(ITEMS_MAX);
     if skip > SKIP_MAX {
-        return Err(bad_request(format!("SKIP is limited to {SKIP_MAX} in a namespace with several stores; use AFTER")));
+        return Err(bad_request(format!(
+            "SKIP is limited to {SKIP_MAX} in a namespace with several stores; use AFTER"
+        )));
     }
     let (mut listed, mut bytes) = (Vec::new(), 0);
     loop {
         let wanted = (skip + limit - listed.len()).min(ITEMS_MAX);
-        let request = request.with("AFTER", after).with("LIMIT", Some(stores.page_limit(wanted)));
-        let Page { items, total, has_more } = merge(stores.ask_each(|store| request.to(store)).await?, "id");
-        after = items.last().and_then(|item| item["id"].as_str()).map(str::to_owned);
+        let request = request
+            .with("AFTER", after)
+            .with("LIMIT", Some(stores.page_limit(wanted)));
+        let Page {
+            items,
+            total,
+            has_more,
+        } = merge(stores.ask_each(|store| request.to(store)).await?, "id");
+        after = items
+            .last()
+            .and_then(|item| item["id"].as_str())
+            .map(str::to_owned);
         let skipped = skip.min(items.len());
         skip -= skipped;
         let mut items = items.into_iter().skip(skipped).peekable();
@@ -51,22 +81,42 @@ pub(super) async fn instances(stores: &Stores, mut request: Request) -> Result<S
             listed.push(item);
         }
         if !has_more || (skip == 0 && listed.len() == limit) || bytes >= PAGE_BYTES {
-            return Ok(json!({"instances": listed, "total": total, "has_more": has_more || items.peek().is_some()}).to_string());
+            return Ok(json!({
+                "instances": listed,
+                "total": total,
+                "has_more": has_more || items.peek().is_some()
+            })
+            .to_string());
         }
     }
 }
 
 pub(super) async fn machines(stores: &Stores, request: &Request) -> Result<String> {
-    let Page { items, has_more, .. } = merge(stores.ask_each(|store| request.to(store)).await?, "machine");
-    let combine = |copies: &[Json]| json!({"machine": copies[0]["machine"], "versions": copies[0]["versions"], "instances": column(copies, "instances").sum::<u64>()});
-    let items: Vec<Json> = items.chunk_by(|a, b| a["machine"] == b["machine"]).map(combine).collect();
+    let Page {
+        items, has_more, ..
+    } = merge(stores.ask_each(|store| request.to(store)).await?, "machine");
+    let combine = |copies: &[Json]| {
+        json!({
+            "machine": copies[0]["machine"],
+            "versions": copies[0]["versions"],
+            "instances": column(copies, "instances").sum::<u64>()
+        })
+    };
+    let items: Vec<Json> = items
+        .chunk_by(|a, b| a["machine"] == b["machine"])
+        .map(combine)
+        .collect();
     Ok(json!({"items": items, "has_more": has_more}).to_string())
 }
 
 pub(super) async fn counts(stores: &Stores, request: &Request) -> Result<String> {
     let replies: Vec<Json> = stores.ask_each(|store| request.to(store)).await?;
     let mut states = BTreeMap::<&str, u64>::new();
-    for (state, count) in replies.iter().filter_map(|reply| reply["states"].as_object()).flatten() {
+    for (state, count) in replies
+        .iter()
+        .filter_map(|reply| reply["states"].as_object())
+        .flatten()
+    {
         *states.entry(state).or_default() += count.as_u64().unwrap_or(0);
     }
     Ok(json!({"total": column(&replies, "total").sum::<u64>(), "states": states}).to_string())
@@ -78,8 +128,18 @@ mod tests {
 
     #[test]
     fn a_merged_page_ends_before_the_first_possible_gap() {
-        let page = |ids: &str, has_more| Page { items: ids.chars().map(|id| json!({"id": id})).collect(), total: 5, has_more };
-        let merged = merge(vec![page("ad", true), page("bz", false), page("ce", true)], "id");
-        assert_eq!((merged.items, merged.total, merged.has_more), (page("abcd", true).items, 15, true));
+        let page = |ids: &str, has_more| Page {
+            items: ids.chars().map(|id| json!({"id": id})).collect(),
+            total: 5,
+            has_more,
+        };
+        let merged = merge(
+            vec![page("ad", true), page("bz", false), page("ce", true)],
+            "id",
+        );
+        assert_eq!(
+            (merged.items, merged.total, merged.has_more),
+            (page("abcd", true).items, 15, true)
+        );
     }
 }

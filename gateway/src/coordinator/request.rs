@@ -1,4 +1,5 @@
-//! A client's command, split so that options can be replaced. The stores validate whatever the coordinator does not take.
+//! A client's command, split so that options can be replaced. The stores validate whatever the
+//! coordinator does not take.
 
 use super::Result;
 use crate::machines::{Command, bad_request};
@@ -26,9 +27,12 @@ impl Request {
         let copy = |arg: &[u8]| {
             bytes += arg.len() + ARGUMENT_BYTES;
             if bytes > BYTES_MAX {
-                return Err(bad_request(format!("the request exceeds {BYTES_MAX} bytes")));
+                return Err(bad_request(format!(
+                    "the request exceeds {BYTES_MAX} bytes"
+                )));
             }
-            String::from_utf8(arg.to_vec()).map_err(|_| bad_request("an argument is not valid UTF-8"))
+            String::from_utf8(arg.to_vec())
+                .map_err(|_| bad_request("an argument is not valid UTF-8"))
         };
         let mut args = args.map(copy).collect::<Result<Command>>()?.into_iter();
         let name = args.next().unwrap_or_default().to_ascii_uppercase();
@@ -37,10 +41,23 @@ impl Request {
             "SM.COMPACT" | "SM.COUNTS" | "SM.CREATE" => 1,
             _ => 0,
         };
-        let mut request = Request { head: [name].into_iter().chain(args.by_ref().take(positional)).collect(), options: Vec::new() };
+        let mut request = Request {
+            head: [name]
+                .into_iter()
+                .chain(args.by_ref().take(positional))
+                .collect(),
+            options: Vec::new(),
+        };
         while let Some(keyword) = args.next() {
-            let is_flag = ["LENIENT", "NOCTX"].iter().any(|flag| keyword.eq_ignore_ascii_case(flag));
-            request.options.push([keyword].into_iter().chain(args.by_ref().take((!is_flag).into())).collect());
+            let is_flag = ["LENIENT", "NOCTX"]
+                .iter()
+                .any(|flag| keyword.eq_ignore_ascii_case(flag));
+            request.options.push(
+                [keyword]
+                    .into_iter()
+                    .chain(args.by_ref().take((!is_flag).into()))
+                    .collect(),
+            );
         }
         Ok(request)
     }
@@ -51,7 +68,12 @@ impl Request {
 
     /// Removes an option and returns its value.
     pub(super) fn take(&mut self, keyword: &str) -> Result<Option<String>> {
-        match &self.options.extract_if(.., |option| option[0].eq_ignore_ascii_case(keyword)).flatten().collect::<Command>()[..] {
+        match &self
+            .options
+            .extract_if(.., |option| option[0].eq_ignore_ascii_case(keyword))
+            .flatten()
+            .collect::<Command>()[..]
+        {
             [] => Ok(None),
             [_, value] => Ok(Some(value.clone())),
             _ => Err(bad_request(format!("{keyword} takes one value"))),
@@ -59,18 +81,32 @@ impl Request {
     }
 
     pub(super) fn take_number(&mut self, keyword: &str) -> Result<Option<usize>> {
-        self.take(keyword)?.map(|text| text.parse().map_err(|_| bad_request(format!("{keyword} must be an unsigned integer")))).transpose()
+        self.take(keyword)?
+            .map(|text| {
+                text.parse()
+                    .map_err(|_| bad_request(format!("{keyword} must be an unsigned integer")))
+            })
+            .transpose()
     }
 
-    /// Adds an option unless it is `None`. It goes first, so that a malformed one cannot take it as its value.
+    /// Adds an option unless it is `None`. It goes first, so that a malformed one cannot take it as
+    /// its value.
     pub(super) fn with(&self, keyword: &str, value: Option<impl ToString>) -> Request {
         let added = value.map(|value| vec![keyword.to_owned(), value.to_string()]);
-        Request { head: self.head.clone(), options: added.into_iter().chain(self.options.iter().cloned()).collect() }
+        Request {
+            head: self.head.clone(),
+            options: added
+                .into_iter()
+                .chain(self.options.iter().cloned())
+                .collect(),
+        }
     }
 
     /// The command for one store.
     pub(super) fn to(&self, store: impl ToString) -> Command {
         let Request { head, options } = self.with("STORE", Some(store));
-        head.into_iter().chain(options.into_iter().flatten()).collect()
+        head.into_iter()
+            .chain(options.into_iter().flatten())
+            .collect()
     }
 }

@@ -33,14 +33,23 @@ impl Stores {
     pub(super) async fn claim(&mut self, request: &Request) -> Result<()> {
         let claimed: Json = parse(&self.ask_one(request.to("root")).await?)?;
         if claimed["stores"] != 0 {
-            let record = |_| vec!["GATEWAY".to_owned(), "STORES".to_owned(), claimed["stores"].to_string()];
-            let [Value::Integer(count)] = self.ask(0..1, record).await?[..] else { return Err(PoolError::Odd) };
+            let record = |_| {
+                vec![
+                    "GATEWAY".to_owned(),
+                    "STORES".to_owned(),
+                    claimed["stores"].to_string(),
+                ]
+            };
+            let [Value::Integer(count)] = self.ask(0..1, record).await?[..] else {
+                return Err(PoolError::Odd);
+            };
             self.count = count as usize;
         }
         Ok(())
     }
 
-    /// How many items to request from each store for a merged page of `limit`: its share, and a margin for an uneven spread.
+    /// How many items to request from each store for a merged page of `limit`: its share, and a
+    /// margin for an uneven spread.
     pub(super) fn page_limit(&self, limit: usize) -> usize {
         (limit / self.count + 32).min(limit)
     }
@@ -50,15 +59,34 @@ impl Stores {
     }
 
     /// Returns the JSON reply of every store.
-    pub(super) async fn ask_each<T: DeserializeOwned>(&self, command: impl Fn(usize) -> Command) -> Result<Vec<T>> {
-        self.ask(0..self.count, command).await?.into_iter().map(|reply| parse(&answer::text(reply)?)).collect()
+    pub(super) async fn ask_each<T: DeserializeOwned>(
+        &self,
+        command: impl Fn(usize) -> Command,
+    ) -> Result<Vec<T>> {
+        self.ask(0..self.count, command)
+            .await?
+            .into_iter()
+            .map(|reply| parse(&answer::text(reply)?))
+            .collect()
     }
 
     /// Runs one command for each index, and fails if any does.
-    pub(super) async fn ask(&self, indexes: Range<usize>, command: impl Fn(usize) -> Command) -> Result<Vec<Value>> {
+    pub(super) async fn ask(
+        &self,
+        indexes: Range<usize>,
+        command: impl Fn(usize) -> Command,
+    ) -> Result<Vec<Value>> {
         let caller = self.caller.renewed(TIMEOUT);
-        let _permit = timeout_at(caller.until, self.requests.take(&self.tenant, indexes.len())).await.map_err(|_| PoolError::Busy)?;
-        let (mut replies, mut pending) = (vec![Value::Null; indexes.len()], Vec::from_iter(indexes.clone()));
+        let _permit = timeout_at(
+            caller.until,
+            self.requests.take(&self.tenant, indexes.len()),
+        )
+        .await
+        .map_err(|_| PoolError::Busy)?;
+        let (mut replies, mut pending) = (
+            vec![Value::Null; indexes.len()],
+            Vec::from_iter(indexes.clone()),
+        );
         loop {
             let commands: Vec<Command> = pending.iter().map(|index| command(*index)).collect();
             let results = match self.pool.ask_all(&caller, &commands).await {
@@ -67,7 +95,12 @@ impl Stores {
             };
             for (index, result) in std::mem::take(&mut pending).into_iter().zip(results) {
                 match result {
-                    Err(error) if error.is_throttled() && Instant::now() + THROTTLE_DELAY < caller.until => pending.push(index),
+                    Err(error)
+                        if error.is_throttled()
+                            && Instant::now() + THROTTLE_DELAY < caller.until =>
+                    {
+                        pending.push(index)
+                    }
                     result => replies[index - indexes.start] = result?,
                 }
             }
@@ -82,13 +115,19 @@ impl Stores {
     pub(super) async fn wait_for_any(&self, command: impl Fn(usize) -> Command) -> Result<()> {
         let wait = |command: Command| async move {
             loop {
-                match self.pool.ask_blocking(&self.caller.renewed(TIMEOUT), &command).await {
+                match self
+                    .pool
+                    .ask_blocking(&self.caller.renewed(TIMEOUT), &command)
+                    .await
+                {
                     Err(error) if error.is_throttled() => sleep(THROTTLE_DELAY).await,
                     reply => return reply.map(drop),
                 }
             }
         };
-        select_all((0..self.count).map(|store| Box::pin(wait(command(store))))).await.0
+        select_all((0..self.count).map(|store| Box::pin(wait(command(store)))))
+            .await
+            .0
     }
 }
 
@@ -107,5 +146,7 @@ pub(super) fn parse<T: DeserializeOwned>(json: &str) -> Result<T> {
 
 /// A numeric member of each reply.
 pub(super) fn column<'a>(replies: &'a [Json], name: &'a str) -> impl Iterator<Item = u64> + 'a {
-    replies.iter().map(move |reply| reply[name].as_u64().unwrap_or(0))
+    replies
+        .iter()
+        .map(move |reply| reply[name].as_u64().unwrap_or(0))
 }

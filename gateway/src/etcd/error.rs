@@ -35,8 +35,14 @@ impl IntoStatus for Error {
 impl IntoStatus for PoolError {
     fn into_status(self) -> Status {
         let (code, message) = match (self.code(), &self) {
-            ("COMPACTED", _) => (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
-            ("FUTUREREV", _) => (Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
+            ("COMPACTED", _) => (
+                Code::OutOfRange,
+                "etcdserver: mvcc: required revision has been compacted",
+            ),
+            ("FUTUREREV", _) => (
+                Code::OutOfRange,
+                "etcdserver: mvcc: required revision is a future revision",
+            ),
             ("NOLEASE", _) => (Code::NotFound, "etcdserver: requested lease not found"),
             ("LEASEEXISTS", _) => (Code::FailedPrecondition, "etcdserver: lease already exists"),
             ("LEASETTL", _) => (Code::OutOfRange, "etcdserver: too large lease TTL"),
@@ -44,17 +50,32 @@ impl IntoStatus for PoolError {
             ("EMPTYKEY", _) => (Code::InvalidArgument, "etcdserver: key is not provided"),
             ("VALUEPROVIDED", _) => (Code::InvalidArgument, "etcdserver: value is provided"),
             ("LEASEPROVIDED", _) => (Code::InvalidArgument, "etcdserver: lease is provided"),
-            ("DUPLICATEKEY", _) => (Code::InvalidArgument, "etcdserver: duplicate key given in txn request"),
-            ("TOOMANYOPS", _) => (Code::InvalidArgument, "etcdserver: too many operations in txn request"),
-            ("IMPORTING", _) => (Code::FailedPrecondition, "the keys are read-only until `corewheel import` finishes"),
+            ("DUPLICATEKEY", _) => (
+                Code::InvalidArgument,
+                "etcdserver: duplicate key given in txn request",
+            ),
+            ("TOOMANYOPS", _) => (
+                Code::InvalidArgument,
+                "etcdserver: too many operations in txn request",
+            ),
+            ("IMPORTING", _) => (
+                Code::FailedPrecondition,
+                "the keys are read-only until `corewheel import` finishes",
+            ),
             ("NOAUTH", _) => (Code::InvalidArgument, "etcdserver: user name is empty"),
             ("WRONGPASS", _) => (Code::Unauthenticated, INVALID_TOKEN),
             ("NOPERM", _) => (Code::PermissionDenied, "etcdserver: permission denied"),
-            ("OOM" | "MISCONF", _) => (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
+            ("OOM" | "MISCONF", _) => (
+                Code::ResourceExhausted,
+                "etcdserver: mvcc: database space exceeded",
+            ),
             ("LIMIT", _) | (_, PoolError::Busy) => (Code::ResourceExhausted, TOO_MANY_REQUESTS),
             ("CLUSTERDOWN", _) | (_, PoolError::Away) => (Code::Unavailable, NO_LEADER),
             ("INCOMPLETE", _) | (_, PoolError::Late) => (Code::Unavailable, TIMED_OUT),
-            (_, PoolError::Lost) => (Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure"),
+            (_, PoolError::Lost) => (
+                Code::Unavailable,
+                "etcdserver: request timed out, possibly due to previous leader failure",
+            ),
             _ => return self.into(),
         };
         Status::new(code, message)

@@ -1,4 +1,5 @@
-//! The `hasleader` metadata, with which a client asks to be told at once that this node has no leader, so that it can try another.
+//! The `hasleader` metadata, with which a client asks to be told at once that this node has no
+//! leader, so that it can try another.
 
 use super::error::NO_LEADER;
 use crate::answer;
@@ -20,7 +21,8 @@ const STREAM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Tracks whether this node knows a leader.
 pub(super) struct Leader {
     pool: Pool,
-    /// The last answer, and when it was requested. The lock makes concurrent calls share one request.
+    /// The last answer, and when it was requested. The lock makes concurrent calls share one
+    /// request.
     last: Mutex<Option<(Known, Instant)>>,
 }
 
@@ -33,16 +35,25 @@ enum Known {
 
 /// The JSON gateway takes the metadata with or without its usual prefix.
 pub(super) fn is_required(headers: &HeaderMap) -> bool {
-    ["hasleader", "grpc-metadata-hasleader"].into_iter().any(|name| headers.get(name).is_some_and(|value| value == "true"))
+    ["hasleader", "grpc-metadata-hasleader"]
+        .into_iter()
+        .any(|name| headers.get(name).is_some_and(|value| value == "true"))
 }
 
 impl Leader {
     pub(super) fn new(pool: Pool) -> Leader {
-        Leader { pool, last: Mutex::default() }
+        Leader {
+            pool,
+            last: Mutex::default(),
+        }
     }
 
     pub(super) async fn require(&self) -> Result<(), Status> {
-        if self.known().await == Known::NoLeader { Err(Status::unavailable(NO_LEADER)) } else { Ok(()) }
+        if self.known().await == Known::NoLeader {
+            Err(Status::unavailable(NO_LEADER))
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns once a stream that requires a leader must end.
@@ -72,9 +83,17 @@ impl Leader {
             _ => {}
         }
         let at = Instant::now();
-        let known = match Box::pin(self.pool.ask_as_gateway(&["GATEWAY", "REPLICASET"])).await.and_then(answer::bytes) {
+        let known = match Box::pin(self.pool.ask_as_gateway(&["GATEWAY", "REPLICASET"]))
+            .await
+            .and_then(answer::bytes)
+        {
             Ok(None) => Known::Standalone,
-            Ok(Some(json)) if serde_json::from_slice::<ReplicaSet>(&json).is_ok_and(|set| set.leader.is_some()) => Known::Leader,
+            Ok(Some(json))
+                if serde_json::from_slice::<ReplicaSet>(&json)
+                    .is_ok_and(|set| set.leader.is_some()) =>
+            {
+                Known::Leader
+            }
             _ => Known::NoLeader,
         };
         last.insert((known, at)).0

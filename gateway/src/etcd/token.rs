@@ -1,7 +1,8 @@
 //! Authentication tokens: the user's name, password and an expiry time, encrypted with AES-256-GCM.
 //!
-//! The gateway stores no tokens. The server checks the password on every call, so changing it or disabling the user revokes a token.
-//! The key comes from the nodes' shared secret or, if there is none, from the current leader.
+//! The gateway stores no tokens. The server checks the password on every call, so changing it or
+//! disabling the user revokes a token. The key comes from the nodes' shared secret or, if there is
+//! none, from the current leader.
 
 use crate::answer;
 use crate::caller::Proof;
@@ -39,18 +40,36 @@ pub(super) struct Tokens {
 
 impl Tokens {
     pub(super) fn new(pool: Pool, shared_secret: Option<&[u8]>) -> Tokens {
-        let keys = shared_secret.iter().map(|secret| (secret.to_vec(), TokenKey::derive(secret))).collect();
-        Tokens { keys: RwLock::new(keys), leader: shared_secret.is_none().then_some(pool), fetched: Mutex::new((Instant::now(), Ok(()))) }
+        let keys = shared_secret
+            .iter()
+            .map(|secret| (secret.to_vec(), TokenKey::derive(secret)))
+            .collect();
+        Tokens {
+            keys: RwLock::new(keys),
+            leader: shared_secret.is_none().then_some(pool),
+            fetched: Mutex::new((Instant::now(), Ok(()))),
+        }
     }
 
     pub(super) async fn issue(&self, user: &str, password: &str) -> Result<String, PoolError> {
         self.refresh().await?;
-        self.keys.read().await.first().and_then(|(_, key)| key.seal(user, password, now_s() + LIFETIME_S)).ok_or(PoolError::Odd)
+        self.keys
+            .read()
+            .await
+            .first()
+            .and_then(|(_, key)| key.seal(user, password, now_s() + LIFETIME_S))
+            .ok_or(PoolError::Odd)
     }
 
     /// Returns `None` for an invalid or expired token.
     pub(super) async fn open(&self, token: &str) -> Result<Option<Proof>, PoolError> {
-        let attempt = || async { self.keys.read().await.iter().find_map(|(_, key)| key.open(token, now_s())) };
+        let attempt = || async {
+            self.keys
+                .read()
+                .await
+                .iter()
+                .find_map(|(_, key)| key.open(token, now_s()))
+        };
         if let Some(proof) = attempt().await {
             return Ok(Some(proof));
         }
@@ -60,7 +79,9 @@ impl Tokens {
 
     /// Makes the current leader's key the newest. Concurrent callers share one request.
     async fn refresh(&self) -> Result<(), PoolError> {
-        let (Some(leader), called) = (&self.leader, Instant::now()) else { return Ok(()) };
+        let (Some(leader), called) = (&self.leader, Instant::now()) else {
+            return Ok(());
+        };
         let mut fetched = self.fetched.lock().await;
         if fetched.0 <= called {
             sleep_until(fetched.0 + FETCH_INTERVAL).await;
@@ -70,7 +91,12 @@ impl Tokens {
     }
 
     async fn fetch(&self, leader: &Pool) -> Result<(), PoolError> {
-        let secret = answer::bytes(leader.ask_leader_as_gateway(&[b"GATEWAY", b"TOKENKEY"]).await?)?.ok_or(PoolError::Odd)?;
+        let secret = answer::bytes(
+            leader
+                .ask_leader_as_gateway(&[b"GATEWAY", b"TOKENKEY"])
+                .await?,
+        )?
+        .ok_or(PoolError::Odd)?;
         let (key, mut keys) = (TokenKey::derive(&secret), self.keys.write().await);
         keys.retain(|(known, _)| *known != secret);
         keys.insert(0, (secret, key));
@@ -88,7 +114,12 @@ struct TokenKey(LessSafeKey);
 impl TokenKey {
     fn derive(secret: &[u8]) -> TokenKey {
         let secret = Salt::new(HKDF_SHA256, b"corewheel etcd token").extract(secret);
-        TokenKey(LessSafeKey::new(secret.expand(&[], &AES_256_GCM).expect("HKDF can produce one AES key").into()))
+        TokenKey(LessSafeKey::new(
+            secret
+                .expand(&[], &AES_256_GCM)
+                .expect("HKDF can produce one AES key")
+                .into(),
+        ))
     }
 
     fn seal(&self, user: &str, password: &str, expiry_s: u64) -> Option<String> {
@@ -96,16 +127,25 @@ impl TokenKey {
         SystemRandom::new().fill(&mut nonce).ok()?;
         let mut data = serde_json::to_vec(&(user, password, expiry_s)).ok()?;
         data.resize(data.len().next_multiple_of(PADDING_BYTES), b' ');
-        self.0.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut data).ok()?;
+        self.0
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut data)
+            .ok()?;
         Some(BASE64_URL_SAFE_NO_PAD.encode([&nonce[..], &data].concat()))
     }
 
     fn open(&self, token: &str, now_s: u64) -> Option<Proof> {
         let mut bytes = Zeroizing::new(BASE64_URL_SAFE_NO_PAD.decode(token).ok()?);
         let (nonce, data) = bytes.split_first_chunk_mut()?;
-        let plaintext = self.0.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), data).ok()?;
-        let (user, password, expiry_s): (String, String, u64) = serde_json::from_slice(plaintext).ok()?;
-        (now_s < expiry_s).then_some(Proof::Password { user, password: password.into() })
+        let plaintext = self
+            .0
+            .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), data)
+            .ok()?;
+        let (user, password, expiry_s): (String, String, u64) =
+            serde_json::from_slice(plaintext).ok()?;
+        (now_s < expiry_s).then_some(Proof::Password {
+            user,
+            password: password.into(),
+        })
     }
 }
 
@@ -115,14 +155,38 @@ mod tests {
 
     #[test]
     fn a_token_opens_only_unchanged_unexpired_and_with_the_same_secret() {
-        let token = TokenKey::derive(b"shared").seal("app", "p\"w", 100).unwrap();
+        let token = TokenKey::derive(b"shared")
+            .seal("app", "p\"w", 100)
+            .unwrap();
         let key = TokenKey::derive(b"shared");
-        assert_eq!(key.open(&token, 99), Some(Proof::Password { user: "app".into(), password: "p\"w".to_owned().into() }));
-        assert_eq!((key.open(&token, 100), TokenKey::derive(b"other").open(&token, 0)), (None, None));
+        assert_eq!(
+            key.open(&token, 99),
+            Some(Proof::Password {
+                user: "app".into(),
+                password: "p\"w".to_owned().into()
+            })
+        );
+        assert_eq!(
+            (
+                key.open(&token, 100),
+                TokenKey::derive(b"other").open(&token, 0)
+            ),
+            (None, None)
+        );
         for index in 0..token.len() {
             let mut changed = token.clone();
-            changed.replace_range(index..=index, if token[index..].starts_with('A') { "B" } else { "A" });
-            assert_eq!((key.open(&changed, 0), key.open(&token[..index], 0)), (None, None));
+            changed.replace_range(
+                index..=index,
+                if token[index..].starts_with('A') {
+                    "B"
+                } else {
+                    "A"
+                },
+            );
+            assert_eq!(
+                (key.open(&changed, 0), key.open(&token[..index], 0)),
+                (None, None)
+            );
         }
     }
 }

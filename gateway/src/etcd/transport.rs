@@ -61,13 +61,18 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) fn new(tenants: &Tenants) -> Limits {
-        Limits { calls: tenants.resource("etcd-calls", CALLS), bytes: tenants.resource("etcd-request-bytes", REQUEST_BYTES) }
+        Limits {
+            calls: tenants.resource("etcd-calls", CALLS),
+            bytes: tenants.resource("etcd-request-bytes", REQUEST_BYTES),
+        }
     }
 }
 
 /// The error does not name the resource, because clients compare its text with etcd's.
 fn reserve(resource: &Resource, tenant: &Tenant, count: usize) -> Result<Permit, Status> {
-    resource.try_take(tenant, count).map_err(|_| Status::resource_exhausted(TOO_MANY_REQUESTS))
+    resource
+        .try_take(tenant, count)
+        .map_err(|_| Status::resource_exhausted(TOO_MANY_REQUESTS))
 }
 
 /// The encoding of a call.
@@ -79,22 +84,37 @@ pub(super) enum Format {
 
 impl Format {
     pub(super) fn of(request: &Request) -> Format {
-        let is_grpc = request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-        if is_grpc && request.version() == Version::HTTP_2 { Format::Grpc } else { Format::Json }
+        let is_grpc = request
+            .headers()
+            .get(CONTENT_TYPE)
+            .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        if is_grpc && request.version() == Version::HTTP_2 {
+            Format::Grpc
+        } else {
+            Format::Json
+        }
     }
 
     pub(super) fn error_response(self, status: Status) -> Response {
         match self {
             Format::Grpc => status.into_http(),
             Format::Json => {
-                let body = json!({"error": status.message(), "message": status.message(), "code": status.code() as i32});
+                let body = json!({
+                    "error": status.message(),
+                    "message": status.message(),
+                    "code": status.code() as i32
+                });
                 (http_status(status.code()), Json(body)).into_response()
             }
         }
     }
 
     fn response(self, body: Body) -> Response {
-        let kind = if self == Format::Grpc { "application/grpc" } else { "application/json" };
+        let kind = if self == Format::Grpc {
+            "application/grpc"
+        } else {
+            "application/json"
+        };
         ([(CONTENT_TYPE, HeaderValue::from_static(kind))], body).into_response()
     }
 }
@@ -116,13 +136,25 @@ impl Codec {
         out.reserve(PREFIX_BYTES + length);
         out.push(0);
         out.extend((length as u32).to_be_bytes());
-        message.encode(out).map_err(|error| Status::internal(error.to_string()))
+        message
+            .encode(out)
+            .map_err(|error| Status::internal(error.to_string()))
     }
 
     fn encode_json(&self, message: &[u8], out: &mut Vec<u8>) -> Result<(), Status> {
-        let value =
-            self.api.schema.to_json(self.method.output_type(), message).ok_or_else(|| Status::internal("cannot encode the response"))?;
-        out.extend(if self.method.server_streaming() { format!("{{\"result\":{value}}}\n") } else { value.to_string() }.into_bytes());
+        let value = self
+            .api
+            .schema
+            .to_json(self.method.output_type(), message)
+            .ok_or_else(|| Status::internal("cannot encode the response"))?;
+        out.extend(
+            if self.method.server_streaming() {
+                format!("{{\"result\":{value}}}\n")
+            } else {
+                value.to_string()
+            }
+            .into_bytes(),
+        );
         Ok(())
     }
 }
@@ -134,7 +166,11 @@ pub(super) struct Call {
     pub(super) requires_leader: bool,
 }
 
-type StreamHandler = for<'a> fn(&'a Store, &'a mut Input, &'a mut Output) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
+type StreamHandler = for<'a> fn(
+    &'a Store,
+    &'a mut Input,
+    &'a mut Output,
+) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
 impl Call {
     pub(super) fn new(
@@ -148,45 +184,70 @@ impl Call {
         let input = Input {
             call: reserve(&api.limits.calls, tenant, 1)?,
             budget: None,
-            codec: Codec { api, method, format },
+            codec: Codec {
+                api,
+                method,
+                format,
+            },
             body: futures_util::StreamExt::fuse(body.into_data_stream()),
             buffer: BytesMut::new(),
             scanner: ObjectScanner::default(),
             deadline: None,
             error: None,
         };
-        Ok(Call { input, requires_leader: leader::is_required(&parts.headers) })
+        Ok(Call {
+            input,
+            requires_leader: leader::is_required(&parts.headers),
+        })
     }
 
     pub(super) fn reply(self, message: &impl Message) -> Result<Response, Status> {
         let (codec, mut bytes) = (&self.input.codec, Vec::new());
         codec.encode(message, &mut bytes)?;
         Ok(codec.format.response(match codec.format {
-            Format::Grpc => Body::new(UnaryBody([Frame::data(bytes.into()), trailers(&Status::ok(""))].into_iter())),
+            Format::Grpc => Body::new(UnaryBody(
+                [Frame::data(bytes.into()), trailers(&Status::ok(""))].into_iter(),
+            )),
             Format::Json => bytes.into(),
         }))
     }
 
     /// Runs `handler` until it returns or the client goes away.
     pub(super) fn stream(self, store: Store, handler: StreamHandler) -> Response {
-        let Call { mut input, requires_leader } = self;
+        let Call {
+            mut input,
+            requires_leader,
+        } = self;
         let codec = input.codec.clone();
-        codec.format.response(streaming::spawn(move |sender| async move {
-            let api = codec.api.clone();
-            let mut output = Output { codec, sender, buffer: Vec::new() };
-            let result = tokio::select! {
-                result = handler(&store, &mut input, &mut output) => result.map_err(Error::into_status),
-                status = api.leader.lost(), if requires_leader => Err(status),
-            };
-            let result = match result {
-                // Go clients give up on "no leader", and reconnect after any other `Unavailable`.
-                Err(status) if status.code() == tonic::Code::Unavailable => {
-                    Err(Status::unavailable(if requires_leader { NO_LEADER } else { TIMED_OUT }))
-                }
-                result => result,
-            };
-            output.finish(result).await;
-        }))
+        codec
+            .format
+            .response(streaming::spawn(move |sender| async move {
+                let api = codec.api.clone();
+                let mut output = Output {
+                    codec,
+                    sender,
+                    buffer: Vec::new(),
+                };
+                let result = tokio::select! {
+                    result = handler(
+                        &store, &mut input, &mut output
+                    ) => result.map_err(Error::into_status),
+                    status = api.leader.lost(), if requires_leader => Err(status),
+                };
+                let result = match result {
+                    // Go clients give up on "no leader", and reconnect after any other
+                    // `Unavailable`.
+                    Err(status) if status.code() == tonic::Code::Unavailable => {
+                        Err(Status::unavailable(if requires_leader {
+                            NO_LEADER
+                        } else {
+                            TIMED_OUT
+                        }))
+                    }
+                    result => result,
+                };
+                output.finish(result).await;
+            }))
     }
 }
 
@@ -210,14 +271,23 @@ impl Input {
         decode(self.only_message().await?)
     }
 
-    /// Waits for the next request of a stream, and adds those that have already arrived. Empty at the end. Cancel-safe.
-    pub(super) async fn batch<M: Message + Default>(&mut self, count_max: usize) -> Result<Vec<M>, Status> {
+    /// Waits for the next request of a stream, and adds those that have already arrived. Empty at
+    /// the end. Cancel-safe.
+    pub(super) async fn batch<M: Message + Default>(
+        &mut self,
+        count_max: usize,
+    ) -> Result<Vec<M>, Status> {
         self.error.take().map_or(Ok(()), Err)?;
-        let Some(first) = self.next_message().await? else { return Ok(Vec::new()) };
+        let Some(first) = self.next_message().await? else {
+            return Ok(Vec::new());
+        };
         let (mut bytes, mut requests) = (first.len(), vec![decode(first)?]);
         while requests.len() < count_max
             && bytes < BATCH_BYTES
-            && let Some(message) = self.next_message().now_or_never().and_then(Result::transpose)
+            && let Some(message) = self
+                .next_message()
+                .now_or_never()
+                .and_then(Result::transpose)
         {
             bytes += message.as_ref().map_or(0, Bytes::len);
             match message.and_then(decode) {
@@ -234,13 +304,19 @@ impl Input {
     async fn only_message(&mut self) -> Result<Bytes, Status> {
         let deadline = Some(Instant::now() + RECEIVE_TIMEOUT);
         self.deadline = deadline;
-        let Some(message) = self.next_message().await? else { return Ok(Bytes::new()) };
+        let Some(message) = self.next_message().await? else {
+            return Ok(Bytes::new());
+        };
         // Replying before the end of the request would reset the HTTP/2 stream.
         let budget = self.budget.take();
         self.deadline = deadline;
         let extra = self.next_message().await?;
         self.budget = budget;
-        extra.map_or(Ok(message), |_| Err(Status::invalid_argument("expected a single request message")))
+        extra.map_or(Ok(message), |_| {
+            Err(Status::invalid_argument(
+                "expected a single request message",
+            ))
+        })
     }
 
     async fn next_message(&mut self) -> Result<Option<Bytes>, Status> {
@@ -252,7 +328,8 @@ impl Input {
             if self.buffer.is_empty() {
                 (self.buffer, self.budget) = (BytesMut::new(), None);
             } else {
-                self.deadline.get_or_insert_with(|| Instant::now() + RECEIVE_TIMEOUT);
+                self.deadline
+                    .get_or_insert_with(|| Instant::now() + RECEIVE_TIMEOUT);
             }
             let chunk = match self.deadline {
                 Some(deadline) => timeout_at(deadline, self.body.next())
@@ -261,34 +338,65 @@ impl Input {
                 None => self.body.next().await,
             };
             match chunk {
-                Some(chunk) => self.buffer.extend_from_slice(&chunk.map_err(|error| Status::cancelled(error.to_string()))?),
+                Some(chunk) => self.buffer.extend_from_slice(
+                    &chunk.map_err(|error| Status::cancelled(error.to_string()))?,
+                ),
                 None if self.buffer.is_empty() => return Ok(None),
-                None => return Err(Status::invalid_argument("the request ends in the middle of a message")),
+                None => {
+                    return Err(Status::invalid_argument(
+                        "the request ends in the middle of a message",
+                    ));
+                }
             }
             if self.buffer.len() > SMALL_REQUEST_BYTES {
                 self.budget = None;
-                self.budget = Some(reserve(&self.codec.api.limits.bytes, self.call.tenant(), self.buffer.len())?);
+                self.budget = Some(reserve(
+                    &self.codec.api.limits.bytes,
+                    self.call.tenant(),
+                    self.buffer.len(),
+                )?);
             }
         }
     }
 
     /// Removes a complete message from the buffer, and returns it as protobuf.
     fn split_message(&mut self) -> Result<Option<Bytes>, Status> {
-        let check_size =
-            |bytes| if bytes > MESSAGE_BYTES_MAX { Err(Status::invalid_argument("etcdserver: request is too large")) } else { Ok(()) };
+        let check_size = |bytes| {
+            if bytes > MESSAGE_BYTES_MAX {
+                Err(Status::invalid_argument("etcdserver: request is too large"))
+            } else {
+                Ok(())
+            }
+        };
         if self.codec.format == Format::Json {
-            self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
-            let Some(length) = self.scanner.find_end(&self.buffer) else { return check_size(self.buffer.len() / 2).map(|()| None) };
-            let message = self.codec.api.schema.to_protobuf(self.codec.method.input_type(), &self.buffer.split_to(length))?;
+            self.buffer
+                .advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
+            let Some(length) = self.scanner.find_end(&self.buffer) else {
+                return check_size(self.buffer.len() / 2).map(|()| None);
+            };
+            let message = self.codec.api.schema.to_protobuf(
+                self.codec.method.input_type(),
+                &self.buffer.split_to(length),
+            )?;
             return check_size(message.len()).map(|()| Some(message.into()));
         }
-        let Some([is_compressed, length @ ..]) = self.buffer.first_chunk::<PREFIX_BYTES>().copied() else { return Ok(None) };
+        let Some([is_compressed, length @ ..]) = self.buffer.first_chunk::<PREFIX_BYTES>().copied()
+        else {
+            return Ok(None);
+        };
         if is_compressed != 0 {
-            return Err(Status::unimplemented("compressed messages are not supported"));
+            return Err(Status::unimplemented(
+                "compressed messages are not supported",
+            ));
         }
         let length = u32::from_be_bytes(length) as usize;
         check_size(length)?;
-        Ok((self.buffer.len() >= PREFIX_BYTES + length).then(|| self.buffer.split_to(PREFIX_BYTES + length).freeze().slice(PREFIX_BYTES..)))
+        Ok((self.buffer.len() >= PREFIX_BYTES + length).then(|| {
+            self.buffer
+                .split_to(PREFIX_BYTES + length)
+                .freeze()
+                .slice(PREFIX_BYTES..)
+        }))
     }
 }
 
@@ -320,7 +428,9 @@ impl Output {
 
     pub(super) async fn flush(&mut self) {
         if !self.buffer.is_empty() {
-            self.sender.send_with(|| Frame::data(std::mem::take(&mut self.buffer).into())).await;
+            self.sender
+                .send_with(|| Frame::data(std::mem::take(&mut self.buffer).into()))
+                .await;
         }
     }
 
@@ -331,7 +441,12 @@ impl Output {
             (Format::Json, Ok(())) => return,
             (Format::Json, Err(status)) => {
                 let (code, http) = (status.code() as i32, http_status(status.code()));
-                let error = json!({"grpc_code": code, "http_code": http.as_u16(), "message": status.message(), "http_status": http.canonical_reason()});
+                let error = json!({
+                    "grpc_code": code,
+                    "http_code": http.as_u16(),
+                    "message": status.message(),
+                    "http_status": http.canonical_reason()
+                });
                 Frame::data(format!("{{\"error\":{error}}}\n").into())
             }
         };
@@ -353,7 +468,10 @@ impl HttpBody for UnaryBody {
     type Data = Bytes;
     type Error = Infallible;
 
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         Poll::Ready(self.0.next().map(Ok))
     }
 }
@@ -364,10 +482,19 @@ mod tests {
 
     #[test]
     fn a_user_leaves_calls_and_request_memory_for_others() {
-        let (limits, [a, b]) = (Limits::new(&Tenants::default()), [b"a", b"b"].map(|name| Tenant::User(name[..].into())));
-        for (resource, whole, largest) in [(&limits.calls, 32_768, 1), (&limits.bytes, 256 << 20, 2 * MESSAGE_BYTES_MAX)] {
+        let (limits, [a, b]) = (
+            Limits::new(&Tenants::default()),
+            [b"a", b"b"].map(|name| Tenant::User(name[..].into())),
+        );
+        for (resource, whole, largest) in [
+            (&limits.calls, 32_768, 1),
+            (&limits.bytes, 256 << 20, 2 * MESSAGE_BYTES_MAX),
+        ] {
             let _all = reserve(resource, &a, whole).unwrap();
-            assert_eq!(reserve(resource, &a, 1).unwrap_err().message(), TOO_MANY_REQUESTS);
+            assert_eq!(
+                reserve(resource, &a, 1).unwrap_err().message(),
+                TOO_MANY_REQUESTS
+            );
             assert!(reserve(resource, &b, largest).is_ok());
         }
     }

@@ -1,4 +1,5 @@
-//! The Watch service. One task serves all watchers of a stream, and reads a watcher's events only when the client can take them.
+//! The Watch service. One task serves all watchers of a stream, and reads a watcher's events only
+//! when the client can take them.
 
 use super::error::{Error, IntoStatus};
 use super::transport::{Input, MESSAGE_BYTES_MAX, Output};
@@ -40,10 +41,20 @@ struct Watch {
     is_idle: bool,
 }
 
-pub(super) async fn serve(store: &Store, input: &mut Input, output: &mut Output) -> Result<(), Error> {
+pub(super) async fn serve(
+    store: &Store,
+    input: &mut Input,
+    output: &mut Output,
+) -> Result<(), Error> {
     // Holds each watcher's ID about once; see `Fanout`.
     let (notifier, mut ready) = unbounded_channel();
-    let mut stream = Stream { store, output, watches: BTreeMap::new(), next_id: 0, notifier };
+    let mut stream = Stream {
+        store,
+        output,
+        watches: BTreeMap::new(),
+        next_id: 0,
+        notifier,
+    };
     let mut progress = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut is_input_open = true;
@@ -56,7 +67,10 @@ pub(super) async fn serve(store: &Store, input: &mut Input, output: &mut Output)
             }
             Some(id) = ready.recv() => {
                 let others = ready.len();
-                let ids: BTreeSet<i64> = std::iter::from_fn(|| ready.try_recv().ok()).take(others).chain([id]).collect();
+                let ids: BTreeSet<i64> = std::iter::from_fn(|| ready.try_recv().ok())
+                    .take(others)
+                    .chain([id])
+                    .collect();
                 stream.deliver_all(&Vec::from_iter(ids)).await?;
             }
             _ = progress.tick() => stream.notify_idle().await?,
@@ -69,7 +83,10 @@ pub(super) async fn serve(store: &Store, input: &mut Input, output: &mut Output)
 impl Stream<'_> {
     /// Handles requests in order. Consecutive requests of one kind share their round trips.
     async fn handle(&mut self, requests: Vec<WatchRequest>) -> Result<(), Error> {
-        let mut requests = requests.into_iter().filter_map(|request| request.request_union).peekable();
+        let mut requests = requests
+            .into_iter()
+            .filter_map(|request| request.request_union)
+            .peekable();
         let mut known_revision = None;
         while let Some(request) = requests.next() {
             match request {
@@ -83,9 +100,18 @@ impl Stream<'_> {
                     self.create_all(all).await?;
                     known_revision = None;
                 }
-                RequestUnion::CancelRequest(cancel) if self.watches.remove(&cancel.watch_id).is_some() => {
+                RequestUnion::CancelRequest(cancel)
+                    if self.watches.remove(&cancel.watch_id).is_some() =>
+                {
                     let revision = self.shared_revision(&mut known_revision).await?;
-                    self.send(revision, WatchResponse { canceled: true, ..response(cancel.watch_id) }).await?;
+                    self.send(
+                        revision,
+                        WatchResponse {
+                            canceled: true,
+                            ..response(cancel.watch_id)
+                        },
+                    )
+                    .await?;
                 }
                 RequestUnion::CancelRequest(_) => {}
                 RequestUnion::ProgressRequest(_) => {
@@ -101,20 +127,53 @@ impl Stream<'_> {
         let (store, mut taken, mut known_revision) = (self.store.renewed(), BTreeSet::new(), None);
         let starts = requests.into_iter().map(|options| {
             let range = KeyRange::new(options.key.clone(), options.range_end.clone());
-            let id = if range.is_empty() { Err("mvcc: watcher range is empty") } else { self.assign_id(options.watch_id, &mut taken) };
+            let id = if range.is_empty() {
+                Err("mvcc: watcher range is empty")
+            } else {
+                self.assign_id(options.watch_id, &mut taken)
+            };
             let (store, notifier) = (&store, self.notifier.clone());
-            async move { Ok::<_, &str>((id?, store.watch(range, options.start_revision, id?, notifier).await, options)) }
+            async move {
+                Ok::<_, &str>((
+                    id?,
+                    store
+                        .watch(range, options.start_revision, id?, notifier)
+                        .await,
+                    options,
+                ))
+            }
         });
         for started in join_all(starts.collect::<Vec<_>>()).await {
             let cancel_reason = match started {
                 Ok((id, Ok((watcher, revision)), options)) => {
-                    self.watches.insert(id, Watch { watcher, options, is_idle: true });
-                    self.send(revision, WatchResponse { created: true, ..response(id) }).await?;
+                    self.watches.insert(
+                        id,
+                        Watch {
+                            watcher,
+                            options,
+                            is_idle: true,
+                        },
+                    );
+                    self.send(
+                        revision,
+                        WatchResponse {
+                            created: true,
+                            ..response(id)
+                        },
+                    )
+                    .await?;
                     continue;
                 }
                 Ok((id, Err(error), _)) if error.code() == "COMPACTED" => {
                     let revision = self.shared_revision(&mut known_revision).await?;
-                    self.send(revision, WatchResponse { created: true, ..response(id) }).await?;
+                    self.send(
+                        revision,
+                        WatchResponse {
+                            created: true,
+                            ..response(id)
+                        },
+                    )
+                    .await?;
                     self.abort(id, error).await?;
                     continue;
                 }
@@ -123,8 +182,20 @@ impl Stream<'_> {
                 Err(reason) => reason.to_owned(),
             };
             // A client that may not read does not learn the revision.
-            let revision = self.shared_revision(&mut known_revision).await.unwrap_or_default();
-            self.send(revision, WatchResponse { created: true, canceled: true, cancel_reason, ..response(NO_WATCH_ID) }).await?;
+            let revision = self
+                .shared_revision(&mut known_revision)
+                .await
+                .unwrap_or_default();
+            self.send(
+                revision,
+                WatchResponse {
+                    created: true,
+                    canceled: true,
+                    cancel_reason,
+                    ..response(NO_WATCH_ID)
+                },
+            )
+            .await?;
         }
         Ok(())
     }
@@ -142,22 +213,42 @@ impl Stream<'_> {
         Ok(id)
     }
 
-    /// Cancels one watcher. A transient error ends the stream instead, so that the client resumes on another node.
+    /// Cancels one watcher. A transient error ends the stream instead, so that the client resumes
+    /// on another node.
     async fn abort(&mut self, id: i64, error: PoolError) -> Result<(), Error> {
         self.watches.remove(&id);
         let response = match compacted_revision(&error) {
-            Some(compact_revision) => WatchResponse { compact_revision, ..response(id) },
+            Some(compact_revision) => WatchResponse {
+                compact_revision,
+                ..response(id)
+            },
             None if error.is_transient() => return Err(error.into()),
-            None => WatchResponse { cancel_reason: cancel_reason(error), ..response(id) },
+            None => WatchResponse {
+                cancel_reason: cancel_reason(error),
+                ..response(id)
+            },
         };
-        self.send(0, WatchResponse { canceled: true, ..response }).await
+        self.send(
+            0,
+            WatchResponse {
+                canceled: true,
+                ..response
+            },
+        )
+        .await
     }
 
     /// Sends one batch of each watcher's events.
     async fn deliver_all(&mut self, ids: &[i64]) -> Result<(), Error> {
         for ids in ids.chunks(CONCURRENT_READS_MAX) {
-            let (store, watchers) = (self.store, ids.iter().filter_map(|id| Some((*id, &self.watches.get(id)?.watcher))));
-            let reads: Vec<_> = watchers.map(|(id, watcher)| async move { (id, watcher.read(store, None).await) }).collect();
+            let (store, watchers) = (
+                self.store,
+                ids.iter()
+                    .filter_map(|id| Some((*id, &self.watches.get(id)?.watcher))),
+            );
+            let reads: Vec<_> = watchers
+                .map(|(id, watcher)| async move { (id, watcher.read(store, None).await) })
+                .collect();
             for (id, events) in join_all(reads).await {
                 self.deliver(id, events).await?;
             }
@@ -166,8 +257,19 @@ impl Stream<'_> {
     }
 
     /// Sends what was just read from a watcher.
-    async fn deliver(&mut self, id: i64, events: Result<Vec<Event>, PoolError>) -> Result<(), Error> {
-        let Some(Watch { watcher, options, is_idle }) = self.watches.get_mut(&id) else { return Ok(()) };
+    async fn deliver(
+        &mut self,
+        id: i64,
+        events: Result<Vec<Event>, PoolError>,
+    ) -> Result<(), Error> {
+        let Some(Watch {
+            watcher,
+            options,
+            is_idle,
+        }) = self.watches.get_mut(&id)
+        else {
+            return Ok(());
+        };
         let mut events = match events {
             Ok(events) => events,
             Err(error) => return self.abort(id, error).await,
@@ -184,27 +286,48 @@ impl Stream<'_> {
             // Without fragments, a response can only end between revisions.
             let split = events.windows(2).position(|pair| {
                 bytes += pair[0].encoded_len();
-                bytes + pair[1].encoded_len() > MESSAGE_BYTES_MAX && (may_fragment || pair[0].revision() != pair[1].revision())
+                bytes + pair[1].encoded_len() > MESSAGE_BYTES_MAX
+                    && (may_fragment || pair[0].revision() != pair[1].revision())
             });
             let rest = events.split_off(split.map_or(events.len(), |last| last + 1));
             let fragment = may_fragment && !rest.is_empty();
-            let revision = rest.first().filter(|_| !fragment).map_or(revision, |next| next.revision() - 1);
-            self.send(revision, WatchResponse { events, fragment, ..response(id) }).await?;
+            let revision = rest
+                .first()
+                .filter(|_| !fragment)
+                .map_or(revision, |next| next.revision() - 1);
+            self.send(
+                revision,
+                WatchResponse {
+                    events,
+                    fragment,
+                    ..response(id)
+                },
+            )
+            .await?;
             events = rest;
         }
         Ok(())
     }
 
-    /// Sends a watcher's events through `revision`. Returns false if it was cancelled or starts after that.
+    /// Sends a watcher's events through `revision`. Returns false if it was cancelled or starts
+    /// after that.
     async fn catch_up(&mut self, id: i64, revision: i64) -> Result<bool, Error> {
-        while let Some(Watch { watcher, .. }) = self.watches.get(&id).filter(|watch| watch.watcher.revision() < revision) {
+        while let Some(Watch { watcher, .. }) = self
+            .watches
+            .get(&id)
+            .filter(|watch| watch.watcher.revision() < revision)
+        {
             let events = watcher.read(self.store, Some(revision)).await;
             self.deliver(id, events).await?;
         }
-        Ok(self.watches.get(&id).is_some_and(|watch| watch.options.start_revision <= revision + 1))
+        Ok(self
+            .watches
+            .get(&id)
+            .is_some_and(|watch| watch.options.start_revision <= revision + 1))
     }
 
-    /// Answers a progress request. The client resumes every watcher after the reported revision, so all must be exactly there.
+    /// Answers a progress request. The client resumes every watcher after the reported revision, so
+    /// all must be exactly there.
     async fn report_progress(&mut self, revision: i64) -> Result<(), Error> {
         for id in self.watches.keys().copied().collect::<Vec<_>>() {
             if !self.catch_up(id, revision).await? && self.watches.contains_key(&id) {
@@ -215,8 +338,13 @@ impl Stream<'_> {
     }
 
     async fn notify_idle(&mut self) -> Result<(), Error> {
-        let wanted = self.watches.iter_mut().filter(|(_, watch)| watch.options.progress_notify);
-        let idle: Vec<i64> = wanted.filter_map(|(id, watch)| std::mem::replace(&mut watch.is_idle, true).then_some(*id)).collect();
+        let wanted = self
+            .watches
+            .iter_mut()
+            .filter(|(_, watch)| watch.options.progress_notify);
+        let idle: Vec<i64> = wanted
+            .filter_map(|(id, watch)| std::mem::replace(&mut watch.is_idle, true).then_some(*id))
+            .collect();
         if idle.is_empty() {
             return Ok(());
         }
@@ -243,16 +371,26 @@ impl Stream<'_> {
 
     async fn send(&mut self, revision: i64, response: WatchResponse) -> Result<(), Error> {
         let header = self.output.header(revision).await;
-        Ok(self.output.push(&WatchResponse { header, ..response }).await?)
+        Ok(self
+            .output
+            .push(&WatchResponse { header, ..response })
+            .await?)
     }
 }
 
 fn response(watch_id: i64) -> WatchResponse {
-    WatchResponse { watch_id, ..WatchResponse::default() }
+    WatchResponse {
+        watch_id,
+        ..WatchResponse::default()
+    }
 }
 
 /// Clients expect the text of a Go gRPC error.
 fn cancel_reason(error: PoolError) -> String {
     let status = error.into_status();
-    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+    format!(
+        "rpc error: code = {:?} desc = {}",
+        status.code(),
+        status.message()
+    )
 }

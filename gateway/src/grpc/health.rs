@@ -18,9 +18,18 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct HealthService(pub(super) Pool);
 
 async fn look(pool: &Pool) -> HealthCheckResponse {
-    let is_well = matches!(pool.ask_as_gateway(&["GATEWAY", "STATE"]).await, Ok(Value::Status(state)) if state == "OK");
-    let status = if is_well { ServingStatus::Serving } else { ServingStatus::NotServing };
-    HealthCheckResponse { status: status as i32 }
+    let is_well = matches!(
+        pool.ask_as_gateway(&["GATEWAY", "STATE"]).await,
+        Ok(Value::Status(state)) if state == "OK"
+    );
+    let status = if is_well {
+        ServingStatus::Serving
+    } else {
+        ServingStatus::NotServing
+    };
+    HealthCheckResponse {
+        status: status as i32,
+    }
 }
 
 fn is_known(request: &Request<HealthCheckRequest>) -> bool {
@@ -31,21 +40,34 @@ fn is_known(request: &Request<HealthCheckRequest>) -> bool {
 impl Health for HealthService {
     type WatchStream = ReceiverStream<Result<HealthCheckResponse, Status>>;
 
-    async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
         if !is_known(&request) {
             return Err(Status::not_found("unknown service"));
         }
         Ok(Response::new(look(&self.0).await))
     }
 
-    /// Streams the status and each change. The protocol keeps the stream open for an unknown service.
-    async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    /// Streams the status and each change. The protocol keeps the stream open for an unknown
+    /// service.
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
         let (tell, told) = mpsc::channel(1);
         let (pool, is_known) = (self.0.clone(), is_known(&request));
         tokio::spawn(async move {
             let mut last = None;
             while !tell.is_closed() {
-                let now = if is_known { look(&pool).await } else { HealthCheckResponse { status: ServingStatus::ServiceUnknown as i32 } };
+                let now = if is_known {
+                    look(&pool).await
+                } else {
+                    HealthCheckResponse {
+                        status: ServingStatus::ServiceUnknown as i32,
+                    }
+                };
                 if last.as_ref() != Some(&now) && tell.send(Ok(now)).await.is_err() {
                     return;
                 }

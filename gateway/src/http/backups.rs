@@ -1,4 +1,5 @@
-//! `/v1/backups`: list, create and verify backups in the configured store. Requires permission to take snapshots.
+//! `/v1/backups`: list, create and verify backups in the configured store. Requires permission to
+//! take snapshots.
 
 use super::error::{ApiError, Reply};
 use super::input::{Name, Session};
@@ -29,22 +30,43 @@ pub(super) struct Stored {
 impl From<BackupError> for ApiError {
     fn from(error: BackupError) -> ApiError {
         match error {
-            BackupError::NoStore => {
-                ApiError::new(StatusCode::CONFLICT, "no_store", "no backup store is configured; start the server with --backup-to")
+            BackupError::NoStore => ApiError::new(
+                StatusCode::CONFLICT,
+                "no_store",
+                "no backup store is configured; start the server with --backup-to",
+            ),
+            BackupError::UnderWay => ApiError::new(
+                StatusCode::CONFLICT,
+                "under_way",
+                "a backup or verification is already in progress",
+            ),
+            BackupError::Failed(why) => {
+                ApiError::new(StatusCode::BAD_GATEWAY, "backup_failed", why)
             }
-            BackupError::UnderWay => ApiError::new(StatusCode::CONFLICT, "under_way", "a backup or verification is already in progress"),
-            BackupError::Failed(why) => ApiError::new(StatusCode::BAD_GATEWAY, "backup_failed", why),
             BackupError::Denied(error) => error.into(),
         }
     }
 }
 
 /// List backups.
-#[utoipa::path(get, path = "/v1/backups", tag = "operators", responses((status = 200, description = "The contents of the store.", body = Stored)))]
-pub(super) async fn list(session: Session, Extension(all): Extension<Arc<Backups>>) -> Reply<Stored> {
+#[utoipa::path(
+    get,
+    path = "/v1/backups",
+    tag = "operators",
+    responses((status = 200, description = "The contents of the store.", body = Stored))
+)]
+pub(super) async fn list(
+    session: Session,
+    Extension(all): Extension<Arc<Backups>>,
+) -> Reply<Stored> {
     session.ask(&["GATEWAY", "BACKUP", "list"]).await?;
     let (backups, unreadable) = all.list().await?;
-    Ok(Json(Stored { is_under_way: all.is_under_way(), failure: all.failure(), unreadable, backups }))
+    Ok(Json(Stored {
+        is_under_way: all.is_under_way(),
+        failure: all.failure(),
+        unreadable,
+        backups,
+    }))
 }
 
 /// Create a backup of all writes acknowledged so far. In a sharded cluster, it covers all groups.
@@ -55,18 +77,35 @@ pub(super) async fn list(session: Session, Extension(all): Extension<Arc<Backups
         (status = 202, description = "The backup is still running; poll GET /v1/backups."),
     )
 )]
-pub(super) async fn create(session: Session, Extension(all): Extension<Arc<Backups>>) -> Result<Response, ApiError> {
+pub(super) async fn create(
+    session: Session,
+    Extension(all): Extension<Arc<Backups>>,
+) -> Result<Response, ApiError> {
     session.ask(&["GATEWAY", "BACKUP", "create"]).await?;
-    let backup =
-        if is_sharded(&session).await? { all.create_for_cluster(session.pool, session.caller).await? } else { all.create().await? };
+    let backup = if is_sharded(&session).await? {
+        all.create_for_cluster(session.pool, session.caller).await?
+    } else {
+        all.create().await?
+    };
     Ok(done(StatusCode::CREATED, backup))
 }
 
 /// The pool's cached partition map would not do: it is empty if the server has not answered.
 async fn is_sharded(session: &Session) -> Result<bool, ApiError> {
-    let Some(json) = answer::bytes(session.pool.ask_as_gateway(&["GATEWAY", "REPLICASET"]).await?)? else { return Ok(false) };
-    let status: serde_json::Value = serde_json::from_slice(&json).map_err(|_| ApiError::internal())?;
-    Ok(status["sharding"]["groups"].as_array().is_some_and(|groups| groups.len() > 1))
+    let Some(json) = answer::bytes(
+        session
+            .pool
+            .ask_as_gateway(&["GATEWAY", "REPLICASET"])
+            .await?,
+    )?
+    else {
+        return Ok(false);
+    };
+    let status: serde_json::Value =
+        serde_json::from_slice(&json).map_err(|_| ApiError::internal())?;
+    Ok(status["sharding"]["groups"]
+        .as_array()
+        .is_some_and(|groups| groups.len() > 1))
 }
 
 /// Verify the checksums of a backup.
@@ -77,12 +116,19 @@ async fn is_sharded(session: &Session) -> Result<bool, ApiError> {
         (status = 202, description = "Verification is still running; poll GET /v1/backups."),
     )
 )]
-pub(super) async fn verify(session: Session, Extension(all): Extension<Arc<Backups>>, Name(name): Name) -> Result<Response, ApiError> {
+pub(super) async fn verify(
+    session: Session,
+    Extension(all): Extension<Arc<Backups>>,
+    Name(name): Name,
+) -> Result<Response, ApiError> {
     session.ask(&["GATEWAY", "BACKUP", "verify"]).await?;
     let id = name.strip_suffix(b"/verify").unwrap_or(&name);
     // Only an ID listed by the store is passed to the subprocess.
     let (known, _) = all.list().await?;
-    let found = known.into_iter().find(|backup| backup.id.as_bytes() == id).ok_or_else(|| ApiError::not_found("backup"))?;
+    let found = known
+        .into_iter()
+        .find(|backup| backup.id.as_bytes() == id)
+        .ok_or_else(|| ApiError::not_found("backup"))?;
     Ok(done(StatusCode::OK, all.verify(&found.id).await?))
 }
 

@@ -80,16 +80,33 @@ impl Operation {
     fn into_request(self) -> Result<Vec<Vec<u8>>, ApiError> {
         Ok(match self {
             Operation::Get { key } => vec![b"GET".to_vec(), key.into_bytes()?],
-            Operation::Set { key, value, ttl, condition } => {
+            Operation::Set {
+                key,
+                value,
+                ttl,
+                condition,
+            } => {
                 let mut words = vec![b"SET".to_vec(), key.into_bytes()?, value.into_bytes()?];
+                words.extend(condition.map(|condition| {
+                    if matches!(condition, Condition::Absent) {
+                        b"NX".to_vec()
+                    } else {
+                        b"XX".to_vec()
+                    }
+                }));
                 words.extend(
-                    condition.map(|condition| if matches!(condition, Condition::Absent) { b"NX".to_vec() } else { b"XX".to_vec() }),
+                    seconds(ttl)?
+                        .into_iter()
+                        .flat_map(|ttl| [b"EX".to_vec(), ttl.into_bytes()]),
                 );
-                words.extend(seconds(ttl)?.into_iter().flat_map(|ttl| [b"EX".to_vec(), ttl.into_bytes()]));
                 words
             }
             Operation::Delete { key } => vec![b"DEL".to_vec(), key.into_bytes()?],
-            Operation::Increment { key, by } => vec![b"INCRBY".to_vec(), key.into_bytes()?, by.to_string().into_bytes()],
+            Operation::Increment { key, by } => vec![
+                b"INCRBY".to_vec(),
+                key.into_bytes()?,
+                by.to_string().into_bytes(),
+            ],
         })
     }
 }
@@ -121,13 +138,30 @@ impl Outcome {
     /// Converts the reply to `command`.
     fn of(command: &[u8], reply: Value) -> Result<Outcome, PoolError> {
         Ok(match reply {
-            Value::Error(why) => Outcome { error: Some(ApiError::from(PoolError::Refused(why)).into_problem()), ..Outcome::default() },
-            Value::Integer(sum) if command == b"INCRBY" => Outcome { done: true, sum: Some(sum), ..Outcome::default() },
-            Value::Integer(removed) => Outcome { done: removed > 0, ..Outcome::default() },
-            Value::Status(_) => Outcome { done: true, ..Outcome::default() },
+            Value::Error(why) => Outcome {
+                error: Some(ApiError::from(PoolError::Refused(why)).into_problem()),
+                ..Outcome::default()
+            },
+            Value::Integer(sum) if command == b"INCRBY" => Outcome {
+                done: true,
+                sum: Some(sum),
+                ..Outcome::default()
+            },
+            Value::Integer(removed) => Outcome {
+                done: removed > 0,
+                ..Outcome::default()
+            },
+            Value::Status(_) => Outcome {
+                done: true,
+                ..Outcome::default()
+            },
             reply => {
                 let value = answer::bytes(reply)?;
-                Outcome { done: value.is_some(), value: value.map(Datum::from), ..Outcome::default() }
+                Outcome {
+                    done: value.is_some(),
+                    value: value.map(Datum::from),
+                    ..Outcome::default()
+                }
             }
         })
     }
@@ -135,18 +169,36 @@ impl Outcome {
 
 /// Run several operations in one request.
 ///
-/// Without `atomic`, other clients' commands may interleave, and a failed operation does not stop the rest.
+/// Without `atomic`, other clients' commands may interleave, and a failed operation does not stop
+/// the rest.
 #[utoipa::path(
     post, path = "/v1/batch", tag = "keys", params(Scope), request_body = Batch,
     responses((status = 200, description = "One result per operation.", body = Outcomes))
 )]
-pub(super) async fn run(Session { pool, caller }: Session, JsonBody(batch): JsonBody<Batch>) -> Reply<Outcomes> {
+pub(super) async fn run(
+    Session { pool, caller }: Session,
+    JsonBody(batch): JsonBody<Batch>,
+) -> Reply<Outcomes> {
     if !(1..=OPERATIONS_MAX).contains(&batch.operations.len()) {
-        return Err(ApiError::malformed(format!("operations: expected 1 to {OPERATIONS_MAX} items")));
+        return Err(ApiError::malformed(format!(
+            "operations: expected 1 to {OPERATIONS_MAX} items"
+        )));
     }
-    let requests = batch.operations.into_iter().map(Operation::into_request).collect::<Result<Vec<_>, _>>()?;
+    let requests = batch
+        .operations
+        .into_iter()
+        .map(Operation::into_request)
+        .collect::<Result<Vec<_>, _>>()?;
     let commands: Vec<Vec<u8>> = requests.iter().map(|words| words[0].clone()).collect();
-    let replies = if batch.atomic { pool.ask_as_one(&caller, requests).await? } else { pool.ask_all(&caller, &requests).await? };
-    let results = commands.iter().zip(replies).map(|(command, reply)| Outcome::of(command, reply)).collect::<Result<_, _>>()?;
+    let replies = if batch.atomic {
+        pool.ask_as_one(&caller, requests).await?
+    } else {
+        pool.ask_all(&caller, &requests).await?
+    };
+    let results = commands
+        .iter()
+        .zip(replies)
+        .map(|(command, reply)| Outcome::of(command, reply))
+        .collect::<Result<_, _>>()?;
     Ok(Json(Outcomes { results }))
 }

@@ -32,7 +32,8 @@ pub(super) struct Client {
     command: String,
     /// Client library name, if reported.
     library: String,
-    /// Whether it belongs to a gateway, a SQL process or another node. Those serve many callers and cannot be closed.
+    /// Whether it belongs to a gateway, a SQL process or another node. Those serve many callers and
+    /// cannot be closed.
     is_internal: bool,
 }
 
@@ -55,7 +56,10 @@ fn clients_default() -> usize {
     get, path = "/v1/clients", tag = "operators", params(Wanted, NodeScope),
     responses((status = 200, description = "Up to `limit` connections.", body = Vec<Client>))
 )]
-pub(super) async fn list(NodeSession { session, .. }: NodeSession, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<Client>> {
+pub(super) async fn list(
+    NodeSession { session, .. }: NodeSession,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Reply<Vec<Client>> {
     check_limit(wanted.limit, CLIENTS_MAX)?;
     let lines = answer::text(session.ask(&["CLIENT", "LIST"]).await?)?;
     let clients = lines.lines().take(wanted.limit).map(|line| {
@@ -83,7 +87,10 @@ pub(super) async fn list(NodeSession { session, .. }: NodeSession, QueryParams(w
     delete, path = "/v1/clients/{id}", tag = "operators", params(("id" = u64, Path), NodeScope),
     responses((status = 204, description = "The connection was closed."))
 )]
-pub(super) async fn remove(NodeSession { session, .. }: NodeSession, Name(id): Name) -> Result<StatusCode, ApiError> {
+pub(super) async fn remove(
+    NodeSession { session, .. }: NodeSession,
+    Name(id): Name,
+) -> Result<StatusCode, ApiError> {
     let killed = session.ask(&[&b"CLIENT"[..], b"KILL", b"ID", &id]).await?;
     match answer::integer(killed)? {
         0 => Err(ApiError::not_found("client")),

@@ -12,7 +12,8 @@ use serde_json::Value;
 use std::time::Duration;
 use utoipa::ToSchema;
 
-/// Verification reads all data, so these requests get most of the time that an HTTP request may take.
+/// Verification reads all data, so these requests get most of the time that an HTTP request may
+/// take.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(55);
 
 /// A member of the replica set.
@@ -40,7 +41,8 @@ pub(super) struct Transfer {
 pub(super) struct Recovery {
     /// This node's ID. Without it, nothing changes and the response lists what may be lost.
     confirm: Option<String>,
-    /// Whether revisions, fencing tokens and job IDs continue from this node's, and so repeat. Default: only below feature level 6.
+    /// Whether revisions, fencing tokens and job IDs continue from this node's, and so repeat.
+    /// Default: only below feature level 6.
     keep_counters: Option<bool>,
 }
 
@@ -66,25 +68,42 @@ pub(super) struct Finalize {
     dry_run: bool,
 }
 
-/// Leader probe for load balancers. Returns 503 unless this node leads its replica set and can serve.
-#[utoipa::path(get, path = "/leaderz", tag = "health", responses((status = 200, description = "This node is the leader.", body = String)))]
+/// Leader probe for load balancers. Returns 503 unless this node leads its replica set and can
+/// serve.
+#[utoipa::path(
+    get,
+    path = "/leaderz",
+    tag = "health",
+    responses((status = 200, description = "This node is the leader.", body = String))
+)]
 pub(super) async fn leader(State(pool): State<Pool>) -> Result<&'static str, ApiError> {
-    let Some(status) = answer::bytes(pool.ask_as_gateway(&["GATEWAY", "REPLICASET"]).await?)? else {
+    let Some(status) = answer::bytes(pool.ask_as_gateway(&["GATEWAY", "REPLICASET"]).await?)?
+    else {
         return Err(ApiError::not_found("replica set"));
     };
     let status = parse(&status)?;
     let why = match status["not_ready"].as_str() {
         _ if status["serving"] == true => return Ok("ok\n"),
-        Some(cause) if status["role"] == "leader" => format!("this node leads but cannot serve: {cause}"),
+        Some(cause) if status["role"] == "leader" => {
+            format!("this node leads but cannot serve: {cause}")
+        }
         _ => "this node is not the leader".to_owned(),
     };
-    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_leader", why))
+    Err(ApiError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "not_leader",
+        why,
+    ))
 }
 
 /// Get this node's view of the replica set.
 #[utoipa::path(
     get, path = "/v1/cluster", tag = "operators",
-    responses((status = 200, description = "This node's `id`, `role` and `term`, the `leader` and the `members`.", body = Object))
+    responses((
+        status = 200,
+        description = "This node's `id`, `role` and `term`, the `leader` and the `members`.",
+        body = Object,
+    ))
 )]
 pub(super) async fn read(session: Session) -> Reply<Value> {
     report(&session, "STATUS", None).await
@@ -93,7 +112,13 @@ pub(super) async fn read(session: Session) -> Reply<Value> {
 /// List the recent terms and their leaders.
 #[utoipa::path(
     get, path = "/v1/cluster/history", tag = "operators",
-    responses((status = 200, description = "Each `term` with its `leader` and `time_ms`, oldest first.", body = Vec<Object>))
+    responses(
+        (
+            status = 200,
+            description = "Each `term` with its `leader` and `time_ms`, oldest first.",
+            body = Vec<Object>
+        )
+    )
 )]
 pub(super) async fn history(session: Session) -> Reply<Value> {
     report(&session, "HISTORY", None).await
@@ -104,18 +129,29 @@ pub(super) async fn history(session: Session) -> Reply<Value> {
     post, path = "/v1/cluster/transfer-leader", tag = "operators", request_body = Transfer,
     responses((status = 200, description = "The new leader.", body = Member))
 )]
-pub(super) async fn transfer(session: Session, JsonBody(body): JsonBody<Transfer>) -> Reply<Member> {
-    let args = body.member.into_iter().chain(body.force.then(|| "FORCE".to_owned()));
-    Ok(Json(Member { member: run(&session, "TRANSFER-LEADER", args).await? }))
+pub(super) async fn transfer(
+    session: Session,
+    JsonBody(body): JsonBody<Transfer>,
+) -> Reply<Member> {
+    let args = body
+        .member
+        .into_iter()
+        .chain(body.force.then(|| "FORCE".to_owned()));
+    Ok(Json(Member {
+        member: run(&session, "TRANSFER-LEADER", args).await?,
+    }))
 }
 
-/// Set the clock that decides expiry back to the leader's system clock. Writes pause while every key is scanned.
+/// Set the clock that decides expiry back to the leader's system clock. Writes pause while every
+/// key is scanned.
 #[utoipa::path(
     post, path = "/v1/cluster/reset-clock", tag = "operators",
     responses((status = 200, description = "The leader.", body = Member))
 )]
 pub(super) async fn reset_clock(session: Session) -> Reply<Member> {
-    Ok(Json(Member { member: run(&session, "RESET-CLOCK", None).await? }))
+    Ok(Json(Member {
+        member: run(&session, "RESET-CLOCK", None).await?,
+    }))
 }
 
 /// Make a learner a voter.
@@ -124,7 +160,9 @@ pub(super) async fn reset_clock(session: Session) -> Reply<Member> {
     responses((status = 200, description = "The new voter.", body = Member))
 )]
 pub(super) async fn promote(session: Session, JsonBody(body): JsonBody<Member>) -> Reply<Member> {
-    Ok(Json(Member { member: run(&session, "PROMOTE", Some(body.member)).await? }))
+    Ok(Json(Member {
+        member: run(&session, "PROMOTE", Some(body.member)).await?,
+    }))
 }
 
 /// Remove a member.
@@ -133,13 +171,19 @@ pub(super) async fn promote(session: Session, JsonBody(body): JsonBody<Member>) 
     responses((status = 200, description = "The removed member.", body = Member))
 )]
 pub(super) async fn remove(session: Session, JsonBody(body): JsonBody<Member>) -> Reply<Member> {
-    Ok(Json(Member { member: run(&session, "REMOVE", Some(body.member)).await? }))
+    Ok(Json(Member {
+        member: run(&session, "REMOVE", Some(body.member)).await?,
+    }))
 }
 
 /// Compare the members' data. Commands pause for one commit.
 #[utoipa::path(
     post, path = "/v1/cluster/verify", tag = "operators",
-    responses((status = 200, description = "The digests of the `members`, and whether they are `consistent`.", body = Object))
+    responses((
+        status = 200,
+        description = "The digests of the `members`, and whether they are `consistent`.",
+        body = Object,
+    ))
 )]
 pub(super) async fn verify(session: Session) -> Reply<Value> {
     report(&session, "VERIFY", None).await
@@ -148,17 +192,38 @@ pub(super) async fn verify(session: Session) -> Reply<Value> {
 /// Restart this node as the only member, after a majority was permanently lost.
 #[utoipa::path(
     post, path = "/v1/cluster/force-recover", tag = "operators", request_body = Recovery,
-    responses((status = 200, description = "This node's `id`, the `warnings`, and whether recovery has `started`.", body = Object))
+    responses((
+        status = 200,
+        description = "This node's `id`, the `warnings`, and whether recovery has `started`.",
+        body = Object,
+    ))
 )]
 pub(super) async fn recover(session: Session, JsonBody(body): JsonBody<Recovery>) -> Reply<Value> {
-    let counters = body.keep_counters.map(|keeps| if keeps { "KEEP-COUNTERS" } else { "RAISE-COUNTERS" }.to_owned());
-    report(&session, "FORCE-RECOVER", body.confirm.into_iter().chain(counters)).await
+    let counters = body.keep_counters.map(|keeps| {
+        if keeps {
+            "KEEP-COUNTERS"
+        } else {
+            "RAISE-COUNTERS"
+        }
+        .to_owned()
+    });
+    report(
+        &session,
+        "FORCE-RECOVER",
+        body.confirm.into_iter().chain(counters),
+    )
+    .await
 }
 
 /// Get the groups and the partition map of a sharded cluster.
 #[utoipa::path(
     get, path = "/v1/cluster/groups", tag = "operators",
-    responses((status = 200, description = "The `groups`, the partitions' `owners`, and the number of `remaining` moves.", body = Object))
+    responses((
+        status = 200,
+        description =
+            "The `groups`, the partitions' `owners`, and the number of `remaining` moves.",
+        body = Object,
+    ))
 )]
 pub(super) async fn groups(session: Session) -> Reply<Value> {
     report(&session, "GROUPS", None).await
@@ -167,19 +232,42 @@ pub(super) async fn groups(session: Session) -> Reply<Value> {
 /// Start to rebalance the partitions, or to drain a group.
 #[utoipa::path(
     post, path = "/v1/cluster/rebalance", tag = "operators", request_body = Rebalance,
-    responses((status = 200, description = "The planned `moves`, and whether they have `started`.", body = Object))
+    responses((
+        status = 200,
+        description = "The planned `moves`, and whether they have `started`.",
+        body = Object,
+    ))
 )]
-pub(super) async fn rebalance(session: Session, JsonBody(body): JsonBody<Rebalance>) -> Reply<Value> {
-    let subcommand = if body.drain.is_some() { "DRAIN" } else { "REBALANCE" };
-    let rate = body.bytes_per_second.into_iter().flat_map(|rate| ["RATE".to_owned(), rate.to_string()]);
-    let args: Vec<String> = body.drain.into_iter().chain(body.dry_run.then(|| "DRYRUN".to_owned())).chain(rate).collect();
+pub(super) async fn rebalance(
+    session: Session,
+    JsonBody(body): JsonBody<Rebalance>,
+) -> Reply<Value> {
+    let subcommand = if body.drain.is_some() {
+        "DRAIN"
+    } else {
+        "REBALANCE"
+    };
+    let rate = body
+        .bytes_per_second
+        .into_iter()
+        .flat_map(|rate| ["RATE".to_owned(), rate.to_string()]);
+    let args: Vec<String> = body
+        .drain
+        .into_iter()
+        .chain(body.dry_run.then(|| "DRYRUN".to_owned()))
+        .chain(rate)
+        .collect();
     report(&session, subcommand, args).await
 }
 
 /// Cancel the partition moves that have not started.
 #[utoipa::path(
     post, path = "/v1/cluster/cancel", tag = "operators",
-    responses((status = 200, description = "The numbers of `cancelled` and still `active` moves.", body = Object))
+    responses((
+        status = 200,
+        description = "The numbers of `cancelled` and still `active` moves.",
+        body = Object,
+    ))
 )]
 pub(super) async fn cancel(session: Session) -> Reply<Value> {
     report(&session, "CANCEL", None).await
@@ -188,23 +276,50 @@ pub(super) async fn cancel(session: Session) -> Reply<Value> {
 /// Raise the feature level after every node was upgraded. Nodes cannot be rolled back afterwards.
 #[utoipa::path(
     post, path = "/v1/cluster/finalize-upgrade", tag = "operators", request_body = Finalize,
-    responses((status = 200, description = "The `level` in use, the `target`, the `members` and any `obstacles`.", body = Object))
+    responses((
+        status = 200,
+        description = "The `level` in use, the `target`, the `members` and any `obstacles`.",
+        body = Object,
+    ))
 )]
 pub(super) async fn finalize(session: Session, JsonBody(body): JsonBody<Finalize>) -> Reply<Value> {
-    report(&session, "FINALIZE-UPGRADE", body.dry_run.then(|| "DRYRUN".to_owned())).await
+    report(
+        &session,
+        "FINALIZE-UPGRADE",
+        body.dry_run.then(|| "DRYRUN".to_owned()),
+    )
+    .await
 }
 
-async fn run(session: &Session, subcommand: &str, args: impl IntoIterator<Item = String>) -> Result<String, ApiError> {
-    let args: Vec<String> = ["REPLICASET", subcommand].map(str::to_owned).into_iter().chain(args).collect();
-    let reply = session.pool.ask_blocking(&session.caller.renewed(ADMIN_TIMEOUT), &args).await.and_then(answer::text);
+async fn run(
+    session: &Session,
+    subcommand: &str,
+    args: impl IntoIterator<Item = String>,
+) -> Result<String, ApiError> {
+    let args: Vec<String> = ["REPLICASET", subcommand]
+        .map(str::to_owned)
+        .into_iter()
+        .chain(args)
+        .collect();
+    let reply = session
+        .pool
+        .ask_blocking(&session.caller.renewed(ADMIN_TIMEOUT), &args)
+        .await
+        .and_then(answer::text);
     reply.map_err(|error| ApiError::from(error).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT))
 }
 
 /// Runs a subcommand that replies with JSON.
-async fn report(session: &Session, subcommand: &str, args: impl IntoIterator<Item = String>) -> Reply<Value> {
+async fn report(
+    session: &Session,
+    subcommand: &str,
+    args: impl IntoIterator<Item = String>,
+) -> Reply<Value> {
     parse(run(session, subcommand, args).await?.as_bytes())
 }
 
 fn parse(json: &[u8]) -> Reply<Value> {
-    serde_json::from_slice(json).map(Json).map_err(|_| ApiError::internal())
+    serde_json::from_slice(json)
+        .map(Json)
+        .map_err(|_| ApiError::internal())
 }

@@ -26,11 +26,25 @@ fn every() -> String {
 /// Get settings.
 #[utoipa::path(
     get, path = "/v1/config", tag = "operators", params(Wanted),
-    responses((status = 200, description = "Names and values, as in `CONFIG GET`.", body = BTreeMap<String, String>))
+    responses(
+        (
+            status = 200,
+            description = "Names and values, as in `CONFIG GET`.",
+            body = BTreeMap<String, String>
+        )
+    )
 )]
-pub(super) async fn read(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<BTreeMap<String, String>> {
+pub(super) async fn read(
+    session: Session,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Reply<BTreeMap<String, String>> {
     let pairs = answer::pairs(session.ask(&["CONFIG", "GET", &wanted.name]).await?)?;
-    Ok(Json(pairs.into_iter().map(|(name, value)| Ok((name, answer::text(value)?))).collect::<Result<_, ApiError>>()?))
+    Ok(Json(
+        pairs
+            .into_iter()
+            .map(|(name, value)| Ok((name, answer::text(value)?)))
+            .collect::<Result<_, ApiError>>()?,
+    ))
 }
 
 /// Change settings atomically.
@@ -38,11 +52,18 @@ pub(super) async fn read(session: Session, QueryParams(wanted): QueryParams<Want
     patch, path = "/v1/config", tag = "operators", request_body = BTreeMap<String, String>,
     responses((status = 204, description = "The settings were applied on every core."))
 )]
-pub(super) async fn change(session: Session, JsonBody(changes): JsonBody<BTreeMap<String, String>>) -> Result<StatusCode, ApiError> {
+pub(super) async fn change(
+    session: Session,
+    JsonBody(changes): JsonBody<BTreeMap<String, String>>,
+) -> Result<StatusCode, ApiError> {
     if changes.is_empty() {
         return Ok(StatusCode::NO_CONTENT);
     }
-    let words = ["CONFIG", "SET"].into_iter().chain(changes.iter().flat_map(|(name, value)| [name.as_str(), value]));
+    let words = ["CONFIG", "SET"].into_iter().chain(
+        changes
+            .iter()
+            .flat_map(|(name, value)| [name.as_str(), value]),
+    );
     session.ask(&words.collect::<Vec<&str>>()).await?;
     Ok(StatusCode::NO_CONTENT)
 }

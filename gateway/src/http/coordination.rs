@@ -29,7 +29,8 @@ const WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(super) fn routes() -> Vec<UtoipaMethodRouter<Pool>> {
     vec![
         routes!(keys::list, keys::remove_range),
-        routes!(keys::read, keys::write, keys::remove).layer(DefaultBodyLimit::max(WRITE_BYTES_MAX)),
+        routes!(keys::read, keys::write, keys::remove)
+            .layer(DefaultBodyLimit::max(WRITE_BYTES_MAX)),
         routes!(keys::add),
         routes!(keys::describe),
         routes!(keys::compact),
@@ -41,7 +42,12 @@ pub(super) fn routes() -> Vec<UtoipaMethodRouter<Pool>> {
         routes!(leases::read, leases::renew, leases::revoke),
         routes!(locks::list),
         routes!(locks::holder, locks::acquire, locks::release),
-        routes!(locks::leader, locks::campaign, locks::proclaim, locks::resign),
+        routes!(
+            locks::leader,
+            locks::campaign,
+            locks::proclaim,
+            locks::resign
+        ),
     ]
 }
 
@@ -50,7 +56,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Store {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Store, ApiError> {
         let caller = Caller::from_request_parts(parts, state).await?;
-        Ok(parts.extensions.get::<Arc<Stores>>().ok_or_else(ApiError::internal)?.open(caller))
+        Ok(parts
+            .extensions
+            .get::<Arc<Stores>>()
+            .ok_or_else(ApiError::internal)?
+            .open(caller))
     }
 }
 
@@ -73,7 +83,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Selection {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Selection, ApiError> {
-        let [key, end, prefix] = ["key", "end", "prefix"].map(|name| query_bytes(parts.uri.query().unwrap_or_default(), name));
+        let [key, end, prefix] = ["key", "end", "prefix"]
+            .map(|name| query_bytes(parts.uri.query().unwrap_or_default(), name));
         Ok(Selection { key, end, prefix })
     }
 }
@@ -84,12 +95,25 @@ impl Selection {
             (Some(key), None, None) => Ok(KeyRange::single(key)),
             (Some(key), Some(end), None) => Ok(KeyRange::new(key.into(), end.into())),
             (None, None, Some(prefix)) => Ok(KeyRange::prefix(prefix)),
-            _ => Err(ApiError::malformed("expected either `prefix`, or `key` with an optional `end`")),
+            _ => Err(ApiError::malformed(
+                "expected either `prefix`, or `key` with an optional `end`",
+            )),
         }
     }
 
     fn or_all(self) -> Result<KeyRange, ApiError> {
-        if matches!(self, Selection { key: None, end: None, prefix: None }) { Ok(KeyRange::prefix("")) } else { self.required() }
+        if matches!(
+            self,
+            Selection {
+                key: None,
+                end: None,
+                prefix: None
+            }
+        ) {
+            Ok(KeyRange::prefix(""))
+        } else {
+            self.required()
+        }
     }
 }
 
@@ -103,7 +127,9 @@ impl TryFrom<String> for LeaseId {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<LeaseId, Self::Error> {
-        text.parse().map(LeaseId).map_err(|_| "expected a lease ID in decimal")
+        text.parse()
+            .map(LeaseId)
+            .map_err(|_| "expected a lease ID in decimal")
     }
 }
 
@@ -130,7 +156,16 @@ struct VersionedEntry {
 }
 
 impl From<pb::KeyValue> for VersionedEntry {
-    fn from(pb::KeyValue { key, value, create_revision, mod_revision, version, lease }: pb::KeyValue) -> VersionedEntry {
+    fn from(
+        pb::KeyValue {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version,
+            lease,
+        }: pb::KeyValue,
+    ) -> VersionedEntry {
         VersionedEntry {
             key: key.into(),
             value: value.into(),
@@ -166,26 +201,42 @@ struct Deletion {
 
 /// Converts an optional unsigned parameter; absent is zero.
 fn signed(name: &str, number: Option<u64>) -> Result<i64, ApiError> {
-    number.unwrap_or(0).try_into().map_err(|_| ApiError::malformed(format!("{name}: expected at most {}", i64::MAX)))
+    number
+        .unwrap_or(0)
+        .try_into()
+        .map_err(|_| ApiError::malformed(format!("{name}: expected at most {}", i64::MAX)))
 }
 
 fn page_size(limit: Option<u64>) -> Result<i64, ApiError> {
     check_limit(limit.unwrap_or(100) as usize, 10_000).map(|limit| limit as i64)
 }
 
-/// A cursor holds the revision of a listing and its next key, so that all pages are from one snapshot.
+/// A cursor holds the revision of a listing and its next key, so that all pages are from one
+/// snapshot.
 fn encode_cursor(revision: i64, key: &[u8]) -> String {
     BASE64_URL_SAFE_NO_PAD.encode([&revision.to_be_bytes(), key].concat())
 }
 
 /// The request for the page of `range` that starts at `cursor`.
-fn resume(range: KeyRange, revision: i64, cursor: Option<String>) -> Result<pb::RangeRequest, ApiError> {
-    let mut request = pb::RangeRequest { key: range.key.clone(), range_end: range.end.clone(), revision, ..Default::default() };
+fn resume(
+    range: KeyRange,
+    revision: i64,
+    cursor: Option<String>,
+) -> Result<pb::RangeRequest, ApiError> {
+    let mut request = pb::RangeRequest {
+        key: range.key.clone(),
+        range_end: range.end.clone(),
+        revision,
+        ..Default::default()
+    };
     if let Some(cursor) = cursor {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
-        let position = bytes.split_first_chunk().filter(|(_, key)| range.contains(key));
+        let position = bytes
+            .split_first_chunk()
+            .filter(|(_, key)| range.contains(key));
         let (revision, key) = position.ok_or_else(ApiError::bad_cursor)?;
-        (request.revision, request.key) = (i64::from_be_bytes(*revision), Bytes::copy_from_slice(key));
+        (request.revision, request.key) =
+            (i64::from_be_bytes(*revision), Bytes::copy_from_slice(key));
     }
     Ok(request)
 }

@@ -34,7 +34,15 @@ pub(super) struct Count {
     params(("key" = String, Path, description = "The key."), Step, Scope),
     responses((status = 200, description = "The new value.", body = Count))
 )]
-pub(super) async fn add(session: Session, Name(key): Name, QueryParams(step): QueryParams<Step>) -> Reply<Count> {
-    let sum = session.ask(&[&b"INCRBY"[..], &key, step.by.to_string().as_bytes()]).await?;
-    Ok(Json(Count { value: answer::integer(sum)? }))
+pub(super) async fn add(
+    session: Session,
+    Name(key): Name,
+    QueryParams(step): QueryParams<Step>,
+) -> Reply<Count> {
+    let sum = session
+        .ask(&[&b"INCRBY"[..], &key, step.by.to_string().as_bytes()])
+        .await?;
+    Ok(Json(Count {
+        value: answer::integer(sum)?,
+    }))
 }

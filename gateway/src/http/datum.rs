@@ -16,10 +16,13 @@ use utoipa::ToSchema;
 /// Base64 with optional padding.
 const LENIENT: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
-    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent).with_decode_allow_trailing_bits(true),
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
 );
 
-/// A key or value: a string if it is valid UTF-8, otherwise `{"base64": "…"}`. Requests may use either form.
+/// A key or value: a string if it is valid UTF-8, otherwise `{"base64": "…"}`. Requests may use
+/// either form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(untagged)]
 pub(super) enum Datum {
@@ -59,7 +62,8 @@ impl<'de> Visitor<'de> for DatumVisitor {
         struct Encoded {
             base64: String,
         }
-        Encoded::deserialize(MapAccessDeserializer::new(map)).map(|Encoded { base64 }| Datum::Bytes { base64 })
+        Encoded::deserialize(MapAccessDeserializer::new(map))
+            .map(|Encoded { base64 }| Datum::Bytes { base64 })
     }
 }
 
@@ -67,14 +71,21 @@ impl Datum {
     pub(super) fn into_bytes(self) -> Result<Vec<u8>, ApiError> {
         match self {
             Datum::Text(text) => Ok(text.into_bytes()),
-            Datum::Bytes { base64 } => LENIENT.decode(base64).map_err(|error| ApiError::malformed(format!("base64: {error}"))),
+            Datum::Bytes { base64 } => LENIENT
+                .decode(base64)
+                .map_err(|error| ApiError::malformed(format!("base64: {error}"))),
         }
     }
 }
 
 impl From<Vec<u8>> for Datum {
     fn from(bytes: Vec<u8>) -> Datum {
-        String::from_utf8(bytes).map_or_else(|error| Datum::Bytes { base64: LENIENT.encode(error.as_bytes()) }, Datum::Text)
+        String::from_utf8(bytes).map_or_else(
+            |error| Datum::Bytes {
+                base64: LENIENT.encode(error.as_bytes()),
+            },
+            Datum::Text,
+        )
     }
 }
 
@@ -90,14 +101,33 @@ mod tests {
 
     #[test]
     fn bytes_come_back_as_they_were() {
-        for bytes in [&b""[..], b"text", "für".as_bytes(), b"\0", b"\xff\xfe", b"\xc3"] {
+        for bytes in [
+            &b""[..],
+            b"text",
+            "für".as_bytes(),
+            b"\0",
+            b"\xff\xfe",
+            b"\xc3",
+        ] {
             let json = serde_json::to_string(&Datum::from(bytes.to_vec())).unwrap();
             let back: Datum = serde_json::from_str(&json).unwrap();
             assert_eq!(back.into_bytes().unwrap(), bytes, "{json}");
         }
-        assert_eq!(serde_json::to_string(&Datum::from(b"\xff".to_vec())).unwrap(), r#"{"base64":"/w=="}"#);
-        assert!(Datum::Bytes { base64: "!".to_owned() }.into_bytes().is_err());
+        assert_eq!(
+            serde_json::to_string(&Datum::from(b"\xff".to_vec())).unwrap(),
+            r#"{"base64":"/w=="}"#
+        );
+        assert!(
+            Datum::Bytes {
+                base64: "!".to_owned()
+            }
+            .into_bytes()
+            .is_err()
+        );
         let error = serde_json::from_str::<Datum>("1").unwrap_err().to_string();
-        assert!(error.starts_with("invalid type: integer `1`, expected text"), "{error}");
+        assert!(
+            error.starts_with("invalid type: integer `1`, expected text"),
+            "{error}"
+        );
     }
 }

@@ -29,7 +29,8 @@ pub(super) struct Problem {
     title: String,
     /// HTTP status code.
     status: u16,
-    /// Machine-readable code: the server's error prefix in lower case, such as `wrongtype`, or a gateway code.
+    /// Machine-readable code: the server's error prefix in lower case, such as `wrongtype`, or a
+    /// gateway code.
     code: String,
     /// Human-readable explanation.
     detail: String,
@@ -37,7 +38,11 @@ pub(super) struct Problem {
 
 impl ApiError {
     pub(super) fn new(status: StatusCode, code: &str, detail: impl Into<String>) -> ApiError {
-        ApiError { status, code: code.to_owned(), detail: detail.into() }
+        ApiError {
+            status,
+            code: code.to_owned(),
+            detail: detail.into(),
+        }
     }
 
     pub(super) fn malformed(detail: impl Into<String>) -> ApiError {
@@ -49,7 +54,11 @@ impl ApiError {
     }
 
     pub(super) fn not_found(what: &str) -> ApiError {
-        ApiError::new(StatusCode::NOT_FOUND, "not_found", format!("no such {what}"))
+        ApiError::new(
+            StatusCode::NOT_FOUND,
+            "not_found",
+            format!("no such {what}"),
+        )
     }
 
     pub(super) fn internal() -> ApiError {
@@ -65,8 +74,17 @@ impl ApiError {
     }
 
     pub(super) fn into_problem(self) -> Problem {
-        let title = self.status.canonical_reason().unwrap_or_default().to_owned();
-        Problem { title, status: self.status.as_u16(), code: self.code, detail: self.detail }
+        let title = self
+            .status
+            .canonical_reason()
+            .unwrap_or_default()
+            .to_owned();
+        Problem {
+            title,
+            status: self.status.as_u16(),
+            code: self.code,
+            detail: self.detail,
+        }
     }
 }
 
@@ -80,14 +98,18 @@ fn status_of(code: &str) -> StatusCode {
         "LEASEEXISTS" | "BOUNDS" | "NOTELECTED" | "STALE" => StatusCode::CONFLICT,
         "NOLEASE" | "NOKEY" | "NOJOB" => StatusCode::NOT_FOUND,
         "MACHINE_NOT_FOUND" | "INSTANCE_NOT_FOUND" => StatusCode::NOT_FOUND,
-        "MACHINE_VERSION_EXISTS" | "MACHINE_VERSION_LIMIT_EXCEEDED" | "INSTANCE_EXISTS" => StatusCode::CONFLICT,
+        "MACHINE_VERSION_EXISTS" | "MACHINE_VERSION_LIMIT_EXCEEDED" | "INSTANCE_EXISTS" => {
+            StatusCode::CONFLICT
+        }
         "INVALID_TRANSITION" | "GUARD_FAILED" | "CONFLICT" => StatusCode::CONFLICT,
         "TIMEOUT" => StatusCode::GATEWAY_TIMEOUT,
         "COMPACTED" => StatusCode::GONE,
         "TOOLARGE" => StatusCode::PAYLOAD_TOO_LARGE,
         "OOM" | "MISCONF" => StatusCode::INSUFFICIENT_STORAGE,
         "LIMIT" => StatusCode::TOO_MANY_REQUESTS,
-        "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => StatusCode::SERVICE_UNAVAILABLE,
+        "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
         "UNKNOWN" => StatusCode::BAD_GATEWAY,
         _ => StatusCode::BAD_REQUEST,
     }
@@ -110,7 +132,11 @@ impl From<PoolError> for ApiError {
         let (status, code) = match &error {
             PoolError::Refused(why) => {
                 let (code, text) = why.split_once(' ').unwrap_or((why, why));
-                let (code, text) = if UNCODED.iter().any(|start| why.starts_with(start)) { ("ERR", &**why) } else { (code, text) };
+                let (code, text) = if UNCODED.iter().any(|start| why.starts_with(start)) {
+                    ("ERR", &**why)
+                } else {
+                    (code, text)
+                };
                 return ApiError::new(status_of(code), &code.to_lowercase(), text);
             }
             PoolError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
@@ -131,7 +157,10 @@ impl IntoResponse for ApiError {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM));
         if status == StatusCode::UNAUTHORIZED {
-            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"corewheel\", Bearer realm=\"corewheel\""));
+            headers.insert(
+                WWW_AUTHENTICATE,
+                HeaderValue::from_static("Basic realm=\"corewheel\", Bearer realm=\"corewheel\""),
+            );
         }
         if status == StatusCode::SERVICE_UNAVAILABLE || status == StatusCode::TOO_MANY_REQUESTS {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));

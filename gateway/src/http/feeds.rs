@@ -1,7 +1,8 @@
 //! `/v1/messages` and `/v1/monitor`: pub/sub messages and executed commands, as server-sent events.
 //!
-//! The server neither limits the output of the gateway's monitor nor closes a feed when its user loses access. A feed therefore reads
-//! without pause into a bounded backlog, and checks the caller's credentials and permission again before it sends each batch.
+//! The server neither limits the output of the gateway's monitor nor closes a feed when its user
+//! loses access. A feed therefore reads without pause into a bounded backlog, and checks the
+//! caller's credentials and permission again before it sends each batch.
 
 use super::error::ApiError;
 use super::input::{QueryParams, Session, query_bytes};
@@ -67,10 +68,15 @@ struct Backlog {
     get, path = "/v1/messages", tag = "keys",
     params(
         ("channel" = Option<String>, Query, description = "The channel."),
-        ("pattern" = Option<String>, Query, description = "A glob pattern of channels, instead of `channel`."),
+        (
+            "pattern" = Option<String>,
+            Query,
+            description = "A glob pattern of channels, instead of `channel`."
+        ),
         Lifetime,
     ),
-    responses((status = 200, description = "Events named batch and error. A batch's `items` have `channel`, `data` and `omitted_bytes`.",
+    responses((status = 200, description = "Events named batch and error. A batch's `items` have \
+        `channel`, `data` and `omitted_bytes`.",
         body = String, content_type = "text/event-stream"))
 )]
 pub(super) async fn subscribe(
@@ -78,10 +84,16 @@ pub(super) async fn subscribe(
     QueryParams(lifetime): QueryParams<Lifetime>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
-    let command = match ["channel", "pattern"].map(|name| query_bytes(query.as_deref().unwrap_or_default(), name)) {
+    let command = match ["channel", "pattern"]
+        .map(|name| query_bytes(query.as_deref().unwrap_or_default(), name))
+    {
         [Some(channel), None] => vec![b"SUBSCRIBE".to_vec(), channel],
         [None, Some(pattern)] => vec![b"PSUBSCRIBE".to_vec(), pattern],
-        _ => return Err(ApiError::malformed("expected one of the query parameters `channel` and `pattern`")),
+        _ => {
+            return Err(ApiError::malformed(
+                "expected one of the query parameters `channel` and `pattern`",
+            ));
+        }
     };
     start(session, command, &lifetime).await
 }
@@ -89,29 +101,45 @@ pub(super) async fn subscribe(
 /// Stream the commands that a node executes, as `MONITOR` does.
 #[utoipa::path(
     get, path = "/v1/monitor", tag = "operators", params(Lifetime, NodeScope),
-    responses((status = 200, description = "Events named batch and error. A batch's `items` have `data` and `omitted_bytes`.",
+    responses((status = 200, description = "Events named batch and error. A batch's `items` have \
+        `data` and `omitted_bytes`.",
         body = String, content_type = "text/event-stream"))
 )]
-pub(super) async fn stream(node: NodeSession, QueryParams(lifetime): QueryParams<Lifetime>) -> Result<Response, ApiError> {
+pub(super) async fn stream(
+    node: NodeSession,
+    QueryParams(lifetime): QueryParams<Lifetime>,
+) -> Result<Response, ApiError> {
     if node.is_remote_follower {
-        return Err(out_of_reach("a follower cannot be monitored through another node"));
+        return Err(out_of_reach(
+            "a follower cannot be monitored through another node",
+        ));
     }
     start(node.session, vec![b"MONITOR".to_vec()], &lifetime).await
 }
 
-async fn start(session: Session, command: Vec<Vec<u8>>, lifetime: &Lifetime) -> Result<Response, ApiError> {
+async fn start(
+    session: Session,
+    command: Vec<Vec<u8>>,
+    lifetime: &Lifetime,
+) -> Result<Response, ApiError> {
     let seconds = lifetime.seconds.unwrap_or(SECONDS_DEFAULT);
     if seconds > SECONDS_MAX {
-        return Err(ApiError::malformed(format!("seconds: expected at most {SECONDS_MAX}")));
+        return Err(ApiError::malformed(format!(
+            "seconds: expected at most {SECONDS_MAX}"
+        )));
     }
-    let (mut replies, connection) = session.pool.open(session.pool.node(), &session.caller, &[&command]).await?;
+    let (mut replies, connection) = session
+        .pool
+        .open(session.pool.node(), &session.caller, &[&command])
+        .await?;
     if let Some(Value::Error(error)) = replies.pop() {
         return Err(PoolError::Refused(error).into());
     }
     let body = streaming::spawn(move |out| async move {
         let (backlog, ended) = (Mutex::default(), Notify::new());
         let read = async {
-            let failure = timeout(Duration::from_secs(seconds), receive(connection, &backlog)).await;
+            let failure =
+                timeout(Duration::from_secs(seconds), receive(connection, &backlog)).await;
             lock(&backlog).outcome = Some(failure.map_or(Ok(()), Err));
             ended.notify_one();
             std::future::pending().await
@@ -121,10 +149,18 @@ async fn start(session: Session, command: Vec<Vec<u8>>, lifetime: &Lifetime) -> 
             never = read => never,
         };
         if let Err(error) = outcome {
-            out.send_event("error", None, json!(error.into_problem())).await;
+            out.send_event("error", None, json!(error.into_problem()))
+                .await;
         }
     });
-    Ok(([(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-store")], body).into_response())
+    Ok((
+        [
+            (CONTENT_TYPE, "text/event-stream"),
+            (CACHE_CONTROL, "no-store"),
+        ],
+        body,
+    )
+        .into_response())
 }
 
 /// Fills the backlog until it overflows or the connection fails.
@@ -133,7 +169,8 @@ async fn receive(mut connection: Exclusive, backlog: &Mutex<Backlog>) -> ApiErro
         let item = match connection.next().await.and_then(parse) {
             Ok(item) => item,
             Err(PoolError::Lost) => {
-                let detail = "the server closed the feed: it exceeded client-output-buffer-limit or was killed, or the node has stopped";
+                let detail = "the server closed the feed: it exceeded client-output-buffer-limit \
+                    or was killed, or the node has stopped";
                 return ApiError::new(StatusCode::BAD_GATEWAY, "lost", detail);
             }
             Err(error) => return error.into(),
@@ -142,18 +179,31 @@ async fn receive(mut connection: Exclusive, backlog: &Mutex<Backlog>) -> ApiErro
         backlog.bytes += item.content.len() + item.channel.as_ref().map_or(0, Excerpt::len);
         backlog.items.push(item);
         if backlog.items.len() >= BACKLOG_ITEMS_MAX || backlog.bytes >= BACKLOG_BYTES_MAX {
-            let detail = format!("the feed is too fast: {BACKLOG_ITEMS_MAX} items or {} MiB were waiting", BACKLOG_BYTES_MAX >> 20);
+            let detail = format!(
+                "the feed is too fast: {BACKLOG_ITEMS_MAX} items or {} MiB were waiting",
+                BACKLOG_BYTES_MAX >> 20
+            );
             return ApiError::new(StatusCode::TOO_MANY_REQUESTS, "overflow", detail);
         }
     }
 }
 
 fn parse(reply: Value) -> Result<Item, PoolError> {
-    let excerpt = |value: Option<Value>| answer::bytes(value.ok_or(PoolError::Odd)?)?.map(Excerpt::from).ok_or(PoolError::Odd);
+    let excerpt = |value: Option<Value>| {
+        answer::bytes(value.ok_or(PoolError::Odd)?)?
+            .map(Excerpt::from)
+            .ok_or(PoolError::Odd)
+    };
     match reply {
         Value::Error(error) => Err(PoolError::Refused(error)),
-        Value::Array(mut parts) => Ok(Item { content: excerpt(parts.pop())?, channel: Some(excerpt(parts.pop())?) }),
-        line => Ok(Item { content: excerpt(Some(line))?, channel: None }),
+        Value::Array(mut parts) => Ok(Item {
+            content: excerpt(parts.pop())?,
+            channel: Some(excerpt(parts.pop())?),
+        }),
+        line => Ok(Item {
+            content: excerpt(Some(line))?,
+            channel: None,
+        }),
     }
 }
 
@@ -166,17 +216,25 @@ async fn send_batches(
 ) -> Result<(), ApiError> {
     let mut batch = Backlog::default();
     loop {
-        out.send_event("batch", None, json!({ "items": batch.items })).await;
+        out.send_event("batch", None, json!({ "items": batch.items }))
+            .await;
         if let Some(outcome) = batch.outcome {
             return outcome;
         }
         let sent = Instant::now();
-        while timeout(BATCH_INTERVAL, ended.notified()).await.is_err() && lock(backlog).items.is_empty() && sent.elapsed() < IDLE_INTERVAL {
-        }
-        // The check follows the batch's last item, so nothing is sent that arrived after access was revoked.
+        while timeout(BATCH_INTERVAL, ended.notified()).await.is_err()
+            && lock(backlog).items.is_empty()
+            && sent.elapsed() < IDLE_INTERVAL
+        {}
+        // The check follows the batch's last item, so nothing is sent that arrived after access was
+        // revoked.
         batch = std::mem::take(&mut lock(backlog));
         session.caller = session.caller.renewed(TIMEOUT);
-        if let Some(denial) = denials(&session, vec![command.clone()]).await?.pop().flatten() {
+        if let Some(denial) = denials(&session, vec![command.clone()])
+            .await?
+            .pop()
+            .flatten()
+        {
             return Err(PoolError::Refused(format!("NOPERM {denial}")).into());
         }
     }

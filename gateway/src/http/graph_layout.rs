@@ -1,4 +1,5 @@
-//! `/v1/graph-layouts`: left-to-right layout of a small directed graph. The response is geometry, never markup.
+//! `/v1/graph-layouts`: left-to-right layout of a small directed graph. The response is geometry,
+//! never markup.
 
 use super::error::{ApiError, Reply};
 use super::input::{JsonBody, Session};
@@ -54,7 +55,8 @@ struct LayoutEdge {
 pub(super) struct Layout {
     /// `[x, y, width, height]` of each node, in the order of the request.
     nodes: Vec<[f64; 4]>,
-    /// Each edge as a cubic Bézier spline from its source: a start point, then two control points and an end point per segment.
+    /// Each edge as a cubic Bézier spline from its source: a start point, then two control points
+    /// and an end point per segment.
     edges: Vec<Vec<[f64; 2]>>,
     labels: Vec<LayoutLabel>,
 }
@@ -72,8 +74,16 @@ struct LayoutLabel {
     post, path = "/v1/graph-layouts", tag = "operators", request_body = LayoutRequest,
     responses((status = 200, description = "The geometry.", body = Layout))
 )]
-pub(super) async fn compute(Session { pool, caller }: Session, JsonBody(graph): JsonBody<LayoutRequest>) -> Reply<Layout> {
-    if let Some(error) = pool.ask(&caller, &["PING"]).await.err().filter(|error| error.code() != "NOPERM") {
+pub(super) async fn compute(
+    Session { pool, caller }: Session,
+    JsonBody(graph): JsonBody<LayoutRequest>,
+) -> Reply<Layout> {
+    if let Some(error) = pool
+        .ask(&caller, &["PING"])
+        .await
+        .err()
+        .filter(|error| error.code() != "NOPERM")
+    {
         return Err(error.into());
     }
     graph.validate()?;
@@ -89,48 +99,107 @@ pub(super) async fn compute(Session { pool, caller }: Session, JsonBody(graph): 
 impl LayoutRequest {
     fn validate(&self) -> Result<(), ApiError> {
         if !(1..=NODES_MAX).contains(&self.nodes.len()) || self.edges.len() > EDGES_MAX {
-            return Err(ApiError::malformed(format!("a graph must have 1 to {NODES_MAX} nodes and at most {EDGES_MAX} edges")));
+            return Err(ApiError::malformed(format!(
+                "a graph must have 1 to {NODES_MAX} nodes and at most {EDGES_MAX} edges"
+            )));
         }
-        if self.edges.iter().any(|edge| edge.from.max(edge.to) >= self.nodes.len()) {
-            return Err(ApiError::malformed("edges: `from` and `to` must be indexes of `nodes`"));
+        if self
+            .edges
+            .iter()
+            .any(|edge| edge.from.max(edge.to) >= self.nodes.len())
+        {
+            return Err(ApiError::malformed(
+                "edges: `from` and `to` must be indexes of `nodes`",
+            ));
         }
-        if self.nodes.iter().chain(self.edges.iter().map(|edge| &edge.label)).any(|label| label.chars().count() > LABEL_CHARS_MAX) {
-            return Err(ApiError::malformed(format!("a label may have at most {LABEL_CHARS_MAX} characters")));
+        if self
+            .nodes
+            .iter()
+            .chain(self.edges.iter().map(|edge| &edge.label))
+            .any(|label| label.chars().count() > LABEL_CHARS_MAX)
+        {
+            return Err(ApiError::malformed(format!(
+                "a label may have at most {LABEL_CHARS_MAX} characters"
+            )));
         }
         Ok(())
     }
 
     fn place(&self) -> Layout {
         let mut graph = VisualGraph::new(Orientation::LeftToRight);
-        let style = || StyleAttr { font_size: CHAR_WIDTH, ..StyleAttr::simple() };
+        let style = || StyleAttr {
+            font_size: CHAR_WIDTH,
+            ..StyleAttr::simple()
+        };
         let node = |label: &String| {
-            let size = Point::new(((label.chars().count().max(8) + 3) * CHAR_WIDTH) as f64, NODE_HEIGHT);
-            // As in the crate's DOT builder, an element's orientation is the opposite of its graph's.
-            graph.add_node(Element::create(ShapeKind::new_box(""), style(), Orientation::TopToBottom, size))
+            let size = Point::new(
+                ((label.chars().count().max(8) + 3) * CHAR_WIDTH) as f64,
+                NODE_HEIGHT,
+            );
+            // As in the crate's DOT builder, an element's orientation is the opposite of its
+            // graph's.
+            graph.add_node(Element::create(
+                ShapeKind::new_box(""),
+                style(),
+                Orientation::TopToBottom,
+                size,
+            ))
         };
         let nodes: Vec<_> = self.nodes.iter().map(node).collect();
         for edge in &self.edges {
-            graph.add_edge(Arrow { look: style(), ..Arrow::simple(&edge.label) }, nodes[edge.from], nodes[edge.to]);
+            graph.add_edge(
+                Arrow {
+                    look: style(),
+                    ..Arrow::simple(&edge.label)
+                },
+                nodes[edge.from],
+                nodes[edge.to],
+            );
         }
         let mut layout = Layout::default();
-        graph.do_it(false, self.edges.len() > OPTIMIZED_EDGES_MAX, false, &mut layout);
+        graph.do_it(
+            false,
+            self.edges.len() > OPTIMIZED_EDGES_MAX,
+            false,
+            &mut layout,
+        );
         layout
     }
 }
 
 impl RenderBackend for Layout {
-    fn draw_rect(&mut self, at: Point, size: Point, _: &StyleAttr, _: Option<String>, _: Option<ClipHandle>) {
+    fn draw_rect(
+        &mut self,
+        at: Point,
+        size: Point,
+        _: &StyleAttr,
+        _: Option<String>,
+        _: Option<ClipHandle>,
+    ) {
         self.nodes.push([at.x, at.y, size.x, size.y]);
     }
 
     fn draw_text(&mut self, at: Point, text: &str, _: &StyleAttr) {
         if !text.is_empty() {
-            self.labels.push(LayoutLabel { text: text.to_owned(), x: at.x, y: at.y });
+            self.labels.push(LayoutLabel {
+                text: text.to_owned(),
+                x: at.x,
+                y: at.y,
+            });
         }
     }
 
-    /// `path` has the start and its control point, then a control point and an end per segment. Joints are smooth.
-    fn draw_arrow(&mut self, path: &[(Point, Point)], _: bool, (is_reversed, _): (bool, bool), _: &StyleAttr, _: Option<String>, _: &str) {
+    /// `path` has the start and its control point, then a control point and an end per segment.
+    /// Joints are smooth.
+    fn draw_arrow(
+        &mut self,
+        path: &[(Point, Point)],
+        _: bool,
+        (is_reversed, _): (bool, bool),
+        _: &StyleAttr,
+        _: Option<String>,
+        _: &str,
+    ) {
         let mut points = Vec::new();
         for (index, (first, second)) in path.iter().enumerate() {
             points.extend([[first.x, first.y], [second.x, second.y]]);

@@ -16,7 +16,8 @@ use utoipa::{IntoParams, ToSchema};
 const KEYS_MAX: usize = 1000;
 const KEYS_DEFAULT: usize = 10;
 
-/// A frequently accessed key. Rates are estimated from requests sampled over roughly the last eight seconds.
+/// A frequently accessed key. Rates are estimated from requests sampled over roughly the last eight
+/// seconds.
 #[derive(Serialize, ToSchema)]
 pub(super) struct HotKey {
     key: Datum,
@@ -55,7 +56,10 @@ fn keys_default() -> usize {
     get, path = "/v1/hotkeys", tag = "operators", params(Wanted, NodeScope),
     responses((status = 200, description = "Keys by descending access rate.", body = Vec<HotKey>))
 )]
-pub(super) async fn hot(NodeSession { session, .. }: NodeSession, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<HotKey>> {
+pub(super) async fn hot(
+    NodeSession { session, .. }: NodeSession,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Reply<Vec<HotKey>> {
     let read = |[key, db, reads, writes]: [Value; 4]| {
         Ok(HotKey {
             key: Datum::from_reply(key)?,
@@ -72,10 +76,18 @@ pub(super) async fn hot(NodeSession { session, .. }: NodeSession, QueryParams(wa
     get, path = "/v1/bigkeys", tag = "operators", params(Wanted, NodeScope),
     responses((status = 200, description = "Keys by descending memory usage.", body = Vec<BigKey>))
 )]
-pub(super) async fn big(NodeSession { session, .. }: NodeSession, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<BigKey>> {
+pub(super) async fn big(
+    NodeSession { session, .. }: NodeSession,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Reply<Vec<BigKey>> {
     let read = |[key, db, kind, bytes]: [Value; 4]| {
         let key = Datum::from_reply(key)?;
-        Ok(BigKey { key, namespace: answer::integer(db)?, kind: answer::text(kind)?, bytes: answer::integer(bytes)? })
+        Ok(BigKey {
+            key,
+            namespace: answer::integer(db)?,
+            kind: answer::text(kind)?,
+            bytes: answer::integer(bytes)?,
+        })
     };
     Ok(Json(list(&session, "BIGKEYS", &wanted, read).await?))
 }
@@ -87,8 +99,21 @@ async fn list<T>(
     read: impl Fn([Value; 4]) -> Result<T, PoolError>,
 ) -> Result<Vec<T>, ApiError> {
     check_limit(wanted.limit, KEYS_MAX)?;
-    let found = answer::parts(session.ask_blocking(&[command, "COUNT", &wanted.limit.to_string()]).await?)?;
-    let values = |told| answer::pairs(told).map(|pairs| pairs.into_iter().map(|(_, value)| value).collect::<Vec<_>>());
-    let each = found.into_iter().map(|told| read(values(told)?.try_into().map_err(|_| PoolError::Odd)?));
+    let found = answer::parts(
+        session
+            .ask_blocking(&[command, "COUNT", &wanted.limit.to_string()])
+            .await?,
+    )?;
+    let values = |told| {
+        answer::pairs(told).map(|pairs| {
+            pairs
+                .into_iter()
+                .map(|(_, value)| value)
+                .collect::<Vec<_>>()
+        })
+    };
+    let each = found
+        .into_iter()
+        .map(|told| read(values(told)?.try_into().map_err(|_| PoolError::Odd)?));
     Ok(each.collect::<Result<_, PoolError>>()?)
 }

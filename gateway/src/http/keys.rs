@@ -27,33 +27,67 @@ const KEYS_DEFAULT: usize = 100;
     get, path = "/v1/keys/{*key}", tag = "keys",
     params(
         ("key" = String, Path, description = "The key, percent-encoded."),
-        ("If-None-Match" = Option<String>, Header, description = "Return 304 if the value has this ETag."),
+        (
+            "If-None-Match" = Option<String>,
+            Header,
+            description = "Return 304 if the value has this ETag."
+        ),
         Scope,
     ),
     responses(
-        (status = 200, description = "A string, or a JSON document as `application/json`.", body = String, content_type = "application/octet-stream",
-            headers(("ETag" = String, description = "Digest of the value."))),
+        (
+            status = 200,
+            description = "A string, or a JSON document as `application/json`.",
+            body = String,
+            content_type = "application/octet-stream",
+            headers(("ETag" = String, description = "Digest of the value."))
+        ),
         (status = 304, description = "The value has not changed."),
     )
 )]
-pub(super) async fn read(session: Session, Name(key): Name, headers: HeaderMap) -> Result<Response, ApiError> {
+pub(super) async fn read(
+    session: Session,
+    Name(key): Name,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
     let (reply, content_type) = match session.ask(&[&b"GET"[..], &key]).await {
-        Err(PoolError::Refused(why)) if why.starts_with("WRONGTYPE") && is_document(&session, &key).await => {
-            (session.ask(&[&b"JSON.GET"[..], &key]).await?, "application/json")
+        Err(PoolError::Refused(why))
+            if why.starts_with("WRONGTYPE") && is_document(&session, &key).await =>
+        {
+            (
+                session.ask(&[&b"JSON.GET"[..], &key]).await?,
+                "application/json",
+            )
         }
         reply => (reply?, "application/octet-stream"),
     };
     let value = answer::bytes(reply)?.ok_or_else(|| ApiError::not_found("key"))?;
     let tag = tag_of(&value);
-    let known = headers.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok()).unwrap_or_default();
-    if known.split(',').any(|known| matches!(known.trim().trim_start_matches("W/"), known if known == "*" || known == tag)) {
+    let known = headers
+        .get(IF_NONE_MATCH)
+        .and_then(|tags| tags.to_str().ok())
+        .unwrap_or_default();
+    if known.split(',').any(|known| {
+        matches!(
+            known.trim().trim_start_matches("W/"),
+            known if known == "*" || known == tag
+        )
+    }) {
         return Ok((StatusCode::NOT_MODIFIED, [(ETAG, tag)]).into_response());
     }
-    Ok(([(CONTENT_TYPE, content_type.to_owned()), (ETAG, tag)], value).into_response())
+    Ok((
+        [(CONTENT_TYPE, content_type.to_owned()), (ETAG, tag)],
+        value,
+    )
+        .into_response())
 }
 
 async fn is_document(session: &Session, key: &[u8]) -> bool {
-    session.ask(&[&b"TYPE"[..], key]).await.and_then(answer::text).is_ok_and(|kind| kind == DOCUMENT_TYPE)
+    session
+        .ask(&[&b"TYPE"[..], key])
+        .await
+        .and_then(answer::text)
+        .is_ok_and(|kind| kind == DOCUMENT_TYPE)
 }
 
 /// Query parameters.
@@ -71,9 +105,9 @@ const TTL_SECONDS_MAX: u64 = 1_000_000_000;
 /// Validates a TTL and formats it as a command argument.
 pub(super) fn seconds(ttl: Option<u64>) -> Result<Option<String>, ApiError> {
     match ttl {
-        Some(seconds) if !(1..=TTL_SECONDS_MAX).contains(&seconds) => {
-            Err(ApiError::malformed(format!("ttl: expected 1 to {TTL_SECONDS_MAX} seconds")))
-        }
+        Some(seconds) if !(1..=TTL_SECONDS_MAX).contains(&seconds) => Err(ApiError::malformed(
+            format!("ttl: expected 1 to {TTL_SECONDS_MAX} seconds"),
+        )),
         ttl => Ok(ttl.map(|seconds| seconds.to_string())),
     }
 }
@@ -83,12 +117,24 @@ pub(super) fn seconds(ttl: Option<u64>) -> Result<Option<String>, ApiError> {
     put, path = "/v1/keys/{*key}", tag = "keys",
     params(
         ("key" = String, Path, description = "The key."),
-        ("If-Match" = Option<String>, Header, description = "Write only if the value has this ETag; `*` if the key exists."),
-        ("If-None-Match" = Option<String>, Header, description = "Write only if the ETag differs; `*` if the key is missing."),
+        (
+            "If-Match" = Option<String>,
+            Header,
+            description = "Write only if the value has this ETag; `*` if the key exists."
+        ),
+        (
+            "If-None-Match" = Option<String>,
+            Header,
+            description = "Write only if the ETag differs; `*` if the key is missing."
+        ),
         Terms, Scope,
     ),
     request_body(content = String, content_type = "application/octet-stream"),
-    responses((status = 204, description = "The value was stored.", headers(("ETag" = String, description = "Digest of the new value."))))
+    responses((
+        status = 204,
+        description = "The value was stored.",
+        headers(("ETag" = String, description = "Digest of the new value.")),
+    ))
 )]
 pub(super) async fn write(
     session: Session,
@@ -121,19 +167,35 @@ pub(super) async fn write(
     delete, path = "/v1/keys/{*key}", tag = "keys",
     params(
         ("key" = String, Path, description = "The key."),
-        ("If-Match" = Option<String>, Header, description = "Delete only if the value has this ETag."),
+        (
+            "If-Match" = Option<String>,
+            Header,
+            description = "Delete only if the value has this ETag."
+        ),
         Scope,
     ),
     responses((status = 204, description = "The key was deleted."))
 )]
-pub(super) async fn remove(session: Session, Name(key): Name, headers: HeaderMap) -> Result<StatusCode, ApiError> {
+pub(super) async fn remove(
+    session: Session,
+    Name(key): Name,
+    headers: HeaderMap,
+) -> Result<StatusCode, ApiError> {
     let digest = match condition_of(&headers)? {
         Some(Condition::Is(digest)) => Some(digest),
         None | Some(Condition::Present) => None,
-        Some(_) => return Err(ApiError::malformed("If-None-Match is not supported with DELETE")),
+        Some(_) => {
+            return Err(ApiError::malformed(
+                "If-None-Match is not supported with DELETE",
+            ));
+        }
     };
     let removed = match &digest {
-        Some(digest) => session.ask(&[&b"DELEX"[..], &key, b"IFDEQ", digest.as_bytes()]).await?,
+        Some(digest) => {
+            session
+                .ask(&[&b"DELEX"[..], &key, b"IFDEQ", digest.as_bytes()])
+                .await?
+        }
         None => session.ask(&[&b"DEL"[..], &key]).await?,
     };
     match answer::integer(removed)? {
@@ -178,13 +240,23 @@ impl<S: Send + Sync> FromRequestParts<S> for KeyFilter {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<KeyFilter, Infallible> {
-        let [prefix, pattern, kind] = ["prefix", "pattern", "type"].map(|name| query_bytes(parts.uri.query().unwrap_or_default(), name));
-        Ok(KeyFilter { prefix: prefix.unwrap_or_default(), pattern, r#type: kind.map(|kind| String::from_utf8_lossy(&kind).into_owned()) })
+        let [prefix, pattern, kind] = ["prefix", "pattern", "type"]
+            .map(|name| query_bytes(parts.uri.query().unwrap_or_default(), name));
+        Ok(KeyFilter {
+            prefix: prefix.unwrap_or_default(),
+            pattern,
+            r#type: kind.map(|kind| String::from_utf8_lossy(&kind).into_owned()),
+        })
     }
 }
 
 impl KeyFilter {
-    pub(super) async fn scan(&self, session: &Session, cursor: &str, keys_max: usize) -> Result<scan::Page, ApiError> {
+    pub(super) async fn scan(
+        &self,
+        session: &Session,
+        cursor: &str,
+        keys_max: usize,
+    ) -> Result<scan::Page, ApiError> {
         let start = start_of(cursor).ok_or_else(ApiError::bad_cursor)?;
         let mut pattern = pattern_of(&self.prefix);
         if let Some(rest) = &self.pattern {
@@ -192,7 +264,18 @@ impl KeyFilter {
             pattern.pop();
             pattern.extend(rest);
         }
-        Ok(session.pool.walk(&session.caller, &KeyScan { pattern: &pattern, kind: self.r#type.as_deref(), keys_max }, start).await?)
+        Ok(session
+            .pool
+            .walk(
+                &session.caller,
+                &KeyScan {
+                    pattern: &pattern,
+                    kind: self.r#type.as_deref(),
+                    keys_max,
+                },
+                start,
+            )
+            .await?)
     }
 }
 
@@ -212,10 +295,17 @@ pub(super) struct Page {
     params(KeyFilter, Wanted, Scope),
     responses((status = 200, description = "A page of keys.", body = Page))
 )]
-pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Wanted>, filter: KeyFilter) -> Reply<Page> {
+pub(super) async fn list(
+    session: Session,
+    QueryParams(wanted): QueryParams<Wanted>,
+    filter: KeyFilter,
+) -> Reply<Page> {
     check_limit(wanted.limit, KEYS_MAX)?;
     let page = filter.scan(&session, &wanted.cursor, wanted.limit).await?;
-    Ok(Json(Page { keys: page.keys.into_iter().map(Datum::from).collect(), cursor: page.next }))
+    Ok(Json(Page {
+        keys: page.keys.into_iter().map(Datum::from).collect(),
+        cursor: page.next,
+    }))
 }
 
 /// Precondition from the `If-Match` or `If-None-Match` header.
@@ -229,11 +319,19 @@ enum Condition {
 }
 
 fn condition_of(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {
-    let tag = |name: HeaderName| headers.get(name).map(|tag| tag.to_str().unwrap_or_default().trim());
+    let tag = |name: HeaderName| {
+        headers
+            .get(name)
+            .map(|tag| tag.to_str().unwrap_or_default().trim())
+    };
     let digest = |tag: &str| {
         let digest = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"'));
-        let digest = digest.filter(|digest| digest.len() == 16 && digest.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        digest.map(str::to_owned).ok_or_else(|| ApiError::malformed("expected one quoted ETag or *"))
+        let digest = digest.filter(|digest| {
+            digest.len() == 16 && digest.bytes().all(|digit| digit.is_ascii_hexdigit())
+        });
+        digest
+            .map(str::to_owned)
+            .ok_or_else(|| ApiError::malformed("expected one quoted ETag or *"))
     };
     match (tag(IF_MATCH), tag(IF_NONE_MATCH)) {
         (None, None) => Ok(None),
@@ -241,12 +339,18 @@ fn condition_of(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {
         (None, Some("*")) => Ok(Some(Condition::Absent)),
         (Some(tag), None) => digest(tag).map(|digest| Some(Condition::Is(digest))),
         (None, Some(tag)) => digest(tag).map(|digest| Some(Condition::IsNot(digest))),
-        (Some(_), Some(_)) => Err(ApiError::malformed("If-Match and If-None-Match cannot be used together")),
+        (Some(_), Some(_)) => Err(ApiError::malformed(
+            "If-Match and If-None-Match cannot be used together",
+        )),
     }
 }
 
 fn unmet() -> ApiError {
-    ApiError::new(StatusCode::PRECONDITION_FAILED, "unmet", "the precondition failed; nothing was changed")
+    ApiError::new(
+        StatusCode::PRECONDITION_FAILED,
+        "unmet",
+        "the precondition failed; nothing was changed",
+    )
 }
 
 /// The ETag equals the server's `DIGEST`, so the server can compare it atomically.

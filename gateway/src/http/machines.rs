@@ -41,7 +41,9 @@ pub(super) fn routes() -> Vec<UtoipaMethodRouter<Pool>> {
 }
 
 fn params_of(input: &impl Serialize) -> Result<Params, ApiError> {
-    serde_json::to_string(input).and_then(|text| serde_json::from_str(&text)).map_err(|_| ApiError::internal())
+    serde_json::to_string(input)
+        .and_then(|text| serde_json::from_str(&text))
+        .map_err(|_| ApiError::internal())
 }
 
 fn respond(json: shards::wire::Value) -> Reply {
@@ -49,7 +51,11 @@ fn respond(json: shards::wire::Value) -> Reply {
 }
 
 async fn run(session: &Session, op: &str, params: Params) -> Reply {
-    respond(session.ask(&machines::command(op, params, Dialect::Rest)?).await?)
+    respond(
+        session
+            .ask(&machines::command(op, params, Dialect::Rest)?)
+            .await?,
+    )
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -63,7 +69,11 @@ struct MachinePage {
 #[utoipa::path(
     get, path = "/v1/machines", tag = "machines",
     params(MachinePage, Scope),
-    responses((status = 200, description = "`items` with `machine`, `versions` and `instances`; `has_more`.", body = Object))
+    responses((
+        status = 200,
+        description = "`items` with `machine`, `versions` and `instances`; `has_more`.",
+        body = Object,
+    ))
 )]
 async fn list(session: Session, QueryParams(input): QueryParams<MachinePage>) -> Reply {
     run(&session, "LIST_MACHINES", params_of(&input)?).await
@@ -81,10 +91,23 @@ struct Version {
 #[utoipa::path(
     get, path = "/v1/machines/{machine}", tag = "machines",
     params(("machine" = String, Path, description = "The machine's name."), Version, Scope),
-    responses((status = 200, description = "`machine`, `version`, `definition` and `checksum`.", body = Object))
+    responses((
+        status = 200,
+        description = "`machine`, `version`, `definition` and `checksum`.",
+        body = Object,
+    ))
 )]
-async fn describe(session: Session, Segments(machine): Segments<String>, QueryParams(input): QueryParams<Version>) -> Reply {
-    run(&session, "GET_MACHINE", params_of(&input)?.with("machine", machine)).await
+async fn describe(
+    session: Session,
+    Segments(machine): Segments<String>,
+    QueryParams(input): QueryParams<Version>,
+) -> Reply {
+    run(
+        &session,
+        "GET_MACHINE",
+        params_of(&input)?.with("machine", machine),
+    )
+    .await
 }
 
 /// A machine definition.
@@ -98,27 +121,45 @@ struct MachineSource {
 
 /// Store an immutable version of a machine.
 #[utoipa::path(
-    put, path = "/v1/machines/{machine}/versions/{version}", tag = "machines", request_body = MachineSource,
+    put,
+    path = "/v1/machines/{machine}/versions/{version}",
+    tag = "machines",
+    request_body = MachineSource,
     params(
         ("machine" = String, Path, description = "The machine's name."),
         ("version" = u32, Path, description = "The version.", format = "uint32"),
         Scope
     ),
-    responses((status = 200, description = "`created`, `stored_checksum` and any `warnings`.", body = Object))
+    responses((
+        status = 200,
+        description = "`created`, `stored_checksum` and any `warnings`.",
+        body = Object,
+    ))
 )]
 async fn define(
     session: Session,
     Segments((machine, version)): Segments<(String, u32)>,
     JsonBody(input): JsonBody<MachineSource>,
 ) -> Reply {
-    run(&session, "PUT_MACHINE", params_of(&input)?.with("machine", machine).with("version", version)).await
+    run(
+        &session,
+        "PUT_MACHINE",
+        params_of(&input)?
+            .with("machine", machine)
+            .with("version", version),
+    )
+    .await
 }
 
 /// Check a definition without storing it.
 #[utoipa::path(
     post, path = "/v1/machine-validations", tag = "machines", request_body = MachineSource,
     params(Scope),
-    responses((status = 200, description = "`valid`, and `problems` with their positions.", body = Object))
+    responses((
+        status = 200,
+        description = "`valid`, and `problems` with their positions.",
+        body = Object,
+    ))
 )]
 async fn validate(session: Session, JsonBody(input): JsonBody<MachineSource>) -> Reply {
     run(&session, "VALIDATE_MACHINE", params_of(&input)?).await
@@ -131,7 +172,12 @@ async fn validate(session: Session, JsonBody(input): JsonBody<MachineSource>) ->
     responses((status = 200, description = "`total` and `states`.", body = Object))
 )]
 async fn count(session: Session, Segments(machine): Segments<String>) -> Reply {
-    run(&session, "COUNT_INSTANCES", Params::default().with("machine", machine)).await
+    run(
+        &session,
+        "COUNT_INSTANCES",
+        Params::default().with("machine", machine),
+    )
+    .await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -150,8 +196,17 @@ struct Drawing {
     params(("machine" = String, Path, description = "The machine's name."), Drawing, Scope),
     responses((status = 200, description = "`graph`, the diagram's source.", body = Object))
 )]
-async fn draw(session: Session, Segments(machine): Segments<String>, QueryParams(input): QueryParams<Drawing>) -> Reply {
-    run(&session, "GRAPH_MACHINE", params_of(&input)?.with("machine", machine)).await
+async fn draw(
+    session: Session,
+    Segments(machine): Segments<String>,
+    QueryParams(input): QueryParams<Drawing>,
+) -> Reply {
+    run(
+        &session,
+        "GRAPH_MACHINE",
+        params_of(&input)?.with("machine", machine),
+    )
+    .await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -203,7 +258,11 @@ struct NewInstance {
 #[utoipa::path(
     post, path = "/v1/instances", tag = "machines", request_body = NewInstance,
     params(Scope),
-    responses((status = 200, description = "`instance_id`, `state` and `wal_offset`.", body = Object))
+    responses((
+        status = 200,
+        description = "`instance_id`, `state` and `wal_offset`.",
+        body = Object,
+    ))
 )]
 async fn create(session: Session, JsonBody(input): JsonBody<NewInstance>) -> Reply {
     run(&session, "CREATE_INSTANCE", params_of(&input)?).await
@@ -224,10 +283,23 @@ struct PointInTime {
 #[utoipa::path(
     get, path = "/v1/instances/{id}", tag = "machines",
     params(("id" = String, Path, description = "The instance ID."), PointInTime, Scope),
-    responses((status = 200, description = "`machine`, `version`, `state`, `ctx`, `last_wal_offset` and times.", body = Object))
+    responses((
+        status = 200,
+        description = "`machine`, `version`, `state`, `ctx`, `last_wal_offset` and times.",
+        body = Object,
+    ))
 )]
-async fn read(session: Session, Segments(id): Segments<String>, QueryParams(input): QueryParams<PointInTime>) -> Reply {
-    run(&session, "GET_INSTANCE", params_of(&input)?.with("instance_id", id)).await
+async fn read(
+    session: Session,
+    Segments(id): Segments<String>,
+    QueryParams(input): QueryParams<PointInTime>,
+) -> Reply {
+    run(
+        &session,
+        "GET_INSTANCE",
+        params_of(&input)?.with("instance_id", id),
+    )
+    .await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -246,10 +318,23 @@ struct Deletion {
 #[utoipa::path(
     delete, path = "/v1/instances/{id}", tag = "machines",
     params(("id" = String, Path, description = "The instance ID."), Deletion, Scope),
-    responses((status = 200, description = "`instance_id`, `deleted` and `wal_offset`.", body = Object))
+    responses((
+        status = 200,
+        description = "`instance_id`, `deleted` and `wal_offset`.",
+        body = Object,
+    ))
 )]
-async fn remove(session: Session, Segments(id): Segments<String>, QueryParams(input): QueryParams<Deletion>) -> Reply {
-    run(&session, "DELETE_INSTANCE", params_of(&input)?.with("instance_id", id)).await
+async fn remove(
+    session: Session,
+    Segments(id): Segments<String>,
+    QueryParams(input): QueryParams<Deletion>,
+) -> Reply {
+    run(
+        &session,
+        "DELETE_INSTANCE",
+        params_of(&input)?.with("instance_id", id),
+    )
+    .await
 }
 
 /// An event to apply.
@@ -276,10 +361,23 @@ struct InstanceEvent {
 #[utoipa::path(
     post, path = "/v1/instances/{id}/events", tag = "machines", request_body = InstanceEvent,
     params(("id" = String, Path, description = "The instance ID."), Scope),
-    responses((status = 200, description = "`from_state`, `to_state`, `ctx` and `wal_offset`.", body = Object))
+    responses((
+        status = 200,
+        description = "`from_state`, `to_state`, `ctx` and `wal_offset`.",
+        body = Object,
+    ))
 )]
-async fn apply(session: Session, Segments(id): Segments<String>, JsonBody(input): JsonBody<InstanceEvent>) -> Reply {
-    run(&session, "APPLY_EVENT", params_of(&input)?.with("instance_id", id)).await
+async fn apply(
+    session: Session,
+    Segments(id): Segments<String>,
+    JsonBody(input): JsonBody<InstanceEvent>,
+) -> Reply {
+    run(
+        &session,
+        "APPLY_EVENT",
+        params_of(&input)?.with("instance_id", id),
+    )
+    .await
 }
 
 /// The target of a migration.
@@ -305,12 +403,28 @@ struct InstanceMigration {
 
 /// Move an instance to another version of its machine.
 #[utoipa::path(
-    post, path = "/v1/instances/{id}/migrations", tag = "machines", request_body = InstanceMigration,
+    post,
+    path = "/v1/instances/{id}/migrations",
+    tag = "machines",
+    request_body = InstanceMigration,
     params(("id" = String, Path, description = "The instance ID."), Scope),
-    responses((status = 200, description = "`from_version`, `version`, `state` and `wal_offset`.", body = Object))
+    responses((
+        status = 200,
+        description = "`from_version`, `version`, `state` and `wal_offset`.",
+        body = Object,
+    ))
 )]
-async fn migrate(session: Session, Segments(id): Segments<String>, JsonBody(input): JsonBody<InstanceMigration>) -> Reply {
-    run(&session, "MIGRATE_INSTANCE", params_of(&input)?.with("instance_id", id)).await
+async fn migrate(
+    session: Session,
+    Segments(id): Segments<String>,
+    JsonBody(input): JsonBody<InstanceMigration>,
+) -> Reply {
+    run(
+        &session,
+        "MIGRATE_INSTANCE",
+        params_of(&input)?.with("instance_id", id),
+    )
+    .await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -328,10 +442,23 @@ struct RecordPage {
 #[utoipa::path(
     get, path = "/v1/instances/{id}/history", tag = "machines",
     params(("id" = String, Path, description = "The instance ID."), RecordPage, Scope),
-    responses((status = 200, description = "`records`, `next_offset` and `has_more`.", body = Object))
+    responses((
+        status = 200,
+        description = "`records`, `next_offset` and `has_more`.",
+        body = Object,
+    ))
 )]
-async fn history(session: Session, Segments(id): Segments<String>, QueryParams(input): QueryParams<RecordPage>) -> Reply {
-    run(&session, "INSTANCE_HISTORY", params_of(&input)?.with("instance_id", id)).await
+async fn history(
+    session: Session,
+    Segments(id): Segments<String>,
+    QueryParams(input): QueryParams<RecordPage>,
+) -> Reply {
+    run(
+        &session,
+        "INSTANCE_HISTORY",
+        params_of(&input)?.with("instance_id", id),
+    )
+    .await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -351,7 +478,11 @@ struct LogPage {
 #[utoipa::path(
     get, path = "/v1/machine-log", tag = "machines",
     params(LogPage, Scope),
-    responses((status = 200, description = "`records`, `next_offset` and `has_more`.", body = Object))
+    responses((
+        status = 200,
+        description = "`records`, `next_offset` and `has_more`.",
+        body = Object,
+    ))
 )]
 async fn log(session: Session, QueryParams(input): QueryParams<LogPage>) -> Reply {
     run(&session, "WAL_READ", params_of(&input)?).await
@@ -389,16 +520,21 @@ struct EventPage {
     responses((status = 200, description = "`events` and `next_offset`.", body = Object))
 )]
 async fn poll(session: Session, QueryParams(mut input): QueryParams<EventPage>) -> Reply {
-    // These are not operation parameters, but `skip_serializing` would also hide them from the OpenAPI description.
+    // These are not operation parameters, but `skip_serializing` would also hide them from the
+    // OpenAPI description.
     let (machine, event) = (input.machine.take(), input.event.take());
     let wait_ms = input.wait_ms.take().unwrap_or(0).min(WAIT_MS_MAX);
-    let params = params_of(&input)?.with("machines", machine.as_slice()).with("events", event.as_slice());
+    let params = params_of(&input)?
+        .with("machines", machine.as_slice())
+        .with("events", event.as_slice());
     if wait_ms == 0 {
         return run(&session, "READ_EVENTS", params).await;
     }
     let mut command = machines::command("READ_EVENTS", params, Dialect::Rest)?;
     command.extend(["BLOCK".to_owned(), wait_ms.to_string()]);
-    let caller = session.caller.renewed(TIMEOUT + Duration::from_millis(wait_ms));
+    let caller = session
+        .caller
+        .renewed(TIMEOUT + Duration::from_millis(wait_ms));
     respond(session.pool.ask_blocking(&caller, &command).await?)
 }
 
@@ -417,7 +553,11 @@ struct MachineBatch {
     responses((status = 200, description = "`results`, one for each operation.", body = Object))
 )]
 async fn batch(session: Session, JsonBody(input): JsonBody<MachineBatch>) -> Reply {
-    respond(session.ask(&machines::atomic_batch(input.ops, Dialect::Rest)?).await?)
+    respond(
+        session
+            .ask(&machines::atomic_batch(input.ops, Dialect::Rest)?)
+            .await?,
+    )
 }
 
 /// Get the size and settings of the state machine store.

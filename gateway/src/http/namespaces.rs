@@ -1,4 +1,5 @@
-//! `/v1/namespaces`: named databases with quotas and retention rules. `/v1/erasures`: deletion by key prefix.
+//! `/v1/namespaces`: named databases with quotas and retention rules. `/v1/erasures`: deletion by
+//! key prefix.
 
 use super::error::{ApiError, Reply};
 use super::input::{JsonBody, Name, Session};
@@ -40,7 +41,11 @@ impl Namespace {
     fn of(told: Value) -> Result<Namespace, ApiError> {
         let mut namespace = Namespace::default();
         for (name, value) in answer::pairs(told)? {
-            let count = if let Value::Integer(count) = value { u64::try_from(count).unwrap_or(0) } else { 0 };
+            let count = if let Value::Integer(count) = value {
+                u64::try_from(count).unwrap_or(0)
+            } else {
+                0
+            };
             match name.as_str() {
                 "number" => namespace.namespace = u16::try_from(count).unwrap_or(0),
                 "keys" => namespace.keys = count,
@@ -62,10 +67,19 @@ impl Namespace {
 }
 
 /// List namespaces that have a name, limits or keys.
-#[utoipa::path(get, path = "/v1/namespaces", tag = "operators", responses((status = 200, description = "Namespaces in numeric order.", body = Vec<Namespace>)))]
+#[utoipa::path(
+    get,
+    path = "/v1/namespaces",
+    tag = "operators",
+    responses((status = 200, description = "Namespaces in numeric order.", body = Vec<Namespace>))
+)]
 pub(super) async fn list(session: Session) -> Reply<Vec<Namespace>> {
     let told = answer::parts(session.ask(&["NAMESPACE", "LIST"]).await?)?;
-    Ok(Json(told.into_iter().map(Namespace::of).collect::<Result<_, _>>()?))
+    Ok(Json(
+        told.into_iter()
+            .map(Namespace::of)
+            .collect::<Result<_, _>>()?,
+    ))
 }
 
 /// Definition of a new namespace.
@@ -86,11 +100,21 @@ pub(super) struct Wanted {
     post, path = "/v1/namespaces", tag = "operators", request_body = Wanted,
     responses((status = 201, description = "The namespace was created.", body = Namespace))
 )]
-pub(super) async fn create(session: Session, JsonBody(wanted): JsonBody<Wanted>) -> Result<(StatusCode, Json<Namespace>), ApiError> {
+pub(super) async fn create(
+    session: Session,
+    JsonBody(wanted): JsonBody<Wanted>,
+) -> Result<(StatusCode, Json<Namespace>), ApiError> {
     let number = wanted.namespace.map(|number| number.to_string());
     let place = number.iter().flat_map(|number| ["DB", number]);
-    let settings = wanted.settings.iter().flat_map(|(name, value)| [name.as_str(), value]);
-    let words: Vec<&str> = ["NAMESPACE", "CREATE", &wanted.name].into_iter().chain(place).chain(settings).collect();
+    let settings = wanted
+        .settings
+        .iter()
+        .flat_map(|(name, value)| [name.as_str(), value]);
+    let words: Vec<&str> = ["NAMESPACE", "CREATE", &wanted.name]
+        .into_iter()
+        .chain(place)
+        .chain(settings)
+        .collect();
     let number = answer::integer(session.ask(&words).await?)?.to_string();
     let made = Namespace::of(session.ask(&["NAMESPACE", "INFO", &number]).await?)?;
     Ok((StatusCode::CREATED, Json(made)))
@@ -98,18 +122,28 @@ pub(super) async fn create(session: Session, JsonBody(wanted): JsonBody<Wanted>)
 
 /// Get a namespace by name or number.
 #[utoipa::path(
-    get, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
+    get,
+    path = "/v1/namespaces/{*namespace}",
+    tag = "operators",
+    params(("namespace" = String, Path)),
     responses((status = 200, description = "The namespace.", body = Namespace))
 )]
 pub(super) async fn read(session: Session, Name(name): Name) -> Reply<Namespace> {
-    let told = session.ask(&[&b"NAMESPACE"[..], b"INFO", &name]).await.map_err(missing)?;
+    let told = session
+        .ask(&[&b"NAMESPACE"[..], b"INFO", &name])
+        .await
+        .map_err(missing)?;
     Ok(Json(Namespace::of(told)?))
 }
 
 /// Change namespace settings atomically.
 #[utoipa::path(
-    patch, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
-    request_body = BTreeMap<String, String>, responses((status = 204, description = "The settings were applied on every core."))
+    patch,
+    path = "/v1/namespaces/{*namespace}",
+    tag = "operators",
+    params(("namespace" = String, Path)),
+    request_body = BTreeMap<String, String>,
+    responses((status = 204, description = "The settings were applied on every core."))
 )]
 pub(super) async fn change(
     session: Session,
@@ -117,8 +151,13 @@ pub(super) async fn change(
     JsonBody(changes): JsonBody<BTreeMap<String, String>>,
 ) -> Result<StatusCode, ApiError> {
     if !changes.is_empty() {
-        let changes = changes.iter().flat_map(|(setting, value)| [setting.as_bytes(), value.as_bytes()]);
-        let words: Vec<&[u8]> = [&b"NAMESPACE"[..], b"CONFIG", &name].into_iter().chain(changes).collect();
+        let changes = changes
+            .iter()
+            .flat_map(|(setting, value)| [setting.as_bytes(), value.as_bytes()]);
+        let words: Vec<&[u8]> = [&b"NAMESPACE"[..], b"CONFIG", &name]
+            .into_iter()
+            .chain(changes)
+            .collect();
         session.ask(&words).await?;
     }
     Ok(StatusCode::NO_CONTENT)
@@ -126,11 +165,17 @@ pub(super) async fn change(
 
 /// Delete a namespace and all its keys.
 #[utoipa::path(
-    delete, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
+    delete,
+    path = "/v1/namespaces/{*namespace}",
+    tag = "operators",
+    params(("namespace" = String, Path)),
     responses((status = 204, description = "The database is now empty and has no name or limits."))
 )]
 pub(super) async fn remove(session: Session, Name(name): Name) -> Result<StatusCode, ApiError> {
-    session.ask(&[&b"NAMESPACE"[..], b"DROP", &name]).await.map_err(missing)?;
+    session
+        .ask(&[&b"NAMESPACE"[..], b"DROP", &name])
+        .await
+        .map_err(missing)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -156,24 +201,43 @@ pub(super) struct Erased {
     memory_bytes: u64,
     /// Whether nothing with the prefix remains.
     is_complete: bool,
-    /// Number of new snapshots after which no retained snapshot contains the keys. Backups are not affected.
+    /// Number of new snapshots after which no retained snapshot contains the keys. Backups are not
+    /// affected.
     snapshots_until_gone: u64,
     /// Erased keys by data type.
     kinds: BTreeMap<String, u64>,
-    /// The counts for versioned keys, jobs and state machines, as in `NAMESPACE ERASE`. `left` counts what could not be erased.
+    /// The counts for versioned keys, jobs and state machines, as in `NAMESPACE ERASE`. `left`
+    /// counts what could not be erased.
     services: BTreeMap<String, u64>,
 }
 
 /// Erase the keys, versioned keys, jobs and state machines with a prefix from a namespace.
 #[utoipa::path(
-    post, path = "/v1/erasures", tag = "operators", params(super::input::Scope), request_body = Erasure,
-    responses((status = 200, description = "The keys were erased, at the namespace's durability level.", body = Erased))
+    post,
+    path = "/v1/erasures",
+    tag = "operators",
+    params(super::input::Scope),
+    request_body = Erasure,
+    responses((
+        status = 200,
+        description = "The keys were erased, at the namespace's durability level.",
+        body = Erased,
+    ))
 )]
 pub(super) async fn erase(session: Session, JsonBody(wanted): JsonBody<Erasure>) -> Reply<Erased> {
-    let told = session.ask_blocking(&["NAMESPACE", "ERASE", &session.caller.namespace, &wanted.prefix]).await?;
+    let told = session
+        .ask_blocking(&[
+            "NAMESPACE",
+            "ERASE",
+            &session.caller.namespace,
+            &wanted.prefix,
+        ])
+        .await?;
     let mut erased = Erased::default();
     for (name, value) in answer::pairs(told)? {
-        let Value::Integer(count) = value else { continue };
+        let Value::Integer(count) = value else {
+            continue;
+        };
         let count = u64::try_from(count).unwrap_or(0);
         match name.as_str() {
             "keys" => erased.keys = count,
@@ -181,7 +245,8 @@ pub(super) async fn erase(session: Session, JsonBody(wanted): JsonBody<Erasure>)
             "complete" => erased.is_complete = count > 0,
             "snapshots-until-gone" => erased.snapshots_until_gone = count,
             "passes" => {}
-            "versioned-keys" | "queues" | "jobs" | "instances" | "machines" | "compactions" | "left" | "skipped-stores" => {
+            "versioned-keys" | "queues" | "jobs" | "instances" | "machines" | "compactions"
+            | "left" | "skipped-stores" => {
                 erased.services.insert(name, count);
             }
             _ => {

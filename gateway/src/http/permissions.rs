@@ -31,23 +31,48 @@ pub(super) struct Permissions {
 
 /// Check whether the caller may run commands. Any user can ask, and nothing is added to `ACL LOG`.
 #[utoipa::path(
-    post, path = "/v1/permissions", tag = "operators", params(Scope), request_body = PermissionRequest,
+    post,
+    path = "/v1/permissions",
+    tag = "operators",
+    params(Scope),
+    request_body = PermissionRequest,
     responses((status = 200, description = "One result per command.", body = Permissions))
 )]
-pub(super) async fn check(session: Session, JsonBody(body): JsonBody<PermissionRequest>) -> Reply<Permissions> {
-    if !(1..=COMMANDS_MAX).contains(&body.commands.len()) || body.commands.iter().any(Vec::is_empty) {
-        return Err(ApiError::malformed(format!("commands: expected 1 to {COMMANDS_MAX} items, each with a command name")));
+pub(super) async fn check(
+    session: Session,
+    JsonBody(body): JsonBody<PermissionRequest>,
+) -> Reply<Permissions> {
+    if !(1..=COMMANDS_MAX).contains(&body.commands.len()) || body.commands.iter().any(Vec::is_empty)
+    {
+        return Err(ApiError::malformed(format!(
+            "commands: expected 1 to {COMMANDS_MAX} items, each with a command name"
+        )));
     }
-    let commands = body.commands.into_iter().map(|args| args.into_iter().map(Datum::into_bytes).collect()).collect::<Result<_, _>>()?;
-    Ok(Json(Permissions { denials: denials(&session, commands).await? }))
+    let commands = body
+        .commands
+        .into_iter()
+        .map(|args| args.into_iter().map(Datum::into_bytes).collect())
+        .collect::<Result<_, _>>()?;
+    Ok(Json(Permissions {
+        denials: denials(&session, commands).await?,
+    }))
 }
 
 /// Authenticates the caller, and returns why it may not run each command.
-pub(super) async fn denials(Session { pool, caller }: &Session, commands: Vec<Vec<Vec<u8>>>) -> Result<Vec<Option<String>>, PoolError> {
+pub(super) async fn denials(
+    Session { pool, caller }: &Session,
+    commands: Vec<Vec<Vec<u8>>>,
+) -> Result<Vec<Option<String>>, PoolError> {
     let user = pool.user_name(caller).await?;
-    // `ACL DRYRUN` is administrative, so the gateway takes full access, on a connection that runs nothing else and is then closed.
+    // `ACL DRYRUN` is administrative, so the gateway takes full access, on a connection that runs
+    // nothing else and is then closed.
     let mut requests = vec![["GATEWAY", "SQL", "ATTACH", ""].map(Vec::from).to_vec()];
-    requests.extend(commands.into_iter().map(|args| [b"ACL".to_vec(), b"DRYRUN".to_vec(), user.clone()].into_iter().chain(args).collect()));
+    requests.extend(commands.into_iter().map(|args| {
+        [b"ACL".to_vec(), b"DRYRUN".to_vec(), user.clone()]
+            .into_iter()
+            .chain(args)
+            .collect()
+    }));
     let (replies, _) = pool.open(Route::Local, caller, &requests).await?;
     let denial = |reply| match reply {
         Value::Status(_) => Ok(None),

@@ -52,8 +52,13 @@ pub(super) struct IndexField {
 
 impl FromReply for IndexField {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
-        let (_, identifier, _, name, _, kind): (Value, _, Value, _, Value, _) = FromReply::from_reply(reply)?;
-        Ok(IndexField { name, identifier, kind })
+        let (_, identifier, _, name, _, kind): (Value, _, Value, _, Value, _) =
+            FromReply::from_reply(reply)?;
+        Ok(IndexField {
+            name,
+            identifier,
+            kind,
+        })
     }
 }
 
@@ -68,7 +73,8 @@ pub(super) struct SearchRequest {
     params: BTreeMap<String, SearchParam>,
     /// The fields to return; all by default.
     fields: Option<Vec<String>>,
-    /// A schema field or distance; by default the distance of a KNN query, the relevance of a text query, or the key.
+    /// A schema field or distance; by default the distance of a KNN query, the relevance of a text
+    /// query, or the key.
     sort_by: Option<String>,
     /// Reverses `sort_by`.
     #[serde(default)]
@@ -85,7 +91,10 @@ pub(super) struct SearchRequest {
 
 /// A query parameter.
 #[derive(Deserialize, ToSchema)]
-#[serde(untagged, expecting = "a parameter must be text, a number or an array of numbers")]
+#[serde(
+    untagged,
+    expecting = "a parameter must be text, a number or an array of numbers"
+)]
 pub(super) enum SearchParam {
     Text(Datum),
     #[schema(value_type = f64)]
@@ -120,24 +129,41 @@ const TIMEOUT_MS_MAX: u32 = 8000;
     responses((status = 200, description = "The names.", body = IndexList))
 )]
 pub(super) async fn list(session: Session) -> Reply<IndexList> {
-    Ok(Json(IndexList { indexes: Vec::from_reply(session.ask(&["FT._LIST"]).await?)? }))
+    Ok(Json(IndexList {
+        indexes: Vec::from_reply(session.ask(&["FT._LIST"]).await?)?,
+    }))
 }
 
 /// Describe a search index.
 #[utoipa::path(
-    get, path = "/v1/indexes/{name}", tag = "search", params(("name" = String, Path, description = "The index."), Scope),
-    responses((status = 200, description = "The definition and its statistics.", body = SearchIndex))
+    get,
+    path = "/v1/indexes/{name}",
+    tag = "search",
+    params(("name" = String, Path, description = "The index."), Scope),
+    responses((
+        status = 200,
+        description = "The definition and its statistics.",
+        body = SearchIndex,
+    ))
 )]
 pub(super) async fn read(session: Session, Segments(name): Segments<String>) -> Reply<SearchIndex> {
-    let mut info = BTreeMap::from_iter(answer::pairs(ask(&session, Command::new("FT.INFO").arg(name)).await?)?);
+    let mut info = BTreeMap::from_iter(answer::pairs(
+        ask(&session, Command::new("FT.INFO").arg(name)).await?,
+    )?);
     let mut take = |name: &str| info.remove(name).ok_or(PoolError::Odd);
-    let prefixes = answer::pairs(take("index_definition")?)?.into_iter().find(|(name, _)| name == "prefixes").ok_or(PoolError::Odd)?.1;
+    let prefixes = answer::pairs(take("index_definition")?)?
+        .into_iter()
+        .find(|(name, _)| name == "prefixes")
+        .ok_or(PoolError::Odd)?
+        .1;
     Ok(Json(SearchIndex {
         prefixes: Vec::from_reply(prefixes)?,
         fields: Vec::from_reply(take("attributes")?)?,
         documents: answer::integer(take("num_docs")?)?,
         memory_bytes: answer::integer(take("memory_bytes")?)?,
-        progress: answer::text(take("percent_indexed")?)?.parse().map_err(|_| PoolError::Odd)?,
+        progress: answer::text(take("percent_indexed")?)?
+            .parse()
+            .map_err(|_| PoolError::Odd)?,
         pending_vectors: answer::integer(take("pending_vectors")?)?,
         failures: answer::integer(take("hash_indexing_failures")?)?,
     }))
@@ -147,20 +173,36 @@ pub(super) async fn read(session: Session, Segments(name): Segments<String>) -> 
 #[utoipa::path(
     post, path = "/v1/indexes/{name}/search", tag = "search", request_body = SearchRequest,
     params(("name" = String, Path, description = "The index."), Scope),
-    responses((status = 200, description = "The matches that the caller may read.", body = SearchResults))
+    responses((
+        status = 200,
+        description = "The matches that the caller may read.",
+        body = SearchResults,
+    ))
 )]
 pub(super) async fn search(
     session: Session,
     Segments(name): Segments<String>,
     JsonBody(body): JsonBody<SearchRequest>,
 ) -> Reply<SearchResults> {
-    let mut items = answer::parts(ask(&session, body.into_command(name)?).await?)?.into_iter().peekable();
+    let mut items = answer::parts(ask(&session, body.into_command(name)?).await?)?
+        .into_iter()
+        .peekable();
     let total = answer::integer(items.next().ok_or(PoolError::Odd)?)?;
     let mut documents = Vec::new();
     while let Some(key) = items.next() {
-        let fields = items.next_if(|item| matches!(item, Value::Array(_))).map(answer::pairs).transpose()?.unwrap_or_default();
-        let fields = fields.into_iter().map(|(name, value)| Ok((name, Datum::from_reply(value)?))).collect::<Result<_, PoolError>>()?;
-        documents.push(SearchDocument { key: Datum::from_reply(key)?, fields });
+        let fields = items
+            .next_if(|item| matches!(item, Value::Array(_)))
+            .map(answer::pairs)
+            .transpose()?
+            .unwrap_or_default();
+        let fields = fields
+            .into_iter()
+            .map(|(name, value)| Ok((name, Datum::from_reply(value)?)))
+            .collect::<Result<_, PoolError>>()?;
+        documents.push(SearchDocument {
+            key: Datum::from_reply(key)?,
+            fields,
+        });
     }
     Ok(Json(SearchResults { total, documents }))
 }
@@ -170,31 +212,58 @@ impl SearchRequest {
         if self.descending && self.sort_by.is_none() {
             return Err(ApiError::malformed("descending needs sort_by"));
         }
-        if self.timeout_ms.is_some_and(|ms| !(1..=TIMEOUT_MS_MAX).contains(&ms)) {
-            return Err(ApiError::malformed(format!("timeout_ms must be from 1 to {TIMEOUT_MS_MAX}")));
+        if self
+            .timeout_ms
+            .is_some_and(|ms| !(1..=TIMEOUT_MS_MAX).contains(&ms))
+        {
+            return Err(ApiError::malformed(format!(
+                "timeout_ms must be from 1 to {TIMEOUT_MS_MAX}"
+            )));
         }
-        let mut command = Command::new("FT.SEARCH").arg(index).arg(self.query).arg("PARAMS").number(2 * self.params.len() as i64);
+        let mut command = Command::new("FT.SEARCH")
+            .arg(index)
+            .arg(self.query)
+            .arg("PARAMS")
+            .number(2 * self.params.len() as i64);
         for (name, value) in self.params {
             command = command.arg(name).arg(match value {
                 SearchParam::Text(text) => text.into_bytes()?,
                 SearchParam::Number(number) => number.to_string().into_bytes(),
-                SearchParam::Vector(vector) => vector.into_iter().flat_map(f32::to_le_bytes).collect(),
+                SearchParam::Vector(vector) => {
+                    vector.into_iter().flat_map(f32::to_le_bytes).collect()
+                }
             });
         }
         if let Some(fields) = self.fields {
             // The `@` keeps a field named "as" from being read as the keyword.
             command = command.arg("RETURN").number(fields.len() as i64);
-            command = fields.into_iter().fold(command, |command, field| command.arg(format!("@{field}")));
+            command = fields
+                .into_iter()
+                .fold(command, |command, field| command.arg(format!("@{field}")));
         }
-        command = command.named("SORTBY", self.sort_by).flag("DESC", self.descending).option("TIMEOUT", self.timeout_ms.map(i64::from));
-        Ok(command.arg("LIMIT").number(self.offset.into()).number(self.limit.unwrap_or(10).into()))
+        command = command
+            .named("SORTBY", self.sort_by)
+            .flag("DESC", self.descending)
+            .option("TIMEOUT", self.timeout_ms.map(i64::from));
+        Ok(command
+            .arg("LIMIT")
+            .number(self.offset.into())
+            .number(self.limit.unwrap_or(10).into()))
     }
 }
 
-/// Uses a dedicated connection, because a long query would delay the other requests on a shared one.
+/// Uses a dedicated connection, because a long query would delay the other requests on a shared
+/// one.
 async fn ask(session: &Session, command: Command) -> Result<Value, ApiError> {
-    session.ask_blocking(command.args()).await.map_err(|error| match error {
-        PoolError::Refused(why) if why.ends_with("no such index") || why == "Unknown index name" => ApiError::not_found("index"),
-        error => error.into(),
-    })
+    session
+        .ask_blocking(command.args())
+        .await
+        .map_err(|error| match error {
+            PoolError::Refused(why)
+                if why.ends_with("no such index") || why == "Unknown index name" =>
+            {
+                ApiError::not_found("index")
+            }
+            error => error.into(),
+        })
 }

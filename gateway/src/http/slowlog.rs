@@ -36,8 +36,8 @@ pub(super) struct Slow {
     name: String,
 }
 
-/// Latency from request arrival to reply, in microseconds. Phases after execution are zero until they are measured, and stay zero if many
-/// requests were slow at once.
+/// Latency from request arrival to reply, in microseconds. Phases after execution are zero until
+/// they are measured, and stay zero if many requests were slow at once.
 #[derive(Serialize, ToSchema)]
 struct Times {
     /// Sum of all phases.
@@ -75,10 +75,19 @@ fn requests_default() -> usize {
     get, path = "/v1/slowlog", tag = "operators", params(Wanted, NodeScope),
     responses((status = 200, description = "Up to `limit` entries.", body = Vec<Slow>))
 )]
-pub(super) async fn list(NodeSession { session, .. }: NodeSession, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<Slow>> {
+pub(super) async fn list(
+    NodeSession { session, .. }: NodeSession,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Reply<Vec<Slow>> {
     check_limit(wanted.limit, REQUESTS_MAX)?;
-    let found = answer::parts(session.ask(&["SLOWLOG", "TIMES", &wanted.limit.to_string()]).await?)?;
-    Ok(Json(found.into_iter().map(slow_of).collect::<Result<_, _>>()?))
+    let found = answer::parts(
+        session
+            .ask(&["SLOWLOG", "TIMES", &wanted.limit.to_string()])
+            .await?,
+    )?;
+    Ok(Json(
+        found.into_iter().map(slow_of).collect::<Result<_, _>>()?,
+    ))
 }
 
 fn slow_of(told: Value) -> Result<Slow, PoolError> {
@@ -107,8 +116,16 @@ fn slow_of(told: Value) -> Result<Slow, PoolError> {
 }
 
 /// Clear the slow log.
-#[utoipa::path(delete, path = "/v1/slowlog", tag = "operators", params(NodeScope), responses((status = 204, description = "The slow log was cleared.")))]
-pub(super) async fn clear(NodeSession { session, .. }: NodeSession) -> Result<StatusCode, ApiError> {
+#[utoipa::path(
+    delete,
+    path = "/v1/slowlog",
+    tag = "operators",
+    params(NodeScope),
+    responses((status = 204, description = "The slow log was cleared."))
+)]
+pub(super) async fn clear(
+    NodeSession { session, .. }: NodeSession,
+) -> Result<StatusCode, ApiError> {
     session.ask(&["SLOWLOG", "RESET"]).await?;
     Ok(StatusCode::NO_CONTENT)
 }

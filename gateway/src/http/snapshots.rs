@@ -22,7 +22,12 @@ pub(super) struct Snapshots {
 }
 
 /// Get the snapshot status.
-#[utoipa::path(get, path = "/v1/snapshots", tag = "operators", responses((status = 200, description = "The snapshot status.", body = Snapshots)))]
+#[utoipa::path(
+    get,
+    path = "/v1/snapshots",
+    tag = "operators",
+    responses((status = 200, description = "The snapshot status.", body = Snapshots))
+)]
 pub(super) async fn read(session: Session) -> Reply<Snapshots> {
     let text = answer::text(session.ask(&["INFO", "persistence"]).await?)?;
     let info = Fields::of_info(&text);
@@ -35,7 +40,12 @@ pub(super) async fn read(session: Session) -> Reply<Snapshots> {
 }
 
 /// Start a background snapshot.
-#[utoipa::path(post, path = "/v1/snapshots", tag = "operators", responses((status = 202, description = "The snapshot was started.")))]
+#[utoipa::path(
+    post,
+    path = "/v1/snapshots",
+    tag = "operators",
+    responses((status = 202, description = "The snapshot was started."))
+)]
 pub(super) async fn begin(session: Session) -> Result<StatusCode, ApiError> {
     match session.ask(&["BGSAVE"]).await {
         Ok(_) => Ok(StatusCode::ACCEPTED),

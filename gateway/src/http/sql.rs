@@ -20,7 +20,8 @@ use utoipa::ToSchema;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SqlRequest {
-    /// One or more statements, separated by semicolons. They form one transaction unless they commit.
+    /// One or more statements, separated by semicolons. They form one transaction unless they
+    /// commit.
     query: String,
     /// Default: `postgres`.
     database: Option<String>,
@@ -64,27 +65,59 @@ pub(super) async fn query(
         Proof::None | Proof::Certificate(_) => None,
     };
     let (secret, origin) = (&setup.config.secret, session.caller.origin);
-    let request = json!({"secret": secret, "origin": origin, "user": user, "token": token, "database": database, "query": body.query});
-    let is_off = |_| ApiError::new(StatusCode::CONFLICT, "sql_unavailable", "SQL is not running; start the server with --sql-port");
+    let request = json!({
+        "secret": secret,
+        "origin": origin,
+        "user": user,
+        "token": token,
+        "database": database,
+        "query": body.query
+    });
+    let is_off = |_| {
+        ApiError::new(
+            StatusCode::CONFLICT,
+            "sql_unavailable",
+            "SQL is not running; start the server with --sql-port",
+        )
+    };
     let mut stream = connect(&setup).await.map_err(is_off)?;
     let exchange = async {
         let mut reply = Vec::new();
-        stream.write_all(format!("{request}\n").as_bytes()).await.ok()?;
+        stream
+            .write_all(format!("{request}\n").as_bytes())
+            .await
+            .ok()?;
         stream.read_to_end(&mut reply).await.ok()?;
         serde_json::from_slice::<Result<Vec<SqlResult>, (String, String)>>(&reply).ok()
     };
-    let outcome = tokio::time::timeout_at(session.caller.until, exchange).await.map_err(|_| PoolError::Late)?;
-    match outcome.unwrap_or_else(|| Err(("08007".to_owned(), "the SQL process exited; the outcome is unknown".to_owned()))) {
+    let outcome = tokio::time::timeout_at(session.caller.until, exchange)
+        .await
+        .map_err(|_| PoolError::Late)?;
+    match outcome.unwrap_or_else(|| {
+        Err((
+            "08007".to_owned(),
+            "the SQL process exited; the outcome is unknown".to_owned(),
+        ))
+    }) {
         Ok(results) => Ok(Json(SqlReply { results })),
         Err((code, message)) => Err(ApiError::new(status_of(&code), &code, message)),
     }
 }
 
 async fn connect(setup: &Setup) -> io::Result<UnixStream> {
-    let stream = UnixStream::connect(format!("\0{}.sql", setup.config.door.trim_start_matches('@'))).await?;
-    // Any user can bind an abstract socket while the SQL process does not, and must not receive the secret.
+    let stream = UnixStream::connect(format!(
+        "\0{}.sql",
+        setup.config.door.trim_start_matches('@')
+    ))
+    .await?;
+    // Any user can bind an abstract socket while the SQL process does not, and must not receive the
+    // secret.
     let own_uid = UnixStream::pair()?.0.peer_cred()?.uid();
-    if stream.peer_cred()?.uid() == own_uid { Ok(stream) } else { Err(io::ErrorKind::PermissionDenied.into()) }
+    if stream.peer_cred()?.uid() == own_uid {
+        Ok(stream)
+    } else {
+        Err(io::ErrorKind::PermissionDenied.into())
+    }
 }
 
 fn status_of(sqlstate: &str) -> StatusCode {

@@ -119,7 +119,13 @@ struct Core {
 }
 
 /// Get the server status.
-#[utoipa::path(get, path = "/v1/status", tag = "operators", params(NodeScope), responses((status = 200, description = "The server status.", body = Status)))]
+#[utoipa::path(
+    get,
+    path = "/v1/status",
+    tag = "operators",
+    params(NodeScope),
+    responses((status = 200, description = "The server status.", body = Status))
+)]
 pub(super) async fn tell(
     NodeSession { session, .. }: NodeSession,
     Extension(check_health): Extension<Option<CheckHealth>>,
@@ -127,14 +133,17 @@ pub(super) async fn tell(
     let text = answer::text(session.ask(&["INFO"]).await?)?;
     let info = Fields::of_info(&text);
     let problems = check_health.map(|check| check(&text)).unwrap_or_default();
-    let cores = info.numbered("core").into_iter().map(|(core, fields)| Core {
-        core,
-        cpu: fields.number("cpu"),
-        utilisation: fields.number("utilisation"),
-        keys: fields.number("keys"),
-        memory: fields.number("memory"),
-        clients: fields.number("clients"),
-    });
+    let cores = info
+        .numbered("core")
+        .into_iter()
+        .map(|(core, fields)| Core {
+            core,
+            cpu: fields.number("cpu"),
+            utilisation: fields.number("utilisation"),
+            keys: fields.number("keys"),
+            memory: fields.number("memory"),
+            clients: fields.number("clients"),
+        });
     Ok(Json(Status {
         version: info.text("corewheel_version"),
         redis_version: info.text("redis_version"),
@@ -143,8 +152,15 @@ pub(super) async fn tell(
         io: info.text("io_backend"),
         durability: info.text("durability"),
         is_loading: info.text("loading") == "1",
-        problems: problems.into_iter().map(|(what, fix)| HealthProblem { what, fix }).collect(),
-        keys: info.numbered("db").iter().map(|(_, fields)| fields.number::<u64>("keys")).sum(),
+        problems: problems
+            .into_iter()
+            .map(|(what, fix)| HealthProblem { what, fix })
+            .collect(),
+        keys: info
+            .numbered("db")
+            .iter()
+            .map(|(_, fields)| fields.number::<u64>("keys"))
+            .sum(),
         clients: Clients {
             connected: info.number("connected_clients"),
             blocked: info.number("blocked_clients"),
@@ -156,15 +172,17 @@ pub(super) async fn tell(
             resident: info.number("used_memory_rss"),
             policy: info.text("maxmemory_policy"),
         },
-        spill: Some(info.text("spill_status")).filter(|status| !status.is_empty()).map(|status| Spill {
-            status,
-            live_bytes: info.number("spill_live_bytes"),
-            capacity_bytes: info.number("spill_capacity_bytes"),
-            file_bytes: info.number("spill_file_bytes"),
-            read_p50_us: info.number("spill_read_p50_usec"),
-            read_p99_us: info.number("spill_read_p99_usec"),
-            write_amplification: info.number("spill_write_amplification"),
-        }),
+        spill: Some(info.text("spill_status"))
+            .filter(|status| !status.is_empty())
+            .map(|status| Spill {
+                status,
+                live_bytes: info.number("spill_live_bytes"),
+                capacity_bytes: info.number("spill_capacity_bytes"),
+                file_bytes: info.number("spill_file_bytes"),
+                read_p50_us: info.number("spill_read_p50_usec"),
+                read_p99_us: info.number("spill_read_p99_usec"),
+                write_amplification: info.number("spill_write_amplification"),
+            }),
         traffic: Traffic {
             commands: info.number("total_commands_processed"),
             commands_per_s: info.number("instantaneous_ops_per_sec"),

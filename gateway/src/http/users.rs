@@ -30,9 +30,16 @@ pub(super) struct User {
 }
 
 /// List user names.
-#[utoipa::path(get, path = "/v1/users", tag = "operators", responses((status = 200, description = "Sorted user names.", body = Vec<String>)))]
+#[utoipa::path(
+    get,
+    path = "/v1/users",
+    tag = "operators",
+    responses((status = 200, description = "Sorted user names.", body = Vec<String>))
+)]
 pub(super) async fn list(session: Session) -> Reply<Vec<String>> {
-    Ok(Json(Vec::from_reply(session.ask(&["ACL", "USERS"]).await?)?))
+    Ok(Json(Vec::from_reply(
+        session.ask(&["ACL", "USERS"]).await?,
+    )?))
 }
 
 /// Get a user and its permissions.
@@ -42,10 +49,16 @@ pub(super) async fn list(session: Session) -> Reply<Vec<String>> {
 )]
 pub(super) async fn read(session: Session, Name(name): Name) -> Reply<User> {
     let told = session.ask(&[&b"ACL"[..], b"GETUSER", &name]).await?;
-    if matches!(told, shards::wire::Value::NullBulk | shards::wire::Value::NullArray) {
+    if matches!(
+        told,
+        shards::wire::Value::NullBulk | shards::wire::Value::NullArray
+    ) {
         return Err(ApiError::not_found("user"));
     }
-    let mut user = User { name: String::from_utf8_lossy(&name).into_owned(), ..User::default() };
+    let mut user = User {
+        name: String::from_utf8_lossy(&name).into_owned(),
+        ..User::default()
+    };
     for (field, value) in answer::pairs(told)? {
         match field.as_str() {
             "flags" => {
@@ -74,25 +87,53 @@ pub(super) struct Rules {
 
 /// Create or replace a user.
 #[utoipa::path(
-    put, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)), request_body = Rules,
+    put,
+    path = "/v1/users/{*name}",
+    tag = "operators",
+    params(("name" = String, Path)),
+    request_body = Rules,
     responses((status = 204, description = "The rules were applied on every core."))
 )]
-pub(super) async fn replace(session: Session, name: Name, JsonBody(rules): JsonBody<Rules>) -> Result<StatusCode, ApiError> {
+pub(super) async fn replace(
+    session: Session,
+    name: Name,
+    JsonBody(rules): JsonBody<Rules>,
+) -> Result<StatusCode, ApiError> {
     set(session, name, &["reset"], rules).await
 }
 
 /// Add rules to a user, creating the user if necessary.
 #[utoipa::path(
-    patch, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)), request_body = Rules,
+    patch,
+    path = "/v1/users/{*name}",
+    tag = "operators",
+    params(("name" = String, Path)),
+    request_body = Rules,
     responses((status = 204, description = "The rules were applied on every core."))
 )]
-pub(super) async fn change(session: Session, name: Name, JsonBody(rules): JsonBody<Rules>) -> Result<StatusCode, ApiError> {
+pub(super) async fn change(
+    session: Session,
+    name: Name,
+    JsonBody(rules): JsonBody<Rules>,
+) -> Result<StatusCode, ApiError> {
     set(session, name, &[], rules).await
 }
 
-async fn set(session: Session, Name(name): Name, first: &[&str], Rules { rules }: Rules) -> Result<StatusCode, ApiError> {
-    let rules = first.iter().copied().chain(rules.iter().map(String::as_str)).map(str::as_bytes);
-    let words: Vec<&[u8]> = [&b"ACL"[..], b"SETUSER", &name].into_iter().chain(rules).collect();
+async fn set(
+    session: Session,
+    Name(name): Name,
+    first: &[&str],
+    Rules { rules }: Rules,
+) -> Result<StatusCode, ApiError> {
+    let rules = first
+        .iter()
+        .copied()
+        .chain(rules.iter().map(String::as_str))
+        .map(str::as_bytes);
+    let words: Vec<&[u8]> = [&b"ACL"[..], b"SETUSER", &name]
+        .into_iter()
+        .chain(rules)
+        .collect();
     session.ask(&words).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,4 +1,5 @@
-//! `/v1/values`: pages of a value of any type. `/v1/key-summaries`: a key listing with types and TTLs.
+//! `/v1/values`: pages of a value of any type. `/v1/key-summaries`: a key listing with types and
+//! TTLs.
 //!
 //! The key is a query parameter, because browsers rewrite a path segment such as `..`.
 
@@ -36,7 +37,12 @@ impl Paging {
     }
 
     fn offset(&self) -> Result<usize, ApiError> {
-        self.cursor.as_deref().unwrap_or("0").parse::<u32>().map(|offset| offset as usize).map_err(|_| ApiError::bad_cursor())
+        self.cursor
+            .as_deref()
+            .unwrap_or("0")
+            .parse::<u32>()
+            .map(|offset| offset as usize)
+            .map_err(|_| ApiError::bad_cursor())
     }
 }
 
@@ -60,14 +66,19 @@ impl From<Vec<u8>> for Excerpt {
     fn from(mut bytes: Vec<u8>) -> Excerpt {
         let length = bytes.len();
         truncate(&mut bytes);
-        Excerpt { omitted_bytes: length - bytes.len(), data: bytes.into() }
+        Excerpt {
+            omitted_bytes: length - bytes.len(),
+            data: bytes.into(),
+        }
     }
 }
 
 /// Truncates to the excerpt size without splitting a character of UTF-8 text.
 fn truncate(bytes: &mut Vec<u8>) {
     if bytes.len() > EXCERPT_BYTES_MAX {
-        let split = str::from_utf8(&bytes[..EXCERPT_BYTES_MAX]).err().filter(|error| error.error_len().is_none());
+        let split = str::from_utf8(&bytes[..EXCERPT_BYTES_MAX])
+            .err()
+            .filter(|error| error.error_len().is_none());
         bytes.truncate(split.map_or(EXCERPT_BYTES_MAX, |error| error.valid_up_to()));
     }
 }
@@ -89,7 +100,8 @@ struct KeySummary {
 #[derive(Serialize, ToSchema)]
 pub(super) struct KeySummaries {
     keys: Vec<KeySummary>,
-    /// The number of keys in the namespace. Present with `total=true`, if the caller may run `DBSIZE`.
+    /// The number of keys in the namespace. Present with `total=true`, if the caller may run
+    /// `DBSIZE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     total: Option<i64>,
     /// Cursor for the next page; null on the last page.
@@ -118,7 +130,13 @@ pub(super) async fn list(
     QueryParams(details): QueryParams<Details>,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Reply<KeySummaries> {
-    let page = filter.scan(&session, paging.cursor.as_deref().unwrap_or_default(), paging.limit()?).await?;
+    let page = filter
+        .scan(
+            &session,
+            paging.cursor.as_deref().unwrap_or_default(),
+            paging.limit()?,
+        )
+        .await?;
     let Session { pool, caller } = &session;
     let mut requests: Vec<Vec<&[u8]>> = Vec::new();
     for key in &page.keys {
@@ -130,11 +148,22 @@ pub(super) async fn list(
         key: key.into(),
         r#type: replies.next().and_then(|kind| answer::text(kind).ok()),
         ttl_ms: replies.next().and_then(ttl_ms),
-        memory_bytes: details.sizes.then(|| answer::integer(replies.next()?).ok()).flatten(),
+        memory_bytes: details
+            .sizes
+            .then(|| answer::integer(replies.next()?).ok())
+            .flatten(),
     };
     let keys = page.keys.into_iter().map(summary).collect();
-    let total = if details.total { pool.count_keys(caller).await.ok() } else { None };
-    Ok(Json(KeySummaries { keys, total, cursor: page.next }))
+    let total = if details.total {
+        pool.count_keys(caller).await.ok()
+    } else {
+        None
+    };
+    Ok(Json(KeySummaries {
+        keys,
+        total,
+        cursor: page.next,
+    }))
 }
 
 fn ttl_ms(reply: Value) -> Option<i64> {
@@ -150,8 +179,8 @@ pub(super) struct ValuePage {
     ttl_ms: Option<i64>,
     /// Bytes of a string or of a JSON document's text, or elements of a collection.
     length: usize,
-    /// By type: one `[chunk]` of a string or JSON document, `[field, value]`, `[index, element]`, `[member]`, `[member, score]` or
-    /// `[id, field, value, …]`.
+    /// By type: one `[chunk]` of a string or JSON document, `[field, value]`, `[index, element]`,
+    /// `[member]`, `[member, score]` or `[id, field, value, …]`.
     rows: Vec<Vec<Excerpt>>,
     /// Cursor for the next page; null on the last page.
     cursor: Option<String>,
@@ -159,31 +188,64 @@ pub(super) struct ValuePage {
 
 /// Read a page of a value of any type.
 #[utoipa::path(
-    get, path = "/v1/values", tag = "keys", params(("key" = String, Query, description = "The key."), Paging, Scope),
+    get,
+    path = "/v1/values",
+    tag = "keys",
+    params(("key" = String, Query, description = "The key."), Paging, Scope),
     responses((status = 200, description = "A page of the value.", body = ValuePage))
 )]
-pub(super) async fn read(session: Session, QueryParams(paging): QueryParams<Paging>, RawQuery(query): RawQuery) -> Reply<ValuePage> {
-    let key =
-        query_bytes(query.as_deref().unwrap_or_default(), "key").ok_or_else(|| ApiError::malformed("missing query parameter `key`"))?;
-    let reader = Reader { session, key, limit: paging.limit()? };
+pub(super) async fn read(
+    session: Session,
+    QueryParams(paging): QueryParams<Paging>,
+    RawQuery(query): RawQuery,
+) -> Reply<ValuePage> {
+    let key = query_bytes(query.as_deref().unwrap_or_default(), "key")
+        .ok_or_else(|| ApiError::malformed("missing query parameter `key`"))?;
+    let reader = Reader {
+        session,
+        key,
+        limit: paging.limit()?,
+    };
     let kind = answer::text(reader.call("TYPE", &[]).await?)?;
     let cursor = paging.cursor.as_deref();
     let (length, (rows, cursor)) = match kind.as_str() {
         "none" => return Err(ApiError::not_found("key")),
-        "string" => (reader.length("STRLEN").await?, reader.string(paging.offset()?).await?),
-        "hash" => (reader.length("HLEN").await?, reader.scan("HSCAN", cursor, 2).await?),
-        "set" => (reader.length("SCARD").await?, reader.scan("SSCAN", cursor, 1).await?),
-        "list" => (reader.length("LLEN").await?, reader.list(paging.offset()?).await?),
-        "zset" => (reader.length("ZCARD").await?, reader.sorted_set(paging.offset()?).await?),
+        "string" => (
+            reader.length("STRLEN").await?,
+            reader.string(paging.offset()?).await?,
+        ),
+        "hash" => (
+            reader.length("HLEN").await?,
+            reader.scan("HSCAN", cursor, 2).await?,
+        ),
+        "set" => (
+            reader.length("SCARD").await?,
+            reader.scan("SSCAN", cursor, 1).await?,
+        ),
+        "list" => (
+            reader.length("LLEN").await?,
+            reader.list(paging.offset()?).await?,
+        ),
+        "zset" => (
+            reader.length("ZCARD").await?,
+            reader.sorted_set(paging.offset()?).await?,
+        ),
         "stream" => (reader.length("XLEN").await?, reader.stream(cursor).await?),
         DOCUMENT_TYPE => reader.document(paging.offset()?).await?,
-        _ => return Err(ApiError::malformed(format!("a value of type {kind} can only be read with its own commands"))),
+        _ => {
+            return Err(ApiError::malformed(format!(
+                "a value of type {kind} can only be read with its own commands"
+            )));
+        }
     };
     Ok(Json(ValuePage {
         r#type: kind,
         ttl_ms: ttl_ms(reader.call("PTTL", &[]).await?),
         length,
-        rows: rows.into_iter().map(|row| row.into_iter().map(Excerpt::from).collect()).collect(),
+        rows: rows
+            .into_iter()
+            .map(|row| row.into_iter().map(Excerpt::from).collect())
+            .collect(),
         cursor,
     }))
 }
@@ -202,46 +264,108 @@ struct Reader {
 
 impl Reader {
     async fn string(&self, offset: usize) -> Result<Page, PoolError> {
-        let reply = self.call("GETRANGE", &[&offset.to_string(), &(offset + EXCERPT_BYTES_MAX).to_string()]).await?;
+        let reply = self
+            .call(
+                "GETRANGE",
+                &[
+                    &offset.to_string(),
+                    &(offset + EXCERPT_BYTES_MAX).to_string(),
+                ],
+            )
+            .await?;
         Ok(text_page(offset, answer::bytes(reply)?.unwrap_or_default()))
     }
 
     /// The length of a document's compact text, and a page of it.
     async fn document(&self, offset: usize) -> Result<(usize, Page), PoolError> {
         let text = answer::bytes(self.call("JSON.GET", &[]).await?)?.unwrap_or_default();
-        Ok((text.len(), text_page(offset, text.iter().skip(offset).take(EXCERPT_BYTES_MAX + 1).copied().collect())))
+        Ok((
+            text.len(),
+            text_page(
+                offset,
+                text.iter()
+                    .skip(offset)
+                    .take(EXCERPT_BYTES_MAX + 1)
+                    .copied()
+                    .collect(),
+            ),
+        ))
     }
 
     async fn length(&self, command: &str) -> Result<usize, PoolError> {
         Ok(answer::integer(self.call(command, &[]).await?)? as usize)
     }
 
-    async fn scan(&self, command: &str, cursor: Option<&str>, width: usize) -> Result<Page, PoolError> {
-        let items = flatten(self.call(command, &[cursor.unwrap_or("0"), "COUNT", &self.limit.to_string()]).await?);
+    async fn scan(
+        &self,
+        command: &str,
+        cursor: Option<&str>,
+        width: usize,
+    ) -> Result<Page, PoolError> {
+        let items = flatten(
+            self.call(
+                command,
+                &[cursor.unwrap_or("0"), "COUNT", &self.limit.to_string()],
+            )
+            .await?,
+        );
         let (next, items) = items.split_first().ok_or(PoolError::Odd)?;
-        Ok((items.chunks(width).map(Vec::from).collect(), (next != b"0").then(|| next.escape_ascii().to_string())))
+        Ok((
+            items.chunks(width).map(Vec::from).collect(),
+            (next != b"0").then(|| next.escape_ascii().to_string()),
+        ))
     }
 
     async fn list(&self, offset: usize) -> Result<Page, PoolError> {
         let end = (offset + self.limit).to_string();
         let items = flatten(self.call("LRANGE", &[&offset.to_string(), &end]).await?);
-        Ok(self.page((offset..).zip(items).map(|(index, item)| vec![index.to_string().into_bytes(), item]), |_| end))
+        Ok(self.page(
+            (offset..)
+                .zip(items)
+                .map(|(index, item)| vec![index.to_string().into_bytes(), item]),
+            |_| end,
+        ))
     }
 
     async fn sorted_set(&self, offset: usize) -> Result<Page, PoolError> {
         let end = (offset + self.limit).to_string();
-        let items = flatten(self.call("ZRANGE", &[&offset.to_string(), &end, "WITHSCORES"]).await?);
+        let items = flatten(
+            self.call("ZRANGE", &[&offset.to_string(), &end, "WITHSCORES"])
+                .await?,
+        );
         Ok(self.page(items.chunks(2).map(Vec::from), |_| end))
     }
 
     /// Newest entries first.
     async fn stream(&self, cursor: Option<&str>) -> Result<Page, PoolError> {
-        let entries = answer::parts(self.call("XREVRANGE", &[cursor.unwrap_or("+"), "-", "COUNT", &(self.limit + 1).to_string()]).await?)?;
-        Ok(self.page(entries.into_iter().map(flatten), |next| next.first().map(|id| id.escape_ascii().to_string()).unwrap_or_default()))
+        let entries = answer::parts(
+            self.call(
+                "XREVRANGE",
+                &[
+                    cursor.unwrap_or("+"),
+                    "-",
+                    "COUNT",
+                    &(self.limit + 1).to_string(),
+                ],
+            )
+            .await?,
+        )?;
+        Ok(self.page(entries.into_iter().map(flatten), |next| {
+            next.first()
+                .map(|id| id.escape_ascii().to_string())
+                .unwrap_or_default()
+        }))
     }
 
-    fn page(&self, mut rows: impl Iterator<Item = Row>, cursor_of: impl FnOnce(Row) -> String) -> Page {
-        (rows.by_ref().take(self.limit).collect(), rows.next().map(cursor_of))
+    fn page(
+        &self,
+        mut rows: impl Iterator<Item = Row>,
+        cursor_of: impl FnOnce(Row) -> String,
+    ) -> Page {
+        (
+            rows.by_ref().take(self.limit).collect(),
+            rows.next().map(cursor_of),
+        )
     }
 
     async fn call(&self, command: &str, args: &[&str]) -> Result<Value, PoolError> {

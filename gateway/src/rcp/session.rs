@@ -5,7 +5,9 @@ use super::watch::Subscriptions;
 use super::wire::{self, Outcome, PIPELINE_MAX};
 use crate::answer;
 use crate::caller::{Caller, Proof};
-use crate::machines::{self, BATCH_OPS_MAX, Command, Dialect, MachineOperation, Params, bad_request};
+use crate::machines::{
+    self, BATCH_OPS_MAX, Command, Dialect, MachineOperation, Params, bad_request,
+};
 use crate::pool::{Pool, PoolError, TIMEOUT};
 use client::rcp::{FrameError, PAYLOAD_BYTES_MAX, VERSION};
 use serde::Deserialize;
@@ -18,7 +20,8 @@ const FEATURES: [&str; 4] = ["idempotency", "batch", "wal_read", "watch"];
 /// How API tokens and JWTs begin. Any other bearer token is the default user's password.
 const TOKEN_PREFIXES: [&str; 2] = ["cwt_", "eyJ"];
 const BATCH_DEPTH_MAX: usize = 4;
-/// The results of a best-effort batch beyond this size are left out, so that the response fits a frame.
+/// The results of a best-effort batch beyond this size are left out, so that the response fits a
+/// frame.
 const BATCH_RESULT_BYTES_MAX: usize = 12 * 1024 * 1024;
 
 #[derive(Deserialize, PartialEq)]
@@ -48,7 +51,14 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(pool: Pool, caller: Caller, subscriptions: Subscriptions) -> Session {
-        Session { pool, caller, batch_depth: 0, subscriptions, uses_lines: false, is_closing: false }
+        Session {
+            pool,
+            caller,
+            batch_depth: 0,
+            subscriptions,
+            uses_lines: false,
+            is_closing: false,
+        }
     }
 
     pub(super) fn tenant(&self) -> Tenant {
@@ -56,20 +66,28 @@ impl Session {
     }
 
     /// Runs operations in order. Consecutive commands share one round trip.
-    pub(super) async fn run(&mut self, operations: Vec<Result<MachineOperation, PoolError>>) -> Vec<Outcome> {
+    pub(super) async fn run(
+        &mut self,
+        operations: Vec<Result<MachineOperation, PoolError>>,
+    ) -> Vec<Outcome> {
         let (mut outcomes, mut commands) = (Vec::new(), Vec::new());
         for operation in operations {
             let other = match operation {
-                Ok(MachineOperation { op, params }) if machines::is_command(&op) => match machines::command(&op, params, Dialect::Rcp) {
-                    Ok(command) => {
-                        if commands.last().is_some_and(|last| !machines::may_pipeline(last, &command)) {
-                            outcomes.extend(self.pipeline(std::mem::take(&mut commands)).await);
+                Ok(MachineOperation { op, params }) if machines::is_command(&op) => {
+                    match machines::command(&op, params, Dialect::Rcp) {
+                        Ok(command) => {
+                            if commands
+                                .last()
+                                .is_some_and(|last| !machines::may_pipeline(last, &command))
+                            {
+                                outcomes.extend(self.pipeline(std::mem::take(&mut commands)).await);
+                            }
+                            commands.push(command);
+                            continue;
                         }
-                        commands.push(command);
-                        continue;
+                        Err(error) => Err(error),
                     }
-                    Err(error) => Err(error),
-                },
+                }
                 other => other,
             };
             outcomes.extend(self.pipeline(std::mem::take(&mut commands)).await);
@@ -83,14 +101,27 @@ impl Session {
         if commands.is_empty() {
             return Vec::new();
         }
-        let outcome = |reply| if let Value::Error(error) = reply { Err(PoolError::Refused(error)) } else { answer::text(reply) };
-        match self.pool.ask_all(&self.caller.renewed(TIMEOUT), &commands).await {
+        let outcome = |reply| {
+            if let Value::Error(error) = reply {
+                Err(PoolError::Refused(error))
+            } else {
+                answer::text(reply)
+            }
+        };
+        match self
+            .pool
+            .ask_all(&self.caller.renewed(TIMEOUT), &commands)
+            .await
+        {
             Ok(replies) => replies.into_iter().map(outcome).collect(),
             Err(error) => vec![Err(error); commands.len()],
         }
     }
 
-    async fn run_other(&mut self, MachineOperation { op, mut params }: MachineOperation) -> Outcome {
+    async fn run_other(
+        &mut self,
+        MachineOperation { op, mut params }: MachineOperation,
+    ) -> Outcome {
         let (pool, caller) = (&self.pool, &self.caller.renewed(TIMEOUT));
         let result = match op.as_str() {
             "BATCH" => return self.batch(params).await,
@@ -103,11 +134,21 @@ impl Session {
             }
             "INFO" => {
                 self.check_login().await?;
-                identify(json!({"features": FEATURES, "max_frame_bytes": PAYLOAD_BYTES_MAX, "max_batch_ops": BATCH_OPS_MAX}))
+                identify(json!({
+                    "features": FEATURES,
+                    "max_frame_bytes": PAYLOAD_BYTES_MAX,
+                    "max_batch_ops": BATCH_OPS_MAX
+                }))
             }
-            "WATCH_INSTANCE" => self.subscriptions.watch_instance(pool, caller, params).await?,
+            "WATCH_INSTANCE" => {
+                self.subscriptions
+                    .watch_instance(pool, caller, params)
+                    .await?
+            }
             "WATCH_ALL" => self.subscriptions.watch_all(pool, caller, params).await?,
-            "UNWATCH" => self.subscriptions.unwatch(&params.require::<String>("subscription_id")?),
+            "UNWATCH" => self
+                .subscriptions
+                .unwatch(&params.require::<String>("subscription_id")?),
             "SNAPSHOT_INSTANCE" => admin::snapshot_instance(pool, caller, params).await?,
             "WAL_STATS" => admin::wal_stats(pool, caller).await?,
             "COMPACT" => admin::compact(pool, caller, params).await?,
@@ -128,26 +169,50 @@ impl Session {
         if let Some(namespace) = params.take("namespace")? {
             self.caller.namespace = namespace;
         }
-        self.uses_lines |= modes.iter().any(|mode| mode == "jsonl") && modes.iter().all(|mode| mode != "binary_json");
-        let features: Vec<_> = FEATURES.into_iter().filter(|feature| wanted.iter().any(|wanted| wanted == feature)).collect();
-        Ok(identify(json!({"wire_mode": if self.uses_lines { "jsonl" } else { "binary_json" }, "features": features})))
+        self.uses_lines |= modes.iter().any(|mode| mode == "jsonl")
+            && modes.iter().all(|mode| mode != "binary_json");
+        let features: Vec<_> = FEATURES
+            .into_iter()
+            .filter(|feature| wanted.iter().any(|wanted| wanted == feature))
+            .collect();
+        Ok(identify(json!({
+            "wire_mode": if self.uses_lines { "jsonl" } else { "binary_json" },
+            "features": features
+        })))
     }
 
     async fn log_in(&mut self, mut params: Params) -> Result<Json, PoolError> {
         let token = Zeroizing::new(params.require::<String>("token")?);
         if params.require::<String>("method")? != "bearer" || token.is_empty() {
-            return Err(PoolError::Refused("AUTH_FAILED expected the method `bearer` and a token".to_owned()));
+            return Err(PoolError::Refused(
+                "AUTH_FAILED expected the method `bearer` and a token".to_owned(),
+            ));
         }
-        let is_token = TOKEN_PREFIXES.iter().any(|prefix| token.starts_with(prefix));
-        let proof = if is_token { Proof::Token(token) } else { Proof::Password { user: String::new(), password: token } };
+        let is_token = TOKEN_PREFIXES
+            .iter()
+            .any(|prefix| token.starts_with(prefix));
+        let proof = if is_token {
+            Proof::Token(token)
+        } else {
+            Proof::Password {
+                user: String::new(),
+                password: token,
+            }
+        };
         let previous = std::mem::replace(&mut self.caller.proof, proof);
-        self.check_login().await.inspect_err(|_| self.caller.proof = previous)?;
+        self.check_login()
+            .await
+            .inspect_err(|_| self.caller.proof = previous)?;
         Ok(json!({"authenticated": true}))
     }
 
     /// Fails unless the client is authenticated. Permissions are checked when a command runs.
     pub(super) async fn check_login(&self) -> Result<(), PoolError> {
-        match self.pool.ask(&self.caller.renewed(TIMEOUT), &["PING"]).await {
+        match self
+            .pool
+            .ask(&self.caller.renewed(TIMEOUT), &["PING"])
+            .await
+        {
             Err(PoolError::Refused(error)) if error.starts_with("NOPERM") => Ok(()),
             reply => reply.map(drop),
         }
@@ -155,28 +220,48 @@ impl Session {
 
     async fn batch(&mut self, mut params: Params) -> Outcome {
         let items: Vec<BatchItem> = params.require("ops")?;
-        let mut operations: Vec<_> = items.into_iter().map(|BatchItem { op, params }| MachineOperation { op, params }).collect();
+        let mut operations: Vec<_> = items
+            .into_iter()
+            .map(|BatchItem { op, params }| MachineOperation { op, params })
+            .collect();
         if params.take("mode")? == Some(BatchMode::Atomic) {
-            return machines::call(&self.pool, &self.caller.renewed(TIMEOUT), &machines::atomic_batch(operations, Dialect::Rcp)?).await;
+            return machines::call(
+                &self.pool,
+                &self.caller.renewed(TIMEOUT),
+                &machines::atomic_batch(operations, Dialect::Rcp)?,
+            )
+            .await;
         }
         machines::check_batch_size(operations.len())?;
         if self.batch_depth == BATCH_DEPTH_MAX {
-            return Err(bad_request(format!("batches are nested more than {BATCH_DEPTH_MAX} levels deep")));
+            return Err(bad_request(format!(
+                "batches are nested more than {BATCH_DEPTH_MAX} levels deep"
+            )));
         }
         self.check_login().await?;
         self.batch_depth += 1;
         let (mut results, mut bytes) = (Vec::new(), 0);
         while !operations.is_empty() {
-            let commands = operations.iter().take_while(|each| machines::is_command(&each.op)).count();
-            let group = operations.drain(..commands.clamp(1, PIPELINE_MAX)).map(Ok).collect();
+            let commands = operations
+                .iter()
+                .take_while(|each| machines::is_command(&each.op))
+                .count();
+            let group = operations
+                .drain(..commands.clamp(1, PIPELINE_MAX))
+                .map(Ok)
+                .collect();
             for outcome in self.run(group).await {
                 bytes += outcome.as_ref().map_or(0, String::len);
                 results.push(match outcome {
                     Ok(_) if bytes > BATCH_RESULT_BYTES_MAX => {
-                        json!({"status": "ok", "result": {"truncated": true}, "error": null}).to_string()
+                        json!({"status": "ok", "result": {"truncated": true}, "error": null})
+                            .to_string()
                     }
                     Ok(result) => format!(r#"{{"status":"ok","result":{result},"error":null}}"#),
-                    Err(error) => json!({"status": "error", "result": null, "error": wire::describe(&error)}).to_string(),
+                    Err(error) => {
+                        json!({"status": "error", "result": null, "error": wire::describe(&error)})
+                            .to_string()
+                    }
                 });
             }
         }

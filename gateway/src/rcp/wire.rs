@@ -7,7 +7,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
-/// Requests sent to the engine together, so that they share an fsync. The largest replies to this many fit the pool's limit.
+/// Requests sent to the engine together, so that they share an fsync. The largest replies to this
+/// many fit the pool's limit.
 pub(super) const PIPELINE_MAX: usize = 32;
 const ID_BYTES_MAX: usize = 1024;
 
@@ -37,11 +38,15 @@ impl Decoder {
         self.has_read_lines
     }
 
-    /// The next requests, up to the first that is not a plain command. An invalid frame is reported after those that precede it.
+    /// The next requests, up to the first that is not a plain command. An invalid frame is reported
+    /// after those that precede it.
     pub(super) fn next_group(&mut self) -> Result<Vec<Request>, PoolError> {
         let mut group: Vec<Request> = Vec::new();
         while group.len() < PIPELINE_MAX
-            && group.last().is_none_or(|(_, last)| last.as_ref().is_ok_and(|last| machines::is_command(&last.op)))
+            && group.last().is_none_or(|(_, last)| {
+                last.as_ref()
+                    .is_ok_and(|last| machines::is_command(&last.op))
+            })
         {
             match self.next_payload() {
                 Ok(Some(payload)) => group.push(parse(payload)),
@@ -57,7 +62,10 @@ impl Decoder {
         self.consumed = self.buffer.len() - input.len();
         let message = if input.starts_with(b"{") {
             self.has_read_lines = true;
-            self.searched += input[self.searched..].iter().take_while(|byte| **byte != b'\n').count();
+            self.searched += input[self.searched..]
+                .iter()
+                .take_while(|byte| **byte != b'\n')
+                .count();
             if self.searched > PAYLOAD_BYTES_MAX {
                 return Err(FrameError::TooLarge);
             }
@@ -65,7 +73,9 @@ impl Decoder {
         } else {
             client::rcp::decode(input)?
         };
-        let Some((payload, length)) = message else { return Ok(None) };
+        let Some((payload, length)) = message else {
+            return Ok(None);
+        };
         (self.consumed, self.searched) = (self.consumed + length, 0);
         Ok(Some(payload))
     }
@@ -87,14 +97,27 @@ fn parse(payload: &[u8]) -> Request {
         params: Option<P>,
     }
     let (id, operation) = match serde_json::from_slice::<Envelope<String, Params>>(payload) {
-        Ok(Envelope { id, op, params }) => (Some(id), Ok(MachineOperation { op, params: params.unwrap_or_default() })),
+        Ok(Envelope { id, op, params }) => (
+            Some(id),
+            Ok(MachineOperation {
+                op,
+                params: params.unwrap_or_default(),
+            }),
+        ),
         Err(error) => {
-            let id = serde_json::from_slice::<Envelope<Option<&RawValue>, &RawValue>>(payload).ok().map(|envelope| envelope.id);
+            let id = serde_json::from_slice::<Envelope<Option<&RawValue>, &RawValue>>(payload)
+                .ok()
+                .map(|envelope| envelope.id);
             (id, Err(bad_request(format!("invalid request: {error}"))))
         }
     };
     if id.as_ref().is_some_and(|id| id.len() > ID_BYTES_MAX) {
-        return (None, Err(bad_request(format!("the request ID exceeds {ID_BYTES_MAX} bytes"))));
+        return (
+            None,
+            Err(bad_request(format!(
+                "the request ID exceeds {ID_BYTES_MAX} bytes"
+            ))),
+        );
     }
     (id, operation)
 }
@@ -103,22 +126,33 @@ pub(super) fn response(id: Option<String>, outcome: Outcome) -> String {
     let id = Json::from(id.unwrap_or_default());
     match outcome {
         Ok(result) => format!(r#"{{"type":"response","id":{id},"status":"ok","result":{result}}}"#),
-        Err(error) => format!(r#"{{"type":"response","id":{id},"status":"error","error":{}}}"#, describe(&error)),
+        Err(error) => format!(
+            r#"{{"type":"response","id":{id},"status":"error","error":{}}}"#,
+            describe(&error)
+        ),
     }
 }
 
-/// Clients reject codes that rstmdb does not declare, so the engine's own code goes in `details.cause`.
+/// Clients reject codes that rstmdb does not declare, so the engine's own code goes in
+/// `details.cause`.
 pub(super) fn describe(error: &PoolError) -> Json {
     let text = error.to_string();
     let (cause, message) = match error {
         PoolError::Refused(_) => text.split_once(' ').unwrap_or((&text, &text)),
         PoolError::Busy => ("LIMIT", text.as_str()),
         PoolError::Away => ("UNAVAILABLE", text.as_str()),
-        PoolError::Late | PoolError::Lost | PoolError::Large | PoolError::Odd => ("UNKNOWN", text.as_str()),
+        PoolError::Late | PoolError::Lost | PoolError::Large | PoolError::Odd => {
+            ("UNKNOWN", text.as_str())
+        }
     };
     let code = match cause {
         _ if message.starts_with("atomic batch failed") => "BAD_REQUEST",
-        "BAD_REQUEST" | "UNSUPPORTED_PROTOCOL" | "AUTH_FAILED" | "CONFLICT" | "INVALID_TRANSITION" | "GUARD_FAILED" => cause,
+        "BAD_REQUEST"
+        | "UNSUPPORTED_PROTOCOL"
+        | "AUTH_FAILED"
+        | "CONFLICT"
+        | "INVALID_TRANSITION"
+        | "GUARD_FAILED" => cause,
         _ if cause.starts_with("MACHINE_") || cause.starts_with("INSTANCE_") => cause,
         "ERR" | "TOOLARGE" => "BAD_REQUEST",
         "NOAUTH" | "NOPERM" | "DENIED" => "UNAUTHORIZED",
@@ -145,7 +179,11 @@ mod tests {
             loop {
                 match decoder.next_group() {
                     Ok(group) if group.is_empty() => break,
-                    Ok(group) => ids.extend(group.into_iter().filter_map(|(id, operation)| operation.ok().and(id))),
+                    Ok(group) => ids.extend(
+                        group
+                            .into_iter()
+                            .filter_map(|(id, operation)| operation.ok().and(id)),
+                    ),
                     Err(_) => return (ids, true),
                 }
             }
@@ -155,21 +193,35 @@ mod tests {
 
     #[test]
     fn fuzzed_input_decodes_the_same_in_any_chunks() {
-        let request = |id| format!(r#"{{"id":"{id}","op":"GET_INSTANCE","params":{{"instance_id":"é"}}}}"#);
+        let request =
+            |id| format!(r#"{{"id":"{id}","op":"GET_INSTANCE","params":{{"instance_id":"é"}}}}"#);
         let mut valid = Vec::new();
         client::rcp::encode(request(1).as_bytes(), &mut valid);
         let first_payload = valid.len() - request(1).len()..valid.len();
         valid.extend(format!("{}\r\n", request(2)).bytes());
         client::rcp::encode(request(3).as_bytes(), &mut valid);
-        assert_eq!(decode(&valid, 1), (["1", "2", "3"].map(String::from).to_vec(), false));
+        assert_eq!(
+            decode(&valid, 1),
+            (["1", "2", "3"].map(String::from).to_vec(), false)
+        );
         for seed in 0..5000_u32 {
             let [at, mask, chunk, ..] = XxHash3_64::oneshot(&seed.to_le_bytes()).to_le_bytes();
             let (mut input, at) = (valid.clone(), usize::from(at) % valid.len());
             input[at] ^= mask.max(1);
             let whole = decode(&input, input.len());
-            assert_eq!(decode(&input, usize::from(chunk % 40) + 1), whole, "seed {seed}");
-            assert!(!first_payload.contains(&at) || whole == (Vec::new(), true), "seed {seed}: a damaged payload was accepted");
-            assert!(at < first_payload.end || whole.0[0] == "1", "seed {seed}: a request before the damage was lost");
+            assert_eq!(
+                decode(&input, usize::from(chunk % 40) + 1),
+                whole,
+                "seed {seed}"
+            );
+            assert!(
+                !first_payload.contains(&at) || whole == (Vec::new(), true),
+                "seed {seed}: a damaged payload was accepted"
+            );
+            assert!(
+                at < first_payload.end || whole.0[0] == "1",
+                "seed {seed}: a request before the damage was lost"
+            );
         }
     }
 }

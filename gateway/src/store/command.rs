@@ -51,8 +51,13 @@ impl Command {
 
     pub(super) fn keys(self, key: &Bytes, end: &Bytes) -> Command {
         let command = self.arg(key.clone());
-        // etcd rejects an empty key even as the start of a range. The store does so only for a single key.
-        if key.is_empty() || end.is_empty() { command } else { command.arg("TO").arg(end.clone()) }
+        // etcd rejects an empty key even as the start of a range. The store does so only for a
+        // single key.
+        if key.is_empty() || end.is_empty() {
+            command
+        } else {
+            command.arg("TO").arg(end.clone())
+        }
     }
 
     pub(super) fn range(self, request: &RangeRequest, is_paged: bool) -> Command {
@@ -85,13 +90,21 @@ impl Command {
 
     pub(super) fn delete(self, request: &DeleteRangeRequest, is_paged: bool) -> Command {
         let is_paged = is_paged && request.prev_kv && !request.range_end.is_empty();
-        self.keys(&request.key, &request.range_end).flag("PREV", request.prev_kv).flag("PAGED", is_paged)
+        self.keys(&request.key, &request.range_end)
+            .flag("PREV", request.prev_kv)
+            .flag("PAGED", is_paged)
     }
 
     /// The protobuf decoder has already limited the depth of `request`.
-    pub(super) fn txn(mut self, request: &TxnRequest, is_paged: bool) -> Result<Command, PoolError> {
+    pub(super) fn txn(
+        mut self,
+        request: &TxnRequest,
+        is_paged: bool,
+    ) -> Result<Command, PoolError> {
         for (index, compare) in request.compare.iter().enumerate() {
-            self = self.arg(if index == 0 { "IF" } else { "AND" }).compare(compare)?;
+            self = self
+                .arg(if index == 0 { "IF" } else { "AND" })
+                .compare(compare)?;
         }
         for (keyword, operations) in [("THEN", &request.success), ("ELSE", &request.failure)] {
             self = self.flag(keyword, !operations.is_empty());
@@ -99,9 +112,17 @@ impl Command {
                 self = match &operation.request {
                     Some(Request::RequestRange(range)) => self.arg("RANGE").range(range, is_paged),
                     Some(Request::RequestPut(put)) => self.arg("PUT").put(put),
-                    Some(Request::RequestDeleteRange(delete)) => self.arg("DEL").delete(delete, is_paged),
-                    Some(Request::RequestTxn(txn)) => self.arg("TXN").txn(txn, is_paged)?.arg("END"),
-                    None => return Err(PoolError::Refused("NOKEY empty operation in a transaction".to_owned())),
+                    Some(Request::RequestDeleteRange(delete)) => {
+                        self.arg("DEL").delete(delete, is_paged)
+                    }
+                    Some(Request::RequestTxn(txn)) => {
+                        self.arg("TXN").txn(txn, is_paged)?.arg("END")
+                    }
+                    None => {
+                        return Err(PoolError::Refused(
+                            "NOKEY empty operation in a transaction".to_owned(),
+                        ));
+                    }
                 };
             }
         }
@@ -117,22 +138,42 @@ impl Command {
             CompareResult::Less => "<",
             CompareResult::NotEqual => "!=",
         };
-        let command = self.arg(target.as_str_name()).keys(&compare.key, &compare.range_end).arg(operator);
+        let command = self
+            .arg(target.as_str_name())
+            .keys(&compare.key, &compare.range_end)
+            .arg(operator);
         // As in etcd, an operand for another field counts as absent.
-        Ok(match compare.target_union.clone().filter(|operand| operand.target() == target) {
-            Some(TargetUnion::Value(value)) => command.arg(value),
-            Some(TargetUnion::Version(n) | TargetUnion::CreateRevision(n) | TargetUnion::ModRevision(n) | TargetUnion::Lease(n)) => {
-                command.number(n)
-            }
-            None => command.arg(if target == CompareTarget::Value { "" } else { "0" }),
-        })
+        Ok(
+            match compare
+                .target_union
+                .clone()
+                .filter(|operand| operand.target() == target)
+            {
+                Some(TargetUnion::Value(value)) => command.arg(value),
+                Some(
+                    TargetUnion::Version(n)
+                    | TargetUnion::CreateRevision(n)
+                    | TargetUnion::ModRevision(n)
+                    | TargetUnion::Lease(n),
+                ) => command.number(n),
+                None => command.arg(if target == CompareTarget::Value {
+                    ""
+                } else {
+                    "0"
+                }),
+            },
+        )
     }
 }
 
 /// Whether neither branch of a transaction writes.
 pub(super) fn is_read_only(request: &TxnRequest) -> bool {
-    request.success.iter().chain(&request.failure).all(|operation| match &operation.request {
-        Some(Request::RequestTxn(nested)) => is_read_only(nested),
-        other => matches!(other, Some(Request::RequestRange(_))),
-    })
+    request
+        .success
+        .iter()
+        .chain(&request.failure)
+        .all(|operation| match &operation.request {
+            Some(Request::RequestTxn(nested)) => is_read_only(nested),
+            other => matches!(other, Some(Request::RequestRange(_))),
+        })
 }

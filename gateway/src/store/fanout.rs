@@ -1,7 +1,8 @@
 //! Distributes one sequence of changes to many watchers, without I/O.
 //!
-//! Watchers have cursors, not queues. Recent events sit in one shared buffer, and a watcher that falls behind it must read the server's
-//! history instead. Invariant: a cursor only moves past a revision that its watcher has read or that has no key in its range.
+//! Watchers have cursors, not queues. Recent events sit in one shared buffer, and a watcher that
+//! falls behind it must read the server's history instead. Invariant: a cursor only moves past a
+//! revision that its watcher has read or that has no key in its range.
 
 use super::KeyRange;
 use super::pb::Event;
@@ -56,13 +57,32 @@ pub(super) enum Buffered {
 
 impl Fanout {
     pub(super) fn new(from: i64) -> Fanout {
-        Fanout { start: from, end: from, ..Fanout::default() }
+        Fanout {
+            start: from,
+            end: from,
+            ..Fanout::default()
+        }
     }
 
     /// Adds a cursor and returns its handle.
-    pub(super) fn subscribe(&mut self, range: KeyRange, from: i64, id: i64, ready: UnboundedSender<i64>) -> u64 {
+    pub(super) fn subscribe(
+        &mut self,
+        range: KeyRange,
+        from: i64,
+        id: i64,
+        ready: UnboundedSender<i64>,
+    ) -> u64 {
         self.last_handle += 1;
-        self.cursors.insert(self.last_handle, Cursor { range, next: from, id, ready, is_notified: false });
+        self.cursors.insert(
+            self.last_handle,
+            Cursor {
+                range,
+                next: from,
+                id,
+                ready,
+                is_notified: false,
+            },
+        );
         self.advance(self.last_handle, from);
         self.last_handle
     }
@@ -85,7 +105,11 @@ impl Fanout {
                 cursor.next = end;
             }
         }
-        while let Some(event) = self.events.front().filter(|event| event.revision() < oldest_unread || self.bytes > BUFFER_BYTES_MAX) {
+        while let Some(event) = self
+            .events
+            .front()
+            .filter(|event| event.revision() < oldest_unread || self.bytes > BUFFER_BYTES_MAX)
+        {
             self.start = event.revision() + 1;
             self.bytes -= footprint(event);
             self.events.pop_front();
@@ -116,7 +140,8 @@ impl Fanout {
         self.cursors[&handle].next
     }
 
-    /// Returns the cursor's position and what follows it. The caller must then [`Fanout::advance`] the cursor.
+    /// Returns the cursor's position and what follows it. The caller must then [`Fanout::advance`]
+    /// the cursor.
     pub(super) fn read(&self, handle: u64) -> Result<(i64, Buffered), PoolError> {
         let Cursor { range, next, .. } = &self.cursors[&handle];
         let buffered = if let Some(error) = &self.error {
@@ -126,8 +151,17 @@ impl Fanout {
         } else if *next >= self.end {
             Buffered::Nothing
         } else {
-            let unread = self.events.range(self.events.partition_point(|event| event.revision() < *next)..);
-            Buffered::Events { events: unread.filter(|event| range.contains(event.key())).cloned().collect(), end: self.end }
+            let unread = self.events.range(
+                self.events
+                    .partition_point(|event| event.revision() < *next)..,
+            );
+            Buffered::Events {
+                events: unread
+                    .filter(|event| range.contains(event.key()))
+                    .cloned()
+                    .collect(),
+                end: self.end,
+            }
         };
         Ok((*next, buffered))
     }
@@ -160,15 +194,29 @@ mod tests {
         const KEYS: [&str; 5] = ["a", "ab", "b", "c", "ca"];
         let value = Bytes::from(vec![0; 50_000]);
         let (mut fanout, mut history, mut evictions) = (Fanout::new(1), Vec::new(), 0);
-        let mut watchers = [("a", 1), ("", 3), ("c", 40), ("", 100), ("quiet", 1)].map(|(prefix, period)| {
-            let (sender, ready) = unbounded_channel();
-            (prefix.as_bytes(), period, fanout.subscribe(KeyRange::prefix(prefix), 1, 0, sender), ready, Vec::new())
-        });
+        let mut watchers =
+            [("a", 1), ("", 3), ("c", 40), ("", 100), ("quiet", 1)].map(|(prefix, period)| {
+                let (sender, ready) = unbounded_channel();
+                (
+                    prefix.as_bytes(),
+                    period,
+                    fanout.subscribe(KeyRange::prefix(prefix), 1, 0, sender),
+                    ready,
+                    Vec::new(),
+                )
+            });
         for revision in 1..=600 {
             let batch = [revision % 5, (revision + 1 + revision % 3) % 5].map(|key| {
-                let entry =
-                    KeyValue { key: KEYS[key as usize].into(), mod_revision: revision, value: value.clone(), ..KeyValue::default() };
-                Event { kv: Some(entry), ..Event::default() }
+                let entry = KeyValue {
+                    key: KEYS[key as usize].into(),
+                    mod_revision: revision,
+                    value: value.clone(),
+                    ..KeyValue::default()
+                };
+                Event {
+                    kv: Some(entry),
+                    ..Event::default()
+                }
             });
             history.extend(batch.clone());
             fanout.publish(batch.to_vec(), revision + 1);
@@ -181,7 +229,12 @@ mod tests {
                         (from, _) => {
                             evictions += 1;
                             received.extend(
-                                history.iter().filter(|event| event.revision() >= from && event.key().starts_with(prefix)).cloned(),
+                                history
+                                    .iter()
+                                    .filter(|event| {
+                                        event.revision() >= from && event.key().starts_with(prefix)
+                                    })
+                                    .cloned(),
                             );
                         }
                     }
@@ -191,7 +244,12 @@ mod tests {
         }
         assert_eq!(evictions, 600 / 40 + 600 / 100);
         for (prefix, _, handle, _, received) in watchers {
-            assert!(history.iter().filter(|event| event.key().starts_with(prefix)).eq(&received));
+            assert!(
+                history
+                    .iter()
+                    .filter(|event| event.key().starts_with(prefix))
+                    .eq(&received)
+            );
             assert_eq!(fanout.position(handle), 601);
         }
     }

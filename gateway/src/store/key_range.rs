@@ -14,11 +14,17 @@ pub(crate) struct KeyRange {
 
 impl KeyRange {
     pub(crate) fn new(key: Bytes, end: Bytes) -> KeyRange {
-        KeyRange { key: if key.is_empty() { ZERO.into() } else { key }, end }
+        KeyRange {
+            key: if key.is_empty() { ZERO.into() } else { key },
+            end,
+        }
     }
 
     pub(crate) fn single(key: impl Into<Bytes>) -> KeyRange {
-        KeyRange { key: key.into(), end: Bytes::new() }
+        KeyRange {
+            key: key.into(),
+            end: Bytes::new(),
+        }
     }
 
     pub(crate) fn prefix(prefix: impl Into<Bytes>) -> KeyRange {
@@ -26,7 +32,9 @@ impl KeyRange {
         let end = prefix
             .iter()
             .rposition(|byte| *byte != u8::MAX)
-            .map_or(ZERO.into(), |last| [&prefix[..last], &[prefix[last] + 1]].concat().into());
+            .map_or(ZERO.into(), |last| {
+                [&prefix[..last], &[prefix[last] + 1]].concat().into()
+            });
         KeyRange::new(prefix, end)
     }
 
@@ -59,14 +67,32 @@ mod tests {
 
     #[test]
     fn prefix_ranges_match_starts_with() {
-        let keys: [&[u8]; 9] = [b"", b"\0", b"a", b"a\0", b"a\xff", b"a\xff\xff", b"b", b"\xff", b"\xff\x01"];
+        let keys: [&[u8]; 9] = [
+            b"",
+            b"\0",
+            b"a",
+            b"a\0",
+            b"a\xff",
+            b"a\xff\xff",
+            b"b",
+            b"\xff",
+            b"\xff\x01",
+        ];
         for prefix in keys {
             let range = KeyRange::prefix(prefix);
             for key in &keys[1..] {
                 let expected = key.starts_with(prefix);
                 assert_eq!(range.contains(key), expected, "{prefix:?} {key:?}");
-                assert_eq!(range.covers(&KeyRange::prefix(*key)), expected, "{prefix:?} {key:?}");
-                assert_eq!(range.covers(&KeyRange::single(*key)), expected, "{prefix:?} {key:?}");
+                assert_eq!(
+                    range.covers(&KeyRange::prefix(*key)),
+                    expected,
+                    "{prefix:?} {key:?}"
+                );
+                assert_eq!(
+                    range.covers(&KeyRange::single(*key)),
+                    expected,
+                    "{prefix:?} {key:?}"
+                );
                 assert!(!KeyRange::single(*key).covers(&range));
             }
         }

@@ -1,4 +1,5 @@
-//! Requests that the server answers in pages, so that they do not stall a core. All pages of a result are read at one revision.
+//! Requests that the server answers in pages, so that they do not stall a core. All pages of a
+//! result are read at one revision.
 
 use super::pb::range_request::{SortOrder, SortTarget};
 use super::pb::request_op::Request;
@@ -24,22 +25,47 @@ impl Allowance {
 }
 
 impl Store {
-    pub(crate) async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, PoolError> {
+    pub(crate) async fn range(
+        &self,
+        request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, PoolError> {
         // The server pages other ranges unasked.
-        let is_ordered = request.sort_target() != SortTarget::Key || request.sort_order() == SortOrder::Descend;
-        let page = self.send_paged(true, |is_paged| Ok(Command::new("KV.RANGE").range(&request, is_paged && is_ordered))).await?;
-        let RangePage { mut response, cursor } = FromReply::from_reply(page)?;
+        let is_ordered =
+            request.sort_target() != SortTarget::Key || request.sort_order() == SortOrder::Descend;
+        let page = self
+            .send_paged(true, |is_paged| {
+                Ok(Command::new("KV.RANGE").range(&request, is_paged && is_ordered))
+            })
+            .await?;
+        let RangePage {
+            mut response,
+            cursor,
+        } = FromReply::from_reply(page)?;
         if let Some(cursor) = cursor {
-            Box::pin(self.finish_range(request, &mut response, cursor, &mut Allowance(RESULT_BYTES_MAX))).await?;
+            Box::pin(self.finish_range(
+                request,
+                &mut response,
+                cursor,
+                &mut Allowance(RESULT_BYTES_MAX),
+            ))
+            .await?;
         }
         Ok(response)
     }
 
-    pub(crate) async fn delete(&self, request: pb::DeleteRangeRequest) -> Result<pb::DeleteRangeResponse, PoolError> {
-        let reply = self.send_paged(false, |is_paged| Ok(Command::new("KV.DEL").delete(&request, is_paged))).await?;
+    pub(crate) async fn delete(
+        &self,
+        request: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, PoolError> {
+        let reply = self
+            .send_paged(false, |is_paged| {
+                Ok(Command::new("KV.DEL").delete(&request, is_paged))
+            })
+            .await?;
         let mut response = FromReply::from_reply(reply)?;
         if lacks_previous(&request, &response) {
-            Box::pin(self.read_previous(&request, &mut response, &mut Allowance(RESULT_BYTES_MAX))).await?;
+            Box::pin(self.read_previous(&request, &mut response, &mut Allowance(RESULT_BYTES_MAX)))
+                .await?;
         }
         Ok(response)
     }
@@ -47,21 +73,37 @@ impl Store {
     pub(crate) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, PoolError> {
         let is_read_only = command::is_read_only(&request);
         let name = if is_read_only { "KV.TXN_RO" } else { "KV.TXN" };
-        let reply = self.send_paged(is_read_only, |is_paged| Command::new(name).txn(&request, is_paged)).await?;
+        let reply = self
+            .send_paged(is_read_only, |is_paged| {
+                Command::new(name).txn(&request, is_paged)
+            })
+            .await?;
         let mut cursors = Vec::new();
         let mut response = reply::txn(&request, reply, &mut cursors)?;
-        let (mut cursors, mut allowance, mut deleted) = (cursors.into_iter(), Allowance(RESULT_BYTES_MAX), Vec::<KeyRange>::new());
+        let (mut cursors, mut allowance, mut deleted) = (
+            cursors.into_iter(),
+            Allowance(RESULT_BYTES_MAX),
+            Vec::<KeyRange>::new(),
+        );
         for operation in executed(&request, &mut response) {
             match operation {
                 (Request::RequestRange(range), Response::ResponseRange(response)) => {
                     if let Some(cursor) = cursors.next().flatten() {
-                        Box::pin(self.finish_range(range.clone(), response, cursor, &mut allowance)).await?;
+                        Box::pin(self.finish_range(
+                            range.clone(),
+                            response,
+                            cursor,
+                            &mut allowance,
+                        ))
+                        .await?;
                     }
                 }
                 (Request::RequestDeleteRange(delete), Response::ResponseDeleteRange(response)) => {
                     if lacks_previous(delete, response) {
                         Box::pin(self.read_previous(delete, response, &mut allowance)).await?;
-                        response.prev_kvs.retain(|entry| !deleted.iter().any(|earlier| earlier.contains(&entry.key)));
+                        response.prev_kvs.retain(|entry| {
+                            !deleted.iter().any(|earlier| earlier.contains(&entry.key))
+                        });
                     }
                     deleted.push(KeyRange::new(delete.key.clone(), delete.range_end.clone()));
                 }
@@ -71,10 +113,17 @@ impl Store {
         Ok(response)
     }
 
-    /// Sends `command(true)`, which may use `PAGED`. During an upgrade, the leader may not know that option yet.
-    async fn send_paged(&self, is_idempotent: bool, command: impl Fn(bool) -> Result<Command, PoolError>) -> Result<Value, PoolError> {
+    /// Sends `command(true)`, which may use `PAGED`. During an upgrade, the leader may not know
+    /// that option yet.
+    async fn send_paged(
+        &self,
+        is_idempotent: bool,
+        command: impl Fn(bool) -> Result<Command, PoolError>,
+    ) -> Result<Value, PoolError> {
         match self.send(command(true)?, is_idempotent).await {
-            Err(PoolError::Refused(error)) if error == "ERR unexpected argument 'PAGED'" => self.send(command(false)?, is_idempotent).await,
+            Err(PoolError::Refused(error)) if error == "ERR unexpected argument 'PAGED'" => {
+                self.send(command(false)?, is_idempotent).await
+            }
             result => result,
         }
     }
@@ -91,7 +140,9 @@ impl Store {
             request.revision = pb::revision(response.header);
         }
         if request.sort_target() != SortTarget::Key && !request.count_only {
-            return self.finish_sorted(request, response, cursor, allowance).await;
+            return self
+                .finish_sorted(request, response, cursor, allowance)
+                .await;
         }
         let (limit, mut cursor) = (request.limit, Some(cursor));
         while let Some(key) = cursor {
@@ -103,8 +154,12 @@ impl Store {
             }
             let remaining = limit.saturating_sub(response.kvs.len() as i64);
             let is_full = limit > 0 && remaining == 0;
-            // Once the limit is reached, look for one further match to set `more`, and then only count.
-            (request.limit, request.count_only) = (if is_full { 1 } else { remaining }, request.count_only || response.more);
+            // Once the limit is reached, look for one further match to set `more`, and then only
+            // count.
+            (request.limit, request.count_only) = (
+                if is_full { 1 } else { remaining },
+                request.count_only || response.more,
+            );
             let page = self.next_page(&request, is_backward).await?;
             allowance.spend(page.response.encoded_len())?;
             response.count += page.response.count;
@@ -128,10 +183,16 @@ impl Store {
         let hides_values = request.keys_only && request.sort_target() == SortTarget::Value;
         if hides_values {
             // Merging needs the values, so start over.
-            *response = pb::RangeResponse { header: response.header, ..Default::default() };
+            *response = pb::RangeResponse {
+                header: response.header,
+                ..Default::default()
+            };
             (request.keys_only, cursor) = (false, request.key.clone());
         }
-        let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let limit = usize::try_from(request.limit)
+            .ok()
+            .filter(|limit| *limit > 0)
+            .unwrap_or(usize::MAX);
         allowance.spend(size(&response.kvs))?;
         let mut cursor = Some(cursor);
         while let Some(key) = cursor {
@@ -148,12 +209,22 @@ impl Store {
                 response.kvs.truncate(limit);
             }
         }
-        response.kvs.iter_mut().filter(|_| hides_values).for_each(|entry| entry.value = Bytes::new());
+        response
+            .kvs
+            .iter_mut()
+            .filter(|_| hides_values)
+            .for_each(|entry| entry.value = Bytes::new());
         Ok(())
     }
 
-    async fn next_page(&self, request: &pb::RangeRequest, is_paged: bool) -> Result<RangePage, PoolError> {
-        self.renewed().call_idempotent(Command::new("KV.RANGE").range(request, is_paged)).await
+    async fn next_page(
+        &self,
+        request: &pb::RangeRequest,
+        is_paged: bool,
+    ) -> Result<RangePage, PoolError> {
+        self.renewed()
+            .call_idempotent(Command::new("KV.RANGE").range(request, is_paged))
+            .await
     }
 
     /// Reads what a large delete removed.
@@ -163,26 +234,58 @@ impl Store {
         response: &mut pb::DeleteRangeResponse,
         allowance: &mut Allowance,
     ) -> Result<(), PoolError> {
-        let (key, range_end, revision) = (request.key.clone(), request.range_end.clone(), pb::revision(response.header) - 1);
-        let (request, mut before) = (pb::RangeRequest { range_end, revision, ..Default::default() }, pb::RangeResponse::default());
-        self.finish_range(request, &mut before, key, allowance).await?;
+        let (key, range_end, revision) = (
+            request.key.clone(),
+            request.range_end.clone(),
+            pb::revision(response.header) - 1,
+        );
+        let (request, mut before) = (
+            pb::RangeRequest {
+                range_end,
+                revision,
+                ..Default::default()
+            },
+            pb::RangeResponse::default(),
+        );
+        self.finish_range(request, &mut before, key, allowance)
+            .await?;
         response.prev_kvs = before.kvs;
         Ok(())
     }
 
-    /// If `error` says that a `KV.WATCH` reached a revision too large for one reply, reads that revision and returns it as one reply.
-    /// If it is too large for the gateway as well, the error stands, and the client reads the range again as after a compaction.
-    pub(super) async fn read_large_revision(&self, watch: &Command, error: PoolError) -> Result<Value, PoolError> {
+    /// If `error` says that a `KV.WATCH` reached a revision too large for one reply, reads that
+    /// revision and returns it as one reply. If it is too large for the gateway as well, the error
+    /// stands, and the client reads the range again as after a compaction.
+    pub(super) async fn read_large_revision(
+        &self,
+        watch: &Command,
+        error: PoolError,
+    ) -> Result<Value, PoolError> {
         let is_large = matches!(&error, PoolError::Refused(text) if text.ends_with("with AFTER"));
-        let Some(next) = compacted_revision(&error).filter(|_| is_large) else { return Err(error) };
-        let (mut events, mut cursor, mut allowance) = (Vec::new(), Bytes::new(), Allowance(RESULT_BYTES_MAX));
+        let Some(next) = compacted_revision(&error).filter(|_| is_large) else {
+            return Err(error);
+        };
+        let (mut events, mut cursor, mut allowance) =
+            (Vec::new(), Bytes::new(), Allowance(RESULT_BYTES_MAX));
         loop {
-            let command = watch.clone().positive("FROM", next - 1).arg("AFTER").arg(cursor);
+            let command = watch
+                .clone()
+                .positive("FROM", next - 1)
+                .arg("AFTER")
+                .arg(cursor);
             let (revision, _, page, rest): (Value, Value, Vec<Value>, _) =
                 FromReply::from_reply(self.renewed().retry(&command, true).await?)?;
-            allowance.spend(page.iter().map(footprint).sum()).map_err(|_| error.clone())?;
+            allowance
+                .spend(page.iter().map(footprint).sum())
+                .map_err(|_| error.clone())?;
             events.extend(page);
-            let Some(rest) = rest else { return Ok(Value::Array(vec![revision, Value::Integer(next), Value::Array(events)])) };
+            let Some(rest) = rest else {
+                return Ok(Value::Array(vec![
+                    revision,
+                    Value::Integer(next),
+                    Value::Array(events),
+                ]));
+            };
             cursor = rest;
         }
     }
@@ -193,11 +296,23 @@ fn lacks_previous(request: &pb::DeleteRangeRequest, response: &pb::DeleteRangeRe
 }
 
 /// The operations that a transaction ran, at all levels and in order.
-fn executed<'a>(request: &'a pb::TxnRequest, response: &'a mut pb::TxnResponse) -> Vec<(&'a Request, &'a mut Response)> {
-    let (branch, mut operations) = (if response.succeeded { &request.success } else { &request.failure }, Vec::new());
+fn executed<'a>(
+    request: &'a pb::TxnRequest,
+    response: &'a mut pb::TxnResponse,
+) -> Vec<(&'a Request, &'a mut Response)> {
+    let (branch, mut operations) = (
+        if response.succeeded {
+            &request.success
+        } else {
+            &request.failure
+        },
+        Vec::new(),
+    );
     for (request, response) in branch.iter().zip(&mut response.responses) {
         match request.request.as_ref().zip(response.response.as_mut()) {
-            Some((Request::RequestTxn(request), Response::ResponseTxn(response))) => operations.extend(executed(request, response)),
+            Some((Request::RequestTxn(request), Response::ResponseTxn(response))) => {
+                operations.extend(executed(request, response))
+            }
             operation => operations.extend(operation),
         }
     }
@@ -206,7 +321,10 @@ fn executed<'a>(request: &'a pb::TxnRequest, response: &'a mut pb::TxnResponse) 
 
 /// The sort is stable, so equal entries stay in key order.
 fn sort(entries: &mut [pb::KeyValue], request: &pb::RangeRequest) {
-    let (target, is_descending) = (request.sort_target(), request.sort_order() == SortOrder::Descend);
+    let (target, is_descending) = (
+        request.sort_target(),
+        request.sort_order() == SortOrder::Descend,
+    );
     entries.sort_by(|a, b| {
         let order = match target {
             SortTarget::Key => a.key.cmp(&b.key),
@@ -215,7 +333,11 @@ fn sort(entries: &mut [pb::KeyValue], request: &pb::RangeRequest) {
             SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
             SortTarget::Value => a.value.cmp(&b.value),
         };
-        if is_descending { order.reverse() } else { order }
+        if is_descending {
+            order.reverse()
+        } else {
+            order
+        }
     });
 }
 

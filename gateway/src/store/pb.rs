@@ -1,6 +1,12 @@
-//! The messages of `proto/etcd`. They are also the gateway's model of the store, so etcd calls need no second conversion.
+//! The messages of `proto/etcd`. They are also the gateway's model of the store, so etcd calls need
+//! no second conversion.
 
-#![allow(missing_docs, dead_code, clippy::enum_variant_names, reason = "generated code")]
+#![allow(
+    missing_docs,
+    dead_code,
+    clippy::enum_variant_names,
+    reason = "generated code"
+)]
 
 mod mvccpb {
     include!("../../proto/generated/mvccpb.rs");
@@ -22,7 +28,10 @@ pub(crate) const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/etcd
 
 /// A header with only a revision.
 pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
-    Some(ResponseHeader { revision, ..ResponseHeader::default() })
+    Some(ResponseHeader {
+        revision,
+        ..ResponseHeader::default()
+    })
 }
 
 /// The revision in a header.
@@ -43,7 +52,12 @@ impl Event {
 impl Compare {
     /// The condition that a field of `key` equals `operand`.
     pub(crate) fn equals(key: bytes::Bytes, operand: compare::TargetUnion) -> Compare {
-        Compare { key, target: operand.target().into(), target_union: Some(operand), ..Compare::default() }
+        Compare {
+            key,
+            target: operand.target().into(),
+            target_union: Some(operand),
+            ..Compare::default()
+        }
     }
 }
 
@@ -63,6 +77,12 @@ impl compare::TargetUnion {
 impl TxnRequest {
     /// One operation under an optional condition.
     pub(crate) fn guarded(condition: Option<Compare>, request: request_op::Request) -> TxnRequest {
-        TxnRequest { compare: condition.into_iter().collect(), success: vec![RequestOp { request: Some(request) }], failure: Vec::new() }
+        TxnRequest {
+            compare: condition.into_iter().collect(),
+            success: vec![RequestOp {
+                request: Some(request),
+            }],
+            failure: Vec::new(),
+        }
     }
 }

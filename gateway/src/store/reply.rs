@@ -46,13 +46,20 @@ impl FromReply for String {
 
 impl<T: FromReply> FromReply for Option<T> {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
-        if matches!(reply, Value::Null | Value::NullBulk | Value::NullArray) { Ok(None) } else { T::from_reply(reply).map(Some) }
+        if matches!(reply, Value::Null | Value::NullBulk | Value::NullArray) {
+            Ok(None)
+        } else {
+            T::from_reply(reply).map(Some)
+        }
     }
 }
 
 impl<T: FromReply> FromReply for Vec<T> {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
-        answer::parts(reply)?.into_iter().map(T::from_reply).collect()
+        answer::parts(reply)?
+            .into_iter()
+            .map(T::from_reply)
+            .collect()
     }
 }
 
@@ -71,29 +78,53 @@ tuples!((A) (A B) (A B C) (A B C D) (A B C D E) (A B C D E F));
 
 impl FromReply for pb::KeyValue {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
-        let (key, value, create_revision, mod_revision, version, lease) = FromReply::from_reply(reply)?;
-        Ok(Self { key, value, create_revision, mod_revision, version, lease })
+        let (key, value, create_revision, mod_revision, version, lease) =
+            FromReply::from_reply(reply)?;
+        Ok(Self {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version,
+            lease,
+        })
     }
 }
 
 impl FromReply for pb::Event {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
         let (kind, kv, prev_kv): (Bytes, _, _) = FromReply::from_reply(reply)?;
-        Ok(Self { r#type: if kind == "put" { EventType::Put } else { EventType::Delete }.into(), kv, prev_kv })
+        Ok(Self {
+            r#type: if kind == "put" {
+                EventType::Put
+            } else {
+                EventType::Delete
+            }
+            .into(),
+            kv,
+            prev_kv,
+        })
     }
 }
 
 impl FromReply for pb::PutResponse {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
         let (revision, prev_kv) = FromReply::from_reply(reply)?;
-        Ok(Self { header: header(revision), prev_kv })
+        Ok(Self {
+            header: header(revision),
+            prev_kv,
+        })
     }
 }
 
 impl FromReply for pb::DeleteRangeResponse {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
         let (revision, deleted, prev_kvs) = FromReply::from_reply(reply)?;
-        Ok(Self { header: header(revision), deleted, prev_kvs })
+        Ok(Self {
+            header: header(revision),
+            deleted,
+            prev_kvs,
+        })
     }
 }
 
@@ -107,14 +138,31 @@ pub(crate) struct RangePage {
 impl FromReply for RangePage {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
         let (revision, count, more, kvs, cursor) = FromReply::from_reply(reply)?;
-        Ok(Self { response: pb::RangeResponse { header: header(revision), kvs, more, count }, cursor })
+        Ok(Self {
+            response: pb::RangeResponse {
+                header: header(revision),
+                kvs,
+                more,
+                count,
+            },
+            cursor,
+        })
     }
 }
 
-/// Decodes the reply to a transaction, whose shape depends on the request. Appends the cursor of each range to `cursors`.
-pub(super) fn txn(request: &pb::TxnRequest, reply: Value, cursors: &mut Vec<Option<Bytes>>) -> Result<pb::TxnResponse, PoolError> {
+/// Decodes the reply to a transaction, whose shape depends on the request. Appends the cursor of
+/// each range to `cursors`.
+pub(super) fn txn(
+    request: &pb::TxnRequest,
+    reply: Value,
+    cursors: &mut Vec<Option<Bytes>>,
+) -> Result<pb::TxnResponse, PoolError> {
     let (revision, succeeded, replies): (_, _, Vec<Value>) = FromReply::from_reply(reply)?;
-    let executed = if succeeded { &request.success } else { &request.failure };
+    let executed = if succeeded {
+        &request.success
+    } else {
+        &request.failure
+    };
     let responses = executed.iter().zip(replies).map(|(operation, reply)| {
         let response = match operation.request.as_ref().ok_or(PoolError::Odd)? {
             Request::RequestRange(_) => {
@@ -123,10 +171,21 @@ pub(super) fn txn(request: &pb::TxnRequest, reply: Value, cursors: &mut Vec<Opti
                 Response::ResponseRange(response)
             }
             Request::RequestPut(_) => Response::ResponsePut(FromReply::from_reply(reply)?),
-            Request::RequestDeleteRange(_) => Response::ResponseDeleteRange(FromReply::from_reply(reply)?),
-            Request::RequestTxn(nested) => Response::ResponseTxn(pb::TxnResponse { header: header(0), ..txn(nested, reply, cursors)? }),
+            Request::RequestDeleteRange(_) => {
+                Response::ResponseDeleteRange(FromReply::from_reply(reply)?)
+            }
+            Request::RequestTxn(nested) => Response::ResponseTxn(pb::TxnResponse {
+                header: header(0),
+                ..txn(nested, reply, cursors)?
+            }),
         };
-        Ok(pb::ResponseOp { response: Some(response) })
+        Ok(pb::ResponseOp {
+            response: Some(response),
+        })
     });
-    Ok(pb::TxnResponse { header: header(revision), succeeded, responses: responses.collect::<Result<_, PoolError>>()? })
+    Ok(pb::TxnResponse {
+        header: header(revision),
+        succeeded,
+        responses: responses.collect::<Result<_, PoolError>>()?,
+    })
 }

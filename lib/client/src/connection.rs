@@ -12,7 +12,8 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 /// The first byte of a TLS alert record.
 const TLS_ALERT: u8 = 0x15;
 
-/// Reads one reply at a time and consumes nothing beyond it, so other data (an RDB transfer) may follow on the same input.
+/// Reads one reply at a time and consumes nothing beyond it, so other data (an RDB transfer) may
+/// follow on the same input.
 ///
 /// Memory grows with the bytes received, never with a declared length.
 #[derive(Debug)]
@@ -26,7 +27,11 @@ pub struct ReplyReader {
 impl ReplyReader {
     /// Creates a reader that rejects replies larger than `bytes_max`.
     pub fn new(bytes_max: usize) -> ReplyReader {
-        ReplyReader { partial: Vec::new(), extent: Extent::default(), bytes_max }
+        ReplyReader {
+            partial: Vec::new(),
+            extent: Extent::default(),
+            bytes_max,
+        }
     }
 
     /// Reads the next reply. After [`Error::Timeout`], another call resumes where this one stopped.
@@ -44,7 +49,11 @@ impl ReplyReader {
             if consumed > 0 {
                 self.partial.extend_from_slice(chunk);
             }
-            let bytes = if consumed > 0 { &self.partial[..] } else { chunk };
+            let bytes = if consumed > 0 {
+                &self.partial[..]
+            } else {
+                chunk
+            };
             let length = self.extent.find(bytes)?;
             let end = length.unwrap_or(bytes.len());
             if end > self.bytes_max {
@@ -66,12 +75,19 @@ impl ReplyReader {
     }
 }
 
-/// Reads a line of at most 64 KiB and removes its terminator. For the parts of PSYNC and memcached that are not RESP.
+/// Reads a line of at most 64 KiB and removes its terminator. For the parts of PSYNC and memcached
+/// that are not RESP.
 pub fn read_line(input: &mut impl BufRead) -> Result<Vec<u8>, Error> {
     let mut line = Vec::new();
-    let count = input.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+    let count = input
+        .take(LINE_BYTES_MAX as u64)
+        .read_until(b'\n', &mut line)?;
     if line.pop() != Some(b'\n') {
-        return Err(if count == LINE_BYTES_MAX { Error::ReplyTooLarge(LINE_BYTES_MAX) } else { Error::Closed });
+        return Err(if count == LINE_BYTES_MAX {
+            Error::ReplyTooLarge(LINE_BYTES_MAX)
+        } else {
+            Error::Closed
+        });
     }
     line.pop_if(|last| *last == b'\r');
     Ok(line)
@@ -92,14 +108,20 @@ impl Connection {
 
     /// Wraps a connected stream, rejecting replies larger than `bytes_max`.
     pub fn with_reply_limit(stream: Stream, bytes_max: usize) -> Connection {
-        Connection { input: BufReader::with_capacity(BUFFER_BYTES, stream), reader: ReplyReader::new(bytes_max) }
+        Connection {
+            input: BufReader::with_capacity(BUFFER_BYTES, stream),
+            reader: ReplyReader::new(bytes_max),
+        }
     }
 
     /// Sends one request.
     pub fn send<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<(), Error> {
         // The request may contain a password.
         let mut request = Zeroizing::new(Vec::new());
-        put_request(&mut request, &args.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+        put_request(
+            &mut request,
+            &args.iter().map(AsRef::as_ref).collect::<Vec<_>>(),
+        );
         self.send_raw(&request)
     }
 
@@ -135,7 +157,8 @@ impl Connection {
         read_line(&mut self.input)
     }
 
-    /// Checks, without blocking, whether the server has closed the connection. Unread replies are preserved.
+    /// Checks, without blocking, whether the server has closed the connection. Unread replies are
+    /// preserved.
     pub fn is_closed(&mut self) -> bool {
         if self.input.get_ref().socket().set_nonblocking(true).is_err() {
             return true;
@@ -144,12 +167,18 @@ impl Connection {
             Ok(bytes) => bytes.is_empty(),
             Err(error) => !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted),
         };
-        self.input.get_ref().socket().set_nonblocking(false).is_err() || is_closed
+        self.input
+            .get_ref()
+            .socket()
+            .set_nonblocking(false)
+            .is_err()
+            || is_closed
     }
 
     /// Returns the stream, or `None` if unread data would be lost.
     pub fn into_stream(self) -> Option<Stream> {
-        (self.input.buffer().is_empty() && self.reader.partial.is_empty()).then(|| self.input.into_inner())
+        (self.input.buffer().is_empty() && self.reader.partial.is_empty())
+            .then(|| self.input.into_inner())
     }
 }
 
@@ -162,8 +191,14 @@ mod tests {
     fn consumes_exactly_one_reply_at_any_buffer_size() {
         let bytes = b"*2\r\n$4\r\n\x15\r\nb\r\n%1\r\n+a\r\n_\r\n:7\r\nREDIS0011\n";
         for size in 1..=bytes.len() {
-            let (mut input, mut reader) = (BufReader::with_capacity(size, &bytes[..]), ReplyReader::new(25));
-            assert_eq!(reader.read(&mut input).unwrap().to_string(), r#"["\x15\r\nb" {+a null}]"#);
+            let (mut input, mut reader) = (
+                BufReader::with_capacity(size, &bytes[..]),
+                ReplyReader::new(25),
+            );
+            assert_eq!(
+                reader.read(&mut input).unwrap().to_string(),
+                r#"["\x15\r\nb" {+a null}]"#
+            );
             assert_eq!(reader.read(&mut input).unwrap(), Value::Integer(7));
             assert_eq!(read_line(&mut input).unwrap(), b"REDIS0011");
         }
@@ -173,10 +208,16 @@ mod tests {
     fn errors_name_their_cause() {
         let error = |mut bytes: &[u8]| ReplyReader::new(16).read(&mut bytes).unwrap_err();
         assert!(matches!(error(b"$5\r\nab"), Error::Closed));
-        assert!(matches!(error(b"$99\r\n0123456789abcdef"), Error::ReplyTooLarge(16)));
+        assert!(matches!(
+            error(b"$99\r\n0123456789abcdef"),
+            Error::ReplyTooLarge(16)
+        ));
         assert!(matches!(error(b"HTTP/1.1 400\r\n"), Error::Protocol(_)));
         assert!(matches!(error(b"\x15\x03\x03"), Error::TlsRequired));
-        assert!(matches!(read_line(&mut &vec![b'x'; LINE_BYTES_MAX + 1][..]), Err(Error::ReplyTooLarge(_))));
+        assert!(matches!(
+            read_line(&mut &vec![b'x'; LINE_BYTES_MAX + 1][..]),
+            Err(Error::ReplyTooLarge(_))
+        ));
     }
 
     #[test]
@@ -196,8 +237,15 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn chunking_never_changes_the_result(text in "([-+:$*%|_](-1|[0-3]|x)\r\n){0,8}", size in 1usize..9) {
-            let read = |size| ReplyReader::new(64).read(&mut BufReader::with_capacity(size, text.as_bytes())).ok();
+        fn chunking_never_changes_the_result(
+            text in "([-+:$*%|_](-1|[0-3]|x)\r\n){0,8}",
+            size in 1usize..9
+        ) {
+            let read = |size| {
+                ReplyReader::new(64)
+                    .read(&mut BufReader::with_capacity(size, text.as_bytes()))
+                    .ok()
+            };
             assert_eq!(read(size), read(64));
         }
     }

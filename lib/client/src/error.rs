@@ -4,7 +4,8 @@ use crate::certificate::explain;
 use shards::wire::Garbled;
 use std::io::{self, ErrorKind};
 
-/// A failed connection attempt or request. The message omits the server's address, which the caller adds.
+/// A failed connection attempt or request. The message omits the server's address, which the caller
+/// adds.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The socket timeout expired. A read can be resumed; after a write the connection is unusable.
@@ -41,7 +42,9 @@ impl From<io::Error> for Error {
         match error.kind() {
             ErrorKind::WouldBlock | ErrorKind::TimedOut => Error::Timeout,
             ErrorKind::UnexpectedEof => Error::Closed,
-            _ => error.downcast::<rustls::Error>().map_or_else(Error::Io, Error::Tls),
+            _ => error
+                .downcast::<rustls::Error>()
+                .map_or_else(Error::Io, Error::Tls),
         }
     }
 }

@@ -1,18 +1,22 @@
 //! Print macros for the command-line tools that tolerate a closed pipe.
 //!
-//! The standard macros panic when a write fails, so `corewheel import ... | head -1` would abort halfway. A crate root that declares
-//! `#[macro_use] extern crate client;` gets these instead: output that nobody reads is discarded, and the command finishes its work
-//! with its normal exit status.
+//! The standard macros panic when a write fails, so `corewheel import ... | head -1` would abort
+//! halfway. A crate root that declares `#[macro_use] extern crate client;` gets these instead:
+//! output that nobody reads is discarded, and the command finishes its work with its normal exit
+//! status.
 
 use std::fmt::Arguments;
 use std::io::{self, ErrorKind, Write};
 
-/// Writes to standard output. Any failure other than a closed pipe loses a result, so it exits with status 1.
+/// Writes to standard output. Any failure other than a closed pipe loses a result, so it exits with
+/// status 1.
 pub fn stdout(text: Arguments<'_>) {
     if let Err(error) = io::stdout().write_fmt(text)
         && error.kind() != ErrorKind::BrokenPipe
     {
-        stderr(format_args!("corewheel: cannot write to standard output: {error}\n"));
+        stderr(format_args!(
+            "corewheel: cannot write to standard output: {error}\n"
+        ));
         std::process::exit(1);
     }
 }

@@ -1,7 +1,8 @@
 //! RCP, the protocol of rstmdb: its framing, and a blocking client.
 //!
-//! A frame is `"RCPX" | version u16 | flags u16 | extension length u16 | payload length u32 | payload CRC-32C u32`, big-endian,
-//! followed by the extension, which is ignored, and a JSON payload.
+//! A frame is `"RCPX" | version u16 | flags u16 | extension length u16 | payload length u32 |
+//! payload CRC-32C u32`, big-endian, followed by the extension, which is ignored, and a JSON
+//! payload.
 
 use crate::Stream;
 use serde_json::{Value as Json, json};
@@ -42,7 +43,11 @@ pub enum FrameError {
 pub fn encode(payload: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(MAGIC);
     out.extend_from_slice([VERSION, HAS_CRC, 0].map(u16::to_be_bytes).as_flattened());
-    out.extend_from_slice([payload.len() as u32, crc32c::crc32c(payload)].map(u32::to_be_bytes).as_flattened());
+    out.extend_from_slice(
+        [payload.len() as u32, crc32c::crc32c(payload)]
+            .map(u32::to_be_bytes)
+            .as_flattened(),
+    );
     out.extend_from_slice(payload);
 }
 
@@ -51,15 +56,21 @@ pub fn decode(input: &[u8]) -> Result<Option<(&[u8], usize)>, FrameError> {
     if !input.starts_with(&MAGIC[..input.len().min(MAGIC.len())]) {
         return Err(FrameError::Magic);
     }
-    let Some(header) = input.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
-    let [version, flags, extension] = [4, 6, 8].map(|at| u16::from_be_bytes([header[at], header[at + 1]]));
-    let [length, crc] = [10, 14].map(|at| u32::from_be_bytes(std::array::from_fn(|index| header[at + index])));
+    let Some(header) = input.first_chunk::<HEADER_BYTES>() else {
+        return Ok(None);
+    };
+    let [version, flags, extension] =
+        [4, 6, 8].map(|at| u16::from_be_bytes([header[at], header[at + 1]]));
+    let [length, crc] =
+        [10, 14].map(|at| u32::from_be_bytes(std::array::from_fn(|index| header[at + index])));
     let (start, length) = (HEADER_BYTES + usize::from(extension), length as usize);
     match input.get(start..start + length) {
         _ if version != VERSION => Err(FrameError::Version(version.into())),
         _ if flags & !SUPPORTED_FLAGS != 0 => Err(FrameError::Flags(flags)),
         _ if length > PAYLOAD_BYTES_MAX => Err(FrameError::TooLarge),
-        Some(payload) if flags & HAS_CRC != 0 && crc32c::crc32c(payload) != crc => Err(FrameError::Checksum),
+        Some(payload) if flags & HAS_CRC != 0 && crc32c::crc32c(payload) != crc => {
+            Err(FrameError::Checksum)
+        }
         payload => Ok(payload.map(|payload| (payload, start + length))),
     }
 }
@@ -94,25 +105,42 @@ pub struct Connection {
 impl Connection {
     /// Greets the server, and authenticates if there is a token.
     pub fn open(stream: Stream, token: Option<&[u8]>) -> Result<Connection, Error> {
-        let mut connection = Connection { stream, input: Vec::new() };
+        let mut connection = Connection {
+            stream,
+            input: Vec::new(),
+        };
         connection.call::<Json>("HELLO", &json!({"protocol_version": VERSION}))?;
         if let Some(token) = token {
-            connection.call::<Json>("AUTH", &json!({"method": "bearer", "token": String::from_utf8_lossy(token)}))?;
+            connection.call::<Json>(
+                "AUTH",
+                &json!({"method": "bearer", "token": String::from_utf8_lossy(token)}),
+            )?;
         }
         Ok(connection)
     }
 
     /// Sends a request and returns its result.
-    pub fn call<T: serde::de::DeserializeOwned>(&mut self, op: &str, params: &Json) -> Result<T, Error> {
+    pub fn call<T: serde::de::DeserializeOwned>(
+        &mut self,
+        op: &str,
+        params: &Json,
+    ) -> Result<T, Error> {
         let mut frame = Vec::new();
-        encode(format!(r#"{{"type":"request","id":"1","op":"{op}","params":{params}}}"#).as_bytes(), &mut frame);
+        encode(
+            format!(r#"{{"type":"request","id":"1","op":"{op}","params":{params}}}"#).as_bytes(),
+            &mut frame,
+        );
         self.stream.write_all(&frame).map_err(crate::Error::from)?;
         let mut chunk = [0; 8192];
         loop {
             if let Some((payload, length)) = decode(&self.input)? {
                 let Response { result, error } = serde_json::from_slice(payload)?;
                 self.input.drain(..length);
-                let describe = || ["code", "message"].map(|field| error[field].as_str().unwrap_or_default()).join(" ");
+                let describe = || {
+                    ["code", "message"]
+                        .map(|field| error[field].as_str().unwrap_or_default())
+                        .join(" ")
+                };
                 return result.ok_or_else(|| crate::Error::Server(describe()).into());
             }
             match self.stream.read(&mut chunk).map_err(crate::Error::from)? {

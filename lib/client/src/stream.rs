@@ -29,11 +29,14 @@ impl Endpoint {
     pub fn is_local(&self) -> bool {
         match self {
             Endpoint::Unix(_) => true,
-            Endpoint::Tcp { host, .. } => host == "localhost" || host == "::1" || host.starts_with("127."),
+            Endpoint::Tcp { host, .. } => {
+                host == "localhost" || host == "::1" || host.starts_with("127.")
+            }
         }
     }
 
-    /// Parses the address in a `MOVED` or `ASK` reply from this server. An empty host means the same host.
+    /// Parses the address in a `MOVED` or `ASK` reply from this server. An empty host means the
+    /// same host.
     pub fn redirected(&self, address: &str) -> Option<Endpoint> {
         let (host, port) = address.rsplit_once(':')?;
         let host = match (host, self) {
@@ -41,7 +44,10 @@ impl Endpoint {
             ("", Endpoint::Unix(_)) => "127.0.0.1",
             (host, _) => host.trim_matches(['[', ']']),
         };
-        Some(Endpoint::Tcp { host: host.to_owned(), port: port.parse().ok()? })
+        Some(Endpoint::Tcp {
+            host: host.to_owned(),
+            port: port.parse().ok()?,
+        })
     }
 }
 
@@ -69,14 +75,21 @@ pub struct Connector<'a> {
 impl<'a> Connector<'a> {
     /// Creates a connector that uses any local address.
     pub fn new(timeout: Duration, tls: Option<&'a TlsConfig>) -> Connector<'a> {
-        Connector { timeout, tls, source: None }
+        Connector {
+            timeout,
+            tls,
+            source: None,
+        }
     }
 
     /// Connects and completes the TLS handshake, if any. Tries each address of a hostname in turn.
     pub fn connect(&self, endpoint: &Endpoint) -> Result<Stream, Error> {
         match endpoint {
             Endpoint::Tcp { host, port } => {
-                let mut socket = Err(io::Error::new(ErrorKind::NotFound, "the hostname has no address"));
+                let mut socket = Err(io::Error::new(
+                    ErrorKind::NotFound,
+                    "the hostname has no address",
+                ));
                 for address in (host.as_str(), *port).to_socket_addrs()? {
                     socket = socket.or_else(|_| self.tcp(address));
                 }
@@ -110,13 +123,19 @@ impl<'a> Connector<'a> {
     fn start(&self, socket: Socket, host: &str) -> Result<Stream, Error> {
         let mut stream = Stream::plain(socket);
         stream.set_timeout(self.timeout)?;
-        let Some(config) = self.tls else { return Ok(stream) };
+        let Some(config) = self.tls else {
+            return Ok(stream);
+        };
         let session = stream.tls.insert(Box::new(config.session(host)?));
         while session.is_handshaking() || session.wants_write() {
-            session.complete_io(&mut stream.socket).map_err(|error| match error.into() {
-                Error::Timeout | Error::Closed | Error::Tls(rustls::Error::InvalidMessage(_)) => Error::NoHandshake,
-                other => other,
-            })?;
+            session
+                .complete_io(&mut stream.socket)
+                .map_err(|error| match error.into() {
+                    Error::Timeout
+                    | Error::Closed
+                    | Error::Tls(rustls::Error::InvalidMessage(_)) => Error::NoHandshake,
+                    other => other,
+                })?;
         }
         Ok(stream)
     }
@@ -132,7 +151,10 @@ pub struct Stream {
 impl Stream {
     /// Wraps a connected socket without TLS.
     pub fn plain(socket: impl Into<OwnedFd>) -> Stream {
-        Stream { socket: Socket::from(socket.into()), tls: None }
+        Stream {
+            socket: Socket::from(socket.into()),
+            tls: None,
+        }
     }
 
     /// The underlying socket, for options and shutdown.
@@ -165,11 +187,16 @@ impl AsFd for Stream {
 
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Some(session) = &mut self.tls else { return self.socket.read(buffer) };
+        let Some(session) = &mut self.tls else {
+            return self.socket.read(buffer);
+        };
         loop {
             match session.reader().read(buffer) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => receive_records(session, &mut self.socket)?,
-                // Redis may close without close_notify. RESP and RDB delimit themselves, so truncation is still detected.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    receive_records(session, &mut self.socket)?
+                }
+                // Redis may close without close_notify. RESP and RDB delimit themselves, so
+                // truncation is still detected.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 result => return result,
             }
@@ -179,19 +206,28 @@ impl Read for Stream {
 
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(session) = &mut self.tls else { return self.socket.write(bytes) };
+        let Some(session) = &mut self.tls else {
+            return self.socket.write(bytes);
+        };
         let count = session.writer().write(bytes)?;
         self.flush().map(|()| count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let Some(session) = &mut self.tls else { return Ok(()) };
+        let Some(session) = &mut self.tls else {
+            return Ok(());
+        };
         while session.wants_write() {
-            let Err(error) = session.write_tls(&mut self.socket) else { continue };
+            let Err(error) = session.write_tls(&mut self.socket) else {
+                continue;
+            };
             match error.kind() {
                 ErrorKind::Interrupted => {}
-                // A TLS 1.3 server rejects a client certificate after our side of the handshake. Its alert has the reason.
-                ErrorKind::BrokenPipe | ErrorKind::ConnectionReset => return receive_records(session, &mut self.socket).and(Err(error)),
+                // A TLS 1.3 server rejects a client certificate after our side of the handshake.
+                // Its alert has the reason.
+                ErrorKind::BrokenPipe | ErrorKind::ConnectionReset => {
+                    return receive_records(session, &mut self.socket).and(Err(error));
+                }
                 _ => return Err(error),
             }
         }
@@ -201,7 +237,10 @@ impl Write for Stream {
 
 fn receive_records(session: &mut ClientConnection, socket: &mut Socket) -> io::Result<()> {
     session.read_tls(socket)?;
-    session.process_new_packets().map(drop).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+    session
+        .process_new_packets()
+        .map(drop)
+        .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
 }
 
 #[cfg(test)]
@@ -210,9 +249,18 @@ mod tests {
 
     #[test]
     fn a_redirect_without_a_host_stays_on_the_same_host() {
-        let endpoint = Endpoint::Tcp { host: "10.0.0.1".to_owned(), port: 1 };
-        assert_eq!(endpoint.redirected(":6480").unwrap().to_string(), "10.0.0.1:6480");
-        assert_eq!(endpoint.redirected("::1:6480").unwrap().to_string(), "[::1]:6480");
+        let endpoint = Endpoint::Tcp {
+            host: "10.0.0.1".to_owned(),
+            port: 1,
+        };
+        assert_eq!(
+            endpoint.redirected(":6480").unwrap().to_string(),
+            "10.0.0.1:6480"
+        );
+        assert_eq!(
+            endpoint.redirected("::1:6480").unwrap().to_string(),
+            "[::1]:6480"
+        );
         assert_eq!(endpoint.redirected("nonsense"), None);
     }
 }

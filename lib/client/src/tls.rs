@@ -7,8 +7,8 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_t
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    SupportedProtocolVersion,
+    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
+    SignatureScheme, SupportedProtocolVersion,
 };
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -69,7 +69,8 @@ pub enum TlsError {
 impl TlsOptions {
     /// Loads the configuration if `--tls` or a `rediss://` URL asks for TLS.
     ///
-    /// Other TLS flags alone are an error: the user expects encryption and would send a password in the clear.
+    /// Other TLS flags alone are an error: the user expects encryption and would send a password in
+    /// the clear.
     pub fn resolve(&self, has_tls_url: bool) -> Result<Option<TlsConfig>, TlsError> {
         if self.tls || has_tls_url {
             self.load(rustls::DEFAULT_VERSIONS).map(Some)
@@ -81,34 +82,61 @@ impl TlsOptions {
     }
 
     /// Reads the certificate files and builds a configuration for these protocol versions.
-    pub fn load(&self, versions: &[&'static SupportedProtocolVersion]) -> Result<TlsConfig, TlsError> {
+    pub fn load(
+        &self,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> Result<TlsConfig, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = Arc::new(self.verifier(provider.signature_verification_algorithms)?);
-        let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let builder =
+            ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)?;
+        let builder = builder
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         let config = match &self.cert {
-            Some(cert) => builder.with_client_cert_resolver(load_identity(cert, self.key.as_ref().unwrap_or(cert))?),
+            Some(cert) => builder
+                .with_client_cert_resolver(load_identity(cert, self.key.as_ref().unwrap_or(cert))?),
             None => builder.with_no_client_auth(),
         };
-        Ok(TlsConfig { config: Arc::new(config), server_name: self.sni.clone() })
+        Ok(TlsConfig {
+            config: Arc::new(config),
+            server_name: self.sni.clone(),
+        })
     }
 
     fn verifier(&self, algorithms: WebPkiSupportedAlgorithms) -> Result<Verifier, TlsError> {
-        let pinned = self.cacert.as_deref().map(load_chain).transpose()?.unwrap_or_default();
+        let pinned = self
+            .cacert
+            .as_deref()
+            .map(load_chain)
+            .transpose()?
+            .unwrap_or_default();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pinned.iter().cloned());
         if let Some(dir) = &self.cacertdir {
-            roots.add_parsable_certificates(rustls_native_certs::load_certs_from_paths(None, Some(dir)).certs);
+            roots.add_parsable_certificates(
+                rustls_native_certs::load_certs_from_paths(None, Some(dir)).certs,
+            );
         }
         if roots.is_empty() && !self.insecure {
             if let Some(path) = self.cacert.as_ref().or(self.cacertdir.as_ref()) {
                 return Err(invalid(path, "no usable CA certificate found"));
             }
-            if roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs).0 == 0 {
+            if roots
+                .add_parsable_certificates(rustls_native_certs::load_native_certs().certs)
+                .0
+                == 0
+            {
                 return Err(TlsError::NoRoots);
             }
         }
-        Ok(Verifier { roots, pinned, algorithms, insecure: self.insecure, verify_hostname: !self.no_verify_hostname })
+        Ok(Verifier {
+            roots,
+            pinned,
+            algorithms,
+            insecure: self.insecure,
+            verify_hostname: !self.no_verify_hostname,
+        })
     }
 }
 
@@ -126,7 +154,8 @@ impl PartialEq for TlsConfig {
 }
 
 impl TlsConfig {
-    /// Expects `name` in the server's certificate instead of the host that is dialed, unless `--sni` was given.
+    /// Expects `name` in the server's certificate instead of the host that is dialed, unless
+    /// `--sni` was given.
     pub fn or_server_name(mut self, name: &str) -> TlsConfig {
         self.server_name.get_or_insert_with(|| name.to_owned());
         self
@@ -134,9 +163,13 @@ impl TlsConfig {
 
     /// The configuration and the server name for a connection to `host`.
     #[doc(hidden)]
-    pub fn for_host(&self, host: &str) -> std::io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
+    pub fn for_host(
+        &self,
+        host: &str,
+    ) -> std::io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
         let name = self.server_name.as_deref().unwrap_or(host);
-        let name = ServerName::try_from(name).map_err(|_| std::io::Error::other(format!("invalid TLS server name '{name}'")))?;
+        let name = ServerName::try_from(name)
+            .map_err(|_| std::io::Error::other(format!("invalid TLS server name '{name}'")))?;
         Ok((self.config.clone(), name.to_owned()))
     }
 
@@ -146,12 +179,14 @@ impl TlsConfig {
     }
 }
 
-/// Standard chain and hostname verification, plus certificate pinning and the two opt-outs. Handshake signatures are always verified.
+/// Standard chain and hostname verification, plus certificate pinning and the two opt-outs.
+/// Handshake signatures are always verified.
 #[derive(Debug)]
 struct Verifier {
     roots: RootCertStore,
-    /// The contents of `--cacert`. A server that presents one of these is identified by it, so only its validity period is checked.
-    /// This admits the output of `openssl req -x509`, which is marked as a CA and usually has no subjectAltName.
+    /// The contents of `--cacert`. A server that presents one of these is identified by it, so only
+    /// its validity period is checked. This admits the output of `openssl req -x509`, which is
+    /// marked as a CA and usually has no subjectAltName.
     pinned: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
     insecure: bool,
@@ -171,10 +206,20 @@ impl ServerCertVerifier for Verifier {
         if self.insecure {
             return Ok(ServerCertVerified::assertion());
         }
-        if self.pinned.iter().any(|pinned| pinned[..] == certificate[..]) {
+        if self
+            .pinned
+            .iter()
+            .any(|pinned| pinned[..] == certificate[..])
+        {
             check_validity(certificate, now)?;
         } else {
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
             if self.verify_hostname {
                 verify_server_name(&parsed, name)?;
             }
@@ -206,7 +251,8 @@ impl ServerCertVerifier for Verifier {
 }
 
 fn check_validity(certificate: &[u8], now: UnixTime) -> Result<(), CertificateError> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(certificate)
+        .map_err(|_| CertificateError::BadEncoding)?;
     let validity = certificate.validity();
     match now.as_secs().cast_signed() {
         now if now < validity.not_before.timestamp() => Err(CertificateError::NotValidYet),

@@ -29,7 +29,14 @@ pub struct UrlError(&'static str);
 
 impl Default for Url {
     fn default() -> Url {
-        Url { tls: false, host: "127.0.0.1".to_owned(), port: DEFAULT_PORT, user: None, password: None, db: 0 }
+        Url {
+            tls: false,
+            host: "127.0.0.1".to_owned(),
+            port: DEFAULT_PORT,
+            user: None,
+            password: None,
+            db: 0,
+        }
     }
 }
 
@@ -37,22 +44,49 @@ impl FromStr for Url {
     type Err = UrlError;
 
     fn from_str(text: &str) -> Result<Url, UrlError> {
-        let Some((scheme @ ("redis" | "rediss"), rest)) = text.split_once("://") else { return Err(UrlError("unsupported scheme")) };
+        let Some((scheme @ ("redis" | "rediss"), rest)) = text.split_once("://") else {
+            return Err(UrlError("unsupported scheme"));
+        };
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
         let (address, db) = rest.split_once('/').unwrap_or((rest, ""));
-        let (host, port) = match address.strip_prefix('[').and_then(|inside| inside.split_once(']')) {
+        let (host, port) = match address
+            .strip_prefix('[')
+            .and_then(|inside| inside.split_once(']'))
+        {
             Some((host, "")) => (host, None),
-            Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or(UrlError("missing colon before the port"))?)),
-            None => address.rsplit_once(':').map_or((address, None), |(host, port)| (host, Some(port))),
+            Some((host, port)) => (
+                host,
+                Some(
+                    port.strip_prefix(':')
+                        .ok_or(UrlError("missing colon before the port"))?,
+                ),
+            ),
+            None => address
+                .rsplit_once(':')
+                .map_or((address, None), |(host, port)| (host, Some(port))),
         };
         Ok(Url {
             tls: scheme == "rediss",
-            host: if host.is_empty() { Url::default().host } else { host.to_owned() },
-            port: port.map_or(Ok(DEFAULT_PORT), str::parse).map_err(|_| UrlError("invalid port"))?,
-            user: decode(user)?.map(String::from_utf8).transpose().map_err(|_| UrlError("the username is not valid UTF-8"))?,
+            host: if host.is_empty() {
+                Url::default().host
+            } else {
+                host.to_owned()
+            },
+            port: port
+                .map_or(Ok(DEFAULT_PORT), str::parse)
+                .map_err(|_| UrlError("invalid port"))?,
+            user: decode(user)?
+                .map(String::from_utf8)
+                .transpose()
+                .map_err(|_| UrlError("the username is not valid UTF-8"))?,
             password: decode(password)?,
-            db: if db.is_empty() { 0 } else { db.parse().map_err(|_| UrlError("invalid database number"))? },
+            db: if db.is_empty() {
+                0
+            } else {
+                db.parse()
+                    .map_err(|_| UrlError("invalid database number"))?
+            },
         })
     }
 }
@@ -76,25 +110,59 @@ mod tests {
         for (text, expected) in [
             ("redis://h", (false, "h", 6379, None, None, 0)),
             ("rediss://h:1/7", (true, "h", 1, None, None, 7)),
-            ("redis://:p%40ss@[::1]:2", (false, "::1", 2, None, Some(&b"p@ss"[..]), 0)),
-            ("redis://me:a:b@/", (false, "127.0.0.1", 6379, Some("me"), Some(&b"a:b"[..]), 0)),
+            (
+                "redis://:p%40ss@[::1]:2",
+                (false, "::1", 2, None, Some(&b"p@ss"[..]), 0),
+            ),
+            (
+                "redis://me:a:b@/",
+                (false, "127.0.0.1", 6379, Some("me"), Some(&b"a:b"[..]), 0),
+            ),
         ] {
             let url: Url = text.parse().unwrap();
-            assert_eq!((url.tls, &*url.host, url.port, url.user.as_deref(), url.password.as_deref(), url.db), expected);
+            assert_eq!(
+                (
+                    url.tls,
+                    &*url.host,
+                    url.port,
+                    url.user.as_deref(),
+                    url.password.as_deref(),
+                    url.db
+                ),
+                expected
+            );
         }
     }
 
     #[test]
     fn errors_do_not_reveal_the_password() {
-        for text in ["me:hunter2@h", "redis://me:hunter2%zz@h", "redis://h/hunter2", "rediss://h:hunter2", "redis://[::1]hunter2"] {
-            assert!(!text.parse::<Url>().err().expect(text).to_string().contains("hunter2"));
+        for text in [
+            "me:hunter2@h",
+            "redis://me:hunter2%zz@h",
+            "redis://h/hunter2",
+            "rediss://h:hunter2",
+            "redis://[::1]hunter2",
+        ] {
+            assert!(
+                !text
+                    .parse::<Url>()
+                    .err()
+                    .expect(text)
+                    .to_string()
+                    .contains("hunter2")
+            );
         }
     }
 
     proptest::proptest! {
         #[test]
         fn any_password_survives_whatever_follows(password: Vec<u8>, rest in r"[\[\]:/%1aé]{0,8}") {
-            if let Ok(url) = format!("redis://:{}@{rest}", percent_encode(&password, NON_ALPHANUMERIC)).parse::<Url>() {
+            if let Ok(url) = format!(
+                "redis://:{}@{rest}",
+                percent_encode(&password, NON_ALPHANUMERIC)
+            )
+            .parse::<Url>()
+            {
                 assert_eq!(url.password.unwrap_or_default(), password);
             }
         }

@@ -1,4 +1,5 @@
-//! The Lua `bit` library: operations on the low 32 bits of numbers, with results from -2³¹ to 2³¹ - 1.
+//! The Lua `bit` library: operations on the low 32 bits of numbers, with results from -2³¹ to 2³¹
+//! - 1.
 
 use crate::lua::Lua;
 use crate::vm::Vm;
@@ -12,10 +13,16 @@ pub(crate) fn push_table(lua: Lua, _: &Vm) {
     set(lua, "bxor", |lua| fold(lua, |left, right| left ^ right));
     set(lua, "lshift", |lua| shift(lua, u32::wrapping_shl));
     set(lua, "rshift", |lua| shift(lua, u32::wrapping_shr));
-    set(lua, "arshift", |lua| shift(lua, |value, count| (value as i32).wrapping_shr(count) as u32));
+    set(lua, "arshift", |lua| {
+        shift(lua, |value, count| {
+            (value as i32).wrapping_shr(count) as u32
+        })
+    });
     set(lua, "rol", |lua| shift(lua, u32::rotate_left));
     set(lua, "ror", |lua| shift(lua, u32::rotate_right));
-    set(lua, "bswap", |lua| push_result(lua, bits(lua, 1).swap_bytes()));
+    set(lua, "bswap", |lua| {
+        push_result(lua, bits(lua, 1).swap_bytes())
+    });
     set(lua, "tohex", to_hex);
 }
 
@@ -31,7 +38,12 @@ fn push_result(lua: Lua, value: u32) -> i32 {
 
 fn fold(lua: Lua, operation: impl Fn(u32, u32) -> u32) -> i32 {
     let first = bits(lua, 1);
-    push_result(lua, (2..=lua.top()).fold(first, |value, argument| operation(value, bits(lua, argument))))
+    push_result(
+        lua,
+        (2..=lua.top()).fold(first, |value, argument| {
+            operation(value, bits(lua, argument))
+        }),
+    )
 }
 
 fn shift(lua: Lua, operation: impl Fn(u32, u32) -> u32) -> i32 {
@@ -39,7 +51,8 @@ fn shift(lua: Lua, operation: impl Fn(u32, u32) -> u32) -> i32 {
     push_result(lua, operation(value, bits(lua, 2) & 31))
 }
 
-/// The low 32 bits of an argument, rounded half to even. Beyond 2⁵¹ the result is whatever the mantissa holds, as in Redis.
+/// The low 32 bits of an argument, rounded half to even. Beyond 2⁵¹ the result is whatever the
+/// mantissa holds, as in Redis.
 fn bits(lua: Lua, argument: i32) -> u32 {
     /// 2⁵² + 2⁵¹. Adding it moves a number's integer part into the low mantissa bits.
     const ALIGN: f64 = 6_755_399_441_055_744.0;
@@ -49,8 +62,16 @@ fn bits(lua: Lua, argument: i32) -> u32 {
 /// `bit.tohex(value [, digits])`. A negative digit count selects uppercase.
 fn to_hex(lua: Lua) -> i32 {
     let mut value = bits(lua, 1);
-    let count = if lua.top() < 2 { 8 } else { bits(lua, 2) as i32 };
-    let alphabet: &[u8; 16] = if count < 0 { b"0123456789ABCDEF" } else { b"0123456789abcdef" };
+    let count = if lua.top() < 2 {
+        8
+    } else {
+        bits(lua, 2) as i32
+    };
+    let alphabet: &[u8; 16] = if count < 0 {
+        b"0123456789ABCDEF"
+    } else {
+        b"0123456789abcdef"
+    };
     let mut digits = [0; 8];
     let digits = &mut digits[..count.unsigned_abs().min(8) as usize];
     for digit in digits.iter_mut().rev() {

@@ -1,9 +1,11 @@
 //! Stackful coroutines that let a running script yield to the event loop.
 //!
-//! Lua 5.1 cannot yield inside `pcall`, `table.sort` or a metamethod, so each script runs on its own C stack and Lua thread.
-//! Coroutines are pooled: creating one takes microseconds, while switching to one takes nanoseconds.
+//! Lua 5.1 cannot yield inside `pcall`, `table.sort` or a metamethod, so each script runs on its
+//! own C stack and Lua thread. Coroutines are pooled: creating one takes microseconds, while
+//! switching to one takes nanoseconds.
 //!
-//! Invariant: a suspended coroutine is always resumed until its script ends. [`Run`](crate::Run) enforces this.
+//! Invariant: a suspended coroutine is always resumed until its script ends. [`Run`](crate::Run)
+//! enforces this.
 
 use std::cell::{Cell, UnsafeCell};
 use std::ptr::NonNull;
@@ -21,8 +23,9 @@ use crate::number::NumberText;
 use crate::sandbox;
 use crate::vm::Vm;
 
-/// Virtual size of a C stack. Only touched pages use memory. Lua allows 200 nested C calls, and the largest frame is that of `string.gsub`
-/// with its 8 KiB buffer, which comes to 2 MiB including overhead.
+/// Virtual size of a C stack. Only touched pages use memory. Lua allows 200 nested C calls, and the
+/// largest frame is that of `string.gsub` with its 8 KiB buffer, which comes to 2 MiB including
+/// overhead.
 const STACK_BYTES: usize = 4 << 20;
 
 /// Maximum buffer capacity that a coroutine retains between runs.
@@ -40,8 +43,8 @@ pub(crate) enum Pause {
     Suspended,
 }
 
-/// Tells a resumed coroutine whether to continue or exit. It is passed as the resume argument because the compiler may defer a write
-/// to memory that it considers exclusively owned.
+/// Tells a resumed coroutine whether to continue or exit. It is passed as the resume argument
+/// because the compiler may defer a write to memory that it considers exclusively owned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Signal {
     Continue,
@@ -76,7 +79,8 @@ pub(crate) struct Task {
     pub(crate) client_resp3: bool,
 }
 
-/// Erases the lifetime of a [`Task`]'s keys or arguments. The caller must keep them alive until the first resume returns.
+/// Erases the lifetime of a [`Task`]'s keys or arguments. The caller must keep them alive until the
+/// first resume returns.
 #[inline]
 #[expect(clippy::unnecessary_cast, reason = "it erases a lifetime")]
 pub(crate) fn erase_lifetime(argv: &[&[u8]]) -> *const [&'static [u8]] {
@@ -128,7 +132,11 @@ impl ScriptCoroutine {
         });
         let stack = DefaultStack::new(STACK_BYTES).ok()?;
         let address: *const ScriptCoroutine = &*coroutine;
-        let outcome = vm.lua().protect(&mut (&*coroutine, vm), |lua, (coroutine, vm)| coroutine.init_thread(lua, vm));
+        let outcome = vm
+            .lua()
+            .protect(&mut (&*coroutine, vm), |lua, (coroutine, vm)| {
+                coroutine.init_thread(lua, vm)
+            });
         if outcome != Outcome::Done {
             vm.lua().set_top(0);
             return None;
@@ -149,7 +157,8 @@ impl ScriptCoroutine {
 
     /// Creates the Lua thread, with the error handler and the task runner on its stack.
     ///
-    /// Everything is built on the VM's main thread, which is in a protected call here, and then moved to the new thread.
+    /// Everything is built on the VM's main thread, which is in a protected call here, and then
+    /// moved to the new thread.
     fn init_thread(&self, lua: Lua, vm: &Vm) {
         let thread = lua.push_thread();
         lua.push_copy(-1);
@@ -176,7 +185,8 @@ impl ScriptCoroutine {
         self.lua.set(Some(thread));
     }
 
-    /// Assigns a task. It starts on the next [`resume`](Self::resume), during which its keys and arguments must be alive.
+    /// Assigns a task. It starts on the next [`resume`](Self::resume), during which its keys and
+    /// arguments must be alive.
     pub(crate) fn prepare(&self, task: Task) {
         self.task.set(Some(task));
         self.killed.set(false);
@@ -190,16 +200,24 @@ impl ScriptCoroutine {
         self.killed.set(true);
     }
 
-    /// Runs the script until it finishes or suspends. `host` may be `None` only if the script was killed.
+    /// Runs the script until it finishes or suspends. `host` may be `None` only if the script was
+    /// killed.
     pub(crate) fn resume(&self, host: Option<&mut dyn Host>, reply: &mut Vec<u8>) -> Pause {
-        assert!(host.is_some() || self.killed.get(), "a script that is not killed needs a host");
+        assert!(
+            host.is_some() || self.killed.get(),
+            "a script that is not killed needs a host"
+        );
         let vm = self.vm();
         vm.enter(self);
-        // SAFETY: only the lifetime is erased, and the pointer is cleared below, before the borrow ends.
-        self.host.set(host.map(|host| unsafe { std::mem::transmute::<NonNull<dyn Host + '_>, NonNull<dyn Host>>(NonNull::from(host)) }));
+        // SAFETY: only the lifetime is erased, and the pointer is cleared below, before the borrow
+        // ends.
+        self.host.set(host.map(|host| unsafe {
+            std::mem::transmute::<NonNull<dyn Host + '_>, NonNull<dyn Host>>(NonNull::from(host))
+        }));
         self.reply.set(reply);
         self.reply_start.set(reply.len());
-        // SAFETY: code on the coroutine's stack never touches this cell, and `enter` asserts that no coroutine is already running.
+        // SAFETY: code on the coroutine's stack never touches this cell, and `enter` asserts that
+        // no coroutine is already running.
         let stack = unsafe { (*self.stack.get()).as_mut() }.expect("the stack is set on creation");
         let pause = match stack.resume(Signal::Continue) {
             CoroutineResult::Yield(pause) => pause,
@@ -218,8 +236,19 @@ impl ScriptCoroutine {
         let outcome = lua.protected_call(0, 0, 1);
         if matches!(outcome, Outcome::OutOfMemory | Outcome::HandlerFailed) {
             // The error handler did not run to completion, so the location is unknown.
-            let what = if outcome == Outcome::OutOfMemory { "not enough memory" } else { "error in error handling" };
-            self.write_error(format!("ERR Error running script {}, {what}", String::from_utf8_lossy(self.name())).as_bytes(), None);
+            let what = if outcome == Outcome::OutOfMemory {
+                "not enough memory"
+            } else {
+                "error in error handling"
+            };
+            self.write_error(
+                format!(
+                    "ERR Error running script {}, {what}",
+                    String::from_utf8_lossy(self.name())
+                )
+                .as_bytes(),
+                None,
+            );
         }
         lua.set_top(2);
         if outcome == Outcome::OutOfMemory {
@@ -235,13 +264,14 @@ impl ScriptCoroutine {
 
     /// The coroutine that the running function's first upvalue points to.
     fn of_upvalue<'a>(lua: Lua) -> &'a ScriptCoroutine {
-        // SAFETY: the calling functions are created only in `init_thread`, with a pointer to a coroutine that outlives any use of its Lua
-        // thread.
+        // SAFETY: the calling functions are created only in `init_thread`, with a pointer to a
+        // coroutine that outlives any use of its Lua thread.
         unsafe { &*lua.pointer::<ScriptCoroutine>(upvalue(1)) }
     }
 
     fn vm(&self) -> &Vm {
-        // SAFETY: the VM outlives its coroutines: it owns the idle ones, and a `Run` holds the VM along with its coroutine.
+        // SAFETY: the VM outlives its coroutines: it owns the idle ones, and a `Run` holds the VM
+        // along with its coroutine.
         unsafe { &*self.vm }
     }
 
@@ -255,7 +285,10 @@ impl ScriptCoroutine {
     }
 
     /// The client's reply buffer.
-    #[expect(clippy::mut_from_ref, reason = "the buffer is borrowed while the coroutine runs, and uses of it never overlap")]
+    #[expect(
+        clippy::mut_from_ref,
+        reason = "the buffer is borrowed while the coroutine runs, and uses of it never overlap"
+    )]
     fn reply(&self) -> &mut Vec<u8> {
         // SAFETY: set by `resume`, whose borrow lasts as long as the coroutine runs.
         unsafe { &mut *self.reply.get() }
@@ -282,7 +315,10 @@ impl ScriptCoroutine {
     // Helpers for the functions that scripts can call.
 
     /// The host, or `None` while a dropped script is being terminated.
-    #[expect(clippy::mut_from_ref, reason = "the host is borrowed while the coroutine runs, and uses of it never overlap")]
+    #[expect(
+        clippy::mut_from_ref,
+        reason = "the host is borrowed while the coroutine runs, and uses of it never overlap"
+    )]
     pub(crate) fn host(&self) -> Option<&mut dyn Host> {
         // SAFETY: set by `resume`, whose borrow lasts as long as the coroutine runs.
         self.host.get().map(|host| unsafe { &mut *host.as_ptr() })
@@ -294,18 +330,22 @@ impl ScriptCoroutine {
 
     /// Yields until the script is resumed.
     fn suspend(&self) {
-        // SAFETY: set when the coroutine started, and valid as long as its stack, on which this code runs.
+        // SAFETY: set when the coroutine started, and valid as long as its stack, on which this
+        // code runs.
         unsafe { &*self.yielder.get() }.suspend(Pause::Suspended);
     }
 
     /// Runs a command and returns its reply. Raises if the script is killed.
     #[inline]
     pub(crate) fn call(&self, lua: Lua, argv: &[&[u8]]) -> &[u8] {
-        // SAFETY: calls never overlap: a host never runs this coroutine, and the reply is converted before the script continues.
+        // SAFETY: calls never overlap: a host never runs this coroutine, and the reply is converted
+        // before the script continues.
         let call_reply = unsafe { &mut *self.call_reply.get() };
         loop {
             call_reply.clear();
-            match self.host().map_or(Answer::Kill, |host| host.call(argv, self.resp3.get(), call_reply)) {
+            match self.host().map_or(Answer::Kill, |host| {
+                host.call(argv, self.resp3.get(), call_reply)
+            }) {
                 Answer::Done => return call_reply,
                 Answer::Later => self.suspend(),
                 Answer::Kill => self.kill(),
@@ -318,9 +358,13 @@ impl ScriptCoroutine {
 
     /// Clears and returns the buffer for a command's arguments.
     #[inline]
-    #[expect(clippy::mut_from_ref, reason = "calls never overlap, and each clears the buffer first")]
+    #[expect(
+        clippy::mut_from_ref,
+        reason = "calls never overlap, and each clears the buffer first"
+    )]
     pub(crate) fn argv<'a>(&self) -> &mut Vec<&'a [u8]> {
-        // SAFETY: calls never overlap. The lifetime is erased while the buffer is empty, and each call discards the previous arguments.
+        // SAFETY: calls never overlap. The lifetime is erased while the buffer is empty, and each
+        // call discards the previous arguments.
         let argv = unsafe { &mut *self.argv.get().cast::<Vec<&'a [u8]>>() };
         argv.clear();
         // SAFETY: as above.
@@ -328,17 +372,22 @@ impl ScriptCoroutine {
         argv
     }
 
-    /// Formats a numeric argument of a command with at most `count_max` arguments. The text is valid until the next call.
+    /// Formats a numeric argument of a command with at most `count_max` arguments. The text is
+    /// valid until the next call.
     pub(crate) fn number_arg<'a>(&self, value: f64, count_max: usize) -> &'a [u8] {
         // SAFETY: as for `argv`, which also cleared this buffer.
         let numbers = unsafe { &mut *self.numbers.get() };
         if numbers.is_empty() {
             numbers.reserve(count_max);
         }
-        assert!(numbers.len() < numbers.capacity(), "growing the buffer would move borrowed text");
+        assert!(
+            numbers.len() < numbers.capacity(),
+            "growing the buffer would move borrowed text"
+        );
         numbers.push(NumberText::of(value));
         let text = numbers[numbers.len() - 1].as_bytes();
-        // SAFETY: as asserted above, the text does not move until the buffer is cleared for the next call.
+        // SAFETY: as asserted above, the text does not move until the buffer is cleared for the
+        // next call.
         unsafe { std::slice::from_raw_parts(text.as_ptr(), text.len()) }
     }
 
@@ -351,7 +400,10 @@ impl ScriptCoroutine {
     }
 
     /// The functions registered so far by the library being loaded.
-    #[expect(clippy::mut_from_ref, reason = "only one function accesses it at a time")]
+    #[expect(
+        clippy::mut_from_ref,
+        reason = "only one function accesses it at a time"
+    )]
     pub(crate) fn registered(&self) -> &mut Vec<Registered> {
         // SAFETY: only one function accesses it at a time, and no borrow outlives that function.
         unsafe { &mut *self.registered.get() }
@@ -362,7 +414,8 @@ impl ScriptCoroutine {
     }
 }
 
-/// Owns a coroutine at a fixed address. A `Box` would assert unique access, but Lua and the coroutine's own stack also point to it.
+/// Owns a coroutine at a fixed address. A `Box` would assert unique access, but Lua and the
+/// coroutine's own stack also point to it.
 pub(crate) struct CoroutineOwner(NonNull<ScriptCoroutine>);
 
 impl CoroutineOwner {
@@ -386,7 +439,10 @@ impl Drop for CoroutineOwner {
         // SAFETY: the coroutine is idle: nothing runs on its stack, which is waiting for a signal.
         if let Some(stack) = unsafe { (*self.stack.get()).as_mut() } {
             let end = stack.resume(Signal::Exit);
-            assert!(matches!(end, CoroutineResult::Return(())), "only idle coroutines are dropped");
+            assert!(
+                matches!(end, CoroutineResult::Return(())),
+                "only idle coroutines are dropped"
+            );
         }
         // SAFETY: it was boxed in `new`, and its stack, the last other user, has exited.
         drop(unsafe { Box::from_raw(self.0.as_ptr()) });
@@ -395,12 +451,19 @@ impl Drop for CoroutineOwner {
 
 /// Raises the same error as Redis for a killed script.
 pub(crate) fn raise_killed(lua: Lua) -> ! {
-    let loading = Vm::of(lua).coroutine().is_some_and(ScriptCoroutine::is_loading);
-    lua.push_bytes(if loading { b"FUNCTION LOAD timeout" } else { b"Script killed by user with SCRIPT KILL..." });
+    let loading = Vm::of(lua)
+        .coroutine()
+        .is_some_and(ScriptCoroutine::is_loading);
+    lua.push_bytes(if loading {
+        b"FUNCTION LOAD timeout"
+    } else {
+        b"Script killed by user with SCRIPT KILL..."
+    });
     lua.raise()
 }
 
-/// Runs the coroutine's task and writes its result. Called in protected mode, with [`handle_error`] as the error handler.
+/// Runs the coroutine's task and writes its result. Called in protected mode, with [`handle_error`]
+/// as the error handler.
 fn run_task(lua: Lua) -> i32 {
     const ENVIRONMENT: i32 = upvalue(field::FIRST_FREE_UPVALUE);
     const GLOBALS: i32 = upvalue(field::FIRST_FREE_UPVALUE + 1);
@@ -447,7 +510,8 @@ fn run_task(lua: Lua) -> i32 {
         script_resp3: coroutine.resp3.get(),
         bytes_max: coroutine.vm().output_bytes_max(),
     };
-    // The handler may have written an error that the script then caught, because `load` inherits our handler.
+    // The handler may have written an error that the script then caught, because `load` inherits
+    // our handler.
     coroutine.reply().truncate(coroutine.reply_start.get());
     lua_to_resp::write_value(lua, options, coroutine.reply());
     0
@@ -465,7 +529,11 @@ fn push_strings(lua: Lua, strings: &[&[u8]]) {
 fn handle_error(lua: Lua) -> i32 {
     let coroutine = ScriptCoroutine::of_upvalue(lua);
     // An error in a C function is reported at its caller's location.
-    let location = lua.location(1).filter(|location| !location.is_c).or_else(|| lua.location(2)).filter(|_| !coroutine.is_loading());
+    let location = lua
+        .location(1)
+        .filter(|location| !location.is_c)
+        .or_else(|| lua.location(2))
+        .filter(|_| !coroutine.is_loading());
     if lua.kind(1) == Kind::Table {
         Field::Err.get(lua, 1);
     } else {
@@ -477,7 +545,10 @@ fn handle_error(lua: Lua) -> i32 {
         }
         lua.concatenate(2);
     }
-    coroutine.write_error(lua.bytes(-1).unwrap_or(b"ERR unknown error"), location.as_ref());
+    coroutine.write_error(
+        lua.bytes(-1).unwrap_or(b"ERR unknown error"),
+        location.as_ref(),
+    );
     0
 }
 

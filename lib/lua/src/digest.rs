@@ -9,7 +9,10 @@ pub type Digest = [u8; 40];
 pub fn digest_of(text: &[u8]) -> Digest {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut digits = [0; 40];
-    for (pair, byte) in digits.chunks_exact_mut(2).zip(digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref()) {
+    for (pair, byte) in digits
+        .chunks_exact_mut(2)
+        .zip(digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref())
+    {
         pair[0] = DIGITS[usize::from(byte >> 4)];
         pair[1] = DIGITS[usize::from(byte & 15)];
     }

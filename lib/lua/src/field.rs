@@ -1,10 +1,12 @@
 //! The field names that mark a table as a special reply type, such as `{err=…}` and `{map=…}`.
 //!
-//! The conversion functions hold these strings as upvalues, because creating a Lua string costs an interning lookup.
+//! The conversion functions hold these strings as upvalues, because creating a Lua string costs an
+//! interning lookup.
 
 use crate::lua::{Lua, upvalue};
 
-/// A field name. The discriminant is the index of its upvalue. Upvalue 1 is a pointer whose meaning depends on the function.
+/// A field name. The discriminant is the index of its upvalue. Upvalue 1 is a pointer whose meaning
+/// depends on the function.
 #[derive(Clone, Copy)]
 pub(crate) enum Field {
     Err = 2,
@@ -22,8 +24,18 @@ pub(crate) enum Field {
 /// The first upvalue index after the names.
 pub(crate) const FIRST_FREE_UPVALUE: i32 = Field::IgnoreErrorStats as i32 + 1;
 
-const NAMES: [&str; 10] =
-    ["err", "ok", "double", "big_number", "verbatim_string", "map", "set", "format", "string", "ignore_error_stats_update"];
+const NAMES: [&str; 10] = [
+    "err",
+    "ok",
+    "double",
+    "big_number",
+    "verbatim_string",
+    "map",
+    "set",
+    "format",
+    "string",
+    "ignore_error_stats_update",
+];
 
 /// Pushes all names, to become upvalues 2 onward, and returns their count.
 pub(crate) fn push_names(lua: Lua) -> i32 {

@@ -1,11 +1,15 @@
-//! The interface through which a script reaches the server: commands, logging, the clock and interruption.
+//! The interface through which a script reaches the server: commands, logging, the clock and
+//! interruption.
 
-/// The server, as seen by a running script. Borrowed for one [`run`](crate::Runtime::run) or [`resume`](crate::Run::resume) at a time.
+/// The server, as seen by a running script. Borrowed for one [`run`](crate::Runtime::run) or
+/// [`resume`](crate::Run::resume) at a time.
 pub trait Host {
-    /// Runs a command and appends its reply to `reply`, in RESP3 if `resp3` is set and in RESP2 otherwise.
+    /// Runs a command and appends its reply to `reply`, in RESP3 if `resp3` is set and in RESP2
+    /// otherwise.
     ///
-    /// A reply that begins with `-` is an error, which `redis.call` raises and `redis.pcall` returns. This includes commands that the host
-    /// rejects (`-ERR This Redis command is not allowed from script`).
+    /// A reply that begins with `-` is an error, which `redis.call` raises and `redis.pcall`
+    /// returns. This includes commands that the host rejects
+    /// (`-ERR This Redis command is not allowed from script`).
     fn call(&mut self, argv: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer;
 
     /// Whether the script's user may run this command; `None` if there is no such command.
@@ -21,12 +25,20 @@ pub trait Host {
 
     /// Receives a custom metric of a WebAssembly library, when a call ends.
     #[doc(hidden)]
-    fn report_metric(&mut self, _library: &str, _kind: plugins::MetricKind, _name: String, _value: f64) {}
+    fn report_metric(
+        &mut self,
+        _library: &str,
+        _kind: plugins::MetricKind,
+        _name: String,
+        _value: f64,
+    ) {
+    }
 
     /// Seconds on a clock that advances while the script runs, for `os.clock`.
     fn clock_seconds(&mut self) -> f64;
 
-    /// Called every [`PULSE_INSTRUCTIONS`](crate::PULSE_INSTRUCTIONS) instructions (roughly 0.1 ms) to decide whether the script continues.
+    /// Called every [`PULSE_INSTRUCTIONS`](crate::PULSE_INSTRUCTIONS) instructions (roughly 0.1 ms)
+    /// to decide whether the script continues.
     fn pulse(&mut self) -> Pulse;
 }
 
@@ -35,7 +47,8 @@ pub trait Host {
 pub enum Answer {
     /// The command ran and its reply is written.
     Done,
-    /// The command cannot run yet, and no reply was written. The script is suspended, and repeats the call when resumed.
+    /// The command cannot run yet, and no reply was written. The script is suspended, and repeats
+    /// the call when resumed.
     Later,
     /// Terminate the script. It cannot catch this.
     Kill,

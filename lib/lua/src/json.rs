@@ -1,7 +1,7 @@
 //! The Lua `cjson` library: JSON encoding and decoding.
 //!
-//! Settings last only for the script that changes them. Redis keeps them for all scripts until a restart; here every script starts with the
-//! same settings on every worker.
+//! Settings last only for the script that changes them. Redis keeps them for all scripts until a
+//! restart; here every script starts with the same settings on every worker.
 
 use crate::lua::{Kind, Lua, upvalue};
 use crate::number::NumberText;
@@ -50,7 +50,8 @@ impl JsonSettings {
     }
 }
 
-/// The metatable that marks a table as an array, even if empty. It is each function's second upvalue, after the VM pointer.
+/// The metatable that marks a table as an array, even if empty. It is each function's second
+/// upvalue, after the VM pointer.
 const ARRAY_MARK: i32 = upvalue(2);
 
 pub(crate) fn push_table(lua: Lua, vm: &Vm) {
@@ -59,12 +60,24 @@ pub(crate) fn push_table(lua: Lua, vm: &Vm) {
     set(lua, vm, "encode", encode);
     set(lua, vm, "decode", decode);
     set(lua, vm, "encode_sparse_array", encode_sparse_array);
-    set(lua, vm, "encode_max_depth", |lua| set_number(lua, 1, i32::MAX, |settings| &mut settings.encode_depth_max));
-    set(lua, vm, "decode_max_depth", |lua| set_number(lua, 1, i32::MAX, |settings| &mut settings.decode_depth_max));
-    set(lua, vm, "encode_number_precision", |lua| set_number(lua, 1, 14, |settings| &mut settings.precision));
-    set(lua, vm, "encode_keep_buffer", |lua| set_bool(lua, |settings| &mut settings.keep_buffer));
-    set(lua, vm, "decode_invalid_numbers", |lua| set_bool(lua, |settings| &mut settings.decode_invalid));
-    set(lua, vm, "decode_array_with_array_mt", |lua| set_bool(lua, |settings| &mut settings.mark_arrays));
+    set(lua, vm, "encode_max_depth", |lua| {
+        set_number(lua, 1, i32::MAX, |settings| &mut settings.encode_depth_max)
+    });
+    set(lua, vm, "decode_max_depth", |lua| {
+        set_number(lua, 1, i32::MAX, |settings| &mut settings.decode_depth_max)
+    });
+    set(lua, vm, "encode_number_precision", |lua| {
+        set_number(lua, 1, 14, |settings| &mut settings.precision)
+    });
+    set(lua, vm, "encode_keep_buffer", |lua| {
+        set_bool(lua, |settings| &mut settings.keep_buffer)
+    });
+    set(lua, vm, "decode_invalid_numbers", |lua| {
+        set_bool(lua, |settings| &mut settings.decode_invalid)
+    });
+    set(lua, vm, "decode_array_with_array_mt", |lua| {
+        set_bool(lua, |settings| &mut settings.mark_arrays)
+    });
     set(lua, vm, "encode_invalid_numbers", encode_invalid_numbers);
     lua.raw_set_field(-2, "array_mt");
     lua.push_pointer(std::ptr::null::<u8>());
@@ -75,7 +88,8 @@ pub(crate) fn push_table(lua: Lua, vm: &Vm) {
     }
 }
 
-/// Adds a function to the library table, which is just below the array metatable on top of the stack.
+/// Adds a function to the library table, which is just below the array metatable on top of the
+/// stack.
 fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, vm: &Vm, name: &str, function: F) {
     lua.push_pointer::<Vm>(vm);
     lua.push_copy(-2);
@@ -116,7 +130,10 @@ fn bool_option(lua: Lua, argument: i32) -> bool {
     match lua.check_bytes(argument) {
         b"on" => true,
         b"off" => false,
-        other => lua.arg_error(argument, format_args!("invalid option '{}'", other.escape_ascii())),
+        other => lua.arg_error(
+            argument,
+            format_args!("invalid option '{}'", other.escape_ascii()),
+        ),
     }
 }
 
@@ -185,7 +202,11 @@ fn encode(lua: Lua) -> i32 {
         lua.arg_error(1, format_args!("expected 1 argument"));
     }
     let vm = Vm::of_upvalue(lua);
-    let encoder = Encoder { lua, settings: vm.json().get(), bytes_max: vm.output_bytes_max() };
+    let encoder = Encoder {
+        lua,
+        settings: vm.json().get(),
+        bytes_max: vm.output_bytes_max(),
+    };
     let out = vm.scratch();
     encoder.write_value(0, out);
     lua.push_bytes(out);
@@ -203,21 +224,33 @@ impl Encoder {
     /// Appends the value on top of the stack without popping it.
     fn write_value(self, depth: i32, out: &mut Vec<u8>) {
         if out.len() > self.bytes_max {
-            self.lua.fail(format_args!("not enough memory for a string of more than {} bytes", self.bytes_max));
+            self.lua.fail(format_args!(
+                "not enough memory for a string of more than {} bytes",
+                self.bytes_max
+            ));
         }
         match self.lua.kind(-1) {
             Kind::String => write_string(out, self.lua.bytes(-1).unwrap_or_default()),
             Kind::Number => self.write_number(-1, out),
-            Kind::Boolean => out.extend_from_slice(if self.lua.boolean(-1) { b"true" } else { b"false" }),
+            Kind::Boolean => out.extend_from_slice(if self.lua.boolean(-1) {
+                b"true"
+            } else {
+                b"false"
+            }),
             Kind::Table => self.write_table(depth + 1, out),
             Kind::Nil => out.extend_from_slice(b"null"),
-            Kind::LightUserdata if self.lua.pointer::<u8>(-1).is_null() => out.extend_from_slice(b"null"),
+            Kind::LightUserdata if self.lua.pointer::<u8>(-1).is_null() => {
+                out.extend_from_slice(b"null")
+            }
             _ => self.fail(-1, "type not supported"),
         }
     }
 
     fn fail(self, index: i32, reason: &str) -> ! {
-        self.lua.fail(format_args!("Cannot serialise {}: {reason}", self.lua.kind_name(index)))
+        self.lua.fail(format_args!(
+            "Cannot serialise {}: {reason}",
+            self.lua.kind_name(index)
+        ))
     }
 
     fn write_number(self, index: i32, out: &mut Vec<u8>) {
@@ -229,12 +262,16 @@ impl Encoder {
                 Invalid::Null => return out.extend_from_slice(b"null"),
             }
         }
-        out.extend_from_slice(NumberText::of_precision(number, self.settings.precision as usize).as_bytes());
+        out.extend_from_slice(
+            NumberText::of_precision(number, self.settings.precision as usize).as_bytes(),
+        );
     }
 
     fn write_table(self, depth: i32, out: &mut Vec<u8>) {
         if depth > self.settings.encode_depth_max.min(DEPTH_MAX) || !self.lua.reserve(4) {
-            self.lua.fail(format_args!("Cannot serialise, excessive nesting ({depth})"));
+            self.lua.fail(format_args!(
+                "Cannot serialise, excessive nesting ({depth})"
+            ));
         }
         match self.array_length() {
             Some(length) if length > 0 => {
@@ -264,13 +301,18 @@ impl Encoder {
         marked
     }
 
-    /// The highest key of the table on top, if all keys are positive integers and the table is not too sparse.
+    /// The highest key of the table on top, if all keys are positive integers and the table is not
+    /// too sparse.
     fn array_length(self) -> Option<i32> {
         let (mut key_max, mut count) = (0.0_f64, 0.0);
         self.lua.push_nil();
         while self.lua.next(-2) {
             self.lua.pop(1);
-            let key = if self.lua.kind(-1) == Kind::Number { self.lua.number(-1) } else { 0.0 };
+            let key = if self.lua.kind(-1) == Kind::Number {
+                self.lua.number(-1)
+            } else {
+                0.0
+            };
             if key < 1.0 || key.floor() != key {
                 self.lua.pop(1);
                 return None;
@@ -279,7 +321,10 @@ impl Encoder {
             count += 1.0;
         }
         let settings = self.settings;
-        if settings.sparse_ratio > 0 && key_max > count * f64::from(settings.sparse_ratio) && key_max > f64::from(settings.sparse_safe) {
+        if settings.sparse_ratio > 0
+            && key_max > count * f64::from(settings.sparse_ratio)
+            && key_max > f64::from(settings.sparse_safe)
+        {
             if !settings.sparse_as_object {
                 self.fail(-1, "excessively sparse array");
             }
@@ -327,7 +372,10 @@ fn write_string(out: &mut Vec<u8>, text: &[u8]) {
             b'\r' => b'r',
             0..0x20 | 0x7F => {
                 out.extend_from_slice(b"\\u00");
-                out.extend_from_slice(&[DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+                out.extend_from_slice(&[
+                    DIGITS[usize::from(byte >> 4)],
+                    DIGITS[usize::from(byte & 15)],
+                ]);
                 continue;
             }
             _ => {
@@ -350,9 +398,18 @@ fn decode(lua: Lua) -> i32 {
     let vm = Vm::of_upvalue(lua);
     let text = lua.check_bytes(1);
     if matches!(text, [0, _, ..] | [_, 0, ..]) {
-        lua.fail(format_args!("JSON parser does not support UTF-16 or UTF-32"));
+        lua.fail(format_args!(
+            "JSON parser does not support UTF-16 or UTF-32"
+        ));
     }
-    let mut decoder = Decoder { lua, text, position: 0, depth: 0, settings: vm.json().get(), string: vm.scratch() };
+    let mut decoder = Decoder {
+        lua,
+        text,
+        position: 0,
+        depth: 0,
+        settings: vm.json().get(),
+        string: vm.scratch(),
+    };
     let token = decoder.next();
     decoder.push_value(&token);
     let token = decoder.next();
@@ -416,7 +473,9 @@ struct Decoder<'a> {
 impl Decoder<'_> {
     fn fail(&self, expected: &str, found: &Token) -> ! {
         let (found, position) = (found.kind.name(), found.position + 1);
-        self.lua.fail(format_args!("Expected {expected} but found {found} at character {position}"))
+        self.lua.fail(format_args!(
+            "Expected {expected} but found {found} at character {position}"
+        ))
     }
 
     /// The byte at `offset` from the current position, or zero past the end.
@@ -436,11 +495,21 @@ impl Decoder<'_> {
             b']' => TokenKind::ArrayEnd,
             b',' => TokenKind::Comma,
             b':' => TokenKind::Colon,
-            0 => return Token { kind: TokenKind::End, position },
+            0 => {
+                return Token {
+                    kind: TokenKind::End,
+                    position,
+                };
+            }
             first => {
                 let kind = self.next_long(first);
-                // Errors in a string are reported at the offending byte, and others at the start of the token.
-                let position = if matches!(kind, TokenKind::Error(_)) { self.position } else { position };
+                // Errors in a string are reported at the offending byte, and others at the start of
+                // the token.
+                let position = if matches!(kind, TokenKind::Error(_)) {
+                    self.position
+                } else {
+                    position
+                };
                 return Token { kind, position };
             }
         };
@@ -451,17 +520,28 @@ impl Decoder<'_> {
     /// A token of more than one character.
     fn next_long(&mut self, first: u8) -> TokenKind {
         let rest = &self.text[self.position..];
-        let words = [("true", TokenKind::Boolean(true)), ("false", TokenKind::Boolean(false)), ("null", TokenKind::Null)];
+        let words = [
+            ("true", TokenKind::Boolean(true)),
+            ("false", TokenKind::Boolean(false)),
+            ("null", TokenKind::Null),
+        ];
         match first {
             b'"' => self.next_string(),
-            b'-' | b'0'..=b'9' if !self.settings.decode_invalid && is_invalid_number(rest) => TokenKind::Error("invalid number"),
+            b'-' | b'0'..=b'9' if !self.settings.decode_invalid && is_invalid_number(rest) => {
+                TokenKind::Error("invalid number")
+            }
             b'-' | b'0'..=b'9' => self.next_number(),
-            b't' | b'f' | b'n' | b'i' | b'I' | b'N' | b'+' => match words.into_iter().find(|(word, _)| rest.starts_with(word.as_bytes())) {
+            b't' | b'f' | b'n' | b'i' | b'I' | b'N' | b'+' => match words
+                .into_iter()
+                .find(|(word, _)| rest.starts_with(word.as_bytes()))
+            {
                 Some((word, kind)) => {
                     self.position += word.len();
                     kind
                 }
-                None if self.settings.decode_invalid && is_invalid_number(rest) => self.next_number(),
+                None if self.settings.decode_invalid && is_invalid_number(rest) => {
+                    self.next_number()
+                }
                 None => TokenKind::Error("invalid token"),
             },
             _ => TokenKind::Error("invalid token"),
@@ -471,7 +551,11 @@ impl Decoder<'_> {
     fn next_number(&mut self) -> TokenKind {
         let (number, length) = number_prefix(&self.text[self.position..]);
         self.position += length;
-        if length == 0 { TokenKind::Error("invalid number") } else { TokenKind::Number(number) }
+        if length == 0 {
+            TokenKind::Error("invalid number")
+        } else {
+            TokenKind::Number(number)
+        }
     }
 
     fn next_string(&mut self) -> TokenKind {
@@ -492,7 +576,8 @@ impl Decoder<'_> {
                         b'r' => b'\r',
                         b'u' => match self.next_escape() {
                             Some(char) => {
-                                self.string.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes());
+                                self.string
+                                    .extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes());
                                 continue;
                             }
                             None => return TokenKind::Error("invalid unicode escape code"),
@@ -512,7 +597,11 @@ impl Decoder<'_> {
 
     /// Parses `\uXXXX`, or a surrogate pair.
     fn next_escape(&mut self) -> Option<char> {
-        let unit = |offset| (offset..offset + 4).try_fold(0, |unit, at| Some(unit << 4 | char::from(self.byte(at)).to_digit(16)?));
+        let unit = |offset| {
+            (offset..offset + 4).try_fold(0, |unit, at| {
+                Some(unit << 4 | char::from(self.byte(at)).to_digit(16)?)
+            })
+        };
         let high = unit(2)?;
         let (code, length) = match high {
             0xD800..0xDC00 if self.byte(6) == b'\\' && self.byte(7) == b'u' => {
@@ -542,7 +631,9 @@ impl Decoder<'_> {
         self.depth += 1;
         if self.depth > self.settings.decode_depth_max.min(DEPTH_MAX) || !self.lua.reserve(4) {
             let (depth, position) = (self.depth, self.position);
-            self.lua.fail(format_args!("Found too many nested data structures ({depth}) at character {position}"));
+            self.lua.fail(format_args!(
+                "Found too many nested data structures ({depth}) at character {position}"
+            ));
         }
         self.lua.push_table(0, 0);
     }
@@ -598,7 +689,8 @@ impl Decoder<'_> {
     }
 }
 
-/// Whether this is a number that C accepts but JSON does not: a leading plus or zero, hexadecimal, infinity or NaN.
+/// Whether this is a number that C accepts but JSON does not: a leading plus or zero, hexadecimal,
+/// infinity or NaN.
 fn is_invalid_number(text: &[u8]) -> bool {
     let text = match text {
         [b'+', ..] => return true,
@@ -607,27 +699,59 @@ fn is_invalid_number(text: &[u8]) -> bool {
     };
     match text {
         [b'0', second, ..] => second.is_ascii_digit() || second.eq_ignore_ascii_case(&b'x'),
-        _ => text.len() >= 3 && (text[..3].eq_ignore_ascii_case(b"inf") || text[..3].eq_ignore_ascii_case(b"nan")),
+        _ => {
+            text.len() >= 3
+                && (text[..3].eq_ignore_ascii_case(b"inf")
+                    || text[..3].eq_ignore_ascii_case(b"nan"))
+        }
     }
 }
 
-/// Parses a leading number like C's `strtod`. Returns the value and its length, which is 0 if there is no number.
+/// Parses a leading number like C's `strtod`. Returns the value and its length, which is 0 if there
+/// is no number.
 fn number_prefix(text: &[u8]) -> (f64, usize) {
     let sign_length = usize::from(matches!(text.first(), Some(b'+' | b'-')));
-    let (sign, body) = (if text.first() == Some(&b'-') { -1.0 } else { 1.0 }, &text[sign_length..]);
-    for (word, value) in [("infinity", f64::INFINITY), ("inf", f64::INFINITY), ("nan", f64::NAN)] {
-        if body.get(..word.len()).is_some_and(|front| front.eq_ignore_ascii_case(word.as_bytes())) {
+    let (sign, body) = (
+        if text.first() == Some(&b'-') {
+            -1.0
+        } else {
+            1.0
+        },
+        &text[sign_length..],
+    );
+    for (word, value) in [
+        ("infinity", f64::INFINITY),
+        ("inf", f64::INFINITY),
+        ("nan", f64::NAN),
+    ] {
+        if body
+            .get(..word.len())
+            .is_some_and(|front| front.eq_ignore_ascii_case(word.as_bytes()))
+        {
             return (sign * value, sign_length + word.len());
         }
     }
     if let [b'0', b'x' | b'X', digits @ ..] = body
         && digits.first().is_some_and(u8::is_ascii_hexdigit)
     {
-        let count = digits.iter().take_while(|digit| digit.is_ascii_hexdigit()).count();
+        let count = digits
+            .iter()
+            .take_while(|digit| digit.is_ascii_hexdigit())
+            .count();
         let digit = |byte: &u8| f64::from(char::from(*byte).to_digit(16).unwrap_or(0));
-        return (sign * digits[..count].iter().fold(0.0, |value, byte| value * 16.0 + digit(byte)), sign_length + 2 + count);
+        return (
+            sign * digits[..count]
+                .iter()
+                .fold(0.0, |value, byte| value * 16.0 + digit(byte)),
+            sign_length + 2 + count,
+        );
     }
-    let digits = |from: usize| body[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let digits = |from: usize| {
+        body[from..]
+            .iter()
+            .take_while(|byte| byte.is_ascii_digit())
+            .count()
+    };
     let mut length = digits(0);
     let mut digit_count = length;
     if body.get(length) == Some(&b'.') {
@@ -645,6 +769,9 @@ fn number_prefix(text: &[u8]) -> (f64, usize) {
             length += 1 + sign_length + exponent;
         }
     }
-    let number = std::str::from_utf8(&body[..length]).ok().and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
+    let number = std::str::from_utf8(&body[..length])
+        .ok()
+        .and_then(|text| text.parse::<f64>().ok())
+        .unwrap_or(0.0);
     (sign * number, sign_length + length)
 }

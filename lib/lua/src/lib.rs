@@ -1,11 +1,13 @@
 //! The per-worker runtime for Lua scripts, and for functions in Lua and WebAssembly.
 //!
-//! It runs scripts written for Redis 7. Scripts are isolated from each other, can be suspended, and share a memory limit. The crate
-//! does no I/O, starts no threads, reads no clock and knows no commands: all access to the server goes through a [`Host`].
+//! It runs scripts written for Redis 7. Scripts are isolated from each other, can be suspended, and
+//! share a memory limit. The crate does no I/O, starts no threads, reads no clock and knows no
+//! commands: all access to the server goes through a [`Host`].
 //!
 //! # Usage
 //!
-//! Create one [`Runtime`] per worker. Each script runs on its own stack, so it can be suspended at any call depth:
+//! Create one [`Runtime`] per worker. Each script runs on its own stack, so it can be suspended at
+//! any call depth:
 //!
 //! ```
 //! use scripts::{Answer, Call, Host, Level, Pulse, Runtime, Settings, Step};
@@ -45,17 +47,21 @@
 //! # Ok::<(), String>(())
 //! ```
 //!
-//! - After [`Answer::Later`], the host gets the same call again on resume, so it can forward the command to another worker meanwhile.
-//!   Several scripts can be suspended at once, each with its own globals.
+//! - After [`Answer::Later`], the host gets the same call again on resume, so it can forward the
+//!   command to another worker meanwhile. Several scripts can be suspended at once, each with its
+//!   own globals.
 //! - The arguments of a call are valid only during that call.
-//! - To kill a suspended script, drop it, or call [`Run::kill`] and resume it. `pcall` cannot catch this.
-//! - The host decides which commands a script may call, and whether a script that has written may be killed.
+//! - To kill a suspended script, drop it, or call [`Run::kill`] and resume it. `pcall` cannot catch
+//!   this.
+//! - The host decides which commands a script may call, and whether a script that has written may
+//!   be killed.
 //!
 //! # Modules
 //!
-//! `lua` wraps the C API and holds the safety argument for most `unsafe` code. `vm` owns a Lua state and its memory, and `coroutine`
-//! provides the stacks. `sandbox`, `redis` and the library modules define the script environment. `resp_to_lua` and `lua_to_resp`
-//! convert replies. `wasm` runs WebAssembly libraries with the same host.
+//! `lua` wraps the C API and holds the safety argument for most `unsafe` code. `vm` owns a Lua
+//! state and its memory, and `coroutine` provides the stacks. `sandbox`, `redis` and the library
+//! modules define the script environment. `resp_to_lua` and `lua_to_resp` convert replies. `wasm`
+//! runs WebAssembly libraries with the same host.
 
 mod bits;
 mod coroutine;

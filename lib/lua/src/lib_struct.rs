@@ -1,7 +1,8 @@
 //! The Lua `struct` library, which packs and unpacks binary data according to a format string.
 //!
-//! Format options: `<` and `>` set the byte order and `!n` the alignment; `b h l i` are signed and `B H L I T` unsigned integers; `in`
-//! is an `n`-byte integer; `f d` are floats; `s` is a zero-terminated string; `cn` is `n` bytes; `x` is a padding byte.
+//! Format options: `<` and `>` set the byte order and `!n` the alignment; `b h l i` are signed and
+//! `B H L I T` unsigned integers; `in` is an `n`-byte integer; `f d` are floats; `s` is a
+//! zero-terminated string; `cn` is `n` bytes; `x` is a padding byte.
 
 use crate::lua::Lua;
 use crate::vm::Vm;
@@ -32,8 +33,15 @@ impl Format<'_> {
     fn of_argument<'a>(lua: Lua) -> Format<'a> {
         // As in C, the format ends at the first NUL byte.
         let text = lua.check_bytes(1);
-        let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
-        Format { rest: &text[..end], little_endian: cfg!(target_endian = "little"), alignment: 1 }
+        let end = text
+            .iter()
+            .position(|byte| *byte == 0)
+            .unwrap_or(text.len());
+        Format {
+            rest: &text[..end],
+            little_endian: cfg!(target_endian = "little"),
+            alignment: 1,
+        }
     }
 
     /// Returns the next option, its size, and the padding needed to align it at `position`.
@@ -49,14 +57,20 @@ impl Format<'_> {
             b'i' | b'I' => {
                 let size = self.number(lua, 4);
                 if size > INTEGER_BYTES_MAX {
-                    lua.fail(format_args!("integral size {size} is larger than limit of {INTEGER_BYTES_MAX}"));
+                    lua.fail(format_args!(
+                        "integral size {size} is larger than limit of {INTEGER_BYTES_MAX}"
+                    ));
                 }
                 size
             }
             _ => 0,
         };
         let unit = size.min(self.alignment);
-        let padding = if size == 0 || *option == b'c' { 0 } else { unit.wrapping_sub(position & (unit - 1)) & (unit - 1) };
+        let padding = if size == 0 || *option == b'c' {
+            0
+        } else {
+            unit.wrapping_sub(position & (unit - 1)) & (unit - 1)
+        };
         Some((*option, size, padding))
     }
 
@@ -65,8 +79,15 @@ impl Format<'_> {
             return default;
         }
         let mut number: i32 = 0;
-        while let Some((digit, rest)) = self.rest.split_first().filter(|(digit, _)| digit.is_ascii_digit()) {
-            let Some(next) = number.checked_mul(10).and_then(|number| number.checked_add(i32::from(digit - b'0'))) else {
+        while let Some((digit, rest)) = self
+            .rest
+            .split_first()
+            .filter(|(digit, _)| digit.is_ascii_digit())
+        {
+            let Some(next) = number
+                .checked_mul(10)
+                .and_then(|number| number.checked_add(i32::from(digit - b'0')))
+            else {
                 lua.fail(format_args!("integral size overflow"));
             };
             (number, self.rest) = (next, rest);
@@ -87,7 +108,10 @@ impl Format<'_> {
                 }
                 self.alignment = alignment;
             }
-            _ => lua.arg_error(1, format_args!("invalid format option '{}'", char::from(option))),
+            _ => lua.arg_error(
+                1,
+                format_args!("invalid format option '{}'", char::from(option)),
+            ),
         }
     }
 }
@@ -105,17 +129,31 @@ fn pack(lua: Lua) -> i32 {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
                 argument += 1;
                 let number = lua.check_number(argument);
-                let value = if number < 0.0 { number as i64 as u64 } else { number as u64 };
+                let value = if number < 0.0 {
+                    number as i64 as u64
+                } else {
+                    number as u64
+                };
                 push_ordered(out, &value.to_le_bytes(), size, format.little_endian);
             }
             b'x' => out.push(0),
             b'f' => {
                 argument += 1;
-                push_ordered(out, &(lua.check_number(argument) as f32).to_le_bytes(), size, format.little_endian);
+                push_ordered(
+                    out,
+                    &(lua.check_number(argument) as f32).to_le_bytes(),
+                    size,
+                    format.little_endian,
+                );
             }
             b'd' => {
                 argument += 1;
-                push_ordered(out, &lua.check_number(argument).to_le_bytes(), size, format.little_endian);
+                push_ordered(
+                    out,
+                    &lua.check_number(argument).to_le_bytes(),
+                    size,
+                    format.little_endian,
+                );
             }
             b'c' | b's' => {
                 argument += 1;
@@ -136,7 +174,8 @@ fn pack(lua: Lua) -> i32 {
     1
 }
 
-/// Appends a little-endian `value` as `size` bytes in the requested byte order, zero-extending it if needed.
+/// Appends a little-endian `value` as `size` bytes in the requested byte order, zero-extending it
+/// if needed.
 fn push_ordered(out: &mut Vec<u8>, value: &[u8], size: usize, little_endian: bool) {
     let from = out.len();
     out.extend((0..size).map(|at| value.get(at).copied().unwrap_or(0)));
@@ -149,16 +188,22 @@ fn push_ordered(out: &mut Vec<u8>, value: &[u8], size: usize, little_endian: boo
 fn unpack(lua: Lua) -> i32 {
     let mut format = Format::of_argument(lua);
     let data = lua.check_bytes(2);
-    let position = if lua.top() < 3 || lua.kind(3) == crate::lua::Kind::Nil { 1 } else { lua.check_number(3) as i64 };
+    let position = if lua.top() < 3 || lua.kind(3) == crate::lua::Kind::Nil {
+        1
+    } else {
+        lua.check_number(3) as i64
+    };
     if position == 0 {
         lua.arg_error(3, format_args!("offset must be 1 or greater"));
     }
     let mut position = (position as usize).wrapping_sub(1);
     let mut count = 0;
-    let slice = |position: usize, size: usize| match data.get(position..).and_then(|rest| rest.get(..size)) {
-        Some(slice) => slice,
-        None => lua.arg_error(2, format_args!("data string too short")),
-    };
+    let slice =
+        |position: usize, size: usize| match data.get(position..).and_then(|rest| rest.get(..size))
+        {
+            Some(slice) => slice,
+            None => lua.arg_error(2, format_args!("data string too short")),
+        };
     while let Some((option, mut size, padding)) = format.next(lua, position) {
         position = position.wrapping_add(padding);
         let bytes = slice(position, size);
@@ -167,7 +212,11 @@ fn unpack(lua: Lua) -> i32 {
         }
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
-                lua.push_number(read_integer(bytes, format.little_endian, option.is_ascii_lowercase()));
+                lua.push_number(read_integer(
+                    bytes,
+                    format.little_endian,
+                    option.is_ascii_lowercase(),
+                ));
                 count += 1;
             }
             b'x' => {}
@@ -178,7 +227,11 @@ fn unpack(lua: Lua) -> i32 {
                     value[..size].reverse();
                 }
                 let [a, b, c, d, ..] = value;
-                lua.push_number(if size == 4 { f64::from(f32::from_le_bytes([a, b, c, d])) } else { f64::from_le_bytes(value) });
+                lua.push_number(if size == 4 {
+                    f64::from(f32::from_le_bytes([a, b, c, d]))
+                } else {
+                    f64::from_le_bytes(value)
+                });
                 count += 1;
             }
             b'c' => {
@@ -212,7 +265,11 @@ fn unpack(lua: Lua) -> i32 {
 
 fn read_integer(bytes: &[u8], little_endian: bool, signed: bool) -> f64 {
     let add = |value: u64, byte: &u8| value << 8 | u64::from(*byte);
-    let value = if little_endian { bytes.iter().rev().fold(0, add) } else { bytes.iter().fold(0, add) };
+    let value = if little_endian {
+        bytes.iter().rev().fold(0, add)
+    } else {
+        bytes.iter().fold(0, add)
+    };
     if !signed {
         return value as f64;
     }

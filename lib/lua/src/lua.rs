@@ -1,13 +1,15 @@
 //! A thin wrapper around Lua's stack-based C API.
 //!
-//! It has no state of its own. All of this crate's calls into Lua go through it, so the safety argument for each is made once, here. The
-//! arguments rely on two rules that every function using a [`Lua`] must follow:
+//! It has no state of its own. All of this crate's calls into Lua go through it, so the safety
+//! argument for each is made once, here. The arguments rely on two rules that every function using
+//! a [`Lua`] must follow:
 //!
-//! - **No destructors.** Lua raises an error by jumping to the enclosing protected call, skipping all frames in between. A frame that calls
-//!   a method documented as *raising* must therefore not own a value with a destructor. Buffers belong to the VM or a coroutine, and frames
-//!   borrow them.
-//! - **Valid slots.** An index must refer to an existing value. Lua gives a function 20 slots above its arguments; call [`Lua::reserve`]
-//!   before using more.
+//! - **No destructors.** Lua raises an error by jumping to the enclosing protected call, skipping
+//!   all frames in between. A frame that calls a method documented as *raising* must therefore not
+//!   own a value with a destructor. Buffers belong to the VM or a coroutine, and frames borrow
+//!   them.
+//! - **Valid slots.** An index must refer to an existing value. Lua gives a function 20 slots above
+//!   its arguments; call [`Lua::reserve`] before using more.
 
 use std::ffi::{CStr, c_int, c_void};
 use std::fmt::{self, Write};
@@ -68,7 +70,8 @@ pub(crate) struct Location {
 impl Location {
     /// The name given to the chunk when it was loaded. Valid as long as the function is alive.
     pub(crate) fn source(&self) -> &[u8] {
-        // SAFETY: Lua keeps a chunk's name as a NUL-terminated string while any of its functions is alive, and this one is running.
+        // SAFETY: Lua keeps a chunk's name as a NUL-terminated string while any of its functions is
+        // alive, and this one is running.
         unsafe { CStr::from_ptr(self.source) }.to_bytes()
     }
 }
@@ -81,7 +84,8 @@ impl Lua {
     /// Creates a Lua state that allocates with `allocate`. Returns `None` if allocation fails.
     ///
     /// # Safety
-    /// `allocate` must satisfy the `lua_Alloc` contract for `context`, which must outlive the state.
+    /// `allocate` must satisfy the `lua_Alloc` contract for `context`, which must outlive the
+    /// state.
     pub(crate) unsafe fn open(allocate: ffi::lua_Alloc, context: *mut c_void) -> Option<Lua> {
         // SAFETY: this function's contract covers everything that `lua_newstate` requires.
         let state = unsafe { ffi::lua_newstate(allocate, context) };
@@ -141,8 +145,10 @@ impl Lua {
 
     /// Lua's name for a value's type, such as `no value`, `nil` or `table`.
     pub(crate) fn kind_name(self, index: i32) -> &'static str {
-        // SAFETY: `lua_typename` returns a static NUL-terminated string for any result of `lua_type`.
-        let name = unsafe { CStr::from_ptr(ffi::lua_typename(self.0, ffi::lua_type(self.0, index))) };
+        // SAFETY: `lua_typename` returns a static NUL-terminated string for any result of
+        // `lua_type`.
+        let name =
+            unsafe { CStr::from_ptr(ffi::lua_typename(self.0, ffi::lua_type(self.0, index))) };
         name.to_str().unwrap_or("value")
     }
 
@@ -186,10 +192,21 @@ impl Lua {
 
     /// Pushes `function` as a closure over the top `upvalues` values. Raises if out of memory.
     ///
-    /// `F` is zero-sized, so a C trampoline that is generic over the type can call it without storing a value.
-    pub(crate) fn push_function<F: Fn(Lua) -> i32 + Copy + 'static>(self, _function: F, upvalues: i32) {
-        const { assert!(size_of::<F>() == 0, "expected a function item or a non-capturing closure") };
-        // SAFETY: the "valid slots" rule. `enter` satisfies the `lua_CFunction` contract provided that `F` follows this module's rules.
+    /// `F` is zero-sized, so a C trampoline that is generic over the type can call it without
+    /// storing a value.
+    pub(crate) fn push_function<F: Fn(Lua) -> i32 + Copy + 'static>(
+        self,
+        _function: F,
+        upvalues: i32,
+    ) {
+        const {
+            assert!(
+                size_of::<F>() == 0,
+                "expected a function item or a non-capturing closure"
+            )
+        };
+        // SAFETY: the "valid slots" rule. `enter` satisfies the `lua_CFunction` contract provided
+        // that `F` follows this module's rules.
         unsafe { ffi::lua_pushcclosure(self.0, enter::<F>, upvalues) }
     }
 
@@ -235,13 +252,15 @@ impl Lua {
         unsafe { ffi::lua_isnumber(self.0, index) != 0 }
     }
 
-    /// The bytes of a string. A number is converted to a string in place, which raises if out of memory. `None` for other types.
+    /// The bytes of a string. A number is converted to a string in place, which raises if out of
+    /// memory. `None` for other types.
     ///
     /// The caller must keep the value on the stack for as long as it uses the bytes.
     #[inline]
     pub(crate) fn bytes<'a>(self, index: i32) -> Option<&'a [u8]> {
         let mut length = 0;
-        // SAFETY: accepts any index. A non-null result points to `length` bytes that stay valid until the string is collected.
+        // SAFETY: accepts any index. A non-null result points to `length` bytes that stay valid
+        // until the string is collected.
         unsafe {
             let start = ffi::lua_tolstring(self.0, index, &mut length);
             (!start.is_null()).then(|| std::slice::from_raw_parts(start.cast(), length))
@@ -255,7 +274,8 @@ impl Lua {
         unsafe { ffi::lua_touserdata(self.0, index).cast_const().cast() }
     }
 
-    /// The length of a string in bytes, or a border of a table: an `n` such that `t[n]` is set and `t[n + 1]` is nil.
+    /// The length of a string in bytes, or a border of a table: an `n` such that `t[n]` is set and
+    /// `t[n + 1]` is nil.
     #[inline]
     pub(crate) fn length(self, index: i32) -> usize {
         // SAFETY: accepts any index.
@@ -282,22 +302,24 @@ impl Lua {
         unsafe { ffi::lua_rawgeti_(self.0, index, number) }
     }
 
-    /// Pops a value and then a key, and stores them in the table at `index`, ignoring metatables. Raises if out of memory or if the key is
-    /// nil or NaN.
+    /// Pops a value and then a key, and stores them in the table at `index`, ignoring metatables.
+    /// Raises if out of memory or if the key is nil or NaN.
     #[inline]
     pub(crate) fn raw_set(self, index: i32) {
         // SAFETY: as for `raw_get`.
         unsafe { ffi::lua_rawset(self.0, index) }
     }
 
-    /// Pops a value into element `number` of the table at `index`, ignoring metatables. Raises if out of memory.
+    /// Pops a value into element `number` of the table at `index`, ignoring metatables. Raises if
+    /// out of memory.
     #[inline]
     pub(crate) fn raw_set_at(self, index: i32, number: i32) {
         // SAFETY: as for `raw_get`.
         unsafe { ffi::lua_rawseti_(self.0, index, number) }
     }
 
-    /// Pops a value into the field `name` of the table at `index`, ignoring metatables. Raises if out of memory.
+    /// Pops a value into the field `name` of the table at `index`, ignoring metatables. Raises if
+    /// out of memory.
     pub(crate) fn raw_set_field(self, index: i32, name: &str) {
         let table = self.absolute(index);
         self.push_bytes(name.as_bytes());
@@ -305,7 +327,8 @@ impl Lua {
         self.raw_set(table);
     }
 
-    /// Pushes the field `name` of the table at `index`, ignoring metatables. Raises if out of memory.
+    /// Pushes the field `name` of the table at `index`, ignoring metatables. Raises if out of
+    /// memory.
     pub(crate) fn raw_get_field(self, index: i32, name: &str) {
         let table = self.absolute(index);
         self.push_bytes(name.as_bytes());
@@ -318,8 +341,8 @@ impl Lua {
         unsafe { ffi::lua_concat(self.0, count) }
     }
 
-    /// Pops a key and pushes the next key and value of the table at `index`. At the end, pushes nothing and returns `false`. Raises if the
-    /// key is not in the table.
+    /// Pops a key and pushes the next key and value of the table at `index`. At the end, pushes
+    /// nothing and returns `false`. Raises if the key is not in the table.
     #[inline]
     pub(crate) fn next(self, index: i32) -> bool {
         // SAFETY: as for `raw_get`.
@@ -346,14 +369,16 @@ impl Lua {
         unsafe { ffi::lua_setfenv(self.0, index) };
     }
 
-    /// Calls a function with the `arguments` values above it and replaces them with `results` values. Propagates errors.
+    /// Calls a function with the `arguments` values above it and replaces them with `results`
+    /// values. Propagates errors.
     #[inline]
     pub(crate) fn call(self, arguments: i32, results: i32) {
         // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_call(self.0, arguments, results) }
     }
 
-    /// Like [`call`](Lua::call), but never raises. `handler` is the index of the error handler, or 0 for none.
+    /// Like [`call`](Lua::call), but never raises. `handler` is the index of the error handler, or
+    /// 0 for none.
     #[inline]
     pub(crate) fn protected_call(self, arguments: i32, results: i32, handler: i32) -> Outcome {
         // SAFETY: the "valid slots" rule. Errors do not propagate past this call.
@@ -362,15 +387,28 @@ impl Lua {
 
     /// Runs `function` with `data` and catches any error, leaving the error value on the stack.
     ///
-    /// This is the entry point from outside the VM: unlike `protected_call`, it needs no allocation before protection starts.
-    pub(crate) fn protect<T, F: Fn(Lua, &mut T) + Copy + 'static>(self, data: &mut T, _function: F) -> Outcome {
-        const { assert!(size_of::<F>() == 0, "expected a function item or a non-capturing closure") };
-        // SAFETY: `enter_protected` satisfies the `lua_CFunction` contract, and receives exactly the pointer passed here.
-        outcome(unsafe { ffi::lua_cpcall(self.0, enter_protected::<T, F>, (&raw mut *data).cast()) })
+    /// This is the entry point from outside the VM: unlike `protected_call`, it needs no allocation
+    /// before protection starts.
+    pub(crate) fn protect<T, F: Fn(Lua, &mut T) + Copy + 'static>(
+        self,
+        data: &mut T,
+        _function: F,
+    ) -> Outcome {
+        const {
+            assert!(
+                size_of::<F>() == 0,
+                "expected a function item or a non-capturing closure"
+            )
+        };
+        // SAFETY: `enter_protected` satisfies the `lua_CFunction` contract, and receives exactly
+        // the pointer passed here.
+        outcome(unsafe {
+            ffi::lua_cpcall(self.0, enter_protected::<T, F>, (&raw mut *data).cast())
+        })
     }
 
-    /// Compiles `text` and pushes the function or an error message. The string at index `name` is the chunk name: `@script` appears in
-    /// errors as `script:1:`.
+    /// Compiles `text` and pushes the function or an error message. The string at index `name` is
+    /// the chunk name: `@script` appears in errors as `script:1:`.
     ///
     /// Bytecode is rejected, because it could violate Lua's internal invariants.
     pub(crate) fn load(self, text: &[u8], name: i32) -> Outcome {
@@ -378,9 +416,13 @@ impl Lua {
             self.push_bytes(b"loading Lua bytecode is not allowed");
             return Outcome::Syntax;
         }
-        let mut rest = Text { start: text.as_ptr(), length: text.len() };
-        // SAFETY: `read_once` yields the whole text and then EOF, and both the text and the reader state outlive the call. Lua 5.1 keeps
-        // only a raw pointer to the chunk name while parsing, and the stack slot keeps that string from being collected.
+        let mut rest = Text {
+            start: text.as_ptr(),
+            length: text.len(),
+        };
+        // SAFETY: `read_once` yields the whole text and then EOF, and both the text and the reader
+        // state outlive the call. Lua 5.1 keeps only a raw pointer to the chunk name while parsing,
+        // and the stack slot keeps that string from being collected.
         outcome(unsafe {
             let name = ffi::lua_tolstring(self.0, name, std::ptr::null_mut());
             assert!(!name.is_null(), "a chunk has a name");
@@ -412,11 +454,25 @@ impl Lua {
         unsafe { ffi::lua_xmove(self.0, other.0, count) }
     }
 
-    /// Calls `hook` every `instructions` instructions on this thread and on threads that it creates.
+    /// Calls `hook` every `instructions` instructions on this thread and on threads that it
+    /// creates.
     pub(crate) fn set_hook<F: Fn(Lua) + Copy + 'static>(self, _hook: F, instructions: i32) {
-        const { assert!(size_of::<F>() == 0, "expected a function item or a non-capturing closure") };
-        // SAFETY: `enter_hook` satisfies the `lua_Hook` contract provided that `F` follows this module's rules.
-        unsafe { ffi::lua_sethook(self.0, Some(enter_hook::<F>), ffi::LUA_MASKCOUNT, instructions) };
+        const {
+            assert!(
+                size_of::<F>() == 0,
+                "expected a function item or a non-capturing closure"
+            )
+        };
+        // SAFETY: `enter_hook` satisfies the `lua_Hook` contract provided that `F` follows this
+        // module's rules.
+        unsafe {
+            ffi::lua_sethook(
+                self.0,
+                Some(enter_hook::<F>),
+                ffi::LUA_MASKCOUNT,
+                instructions,
+            )
+        };
     }
 
     /// Opens one of Lua's standard libraries.
@@ -427,7 +483,8 @@ impl Lua {
             Library::String => ffi::luaopen_string,
             Library::Math => ffi::luaopen_math,
         };
-        // SAFETY: these are Lua's own functions, called the way Lua calls them, with the library name as the argument.
+        // SAFETY: these are Lua's own functions, called the way Lua calls them, with the library
+        // name as the argument.
         unsafe { ffi::lua_pushcclosure(self.0, open, 0) };
         self.push_bytes(library.name().as_bytes());
         self.call(1, 0);
@@ -436,7 +493,8 @@ impl Lua {
     /// Runs the C function at `index` in the current frame, with the current arguments.
     #[inline]
     pub(crate) fn tail_call(self, index: i32) -> i32 {
-        // SAFETY: `index` holds a built-in Lua function without upvalues, so it can use the current frame as its own.
+        // SAFETY: `index` holds a built-in Lua function without upvalues, so it can use the current
+        // frame as its own.
         unsafe { ffi::lua_tocfunction(self.0, index).map_or(0, |function| function(self.0)) }
     }
 
@@ -444,13 +502,18 @@ impl Lua {
     pub(crate) fn location(self, level: i32) -> Option<Location> {
         // SAFETY: the struct is plain data, and zero is valid for every field.
         let mut record: ffi::lua_Debug = unsafe { std::mem::zeroed() };
-        // SAFETY: `lua_getinfo` requires a record filled by `lua_getstack`, and then sets the fields for `S` and `l`.
+        // SAFETY: `lua_getinfo` requires a record filled by `lua_getstack`, and then sets the
+        // fields for `S` and `l`.
         unsafe {
             if ffi::lua_getstack(self.0, level, &mut record) == 0 {
                 return None;
             }
             ffi::lua_getinfo(self.0, c"Sl".as_ptr(), &mut record);
-            Some(Location { is_c: CStr::from_ptr(record.what) == c"C", line: record.currentline, source: record.source })
+            Some(Location {
+                is_c: CStr::from_ptr(record.what) == c"C",
+                line: record.currentline,
+                source: record.source,
+            })
         }
     }
 
@@ -469,7 +532,8 @@ impl Lua {
         self.raise()
     }
 
-    /// Raises a message that quotes a script-supplied `subject`, prefixed with the calling Lua function's location.
+    /// Raises a message that quotes a script-supplied `subject`, prefixed with the calling Lua
+    /// function's location.
     pub(crate) fn fail_about(self, before: &str, subject: &[u8], after: &str) -> ! {
         // SAFETY: pushes a string.
         unsafe { ffi::luaL_where(self.0, 1) };
@@ -483,8 +547,15 @@ impl Lua {
     /// Raises Lua's standard "bad argument" error for the running function.
     pub(crate) fn arg_error(self, argument: i32, reason: fmt::Arguments<'_>) -> ! {
         self.push_bytes(MessageBuffer::of(reason).as_bytes());
-        // SAFETY: the "no destructors" rule. Lua strings are NUL-terminated, and this one stays on the stack.
-        unsafe { ffi::luaL_argerror(self.0, argument, ffi::lua_tolstring(self.0, -1, std::ptr::null_mut())) };
+        // SAFETY: the "no destructors" rule. Lua strings are NUL-terminated, and this one stays on
+        // the stack.
+        unsafe {
+            ffi::luaL_argerror(
+                self.0,
+                argument,
+                ffi::lua_tolstring(self.0, -1, std::ptr::null_mut()),
+            )
+        };
         unreachable!("luaL_argerror raises")
     }
 
@@ -526,7 +597,8 @@ impl Lua {
         unsafe { ffi::lua_gc(self.0, ffi::LUA_GCCOLLECT, 0) };
     }
 
-    /// Sets the GC pause: how large the heap may grow between collections, as a percentage of the data live after the last one.
+    /// Sets the GC pause: how large the heap may grow between collections, as a percentage of the
+    /// data live after the last one.
     pub(crate) fn set_pause(self, percent: i32) {
         // SAFETY: requires only a live thread.
         unsafe { ffi::lua_gc(self.0, ffi::LUA_GCSETPAUSE, percent) };
@@ -535,7 +607,11 @@ impl Lua {
     /// Converts `index` to an absolute index, which pushes do not shift.
     #[inline]
     pub(crate) fn absolute(self, index: i32) -> i32 {
-        if index < 0 && index > REGISTRY { self.top() + index + 1 } else { index }
+        if index < 0 && index > REGISTRY {
+            self.top() + index + 1
+        } else {
+            index
+        }
     }
 }
 
@@ -574,7 +650,10 @@ struct MessageBuffer {
 impl MessageBuffer {
     /// Formats `message`, truncating it if it is too long.
     fn of(message: fmt::Arguments<'_>) -> MessageBuffer {
-        let mut line = MessageBuffer { bytes: [0; 512], length: 0 };
+        let mut line = MessageBuffer {
+            bytes: [0; 512],
+            length: 0,
+        };
         let _ = line.write_fmt(message);
         line
     }
@@ -590,7 +669,11 @@ impl Write for MessageBuffer {
         let count = text.len().min(spare.len());
         spare[..count].copy_from_slice(&text.as_bytes()[..count]);
         self.length += count;
-        if count == text.len() { Ok(()) } else { Err(fmt::Error) }
+        if count == text.len() {
+            Ok(())
+        } else {
+            Err(fmt::Error)
+        }
     }
 }
 
@@ -604,29 +687,47 @@ fn outcome(status: c_int) -> Outcome {
     }
 }
 
-unsafe extern "C-unwind" fn enter<F: Fn(Lua) -> i32 + Copy + 'static>(state: *mut ffi::lua_State) -> c_int {
+unsafe extern "C-unwind" fn enter<F: Fn(Lua) -> i32 + Copy + 'static>(
+    state: *mut ffi::lua_State,
+) -> c_int {
     // SAFETY: `push_function` accepts only zero-sized types, and was given a value of this one.
     let function = unsafe { std::ptr::NonNull::<F>::dangling().read() };
     function(Lua(state))
 }
 
-unsafe extern "C-unwind" fn enter_protected<T, F: Fn(Lua, &mut T) + Copy + 'static>(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: as in `enter`, guaranteed by `protect`, whose borrow of the data lasts until this returns.
-    let (function, data) = unsafe { (std::ptr::NonNull::<F>::dangling().read(), &mut *ffi::lua_touserdata(state, 1).cast::<T>()) };
+unsafe extern "C-unwind" fn enter_protected<T, F: Fn(Lua, &mut T) + Copy + 'static>(
+    state: *mut ffi::lua_State,
+) -> c_int {
+    // SAFETY: as in `enter`, guaranteed by `protect`, whose borrow of the data lasts until this
+    // returns.
+    let (function, data) = unsafe {
+        (
+            std::ptr::NonNull::<F>::dangling().read(),
+            &mut *ffi::lua_touserdata(state, 1).cast::<T>(),
+        )
+    };
     let lua = Lua(state);
     lua.reserve(PROTECTED_SLOTS);
     function(lua, data);
     0
 }
 
-unsafe extern "C-unwind" fn enter_hook<F: Fn(Lua) + Copy + 'static>(state: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
+unsafe extern "C-unwind" fn enter_hook<F: Fn(Lua) + Copy + 'static>(
+    state: *mut ffi::lua_State,
+    _: *mut ffi::lua_Debug,
+) {
     // SAFETY: as in `enter`, guaranteed by `set_hook`.
     let hook = unsafe { std::ptr::NonNull::<F>::dangling().read() };
     hook(Lua(state));
 }
 
-unsafe extern "C-unwind" fn read_once(_: *mut ffi::lua_State, text: *mut c_void, length: *mut usize) -> *const std::ffi::c_char {
-    // SAFETY: `load` passes its `Text`, which lives until `lua_load` returns, and Lua passes a valid pointer for the length.
+unsafe extern "C-unwind" fn read_once(
+    _: *mut ffi::lua_State,
+    text: *mut c_void,
+    length: *mut usize,
+) -> *const std::ffi::c_char {
+    // SAFETY: `load` passes its `Text`, which lives until `lua_load` returns, and Lua passes a
+    // valid pointer for the length.
     unsafe {
         let text = &mut *text.cast::<Text>();
         *length = std::mem::take(&mut text.length);

@@ -1,6 +1,7 @@
 //! Encodes a script's result as a reply in the client's RESP version.
 //!
-//! Must be called from a Lua C function that has the [`Field`] names as upvalues. Results are plain data, so metatables are ignored.
+//! Must be called from a Lua C function that has the [`Field`] names as upvalues. Results are plain
+//! data, so metatables are ignored.
 
 use crate::field::Field;
 use crate::lua::{Kind, Lua};
@@ -11,11 +12,13 @@ use crate::number::NumberText;
 pub(crate) struct EncodeOptions {
     /// Whether the client uses RESP3.
     pub(crate) client_resp3: bool,
-    /// Whether the script selected RESP3 with `redis.setresp`, which changes how booleans are encoded.
+    /// Whether the script selected RESP3 with `redis.setresp`, which changes how booleans are
+    /// encoded.
     pub(crate) script_resp3: bool,
     /// Current table nesting depth.
     pub(crate) depth: u32,
-    /// Maximum reply size. A small self-referencing table could otherwise produce an enormous reply.
+    /// Maximum reply size. A small self-referencing table could otherwise produce an enormous
+    /// reply.
     pub(crate) bytes_max: usize,
 }
 
@@ -25,7 +28,10 @@ const DEPTH_MAX: u32 = 1_000;
 /// Pops the top value and appends it to `out`.
 pub(crate) fn write_value(lua: Lua, options: EncodeOptions, out: &mut Vec<u8>) {
     if out.len() > options.bytes_max {
-        lua.fail(format_args!("the result is larger than {} bytes", options.bytes_max));
+        lua.fail(format_args!(
+            "the result is larger than {} bytes",
+            options.bytes_max
+        ));
     }
     // The worst case is a map entry: the field, key, value and a copy of the key.
     if options.depth > DEPTH_MAX || !lua.reserve(5) {
@@ -34,7 +40,11 @@ pub(crate) fn write_value(lua: Lua, options: EncodeOptions, out: &mut Vec<u8>) {
     }
     match lua.kind(-1) {
         Kind::String => write_bulk(out, lua.bytes(-1).unwrap_or_default()),
-        Kind::Number => write_line(out, b':', NumberText::of_integer(truncated(lua.number(-1))).as_bytes()),
+        Kind::Number => write_line(
+            out,
+            b':',
+            NumberText::of_integer(truncated(lua.number(-1))).as_bytes(),
+        ),
         Kind::Boolean => match (options.script_resp3, lua.boolean(-1)) {
             (false, true) => out.extend_from_slice(b":1\r\n"),
             (false, false) => write_null(out, options),
@@ -51,20 +61,33 @@ pub(crate) fn write_value(lua: Lua, options: EncodeOptions, out: &mut Vec<u8>) {
     lua.pop(1);
 }
 
-/// Appends `text` as one line, replacing CR and LF with spaces. As in C, the text ends at the first NUL byte.
+/// Appends `text` as one line, replacing CR and LF with spaces. As in C, the text ends at the first
+/// NUL byte.
 pub(crate) fn write_text(out: &mut Vec<u8>, text: &[u8]) {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
-    out.extend(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
+    out.extend(text.iter().map(|byte| {
+        if matches!(byte, b'\r' | b'\n') {
+            b' '
+        } else {
+            *byte
+        }
+    }));
 }
 
 /// Strips trailing CR and LF bytes.
 pub(crate) fn without_line_end(text: &[u8]) -> &[u8] {
-    let end = text.iter().rposition(|byte| !matches!(byte, b'\r' | b'\n')).map_or(0, |last| last + 1);
+    let end = text
+        .iter()
+        .rposition(|byte| !matches!(byte, b'\r' | b'\n'))
+        .map_or(0, |last| last + 1);
     &text[..end]
 }
 
 fn write_table(lua: Lua, options: EncodeOptions, out: &mut Vec<u8>) {
-    let options = EncodeOptions { depth: options.depth + 1, ..options };
+    let options = EncodeOptions {
+        depth: options.depth + 1,
+        ..options
+    };
     if field_is(lua, Field::Err, Kind::String) {
         out.push(b'-');
         write_text(out, without_line_end(lua.bytes(-1).unwrap_or_default()));
@@ -75,10 +98,20 @@ fn write_table(lua: Lua, options: EncodeOptions, out: &mut Vec<u8>) {
         out.extend_from_slice(b"\r\n");
     } else if field_is(lua, Field::Double, Kind::Number) {
         let text = NumberText::of(lua.number(-1));
-        if options.client_resp3 { write_line(out, b',', text.as_bytes()) } else { write_bulk(out, text.as_bytes()) }
+        if options.client_resp3 {
+            write_line(out, b',', text.as_bytes())
+        } else {
+            write_bulk(out, text.as_bytes())
+        }
     } else if field_is(lua, Field::BigNumber, Kind::String) {
         // The script can supply any string, so keep it to one line.
-        let digits = lua.bytes(-1).unwrap_or_default().iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte });
+        let digits = lua.bytes(-1).unwrap_or_default().iter().map(|byte| {
+            if matches!(byte, b'\r' | b'\n') {
+                b' '
+            } else {
+                *byte
+            }
+        });
         if options.client_resp3 {
             out.push(b'(');
             out.extend(digits);
@@ -114,11 +147,18 @@ fn write_verbatim(lua: Lua, options: EncodeOptions, out: &mut Vec<u8>) -> bool {
     Field::String.get(lua, -2);
     let written = lua.kind(-1) == Kind::String && lua.kind(-2) == Kind::String;
     if written {
-        let (format, text) = (lua.bytes(-2).unwrap_or_default(), lua.bytes(-1).unwrap_or_default());
+        let (format, text) = (
+            lua.bytes(-2).unwrap_or_default(),
+            lua.bytes(-1).unwrap_or_default(),
+        );
         if options.client_resp3 {
             // Pad or truncate the format to three bytes.
             let letters = [0, 1, 2].map(|at| format.get(at).copied().unwrap_or(b' '));
-            write_line(out, b'=', NumberText::of_integer(text.len() as i64 + 4).as_bytes());
+            write_line(
+                out,
+                b'=',
+                NumberText::of_integer(text.len() as i64 + 4).as_bytes(),
+            );
             out.extend_from_slice(&letters);
             out.push(b':');
             out.extend_from_slice(text);
@@ -182,7 +222,11 @@ fn write_array(lua: Lua, options: EncodeOptions, out: &mut Vec<u8>) {
 }
 
 fn write_null(out: &mut Vec<u8>, options: EncodeOptions) {
-    out.extend_from_slice(if options.client_resp3 { b"_\r\n" } else { b"$-1\r\n" });
+    out.extend_from_slice(if options.client_resp3 {
+        b"_\r\n"
+    } else {
+        b"$-1\r\n"
+    });
 }
 
 fn write_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -206,7 +250,12 @@ fn write_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Converts like a C cast: truncates toward zero, and maps NaN and out-of-range values to `i64::MIN`.
+/// Converts like a C cast: truncates toward zero, and maps NaN and out-of-range values to
+/// `i64::MIN`.
 fn truncated(value: f64) -> i64 {
-    if value >= -(2.0_f64.powi(63)) && value < 2.0_f64.powi(63) { value as i64 } else { i64::MIN }
+    if value >= -(2.0_f64.powi(63)) && value < 2.0_f64.powi(63) {
+        value as i64
+    } else {
+        i64::MIN
+    }
 }

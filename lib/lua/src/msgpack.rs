@@ -1,7 +1,7 @@
 //! The Lua `cmsgpack` library: MessagePack encoding and decoding.
 //!
-//! A table is an array if its keys are 1 to n, and a map otherwise. Integral numbers are encoded as integers, and others as the narrowest
-//! float that represents them exactly.
+//! A table is an array if its keys are 1 to n, and a map otherwise. Integral numbers are encoded as
+//! integers, and others as the narrowest float that represents them exactly.
 
 use crate::lua::{Kind, Lua};
 use crate::vm::Vm;
@@ -30,12 +30,19 @@ pub(crate) fn push_table(lua: Lua, vm: &Vm) {
     lua.raw_set_field(-2, "unpack");
     lua.push_function(|lua| unpack(lua, Some(1), optional(lua, 2)), 0);
     lua.raw_set_field(-2, "unpack_one");
-    lua.push_function(|lua| unpack(lua, Some(lua.check_number(2) as i64), optional(lua, 3)), 0);
+    lua.push_function(
+        |lua| unpack(lua, Some(lua.check_number(2) as i64), optional(lua, 3)),
+        0,
+    );
     lua.raw_set_field(-2, "unpack_limit");
 }
 
 fn optional(lua: Lua, argument: i32) -> i64 {
-    if matches!(lua.kind(argument), Kind::None | Kind::Nil) { 0 } else { lua.check_number(argument) as i64 }
+    if matches!(lua.kind(argument), Kind::None | Kind::Nil) {
+        0
+    } else {
+        lua.check_number(argument) as i64
+    }
 }
 
 /// `cmsgpack.pack(value, …)`. Returns the concatenated encodings.
@@ -57,7 +64,9 @@ fn pack(lua: Lua) -> i32 {
 /// Pops the top value and appends it.
 fn write_value(lua: Lua, bytes_max: usize, depth: usize, out: &mut Vec<u8>) {
     if out.len() > bytes_max {
-        lua.fail(format_args!("not enough memory for a string of more than {bytes_max} bytes"));
+        lua.fail(format_args!(
+            "not enough memory for a string of more than {bytes_max} bytes"
+        ));
     }
     match lua.kind(-1) {
         Kind::String => {
@@ -79,7 +88,9 @@ fn write_value(lua: Lua, bytes_max: usize, depth: usize, out: &mut Vec<u8>) {
 
 fn write_table(lua: Lua, bytes_max: usize, depth: usize, out: &mut Vec<u8>) {
     if !lua.reserve(4) {
-        lua.fail(format_args!("stack overflow (in function mp_encode_lua_table_as_map)"));
+        lua.fail(format_args!(
+            "stack overflow (in function mp_encode_lua_table_as_map)"
+        ));
     }
     let (pairs, is_array) = measure(lua);
     if is_array {
@@ -108,13 +119,18 @@ fn write_table(lua: Lua, bytes_max: usize, depth: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// Returns the number of entries in the table on top, and whether its keys are exactly 1 to that number.
+/// Returns the number of entries in the table on top, and whether its keys are exactly 1 to that
+/// number.
 fn measure(lua: Lua) -> (usize, bool) {
     let (mut pairs, mut key_max, mut whole) = (0, 0.0_f64, true);
     lua.push_nil();
     while lua.next(-2) {
         lua.pop(1);
-        let key = if lua.kind(-1) == Kind::Number { lua.number(-1) } else { 0.0 };
+        let key = if lua.kind(-1) == Kind::Number {
+            lua.number(-1)
+        } else {
+            0.0
+        };
         whole &= key > 0.0 && f64::from(key as i32) == key;
         key_max = key_max.max(key);
         pairs += 1;
@@ -160,16 +176,22 @@ fn write_length(out: &mut Vec<u8>, length: usize, markers: [u8; 2]) {
     }
 }
 
-/// Decodes all values in a string. With a `limit`, decodes at most that many from `offset`, and returns the next offset (-1 at the end)
-/// before them.
+/// Decodes all values in a string. With a `limit`, decodes at most that many from `offset`, and
+/// returns the next offset (-1 at the end) before them.
 fn unpack(lua: Lua, limit: Option<i64>, offset: i64) -> i32 {
     let data = lua.check_bytes(1);
     lua.set_top(1);
     if offset < 0 || limit.is_some_and(|limit| limit < 0) {
-        lua.fail(format_args!("Invalid request to unpack with offset of {offset} and limit of {}.", data.len()));
+        lua.fail(format_args!(
+            "Invalid request to unpack with offset of {offset} and limit of {}.",
+            data.len()
+        ));
     }
     let Some(mut rest) = data.get(offset as usize..) else {
-        lua.fail(format_args!("Start offset {offset} greater than input length {}.", data.len()));
+        lua.fail(format_args!(
+            "Start offset {offset} greater than input length {}.",
+            data.len()
+        ));
     };
     // A limit of 0 at offset 0 means no limit, as in Redis.
     let limit = limit.filter(|limit| *limit != 0 || offset != 0);
@@ -184,7 +206,11 @@ fn unpack(lua: Lua, limit: Option<i64>, offset: i64) -> i32 {
         if !lua.reserve(1) {
             lua.fail(format_args!("stack overflow (in function mp_unpack_full)"));
         }
-        lua.push_number(if rest.is_empty() { -1.0 } else { (data.len() - rest.len()) as f64 });
+        lua.push_number(if rest.is_empty() {
+            -1.0
+        } else {
+            (data.len() - rest.len()) as f64
+        });
         lua.insert(2);
         count += 1;
     }
@@ -200,13 +226,18 @@ fn take<'a>(rest: &mut &'a [u8], count: usize) -> Result<&'a [u8], &'static str>
 }
 
 fn take_unsigned(rest: &mut &[u8], width: usize) -> Result<u64, &'static str> {
-    Ok(take(rest, width)?.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)))
+    Ok(take(rest, width)?
+        .iter()
+        .fold(0, |value, byte| value << 8 | u64::from(*byte)))
 }
 
 /// Pushes the value at the front of `rest`.
 fn push_value(lua: Lua, rest: &mut &[u8], depth: u32) -> Result<(), &'static str> {
     if depth > READ_NESTING_MAX || !lua.reserve(2) {
-        lua.fail(format_args!("stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)"));
+        lua.fail(format_args!(
+            "stack overflow (too many return values at once; use unpack_one or unpack_limit \
+             instead.)"
+        ));
     }
     let marker = take(rest, 1)?[0];
     match marker {
@@ -217,7 +248,9 @@ fn push_value(lua: Lua, rest: &mut &[u8], depth: u32) -> Result<(), &'static str
         0xD0..=0xD3 => {
             let width = 1 << (marker - 0xD0);
             let unused_bits = 64 - 8 * width as u32;
-            lua.push_number(((take_unsigned(rest, width)? << unused_bits) as i64 >> unused_bits) as f64);
+            lua.push_number(
+                ((take_unsigned(rest, width)? << unused_bits) as i64 >> unused_bits) as f64,
+            );
         }
         0xC0 => lua.push_nil(),
         0xC2 | 0xC3 => lua.push_boolean(marker == 0xC3),

@@ -12,17 +12,25 @@ pub(crate) struct NumberText {
 }
 
 impl NumberText {
-    /// The shortest text that parses back to `value`, such as `3`, `0.1`, `1e+20` or `inf`. NaN never has a sign.
+    /// The shortest text that parses back to `value`, such as `3`, `0.1`, `1e+20` or `inf`. NaN
+    /// never has a sign.
     pub(crate) fn of(value: f64) -> NumberText {
         /// Larger integers take the floating-point path.
         const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;
-        let mut text = NumberText { bytes: [0; TEXT_BYTES_MAX], length: 0 };
+        let mut text = NumberText {
+            bytes: [0; TEXT_BYTES_MAX],
+            length: 0,
+        };
         if value.is_nan() {
             text.push(b"nan");
         } else if value.is_infinite() {
             text.push(if value > 0.0 { b"inf" } else { b"-inf" });
         } else if value == 0.0 {
-            text.push(if value.is_sign_negative() { b"-0" } else { b"0" });
+            text.push(if value.is_sign_negative() {
+                b"-0"
+            } else {
+                b"0"
+            });
         } else if value.abs() <= WHOLE_MAX && value as i64 as f64 == value {
             text.push_integer(value as i64);
         } else {
@@ -33,7 +41,10 @@ impl NumberText {
 
     /// Formats like C's `%.*g`: at most `digits_max` significant digits, without trailing zeros.
     pub(crate) fn of_precision(value: f64, digits_max: usize) -> NumberText {
-        let mut text = NumberText { bytes: [0; TEXT_BYTES_MAX], length: 0 };
+        let mut text = NumberText {
+            bytes: [0; TEXT_BYTES_MAX],
+            length: 0,
+        };
         if !value.is_finite() {
             text.push(if value.is_nan() {
                 b"nan"
@@ -45,7 +56,10 @@ impl NumberText {
             return text;
         }
         let (digits, digit_count, exponent) = split(value, Some(digits_max));
-        let significant = digits[..digit_count].iter().rposition(|digit| *digit != b'0').map_or(1, |last| last + 1);
+        let significant = digits[..digit_count]
+            .iter()
+            .rposition(|digit| *digit != b'0')
+            .map_or(1, |last| last + 1);
         let digits = &digits[..significant];
         if value.is_sign_negative() {
             text.push(b"-");
@@ -79,7 +93,10 @@ impl NumberText {
 
     /// Formats an integer in decimal.
     pub(crate) fn of_integer(value: i64) -> NumberText {
-        let mut text = NumberText { bytes: [0; TEXT_BYTES_MAX], length: 0 };
+        let mut text = NumberText {
+            bytes: [0; TEXT_BYTES_MAX],
+            length: 0,
+        };
         text.push_integer(value);
         text
     }
@@ -152,10 +169,13 @@ impl NumberText {
     }
 }
 
-/// Returns a finite number's digits, their count and the decimal exponent of the first. Produces `digits_max` digits, or the fewest that
-/// round-trip.
+/// Returns a finite number's digits, their count and the decimal exponent of the first. Produces
+/// `digits_max` digits, or the fewest that round-trip.
 fn split(value: f64, digits_max: Option<usize>) -> ([u8; 20], usize, i32) {
-    let mut scientific = NumberText { bytes: [0; TEXT_BYTES_MAX], length: 0 };
+    let mut scientific = NumberText {
+        bytes: [0; TEXT_BYTES_MAX],
+        length: 0,
+    };
     match digits_max {
         None => write!(scientific, "{:e}", value.abs()),
         Some(digits_max) => write!(scientific, "{:.*e}", digits_max - 1, value.abs()),
@@ -169,7 +189,11 @@ fn split(value: f64, digits_max: Option<usize>) -> ([u8; 20], usize, i32) {
         digits[digit_count] = digit;
         digit_count += 1;
     }
-    (digits, digit_count, exponent.parse().expect("`{:e}` writes an integer exponent"))
+    (
+        digits,
+        digit_count,
+        exponent.parse().expect("`{:e}` writes an integer exponent"),
+    )
 }
 
 impl Write for NumberText {
@@ -205,7 +229,10 @@ mod tests {
             (-1.797_693_134_862_315_7e308, "-1.7976931348623157e+308"),
         ];
         for (value, expected) in cases {
-            assert_eq!(std::str::from_utf8(NumberText::of(value).as_bytes()), Ok(expected));
+            assert_eq!(
+                std::str::from_utf8(NumberText::of(value).as_bytes()),
+                Ok(expected)
+            );
         }
     }
 
@@ -228,7 +255,10 @@ mod tests {
             (f64::NEG_INFINITY, 14, "-inf"),
         ];
         for (value, digits_max, expected) in cases {
-            assert_eq!(std::str::from_utf8(NumberText::of_precision(value, digits_max).as_bytes()), Ok(expected));
+            assert_eq!(
+                std::str::from_utf8(NumberText::of_precision(value, digits_max).as_bytes()),
+                Ok(expected)
+            );
         }
     }
 }

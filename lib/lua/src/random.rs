@@ -1,5 +1,6 @@
-//! The RNG behind `math.random`: the `lrand48` generator. As in Redis 7, the sequence continues from one script to the next. Scripts are
-//! persisted and replicated by their effects, so the sequence never has to be reproduced.
+//! The RNG behind `math.random`: the `lrand48` generator. As in Redis 7, the sequence continues
+//! from one script to the next. Scripts are persisted and replicated by their effects, so the
+//! sequence never has to be reproduced.
 
 /// The multiplier and increment of `lrand48`, from POSIX.
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;

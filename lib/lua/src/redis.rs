@@ -12,11 +12,21 @@ use crate::resp_to_lua;
 use crate::vm::{Settings, Vm};
 
 /// Names and numbers of `redis.log`'s levels.
-const LEVELS: [(&str, Level); 4] =
-    [("LOG_DEBUG", Level::Debug), ("LOG_VERBOSE", Level::Verbose), ("LOG_NOTICE", Level::Notice), ("LOG_WARNING", Level::Warning)];
+const LEVELS: [(&str, Level); 4] = [
+    ("LOG_DEBUG", Level::Debug),
+    ("LOG_VERBOSE", Level::Verbose),
+    ("LOG_NOTICE", Level::Notice),
+    ("LOG_WARNING", Level::Warning),
+];
 
 /// Names and values of the `redis.set_repl` flags.
-const REPLICATION: [(&str, u8); 5] = [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)];
+const REPLICATION: [(&str, u8); 5] = [
+    ("REPL_NONE", 0),
+    ("REPL_AOF", 1),
+    ("REPL_SLAVE", 2),
+    ("REPL_REPLICA", 2),
+    ("REPL_ALL", 3),
+];
 
 /// Pushes the table.
 pub(crate) fn push_table(lua: Lua, vm: &Vm, settings: &Settings) {
@@ -31,7 +41,8 @@ pub(crate) fn push_table(lua: Lua, vm: &Vm, settings: &Settings) {
     set(lua, vm, "setresp", set_resp);
     set(lua, vm, "set_repl", set_replication);
     set(lua, vm, "acl_check_cmd", check_permission);
-    // As in Redis 7, replication is always by effects. There is no debugger. These stubs return what Redis does.
+    // As in Redis 7, replication is always by effects. There is no debugger. These stubs return
+    // what Redis does.
     set(lua, vm, "replicate_commands", |lua| return_bool(lua, true));
     set(lua, vm, "breakpoint", |lua| return_bool(lua, false));
     set(lua, vm, "debug", |_| 0);
@@ -56,12 +67,15 @@ fn push_constants(lua: Lua, settings: &Settings) {
     }
     lua.push_bytes(settings.version.as_bytes());
     lua.raw_set_field(-2, "REDIS_VERSION");
-    let number = settings.version.split('.').fold(0, |number, part| number << 8 | part.parse::<u32>().unwrap_or(0));
+    let number = settings.version.split('.').fold(0, |number, part| {
+        number << 8 | part.parse::<u32>().unwrap_or(0)
+    });
     lua.push_number(f64::from(number));
     lua.raw_set_field(-2, "REDIS_VERSION_NUM");
 }
 
-/// Sets a field of the table on top to a function with the upvalues that this file's functions need.
+/// Sets a field of the table on top to a function with the upvalues that this file's functions
+/// need.
 fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, vm: &Vm, name: &str, function: F) {
     lua.push_pointer::<Vm>(vm);
     let names = field::push_names(lua);
@@ -84,7 +98,10 @@ pub(crate) fn raise_error(lua: Lua, text: &str) -> ! {
 #[inline]
 fn command(lua: Lua, raises: bool) -> i32 {
     let Some(coroutine) = Vm::of_upvalue(lua).coroutine() else {
-        raise_error(lua, "redis.call/pcall can only be called inside a script invocation");
+        raise_error(
+            lua,
+            "redis.call/pcall can only be called inside a script invocation",
+        );
     };
     let argv = match argv(lua, coroutine) {
         Ok(argv) => argv,
@@ -103,7 +120,8 @@ fn command(lua: Lua, raises: bool) -> i32 {
     1
 }
 
-/// Collects the running function's arguments as a command. The slices are valid while the arguments are on the stack.
+/// Collects the running function's arguments as a command. The slices are valid while the arguments
+/// are on the stack.
 #[inline]
 fn argv(lua: Lua, coroutine: &ScriptCoroutine) -> Result<&[&[u8]], &'static str> {
     let count = lua.top();
@@ -124,7 +142,10 @@ fn argv(lua: Lua, coroutine: &ScriptCoroutine) -> Result<&[&[u8]], &'static str>
 /// `redis.acl_check_cmd(command, …)`
 fn check_permission(lua: Lua) -> i32 {
     let Some(coroutine) = Vm::of_upvalue(lua).coroutine() else {
-        raise_error(lua, "redis.acl_check_cmd can only be called inside a script invocation");
+        raise_error(
+            lua,
+            "redis.acl_check_cmd can only be called inside a script invocation",
+        );
     };
     let argv = match argv(lua, coroutine) {
         Ok(argv) => argv,
@@ -132,7 +153,10 @@ fn check_permission(lua: Lua) -> i32 {
     };
     match coroutine.host().and_then(|host| host.permits(argv)) {
         Some(permitted) => return_bool(lua, permitted),
-        None if coroutine.host().is_some_and(|host| host.has_wrong_arity(argv)) => {
+        None if coroutine
+            .host()
+            .is_some_and(|host| host.has_wrong_arity(argv)) =>
+        {
             raise_error(lua, "Wrong number of args for redis.acl_check_cmd()")
         }
         None => raise_error(lua, "Invalid command passed to redis.acl_check_cmd()"),
@@ -148,7 +172,10 @@ fn log(lua: Lua) -> i32 {
         raise_error(lua, "First argument must be a number (log level).");
     }
     let number = lua.number(1) as i64;
-    let Some((_, level)) = LEVELS.into_iter().find(|(_, level)| *level as i64 == number) else {
+    let Some((_, level)) = LEVELS
+        .into_iter()
+        .find(|(_, level)| *level as i64 == number)
+    else {
         raise_error(lua, "Invalid log level.");
     };
     let vm = Vm::of_upvalue(lua);
@@ -203,7 +230,10 @@ fn status_reply(lua: Lua) -> i32 {
 /// `redis.setresp(2 or 3)`
 fn set_resp(lua: Lua) -> i32 {
     let Some(coroutine) = Vm::of_upvalue(lua).coroutine() else {
-        raise_error(lua, "redis.setresp can only be called inside a script invocation");
+        raise_error(
+            lua,
+            "redis.setresp can only be called inside a script invocation",
+        );
     };
     if lua.top() != 1 {
         raise_error(lua, "redis.setresp() requires one argument.");
@@ -216,17 +246,23 @@ fn set_resp(lua: Lua) -> i32 {
     0
 }
 
-/// `redis.set_repl(flags)`. The flags are validated and ignored: a script's effects are always logged and replicated, because they would
-/// otherwise not survive a restart.
+/// `redis.set_repl(flags)`. The flags are validated and ignored: a script's effects are always
+/// logged and replicated, because they would otherwise not survive a restart.
 fn set_replication(lua: Lua) -> i32 {
     if Vm::of_upvalue(lua).coroutine().is_none() {
-        raise_error(lua, "redis.set_repl can only be called inside a script invocation");
+        raise_error(
+            lua,
+            "redis.set_repl can only be called inside a script invocation",
+        );
     }
     if lua.top() != 1 {
         raise_error(lua, "redis.set_repl() requires one argument.");
     }
     if !(0..=3).contains(&(lua.number(1) as i64)) {
-        raise_error(lua, "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.");
+        raise_error(
+            lua,
+            "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
+        );
     }
     0
 }

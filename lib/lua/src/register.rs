@@ -7,22 +7,35 @@ use crate::redis::raise_error;
 use crate::shebang::Flags;
 use crate::vm::Vm;
 
-const NAMED_ONLY: &str =
-    "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).";
+const NAMED_ONLY: &str = "calling redis.register_function with a single argument is only \
+    applicable to Lua table (representing named arguments).";
 
-/// `redis.register_function(name, function)` or `redis.register_function{function_name=…, callback=…, description=…, flags={…}}`
+/// `redis.register_function(name, function)` or `redis.register_function{function_name=…,
+/// callback=…, description=…, flags={…}}`
 pub(crate) fn register_function(lua: Lua) -> i32 {
-    let Some(coroutine) = Vm::of_upvalue(lua).coroutine().filter(|coroutine| coroutine.is_loading()) else {
-        raise_error(lua, "redis.register_function can only be called on FUNCTION LOAD command");
+    let Some(coroutine) = Vm::of_upvalue(lua)
+        .coroutine()
+        .filter(|coroutine| coroutine.is_loading())
+    else {
+        raise_error(
+            lua,
+            "redis.register_function can only be called on FUNCTION LOAD command",
+        );
     };
     match lua.top() {
         1 => read_named(lua),
         2 => {
             if !is_text(lua, 1) {
-                raise_error(lua, "first argument to redis.register_function must be a string");
+                raise_error(
+                    lua,
+                    "first argument to redis.register_function must be a string",
+                );
             }
             if lua.kind(2) != Kind::Function {
-                raise_error(lua, "second argument to redis.register_function must be a function");
+                raise_error(
+                    lua,
+                    "second argument to redis.register_function must be a function",
+                );
             }
             lua.push_nil();
             lua.push_nil();
@@ -36,7 +49,8 @@ fn is_text(lua: Lua, index: i32) -> bool {
     matches!(lua.kind(index), Kind::String | Kind::Number)
 }
 
-/// Unpacks the named-argument table into slots 1 to 4: name, callback, description and flags, with nil for any that is absent.
+/// Unpacks the named-argument table into slots 1 to 4: name, callback, description and flags, with
+/// nil for any that is absent.
 fn read_named(lua: Lua) {
     if lua.kind(1) != Kind::Table {
         raise_error(lua, NAMED_ONLY);
@@ -49,29 +63,45 @@ fn read_named(lua: Lua) {
     lua.push_nil();
     while lua.next(5) {
         if !is_text(lua, -2) {
-            raise_error(lua, "named argument key given to redis.register_function is not a string");
+            raise_error(
+                lua,
+                "named argument key given to redis.register_function is not a string",
+            );
         }
         // Use a copy, because converting a numeric key to a string in place would break `next`.
         lua.push_copy(-2);
         let key = lua.bytes(-1).unwrap_or_default();
         let slot = if key.eq_ignore_ascii_case(b"function_name") {
             if !is_text(lua, -2) {
-                raise_error(lua, "function_name argument given to redis.register_function must be a string");
+                raise_error(
+                    lua,
+                    "function_name argument given to redis.register_function must be a string",
+                );
             }
             1
         } else if key.eq_ignore_ascii_case(b"callback") {
             if lua.kind(-2) != Kind::Function {
-                raise_error(lua, "callback argument given to redis.register_function must be a function");
+                raise_error(
+                    lua,
+                    "callback argument given to redis.register_function must be a function",
+                );
             }
             2
         } else if key.eq_ignore_ascii_case(b"description") {
             if !is_text(lua, -2) {
-                raise_error(lua, "description argument given to redis.register_function must be a string");
+                raise_error(
+                    lua,
+                    "description argument given to redis.register_function must be a string",
+                );
             }
             3
         } else if key.eq_ignore_ascii_case(b"flags") {
             if lua.kind(-2) != Kind::Table {
-                raise_error(lua, "flags argument to redis.register_function must be a table representing function flags");
+                raise_error(
+                    lua,
+                    "flags argument to redis.register_function must be a table representing \
+                     function flags",
+                );
             }
             4
         } else {
@@ -81,7 +111,10 @@ fn read_named(lua: Lua) {
         lua.replace(slot);
     }
     if lua.kind(1) == Kind::Nil {
-        raise_error(lua, "redis.register_function must get a function name argument");
+        raise_error(
+            lua,
+            "redis.register_function must get a function name argument",
+        );
     }
     if lua.kind(2) == Kind::Nil {
         raise_error(lua, "redis.register_function must get a callback argument");
@@ -89,7 +122,10 @@ fn read_named(lua: Lua) {
 }
 
 fn read_flags(lua: Lua) -> Flags {
-    let mut flags = Flags { declared: true, ..Flags::default() };
+    let mut flags = Flags {
+        declared: true,
+        ..Flags::default()
+    };
     if lua.kind(4) == Kind::Table {
         for number in 1.. {
             lua.raw_get_at(4, number);
@@ -112,13 +148,26 @@ fn add(lua: Lua, coroutine: &ScriptCoroutine) -> i32 {
     if let Err(rule) = check_name(name) {
         raise_error(lua, rule);
     }
-    if coroutine.registered().iter().any(|registered| registered.name.eq_ignore_ascii_case(name)) {
+    if coroutine
+        .registered()
+        .iter()
+        .any(|registered| registered.name.eq_ignore_ascii_case(name))
+    {
         raise_error(lua, "Function already exists in the library");
     }
-    let description = if lua.kind(3) == Kind::Nil { None } else { lua.bytes(3) };
+    let description = if lua.kind(3) == Kind::Nil {
+        None
+    } else {
+        lua.bytes(3)
+    };
     lua.push_copy(2);
     // Nothing raises after this, so the reference cannot leak.
     let code = Code::Lua(lua.add_ref());
-    coroutine.registered().push(Registered { name: name.into(), description: description.map(Box::from), flags, code });
+    coroutine.registered().push(Registered {
+        name: name.into(),
+        description: description.map(Box::from),
+        flags,
+        code,
+    });
     0
 }

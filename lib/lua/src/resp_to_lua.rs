@@ -1,7 +1,7 @@
 //! Converts a RESP reply directly to a Lua value.
 //!
-//! Must be called from a Lua C function that has the [`Field`] names as upvalues. Replies come from this server, so a malformed one
-//! panics.
+//! Must be called from a Lua C function that has the [`Field`] names as upvalues. Replies come from
+//! this server, so a malformed one panics.
 
 use crate::field::Field;
 use crate::lua::Lua;
@@ -39,7 +39,8 @@ pub(crate) fn push_reply(lua: Lua, bytes: &[u8]) -> &[u8] {
     }
 }
 
-/// Pushes `{err = "CODE text"}` for an error line without its `-`. A single word is treated as the text, not the code.
+/// Pushes `{err = "CODE text"}` for an error line without its `-`. A single word is treated as the
+/// text, not the code.
 pub(crate) fn push_error(lua: Lua, line: &[u8]) {
     lua.push_table(0, 1);
     Field::Err.push(lua);
@@ -83,7 +84,8 @@ fn push_rare<'a>(lua: Lua, kind: u8, line: &'a [u8], mut rest: &'a [u8]) -> &'a 
     match kind {
         b'-' => {
             push_error(lua, line);
-            // The error was already counted when the command returned it. Scripts can see this field, so it is set here too.
+            // The error was already counted when the command returned it. Scripts can see this
+            // field, so it is set here too.
             Field::IgnoreErrorStats.push(lua);
             lua.push_boolean(true);
             lua.raw_set(-3);
@@ -111,7 +113,8 @@ fn push_rare<'a>(lua: Lua, kind: u8, line: &'a [u8], mut rest: &'a [u8]) -> &'a 
             lua.push_table(0, 1);
             let field = if kind == b'%' { Field::Map } else { Field::Set };
             field.push(lua);
-            // Do not presize: the iteration order of `pairs` depends on growing the table as Redis does.
+            // Do not presize: the iteration order of `pairs` depends on growing the table as Redis
+            // does.
             lua.push_table(0, 0);
             for _ in 0..count {
                 rest = push_reply(lua, rest);
@@ -156,7 +159,10 @@ fn reserve(lua: Lua) {
 #[inline]
 fn split_line(bytes: &[u8]) -> (u8, &[u8], &[u8]) {
     // Most lines are a few digits long: a plain loop beats a search.
-    let end = bytes.iter().position(|byte| *byte == b'\r').expect("a reply line ends with CRLF");
+    let end = bytes
+        .iter()
+        .position(|byte| *byte == b'\r')
+        .expect("a reply line ends with CRLF");
     (bytes[0], &bytes[1..end], &bytes[end + 2..])
 }
 
@@ -172,10 +178,21 @@ fn integer(line: &[u8]) -> i64 {
         [b'-', digits @ ..] => (true, digits),
         digits => (false, digits),
     };
-    let value = digits.iter().fold(0_i64, |value, digit| value.wrapping_mul(10).wrapping_add(i64::from(digit.wrapping_sub(b'0'))));
-    if negative { value.wrapping_neg() } else { value }
+    let value = digits.iter().fold(0_i64, |value, digit| {
+        value
+            .wrapping_mul(10)
+            .wrapping_add(i64::from(digit.wrapping_sub(b'0')))
+    });
+    if negative {
+        value.wrapping_neg()
+    } else {
+        value
+    }
 }
 
 fn double(line: &[u8]) -> f64 {
-    std::str::from_utf8(line).ok().and_then(|text| text.parse().ok()).expect("a double reply is a valid float")
+    std::str::from_utf8(line)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .expect("a double reply is a valid float")
 }

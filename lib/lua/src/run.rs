@@ -1,7 +1,7 @@
 //! The lifecycle of a script invocation.
 //!
-//! Every run finishes normally. A run that is dropped while suspended is killed and resumed once more, so that it exits through a Lua
-//! error. Only then is its coroutine reused.
+//! Every run finishes normally. A run that is dropped while suspended is killed and resumed once
+//! more, so that it exits through a Lua error. Only then is its coroutine reused.
 
 use std::fmt;
 use std::rc::Rc;
@@ -38,7 +38,8 @@ enum Suspended {
 }
 
 impl Run {
-    /// Runs the script until it finishes or suspends again. See [`Runtime::run`](crate::Runtime::run).
+    /// Runs the script until it finishes or suspends again. See
+    /// [`Runtime::run`](crate::Runtime::run).
     pub fn resume(self, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
         match self.0 {
             Suspended::Lua(run) => run.resume(host, reply),
@@ -73,7 +74,11 @@ impl LuaRun {
     }
 
     fn coroutine(&self) -> &ScriptCoroutine {
-        &self.state.as_ref().expect("a suspended run has a coroutine").0
+        &self
+            .state
+            .as_ref()
+            .expect("a suspended run has a coroutine")
+            .0
     }
 
     fn finish(&mut self) {
@@ -115,8 +120,14 @@ impl RunGuard {
     #[inline]
     fn release(self, vm: &Vm) {
         match self {
-            RunGuard::Script { extra: Some(function), .. } => vm.unref(function),
-            RunGuard::Script { script, extra: None } => script.0.busy.set(false),
+            RunGuard::Script {
+                extra: Some(function),
+                ..
+            } => vm.unref(function),
+            RunGuard::Script {
+                script,
+                extra: None,
+            } => script.0.busy.set(false),
             RunGuard::Function(_) => {}
         }
     }
@@ -124,7 +135,13 @@ impl RunGuard {
 
 /// Starts a task and runs it until it finishes or suspends.
 #[inline]
-pub(crate) fn start(vm: &Rc<Vm>, task: Task, guard: RunGuard, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
+pub(crate) fn start(
+    vm: &Rc<Vm>,
+    task: Task,
+    guard: RunGuard,
+    host: &mut dyn Host,
+    reply: &mut Vec<u8>,
+) -> Step {
     let Some(coroutine) = vm.acquire_coroutine() else {
         guard.release(vm);
         reply.extend_from_slice(b"-ERR not enough memory for another script\r\n");
@@ -137,7 +154,10 @@ pub(crate) fn start(vm: &Rc<Vm>, task: Task, guard: RunGuard, host: &mut dyn Hos
             vm.release_coroutine(coroutine);
             Step::Done
         }
-        Pause::Suspended => Step::Suspended(Run(Suspended::Lua(LuaRun { vm: vm.clone(), state: Some((coroutine, guard)) }))),
+        Pause::Suspended => Step::Suspended(Run(Suspended::Lua(LuaRun {
+            vm: vm.clone(),
+            state: Some((coroutine, guard)),
+        }))),
     }
 }
 
@@ -152,6 +172,9 @@ pub(crate) fn load(vm: &Vm, task: Task, host: &mut dyn Host) -> (Vec<Registered>
     assert_eq!(pause, Pause::Done, "a loading library cannot suspend");
     let registered = std::mem::take(coroutine.registered());
     vm.release_coroutine(coroutine);
-    let error = String::from_utf8_lossy(&error).trim_start_matches('-').trim_end().to_string();
+    let error = String::from_utf8_lossy(&error)
+        .trim_start_matches('-')
+        .trim_end()
+        .to_string();
     (registered, (!error.is_empty()).then_some(error))
 }

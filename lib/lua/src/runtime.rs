@@ -35,7 +35,8 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// Creates an empty runtime, which takes about 100 KiB and 0.1 ms. `seed` seeds the script cache's hasher and `math.random`.
+    /// Creates an empty runtime, which takes about 100 KiB and 0.1 ms. `seed` seeds the script
+    /// cache's hasher and `math.random`.
     pub fn new(settings: &Settings, seed: u64) -> Runtime {
         Runtime {
             vm: Vm::new(settings, seed),
@@ -45,7 +46,8 @@ impl Runtime {
         }
     }
 
-    /// Returns the script for an `EVAL`, compiling it if it is not cached. The error is a reply line without its `-`.
+    /// Returns the script for an `EVAL`, compiling it if it is not cached. The error is a reply
+    /// line without its `-`.
     #[inline]
     pub fn script(&mut self, text: &[u8]) -> Result<Script, String> {
         match self.scripts.by_text(text) {
@@ -54,7 +56,8 @@ impl Runtime {
         }
     }
 
-    /// `SCRIPT LOAD`: like [`script`](Runtime::script), but the script stays cached until [`flush`](Runtime::flush).
+    /// `SCRIPT LOAD`: like [`script`](Runtime::script), but the script stays cached until
+    /// [`flush`](Runtime::flush).
     pub fn load(&mut self, text: &[u8]) -> Result<Script, String> {
         let script = self.script(text)?;
         self.scripts.retain(&script);
@@ -64,7 +67,9 @@ impl Runtime {
     /// Looks up a script by its case-insensitive digest, for `EVALSHA` and `SCRIPT EXISTS`.
     #[inline]
     pub fn find(&mut self, digest: &[u8]) -> Option<Script> {
-        let digest = Digest::try_from(digest).ok()?.map(|digit| digit.to_ascii_lowercase());
+        let digest = Digest::try_from(digest)
+            .ok()?
+            .map(|digit| digit.to_ascii_lowercase());
         self.scripts.by_digest(&digest)
     }
 
@@ -77,8 +82,15 @@ impl Runtime {
 
     /// Runs a script until it finishes or suspends.
     ///
-    /// Its reply or error is appended to `reply` when it finishes. Nothing is appended when it suspends.
-    pub fn run(&mut self, script: &Script, call: Call<'_>, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
+    /// Its reply or error is appended to `reply` when it finishes. Nothing is appended when it
+    /// suspends.
+    pub fn run(
+        &mut self,
+        script: &Script,
+        call: Call<'_>,
+        host: &mut dyn Host,
+        reply: &mut Vec<u8>,
+    ) -> Step {
         let body = &*script.0;
         let cached = body.function.get().filter(|_| !body.busy.get());
         let function = match cached.map_or_else(|| self.compile(script.text()), Ok) {
@@ -90,8 +102,12 @@ impl Runtime {
                 return Step::Done;
             }
         };
-        // If another run of this script is suspended, this one uses a separate Lua function, so that it has its own globals.
-        let guard = RunGuard::Script { script: script.clone(), extra: cached.is_none().then_some(function) };
+        // If another run of this script is suspended, this one uses a separate Lua function, so
+        // that it has its own globals.
+        let guard = RunGuard::Script {
+            script: script.clone(),
+            extra: cached.is_none().then_some(function),
+        };
         if cached.is_some() {
             body.busy.set(true);
         }
@@ -113,13 +129,21 @@ impl Runtime {
     }
 
     /// Starts a function, as [`run`](Runtime::run) starts a script.
-    pub fn call(&mut self, function: &Function, call: Call<'_>, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
+    pub fn call(
+        &mut self,
+        function: &Function,
+        call: Call<'_>,
+        host: &mut dyn Host,
+        reply: &mut Vec<u8>,
+    ) -> Step {
         let number = match &function.0.code {
             _ if function.0.is_deleted.get() => {
                 reply.extend_from_slice(b"-ERR Function not found\r\n");
                 return Step::Done;
             }
-            Code::Wasm(function) => return Step::of_wasm(WasmRun::start(function, call, host, reply)),
+            Code::Wasm(function) => {
+                return Step::of_wasm(WasmRun::start(function, call, host, reply));
+            }
             Code::Lua(number) => *number,
         };
         let task = Task {
@@ -130,23 +154,54 @@ impl Runtime {
             kind: TaskKind::Function,
             client_resp3: call.resp3,
         };
-        run::start(&self.vm, task, RunGuard::Function(function.clone()), host, reply)
+        run::start(
+            &self.vm,
+            task,
+            RunGuard::Function(function.clone()),
+            host,
+            reply,
+        )
     }
 
-    /// `FUNCTION LOAD`. Returns the library's name. The error is a reply line without its `-`. The host is used only for logging.
-    pub fn library_load(&mut self, code: &[u8], replace: bool, host: &mut dyn Host) -> Result<Vec<u8>, String> {
-        self.library_add(code, replace, host).map_err(|error| format!("ERR {error}"))
+    /// `FUNCTION LOAD`. Returns the library's name. The error is a reply line without its `-`. The
+    /// host is used only for logging.
+    pub fn library_load(
+        &mut self,
+        code: &[u8],
+        replace: bool,
+        host: &mut dyn Host,
+    ) -> Result<Vec<u8>, String> {
+        self.library_add(code, replace, host)
+            .map_err(|error| format!("ERR {error}"))
     }
 
-    fn library_add(&mut self, code: &[u8], replace: bool, host: &mut dyn Host) -> Result<Vec<u8>, String> {
-        let Header { name, options, body } = library::parse_header(code)?;
+    fn library_add(
+        &mut self,
+        code: &[u8],
+        replace: bool,
+        host: &mut dyn Host,
+    ) -> Result<Vec<u8>, String> {
+        let Header {
+            name,
+            options,
+            body,
+        } = library::parse_header(code)?;
         if !replace && self.libraries.contains(name) {
-            return Err(format!("Library '{}' already exists", String::from_utf8_lossy(name)));
+            return Err(format!(
+                "Library '{}' already exists",
+                String::from_utf8_lossy(name)
+            ));
         }
-        let registered =
-            if Library::is_wasm(code) { wasm::register(name, &options, &body[1..], &self.wasm_memory) } else { self.register(body, host) }?;
+        let registered = if Library::is_wasm(code) {
+            wasm::register(name, &options, &body[1..], &self.wasm_memory)
+        } else {
+            self.register(body, host)
+        }?;
         if let Some(name_conflict) = self.libraries.name_conflict(&registered, name) {
-            let error = format!("Function {} already exists", String::from_utf8_lossy(name_conflict));
+            let error = format!(
+                "Function {} already exists",
+                String::from_utf8_lossy(name_conflict)
+            );
             self.release_all(&registered);
             return Err(error);
         }
@@ -158,7 +213,10 @@ impl Runtime {
     /// `FUNCTION DELETE`. Returns whether the library existed. Its running functions continue.
     pub fn library_delete(&mut self, name: &[u8]) -> bool {
         let functions = self.libraries.remove(name);
-        functions.iter().flatten().for_each(|function| self.vm.unref(*function));
+        functions
+            .iter()
+            .flatten()
+            .for_each(|function| self.vm.unref(*function));
         functions.is_some()
     }
 
@@ -170,11 +228,19 @@ impl Runtime {
         }
     }
 
-    /// `FUNCTION RESTORE`: loads libraries from their sources, all or none. Errors are as in [`library_load`](Runtime::library_load).
-    pub fn libraries_restore(&mut self, codes: &[&[u8]], restore: Restore, host: &mut dyn Host) -> Result<(), String> {
+    /// `FUNCTION RESTORE`: loads libraries from their sources, all or none. Errors are as in
+    /// [`library_load`](Runtime::library_load).
+    pub fn libraries_restore(
+        &mut self,
+        codes: &[&[u8]],
+        restore: Restore,
+        host: &mut dyn Host,
+    ) -> Result<(), String> {
         let mut restored = Libraries::default();
         let before = std::mem::take(&mut self.libraries);
-        let loaded = codes.iter().try_for_each(|code| self.library_add(code, false, host).map(drop));
+        let loaded = codes
+            .iter()
+            .try_for_each(|code| self.library_add(code, false, host).map(drop));
         std::mem::swap(&mut restored, &mut self.libraries);
         self.libraries = before;
         let checked = loaded.and_then(|()| self.libraries.check_merge(&restored, restore));
@@ -198,15 +264,29 @@ impl Runtime {
 
     /// Runs a library's source and returns the functions it registers.
     fn register(&self, text: &[u8], host: &mut dyn Host) -> Result<Vec<Registered>, String> {
-        let chunk = self.vm.compile(text, b"@user_function").map_err(|message| format!("Error compiling function: {message}"))?;
-        let task = Task { function: chunk, name: &[], keys: &[], args: &[], kind: TaskKind::Library, client_resp3: false };
+        let chunk = self
+            .vm
+            .compile(text, b"@user_function")
+            .map_err(|message| format!("Error compiling function: {message}"))?;
+        let task = Task {
+            function: chunk,
+            name: &[],
+            keys: &[],
+            args: &[],
+            kind: TaskKind::Library,
+            client_resp3: false,
+        };
         self.vm.switch_library_globals(true);
         let result = run::load(&self.vm, task, host);
         self.vm.switch_library_globals(false);
         self.vm.unref(chunk);
         let (registered, error) = result;
         let error = error.map(|error| format!("Error registering functions: {error}"));
-        let error = error.or_else(|| registered.is_empty().then(|| "No functions registered".to_string()));
+        let error = error.or_else(|| {
+            registered
+                .is_empty()
+                .then(|| "No functions registered".to_string())
+        });
         match error {
             None => Ok(registered),
             Some(error) => {
@@ -217,7 +297,10 @@ impl Runtime {
     }
 
     fn release_all(&self, registered: &[Registered]) {
-        registered.iter().filter_map(|registered| registered.code.lua_reference()).for_each(|function| self.vm.unref(function));
+        registered
+            .iter()
+            .filter_map(|registered| registered.code.lua_reference())
+            .for_each(|function| self.vm.unref(function));
     }
 
     /// Bytes allocated by Lua and by WebAssembly instances.
@@ -249,7 +332,9 @@ impl Runtime {
     /// Compiles a script and returns its function's registry reference.
     fn compile(&self, text: &[u8]) -> Result<i32, String> {
         let (_, from) = shebang::read(text)?;
-        self.vm.compile(&text[from..], b"@user_script").map_err(|message| format!("ERR Error compiling script (new function): {message}"))
+        self.vm
+            .compile(&text[from..], b"@user_script")
+            .map_err(|message| format!("ERR Error compiling script (new function): {message}"))
     }
 
     fn release_function(&self, script: &Script) {

@@ -1,8 +1,9 @@
 //! The script sandbox: the Lua globals and their write protection.
 //!
-//! Scripts share one VM, so none may leave state behind for the next. Lua 5.1 has no read-only tables, so each shared table is hidden
-//! behind an empty proxy that forwards reads and rejects writes. Functions that bypass metatables (`rawset`, `table.insert`, …) are
-//! replaced with versions that recognize proxies.
+//! Scripts share one VM, so none may leave state behind for the next. Lua 5.1 has no read-only
+//! tables, so each shared table is hidden behind an empty proxy that forwards reads and rejects
+//! writes. Functions that bypass metatables (`rawset`, `table.insert`, …) are replaced with
+//! versions that recognize proxies.
 //!
 //! Functions that could stall a worker or use excessive memory in a single call are replaced too.
 
@@ -23,24 +24,36 @@ static LOADED_GLOBALS: u8 = 0;
 static LOADING_GLOBALS: u8 = 0;
 
 /// Lua globals that scripts get unmodified.
-const BUILTINS: &[&str] =
-    &["assert", "error", "gcinfo", "getfenv", "ipairs", "rawequal", "select", "tonumber", "tostring", "type", "_VERSION"];
+const BUILTINS: &[&str] = &[
+    "assert", "error", "gcinfo", "getfenv", "ipairs", "rawequal", "select", "tonumber", "tostring",
+    "type", "_VERSION",
+];
 
-/// Limit on the pattern items that Lua matches recursively, so that matching fits on a coroutine's stack.
+/// Limit on the pattern items that Lua matches recursively, so that matching fits on a coroutine's
+/// stack.
 const PATTERN_PARTS_MAX: usize = 5_000;
 
 /// Pushes the table of a library.
 type PushTable = fn(Lua, &Vm);
 
 /// The libraries that this crate implements, under their Redis names.
-const LIBRARIES: [(&str, PushTable); 4] =
-    [("bit", bits::push_table), ("cjson", json::push_table), ("cmsgpack", msgpack::push_table), ("struct", lib_struct::push_table)];
+const LIBRARIES: [(&str, PushTable); 4] = [
+    ("bit", bits::push_table),
+    ("cjson", json::push_table),
+    ("cmsgpack", msgpack::push_table),
+    ("struct", lib_struct::push_table),
+];
 
 const READONLY_ERROR: &[u8] = b"Attempt to modify a readonly table";
 
 /// Installs the sandbox in a new VM.
 pub(crate) fn install(lua: Lua, vm: &Vm, settings: &Settings) {
-    for library in [Library::Base, Library::Table, Library::String, Library::Math] {
+    for library in [
+        Library::Base,
+        Library::Table,
+        Library::String,
+        Library::Math,
+    ] {
         lua.open_library(library);
     }
     lua.push_table(0, 64);
@@ -100,7 +113,8 @@ pub(crate) fn push_environment(lua: Lua, _vm: &Vm) {
     lua.insert(globals);
 }
 
-/// Creates the environment shared by all libraries. [`switch_library_globals`] swaps its backing table.
+/// Creates the environment shared by all libraries. [`switch_library_globals`] swaps its backing
+/// table.
 fn install_library_environment(lua: Lua, vm: &Vm, settings: &Settings) {
     push_environment(lua, vm);
     let globals = lua.top();
@@ -114,7 +128,11 @@ fn install_library_environment(lua: Lua, vm: &Vm, settings: &Settings) {
     }
     lua.pop(1);
     raise_on_missing_fields(lua);
-    for key in [&raw const LOADING_GLOBALS, &raw const LOADED_GLOBALS, &raw const LIBRARIES_ENVIRONMENT] {
+    for key in [
+        &raw const LOADING_GLOBALS,
+        &raw const LOADED_GLOBALS,
+        &raw const LIBRARIES_ENVIRONMENT,
+    ] {
         lua.push_pointer(key);
         lua.insert(-2);
         lua.raw_set(REGISTRY);
@@ -127,11 +145,16 @@ pub(crate) fn push_library_environment(lua: Lua) {
     lua.raw_get(REGISTRY);
 }
 
-/// Selects the globals that libraries see: only `redis.register_function` and logging while one loads, and everything afterwards.
+/// Selects the globals that libraries see: only `redis.register_function` and logging while one
+/// loads, and everything afterwards.
 pub(crate) fn switch_library_globals(lua: Lua, loading: bool) {
     push_library_environment(lua);
     lua.push_metatable(-1);
-    lua.push_pointer(if loading { &raw const LOADING_GLOBALS } else { &raw const LOADED_GLOBALS });
+    lua.push_pointer(if loading {
+        &raw const LOADING_GLOBALS
+    } else {
+        &raw const LOADED_GLOBALS
+    });
     lua.raw_get(REGISTRY);
     lua.raw_set_field(-2, "__index");
     lua.pop(2);
@@ -156,7 +179,10 @@ pub(crate) fn make_readonly(lua: Lua) {
     lua.raw_set_at(-2, 2);
     lua.push_copy(hidden);
     lua.raw_set_field(-2, "__index");
-    lua.push_function(|lua| lua.fail(format_args!("Attempt to modify a readonly table")), 0);
+    lua.push_function(
+        |lua| lua.fail(format_args!("Attempt to modify a readonly table")),
+        0,
+    );
     lua.raw_set_field(-2, "__newindex");
     lua.set_metatable(-2);
     lua.replace(hidden);
@@ -173,7 +199,8 @@ fn is_proxy(lua: Lua, index: i32) -> bool {
     marked
 }
 
-/// Replaces a proxy at `index` with the shared table behind it. Only for functions that do not write.
+/// Replaces a proxy at `index` with the shared table behind it. Only for functions that do not
+/// write.
 fn unwrap_proxy(lua: Lua, index: i32) {
     if is_proxy(lua, index) {
         lua.push_metatable(index);
@@ -190,7 +217,8 @@ fn check_writable(lua: Lua, index: i32) {
     }
 }
 
-/// Replaces the function `name` in the table on top with `function`, which gets the original as its first upvalue.
+/// Replaces the function `name` in the table on top with `function`, which gets the original as its
+/// first upvalue.
 fn wrap<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, name: &str, function: F) {
     lua.raw_get_field(-1, name);
     lua.push_function(function, 1);
@@ -215,7 +243,14 @@ fn install_functions(lua: Lua, base_globals: i32) {
         wrap(lua, name, guard_write);
     }
     wrap(lua, "setfenv", set_environment);
-    for name in ["collectgarbage", "getmetatable", "rawget", "rawset", "setfenv", "setmetatable"] {
+    for name in [
+        "collectgarbage",
+        "getmetatable",
+        "rawget",
+        "rawset",
+        "setfenv",
+        "setmetatable",
+    ] {
         lua.raw_get_field(-1, name);
         lua.raw_set_field(base_globals, name);
     }
@@ -280,8 +315,15 @@ fn install_libraries(lua: Lua, base_globals: i32, vm: &Vm) {
 
 fn report_missing(lua: Lua) -> i32 {
     match lua.bytes(2) {
-        Some(name) => lua.fail_about("Script attempted to access nonexistent global variable '", name, "'"),
-        None => lua.fail(format_args!("global variable name must be a string, not a {}", lua.kind_name(2))),
+        Some(name) => lua.fail_about(
+            "Script attempted to access nonexistent global variable '",
+            name,
+            "'",
+        ),
+        None => lua.fail(format_args!(
+            "global variable name must be a string, not a {}",
+            lua.kind_name(2)
+        )),
     }
 }
 
@@ -303,7 +345,9 @@ fn get_metatable(lua: Lua) -> i32 {
 fn set_environment(lua: Lua) -> i32 {
     if lua.is_number(1) && lua.number(1) == 0.0 {
         // Level 0 is the thread's globals, which outlive the script.
-        lua.fail(format_args!("'setfenv' cannot change environment of given object"));
+        lua.fail(format_args!(
+            "'setfenv' cannot change environment of given object"
+        ));
     }
     lua.tail_call(upvalue(1))
 }
@@ -351,7 +395,10 @@ fn unpack(lua: Lua) -> i32 {
         return 0;
     }
     let count = i64::from(to) - i64::from(from) + 1;
-    let Some(count) = i32::try_from(count).ok().filter(|count| lua.reserve(*count)) else {
+    let Some(count) = i32::try_from(count)
+        .ok()
+        .filter(|count| lua.reserve(*count))
+    else {
         lua.fail(format_args!("too many results to unpack"));
     };
     for number in from..=to {
@@ -360,7 +407,8 @@ fn unpack(lua: Lua) -> i32 {
     count
 }
 
-/// `pcall`. For a command error it returns the message rather than the error table, as scripts written before Redis 7 expect.
+/// `pcall`. For a command error it returns the message rather than the error table, as scripts
+/// written before Redis 7 expect.
 fn protected_call(lua: Lua) -> i32 {
     lua.check_any(1);
     lua.push_boolean(true);
@@ -386,8 +434,8 @@ fn protected_call(lua: Lua) -> i32 {
 fn protected_call_with_handler(lua: Lua) -> i32 {
     lua.check_any(2);
     lua.set_top(2);
-    // Lua calls the handler from wherever the error was raised. Inside our hook no further hooks fire, so a script's handler could block
-    // the worker forever. Skip it if the script was killed.
+    // Lua calls the handler from wherever the error was raised. Inside our hook no further hooks
+    // fire, so a script's handler could block the worker forever. Skip it if the script was killed.
     lua.push_function(
         |lua| {
             if !is_killed(lua) {
@@ -415,7 +463,9 @@ fn end_if_killed(lua: Lua) -> i32 {
 }
 
 fn is_killed(lua: Lua) -> bool {
-    Vm::of(lua).coroutine().is_some_and(ScriptCoroutine::is_killed)
+    Vm::of(lua)
+        .coroutine()
+        .is_some_and(ScriptCoroutine::is_killed)
 }
 
 fn raise_if_killed(lua: Lua) {
@@ -426,7 +476,11 @@ fn raise_if_killed(lua: Lua) {
 
 fn load_string(lua: Lua) -> i32 {
     let text = lua.check_bytes(1);
-    let name = if matches!(lua.kind(2), Kind::None | Kind::Nil) { 1 } else { 2 };
+    let name = if matches!(lua.kind(2), Kind::None | Kind::Nil) {
+        1
+    } else {
+        2
+    };
     lua.check_bytes(name);
     finish_load(lua, lua.load(text, name))
 }
@@ -486,7 +540,11 @@ fn finish_load(lua: Lua, outcome: Outcome) -> i32 {
 fn match_pattern(lua: Lua) -> i32 {
     if let Some(pattern) = lua.bytes(2)
         && pattern.len() > PATTERN_PARTS_MAX
-        && pattern.iter().filter(|byte| b"?*+-()".contains(byte)).count() > PATTERN_PARTS_MAX
+        && pattern
+            .iter()
+            .filter(|byte| b"?*+-()".contains(byte))
+            .count()
+            > PATTERN_PARTS_MAX
     {
         lua.fail(format_args!("pattern too complex"));
     }
@@ -500,7 +558,9 @@ fn repeat(lua: Lua) -> i32 {
     let count = usize::try_from(lua.check_number(2) as i64).unwrap_or(0);
     let bytes = part.len().saturating_mul(count);
     if bytes > vm.output_bytes_max() {
-        lua.fail(format_args!("not enough memory for a string of {bytes} bytes"));
+        lua.fail(format_args!(
+            "not enough memory for a string of {bytes} bytes"
+        ));
     }
     let text = vm.scratch();
     if let [byte] = part {
@@ -519,7 +579,9 @@ fn repeat(lua: Lua) -> i32 {
 fn random(lua: Lua) -> i32 {
     let vm = Vm::of(lua);
     if vm.coroutine().is_none() {
-        lua.fail(format_args!("math.random can only be called inside a script invocation"));
+        lua.fail(format_args!(
+            "math.random can only be called inside a script invocation"
+        ));
     }
     let sample = vm.next_random();
     let integer = |argument| f64::from(lua.check_number(argument) as i64 as i32);
@@ -549,7 +611,9 @@ fn random(lua: Lua) -> i32 {
 fn random_seed(lua: Lua) -> i32 {
     let vm = Vm::of(lua);
     if vm.coroutine().is_none() {
-        lua.fail(format_args!("math.randomseed can only be called inside a script invocation"));
+        lua.fail(format_args!(
+            "math.randomseed can only be called inside a script invocation"
+        ));
     }
     vm.seed(lua.check_number(1) as i64 as i32);
     0
@@ -557,7 +621,10 @@ fn random_seed(lua: Lua) -> i32 {
 
 /// `os.clock`
 fn clock(lua: Lua) -> i32 {
-    let seconds = Vm::of(lua).coroutine().and_then(|coroutine| coroutine.host()).map_or(0.0, Host::clock_seconds);
+    let seconds = Vm::of(lua)
+        .coroutine()
+        .and_then(|coroutine| coroutine.host())
+        .map_or(0.0, Host::clock_seconds);
     lua.push_number(seconds);
     1
 }

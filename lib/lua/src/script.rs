@@ -1,6 +1,7 @@
 //! One worker's script cache, indexed by digest and by source.
 //!
-//! `EVAL` sends the whole source every time. A lookup costs one hash and one comparison, and the digest is computed only once.
+//! `EVAL` sends the whole source every time. A lookup costs one hash and one comparison, and the
+//! digest is computed only once.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -22,7 +23,8 @@ pub(crate) struct Body {
     pub(crate) flags: Flags,
     /// The function's registry reference, or `None` once the script is evicted or flushed.
     pub(crate) function: Cell<Option<i32>>,
-    /// Whether a run is using the function. A function has one environment, and each run needs its own.
+    /// Whether a run is using the function. A function has one environment, and each run needs its
+    /// own.
     pub(crate) busy: Cell<bool>,
     /// Set by `SCRIPT LOAD`: never evicted, only removed by `SCRIPT FLUSH`.
     loaded: Cell<bool>,
@@ -84,8 +86,16 @@ impl<S: BuildHasher + Clone> Scripts<S> {
     }
 
     /// Adds a script that is not cached yet. Also returns the script that it evicted, if any.
-    pub(crate) fn insert(&mut self, text: &[u8], digest: Digest, flags: Flags, function: i32) -> (Script, Option<Script>) {
-        let evicted = (self.unloaded_count >= self.unloaded_count_max).then(|| self.remove_oldest()).flatten();
+    pub(crate) fn insert(
+        &mut self,
+        text: &[u8],
+        digest: Digest,
+        flags: Flags,
+        function: i32,
+    ) -> (Script, Option<Script>) {
+        let evicted = (self.unloaded_count >= self.unloaded_count_max)
+            .then(|| self.remove_oldest())
+            .flatten();
         let script = Script(Rc::new(Body {
             text: text.into(),
             digest,
@@ -120,12 +130,18 @@ impl<S: BuildHasher + Clone> Scripts<S> {
 
     /// Memory used by sources and digests, excluding Lua's.
     pub(crate) fn bytes(&self) -> usize {
-        self.by_text.iter().map(|entry| entry.0.text().len() + size_of::<Body>()).sum()
+        self.by_text
+            .iter()
+            .map(|entry| entry.0.text().len() + size_of::<Body>())
+            .sum()
     }
 
     fn remove_oldest(&mut self) -> Option<Script> {
         let candidates = self.by_text.iter().filter(|entry| !entry.0.0.loaded.get());
-        let oldest = candidates.min_by_key(|entry| entry.0.0.used.get())?.0.clone();
+        let oldest = candidates
+            .min_by_key(|entry| entry.0.0.used.get())?
+            .0
+            .clone();
         self.by_text.remove(oldest.text());
         self.by_digest.remove(oldest.digest());
         self.unloaded_count -= 1;

@@ -13,8 +13,9 @@ use crate::memory::{self, Memory};
 use crate::random::Random;
 use crate::sandbox;
 
-/// Above this heap size, the GC runs whenever the heap has grown by half. Below it, the heap may grow to several times the live data,
-/// because a collection would cost more than the memory it frees.
+/// Above this heap size, the GC runs whenever the heap has grown by half. Below it, the heap may
+/// grow to several times the live data, because a collection would cost more than the memory it
+/// frees.
 const SMALL_HEAP_BYTES_MAX: usize = 8 << 20;
 const SMALL_HEAP_PAUSE_PERCENT: i32 = 500;
 const LARGE_HEAP_PAUSE_PERCENT: i32 = 150;
@@ -28,7 +29,8 @@ static VM_KEY: u8 = 0;
 /// Limits and server information for a Lua runtime.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Memory limit for all Lua scripts together, and for all WebAssembly functions. A script that exceeds it fails with an error.
+    /// Memory limit for all Lua scripts together, and for all WebAssembly functions. A script that
+    /// exceeds it fails with an error.
     pub memory_bytes_max: usize,
     /// Number of `EVAL` scripts to cache. The least recently used is evicted first.
     pub scripts_max: usize,
@@ -38,7 +40,11 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Settings {
-        Settings { memory_bytes_max: 256 << 20, scripts_max: 500, version: "7.4.0".to_string() }
+        Settings {
+            memory_bytes_max: 256 << 20,
+            scripts_max: 500,
+            version: "7.4.0".to_string(),
+        }
     }
 }
 
@@ -59,8 +65,10 @@ impl Vm {
     pub(crate) fn new(settings: &Settings, seed: u64) -> Rc<Vm> {
         let memory = Rc::new(Memory::new(settings.memory_bytes_max));
         let context: *const Memory = &*memory;
-        // SAFETY: `allocate` requires a live `Memory`, and this one is freed only after `drop` closes the Lua state.
-        let lua = unsafe { Lua::open(memory::allocate, context.cast_mut().cast::<c_void>()) }.expect("enough memory for an empty VM");
+        // SAFETY: `allocate` requires a live `Memory`, and this one is freed only after `drop`
+        // closes the Lua state.
+        let lua = unsafe { Lua::open(memory::allocate, context.cast_mut().cast::<c_void>()) }
+            .expect("enough memory for an empty VM");
         let vm = Rc::new(Vm {
             lua,
             memory,
@@ -76,7 +84,8 @@ impl Vm {
             lua.push_pointer::<Vm>(*vm);
             lua.raw_set(REGISTRY);
             sandbox::install(lua, vm, settings);
-            // Create the registry's free list slot now, so that releasing a reference never allocates.
+            // Create the registry's free list slot now, so that releasing a reference never
+            // allocates.
             lua.push_boolean(true);
             let number = lua.add_ref();
             lua.unref(number);
@@ -116,7 +125,8 @@ impl Vm {
     /// The VM that the running function's first upvalue points to.
     #[inline]
     pub(crate) fn of_upvalue<'a>(lua: Lua) -> &'a Vm {
-        // SAFETY: `sandbox` creates the calling functions with that pointer, and the VM closes its threads before it is freed.
+        // SAFETY: `sandbox` creates the calling functions with that pointer, and the VM closes its
+        // threads before it is freed.
         unsafe { &*lua.pointer::<Vm>(upvalue(1)) }
     }
 
@@ -129,11 +139,16 @@ impl Vm {
 
     /// The running script's JSON settings.
     pub(crate) fn json<'a>(&self) -> &'a Cell<JsonSettings> {
-        self.coroutine().expect("Lua code runs only in a coroutine").json()
+        self.coroutine()
+            .expect("Lua code runs only in a coroutine")
+            .json()
     }
 
     pub(crate) fn enter(&self, coroutine: &ScriptCoroutine) {
-        assert!(self.coroutine.get().is_null(), "a host must not run a script from inside another");
+        assert!(
+            self.coroutine.get().is_null(),
+            "a host must not run a script from inside another"
+        );
         self.coroutine.set(coroutine);
     }
 
@@ -155,21 +170,33 @@ impl Vm {
     /// Compiles `text`. Returns the function's registry reference, or Lua's error message.
     pub(crate) fn compile(&self, text: &[u8], name: &[u8]) -> Result<i32, String> {
         let mut compiled = (text, name, Err(String::new()));
-        let outcome = self.lua.protect(&mut compiled, |lua, (text, name, result)| {
-            lua.push_bytes(name);
-            *result = if lua.load(text, lua.top()) == Outcome::Done {
-                Ok(lua.add_ref())
-            } else {
-                Err(String::from_utf8_lossy(lua.bytes(-1).unwrap_or_default()).into_owned())
-            };
-        });
+        let outcome = self
+            .lua
+            .protect(&mut compiled, |lua, (text, name, result)| {
+                lua.push_bytes(name);
+                *result = if lua.load(text, lua.top()) == Outcome::Done {
+                    Ok(lua.add_ref())
+                } else {
+                    Err(String::from_utf8_lossy(lua.bytes(-1).unwrap_or_default()).into_owned())
+                };
+            });
         self.lua.set_top(0);
-        if outcome == Outcome::Done { compiled.2 } else { Err("not enough memory".to_string()) }
+        if outcome == Outcome::Done {
+            compiled.2
+        } else {
+            Err("not enough memory".to_string())
+        }
     }
 
     pub(crate) fn switch_library_globals(&self, loading: bool) {
-        let outcome = self.lua.protect(&mut { loading }, |lua, loading| sandbox::switch_library_globals(lua, *loading));
-        assert_eq!(outcome, Outcome::Done, "replacing a field does not allocate");
+        let outcome = self.lua.protect(&mut { loading }, |lua, loading| {
+            sandbox::switch_library_globals(lua, *loading)
+        });
+        assert_eq!(
+            outcome,
+            Outcome::Done,
+            "replacing a field does not allocate"
+        );
     }
 
     /// Releases a reference returned by [`compile`](Vm::compile).
@@ -192,14 +219,19 @@ impl Vm {
         let large_heap = self.memory.used_bytes() > SMALL_HEAP_BYTES_MAX;
         if large_heap != self.large_heap.get() {
             self.large_heap.set(large_heap);
-            lua.set_pause(if large_heap { LARGE_HEAP_PAUSE_PERCENT } else { SMALL_HEAP_PAUSE_PERCENT });
+            lua.set_pause(if large_heap {
+                LARGE_HEAP_PAUSE_PERCENT
+            } else {
+                SMALL_HEAP_PAUSE_PERCENT
+            });
         }
     }
 
     /// Clears and returns a shared buffer. The caller must not run Lua code while using it.
     #[expect(clippy::mut_from_ref, reason = "see above")]
     pub(crate) fn scratch(&self) -> &mut Vec<u8> {
-        // SAFETY: only one function uses it at a time, and no other can start before that one finishes.
+        // SAFETY: only one function uses it at a time, and no other can start before that one
+        // finishes.
         let scratch = unsafe { &mut *self.scratch.get() };
         if scratch.capacity() > RETAINED_SCRATCH_BYTES_MAX {
             *scratch = Vec::new();
@@ -212,7 +244,8 @@ impl Vm {
 impl Drop for Vm {
     fn drop(&mut self) {
         self.idle_coroutines.get_mut().clear();
-        // SAFETY: each `Run` holds the VM, so all coroutines were idle, and nothing else uses the state.
+        // SAFETY: each `Run` holds the VM, so all coroutines were idle, and nothing else uses the
+        // state.
         unsafe { self.lua.close() }
     }
 }

@@ -35,7 +35,9 @@ pub(super) enum Provider {
 impl Provider {
     pub(super) fn of(address: &str) -> Option<Provider> {
         let (scheme, _) = address.split_once("://")?;
-        [Provider::S3, Provider::Google, Provider::Azure].into_iter().find(|provider| provider.scheme() == scheme)
+        [Provider::S3, Provider::Google, Provider::Azure]
+            .into_iter()
+            .find(|provider| provider.scheme() == scheme)
     }
 
     pub(super) fn scheme(self) -> &'static str {
@@ -73,54 +75,117 @@ pub(super) fn open(address: &str, environment: &Environment) -> Result<Bucket, S
     // `object_store` parses these two itself, but its error does not name the variable.
     duration(environment, &variable("TIMEOUT"))?;
     duration(environment, &variable("CONNECT_TIMEOUT"))?;
-    let connector = Connector { read_timeout: duration(environment, &variable("READ_TIMEOUT"))?.unwrap_or(READ_TIMEOUT) };
-    let allow_http = environment.get(&variable("ALLOW_HTTP")).or(environment.get("ALLOW_HTTP"));
-    let allow_http = allow_http.is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes" | "on"));
+    let connector = Connector {
+        read_timeout: duration(environment, &variable("READ_TIMEOUT"))?.unwrap_or(READ_TIMEOUT),
+    };
+    let allow_http = environment
+        .get(&variable("ALLOW_HTTP"))
+        .or(environment.get("ALLOW_HTTP"));
+    let allow_http = allow_http.is_some_and(|value| {
+        matches!(
+            value.to_ascii_lowercase().as_str(),
+            "1" | "true" | "yes" | "on"
+        )
+    });
     let retry = RetryConfig {
-        backoff: BackoffConfig { init_backoff: RETRY_FIRST, max_backoff: RETRY_LAST, base: 3.0 },
+        backoff: BackoffConfig {
+            init_backoff: RETRY_FIRST,
+            max_backoff: RETRY_LAST,
+            base: 3.0,
+        },
         max_retries: RETRIES,
         retry_timeout: RETRY_FOR,
     };
-    // Applies the environment on top of our defaults. The builders' `from_env` allows only the opposite order.
+    // Applies the environment on top of our defaults. The builders' `from_env` allows only the
+    // opposite order.
     macro_rules! build {
         ($builder:expr, $key:ident, $with_bucket:ident) => {{
-            let mut builder =
-                $builder.with_client_options(ClientOptions::new().with_connect_timeout(CONNECT_TIMEOUT).with_timeout_disabled());
-            for (name, value) in environment.iter().filter(|(name, _)| name.starts_with(&variable(""))) {
+            let mut builder = $builder.with_client_options(
+                ClientOptions::new()
+                    .with_connect_timeout(CONNECT_TIMEOUT)
+                    .with_timeout_disabled(),
+            );
+            for (name, value) in environment
+                .iter()
+                .filter(|(name, _)| name.starts_with(&variable("")))
+            {
                 match name.to_ascii_lowercase().parse() {
                     Ok($key::Client(_)) if value.is_empty() => {}
                     Ok(key) => builder = builder.with_config(key, value),
                     Err(_) => {}
                 }
             }
-            let builder = builder.with_config($key::Client(ClientConfigKey::AllowHttp), allow_http.to_string());
-            let store = builder.with_http_connector(connector).with_retry(retry).$with_bucket(&bucket).build();
+            let builder = builder.with_config(
+                $key::Client(ClientConfigKey::AllowHttp),
+                allow_http.to_string(),
+            );
+            let store = builder
+                .with_http_connector(connector)
+                .with_retry(retry)
+                .$with_bucket(&bucket)
+                .build();
             store.map(|store| Box::new(store) as Box<dyn ObjectStore>)
         }};
     }
     let store = match provider {
         Provider::S3 => build!(AmazonS3Builder::new(), AmazonS3ConfigKey, with_bucket_name),
-        Provider::Google => build!(GoogleCloudStorageBuilder::new(), GoogleConfigKey, with_bucket_name),
-        Provider::Azure => build!(MicrosoftAzureBuilder::new(), AzureConfigKey, with_container_name),
+        Provider::Google => build!(
+            GoogleCloudStorageBuilder::new(),
+            GoogleConfigKey,
+            with_bucket_name
+        ),
+        Provider::Azure => build!(
+            MicrosoftAzureBuilder::new(),
+            AzureConfigKey,
+            with_container_name
+        ),
     };
     let store = store.map_err(|error| StoreError::of("open", address, &bucket, &error))?;
-    let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("objects").enable_io().enable_time().build();
-    let runtime = runtime.map_err(|error| StoreError::new(format!("cannot start the client thread for {address}: {error}")))?;
-    Ok(Bucket { inner: Arc::new(Inner { store, provider, bucket, prefix, runtime }) })
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("objects")
+        .enable_io()
+        .enable_time()
+        .build();
+    let runtime = runtime.map_err(|error| {
+        StoreError::new(format!(
+            "cannot start the client thread for {address}: {error}"
+        ))
+    })?;
+    Ok(Bucket {
+        inner: Arc::new(Inner {
+            store,
+            provider,
+            bucket,
+            prefix,
+            runtime,
+        }),
+    })
 }
 
 fn duration(environment: &Environment, name: &str) -> Result<Option<Duration>, StoreError> {
-    let Some(value) = environment.get(name).filter(|value| !value.is_empty()) else { return Ok(None) };
+    let Some(value) = environment.get(name).filter(|value| !value.is_empty()) else {
+        return Ok(None);
+    };
     match humantime::parse_duration(value) {
         Ok(duration) if !duration.is_zero() => Ok(Some(duration)),
-        _ => Err(StoreError::new(format!("invalid {name} `{value}`: expected a positive duration such as 30s or 2m"))),
+        _ => Err(StoreError::new(format!(
+            "invalid {name} `{value}`: expected a positive duration such as 30s or 2m"
+        ))),
     }
 }
 
 /// Splits an address into provider, bucket and prefix.
 fn parse(address: &str) -> Result<(Provider, String, Path), StoreError> {
-    let wrong = || StoreError::new(format!("`{address}` is not a bucket address: expected s3://, gs:// or az://, then BUCKET[/PREFIX]"));
-    let (provider, (_, rest)) = Provider::of(address).zip(address.split_once("://")).ok_or_else(wrong)?;
+    let wrong = || {
+        StoreError::new(format!(
+            "`{address}` is not a bucket address: expected s3://, gs:// or az://, then \
+             BUCKET[/PREFIX]"
+        ))
+    };
+    let (provider, (_, rest)) = Provider::of(address)
+        .zip(address.split_once("://"))
+        .ok_or_else(wrong)?;
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
     if bucket.is_empty() || !bucket.bytes().all(is_name) {
@@ -150,31 +215,54 @@ mod tests {
             ("AWS_ALLOW_HTTP", "true"),
             ("AWS_ENDPOINT_URL", endpoint),
         ];
-        open("s3://things/a", &base.iter().chain(variables).map(|&(name, value)| (name.to_owned(), value.to_owned())).collect())
+        open(
+            "s3://things/a",
+            &base
+                .iter()
+                .chain(variables)
+                .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        )
     }
 
     /// Serves one PUT, pausing before each 64 KiB of its body. Returns the request line.
     fn serve_put(listener: &TcpListener, chunks: usize, pause: Duration) -> String {
         let mut stream = BufReader::new(listener.accept().unwrap().0);
-        let head: Vec<String> = stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        let head: Vec<String> = stream
+            .by_ref()
+            .lines()
+            .map(Result::unwrap)
+            .take_while(|line| !line.is_empty())
+            .collect();
         for _ in 0..chunks {
             thread::sleep(pause);
             stream.read_exact(&mut vec![0; 64 << 10]).unwrap();
         }
-        stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\nETag: \"1\"\r\nContent-Length: 0\r\n\r\n").unwrap();
+        stream
+            .get_mut()
+            .write_all(b"HTTP/1.1 200 OK\r\nETag: \"1\"\r\nContent-Length: 0\r\n\r\n")
+            .unwrap();
         head[0].clone()
     }
 
     fn put(bucket: &Bucket, chunks: usize) {
         let body = vec![0; chunks * (64 << 10)];
-        bucket.write("object", body.len() as u64, |out| out.write_all(&body).map_err(|error| StoreError::new(error.to_string()))).unwrap();
+        bucket
+            .write("object", body.len() as u64, |out| {
+                out.write_all(&body)
+                    .map_err(|error| StoreError::new(error.to_string()))
+            })
+            .unwrap();
     }
 
     #[test]
     fn an_upload_may_take_longer_than_the_read_timeout() {
         let (listener, url) = mock();
         let server = thread::spawn(move || serve_put(&listener, 16, Duration::from_millis(50)));
-        put(&open_with(&url, &[("AWS_READ_TIMEOUT", "100ms")]).unwrap(), 16);
+        put(
+            &open_with(&url, &[("AWS_READ_TIMEOUT", "100ms")]).unwrap(),
+            16,
+        );
         assert_eq!(server.join().unwrap(), "PUT /things/a/object HTTP/1.1");
     }
 
@@ -193,8 +281,14 @@ mod tests {
     fn requests_go_through_the_configured_proxy() {
         let ((_store, url), (proxy, proxy_url)) = (mock(), mock());
         let server = thread::spawn(move || serve_put(&proxy, 1, Duration::ZERO));
-        put(&open_with(&url, &[("AWS_PROXY_URL", &proxy_url)]).unwrap(), 1);
-        assert_eq!(server.join().unwrap(), format!("PUT {url}/things/a/object HTTP/1.1"));
+        put(
+            &open_with(&url, &[("AWS_PROXY_URL", &proxy_url)]).unwrap(),
+            1,
+        );
+        assert_eq!(
+            server.join().unwrap(),
+            format!("PUT {url}/things/a/object HTTP/1.1")
+        );
     }
 
     #[test]
@@ -203,22 +297,44 @@ mod tests {
         for name in ["AWS_TIMEOUT", "AWS_CONNECT_TIMEOUT", "AWS_READ_TIMEOUT"] {
             assert!(open_with(&url, &[(name, "")]).is_ok());
             for value in ["30", "0s", "soon"] {
-                assert!(open_with(&url, &[(name, value)]).is_err_and(|error| error.to_string().contains(name)), "{name}={value}");
+                assert!(
+                    open_with(&url, &[(name, value)])
+                        .is_err_and(|error| error.to_string().contains(name)),
+                    "{name}={value}"
+                );
             }
         }
     }
 
     #[test]
     fn an_address_is_a_bucket_and_perhaps_a_prefix() {
-        let parts = |address: &str| parse(address).map(|(_, bucket, prefix)| (bucket, prefix.to_string())).ok();
+        let parts = |address: &str| {
+            parse(address)
+                .map(|(_, bucket, prefix)| (bucket, prefix.to_string()))
+                .ok()
+        };
         let found = |bucket: &str, prefix: &str| Some((bucket.to_owned(), prefix.to_owned()));
         assert_eq!(parts("s3://things"), found("things", ""));
         assert_eq!(parts("s3://things/"), found("things", ""));
         assert_eq!(parts("s3://things/a/b/"), found("things", "a/b"));
-        assert_eq!([parts("gs://things/a"), parts("az://things/a")], [found("things", "a"), found("things", "a")]);
-        for wrong in ["things", "s3:/things", "s3://", "s3:///a", "s3://user:word@things/a", "s3://things/a//b", "ftp://things"] {
+        assert_eq!(
+            [parts("gs://things/a"), parts("az://things/a")],
+            [found("things", "a"), found("things", "a")]
+        );
+        for wrong in [
+            "things",
+            "s3:/things",
+            "s3://",
+            "s3:///a",
+            "s3://user:word@things/a",
+            "s3://things/a//b",
+            "ftp://things",
+        ] {
             assert_eq!(parts(wrong), None, "{wrong}");
         }
-        assert_eq!(open_with(&mock().1, &[]).unwrap().to_string(), "s3://things/a");
+        assert_eq!(
+            open_with(&mock().1, &[]).unwrap().to_string(),
+            "s3://things/a"
+        );
     }
 }

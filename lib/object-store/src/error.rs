@@ -29,38 +29,75 @@ const SECRETS: &[&str] = &[
 impl StoreError {
     pub(crate) fn new(text: impl Into<String>) -> StoreError {
         let mut text = text.into();
-        for secret in SECRETS.iter().filter_map(|name| std::env::var(name).ok()).filter(|secret| !secret.is_empty()) {
+        for secret in SECRETS
+            .iter()
+            .filter_map(|name| std::env::var(name).ok())
+            .filter(|secret| !secret.is_empty())
+        {
             text = text.replace(&secret, "***");
         }
         // Azure's shared access signatures are in the URL.
         let mut parts = text.split("sig=");
         let first = parts.next().unwrap_or_default().to_owned();
-        StoreError { text: parts.fold(first, |text, part| format!("{text}sig=***{}", part.trim_start_matches(|c| !"& )".contains(c)))) }
+        StoreError {
+            text: parts.fold(first, |text, part| {
+                format!(
+                    "{text}sig=***{}",
+                    part.trim_start_matches(|c| !"& )".contains(c))
+                )
+            }),
+        }
     }
 
     /// Describes the failure of operation `what` on the object at `place`.
-    pub(crate) fn of(what: &str, place: &str, bucket: &str, error: &object_store::Error) -> StoreError {
+    pub(crate) fn of(
+        what: &str,
+        place: &str,
+        bucket: &str,
+        error: &object_store::Error,
+    ) -> StoreError {
         let text = chain(error);
         let (response, provider) = (answer(&text), Provider::of(place).unwrap_or(Provider::S3));
         StoreError::new(match error {
-            _ if text.contains("Account must be specified") => format!("cannot {what} {place}: set AZURE_STORAGE_ACCOUNT_NAME"),
-            _ if is_bucket_missing(&response) => format!("cannot {what} {place}: there is no bucket {bucket}; create it first"),
-            object_store::Error::NotFound { .. } => format!("cannot {what} {place}: no such object"),
-            object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
-                format!("cannot {what} {place}: access denied; check the credentials and their permissions: {response}")
+            _ if text.contains("Account must be specified") => {
+                format!("cannot {what} {place}: set AZURE_STORAGE_ACCOUNT_NAME")
+            }
+            _ if is_bucket_missing(&response) => {
+                format!("cannot {what} {place}: there is no bucket {bucket}; create it first")
+            }
+            object_store::Error::NotFound { .. } => {
+                format!("cannot {what} {place}: no such object")
+            }
+            object_store::Error::PermissionDenied { .. }
+            | object_store::Error::Unauthenticated { .. } => {
+                format!(
+                    "cannot {what} {place}: access denied; check the credentials and their \
+                     permissions: {response}"
+                )
             }
             _ if text.contains("URL scheme is not allowed") => {
-                format!("cannot {what} {place}: the endpoint uses unencrypted HTTP; set {}_ALLOW_HTTP=true to allow it", provider.prefix())
+                format!(
+                    "cannot {what} {place}: the endpoint uses unencrypted HTTP; set \
+                     {}_ALLOW_HTTP=true to allow it",
+                    provider.prefix()
+                )
             }
             _ if text.contains("No CA certificates") => {
-                format!("cannot {what} {place}: no CA certificates found; install ca-certificates or set SSL_CERT_FILE")
+                format!(
+                    "cannot {what} {place}: no CA certificates found; install ca-certificates or \
+                     set SSL_CERT_FILE"
+                )
             }
             _ if text.contains("169.254.169.254") => format!(
-                "cannot {what} {place}: there are no credentials in the environment ({}), and no instance role is available",
+                "cannot {what} {place}: there are no credentials in the environment ({}), and no \
+                 instance role is available",
                 provider.credentials()
             ),
             _ if response == text && text.contains("HTTP error") => {
-                format!("cannot {what} {place}: the store cannot be reached: {}", reason(error))
+                format!(
+                    "cannot {what} {place}: the store cannot be reached: {}",
+                    reason(error)
+                )
             }
             _ => format!("cannot {what} {place}: {response}"),
         })
@@ -83,10 +120,13 @@ pub(crate) fn is_bucket_missing(response: &str) -> bool {
 fn answer(text: &str) -> String {
     let between = |tag: &str| {
         let (_, rest) = text.split_once(&format!("<{tag}>"))?;
-        rest.split_once(&format!("</{tag}>")).map(|(inner, _)| inner)
+        rest.split_once(&format!("</{tag}>"))
+            .map(|(inner, _)| inner)
     };
     match (between("Code"), between("Message")) {
-        (Some(code), Some(message)) => format!("{code}: {}", message.lines().next().unwrap_or_default()),
+        (Some(code), Some(message)) => {
+            format!("{code}: {}", message.lines().next().unwrap_or_default())
+        }
         (Some(code), None) => code.to_owned(),
         _ => text.to_owned(),
     }
@@ -110,7 +150,10 @@ fn chain(error: &(dyn Error + 'static)) -> String {
 
 /// The root cause.
 fn reason(error: &(dyn Error + 'static)) -> String {
-    causes(error).last().map(ToString::to_string).unwrap_or_default()
+    causes(error)
+        .last()
+        .map(ToString::to_string)
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -118,23 +161,46 @@ mod tests {
     use super::*;
 
     fn refused(text: &str) -> object_store::Error {
-        object_store::Error::PermissionDenied { path: "p".into(), source: text.into() }
+        object_store::Error::PermissionDenied {
+            path: "p".into(),
+            source: text.into(),
+        }
     }
 
     #[test]
     fn signatures_in_urls_are_redacted() {
-        assert_eq!(StoreError::new("GET https://a/b?sig=c%2Bd&sp=r (?sig=e)").to_string(), "GET https://a/b?sig=***&sp=r (?sig=***)");
+        assert_eq!(
+            StoreError::new("GET https://a/b?sig=c%2Bd&sp=r (?sig=e)").to_string(),
+            "GET https://a/b?sig=***&sp=r (?sig=***)"
+        );
     }
 
     #[test]
     fn messages_include_the_response_of_the_store() {
-        let text = "Server returned non-2xx status code: 403 Forbidden: <Error><Code>InvalidAccessKeyId</Code>\
-                    <Message>no such key</Message><AWSAccessKeyId>AKIA</AWSAccessKeyId></Error>";
+        let text = "Server returned non-2xx status code: 403 Forbidden: \
+            <Error><Code>InvalidAccessKeyId</Code><Message>no such \
+            key</Message><AWSAccessKeyId>AKIA</AWSAccessKeyId></Error>";
         let message = StoreError::of("write", "s3://b/o", "b", &refused(text)).to_string();
-        assert!(message.ends_with("their permissions: InvalidAccessKeyId: no such key"), "{message}");
-        let missing = object_store::Error::NotFound { path: "p".into(), source: "<Code>NoSuchBucket</Code>".into() };
-        assert!(StoreError::of("list", "s3://b", "b", &missing).to_string().contains("there is no bucket b; create it first"));
-        let absent = object_store::Error::NotFound { path: "p".into(), source: "<Code>NoSuchKey</Code>".into() };
-        assert_eq!(StoreError::of("read", "s3://b/o", "b", &absent).to_string(), "cannot read s3://b/o: no such object");
+        assert!(
+            message.ends_with("their permissions: InvalidAccessKeyId: no such key"),
+            "{message}"
+        );
+        let missing = object_store::Error::NotFound {
+            path: "p".into(),
+            source: "<Code>NoSuchBucket</Code>".into(),
+        };
+        assert!(
+            StoreError::of("list", "s3://b", "b", &missing)
+                .to_string()
+                .contains("there is no bucket b; create it first")
+        );
+        let absent = object_store::Error::NotFound {
+            path: "p".into(),
+            source: "<Code>NoSuchKey</Code>".into(),
+        };
+        assert_eq!(
+            StoreError::of("read", "s3://b/o", "b", &absent).to_string(),
+            "cannot read s3://b/o: no such object"
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! A blocking client for S3, Google Cloud Storage and Azure Blob Storage: write, read, list, delete, and a [`Lease`] for exclusion.
+//! A blocking client for S3, Google Cloud Storage and Azure Blob Storage: write, read, list,
+//! delete, and a [`Lease`] for exclusion.
 //!
-//! A [`Bucket`] is one prefix of one bucket. Writes are atomic; large objects use multipart upload. Transient failures are retried for up
-//! to [`RETRY_FOR`]. Credentials come from the environment and never appear in error messages.
+//! A [`Bucket`] is one prefix of one bucket. Writes are atomic; large objects use multipart upload.
+//! Transient failures are retried for up to [`RETRY_FOR`]. Credentials come from the environment
+//! and never appear in error messages.
 //!
 //! Each [`Bucket`] owns one thread, which is idle between requests.
 
@@ -54,14 +56,17 @@ pub struct Object {
 }
 
 impl Bucket {
-    /// Opens `s3://BUCKET/PREFIX`, configured by `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`, `AWS_ENDPOINT_URL` and the
-    /// other `AWS_*` variables that `object_store` supports. `gs://` and `az://` addresses use the `GOOGLE_*` and
-    /// `AZURE_*` variables. Sends no request.
+    /// Opens `s3://BUCKET/PREFIX`, configured by `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`,
+    /// `AWS_REGION`, `AWS_ENDPOINT_URL` and the other `AWS_*` variables that `object_store`
+    /// supports. `gs://` and `az://` addresses use the `GOOGLE_*` and `AZURE_*` variables. Sends no
+    /// request.
     ///
     /// # Errors
     /// If the address or a variable is invalid.
     pub fn open(address: &str) -> Result<Bucket, StoreError> {
-        let variables = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
         config::open(address, &variables.collect())
     }
 
@@ -70,20 +75,39 @@ impl Bucket {
     /// # Errors
     /// If the store is unreachable, denies access or has no such bucket.
     pub fn list(&self) -> Result<Vec<Object>, StoreError> {
-        Ok(self.list_with_times()?.into_iter().map(|(object, _)| object).collect())
+        Ok(self
+            .list_with_times()?
+            .into_iter()
+            .map(|(object, _)| object)
+            .collect())
     }
 
     /// Like [`Bucket::list`], with the time of each object's last write on the store's clock.
     #[doc(hidden)]
     pub fn list_with_times(&self) -> Result<Vec<(Object, SystemTime)>, StoreError> {
-        let Inner { store, prefix, runtime, .. } = &*self.inner;
+        let Inner {
+            store,
+            prefix,
+            runtime,
+            ..
+        } = &*self.inner;
         let listed = runtime.block_on(store.list(Some(prefix)).try_collect::<Vec<_>>());
         let listed = listed.map_err(|error| self.error("list", "", &error))?;
         let mut objects: Vec<(Object, SystemTime)> = listed
             .into_iter()
             .filter_map(|meta| {
-                let parts: Vec<String> = meta.location.prefix_match(prefix)?.map(|part| part.as_ref().to_owned()).collect();
-                Some((Object { name: parts.join("/"), bytes: meta.size }, meta.last_modified.into()))
+                let parts: Vec<String> = meta
+                    .location
+                    .prefix_match(prefix)?
+                    .map(|part| part.as_ref().to_owned())
+                    .collect();
+                Some((
+                    Object {
+                        name: parts.join("/"),
+                        bytes: meta.size,
+                    },
+                    meta.last_modified.into(),
+                ))
             })
             .collect();
         objects.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
@@ -93,15 +117,24 @@ impl Bucket {
     /// Opens an object for streaming.
     ///
     /// # Errors
-    /// As [`Bucket::list`], and if the object does not exist. The reader wraps later errors in [`io::Error`].
+    /// As [`Bucket::list`], and if the object does not exist. The reader wraps later errors in
+    /// [`io::Error`].
     pub fn read(&self, name: &str) -> Result<impl Read + use<>, StoreError> {
         let Inner { store, runtime, .. } = &*self.inner;
-        let got = runtime.block_on(store.get(&self.path(name))).map_err(|error| self.error("read", name, &error))?;
-        Ok(Download { bucket: self.clone(), name: name.to_owned(), chunks: got.into_stream(), chunk: Bytes::new() })
+        let got = runtime
+            .block_on(store.get(&self.path(name)))
+            .map_err(|error| self.error("read", name, &error))?;
+        Ok(Download {
+            bucket: self.clone(),
+            name: name.to_owned(),
+            chunks: got.into_stream(),
+            chunk: Bytes::new(),
+        })
     }
 
-    /// Creates an object from what `fill` writes, which must not exceed `bytes_max`. The object becomes visible and durable only on
-    /// success. Buffers one part: 8 MiB, or a thousandth of `bytes_max` if that is more.
+    /// Creates an object from what `fill` writes, which must not exceed `bytes_max`. The object
+    /// becomes visible and durable only on success. Buffers one part: 8 MiB, or a thousandth of
+    /// `bytes_max` if that is more.
     ///
     /// # Errors
     /// The error of `fill`, or as [`Bucket::list`].
@@ -119,14 +152,18 @@ impl Bucket {
     /// # Errors
     /// As [`Bucket::list`].
     pub fn delete(&self, name: &str) -> Result<(), StoreError> {
-        match self.inner.runtime.block_on(self.inner.store.delete(&self.path(name))) {
+        match self
+            .inner
+            .runtime
+            .block_on(self.inner.store.delete(&self.path(name)))
+        {
             Err(error) if !is_absent(&error) => Err(self.error("delete", name, &error)),
             _ => Ok(()),
         }
     }
 
-    /// Acquires the lock stored in the object `name` until the [`Lease`] is dropped. If the lock is held, calls `waits` and blocks until
-    /// the owner releases it, renews it or lets it expire.
+    /// Acquires the lock stored in the object `name` until the [`Lease`] is dropped. If the lock is
+    /// held, calls `waits` and blocks until the owner releases it, renews it or lets it expire.
     ///
     /// # Errors
     /// As [`Bucket::list`], and if a live owner holds the lock.
@@ -135,12 +172,17 @@ impl Bucket {
     }
 
     fn path(&self, name: &str) -> Path {
-        name.split('/').fold(self.inner.prefix.clone(), |path, part| path.join(part))
+        name.split('/')
+            .fold(self.inner.prefix.clone(), |path, part| path.join(part))
     }
 
     /// Adds the operation and the object address to an error.
     fn error(&self, what: &str, name: &str, error: &object_store::Error) -> StoreError {
-        let place = if name.is_empty() { self.to_string() } else { format!("{self}/{name}") };
+        let place = if name.is_empty() {
+            self.to_string()
+        } else {
+            format!("{self}/{name}")
+        };
         StoreError::of(what, &place, &self.inner.bucket, error)
     }
 }
@@ -148,14 +190,24 @@ impl Bucket {
 /// Formats the address.
 impl fmt::Display for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", self.inner.provider.scheme(), self.inner.bucket)?;
-        if self.inner.prefix.as_ref().is_empty() { Ok(()) } else { write!(f, "/{}", self.inner.prefix) }
+        write!(
+            f,
+            "{}://{}",
+            self.inner.provider.scheme(),
+            self.inner.bucket
+        )?;
+        if self.inner.prefix.as_ref().is_empty() {
+            Ok(())
+        } else {
+            write!(f, "/{}", self.inner.prefix)
+        }
     }
 }
 
 /// Whether the error means a missing object, as opposed to a missing bucket.
 fn is_absent(error: &object_store::Error) -> bool {
-    matches!(error, object_store::Error::NotFound { .. }) && !error::is_bucket_missing(&error.to_string())
+    matches!(error, object_store::Error::NotFound { .. })
+        && !error::is_bucket_missing(&error.to_string())
 }
 
 /// A streaming download.
@@ -172,7 +224,11 @@ impl Read for Download {
             match self.bucket.inner.runtime.block_on(self.chunks.next()) {
                 None => return Ok(0),
                 Some(Ok(chunk)) => self.chunk = chunk,
-                Some(Err(error)) => return Err(io::Error::other(self.bucket.error("read", &self.name, &error))),
+                Some(Err(error)) => {
+                    return Err(io::Error::other(
+                        self.bucket.error("read", &self.name, &error),
+                    ));
+                }
             }
         }
         let count = buffer.len().min(self.chunk.len());

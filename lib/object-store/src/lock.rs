@@ -1,12 +1,16 @@
-//! A lease lock: an object created with a conditional write and rewritten periodically by its owner.
+//! A lease lock: an object created with a conditional write and rewritten periodically by its
+//! owner.
 //!
-//! Clocks are never compared across machines. A contender polls the object, and takes it over with a conditional write if it does not
-//! change for [`DEAD_AFTER`]. The owner confirms the lease before each step that needs exclusivity.
+//! Clocks are never compared across machines. A contender polls the object, and takes it over with
+//! a conditional write if it does not change for [`DEAD_AFTER`]. The owner confirms the lease
+//! before each step that needs exclusivity.
 //!
 //! The store must support conditional writes. [`Lease::is_exclusive`] reports whether it does.
 
 use super::{Bucket, StoreError, is_absent};
-use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, UpdateVersion};
+use object_store::{
+    Error, GetResult, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, UpdateVersion,
+};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,11 +40,19 @@ struct Held {
 }
 
 impl Lease {
-    pub(super) fn take(bucket: &Bucket, name: &str, waits: impl FnOnce()) -> Result<Lease, StoreError> {
+    pub(super) fn take(
+        bucket: &Bucket,
+        name: &str,
+        waits: impl FnOnce(),
+    ) -> Result<Lease, StoreError> {
         let mut held = Held {
             bucket: bucket.clone(),
             name: name.to_owned(),
-            owner: format!("{:016x}{:016x}", RandomState::new().hash_one(std::process::id()), RandomState::new().hash_one(Instant::now())),
+            owner: format!(
+                "{:016x}{:016x}",
+                RandomState::new().hash_one(std::process::id()),
+                RandomState::new().hash_one(Instant::now())
+            ),
             exclusive: true,
             count: Mutex::new(0),
         };
@@ -60,8 +72,15 @@ impl Lease {
             }
         };
         let thread = thread::Builder::new().name("lease".into()).spawn(renew);
-        let thread = thread.map_err(|error| StoreError::new(format!("cannot start the thread that renews {bucket}/{name}: {error}")))?;
-        Ok(Lease { held, over: Some((over, thread)) })
+        let thread = thread.map_err(|error| {
+            StoreError::new(format!(
+                "cannot start the thread that renews {bucket}/{name}: {error}"
+            ))
+        })?;
+        Ok(Lease {
+            held,
+            over: Some((over, thread)),
+        })
     }
 
     /// Whether the store enforces the lock. If not, the operator must prevent concurrent runs.
@@ -69,7 +88,8 @@ impl Lease {
         self.held.exclusive
     }
 
-    /// Renews the lease, so that a short operation started now finishes before a takeover is possible.
+    /// Renews the lease, so that a short operation started now finishes before a takeover is
+    /// possible.
     ///
     /// # Errors
     /// If the lease expired and was taken over, or the store is unreachable.
@@ -85,7 +105,11 @@ impl Drop for Lease {
             let _ = thread.join();
         }
         // If the release fails, the lease expires.
-        if self.held.found().is_ok_and(|found| found.is_some_and(|found| self.held.is_ours(&found))) {
+        if self
+            .held
+            .found()
+            .is_ok_and(|found| found.is_some_and(|found| self.held.is_ours(&found)))
+        {
             let _ = self.held.bucket.delete(&self.held.name);
         }
     }
@@ -120,14 +144,24 @@ impl Held {
         *count += 1;
         let (inner, path) = (&self.bucket.inner, self.bucket.path(&self.name));
         let payload = PutPayload::from(format!("{} {count}", self.owner).into_bytes());
-        let put = |mode| inner.runtime.block_on(inner.store.put_opts(&path, payload.clone(), PutOptions::from(mode)));
+        let put = |mode| {
+            inner.runtime.block_on(inner.store.put_opts(
+                &path,
+                payload.clone(),
+                PutOptions::from(mode),
+            ))
+        };
         let done = match put(mode) {
             Err(error) if is_unsupported(&error) => put(PutMode::Overwrite),
             done => done,
         };
         match done {
             Ok(_) => Ok(Put::Done),
-            Err(Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. }) => Ok(Put::Taken),
+            Err(
+                Error::AlreadyExists { .. }
+                | Error::Precondition { .. }
+                | Error::NotModified { .. },
+            ) => Ok(Put::Taken),
             Err(error) => Err(self.bucket.error("lock", &self.name, &error)),
         }
     }
@@ -137,8 +171,14 @@ impl Held {
         let inner = &self.bucket.inner;
         let got = inner.runtime.block_on(async {
             let got: GetResult = inner.store.get(&self.bucket.path(&self.name)).await?;
-            let version = UpdateVersion { e_tag: got.meta.e_tag.clone(), version: got.meta.version.clone() };
-            Ok((String::from_utf8_lossy(&got.bytes().await?).into_owned(), version))
+            let version = UpdateVersion {
+                e_tag: got.meta.e_tag.clone(),
+                version: got.meta.version.clone(),
+            };
+            Ok((
+                String::from_utf8_lossy(&got.bytes().await?).into_owned(),
+                version,
+            ))
         });
         match got {
             Ok(found) => Ok(Some(found)),
@@ -149,8 +189,19 @@ impl Held {
 
     /// Polls another owner's lock until it is released, renewed or expired.
     fn take_over(&self) -> Result<(), StoreError> {
-        let taken = || StoreError::new(format!("{}/{}: locked by another process", self.bucket, self.name));
-        let claim = |mode| if self.claim(mode)? == Put::Done { Ok(()) } else { Err(taken()) };
+        let taken = || {
+            StoreError::new(format!(
+                "{}/{}: locked by another process",
+                self.bucket, self.name
+            ))
+        };
+        let claim = |mode| {
+            if self.claim(mode)? == Put::Done {
+                Ok(())
+            } else {
+                Err(taken())
+            }
+        };
         let seen = self.found()?;
         let since = Instant::now();
         while since.elapsed() < DEAD_AFTER {
@@ -168,12 +219,21 @@ impl Held {
 
     /// Rewrites the lock object if we still own it.
     fn renew(&self) -> Result<(), StoreError> {
-        let lost = || StoreError::new(format!("{}/{}: the lock expired and another process took it over", self.bucket, self.name));
+        let lost = || {
+            StoreError::new(format!(
+                "{}/{}: the lock expired and another process took it over",
+                self.bucket, self.name
+            ))
+        };
         match self.found()? {
             Some(found) if self.is_ours(&found) => {
                 // The renewal thread may write between these two requests; `claim` accepts that.
                 let put = self.claim(PutMode::Update(found.1))?;
-                if put == Put::Done { Ok(()) } else { Err(lost()) }
+                if put == Put::Done {
+                    Ok(())
+                } else {
+                    Err(lost())
+                }
             }
             _ if self.exclusive => Err(lost()),
             _ => Ok(()),
@@ -183,5 +243,8 @@ impl Held {
 
 /// Whether the store does not support conditional writes.
 fn is_unsupported(error: &Error) -> bool {
-    matches!(error, Error::NotImplemented { .. } | Error::NotSupported { .. }) || error.to_string().contains("NotImplemented")
+    matches!(
+        error,
+        Error::NotImplemented { .. } | Error::NotSupported { .. }
+    ) || error.to_string().contains("NotImplemented")
 }

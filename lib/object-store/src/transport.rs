@@ -1,16 +1,22 @@
-//! The HTTP transport: `object_store`'s reqwest client, with a timeout that allows for the size of an upload.
+//! The HTTP transport: `object_store`'s reqwest client, with a timeout that allows for the size of
+//! an upload.
 //!
-//! reqwest starts the read timeout when a request starts and does not reset it while the body is being sent, so a fixed value would fail
-//! large uploads on slow links. The timeout is a property of the client, so there is one client per power-of-two body size.
+//! reqwest starts the read timeout when a request starts and does not reset it while the body is
+//! being sent, so a fixed value would fail large uploads on slow links. The timeout is a property
+//! of the client, so there is one client per power-of-two body size.
 
 use async_trait::async_trait;
-use object_store::client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    ReqwestConnector,
+};
 use object_store::{ClientConfigKey, ClientOptions, Result};
 use std::collections::hash_map::{Entry, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// The slowest upload that does not time out. reqwest's 30-second `TCP_USER_TIMEOUT` detects a dead peer sooner.
+/// The slowest upload that does not time out. reqwest's 30-second `TCP_USER_TIMEOUT` detects a dead
+/// peer sooner.
 const UPLOAD_BYTES_PER_SECOND_MIN: usize = 16 << 10;
 
 #[derive(Debug)]
@@ -21,7 +27,11 @@ pub(super) struct Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> Result<HttpClient> {
-        let transport = Transport { options: options.clone(), read_timeout: self.read_timeout, clients: Mutex::default() };
+        let transport = Transport {
+            options: options.clone(),
+            read_timeout: self.read_timeout,
+            clients: Mutex::default(),
+        };
         // Report invalid options now, not at the first request.
         transport.client(0)?;
         Ok(HttpClient::new(transport))
@@ -38,11 +48,21 @@ struct Transport {
 
 impl Transport {
     fn client(&self, body_bytes: usize) -> Result<HttpClient> {
-        let upload_time = Duration::from_secs((body_bytes.next_power_of_two() / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
-        match self.clients.lock().unwrap_or_else(PoisonError::into_inner).entry(upload_time) {
+        let upload_time = Duration::from_secs(
+            (body_bytes.next_power_of_two() / UPLOAD_BYTES_PER_SECOND_MIN) as u64,
+        );
+        match self
+            .clients
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(upload_time)
+        {
             Entry::Occupied(entry) => Ok(entry.get().clone()),
             Entry::Vacant(entry) => {
-                let options = self.options.clone().with_read_timeout(self.read_timeout.saturating_add(upload_time));
+                let options = self
+                    .options
+                    .clone()
+                    .with_read_timeout(self.read_timeout.saturating_add(upload_time));
                 Ok(entry.insert(build_client(options)?).clone())
             }
         }
@@ -52,7 +72,9 @@ impl Transport {
 #[async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let client = self.client(request.body().content_length()).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        let client = self
+            .client(request.body().content_length())
+            .map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         client.execute(request).await
     }
 }
@@ -60,8 +82,14 @@ impl HttpService for Transport {
 fn build_client(options: ClientOptions) -> Result<HttpClient> {
     let connector = ReqwestConnector::default();
     match connector.connect(&options) {
-        // Plain HTTP must work on a system without CA certificates. With an empty trust store, HTTPS requests still fail verification.
-        Err(_) if options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true") => {
+        // Plain HTTP must work on a system without CA certificates. With an empty trust store,
+        // HTTPS requests still fail verification.
+        Err(_)
+            if options
+                .get_config_value(&ClientConfigKey::AllowHttp)
+                .as_deref()
+                == Some("true") =>
+        {
             connector.connect(&options.with_config(ClientConfigKey::NoSystemCertificates, "true"))
         }
         client => client,

@@ -16,7 +16,14 @@ pub(super) fn write<T, E: From<StoreError>>(
     bytes_max: u64,
     fill: impl FnOnce(&mut dyn Write) -> Result<T, E>,
 ) -> Result<T, E> {
-    let mut upload = Upload { bucket, name, part_bytes: part_bytes(bytes_max), part: Vec::new(), parts: None, failed: None };
+    let mut upload = Upload {
+        bucket,
+        name,
+        part_bytes: part_bytes(bytes_max),
+        part: Vec::new(),
+        parts: None,
+        failed: None,
+    };
     let filled = fill(&mut upload);
     // Prefer the store's error to the generic write error from `fill`.
     let failed = upload.failed.take();
@@ -33,7 +40,9 @@ pub(super) fn write<T, E: From<StoreError>>(
 /// Some stores require all parts but the last to have the same size.
 fn part_bytes(bytes_max: u64) -> usize {
     let part = usize::try_from(bytes_max.div_ceil(PARTS_MAX)).unwrap_or(usize::MAX);
-    part.max(PART_BYTES_MIN).checked_next_multiple_of(1 << 20).unwrap_or(PART_BYTES_MIN)
+    part.max(PART_BYTES_MIN)
+        .checked_next_multiple_of(1 << 20)
+        .unwrap_or(PART_BYTES_MIN)
 }
 
 struct Upload<'a> {
@@ -55,11 +64,15 @@ impl Upload<'_> {
     fn send_part(&mut self) -> Result<(), StoreError> {
         let inner = &self.bucket.inner;
         if self.parts.is_none() {
-            let begun = inner.runtime.block_on(inner.store.put_multipart(&self.bucket.path(self.name)));
+            let begun = inner
+                .runtime
+                .block_on(inner.store.put_multipart(&self.bucket.path(self.name)));
             self.parts = Some(begun.map_err(|error| self.error(&error))?);
         }
         let payload = PutPayload::from(std::mem::take(&mut self.part));
-        let sent = inner.runtime.block_on(self.parts.as_mut().expect("just begun").put_part(payload));
+        let sent = inner
+            .runtime
+            .block_on(self.parts.as_mut().expect("just begun").put_part(payload));
         sent.map_err(|error| self.error(&error))
     }
 
@@ -67,17 +80,22 @@ impl Upload<'_> {
         let inner = &self.bucket.inner;
         if self.parts.is_none() {
             let payload = PutPayload::from(std::mem::take(&mut self.part));
-            let put = inner.runtime.block_on(inner.store.put(&self.bucket.path(self.name), payload));
+            let put = inner
+                .runtime
+                .block_on(inner.store.put(&self.bucket.path(self.name), payload));
             return put.map(drop).map_err(|error| self.error(&error));
         }
         if !self.part.is_empty() {
             self.send_part()?;
         }
-        let whole = inner.runtime.block_on(self.parts.as_mut().expect("seen above").complete());
+        let whole = inner
+            .runtime
+            .block_on(self.parts.as_mut().expect("seen above").complete());
         whole.map(drop).map_err(|error| self.error(&error))
     }
 
-    /// Aborts the upload, since orphaned parts use storage. If that fails, they are left to the bucket's lifecycle rule.
+    /// Aborts the upload, since orphaned parts use storage. If that fails, they are left to the
+    /// bucket's lifecycle rule.
     fn abandon(&mut self) {
         if let Some(mut parts) = self.parts.take() {
             let _ = self.bucket.inner.runtime.block_on(parts.abort());
@@ -113,7 +131,12 @@ mod tests {
         let tib = 1u64 << 40;
         for bytes in [0, 1, 100 << 20, 8 << 30, tib, 5 * tib] {
             let part = part_bytes(bytes) as u64;
-            assert!(part >= 5 << 20 && part.is_multiple_of(1 << 20) && bytes.div_ceil(part) <= PARTS_MAX, "{bytes}: {part}");
+            assert!(
+                part >= 5 << 20
+                    && part.is_multiple_of(1 << 20)
+                    && bytes.div_ceil(part) <= PARTS_MAX,
+                "{bytes}: {part}"
+            );
         }
         assert_eq!(part_bytes(u64::MAX) % (1 << 20), 0);
     }

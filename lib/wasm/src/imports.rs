@@ -1,4 +1,5 @@
-//! The functions that a module can import from `corewheel`. Those that need the host record a [`Request`] and interrupt the call.
+//! The functions that a module can import from `corewheel`. Those that need the host record a
+//! [`Request`] and interrupt the call.
 
 use crate::memory::Limiter;
 use crate::reply::Reply;
@@ -44,7 +45,18 @@ pub(crate) enum Request {
 impl State {
     pub(crate) fn new(limiter: Limiter) -> State {
         let (inputs, input_bytes, command, result, reply, metrics) = Default::default();
-        State { limiter, memory: None, inputs, input_bytes, key_count: 0, request: None, command, result, reply, metrics }
+        State {
+            limiter,
+            memory: None,
+            inputs,
+            input_bytes,
+            key_count: 0,
+            request: None,
+            command,
+            result,
+            reply,
+            metrics,
+        }
     }
 
     fn input(&self, position: usize) -> Option<&[u8]> {
@@ -52,7 +64,11 @@ impl State {
     }
 
     fn result(&self) -> Outcome<&[u8]> {
-        if self.result.is_empty() { Err(trap("no command has been called")) } else { Ok(&self.result) }
+        if self.result.is_empty() {
+            Err(trap("no command has been called"))
+        } else {
+            Ok(&self.result)
+        }
     }
 
     fn result_string(&self) -> Outcome<Option<&[u8]>> {
@@ -67,72 +83,138 @@ impl State {
 pub(crate) fn resolve(store: &mut Store<State>, name: &str) -> Option<Func> {
     macro_rules! import {
         (|$memory:pat_param, $state:ident $(, $arg:ident: $type:ty)*| $body:expr) => {
-            Func::wrap(store, |caller: Caller<'_, State>, $($arg: $type),*| enter(caller, |$memory, $state| $body))
+            Func::wrap(
+                store,
+                |caller: Caller<'_, State>, $($arg: $type),*| enter(caller, |$memory, $state| $body)
+            )
         };
     }
     Some(match name {
         "key_count" => import!(|_, state| Ok(state.key_count as u32)),
         "arg_count" => import!(|_, state| Ok((state.inputs.len() - state.key_count) as u32)),
         "key" => import!(|memory, state, index: u32, to: u32, capacity: u32| {
-            memory.write(to, capacity, state.input(index as usize).filter(|_| (index as usize) < state.key_count))
+            memory.write(
+                to,
+                capacity,
+                state
+                    .input(index as usize)
+                    .filter(|_| (index as usize) < state.key_count),
+            )
         }),
         "arg" => import!(|memory, state, index: u32, to: u32, capacity: u32| {
             memory.write(to, capacity, state.input(state.key_count + index as usize))
         }),
-        "call" => import!(|memory, state, args: u32, count: u32| request_command(memory, state, args, count, true)),
-        "pcall" => import!(|memory, state, args: u32, count: u32| request_command(memory, state, args, count, false)),
-        "result" => import!(|memory, state, to: u32, capacity: u32| memory.write(to, capacity, Some(state.result()?))),
-        "result_string" => import!(|memory, state, to: u32, capacity: u32| memory.write(to, capacity, state.result_string()?)),
+        "call" => import!(|memory, state, args: u32, count: u32| request_command(
+            memory, state, args, count, true
+        )),
+        "pcall" => import!(|memory, state, args: u32, count: u32| request_command(
+            memory, state, args, count, false
+        )),
+        "result" => import!(|memory, state, to: u32, capacity: u32| memory.write(
+            to,
+            capacity,
+            Some(state.result()?)
+        )),
+        "result_string" => import!(|memory, state, to: u32, capacity: u32| memory.write(
+            to,
+            capacity,
+            state.result_string()?
+        )),
         "result_int" => import!(|_, state| {
-            let parse = |digits: &[u8]| str::from_utf8(digits.get(..21).unwrap_or(digits)).ok()?.parse::<i64>().ok();
-            state.result_string()?.map_or(Some(0), parse).ok_or_else(|| trap("the command's reply is not an integer"))
+            let parse = |digits: &[u8]| {
+                str::from_utf8(digits.get(..21).unwrap_or(digits))
+                    .ok()?
+                    .parse::<i64>()
+                    .ok()
+            };
+            state
+                .result_string()?
+                .map_or(Some(0), parse)
+                .ok_or_else(|| trap("the command's reply is not an integer"))
         }),
         "reply_null" => import!(|_, state| state.reply.null().map_err(trap)),
         "reply_int" => import!(|_, state, value: i64| state.reply.integer(value).map_err(trap)),
-        "reply_string" => import!(|memory, state, from: u32, length: u32| state.reply.string(memory.read(from, length)?).map_err(trap)),
+        "reply_string" => import!(|memory, state, from: u32, length: u32| state
+            .reply
+            .string(memory.read(from, length)?)
+            .map_err(trap)),
         "reply_array" => import!(|_, state, length: u32| state.reply.array(length).map_err(trap)),
         "reply_result" => import!(|memory, state| {
             memory.copied_bytes += state.result()?.len();
             state.reply.forward(&state.result).map_err(trap)
         }),
         "fail" => import!(|memory, _state, from: u32, length: u32| {
-            let message = String::from_utf8_lossy(memory.read(from, length.min(MESSAGE_BYTES_MAX))?);
+            let message =
+                String::from_utf8_lossy(memory.read(from, length.min(MESSAGE_BYTES_MAX))?);
             Err::<(), _>(wasmi::Error::host(Error::Failed(message.into_owned())))
         }),
         "log" => import!(|memory, state, from: u32, length: u32| {
-            Err::<(), _>(interrupt(state, Request::Log(memory.range(from, length.min(MESSAGE_BYTES_MAX))?)))
+            Err::<(), _>(interrupt(
+                state,
+                Request::Log(memory.range(from, length.min(MESSAGE_BYTES_MAX))?),
+            ))
         }),
         "counter_add" => import!(|memory, state, name: u32, length: u32, value: f64| {
-            state.metrics.record(MetricKind::Counter, memory.read(name, length)?, value).map_err(trap)
+            state
+                .metrics
+                .record(MetricKind::Counter, memory.read(name, length)?, value)
+                .map_err(trap)
         }),
         "gauge_set" => import!(|memory, state, name: u32, length: u32, value: f64| {
-            state.metrics.record(MetricKind::Gauge, memory.read(name, length)?, value).map_err(trap)
+            state
+                .metrics
+                .record(MetricKind::Gauge, memory.read(name, length)?, value)
+                .map_err(trap)
         }),
         _ => return None,
     })
 }
 
 /// Runs an import, and charges fuel for its work.
-fn enter<T>(mut caller: Caller<'_, State>, body: impl FnOnce(&mut GuestMemory<'_>, &mut State) -> Outcome<T>) -> Outcome<T> {
+fn enter<T>(
+    mut caller: Caller<'_, State>,
+    body: impl FnOnce(&mut GuestMemory<'_>, &mut State) -> Outcome<T>,
+) -> Outcome<T> {
     let (bytes, state) = match caller.data().memory {
         Some(memory) => memory.data_and_store_mut(&mut caller),
         None => (&mut [][..], caller.data_mut()),
     };
-    let mut memory = GuestMemory { bytes, copied_bytes: 0 };
+    let mut memory = GuestMemory {
+        bytes,
+        copied_bytes: 0,
+    };
     let outcome = body(&mut memory, state);
-    let fuel = if state.request.is_some() { REQUEST_FUEL } else { IMPORT_FUEL } + (memory.copied_bytes / BYTES_PER_FUEL) as u64;
+    let fuel = if state.request.is_some() {
+        REQUEST_FUEL
+    } else {
+        IMPORT_FUEL
+    } + (memory.copied_bytes / BYTES_PER_FUEL) as u64;
     caller.set_fuel(caller.get_fuel()?.saturating_sub(fuel))?;
     outcome
 }
 
 /// `args` is the address of `count` pairs of an address and a length.
-fn request_command(memory: &mut GuestMemory<'_>, state: &mut State, args: u32, count: u32, fails_on_error: bool) -> Outcome<u32> {
+fn request_command(
+    memory: &mut GuestMemory<'_>,
+    state: &mut State,
+    args: u32,
+    count: u32,
+    fails_on_error: bool,
+) -> Outcome<u32> {
     if !(1..=COMMAND_ARGS_MAX).contains(&count) {
-        return Err(trap(format!("a command must have 1 to {COMMAND_ARGS_MAX} arguments")));
+        return Err(trap(format!(
+            "a command must have 1 to {COMMAND_ARGS_MAX} arguments"
+        )));
     }
     state.command.clear();
     for pair in memory.range(args, count * 8)?.step_by(8) {
-        let number = |at: usize| u32::from_le_bytes(*memory.bytes[at..].first_chunk().expect("the range was checked"));
+        let number = |at: usize| {
+            u32::from_le_bytes(
+                *memory.bytes[at..]
+                    .first_chunk()
+                    .expect("the range was checked"),
+            )
+        };
         let (from, length) = (number(pair), number(pair + 4));
         state.command.push(memory.range(from, length)?);
     }

@@ -18,7 +18,8 @@ const IDLE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The server, as a running function sees it.
 pub trait Host {
-    /// Runs a command and appends its RESP2 reply. After [`Flow::Suspend`], the same command is requested again.
+    /// Runs a command and appends its RESP2 reply. After [`Flow::Suspend`], the same command is
+    /// requested again.
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> Flow;
     /// Reports a function's message, which may contain any bytes.
     fn log(&mut self, message: &[u8]);
@@ -78,24 +79,47 @@ impl Instance {
         let mut store = Store::new(module.code.engine(), State::new(limiter));
         store.limiter(|state| &mut state.limiter);
         let link = |import: wasmi::ImportType<'_>| {
-            let name = format!("{}.{}", import.module().escape_debug(), import.name().escape_debug());
-            let found = imports::resolve(&mut store, import.name()).filter(|_| import.module() == imports::MODULE);
-            let found = found.ok_or_else(|| Error::Invalid(format!("it imports {name}, which does not exist")))?;
+            let name = format!(
+                "{}.{}",
+                import.module().escape_debug(),
+                import.name().escape_debug()
+            );
+            let found = imports::resolve(&mut store, import.name())
+                .filter(|_| import.module() == imports::MODULE);
+            let found = found.ok_or_else(|| {
+                Error::Invalid(format!("it imports {name}, which does not exist"))
+            })?;
             let expected = found.ty(&store);
             if import.ty().func() == Some(&expected) {
                 return Ok(Extern::Func(found));
             }
-            let expected = format!("{:?} -> {:?}", expected.params(), expected.results()).to_lowercase();
-            Err(Error::Invalid(format!("it imports {name} with the wrong type; expected {expected}")))
+            let expected =
+                format!("{:?} -> {:?}", expected.params(), expected.results()).to_lowercase();
+            Err(Error::Invalid(format!(
+                "it imports {name} with the wrong type; expected {expected}"
+            )))
         };
-        let externs = module.code.imports().map(link).collect::<Result<Vec<_>, _>>()?;
+        let externs = module
+            .code
+            .imports()
+            .map(link)
+            .collect::<Result<Vec<_>, _>>()?;
         match initialize(&mut store, module, &externs) {
-            Ok(instance) => Ok(Instance { store, instance, step: Step::Idle, last: None, results: Vec::new(), started_seconds: None }),
+            Ok(instance) => Ok(Instance {
+                store,
+                instance,
+                step: Step::Idle,
+                last: None,
+                results: Vec::new(),
+                started_seconds: None,
+            }),
             Err(_) if store.data().limiter.has_refused => Err(Error::Memory),
-            Err(_) if store.data().request.is_some() => Err(Error::Invalid("its initialization runs a command or logs".to_owned())),
-            Err(error) if error.as_trap_code() == Some(TrapCode::OutOfFuel) => {
-                Err(Error::Invalid(format!("its initialization takes more than {START_FUEL} instructions")))
-            }
+            Err(_) if store.data().request.is_some() => Err(Error::Invalid(
+                "its initialization runs a command or logs".to_owned(),
+            )),
+            Err(error) if error.as_trap_code() == Some(TrapCode::OutOfFuel) => Err(Error::Invalid(
+                format!("its initialization takes more than {START_FUEL} instructions"),
+            )),
             Err(error) => Err(Error::Invalid(format!("its initialization fails: {error}"))),
         }
     }
@@ -116,8 +140,12 @@ impl Instance {
         state.input_bytes.clear();
         for input in inputs {
             let start = state.input_bytes.len();
-            state.input_bytes.extend_from_slice(input.unwrap_or_default());
-            state.inputs.push(input.map(|input| start..start + input.len()));
+            state
+                .input_bytes
+                .extend_from_slice(input.unwrap_or_default());
+            state
+                .inputs
+                .push(input.map(|input| start..start + input.len()));
         }
         state.result.clear();
         state.reply.reset(resp3);
@@ -133,8 +161,11 @@ impl Instance {
             return Ok(*function);
         }
         let function = self.instance.get_func(&self.store, export);
-        let function = function.ok_or_else(|| Error::Invalid(format!("it exports no function {}", export.escape_debug())))?;
-        self.results.resize(function.ty(&self.store).results().len(), Val::I32(0));
+        let function = function.ok_or_else(|| {
+            Error::Invalid(format!("it exports no function {}", export.escape_debug()))
+        })?;
+        self.results
+            .resize(function.ty(&self.store).results().len(), Val::I32(0));
         self.last = Some((export.to_owned(), function));
         Ok(function)
     }
@@ -142,7 +173,9 @@ impl Instance {
     /// Runs the call until it ends or the host suspends it.
     pub fn run(&mut self, host: &mut dyn Host) -> Result<Progress, Error> {
         let mut outcome = match std::mem::replace(&mut self.step, Step::Broken) {
-            Step::Starting(function, params) => function.call_resumable(&mut self.store, &params, &mut self.results),
+            Step::Starting(function, params) => {
+                function.call_resumable(&mut self.store, &params, &mut self.results)
+            }
             Step::Interrupted(call) => Ok(*call),
             Step::Idle | Step::Broken => unreachable!("a call is in progress"),
         };
@@ -150,14 +183,25 @@ impl Instance {
             outcome = match outcome {
                 Err(error) => return Err(self.explain(&error)),
                 Ok(ResumableCall::Finished) => {
-                    self.store.data().reply.finish().map_err(|cause| Error::Trap(cause.to_owned()))?;
+                    self.store
+                        .data()
+                        .reply
+                        .finish()
+                        .map_err(|cause| Error::Trap(cause.to_owned()))?;
                     self.step = Step::Idle;
                     return Ok(Progress::Finished);
                 }
                 Ok(ResumableCall::OutOfFuel(call)) => {
                     // A call that already has enough was suspended here.
-                    if !self.store.get_fuel().is_ok_and(|fuel| fuel > call.required_fuel()) {
-                        refuel(&mut self.store, SLICE_FUEL.saturating_add(call.required_fuel()));
+                    if !self
+                        .store
+                        .get_fuel()
+                        .is_ok_and(|fuel| fuel > call.required_fuel())
+                    {
+                        refuel(
+                            &mut self.store,
+                            SLICE_FUEL.saturating_add(call.required_fuel()),
+                        );
                         match self.pulse(host)? {
                             Flow::Continue => {}
                             flow => return self.interrupt(flow, ResumableCall::OutOfFuel(call)),
@@ -166,9 +210,13 @@ impl Instance {
                     call.resume(&mut self.store, &mut self.results)
                 }
                 Ok(ResumableCall::HostTrap(call)) => {
-                    let Some(request) = self.store.data_mut().request.take() else { return Err(self.explain(call.host_error())) };
+                    let Some(request) = self.store.data_mut().request.take() else {
+                        return Err(self.explain(call.host_error()));
+                    };
                     match self.serve(&request, host)? {
-                        (Flow::Continue, answer) => call.resume(&mut self.store, answer.as_slice(), &mut self.results),
+                        (Flow::Continue, answer) => {
+                            call.resume(&mut self.store, answer.as_slice(), &mut self.results)
+                        }
                         (flow, _) => {
                             self.store.data_mut().request = Some(request);
                             return self.interrupt(flow, ResumableCall::HostTrap(call));
@@ -190,11 +238,19 @@ impl Instance {
 
     fn pulse(&mut self, host: &mut dyn Host) -> Result<Flow, Error> {
         let now = host.clock_seconds();
-        if now - *self.started_seconds.get_or_insert(now) > CALL_SECONDS_MAX { Err(Error::Timeout) } else { Ok(host.pulse()) }
+        if now - *self.started_seconds.get_or_insert(now) > CALL_SECONDS_MAX {
+            Err(Error::Timeout)
+        } else {
+            Ok(host.pulse())
+        }
     }
 
     /// Also returns the import's result.
-    fn serve(&mut self, request: &Request, host: &mut dyn Host) -> Result<(Flow, Option<Val>), Error> {
+    fn serve(
+        &mut self,
+        request: &Request,
+        host: &mut dyn Host,
+    ) -> Result<(Flow, Option<Val>), Error> {
         let (memory, state) = match self.store.data().memory {
             Some(memory) => memory.data_and_store_mut(&mut self.store),
             None => (&mut [][..], self.store.data_mut()),
@@ -206,14 +262,21 @@ impl Instance {
             }
             Request::Command { fails_on_error } => *fails_on_error,
         };
-        let args: SmallVec<[&[u8]; 8]> = state.command.iter().map(|range| &memory[range.clone()]).collect();
+        let args: SmallVec<[&[u8]; 8]> = state
+            .command
+            .iter()
+            .map(|range| &memory[range.clone()])
+            .collect();
         state.result.clear();
         let flow = host.call(&args, &mut state.result);
         match &state.result[..] {
-            [b'-', error @ ..] if flow == Flow::Continue && fails_on_error => {
-                Err(Error::Failed(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()))
-            }
-            reply => Ok((flow, Some(Val::I32(reply.first().copied().unwrap_or(0).into())))),
+            [b'-', error @ ..] if flow == Flow::Continue && fails_on_error => Err(Error::Failed(
+                String::from_utf8_lossy(error.trim_ascii_end()).into_owned(),
+            )),
+            reply => Ok((
+                flow,
+                Some(Val::I32(reply.first().copied().unwrap_or(0).into())),
+            )),
         }
     }
 
@@ -243,16 +306,25 @@ impl Instance {
     /// Returns the instance if it may and should run another call.
     pub fn recycle(mut self: Box<Self>) -> Option<Box<Instance>> {
         let state = self.store.data_mut();
-        for buffer in [&mut state.input_bytes, &mut state.result, &mut state.reply.bytes] {
+        for buffer in [
+            &mut state.input_bytes,
+            &mut state.result,
+            &mut state.reply.bytes,
+        ] {
             buffer.clear();
             buffer.shrink_to(IDLE_BUFFER_BYTES_MAX);
         }
-        let is_small = state.limiter.used_bytes() <= IDLE_BYTES_MAX && state.inputs.len().max(state.command.len()) <= 1024;
+        let is_small = state.limiter.used_bytes() <= IDLE_BYTES_MAX
+            && state.inputs.len().max(state.command.len()) <= 1024;
         (is_small && matches!(self.step, Step::Idle)).then_some(self)
     }
 }
 
-fn initialize(store: &mut Store<State>, module: &Module, externs: &[Extern]) -> Result<wasmi::Instance, wasmi::Error> {
+fn initialize(
+    store: &mut Store<State>,
+    module: &Module,
+    externs: &[Extern],
+) -> Result<wasmi::Instance, wasmi::Error> {
     refuel(store, START_FUEL);
     let instance = wasmi::Instance::new(&mut *store, &module.code, externs)?;
     store.data_mut().memory = instance.get_memory(&*store, "memory");
@@ -263,5 +335,7 @@ fn initialize(store: &mut Store<State>, module: &Module, externs: &[Extern]) -> 
 }
 
 fn refuel(store: &mut Store<State>, fuel: u64) {
-    store.set_fuel(fuel).expect("modules are compiled with fuel");
+    store
+        .set_fuel(fuel)
+        .expect("modules are compiled with fuel");
 }

@@ -1,7 +1,9 @@
-//! Runs WebAssembly functions for the engine and the SQL server, on wasmi. `docs/plugins.md` describes the interface of a module.
+//! Runs WebAssembly functions for the engine and the SQL server, on wasmi. `docs/plugins.md`
+//! describes the interface of a module.
 //!
-//! A [`Module`] is compiled once, and an [`Instance`] of it runs one call at a time. The crate does no I/O and reads no clock: a function
-//! reaches the server only through a [`Host`]. Fuel returns control about every 0.1 ms, so that the host can suspend or stop a call.
+//! A [`Module`] is compiled once, and an [`Instance`] of it runs one call at a time. The crate does
+//! no I/O and reads no clock: a function reaches the server only through a [`Host`]. Fuel returns
+//! control about every 0.1 ms, so that the host can suspend or stop a call.
 //!
 //! This crate is internal and unstable.
 
@@ -41,7 +43,10 @@ pub enum Error {
     #[error("WebAssembly trap: {0}")]
     Trap(String),
     /// The instance could not get the memory that it needed.
-    #[error("the function exceeds its memory limit of {} MiB, or the memory left for functions", MEMORY_BYTES_MAX >> 20)]
+    #[error(
+        "the function exceeds its memory limit of {} MiB, or the memory left for functions",
+        MEMORY_BYTES_MAX >> 20
+    )]
     Memory,
     /// The call reached [`CALL_SECONDS_MAX`].
     #[error("the function exceeds its time limit of {CALL_SECONDS_MAX} seconds")]

@@ -26,7 +26,12 @@ pub(crate) struct Limiter {
 
 impl Limiter {
     pub(crate) fn new(budget: Box<dyn Budget>) -> Limiter {
-        Limiter { budget, used_bytes: 0, pending_bytes: 0, has_refused: false }
+        Limiter {
+            budget,
+            used_bytes: 0,
+            pending_bytes: 0,
+            has_refused: false,
+        }
     }
 
     pub(crate) fn used_bytes(&self) -> usize {
@@ -55,12 +60,26 @@ impl Drop for Limiter {
 }
 
 impl ResourceLimiter for Limiter {
-    fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> Result<bool, LimiterError> {
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        _: Option<usize>,
+    ) -> Result<bool, LimiterError> {
         Ok(self.charge(desired.saturating_sub(current)))
     }
 
-    fn table_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> Result<bool, LimiterError> {
-        Ok(self.charge(desired.saturating_sub(current).saturating_mul(TABLE_ELEMENT_BYTES)))
+    fn table_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        _: Option<usize>,
+    ) -> Result<bool, LimiterError> {
+        Ok(self.charge(
+            desired
+                .saturating_sub(current)
+                .saturating_mul(TABLE_ELEMENT_BYTES),
+        ))
     }
 
     fn memory_grow_failed(&mut self, _: &MemoryError) -> Result<(), LimiterError> {

@@ -69,15 +69,22 @@ impl Reply {
         self.begin_value(0)?;
         self.put_line(b'*', length.into());
         self.open.push(length);
-        if self.open.len() > DEPTH_MAX { Err("the reply's arrays are nested more than 32 deep") } else { Ok(()) }
+        if self.open.len() > DEPTH_MAX {
+            Err("the reply's arrays are nested more than 32 deep")
+        } else {
+            Ok(())
+        }
     }
 
     /// Adds a command's RESP2 reply as one value.
     pub(crate) fn forward(&mut self, mut reply: &[u8]) -> Written {
         self.begin_value(reply.len())?;
         while let Some((line, rest)) = split_line(reply) {
-            let length = line.strip_prefix(b"$").and_then(|digits| str::from_utf8(digits).ok()?.parse::<usize>().ok());
-            let (item, after) = reply.split_at(reply.len() - rest.len() + length.map_or(0, |length| length + 2));
+            let length = line
+                .strip_prefix(b"$")
+                .and_then(|digits| str::from_utf8(digits).ok()?.parse::<usize>().ok());
+            let (item, after) =
+                reply.split_at(reply.len() - rest.len() + length.map_or(0, |length| length + 2));
             if matches!(line, b"$-1" | b"*-1") {
                 self.put_null()
             } else {
@@ -89,7 +96,11 @@ impl Reply {
     }
 
     pub(crate) fn finish(&self) -> Written {
-        if self.open.iter().all(|missing| *missing == 0) { Ok(()) } else { Err("the reply has fewer elements than reply_array announced") }
+        if self.open.iter().all(|missing| *missing == 0) {
+            Ok(())
+        } else {
+            Err("the reply has fewer elements than reply_array announced")
+        }
     }
 
     fn begin_value(&mut self, bytes: usize) -> Written {
@@ -97,18 +108,26 @@ impl Reply {
         match self.open.last_mut() {
             Some(missing) => *missing -= 1,
             None if self.bytes.is_empty() => {}
-            None => return Err("the reply is already complete; use reply_array for several values"),
+            None => {
+                return Err("the reply is already complete; use reply_array for several values");
+            }
         }
-        if self.bytes.len() + bytes > MEMORY_BYTES_MAX { Err("the reply exceeds 64 MiB") } else { Ok(()) }
+        if self.bytes.len() + bytes > MEMORY_BYTES_MAX {
+            Err("the reply exceeds 64 MiB")
+        } else {
+            Ok(())
+        }
     }
 
     fn put_null(&mut self) {
-        self.bytes.extend_from_slice(if self.resp3 { b"_\r\n" } else { b"$-1\r\n" });
+        self.bytes
+            .extend_from_slice(if self.resp3 { b"_\r\n" } else { b"$-1\r\n" });
     }
 
     fn put_line(&mut self, kind: u8, number: i64) {
         self.bytes.push(kind);
-        self.bytes.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+        self.bytes
+            .extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         self.bytes.extend_from_slice(b"\r\n");
     }
 }

@@ -1,4 +1,5 @@
-//! The epoll backend, for containers and kernels without io_uring. Makes one read and one write call per connection per poll.
+//! The epoll backend, for containers and kernels without io_uring. Makes one read and one write
+//! call per connection per poll.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -48,7 +49,8 @@ impl Port for PollPort {
     }
 
     fn add(&mut self, slot: usize, fd: OwnedFd) {
-        self.slots.resize_with(self.slots.len().max(slot + 1), Slot::default);
+        self.slots
+            .resize_with(self.slots.len().max(slot + 1), Slot::default);
         assert!(self.slots[slot].fd.is_none());
         let raw = fd.as_raw_fd();
         self.slots[slot].fd = Some(fd);
@@ -95,7 +97,11 @@ impl Port for PollPort {
     }
 
     fn poll(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize> {
-        let count = self.wait(if self.finished.is_empty() { wait } else { Wait::Never })?;
+        let count = self.wait(if self.finished.is_empty() {
+            wait
+        } else {
+            Wait::Never
+        })?;
         for index in 0..count {
             let event = self.events[index];
             let slot = event.u64 as usize;
@@ -111,7 +117,10 @@ impl Port for PollPort {
             let entry = &mut self.slots[slot];
             // Closing the descriptor also removes it from epoll.
             entry.fd = None;
-            let cause = entry.cause.take().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
+            let cause = entry
+                .cause
+                .take()
+                .unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
             sink.closed(slot, cause);
         }
         Ok(count)
@@ -124,16 +133,37 @@ impl PollPort {
             Wait::Never => std::time::Duration::ZERO,
             Wait::AtMost(limit) => limit,
         };
-        let timeout = libc::timespec { tv_sec: limit.as_secs() as _, tv_nsec: limit.subsec_nanos() as _ };
-        // SAFETY: `events` is valid for `EVENTS_MAX` entries and `timeout` for the call; no signal mask is given.
-        let mut count = unsafe {
-            libc::epoll_pwait2(self.epoll.as_raw_fd(), self.events.as_mut_ptr(), EVENTS_MAX as i32, &raw const timeout, std::ptr::null())
+        let timeout = libc::timespec {
+            tv_sec: limit.as_secs() as _,
+            tv_nsec: limit.subsec_nanos() as _,
         };
-        if count < 0 && matches!(io::Error::last_os_error().raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) {
-            // Kernels before 5.11 support only millisecond timeouts. Round down so that no scheduled start is missed.
+        // SAFETY: `events` is valid for `EVENTS_MAX` entries and `timeout` for the call; no signal
+        // mask is given.
+        let mut count = unsafe {
+            libc::epoll_pwait2(
+                self.epoll.as_raw_fd(),
+                self.events.as_mut_ptr(),
+                EVENTS_MAX as i32,
+                &raw const timeout,
+                std::ptr::null(),
+            )
+        };
+        if count < 0
+            && matches!(
+                io::Error::last_os_error().raw_os_error(),
+                Some(libc::ENOSYS | libc::EPERM)
+            )
+        {
+            // Kernels before 5.11 support only millisecond timeouts. Round down so that no
+            // scheduled start is missed.
             // SAFETY: as above.
             count = unsafe {
-                libc::epoll_wait(self.epoll.as_raw_fd(), self.events.as_mut_ptr(), EVENTS_MAX as i32, limit.as_millis().min(1_000) as i32)
+                libc::epoll_wait(
+                    self.epoll.as_raw_fd(),
+                    self.events.as_mut_ptr(),
+                    EVENTS_MAX as i32,
+                    limit.as_millis().min(1_000) as i32,
+                )
             };
         }
         match check(count) {
@@ -145,16 +175,29 @@ impl PollPort {
 
     fn watch(&self, what: i32, fd: RawFd, slot: usize, writable: bool) -> io::Result<()> {
         let flags = libc::EPOLLIN | if writable { libc::EPOLLOUT } else { 0 };
-        let mut event = libc::epoll_event { events: flags as u32, u64: slot as u64 };
+        let mut event = libc::epoll_event {
+            events: flags as u32,
+            u64: slot as u64,
+        };
         // SAFETY: both descriptors are open, and `event` is valid for the call.
-        check(unsafe { libc::epoll_ctl(self.epoll.as_raw_fd(), what, fd, &raw mut event) }).map(drop)
+        check(unsafe { libc::epoll_ctl(self.epoll.as_raw_fd(), what, fd, &raw mut event) })
+            .map(drop)
     }
 
     fn read(&mut self, slot: usize, sink: &mut impl Sink) {
         let entry = &self.slots[slot];
-        let (Some(fd), None) = (&entry.fd, &entry.cause) else { return };
+        let (Some(fd), None) = (&entry.fd, &entry.cause) else {
+            return;
+        };
         // SAFETY: `scratch` is valid for its length, and the descriptor is open.
-        let count = unsafe { libc::recv(fd.as_raw_fd(), self.scratch.as_mut_ptr().cast(), self.scratch.len(), 0) };
+        let count = unsafe {
+            libc::recv(
+                fd.as_raw_fd(),
+                self.scratch.as_mut_ptr().cast(),
+                self.scratch.len(),
+                0,
+            )
+        };
         let cause = match count {
             0 => io::ErrorKind::UnexpectedEof.into(),
             count if count > 0 => match sink.received(slot, &self.scratch[..count as usize]) {
@@ -163,7 +206,10 @@ impl PollPort {
             },
             _ => {
                 let error = io::Error::last_os_error();
-                if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) {
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
+                ) {
                     return;
                 }
                 error
@@ -174,7 +220,9 @@ impl PollPort {
 
     fn flush(&mut self, slot: usize) {
         let entry = &mut self.slots[slot];
-        let (Some(fd), None) = (&entry.fd, &entry.cause) else { return };
+        let (Some(fd), None) = (&entry.fd, &entry.cause) else {
+            return;
+        };
         let fd = fd.as_raw_fd();
         match write(fd, &entry.queued[entry.sent..]) {
             Ok(count) => {
@@ -207,5 +255,9 @@ fn write(fd: RawFd, bytes: &[u8]) -> io::Result<usize> {
 }
 
 fn check(result: i32) -> io::Result<i32> {
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
+    if result < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(result)
+    }
 }

@@ -1,7 +1,9 @@
-//! The io_uring backend: multishot receives into one shared buffer ring, with all sends of a poll submitted in one system call.
+//! The io_uring backend: multishot receives into one shared buffer ring, with all sends of a poll
+//! submitted in one system call.
 //!
-//! The ring belongs to the thread that opened it (`SINGLE_ISSUER | DEFER_TASKRUN`), so completions are processed only when that thread
-//! enters the kernel. A spinning thread makes no system call until the kernel flags pending work.
+//! The ring belongs to the thread that opened it (`SINGLE_ISSUER | DEFER_TASKRUN`), so completions
+//! are processed only when that thread enters the kernel. A spinning thread makes no system call
+//! until the kernel flags pending work.
 #![allow(unsafe_code)]
 
 use std::alloc::Layout;
@@ -62,11 +64,23 @@ impl Port for RingPort {
         // Saves a descriptor lookup per call. Optional, because older kernels lack it.
         let _ = ring.submitter().register_ring_fd();
         let count = slots.next_power_of_two().clamp(16, BUFFERS_MAX);
-        let bytes = if reply_bytes > 8 << 10 { 64 << 10 } else { 16 << 10 };
+        let bytes = if reply_bytes > 8 << 10 {
+            64 << 10
+        } else {
+            16 << 10
+        };
         let buffers = Buffers::new(count, bytes);
-        // SAFETY: the memory of the ring of buffers is owned by `Buffers`, page-aligned, `count` entries long, and lives
-        // until after the ring is dropped (field order, and `Drop` below waits for every operation).
-        unsafe { ring.submitter().register_buf_ring_with_flags(buffers.entries.as_ptr() as u64, count as u16, GROUP, 0)? };
+        // SAFETY: the memory of the ring of buffers is owned by `Buffers`, page-aligned, `count`
+        // entries long, and lives until after the ring is dropped (field order, and `Drop` below
+        // waits for every operation).
+        unsafe {
+            ring.submitter().register_buf_ring_with_flags(
+                buffers.entries.as_ptr() as u64,
+                count as u16,
+                GROUP,
+                0,
+            )?
+        };
         let mut port = RingPort {
             ring,
             buffers,
@@ -85,7 +99,8 @@ impl Port for RingPort {
     }
 
     fn add(&mut self, slot: usize, fd: OwnedFd) {
-        self.slots.resize_with(self.slots.len().max(slot + 1), Slot::default);
+        self.slots
+            .resize_with(self.slots.len().max(slot + 1), Slot::default);
         let entry = &mut self.slots[slot];
         assert!(entry.fd.is_none() && !entry.receiving && !entry.in_flight);
         entry.fd = Some(fd);
@@ -123,9 +138,17 @@ impl Port for RingPort {
         while let Some(slot) = self.unarmed.pop() {
             self.arm(slot);
         }
-        self.enter(if self.finished.is_empty() { wait } else { Wait::Never })?;
+        self.enter(if self.finished.is_empty() {
+            wait
+        } else {
+            Wait::Never
+        })?;
         let mut completions = std::mem::take(&mut self.completions);
-        completions.extend(self.ring.completion().map(|entry| (entry.user_data(), entry.result(), entry.flags())));
+        completions.extend(
+            self.ring
+                .completion()
+                .map(|entry| (entry.user_data(), entry.result(), entry.flags())),
+        );
         let count = completions.len();
         for (user_data, result, flags) in completions.drain(..) {
             let slot = (user_data >> 1) as usize;
@@ -140,7 +163,10 @@ impl Port for RingPort {
         while let Some(slot) = self.finished.pop() {
             let entry = &mut self.slots[slot];
             entry.fd = None;
-            let cause = entry.cause.take().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
+            let cause = entry
+                .cause
+                .take()
+                .unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
             sink.closed(slot, cause);
         }
         Ok(count)
@@ -171,20 +197,28 @@ impl RingPort {
         }
         let entry = self.slots.pop().expect("pushed above");
         if !probe.0 || entry.fd.is_some() {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, "multishot receive is not supported"));
+            return Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "multishot receive is not supported",
+            ));
         }
         Ok(())
     }
 
     fn enter(&mut self, wait: Wait) -> io::Result<()> {
         let submission = self.ring.submission();
-        let (pending, has_kernel_work) = (!submission.is_empty(), submission.taskrun() || submission.cq_overflow());
+        let (pending, has_kernel_work) = (
+            !submission.is_empty(),
+            submission.taskrun() || submission.cq_overflow(),
+        );
         drop(submission);
         let ready = !self.ring.completion().is_empty();
         let outcome = match wait {
             Wait::AtMost(limit) if !ready && !limit.is_zero() => {
                 let limit = types::Timespec::from(limit);
-                self.ring.submitter().submit_with_args(1, &types::SubmitArgs::new().timespec(&limit))
+                self.ring
+                    .submitter()
+                    .submit_with_args(1, &types::SubmitArgs::new().timespec(&limit))
             }
             _ if pending || has_kernel_work => self.ring.submitter().submit_and_wait(0),
             _ => return Ok(()),
@@ -192,7 +226,8 @@ impl RingPort {
         match outcome {
             Ok(_) => Ok(()),
             Err(error) => match error.raw_os_error() {
-                // Timeout, signal, or completions must be reaped first: the next poll handles all of these.
+                // Timeout, signal, or completions must be reaped first: the next poll handles all
+                // of these.
                 Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => Ok(()),
                 _ => Err(error),
             },
@@ -200,8 +235,9 @@ impl RingPort {
     }
 
     fn push(&mut self, entry: &squeue::Entry) {
-        // SAFETY: every entry pushed points only at memory owned by its slot (`sending`) or by `buffers`; both stay where
-        // they are until the entry's completion has been reaped, which `Slot::in_flight` and `Slot::receiving` record.
+        // SAFETY: every entry pushed points only at memory owned by its slot (`sending`) or by
+        // `buffers`; both stay where they are until the entry's completion has been reaped, which
+        // `Slot::in_flight` and `Slot::receiving` record.
         while unsafe { self.ring.submission().push(entry) }.is_err() {
             // The queue is full, so submit it. A failure recurs in `enter`, which reports it.
             let _ = self.ring.submitter().submit();
@@ -229,7 +265,9 @@ impl RingPort {
             return;
         }
         let Some(fd) = &entry.fd else { return };
-        let receive = opcode::RecvMulti::new(types::Fd(fd.as_raw_fd()), GROUP).build().user_data((slot as u64) << 1 | RECV_BIT);
+        let receive = opcode::RecvMulti::new(types::Fd(fd.as_raw_fd()), GROUP)
+            .build()
+            .user_data((slot as u64) << 1 | RECV_BIT);
         entry.receiving = true;
         self.push(&receive);
     }
@@ -251,8 +289,11 @@ impl RingPort {
         }
         match result {
             0 => cause = Some(io::ErrorKind::UnexpectedEof.into()),
-            // ENOBUFS is not fatal: buffers are recycled in this poll, and the receive is rearmed in the next.
-            error if error < 0 && -error != libc::ENOBUFS => cause = Some(io::Error::from_raw_os_error(-error)),
+            // ENOBUFS is not fatal: buffers are recycled in this poll, and the receive is rearmed
+            // in the next.
+            error if error < 0 && -error != libc::ENOBUFS => {
+                cause = Some(io::Error::from_raw_os_error(-error))
+            }
             _ => {}
         }
         if let Some(cause) = cause {
@@ -291,14 +332,19 @@ impl RingPort {
     /// Finishes closing a slot once the kernel has no operation in flight for it.
     fn finish_if_idle(&mut self, slot: usize) {
         let entry = &self.slots[slot];
-        if entry.fd.is_some() && !entry.receiving && !entry.in_flight && !self.finished.contains(&slot) {
+        if entry.fd.is_some()
+            && !entry.receiving
+            && !entry.in_flight
+            && !self.finished.contains(&slot)
+        {
             self.finished.push(slot);
         }
     }
 }
 
 impl Drop for RingPort {
-    /// Waits until the kernel has released every buffer. If it does not, the buffers are leaked rather than freed.
+    /// Waits until the kernel has released every buffer. If it does not, the buffers are leaked
+    /// rather than freed.
     fn drop(&mut self) {
         struct NullSink;
         impl Sink for NullSink {
@@ -311,10 +357,17 @@ impl Drop for RingPort {
             self.close(slot, io::ErrorKind::ConnectionAborted.into());
         }
         for _ in 0..1_000 {
-            if self.slots.iter().all(|slot| !slot.receiving && !slot.in_flight) {
+            if self
+                .slots
+                .iter()
+                .all(|slot| !slot.receiving && !slot.in_flight)
+            {
                 return;
             }
-            if self.poll(Wait::AtMost(Duration::from_millis(1)), &mut NullSink).is_err() {
+            if self
+                .poll(Wait::AtMost(Duration::from_millis(1)), &mut NullSink)
+                .is_err()
+            {
                 break;
             }
         }
@@ -326,8 +379,8 @@ impl Drop for RingPort {
 }
 
 fn shutdown(fd: &OwnedFd) {
-    // SAFETY: the descriptor is open, as it is borrowed from its owner; the call touches no memory. It fails only if the peer has already
-    // disconnected, which is harmless here.
+    // SAFETY: the descriptor is open, as it is borrowed from its owner; the call touches no memory.
+    // It fails only if the peer has already disconnected, which is harmless here.
     unsafe { libc::shutdown(fd.as_raw_fd(), libc::SHUT_RDWR) };
 }
 
@@ -349,11 +402,21 @@ impl Buffers {
         let (entries_layout, memory_layout) = Buffers::layouts(count, bytes);
         // SAFETY: both layouts have a size above 0.
         let entries = unsafe { std::alloc::alloc_zeroed(entries_layout) };
-        let entries = NonNull::new(entries).unwrap_or_else(|| std::alloc::handle_alloc_error(entries_layout)).cast();
+        let entries = NonNull::new(entries)
+            .unwrap_or_else(|| std::alloc::handle_alloc_error(entries_layout))
+            .cast();
         // SAFETY: as above. Zeroed, so that every byte is initialised before a slice of it is made.
         let memory = unsafe { std::alloc::alloc_zeroed(memory_layout) };
-        let memory = NonNull::new(memory).unwrap_or_else(|| std::alloc::handle_alloc_error(memory_layout));
-        let mut buffers = Buffers { entries, memory, count, bytes, tail: 0, leak: false };
+        let memory =
+            NonNull::new(memory).unwrap_or_else(|| std::alloc::handle_alloc_error(memory_layout));
+        let mut buffers = Buffers {
+            entries,
+            memory,
+            count,
+            bytes,
+            tail: 0,
+            leak: false,
+        };
         for buffer in 0..count {
             buffers.recycle(buffer as u16);
         }
@@ -362,8 +425,10 @@ impl Buffers {
     }
 
     fn layouts(count: usize, bytes: usize) -> (Layout, Layout) {
-        let entries = Layout::from_size_align(count * size_of::<types::BufRingEntry>(), PAGE_BYTES).expect("the size is bounded");
-        let memory = Layout::from_size_align(count * bytes, PAGE_BYTES).expect("the size is bounded");
+        let entries = Layout::from_size_align(count * size_of::<types::BufRingEntry>(), PAGE_BYTES)
+            .expect("the size is bounded");
+        let memory =
+            Layout::from_size_align(count * bytes, PAGE_BYTES).expect("the size is bounded");
         (entries, memory)
     }
 
@@ -371,8 +436,9 @@ impl Buffers {
     fn bytes(&self, buffer: u16, length: usize) -> &[u8] {
         let index = usize::from(buffer);
         assert!(index < self.count && length <= self.bytes);
-        // SAFETY: in bounds by the assertion; initialised since allocation; the kernel gave this buffer to us with the
-        // completion and does not write to it until `recycle`, which needs `&mut self`.
+        // SAFETY: in bounds by the assertion; initialised since allocation; the kernel gave this
+        // buffer to us with the completion and does not write to it until `recycle`, which needs
+        // `&mut self`.
         unsafe { std::slice::from_raw_parts(self.memory.as_ptr().add(index * self.bytes), length) }
     }
 
@@ -381,8 +447,9 @@ impl Buffers {
         let index = usize::from(buffer);
         assert!(index < self.count);
         let at = usize::from(self.tail) & (self.count - 1);
-        // SAFETY: `at` is below `count`, the number of entries allocated. The kernel reads an entry only once the tail has
-        // passed it, which `publish` does later. The tail overlays the first entry's unused half, which `set_*` do not touch.
+        // SAFETY: `at` is below `count`, the number of entries allocated. The kernel reads an entry
+        // only once the tail has passed it, which `publish` does later. The tail overlays the first
+        // entry's unused half, which `set_*` do not touch.
         let entry = unsafe { &mut *self.entries.as_ptr().add(at) };
         // SAFETY: in bounds of `memory` as `index < count`.
         entry.set_addr(unsafe { self.memory.as_ptr().add(index * self.bytes) } as u64);
@@ -393,8 +460,11 @@ impl Buffers {
 
     #[inline]
     fn publish(&mut self) {
-        // SAFETY: the ring's memory is alive, and the tail is a u16 in its first entry, aligned, that the kernel only reads.
-        let tail = unsafe { AtomicU16::from_ptr(types::BufRingEntry::tail(self.entries.as_ptr()).cast_mut()) };
+        // SAFETY: the ring's memory is alive, and the tail is a u16 in its first entry, aligned,
+        // that the kernel only reads.
+        let tail = unsafe {
+            AtomicU16::from_ptr(types::BufRingEntry::tail(self.entries.as_ptr()).cast_mut())
+        };
         tail.store(self.tail, Ordering::Release);
     }
 }
@@ -405,7 +475,8 @@ impl Drop for Buffers {
             return;
         }
         let (entries_layout, memory_layout) = Buffers::layouts(self.count, self.bytes);
-        // SAFETY: allocated in `new` with the same layouts, and the ring that used them has already been dropped.
+        // SAFETY: allocated in `new` with the same layouts, and the ring that used them has already
+        // been dropped.
         unsafe {
             std::alloc::dealloc(self.entries.as_ptr().cast(), entries_layout);
             std::alloc::dealloc(self.memory.as_ptr(), memory_layout);

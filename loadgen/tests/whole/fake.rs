@@ -14,7 +14,9 @@ pub(crate) fn resp(handler: impl FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send + '
 }
 
 /// Starts a memcached server.
-pub(crate) fn memcached(handler: impl FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send + 'static) -> u16 {
+pub(crate) fn memcached(
+    handler: impl FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send + 'static,
+) -> u16 {
     serve(read_memcached, Box::new(handler))
 }
 
@@ -64,7 +66,10 @@ fn read_resp(reader: &mut BufReader<TcpStream>) -> std::io::Result<Vec<Vec<u8>>>
 /// Reads the arguments of a command line. The payload of a `set` is appended as an extra argument.
 fn read_memcached(reader: &mut BufReader<TcpStream>) -> std::io::Result<Vec<Vec<u8>>> {
     let line = line(reader)?;
-    let mut args: Vec<Vec<u8>> = line.split(|&byte| byte == b' ').map(<[u8]>::to_vec).collect();
+    let mut args: Vec<Vec<u8>> = line
+        .split(|&byte| byte == b' ')
+        .map(<[u8]>::to_vec)
+        .collect();
     if args[0] == b"set" {
         let length: usize = String::from_utf8_lossy(&args[4]).parse().unwrap();
         let mut payload = vec![0; length + 2];
@@ -120,14 +125,21 @@ impl Store {
                 }
                 reply
             }
-            "DEL" => format!(":{}\r\n", u8::from(self.values.remove(&args[1]).is_some())).into_bytes(),
-            "EXISTS" => format!(":{}\r\n", u8::from(self.values.contains_key(&args[1]))).into_bytes(),
+            "DEL" => {
+                format!(":{}\r\n", u8::from(self.values.remove(&args[1]).is_some())).into_bytes()
+            }
+            "EXISTS" => {
+                format!(":{}\r\n", u8::from(self.values.contains_key(&args[1]))).into_bytes()
+            }
             "INCR" | "PEXPIRE" | "PTTL" => b":1\r\n".to_vec(),
             "PING" => b"+PONG\r\n".to_vec(),
             "HELLO" => b"%1\r\n$5\r\nproto\r\n:3\r\n".to_vec(),
             "AUTH" if args.last().unwrap() != b"right" => b"-WRONGPASS no\r\n".to_vec(),
             "AUTH" | "SELECT" => b"+OK\r\n".to_vec(),
-            "INFO" => bulk(Some(&b"# Server\r\nredis_version:9.9.9\r\nused_cpu_sys:1.5\r\nused_cpu_user:2.5\r\n".to_vec())),
+            "INFO" => bulk(Some(
+                &b"# Server\r\nredis_version:9.9.9\r\nused_cpu_sys:1.5\r\nused_cpu_user:2.5\r\n"
+                    .to_vec(),
+            )),
             _ => b"-ERR unknown command\r\n".to_vec(),
         }
     }
@@ -145,7 +157,14 @@ impl Store {
                 let mut reply = Vec::new();
                 for key in &args[1..] {
                     if let Some(value) = self.values.get(key) {
-                        reply.extend(format!("VALUE {} 0 {}\r\n", String::from_utf8_lossy(key), value.len()).into_bytes());
+                        reply.extend(
+                            format!(
+                                "VALUE {} 0 {}\r\n",
+                                String::from_utf8_lossy(key),
+                                value.len()
+                            )
+                            .into_bytes(),
+                        );
                         reply.extend(value);
                         reply.extend(b"\r\n");
                     }
@@ -153,11 +172,19 @@ impl Store {
                 reply.extend(b"END\r\n");
                 reply
             }
-            "delete" => if self.values.remove(&args[1]).is_some() { &b"DELETED\r\n"[..] } else { b"NOT_FOUND\r\n" }.to_vec(),
+            "delete" => if self.values.remove(&args[1]).is_some() {
+                &b"DELETED\r\n"[..]
+            } else {
+                b"NOT_FOUND\r\n"
+            }
+            .to_vec(),
             "incr" => b"7\r\n".to_vec(),
             "touch" => b"TOUCHED\r\n".to_vec(),
             "version" => b"VERSION 9.9.9\r\n".to_vec(),
-            "stats" => b"STAT version 9.9.9\r\nSTAT rusage_user 1.0\r\nSTAT rusage_system 1.0\r\nEND\r\n".to_vec(),
+            "stats" => {
+                b"STAT version 9.9.9\r\nSTAT rusage_user 1.0\r\nSTAT rusage_system 1.0\r\nEND\r\n"
+                    .to_vec()
+            }
             _ => b"ERROR\r\n".to_vec(),
         }
     }
@@ -174,5 +201,8 @@ fn bulk(value: Option<&Vec<u8>>) -> Vec<u8> {
 pub(crate) fn resp_store() -> (u16, Arc<Mutex<Store>>) {
     let store = Arc::new(Mutex::new(Store::default()));
     let server_store = store.clone();
-    (resp(move |args| Some(server_store.lock().unwrap().resp(args))), store)
+    (
+        resp(move |args| Some(server_store.lock().unwrap().resp(args))),
+        store,
+    )
 }

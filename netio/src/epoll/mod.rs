@@ -1,11 +1,12 @@
 //! The epoll backend, for containers and kernels without io_uring. It costs only slightly more.
 //!
 //! Guarantees beyond those of the trait:
-//! - Readiness is level-triggered, with at most one receive per ready connection per iteration. A busy connection cannot starve the others,
-//!   and no wakeup is lost.
-//! - A connection is registered only for the events the worker wants, and not at all if it wants none. A reset on a paused connection
-//!   therefore costs nothing until it is resumed.
-//! - An empty buffer pool pauses receiving, and descriptor exhaustion pauses accepting. Neither busy-loops or loses data.
+//! - Readiness is level-triggered, with at most one receive per ready connection per iteration. A
+//!   busy connection cannot starve the others, and no wakeup is lost.
+//! - A connection is registered only for the events the worker wants, and not at all if it wants
+//!   none. A reset on a paused connection therefore costs nothing until it is resumed.
+//! - An empty buffer pool pauses receiving, and descriptor exhaustion pauses accepting. Neither
+//!   busy-loops or loses data.
 //!
 //! Unlike io_uring, it costs one system call per receive, plus one per iteration.
 
@@ -16,7 +17,9 @@ use crate::eventfd::EventFd;
 use crate::facts::{Facts, Feature, kernel_release};
 use crate::file::FileRequest;
 use crate::files::Files;
-use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
+use crate::kernel::{
+    BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
+};
 use crate::listener::Listener;
 use crate::options::Options;
 use crate::pool::Pool;
@@ -99,7 +102,8 @@ const READ: u32 = libc::EPOLLIN as u32;
 const WRITE: u32 = libc::EPOLLOUT as u32;
 
 impl Epoll {
-    /// Opens an epoll instance. `stepped_down` is the reason io_uring is not used, reported in [`Facts`].
+    /// Opens an epoll instance. `stepped_down` is the reason io_uring is not used, reported in
+    /// [`Facts`].
     pub fn open(options: Options, stepped_down: Option<String>) -> io::Result<Epoll> {
         options.assert_valid();
         crate::stamp::calibrate();
@@ -128,7 +132,12 @@ impl Epoll {
             loop_started: false,
             precise_wait: true,
             now: Now::from_system(),
-            facts: Facts { backend: "epoll", release: kernel_release(), stepped_down, features: Vec::new() },
+            facts: Facts {
+                backend: "epoll",
+                release: kernel_release(),
+                stepped_down,
+                features: Vec::new(),
+            },
             _one_thread: PhantomData,
         };
         // The first wait detects whether `epoll_pwait2` is available.
@@ -136,7 +145,11 @@ impl Epoll {
         kernel.facts.features = vec![Feature {
             name: "precise wait",
             present: kernel.precise_wait,
-            remark: if kernel.precise_wait { "" } else { "needs Linux 5.11; timers may be up to 1 ms late" },
+            remark: if kernel.precise_wait {
+                ""
+            } else {
+                "needs Linux 5.11; timers may be up to 1 ms late"
+            },
         }];
         Ok(kernel)
     }
@@ -144,7 +157,10 @@ impl Epoll {
     /// Waits for events. Returns how many entries of `readiness` were filled.
     #[inline(always)]
     fn await_readiness(&mut self, wait: Wait) -> io::Result<usize> {
-        let (at, count) = (self.readiness.as_mut_ptr(), self.readiness.len() as libc::c_int);
+        let (at, count) = (
+            self.readiness.as_mut_ptr(),
+            self.readiness.len() as libc::c_int,
+        );
         let timeout = match wait {
             Wait::Poll => Some(Duration::ZERO),
             Wait::AtMost(bound) => Some(bound),
@@ -159,16 +175,40 @@ impl Epoll {
                 tv_sec: libc::time_t::try_from(bound.as_secs()).unwrap_or(libc::time_t::MAX),
                 tv_nsec: libc::c_long::from(bound.subsec_nanos()),
             };
-            // SAFETY: the kernel writes at most `count` entries from `at` on; `spec` outlives the call.
-            unsafe { libc::syscall(libc::SYS_epoll_pwait2, self.epoll.as_raw_fd(), at, count, &raw const spec, no_signals_masked, 0) }
+            // SAFETY: the kernel writes at most `count` entries from `at` on; `spec` outlives the
+            // call.
+            unsafe {
+                libc::syscall(
+                    libc::SYS_epoll_pwait2,
+                    self.epoll.as_raw_fd(),
+                    at,
+                    count,
+                    &raw const spec,
+                    no_signals_masked,
+                    0,
+                )
+            }
         } else {
             // Round up, because returning early would busy-loop until the deadline.
             let timeout_ms = timeout.map_or(-1, |bound| {
-                let ms = bound.as_secs().saturating_mul(1000).saturating_add(bound.subsec_nanos().div_ceil(1_000_000).into());
+                let ms = bound
+                    .as_secs()
+                    .saturating_mul(1000)
+                    .saturating_add(bound.subsec_nanos().div_ceil(1_000_000).into());
                 i32::try_from(ms).unwrap_or(i32::MAX)
             });
             // SAFETY: the kernel writes at most `count` entries from `at` on.
-            unsafe { libc::syscall(libc::SYS_epoll_pwait, self.epoll.as_raw_fd(), at, count, timeout_ms, no_signals_masked, 0) }
+            unsafe {
+                libc::syscall(
+                    libc::SYS_epoll_pwait,
+                    self.epoll.as_raw_fd(),
+                    at,
+                    count,
+                    timeout_ms,
+                    no_signals_masked,
+                    0,
+                )
+            }
         };
         if let Ok(found) = usize::try_from(done) {
             return Ok(found);
@@ -186,9 +226,20 @@ impl Epoll {
 
     /// Updates the epoll registration to match the connection's state.
     fn register(&mut self, id: ConnId) {
-        let conn = self.conns.get_mut(id).expect("only live connections are registered");
-        let read = if conn.receive_wanted && !conn.ended && !conn.starved { READ } else { 0 };
-        let write = if conn.pending_send.is_some() { WRITE } else { 0 };
+        let conn = self
+            .conns
+            .get_mut(id)
+            .expect("only live connections are registered");
+        let read = if conn.receive_wanted && !conn.ended && !conn.starved {
+            READ
+        } else {
+            0
+        };
+        let write = if conn.pending_send.is_some() {
+            WRITE
+        } else {
+            0
+        };
         let interest = read | write;
         if interest == conn.interest {
             return;
@@ -198,29 +249,51 @@ impl Epoll {
             (_, 0) => libc::EPOLL_CTL_DEL,
             _ => libc::EPOLL_CTL_MOD,
         };
-        match control(&self.epoll, operation, conn.fd.as_raw_fd(), interest, conn_data(id)) {
+        match control(
+            &self.epoll,
+            operation,
+            conn.fd.as_raw_fd(),
+            interest,
+            conn_data(id),
+        ) {
             Ok(()) => conn.interest = interest,
-            // Out of memory or watches. Only an ADD can fail this way, and an unregistered connection is unusable.
+            // Out of memory or watches. Only an ADD can fail this way, and an unregistered
+            // connection is unusable.
             Err(cause) => {
                 conn.ended = true;
-                self.ready.push(Event::Ended { conn: id, error: Some(cause.kind()) });
+                self.ready.push(Event::Ended {
+                    conn: id,
+                    error: Some(cause.kind()),
+                });
             }
         }
     }
 
     fn accept(&mut self, index: usize, events: &mut Vec<Event>, events_max: usize) {
         for _ in 0..ACCEPTS_PER_ITERATION_MAX {
-            let Some(listener) = &self.listeners[index].listener else { return };
+            let Some(listener) = &self.listeners[index].listener else {
+                return;
+            };
             if events.len() >= events_max {
                 return;
             }
             // SAFETY: the peer address is not requested, so both pointers may be null.
-            let done = unsafe { libc::accept4(listener.fd(), std::ptr::null_mut(), std::ptr::null_mut(), libc::SOCK_CLOEXEC) };
+            let done = unsafe {
+                libc::accept4(
+                    listener.fd(),
+                    std::ptr::null_mut(),
+                    std::ptr::null_mut(),
+                    libc::SOCK_CLOEXEC,
+                )
+            };
             if done >= 0 {
                 // SAFETY: the kernel just opened this descriptor for us.
                 let fd = unsafe { OwnedFd::from_raw_fd(done) };
                 let id = self.conns.insert(Conn::new(fd));
-                events.push(Event::Accepted { listener: ListenerId(index as u32), conn: id });
+                events.push(Event::Accepted {
+                    listener: ListenerId(index as u32),
+                    conn: id,
+                });
                 self.register(id);
                 continue;
             }
@@ -229,10 +302,12 @@ impl Epoll {
                 Some(libc::EINTR | libc::ECONNABORTED | libc::EPROTO) => continue,
                 // Out of descriptors or memory: an immediate retry would fail too.
                 _ => {
-                    let retry_at = MonotonicNs(self.now.monotonic.0 + ACCEPT_PAUSE.as_nanos() as u64);
+                    let retry_at =
+                        MonotonicNs(self.now.monotonic.0 + ACCEPT_PAUSE.as_nanos() as u64);
                     // If this fails too, the listener stays ready and is retried every iteration.
                     let _ = control(&self.epoll, libc::EPOLL_CTL_DEL, listener.fd(), 0, 0);
-                    (self.listeners[index].retry_at, self.has_paused_listener) = (Some(retry_at), true);
+                    (self.listeners[index].retry_at, self.has_paused_listener) =
+                        (Some(retry_at), true);
                     return;
                 }
             }
@@ -248,18 +323,30 @@ impl Epoll {
                 && retry_at <= now
             {
                 let watched = watch_listener(&self.epoll, listener.fd(), index);
-                acceptor.retry_at = watched.err().map(|_| MonotonicNs(now.0 + ACCEPT_PAUSE.as_nanos() as u64));
+                acceptor.retry_at = watched
+                    .err()
+                    .map(|_| MonotonicNs(now.0 + ACCEPT_PAUSE.as_nanos() as u64));
             }
         }
-        let next = self.listeners.iter().filter_map(|acceptor| acceptor.retry_at).min();
+        let next = self
+            .listeners
+            .iter()
+            .filter_map(|acceptor| acceptor.retry_at)
+            .min();
         self.has_paused_listener = next.is_some();
         next
     }
 
-    /// Continues a pending send. Makes only one system call, so that a fast reader cannot starve the others.
+    /// Continues a pending send. Makes only one system call, so that a fast reader cannot starve
+    /// the others.
     fn send_more(&mut self, id: ConnId, events: &mut Vec<Event>) {
-        let conn = self.conns.get_mut(id).expect("the caller looked up the connection");
-        let Some(pending_send) = &mut conn.pending_send else { return };
+        let conn = self
+            .conns
+            .get_mut(id)
+            .expect("the caller looked up the connection");
+        let Some(pending_send) = &mut conn.pending_send else {
+            return;
+        };
         let result = match try_send(&conn.fd, &pending_send.bytes[pending_send.sent..]) {
             Ok(taken) => {
                 pending_send.sent += taken;
@@ -272,12 +359,19 @@ impl Epoll {
         };
         let PendingSend { bytes, .. } = conn.pending_send.take().expect("checked above");
         self.pending_send_bytes -= bytes.capacity();
-        events.push(Event::SentRest { conn: id, bytes, result });
+        events.push(Event::SentRest {
+            conn: id,
+            bytes,
+            result,
+        });
         self.register(id);
     }
 
     fn receive(&mut self, id: ConnId, events: &mut Vec<Event>) {
-        let conn = self.conns.get_mut(id).expect("the caller looked up the connection");
+        let conn = self
+            .conns
+            .get_mut(id)
+            .expect("the caller looked up the connection");
         if !conn.receive_wanted || conn.ended {
             return;
         }
@@ -309,7 +403,9 @@ impl Epoll {
     /// Resumes as many starved connections as there are free buffers.
     fn resume_starved(&mut self) {
         for _ in 0..self.pool.free_count() {
-            let Some(id) = self.starved.pop_front() else { return };
+            let Some(id) = self.starved.pop_front() else {
+                return;
+            };
             // The connection may have been closed since.
             if let Some(conn) = self.conns.get_mut(id) {
                 conn.starved = false;
@@ -318,7 +414,12 @@ impl Epoll {
         }
     }
 
-    fn handle_ready(&mut self, entry: libc::epoll_event, events: &mut Vec<Event>, events_max: usize) {
+    fn handle_ready(
+        &mut self,
+        entry: libc::epoll_event,
+        events: &mut Vec<Event>,
+        events_max: usize,
+    ) {
         let (data, flags) = (entry.u64, entry.events);
         if data == WAKE_TOKEN {
             self.wake_fd.drain();
@@ -327,7 +428,13 @@ impl Epoll {
         if data & NOT_A_CONN != 0 {
             return self.accept((data & !NOT_A_CONN) as usize, events, events_max);
         }
-        let Some(id) = self.conns.id_at(data as u32).filter(|id| conn_data(*id) == data) else { return };
+        let Some(id) = self
+            .conns
+            .id_at(data as u32)
+            .filter(|id| conn_data(*id) == data)
+        else {
+            return;
+        };
         let failed = flags & (libc::EPOLLERR | libc::EPOLLHUP) as u32 != 0;
         if flags & WRITE != 0 || failed {
             self.send_more(id, events);
@@ -341,7 +448,14 @@ impl Epoll {
 impl Conn {
     /// A connection with receiving enabled, not yet registered.
     fn new(fd: OwnedFd) -> Conn {
-        Conn { fd: Socket::new(fd), pending_send: None, interest: 0, receive_wanted: true, ended: false, starved: false }
+        Conn {
+            fd: Socket::new(fd),
+            pending_send: None,
+            interest: 0,
+            receive_wanted: true,
+            ended: false,
+            starved: false,
+        }
     }
 }
 
@@ -351,14 +465,33 @@ fn conn_data(id: ConnId) -> u64 {
 
 fn watch_listener(epoll: &OwnedFd, fd: RawFd, index: usize) -> io::Result<()> {
     // EPOLLEXCLUSIVE: when workers share a Unix socket, a new connection wakes only one of them.
-    control(epoll, libc::EPOLL_CTL_ADD, fd, READ | libc::EPOLLEXCLUSIVE as u32, NOT_A_CONN | index as u64)
+    control(
+        epoll,
+        libc::EPOLL_CTL_ADD,
+        fd,
+        READ | libc::EPOLLEXCLUSIVE as u32,
+        NOT_A_CONN | index as u64,
+    )
 }
 
-fn control(epoll: &OwnedFd, operation: libc::c_int, fd: RawFd, interest: u32, data: u64) -> io::Result<()> {
-    let mut event = libc::epoll_event { events: interest, u64: data };
+fn control(
+    epoll: &OwnedFd,
+    operation: libc::c_int,
+    fd: RawFd,
+    interest: u32,
+    data: u64,
+) -> io::Result<()> {
+    let mut event = libc::epoll_event {
+        events: interest,
+        u64: data,
+    };
     // SAFETY: `event` outlives the call.
     let done = unsafe { libc::epoll_ctl(epoll.as_raw_fd(), operation, fd, &raw mut event) };
-    if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if done < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
 impl Kernel for Epoll {
@@ -367,13 +500,24 @@ impl Kernel for Epoll {
     fn listen(&mut self, at: &Listen) -> Result<ListenerId, ListenError> {
         let listener = Listener::open(at, true, self.options.accept_backlog, !self.loop_started)?;
         let index = self.listeners.len();
-        watch_listener(&self.epoll, listener.fd(), index).map_err(|cause| ListenError { at: at.clone(), step: "watch", cause })?;
-        self.listeners.push(Acceptor { listener: Some(listener), retry_at: None });
+        watch_listener(&self.epoll, listener.fd(), index).map_err(|cause| ListenError {
+            at: at.clone(),
+            step: "watch",
+            cause,
+        })?;
+        self.listeners.push(Acceptor {
+            listener: Some(listener),
+            retry_at: None,
+        });
         Ok(ListenerId(index as u32))
     }
 
     fn listener_addr(&self, listener: ListenerId) -> Option<SocketAddr> {
-        self.listeners.get(listener.0 as usize)?.listener.as_ref()?.addr()
+        self.listeners
+            .get(listener.0 as usize)?
+            .listener
+            .as_ref()?
+            .addr()
     }
 
     fn adopt(&mut self, socket: OwnedFd) -> Option<ConnId> {
@@ -383,7 +527,10 @@ impl Kernel for Epoll {
     }
 
     fn detach(&mut self, conn: ConnId) -> Option<OwnedFd> {
-        let open = self.conns.get_mut(conn).filter(|open| open.pending_send.is_none() && !open.ended)?;
+        let open = self
+            .conns
+            .get_mut(conn)
+            .filter(|open| open.pending_send.is_none() && !open.ended)?;
         if !open.fd.unshare() {
             return None;
         }
@@ -398,7 +545,8 @@ impl Kernel for Epoll {
         let acceptor = &mut self.listeners[listener.0 as usize];
         acceptor.retry_at = None;
         if let Some(listener) = acceptor.listener.take() {
-            // Deregister explicitly, because another worker may keep the same Unix socket open. It may already be unregistered.
+            // Deregister explicitly, because another worker may keep the same Unix socket open. It
+            // may already be unregistered.
             let _ = control(&self.epoll, libc::EPOLL_CTL_DEL, listener.fd(), 0, 0);
         }
     }
@@ -412,8 +560,16 @@ impl Kernel for Epoll {
         if !self.starved.is_empty() {
             self.resume_starved();
         }
-        let accept_at = if self.has_paused_listener { self.resume_accepting() } else { None };
-        let wait = if self.ready.is_empty() && !self.files.has_done() { wait.no_later_than(accept_at) } else { Wait::Poll };
+        let accept_at = if self.has_paused_listener {
+            self.resume_accepting()
+        } else {
+            None
+        };
+        let wait = if self.ready.is_empty() && !self.files.has_done() {
+            wait.no_later_than(accept_at)
+        } else {
+            Wait::Poll
+        };
         let found = self.await_readiness(wait)?;
         self.now = Now::from_system();
         let events_max = events.len() + self.options.events_per_turn_max;
@@ -442,14 +598,24 @@ impl Kernel for Epoll {
     }
 
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent {
-        let Some(open) = self.conns.get(conn) else { return Sent::Gone };
-        assert!(open.pending_send.is_none(), "direct send while a send is pending");
+        let Some(open) = self.conns.get(conn) else {
+            return Sent::Gone;
+        };
+        assert!(
+            open.pending_send.is_none(),
+            "direct send while a send is pending"
+        );
         send_now(&open.fd, bytes)
     }
 
     fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
-        let Some(open) = self.conns.get(conn) else { return Sent::Gone };
-        assert!(open.pending_send.is_none(), "direct send while a send is pending");
+        let Some(open) = self.conns.get(conn) else {
+            return Sent::Gone;
+        };
+        assert!(
+            open.pending_send.is_none(),
+            "direct send while a send is pending"
+        );
         send_parts_now(&open.fd, parts)
     }
 
@@ -459,14 +625,25 @@ impl Kernel for Epoll {
     }
 
     fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
-        self.conns.get(conn).filter(|open| !open.ended).map_or(0, |open| append_now(&open.fd, into, bytes_max))
+        self.conns
+            .get(conn)
+            .filter(|open| !open.ended)
+            .map_or(0, |open| append_now(&open.fd, into, bytes_max))
     }
 
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize) {
         assert!(from <= bytes.len());
         let (Some(open), true) = (self.conns.get_mut(conn), from < bytes.len()) else {
-            let result = if from == bytes.len() { Ok(()) } else { Err(io::ErrorKind::NotConnected) };
-            return self.ready.push(Event::SentRest { conn, bytes, result });
+            let result = if from == bytes.len() {
+                Ok(())
+            } else {
+                Err(io::ErrorKind::NotConnected)
+            };
+            return self.ready.push(Event::SentRest {
+                conn,
+                bytes,
+                result,
+            });
         };
         assert!(open.pending_send.is_none(), "a send is already pending");
         self.pending_send_bytes += bytes.capacity();
@@ -489,17 +666,25 @@ impl Kernel for Epoll {
     }
 
     fn close(&mut self, conn: ConnId) {
-        let Some(mut open) = self.conns.remove(conn) else { return };
-        // Closing the only descriptor of a socket ends its registration, but another worker's send delays that.
+        let Some(mut open) = self.conns.remove(conn) else {
+            return;
+        };
+        // Closing the only descriptor of a socket ends its registration, but another worker's send
+        // delays that.
         if !open.fd.unshare() {
             let _ = control(&self.epoll, libc::EPOLL_CTL_DEL, open.fd.as_raw_fd(), 0, 0);
         }
         if let Some(PendingSend { bytes, .. }) = open.pending_send {
             self.pending_send_bytes -= bytes.capacity();
-            self.ready.push(Event::SentRest { conn, bytes, result: Err(io::ErrorKind::ConnectionAborted) });
+            self.ready.push(Event::SentRest {
+                conn,
+                bytes,
+                result: Err(io::ErrorKind::ConnectionAborted),
+            });
         }
         // Drop any queued `Ended` event, which must not be delivered after the close.
-        self.ready.retain(|event| !matches!(event, Event::Ended { conn: of, .. } if *of == conn));
+        self.ready
+            .retain(|event| !matches!(event, Event::Ended { conn: of, .. } if *of == conn));
     }
 
     fn file(&mut self, token: u64, request: FileRequest) {
@@ -511,7 +696,10 @@ impl Kernel for Epoll {
         true
     }
 
-    fn blocking_file(&self, file: crate::FileId) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
+    fn blocking_file(
+        &self,
+        file: crate::FileId,
+    ) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
         self.files.blocking_file(file)
     }
 

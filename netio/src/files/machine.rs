@@ -1,7 +1,10 @@
 //! Blocking implementations of the file requests.
 
 use super::{Completion, OpenFile};
-use crate::file::{Aligned, BlockingFile, FILE_ALIGN_BYTES, FileDone, FileFailure, FileRequest, FileTraits, Listed, Space};
+use crate::file::{
+    Aligned, BlockingFile, FILE_ALIGN_BYTES, FileDone, FileFailure, FileRequest, FileTraits,
+    Listed, Space,
+};
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -21,21 +24,36 @@ const ZEROS_BYTES: usize = 1 << 20;
 pub(super) struct Locks(Vec<File>);
 
 /// Executes a request. `file` is the open file that it targets.
-pub(super) fn perform(request: FileRequest, is_link: bool, file: Option<&OpenFile>, locks: &mut Locks) -> Result<Completion, FileFailure> {
+pub(super) fn perform(
+    request: FileRequest,
+    is_link: bool,
+    file: Option<&OpenFile>,
+    locks: &mut Locks,
+) -> Result<Completion, FileFailure> {
     let target = || file.expect("the backend resolved the file handle");
     let done = match request {
-        FileRequest::OpenRead { path, direct } => return open_read(&path, direct).map(Completion::Opened),
+        FileRequest::OpenRead { path, direct } => {
+            return open_read(&path, direct).map(Completion::Opened);
+        }
         FileRequest::Create { path, bytes } => return create(&path, bytes).map(Completion::Opened),
-        FileRequest::Write { at, buffer, sync, .. } => write(target(), at, buffer, sync)?,
+        FileRequest::Write {
+            at, buffer, sync, ..
+        } => write(target(), at, buffer, sync)?,
         FileRequest::Sync { .. } => {
             let file = target();
-            file.file.sync_data().map_err(|cause| FileFailure::new("sync", &file.path, cause))?;
+            file.file
+                .sync_data()
+                .map_err(|cause| FileFailure::new("sync", &file.path, cause))?;
             FileDone::Synced
         }
-        FileRequest::Read { at, buffer, .. } => FileDone::Read { buffer: read(target(), at, buffer)? },
+        FileRequest::Read { at, buffer, .. } => FileDone::Read {
+            buffer: read(target(), at, buffer)?,
+        },
         FileRequest::Truncate { bytes, .. } => {
             let file = target();
-            file.file.set_len(bytes).map_err(|cause| FileFailure::new("truncate", &file.path, cause))?;
+            file.file
+                .set_len(bytes)
+                .map_err(|cause| FileFailure::new("truncate", &file.path, cause))?;
             FileDone::Truncated
         }
         FileRequest::Close { .. } => FileDone::Closed,
@@ -52,7 +70,8 @@ pub(super) fn perform(request: FileRequest, is_link: bool, file: Option<&OpenFil
             FileDone::Unlinked
         }
         FileRequest::MakeDirectory { path } => {
-            make_directory(&path).map_err(|cause| FileFailure::new("create the directory", &path, cause))?;
+            make_directory(&path)
+                .map_err(|cause| FileFailure::new("create the directory", &path, cause))?;
             FileDone::Made
         }
         FileRequest::SyncDirectory { path } => {
@@ -60,12 +79,17 @@ pub(super) fn perform(request: FileRequest, is_link: bool, file: Option<&OpenFil
             synced.map_err(|cause| FileFailure::new("sync the directory", &path, cause))?;
             FileDone::DirectorySynced
         }
-        FileRequest::List { path } => FileDone::Listed(list(&path).map_err(|cause| FileFailure::new("list", &path, cause))?),
-        FileRequest::Space { path } => {
-            FileDone::Space(disk_space(&path).map_err(|cause| FileFailure::new("get the free space of", &path, cause))?)
+        FileRequest::List { path } => {
+            FileDone::Listed(list(&path).map_err(|cause| FileFailure::new("list", &path, cause))?)
         }
+        FileRequest::Space { path } => FileDone::Space(
+            disk_space(&path)
+                .map_err(|cause| FileFailure::new("get the free space of", &path, cause))?,
+        ),
         FileRequest::Lock { path } => {
-            locks.0.push(lock(&path).map_err(|cause| FileFailure::new("lock", &path, cause))?);
+            locks
+                .0
+                .push(lock(&path).map_err(|cause| FileFailure::new("lock", &path, cause))?);
             FileDone::Locked
         }
     };
@@ -77,7 +101,11 @@ pub(super) fn open_read(path: &Path, direct: bool) -> Result<OpenFile, FileFailu
     let (file, direct) = open(path, false, direct).map_err(failure("open"))?;
     let bytes = file.metadata().map_err(failure("get the size of"))?.len();
     let traits = traits_of(&file, bytes, direct).map_err(failure("get the alignment of"))?;
-    Ok(OpenFile { file, path: path.to_owned(), traits })
+    Ok(OpenFile {
+        file,
+        path: path.to_owned(),
+        traits,
+    })
 }
 
 fn create(path: &Path, bytes: u64) -> Result<OpenFile, FileFailure> {
@@ -85,27 +113,45 @@ fn create(path: &Path, bytes: u64) -> Result<OpenFile, FileFailure> {
     let (file, direct) = open(path, true, true).map_err(failure("create"))?;
     let made = traits_of(&file, bytes, direct)
         .map_err(failure("get the alignment of"))
-        .and_then(|traits| preallocate(&file, bytes).map(|()| traits).map_err(failure("allocate space for")));
+        .and_then(|traits| {
+            preallocate(&file, bytes)
+                .map(|()| traits)
+                .map_err(failure("allocate space for"))
+        });
     match made {
-        Ok(traits) => Ok(OpenFile { file, path: path.to_owned(), traits }),
+        Ok(traits) => Ok(OpenFile {
+            file,
+            path: path.to_owned(),
+            traits,
+        }),
         Err(failure) => {
-            // Report the first error. If the removal fails too, the next attempt reports the leftover file.
+            // Report the first error. If the removal fails too, the next attempt reports the
+            // leftover file.
             let _ = fs::remove_file(path);
             Err(failure)
         }
     }
 }
 
-/// Opens an existing file for reading, or creates a new one. Uses direct I/O if requested and supported, and returns whether it did.
+/// Opens an existing file for reading, or creates a new one. Uses direct I/O if requested and
+/// supported, and returns whether it did.
 fn open(path: &Path, create_file: bool, direct: bool) -> io::Result<(File, bool)> {
     let mut options = OpenOptions::new();
-    options.read(true).write(create_file).create_new(create_file).mode(0o600);
+    options
+        .read(true)
+        .write(create_file)
+        .create_new(create_file)
+        .mode(0o600);
     if direct {
         match options.custom_flags(libc::O_DIRECT).open(path) {
-            // The file system does not support direct I/O, but may have created the file before failing. A pre-existing file would have
-            // caused a different error, so any file there now is ours.
+            // The file system does not support direct I/O, but may have created the file before
+            // failing. A pre-existing file would have caused a different error, so any file there
+            // now is ours.
             Err(cause) if cause.raw_os_error() == Some(libc::EINVAL) => {
-                options.custom_flags(0).create(create_file).create_new(false);
+                options
+                    .custom_flags(0)
+                    .create(create_file)
+                    .create_new(false);
             }
             opened => return opened.map(|file| (file, true)),
         }
@@ -113,45 +159,85 @@ fn open(path: &Path, create_file: bool, direct: bool) -> io::Result<(File, bool)
     options.open(path).map(|file| (file, false))
 }
 
-/// Queries the required alignment. Switches the file to buffered I/O if it turns out not to support direct I/O.
+/// Queries the required alignment. Switches the file to buffered I/O if it turns out not to support
+/// direct I/O.
 fn traits_of(file: &File, bytes: u64, direct: bool) -> io::Result<FileTraits> {
     let unknown = FILE_ALIGN_BYTES as u32;
     if !direct {
-        return Ok(FileTraits { bytes, direct: false, align_bytes: unknown });
+        return Ok(FileTraits {
+            bytes,
+            direct: false,
+            align_bytes: unknown,
+        });
     }
     match direct_alignment(file)? {
-        // Not reported before Linux 6.1, or by some file systems. Page alignment works on every device.
-        None => Ok(FileTraits { bytes, direct: true, align_bytes: unknown }),
-        Some(align) if align > 0 && align <= unknown => Ok(FileTraits { bytes, direct: true, align_bytes: align.max(SECTOR_BYTES) }),
+        // Not reported before Linux 6.1, or by some file systems. Page alignment works on every
+        // device.
+        None => Ok(FileTraits {
+            bytes,
+            direct: true,
+            align_bytes: unknown,
+        }),
+        Some(align) if align > 0 && align <= unknown => Ok(FileTraits {
+            bytes,
+            direct: true,
+            align_bytes: align.max(SECTOR_BYTES),
+        }),
         Some(_) => {
             use_page_cache(file)?;
-            Ok(FileTraits { bytes, direct: false, align_bytes: unknown })
+            Ok(FileTraits {
+                bytes,
+                direct: false,
+                align_bytes: unknown,
+            })
         }
     }
 }
 
-/// The offset alignment that the file system reports for direct I/O, or zero if direct I/O is unusable.
+/// The offset alignment that the file system reports for direct I/O, or zero if direct I/O is
+/// unusable.
 fn direct_alignment(file: &File) -> io::Result<Option<u32>> {
     // SAFETY: an all-zero statx is a valid value of that plain struct.
     let mut found: libc::statx = unsafe { mem::zeroed() };
     let (empty_path, flags) = (c"".as_ptr(), libc::AT_EMPTY_PATH);
-    // SAFETY: the path is a valid empty string, `found` is valid for writing, and both outlive the call.
-    let done = unsafe { libc::statx(file.as_raw_fd(), empty_path, flags, libc::STATX_DIOALIGN, &raw mut found) };
+    // SAFETY: the path is a valid empty string, `found` is valid for writing, and both outlive the
+    // call.
+    let done = unsafe {
+        libc::statx(
+            file.as_raw_fd(),
+            empty_path,
+            flags,
+            libc::STATX_DIOALIGN,
+            &raw mut found,
+        )
+    };
     if done < 0 {
         return Err(io::Error::last_os_error());
     }
     let reported = found.stx_mask & libc::STATX_DIOALIGN != 0;
     let supported = found.stx_dio_mem_align as usize <= FILE_ALIGN_BYTES;
-    Ok(reported.then_some(if supported { found.stx_dio_offset_align } else { 0 }))
+    Ok(reported.then_some(if supported {
+        found.stx_dio_offset_align
+    } else {
+        0
+    }))
 }
 
 fn use_page_cache(file: &File) -> io::Result<()> {
     // SAFETY: fcntl takes no pointers for these two.
     let done = unsafe {
         let flags = libc::fcntl(file.as_raw_fd(), libc::F_GETFL);
-        if flags < 0 { flags } else { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, flags & !libc::O_DIRECT) }
+        if flags < 0 {
+            flags
+        } else {
+            libc::fcntl(file.as_raw_fd(), libc::F_SETFL, flags & !libc::O_DIRECT)
+        }
     };
-    if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if done < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
 /// Allocates `bytes` of space, which read as zeros.
@@ -180,7 +266,9 @@ fn write_zeros(file: &File, bytes: u64) -> io::Result<()> {
     zeros.resize(ZEROS_BYTES);
     let mut at = 0;
     while at < bytes {
-        let count = (bytes - at).next_multiple_of(FILE_ALIGN_BYTES as u64).min(ZEROS_BYTES as u64);
+        let count = (bytes - at)
+            .next_multiple_of(FILE_ALIGN_BYTES as u64)
+            .min(ZEROS_BYTES as u64);
         file.write_all_at(&zeros[..count as usize], at)?;
         at += count;
     }
@@ -236,7 +324,9 @@ fn read(file: &OpenFile, at: u64, mut buffer: Aligned) -> Result<Aligned, FileFa
                 }
             }
             Err(cause) if cause.kind() == io::ErrorKind::Interrupted => {}
-            Err(cause) => return Err(FileFailure::new("read", &file.path, cause).with_buffer(buffer)),
+            Err(cause) => {
+                return Err(FileFailure::new("read", &file.path, cause).with_buffer(buffer));
+            }
         }
     }
     buffer.resize(done);
@@ -271,18 +361,24 @@ fn list(path: &Path) -> io::Result<Vec<Listed>> {
             Err(cause) => return Err(cause),
         };
         let name = entry.file_name().to_string_lossy().into_owned();
-        found.push(Listed { name, bytes: metadata.len(), is_directory: metadata.is_dir() });
+        found.push(Listed {
+            name,
+            bytes: metadata.len(),
+            is_directory: metadata.is_dir(),
+        });
     }
     found.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(found)
 }
 
-/// Returns a file system's free and total space. Blocks the calling thread if the disk is unresponsive.
+/// Returns a file system's free and total space. Blocks the calling thread if the disk is
+/// unresponsive.
 ///
 /// # Errors
 /// If the path does not exist or `statvfs` fails.
 pub fn disk_space(path: &Path) -> io::Result<Space> {
-    let path = CString::new(path.as_os_str().as_bytes()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
+    let path = CString::new(path.as_os_str().as_bytes())
+        .map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
     // SAFETY: an all-zero statvfs is a valid value of that plain struct.
     let mut found: libc::statvfs = unsafe { mem::zeroed() };
     // SAFETY: the path is a valid string, `found` is valid for writing, and both outlive the call.
@@ -290,11 +386,20 @@ pub fn disk_space(path: &Path) -> io::Result<Space> {
         return Err(io::Error::last_os_error());
     }
     let block = found.f_frsize as u64;
-    Ok(Space { free_bytes: found.f_bavail as u64 * block, total_bytes: found.f_blocks as u64 * block })
+    Ok(Space {
+        free_bytes: found.f_bavail as u64 * block,
+        total_bytes: found.f_blocks as u64 * block,
+    })
 }
 
 fn lock(path: &Path) -> io::Result<File> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(path)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),

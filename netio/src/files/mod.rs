@@ -1,13 +1,17 @@
-//! File I/O shared by the io_uring and epoll backends: the open-file table and the thread for blocking calls.
+//! File I/O shared by the io_uring and epoll backends: the open-file table and the thread for
+//! blocking calls.
 //!
-//! Opening, preallocating, renaming and listing take locks and read directories, so they must not run on a worker. They are infrequent, so
-//! one thread per backend instance, started by the first request, runs them in order. Under epoll, that thread also reads, writes and
-//! syncs.
+//! Opening, preallocating, renaming and listing take locks and read directories, so they must not
+//! run on a worker. They are infrequent, so one thread per backend instance, started by the first
+//! request, runs them in order. Under epoll, that thread also reads, writes and syncs.
 
 mod machine;
 mod worker;
 
-use crate::file::{BlockingFile, FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, FileTraits, returned_buffer_bytes};
+use crate::file::{
+    BlockingFile, FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, FileTraits,
+    returned_buffer_bytes,
+};
 use crate::kernel::{Event, Wake};
 use crate::slab::Slab;
 use std::fs::File;
@@ -39,7 +43,13 @@ pub(crate) struct OpenFile {
 
 impl Files {
     pub(crate) fn new(waker: impl Wake) -> Files {
-        Files { open: Slab::new(), worker: None, wake_backend: Arc::new(move || waker.wake()), in_flight: 0, buffer_bytes: 0 }
+        Files {
+            open: Slab::new(),
+            worker: None,
+            wake_backend: Arc::new(move || waker.wake()),
+            in_flight: 0,
+            buffer_bytes: 0,
+        }
     }
 
     /// Submits a request to the thread. Immediate failures are appended to `ready`.
@@ -52,7 +62,15 @@ impl Files {
     /// Like [`Files::begin`], for a hard link.
     pub(crate) fn link(&mut self, token: u64, from: PathBuf, to: PathBuf, ready: &mut Vec<Event>) {
         self.in_flight += 1;
-        self.submit(Job { token, request: FileRequest::Rename { from, to }, file: None, is_link: true }, ready);
+        self.submit(
+            Job {
+                token,
+                request: FileRequest::Rename { from, to },
+                file: None,
+                is_link: true,
+            },
+            ready,
+        );
     }
 
     fn submit(&mut self, job: Job, ready: &mut Vec<Event>) {
@@ -61,7 +79,12 @@ impl Files {
                 Ok(worker) => self.worker = Some(worker),
                 Err(cause) => {
                     let buffer_bytes = job.request.buffer_bytes();
-                    let failure = FileFailure { step: "start the file I/O thread", path: None, cause, buffer: job.request.into_buffer() };
+                    let failure = FileFailure {
+                        step: "start the file I/O thread",
+                        path: None,
+                        cause,
+                        buffer: job.request.into_buffer(),
+                    };
                     return self.complete(job.token, buffer_bytes, Err(failure), ready);
                 }
             }
@@ -69,32 +92,63 @@ impl Files {
         self.worker.as_ref().expect("just started").submit(job);
     }
 
-    /// Resolves the request's file and counts the request as in flight until [`Files::complete`]. Returns `None` if the file is not open.
-    pub(crate) fn admit(&mut self, token: u64, request: FileRequest, ready: &mut Vec<Event>) -> Option<Job> {
+    /// Resolves the request's file and counts the request as in flight until [`Files::complete`].
+    /// Returns `None` if the file is not open.
+    pub(crate) fn admit(
+        &mut self,
+        token: u64,
+        request: FileRequest,
+        ready: &mut Vec<Event>,
+    ) -> Option<Job> {
         let file = match request.file() {
             None => None,
             Some(id) => {
                 let closes = matches!(request, FileRequest::Close { .. });
-                let file = if closes { self.open.remove(id) } else { self.open.get(id).cloned() };
+                let file = if closes {
+                    self.open.remove(id)
+                } else {
+                    self.open.get(id).cloned()
+                };
                 if file.is_none() {
-                    ready.push(Event::File { token, outcome: Err(FileFailure::not_open(request.into_buffer())) });
+                    ready.push(Event::File {
+                        token,
+                        outcome: Err(FileFailure::not_open(request.into_buffer())),
+                    });
                     return None;
                 }
                 file
             }
         };
         request.assert_valid(file.as_ref().map_or(1, |file| file.traits.align_bytes));
-        assert!(self.in_flight < FILE_REQUESTS_MAX, "more than {FILE_REQUESTS_MAX} file requests in flight");
+        assert!(
+            self.in_flight < FILE_REQUESTS_MAX,
+            "more than {FILE_REQUESTS_MAX} file requests in flight"
+        );
         self.in_flight += 1;
         self.buffer_bytes += request.buffer_bytes();
-        Some(Job { token, request, file, is_link: false })
+        Some(Job {
+            token,
+            request,
+            file,
+            is_link: false,
+        })
     }
 
     /// Reports the result of an admitted request.
-    pub(crate) fn complete(&mut self, token: u64, buffer_bytes: usize, outcome: Result<FileDone, FileFailure>, events: &mut Vec<Event>) {
+    pub(crate) fn complete(
+        &mut self,
+        token: u64,
+        buffer_bytes: usize,
+        outcome: Result<FileDone, FileFailure>,
+        events: &mut Vec<Event>,
+    ) {
         self.in_flight -= 1;
         self.buffer_bytes -= buffer_bytes;
-        debug_assert_eq!(buffer_bytes, returned_buffer_bytes(&outcome), "the returned buffer changed capacity");
+        debug_assert_eq!(
+            buffer_bytes,
+            returned_buffer_bytes(&outcome),
+            "the returned buffer changed capacity"
+        );
         events.push(Event::File { token, outcome });
     }
 
@@ -128,7 +182,10 @@ impl Files {
                 Completion::Done(done) => done,
                 Completion::Opened(file) => {
                     let traits = file.traits;
-                    FileDone::Opened { file: self.open.insert(Arc::new(file)), traits }
+                    FileDone::Opened {
+                        file: self.open.insert(Arc::new(file)),
+                        traits,
+                    }
                 }
             });
             self.complete(done.token, done.buffer_bytes, outcome, events);

@@ -1,7 +1,7 @@
 //! The thread for blocking file I/O.
 //!
-//! One backend instance owns it, submits jobs and collects the results. Dropping the backend joins the thread, which first finishes all
-//! submitted jobs, including writes.
+//! One backend instance owns it, submits jobs and collects the results. Dropping the backend joins
+//! the thread, which first finishes all submitted jobs, including writes.
 
 use super::machine::{Locks, perform};
 use super::{Completion, OpenFile};
@@ -28,8 +28,8 @@ enum Message {
     Release(Arc<dyn BlockingFile>),
 }
 
-/// A reference that may outlive [`FileRequest::Close`]. The thread drops it, because the last close of a deleted file frees its blocks,
-/// which takes tens of milliseconds.
+/// A reference that may outlive [`FileRequest::Close`]. The thread drops it, because the last close
+/// of a deleted file frees its blocks, which takes tens of milliseconds.
 struct SharedFile {
     file: Option<Arc<dyn BlockingFile>>,
     thread: Weak<Sender<Message>>,
@@ -37,7 +37,10 @@ struct SharedFile {
 
 impl BlockingFile for SharedFile {
     fn read(&self, at: u64, buffer: Aligned) -> Result<Aligned, FileFailure> {
-        self.file.as_ref().expect("taken only when dropped").read(at, buffer)
+        self.file
+            .as_ref()
+            .expect("taken only when dropped")
+            .read(at, buffer)
     }
 }
 
@@ -79,18 +82,30 @@ impl Worker {
         let (jobs, inbox) = mpsc::channel();
         let finished = Arc::new(Finished::default());
         let outbox = Arc::clone(&finished);
-        let thread = Builder::new().name("files".to_owned()).spawn(move || work(&inbox, &outbox, &*wake_backend))?;
-        Ok(Worker { jobs: Some(Arc::new(jobs)), finished, thread: Some(thread) })
+        let thread = Builder::new()
+            .name("files".to_owned())
+            .spawn(move || work(&inbox, &outbox, &*wake_backend))?;
+        Ok(Worker {
+            jobs: Some(Arc::new(jobs)),
+            finished,
+            thread: Some(thread),
+        })
     }
 
     pub(crate) fn submit(&self, job: Job) {
         let jobs = self.jobs.as_ref().expect("taken only when dropped");
-        assert!(jobs.send(Message::Job(job)).is_ok(), "the file I/O thread has exited");
+        assert!(
+            jobs.send(Message::Job(job)).is_ok(),
+            "the file I/O thread has exited"
+        );
     }
 
     /// A reference to `file` that any thread can drop without blocking.
     pub(crate) fn share(&self, file: Arc<dyn BlockingFile>) -> Arc<dyn BlockingFile> {
-        Arc::new(SharedFile { file: Some(file), thread: self.jobs.as_ref().map(Arc::downgrade).unwrap_or_default() })
+        Arc::new(SharedFile {
+            file: Some(file),
+            thread: self.jobs.as_ref().map(Arc::downgrade).unwrap_or_default(),
+        })
     }
 
     pub(crate) fn has_done(&self) -> bool {
@@ -101,7 +116,11 @@ impl Worker {
         if !self.has_done() {
             return None;
         }
-        let mut queue = self.finished.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self
+            .finished
+            .queue
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let done = queue.pop_front();
         self.finished.count.store(queue.len(), Ordering::Release);
         done
@@ -121,7 +140,12 @@ impl Drop for Worker {
 fn work(inbox: &Receiver<Message>, outbox: &Finished, wake_backend: &dyn Fn()) {
     let mut locks = Locks::default();
     for message in inbox {
-        let Job { token, request, file, is_link } = match message {
+        let Job {
+            token,
+            request,
+            file,
+            is_link,
+        } = match message {
             Message::Job(job) => job,
             Message::Release(file) => {
                 drop(file);
@@ -133,7 +157,11 @@ fn work(inbox: &Receiver<Message>, outbox: &Finished, wake_backend: &dyn Fn()) {
         // Drop before reporting, so that the file is closed by the time `Closed` is delivered.
         drop(file);
         let mut queue = outbox.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.push_back(Done { token, buffer_bytes, outcome });
+        queue.push_back(Done {
+            token,
+            buffer_bytes,
+            outcome,
+        });
         outbox.count.store(queue.len(), Ordering::Release);
         drop(queue);
         wake_backend();
@@ -154,17 +182,23 @@ mod tests {
 
     impl Drop for Probe {
         fn drop(&mut self) {
-            self.0.send(std::thread::current().name().map(str::to_owned)).unwrap();
+            self.0
+                .send(std::thread::current().name().map(str::to_owned))
+                .unwrap();
         }
     }
 
     #[test]
     fn a_shared_file_is_closed_by_the_thread_while_that_runs() {
-        let (worker, (sender, closers)) = (Worker::start(Arc::new(|| ())).unwrap(), mpsc::channel());
+        let (worker, (sender, closers)) =
+            (Worker::start(Arc::new(|| ())).unwrap(), mpsc::channel());
         let [first, second] = [(); 2].map(|()| worker.share(Arc::new(Probe(sender.clone()))));
         drop(first);
         assert_eq!(closers.recv().unwrap().as_deref(), Some("files"));
         drop((worker, second));
-        assert_eq!(closers.recv().unwrap().as_deref(), std::thread::current().name());
+        assert_eq!(
+            closers.recv().unwrap().as_deref(),
+            std::thread::current().name()
+        );
     }
 }

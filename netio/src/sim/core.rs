@@ -5,8 +5,12 @@ use super::net::{Deadline, Endpoint, Net};
 use super::rng::Rng;
 use crate::clock::Now;
 use crate::facts::Facts;
-use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, returned_buffer_bytes};
-use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
+use crate::file::{
+    FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, returned_buffer_bytes,
+};
+use crate::kernel::{
+    BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
+};
 use crate::options::Options;
 use crate::slab::Slab;
 use crate::socket::{SharedSocket, Target};
@@ -81,7 +85,12 @@ impl Sim {
             files_in_flight: 0,
             file_buffer_bytes: 0,
             now,
-            facts: Facts { backend: "sim", release: String::from("simulated"), stepped_down: None, features: Vec::new() },
+            facts: Facts {
+                backend: "sim",
+                release: String::from("simulated"),
+                stepped_down: None,
+                features: Vec::new(),
+            },
             options,
         }
     }
@@ -89,8 +98,15 @@ impl Sim {
     fn accept(&mut self, events: &mut Vec<Event>, events_max: usize) {
         let mut net = self.net.borrow_mut();
         while events.len() < events_max && self.conns_count < net.options.conns_per_core_max {
-            let Some((listener, link)) = net.next_in_backlog(self.core) else { return };
-            let conn = self.conns.insert(Conn { link, pending_send: None, receive_wanted: true, ended: false });
+            let Some((listener, link)) = net.next_in_backlog(self.core) else {
+                return;
+            };
+            let conn = self.conns.insert(Conn {
+                link,
+                pending_send: None,
+                receive_wanted: true,
+                ended: false,
+            });
             self.conns_count += 1;
             net.accepted(self.core, link, conn);
             events.push(Event::Accepted { listener, conn });
@@ -99,12 +115,19 @@ impl Sim {
 
     fn take_performed(&mut self, events: &mut Vec<Event>, events_max: usize) {
         while events.len() < events_max {
-            let Some(Performed { token, outcome }) = self.net.borrow_mut().next_performed(self.core) else { return };
+            let Some(Performed { token, outcome }) =
+                self.net.borrow_mut().next_performed(self.core)
+            else {
+                return;
+            };
             let outcome = outcome.map(|completion| match completion {
                 Completion::Done(done) => done,
                 Completion::Opened(handle) => {
                     let traits = handle.traits();
-                    FileDone::Opened { file: self.files.insert(handle), traits }
+                    FileDone::Opened {
+                        file: self.files.insert(handle),
+                        traits,
+                    }
                 }
             });
             self.files_in_flight -= 1;
@@ -118,26 +141,44 @@ impl Sim {
         let before = events.len();
         self.send_more(id, events);
         let has_more = self.receive(id, events);
-        // A real kernel may report the final data and the end of the stream in the same iteration or in separate ones.
-        let report_both = has_more && events.len() == before + 1 && self.only_end_remains(id) && self.rng.one_in(2);
-        if report_both { self.receive(id, events) } else { has_more }
+        // A real kernel may report the final data and the end of the stream in the same iteration
+        // or in separate ones.
+        let report_both = has_more
+            && events.len() == before + 1
+            && self.only_end_remains(id)
+            && self.rng.one_in(2);
+        if report_both {
+            self.receive(id, events)
+        } else {
+            has_more
+        }
     }
 
     /// Whether the end of the stream is the only thing left to report.
     fn only_end_remains(&self, id: ConnId) -> bool {
-        let link = self.conns.get(id).expect("the caller looked up the connection").link;
+        let link = self
+            .conns
+            .get(id)
+            .expect("the caller looked up the connection")
+            .link;
         let net = self.net.borrow();
         !net.has_arrived(link) && (net.end_has_arrived(link) || net.is_reset(link))
     }
 
     fn send_more(&mut self, id: ConnId, events: &mut Vec<Event>) {
-        let conn = self.conns.get_mut(id).expect("the caller looked up the connection");
-        let Some(pending_send) = &mut conn.pending_send else { return };
+        let conn = self
+            .conns
+            .get_mut(id)
+            .expect("the caller looked up the connection");
+        let Some(pending_send) = &mut conn.pending_send else {
+            return;
+        };
         let mut net = self.net.borrow_mut();
         let result = if net.is_reset(conn.link) {
             Err(io::ErrorKind::ConnectionReset)
         } else {
-            pending_send.sent += net.server_send(conn.link, &pending_send.bytes[pending_send.sent..]);
+            pending_send.sent +=
+                net.server_send(conn.link, &pending_send.bytes[pending_send.sent..]);
             if pending_send.sent < pending_send.bytes.len() {
                 // Delivering the buffered data marks the connection ready again.
                 return;
@@ -146,20 +187,31 @@ impl Sim {
         };
         let PendingSend { bytes, .. } = conn.pending_send.take().expect("checked above");
         self.pending_send_bytes -= bytes.capacity();
-        events.push(Event::SentRest { conn: id, bytes, result });
+        events.push(Event::SentRest {
+            conn: id,
+            bytes,
+            result,
+        });
     }
 
     fn receive(&mut self, id: ConnId, events: &mut Vec<Event>) -> bool {
-        let conn = self.conns.get_mut(id).expect("the caller looked up the connection");
+        let conn = self
+            .conns
+            .get_mut(id)
+            .expect("the caller looked up the connection");
         if !conn.receive_wanted || conn.ended {
             return false;
         }
         let mut net = self.net.borrow_mut();
         if net.has_arrived(conn.link) {
             if let Some(slot) = self.free.pop() {
-                let bytes = net.server_receive(conn.link, self.options.receive_buffer_bytes as usize);
+                let bytes =
+                    net.server_receive(conn.link, self.options.receive_buffer_bytes as usize);
                 self.lent[slot as usize] = Some(bytes);
-                events.push(Event::Received { conn: id, buffer: BufferId(slot) });
+                events.push(Event::Received {
+                    conn: id,
+                    buffer: BufferId(slot),
+                });
             }
             return true;
         }
@@ -184,7 +236,11 @@ impl Kernel for Sim {
         };
         let listener = ListenerId(self.listeners.len() as u32);
         let listening = self.net.borrow_mut().listen(self.core, listener, endpoint);
-        let endpoint = listening.map_err(|cause| ListenError { at: at.clone(), step: "bind", cause })?;
+        let endpoint = listening.map_err(|cause| ListenError {
+            at: at.clone(),
+            step: "bind",
+            cause,
+        })?;
         self.listeners.push(Some(endpoint));
         Ok(listener)
     }
@@ -226,7 +282,9 @@ impl Kernel for Sim {
         self.accept(events, events_max);
         let ready_conns = self.net.borrow_mut().take_ready_conns(self.core);
         for index in ready_conns {
-            let Some(id) = self.conns.id_at(index) else { continue };
+            let Some(id) = self.conns.id_at(index) else {
+                continue;
+            };
             if events.len() + 2 > events_max || self.poll_conn(id, events) {
                 self.net.borrow_mut().mark_conn_ready(self.core, id);
             }
@@ -236,17 +294,26 @@ impl Kernel for Sim {
         let waited = net.take_timed_out(self.core) || events.len() > events_before;
         let now_ns = self.now.monotonic.0;
         let deadline = match wait {
-            Wait::AtMost(bound) if !waited => Some(Deadline { at_ns: now_ns.saturating_add(bound.as_nanos() as u64), waits: true }),
+            Wait::AtMost(bound) if !waited => Some(Deadline {
+                at_ns: now_ns.saturating_add(bound.as_nanos() as u64),
+                waits: true,
+            }),
             Wait::Forever if !waited => None,
-            // The worker passes its next timeout after handling these events, which on a real system is soon.
-            _ => Some(Deadline { at_ns: now_ns + ITERATION_NS, waits: false }),
+            // The worker passes its next timeout after handling these events, which on a real
+            // system is soon.
+            _ => Some(Deadline {
+                at_ns: now_ns + ITERATION_NS,
+                waits: false,
+            }),
         };
         net.set_deadline(self.core, deadline);
         Ok(())
     }
 
     fn bytes(&self, buffer: BufferId) -> &[u8] {
-        self.lent[buffer.0 as usize].as_deref().expect("the buffer is lent")
+        self.lent[buffer.0 as usize]
+            .as_deref()
+            .expect("the buffer is lent")
     }
 
     fn release(&mut self, buffer: BufferId) {
@@ -256,8 +323,13 @@ impl Kernel for Sim {
     }
 
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent {
-        let Some(open) = self.conns.get(conn) else { return Sent::Gone };
-        assert!(open.pending_send.is_none(), "direct send while a send is pending");
+        let Some(open) = self.conns.get(conn) else {
+            return Sent::Gone;
+        };
+        assert!(
+            open.pending_send.is_none(),
+            "direct send while a send is pending"
+        );
         let mut net = self.net.borrow_mut();
         if net.is_reset(open.link) {
             return Sent::Gone;
@@ -269,20 +341,35 @@ impl Kernel for Sim {
     }
 
     fn share_socket(&mut self, conn: ConnId) -> Option<SharedSocket> {
-        Some(SharedSocket(Target::SimulatedLink(self.conns.get(conn)?.link)))
+        Some(SharedSocket(Target::SimulatedLink(
+            self.conns.get(conn)?.link,
+        )))
     }
 
     fn send_shared(&mut self, socket: &SharedSocket, bytes: &[u8]) -> usize {
         let mut net = self.net.borrow_mut();
         match socket.0 {
-            Target::SimulatedLink(link) if !net.is_reset(link) && !net.is_closed_by_server(link) => net.server_send(link, bytes),
+            Target::SimulatedLink(link)
+                if !net.is_reset(link) && !net.is_closed_by_server(link) =>
+            {
+                net.server_send(link, bytes)
+            }
             _ => 0,
         }
     }
 
     fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
-        let (mut net, bytes_max) = (self.net.borrow_mut(), bytes_max.min(into.capacity() - into.len()));
-        let Some(open) = self.conns.get(conn).filter(|open| !open.ended && bytes_max > 0 && net.has_arrived(open.link)) else { return 0 };
+        let (mut net, bytes_max) = (
+            self.net.borrow_mut(),
+            bytes_max.min(into.capacity() - into.len()),
+        );
+        let Some(open) = self
+            .conns
+            .get(conn)
+            .filter(|open| !open.ended && bytes_max > 0 && net.has_arrived(open.link))
+        else {
+            return 0;
+        };
         let bytes = net.server_receive(open.link, bytes_max);
         into.extend_from_slice(&bytes);
         bytes.len()
@@ -291,8 +378,16 @@ impl Kernel for Sim {
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize) {
         assert!(from <= bytes.len());
         let (Some(open), true) = (self.conns.get_mut(conn), from < bytes.len()) else {
-            let result = if from == bytes.len() { Ok(()) } else { Err(io::ErrorKind::NotConnected) };
-            return self.ready.push(Event::SentRest { conn, bytes, result });
+            let result = if from == bytes.len() {
+                Ok(())
+            } else {
+                Err(io::ErrorKind::NotConnected)
+            };
+            return self.ready.push(Event::SentRest {
+                conn,
+                bytes,
+                result,
+            });
         };
         assert!(open.pending_send.is_none(), "a send is already pending");
         self.pending_send_bytes += bytes.capacity();
@@ -314,11 +409,17 @@ impl Kernel for Sim {
     }
 
     fn close(&mut self, conn: ConnId) {
-        let Some(open) = self.conns.remove(conn) else { return };
+        let Some(open) = self.conns.remove(conn) else {
+            return;
+        };
         self.conns_count -= 1;
         if let Some(PendingSend { bytes, .. }) = open.pending_send {
             self.pending_send_bytes -= bytes.capacity();
-            self.ready.push(Event::SentRest { conn, bytes, result: Err(io::ErrorKind::ConnectionAborted) });
+            self.ready.push(Event::SentRest {
+                conn,
+                bytes,
+                result: Err(io::ErrorKind::ConnectionAborted),
+            });
         }
         self.net.borrow_mut().server_close(open.link);
     }
@@ -328,37 +429,79 @@ impl Kernel for Sim {
             None => None,
             Some(id) => {
                 let closes = matches!(request, FileRequest::Close { .. });
-                let handle = if closes { self.files.remove(id) } else { self.files.get(id).cloned() };
+                let handle = if closes {
+                    self.files.remove(id)
+                } else {
+                    self.files.get(id).cloned()
+                };
                 if handle.is_none() {
-                    return self.ready.push(Event::File { token, outcome: Err(FileFailure::not_open(request.into_buffer())) });
+                    return self.ready.push(Event::File {
+                        token,
+                        outcome: Err(FileFailure::not_open(request.into_buffer())),
+                    });
                 }
                 handle
             }
         };
-        request.assert_valid(handle.as_ref().map_or(1, |handle| handle.traits().align_bytes));
-        assert!(self.files_in_flight < FILE_REQUESTS_MAX, "more than {FILE_REQUESTS_MAX} file requests in flight");
+        request.assert_valid(
+            handle
+                .as_ref()
+                .map_or(1, |handle| handle.traits().align_bytes),
+        );
+        assert!(
+            self.files_in_flight < FILE_REQUESTS_MAX,
+            "more than {FILE_REQUESTS_MAX} file requests in flight"
+        );
         self.files_in_flight += 1;
         self.file_buffer_bytes += request.buffer_bytes();
-        self.net.borrow_mut().begin_file(self.core, Job { core: self.core, token, begun: 0, request, handle, is_link: false });
+        self.net.borrow_mut().begin_file(
+            self.core,
+            Job {
+                core: self.core,
+                token,
+                begun: 0,
+                request,
+                handle,
+                is_link: false,
+            },
+        );
     }
 
     fn link_file(&mut self, token: u64, from: std::path::PathBuf, to: std::path::PathBuf) -> bool {
         self.files_in_flight += 1;
-        let job = Job { core: self.core, token, begun: 0, request: FileRequest::Rename { from, to }, handle: None, is_link: true };
+        let job = Job {
+            core: self.core,
+            token,
+            begun: 0,
+            request: FileRequest::Rename { from, to },
+            handle: None,
+            is_link: true,
+        };
         self.net.borrow_mut().begin_file(self.core, job);
         true
     }
 
     fn blocking_file(&self, file: FileId) -> Option<Arc<dyn crate::BlockingFile>> {
-        Some(self.net.borrow_mut().disk_of(self.core).blocking_file(self.files.get(file)?.clone()))
+        Some(
+            self.net
+                .borrow_mut()
+                .disk_of(self.core)
+                .blocking_file(self.files.get(file)?.clone()),
+        )
     }
 
     fn peer_addr(&self, conn: ConnId) -> Option<SocketAddr> {
-        self.net.borrow().addresses(self.conns.get(conn)?.link).map(|(peer, _)| peer)
+        self.net
+            .borrow()
+            .addresses(self.conns.get(conn)?.link)
+            .map(|(peer, _)| peer)
     }
 
     fn local_addr(&self, conn: ConnId) -> Option<SocketAddr> {
-        self.net.borrow().addresses(self.conns.get(conn)?.link).map(|(_, local)| local)
+        self.net
+            .borrow()
+            .addresses(self.conns.get(conn)?.link)
+            .map(|(_, local)| local)
     }
 
     fn descriptor(&self, _conn: ConnId) -> i32 {

@@ -1,19 +1,22 @@
 //! A deterministic simulator that runs any number of workers and clients on one thread.
 //!
-//! [`SimNet`] owns the simulated time, connections and in-flight data. [`SimNet::kernel`] opens a backend in it, on which the production
-//! worker code runs unchanged. A test driver steps the workers, runs the clients and advances time with [`SimNet::advance_to_next_event`].
+//! [`SimNet`] owns the simulated time, connections and in-flight data. [`SimNet::kernel`] opens a
+//! backend in it, on which the production worker code runs unchanged. A test driver steps the
+//! workers, runs the clients and advances time with [`SimNet::advance_to_next_event`].
 //!
 //! Guarantees:
-//! - The same seed and calls produce the same history, byte for byte, on every machine. [`SimNet::digest`] distinguishes histories. Nothing
-//!   depends on real clocks, threads, sockets or hash order.
+//! - The same seed and calls produce the same history, byte for byte, on every machine.
+//!   [`SimNet::digest`] distinguishes histories. Nothing depends on real clocks, threads, sockets
+//!   or hash order.
 //! - [`Kernel::turn`](crate::Kernel::turn) never blocks, and time advances only on request.
-//! - The network is as adverse as TCP allows: data is delayed and split anywhere, connections are reordered relative to each other, sends
-//!   are partial, wakeups are late, and connections are reset according to [`SimOptions::reset_one_in`]. Within a connection, data stays
-//!   intact and in order.
+//! - The network is as adverse as TCP allows: data is delayed and split anywhere, connections are
+//!   reordered relative to each other, sends are partial, wakeups are late, and connections are
+//!   reset according to [`SimOptions::reset_one_in`]. Within a connection, data stays intact and in
+//!   order.
 //! - Every buffer is bounded, so a peer that does not read applies backpressure to the sender.
 //!
-//! Files live on a [`SimDisk`], which outlives the backends and can outlive the `SimNet`. A test can therefore kill a server at any point
-//! and restart it from what is on disk.
+//! Files live on a [`SimDisk`], which outlives the backends and can outlive the `SimNet`. A test
+//! can therefore kill a server at any point and restart it from what is on disk.
 
 mod core;
 mod disk;
@@ -98,7 +101,10 @@ pub struct SimNet(Rc<RefCell<Net>>);
 impl SimNet {
     /// Creates an empty simulation.
     pub fn new(seed: u64, options: SimOptions) -> SimNet {
-        assert!(options.socket_bytes_max > 0 && options.segment_bytes_max > 0, "socket and segment sizes must be positive");
+        assert!(
+            options.socket_bytes_max > 0 && options.segment_bytes_max > 0,
+            "socket and segment sizes must be positive"
+        );
         SimNet(Rc::new(RefCell::new(Net::new(seed, options))))
     }
 
@@ -117,7 +123,8 @@ impl SimNet {
         self.0.borrow_mut().disk(process)
     }
 
-    /// Gives a process a disk from another simulation. Call it before the process does any file I/O.
+    /// Gives a process a disk from another simulation. Call it before the process does any file
+    /// I/O.
     pub fn insert_disk(&self, process: u32, disk: SimDisk) {
         self.0.borrow_mut().insert_disk(process, disk);
     }
@@ -150,12 +157,14 @@ impl SimNet {
         self.0.borrow_mut().advance_until(until_ns);
     }
 
-    /// Steps the wall clock forward or backward by `by_ms`. Workers see the change in their next iteration.
+    /// Steps the wall clock forward or backward by `by_ms`. Workers see the change in their next
+    /// iteration.
     pub fn move_wall_clock(&self, by_ms: i64) {
         self.0.borrow_mut().move_wall_clock(by_ms);
     }
 
-    /// Lets each worker's wall clock lag by less than `max_ms`, as during a long event-loop iteration. Zero turns drift off.
+    /// Lets each worker's wall clock lag by less than `max_ms`, as during a long event-loop
+    /// iteration. Zero turns drift off.
     pub fn set_clock_drift(&self, max_ms: u64) {
         self.0.borrow_mut().drift_ms = max_ms;
     }

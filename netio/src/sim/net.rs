@@ -155,11 +155,20 @@ impl Net {
         }
     }
 
-    /// The time as one worker reads it. Under drift, each worker's wall clock advances in steps, out of phase with the others.
+    /// The time as one worker reads it. Under drift, each worker's wall clock advances in steps,
+    /// out of phase with the others.
     pub(super) fn now_of(&self, core: usize) -> Now {
         let now = self.now();
-        let Some(lag_ms) = (now.wall.0 + core as u64 * self.drift_ms * 3 / 8).checked_rem(self.drift_ms) else { return now };
-        Now { wall: WallMs(now.wall.0.saturating_sub(lag_ms)), wall_us_part: 0, ..now }
+        let Some(lag_ms) =
+            (now.wall.0 + core as u64 * self.drift_ms * 3 / 8).checked_rem(self.drift_ms)
+        else {
+            return now;
+        };
+        Now {
+            wall: WallMs(now.wall.0.saturating_sub(lag_ms)),
+            wall_us_part: 0,
+            ..now
+        }
     }
 
     pub(super) fn move_wall_clock(&mut self, by_ms: i64) {
@@ -179,16 +188,24 @@ impl Net {
 
     pub(super) fn next_event_ns(&self) -> Option<u64> {
         let scheduled_ns = self.event_queue.peek().map(|Reverse((at_ns, ..))| *at_ns);
-        let deadline_ns = self.cores.iter().filter_map(|core| Some(core.deadline?.at_ns)).min();
+        let deadline_ns = self
+            .cores
+            .iter()
+            .filter_map(|core| Some(core.deadline?.at_ns))
+            .min();
         scheduled_ns.into_iter().chain(deadline_ns).min()
     }
 
     pub(super) fn has_input(&self, wake_flag: &Arc<AtomicBool>) -> bool {
-        self.cores.iter().any(|core| Arc::ptr_eq(&core.wake_flag, wake_flag) && core.has_events())
+        self.cores
+            .iter()
+            .any(|core| Arc::ptr_eq(&core.wake_flag, wake_flag) && core.has_events())
     }
 
     pub(super) fn advance_to_next_event(&mut self) -> bool {
-        let Some(next_ns) = self.next_event_ns() else { return false };
+        let Some(next_ns) = self.next_event_ns() else {
+            return false;
+        };
         self.advance_until(next_ns.max(self.now_ns));
         true
     }
@@ -212,7 +229,10 @@ impl Net {
         self.now_ns = self.now_ns.max(until_ns);
         for core in &mut self.cores {
             // A deadline fires once. The worker sets a new one when it runs.
-            if let Some(deadline) = core.deadline.take_if(|deadline| deadline.at_ns <= self.now_ns) {
+            if let Some(deadline) = core
+                .deadline
+                .take_if(|deadline| deadline.at_ns <= self.now_ns)
+            {
                 core.timed_out |= deadline.waits;
             }
         }
@@ -225,12 +245,17 @@ impl Net {
     fn schedule(&mut self, delay_ns: RangeInclusive<u64>, event: SimEvent) {
         let at_ns = self.now_ns + self.rng.within(&delay_ns);
         self.scheduled_count += 1;
-        self.event_queue.push(Reverse((at_ns, self.scheduled_count, event)));
+        self.event_queue
+            .push(Reverse((at_ns, self.scheduled_count, event)));
     }
 
     /// Returns `bytes`, or occasionally less to simulate a short transfer.
     fn shortened(&mut self, bytes: usize) -> usize {
-        if bytes > 1 && self.rng.one_in(self.options.short_one_in) { 1 + self.rng.below(bytes as u64 - 1) as usize } else { bytes }
+        if bytes > 1 && self.rng.one_in(self.options.short_one_in) {
+            1 + self.rng.below(bytes as u64 - 1) as usize
+        } else {
+            bytes
+        }
     }
 
     // Clients.
@@ -255,7 +280,9 @@ impl Net {
         if state.reset || !state.client_open || state.to_server.finished {
             return 0;
         }
-        let taken = bytes.len().min(self.options.socket_bytes_max - state.to_server.sending.len());
+        let taken = bytes
+            .len()
+            .min(self.options.socket_bytes_max - state.to_server.sending.len());
         state.to_server.sending.extend(&bytes[..taken]);
         self.schedule_delivery(link, Direction::ToServer);
         taken
@@ -271,7 +298,11 @@ impl Net {
 
     pub(super) fn client_view(&self, link: usize) -> ClientView {
         let state = &self.links[link];
-        match (state.to_client.arrived.is_empty(), state.to_client.end_arrived, state.reset) {
+        match (
+            state.to_client.arrived.is_empty(),
+            state.to_client.end_arrived,
+            state.reset,
+        ) {
             (true, true, _) => ClientView::Ended,
             (true, false, true) => ClientView::Reset,
             _ => ClientView::Open,
@@ -362,7 +393,10 @@ impl Net {
         let end = pipe.finished && pipe.sending.is_empty() && !pipe.end_arrived;
         if !pipe.delivery_scheduled && (end || pipe.movable(&self.options) > 0) {
             self.links[link].pipe(direction).delivery_scheduled = true;
-            self.schedule(self.options.delay_ns.clone(), SimEvent::Deliver { link, direction });
+            self.schedule(
+                self.options.delay_ns.clone(),
+                SimEvent::Deliver { link, direction },
+            );
         }
     }
 
@@ -411,9 +445,13 @@ impl Net {
 
     /// A process's disk, shared by all of its past and present backends.
     pub(super) fn disk(&mut self, process: u32) -> SimDisk {
-        // Use a separate seed, so that creating a disk does not change the network's random sequence.
+        // Use a separate seed, so that creating a disk does not change the network's random
+        // sequence.
         let seed = mixed(self.seed ^ (u64::from(process) << 32) ^ 0xD15C);
-        self.disks.entry(process).or_insert_with(|| SimDisk::new(seed, DiskOptions::default())).clone()
+        self.disks
+            .entry(process)
+            .or_insert_with(|| SimDisk::new(seed, DiskOptions::default()))
+            .clone()
     }
 
     pub(super) fn disk_of(&mut self, core: usize) -> SimDisk {
@@ -421,7 +459,10 @@ impl Net {
     }
 
     pub(super) fn insert_disk(&mut self, process: u32, disk: SimDisk) {
-        let in_use = self.cores.iter().any(|core| core.process == process && !core.jobs.is_empty());
+        let in_use = self
+            .cores
+            .iter()
+            .any(|core| core.process == process && !core.jobs.is_empty());
         assert!(!in_use, "cannot replace a disk with requests in flight");
         self.disks.insert(process, disk);
     }
@@ -431,14 +472,20 @@ impl Net {
         let delay_ns = self.disk(process).begin(&mut job);
         self.scheduled_count += 1;
         let number = self.scheduled_count;
-        self.event_queue.push(Reverse((self.now_ns + delay_ns, number, SimEvent::File { core, job: number })));
+        self.event_queue.push(Reverse((
+            self.now_ns + delay_ns,
+            number,
+            SimEvent::File { core, job: number },
+        )));
         self.cores[core].jobs.insert(number, job);
     }
 
     /// Executes a file request and queues its result.
     fn perform(&mut self, core: usize, job: u64) {
         // If the worker has died, `close_core` already resolved the job.
-        let Some(job) = self.cores[core].jobs.remove(&job) else { return };
+        let Some(job) = self.cores[core].jobs.remove(&job) else {
+            return;
+        };
         let process = self.cores[core].process;
         self.record(&[6, self.now_ns, core as u64, job.token]);
         let performed = self.disk(process).perform(job);
@@ -449,7 +496,12 @@ impl Net {
         self.cores[core].performed.pop_front()
     }
 
-    pub(super) fn listen(&mut self, core: usize, listener: ListenerId, mut endpoint: Endpoint) -> io::Result<Endpoint> {
+    pub(super) fn listen(
+        &mut self,
+        core: usize,
+        listener: ListenerId,
+        mut endpoint: Endpoint,
+    ) -> io::Result<Endpoint> {
         if let Endpoint::Tcp(addr) = &mut endpoint
             && addr.port() == 0
         {
@@ -458,7 +510,10 @@ impl Net {
         }
         let process = self.cores[core].process;
         let sharers = self.listeners.entry(endpoint.clone()).or_default();
-        if sharers.iter().any(|other| self.cores[other.core].process != process) {
+        if sharers
+            .iter()
+            .any(|other| self.cores[other.core].process != process)
+        {
             return Err(io::Error::from_raw_os_error(libc::EADDRINUSE));
         }
         sharers.push(Listening { core, listener });
@@ -472,7 +527,9 @@ impl Net {
         }
         self.listeners.retain(|_, sharers| !sharers.is_empty());
         let backlog = std::mem::take(&mut self.cores[core].backlog);
-        let (lost, kept) = backlog.into_iter().partition(|(listener, _)| *listener == closed);
+        let (lost, kept) = backlog
+            .into_iter()
+            .partition(|(listener, _)| *listener == closed);
         self.cores[core].backlog = kept;
         let lost: VecDeque<(ListenerId, usize)> = lost;
         lost.into_iter().for_each(|(_, link)| self.reset(link));
@@ -480,8 +537,16 @@ impl Net {
 
     pub(super) fn stop_listening(&mut self, core: usize) {
         let own = |listening: &&Listening| listening.core == core;
-        let listeners: Vec<ListenerId> = self.listeners.values().flatten().filter(own).map(|listening| listening.listener).collect();
-        listeners.into_iter().for_each(|listener| self.close_listener(core, listener));
+        let listeners: Vec<ListenerId> = self
+            .listeners
+            .values()
+            .flatten()
+            .filter(own)
+            .map(|listening| listening.listener)
+            .collect();
+        listeners
+            .into_iter()
+            .for_each(|listener| self.close_listener(core, listener));
     }
 
     /// The next link to accept. Pass its connection ID to [`Net::accepted`].
@@ -503,7 +568,9 @@ impl Net {
 
     /// The connections to poll, in random order.
     pub(super) fn take_ready_conns(&mut self, core: usize) -> Vec<u32> {
-        let mut ready_conns: Vec<u32> = std::mem::take(&mut self.cores[core].ready_conns).into_iter().collect();
+        let mut ready_conns: Vec<u32> = std::mem::take(&mut self.cores[core].ready_conns)
+            .into_iter()
+            .collect();
         self.rng.shuffle(&mut ready_conns);
         ready_conns
     }
@@ -517,14 +584,25 @@ impl Net {
         std::mem::take(&mut self.cores[core].timed_out)
     }
 
-    /// Sets the worker's deadline. An earlier one is kept, so that running an idle worker does not extend its wait.
+    /// Sets the worker's deadline. An earlier one is kept, so that running an idle worker does not
+    /// extend its wait.
     pub(super) fn set_deadline(&mut self, core: usize, deadline: Option<Deadline>) {
         let before = &mut self.cores[core].deadline;
-        *before = deadline.map(|deadline| before.filter(|before| before.at_ns < deadline.at_ns).unwrap_or(deadline));
+        *before = deadline.map(|deadline| {
+            before
+                .filter(|before| before.at_ns < deadline.at_ns)
+                .unwrap_or(deadline)
+        });
     }
 
     pub(super) fn wake(&mut self, wake_flag: &Arc<AtomicBool>) {
-        let Some(core) = self.cores.iter().position(|core| Arc::ptr_eq(&core.wake_flag, wake_flag)) else { return };
+        let Some(core) = self
+            .cores
+            .iter()
+            .position(|core| Arc::ptr_eq(&core.wake_flag, wake_flag))
+        else {
+            return;
+        };
         if !std::mem::replace(&mut self.cores[core].wake_scheduled, true) {
             self.schedule(self.options.wake_delay_ns.clone(), SimEvent::Wake { core });
         }
@@ -547,7 +625,8 @@ impl Net {
         self.links[link].server == ServerEnd::Closed
     }
 
-    /// Reads at most `bytes_max` bytes from the server's socket. The result is empty if nothing has arrived.
+    /// Reads at most `bytes_max` bytes from the server's socket. The result is empty if nothing has
+    /// arrived.
     pub(super) fn server_receive(&mut self, link: usize, bytes_max: usize) -> Vec<u8> {
         let count = self.links[link].to_server.arrived.len().min(bytes_max);
         let count = self.shortened(count);
@@ -616,9 +695,12 @@ impl Pipe {
     }
 }
 
-/// Removes the first `count` bytes. This copies whole slices, where `drain` would copy byte by byte.
+/// Removes the first `count` bytes. This copies whole slices, where `drain` would copy byte by
+/// byte.
 fn take_front(queue: &mut VecDeque<u8>, count: usize) -> Vec<u8> {
     let mut bytes = vec![0; count];
-    queue.read_exact(&mut bytes).expect("the queue has that many bytes");
+    queue
+        .read_exact(&mut bytes)
+        .expect("the queue has that many bytes");
     bytes
 }

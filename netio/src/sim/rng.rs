@@ -14,7 +14,8 @@ impl Rng {
         Rng { state: seed }
     }
 
-    /// Derives an independent RNG, so that draws in one part of a simulation do not shift those in another.
+    /// Derives an independent RNG, so that draws in one part of a simulation do not shift those in
+    /// another.
     pub fn fork(&mut self) -> Rng {
         Rng { state: self.bits() }
     }
@@ -81,7 +82,10 @@ mod tests {
         for _ in 0..7_000 {
             counts[rng.below(7) as usize] += 1;
         }
-        assert!(counts.iter().all(|count| (800..1200).contains(count)), "{counts:?}");
+        assert!(
+            counts.iter().all(|count| (800..1200).contains(count)),
+            "{counts:?}"
+        );
         assert!(!rng.one_in(0) && rng.one_in(1));
         let mut items: Vec<u32> = (0..100).collect();
         rng.shuffle(&mut items);

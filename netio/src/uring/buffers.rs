@@ -1,7 +1,8 @@
 //! The provided-buffer ring, from which the kernel picks a buffer when data arrives.
 //!
-//! The kernel consumes buffers in FIFO order, so offering all of them would cycle through the whole pool, touch every page and evict
-//! everything else from the cache. Only the most recently released few are offered. Their number doubles when several connections run out.
+//! The kernel consumes buffers in FIFO order, so offering all of them would cycle through the whole
+//! pool, touch every page and evict everything else from the cache. Only the most recently released
+//! few are offered. Their number doubles when several connections run out.
 
 use crate::kernel::BufferId;
 use crate::pool::{Pool, map_memory, unmap_memory};
@@ -49,7 +50,12 @@ impl Buffers {
         // SAFETY: the entries are page-aligned, zeroed, `count` in number, and stay mapped until
         // `Buffers` is dropped, which its owner does only after the ring was closed or emptied.
         unsafe {
-            ring.submitter().register_buf_ring_with_flags(buffers.entries.as_ptr() as u64, count, BUFFER_GROUP, 0)?;
+            ring.submitter().register_buf_ring_with_flags(
+                buffers.entries.as_ptr() as u64,
+                count,
+                BUFFER_GROUP,
+                0,
+            )?;
         }
         Ok(buffers)
     }
@@ -57,7 +63,10 @@ impl Buffers {
     /// Offers free slots to the kernel, up to the target.
     pub(super) fn offer(&mut self) {
         if std::mem::take(&mut self.ran_out) {
-            self.offered_target = self.offered_target.saturating_mul(2).min(self.entries_count);
+            self.offered_target = self
+                .offered_target
+                .saturating_mul(2)
+                .min(self.entries_count);
         }
         let tail_before = self.tail;
         while self.offered < self.offered_target
@@ -66,10 +75,11 @@ impl Buffers {
             self.write(slot);
         }
         if self.tail != tail_before {
-            // SAFETY: the first entry is initialised (mapped zeroed), and its last field is the ring's tail.
+            // SAFETY: the first entry is initialised (mapped zeroed), and its last field is the
+            // ring's tail.
             let tail = unsafe { BufRingEntry::tail(self.entries.as_ptr()) }.cast::<AtomicU16>();
-            // SAFETY: the field is two bytes, aligned, and shared with the kernel, hence the atomic; the
-            // release makes the entries visible before the tail that covers them.
+            // SAFETY: the field is two bytes, aligned, and shared with the kernel, hence the
+            // atomic; the release makes the entries visible before the tail that covers them.
             unsafe { (*tail).store(self.tail, Ordering::Release) };
         }
     }
@@ -77,8 +87,9 @@ impl Buffers {
     fn write(&mut self, slot: u16) {
         assert!(self.offered < self.entries_count);
         let index = usize::from(self.tail & (self.entries_count - 1));
-        // SAFETY: the index is below the number of mapped entries, and the kernel does not read entries
-        // beyond the tail it knows. Only address, length and id are written, never the tail's field.
+        // SAFETY: the index is below the number of mapped entries, and the kernel does not read
+        // entries beyond the tail it knows. Only address, length and id are written, never the
+        // tail's field.
         let entry = unsafe { &mut *self.entries.as_ptr().add(index) };
         entry.set_addr(self.pool.start(slot) as u64);
         entry.set_len(self.pool.slot_bytes() as u32);
@@ -125,7 +136,8 @@ impl Buffers {
 impl Drop for Buffers {
     fn drop(&mut self) {
         let bytes = usize::from(self.entries_count) * size_of::<BufRingEntry>();
-        // SAFETY: the range is what `map_memory` returned, and the owner's drop order ensures that the kernel no longer reads it.
+        // SAFETY: the range is what `map_memory` returned, and the owner's drop order ensures that
+        // the kernel no longer reads it.
         unsafe { unmap_memory(self.entries.cast(), bytes) };
     }
 }

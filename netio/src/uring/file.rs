@@ -1,8 +1,10 @@
-//! File reads, writes and syncs on the ring. The [`Files`](crate::files::Files) thread handles all other requests.
+//! File reads, writes and syncs on the ring. The [`Files`](crate::files::Files) thread handles all
+//! other requests.
 //!
-//! A durable write is a write linked to a data sync, so the kernel starts the sync without involving the worker. A short write breaks the
-//! link, and the remainder is resubmitted with a new sync. The result is reported only after both completions, so the kernel never
-//! references a buffer that was returned.
+//! A durable write is a write linked to a data sync, so the kernel starts the sync without
+//! involving the worker. A short write breaks the link, and the remainder is resubmitted with a new
+//! sync. The result is reported only after both completions, so the kernel never references a
+//! buffer that was returned.
 
 use super::{Resources, Uring, op, token};
 use crate::file::{Aligned, FileDone, FileFailure, FileRequest};
@@ -70,14 +72,27 @@ enum Next {
 impl Uring {
     /// Whether the request runs on the ring.
     pub(super) fn runs_on_ring(request: &FileRequest) -> bool {
-        matches!(request, FileRequest::Write { .. } | FileRequest::Read { .. } | FileRequest::Sync { .. })
+        matches!(
+            request,
+            FileRequest::Write { .. } | FileRequest::Read { .. } | FileRequest::Sync { .. }
+        )
     }
 
     pub(super) fn begin_operation(&mut self, job: Job) {
         let buffer_bytes = job.request.buffer_bytes();
         let (kind, at, buffer) = match job.request {
             FileRequest::Read { at, buffer, .. } => (Kind::Read, at, buffer),
-            FileRequest::Write { at, buffer, sync, .. } => (if sync { Kind::WriteAndSync } else { Kind::Write }, at, buffer),
+            FileRequest::Write {
+                at, buffer, sync, ..
+            } => (
+                if sync {
+                    Kind::WriteAndSync
+                } else {
+                    Kind::Write
+                },
+                at,
+                buffer,
+            ),
             FileRequest::Sync { .. } => (Kind::Sync, 0, Aligned::with_capacity(0)),
             other => unreachable!("{other:?} does not run on the ring"),
         };
@@ -100,12 +115,18 @@ impl Uring {
 
     /// Submits the remaining part of an operation.
     fn submit_operation(&mut self, id: OperationId) {
-        let Resources { ring, operations, .. } = &mut *self.resources;
-        let operation = operations.get_mut(id).expect("only live operations are submitted");
+        let Resources {
+            ring, operations, ..
+        } = &mut *self.resources;
+        let operation = operations
+            .get_mut(id)
+            .expect("only live operations are submitted");
         operation.partial_submits = ring.partial_submits();
         let transfer = operation.transfer(id);
         let sync = operation.syncs().then(|| {
-            let sync = opcode::Fsync::new(Fd(operation.file.as_raw_fd())).flags(FsyncFlags::DATASYNC).build();
+            let sync = opcode::Fsync::new(Fd(operation.file.as_raw_fd()))
+                .flags(FsyncFlags::DATASYNC)
+                .build();
             sync.user_data(operation_token(op::FILE_SYNC, id))
         });
         operation.in_flight = u8::from(transfer.is_some()) + u8::from(sync.is_some());
@@ -117,10 +138,20 @@ impl Uring {
     }
 
     /// Handles one completion of an operation.
-    pub(super) fn operation_completed(&mut self, op: u8, index: u32, result: i32, events: &mut Vec<Event>) {
+    pub(super) fn operation_completed(
+        &mut self,
+        op: u8,
+        index: u32,
+        result: i32,
+        events: &mut Vec<Event>,
+    ) {
         self.requests_in_flight -= 1;
-        let Resources { ring, operations, .. } = &mut *self.resources;
-        let id = operations.id_at(index).expect("an operation stays until its requests are complete");
+        let Resources {
+            ring, operations, ..
+        } = &mut *self.resources;
+        let id = operations
+            .id_at(index)
+            .expect("an operation stays until its requests are complete");
         let operation = operations.get_mut(id).expect("id_at returned a live ID");
         operation.in_flight -= 1;
         if op == op::FILE_SYNC {
@@ -138,7 +169,11 @@ impl Uring {
             }
             Next::Submit => self.submit_operation(id),
             Next::Finish(outcome) => {
-                let Operation { token, buffer_bytes, .. } = operations.remove(id).expect("id_at returned a live ID");
+                let Operation {
+                    token,
+                    buffer_bytes,
+                    ..
+                } = operations.remove(id).expect("id_at returned a live ID");
                 self.files.complete(token, buffer_bytes, outcome, events);
             }
         }
@@ -146,7 +181,13 @@ impl Uring {
 }
 
 fn operation_token(op: u8, id: OperationId) -> u64 {
-    token(op, crate::kernel::ConnId { index: id.index, generation: id.generation })
+    token(
+        op,
+        crate::kernel::ConnId {
+            index: id.index,
+            generation: id.generation,
+        },
+    )
 }
 
 /// Whether the error is transient.
@@ -168,8 +209,14 @@ impl Operation {
         }
         let count = rest.len() as u32;
         Some(match self.kind {
-            Kind::Read => opcode::Read::new(fd, rest.as_mut_ptr(), count).offset(at).build().user_data(operation_token(op::FILE_READ, id)),
-            _ => opcode::Write::new(fd, rest.as_ptr(), count).offset(at).build().user_data(operation_token(op::FILE_WRITE, id)),
+            Kind::Read => opcode::Read::new(fd, rest.as_mut_ptr(), count)
+                .offset(at)
+                .build()
+                .user_data(operation_token(op::FILE_READ, id)),
+            _ => opcode::Write::new(fd, rest.as_ptr(), count)
+                .offset(at)
+                .build()
+                .user_data(operation_token(op::FILE_WRITE, id)),
         })
     }
 
@@ -180,8 +227,14 @@ impl Operation {
             if should_retry(result) {
                 return Next::Submit;
             }
-            let step = if self.kind == Kind::Read { "read" } else { "write" };
-            let Ok(moved) = usize::try_from(result) else { return self.failed(step, io::Error::from_raw_os_error(-result)) };
+            let step = if self.kind == Kind::Read {
+                "read"
+            } else {
+                "write"
+            };
+            let Ok(moved) = usize::try_from(result) else {
+                return self.failed(step, io::Error::from_raw_os_error(-result));
+            };
             let whole = self.done + moved == self.buffer.len();
             let aligned = self.file.aligned_down(self.done + moved);
             let stuck = aligned == self.done && !whole;
@@ -189,7 +242,11 @@ impl Operation {
                 // An unaligned length means end of file.
                 let at_end = stuck || aligned != self.done + moved;
                 self.done += moved;
-                return if whole || at_end { self.succeeded() } else { Next::Submit };
+                return if whole || at_end {
+                    self.succeeded()
+                } else {
+                    Next::Submit
+                };
             }
             if stuck {
                 return self.failed(step, io::ErrorKind::WriteZero.into());
@@ -202,7 +259,12 @@ impl Operation {
         match synced {
             None => self.succeeded(),
             // A partial submit may have separated the write from its sync and broken the link.
-            Some(_) if self.partial_submits != partial_submits_now && self.kind == Kind::WriteAndSync => Next::Submit,
+            Some(_)
+                if self.partial_submits != partial_submits_now
+                    && self.kind == Kind::WriteAndSync =>
+            {
+                Next::Submit
+            }
             Some(0..) => self.succeeded(),
             Some(result) if should_retry(result) || result == -libc::ECANCELED => Next::Submit,
             Some(result) => self.failed("sync", io::Error::from_raw_os_error(-result)),
@@ -224,7 +286,11 @@ impl Operation {
     fn failed(&mut self, step: &'static str, cause: io::Error) -> Next {
         let failure = FileFailure::new(step, self.file.path(), cause);
         let buffer = std::mem::replace(&mut self.buffer, Aligned::with_capacity(0));
-        Next::Finish(Err(if self.kind == Kind::Sync { failure } else { failure.with_buffer(buffer) }))
+        Next::Finish(Err(if self.kind == Kind::Sync {
+            failure
+        } else {
+            failure.with_buffer(buffer)
+        }))
     }
 }
 
@@ -235,7 +301,8 @@ mod tests {
 
     /// A four-page operation after one submission completed with these results.
     fn after(kind: Kind, transferred: Option<i32>, synced: Option<i32>) -> (Operation, Next) {
-        let file = OpenFile::open_read_now(Path::new(env!("CARGO_MANIFEST_PATH"))).expect("the package manifest exists");
+        let file = OpenFile::open_read_now(Path::new(env!("CARGO_MANIFEST_PATH")))
+            .expect("the package manifest exists");
         let mut buffer = Aligned::with_capacity(4 * 4096);
         buffer.resize(if kind == Kind::Sync { 0 } else { 4 * 4096 });
         let mut operation = Operation {
@@ -264,57 +331,114 @@ mod tests {
 
     #[test]
     fn short_write_resumes_aligned_with_new_sync() {
-        let (mut operation, next) = after(Kind::WriteAndSync, Some(4096 + 100), Some(-libc::ECANCELED));
+        let (mut operation, next) =
+            after(Kind::WriteAndSync, Some(4096 + 100), Some(-libc::ECANCELED));
         assert!(matches!(next, Next::Submit));
         assert_eq!((operation.done, operation.synced), (4096, None));
-        assert!(operation.transfer(OperationId { index: 0, generation: 0 }).is_some() && operation.syncs());
+        assert!(
+            operation
+                .transfer(OperationId {
+                    index: 0,
+                    generation: 0
+                })
+                .is_some()
+                && operation.syncs()
+        );
         operation.transferred = Some(3 * 4096);
         operation.synced = Some(0);
-        let FileDone::Wrote { buffer } = outcome_of(operation.next(3)).unwrap() else { panic!("expected a write result") };
+        let FileDone::Wrote { buffer } = outcome_of(operation.next(3)).unwrap() else {
+            panic!("expected a write result")
+        };
         assert_eq!(buffer.len(), 4 * 4096);
     }
 
     #[test]
     fn cancelled_interrupted_or_unlinked_sync_is_retried() {
         for sync_result in [-libc::ECANCELED, -libc::EINTR, -libc::EAGAIN] {
-            let (mut operation, next) = after(Kind::WriteAndSync, Some(4 * 4096), Some(sync_result));
+            let (mut operation, next) =
+                after(Kind::WriteAndSync, Some(4 * 4096), Some(sync_result));
             assert!(matches!(next, Next::Submit), "{sync_result}");
-            assert!(operation.transfer(OperationId { index: 0, generation: 0 }).is_none(), "only the sync is left");
+            assert!(
+                operation
+                    .transfer(OperationId {
+                        index: 0,
+                        generation: 0
+                    })
+                    .is_none(),
+                "only the sync is left"
+            );
         }
         let (mut operation, _) = after(Kind::WriteAndSync, None, None);
         (operation.transferred, operation.synced) = (Some(4 * 4096), Some(0));
-        assert!(matches!(operation.next(4), Next::Submit), "the write was submitted without its sync");
+        assert!(
+            matches!(operation.next(4), Next::Submit),
+            "the write was submitted without its sync"
+        );
         operation.partial_submits = 4;
         operation.synced = Some(0);
-        assert!(matches!(outcome_of(operation.next(4)), Ok(FileDone::Wrote { .. })));
+        assert!(matches!(
+            outcome_of(operation.next(4)),
+            Ok(FileDone::Wrote { .. })
+        ));
     }
 
     #[test]
     fn errors_name_their_step_and_return_the_buffer() {
-        let (_, next) = after(Kind::WriteAndSync, Some(-libc::ENOSPC), Some(-libc::ECANCELED));
+        let (_, next) = after(
+            Kind::WriteAndSync,
+            Some(-libc::ENOSPC),
+            Some(-libc::ECANCELED),
+        );
         let failure = outcome_of(next).unwrap_err();
-        assert_eq!((failure.step, failure.cause.raw_os_error(), failure.buffer.unwrap().len()), ("write", Some(libc::ENOSPC), 4 * 4096));
+        assert_eq!(
+            (
+                failure.step,
+                failure.cause.raw_os_error(),
+                failure.buffer.unwrap().len()
+            ),
+            ("write", Some(libc::ENOSPC), 4 * 4096)
+        );
         let (_, next) = after(Kind::WriteAndSync, Some(4 * 4096), Some(-libc::EIO));
         let failure = outcome_of(next).unwrap_err();
-        assert_eq!((failure.step, failure.cause.raw_os_error(), failure.buffer.is_some()), ("sync", Some(libc::EIO), true));
+        assert_eq!(
+            (
+                failure.step,
+                failure.cause.raw_os_error(),
+                failure.buffer.is_some()
+            ),
+            ("sync", Some(libc::EIO), true)
+        );
         let (_, next) = after(Kind::Sync, None, Some(-libc::EIO));
         let failure = outcome_of(next).unwrap_err();
         assert_eq!((failure.step, failure.buffer.is_none()), ("sync", true));
         let (_, next) = after(Kind::Write, Some(100), None);
-        assert_eq!(outcome_of(next).unwrap_err().cause.kind(), io::ErrorKind::WriteZero, "less than a sector is no progress");
+        assert_eq!(
+            outcome_of(next).unwrap_err().cause.kind(),
+            io::ErrorKind::WriteZero,
+            "less than a sector is no progress"
+        );
     }
 
     #[test]
     fn read_stops_at_end_of_file() {
-        for (got, finished) in [(4 * 4096, true), (0, true), (4096 + 1, true), (2 * 4096, false)] {
+        for (got, finished) in [
+            (4 * 4096, true),
+            (0, true),
+            (4096 + 1, true),
+            (2 * 4096, false),
+        ] {
             let (mut operation, next) = after(Kind::Read, Some(got), None);
             if finished {
-                let FileDone::Read { buffer } = outcome_of(next).unwrap() else { panic!("expected a read result") };
+                let FileDone::Read { buffer } = outcome_of(next).unwrap() else {
+                    panic!("expected a read result")
+                };
                 assert_eq!(buffer.len(), got as usize);
             } else {
                 assert!(matches!(next, Next::Submit));
                 operation.transferred = Some(0);
-                let FileDone::Read { buffer } = outcome_of(operation.next(3)).unwrap() else { panic!("expected a read result") };
+                let FileDone::Read { buffer } = outcome_of(operation.next(3)).unwrap() else {
+                    panic!("expected a read result")
+                };
                 assert_eq!(buffer.len(), got as usize);
             }
         }

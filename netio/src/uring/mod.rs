@@ -1,21 +1,29 @@
 //! The io_uring backend: one ring per worker, entered once per event-loop iteration.
 //!
 //! Guarantees beyond those of the trait:
-//! - Accepts and receives are multishot, and receives use a provided-buffer ring. In the steady state, one system call per iteration covers
-//!   the receives of all connections, and an idle connection owns no buffer.
-//! - A worker that has just served many clients waits up to 20 microseconds for several completions. It wakes less often, and the cost of
-//!   an iteration is amortized over more requests.
-//! - A direct `send` bypasses the ring, because that is cheaper than a submission when the socket has space. Only the remainder of a
-//!   partial send is submitted.
-//! - File reads, writes and syncs use the same ring. Other file operations block, so they run on a separate thread.
-//! - A connection's slot, descriptor and pending send stay alive until every request that references them completes, as do a file and its
-//!   buffer. Completions carry the operation, generation and index, so they are never misattributed.
-//! - An empty buffer pool pauses receiving, and descriptor exhaustion pauses accepting. Neither busy-loops or loses data.
-//! - When the process is killed, peers see the close one or two kernel ticks late (4 to 8 ms at 250 Hz), whereas with epoll they see it
-//!   immediately. An in-flight request holds the last reference to the socket, and the kernel thread that cancels it defers the close.
-//!   Registered files take longer still. Only a ring with a polling thread closes immediately, at the cost of an extra thread per worker.
+//! - Accepts and receives are multishot, and receives use a provided-buffer ring. In the steady
+//!   state, one system call per iteration covers the receives of all connections, and an idle
+//!   connection owns no buffer.
+//! - A worker that has just served many clients waits up to 20 microseconds for several
+//!   completions. It wakes less often, and the cost of an iteration is amortized over more
+//!   requests.
+//! - A direct `send` bypasses the ring, because that is cheaper than a submission when the socket
+//!   has space. Only the remainder of a partial send is submitted.
+//! - File reads, writes and syncs use the same ring. Other file operations block, so they run on a
+//!   separate thread.
+//! - A connection's slot, descriptor and pending send stay alive until every request that
+//!   references them completes, as do a file and its buffer. Completions carry the operation,
+//!   generation and index, so they are never misattributed.
+//! - An empty buffer pool pauses receiving, and descriptor exhaustion pauses accepting. Neither
+//!   busy-loops or loses data.
+//! - When the process is killed, peers see the close one or two kernel ticks late (4 to 8 ms at 250
+//!   Hz), whereas with epoll they see it immediately. An in-flight request holds the last reference
+//!   to the socket, and the kernel thread that cancels it defers the close. Registered files take
+//!   longer still. Only a ring with a polling thread closes immediately, at the cost of an extra
+//!   thread per worker.
 //!
-//! Nothing is allocated per event. Slots, queues and lists grow to their high-water mark and stay there.
+//! Nothing is allocated per event. Slots, queues and lists grow to their high-water mark and stay
+//! there.
 
 mod buffers;
 mod file;
@@ -29,7 +37,9 @@ use crate::eventfd::EventFd;
 use crate::facts::{Facts, kernel_release};
 use crate::file::FileRequest;
 use crate::files::Files;
-use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
+use crate::kernel::{
+    BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
+};
 use crate::listener::Listener;
 use crate::options::Options;
 use crate::slab::Slab;
@@ -53,7 +63,8 @@ use std::time::Duration;
 
 /// One worker's io_uring instance. Only the thread that opened it may use it.
 pub struct Uring {
-    /// Everything the kernel may write to during a request. Leaked on drop if the requests cannot be cancelled.
+    /// Everything the kernel may write to during a request. Leaked on drop if the requests cannot
+    /// be cancelled.
     resources: ManuallyDrop<Resources>,
     shared: Arc<Shared>,
     wake_targets: Vec<Arc<Shared>>,
@@ -61,7 +72,8 @@ pub struct Uring {
     listeners: Vec<Acceptor>,
     /// FIFO of connections waiting for a receive buffer.
     starved: VecDeque<ConnId>,
-    /// Connections whose receive has ended. The next one starts with the next `turn`, so that the worker can read directly until then.
+    /// Connections whose receive has ended. The next one starts with the next `turn`, so that the
+    /// worker can read directly until then.
     unarmed: Vec<ConnId>,
     /// Events queued for the next `turn`.
     ready: Vec<Event>,
@@ -92,7 +104,8 @@ struct Resources {
     wake_count: Box<u64>,
 }
 
-/// A large request often ends in a short receive, which does not show that the next request is small.
+/// A large request often ends in a short receive, which does not show that the next request is
+/// small.
 const SINGLE_SHOTS_AFTER_DIRECT_READ: u8 = 8;
 
 struct Conn {
@@ -102,8 +115,9 @@ struct Conn {
     receive_armed: bool,
     /// Receiving is not paused.
     receive_wanted: bool,
-    /// Receive one buffer at a time until this many have come back nearly empty. Set for new connections and those paused for sending too
-    /// much, where a multishot receive would fill the whole pool before a pause takes effect, and for those that the worker reads directly.
+    /// Receive one buffer at a time until this many have come back nearly empty. Set for new
+    /// connections and those paused for sending too much, where a multishot receive would fill the
+    /// whole pool before a pause takes effect, and for those that the worker reads directly.
     single_shots: u8,
     /// The stream has ended and is never read again.
     ended: bool,
@@ -140,8 +154,8 @@ struct Shared {
 #[derive(Clone, Debug)]
 pub struct UringWaker(Arc<Shared>);
 
-/// How long accepting pauses when the process or the system runs out of descriptors. Short enough for the backlog to hold new connections,
-/// and long enough for retries to cost nothing.
+/// How long accepting pauses when the process or the system runs out of descriptors. Short enough
+/// for the backlog to hold new connections, and long enough for retries to cost nothing.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum size of one send request. The result must fit in 31 bits.
 const SEND_BYTES_MAX: usize = 1 << 30;
@@ -172,7 +186,13 @@ const fn token(op: u8, id: ConnId) -> u64 {
 }
 
 const fn token_plain(op: u8, index: u32) -> u64 {
-    token(op, ConnId { index, generation: 0 })
+    token(
+        op,
+        ConnId {
+            index,
+            generation: 0,
+        },
+    )
 }
 
 impl Uring {
@@ -182,13 +202,26 @@ impl Uring {
         options.assert_valid();
         let refused = |step: &'static str| move |cause: io::Error| Refused::new(step, cause);
         let mut ring = Ring::set_up(options.without).map_err(refused("set up a ring"))?;
-        let buffers = Buffers::register(ring.inner(), options.receive_buffers, options.receive_buffer_bytes)
-            .map_err(refused("register a provided-buffer ring"))?;
+        let buffers = Buffers::register(
+            ring.inner(),
+            options.receive_buffers,
+            options.receive_buffer_bytes,
+        )
+        .map_err(refused("register a provided-buffer ring"))?;
         let wake_fd = EventFd::new(0).map_err(refused("open an eventfd"))?;
-        let shared = Arc::new(Shared { wake_fd, ring_fd: AtomicI32::new(ring.fd()) });
+        let shared = Arc::new(Shared {
+            wake_fd,
+            ring_fd: AtomicI32::new(ring.fd()),
+        });
         ring.capabilities.multishot_receive = false;
         let mut kernel = Uring {
-            resources: ManuallyDrop::new(Resources { ring, buffers, conns: Slab::new(), operations: Slab::new(), wake_count: Box::new(0) }),
+            resources: ManuallyDrop::new(Resources {
+                ring,
+                buffers,
+                conns: Slab::new(),
+                operations: Slab::new(),
+                wake_count: Box::new(0),
+            }),
             files: Files::new(UringWaker(Arc::clone(&shared))),
             shared,
             wake_targets: Vec::new(),
@@ -203,12 +236,19 @@ impl Uring {
             expected: 1,
             dropping: false,
             now: Now::from_system(),
-            facts: Facts { backend: "io_uring", release: kernel_release(), stepped_down: None, features: Vec::new() },
+            facts: Facts {
+                backend: "io_uring",
+                release: kernel_release(),
+                stepped_down: None,
+                features: Vec::new(),
+            },
             options,
             _one_thread: PhantomData,
         };
         if !kernel.options.without.multishot {
-            let found = kernel.probe_multishot_receive().map_err(refused("receive"))?;
+            let found = kernel
+                .probe_multishot_receive()
+                .map_err(refused("receive"))?;
             kernel.resources.ring.capabilities.multishot_receive = found;
         }
         kernel.facts.features = kernel.resources.ring.capabilities.features();
@@ -216,7 +256,8 @@ impl Uring {
         Ok(kernel)
     }
 
-    /// Detects multishot receive by trying it, because neither the version number nor the opcode probe reveals it.
+    /// Detects multishot receive by trying it, because neither the version number nor the opcode
+    /// probe reveals it.
     fn probe_multishot_receive(&mut self) -> io::Result<bool> {
         let (ours, peer) = UnixStream::pair()?;
         self.resources.buffers.offer();
@@ -227,7 +268,9 @@ impl Uring {
         let mut found = false;
         // Expect one completion for the byte and one for EOF, or a single error if unsupported.
         while self.requests_in_flight > 0 {
-            self.resources.ring.enter(Wait::AtMost(Duration::from_secs(1)), 1)?;
+            self.resources
+                .ring
+                .enter(Wait::AtMost(Duration::from_secs(1)), 1)?;
             while let Some(completion) = self.resources.ring.pop() {
                 let more = cqueue::more(completion.flags());
                 self.requests_in_flight -= usize::from(!more);
@@ -243,13 +286,15 @@ impl Uring {
     /// Queues a request. Drop waits for the final completion of each `counted` request.
     fn push(&mut self, entry: squeue::Entry, counted: bool) {
         self.requests_in_flight += usize::from(counted);
-        // SAFETY: receives point only into the pool, sends into a buffer that stays in its slot until completion, file transfers into a
-        // buffer that stays in its operation, and the eventfd read into `wake_count`. All of these are in `resources`, which is freed only
-        // when no request is in flight. Cancels, syncs and ring messages carry no pointers.
+        // SAFETY: receives point only into the pool, sends into a buffer that stays in its slot
+        // until completion, file transfers into a buffer that stays in its operation, and the
+        // eventfd read into `wake_count`. All of these are in `resources`, which is freed only when
+        // no request is in flight. Cancels, syncs and ring messages carry no pointers.
         unsafe { self.resources.ring.push(entry) };
     }
 
-    /// Queues two linked requests, so that the second starts after the first completes. Both are counted.
+    /// Queues two linked requests, so that the second starts after the first completes. Both are
+    /// counted.
     fn push_linked(&mut self, entries: [squeue::Entry; 2]) {
         self.requests_in_flight += entries.len();
         // SAFETY: as above.
@@ -259,34 +304,56 @@ impl Uring {
     /// Queues a request whose completion matters only on failure.
     fn push_unwatched(&mut self, entry: squeue::Entry) {
         let skip = self.resources.ring.capabilities.skip_success;
-        let flags = if skip { squeue::Flags::SKIP_SUCCESS } else { squeue::Flags::empty() };
+        let flags = if skip {
+            squeue::Flags::SKIP_SUCCESS
+        } else {
+            squeue::Flags::empty()
+        };
         self.push(entry.flags(flags), false);
     }
 
     fn arm_wake_read(&mut self) {
         let into = &raw mut *self.resources.wake_count;
-        let read = opcode::Read::new(Fd(self.shared.wake_fd.fd()), into.cast(), size_of::<u64>() as u32).build();
+        let read = opcode::Read::new(
+            Fd(self.shared.wake_fd.fd()),
+            into.cast(),
+            size_of::<u64>() as u32,
+        )
+        .build();
         self.push(read.user_data(token_plain(op::WAKE_READ, 0)), true);
     }
 
     fn arm_accept(&mut self, index: usize) {
         let acceptor = &mut self.listeners[index];
-        let Some(listener) = &acceptor.listener else { return };
+        let Some(listener) = &acceptor.listener else {
+            return;
+        };
         assert!(!acceptor.armed && !acceptor.stopping);
         acceptor.armed = true;
         acceptor.retry_at = None;
         let fd = Fd(listener.fd());
         let accept = if acceptor.multishot {
-            opcode::AcceptMulti::new(fd).flags(libc::SOCK_CLOEXEC).build()
+            opcode::AcceptMulti::new(fd)
+                .flags(libc::SOCK_CLOEXEC)
+                .build()
         } else {
-            opcode::Accept::new(fd, std::ptr::null_mut(), std::ptr::null_mut()).flags(libc::SOCK_CLOEXEC).build()
+            opcode::Accept::new(fd, std::ptr::null_mut(), std::ptr::null_mut())
+                .flags(libc::SOCK_CLOEXEC)
+                .build()
         };
-        self.push(accept.user_data(token_plain(op::ACCEPT, index as u32)), true);
+        self.push(
+            accept.user_data(token_plain(op::ACCEPT, index as u32)),
+            true,
+        );
     }
 
     fn arm_receive(&mut self, id: ConnId) {
         let can_multishot = self.resources.ring.capabilities.multishot_receive;
-        let conn = self.resources.conns.get_mut(id).expect("only live connections are armed");
+        let conn = self
+            .resources
+            .conns
+            .get_mut(id)
+            .expect("only live connections are armed");
         assert!(!conn.receive_armed && !conn.closing && !conn.ended);
         let multishot = can_multishot && conn.single_shots == 0;
         conn.receive_armed = true;
@@ -304,11 +371,17 @@ impl Uring {
     }
 
     fn arm_send(&mut self, id: ConnId) {
-        let conn = self.resources.conns.get(id).expect("only live connections send");
+        let conn = self
+            .resources
+            .conns
+            .get(id)
+            .expect("only live connections send");
         let pending_send = conn.pending_send.as_ref().expect("a send is pending");
         let unsent = &pending_send.bytes[pending_send.sent..];
         let bytes = unsent.len().min(SEND_BYTES_MAX) as u32;
-        let send = opcode::Send::new(Fd(conn.fd.as_raw_fd()), unsent.as_ptr(), bytes).flags(SEND_FLAGS).build();
+        let send = opcode::Send::new(Fd(conn.fd.as_raw_fd()), unsent.as_ptr(), bytes)
+            .flags(SEND_FLAGS)
+            .build();
         self.push(send.user_data(token(op::SEND, id)), true);
     }
 
@@ -338,14 +411,16 @@ impl Uring {
                 self.accepted(index, result, last, events);
             }
             op::CANCEL => {
-                // ENOENT: the request already completed, or is between two receives, where a cancel cannot find it. Any other error on a
-                // closing connection means that the request is still running, and shutting down the socket completes it.
+                // ENOENT: the request already completed, or is between two receives, where a cancel
+                // cannot find it. Any other error on a closing connection means that the request is
+                // still running, and shutting down the socket completes it.
                 let gone = result >= 0 || result == -libc::ENOENT;
                 if let Some(id) = self.find(user_data)
                     && let Some(conn) = self.resources.conns.get(id)
                 {
                     if conn.closing && !gone {
-                        // SAFETY: shutdown takes no pointers; the descriptor is open as long as its slot.
+                        // SAFETY: shutdown takes no pointers; the descriptor is open as long as its
+                        // slot.
                         unsafe { libc::shutdown(conn.fd.as_raw_fd(), libc::SHUT_RDWR) };
                     } else if !conn.receive_wanted && conn.receive_armed && result < 0 {
                         // Retry, so that a peer that sends continuously cannot evade the pause.
@@ -364,7 +439,9 @@ impl Uring {
                     self.wake_targets[index as usize].wake_fd.notify();
                 }
             }
-            op @ (op::FILE_READ | op::FILE_WRITE | op::FILE_SYNC) => self.operation_completed(op, index, result, events),
+            op @ (op::FILE_READ | op::FILE_WRITE | op::FILE_SYNC) => {
+                self.operation_completed(op, index, result, events)
+            }
             other => unreachable!("completion for unknown operation {other}"),
         }
     }
@@ -375,14 +452,19 @@ impl Uring {
         (id.generation & GENERATION_MASK == generation).then_some(id)
     }
 
-    /// The connection of a receive or send completion. Its slot is kept until that completion arrives.
+    /// The connection of a receive or send completion. Its slot is kept until that completion
+    /// arrives.
     fn conn_of(&self, user_data: u64) -> ConnId {
-        self.find(user_data).expect("a slot stays until its requests are complete")
+        self.find(user_data)
+            .expect("a slot stays until its requests are complete")
     }
 
     fn received(&mut self, id: ConnId, result: i32, flags: u32, events: &mut Vec<Event>) {
         let resources = &mut *self.resources;
-        let conn = resources.conns.get_mut(id).expect("the caller looked up the connection");
+        let conn = resources
+            .conns
+            .get_mut(id)
+            .expect("the caller looked up the connection");
         let slot = cqueue::buffer_select(flags);
         if !cqueue::more(flags) {
             conn.receive_armed = false;
@@ -398,14 +480,20 @@ impl Uring {
         match result {
             1.. => {
                 let slot = slot.expect("bytes arrive in a provided buffer");
-                // A nearly empty buffer means that the socket is drained. A half-full one may be only a brief gap in a burst.
-                conn.single_shots = conn.single_shots.saturating_sub(u8::from((result as u32) < self.options.receive_buffer_bytes / 8));
+                // A nearly empty buffer means that the socket is drained. A half-full one may be
+                // only a brief gap in a burst.
+                conn.single_shots = conn.single_shots.saturating_sub(u8::from(
+                    (result as u32) < self.options.receive_buffer_bytes / 8,
+                ));
                 let buffer = resources.buffers.lend(slot, result as usize);
                 events.push(Event::Received { conn: id, buffer });
             }
             0 => {
                 conn.ended = true;
-                events.push(Event::Ended { conn: id, error: None });
+                events.push(Event::Ended {
+                    conn: id,
+                    error: None,
+                });
             }
             _ => match -result {
                 libc::ENOBUFS => {
@@ -413,7 +501,8 @@ impl Uring {
                         conn.starved = true;
                         self.starved.push_back(id);
                     }
-                    // One connection can fill any number of buffers, and growth would take memory from keys for good.
+                    // One connection can fill any number of buffers, and growth would take memory
+                    // from keys for good.
                     if self.starved.len() > 1 {
                         resources.buffers.ran_out();
                     }
@@ -421,7 +510,10 @@ impl Uring {
                 libc::ECANCELED | libc::EINTR | libc::EAGAIN => {}
                 errno => {
                     conn.ended = true;
-                    events.push(Event::Ended { conn: id, error: Some(io::Error::from_raw_os_error(errno).kind()) });
+                    events.push(Event::Ended {
+                        conn: id,
+                        error: Some(io::Error::from_raw_os_error(errno).kind()),
+                    });
                 }
             },
         }
@@ -431,8 +523,15 @@ impl Uring {
     }
 
     fn sent(&mut self, id: ConnId, result: i32, events: &mut Vec<Event>) {
-        let conn = self.resources.conns.get_mut(id).expect("the caller looked up the connection");
-        let pending_send = conn.pending_send.as_mut().expect("a send completion has a pending send");
+        let conn = self
+            .resources
+            .conns
+            .get_mut(id)
+            .expect("the caller looked up the connection");
+        let pending_send = conn
+            .pending_send
+            .as_mut()
+            .expect("a send completion has a pending send");
         let result = if conn.closing {
             Err(io::ErrorKind::ConnectionAborted)
         } else if result > 0 {
@@ -452,7 +551,11 @@ impl Uring {
         let PendingSend { bytes, .. } = conn.pending_send.take().expect("checked above");
         let closing = conn.closing;
         self.pending_send_bytes -= if closing { 0 } else { bytes.capacity() };
-        events.push(Event::SentRest { conn: id, bytes, result });
+        events.push(Event::SentRest {
+            conn: id,
+            bytes,
+            result,
+        });
         if closing {
             self.finish_close(id);
         }
@@ -473,14 +576,19 @@ impl Uring {
             // A connection accepted while the listener is stopping is still served.
             if !self.dropping {
                 let id = self.begin_receiving(fd);
-                events.push(Event::Accepted { listener: ListenerId(index), conn: id });
+                events.push(Event::Accepted {
+                    listener: ListenerId(index),
+                    conn: id,
+                });
             }
         }
         if stopping || !last {
             return;
         }
         match -result {
-            ..=0 | libc::EINTR | libc::EAGAIN | libc::ECONNABORTED | libc::ECANCELED => self.arm_accept(index as usize),
+            ..=0 | libc::EINTR | libc::EAGAIN | libc::ECONNABORTED | libc::ECANCELED => {
+                self.arm_accept(index as usize)
+            }
             libc::EINVAL if self.listeners[index as usize].multishot => {
                 self.listeners[index as usize].multishot = false;
                 self.arm_accept(index as usize);
@@ -517,7 +625,11 @@ impl Uring {
 
     /// Closes the descriptor of a closing connection once no request references it.
     fn finish_close(&mut self, id: ConnId) {
-        let conn = self.resources.conns.get(id).expect("closing connections keep their slot");
+        let conn = self
+            .resources
+            .conns
+            .get(id)
+            .expect("closing connections keep their slot");
         assert!(conn.closing);
         if !conn.receive_armed && conn.pending_send.is_none() {
             self.resources.conns.remove(id);
@@ -527,7 +639,9 @@ impl Uring {
     /// Resumes as many starved connections as there are offered buffers.
     fn resume_starved(&mut self) {
         for _ in 0..self.resources.buffers.offered_count() {
-            let Some(id) = self.starved.pop_front() else { return };
+            let Some(id) = self.starved.pop_front() else {
+                return;
+            };
             // The connection may have been closed since.
             if let Some(conn) = self.resources.conns.get_mut(id) {
                 conn.starved = false;
@@ -540,7 +654,11 @@ impl Uring {
 
     /// Resumes listeners whose pause has elapsed. Returns when the next pause ends.
     fn resume_accepting(&mut self) -> Option<MonotonicNs> {
-        if self.listeners.iter().all(|acceptor| acceptor.retry_at.is_none()) {
+        if self
+            .listeners
+            .iter()
+            .all(|acceptor| acceptor.retry_at.is_none())
+        {
             return None;
         }
         let now = Now::from_system().monotonic;
@@ -549,7 +667,10 @@ impl Uring {
                 self.arm_accept(index);
             }
         }
-        self.listeners.iter().filter_map(|acceptor| acceptor.retry_at).min()
+        self.listeners
+            .iter()
+            .filter_map(|acceptor| acceptor.retry_at)
+            .min()
     }
 
     fn open_conn(&self, id: ConnId) -> Option<&Conn> {
@@ -581,7 +702,11 @@ impl Kernel for Uring {
     }
 
     fn listener_addr(&self, listener: ListenerId) -> Option<SocketAddr> {
-        self.listeners.get(listener.0 as usize)?.listener.as_ref()?.addr()
+        self.listeners
+            .get(listener.0 as usize)?
+            .listener
+            .as_ref()?
+            .addr()
     }
 
     fn adopt(&mut self, socket: OwnedFd) -> Option<ConnId> {
@@ -589,7 +714,11 @@ impl Kernel for Uring {
     }
 
     fn detach(&mut self, conn: ConnId) -> Option<OwnedFd> {
-        let open = self.resources.conns.get_mut(conn).filter(|open| !open.closing && !open.ended && open.pending_send.is_none())?;
+        let open = self
+            .resources
+            .conns
+            .get_mut(conn)
+            .filter(|open| !open.closing && !open.ended && open.pending_send.is_none())?;
         if open.receive_armed || !open.fd.unshare() {
             self.pause_receive(conn);
             return None;
@@ -628,8 +757,14 @@ impl Kernel for Uring {
             self.resume_starved();
         }
         let accept_at = self.resume_accepting();
-        let known = !self.ready.is_empty() || self.files.has_done() || self.resources.ring.has_completions();
-        let wait = if known { Wait::Poll } else { wait.no_later_than(accept_at) };
+        let known = !self.ready.is_empty()
+            || self.files.has_done()
+            || self.resources.ring.has_completions();
+        let wait = if known {
+            Wait::Poll
+        } else {
+            wait.no_later_than(accept_at)
+        };
         self.resources.ring.enter(wait, self.expected)?;
         self.now = Now::from_system();
         let events_max = events.len() + self.options.events_per_turn_max;
@@ -642,9 +777,13 @@ impl Kernel for Uring {
             self.complete(&completion, events);
             completed += 1;
         }
-        // Request-response clients that were served together send again at about the same time, so batch their completions. Completions
-        // from a disk or another worker arrive singly.
-        self.expected = if self.woken_this_iteration || self.files.is_busy() { 1 } else { completed as u32 / 2 };
+        // Request-response clients that were served together send again at about the same time, so
+        // batch their completions. Completions from a disk or another worker arrive singly.
+        self.expected = if self.woken_this_iteration || self.files.is_busy() {
+            1
+        } else {
+            completed as u32 / 2
+        };
         Ok(())
     }
 
@@ -658,25 +797,50 @@ impl Kernel for Uring {
     }
 
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent {
-        let Some(open) = self.open_conn(conn) else { return Sent::Gone };
-        assert!(open.pending_send.is_none(), "direct send while a send is pending");
+        let Some(open) = self.open_conn(conn) else {
+            return Sent::Gone;
+        };
+        assert!(
+            open.pending_send.is_none(),
+            "direct send while a send is pending"
+        );
         send_now(&open.fd, bytes)
     }
 
     fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
-        let Some(open) = self.open_conn(conn) else { return Sent::Gone };
-        assert!(open.pending_send.is_none(), "direct send while a send is pending");
+        let Some(open) = self.open_conn(conn) else {
+            return Sent::Gone;
+        };
+        assert!(
+            open.pending_send.is_none(),
+            "direct send while a send is pending"
+        );
         send_parts_now(&open.fd, parts)
     }
 
     #[inline]
     fn share_socket(&mut self, conn: ConnId) -> Option<SharedSocket> {
-        Some(self.resources.conns.get_mut(conn).filter(|open| !open.closing)?.fd.share())
+        Some(
+            self.resources
+                .conns
+                .get_mut(conn)
+                .filter(|open| !open.closing)?
+                .fd
+                .share(),
+        )
     }
 
     fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
-        let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing && !open.ended) else { return 0 };
-        let was_single_shot = std::mem::replace(&mut open.single_shots, SINGLE_SHOTS_AFTER_DIRECT_READ) > 0;
+        let Some(open) = self
+            .resources
+            .conns
+            .get_mut(conn)
+            .filter(|open| !open.closing && !open.ended)
+        else {
+            return 0;
+        };
+        let was_single_shot =
+            std::mem::replace(&mut open.single_shots, SINGLE_SHOTS_AFTER_DIRECT_READ) > 0;
         if !open.receive_armed {
             return append_now(&open.fd, into, bytes_max);
         }
@@ -688,10 +852,22 @@ impl Kernel for Uring {
 
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize) {
         assert!(from <= bytes.len());
-        let open = self.resources.conns.get_mut(conn).filter(|open| !open.closing);
+        let open = self
+            .resources
+            .conns
+            .get_mut(conn)
+            .filter(|open| !open.closing);
         let (Some(open), true) = (open, from < bytes.len()) else {
-            let result = if from == bytes.len() { Ok(()) } else { Err(io::ErrorKind::NotConnected) };
-            return self.ready.push(Event::SentRest { conn, bytes, result });
+            let result = if from == bytes.len() {
+                Ok(())
+            } else {
+                Err(io::ErrorKind::NotConnected)
+            };
+            return self.ready.push(Event::SentRest {
+                conn,
+                bytes,
+                result,
+            });
         };
         assert!(open.pending_send.is_none(), "a send is already pending");
         self.pending_send_bytes += bytes.capacity();
@@ -700,7 +876,14 @@ impl Kernel for Uring {
     }
 
     fn pause_receive(&mut self, conn: ConnId) {
-        let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing) else { return };
+        let Some(open) = self
+            .resources
+            .conns
+            .get_mut(conn)
+            .filter(|open| !open.closing)
+        else {
+            return;
+        };
         let wanted = std::mem::replace(&mut open.receive_wanted, false);
         open.single_shots = open.single_shots.max(1);
         if wanted && open.receive_armed {
@@ -709,7 +892,14 @@ impl Kernel for Uring {
     }
 
     fn resume_receive(&mut self, conn: ConnId) {
-        let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing) else { return };
+        let Some(open) = self
+            .resources
+            .conns
+            .get_mut(conn)
+            .filter(|open| !open.closing)
+        else {
+            return;
+        };
         open.receive_wanted = true;
         // If the cancelled receive is still in flight, its completion arms the next one.
         if open.may_arm() {
@@ -718,10 +908,21 @@ impl Kernel for Uring {
     }
 
     fn close(&mut self, conn: ConnId) {
-        let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing) else { return };
+        let Some(open) = self
+            .resources
+            .conns
+            .get_mut(conn)
+            .filter(|open| !open.closing)
+        else {
+            return;
+        };
         open.closing = true;
-        // The buffer is freed when the cancellation completes. Counting it until then would evict keys for nothing.
-        self.pending_send_bytes -= open.pending_send.as_ref().map_or(0, |send| send.bytes.capacity());
+        // The buffer is freed when the cancellation completes. Counting it until then would evict
+        // keys for nothing.
+        self.pending_send_bytes -= open
+            .pending_send
+            .as_ref()
+            .map_or(0, |send| send.bytes.capacity());
         let (receiving, sending) = (open.receive_armed, open.pending_send.is_some());
         if receiving {
             self.cancel(op::RECEIVE, conn);
@@ -746,7 +947,10 @@ impl Kernel for Uring {
         true
     }
 
-    fn blocking_file(&self, file: crate::FileId) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
+    fn blocking_file(
+        &self,
+        file: crate::FileId,
+    ) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
         self.files.blocking_file(file)
     }
 
@@ -791,12 +995,16 @@ impl Kernel for Uring {
             return target.wake_fd.notify();
         }
         // There is one entry per worker, so a linear search is fast enough.
-        let known = self.wake_targets.iter().position(|known| Arc::ptr_eq(known, target));
+        let known = self
+            .wake_targets
+            .iter()
+            .position(|known| Arc::ptr_eq(known, target));
         let index = known.unwrap_or_else(|| {
             self.wake_targets.push(Arc::clone(target));
             self.wake_targets.len() - 1
         });
-        let message = opcode::MsgRingData::new(Fd(target_fd), 0, token_plain(op::WOKEN, 0), None).build();
+        let message =
+            opcode::MsgRingData::new(Fd(target_fd), 0, token_plain(op::WOKEN, 0), None).build();
         self.push_unwatched(message.user_data(token_plain(op::WAKE, index as u32)));
     }
 
@@ -826,10 +1034,17 @@ impl Drop for Uring {
         }
         let cancel = opcode::AsyncCancel2::new(CancelBuilder::any()).build();
         self.push_unwatched(cancel.user_data(token_plain(op::CANCEL, u32::MAX)));
-        // Cancelled requests complete on the next enter. The one-second limit allows for a heavily loaded machine.
+        // Cancelled requests complete on the next enter. The one-second limit allows for a heavily
+        // loaded machine.
         let mut events = Vec::new();
         for _ in 0..100 {
-            if self.requests_in_flight == 0 || self.resources.ring.enter(Wait::AtMost(Duration::from_millis(10)), 1).is_err() {
+            if self.requests_in_flight == 0
+                || self
+                    .resources
+                    .ring
+                    .enter(Wait::AtMost(Duration::from_millis(10)), 1)
+                    .is_err()
+            {
                 break;
             }
             while let Some(completion) = self.resources.ring.pop() {

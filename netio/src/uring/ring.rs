@@ -1,7 +1,8 @@
-//! The ring itself: set up with the best flags that the kernel supports, and entered once per event-loop iteration.
+//! The ring itself: set up with the best flags that the kernel supports, and entered once per
+//! event-loop iteration.
 //!
-//! It is independent of connections and files. [`Ring::push`] and [`Ring::push_linked`] never drop a submission: entries that do not fit
-//! wait in a backlog for a later call.
+//! It is independent of connections and files. [`Ring::push`] and [`Ring::push_linked`] never drop
+//! a submission: entries that do not fit wait in a backlog for a later call.
 
 use crate::facts::Feature;
 use crate::kernel::Wait;
@@ -15,7 +16,8 @@ use std::time::Duration;
 /// An io_uring instance with an overflow backlog for submissions.
 pub(super) struct Ring {
     ring: IoUring,
-    /// What `io_uring_enter` takes as its descriptor: the registered index, or the descriptor itself.
+    /// What `io_uring_enter` takes as its descriptor: the registered index, or the descriptor
+    /// itself.
     enter_fd: i32,
     enter_flags: u32,
     backlog: VecDeque<Queued>,
@@ -56,7 +58,8 @@ const ENTER_GETEVENTS: u32 = 1 << 0;
 const ENTER_EXT_ARG: u32 = 1 << 3;
 const ENTER_REGISTERED_RING: u32 = 1 << 4;
 
-/// How long a wait may continue after the first completion, to batch more. Less than a client round trip.
+/// How long a wait may continue after the first completion, to batch more. Less than a client round
+/// trip.
 const GATHER_US: u32 = 20;
 /// Shorter timeouts are assumed to need precision, and are not batched.
 const GATHER_WAIT_MIN: Duration = Duration::from_millis(1);
@@ -107,16 +110,26 @@ impl Ring {
             }
         };
         let params = ring.params();
-        if !params.is_feature_ext_arg() || !params.is_feature_nodrop() || !params.is_feature_fast_poll() {
+        if !params.is_feature_ext_arg()
+            || !params.is_feature_nodrop()
+            || !params.is_feature_fast_poll()
+        {
             return Err(io::Error::from_raw_os_error(libc::ENOSYS));
         }
         capabilities.skip_success = params.is_feature_skip_cqe_on_success();
         capabilities.gathering = params.is_feature_min_timeout() && !without.gathering;
         let mut probe = Probe::new();
         ring.submitter().register_probe(&mut probe)?;
-        capabilities.ring_messages = probe.is_supported(opcode::MsgRingData::CODE) && !without.ring_messages;
-        let mut ring =
-            Ring { enter_fd: ring.as_raw_fd(), enter_flags: 0, ring, backlog: VecDeque::new(), partial_submits: 0, capabilities };
+        capabilities.ring_messages =
+            probe.is_supported(opcode::MsgRingData::CODE) && !without.ring_messages;
+        let mut ring = Ring {
+            enter_fd: ring.as_raw_fd(),
+            enter_flags: 0,
+            ring,
+            backlog: VecDeque::new(),
+            partial_submits: 0,
+            capabilities,
+        };
         if !without.registered_ring
             && let Ok(index) = register_ring_descriptor(ring.ring.as_raw_fd())
         {
@@ -138,7 +151,8 @@ impl Ring {
     /// Queues a submission for the next [`Ring::enter`].
     ///
     /// # Safety
-    /// Any memory that the entry points to must stay valid and untouched until its completion is reaped.
+    /// Any memory that the entry points to must stay valid and untouched until its completion is
+    /// reaped.
     pub(super) unsafe fn push(&mut self, entry: squeue::Entry) {
         // SAFETY: by this function's contract.
         if self.backlog.is_empty() && unsafe { self.ring.submission().push(&entry) }.is_ok() {
@@ -148,17 +162,24 @@ impl Ring {
         unsafe { self.queue(Queued::One(entry)) };
     }
 
-    /// Queues two linked submissions. The second starts after the first completes in full, and is cancelled otherwise. A partial submit can
-    /// break the link; [`Ring::partial_submits`] increases when that may have happened.
+    /// Queues two linked submissions. The second starts after the first completes in full, and is
+    /// cancelled otherwise. A partial submit can break the link; [`Ring::partial_submits`]
+    /// increases when that may have happened.
     ///
     /// # Safety
     /// As for [`Ring::push`].
     pub(super) unsafe fn push_linked(&mut self, [first, second]: [squeue::Entry; 2]) {
         // SAFETY: by this function's contract.
-        unsafe { self.queue(Queued::Linked([first.flags(squeue::Flags::IO_LINK), second])) };
+        unsafe {
+            self.queue(Queued::Linked([
+                first.flags(squeue::Flags::IO_LINK),
+                second,
+            ]))
+        };
     }
 
-    /// How many times the kernel consumed only part of the submitted entries, which may have split a linked pair.
+    /// How many times the kernel consumed only part of the submitted entries, which may have split
+    /// a linked pair.
     pub(super) fn partial_submits(&self) -> u64 {
         self.partial_submits
     }
@@ -207,21 +228,31 @@ impl Ring {
         self.ring.completion().next()
     }
 
-    /// Submits queued entries, runs deferred task work and waits for a completion according to `wait`. Makes no system call if there is
-    /// nothing to do or wait for.
+    /// Submits queued entries, runs deferred task work and waits for a completion according to
+    /// `wait`. Makes no system call if there is nothing to do or wait for.
     ///
-    /// If `expected` is more than one, the wait ends as soon as that many complete, or after [`GATHER_US`] once at least one has.
+    /// If `expected` is more than one, the wait ends as soon as that many complete, or after
+    /// [`GATHER_US`] once at least one has.
     pub(super) fn enter(&mut self, wait: Wait, expected: u32) -> io::Result<()> {
         let is_short = matches!(wait, Wait::AtMost(duration) if duration < GATHER_WAIT_MIN);
-        let expected = if self.capabilities.gathering && !is_short { expected.max(1) } else { 1 };
+        let expected = if self.capabilities.gathering && !is_short {
+            expected.max(1)
+        } else {
+            1
+        };
         loop {
             let queued = self.queued();
-            let wanted = if matches!(wait, Wait::Poll) { 0 } else { expected };
+            let wanted = if matches!(wait, Wait::Poll) {
+                0
+            } else {
+                expected
+            };
             let submission = self.ring.submission();
             let pending = submission.taskrun() || submission.cq_overflow();
             drop(submission);
             // Without the taskrun flag, only a system call can detect deferred work.
-            let must_poll = !self.capabilities.cooperative_task_work && !self.capabilities.deferred_task_work;
+            let must_poll =
+                !self.capabilities.cooperative_task_work && !self.capabilities.deferred_task_work;
             if queued == 0 && wanted == 0 && !pending && !must_poll {
                 return Ok(());
             }
@@ -262,14 +293,33 @@ impl Ring {
         self.ring.submission().len() as u32
     }
 
-    fn call(&mut self, queued: u32, wanted: u32, flags: u32, timeout: Option<&KernelTimespec>) -> io::Result<()> {
+    fn call(
+        &mut self,
+        queued: u32,
+        wanted: u32,
+        flags: u32,
+        timeout: Option<&KernelTimespec>,
+    ) -> io::Result<()> {
         let min_wait_us = if wanted > 1 { GATHER_US } else { 0 };
-        let arg = GetEventsArg { sigmask: 0, sigmask_bytes: 0, min_wait_us, timeout: timeout.map_or(0, |t| std::ptr::from_ref(t) as u64) };
+        let arg = GetEventsArg {
+            sigmask: 0,
+            sigmask_bytes: 0,
+            min_wait_us,
+            timeout: timeout.map_or(0, |t| std::ptr::from_ref(t) as u64),
+        };
         let flags = flags | self.enter_flags | ENTER_EXT_ARG;
-        // SAFETY: the descriptor is our ring; `arg` and the timespec it points to outlive the call; the
-        // queued submissions are valid by the contract of `push`.
+        // SAFETY: the descriptor is our ring; `arg` and the timespec it points to outlive the call;
+        // the queued submissions are valid by the contract of `push`.
         let done = unsafe {
-            libc::syscall(libc::SYS_io_uring_enter, self.enter_fd, queued, wanted, flags, &raw const arg, size_of::<GetEventsArg>())
+            libc::syscall(
+                libc::SYS_io_uring_enter,
+                self.enter_fd,
+                queued,
+                wanted,
+                flags,
+                &raw const arg,
+                size_of::<GetEventsArg>(),
+            )
         };
         if done < 0 {
             return Err(io::Error::last_os_error());
@@ -298,18 +348,54 @@ impl Drop for Ring {
 impl Capabilities {
     /// The feature list for `Facts`.
     pub(super) fn features(&self) -> Vec<Feature> {
-        let feature = |name, present, remark| Feature { name, present, remark: if present { "" } else { remark } };
+        let feature = |name, present, remark| Feature {
+            name,
+            present,
+            remark: if present { "" } else { remark },
+        };
         vec![
-            feature("single issuer", self.single_issuer, "needs Linux 6.0; adds some locking overhead"),
-            feature("deferred task work", self.deferred_task_work, "needs Linux 6.1; completions interrupt the worker"),
-            feature("cooperative task work", self.cooperative_task_work, "needs Linux 5.19; completions arrive by interrupt"),
-            feature("submit all", self.submit_all, "needs Linux 5.18; a failed submission costs an extra syscall"),
-            feature("registered ring", self.registered_ring, "needs Linux 5.18; each syscall looks up the ring descriptor"),
+            feature(
+                "single issuer",
+                self.single_issuer,
+                "needs Linux 6.0; adds some locking overhead",
+            ),
+            feature(
+                "deferred task work",
+                self.deferred_task_work,
+                "needs Linux 6.1; completions interrupt the worker",
+            ),
+            feature(
+                "cooperative task work",
+                self.cooperative_task_work,
+                "needs Linux 5.19; completions arrive by interrupt",
+            ),
+            feature(
+                "submit all",
+                self.submit_all,
+                "needs Linux 5.18; a failed submission costs an extra syscall",
+            ),
+            feature(
+                "registered ring",
+                self.registered_ring,
+                "needs Linux 5.18; each syscall looks up the ring descriptor",
+            ),
             // Required: setup fails without it; see `Refused`.
             feature("provided-buffer ring", true, ""),
-            feature("multishot receive", self.multishot_receive, "needs Linux 6.0; each receive is submitted separately"),
-            feature("gathered waits", self.gathering, "needs Linux 6.12; a busy core wakes more often"),
-            feature("ring messages", self.ring_messages, "needs Linux 5.18; cores wake each other through an eventfd"),
+            feature(
+                "multishot receive",
+                self.multishot_receive,
+                "needs Linux 6.0; each receive is submitted separately",
+            ),
+            feature(
+                "gathered waits",
+                self.gathering,
+                "needs Linux 6.12; a busy core wakes more often",
+            ),
+            feature(
+                "ring messages",
+                self.ring_messages,
+                "needs Linux 5.18; cores wake each other through an eventfd",
+            ),
         ]
     }
 }
@@ -340,12 +426,25 @@ struct Update {
     data: u64,
 }
 
-/// Uses the raw system call, because the `io_uring` crate's submitter does not keep the index between calls.
+/// Uses the raw system call, because the `io_uring` crate's submitter does not keep the index
+/// between calls.
 fn register_ring_descriptor(fd: RawFd) -> io::Result<i32> {
     const REGISTER_RING_FDS: libc::c_uint = 20;
-    let mut update = Update { offset: u32::MAX, reserved: 0, data: fd as u64 };
+    let mut update = Update {
+        offset: u32::MAX,
+        reserved: 0,
+        data: fd as u64,
+    };
     // SAFETY: `update` is one valid entry and outlives the call, which writes the index into it.
-    let done = unsafe { libc::syscall(libc::SYS_io_uring_register, fd, REGISTER_RING_FDS, &raw mut update, 1) };
+    let done = unsafe {
+        libc::syscall(
+            libc::SYS_io_uring_register,
+            fd,
+            REGISTER_RING_FDS,
+            &raw mut update,
+            1,
+        )
+    };
     if done != 1 {
         return Err(io::Error::last_os_error());
     }
@@ -354,9 +453,22 @@ fn register_ring_descriptor(fd: RawFd) -> io::Result<i32> {
 
 fn unregister_ring_descriptor(fd: RawFd, index: i32) {
     const UNREGISTER_RING_FDS: libc::c_uint = 21;
-    let update = Update { offset: index as u32, reserved: 0, data: 0 };
-    // SAFETY: `update` is one valid entry and outlives the call. On failure, the ring stays registered until the thread exits.
-    unsafe { libc::syscall(libc::SYS_io_uring_register, fd, UNREGISTER_RING_FDS, &raw const update, 1) };
+    let update = Update {
+        offset: index as u32,
+        reserved: 0,
+        data: 0,
+    };
+    // SAFETY: `update` is one valid entry and outlives the call. On failure, the ring stays
+    // registered until the thread exits.
+    unsafe {
+        libc::syscall(
+            libc::SYS_io_uring_register,
+            fd,
+            UNREGISTER_RING_FDS,
+            &raw const update,
+            1,
+        )
+    };
 }
 
 #[cfg(test)]
@@ -373,7 +485,10 @@ mod tests {
         if let Err(refused) = crate::choice::probe() {
             let thread = std::thread::current();
             // The harness captures `eprintln!`, and may have left its own line unfinished.
-            let line = format!("\nSKIP io_uring: netio {}: {refused}\n", thread.name().unwrap_or_default());
+            let line = format!(
+                "\nSKIP io_uring: netio {}: {refused}\n",
+                thread.name().unwrap_or_default()
+            );
             io::stderr().write_all(line.as_bytes()).unwrap();
             return None;
         }
@@ -384,13 +499,18 @@ mod tests {
         opcode::Nop::new().build().user_data(user_data)
     }
 
-    /// A pair whose first entry fails, so that the second is cancelled if and only if they are linked.
+    /// A pair whose first entry fails, so that the second is cancelled if and only if they are
+    /// linked.
     fn pair() -> [squeue::Entry; 2] {
         let no_file = io_uring::types::Fd(-1);
-        [opcode::Fsync::new(no_file).build().user_data(FIRST), nop(SECOND)]
+        [
+            opcode::Fsync::new(no_file).build().user_data(FIRST),
+            nop(SECOND),
+        ]
     }
 
-    /// Submits everything, reaps `completions` completions and returns the result of each pair's second entry.
+    /// Submits everything, reaps `completions` completions and returns the result of each pair's
+    /// second entry.
     fn second_results(ring: &mut Ring, mut completions: usize) -> Vec<i32> {
         let mut results = Vec::new();
         while completions > 0 {
@@ -409,7 +529,9 @@ mod tests {
 
     #[test]
     fn link_survives_nearly_full_queue() {
-        let Some(mut ring) = ring_or_skip() else { return };
+        let Some(mut ring) = ring_or_skip() else {
+            return;
+        };
         let fillers = SUBMISSIONS_MAX as usize - 1;
         for _ in 0..fillers {
             // SAFETY: it points to no memory.
@@ -423,13 +545,21 @@ mod tests {
 
     #[test]
     fn link_survives_backlog() {
-        let Some(mut ring) = ring_or_skip() else { return };
+        let Some(mut ring) = ring_or_skip() else {
+            return;
+        };
         let rounds = SUBMISSIONS_MAX as usize;
         for _ in 0..rounds {
             ring.backlog.push_back(Queued::One(nop(FILLER)));
             let [first, second] = pair();
-            ring.backlog.push_back(Queued::Linked([first.flags(squeue::Flags::IO_LINK), second]));
+            ring.backlog.push_back(Queued::Linked([
+                first.flags(squeue::Flags::IO_LINK),
+                second,
+            ]));
         }
-        assert_eq!(second_results(&mut ring, 3 * rounds), vec![-libc::ECANCELED; rounds]);
+        assert_eq!(
+            second_results(&mut ring, 3 * rounds),
+            vec![-libc::ECANCELED; rounds]
+        );
     }
 }

@@ -20,7 +20,11 @@ impl Machine {
     fn on(disk: SimDisk) -> Machine {
         let net = SimNet::new(1, SimOptions::default());
         net.insert_disk(0, disk.clone());
-        Machine { kernel: Some(net.kernel(Options::default())), net, disk }
+        Machine {
+            kernel: Some(net.kernel(Options::default())),
+            net,
+            disk,
+        }
     }
 
     fn begin(&mut self, token: u64, request: FileRequest) {
@@ -31,7 +35,11 @@ impl Machine {
     fn completions(&mut self) -> Vec<(u64, Result<FileDone, FileFailure>)> {
         let (mut completions, mut events) = (Vec::new(), Vec::new());
         loop {
-            self.kernel.as_mut().unwrap().turn(Wait::Forever, &mut events).unwrap();
+            self.kernel
+                .as_mut()
+                .unwrap()
+                .turn(Wait::Forever, &mut events)
+                .unwrap();
             for event in events.drain(..) {
                 match event {
                     Event::File { token, outcome } => completions.push((token, outcome)),
@@ -54,18 +62,30 @@ impl Machine {
 
     #[track_caller]
     fn create(&mut self, path: &str, bytes: u64) -> FileId {
-        match self.execute(FileRequest::Create { path: PathBuf::from(path), bytes }) {
+        match self.execute(FileRequest::Create {
+            path: PathBuf::from(path),
+            bytes,
+        }) {
             Ok(FileDone::Opened { file, .. }) => file,
             other => panic!("unexpected {other:?}"),
         }
     }
 
     fn sync_root(&mut self) {
-        assert!(matches!(self.execute(FileRequest::SyncDirectory { path: PathBuf::from("/") }), Ok(FileDone::DirectorySynced)));
+        assert!(matches!(
+            self.execute(FileRequest::SyncDirectory {
+                path: PathBuf::from("/")
+            }),
+            Ok(FileDone::DirectorySynced)
+        ));
     }
 
     fn names(&self) -> Vec<String> {
-        self.disk.files().into_iter().map(|(path, _)| path.display().to_string()).collect()
+        self.disk
+            .files()
+            .into_iter()
+            .map(|(path, _)| path.display().to_string())
+            .collect()
     }
 
     fn crash(mut self, how: fn(&SimDisk)) -> Machine {
@@ -86,13 +106,24 @@ fn filled(byte: u8, bytes: usize) -> Aligned {
 fn with_data(seed: u64) -> (Machine, FileId) {
     let mut machine = Machine::new(seed, DiskOptions::default());
     let file = machine.create("/data", 0);
-    machine.execute(FileRequest::Write { file, at: 0, buffer: filled(1, 64 * 512), sync: true }).unwrap();
+    machine
+        .execute(FileRequest::Write {
+            file,
+            at: 0,
+            buffer: filled(1, 64 * 512),
+            sync: true,
+        })
+        .unwrap();
     machine.sync_root();
     (machine, file)
 }
 
 fn sectors(disk: &SimDisk, path: &str) -> Vec<Vec<u8>> {
-    disk.contents(Path::new(path)).unwrap().chunks(512).map(<[u8]>::to_vec).collect()
+    disk.contents(Path::new(path))
+        .unwrap()
+        .chunks(512)
+        .map(<[u8]>::to_vec)
+        .collect()
 }
 
 #[test]
@@ -100,13 +131,35 @@ fn power_loss_keeps_synced_and_may_lose_unsynced() {
     let mut lost = [false; 2];
     for seed in 0..60 {
         let (mut machine, file) = with_data(seed);
-        machine.execute(FileRequest::Write { file, at: 0, buffer: filled(2, 4096), sync: true }).unwrap();
-        machine.execute(FileRequest::Write { file, at: 4096, buffer: filled(3, 4096), sync: false }).unwrap();
+        machine
+            .execute(FileRequest::Write {
+                file,
+                at: 0,
+                buffer: filled(2, 4096),
+                sync: true,
+            })
+            .unwrap();
+        machine
+            .execute(FileRequest::Write {
+                file,
+                at: 4096,
+                buffer: filled(3, 4096),
+                sync: false,
+            })
+            .unwrap();
         machine.create("/unnamed", 4096);
         let machine = machine.crash(SimDisk::lose_power);
         let found = sectors(&machine.disk, "/data");
-        assert!(found[..8].iter().all(|sector| sector == &[2; 512]), "a synced write was lost");
-        assert!(found[8..16].iter().all(|sector| sector == &[3; 512] || sector == &[1; 512]), "a sector was partly written");
+        assert!(
+            found[..8].iter().all(|sector| sector == &[2; 512]),
+            "a synced write was lost"
+        );
+        assert!(
+            found[8..16]
+                .iter()
+                .all(|sector| sector == &[3; 512] || sector == &[1; 512]),
+            "a sector was partly written"
+        );
         assert!(found[16..].iter().all(|sector| sector == &[1; 512]));
         lost[0] |= found[8..16].iter().any(|sector| sector == &[1; 512]);
         lost[1] |= machine.names() == ["/data"];
@@ -119,16 +172,44 @@ fn unsynced_directory_entry_can_lose_synced_contents() {
     let outcomes: BTreeSet<Vec<String>> = (0..60)
         .map(|seed| {
             let mut machine = Machine::new(seed, DiskOptions::default());
-            machine.execute(FileRequest::MakeDirectory { path: PathBuf::from("/log") }).unwrap();
+            machine
+                .execute(FileRequest::MakeDirectory {
+                    path: PathBuf::from("/log"),
+                })
+                .unwrap();
             let file = machine.create("/log/a.tmp", 0);
-            machine.execute(FileRequest::Write { file, at: 0, buffer: filled(1, 512), sync: true }).unwrap();
-            machine.execute(FileRequest::SyncDirectory { path: PathBuf::from("/log") }).unwrap();
-            machine.execute(FileRequest::Rename { from: PathBuf::from("/log/a.tmp"), to: PathBuf::from("/log/a") }).unwrap();
+            machine
+                .execute(FileRequest::Write {
+                    file,
+                    at: 0,
+                    buffer: filled(1, 512),
+                    sync: true,
+                })
+                .unwrap();
+            machine
+                .execute(FileRequest::SyncDirectory {
+                    path: PathBuf::from("/log"),
+                })
+                .unwrap();
+            machine
+                .execute(FileRequest::Rename {
+                    from: PathBuf::from("/log/a.tmp"),
+                    to: PathBuf::from("/log/a"),
+                })
+                .unwrap();
             machine.crash(SimDisk::lose_power).names()
         })
         .collect();
-    let expected = [vec![], vec!["/log/a".to_owned()], vec!["/log/a.tmp".to_owned()]];
-    assert_eq!(outcomes, BTreeSet::from(expected), "the directory's own name was never synced");
+    let expected = [
+        vec![],
+        vec!["/log/a".to_owned()],
+        vec!["/log/a.tmp".to_owned()],
+    ];
+    assert_eq!(
+        outcomes,
+        BTreeSet::from(expected),
+        "the directory's own name was never synced"
+    );
 }
 
 #[test]
@@ -136,15 +217,41 @@ fn kill_keeps_completed_writes_and_tears_others() {
     let mut seen = BTreeSet::new();
     for seed in 0..80 {
         let (mut machine, file) = with_data(seed);
-        machine.execute(FileRequest::Write { file, at: 0, buffer: filled(2, 4096), sync: false }).unwrap();
-        machine.begin(1, FileRequest::Write { file, at: 4096, buffer: filled(3, 4096), sync: true });
+        machine
+            .execute(FileRequest::Write {
+                file,
+                at: 0,
+                buffer: filled(2, 4096),
+                sync: false,
+            })
+            .unwrap();
+        machine.begin(
+            1,
+            FileRequest::Write {
+                file,
+                at: 4096,
+                buffer: filled(3, 4096),
+                sync: true,
+            },
+        );
         let machine = machine.crash(SimDisk::kill);
         let found = sectors(&machine.disk, "/data");
-        assert!(found[..8].iter().all(|sector| sector == &[2; 512]), "a process kill lost a completed write");
+        assert!(
+            found[..8].iter().all(|sector| sector == &[2; 512]),
+            "a process kill lost a completed write"
+        );
         assert!(found[16..].iter().all(|sector| sector == &[1; 512]));
-        seen.insert(found[8..16].iter().filter(|sector| sector == &&[3; 512]).count());
+        seen.insert(
+            found[8..16]
+                .iter()
+                .filter(|sector| sector == &&[3; 512])
+                .count(),
+        );
     }
-    assert!(seen.contains(&0) && seen.contains(&8) && seen.len() > 4, "{seen:?}");
+    assert!(
+        seen.contains(&0) && seen.contains(&8) && seen.len() > 4,
+        "{seen:?}"
+    );
 }
 
 #[test]
@@ -152,11 +259,27 @@ fn power_loss_corrupts_only_in_flight_sectors() {
     let mut garbage = 0;
     for seed in 0..80 {
         let (mut machine, file) = with_data(seed);
-        machine.begin(1, FileRequest::Write { file, at: 4096, buffer: filled(3, 4096), sync: true });
+        machine.begin(
+            1,
+            FileRequest::Write {
+                file,
+                at: 4096,
+                buffer: filled(3, 4096),
+                sync: true,
+            },
+        );
         let machine = machine.crash(SimDisk::lose_power);
         let found = sectors(&machine.disk, "/data");
-        assert!(found[..8].iter().chain(&found[16..]).all(|sector| sector == &[1; 512]));
-        garbage += found[8..16].iter().filter(|sector| sector != &&[1; 512] && sector != &&[3; 512]).count();
+        assert!(
+            found[..8]
+                .iter()
+                .chain(&found[16..])
+                .all(|sector| sector == &[1; 512])
+        );
+        garbage += found[8..16]
+            .iter()
+            .filter(|sector| sector != &&[1; 512] && sector != &&[3; 512])
+            .count();
     }
     assert!(garbage > 0, "no sector was ever torn");
 }
@@ -168,13 +291,42 @@ fn crash_occurs_at_the_configured_request() {
         let (mut machine, file) = with_data(seed);
         machine.disk.crash_at(3);
         for count in 1..=2 {
-            machine.execute(FileRequest::Write { file, at: count * 512, buffer: filled(2, 512), sync: true }).unwrap();
+            machine
+                .execute(FileRequest::Write {
+                    file,
+                    at: count * 512,
+                    buffer: filled(2, 512),
+                    sync: true,
+                })
+                .unwrap();
             assert!(!machine.disk.crashed());
         }
-        machine.begin(3, FileRequest::Write { file, at: 0, buffer: filled(3, 512), sync: true });
-        assert!(machine.completions().is_empty() && machine.disk.crashed(), "the disk halts at the third request");
-        machine.begin(4, FileRequest::Write { file, at: 5120, buffer: filled(4, 512), sync: true });
-        assert!(machine.completions().is_empty(), "nothing completes after the crash");
+        machine.begin(
+            3,
+            FileRequest::Write {
+                file,
+                at: 0,
+                buffer: filled(3, 512),
+                sync: true,
+            },
+        );
+        assert!(
+            machine.completions().is_empty() && machine.disk.crashed(),
+            "the disk halts at the third request"
+        );
+        machine.begin(
+            4,
+            FileRequest::Write {
+                file,
+                at: 5120,
+                buffer: filled(4, 512),
+                sync: true,
+            },
+        );
+        assert!(
+            machine.completions().is_empty(),
+            "nothing completes after the crash"
+        );
         let mut machine = machine.crash(SimDisk::kill);
         assert!(!machine.disk.crashed());
         let found = sectors(&machine.disk, "/data");
@@ -188,7 +340,9 @@ fn crash_occurs_at_the_configured_request() {
 
 #[test]
 fn locks_end_with_their_process() {
-    let lock = || FileRequest::Lock { path: PathBuf::from("/lock") };
+    let lock = || FileRequest::Lock {
+        path: PathBuf::from("/lock"),
+    };
     let mut machine = Machine::new(1, DiskOptions::default());
     machine.execute(lock()).unwrap();
     machine.disk.crash_at(1);
@@ -200,22 +354,83 @@ fn locks_end_with_their_process() {
 
 #[test]
 fn full_disk_rejects_allocation_until_space_is_freed() {
-    let mut machine = Machine::new(1, DiskOptions { capacity_bytes: 64 * 512, ..DiskOptions::default() });
+    let mut machine = Machine::new(
+        1,
+        DiskOptions {
+            capacity_bytes: 64 * 512,
+            ..DiskOptions::default()
+        },
+    );
     let file = machine.create("/a", 60 * 512);
-    let refused = machine.execute(FileRequest::Create { path: PathBuf::from("/b"), bytes: 5 * 512 }).unwrap_err();
-    assert_eq!((refused.cause.raw_os_error(), machine.names()), (Some(28), vec!["/a".to_owned()]));
-    machine.execute(FileRequest::Write { file, at: 0, buffer: filled(1, 60 * 512), sync: true }).unwrap();
-    let refused = machine.execute(FileRequest::Write { file, at: 60 * 512, buffer: filled(1, 5 * 512), sync: true }).unwrap_err();
-    assert_eq!((refused.step, refused.cause.raw_os_error(), refused.buffer.unwrap().len()), ("write", Some(28), 5 * 512));
-    machine.execute(FileRequest::Truncate { file, bytes: 10 * 512 }).unwrap();
+    let refused = machine
+        .execute(FileRequest::Create {
+            path: PathBuf::from("/b"),
+            bytes: 5 * 512,
+        })
+        .unwrap_err();
+    assert_eq!(
+        (refused.cause.raw_os_error(), machine.names()),
+        (Some(28), vec!["/a".to_owned()])
+    );
+    machine
+        .execute(FileRequest::Write {
+            file,
+            at: 0,
+            buffer: filled(1, 60 * 512),
+            sync: true,
+        })
+        .unwrap();
+    let refused = machine
+        .execute(FileRequest::Write {
+            file,
+            at: 60 * 512,
+            buffer: filled(1, 5 * 512),
+            sync: true,
+        })
+        .unwrap_err();
+    assert_eq!(
+        (
+            refused.step,
+            refused.cause.raw_os_error(),
+            refused.buffer.unwrap().len()
+        ),
+        ("write", Some(28), 5 * 512)
+    );
+    machine
+        .execute(FileRequest::Truncate {
+            file,
+            bytes: 10 * 512,
+        })
+        .unwrap();
     machine.create("/b", 54 * 512);
-    machine.execute(FileRequest::Unlink { path: PathBuf::from("/b") }).unwrap();
+    machine
+        .execute(FileRequest::Unlink {
+            path: PathBuf::from("/b"),
+        })
+        .unwrap();
     machine.sync_root();
-    let space = machine.execute(FileRequest::Space { path: PathBuf::from("/") }).unwrap();
-    assert!(matches!(space, FileDone::Space(space) if space.free_bytes == 0), "an open file keeps its space: {space:?}");
+    let space = machine
+        .execute(FileRequest::Space {
+            path: PathBuf::from("/"),
+        })
+        .unwrap();
+    assert!(
+        matches!(space, FileDone::Space(space) if space.free_bytes == 0),
+        "an open file keeps its space: {space:?}"
+    );
     let mut machine = machine.crash(SimDisk::kill);
-    let space = machine.execute(FileRequest::Space { path: PathBuf::from("/") }).unwrap();
-    assert!(matches!(space, FileDone::Space(space) if (space.free_bytes, space.total_bytes) == (54 * 512, 64 * 512)), "{space:?}");
+    let space = machine
+        .execute(FileRequest::Space {
+            path: PathBuf::from("/"),
+        })
+        .unwrap();
+    assert!(
+        matches!(
+            space,
+            FileDone::Space(space) if (space.free_bytes, space.total_bytes) == (54 * 512, 64 * 512)
+        ),
+        "{space:?}"
+    );
 }
 
 #[test]
@@ -223,11 +438,30 @@ fn failed_sync_is_reported_once_and_loses_data() {
     let mut lost = false;
     for seed in 0..40 {
         let (mut machine, file) = with_data(seed);
-        machine.disk.set_options(DiskOptions { sync_error_one_in: 1, ..DiskOptions::default() });
-        let failure = machine.execute(FileRequest::Write { file, at: 0, buffer: filled(2, 512), sync: true }).unwrap_err();
-        assert_eq!((failure.step, failure.cause.raw_os_error()), ("sync", Some(5)));
+        machine.disk.set_options(DiskOptions {
+            sync_error_one_in: 1,
+            ..DiskOptions::default()
+        });
+        let failure = machine
+            .execute(FileRequest::Write {
+                file,
+                at: 0,
+                buffer: filled(2, 512),
+                sync: true,
+            })
+            .unwrap_err();
+        assert_eq!(
+            (failure.step, failure.cause.raw_os_error()),
+            ("sync", Some(5))
+        );
         assert!(failure.buffer.is_some());
-        assert!(machine.execute(FileRequest::SyncDirectory { path: PathBuf::from("/") }).is_err());
+        assert!(
+            machine
+                .execute(FileRequest::SyncDirectory {
+                    path: PathBuf::from("/")
+                })
+                .is_err()
+        );
         machine.disk.set_options(DiskOptions::default());
         machine.execute(FileRequest::Sync { file }).unwrap();
         lost |= sectors(&machine.crash(SimDisk::lose_power).disk, "/data")[0] == [1; 512];
@@ -239,8 +473,18 @@ fn failed_sync_is_reported_once_and_loses_data() {
 fn disk_ignoring_syncs_loses_acknowledged_writes() {
     let lost = (0..40).any(|seed| {
         let (mut machine, file) = with_data(seed);
-        machine.disk.set_options(DiskOptions { lies: true, ..DiskOptions::default() });
-        machine.execute(FileRequest::Write { file, at: 0, buffer: filled(2, 512), sync: true }).unwrap();
+        machine.disk.set_options(DiskOptions {
+            lies: true,
+            ..DiskOptions::default()
+        });
+        machine
+            .execute(FileRequest::Write {
+                file,
+                at: 0,
+                buffer: filled(2, 512),
+                sync: true,
+            })
+            .unwrap();
         machine.execute(FileRequest::Sync { file }).unwrap();
         sectors(&machine.crash(SimDisk::lose_power).disk, "/data")[0] == [1; 512]
     });
@@ -250,22 +494,51 @@ fn disk_ignoring_syncs_loses_acknowledged_writes() {
 #[test]
 fn misdirected_writes_and_bit_rot_are_silent() {
     let (mut machine, file) = with_data(4);
-    machine.disk.set_options(DiskOptions { misdirect_one_in: 1, ..DiskOptions::default() });
+    machine.disk.set_options(DiskOptions {
+        misdirect_one_in: 1,
+        ..DiskOptions::default()
+    });
     for _ in 0..8 {
-        machine.execute(FileRequest::Write { file, at: 0, buffer: filled(2, 512), sync: true }).unwrap();
+        machine
+            .execute(FileRequest::Write {
+                file,
+                at: 0,
+                buffer: filled(2, 512),
+                sync: true,
+            })
+            .unwrap();
     }
     let found = sectors(&machine.disk, "/data");
-    assert!(found[1..].contains(&vec![2; 512]), "no write was misdirected");
+    assert!(
+        found[1..].contains(&vec![2; 512]),
+        "no write was misdirected"
+    );
     assert_eq!(found.len(), 64);
 
     let (mut machine, _) = with_data(4);
-    machine.disk.set_options(DiskOptions { rot_one_in: 1, ..DiskOptions::default() });
-    machine.execute(FileRequest::List { path: PathBuf::from("/") }).unwrap();
-    let flipped: u32 = machine.disk.contents(Path::new("/data")).unwrap().iter().map(|byte| (byte ^ 1).count_ones()).sum();
+    machine.disk.set_options(DiskOptions {
+        rot_one_in: 1,
+        ..DiskOptions::default()
+    });
+    machine
+        .execute(FileRequest::List {
+            path: PathBuf::from("/"),
+        })
+        .unwrap();
+    let flipped: u32 = machine
+        .disk
+        .contents(Path::new("/data"))
+        .unwrap()
+        .iter()
+        .map(|byte| (byte ^ 1).count_ones())
+        .sum();
     assert_eq!(flipped, 1);
     machine.disk.flip_bit(Path::new("/data"), 100, 3).unwrap();
     machine.disk.resize(Path::new("/data"), 700).unwrap();
-    assert_eq!(machine.disk.contents(Path::new("/data")).unwrap().len(), 700);
+    assert_eq!(
+        machine.disk.contents(Path::new("/data")).unwrap().len(),
+        700
+    );
 }
 
 #[test]
@@ -278,8 +551,18 @@ fn slow_requests_and_write_errors_are_injected() {
         ..DiskOptions::default()
     });
     let before = machine.net.now().monotonic;
-    let failure = machine.execute(FileRequest::Write { file, at: 0, buffer: filled(2, 512), sync: true }).unwrap_err();
-    assert_eq!((failure.step, failure.cause.raw_os_error()), ("write", Some(5)));
+    let failure = machine
+        .execute(FileRequest::Write {
+            file,
+            at: 0,
+            buffer: filled(2, 512),
+            sync: true,
+        })
+        .unwrap_err();
+    assert_eq!(
+        (failure.step, failure.cause.raw_os_error()),
+        ("write", Some(5))
+    );
     // The request's latency plus one microsecond for the backend's next iteration.
     assert_eq!(machine.net.now().monotonic.since(before), 5_001_000);
 }
@@ -288,11 +571,25 @@ fn slow_requests_and_write_errors_are_injected() {
 fn disk_copy_is_independent() {
     let (mut machine, file) = with_data(1);
     let copy = machine.disk.copy(2);
-    machine.execute(FileRequest::Write { file, at: 0, buffer: filled(2, 512), sync: true }).unwrap();
+    machine
+        .execute(FileRequest::Write {
+            file,
+            at: 0,
+            buffer: filled(2, 512),
+            sync: true,
+        })
+        .unwrap();
     assert_eq!(sectors(&copy, "/data")[0], [1; 512]);
     let mut other = Machine::on(copy);
-    other.execute(FileRequest::Unlink { path: PathBuf::from("/data") }).unwrap();
-    assert_eq!((other.names(), machine.names()), (Vec::new(), vec!["/data".to_owned()]));
+    other
+        .execute(FileRequest::Unlink {
+            path: PathBuf::from("/data"),
+        })
+        .unwrap();
+    assert_eq!(
+        (other.names(), machine.names()),
+        (Vec::new(), vec!["/data".to_owned()])
+    );
 }
 
 #[test]
@@ -300,12 +597,23 @@ fn same_seed_gives_same_crash_outcome() {
     let run = |seed: u64| {
         let (mut machine, file) = with_data(seed);
         for token in 0..20 {
-            machine.begin(token, FileRequest::Write { file, at: token * 512, buffer: filled(2, 2048), sync: token % 3 == 0 });
+            machine.begin(
+                token,
+                FileRequest::Write {
+                    file,
+                    at: token * 512,
+                    buffer: filled(2, 2048),
+                    sync: token % 3 == 0,
+                },
+            );
         }
         machine.disk.crash_at(12);
         machine.completions();
         let digest = machine.net.digest();
-        (sectors(&machine.crash(SimDisk::lose_power).disk, "/data"), digest)
+        (
+            sectors(&machine.crash(SimDisk::lose_power).disk, "/data"),
+            digest,
+        )
     };
     assert_eq!(run(7), run(7));
     assert_ne!(run(7).0, run(8).0);

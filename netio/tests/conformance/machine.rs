@@ -16,7 +16,10 @@ pub(crate) struct Machine<K> {
 
 impl<K> Machine<K> {
     fn new(open: fn(Options) -> K) -> Machine<K> {
-        Machine { open, directories: Vec::new() }
+        Machine {
+            open,
+            directories: Vec::new(),
+        }
     }
 }
 
@@ -37,19 +40,29 @@ pub(crate) fn uring() -> Option<Machine<Uring>> {
     if let Err(refused) = netio::choice::probe() {
         let thread = std::thread::current();
         // The harness captures `eprintln!`, and may have left its own line unfinished.
-        let line = format!("\nSKIP io_uring: netio {}: {refused}\n", thread.name().unwrap_or_default());
+        let line = format!(
+            "\nSKIP io_uring: netio {}: {refused}\n",
+            thread.name().unwrap_or_default()
+        );
         io::stderr().write_all(line.as_bytes()).unwrap();
         return None;
     }
-    Some(Machine::new(|options| Uring::open(options).expect("the probe succeeded")))
+    Some(Machine::new(|options| {
+        Uring::open(options).expect("the probe succeeded")
+    }))
 }
 
 /// io_uring without optional features, as on the oldest supported kernels.
 pub(crate) fn uring_plain() -> Option<Machine<Uring>> {
     let mut machine = uring()?;
     machine.open = |mut options| {
-        options.without =
-            Without { deferred_task_work: true, multishot: true, ring_messages: true, registered_ring: true, gathering: true };
+        options.without = Without {
+            deferred_task_work: true,
+            multishot: true,
+            ring_messages: true,
+            registered_ring: true,
+            gathering: true,
+        };
         Uring::open(options).expect("the probe succeeded")
     };
     Some(machine)
@@ -108,8 +121,13 @@ impl<K: Kernel> World for Machine<K> {
     }
 
     fn directory(&mut self) -> PathBuf {
-        // Use the build directory, because the system's temporary directory may not support direct I/O.
-        let name = format!("files-{}-{}", std::process::id(), DIRECTORIES.fetch_add(1, Ordering::Relaxed));
+        // Use the build directory, because the system's temporary directory may not support direct
+        // I/O.
+        let name = format!(
+            "files-{}-{}",
+            std::process::id(),
+            DIRECTORIES.fetch_add(1, Ordering::Relaxed)
+        );
         let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         fs::create_dir(&directory).unwrap();
         self.directories.push(directory.clone());

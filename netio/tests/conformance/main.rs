@@ -1,7 +1,7 @@
 //! Conformance tests that run the same `netio::Kernel` cases against every backend.
 //!
-//! Each case is written once against [`world::World`], which provides a backend and its clients. Tests wait for a bounded number of
-//! iterations and never sleep.
+//! Each case is written once against [`world::World`], which provides a backend and its clients.
+//! Tests wait for a bounded number of iterations and never sleep.
 
 mod cases;
 mod disk;
@@ -11,7 +11,8 @@ mod simulated;
 mod sockets;
 mod world;
 
-/// Defines one test for each case. `$world` is `None` for a backend that is unavailable and has reported the skip.
+/// Defines one test for each case. `$world` is `None` for a backend that is unavailable and has
+/// reported the skip.
 macro_rules! tests {
     ($world:expr; $($module:ident::$case:ident,)*) => {
         $(

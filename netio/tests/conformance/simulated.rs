@@ -61,9 +61,16 @@ impl World for Simulated {
     }
 }
 
-/// Runs an echo workload on two workers, with occasional resets. Returns each client's received data and the digest.
+/// Runs an echo workload on two workers, with occasional resets. Returns each client's received
+/// data and the digest.
 fn history(seed: u64) -> (BTreeMap<ClientId, Vec<u8>>, u64) {
-    let net = SimNet::new(seed, SimOptions { reset_one_in: 400, ..SimOptions::default() });
+    let net = SimNet::new(
+        seed,
+        SimOptions {
+            reset_one_in: 400,
+            ..SimOptions::default()
+        },
+    );
     let at: SocketAddr = "10.0.0.1:6379".parse().unwrap();
     let mut cores: Vec<Sim> = (0..2).map(|_| net.kernel(Options::default())).collect();
     for core in &mut cores {
@@ -78,7 +85,10 @@ fn history(seed: u64) -> (BTreeMap<ClientId, Vec<u8>>, u64) {
         }
         for (client, bytes) in &mut got {
             if rng.one_in(20) {
-                net.client_send(*client, format!("{step}:{};", rng.random_payload()).as_bytes());
+                net.client_send(
+                    *client,
+                    format!("{step}:{};", rng.random_payload()).as_bytes(),
+                );
             }
             if rng.one_in(3) {
                 bytes.extend(net.client_received(*client));
@@ -126,7 +136,10 @@ fn same_seed_gives_same_history() {
     assert_eq!(first, again);
     let (_, other_digest) = history(8);
     assert_ne!(first_digest, other_digest);
-    assert!(first.values().any(|bytes| bytes.len() > 10_000), "too little data was exchanged");
+    assert!(
+        first.values().any(|bytes| bytes.len() > 10_000),
+        "too little data was exchanged"
+    );
 }
 
 #[test]
@@ -157,7 +170,13 @@ fn connect_without_listener_is_reset() {
 
 #[test]
 fn connections_over_descriptor_limit_wait() {
-    let net = SimNet::new(3, SimOptions { conns_per_core_max: 2, ..SimOptions::default() });
+    let net = SimNet::new(
+        3,
+        SimOptions {
+            conns_per_core_max: 2,
+            ..SimOptions::default()
+        },
+    );
     let mut core = net.kernel(Options::default());
     let at: SocketAddr = "10.0.0.1:6379".parse().unwrap();
     core.listen(&Listen::Tcp(at)).unwrap();
@@ -187,12 +206,17 @@ fn waiting_worker_runs_at_its_deadline() {
     let net = SimNet::new(5, SimOptions::default());
     let mut core = net.kernel(Options::default());
     let before = net.now();
-    core.turn(Wait::AtMost(std::time::Duration::from_millis(250)), &mut Vec::new()).unwrap();
+    core.turn(
+        Wait::AtMost(std::time::Duration::from_millis(250)),
+        &mut Vec::new(),
+    )
+    .unwrap();
     assert_eq!(net.now(), before, "`turn` does not advance time");
     assert!(net.advance_to_next_event());
     assert_eq!(net.now().monotonic.since(before.monotonic), 250_000_000);
     assert_eq!(net.now().wall.0 - before.wall.0, 250);
-    // The wait has ended. The worker handles what is due, and passes its next timeout in the following iteration, shortly after.
+    // The wait has ended. The worker handles what is due, and passes its next timeout in the
+    // following iteration, shortly after.
     core.turn(Wait::Forever, &mut Vec::new()).unwrap();
     assert!(net.advance_to_next_event());
     assert!(net.now().monotonic.since(before.monotonic) < 251_000_000);

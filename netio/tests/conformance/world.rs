@@ -40,7 +40,8 @@ pub(crate) trait World {
 /// Iterations after which a test counts as stuck. Each waits a few milliseconds at most.
 pub(crate) const ITERATIONS_MAX: usize = 5_000;
 
-/// Calls `turn` until `done` returns true. `done` receives each event, and `None` after each iteration.
+/// Calls `turn` until `done` returns true. `done` receives each event, and `None` after each
+/// iteration.
 pub(crate) fn poll_until<W: World>(
     world: &mut W,
     kernel: &mut W::Kernel,
@@ -49,7 +50,12 @@ pub(crate) fn poll_until<W: World>(
 ) {
     let mut events = Vec::new();
     for _ in 0..ITERATIONS_MAX {
-        kernel.turn(Wait::AtMost(std::time::Duration::from_millis(2)), &mut events).unwrap();
+        kernel
+            .turn(
+                Wait::AtMost(std::time::Duration::from_millis(2)),
+                &mut events,
+            )
+            .unwrap();
         let mut finished = false;
         for event in events.drain(..) {
             finished |= done(world, kernel, Some(event));
@@ -63,7 +69,10 @@ pub(crate) fn poll_until<W: World>(
 }
 
 /// Listens on one port and accepts one client.
-pub(crate) fn one_connection<W: World>(world: &mut W, kernel: &mut W::Kernel) -> (W::Client, ConnId, ListenerId) {
+pub(crate) fn one_connection<W: World>(
+    world: &mut W,
+    kernel: &mut W::Kernel,
+) -> (W::Client, ConnId, ListenerId) {
     let at = world.address();
     let listener = kernel.listen(&netio::Listen::Tcp(at)).unwrap();
     let to = kernel.listener_addr(listener).unwrap();
@@ -88,7 +97,12 @@ pub(crate) fn take<K: Kernel>(kernel: &mut K, buffer: BufferId) -> Vec<u8> {
 }
 
 /// Reads exactly `count` bytes.
-pub(crate) fn read_exactly<W: World>(world: &mut W, kernel: &mut W::Kernel, client: &mut W::Client, count: usize) -> Vec<u8> {
+pub(crate) fn read_exactly<W: World>(
+    world: &mut W,
+    kernel: &mut W::Kernel,
+    client: &mut W::Client,
+    count: usize,
+) -> Vec<u8> {
     let mut bytes = Vec::new();
     poll_until(world, kernel, "the client reads", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
@@ -103,7 +117,13 @@ pub(crate) fn read_exactly<W: World>(world: &mut W, kernel: &mut W::Kernel, clie
 
 /// A pseudorandom pattern in which misplaced bytes are detectable.
 pub(crate) fn pattern(count: usize) -> Vec<u8> {
-    (0..count).map(|at| (at as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes()[7]).collect()
+    (0..count)
+        .map(|at| {
+            (at as u64)
+                .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+                .to_le_bytes()[7]
+        })
+        .collect()
 }
 
 /// Sends data that is known to fit, possibly in several partial sends.
@@ -112,7 +132,9 @@ pub(crate) fn send_all<K: Kernel>(kernel: &mut K, conn: ConnId, bytes: &[u8]) {
     loop {
         match kernel.send(conn, &bytes[from..]) {
             Sent::All => return,
-            Sent::Part { taken_bytes: taken @ 1.. } => from += taken,
+            Sent::Part {
+                taken_bytes: taken @ 1..,
+            } => from += taken,
             other => panic!("the socket should be open and have space: {other:?}"),
         }
     }

@@ -1,7 +1,7 @@
 //! The user's fields from `spec.pod` and `spec.container`.
 //!
-//! They stay JSON, and are merged into an object after it has been serialized. Parsing them would drop a misspelled field, which the
-//! API server must see in order to reject it.
+//! They stay JSON, and are merged into an object after it has been serialized. Parsing them would
+//! drop a misspelled field, which the API server must see in order to reject it.
 
 use crate::resource::Spec;
 use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, VolumeMount};
@@ -23,10 +23,14 @@ pub(crate) struct VariableSecret {
 
 impl Additions {
     pub(crate) fn for_members(spec: &Spec) -> Additions {
-        Additions { pod: spec.pod.clone(), container: spec.container.clone() }
+        Additions {
+            pod: spec.pod.clone(),
+            container: spec.container.clone(),
+        }
     }
 
-    /// A pod that runs once must fit beside the members, so it takes neither their size nor their affinity to other pods.
+    /// A pod that runs once must fit beside the members, so it takes neither their size nor their
+    /// affinity to other pods.
     pub(crate) fn for_jobs(spec: &Spec) -> Additions {
         let mut additions = Additions::for_members(spec);
         additions.container.remove("resources");
@@ -60,13 +64,23 @@ fn merge(object: &mut Value, fields: &Fields) {
 }
 
 pub(crate) fn variable_secrets(spec: &Spec) -> impl Iterator<Item = VariableSecret> {
-    let single_keys = container_list::<EnvVar>(spec, "env").filter_map(|variable| variable.value_from?.secret_key_ref);
-    let single_keys = single_keys.map(|key| VariableSecret { name: key.name, is_optional: key.optional == Some(true) });
+    let single_keys = container_list::<EnvVar>(spec, "env")
+        .filter_map(|variable| variable.value_from?.secret_key_ref);
+    let single_keys = single_keys.map(|key| VariableSecret {
+        name: key.name,
+        is_optional: key.optional == Some(true),
+    });
 
-    let whole_secrets = container_list::<EnvFromSource>(spec, "envFrom").filter_map(|source| source.secret_ref);
-    let whole_secrets = whole_secrets.map(|secret| VariableSecret { name: secret.name, is_optional: secret.optional == Some(true) });
+    let whole_secrets =
+        container_list::<EnvFromSource>(spec, "envFrom").filter_map(|source| source.secret_ref);
+    let whole_secrets = whole_secrets.map(|secret| VariableSecret {
+        name: secret.name,
+        is_optional: secret.optional == Some(true),
+    });
 
-    single_keys.chain(whole_secrets).filter(|secret| !secret.name.is_empty())
+    single_keys
+        .chain(whole_secrets)
+        .filter(|secret| !secret.name.is_empty())
 }
 
 pub(crate) fn volume_mounts(spec: &Spec) -> impl Iterator<Item = VolumeMount> {
@@ -76,5 +90,8 @@ pub(crate) fn volume_mounts(spec: &Spec) -> impl Iterator<Item = VolumeMount> {
 /// Skips malformed entries. The API server reports those when it validates the manifests.
 fn container_list<T: DeserializeOwned>(spec: &Spec, field: &str) -> impl Iterator<Item = T> {
     let entries = spec.container.get(field).and_then(Value::as_array);
-    entries.into_iter().flatten().filter_map(|entry| T::deserialize(entry).ok())
+    entries
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| T::deserialize(entry).ok())
 }

@@ -28,7 +28,10 @@ pub(crate) struct WrongPassword;
 
 impl fmt::Display for WrongPassword {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("it refuses the password in the Secret; the server and the Secret must have the same one")
+        formatter.write_str(
+            "it refuses the password in the Secret; the server and the Secret must have the same \
+             one",
+        )
     }
 }
 
@@ -43,11 +46,17 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     pub(crate) async fn get<T: DeserializeOwned>(&self, route: &str) -> Result<T> {
-        Ok(serde_json::from_value(timeout(READ_TIMEOUT, self.send("GET", route, String::new())).await.context("no response")??)?)
+        Ok(serde_json::from_value(
+            timeout(READ_TIMEOUT, self.send("GET", route, String::new()))
+                .await
+                .context("no response")??,
+        )?)
     }
 
     pub(crate) async fn post(&self, route: &str, body: Value) -> Result<Value> {
-        timeout(CHANGE_TIMEOUT, self.send("POST", route, body.to_string())).await.context("no response")?
+        timeout(CHANGE_TIMEOUT, self.send("POST", route, body.to_string()))
+            .await
+            .context("no response")?
     }
 
     async fn send(&self, method: &str, route: &str, body: String) -> Result<Value> {
@@ -55,33 +64,66 @@ impl Endpoint {
             .method(method)
             .uri(format!("/v1/cluster{route}"))
             .header("host", &self.host)
-            .header("authorization", format!("Basic {}", BASE64_STANDARD.encode(format!("default:{}", self.password))))
+            .header(
+                "authorization",
+                format!(
+                    "Basic {}",
+                    BASE64_STANDARD.encode(format!("default:{}", self.password))
+                ),
+            )
             .header("content-type", "application/json")
             .body(body)?;
         let stream = TcpStream::connect(self.address).await?;
-        let Some(authorities) = &self.authorities else { return exchange(stream, request).await };
+        let Some(authorities) = &self.authorities else {
+            return exchange(stream, request).await;
+        };
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(authorities.as_bytes()).flatten());
+        roots.add_parsable_certificates(
+            CertificateDer::pem_slice_iter(authorities.as_bytes()).flatten(),
+        );
         #[allow(deprecated, reason = "kube and the server use ring too")]
         let builder =
-            ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider())).with_safe_default_protocol_versions()?;
-        let connector = TlsConnector::from(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()));
-        exchange(connector.connect(self.host.clone().try_into()?, stream).await?, request).await
+            ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+                .with_safe_default_protocol_versions()?;
+        let connector = TlsConnector::from(Arc::new(
+            builder.with_root_certificates(roots).with_no_client_auth(),
+        ));
+        exchange(
+            connector
+                .connect(self.host.clone().try_into()?, stream)
+                .await?,
+            request,
+        )
+        .await
     }
 }
 
-async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, request: Request<String>) -> Result<Value> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<String>,
+) -> Result<Value> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     // The task ends when the sender and the response are dropped.
     tokio::spawn(connection);
     let path = request.uri().to_string();
     let (head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| anyhow!(error))?.to_bytes();
+    let body = Limited::new(body, RESPONSE_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|error| anyhow!(error))?
+        .to_bytes();
     let reply = serde_json::from_slice::<Value>(&body);
     if head.status == StatusCode::UNAUTHORIZED {
         bail!(WrongPassword);
     } else if !head.status.is_success() {
-        bail!("{path} returned {}: {}", head.status, reply.unwrap_or_default()["detail"].as_str().unwrap_or_default());
+        bail!(
+            "{path} returned {}: {}",
+            head.status,
+            reply.unwrap_or_default()["detail"]
+                .as_str()
+                .unwrap_or_default()
+        );
     }
     Ok(reply?)
 }

@@ -22,7 +22,9 @@ pub(crate) fn of_member(cluster: &Cluster, group: usize) -> Vec<EnvVar> {
 
 /// The check runs before the discovery ConfigMap exists, so it takes nothing from there.
 pub(crate) fn of_check(cluster: &Cluster) -> Vec<EnvVar> {
-    std::iter::once(pod_name()).chain(setting_variables(cluster)).collect()
+    std::iter::once(pod_name())
+        .chain(setting_variables(cluster))
+        .collect()
 }
 
 fn setting_variables(cluster: &Cluster) -> impl Iterator<Item = EnvVar> {
@@ -32,18 +34,25 @@ fn setting_variables(cluster: &Cluster) -> impl Iterator<Item = EnvVar> {
     })
 }
 
-/// The user's settings override the default drain delay. Those that the operator relies on override the user's.
+/// The user's settings override the default drain delay. Those that the operator relies on override
+/// the user's.
 fn settings(cluster: &Cluster) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::from([("drain-delay-s".to_owned(), DRAIN_SECONDS.to_string())]);
     for (name, value) in &cluster.spec.settings {
         // `to_string` would put a string in quotes.
-        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let text = value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned);
         settings.insert(name.clone(), text);
     }
 
     let mut set = |name: &str, value: &str| settings.insert(name.to_owned(), value.to_owned());
     for (name, port) in cluster.ports() {
-        let setting = if name == "resp" { "port".to_owned() } else { format!("{name}-port") };
+        let setting = if name == "resp" {
+            "port".to_owned()
+        } else {
+            format!("{name}-port")
+        };
         set(&setting, &port.to_string());
     }
     set("requirepass-file", "/run/secrets/password/password");
@@ -64,20 +73,48 @@ fn settings(cluster: &Cluster) -> BTreeMap<String, String> {
 }
 
 pub(crate) fn variable(name: &str, value: impl ToString) -> EnvVar {
-    EnvVar { name: name.to_owned(), value: Some(value.to_string()), value_from: None }
+    EnvVar {
+        name: name.to_owned(),
+        value: Some(value.to_string()),
+        value_from: None,
+    }
 }
 
 pub(crate) fn pod_name() -> EnvVar {
-    let field = ObjectFieldSelector { field_path: "metadata.name".to_owned(), api_version: None };
-    reference("POD_NAME", EnvVarSource { field_ref: Some(field), ..EnvVarSource::default() })
+    let field = ObjectFieldSelector {
+        field_path: "metadata.name".to_owned(),
+        api_version: None,
+    };
+    reference(
+        "POD_NAME",
+        EnvVarSource {
+            field_ref: Some(field),
+            ..EnvVarSource::default()
+        },
+    )
 }
 
-/// Every member requires `seeds`, so that none starts without the ConfigMap and founds a cluster of its own.
+/// Every member requires `seeds`, so that none starts without the ConfigMap and founds a cluster of
+/// its own.
 pub(crate) fn discovered(cluster: &Cluster, name: &str, key: &str) -> EnvVar {
-    let selector = ConfigMapKeySelector { name: cluster.child("discovery"), key: key.to_owned(), optional: Some(key != "seeds") };
-    reference(name, EnvVarSource { config_map_key_ref: Some(selector), ..EnvVarSource::default() })
+    let selector = ConfigMapKeySelector {
+        name: cluster.child("discovery"),
+        key: key.to_owned(),
+        optional: Some(key != "seeds"),
+    };
+    reference(
+        name,
+        EnvVarSource {
+            config_map_key_ref: Some(selector),
+            ..EnvVarSource::default()
+        },
+    )
 }
 
 fn reference(name: &str, source: EnvVarSource) -> EnvVar {
-    EnvVar { name: name.to_owned(), value: None, value_from: Some(source) }
+    EnvVar {
+        name: name.to_owned(),
+        value: None,
+        value_from: Some(source),
+    }
 }

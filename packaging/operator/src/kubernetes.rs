@@ -4,7 +4,9 @@ use crate::resource::{API_GROUP, API_VERSION, KIND, Spec, Status};
 use anyhow::Result;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Object, Patch, PatchParams};
+use kube::api::{
+    ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Object, Patch, PatchParams,
+};
 use kube::{Api, Client, Resource};
 use serde_json::Value;
 use std::fmt;
@@ -12,7 +14,10 @@ use std::fmt;
 pub(crate) const MANAGER: &str = "corewheel-operator";
 
 /// A built-in type of object that lives in a namespace.
-pub(crate) trait Namespaced: Resource<Scope = NamespaceResourceScope, DynamicType = ()> {}
+pub(crate) trait Namespaced:
+    Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+{
+}
 
 impl<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>> Namespaced for K {}
 
@@ -38,7 +43,10 @@ pub(crate) struct Kubernetes(pub(crate) Client);
 
 impl ObjectId {
     pub(crate) fn of<K: Namespaced>(name: String) -> ObjectId {
-        ObjectId { resource: ApiResource::erase::<K>(&()), name }
+        ObjectId {
+            resource: ApiResource::erase::<K>(&()),
+            name,
+        }
     }
 }
 
@@ -74,12 +82,16 @@ impl Kubernetes {
     }
 
     pub(crate) async fn delete(&self, id: &ObjectId) -> Result<()> {
-        self.api_for(id).delete(&id.name, &DeleteParams::background()).await?;
+        self.api_for(id)
+            .delete(&id.name, &DeleteParams::background())
+            .await?;
         Ok(())
     }
 
     async fn patch(&self, manifest: &Manifest, params: PatchParams) -> Result<()> {
-        self.api_for(&manifest.id).patch(&manifest.id.name, &params, &Patch::Apply(&manifest.json)).await?;
+        self.api_for(&manifest.id)
+            .patch(&manifest.id.name, &params, &Patch::Apply(&manifest.json))
+            .await?;
         Ok(())
     }
 

@@ -1,8 +1,9 @@
 //! A Kubernetes operator for the `CorewheelCluster` resources of one namespace.
 //!
-//! Each pass over a cluster reads its state (`observe`), chooses at most one step (`prepare`, then `plan`), carries it out (`execute`)
-//! and reports it (`status`). Nothing is remembered between passes, so the process may be killed at any point. It polls instead of
-//! watching, because the members' health is not in the Kubernetes API.
+//! Each pass over a cluster reads its state (`observe`), chooses at most one step (`prepare`, then
+//! `plan`), carries it out (`execute`) and reports it (`status`). Nothing is remembered between
+//! passes, so the process may be killed at any point. It polls instead of watching, because the
+//! members' health is not in the Kubernetes API.
 
 mod additions;
 mod admin;
@@ -33,7 +34,8 @@ use tokio::task::JoinHandle;
 
 const USAGE: &str = "Usage: corewheel-operator [--help | --version]
 
-Manages the CorewheelCluster resources in the namespace of its pod, or of the current kubeconfig context.";
+Manages the CorewheelCluster resources in the namespace of its pod, or of the current kubeconfig \
+    context.";
 const CLUSTERS_MAX: usize = 100;
 const LIST_INTERVAL: Duration = Duration::from_secs(5);
 const API_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,7 +44,9 @@ const API_TIMEOUT: Duration = Duration::from_secs(30);
 async fn main() -> anyhow::Result<ExitCode> {
     match std::env::args_os().nth(1) {
         Some(flag) if flag == "--help" => println!("{USAGE}"),
-        Some(flag) if flag == "--version" => println!("corewheel-operator {}", env!("CARGO_PKG_VERSION")),
+        Some(flag) if flag == "--version" => {
+            println!("corewheel-operator {}", env!("CARGO_PKG_VERSION"))
+        }
         Some(_) => {
             eprintln!("{USAGE}");
             return Ok(ExitCode::from(2));
@@ -68,13 +72,22 @@ async fn supervise(kube: Kubernetes) {
     let mut tasks: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
     loop {
         tasks.retain(|_, task| !task.is_finished());
-        match kube.clusters().list_metadata(&ListParams::default().limit(CLUSTERS_MAX as u32 + 1)).await {
+        match kube
+            .clusters()
+            .list_metadata(&ListParams::default().limit(CLUSTERS_MAX as u32 + 1))
+            .await
+        {
             Ok(list) => {
                 for name in list.iter().map(ResourceExt::name_any) {
                     if tasks.len() < CLUSTERS_MAX {
-                        tasks.entry(name.clone()).or_insert_with(|| tokio::spawn(reconcile::run(kube.clone(), name)));
+                        tasks
+                            .entry(name.clone())
+                            .or_insert_with(|| tokio::spawn(reconcile::run(kube.clone(), name)));
                     } else if !tasks.contains_key(&name) {
-                        eprintln!("{name}: ignored, because the namespace has more than {CLUSTERS_MAX} clusters");
+                        eprintln!(
+                            "{name}: ignored, because the namespace has more than {CLUSTERS_MAX} \
+                             clusters"
+                        );
                     }
                 }
             }

@@ -1,4 +1,5 @@
-//! The Kubernetes objects of a cluster. The resource owns all but the Secrets and claims, which outlive it.
+//! The Kubernetes objects of a cluster. The resource owns all but the Secrets and claims, which
+//! outlive it.
 
 use crate::additions::Additions;
 use crate::kubernetes::{Manifest, Namespaced, ObjectId};
@@ -9,7 +10,8 @@ use anyhow::{Result, anyhow};
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
 use k8s_openapi::api::core::v1::{
-    ConfigMap, PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, Secret, Service, ServicePort, ServiceSpec, VolumeResourceRequirements,
+    ConfigMap, PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, Secret, Service, ServicePort,
+    ServiceSpec, VolumeResourceRequirements,
 };
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -26,27 +28,54 @@ const BACKUP_SECONDS_MAX: i64 = 24 * 3600;
 const BACKUP_RETRIES: i32 = 3;
 const SECRET_BYTES: usize = 24;
 
-/// The objects that follow the spec directly. StatefulSets keep their size, which only a step changes.
+/// The objects that follow the spec directly. StatefulSets keep their size, which only a step
+/// changes.
 pub(crate) fn all(cluster: &Cluster, state: &State) -> Vec<Manifest> {
-    let mut all = vec![client_service(cluster), headless_service(cluster), disruption_budget(cluster), discovery(cluster, state)];
+    let mut all = vec![
+        client_service(cluster),
+        headless_service(cluster),
+        disruption_budget(cluster),
+        discovery(cluster, state),
+    ];
     if let Some(backup) = &cluster.spec.backup {
         all.push(cron_job(cluster, state, backup));
     }
-    for group in state.groups.iter().filter(|group| group.stateful_set.is_some()) {
-        all.push(stateful_set(cluster, state, group.index, group.members.len()));
+    for group in state
+        .groups
+        .iter()
+        .filter(|group| group.stateful_set.is_some())
+    {
+        all.push(stateful_set(
+            cluster,
+            state,
+            group.index,
+            group.members.len(),
+        ));
     }
     all
 }
 
 fn client_service(cluster: &Cluster) -> Manifest {
-    let service = Service { metadata: owned(cluster, cluster.name.clone()), spec: Some(service_spec(cluster)), status: None };
+    let service = Service {
+        metadata: owned(cluster, cluster.name.clone()),
+        spec: Some(service_spec(cluster)),
+        status: None,
+    };
     finish(service)
 }
 
 /// Gives each member a DNS name, which its peers need before it is ready.
 fn headless_service(cluster: &Cluster) -> Manifest {
-    let spec = ServiceSpec { cluster_ip: Some("None".to_owned()), publish_not_ready_addresses: Some(true), ..service_spec(cluster) };
-    finish(Service { metadata: owned(cluster, cluster.child("nodes")), spec: Some(spec), status: None })
+    let spec = ServiceSpec {
+        cluster_ip: Some("None".to_owned()),
+        publish_not_ready_addresses: Some(true),
+        ..service_spec(cluster)
+    };
+    finish(Service {
+        metadata: owned(cluster, cluster.child("nodes")),
+        spec: Some(spec),
+        status: None,
+    })
 }
 
 fn service_spec(cluster: &Cluster) -> ServiceSpec {
@@ -56,7 +85,11 @@ fn service_spec(cluster: &Cluster) -> ServiceSpec {
         target_port: Some(IntOrString::String(name.to_owned())),
         ..ServicePort::default()
     });
-    ServiceSpec { selector: Some(pod::labels(cluster, None)), ports: Some(ports.collect()), ..ServiceSpec::default() }
+    ServiceSpec {
+        selector: Some(pod::labels(cluster, None)),
+        ports: Some(ports.collect()),
+        ..ServiceSpec::default()
+    }
 }
 
 fn disruption_budget(cluster: &Cluster) -> Manifest {
@@ -65,17 +98,28 @@ fn disruption_budget(cluster: &Cluster) -> Manifest {
         max_unavailable: Some(IntOrString::Int(1)),
         ..PodDisruptionBudgetSpec::default()
     };
-    finish(PodDisruptionBudget { metadata: owned(cluster, cluster.name.clone()), spec: Some(spec), status: None })
+    finish(PodDisruptionBudget {
+        metadata: owned(cluster, cluster.name.clone()),
+        spec: Some(spec),
+        status: None,
+    })
 }
 
-/// What a member reads as it starts. It is not part of the pod template, so scaling restarts nothing.
+/// What a member reads as it starts. It is not part of the pod template, so scaling restarts
+/// nothing.
 ///
-/// Once the cluster has served, `join` replaces `peers` and `restore` for good. A group that loses all its volumes then stays down,
-/// instead of serving empty or old data.
+/// Once the cluster has served, `join` replaces `peers` and `restore` for good. A group that loses
+/// all its volumes then stays down, instead of serving empty or old data.
 fn discovery(cluster: &Cluster, state: &State) -> Manifest {
-    let seeds: Vec<_> = first_pods(cluster, state).map(|pod| cluster.peer_address(&pod)).collect();
+    let seeds: Vec<_> = first_pods(cluster, state)
+        .map(|pod| cluster.peer_address(&pod))
+        .collect();
     let seeds = seeds.join(",");
-    let is_restoring = state.map.iter().flat_map(|map| &map.groups).any(|entry| entry.state == "restoring");
+    let is_restoring = state
+        .map
+        .iter()
+        .flat_map(|map| &map.groups)
+        .any(|entry| entry.state == "restoring");
     let is_founded = state.is_founded || (state.is_available() && !is_restoring);
 
     let mut data = BTreeMap::from([("seeds".to_owned(), seeds.clone())]);
@@ -84,17 +128,29 @@ fn discovery(cluster: &Cluster, state: &State) -> Manifest {
     } else {
         data.insert("peers".to_owned(), seeds);
         if cluster.spec.restore.is_some() {
-            let scope = if cluster.spec.groups > 1 { "cluster" } else { "single" };
+            let scope = if cluster.spec.groups > 1 {
+                "cluster"
+            } else {
+                "single"
+            };
             data.insert("restore".to_owned(), scope.to_owned());
         }
     }
-    finish(ConfigMap { metadata: owned(cluster, cluster.child("discovery")), data: Some(data), ..ConfigMap::default() })
+    finish(ConfigMap {
+        metadata: owned(cluster, cluster.child("discovery")),
+        data: Some(data),
+        ..ConfigMap::default()
+    })
 }
 
 /// The members of the first group, or those that it will start with.
 fn first_pods(cluster: &Cluster, state: &State) -> impl Iterator<Item = String> {
     let existing = state.groups[0].members.len();
-    let count = if existing == 0 { cluster.spec.replicas } else { existing };
+    let count = if existing == 0 {
+        cluster.spec.replicas
+    } else {
+        existing
+    };
     (0..count).map(|ordinal| cluster.pod_name(0, ordinal))
 }
 
@@ -102,11 +158,22 @@ pub(crate) fn stateful_set_id(cluster: &Cluster, group: usize) -> ObjectId {
     ObjectId::of::<StatefulSet>(cluster.child(&group_name(group)))
 }
 
-pub(crate) fn stateful_set(cluster: &Cluster, state: &State, group: usize, replicas: usize) -> Manifest {
+pub(crate) fn stateful_set(
+    cluster: &Cluster,
+    state: &State,
+    group: usize,
+    replicas: usize,
+) -> Manifest {
     // A claim template is immutable, so a larger size reaches the claims one by one instead.
-    let size = state.groups[group].stateful_set.as_ref().map_or(&cluster.spec.storage.size, |set| &set.claim_size);
+    let size = state.groups[group]
+        .stateful_set
+        .as_ref()
+        .map_or(&cluster.spec.storage.size, |set| &set.claim_size);
     let claim = PersistentVolumeClaim {
-        metadata: ObjectMeta { name: Some(pod::DATA_VOLUME.to_owned()), ..ObjectMeta::default() },
+        metadata: ObjectMeta {
+            name: Some(pod::DATA_VOLUME.to_owned()),
+            ..ObjectMeta::default()
+        },
         spec: Some(PersistentVolumeClaimSpec {
             access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
             resources: Some(storage_request(size)),
@@ -119,26 +186,51 @@ pub(crate) fn stateful_set(cluster: &Cluster, state: &State, group: usize, repli
         replicas: Some(replicas.try_into().expect("a group has few members")),
         service_name: Some(cluster.child("nodes")),
         pod_management_policy: Some("Parallel".to_owned()),
-        update_strategy: Some(StatefulSetUpdateStrategy { type_: Some("OnDelete".to_owned()), rolling_update: None }),
+        update_strategy: Some(StatefulSetUpdateStrategy {
+            type_: Some("OnDelete".to_owned()),
+            rolling_update: None,
+        }),
         selector: pod::selector(cluster, Some(group)),
         template: pod::member(cluster, state, group),
         volume_claim_templates: Some(vec![claim]),
         ..StatefulSetSpec::default()
     };
-    let set = StatefulSet { metadata: owned(cluster, stateful_set_id(cluster, group).name), spec: Some(spec), status: None };
-    finish_with_pod(set, "/spec/template/spec", &Additions::for_members(&cluster.spec))
+    let set = StatefulSet {
+        metadata: owned(cluster, stateful_set_id(cluster, group).name),
+        spec: Some(spec),
+        status: None,
+    };
+    finish_with_pod(
+        set,
+        "/spec/template/spec",
+        &Additions::for_members(&cluster.spec),
+    )
 }
 
 pub(crate) fn storage_request(size: &str) -> VolumeResourceRequirements {
     let requests = [("storage".to_owned(), Quantity(size.to_owned()))];
-    VolumeResourceRequirements { requests: Some(requests.into()), limits: None }
+    VolumeResourceRequirements {
+        requests: Some(requests.into()),
+        limits: None,
+    }
 }
 
 pub(crate) fn check_pod(cluster: &Cluster, state: &State) -> Manifest {
     let mut metadata = owned(cluster, cluster.child("check"));
-    // The pod's own digest is computed from this one, which ties it to the member template that it checks.
-    metadata.annotations = Some([(digest::ANNOTATION.to_owned(), pod::member_digest(cluster, state, 0))].into());
-    let check = Pod { metadata, spec: Some(pod::check(cluster)), status: None };
+    // The pod's own digest is computed from this one, which ties it to the member template that it
+    // checks.
+    metadata.annotations = Some(
+        [(
+            digest::ANNOTATION.to_owned(),
+            pod::member_digest(cluster, state, 0),
+        )]
+        .into(),
+    );
+    let check = Pod {
+        metadata,
+        spec: Some(pod::check(cluster)),
+        status: None,
+    };
     finish_with_pod(check, "/spec", &Additions::for_jobs(&cluster.spec))
 }
 
@@ -147,8 +239,12 @@ pub(crate) fn cron_job_id(cluster: &Cluster) -> ObjectId {
 }
 
 fn cron_job(cluster: &Cluster, state: &State, backup: &Backup) -> Manifest {
-    let is_sharded = state.groups[1..].iter().any(|group| group.stateful_set.is_some());
-    let hosts = first_pods(cluster, state).map(|pod| cluster.pod_host(&pod)).collect();
+    let is_sharded = state.groups[1..]
+        .iter()
+        .any(|group| group.stateful_set.is_some());
+    let hosts = first_pods(cluster, state)
+        .map(|pod| cluster.pod_host(&pod))
+        .collect();
     let job = JobSpec {
         active_deadline_seconds: Some(BACKUP_SECONDS_MAX),
         backoff_limit: Some(BACKUP_RETRIES),
@@ -160,16 +256,28 @@ fn cron_job(cluster: &Cluster, state: &State, backup: &Backup) -> Manifest {
         time_zone: Some("Etc/UTC".to_owned()),
         concurrency_policy: Some("Forbid".to_owned()),
         suspend: Some(!state.is_founded),
-        job_template: JobTemplateSpec { metadata: None, spec: Some(job) },
+        job_template: JobTemplateSpec {
+            metadata: None,
+            spec: Some(job),
+        },
         ..CronJobSpec::default()
     };
-    let cron_job = CronJob { metadata: owned(cluster, cron_job_id(cluster).name), spec: Some(spec), status: None };
-    finish_with_pod(cron_job, "/spec/jobTemplate/spec/template/spec", &Additions::for_jobs(&cluster.spec))
+    let cron_job = CronJob {
+        metadata: owned(cluster, cron_job_id(cluster).name),
+        spec: Some(spec),
+        status: None,
+    };
+    finish_with_pod(
+        cron_job,
+        "/spec/jobTemplate/spec/template/spec",
+        &Additions::for_jobs(&cluster.spec),
+    )
 }
 
 /// A Secret with a random value.
 pub(crate) fn secret(cluster: &Cluster, name: &str, key: &str) -> Result<Secret> {
-    let random = ring::rand::generate::<[u8; SECRET_BYTES]>(&ring::rand::SystemRandom::new()).map_err(|_| anyhow!("no random numbers"))?;
+    let random = ring::rand::generate::<[u8; SECRET_BYTES]>(&ring::rand::SystemRandom::new())
+        .map_err(|_| anyhow!("no random numbers"))?;
     Ok(Secret {
         metadata: labelled(cluster, name.to_owned()),
         string_data: Some([(key.to_owned(), digest::hex(&random.expose()))].into()),
@@ -178,11 +286,18 @@ pub(crate) fn secret(cluster: &Cluster, name: &str, key: &str) -> Result<Secret>
 }
 
 fn labelled(cluster: &Cluster, name: String) -> ObjectMeta {
-    ObjectMeta { name: Some(name), labels: Some(cluster.labels()), ..ObjectMeta::default() }
+    ObjectMeta {
+        name: Some(name),
+        labels: Some(cluster.labels()),
+        ..ObjectMeta::default()
+    }
 }
 
 fn owned(cluster: &Cluster, name: String) -> ObjectMeta {
-    ObjectMeta { owner_references: Some(vec![cluster.owner_reference()]), ..labelled(cluster, name) }
+    ObjectMeta {
+        owner_references: Some(vec![cluster.owner_reference()]),
+        ..labelled(cluster, name)
+    }
 }
 
 fn finish<K: Namespaced + Serialize>(object: K) -> Manifest {
@@ -190,7 +305,11 @@ fn finish<K: Namespaced + Serialize>(object: K) -> Manifest {
 }
 
 /// `pod_spec` is a JSON pointer to the object's `PodSpec`.
-fn finish_with_pod<K: Namespaced + Serialize>(object: K, pod_spec: &str, additions: &Additions) -> Manifest {
+fn finish_with_pod<K: Namespaced + Serialize>(
+    object: K,
+    pod_spec: &str,
+    additions: &Additions,
+) -> Manifest {
     serialize(object, |object| {
         let mut json = json!(object);
         additions.add_to(json.pointer_mut(pod_spec).expect("the object has a pod"));
@@ -202,7 +321,14 @@ fn finish_with_pod<K: Namespaced + Serialize>(object: K, pod_spec: &str, additio
 fn serialize<K: Namespaced>(mut object: K, to_json: impl Fn(&K) -> Value) -> Manifest {
     let digest = digest::compute(&to_json(&object));
     let metadata = object.meta_mut();
-    metadata.annotations.get_or_insert_default().insert(digest::ANNOTATION.to_owned(), digest.clone());
+    metadata
+        .annotations
+        .get_or_insert_default()
+        .insert(digest::ANNOTATION.to_owned(), digest.clone());
     let id = ObjectId::of::<K>(metadata.name.clone().expect("the object has a name"));
-    Manifest { id, digest, json: to_json(&object) }
+    Manifest {
+        id,
+        digest,
+        json: to_json(&object),
+    }
 }

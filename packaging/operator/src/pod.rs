@@ -1,4 +1,5 @@
-//! The pod templates of members, configuration checks and backups, without the user's [`Additions`].
+//! The pod templates of members, configuration checks and backups, without the user's
+//! [`Additions`].
 //!
 //! Any change to a member's template causes a rolling restart.
 
@@ -8,8 +9,9 @@ use crate::environment::{self, DRAIN_SECONDS, discovered, pod_name, variable};
 use crate::resource::{Backup, Cluster, PEER_PORT, Restore, group_name};
 use crate::state::State;
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction, PodSecurityContext, PodSpec, PodTemplateSpec, Probe,
-    ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext, TopologySpreadConstraint, Volume, VolumeMount,
+    Capabilities, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction,
+    PodSecurityContext, PodSpec, PodTemplateSpec, Probe, ResourceRequirements, SeccompProfile,
+    SecretVolumeSource, SecurityContext, TopologySpreadConstraint, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
@@ -35,9 +37,21 @@ struct ProbePolicy {
 }
 
 /// A start may take an hour.
-const STARTUP: ProbePolicy = ProbePolicy { path: "/livez", period_seconds: 5, failures_max: 720 };
-const LIVENESS: ProbePolicy = ProbePolicy { path: "/livez", period_seconds: 10, failures_max: 6 };
-const READINESS: ProbePolicy = ProbePolicy { path: "/readyz", period_seconds: 2, failures_max: 2 };
+const STARTUP: ProbePolicy = ProbePolicy {
+    path: "/livez",
+    period_seconds: 5,
+    failures_max: 720,
+};
+const LIVENESS: ProbePolicy = ProbePolicy {
+    path: "/livez",
+    period_seconds: 10,
+    failures_max: 6,
+};
+const READINESS: ProbePolicy = ProbePolicy {
+    path: "/readyz",
+    period_seconds: 2,
+    failures_max: 2,
+};
 
 /// The labels of the members of a cluster or of one group.
 pub(crate) fn labels(cluster: &Cluster, group: Option<usize>) -> BTreeMap<String, String> {
@@ -50,26 +64,45 @@ pub(crate) fn labels(cluster: &Cluster, group: Option<usize>) -> BTreeMap<String
 }
 
 pub(crate) fn selector(cluster: &Cluster, group: Option<usize>) -> LabelSelector {
-    LabelSelector { match_labels: Some(labels(cluster, group)), match_expressions: None }
+    LabelSelector {
+        match_labels: Some(labels(cluster, group)),
+        match_expressions: None,
+    }
 }
 
 pub(crate) fn member(cluster: &Cluster, state: &State, group: usize) -> PodTemplateSpec {
     let metadata = ObjectMeta {
         labels: Some(labels(cluster, Some(group))),
-        annotations: Some([(digest::ANNOTATION.to_owned(), member_digest(cluster, state, group))].into()),
+        annotations: Some(
+            [(
+                digest::ANNOTATION.to_owned(),
+                member_digest(cluster, state, group),
+            )]
+            .into(),
+        ),
         ..ObjectMeta::default()
     };
-    PodTemplateSpec { metadata: Some(metadata), spec: Some(member_spec(cluster, group)) }
+    PodTemplateSpec {
+        metadata: Some(metadata),
+        spec: Some(member_spec(cluster, group)),
+    }
 }
 
-/// Covers all that a member reads at startup, which includes its certificate and the values of its variables.
+/// Covers all that a member reads at startup, which includes its certificate and the values of its
+/// variables.
 pub(crate) fn member_digest(cluster: &Cluster, state: &State, group: usize) -> String {
     let mut spec = json!(member_spec(cluster, group));
     Additions::for_members(&cluster.spec).add_to(&mut spec);
-    let certificate = cluster.spec.tls_secret.as_ref().and_then(|name| state.secret(name, "tls.crt"));
+    let certificate = cluster
+        .spec
+        .tls_secret
+        .as_ref()
+        .and_then(|name| state.secret(name, "tls.crt"));
     // The random peer secret keeps those who can read the digest from guessing a variable.
     let salt = state.secret(&cluster.child("peers"), "peer-secret");
-    let variables: Vec<_> = variable_secrets(&cluster.spec).map(|secret| (state.secrets.get(&secret.name), salt)).collect();
+    let variables: Vec<_> = variable_secrets(&cluster.spec)
+        .map(|secret| (state.secrets.get(&secret.name), salt))
+        .collect();
     digest::compute(&json!([spec, certificate, variables]))
 }
 
@@ -82,18 +115,28 @@ fn member_spec(cluster: &Cluster, group: usize) -> PodSpec {
         ..TopologySpreadConstraint::default()
     };
     PodSpec {
-        topology_spread_constraints: Some(vec![spread("kubernetes.io/hostname"), spread("topology.kubernetes.io/zone")]),
-        init_containers: cluster.spec.restore.as_ref().map(|source| vec![restore(cluster, source, group)]),
+        topology_spread_constraints: Some(vec![
+            spread("kubernetes.io/hostname"),
+            spread("topology.kubernetes.io/zone"),
+        ]),
+        init_containers: cluster
+            .spec
+            .restore
+            .as_ref()
+            .map(|source| vec![restore(cluster, source, group)]),
         ..pod_spec(cluster, server(cluster, group))
     }
 }
 
 fn server(cluster: &Cluster, group: usize) -> Container {
-    let ports = cluster.ports().chain([("peer", PEER_PORT)]).map(|(name, port)| ContainerPort {
-        name: Some(name.to_owned()),
-        container_port: port.into(),
-        ..ContainerPort::default()
-    });
+    let ports = cluster
+        .ports()
+        .chain([("peer", PEER_PORT)])
+        .map(|(name, port)| ContainerPort {
+            name: Some(name.to_owned()),
+            container_port: port.into(),
+            ..ContainerPort::default()
+        });
     Container {
         args: Some(strings(["server"])),
         env: Some(environment::of_member(cluster, group)),
@@ -106,7 +149,11 @@ fn server(cluster: &Cluster, group: usize) -> Container {
 }
 
 fn probe(cluster: &Cluster, policy: &ProbePolicy) -> Probe {
-    let scheme = if cluster.spec.tls_secret.is_some() { "HTTPS" } else { "HTTP" };
+    let scheme = if cluster.spec.tls_secret.is_some() {
+        "HTTPS"
+    } else {
+        "HTTP"
+    };
     let request = HTTPGetAction {
         path: Some(policy.path.to_owned()),
         port: IntOrString::String("http".to_owned()),
@@ -136,41 +183,80 @@ fn restore(cluster: &Cluster, source: &Restore, group: usize) -> Container {
         discovered(cluster, "RESTORE", "restore"),
         discovered(cluster, "SEEDS", "seeds"),
     ];
-    Container { args: Some(strings(args)), env: Some(env), ..script(cluster, "restore", include_str!("restore.sh")) }
+    Container {
+        args: Some(strings(args)),
+        env: Some(env),
+        ..script(cluster, "restore", include_str!("restore.sh"))
+    }
 }
 
 pub(crate) fn check(cluster: &Cluster) -> PodSpec {
-    let main =
-        Container { args: Some(strings(["config", "check"])), env: Some(environment::of_check(cluster)), ..container(cluster, "check") };
+    let main = Container {
+        args: Some(strings(["config", "check"])),
+        env: Some(environment::of_check(cluster)),
+        ..container(cluster, "check")
+    };
     job_spec(cluster, main)
 }
 
-pub(crate) fn backup(cluster: &Cluster, backup: &Backup, is_sharded: bool, hosts: Vec<String>) -> PodTemplateSpec {
-    let mut env: Vec<_> = cluster.ports().map(|(name, port)| variable(&format!("{}_PORT", name.to_uppercase()), port)).collect();
+pub(crate) fn backup(
+    cluster: &Cluster,
+    backup: &Backup,
+    is_sharded: bool,
+    hosts: Vec<String>,
+) -> PodTemplateSpec {
+    let mut env: Vec<_> = cluster
+        .ports()
+        .map(|(name, port)| variable(&format!("{}_PORT", name.to_uppercase()), port))
+        .collect();
     env.extend([
         variable("STORE", &backup.to),
         variable("KEEP", backup.keep),
         variable("SHARDED", is_sharded),
         variable("SERVICE", cluster.service_host()),
     ]);
-    let main = Container { args: Some(hosts), env: Some(env), ..script(cluster, "backup", include_str!("backup.sh")) };
-    let metadata = ObjectMeta { labels: Some(cluster.labels()), ..ObjectMeta::default() };
-    PodTemplateSpec { metadata: Some(metadata), spec: Some(job_spec(cluster, main)) }
+    let main = Container {
+        args: Some(hosts),
+        env: Some(env),
+        ..script(cluster, "backup", include_str!("backup.sh"))
+    };
+    let metadata = ObjectMeta {
+        labels: Some(cluster.labels()),
+        ..ObjectMeta::default()
+    };
+    PodTemplateSpec {
+        metadata: Some(metadata),
+        spec: Some(job_spec(cluster, main)),
+    }
 }
 
 /// A small pod that runs once, and has no claim.
 fn job_spec(cluster: &Cluster, main: Container) -> PodSpec {
-    let limits = [("cpu", "200m"), ("memory", "256Mi")].map(|(name, amount)| (name.to_owned(), Quantity(amount.to_owned())));
-    let resources = ResourceRequirements { limits: Some(limits.into()), ..ResourceRequirements::default() };
-    let mut spec = pod_spec(cluster, Container { resources: Some(resources), ..main });
+    let limits = [("cpu", "200m"), ("memory", "256Mi")]
+        .map(|(name, amount)| (name.to_owned(), Quantity(amount.to_owned())));
+    let resources = ResourceRequirements {
+        limits: Some(limits.into()),
+        ..ResourceRequirements::default()
+    };
+    let mut spec = pod_spec(
+        cluster,
+        Container {
+            resources: Some(resources),
+            ..main
+        },
+    );
     spec.restart_policy = Some("Never".to_owned());
-    spec.volumes.get_or_insert_default().push(empty_volume(DATA_VOLUME));
+    spec.volumes
+        .get_or_insert_default()
+        .push(empty_volume(DATA_VOLUME));
     spec
 }
 
 /// What all pods have in common.
 fn pod_spec(cluster: &Cluster, main: Container) -> PodSpec {
-    let mut volumes: Vec<_> = secrets(cluster).map(|(name, secret)| secret_volume(name, secret)).collect();
+    let mut volumes: Vec<_> = secrets(cluster)
+        .map(|(name, secret)| secret_volume(name, secret))
+        .collect();
     volumes.push(empty_volume(TEMPORARY_VOLUME));
     let security = PodSecurityContext {
         run_as_non_root: Some(true),
@@ -178,7 +264,10 @@ fn pod_spec(cluster: &Cluster, main: Container) -> PodSpec {
         run_as_group: Some(USER_ID),
         fs_group: Some(USER_ID),
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
-        seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),
+        seccomp_profile: Some(SeccompProfile {
+            type_: "RuntimeDefault".to_owned(),
+            localhost_profile: None,
+        }),
         ..PodSecurityContext::default()
     };
     PodSpec {
@@ -195,18 +284,30 @@ fn pod_spec(cluster: &Cluster, main: Container) -> PodSpec {
 
 fn script(cluster: &Cluster, name: &str, source: &str) -> Container {
     // The argument after the source becomes `$0`.
-    Container { command: Some(strings(["bash", "-c", source, name])), ..container(cluster, name) }
+    Container {
+        command: Some(strings(["bash", "-c", source, name])),
+        ..container(cluster, name)
+    }
 }
 
 /// What all containers have in common.
 fn container(cluster: &Cluster, name: &str) -> Container {
-    let mount = |volume: &str, path: &str| VolumeMount { name: volume.to_owned(), mount_path: path.to_owned(), ..VolumeMount::default() };
-    let mut mounts: Vec<_> = secrets(cluster).map(|(volume, _)| mount(volume, &format!("/run/secrets/{volume}"))).collect();
+    let mount = |volume: &str, path: &str| VolumeMount {
+        name: volume.to_owned(),
+        mount_path: path.to_owned(),
+        ..VolumeMount::default()
+    };
+    let mut mounts: Vec<_> = secrets(cluster)
+        .map(|(volume, _)| mount(volume, &format!("/run/secrets/{volume}")))
+        .collect();
     mounts.extend([mount(DATA_VOLUME, "/data"), mount(TEMPORARY_VOLUME, "/tmp")]);
     let security = SecurityContext {
         allow_privilege_escalation: Some(false),
         read_only_root_filesystem: Some(true),
-        capabilities: Some(Capabilities { drop: Some(strings(["ALL"])), add: None }),
+        capabilities: Some(Capabilities {
+            drop: Some(strings(["ALL"])),
+            add: None,
+        }),
         ..SecurityContext::default()
     };
     Container {
@@ -221,18 +322,40 @@ fn container(cluster: &Cluster, name: &str) -> Container {
 
 /// The name of each secret volume, with its Secret.
 fn secrets(cluster: &Cluster) -> impl Iterator<Item = (&'static str, String)> {
-    let optional = [(TLS_VOLUME, &cluster.spec.tls_secret), ("encryption", &cluster.spec.encryption_secret)];
-    let optional = optional.into_iter().filter_map(|(name, secret)| Some((name, secret.clone()?)));
-    [("password", cluster.password_secret()), ("peers", cluster.child("peers"))].into_iter().chain(optional)
+    let optional = [
+        (TLS_VOLUME, &cluster.spec.tls_secret),
+        ("encryption", &cluster.spec.encryption_secret),
+    ];
+    let optional = optional
+        .into_iter()
+        .filter_map(|(name, secret)| Some((name, secret.clone()?)));
+    [
+        ("password", cluster.password_secret()),
+        ("peers", cluster.child("peers")),
+    ]
+    .into_iter()
+    .chain(optional)
 }
 
 fn secret_volume(name: &str, secret: String) -> Volume {
-    let source = SecretVolumeSource { secret_name: Some(secret), default_mode: Some(0o440), ..SecretVolumeSource::default() };
-    Volume { name: name.to_owned(), secret: Some(source), ..Volume::default() }
+    let source = SecretVolumeSource {
+        secret_name: Some(secret),
+        default_mode: Some(0o440),
+        ..SecretVolumeSource::default()
+    };
+    Volume {
+        name: name.to_owned(),
+        secret: Some(source),
+        ..Volume::default()
+    }
 }
 
 fn empty_volume(name: &str) -> Volume {
-    Volume { name: name.to_owned(), empty_dir: Some(EmptyDirVolumeSource::default()), ..Volume::default() }
+    Volume {
+        name: name.to_owned(),
+        empty_dir: Some(EmptyDirVolumeSource::default()),
+        ..Volume::default()
+    }
 }
 
 fn strings<'a>(items: impl IntoIterator<Item = &'a str>) -> Vec<String> {

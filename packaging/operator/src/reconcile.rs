@@ -15,7 +15,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) async fn run(kube: Kubernetes, name: String) {
     loop {
         let result = match kube.clusters().get_opt(&name).await {
-            Ok(Some(cluster)) if cluster.metadata.deletion_timestamp.is_none() => pass(&kube, &Cluster::from(cluster)).await,
+            Ok(Some(cluster)) if cluster.metadata.deletion_timestamp.is_none() => {
+                pass(&kube, &Cluster::from(cluster)).await
+            }
             Ok(_) => return,
             Err(error) => Err(error.into()),
         };
@@ -23,7 +25,12 @@ pub(crate) async fn run(kube: Kubernetes, name: String) {
             eprintln!("{name}: {}", describe(error));
         }
         let is_busy = matches!(result, Ok(Decision::Run(_) | Decision::Wait(_)));
-        tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL }).await;
+        tokio::time::sleep(if is_busy {
+            BUSY_INTERVAL
+        } else {
+            IDLE_INTERVAL
+        })
+        .await;
     }
 }
 
@@ -32,7 +39,9 @@ async fn pass(kube: &Kubernetes, cluster: &Cluster) -> Result<Decision> {
     let failed = |error: &anyhow::Error| Decision::Stalled("RequestFailed", describe(error));
     let decision = match &state {
         Ok(_) if cluster.spec.paused => Decision::Paused,
-        Ok(state) => advance(kube, cluster, state).await.unwrap_or_else(|error| failed(&error)),
+        Ok(state) => advance(kube, cluster, state)
+            .await
+            .unwrap_or_else(|error| failed(&error)),
         Err(error) => failed(error),
     };
     status::report(kube, cluster, state.as_ref().ok(), &decision).await?;
@@ -40,7 +49,10 @@ async fn pass(kube: &Kubernetes, cluster: &Cluster) -> Result<Decision> {
 }
 
 async fn advance(kube: &Kubernetes, cluster: &Cluster, state: &State) -> Result<Decision> {
-    match prepare::decide(kube, cluster, state).await?.unwrap_or_else(|| plan::decide(cluster, state)) {
+    match prepare::decide(kube, cluster, state)
+        .await?
+        .unwrap_or_else(|| plan::decide(cluster, state))
+    {
         Decision::Run(step) => execute::execute(kube, cluster, state, step).await,
         other => Ok(other),
     }

@@ -1,4 +1,5 @@
-//! The custom resource, and the names derived from it. `packaging/kubernetes/operator/crd.yaml` has its defaults and validation rules.
+//! The custom resource, and the names derived from it. `packaging/kubernetes/operator/crd.yaml` has
+//! its defaults and validation rules.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, OwnerReference};
@@ -82,12 +83,21 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn condition(&self, kind: &str) -> Option<&Condition> {
-        self.conditions.iter().find(|condition| condition.type_ == kind)
+        self.conditions
+            .iter()
+            .find(|condition| condition.type_ == kind)
     }
 }
 
 impl From<Object<Spec, Status>> for Cluster {
-    fn from(Object { metadata, spec, status, .. }: Object<Spec, Status>) -> Cluster {
+    fn from(
+        Object {
+            metadata,
+            spec,
+            status,
+            ..
+        }: Object<Spec, Status>,
+    ) -> Cluster {
         Cluster {
             name: metadata.name.unwrap_or_default(),
             namespace: metadata.namespace.unwrap_or_default(),
@@ -112,7 +122,13 @@ impl Cluster {
     }
 
     pub(crate) fn object_reference(&self) -> ObjectReference {
-        let OwnerReference { api_version, kind, name, uid, .. } = self.owner_reference();
+        let OwnerReference {
+            api_version,
+            kind,
+            name,
+            uid,
+            ..
+        } = self.owner_reference();
         ObjectReference {
             api_version: Some(api_version),
             kind: Some(kind),
@@ -133,7 +149,10 @@ impl Cluster {
     }
 
     pub(crate) fn password_secret(&self) -> String {
-        self.spec.password_secret.clone().unwrap_or_else(|| self.child("password"))
+        self.spec
+            .password_secret
+            .clone()
+            .unwrap_or_else(|| self.child("password"))
     }
 
     pub(crate) fn pod_name(&self, group: usize, ordinal: usize) -> String {
@@ -164,10 +183,21 @@ impl Cluster {
 }
 
 pub(crate) fn group_name(index: usize) -> String {
-    if index == 0 { "main".to_owned() } else { format!("g{index}") }
+    if index == 0 {
+        "main".to_owned()
+    } else {
+        format!("g{index}")
+    }
 }
 
 /// Parses a volume size in the units that the resource allows.
 pub(crate) fn gibibytes(size: &str) -> Option<u64> {
-    [("Gi", 1), ("Ti", 1024)].into_iter().find_map(|(unit, factor)| size.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor))
+    [("Gi", 1), ("Ti", 1024)]
+        .into_iter()
+        .find_map(|(unit, factor)| {
+            size.strip_suffix(unit)?
+                .parse::<u64>()
+                .ok()?
+                .checked_mul(factor)
+        })
 }

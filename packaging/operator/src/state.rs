@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 pub(crate) struct State {
     /// Every possible group, by index.
     pub(crate) groups: Vec<Group>,
-    /// `None` unless the first group's leader confirmed it. It has no groups if the cluster was never sharded.
+    /// `None` unless the first group's leader confirmed it. It has no groups if the cluster was
+    /// never sharded.
     pub(crate) map: Option<PartitionMap>,
-    /// Whether members with an empty volume may now only join, not found a cluster or restore a backup.
+    /// Whether members with an empty volume may now only join, not found a cluster or restore a
+    /// backup.
     pub(crate) is_founded: bool,
     /// The Secrets in use that exist, by name and key.
     pub(crate) secrets: BTreeMap<String, BTreeMap<String, String>>,
@@ -117,13 +119,23 @@ impl State {
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = (&Group, &Member)> {
-        self.groups.iter().flat_map(|group| group.members.iter().map(move |member| (group, member)))
+        self.groups
+            .iter()
+            .flat_map(|group| group.members.iter().map(move |member| (group, member)))
     }
 
     /// Whether every partition has a leader that serves.
     pub(crate) fn is_available(&self) -> bool {
-        let has_leader = |name| self.groups.iter().any(|group| group.name() == name && group.leader().is_some());
-        self.map.as_ref().is_some_and(|map| map.groups.iter().all(|entry| entry.partitions == 0 || has_leader(entry.name.as_str())))
+        let has_leader = |name| {
+            self.groups
+                .iter()
+                .any(|group| group.name() == name && group.leader().is_some())
+        };
+        self.map.as_ref().is_some_and(|map| {
+            map.groups
+                .iter()
+                .all(|entry| entry.partitions == 0 || has_leader(entry.name.as_str()))
+        })
     }
 }
 
@@ -133,20 +145,35 @@ impl Group {
     }
 
     pub(crate) fn leader(&self) -> Option<(&Member, &Report)> {
-        let reports = self.members.iter().filter_map(|member| Some((member, member.report.as_ref()?)));
-        reports.filter(|(_, report)| report.serving).max_by_key(|(_, report)| report.term)
+        let reports = self
+            .members
+            .iter()
+            .filter_map(|member| Some((member, member.report.as_ref()?)));
+        reports
+            .filter(|(_, report)| report.serving)
+            .max_by_key(|(_, report)| report.term)
     }
 
     pub(crate) fn is_retired(&self, ordinal: usize) -> bool {
-        self.claims.get(&ordinal).is_some_and(|claim| claim.is_retired)
+        self.claims
+            .get(&ordinal)
+            .is_some_and(|claim| claim.is_retired)
     }
 
-    /// Why a member does not count as a voter that has caught up. The member, its leader and the kubelet must all agree that it does.
+    /// Why a member does not count as a voter that has caught up. The member, its leader and the
+    /// kubelet must all agree that it does.
     pub(crate) fn problem<'a>(&self, member: &'a Member) -> Option<&'a str> {
-        let (Some(pod), Some(report)) = (&member.pod, &member.report) else { return Some(&member.error) };
+        let (Some(pod), Some(report)) = (&member.pod, &member.report) else {
+            return Some(&member.error);
+        };
         report.not_ready.as_deref().or(match self.leader() {
             None => Some("its group has no leader"),
-            Some((_, view)) if !view.members.iter().any(|peer| peer.id == report.id && peer.is_healthy()) => {
+            Some((_, view))
+                if !view
+                    .members
+                    .iter()
+                    .any(|peer| peer.id == report.id && peer.is_healthy()) =>
+            {
                 Some("its leader does not report it as healthy")
             }
             _ => (!pod.is_ready).then_some("its readiness probe has not passed"),
@@ -156,7 +183,11 @@ impl Group {
 
 impl Peer {
     pub(crate) fn is_healthy(&self) -> bool {
-        self.health == "alive" && self.problem.as_ref().is_none_or(|problem| problem == "shifted_clock")
+        self.health == "alive"
+            && self
+                .problem
+                .as_ref()
+                .is_none_or(|problem| problem == "shifted_clock")
     }
 }
 

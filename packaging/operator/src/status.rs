@@ -14,14 +14,22 @@ use serde_json::json;
 const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// `state` is `None` if the cluster could not be observed.
-pub(crate) async fn report(kube: &Kubernetes, cluster: &Cluster, state: Option<&State>, decision: &Decision) -> Result<()> {
+pub(crate) async fn report(
+    kube: &Kubernetes,
+    cluster: &Cluster,
+    state: Option<&State>,
+    decision: &Decision,
+) -> Result<()> {
     let (reason, mut message) = describe(decision);
     message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
     let is_ready = *decision == Decision::Ready;
     let is_stalled = matches!(decision, Decision::Stalled(..));
 
     // A stalled cluster repeats its decision in every pass.
-    let is_new = cluster.status.condition("Ready").is_none_or(|previous| previous.message != message);
+    let is_new = cluster
+        .status
+        .condition("Ready")
+        .is_none_or(|previous| previous.message != message);
     if matches!(decision, Decision::Run(_)) || (is_stalled && is_new) {
         eprintln!("{}: {reason}: {message}", cluster.name);
         let severity = if is_stalled { "Warning" } else { "Normal" };
@@ -31,18 +39,38 @@ pub(crate) async fn report(kube: &Kubernetes, cluster: &Cluster, state: Option<&
     }
 
     let is_available = state.map(State::is_available);
-    let availability = if is_available == Some(true) { "Serving" } else { "NoLeaderKnown" };
+    let availability = if is_available == Some(true) {
+        "Serving"
+    } else {
+        "NoLeaderKnown"
+    };
     let status = Status {
         observed_generation: cluster.generation,
-        version: if is_ready { cluster.spec.version.clone() } else { cluster.status.version.clone() },
+        version: if is_ready {
+            cluster.spec.version.clone()
+        } else {
+            cluster.status.version.clone()
+        },
         conditions: vec![
             condition(cluster, "Ready", Some(is_ready), reason, &message),
             condition(cluster, "Available", is_available, availability, ""),
-            condition(cluster, "Stalled", Some(is_stalled), reason, if is_stalled { &message } else { "" }),
+            condition(
+                cluster,
+                "Stalled",
+                Some(is_stalled),
+                reason,
+                if is_stalled { &message } else { "" },
+            ),
         ],
     };
     if status != cluster.status {
-        kube.clusters().patch_status(&cluster.name, &PatchParams::default(), &Patch::Merge(json!({ "status": status }))).await?;
+        kube.clusters()
+            .patch_status(
+                &cluster.name,
+                &PatchParams::default(),
+                &Patch::Merge(json!({ "status": status })),
+            )
+            .await?;
     }
     Ok(())
 }
@@ -58,29 +86,53 @@ fn describe(decision: &Decision) -> (&'static str, String) {
     }
 }
 
-fn condition(cluster: &Cluster, kind: &str, value: Option<bool>, reason: &str, message: &str) -> Condition {
+fn condition(
+    cluster: &Cluster,
+    kind: &str,
+    value: Option<bool>,
+    reason: &str,
+    message: &str,
+) -> Condition {
     let status = match value {
         Some(true) => "True",
         Some(false) => "False",
         None => "Unknown",
     };
-    let unchanged = cluster.status.condition(kind).filter(|previous| previous.status == status);
+    let unchanged = cluster
+        .status
+        .condition(kind)
+        .filter(|previous| previous.status == status);
     Condition {
         type_: kind.to_owned(),
         status: status.to_owned(),
         reason: reason.to_owned(),
         message: message.to_owned(),
         observed_generation: Some(cluster.generation),
-        last_transition_time: unchanged.map_or_else(|| Time(Timestamp::now()), |previous| previous.last_transition_time.clone()),
+        last_transition_time: unchanged.map_or_else(
+            || Time(Timestamp::now()),
+            |previous| previous.last_transition_time.clone(),
+        ),
     }
 }
 
-async fn publish_event(kube: &Kubernetes, cluster: &Cluster, severity: &str, reason: &str, message: &str) -> Result<()> {
+async fn publish_event(
+    kube: &Kubernetes,
+    cluster: &Cluster,
+    severity: &str,
+    reason: &str,
+    message: &str,
+) -> Result<()> {
     let now = Time(Timestamp::now());
     let event = Event {
-        metadata: ObjectMeta { generate_name: Some(cluster.child("")), ..ObjectMeta::default() },
+        metadata: ObjectMeta {
+            generate_name: Some(cluster.child("")),
+            ..ObjectMeta::default()
+        },
         involved_object: cluster.object_reference(),
-        source: Some(EventSource { component: Some(MANAGER.to_owned()), host: None }),
+        source: Some(EventSource {
+            component: Some(MANAGER.to_owned()),
+            host: None,
+        }),
         type_: Some(severity.to_owned()),
         reason: Some(reason.to_owned()),
         message: Some(message.to_owned()),
@@ -89,6 +141,8 @@ async fn publish_event(kube: &Kubernetes, cluster: &Cluster, severity: &str, rea
         count: Some(1),
         ..Event::default()
     };
-    kube.api::<Event>().create(&PostParams::default(), &event).await?;
+    kube.api::<Event>()
+        .create(&PostParams::default(), &event)
+        .await?;
     Ok(())
 }

@@ -64,14 +64,25 @@ impl Step {
             Step::CreateSecret { name, .. } => ("CreateSecret", format!("generated Secret {name}")),
             Step::Apply(manifest) => ("Apply", format!("applied {}", manifest.id)),
             Step::Delete(id) => ("Delete", format!("deleted {id}")),
-            Step::Resize { group, replicas } => ("Resize", format!("scaled group {} to {replicas}", group_name(*group))),
+            Step::Resize { group, replicas } => (
+                "Resize",
+                format!("scaled group {} to {replicas}", group_name(*group)),
+            ),
             Step::Restart { pod, .. } => ("Restart", format!("restarting {pod}")),
             Step::Replace { pod, .. } => ("Replace", format!("replacing {pod}")),
-            Step::TransferLeader { to, .. } => ("TransferLeader", format!("moved leadership to {to}")),
+            Step::TransferLeader { to, .. } => {
+                ("TransferLeader", format!("moved leadership to {to}"))
+            }
             Step::Retire { claim } => ("Retire", format!("retired claim {claim}")),
             Step::Expand { claim } => ("Expand", format!("expanding claim {claim}")),
-            Step::RemoveMember { group, id } => ("RemoveMember", format!("removed member {id} from group {}", group_name(*group))),
-            Step::RemoveGroup(group) => ("RemoveGroup", format!("stopping group {}", group_name(*group))),
+            Step::RemoveMember { group, id } => (
+                "RemoveMember",
+                format!("removed member {id} from group {}", group_name(*group)),
+            ),
+            Step::RemoveGroup(group) => (
+                "RemoveGroup",
+                format!("stopping group {}", group_name(*group)),
+            ),
             Step::Drain(group) => ("Drain", format!("draining group {}", group_name(*group))),
             Step::Rebalance => ("Rebalance", "rebalancing the partitions".to_owned()),
             Step::FinalizeUpgrade => ("FinalizeUpgrade", "raised the feature level".to_owned()),

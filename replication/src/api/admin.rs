@@ -32,7 +32,9 @@ pub enum AdminReply {
 }
 
 /// A summary of one node's data.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Digest {
     /// Equal for equal data.
     pub digest: u64,
@@ -41,7 +43,9 @@ pub struct Digest {
 }
 
 /// Why an [`AdminRequest`] failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum AdminError {
     /// No leader is reachable.
     #[error("the replica set has no reachable leader")]

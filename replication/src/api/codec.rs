@@ -21,7 +21,8 @@ pub trait FrameEncoder {
 /// Decodes the frames of one segment, in any order.
 pub trait FrameDecoder {
     /// Returns the original bytes.
-    fn decode<'a>(&'a mut self, header: &FrameHeader, stored: &'a [u8]) -> Result<&'a [u8], String>;
+    fn decode<'a>(&'a mut self, header: &FrameHeader, stored: &'a [u8])
+    -> Result<&'a [u8], String>;
 }
 
 /// Neither compresses nor encrypts.
@@ -48,7 +49,15 @@ impl FrameEncoder for PlainCodec {
 }
 
 impl FrameDecoder for PlainCodec {
-    fn decode<'a>(&'a mut self, header: &FrameHeader, stored: &'a [u8]) -> Result<&'a [u8], String> {
-        if header.flags.is_plain() { Ok(stored) } else { Err("the frame is compressed or encrypted".into()) }
+    fn decode<'a>(
+        &'a mut self,
+        header: &FrameHeader,
+        stored: &'a [u8],
+    ) -> Result<&'a [u8], String> {
+        if header.flags.is_plain() {
+            Ok(stored)
+        } else {
+            Err("the frame is compressed or encrypted".into())
+        }
     }
 }

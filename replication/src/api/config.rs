@@ -27,7 +27,8 @@ pub struct Config {
     pub node: NodeInfo,
     /// How a node without Raft state finds its replica set.
     pub discovery: Discovery,
-    /// Opens the local end of another node's [`Handle::tunnel`](crate::Handle::tunnel). It must not block.
+    /// Opens the local end of another node's [`Handle::tunnel`](crate::Handle::tunnel). It must not
+    /// block.
     pub accept_tunnel: Option<Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>>,
     /// Authenticates and encrypts peer connections.
     pub secret: Option<Vec<u8>>,
@@ -39,7 +40,8 @@ pub struct Config {
     pub timeouts: Timeouts,
     /// Memory and disk limits.
     pub limits: Limits,
-    /// A deliberate bug, for testing the simulator. It is ignored without the `injected-bugs` feature.
+    /// A deliberate bug, for testing the simulator. It is ignored without the `injected-bugs`
+    /// feature.
     pub injected_bug: Option<InjectedBug>,
 }
 
@@ -50,7 +52,11 @@ impl Config {
             dir,
             cores,
             cluster_name: "corewheel".into(),
-            node: NodeInfo { peer_address, priority: 100, ..NodeInfo::default() },
+            node: NodeInfo {
+                peer_address,
+                priority: 100,
+                ..NodeInfo::default()
+            },
             discovery: Discovery::default(),
             accept_tunnel: None,
             secret: None,
@@ -64,14 +70,27 @@ impl Config {
 
     /// Checks the values against each other.
     pub fn validate(&self) -> Result<(), Error> {
-        let Timeouts { heartbeat, election, suspect, dead } = self.timeouts;
-        let problem = if heartbeat < Duration::from_millis(5) || election > Duration::from_secs(60) {
-            "the heartbeat interval must be at least 5 ms, and the election timeout at most 60 s".into()
+        let Timeouts {
+            heartbeat,
+            election,
+            suspect,
+            dead,
+        } = self.timeouts;
+        let problem = if heartbeat < Duration::from_millis(5) || election > Duration::from_secs(60)
+        {
+            "the heartbeat interval must be at least 5 ms, and the election timeout at most 60 s"
+                .into()
         } else if election / 4 < heartbeat {
             "the election timeout must be at least four heartbeat intervals".into()
         } else if suspect < heartbeat * 2 || dead < suspect {
-            "the suspect timeout must be at least two heartbeat intervals, and at most the dead timeout".into()
-        } else if self.secret.as_ref().is_some_and(|secret| secret.len() < SECRET_BYTES_MIN) {
+            "the suspect timeout must be at least two heartbeat intervals, and at most the dead \
+             timeout"
+                .into()
+        } else if self
+            .secret
+            .as_ref()
+            .is_some_and(|secret| secret.len() < SECRET_BYTES_MIN)
+        {
             format!("the peer secret must have at least {SECRET_BYTES_MIN} bytes")
         } else if self.cluster_name.is_empty() || self.cluster_name.len() > 255 {
             "the cluster name must have 1 to 255 bytes".into()
@@ -86,8 +105,19 @@ impl Config {
     }
 }
 
-/// What a node advertises. It is part of the replicated membership, and is updated when the node restarts with other values.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// What a node advertises. It is part of the replicated membership, and is updated when the node
+/// restarts with other values.
+#[derive(
+    Clone,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct NodeInfo {
     /// `HOST:PORT` or `unix:PATH` for peers.
     pub peer_address: String,
@@ -107,9 +137,18 @@ pub struct NodeInfo {
 
 impl NodeInfo {
     pub(crate) fn validate(&self) -> Result<(), String> {
-        let tags: usize = self.tags.iter().chain(&self.metadata).map(|(name, value)| name.len() + value.len() + 2).sum();
-        if tags + self.peer_address.len() + self.client_address.len() + self.http_address.len() > NODE_INFO_BYTES_MAX {
-            return Err(format!("a node's addresses and tags are limited to {NODE_INFO_BYTES_MAX} bytes"));
+        let tags: usize = self
+            .tags
+            .iter()
+            .chain(&self.metadata)
+            .map(|(name, value)| name.len() + value.len() + 2)
+            .sum();
+        if tags + self.peer_address.len() + self.client_address.len() + self.http_address.len()
+            > NODE_INFO_BYTES_MAX
+        {
+            return Err(format!(
+                "a node's addresses and tags are limited to {NODE_INFO_BYTES_MAX} bytes"
+            ));
         }
         crate::check_address(&self.peer_address)
     }
@@ -120,7 +159,8 @@ impl NodeInfo {
 pub struct Discovery {
     /// Where the peer addresses come from. They may include this node.
     pub sources: Vec<PeerSource>,
-    /// Only join an existing replica set. Otherwise the peers found one, once all of them answer and none belongs to one.
+    /// Only join an existing replica set. Otherwise the peers found one, once all of them answer
+    /// and none belongs to one.
     pub join_only: bool,
     /// Found no replica set with fewer nodes. Needed with DNS, whose answer may be incomplete.
     pub expected_nodes: usize,
@@ -152,7 +192,8 @@ pub trait PeerTls: Send + Sync {
 pub struct Timeouts {
     /// The interval between heartbeats.
     pub heartbeat: Duration,
-    /// How long a follower withholds its vote after hearing from the leader. The leader lease is shorter.
+    /// How long a follower withholds its vote after hearing from the leader. The leader lease is
+    /// shorter.
     pub election: Duration,
     /// A node that is silent for this long is suspect.
     pub suspect: Duration,
@@ -163,14 +204,20 @@ pub struct Timeouts {
 impl Default for Timeouts {
     fn default() -> Timeouts {
         let ms = Duration::from_millis;
-        Timeouts { heartbeat: ms(100), election: ms(750), suspect: ms(2000), dead: ms(10_000) }
+        Timeouts {
+            heartbeat: ms(100),
+            election: ms(750),
+            suspect: ms(2000),
+            dead: ms(10_000),
+        }
     }
 }
 
 /// Memory and disk limits, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// A larger batch is split into several log entries. Also the size of a snapshot chunk. At most 1 MiB.
+    /// A larger batch is split into several log entries. Also the size of a snapshot chunk. At most
+    /// 1 MiB.
     pub fragment_bytes: usize,
     /// The size at which a new log segment starts.
     pub segment_bytes: u64,
@@ -178,7 +225,8 @@ pub struct Limits {
     pub cache_bytes: usize,
     /// Batches that were sent to the cores and are not yet applied.
     pub apply_window_bytes: usize,
-    /// A snapshot is requested once the log has grown by this much, and by the size of the last snapshot.
+    /// A snapshot is requested once the log has grown by this much, and by the size of the last
+    /// snapshot.
     pub snapshot_after_bytes: u64,
     /// Log before the snapshot that is retained for a lagging follower.
     pub catch_up_bytes: u64,

@@ -1,4 +1,5 @@
-//! What the engine and the replication shard exchange about a sharded cluster, whose replica sets are called groups.
+//! What the engine and the replication shard exchange about a sharded cluster, whose replica sets
+//! are called groups.
 
 use crate::{Member, MemberId, Status};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -12,7 +13,20 @@ pub const REGISTRATION_SERVICE: u8 = u8::MAX;
 
 /// The number of a group. It is never reused within a cluster.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize, Archive, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    serde::Serialize,
+    serde::Deserialize,
+    Archive,
+    Serialize,
+    Deserialize,
 )]
 pub struct GroupId(pub u16);
 
@@ -39,7 +53,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Whether `cluster` is a later identity of `earlier`. Each replacement of the first group adds one to it.
+    /// Whether `cluster` is a later identity of `earlier`. Each replacement of the first group adds
+    /// one to it.
     #[doc(hidden)]
     pub fn supersedes(cluster: u64, earlier: u64) -> bool {
         earlier != 0 && (1..=1 << 16).contains(&cluster.wrapping_sub(earlier))
@@ -73,13 +88,22 @@ pub struct Topology {
 impl Topology {
     /// The topology of a node's own group.
     pub fn of(status: &Status) -> Topology {
-        let leader = status.leader.or(status.history.last().map(|election| election.leader));
-        Topology { term: status.term, leader, is_available: status.leader().is_some(), members: status.members.clone() }
+        let leader = status
+            .leader
+            .or(status.history.last().map(|election| election.leader));
+        Topology {
+            term: status.term,
+            leader,
+            is_available: status.leader().is_some(),
+            members: status.members.clone(),
+        }
     }
 
     /// The current or previous leader's entry in `members`.
     pub fn last_leader(&self) -> Option<&Member> {
-        self.members.iter().find(|member| Some(member.id) == self.leader)
+        self.members
+            .iter()
+            .find(|member| Some(member.id) == self.leader)
     }
 }
 

@@ -1,6 +1,9 @@
 //! The engine's ends of the channels to the replication shard.
 
-use crate::{AdminError, AdminReply, AdminRequest, Directory, Event, GroupId, Intervention, MemberId, Network, Request, Status, Topology};
+use crate::{
+    AdminError, AdminReply, AdminRequest, Directory, Event, GroupId, Intervention, MemberId,
+    Network, Request, Status, Topology,
+};
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -37,12 +40,16 @@ impl QueueBudget {
     const MESSAGE_OVERHEAD: usize = 64;
 
     pub(crate) fn reserve(&self, message: &[u8]) -> bool {
-        let add = |used: usize| (used + message.len() <= BROADCAST_BYTES_MAX).then_some(used + message.len() + Self::MESSAGE_OVERHEAD);
+        let add = |used: usize| {
+            (used + message.len() <= BROADCAST_BYTES_MAX)
+                .then_some(used + message.len() + Self::MESSAGE_OVERHEAD)
+        };
         self.0.fetch_update(Relaxed, Relaxed, add).is_ok()
     }
 
     pub(crate) fn release(&self, message: &[u8]) {
-        self.0.fetch_sub(message.len() + Self::MESSAGE_OVERHEAD, Relaxed);
+        self.0
+            .fetch_sub(message.len() + Self::MESSAGE_OVERHEAD, Relaxed);
     }
 }
 
@@ -121,13 +128,15 @@ pub struct Handle {
 impl Handle {
     /// Lets the shard open its log. The caller holds the lock on the data directory.
     ///
-    /// `initial_snapshot` is a directory, relative to the data directory, with a complete snapshot of standalone data. This node
-    /// then founds the replica set, and refuses to join another. It is ignored once the node belongs to a replica set.
+    /// `initial_snapshot` is a directory, relative to the data directory, with a complete snapshot
+    /// of standalone data. This node then founds the replica set, and refuses to join another. It
+    /// is ignored once the node belongs to a replica set.
     pub fn start(&self, initial_snapshot: Option<String>) {
         let _ = self.inbox.send(Input::Start(initial_snapshot));
     }
 
-    /// Connects `socket` to the leader's `Config::accept_tunnel`. The socket is closed on failure, and soon after `member` stops leading.
+    /// Connects `socket` to the leader's `Config::accept_tunnel`. The socket is closed on failure,
+    /// and soon after `member` stops leading.
     pub fn tunnel(&self, member: MemberId, socket: UnixStream) {
         let _ = self.inbox.send(Input::Tunnel(member, socket));
     }
@@ -137,7 +146,8 @@ impl Handle {
         let _ = self.inbox.send(Input::GroupTunnel(group, socket));
     }
 
-    /// Announces the groups of the cluster. `cores` has the core that owns each partition on this node.
+    /// Announces the groups of the cluster. `cores` has the core that owns each partition on this
+    /// node.
     pub fn set_directory(&self, directory: Directory, cores: Vec<u16>) {
         let _ = self.inbox.send(Input::Directory(directory, cores));
     }
@@ -147,9 +157,15 @@ impl Handle {
         lock(&self.shared.topologies).get(&group).cloned()
     }
 
-    /// Runs a task on the shard's thread, where it must not block. It is dropped if the shard is not running.
-    pub fn spawn<F: Future<Output = ()> + 'static>(&self, task: impl FnOnce(Network) -> F + Send + 'static) {
-        let _ = self.inbox.send(Input::Spawn(Box::new(|network| crate::runtime::spawn(task(network)))));
+    /// Runs a task on the shard's thread, where it must not block. It is dropped if the shard is
+    /// not running.
+    pub fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        task: impl FnOnce(Network) -> F + Send + 'static,
+    ) {
+        let _ = self.inbox.send(Input::Spawn(Box::new(|network| {
+            crate::runtime::spawn(task(network))
+        })));
     }
 
     /// Sends a request from `core`. It is dropped if the shard has stopped.
@@ -171,16 +187,21 @@ impl Handle {
         !self.events[usize::from(core)].is_empty()
     }
 
-    /// Whether no later leader can exist at `now_ns`, which must be read from the shard's clock after the request arrived.
+    /// Whether no later leader can exist at `now_ns`, which must be read from the shard's clock
+    /// after the request arrived.
     #[inline]
     pub fn lease_is_valid(&self, term: u64, now_ns: u64) -> bool {
         self.shared.lease.is_valid(term, now_ns)
     }
 
-    /// Whether a follower's data may be older than its bound allows. `now_ns` reads the shard's clock.
+    /// Whether a follower's data may be older than its bound allows. `now_ns` reads the shard's
+    /// clock.
     #[doc(hidden)]
     pub fn is_stale(&self, now_ns: impl FnOnce() -> u64) -> bool {
-        self.shared.fresh_until_ns.as_ref().is_some_and(|until| now_ns() >= until.load(SeqCst))
+        self.shared
+            .fresh_until_ns
+            .as_ref()
+            .is_some_and(|until| now_ns() >= until.load(SeqCst))
     }
 
     /// The latest status.
@@ -191,16 +212,27 @@ impl Handle {
     /// On the leader, which nodes have synced the index of an [`Event::Commit`].
     pub fn synced(&self, index: u64) -> Synced {
         let positions = lock(&self.shared.positions);
-        Synced { local: positions.local >= index, replicas: positions.replicas.iter().filter(|&&synced| synced >= index).count() }
+        Synced {
+            local: positions.local >= index,
+            replicas: positions
+                .replicas
+                .iter()
+                .filter(|&&synced| synced >= index)
+                .count(),
+        }
     }
 
     /// Starts a request. `done` runs on the shard's thread, or is dropped if the shard stops first.
-    pub fn admin(&self, request: AdminRequest, done: impl FnOnce(Result<AdminReply, AdminError>) + Send + 'static) {
+    pub fn admin(
+        &self,
+        request: AdminRequest,
+        done: impl FnOnce(Result<AdminReply, AdminError>) + Send + 'static,
+    ) {
         let _ = self.inbox.send(Input::Admin(request, Box::new(done)));
     }
 
-    /// Prepares for shutdown: stops campaigning, and transfers leadership if this node leads and another voter is available.
-    /// The cores must handle events until `done` runs or is dropped.
+    /// Prepares for shutdown: stops campaigning, and transfers leadership if this node leads and
+    /// another voter is available. The cores must handle events until `done` runs or is dropped.
     pub fn resign(&self, done: impl FnOnce(Result<AdminReply, AdminError>) + Send + 'static) {
         let _ = self.inbox.send(Input::Resign(Box::new(done)));
     }
@@ -214,12 +246,14 @@ impl Handle {
         }
     }
 
-    /// While set, compaction renames log segments to `.kept` for the archiver instead of deleting them.
+    /// While set, compaction renames log segments to `.kept` for the archiver instead of deleting
+    /// them.
     pub fn retain_for_archive(&self, retain: bool) {
         self.shared.retain_files.store(retain, Relaxed);
     }
 
-    /// Whether the current snapshot is damaged, so that the next one must verify the files that they share.
+    /// Whether the current snapshot is damaged, so that the next one must verify the files that
+    /// they share.
     #[doc(hidden)]
     pub fn has_damaged_snapshot(&self) -> bool {
         self.shared.has_damaged_snapshot.load(Relaxed)

@@ -4,8 +4,11 @@ use shards::wal::Lsn;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Consecutive WAL entries of one of the leader's cores. The replication shard does not interpret `bytes`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// Consecutive WAL entries of one of the leader's cores. The replication shard does not interpret
+/// `bytes`.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Payload {
     /// The core that executed the entries.
     pub core: u16,
@@ -36,13 +39,16 @@ pub struct Batch {
 }
 
 /// A snapshot of committed data. Its partitions may be from different moments.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, serde::Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Snapshot {
     /// The directory with its files, relative to the data directory.
     pub dir: String,
     /// Every partition includes the batches up to this index. Replay starts after it.
     pub start_index: u64,
-    /// No partition includes a batch after this index. The data is consistent once replay has reached it.
+    /// No partition includes a batch after this index. The data is consistent once replay has
+    /// reached it.
     pub end_index: u64,
 }
 
@@ -55,8 +61,8 @@ pub enum Request {
         term: u64,
         /// The entries.
         payload: Payload,
-        /// The barrier that covers the payload's cross-shard parts, or 0 if it has none. This payload and the core's later ones
-        /// wait until every core has reached that barrier.
+        /// The barrier that covers the payload's cross-shard parts, or 0 if it has none. This
+        /// payload and the core's later ones wait until every core has reached that barrier.
         barrier: u64,
     },
     /// This core has sent every payload that this barrier or an earlier one covers.
@@ -70,24 +76,28 @@ pub enum Request {
     Loaded,
     /// Answers every [`Event::Apply`] up to this index.
     Applied(u64),
-    /// Answers each [`Event::Drain`], after the core's last payload. Only a demotion makes the answer optional.
+    /// Answers each [`Event::Drain`], after the core's last payload. Only a demotion makes the
+    /// answer optional.
     Drained,
     /// Answers [`Event::Demote`]. The core executes no more writes.
     Demoted {
-        /// Whether it has executed anything that no [`Event::Commit`] covered. If any core has, all of them reload.
+        /// Whether it has executed anything that no [`Event::Commit`] covered. If any core has, all
+        /// of them reload.
         dirty: bool,
     },
     /// Gives up leadership, if this node leads.
     StepDown,
-    /// Asks a quorum to confirm leadership. The answer is [`Event::ReadConfirmed`] or [`Event::Demote`].
+    /// Asks a quorum to confirm leadership. The answer is [`Event::ReadConfirmed`] or
+    /// [`Event::Demote`].
     ReadIndex {
         /// From [`Event::Promote`].
         term: u64,
         /// Increases on each core.
         id: u64,
     },
-    /// A snapshot is durable. Its indexes come from [`Event::Load`], [`Event::Apply`] or [`Event::Commit`]. The replication shard
-    /// now owns the directory, and deletes it when it is superseded.
+    /// A snapshot is durable. Its indexes come from [`Event::Load`], [`Event::Apply`] or
+    /// [`Event::Commit`]. The replication shard now owns the directory, and deletes it when it is
+    /// superseded.
     SnapshotFinished(Snapshot),
     /// Answers [`Event::Digest`].
     Digest {
@@ -103,8 +113,9 @@ pub enum Request {
 /// A message to a core. Unless stated otherwise, every core gets it.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// Discard all data and any unfinished snapshot, load this snapshot, and answer [`Request::Loaded`]. It is sent at startup,
-    /// and after a dirty demotion and a snapshot transfer.
+    /// Discard all data and any unfinished snapshot, load this snapshot, and answer
+    /// [`Request::Loaded`]. It is sent at startup, and after a dirty demotion and a snapshot
+    /// transfer.
     Load {
         /// `None` means no data.
         snapshot: Option<Snapshot>,
@@ -118,15 +129,16 @@ pub enum Event {
         /// Higher than in any earlier promotion on any node.
         term: u64,
     },
-    /// A majority has synced this core's entries up to `lsn`. A core is woken only if its LSN advanced.
+    /// A majority has synced this core's entries up to `lsn`. A core is woken only if its LSN
+    /// advanced.
     Commit {
         /// The log index that is committed.
         index: u64,
         /// 0 until one of the core's payloads commits in this term.
         lsn: Lsn,
     },
-    /// Delay new writes, send the remaining payloads and barriers, and answer [`Request::Drained`]. [`Event::Resume`] or
-    /// [`Event::Demote`] follows.
+    /// Delay new writes, send the remaining payloads and barriers, and answer [`Request::Drained`].
+    /// [`Event::Resume`] or [`Event::Demote`] follows.
     Drain,
     /// Accept writes again.
     Resume,
@@ -136,9 +148,11 @@ pub enum Event {
     ReadConfirmed(u64),
     /// To core 0: the log needs compaction. Repeated until a snapshot finishes.
     SnapshotWanted,
-    /// To the core that sent [`Request::SnapshotFinished`]: the log now refers to this snapshot or a newer one.
+    /// To the core that sent [`Request::SnapshotFinished`]: the log now refers to this snapshot or
+    /// a newer one.
     SnapshotRecorded(Snapshot),
-    /// Compute a digest of the data as it is before the next event, and answer [`Request::Digest`]. A leader is drained.
+    /// Compute a digest of the data as it is before the next event, and answer [`Request::Digest`].
+    /// A leader is drained.
     Digest {
         /// The log index of the request.
         index: u64,

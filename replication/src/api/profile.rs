@@ -1,4 +1,5 @@
-//! A member's limits and the settings that decide what data survives. The engine publishes them, and the members compare them.
+//! A member's limits and the settings that decide what data survives. The engine publishes them,
+//! and the members compare them.
 
 use super::handle::lock;
 use crate::Handle;
@@ -6,8 +7,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Sizes within this fraction of each other count as equal. Machines of one type report slightly different amounts of memory, and
-/// equal data takes slightly different amounts of it.
+/// Sizes within this fraction of each other count as equal. Machines of one type report slightly
+/// different amounts of memory, and equal data takes slightly different amounts of it.
 const TOLERANCE_DIVISOR: u64 = 32;
 
 /// How much data a member may hold.
@@ -27,7 +28,8 @@ impl Capacity {
     }
 
     fn has_higher_limit(self, other: Capacity) -> bool {
-        Capacity::exceeds(self.memory_bytes, other.memory_bytes) || Capacity::exceeds(self.disk_bytes, other.disk_bytes)
+        Capacity::exceeds(self.memory_bytes, other.memory_bytes)
+            || Capacity::exceeds(self.disk_bytes, other.disk_bytes)
     }
 }
 
@@ -41,14 +43,16 @@ pub struct Profile {
     pub is_overfull: bool,
     /// One of its TLS certificates has expired.
     pub has_expired_certificate: bool,
-    /// When its data was restored, recovered or copied, in Unix milliseconds, or 0. Followers take the leader's.
+    /// When its data was restored, recovered or copied, in Unix milliseconds, or 0. Followers take
+    /// the leader's.
     pub forked_ms: u64,
     /// The other settings that should be equal, by name.
     pub settings: BTreeMap<String, String>,
 }
 
 impl Profile {
-    /// Whether this member would keep data that does not fit in `other`. Of two overfull members, at most one holds more.
+    /// Whether this member would keep data that does not fit in `other`. Of two overfull members,
+    /// at most one holds more.
     pub(crate) fn holds_more_than(&self, other: Capacity) -> bool {
         // If one has more memory and the other more disk, only the data can show which suits it.
         let is_undecided = other.has_higher_limit(self.capacity);
@@ -96,7 +100,12 @@ impl Handle {
     /// Compares the other voters with this node's `capacity`, which may be newer than its profile.
     pub fn larger_voter(&self, capacity: Capacity) -> LargerVoter {
         let diagnosis = self.diagnosis(None);
-        diagnosis.other_voters.iter().map(|voter| voter.compare(capacity)).max().unwrap_or(LargerVoter::None)
+        diagnosis
+            .other_voters
+            .iter()
+            .map(|voter| voter.compare(capacity))
+            .max()
+            .unwrap_or(LargerVoter::None)
     }
 }
 
@@ -106,7 +115,10 @@ mod tests {
 
     fn profile(memory_bytes: u64, disk_bytes: u64, is_overfull: bool) -> Profile {
         Profile {
-            capacity: Capacity { memory_bytes, disk_bytes },
+            capacity: Capacity {
+                memory_bytes,
+                disk_bytes,
+            },
             is_overfull,
             has_expired_certificate: false,
             forked_ms: 0,
@@ -116,7 +128,10 @@ mod tests {
 
     #[test]
     fn a_larger_profile_has_more_memory_or_more_disk() {
-        let own = Capacity { memory_bytes: 1000, disk_bytes: 0 };
+        let own = Capacity {
+            memory_bytes: 1000,
+            disk_bytes: 0,
+        };
         assert!(profile(2000, 0, true).holds_more_than(own));
         assert!(profile(1000, 5000, true).holds_more_than(own));
         assert!(profile(500, 5000, false).holds_more_than(own));
@@ -127,10 +142,16 @@ mod tests {
     #[test]
     fn two_overfull_profiles_never_give_way_to_each_other() {
         let sizes = [0, 1000, 1020, 2000, u64::MAX];
-        let profiles: Vec<_> = sizes.iter().flat_map(|&memory| sizes.map(|disk| profile(memory, disk, true))).collect();
+        let profiles: Vec<_> = sizes
+            .iter()
+            .flat_map(|&memory| sizes.map(|disk| profile(memory, disk, true)))
+            .collect();
         for one in &profiles {
             for other in &profiles {
-                assert!(!(one.holds_more_than(other.capacity) && other.holds_more_than(one.capacity)), "{one:?} and {other:?}");
+                assert!(
+                    !(one.holds_more_than(other.capacity) && other.holds_more_than(one.capacity)),
+                    "{one:?} and {other:?}"
+                );
             }
         }
     }

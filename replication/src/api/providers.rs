@@ -1,4 +1,5 @@
-//! The providers of peer addresses. A node asks them whenever it looks for its replica set; they never remove a member.
+//! The providers of peer addresses. A node asks them whenever it looks for its replica set; they
+//! never remove a member.
 
 use super::handle::lock;
 use crate::platform::Platform;
@@ -10,14 +11,16 @@ use std::sync::{Arc, Mutex};
 
 const PEERS_FILE_BYTES_MAX: usize = 64 << 10;
 
-/// Each address, with the `HOST:PORT` that its certificate must match. An error keeps the node from founding a replica set.
+/// Each address, with the `HOST:PORT` that its certificate must match. An error keeps the node from
+/// founding a replica set.
 #[doc(hidden)]
 pub type FoundPeers<'a> = LocalBoxFuture<'a, Result<Vec<(String, String)>, String>>;
 
 /// A way to find peers.
 #[doc(hidden)]
 pub trait PeerProvider: Send + Sync {
-    /// The peers at present, which may include this node. It runs on the replication shard's thread, and must not block.
+    /// The peers at present, which may include this node. It runs on the replication shard's
+    /// thread, and must not block.
     fn peers<'a>(&'a self, platform: &'a dyn Platform) -> FoundPeers<'a>;
 }
 
@@ -28,7 +31,10 @@ pub(crate) struct Providers(Mutex<BTreeMap<String, Arc<dyn PeerProvider>>>);
 impl Providers {
     pub(crate) fn of(&self, source: &PeerSource) -> Arc<dyn PeerProvider> {
         match source {
-            PeerSource::Address(address) => lock(&self.0).get(address).cloned().unwrap_or_else(|| Arc::new(Listed(address.clone()))),
+            PeerSource::Address(address) => lock(&self.0)
+                .get(address)
+                .cloned()
+                .unwrap_or_else(|| Arc::new(Listed(address.clone()))),
             PeerSource::File(path) => Arc::new(File(path.clone())),
             PeerSource::Dns(name) => Arc::new(Dns(name.clone())),
         }
@@ -49,7 +55,11 @@ impl PeerProvider for Listed {
     fn peers<'a>(&'a self, _: &'a dyn Platform) -> FoundPeers<'a> {
         let Listed(address) = self;
         let is_bucket = address.contains("://") && crate::socket_path(address).is_none();
-        let found = if is_bucket { Err(format!("{address}: not read yet")) } else { Ok(vec![(address.clone(), address.clone())]) };
+        let found = if is_bucket {
+            Err(format!("{address}: not read yet"))
+        } else {
+            Ok(vec![(address.clone(), address.clone())])
+        };
         Box::pin(std::future::ready(found))
     }
 }
@@ -60,8 +70,14 @@ impl PeerProvider for Dns {
     fn peers<'a>(&'a self, platform: &'a dyn Platform) -> FoundPeers<'a> {
         let Dns(name) = self;
         Box::pin(async move {
-            let resolved = platform.resolve(name).await.map_err(|error| format!("{name}: {error}"))?;
-            Ok(resolved.into_iter().map(|address| (address, name.clone())).collect())
+            let resolved = platform
+                .resolve(name)
+                .await
+                .map_err(|error| format!("{name}: {error}"))?;
+            Ok(resolved
+                .into_iter()
+                .map(|address| (address, name.clone()))
+                .collect())
         })
     }
 }
@@ -72,14 +88,36 @@ impl PeerProvider for File {
     fn peers<'a>(&'a self, platform: &'a dyn Platform) -> FoundPeers<'a> {
         let File(path) = self;
         Box::pin(async move {
-            let read = async { platform.disk().open(path).await?.0.read(0, PEERS_FILE_BYTES_MAX + 1).await };
+            let read = async {
+                platform
+                    .disk()
+                    .open(path)
+                    .await?
+                    .0
+                    .read(0, PEERS_FILE_BYTES_MAX + 1)
+                    .await
+            };
             let peers = match read.await {
-                Ok(bytes) if bytes.len() > PEERS_FILE_BYTES_MAX => Err(format!("larger than {PEERS_FILE_BYTES_MAX} bytes")),
-                Ok(bytes) => parse_peers(&String::from_utf8_lossy(&bytes)).map_err(|error| error.to_string()),
+                Ok(bytes) if bytes.len() > PEERS_FILE_BYTES_MAX => {
+                    Err(format!("larger than {PEERS_FILE_BYTES_MAX} bytes"))
+                }
+                Ok(bytes) => {
+                    parse_peers(&String::from_utf8_lossy(&bytes)).map_err(|error| error.to_string())
+                }
                 Err(error) => Err(error.to_string()),
             };
-            let peers = peers.and_then(|peers| if peers.is_empty() { Err("it lists no peers".into()) } else { Ok(peers) });
-            Ok(peers.map_err(|error| format!("{}: {error}", path.display()))?.into_iter().map(|peer| (peer.clone(), peer)).collect())
+            let peers = peers.and_then(|peers| {
+                if peers.is_empty() {
+                    Err("it lists no peers".into())
+                } else {
+                    Ok(peers)
+                }
+            });
+            Ok(peers
+                .map_err(|error| format!("{}: {error}", path.display()))?
+                .into_iter()
+                .map(|peer| (peer.clone(), peer))
+                .collect())
         })
     }
 }

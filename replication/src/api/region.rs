@@ -1,4 +1,5 @@
-//! What a node advertises about its region and its reads. Older releases store these values without using them.
+//! What a node advertises about its region and its reads. Older releases store these values without
+//! using them.
 
 use crate::NodeInfo;
 use std::time::Duration;
@@ -11,24 +12,40 @@ const NAME_BYTES_MAX: usize = 63;
 
 /// Validates a region's name.
 pub fn check_region(name: &str) -> Result<(), String> {
-    let is_valid =
-        (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    if is_valid { Ok(()) } else { Err(format!("a region's name has 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'")) }
+    let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_valid {
+        Ok(())
+    } else {
+        Err(format!(
+            "a region's name has 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
+        ))
+    }
 }
 
 impl NodeInfo {
     /// The node's region. A tag that is not a valid name is only a label.
     #[doc(hidden)]
     pub fn region(&self) -> Option<&str> {
-        self.tags.get(REGION_TAG).map(String::as_str).filter(|name| check_region(name).is_ok())
+        self.tags
+            .get(REGION_TAG)
+            .map(String::as_str)
+            .filter(|name| check_region(name).is_ok())
     }
 
     /// Whether both nodes have a region, and not the same.
     pub(crate) fn is_remote(&self, other: &NodeInfo) -> bool {
-        self.region().is_some_and(|own| other.region().is_some_and(|theirs| own != theirs))
+        self.region()
+            .is_some_and(|own| other.region().is_some_and(|theirs| own != theirs))
     }
 
     pub(crate) fn staleness_max(&self) -> Option<Duration> {
-        self.metadata.get(STALENESS_KEY)?.parse().ok().map(Duration::from_millis)
+        self.metadata
+            .get(STALENESS_KEY)?
+            .parse()
+            .ok()
+            .map(Duration::from_millis)
     }
 }

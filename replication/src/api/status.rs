@@ -5,7 +5,20 @@ use serde::Serialize;
 use std::fmt;
 
 /// The random identity of a node's log. It is displayed as 16 hexadecimal digits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 #[rkyv(derive(PartialEq, Eq, PartialOrd, Ord))]
 pub struct MemberId(pub u64);
 
@@ -22,7 +35,18 @@ impl Serialize for MemberId {
 }
 
 /// A node's role.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Not yet a member.
@@ -41,7 +65,9 @@ pub enum Role {
 }
 
 /// Whether a member answers this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     /// It answered recently.
@@ -77,7 +103,9 @@ pub struct Member {
 }
 
 /// A term in which a leader served.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Election {
     /// The term.
     pub term: u64,
@@ -156,6 +184,8 @@ pub struct Status {
 impl Status {
     /// The leader's entry in `members`.
     pub fn leader(&self) -> Option<&Member> {
-        self.members.iter().find(|member| Some(member.id) == self.leader)
+        self.members
+            .iter()
+            .find(|member| Some(member.id) == self.leader)
     }
 }

@@ -25,7 +25,11 @@ pub struct Supervision {
 impl Supervision {
     /// Limits other than the defaults.
     pub fn new(stall: Duration, clock_skew: Duration) -> Supervision {
-        Supervision { stall, clock_skew, detector: Detector::Timeout }
+        Supervision {
+            stall,
+            clock_skew,
+            detector: Detector::Timeout,
+        }
     }
 }
 
@@ -37,11 +41,22 @@ impl Default for Supervision {
 
 /// What is wrong with a member that answers. The order is part of the peer protocol.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Problem {
-    /// The node founded a replica set at an address that another one still uses, or is in a first group that was replaced.
+    /// The node founded a replica set at an address that another one still uses, or is in a first
+    /// group that was replaced.
     SecondSet,
     /// There is no space for the next log segment.
     DiskFull,
@@ -74,7 +89,8 @@ impl Problem {
     pub fn description(self) -> &'static str {
         match self {
             Problem::SecondSet => {
-                "another replica set has a member at this address or replaced this one; empty the data directory to rejoin"
+                "another replica set has a member at this address or replaced this one; empty the \
+                 data directory to rejoin"
             }
             Problem::DiskFull => "the disk is full",
             Problem::DiskStalled => "the disk does not complete writes",
@@ -82,7 +98,9 @@ impl Problem {
             Problem::ReplayStalled => "the log is not being replayed",
             Problem::CommitStalled => "writes do not commit",
             Problem::WrongClock => "the system clock is far from those of the other voters",
-            Problem::ShiftedClock => "the replica set's clock is far ahead of the system clock, so keys expire early",
+            Problem::ShiftedClock => {
+                "the replica set's clock is far ahead of the system clock, so keys expire early"
+            }
             Problem::DamagedSnapshot => "the snapshot is damaged and has not been replaced yet",
             Problem::Lagging => "catching up with the leader",
             Problem::Learner => "it is a learner that has yet to become a voter",
@@ -93,8 +111,20 @@ impl Problem {
 
     /// Whether a leader with this problem cannot complete writes.
     pub fn stops_writes(self) -> bool {
-        use Problem::{CommitStalled, CoreStalled, DiskFull, DiskStalled, ReplayStalled, SecondSet, ThreadStalled};
-        matches!(self, SecondSet | DiskFull | DiskStalled | CoreStalled | ReplayStalled | CommitStalled | ThreadStalled)
+        use Problem::{
+            CommitStalled, CoreStalled, DiskFull, DiskStalled, ReplayStalled, SecondSet,
+            ThreadStalled,
+        };
+        matches!(
+            self,
+            SecondSet
+                | DiskFull
+                | DiskStalled
+                | CoreStalled
+                | ReplayStalled
+                | CommitStalled
+                | ThreadStalled
+        )
     }
 }
 
@@ -177,12 +207,19 @@ pub(crate) struct Vitals {
 
 impl Vitals {
     pub(crate) fn new(cores: u16) -> Vitals {
-        Vitals { cores: (0..cores).map(|_| CoreVitals::default()).collect(), ..Vitals::default() }
+        Vitals {
+            cores: (0..cores).map(|_| CoreVitals::default()).collect(),
+            ..Vitals::default()
+        }
     }
 
     /// A recent reading of the clock that decides expiry.
     pub(crate) fn core_clock_ms(&self) -> u64 {
-        self.cores.iter().map(|core| core.clock_ms.load(Relaxed)).max().unwrap_or(0)
+        self.cores
+            .iter()
+            .map(|core| core.clock_ms.load(Relaxed))
+            .max()
+            .unwrap_or(0)
     }
 
     pub(crate) fn limits(&self) -> Supervision {
@@ -209,18 +246,29 @@ impl Handle {
         vitals.clock_ms.store(clock_ms, Relaxed);
     }
 
-    /// The latest diagnosis. Given the time on the shard's clock, it also reports a shard that has stopped publishing.
+    /// The latest diagnosis. Given the time on the shard's clock, it also reports a shard that has
+    /// stopped publishing.
     pub fn diagnosis(&self, now_ns: Option<u64>) -> Arc<Diagnosis> {
         let mut diagnosis = lock(&self.shared.vitals.diagnosis).clone();
-        if diagnosis.expires_ns.zip(now_ns).is_some_and(|(expires_ns, now_ns)| now_ns > expires_ns) {
+        if diagnosis
+            .expires_ns
+            .zip(now_ns)
+            .is_some_and(|(expires_ns, now_ns)| now_ns > expires_ns)
+        {
             let stale = Arc::make_mut(&mut diagnosis);
-            (stale.problem, stale.not_ready) = (Some(Problem::ThreadStalled), Some(Problem::ThreadStalled.description()));
-            stale.problems.insert(self.status().id, Problem::ThreadStalled);
+            (stale.problem, stale.not_ready) = (
+                Some(Problem::ThreadStalled),
+                Some(Problem::ThreadStalled.description()),
+            );
+            stale
+                .problems
+                .insert(self.status().id, Problem::ThreadStalled);
         }
         diagnosis
     }
 
-    /// The highest reading of the system clock that a core may use. A later one has not been compared with the peers' clocks.
+    /// The highest reading of the system clock that a core may use. A later one has not been
+    /// compared with the peers' clocks.
     pub fn clock_ceiling_ms(&self) -> u64 {
         self.shared.vitals.trusted_ms.load(Relaxed) + self.clock_skew_ms()
     }
@@ -241,7 +289,11 @@ impl Handle {
     }
 
     /// Like [`Handle::admin`].
-    pub fn intervene(&self, request: Intervention, done: impl FnOnce(Result<AdminReply, AdminError>) + Send + 'static) {
+    pub fn intervene(
+        &self,
+        request: Intervention,
+        done: impl FnOnce(Result<AdminReply, AdminError>) + Send + 'static,
+    ) {
         let _ = self.inbox.send(Input::Intervene(request, Box::new(done)));
     }
 }

@@ -1,7 +1,9 @@
-//! Pauses a leader on another node's request, and logs markers. The engine builds the restore points of a cluster from these steps.
+//! Pauses a leader on another node's request, and logs markers. The engine builds the restore
+//! points of a cluster from these steps.
 //!
-//! A marker directly follows the last write before the pause, in the same term. Its commit therefore proves that the group accepted
-//! no write between the start of the pause and the request for the marker.
+//! A marker directly follows the last write before the pause, in the same term. Its commit
+//! therefore proves that the group accepted no write between the start of the pause and the request
+//! for the marker.
 
 use super::Network;
 use crate::encoding::Encoding;
@@ -23,7 +25,18 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const NOTE_BYTES_MAX: usize = 64 << 10;
 
 /// A position in one group's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, Archive, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    Archive,
+    Serialize,
+    Deserialize,
+)]
 #[non_exhaustive]
 pub struct Marker {
     /// A random number, which the log entry holds too. It tells logs with the same indexes apart.
@@ -59,21 +72,28 @@ type Mark = (bool, Reply);
 
 #[derive(Default)]
 pub(super) struct Markers {
-    /// The latest pause: its ID, and the channel for the request to log its marker. Closing the channel ends the pause.
+    /// The latest pause: its ID, and the channel for the request to log its marker. Closing the
+    /// channel ends the pause.
     pause: RefCell<Option<(u64, flume::Sender<Mark>)>>,
     /// The marker whose files are retained, and until when.
     retained: Cell<Option<(u64, Instant)>>,
 }
 
 impl Node {
-    /// Whether compaction must wait, because a backup has yet to link the snapshot and log that precede its marker.
+    /// Whether compaction must wait, because a backup has yet to link the snapshot and log that
+    /// precede its marker.
     pub(crate) fn awaits_backup(&self) -> bool {
-        self.groups.markers.retained.get().is_some_and(|(_, until)| now() < until)
+        self.groups
+            .markers
+            .retained
+            .get()
+            .is_some_and(|(_, until)| now() < until)
     }
 }
 
 impl Network {
-    /// Pauses all commands on the leader of `group`, for at most one second. `id` is a random number.
+    /// Pauses all commands on the leader of `group`, for at most one second. `id` is a random
+    /// number.
     #[doc(hidden)]
     pub async fn pause(&self, group: GroupId, id: u64) -> Result<(), CallError> {
         self.request(group, Request::Pause(id)).await
@@ -81,8 +101,14 @@ impl Network {
 
     /// Logs a marker and resumes. Fails if the pause has ended.
     #[doc(hidden)]
-    pub async fn mark(&self, group: GroupId, id: u64, retains_files: bool) -> Result<Marker, CallError> {
-        self.request(group, Request::Mark { id, retains_files }).await
+    pub async fn mark(
+        &self,
+        group: GroupId,
+        id: u64,
+        retains_files: bool,
+    ) -> Result<Marker, CallError> {
+        self.request(group, Request::Mark { id, retains_files })
+            .await
     }
 
     /// Ends a pause early, or the retention of a marker's files.
@@ -94,7 +120,9 @@ impl Network {
     /// Logs bytes that only [`Log::notes`](crate::offline::Log::notes) reads.
     #[doc(hidden)]
     pub async fn log_note(&self, group: GroupId, note: Vec<u8>) -> Result<(), CallError> {
-        self.request::<Marker>(group, Request::Note(note)).await.map(drop)
+        self.request::<Marker>(group, Request::Note(note))
+            .await
+            .map(drop)
     }
 
     /// A random number.
@@ -104,7 +132,12 @@ impl Network {
     }
 
     async fn request<T: Encoding>(&self, group: GroupId, request: Request) -> Result<T, CallError> {
-        T::decode(&self.call(group, 0, SERVICE, request.encode(Vec::new())).await?).ok_or_else(malformed)
+        T::decode(
+            &self
+                .call(group, 0, SERVICE, request.encode(Vec::new()))
+                .await?,
+        )
+        .ok_or_else(malformed)
     }
 }
 
@@ -118,11 +151,28 @@ fn unavailable(why: impl ToString) -> CallError {
 
 /// Answers a request on the leader of `term`.
 pub(super) async fn execute(node: &Rc<Node>, term: u64, body: &[u8]) -> Result<Vec<u8>, CallError> {
-    node.feature_level().require(FeatureLevel::V4, "a restore point").map_err(|error| CallError::Refused(error.to_string()))?;
-    let take = |id| node.groups.markers.pause.borrow_mut().take_if(|(paused, _)| *paused == id).map(|(_, sender)| sender);
+    node.feature_level()
+        .require(FeatureLevel::V4, "a restore point")
+        .map_err(|error| CallError::Refused(error.to_string()))?;
+    let take = |id| {
+        node.groups
+            .markers
+            .pause
+            .borrow_mut()
+            .take_if(|(paused, _)| *paused == id)
+            .map(|(_, sender)| sender)
+    };
     let (reply, answer) = flume::bounded(1);
     match Request::decode(body).ok_or_else(malformed)? {
-        Request::Pause(_) if node.groups.markers.pause.borrow().as_ref().is_some_and(|(_, sender)| !sender.is_disconnected()) => {
+        Request::Pause(_)
+            if node
+                .groups
+                .markers
+                .pause
+                .borrow()
+                .as_ref()
+                .is_some_and(|(_, sender)| !sender.is_disconnected()) =>
+        {
             return Err(unavailable("another restore point is being created"));
         }
         Request::Pause(id) => {
@@ -130,20 +180,33 @@ pub(super) async fn execute(node: &Rc<Node>, term: u64, body: &[u8]) -> Result<V
             node.groups.markers.pause.replace(Some((id, sender)));
             spawn(pause(node.clone(), term, id, reply, marks));
         }
-        Request::Mark { id, retains_files } => drop(take(id).ok_or_else(timed_out)?.try_send((retains_files, reply))),
+        Request::Mark { id, retains_files } => drop(
+            take(id)
+                .ok_or_else(timed_out)?
+                .try_send((retains_files, reply)),
+        ),
         Request::Resume(id) => {
             take(id);
-            node.groups.markers.retained.update(|retained| retained.filter(|(marker, _)| *marker != id));
+            node.groups
+                .markers
+                .retained
+                .update(|retained| retained.filter(|(marker, _)| *marker != id));
             return Ok(().encode(Vec::new()));
         }
         Request::Note(note) if note.len() > NOTE_BYTES_MAX => return Err(malformed()),
         Request::Note(note) => return propose(node, term, random(), note).await.await,
     }
-    answer.recv_async().await.unwrap_or_else(|_| Err(timed_out()))
+    answer
+        .recv_async()
+        .await
+        .unwrap_or_else(|_| Err(timed_out()))
 }
 
 fn timed_out() -> CallError {
-    unavailable(format!("the pause ended before every group was ready; it lasts at most {} s", PAUSE_MAX.as_secs()))
+    unavailable(format!(
+        "the pause ended before every group was ready; it lasts at most {} s",
+        PAUSE_MAX.as_secs()
+    ))
 }
 
 async fn pause(node: Rc<Node>, term: u64, id: u64, paused: Reply, marks: flume::Receiver<Mark>) {
@@ -151,7 +214,10 @@ async fn pause(node: Rc<Node>, term: u64, id: u64, paused: Reply, marks: flume::
         let _ = paused.try_send(Ok(().encode(Vec::new())));
         let (retains_files, reply) = marks.recv_async().await.ok()?;
         if retains_files {
-            node.groups.markers.retained.set(Some((id, now() + Marker::RETENTION)));
+            node.groups
+                .markers
+                .retained
+                .set(Some((id, now() + Marker::RETENTION)));
         }
         // Later writes are proposed after it, so they need not wait for its commit.
         Some((propose(&node, term, id, Vec::new()).await, reply))
@@ -164,12 +230,30 @@ async fn pause(node: Rc<Node>, term: u64, id: u64, paused: Reply, marks: flume::
 }
 
 /// Appends a marker. The result is ready once it is committed, and in this node's files.
-async fn propose(node: &Rc<Node>, term: u64, id: u64, note: Vec<u8>) -> impl Future<Output = Result<Vec<u8>, CallError>> + use<> {
+async fn propose(
+    node: &Rc<Node>,
+    term: u64,
+    id: u64,
+    note: Vec<u8>,
+) -> impl Future<Output = Result<Vec<u8>, CallError>> + use<> {
     let (node, time_ms) = (node.clone(), node.platform.wall_ms());
-    let proposal = node.raft().propose(term, Command::Marker { id, note }).await;
+    let proposal = node
+        .raft()
+        .propose(term, Command::Marker { id, note })
+        .await;
     async move {
-        let index = proposal.await.ok_or_else(|| unavailable("the leader changed"))?;
-        node.changed.wait_until(|| node.log.stats().synced_index >= index).await;
-        Ok(Marker { id, index, term, time_ms }.encode(Vec::new()))
+        let index = proposal
+            .await
+            .ok_or_else(|| unavailable("the leader changed"))?;
+        node.changed
+            .wait_until(|| node.log.stats().synced_index >= index)
+            .await;
+        Ok(Marker {
+            id,
+            index,
+            term,
+            time_ms,
+        }
+        .encode(Vec::new()))
     }
 }

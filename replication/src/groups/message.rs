@@ -1,5 +1,5 @@
-//! The messages on a connection between groups. Their layouts are fixed: a new message is a last variant that leaves
-//! the size of its enum unchanged.
+//! The messages on a connection between groups. Their layouts are fixed: a new message is a last
+//! variant that leaves the size of its enum unchanged.
 
 use crate::encoding::Bytes;
 use crate::{CallError, GroupId, Registration, Topology};
@@ -11,9 +11,18 @@ pub(super) enum Envelope {
     /// From a node that does not know the cluster yet.
     Register(Registration),
     /// The receiver checks that it is in this cluster and group, since addresses get reused.
-    Call { cluster: u64, group: GroupId, call: Call },
-    /// Since feature level 4: for core 0 of the first group's leader or of the receiver's own, from a node that has no place yet.
-    BeforeJoining { service: u8, is_for_first_group: bool, body: Vec<u8> },
+    Call {
+        cluster: u64,
+        group: GroupId,
+        call: Call,
+    },
+    /// Since feature level 4: for core 0 of the first group's leader or of the receiver's own, from
+    /// a node that has no place yet.
+    BeforeJoining {
+        service: u8,
+        is_for_first_group: bool,
+        body: Vec<u8>,
+    },
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -27,7 +36,8 @@ pub(super) enum Call {
         #[rkyv(with = Bytes)]
         body: Vec<u8>,
     },
-    /// `count` RESP commands for the gateway socket. The answer is the first error or the last reply.
+    /// `count` RESP commands for the gateway socket. The answer is the first error or the last
+    /// reply.
     Commands { bytes: Vec<u8>, count: u8 },
     /// For every member of the receiver's group.
     Broadcast(Vec<Rc<Vec<u8>>>),

@@ -1,7 +1,8 @@
 //! Communication between the groups of a sharded cluster. See `docs/internals/sharding.md`.
 //!
-//! The engine supplies the [`Directory`]. Every node then watches each other group through one of its members, and sends calls to
-//! that group's leader. Connections use the peer port and its authentication, and carry one call at a time.
+//! The engine supplies the [`Directory`]. Every node then watches each other group through one of
+//! its members, and sends calls to that group's leader. Connections use the peer port and its
+//! authentication, and carry one call at a time.
 
 mod addresses;
 pub(crate) mod marker;
@@ -47,7 +48,8 @@ pub(crate) struct Groups {
     changed: Signal,
     markers: marker::Markers,
     regions: region::Acceptor,
-    /// The node that last answered a registration: its address, and the name that its certificate must match.
+    /// The node that last answered a registration: its address, and the name that its certificate
+    /// must match.
     seed: RefCell<Option<(String, String)>>,
 }
 
@@ -59,7 +61,10 @@ impl Groups {
 
     /// A replica set without a directory becomes the first group when another one registers.
     fn own(&self) -> GroupId {
-        self.directory.borrow().as_ref().map_or(GroupId::FIRST, |directory| directory.own)
+        self.directory
+            .borrow()
+            .as_ref()
+            .map_or(GroupId::FIRST, |directory| directory.own)
     }
 
     /// Whether this is one of the other groups.
@@ -68,24 +73,43 @@ impl Groups {
     }
 
     fn has_superseded(&self, cluster: u64) -> bool {
-        self.directory.borrow().as_ref().is_some_and(|directory| Directory::supersedes(directory.cluster, cluster))
+        self.directory
+            .borrow()
+            .as_ref()
+            .is_some_and(|directory| Directory::supersedes(directory.cluster, cluster))
     }
 
     fn remote(&self, id: GroupId) -> Result<Rc<Remote>, CallError> {
-        self.remotes.borrow().get(&id).cloned().ok_or_else(|| CallError::Unavailable(format!("group {id} is unknown to this node")))
+        self.remotes
+            .borrow()
+            .get(&id)
+            .cloned()
+            .ok_or_else(|| CallError::Unavailable(format!("group {id} is unknown to this node")))
     }
 }
 
 impl Node {
     pub(crate) fn set_directory(self: &Rc<Self>, directory: Directory, cores: Vec<u16>) {
         let mut previous = self.groups.remotes.take();
-        if self.groups.directory.borrow().as_ref().is_some_and(|known| known.cluster != directory.cluster) {
+        if self
+            .groups
+            .directory
+            .borrow()
+            .as_ref()
+            .is_some_and(|known| known.cluster != directory.cluster)
+        {
             // The first group was replaced.
             previous.clear();
             lock(&self.shared.topologies).remove(&GroupId::FIRST);
         }
-        for entry in directory.groups.iter().filter(|entry| entry.id != directory.own) {
-            let remote = previous.remove(&entry.id).unwrap_or_else(|| Remote::start(self, directory.cluster, entry));
+        for entry in directory
+            .groups
+            .iter()
+            .filter(|entry| entry.id != directory.own)
+        {
+            let remote = previous
+                .remove(&entry.id)
+                .unwrap_or_else(|| Remote::start(self, directory.cluster, entry));
             remote.set_peers(entry.peers.clone());
             self.groups.remotes.borrow_mut().insert(entry.id, remote);
         }
@@ -95,19 +119,30 @@ impl Node {
         self.groups.changed.notify();
     }
 
-    /// Whether this node's log does not yet say which group it is. A node that joined it could mistake it for a first group.
+    /// Whether this node's log does not yet say which group it is. A node that joined it could
+    /// mistake it for a first group.
     pub(crate) fn awaits_directory(&self) -> bool {
         self.config.discovery.group.is_some() && self.groups.cores.borrow().is_empty()
     }
 
-    /// False if all other groups answer at other addresses. The caller may then belong to a copy of the whole cluster.
+    /// False if all other groups answer at other addresses. The caller may then belong to a copy of
+    /// the whole cluster.
     pub(crate) fn may_be_other_group(&self, address: &str) -> bool {
         let remotes = self.groups.remotes.borrow();
-        remotes.is_empty() || remotes.values().any(|remote| remote.may_include(self, address))
+        remotes.is_empty()
+            || remotes
+                .values()
+                .any(|remote| remote.may_include(self, address))
     }
 
     pub(crate) fn broadcast_to_groups(&self, message: &Rc<Vec<u8>>) {
-        let dropped = self.groups.remotes.borrow().values().filter(|remote| !remote.broadcasts.push(message)).count();
+        let dropped = self
+            .groups
+            .remotes
+            .borrow()
+            .values()
+            .filter(|remote| !remote.broadcasts.push(message))
+            .count();
         self.counters.borrow_mut().dropped_broadcasts += dropped as u64;
     }
 

@@ -14,19 +14,47 @@ use std::time::Duration;
 pub struct Network(pub(crate) Rc<Node>);
 
 impl Network {
-    /// Sends a request to the core that owns `partition` on the leader of `group`. Concurrent calls are unordered.
-    pub async fn call(&self, group: GroupId, partition: u16, service: u8, body: Vec<u8>) -> Result<Vec<u8>, CallError> {
+    /// Sends a request to the core that owns `partition` on the leader of `group`. Concurrent calls
+    /// are unordered.
+    pub async fn call(
+        &self,
+        group: GroupId,
+        partition: u16,
+        service: u8,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, CallError> {
         check_size(&body)?;
-        self.send(group, Call::Request { service, partition, body }, REQUEST_TIMEOUT).await
+        self.send(
+            group,
+            Call::Request {
+                service,
+                partition,
+                body,
+            },
+            REQUEST_TIMEOUT,
+        )
+        .await
     }
 
-    /// Runs `count` RESP commands on a new gateway connection of the leader of `group`. Returns the first error or the last reply.
-    pub async fn run_commands(&self, group: GroupId, bytes: Vec<u8>, count: u8) -> Result<Vec<u8>, CallError> {
+    /// Runs `count` RESP commands on a new gateway connection of the leader of `group`. Returns the
+    /// first error or the last reply.
+    pub async fn run_commands(
+        &self,
+        group: GroupId,
+        bytes: Vec<u8>,
+        count: u8,
+    ) -> Result<Vec<u8>, CallError> {
         check_size(&bytes)?;
-        self.send(group, Call::Commands { bytes, count }, COMMAND_TIMEOUT).await
+        self.send(group, Call::Commands { bytes, count }, COMMAND_TIMEOUT)
+            .await
     }
 
-    async fn send(&self, group: GroupId, call: Call, limit: Duration) -> Result<Vec<u8>, CallError> {
+    async fn send(
+        &self,
+        group: GroupId,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Vec<u8>, CallError> {
         let node = &self.0;
         if group != node.groups.own() {
             node.groups.remote(group)?.call(node, call, limit).await
@@ -39,7 +67,12 @@ impl Network {
 
     /// This node's group, once it has been admitted to a cluster.
     pub fn group(&self) -> Option<GroupId> {
-        self.0.groups.directory.borrow().as_ref().map(|directory| directory.own)
+        self.0
+            .groups
+            .directory
+            .borrow()
+            .as_ref()
+            .map(|directory| directory.own)
     }
 
     /// The term in which this node's cores lead.
@@ -49,7 +82,14 @@ impl Network {
 
     /// Runs `task` until it ends, or this node no longer leads in `term`.
     pub async fn during_term(&self, term: u64, task: impl Future<Output = ()>) {
-        race(self.0.groups.changed.wait_until(|| self.serving_term() != Some(term)), task).await;
+        race(
+            self.0
+                .groups
+                .changed
+                .wait_until(|| self.serving_term() != Some(term)),
+            task,
+        )
+        .await;
     }
 
     /// Sends [`Event::StatusChanged`] to a core, which wakes it.
@@ -82,6 +122,8 @@ impl Network {
 pub(super) fn check_size(body: &[u8]) -> Result<(), CallError> {
     match body.len() {
         ..=CALL_BYTES_MAX => Ok(()),
-        _ => Err(CallError::Refused(format!("a message between groups is limited to {CALL_BYTES_MAX} bytes"))),
+        _ => Err(CallError::Refused(format!(
+            "a message between groups is limited to {CALL_BYTES_MAX} bytes"
+        ))),
     }
 }

@@ -1,4 +1,5 @@
-//! Connections to an independent cluster that has the same peer credentials. The engine defines their messages.
+//! Connections to an independent cluster that has the same peer credentials. The engine defines
+//! their messages.
 //!
 //! Each direction is one zstd stream, so a small message is compressed against the earlier ones.
 
@@ -45,7 +46,10 @@ pub struct RegionWriter(Writer, Option<Encoder<'static, Vec<u8>>>);
 
 fn split(mut connection: Connection) -> (RegionReader, RegionWriter) {
     connection.set_between_regions(false);
-    (RegionReader(connection.reader, None), RegionWriter(connection.writer, None))
+    (
+        RegionReader(connection.reader, None),
+        RegionWriter(connection.writer, None),
+    )
 }
 
 impl RegionReader {
@@ -53,12 +57,17 @@ impl RegionReader {
     pub async fn receive(&mut self) -> Result<Vec<u8>, String> {
         let mut message = Vec::new();
         loop {
-            let mut frame = self.0.receive_bytes().await.map_err(|error| error.to_string())?;
+            let mut frame = self
+                .0
+                .receive_bytes()
+                .await
+                .map_err(|error| error.to_string())?;
             let kind = frame.pop();
             if kind == Some(PLAIN) {
                 return Ok(frame);
             }
-            decompress(&mut self.1, &frame, &mut message).ok_or("a compressed message is invalid or exceeds the limit")?;
+            decompress(&mut self.1, &frame, &mut message)
+                .ok_or("a compressed message is invalid or exceeds the limit")?;
             if kind == Some(LAST_CHUNK) {
                 return Ok(message);
             }
@@ -66,29 +75,48 @@ impl RegionReader {
     }
 }
 
-fn decompress(decoder: &mut Option<Decoder<'static>>, frame: &[u8], message: &mut Vec<u8>) -> Option<()> {
+fn decompress(
+    decoder: &mut Option<Decoder<'static>>,
+    frame: &[u8],
+    message: &mut Vec<u8>,
+) -> Option<()> {
     if decoder.is_none() {
-        decoder.insert(Decoder::new().ok()?).set_parameter(DParameter::WindowLogMax(WINDOW_LOG)).ok()?;
+        decoder
+            .insert(Decoder::new().ok()?)
+            .set_parameter(DParameter::WindowLogMax(WINDOW_LOG))
+            .ok()?;
     }
     let (decoder, start, mut input) = (decoder.as_mut()?, message.len(), InBuffer::around(frame));
     message.reserve(CHUNK_BYTES + 1);
-    decoder.run(&mut input, &mut OutBuffer::around_pos(message, start)).ok()?;
-    (input.pos() == frame.len() && message.len() <= MESSAGE_BYTES_MAX.min(start + CHUNK_BYTES)).then_some(())
+    decoder
+        .run(&mut input, &mut OutBuffer::around_pos(message, start))
+        .ok()?;
+    (input.pos() == frame.len() && message.len() <= MESSAGE_BYTES_MAX.min(start + CHUNK_BYTES))
+        .then_some(())
 }
 
 fn compress(encoder: &mut Option<Encoder<'static, Vec<u8>>>, chunk: &[u8]) -> Option<Vec<u8>> {
     if encoder.is_none() {
-        encoder.insert(Encoder::new(Vec::new(), LEVEL).ok()?).window_log(WINDOW_LOG).ok()?;
+        encoder
+            .insert(Encoder::new(Vec::new(), LEVEL).ok()?)
+            .window_log(WINDOW_LOG)
+            .ok()?;
     }
     let encoder = encoder.as_mut()?;
-    encoder.write_all(chunk).and_then(|()| encoder.flush()).ok()?;
+    encoder
+        .write_all(chunk)
+        .and_then(|()| encoder.flush())
+        .ok()?;
     Some(std::mem::take(encoder.get_mut()))
 }
 
 impl RegionWriter {
     /// Sends a short message as it is.
     pub async fn send(&mut self, message: &[u8]) -> Result<(), String> {
-        self.0.send_bytes(&[message, &[PLAIN]].concat()).await.map_err(|error| error.to_string())
+        self.0
+            .send_bytes(&[message, &[PLAIN]].concat())
+            .await
+            .map_err(|error| error.to_string())
     }
 
     /// Sends a message compressed, and returns its size.
@@ -101,7 +129,10 @@ impl RegionWriter {
             let mut frame = compress(&mut self.1, chunk).ok_or("cannot compress a message")?;
             frame.push(if chunks.len() == 0 { LAST_CHUNK } else { CHUNK });
             bytes += frame.len();
-            self.0.send_bytes(&frame).await.map_err(|error| error.to_string())?;
+            self.0
+                .send_bytes(&frame)
+                .await
+                .map_err(|error| error.to_string())?;
             yield_now().await;
         }
         Ok(bytes)
@@ -118,7 +149,8 @@ impl Network {
             .map_err(|error| error.to_string())
     }
 
-    /// Sets the task for connections from other clusters, and the core of each partition for its calls.
+    /// Sets the task for connections from other clusters, and the core of each partition for its
+    /// calls.
     pub fn accept_regions(&self, cores: Vec<u16>, serve: Serve) {
         self.0.groups.regions.cores.replace(cores);
         self.0.groups.regions.serve.get_or_init(|| serve);
@@ -126,8 +158,14 @@ impl Network {
 }
 
 pub(crate) async fn serve(node: &Rc<Node>, connection: Connection) -> Result<(), PeerError> {
-    let _permit = node.tunnels.try_acquire().map_err(|_| PeerError::Overloaded)?;
-    let (serve, (reader, writer)) = (node.groups.regions.serve.get().ok_or(PeerError::Closed)?, split(connection));
+    let _permit = node
+        .tunnels
+        .try_acquire()
+        .map_err(|_| PeerError::Overloaded)?;
+    let (serve, (reader, writer)) = (
+        node.groups.regions.serve.get().ok_or(PeerError::Closed)?,
+        split(connection),
+    );
     serve(Network(node.clone()), reader, writer).await;
     Ok(())
 }
@@ -138,7 +176,9 @@ mod tests {
 
     #[test]
     fn chunks_round_trip_and_refer_to_earlier_ones() {
-        let noise: Vec<u8> = (0..CHUNK_BYTES as u32 / 4).flat_map(|number| crc32c::crc32c(&number.to_be_bytes()).to_le_bytes()).collect();
+        let noise: Vec<u8> = (0..CHUNK_BYTES as u32 / 4)
+            .flat_map(|number| crc32c::crc32c(&number.to_be_bytes()).to_le_bytes())
+            .collect();
         let (mut encoder, mut decoder, mut sizes) = (None, None, Vec::new());
         for chunk in [&noise[..300], &noise[..300], &noise, &noise[..1], &noise] {
             let (frame, mut message) = (compress(&mut encoder, chunk).unwrap(), Vec::new());
@@ -151,7 +191,11 @@ mod tests {
 
     #[test]
     fn invalid_and_oversized_chunks_are_refused() {
-        for frame in [vec![7; 40], compress(&mut None, &vec![0; CHUNK_BYTES + 1]).unwrap(), zstd::encode_all(&[0; 9][..], 19).unwrap()] {
+        for frame in [
+            vec![7; 40],
+            compress(&mut None, &vec![0; CHUNK_BYTES + 1]).unwrap(),
+            zstd::encode_all(&[0; 9][..], 19).unwrap(),
+        ] {
             assert_eq!(decompress(&mut None, &frame, &mut Vec::new()), None);
         }
     }

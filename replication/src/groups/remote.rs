@@ -45,23 +45,51 @@ pub(super) struct Remote {
 impl Remote {
     fn new(cluster: u64, id: GroupId, name: String) -> Remote {
         let (peers, hints, contact, idle, broadcasts) = Default::default();
-        Remote { cluster, id, name, peers, hints, contact, idle, calls: Semaphore::new(CALLS_MAX), broadcasts }
+        Remote {
+            cluster,
+            id,
+            name,
+            peers,
+            hints,
+            contact,
+            idle,
+            calls: Semaphore::new(CALLS_MAX),
+            broadcasts,
+        }
     }
 
     /// The background work ends when the group leaves the directory.
     pub(super) fn start(node: &Rc<Node>, cluster: u64, entry: &DirectoryEntry) -> Rc<Remote> {
-        let started = Rc::new(Remote::new(cluster, entry.id, format!("group '{}'", entry.name)));
+        let started = Rc::new(Remote::new(
+            cluster,
+            entry.id,
+            format!("group '{}'", entry.name),
+        ));
         let (node, remote) = (node.clone(), started.clone());
         spawn(async move {
-            let removed = node.groups.changed.wait_until(|| !node.groups.remote(remote.id).is_ok_and(|now| Rc::ptr_eq(&now, &remote)));
-            race(removed, race(remote.watch(&node), remote.send_broadcasts(&node))).await;
+            let removed = node.groups.changed.wait_until(|| {
+                !node
+                    .groups
+                    .remote(remote.id)
+                    .is_ok_and(|now| Rc::ptr_eq(&now, &remote))
+            });
+            race(
+                removed,
+                race(remote.watch(&node), remote.send_broadcasts(&node)),
+            )
+            .await;
         });
         started
     }
 
     /// For a follower's call to its own leader.
     pub(super) fn own(node: &Node) -> Remote {
-        let cluster = node.groups.directory.borrow().as_ref().map_or(0, |directory| directory.cluster);
+        let cluster = node
+            .groups
+            .directory
+            .borrow()
+            .as_ref()
+            .map_or(0, |directory| directory.cluster);
         Remote::new(cluster, node.groups.own(), "this node's group".to_owned())
     }
 
@@ -80,7 +108,12 @@ impl Remote {
     /// False if the group has a leader, and no member at `address`.
     pub(super) fn may_include(&self, node: &Node, address: &str) -> bool {
         let topology = self.topology(node).filter(|topology| topology.is_available);
-        topology.is_none_or(|topology| topology.members.iter().any(|member| member.info.peer_address == address))
+        topology.is_none_or(|topology| {
+            topology
+                .members
+                .iter()
+                .any(|member| member.info.peer_address == address)
+        })
     }
 
     /// `None` until the first attempt to reach the group has ended.
@@ -92,13 +125,25 @@ impl Remote {
         if self.id == node.groups.own() {
             return node.address_of(node.leader()?);
         }
-        Some(self.topology(node).filter(|topology| topology.is_available)?.last_leader()?.info.peer_address.clone())
+        Some(
+            self.topology(node)
+                .filter(|topology| topology.is_available)?
+                .last_leader()?
+                .info
+                .peer_address
+                .clone(),
+        )
     }
 
     async fn find_leader(&self, node: &Node) -> Result<String, CallError> {
         let is_known = || self.id == node.groups.own() || self.topology(node).is_some();
-        timeout(node.call_timeout(), node.groups.changed.wait_until(is_known)).await;
-        self.leader(node).ok_or_else(|| CallError::Unavailable(format!("{} has no reachable leader", self.name)))
+        timeout(
+            node.call_timeout(),
+            node.groups.changed.wait_until(is_known),
+        )
+        .await;
+        self.leader(node)
+            .ok_or_else(|| CallError::Unavailable(format!("{} has no reachable leader", self.name)))
     }
 
     /// Ends once the node at `address` has stopped leading, and has had time to finish its replies.
@@ -113,15 +158,37 @@ impl Remote {
         }
     }
 
-    pub(super) async fn call(&self, node: &Node, call: Call, limit: Duration) -> Result<Vec<u8>, CallError> {
+    pub(super) async fn call(
+        &self,
+        node: &Node,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Vec<u8>, CallError> {
         let permit = timeout(node.bulk_timeout(), self.calls.acquire()).await;
         let _permit = permit.ok_or_else(|| self.unavailable(&PeerError::Overloaded))?;
         let leader = self.find_leader(node).await?;
-        race(self.call_member(node, &leader, call, limit), self.deposed(node, &leader)).await
+        race(
+            self.call_member(node, &leader, call, limit),
+            self.deposed(node, &leader),
+        )
+        .await
     }
 
-    async fn call_member(&self, node: &Node, address: &str, call: Call, limit: Duration) -> Result<Vec<u8>, CallError> {
-        self.call_on(node, self.connect(node, address).await?, address, call, limit).await
+    async fn call_member(
+        &self,
+        node: &Node,
+        address: &str,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Vec<u8>, CallError> {
+        self.call_on(
+            node,
+            self.connect(node, address).await?,
+            address,
+            call,
+            limit,
+        )
+        .await
     }
 
     async fn call_on(
@@ -132,7 +199,9 @@ impl Remote {
         call: Call,
         limit: Duration,
     ) -> Result<Vec<u8>, CallError> {
-        let answer = self.exchange(&mut connection, call, limit + node.call_timeout()).await?;
+        let answer = self
+            .exchange(&mut connection, call, limit + node.call_timeout())
+            .await?;
         // A watch on such a connection could never raise a watermark, which names the replica set.
         if !connection.is_peer_joining {
             let mut idle = self.idle.borrow_mut();
@@ -148,25 +217,45 @@ impl Remote {
         }
         let take_idle = || {
             let mut idle = self.idle.borrow_mut();
-            idle.iter().position(|(to, _)| to == address).map(|position| idle.remove(position).1)
+            idle.iter()
+                .position(|(to, _)| to == address)
+                .map(|position| idle.remove(position).1)
         };
         while let Some(mut connection) = take_idle() {
             // An idle connection is readable only if the other side has closed it.
-            if connection.reader.receive::<Answer>().now_or_never().is_none() {
+            if connection
+                .reader
+                .receive::<Answer>()
+                .now_or_never()
+                .is_none()
+            {
                 return Ok(connection);
             }
         }
-        let (connection, _) = dial(node, address, address, None, Purpose::Groups).await.map_err(|error| self.unavailable(&error))?;
+        let (connection, _) = dial(node, address, address, None, Purpose::Groups)
+            .await
+            .map_err(|error| self.unavailable(&error))?;
         Ok(connection.between_groups())
     }
 
     /// After an error, the connection is unusable.
-    async fn exchange(&self, connection: &mut Connection, call: Call, limit: Duration) -> Result<Answer, CallError> {
-        let envelope = Envelope::Call { cluster: self.cluster, group: self.id, call };
-        within(limit, connection.call(&envelope)).await.map_err(|error| {
-            self.idle.take();
-            CallError::Unknown(format!("{}: {error}", self.name))
-        })
+    async fn exchange(
+        &self,
+        connection: &mut Connection,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Answer, CallError> {
+        let envelope = Envelope::Call {
+            cluster: self.cluster,
+            group: self.id,
+            call,
+        };
+        within(limit, connection.call(&envelope))
+            .await
+            .map_err(|error| {
+                self.idle.take();
+                CallError::Unknown(format!("{}: {error}", self.name))
+            })
     }
 
     fn unavailable(&self, error: &PeerError) -> CallError {
@@ -174,12 +263,20 @@ impl Remote {
     }
 
     pub(super) async fn tunnel(&self, node: &Node, socket: UnixStream) -> Result<(), CallError> {
-        let _permit = node.tunnels.try_acquire().map_err(|_| self.unavailable(&PeerError::Overloaded))?;
+        let _permit = node
+            .tunnels
+            .try_acquire()
+            .map_err(|_| self.unavailable(&PeerError::Overloaded))?;
         let leader = self.find_leader(node).await?;
         let mut connection = self.connect(node, &leader).await?;
-        self.exchange(&mut connection, Call::Tunnel, node.call_timeout()).await??;
+        self.exchange(&mut connection, Call::Tunnel, node.call_timeout())
+            .await??;
         connection.writer.sends_credentials = true;
-        let spliced = async { tunnel::splice(node, connection, socket).await.map_err(|error| self.unavailable(&error)) };
+        let spliced = async {
+            tunnel::splice(node, connection, socket)
+                .await
+                .map_err(|error| self.unavailable(&error))
+        };
         race(spliced, self.deposed(node, &leader)).await
     }
 
@@ -187,17 +284,31 @@ impl Remote {
     async fn watch(&self, node: &Rc<Node>) {
         loop {
             let members = self.topology(node).unwrap_or_default().members.clone();
-            let mut addresses: BTreeSet<String> = members.into_iter().map(|member| member.info.peer_address).collect();
+            let mut addresses: BTreeSet<String> = members
+                .into_iter()
+                .map(|member| member.info.peer_address)
+                .collect();
             addresses.extend(self.peers.borrow().iter().cloned());
             // Hints come last, so that a copy never displaces a member that answers.
-            let hints: Vec<_> = self.hints.addresses().into_iter().filter(|hint| !addresses.contains(hint)).collect();
+            let hints: Vec<_> = self
+                .hints
+                .addresses()
+                .into_iter()
+                .filter(|hint| !addresses.contains(hint))
+                .collect();
             let mut has_answer = false;
             for address in addresses.into_iter().chain(hints) {
                 has_answer |= self.watch_member(node, &address).await;
             }
             if !has_answer {
-                let mut topology = Topology { is_available: false, ..Arc::unwrap_or_clone(self.topology(node).unwrap_or_default()) };
-                topology.members.iter_mut().for_each(|member| member.health = Health::Dead);
+                let mut topology = Topology {
+                    is_available: false,
+                    ..Arc::unwrap_or_clone(self.topology(node).unwrap_or_default())
+                };
+                topology
+                    .members
+                    .iter_mut()
+                    .for_each(|member| member.health = Health::Dead);
                 self.contact.take();
                 self.publish(node, topology);
             }
@@ -210,15 +321,34 @@ impl Remote {
         let mut known = None;
         loop {
             let connection = self.connect(node, address).await;
-            let peer = connection.as_ref().ok().and_then(|connection| connection.peer);
-            let call = Call::Watch { from: node.groups.own(), known };
-            let answer = async { self.call_on(node, connection?, address, call, WATCH_INTERVAL).await }.await;
+            let peer = connection
+                .as_ref()
+                .ok()
+                .and_then(|connection| connection.peer);
+            let call = Call::Watch {
+                from: node.groups.own(),
+                known,
+            };
+            let answer = async {
+                self.call_on(node, connection?, address, call, WATCH_INTERVAL)
+                    .await
+            }
+            .await;
             if matches!(&answer, Err(CallError::Refused(why)) if why == FIRST_GROUP_REPLACED) {
                 node.note_replaced(address);
             }
-            let answer = answer.inspect_err(|error| tracing::debug!("cannot watch {address}: {error}"));
-            let Some(Watched { version, topology }) = answer.ok().and_then(|body| Watched::decode(&body)) else { return known.is_some() };
-            if topology.members.is_empty() || self.topology(node).is_some_and(|last| last.is_available && last.term > topology.term) {
+            let answer =
+                answer.inspect_err(|error| tracing::debug!("cannot watch {address}: {error}"));
+            let Some(Watched { version, topology }) =
+                answer.ok().and_then(|body| Watched::decode(&body))
+            else {
+                return known.is_some();
+            };
+            if topology.members.is_empty()
+                || self
+                    .topology(node)
+                    .is_some_and(|last| last.is_available && last.term > topology.term)
+            {
                 return known.is_some();
             }
             let is_available = topology.is_available;
@@ -236,17 +366,34 @@ impl Remote {
     }
 
     /// Only the reporter's own index is from the same moment as the term.
-    fn raise_watermark(&self, node: &Node, cluster: ClusterId, reporter: MemberId, topology: &Topology) {
-        let Some(member) = topology.members.iter().find(|member| member.id == reporter) else { return };
+    fn raise_watermark(
+        &self,
+        node: &Node,
+        cluster: ClusterId,
+        reporter: MemberId,
+        topology: &Topology,
+    ) {
+        let Some(member) = topology.members.iter().find(|member| member.id == reporter) else {
+            return;
+        };
         let reporter_address = member.info.peer_address.clone();
-        let commit = Commit { cluster, term: topology.term, index: member.applied_index, reporter, reporter_address };
+        let commit = Commit {
+            cluster,
+            term: topology.term,
+            index: member.applied_index,
+            reporter,
+            reporter_address,
+        };
         node.raise_group_watermark(self.id, commit);
     }
 
     fn publish(&self, node: &Node, topology: Topology) {
         let is_available = topology.is_available;
         let previous = lock(&node.shared.topologies).insert(self.id, Arc::new(topology));
-        match (previous.is_some_and(|previous| previous.is_available), is_available) {
+        match (
+            previous.is_some_and(|previous| previous.is_available),
+            is_available,
+        ) {
             (true, false) => tracing::warn!("{} has no reachable leader", self.name),
             (false, true) => tracing::info!("{} is available", self.name),
             _ => {}
@@ -256,9 +403,21 @@ impl Remote {
 
     async fn send_broadcasts(&self, node: &Node) {
         loop {
-            let messages = self.broadcasts.next_batch(node.config.limits.fragment_bytes).await;
+            let messages = self
+                .broadcasts
+                .next_batch(node.config.limits.fragment_bytes)
+                .await;
             let (count, contact) = (messages.len() as u64, self.contact.borrow().clone());
-            let sent = async { self.call_member(node, &contact?, Call::Broadcast(messages), node.call_timeout()).await.ok() };
+            let sent = async {
+                self.call_member(
+                    node,
+                    &contact?,
+                    Call::Broadcast(messages),
+                    node.call_timeout(),
+                )
+                .await
+                .ok()
+            };
             if sent.await.is_none() {
                 node.counters.borrow_mut().dropped_broadcasts += count;
                 sleep(node.config.timeouts.heartbeat).await;

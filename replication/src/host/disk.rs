@@ -20,7 +20,10 @@ pub(crate) struct HostDisk {
 }
 
 impl HostDisk {
-    pub(super) fn blocking<T: Send + 'static>(&self, call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Pending<'_, T> {
+    pub(super) fn blocking<T: Send + 'static>(
+        &self,
+        call: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Pending<'_, T> {
         let call: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(call);
         match &self.pool {
             Some(pool) => Box::pin(async move { pool.spawn_blocking(call).await? }),
@@ -28,7 +31,11 @@ impl HostDisk {
         }
     }
 
-    fn on_path<T: Send + 'static>(&self, path: &Path, call: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static) -> Pending<'_, T> {
+    fn on_path<T: Send + 'static>(
+        &self,
+        path: &Path,
+        call: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
+    ) -> Pending<'_, T> {
         let path = path.to_owned();
         self.blocking(move || call(path))
     }
@@ -36,7 +43,12 @@ impl HostDisk {
 
 fn create(path: &Path, preallocate: u64) -> io::Result<fs::File> {
     let flags = if preallocate > 0 { libc::O_DSYNC } else { 0 };
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).custom_flags(flags).open(path)?;
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .custom_flags(flags)
+        .open(path)?;
     if preallocate > 0 {
         allocate(&file, 0..preallocate)?;
     }
@@ -44,7 +56,12 @@ fn create(path: &Path, preallocate: u64) -> io::Result<fs::File> {
 }
 
 fn allocate(file: &fs::File, range: Range<u64>) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::empty(), range.start as i64, (range.end - range.start) as i64) {
+    match fallocate(
+        file,
+        FallocateFlags::empty(),
+        range.start as i64,
+        (range.end - range.start) as i64,
+    ) {
         Ok(()) | Err(nix::Error::EOPNOTSUPP) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -55,25 +72,46 @@ impl Disk for HostDisk {
         Box::pin(async move {
             let file = self.on_path(path, fs::File::open).await?;
             let length = file.metadata()?.len();
-            Ok((Box::new(BufferedFile { disk: self.clone(), file: Arc::new(file) }) as _, length))
+            Ok((
+                Box::new(BufferedFile {
+                    disk: self.clone(),
+                    file: Arc::new(file),
+                }) as _,
+                length,
+            ))
         })
     }
 
     fn create<'a>(&'a self, path: &'a Path, preallocate: u64) -> Pending<'a, Box<dyn File>> {
         Box::pin(async move {
-            let file = self.on_path(path, move |path| create(&path, preallocate)).await?;
+            let file = self
+                .on_path(path, move |path| create(&path, preallocate))
+                .await?;
             if self.direct
                 && preallocate > 0
                 && let Some(direct) = DirectFile::open(path).await
             {
                 return Ok(Box::new(direct) as _);
             }
-            Ok(Box::new(BufferedFile { disk: self.clone(), file: Arc::new(file) }) as _)
+            Ok(Box::new(BufferedFile {
+                disk: self.clone(),
+                file: Arc::new(file),
+            }) as _)
         })
     }
 
     fn allocate<'a>(&'a self, path: &'a Path, range: Range<u64>) -> Pending<'a, ()> {
-        self.on_path(path, |path| allocate(&OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?, range))
+        self.on_path(path, |path| {
+            allocate(
+                &OpenOptions::new()
+                    .write(true)
+                    .create(true)
+                    .truncate(false)
+                    .mode(0o600)
+                    .open(path)?,
+                range,
+            )
+        })
     }
 
     fn free_bytes<'a>(&'a self, path: &'a Path) -> Pending<'a, u64> {
@@ -84,7 +122,9 @@ impl Disk for HostDisk {
     }
 
     fn trim<'a>(&'a self, path: &'a Path, length: u64) -> Pending<'a, ()> {
-        self.on_path(path, move |path| OpenOptions::new().write(true).open(path)?.set_len(length))
+        self.on_path(path, move |path| {
+            OpenOptions::new().write(true).open(path)?.set_len(length)
+        })
     }
 
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Pending<'a, ()> {
@@ -93,11 +133,19 @@ impl Disk for HostDisk {
     }
 
     fn remove<'a>(&'a self, path: &'a Path) -> Pending<'a, ()> {
-        self.on_path(path, |path| if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) })
+        self.on_path(path, |path| {
+            if path.is_dir() {
+                fs::remove_dir(path)
+            } else {
+                fs::remove_file(path)
+            }
+        })
     }
 
     fn create_dir<'a>(&'a self, path: &'a Path) -> Pending<'a, ()> {
-        self.on_path(path, |path| DirBuilder::new().recursive(true).mode(0o700).create(path))
+        self.on_path(path, |path| {
+            DirBuilder::new().recursive(true).mode(0o700).create(path)
+        })
     }
 
     fn sync_dir<'a>(&'a self, path: &'a Path) -> Pending<'a, ()> {
@@ -106,7 +154,8 @@ impl Disk for HostDisk {
 
     fn list<'a>(&'a self, path: &'a Path) -> Pending<'a, Vec<String>> {
         self.on_path(path, |path| {
-            let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+            let names = fs::read_dir(path)?
+                .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
             let mut names = names.collect::<io::Result<Vec<_>>>()?;
             names.sort();
             Ok(names)
@@ -144,7 +193,8 @@ impl File for BufferedFile {
 
     fn write(&self, offset: u64, bytes: Vec<u8>) -> Pending<'_, ()> {
         let file = self.file.clone();
-        self.disk.blocking(move || file.write_all_at(&bytes, offset))
+        self.disk
+            .blocking(move || file.write_all_at(&bytes, offset))
     }
 
     fn sync(&self) -> Pending<'_, ()> {

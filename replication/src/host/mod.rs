@@ -1,4 +1,5 @@
-//! The production [`Platform`]: glommio, or a current-thread tokio runtime where io_uring is refused.
+//! The production [`Platform`]: glommio, or a current-thread tokio runtime where io_uring is
+//! refused.
 
 pub(crate) mod disk;
 pub(crate) mod unix;
@@ -20,7 +21,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
 
-/// Threads for blocking calls. DNS lookups may occupy only half of them, so that they cannot delay the log.
+/// Threads for blocking calls. DNS lookups may occupy only half of them, so that they cannot delay
+/// the log.
 const BLOCKING_THREADS_MAX: usize = 8;
 
 /// What the replication shard's thread gets from the process.
@@ -38,7 +40,12 @@ pub struct Host {
 impl Shard {
     /// Runs the shard on a new thread until [`Handle::stop`](crate::Handle::stop) or a fatal error.
     pub fn spawn(self, host: Host) -> Result<JoinHandle<Result<(), Error>>, Error> {
-        let Host { listener, io_uring, now_ns, wake } = host;
+        let Host {
+            listener,
+            io_uring,
+            now_ns,
+            wake,
+        } = host;
         self.spawn_on(listener.into(), io_uring, now_ns, wake)
     }
 
@@ -53,40 +60,70 @@ impl Shard {
     ) -> Result<JoinHandle<Result<(), Error>>, Error> {
         let listener = socket2::Socket::from(listener);
         let address = listener.local_addr().map_err(Error::runtime)?;
-        let (is_unix, exposed) = (address.is_unix(), address.as_socket().filter(|own| !own.ip().to_canonical().is_loopback()));
-        if let Some(address) = exposed.filter(|_| self.config.secret.is_none() && self.config.tls.is_none()) {
-            return Err(Error::Config(format!("{address} is not a loopback address, so peers need a shared secret or mutual TLS")));
+        let (is_unix, exposed) = (
+            address.is_unix(),
+            address
+                .as_socket()
+                .filter(|own| !own.ip().to_canonical().is_loopback()),
+        );
+        if let Some(address) =
+            exposed.filter(|_| self.config.secret.is_none() && self.config.tls.is_none())
+        {
+            return Err(Error::Config(format!(
+                "{address} is not a loopback address, so peers need a shared secret or mutual TLS"
+            )));
         }
         listener.set_nonblocking(true).map_err(Error::runtime)?;
         let mut tokio = tokio::runtime::Builder::new_current_thread();
-        tokio.enable_all().max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("replication-io");
+        tokio
+            .enable_all()
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name("replication-io");
         let tokio = tokio.build().map_err(Error::runtime)?;
         let (started, startup) = flume::bounded(1);
-        let thread = thread::Builder::new().name("replication".into()).stack_size(8 << 20).spawn(move || {
-            let executor = io_uring.then(uring::executor).flatten();
-            let main = async {
-                let listener = match executor {
-                    Some(_) => uring::Listener::new(listener).map(Listener::Glommio),
-                    None if is_unix => tokio::net::UnixListener::from_std(listener.into()).map(Listener::TokioUnix),
-                    None => tokio::net::TcpListener::from_std(listener.into()).map(Listener::Tokio),
+        let thread = thread::Builder::new()
+            .name("replication".into())
+            .stack_size(8 << 20)
+            .spawn(move || {
+                let executor = io_uring.then(uring::executor).flatten();
+                let main = async {
+                    let listener = match executor {
+                        Some(_) => uring::Listener::new(listener).map(Listener::Glommio),
+                        None if is_unix => tokio::net::UnixListener::from_std(listener.into())
+                            .map(Listener::TokioUnix),
+                        None => {
+                            tokio::net::TcpListener::from_std(listener.into()).map(Listener::Tokio)
+                        }
+                    };
+                    let disk = Rc::new(HostDisk {
+                        pool: Some(tokio.handle().clone()),
+                        direct: executor.is_some(),
+                    });
+                    let lookups = Arc::new(Semaphore::new(BLOCKING_THREADS_MAX / 2));
+                    let platform = HostPlatform {
+                        listener: listener.map_err(Error::runtime)?,
+                        disk,
+                        now_ns,
+                        lookups,
+                    };
+                    let _ = started.send(());
+                    self.run(Rc::new(platform), wake).await
                 };
-                let disk = Rc::new(HostDisk { pool: Some(tokio.handle().clone()), direct: executor.is_some() });
-                let lookups = Arc::new(Semaphore::new(BLOCKING_THREADS_MAX / 2));
-                let platform = HostPlatform { listener: listener.map_err(Error::runtime)?, disk, now_ns, lookups };
-                let _ = started.send(());
-                self.run(Rc::new(platform), wake).await
-            };
-            let result = match &executor {
-                Some(executor) => uring::run(executor, main).map_err(Error::runtime)?,
-                None => tokio.block_on(main),
-            };
-            tokio.shutdown_timeout(Duration::from_secs(1));
-            result
-        });
+                let result = match &executor {
+                    Some(executor) => uring::run(executor, main).map_err(Error::runtime)?,
+                    None => tokio.block_on(main),
+                };
+                tokio.shutdown_timeout(Duration::from_secs(1));
+                result
+            });
         let thread = thread.map_err(Error::runtime)?;
         match startup.recv() {
             Ok(()) => Ok(thread),
-            Err(_) => Err(thread.join().ok().and_then(Result::err).unwrap_or_else(|| Error::runtime("its executor did not start"))),
+            Err(_) => Err(thread
+                .join()
+                .ok()
+                .and_then(Result::err)
+                .unwrap_or_else(|| Error::runtime("its executor did not start"))),
         }
     }
 }
@@ -113,15 +150,25 @@ impl HostPlatform {
 /// Keepalive closes the idle connections of a peer that disappeared.
 fn configure(socket: &socket2::Socket) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5)))
+    socket.set_tcp_keepalive(
+        &TcpKeepalive::new()
+            .with_time(Duration::from_secs(15))
+            .with_interval(Duration::from_secs(5)),
+    )
 }
 
 pub(crate) fn wall_ms() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis() as u64)
+    SystemTime::UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |elapsed| elapsed.as_millis() as u64)
 }
 
 pub(crate) fn random() -> u64 {
-    u64::from_le_bytes(ring::rand::generate(&SystemRandom::new()).expect("the kernel provides random bytes").expose())
+    u64::from_le_bytes(
+        ring::rand::generate(&SystemRandom::new())
+            .expect("the kernel provides random bytes")
+            .expose(),
+    )
 }
 
 impl Platform for HostPlatform {
@@ -138,7 +185,11 @@ impl Platform for HostPlatform {
     }
 
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()>>> {
-        if self.is_glommio() { Box::pin(uring::sleep(duration)) } else { Box::pin(tokio::time::sleep(duration)) }
+        if self.is_glommio() {
+            Box::pin(uring::sleep(duration))
+        } else {
+            Box::pin(tokio::time::sleep(duration))
+        }
     }
 
     fn resolve<'a>(&'a self, address: &'a str) -> Pending<'a, Vec<String>> {
@@ -150,7 +201,10 @@ impl Platform for HostPlatform {
             let permit = self.lookups.clone().acquire_owned().await;
             let lookup = move || {
                 let _permit = permit;
-                Ok(address.to_socket_addrs()?.map(|found| found.to_string()).collect())
+                Ok(address
+                    .to_socket_addrs()?
+                    .map(|found| found.to_string())
+                    .collect())
             };
             self.disk.blocking(lookup).await
         })
@@ -160,8 +214,14 @@ impl Platform for HostPlatform {
         Box::pin(async move {
             if let Some(path) = socket_path(address) {
                 // This completes or fails at once.
-                let socket = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM.nonblocking(), None)?;
-                return socket.connect(&SockAddr::unix(path)?).and_then(|()| self.adopt(socket.into()));
+                let socket = socket2::Socket::new(
+                    socket2::Domain::UNIX,
+                    socket2::Type::STREAM.nonblocking(),
+                    None,
+                )?;
+                return socket
+                    .connect(&SockAddr::unix(path)?)
+                    .and_then(|()| self.adopt(socket.into()));
             }
             let address: SocketAddr = address.parse().map_err(io::Error::other)?;
             if self.is_glommio() {
@@ -184,7 +244,13 @@ impl Platform for HostPlatform {
                     (Box::new(socket), Some(address))
                 }
             };
-            Ok((socket, address.map_or_else(|| "the Unix socket".to_owned(), |address| address.to_string())))
+            Ok((
+                socket,
+                address.map_or_else(
+                    || "the Unix socket".to_owned(),
+                    |address| address.to_string(),
+                ),
+            ))
         })
     }
 

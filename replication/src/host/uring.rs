@@ -18,38 +18,59 @@ use std::time::{Duration, Instant};
 
 /// The longest that the executor can sleep while a task is runnable.
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(100);
-/// The same while it is nearly idle. This exceeds the usual gap between heartbeats, so the watchdog then rarely has to act.
+/// The same while it is nearly idle. This exceeds the usual gap between heartbeats, so the watchdog
+/// then rarely has to act.
 const IDLE_WATCHDOG_INTERVAL: Duration = Duration::from_millis(400);
 /// An executor that is polled more often in one interval is not idle.
 const IDLE_POLLS_MAX: u64 = 40;
 
 pub(super) fn executor() -> Option<LocalExecutor> {
-    let builder = LocalExecutorBuilder::new(Placement::Unbound).io_memory(256 << 10).preempt_timer(Duration::from_millis(10));
-    builder.make().inspect_err(|error| tracing::warn!("replication uses epoll, because glommio cannot start: {error}")).ok()
+    let builder = LocalExecutorBuilder::new(Placement::Unbound)
+        .io_memory(256 << 10)
+        .preempt_timer(Duration::from_millis(10));
+    builder
+        .make()
+        .inspect_err(|error| {
+            tracing::warn!("replication uses epoll, because glommio cannot start: {error}")
+        })
+        .ok()
 }
 
 /// Runs `main` while a watchdog thread wakes the executor whenever it has slept for an interval.
 ///
-/// If the thread is descheduled until the preemption timer that it has just set expires, glommio 0.12 runs no task and then sleeps,
-/// although some are runnable. Without pending I/O, as during log recovery, it never wakes. A glommio timer cannot prevent this,
-/// because the task that would set it again may be among the runnable ones.
+/// If the thread is descheduled until the preemption timer that it has just set expires, glommio
+/// 0.12 runs no task and then sleeps, although some are runnable. Without pending I/O, as during
+/// log recovery, it never wakes. A glommio timer cannot prevent this, because the task that would
+/// set it again may be among the runnable ones.
 pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) -> io::Result<T> {
     let ((sender, wakers), (stop, stopped)) = (flume::bounded::<Waker>(1), flume::bounded::<()>(0));
-    // When `main` was last polled, in microseconds since `start`, and how often since the watchdog looked.
-    let (start, activity) = (Instant::now(), Arc::new((AtomicU64::new(0), AtomicU64::new(0))));
+    // When `main` was last polled, in microseconds since `start`, and how often since the watchdog
+    // looked.
+    let (start, activity) = (
+        Instant::now(),
+        Arc::new((AtomicU64::new(0), AtomicU64::new(0))),
+    );
     let watched = activity.clone();
-    let watchdog = thread::Builder::new().name("replication-wd".into()).spawn(move || {
-        let Ok(waker) = wakers.recv() else { return };
-        let ((polled_us, polls), mut wait) = (&*watched, WATCHDOG_INTERVAL);
-        while stopped.recv_timeout(wait) == Err(flume::RecvTimeoutError::Timeout) {
-            let interval = if polls.swap(0, Relaxed) > IDLE_POLLS_MAX { WATCHDOG_INTERVAL } else { IDLE_WATCHDOG_INTERVAL };
-            let slept = start.elapsed().saturating_sub(Duration::from_micros(polled_us.load(Relaxed)));
-            wait = interval.checked_sub(slept).unwrap_or_else(|| {
-                waker.wake_by_ref();
-                WATCHDOG_INTERVAL
-            });
-        }
-    })?;
+    let watchdog = thread::Builder::new()
+        .name("replication-wd".into())
+        .spawn(move || {
+            let Ok(waker) = wakers.recv() else { return };
+            let ((polled_us, polls), mut wait) = (&*watched, WATCHDOG_INTERVAL);
+            while stopped.recv_timeout(wait) == Err(flume::RecvTimeoutError::Timeout) {
+                let interval = if polls.swap(0, Relaxed) > IDLE_POLLS_MAX {
+                    WATCHDOG_INTERVAL
+                } else {
+                    IDLE_WATCHDOG_INTERVAL
+                };
+                let slept = start
+                    .elapsed()
+                    .saturating_sub(Duration::from_micros(polled_us.load(Relaxed)));
+                wait = interval.checked_sub(slept).unwrap_or_else(|| {
+                    waker.wake_by_ref();
+                    WATCHDOG_INTERVAL
+                });
+            }
+        })?;
     // `spawn` polls the task at once, so the first poll of `main` is covered too.
     let idle = executor.spawn(async move {
         let _ = sender.send(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
@@ -58,7 +79,9 @@ pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) ->
     Ok(executor.run(async move {
         let mut main = pin!(main);
         let observed = poll_fn(|cx| {
-            activity.0.store(start.elapsed().as_micros() as u64, Relaxed);
+            activity
+                .0
+                .store(start.elapsed().as_micros() as u64, Relaxed);
             activity.1.fetch_add(1, Relaxed);
             main.as_mut().poll(cx)
         });
@@ -70,15 +93,22 @@ pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) ->
     }))
 }
 
-/// glommio 0.12 registers a timer again on every poll and cancels only the last registration. The others would pile up, and each
-/// wake the thread, so this polls it once per waker.
+/// glommio 0.12 registers a timer again on every poll and cancels only the last registration. The
+/// others would pile up, and each wake the thread, so this polls it once per waker.
 pub(super) fn sleep(duration: Duration) -> impl Future<Output = ()> {
-    let (deadline, mut timer, mut registered) = (Instant::now() + duration, Timer::new(duration), None::<Waker>);
+    let (deadline, mut timer, mut registered) = (
+        Instant::now() + duration,
+        Timer::new(duration),
+        None::<Waker>,
+    );
     poll_fn(move |cx| {
         if Instant::now() >= deadline {
             return Poll::Ready(());
         }
-        if registered.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+        if registered
+            .as_ref()
+            .is_some_and(|waker| waker.will_wake(cx.waker()))
+        {
             return Poll::Pending;
         }
         registered = Some(cx.waker().clone());
@@ -112,18 +142,29 @@ impl Listener {
 }
 
 pub(super) async fn connect(address: SocketAddr) -> io::Result<Box<dyn Socket>> {
-    let socket = PollableFd::new(socket2::Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?)?;
+    let socket = PollableFd::new(socket2::Socket::new(
+        Domain::for_address(address),
+        Type::STREAM.nonblocking(),
+        None,
+    )?)?;
     super::configure(socket.get_ref())?;
     match socket.get_ref().connect(&address.into()) {
         Err(error) if error.raw_os_error() == Some(libc::EINPROGRESS) => socket.writable().await?,
         other => other?,
     }
-    socket.get_ref().take_error()?.map_or_else(|| adopt(socket.into_inner()), Err)
+    socket
+        .get_ref()
+        .take_error()?
+        .map_or_else(|| adopt(socket.into_inner()), Err)
 }
 
 pub(super) fn adopt(socket: socket2::Socket) -> io::Result<Box<dyn Socket>> {
     socket.set_nonblocking(true)?;
-    Ok(Box::new(Stream { read: None, write: None, socket: PollableFd::new(socket)? }))
+    Ok(Box::new(Stream {
+        read: None,
+        write: None,
+        socket: PollableFd::new(socket)?,
+    }))
 }
 
 /// A wait for readiness in one direction.
@@ -151,13 +192,18 @@ struct Stream {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let Stream { read, socket, .. } = self.get_mut();
         loop {
             if let Some(wait) = read {
                 ready!(socket.poll_readable(cx, wait.state()))?;
             }
-            // Waiting after every read saves the call that would find the socket empty, and lets other tasks run.
+            // Waiting after every read saves the call that would find the socket empty, and lets
+            // other tasks run.
             *read = Some(Wait::default());
             match socket.get_ref().read(buffer.initialize_unfilled()) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -168,7 +214,11 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let Stream { write, socket, .. } = self.get_mut();
         loop {
             if let Some(wait) = write {
@@ -176,7 +226,9 @@ impl AsyncWrite for Stream {
                 *write = None;
             }
             match socket.get_ref().send_with_flags(bytes, libc::MSG_NOSIGNAL) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => *write = Some(Wait::default()),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    *write = Some(Wait::default())
+                }
                 result => return Poll::Ready(result),
             }
         }
@@ -195,12 +247,21 @@ impl AsyncWrite for Stream {
 pub(super) struct DirectFile(DmaFile);
 
 impl DirectFile {
-    /// `None` if the file system does not support direct I/O with the alignment that glommio assumes.
+    /// `None` if the file system does not support direct I/O with the alignment that glommio
+    /// assumes.
     pub(super) async fn open(path: &Path) -> Option<DirectFile> {
-        let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_DSYNC).dma_open(path).await.ok()?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .custom_flags(libc::O_DSYNC)
+            .dma_open(path)
+            .await
+            .ok()?;
         let file = DirectFile(file);
         let alignment = file.alignment() as usize;
-        (alignment <= shards::wal::SEGMENT_HEADER_BYTES && file.write(0, vec![0; alignment]).await.is_ok()).then_some(file)
+        (alignment <= shards::wal::SEGMENT_HEADER_BYTES
+            && file.write(0, vec![0; alignment]).await.is_ok())
+        .then_some(file)
     }
 }
 

@@ -33,7 +33,11 @@ impl Splitter {
                 pieces.extend(self.payloads.pop_front());
                 continue;
             }
-            pieces.push(Payload { bytes: payload.bytes[self.offset..][..length].to_vec(), slots: payload.slots.clone(), ..*payload });
+            pieces.push(Payload {
+                bytes: payload.bytes[self.offset..][..length].to_vec(),
+                slots: payload.slots.clone(),
+                ..*payload
+            });
             self.offset += length;
             if self.offset == payload.bytes.len() {
                 self.offset = 0;
@@ -41,7 +45,13 @@ impl Splitter {
             }
         }
         self.next_number += 1;
-        Fragment { number: self.next_number - 1, time_ms, continues, last: self.is_idle(), pieces }
+        Fragment {
+            number: self.next_number - 1,
+            time_ms,
+            continues,
+            last: self.is_idle(),
+            pieces,
+        }
     }
 }
 
@@ -55,7 +65,11 @@ pub(crate) struct Assembler {
 impl Assembler {
     /// `checkpoint` must not be within a batch.
     pub(crate) fn new(checkpoint: Checkpoint) -> Assembler {
-        Assembler { checkpoint, partial: Vec::new(), time_ms: 0 }
+        Assembler {
+            checkpoint,
+            partial: Vec::new(),
+            time_ms: 0,
+        }
     }
 
     pub(crate) fn index(&self) -> u64 {
@@ -81,6 +95,11 @@ impl Assembler {
             (self.time_ms, complete) = (fragment.time_ms, fragment.last);
         }
         let (index, term) = (entry.position.index, entry.position.term);
-        complete.then(|| Batch { index, term, time_ms: self.time_ms, payloads: std::mem::take(&mut self.partial) })
+        complete.then(|| Batch {
+            index,
+            term,
+            time_ms: self.time_ms,
+            payloads: std::mem::take(&mut self.partial),
+        })
     }
 }

@@ -23,22 +23,44 @@ pub(crate) struct Extent {
 
 impl Extent {
     /// Reads the entries from `wanted.start`, which it must contain.
-    pub(crate) async fn read(&self, disk: &dyn Disk, codec: &dyn Codec, wanted: Range<u64>) -> Result<Vec<Entry>, Error> {
+    pub(crate) async fn read(
+        &self,
+        disk: &dyn Disk,
+        codec: &dyn Codec,
+        wanted: Range<u64>,
+    ) -> Result<Vec<Entry>, Error> {
         let Extent { segment, range, .. } = self;
-        let (file, _) = disk.open(&segment.path).await.map_err(Error::io("open", &segment.path))?;
-        let bytes = file.read(range.start, (range.end - range.start) as usize).await.map_err(Error::io("read", &segment.path))?;
-        let (mut decoder, mut entries, mut end) = (segment.decoder(codec)?, Vec::<Entry>::new(), range.start);
+        let (file, _) = disk
+            .open(&segment.path)
+            .await
+            .map_err(Error::io("open", &segment.path))?;
+        let bytes = file
+            .read(range.start, (range.end - range.start) as usize)
+            .await
+            .map_err(Error::io("read", &segment.path))?;
+        let (mut decoder, mut entries, mut end) =
+            (segment.decoder(codec)?, Vec::<Entry>::new(), range.start);
         for frame in segment.frames(&bytes, range.start) {
             for record in segment.records(&mut *decoder, &frame)? {
                 if let Record::Entry(entry) = record {
-                    entries.truncate(entries.partition_point(|earlier| earlier.position.index < entry.position.index));
+                    entries.truncate(
+                        entries.partition_point(|earlier| {
+                            earlier.position.index < entry.position.index
+                        }),
+                    );
                     entries.push(entry);
                 }
             }
             end = frame.range.end;
         }
-        entries.retain(|entry| wanted.contains(&entry.position.index) && self.indexes.contains(&entry.position.index));
-        if end != range.end || entries.first().is_none_or(|first| first.position.index != wanted.start) {
+        entries.retain(|entry| {
+            wanted.contains(&entry.position.index) && self.indexes.contains(&entry.position.index)
+        });
+        if end != range.end
+            || entries
+                .first()
+                .is_none_or(|first| first.position.index != wanted.start)
+        {
             return Err(segment.damaged(end));
         }
         Ok(entries)
@@ -61,7 +83,11 @@ pub(crate) struct Index {
 
 impl Index {
     pub(crate) fn add_segment(&mut self, segment: Rc<Segment>, bytes: u64) {
-        self.segments.push_back(IndexedSegment { segment, bytes, highest_index: 0 });
+        self.segments.push_back(IndexedSegment {
+            segment,
+            bytes,
+            highest_index: 0,
+        });
     }
 
     /// Adds the next frame of the last segment.
@@ -69,14 +95,22 @@ impl Index {
         let last = self.segments.back_mut().expect("a frame is in a segment");
         last.bytes = range.end;
         for record in records {
-            let Record::Entry(entry) = record else { continue };
+            let Record::Entry(entry) = record else {
+                continue;
+            };
             let (index, decoded_bytes) = (entry.position.index, entry.bytes() as u64);
             last.highest_index = last.highest_index.max(index);
-            self.extents.truncate(self.extents.partition_point(|extent| extent.indexes.start < index));
+            self.extents.truncate(
+                self.extents
+                    .partition_point(|extent| extent.indexes.start < index),
+            );
             if let Some(extent) = self.extents.back_mut() {
                 extent.indexes.end = extent.indexes.end.min(index);
-                let is_adjacent = Rc::ptr_eq(&extent.segment, &last.segment) && extent.indexes.end == index;
-                if is_adjacent && (extent.range.end == range.end || extent.decoded_bytes.max(range.end - extent.range.start) < EXTENT_BYTES)
+                let is_adjacent =
+                    Rc::ptr_eq(&extent.segment, &last.segment) && extent.indexes.end == index;
+                if is_adjacent
+                    && (extent.range.end == range.end
+                        || extent.decoded_bytes.max(range.end - extent.range.start) < EXTENT_BYTES)
                 {
                     (extent.range.end, extent.indexes.end) = (range.end, index + 1);
                     extent.decoded_bytes += decoded_bytes;
@@ -93,8 +127,13 @@ impl Index {
     }
 
     pub(crate) fn find(&self, index: u64) -> Option<Extent> {
-        let at = self.extents.partition_point(|extent| extent.indexes.end <= index);
-        self.extents.get(at).filter(|extent| extent.indexes.contains(&index)).cloned()
+        let at = self
+            .extents
+            .partition_point(|extent| extent.indexes.end <= index);
+        self.extents
+            .get(at)
+            .filter(|extent| extent.indexes.contains(&index))
+            .cloned()
     }
 
     /// Removes the oldest segment if it is closed and has no entry after `purged`.
@@ -103,20 +142,35 @@ impl Index {
             return None;
         }
         let segment = self.segments.pop_front()?.segment;
-        self.extents.drain(..self.extents.partition_point(|extent| Rc::ptr_eq(&extent.segment, &segment)));
+        self.extents.drain(
+            ..self
+                .extents
+                .partition_point(|extent| Rc::ptr_eq(&extent.segment, &segment)),
+        );
         Some(segment)
     }
 
     /// The size of all that [`Index::pop_obsolete`] would remove.
     pub(crate) fn obsolete_bytes(&self, purged: u64) -> u64 {
-        let closed = self.segments.iter().take(self.segments.len().saturating_sub(1));
-        closed.take_while(|indexed| indexed.highest_index <= purged).map(|indexed| indexed.bytes).sum()
+        let closed = self
+            .segments
+            .iter()
+            .take(self.segments.len().saturating_sub(1));
+        closed
+            .take_while(|indexed| indexed.highest_index <= purged)
+            .map(|indexed| indexed.bytes)
+            .sum()
     }
 
     /// Approximately the disk space of the entries after `index`.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
-        let Some(first) = self.find(index + 1) else { return 0 };
-        let later = self.segments.iter().filter(|indexed| indexed.segment.header.seq >= first.segment.header.seq);
+        let Some(first) = self.find(index + 1) else {
+            return 0;
+        };
+        let later = self
+            .segments
+            .iter()
+            .filter(|indexed| indexed.segment.header.seq >= first.segment.header.seq);
         later.map(|indexed| indexed.bytes).sum::<u64>() - first.range.start
     }
 }

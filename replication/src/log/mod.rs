@@ -1,7 +1,7 @@
 //! The Raft log: append-only segment files, a cache of recent entries, and a group-commit writer.
 //!
-//! A record takes effect in memory when it is pushed, and becomes durable later, in order. An entry stays in the cache at least
-//! until it is synced, so every entry is either cached or in the index.
+//! A record takes effect in memory when it is pushed, and becomes durable later, in order. An entry
+//! stays in the cache at least until it is synced, so every entry is either cached or in the index.
 
 pub(crate) mod batch;
 mod index;
@@ -64,13 +64,17 @@ struct Cache {
 impl Cache {
     /// Removes entries outside `indexes`, and the oldest ones while at least `bytes` remain.
     fn retain(&mut self, indexes: Range<u64>, bytes: usize) {
-        while let Some(last) = self.entries.back().filter(|last| last.position.index >= indexes.end) {
+        while let Some(last) = self
+            .entries
+            .back()
+            .filter(|last| last.position.index >= indexes.end)
+        {
             self.bytes -= last.bytes();
             self.entries.pop_back();
         }
-        while let Some(first) =
-            self.entries.front().filter(|first| first.position.index < indexes.start || self.bytes - first.bytes() >= bytes)
-        {
+        while let Some(first) = self.entries.front().filter(|first| {
+            first.position.index < indexes.start || self.bytes - first.bytes() >= bytes
+        }) {
             self.bytes -= first.bytes();
             self.entries.pop_front();
         }
@@ -93,22 +97,44 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Recovers the log, or chooses a new identity. No segment is created until [`Log::write`] runs.
-    pub(crate) async fn open(platform: Rc<dyn Platform>, config: &Config) -> Result<(Log, NextSegment), Error> {
+    /// Recovers the log, or chooses a new identity. No segment is created until [`Log::write`]
+    /// runs.
+    pub(crate) async fn open(
+        platform: Rc<dyn Platform>,
+        config: &Config,
+    ) -> Result<(Log, NextSegment), Error> {
         let (disk, dir) = (platform.disk(), config.dir.join(LOG_DIR));
-        disk.create_dir(&dir).await.map_err(Error::io("create", &dir))?;
-        disk.sync_dir(&config.dir).await.map_err(Error::io("sync", &config.dir))?;
+        disk.create_dir(&dir)
+            .await
+            .map_err(Error::io("create", &dir))?;
+        disk.sync_dir(&config.dir)
+            .await
+            .map_err(Error::io("sync", &config.dir))?;
         let names = disk.list(&dir).await.map_err(Error::io("list", &dir))?;
-        let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number_of(name)).collect();
+        let mut numbers: Vec<u64> = names
+            .iter()
+            .filter_map(|name| segment::number_of(name))
+            .collect();
         numbers.sort_unstable();
         let mut recovered = Recovered::default();
         for number in numbers {
-            recovered.scan(&*disk, &*config.codec, dir.join(segment::file_name(number))).await?;
+            recovered
+                .scan(&*disk, &*config.codec, dir.join(segment::file_name(number)))
+                .await?;
         }
         recovered.check_start()?;
         let number = recovered.next_segment();
-        let Recovered { mut state, index, next_frame, torn, .. } = recovered;
-        let previous = index.segments.back().map(|last| (last.segment.path.clone(), last.bytes));
+        let Recovered {
+            mut state,
+            index,
+            next_frame,
+            torn,
+            ..
+        } = recovered;
+        let previous = index
+            .segments
+            .back()
+            .map(|last| (last.segment.path.clone(), last.bytes));
         if let Some((path, bytes)) = &previous {
             // The previous process may have been killed before its last write or rename was synced.
             let (file, _) = disk.open(path).await.map_err(Error::io("open", path))?;
@@ -120,7 +146,11 @@ impl Log {
         } else {
             state.hard.id = MemberId(platform.random().max(1));
         }
-        let stats = WriterStats { synced_index: state.last_index(), snapshot_index: state.hard.snapshot.index(), ..Default::default() };
+        let stats = WriterStats {
+            synced_index: state.last_index(),
+            snapshot_index: state.hard.snapshot.index(),
+            ..Default::default()
+        };
         let log = Log {
             platform,
             codec: config.codec.clone(),
@@ -135,7 +165,13 @@ impl Log {
             space: space::Space::default(),
             work: Signal::default(),
         };
-        Ok((log, NextSegment { number, first_frame: next_frame }))
+        Ok((
+            log,
+            NextSegment {
+                number,
+                first_frame: next_frame,
+            },
+        ))
     }
 
     pub(crate) fn state(&self) -> Ref<'_, LogState> {
@@ -151,7 +187,12 @@ impl Log {
     }
 
     pub(crate) fn disk_bytes(&self) -> u64 {
-        self.index.borrow().segments.iter().map(|segment| segment.bytes).sum()
+        self.index
+            .borrow()
+            .segments
+            .iter()
+            .map(|segment| segment.bytes)
+            .sum()
     }
 
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
@@ -165,7 +206,10 @@ impl Log {
 
     /// Whether a vote, the record of a snapshot, startup or shutdown waits for the writer.
     fn has_awaited_records(&self) -> bool {
-        self.queue.borrow().iter().any(|item| matches!(item, Queued::Sync(_)))
+        self.queue
+            .borrow()
+            .iter()
+            .any(|item| matches!(item, Queued::Sync(_)))
     }
 
     fn enqueue(&self, item: Queued) {
@@ -176,7 +220,9 @@ impl Log {
     fn trim_cache(&self) {
         let state = self.state();
         let bytes = self.limits.cache_bytes.max(self.unsynced_bytes());
-        self.cache.borrow_mut().retain(state.base().index + 1..state.last_index() + 1, bytes);
+        self.cache
+            .borrow_mut()
+            .retain(state.base().index + 1..state.last_index() + 1, bytes);
     }
 
     pub(crate) fn push(&self, record: Record) -> Result<(), &'static str> {
@@ -205,7 +251,8 @@ impl Log {
     /// Waits until all records and the commit index are durable.
     pub(crate) async fn sync(&self) {
         let commit = self.state().commit;
-        self.push(Record::Commit(commit)).expect("the log covers its commit index");
+        self.push(Record::Commit(commit))
+            .expect("the log covers its commit index");
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.enqueue(Queued::Sync(sender));
         if receiver.await.is_err() {
@@ -217,7 +264,8 @@ impl Log {
     pub(crate) fn update(&self, change: impl FnOnce(&mut HardState)) {
         let mut hard = Box::new(self.state().hard.clone());
         change(&mut hard);
-        self.push(Record::State(hard)).expect("a state record always applies");
+        self.push(Record::State(hard))
+            .expect("a state record always applies");
     }
 
     /// Forgets the entries up to `index`, which a snapshot must cover.
@@ -231,18 +279,28 @@ impl Log {
         let disk = self.platform.disk();
         loop {
             let purged = self.state().base().index.min(self.stats().snapshot_index);
-            let Some(segment) = self.index.borrow_mut().pop_obsolete(purged) else { return Ok(()) };
+            let Some(segment) = self.index.borrow_mut().pop_obsolete(purged) else {
+                return Ok(());
+            };
             let path = &segment.path;
-            let removed = if archive { disk.rename(path, &path.with_extension("log.kept")).await } else { disk.remove(path).await };
+            let removed = if archive {
+                disk.rename(path, &path.with_extension("log.kept")).await
+            } else {
+                disk.remove(path).await
+            };
             removed.map_err(Error::io("remove", path))?;
             // Syncing each removal prevents a gap after a power loss.
-            disk.sync_dir(&self.dir).await.map_err(Error::io("sync", &self.dir))?;
+            disk.sync_dir(&self.dir)
+                .await
+                .map_err(Error::io("sync", &self.dir))?;
         }
     }
 
-    /// Reads a prefix of `wanted` of bounded size. It is empty only if the first entry was purged or truncated.
+    /// Reads a prefix of `wanted` of bounded size. It is empty only if the first entry was purged
+    /// or truncated.
     pub(crate) async fn read(&self, wanted: Range<u64>) -> Result<Vec<Entry>, Error> {
-        let is_present = || (self.state().base().index + 1..=self.state().last_index()).contains(&wanted.start);
+        let is_present =
+            || (self.state().base().index + 1..=self.state().last_index()).contains(&wanted.start);
         if wanted.is_empty() || !is_present() {
             return Ok(Vec::new());
         }
@@ -254,10 +312,31 @@ impl Log {
                 bytes += entry.bytes();
                 has_capacity && entry.position.index < wanted.end
             };
-            return Ok(self.cache.borrow().entries.range(skipped as usize..).take_while(fits).cloned().collect());
+            return Ok(self
+                .cache
+                .borrow()
+                .entries
+                .range(skipped as usize..)
+                .take_while(fits)
+                .cloned()
+                .collect());
         }
-        let extent = self.index.borrow().find(wanted.start).expect("an entry that is not cached is indexed");
-        let entries = extent.read(&*self.platform.disk(), &*self.codec, wanted.start..wanted.end.min(first_cached)).await;
-        if is_present() { entries } else { Ok(Vec::new()) }
+        let extent = self
+            .index
+            .borrow()
+            .find(wanted.start)
+            .expect("an entry that is not cached is indexed");
+        let entries = extent
+            .read(
+                &*self.platform.disk(),
+                &*self.codec,
+                wanted.start..wanted.end.min(first_cached),
+            )
+            .await;
+        if is_present() {
+            entries
+        } else {
+            Ok(Vec::new())
+        }
     }
 }

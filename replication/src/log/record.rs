@@ -1,4 +1,5 @@
-//! The contents of the log. The rkyv layout of these types is both the disk format and part of the peer protocol.
+//! The contents of the log. The rkyv layout of these types is both the disk format and part of the
+//! peer protocol.
 
 use crate::{Election, MEMBERS_MAX, MemberId, NodeInfo, Payload, Snapshot};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -15,8 +16,11 @@ pub(crate) fn display_cluster(id: &ClusterId) -> String {
     id[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Identifies a log entry. Index 0 is the position of an empty log. The order is that in which Raft compares logs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Archive, Serialize, Deserialize)]
+/// Identifies a log entry. Index 0 is the position of an empty log. The order is that in which Raft
+/// compares logs.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Archive, Serialize, Deserialize,
+)]
 pub(crate) struct Position {
     pub(crate) term: u64,
     pub(crate) index: u64,
@@ -43,8 +47,12 @@ impl Membership {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        let is_known = |set: &BTreeSet<MemberId>| !set.is_empty() && set.iter().all(|id| self.nodes.contains_key(id));
-        (1..=2).contains(&self.voters.len()) && self.voters.iter().all(is_known) && self.nodes.len() <= MEMBERS_MAX
+        let is_known = |set: &BTreeSet<MemberId>| {
+            !set.is_empty() && set.iter().all(|id| self.nodes.contains_key(id))
+        };
+        (1..=2).contains(&self.voters.len())
+            && self.voters.iter().all(is_known)
+            && self.nodes.len() <= MEMBERS_MAX
     }
 
     /// The highest value that a majority of every voter set has reached.
@@ -61,7 +69,8 @@ impl Membership {
 /// A batch, or part of one.
 #[derive(Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(crate) struct Fragment {
-    /// Counts from 0 in each term. After a missing number, the rest of the term's fragments are ignored.
+    /// Counts from 0 in each term. After a missing number, the rest of the term's fragments are
+    /// ignored.
     pub(crate) number: u64,
     pub(crate) time_ms: u64,
     /// Whether the first piece continues the last payload of the previous fragment.
@@ -101,7 +110,10 @@ pub(crate) struct Entry {
 
 /// Approximately the memory that these payloads use.
 pub(crate) fn payload_bytes(payloads: &[Payload]) -> usize {
-    payloads.iter().map(|payload| size_of::<Payload>() + payload.bytes.len()).sum()
+    payloads
+        .iter()
+        .map(|payload| size_of::<Payload>() + payload.bytes.len())
+        .sum()
 }
 
 impl Entry {
@@ -143,13 +155,22 @@ impl Checkpoint {
         }
         match &entry.body {
             // A term never starts with a fragment.
-            Body::Command(Command::Fragment(fragment)) if same_term && fragment.number == self.next_fragment => {
+            Body::Command(Command::Fragment(fragment))
+                if same_term && fragment.number == self.next_fragment =>
+            {
                 self.next_fragment += 1;
                 return true;
             }
-            Body::Command(Command::Elected(election)) => remember(&mut self.elections, election.clone()),
+            Body::Command(Command::Elected(election)) => {
+                remember(&mut self.elections, election.clone())
+            }
             Body::Membership(membership) => {
-                for id in self.membership.nodes.keys().filter(|id| !membership.nodes.contains_key(id)) {
+                for id in self
+                    .membership
+                    .nodes
+                    .keys()
+                    .filter(|id| !membership.nodes.contains_key(id))
+                {
                     remember(&mut self.removed, *id);
                 }
                 self.membership = Rc::new(membership.clone());
@@ -176,7 +197,11 @@ impl StoredSnapshot {
     }
 
     pub(crate) fn files(&self) -> Option<Snapshot> {
-        self.dir.clone().map(|dir| Snapshot { dir, start_index: self.index(), end_index: self.end_index })
+        self.dir.clone().map(|dir| Snapshot {
+            dir,
+            start_index: self.index(),
+            end_index: self.end_index,
+        })
     }
 }
 
@@ -193,15 +218,21 @@ pub(crate) struct HardState {
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(crate) enum Record {
     Entry(Entry),
-    /// The log ends at this checkpoint; later entries are superseded. Every segment starts with one.
+    /// The log ends at this checkpoint; later entries are superseded. Every segment starts with
+    /// one.
     Truncate(Box<Checkpoint>),
-    /// Replaces the hard state. If the log does not contain its snapshot's position, the log restarts there.
+    /// Replaces the hard state. If the log does not contain its snapshot's position, the log
+    /// restarts there.
     State(Box<HardState>),
     Commit(u64),
 }
 
 impl Record {
     pub(crate) fn bytes(&self) -> usize {
-        if let Record::Entry(entry) = self { entry.bytes() } else { 160 }
+        if let Record::Entry(entry) = self {
+            entry.bytes()
+        } else {
+            160
+        }
     }
 }

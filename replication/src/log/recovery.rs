@@ -24,17 +24,33 @@ pub(crate) struct Recovered {
 
 impl Recovered {
     pub(crate) fn next_segment(&self) -> u64 {
-        self.index.segments.back().map_or(1, |last| last.segment.header.seq + 1)
+        self.index
+            .segments
+            .back()
+            .map_or(1, |last| last.segment.header.seq + 1)
     }
 
     /// Reads the next segment.
-    pub(crate) async fn scan(&mut self, disk: &dyn Disk, codec: &dyn Codec, path: PathBuf) -> Result<(), Error> {
+    pub(crate) async fn scan(
+        &mut self,
+        disk: &dyn Disk,
+        codec: &dyn Codec,
+        path: PathBuf,
+    ) -> Result<(), Error> {
         let (segment, bytes) = Segment::load(disk, path).await?;
         let mut end = SEGMENT_HEADER_BYTES as u64;
-        let mut frames = segment.frames(&bytes[SEGMENT_HEADER_BYTES..], end).peekable();
+        let mut frames = segment
+            .frames(&bytes[SEGMENT_HEADER_BYTES..], end)
+            .peekable();
         if let (Some(previous), Some(first)) = (self.index.segments.back(), frames.peek()) {
-            if segment.header.node != previous.segment.header.node || segment.header.seq != self.next_segment() {
-                return Err(Error::unreadable(&segment.path, 0, "the previous segment is missing or belongs to another node"));
+            if segment.header.node != previous.segment.header.node
+                || segment.header.seq != self.next_segment()
+            {
+                return Err(Error::unreadable(
+                    &segment.path,
+                    0,
+                    "the previous segment is missing or belongs to another node",
+                ));
             }
             if first.header.first_lsn.0 != self.next_frame {
                 return Err(previous.segment.damaged(previous.bytes));
@@ -45,10 +61,17 @@ impl Recovered {
         for frame in frames {
             let records = segment.records(&mut *decoder, &frame)?;
             for record in &records {
-                self.state.apply(record).map_err(|reason| Error::unreadable(&segment.path, end, reason))?;
+                self.state
+                    .apply(record)
+                    .map_err(|reason| Error::unreadable(&segment.path, end, reason))?;
                 match record {
-                    Record::State(hard) if self.snapshots.last() != Some(&hard.snapshot) => self.snapshots.push(hard.snapshot.clone()),
-                    Record::Entry(Entry { body: Body::Command(Command::Fragment(fragment)), .. }) => self.last_time_ms = fragment.time_ms,
+                    Record::State(hard) if self.snapshots.last() != Some(&hard.snapshot) => {
+                        self.snapshots.push(hard.snapshot.clone())
+                    }
+                    Record::Entry(Entry {
+                        body: Body::Command(Command::Fragment(fragment)),
+                        ..
+                    }) => self.last_time_ms = fragment.time_ms,
                     _ => {}
                 }
             }
@@ -62,8 +85,16 @@ impl Recovered {
     /// Checks that the log reaches back to its snapshot.
     pub(crate) fn check_start(&self) -> Result<(), Error> {
         match self.index.segments.front() {
-            Some(first) if !self.state.contains(self.state.hard.snapshot.checkpoint.position) => {
-                Err(Error::unreadable(&first.segment.path, 0, "an earlier segment is missing"))
+            Some(first)
+                if !self
+                    .state
+                    .contains(self.state.hard.snapshot.checkpoint.position) =>
+            {
+                Err(Error::unreadable(
+                    &first.segment.path,
+                    0,
+                    "an earlier segment is missing",
+                ))
             }
             _ => Ok(()),
         }

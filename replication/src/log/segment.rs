@@ -1,14 +1,16 @@
 //! Segment files, in the WAL's header and frame format.
 //!
-//! Each frame is one synced write, and only one write is in flight. An invalid frame is therefore a torn write if it is the last,
-//! and damage if a valid one follows. Frames are numbered across segments, which reveals a missing segment or tail.
+//! Each frame is one synced write, and only one write is in flight. An invalid frame is therefore a
+//! torn write if it is the last, and damage if a valid one follows. Frames are numbered across
+//! segments, which reveals a missing segment or tail.
 
 use super::record::Record;
 use crate::encoding::Encoding;
 use crate::platform::{Disk, File};
 use crate::{Codec, Error, FrameDecoder, FrameEncoder, MemberId};
 use shards::wal::{
-    FrameFlags, FrameHeader, FrameSpec, Generation, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId,
+    FrameFlags, FrameHeader, FrameSpec, Generation, Lsn, NodeId, SEGMENT_HEADER_BYTES,
+    SegmentHeader, SegmentKind, StreamId,
 };
 use shards::wal::{frame_at, frame_bytes, frame_header};
 use std::ops::Range;
@@ -18,14 +20,20 @@ use std::rc::Rc;
 /// The first byte of a frame's payload.
 const RECORDS_VERSION: u8 = 1;
 /// Distinguishes the header from that of a core's WAL.
-const STREAM: StreamId = StreamId { generation: Generation(0), core: u16::MAX };
+const STREAM: StreamId = StreamId {
+    generation: Generation(0),
+    core: u16::MAX,
+};
 
 pub(crate) fn file_name(number: u64) -> String {
     format!("{number:08}.log")
 }
 
 pub(crate) fn number_of(name: &str) -> Option<u64> {
-    name.strip_suffix(".log")?.parse().ok().filter(|&number| file_name(number) == name)
+    name.strip_suffix(".log")?
+        .parse()
+        .ok()
+        .filter(|&number| file_name(number) == name)
 }
 
 pub(crate) struct Segment {
@@ -42,52 +50,101 @@ pub(crate) struct Frame<'a> {
 
 impl Segment {
     /// Reads a whole file.
-    pub(crate) async fn load(disk: &dyn Disk, path: PathBuf) -> Result<(Rc<Segment>, Vec<u8>), Error> {
+    pub(crate) async fn load(
+        disk: &dyn Disk,
+        path: PathBuf,
+    ) -> Result<(Rc<Segment>, Vec<u8>), Error> {
         let (file, length) = disk.open(&path).await.map_err(Error::io("open", &path))?;
-        let bytes = file.read(0, length as usize).await.map_err(Error::io("read", &path))?;
-        let (header, seed) = SegmentHeader::read(&bytes).map_err(|error| Error::unreadable(&path, error.place, error.why))?;
-        if header.kind != SegmentKind::Log || header.stream != STREAM || bytes.len() < SEGMENT_HEADER_BYTES {
-            return Err(Error::unreadable(&path, 0, "the file is not a complete Raft log segment"));
+        let bytes = file
+            .read(0, length as usize)
+            .await
+            .map_err(Error::io("read", &path))?;
+        let (header, seed) = SegmentHeader::read(&bytes)
+            .map_err(|error| Error::unreadable(&path, error.place, error.why))?;
+        if header.kind != SegmentKind::Log
+            || header.stream != STREAM
+            || bytes.len() < SEGMENT_HEADER_BYTES
+        {
+            return Err(Error::unreadable(
+                &path,
+                0,
+                "the file is not a complete Raft log segment",
+            ));
         }
         Ok((Rc::new(Segment { path, header, seed }), bytes))
     }
 
     /// The consecutive valid frames at the start of `bytes`, which were read from `start`.
-    pub(crate) fn frames<'a>(&'a self, bytes: &'a [u8], start: u64) -> impl Iterator<Item = Frame<'a>> {
+    pub(crate) fn frames<'a>(
+        &'a self,
+        bytes: &'a [u8],
+        start: u64,
+    ) -> impl Iterator<Item = Frame<'a>> {
         let mut offset = start;
         std::iter::from_fn(move || {
-            let (header, stored) = frame_at(bytes.get((offset - start) as usize..)?, offset, self.seed)?;
+            let (header, stored) =
+                frame_at(bytes.get((offset - start) as usize..)?, offset, self.seed)?;
             offset += frame_bytes(stored.len(), self.header.align_bytes) as u64;
-            Some(Frame { header, stored, range: header.at..offset })
+            Some(Frame {
+                header,
+                stored,
+                range: header.at..offset,
+            })
         })
     }
 
     /// Examines what follows the frames that stop at `end`. Returns whether it is a torn write.
     pub(crate) fn check_tail(&self, file: &[u8], end: u64) -> Result<bool, Error> {
-        let (start, alignment) = (file.len().min(end as usize), self.header.align_bytes as usize);
-        let torn = file[start..].chunks(4096).any(|block| block != &[0; 4096][..block.len()]);
+        let (start, alignment) = (
+            file.len().min(end as usize),
+            self.header.align_bytes as usize,
+        );
+        let torn = file[start..]
+            .chunks(4096)
+            .any(|block| block != &[0; 4096][..block.len()]);
         let is_frame = |at: usize| frame_at(&file[at..], at as u64, self.seed).is_some();
         // A segment gets its name only after its first frame is durable.
-        if start == SEGMENT_HEADER_BYTES || torn && (start..file.len()).step_by(alignment).any(is_frame) {
+        if start == SEGMENT_HEADER_BYTES
+            || torn && (start..file.len()).step_by(alignment).any(is_frame)
+        {
             return Err(self.damaged(end));
         }
         Ok(torn)
     }
 
     pub(crate) fn damaged(&self, offset: u64) -> Error {
-        Error::unreadable(&self.path, offset, "a frame that was synced is damaged or missing")
+        Error::unreadable(
+            &self.path,
+            offset,
+            "a frame that was synced is damaged or missing",
+        )
     }
 
     pub(crate) fn decoder(&self, codec: &dyn Codec) -> Result<Box<dyn FrameDecoder>, Error> {
-        codec.decoder(&self.header).map_err(|reason| Error::unreadable(&self.path, 0, reason))
+        codec
+            .decoder(&self.header)
+            .map_err(|reason| Error::unreadable(&self.path, 0, reason))
     }
 
-    pub(crate) fn records(&self, decoder: &mut dyn FrameDecoder, frame: &Frame<'_>) -> Result<Vec<Record>, Error> {
+    pub(crate) fn records(
+        &self,
+        decoder: &mut dyn FrameDecoder,
+        frame: &Frame<'_>,
+    ) -> Result<Vec<Record>, Error> {
         let unreadable = |reason: String| Error::unreadable(&self.path, frame.range.start, reason);
-        frame.header.kind().map_err(|error| unreadable(error.why.into()))?;
-        match decoder.decode(&frame.header, frame.stored).map_err(unreadable)? {
-            [RECORDS_VERSION, records @ ..] => Vec::decode(records).ok_or_else(|| unreadable("the frame's records are malformed".into())),
-            _ => Err(unreadable("the frame was written by a newer release".into())),
+        frame
+            .header
+            .kind()
+            .map_err(|error| unreadable(error.why.into()))?;
+        match decoder
+            .decode(&frame.header, frame.stored)
+            .map_err(unreadable)?
+        {
+            [RECORDS_VERSION, records @ ..] => Vec::decode(records)
+                .ok_or_else(|| unreadable("the frame's records are malformed".into())),
+            _ => Err(unreadable(
+                "the frame was written by a newer release".into(),
+            )),
         }
     }
 }
@@ -112,7 +169,13 @@ pub(crate) struct SegmentWriter {
 
 impl SegmentWriter {
     /// Creates a segment with its first frame, atomically.
-    pub(crate) async fn create(disk: &dyn Disk, codec: &dyn Codec, dir: &Path, new: NewSegment, first: &[Record]) -> Result<Self, Error> {
+    pub(crate) async fn create(
+        disk: &dyn Disk,
+        codec: &dyn Codec,
+        dir: &Path,
+        new: NewSegment,
+        first: &[Record],
+    ) -> Result<Self, Error> {
         let (temporary, path) = (dir.join("segment.tmp"), dir.join(file_name(new.number)));
         // If a leftover file cannot be removed, creation reports it.
         let _ = disk.remove(&temporary).await;
@@ -133,17 +196,41 @@ impl SegmentWriter {
             created_ms: new.time_ms,
             align_bytes: file.alignment(),
             key_number,
-            nonce_prefix: if key_number == 0 { 0 } else { new.random as u32 },
+            nonce_prefix: if key_number == 0 {
+                0
+            } else {
+                new.random as u32
+            },
             room_bytes: new.preallocate,
         };
         let encoder = codec.encoder(&header).map_err(Error::Config)?;
         let mut bytes = header.to_bytes().to_vec();
-        let segment = Rc::new(Segment { path: path.clone(), seed: header.seed(), header });
-        let mut writer = SegmentWriter { segment, offset: bytes.len() as u64, next_frame: new.first_frame, file, encoder };
+        let segment = Rc::new(Segment {
+            path: path.clone(),
+            seed: header.seed(),
+            header,
+        });
+        let mut writer = SegmentWriter {
+            segment,
+            offset: bytes.len() as u64,
+            next_frame: new.first_frame,
+            file,
+            encoder,
+        };
         bytes.extend(writer.frame(&first.to_vec(), new.time_ms));
-        writer.file.write(0, bytes).await.map_err(Error::io("write", &temporary))?;
-        writer.file.sync().await.map_err(Error::io("sync", &temporary))?;
-        disk.rename(&temporary, &path).await.map_err(Error::io("rename", &temporary))?;
+        writer
+            .file
+            .write(0, bytes)
+            .await
+            .map_err(Error::io("write", &temporary))?;
+        writer
+            .file
+            .sync()
+            .await
+            .map_err(Error::io("sync", &temporary))?;
+        disk.rename(&temporary, &path)
+            .await
+            .map_err(Error::io("rename", &temporary))?;
         disk.sync_dir(dir).await.map_err(Error::io("sync", dir))?;
         Ok(writer)
     }
@@ -167,10 +254,16 @@ impl SegmentWriter {
         let header = frame_header(&spec, stored, self.segment.seed);
         self.offset += length as u64;
         self.next_frame += 1;
-        [&header, stored, &[0; SEGMENT_HEADER_BYTES][..length - header.len() - stored.len()]].concat()
+        [
+            &header,
+            stored,
+            &[0; SEGMENT_HEADER_BYTES][..length - header.len() - stored.len()],
+        ]
+        .concat()
     }
 
-    /// Writes one durable frame, and returns its range in the file. `extend` allocates a range that ends past the preallocated space.
+    /// Writes one durable frame, and returns its range in the file. `extend` allocates a range that
+    /// ends past the preallocated space.
     pub(crate) async fn append(
         &mut self,
         records: &Vec<Record>,
@@ -182,7 +275,10 @@ impl SegmentWriter {
         if self.offset > self.segment.header.room_bytes {
             extend(&self.segment.path, start..self.offset).await?;
         }
-        self.file.write(start, frame).await.map_err(Error::io("write", &self.segment.path))?;
+        self.file
+            .write(start, frame)
+            .await
+            .map_err(Error::io("write", &self.segment.path))?;
         Ok(start..self.offset)
     }
 }

@@ -1,4 +1,5 @@
-//! The log's metadata, as a function of its records. Live updates and recovery both go through [`LogState::apply`].
+//! The log's metadata, as a function of its records. Live updates and recovery both go through
+//! [`LogState::apply`].
 
 use super::record::{Body, Checkpoint, Command, HardState, Position, Record};
 use std::ops::Range;
@@ -9,7 +10,8 @@ pub(crate) struct LogState {
     pub(crate) commit: u64,
     /// The state after the last entry.
     pub(crate) tail: Checkpoint,
-    /// The state before the first entry, and after each entry that is not the next fragment. Other states follow by counting.
+    /// The state before the first entry, and after each entry that is not the next fragment. Other
+    /// states follow by counting.
     checkpoints: Vec<Checkpoint>,
     /// For each fragmented batch, the indexes from its first fragment to just before its last.
     incomplete: Vec<Range<u64>>,
@@ -38,28 +40,38 @@ impl LogState {
     }
 
     fn count_up_to(&self, index: u64) -> usize {
-        self.checkpoints.partition_point(|checkpoint| checkpoint.position.index <= index)
+        self.checkpoints
+            .partition_point(|checkpoint| checkpoint.position.index <= index)
     }
 
     /// The state after the entry at `index`, if the log covers it.
     pub(crate) fn checkpoint(&self, index: u64) -> Option<Checkpoint> {
-        let mut checkpoint = self.checkpoints[..self.count_up_to(index)].last().filter(|_| index <= self.last_index())?.clone();
+        let mut checkpoint = self.checkpoints[..self.count_up_to(index)]
+            .last()
+            .filter(|_| index <= self.last_index())?
+            .clone();
         checkpoint.next_fragment += index - checkpoint.position.index;
         checkpoint.position.index = index;
         Some(checkpoint)
     }
 
     pub(crate) fn committed(&self) -> Checkpoint {
-        self.checkpoint(self.commit).expect("the log covers its commit index")
+        self.checkpoint(self.commit)
+            .expect("the log covers its commit index")
     }
 
     pub(crate) fn contains(&self, position: Position) -> bool {
-        self.checkpoint(position.index).is_some_and(|found| found.position == position)
+        self.checkpoint(position.index)
+            .is_some_and(|found| found.position == position)
     }
 
-    /// The highest committed index that is not within a batch. Replay can reach it without further commits.
+    /// The highest committed index that is not within a batch. Replay can reach it without further
+    /// commits.
     pub(crate) fn last_boundary(&self) -> u64 {
-        let batch = self.incomplete.get(self.incomplete.partition_point(|batch| batch.end <= self.commit));
+        let batch = self.incomplete.get(
+            self.incomplete
+                .partition_point(|batch| batch.end <= self.commit),
+        );
         batch.map_or(self.commit, |batch| self.commit.min(batch.start - 1))
     }
 
@@ -72,13 +84,24 @@ impl LogState {
     pub(crate) fn apply(&mut self, record: &Record) -> Result<(), &'static str> {
         match record {
             Record::Entry(entry) => {
-                if entry.position.index != self.last_index() + 1 || entry.position.term < self.tail.position.term {
+                if entry.position.index != self.last_index() + 1
+                    || entry.position.term < self.tail.position.term
+                {
                     return Err("an entry is out of sequence");
                 }
-                let (index, same_term) = (entry.position.index, entry.position.term == self.tail.position.term);
-                let open = self.incomplete.last_mut().filter(|batch| same_term && batch.end == index);
+                let (index, same_term) = (
+                    entry.position.index,
+                    entry.position.term == self.tail.position.term,
+                );
+                let open = self
+                    .incomplete
+                    .last_mut()
+                    .filter(|batch| same_term && batch.end == index);
                 let is_incomplete = if self.tail.advance(entry) {
-                    matches!(&entry.body, Body::Command(Command::Fragment(fragment)) if !fragment.last)
+                    matches!(
+                        &entry.body,
+                        Body::Command(Command::Fragment(fragment)) if !fragment.last
+                    )
                 } else {
                     self.checkpoints.push(self.tail.clone());
                     open.is_some()
@@ -89,9 +112,12 @@ impl LogState {
                     _ => {}
                 }
             }
-            Record::Truncate(tail) if tail.position.index < self.commit => return Err("a committed entry is truncated"),
+            Record::Truncate(tail) if tail.position.index < self.commit => {
+                return Err("a committed entry is truncated");
+            }
             Record::Truncate(tail) if self.contains(tail.position) => {
-                self.checkpoints.truncate(self.count_up_to(tail.position.index));
+                self.checkpoints
+                    .truncate(self.count_up_to(tail.position.index));
                 self.incomplete.retain_mut(|batch| {
                     batch.end = batch.end.min(tail.position.index + 1);
                     batch.start < batch.end
@@ -102,13 +128,17 @@ impl LogState {
             Record::Truncate(tail) => self.restart(tail),
             Record::State(hard) => {
                 let snapshot = &hard.snapshot;
-                if snapshot.index() >= self.base().index && !self.contains(snapshot.checkpoint.position) {
+                if snapshot.index() >= self.base().index
+                    && !self.contains(snapshot.checkpoint.position)
+                {
                     self.restart(&snapshot.checkpoint);
                 }
                 self.commit = self.commit.max(snapshot.index());
                 self.hard = (**hard).clone();
             }
-            Record::Commit(index) if *index > self.last_index() => return Err("the commit index is beyond the last entry"),
+            Record::Commit(index) if *index > self.last_index() => {
+                return Err("the commit index is beyond the last entry");
+            }
             Record::Commit(index) => self.commit = self.commit.max(*index),
         }
         Ok(())
@@ -124,6 +154,10 @@ impl LogState {
 
     /// The first records of a segment, which make it independent of earlier ones.
     pub(crate) fn preamble(&self) -> Vec<Record> {
-        vec![Record::Truncate(Box::new(self.tail.clone())), Record::State(Box::new(self.hard.clone())), Record::Commit(self.commit)]
+        vec![
+            Record::Truncate(Box::new(self.tail.clone())),
+            Record::State(Box::new(self.hard.clone())),
+            Record::Commit(self.commit),
+        ]
     }
 }

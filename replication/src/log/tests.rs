@@ -1,7 +1,9 @@
 //! The log format: superseded entries, gaps, torn tails and damage.
 
 use super::batch::{Assembler, Splitter};
-use super::record::{Body, Checkpoint, Command, Entry, HardState, Membership, Position, Record, StoredSnapshot, Vote};
+use super::record::{
+    Body, Checkpoint, Command, Entry, HardState, Membership, Position, Record, StoredSnapshot, Vote,
+};
 use super::segment::{NewSegment, SegmentWriter, file_name};
 use super::state::LogState;
 use crate::host::disk::HostDisk;
@@ -17,17 +19,30 @@ use std::sync::Arc;
 const BLOCK: usize = 4096;
 
 fn payload(text: &str) -> Payload {
-    Payload { core: 1, slots: 2..3, first_lsn: Lsn(4), last_lsn: Lsn(5), clock_ms: 6, bytes: text.into() }
+    Payload {
+        core: 1,
+        slots: 2..3,
+        first_lsn: Lsn(4),
+        last_lsn: Lsn(5),
+        clock_ms: 6,
+        bytes: text.into(),
+    }
 }
 
 fn fragments(splitter: &mut Splitter, batch: Vec<Payload>, capacity: usize) -> Vec<Body> {
     splitter.start(batch);
-    let next = || (!splitter.is_idle()).then(|| Body::Command(Command::Fragment(Rc::new(splitter.next(capacity, 9)))));
+    let next = || {
+        (!splitter.is_idle())
+            .then(|| Body::Command(Command::Fragment(Rc::new(splitter.next(capacity, 9)))))
+    };
     std::iter::from_fn(next).collect()
 }
 
 fn entries(term: u64, first: u64, bodies: Vec<Body>) -> impl Iterator<Item = Entry> {
-    (first..).zip(bodies).map(move |(index, body)| Entry { position: Position { term, index }, body })
+    (first..).zip(bodies).map(move |(index, body)| Entry {
+        position: Position { term, index },
+        body,
+    })
 }
 
 /// A log of two segments with every kind of record. It commits the payloads "first" and "second".
@@ -35,41 +50,117 @@ struct Sample(PathBuf);
 
 impl Sample {
     fn new(name: &str) -> Sample {
-        let sample = Sample(std::env::temp_dir().join(format!("corewheel-raft-{name}-{}", std::process::id())));
+        let sample = Sample(
+            std::env::temp_dir().join(format!("corewheel-raft-{name}-{}", std::process::id())),
+        );
         fs::create_dir_all(sample.0.join(LOG_DIR)).unwrap();
         sample.write().now_or_never().unwrap().unwrap();
         sample
     }
 
     async fn write(&self) -> Result<(), Error> {
-        let (id, position, dir) = (MemberId(7), Position { term: 1, index: 1 }, self.0.join(LOG_DIR));
+        let (id, position, dir) = (
+            MemberId(7),
+            Position { term: 1, index: 1 },
+            self.0.join(LOG_DIR),
+        );
         let mut info = Config::new(PathBuf::new(), 1, "node-a:7379".into()).node;
         info.tags.insert("zone".into(), "a".into());
-        let membership = Membership { voters: vec![[id].into()], nodes: [(id, info)].into() };
-        let checkpoint =
-            Checkpoint { position, membership: Rc::new(membership.clone()), membership_position: position, ..Default::default() };
-        let (vote, snapshot) = (Vote { term: 3, candidate: id, elected: true }, StoredSnapshot { checkpoint, end_index: 1, dir: None });
-        let election = Election { term: 2, leader: id, peer_address: "node-a:7379".into(), time_ms: 8, transferred: false };
-        let new = |number, first_frame| NewSegment { id, number, first_frame, preallocate: 0, time_ms: 1, random: 0 };
+        let membership = Membership {
+            voters: vec![[id].into()],
+            nodes: [(id, info)].into(),
+        };
+        let checkpoint = Checkpoint {
+            position,
+            membership: Rc::new(membership.clone()),
+            membership_position: position,
+            ..Default::default()
+        };
+        let (vote, snapshot) = (
+            Vote {
+                term: 3,
+                candidate: id,
+                elected: true,
+            },
+            StoredSnapshot {
+                checkpoint,
+                end_index: 1,
+                dir: None,
+            },
+        );
+        let election = Election {
+            term: 2,
+            leader: id,
+            peer_address: "node-a:7379".into(),
+            time_ms: 8,
+            transferred: false,
+        };
+        let new = |number, first_frame| NewSegment {
+            id,
+            number,
+            first_frame,
+            preallocate: 0,
+            time_ms: 1,
+            random: 0,
+        };
 
         let (mut state, mut splitter) = (LogState::default(), Splitter::default());
-        let mut writer = SegmentWriter::create(&HostDisk::default(), &PlainCodec, &dir, new(1, 0), &state.preamble()).await?;
+        let mut writer = SegmentWriter::create(
+            &HostDisk::default(),
+            &PlainCodec,
+            &dir,
+            new(1, 0),
+            &state.preamble(),
+        )
+        .await?;
         let mut bodies = vec![Body::Blank, Body::Command(Command::Elected(election))];
-        bodies.extend(["first", "superseded"].into_iter().flat_map(|text| fragments(&mut splitter, vec![payload(text)], 3)));
-        let mut records = vec![Record::State(Box::new(HardState { id, cluster: Some([1; 32]), vote, snapshot }))];
+        bodies.extend(
+            ["first", "superseded"]
+                .into_iter()
+                .flat_map(|text| fragments(&mut splitter, vec![payload(text)], 3)),
+        );
+        let mut records = vec![Record::State(Box::new(HardState {
+            id,
+            cluster: Some([1; 32]),
+            vote,
+            snapshot,
+        }))];
         records.extend(entries(2, 2, bodies).map(Record::Entry));
-        records.iter().for_each(|record| state.apply(record).unwrap());
+        records
+            .iter()
+            .for_each(|record| state.apply(record).unwrap());
         writer.append(&records, 2, async |_, _| Ok(())).await?;
 
-        let mut writer = SegmentWriter::create(&HostDisk::default(), &PlainCodec, &dir, new(2, 2), &state.preamble()).await?;
+        let mut writer = SegmentWriter::create(
+            &HostDisk::default(),
+            &PlainCodec,
+            &dir,
+            new(2, 2),
+            &state.preamble(),
+        )
+        .await?;
         // The truncation leaves one fragment of "superseded".
-        let mut records = vec![Record::Truncate(Box::new(state.checkpoint(6).unwrap())), Record::Commit(5)];
-        let mut bodies = vec![Body::Blank, Body::Membership(membership), Body::Command(Command::Digest { time_ms: 10 })];
+        let mut records = vec![
+            Record::Truncate(Box::new(state.checkpoint(6).unwrap())),
+            Record::Commit(5),
+        ];
+        let mut bodies = vec![
+            Body::Blank,
+            Body::Membership(membership),
+            Body::Command(Command::Digest { time_ms: 10 }),
+        ];
         let mut splitter = Splitter::default();
-        bodies.extend(["second", "uncommitted"].into_iter().flat_map(|text| fragments(&mut splitter, vec![payload(text)], 99)));
+        bodies.extend(
+            ["second", "uncommitted"]
+                .into_iter()
+                .flat_map(|text| fragments(&mut splitter, vec![payload(text)], 99)),
+        );
         records.extend(entries(3, 7, bodies).map(Record::Entry));
         writer.append(&records, 3, async |_, _| Ok(())).await?;
-        writer.append(&vec![Record::Commit(10)], 4, async |_, _| Ok(())).await.map(drop)
+        writer
+            .append(&vec![Record::Commit(10)], 4, async |_, _| Ok(()))
+            .await
+            .map(drop)
     }
 
     fn segment(&self, number: u64) -> PathBuf {
@@ -77,7 +168,11 @@ impl Sample {
     }
 
     /// Replays the log while one segment is altered.
-    fn replay_altered(&self, number: u64, alter: impl FnOnce(&mut Vec<u8>)) -> Result<Vec<Payload>, Error> {
+    fn replay_altered(
+        &self,
+        number: u64,
+        alter: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<Vec<Payload>, Error> {
         let original = fs::read(self.segment(number)).unwrap();
         let mut altered = original.clone();
         alter(&mut altered);
@@ -110,9 +205,25 @@ fn a_new_log_and_the_fixture_replay_only_committed_batches() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-3");
     for dir in [&sample.0, &fixture] {
         assert_eq!(replay(dir).unwrap(), [payload("first"), payload("second")]);
-        let summary = offline::Log::open(dir, Arc::new(PlainCodec)).unwrap().summary();
-        assert_eq!((summary.id, summary.term, summary.commit_index, summary.last_index), (MemberId(7), 3, 10, 11));
-        assert_eq!((&*summary.members[0].1.tags["zone"], summary.members[0].1.priority), ("a", 100));
+        let summary = offline::Log::open(dir, Arc::new(PlainCodec))
+            .unwrap()
+            .summary();
+        assert_eq!(
+            (
+                summary.id,
+                summary.term,
+                summary.commit_index,
+                summary.last_index
+            ),
+            (MemberId(7), 3, 10, 11)
+        );
+        assert_eq!(
+            (
+                &*summary.members[0].1.tags["zone"],
+                summary.members[0].1.priority
+            ),
+            ("a", 100)
+        );
     }
 }
 
@@ -120,28 +231,62 @@ fn a_new_log_and_the_fixture_replay_only_committed_batches() {
 fn only_the_last_frame_may_be_incomplete() {
     let sample = Sample::new("damage");
     for offset in 0..70 {
-        assert_eq!(sample.replay_altered(2, |bytes| bytes[3 * BLOCK + offset] ^= 1).unwrap(), [payload("first")]);
-        assert_eq!(sample.replay_altered(2, |bytes| bytes.truncate(3 * BLOCK + offset)).unwrap(), [payload("first")]);
+        assert_eq!(
+            sample
+                .replay_altered(2, |bytes| bytes[3 * BLOCK + offset] ^= 1)
+                .unwrap(),
+            [payload("first")]
+        );
+        assert_eq!(
+            sample
+                .replay_altered(2, |bytes| bytes.truncate(3 * BLOCK + offset))
+                .unwrap(),
+            [payload("first")]
+        );
         for (number, block) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
-            let error = sample.replay_altered(number, |bytes| bytes[block * BLOCK + offset] ^= 1).unwrap_err().to_string();
-            assert!(error.contains(&format!("{} at byte {}", file_name(number), block * BLOCK)), "{error}");
+            let error = sample
+                .replay_altered(number, |bytes| bytes[block * BLOCK + offset] ^= 1)
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.contains(&format!("{} at byte {}", file_name(number), block * BLOCK)),
+                "{error}"
+            );
         }
     }
     for length in [0, 100, BLOCK, 2 * BLOCK] {
-        assert!(matches!(sample.replay_altered(1, |bytes| bytes.truncate(length)), Err(Error::Unreadable { .. })));
+        assert!(matches!(
+            sample.replay_altered(1, |bytes| bytes.truncate(length)),
+            Err(Error::Unreadable { .. })
+        ));
     }
     fs::remove_file(sample.segment(1)).unwrap();
-    assert!(replay(&sample.0).unwrap_err().to_string().contains("an earlier segment is missing"));
+    assert!(
+        replay(&sample.0)
+            .unwrap_err()
+            .to_string()
+            .contains("an earlier segment is missing")
+    );
 }
 
 #[test]
 fn batches_survive_every_fragment_size_and_end_at_a_gap() {
-    let batch = vec![payload("abc"), payload(""), payload(&"defg".repeat(40)), payload("h")];
+    let batch = vec![
+        payload("abc"),
+        payload(""),
+        payload(&"defg".repeat(40)),
+        payload("h"),
+    ];
     for capacity in 1..400 {
         let mut splitter = Splitter::default();
-        let [whole, mut broken, later] = [(); 3].map(|()| fragments(&mut splitter, batch.clone(), capacity));
+        let [whole, mut broken, later] =
+            [(); 3].map(|()| fragments(&mut splitter, batch.clone(), capacity));
         broken.pop();
-        let (mut assembler, mut state, mut batches) = (Assembler::new(Checkpoint::default()), LogState::default(), Vec::new());
+        let (mut assembler, mut state, mut batches) = (
+            Assembler::new(Checkpoint::default()),
+            LogState::default(),
+            Vec::new(),
+        );
         for entry in entries(2, 1, [vec![Body::Blank], whole, broken, later].concat()) {
             batches.extend(assembler.push(&entry));
             state.apply(&Record::Entry(entry)).unwrap();
@@ -149,6 +294,12 @@ fn batches_survive_every_fragment_size_and_end_at_a_gap() {
             assert_eq!(state.last_boundary(), batches.last().unwrap().index);
             assert_eq!(state.committed(), state.tail);
         }
-        assert_eq!(batches.into_iter().flat_map(|batch| batch.payloads).collect::<Vec<_>>(), batch);
+        assert_eq!(
+            batches
+                .into_iter()
+                .flat_map(|batch| batch.payloads)
+                .collect::<Vec<_>>(),
+            batch
+        );
     }
 }

@@ -8,8 +8,8 @@ use crate::Error;
 use crate::runtime::{Signal, spawn, timeout};
 use std::time::Duration;
 
-/// How long an idle log waits before it persists the commit index. That frame also proves that the one before it was synced, so
-/// later damage to entries is not mistaken for a torn write.
+/// How long an idle log waits before it persists the commit index. That frame also proves that the
+/// one before it was synced, so later damage to entries is not mistaken for a torn write.
 const IDLE_DELAY: Duration = Duration::from_millis(50);
 /// The initial size of the segment that a start on a full disk creates.
 const SMALL_SEGMENT_BYTES: u64 = 16 << 10;
@@ -26,27 +26,61 @@ impl Log {
         (self.limits.fragment_bytes * 2).max(4096)
     }
 
-    async fn create_segment(&self, next: NextSegment, preallocate: u64, preamble: &[Record]) -> Result<SegmentWriter, Error> {
-        let NextSegment { number, first_frame } = next;
-        let (id, time_ms, random) = (self.state().hard.id, self.platform.wall_ms(), self.platform.random());
-        let new = NewSegment { id, number, first_frame, preallocate, time_ms, random };
-        let writer = SegmentWriter::create(&*self.platform.disk(), &*self.codec, &self.dir, new, preamble).await?;
-        self.index.borrow_mut().add_segment(writer.segment.clone(), writer.offset);
+    async fn create_segment(
+        &self,
+        next: NextSegment,
+        preallocate: u64,
+        preamble: &[Record],
+    ) -> Result<SegmentWriter, Error> {
+        let NextSegment {
+            number,
+            first_frame,
+        } = next;
+        let (id, time_ms, random) = (
+            self.state().hard.id,
+            self.platform.wall_ms(),
+            self.platform.random(),
+        );
+        let new = NewSegment {
+            id,
+            number,
+            first_frame,
+            preallocate,
+            time_ms,
+            random,
+        };
+        let writer = SegmentWriter::create(
+            &*self.platform.disk(),
+            &*self.codec,
+            &self.dir,
+            new,
+            preamble,
+        )
+        .await?;
+        self.index
+            .borrow_mut()
+            .add_segment(writer.segment.clone(), writer.offset);
         Ok(writer)
     }
 
     /// Creates a segment of the usual size beside the reserve. Returns `None` if the disk is full.
-    async fn try_segment(&self, next: NextSegment, preamble: &[Record]) -> Result<Option<SegmentWriter>, Error> {
+    async fn try_segment(
+        &self,
+        next: NextSegment,
+        preamble: &[Record],
+    ) -> Result<Option<SegmentWriter>, Error> {
         let create = async {
             self.hold_reserve().await?;
-            self.create_segment(next, self.preallocated_bytes(), preamble).await
+            self.create_segment(next, self.preallocated_bytes(), preamble)
+                .await
         };
         match create.await {
             Ok(writer) => {
                 self.note_disk_has_space();
                 Ok(Some(writer))
             }
-            // Once the new segment has its name, recovery expects the previous one to end where it does now.
+            // Once the new segment has its name, recovery expects the previous one to end where it
+            // does now.
             Err(error) if is_disk_full(&error) && !self.has_segment_file(next.number).await => {
                 self.note_disk_full().await;
                 Ok(None)
@@ -56,38 +90,63 @@ impl Log {
     }
 
     async fn has_segment_file(&self, number: u64) -> bool {
-        self.platform.disk().open(&self.dir.join(file_name(number))).await.is_ok()
+        self.platform
+            .disk()
+            .open(&self.dir.join(file_name(number)))
+            .await
+            .is_ok()
     }
 
     /// Returns the writer of the next segment, or on a full disk the same one.
-    async fn rotate(&self, current: SegmentWriter, preamble: &[Record]) -> Result<SegmentWriter, Error> {
-        let next = NextSegment { number: current.segment.header.seq + 1, first_frame: current.next_frame };
-        let Some(writer) = self.try_segment(next, preamble).await? else { return Ok(current) };
+    async fn rotate(
+        &self,
+        current: SegmentWriter,
+        preamble: &[Record],
+    ) -> Result<SegmentWriter, Error> {
+        let next = NextSegment {
+            number: current.segment.header.seq + 1,
+            first_frame: current.next_frame,
+        };
+        let Some(writer) = self.try_segment(next, preamble).await? else {
+            return Ok(current);
+        };
         let disk = self.platform.disk();
-        spawn(async move { disk.trim(&current.segment.path, current.offset).await.unwrap_or_default() });
+        spawn(async move {
+            disk.trim(&current.segment.path, current.offset)
+                .await
+                .unwrap_or_default()
+        });
         Ok(writer)
     }
 
-    /// Runs until a write fails. A failed write is never retried, because the kernel may have dropped its pages.
+    /// Runs until a write fails. A failed write is never retried, because the kernel may have
+    /// dropped its pages.
     ///
     /// No entry may be pushed before this starts.
     pub(crate) async fn write(&self, next: NextSegment, synced: &Signal) -> Result<(), Error> {
         let preamble = self.state().preamble();
         let mut writer = match self.try_segment(next, &preamble).await? {
             Some(writer) => writer,
-            None => self.create_segment(next, SMALL_SEGMENT_BYTES, &preamble).await?,
+            None => {
+                self.create_segment(next, SMALL_SEGMENT_BYTES, &preamble)
+                    .await?
+            }
         };
         let (mut written_commit, mut sealed, mut rotating) = (self.state().commit, true, false);
         let has_work = || !self.queue.borrow().is_empty();
         loop {
             let has_frame = || has_work() || !sealed || self.state().commit > written_commit;
-            if self.stats().disk_full && !rotating && self.wait_while_full(&writer, has_frame).await == Resumed::SpaceFreed {
+            if self.stats().disk_full
+                && !rotating
+                && self.wait_while_full(&writer, has_frame).await == Resumed::SpaceFreed
+            {
                 self.enqueue(Queued::Rotate(self.state().preamble()));
                 rotating = true;
             }
             self.work.wait_until(has_frame).await;
             timeout(IDLE_DELAY, self.work.wait_until(has_work)).await;
-            let (mut records, mut callbacks, mut preamble, mut bytes) = (Vec::new(), Vec::new(), None, 0);
+            let (mut records, mut callbacks, mut preamble, mut bytes) =
+                (Vec::new(), Vec::new(), None, 0);
             while preamble.is_none() {
                 let mut queue = self.queue.borrow_mut();
                 match queue.pop_front() {
@@ -100,9 +159,12 @@ impl Log {
                         records.push(record);
                     }
                     Some(Queued::Callback(callback)) => callbacks.push(callback),
-                    Some(Queued::Sync(waiter)) => callbacks.push(Box::new(move || waiter.send(()).unwrap_or_default())),
+                    Some(Queued::Sync(waiter)) => {
+                        callbacks.push(Box::new(move || waiter.send(()).unwrap_or_default()))
+                    }
                     Some(Queued::Rotate(first)) => preamble = Some(first),
-                    // While records are queued, the commit index may refer to entries that are not in this frame.
+                    // While records are queued, the commit index may refer to entries that are not
+                    // in this frame.
                     None => {
                         written_commit = self.state().commit;
                         records.push(Record::Commit(written_commit));
@@ -132,8 +194,16 @@ impl Log {
         is_full || writer.segment.header.key_number != self.codec.key_number()
     }
 
-    async fn write_frame(&self, writer: &mut SegmentWriter, records: &Vec<Record>) -> Result<(), Error> {
-        let range = writer.append(records, self.platform.wall_ms(), async |path, range| self.extend_segment(path, range).await).await?;
+    async fn write_frame(
+        &self,
+        writer: &mut SegmentWriter,
+        records: &Vec<Record>,
+    ) -> Result<(), Error> {
+        let range = writer
+            .append(records, self.platform.wall_ms(), async |path, range| {
+                self.extend_segment(path, range).await
+            })
+            .await?;
         let mut stats = self.stats();
         stats.syncs += 1;
         stats.written_bytes += range.end - range.start;

@@ -1,7 +1,9 @@
-//! Keeps leadership with a voter that can hold the data. Only the leader evicts, and its evictions apply to every member.
+//! Keeps leadership with a voter that can hold the data. Only the leader evicts, and its evictions
+//! apply to every member.
 //!
-//! A voter is *undersized* if the data exceeds its limits and another voter holds more. That is not a [`Problem`](crate::Problem): the
-//! node stays ready, or a rolling restart that raises the limits would stop after the first member.
+//! A voter is *undersized* if the data exceeds its limits and another voter holds more. That is not
+//! a [`Problem`](crate::Problem): the node stays ready, or a rolling restart that raises the limits
+//! would stop after the first member.
 
 use super::Node;
 use crate::api::handle::lock;
@@ -27,11 +29,21 @@ enum Reported {
 pub(super) struct PeerProfiles(RefCell<BTreeMap<MemberId, Reported>>);
 
 impl Node {
-    /// Transfers leadership whenever this node leads and is undersized, and a larger voter can lead.
+    /// Transfers leadership whenever this node leads and is undersized, and a larger voter can
+    /// lead.
     pub(super) async fn give_way_when_undersized(self: Rc<Self>) {
         loop {
-            let successor = self.ticked.wait_for(|| self.serving_term().and_then(|_| self.larger_successor(self.id))).await;
-            tracing::warn!("the data exceeds this node's maxmemory and disk-limit; giving way to {successor}, which holds more");
+            let successor = self
+                .ticked
+                .wait_for(|| {
+                    self.serving_term()
+                        .and_then(|_| self.larger_successor(self.id))
+                })
+                .await;
+            tracing::warn!(
+                "the data exceeds this node's maxmemory and disk-limit; giving way to {successor}, \
+                 which holds more"
+            );
             let request = AdminRequest::TransferLeader(Some(successor.to_string()));
             if let Err(error) = self.admin(request, NO_FORWARDING).await {
                 tracing::warn!("cannot give way: {error}");
@@ -45,29 +57,64 @@ impl Node {
     /// The voter that should lead instead of `id`, if that is undersized.
     pub(super) fn larger_successor(&self, id: MemberId) -> Option<MemberId> {
         let profile = self.profile_of(id).filter(|profile| profile.is_overfull)?;
-        let larger = self.voters_except(id).into_iter().filter(|(_, voter)| voter.compare(profile.capacity) == LargerVoter::Available);
-        larger.map(|(id, _)| id).max_by_key(|&id| (!self.is_undersized(id), self.priority(id)))
+        let larger = self
+            .voters_except(id)
+            .into_iter()
+            .filter(|(_, voter)| voter.compare(profile.capacity) == LargerVoter::Available);
+        larger
+            .map(|(id, _)| id)
+            .max_by_key(|&id| (!self.is_undersized(id), self.priority(id)))
     }
 
     pub(super) fn is_undersized(&self, id: MemberId) -> bool {
-        let Some(profile) = self.profile_of(id).filter(|profile| profile.is_overfull) else { return false };
-        let mut others = self.voters_except(id).into_values().filter_map(|voter| voter.profile);
-        self.membership().is_voter(id) && others.any(|other| other.holds_more_than(profile.capacity))
+        let Some(profile) = self.profile_of(id).filter(|profile| profile.is_overfull) else {
+            return false;
+        };
+        let mut others = self
+            .voters_except(id)
+            .into_values()
+            .filter_map(|voter| voter.profile);
+        self.membership().is_voter(id)
+            && others.any(|other| other.holds_more_than(profile.capacity))
     }
 
     /// The voters that `id` can be compared with.
     pub(super) fn voters_except(&self, id: MemberId) -> BTreeMap<MemberId, Voter> {
         let membership = self.membership();
-        let is_older = |other: MemberId| matches!(self.profiles.0.borrow().get(&other), Some(Reported::OlderRelease));
-        let others = membership.voters.last().into_iter().flatten().copied().filter(|&other| other != id && !is_older(other));
-        others.map(|other| (other, Voter { profile: self.profile_of(other), can_lead: self.is_fit(other) })).collect()
+        let is_older = |other: MemberId| {
+            matches!(
+                self.profiles.0.borrow().get(&other),
+                Some(Reported::OlderRelease)
+            )
+        };
+        let others = membership
+            .voters
+            .last()
+            .into_iter()
+            .flatten()
+            .copied()
+            .filter(|&other| other != id && !is_older(other));
+        others
+            .map(|other| {
+                (
+                    other,
+                    Voter {
+                        profile: self.profile_of(other),
+                        can_lead: self.is_fit(other),
+                    },
+                )
+            })
+            .collect()
     }
 
     fn is_fit(&self, id: MemberId) -> bool {
         if id == self.id {
             return self.can_lead() && self.impairment().is_none();
         }
-        let can_lead = self.peers.observed(id).is_some_and(|observed| observed.progress.can_lead);
+        let can_lead = self
+            .peers
+            .observed(id)
+            .is_some_and(|observed| observed.progress.can_lead);
         can_lead && self.is_reachable(id) && self.problem_of(id).is_none()
     }
 

@@ -33,9 +33,14 @@ impl Compaction {
 
 impl Node {
     /// Each file's name, handle and length.
-    pub(crate) async fn open_snapshot(&self, snapshot: &StoredSnapshot) -> Result<Vec<(String, Box<dyn File>, u64)>, Error> {
+    pub(crate) async fn open_snapshot(
+        &self,
+        snapshot: &StoredSnapshot,
+    ) -> Result<Vec<(String, Box<dyn File>, u64)>, Error> {
         let (disk, mut files) = (self.platform.disk(), Vec::new());
-        let Some(dir) = snapshot.dir.as_ref().map(|dir| self.config.dir.join(dir)) else { return Ok(files) };
+        let Some(dir) = snapshot.dir.as_ref().map(|dir| self.config.dir.join(dir)) else {
+            return Ok(files);
+        };
         for name in disk.list(&dir).await.map_err(Error::io("list", &dir))? {
             let path = dir.join(&name);
             let (file, length) = disk.open(&path).await.map_err(Error::io("open", &path))?;
@@ -46,8 +51,13 @@ impl Node {
 
     /// Has the cores replace a snapshot.
     pub(crate) fn note_damage(&self, snapshot: &StoredSnapshot, why: &str) {
-        if snapshot.dir == self.snapshot().dir && self.compaction.damaged.replace(snapshot.dir.clone()) != snapshot.dir {
-            tracing::error!("replacing the damaged snapshot {}: {why}", snapshot.dir.as_deref().unwrap_or_default());
+        if snapshot.dir == self.snapshot().dir
+            && self.compaction.damaged.replace(snapshot.dir.clone()) != snapshot.dir
+        {
+            tracing::error!(
+                "replacing the damaged snapshot {}: {why}",
+                snapshot.dir.as_deref().unwrap_or_default()
+            );
         }
     }
 
@@ -66,8 +76,17 @@ impl Node {
     /// Finds what an interrupted transfer or deletion left behind.
     pub(super) async fn discard_stale_snapshots(&self) -> Result<(), Error> {
         let dir = self.config.dir.join(LOG_DIR);
-        for name in self.platform.disk().list(&dir).await.map_err(Error::io("list", &dir))? {
-            self.discard_snapshot(name.starts_with(RECEIVED_PREFIX).then(|| format!("{LOG_DIR}/{name}")));
+        for name in self
+            .platform
+            .disk()
+            .list(&dir)
+            .await
+            .map_err(Error::io("list", &dir))?
+        {
+            self.discard_snapshot(
+                name.starts_with(RECEIVED_PREFIX)
+                    .then(|| format!("{LOG_DIR}/{name}")),
+            );
         }
         Ok(())
     }
@@ -80,13 +99,25 @@ impl Node {
     }
 
     pub(super) async fn record_snapshot(self: Rc<Self>, core: u16, snapshot: Snapshot) {
-        let (dir, end_index) = (Some(snapshot.dir.clone()), snapshot.end_index.max(snapshot.start_index));
+        let (dir, end_index) = (
+            Some(snapshot.dir.clone()),
+            snapshot.end_index.max(snapshot.start_index),
+        );
         let usable = self.snapshot().index().max(1)..=self.log.state().commit;
-        let checkpoint = self.log.state().checkpoint(snapshot.start_index).filter(|_| usable.contains(&snapshot.start_index));
+        let checkpoint = self
+            .log
+            .state()
+            .checkpoint(snapshot.start_index)
+            .filter(|_| usable.contains(&snapshot.start_index));
         match checkpoint {
             // A snapshot of data that is still being replayed includes whatever the loaded one did.
             Some(checkpoint) => {
-                self.replace_snapshot(StoredSnapshot { checkpoint, end_index: end_index.max(self.snapshot().end_index), dir }).await
+                self.replace_snapshot(StoredSnapshot {
+                    checkpoint,
+                    end_index: end_index.max(self.snapshot().end_index),
+                    dir,
+                })
+                .await
             }
             None => self.discard_snapshot(dir),
         }
@@ -94,23 +125,40 @@ impl Node {
         self.cores.send(core, Event::SnapshotRecorded(snapshot));
     }
 
-    /// The snapshot's index, or an earlier one from which a member that is not dead can catch up within the limit.
+    /// The snapshot's index, or an earlier one from which a member that is not dead can catch up
+    /// within the limit.
     fn purgeable_index(&self, catch_up_bytes: u64) -> u64 {
-        let (base, snapshot) = (self.log.state().base().index, self.log.stats().snapshot_index);
+        let (base, snapshot) = (
+            self.log.state().base().index,
+            self.log.stats().snapshot_index,
+        );
         let bytes_max = self.log.bytes_after(snapshot) + catch_up_bytes;
         let membership = self.membership();
-        let peers = membership.nodes.keys().filter(|&&id| self.health(id) != Health::Dead).filter_map(|&id| self.peers.observed(id));
-        let positions = peers.map(|observed| observed.progress.synced_index.max(observed.snapshot_index));
-        positions.filter(|&index| (base..snapshot).contains(&index) && self.log.bytes_after(index) <= bytes_max).min().unwrap_or(snapshot)
+        let peers = membership
+            .nodes
+            .keys()
+            .filter(|&&id| self.health(id) != Health::Dead)
+            .filter_map(|&id| self.peers.observed(id));
+        let positions =
+            peers.map(|observed| observed.progress.synced_index.max(observed.snapshot_index));
+        positions
+            .filter(|&index| {
+                (base..snapshot).contains(&index) && self.log.bytes_after(index) <= bytes_max
+            })
+            .min()
+            .unwrap_or(snapshot)
     }
 
-    /// Whether to compact before the log has reached its limits, while the next snapshot and segment still fit.
+    /// Whether to compact before the log has reached its limits, while the next snapshot and
+    /// segment still fit.
     async fn is_short_of_space(&self, snapshot_bytes: u64) -> bool {
         if self.log.stats().disk_full {
             return true;
         }
         // A snapshot that does not fit would only take the log's space until it fails.
-        let Some(spare_bytes) = self.log.free_bytes().await.checked_sub(snapshot_bytes) else { return false };
+        let Some(spare_bytes) = self.log.free_bytes().await.checked_sub(snapshot_bytes) else {
+            return false;
+        };
         // The data may have grown by the size of the log.
         spare_bytes < self.log.disk_bytes() + self.log.preallocated_bytes()
     }
@@ -139,17 +187,30 @@ impl Node {
                 checked_syncs = writer.syncs;
                 is_short = self.is_short_of_space(snapshot_bytes).await;
             }
-            let purgeable = self.purgeable_index(if is_short { 0 } else { self.config.limits.catch_up_bytes });
+            let purgeable = self.purgeable_index(if is_short {
+                0
+            } else {
+                self.config.limits.catch_up_bytes
+            });
             if purgeable > self.log.state().base().index && self.raft().purge(purgeable).await {
-                self.compaction.purge_target.update(|target| target.max(purgeable));
+                self.compaction
+                    .purge_target
+                    .update(|target| target.max(purgeable));
             }
-            self.log.remove_obsolete_segments(self.shared.retain_files.load(Relaxed)).await?;
+            self.log
+                .remove_obsolete_segments(self.shared.retain_files.load(Relaxed))
+                .await?;
             // The cores may be loading a snapshot that has since been replaced.
             if self.cores.any(|core| core.loading) {
                 continue;
             }
             for dir in self.compaction.garbage.take() {
-                if let Some(error) = self.delete_snapshot(&dir).await.err().filter(|error| error.kind() != ErrorKind::NotFound) {
+                if let Some(error) = self
+                    .delete_snapshot(&dir)
+                    .await
+                    .err()
+                    .filter(|error| error.kind() != ErrorKind::NotFound)
+                {
                     tracing::warn!("cannot delete the snapshot {dir}: {error}");
                 }
             }
@@ -157,13 +218,25 @@ impl Node {
             if measured != snapshot.dir {
                 let files = self.open_snapshot(&snapshot).await.unwrap_or_default();
                 // The next snapshot does not write spill segments again.
-                snapshot_bytes = files.iter().filter(|file| LinkedSegment::of_name(&file.0).is_none()).map(|file| file.2).sum();
+                snapshot_bytes = files
+                    .iter()
+                    .filter(|file| LinkedSegment::of_name(&file.0).is_none())
+                    .map(|file| file.2)
+                    .sum();
                 measured.clone_from(&snapshot.dir);
             }
-            self.shared.has_damaged_snapshot.store(self.has_damaged_snapshot(), Relaxed);
-            let is_due = self.log.bytes_after(snapshot.index()) > self.config.limits.snapshot_after_bytes.max(snapshot_bytes);
-            let frees_space = is_short && self.log.obsolete_bytes(self.cores.applied()) > self.log.obsolete_bytes(snapshot.index());
-            if (is_due || frees_space || self.has_damaged_snapshot()) && now() >= next_request && self.cores.are_ready() {
+            self.shared
+                .has_damaged_snapshot
+                .store(self.has_damaged_snapshot(), Relaxed);
+            let is_due = self.log.bytes_after(snapshot.index())
+                > self.config.limits.snapshot_after_bytes.max(snapshot_bytes);
+            let frees_space = is_short
+                && self.log.obsolete_bytes(self.cores.applied())
+                    > self.log.obsolete_bytes(snapshot.index());
+            if (is_due || frees_space || self.has_damaged_snapshot())
+                && now() >= next_request
+                && self.cores.are_ready()
+            {
                 self.cores.send(0, Event::SnapshotWanted);
                 next_request = now() + self.call_timeout();
             }

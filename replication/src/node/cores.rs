@@ -30,8 +30,20 @@ pub(crate) struct Cores {
 
 impl Cores {
     pub(super) fn new(events: Vec<flume::Sender<Event>>, wake: WakeCore) -> Cores {
-        let states = RefCell::new(vec![CoreState { loading: true, ..CoreState::default() }; events.len()]);
-        Cores { events, wake, states, ready_index: Cell::new(0), digests: RefCell::default() }
+        let states = RefCell::new(vec![
+            CoreState {
+                loading: true,
+                ..CoreState::default()
+            };
+            events.len()
+        ]);
+        Cores {
+            events,
+            wake,
+            states,
+            ready_index: Cell::new(0),
+            digests: RefCell::default(),
+        }
     }
 
     fn count(&self) -> u16 {
@@ -67,7 +79,12 @@ impl Cores {
     }
 
     pub(super) fn applied(&self) -> u64 {
-        self.states.borrow().iter().map(|state| if state.loading { 0 } else { state.applied }).min().unwrap_or(0)
+        self.states
+            .borrow()
+            .iter()
+            .map(|state| if state.loading { 0 } else { state.applied })
+            .min()
+            .unwrap_or(0)
     }
 
     pub(super) fn are_ready(&self) -> bool {
@@ -89,12 +106,19 @@ impl Cores {
     pub(super) fn add_digest(&self, index: u64, digest: u64, keys: u64) {
         if let Some((answers, sum)) = self.digests.borrow_mut().get_mut(&index) {
             *answers += 1;
-            *sum = Digest { digest: sum.digest.wrapping_add(digest), keys: sum.keys + keys };
+            *sum = Digest {
+                digest: sum.digest.wrapping_add(digest),
+                keys: sum.keys + keys,
+            };
         }
     }
 
     pub(crate) fn digest(&self, index: u64) -> Option<Digest> {
-        self.digests.borrow().get(&index).filter(|(answers, _)| *answers == self.count()).map(|(_, sum)| *sum)
+        self.digests
+            .borrow()
+            .get(&index)
+            .filter(|(answers, _)| *answers == self.count())
+            .map(|(_, sum)| *sum)
     }
 
     /// Whether the digest at `index` can still be computed.

@@ -1,4 +1,5 @@
-//! The failure detectors behind the health in a node's status. Elections and the lease use fixed timeouts instead.
+//! The failure detectors behind the health in a node's status. Elections and the lease use fixed
+//! timeouts instead.
 
 use crate::{Health, Timeouts};
 use std::collections::VecDeque;
@@ -14,7 +15,8 @@ const WINDOW: usize = 100;
 pub enum Detector {
     /// By how long it has been silent.
     Timeout,
-    /// By how unusual the delay of its answer is. With this threshold, it is suspect once the odds of such a delay are 1 in 10^threshold.
+    /// By how unusual the delay of its answer is. With this threshold, it is suspect once the odds
+    /// of such a delay are 1 in 10^threshold.
     PhiAccrual(f64),
     /// By how long it has been silent towards most of the other voters.
     Quorum,
@@ -31,7 +33,15 @@ pub(super) struct Evidence {
 }
 
 impl Detector {
-    pub(super) fn judge(self, timeouts: &Timeouts, Evidence { silence, phi, witnesses }: Evidence) -> Health {
+    pub(super) fn judge(
+        self,
+        timeouts: &Timeouts,
+        Evidence {
+            silence,
+            phi,
+            witnesses,
+        }: Evidence,
+    ) -> Health {
         match self {
             Detector::Timeout => by_silence(timeouts, silence),
             Detector::PhiAccrual(threshold) if phi < threshold => Health::Alive,
@@ -41,7 +51,9 @@ impl Detector {
                 let mut known: Vec<Duration> = witnesses.into_iter().flatten().collect();
                 known.sort_unstable();
                 match known.len().checked_sub(majority) {
-                    Some(shortest_of_majority) => by_silence(timeouts, known[shortest_of_majority].min(silence)),
+                    Some(shortest_of_majority) => {
+                        by_silence(timeouts, known[shortest_of_majority].min(silence))
+                    }
                     // This node may be the one that is cut off.
                     None if silence >= timeouts.suspect => Health::Suspect,
                     None => Health::Alive,
@@ -59,7 +71,8 @@ pub(super) fn by_silence(timeouts: &Timeouts, silence: Duration) -> Health {
     }
 }
 
-/// How long recent pings took, in seconds. The intervals between answers would not do, because a healthy member is pinged less often.
+/// How long recent pings took, in seconds. The intervals between answers would not do, because a
+/// healthy member is pinged less often.
 #[derive(Default)]
 pub(super) struct Delays(VecDeque<f64>);
 
@@ -69,12 +82,19 @@ impl Delays {
         self.0.push_front(delay.as_secs_f64());
     }
 
-    /// -log10 of the probability that an answer takes longer than `waited`, for normally distributed delays. The deviation is at least
-    /// `deviation_min`, so that a quiet network does not make the first hiccup fatal.
+    /// -log10 of the probability that an answer takes longer than `waited`, for normally
+    /// distributed delays. The deviation is at least `deviation_min`, so that a quiet network does
+    /// not make the first hiccup fatal.
     pub(super) fn phi(&self, waited: Duration, deviation_min: Duration) -> f64 {
         let count = self.0.len().max(1) as f64;
         let mean = self.0.iter().sum::<f64>() / count;
-        let deviation = (self.0.iter().map(|delay| (delay - mean).powi(2)).sum::<f64>() / count).sqrt();
+        let deviation = (self
+            .0
+            .iter()
+            .map(|delay| (delay - mean).powi(2))
+            .sum::<f64>()
+            / count)
+            .sqrt();
         let score = (waited.as_secs_f64() - mean) / deviation.max(deviation_min.as_secs_f64());
         // A logistic approximation of the normal distribution.
         (score * (1.5976 + 0.070_566 * score * score)).exp().ln_1p() / std::f64::consts::LN_10
@@ -92,23 +112,58 @@ mod tests {
     fn phi_accrual_adapts_to_the_usual_delay() {
         let health = |usual: &[u64], waited| {
             let mut delays = Delays::default();
-            usual.iter().cycle().take(300).for_each(|delay| delays.record(MS(*delay)));
-            let evidence = Evidence { silence: MS(waited), phi: delays.phi(MS(waited), MS(100)), witnesses: Vec::new() };
+            usual
+                .iter()
+                .cycle()
+                .take(300)
+                .for_each(|delay| delays.record(MS(*delay)));
+            let evidence = Evidence {
+                silence: MS(waited),
+                phi: delays.phi(MS(waited), MS(100)),
+                witnesses: Vec::new(),
+            };
             Detector::PhiAccrual(8.0).judge(&Timeouts::default(), evidence)
         };
-        assert_eq!([0, 400, 700, 10_000].map(|waited| health(&[1], waited)), [Alive, Alive, Suspect, Dead]);
-        assert_eq!([700, 3000, 6000, 10_000].map(|waited| health(&[100, 1400], waited)), [Alive, Alive, Suspect, Dead]);
+        assert_eq!(
+            [0, 400, 700, 10_000].map(|waited| health(&[1], waited)),
+            [Alive, Alive, Suspect, Dead]
+        );
+        assert_eq!(
+            [700, 3000, 6000, 10_000].map(|waited| health(&[100, 1400], waited)),
+            [Alive, Alive, Suspect, Dead]
+        );
     }
 
     #[test]
     fn a_quorum_must_agree() {
         let health = |own, others: &[Option<u64>]| {
-            let witnesses = others.iter().chain([&Some(own)]).map(|silence| silence.map(MS)).collect();
-            Detector::Quorum.judge(&Timeouts::default(), Evidence { silence: MS(own), phi: 0.0, witnesses })
+            let witnesses = others
+                .iter()
+                .chain([&Some(own)])
+                .map(|silence| silence.map(MS))
+                .collect();
+            Detector::Quorum.judge(
+                &Timeouts::default(),
+                Evidence {
+                    silence: MS(own),
+                    phi: 0.0,
+                    witnesses,
+                },
+            )
         };
-        assert_eq!([Some(100), Some(3000), Some(20_000), None].map(|other| health(20_000, &[other])), [Alive, Suspect, Dead, Suspect]);
+        assert_eq!(
+            [Some(100), Some(3000), Some(20_000), None].map(|other| health(20_000, &[other])),
+            [Alive, Suspect, Dead, Suspect]
+        );
         assert_eq!(health(20_000, &[Some(20_000), Some(20_000), None]), Dead);
         assert_eq!(health(20_000, &[Some(20_000), Some(0), None]), Alive);
-        assert_eq!((health(20_000, &[]), health(0, &[None]), health(0, &[Some(20_000)])), (Dead, Alive, Alive));
+        assert_eq!(
+            (
+                health(20_000, &[]),
+                health(0, &[None]),
+                health(0, &[Some(20_000)])
+            ),
+            (Dead, Alive, Alive)
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Bounds the staleness of a follower's reads without comparing clocks.
 //!
-//! The follower notes the time and asks the leader for its commit index. Once its cores have applied that index, they have every write
-//! that had committed at the noted time.
+//! The follower notes the time and asks the leader for its commit index. Once its cores have
+//! applied that index, they have every write that had committed at the noted time.
 
 use super::Node;
 use crate::peer::Link;
@@ -17,20 +17,31 @@ const PROBES: u32 = 8;
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// An index that covers every committed write. Without a lease, a later leader may have committed more.
+    /// An index that covers every committed write. Without a lease, a later leader may have
+    /// committed more.
     pub(crate) fn read_index(&self) -> Option<u64> {
-        self.serving_term().filter(|term| self.shared.lease.is_valid(*term, now().0)).map(|_| self.cores.applied())
+        self.serving_term()
+            .filter(|term| self.shared.lease.is_valid(*term, now().0))
+            .map(|_| self.cores.applied())
     }
 
     pub(super) async fn track_freshness(self: Rc<Self>, bound: Duration) {
         loop {
-            let leader = self.changed.wait_for(|| self.leader().filter(|leader| *leader != self.id)).await;
+            let leader = self
+                .changed
+                .wait_for(|| self.leader().filter(|leader| *leader != self.id))
+                .await;
             let link = Link::open(&self, leader, self.call_timeout());
             while self.leader() == Some(leader) {
-                let (node, until, reply) = (self.clone(), now() + bound, link.call(Call::ReadIndex));
+                let (node, until, reply) =
+                    (self.clone(), now() + bound, link.call(Call::ReadIndex));
                 let probe = async move {
-                    if let (Ok(Reply::ReadIndex(Some(index))), Some(fresh_until_ns)) = (reply.await, &node.shared.fresh_until_ns) {
-                        node.changed.wait_until(|| node.cores.applied() >= index).await;
+                    if let (Ok(Reply::ReadIndex(Some(index))), Some(fresh_until_ns)) =
+                        (reply.await, &node.shared.fresh_until_ns)
+                    {
+                        node.changed
+                            .wait_until(|| node.cores.applied() >= index)
+                            .await;
                         fresh_until_ns.fetch_max(until.0, SeqCst);
                     }
                 };

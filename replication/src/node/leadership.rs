@@ -1,8 +1,9 @@
 //! The leader lease, ReadIndex rounds and stepping down.
 //!
-//! A follower that accepts a request withholds its vote for its election timeout. The lease therefore runs from the moment that a
-//! majority's requests were sent. Those times are recorded here, per request: openraft can credit an acknowledgement to a later
-//! request with the same last entry.
+//! A follower that accepts a request withholds its vote for its election timeout. The lease
+//! therefore runs from the moment that a majority's requests were sent. Those times are recorded
+//! here, per request: openraft can credit an acknowledgement to a later request with the same last
+//! entry.
 
 use super::Node;
 use crate::api::handle::lock;
@@ -16,7 +17,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The lease as a share of the election timeout. The rest allows for clocks that run at different rates.
+/// The lease as a share of the election timeout. The rest allows for clocks that run at different
+/// rates.
 const LEASE_PERCENT: u32 = 80;
 
 /// What a leader notes when it sends entries or a heartbeat.
@@ -104,7 +106,10 @@ impl Leadership {
 
     /// The last index that a follower has synced, as far as this leader knows.
     pub(super) fn matched(&self, id: MemberId) -> u64 {
-        self.followers.borrow().get(&id).map_or(0, |follower| follower.index)
+        self.followers
+            .borrow()
+            .get(&id)
+            .map_or(0, |follower| follower.index)
     }
 }
 
@@ -116,13 +121,20 @@ impl Node {
 
     /// The term that this node has won and not given up.
     pub(super) fn active_term(&self) -> Option<u64> {
-        self.elected_term().filter(|&term| term > self.leadership.retired.get())
+        self.elected_term()
+            .filter(|&term| term > self.leadership.retired.get())
     }
 
     /// This node if it serves, or a leader from which it heard recently.
     pub(crate) fn leader(&self) -> Option<MemberId> {
-        let contact = self.leadership.contact.get().filter(|&(vote, at)| vote == self.vote() && now() - at < self.call_timeout());
-        self.serving_term().map(|_| self.id).or(contact.map(|(vote, _)| vote.candidate))
+        let contact = self
+            .leadership
+            .contact
+            .get()
+            .filter(|&(vote, at)| vote == self.vote() && now() - at < self.call_timeout());
+        self.serving_term()
+            .map(|_| self.id)
+            .or(contact.map(|(vote, _)| vote.candidate))
     }
 
     pub(super) fn is_only_voter(&self) -> bool {
@@ -130,20 +142,37 @@ impl Node {
     }
 
     pub(super) fn has_heard_leader_within(&self, duration: Duration) -> bool {
-        self.leadership.contact.get().is_some_and(|(vote, at)| vote == self.vote() && now() - at < duration)
+        self.leadership
+            .contact
+            .get()
+            .is_some_and(|(vote, at)| vote == self.vote() && now() - at < duration)
     }
 
     /// Whether this node has loaded its data, is not stopping, and could store its vote.
     pub(super) fn can_win(&self) -> bool {
         // Replay cannot pass the known commit index until there is a leader.
-        let replayable = self.cores.ready_index.get().min(self.log.state().last_boundary());
-        let is_loaded = !self.cores.any(|core| core.loading || core.applied < replayable);
-        is_loaded && !self.leadership.resigned.get() && self.can_vote() && !self.joining.is_second_set() && self.has_confirmed_identity()
+        let replayable = self
+            .cores
+            .ready_index
+            .get()
+            .min(self.log.state().last_boundary());
+        let is_loaded = !self
+            .cores
+            .any(|core| core.loading || core.applied < replayable);
+        is_loaded
+            && !self.leadership.resigned.get()
+            && self.can_vote()
+            && !self.joining.is_second_set()
+            && self.has_confirmed_identity()
     }
 
-    /// Whether openraft will accept a proposal. Waiting out a short silence avoids a refusal, and with it a reload.
+    /// Whether openraft will accept a proposal. Waiting out a short silence avoids a refusal, and
+    /// with it a reload.
     pub(super) fn can_propose(&self) -> bool {
-        self.raft().quorum_seen().is_some_and(|seen| now() - seen < self.lease(Duration::MAX)) || self.is_only_voter()
+        self.raft()
+            .quorum_seen()
+            .is_some_and(|seen| now() - seen < self.lease(Duration::MAX))
+            || self.is_only_voter()
     }
 
     pub(crate) async fn save_vote(&self, vote: Vote) {
@@ -151,7 +180,8 @@ impl Node {
         self.shared.lease.revoke();
         self.leadership.followers.borrow_mut().clear();
         self.leadership.voted_at.set(now());
-        self.counters.borrow_mut().elections += u64::from(vote.candidate == self.id && !vote.elected);
+        self.counters.borrow_mut().elections +=
+            u64::from(vote.candidate == self.id && !vote.elected);
         self.counters.borrow_mut().leader_changes += u64::from(vote.elected);
         self.changed.notify();
         if vote.elected && vote.candidate == self.id {
@@ -180,18 +210,30 @@ impl Node {
     pub(crate) fn stamp(&self, call: &Call) -> Option<Stamp> {
         let (vote, index) = match call {
             Call::Append(append) => (append.vote, append.last().index),
-            // A heartbeat names the entry that openraft knows to be synced, for example after a snapshot.
+            // A heartbeat names the entry that openraft knows to be synced, for example after a
+            // snapshot.
             Call::Heartbeat(append) => (append.vote, append.previous.index),
             _ => return None,
         };
-        Some(Stamp { vote, sent: now(), round: self.leadership.round.get(), index })
+        Some(Stamp {
+            vote,
+            sent: now(),
+            round: self.leadership.round.get(),
+            index,
+        })
     }
 
     fn lease(&self, promised: Duration) -> Duration {
         promised.min(self.config.timeouts.election) * LEASE_PERCENT / 100
     }
 
-    pub(crate) fn acknowledged(&self, from: MemberId, stamp: Stamp, log_matches: bool, promised: Duration) {
+    pub(crate) fn acknowledged(
+        &self,
+        from: MemberId,
+        stamp: Stamp,
+        log_matches: bool,
+        promised: Duration,
+    ) {
         if stamp.vote != self.vote() {
             return;
         }
@@ -200,7 +242,11 @@ impl Node {
         follower.sent_ns = follower.sent_ns.max(stamp.sent.0);
         follower.lease_ns = follower.lease_ns.max((stamp.sent + self.lease(promised)).0);
         follower.round = follower.round.max(stamp.round);
-        follower.index = if log_matches { follower.index.max(stamp.index) } else { 0 };
+        follower.index = if log_matches {
+            follower.index.max(stamp.index)
+        } else {
+            0
+        };
         drop(followers);
         self.extend_lease();
         self.changed.notify();
@@ -208,7 +254,13 @@ impl Node {
 
     fn quorum(&self, own: u64, value: impl Fn(&Acknowledged) -> u64) -> u64 {
         let followers = self.leadership.followers.borrow();
-        self.membership().quorum(|id| if id == self.id { own } else { followers.get(&id).map_or(0, &value) })
+        self.membership().quorum(|id| {
+            if id == self.id {
+                own
+            } else {
+                followers.get(&id).map_or(0, &value)
+            }
+        })
     }
 
     pub(super) fn is_confirmed(&self, round: u64) -> bool {
@@ -216,16 +268,33 @@ impl Node {
     }
 
     pub(super) fn extend_lease(&self) {
-        let Some(term) = self.active_term() else { return };
-        let until_ns = self.quorum((now() + self.lease(Duration::MAX)).0, |follower| follower.lease_ns);
-        self.shared.lease.extend(term, if self.has_bug(InjectedBug::ReadAfterLease) { u64::MAX } else { until_ns });
+        let Some(term) = self.active_term() else {
+            return;
+        };
+        let until_ns = self.quorum((now() + self.lease(Duration::MAX)).0, |follower| {
+            follower.lease_ns
+        });
+        self.shared.lease.extend(
+            term,
+            if self.has_bug(InjectedBug::ReadAfterLease) {
+                u64::MAX
+            } else {
+                until_ns
+            },
+        );
     }
 
     pub(super) fn publish_positions(&self) {
         let mut positions = lock(&self.shared.positions);
         positions.local = self.log.stats().synced_index;
         positions.replicas.clear();
-        positions.replicas.extend(self.membership().nodes.keys().filter(|&&id| id != self.id).map(|&id| self.leadership.matched(id)));
+        positions.replicas.extend(
+            self.membership()
+                .nodes
+                .keys()
+                .filter(|&&id| id != self.id)
+                .map(|&id| self.leadership.matched(id)),
+        );
     }
 
     /// Ends the lease and demotes the cores, for the rest of `term`.
@@ -236,7 +305,12 @@ impl Node {
     }
 
     pub(super) fn step_down(self: &Rc<Self>, reason: &str) {
-        let Some(term) = self.elected_term().filter(|&term| term > self.leadership.stepped_down.get()) else { return };
+        let Some(term) = self
+            .elected_term()
+            .filter(|&term| term > self.leadership.stepped_down.get())
+        else {
+            return;
+        };
         tracing::warn!("stepping down in term {term}: {reason}");
         self.leadership.stepped_down.set(term);
         self.retire(term);
@@ -245,13 +319,22 @@ impl Node {
     }
 
     pub(super) fn check_leadership(self: &Rc<Self>) {
-        self.shared.vitals.is_elected.store(self.active_term().is_some(), Relaxed);
+        self.shared
+            .vitals
+            .is_elected
+            .store(self.active_term().is_some(), Relaxed);
         let is_electable = self.may_elect(self.log.state().tail.position);
-        self.raft().allow_campaigning(is_electable && self.may_campaign() && !self.leadership.abstains() && !self.is_removed());
+        self.raft().allow_campaigning(
+            is_electable
+                && self.may_campaign()
+                && !self.leadership.abstains()
+                && !self.is_removed(),
+        );
         if self.elected_term().is_none() {
             return;
         }
-        let heard = Instant(self.quorum(now().0, |follower| follower.sent_ns)).max(self.leadership.voted_at.get());
+        let heard = Instant(self.quorum(now().0, |follower| follower.sent_ns))
+            .max(self.leadership.voted_at.get());
         if now() - heard > self.call_timeout() {
             self.step_down("a majority does not answer");
         } else if self.is_removed() {

@@ -18,7 +18,10 @@ impl Default for KnownLevels {
     fn default() -> KnownLevels {
         let in_use = SharedLevel::default();
         in_use.set(FeatureLevel::OLDEST);
-        KnownLevels { in_use, peers: Mutex::default() }
+        KnownLevels {
+            in_use,
+            peers: Mutex::default(),
+        }
     }
 }
 
@@ -38,18 +41,23 @@ impl Node {
 }
 
 impl Handle {
-    /// The level in use, which the engine sets as it commits or replays a change. It starts at [`FeatureLevel::OLDEST`].
+    /// The level in use, which the engine sets as it commits or replays a change. It starts at
+    /// [`FeatureLevel::OLDEST`].
     #[doc(hidden)]
     pub fn feature_level(&self) -> &SharedLevel {
         &self.shared.levels.in_use
     }
 
-    /// The highest level that a member supports. `None` if it is unreachable, since it may return as another release.
+    /// The highest level that a member supports. `None` if it is unreachable, since it may return
+    /// as another release.
     #[doc(hidden)]
     pub fn highest_level(&self, member: &Member) -> Option<FeatureLevel> {
         if member.id == self.status().id {
             return Some(FeatureLevel::LATEST);
         }
-        lock(&self.shared.levels.peers).get(&member.id).copied().filter(|_| member.health == Health::Alive && member.error.is_none())
+        lock(&self.shared.levels.peers)
+            .get(&member.id)
+            .copied()
+            .filter(|_| member.health == Health::Alive && member.error.is_none())
     }
 }

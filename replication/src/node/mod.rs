@@ -1,4 +1,5 @@
-//! One member of a replica set: the state that its tasks share. Each submodule keeps its own part private.
+//! One member of a replica set: the state that its tasks share. Each submodule keeps its own part
+//! private.
 
 mod admin;
 mod capacity;
@@ -66,7 +67,9 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn raft(&self) -> &Raft {
-        self.raft.get().expect("Raft runs before the node has peers or leads")
+        self.raft
+            .get()
+            .expect("Raft runs before the node has peers or leads")
     }
 
     pub(crate) async fn raft_started(&self) {
@@ -92,7 +95,10 @@ impl Node {
 
     /// Whether some member is in another region.
     pub(crate) fn spans_regions(&self) -> bool {
-        self.membership().nodes.values().any(|info| self.config.node.is_remote(info))
+        self.membership()
+            .nodes
+            .values()
+            .any(|info| self.config.node.is_remote(info))
     }
 
     pub(crate) fn was_removed(&self, id: MemberId) -> bool {

@@ -1,4 +1,5 @@
-//! The leader's data path: payloads are cut into batches at barriers, proposed, and reported as committed.
+//! The leader's data path: payloads are cut into batches at barriers, proposed, and reported as
+//! committed.
 
 use super::Node;
 use crate::log::batch::Splitter;
@@ -17,12 +18,13 @@ use std::time::Duration;
 /// Beyond this many uncommitted fragments, payloads accumulate until they fill one.
 const SMALL_FRAGMENTS_IN_FLIGHT: usize = 2;
 const FRAGMENTS_IN_FLIGHT: usize = 16;
-/// A fragment of this size shows heavy load, under which fewer and larger ones save CPU. The next small one waits for its commit, unless
-/// that takes longer than the delay, as it does between regions.
+/// A fragment of this size shows heavy load, under which fewer and larger ones save CPU. The next
+/// small one waits for its commit, unless that takes longer than the delay, as it does between
+/// regions.
 const BUSY_FRAGMENT_BYTES: usize = 4096;
 const BUSY_DELAY: Duration = Duration::from_millis(5);
-/// Between regions, waiting for a commit would add up to a round trip. Further small fragments are paced instead: this many in the time
-/// of one commit, at intervals within these limits.
+/// Between regions, waiting for a commit would add up to a round trip. Further small fragments are
+/// paced instead: this many in the time of one commit, at intervals within these limits.
 const PACED_FRAGMENTS: u32 = 14;
 const PACE_MIN: Duration = Duration::from_millis(1);
 const PACE_MAX: Duration = Duration::from_millis(50);
@@ -34,7 +36,8 @@ struct CoreQueue {
     barrier: u64,
     batched: Lsn,
     committed: Lsn,
-    /// The newest ReadIndex request that waits for the next round, and the one in the current round.
+    /// The newest ReadIndex request that waits for the next round, and the one in the current
+    /// round.
     waiting_read: Option<u64>,
     current_read: Option<u64>,
 }
@@ -70,7 +73,9 @@ enum Step {
 impl Proposer {
     pub(super) fn append(&mut self, core: u16, payload: Payload, barrier: u64) {
         self.queued_bytes += payload_bytes(std::slice::from_ref(&payload));
-        self.queues[usize::from(core)].payloads.push_back((barrier, payload));
+        self.queues[usize::from(core)]
+            .payloads
+            .push_back((barrier, payload));
     }
 
     pub(super) fn reach_barrier(&mut self, core: u16, barrier: u64) {
@@ -82,15 +87,28 @@ impl Proposer {
     }
 
     fn is_idle(&self) -> bool {
-        self.queued_bytes == 0 && self.queues.iter().all(|queue| queue.committed == queue.batched)
+        self.queued_bytes == 0
+            && self
+                .queues
+                .iter()
+                .all(|queue| queue.committed == queue.batched)
     }
 
     /// Takes each core's payloads up to the first one whose barrier some core has not reached.
     fn cut_batch(&mut self) -> Vec<Payload> {
-        let reached = self.queues.iter().map(|queue| queue.barrier).min().unwrap_or(0);
+        let reached = self
+            .queues
+            .iter()
+            .map(|queue| queue.barrier)
+            .min()
+            .unwrap_or(0);
         let mut batch = Vec::new();
         for queue in &mut self.queues {
-            let ready = queue.payloads.iter().take_while(|(barrier, _)| *barrier <= reached).count();
+            let ready = queue
+                .payloads
+                .iter()
+                .take_while(|(barrier, _)| *barrier <= reached)
+                .count();
             for (_, payload) in queue.payloads.drain(..ready) {
                 queue.batched = payload.last_lsn;
                 batch.push(payload);
@@ -106,7 +124,13 @@ impl Proposer {
                 queue.committed = lsn;
                 node.cores.send(core, Event::Commit { index, lsn });
             } else {
-                node.cores.send_quietly(core, Event::Commit { index, lsn: queue.committed });
+                node.cores.send_quietly(
+                    core,
+                    Event::Commit {
+                        index,
+                        lsn: queue.committed,
+                    },
+                );
             }
         }
         node.cores.update_all(|core| core.applied = index);
@@ -115,15 +139,23 @@ impl Proposer {
 
     /// Confirms the reads of a finished round. Returns whether it started another.
     fn advance_reads(&mut self, node: &Node) -> bool {
-        if self.read_round.is_some_and(|round| !node.is_confirmed(round)) {
+        if self
+            .read_round
+            .is_some_and(|round| !node.is_confirmed(round))
+        {
             return false;
         }
         for (core, queue) in (0..).zip(&mut self.queues) {
-            if let Some(id) = std::mem::replace(&mut queue.current_read, queue.waiting_read.take()) {
+            if let Some(id) = std::mem::replace(&mut queue.current_read, queue.waiting_read.take())
+            {
                 node.cores.send(core, Event::ReadConfirmed(id));
             }
         }
-        self.read_round = self.queues.iter().any(|queue| queue.current_read.is_some()).then(|| node.leadership.start_round());
+        self.read_round = self
+            .queues
+            .iter()
+            .any(|queue| queue.current_read.is_some())
+            .then(|| node.leadership.start_round());
         self.read_round.is_some()
     }
 
@@ -131,16 +163,27 @@ impl Proposer {
         let fragment_bytes = node.config.limits.fragment_bytes;
         let is_small = self.splitter.is_idle() && self.queued_bytes < fragment_bytes;
         // Followers alone can commit, so the leader's own disk needs a separate limit.
-        let is_backlogged =
-            self.in_flight.len() >= FRAGMENTS_IN_FLIGHT || node.log.unsynced_bytes() > 2 * FRAGMENTS_IN_FLIGHT * fragment_bytes;
-        if is_backlogged || self.splitter.is_idle() && self.queued_bytes == 0 || !node.can_propose() {
+        let is_backlogged = self.in_flight.len() >= FRAGMENTS_IN_FLIGHT
+            || node.log.unsynced_bytes() > 2 * FRAGMENTS_IN_FLIGHT * fragment_bytes;
+        if is_backlogged || self.splitter.is_idle() && self.queued_bytes == 0 || !node.can_propose()
+        {
             return None;
         }
         let is_paced = is_small && self.in_flight.len() >= SMALL_FRAGMENTS_IN_FLIGHT;
-        if is_paced && self.in_flight.back_mut()?.pace.as_mut().is_none_or(|pace| pace.poll_unpin(cx).is_pending()) {
+        if is_paced
+            && self
+                .in_flight
+                .back_mut()?
+                .pace
+                .as_mut()
+                .is_none_or(|pace| pace.poll_unpin(cx).is_pending())
+        {
             return None;
         }
-        let busy_delay = self.in_flight.back_mut().and_then(|last| last.busy_delay.as_mut());
+        let busy_delay = self
+            .in_flight
+            .back_mut()
+            .and_then(|last| last.busy_delay.as_mut());
         if is_small && busy_delay.is_some_and(|delay| delay.poll_unpin(cx).is_pending()) {
             return None;
         }
@@ -150,8 +193,13 @@ impl Proposer {
             node.counters.borrow_mut().batches += 1;
         }
         let fragment = self.splitter.next(fragment_bytes, node.platform.wall_ms());
-        let lsns: Option<Vec<Lsn>> = fragment.last.then(|| self.queues.iter().map(|queue| queue.batched).collect());
-        if let Some(lsns) = lsns.as_ref().filter(|_| node.has_bug(InjectedBug::ReplyBeforeCommit)) {
+        let lsns: Option<Vec<Lsn>> = fragment
+            .last
+            .then(|| self.queues.iter().map(|queue| queue.batched).collect());
+        if let Some(lsns) = lsns
+            .as_ref()
+            .filter(|_| node.has_bug(InjectedBug::ReplyBeforeCommit))
+        {
             self.report_commit(node, node.cores.applied(), lsns);
         }
         Some(Step::Propose(Command::Fragment(Rc::new(fragment)), lsns))
@@ -159,8 +207,14 @@ impl Proposer {
 
     fn poll_step(&mut self, node: &Rc<Node>, cx: &mut Context<'_>) -> Poll<Step> {
         node.publish_positions();
-        while let Some(Poll::Ready(outcome)) = self.in_flight.front_mut().map(|first| first.proposal.poll_unpin(cx)) {
-            let Some(index) = outcome else { return Poll::Ready(Step::Demote) };
+        while let Some(Poll::Ready(outcome)) = self
+            .in_flight
+            .front_mut()
+            .map(|first| first.proposal.poll_unpin(cx))
+        {
+            let Some(index) = outcome else {
+                return Poll::Ready(Step::Demote);
+            };
             self.commit_time = now() - self.in_flight[0].proposed;
             if let Some(lsns) = self.in_flight.pop_front().and_then(|first| first.lsns) {
                 self.report_commit(node, index, &lsns);
@@ -173,50 +227,109 @@ impl Proposer {
             return Poll::Ready(Step::Heartbeat);
         }
         node.changed.register(cx);
-        self.next_fragment(node, cx).map_or(Poll::Pending, Poll::Ready)
+        self.next_fragment(node, cx)
+            .map_or(Poll::Pending, Poll::Ready)
     }
 }
 
 impl Node {
     pub(super) fn with_proposer(&self, term: u64, action: impl FnOnce(&mut Proposer)) {
-        if let Some(proposer) = self.proposer.borrow_mut().as_mut().filter(|proposer| proposer.term == term) {
+        if let Some(proposer) = self
+            .proposer
+            .borrow_mut()
+            .as_mut()
+            .filter(|proposer| proposer.term == term)
+        {
             action(proposer);
         }
     }
 
     /// The term in which the cores accept writes.
     pub(crate) fn serving_term(&self) -> Option<u64> {
-        self.active_term().filter(|&term| self.proposer.borrow().as_ref().is_some_and(|proposer| proposer.term == term))
+        self.active_term().filter(|&term| {
+            self.proposer
+                .borrow()
+                .as_ref()
+                .is_some_and(|proposer| proposer.term == term)
+        })
     }
 
     pub(super) fn has_committed_everything(&self) -> bool {
-        self.proposer.borrow().as_ref().is_none_or(Proposer::is_idle)
+        self.proposer
+            .borrow()
+            .as_ref()
+            .is_none_or(Proposer::is_idle)
     }
 
-    /// Promotes the cores, and demotes them when the term ends. Returns whether they hold writes that may not have committed.
+    /// Promotes the cores, and demotes them when the term ends. Returns whether they hold writes
+    /// that may not have committed.
     pub(super) async fn lead(self: &Rc<Self>, term: u64) -> bool {
         tracing::info!("leading term {term}");
-        let queues = (0..self.config.cores).map(|_| CoreQueue::default()).collect();
+        let queues = (0..self.config.cores)
+            .map(|_| CoreQueue::default())
+            .collect();
         let (splitter, in_flight, commit_time) = Default::default();
-        let proposer = Proposer { term, queues, queued_bytes: 0, splitter, in_flight, read_round: None, commit_time };
+        let proposer = Proposer {
+            term,
+            queues,
+            queued_bytes: 0,
+            splitter,
+            in_flight,
+            read_round: None,
+            commit_time,
+        };
         self.proposer.replace(Some(proposer));
         self.extend_lease();
-        self.cores.update_all(|core| (core.leading, core.drains) = (true, 0));
+        self.cores
+            .update_all(|core| (core.leading, core.drains) = (true, 0));
         self.cores.send_all(&Event::Promote { term });
         self.publish_status();
         self.changed.notify();
-        let (peer_address, transferred) = (self.config.node.peer_address.clone(), self.leadership.was_transferred(term));
-        let election = Election { term, leader: self.id, peer_address, time_ms: self.platform.wall_ms(), transferred };
+        let (peer_address, transferred) = (
+            self.config.node.peer_address.clone(),
+            self.leadership.was_transferred(term),
+        );
+        let election = Election {
+            term,
+            leader: self.id,
+            peer_address,
+            time_ms: self.platform.wall_ms(),
+            transferred,
+        };
         drop(self.raft().propose(term, Command::Elected(election)).await);
         loop {
-            match poll_fn(|cx| self.proposer.borrow_mut().as_mut().expect("set above").poll_step(self, cx)).await {
+            match poll_fn(|cx| {
+                self.proposer
+                    .borrow_mut()
+                    .as_mut()
+                    .expect("set above")
+                    .poll_step(self, cx)
+            })
+            .await
+            {
                 Step::Propose(command, lsns) => {
-                    let is_large =
-                        matches!(&command, Command::Fragment(fragment) if payload_bytes(&fragment.pieces) >= BUSY_FRAGMENT_BYTES);
-                    let (proposal, busy_delay) = (self.raft().propose(term, command).await, is_large.then(|| sleep(BUSY_DELAY)));
+                    let is_large = matches!(
+                        &command,
+                        Command::Fragment(fragment)
+                            if payload_bytes(&fragment.pieces) >= BUSY_FRAGMENT_BYTES
+                    );
+                    let (proposal, busy_delay) = (
+                        self.raft().propose(term, command).await,
+                        is_large.then(|| sleep(BUSY_DELAY)),
+                    );
                     self.with_proposer(term, |proposer| {
-                        let pace = self.spans_regions().then(|| sleep((proposer.commit_time / PACED_FRAGMENTS).clamp(PACE_MIN, PACE_MAX)));
-                        proposer.in_flight.push_back(InFlight { proposal, lsns, busy_delay, proposed: now(), pace });
+                        let pace = self.spans_regions().then(|| {
+                            sleep(
+                                (proposer.commit_time / PACED_FRAGMENTS).clamp(PACE_MIN, PACE_MAX),
+                            )
+                        });
+                        proposer.in_flight.push_back(InFlight {
+                            proposal,
+                            lsns,
+                            busy_delay,
+                            proposed: now(),
+                            pace,
+                        });
                     });
                 }
                 Step::Heartbeat => self.raft().send_heartbeat().await,
@@ -226,12 +339,17 @@ impl Node {
         if self.active_term() == Some(term) {
             self.step_down("a proposal was refused");
         }
-        let uncommitted = self.proposer.take().is_some_and(|proposer| !proposer.is_idle());
+        let uncommitted = self
+            .proposer
+            .take()
+            .is_some_and(|proposer| !proposer.is_idle());
         self.counters.borrow_mut().demotions += 1;
         self.cores.send_all(&Event::Demote);
         self.publish_status();
         self.changed.notify();
-        self.changed.wait_until(|| !self.cores.any(|core| core.leading)).await;
+        self.changed
+            .wait_until(|| !self.cores.any(|core| core.leading))
+            .await;
         uncommitted || self.cores.any(|core| core.dirty)
     }
 }

@@ -21,7 +21,9 @@ impl Node {
             while let Some(term) = self.follow().await? {
                 let dirty = self.lead(term).await;
                 if dirty && !self.has_bug(InjectedBug::NoReloadAfterDemotion) {
-                    tracing::warn!("reloading, because writes of term {term} may not have committed");
+                    tracing::warn!(
+                        "reloading, because writes of term {term} may not have committed"
+                    );
                     self.counters.borrow_mut().reloads += 1;
                     break;
                 }
@@ -34,29 +36,45 @@ impl Node {
         let ready_index = self.log.state().last_boundary().max(snapshot.end_index);
         self.cores.ready_index.set(ready_index);
         self.cores.update_all(|core| core.loading = true);
-        self.cores.send_all(&Event::Load { snapshot: snapshot.files(), ready_index });
-        self.changed.wait_until(|| !self.cores.any(|core| core.loading)).await;
-        self.cores.update_all(|core| core.applied = snapshot.index());
+        self.cores.send_all(&Event::Load {
+            snapshot: snapshot.files(),
+            ready_index,
+        });
+        self.changed
+            .wait_until(|| !self.cores.any(|core| core.loading))
+            .await;
+        self.cores
+            .update_all(|core| core.applied = snapshot.index());
     }
 
-    /// Replays until this node may lead the returned term. Returns `None` if the log no longer has the next entry.
+    /// Replays until this node may lead the returned term. Returns `None` if the log no longer has
+    /// the next entry.
     async fn follow(&self) -> Result<Option<u64>, Error> {
-        let Some(start) = self.log.state().checkpoint(self.cores.applied()) else { return Ok(None) };
+        let Some(start) = self.log.state().checkpoint(self.cores.applied()) else {
+            return Ok(None);
+        };
         let mut assembler = Assembler::new(start);
         // The index and size of each batch that some core has not applied.
         let (mut window, mut window_bytes) = (VecDeque::<(u64, usize)>::new(), 0);
         loop {
             let next_step = || {
                 let applied = self.cores.applied();
-                window_bytes -= window.drain(..window.partition_point(|batch| batch.0 <= applied)).map(|batch| batch.1).sum::<usize>();
+                window_bytes -= window
+                    .drain(..window.partition_point(|batch| batch.0 <= applied))
+                    .map(|batch| batch.1)
+                    .sum::<usize>();
                 let state = self.log.state();
                 if assembler.index() < state.base().index {
                     (self.log.stats().snapshot_index >= state.base().index).then_some(Step::Reload)
                 } else if assembler.index() < state.commit {
                     (window_bytes < self.config.limits.apply_window_bytes).then_some(Step::Apply)
                 } else {
-                    let has_replayed = |&term: &u64| window.is_empty() && state.committed().position.term == term;
-                    self.active_term().filter(has_replayed).filter(|_| self.is_clock_confirmed() && self.has_trusted_log()).map(Step::Lead)
+                    let has_replayed =
+                        |&term: &u64| window.is_empty() && state.committed().position.term == term;
+                    self.active_term()
+                        .filter(has_replayed)
+                        .filter(|_| self.is_clock_confirmed() && self.has_trusted_log())
+                        .map(Step::Lead)
                 }
             };
             match self.changed.wait_for(next_step).await {
@@ -66,7 +84,9 @@ impl Node {
             }
             let wanted = assembler.index() + 1..self.log.state().commit + 1;
             for entry in self.log.read(wanted).await? {
-                let Some(batch) = assembler.push(&entry) else { continue };
+                let Some(batch) = assembler.push(&entry) else {
+                    continue;
+                };
                 let bytes = size_of::<Batch>() + payload_bytes(&batch.payloads);
                 window.push_back((batch.index, bytes));
                 window_bytes += bytes;

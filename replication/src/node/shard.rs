@@ -35,15 +35,41 @@ impl Shard {
         config.validate()?;
         // The channels are bounded in bytes by their senders, which must never block.
         let (sender, inbox) = flume::unbounded();
-        let (events, receivers): (Vec<_>, Vec<_>) = (0..config.cores).map(|_| flume::unbounded()).unzip();
+        let (events, receivers): (Vec<_>, Vec<_>) =
+            (0..config.cores).map(|_| flume::unbounded()).unzip();
         let fresh_until_ns = config.node.staleness_max().map(|_| 0.into());
-        let shared = Arc::new(Shared { vitals: Vitals::new(config.cores), fresh_until_ns, ..Shared::default() });
-        Ok((Handle { shared: shared.clone(), inbox: sender, events: receivers.into() }, Shard { config, shared, inbox, events }))
+        let shared = Arc::new(Shared {
+            vitals: Vitals::new(config.cores),
+            fresh_until_ns,
+            ..Shared::default()
+        });
+        Ok((
+            Handle {
+                shared: shared.clone(),
+                inbox: sender,
+                events: receivers.into(),
+            },
+            Shard {
+                config,
+                shared,
+                inbox,
+                events,
+            },
+        ))
     }
 
-    /// Runs on any executor until [`Handle::stop`] or a fatal error. Dropping the future is equivalent to a crash.
-    pub fn run(self, platform: Rc<dyn Platform>, wake: WakeCore) -> LocalBoxFuture<'static, Result<(), Error>> {
-        let (shared, inbox, cores) = (self.shared.clone(), self.inbox.clone(), Rc::new(Cores::new(self.events.clone(), wake)));
+    /// Runs on any executor until [`Handle::stop`] or a fatal error. Dropping the future is
+    /// equivalent to a crash.
+    pub fn run(
+        self,
+        platform: Rc<dyn Platform>,
+        wake: WakeCore,
+    ) -> LocalBoxFuture<'static, Result<(), Error>> {
+        let (shared, inbox, cores) = (
+            self.shared.clone(),
+            self.inbox.clone(),
+            Rc::new(Cores::new(self.events.clone(), wake)),
+        );
         Box::pin(async move {
             let result = runtime::run(platform.clone(), self.main(platform, cores.clone())).await;
             shared.lease.revoke();
@@ -53,14 +79,27 @@ impl Shard {
     }
 
     async fn main(self, platform: Rc<dyn Platform>, cores: Rc<Cores>) -> Result<(), Error> {
-        let Shard { config, shared, inbox, .. } = self;
+        let Shard {
+            config,
+            shared,
+            inbox,
+            ..
+        } = self;
         let initial_snapshot = loop {
             match inbox.recv_async().await {
                 Ok(Input::Start(initial_snapshot)) => break initial_snapshot,
                 Ok(Input::Stop) | Err(_) => return Ok(()),
-                Ok(Input::Admin(_, done) | Input::Intervene(_, done) | Input::Resign(done)) => done(Err(AdminError::NoLeader)),
+                Ok(Input::Admin(_, done) | Input::Intervene(_, done) | Input::Resign(done)) => {
+                    done(Err(AdminError::NoLeader))
+                }
                 Ok(Input::Broadcast(message)) => shared.outgoing.release(&message),
-                Ok(Input::Core(..) | Input::Tunnel(..) | Input::GroupTunnel(..) | Input::Directory(..) | Input::Spawn(_)) => {}
+                Ok(
+                    Input::Core(..)
+                    | Input::Tunnel(..)
+                    | Input::GroupTunnel(..)
+                    | Input::Directory(..)
+                    | Input::Spawn(_),
+                ) => {}
             }
         };
         let (log, next_segment) = Log::open(platform.clone(), &config).await?;
@@ -95,8 +134,12 @@ impl Shard {
         if let Some(listed) = node.location_of(node.id) {
             node.note_location(listed);
         }
-        // A directory with standalone data gets no log, and so stays standalone, until the node has founded a replica set.
-        let may_write = || node.changed.wait_until(|| node.standing() != Standing::HasData);
+        // A directory with standalone data gets no log, and so stays standalone, until the node has
+        // founded a replica set.
+        let may_write = || {
+            node.changed
+                .wait_until(|| node.standing() != Standing::HasData)
+        };
         let tasks: [LocalBoxFuture<Result<(), Error>>; _] = [
             Box::pin(node.read_inbox(inbox)),
             Box::pin(node.tick()),
@@ -111,7 +154,10 @@ impl Shard {
                 node.drive_cores().await
             }),
         ];
-        FuturesUnordered::from_iter(tasks).next().await.unwrap_or(Ok(()))
+        FuturesUnordered::from_iter(tasks)
+            .next()
+            .await
+            .unwrap_or(Ok(()))
     }
 }
 
@@ -123,8 +169,9 @@ impl Node {
         }
         spawn(server::listen(self.clone()));
         if self.cluster().is_some() {
-            // A copy that still advertises the original's address reaches the original there. Nothing waits for the answer, because
-            // some networks drop a node's connections to itself.
+            // A copy that still advertises the original's address reaches the original there.
+            // Nothing waits for the answer, because some networks drop a node's connections to
+            // itself.
             let node = self.clone();
             spawn(async move { node.look_for_original(&node.config.node.peer_address).await });
         }
@@ -159,15 +206,21 @@ impl Node {
                 let node = self.clone();
                 match input {
                     Input::Core(core, request) => self.handle_request(core, request),
-                    Input::Admin(request, done) => spawn(async move { done(node.admin(request, 0).await) }),
-                    Input::Intervene(request, done) => spawn(async move { done(node.intervene(request, 0).await) }),
+                    Input::Admin(request, done) => {
+                        spawn(async move { done(node.admin(request, 0).await) })
+                    }
+                    Input::Intervene(request, done) => {
+                        spawn(async move { done(node.intervene(request, 0).await) })
+                    }
                     Input::Resign(done) => spawn(async move { done(node.resign().await) }),
                     Input::Broadcast(message) => self.broadcast(message),
                     Input::GroupTunnel(group, socket) => spawn(node.tunnel_to_group(group, socket)),
                     Input::Directory(directory, cores) => self.set_directory(directory, cores),
                     Input::Spawn(start) => start(Network(node)),
                     Input::Tunnel(target, socket) => spawn(async move {
-                        tunnel::open(&node, target, socket).await.unwrap_or_else(|error| tracing::debug!("tunnel to {target}: {error}"));
+                        tunnel::open(&node, target, socket)
+                            .await
+                            .unwrap_or_else(|error| tracing::debug!("tunnel to {target}: {error}"));
                     }),
                     Input::Start(_) => {}
                     Input::Stop => break 'running,
@@ -175,25 +228,49 @@ impl Node {
             }
             runtime::yield_now().await;
         }
-        timeout(self.call_timeout(), self.changed.wait_until(|| self.has_committed_everything())).await;
+        timeout(
+            self.call_timeout(),
+            self.changed.wait_until(|| self.has_committed_everything()),
+        )
+        .await;
         if self.standing() != Standing::HasData {
-            timeout(self.bulk_timeout(), self.log.sync()).await.ok_or_else(|| Error::runtime("the log could not be synced in time"))?;
+            timeout(self.bulk_timeout(), self.log.sync())
+                .await
+                .ok_or_else(|| Error::runtime("the log could not be synced in time"))?;
         }
         Ok(())
     }
 
     fn handle_request(self: &Rc<Self>, core: u16, request: Request) {
         match request {
-            Request::Append { term, payload, barrier } => self.with_proposer(term, |proposer| proposer.append(core, payload, barrier)),
-            Request::Barrier { term, barrier } => self.with_proposer(term, |proposer| proposer.reach_barrier(core, barrier)),
-            Request::ReadIndex { term, id } => self.with_proposer(term, |proposer| proposer.request_read(core, id)),
+            Request::Append {
+                term,
+                payload,
+                barrier,
+            } => self.with_proposer(term, |proposer| proposer.append(core, payload, barrier)),
+            Request::Barrier { term, barrier } => {
+                self.with_proposer(term, |proposer| proposer.reach_barrier(core, barrier))
+            }
+            Request::ReadIndex { term, id } => {
+                self.with_proposer(term, |proposer| proposer.request_read(core, id))
+            }
             Request::Loaded => self.cores.update(core, |state| state.loading = false),
             Request::Applied(index) => self.cores.update(core, |state| state.applied = index),
-            Request::Drained => self.cores.update(core, |state| state.drains = state.drains.saturating_sub(1)),
-            Request::Demoted { dirty } => self.cores.update(core, |state| (state.leading, state.dirty) = (false, dirty)),
+            Request::Drained => self
+                .cores
+                .update(core, |state| state.drains = state.drains.saturating_sub(1)),
+            Request::Demoted { dirty } => self
+                .cores
+                .update(core, |state| (state.leading, state.dirty) = (false, dirty)),
             Request::StepDown => self.step_down("the engine asked for it"),
-            Request::SnapshotFinished(snapshot) => spawn(self.clone().record_snapshot(core, snapshot)),
-            Request::Digest { index, digest, keys } => self.cores.add_digest(index, digest, keys),
+            Request::SnapshotFinished(snapshot) => {
+                spawn(self.clone().record_snapshot(core, snapshot))
+            }
+            Request::Digest {
+                index,
+                digest,
+                keys,
+            } => self.cores.add_digest(index, digest, keys),
         }
     }
 }

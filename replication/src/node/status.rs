@@ -28,18 +28,31 @@ impl Node {
 
     fn member(&self, id: MemberId, info: &NodeInfo) -> Member {
         let observed = self.peers.observed(id);
-        let progress = if id == self.id { self.progress() } else { observed.as_ref().map(|seen| seen.progress).unwrap_or_default() };
-        let synced_index = Some(self.leadership.matched(id)).filter(|&index| index > 0).unwrap_or(progress.synced_index);
+        let progress = if id == self.id {
+            self.progress()
+        } else {
+            observed
+                .as_ref()
+                .map(|seen| seen.progress)
+                .unwrap_or_default()
+        };
+        let synced_index = Some(self.leadership.matched(id))
+            .filter(|&index| index > 0)
+            .unwrap_or(progress.synced_index);
         Member {
             id,
             info: info.clone(),
             role: self.role_of(id),
             health: self.reported_health(id),
-            silent_ms: observed.as_ref().map_or(0, |observed| (now() - observed.answered).as_millis() as u64),
+            silent_ms: observed
+                .as_ref()
+                .map_or(0, |observed| (now() - observed.answered).as_millis() as u64),
             synced_index,
             applied_index: progress.applied_index,
             lag_entries: self.log.state().commit.saturating_sub(synced_index),
-            error: observed.and_then(|observed| observed.error).map(|error| error.to_string()),
+            error: observed
+                .and_then(|observed| observed.error)
+                .map(|error| error.to_string()),
         }
     }
 
@@ -47,13 +60,30 @@ impl Node {
         let (membership, wall_ms) = (self.membership(), self.platform.wall_ms());
         Diagnosis {
             problem: self.problem_of(self.id),
-            problems: membership.nodes.keys().filter_map(|&id| Some((id, self.problem_of(id)?))).collect(),
-            clock_offsets_ms: membership.nodes.keys().filter_map(|&id| Some((id, self.clock_offset_ms(id, wall_ms)?))).collect(),
+            problems: membership
+                .nodes
+                .keys()
+                .filter_map(|&id| Some((id, self.problem_of(id)?)))
+                .collect(),
+            clock_offsets_ms: membership
+                .nodes
+                .keys()
+                .filter_map(|&id| Some((id, self.clock_offset_ms(id, wall_ms)?)))
+                .collect(),
             not_ready: self.not_ready(),
             has_untrusted_log: !self.has_trusted_log(),
             lacks_disk_space: self.log.stats().disk_full || self.majority_lacks_space(),
-            profiles: membership.nodes.keys().filter_map(|&id| Some((id, self.profile_of(id)?))).collect(),
-            undersized: membership.nodes.keys().copied().filter(|&id| self.is_undersized(id)).collect(),
+            profiles: membership
+                .nodes
+                .keys()
+                .filter_map(|&id| Some((id, self.profile_of(id)?)))
+                .collect(),
+            undersized: membership
+                .nodes
+                .keys()
+                .copied()
+                .filter(|&id| self.is_undersized(id))
+                .collect(),
             other_voters: self.voters_except(self.id).into_values().collect(),
             expires_ns: Some((now() + self.supervision().stall.max(self.call_timeout())).0),
         }
@@ -61,14 +91,23 @@ impl Node {
 
     pub(super) fn publish_status(&self) {
         let diagnosis = self.diagnose();
-        let problem = diagnosis.problem.filter(|&problem| problem != Problem::Learner).map(|problem| problem.description().to_owned());
+        let problem = diagnosis
+            .problem
+            .filter(|&problem| problem != Problem::Learner)
+            .map(|problem| problem.description().to_owned());
         *lock(&self.shared.vitals.diagnosis) = Arc::new(diagnosis);
-        let (state, writer, mut counters) = (self.log.state(), self.log.stats(), *self.counters.borrow());
+        let (state, writer, mut counters) =
+            (self.log.state(), self.log.stats(), *self.counters.borrow());
         (counters.log_syncs, counters.log_written_bytes) = (writer.syncs, writer.written_bytes);
         counters.dropped_broadcasts += self.shared.dropped_broadcasts.load(Relaxed);
         let status = Arc::new(Status {
             cluster_name: self.config.cluster_name.clone(),
-            cluster_id: state.hard.cluster.as_ref().map(display_cluster).unwrap_or_default(),
+            cluster_id: state
+                .hard
+                .cluster
+                .as_ref()
+                .map(display_cluster)
+                .unwrap_or_default(),
             id: self.id,
             role: self.own_role(),
             term: state.hard.vote.term,
@@ -78,14 +117,30 @@ impl Node {
             applied_index: self.applied_index(),
             log_bytes: self.log.disk_bytes(),
             snapshot: state.hard.snapshot.files(),
-            members: state.tail.membership.nodes.iter().map(|(&id, info)| self.member(id, info)).collect(),
+            members: state
+                .tail
+                .membership
+                .nodes
+                .iter()
+                .map(|(&id, info)| self.member(id, info))
+                .collect(),
             history: state.committed().elections.to_vec(),
             counters,
-            problem: problem.or_else(|| self.identity_problem()).or_else(|| self.joining.problem()),
+            problem: problem
+                .or_else(|| self.identity_problem())
+                .or_else(|| self.joining.problem()),
         });
         let previous = std::mem::replace(&mut *lock(&self.shared.status), status.clone());
-        let [before, after] = [&previous, &status].map(|status| status.members.iter().map(|m| (m.id, &m.info, m.role, m.health)));
-        if (previous.role, previous.leader, previous.term) != (status.role, status.leader, status.term) || before.ne(after) {
+        let [before, after] = [&previous, &status].map(|status| {
+            status
+                .members
+                .iter()
+                .map(|m| (m.id, &m.info, m.role, m.health))
+        });
+        if (previous.role, previous.leader, previous.term)
+            != (status.role, status.leader, status.term)
+            || before.ne(after)
+        {
             self.cores.send_all(&Event::StatusChanged);
             self.groups.topology_changed();
         }

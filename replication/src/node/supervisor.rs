@@ -1,8 +1,9 @@
 //! Decides whether this node can serve, and whether it is safe to restart another.
 //!
-//! Every tick samples counters of the disk, the cores, replay and commits. One that has work and does not advance is stalled, so a
-//! slow node is never mistaken for a stuck one. A node is *busy* after a third of the stall limit: it neither campaigns nor accepts a
-//! transfer. At the limit it has a [`Problem`], and a leader gives way.
+//! Every tick samples counters of the disk, the cores, replay and commits. One that has work and
+//! does not advance is stalled, so a slow node is never mistaken for a stuck one. A node is *busy*
+//! after a third of the stall limit: it neither campaigns nor accepts a transfer. At the limit it
+//! has a [`Problem`], and a leader gives way.
 
 use super::Node;
 use crate::peer::message::Condition;
@@ -12,7 +13,8 @@ use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// For this many stall limits after a problem, a node's priority does not bring leadership back to it.
+/// For this many stall limits after a problem, a node's priority does not bring leadership back to
+/// it.
 const RECOVERY_STALLS: u32 = 10;
 
 /// Measures for how long a counter has not advanced although there is work.
@@ -26,7 +28,14 @@ impl Watch {
     /// `counter` is `None` while there is no work.
     fn sample(&mut self, counter: Option<u64>, elapsed: Duration) {
         let is_stalled = counter.is_some() && counter == self.counter;
-        *self = Watch { counter, stalled: if is_stalled { self.stalled + elapsed } else { Duration::ZERO } };
+        *self = Watch {
+            counter,
+            stalled: if is_stalled {
+                self.stalled + elapsed
+            } else {
+                Duration::ZERO
+            },
+        };
     }
 }
 
@@ -72,11 +81,18 @@ struct Watches {
 
 impl Watches {
     fn slowest_core(&self) -> Duration {
-        self.cores.iter().map(|core| core.stalled).max().unwrap_or_default()
+        self.cores
+            .iter()
+            .map(|core| core.stalled)
+            .max()
+            .unwrap_or_default()
     }
 
     fn longest_stall(&self) -> Duration {
-        self.disk.stalled.max(self.slowest_core()).max(self.replay.stalled)
+        self.disk
+            .stalled
+            .max(self.slowest_core())
+            .max(self.replay.stalled)
     }
 }
 
@@ -106,42 +122,84 @@ impl Node {
     pub(super) fn supervise(&self) {
         // Time in which this thread did not run proves nothing about the others.
         let since = self.supervisor.sampled_at.replace(Some(now()));
-        self.sample_progress(since.map_or(Duration::ZERO, |since| now() - since).min(self.config.timeouts.election));
+        self.sample_progress(
+            since
+                .map_or(Duration::ZERO, |since| now() - since)
+                .min(self.config.timeouts.election),
+        );
         let problem = self.find_problem();
         match (self.supervisor.problem.replace(problem), problem) {
             (before, Some(problem)) if before != Some(problem) && problem != Problem::Learner => {
                 tracing::warn!("this node is unhealthy: {}", problem.description());
             }
-            (Some(before), None) if before != Problem::Learner => tracing::info!("this node is healthy again"),
+            (Some(before), None) if before != Problem::Learner => {
+                tracing::info!("this node is healthy again")
+            }
             _ => {}
         }
-        self.log.admit_entries_when_full(self.active_term().is_some() || self.majority_lacks_space());
+        self.log
+            .admit_entries_when_full(self.active_term().is_some() || self.majority_lacks_space());
         if self.impairment().is_some() {
             self.supervisor.impaired_at.set(Some(now()));
         }
         if self.is_undersized(self.id) {
             self.supervisor.undersized_at.set(Some(now()));
         }
-        self.supervisor.has_settled.update(|settled| settled || !self.awaits_promotion(self.id) && self.unsettled().is_none());
+        self.supervisor.has_settled.update(|settled| {
+            settled || !self.awaits_promotion(self.id) && self.unsettled().is_none()
+        });
     }
 
     fn sample_progress(&self, elapsed: Duration) {
-        let (watches, vitals) = (&mut *self.supervisor.watches.borrow_mut(), &self.shared.vitals);
-        let (applied, commit, is_elected) = (self.cores.applied(), self.log.state().commit, self.active_term().is_some());
+        let (watches, vitals) = (
+            &mut *self.supervisor.watches.borrow_mut(),
+            &self.shared.vitals,
+        );
+        let (applied, commit, is_elected) = (
+            self.cores.applied(),
+            self.log.state().commit,
+            self.active_term().is_some(),
+        );
         let is_serving = self.serving_term().is_some();
-        watches.disk.sample((self.log.unsynced_bytes() > 0).then_some(self.log.stats().syncs), elapsed);
+        watches.disk.sample(
+            (self.log.unsynced_bytes() > 0).then_some(self.log.stats().syncs),
+            elapsed,
+        );
         watches.cores.resize(vitals.cores.len(), Watch::default());
         for (watch, core) in watches.cores.iter_mut().zip(&vitals.cores) {
-            watch.sample(Some(core.progress.load(Relaxed)).filter(|&progress| progress > 0), elapsed);
+            watch.sample(
+                Some(core.progress.load(Relaxed)).filter(|&progress| progress > 0),
+                elapsed,
+            );
         }
-        let is_replaying = !is_serving && !self.cores.any(|core| core.loading) && applied < self.log.state().last_boundary();
-        watches.replay.sample(is_replaying.then_some(applied), elapsed);
-        // Until a winner serves, nothing counts as progress. A founder or an only voter may still be loading.
+        let is_replaying = !is_serving
+            && !self.cores.any(|core| core.loading)
+            && applied < self.log.state().last_boundary();
+        watches
+            .replay
+            .sample(is_replaying.then_some(applied), elapsed);
+        // Until a winner serves, nothing counts as progress. A founder or an only voter may still
+        // be loading.
         let is_starting = is_elected && self.cores.are_ready();
-        let commits = if is_serving { (!self.has_committed_everything()).then_some(commit) } else { is_starting.then_some(0) };
+        let commits = if is_serving {
+            (!self.has_committed_everything()).then_some(commit)
+        } else {
+            is_starting.then_some(0)
+        };
         watches.commit.sample(commits, elapsed);
-        watches.leaderless.sample((!is_elected && self.leader().is_none()).then_some(0), elapsed);
-        watches.lag.sample(self.applied_index(), if is_serving { Some(commit) } else { self.leader_commit() }, elapsed);
+        watches.leaderless.sample(
+            (!is_elected && self.leader().is_none()).then_some(0),
+            elapsed,
+        );
+        watches.lag.sample(
+            self.applied_index(),
+            if is_serving {
+                Some(commit)
+            } else {
+                self.leader_commit()
+            },
+            elapsed,
+        );
         let wall_ms = self.platform.wall_ms();
         let is_wrong = self.is_clock_wrong_at(wall_ms);
         watches.wrong_clock.sample(is_wrong.then_some(0), elapsed);
@@ -152,18 +210,41 @@ impl Node {
 
     /// What the leader had committed when it last answered a ping.
     fn leader_commit(&self) -> Option<u64> {
-        let leader = self.peers.observed(self.leader()?).filter(|leader| leader.has_answered)?;
-        let was_serving = leader.condition.is_none_or(|condition| condition.serving_term.is_some());
-        was_serving.then(|| leader.progress.applied_index.max(self.log.state().last_boundary()))
+        let leader = self
+            .peers
+            .observed(self.leader()?)
+            .filter(|leader| leader.has_answered)?;
+        let was_serving = leader
+            .condition
+            .is_none_or(|condition| condition.serving_term.is_some());
+        was_serving.then(|| {
+            leader
+                .progress
+                .applied_index
+                .max(self.log.state().last_boundary())
+        })
     }
 
     fn find_problem(&self) -> Option<Problem> {
-        let (watches, Supervision { stall, clock_skew, .. }) = (self.supervisor.watches.borrow(), self.supervision());
+        let (
+            watches,
+            Supervision {
+                stall, clock_skew, ..
+            },
+        ) = (self.supervisor.watches.borrow(), self.supervision());
         let is_serving = self.serving_term().is_some();
-        // If all clocks were stepped together, the next pings show it. Meanwhile a leader's cores ignore the system clock.
-        let has_wrong_clock = watches.wrong_clock.counter.is_some() && (!is_serving || watches.wrong_clock.stalled >= self.busy_limit());
-        let clock_lead_ms = self.shared.vitals.core_clock_ms().saturating_sub(self.platform.wall_ms());
-        let is_shifted = is_serving && watches.wrong_clock.counter.is_none() && Duration::from_millis(clock_lead_ms) > clock_skew;
+        // If all clocks were stepped together, the next pings show it. Meanwhile a leader's cores
+        // ignore the system clock.
+        let has_wrong_clock = watches.wrong_clock.counter.is_some()
+            && (!is_serving || watches.wrong_clock.stalled >= self.busy_limit());
+        let clock_lead_ms = self
+            .shared
+            .vitals
+            .core_clock_ms()
+            .saturating_sub(self.platform.wall_ms());
+        let is_shifted = is_serving
+            && watches.wrong_clock.counter.is_none()
+            && Duration::from_millis(clock_lead_ms) > clock_skew;
         let problems = [
             (Problem::SecondSet, self.joining.is_second_set()),
             (Problem::DiskFull, self.log.stats().disk_full),
@@ -177,22 +258,34 @@ impl Node {
             (Problem::Learner, self.awaits_promotion(self.id)),
             (Problem::Lagging, watches.lag.exceeds(stall)),
         ];
-        problems.into_iter().find_map(|(problem, is_present)| is_present.then_some(problem))
+        problems
+            .into_iter()
+            .find_map(|(problem, is_present)| is_present.then_some(problem))
     }
 
     /// Whether a member that is meant to vote does not count in every majority yet.
     fn awaits_promotion(&self, id: MemberId) -> bool {
-        let is_meant_to_vote = self.membership().nodes.get(&id).is_some_and(|info| !info.permanent_learner);
+        let is_meant_to_vote = self
+            .membership()
+            .nodes
+            .get(&id)
+            .is_some_and(|info| !info.permanent_learner);
         let committed = self.log.state().committed().membership;
-        is_meant_to_vote && !(committed.is_voter(id) && committed.voters.iter().all(|voters| voters.contains(&id)))
+        is_meant_to_vote
+            && !(committed.is_voter(id)
+                && committed.voters.iter().all(|voters| voters.contains(&id)))
     }
 
     /// A member's most serious problem, as it last reported.
     pub(super) fn problem_of(&self, id: MemberId) -> Option<Problem> {
-        let Some(observed) = self.peers.observed(id) else { return self.supervisor.problem.get().filter(|_| id == self.id) };
+        let Some(observed) = self.peers.observed(id) else {
+            return self.supervisor.problem.get().filter(|_| id == self.id);
+        };
         let reported = match observed.condition {
             _ if !observed.has_answered || !self.is_reachable(id) => None,
-            Some(condition) => condition.problem.filter(|&problem| problem != Problem::Learner),
+            Some(condition) => condition
+                .problem
+                .filter(|&problem| problem != Problem::Learner),
             None => (!observed.progress.can_lead).then_some(Problem::CannotLead),
         };
         reported.or_else(|| self.awaits_promotion(id).then_some(Problem::Learner))
@@ -200,63 +293,95 @@ impl Node {
 
     /// The problem for which this node would give way if it led.
     pub(super) fn impairment(&self) -> Option<Problem> {
-        self.supervisor.problem.get().filter(|&problem| problem.stops_writes() || problem == Problem::WrongClock)
+        self.supervisor
+            .problem
+            .get()
+            .filter(|&problem| problem.stops_writes() || problem == Problem::WrongClock)
     }
 
     fn was_impaired_within(&self, duration: Duration) -> bool {
-        self.supervisor.impaired_at.get().is_some_and(|at| now() - at < duration)
+        self.supervisor
+            .impaired_at
+            .get()
+            .is_some_and(|at| now() - at < duration)
     }
 
     /// Whether log writes complete.
     fn can_store(&self) -> bool {
-        !self.log.stats().disk_full && self.supervisor.watches.borrow().disk.stalled < self.busy_limit()
+        !self.log.stats().disk_full
+            && self.supervisor.watches.borrow().disk.stalled < self.busy_limit()
     }
 
-    /// Whether a vote would be stored in time. A full node votes only if there is no majority without it, so that reads get a leader.
+    /// Whether a vote would be stored in time. A full node votes only if there is no majority
+    /// without it, so that reads get a leader.
     pub(crate) fn can_vote(&self) -> bool {
         let has_space = !self.log.stats().disk_full || self.majority_lacks_space();
         has_space && self.supervisor.watches.borrow().disk.stalled < self.busy_limit()
     }
 
     fn is_full(&self, id: MemberId) -> bool {
-        if id == self.id { self.log.stats().disk_full } else { self.problem_of(id) == Some(Problem::DiskFull) }
+        if id == self.id {
+            self.log.stats().disk_full
+        } else {
+            self.problem_of(id) == Some(Problem::DiskFull)
+        }
     }
 
-    /// Whether every reachable majority includes a full disk. The leader then refuses writes and serves reads.
+    /// Whether every reachable majority includes a full disk. The leader then refuses writes and
+    /// serves reads.
     pub(super) fn majority_lacks_space(&self) -> bool {
         let membership = self.membership();
-        let has_full_voter = membership.voters.iter().flatten().any(|&id| self.is_full(id));
-        has_full_voter && membership.quorum(|id| (self.is_reachable(id) && !self.is_full(id)).into()) == 0
+        let has_full_voter = membership
+            .voters
+            .iter()
+            .flatten()
+            .any(|&id| self.is_full(id));
+        has_full_voter
+            && membership.quorum(|id| (self.is_reachable(id) && !self.is_full(id)).into()) == 0
     }
 
-    /// Whether full disks are all that is wrong with this node, and no other node would serve clients better.
+    /// Whether full disks are all that is wrong with this node, and no other node would serve
+    /// clients better.
     fn serves_reads_while_full(&self) -> bool {
         let watches = self.supervisor.watches.borrow();
         let stall = self.supervision().stall;
-        self.majority_lacks_space() && watches.slowest_core().max(watches.replay.stalled) < stall && !watches.lag.exceeds(stall)
+        self.majority_lacks_space()
+            && watches.slowest_core().max(watches.replay.stalled) < stall
+            && !watches.lag.exceeds(stall)
     }
 
     /// Whether this node could serve right after an election.
     pub(crate) fn can_lead(&self) -> bool {
         let watches = self.supervisor.watches.borrow();
-        self.can_win() && self.can_store() && watches.longest_stall() < self.busy_limit() && watches.wrong_clock.counter.is_none()
+        self.can_win()
+            && self.can_store()
+            && watches.longest_stall() < self.busy_limit()
+            && watches.wrong_clock.counter.is_none()
     }
 
-    /// An unfit node campaigns as a last resort, because it may have entries that the others lack. If it wins, it replicates them
-    /// and gives way.
+    /// An unfit node campaigns as a last resort, because it may have entries that the others lack.
+    /// If it wins, it replicates them and gives way.
     pub(super) fn may_campaign(&self) -> bool {
-        let is_last_resort = self.supervisor.watches.borrow().leaderless.stalled >= self.call_timeout();
-        let is_fit = self.can_lead() && !self.was_impaired_within(self.call_timeout() * 2) && self.larger_successor(self.id).is_none();
+        let is_last_resort =
+            self.supervisor.watches.borrow().leaderless.stalled >= self.call_timeout();
+        let is_fit = self.can_lead()
+            && !self.was_impaired_within(self.call_timeout() * 2)
+            && self.larger_successor(self.id).is_none();
         is_fit || self.can_win() && is_last_resort
     }
 
     pub(crate) fn condition(&self) -> Condition {
-        let unfit_at = self.supervisor.impaired_at.get().max(self.supervisor.undersized_at.get());
+        let unfit_at = self
+            .supervisor
+            .impaired_at
+            .get()
+            .max(self.supervisor.undersized_at.get());
         Condition {
             problem: self.supervisor.problem.get(),
             stalled_ms: self.supervisor.watches.borrow().longest_stall().as_millis() as u64,
             can_store: self.can_store(),
-            is_recovering: unfit_at.is_some_and(|at| now() - at < self.supervision().stall * RECOVERY_STALLS),
+            is_recovering: unfit_at
+                .is_some_and(|at| now() - at < self.supervision().stall * RECOVERY_STALLS),
             serving_term: self.serving_term(),
             wall_ms: self.platform.wall_ms(),
         }
@@ -264,16 +389,25 @@ impl Node {
 
     /// Whether a member acknowledges entries, as far as this node knows.
     pub(super) fn is_storing(&self, id: MemberId) -> bool {
-        let Some(observed) = self.peers.observed(id) else { return id == self.id && self.can_store() };
-        let can_store = observed.condition.map_or(observed.progress.can_lead, |condition| condition.can_store);
+        let Some(observed) = self.peers.observed(id) else {
+            return id == self.id && self.can_store();
+        };
+        let can_store = observed
+            .condition
+            .map_or(observed.progress.can_lead, |condition| condition.can_store);
         observed.has_answered && self.is_reachable(id) && can_store
     }
 
     /// Why it is not safe to restart another member.
     pub(super) fn not_ready(&self) -> Option<&'static str> {
-        let is_tolerated = |problem| problem == Problem::ShiftedClock || problem == Problem::DiskFull && self.serves_reads_while_full();
+        let is_tolerated = |problem| {
+            problem == Problem::ShiftedClock
+                || problem == Problem::DiskFull && self.serves_reads_while_full()
+        };
         match self.supervisor.problem.get() {
-            _ if matches!(self.own_role(), Role::Joining | Role::Removed) => Some("this node is not a member of the replica set"),
+            _ if matches!(self.own_role(), Role::Joining | Role::Removed) => {
+                Some("this node is not a member of the replica set")
+            }
             Some(problem) if !is_tolerated(problem) => Some(problem.description()),
             _ if self.leader().is_none() => Some("the replica set has no reachable leader"),
             _ if self.supervisor.has_settled.get() => None,
@@ -281,18 +415,31 @@ impl Node {
         }
     }
 
-    /// What a node that has just started waits for. Later, the failure of another member must not take it out of service.
+    /// What a node that has just started waits for. Later, the failure of another member must not
+    /// take it out of service.
     fn unsettled(&self) -> Option<&'static str> {
         let membership = self.log.state().committed().membership;
         let lag = &self.supervisor.watches.borrow().lag;
-        if self.leader().is_none() || lag.last.is_none() || lag.exceeds(self.busy_limit()) || !membership.nodes.contains_key(&self.id) {
+        if self.leader().is_none()
+            || lag.last.is_none()
+            || lag.exceeds(self.busy_limit())
+            || !membership.nodes.contains_key(&self.id)
+        {
             return Some(Problem::Lagging.description());
         }
-        let [voters] = &membership.voters[..] else { return Some("a membership change is in progress") };
+        let [voters] = &membership.voters[..] else {
+            return Some("a membership change is in progress");
+        };
         let counts_full = self.majority_lacks_space();
-        let storing = voters.iter().filter(|&&id| self.is_storing(id) || counts_full && self.is_full(id)).count();
-        let is_exposed = voters.contains(&self.id) && voters.len() >= 3 && storing <= voters.len() / 2 + 1;
-        is_exposed.then_some("restarting another voter would cost the majority; restore or remove the failed members")
+        let storing = voters
+            .iter()
+            .filter(|&&id| self.is_storing(id) || counts_full && self.is_full(id))
+            .count();
+        let is_exposed =
+            voters.contains(&self.id) && voters.len() >= 3 && storing <= voters.len() / 2 + 1;
+        is_exposed.then_some(
+            "restarting another voter would cost the majority; restore or remove the failed members"
+        )
     }
 }
 
@@ -305,7 +452,16 @@ mod tests {
     #[test]
     fn only_work_without_progress_is_a_stall() {
         let mut watch = Watch::default();
-        let samples = [(None, 0), (None, 0), (Some(1), 0), (Some(1), 1), (Some(1), 2), (Some(2), 0), (Some(2), 1), (None, 0)];
+        let samples = [
+            (None, 0),
+            (None, 0),
+            (Some(1), 0),
+            (Some(1), 1),
+            (Some(1), 2),
+            (Some(2), 0),
+            (Some(2), 1),
+            (None, 0),
+        ];
         for (counter, stalled_s) in samples {
             watch.sample(counter, SECOND);
             assert_eq!(watch.stalled.as_secs(), stalled_s, "{counter:?}");
@@ -321,7 +477,10 @@ mod tests {
         }
         assert!(lag.last.is_none() && lag.exceeds(3 * SECOND));
         lag.sample(100, Some(400), SECOND);
-        assert_eq!((lag.last, lag.target), (Some(5 * SECOND), Some((400, Duration::ZERO))));
+        assert_eq!(
+            (lag.last, lag.target),
+            (Some(5 * SECOND), Some((400, Duration::ZERO)))
+        );
         lag.sample(400, Some(450), SECOND);
         assert!(!lag.exceeds(SECOND));
         lag.sample(400, None, SECOND);

@@ -1,7 +1,8 @@
-//! The periodic tick, from which all periodic work runs, so that an idle node wakes as rarely as possible.
+//! The periodic tick, from which all periodic work runs, so that an idle node wakes as rarely as
+//! possible.
 //!
-//! A leader's tick sends the heartbeats, and a follower's runs when one arrives. openraft's own timer, which is five times as fast,
-//! only runs while an election may be due.
+//! A leader's tick sends the heartbeats, and a follower's runs when one arrives. openraft's own
+//! timer, which is five times as fast, only runs while an election may be due.
 
 use super::Node;
 use crate::Error;
@@ -20,7 +21,12 @@ pub(super) struct Ticker {
 
 impl Ticker {
     pub(super) fn new() -> Ticker {
-        Ticker { count: Cell::new(0), last: Cell::new(now()), is_due: Cell::new(false), due: Signal::default() }
+        Ticker {
+            count: Cell::new(0),
+            last: Cell::new(now()),
+            is_due: Cell::new(false),
+            due: Signal::default(),
+        }
     }
 }
 
@@ -30,8 +36,10 @@ impl Node {
         loop {
             self.ticker.last.set(now());
             self.ticker.is_due.set(false);
-            let (is_leading, is_following) =
-                (self.active_term().is_some(), self.has_heard_leader_within(self.config.timeouts.election / 2));
+            let (is_leading, is_following) = (
+                self.active_term().is_some(),
+                self.has_heard_leader_within(self.config.timeouts.election / 2),
+            );
             self.supervise();
             if let Some(raft) = self.raft.get() {
                 raft.check()?;
@@ -50,10 +58,22 @@ impl Node {
                 written_at = now();
             }
             if is_following {
-                timeout(self.idle_interval() * 3 / 2, self.ticker.due.wait_until(|| self.ticker.is_due.get())).await;
+                timeout(
+                    self.idle_interval() * 3 / 2,
+                    self.ticker.due.wait_until(|| self.ticker.is_due.get()),
+                )
+                .await;
             } else {
                 let is_idle = is_leading && now() - written_at > self.call_timeout();
-                sleep_until(self.ticker.last.get() + if is_idle { self.idle_interval() } else { self.config.timeouts.heartbeat }).await;
+                sleep_until(
+                    self.ticker.last.get()
+                        + if is_idle {
+                            self.idle_interval()
+                        } else {
+                            self.config.timeouts.heartbeat
+                        },
+                )
+                .await;
             }
         }
     }
@@ -61,10 +81,13 @@ impl Node {
     /// The interval between heartbeats while nothing is written.
     fn idle_interval(&self) -> Duration {
         let timeouts = self.config.timeouts;
-        (timeouts.election / 3).min(timeouts.suspect / 4).clamp(timeouts.heartbeat, timeouts.heartbeat * 3)
+        (timeouts.election / 3)
+            .min(timeouts.suspect / 4)
+            .clamp(timeouts.heartbeat, timeouts.heartbeat * 3)
     }
 
-    /// Runs a follower's tick now if it is nearly due, because a message has woken the thread anyway.
+    /// Runs a follower's tick now if it is nearly due, because a message has woken the thread
+    /// anyway.
     pub(super) fn tick_with_leader(&self) {
         if now() - self.ticker.last.get() >= self.config.timeouts.heartbeat * 3 / 4 {
             self.ticker.is_due.set(true);
@@ -74,12 +97,16 @@ impl Node {
 
     pub(crate) async fn next_tick(&self) {
         let count = self.ticker.count.get();
-        self.ticked.wait_until(|| self.ticker.count.get() > count).await;
+        self.ticked
+            .wait_until(|| self.ticker.count.get() > count)
+            .await;
     }
 
     /// Sleeps for about `duration`, until a tick.
     pub(crate) async fn pause(&self, duration: Duration) {
         let deadline = now() + duration - self.config.timeouts.heartbeat / 2;
-        self.ticked.wait_until(|| self.ticker.last.get() >= deadline).await;
+        self.ticked
+            .wait_until(|| self.ticker.last.get() >= deadline)
+            .await;
     }
 }

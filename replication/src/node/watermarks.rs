@@ -1,7 +1,8 @@
-//! How far the other members and groups are known to have come. A node that returns with less runs on an older copy of its directory.
+//! How far the other members and groups are known to have come. A node that returns with less runs
+//! on an older copy of its directory.
 //!
-//! The watermarks are saved in the background, in `raft/watermarks`. An outdated file proves less, but nothing false, so no reply
-//! waits for it and a damaged one is ignored.
+//! The watermarks are saved in the background, in `raft/watermarks`. An outdated file proves less,
+//! but nothing false, so no reply waits for it and a damaged one is ignored.
 
 use super::Node;
 use crate::encoding::Encoding;
@@ -42,13 +43,21 @@ impl Marks {
     fn to_file(&self, align_bytes: usize) -> Vec<u8> {
         let message = self.encode(Vec::new());
         let length = MAGIC.len() + size_of::<u32>() + message.len();
-        let body = [vec![0; length.next_multiple_of(align_bytes) - length], message].concat();
+        let body = [
+            vec![0; length.next_multiple_of(align_bytes) - length],
+            message,
+        ]
+        .concat();
         [MAGIC, &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
     }
 
     fn from_file(bytes: &[u8]) -> Option<Marks> {
         let (checksum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
-        if crc32c::crc32c(body) == u32::from_le_bytes(*checksum) { Marks::decode(body) } else { None }
+        if crc32c::crc32c(body) == u32::from_le_bytes(*checksum) {
+            Marks::decode(body)
+        } else {
+            None
+        }
     }
 }
 
@@ -67,7 +76,11 @@ impl Watermarks {
 
     /// Whether a member of another group last reported from another address than this one.
     pub(crate) fn places_elsewhere(&self, id: MemberId, address: &str) -> bool {
-        self.0.borrow().groups.values().any(|commit| commit.reporter == id && commit.reporter_address != address)
+        self.0
+            .borrow()
+            .groups
+            .values()
+            .any(|commit| commit.reporter == id && commit.reporter_address != address)
     }
 }
 
@@ -77,7 +90,9 @@ impl Node {
         let mut marks = self.watermarks.0.borrow_mut();
         marks.cluster = self.cluster();
         if marks.members.len() >= 2 * MEMBERS_MAX {
-            marks.members.retain(|id, _| self.membership().nodes.contains_key(id));
+            marks
+                .members
+                .retain(|id, _| self.membership().nodes.contains_key(id));
         }
         let mark = marks.members.entry(id).or_default();
         *mark = index.max(*mark);
@@ -88,7 +103,10 @@ impl Node {
         if groups.len() >= GROUPS_MAX {
             groups.retain(|&number, _| self.groups.contains(GroupId(number)));
         }
-        if groups.get(&group.0).is_none_or(|known| known.cluster != commit.cluster || known.index < commit.index) {
+        if groups
+            .get(&group.0)
+            .is_none_or(|known| known.cluster != commit.cluster || known.index < commit.index)
+        {
             groups.insert(group.0, commit);
         }
     }
@@ -111,7 +129,8 @@ impl Node {
         let path = self.config.dir.join(LOG_DIR).join(FILE_NAME);
         let (file, length) = self.platform.disk().open(&path).await?;
         let bytes = file.read(0, length.min(FILE_BYTES_MAX) as usize).await?;
-        Marks::from_file(&bytes).ok_or_else(|| io::Error::other("the file is damaged, or from a newer release"))
+        Marks::from_file(&bytes)
+            .ok_or_else(|| io::Error::other("the file is damaged, or from a newer release"))
     }
 
     pub(super) async fn save_watermarks(self: Rc<Self>) {
@@ -126,7 +145,9 @@ impl Node {
             let written = self.write_watermarks(&marks).await;
             match &written {
                 Ok(()) => saved = marks,
-                Err(error) if !has_failed => tracing::warn!("cannot write {LOG_DIR}/{FILE_NAME}: {error}"),
+                Err(error) if !has_failed => {
+                    tracing::warn!("cannot write {LOG_DIR}/{FILE_NAME}: {error}")
+                }
                 Err(_) => {}
             }
             has_failed = written.is_err();
@@ -140,7 +161,8 @@ impl Node {
         // If a leftover file cannot be removed, creation reports it.
         let _ = disk.remove(&temporary).await;
         let file = disk.create(&temporary, 0).await?;
-        file.write(0, marks.to_file(file.alignment() as usize)).await?;
+        file.write(0, marks.to_file(file.alignment() as usize))
+            .await?;
         file.sync().await?;
         disk.rename(&temporary, &dir.join(FILE_NAME)).await?;
         disk.sync_dir(&dir).await
@@ -153,8 +175,18 @@ mod tests {
 
     #[test]
     fn a_damaged_or_truncated_file_is_refused() {
-        let commit = Commit { cluster: [2; 32], term: 3, index: 4, reporter: MemberId(5), reporter_address: "east.example:7379".into() };
-        let marks = Marks { cluster: Some([1; 32]), members: [(MemberId(6), 7)].into(), groups: [(1, commit)].into() };
+        let commit = Commit {
+            cluster: [2; 32],
+            term: 3,
+            index: 4,
+            reporter: MemberId(5),
+            reporter_address: "east.example:7379".into(),
+        };
+        let marks = Marks {
+            cluster: Some([1; 32]),
+            members: [(MemberId(6), 7)].into(),
+            groups: [(1, commit)].into(),
+        };
         let file = marks.to_file(512);
         assert_eq!(Marks::from_file(&file), Some(marks));
         for bit in 0..file.len() * 8 {

@@ -26,10 +26,14 @@ impl BroadcastQueue {
 
     /// Waits for a message, and takes messages until they add up to `bytes_min`.
     pub(crate) async fn next_batch(&self, bytes_min: usize) -> Vec<Rc<Vec<u8>>> {
-        self.queued.wait_until(|| !self.messages.borrow().is_empty()).await;
+        self.queued
+            .wait_until(|| !self.messages.borrow().is_empty())
+            .await;
         let (mut messages, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_min {
-            let Some(message) = self.messages.borrow_mut().pop_front() else { break };
+            let Some(message) = self.messages.borrow_mut().pop_front() else {
+                break;
+            };
             self.budget.release(&message);
             bytes += message.len() + size_of::<Vec<u8>>();
             messages.push(message);

@@ -1,6 +1,8 @@
-//! What a node sends in the handshake, so that the receiver can find out whether its data directory is a copy.
+//! What a node sends in the handshake, so that the receiver can find out whether its data directory
+//! is a copy.
 //!
-//! It follows the offer of compression, where older releases ignore it: `FE`, `CWSEEN`, a 32-bit length and an rkyv message.
+//! It follows the offer of compression, where older releases ignore it: `FE`, `CWSEEN`, a 32-bit
+//! length and an rkyv message.
 
 use crate::MemberId;
 use crate::encoding::Encoding;
@@ -16,7 +18,8 @@ pub(crate) struct Evidence {
     pub(crate) run_id: u64,
     /// The sender's replica set.
     pub(crate) cluster: Option<ClusterId>,
-    /// For a member, that of the sender's replica set. For another group, those of all the groups that the sender watches.
+    /// For a member, that of the sender's replica set. For another group, those of all the groups
+    /// that the sender watches.
     pub(crate) commits: Vec<Commit>,
     /// Only for a member.
     pub(crate) sighting: Option<Sighting>,
@@ -24,7 +27,8 @@ pub(crate) struct Evidence {
     pub(crate) leaderless_tail: Option<Position>,
 }
 
-/// A replica set had committed `index` by `term`. This stays true, because forced recovery changes the cluster ID.
+/// A replica set had committed `index` by `term`. This stays true, because forced recovery changes
+/// the cluster ID.
 #[derive(Clone, Debug, PartialEq, Archive, Serialize, Deserialize)]
 pub(crate) struct Commit {
     pub(crate) cluster: ClusterId,

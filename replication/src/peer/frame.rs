@@ -1,7 +1,8 @@
 //! Frames: `length u32 | body | trailer`, where the length counts the body and the trailer.
 //!
-//! Without a shared secret, the trailer is a CRC-32C. With one, the body is encrypted with AES-256-GCM, the trailer is the tag, and
-//! the nonce counts the frames in that direction. Between regions, [`compression`] comes first.
+//! Without a shared secret, the trailer is a CRC-32C. With one, the body is encrypted with
+//! AES-256-GCM, the trailer is the tag, and the nonce counts the frames in that direction. Between
+//! regions, [`compression`] comes first.
 
 use super::{PeerError, compression};
 use crate::encoding::Encoding;
@@ -28,9 +29,18 @@ pub(super) struct Cipher {
 impl Cipher {
     /// `greetings` has both sides' random challenges, so a recorded connection cannot be replayed.
     pub(super) fn new(secret: &[u8], greetings: &[u8], from_client: bool) -> Cipher {
-        let (extracted, label) = (hkdf::Salt::new(hkdf::HKDF_SHA256, greetings).extract(secret), [u8::from(from_client)]);
-        let key = extracted.expand(&[&label], &AES_256_GCM).expect("one key is within HKDF's output limit").into();
-        Cipher { key: Box::new(LessSafeKey::new(key)), frames: 0 }
+        let (extracted, label) = (
+            hkdf::Salt::new(hkdf::HKDF_SHA256, greetings).extract(secret),
+            [u8::from(from_client)],
+        );
+        let key = extracted
+            .expand(&[&label], &AES_256_GCM)
+            .expect("one key is within HKDF's output limit")
+            .into();
+        Cipher {
+            key: Box::new(LessSafeKey::new(key)),
+            frames: 0,
+        }
     }
 
     fn next_nonce(&mut self) -> Nonce {
@@ -63,14 +73,27 @@ impl Reader {
         }
         let body_bytes = if let Some(cipher) = &mut self.cipher {
             let nonce = cipher.next_nonce();
-            cipher.key.open_in_place(nonce, Aad::empty(), &mut frame).map_err(|_| PeerError::Authentication)?.len()
+            cipher
+                .key
+                .open_in_place(nonce, Aad::empty(), &mut frame)
+                .map_err(|_| PeerError::Authentication)?
+                .len()
         } else {
-            let checked = frame.split_last_chunk().filter(|(body, crc)| crc32c::crc32c(body).to_le_bytes() == **crc);
-            checked.ok_or(PeerError::Malformed("checksum mismatch"))?.0.len()
+            let checked = frame
+                .split_last_chunk()
+                .filter(|(body, crc)| crc32c::crc32c(body).to_le_bytes() == **crc);
+            checked
+                .ok_or(PeerError::Malformed("checksum mismatch"))?
+                .0
+                .len()
         };
         frame.truncate(body_bytes);
         self.bytes_max = self.bytes_max.max(FRAME_BYTES_MAX);
-        if self.is_between_regions { compression::decode(frame) } else { Ok(frame) }
+        if self.is_between_regions {
+            compression::decode(frame)
+        } else {
+            Ok(frame)
+        }
     }
 
     pub(crate) async fn receive<T: Encoding>(&mut self) -> Result<T, PeerError> {
@@ -82,7 +105,8 @@ pub(crate) struct Writer {
     socket: WriteHalf<Box<dyn Socket>>,
     cipher: Option<Cipher>,
     is_between_regions: bool,
-    /// A tunnel's requests hold passwords beside clients' data, so their compressed length could reveal a password.
+    /// A tunnel's requests hold passwords beside clients' data, so their compressed length could
+    /// reveal a password.
     pub(crate) sends_credentials: bool,
 }
 
@@ -94,8 +118,10 @@ impl Writer {
         }
         if let Some(cipher) = &mut self.cipher {
             let nonce = cipher.next_nonce();
-            let tag =
-                cipher.key.seal_in_place_separate_tag(nonce, Aad::empty(), &mut frame[4..]).expect("a frame is within AES-GCM's limit");
+            let tag = cipher
+                .key
+                .seal_in_place_separate_tag(nonce, Aad::empty(), &mut frame[4..])
+                .expect("a frame is within AES-GCM's limit");
             frame.extend_from_slice(tag.as_ref());
         } else {
             frame.extend(crc32c::crc32c(&frame[4..]).to_le_bytes());
@@ -122,7 +148,8 @@ impl Writer {
         self.finish(message.encode(Writer::buffer(0))).await
     }
 
-    /// Makes the peer report an authentication failure, without sending anything that depends on the secret.
+    /// Makes the peer report an authentication failure, without sending anything that depends on
+    /// the secret.
     pub(super) async fn reject(&mut self) {
         self.cipher = None;
         let _ = self.send_bytes(&[]).await;
@@ -132,7 +159,8 @@ impl Writer {
 pub(crate) struct Connection {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
-    /// The highest feature level of the other node. A message of a higher level must not be sent to it.
+    /// The highest feature level of the other node. A message of a higher level must not be sent to
+    /// it.
     pub(crate) level: FeatureLevel,
     /// The replica set and ID of the node that was dialed, if it stated both.
     pub(crate) peer: Option<(ClusterId, MemberId)>,
@@ -141,7 +169,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(socket: Box<dyn Socket>, incoming: Option<Cipher>, outgoing: Option<Cipher>) -> Connection {
+    pub(super) fn new(
+        socket: Box<dyn Socket>,
+        incoming: Option<Cipher>,
+        outgoing: Option<Cipher>,
+    ) -> Connection {
         let (read, write) = tokio::io::split(socket);
         let reader = Reader {
             socket: BufReader::with_capacity(16 << 10, read),
@@ -149,13 +181,27 @@ impl Connection {
             bytes_max: FIRST_FRAME_BYTES_MAX,
             is_between_regions: false,
         };
-        let writer = Writer { socket: write, cipher: outgoing, is_between_regions: false, sends_credentials: false };
-        Connection { reader, writer, level: FeatureLevel::OLDEST, peer: None, is_peer_joining: false }
+        let writer = Writer {
+            socket: write,
+            cipher: outgoing,
+            is_between_regions: false,
+            sends_credentials: false,
+        };
+        Connection {
+            reader,
+            writer,
+            level: FeatureLevel::OLDEST,
+            peer: None,
+            is_peer_joining: false,
+        }
     }
 
     /// Applies the handshake's agreement on compression to all later frames.
     pub(crate) fn set_between_regions(&mut self, is_agreed: bool) {
-        (self.reader.is_between_regions, self.writer.is_between_regions) = (is_agreed, is_agreed);
+        (
+            self.reader.is_between_regions,
+            self.writer.is_between_regions,
+        ) = (is_agreed, is_agreed);
     }
 
     /// Raises the frame limit of an authenticated connection to that of calls between groups.
@@ -164,7 +210,10 @@ impl Connection {
         self
     }
 
-    pub(crate) async fn call<T: Encoding>(&mut self, message: &impl Encoding) -> Result<T, PeerError> {
+    pub(crate) async fn call<T: Encoding>(
+        &mut self,
+        message: &impl Encoding,
+    ) -> Result<T, PeerError> {
         self.writer.send(message).await?;
         self.reader.receive().await
     }

@@ -1,8 +1,9 @@
 //! Connection setup.
 //!
-//! Both sides send a plaintext greeting: `CWPEER | version u8 | flags u8 | 32 random bytes`. The flags only let a mismatch be
-//! reported by name; nothing is negotiated. TLS follows if it is configured, then a [`Hello`] and its answer, each with the sender's
-//! [`Levels`], its offer of [`compression`] and its [`Evidence`].
+//! Both sides send a plaintext greeting: `CWPEER | version u8 | flags u8 | 32 random bytes`. The
+//! flags only let a mismatch be reported by name; nothing is negotiated. TLS follows if it is
+//! configured, then a [`Hello`] and its answer, each with the sender's [`Levels`], its offer of
+//! [`compression`] and its [`Evidence`].
 
 use super::evidence::Evidence;
 use super::frame::{Cipher, Connection};
@@ -37,8 +38,13 @@ struct Received<T> {
 }
 
 /// `server` is the `HOST:PORT` that the certificate must match, or `None` on the accepting side.
-async fn secure(config: &Config, mut socket: Box<dyn Socket>, server: Option<&str>) -> Result<Connection, PeerError> {
-    let flags = config.tls.as_ref().map_or(0, |_| FLAG_TLS) | config.secret.as_ref().map_or(0, |_| FLAG_SECRET);
+async fn secure(
+    config: &Config,
+    mut socket: Box<dyn Socket>,
+    server: Option<&str>,
+) -> Result<Connection, PeerError> {
+    let flags = config.tls.as_ref().map_or(0, |_| FLAG_TLS)
+        | config.secret.as_ref().map_or(0, |_| FLAG_SECRET);
     let ours = [&MAGIC[..], &[VERSION, flags], &random_bytes(random)].concat();
     socket.write_all(&ours).await?;
     let mut theirs = vec![0; ours.len()];
@@ -57,21 +63,47 @@ async fn secure(config: &Config, mut socket: Box<dyn Socket>, server: Option<&st
     let socket: Box<dyn Socket> = match (&config.tls, server) {
         (None, _) => socket,
         (Some(tls), Some(address)) => {
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+            let host = address
+                .rsplit_once(':')
+                .map_or(address, |(host, _)| host)
+                .trim_matches(['[', ']']);
             let host = socket_path(address).map_or(host, |_| "localhost");
-            let name = ServerName::try_from(host.to_owned()).map_err(|error| PeerError::Tls(error.to_string()))?;
-            Box::new(TlsConnector::from(tls.client()).connect(name, socket).await?)
+            let name = ServerName::try_from(host.to_owned())
+                .map_err(|error| PeerError::Tls(error.to_string()))?;
+            Box::new(
+                TlsConnector::from(tls.client())
+                    .connect(name, socket)
+                    .await?,
+            )
         }
         (Some(tls), None) => {
             let stream = TlsAcceptor::from(tls.server()).accept(socket).await?;
-            stream.get_ref().1.peer_certificates().ok_or_else(|| PeerError::Tls("the peer sent no certificate".into()))?;
+            stream
+                .get_ref()
+                .1
+                .peer_certificates()
+                .ok_or_else(|| PeerError::Tls("the peer sent no certificate".into()))?;
             Box::new(stream)
         }
     };
     let is_client = server.is_some();
-    let greetings = if is_client { [ours, theirs] } else { [theirs, ours] }.concat();
-    let cipher = |from_client| config.secret.as_ref().map(|secret| Cipher::new(secret, &greetings, from_client));
-    Ok(Connection::new(socket, cipher(!is_client), cipher(is_client)))
+    let greetings = if is_client {
+        [ours, theirs]
+    } else {
+        [theirs, ours]
+    }
+    .concat();
+    let cipher = |from_client| {
+        config
+            .secret
+            .as_ref()
+            .map(|secret| Cipher::new(secret, &greetings, from_client))
+    };
+    Ok(Connection::new(
+        socket,
+        cipher(!is_client),
+        cipher(is_client),
+    ))
 }
 
 /// Connects to `address`, whose certificate must match `name`.
@@ -82,7 +114,9 @@ pub(crate) async fn dial(
     to: Option<MemberId>,
     purpose: Purpose,
 ) -> Result<(Connection, Welcome), PeerError> {
-    node.changed.wait_until(|| !node.is_looking_for_original()).await;
+    node.changed
+        .wait_until(|| !node.is_looking_for_original())
+        .await;
     node.may_connect().map_err(PeerError::Refused)?;
     let (mut connection, answer) = send_hello(node, address, name, to, purpose).await?;
     let cluster = answer.evidence.cluster;
@@ -103,9 +137,13 @@ pub(crate) async fn dial(
 
 /// Whether another process at `address` has this node's ID.
 pub(crate) async fn has_same_id(node: &Node, address: &str) -> bool {
-    // With this purpose, every release answers without learning the caller's address, even after the caller's forced recovery.
-    let Ok((_, answer)) = send_hello(node, address, address, None, Purpose::Groups).await else { return false };
-    answer.evidence.run_id != node.run_id() && answer.message.is_ok_and(|welcome| welcome.id == node.id)
+    // With this purpose, every release answers without learning the caller's address, even after
+    // the caller's forced recovery.
+    let Ok((_, answer)) = send_hello(node, address, address, None, Purpose::Groups).await else {
+        return false;
+    };
+    answer.evidence.run_id != node.run_id()
+        && answer.message.is_ok_and(|welcome| welcome.id == node.id)
 }
 
 async fn send_hello(
@@ -120,29 +158,70 @@ async fn send_hello(
         if resolved.is_empty() {
             return Err(PeerError::Io("the name has no address".into()));
         }
-        let (socket, _) = select_ok(resolved.iter().take(ADDRESSES_MAX).map(|address| node.platform.connect(address))).await?;
+        let (socket, _) = select_ok(
+            resolved
+                .iter()
+                .take(ADDRESSES_MAX)
+                .map(|address| node.platform.connect(address)),
+        )
+        .await?;
         let mut connection = secure(&node.config, socket, Some(name)).await?;
-        let (cluster_name, address) = (node.config.cluster_name.clone(), node.config.node.peer_address.clone());
-        let hello = Hello { cluster_name, cluster: node.cluster(), from: node.id, address, to, purpose };
-        send(node, &mut connection, &node.evidence_for(purpose, to), &hello).await?;
+        let (cluster_name, address) = (
+            node.config.cluster_name.clone(),
+            node.config.node.peer_address.clone(),
+        );
+        let hello = Hello {
+            cluster_name,
+            cluster: node.cluster(),
+            from: node.id,
+            address,
+            to,
+            purpose,
+        };
+        send(
+            node,
+            &mut connection,
+            &node.evidence_for(purpose, to),
+            &hello,
+        )
+        .await?;
         let answer = receive(node, &mut connection).await?;
         Ok((connection, answer))
     };
     within(node.call_timeout(), Box::pin(connect)).await
 }
 
-pub(crate) async fn dial_member(node: &Node, id: MemberId, purpose: Purpose) -> Result<(Connection, Welcome), PeerError> {
-    let address = node.address_of(id).ok_or_else(|| PeerError::Refused(format!("{id} is not a member")))?;
+pub(crate) async fn dial_member(
+    node: &Node,
+    id: MemberId,
+    purpose: Purpose,
+) -> Result<(Connection, Welcome), PeerError> {
+    let address = node
+        .address_of(id)
+        .ok_or_else(|| PeerError::Refused(format!("{id} is not a member")))?;
     dial(node, &address, &address, Some(id), purpose).await
 }
 
-async fn send(node: &Node, connection: &mut Connection, evidence: &Evidence, message: &impl Encoding) -> Result<(), PeerError> {
+async fn send(
+    node: &Node,
+    connection: &mut Connection,
+    evidence: &Evidence,
+    message: &impl Encoding,
+) -> Result<(), PeerError> {
     let levels = Levels::starting_at(node.feature_level());
-    let prefix = [levels.prefix(), compression::offer(node.config.node.region()), evidence.prefix()].concat();
+    let prefix = [
+        levels.prefix(),
+        compression::offer(node.config.node.region()),
+        evidence.prefix(),
+    ]
+    .concat();
     connection.writer.send_bytes(&message.encode(prefix)).await
 }
 
-async fn receive<T: Encoding>(node: &Node, connection: &mut Connection) -> Result<Received<T>, PeerError> {
+async fn receive<T: Encoding>(
+    node: &Node,
+    connection: &mut Connection,
+) -> Result<Received<T>, PeerError> {
     let frame = connection.reader.receive_bytes().await?;
     let levels = Levels::of_frame(&frame);
     connection.level = levels.highest;
@@ -150,7 +229,8 @@ async fn receive<T: Encoding>(node: &Node, connection: &mut Connection) -> Resul
         message: T::decode(&frame).ok_or(PeerError::Malformed("invalid message"))?,
         levels,
         compresses: compression::is_agreed(node.config.node.region(), Levels::rest(&frame)),
-        evidence: Evidence::parse(compression::after_offer(Levels::rest(&frame))).unwrap_or_default(),
+        evidence: Evidence::parse(compression::after_offer(Levels::rest(&frame)))
+            .unwrap_or_default(),
     })
 }
 
@@ -166,40 +246,71 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
         return Ok(());
     }
     if hello.cluster_name != *name {
-        return Err(format!("wrong cluster name: {address} is in {name:?}, not {:?}", hello.cluster_name));
+        return Err(format!(
+            "wrong cluster name: {address} is in {name:?}, not {:?}",
+            hello.cluster_name
+        ));
     }
     if hello.purpose == Purpose::Groups && hello.to.is_none() {
         // Each call names the cluster and group that it is for.
         return Ok(());
     }
-    if let Some(cluster) = hello.cluster.filter(|_| hello.to.is_some_and(|to| to != node.id)) {
+    if let Some(cluster) = hello
+        .cluster
+        .filter(|_| hello.to.is_some_and(|to| to != node.id))
+    {
         node.note_former_peer(cluster, &hello.address);
     }
-    if let Some((ours, theirs)) = node.cluster().zip(hello.cluster).filter(|(ours, theirs)| ours != theirs) {
-        let advice = "a node needs an empty directory to join another replica set, or to rejoin after a forced recovery";
-        return Err(format!("wrong cluster ID: {address} is in {}, not {}; {advice}", display_cluster(&ours), display_cluster(&theirs)));
+    if let Some((ours, theirs)) = node
+        .cluster()
+        .zip(hello.cluster)
+        .filter(|(ours, theirs)| ours != theirs)
+    {
+        let advice = "a node needs an empty directory to join another replica set, or to rejoin \
+            after a forced recovery";
+        return Err(format!(
+            "wrong cluster ID: {address} is in {}, not {}; {advice}",
+            display_cluster(&ours),
+            display_cluster(&theirs)
+        ));
     }
     match hello.to {
         // The other groups may not have the address of the node that would found the replica set.
-        None if hello.purpose == Purpose::Calls && hello.cluster.is_none() => node.check_not_lost_group(),
+        None if hello.purpose == Purpose::Calls && hello.cluster.is_none() => {
+            node.check_not_lost_group()
+        }
         None if hello.purpose == Purpose::Calls => Ok(()),
-        Some(to) if to != node.id => Err(format!("wrong node ID: {address} is {}, not {to}; it was wiped or replaced", node.id)),
-        Some(_) if node.standing() == Standing::HasData => Err(format!("{address} has standalone data and cannot join a replica set")),
+        Some(to) if to != node.id => Err(format!(
+            "wrong node ID: {address} is {}, not {to}; it was wiped or replaced",
+            node.id
+        )),
+        Some(_) if node.standing() == Standing::HasData => Err(format!(
+            "{address} has standalone data and cannot join a replica set"
+        )),
         Some(_) if hello.cluster.is_some() && hello.from != node.id => Ok(()),
         _ => Err("only another member may open this kind of connection".into()),
     }
 }
 
-pub(super) async fn accept(node: &Node, socket: Box<dyn Socket>) -> Result<(Connection, Hello), PeerError> {
+pub(super) async fn accept(
+    node: &Node,
+    socket: Box<dyn Socket>,
+) -> Result<(Connection, Hello), PeerError> {
     let mut connection = secure(&node.config, socket, None).await?;
     let hello = receive::<Hello>(node, &mut connection).await;
     if matches!(hello, Err(PeerError::Authentication)) {
         connection.writer.reject().await;
     }
-    let Received { message: hello, levels, compresses, evidence } = hello?;
+    let Received {
+        message: hello,
+        levels,
+        compresses,
+        evidence,
+    } = hello?;
     // This must have the caller's previous address.
     let own_evidence = node.evidence_for(hello.purpose, hello.to.map(|_| hello.from));
-    let mut admitted = admit(node, &hello).and_then(|()| check_levels(node, levels, &hello.address));
+    let mut admitted =
+        admit(node, &hello).and_then(|()| check_levels(node, levels, &hello.address));
     if admitted.is_ok() && hello.to.is_some() {
         admitted = node.learn_address(hello.from, &hello.address);
     }
@@ -210,7 +321,15 @@ pub(super) async fn accept(node: &Node, socket: Box<dyn Socket>) -> Result<(Conn
     if admitted.is_ok() && (hello.to.is_some() || node.may_be_other_group(&hello.address)) {
         node.weigh(evidence);
     }
-    send(node, &mut connection, &own_evidence, &admitted.clone().map(|()| node.welcome())).await?;
+    send(
+        node,
+        &mut connection,
+        &own_evidence,
+        &admitted.clone().map(|()| node.welcome()),
+    )
+    .await?;
     connection.set_between_regions(compresses);
-    admitted.map(|()| (connection, hello)).map_err(PeerError::Refused)
+    admitted
+        .map(|()| (connection, hello))
+        .map_err(PeerError::Refused)
 }

@@ -1,4 +1,5 @@
-//! An outgoing connection for pipelined calls. It connects on demand, and an error fails every waiting call.
+//! An outgoing connection for pipelined calls. It connects on demand, and an error fails every
+//! waiting call.
 
 use super::PeerError;
 use super::frame::Connection;
@@ -25,13 +26,30 @@ impl Link {
     /// The connection is closed if calls wait for `limit` without any reply.
     pub(crate) fn open(node: &Rc<Node>, target: MemberId, limit: Duration) -> Link {
         let (sender, mut calls) = mpsc::channel(CALLS_MAX);
-        let session = Session { node: node.clone(), target, limit, sent: RefCell::default(), changed: Signal::default() };
+        let session = Session {
+            node: node.clone(),
+            target,
+            limit,
+            sent: RefCell::default(),
+            changed: Signal::default(),
+        };
         spawn(async move {
             while let Some(first) = calls.recv().await {
                 let mut first = Some(first);
-                let Err(error) = session.run(&mut first, &mut calls).await else { return };
-                let unsent = first.into_iter().chain(std::iter::from_fn(|| calls.try_recv().ok())).map(|(_, responder)| responder);
-                for responder in session.sent.take().into_iter().map(|(_, responder)| responder).chain(unsent) {
+                let Err(error) = session.run(&mut first, &mut calls).await else {
+                    return;
+                };
+                let unsent = first
+                    .into_iter()
+                    .chain(std::iter::from_fn(|| calls.try_recv().ok()))
+                    .map(|(_, responder)| responder);
+                for responder in session
+                    .sent
+                    .take()
+                    .into_iter()
+                    .map(|(_, responder)| responder)
+                    .chain(unsent)
+                {
                     let _ = responder.send(Err(error.clone()));
                 }
             }
@@ -40,7 +58,10 @@ impl Link {
     }
 
     /// Queues the call at once. Dropping the future does not cancel it.
-    pub(crate) fn call(&self, call: Call) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
+    pub(crate) fn call(
+        &self,
+        call: Call,
+    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
         let (responder, reply) = oneshot::channel();
         let _ = self.0.try_send((call, responder));
         async { reply.await.unwrap_or(Err(PeerError::Overloaded)) }
@@ -57,11 +78,27 @@ struct Session {
 
 impl Session {
     /// Returns `Ok` once the link is dropped.
-    async fn run(&self, first: &mut Option<(Call, Responder)>, calls: &mut mpsc::Receiver<(Call, Responder)>) -> Result<(), PeerError> {
-        let (Connection { mut reader, mut writer, level, .. }, welcome) = dial_member(&self.node, self.target, Purpose::Calls).await?;
+    async fn run(
+        &self,
+        first: &mut Option<(Call, Responder)>,
+        calls: &mut mpsc::Receiver<(Call, Responder)>,
+    ) -> Result<(), PeerError> {
+        let (
+            Connection {
+                mut reader,
+                mut writer,
+                level,
+                ..
+            },
+            welcome,
+        ) = dial_member(&self.node, self.target, Purpose::Calls).await?;
         let waiting_since = Cell::new(now());
         let send = async {
-            while let Some((call, responder)) = if first.is_some() { first.take() } else { calls.recv().await } {
+            while let Some((call, responder)) = if first.is_some() {
+                first.take()
+            } else {
+                calls.recv().await
+            } {
                 if call.level() > level {
                     let _ = responder.send(Err(PeerError::OlderRelease));
                     continue;
@@ -69,20 +106,38 @@ impl Session {
                 if self.sent.borrow().is_empty() {
                     waiting_since.set(now());
                 }
-                self.sent.borrow_mut().push_back((self.node.stamp(&call), responder));
+                self.sent
+                    .borrow_mut()
+                    .push_back((self.node.stamp(&call), responder));
                 writer.send(&call).await?;
-                self.changed.wait_until(|| self.sent.borrow().len() < CALLS_MAX).await;
+                self.changed
+                    .wait_until(|| self.sent.borrow().len() < CALLS_MAX)
+                    .await;
             }
             Ok(())
         };
         let receive = async {
             loop {
                 let reply: Reply = reader.receive().await?;
-                self.node.check_connection(self.target, &welcome.info.peer_address)?;
-                let (stamp, responder) = self.sent.borrow_mut().pop_front().ok_or(PeerError::Unexpected)?;
-                if let (Some(stamp), Reply::Appended(appended @ (Appended::Accepted | Appended::Conflict))) = (stamp, &reply) {
+                self.node
+                    .check_connection(self.target, &welcome.info.peer_address)?;
+                let (stamp, responder) = self
+                    .sent
+                    .borrow_mut()
+                    .pop_front()
+                    .ok_or(PeerError::Unexpected)?;
+                if let (
+                    Some(stamp),
+                    Reply::Appended(appended @ (Appended::Accepted | Appended::Conflict)),
+                ) = (stamp, &reply)
+                {
                     let promised = Duration::from_millis(welcome.election_ms.into());
-                    self.node.acknowledged(self.target, stamp, *appended == Appended::Accepted, promised);
+                    self.node.acknowledged(
+                        self.target,
+                        stamp,
+                        *appended == Appended::Accepted,
+                        promised,
+                    );
                 }
                 let _ = responder.send(Ok(reply));
                 waiting_since.set(now());
@@ -90,7 +145,12 @@ impl Session {
             }
         };
         let watchdog = async {
-            self.node.ticked.wait_until(|| !self.sent.borrow().is_empty() && now() >= waiting_since.get() + self.limit).await;
+            self.node
+                .ticked
+                .wait_until(|| {
+                    !self.sent.borrow().is_empty() && now() >= waiting_since.get() + self.limit
+                })
+                .await;
             Err(PeerError::TimedOut)
         };
         race(receive, race(send, watchdog)).await

@@ -1,8 +1,11 @@
-//! Peer messages. Their layouts are fixed. A new call or reply is a last variant that leaves the enum's size unchanged, and
-//! [`Call::level`] keeps it from older peers.
+//! Peer messages. Their layouts are fixed. A new call or reply is a last variant that leaves the
+//! enum's size unchanged, and [`Call::level`] keeps it from older peers.
 
 use crate::log::record::{Body, ClusterId, Entry, Position, StoredSnapshot, Vote};
-use crate::{AdminError, AdminReply, AdminRequest, Digest, Intervention, MemberId, NodeInfo, Problem, Profile};
+use crate::{
+    AdminError, AdminReply, AdminRequest, Digest, Intervention, MemberId, NodeInfo, Problem,
+    Profile,
+};
 use rkyv::{Archive, Deserialize, Serialize};
 use shards::wal::FeatureLevel;
 use std::rc::Rc;
@@ -65,23 +68,34 @@ pub(crate) struct Append {
 
 impl Append {
     pub(crate) fn last(&self) -> Position {
-        self.entries.last().map_or(self.previous, |entry| entry.position)
+        self.entries
+            .last()
+            .map_or(self.previous, |entry| entry.position)
     }
 
     fn is_valid(&self, from: MemberId) -> bool {
-        let positions = std::iter::once(self.previous).chain(self.entries.iter().map(|entry| entry.position));
+        let positions =
+            std::iter::once(self.previous).chain(self.entries.iter().map(|entry| entry.position));
         let follows = |(before, entry): (Position, &Entry)| {
-            let in_order = before.index > 0 && entry.position.index == before.index + 1 && entry.position.term >= before.term;
-            in_order && !matches!(&entry.body, Body::Membership(membership) if !membership.is_valid())
+            let in_order = before.index > 0
+                && entry.position.index == before.index + 1
+                && entry.position.term >= before.term;
+            in_order
+                && !matches!(&entry.body, Body::Membership(membership) if !membership.is_valid())
         };
-        let in_range = [self.previous, self.last(), self.commit].into_iter().all(|position| is_own_vote(self.vote, from, position));
+        let in_range = [self.previous, self.last(), self.commit]
+            .into_iter()
+            .all(|position| is_own_vote(self.vote, from, position));
         self.vote.elected && in_range && positions.zip(&self.entries).all(follows)
     }
 }
 
 /// Whether the sender can hold this vote together with this log position.
 fn is_own_vote(vote: Vote, from: MemberId, position: Position) -> bool {
-    vote.candidate == from && vote.term < COUNTER_MAX && position.term <= vote.term && position.index < COUNTER_MAX
+    vote.candidate == from
+        && vote.term < COUNTER_MAX
+        && position.term <= vote.term
+        && position.index < COUNTER_MAX
 }
 
 #[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
@@ -128,9 +142,15 @@ impl Call {
     /// The lowest feature level whose builds understand the call.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
-            Call::Append(_) | Call::Heartbeat(_) | Call::Vote(_) | Call::Transfer { .. } => FeatureLevel::V3,
-            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => FeatureLevel::V3,
-            Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences => FeatureLevel::V4,
+            Call::Append(_) | Call::Heartbeat(_) | Call::Vote(_) | Call::Transfer { .. } => {
+                FeatureLevel::V3
+            }
+            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => {
+                FeatureLevel::V3
+            }
+            Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences => {
+                FeatureLevel::V4
+            }
             Call::Profile => FeatureLevel::V6,
         }
     }
@@ -140,10 +160,16 @@ impl Call {
         match self {
             Call::Append(append) => append.is_valid(sender),
             Call::Heartbeat(append) => append.entries.is_empty() && append.is_valid(sender),
-            Call::Vote(ballot) => !ballot.vote.elected && is_own_vote(ballot.vote, sender, ballot.last),
+            Call::Vote(ballot) => {
+                !ballot.vote.elected && is_own_vote(ballot.vote, sender, ballot.last)
+            }
             Call::Transfer { from, last, .. } => from.elected && is_own_vote(*from, sender, *last),
             Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => true,
-            Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences | Call::Profile => true,
+            Call::Examine
+            | Call::Intervene { .. }
+            | Call::ReadIndex
+            | Call::Silences
+            | Call::Profile => true,
         }
     }
 }
@@ -180,11 +206,22 @@ pub(crate) struct Condition {
 pub(crate) enum Reply {
     Done,
     Appended(Appended),
-    Voted { vote: Vote, granted: bool, last: Position },
-    Pong { progress: Progress, you_were_removed: bool },
+    Voted {
+        vote: Vote,
+        granted: bool,
+        last: Position,
+    },
+    Pong {
+        progress: Progress,
+        you_were_removed: bool,
+    },
     Digest(Option<Digest>),
     Admin(Result<AdminReply, AdminError>),
-    Examined { progress: Progress, you_were_removed: bool, condition: Box<Condition> },
+    Examined {
+        progress: Progress,
+        you_were_removed: bool,
+        condition: Box<Condition>,
+    },
     ReadIndex(Option<u64>),
     Silences(Silences),
     Profile(Option<Box<Profile>>),
@@ -193,7 +230,10 @@ pub(crate) enum Reply {
 /// The milliseconds since each member last answered the sender.
 pub(crate) type Silences = Vec<(MemberId, u64)>;
 
-const _: () = assert!(size_of::<ArchivedCall>() == 58 && size_of::<ArchivedReply>() == 35, "older peers could not decode any call");
+const _: () = assert!(
+    size_of::<ArchivedCall>() == 58 && size_of::<ArchivedReply>() == 35,
+    "older peers could not decode any call"
+);
 
 /// Precedes the files of a snapshot. The answer to them is the receiver's [`Vote`].
 #[derive(Debug, Archive, Serialize, Deserialize)]
@@ -206,7 +246,9 @@ pub(crate) struct SnapshotOffer {
 
 impl SnapshotOffer {
     pub(crate) fn is_valid(&self, sender: MemberId) -> bool {
-        let is_plain = |name: &str| !name.is_empty() && !name.contains(['/', '\0']) && name != "." && name != "..";
+        let is_plain = |name: &str| {
+            !name.is_empty() && !name.contains(['/', '\0']) && name != "." && name != ".."
+        };
         let checkpoint = &self.snapshot.checkpoint;
         self.vote.elected
             && is_own_vote(self.vote, sender, checkpoint.position)

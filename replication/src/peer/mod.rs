@@ -34,7 +34,10 @@ pub(crate) enum PeerError {
     Overloaded,
     #[error("the other side does not speak the Corewheel peer protocol; check the port")]
     NotAPeer,
-    #[error("unsupported peer protocol version {0} (supported: {supported})", supported = handshake::VERSION)]
+    #[error(
+        "unsupported peer protocol version {0} (supported: {supported})",
+        supported = handshake::VERSION
+    )]
     Version(u8),
     #[error("the other node runs an older release")]
     OlderRelease,
@@ -69,6 +72,11 @@ impl From<crate::Error> for PeerError {
     }
 }
 
-pub(crate) async fn within<T>(limit: Duration, future: impl Future<Output = Result<T, PeerError>>) -> Result<T, PeerError> {
-    crate::runtime::timeout(limit, future).await.unwrap_or(Err(PeerError::TimedOut))
+pub(crate) async fn within<T>(
+    limit: Duration,
+    future: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, PeerError> {
+    crate::runtime::timeout(limit, future)
+        .await
+        .unwrap_or(Err(PeerError::TimedOut))
 }

@@ -30,7 +30,11 @@ struct Server {
 }
 
 pub(crate) async fn listen(node: Rc<Node>) {
-    let server = Rc::new(Server { node: node.clone(), connections: tokio::sync::Semaphore::new(CONNECTIONS_MAX), warned: Cell::default() });
+    let server = Rc::new(Server {
+        node: node.clone(),
+        connections: tokio::sync::Semaphore::new(CONNECTIONS_MAX),
+        warned: Cell::default(),
+    });
     let mut handshakes = VecDeque::<oneshot::Sender<()>>::new();
     loop {
         let (socket, address) = match node.platform.accept().await {
@@ -47,7 +51,10 @@ pub(crate) async fn listen(node: Rc<Node>) {
         handshakes.push_front(cancel);
         let server = server.clone();
         spawn(async move {
-            let accept = within(server.node.call_timeout(), Box::pin(handshake::accept(&server.node, socket)));
+            let accept = within(
+                server.node.call_timeout(),
+                Box::pin(handshake::accept(&server.node, socket)),
+            );
             let accepted = race(accept, cancelled.map(|_| Err(PeerError::Overloaded))).await;
             let served = match accepted {
                 Ok((connection, hello)) => server.serve(connection, hello).await,
@@ -86,7 +93,10 @@ impl Server {
         if hello.purpose == Purpose::Region {
             return Box::pin(crate::groups::region::serve(node, connection)).await;
         }
-        let _permit = self.connections.try_acquire().map_err(|_| PeerError::Overloaded)?;
+        let _permit = self
+            .connections
+            .try_acquire()
+            .map_err(|_| PeerError::Overloaded)?;
         if hello.to.is_some() {
             node.raft_started().await;
         }
@@ -96,9 +106,17 @@ impl Server {
             }
             return Box::pin(snapshot::receive(node, connection, hello.from)).await;
         }
-        let Connection { reader, mut writer, .. } = connection;
-        let calls = stream::try_unfold(reader, |mut reader| async { Ok(Some((reader.receive::<Call>().await?, reader))) });
-        let mut replies = pin!(calls.map_ok(|call| answer(node, &hello, call)).try_buffered(CALLS_MAX));
+        let Connection {
+            reader, mut writer, ..
+        } = connection;
+        let calls = stream::try_unfold(reader, |mut reader| async {
+            Ok(Some((reader.receive::<Call>().await?, reader)))
+        });
+        let mut replies = pin!(
+            calls
+                .map_ok(|call| answer(node, &hello, call))
+                .try_buffered(CALLS_MAX)
+        );
         while let Some(reply) = replies.try_next().await? {
             writer.send(&reply).await?;
         }
@@ -107,9 +125,14 @@ impl Server {
 }
 
 async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, PeerError> {
-    let is_own_join = matches!(&call, Call::Admin { request: AdminRequest::Join(id, _), .. } if *id == hello.from);
+    let is_own_join = matches!(
+        &call,
+        Call::Admin { request: AdminRequest::Join(id, _), .. } if *id == hello.from
+    );
     if !call.is_valid(hello.from) || hello.to.is_none() && !is_own_join {
-        return Err(PeerError::Malformed("the request is inconsistent or not allowed on this connection"));
+        return Err(PeerError::Malformed(
+            "the request is inconsistent or not allowed on this connection",
+        ));
     }
     if hello.to.is_some() {
         node.check_connection(hello.from, &hello.address)?;
@@ -117,16 +140,23 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
     let is_heartbeat = matches!(call, Call::Heartbeat(_));
     Ok(match call {
         // The original may have left this leader's term. The leader tries again.
-        Call::Append(_) | Call::Heartbeat(_) if !node.has_confirmed_identity() => return Err(PeerError::Closed),
+        Call::Append(_) | Call::Heartbeat(_) if !node.has_confirmed_identity() => {
+            return Err(PeerError::Closed);
+        }
         Call::Append(append) | Call::Heartbeat(append) => {
             let Some(_claim) = node.log.claim_space(&append.entries) else {
-                // The leader sends the entries again once the connection has closed. The delay limits that traffic.
+                // The leader sends the entries again once the connection has closed. The delay
+                // limits that traffic.
                 sleep(node.config.timeouts.election).await;
                 return Err(PeerError::Closed);
             };
             let vote = append.vote;
             let is_known = is_heartbeat && node.leadership.follows(vote);
-            let appended = if is_known { node.raft().heartbeat(append).await } else { node.raft().append(append).await };
+            let appended = if is_known {
+                node.raft().heartbeat(append).await
+            } else {
+                node.raft().append(append).await
+            };
             let appended = appended.ok_or(PeerError::Closed)?;
             if !matches!(appended, Appended::HigherVote(_)) {
                 node.heard_from_leader(vote);
@@ -134,8 +164,16 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             Reply::Appended(appended)
         }
         // A vote that waited for a stalled disk would hold up the pings behind it.
-        Call::Vote(ballot) if !ballot.transfer && node.leadership.abstains() || !node.can_vote() || !node.may_elect(ballot.last) => {
-            Reply::Voted { vote: node.vote(), granted: false, last: node.log.state().tail.position }
+        Call::Vote(ballot)
+            if !ballot.transfer && node.leadership.abstains()
+                || !node.can_vote()
+                || !node.may_elect(ballot.last) =>
+        {
+            Reply::Voted {
+                vote: node.vote(),
+                granted: false,
+                last: node.log.state().tail.position,
+            }
         }
         Call::Vote(ballot) => node.raft().vote(ballot).await.ok_or(PeerError::Closed)?,
         Call::Transfer { to, .. } if to == node.id && !node.can_lead() => Reply::Done,
@@ -144,7 +182,10 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             node.raft().accept_transfer(from, to, last).await;
             Reply::Done
         }
-        Call::Ping => Reply::Pong { progress: node.progress(), you_were_removed: node.was_removed(hello.from) },
+        Call::Ping => Reply::Pong {
+            progress: node.progress(),
+            you_were_removed: node.was_removed(hello.from),
+        },
         Call::Examine => Reply::Examined {
             progress: node.progress(),
             you_were_removed: node.was_removed(hello.from),
@@ -153,7 +194,9 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
         Call::Profile => Reply::Profile(node.profile_of(node.id).as_deref().cloned().map(Box::new)),
         Call::ReadIndex => Reply::ReadIndex(node.read_index()),
         Call::Silences => Reply::Silences(node.silences()),
-        Call::Digest { index } if node.cores.expects_digest(index) => Reply::Digest(node.cores.digest(index)),
+        Call::Digest { index } if node.cores.expects_digest(index) => {
+            Reply::Digest(node.cores.digest(index))
+        }
         Call::Digest { .. } => Reply::Done,
         Call::Broadcast(messages) => {
             for message in messages {
@@ -164,9 +207,22 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             }
             Reply::Done
         }
-        Call::Admin { .. } if is_own_join && node.awaits_directory() => Reply::Admin(Err(AdminError::Busy)),
-        Call::Admin { request, hops } => detached(node, move |node| async move { node.admin(request, hops).await }).await?,
-        Call::Intervene { request, hops } => detached(node, move |node| async move { node.intervene(*request, hops).await }).await?,
+        Call::Admin { .. } if is_own_join && node.awaits_directory() => {
+            Reply::Admin(Err(AdminError::Busy))
+        }
+        Call::Admin { request, hops } => {
+            detached(
+                node,
+                move |node| async move { node.admin(request, hops).await },
+            )
+            .await?
+        }
+        Call::Intervene { request, hops } => {
+            detached(node, move |node| async move {
+                node.intervene(*request, hops).await
+            })
+            .await?
+        }
     })
 }
 

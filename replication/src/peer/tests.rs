@@ -5,7 +5,9 @@ use super::frame::{Cipher, Connection};
 use super::message::{Append, Call, Hello, Reply, SnapshotOffer};
 use super::{PeerError, compression};
 use crate::encoding::Encoding;
-use crate::log::record::{Body, Command, Entry, Fragment, Membership, Position, Record, StoredSnapshot, Vote};
+use crate::log::record::{
+    Body, Command, Entry, Fragment, Membership, Position, Record, StoredSnapshot, Vote,
+};
 use crate::{MemberId, NodeInfo, Payload, parse_peers};
 use futures_util::FutureExt;
 use std::io::Cursor;
@@ -15,23 +17,54 @@ use tokio::io::AsyncReadExt;
 const LEADER: MemberId = MemberId(1);
 
 fn membership() -> Membership {
-    Membership { voters: vec![[LEADER].into()], nodes: [(LEADER, NodeInfo::default())].into() }
+    Membership {
+        voters: vec![[LEADER].into()],
+        nodes: [(LEADER, NodeInfo::default())].into(),
+    }
 }
 
 fn append() -> Append {
-    let pieces = vec![Payload { bytes: b"some entries".to_vec(), ..Payload::default() }];
-    let fragment = Command::Fragment(Rc::new(Fragment { number: 0, time_ms: 1, continues: false, last: true, pieces }));
+    let pieces = vec![Payload {
+        bytes: b"some entries".to_vec(),
+        ..Payload::default()
+    }];
+    let fragment = Command::Fragment(Rc::new(Fragment {
+        number: 0,
+        time_ms: 1,
+        continues: false,
+        last: true,
+        pieces,
+    }));
     let at = |index| Position { term: 2, index };
-    let entries =
-        vec![Entry { position: at(5), body: Body::Membership(membership()) }, Entry { position: at(6), body: Body::Command(fragment) }];
-    Append { vote: Vote { term: 2, candidate: LEADER, elected: true }, previous: at(4), entries, commit: at(3) }
+    let entries = vec![
+        Entry {
+            position: at(5),
+            body: Body::Membership(membership()),
+        },
+        Entry {
+            position: at(6),
+            body: Body::Command(fragment),
+        },
+    ];
+    Append {
+        vote: Vote {
+            term: 2,
+            candidate: LEADER,
+            elected: true,
+        },
+        previous: at(4),
+        entries,
+        commit: at(3),
+    }
 }
 
 /// Copies of `original` with a few bytes changed, and sometimes cut short.
 fn mutations(original: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let mut state = 1_u64;
     let mut below = move |bound: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize % bound
     };
     let mutate = move |_| {
@@ -48,17 +81,35 @@ fn altered_and_replayed_frames_are_refused() {
     for secret in [None, Some(b"secret")] {
         let cipher = || secret.map(|secret| Cipher::new(secret, b"greetings", true));
         let ((near, mut far), mut frame) = (tokio::io::duplex(1 << 16), Vec::new());
-        Connection::new(Box::new(near), None, cipher()).writer.send(&Call::Append(append())).now_or_never().unwrap().unwrap();
+        Connection::new(Box::new(near), None, cipher())
+            .writer
+            .send(&Call::Append(append()))
+            .now_or_never()
+            .unwrap()
+            .unwrap();
         far.read_to_end(&mut frame).now_or_never().unwrap().unwrap();
-        assert_eq!(frame.windows(12).any(|window| window == b"some entries"), secret.is_none());
+        assert_eq!(
+            frame.windows(12).any(|window| window == b"some entries"),
+            secret.is_none()
+        );
 
         let receive_two = |bytes: Vec<u8>| {
             let mut reader = Connection::new(Box::new(Cursor::new(bytes)), cipher(), None).reader;
             [(); 2].map(|()| reader.receive::<Call>().now_or_never().unwrap())
         };
-        let replayed = if secret.is_some() { Err(PeerError::Authentication) } else { Ok(Call::Append(append())) };
-        assert_eq!(receive_two(frame.repeat(2)), [Ok(Call::Append(append())), replayed]);
-        assert_eq!(receive_two(vec![255; 4])[0], Err(PeerError::Malformed("its length exceeds the limit")));
+        let replayed = if secret.is_some() {
+            Err(PeerError::Authentication)
+        } else {
+            Ok(Call::Append(append()))
+        };
+        assert_eq!(
+            receive_two(frame.repeat(2)),
+            [Ok(Call::Append(append())), replayed]
+        );
+        assert_eq!(
+            receive_two(vec![255; 4])[0],
+            Err(PeerError::Malformed("its length exceeds the limit"))
+        );
         assert!(mutations(&frame).all(|bytes| receive_two(bytes)[0].is_err()));
     }
 }
@@ -67,9 +118,19 @@ fn altered_and_replayed_frames_are_refused() {
 fn altered_messages_are_refused_or_consistent() {
     let mut accepted = 0;
     for bytes in mutations(&Call::Append(append()).encode(Vec::new())) {
-        let _ = (Hello::decode(&bytes), Reply::decode(&bytes), SnapshotOffer::decode(&bytes), Vec::<Record>::decode(&bytes));
-        if let Some(Call::Append(append)) = Call::decode(&bytes).filter(|call| call.is_valid(LEADER)) {
-            assert_eq!(append.last().index, append.previous.index + append.entries.len() as u64);
+        let _ = (
+            Hello::decode(&bytes),
+            Reply::decode(&bytes),
+            SnapshotOffer::decode(&bytes),
+            Vec::<Record>::decode(&bytes),
+        );
+        if let Some(Call::Append(append)) =
+            Call::decode(&bytes).filter(|call| call.is_valid(LEADER))
+        {
+            assert_eq!(
+                append.last().index,
+                append.previous.index + append.entries.len() as u64
+            );
             accepted += 1;
         }
     }
@@ -78,8 +139,19 @@ fn altered_messages_are_refused_or_consistent() {
 
 #[test]
 fn evidence_is_found_after_any_offer_and_skipped_by_older_decoders() {
-    let sighting = Sighting { location: Location { address: "east.example:7379".into(), index: 3 }, synced_index: 4 };
-    let evidence = Evidence { run_id: 1, cluster: Some([2; 32]), sighting: Some(sighting), ..Evidence::default() };
+    let sighting = Sighting {
+        location: Location {
+            address: "east.example:7379".into(),
+            index: 3,
+        },
+        synced_index: 4,
+    };
+    let evidence = Evidence {
+        run_id: 1,
+        cluster: Some([2; 32]),
+        sighting: Some(sighting),
+        ..Evidence::default()
+    };
     let parse = |frame: &[u8]| Evidence::parse(compression::after_offer(frame));
     for region in [None, Some("east")] {
         let frame = Call::Ping.encode([compression::offer(region), evidence.prefix()].concat());
@@ -96,19 +168,43 @@ fn evidence_is_found_after_any_offer_and_skipped_by_older_decoders() {
 fn snapshot_files_stay_in_their_directory() {
     let mut snapshot = StoredSnapshot::default();
     snapshot.checkpoint.advance(&append().entries[0]);
-    let is_valid =
-        |name: &str| SnapshotOffer { vote: append().vote, snapshot: snapshot.clone(), files: vec![(name.into(), 1)] }.is_valid(LEADER);
-    assert_eq!(["c0000.snap", "", "..", "../node", "/node"].map(is_valid), [true, false, false, false, false]);
+    let is_valid = |name: &str| {
+        SnapshotOffer {
+            vote: append().vote,
+            snapshot: snapshot.clone(),
+            files: vec![(name.into(), 1)],
+        }
+        .is_valid(LEADER)
+    };
+    assert_eq!(
+        ["c0000.snap", "", "..", "../node", "/node"].map(is_valid),
+        [true, false, false, false, false]
+    );
 }
 
 #[test]
 fn peer_lists_are_parsed_or_refused() {
     let text = "\u{feff}a:1, [::1]:2 # first zone\r\n\r\n\t10.0.0.1:3,\ra:1";
     assert_eq!(parse_peers(text).unwrap(), ["a:1", "[::1]:2", "10.0.0.1:3"]);
-    for invalid in ["a", "a:0", "a:65536", ":1", "::1:2", "0.0.0.0:1", "http://a:1"] {
-        assert!(parse_peers(invalid).unwrap_err().to_string().contains(invalid));
+    for invalid in [
+        "a",
+        "a:0",
+        "a:65536",
+        ":1",
+        "::1:2",
+        "0.0.0.0:1",
+        "http://a:1",
+    ] {
+        assert!(
+            parse_peers(invalid)
+                .unwrap_err()
+                .to_string()
+                .contains(invalid)
+        );
     }
-    for peers in mutations(text.as_bytes()).filter_map(|bytes| parse_peers(&String::from_utf8_lossy(&bytes)).ok()) {
+    for peers in mutations(text.as_bytes())
+        .filter_map(|bytes| parse_peers(&String::from_utf8_lossy(&bytes)).ok())
+    {
         assert_eq!(parse_peers(&peers.join(",")).unwrap(), peers);
     }
 }

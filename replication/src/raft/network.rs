@@ -11,15 +11,20 @@ use crate::{MemberId, NodeInfo};
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, LocalBoxStream, Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption};
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult};
+use openraft::network::{
+    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
+};
+use openraft::raft::{
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
+};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Unanswered append requests per follower. Each holds about one fragment's worth of entries. Between regions, the link's limit applies.
+/// Unanswered append requests per follower. Each holds about one fragment's worth of entries.
+/// Between regions, the link's limit applies.
 const APPENDS_IN_FLIGHT: usize = 8;
 /// How long a new commit index waits for entries that can carry it.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
@@ -37,11 +42,20 @@ impl openraft::RaftNetworkFactory<Types> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: MemberId, _: &NodeInfo) -> Client {
-        Client { node: self.0.clone(), target, link: OnceCell::new(), is_heartbeat: false, heartbeats: VecDeque::new() }
+        Client {
+            node: self.0.clone(),
+            target,
+            link: OnceCell::new(),
+            is_heartbeat: false,
+            heartbeats: VecDeque::new(),
+        }
     }
 
     async fn new_heartbeat_client(&mut self, target: MemberId, info: &NodeInfo) -> Client {
-        Client { is_heartbeat: true, ..self.new_client(target, info).await }
+        Client {
+            is_heartbeat: true,
+            ..self.new_client(target, info).await
+        }
     }
 }
 
@@ -58,28 +72,40 @@ impl Client {
     #[allow(clippy::result_large_err, reason = "openraft defines the error type")]
     fn send(&self, append: Append) -> LocalBoxFuture<'static, Answer> {
         let (previous, last) = (log_id(append.previous), log_id(append.last()));
-        // openraft postpones a purge while a stream needs the entries. Failing the stream makes it send the snapshot instead.
-        if !append.entries.is_empty() && append.previous.index < self.node.compaction.purge_target() {
+        // openraft postpones a purge while a stream needs the entries. Failing the stream makes it
+        // send the snapshot instead.
+        if !append.entries.is_empty() && append.previous.index < self.node.compaction.purge_target()
+        {
             return Box::pin(async { Err(unreachable("the follower is too far behind")) });
         }
         let (call, limit) = match self.is_heartbeat {
             true => (Call::Heartbeat(append), self.node.call_timeout()),
             false => (Call::Append(append), self.node.bulk_timeout()),
         };
-        let reply = self.link.get_or_init(|| Link::open(&self.node, self.target, limit)).call(call);
-        Box::pin(reply.map(move |reply| match (reply.map_err(unreachable)?, previous) {
-            (Reply::Appended(Appended::Accepted), _) => Ok(Ok(last)),
-            (Reply::Appended(Appended::Conflict), Some(previous)) => Ok(Err(StreamAppendError::Conflict(previous))),
-            (Reply::Appended(Appended::HigherVote(vote)), _) => Ok(Err(StreamAppendError::HigherVote(vote.into()))),
-            _ => Err(unreachable(PeerError::Unexpected)),
-        }))
+        let reply = self
+            .link
+            .get_or_init(|| Link::open(&self.node, self.target, limit))
+            .call(call);
+        Box::pin(
+            reply.map(move |reply| match (reply.map_err(unreachable)?, previous) {
+                (Reply::Appended(Appended::Accepted), _) => Ok(Ok(last)),
+                (Reply::Appended(Appended::Conflict), Some(previous)) => {
+                    Ok(Err(StreamAppendError::Conflict(previous)))
+                }
+                (Reply::Appended(Appended::HigherVote(vote)), _) => {
+                    Ok(Err(StreamAppendError::HigherVote(vote.into())))
+                }
+                _ => Err(unreachable(PeerError::Unexpected)),
+            }),
+        )
     }
 
-    /// openraft waits one heartbeat interval. On a slower network, it gets the answer to an earlier heartbeat. That is safe because
-    /// the lease does not use openraft's timestamps.
+    /// openraft waits one heartbeat interval. On a slower network, it gets the answer to an earlier
+    /// heartbeat. That is safe because the lease does not use openraft's timestamps.
     async fn heartbeat(&mut self, append: Append) -> Answer {
         let previous = log_id(append.previous);
-        self.heartbeats.retain_mut(|earlier| earlier.now_or_never().is_none());
+        self.heartbeats
+            .retain_mut(|earlier| earlier.now_or_never().is_none());
         self.heartbeats.push_back(self.send(append));
         let answer = (&mut self.heartbeats[0]).await;
         self.heartbeats.pop_front();
@@ -89,33 +115,62 @@ impl Client {
         }
     }
 
-    async fn request_vote(&self, request: VoteRequest<Types>, pre_vote: bool) -> Rpc<VoteResponse<Types>> {
-        let ballot =
-            Ballot { vote: request.vote.into(), last: position(request.last_log_id), pre_vote, transfer: request.leadership_transfer };
-        match self.node.call(self.target, Call::Vote(ballot)).await.map_err(unreachable)? {
-            Reply::Voted { vote, granted, last } => {
+    async fn request_vote(
+        &self,
+        request: VoteRequest<Types>,
+        pre_vote: bool,
+    ) -> Rpc<VoteResponse<Types>> {
+        let ballot = Ballot {
+            vote: request.vote.into(),
+            last: position(request.last_log_id),
+            pre_vote,
+            transfer: request.leadership_transfer,
+        };
+        match self
+            .node
+            .call(self.target, Call::Vote(ballot))
+            .await
+            .map_err(unreachable)?
+        {
+            Reply::Voted {
+                vote,
+                granted,
+                last,
+            } => {
                 // The handshake for this very request may have shown that this node is a copy.
                 let granted = granted && self.node.may_elect(position(request.last_log_id));
-                Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: log_id(last) })
+                Ok(VoteResponse {
+                    vote: vote.into(),
+                    vote_granted: granted,
+                    last_log_id: log_id(last),
+                })
             }
             _ => Err(unreachable(PeerError::Unexpected)),
         }
     }
 }
 
-/// Skips a request without entries if another follows shortly. Under load this halves the number of messages.
+/// Skips a request without entries if another follows shortly. Under load this halves the number of
+/// messages.
 fn coalesce(requests: impl Stream<Item = Append> + Unpin) -> impl Stream<Item = Append> {
     stream::unfold(requests.fuse(), |mut requests| async {
         let mut append = requests.next().await?;
         if append.entries.is_empty() {
-            append = timeout(COMMIT_DELAY, requests.next()).await.flatten().unwrap_or(append);
+            append = timeout(COMMIT_DELAY, requests.next())
+                .await
+                .flatten()
+                .unwrap_or(append);
         }
         Some((append, requests))
     })
 }
 
 impl NetStreamAppend<Types> for Client {
-    fn stream_append<'s, S>(&'s mut self, input: S, _: RPCOption) -> LocalBoxFuture<'s, Rpc<LocalBoxStream<'s, Answer>>>
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        _: RPCOption,
+    ) -> LocalBoxFuture<'s, Rpc<LocalBoxStream<'s, Answer>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + 'static,
     {
@@ -126,26 +181,56 @@ impl NetStreamAppend<Types> for Client {
             {
                 return Ok(stream::once(self.heartbeat(append)).boxed_local());
             }
-            let (client, in_flight) = (&*self, if self.node.spans_regions() { CALLS_MAX } else { APPENDS_IN_FLIGHT });
-            Ok(coalesce(requests).map(move |append| client.send(append)).buffered(in_flight).boxed_local())
+            let (client, in_flight) = (
+                &*self,
+                if self.node.spans_regions() {
+                    CALLS_MAX
+                } else {
+                    APPENDS_IN_FLIGHT
+                },
+            );
+            Ok(coalesce(requests)
+                .map(move |append| client.send(append))
+                .buffered(in_flight)
+                .boxed_local())
         })
     }
 }
 
 impl NetVote<Types> for Client {
-    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Rpc<VoteResponse<Types>> {
         self.request_vote(request, false).await
     }
 
-    async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Rpc<VoteResponse<Types>> {
         self.request_vote(request, true).await
     }
 }
 
 impl NetTransferLeader<Types> for Client {
-    async fn transfer_leader(&mut self, request: TransferLeaderRequest<Types>, _: RPCOption) -> Rpc<TransferLeaderResponse<Types>> {
-        let (from, to, last) = ((*request.from_leader()).into(), *request.to_node_id(), position(request.last_log_id().copied()));
-        self.node.call(self.target, Call::Transfer { from, to, last }).await.map(|_| Ok(())).map_err(unreachable)
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Rpc<TransferLeaderResponse<Types>> {
+        let (from, to, last) = (
+            (*request.from_leader()).into(),
+            *request.to_node_id(),
+            position(request.last_log_id().copied()),
+        );
+        self.node
+            .call(self.target, Call::Transfer { from, to, last })
+            .await
+            .map(|_| Ok(()))
+            .map_err(unreachable)
     }
 }
 
@@ -167,6 +252,8 @@ impl NetSnapshot<Types> for Client {
 
 impl NetBackoff<Types> for Client {
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(self.node.config.timeouts.heartbeat)))
+        Some(Backoff::new(std::iter::repeat(
+            self.node.config.timeouts.heartbeat,
+        )))
     }
 }

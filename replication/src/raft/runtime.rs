@@ -1,6 +1,7 @@
 //! openraft's `AsyncRuntime` on [`crate::runtime`].
 //!
-//! tokio's channels need no tokio runtime. Its watch channel is not used, because it wakes receivers in random order.
+//! tokio's channels need no tokio runtime. Its watch channel is not used, because it wakes
+//! receivers in random order.
 
 use crate::runtime::{self, Instant, Signal, Sleep};
 use futures_util::future::{self, Either, FutureExt};
@@ -38,7 +39,8 @@ impl rt::AsyncRuntime for Runtime {
     type Sleep = Sleep;
     type Instant = Instant;
     type TimeoutError = &'static str;
-    type Timeout<R, F: Future<Output = R>> = future::Map<Raced<F>, fn(<Raced<F> as Future>::Output) -> Result<R, &'static str>>;
+    type Timeout<R, F: Future<Output = R>> =
+        future::Map<Raced<F>, fn(<Raced<F> as Future>::Output) -> Result<R, &'static str>>;
     type ThreadLocalRng = Runtime;
     type Mpsc = Runtime;
     type Watch = Runtime;
@@ -118,7 +120,10 @@ impl rt::Mpsc for Runtime {
 
 impl<T> rt::MpscSender<Runtime, T> for Adapter<mpsc::Sender<T>> {
     async fn send(&self, message: T) -> Result<(), rt::SendError<T>> {
-        self.0.send(message).await.map_err(|error| rt::SendError(error.0))
+        self.0
+            .send(message)
+            .await
+            .map_err(|error| rt::SendError(error.0))
     }
 
     fn downgrade(&self) -> Adapter<mpsc::WeakSender<T>> {
@@ -197,7 +202,11 @@ pub(super) struct Subscriber<T> {
 
 impl<T> Clone for Subscriber<T> {
     fn clone(&self) -> Self {
-        Subscriber { watched: self.watched.clone(), publisher: self.publisher.clone(), seen: self.seen }
+        Subscriber {
+            watched: self.watched.clone(),
+            publisher: self.publisher.clone(),
+            seen: self.seen,
+        }
     }
 }
 
@@ -207,7 +216,11 @@ impl rt::Watch for Runtime {
     type Ref<'a, T: 'a> = Ref<'a, T>;
 
     fn channel<T>(value: T) -> (Self::Sender<T>, Subscriber<T>) {
-        let watched = Rc::new(Watched { value: RefCell::new(value), version: Cell::new(0), changed: Signal::default() });
+        let watched = Rc::new(Watched {
+            value: RefCell::new(value),
+            version: Cell::new(0),
+            changed: Signal::default(),
+        });
         let sender = Adapter(Rc::new(Publisher(watched)));
         let receiver = rt::WatchSender::subscribe(&sender);
         (sender, receiver)
@@ -241,15 +254,27 @@ impl<T> rt::WatchSender<Runtime, T> for Adapter<Rc<Publisher<T>>> {
     }
 
     fn subscribe(&self) -> Subscriber<T> {
-        Subscriber { watched: self.0.0.clone(), publisher: Rc::downgrade(&self.0), seen: self.0.0.version.get() }
+        Subscriber {
+            watched: self.0.0.clone(),
+            publisher: Rc::downgrade(&self.0),
+            seen: self.0.0.version.get(),
+        }
     }
 }
 
 impl<T> rt::WatchReceiver<Runtime, T> for Subscriber<T> {
     async fn changed(&mut self) -> Result<(), rt::RecvError> {
-        let Watched { version, changed, .. } = &*self.watched;
-        changed.wait_until(|| version.get() != self.seen || self.publisher.strong_count() == 0).await;
-        if std::mem::replace(&mut self.seen, version.get()) == version.get() { Err(rt::RecvError(())) } else { Ok(()) }
+        let Watched {
+            version, changed, ..
+        } = &*self.watched;
+        changed
+            .wait_until(|| version.get() != self.seen || self.publisher.strong_count() == 0)
+            .await;
+        if std::mem::replace(&mut self.seen, version.get()) == version.get() {
+            Err(rt::RecvError(()))
+        } else {
+            Ok(())
+        }
     }
 
     fn borrow_watched(&self) -> Ref<'_, T> {

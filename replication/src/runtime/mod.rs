@@ -1,7 +1,8 @@
 //! Tasks and timers, multiplexed onto one future and one platform timer.
 //!
-//! The order in which tasks run is therefore the same on every executor, and dropping that future cancels all of them. openraft
-//! spawns tasks and reads the clock without a context argument, so the runtime is in a thread-local while it is polled.
+//! The order in which tasks run is therefore the same on every executor, and dropping that future
+//! cancels all of them. openraft spawns tasks and reads the clock without a context argument, so
+//! the runtime is in a thread-local while it is polled.
 
 mod signal;
 mod time;
@@ -29,16 +30,31 @@ thread_local! {
 }
 
 fn with_current<T>(action: impl FnOnce(&Runtime) -> T) -> T {
-    CURRENT.with_borrow(|current| action(current.as_ref().expect("called by a task of the replication shard")))
+    CURRENT.with_borrow(|current| {
+        action(
+            current
+                .as_ref()
+                .expect("called by a task of the replication shard"),
+        )
+    })
 }
 
 /// Runs `main` and the tasks that it spawns, until `main` returns.
-pub(crate) async fn run<T: 'static>(platform: Rc<dyn Platform>, main: impl Future<Output = T> + 'static) -> T {
-    let runtime = Rc::new(Runtime { platform, spawned: RefCell::default(), timers: Rc::default() });
+pub(crate) async fn run<T: 'static>(
+    platform: Rc<dyn Platform>,
+    main: impl Future<Output = T> + 'static,
+) -> T {
+    let runtime = Rc::new(Runtime {
+        platform,
+        spawned: RefCell::default(),
+        timers: Rc::default(),
+    });
     let result = Rc::new(RefCell::new(None));
     let slot = result.clone();
     let mut tasks = FuturesUnordered::<LocalBoxFuture<()>>::new();
-    tasks.push(Box::pin(async move { drop(slot.replace(Some(main.await))) }));
+    tasks.push(Box::pin(
+        async move { drop(slot.replace(Some(main.await))) },
+    ));
     let mut alarm = None;
     let all = poll_fn(|cx| {
         CURRENT.set(Some(runtime.clone()));
@@ -72,7 +88,10 @@ pub(crate) fn random_bytes(random: impl Fn() -> u64) -> [u8; 32] {
 
 /// The output of whichever future finishes first, preferring `first`.
 pub(crate) async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
-    futures_util::future::select(pin!(first), pin!(second)).await.factor_first().0
+    futures_util::future::select(pin!(first), pin!(second))
+        .await
+        .factor_first()
+        .0
 }
 
 /// Lets the other tasks run.

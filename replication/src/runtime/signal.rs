@@ -16,7 +16,10 @@ impl Signal {
     pub(crate) fn register(&self, cx: &Context<'_>) {
         let mut waiting = self.0.borrow_mut();
         // `Waker::will_wake` also compares vtable addresses, which differ between codegen units.
-        if !waiting.iter().any(|waker| waker.data() == cx.waker().data()) {
+        if !waiting
+            .iter()
+            .any(|waker| waker.data() == cx.waker().data())
+        {
             waiting.push(cx.waker().clone());
         }
     }

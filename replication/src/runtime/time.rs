@@ -73,15 +73,30 @@ impl Timers {
     }
 
     /// Makes the platform wake `cx` no later than the earliest deadline.
-    pub(super) fn arm(&self, alarm: &mut Option<(Instant, LocalBoxFuture<'static, ()>)>, platform: &dyn Platform, cx: &mut Context<'_>) {
-        let Some(&(earliest, _)) = self.waiting.borrow().keys().next() else { return };
-        // The alarm of a cancelled timer would wake an idle thread for nothing. A busy one wakes sooner anyway, and keeps it.
-        let is_adequate = |deadline: Instant| deadline == earliest || deadline < earliest && earliest - now() <= BUSY_HORIZON;
-        if alarm.as_mut().is_some_and(|(deadline, sleep)| is_adequate(*deadline) && sleep.poll_unpin(cx).is_pending()) {
+    pub(super) fn arm(
+        &self,
+        alarm: &mut Option<(Instant, LocalBoxFuture<'static, ()>)>,
+        platform: &dyn Platform,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(&(earliest, _)) = self.waiting.borrow().keys().next() else {
+            return;
+        };
+        // The alarm of a cancelled timer would wake an idle thread for nothing. A busy one wakes
+        // sooner anyway, and keeps it.
+        let is_adequate = |deadline: Instant| {
+            deadline == earliest || deadline < earliest && earliest - now() <= BUSY_HORIZON
+        };
+        if alarm.as_mut().is_some_and(|(deadline, sleep)| {
+            is_adequate(*deadline) && sleep.poll_unpin(cx).is_pending()
+        }) {
             return;
         }
         let mut sleep = platform.sleep(earliest - now());
-        *alarm = sleep.poll_unpin(cx).is_pending().then_some((earliest, sleep));
+        *alarm = sleep
+            .poll_unpin(cx)
+            .is_pending()
+            .then_some((earliest, sleep));
         if alarm.is_none() {
             cx.waker().wake_by_ref();
         }
@@ -100,7 +115,10 @@ impl Future for Sleep {
         if now() >= self.key.0 {
             return Poll::Ready(());
         }
-        self.timers.waiting.borrow_mut().insert(self.key, cx.waker().clone());
+        self.timers
+            .waiting
+            .borrow_mut()
+            .insert(self.key, cx.waker().clone());
         Poll::Pending
     }
 }
@@ -118,13 +136,19 @@ pub(crate) fn now() -> Instant {
 pub(crate) fn sleep_until(deadline: Instant) -> Sleep {
     let timers = with_current(|runtime| runtime.timers.clone());
     let id = timers.next_id.replace(timers.next_id.get() + 1);
-    Sleep { timers, key: (deadline, id) }
+    Sleep {
+        timers,
+        key: (deadline, id),
+    }
 }
 
 pub(crate) fn sleep(duration: Duration) -> Sleep {
     sleep_until(now() + duration)
 }
 
-pub(crate) fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
+pub(crate) fn timeout<T>(
+    limit: Duration,
+    future: impl Future<Output = T>,
+) -> impl Future<Output = Option<T>> {
     race(future.map(Some), sleep(limit).map(|()| None))
 }

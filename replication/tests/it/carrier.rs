@@ -7,12 +7,19 @@ fn start(carry: impl FnMut(u64) + Send + 'static) -> Carrier<u64> {
     Carrier::start(carry).expect("a thread can be started")
 }
 
-/// Checks that `failure` is glommio's refusal to start, and reports that the calling test does not cover glommio.
+/// Checks that `failure` is glommio's refusal to start, and reports that the calling test does not
+/// cover glommio.
 pub(crate) fn report_skip(failure: &Failure) {
-    assert!(matches!(failure, Failure::Executor(why) if !why.is_empty()), "{failure}");
+    assert!(
+        matches!(failure, Failure::Executor(why) if !why.is_empty()),
+        "{failure}"
+    );
     let thread = std::thread::current();
     // The harness captures `eprintln!`, and may have left its own line unfinished.
-    let line = format!("\nSKIP io_uring: replication {} on glommio: {failure}\n", thread.name().unwrap_or_default());
+    let line = format!(
+        "\nSKIP io_uring: replication {} on glommio: {failure}\n",
+        thread.name().unwrap_or_default()
+    );
     std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
@@ -41,7 +48,10 @@ fn a_full_inbox_gives_the_message_back() {
     while accepted < 2 * INBOX_MESSAGES_MAX as u64 && carrier.offer(accepted).is_ok() {
         accepted += 1;
     }
-    assert!(accepted <= INBOX_MESSAGES_MAX as u64 + 1, "one is being carried, the rest waits");
+    assert!(
+        accepted <= INBOX_MESSAGES_MAX as u64 + 1,
+        "one is being carried, the rest waits"
+    );
     assert!(accepted >= INBOX_MESSAGES_MAX as u64 || carrier.offer(0).is_err());
     drop(release);
     if let Err(failure) = carrier.stop() {

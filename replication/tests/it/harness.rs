@@ -2,7 +2,8 @@
 
 use replication::carrier::Carrier;
 use replication::{
-    AdminError, AdminReply, AdminRequest, Config, Error, Event, Handle, Host, Payload, PeerSource, Request, Shard, Snapshot,
+    AdminError, AdminReply, AdminRequest, Config, Error, Event, Handle, Host, Payload, PeerSource,
+    Request, Shard, Snapshot,
 };
 use shards::wal::Lsn;
 use std::fs;
@@ -40,8 +41,21 @@ impl Running {
     pub(crate) fn append(&mut self, core: u16, value: &str, barrier: u64) {
         self.appended[usize::from(core)] += 1;
         let lsn = Lsn(self.appended[usize::from(core)]);
-        let payload = Payload { core, first_lsn: lsn, last_lsn: lsn, bytes: value.into(), ..Payload::default() };
-        self.handle.send(core, Request::Append { term: self.term.unwrap(), payload, barrier });
+        let payload = Payload {
+            core,
+            first_lsn: lsn,
+            last_lsn: lsn,
+            bytes: value.into(),
+            ..Payload::default()
+        };
+        self.handle.send(
+            core,
+            Request::Append {
+                term: self.term.unwrap(),
+                payload,
+                barrier,
+            },
+        );
         self.values.push(value.into());
     }
 
@@ -54,24 +68,40 @@ impl Running {
             Event::Load { .. } => Some(Request::Loaded),
             Event::Apply(batch) => Some(Request::Applied(batch.index)),
             Event::Drain => Some(Request::Drained),
-            Event::Demote => Some(Request::Demoted { dirty: self.appended[usize::from(core)] != self.committed[usize::from(core)] }),
-            Event::Digest { index, .. } => {
-                Some(Request::Digest { index: *index, digest: 1, keys: u64::from(core == 0) * self.values.len() as u64 })
-            }
+            Event::Demote => Some(Request::Demoted {
+                dirty: self.appended[usize::from(core)] != self.committed[usize::from(core)],
+            }),
+            Event::Digest { index, .. } => Some(Request::Digest {
+                index: *index,
+                digest: 1,
+                keys: u64::from(core == 0) * self.values.len() as u64,
+            }),
             _ => None,
         };
         match event {
-            Event::Commit { index, lsn } => (self.index, self.committed[usize::from(core)]) = (index.max(self.index), lsn.0),
+            Event::Commit { index, lsn } => {
+                (self.index, self.committed[usize::from(core)]) = (index.max(self.index), lsn.0)
+            }
             _ if core > 0 => {}
             Event::Load { snapshot, .. } => {
-                let text = snapshot.map(|snapshot| fs::read_to_string(config.dir.join(snapshot.dir).join("values")).unwrap());
+                let text = snapshot.map(|snapshot| {
+                    fs::read_to_string(config.dir.join(snapshot.dir).join("values")).unwrap()
+                });
                 self.values = text.unwrap_or_default().lines().map(String::from).collect();
             }
             Event::Apply(batch) => {
                 self.index = batch.index;
-                self.values.extend(batch.payloads.iter().map(|payload| String::from_utf8(payload.bytes.clone()).unwrap()));
+                self.values.extend(
+                    batch
+                        .payloads
+                        .iter()
+                        .map(|payload| String::from_utf8(payload.bytes.clone()).unwrap()),
+                );
             }
-            Event::Promote { term } => (self.term, self.draining, self.appended, self.committed) = (Some(term), false, [0; 2], [0; 2]),
+            Event::Promote { term } => {
+                (self.term, self.draining, self.appended, self.committed) =
+                    (Some(term), false, [0; 2], [0; 2])
+            }
             Event::Demote => self.term = None,
             Event::Drain => self.draining = true,
             Event::Resume => self.draining = false,
@@ -80,7 +110,9 @@ impl Running {
             Event::Failed(error) => self.failure = Some(error),
             _ => {}
         }
-        answer.into_iter().for_each(|answer| self.handle.send(core, answer));
+        answer
+            .into_iter()
+            .for_each(|answer| self.handle.send(core, answer));
     }
 }
 
@@ -99,12 +131,18 @@ impl Nodes {
         if let Err(failure) = Carrier::<()>::start(drop).unwrap().stop() {
             crate::carrier::report_skip(&failure);
         }
-        let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("raft-{name}-{}", std::process::id()));
-        let listeners: Vec<_> = (0..total).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
+            .join(format!("raft-{name}-{}", std::process::id()));
+        let listeners: Vec<_> = (0..total)
+            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
+            .collect();
         let address = |node: usize| listeners[node].local_addr().unwrap().to_string();
         let configs = (0..total).map(|node| {
             let mut config = Config::new(dir.join(node.to_string()), 2, address(node));
-            config.discovery.sources = (0..founders).map(address).map(PeerSource::Address).collect();
+            config.discovery.sources = (0..founders)
+                .map(address)
+                .map(PeerSource::Address)
+                .collect();
             config.discovery.join_only = node >= founders;
             config.timeouts.heartbeat = HEARTBEAT;
             config.timeouts.election = ELECTION_TIMEOUT;
@@ -114,25 +152,50 @@ impl Nodes {
             (config.limits.segment_bytes, config.limits.catch_up_bytes) = (64 << 10, 0);
             config
         });
-        Nodes { configs: configs.collect(), dir, listeners, running: (0..total).map(|_| None).collect() }
+        Nodes {
+            configs: configs.collect(),
+            dir,
+            listeners,
+            running: (0..total).map(|_| None).collect(),
+        }
     }
 
     pub(crate) fn start(&mut self, node: usize, initial_snapshot: Option<String>) {
         fs::create_dir_all(&self.configs[node].dir).unwrap();
         let (handle, shard) = Shard::new(self.configs[node].clone()).unwrap();
-        let host = Host { listener: self.listeners[node].try_clone().unwrap(), io_uring: node != 1, now_ns, wake: Box::new(|_| {}) };
+        let host = Host {
+            listener: self.listeners[node].try_clone().unwrap(),
+            io_uring: node != 1,
+            now_ns,
+            wake: Box::new(|_| {}),
+        };
         let thread = shard.spawn(host).unwrap();
         handle.start(initial_snapshot);
-        let (values, broadcasts, failure, term, confirmed, index, draining, appended, committed) = Default::default();
-        self.running[node] =
-            Some(Running { handle, thread, values, broadcasts, failure, term, confirmed, index, draining, appended, committed });
+        let (values, broadcasts, failure, term, confirmed, index, draining, appended, committed) =
+            Default::default();
+        self.running[node] = Some(Running {
+            handle,
+            thread,
+            values,
+            broadcasts,
+            failure,
+            term,
+            confirmed,
+            index,
+            draining,
+            appended,
+            committed,
+        });
     }
 
     pub(crate) fn stop(&mut self, node: usize) {
         if let Some(running) = self.running[node].take() {
             running.handle.stop();
             let result = running.thread.join();
-            assert!(thread::panicking() || result.unwrap().err().map(|error| error.to_string()) == running.failure);
+            assert!(
+                thread::panicking()
+                    || result.unwrap().err().map(|error| error.to_string()) == running.failure
+            );
         }
     }
 
@@ -150,7 +213,9 @@ impl Nodes {
         while Instant::now() < deadline {
             for (running, config) in self.running.iter_mut().zip(&self.configs) {
                 let Some(running) = running else { continue };
-                while let Some((core, event)) = (0..2).find_map(|core| Some((core, running.handle.next_event(core)?))) {
+                while let Some((core, event)) =
+                    (0..2).find_map(|core| Some((core, running.handle.next_event(core)?)))
+                {
                     running.handle_event(config, core, event);
                 }
             }
@@ -159,7 +224,12 @@ impl Nodes {
             }
             thread::sleep(Duration::from_millis(10));
         }
-        let states: Vec<_> = self.running.iter().flatten().map(|node| (&node.failure, node.handle.status())).collect();
+        let states: Vec<_> = self
+            .running
+            .iter()
+            .flatten()
+            .map(|node| (&node.failure, node.handle.status()))
+            .collect();
         panic!("timed out waiting for the nodes: {states:?}");
     }
 
@@ -170,7 +240,12 @@ impl Nodes {
 
     #[track_caller]
     pub(crate) fn leader(&mut self) -> usize {
-        self.wait_for(|nodes| nodes.running.iter().position(|node| node.as_ref().is_some_and(|node| node.term.is_some() && !node.draining)))
+        self.wait_for(|nodes| {
+            nodes.running.iter().position(|node| {
+                node.as_ref()
+                    .is_some_and(|node| node.term.is_some() && !node.draining)
+            })
+        })
     }
 
     /// Commits a value, retrying if the leader changes.
@@ -190,7 +265,13 @@ impl Nodes {
 
     #[track_caller]
     pub(crate) fn expect_values(&mut self, values: &[&str]) {
-        self.wait_until(|nodes| nodes.running.iter().flatten().all(|node| node.values == values));
+        self.wait_until(|nodes| {
+            nodes
+                .running
+                .iter()
+                .flatten()
+                .all(|node| node.values == values)
+        });
     }
 
     pub(crate) fn write_snapshot(&self, node: usize, dir: &str, text: &str) -> String {
@@ -203,18 +284,33 @@ impl Nodes {
     pub(crate) fn snapshot(&mut self, node: usize) {
         let (index, text) = (self.node(node).index, self.node(node).values.join("\n"));
         let dir = self.write_snapshot(node, &format!("snap-{index}"), &text);
-        self.node(node).handle.send(0, Request::SnapshotFinished(Snapshot { dir, start_index: index, end_index: index }));
+        self.node(node).handle.send(
+            0,
+            Request::SnapshotFinished(Snapshot {
+                dir,
+                start_index: index,
+                end_index: index,
+            }),
+        );
     }
 
     /// Retries until the outcome is definite.
     #[track_caller]
-    pub(crate) fn admin(&mut self, node: usize, request: AdminRequest) -> Result<AdminReply, AdminError> {
+    pub(crate) fn admin(
+        &mut self,
+        node: usize,
+        request: AdminRequest,
+    ) -> Result<AdminReply, AdminError> {
         self.wait_for(|nodes| {
             let (sender, receiver) = flume::bounded(1);
             nodes.leader();
-            nodes.node(node).handle.admin(request.clone(), move |reply| sender.send(reply).unwrap());
-            Some(nodes.wait_for(|_| receiver.try_recv().ok()))
-                .filter(|reply| !matches!(reply, Err(AdminError::NoLeader | AdminError::Unknown(_))))
+            nodes
+                .node(node)
+                .handle
+                .admin(request.clone(), move |reply| sender.send(reply).unwrap());
+            Some(nodes.wait_for(|_| receiver.try_recv().ok())).filter(|reply| {
+                !matches!(reply, Err(AdminError::NoLeader | AdminError::Unknown(_)))
+            })
         })
     }
 }

@@ -21,7 +21,11 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
-        Options { timeout: Duration::from_secs(3), retry: Duration::from_secs(30), tls: Tls::default() }
+        Options {
+            timeout: Duration::from_secs(3),
+            retry: Duration::from_secs(30),
+            tls: Tls::default(),
+        }
     }
 }
 
@@ -32,29 +36,39 @@ pub struct Client {
 }
 
 impl Client {
-    /// `urls` lists every voter as `redis[s]://[user:password@]host:port[/namespace][?priority=N]`, separated by commas.
+    /// `urls` lists every voter as `redis[s]://[user:password@]host:port[/namespace][?priority=N]`,
+    /// separated by commas.
     pub fn new(urls: &str) -> Result<Client> {
         Client::with_options(urls, Options::default())
     }
 
     /// Like [`Client::new`], with other settings.
     pub fn with_options(urls: &str, options: Options) -> Result<Client> {
-        Ok(Client { transport: Arc::new(Transport::new(urls, options)?) })
+        Ok(Client {
+            transport: Arc::new(Transport::new(urls, options)?),
+        })
     }
 
     /// The namespace's versioned keys.
     pub fn keys(&self) -> Keys {
-        Keys { transport: self.transport.clone() }
+        Keys {
+            transport: self.transport.clone(),
+        }
     }
 
     /// The namespace's state machines.
     pub fn machines(&self) -> Machines {
-        Machines { transport: self.transport.clone() }
+        Machines {
+            transport: self.transport.clone(),
+        }
     }
 
     /// A job queue. Its first job creates it.
     pub fn queue(&self, name: &str) -> Queue {
-        Queue { transport: self.transport.clone(), name: name.to_owned() }
+        Queue {
+            transport: self.transport.clone(),
+            name: name.to_owned(),
+        }
     }
 
     /// Grants a lease, and renews it until it is closed or dropped.
@@ -67,8 +81,8 @@ impl Client {
         Lock::acquire(self.lease(ttl).await?, name, wait).await
     }
 
-    /// Runs a command on the leader. It must not change the connection's state, as `SELECT` and `MULTI` do. Only an `idempotent`
-    /// command is repeated after its reply is lost.
+    /// Runs a command on the leader. It must not change the connection's state, as `SELECT` and
+    /// `MULTI` do. Only an `idempotent` command is repeated after its reply is lost.
     pub async fn call<T: FromRedisValue>(&self, command: &Cmd, idempotent: bool) -> Result<T> {
         self.transport.call(command, idempotent).await
     }

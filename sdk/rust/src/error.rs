@@ -16,11 +16,15 @@ pub struct Error {
 
 impl Error {
     pub(crate) fn new(code: &str, detail: impl fmt::Display) -> Error {
-        Error { code: code.to_owned(), detail: detail.to_string() }
+        Error {
+            code: code.to_owned(),
+            detail: detail.to_string(),
+        }
     }
 
-    /// The server's error code, `UNAVAILABLE` (not executed), `UNKNOWN` (possibly executed), `HELD` (a lock has another holder),
-    /// `INVALID` (a bad URL or setting) or `BADREPLY` (a reply of an unexpected type).
+    /// The server's error code, `UNAVAILABLE` (not executed), `UNKNOWN` (possibly executed), `HELD`
+    /// (a lock has another holder), `INVALID` (a bad URL or setting) or `BADREPLY` (a reply of an
+    /// unexpected type).
     pub fn code(&self) -> &str {
         &self.code
     }

@@ -26,8 +26,16 @@ pub struct Policy {
 
 impl Policy {
     fn options(self) -> impl ToRedisArgs + use<> {
-        let backoff = (option("BACKOFF", self.backoff.map(millis)), option("MAXBACKOFF", self.max_backoff.map(millis)));
-        (option("PRIORITY", self.priority), option("ATTEMPTS", self.max_attempts), backoff, option("KEEP", self.keep.map(millis)))
+        let backoff = (
+            option("BACKOFF", self.backoff.map(millis)),
+            option("MAXBACKOFF", self.max_backoff.map(millis)),
+        );
+        (
+            option("PRIORITY", self.priority),
+            option("ATTEMPTS", self.max_attempts),
+            backoff,
+            option("KEEP", self.keep.map(millis)),
+        )
     }
 }
 
@@ -111,22 +119,49 @@ pub struct Queue {
 impl Queue {
     /// Returns the job's ID.
     pub async fn add(&self, payload: impl AsRef<[u8]>, job: NewJob<'_>) -> Result<u64> {
-        let options = (option("KEY", job.key), option("DELAY", job.delay.map(millis)), option("AT", job.run_at_ms), job.policy.options());
+        let options = (
+            option("KEY", job.key),
+            option("DELAY", job.delay.map(millis)),
+            option("AT", job.run_at_ms),
+            job.policy.options(),
+        );
         let idempotent = job.key.is_some_and(|key| !key.is_empty());
-        self.transport.call(cmd("JOB.ADD").arg(&self.name).arg(payload.as_ref()).arg(options), idempotent).await
+        self.transport
+            .call(
+                cmd("JOB.ADD")
+                    .arg(&self.name)
+                    .arg(payload.as_ref())
+                    .arg(options),
+                idempotent,
+            )
+            .await
     }
 
     /// Reads a job.
     pub async fn get(&self, id: u64) -> Result<Option<Job>> {
-        self.transport.call(cmd("JOB.GET").arg((&self.name, id)), true).await
+        self.transport
+            .call(cmd("JOB.GET").arg((&self.name, id)), true)
+            .await
     }
 
     /// Waits up to `wait` (`None`: no limit) for a job to finish, then returns it in any state.
     pub async fn wait(&self, id: u64, wait: Option<Duration>) -> Result<Option<Job>> {
         let mut job: Option<Job> = None;
         for block_ms in poll_intervals(wait) {
-            job = self.transport.request(cmd("JOB.GET").arg((&self.name, id, "BLOCK", block_ms)), true, None).await?;
-            if job.as_ref().is_none_or(|job| matches!(job.state, JobState::Completed | JobState::Dead | JobState::Cancelled)) {
+            job = self
+                .transport
+                .request(
+                    cmd("JOB.GET").arg((&self.name, id, "BLOCK", block_ms)),
+                    true,
+                    None,
+                )
+                .await?;
+            if job.as_ref().is_none_or(|job| {
+                matches!(
+                    job.state,
+                    JobState::Completed | JobState::Dead | JobState::Cancelled
+                )
+            }) {
                 break;
             }
         }
@@ -135,15 +170,20 @@ impl Queue {
 
     /// Cancels a job that has not finished.
     pub async fn cancel(&self, id: u64) -> Result<()> {
-        self.transport.call(cmd("JOB.CANCEL").arg((&self.name, id)), true).await
+        self.transport
+            .call(cmd("JOB.CANCEL").arg((&self.name, id)), true)
+            .await
     }
 
     /// Makes a dead, cancelled or delayed job ready. Returns whether it was in one of those states.
     pub async fn retry(&self, id: u64) -> Result<bool> {
-        self.transport.call(cmd("JOB.RETRY").arg((&self.name, id)), false).await
+        self.transport
+            .call(cmd("JOB.RETRY").arg((&self.name, id)), false)
+            .await
     }
 
-    /// Creates or replaces a schedule, by default in UTC. Returns the Unix time of its next run in milliseconds.
+    /// Creates or replaces a schedule, by default in UTC. Returns the Unix time of its next run in
+    /// milliseconds.
     pub async fn schedule(
         &self,
         name: &str,
@@ -152,12 +192,23 @@ impl Queue {
         time_zone: Option<&str>,
         policy: Policy,
     ) -> Result<u64> {
-        let arguments = (&self.name, name, cron, payload.as_ref(), option("TZ", time_zone), policy.options());
-        self.transport.call(cmd("JOB.SCHEDULE").arg(arguments), true).await
+        let arguments = (
+            &self.name,
+            name,
+            cron,
+            payload.as_ref(),
+            option("TZ", time_zone),
+            policy.options(),
+        );
+        self.transport
+            .call(cmd("JOB.SCHEDULE").arg(arguments), true)
+            .await
     }
 
     /// Removes a schedule. Its jobs remain.
     pub async fn unschedule(&self, name: &str) -> Result<()> {
-        self.transport.call(cmd("JOB.UNSCHEDULE").arg((&self.name, name)), true).await
+        self.transport
+            .call(cmd("JOB.UNSCHEDULE").arg((&self.name, name)), true)
+            .await
     }
 }

@@ -1,4 +1,5 @@
-//! Self-renewing leases and locks. Dropping one, or the future that acquires it, revokes the lease in the background.
+//! Self-renewing leases and locks. Dropping one, or the future that acquires it, revokes the lease
+//! in the background.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +27,30 @@ impl Lease {
         transport.call::<()>(&cmd("PING"), true).await?;
         // Choosing the ID here makes the grant idempotent.
         let id = (random() >> 2).cast_signed() + 1;
-        let mut lease = Lease { transport: transport.clone(), id, lost: Signal::default(), runtime: None };
-        // A separate task finishes the grant if this future is dropped, so that the revocation cannot overtake it.
+        let mut lease = Lease {
+            transport: transport.clone(),
+            id,
+            lost: Signal::default(),
+            runtime: None,
+        };
+        // A separate task finishes the grant if this future is dropped, so that the revocation
+        // cannot overtake it.
         let grant = tokio::spawn(async move {
             let sent_at = Instant::now();
-            allow("LEASEEXISTS", transport.call(cmd("LEASE.GRANT").arg((millis(ttl), "ID", id)), true).await)?;
+            allow(
+                "LEASEEXISTS",
+                transport
+                    .call(cmd("LEASE.GRANT").arg((millis(ttl), "ID", id)), true)
+                    .await,
+            )?;
             lease.runtime = Some(Handle::current());
-            keep_alive(transport, cmd("LEASE.RENEW").arg(id).clone(), ttl, sent_at, &lease.lost);
+            keep_alive(
+                transport,
+                cmd("LEASE.RENEW").arg(id).clone(),
+                ttl,
+                sent_at,
+                &lease.lost,
+            );
             Ok(lease)
         });
         grant.await.map_err(|cause| Error::new("UNKNOWN", cause))?
@@ -78,7 +96,16 @@ impl Lock {
     pub(crate) async fn acquire(lease: Lease, name: &str, wait: Option<Duration>) -> Result<Lock> {
         match contend(&lease, name, wait).await {
             Ok((key, token)) => {
-                supervise(&lease.lost, monitor_key(Keys { transport: lease.transport.clone() }, key.clone(), token));
+                supervise(
+                    &lease.lost,
+                    monitor_key(
+                        Keys {
+                            transport: lease.transport.clone(),
+                        },
+                        key.clone(),
+                        token,
+                    ),
+                );
                 Ok(Lock { lease, key, token })
             }
             Err(error) => lease.close().await.and(Err(error)),
@@ -97,7 +124,11 @@ impl Lock {
 
     /// A transaction condition that is true only while the lock is held.
     pub fn guard(&self) -> Comparison {
-        Comparison::new(self.key.clone(), Operator::Equal, Operand::CreateRevision(self.token))
+        Comparison::new(
+            self.key.clone(),
+            Operator::Equal,
+            Operand::CreateRevision(self.token),
+        )
     }
 
     /// Set when the lock is released, deleted, or about to expire.
@@ -116,8 +147,19 @@ async fn contend(lease: &Lease, name: &str, wait: Option<Duration>) -> Result<(V
     for block_ms in poll_intervals(wait) {
         let mut acquire = cmd("LOCK.ACQUIRE");
         acquire.arg((name, lease.id, "BLOCK", block_ms, "STAY"));
-        let Some(reply) = lease.lost.unless_set(lease.transport.poll::<Option<(Value, _, _)>>(&acquire, None)).await else {
-            return Err(Error::new("NOLEASE", format!("the lease was lost while waiting for {name:?}")));
+        let Some(reply) = lease
+            .lost
+            .unless_set(
+                lease
+                    .transport
+                    .poll::<Option<(Value, _, _)>>(&acquire, None),
+            )
+            .await
+        else {
+            return Err(Error::new(
+                "NOLEASE",
+                format!("the lease was lost while waiting for {name:?}"),
+            ));
         };
         if let Some((_, key, token)) = reply? {
             return Ok((key, token));
@@ -128,24 +170,41 @@ async fn contend(lease: &Lease, name: &str, wait: Option<Duration>) -> Result<(V
 
 async fn monitor_key(keys: Keys, key: Vec<u8>, create_revision: i64) -> Result<()> {
     let mut mirror = keys.mirror(key.clone());
-    while mirror.next().await?.get(&key).is_some_and(|entry| entry.create_revision == create_revision) {}
+    while mirror
+        .next()
+        .await?
+        .get(&key)
+        .is_some_and(|entry| entry.create_revision == create_revision)
+    {}
     Ok(())
 }
 
 async fn revoke(transport: Arc<Transport>, id: i64) -> Result<()> {
-    match allow("NOLEASE", transport.call(cmd("LEASE.REVOKE").arg(id), true).await) {
+    match allow(
+        "NOLEASE",
+        transport.call(cmd("LEASE.REVOKE").arg(id), true).await,
+    ) {
         Err(error) if error.is_outage() => Ok(()),
         result => result,
     }
 }
 
-/// Renews until `lost` is set. The TTL counts from when a request was sent, not from its reply. Loss is reported after 90% of it, which
-/// leaves a margin before the server can expire the lease.
-pub(crate) fn keep_alive(transport: Arc<Transport>, renewal: Cmd, ttl: Duration, mut renewed_at: Instant, lost: &Signal) {
+/// Renews until `lost` is set. The TTL counts from when a request was sent, not from its reply.
+/// Loss is reported after 90% of it, which leaves a margin before the server can expire the lease.
+pub(crate) fn keep_alive(
+    transport: Arc<Transport>,
+    renewal: Cmd,
+    ttl: Duration,
+    mut renewed_at: Instant,
+    lost: &Signal,
+) {
     supervise(lost, async move {
         loop {
             sleep((ttl / 4).saturating_sub(renewed_at.elapsed())).await;
-            let (sent_at, remaining) = (Instant::now(), (ttl - ttl / 10).saturating_sub(renewed_at.elapsed()));
+            let (sent_at, remaining) = (
+                Instant::now(),
+                (ttl - ttl / 10).saturating_sub(renewed_at.elapsed()),
+            );
             let reply = timeout(remaining, transport.poll::<()>(&renewal, None)).await;
             reply.map_err(|_| Error::new("UNAVAILABLE", "the lease was not renewed in time"))??;
             renewed_at = sent_at;
@@ -165,5 +224,11 @@ fn supervise(lost: &Signal, work: impl Future<Output = Result<()>> + Send + 'sta
 }
 
 fn allow(code: &str, result: Result<()>) -> Result<()> {
-    result.or_else(|error| if error.code() == code { Ok(()) } else { Err(error) })
+    result.or_else(|error| {
+        if error.code() == code {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    })
 }

@@ -1,5 +1,6 @@
-//! An async client for Corewheel's versioned keys, watches, leases, locks, state machines and jobs. It runs on Tokio, and follows the
-//! leader of a replica set and the redirects of a sharded cluster.
+//! An async client for Corewheel's versioned keys, watches, leases, locks, state machines and jobs.
+//! It runs on Tokio, and follows the leader of a replica set and the redirects of a sharded
+//! cluster.
 //!
 //! ```no_run
 //! # async fn example() -> corewheel::Result<()> {
@@ -35,7 +36,9 @@ pub use error::{Error, Result};
 pub use jobs::{Job, JobState, NewJob, Policy, Queue};
 pub use keys::{Comparison, Counter, Entry, Keys, Operand, Operator, Write};
 pub use leases::{Lease, Lock};
-pub use machines::{Event, Instance, MachineEvent, MachineFilter, MachineWatch, Machines, NewInstance, Transition};
+pub use machines::{
+    Event, Instance, MachineEvent, MachineFilter, MachineWatch, Machines, NewInstance, Transition,
+};
 pub use signal::Signal;
 pub use tokio_rustls::rustls;
 pub use watch::{Change, Mirror, Watch};

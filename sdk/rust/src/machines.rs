@@ -101,13 +101,24 @@ pub struct Machines {
 impl Machines {
     /// Stores a version of a machine, given as JSON or YAML.
     pub async fn define(&self, machine: &str, version: u64, definition: &str) -> Result<()> {
-        self.transport.call(cmd("SM.DEFINE").arg((machine, version, definition)), true).await
+        self.transport
+            .call(cmd("SM.DEFINE").arg((machine, version, definition)), true)
+            .await
     }
 
     /// Returns the instance's ID.
     pub async fn create(&self, machine: &str, new: NewInstance<'_>) -> Result<String> {
-        let options = (option("ID", new.id), option("VERSION", new.version), option("CTX", new.ctx.map(Value::to_string)));
-        text(&self.change(cmd("SM.CREATE").arg(machine).arg(options), new.key).await?, "instance_id")
+        let options = (
+            option("ID", new.id),
+            option("VERSION", new.version),
+            option("CTX", new.ctx.map(Value::to_string)),
+        );
+        text(
+            &self
+                .change(cmd("SM.CREATE").arg(machine).arg(options), new.key)
+                .await?,
+            "instance_id",
+        )
     }
 
     /// Reads an instance.
@@ -124,9 +135,18 @@ impl Machines {
 
     /// Applies the event called `name` to an instance.
     pub async fn apply(&self, id: &str, name: &str, event: Event<'_>) -> Result<Transition> {
-        let conditions = (option("IFSTATE", event.if_state), option("IFOFFSET", event.if_offset));
+        let conditions = (
+            option("IFSTATE", event.if_state),
+            option("IFOFFSET", event.if_offset),
+        );
         let payload = option("PAYLOAD", event.payload.map(Value::to_string));
-        transition(self.change(cmd("SM.APPLY").arg((id, name, payload, conditions)), event.key).await?)
+        transition(
+            self.change(
+                cmd("SM.APPLY").arg((id, name, payload, conditions)),
+                event.key,
+            )
+            .await?,
+        )
     }
 
     /// Deletes an instance. `key` is an idempotency key.
@@ -134,18 +154,37 @@ impl Machines {
         self.change(cmd("SM.DELETE").arg(id), key).await.map(drop)
     }
 
-    /// Watches from `start`, which is a [`MachineWatch::position`] or an offset (`"0"`: the oldest), or from this call.
-    pub async fn watch(&self, filter: MachineFilter<'_>, start: Option<&str>) -> Result<MachineWatch> {
-        let command = cmd("SM.WATCH").arg(option("ID", filter.id)).arg(option("MACHINE", filter.machine)).clone();
+    /// Watches from `start`, which is a [`MachineWatch::position`] or an offset (`"0"`: the
+    /// oldest), or from this call.
+    pub async fn watch(
+        &self,
+        filter: MachineFilter<'_>,
+        start: Option<&str>,
+    ) -> Result<MachineWatch> {
+        let command = cmd("SM.WATCH")
+            .arg(option("ID", filter.id))
+            .arg(option("MACHINE", filter.machine))
+            .clone();
         let position = match start {
             Some(start) => start.to_owned(),
             None => position(&parse(self.transport.call(&command, true).await?)?)?,
         };
-        Ok(MachineWatch { transport: self.transport.clone(), command, position })
+        Ok(MachineWatch {
+            transport: self.transport.clone(),
+            command,
+            position,
+        })
     }
 
     async fn change(&self, command: &mut Cmd, key: Option<&str>) -> Result<Value> {
-        parse(self.transport.call(command.arg(option("KEY", key)), key.is_some_and(|key| !key.is_empty())).await?)
+        parse(
+            self.transport
+                .call(
+                    command.arg(option("KEY", key)),
+                    key.is_some_and(|key| !key.is_empty()),
+                )
+                .await?,
+        )
     }
 }
 
@@ -157,13 +196,28 @@ pub struct MachineWatch {
 }
 
 impl MachineWatch {
-    /// Waits for at least one event, through an outage of any length. Fails with `COMPACTED` if the history is gone.
+    /// Waits for at least one event, through an outage of any length. Fails with `COMPACTED` if the
+    /// history is gone.
     /// Dropping the future loses no event.
     pub async fn next(&mut self) -> Result<Vec<MachineEvent>> {
         loop {
-            let mut page = parse(self.transport.poll(self.command.clone().arg(("FROM", &self.position, "BLOCK", POLL_MS)), None).await?)?;
-            let Value::Array(events) = take(&mut page, "events") else { return Err(bad_reply("the page has no events")) };
-            let events: Vec<MachineEvent> = events.into_iter().map(machine_event).collect::<Result<_>>()?;
+            let mut page = parse(
+                self.transport
+                    .poll(
+                        self.command
+                            .clone()
+                            .arg(("FROM", &self.position, "BLOCK", POLL_MS)),
+                        None,
+                    )
+                    .await?,
+            )?;
+            let Value::Array(events) = take(&mut page, "events") else {
+                return Err(bad_reply("the page has no events"));
+            };
+            let events: Vec<MachineEvent> = events
+                .into_iter()
+                .map(machine_event)
+                .collect::<Result<_>>()?;
             self.position = position(&page)?;
             if !events.is_empty() {
                 return Ok(events);
@@ -199,7 +253,9 @@ fn transition(mut reply: Value) -> Result<Transition> {
 
 /// A namespace with several stores has opaque cursors instead of offsets.
 fn position(page: &Value) -> Result<String> {
-    number(page, "next_offset").map(|offset| offset.to_string()).or_else(|_| text(page, "next_offset"))
+    number(page, "next_offset")
+        .map(|offset| offset.to_string())
+        .or_else(|_| text(page, "next_offset"))
 }
 
 fn parse(reply: String) -> Result<Value> {
@@ -207,11 +263,16 @@ fn parse(reply: String) -> Result<Value> {
 }
 
 fn text(reply: &Value, field: &str) -> Result<String> {
-    reply[field].as_str().map(str::to_owned).ok_or_else(|| bad_reply(format!("{field} is not a string")))
+    reply[field]
+        .as_str()
+        .map(str::to_owned)
+        .ok_or_else(|| bad_reply(format!("{field} is not a string")))
 }
 
 fn number(reply: &Value, field: &str) -> Result<u64> {
-    reply[field].as_u64().ok_or_else(|| bad_reply(format!("{field} is not a number")))
+    reply[field]
+        .as_u64()
+        .ok_or_else(|| bad_reply(format!("{field} is not a number")))
 }
 
 fn take(reply: &mut Value, field: &str) -> Value {

@@ -1,4 +1,5 @@
-//! The configured nodes, and the order in which a client tries them. docs/sdks.md describes the rule, which all SDKs share.
+//! The configured nodes, and the order in which a client tries them. docs/sdks.md describes the
+//! rule, which all SDKs share.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -21,7 +22,12 @@ pub(crate) struct Node {
 impl Node {
     /// Errors do not repeat the URL, which may hold a password.
     pub(crate) fn parse(url: &str) -> Result<Node> {
-        let malformed = || Error::new("INVALID", "expected a URL like redis[s]://[user:password@]host:port[/namespace][?priority=N]");
+        let malformed = || {
+            Error::new(
+                "INVALID",
+                "expected a URL like redis[s]://[user:password@]host:port[/namespace][?priority=N]",
+            )
+        };
         let url = url.trim();
         let (tls, rest) = match url.split_once("://") {
             Some(("redis", rest)) => (false, rest),
@@ -33,11 +39,23 @@ impl Node {
         let digits = priority.strip_prefix('-').unwrap_or(priority);
         let valid = digits.len() <= 9 && digits.bytes().all(|byte| byte.is_ascii_digit());
         let Some(priority) = priority.parse().ok().filter(|_| valid) else {
-            return Err(Error::new("INVALID", format!("node priority {priority:?} is not an integer of up to 9 digits")));
+            return Err(Error::new(
+                "INVALID",
+                format!("node priority {priority:?} is not an integer of up to 9 digits"),
+            ));
         };
-        let info = format!("redis://{rest}").into_connection_info().map_err(|_| malformed())?;
-        let ConnectionAddr::Tcp(host, port) = info.addr() else { return Err(malformed()) };
-        Ok(Node { address: (host.clone(), *port), tls, login: info.redis_settings().clone(), priority })
+        let info = format!("redis://{rest}")
+            .into_connection_info()
+            .map_err(|_| malformed())?;
+        let ConnectionAddr::Tcp(host, port) = info.addr() else {
+            return Err(malformed());
+        };
+        Ok(Node {
+            address: (host.clone(), *port),
+            tls,
+            login: info.redis_settings().clone(),
+            priority,
+        })
     }
 }
 
@@ -53,8 +71,15 @@ pub(crate) struct NodeOrder {
 impl NodeOrder {
     pub(crate) fn new(nodes: &[Node]) -> NodeOrder {
         let priorities: Vec<i32> = nodes.iter().map(|node| node.priority).collect();
-        let current = (0..nodes.len()).min_by_key(|index| Reverse(priorities[*index])).expect("there is at least one node");
-        NodeOrder { priorities, untried: VecDeque::new(), current, generation: 0 }
+        let current = (0..nodes.len())
+            .min_by_key(|index| Reverse(priorities[*index]))
+            .expect("there is at least one node");
+        NodeOrder {
+            priorities,
+            untried: VecDeque::new(),
+            current,
+            generation: 0,
+        }
     }
 
     pub(crate) fn succeeded(&mut self, generation: u64) {
@@ -69,8 +94,11 @@ impl NodeOrder {
             return false;
         }
         if self.untried.is_empty() {
-            self.untried.extend((self.current + 1..self.priorities.len()).chain(0..self.current));
-            self.untried.make_contiguous().sort_by_key(|index| Reverse(self.priorities[*index]));
+            self.untried
+                .extend((self.current + 1..self.priorities.len()).chain(0..self.current));
+            self.untried
+                .make_contiguous()
+                .sort_by_key(|index| Reverse(self.priorities[*index]));
             self.untried.push_back(self.current);
         }
         self.current = self.untried.pop_front().expect("the list was just filled");

@@ -23,14 +23,24 @@ impl Signal {
 
     /// Waits until the signal is set.
     pub async fn wait(&self) {
-        self.0.subscribe().wait_for(|set| *set).await.expect("this signal keeps the channel open");
+        self.0
+            .subscribe()
+            .wait_for(|set| *set)
+            .await
+            .expect("this signal keeps the channel open");
     }
 
     /// Runs `work`, or drops it and returns `None` once the signal is set.
     pub async fn unless_set<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (mut set, mut work) = (pin!(self.wait()), pin!(work));
-        poll_fn(|context| if set.as_mut().poll(context).is_ready() { Poll::Ready(None) } else { work.as_mut().poll(context).map(Some) })
-            .await
+        poll_fn(|context| {
+            if set.as_mut().poll(context).is_ready() {
+                Poll::Ready(None)
+            } else {
+                work.as_mut().poll(context).map(Some)
+            }
+        })
+        .await
     }
 }
 

@@ -1,4 +1,5 @@
-//! The connection pool and the retry policy. Each request has a connection to itself, so any request may block.
+//! The connection pool and the retry policy. Each request has a connection to itself, so any
+//! request may block.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard};
@@ -35,7 +36,8 @@ pub(crate) struct Transport {
 struct State {
     order: NodeOrder,
     routes: Routes,
-    /// Connections of the current generation, each with the address from a redirect, or `None` for a configured node.
+    /// Connections of the current generation, each with the address from a redirect, or `None` for
+    /// a configured node.
     idle: Vec<(Option<Address>, Connection)>,
 }
 
@@ -49,32 +51,73 @@ struct Target {
 impl Transport {
     pub(crate) fn new(urls: &str, options: Options) -> Result<Transport> {
         let nodes: Vec<Node> = urls.split(',').map(Node::parse).collect::<Result<_>>()?;
-        if nodes.iter().any(|node| node.login.db() != nodes[0].login.db()) {
-            return Err(Error::new("INVALID", "expected the same namespace in all URLs"));
+        if nodes
+            .iter()
+            .any(|node| node.login.db() != nodes[0].login.db())
+        {
+            return Err(Error::new(
+                "INVALID",
+                "expected the same namespace in all URLs",
+            ));
         }
-        let tls = nodes.iter().any(|node| node.tls).then(|| options.tls.connector()).transpose()?;
-        let state = Mutex::new(State { order: NodeOrder::new(&nodes), routes: Routes::default(), idle: Vec::new() });
-        Ok(Transport { nodes, tls, timeout: options.timeout, retry: options.retry, admission: Semaphore::new(CONNECTIONS_MAX), state })
+        let tls = nodes
+            .iter()
+            .any(|node| node.tls)
+            .then(|| options.tls.connector())
+            .transpose()?;
+        let state = Mutex::new(State {
+            order: NodeOrder::new(&nodes),
+            routes: Routes::default(),
+            idle: Vec::new(),
+        });
+        Ok(Transport {
+            nodes,
+            tls,
+            timeout: options.timeout,
+            retry: options.retry,
+            admission: Semaphore::new(CONNECTIONS_MAX),
+            state,
+        })
     }
 
     /// May wait behind other calls, so that a burst does not open a connection for each.
-    pub(crate) async fn call<T: FromRedisValue>(&self, command: &Cmd, idempotent: bool) -> Result<T> {
-        let _permit = self.admission.acquire().await.expect("the semaphore is never closed");
+    pub(crate) async fn call<T: FromRedisValue>(
+        &self,
+        command: &Cmd,
+        idempotent: bool,
+    ) -> Result<T> {
+        let _permit = self
+            .admission
+            .acquire()
+            .await
+            .expect("the semaphore is never closed");
         self.request(command, idempotent, None).await
     }
 
     /// Repeats a request through an outage of any length, unless `stop` is set.
-    pub(crate) async fn poll<T: FromRedisValue>(&self, command: &Cmd, stop: Option<&Signal>) -> Result<T> {
+    pub(crate) async fn poll<T: FromRedisValue>(
+        &self,
+        command: &Cmd,
+        stop: Option<&Signal>,
+    ) -> Result<T> {
         loop {
             match self.request(command, true, stop).await {
-                Err(error) if error.is_outage() && !stop.is_some_and(Signal::is_set) => log::warn!("retrying: {error}"),
+                Err(error) if error.is_outage() && !stop.is_some_and(Signal::is_set) => {
+                    log::warn!("retrying: {error}")
+                }
                 result => return result,
             }
         }
     }
 
-    /// Runs at once, for long polls and renewals. `stop` ends the retries, but not an attempt in progress.
-    pub(crate) async fn request<T: FromRedisValue>(&self, command: &Cmd, idempotent: bool, stop: Option<&Signal>) -> Result<T> {
+    /// Runs at once, for long polls and renewals. `stop` ends the retries, but not an attempt in
+    /// progress.
+    pub(crate) async fn request<T: FromRedisValue>(
+        &self,
+        command: &Cmd,
+        idempotent: bool,
+        stop: Option<&Signal>,
+    ) -> Result<T> {
         let (started, store) = (Instant::now(), Store::of(command));
         let (mut backoff, mut uncertain) = (Duration::from_millis(5), false);
         loop {
@@ -94,8 +137,14 @@ impl Transport {
                 },
             };
             self.reroute(&store, &target, &error);
-            if (uncertain && !idempotent) || started.elapsed() >= self.retry || stop.is_some_and(Signal::is_set) {
-                return Err(Error::new(if uncertain { "UNKNOWN" } else { "UNAVAILABLE" }, format!("{}: {error}", name(command))));
+            if (uncertain && !idempotent)
+                || started.elapsed() >= self.retry
+                || stop.is_some_and(Signal::is_set)
+            {
+                return Err(Error::new(
+                    if uncertain { "UNKNOWN" } else { "UNAVAILABLE" },
+                    format!("{}: {error}", name(command)),
+                ));
             }
             sleep(backoff * (50 + (random() % 50) as u32) / 100).await;
             backoff = BACKOFF_MAX.min(backoff * 2);
@@ -106,8 +155,19 @@ impl Transport {
         let mut state = self.state();
         let owner = state.routes.owner(store);
         state.idle.retain(|(_, connection)| connection.is_open());
-        let idle = state.idle.iter().rposition(|(address, _)| *address == owner).map(|index| state.idle.remove(index).1);
-        (Target { node: state.order.current, generation: state.order.generation, owner }, idle)
+        let idle = state
+            .idle
+            .iter()
+            .rposition(|(address, _)| *address == owner)
+            .map(|index| state.idle.remove(index).1);
+        (
+            Target {
+                node: state.order.current,
+                generation: state.order.generation,
+                owner,
+            },
+            idle,
+        )
     }
 
     async fn connect(&self, target: &Target, idle: Option<Connection>) -> Result<Connection> {
@@ -115,13 +175,21 @@ impl Transport {
             return Ok(connection);
         }
         let node = &self.nodes[target.node];
-        let open = Connection::open(target.owner.as_ref().unwrap_or(&node.address), self.tls.as_ref().filter(|_| node.tls), &node.login);
-        timeout(self.timeout, open).await.map_err(|_| disconnected("timed out while connecting"))?
+        let open = Connection::open(
+            target.owner.as_ref().unwrap_or(&node.address),
+            self.tls.as_ref().filter(|_| node.tls),
+            &node.login,
+        );
+        timeout(self.timeout, open)
+            .await
+            .map_err(|_| disconnected("timed out while connecting"))?
     }
 
     async fn send(&self, connection: &mut Connection, command: &Cmd) -> Result<Value> {
         let limit = self.timeout.saturating_add(Duration::from_millis(POLL_MS));
-        timeout(limit, connection.send(command)).await.map_err(|_| disconnected(format!("no reply within {limit:?}")))?
+        timeout(limit, connection.send(command))
+            .await
+            .map_err(|_| disconnected(format!("no reply within {limit:?}")))?
     }
 
     fn release(&self, target: Target, connection: Connection) {
@@ -146,7 +214,9 @@ impl Transport {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no code panics while it holds the lock")
+        self.state
+            .lock()
+            .expect("no code panics while it holds the lock")
     }
 }
 
@@ -155,10 +225,15 @@ fn is_retryable(error: &Error) -> bool {
 }
 
 fn name(command: &Cmd) -> String {
-    if let Some(Arg::Simple(name)) = command.args_iter().next() { String::from_utf8_lossy(name).into_owned() } else { String::new() }
+    if let Some(Arg::Simple(name)) = command.args_iter().next() {
+        String::from_utf8_lossy(name).into_owned()
+    } else {
+        String::new()
+    }
 }
 
-/// The standard library seeds each `RandomState` differently, from the operating system's generator.
+/// The standard library seeds each `RandomState` differently, from the operating system's
+/// generator.
 pub(crate) fn random() -> u64 {
     RandomState::new().hash_one(())
 }
@@ -172,9 +247,15 @@ pub(crate) fn option<T>(name: &'static str, value: Option<T>) -> Option<(&'stati
     value.map(|value| (name, value))
 }
 
-/// Splits a wait (`None`: unlimited) into `BLOCK` arguments, at least one. None of them is 0, which would block forever.
+/// Splits a wait (`None`: unlimited) into `BLOCK` arguments, at least one. None of them is 0, which
+/// would block forever.
 pub(crate) fn poll_intervals(wait: Option<Duration>) -> impl Iterator<Item = u64> {
     let started = Instant::now();
-    let remaining = move || wait.map_or(POLL_MS, |wait| millis(wait.saturating_sub(started.elapsed())).min(POLL_MS));
-    std::iter::once(remaining().max(1)).chain(std::iter::repeat_with(remaining).take_while(|block_ms| *block_ms > 0))
+    let remaining = move || {
+        wait.map_or(POLL_MS, |wait| {
+            millis(wait.saturating_sub(started.elapsed())).min(POLL_MS)
+        })
+    };
+    std::iter::once(remaining().max(1))
+        .chain(std::iter::repeat_with(remaining).take_while(|block_ms| *block_ms > 0))
 }

@@ -1,4 +1,5 @@
-//! Watches and local copies of versioned keys. They long-poll from the next revision, so they resume on any connection.
+//! Watches and local copies of versioned keys. They long-poll from the next revision, so they
+//! resume on any connection.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,7 +28,11 @@ impl Change {
 impl FromRedisValue for Change {
     fn from_redis_value(reply: Value) -> std::result::Result<Change, ParsingError> {
         let (kind, entry, _): (String, Entry, Value) = redis::from_redis_value(reply)?;
-        Ok(if kind == "put" { Change::Put(entry) } else { Change::Delete(entry) })
+        Ok(if kind == "put" {
+            Change::Put(entry)
+        } else {
+            Change::Delete(entry)
+        })
     }
 }
 
@@ -37,14 +42,29 @@ impl Keys {
         let prefix = prefix.into();
         let next = match start.filter(|start| *start != 0) {
             Some(start) => start,
-            None => self.transport.call::<(i64, i64, Value)>(cmd("KV.WATCH").arg(&prefix).arg("PREFIX"), true).await?.1,
+            None => {
+                self.transport
+                    .call::<(i64, i64, Value)>(cmd("KV.WATCH").arg(&prefix).arg("PREFIX"), true)
+                    .await?
+                    .1
+            }
         };
-        Ok(Watch { keys: self.clone(), prefix, next, pending: VecDeque::new() })
+        Ok(Watch {
+            keys: self.clone(),
+            prefix,
+            next,
+            pending: VecDeque::new(),
+        })
     }
 
     /// Keeps a local copy of a prefix.
     pub fn mirror(&self, prefix: impl Into<Vec<u8>>) -> Mirror {
-        Mirror { keys: self.clone(), prefix: prefix.into(), watch: None, entries: BTreeMap::new() }
+        Mirror {
+            keys: self.clone(),
+            prefix: prefix.into(),
+            watch: None,
+            entries: BTreeMap::new(),
+        }
     }
 }
 
@@ -58,16 +78,22 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Waits for the changes of one revision, through an outage of any length. Fails with `COMPACTED` if the history is gone.
-    /// Dropping the future loses no change.
+    /// Waits for the changes of one revision, through an outage of any length. Fails with
+    /// `COMPACTED` if the history is gone. Dropping the future loses no change.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
         while self.pending.is_empty() {
             let arguments = (&self.prefix, "PREFIX", "FROM", self.next, "BLOCK", POLL_MS);
-            let (_, next, changes): (i64, i64, Vec<Change>) = self.keys.transport.poll(cmd("KV.WATCH").arg(arguments), None).await?;
+            let (_, next, changes): (i64, i64, Vec<Change>) = self
+                .keys
+                .transport
+                .poll(cmd("KV.WATCH").arg(arguments), None)
+                .await?;
             (self.next, self.pending) = (next, changes.into());
         }
         let revision = self.pending[0].entry().mod_revision;
-        let count = self.pending.partition_point(|change| change.entry().mod_revision == revision);
+        let count = self
+            .pending
+            .partition_point(|change| change.entry().mod_revision == revision);
         Ok(self.pending.drain(..count).collect())
     }
 }
@@ -81,7 +107,8 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// Returns the current entries on the first call, and then those after each revision. Dropping the future loses no change.
+    /// Returns the current entries on the first call, and then those after each revision. Dropping
+    /// the future loses no change.
     pub async fn next(&mut self) -> Result<&BTreeMap<Vec<u8>, Entry>> {
         loop {
             match self.advance().await {
@@ -94,8 +121,15 @@ impl Mirror {
     async fn advance(&mut self) -> Result<()> {
         let Some(watch) = &mut self.watch else {
             let (revision, entries) = self.keys.range(&self.prefix).await?;
-            self.watch = Some(self.keys.watch(self.prefix.clone(), Some(revision + 1)).await?);
-            self.entries = entries.into_iter().map(|entry| (entry.key.clone(), entry)).collect();
+            self.watch = Some(
+                self.keys
+                    .watch(self.prefix.clone(), Some(revision + 1))
+                    .await?,
+            );
+            self.entries = entries
+                .into_iter()
+                .map(|entry| (entry.key.clone(), entry))
+                .collect();
             return Ok(());
         };
         for change in watch.next().await? {

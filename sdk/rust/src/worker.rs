@@ -1,4 +1,5 @@
-//! Claims jobs, sends their heartbeats and reports their outcomes. An attempt whose lease was lost is never acknowledged.
+//! Claims jobs, sends their heartbeats and reports their outcomes. An attempt whose lease was lost
+//! is never acknowledged.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -44,23 +45,35 @@ pub struct WorkOptions {
 
 impl Default for WorkOptions {
     fn default() -> WorkOptions {
-        WorkOptions { concurrency: 1, lease: Duration::from_secs(15), stop: Signal::default() }
+        WorkOptions {
+            concurrency: 1,
+            lease: Duration::from_secs(15),
+            stop: Signal::default(),
+        }
     }
 }
 
 impl Queue {
-    /// Runs jobs as tasks until `options.stop` is set, then finishes those in progress. Dropping the future aborts them instead, and
-    /// they run again when their leases expire.
+    /// Runs jobs as tasks until `options.stop` is set, then finishes those in progress. Dropping
+    /// the future aborts them instead, and they run again when their leases expire.
     ///
-    /// `Ok` completes the job, and an error or a panic fails the attempt. A result that is not empty is stored; one that cannot be is
-    /// dropped with a warning. An error such as `NOPERM` sets `options.stop` and is returned.
-    pub async fn work<F, E>(&self, options: WorkOptions, handler: impl Fn(Attempt) -> F + Send + Sync + 'static) -> Result<()>
+    /// `Ok` completes the job, and an error or a panic fails the attempt. A result that is not
+    /// empty is stored; one that cannot be is dropped with a warning. An error such as `NOPERM`
+    /// sets `options.stop` and is returned.
+    pub async fn work<F, E>(
+        &self,
+        options: WorkOptions,
+        handler: impl Fn(Attempt) -> F + Send + Sync + 'static,
+    ) -> Result<()>
     where
         F: Future<Output = std::result::Result<Vec<u8>, E>> + Send + 'static,
         E: Display,
     {
         if options.concurrency == 0 {
-            return Err(Error::new("INVALID", "concurrency is 0; it must be at least 1"));
+            return Err(Error::new(
+                "INVALID",
+                "concurrency is 0; it must be at least 1",
+            ));
         }
         let handler = Arc::new(handler);
         let mut workers = JoinSet::new();
@@ -71,7 +84,11 @@ impl Queue {
                 while !options.stop.is_set() {
                     if let Some(attempt) = queue.claim(&options).await? {
                         let handler = handler.clone();
-                        queue.process(attempt, |attempt| async move { handler(attempt).await.map_err(|error| error.to_string()) }).await?;
+                        queue
+                            .process(attempt, |attempt| async move {
+                                handler(attempt).await.map_err(|error| error.to_string())
+                            })
+                            .await?;
                     }
                 }
                 Ok(())
@@ -83,12 +100,38 @@ impl Queue {
     /// If a claim's reply is lost, its job runs again when the lease expires.
     async fn claim(&self, options: &WorkOptions) -> Result<Option<Attempt>> {
         let lease = ("LEASE", millis(options.lease));
-        let reply = self.transport.poll(cmd("JOB.CLAIM").arg((&self.name, lease, "BLOCK", POLL_MS)), Some(&options.stop)).await;
-        let claim = reply.or_else(|error| if error.is_outage() { Ok(None) } else { Err(error) })?;
+        let reply = self
+            .transport
+            .poll(
+                cmd("JOB.CLAIM").arg((&self.name, lease, "BLOCK", POLL_MS)),
+                Some(&options.stop),
+            )
+            .await;
+        let claim = reply.or_else(|error| {
+            if error.is_outage() {
+                Ok(None)
+            } else {
+                Err(error)
+            }
+        })?;
         Ok(claim.map(|(id, token, payload, attempt)| {
-            let attempt = Attempt { id, token, payload, attempt, lost: Signal::default() };
-            let heartbeat = cmd("JOB.HEARTBEAT").arg((&self.name, id, token, lease)).clone();
-            keep_alive(self.transport.clone(), heartbeat, options.lease, Instant::now(), &attempt.lost);
+            let attempt = Attempt {
+                id,
+                token,
+                payload,
+                attempt,
+                lost: Signal::default(),
+            };
+            let heartbeat = cmd("JOB.HEARTBEAT")
+                .arg((&self.name, id, token, lease))
+                .clone();
+            keep_alive(
+                self.transport.clone(),
+                heartbeat,
+                options.lease,
+                Instant::now(),
+                &attempt.lost,
+            );
             attempt
         }))
     }
@@ -111,11 +154,21 @@ impl Queue {
         drop(lost);
         let job = (&self.name, id, token);
         match outcome {
-            Err(reason) => return self.report(id, cmd("JOB.FAIL").arg(job).arg(("ERROR", reason))).await,
+            Err(reason) => {
+                return self
+                    .report(id, cmd("JOB.FAIL").arg(job).arg(("ERROR", reason)))
+                    .await;
+            }
             Ok(result) if result.is_empty() => {}
-            Ok(result) => match self.store_result(id, cmd("JOB.ACK").arg(job), &result).await {
+            Ok(result) => match self
+                .store_result(id, cmd("JOB.ACK").arg(job), &result)
+                .await
+            {
                 Ok(()) => return Ok(()),
-                Err(error) => log::warn!("job {id} of {}: the result is not stored: {error}", self.name),
+                Err(error) => log::warn!(
+                    "job {id} of {}: the result is not stored: {error}",
+                    self.name
+                ),
             },
         }
         self.report(id, cmd("JOB.ACK").arg(job)).await
@@ -123,9 +176,16 @@ impl Queue {
 
     async fn store_result(&self, id: u64, acknowledgement: &mut Cmd, result: &[u8]) -> Result<()> {
         if result.len() > RESULT_BYTES_MAX {
-            return Err(Error::new("TOOLARGE", format!("it has {} bytes; the limit is {RESULT_BYTES_MAX}", result.len())));
+            return Err(Error::new(
+                "TOOLARGE",
+                format!(
+                    "it has {} bytes; the limit is {RESULT_BYTES_MAX}",
+                    result.len()
+                ),
+            ));
         }
-        self.report(id, acknowledgement.arg(("RESULT", result))).await
+        self.report(id, acknowledgement.arg(("RESULT", result)))
+            .await
     }
 
     async fn report(&self, id: u64, command: &Cmd) -> Result<()> {

@@ -17,23 +17,44 @@ fn env(name: &str) -> String {
 }
 
 fn run(test: impl AsyncFnOnce(Client) -> Result<()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { timeout(LONG, test(Client::new(&env("URLS"))?)).await.expect("the test hangs") }).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime
+        .block_on(async {
+            timeout(LONG, test(Client::new(&env("URLS"))?))
+                .await
+                .expect("the test hangs")
+        })
+        .unwrap();
 }
 
 async fn control(action: &'static str) {
     let request = move || {
-        let (mut socket, mut reply) = (std::net::TcpStream::connect(env("CONTROL_URL").trim_start_matches("http://"))?, String::new());
+        let (mut socket, mut reply) = (
+            std::net::TcpStream::connect(env("CONTROL_URL").trim_start_matches("http://"))?,
+            String::new(),
+        );
         socket.write_all(format!("POST /{action} HTTP/1.0\r\n\r\n").as_bytes())?;
         socket.read_to_string(&mut reply).map(|_| reply)
     };
-    assert!(tokio::task::spawn_blocking(request).await.unwrap().unwrap().contains(" 204 "));
+    assert!(
+        tokio::task::spawn_blocking(request)
+            .await
+            .unwrap()
+            .unwrap()
+            .contains(" 204 ")
+    );
 }
 
 #[track_caller]
 fn fails<T>(result: Result<T>, code: &str, detail: &str) {
     let error = result.err().expect("expected an error");
-    assert!(error.code() == code && error.detail().contains(detail), "{error}");
+    assert!(
+        error.code() == code && error.detail().contains(detail),
+        "{error}"
+    );
 }
 
 #[test]
@@ -42,23 +63,59 @@ fn basic_keys() {
         let keys = client.keys();
         let first = keys.put(b"k\xff", b"\xff").await?;
         let is = |operator, operand| Comparison::new(b"k\xff", operator, operand);
-        assert_eq!(keys.transact(&[is(Operator::Equal, Operand::CreateRevision(0))], &[Write::put(b"k\xff", "no")]).await?, None);
+        assert_eq!(
+            keys.transact(
+                &[is(Operator::Equal, Operand::CreateRevision(0))],
+                &[Write::put(b"k\xff", "no")]
+            )
+            .await?,
+            None
+        );
         let conditions = [
             is(Operator::Equal, Operand::ModRevision(first)),
             is(Operator::Less, Operand::Version(2)),
             is(Operator::Greater, Operand::Value(vec![1])),
             is(Operator::NotEqual, Operand::Lease(1)),
         ];
-        assert_eq!(keys.transact(&conditions, &[Write::delete(b"k\xff"), Write::put("THEN", "")]).await?, Some(first + 1));
-        assert_eq!((keys.get(b"k\xff").await?, keys.get_at(b"k\xff", first).await?.unwrap().value), (None, vec![0xff]));
-        assert_eq!((keys.delete("THEN").await?, keys.delete("THEN").await?), (true, false));
+        assert_eq!(
+            keys.transact(
+                &conditions,
+                &[Write::delete(b"k\xff"), Write::put("THEN", "")]
+            )
+            .await?,
+            Some(first + 1)
+        );
+        assert_eq!(
+            (
+                keys.get(b"k\xff").await?,
+                keys.get_at(b"k\xff", first).await?.unwrap().value
+            ),
+            (None, vec![0xff])
+        );
+        assert_eq!(
+            (keys.delete("THEN").await?, keys.delete("THEN").await?),
+            (true, false)
+        );
 
         for key in ["big/1", "big/2", "big/3", "big/4", "big/5", "big/6", "big0"] {
             keys.put(key, vec![0; 1 << 20]).await?;
         }
-        assert_eq!((keys.range("big/").await?.1.len(), keys.delete_prefix("big").await?), (6, 7));
+        assert_eq!(
+            (
+                keys.range("big/").await?.1.len(),
+                keys.delete_prefix("big").await?
+            ),
+            (6, 7)
+        );
 
-        let (counter, mut tasks) = (Counter { min: Some(0), max: Some(400), ttl: Some(LONG) }, tokio::task::JoinSet::new());
+        let (counter, mut tasks) = (
+            Counter {
+                min: Some(0),
+                max: Some(400),
+                ttl: Some(LONG),
+            },
+            tokio::task::JoinSet::new(),
+        );
         for keys in vec![keys.clone(); 200] {
             tasks.spawn(async move { keys.increment("n", 2, counter).await.unwrap() });
         }
@@ -73,17 +130,74 @@ fn basic_machines() {
     run(async |client| {
         let (machines, ctx, payload) = (client.machines(), json!({"n": 1}), json!({"m": 2}));
         machines.define("door", 1, DOOR).await?;
-        let id = machines.create("door", NewInstance { ctx: Some(&ctx), ..Default::default() }).await?;
-        let mut all = machines.watch(MachineFilter { machine: Some("door"), id: None }, None).await?;
-        let mut one = machines.watch(MachineFilter { machine: None, id: Some(&id) }, Some("0")).await?;
-        fails(machines.apply(&id, "GO", Event { if_state: Some("b"), ..Default::default() }).await, "CONFLICT", "");
+        let id = machines
+            .create(
+                "door",
+                NewInstance {
+                    ctx: Some(&ctx),
+                    ..Default::default()
+                },
+            )
+            .await?;
+        let mut all = machines
+            .watch(
+                MachineFilter {
+                    machine: Some("door"),
+                    id: None,
+                },
+                None,
+            )
+            .await?;
+        let mut one = machines
+            .watch(
+                MachineFilter {
+                    machine: None,
+                    id: Some(&id),
+                },
+                Some("0"),
+            )
+            .await?;
+        fails(
+            machines
+                .apply(
+                    &id,
+                    "GO",
+                    Event {
+                        if_state: Some("b"),
+                        ..Default::default()
+                    },
+                )
+                .await,
+            "CONFLICT",
+            "",
+        );
         let if_offset = Some(machines.get(&id).await?.offset);
-        let transition = machines.apply(&id, "GO", Event { payload: Some(&payload), if_offset, ..Default::default() }).await?;
+        let transition = machines
+            .apply(
+                &id,
+                "GO",
+                Event {
+                    payload: Some(&payload),
+                    if_offset,
+                    ..Default::default()
+                },
+            )
+            .await?;
         let events = all.next().await?;
-        assert_eq!((&events[0].instance_id, &events[0].payload, &events[0].transition), (&id, &payload, &transition));
+        assert_eq!(
+            (
+                &events[0].instance_id,
+                &events[0].payload,
+                &events[0].transition
+            ),
+            (&id, &payload, &transition)
+        );
         assert_eq!(one.next().await?, events);
         let instance = machines.get(&id).await?;
-        assert_eq!((instance.state.as_str(), instance.ctx), ("b", json!({"n": 1, "m": 2})));
+        assert_eq!(
+            (instance.state.as_str(), instance.ctx),
+            ("b", json!({"n": 1, "m": 2}))
+        );
         machines.delete(&id, None).await?;
         fails(machines.get(&id).await, "INSTANCE_NOT_FOUND", "");
         Ok(())
@@ -113,30 +227,75 @@ fn basic_worker() {
                 Ok(job.payload)
             }
         };
-        let options = WorkOptions { concurrency: 3, lease: SHORT, ..Default::default() };
+        let options = WorkOptions {
+            concurrency: 3,
+            lease: SHORT,
+            ..Default::default()
+        };
         let (stop, worker_queue) = (options.stop.clone(), queue.clone());
         let worker = tokio::spawn(async move { worker_queue.work(options, handler).await });
-        let policy = Policy { max_attempts: Some(2), backoff: Some(Duration::from_millis(1)), ..Default::default() };
+        let policy = Policy {
+            max_attempts: Some(2),
+            backoff: Some(Duration::from_millis(1)),
+            ..Default::default()
+        };
         for payload in ["slow", "cancel", "flaky", "panic", "huge"] {
-            queue.add(payload, NewJob { policy, ..Default::default() }).await?;
+            queue
+                .add(
+                    payload,
+                    NewJob {
+                        policy,
+                        ..Default::default()
+                    },
+                )
+                .await?;
         }
         use JobState::*;
-        let expected =
-            [(Completed, 1, Some("slow")), (Cancelled, 1, None), (Completed, 2, Some("flaky")), (Dead, 2, None), (Completed, 1, None)];
+        let expected = [
+            (Completed, 1, Some("slow")),
+            (Cancelled, 1, None),
+            (Completed, 2, Some("flaky")),
+            (Dead, 2, None),
+            (Completed, 1, None),
+        ];
         for (id, (state, attempt, result)) in (1..).zip(expected) {
             let job = queue.wait(id, None).await?.unwrap();
-            assert_eq!((job.state, job.attempt, job.result), (state, attempt, result.map(Vec::from)));
+            assert_eq!(
+                (job.state, job.attempt, job.result),
+                (state, attempt, result.map(Vec::from))
+            );
         }
         cancelled.wait().await;
         stop.set();
         worker.await.unwrap()?;
-        assert!(queue.get(4).await?.unwrap().error.unwrap().contains("expected by the test"));
+        assert!(
+            queue
+                .get(4)
+                .await?
+                .unwrap()
+                .error
+                .unwrap()
+                .contains("expected by the test")
+        );
         assert!(queue.retry(4).await?);
-        assert_eq!(queue.wait(4, Some(Duration::ZERO)).await?.unwrap().state, Ready);
+        assert_eq!(
+            queue.wait(4, Some(Duration::ZERO)).await?.unwrap().state,
+            Ready
+        );
         assert_eq!(queue.wait(99, None).await?, None);
 
-        assert_eq!(queue.schedule("s", "0 9 * * *", "", Some("Asia/Tokyo"), policy).await? % 86_400_000, 0);
-        fails(queue.schedule("s", "61 * * * *", "", None, policy).await, "BADCRON", "61");
+        assert_eq!(
+            queue
+                .schedule("s", "0 9 * * *", "", Some("Asia/Tokyo"), policy)
+                .await?
+                % 86_400_000,
+            0
+        );
+        fails(
+            queue.schedule("s", "61 * * * *", "", None, policy).await,
+            "BADCRON",
+            "61",
+        );
         queue.unschedule("s").await
     });
 }
@@ -144,16 +303,32 @@ fn basic_worker() {
 #[test]
 fn basic_lock_renews_and_reports_loss() {
     run(async |client| {
-        let (keys, lock, lease) = (client.keys(), client.lock("l", SHORT, None).await?, client.lease(SHORT).await?);
+        let (keys, lock, lease) = (
+            client.keys(),
+            client.lock("l", SHORT, None).await?,
+            client.lease(SHORT).await?,
+        );
         keys.put_leased("leased", "", lease.id()).await?;
         assert_eq!(keys.get("leased").await?.unwrap().lease, lease.id());
-        client.call::<()>(cmd("LEASE.REVOKE").arg(lease.id()), false).await?;
-        fails(client.lock("l", LONG, Some(SHORT + Duration::from_secs(1))).await, "HELD", "");
+        client
+            .call::<()>(cmd("LEASE.REVOKE").arg(lease.id()), false)
+            .await?;
+        fails(
+            client
+                .lock("l", LONG, Some(SHORT + Duration::from_secs(1)))
+                .await,
+            "HELD",
+            "",
+        );
         assert!(!lock.lost().is_set());
         keys.delete(lock.key()).await?;
         lock.lost().wait().await;
         lease.lost().wait().await;
-        assert_eq!(keys.transact(&[lock.guard()], &[Write::put("fenced", "")]).await?, None);
+        assert_eq!(
+            keys.transact(&[lock.guard()], &[Write::put("fenced", "")])
+                .await?,
+            None
+        );
         lease.close().await?;
         lock.close().await
     });
@@ -163,20 +338,53 @@ fn basic_lock_renews_and_reports_loss() {
 fn connection_settings() {
     run(async |client| {
         let ping = async |urls: &str, tls, retry| {
-            Client::with_options(urls, Options { tls, retry, ..Default::default() })?.call::<String>(&cmd("PING"), true).await
+            Client::with_options(
+                urls,
+                Options {
+                    tls,
+                    retry,
+                    ..Default::default()
+                },
+            )?
+            .call::<String>(&cmd("PING"), true)
+            .await
         };
         let ca = || Tls::CaPem(std::fs::read(env("CA_FILE")).unwrap());
         assert_eq!(ping(&env("TLS_URLS"), ca(), LONG).await?, "PONG");
-        fails(ping(&env("TLS_URLS"), Tls::SystemRoots, Duration::ZERO).await, "UNAVAILABLE", "certificate");
-        fails(ping(&env("TLS_URLS"), Tls::CaPem(Vec::new()), LONG).await, "INVALID", "no CA");
-        for (suffix, detail) in
-            [("shop", "expected a URL"), ("0", "same namespace"), ("?priority=high", "\"high\""), (",", "expected a URL")]
-        {
+        fails(
+            ping(&env("TLS_URLS"), Tls::SystemRoots, Duration::ZERO).await,
+            "UNAVAILABLE",
+            "certificate",
+        );
+        fails(
+            ping(&env("TLS_URLS"), Tls::CaPem(Vec::new()), LONG).await,
+            "INVALID",
+            "no CA",
+        );
+        for (suffix, detail) in [
+            ("shop", "expected a URL"),
+            ("0", "same namespace"),
+            ("?priority=high", "\"high\""),
+            (",", "expected a URL"),
+        ] {
             fails(Client::new(&(env("URLS") + suffix)), "INVALID", detail);
         }
         let stranger = Client::new(&env("URLS").replace("secret", "wrong"))?;
-        fails(stranger.queue("q").work(WorkOptions::default(), |_| async { Err("unreachable") }).await, "NOAUTH", "");
-        fails(client.call::<()>(cmd("CONFIG").arg("RESETSTAT"), false).await, "NOPERM", "");
+        fails(
+            stranger
+                .queue("q")
+                .work(WorkOptions::default(), |_| async { Err("unreachable") })
+                .await,
+            "NOAUTH",
+            "",
+        );
+        fails(
+            client
+                .call::<()>(cmd("CONFIG").arg("RESETSTAT"), false)
+                .await,
+            "NOPERM",
+            "",
+        );
         fails(client.call::<i64>(&cmd("PING"), true).await, "BADREPLY", "");
         Ok(())
     });
@@ -198,13 +406,52 @@ fn node_priorities() {
 fn only_idempotent_requests_are_repeated() {
     run(async |client| {
         let lossy = Client::new(&env("LOSSY_URL"))?;
-        fails(lossy.keys().increment("lose_count", 1, Counter::default()).await, "UNKNOWN", "KV.INCR");
+        fails(
+            lossy
+                .keys()
+                .increment("lose_count", 1, Counter::default())
+                .await,
+            "UNKNOWN",
+            "KV.INCR",
+        );
         assert_eq!(client.keys().get("lose_count").await?.unwrap().value, b"1");
-        fails(lossy.queue("once").add("lose_add", NewJob::default()).await, "UNKNOWN", "");
-        assert_eq!(lossy.queue("once").add("", NewJob { key: Some("lose_key"), ..Default::default() }).await?, 2);
+        fails(
+            lossy.queue("once").add("lose_add", NewJob::default()).await,
+            "UNKNOWN",
+            "",
+        );
+        assert_eq!(
+            lossy
+                .queue("once")
+                .add(
+                    "",
+                    NewJob {
+                        key: Some("lose_key"),
+                        ..Default::default()
+                    }
+                )
+                .await?,
+            2
+        );
         lossy.machines().define("lossy", 1, DOOR).await?;
-        let id = lossy.machines().create("lossy", NewInstance::default()).await?;
-        assert!(lossy.machines().apply(&id, "GO", Event { key: Some("lose_apply"), ..Default::default() }).await?.replayed);
+        let id = lossy
+            .machines()
+            .create("lossy", NewInstance::default())
+            .await?;
+        assert!(
+            lossy
+                .machines()
+                .apply(
+                    &id,
+                    "GO",
+                    Event {
+                        key: Some("lose_apply"),
+                        ..Default::default()
+                    }
+                )
+                .await?
+                .replayed
+        );
         Ok(())
     });
 }
@@ -215,7 +462,8 @@ fn compaction() {
         let keys = client.keys();
         let (mut watch, mut mirror) = (keys.watch("c/", None).await?, keys.mirror("c/"));
         assert!(mirror.next().await?.is_empty());
-        keys.transact(&[], &[Write::put("c/a", ""), Write::put("c/b", "")]).await?;
+        keys.transact(&[], &[Write::put("c/a", ""), Write::put("c/b", "")])
+            .await?;
         assert_eq!(mirror.next().await?.len(), 2);
         keys.delete("c/a").await?;
         control("compact").await;
@@ -228,14 +476,32 @@ fn compaction() {
 #[test]
 fn dropping_leaves_no_reply_or_lock() {
     run(async |client| {
-        assert!(timeout(Duration::from_millis(100), client.call::<Value>(cmd("BLPOP").arg(("nothing", 0)), false)).await.is_err());
-        assert_eq!(client.call::<String>(cmd("ECHO").arg("fresh"), true).await?, "fresh");
+        assert!(
+            timeout(
+                Duration::from_millis(100),
+                client.call::<Value>(cmd("BLPOP").arg(("nothing", 0)), false)
+            )
+            .await
+            .is_err()
+        );
+        assert_eq!(
+            client
+                .call::<String>(cmd("ECHO").arg("fresh"), true)
+                .await?,
+            "fresh"
+        );
 
-        let (holder, mut contenders) = (client.lock("d", LONG * 2, None).await?, client.keys().mirror("d/"));
+        let (holder, mut contenders) = (
+            client.lock("d", LONG * 2, None).await?,
+            client.keys().mirror("d/"),
+        );
         let waiter = tokio::spawn(async move { client.lock("d", LONG * 2, None).await.map(drop) });
         while contenders.next().await?.len() != 2 {}
         waiter.abort();
-        assert_eq!(contenders.next().await?.keys().collect::<Vec<_>>(), [holder.key()]);
+        assert_eq!(
+            contenders.next().await?.keys().collect::<Vec<_>>(),
+            [holder.key()]
+        );
         let lost = holder.lost().clone();
         drop(holder);
         assert!(lost.is_set() && contenders.next().await?.is_empty());
@@ -246,7 +512,13 @@ fn dropping_leaves_no_reply_or_lock() {
 #[test]
 fn loss_is_reported_while_a_renewal_hangs() {
     run(async |_| {
-        let patient = Client::with_options(&env("URLS"), Options { timeout: LONG * 2, ..Default::default() })?;
+        let patient = Client::with_options(
+            &env("URLS"),
+            Options {
+                timeout: LONG * 2,
+                ..Default::default()
+            },
+        )?;
         let lock = patient.lock("cut", SHORT, None).await?;
         assert!(!lock.lost().is_set());
         control("freeze").await;
@@ -262,19 +534,73 @@ fn failover() {
         let (keys, machines, queue) = (client.keys(), client.machines(), client.queue("f"));
         machines.define("f", 1, DOOR).await?;
         let id = machines.create("f", NewInstance::default()).await?;
-        let mut events = machines.watch(MachineFilter { machine: Some("f"), id: None }, None).await?;
-        let (mut watch, lock, worker) = (keys.watch("f/", None).await?, client.lock("f-lock", LONG, None).await?, queue.clone());
-        tokio::spawn(async move { worker.work(WorkOptions::default(), |job| async { Ok::<_, Error>(job.payload) }).await });
+        let mut events = machines
+            .watch(
+                MachineFilter {
+                    machine: Some("f"),
+                    id: None,
+                },
+                None,
+            )
+            .await?;
+        let (mut watch, lock, worker) = (
+            keys.watch("f/", None).await?,
+            client.lock("f-lock", LONG, None).await?,
+            queue.clone(),
+        );
+        tokio::spawn(async move {
+            worker
+                .work(WorkOptions::default(), |job| async {
+                    Ok::<_, Error>(job.payload)
+                })
+                .await
+        });
         for fault in ["kill", "freeze"] {
             let before = keys.put("f/key", "").await?;
             control(fault).await;
-            let job = queue.add(fault, NewJob { key: Some(fault), ..Default::default() }).await?;
-            let after = keys.transact(&[lock.guard()], &[Write::delete("f/key")]).await?;
-            assert!(matches!(&watch.next().await?[..], [Change::Put(entry)] if entry.mod_revision == before));
-            assert!(matches!(&watch.next().await?[..], [Change::Delete(entry)] if Some(entry.mod_revision) == after));
-            let transition = machines.apply(&id, "GO", Event { key: Some(fault), ..Default::default() }).await?;
-            assert_eq!(events.next().await?.iter().map(|event| event.transition.offset).collect::<Vec<_>>(), [transition.offset]);
-            assert_eq!(queue.wait(job, None).await?.unwrap().result, Some(fault.into()));
+            let job = queue
+                .add(
+                    fault,
+                    NewJob {
+                        key: Some(fault),
+                        ..Default::default()
+                    },
+                )
+                .await?;
+            let after = keys
+                .transact(&[lock.guard()], &[Write::delete("f/key")])
+                .await?;
+            assert!(matches!(
+                &watch.next().await?[..],
+                [Change::Put(entry)] if entry.mod_revision == before
+            ));
+            assert!(matches!(
+                &watch.next().await?[..],
+                [Change::Delete(entry)] if Some(entry.mod_revision) == after
+            ));
+            let transition = machines
+                .apply(
+                    &id,
+                    "GO",
+                    Event {
+                        key: Some(fault),
+                        ..Default::default()
+                    },
+                )
+                .await?;
+            assert_eq!(
+                events
+                    .next()
+                    .await?
+                    .iter()
+                    .map(|event| event.transition.offset)
+                    .collect::<Vec<_>>(),
+                [transition.offset]
+            );
+            assert_eq!(
+                queue.wait(job, None).await?.unwrap().result,
+                Some(fault.into())
+            );
             control("heal").await;
         }
         assert!(!lock.lost().is_set());

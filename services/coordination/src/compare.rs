@@ -1,7 +1,8 @@
 //! The comparisons of `KV.TXN`.
 //!
-//! A comparison over a large range takes several requests. Each checks some more keys, notes how far it got and fails with `INCOMPLETE`.
-//! The next first checks the keys that have changed in between, so the last request decides on the state in which it runs.
+//! A comparison over a large range takes several requests. Each checks some more keys, notes how
+//! far it got and fails with `INCOMPLETE`. The next first checks the keys that have changed in
+//! between, so the last request decides on the state in which it runs.
 
 use crate::budget::too_large;
 use crate::deletion::View;
@@ -51,14 +52,28 @@ pub(crate) struct Evaluator<'a> {
 impl Comparison {
     pub(crate) fn parse(args: &mut Args<'_>) -> Result<Comparison> {
         let (field, KeyRange { start, end }) = (Field::parse(args)?, parse_range(args)?);
-        let operator = args.one_of(&["=", "!=", "<", ">"]).ok_or_else(|| Error::syntax("expected =, !=, < or >"))?;
-        let operand =
-            if matches!(field, Field::Key | Field::Value) { args.bytes("operand")?.into() } else { args.integer("operand")?.into() };
-        Ok(Comparison { field, start, end, operator, operand })
+        let operator = args
+            .one_of(&["=", "!=", "<", ">"])
+            .ok_or_else(|| Error::syntax("expected =, !=, < or >"))?;
+        let operand = if matches!(field, Field::Key | Field::Value) {
+            args.bytes("operand")?.into()
+        } else {
+            args.integer("operand")?.into()
+        };
+        Ok(Comparison {
+            field,
+            start,
+            end,
+            operator,
+            operand,
+        })
     }
 
     pub(crate) fn range(&self) -> KeyRange {
-        KeyRange { start: self.start.clone(), end: self.end.clone() }
+        KeyRange {
+            start: self.start.clone(),
+            end: self.end.clone(),
+        }
     }
 
     fn holds_for(&self, entry: Entry<'_>) -> bool {
@@ -76,25 +91,41 @@ impl Comparison {
     }
 
     fn operand_bytes(&self) -> usize {
-        if let Value::Bytes(operand) = &self.operand { operand.len() } else { 0 }
+        if let Value::Bytes(operand) = &self.operand {
+            operand.len()
+        } else {
+            0
+        }
     }
 
     fn note_bytes(&self, progress: &Progress) -> usize {
-        let keys = [Some(&self.start), self.end.as_ref(), progress.unchecked.as_ref()];
-        NOTE_OVERHEAD_BYTES + self.operand_bytes() + keys.into_iter().flatten().map(Vec::len).sum::<usize>()
+        let keys = [
+            Some(&self.start),
+            self.end.as_ref(),
+            progress.unchecked.as_ref(),
+        ];
+        NOTE_OVERHEAD_BYTES
+            + self.operand_bytes()
+            + keys.into_iter().flatten().map(Vec::len).sum::<usize>()
     }
 }
 
 impl<'a> Evaluator<'a> {
-    /// A comparison must hold for every key in its range. Without a key, numbers count as zero and a comparison of bytes fails.
-    pub(crate) fn holds(&mut self, ctx: &mut Context<'_>, comparison: &'a Comparison) -> Result<bool> {
+    /// A comparison must hold for every key in its range. Without a key, numbers count as zero and
+    /// a comparison of bytes fails.
+    pub(crate) fn holds(
+        &mut self,
+        ctx: &mut Context<'_>,
+        comparison: &'a Comparison,
+    ) -> Result<bool> {
         let (view, range) = (View::of(ctx)?, comparison.range());
         let first: Vec<Entry<'_>> = match range.as_key() {
             Some(key) => view.get(key).into_iter().collect(),
             None => view.range(&range).take(SMALL_RANGE_KEYS + 1).collect(),
         };
         if first.is_empty() {
-            return Ok(matches!(comparison.operand, Value::Integer(_)) && comparison.holds_for(Entry::default()));
+            return Ok(matches!(comparison.operand, Value::Integer(_))
+                && comparison.holds_for(Entry::default()));
         }
         if first.len() <= SMALL_RANGE_KEYS {
             return Ok(first.into_iter().all(|entry| comparison.holds_for(entry)));
@@ -107,22 +138,41 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Returns `None` if the request has done enough work.
-    fn advance(&mut self, ctx: &Context<'_>, comparison: &'a Comparison, earlier: Option<Progress>) -> Result<Option<bool>> {
+    fn advance(
+        &mut self,
+        ctx: &Context<'_>,
+        comparison: &'a Comparison,
+        earlier: Option<Progress>,
+    ) -> Result<Option<bool>> {
         let (view, range, revision) = (View::of(ctx)?, comparison.range(), ctx.revision());
         let mut unchecked = Some(range.start.clone());
         if let Some(earlier) = earlier
-            && let Some(changes) = ctx.changes(earlier.revision + 1).ok().filter(|changes| changes.len() <= SCAN_KEYS_MAX)
+            && let Some(changes) = ctx
+                .changes(earlier.revision + 1)
+                .ok()
+                .filter(|changes| changes.len() <= SCAN_KEYS_MAX)
         {
             if changes.len() > 0 && self.is_spent() {
                 return Ok(None);
             }
             self.keys += changes.len();
-            let checked = KeyRange { start: range.start.clone(), end: earlier.unchecked.clone().or(range.end.clone()) };
-            let changed = changes.filter(|change| checked.contains(change.key)).filter_map(|change| view.get(change.key));
-            let failed = changed.filter(|entry| !comparison.holds_for(*entry)).map(|entry| entry.key).min();
+            let checked = KeyRange {
+                start: range.start.clone(),
+                end: earlier.unchecked.clone().or(range.end.clone()),
+            };
+            let changed = changes
+                .filter(|change| checked.contains(change.key))
+                .filter_map(|change| view.get(change.key));
+            let failed = changed
+                .filter(|entry| !comparison.holds_for(*entry))
+                .map(|entry| entry.key)
+                .min();
             unchecked = failed.map(Vec::from).or(earlier.unchecked);
         }
-        let rest = unchecked.map(|start| KeyRange { start, end: range.end });
+        let rest = unchecked.map(|start| KeyRange {
+            start,
+            end: range.end,
+        });
         let (mut outcome, mut unchecked) = (Some(true), None);
         for entry in rest.iter().flat_map(|rest| view.range(rest)) {
             let holds = comparison.holds_for(entry);
@@ -133,7 +183,13 @@ impl<'a> Evaluator<'a> {
             self.keys += 1;
             self.bytes += comparison.operand_bytes().min(entry.value.len());
         }
-        self.progress.push((comparison, Progress { revision, unchecked }));
+        self.progress.push((
+            comparison,
+            Progress {
+                revision,
+                unchecked,
+            },
+        ));
         Ok(outcome)
     }
 
@@ -144,7 +200,13 @@ impl<'a> Evaluator<'a> {
 
     /// Notes the progress, and returns the request's error.
     fn save(&mut self, ctx: &mut Context<'_>) -> Error {
-        if self.progress.iter().map(|(comparison, progress)| comparison.note_bytes(progress)).sum::<usize>() > REQUEST_NOTE_BYTES_MAX {
+        if self
+            .progress
+            .iter()
+            .map(|(comparison, progress)| comparison.note_bytes(progress))
+            .sum::<usize>()
+            > REQUEST_NOTE_BYTES_MAX
+        {
             return too_large("use fewer comparisons or shorter operands");
         }
         let notes = ctx.cache::<Notes>();
@@ -153,8 +215,15 @@ impl<'a> Evaluator<'a> {
         }
         for (comparison, progress) in self.progress.drain(..) {
             notes.bytes += comparison.note_bytes(&progress);
-            notes.bytes -= notes.progress.insert(comparison.clone(), progress).map_or(0, |old| comparison.note_bytes(&old));
+            notes.bytes -= notes
+                .progress
+                .insert(comparison.clone(), progress)
+                .map_or(0, |old| comparison.note_bytes(&old));
         }
-        Error::new("INCOMPLETE", "part of a large comparison has been checked; nothing was changed, so repeat the request")
+        Error::new(
+            "INCOMPLETE",
+            "part of a large comparison has been checked; nothing was changed, so repeat the \
+             request",
+        )
     }
 }

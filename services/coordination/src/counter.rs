@@ -20,13 +20,20 @@ pub(crate) fn increment(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Va
         return Err(Error::syntax("MIN is greater than MAX"));
     }
     let (old, lease) = match (View::of(ctx)?.get(key), ttl_ms) {
-        (Some(entry), _) => (Args::new(&[entry.value]).integer("the current value")?, entry.tag),
+        (Some(entry), _) => (
+            Args::new(&[entry.value]).integer("the current value")?,
+            entry.tag,
+        ),
         (None, Some(ttl_ms)) => (0, lease::create(ctx, 0, ttl_ms)?),
         (None, None) => (0, 0),
     };
     let new = i128::from(old) + i128::from(by);
     if new < min.into() || new > max.into() {
-        let bound = if new < min.into() { format!("below the minimum {min}") } else { format!("above the maximum {max}") };
+        let bound = if new < min.into() {
+            format!("below the minimum {min}")
+        } else {
+            format!("above the maximum {max}")
+        };
         return Err(Error::new("BOUNDS", format!("{new} is {bound}")));
     }
     kv::put(ctx, key, new.to_string().as_bytes(), lease)?;

@@ -1,7 +1,8 @@
 //! `KV.IMPORT` and `KV.INGEST`, with which `corewheel import` moves in from etcd.
 //!
-//! An import loads the source's keys at one revision, and then applies each later revision under the same number. One row marks it.
-//! While that row exists, the store makes no revision of its own: other writes are refused, and no lease expires.
+//! An import loads the source's keys at one revision, and then applies each later revision under
+//! the same number. One row marks it. While that row exists, the store makes no revision of its
+//! own: other writes are refused, and no lease expires.
 
 use crate::deletion::PENDING;
 use crate::kv::{self, parse_key, size};
@@ -26,9 +27,15 @@ struct Import {
 
 impl Import {
     fn of(store: &Store) -> Result<Import> {
-        let row = store.row(MARKER).ok_or_else(|| Error::syntax("no import is in progress"))?;
+        let row = store
+            .row(MARKER)
+            .ok_or_else(|| Error::syntax("no import is in progress"))?;
         let import = record::read::<Import>(row)?;
-        Ok(Import { source: import.source.to_vec(), loaded: import.loaded.into(), is_whole: import.is_whole })
+        Ok(Import {
+            source: import.source.to_vec(),
+            loaded: import.loaded.into(),
+            is_whole: import.is_whole,
+        })
     }
 
     fn save(&self, ctx: &mut Context<'_>) -> Result<()> {
@@ -47,19 +54,39 @@ pub(crate) fn unless_running<'a>(
     handler: impl FnOnce(&mut Context<'_>, &mut Args<'a>) -> Result<Value>,
 ) -> Result<Value> {
     if is_running(ctx) {
-        return Err(Error::new("IMPORTING", "versioned keys are read-only until `corewheel import` finishes, or KV.IMPORT END or ABORT"));
+        return Err(Error::new(
+            "IMPORTING",
+            "versioned keys are read-only until `corewheel import` finishes, or KV.IMPORT END or \
+             ABORT",
+        ));
     }
     handler(ctx, args)
 }
 
-/// `KV.IMPORT`. The reply is the revision, and whether the keys are those of the source at that revision.
+/// `KV.IMPORT`. The reply is the revision, and whether the keys are those of the source at that
+/// revision.
 pub(crate) fn control(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let step = args.one_of(&["BEGIN", "LOADED", "END", "ABORT"]).ok_or_else(|| Error::syntax("expected BEGIN, LOADED, END or ABORT"))?;
-    let source = if step == "BEGIN" { args.bytes("source")? } else { b"" };
+    let step = args
+        .one_of(&["BEGIN", "LOADED", "END", "ABORT"])
+        .ok_or_else(|| Error::syntax("expected BEGIN, LOADED, END or ABORT"))?;
+    let source = if step == "BEGIN" {
+        args.bytes("source")?
+    } else {
+        b""
+    };
     args.finish()?;
-    let import = if step == "BEGIN" { begin(ctx, source)? } else { Import::of(ctx)? };
+    let import = if step == "BEGIN" {
+        begin(ctx, source)?
+    } else {
+        Import::of(ctx)?
+    };
     match step {
-        "LOADED" => Import { is_whole: true, source: import.source.clone(), ..import }.save(ctx)?,
+        "LOADED" => Import {
+            is_whole: true,
+            source: import.source.clone(),
+            ..import
+        }
+        .save(ctx)?,
         "END" => end(ctx, &import)?,
         "ABORT" => ctx.destroy(),
         _ => {}
@@ -70,27 +97,47 @@ pub(crate) fn control(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Valu
 fn begin(ctx: &mut Context<'_>, source: &[u8]) -> Result<Import> {
     if is_running(ctx) {
         let import = Import::of(ctx)?;
-        let other = || Error::syntax(format!("an import from {} is in progress; discard it with --restart", import.source.escape_ascii()));
-        return if import.source == source { Ok(import) } else { Err(other()) };
+        let other = || {
+            Error::syntax(format!(
+                "an import from {} is in progress; discard it with --restart",
+                import.source.escape_ascii()
+            ))
+        };
+        return if import.source == source {
+            Ok(import)
+        } else {
+            Err(other())
+        };
     }
     if source.len() > SOURCE_BYTES_MAX {
-        return Err(Error::too_large(format!("the source's name exceeds {SOURCE_BYTES_MAX} bytes")));
+        return Err(Error::too_large(format!(
+            "the source's name exceeds {SOURCE_BYTES_MAX} bytes"
+        )));
     }
     let (keys, leases) = (ctx.count(&KeyRange::ALL), lease::count(ctx));
     if keys + leases > 0 || ctx.row(PENDING).is_some() {
         return Err(Error::syntax(format!(
-            "an import needs an empty namespace, but this one has {keys} versioned keys and {leases} leases"
+            "an import needs an empty namespace, but this one has {keys} versioned keys and \
+             {leases} leases"
         )));
     }
-    let import = Import { source: source.to_vec(), loaded: 0, is_whole: false };
+    let import = Import {
+        source: source.to_vec(),
+        loaded: 0,
+        is_whole: false,
+    };
     import.save(ctx).map(|()| import)
 }
 
 fn end(ctx: &mut Context<'_>, import: &Import) -> Result<()> {
     if !import.is_whole {
-        return Err(Error::syntax("the copy is incomplete; run `corewheel import` again, or discard it with KV.IMPORT ABORT"));
+        return Err(Error::syntax(
+            "the copy is incomplete; run `corewheel import` again, or discard it with KV.IMPORT \
+             ABORT",
+        ));
     }
-    // A watch may start at the oldest retained revision, so that must not be one whose changes are unknown.
+    // A watch may start at the oldest retained revision, so that must not be one whose changes are
+    // unknown.
     if ctx.revision() == import.loaded {
         ctx.start_at(import.loaded + 1);
     } else if ctx.compacted() <= import.loaded {
@@ -102,24 +149,45 @@ fn end(ctx: &mut Context<'_>, import: &Import) -> Result<()> {
 
 /// `KV.INGEST`. The reply is the revision or, for `LEASE`, whether the lease now exists.
 pub(crate) fn ingest(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let kind = args.one_of(&["LOAD", "APPLY", "LEASE"]).ok_or_else(|| Error::syntax("expected LOAD, APPLY or LEASE"))?;
+    let kind = args
+        .one_of(&["LOAD", "APPLY", "LEASE"])
+        .ok_or_else(|| Error::syntax("expected LOAD, APPLY or LEASE"))?;
     let import = Import::of(ctx)?;
     if kind == "LEASE" {
-        let (id, ttl_ms) = (args.integer("lease ID")?, if args.keyword("0") { None } else { Some(lease::parse_ttl(args)?) });
-        return args.finish().and_then(|()| lease::import(ctx, id, ttl_ms)).map(Value::from);
+        let (id, ttl_ms) = (
+            args.integer("lease ID")?,
+            if args.keyword("0") {
+                None
+            } else {
+                Some(lease::parse_ttl(args)?)
+            },
+        );
+        return args
+            .finish()
+            .and_then(|()| lease::import(ctx, id, ttl_ms))
+            .map(Value::from);
     }
     let (revision, current) = (args.unsigned("revision")?, ctx.revision());
     if kind == "LOAD" {
         if !(current..=REVISION_MAX).contains(&revision) {
-            return Err(Error::syntax(format!("cannot load revision {revision} into a namespace that has reached revision {current}")));
+            return Err(Error::syntax(format!(
+                "cannot load revision {revision} into a namespace that has reached revision \
+                 {current}"
+            )));
         }
         ctx.start_at(revision);
-        Import { loaded: revision, is_whole: false, ..import }.save(ctx)?;
+        Import {
+            loaded: revision,
+            is_whole: false,
+            ..import
+        }
+        .save(ctx)?;
         for_each_change(args, revision, |key, entry| load(ctx, key, entry))?;
     } else {
         if !import.is_whole || revision != current + 1 {
             return Err(Error::syntax(format!(
-                "revision {revision} does not follow a complete revision {current}; is another import running?"
+                "revision {revision} does not follow a complete revision {current}; is another \
+                 import running?"
             )));
         }
         for_each_change(args, revision, |key, entry| apply(ctx, key, entry))?;
@@ -139,16 +207,39 @@ fn for_each_change<'a>(
             Some("DEL") => change(parse_key(args)?, None)?,
             Some(_) => {
                 let (key, value) = (parse_key(args)?, args.bytes("value")?);
-                let (create_revision, mod_revision) = (args.unsigned("create revision")?, args.unsigned("mod revision")?);
+                let (create_revision, mod_revision) = (
+                    args.unsigned("create revision")?,
+                    args.unsigned("mod revision")?,
+                );
                 let (version, tag) = (args.unsigned("version")?, args.integer("lease ID")?);
-                if ![1, create_revision, mod_revision, revision].is_sorted() || !(1..=REVISION_MAX).contains(&version) {
-                    return Err(Error::syntax("a key's revisions or version are out of range"));
+                if ![1, create_revision, mod_revision, revision].is_sorted()
+                    || !(1..=REVISION_MAX).contains(&version)
+                {
+                    return Err(Error::syntax(
+                        "a key's revisions or version are out of range",
+                    ));
                 }
-                change(key, Some(Entry { key, value, create_revision, mod_revision, version, tag }))?;
+                change(
+                    key,
+                    Some(Entry {
+                        key,
+                        value,
+                        create_revision,
+                        mod_revision,
+                        version,
+                        tag,
+                    }),
+                )?;
             }
         }
     }
-    if args.is_empty() { Ok(()) } else { Err(Error::too_large(format!("a request has at most {SCAN_KEYS_MAX} changes"))) }
+    if args.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::too_large(format!(
+            "a request has at most {SCAN_KEYS_MAX} changes"
+        )))
+    }
 }
 
 fn load(ctx: &mut Context<'_>, key: &[u8], entry: Option<Entry<'_>>) -> Result<()> {
@@ -158,14 +249,27 @@ fn load(ctx: &mut Context<'_>, key: &[u8], entry: Option<Entry<'_>>) -> Result<(
         return Ok(());
     };
     ctx.load(entry)?;
-    if entry.tag == 0 { Ok(()) } else { lease::attach(ctx, entry.tag, key, size(entry)) }
+    if entry.tag == 0 {
+        Ok(())
+    } else {
+        lease::attach(ctx, entry.tag, key, size(entry))
+    }
 }
 
 /// An ordinary write, which must have the result that it had in the source.
 fn apply(ctx: &mut Context<'_>, key: &[u8], entry: Option<Entry<'_>>) -> Result<()> {
     let is_same = match entry {
-        Some(entry) => kv::put(ctx, key, entry.value, entry.tag).map(|()| ctx.get(key) == Some(entry))?,
+        Some(entry) => {
+            kv::put(ctx, key, entry.value, entry.tag).map(|()| ctx.get(key) == Some(entry))?
+        }
         None => kv::delete(ctx, key)?,
     };
-    if is_same { Ok(()) } else { Err(Error::new("DIVERGED", "a change does not follow from the imported keys")) }
+    if is_same {
+        Ok(())
+    } else {
+        Err(Error::new(
+            "DIVERGED",
+            "a change does not follow from the imported keys",
+        ))
+    }
 }

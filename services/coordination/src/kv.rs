@@ -4,7 +4,9 @@ use crate::budget::{Budget, too_large};
 use crate::deletion::{self, View};
 use crate::lease;
 use crate::range::{parse_limit, parse_range};
-use store::{Access, Accesses, Args, Context, Entry, Error, KeyRange, Result, Revision, Value, array};
+use store::{
+    Access, Accesses, Args, Context, Entry, Error, KeyRange, Result, Revision, Value, array,
+};
 
 /// An operation that runs alone or inside `KV.TXN`.
 pub(crate) trait Operation<'a>: Sized {
@@ -37,7 +39,14 @@ pub(crate) struct Get<'a> {
 
 impl<'a> Operation<'a> for Get<'a> {
     fn parse(args: &mut Args<'a>) -> Result<Get<'a>> {
-        Ok(Get { key: parse_key(args)?, revision: if args.keyword("REV") { args.unsigned("revision")? } else { 0 } })
+        Ok(Get {
+            key: parse_key(args)?,
+            revision: if args.keyword("REV") {
+                args.unsigned("revision")?
+            } else {
+                0
+            },
+        })
     }
 
     fn access(&self) -> (KeyRange, Access) {
@@ -47,7 +56,9 @@ impl<'a> Operation<'a> for Get<'a> {
     fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget) -> Result<Value> {
         let revision = read_revision(ctx, self.revision)?;
         let view = View::of(ctx)?.at(revision);
-        let entry = ctx.get_at(self.key, revision)?.filter(|_| !view.hides(self.key));
+        let entry = ctx
+            .get_at(self.key, revision)?
+            .filter(|_| !view.hides(self.key));
         budget.spend(0, entry.map_or(0, size))?;
         Ok(entry.map(reply).into())
     }
@@ -65,7 +76,11 @@ pub(crate) struct Put<'a> {
 
 impl<'a> Operation<'a> for Put<'a> {
     fn parse(args: &mut Args<'a>) -> Result<Put<'a>> {
-        let mut put = Put { key: parse_key(args)?, value: args.bytes("value")?, ..Put::default() };
+        let mut put = Put {
+            key: parse_key(args)?,
+            value: args.bytes("value")?,
+            ..Put::default()
+        };
         loop {
             match args.one_of(&["LEASE", "PREV", "KEEPVALUE", "KEEPLEASE"]) {
                 Some("LEASE") => put.lease = args.integer("lease ID")?,
@@ -76,10 +91,16 @@ impl<'a> Operation<'a> for Put<'a> {
             }
         }
         if put.keeps_value && !put.value.is_empty() {
-            return Err(Error::new("VALUEPROVIDED", "KEEPVALUE needs an empty value"));
+            return Err(Error::new(
+                "VALUEPROVIDED",
+                "KEEPVALUE needs an empty value",
+            ));
         }
         if put.keeps_lease && put.lease != 0 {
-            return Err(Error::new("LEASEPROVIDED", "KEEPLEASE and LEASE exclude each other"));
+            return Err(Error::new(
+                "LEASEPROVIDED",
+                "KEEPLEASE and LEASE exclude each other",
+            ));
         }
         Ok(put)
     }
@@ -99,8 +120,12 @@ impl<'a> Operation<'a> for Put<'a> {
         }
         budget.spend(0, old.map_or(0, size))?;
         let previous = old.filter(|_| self.returns_previous).map(reply);
-        let kept = old.filter(|_| self.keeps_value).map(|old| old.value.to_vec());
-        let lease = old.filter(|_| self.keeps_lease).map_or(self.lease, |old| old.tag);
+        let kept = old
+            .filter(|_| self.keeps_value)
+            .map(|old| old.value.to_vec());
+        let lease = old
+            .filter(|_| self.keeps_lease)
+            .map_or(self.lease, |old| old.tag);
         put(ctx, self.key, kept.as_deref().unwrap_or(self.value), lease)?;
         Ok(array![ctx.revision(), previous])
     }
@@ -116,7 +141,12 @@ pub(crate) struct Delete {
 
 impl Operation<'_> for Delete {
     fn parse(args: &mut Args<'_>) -> Result<Delete> {
-        let mut delete = Delete { range: parse_range(args)?, returns_previous: false, is_paged: false, limit: usize::MAX };
+        let mut delete = Delete {
+            range: parse_range(args)?,
+            returns_previous: false,
+            is_paged: false,
+            limit: usize::MAX,
+        };
         loop {
             match args.one_of(&["PREV", "PAGED", "LIMIT"]) {
                 Some("PREV") => delete.returns_previous = true,
@@ -134,23 +164,38 @@ impl Operation<'_> for Delete {
     fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget) -> Result<Value> {
         budget.check_write(|| self.range.clone())?;
         let view = View::of(ctx)?;
-        let (count, entries) = (view.count(&self.range), || view.range(&self.range).take(self.limit));
+        let (count, entries) = (view.count(&self.range), || {
+            view.range(&self.range).take(self.limit)
+        });
         let deleted = count.min(self.limit);
         let keys = if deleted > 1 { deleted } else { 0 };
-        let bytes = if budget.allows(keys, 0) { entries().map(size).sum() } else { 0 };
+        let bytes = if budget.allows(keys, 0) {
+            entries().map(size).sum()
+        } else {
+            0
+        };
         if deleted > 1 && !budget.allows(keys, bytes) {
             if deleted < count {
                 return Err(too_large("lower or omit the LIMIT"));
             }
             if self.returns_previous && !self.is_paged {
-                return Err(too_large("omit PREV, or add PAGED and read the range at the revision before the delete"));
+                return Err(too_large(
+                    "omit PREV, or add PAGED and read the range at the revision before the delete",
+                ));
             }
             deletion::defer(ctx, &self.range)?;
             return Ok(array![ctx.revision(), deleted, array![]]);
         }
         budget.spend(keys, bytes)?;
-        let previous: Vec<Value> = if self.returns_previous { entries().map(reply).collect() } else { Vec::new() };
-        for key in entries().map(|entry| entry.key.to_vec()).collect::<Vec<_>>() {
+        let previous: Vec<Value> = if self.returns_previous {
+            entries().map(reply).collect()
+        } else {
+            Vec::new()
+        };
+        for key in entries()
+            .map(|entry| entry.key.to_vec())
+            .collect::<Vec<_>>()
+        {
             lease::detach(ctx, &key)?;
             ctx.delete(&key);
         }
@@ -167,7 +212,11 @@ pub(crate) fn put(ctx: &mut Context<'_>, key: &[u8], value: &[u8], lease: i64) -
     View::of(ctx)?.check_writable(key)?;
     lease::detach(ctx, key)?;
     ctx.put(key, value, lease)?;
-    if lease == 0 { Ok(()) } else { lease::attach(ctx, lease, key, key.len() + value.len()) }
+    if lease == 0 {
+        Ok(())
+    } else {
+        lease::attach(ctx, lease, key, key.len() + value.len())
+    }
 }
 
 /// Deletes a key. Returns whether it existed.
@@ -183,7 +232,10 @@ pub(crate) fn delete(ctx: &mut Context<'_>, key: &[u8]) -> Result<bool> {
 pub(crate) fn read_revision(ctx: &Context<'_>, requested: Revision) -> Result<Revision> {
     match requested {
         0 => Ok(ctx.revision()),
-        _ if requested >= ctx.next_revision() => Err(Error::new("FUTUREREV", format!("revision {requested} does not exist yet"))),
+        _ if requested >= ctx.next_revision() => Err(Error::new(
+            "FUTUREREV",
+            format!("revision {requested} does not exist yet"),
+        )),
         _ => Ok(requested),
     }
 }
@@ -193,11 +245,22 @@ pub(crate) fn parse_key<'a>(args: &mut Args<'a>) -> Result<&'a [u8]> {
 }
 
 pub(crate) fn non_empty(key: &[u8]) -> Result<&[u8]> {
-    if key.is_empty() { Err(Error::new("EMPTYKEY", "the key is empty")) } else { Ok(key) }
+    if key.is_empty() {
+        Err(Error::new("EMPTYKEY", "the key is empty"))
+    } else {
+        Ok(key)
+    }
 }
 
 pub(crate) fn reply(entry: Entry<'_>) -> Value {
-    array![entry.key, entry.value, entry.create_revision, entry.mod_revision, entry.version, entry.tag]
+    array![
+        entry.key,
+        entry.value,
+        entry.create_revision,
+        entry.mod_revision,
+        entry.version,
+        entry.tag
+    ]
 }
 
 pub(crate) fn size(entry: Entry<'_>) -> usize {
@@ -205,5 +268,9 @@ pub(crate) fn size(entry: Entry<'_>) -> usize {
 }
 
 fn write_access(returns_previous: bool) -> Access {
-    if returns_previous { Access::ReadWrite } else { Access::Write }
+    if returns_previous {
+        Access::ReadWrite
+    } else {
+        Access::Write
+    }
 }

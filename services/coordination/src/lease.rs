@@ -7,8 +7,9 @@
 //! | `i` | The last generated ID |
 //! | `r` | The time of the last restart or failover |
 //!
-//! Each lease has a deadline whose ID is the lease ID. It is no later than the lease's expiry, and [`expire`] moves it if it is earlier.
-//! A renewal is therefore not logged: whatever loses it, such as a failover, also runs [`extend_all`].
+//! Each lease has a deadline whose ID is the lease ID. It is no later than the lease's expiry, and
+//! [`expire`] moves it if it is earlier. A renewal is therefore not logged: whatever loses it, such
+//! as a failover, also runs [`extend_all`].
 
 use crate::budget::{Budget, REQUEST_BYTES_MAX};
 use crate::deletion::View;
@@ -33,13 +34,18 @@ const CHECKED_LEASES_MAX: usize = 128;
 #[derive(rkyv::Archive, rkyv::Serialize)]
 struct Lease {
     ttl_ms: u64,
-    /// The size of the attached keys and values. It is limited, because they are deleted in one step.
+    /// The size of the attached keys and values. It is limited, because they are deleted in one
+    /// step.
     bytes: u64,
 }
 
 pub(crate) fn grant(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let ttl_ms = parse_ttl(args)?;
-    let id = if args.keyword("ID") { args.integer("lease ID")? } else { 0 };
+    let id = if args.keyword("ID") {
+        args.integer("lease ID")?
+    } else {
+        0
+    };
     args.finish()?;
     Ok(array![ctx.revision(), create(ctx, id, ttl_ms)?, ttl_ms])
 }
@@ -61,19 +67,42 @@ pub(crate) fn revoke(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
 pub(crate) fn time_to_live(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let (id, lists_keys) = (args.integer("lease ID")?, args.keyword("KEYS"));
     args.finish()?;
-    let Some(deadline) = ctx.deadline(&id.to_be_bytes()) else { return Ok(array![ctx.revision(), -1, 0, array![]]) };
+    let Some(deadline) = ctx.deadline(&id.to_be_bytes()) else {
+        return Ok(array![ctx.revision(), -1, 0, array![]]);
+    };
     let ttl_ms = ttl_ms(ctx, id)?;
-    let remaining = deadline.max(extended_expiry(ctx, id, ttl_ms)?).saturating_sub(ctx.now() + 1);
-    let keys = if lists_keys { attached_keys(ctx, id, Access::Read)? } else { Vec::new() };
-    Ok(array![ctx.revision(), remaining, ttl_ms, Value::from_iter(keys)])
+    let remaining = deadline
+        .max(extended_expiry(ctx, id, ttl_ms)?)
+        .saturating_sub(ctx.now() + 1);
+    let keys = if lists_keys {
+        attached_keys(ctx, id, Access::Read)?
+    } else {
+        Vec::new()
+    };
+    Ok(array![
+        ctx.revision(),
+        remaining,
+        ttl_ms,
+        Value::from_iter(keys)
+    ])
 }
 
 pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let after = if args.keyword("AFTER") { args.integer("lease ID")? } else { 0 };
+    let after = if args.keyword("AFTER") {
+        args.integer("lease ID")?
+    } else {
+        0
+    };
     args.finish()?;
     let rows = ctx.rows(&KeyRange::prefix(LEASES).after(&lease_row(after)));
     let more = rows.len() > SCAN_KEYS_MAX;
-    Ok(array![ctx.revision(), more, rows.take(SCAN_KEYS_MAX).map(|(key, _)| trailing_id(key)).collect::<Value>()])
+    Ok(array![
+        ctx.revision(),
+        more,
+        rows.take(SCAN_KEYS_MAX)
+            .map(|(key, _)| trailing_id(key))
+            .collect::<Value>()
+    ])
 }
 
 /// The deadline hook.
@@ -84,7 +113,10 @@ pub(crate) fn expire(ctx: &mut Context<'_>, deadline: &[u8]) -> Result<()> {
         return ctx.set_deadline(deadline, expiry(ctx.now(), ttl_ms));
     }
     let extended = extended_expiry(ctx, id, ttl_ms)?;
-    match [extended - extended % DEADLINE_STEP_MS, extended].into_iter().find(|at| *at > ctx.now()) {
+    match [extended - extended % DEADLINE_STEP_MS, extended]
+        .into_iter()
+        .find(|at| *at > ctx.now())
+    {
         Some(at) => ctx.set_deadline(deadline, at),
         None => remove(ctx, id).map(drop),
     }
@@ -92,22 +124,33 @@ pub(crate) fn expire(ctx: &mut Context<'_>, deadline: &[u8]) -> Result<()> {
 
 /// The expiry that the last renewal, restart or failover gave a lease.
 fn extended_expiry(ctx: &Context<'_>, id: i64, ttl_ms: u64) -> Result<u64> {
-    Ok(expiry(number(ctx, RESUMED_AT)?.max(ctx.renewed_at(id as u64)), ttl_ms))
+    Ok(expiry(
+        number(ctx, RESUMED_AT)?.max(ctx.renewed_at(id as u64)),
+        ttl_ms,
+    ))
 }
 
 pub(crate) fn count(ctx: &Context<'_>) -> usize {
     ctx.rows(&KeyRange::prefix(LEASES)).len()
 }
 
-/// Gives every lease a full TTL, since its holder could not renew it while there was no leader. [`expire`] applies this lazily.
+/// Gives every lease a full TTL, since its holder could not renew it while there was no leader.
+/// [`expire`] applies this lazily.
 pub(crate) fn extend_all(ctx: &mut Context<'_>) -> Result<()> {
-    if count(ctx) == 0 { Ok(()) } else { ctx.put_row(RESUMED_AT, &record::encode(&ctx.now())) }
+    if count(ctx) == 0 {
+        Ok(())
+    } else {
+        ctx.put_row(RESUMED_AT, &record::encode(&ctx.now()))
+    }
 }
 
 pub(crate) fn parse_ttl(args: &mut Args<'_>) -> Result<u64> {
     match args.integer("TTL")? {
         ttl_ms @ 1..=TTL_MS_MAX => Ok(ttl_ms as u64),
-        _ => Err(Error::new("LEASETTL", format!("the TTL must be from 1 to {TTL_MS_MAX} milliseconds"))),
+        _ => Err(Error::new(
+            "LEASETTL",
+            format!("the TTL must be from 1 to {TTL_MS_MAX} milliseconds"),
+        )),
     }
 }
 
@@ -115,14 +158,18 @@ pub(crate) fn parse_ttl(args: &mut Args<'_>) -> Result<u64> {
 pub(crate) fn create(ctx: &mut Context<'_>, id: i64, ttl_ms: u64) -> Result<i64> {
     let id = if id == 0 { generate_id(ctx)? } else { id };
     if ctx.row(&lease_row(id)).is_some() {
-        return Err(Error::new("LEASEEXISTS", format!("lease {id} already exists")));
+        return Err(Error::new(
+            "LEASEEXISTS",
+            format!("lease {id} already exists"),
+        ));
     }
     ctx.put_row(&lease_row(id), &record::encode(&Lease { ttl_ms, bytes: 0 }))?;
     ctx.set_deadline(&id.to_be_bytes(), expiry(ctx.now(), ttl_ms))?;
     Ok(id)
 }
 
-/// Creates another system's lease unless it exists. Without a TTL, removes it unless it has keys. Returns whether it exists.
+/// Creates another system's lease unless it exists. Without a TTL, removes it unless it has keys.
+/// Returns whether it exists.
 pub(crate) fn import(ctx: &mut Context<'_>, id: i64, ttl_ms: Option<u64>) -> Result<bool> {
     match ttl_ms {
         _ if id == 0 => return Err(Error::syntax("the lease ID is zero")),
@@ -133,9 +180,12 @@ pub(crate) fn import(ctx: &mut Context<'_>, id: i64, ttl_ms: Option<u64>) -> Res
     Ok(ctx.row(&lease_row(id)).is_some())
 }
 
-/// IDs follow the clock, so that they are not reused even if the data is lost. They fit a JavaScript number.
+/// IDs follow the clock, so that they are not reused even if the data is lost. They fit a
+/// JavaScript number.
 fn generate_id(ctx: &mut Context<'_>) -> Result<i64> {
-    let mut id = (number(ctx, LAST_ID)? + 1).max(ctx.now() * 1000).max(ctx.counter_floor());
+    let mut id = (number(ctx, LAST_ID)? + 1)
+        .max(ctx.now() * 1000)
+        .max(ctx.counter_floor());
     while ctx.row(&lease_row(id as i64)).is_some() {
         id += 1;
     }
@@ -148,14 +198,18 @@ pub(crate) fn ttl_ms(ctx: &Context<'_>, id: i64) -> Result<u64> {
     load(ctx, id).map(|lease| lease.ttl_ms)
 }
 
-/// Fails unless the lease exists and the caller may write all its keys. Another user's key would keep its holder from revoking it.
+/// Fails unless the lease exists and the caller may write all its keys. Another user's key would
+/// keep its holder from revoking it.
 pub(crate) fn check_usable(ctx: &Context<'_>, id: i64, budget: &mut Budget) -> Result<()> {
     load(ctx, id)?;
     if !ctx.is_restricted() || budget.leases.contains(&id) {
         return Ok(());
     }
     if budget.leases.len() == CHECKED_LEASES_MAX {
-        return Err(Error::new("TOOMANYOPS", format!("a restricted user's transaction can use at most {CHECKED_LEASES_MAX} leases")));
+        return Err(Error::new(
+            "TOOMANYOPS",
+            format!("a restricted user's transaction can use at most {CHECKED_LEASES_MAX} leases"),
+        ));
     }
     budget.leases.push(id);
     attached(ctx, id)?.try_for_each(|key| ctx.authorize(key, Access::Write))
@@ -164,8 +218,13 @@ pub(crate) fn check_usable(ctx: &Context<'_>, id: i64, budget: &mut Budget) -> R
 pub(crate) fn attach(ctx: &mut Context<'_>, id: i64, key: &[u8], bytes: usize) -> Result<()> {
     let mut lease = load(ctx, id)?;
     lease.bytes += bytes as u64;
-    if lease.bytes > REQUEST_BYTES_MAX as u64 || ctx.rows(&KeyRange::prefix(&attached_row(id, b""))).len() >= SCAN_KEYS_MAX {
-        return Err(Error::too_large(format!("a lease holds at most {SCAN_KEYS_MAX} keys and {} MiB", REQUEST_BYTES_MAX >> 20)));
+    if lease.bytes > REQUEST_BYTES_MAX as u64
+        || ctx.rows(&KeyRange::prefix(&attached_row(id, b""))).len() >= SCAN_KEYS_MAX
+    {
+        return Err(Error::too_large(format!(
+            "a lease holds at most {SCAN_KEYS_MAX} keys and {} MiB",
+            REQUEST_BYTES_MAX >> 20
+        )));
     }
     ctx.put_row(&attached_row(id, key), b"")?;
     ctx.put_row(&lease_row(id), &record::encode(&lease))
@@ -173,10 +232,18 @@ pub(crate) fn attach(ctx: &mut Context<'_>, id: i64, key: &[u8], bytes: usize) -
 
 /// Detaches the current version of `key` from its lease, if it has one.
 pub(crate) fn detach(ctx: &mut Context<'_>, key: &[u8]) -> Result<()> {
-    let Some((id, bytes)) = ctx.get(key).filter(|entry| entry.tag != 0).map(|entry| (entry.tag, size(entry))) else { return Ok(()) };
+    let Some((id, bytes)) = ctx
+        .get(key)
+        .filter(|entry| entry.tag != 0)
+        .map(|entry| (entry.tag, size(entry)))
+    else {
+        return Ok(());
+    };
     ctx.delete_row(&attached_row(id, key));
     // After `repair --skip`, a key can have outlived its lease. It must stay writable.
-    let Ok(mut lease) = load(ctx, id) else { return Ok(()) };
+    let Ok(mut lease) = load(ctx, id) else {
+        return Ok(());
+    };
     lease.bytes = lease.bytes.saturating_sub(bytes as u64);
     ctx.put_row(&lease_row(id), &record::encode(&lease))
 }
@@ -195,17 +262,30 @@ fn remove(ctx: &mut Context<'_>, id: i64) -> Result<usize> {
 }
 
 fn attached_keys(ctx: &Context<'_>, id: i64, access: Access) -> Result<Vec<Vec<u8>>> {
-    attached(ctx, id)?.map(|key| ctx.authorize(key, access).map(|()| key.to_vec())).collect()
+    attached(ctx, id)?
+        .map(|key| ctx.authorize(key, access).map(|()| key.to_vec()))
+        .collect()
 }
 
 fn attached(store: &store::Store, id: i64) -> Result<impl Iterator<Item = &[u8]>> {
     let (view, prefix) = (View::of(store)?, attached_row(id, b""));
-    Ok(store.rows(&KeyRange::prefix(&prefix)).map(move |(row, _)| &row[prefix.len()..]).filter(move |key| !view.hides(key)))
+    Ok(store
+        .rows(&KeyRange::prefix(&prefix))
+        .map(move |(row, _)| &row[prefix.len()..])
+        .filter(move |key| !view.hides(key)))
 }
 
 fn load(ctx: &Context<'_>, id: i64) -> Result<Lease> {
-    let row = ctx.row(&lease_row(id)).ok_or_else(|| Error::new("NOLEASE", format!("lease {id} does not exist or has expired")))?;
-    record::read::<Lease>(row).map(|lease| Lease { ttl_ms: lease.ttl_ms.into(), bytes: lease.bytes.into() })
+    let row = ctx.row(&lease_row(id)).ok_or_else(|| {
+        Error::new(
+            "NOLEASE",
+            format!("lease {id} does not exist or has expired"),
+        )
+    })?;
+    record::read::<Lease>(row).map(|lease| Lease {
+        ttl_ms: lease.ttl_ms.into(),
+        bytes: lease.bytes.into(),
+    })
 }
 
 /// The clock is rounded down, so one more millisecond ensures that a lease never expires early.
@@ -214,7 +294,9 @@ fn expiry(start_ms: u64, ttl_ms: u64) -> u64 {
 }
 
 fn number(ctx: &Context<'_>, row: &[u8]) -> Result<u64> {
-    ctx.row(row).map_or(Ok(0), |bytes| record::read::<u64>(bytes).map(|number| number.to_native()))
+    ctx.row(row).map_or(Ok(0), |bytes| {
+        record::read::<u64>(bytes).map(|number| number.to_native())
+    })
 }
 
 fn lease_row(id: i64) -> Vec<u8> {

@@ -1,6 +1,8 @@
-//! The coordination service: versioned keys, watches, leases, locks, elections and counters, with etcd's semantics.
+//! The coordination service: versioned keys, watches, leases, locks, elections and counters, with
+//! etcd's semantics.
 //!
-//! Each namespace has one store. Its revision is etcd's revision, and an entry's tag is its lease ID.
+//! Each namespace has one store. Its revision is etcd's revision, and an entry's tag is its lease
+//! ID.
 
 mod admin;
 mod budget;
@@ -24,7 +26,16 @@ use store::{Retention, Service};
 /// The service.
 pub const SERVICE: Service = Service::new("kv", commands::COMMANDS)
     .on_erase(erase::erase)
-    .retention(Retention { revisions: 100_000, age_ms: 0 })
-    .on_deadline(|ctx, id| if id == deletion::PENDING { deletion::apply_slice(ctx) } else { lease::expire(ctx, id) })
+    .retention(Retention {
+        revisions: 100_000,
+        age_ms: 0,
+    })
+    .on_deadline(|ctx, id| {
+        if id == deletion::PENDING {
+            deletion::apply_slice(ctx)
+        } else {
+            lease::expire(ctx, id)
+        }
+    })
     .raises_revision()
     .on_resume(lease::extend_all);

@@ -1,7 +1,8 @@
 //! Fair locks and elections, using etcd's recipe so that etcd clients can contend for them too.
 //!
-//! Each contender owns the key `name/<lease ID in hex>`. The oldest key holds the lock, and its creation revision is the fencing
-//! token. A waiter watches only its predecessor and itself, so a release wakes one client.
+//! Each contender owns the key `name/<lease ID in hex>`. The oldest key holds the lock, and its
+//! creation revision is the fencing token. A waiter watches only its predecessor and itself, so a
+//! release wakes one client.
 
 use crate::budget::Budget;
 use crate::deletion::View;
@@ -34,21 +35,32 @@ pub(crate) fn release(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Valu
 pub(crate) fn proclaim(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let contender = Contender::parse(args, true)?;
     if !contender.is_holder(ctx)? {
-        return Err(Error::new("NOTELECTED", format!("lease {} is not the leader", contender.lease)));
+        return Err(Error::new(
+            "NOTELECTED",
+            format!("lease {} is not the leader", contender.lease),
+        ));
     }
     contender.put(ctx)?;
     Ok(ctx.revision().into())
 }
 
 pub(crate) fn leader(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    Ok(array![ctx.revision(), contenders(ctx, &parse_queue(args)?)?.min_by_key(position).map(reply)])
+    Ok(array![
+        ctx.revision(),
+        contenders(ctx, &parse_queue(args)?)?
+            .min_by_key(position)
+            .map(reply)
+    ])
 }
 
 pub(crate) fn queue(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut entries: Vec<Entry<'_>> = contenders(ctx, &parse_queue(args)?)?.collect();
     Budget::default().spend(entries.len(), entries.iter().copied().map(size).sum())?;
     entries.sort_unstable_by_key(position);
-    Ok(array![ctx.revision(), entries.into_iter().map(reply).collect::<Value>()])
+    Ok(array![
+        ctx.revision(),
+        entries.into_iter().map(reply).collect::<Value>()
+    ])
 }
 
 pub(crate) fn queue_read(args: &mut Args<'_>, accesses: &mut Accesses) -> Result<()> {
@@ -73,10 +85,21 @@ impl<'a> Contender<'a> {
     fn parse(args: &mut Args<'a>, has_value: bool) -> Result<Contender<'a>> {
         let (queue, lease) = (parse_queue(args)?, args.integer("lease ID")?);
         // Go formats a negative number with a sign.
-        let suffix = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
+        let suffix = format!(
+            "{}{:x}",
+            if lease < 0 { "-" } else { "" },
+            lease.unsigned_abs()
+        );
         let key = [&queue.start, suffix.as_bytes()].concat();
         let value = has_value.then(|| args.bytes("value")).transpose()?;
-        let mut contender = Contender { queue, key, lease, value, timeout_ms: None, stays: false };
+        let mut contender = Contender {
+            queue,
+            key,
+            lease,
+            value,
+            timeout_ms: None,
+            stays: false,
+        };
         loop {
             match args.one_of(&["BLOCK", "STAY"]) {
                 Some("BLOCK") => contender.timeout_ms = Some(args.unsigned("timeout")?),
@@ -95,14 +118,23 @@ impl<'a> Contender<'a> {
         let token = own.map_or(ctx.next_revision(), |own| own.create_revision);
         match own {
             None if is_rerun => return Err(Error::new("NOLEASE", "the waiter's key was deleted")),
-            None if timeout_ms.is_none() && !self.stays && view.count(&self.queue) > 0 => return Ok(Value::Null),
+            None if timeout_ms.is_none() && !self.stays && view.count(&self.queue) > 0 => {
+                return Ok(Value::Null);
+            }
             Some(own) if is_rerun || self.value.is_none_or(|value| value == own.value) => {}
             _ => self.put(ctx)?,
         }
-        let ahead = contenders(ctx, &self.queue)?.filter(|other| position(other) < (token, &self.key)).max_by_key(position);
-        let Some(ahead) = ahead.map(|ahead| KeyRange::key(ahead.key)) else { return Ok(array![ctx.revision(), &self.key[..], token]) };
+        let ahead = contenders(ctx, &self.queue)?
+            .filter(|other| position(other) < (token, &self.key))
+            .max_by_key(position);
+        let Some(ahead) = ahead.map(|ahead| KeyRange::key(ahead.key)) else {
+            return Ok(array![ctx.revision(), &self.key[..], token]);
+        };
         match timeout_ms {
-            Some(timeout_ms) => ctx.wait(timeout_ms, Wake::Keys(vec![ahead, KeyRange::key(&self.key)])),
+            Some(timeout_ms) => ctx.wait(
+                timeout_ms,
+                Wake::Keys(vec![ahead, KeyRange::key(&self.key)]),
+            ),
             None if is_rerun && !self.stays => _ = kv::delete(ctx, &self.key)?,
             None => {}
         }
@@ -114,7 +146,8 @@ impl<'a> Contender<'a> {
         kv::put(ctx, &self.key, self.value.unwrap_or_default(), self.lease)
     }
 
-    /// Never removes the holder: a retry on another connection may already have been granted the lock.
+    /// Never removes the holder: a retry on another connection may already have been granted the
+    /// lock.
     fn cancel(&self, ctx: &mut Context<'_>) -> Result<Value> {
         if !self.stays && !self.is_holder(ctx)? {
             kv::delete(ctx, &self.key)?;
@@ -123,18 +156,27 @@ impl<'a> Contender<'a> {
     }
 
     fn is_holder(&self, ctx: &Context<'_>) -> Result<bool> {
-        Ok(contenders(ctx, &self.queue)?.min_by_key(position).is_some_and(|holder| holder.key == self.key))
+        Ok(contenders(ctx, &self.queue)?
+            .min_by_key(position)
+            .is_some_and(|holder| holder.key == self.key))
     }
 }
 
 fn parse_queue(args: &mut Args<'_>) -> Result<KeyRange> {
-    Ok(KeyRange::prefix(&[non_empty(args.bytes("name")?)?, b"/"].concat()))
+    Ok(KeyRange::prefix(
+        &[non_empty(args.bytes("name")?)?, b"/"].concat(),
+    ))
 }
 
-fn contenders<'c>(store: &'c store::Store, queue: &KeyRange) -> Result<impl Iterator<Item = Entry<'c>> + use<'c>> {
+fn contenders<'c>(
+    store: &'c store::Store,
+    queue: &KeyRange,
+) -> Result<impl Iterator<Item = Entry<'c>> + use<'c>> {
     let view = View::of(store)?;
     if view.count(queue) > SCAN_KEYS_MAX {
-        return Err(Error::too_large(format!("a lock or election has at most {SCAN_KEYS_MAX} contenders")));
+        return Err(Error::too_large(format!(
+            "a lock or election has at most {SCAN_KEYS_MAX} contenders"
+        )));
     }
     Ok(view.range(queue))
 }

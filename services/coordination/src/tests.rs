@@ -14,7 +14,10 @@ fn check(host: &mut Harness, script: &str) {
     for line in script.lines().filter(|line| !line.trim().is_empty()) {
         let (command, expected) = line.split_once(" => ").unwrap();
         let reply = host.run(command);
-        assert!(reply == expected || reply.starts_with(&format!("{expected} ")), "{line}\n  got {reply}");
+        assert!(
+            reply == expected || reply.starts_with(&format!("{expected} ")),
+            "{line}\n  got {reply}"
+        );
     }
 }
 
@@ -26,12 +29,19 @@ fn host(script: &str) -> Harness {
 }
 
 fn items(value: &Value) -> &[Value] {
-    let Value::Array(items) = value else { panic!("{value} is not an array") };
+    let Value::Array(items) = value else {
+        panic!("{value} is not an array")
+    };
     items
 }
 
 fn call(host: &mut Harness, line: &str) -> Vec<Value> {
-    items(&host.call(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap()).to_vec()
+    items(
+        &host
+            .call(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+            .unwrap(),
+    )
+    .to_vec()
 }
 
 #[test]
@@ -72,7 +82,8 @@ fn transactions_are_atomic_and_compare_the_initial_state() {
         KV.TXN IF VALUE x != 1 THEN DEL a ELSE GET x => [2 0 [nil]]
         KV.TXN_RO IF MOD a TO z < 3 AND VALUE a TO z > 0 => [2 1 []]
         KV.TXN_RO IF VALUE a TO z = 2 => [2 0 []]
-        KV.TXN THEN PUT a 5 TXN IF VALUE a = 1 THEN PUT c 1 ELSE PUT c 2 END GET a REV 2 => [3 1 [[3 nil] [3 1 [[3 nil]]] [a 1 2 2 1 0]]]
+        KV.TXN THEN PUT a 5 TXN IF VALUE a = 1 THEN PUT c 1 ELSE PUT c 2 END GET a REV 2 => [3 1 \
+         [[3 nil] [3 1 [[3 nil]]] [a 1 2 2 1 0]]]
         KV.TXN THEN DEL a PUT d 1 LEASE 9 => NOLEASE
         KV.TXN THEN DEL a GET a REV 4 => FUTUREREV
         KV.TXN ELSE PUT a 1 TXN THEN DEL a PREFIX END => DUPLICATEKEY
@@ -81,7 +92,14 @@ fn transactions_are_atomic_and_compare_the_initial_state() {
         KV.TXN THEN TXN => ERR missing END
         KV.RANGE a => [3 1 0 [[a 5 2 3 2 0]] nil]",
     );
-    check(&mut host, &format!("KV.TXN THEN {}=> TOOMANYOPS\nKV.TXN {}=> TOOMANYOPS", "GET a ".repeat(129), "THEN TXN ".repeat(9999)));
+    check(
+        &mut host,
+        &format!(
+            "KV.TXN THEN {}=> TOOMANYOPS\nKV.TXN {}=> TOOMANYOPS",
+            "GET a ".repeat(129),
+            "THEN TXN ".repeat(9999)
+        ),
+    );
 }
 
 #[test]
@@ -102,10 +120,19 @@ fn a_watch_returns_whole_revisions() {
 #[test]
 fn a_quiet_watch_outlives_compaction() {
     let mut host = host("KV.RETENTION REVISIONS 2 => OK");
-    let (woken, idle) = (host.start("KV.WATCH a FROM 2 BLOCK 0"), host.start("KV.WATCH z BLOCK 50"));
+    let (woken, idle) = (
+        host.start("KV.WATCH a FROM 2 BLOCK 0"),
+        host.start("KV.WATCH z BLOCK 50"),
+    );
     (0..10).for_each(|_| _ = host.run("KV.INCR other"));
-    check(&mut host, "KV.GET other REV 8 => COMPACTED 9\nKV.PUT a 1 => [12 nil]");
-    assert_eq!((host.reply(woken).unwrap().as_str(), host.reply(idle)), ("[12 13 [[put [a 1 12 12 1 0] nil]]]", None));
+    check(
+        &mut host,
+        "KV.GET other REV 8 => COMPACTED 9\nKV.PUT a 1 => [12 nil]",
+    );
+    assert_eq!(
+        (host.reply(woken).unwrap().as_str(), host.reply(idle)),
+        ("[12 13 [[put [a 1 12 12 1 0] nil]]]", None)
+    );
     host.advance(50);
     assert_eq!(host.reply(idle).unwrap(), "[12 13 []]");
 }
@@ -114,7 +141,10 @@ fn a_quiet_watch_outlives_compaction() {
 fn history_is_compacted_by_age() {
     let mut host = host("KV.RETENTION AGE 1600 => OK\nKV.INCR a => [2 1]\nKV.INCR a => [3 2]");
     host.advance(1599);
-    check(&mut host, "KV.INCR a => [4 3]\nKV.GET a REV 2 => [a 1 2 2 1 0]");
+    check(
+        &mut host,
+        "KV.INCR a => [4 3]\nKV.GET a REV 2 => [a 1 2 2 1 0]",
+    );
     host.advance(101);
     check(&mut host, "KV.GET a REV 2 => COMPACTED 3");
 }
@@ -132,13 +162,20 @@ fn a_lease_expires_on_time_and_a_restart_extends_it() {
         LEASE.LIST => [4 0 [-7]]"#,
     );
     host.advance(60);
-    check(&mut host, "LEASE.TTL -7 KEYS => [4 40 100 [a b]]\nLEASE.RENEW -7 => [4 100]");
+    check(
+        &mut host,
+        "LEASE.TTL -7 KEYS => [4 40 100 [a b]]\nLEASE.RENEW -7 => [4 100]",
+    );
     host.advance(100);
     host.restart_after(5000);
     host.advance(100);
     check(&mut host, "LEASE.TTL -7 => [4 0 100 []]");
     host.advance(1);
-    check(&mut host, "KV.RANGE a TO z => [5 1 0 [[c 1 2 4 2 0]] nil]\nLEASE.TTL -7 => [5 -1 0 []]\nLEASE.RENEW -7 => NOLEASE");
+    check(
+        &mut host,
+        "KV.RANGE a TO z => [5 1 0 [[c 1 2 4 2 0]] nil]\nLEASE.TTL -7 => [5 -1 0 []]\n\
+         LEASE.RENEW -7 => NOLEASE",
+    );
 }
 
 #[test]
@@ -147,7 +184,11 @@ fn renewals_are_not_logged_and_survive_rollbacks_and_restarts() {
     for _ in 0..20 {
         host.advance(900);
         let digest = host.stores().digest(|_| true);
-        check(&mut host, "LEASE.RENEW 1 => [2 1000]\nKV.TXN THEN PUT b 1 PUT c 1 LEASE 9 => NOLEASE\nLEASE.TTL 1 => [2 1000 1000 []]");
+        check(
+            &mut host,
+            "LEASE.RENEW 1 => [2 1000]\nKV.TXN THEN PUT b 1 PUT c 1 LEASE 9 => NOLEASE\n\
+             LEASE.TTL 1 => [2 1000 1000 []]",
+        );
         assert_eq!(host.stores().digest(|_| true), digest);
     }
     host.advance(10);
@@ -163,43 +204,71 @@ fn renewals_are_not_logged_and_survive_rollbacks_and_restarts() {
 #[test]
 fn leases_do_not_expire_while_their_store_is_suspended() {
     let mut stores = store::Stores::new(std::slice::from_ref(const { &SERVICE }));
-    let grant = SERVICE.commands.iter().find(|command| command.name == "lease.grant").unwrap();
-    stores.execute(&SERVICE, grant, 0, &[b"100"], 1000, &Default::default()).unwrap();
+    let grant = SERVICE
+        .commands
+        .iter()
+        .find(|command| command.name == "lease.grant")
+        .unwrap();
+    stores
+        .execute(&SERVICE, grant, 0, &[b"100"], 1000, &Default::default())
+        .unwrap();
     let leases_at = |stores: &mut store::Stores, now| {
         stores.maintain(now);
-        stores.iter().map(|(_, store)| store.stats().deadlines).sum::<usize>()
+        stores
+            .iter()
+            .map(|(_, store)| store.stats().deadlines)
+            .sum::<usize>()
     };
     stores.suspend(|_| true);
     assert_eq!(leases_at(&mut stores, 5000), 1);
     stores.end_suspension();
-    assert_eq!([5000, 5100, 5101].map(|now| leases_at(&mut stores, now)), [1, 1, 0]);
+    assert_eq!(
+        [5000, 5100, 5101].map(|now| leases_at(&mut stores, now)),
+        [1, 1, 0]
+    );
 }
 
 #[test]
 fn a_counter_floor_raises_existing_and_new_stores() {
     for script in ["", "KV.PUT a 1 => [2 nil]"] {
         let mut host = host(script);
-        host.stores().counter_floor().store(500, std::sync::atomic::Ordering::SeqCst);
+        host.stores()
+            .counter_floor()
+            .store(500, std::sync::atomic::Ordering::SeqCst);
         host.run("KV.DEL none");
         let watcher = host.start("KV.WATCH m/1 BLOCK 0");
-        check(&mut host, "LEASE.GRANT 100 ID 1 => [500 1 100]\nLOCK.ACQUIRE m 1 => [501 m/1 501]\nKV.WATCH a FROM 4 => COMPACTED 500");
-        assert_eq!(host.reply(watcher).unwrap(), r#"[501 502 [[put [m/1 "" 501 501 1 1] nil]]]"#);
+        check(
+            &mut host,
+            "LEASE.GRANT 100 ID 1 => [500 1 100]\nLOCK.ACQUIRE m 1 => [501 m/1 501]\n\
+             KV.WATCH a FROM 4 => COMPACTED 500",
+        );
+        assert_eq!(
+            host.reply(watcher).unwrap(),
+            r#"[501 502 [[put [m/1 "" 501 501 1 1] nil]]]"#
+        );
     }
 }
 
 fn raise(host: &mut Harness, floor: u64) {
-    host.stores().counter_floor().store(floor, std::sync::atomic::Ordering::SeqCst);
+    host.stores()
+        .counter_floor()
+        .store(floor, std::sync::atomic::Ordering::SeqCst);
     host.run("KV.DEL none");
 }
 
 #[test]
 fn a_raised_store_keeps_its_history_and_refuses_the_lost_revisions() {
-    let mut host = host("KV.RETENTION REVISIONS 4 => OK\nKV.PUT a 1 => [2 nil]\nKV.PUT a 2 => [3 nil]");
-    let [current, ahead] = [4, 5].map(|from| host.start(&format!("KV.WATCH a FROM {from} BLOCK 0")));
+    let mut host =
+        host("KV.RETENTION REVISIONS 4 => OK\nKV.PUT a 1 => [2 nil]\nKV.PUT a 2 => [3 nil]");
+    let [current, ahead] =
+        [4, 5].map(|from| host.start(&format!("KV.WATCH a FROM {from} BLOCK 0")));
     raise(&mut host, 500);
     assert!(host.reply(ahead).unwrap().starts_with("COMPACTED 500"));
     host.run("KV.PUT a 3");
-    assert_eq!(host.reply(current).unwrap(), "[501 502 [[put [a 3 2 501 3 0] nil]]]");
+    assert_eq!(
+        host.reply(current).unwrap(),
+        "[501 502 [[put [a 3 2 501 3 0] nil]]]"
+    );
     raise(&mut host, 900);
     host.restart();
     check(
@@ -214,7 +283,11 @@ fn a_raised_store_keeps_its_history_and_refuses_the_lost_revisions() {
     let compacted = |host: &Harness| host.stores().iter().next().unwrap().1.compacted();
     for expected in [1, 2, 500, 900] {
         host.run("KV.PUT b 1");
-        assert_eq!(compacted(&host), expected, "the gaps do not count as retained revisions");
+        assert_eq!(
+            compacted(&host),
+            expected,
+            "the gaps do not count as retained revisions"
+        );
     }
 }
 
@@ -222,7 +295,10 @@ fn a_raised_store_keeps_its_history_and_refuses_the_lost_revisions() {
 fn compacting_to_a_lost_revision_compacts_to_the_floor() {
     let mut host = host("KV.PUT a 1 => [2 nil]");
     raise(&mut host, 500);
-    check(&mut host, "KV.COMPACT 3 => 500\nKV.GET a REV 2 => COMPACTED 500 is the oldest");
+    check(
+        &mut host,
+        "KV.COMPACT 3 => 500\nKV.GET a REV 2 => COMPACTED 500 is the oldest",
+    );
 }
 
 #[test]
@@ -235,18 +311,30 @@ fn a_store_below_level_6_is_raised_by_compaction() {
 
 #[test]
 fn locks_are_granted_in_arrival_order() {
-    let mut host = host("LEASE.GRANT 100 ID 10 => [1 10 100]\nLOCK.ACQUIRE m 10 => [2 m/a 2]\nLOCK.ACQUIRE m 10 => [2 m/a 2]");
+    let mut host = host(
+        "LEASE.GRANT 100 ID 10 => [1 10 100]\nLOCK.ACQUIRE m 10 => [2 m/a 2]\n\
+         LOCK.ACQUIRE m 10 => [2 m/a 2]",
+    );
     (1..=5).for_each(|id| _ = host.run(&format!("LEASE.GRANT 1000 ID {id}")));
-    check(&mut host, "LOCK.ACQUIRE m 1 => nil\nLOCK.ACQUIRE m 99 => NOLEASE");
-    let [impatient, gone, revoked, first, second] =
-        [(5, 10), (4, 0), (3, 0), (2, 0), (1, 0)].map(|(id, ms)| host.start(&format!("LOCK.ACQUIRE m {id} BLOCK {ms}")));
+    check(
+        &mut host,
+        "LOCK.ACQUIRE m 1 => nil\nLOCK.ACQUIRE m 99 => NOLEASE",
+    );
+    let [impatient, gone, revoked, first, second] = [(5, 10), (4, 0), (3, 0), (2, 0), (1, 0)]
+        .map(|(id, ms)| host.start(&format!("LOCK.ACQUIRE m {id} BLOCK {ms}")));
     host.cancel(gone);
     host.run("LEASE.REVOKE 3");
     host.advance(100);
     assert!(host.reply(revoked).unwrap().starts_with("NOLEASE"));
-    assert_eq!((host.reply(impatient).unwrap().as_str(), host.reply(first)), ("nil", None));
+    assert_eq!(
+        (host.reply(impatient).unwrap().as_str(), host.reply(first)),
+        ("nil", None)
+    );
     host.advance(1);
-    assert_eq!((host.reply(first).unwrap().as_str(), host.reply(second)), ("[11 m/2 6]", None));
+    assert_eq!(
+        (host.reply(first).unwrap().as_str(), host.reply(second)),
+        ("[11 m/2 6]", None)
+    );
     check(&mut host, "LOCK.RELEASE m 2 => [12 1]");
     assert_eq!(host.reply(second).unwrap(), "[12 m/1 7]");
 }
@@ -269,21 +357,36 @@ fn only_the_leader_proclaims() {
 
 #[test]
 fn counters_have_bounds_and_a_fixed_window() {
-    let mut host = host("KV.INCR n BY -1 MIN 0 TTL 50 => BOUNDS\nLEASE.LIST => [1 0 []]\nKV.INCR n MAX 2 TTL 50 => [2 1]");
+    let mut host = host(
+        "KV.INCR n BY -1 MIN 0 TTL 50 => BOUNDS\nLEASE.LIST => [1 0 []]\n\
+         KV.INCR n MAX 2 TTL 50 => [2 1]",
+    );
     host.advance(50);
-    check(&mut host, "KV.INCR n MAX 2 TTL 50 => [3 2]\nKV.INCR n MAX 2 => BOUNDS\nKV.INCR n BY 9223372036854775807 => BOUNDS");
+    check(
+        &mut host,
+        "KV.INCR n MAX 2 TTL 50 => [3 2]\nKV.INCR n MAX 2 => BOUNDS\n\
+         KV.INCR n BY 9223372036854775807 => BOUNDS",
+    );
     host.advance(1);
-    check(&mut host, "KV.INCR n => [5 1]\nKV.PUT n x => [6 nil]\nKV.INCR n => ERR the current value");
+    check(
+        &mut host,
+        "KV.INCR n => [5 1]\nKV.PUT n x => [6 nil]\nKV.INCR n => ERR the current value",
+    );
 }
 
 #[test]
 fn large_requests_are_paged_or_refused() {
     let mut host = Harness::new(&SERVICE);
     for batch in 0..101 {
-        host.run(&(0..100).fold("KV.TXN THEN".to_owned(), |line, key| format!("{line} PUT k{batch:03}{key:02} v")));
+        host.run(&(0..100).fold("KV.TXN THEN".to_owned(), |line, key| {
+            format!("{line} PUT k{batch:03}{key:02} v")
+        }));
     }
     let page = call(&mut host, "KV.RANGE k PREFIX");
-    assert_eq!((&page[1], items(&page[3]).len(), &page[4]), (&10_000.into(), 10_000, &"k10000".into()));
+    assert_eq!(
+        (&page[1], items(&page[3]).len(), &page[4]),
+        (&10_000.into(), 10_000, &"k10000".into())
+    );
     check(
         &mut host,
         "
@@ -296,7 +399,14 @@ fn large_requests_are_paged_or_refused() {
         KV.WATCH k PREFIX FROM 1 NOPUT BLOCK 0 => [103 102 []]
         KV.WATCH other FROM 1 => [103 104 []]",
     );
-    check(&mut host, &format!("KV.PUT {} v => TOOLARGE\nKV.PUT k {} => TOOLARGE", "k".repeat(16_385), "v".repeat((2 << 20) + 1)));
+    check(
+        &mut host,
+        &format!(
+            "KV.PUT {} v => TOOLARGE\nKV.PUT k {} => TOOLARGE",
+            "k".repeat(16_385),
+            "v".repeat((2 << 20) + 1)
+        ),
+    );
 }
 
 /// Also fuzzes the parsers: a quarter of the requests have a random argument replaced.
@@ -310,7 +420,8 @@ fn a_watcher_mirrors_random_requests_and_leases_own_their_keys() {
         "KV.INCR @ BY # MAX # TTL #",
         "KV.RANGE @ TO @ REV # LIMIT # SORT MOD",
         "KV.WATCH @ PREFIX FROM # LIMIT #",
-        "KV.TXN IF VERSION @ PREFIX < # THEN PUT @ # TXN IF VALUE @ = # ELSE DEL @ END PUT @ # LEASE # ELSE DEL @",
+        "KV.TXN IF VERSION @ PREFIX < # THEN PUT @ # TXN IF VALUE @ = # ELSE DEL @ END PUT @ # \
+         LEASE # ELSE DEL @",
         "LEASE.GRANT 20 ID #",
         "LEASE.RENEW #",
         "LEASE.REVOKE #",
@@ -330,7 +441,17 @@ fn a_watcher_mirrors_random_requests_and_leases_own_their_keys() {
             let mut args: Vec<&str> = template.split(' ').map(fill).collect();
             let damaged = 1 + rng.below(4 * args.len());
             if let Some(arg) = args.get_mut(damaged) {
-                *arg = rng.pick(&["", "\"\"", "\0", "0", "-1", "9223372036854775807", "END", "TXN", "PREFIX"]);
+                *arg = rng.pick(&[
+                    "",
+                    "\"\"",
+                    "\0",
+                    "0",
+                    "-1",
+                    "9223372036854775807",
+                    "END",
+                    "TXN",
+                    "PREFIX",
+                ]);
             }
             host.start(&args.join(" "));
             host.advance(1);
@@ -340,14 +461,29 @@ fn a_watcher_mirrors_random_requests_and_leases_own_their_keys() {
             let watched = call(&mut host, &format!("KV.WATCH  PREFIX FROM {next} PREV"));
             for event in items(&watched[2]).iter().map(items) {
                 let key = items(&event[1])[0].clone();
-                let previous = if event[0] == "put".into() { mirror.insert(key, event[1].clone()) } else { mirror.remove(&key) };
+                let previous = if event[0] == "put".into() {
+                    mirror.insert(key, event[1].clone())
+                } else {
+                    mirror.remove(&key)
+                };
                 assert_eq!(Value::from(previous), event[2], "seed {seed}");
             }
             next = watched[1].clone();
-            assert_eq!(call(&mut host, "KV.RANGE  PREFIX")[3], mirror.values().cloned().collect(), "seed {seed}");
+            assert_eq!(
+                call(&mut host, "KV.RANGE  PREFIX")[3],
+                mirror.values().cloned().collect(),
+                "seed {seed}"
+            );
             for lease in 1..=3 {
-                let keys = mirror.iter().filter(|(_, entry)| items(entry)[5] == lease.into()).map(|(key, _)| key.clone());
-                assert_eq!(call(&mut host, &format!("LEASE.TTL {lease} KEYS"))[3], keys.collect(), "seed {seed}");
+                let keys = mirror
+                    .iter()
+                    .filter(|(_, entry)| items(entry)[5] == lease.into())
+                    .map(|(key, _)| key.clone());
+                assert_eq!(
+                    call(&mut host, &format!("LEASE.TTL {lease} KEYS"))[3],
+                    keys.collect(),
+                    "seed {seed}"
+                );
             }
         }
     }

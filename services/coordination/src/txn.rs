@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use store::limits::Allocation;
 use store::{Access, Accesses, Args, Context, Error, KeyRange, Result, Value, array};
 
-/// The most comparisons or operations in one list. As in etcd, a nested transaction gets what its parent leaves.
+/// The most comparisons or operations in one list. As in etcd, a nested transaction gets what its
+/// parent leaves.
 const LIST_LEN_MAX: usize = 128;
 /// The most comparisons and operations in a request, over all levels.
 const TOTAL_LEN_MAX: usize = 4096;
@@ -25,7 +26,13 @@ pub(crate) fn execute_read_only(ctx: &mut Context<'_>, args: &mut Args<'_>) -> R
 
 /// As in etcd, a transaction needs memory if either branch has a put.
 pub(crate) fn allocation(args: &mut Args<'_>) -> Result<Allocation> {
-    Ok(if Txn::parse(args)?.validate(LIST_LEN_MAX)?.puts.is_empty() { Allocation::None } else { Allocation::Full })
+    Ok(
+        if Txn::parse(args)?.validate(LIST_LEN_MAX)?.puts.is_empty() {
+            Allocation::None
+        } else {
+            Allocation::Full
+        },
+    )
 }
 
 fn run(ctx: &mut Context<'_>, txn: &Txn<'_>, may_write: bool) -> Result<Value> {
@@ -33,7 +40,13 @@ fn run(ctx: &mut Context<'_>, txn: &Txn<'_>, may_write: bool) -> Result<Value> {
     if !(may_write || (writes.puts.is_empty() && writes.deletes.is_empty())) {
         return Err(Error::syntax("KV.TXN_RO cannot contain PUT or DEL"));
     }
-    let (mut budget, mut path) = (Budget { in_txn: true, ..Budget::default() }, Vec::new());
+    let (mut budget, mut path) = (
+        Budget {
+            in_txn: true,
+            ..Budget::default()
+        },
+        Vec::new(),
+    );
     txn.decide(ctx, &mut Evaluator::default(), &mut path)?;
     let reply = txn.run(ctx, &mut budget, &mut path.into_iter())?;
     deletion::begin(ctx).map(|()| reply)
@@ -61,7 +74,11 @@ impl<'a> Txn<'a> {
 
     /// Lists the keys of both branches.
     pub(crate) fn accesses(&self, accesses: &mut Accesses) {
-        accesses.extend(self.comparisons.iter().map(|comparison| (comparison.range(), Access::Read)));
+        accesses.extend(
+            self.comparisons
+                .iter()
+                .map(|comparison| (comparison.range(), Access::Read)),
+        );
         for op in self.success.iter().chain(&self.failure) {
             match op {
                 Op::Get(get) => accesses.push(get.access()),
@@ -73,9 +90,14 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// Checks the list lengths, and that no path writes a key twice. Returns what either branch may write.
+    /// Checks the list lengths, and that no path writes a key twice. Returns what either branch may
+    /// write.
     fn validate(&self, len_max: usize) -> Result<Writes<'_>> {
-        let len = self.comparisons.len().max(self.success.len()).max(self.failure.len());
+        let len = self
+            .comparisons
+            .len()
+            .max(self.success.len())
+            .max(self.failure.len());
         let nested_len_max = len_max.checked_sub(len).ok_or_else(too_many_operations)?;
         let mut either = Writes::default();
         for branch in [&self.success, &self.failure] {
@@ -83,12 +105,24 @@ impl<'a> Txn<'a> {
             for op in branch {
                 let more = match op {
                     Op::Get(_) | Op::Range(_) => continue,
-                    Op::Put(put) => Writes { puts: [put.key].into(), deletes: Vec::new() },
-                    Op::Delete(delete) => Writes { puts: BTreeSet::new(), deletes: vec![&delete.range] },
+                    Op::Put(put) => Writes {
+                        puts: [put.key].into(),
+                        deletes: Vec::new(),
+                    },
+                    Op::Delete(delete) => Writes {
+                        puts: BTreeSet::new(),
+                        deletes: vec![&delete.range],
+                    },
                     Op::Txn(txn) => txn.validate(nested_len_max)?,
                 };
-                if !writes.puts.is_disjoint(&more.puts) || writes.deletes_a_put_of(&more) || more.deletes_a_put_of(&writes) {
-                    return Err(Error::new("DUPLICATEKEY", "the transaction writes a key twice"));
+                if !writes.puts.is_disjoint(&more.puts)
+                    || writes.deletes_a_put_of(&more)
+                    || more.deletes_a_put_of(&writes)
+                {
+                    return Err(Error::new(
+                        "DUPLICATEKEY",
+                        "the transaction writes a key twice",
+                    ));
                 }
                 writes.extend(more);
             }
@@ -98,20 +132,41 @@ impl<'a> Txn<'a> {
     }
 
     fn branch(&self, succeeded: bool) -> &[Op<'a>] {
-        if succeeded { &self.success } else { &self.failure }
+        if succeeded {
+            &self.success
+        } else {
+            &self.failure
+        }
     }
 
-    /// Evaluates the comparisons at every level before anything is written, and appends the outcomes in execution order.
-    fn decide<'t>(&'t self, ctx: &mut Context<'_>, evaluator: &mut Evaluator<'t>, path: &mut Vec<bool>) -> Result<()> {
+    /// Evaluates the comparisons at every level before anything is written, and appends the
+    /// outcomes in execution order.
+    fn decide<'t>(
+        &'t self,
+        ctx: &mut Context<'_>,
+        evaluator: &mut Evaluator<'t>,
+        path: &mut Vec<bool>,
+    ) -> Result<()> {
         let mut succeeded = true;
         for comparison in &self.comparisons {
             succeeded = succeeded && evaluator.holds(ctx, comparison)?;
         }
         path.push(succeeded);
-        self.branch(succeeded).iter().try_for_each(|op| if let Op::Txn(txn) = op { txn.decide(ctx, evaluator, path) } else { Ok(()) })
+        self.branch(succeeded).iter().try_for_each(|op| {
+            if let Op::Txn(txn) = op {
+                txn.decide(ctx, evaluator, path)
+            } else {
+                Ok(())
+            }
+        })
     }
 
-    fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget, path: &mut impl Iterator<Item = bool>) -> Result<Value> {
+    fn run(
+        &self,
+        ctx: &mut Context<'_>,
+        budget: &mut Budget,
+        path: &mut impl Iterator<Item = bool>,
+    ) -> Result<Value> {
         let succeeded = path.next().expect("every executed level was decided");
         let replies = self.branch(succeeded).iter().map(|op| match op {
             Op::Get(get) => get.run(ctx, budget),
@@ -120,12 +175,16 @@ impl<'a> Txn<'a> {
             Op::Delete(delete) => delete.run(ctx, budget),
             Op::Txn(txn) => txn.run(ctx, budget, path),
         });
-        // Like etcd, report an invalid write in preference to an unreadable revision that comes before it.
+        // Like etcd, report an invalid write in preference to an unreadable revision that comes
+        // before it.
         let replies = replies.map(|reply| match reply {
             Err(error) if !matches!(error.code, "COMPACTED" | "FUTUREREV") => Err(error),
             reply => Ok(reply),
         });
-        let replies: Value = replies.collect::<Result<Vec<_>>>()?.into_iter().collect::<Result<_>>()?;
+        let replies: Value = replies
+            .collect::<Result<Vec<_>>>()?
+            .into_iter()
+            .collect::<Result<_>>()?;
         Ok(array![ctx.revision(), succeeded, replies])
     }
 }
@@ -138,7 +197,13 @@ struct Writes<'a> {
 
 impl<'a> Writes<'a> {
     fn deletes_a_put_of(&self, other: &Writes<'a>) -> bool {
-        self.deletes.iter().any(|range| other.puts.range(&range.start[..]..).next().is_some_and(|key| range.contains(key)))
+        self.deletes.iter().any(|range| {
+            other
+                .puts
+                .range(&range.start[..]..)
+                .next()
+                .is_some_and(|key| range.contains(key))
+        })
     }
 
     fn extend(&mut self, other: Writes<'a>) {
@@ -159,11 +224,18 @@ impl<'a> Parser<'_, 'a> {
             return Err(too_many_operations());
         }
         let mut comparisons = Vec::new();
-        while self.args.keyword(if comparisons.is_empty() { "IF" } else { "AND" }) {
+        while self
+            .args
+            .keyword(if comparisons.is_empty() { "IF" } else { "AND" })
+        {
             self.count()?;
             comparisons.push(Comparison::parse(self.args)?);
         }
-        let txn = Txn { comparisons, success: self.branch("THEN", depth)?, failure: self.branch("ELSE", depth)? };
+        let txn = Txn {
+            comparisons,
+            success: self.branch("THEN", depth)?,
+            failure: self.branch("ELSE", depth)?,
+        };
         if depth > 0 && !self.args.keyword("END") {
             self.args.finish()?;
             return Err(Error::syntax("missing END of a nested TXN"));
@@ -177,27 +249,36 @@ impl<'a> Parser<'_, 'a> {
             return Ok(ops);
         }
         loop {
-            ops.push(match self.args.one_of(&["GET", "RANGE", "PUT", "DEL", "TXN"]) {
-                Some("GET") => Op::Get(Get::parse(self.args)?),
-                Some("RANGE") => Op::Range(Range::parse(self.args)?),
-                Some("PUT") => Op::Put(Put::parse(self.args)?),
-                Some("DEL") => Op::Delete(Delete::parse(self.args)?),
-                Some("TXN") => Op::Txn(self.txn(depth + 1)?),
-                _ => return Ok(ops),
-            });
+            ops.push(
+                match self.args.one_of(&["GET", "RANGE", "PUT", "DEL", "TXN"]) {
+                    Some("GET") => Op::Get(Get::parse(self.args)?),
+                    Some("RANGE") => Op::Range(Range::parse(self.args)?),
+                    Some("PUT") => Op::Put(Put::parse(self.args)?),
+                    Some("DEL") => Op::Delete(Delete::parse(self.args)?),
+                    Some("TXN") => Op::Txn(self.txn(depth + 1)?),
+                    _ => return Ok(ops),
+                },
+            );
             self.count()?;
         }
     }
 
     fn count(&mut self) -> Result<()> {
         self.len += 1;
-        if self.len > TOTAL_LEN_MAX { Err(too_many_operations()) } else { Ok(()) }
+        if self.len > TOTAL_LEN_MAX {
+            Err(too_many_operations())
+        } else {
+            Ok(())
+        }
     }
 }
 
 fn too_many_operations() -> Error {
     Error::new(
         "TOOMANYOPS",
-        format!("a transaction has at most {LIST_LEN_MAX} operations per list, {TOTAL_LEN_MAX} in all and {DEPTH_MAX} levels"),
+        format!(
+            "a transaction has at most {LIST_LEN_MAX} operations per list, {TOTAL_LEN_MAX} in all \
+             and {DEPTH_MAX} levels"
+        ),
     )
 }

@@ -1,6 +1,7 @@
 //! The rows of a queue's store. Numbers in keys are big-endian. This is part of the disk format.
 //!
-//! A job's bytes are in separate rows from its record, so that a state change does not log the payload again.
+//! A job's bytes are in separate rows from its record, so that a state change does not log the
+//! payload again.
 //! The prefixes 0 to 5 belong to the state indexes; see [`crate::job::Job::index_key`].
 
 use store::{Context, Result, record};
@@ -16,7 +17,8 @@ pub(crate) const ERROR: u8 = b'e';
 /// Followed by a deduplication key. Holds a job ID.
 pub(crate) const JOB_BY_KEY: u8 = b'd';
 
-// Followed by a schedule's name. The key of the first row is also the ID of the schedule's deadline.
+// Followed by a schedule's name. The key of the first row is also the ID of the schedule's
+// deadline.
 pub(crate) const SCHEDULE: u8 = b'c';
 pub(crate) const SCHEDULE_PAYLOAD: u8 = b'C';
 
@@ -35,7 +37,9 @@ pub(crate) fn named_row(prefix: u8, name: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn read_number(ctx: &Context<'_>, key: &[u8]) -> Result<Option<u64>> {
-    ctx.row(key).map(|row| Ok(record::read::<u64>(row)?.to_native())).transpose()
+    ctx.row(key)
+        .map(|row| Ok(record::read::<u64>(row)?.to_native()))
+        .transpose()
 }
 
 pub(crate) fn write_number(ctx: &mut Context<'_>, key: &[u8], number: u64) -> Result<()> {

@@ -1,7 +1,8 @@
 //! The job scheduler: queues with priorities, leases, retries and cron schedules.
 //!
-//! Each queue is one store of unversioned rows; `layout` lists them. A job changes state in one transaction, so its record, its
-//! index row and the timers always agree, also after a crash or failover.
+//! Each queue is one store of unversioned rows; `layout` lists them. A job changes state in one
+//! transaction, so its record, its index row and the timers always agree, also after a crash or
+//! failover.
 
 mod commands;
 mod cron;

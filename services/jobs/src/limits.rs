@@ -20,18 +20,30 @@ pub(crate) const DURATION_MS_MAX: u64 = 36_525 * 86_400_000;
 pub(crate) fn bytes<'a>(args: &mut Args<'a>, what: &str, limit: usize) -> Result<&'a [u8]> {
     let bytes = args.bytes(what)?;
     if bytes.len() > limit {
-        return Err(Error::too_large(format!("the {what} has {} bytes; the limit is {limit}", bytes.len())));
+        return Err(Error::too_large(format!(
+            "the {what} has {} bytes; the limit is {limit}",
+            bytes.len()
+        )));
     }
     Ok(bytes)
 }
 
 pub(crate) fn text<'a>(args: &mut Args<'a>, what: &str) -> Result<&'a str> {
-    str::from_utf8(bytes(args, what, TEXT_BYTES_MAX)?).map_err(|_| Error::syntax(format!("the {what} is not valid UTF-8")))
+    str::from_utf8(bytes(args, what, TEXT_BYTES_MAX)?)
+        .map_err(|_| Error::syntax(format!("the {what} is not valid UTF-8")))
 }
 
 pub(crate) fn number(args: &mut Args<'_>, what: &str, range: RangeInclusive<u64>) -> Result<u64> {
-    let number = u64::try_from(args.integer(what)?).ok().filter(|number| range.contains(number));
-    number.ok_or_else(|| Error::syntax(format!("{what} must be from {} to {}", range.start(), range.end())))
+    let number = u64::try_from(args.integer(what)?)
+        .ok()
+        .filter(|number| range.contains(number));
+    number.ok_or_else(|| {
+        Error::syntax(format!(
+            "{what} must be from {} to {}",
+            range.start(),
+            range.end()
+        ))
+    })
 }
 
 pub(crate) fn duration(args: &mut Args<'_>, what: &str) -> Result<u64> {

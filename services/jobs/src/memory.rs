@@ -1,4 +1,5 @@
-//! Which requests and timers need memory. The others run on a full server, so that its queues can drain.
+//! Which requests and timers need memory. The others run on a full server, so that its queues can
+//! drain.
 
 use crate::job::parse_id;
 use crate::layout;

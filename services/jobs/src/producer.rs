@@ -14,7 +14,9 @@ pub(crate) fn add(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     while !args.is_empty() {
         match args.one_of(&["KEY", "DELAY", "AT"]) {
             Some("KEY") => key = Some(limits::bytes(args, "deduplication key", KEY_BYTES_MAX)?),
-            Some(_) if run_at.is_some() => return Err(Error::syntax("only one DELAY or AT is allowed")),
+            Some(_) if run_at.is_some() => {
+                return Err(Error::syntax("only one DELAY or AT is allowed"));
+            }
             Some("DELAY") => run_at = Some(now + limits::duration(args, "DELAY")?),
             Some(_) => run_at = Some(limits::number(args, "AT", 0..=now + DURATION_MS_MAX)?),
             None => policy.parse_option(args)?,
@@ -39,7 +41,11 @@ pub(crate) fn add(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
 
 pub(crate) fn cancel(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let job = load_existing(ctx, args)?;
-    if job.state.is_final() { Ok(false.into()) } else { job.finish(ctx, State::Cancelled).map(|()| true.into()) }
+    if job.state.is_final() {
+        Ok(false.into())
+    } else {
+        job.finish(ctx, State::Cancelled).map(|()| true.into())
+    }
 }
 
 pub(crate) fn retry(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
@@ -49,11 +55,21 @@ pub(crate) fn retry(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
         State::Dead | State::Cancelled => 0,
         State::Ready | State::Active | State::Completed => return Ok(false.into()),
     };
-    job.update(ctx, |job| *job = Job { state: State::Ready, attempt, run_at, ..*job }).map(|_| true.into())
+    job.update(ctx, |job| {
+        *job = Job {
+            state: State::Ready,
+            attempt,
+            run_at,
+            ..*job
+        }
+    })
+    .map(|_| true.into())
 }
 
 pub(crate) fn delete(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let Some(job) = Job::load(ctx, parse_id(args)?)? else { return Ok(false.into()) };
+    let Some(job) = Job::load(ctx, parse_id(args)?)? else {
+        return Ok(false.into());
+    };
     job.delete(ctx);
     Ok(true.into())
 }

@@ -1,7 +1,8 @@
 //! Cron schedules.
 //!
-//! One transaction enqueues an occurrence and advances `next_run_at`. A crash or failover keeps both changes or neither, and the next
-//! time is computed from the occurrence rather than from the clock. So each occurrence is enqueued once.
+//! One transaction enqueues an occurrence and advances `next_run_at`. A crash or failover keeps
+//! both changes or neither, and the next time is computed from the occurrence rather than from the
+//! clock. So each occurrence is enqueued once.
 
 use crate::cron::Cron;
 use crate::job::{Job, State};
@@ -14,8 +15,8 @@ use rkyv::rancor::{Panic, ResultExt};
 use rkyv::{Archive, Deserialize, Serialize};
 use store::{Args, Context, Error, KeyRange, Result, Value, record};
 
-/// Backpressure, so that a schedule without workers does not fill the memory: it starts its next window of this many jobs only after
-/// the first job of the current one has been claimed.
+/// Backpressure, so that a schedule without workers does not fill the memory: it starts its next
+/// window of this many jobs only after the first job of the current one has been claimed.
 const WINDOW_JOBS: u64 = 1000;
 const BACKPRESSURE_RETRY_MS: u64 = 1000;
 
@@ -45,7 +46,10 @@ impl Schedule {
 
 pub(crate) fn put(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     args.text("the queue name")?;
-    let (name, expression) = (limits::text(args, "schedule name")?.as_bytes(), limits::text(args, "cron expression")?);
+    let (name, expression) = (
+        limits::text(args, "schedule name")?.as_bytes(),
+        limits::text(args, "cron expression")?,
+    );
     if name.is_empty() {
         return Err(Error::syntax("the schedule name is empty"));
     }
@@ -54,7 +58,11 @@ pub(crate) fn put(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     while !args.is_empty() {
         match args.one_of(&["TZ", "MISSED"]) {
             Some("TZ") => zone = limits::text(args, "time zone")?,
-            Some(_) => missed = args.one_of(&["ALL", "LATEST"]).ok_or_else(|| Error::syntax("MISSED must be ALL or LATEST"))?,
+            Some(_) => {
+                missed = args
+                    .one_of(&["ALL", "LATEST"])
+                    .ok_or_else(|| Error::syntax("MISSED must be ALL or LATEST"))?
+            }
             None => policy.parse_option(args)?,
         }
     }
@@ -62,17 +70,30 @@ pub(crate) fn put(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut schedule = match ctx.row(&key) {
         Some(row) => Schedule::decode(row)?,
         None if count(ctx) < SCHEDULES_MAX => Schedule::default(),
-        None => return Err(Error::too_large(format!("a queue holds at most {SCHEDULES_MAX} schedules"))),
+        None => {
+            return Err(Error::too_large(format!(
+                "a queue holds at most {SCHEDULES_MAX} schedules"
+            )));
+        }
     };
     let cron = Cron::parse(expression, zone)?;
-    // Applications declare their schedules at every start, which must not skip an overdue occurrence.
+    // Applications declare their schedules at every start, which must not skip an overdue
+    // occurrence.
     if schedule.expression != expression || schedule.zone != zone {
         cron.check_recurs()?;
         schedule.next_run_at = cron.after(ctx.now().max(schedule.last_run_at))?;
     }
-    let schedule = Schedule { expression: expression.into(), zone: zone.into(), skips_missed: missed == "LATEST", policy, ..schedule };
+    let schedule = Schedule {
+        expression: expression.into(),
+        zone: zone.into(),
+        skips_missed: missed == "LATEST",
+        policy,
+        ..schedule
+    };
     ctx.put_row(&named_row(layout::SCHEDULE_PAYLOAD, name), payload)?;
-    schedule.save(ctx, &key).map(|()| schedule.next_run_at.into())
+    schedule
+        .save(ctx, &key)
+        .map(|()| schedule.next_run_at.into())
 }
 
 pub(crate) fn delete(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
@@ -90,14 +111,28 @@ pub(crate) fn delete(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
 
 /// Enqueues one occurrence. If the next is overdue too, its deadline fires at once.
 pub(crate) fn fire(ctx: &mut Context<'_>, key: &[u8]) -> Result<()> {
-    let (mut schedule, name, now) = (Schedule::decode(ctx.row(key).unwrap_or_default())?, &key[1..], ctx.now());
+    let (mut schedule, name, now) = (
+        Schedule::decode(ctx.row(key).unwrap_or_default())?,
+        &key[1..],
+        ctx.now(),
+    );
     let starts_window = schedule.enqueued.is_multiple_of(WINDOW_JOBS);
-    if starts_window && Job::load(ctx, schedule.window_first_job)?.is_some_and(|job| job.state == State::Ready && job.token == 0) {
+    if starts_window
+        && Job::load(ctx, schedule.window_first_job)?
+            .is_some_and(|job| job.state == State::Ready && job.token == 0)
+    {
         return ctx.set_deadline(key, now + BACKPRESSURE_RETRY_MS);
     }
     let cron = Cron::parse(&schedule.expression, &schedule.zone)?;
-    let occurrence = if schedule.skips_missed { cron.latest(now)?.max(schedule.next_run_at) } else { schedule.next_run_at };
-    let payload = ctx.row(&named_row(layout::SCHEDULE_PAYLOAD, name)).unwrap_or_default().to_vec();
+    let occurrence = if schedule.skips_missed {
+        cron.latest(now)?.max(schedule.next_run_at)
+    } else {
+        schedule.next_run_at
+    };
+    let payload = ctx
+        .row(&named_row(layout::SCHEDULE_PAYLOAD, name))
+        .unwrap_or_default()
+        .to_vec();
     let id = Job::create(ctx, &payload, schedule.policy, occurrence, occurrence)?;
     ctx.put_row(&job_row(layout::SCHEDULE_NAME, id), name)?;
     (schedule.last_run_at, schedule.next_run_at) = (occurrence, cron.after(occurrence)?);
@@ -118,8 +153,19 @@ pub(crate) fn describe(ctx: &Context<'_>, name: &[u8], row: &[u8]) -> Result<Fie
         ("name", name.into()),
         ("cron", schedule.expression.into()),
         ("time_zone", schedule.zone.into()),
-        ("missed", if schedule.skips_missed { "latest" } else { "all" }.into()),
-        ("payload", ctx.row(&named_row(layout::SCHEDULE_PAYLOAD, name)).into()),
+        (
+            "missed",
+            if schedule.skips_missed {
+                "latest"
+            } else {
+                "all"
+            }
+            .into(),
+        ),
+        (
+            "payload",
+            ctx.row(&named_row(layout::SCHEDULE_PAYLOAD, name)).into(),
+        ),
         ("next_run_at", schedule.next_run_at.into()),
     ])
 }

@@ -24,17 +24,36 @@ pub(crate) fn claim(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
     };
     // Tokens follow the clock, because job IDs start over when a queue is dropped.
     let token = (job.token + 1).max(ctx.now());
-    let job = job.update(ctx, |job| *job = Job { state: State::Active, attempt: job.attempt + 1, token, lease_ms, ..*job })?;
-    Ok(array![job.id, token, ctx.row(&job_row(layout::PAYLOAD, job.id)), job.attempt])
+    let job = job.update(ctx, |job| {
+        *job = Job {
+            state: State::Active,
+            attempt: job.attempt + 1,
+            token,
+            lease_ms,
+            ..*job
+        }
+    })?;
+    Ok(array![
+        job.id,
+        token,
+        ctx.row(&job_row(layout::PAYLOAD, job.id)),
+        job.attempt
+    ])
 }
 
 pub(crate) fn heartbeat(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let (id, token) = (parse_id(args)?, args.unsigned("token")?);
-    let lease_ms = args.keyword("LEASE").then(|| parse_lease(args)).transpose()?;
+    let lease_ms = args
+        .keyword("LEASE")
+        .then(|| parse_lease(args))
+        .transpose()?;
     args.finish()?;
     let job = load_attempt(ctx, id, token, &[State::Active])?;
     match lease_ms.filter(|lease_ms| *lease_ms != job.lease_ms) {
-        Some(lease_ms) => Ok(job.update(ctx, |job| job.lease_ms = lease_ms)?.index_time().into()),
+        Some(lease_ms) => Ok(job
+            .update(ctx, |job| job.lease_ms = lease_ms)?
+            .index_time()
+            .into()),
         // Not logged: whatever loses the heartbeat, such as a failover, also restarts the lease.
         None => {
             ctx.renew(id);
@@ -45,7 +64,10 @@ pub(crate) fn heartbeat(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Va
 
 pub(crate) fn acknowledge(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let (id, token) = (parse_id(args)?, args.unsigned("token")?);
-    let result = args.keyword("RESULT").then(|| limits::bytes(args, "result", PAYLOAD_BYTES_MAX)).transpose()?;
+    let result = args
+        .keyword("RESULT")
+        .then(|| limits::bytes(args, "result", PAYLOAD_BYTES_MAX))
+        .transpose()?;
     args.finish()?;
     let job = load_attempt(ctx, id, token, &[State::Active, State::Completed])?;
     if job.state == State::Completed {
@@ -74,7 +96,11 @@ pub(crate) fn fail(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
     let job = load_attempt(ctx, id, token, &[State::Active])?;
     let delay_ms = (!is_dead).then(|| delay_ms.unwrap_or_else(|| job.policy.backoff(job.attempt)));
     let error = String::from_utf8_lossy(&error[..error.len().min(ERROR_BYTES_MAX)]);
-    Ok(job.fail(ctx, error.as_bytes(), delay_ms)?.state.name().into())
+    Ok(job
+        .fail(ctx, error.as_bytes(), delay_ms)?
+        .state
+        .name()
+        .into())
 }
 
 fn parse_lease(args: &mut Args<'_>) -> Result<u64> {
@@ -85,8 +111,12 @@ fn parse_lease(args: &mut Args<'_>) -> Result<u64> {
 fn load_attempt(ctx: &Context<'_>, id: u64, token: u64, states: &[State]) -> Result<Job> {
     let reason = match Job::load(ctx, id)? {
         None => format!("job {id} does not exist"),
-        Some(job) if job.token != token => format!("the token is not that of the latest attempt of job {id}"),
-        Some(job) if !states.contains(&job.state) => format!("the attempt has ended; job {id} is {}", job.state.name()),
+        Some(job) if job.token != token => {
+            format!("the token is not that of the latest attempt of job {id}")
+        }
+        Some(job) if !states.contains(&job.state) => {
+            format!("the attempt has ended; job {id} is {}", job.state.name())
+        }
         Some(job) => return Ok(job),
     };
     Err(Error::new("STALE", reason))

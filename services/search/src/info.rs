@@ -34,26 +34,60 @@ pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
     let stats = merged.stats;
     let progress = stats.progress / stats.shards as f64;
     let prefixes = schema.prefixes().iter().cloned().collect();
-    let (key, error) = stats.last_failure.unwrap_or_else(|| ("N/A".into(), "N/A".into()));
-    let errors =
-        vec![("indexing failures", stats.failures.into()), ("last indexing error", error.into()), ("last indexing error key", key.into())];
+    let (key, error) = stats
+        .last_failure
+        .unwrap_or_else(|| ("N/A".into(), "N/A".into()));
+    let errors = vec![
+        ("indexing failures", stats.failures.into()),
+        ("last indexing error", error.into()),
+        ("last indexing error key", key.into()),
+    ];
     let mut definition = vec![
-        ("key_type", if schema.is_json { "JSON" } else { "HASH" }.into()),
+        (
+            "key_type",
+            if schema.is_json { "JSON" } else { "HASH" }.into(),
+        ),
         ("prefixes", prefixes),
         ("default_language", schema.language.name.into()),
         ("default_score", schema.score.to_string().into()),
     ];
     let filter = schema.condition.as_ref().map(|condition| &condition.text);
-    let optional = [("filter", filter), ("score_field", schema.score_field.as_ref()), ("payload_field", schema.payload_field.as_ref())];
-    definition.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?.as_str().into()))));
+    let optional = [
+        ("filter", filter),
+        ("score_field", schema.score_field.as_ref()),
+        ("payload_field", schema.payload_field.as_ref()),
+    ];
+    definition.extend(
+        optional
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?.as_str().into()))),
+    );
     let mut pairs = vec![
         ("index_name", schema.name().into()),
-        ("index_options", schema.flags.iter().copied().filter(|flag| *flag != "INDEXALL").collect()),
+        (
+            "index_options",
+            schema
+                .flags
+                .iter()
+                .copied()
+                .filter(|flag| *flag != "INDEXALL")
+                .collect(),
+        ),
         ("index_definition", Value::Map(definition)),
-        ("attributes", schema.fields.iter().map(|field| describe_field(field, is_resp3)).collect()),
+        (
+            "attributes",
+            schema
+                .fields
+                .iter()
+                .map(|field| describe_field(field, is_resp3))
+                .collect(),
+        ),
         ("num_docs", merged.total.into()),
         ("memory_bytes", stats.bytes.into()),
-        ("total_index_memory_sz_mb", format!("{:.6}", stats.bytes as f64 / f64::from(1 << 20)).into()),
+        (
+            "total_index_memory_sz_mb",
+            format!("{:.6}", stats.bytes as f64 / f64::from(1 << 20)).into(),
+        ),
         ("indexing", (progress < 1.0).into()),
         ("percent_indexed", progress.to_string().into()),
         ("pending_vectors", stats.pending_vectors.into()),
@@ -61,7 +95,12 @@ pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
         ("Index Errors", Value::Map(errors)),
         ("text_rules", u64::from(schema.rules.0).into()),
     ];
-    pairs.extend(schema.has_own_stop_words.then(|| ("stopwords_list", schema.analyzer.stop_words.iter().cloned().collect())));
+    pairs.extend(schema.has_own_stop_words.then(|| {
+        (
+            "stopwords_list",
+            schema.analyzer.stop_words.iter().cloned().collect(),
+        )
+    }));
     Value::Map(pairs)
 }
 
@@ -79,30 +118,53 @@ pub fn settings() -> [(&'static str, String); 7] {
 }
 
 fn describe_field(field: &Field, is_resp3: bool) -> Value {
-    let names = [("identifier", &*field.identifier), ("attribute", &field.name), ("type", field.kind.name())];
+    let names = [
+        ("identifier", &*field.identifier),
+        ("attribute", &field.name),
+        ("type", field.kind.name()),
+    ];
     let mut pairs = Vec::from(names.map(|(name, value)| (name, Value::from(value))));
     match field.kind {
         Kind::Tag(options) => pairs.push(("SEPARATOR", Vec::from_iter(options.separator).into())),
         Kind::Text => pairs.push(("WEIGHT", field.weight.to_string().into())),
         Kind::Numeric | Kind::Geo => {}
-        Kind::Shape { is_spherical } => pairs.push(("coord_system", if is_spherical { "SPHERICAL" } else { "FLAT" }.into())),
+        Kind::Shape { is_spherical } => pairs.push((
+            "coord_system",
+            if is_spherical { "SPHERICAL" } else { "FLAT" }.into(),
+        )),
         Kind::Vector(options) => {
             pairs.extend([
-                ("algorithm", if options.is_hnsw { "HNSW" } else { "FLAT" }.into()),
+                (
+                    "algorithm",
+                    if options.is_hnsw { "HNSW" } else { "FLAT" }.into(),
+                ),
                 ("data_type", options.element.name().into()),
                 ("dim", options.dimensions.into()),
                 ("distance_metric", options.metric.name().into()),
             ]);
             if options.is_hnsw {
-                let graph = [("M", options.m), ("ef_construction", options.ef_construction), ("ef_runtime", options.ef_runtime)];
+                let graph = [
+                    ("M", options.m),
+                    ("ef_construction", options.ef_construction),
+                    ("ef_runtime", options.ef_runtime),
+                ];
                 pairs.extend(graph.map(|(name, value)| (name, value.into())));
             }
         }
     }
-    let flags = field.flags.iter().copied().filter(|flag| *flag != "PHONETIC").map(Value::from);
+    let flags = field
+        .flags
+        .iter()
+        .copied()
+        .filter(|flag| *flag != "PHONETIC")
+        .map(Value::from);
     if is_resp3 {
         pairs.push(("flags", flags.collect()));
         return Value::Map(pairs);
     }
-    pairs.into_iter().flat_map(|(name, value)| [name.into(), value]).chain(flags).collect()
+    pairs
+        .into_iter()
+        .flat_map(|(name, value)| [name.into(), value])
+        .chain(flags)
+        .collect()
 }

@@ -22,23 +22,41 @@ pub struct Lexicon {
 }
 
 fn partners<'a>(pairs: &'a Pairs, first: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-    pairs.range((first.into(), Arc::default())..).take_while(move |pair| *pair.0 == *first).map(|pair| &*pair.1)
+    pairs
+        .range((first.into(), Arc::default())..)
+        .take_while(move |pair| *pair.0 == *first)
+        .map(|pair| &*pair.1)
 }
 
 fn check_size(entries: usize, bytes: usize) -> Result<()> {
-    at_most(entries, ENTRIES_MAX, "synonyms and dictionary words in a namespace")?;
-    at_most(bytes, BYTES_MAX, "bytes in the synonyms and dictionaries of a namespace")
+    at_most(
+        entries,
+        ENTRIES_MAX,
+        "synonyms and dictionary words in a namespace",
+    )?;
+    at_most(
+        bytes,
+        BYTES_MAX,
+        "bytes in the synonyms and dictionaries of a namespace",
+    )
 }
 
 impl Lexicon {
     /// Returns whether the word is new in its group.
     pub fn insert(&mut self, group: &[u8], word: &[u8]) -> Result<bool> {
-        at_most(group.len().max(word.len()), NAME_BYTES_MAX, "bytes in a word or in the name of its group")?;
+        at_most(
+            group.len().max(word.len()),
+            NAME_BYTES_MAX,
+            "bytes in a word or in the name of its group",
+        )?;
         let (group, word): (Arc<[u8]>, Arc<[u8]>) = (group.into(), word.into());
         if self.by_group.contains(&(group.clone(), word.clone())) {
             return Ok(false);
         }
-        check_size(self.by_group.len() + 1, self.bytes + group.len() + word.len())?;
+        check_size(
+            self.by_group.len() + 1,
+            self.bytes + group.len() + word.len(),
+        )?;
         self.bytes += group.len() + word.len();
         self.by_word.insert((word.clone(), group.clone()));
         Ok(self.by_group.insert((group, word)))
@@ -51,8 +69,13 @@ impl Lexicon {
 
     /// Returns whether the word was in the group.
     pub fn remove(&mut self, group: &[u8], word: &[u8]) -> bool {
-        let is_removed = self.by_group.remove(&(group.into(), word.into())) && self.by_word.remove(&(word.into(), group.into()));
-        self.bytes -= if is_removed { group.len() + word.len() } else { 0 };
+        let is_removed = self.by_group.remove(&(group.into(), word.into()))
+            && self.by_word.remove(&(word.into(), group.into()));
+        self.bytes -= if is_removed {
+            group.len() + word.len()
+        } else {
+            0
+        };
         is_removed
     }
 
@@ -73,7 +96,9 @@ impl Lexicon {
 
     /// Applies the limits of one lexicon to several together.
     pub fn check_total<'a>(lexicons: impl Iterator<Item = &'a Lexicon>) -> Result<()> {
-        let (entries, bytes) = lexicons.fold((0, 0), |(entries, bytes), each| (entries + each.by_group.len(), bytes + each.bytes));
+        let (entries, bytes) = lexicons.fold((0, 0), |(entries, bytes), each| {
+            (entries + each.by_group.len(), bytes + each.bytes)
+        });
         check_size(entries, bytes)
     }
 
@@ -89,7 +114,9 @@ impl Lexicon {
     /// The stored form: each word and its group, both after their length, a little-endian `u32`.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.entries().flat_map(<[_; 2]>::from).for_each(|part| push_cell(&mut bytes, Some(part)));
+        self.entries()
+            .flat_map(<[_; 2]>::from)
+            .for_each(|part| push_cell(&mut bytes, Some(part)));
         bytes
     }
 
@@ -100,6 +127,10 @@ impl Lexicon {
             lexicon.insert(group, word)?;
         }
         let is_whole = lexicon.bytes + lexicon.by_word.len() * 2 * size_of::<u32>() == bytes.len();
-        if is_whole { Ok(lexicon) } else { Err(Error::syntax("truncated word list")) }
+        if is_whole {
+            Ok(lexicon)
+        } else {
+            Err(Error::syntax("truncated word list"))
+        }
     }
 }

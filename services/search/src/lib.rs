@@ -1,7 +1,9 @@
-//! Secondary indexes over hashes and JSON documents, in the `FT.*` syntax. The crate does no I/O and reads no clock.
+//! Secondary indexes over hashes and JSON documents, in the `FT.*` syntax. The crate does no I/O
+//! and reads no clock.
 //!
-//! Each shard keeps an [`Index`] per [`Schema`], derived from the keys that it reads through a [`Source`]. A request is parsed once
-//! into a [`Plan`]. Every shard runs the plan in slices and returns a [`Partial`]; the merged partials give the [`Output`].
+//! Each shard keeps an [`Index`] per [`Schema`], derived from the keys that it reads through a
+//! [`Source`]. A request is parsed once into a [`Plan`]. Every shard runs the plan in slices and
+//! returns a [`Partial`]; the merged partials give the [`Output`].
 
 mod args;
 mod geo;

@@ -14,7 +14,8 @@ pub const DIMENSIONS_MAX: usize = 16_384;
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
 /// Clauses of a query, and its parameters.
 pub const CLAUSES_MAX: usize = 4096;
-/// Pattern, phrase, proximity and vector clauses of a query. Their cost grows with the size of a document.
+/// Pattern, phrase, proximity and vector clauses of a query. Their cost grows with the size of a
+/// document.
 pub const SCANNING_CLAUSES_MAX: usize = 32;
 /// Nesting depth of a query.
 pub const DEPTH_MAX: usize = 64;
@@ -33,7 +34,8 @@ pub(crate) const PATTERN_BYTES_MAX: usize = 127;
 pub(crate) const VECTORS_MAX: usize = 128;
 /// Components of all vectors in one document.
 pub(crate) const COMPONENTS_MAX: usize = FIELDS_MAX * DIMENSIONS_MAX;
-/// The work units of the expressions and groups of one document, and of all steps after the merge. Neither can pause.
+/// The work units of the expressions and groups of one document, and of all steps after the merge.
+/// Neither can pause.
 pub(crate) const UNSLICED_UNITS_MAX: usize = 4 << 20;
 
 /// The work of one slice. A unit is about one cache miss, or [`UNIT_BYTES`] of data.

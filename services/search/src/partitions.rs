@@ -1,9 +1,12 @@
-//! Sets of partitions, which let a query count each document once while partitions move between groups.
+//! Sets of partitions, which let a query count each document once while partitions move between
+//! groups.
 
 use std::ops::{BitAnd, BitOr, Not};
 
 /// A subset of the 256 partitions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Partitions(pub [u8; 32]);
 
 impl Partitions {
@@ -29,7 +32,9 @@ impl Partitions {
 impl FromIterator<u8> for Partitions {
     fn from_iter<I: IntoIterator<Item = u8>>(partitions: I) -> Partitions {
         let mut set = Partitions::default();
-        partitions.into_iter().for_each(|partition| set.insert(partition));
+        partitions
+            .into_iter()
+            .for_each(|partition| set.insert(partition));
         set
     }
 }

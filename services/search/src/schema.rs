@@ -1,6 +1,7 @@
 //! Index definitions: the arguments of `FT.CREATE` and `FT.ALTER`, and their stored form.
 //!
-//! A definition keeps the text rules that it was created with. Those of feature level 3 have no stemming, stop words or ranking.
+//! A definition keeps the text rules that it was created with. Those of feature level 3 have no
+//! stemming, stop words or ranking.
 
 use crate::args::{at_most, counted, name, number, quoted, refuse, ticked, unknown, unsupported};
 use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX};
@@ -12,7 +13,8 @@ use store::{Args, Error, FeatureLevel, Result};
 
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 const STOP_WORDS_MAX: usize = 1024;
-/// The stored arguments start with these if the index has the text rules of level 4. No index has an empty name.
+/// The stored arguments start with these if the index has the text rules of level 4. No index has
+/// an empty name.
 const LEVEL_4_RULES: [&[u8]; 2] = [b"", b"4"];
 const TYPES: [&str; 6] = ["TAG", "TEXT", "NUMERIC", "GEO", "GEOSHAPE", "VECTOR"];
 
@@ -81,34 +83,54 @@ impl Schema {
         Schema::parse_at(FeatureLevel::LATEST, arguments)
     }
 
-    /// Parses the arguments after `FT.CREATE` into a definition that every member at `level` understands.
+    /// Parses the arguments after `FT.CREATE` into a definition that every member at `level`
+    /// understands.
     #[doc(hidden)]
     pub fn parse_at(level: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
         let schema = Schema::parse_with_rules(level.min(FeatureLevel::V4), arguments)?;
-        schema.level_4_feature().map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))?;
+        schema
+            .level_4_feature()
+            .map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))?;
         Ok(schema)
     }
 
     fn parse_with_rules(rules: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
-        at_most(arguments.iter().map(|argument| argument.len()).sum(), DEFINITION_BYTES_MAX, "bytes in an index definition")?;
+        at_most(
+            arguments.iter().map(|argument| argument.len()).sum(),
+            DEFINITION_BYTES_MAX,
+            "bytes in an index definition",
+        )?;
         let (args, is_level_4) = (&mut Args::new(arguments), rules == FeatureLevel::V4);
         let stored = LEVEL_4_RULES.iter().filter(|_| is_level_4).chain(arguments);
-        let stop_words = DEFAULT_STOP_WORDS.split(' ').filter(|_| is_level_4).map(Vec::from).collect();
+        let stop_words = DEFAULT_STOP_WORDS
+            .split(' ')
+            .filter(|_| is_level_4)
+            .map(Vec::from)
+            .collect();
         let mut schema = Schema {
             name: name(args, "the index name")?,
             prefixes: vec![Vec::new()],
             is_json: false,
             fields: Vec::new(),
             rules,
-            analyzer: Analyzer { uses_word_boundaries: is_level_4, stop_words },
+            analyzer: Analyzer {
+                uses_word_boundaries: is_level_4,
+                stop_words,
+            },
             has_own_stop_words: false,
-            language: if is_level_4 { Language::ENGLISH } else { Language::NONE },
+            language: if is_level_4 {
+                Language::ENGLISH
+            } else {
+                Language::NONE
+            },
             score: 1.0,
             score_field: None,
             payload_field: None,
             condition: None,
             flags: Vec::new(),
-            encoded: stored.flat_map(|argument| [&(argument.len() as u32).to_le_bytes(), *argument].concat()).collect(),
+            encoded: stored
+                .flat_map(|argument| [&(argument.len() as u32).to_le_bytes(), *argument].concat())
+                .collect(),
         };
         let mut condition = None;
         while !args.keyword("SCHEMA") {
@@ -120,27 +142,50 @@ impl Schema {
         }
         schema.analyzer.stop_words.sort_unstable();
         schema.fields = parse_fields(args, &schema)?;
-        schema.condition = condition.map(|text| Condition::parse(text, &schema)).transpose()?;
+        schema.condition = condition
+            .map(|text| Condition::parse(text, &schema))
+            .transpose()?;
         Ok(schema)
     }
 
     fn parse_option(&mut self, args: &mut Args<'_>) -> Result<()> {
         const FLAGS: [&str; 5] = ["NOOFFSETS", "NOHL", "NOFREQS", "NOFIELDS", "MAXTEXTFIELDS"];
-        let option = args.one_of(&["ON", "PREFIX", "SCORE", "SCORE_FIELD", "PAYLOAD_FIELD", "STOPWORDS", "LANGUAGE", "INDEXALL"]);
+        let option = args.one_of(&[
+            "ON",
+            "PREFIX",
+            "SCORE",
+            "SCORE_FIELD",
+            "PAYLOAD_FIELD",
+            "STOPWORDS",
+            "LANGUAGE",
+            "INDEXALL",
+        ]);
         match option.or_else(|| args.one_of(&FLAGS)) {
             Some("SCORE_FIELD") => self.score_field = Some(name(args, "a field name")?),
             Some("PAYLOAD_FIELD") => self.payload_field = Some(name(args, "a field name")?),
-            Some("INDEXALL") if args.one_of(&["ENABLE", "DISABLE"]).is_none() => return unknown(args),
-            Some("ON") => self.is_json = !args.keyword("HASH") && (args.keyword("JSON") || refuse(args, "key type")?),
+            Some("INDEXALL") if args.one_of(&["ENABLE", "DISABLE"]).is_none() => {
+                return unknown(args);
+            }
+            Some("ON") => {
+                self.is_json =
+                    !args.keyword("HASH") && (args.keyword("JSON") || refuse(args, "key type")?)
+            }
             Some("PREFIX") => {
-                self.prefixes = counted(args, "PREFIX", FIELDS_MAX)?.into_iter().map(Vec::from).collect();
+                self.prefixes = counted(args, "PREFIX", FIELDS_MAX)?
+                    .into_iter()
+                    .map(Vec::from)
+                    .collect();
                 self.prefixes.resize(self.prefixes.len().max(1), Vec::new());
-                self.prefixes.iter().try_for_each(|prefix| at_most(prefix.len(), NAME_BYTES_MAX, "bytes in a prefix"))?;
+                self.prefixes.iter().try_for_each(|prefix| {
+                    at_most(prefix.len(), NAME_BYTES_MAX, "bytes in a prefix")
+                })?;
             }
             Some("SCORE") => self.score = number(args, "SCORE")?,
             Some("STOPWORDS") => {
-                self.analyzer.stop_words =
-                    counted(args, "STOPWORDS", STOP_WORDS_MAX)?.into_iter().map(|word| fold_case(word).into()).collect();
+                self.analyzer.stop_words = counted(args, "STOPWORDS", STOP_WORDS_MAX)?
+                    .into_iter()
+                    .map(|word| fold_case(word).into())
+                    .collect();
                 self.has_own_stop_words = true;
             }
             Some("LANGUAGE") => self.language = Language::parse(args)?,
@@ -156,8 +201,12 @@ impl Schema {
         let of_field = |field: &Field| match field.kind {
             Kind::Geo | Kind::Shape { .. } => Some(field.kind.name()),
             Kind::Vector(options) if options.is_vamana => Some("SVS-VAMANA"),
-            Kind::Vector(options) if options.element != Element::Float32 => Some(options.element.name()),
-            _ => ["WITHSUFFIXTRIE", "INDEXEMPTY", "NOINDEX", "PHONETIC"].into_iter().find(|flag| field.has(flag)),
+            Kind::Vector(options) if options.element != Element::Float32 => {
+                Some(options.element.name())
+            }
+            _ => ["WITHSUFFIXTRIE", "INDEXEMPTY", "NOINDEX", "PHONETIC"]
+                .into_iter()
+                .find(|flag| field.has(flag)),
         };
         (self.is_json.then_some("ON JSON"))
             .or((self.language != Language::NONE).then_some("LANGUAGE"))
@@ -165,7 +214,9 @@ impl Schema {
             .or(self.condition.as_ref().map(|_| "FILTER"))
             .or(self.score_field.as_ref().map(|_| "SCORE_FIELD"))
             .or(self.payload_field.as_ref().map(|_| "PAYLOAD_FIELD"))
-            .or(["NOFIELDS", "INDEXALL"].into_iter().find(|flag| self.flags.contains(flag)))
+            .or(["NOFIELDS", "INDEXALL"]
+                .into_iter()
+                .find(|flag| self.flags.contains(flag)))
             .or_else(|| self.fields.iter().find_map(of_field))
     }
 
@@ -173,16 +224,27 @@ impl Schema {
     #[doc(hidden)]
     pub fn alter(&self, arguments: &[&[u8]]) -> Result<Schema> {
         let added = match arguments {
-            [schema, add, added @ ..] if schema.eq_ignore_ascii_case(b"SCHEMA") && add.eq_ignore_ascii_case(b"ADD") => added,
-            [option, ..] if option.eq_ignore_ascii_case(b"SKIPINITIALSCAN") => return unknown(&mut Args::new(arguments)),
-            [option, ..] if !option.eq_ignore_ascii_case(b"SCHEMA") => return Err(Error::syntax("ALTER must be followed by SCHEMA")),
+            [schema, add, added @ ..]
+                if schema.eq_ignore_ascii_case(b"SCHEMA") && add.eq_ignore_ascii_case(b"ADD") =>
+            {
+                added
+            }
+            [option, ..] if option.eq_ignore_ascii_case(b"SKIPINITIALSCAN") => {
+                return unknown(&mut Args::new(arguments));
+            }
+            [option, ..] if !option.eq_ignore_ascii_case(b"SCHEMA") => {
+                return Err(Error::syntax("ALTER must be followed by SCHEMA"));
+            }
             _ => return Err(Error::syntax("Unknown action passed to ALTER SCHEMA")),
         };
         let fields = parse_fields(&mut Args::new(added), self)?;
         let altered = Schema::from_stored(&[&split_stored(&self.encoded)?, added].concat());
         match altered {
             Ok(altered) if !altered.fields.iter().eq(self.fields.iter().chain(&fields)) => {
-                Err(Error::syntax(format!("{} cannot be the name of an added field", quoted(added[0]))))
+                Err(Error::syntax(format!(
+                    "{} cannot be the name of an added field",
+                    quoted(added[0])
+                )))
             }
             altered => altered,
         }
@@ -223,8 +285,16 @@ impl Schema {
 
     /// Every hash field or JSONPath that indexing reads.
     pub(crate) fn identifiers(&self) -> impl Iterator<Item = &str> {
-        let others = self.score_field.iter().chain(&self.payload_field).chain(self.condition.iter().flat_map(Condition::identifiers));
-        self.fields.iter().map(|field| &field.identifier).chain(others).map(String::as_str)
+        let others = self
+            .score_field
+            .iter()
+            .chain(&self.payload_field)
+            .chain(self.condition.iter().flat_map(Condition::identifiers));
+        self.fields
+            .iter()
+            .map(|field| &field.identifier)
+            .chain(others)
+            .map(String::as_str)
     }
 
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
@@ -232,14 +302,21 @@ impl Schema {
     }
 
     pub(crate) fn position(&self, name: &[u8]) -> Option<usize> {
-        self.fields.iter().position(|field| field.name.as_bytes() == name)
+        self.fields
+            .iter()
+            .position(|field| field.name.as_bytes() == name)
     }
 
     /// The position of a field, which must have the type `kind` if one is given.
     pub(crate) fn require(&self, name: &[u8], kind: Option<&str>) -> Result<usize> {
-        let position = self.position(name).ok_or_else(|| Error::syntax(format!("Unknown field {}", ticked(name))))?;
+        let position = self
+            .position(name)
+            .ok_or_else(|| Error::syntax(format!("Unknown field {}", ticked(name))))?;
         match (self.fields[position].kind.name(), kind) {
-            (actual, Some(kind)) if actual != kind => Err(Error::syntax(format!("field {} is {actual}, not {kind}", quoted(name)))),
+            (actual, Some(kind)) if actual != kind => Err(Error::syntax(format!(
+                "field {} is {actual}, not {kind}",
+                quoted(name)
+            ))),
             _ => Ok(position),
         }
     }
@@ -248,7 +325,9 @@ impl Schema {
 fn split_stored(mut bytes: &[u8]) -> Result<Vec<&[u8]>> {
     let mut arguments = Vec::new();
     while !bytes.is_empty() {
-        let split = bytes.split_first_chunk().and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
+        let split = bytes
+            .split_first_chunk()
+            .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
         let (argument, rest) = split.ok_or_else(|| Error::syntax("truncated index definition"))?;
         arguments.push(argument);
         bytes = rest;
@@ -264,7 +343,10 @@ fn parse_fields(args: &mut Args<'_>, schema: &Schema) -> Result<Vec<Field>> {
     while fields.is_empty() || !args.is_empty() {
         let field = Field::parse(args, schema)?;
         if fields.iter().any(|other| other.name == field.name) {
-            return Err(Error::syntax(format!("Duplicate field in schema - {}", field.name.escape_debug())));
+            return Err(Error::syntax(format!(
+                "Duplicate field in schema - {}",
+                field.name.escape_debug()
+            )));
         }
         fields.push(field);
         at_most(fields.len(), FIELDS_MAX, "fields")?;
@@ -275,23 +357,48 @@ fn parse_fields(args: &mut Args<'_>, schema: &Schema) -> Result<Vec<Field>> {
 impl Field {
     fn parse(args: &mut Args<'_>, schema: &Schema) -> Result<Field> {
         let identifier = name(args, "a field name")?;
-        let name = if args.keyword("AS") { name(args, "an alias")? } else { identifier.clone() };
+        let name = if args.keyword("AS") {
+            name(args, "an alias")?
+        } else {
+            identifier.clone()
+        };
         let kind = match args.one_of(&TYPES) {
-            Some("TAG") => {
-                Kind::Tag(TagOptions { separator: (!schema.is_json).then_some(b','), is_case_sensitive: false, indexes_empty: false })
-            }
+            Some("TAG") => Kind::Tag(TagOptions {
+                separator: (!schema.is_json).then_some(b','),
+                is_case_sensitive: false,
+                indexes_empty: false,
+            }),
             Some("TEXT") => Kind::Text,
             Some("NUMERIC") => Kind::Numeric,
             Some("GEO") => Kind::Geo,
-            Some("GEOSHAPE") => Kind::Shape { is_spherical: args.one_of(&["FLAT", "SPHERICAL"]) != Some("FLAT") },
-            Some(_) if schema.rules == FeatureLevel::V3 => {
-                Kind::Vector(VectorOptions { component_max: LEVEL_3_COMPONENT_MAX, ..VectorOptions::parse(args)? })
-            }
+            Some("GEOSHAPE") => Kind::Shape {
+                is_spherical: args.one_of(&["FLAT", "SPHERICAL"]) != Some("FLAT"),
+            },
+            Some(_) if schema.rules == FeatureLevel::V3 => Kind::Vector(VectorOptions {
+                component_max: LEVEL_3_COMPONENT_MAX,
+                ..VectorOptions::parse(args)?
+            }),
             Some(_) => Kind::Vector(VectorOptions::parse(args)?),
-            None if args.is_empty() => return Err(Error::syntax(format!("Field {} does not have a type", ticked(name)))),
-            None => return Err(Error::syntax(format!("Invalid field type for field {}", ticked(name)))),
+            None if args.is_empty() => {
+                return Err(Error::syntax(format!(
+                    "Field {} does not have a type",
+                    ticked(name)
+                )));
+            }
+            None => {
+                return Err(Error::syntax(format!(
+                    "Invalid field type for field {}",
+                    ticked(name)
+                )));
+            }
         };
-        let mut field = Field { identifier, name, kind, flags: Vec::new(), weight: 1.0 };
+        let mut field = Field {
+            identifier,
+            name,
+            kind,
+            flags: Vec::new(),
+            weight: 1.0,
+        };
         while field.parse_option(args)? {}
         Ok(field)
     }
@@ -300,13 +407,20 @@ impl Field {
     fn parse_option(&mut self, args: &mut Args<'_>) -> Result<bool> {
         // `weight NUMERIC` starts the next field.
         let mut ahead = *args;
-        if ahead.one_of(&["WEIGHT", "SEPARATOR"]).is_some() && (ahead.keyword("AS") || ahead.one_of(&TYPES).is_some()) {
+        if ahead.one_of(&["WEIGHT", "SEPARATOR"]).is_some()
+            && (ahead.keyword("AS") || ahead.one_of(&TYPES).is_some())
+        {
             return Ok(false);
         }
         match &mut self.kind {
             Kind::Tag(options) if args.keyword("SEPARATOR") => match args.bytes("the separator")? {
                 [byte] => options.separator = Some(*byte),
-                other => return Err(Error::syntax(format!("Tag separator must be a single character. Got {}", ticked(other)))),
+                other => {
+                    return Err(Error::syntax(format!(
+                        "Tag separator must be a single character. Got {}",
+                        ticked(other)
+                    )));
+                }
             },
             Kind::Tag(options) if args.keyword("CASESENSITIVE") => {
                 options.is_case_sensitive = true;
@@ -320,12 +434,25 @@ impl Field {
             Kind::Text if args.keyword("PHONETIC") => {
                 // As in Redis, the language has no effect.
                 if args.one_of(&["dm:en", "dm:fr", "dm:pt", "dm:es"]).is_none() {
-                    return Err(Error::syntax("Matcher Format: <2 chars algorithm>:<2 chars language>. Use dm:en, dm:fr, dm:pt or dm:es"));
+                    return Err(Error::syntax(
+                        "Matcher Format: <2 chars algorithm>:<2 chars language>. Use dm:en, dm:fr, \
+                         dm:pt or dm:es",
+                    ));
                 }
                 self.flags.push("PHONETIC");
             }
-            Kind::Vector(_) if args.keyword("NOINDEX") => return Err(unsupported("NOINDEX on a VECTOR field")),
-            _ => match args.one_of(&["SORTABLE", "UNF", "NOSTEM", "INDEXMISSING", "INDEXEMPTY", "NOINDEX", "WITHSUFFIXTRIE"]) {
+            Kind::Vector(_) if args.keyword("NOINDEX") => {
+                return Err(unsupported("NOINDEX on a VECTOR field"));
+            }
+            _ => match args.one_of(&[
+                "SORTABLE",
+                "UNF",
+                "NOSTEM",
+                "INDEXMISSING",
+                "INDEXEMPTY",
+                "NOINDEX",
+                "WITHSUFFIXTRIE",
+            ]) {
                 Some(flag) => self.flags.push(flag),
                 None => return Ok(false),
             },

@@ -12,7 +12,8 @@ pub trait Source {
     fn now(&self) -> u64;
     /// The hash at `key`.
     fn hash(&self, key: &[u8]) -> Option<impl Hash>;
-    /// Visits a few keys of a partition, starting at cursor zero. Returns the next cursor, or `None` at the end.
+    /// Visits a few keys of a partition, starting at cursor zero. Returns the next cursor, or
+    /// `None` at the end.
     fn scan(&self, partition: u8, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32>;
     /// The JSON document at `key`.
     #[doc(hidden)]
@@ -24,7 +25,8 @@ pub trait Source {
     fn path_units(&self) -> usize {
         0
     }
-    /// The address of a hash field's value, if it has one. It is valid until the key is refreshed or the epoch changes.
+    /// The address of a hash field's value, if it has one. It is valid until the key is refreshed
+    /// or the epoch changes.
     #[doc(hidden)]
     fn address(&self, _key: &[u8], _field: &[u8]) -> Option<u32> {
         None
@@ -139,15 +141,29 @@ pub(crate) enum JsonFormat {
     All,
 }
 
-pub(crate) fn load<'a>(source: &'a impl Source, schema: &Schema, key: &'a [u8]) -> Option<Stored<'a, impl Hash>> {
-    if schema.is_json { source.json(key).map(Stored::Json) } else { source.hash(key).map(Stored::Hash) }
+pub(crate) fn load<'a>(
+    source: &'a impl Source,
+    schema: &Schema,
+    key: &'a [u8],
+) -> Option<Stored<'a, impl Hash>> {
+    if schema.is_json {
+        source.json(key).map(Stored::Json)
+    } else {
+        source.hash(key).map(Stored::Hash)
+    }
 }
 
 impl<H: Hash> Stored<'_, H> {
     /// The value of a hash field or a JSONPath.
-    pub(crate) fn value(&self, identifier: &str, format: JsonFormat) -> Result<Cell<Cow<'_, [u8]>>> {
+    pub(crate) fn value(
+        &self,
+        identifier: &str,
+        format: JsonFormat,
+    ) -> Result<Cell<Cow<'_, [u8]>>> {
         match self {
-            Stored::Hash(hash) => Ok(hash.field(identifier.as_bytes()).map_or(Cell::Missing, |(value, _)| Cell::Bytes(value.into()))),
+            Stored::Hash(hash) => Ok(hash
+                .field(identifier.as_bytes())
+                .map_or(Cell::Missing, |(value, _)| Cell::Bytes(value.into()))),
             Stored::Json(json) if format == JsonFormat::All => all_matches(&**json, identifier),
             Stored::Json(json) => {
                 let mut first = None;
@@ -188,5 +204,9 @@ fn all_matches(json: &dyn Json, path: &str) -> Result<Cell<Cow<'static, [u8]>>> 
         check_size(text.len())
     })?;
     text.push(b']');
-    Ok(if text.len() == 1 { Cell::Missing } else { Cell::Bytes(text.into()) })
+    Ok(if text.len() == 1 {
+        Cell::Missing
+    } else {
+        Cell::Bytes(text.into())
+    })
 }

@@ -38,7 +38,14 @@ pub(crate) enum Element {
 }
 
 impl Element {
-    const ALL: [Element; 6] = [Element::Float16, Element::BFloat16, Element::Float32, Element::Float64, Element::Int8, Element::Uint8];
+    const ALL: [Element; 6] = [
+        Element::Float16,
+        Element::BFloat16,
+        Element::Float32,
+        Element::Float64,
+        Element::Int8,
+        Element::Uint8,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         ["FLOAT16", "BFLOAT16", "FLOAT32", "FLOAT64", "INT8", "UINT8"][self as usize]
@@ -54,7 +61,10 @@ macro_rules! with_conversion {
     ($element:expr, $function:ident($($argument:expr),*)) => {
         match $element {
             Element::Float16 => $function(from_float16, $($argument),*),
-            Element::BFloat16 => $function(|bits| f32::from_bits(u32::from(u16::from_le_bytes(bits)) << 16), $($argument),*),
+            Element::BFloat16 => $function(
+                |bits| f32::from_bits(u32::from(u16::from_le_bytes(bits)) << 16),
+                $($argument),*
+            ),
             Element::Float32 => $function(f32::from_le_bytes, $($argument),*),
             Element::Float64 => $function(|bits| f64::from_le_bytes(bits) as f32, $($argument),*),
             Element::Int8 => $function(|bits| f32::from(i8::from_le_bytes(bits)), $($argument),*),
@@ -70,7 +80,8 @@ fn from_float16(bits: [u8; 2]) -> f32 {
     f32::from_bits((bits & 0x8000) << 16 | (bits & 0x7fff) << 13) * EXPONENT_SHIFT
 }
 
-/// A vector as it is stored, without alignment. Its components are multiplied by `scale` as they are read.
+/// A vector as it is stored, without alignment. Its components are multiplied by `scale` as they
+/// are read.
 #[derive(Clone, Copy)]
 pub(crate) struct Encoded<'a> {
     pub(crate) bytes: &'a [u8],
@@ -80,8 +91,17 @@ pub(crate) struct Encoded<'a> {
 
 impl Encoded<'_> {
     pub(crate) fn decode(self) -> Box<[f32]> {
-        fn each<const N: usize>(convert: impl Fn([u8; N]) -> f32, vector: Encoded<'_>) -> Box<[f32]> {
-            vector.bytes.as_chunks().0.iter().map(|bits| convert(*bits) * vector.scale).collect()
+        fn each<const N: usize>(
+            convert: impl Fn([u8; N]) -> f32,
+            vector: Encoded<'_>,
+        ) -> Box<[f32]> {
+            vector
+                .bytes
+                .as_chunks()
+                .0
+                .iter()
+                .map(|bits| convert(*bits) * vector.scale)
+                .collect()
         }
         with_conversion!(self.element, each(self))
     }
@@ -94,27 +114,46 @@ impl Encoded<'_> {
             Metric::Cosine => squares() / 2.0,
             Metric::L2 => squares(),
             // An inner product that overflows in both directions is NaN.
-            Metric::InnerProduct => (1.0 - with_conversion!(self.element, sum(self, other, |a, b| a * b))).min(f32::INFINITY),
+            Metric::InnerProduct => (1.0
+                - with_conversion!(self.element, sum(self, other, |a, b| a * b)))
+            .min(f32::INFINITY),
         }
     }
 }
 
-/// Adds `term` over all pairs of components. Independent lanes let the compiler vectorize, and give the same result on every CPU.
+/// Adds `term` over all pairs of components. Independent lanes let the compiler vectorize, and give
+/// the same result on every CPU.
 #[inline(always)]
-fn sum<const N: usize>(convert: impl Fn([u8; N]) -> f32, vector: Encoded<'_>, other: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
+fn sum<const N: usize>(
+    convert: impl Fn([u8; N]) -> f32,
+    vector: Encoded<'_>,
+    other: &[f32],
+    term: impl Fn(f32, f32) -> f32,
+) -> f32 {
     const LANES: usize = 16;
-    let ((own, own_rest), (other, other_rest)) = (vector.bytes.as_chunks::<N>().0.as_chunks::<LANES>(), other.as_chunks::<LANES>());
+    let ((own, own_rest), (other, other_rest)) = (
+        vector.bytes.as_chunks::<N>().0.as_chunks::<LANES>(),
+        other.as_chunks::<LANES>(),
+    );
     let mut lanes = [0.0; LANES];
     for (own, other) in own.iter().zip(other) {
         for lane in 0..LANES {
             lanes[lane] += term(convert(own[lane]) * vector.scale, other[lane]);
         }
     }
-    let rest: f32 = own_rest.iter().zip(other_rest).map(|(own, other)| term(convert(*own) * vector.scale, *other)).sum();
+    let rest: f32 = own_rest
+        .iter()
+        .zip(other_rest)
+        .map(|(own, other)| term(convert(*own) * vector.scale, *other))
+        .sum();
     // If the compiler sees how the lanes are added up, it vectorizes the loop at half the width.
     let lanes = std::hint::black_box(lanes);
-    let quarter = |lane: usize| (lanes[lane] + lanes[lane + 4]) + (lanes[lane + 8] + lanes[lane + 12]);
-    [quarter(0), quarter(1), quarter(2), quarter(3)].into_iter().sum::<f32>() + rest
+    let quarter =
+        |lane: usize| (lanes[lane] + lanes[lane + 4]) + (lanes[lane + 8] + lanes[lane + 12]);
+    [quarter(0), quarter(1), quarter(2), quarter(3)]
+        .into_iter()
+        .sum::<f32>()
+        + rest
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -135,9 +174,12 @@ pub(crate) struct VectorOptions {
 }
 
 impl VectorOptions {
-    /// Parses `FLAT|HNSW|SVS-VAMANA count attribute value ...`. The last is served by an HNSW graph of the same degree.
+    /// Parses `FLAT|HNSW|SVS-VAMANA count attribute value ...`. The last is served by an HNSW graph
+    /// of the same degree.
     pub(crate) fn parse(args: &mut Args<'_>) -> Result<VectorOptions> {
-        let Some(algorithm) = args.one_of(&["FLAT", "HNSW", "SVS-VAMANA"]) else { return refuse(args, "vector algorithm") };
+        let Some(algorithm) = args.one_of(&["FLAT", "HNSW", "SVS-VAMANA"]) else {
+            return refuse(args, "vector algorithm");
+        };
         let (is_hnsw, is_vamana) = (algorithm != "FLAT", algorithm == "SVS-VAMANA");
         let own: &[&str] = match algorithm {
             "FLAT" => &[],
@@ -157,33 +199,53 @@ impl VectorOptions {
         let (mut element, mut dimensions, mut metric) = (None, None, None);
         let (mut m, mut ef_construction, mut ef_runtime, mut epsilon) = (16, 200, 64, 0.01);
         while !args.is_empty() {
-            let common = args.one_of(&["TYPE", "DIM", "DISTANCE_METRIC", "INITIAL_CAP", "BLOCK_SIZE"]);
+            let common = args.one_of(&[
+                "TYPE",
+                "DIM",
+                "DISTANCE_METRIC",
+                "INITIAL_CAP",
+                "BLOCK_SIZE",
+            ]);
             match common.or_else(|| args.one_of(own)) {
-                Some("TYPE") => match Element::ALL.into_iter().find(|element| args.keyword(element.name())) {
+                Some("TYPE") => match Element::ALL
+                    .into_iter()
+                    .find(|element| args.keyword(element.name()))
+                {
                     None => return refuse(args, "vector type"),
                     found => element = found,
                 },
                 Some("DIM") => dimensions = Some(integer(args, "DIM", 1..=DIMENSIONS_MAX)?),
                 Some("DISTANCE_METRIC") => {
-                    metric = [Metric::Cosine, Metric::L2, Metric::InnerProduct].into_iter().find(|metric| args.keyword(metric.name()));
+                    metric = [Metric::Cosine, Metric::L2, Metric::InnerProduct]
+                        .into_iter()
+                        .find(|metric| args.keyword(metric.name()));
                     if metric.is_none() {
                         return refuse(args, "distance metric");
                     }
                 }
                 Some("M") => m = integer(args, "M", 2..=128)?,
                 Some(name @ "GRAPH_MAX_DEGREE") => m = integer(args, name, 4..=256)? / 2,
-                Some(name @ ("EF_CONSTRUCTION" | "CONSTRUCTION_WINDOW_SIZE")) => ef_construction = integer(args, name, 1..=1024)?,
+                Some(name @ ("EF_CONSTRUCTION" | "CONSTRUCTION_WINDOW_SIZE")) => {
+                    ef_construction = integer(args, name, 1..=1024)?
+                }
                 Some(name @ "COMPRESSION") => _ = args.bytes(name)?,
-                Some(name @ ("EF_RUNTIME" | "SEARCH_WINDOW_SIZE")) => ef_runtime = integer(args, name, 1..=EF_RUNTIME_MAX)?,
+                Some(name @ ("EF_RUNTIME" | "SEARCH_WINDOW_SIZE")) => {
+                    ef_runtime = integer(args, name, 1..=EF_RUNTIME_MAX)?
+                }
                 Some("EPSILON") => epsilon = number(args, "EPSILON")?,
                 Some(hint) => _ = args.unsigned(hint)?,
                 None => return refuse(args, &format!("{algorithm} attribute")),
             }
         }
         let (Some(element), Some(dimensions), Some(metric)) = (element, dimensions, metric) else {
-            let missing = if element.is_none() { "TYPE" } else { dimensions.map_or("DIM", |_| "DISTANCE_METRIC") };
+            let missing = if element.is_none() {
+                "TYPE"
+            } else {
+                dimensions.map_or("DIM", |_| "DISTANCE_METRIC")
+            };
             return Err(Error::syntax(format!(
-                "Missing mandatory parameter: cannot create {algorithm} index without specifying {missing} argument"
+                "Missing mandatory parameter: cannot create {algorithm} index without specifying \
+                 {missing} argument"
             )));
         };
         Ok(VectorOptions {
@@ -209,40 +271,69 @@ impl VectorOptions {
     pub(crate) fn decode_query(&self, bytes: &[u8]) -> Result<Box<[f32]>> {
         let (actual, expected) = (bytes.len(), self.bytes());
         if actual != expected {
-            let why = format!("query vector blob size ({actual}) does not match index's expected size ({expected}).");
-            return Err(Error::syntax(format!("Error parsing vector similarity query: {why}")));
+            let why = format!(
+                "query vector blob size ({actual}) does not match index's expected size \
+                 ({expected})."
+            );
+            return Err(Error::syntax(format!(
+                "Error parsing vector similarity query: {why}"
+            )));
         }
         self.decode(bytes).map(|(vector, _)| vector)
     }
 
-    /// Decodes and normalizes little-endian components. Also returns the result of [`VectorOptions::normalize`].
+    /// Decodes and normalizes little-endian components. Also returns the result of
+    /// [`VectorOptions::normalize`].
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<(Box<[f32]>, Option<f32>)> {
         let (actual, expected) = (bytes.len(), self.bytes());
         if actual != expected {
-            return Err(Error::syntax(format!("the vector has {actual} bytes, but DIM {} needs {expected}", self.dimensions)));
+            return Err(Error::syntax(format!(
+                "the vector has {actual} bytes, but DIM {} needs {expected}",
+                self.dimensions
+            )));
         }
-        let mut vector = Encoded { bytes, element: self.element, scale: 1.0 }.decode();
-        if self.element == Element::Float16 && vector.iter().any(|component| component.abs() >= 65_536.0) {
+        let mut vector = Encoded {
+            bytes,
+            element: self.element,
+            scale: 1.0,
+        }
+        .decode();
+        if self.element == Element::Float16
+            && vector.iter().any(|component| component.abs() >= 65_536.0)
+        {
             vector.fill(f32::NAN);
         }
         self.normalize(&mut vector).map(|scale| (vector, scale))
     }
 
-    /// Validates the components, and scales them to unit length for the cosine metric. Returns the factor, if an `f32` can hold it.
+    /// Validates the components, and scales them to unit length for the cosine metric. Returns the
+    /// factor, if an `f32` can hold it.
     pub(crate) fn normalize(&self, vector: &mut [f32]) -> Result<Option<f32>> {
-        if !vector.iter().all(|component| component.abs() <= self.component_max) {
-            return Err(Error::syntax(format!("a vector component is NaN or exceeds {:e}", self.component_max)));
+        if !vector
+            .iter()
+            .all(|component| component.abs() <= self.component_max)
+        {
+            return Err(Error::syntax(format!(
+                "a vector component is NaN or exceeds {:e}",
+                self.component_max
+            )));
         } else if self.metric != Metric::Cosine {
             return Ok(Some(1.0));
         }
-        let length = vector.iter().map(|component| f64::from(*component).powi(2)).sum::<f64>().sqrt();
+        let length = vector
+            .iter()
+            .map(|component| f64::from(*component).powi(2))
+            .sum::<f64>()
+            .sqrt();
         if length == 0.0 {
             return Err(Error::syntax("a zero vector has no cosine distance"));
         }
         let scale = Some(length.recip() as f32).filter(|scale| scale.is_normal());
         match scale {
             Some(scale) => vector.iter_mut().for_each(|component| *component *= scale),
-            None => vector.iter_mut().for_each(|component| *component = (f64::from(*component) / length) as f32),
+            None => vector
+                .iter_mut()
+                .for_each(|component| *component = (f64::from(*component) / length) as f32),
         }
         Ok(scale)
     }

@@ -1,4 +1,5 @@
-//! What a database's store holds beside the front end's versioned keys. This is part of the disk format.
+//! What a database's store holds beside the front end's versioned keys. This is part of the disk
+//! format.
 //!
 //! | Unversioned row | Value |
 //! | --- | --- |
@@ -46,7 +47,10 @@ pub(crate) struct TransactionId {
 
 impl TransactionId {
     pub(crate) fn parse(args: &mut Args<'_>) -> Result<TransactionId> {
-        Ok(TransactionId { client: args.unsigned("client")?, number: args.unsigned("transaction")? })
+        Ok(TransactionId {
+            client: args.unsigned("client")?,
+            number: args.unsigned("transaction")?,
+        })
     }
 
     /// The rows of its staged parts.
@@ -55,18 +59,28 @@ impl TransactionId {
     }
 
     pub(crate) fn after(self, prefix: &[u8]) -> Vec<u8> {
-        [prefix, &self.client.to_be_bytes(), &self.number.to_be_bytes()].concat()
+        [
+            prefix,
+            &self.client.to_be_bytes(),
+            &self.number.to_be_bytes(),
+        ]
+        .concat()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<TransactionId> {
         let (client, rest) = bytes.split_first_chunk()?;
-        Some(TransactionId { client: u64::from_be_bytes(*client), number: u64::from_be_bytes(*rest.first_chunk()?) })
+        Some(TransactionId {
+            client: u64::from_be_bytes(*client),
+            number: u64::from_be_bytes(*rest.first_chunk()?),
+        })
     }
 }
 
 /// The number that `bytes` start with, or zero.
 pub(crate) fn number(bytes: &[u8]) -> u64 {
-    bytes.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+    bytes
+        .first_chunk()
+        .map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
 /// Appends a string with its 32-bit length.

@@ -1,6 +1,8 @@
-//! The engine's half of SQL transactions: snapshot reads, row locks, commits and sequences on each store of a database.
+//! The engine's half of SQL transactions: snapshot reads, row locks, commits and sequences on each
+//! store of a database.
 //!
-//! Keys and values are opaque here. `corewheel-sql` encodes them and enforces privileges, so the commands are internal.
+//! Keys and values are opaque here. `corewheel-sql` encodes them and enforces privileges, so the
+//! commands are internal.
 //! See `docs/internals/sql.md`.
 
 mod commit;
@@ -30,8 +32,10 @@ mod two_phase_tests;
 use store::{Command, Scope, Service};
 
 /// The SQL storage service.
-pub const SERVICE: Service =
-    Service::new("sql", COMMANDS).on_deadline(maintenance::run).on_resume(state::resume).serves_snapshots(holds::oldest_base);
+pub const SERVICE: Service = Service::new("sql", COMMANDS)
+    .on_deadline(maintenance::run)
+    .on_resume(state::resume)
+    .serves_snapshots(holds::oldest_base);
 
 /// The most keys in one read or lock request.
 const BATCH_KEYS_MAX: usize = 512;
@@ -42,7 +46,10 @@ const REPLY_BYTES: usize = 256 * 1024;
 macro_rules! command {
     ($command:expr, $syntax:literal, $summary:literal, $complexity:literal) => {
         $command.scope(Scope::Named).internal().docs(
-            concat!("database client transaction epoch snapshot durable", $syntax),
+            concat!(
+                "database client transaction epoch snapshot durable",
+                $syntax
+            ),
             concat!($summary, " Internal to corewheel-sql."),
             $complexity,
         )
@@ -63,7 +70,9 @@ const COMMANDS: &[Command] = &[
         "O(1)"
     ),
     command!(
-        Command::write("sql.commit", -11, commit::commit).prefetch(commit::prefetch).blocking(),
+        Command::write("sql.commit", -11, commit::commit)
+            .prefetch(commit::prefetch)
+            .blocking(),
         " BLOCK ms registered staged [operation...]",
         "Validates and commits a transaction.",
         "O(log N) per operation"
@@ -74,7 +83,12 @@ const COMMANDS: &[Command] = &[
         "Counts the keys in a range.",
         "O(log N)"
     ),
-    command!(Command::write("sql.destroy", 7, maintenance::destroy).allow_oom(), "", "Deletes a database.", "O(1)"),
+    command!(
+        Command::write("sql.destroy", 7, maintenance::destroy).allow_oom(),
+        "",
+        "Deletes a database.",
+        "O(1)"
+    ),
     command!(
         Command::write("sql.finish", 8, two_phase::finish).allow_oom(),
         " timestamp",
@@ -92,7 +106,9 @@ const COMMANDS: &[Command] = &[
         "O(log N) per operation"
     ),
     command!(
-        Command::write("sql.forcestage", -10, commit::force_stage).allow_oom().allocation(commit::forced_stage_allocation),
+        Command::write("sql.forcestage", -10, commit::force_stage)
+            .allow_oom()
+            .allocation(commit::forced_stage_allocation),
         " registered index operation...",
         "Stores part of a large transaction even when memory is exhausted.",
         "O(N) in the operations"
@@ -104,7 +120,11 @@ const COMMANDS: &[Command] = &[
         "O(log N) per key"
     ),
     command!(
-        Command::write("sql.lock", -11, locks::lock).prefetch(prefetch::lock).blocking().allow_oom().on_cancel(locks::cancel),
+        Command::write("sql.lock", -11, locks::lock)
+            .prefetch(prefetch::lock)
+            .blocking()
+            .allow_oom()
+            .on_cancel(locks::cancel),
         " (TRY | BLOCK ms) registered savepoint [(mode policy row)...]",
         "Locks and reads keys.",
         "O(log N) per key"
@@ -117,7 +137,12 @@ const COMMANDS: &[Command] = &[
         "Prepares a transaction, or decides to commit it.",
         "O(N) in the operations"
     ),
-    command!(Command::read("sql.release", 8, locks::release), " savepoint", "Releases a transaction's locks.", "O(log N) per lock"),
+    command!(
+        Command::read("sql.release", 8, locks::release),
+        " savepoint",
+        "Releases a transaction's locks.",
+        "O(log N) per lock"
+    ),
     command!(
         Command::read("sql.renew", -8, locks::renew),
         " oldest-snapshot [TIMESTAMP oldest] [open...]",
@@ -155,7 +180,9 @@ const COMMANDS: &[Command] = &[
         "O(N) in the operations"
     ),
     command!(
-        Command::write("sql.stores", -9, home::stores).blocking().allow_oom(),
+        Command::write("sql.stores", -9, home::stores)
+            .blocking()
+            .allow_oom(),
         " BLOCK ms [store...]",
         "Adds and lists the stores of a distributed database.",
         "O(N) in the stores"
@@ -163,15 +190,26 @@ const COMMANDS: &[Command] = &[
     command!(
         Command::write("sql.sweep", -7, two_phase::sweep).allow_oom(),
         " [(client transaction)... | LEDGER [(store decided applied)...]]",
-        "Deletes applied decisions and lists unfinished two-phase commits, or counts those shared with other stores.",
+        "Deletes applied decisions and lists unfinished two-phase commits, or counts those shared \
+         with other stores.",
         "O(N) in those commits"
     ),
-    command!(Command::read("sql.sync", 9, commit::sync).blocking(), " BLOCK ms", "Waits until commits are durable and visible.", "O(1)"),
+    command!(
+        Command::read("sql.sync", 9, commit::sync).blocking(),
+        " BLOCK ms",
+        "Waits until commits are durable and visible.",
+        "O(1)"
+    ),
     command!(
         Command::read("sql.validate", -9, two_phase::validate),
         " [TRY] registered timestamp [operation...]",
         "Checks the locks and reads of a prepared transaction.",
         "O(N) in the store's changes"
     ),
-    command!(Command::read("sql.waits", 7, locks::waits), "", "Lists who waits for whose locks.", "O(N) in the waiters"),
+    command!(
+        Command::read("sql.waits", 7, locks::waits),
+        "",
+        "Lists who waits for whose locks.",
+        "O(N) in the waiters"
+    ),
 ];

@@ -1,4 +1,5 @@
-//! Locks on many ascending keys, held as one entry. A bulk load in key order then costs one lookup for each batch.
+//! Locks on many ascending keys, held as one entry. A bulk load in key order then costs one lookup
+//! for each batch.
 
 use crate::layout::take_packed;
 use std::collections::BTreeMap;
@@ -19,12 +20,18 @@ impl Run {
         let (mut rest, mut offsets, mut previous) = (packed, Vec::new(), None);
         while !rest.is_empty() || offsets.is_empty() {
             offsets.push((packed.len() - rest.len()) as u32);
-            previous = take_packed(&mut rest).filter(|key| Some(*key) > previous && key.len() <= KEY_BYTES_MAX);
+            previous = take_packed(&mut rest)
+                .filter(|key| Some(*key) > previous && key.len() <= KEY_BYTES_MAX);
             if previous.is_none() || offsets.len() > KEYS_MAX {
-                return Err(Error::syntax(format!("a run must have 1 to {KEYS_MAX} packed keys in ascending order")));
+                return Err(Error::syntax(format!(
+                    "a run must have 1 to {KEYS_MAX} packed keys in ascending order"
+                )));
             }
         }
-        Ok(Run { packed: packed.into(), offsets })
+        Ok(Run {
+            packed: packed.into(),
+            offsets,
+        })
     }
 
     fn key(&self, offset: u32) -> &[u8] {
@@ -55,16 +62,23 @@ impl<T> Default for Runs<T> {
 
 impl<T> Runs<T> {
     fn last_starting_by(&self, key: &[u8]) -> Option<&(Run, T)> {
-        self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back().map(|(_, entry)| entry)
+        self.0
+            .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
+            .next_back()
+            .map(|(_, entry)| entry)
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&T> {
         let (run, grant) = self.last_starting_by(key)?;
-        run.offsets.binary_search_by(|offset| run.key(*offset).cmp(key)).is_ok().then_some(grant)
+        run.offsets
+            .binary_search_by(|offset| run.key(*offset).cmp(key))
+            .is_ok()
+            .then_some(grant)
     }
 
     pub(crate) fn overlaps(&self, run: &Run) -> bool {
-        self.last_starting_by(run.last()).is_some_and(|(other, _)| other.last() >= run.first())
+        self.last_starting_by(run.last())
+            .is_some_and(|(other, _)| other.last() >= run.first())
     }
 
     pub(crate) fn insert(&mut self, run: Run, grant: T) {

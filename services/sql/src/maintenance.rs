@@ -1,4 +1,5 @@
-//! Background work, in slices. Deadlines drive it, so it continues after a restart or failover and stops on an idle database.
+//! Background work, in slices. Deadlines drive it, so it continues after a restart or failover and
+//! stops on an idle database.
 
 use crate::layout::{DROPPED, STAGED, TransactionId};
 use crate::pending::Phase;
@@ -29,7 +30,11 @@ impl Task {
             Task::Delete => DELETE_INTERVAL_MS,
             Task::Compact => 1000,
         };
-        if ctx.deadline(&[self as u8]).is_some() { Ok(()) } else { ctx.set_deadline(&[self as u8], ctx.now() + delay_ms) }
+        if ctx.deadline(&[self as u8]).is_some() {
+            Ok(())
+        } else {
+            ctx.set_deadline(&[self as u8], ctx.now() + delay_ms)
+        }
     }
 }
 
@@ -47,16 +52,28 @@ pub(crate) fn run(ctx: &mut Context<'_>, id: &[u8]) -> Result<()> {
 fn delete_slice(ctx: &mut Context<'_>) -> Result<()> {
     Task::Compact.schedule(ctx)?;
     // A large commit may still write to a range that it drops. `compact` restarts this task.
-    if !holds::active(ctx).is_empty() || state(ctx).pending.values().any(|pending| matches!(pending.phase, Phase::Applying(_))) {
+    if !holds::active(ctx).is_empty()
+        || state(ctx)
+            .pending
+            .values()
+            .any(|pending| matches!(pending.phase, Phase::Applying(_)))
+    {
         return Ok(());
     }
     if let Some(key) = abandoned_part(ctx) {
         ctx.delete_row(&key);
         return Task::Delete.schedule(ctx);
     }
-    let Some((row, end)) = ctx.rows(&KeyRange::prefix(DROPPED)).next() else { return Ok(()) };
+    let Some((row, end)) = ctx.rows(&KeyRange::prefix(DROPPED)).next() else {
+        return Ok(());
+    };
     let (row, mut bytes) = (row.to_vec(), 0);
-    let entries = ctx.range(&KeyRange { start: row[DROPPED.len()..].to_vec(), end: Some(end.to_vec()) }).take(DELETE_KEYS_MAX);
+    let entries = ctx
+        .range(&KeyRange {
+            start: row[DROPPED.len()..].to_vec(),
+            end: Some(end.to_vec()),
+        })
+        .take(DELETE_KEYS_MAX);
     let slice = entries.take_while(|entry| {
         let fits = bytes < REPLY_BYTES;
         bytes += entry.key.len() + entry.value.len();
@@ -89,10 +106,17 @@ fn compact(ctx: &mut Context<'_>) -> Result<()> {
     state(ctx).finished.forget_through(compacted);
     state(ctx).moves.forget_through(compacted);
     state(ctx).timeline.forget_through(compacted);
-    if [STAGED, DROPPED].iter().any(|prefix| ctx.rows(&KeyRange::prefix(prefix)).next().is_some()) {
+    if [STAGED, DROPPED]
+        .iter()
+        .any(|prefix| ctx.rows(&KeyRange::prefix(prefix)).next().is_some())
+    {
         Task::Delete.schedule(ctx)?;
     }
-    if ctx.compacted() < ctx.revision() { Task::Compact.schedule(ctx) } else { Ok(()) }
+    if ctx.compacted() < ctx.revision() {
+        Task::Compact.schedule(ctx)
+    } else {
+        Ok(())
+    }
 }
 
 pub(crate) fn destroy(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {

@@ -1,4 +1,5 @@
-//! The commits of a distributed database that a store has not applied in full. A read that overlaps one must wait for it.
+//! The commits of a distributed database that a store has not applied in full. A read that overlaps
+//! one must wait for it.
 
 use crate::commit::{self, Operation};
 use crate::layout::{CATALOG, DECISIONS, HIGHEST, PENDING, TransactionId, number, pack, unpack};
@@ -35,12 +36,13 @@ pub(crate) struct Pending {
 impl Pending {
     pub(crate) fn new(phase: Phase, primary: u64, operations: &[Operation<'_>]) -> Pending {
         let point = |key: &[u8]| Some((key.to_vec(), [key, &[0]].concat()));
-        let mut ranges = Vec::from_iter(operations.iter().filter_map(|operation| match *operation {
-            Operation::Put(key, _) | Operation::Delete(key) => point(key),
-            Operation::ChangeCatalog => point(CATALOG),
-            Operation::Hold(start, end) => Some((start.to_vec(), end.to_vec())),
-            _ => None,
-        }));
+        let mut ranges =
+            Vec::from_iter(operations.iter().filter_map(|operation| match *operation {
+                Operation::Put(key, _) | Operation::Delete(key) => point(key),
+                Operation::ChangeCatalog => point(CATALOG),
+                Operation::Hold(start, end) => Some((start.to_vec(), end.to_vec())),
+                _ => None,
+            }));
         ranges.sort_unstable();
         ranges.dedup_by(|next, kept| {
             let touches = next.0 <= kept.1;
@@ -49,26 +51,54 @@ impl Pending {
             }
             touches
         });
-        let after = if let Phase::Applying(timestamp) = phase { timestamp - 1 } else { 0 };
-        Pending { phase, primary, is_counted: operations.contains(&Operation::Counted), after, since_ms: 0, ranges }
+        let after = if let Phase::Applying(timestamp) = phase {
+            timestamp - 1
+        } else {
+            0
+        };
+        Pending {
+            phase,
+            primary,
+            is_counted: operations.contains(&Operation::Counted),
+            after,
+            since_ms: 0,
+            ranges,
+        }
     }
 
     /// Whether it writes a key from `start` up to `end`, or without an end, `start` itself.
     pub(crate) fn overlaps(&self, start: &[u8], end: Option<&[u8]>) -> bool {
-        let next = self.ranges.get(self.ranges.partition_point(|(_, own_end)| **own_end <= *start));
-        next.is_some_and(|(own_start, _)| end.map_or(**own_start <= *start, |end| **own_start < *end))
+        let next = self.ranges.get(
+            self.ranges
+                .partition_point(|(_, own_end)| **own_end <= *start),
+        );
+        next.is_some_and(|(own_start, _)| {
+            end.map_or(**own_start <= *start, |end| **own_start < *end)
+        })
     }
 }
 
 /// A row's timestamp or zero, its primary, and the arguments of its operations.
 fn decode(row: &[u8]) -> (Timestamp, u64, Vec<&[u8]>) {
     let mut fields = unpack(row);
-    (fields.next().map_or(0, number), fields.next().map_or(0, number), fields.collect())
+    (
+        fields.next().map_or(0, number),
+        fields.next().map_or(0, number),
+        fields.collect(),
+    )
 }
 
-pub(crate) fn log(ctx: &mut Context<'_>, id: TransactionId, timestamp: Timestamp, primary: u64, mut operations: Args<'_>) -> Result<()> {
+pub(crate) fn log(
+    ctx: &mut Context<'_>,
+    id: TransactionId,
+    timestamp: Timestamp,
+    primary: u64,
+    mut operations: Args<'_>,
+) -> Result<()> {
     let mut row = Vec::new();
-    [timestamp, primary].iter().for_each(|number| pack(&mut row, &number.to_be_bytes()));
+    [timestamp, primary]
+        .iter()
+        .for_each(|number| pack(&mut row, &number.to_be_bytes()));
     while !operations.is_empty() {
         pack(&mut row, operations.bytes("operation")?);
     }
@@ -80,14 +110,25 @@ pub(crate) fn load(store: &Store) -> Result<BTreeMap<TransactionId, Pending>> {
     for (key, row) in store.rows(&KeyRange::prefix(PENDING)) {
         let (timestamp, primary, operations) = decode(row);
         let operations = commit::parse(&mut Args::new(&operations), FeatureLevel::LATEST)?;
-        let phase = if timestamp == 0 { Phase::Logged } else { Phase::Applying(timestamp) };
-        all.extend(TransactionId::decode(&key[PENDING.len()..]).map(|id| (id, Pending::new(phase, primary, &operations))));
+        let phase = if timestamp == 0 {
+            Phase::Logged
+        } else {
+            Phase::Applying(timestamp)
+        };
+        all.extend(
+            TransactionId::decode(&key[PENDING.len()..])
+                .map(|id| (id, Pending::new(phase, primary, &operations))),
+        );
     }
     Ok(all)
 }
 
 /// Commits a transaction that is [`Phase::Logged`].
-pub(crate) fn commit_logged(ctx: &mut Context<'_>, id: TransactionId, timestamp: Timestamp) -> Result<()> {
+pub(crate) fn commit_logged(
+    ctx: &mut Context<'_>,
+    id: TransactionId,
+    timestamp: Timestamp,
+) -> Result<()> {
     let row = ctx.row(&id.after(PENDING)).unwrap_or_default().to_vec();
     let (_, primary, arguments) = decode(&row);
     let operations = commit::parse(&mut Args::new(&arguments), FeatureLevel::LATEST)?;
@@ -98,8 +139,14 @@ pub(crate) fn commit_logged(ctx: &mut Context<'_>, id: TransactionId, timestamp:
     commit(ctx, id, timestamp, &operations)
 }
 
-/// Applies the operations now, and any staged parts in the background. Those lie within the operations' `HOLD` ranges.
-pub(crate) fn commit(ctx: &mut Context<'_>, id: TransactionId, timestamp: Timestamp, operations: &[Operation<'_>]) -> Result<()> {
+/// Applies the operations now, and any staged parts in the background. Those lie within the
+/// operations' `HOLD` ranges.
+pub(crate) fn commit(
+    ctx: &mut Context<'_>,
+    id: TransactionId,
+    timestamp: Timestamp,
+    operations: &[Operation<'_>],
+) -> Result<()> {
     commit::record_moves(ctx, operations);
     apply(ctx, timestamp, operations)?;
     // A row may have gone to another store while its key stays in use.
@@ -117,21 +164,41 @@ pub(crate) fn commit(ctx: &mut Context<'_>, id: TransactionId, timestamp: Timest
         remove(ctx, id);
         return Ok(());
     }
-    rest.extend(operations.contains(&Operation::Tracked).then_some(&b"TRACKED"[..]));
+    rest.extend(
+        operations
+            .contains(&Operation::Tracked)
+            .then_some(&b"TRACKED"[..]),
+    );
     log(ctx, id, timestamp, 0, Args::new(&rest))?;
-    let pending = Pending::new(Phase::Applying(timestamp), 0, &commit::parse(&mut Args::new(&rest), FeatureLevel::LATEST)?);
+    let pending = Pending::new(
+        Phase::Applying(timestamp),
+        0,
+        &commit::parse(&mut Args::new(&rest), FeatureLevel::LATEST)?,
+    );
     state(ctx).pending.insert(id, pending);
     Task::Apply.schedule(ctx)
 }
 
 /// Applies a staged part of the commit that has the fewest left.
 pub(crate) fn apply_staged(ctx: &mut Context<'_>) -> Result<()> {
-    let applying =
-        state(ctx).pending.iter().filter_map(|(id, own)| if let Phase::Applying(at) = own.phase { Some((*id, at)) } else { None });
-    let shortest = Vec::from_iter(applying).into_iter().min_by_key(|(id, _)| ctx.rows(&id.parts()).len());
-    let Some((id, timestamp)) = shortest else { return Ok(()) };
+    let applying = state(ctx).pending.iter().filter_map(|(id, own)| {
+        if let Phase::Applying(at) = own.phase {
+            Some((*id, at))
+        } else {
+            None
+        }
+    });
+    let shortest = Vec::from_iter(applying)
+        .into_iter()
+        .min_by_key(|(id, _)| ctx.rows(&id.parts()).len());
+    let Some((id, timestamp)) = shortest else {
+        return Ok(());
+    };
     if !commit::take_part(ctx, id, |ctx, operations| apply(ctx, timestamp, operations))? {
-        if ctx.row(&id.after(PENDING)).is_some_and(|row| !row.ends_with(b"TRACKED")) {
+        if ctx
+            .row(&id.after(PENDING))
+            .is_some_and(|row| !row.ends_with(b"TRACKED"))
+        {
             let revision = ctx.revision();
             state(ctx).moves.forget_through(revision);
         }

@@ -15,8 +15,14 @@ pub(crate) enum Location {
     Unknown,
 }
 
-/// `since` is the revision at which the snapshot reads `key`, whose newest version is not from then.
-pub(crate) fn locate(ctx: &mut Context<'_>, request: &Request, key: &[u8], since: Revision) -> Result<Location> {
+/// `since` is the revision at which the snapshot reads `key`, whose newest version is not from
+/// then.
+pub(crate) fn locate(
+    ctx: &mut Context<'_>,
+    request: &Request,
+    key: &[u8],
+    since: Revision,
+) -> Result<Location> {
     if ctx.get_at(key, since)?.is_none() {
         return Ok(Location::Absent);
     }
@@ -24,7 +30,15 @@ pub(crate) fn locate(ctx: &mut Context<'_>, request: &Request, key: &[u8], since
     if !state.moves.is_complete_after(since) || state.finished.may_have_moved(key, since) {
         return Ok(Location::Unknown);
     }
-    let Some((key, since)) = state.moves.follow(key, since) else { return Ok(Location::Deleted) };
-    let is_same_row = ctx.get_at(&key, request.latest_of(&key))?.is_some_and(|entry| entry.create_revision <= since);
-    Ok(if is_same_row { Location::At(key) } else { Location::Deleted })
+    let Some((key, since)) = state.moves.follow(key, since) else {
+        return Ok(Location::Deleted);
+    };
+    let is_same_row = ctx
+        .get_at(&key, request.latest_of(&key))?
+        .is_some_and(|entry| entry.create_revision <= since);
+    Ok(if is_same_row {
+        Location::At(key)
+    } else {
+        Location::Deleted
+    })
 }

@@ -1,4 +1,5 @@
-//! A database's unlogged state: locks, leases and pinned snapshots. A restart or failover loses it and starts a new epoch.
+//! A database's unlogged state: locks, leases and pinned snapshots. A restart or failover loses it
+//! and starts a new epoch.
 
 use crate::holds::{self, Finished};
 use crate::home::{self, Clock};
@@ -25,7 +26,8 @@ pub(crate) struct State {
     pub(crate) finished: Finished,
     pub(crate) timeline: Timeline,
     pub(crate) pending: BTreeMap<TransactionId, Pending>,
-    /// The numbers and clients of the transactions that this store, as their primary, has reported as aborted.
+    /// The numbers and clients of the transactions that this store, as their primary, has reported
+    /// as aborted.
     pub(crate) aborted: BTreeSet<(u64, u64)>,
     /// Only the home store of a distributed database has one.
     pub(crate) clock: Option<Clock>,
@@ -48,13 +50,23 @@ pub(crate) fn state<'a>(ctx: &'a mut Context<'_>) -> &'a mut State {
 /// Restores the parts of a new state that follow from the store's rows.
 pub(crate) fn load(ctx: &mut Context<'_>) -> Result<()> {
     if !state(ctx).is_loaded {
-        let (pending, timeline) = (pending::load(ctx)?, Timeline::starting_at(ctx.row(HIGHEST).map_or(0, number)));
-        *state(ctx) = State { pending, timeline, clock: home::is_home(ctx).then(Clock::default), is_loaded: true, ..State::default() };
+        let (pending, timeline) = (
+            pending::load(ctx)?,
+            Timeline::starting_at(ctx.row(HIGHEST).map_or(0, number)),
+        );
+        *state(ctx) = State {
+            pending,
+            timeline,
+            clock: home::is_home(ctx).then(Clock::default),
+            is_loaded: true,
+            ..State::default()
+        };
     }
     Ok(())
 }
 
-/// Another leader may have served reads at timestamps that this state has not seen, without logging anything.
+/// Another leader may have served reads at timestamps that this state has not seen, without logging
+/// anything.
 pub(crate) fn resume(ctx: &mut Context<'_>) -> Result<()> {
     if state(ctx).timeline.seen() > 0 {
         *state(ctx) = State::default();
@@ -69,46 +81,77 @@ impl State {
 
     pub(crate) fn check_pending_limit(&self) -> Result<()> {
         let is_full = self.pending.len() >= PENDING_MAX;
-        if is_full { Err(Error::too_large(format!("a store has at most {PENDING_MAX} commits in progress"))) } else { Ok(()) }
+        if is_full {
+            Err(Error::too_large(format!(
+                "a store has at most {PENDING_MAX} commits in progress"
+            )))
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn renew(&mut self, client: u64, now: u64) -> Result<&mut Lease> {
         if !self.leases.contains_key(&client) {
             if self.leases.len() >= CLIENTS_MAX {
-                return Err(Error::too_large(format!("a database serves at most {CLIENTS_MAX} SQL processes")));
+                return Err(Error::too_large(format!(
+                    "a database serves at most {CLIENTS_MAX} SQL processes"
+                )));
             }
             // A node runs one front end at a time, so its earlier ones have exited.
-            self.leases.iter_mut().filter(|(other, _)| *other >> 32 == client >> 32).for_each(|(_, lease)| lease.expires_ms = 0);
+            self.leases
+                .iter_mut()
+                .filter(|(other, _)| *other >> 32 == client >> 32)
+                .for_each(|(_, lease)| lease.expires_ms = 0);
         }
         let lease = self.leases.entry(client).or_default();
         lease.expires_ms = now + LEASE_MS;
         Ok(lease)
     }
 
-    /// The oldest revision that a client may still read. A new snapshot is safe for one lease, within which its client pins it.
+    /// The oldest revision that a client may still read. A new snapshot is safe for one lease,
+    /// within which its client pins it.
     pub(crate) fn horizon(&mut self, now: u64, latest: Revision) -> Revision {
-        if self.samples.back().is_none_or(|(_, revision)| *revision != latest) {
+        if self
+            .samples
+            .back()
+            .is_none_or(|(_, revision)| *revision != latest)
+        {
             self.samples.push_back((now, latest));
         }
         let is_old = |sample: &&(u64, Revision)| sample.0 + LEASE_MS <= now;
         while self.samples.get(1).filter(is_old).is_some() {
             self.samples.pop_front();
         }
-        let by_age = self.samples.front().filter(is_old).map_or(0, |(_, revision)| *revision);
-        self.leases.values().filter_map(|lease| lease.oldest_snapshot).fold(by_age, Revision::min)
+        let by_age = self
+            .samples
+            .front()
+            .filter(is_old)
+            .map_or(0, |(_, revision)| *revision);
+        self.leases
+            .values()
+            .filter_map(|lease| lease.oldest_snapshot)
+            .fold(by_age, Revision::min)
     }
 }
 
 /// Ends the transactions of clients whose lease has run out.
 pub(crate) fn expire_leases(ctx: &mut Context<'_>) {
     let now = ctx.now();
-    let expired: Vec<_> = state(ctx).leases.extract_if(.., |_, lease| lease.expires_ms <= now).collect();
+    let expired: Vec<_> = state(ctx)
+        .leases
+        .extract_if(.., |_, lease| lease.expires_ms <= now)
+        .collect();
     for (client, _) in expired {
-        state(ctx).locks.transactions_of(client).into_iter().for_each(|id| release_locks(ctx, id, 0));
+        state(ctx)
+            .locks
+            .transactions_of(client)
+            .into_iter()
+            .for_each(|id| release_locks(ctx, id, 0));
     }
 }
 
-/// Releases the locks taken since a savepoint; zero ends the transaction. A commit that is logged but not applied keeps its locks.
+/// Releases the locks taken since a savepoint; zero ends the transaction. A commit that is logged
+/// but not applied keeps its locks.
 pub(crate) fn release_locks(ctx: &mut Context<'_>, id: TransactionId, savepoint: u64) {
     if state(ctx).phase_of(id) == Some(Phase::Marked) {
         state(ctx).pending.remove(&id);

@@ -1,7 +1,8 @@
 //! The root store's record that its namespace has stores of its own.
 //!
-//! A claim precedes the system record by which requests are routed. It succeeds only on an empty root store, which then refuses
-//! requests. Concurrent claims therefore agree, and a node that lacks the system record cannot write to the wrong store.
+//! A claim precedes the system record by which requests are routed. It succeeds only on an empty
+//! root store, which then refuses requests. Concurrent claims therefore agree, and a node that
+//! lacks the system record cannot write to the wrong store.
 
 use crate::RETENTION;
 use crate::json::Object;
@@ -36,6 +37,13 @@ pub(crate) fn claim(ctx: &mut Context<'_>, count: u8) -> Result<Object> {
 
 /// Fails in a root store that others have replaced.
 pub(crate) fn check(ctx: &Context<'_>) -> Result<()> {
-    let Some(count) = claimed(ctx) else { return Ok(()) };
-    Err(Error::new("TRYAGAIN", format!("the namespace's stores are being set up; if this lasts, run SM.CONFIG STORES {count}")))
+    let Some(count) = claimed(ctx) else {
+        return Ok(());
+    };
+    Err(Error::new(
+        "TRYAGAIN",
+        format!(
+            "the namespace's stores are being set up; if this lasts, run SM.CONFIG STORES {count}"
+        ),
+    ))
 }

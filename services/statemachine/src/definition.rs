@@ -1,6 +1,7 @@
 //! The syntax of a machine definition.
 //!
-//! Serialization gives the canonical form, which is stored and checksummed. Its field order makes the checksum equal to rstmdb's.
+//! Serialization gives the canonical form, which is stored and checksummed. Its field order makes
+//! the checksum equal to rstmdb's.
 
 use crate::limits::{DEFINITION_BYTES_MAX, YAML_DEPTH_MAX};
 use crate::problem::Problem;
@@ -20,7 +21,12 @@ pub struct Definition {
     pub(crate) transitions: Vec<Transition>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) timeouts: Vec<Timeout>,
-    #[serde(default, rename = "final", deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        default,
+        rename = "final",
+        deserialize_with = "one_or_more",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub(crate) finals: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<Millis>,
@@ -44,7 +50,10 @@ pub(crate) struct Transition {
 }
 
 #[derive(Deserialize, Serialize)]
-#[serde(deny_unknown_fields, expecting = "a timeout with state, after and event")]
+#[serde(
+    deny_unknown_fields,
+    expecting = "a timeout with state, after and event"
+)]
 pub(crate) struct Timeout {
     pub(crate) state: String,
     pub(crate) after: Millis,
@@ -59,7 +68,13 @@ impl TryFrom<Json> for Millis {
     type Error = String;
 
     fn try_from(value: Json) -> Result<Millis, String> {
-        let with_unit = || humantime::parse_duration(value.as_str()?).ok()?.as_millis().try_into().ok();
+        let with_unit = || {
+            humantime::parse_duration(value.as_str()?)
+                .ok()?
+                .as_millis()
+                .try_into()
+                .ok()
+        };
         value
             .as_u64()
             .or_else(with_unit)
@@ -71,7 +86,9 @@ impl TryFrom<Json> for Millis {
 fn one_or_more<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
     let name = |value| match value {
         Json::String(name) => Ok(name),
-        other => Err(D::Error::custom(format!("expected a state name in quotes, not {other}"))),
+        other => Err(D::Error::custom(format!(
+            "expected a state name in quotes, not {other}"
+        ))),
     };
     match Json::deserialize(input)? {
         Json::Array(names) => names.into_iter().map(name).collect(),
@@ -83,7 +100,9 @@ impl Definition {
     /// Text that starts with `{` is JSON. Any other is YAML.
     pub(crate) fn parse(text: &str) -> Result<Definition, Problem> {
         if text.trim_start().starts_with('{') {
-            serde_json::from_str(text).map_err(|error| Problem::syntax(&error, Some((error.line() as u64, error.column() as u64))))
+            serde_json::from_str(text).map_err(|error| {
+                Problem::syntax(&error, Some((error.line() as u64, error.column() as u64)))
+            })
         } else {
             reject_tags(text)?;
             parse_yaml(text)
@@ -96,16 +115,27 @@ impl Definition {
 
     /// Each transition once per source state, in order.
     pub(crate) fn edges(&self) -> impl Iterator<Item = (&str, &Transition)> {
-        self.transitions.iter().flat_map(|transition| transition.from.iter().map(move |from| (from.as_str(), transition)))
+        self.transitions.iter().flat_map(|transition| {
+            transition
+                .from
+                .iter()
+                .map(move |from| (from.as_str(), transition))
+        })
     }
 }
 
-/// YAML reads the `!` of an unquoted guard as a tag, which would silently remove or invert the guard.
+/// YAML reads the `!` of an unquoted guard as a tag, which would silently remove or invert the
+/// guard.
 fn reject_tags(text: &str) -> Result<(), Problem> {
     let mut events = serde_saphyr::granit_parser::Parser::new_from_str(text).map_while(Result::ok);
-    let Some((_, span)) = events.find(|(event, _)| event.tag().is_some()) else { return Ok(()) };
+    let Some((_, span)) = events.find(|(event, _)| event.tag().is_some()) else {
+        return Ok(());
+    };
     let at = span.tag_start().unwrap_or(span.start);
-    Err(Problem::syntax(&"'!' starts a YAML tag; put the value in quotes", Some((at.line() as u64, at.col() as u64 + 1))))
+    Err(Problem::syntax(
+        &"'!' starts a YAML tag; put the value in quotes",
+        Some((at.line() as u64, at.col() as u64 + 1)),
+    ))
 }
 
 pub(crate) fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
@@ -121,6 +151,9 @@ pub(crate) fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Problem> 
     };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-        Problem::syntax(&message, error.location().map(|at| (at.line(), at.column())))
+        Problem::syntax(
+            &message,
+            error.location().map(|at| (at.line(), at.column())),
+        )
     })
 }

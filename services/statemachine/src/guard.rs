@@ -52,7 +52,11 @@ impl Guard {
             return Err(parser.error(format!("expression longer than {GUARD_BYTES_MAX} bytes")));
         }
         let guard = parser.or(0)?;
-        if parser.rest.is_empty() { Ok(guard) } else { Err(parser.error("expected an operator or the end")) }
+        if parser.rest.is_empty() {
+            Ok(guard)
+        } else {
+            Err(parser.error("expected an operator or the end"))
+        }
     }
 
     pub(crate) fn holds(&self, context: &Json, payload: &Json) -> bool {
@@ -61,7 +65,9 @@ impl Guard {
             Guard::All(guards) => guards.iter().all(|guard| guard.holds(context, payload)),
             Guard::Not(guard) => !guard.holds(context, payload),
             Guard::Truthy(operand) => is_truthy(operand.value(context, payload)),
-            Guard::Compare(left, compare, right) => compare(left.value(context, payload), right.value(context, payload)),
+            Guard::Compare(left, compare, right) => {
+                compare(left.value(context, payload), right.value(context, payload))
+            }
         }
     }
 }
@@ -95,7 +101,9 @@ fn integers(a: &Json, b: &Json) -> Option<(i128, i128)> {
 
 /// Only numbers are ordered.
 fn order(a: &Json, b: &Json) -> Option<Ordering> {
-    integers(a, b).map(|(a, b)| a.cmp(&b)).or_else(|| a.as_f64()?.partial_cmp(&b.as_f64()?))
+    integers(a, b)
+        .map(|(a, b)| a.cmp(&b))
+        .or_else(|| a.as_f64()?.partial_cmp(&b.as_f64()?))
 }
 
 /// Integers compare exactly. Other numbers compare within the machine epsilon, as in rstmdb.
@@ -113,17 +121,28 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn error(&self, message: impl Into<String>) -> SyntaxError {
-        SyntaxError { message: message.into(), position: self.text[..self.text.len() - self.rest.len()].chars().count() + 1 }
+        SyntaxError {
+            message: message.into(),
+            position: self.text[..self.text.len() - self.rest.len()]
+                .chars()
+                .count()
+                + 1,
+        }
     }
 
     /// Skips whitespace, then consumes `token` if it is next.
     fn eat(&mut self, token: &str) -> bool {
         self.rest = self.rest.trim_start();
-        self.rest.strip_prefix(token).inspect(|rest| self.rest = rest).is_some()
+        self.rest
+            .strip_prefix(token)
+            .inspect(|rest| self.rest = rest)
+            .is_some()
     }
 
     fn or(&mut self, depth: usize) -> Result<Guard, SyntaxError> {
-        self.list("||", Guard::Any, |parser| parser.list("&&", Guard::All, |parser| parser.unary(depth)))
+        self.list("||", Guard::Any, |parser| {
+            parser.list("&&", Guard::All, |parser| parser.unary(depth))
+        })
     }
 
     fn list(
@@ -136,7 +155,11 @@ impl Parser<'_> {
         while self.eat(separator) {
             items.push(item(self)?);
         }
-        Ok(if items.len() == 1 { items.remove(0) } else { combine(items) })
+        Ok(if items.len() == 1 {
+            items.remove(0)
+        } else {
+            combine(items)
+        })
     }
 
     fn unary(&mut self, depth: usize) -> Result<Guard, SyntaxError> {
@@ -148,16 +171,29 @@ impl Parser<'_> {
         }
         if self.eat("(") {
             let inner = self.or(depth + 1)?;
-            return if self.eat(")") { Ok(inner) } else { Err(self.error("expected ')'")) };
+            return if self.eat(")") {
+                Ok(inner)
+            } else {
+                Err(self.error("expected ')'"))
+            };
         }
         let left = self.operand()?;
-        let Some((operator, compare)) = COMPARISONS.into_iter().find(|(operator, _)| self.eat(operator)) else {
-            return if matches!(left, Operand::Literal(_)) { Err(self.error("expected a comparison")) } else { Ok(Guard::Truthy(left)) };
+        let Some((operator, compare)) = COMPARISONS
+            .into_iter()
+            .find(|(operator, _)| self.eat(operator))
+        else {
+            return if matches!(left, Operand::Literal(_)) {
+                Err(self.error("expected a comparison"))
+            } else {
+                Ok(Guard::Truthy(left))
+            };
         };
         let at_operator = Parser { ..*self };
         let right = self.operand()?;
         if operator.starts_with(['<', '>'])
-            && [&left, &right].iter().any(|side| matches!(side, Operand::Literal(value) if !value.is_number()))
+            && [&left, &right]
+                .iter()
+                .any(|side| matches!(side, Operand::Literal(value) if !value.is_number()))
         {
             return Err(at_operator.error(format!("'{operator}' needs numbers")));
         }
@@ -168,19 +204,28 @@ impl Parser<'_> {
         self.rest = self.rest.trim_start();
         if self.rest.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
-            let text = strings.next().and_then(Result::ok).ok_or_else(|| self.error("unterminated string or invalid escape"))?;
+            let text = strings
+                .next()
+                .and_then(Result::ok)
+                .ok_or_else(|| self.error("unterminated string or invalid escape"))?;
             self.rest = &self.rest[strings.byte_offset()..];
             return Ok(Operand::Literal(text.into()));
         }
         let unsigned = self.rest.strip_prefix('-').unwrap_or(self.rest);
-        let rest = unsigned.trim_start_matches(|c: char| c.is_alphanumeric() || c == '_' || c == '.');
+        let rest =
+            unsigned.trim_start_matches(|c: char| c.is_alphanumeric() || c == '_' || c == '.');
         let word = &self.rest[..self.rest.len() - rest.len()];
-        let operand = match word.split_once('.') {
-            Some(("ctx" | "payload", path)) if path.split('.').any(str::is_empty) => return Err(self.error("empty field name")),
-            Some(("ctx", path)) => Operand::Context(path.to_owned()),
-            Some(("payload", path)) => Operand::Payload(path.to_owned()),
-            _ => Operand::Literal(literal(word).ok_or_else(|| self.error("expected ctx.FIELD, payload.FIELD or a JSON value"))?),
-        };
+        let operand =
+            match word.split_once('.') {
+                Some(("ctx" | "payload", path)) if path.split('.').any(str::is_empty) => {
+                    return Err(self.error("empty field name"));
+                }
+                Some(("ctx", path)) => Operand::Context(path.to_owned()),
+                Some(("payload", path)) => Operand::Payload(path.to_owned()),
+                _ => Operand::Literal(literal(word).ok_or_else(|| {
+                    self.error("expected ctx.FIELD, payload.FIELD or a JSON value")
+                })?),
+            };
         self.rest = rest;
         Ok(operand)
     }
@@ -188,5 +233,7 @@ impl Parser<'_> {
 
 /// Unlike JSON, guards allow leading zeros.
 fn literal(word: &str) -> Option<Json> {
-    word.parse().ok().or_else(|| Number::from_f64(word.parse().ok()?).map(Json::Number))
+    word.parse()
+        .ok()
+        .or_else(|| Number::from_f64(word.parse().ok()?).map(Json::Number))
 }

@@ -1,4 +1,5 @@
-//! Idempotency keys. A reply is stored in the transaction that produced it, so both survive a crash or neither does.
+//! Idempotency keys. A reply is stored in the transaction that produced it, so both survive a crash
+//! or neither does.
 
 use crate::admin::KEY_TTL;
 use crate::json::Object;
@@ -13,14 +14,38 @@ pub(crate) fn once(
     operation: Cause,
     change: impl FnOnce(&mut Context<'_>) -> Result<Object>,
 ) -> Result<Object> {
-    let Some(key) = request.get("KEY") else { return change(ctx) };
+    let Some(key) = request.get("KEY") else {
+        return change(ctx);
+    };
     // A create may have no ID yet, so its key is unique in the namespace.
-    let scope = if operation == Cause::Create { "" } else { request.text("ID") };
-    let row = [IDEMPOTENCY_KEYS, &[operation as u8], scope.as_bytes(), b"\0", key.as_bytes()].concat();
+    let scope = if operation == Cause::Create {
+        ""
+    } else {
+        request.text("ID")
+    };
+    let row = [
+        IDEMPOTENCY_KEYS,
+        &[operation as u8],
+        scope.as_bytes(),
+        b"\0",
+        key.as_bytes(),
+    ]
+    .concat();
     let fingerprint = request.fingerprint().to_be_bytes();
     if let Some(stored) = ctx.row(&row) {
-        let conflict = || Error::new("CONFLICT", format!("idempotency key '{key}' was used for a different request"));
-        return Ok(Object(stored.strip_prefix(&fingerprint).ok_or_else(conflict)?.to_vec()).with("replayed", true));
+        let conflict = || {
+            Error::new(
+                "CONFLICT",
+                format!("idempotency key '{key}' was used for a different request"),
+            )
+        };
+        return Ok(Object(
+            stored
+                .strip_prefix(&fingerprint)
+                .ok_or_else(conflict)?
+                .to_vec(),
+        )
+        .with("replayed", true));
     }
     let reply = change(ctx)?;
     ctx.put_row(&row, &[&fingerprint, &reply.0[..]].concat())?;

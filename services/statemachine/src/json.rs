@@ -1,4 +1,5 @@
-//! JSON kept as text. Contexts and payloads are validated once and then copied, so their numbers keep every digit.
+//! JSON kept as text. Contexts and payloads are validated once and then copied, so their numbers
+//! keep every digit.
 
 use crate::limits::{CONTEXT_BYTES_MAX, JSON_DEPTH_MAX, PAGE_BYTES};
 use crate::request::bad_request;
@@ -13,9 +14,12 @@ pub(crate) fn normalize(text: &str, what: &str, bytes_max: usize) -> Result<Stri
     if text.len() > bytes_max {
         return Err(bad_request(format!("the {what} exceeds {bytes_max} bytes")));
     }
-    let value = serde_json::from_str(text).map_err(|error| bad_request(format!("the {what} is not valid JSON: {error}")))?;
+    let value = serde_json::from_str(text)
+        .map_err(|error| bad_request(format!("the {what} is not valid JSON: {error}")))?;
     if depth(&value) > JSON_DEPTH_MAX {
-        return Err(bad_request(format!("the {what} is nested more than {JSON_DEPTH_MAX} levels deep")));
+        return Err(bad_request(format!(
+            "the {what} is nested more than {JSON_DEPTH_MAX} levels deep"
+        )));
     }
     let (mut compact, mut in_string, mut is_escaped) = (text.to_owned(), false, false);
     compact.retain(|c| {
@@ -44,12 +48,15 @@ pub(crate) fn merge(context: &str, payload: &str) -> Result<String> {
     if !(context.starts_with('{') && payload.starts_with("{\"")) {
         return Ok(context.to_owned());
     }
-    let members = |text| serde_json::from_str::<BTreeMap<String, &RawValue>>(text).map_err(bad_request);
+    let members =
+        |text| serde_json::from_str::<BTreeMap<String, &RawValue>>(text).map_err(bad_request);
     let mut merged = members(context)?;
     merged.extend(members(payload)?);
     let merged = serde_json::to_string(&merged).map_err(bad_request)?;
     if merged.len() > CONTEXT_BYTES_MAX {
-        Err(bad_request(format!("the context would exceed {CONTEXT_BYTES_MAX} bytes")))
+        Err(bad_request(format!(
+            "the context would exceed {CONTEXT_BYTES_MAX} bytes"
+        )))
     } else {
         Ok(merged)
     }
@@ -66,17 +73,27 @@ impl Object {
     }
 
     pub(crate) fn with(self, name: &'static str, value: impl Serialize) -> Object {
-        self.member(name, |out| serde_json::to_writer(out, &value).expect("reply fields serialize to JSON"))
+        self.member(name, |out| {
+            serde_json::to_writer(out, &value).expect("reply fields serialize to JSON")
+        })
     }
 
     /// Adds a member unless it is `None`.
     pub(crate) fn optional(self, name: &'static str, value: Option<impl Serialize>) -> Object {
-        if value.is_some() { self.with(name, value) } else { self }
+        if value.is_some() {
+            self.with(name, value)
+        } else {
+            self
+        }
     }
 
     /// Adds a string unless it is empty.
     pub(crate) fn non_empty(self, name: &'static str, text: &str) -> Object {
-        if text.is_empty() { self } else { self.with(name, text) }
+        if text.is_empty() {
+            self
+        } else {
+            self.with(name, text)
+        }
     }
 
     /// Adds a member that is already JSON.
@@ -109,7 +126,10 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn new(limit: usize) -> Page {
-        Page { text: Vec::new(), remaining: limit }
+        Page {
+            text: Vec::new(),
+            remaining: limit,
+        }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -134,6 +154,10 @@ impl Page {
 
     /// Starts a reply whose first member is this array.
     pub(crate) fn named(self, name: &'static str) -> Object {
-        Object::new().member(name, |out| [b"[", &self.text[..], b"]"].iter().for_each(|part| out.extend_from_slice(part)))
+        Object::new().member(name, |out| {
+            [b"[", &self.text[..], b"]"]
+                .iter()
+                .for_each(|part| out.extend_from_slice(part))
+        })
     }
 }

@@ -95,24 +95,51 @@ impl<'a> Instance<'a> {
 
     /// Fails for a tombstone.
     pub(crate) fn live(self, id: &str) -> Result<Instance<'a>> {
-        if self.is_deleted() { Err(instance_not_found(id)) } else { Ok(self) }
+        if self.is_deleted() {
+            Err(instance_not_found(id))
+        } else {
+            Ok(self)
+        }
     }
 
     /// The basis of the next version.
     pub(crate) fn successor(&self, cause: Cause, now: u64) -> Instance<'a> {
-        let (from_version, from_state, updated_at) = (self.version, self.state, now.max(self.updated_at));
-        Instance { cause, from_version, from_state, updated_at, event: "", payload: "", idempotency_key: "", ..*self }
+        let (from_version, from_state, updated_at) =
+            (self.version, self.state, now.max(self.updated_at));
+        Instance {
+            cause,
+            from_version,
+            from_state,
+            updated_at,
+            event: "",
+            payload: "",
+            idempotency_key: "",
+            ..*self
+        }
     }
 
     /// The machine and state of each of its index rows.
     pub(crate) fn index_entries(&self) -> Vec<(&'a str, &'a str)> {
-        if self.is_deleted() { Vec::new() } else { vec![("", ""), (self.machine, ""), ("", self.state), (self.machine, self.state)] }
+        if self.is_deleted() {
+            Vec::new()
+        } else {
+            vec![
+                ("", ""),
+                (self.machine, ""),
+                ("", self.state),
+                (self.machine, self.state),
+            ]
+        }
     }
 }
 
-/// Copies an instance's record or tombstone, so that the caller can write to the store while reading it. Also returns its offset.
+/// Copies an instance's record or tombstone, so that the caller can write to the store while
+/// reading it. Also returns its offset.
 pub(crate) fn copy_instance(store: &Store, id: &str) -> Result<(Vec<u8>, Revision)> {
-    store.get(&instance_key(id)).map(|entry| (entry.value.to_vec(), entry.mod_revision)).ok_or_else(|| instance_not_found(id))
+    store
+        .get(&instance_key(id))
+        .map(|entry| (entry.value.to_vec(), entry.mod_revision))
+        .ok_or_else(|| instance_not_found(id))
 }
 
 pub(crate) fn instance_not_found(id: &str) -> Error {
@@ -137,7 +164,9 @@ pub(crate) fn machine_key(name: &str, version: u32) -> Vec<u8> {
 }
 
 pub(crate) fn split_machine_key(key: &[u8]) -> Result<(&str, u32)> {
-    let Some(([_, name @ .., 0], version)) = key.split_last_chunk() else { return Err(corrupt()) };
+    let Some(([_, name @ .., 0], version)) = key.split_last_chunk() else {
+        return Err(corrupt());
+    };
     Ok((text(name)?, u32::from_be_bytes(*version)))
 }
 

@@ -1,7 +1,8 @@
-//! The state machine service. Each namespace has one or more stores, whose layout is described in `layout.rs`.
+//! The state machine service. Each namespace has one or more stores, whose layout is described in
+//! `layout.rs`.
 //!
-//! Every change is one revision, which clients know as its offset. Replies are JSON objects in the shapes of rstmdb's protocol,
-//! so front ends forward them without parsing.
+//! Every change is one revision, which clients know as its offset. Replies are JSON objects in the
+//! shapes of rstmdb's protocol, so front ends forward them without parsing.
 
 mod admin;
 mod batch;
@@ -32,7 +33,10 @@ pub use validate::{Report, validate};
 
 use store::{Context, Result, Retention, Service};
 
-const RETENTION: Retention = Retention { revisions: 1_000_000, age_ms: 0 };
+const RETENTION: Retention = Retention {
+    revisions: 1_000_000,
+    age_ms: 0,
+};
 
 /// The service.
 pub const SERVICE: Service = Service::new("sm", commands::COMMANDS)

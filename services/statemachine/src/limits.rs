@@ -26,4 +26,6 @@ pub(crate) const PAGE_BYTES: usize = 1024 * 1024;
 
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-const _: () = assert!(CONTEXT_BYTES_MAX + PAYLOAD_BYTES_MAX + 16 * NAME_BYTES_MAX <= store::limits::VALUE_BYTES_MAX);
+const _: () = assert!(
+    CONTEXT_BYTES_MAX + PAYLOAD_BYTES_MAX + 16 * NAME_BYTES_MAX <= store::limits::VALUE_BYTES_MAX
+);

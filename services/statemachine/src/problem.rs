@@ -39,22 +39,40 @@ impl Problem {
     pub(crate) fn syntax(error: &dyn fmt::Display, position: Option<(u64, u64)>) -> Problem {
         let (mut message, (line, column)) = (error.to_string(), position.unzip());
         message.truncate(message.rfind(" at line ").unwrap_or(message.len()));
-        Problem { severity: Severity::Error, message, path: String::new(), line, column }
+        Problem {
+            severity: Severity::Error,
+            message,
+            path: String::new(),
+            line,
+            column,
+        }
     }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}{}", self.path, if self.path.is_empty() { "" } else { ": " }, self.message)
+        write!(
+            f,
+            "{}{}{}",
+            self.path,
+            if self.path.is_empty() { "" } else { ": " },
+            self.message
+        )
     }
 }
 
 /// Sets each problem's position from its path. The YAML parser also reads JSON.
 pub(crate) fn locate(problems: &mut [Problem], text: &str) {
-    let Ok(root) = parse_yaml::<Spanned<Outline>>(text) else { return };
+    let Ok(root) = parse_yaml::<Spanned<Outline>>(text) else {
+        return;
+    };
     for problem in problems {
-        let node = problem.path.split(['.', '[', ']']).fold(&root, |node, step| node.value.0.get(step).unwrap_or(node));
-        (problem.line, problem.column) = (Some(node.referenced.line()), Some(node.referenced.column()));
+        let node = problem
+            .path
+            .split(['.', '[', ']'])
+            .fold(&root, |node, step| node.value.0.get(step).unwrap_or(node));
+        (problem.line, problem.column) =
+            (Some(node.referenced.line()), Some(node.referenced.column()));
     }
 }
 
@@ -83,7 +101,15 @@ impl<'de> Visitor<'de> for Outline {
         f.write_str("any value")
     }
 
-    ignore_scalars!(visit_unit(), visit_none(), visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64), visit_str(&str));
+    ignore_scalars!(
+        visit_unit(),
+        visit_none(),
+        visit_bool(bool),
+        visit_i64(i64),
+        visit_u64(u64),
+        visit_f64(f64),
+        visit_str(&str)
+    );
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Outline, A::Error> {
         while let Some(item) = items.next_element()? {

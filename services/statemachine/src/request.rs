@@ -15,20 +15,35 @@ const MESSAGE_CHARS_MAX: usize = 2000;
 
 /// An error about the client's input, which `cause` may quote.
 pub(crate) fn bad_request(cause: impl Display) -> Error {
-    let line: String = cause.to_string().chars().take(MESSAGE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let line: String = cause
+        .to_string()
+        .chars()
+        .take(MESSAGE_CHARS_MAX)
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
     Error::new("BAD_REQUEST", line)
 }
 
 /// Names exclude control characters, so a zero byte can separate them in keys.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control);
-    if is_valid { Ok(()) } else { Err(format!("must have 1 to {NAME_BYTES_MAX} bytes and no control characters")) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err(format!(
+            "must have 1 to {NAME_BYTES_MAX} bytes and no control characters"
+        ))
+    }
 }
 
 pub(crate) struct Request<'a>(Vec<(&'static str, &'a str)>);
 
 impl<'a> Request<'a> {
-    pub(crate) fn parse(args: &mut Args<'a>, positional: &[&'static str], options: &[&'static str]) -> Result<Request<'a>> {
+    pub(crate) fn parse(
+        args: &mut Args<'a>,
+        positional: &[&'static str],
+        options: &[&'static str],
+    ) -> Result<Request<'a>> {
         Request::parse_with_lists(args, positional, options, &[])
     }
 
@@ -40,8 +55,17 @@ impl<'a> Request<'a> {
         lists: &[&'static str],
     ) -> Result<Request<'a>> {
         let (mut request, mut positional) = (Request(Vec::new()), positional.iter().copied());
-        while let Some(field) = positional.next().or_else(|| args.one_of(options)).or_else(|| args.one_of(lists)) {
-            let value = if FLAGS.contains(&field) { field } else { args.text(field).map_err(|error| bad_request(error.message))? };
+        while let Some(field) = positional
+            .next()
+            .or_else(|| args.one_of(options))
+            .or_else(|| args.one_of(lists))
+        {
+            let value = if FLAGS.contains(&field) {
+                field
+            } else {
+                args.text(field)
+                    .map_err(|error| bad_request(error.message))?
+            };
             if !DOCUMENTS.contains(&field) {
                 check_name(value).map_err(|rule| bad_request(format!("{field} {rule}")))?;
             }
@@ -49,15 +73,22 @@ impl<'a> Request<'a> {
                 return Err(bad_request(format!("{field} is given twice")));
             }
             if request.0.len() == FIELDS_MAX {
-                return Err(bad_request(format!("a request has at most {FIELDS_MAX} options")));
+                return Err(bad_request(format!(
+                    "a request has at most {FIELDS_MAX} options"
+                )));
             }
             request.0.push((field, value));
         }
-        args.finish().map(|()| request).map_err(|error| bad_request(error.message))
+        args.finish()
+            .map(|()| request)
+            .map_err(|error| bad_request(error.message))
     }
 
     pub(crate) fn all(&self, field: &str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(name, _)| *name == field).map(|(_, value)| *value)
+        self.0
+            .iter()
+            .filter(move |(name, _)| *name == field)
+            .map(|(_, value)| *value)
     }
 
     pub(crate) fn get(&self, field: &str) -> Option<&'a str> {
@@ -75,8 +106,15 @@ impl<'a> Request<'a> {
 
     /// `T` is an unsigned integer type.
     pub(crate) fn number<T: FromStr>(&self, field: &str) -> Result<Option<T>> {
-        let invalid = |text| bad_request(format!("{field} must be an unsigned {}-bit integer, not '{text}'", 8 * size_of::<T>()));
-        self.get(field).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
+        let invalid = |text| {
+            bad_request(format!(
+                "{field} must be an unsigned {}-bit integer, not '{text}'",
+                8 * size_of::<T>()
+            ))
+        };
+        self.get(field)
+            .map(|text| text.parse().map_err(|_| invalid(text)))
+            .transpose()
     }
 
     pub(crate) fn limit(&self, default: usize) -> Result<usize> {
@@ -84,18 +122,34 @@ impl<'a> Request<'a> {
     }
 
     pub(crate) fn context(&self) -> Result<String> {
-        json::normalize(self.get("CTX").unwrap_or("{}"), "context", CONTEXT_BYTES_MAX)
+        json::normalize(
+            self.get("CTX").unwrap_or("{}"),
+            "context",
+            CONTEXT_BYTES_MAX,
+        )
     }
 
     pub(crate) fn payload(&self) -> Result<String> {
-        json::normalize(self.get("PAYLOAD").unwrap_or("null"), "payload", PAYLOAD_BYTES_MAX)
+        json::normalize(
+            self.get("PAYLOAD").unwrap_or("null"),
+            "payload",
+            PAYLOAD_BYTES_MAX,
+        )
     }
 
     /// A persisted hash that ignores the order of options and of JSON members.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.0.iter().fold(0, |hash, (field, value)| {
-            let text = if DOCUMENTS.contains(field) { format!("{field} {}", json::parse(value)) } else { format!("{field} {value}") };
-            if text == "PAYLOAD null" { hash } else { hash ^ seahash::hash(text.as_bytes()) }
+            let text = if DOCUMENTS.contains(field) {
+                format!("{field} {}", json::parse(value))
+            } else {
+                format!("{field} {value}")
+            };
+            if text == "PAYLOAD null" {
+                hash
+            } else {
+                hash ^ seahash::hash(text.as_bytes())
+            }
         })
     }
 }

@@ -3,7 +3,9 @@
 use crate::definition::{Definition, Millis, UnknownFields};
 use crate::guard::Guard;
 use crate::json;
-use crate::limits::{ALTERNATIVES_MAX, DEFINITION_BYTES_MAX, DURATION_MS, EDGES_MAX, JSON_DEPTH_MAX};
+use crate::limits::{
+    ALTERNATIVES_MAX, DEFINITION_BYTES_MAX, DURATION_MS, EDGES_MAX, JSON_DEPTH_MAX,
+};
 use crate::problem::{Problem, Severity, locate};
 use crate::request::check_name;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,12 +21,18 @@ pub struct Report {
     pub problems: Vec<Problem>,
 }
 
-/// Parses and checks a JSON or YAML definition. `unknown_fields` is the severity of a field that has no meaning.
+/// Parses and checks a JSON or YAML definition. `unknown_fields` is the severity of a field that
+/// has no meaning.
 pub fn validate(text: &str, unknown_fields: Severity) -> Report {
     let text = text.trim_start_matches('\u{feff}');
     let definition = match parse_within_limits(text) {
         Ok(definition) => definition,
-        Err(problem) => return Report { definition: None, problems: vec![problem] },
+        Err(problem) => {
+            return Report {
+                definition: None,
+                problems: vec![problem],
+            };
+        }
     };
     let mut checker = Checker::default();
     checker.fields(&definition.unknown, "", unknown_fields);
@@ -40,17 +48,36 @@ pub fn validate(text: &str, unknown_fields: Severity) -> Report {
     if !problems.is_empty() {
         locate(&mut problems, text);
     }
-    Report { definition: is_valid.then_some(definition), problems }
+    Report {
+        definition: is_valid.then_some(definition),
+        problems,
+    }
 }
 
 fn parse_within_limits(text: &str) -> Result<Definition, Problem> {
-    let limit =
-        |size, max, unit| if size > max { Err(Problem::syntax(&format!("the definition exceeds {max} {unit}"), None)) } else { Ok(()) };
+    let limit = |size, max, unit| {
+        if size > max {
+            Err(Problem::syntax(
+                &format!("the definition exceeds {max} {unit}"),
+                None,
+            ))
+        } else {
+            Ok(())
+        }
+    };
     limit(text.len(), DEFINITION_BYTES_MAX, "bytes")?;
     let definition = Definition::parse(text)?;
-    limit(definition.canonical().len(), DEFINITION_BYTES_MAX, "bytes as JSON")?;
+    limit(
+        definition.canonical().len(),
+        DEFINITION_BYTES_MAX,
+        "bytes as JSON",
+    )?;
     limit(definition.edges().count(), EDGES_MAX, "transitions")?;
-    limit(definition.meta.as_ref().map_or(0, json::depth), JSON_DEPTH_MAX, "levels of nesting")?;
+    limit(
+        definition.meta.as_ref().map_or(0, json::depth),
+        JSON_DEPTH_MAX,
+        "levels of nesting",
+    )?;
     Ok(definition)
 }
 
@@ -66,9 +93,19 @@ struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     fn report(&mut self, severity: Severity, path: &str, message: String) {
-        let problems = if severity == Severity::Error { &mut self.errors } else { &mut self.warnings };
+        let problems = if severity == Severity::Error {
+            &mut self.errors
+        } else {
+            &mut self.warnings
+        };
         if problems.len() < PROBLEMS_MAX {
-            problems.push(Problem { severity, message, path: path.to_owned(), line: None, column: None });
+            problems.push(Problem {
+                severity,
+                message,
+                path: path.to_owned(),
+                line: None,
+                column: None,
+            });
         }
     }
 
@@ -78,12 +115,18 @@ impl<'a> Checker<'a> {
 
     fn fields(&mut self, unknown: &UnknownFields, prefix: &str, severity: Severity) {
         for name in unknown.keys() {
-            self.report(severity, &format!("{prefix}{}", name.escape_debug()), "unknown field".to_owned());
+            self.report(
+                severity,
+                &format!("{prefix}{}", name.escape_debug()),
+                "unknown field".to_owned(),
+            );
         }
     }
 
     fn name(&mut self, path: &str, name: &str) -> bool {
-        check_name(name).map_err(|rule| self.error(path, format!("a name {rule}"))).is_ok()
+        check_name(name)
+            .map_err(|rule| self.error(path, format!("a name {rule}")))
+            .is_ok()
     }
 
     fn reference(&mut self, path: &str, state: &str) {
@@ -102,7 +145,11 @@ impl<'a> Checker<'a> {
         for (index, state) in definition.states.iter().enumerate() {
             let path = format!("states[{index}]");
             if self.name(&path, state) && !self.states.insert(state) {
-                self.report(Severity::Warning, &path, format!("state '{state}' is listed twice"));
+                self.report(
+                    Severity::Warning,
+                    &path,
+                    format!("state '{state}' is listed twice"),
+                );
             }
         }
         self.reference("initial", &definition.initial);
@@ -111,7 +158,10 @@ impl<'a> Checker<'a> {
             self.finals.insert(state);
         }
         match definition.retention {
-            Some(_) if self.finals.is_empty() => self.error("retention", "retention applies to final states, and there are none"),
+            Some(_) if self.finals.is_empty() => self.error(
+                "retention",
+                "retention applies to final states, and there are none",
+            ),
             Some(retention) => self.duration("retention", retention),
             None => {}
         }
@@ -120,7 +170,10 @@ impl<'a> Checker<'a> {
     fn transitions(&mut self, definition: &'a Definition, unknown_fields: Severity) {
         let mut alternatives = BTreeMap::new();
         for (index, transition) in definition.transitions.iter().enumerate() {
-            let (path, event) = (|field: &str| format!("transitions[{index}].{field}"), transition.event.as_str());
+            let (path, event) = (
+                |field: &str| format!("transitions[{index}].{field}"),
+                transition.event.as_str(),
+            );
             self.fields(&transition.unknown, &path(""), unknown_fields);
             self.reference(&path("to"), &transition.to);
             if let Some(Err(error)) = transition.guard.as_deref().map(Guard::parse) {
@@ -130,14 +183,37 @@ impl<'a> Checker<'a> {
                 continue;
             }
             for (position, from) in transition.from.iter().map(String::as_str).enumerate() {
-                let path = if transition.from.len() == 1 { path("from") } else { path(&format!("from[{position}]")) };
+                let path = if transition.from.len() == 1 {
+                    path("from")
+                } else {
+                    path(&format!("from[{position}]"))
+                };
                 self.reference(&path, from);
                 if self.finals.contains(from) {
-                    self.error(&path, format!("no transition may leave the final state '{from}'"));
+                    self.error(
+                        &path,
+                        format!("no transition may leave the final state '{from}'"),
+                    );
                 } else if self.unguarded.contains(&(from, event)) {
-                    self.error(&path, format!("never taken: an earlier transition from '{from}' on '{event}' has no guard"));
-                } else if *alternatives.entry((from, event)).and_modify(|count| *count += 1).or_insert(1) > ALTERNATIVES_MAX {
-                    self.error(&path, format!("more than {ALTERNATIVES_MAX} transitions from '{from}' on '{event}'"));
+                    self.error(
+                        &path,
+                        format!(
+                            "never taken: an earlier transition from '{from}' on '{event}' has no \
+                             guard"
+                        ),
+                    );
+                } else if *alternatives
+                    .entry((from, event))
+                    .and_modify(|count| *count += 1)
+                    .or_insert(1)
+                    > ALTERNATIVES_MAX
+                {
+                    self.error(
+                        &path,
+                        format!(
+                            "more than {ALTERNATIVES_MAX} transitions from '{from}' on '{event}'"
+                        ),
+                    );
                 } else if transition.guard.is_none() {
                     self.unguarded.insert((from, event));
                 }
@@ -148,22 +224,36 @@ impl<'a> Checker<'a> {
     fn timeouts(&mut self, definition: &'a Definition) {
         let mut seen = BTreeSet::new();
         for (index, timeout) in definition.timeouts.iter().enumerate() {
-            let (path, state, event) = (|field| format!("timeouts[{index}].{field}"), timeout.state.as_str(), timeout.event.as_str());
+            let (path, state, event) = (
+                |field| format!("timeouts[{index}].{field}"),
+                timeout.state.as_str(),
+                timeout.event.as_str(),
+            );
             self.reference(&path("state"), state);
             self.duration(&path("after"), timeout.after);
             if !seen.insert(state) {
-                self.error(&path("state"), format!("state '{state}' already has a timeout"));
+                self.error(
+                    &path("state"),
+                    format!("state '{state}' already has a timeout"),
+                );
             }
             // A timeout has no client to report a failure to.
             if !self.unguarded.contains(&(state, event)) {
-                self.error(&path("event"), format!("a timeout needs a transition from '{state}' on '{event}' without a guard"));
+                self.error(
+                    &path("event"),
+                    format!(
+                        "a timeout needs a transition from '{state}' on '{event}' without a guard"
+                    ),
+                );
             }
         }
     }
 
     fn reachability(&mut self, definition: &Definition) {
         let mut targets: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        definition.edges().for_each(|(from, transition)| targets.entry(from).or_default().push(&transition.to));
+        definition
+            .edges()
+            .for_each(|(from, transition)| targets.entry(from).or_default().push(&transition.to));
         let (mut reached, mut pending) = (BTreeSet::new(), vec![definition.initial.as_str()]);
         while let Some(state) = pending.pop() {
             if reached.insert(state) {
@@ -173,9 +263,20 @@ impl<'a> Checker<'a> {
         for (index, state) in definition.states.iter().map(String::as_str).enumerate() {
             let path = format!("states[{index}]");
             if !reached.contains(state) {
-                self.report(Severity::Warning, &path, format!("state '{state}' is unreachable"));
-            } else if !(self.finals.is_empty() || self.finals.contains(state) || targets.contains_key(state)) {
-                self.report(Severity::Warning, &path, format!("state '{state}' has no transitions but is not final"));
+                self.report(
+                    Severity::Warning,
+                    &path,
+                    format!("state '{state}' is unreachable"),
+                );
+            } else if !(self.finals.is_empty()
+                || self.finals.contains(state)
+                || targets.contains_key(state))
+            {
+                self.report(
+                    Severity::Warning,
+                    &path,
+                    format!("state '{state}' has no transitions but is not final"),
+                );
             }
         }
     }

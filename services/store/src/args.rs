@@ -19,40 +19,57 @@ impl<'a> Args<'a> {
 
     /// Reads the next argument if it is `keyword`, in any case.
     pub fn keyword(&mut self, keyword: &str) -> bool {
-        let matches = self.0.first().is_some_and(|arg| arg.eq_ignore_ascii_case(keyword.as_bytes()));
+        let matches = self
+            .0
+            .first()
+            .is_some_and(|arg| arg.eq_ignore_ascii_case(keyword.as_bytes()));
         self.0 = &self.0[usize::from(matches)..];
         matches
     }
 
     /// Reads the next argument if it is one of `keywords`.
     pub fn one_of(&mut self, keywords: &[&'static str]) -> Option<&'static str> {
-        keywords.iter().copied().find(|keyword| self.keyword(keyword))
+        keywords
+            .iter()
+            .copied()
+            .find(|keyword| self.keyword(keyword))
     }
 
     /// Reads any argument.
     pub fn bytes(&mut self, what: &str) -> Result<&'a [u8]> {
-        self.0.split_off_first().copied().ok_or_else(|| Error::syntax(format!("missing {what}")))
+        self.0
+            .split_off_first()
+            .copied()
+            .ok_or_else(|| Error::syntax(format!("missing {what}")))
     }
 
     /// Reads UTF-8 text.
     pub fn text(&mut self, what: &str) -> Result<&'a str> {
-        str::from_utf8(self.bytes(what)?).map_err(|_| Error::syntax(format!("{what} is not valid UTF-8")))
+        str::from_utf8(self.bytes(what)?)
+            .map_err(|_| Error::syntax(format!("{what} is not valid UTF-8")))
     }
 
     /// Reads a signed integer.
     pub fn integer(&mut self, what: &str) -> Result<i64> {
-        self.text(what)?.parse().map_err(|_| Error::syntax(format!("{what} is not an integer or out of range")))
+        self.text(what)?
+            .parse()
+            .map_err(|_| Error::syntax(format!("{what} is not an integer or out of range")))
     }
 
     /// Reads an integer from 0 to `i64::MAX`.
     pub fn unsigned(&mut self, what: &str) -> Result<u64> {
-        self.integer(what)?.try_into().map_err(|_| Error::syntax(format!("{what} is negative")))
+        self.integer(what)?
+            .try_into()
+            .map_err(|_| Error::syntax(format!("{what} is negative")))
     }
 
     /// Fails if an argument is left.
     pub fn finish(&self) -> Result<()> {
         match self.0.first() {
-            Some(arg) => Err(Error::syntax(format!("unexpected argument '{}'", arg[..arg.len().min(64)].escape_ascii()))),
+            Some(arg) => Err(Error::syntax(format!(
+                "unexpected argument '{}'",
+                arg[..arg.len().min(64)].escape_ascii()
+            ))),
             None => Ok(()),
         }
     }

@@ -28,6 +28,8 @@ pub(crate) fn take_number(input: &mut &[u8]) -> Option<u64> {
 }
 
 pub(crate) fn take_bytes<'a>(input: &mut &'a [u8], len_max: usize) -> Option<&'a [u8]> {
-    let len = usize::try_from(take_number(input)?).ok().filter(|len| *len <= len_max)?;
+    let len = usize::try_from(take_number(input)?)
+        .ok()
+        .filter(|len| *len <= len_max)?;
     input.split_off(..len)
 }

@@ -5,7 +5,9 @@ mod renewals;
 
 pub(crate) use renewals::Renewals;
 
-use crate::limits::{Headroom, KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{
+    Headroom, KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use crate::transaction::{Op, Transaction};
 use crate::{Access, Error, FeatureLevel, KeyRange, Result, Retention, Revision, Store};
 use std::any::Any;
@@ -38,8 +40,8 @@ pub enum Wake {
     Keys(Vec<KeyRange>),
     /// The absence of this unversioned row.
     RowDeleted(Vec<u8>),
-    /// An unversioned row in this range. Each row wakes one waiter, oldest first, which must not wait again while a row is left.
-    /// All such waiters of a store must name the same range.
+    /// An unversioned row in this range. Each row wakes one waiter, oldest first, which must not
+    /// wait again while a row is left. All such waiters of a store must name the same range.
     RowAvailable(KeyRange),
 }
 
@@ -55,7 +57,8 @@ pub struct Wait {
 
 /// A transaction on one store. It commits if the handler returns `Ok`, and rolls back otherwise.
 ///
-/// Reads are those of [`Store`] and see the transaction's own writes. Writing in a read command panics.
+/// Reads are those of [`Store`] and see the transaction's own writes. Writing in a read command
+/// panics.
 pub struct Context<'a> {
     pub(crate) transaction: Transaction<'a>,
     pub(crate) name: &'a [u8],
@@ -99,7 +102,8 @@ impl<'a> Context<'a> {
         self.level
     }
 
-    /// A number that IDs must exceed, because clients may remember lower ones from before a restore. Usually zero.
+    /// A number that IDs must exceed, because clients may remember lower ones from before a
+    /// restore. Usually zero.
     #[doc(hidden)]
     pub fn counter_floor(&self) -> u64 {
         self.counter_floor
@@ -120,26 +124,34 @@ impl<'a> Context<'a> {
         self.transaction.next_revision()
     }
 
-    /// Gives later versioned writes a new revision. All revisions of a transaction commit or roll back together.
+    /// Gives later versioned writes a new revision. All revisions of a transaction commit or roll
+    /// back together.
     pub fn end_revision(&mut self) {
         self.apply_if(self.revision() == self.next_revision(), Op::EndRevision);
     }
 
-    /// The number of keys in a range at a retained revision, if it can be had without scanning the range.
+    /// The number of keys in a range at a retained revision, if it can be had without scanning the
+    /// range.
     pub fn count_at(&self, range: &KeyRange, revision: Revision) -> Option<usize> {
         if revision == self.revision() {
             return Some(self.count(range));
         }
         // This transaction's own changes are not in the history yet.
-        if self.revision() > self.transaction.base.revision { None } else { self.count_by_changes(range, revision) }
+        if self.revision() > self.transaction.base.revision {
+            None
+        } else {
+            self.count_by_changes(range, revision)
+        }
     }
 
     /// Writes a versioned key.
     pub fn put(&mut self, key: &[u8], value: &[u8], tag: i64) -> Result<()> {
-        self.check_size(key, KEY_BYTES_MAX, value).map(|()| self.apply(Op::Put { key, value, tag }))
+        self.check_size(key, KEY_BYTES_MAX, value)
+            .map(|()| self.apply(Op::Put { key, value, tag }))
     }
 
-    /// Writes versioned keys without a tag. It is faster than [`Context::put`] for new keys in ascending order.
+    /// Writes versioned keys without a tag. It is faster than [`Context::put`] for new keys in
+    /// ascending order.
     /// The handler must pass an error on.
     #[doc(hidden)]
     pub fn put_all<'p>(&mut self, pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>) -> Result<()> {
@@ -159,7 +171,8 @@ impl<'a> Context<'a> {
 
     /// Writes an unversioned row.
     pub fn put_row(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.check_size(key, ROW_KEY_BYTES_MAX, value).map(|()| self.apply(Op::PutRow(key, value)))
+        self.check_size(key, ROW_KEY_BYTES_MAX, value)
+            .map(|()| self.apply(Op::PutRow(key, value)))
     }
 
     /// Deletes an unversioned row. Returns whether it existed.
@@ -167,9 +180,11 @@ impl<'a> Context<'a> {
         self.apply_if(self.row(key).is_some(), Op::DeleteRow(key))
     }
 
-    /// Sets or moves a deadline. The service's deadline hook runs once [`Context::now`] reaches `at_ms`.
+    /// Sets or moves a deadline. The service's deadline hook runs once [`Context::now`] reaches
+    /// `at_ms`.
     pub fn set_deadline(&mut self, id: &[u8], at_ms: u64) -> Result<()> {
-        self.check_size(id, ROW_KEY_BYTES_MAX, &[]).map(|()| self.apply(Op::SetDeadline(id, at_ms)))
+        self.check_size(id, ROW_KEY_BYTES_MAX, &[])
+            .map(|()| self.apply(Op::SetDeadline(id, at_ms)))
     }
 
     /// Cancels a deadline. Returns whether it existed.
@@ -184,7 +199,8 @@ impl<'a> Context<'a> {
         if revision == self.compacted() {
             return Err(self.compacted_error());
         }
-        self.check_revision(revision).map(|()| self.apply(Op::Compact(revision)))
+        self.check_revision(revision)
+            .map(|()| self.apply(Op::Compact(revision)))
     }
 
     /// Sets the automatic compaction policy.
@@ -203,28 +219,40 @@ impl<'a> Context<'a> {
         self.attempt.can_wait
     }
 
-    /// Blocks the client instead of sending the handler's reply, if [`Context::can_wait`]. The transaction still commits.
+    /// Blocks the client instead of sending the handler's reply, if [`Context::can_wait`]. The
+    /// transaction still commits.
     pub fn wait(&mut self, timeout_ms: u64, wake: Wake) {
-        self.wait = self.can_wait().then_some(Wait { timeout_ms, wake, quiet_max: Revision::MAX });
+        self.wait = self.can_wait().then_some(Wait {
+            timeout_ms,
+            wake,
+            quiet_max: Revision::MAX,
+        });
     }
 
     /// Like [`Context::wait`], for a handler that has not seen the changes of `revision` and later.
     #[doc(hidden)]
     pub fn wait_before(&mut self, revision: Revision, timeout_ms: u64, wake: Wake) {
-        self.wait = self.can_wait().then_some(Wait { timeout_ms, wake, quiet_max: revision - 1 });
+        self.wait = self.can_wait().then_some(Wait {
+            timeout_ms,
+            wake,
+            quiet_max: revision - 1,
+        });
     }
 
-    /// Reruns the commands that wait for [`Wake::AnyChange`], after a change to the [`Context::cache`] alone.
+    /// Reruns the commands that wait for [`Wake::AnyChange`], after a change to the
+    /// [`Context::cache`] alone.
     pub fn wake_waiters(&mut self) {
         self.wakes_waiters = true;
     }
 
-    /// Lets the reply leave before the WAL is durable. The handler must know that it acknowledges and reveals nothing that may be lost.
+    /// Lets the reply leave before the WAL is durable. The handler must know that it acknowledges
+    /// and reveals nothing that may be lost.
     pub fn skip_wal_wait(&mut self) {
         self.wal_wait = self.wal_wait.max(WalWait::Skipped);
     }
 
-    /// Makes the reply wait until the transaction is durable, at every durability level that has a WAL. The handler must write.
+    /// Makes the reply wait until the transaction is durable, at every durability level that has a
+    /// WAL. The handler must write.
     #[doc(hidden)]
     pub fn require_wal_wait(&mut self) {
         self.wal_wait = WalWait::Required;
@@ -241,26 +269,41 @@ impl<'a> Context<'a> {
         self.attempt.authorizer.is_some()
     }
 
-    /// Checks the caller's ACL for a key that the arguments do not name. The command must declare [`crate::Command::checks_keys`].
+    /// Checks the caller's ACL for a key that the arguments do not name. The command must declare
+    /// [`crate::Command::checks_keys`].
     pub fn authorize(&self, key: &[u8], access: Access) -> Result<()> {
-        let is_allowed = self.attempt.authorizer.as_ref().is_none_or(|allows| allows(key, access));
-        if is_allowed { Ok(()) } else { Err(Error::new("NOPERM", "No permissions to access a key")) }
+        let is_allowed = self
+            .attempt
+            .authorizer
+            .as_ref()
+            .is_none_or(|allows| allows(key, access));
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(Error::new("NOPERM", "No permissions to access a key"))
+        }
     }
 
-    /// Data derived from the store. It is reset by a rollback of writes, by replay, and by asking for another type.
+    /// Data derived from the store. It is reset by a rollback of writes, by replay, and by asking
+    /// for another type.
     /// The service must bound its size.
     pub fn cache<T: Any + Default + Send>(&mut self) -> &mut T {
         self.cache.take_if(|cache| !cache.is::<T>());
-        self.cache.get_or_insert_with(|| Box::new(T::default())).downcast_mut().expect("the type was checked")
+        self.cache
+            .get_or_insert_with(|| Box::new(T::default()))
+            .downcast_mut()
+            .expect("the type was checked")
     }
 
-    /// The most that the memory limits allow [`Context::cache`] to hold. It differs between nodes, so no logged result may depend on it.
+    /// The most that the memory limits allow [`Context::cache`] to hold. It differs between nodes,
+    /// so no logged result may depend on it.
     #[doc(hidden)]
     pub fn cache_bytes_max(&self) -> usize {
         self.cache_bytes_max
     }
 
-    /// What is left of the budgets of a service that [serves snapshots](crate::Service::serves_snapshots).
+    /// What is left of the budgets of a service that [serves
+    /// snapshots](crate::Service::serves_snapshots).
     #[doc(hidden)]
     pub fn headroom(&self) -> Headroom {
         self.headroom
@@ -268,10 +311,15 @@ impl<'a> Context<'a> {
 
     fn check_size(&self, key: &[u8], key_bytes_max: usize, value: &[u8]) -> Result<()> {
         let total = self.ops.len() + key.len() + value.len();
-        let sizes =
-            [("key", key.len(), key_bytes_max), ("value", value.len(), VALUE_BYTES_MAX), ("transaction", total, TRANSACTION_BYTES_MAX)];
+        let sizes = [
+            ("key", key.len(), key_bytes_max),
+            ("value", value.len(), VALUE_BYTES_MAX),
+            ("transaction", total, TRANSACTION_BYTES_MAX),
+        ];
         match sizes.into_iter().find(|(_, size, limit)| size > limit) {
-            Some((what, _, limit)) => Err(Error::too_large(format!("the {what} exceeds {limit} bytes"))),
+            Some((what, _, limit)) => Err(Error::too_large(format!(
+                "the {what} exceeds {limit} bytes"
+            ))),
             None => Ok(()),
         }
     }

@@ -16,7 +16,10 @@ pub struct Error {
 impl Error {
     /// An error with this code.
     pub fn new(code: &'static str, message: impl Into<String>) -> Error {
-        Error { code, message: message.into() }
+        Error {
+            code,
+            message: message.into(),
+        }
     }
 
     /// An invalid request.

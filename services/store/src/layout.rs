@@ -1,7 +1,7 @@
 //! How a service that spreads a namespace over several stores chooses the store of a request.
 //!
-//! A namespace starts in the service's *root* store, whose slot is the same in all namespaces. While that is empty, the namespace can
-//! get a fixed number of stores of its own.
+//! A namespace starts in the service's *root* store, whose slot is the same in all namespaces.
+//! While that is empty, the namespace can get a fixed number of stores of its own.
 
 use crate::Result;
 
@@ -33,13 +33,16 @@ pub enum Target {
     Coordinator,
 }
 
-/// The name of a namespace's own store, after that of the service. Its hash tag selects a partition. This is part of the disk format.
+/// The name of a namespace's own store, after that of the service. Its hash tag selects a
+/// partition. This is part of the disk format.
 pub fn store_name(index: u8, count: u8, tag: u16) -> String {
     format!("{index}/{count}/{{{tag}}}")
 }
 
 /// The index and count in a [`store_name`]. The root store is the only one of its namespace.
 pub fn position(name: &[u8]) -> (u8, u8) {
-    let mut numbers = name.split(|byte| *byte == b'/').map_while(|part| str::from_utf8(part).ok()?.parse().ok());
+    let mut numbers = name
+        .split(|byte| *byte == b'/')
+        .map_while(|part| str::from_utf8(part).ok()?.parse().ok());
     numbers.next().zip(numbers.next()).unwrap_or((0, 1))
 }

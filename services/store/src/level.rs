@@ -1,4 +1,5 @@
-//! The feature level: the newest format that a server may log and send. See `docs/internals/upgrades.md`.
+//! The feature level: the newest format that a server may log and send. See
+//! `docs/internals/upgrades.md`.
 
 use crate::{Error, Result};
 use std::fmt;
@@ -30,7 +31,12 @@ impl FeatureLevel {
             return Ok(());
         }
         let hint = "upgrade every node, then run `corewheel cluster finalize-upgrade`";
-        Err(Error::new("UPGRADE", format!("{feature} needs feature level {needed}, but the cluster is at level {self}; {hint}")))
+        Err(Error::new(
+            "UPGRADE",
+            format!(
+                "{feature} needs feature level {needed}, but the cluster is at level {self}; {hint}"
+            ),
+        ))
     }
 }
 

@@ -1,7 +1,9 @@
-//! The versioned store, an ordered multi-version map, and the interface for the services built on it.
+//! The versioned store, an ordered multi-version map, and the interface for the services built on
+//! it.
 //!
-//! A [`Service`] declares [`Command`]s. Each call runs as one transaction ([`Context`]) on one store. [`Stores`] holds a shard's
-//! stores and reports each transaction's effects for the WAL, so replay and followers never run service code.
+//! A [`Service`] declares [`Command`]s. Each call runs as one transaction ([`Context`]) on one
+//! store. [`Stores`] holds a shard's stores and reports each transaction's effects for the WAL, so
+//! replay and followers never run service code.
 //! The crate does no I/O and reads no clock. See `docs/internals/versioned-store.md`.
 
 mod args;
@@ -37,7 +39,10 @@ pub use error::{Corrupt, Error, Result};
 pub use level::{FeatureLevel, SharedLevel};
 pub use mvcc::{Change, ChangeKind, Entry, Retention, Revision, Stats, Store};
 pub use range::KeyRange;
-pub use service::{Access, Accesses, Command, DeadlineHook, Handler, KeyFinder, Scope, Service, first_key_read, first_key_written};
+pub use service::{
+    Access, Accesses, Command, DeadlineHook, Handler, KeyFinder, Scope, Service, first_key_read,
+    first_key_written,
+};
 pub use snapshot::Snapshot;
 #[doc(hidden)]
 pub use stores::editor::{CHANGE_INDEX_PREFIX, Editor};

@@ -1,4 +1,5 @@
-//! Size limits, which bound the time for which one operation occupies a core, and the terms of the memory limits.
+//! Size limits, which bound the time for which one operation occupies a core, and the terms of the
+//! memory limits.
 
 #[doc(hidden)]
 pub use crate::stores::memory::{Allowance, StoreUsage};
@@ -19,7 +20,8 @@ pub const SCAN_KEYS_MAX: usize = 10_000;
 pub const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The longest name of a named store.
 pub const NAME_BYTES_MAX: usize = 256;
-/// The most stores that commands may create for one namespace on one shard. An eighth more is reserved for other namespaces.
+/// The most stores that commands may create for one namespace on one shard. An eighth more is
+/// reserved for other namespaces.
 pub const STORES_MAX: usize = 10_000;
 
 /// What a request needs of a server or namespace that has reached its memory limit.

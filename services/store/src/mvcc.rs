@@ -21,7 +21,8 @@ const CHANGE_OVERHEAD_BYTES: usize = 25;
 /// The most changes that one compaction for lack of memory examines.
 const TRIM_CHANGES_MAX: usize = 256;
 
-/// A store's tables. Numbers in keys are big-endian. The discriminants are part of the snapshot format.
+/// A store's tables. Numbers in keys are big-endian. The discriminants are part of the snapshot
+/// format.
 #[derive(Clone, Copy)]
 pub(crate) enum Table {
     /// Key to its current version.
@@ -41,11 +42,19 @@ pub(crate) enum Table {
 }
 
 impl Table {
-    pub(crate) const ALL: [Table; 7] =
-        [Table::Current, Table::History, Table::Changes, Table::Rows, Table::Deadlines, Table::Schedule, Table::Gaps];
+    pub(crate) const ALL: [Table; 7] = [
+        Table::Current,
+        Table::History,
+        Table::Changes,
+        Table::Rows,
+        Table::Deadlines,
+        Table::Schedule,
+        Table::Gaps,
+    ];
 }
 
-/// How much history automatic compaction keeps. History beyond either limit is discarded; zero disables a limit.
+/// How much history automatic compaction keeps. History beyond either limit is discarded; zero
+/// disables a limit.
 /// Unless both are zero, history is also discarded when memory is short.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
@@ -75,14 +84,29 @@ pub struct Entry<'a> {
 impl<'a> Entry<'a> {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(40 + self.value.len());
-        put_numbers(&mut out, [self.create_revision, self.mod_revision, self.version, self.tag as u64]);
+        put_numbers(
+            &mut out,
+            [
+                self.create_revision,
+                self.mod_revision,
+                self.version,
+                self.tag as u64,
+            ],
+        );
         out.extend_from_slice(self.value);
         out
     }
 
     pub(crate) fn decode((key, mut value): Row<'a>) -> Option<Entry<'a>> {
         let mut number = || take_number(&mut value);
-        Some(Entry { key, create_revision: number()?, mod_revision: number()?, version: number()?, tag: number()? as i64, value })
+        Some(Entry {
+            key,
+            create_revision: number()?,
+            mod_revision: number()?,
+            version: number()?,
+            tag: number()? as i64,
+            value,
+        })
     }
 
     fn of(row: Row<'a>) -> Entry<'a> {
@@ -103,7 +127,8 @@ pub enum ChangeKind {
 
 impl ChangeKind {
     /// In the order of their stored numbers.
-    pub(crate) const ALL: [ChangeKind; 3] = [ChangeKind::Create, ChangeKind::Update, ChangeKind::Delete];
+    pub(crate) const ALL: [ChangeKind; 3] =
+        [ChangeKind::Create, ChangeKind::Update, ChangeKind::Delete];
 }
 
 /// A change to one key. [`Store::get_at`] gives the versions before and after it.
@@ -174,7 +199,14 @@ pub(crate) struct Header {
 
 impl Header {
     pub(crate) fn to_numbers(self) -> [u64; 6] {
-        [self.revision, self.compacted, self.purged, self.time_ms, self.retention.revisions, self.retention.age_ms]
+        [
+            self.revision,
+            self.compacted,
+            self.purged,
+            self.time_ms,
+            self.retention.revisions,
+            self.retention.age_ms,
+        ]
     }
 }
 
@@ -183,13 +215,21 @@ impl Header {
 pub struct Store {
     pub(crate) header: Header,
     pub(crate) tables: [Tree; Table::ALL.len()],
-    /// The revision after which replay first found a transaction missing, until the store is raised. Not persisted.
+    /// The revision after which replay first found a transaction missing, until the store is
+    /// raised. Not persisted.
     pub(crate) skipped_after: Option<Revision>,
 }
 
 impl Default for Store {
     fn default() -> Store {
-        Store { header: Header { revision: 1, ..Header::default() }, tables: Default::default(), skipped_after: None }
+        Store {
+            header: Header {
+                revision: 1,
+                ..Header::default()
+            },
+            tables: Default::default(),
+            skipped_after: None,
+        }
     }
 }
 
@@ -215,15 +255,27 @@ impl Store {
 
     /// The store's size. O(1).
     pub fn stats(&self) -> Stats {
-        let [keys, changes, rows, deadlines] =
-            [Table::Current, Table::Changes, Table::Rows, Table::Deadlines].map(|of| self.table(of).len());
-        Stats { keys, changes, rows, deadlines, bytes: STORE_OVERHEAD_BYTES + self.tables.iter().map(Tree::bytes).sum::<usize>() }
+        let [keys, changes, rows, deadlines] = [
+            Table::Current,
+            Table::Changes,
+            Table::Rows,
+            Table::Deadlines,
+        ]
+        .map(|of| self.table(of).len());
+        Stats {
+            keys,
+            changes,
+            rows,
+            deadlines,
+            bytes: STORE_OVERHEAD_BYTES + self.tables.iter().map(Tree::bytes).sum::<usize>(),
+        }
     }
 
     /// A digest of all contents, independent of their layout in memory. O(1).
     pub fn digest(&self) -> u64 {
         let [others @ .., gaps] = self.tables.each_ref().map(Tree::digest);
-        // An empty table's digest is zero, so a store without gaps has the digest that older releases compute.
+        // An empty table's digest is zero, so a store without gaps has the digest that older
+        // releases compute.
         hash_numbers([hash_numbers(self.header.to_numbers()), hash_numbers(others)]) ^ gaps
     }
 
@@ -245,13 +297,22 @@ impl Store {
     /// The current key at a position within a range. O(log n).
     #[doc(hidden)]
     pub fn nth(&self, range: &KeyRange, position: usize) -> Option<Entry<'_>> {
-        self.table(Table::Current).range(range).nth(position).map(Entry::of)
+        self.table(Table::Current)
+            .range(range)
+            .nth(position)
+            .map(Entry::of)
     }
 
     /// Fails with `COMPACTED` or `FUTUREREV` unless `revision` can be read.
     pub fn check_revision(&self, revision: Revision) -> Result<()> {
         if revision > self.revision() {
-            return Err(Error::new("FUTUREREV", format!("revision {revision} is newer than the current revision {}", self.revision())));
+            return Err(Error::new(
+                "FUTUREREV",
+                format!(
+                    "revision {revision} is newer than the current revision {}",
+                    self.revision()
+                ),
+            ));
         }
         if revision < self.compacted() {
             return Err(self.compacted_error());
@@ -260,61 +321,125 @@ impl Store {
     }
 
     pub(crate) fn compacted_error(&self) -> Error {
-        Error::new("COMPACTED", format!("{} is the oldest retained revision", self.compacted()))
+        Error::new(
+            "COMPACTED",
+            format!("{} is the oldest retained revision", self.compacted()),
+        )
     }
 
     /// The version of a key at a retained revision.
     pub fn get_at<'a>(&'a self, key: &'a [u8], revision: Revision) -> Result<Option<Entry<'a>>> {
         self.check_revision(revision)?;
         let current = self.get(key).filter(|entry| entry.mod_revision <= revision);
-        Ok(if current.is_some() || revision == self.revision() { current } else { self.old_version(key, revision) })
+        Ok(if current.is_some() || revision == self.revision() {
+            current
+        } else {
+            self.old_version(key, revision)
+        })
     }
 
     /// The version at `revision`, if it has since been replaced or deleted.
-    pub(crate) fn old_version<'a>(&'a self, key: &'a [u8], revision: Revision) -> Option<Entry<'a>> {
-        self.replaced_after(key, revision).next().filter(|entry| entry.mod_revision <= revision)
+    pub(crate) fn old_version<'a>(
+        &'a self,
+        key: &'a [u8],
+        revision: Revision,
+    ) -> Option<Entry<'a>> {
+        self.replaced_after(key, revision)
+            .next()
+            .filter(|entry| entry.mod_revision <= revision)
     }
 
-    fn replaced_after<'a>(&'a self, key: &'a [u8], revision: Revision) -> impl Iterator<Item = Entry<'a>> {
+    fn replaced_after<'a>(
+        &'a self,
+        key: &'a [u8],
+        revision: Revision,
+    ) -> impl Iterator<Item = Entry<'a>> {
         let start = history_key(key, revision.saturating_add(1));
         let rows = self.table(Table::History).iter_from(&start);
-        rows.take_while(move |(found, _)| found.starts_with(&start[..start.len() - 8])).map(move |(_, value)| Entry::of((key, value)))
+        rows.take_while(move |(found, _)| found.starts_with(&start[..start.len() - 8]))
+            .map(move |(_, value)| Entry::of((key, value)))
     }
 
     /// The retained versions of a key that were written at or after revision `from`, oldest first.
-    pub fn versions<'a>(&'a self, key: &'a [u8], from: Revision) -> impl Iterator<Item = Entry<'a>> {
-        self.replaced_after(key, from.max(self.compacted())).chain(self.get(key)).filter(move |entry| entry.mod_revision >= from)
+    pub fn versions<'a>(
+        &'a self,
+        key: &'a [u8],
+        from: Revision,
+    ) -> impl Iterator<Item = Entry<'a>> {
+        self.replaced_after(key, from.max(self.compacted()))
+            .chain(self.get(key))
+            .filter(move |entry| entry.mod_revision >= from)
     }
 
-    /// Visits a range at a retained revision in key order, until `visit` returns `false`. Keys that exist only at other revisions
-    /// are visited with `None`, so that the caller can bound the work.
-    pub fn scan_at(&self, range: &KeyRange, revision: Revision, mut visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool) -> Result<()> {
+    /// Visits a range at a retained revision in key order, until `visit` returns `false`. Keys that
+    /// exist only at other revisions are visited with `None`, so that the caller can bound the
+    /// work.
+    pub fn scan_at(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+        mut visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool,
+    ) -> Result<()> {
         self.check_revision(revision)?;
         if let Some(key) = range.as_key() {
             visit(key, self.get_at(key, revision)?);
             return Ok(());
         }
         let seek_history = |key: &[u8], from| {
-            let (found, _) = self.table(Table::History).iter_from(&history_key(key, from)).next()?;
+            let (found, _) = self
+                .table(Table::History)
+                .iter_from(&history_key(key, from))
+                .next()?;
             Some(unescape(found)).filter(|key| range.contains(key))
         };
-        let next_old = |after: Option<&[u8]>| after.map_or_else(|| seek_history(&range.start, 0), |key| seek_history(key, Revision::MAX));
-        self.merge_history(self.range(range), next_old, Ordering::Greater, revision, visit);
+        let next_old = |after: Option<&[u8]>| {
+            after.map_or_else(
+                || seek_history(&range.start, 0),
+                |key| seek_history(key, Revision::MAX),
+            )
+        };
+        self.merge_history(
+            self.range(range),
+            next_old,
+            Ordering::Greater,
+            revision,
+            visit,
+        );
         Ok(())
     }
 
     /// Like [`Store::scan_at`], in descending order.
-    pub fn scan_back_at(&self, range: &KeyRange, revision: Revision, visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool) -> Result<()> {
+    pub fn scan_back_at(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+        visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool,
+    ) -> Result<()> {
         self.check_revision(revision)?;
         let next_old = |before: Option<&[u8]>| {
-            let below = KeyRange { start: Vec::new(), end: before.or(range.end.as_deref()).map(|key| history_key(key, 0)) };
-            Some(unescape(self.table(Table::History).range(&below).next_back()?.0)).filter(|key| range.contains(key))
+            let below = KeyRange {
+                start: Vec::new(),
+                end: before
+                    .or(range.end.as_deref())
+                    .map(|key| history_key(key, 0)),
+            };
+            Some(unescape(
+                self.table(Table::History).range(&below).next_back()?.0,
+            ))
+            .filter(|key| range.contains(key))
         };
-        self.merge_history(self.range(range).rev(), next_old, Ordering::Less, revision, visit);
+        self.merge_history(
+            self.range(range).rev(),
+            next_old,
+            Ordering::Less,
+            revision,
+            visit,
+        );
         Ok(())
     }
 
-    /// Merges current keys with those in the history, which `next_old` steps through. `later` is the direction of both.
+    /// Merges current keys with those in the history, which `next_old` steps through. `later` is
+    /// the direction of both.
     fn merge_history<'a>(
         &self,
         current: impl Iterator<Item = Entry<'a>>,
@@ -324,13 +449,30 @@ impl Store {
         mut visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool,
     ) {
         let mut current = current.peekable();
-        let mut old_key = if revision < self.revision() { next_old(None) } else { None };
+        let mut old_key = if revision < self.revision() {
+            next_old(None)
+        } else {
+            None
+        };
         loop {
-            let entry = current.next_if(|entry| old_key.as_deref().is_none_or(|old| entry.key.cmp(old) != later));
-            let Some(key) = entry.map(|entry| entry.key).or(old_key.as_deref()) else { return };
+            let entry = current.next_if(|entry| {
+                old_key
+                    .as_deref()
+                    .is_none_or(|old| entry.key.cmp(old) != later)
+            });
+            let Some(key) = entry.map(|entry| entry.key).or(old_key.as_deref()) else {
+                return;
+            };
             let has_history = old_key.as_deref() == Some(key);
             let entry = entry.filter(|entry| entry.mod_revision <= revision);
-            if !visit(key, if entry.is_none() && has_history { self.old_version(key, revision) } else { entry }) {
+            if !visit(
+                key,
+                if entry.is_none() && has_history {
+                    self.old_version(key, revision)
+                } else {
+                    entry
+                },
+            ) {
                 return;
             }
             if has_history {
@@ -339,24 +481,37 @@ impl Store {
         }
     }
 
-    /// Counts a range at a retained revision by undoing the later changes. `None` if a scan is cheaper or there are too many.
+    /// Counts a range at a retained revision by undoing the later changes. `None` if a scan is
+    /// cheaper or there are too many.
     pub(crate) fn count_by_changes(&self, range: &KeyRange, revision: Revision) -> Option<usize> {
-        let (count, changes) = (self.count(range), self.changes(revision.saturating_add(1)).ok()?);
+        let (count, changes) = (
+            self.count(range),
+            self.changes(revision.saturating_add(1)).ok()?,
+        );
         (changes.len() <= SCAN_KEYS_MAX.min(count)).then(|| {
-            changes.rev().filter(|change| range.contains(change.key)).fold(count, |count, change| match change.kind {
-                ChangeKind::Create => count.saturating_sub(1),
-                ChangeKind::Update => count,
-                ChangeKind::Delete => count + 1,
-            })
+            changes
+                .rev()
+                .filter(|change| range.contains(change.key))
+                .fold(count, |count, change| match change.kind {
+                    ChangeKind::Create => count.saturating_sub(1),
+                    ChangeKind::Update => count,
+                    ChangeKind::Delete => count + 1,
+                })
         })
     }
 
     /// The changes of finished transactions from revision `from` on, in order.
-    pub fn changes(&self, from: Revision) -> Result<impl DoubleEndedIterator<Item = Change<'_>> + ExactSizeIterator> {
+    pub fn changes(
+        &self,
+        from: Revision,
+    ) -> Result<impl DoubleEndedIterator<Item = Change<'_>> + ExactSizeIterator> {
         if from < self.compacted() {
             return Err(self.compacted_error());
         }
-        Ok(self.table(Table::Changes).iter_from(&from.to_be_bytes()).map(Change::of))
+        Ok(self
+            .table(Table::Changes)
+            .iter_from(&from.to_be_bytes())
+            .map(Change::of))
     }
 
     /// The newest revision made at or before a Unix time. It may have been compacted.
@@ -366,7 +521,11 @@ impl Store {
         let (mut low, mut high) = (0, changes.len());
         while low < high {
             let middle = low.midpoint(high);
-            if change(middle).is_some_and(|change| change.time_ms <= time_ms) { low = middle + 1 } else { high = middle }
+            if change(middle).is_some_and(|change| change.time_ms <= time_ms) {
+                low = middle + 1
+            } else {
+                high = middle
+            }
         }
         change(low).map_or(self.revision(), |later| later.revision - 1)
     }
@@ -383,37 +542,62 @@ impl Store {
 
     /// The Unix time in milliseconds at which a deadline fires.
     pub fn deadline(&self, id: &[u8]) -> Option<u64> {
-        Some(u64::from_be_bytes(*self.table(Table::Deadlines).get(id)?.1.first_chunk()?))
+        Some(u64::from_be_bytes(
+            *self.table(Table::Deadlines).get(id)?.1.first_chunk()?,
+        ))
     }
 
     /// The time and ID of the earliest deadline at or after a key of [`Table::Schedule`].
     pub(crate) fn first_deadline_from(&self, position: &[u8]) -> Option<(u64, &[u8])> {
-        let (time, id) = self.table(Table::Schedule).iter_from(position).next()?.0.split_first_chunk()?;
+        let (time, id) = self
+            .table(Table::Schedule)
+            .iter_from(position)
+            .next()?
+            .0
+            .split_first_chunk()?;
         Some((u64::from_be_bytes(*time), id))
     }
 
     /// Whether compacted history still occupies memory.
     pub(crate) fn has_garbage(&self) -> bool {
-        let revision = |rank| self.table(Table::Changes).iter().nth(rank).map_or(Revision::MAX, |row| Change::of(row).revision);
+        let revision = |rank| {
+            self.table(Table::Changes)
+                .iter()
+                .nth(rank)
+                .map_or(Revision::MAX, |row| Change::of(row).revision)
+        };
         revision(0) < self.compacted() || revision(self.header.purged as usize) <= self.compacted()
     }
 
     /// The memory of the history, or zero if the retention policy keeps all of it.
     pub(crate) fn compactable_bytes(&self) -> usize {
-        if self.retention() == Retention::default() { 0 } else { self.history_bytes() }
+        if self.retention() == Retention::default() {
+            0
+        } else {
+            self.history_bytes()
+        }
     }
 
     pub(crate) fn history_bytes(&self) -> usize {
         self.table(Table::History).bytes() + self.table(Table::Changes).bytes()
     }
 
-    /// The revision to compact to in order to free about `bytes`, or less if that takes many changes.
+    /// The revision to compact to in order to free about `bytes`, or less if that takes many
+    /// changes.
     pub(crate) fn revision_that_frees(&self, bytes: usize) -> Revision {
         let mut freed = 0;
-        let changes = self.table(Table::Changes).iter().skip(self.header.purged as usize).map(Change::of);
+        let changes = self
+            .table(Table::Changes)
+            .iter()
+            .skip(self.header.purged as usize)
+            .map(Change::of);
         for (index, change) in changes.enumerate() {
-            let replaced = self.table(Table::History).get(&history_key(change.key, change.revision));
-            freed += CHANGE_OVERHEAD_BYTES + change.key.len() + replaced.map_or(0, |(key, value)| key.len() + value.len());
+            let replaced = self
+                .table(Table::History)
+                .get(&history_key(change.key, change.revision));
+            freed += CHANGE_OVERHEAD_BYTES
+                + change.key.len()
+                + replaced.map_or(0, |(key, value)| key.len() + value.len());
             if freed >= bytes || index == TRIM_CHANGES_MAX {
                 return change.revision;
             }
@@ -421,30 +605,48 @@ impl Store {
         self.revision()
     }
 
-    /// When compaction next has work. History may exceed its retention by a sixteenth, so that the work is batched.
+    /// When compaction next has work. History may exceed its retention by a sixteenth, so that the
+    /// work is batched.
     pub(crate) fn compaction_due(&self) -> Option<u64> {
         let Retention { revisions, age_ms } = self.retention();
         let with_slack = |limit: u64| limit.saturating_add(limit / 16);
-        if self.has_garbage() || (revisions > 0 && self.revision_before(with_slack(revisions)) > self.compacted()) {
+        if self.has_garbage()
+            || (revisions > 0 && self.revision_before(with_slack(revisions)) > self.compacted())
+        {
             return Some(0);
         }
         if age_ms == 0 {
             return None;
         }
-        Some(self.changes(self.compacted() + 1).ok()?.next()?.time_ms.saturating_add(with_slack(age_ms)))
+        Some(
+            self.changes(self.compacted() + 1)
+                .ok()?
+                .next()?
+                .time_ms
+                .saturating_add(with_slack(age_ms)),
+        )
     }
 
     /// The oldest revision that the retention policy keeps.
     pub(crate) fn oldest_to_keep(&self, now: u64) -> Revision {
         let Retention { revisions, age_ms } = self.retention();
-        let by_count = if revisions > 0 { self.revision_before(revisions) } else { 0 };
-        by_count.max(if age_ms > 0 { self.revision_at(now.saturating_sub(age_ms)) } else { 0 })
+        let by_count = if revisions > 0 {
+            self.revision_before(revisions)
+        } else {
+            0
+        };
+        by_count.max(if age_ms > 0 {
+            self.revision_at(now.saturating_sub(age_ms))
+        } else {
+            0
+        })
     }
 }
 
 /// A key of [`Table::Changes`].
 pub(crate) fn change_position(revision: Revision, sequence: u32) -> [u8; 12] {
-    let [_, _, _, _, position @ ..] = (u128::from(revision) << 32 | u128::from(sequence)).to_be_bytes();
+    let [_, _, _, _, position @ ..] =
+        (u128::from(revision) << 32 | u128::from(sequence)).to_be_bytes();
     position
 }
 
@@ -463,5 +665,10 @@ pub(crate) fn history_key(key: &[u8], replaced_at: Revision) -> Vec<u8> {
 
 fn unescape(history_key: &[u8]) -> Vec<u8> {
     let mut bytes = history_key.iter().copied();
-    std::iter::from_fn(|| bytes.next().filter(|byte| *byte != 0 || bytes.next() == Some(1))).collect()
+    std::iter::from_fn(|| {
+        bytes
+            .next()
+            .filter(|byte| *byte != 0 || bytes.next() == Some(1))
+    })
+    .collect()
 }

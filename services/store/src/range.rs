@@ -11,22 +11,37 @@ pub struct KeyRange {
 
 impl KeyRange {
     /// Every key.
-    pub const ALL: KeyRange = KeyRange { start: Vec::new(), end: None };
+    pub const ALL: KeyRange = KeyRange {
+        start: Vec::new(),
+        end: None,
+    };
 
     /// One key.
     pub fn key(key: &[u8]) -> KeyRange {
-        KeyRange { start: key.to_vec(), end: Some([key, &[0]].concat()) }
+        KeyRange {
+            start: key.to_vec(),
+            end: Some([key, &[0]].concat()),
+        }
     }
 
     /// The keys that begin with `prefix`.
     pub fn prefix(prefix: &[u8]) -> KeyRange {
-        let end = prefix.iter().rposition(|byte| *byte != 0xff).map(|last| [&prefix[..last], &[prefix[last] + 1]].concat());
-        KeyRange { start: prefix.to_vec(), end }
+        let end = prefix
+            .iter()
+            .rposition(|byte| *byte != 0xff)
+            .map(|last| [&prefix[..last], &[prefix[last] + 1]].concat());
+        KeyRange {
+            start: prefix.to_vec(),
+            end,
+        }
     }
 
     /// The part of the range above `key`, for paging.
     pub fn after(self, key: &[u8]) -> KeyRange {
-        KeyRange { start: self.start.max([key, &[0]].concat()), end: self.end }
+        KeyRange {
+            start: self.start.max([key, &[0]].concat()),
+            end: self.end,
+        }
     }
 
     /// Whether `key` is in the range.
@@ -49,7 +64,10 @@ impl KeyRange {
 
     /// The key, if the range holds exactly one.
     pub fn as_key(&self) -> Option<&[u8]> {
-        self.end.as_deref()?.strip_suffix(&[0]).filter(|key| *key == self.start)
+        self.end
+            .as_deref()?
+            .strip_suffix(&[0])
+            .filter(|key| *key == self.start)
     }
 
     /// Whether a key in the range can begin with `prefix`.
@@ -65,12 +83,18 @@ impl KeyRange {
             Some(end) => {
                 let shared = start.iter().zip(end).take_while(|(a, b)| a == b).count();
                 // `app/x..app0` lies within `app/`, because the end is excluded.
-                if end.len() != shared + 1 || start.get(shared).and_then(|byte| byte.checked_add(1)) != Some(end[shared]) {
+                if end.len() != shared + 1
+                    || start.get(shared).and_then(|byte| byte.checked_add(1)) != Some(end[shared])
+                {
                     return &start[..shared];
                 }
                 shared + 1
             }
         };
-        &start[..len + start[len..].iter().take_while(|byte| **byte == 0xff).count()]
+        &start[..len
+            + start[len..]
+                .iter()
+                .take_while(|byte| **byte == 0xff)
+                .count()]
     }
 }

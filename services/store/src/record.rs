@@ -1,4 +1,5 @@
-//! Typed values as rkyv records. The layout is unaligned, so a record is read in place from the store's memory.
+//! Typed values as rkyv records. The layout is unaligned, so a record is read in place from the
+//! store's memory.
 
 use crate::{Error, Result};
 use rkyv::api::high::{HighSerializer, HighValidator, to_bytes_in};
@@ -11,7 +12,9 @@ use rkyv::{Archive, Serialize};
 ///
 /// # Panics
 /// If the record exceeds 2 GiB.
-pub fn encode(record: &impl for<'a> Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, Failure>>) -> Vec<u8> {
+pub fn encode(
+    record: &impl for<'a> Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, Failure>>,
+) -> Vec<u8> {
     to_bytes_in(record, Vec::new()).expect("records fit 32-bit offsets")
 }
 
@@ -20,5 +23,6 @@ pub fn read<T: Archive>(bytes: &[u8]) -> Result<&T::Archived>
 where
     T::Archived: for<'a> CheckBytes<HighValidator<'a, Failure>>,
 {
-    rkyv::access::<T::Archived, Failure>(bytes).map_err(|_| Error::new("CORRUPT", "a stored record is malformed"))
+    rkyv::access::<T::Archived, Failure>(bytes)
+        .map_err(|_| Error::new("CORRUPT", "a stored record is malformed"))
 }

@@ -12,7 +12,8 @@ pub type Handler = fn(&mut Context<'_>, &mut Args<'_>) -> Result<Value>;
 pub type DeadlineHook = fn(&mut Context<'_>, &[u8]) -> Result<()>;
 /// The keys that a request may access.
 pub type Accesses = Vec<(KeyRange, Access)>;
-/// Lists a request's keys for ACL checks and the access log. If it fails, the handler must fail too.
+/// Lists a request's keys for ACL checks and the access log. If it fails, the handler must fail
+/// too.
 pub type KeyFinder = fn(&mut Args<'_>, &mut Accesses) -> Result<()>;
 /// The newest revision to which a store may be compacted for lack of memory.
 pub(crate) type TrimLimit = fn(&Store) -> Revision;
@@ -39,7 +40,8 @@ pub enum Scope {
     Namespace,
     /// The store that the first argument names. The handler still receives that argument.
     Named,
-    /// Each of the service's stores in the namespace. The reply is an array of the non-null results. For reads only.
+    /// Each of the service's stores in the namespace. The reply is an array of the non-null
+    /// results. For reads only.
     Each,
 }
 
@@ -66,7 +68,10 @@ pub struct Service {
 impl Service {
     /// A service without hooks that keeps all history.
     pub const fn new(name: &'static str, commands: &'static [Command]) -> Service {
-        let retention = Retention { revisions: 0, age_ms: 0 };
+        let retention = Retention {
+            revisions: 0,
+            age_ms: 0,
+        };
         Service {
             name,
             commands,
@@ -86,48 +91,75 @@ impl Service {
         Service { retention, ..self }
     }
 
-    /// Sets the hook that the leader runs for a due deadline, in the transaction that removes it. A failure is retried after a second.
+    /// Sets the hook that the leader runs for a due deadline, in the transaction that removes it. A
+    /// failure is retried after a second.
     pub const fn on_deadline(self, on_deadline: DeadlineHook) -> Service {
-        Service { on_deadline, ..self }
+        Service {
+            on_deadline,
+            ..self
+        }
     }
 
-    /// Declares which deadlines add data. Those wait while memory is exhausted; all others always fire. The function must not write.
+    /// Declares which deadlines add data. Those wait while memory is exhausted; all others always
+    /// fire. The function must not write.
     #[doc(hidden)]
-    pub const fn deadline_allocates(self, deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>) -> Service {
-        Service { deadline_allocates, ..self }
+    pub const fn deadline_allocates(
+        self,
+        deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>,
+    ) -> Service {
+        Service {
+            deadline_allocates,
+            ..self
+        }
     }
 
-    /// Sets the hook that runs on each store after a restart or promotion, before any write or deadline. It should be O(1).
+    /// Sets the hook that runs on each store after a restart or promotion, before any write or
+    /// deadline. It should be O(1).
     pub const fn on_resume(self, on_resume: fn(&mut Context<'_>) -> Result<()>) -> Service {
         Service { on_resume, ..self }
     }
 
-    /// Declares that clients keep its revisions. Its stores then start at, or are raised to, [`Context::counter_floor`].
+    /// Declares that clients keep its revisions. Its stores then start at, or are raised to,
+    /// [`Context::counter_floor`].
     #[doc(hidden)]
     pub const fn raises_revision(self) -> Service {
-        Service { raises_revision: true, ..self }
+        Service {
+            raises_revision: true,
+            ..self
+        }
     }
 
-    /// Declares that it keeps history only for open snapshots, and stages writes in unversioned rows. Both then have a
-    /// [budget](crate::limits::TransientBudget). History beyond it is compacted, but not past `trim_limit`.
+    /// Declares that it keeps history only for open snapshots, and stages writes in unversioned
+    /// rows. Both then have a [budget](crate::limits::TransientBudget). History beyond it is
+    /// compacted, but not past `trim_limit`.
     #[doc(hidden)]
     pub const fn serves_snapshots(self, trim_limit: TrimLimit) -> Service {
-        Service { trim_limit: Some(trim_limit), ..self }
+        Service {
+            trim_limit: Some(trim_limit),
+            ..self
+        }
     }
 
     /// Sets the hook for `NAMESPACE ERASE`. Without one, its stores are reported as skipped.
     #[doc(hidden)]
     pub const fn on_erase(self, on_erase: EraseHook) -> Service {
-        Service { on_erase: Some(on_erase), ..self }
+        Service {
+            on_erase: Some(on_erase),
+            ..self
+        }
     }
 
     /// Lets a namespace have several stores; see [`crate::layout`].
     #[doc(hidden)]
     pub const fn spreads(self, locator: Locator) -> Service {
-        Service { locator: Some(locator), ..self }
+        Service {
+            locator: Some(locator),
+            ..self
+        }
     }
 
-    /// The full name of a command's store: `service` or `service/name`. Its hash slot decides which core owns the store.
+    /// The full name of a command's store: `service` or `service/name`. Its hash slot decides which
+    /// core owns the store.
     pub fn store_name(&self, command: &Command, first_arg: Option<&[u8]>) -> Vec<u8> {
         match command.scope {
             Scope::Named => [self.name.as_bytes(), b"/", first_arg.unwrap_or_default()].concat(),
@@ -203,12 +235,18 @@ impl Command {
 
     /// A command that may write.
     pub const fn write(name: &'static str, arity: i16, handler: Handler) -> Command {
-        Command { writes: true, ..Command::read(name, arity, handler) }
+        Command {
+            writes: true,
+            ..Command::read(name, arity, handler)
+        }
     }
 
     /// Sets the store it runs on.
     pub const fn scope(self, scope: Scope) -> Command {
-        assert!(!(self.writes && matches!(scope, Scope::Each)), "a transaction cannot span stores");
+        assert!(
+            !(self.writes && matches!(scope, Scope::Each)),
+            "a transaction cannot span stores"
+        );
         Command { scope, ..self }
     }
 
@@ -217,19 +255,31 @@ impl Command {
         Command { keys, ..self }
     }
 
-    /// Declares what it reads, so that cold leaves are read before it runs. Any other read of one blocks its core.
+    /// Declares what it reads, so that cold leaves are read before it runs. Any other read of one
+    /// blocks its core.
     #[doc(hidden)]
     pub const fn prefetch(self, find: ReadFinder) -> Command {
-        Command { reads: Reads::Found(find), ..self }
+        Command {
+            reads: Reads::Found(find),
+            ..self
+        }
     }
 
-    /// Like [`Command::prefetch`], if its [keys](Command::keys) are the versioned keys that it reads.
+    /// Like [`Command::prefetch`], if its [keys](Command::keys) are the versioned keys that it
+    /// reads.
     #[doc(hidden)]
     pub const fn prefetches_keys(self) -> Command {
-        Command { reads: Reads::Keys, ..self }
+        Command {
+            reads: Reads::Keys,
+            ..self
+        }
     }
 
-    pub(crate) fn declare_reads(&self, args: &mut Args<'_>, prefetch: &mut Prefetch<'_>) -> Result<()> {
+    pub(crate) fn declare_reads(
+        &self,
+        args: &mut Args<'_>,
+        prefetch: &mut Prefetch<'_>,
+    ) -> Result<()> {
         /// A range may have a small limit, which is not known here.
         const RANGE_ROWS: usize = 128;
         let mut accesses = Vec::new();
@@ -238,18 +288,26 @@ impl Command {
             Reads::Keys => (self.keys)(args, &mut accesses)?,
             Reads::Found(find) => find(args, prefetch)?,
         }
-        accesses.iter().for_each(|(range, _)| prefetch.range(range, RANGE_ROWS, false));
+        accesses
+            .iter()
+            .for_each(|(range, _)| prefetch.range(range, RANGE_ROWS, false));
         Ok(())
     }
 
     /// Lets it call [`Context::wait`] in requests that have a `BLOCK` argument.
     pub const fn blocking(self) -> Command {
-        Command { blocks: true, ..self }
+        Command {
+            blocks: true,
+            ..self
+        }
     }
 
     /// Sets a handler that runs, with the same arguments, if a blocked client leaves.
     pub const fn on_cancel(self, on_cancel: Handler) -> Command {
-        Command { on_cancel: Some(on_cancel), ..self }
+        Command {
+            on_cancel: Some(on_cancel),
+            ..self
+        }
     }
 
     /// Whether it holds something while it is blocked, such as a place in a queue.
@@ -260,13 +318,20 @@ impl Command {
 
     /// Lets it run when `maxmemory` or the namespace's quota is exhausted.
     pub const fn allow_oom(self) -> Command {
-        Command { allows_oom: true, ..self }
+        Command {
+            allows_oom: true,
+            ..self
+        }
     }
 
-    /// Lets the arguments decide whether it runs when memory is exhausted. [`Command::allow_oom`] then only names the usual case.
+    /// Lets the arguments decide whether it runs when memory is exhausted. [`Command::allow_oom`]
+    /// then only names the usual case.
     #[doc(hidden)]
     pub const fn allocation(self, find: AllocationFinder) -> Command {
-        Command { allocation: Some(find), ..self }
+        Command {
+            allocation: Some(find),
+            ..self
+        }
     }
 
     /// Whether it was declared with [`Command::allocation`].
@@ -275,7 +340,8 @@ impl Command {
         self.allocation.is_some()
     }
 
-    /// What a request needs when memory is exhausted. A malformed one needs nothing, since its handler rejects it.
+    /// What a request needs when memory is exhausted. A malformed one needs nothing, since its
+    /// handler rejects it.
     #[doc(hidden)]
     pub fn allocation_of(&self, args: &[&[u8]]) -> Allocation {
         match self.allocation {
@@ -285,34 +351,59 @@ impl Command {
         }
     }
 
-    /// Lets it call [`Context::authorize`]. Its requests take a slower path to the store, which carries their caller.
+    /// Lets it call [`Context::authorize`]. Its requests take a slower path to the store, which
+    /// carries their caller.
     pub const fn checks_keys(self) -> Command {
-        Command { needs_authorizer: true, ..self }
+        Command {
+            needs_authorizer: true,
+            ..self
+        }
     }
 
     /// Like [`Command::checks_keys`], for the requests that have `keyword` as an argument.
     #[doc(hidden)]
     pub const fn checks_keys_with(self, keyword: &'static str) -> Command {
-        Command { authorizer_keyword: Some(keyword), ..self.checks_keys() }
+        Command {
+            authorizer_keyword: Some(keyword),
+            ..self.checks_keys()
+        }
     }
 
     /// Whether a request may call [`Context::authorize`].
     #[doc(hidden)]
     pub fn authorizes<'a>(&self, mut args: impl Iterator<Item = &'a [u8]>) -> bool {
-        self.needs_authorizer && self.authorizer_keyword.is_none_or(|keyword| args.any(|arg| arg.eq_ignore_ascii_case(keyword.as_bytes())))
+        self.needs_authorizer
+            && self
+                .authorizer_keyword
+                .is_none_or(|keyword| args.any(|arg| arg.eq_ignore_ascii_case(keyword.as_bytes())))
     }
 
-    /// Reserves it for a front end that does its own access control, and for unrestricted users. `MONITOR` and the slow log omit it.
+    /// Reserves it for a front end that does its own access control, and for unrestricted users.
+    /// `MONITOR` and the slow log omit it.
     pub const fn internal(self) -> Command {
-        Command { is_internal: true, ..self }
+        Command {
+            is_internal: true,
+            ..self
+        }
     }
 
     /// Sets the text for `COMMAND DOCS`.
-    pub const fn docs(self, syntax: &'static str, summary: &'static str, complexity: &'static str) -> Command {
-        Command { syntax, summary, complexity, ..self }
+    pub const fn docs(
+        self,
+        syntax: &'static str,
+        summary: &'static str,
+        complexity: &'static str,
+    ) -> Command {
+        Command {
+            syntax,
+            summary,
+            complexity,
+            ..self
+        }
     }
 
-    /// The keys of a request. A malformed request may yield only some, since its handler rejects it.
+    /// The keys of a request. A malformed request may yield only some, since its handler rejects
+    /// it.
     pub fn accesses(&self, args: &[&[u8]]) -> Accesses {
         let mut accesses = Vec::new();
         _ = (self.keys)(&mut Args::new(args), &mut accesses);
@@ -326,10 +417,12 @@ impl Command {
 
 /// A [`KeyFinder`] for commands that read their first argument.
 pub fn first_key_read(args: &mut Args<'_>, accesses: &mut Accesses) -> Result<()> {
-    args.bytes("key").map(|key| accesses.push((KeyRange::key(key), Access::Read)))
+    args.bytes("key")
+        .map(|key| accesses.push((KeyRange::key(key), Access::Read)))
 }
 
 /// A [`KeyFinder`] for commands that read and write their first argument.
 pub fn first_key_written(args: &mut Args<'_>, accesses: &mut Accesses) -> Result<()> {
-    args.bytes("key").map(|key| accesses.push((KeyRange::key(key), Access::ReadWrite)))
+    args.bytes("key")
+        .map(|key| accesses.push((KeyRange::key(key), Access::ReadWrite)))
 }

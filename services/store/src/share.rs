@@ -2,8 +2,8 @@
 
 /// A limit for one tenant, and a reserve on top of it for the others.
 ///
-/// A tenant's fraction of `each` may not exceed the fraction of `reserve` that stays free. A lone tenant therefore reaches `each`
-/// exactly, and every further tenant leaves part of what it found.
+/// A tenant's fraction of `each` may not exceed the fraction of `reserve` that stays free. A lone
+/// tenant therefore reaches `each` exactly, and every further tenant leaves part of what it found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     each: usize,
@@ -13,7 +13,10 @@ pub struct Limit {
 impl Limit {
     /// Up to `each` for one tenant, and an eighth more for the others.
     pub const fn per_tenant(each: usize) -> Limit {
-        Limit { each, reserve: each.div_ceil(8) }
+        Limit {
+            each,
+            reserve: each.div_ceil(8),
+        }
     }
 
     /// For a resource whose single requests can exceed the usual reserve.
@@ -23,7 +26,10 @@ impl Limit {
 
     /// Never more than `total` in all, of which one tenant leaves a sixteenth.
     pub const fn within(total: usize) -> Limit {
-        Limit { each: total - total / 16, reserve: total / 16 }
+        Limit {
+            each: total - total / 16,
+            reserve: total / 16,
+        }
     }
 
     /// The most that one tenant can hold.
@@ -31,10 +37,14 @@ impl Limit {
         self.each
     }
 
-    /// Whether a tenant that holds `held` of the `used` units may take `amount` more. Its first request only has to fit.
+    /// Whether a tenant that holds `held` of the `used` units may take `amount` more. Its first
+    /// request only has to fit.
     pub fn admits(self, held: usize, used: usize, amount: usize) -> bool {
-        let Some(free) = (self.each + self.reserve).checked_sub(used.saturating_add(amount)) else { return false };
-        (held == 0 && amount <= self.each) || (held + amount) as u128 * self.reserve as u128 <= self.each as u128 * free as u128
+        let Some(free) = (self.each + self.reserve).checked_sub(used.saturating_add(amount)) else {
+            return false;
+        };
+        (held == 0 && amount <= self.each)
+            || (held + amount) as u128 * self.reserve as u128 <= self.each as u128 * free as u128
     }
 }
 
@@ -46,7 +56,9 @@ mod tests {
     fn greedy<const TENANTS: usize>(limit: Limit) -> [usize; TENANTS] {
         let mut used = 0;
         [0; TENANTS].map(|_| {
-            let held = (0..).find(|held| !limit.admits(*held, used + held, 1)).unwrap();
+            let held = (0..)
+                .find(|held| !limit.admits(*held, used + held, 1))
+                .unwrap();
             used += held;
             held
         })

@@ -1,4 +1,5 @@
-//! The interface to a core's spill log, which holds data that has left memory. See `docs/internals/spill.md`.
+//! The interface to a core's spill log, which holds data that has left memory. See
+//! `docs/internals/spill.md`.
 
 pub use crate::tree::Sweep;
 
@@ -50,8 +51,9 @@ pub trait Spill: std::any::Any + Send + Sync {
     /// The length of an entry.
     fn entry_bytes(&self, id: SpillId) -> usize;
 
-    /// Starts to read an entry. Returns `false` if the caller should ask again after the next read has completed. Otherwise it should
-    /// call [`Spill::read`], which blocks only if the reader's budget is used up.
+    /// Starts to read an entry. Returns `false` if the caller should ask again after the next read
+    /// has completed. Otherwise it should call [`Spill::read`], which blocks only if the reader's
+    /// budget is used up.
     fn prefetch(&self, id: SpillId, reader: Reader) -> bool;
 
     /// Returns an entry, and blocks the thread unless it was prefetched.
@@ -70,7 +72,8 @@ pub trait Spill: std::any::Any + Send + Sync {
     fn request_erasure(&self);
 }
 
-/// Collects the reads that a request will make, so that its cold leaves are read before it runs; see [`crate::Command::prefetch`].
+/// Collects the reads that a request will make, so that its cold leaves are read before it runs;
+/// see [`crate::Command::prefetch`].
 pub struct Prefetch<'a> {
     store: &'a Store,
     reader: Reader,
@@ -79,7 +82,11 @@ pub struct Prefetch<'a> {
 
 impl<'a> Prefetch<'a> {
     pub(crate) fn new(store: &'a Store, reader: Reader) -> Prefetch<'a> {
-        Prefetch { store, reader, is_ready: true }
+        Prefetch {
+            store,
+            reader,
+            is_ready: true,
+        }
     }
 
     pub(crate) fn is_ready(&self) -> bool {
@@ -105,8 +112,24 @@ impl<'a> Prefetch<'a> {
         self.key(&range.start);
         range.end.iter().for_each(|end| self.key(end));
         match (&range.end, is_reverse) {
-            (end, false) => self.add(Table::Current, &range.start, Span { rows, is_reverse, bound: end.as_deref() }),
-            (Some(end), true) => self.add(Table::Current, end, Span { rows, is_reverse, bound: Some(&range.start) }),
+            (end, false) => self.add(
+                Table::Current,
+                &range.start,
+                Span {
+                    rows,
+                    is_reverse,
+                    bound: end.as_deref(),
+                },
+            ),
+            (Some(end), true) => self.add(
+                Table::Current,
+                end,
+                Span {
+                    rows,
+                    is_reverse,
+                    bound: Some(&range.start),
+                },
+            ),
             (None, true) => {}
         }
     }

@@ -14,7 +14,10 @@ use crate::service::TrimLimit;
 use crate::share::Limit;
 use crate::transaction::{self, Op, Transaction};
 use crate::tree::{Leaves, Tree, hash_numbers};
-use crate::{Args, Attempt, Command, Context, Corrupt, Error, Result, Scope, Service, SharedLevel, Snapshot, Store, Value, Wait, snapshot};
+use crate::{
+    Args, Attempt, Command, Context, Corrupt, Error, Result, Scope, Service, SharedLevel, Snapshot,
+    Store, Value, Wait, snapshot,
+};
 use memory::{Accounts, StoreUsage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +44,10 @@ impl StoreId {
     /// The service's name and the store's own.
     fn split(&self) -> (&[u8], &[u8]) {
         let mut parts = self.name.splitn(2, |byte| *byte == b'/');
-        (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
+        (
+            parts.next().unwrap_or_default(),
+            parts.next().unwrap_or_default(),
+        )
     }
 }
 
@@ -127,7 +133,8 @@ impl Stores {
         self.level = level;
     }
 
-    /// Runs a command. `args` exclude its name. The caller must then log [`Stores::effects`], even after an error.
+    /// Runs a command. `args` exclude its name. The caller must then log [`Stores::effects`], even
+    /// after an error.
     pub fn execute(
         &mut self,
         service: &Service,
@@ -137,30 +144,62 @@ impl Stores {
         now: u64,
         attempt: &Attempt,
     ) -> Result<Outcome> {
-        let id = StoreId { db, name: service.store_name(command, args.first().copied()).into() };
+        let id = StoreId {
+            db,
+            name: service.store_name(command, args.first().copied()).into(),
+        };
         self.execute_on(Ok(id), command, args, now, attempt)
     }
 
-    /// Like [`Stores::execute`], on the store that the caller has located. Failing to locate one is an error without effects.
+    /// Like [`Stores::execute`], on the store that the caller has located. Failing to locate one is
+    /// an error without effects.
     #[doc(hidden)]
-    pub fn execute_on(&mut self, id: Result<StoreId>, command: &Command, args: &[&[u8]], now: u64, attempt: &Attempt) -> Result<Outcome> {
+    pub fn execute_on(
+        &mut self,
+        id: Result<StoreId>,
+        command: &Command,
+        args: &[&[u8]],
+        now: u64,
+        attempt: &Attempt,
+    ) -> Result<Outcome> {
         self.effects.clear();
         self.wal_wait = WalWait::ByPolicy;
         let id @ StoreId { db, .. } = id?;
-        let handler = if attempt.is_cancelled { command.on_cancel.unwrap_or(|_, _| Ok(Value::Ok)) } else { command.handler };
-        let run = |ctx: &mut Context<'_>| Ok((handler(ctx, &mut Args::new(args))?, ctx.wait.take()));
+        let handler = if attempt.is_cancelled {
+            command.on_cancel.unwrap_or(|_, _| Ok(Value::Ok))
+        } else {
+            command.handler
+        };
+        let run =
+            |ctx: &mut Context<'_>| Ok((handler(ctx, &mut Args::new(args))?, ctx.wait.take()));
         if command.scope == Scope::Each {
             let ids = self.ids(|other| other.db == db && other.split().0 == id.split().0);
-            let values = ids.iter().map(|id| Ok(self.transact(id, now, false, attempt, run)?.0));
-            return values.filter(|value| *value != Ok(Value::Null)).collect::<Result<Value>>().map(Outcome::Reply);
+            let values = ids
+                .iter()
+                .map(|id| Ok(self.transact(id, now, false, attempt, run)?.0));
+            return values
+                .filter(|value| *value != Ok(Value::Null))
+                .collect::<Result<Value>>()
+                .map(Outcome::Reply);
         }
-        if command.scope == Scope::Named && !args.first().is_some_and(|name| (1..=NAME_BYTES_MAX).contains(&name.len())) {
-            return Err(Error::syntax(format!("the name must have 1 to {NAME_BYTES_MAX} bytes")));
+        if command.scope == Scope::Named
+            && !args
+                .first()
+                .is_some_and(|name| (1..=NAME_BYTES_MAX).contains(&name.len()))
+        {
+            return Err(Error::syntax(format!(
+                "the name must have 1 to {NAME_BYTES_MAX} bytes"
+            )));
         }
         if command.writes {
-            if command.scope == Scope::Named && self.slots.len() >= STORES_MAX && !self.slots.contains_key(&id) && !self.may_add_to(db) {
+            if command.scope == Scope::Named
+                && self.slots.len() >= STORES_MAX
+                && !self.slots.contains_key(&id)
+                && !self.may_add_to(db)
+            {
                 return Err(Error::too_large(format!(
-                    "a core holds at most {STORES_MAX} stores of a namespace, or fewer beside other namespaces"
+                    "a core holds at most {STORES_MAX} stores of a namespace, or fewer beside \
+                     other namespaces"
                 )));
             }
             self.resume_if_needed(&id, now);
@@ -171,7 +210,16 @@ impl Stores {
 
     /// Whether one more store is within a namespace's share.
     fn may_add_to(&self, db: u16) -> bool {
-        let held = self.slots.range(StoreId { db, name: Arc::default() }..).take_while(|(id, _)| id.db == db).count();
+        let held = self
+            .slots
+            .range(
+                StoreId {
+                    db,
+                    name: Arc::default(),
+                }..,
+            )
+            .take_while(|(id, _)| id.db == db)
+            .count();
         Limit::per_tenant(STORES_MAX).admits(held, self.slots.len(), 1)
     }
 
@@ -181,13 +229,18 @@ impl Stores {
         self.schedule.first().map(|(due, _)| *due)
     }
 
-    /// Fires due deadlines and compacts, within a budget. Only a leader may call it, and must then log [`Stores::effects`].
+    /// Fires due deadlines and compacts, within a budget. Only a leader may call it, and must then
+    /// log [`Stores::effects`].
     pub fn maintain(&mut self, now: u64) {
         self.effects.clear();
         let mut spent = 0;
         // Stores take turns, so that one store's backlog does not delay another's deadlines.
         while spent < MAINTENANCE_BUDGET && self.due().is_some_and(|due| due <= now) {
-            let due = self.schedule.iter().take_while(|(due, _)| *due <= now).take(MAINTENANCE_BUDGET / 16);
+            let due = self
+                .schedule
+                .iter()
+                .take_while(|(due, _)| *due <= now)
+                .take(MAINTENANCE_BUDGET / 16);
             for id in due.map(|(_, id)| id.clone()).collect::<Vec<_>>() {
                 spent += self.maintain_store(&id, now);
             }
@@ -199,15 +252,24 @@ impl Stores {
         self.resume_if_needed(id, now);
         let mut spent = 1;
         while spent < MAINTENANCE_BUDGET / 4
-            && let Some((at, deadline)) = self.slots.get(id).and_then(|slot| slot.next_deadline(self.accounts.allowance(id.db)))
+            && let Some((at, deadline)) = self
+                .slots
+                .get(id)
+                .and_then(|slot| slot.next_deadline(self.accounts.allowance(id.db)))
             && at <= now
         {
             let deadline = deadline.to_vec();
-            let logged = self.fire_or_defer(id, at, &deadline, now).then(|| self.effects.last()).flatten();
+            let logged = self
+                .fire_or_defer(id, at, &deadline, now)
+                .then(|| self.effects.last())
+                .flatten();
             spent += 1 + logged.map_or(0, |(_, effects)| effects.len() / EFFECT_BYTES_PER_UNIT);
         }
         let allowance = self.accounts.allowance(id.db);
-        let is_due = |slot: &Slot| slot.has_excess_history(allowance) || slot.store.compaction_due().is_some_and(|due| due <= now);
+        let is_due = |slot: &Slot| {
+            slot.has_excess_history(allowance)
+                || slot.store.compaction_due().is_some_and(|due| due <= now)
+        };
         if self.slots.get(id).is_some_and(|slot| is_due(slot)) {
             self.write(id, now, |ctx| {
                 ctx.apply(Op::Compact(ctx.oldest_to_keep(now)));
@@ -228,7 +290,9 @@ impl Stores {
             hook(ctx, deadline)
         });
         if !fired {
-            self.write(id, now, |ctx| ctx.set_deadline(deadline, now + DEADLINE_RETRY_MS));
+            self.write(id, now, |ctx| {
+                ctx.set_deadline(deadline, now + DEADLINE_RETRY_MS)
+            });
         }
     }
 
@@ -243,7 +307,8 @@ impl Stores {
         }
     }
 
-    /// The transactions of the last command, maintenance call or namespace removal, encoded for [`Stores::replay`].
+    /// The transactions of the last command, maintenance call or namespace removal, encoded for
+    /// [`Stores::replay`].
     pub fn effects(&self) -> &[(StoreId, Vec<u8>)] {
         &self.effects
     }
@@ -261,12 +326,17 @@ impl Stores {
 
     /// Applies one logged transaction. On error, nothing has changed.
     pub fn replay(&mut self, id: &StoreId, effects: &[u8]) -> Result<(), Corrupt> {
-        self.restore(id, |store| transaction::replay(store, effects).ok_or(Corrupt::Malformed))
+        self.restore(id, |store| {
+            transaction::replay(store, effects).ok_or(Corrupt::Malformed)
+        })
     }
 
     /// Copies the selected stores in O(1) each.
     pub fn snapshot(&self, select: impl Fn(&StoreId) -> bool) -> Snapshot {
-        Snapshot::of(self.iter().filter(|(id, _)| select(id)), self.cold.snapshots.clone())
+        Snapshot::of(
+            self.iter().filter(|(id, _)| select(id)),
+            self.cold.snapshots.clone(),
+        )
     }
 
     /// Loads the next chunk of a [`Snapshot`]. After an error, the caller must [`Stores::clear`].
@@ -281,7 +351,9 @@ impl Stores {
 
     /// Removes the selected stores without logging it.
     pub fn remove(&mut self, select: impl Fn(&StoreId) -> bool) {
-        self.ids(select).iter().for_each(|id| self.reindex(id, true));
+        self.ids(select)
+            .iter()
+            .for_each(|id| self.reindex(id, true));
     }
 
     /// Takes over the stores of `other`, none of which may exist here, and its garbage.
@@ -290,22 +362,38 @@ impl Stores {
         self.cold.saved_bytes += other.cold.saved_bytes;
         self.cold.is_used |= other.cold.is_used;
         for (id, slot) in other.slots {
-            self.slots.insert(id.clone(), Box::new(Slot { due: None, usage: StoreUsage::default(), is_tracked: false, ..*slot }));
+            self.slots.insert(
+                id.clone(),
+                Box::new(Slot {
+                    due: None,
+                    usage: StoreUsage::default(),
+                    is_tracked: false,
+                    ..*slot
+                }),
+            );
             self.reindex(&id, false);
         }
     }
 
-    /// Schedules the resume hook of every store. Replay and loading do so for the stores that they change.
+    /// Schedules the resume hook of every store. Replay and loading do so for the stores that they
+    /// change.
     pub fn resume(&mut self) {
-        self.slots.values_mut().for_each(|slot| slot.needs_resume = true);
-        self.ids(|_| true).iter().for_each(|id| self.reindex(id, false));
+        self.slots
+            .values_mut()
+            .for_each(|slot| slot.needs_resume = true);
+        self.ids(|_| true)
+            .iter()
+            .for_each(|id| self.reindex(id, false));
     }
 
-    /// Stops the background work of the selected stores, whose clients cannot reach them to renew their leases.
+    /// Stops the background work of the selected stores, whose clients cannot reach them to renew
+    /// their leases.
     #[doc(hidden)]
     pub fn suspend(&mut self, select: impl Fn(&StoreId) -> bool) {
         for id in self.ids(select) {
-            self.slots.entry(id.clone()).and_modify(|slot| slot.is_suspended = true);
+            self.slots
+                .entry(id.clone())
+                .and_modify(|slot| slot.is_suspended = true);
             self.reschedule(&id, false);
         }
     }
@@ -314,7 +402,9 @@ impl Stores {
     #[doc(hidden)]
     pub fn end_suspension(&mut self) {
         for id in self.ids(|id| self.slots[id].is_suspended) {
-            self.slots.entry(id.clone()).and_modify(|slot| (slot.is_suspended, slot.needs_resume) = (false, true));
+            self.slots
+                .entry(id.clone())
+                .and_modify(|slot| (slot.is_suspended, slot.needs_resume) = (false, true));
             self.reschedule(&id, false);
         }
     }
@@ -340,7 +430,9 @@ impl Stores {
     /// The XOR of the selected stores' digests.
     pub fn digest(&self, select: impl Fn(&StoreId) -> bool) -> u64 {
         let stores = self.iter().filter(|(id, _)| select(id));
-        stores.fold(0, |digest, (id, store)| digest ^ hash_numbers([id.db.into(), seahash::hash(&id.name), store.digest()]))
+        stores.fold(0, |digest, (id, store)| {
+            digest ^ hash_numbers([id.db.into(), seahash::hash(&id.name), store.digest()])
+        })
     }
 
     /// Estimated memory of all stores.
@@ -374,21 +466,35 @@ impl Stores {
 
     fn service(&self, id: &StoreId) -> &'static Service {
         /// Keeps the deadlines of a service that only a newer version has.
-        const UNKNOWN: Service = Service::new("", &[]).on_deadline(|_, _| Err(Error::syntax("unknown service")));
-        self.services.iter().find(|service| service.name.as_bytes() == id.split().0).unwrap_or(&UNKNOWN)
+        const UNKNOWN: Service =
+            Service::new("", &[]).on_deadline(|_, _| Err(Error::syntax("unknown service")));
+        self.services
+            .iter()
+            .find(|service| service.name.as_bytes() == id.split().0)
+            .unwrap_or(&UNKNOWN)
     }
 
     fn resume_if_needed(&mut self, id: &StoreId, now: u64) {
         self.raise_if_needed(id, now);
-        if self.slots.get_mut(id).is_some_and(|slot| std::mem::take(&mut slot.needs_resume)) {
+        if self
+            .slots
+            .get_mut(id)
+            .is_some_and(|slot| std::mem::take(&mut slot.needs_resume))
+        {
             self.reindex(id, false);
             self.write(id, now, self.service(id).on_resume);
         }
     }
 
     /// Runs a background transaction. Returns whether it committed.
-    fn write(&mut self, id: &StoreId, now: u64, body: impl FnOnce(&mut Context<'_>) -> Result<()>) -> bool {
-        self.transact(id, now, true, &Attempt::default(), body).is_ok()
+    fn write(
+        &mut self,
+        id: &StoreId,
+        now: u64,
+        body: impl FnOnce(&mut Context<'_>) -> Result<()>,
+    ) -> bool {
+        self.transact(id, now, true, &Attempt::default(), body)
+            .is_ok()
     }
 
     fn transact<T>(
@@ -414,14 +520,22 @@ impl Stores {
         attempt: &Attempt,
         body: impl FnOnce(&mut Context<'_>) -> Result<T>,
     ) -> Result<T> {
-        let &Service { retention, trim_limit, .. } = self.service(id);
+        let &Service {
+            retention,
+            trim_limit,
+            ..
+        } = self.service(id);
         let floor = self.revision_floor(id);
         let allowance = self.accounts.allowance(id.db);
         let mut created = None;
         let slot = self.slots.get_mut(id).unwrap_or_else(|| {
-            let slot = created.insert(Box::new(Slot { trim_limit, ..Slot::default() }));
+            let slot = created.insert(Box::new(Slot {
+                trim_limit,
+                ..Slot::default()
+            }));
             let header = &mut slot.store.header;
-            (header.retention, header.revision, header.compacted) = (retention, floor.unwrap_or(1), floor.unwrap_or(0));
+            (header.retention, header.revision, header.compacted) =
+                (retention, floor.unwrap_or(1), floor.unwrap_or(0));
             slot
         });
         let (base, name) = (slot.store.revision(), id.split().1);
@@ -462,21 +576,34 @@ impl Stores {
             ctx.apply(Op::Compact(revision));
             self.accounts.trimmed.insert(id.clone());
         }
-        // A write pays for the compaction backlog in proportion to its size, so that heavy writers cannot outrun compaction.
+        // A write pays for the compaction backlog in proportion to its size, so that heavy writers
+        // cannot outrun compaction.
         if ctx.has_garbage() {
             ctx.apply(Op::Purge(ctx.transaction.purge_share(ctx.ops.len())));
         }
-        let Context { transaction, ops, destroys, .. } = ctx;
+        let Context {
+            transaction,
+            ops,
+            destroys,
+            ..
+        } = ctx;
         let deadline_min = transaction.deadline_min.to_be_bytes();
         transaction.commit(now);
         // A new deadline must be considered even if it sorts before deferred ones.
-        if let Some(position) = slot.deferred_before.as_mut().filter(|position| position[..] > deadline_min[..]) {
+        if let Some(position) = slot
+            .deferred_before
+            .as_mut()
+            .filter(|position| position[..] > deadline_min[..])
+        {
             *position = deadline_min.to_vec();
         }
         let mut effects = Vec::with_capacity(32 + ops.len());
         put_numbers(&mut effects, [base, now]);
         if let Some(slot) = created {
-            [Op::SetRetention(retention)].into_iter().chain(floor.map(Op::Compact)).for_each(|op| op.encode(&mut effects));
+            [Op::SetRetention(retention)]
+                .into_iter()
+                .chain(floor.map(Op::Compact))
+                .for_each(|op| op.encode(&mut effects));
             self.slots.insert(id.clone(), slot);
         }
         effects.extend_from_slice(&ops);
@@ -486,11 +613,25 @@ impl Stores {
     }
 
     /// Applies persisted data. `change` returns whether to remove the store.
-    fn restore(&mut self, id: &StoreId, change: impl FnOnce(&mut Store) -> Result<bool, Corrupt>) -> Result<(), Corrupt> {
+    fn restore(
+        &mut self,
+        id: &StoreId,
+        change: impl FnOnce(&mut Store) -> Result<bool, Corrupt>,
+    ) -> Result<(), Corrupt> {
         let trim_limit = self.service(id).trim_limit;
-        let slot = self.slots.entry(id.clone()).or_insert_with(|| Box::new(Slot { trim_limit, ..Slot::default() }));
+        let slot = self.slots.entry(id.clone()).or_insert_with(|| {
+            Box::new(Slot {
+                trim_limit,
+                ..Slot::default()
+            })
+        });
         let is_new = slot.version == 0;
-        (slot.cache, slot.renewals, slot.needs_resume, slot.deferred_before) = (None, Renewals::default(), true, None);
+        (
+            slot.cache,
+            slot.renewals,
+            slot.needs_resume,
+            slot.deferred_before,
+        ) = (None, Renewals::default(), true, None);
         let result = change(&mut slot.store);
         self.reindex(id, result.unwrap_or(is_new));
         if self.cold.is_used {
@@ -501,7 +642,9 @@ impl Stores {
 
     /// Updates the schedule and the memory totals after a store has changed.
     fn reindex(&mut self, id: &StoreId, remove: bool) {
-        let Some(slot) = self.slots.get_mut(id) else { return };
+        let Some(slot) = self.slots.get_mut(id) else {
+            return;
+        };
         self.version += 1;
         slot.version = self.version;
         if remove {
@@ -512,13 +655,18 @@ impl Stores {
         self.reschedule(id, remove);
         if remove && let Some(slot) = self.slots.remove(id) {
             self.cold.saved_bytes -= slot.saved_bytes;
-            self.garbage.extend(slot.store.tables.map(Tree::into_leaves));
+            self.garbage
+                .extend(slot.store.tables.map(Tree::into_leaves));
         }
     }
 
     fn reschedule(&mut self, id: &StoreId, remove: bool) {
-        let Some(slot) = self.slots.get_mut(id) else { return };
-        let due = slot.next_work(self.accounts.allowance(id.db)).filter(|_| !remove && !slot.is_suspended);
+        let Some(slot) = self.slots.get_mut(id) else {
+            return;
+        };
+        let due = slot
+            .next_work(self.accounts.allowance(id.db))
+            .filter(|_| !remove && !slot.is_suspended);
         if due != slot.due {
             if let Some(old) = std::mem::replace(&mut slot.due, due) {
                 self.schedule.remove(&(old, id.clone()));

@@ -6,7 +6,8 @@ use crate::{Attempt, Command, Error, Outcome, Result, Service, StoreId, Stores, 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Runs a service on a simulated clock. After every transaction it checks that a follower reaches the same digest.
+/// Runs a service on a simulated clock. After every transaction it checks that a follower reaches
+/// the same digest.
 pub struct Harness {
     service: &'static Service,
     leader: Stores,
@@ -32,7 +33,16 @@ impl Harness {
     pub fn new(service: &'static Service) -> Harness {
         let stores = || Stores::new(std::slice::from_ref(service));
         let (waiters, blocked, replies) = Default::default();
-        Harness { service, leader: stores(), follower: stores(), now: Harness::START_MS, waiters, blocked, replies, requests: 0 }
+        Harness {
+            service,
+            leader: stores(),
+            follower: stores(),
+            now: Harness::START_MS,
+            waiters,
+            blocked,
+            replies,
+            requests: 0,
+        }
     }
 
     /// The current time.
@@ -48,7 +58,14 @@ impl Harness {
     /// Sets what [`crate::Context::cache_bytes_max`] returns.
     #[doc(hidden)]
     pub fn limit_caches(&mut self, cache_bytes: usize) {
-        self.leader.set_allowances(Allowance { cache_bytes, ..Allowance::UNLIMITED }, BTreeMap::new(), 0);
+        self.leader.set_allowances(
+            Allowance {
+                cache_bytes,
+                ..Allowance::UNLIMITED
+            },
+            BTreeMap::new(),
+            0,
+        );
     }
 
     /// Sets the server's budget for a service that serves snapshots.
@@ -58,7 +75,8 @@ impl Harness {
         self.settle();
     }
 
-    /// Runs space-separated arguments, where `""` is an empty one. Returns the reply as [`Value`] displays it, or `CODE message`.
+    /// Runs space-separated arguments, where `""` is an empty one. Returns the reply as [`Value`]
+    /// displays it, or `CODE message`.
     pub fn run(&mut self, line: &str) -> String {
         display(self.call(&split(line)))
     }
@@ -66,7 +84,9 @@ impl Harness {
     /// Runs a command without letting it block.
     pub fn call(&mut self, args: &[&[u8]]) -> Result<Value> {
         let number = self.submit(args, false);
-        self.replies.remove(&number).expect("the command cannot block")
+        self.replies
+            .remove(&number)
+            .expect("the command cannot block")
     }
 
     /// Starts a command that may block. Returns its number.
@@ -81,9 +101,20 @@ impl Harness {
 
     /// Disconnects a blocked client.
     pub fn cancel(&mut self, number: u64) {
-        let Blocked { args, store, .. } = self.blocked.remove(&number).expect("the command is blocked");
+        let Blocked { args, store, .. } = self
+            .blocked
+            .remove(&number)
+            .expect("the command is blocked");
         self.waiters.wake(number, &store);
-        self.attempt(number, args, None, &Attempt { is_cancelled: true, ..Attempt::default() });
+        self.attempt(
+            number,
+            args,
+            None,
+            &Attempt {
+                is_cancelled: true,
+                ..Attempt::default()
+            },
+        );
         self.settle();
     }
 
@@ -91,7 +122,12 @@ impl Harness {
     pub fn advance(&mut self, ms: u64) {
         let end = self.now + ms;
         while self.now < end {
-            self.now = self.blocked.values().map(|blocked| blocked.until).chain(self.leader.due()).fold(end, u64::min);
+            self.now = self
+                .blocked
+                .values()
+                .map(|blocked| blocked.until)
+                .chain(self.leader.due())
+                .fold(end, u64::min);
             self.settle();
         }
     }
@@ -105,7 +141,9 @@ impl Harness {
     pub fn restart_after(&mut self, downtime_ms: u64) {
         self.leader = Stores::new(std::slice::from_ref(self.service));
         for (id, chunk) in self.follower.snapshot(|_| true) {
-            self.leader.load(&id, &chunk).expect("the snapshot is valid");
+            self.leader
+                .load(&id, &chunk)
+                .expect("the snapshot is valid");
         }
         (self.waiters, self.blocked) = Default::default();
         self.now += downtime_ms;
@@ -114,7 +152,15 @@ impl Harness {
 
     fn submit(&mut self, args: &[&[u8]], can_wait: bool) -> u64 {
         self.requests += 1;
-        self.attempt(self.requests, args.iter().map(|arg| arg.to_vec()).collect(), None, &Attempt { can_wait, ..Attempt::default() });
+        self.attempt(
+            self.requests,
+            args.iter().map(|arg| arg.to_vec()).collect(),
+            None,
+            &Attempt {
+                can_wait,
+                ..Attempt::default()
+            },
+        );
         self.settle();
         self.requests
     }
@@ -122,15 +168,26 @@ impl Harness {
     fn attempt(&mut self, number: u64, args: Vec<Vec<u8>>, until: Option<u64>, attempt: &Attempt) {
         let borrowed: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         let outcome = self.resolve(&borrowed).and_then(|command| {
-            let outcome = self.leader.execute(self.service, command, 0, &borrowed[1..], self.now, attempt);
+            let outcome =
+                self.leader
+                    .execute(self.service, command, 0, &borrowed[1..], self.now, attempt);
             self.replicate();
-            assert!(command.finds_keys(&borrowed[1..]) || outcome.is_err(), "{} accepted a request whose keys are unknown", command.name);
+            assert!(
+                command.finds_keys(&borrowed[1..]) || outcome.is_err(),
+                "{} accepted a request whose keys are unknown",
+                command.name
+            );
             outcome
         });
         match outcome {
             Ok(Outcome::Wait(store, wait)) => {
-                let until = until.unwrap_or(if wait.timeout_ms == 0 { u64::MAX } else { self.now + wait.timeout_ms });
-                self.waiters.insert(&self.leader, number, store.clone(), wait);
+                let until = until.unwrap_or(if wait.timeout_ms == 0 {
+                    u64::MAX
+                } else {
+                    self.now + wait.timeout_ms
+                });
+                self.waiters
+                    .insert(&self.leader, number, store.clone(), wait);
                 self.blocked.insert(number, Blocked { args, store, until });
             }
             Ok(Outcome::Reply(value)) => _ = self.replies.insert(number, Ok(value)),
@@ -139,23 +196,41 @@ impl Harness {
     }
 
     fn resolve(&self, args: &[&[u8]]) -> Result<&'static Command> {
-        let command = self.service.commands.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(args[0]));
+        let command = self
+            .service
+            .commands
+            .iter()
+            .find(|command| command.name.as_bytes().eq_ignore_ascii_case(args[0]));
         let command = command.ok_or_else(|| Error::syntax("unknown command"))?;
         let arity = usize::from(command.arity.unsigned_abs());
         let fits = args.len() == arity || (command.arity < 0 && args.len() > arity);
-        if fits { Ok(command) } else { Err(Error::syntax("wrong number of arguments")) }
+        if fits {
+            Ok(command)
+        } else {
+            Err(Error::syntax("wrong number of arguments"))
+        }
     }
 
     /// Runs woken commands and background work until none is left.
     fn settle(&mut self) {
         loop {
             self.waiters.poll(&self.leader);
-            for (number, blocked) in self.blocked.iter().filter(|(_, blocked)| blocked.until <= self.now) {
+            for (number, blocked) in self
+                .blocked
+                .iter()
+                .filter(|(_, blocked)| blocked.until <= self.now)
+            {
                 self.waiters.wake(*number, &blocked.store);
             }
             if let Some((number, quiet_through)) = self.waiters.pop_ready() {
-                let Some(Blocked { args, until, .. }) = self.blocked.remove(&number) else { continue };
-                let attempt = Attempt { can_wait: self.now < until, quiet_through: Some(quiet_through), ..Attempt::default() };
+                let Some(Blocked { args, until, .. }) = self.blocked.remove(&number) else {
+                    continue;
+                };
+                let attempt = Attempt {
+                    can_wait: self.now < until,
+                    quiet_through: Some(quiet_through),
+                    ..Attempt::default()
+                };
                 self.attempt(number, args, Some(until), &attempt);
             } else if self.leader.due().is_some_and(|due| due <= self.now) {
                 self.leader.maintain(self.now);
@@ -168,14 +243,22 @@ impl Harness {
 
     fn replicate(&mut self) {
         for (id, effects) in self.leader.effects() {
-            self.follower.replay(id, effects).expect("the effects are valid");
+            self.follower
+                .replay(id, effects)
+                .expect("the effects are valid");
         }
-        assert_eq!(self.leader.digest(|_| true), self.follower.digest(|_| true), "the follower diverged");
+        assert_eq!(
+            self.leader.digest(|_| true),
+            self.follower.digest(|_| true),
+            "the follower diverged"
+        );
     }
 }
 
 fn split(line: &str) -> Vec<&[u8]> {
-    line.split_ascii_whitespace().map(|arg| if arg == "\"\"" { &[] } else { arg.as_bytes() }).collect()
+    line.split_ascii_whitespace()
+        .map(|arg| if arg == "\"\"" { &[] } else { arg.as_bytes() })
+        .collect()
 }
 
 fn display(reply: Result<Value>) -> String {
@@ -206,7 +289,8 @@ impl Rng {
     }
 }
 
-/// A spill log in memory. Like the real one, it reuses IDs. A prefetch is complete when it is repeated.
+/// A spill log in memory. Like the real one, it reuses IDs. A prefetch is complete when it is
+/// repeated.
 #[doc(hidden)]
 #[derive(Default)]
 pub struct MemorySpill(Mutex<SpillState>);
@@ -246,7 +330,10 @@ impl Spill for MemorySpill {
 
     fn append(&self, bytes: &[u8]) -> Option<SpillId> {
         let mut state = self.lock();
-        let id = state.free.pop().unwrap_or(SpillId(state.entries.len() as u32));
+        let id = state
+            .free
+            .pop()
+            .unwrap_or(SpillId(state.entries.len() as u32));
         state.entries.insert(id, (bytes.to_vec(), false));
         Some(id)
     }
@@ -256,7 +343,15 @@ impl Spill for MemorySpill {
     }
 
     fn prefetch(&self, id: SpillId, _: Reader) -> bool {
-        std::mem::replace(&mut self.lock().entries.get_mut(&id).expect("the entry exists").1, true)
+        std::mem::replace(
+            &mut self
+                .lock()
+                .entries
+                .get_mut(&id)
+                .expect("the entry exists")
+                .1,
+            true,
+        )
     }
 
     fn read(&self, id: SpillId) -> Vec<u8> {
@@ -269,7 +364,11 @@ impl Spill for MemorySpill {
 
     /// Two of three entries are linked, and their offset is their ID.
     fn linked_location(&self, id: SpillId) -> Option<crate::spill::Location> {
-        (id.0 % 3 != 2).then(|| crate::spill::Location { segment: 0, offset: id.0, len: self.entry_bytes(id) as u32 })
+        (id.0 % 3 != 2).then(|| crate::spill::Location {
+            segment: 0,
+            offset: id.0,
+            len: self.entry_bytes(id) as u32,
+        })
     }
 
     /// Released entries are already gone.
@@ -277,7 +376,10 @@ impl Spill for MemorySpill {
 
     fn release(&self, id: SpillId) {
         let mut state = self.lock();
-        state.entries.remove(&id).expect("an entry is released once");
+        state
+            .entries
+            .remove(&id)
+            .expect("an entry is released once");
         state.free.push(id);
     }
 }

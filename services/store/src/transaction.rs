@@ -23,16 +23,19 @@ pub(crate) enum Op<'a> {
     Delete(&'a [u8]),
     PutRow(&'a [u8], &'a [u8]),
     DeleteRow(&'a [u8]),
-    /// From the first key through the second. Only an [`crate::Editor`] logs it, so it is never rolled back.
+    /// From the first key through the second. Only an [`crate::Editor`] logs it, so it is never
+    /// rolled back.
     DeleteRows(&'a [u8], &'a [u8]),
     SetDeadline(&'a [u8], u64),
     ClearDeadline(&'a [u8]),
     Compact(Revision),
-    /// Frees about this many bytes of compacted history. It is logged so that replicas hold identical rows.
+    /// Frees about this many bytes of compacted history. It is logged so that replicas hold
+    /// identical rows.
     Purge(u64),
     SetRetention(Retention),
     Destroy,
-    /// Removes the change at this position and the version that it replaced. Needs [`crate::FeatureLevel::V4`].
+    /// Removes the change at this position and the version that it replaced. Needs
+    /// [`crate::FeatureLevel::V4`].
     Forget(&'a [u8]),
     /// Later versioned writes of the transaction get the next revision.
     EndRevision,
@@ -48,7 +51,8 @@ pub(crate) enum Op<'a> {
     Load(Entry<'a>),
     /// See [`crate::Context::unload`].
     Unload(&'a [u8]),
-    /// Notes the revisions that the transaction's base revision skips. Needs [`crate::FeatureLevel::V6`].
+    /// Notes the revisions that the transaction's base revision skips. Needs
+    /// [`crate::FeatureLevel::V6`].
     Gap(Gap),
 }
 
@@ -57,7 +61,9 @@ impl<'a> Op<'a> {
         let mut put = |code: u8, strings: &[&[u8]], numbers: &[u64]| {
             out.push(code);
             strings.iter().for_each(|string| put_bytes(out, string));
-            numbers.iter().for_each(|number| put_numbers(out, [*number]));
+            numbers
+                .iter()
+                .for_each(|number| put_numbers(out, [*number]));
         };
         match self {
             Op::Put { key, value, tag } => put(1, &[key, value], &[tag as u64]),
@@ -75,33 +81,68 @@ impl<'a> Op<'a> {
             Op::EndRevision => put(11, &[], &[]),
             Op::DeleteAt { key, revision, now } => put(20, &[key], &[revision, now]),
             Op::StartAt(revision) => put(34, &[], &[revision]),
-            Op::Load(Entry { key, value, create_revision, mod_revision, version, tag }) => {
-                put(35, &[key, value], &[create_revision, mod_revision, version, tag as u64]);
+            Op::Load(Entry {
+                key,
+                value,
+                create_revision,
+                mod_revision,
+                version,
+                tag,
+            }) => {
+                put(
+                    35,
+                    &[key, value],
+                    &[create_revision, mod_revision, version, tag as u64],
+                );
             }
             Op::Unload(key) => put(36, &[key], &[]),
-            Op::Gap(Gap { complete, last, floor }) => put(37, &[], &[complete, last, floor]),
+            Op::Gap(Gap {
+                complete,
+                last,
+                floor,
+            }) => put(37, &[], &[complete, last, floor]),
         }
     }
 
     fn decode(input: &mut &'a [u8]) -> Option<Op<'a>> {
         Some(match input.split_off_first()? {
             1 => {
-                let (key, value) = (take_bytes(input, KEY_BYTES_MAX)?, take_bytes(input, VALUE_BYTES_MAX)?);
-                Op::Put { key, value, tag: take_number(input)? as i64 }
+                let (key, value) = (
+                    take_bytes(input, KEY_BYTES_MAX)?,
+                    take_bytes(input, VALUE_BYTES_MAX)?,
+                );
+                Op::Put {
+                    key,
+                    value,
+                    tag: take_number(input)? as i64,
+                }
             }
             2 => Op::Delete(take_bytes(input, KEY_BYTES_MAX)?),
-            3 => Op::PutRow(take_bytes(input, ROW_KEY_BYTES_MAX)?, take_bytes(input, VALUE_BYTES_MAX)?),
+            3 => Op::PutRow(
+                take_bytes(input, ROW_KEY_BYTES_MAX)?,
+                take_bytes(input, VALUE_BYTES_MAX)?,
+            ),
             4 => Op::DeleteRow(take_bytes(input, ROW_KEY_BYTES_MAX)?),
             5 => Op::SetDeadline(take_bytes(input, ROW_KEY_BYTES_MAX)?, take_number(input)?),
             6 => Op::ClearDeadline(take_bytes(input, ROW_KEY_BYTES_MAX)?),
             7 => Op::Compact(take_number(input)?),
             8 => Op::Purge(take_number(input)?),
-            9 => Op::SetRetention(Retention { revisions: take_number(input)?, age_ms: take_number(input)? }),
+            9 => Op::SetRetention(Retention {
+                revisions: take_number(input)?,
+                age_ms: take_number(input)?,
+            }),
             10 => Op::Destroy,
             11 => Op::EndRevision,
-            20 => Op::DeleteAt { key: take_bytes(input, KEY_BYTES_MAX)?, revision: take_number(input)?, now: take_number(input)? },
+            20 => Op::DeleteAt {
+                key: take_bytes(input, KEY_BYTES_MAX)?,
+                revision: take_number(input)?,
+                now: take_number(input)?,
+            },
             32 => Op::Forget(take_bytes(input, KEY_BYTES_MAX)?),
-            33 => Op::DeleteRows(take_bytes(input, ROW_KEY_BYTES_MAX)?, take_bytes(input, ROW_KEY_BYTES_MAX)?),
+            33 => Op::DeleteRows(
+                take_bytes(input, ROW_KEY_BYTES_MAX)?,
+                take_bytes(input, ROW_KEY_BYTES_MAX)?,
+            ),
             34 => Op::StartAt(take_number(input).filter(|revision| *revision < i64::MAX as u64)?),
             35 => Op::Load(Entry {
                 key: take_bytes(input, KEY_BYTES_MAX)?,
@@ -112,13 +153,21 @@ impl<'a> Op<'a> {
                 tag: take_number(input)? as i64,
             }),
             36 => Op::Unload(take_bytes(input, KEY_BYTES_MAX)?),
-            37 => Op::Gap(Gap { complete: take_number(input)?, last: take_number(input)?, floor: take_number(input)? }.validated()?),
+            37 => Op::Gap(
+                Gap {
+                    complete: take_number(input)?,
+                    last: take_number(input)?,
+                    floor: take_number(input)?,
+                }
+                .validated()?,
+            ),
             _ => return None,
         })
     }
 }
 
-/// Applies logged effects. Returns whether they destroy the store, or `None`, having changed nothing, if they are malformed.
+/// Applies logged effects. Returns whether they destroy the store, or `None`, having changed
+/// nothing, if they are malformed.
 pub(crate) fn replay(store: &mut Store, mut effects: &[u8]) -> Option<bool> {
     let base = take_number(&mut effects).filter(|base| *base < i64::MAX as u64)?;
     let time_ms = take_number(&mut effects)?;
@@ -127,9 +176,16 @@ pub(crate) fn replay(store: &mut Store, mut effects: &[u8]) -> Option<bool> {
         ops.push(Op::decode(&mut effects)?);
     }
     if base > store.revision() {
-        // Either the store was raised, or `repair` discarded earlier entries. The later revisions then keep their numbers.
-        let is_raised = ops.iter().any(|op| matches!(op, Op::Gap(_)) || *op == Op::Compact(base));
-        store.skipped_after = if is_raised { None } else { store.skipped_after.or(Some(store.revision())) };
+        // Either the store was raised, or `repair` discarded earlier entries. The later revisions
+        // then keep their numbers.
+        let is_raised = ops
+            .iter()
+            .any(|op| matches!(op, Op::Gap(_)) || *op == Op::Compact(base));
+        store.skipped_after = if is_raised {
+            None
+        } else {
+            store.skipped_after.or(Some(store.revision()))
+        };
         store.header.revision = base;
     }
     let mut transaction = Transaction::begin(store);
@@ -174,14 +230,22 @@ const PURGE_COST_BYTES: usize = 1024;
 
 impl<'a> Transaction<'a> {
     pub(crate) fn begin(store: &'a mut Store) -> Transaction<'a> {
-        Transaction { base: store.header, store, undo: Vec::new(), written: WriteSet::default(), ended: Vec::new(), deadline_min: u64::MAX }
+        Transaction {
+            base: store.header,
+            store,
+            undo: Vec::new(),
+            written: WriteSet::default(),
+            ended: Vec::new(),
+            deadline_min: u64::MAX,
+        }
     }
 
     pub(crate) fn next_revision(&self) -> Revision {
         self.base.revision + 1 + self.ended.len() as u64
     }
 
-    /// Has the effect of applying each operation, but is faster for puts of new keys in ascending order.
+    /// Has the effect of applying each operation, but is faster for puts of new keys in ascending
+    /// order.
     pub(crate) fn apply_all(&mut self, mut ops: &[Op<'_>]) {
         while let Some(op) = ops.split_off_first() {
             match *op {
@@ -201,25 +265,32 @@ impl<'a> Transaction<'a> {
                 header.revision = header.revision.max(revision);
                 header.compacted = header.revision;
             }
-            Op::Load(entry) => _ = self.set(Table::Current, entry.key.to_vec(), Some(&entry.encode())),
+            Op::Load(entry) => {
+                _ = self.set(Table::Current, entry.key.to_vec(), Some(&entry.encode()))
+            }
             Op::Unload(key) => _ = self.set(Table::Current, key.to_vec(), None),
             Op::PutRow(key, value) => _ = self.set(Table::Rows, key.to_vec(), Some(value)),
             Op::DeleteRow(key) => _ = self.set(Table::Rows, key.to_vec(), None),
-            Op::DeleteRows(first, last) => self.store.tables[Table::Rows as usize].remove_range(first, last),
+            Op::DeleteRows(first, last) => {
+                self.store.tables[Table::Rows as usize].remove_range(first, last)
+            }
             Op::SetDeadline(id, at) => {
                 self.deadline_min = self.deadline_min.min(at);
                 self.schedule(id, Some(&at.to_be_bytes()));
             }
             Op::ClearDeadline(id) => self.schedule(id, None),
             Op::Compact(revision) => {
-                self.store.header.compacted = revision.min(self.base.revision).max(self.store.compacted());
+                self.store.header.compacted =
+                    revision.min(self.base.revision).max(self.store.compacted());
                 self.remove_compacted_gaps();
             }
             Op::Gap(gap) => self.add_gap(gap),
             Op::Purge(bytes) => self.purge(bytes as usize),
             Op::Forget(position) => self.forget(position),
             Op::SetRetention(retention) => self.store.header.retention = retention,
-            Op::EndRevision if self.written.len() > 0 => self.ended.push(std::mem::take(&mut self.written)),
+            Op::EndRevision if self.written.len() > 0 => {
+                self.ended.push(std::mem::take(&mut self.written))
+            }
             Op::EndRevision | Op::Destroy => {}
         }
     }
@@ -227,21 +298,42 @@ impl<'a> Transaction<'a> {
     /// May also apply some leading puts of `next`, and returns their number.
     fn put(&mut self, key: &[u8], value: &[u8], tag: i64, next: &[Op<'_>]) -> usize {
         let revision = self.next_revision();
-        let before = if self.written.get(key).is_some() { self.store.old_version(key, revision - 1) } else { self.store.get(key) };
-        let (create_revision, version) = before.map_or((revision, 1), |before| (before.create_revision, before.version + 1));
-        let entry = Entry { key, value, create_revision, mod_revision: revision, version, tag };
+        let before = if self.written.get(key).is_some() {
+            self.store.old_version(key, revision - 1)
+        } else {
+            self.store.get(key)
+        };
+        let (create_revision, version) = before.map_or((revision, 1), |before| {
+            (before.create_revision, before.version + 1)
+        });
+        let entry = Entry {
+            key,
+            value,
+            create_revision,
+            mod_revision: revision,
+            version,
+            tag,
+        };
         if before.is_some() || !self.written.precedes(key) {
             self.write_version(key, Some(&entry.encode()));
             return 0;
         }
-        let header = Entry { value: &[], ..entry }.encode();
+        let header = Entry {
+            value: &[],
+            ..entry
+        }
+        .encode();
         let next = next.iter().map_while(|op| match *op {
             Op::Put { key, value, tag } if tag == entry.tag => Some((key, value)),
             _ => None,
         });
-        let rows = std::iter::once((key, value)).chain(next).map(|(key, value)| (key, [&header[..], value]));
-        let count = self.store.tables[Table::Current as usize].insert_adjacent(&mut rows.clone().peekable());
-        rows.take(count).for_each(|(key, _)| self.written.push(key, false, true));
+        let rows = std::iter::once((key, value))
+            .chain(next)
+            .map(|(key, value)| (key, [&header[..], value]));
+        let count = self.store.tables[Table::Current as usize]
+            .insert_adjacent(&mut rows.clone().peekable());
+        rows.take(count)
+            .for_each(|(key, _)| self.written.push(key, false, true));
         self.store.header.revision = revision;
         count - 1
     }
@@ -261,7 +353,10 @@ impl<'a> Transaction<'a> {
     }
 
     fn schedule(&mut self, id: &[u8], at: Option<&[u8]>) {
-        if let Some(old) = self.set(Table::Deadlines, id.to_vec(), at).map(|old| [old, id].concat()) {
+        if let Some(old) = self
+            .set(Table::Deadlines, id.to_vec(), at)
+            .map(|old| [old, id].concat())
+        {
             self.set(Table::Schedule, old, None);
         }
         if let Some(at) = at {
@@ -269,17 +364,27 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// The changes of the compacted revision itself stay visible to watchers; only the versions they replaced are freed.
+    /// The changes of the compacted revision itself stay visible to watchers; only the versions
+    /// they replaced are freed.
     fn purge(&mut self, mut budget: usize) {
-        let Header { compacted, purged, .. } = &mut self.store.header;
-        let tables = self.store.tables.get_disjoint_mut([Table::Changes as usize, Table::History as usize]);
+        let Header {
+            compacted, purged, ..
+        } = &mut self.store.header;
+        let tables = self
+            .store
+            .tables
+            .get_disjoint_mut([Table::Changes as usize, Table::History as usize]);
         let [changes, history] = tables.expect("the tables differ");
         let removable = changes.rank(&compacted.to_be_bytes());
-        let (mut unpurged, mut removed) = (changes.iter().skip(*purged as usize).map(Change::of), 0);
+        let (mut unpurged, mut removed) =
+            (changes.iter().skip(*purged as usize).map(Change::of), 0);
         while budget > 0 {
             if *purged > 0 && removed < removable {
                 (removed, *purged) = (removed + 1, *purged - 1);
-            } else if let Some(change) = unpurged.next().filter(|change| change.revision <= *compacted) {
+            } else if let Some(change) = unpurged
+                .next()
+                .filter(|change| change.revision <= *compacted)
+            {
                 if change.kind != ChangeKind::Create {
                     let key = history_key(change.key, change.revision);
                     let old = history.set(&key, None);
@@ -292,43 +397,78 @@ impl<'a> Transaction<'a> {
             }
             budget = budget.saturating_sub(PURGE_COST_BYTES);
         }
-        self.undo.push(Undo::PurgedChanges(changes.remove_first(removed)));
+        self.undo
+            .push(Undo::PurgedChanges(changes.remove_first(removed)));
     }
 
     fn forget(&mut self, position: &[u8]) {
         let changes = self.store.table(Table::Changes);
-        let Some(change) = changes.get(position).map(Change::of) else { return };
+        let Some(change) = changes.get(position).map(Change::of) else {
+            return;
+        };
         let replaced = history_key(change.key, change.revision);
-        let is_purged = (changes.len() - changes.iter_from(position).len()) < self.store.header.purged as usize;
+        let is_purged =
+            (changes.len() - changes.iter_from(position).len()) < self.store.header.purged as usize;
         self.store.header.purged -= u64::from(is_purged);
         self.set(Table::History, replaced, None);
         self.set(Table::Changes, position.to_vec(), None);
     }
 
-    /// A purge budget that frees more than this transaction adds to the history. A change takes two purge steps.
+    /// A purge budget that frees more than this transaction adds to the history. A change takes two
+    /// purge steps.
     pub(crate) fn purge_share(&self, written_bytes: usize) -> u64 {
-        let changes: usize = self.ended.iter().chain([&self.written]).map(WriteSet::len).sum();
+        let changes: usize = self
+            .ended
+            .iter()
+            .chain([&self.written])
+            .map(WriteSet::len)
+            .sum();
         (3 * PURGE_COST_BYTES * changes + written_bytes) as u64
     }
 
     /// Writes a row and returns its previous value.
-    pub(crate) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<&[u8]>) -> Option<&[u8]> {
+    pub(crate) fn set(
+        &mut self,
+        table: Table,
+        key: Vec<u8>,
+        value: Option<&[u8]>,
+    ) -> Option<&[u8]> {
         let old = self.store.tables[table as usize].set(&key, value);
         self.undo.push(Undo::Row(table, key, old));
-        if let Some(Undo::Row(.., old)) = self.undo.last() { old.as_deref() } else { None }
+        if let Some(Undo::Row(.., old)) = self.undo.last() {
+            old.as_deref()
+        } else {
+            None
+        }
     }
 
     pub(crate) fn commit(self, now: u64) {
         let time_ms = self.base.time_ms.max(now);
-        for (revision, written) in (self.base.revision + 1..).zip(self.ended.iter().chain([&self.written])) {
+        for (revision, written) in
+            (self.base.revision + 1..).zip(self.ended.iter().chain([&self.written]))
+        {
             if written.iter().all(|(_, kind)| kind.is_none()) {
                 continue;
             }
-            let headers = ChangeKind::ALL.map(|kind| Change { revision, sequence: 0, time_ms, key: &[], kind }.encode());
+            let headers = ChangeKind::ALL.map(|kind| {
+                Change {
+                    revision,
+                    sequence: 0,
+                    time_ms,
+                    key: &[],
+                    kind,
+                }
+                .encode()
+            });
             let changes = written
                 .iter()
                 .zip(0..)
-                .filter_map(|((key, kind), sequence)| Some((change_position(revision, sequence), [&headers[kind? as usize][..], key])));
+                .filter_map(|((key, kind), sequence)| {
+                    Some((
+                        change_position(revision, sequence),
+                        [&headers[kind? as usize][..], key],
+                    ))
+                });
             self.store.tables[Table::Changes as usize].extend(changes);
             self.store.header.time_ms = time_ms;
         }
@@ -340,14 +480,18 @@ impl<'a> Transaction<'a> {
         // The history is the undo log of versioned keys.
         for (index, written) in self.ended.iter().enumerate().rev() {
             for (key, _) in written.iter() {
-                let old = tables[Table::History as usize].set(&history_key(key, self.base.revision + 1 + index as u64), None);
+                let old = tables[Table::History as usize].set(
+                    &history_key(key, self.base.revision + 1 + index as u64),
+                    None,
+                );
                 tables[Table::Current as usize].set(key, old.as_deref());
             }
         }
         for undo in self.undo.into_iter().rev() {
             match undo {
                 Undo::Row(table, key, old) => _ = tables[table as usize].set(&key, old.as_deref()),
-                Undo::PurgedChanges(rows) => tables[Table::Changes as usize].extend(rows.iter().map(|(key, value)| (key, [value, &[]]))),
+                Undo::PurgedChanges(rows) => tables[Table::Changes as usize]
+                    .extend(rows.iter().map(|(key, value)| (key, [value, &[]]))),
             }
         }
         self.store.header = self.base;

@@ -1,7 +1,8 @@
 //! A copy-on-write B+ tree from byte strings to byte strings.
 //!
-//! A leaf packs its rows into one allocation. Inner nodes count the rows below each child, so ranges are counted and skipped in
-//! O(log n). Cloning is O(1); a write then copies only its own path. Only a root leaf is ever empty. A leaf may be [on disk](cold).
+//! A leaf packs its rows into one allocation. Inner nodes count the rows below each child, so
+//! ranges are counted and skipped in O(log n). Cloning is O(1); a write then copies only its own
+//! path. Only a root leaf is ever empty. A leaf may be [on disk](cold).
 
 mod bulk;
 mod cold;
@@ -65,8 +66,10 @@ impl Clone for Node {
 
 #[derive(Clone)]
 struct Child {
-    /// A lower bound of the child's keys, above all keys of the previous child. A search ignores that of a first child.
-    /// For a cold leaf it is the first key or, in the leftmost, empty. Snapshots store it, so it must not be an erased key.
+    /// A lower bound of the child's keys, above all keys of the previous child. A search ignores
+    /// that of a first child.
+    /// For a cold leaf it is the first key or, in the leftmost, empty. Snapshots store it, so it
+    /// must not be an erased key.
     separator: Separator,
     len: usize,
     node: Arc<Node>,
@@ -136,11 +139,17 @@ impl Tree {
     }
 
     pub(crate) fn range(&self, range: &KeyRange) -> Rows<'_> {
-        self.by_rank(self.rank(&range.start)..range.end.as_ref().map_or(self.len(), |end| self.rank(end)))
+        self.by_rank(
+            self.rank(&range.start)..range.end.as_ref().map_or(self.len(), |end| self.rank(end)),
+        )
     }
 
     fn by_rank(&self, ranks: Range<usize>) -> Rows<'_> {
-        Rows { tree: self, ranks, leaf: None }
+        Rows {
+            tree: self,
+            ranks,
+            leaf: None,
+        }
     }
 
     /// The number of keys below `key`.
@@ -150,7 +159,10 @@ impl Tree {
             match node {
                 Node::Inner(children) => {
                     let index = child_for(children, key);
-                    rank += children[..index].iter().map(|child| child.len).sum::<usize>();
+                    rank += children[..index]
+                        .iter()
+                        .map(|child| child.len)
+                        .sum::<usize>();
                     node = &children[index].node;
                 }
                 node => return rank + self.leaf(node).search(key).unwrap_or_else(|index| index),
@@ -176,27 +188,50 @@ impl Tree {
         }
     }
 
-    /// Inserts, replaces or, given `None`, removes a row. Returns the previous value. The key must be shorter than 64 KiB.
+    /// Inserts, replaces or, given `None`, removes a row. Returns the previous value. The key must
+    /// be shorter than 64 KiB.
     pub(crate) fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<Vec<u8>> {
         let old = self.edit(key, |leaf, _| leaf.set(key, value));
         let key_hash = seahash::hash(key);
-        value.into_iter().for_each(|value| self.totals.add(key_hash, (key, value)));
-        old.iter().for_each(|value| self.totals.remove(key_hash, (key, value)));
+        value
+            .into_iter()
+            .for_each(|value| self.totals.add(key_hash, (key, value)));
+        old.iter()
+            .for_each(|value| self.totals.remove(key_hash, (key, value)));
         old
     }
 
-    /// Changes the leaf for `key`. `change` also gets the bound that its keys must stay below, and returns its new right siblings.
-    fn edit<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>)) -> T {
-        let mut thaw = Thaw { loaded: &self.loaded, saved_bytes: &mut self.saved_bytes };
-        let (result, siblings, _) = thaw.make_mut(&mut self.root).edit(key, None, &mut thaw, change);
+    /// Changes the leaf for `key`. `change` also gets the bound that its keys must stay below, and
+    /// returns its new right siblings.
+    fn edit<T>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>),
+    ) -> T {
+        let mut thaw = Thaw {
+            loaded: &self.loaded,
+            saved_bytes: &mut self.saved_bytes,
+        };
+        let (result, siblings, _) = thaw
+            .make_mut(&mut self.root)
+            .edit(key, None, &mut thaw, change);
         if !siblings.is_empty() {
-            let first = Child { separator: Separator::new(&[]), len: self.root.len(), node: self.root.clone() };
-            self.root = Arc::new(Node::Inner(std::iter::once(first).chain(siblings).collect()));
+            let first = Child {
+                separator: Separator::new(&[]),
+                len: self.root.len(),
+                node: self.root.clone(),
+            };
+            self.root = Arc::new(Node::Inner(
+                std::iter::once(first).chain(siblings).collect(),
+            ));
         }
         while let Node::Inner(children) = &*self.root
             && children.len() <= 1
         {
-            self.root = children.first().map(|child| child.node.clone()).unwrap_or_default();
+            self.root = children
+                .first()
+                .map(|child| child.node.clone())
+                .unwrap_or_default();
         }
         result
     }
@@ -227,8 +262,13 @@ pub(crate) fn hash_numbers<const N: usize>(numbers: [u64; N]) -> u64 {
 
 fn child_for(children: &[Child], key: &[u8]) -> usize {
     let head = head_of(key);
-    children[1..]
-        .partition_point(|Child { separator, .. }| if separator.head == head { *separator.key <= *key } else { separator.head < head })
+    children[1..].partition_point(|Child { separator, .. }| {
+        if separator.head == head {
+            *separator.key <= *key
+        } else {
+            separator.head < head
+        }
+    })
 }
 
 /// The first bytes of a key, padded with zeros. A lower head means a lower key.
@@ -243,7 +283,10 @@ fn head_of(key: &[u8]) -> u128 {
 
 impl Separator {
     fn new(key: &[u8]) -> Separator {
-        Separator { head: head_of(key), key: key.into() }
+        Separator {
+            head: head_of(key),
+            key: key.into(),
+        }
     }
 }
 
@@ -262,7 +305,8 @@ impl Node {
         }
     }
 
-    /// Also returns the new right siblings if the node was split, and the change in the number of rows.
+    /// Also returns the new right siblings if the node was split, and the change in the number of
+    /// rows.
     fn edit<T>(
         &mut self,
         key: &[u8],
@@ -275,16 +319,21 @@ impl Node {
                 leaf.residency.note_write();
                 let before = leaf.offsets.len();
                 let (result, siblings) = change(leaf, bound);
-                let after = leaf.offsets.len() + siblings.iter().map(|sibling| sibling.len).sum::<usize>();
+                let after =
+                    leaf.offsets.len() + siblings.iter().map(|sibling| sibling.len).sum::<usize>();
                 return (result, siblings, after as isize - before as isize);
             }
             Node::Cold(_) => unreachable!("the caller has read it"),
             Node::Inner(children) => children,
         };
         let index = child_for(children, key);
-        let (child, later) = children[index..].split_first_mut().expect("the index is that of a child");
+        let (child, later) = children[index..]
+            .split_first_mut()
+            .expect("the index is that of a child");
         let bound = later.first().map(|next| &*next.separator.key).or(bound);
-        let (result, siblings, growth) = thaw.make_mut(&mut child.node).edit(key, bound, thaw, change);
+        let (result, siblings, growth) = thaw
+            .make_mut(&mut child.node)
+            .edit(key, bound, thaw, change);
         child.len = child.len.strict_add_signed(growth);
         if child.len == 0 {
             children.remove(index);
@@ -309,15 +358,24 @@ impl Node {
             Node::Cold(_) => unreachable!("a new node is in memory"),
             Node::Inner(children) => children[0].separator.clone(),
         };
-        Child { separator, len: self.len(), node: Arc::new(self) }
+        Child {
+            separator,
+            len: self.len(),
+            node: Arc::new(self),
+        }
     }
 }
 
-/// Merges the child at `index` into its left neighbor if together they fill at most three quarters of a node.
+/// Merges the child at `index` into its left neighbor if together they fill at most three quarters
+/// of a node.
 fn merge_if_small(children: &mut Vec<Child>, index: usize) {
-    let Some([left, right]) = children.get(index.saturating_sub(1)..=index) else { return };
+    let Some([left, right]) = children.get(index.saturating_sub(1)..=index) else {
+        return;
+    };
     let fits = match (&*left.node, &*right.node) {
-        (Node::Leaf(left), Node::Leaf(right)) => left.bytes.len() + right.bytes.len() <= LEAF_BYTES_MAX * 3 / 4,
+        (Node::Leaf(left), Node::Leaf(right)) => {
+            left.bytes.len() + right.bytes.len() <= LEAF_BYTES_MAX * 3 / 4
+        }
         // A merge is not worth a disk read.
         (Node::Cold(_), _) | (_, Node::Cold(_)) => false,
         (Node::Inner(left), Node::Inner(right)) => left.len() + right.len() <= CHILDREN_MAX * 3 / 4,
@@ -326,14 +384,19 @@ fn merge_if_small(children: &mut Vec<Child>, index: usize) {
     if !fits {
         return;
     }
-    let Child { separator, len, node } = children.remove(index);
+    let Child {
+        separator,
+        len,
+        node,
+    } = children.remove(index);
     let left = &mut children[index - 1];
     left.len += len;
     match (Arc::make_mut(&mut left.node), Arc::unwrap_or_clone(node)) {
         (Node::Leaf(left), Node::Leaf(right)) => {
             left.residency.note_write();
             let base = left.bytes.len() as u32;
-            left.offsets.extend(right.offsets.iter().map(|offset| base + offset));
+            left.offsets
+                .extend(right.offsets.iter().map(|offset| base + offset));
             left.bytes = [&left.bytes[..], &right.bytes].concat();
         }
         (Node::Inner(left), Node::Inner(mut right)) => {
@@ -348,11 +411,17 @@ fn merge_if_small(children: &mut Vec<Child>, index: usize) {
 
 impl Leaf {
     fn new(bytes: Vec<u8>, offsets: Vec<u32>) -> Leaf {
-        Leaf { bytes, offsets, residency: Residency::default() }
+        Leaf {
+            bytes,
+            offsets,
+            residency: Residency::default(),
+        }
     }
 
     fn offset(&self, index: usize) -> usize {
-        self.offsets.get(index).map_or(self.bytes.len(), |offset| *offset as usize)
+        self.offsets
+            .get(index)
+            .map_or(self.bytes.len(), |offset| *offset as usize)
     }
 
     fn row(&self, index: usize) -> Row<'_> {
@@ -364,7 +433,8 @@ impl Leaf {
     }
 
     fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        self.offsets.binary_search_by(|offset| split_row(&self.bytes[*offset as usize..]).0.cmp(key))
+        self.offsets
+            .binary_search_by(|offset| split_row(&self.bytes[*offset as usize..]).0.cmp(key))
     }
 
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> (Option<Vec<u8>>, Vec<Child>) {
@@ -405,7 +475,8 @@ impl Leaf {
     }
 
     fn resize_row(&mut self, index: usize, len: usize) -> &mut [u8] {
-        let (start, end, old_total) = (self.offset(index), self.offset(index + 1), self.bytes.len());
+        let (start, end, old_total) =
+            (self.offset(index), self.offset(index + 1), self.bytes.len());
         let total = old_total - (end - start) + len;
         if total > self.bytes.capacity() || total + 2 * LEAF_SLACK_BYTES < self.bytes.capacity() {
             // Not `shrink_to`: the allocator keeps a block that is still half used.
@@ -427,13 +498,17 @@ impl Leaf {
         &mut self.bytes[start..start + len]
     }
 
-    /// Halves an oversized leaf until every part fits or has one row. Appends the parts after the first to `siblings`.
+    /// Halves an oversized leaf until every part fits or has one row. Appends the parts after the
+    /// first to `siblings`.
     fn split(&mut self, siblings: &mut Vec<Child>) {
         let len = self.offsets.len();
         if self.bytes.len() <= LEAF_BYTES_MAX || len == 1 {
             return;
         }
-        let middle = self.offsets.partition_point(|offset| (*offset as usize) < self.bytes.len() / 2).min(len - 1);
+        let middle = self
+            .offsets
+            .partition_point(|offset| (*offset as usize) < self.bytes.len() / 2)
+            .min(len - 1);
         let mut right = self.copy(middle..len);
         *self = self.copy(0..middle);
         self.split(siblings);
@@ -444,7 +519,13 @@ impl Leaf {
 
     fn copy(&self, rows: Range<usize>) -> Leaf {
         let bytes = self.offset(rows.start)..self.offset(rows.end);
-        Leaf::new(self.bytes[bytes.clone()].to_vec(), self.offsets[rows].iter().map(|offset| offset - bytes.start as u32).collect())
+        Leaf::new(
+            self.bytes[bytes.clone()].to_vec(),
+            self.offsets[rows]
+                .iter()
+                .map(|offset| offset - bytes.start as u32)
+                .collect(),
+        )
     }
 }
 
@@ -463,10 +544,16 @@ pub struct Rows<'a> {
 
 impl<'a> Rows<'a> {
     fn row(&mut self, rank: usize) -> Row<'a> {
-        let cached = self.leaf.filter(|(leaf, first)| (*first..first + leaf.offsets.len()).contains(&rank));
+        let cached = self
+            .leaf
+            .filter(|(leaf, first)| (*first..first + leaf.offsets.len()).contains(&rank));
         let (leaf, first) = cached.unwrap_or_else(|| {
             let (node, first) = self.tree.node_at(rank);
-            if matches!(node, Node::Cold(_)) && self.leaf.is_some_and(|(leaf, previous)| previous + leaf.offsets.len() == first) {
+            if matches!(node, Node::Cold(_))
+                && self
+                    .leaf
+                    .is_some_and(|(leaf, previous)| previous + leaf.offsets.len() == first)
+            {
                 self.tree.read_ahead(first..self.ranks.end);
             }
             (self.tree.leaf(node), first)
@@ -500,7 +587,8 @@ impl DoubleEndedIterator for Rows<'_> {
 
 impl ExactSizeIterator for Rows<'_> {}
 
-/// Consumes a tree leaf by leaf, releasing each node once it has been visited. Cold leaves come with their separator.
+/// Consumes a tree leaf by leaf, releasing each node once it has been visited. Cold leaves come
+/// with their separator.
 pub(crate) struct Leaves(Vec<(Arc<Node>, Box<[u8]>)>);
 
 impl Leaves {
@@ -526,9 +614,19 @@ impl Leaves {
         while let Some((node, _)) = self.0.pop_if(|(node, _)| matches!(**node, Node::Inner(_)))
             && let Node::Inner(children) = &*node
         {
-            let separator_of =
-                |child: &Child| if matches!(*child.node, Node::Cold(_)) { child.separator.key.clone() } else { Box::default() };
-            self.0.extend(children.iter().rev().map(|child| (child.node.clone(), separator_of(child))));
+            let separator_of = |child: &Child| {
+                if matches!(*child.node, Node::Cold(_)) {
+                    child.separator.key.clone()
+                } else {
+                    Box::default()
+                }
+            };
+            self.0.extend(
+                children
+                    .iter()
+                    .rev()
+                    .map(|child| (child.node.clone(), separator_of(child))),
+            );
         }
     }
 }

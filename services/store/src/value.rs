@@ -64,9 +64,25 @@ impl fmt::Display for Value {
             Value::Integer(number) => write!(f, "{number}"),
             Value::Bytes(bytes) if bytes.is_empty() => f.write_str("\"\""),
             Value::Bytes(bytes) => f.write_str(&String::from_utf8_lossy(bytes)),
-            Value::Array(items) => write!(f, "[{}]", items.iter().map(Value::to_string).collect::<Vec<_>>().join(" ")),
+            Value::Array(items) => write!(
+                f,
+                "[{}]",
+                items
+                    .iter()
+                    .map(Value::to_string)
+                    .collect::<Vec<_>>()
+                    .join(" ")
+            ),
             Value::Map(fields) => {
-                write!(f, "{{{}}}", fields.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" "))
+                write!(
+                    f,
+                    "{{{}}}",
+                    fields
+                        .iter()
+                        .map(|(name, value)| format!("{name}={value}"))
+                        .collect::<Vec<_>>()
+                        .join(" ")
+                )
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Decides which blocked commands to rerun.
 //!
-//! Writers do not notify waiters. [`Waiters::poll`] reads each store's new changes once per event-loop iteration, so it batches
-//! wake-ups and treats replicated changes like local ones.
+//! Writers do not notify waiters. [`Waiters::poll`] reads each store's new changes once per
+//! event-loop iteration, so it batches wake-ups and treats replicated changes like local ones.
 
 use crate::limits::SCAN_KEYS_MAX;
 use crate::{KeyRange, Revision, Store, StoreId, Stores, Wait, Wake};
@@ -27,7 +27,8 @@ struct Group {
     revision: Revision,
     /// Each waiter's condition, and the revision at which it blocked.
     waiters: BTreeMap<u64, (Wait, Revision)>,
-    /// The same for [`Wake::RowAvailable`]. They are kept apart so that a poll visits only those that it wakes.
+    /// The same for [`Wake::RowAvailable`]. They are kept apart so that a poll visits only those
+    /// that it wakes.
     consumers: BTreeMap<u64, (Wait, Revision)>,
 }
 
@@ -38,7 +39,16 @@ impl Group {
 
     fn available_rows(&self, store: Option<&Store>) -> usize {
         match (self.consumers.values().next(), store) {
-            (Some((Wait { wake: Wake::RowAvailable(range), .. }, _)), Some(store)) => store.rows(range).len(),
+            (
+                Some((
+                    Wait {
+                        wake: Wake::RowAvailable(range),
+                        ..
+                    },
+                    _,
+                )),
+                Some(store),
+            ) => store.rows(range).len(),
             _ => 0,
         }
     }
@@ -48,17 +58,32 @@ impl Waiters {
     /// Adds a command that has just asked to wait.
     pub fn insert(&mut self, stores: &Stores, number: u64, id: StoreId, wait: Wait) {
         let (version, revision) = (stores.version_of(&id), stores.revision_of(&id));
-        let group =
-            self.groups.entry(id).or_insert_with(|| Group { version, revision, waiters: BTreeMap::new(), consumers: BTreeMap::new() });
-        let waiters = if matches!(wait.wake, Wake::RowAvailable(_)) { &mut group.consumers } else { &mut group.waiters };
+        let group = self.groups.entry(id).or_insert_with(|| Group {
+            version,
+            revision,
+            waiters: BTreeMap::new(),
+            consumers: BTreeMap::new(),
+        });
+        let waiters = if matches!(wait.wake, Wake::RowAvailable(_)) {
+            &mut group.consumers
+        } else {
+            &mut group.waiters
+        };
         waiters.insert(number, (wait, revision));
     }
 
     /// Wakes a waiter without a change, such as at its timeout.
     pub fn wake(&mut self, number: u64, id: &StoreId) {
-        let Some(group) = self.groups.get_mut(id) else { return };
-        let waiter = group.waiters.remove(&number).or_else(|| group.consumers.remove(&number));
-        self.ready.extend(waiter.map(|(wait, since)| (number, since.max(group.revision).min(wait.quiet_max))));
+        let Some(group) = self.groups.get_mut(id) else {
+            return;
+        };
+        let waiter = group
+            .waiters
+            .remove(&number)
+            .or_else(|| group.consumers.remove(&number));
+        self.ready.extend(
+            waiter.map(|(wait, since)| (number, since.max(group.revision).min(wait.quiet_max))),
+        );
         if group.is_empty() {
             self.groups.remove(id);
         }
@@ -69,9 +94,12 @@ impl Waiters {
         !self.ready.is_empty() || (!self.groups.is_empty() && self.version != stores.version())
     }
 
-    /// Wakes the waiters affected by the changes since the last poll. It waits for earlier wake-ups to be taken, so that none starves.
+    /// Wakes the waiters affected by the changes since the last poll. It waits for earlier wake-ups
+    /// to be taken, so that none starves.
     pub fn poll(&mut self, stores: &Stores) {
-        if !self.ready.is_empty() || std::mem::replace(&mut self.version, stores.version()) == stores.version() {
+        if !self.ready.is_empty()
+            || std::mem::replace(&mut self.version, stores.version()) == stores.version()
+        {
             return;
         }
         self.groups.retain(|id, group| {
@@ -81,23 +109,35 @@ impl Waiters {
             let store = stores.get(id);
             let seen = std::mem::replace(&mut group.revision, stores.revision_of(id));
             let changed = store.and_then(|store| changed_keys(store, seen));
-            let woken = group.waiters.extract_if(.., |_, (wait, _)| match (&wait.wake, &changed) {
-                (Wake::Keys(ranges), Some(keys)) => ranges.iter().any(|range| contains_any(range, keys)),
-                (Wake::RowDeleted(key), _) => store.is_none_or(|store| store.row(key).is_none()),
-                _ => true,
-            });
-            self.ready.extend(woken.map(|(number, (wait, since))| (number, since.max(seen).min(wait.quiet_max))));
+            let woken = group
+                .waiters
+                .extract_if(.., |_, (wait, _)| match (&wait.wake, &changed) {
+                    (Wake::Keys(ranges), Some(keys)) => {
+                        ranges.iter().any(|range| contains_any(range, keys))
+                    }
+                    (Wake::RowDeleted(key), _) => {
+                        store.is_none_or(|store| store.row(key).is_none())
+                    }
+                    _ => true,
+                });
+            self.ready.extend(
+                woken.map(|(number, (wait, since))| (number, since.max(seen).min(wait.quiet_max))),
+            );
             let available = group.available_rows(store);
-            for (number, (_, since)) in std::iter::from_fn(|| group.consumers.pop_first()).take(available) {
+            for (number, (_, since)) in
+                std::iter::from_fn(|| group.consumers.pop_first()).take(available)
+            {
                 self.ready.insert(number, since);
-                // The consumer may have disconnected, and then leaves its row to the next one without changing the store.
+                // The consumer may have disconnected, and then leaves its row to the next one
+                // without changing the store.
                 (self.version, group.version) = (UNSEEN, UNSEEN);
             }
             !group.is_empty()
         });
     }
 
-    /// Removes the oldest woken waiter. Returns its number and its [`crate::Context::quiet_through`].
+    /// Removes the oldest woken waiter. Returns its number and its
+    /// [`crate::Context::quiet_through`].
     pub fn pop_ready(&mut self) -> Option<(u64, Revision)> {
         self.ready.pop_first()
     }
@@ -108,18 +148,26 @@ impl Waiters {
     }
 }
 
-/// The sorted keys that changed after revision `seen`. `None` if they are unknown or too many, or a large delete is yet to add some.
+/// The sorted keys that changed after revision `seen`. `None` if they are unknown or too many, or a
+/// large delete is yet to add some.
 fn changed_keys(store: &Store, seen: Revision) -> Option<Vec<&[u8]>> {
     // A watcher that waited before the store was raised may be at a lost revision.
     if store.gap_after(seen).is_some() {
         return None;
     }
-    let changes = store.changes(seen + 1).ok().filter(|changes| seen <= store.revision() && changes.len() <= SCAN_KEYS_MAX)?;
-    let mut keys: Vec<&[u8]> = changes.map(|change| (!change.is_deferred()).then_some(change.key)).collect::<Option<_>>()?;
+    let changes = store
+        .changes(seen + 1)
+        .ok()
+        .filter(|changes| seen <= store.revision() && changes.len() <= SCAN_KEYS_MAX)?;
+    let mut keys: Vec<&[u8]> = changes
+        .map(|change| (!change.is_deferred()).then_some(change.key))
+        .collect::<Option<_>>()?;
     keys.sort_unstable();
     Some(keys)
 }
 
 fn contains_any(range: &KeyRange, sorted_keys: &[&[u8]]) -> bool {
-    sorted_keys.get(sorted_keys.partition_point(|key| **key < *range.start)).is_some_and(|key| range.contains(key))
+    sorted_keys
+        .get(sorted_keys.partition_point(|key| **key < *range.start))
+        .is_some_and(|key| range.contains(key))
 }

@@ -1,6 +1,7 @@
 //! The `db=` rule of a selector.
 //!
-//! Checks use numbers only. A namespace name grants nothing until the server replaces it with that namespace's number.
+//! Checks use numbers only. A namespace name grants nothing until the server replaces it with that
+//! namespace's number.
 
 use super::{BadRule, SYNTAX};
 use crate::{Db, number};
@@ -21,11 +22,19 @@ pub enum DbGrant {
 impl DbGrant {
     fn parse(item: &[u8]) -> Result<DbGrant, BadRule> {
         if let Some(db) = number::parse_i64(item) {
-            return u16::try_from(db).map(|db| DbGrant::Number(Db(db))).map_err(|_| NO_SUCH_DATABASE);
+            return u16::try_from(db)
+                .map(|db| DbGrant::Number(Db(db)))
+                .map_err(|_| NO_SUCH_DATABASE);
         }
         let is_name = item.first().is_some_and(u8::is_ascii_alphabetic)
-            && item.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte));
-        str::from_utf8(item).ok().filter(|_| is_name).map(|name| DbGrant::Name(name.into())).ok_or(SYNTAX)
+            && item
+                .iter()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte));
+        str::from_utf8(item)
+            .ok()
+            .filter(|_| is_name)
+            .map(|name| DbGrant::Name(name.into()))
+            .ok_or(SYNTAX)
     }
 }
 
@@ -45,11 +54,15 @@ pub(super) struct Databases(Vec<DbGrant>);
 impl Databases {
     /// Parses a comma-separated list.
     pub(super) fn parse(text: &[u8]) -> Result<Databases, BadRule> {
-        text.split(|byte| *byte == b',').map(DbGrant::parse).collect()
+        text.split(|byte| *byte == b',')
+            .map(DbGrant::parse)
+            .collect()
     }
 
     pub(super) fn contains(&self, db: Db) -> bool {
-        self.0.iter().any(|grant| matches!(grant, DbGrant::Number(number) if *number == db))
+        self.0
+            .iter()
+            .any(|grant| matches!(grant, DbGrant::Number(number) if *number == db))
     }
 
     pub(super) fn grants(&self) -> &[DbGrant] {
@@ -61,7 +74,14 @@ impl Databases {
         if self.0.is_empty() {
             String::new()
         } else {
-            format!("db={}", self.0.iter().map(DbGrant::to_string).collect::<Vec<_>>().join(","))
+            format!(
+                "db={}",
+                self.0
+                    .iter()
+                    .map(DbGrant::to_string)
+                    .collect::<Vec<_>>()
+                    .join(",")
+            )
         }
     }
 }

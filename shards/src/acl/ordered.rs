@@ -1,6 +1,7 @@
 //! An insertion-ordered map, because ACL rules are listed and saved in the order they were given.
 //!
-//! One request can contain hundreds of thousands of rules, so lookup, insertion and removal are O(log n).
+//! One request can contain hundreds of thousands of rules, so lookup, insertion and removal are
+//! O(log n).
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -16,7 +17,10 @@ pub struct OrderedMap<K, V> {
 
 impl<K, V> Default for OrderedMap<K, V> {
     fn default() -> OrderedMap<K, V> {
-        OrderedMap { entries: BTreeMap::new(), numbers: BTreeMap::new() }
+        OrderedMap {
+            entries: BTreeMap::new(),
+            numbers: BTreeMap::new(),
+        }
     }
 }
 
@@ -44,12 +48,17 @@ impl<K: Ord + Clone, V> OrderedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.entries.get_mut(self.numbers.get(key)?).map(|(_, value)| value)
+        self.entries
+            .get_mut(self.numbers.get(key)?)
+            .map(|(_, value)| value)
     }
 
     /// Appends an entry, removing any existing entry with the same key.
     pub fn push(&mut self, key: K, value: V) {
-        let number = self.entries.last_key_value().map_or(0, |(last, _)| last + 1);
+        let number = self
+            .entries
+            .last_key_value()
+            .map_or(0, |(last, _)| last + 1);
         if let Some(before) = self.numbers.insert(key.clone(), number) {
             self.entries.remove(&before);
         }
@@ -61,7 +70,10 @@ impl<K: Ord + Clone, V> OrderedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.numbers.remove(key).and_then(|number| self.entries.remove(&number)).is_some()
+        self.numbers
+            .remove(key)
+            .and_then(|number| self.entries.remove(&number))
+            .is_some()
     }
 
     /// The entries in insertion order.
@@ -95,7 +107,9 @@ impl<K: Ord + Clone, V: Eq> Eq for OrderedMap<K, V> {}
 impl<K: Ord + Clone, V> FromIterator<(K, V)> for OrderedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> OrderedMap<K, V> {
         let mut map = OrderedMap::default();
-        entries.into_iter().for_each(|(key, value)| map.push(key, value));
+        entries
+            .into_iter()
+            .for_each(|(key, value)| map.push(key, value));
         map
     }
 }
@@ -110,13 +124,22 @@ mod tests {
     fn preserves_insertion_order() {
         let mut map: OrderedMap<&str, u8> = [("b", 1), ("a", 2), ("c", 3)].into_iter().collect();
         *map.get_mut("a").expect("the key was inserted") = 4;
-        assert_eq!(map.iter().collect::<Vec<_>>(), [(&"b", &1), (&"a", &4), (&"c", &3)]);
+        assert_eq!(
+            map.iter().collect::<Vec<_>>(),
+            [(&"b", &1), (&"a", &4), (&"c", &3)]
+        );
         map.push("b", 5);
-        assert!(map.remove("a") && !map.remove("a") && !map.contains("a") && map.get_mut("a").is_none());
+        assert!(
+            map.remove("a") && !map.remove("a") && !map.contains("a") && map.get_mut("a").is_none()
+        );
         assert_eq!(map.iter().collect::<Vec<_>>(), [(&"c", &3), (&"b", &5)]);
         assert_eq!(map.range("b"..).collect::<Vec<_>>(), [&"b", &"c"]);
         assert_eq!((map.len(), map.is_empty()), (2, false));
-        assert_eq!(map, [("c", 3), ("b", 5)].into_iter().collect(), "equality ignores removed entries");
+        assert_eq!(
+            map,
+            [("c", 3), ("b", 5)].into_iter().collect(),
+            "equality ignores removed entries"
+        );
         assert_ne!(map, [("b", 5), ("c", 3)].into_iter().collect());
     }
 
@@ -148,6 +171,10 @@ mod tests {
             map.push(Counting(number * 7919 % COUNT), ());
         }
         assert!((0..COUNT).all(|number| map.remove(&Counting(number))));
-        assert!(map.is_empty() && COMPARED.get() < 3 * COUNT * 60, "{} comparisons", COMPARED.get());
+        assert!(
+            map.is_empty() && COMPARED.get() < 3 * COUNT * 60,
+            "{} comparisons",
+            COMPARED.get()
+        );
     }
 }

@@ -1,9 +1,13 @@
-//! An ACL selector: commands, databases, key patterns and channel patterns that are allowed together.
+//! An ACL selector: commands, databases, key patterns and channel patterns that are allowed
+//! together.
 //!
-//! Command rules are stored in order, minus superseded ones, for listing and saving. Checks use the resulting bit set.
+//! Command rules are stored in order, minus superseded ones, for listing and saving. Checks use the
+//! resulting bit set.
 
 use super::databases::{Databases, DbGrant};
-use super::{BadRule, Denial, Find, OrderedMap, Reach, SYNTAX, UNKNOWN_COMMAND, channels_of, prefix_of};
+use super::{
+    BadRule, Denial, Find, OrderedMap, Reach, SYNTAX, UNKNOWN_COMMAND, channels_of, prefix_of,
+};
 use crate::Db;
 use crate::command::spec::KeyAccesses;
 use crate::command::table::{COMMAND_COUNT, COMMANDS_BY_NUMBER, find_full};
@@ -15,10 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-const ALL_KEYS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
-                                   Try 'resetkeys' to start with an empty list of patterns";
-const ALL_CHANNELS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
-                                       effect. Try 'resetchannels' to start with an empty list of channels";
+const ALL_KEYS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 'allkeys' flag) is \
+    not valid and does not have any effect. Try 'resetkeys' to start with an empty list of \
+    patterns";
+const ALL_CHANNELS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 'allchannels' \
+    flag) is not valid and does not have any effect. Try 'resetchannels' to start with an empty \
+    list of channels";
 const ARGUMENT_OF_SUBCOMMAND: BadRule = "Allowing first-arg of a subcommand is not supported";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,11 +89,19 @@ impl Selector {
     }
 
     pub(super) fn all() -> Selector {
-        Selector { commands: CommandSet::new(true), from_all: true, keys: None, ..Selector::none(true) }
+        Selector {
+            commands: CommandSet::new(true),
+            from_all: true,
+            keys: None,
+            ..Selector::none(true)
+        }
     }
 
     pub(super) fn is_all(&self) -> bool {
-        self.keys.is_none() && self.channels.is_none() && self.dbs.is_none() && self.commands == CommandSet::new(true)
+        self.keys.is_none()
+            && self.channels.is_none()
+            && self.dbs.is_none()
+            && self.commands == CommandSet::new(true)
     }
 
     /// Applies one rule. On error, the selector is unchanged.
@@ -106,7 +120,9 @@ impl Selector {
                 [b'&', ..] => return self.add_channels(&rule[1..]),
                 // Namespace names are case-sensitive.
                 [b'd', b'b', b'=', ..] => self.dbs = Some(Databases::parse(&rule[3..])?),
-                [sign @ (b'+' | b'-'), b'@', category @ ..] => return self.put_category(category, *sign == b'+'),
+                [sign @ (b'+' | b'-'), b'@', category @ ..] => {
+                    return self.put_category(category, *sign == b'+');
+                }
                 [b'+', name @ ..] => return self.add_command(name),
                 [b'-', name @ ..] => {
                     let (number, _) = find_full(name).ok_or(UNKNOWN_COMMAND)?;
@@ -126,7 +142,9 @@ impl Selector {
     }
 
     fn add_keys(&mut self, rule: &[u8]) -> Result<(), BadRule> {
-        let Some(keys) = &mut self.keys else { return Err(ALL_KEYS_ALREADY) };
+        let Some(keys) = &mut self.keys else {
+            return Err(ALL_KEYS_ALREADY);
+        };
         let tilde = rule.iter().position(|byte| *byte == b'~').ok_or(SYNTAX)?;
         let (access, pattern) = (rule[..tilde].to_ascii_uppercase(), &rule[tilde + 1..]);
         let (reads, writes) = match access.as_slice() {
@@ -139,14 +157,18 @@ impl Selector {
             return Err(SYNTAX);
         }
         match keys.get_mut(pattern) {
-            Some(granted) => (granted.reads, granted.writes) = (granted.reads || reads, granted.writes || writes),
+            Some(granted) => {
+                (granted.reads, granted.writes) = (granted.reads || reads, granted.writes || writes)
+            }
             None => keys.push(pattern.into(), Access { reads, writes }),
         }
         Ok(())
     }
 
     fn add_channels(&mut self, pattern: &[u8]) -> Result<(), BadRule> {
-        let Some(channels) = &mut self.channels else { return Err(ALL_CHANNELS_ALREADY) };
+        let Some(channels) = &mut self.channels else {
+            return Err(ALL_CHANNELS_ALREADY);
+        };
         if has_spaces(pattern) {
             return Err(SYNTAX);
         }
@@ -167,7 +189,8 @@ impl Selector {
         Ok(())
     }
 
-    /// Adds a command, a subcommand, or a command with one first argument only. The name is in lower case.
+    /// Adds a command, a subcommand, or a command with one first argument only. The name is in
+    /// lower case.
     fn add_command(&mut self, name: &[u8]) -> Result<(), BadRule> {
         let Some(bar) = name.iter().rposition(|byte| *byte == b'|') else {
             let (number, _) = find_full(name).ok_or(UNKNOWN_COMMAND)?;
@@ -187,11 +210,15 @@ impl Selector {
             self.put_command(number, true);
             return Ok(());
         }
-        // Rules are stored as space-separated text, where such an argument would read back as different rules.
+        // Rules are stored as space-separated text, where such an argument would read back as
+        // different rules.
         if has_spaces(argument) || str::from_utf8(argument).is_err() {
             return Err(SYNTAX);
         }
-        self.first_args.entry(number).or_default().insert(argument.to_vec());
+        self.first_args
+            .entry(number)
+            .or_default()
+            .insert(argument.to_vec());
         self.record_rule(&String::from_utf8_lossy(name), true);
         Ok(())
     }
@@ -202,7 +229,8 @@ impl Selector {
         self.record_rule(command.full_name, allow);
         self.put(number, allow);
         for subcommand in command.subcommands {
-            let (number, _) = find_full(subcommand.full_name.as_bytes()).expect("the command is in the table");
+            let (number, _) =
+                find_full(subcommand.full_name.as_bytes()).expect("the command is in the table");
             self.put(number, allow);
         }
     }
@@ -212,38 +240,63 @@ impl Selector {
         self.first_args.remove(&number);
     }
 
-    /// Records a rule and drops those it supersedes: an earlier rule for the same name, and rules for its subcommands.
+    /// Records a rule and drops those it supersedes: an earlier rule for the same name, and rules
+    /// for its subcommands.
     fn record_rule(&mut self, rule: &str, allow: bool) {
         // `}` follows `|` in ASCII, so this range covers every name that starts with `rule|`.
         let (from, to) = (format!("{rule}|"), format!("{rule}}}"));
-        let superseded: Vec<Arc<str>> = self.rules.range::<str>((Bound::Included(&*from), Bound::Excluded(&*to))).cloned().collect();
-        superseded.iter().for_each(|name| _ = self.rules.remove(name));
+        let superseded: Vec<Arc<str>> = self
+            .rules
+            .range::<str>((Bound::Included(&*from), Bound::Excluded(&*to)))
+            .cloned()
+            .collect();
+        superseded
+            .iter()
+            .for_each(|name| _ = self.rules.remove(name));
         self.rules.push(rule.into(), allow);
     }
 
     pub(super) fn allows_db(&self, db: Db) -> bool {
-        let has_commands = self.commands.0.iter().any(|word| *word != 0) || !self.first_args.is_empty();
+        let has_commands =
+            self.commands.0.iter().any(|word| *word != 0) || !self.first_args.is_empty();
         has_commands && self.allows_database(db)
     }
 
-    pub(super) fn check(&self, number: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
+    pub(super) fn check(
+        &self,
+        number: u16,
+        args: Args<'_>,
+        db: Db,
+        find: Find<'_>,
+    ) -> Result<(), Denial> {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
         if let Some(reach) = self.forbidden_database(number, args, db, find) {
             return Err(Denial::Database(reach));
         }
-        if !self.commands.has(number) && !command.flags.has(Flags::NO_AUTH) && !self.allows_first_arg(number, args) {
+        if !self.commands.has(number)
+            && !command.flags.has(Flags::NO_AUTH)
+            && !self.allows_first_arg(number, args)
+        {
             return Err(Denial::Command);
         }
         if self.keys.is_some()
-            && let Some((index, _)) = keys_with_access(command, args).find(|(index, access)| !self.allows_key(args.get(*index), *access))
+            && let Some((index, _)) = keys_with_access(command, args)
+                .find(|(index, access)| !self.allows_key(args.get(*index), *access))
         {
             return Err(Denial::Key(index));
         }
         if self.keys.is_some()
             && let Some(service) = ServiceCommand::of(command)
-            && let Some((range, _)) = service.accesses(args).iter().find(|(range, access)| !self.allows_range(range, *access))
+            && let Some((range, _)) = service
+                .accesses(args)
+                .iter()
+                .find(|(range, access)| !self.allows_range(range, *access))
         {
-            return Err(Denial::Key(args.iter_from(0).position(|arg| arg == range.start).unwrap_or(usize::from(args.len() > 1))));
+            return Err(Denial::Key(
+                args.iter_from(0)
+                    .position(|arg| arg == range.start)
+                    .unwrap_or(usize::from(args.len() > 1)),
+            ));
         }
         if let Some(index) = prefix_of(command)
             && !self.writes_all_keys_with(args.get(index))
@@ -255,7 +308,9 @@ impl Selector {
             && let Some((from, only_one, are_patterns)) = channels_of(command)
         {
             let to = if only_one { from + 1 } else { args.len() };
-            if let Some(index) = (from..to).find(|index| !self.allows_channel(args.get(*index), are_patterns)) {
+            if let Some(index) =
+                (from..to).find(|index| !self.allows_channel(args.get(*index), are_patterns))
+            {
                 return Err(Denial::Channel(index));
             }
         }
@@ -263,8 +318,20 @@ impl Selector {
     }
 
     /// The first database of a request that the `db=` rule does not allow.
-    pub(super) fn forbidden_database(&self, number: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Option<Reach> {
-        Reach::first_forbidden(self.dbs.as_ref()?, COMMANDS_BY_NUMBER[usize::from(number)], args, db, find)
+    pub(super) fn forbidden_database(
+        &self,
+        number: u16,
+        args: Args<'_>,
+        db: Db,
+        find: Find<'_>,
+    ) -> Option<Reach> {
+        Reach::first_forbidden(
+            self.dbs.as_ref()?,
+            COMMANDS_BY_NUMBER[usize::from(number)],
+            args,
+            db,
+            find,
+        )
     }
 
     pub(super) fn allows_database(&self, db: Db) -> bool {
@@ -281,54 +348,92 @@ impl Selector {
     }
 
     pub(super) fn map_db_grants(&mut self, map: impl FnMut(&DbGrant) -> Option<DbGrant>) {
-        self.dbs = self.db_grants().map(|grants| grants.iter().filter_map(map).collect());
+        self.dbs = self
+            .db_grants()
+            .map(|grants| grants.iter().filter_map(map).collect());
     }
 
     fn allows_first_arg(&self, number: u16, args: Args<'_>) -> bool {
-        args.len() > 1 && self.first_args.get(&number).is_some_and(|allowed| allowed.contains(&args.get(1).to_ascii_lowercase()))
+        args.len() > 1
+            && self
+                .first_args
+                .get(&number)
+                .is_some_and(|allowed| allowed.contains(&args.get(1).to_ascii_lowercase()))
     }
 
     fn allows_key(&self, key: &[u8], access: KeyAccesses) -> bool {
         let reads = access.has(KeyAccess::Access);
-        let writes = [KeyAccess::Insert, KeyAccess::Delete, KeyAccess::Update].into_iter().any(|kind| access.has(kind));
+        let writes = [KeyAccess::Insert, KeyAccess::Delete, KeyAccess::Update]
+            .into_iter()
+            .any(|kind| access.has(kind));
         self.keys.as_ref().is_none_or(|keys| {
-            keys.iter().any(|(pattern, granted)| (granted.reads || !reads) && (granted.writes || !writes) && glob::matches(pattern, key))
+            keys.iter().any(|(pattern, granted)| {
+                (granted.reads || !reads)
+                    && (granted.writes || !writes)
+                    && glob::matches(pattern, key)
+            })
         })
     }
 
     /// Whether one pattern grants `access` to every versioned key that can be in the range.
     fn allows_range(&self, range: &KeyRange, access: stores::Access) -> bool {
-        let grants =
-            |granted: &Access| (granted.reads || access == stores::Access::Write) && (granted.writes || access == stores::Access::Read);
-        let covers =
-            |pattern: &[u8]| range.as_key().map_or_else(|| glob::covers(pattern, range.common_prefix()), |key| glob::matches(pattern, key));
+        let grants = |granted: &Access| {
+            (granted.reads || access == stores::Access::Write)
+                && (granted.writes || access == stores::Access::Read)
+        };
+        let covers = |pattern: &[u8]| {
+            range.as_key().map_or_else(
+                || glob::covers(pattern, range.common_prefix()),
+                |key| glob::matches(pattern, key),
+            )
+        };
         // `*` does not match an empty prefix, but no versioned key is empty.
-        self.keys
-            .as_ref()
-            .is_none_or(|keys| keys.iter().any(|(pattern, granted)| grants(granted) && (**pattern == *b"*" || covers(pattern))))
+        self.keys.as_ref().is_none_or(|keys| {
+            keys.iter().any(|(pattern, granted)| {
+                grants(granted) && (**pattern == *b"*" || covers(pattern))
+            })
+        })
     }
 
-    pub(super) fn allows_key_range(&self, command: u16, db: Db, range: &KeyRange, access: stores::Access) -> bool {
+    pub(super) fn allows_key_range(
+        &self,
+        command: u16,
+        db: Db,
+        range: &KeyRange,
+        access: stores::Access,
+    ) -> bool {
         self.commands.has(command) && self.allows_database(db) && self.allows_range(range, access)
     }
 
     pub(super) fn reads_all_keys(&self) -> bool {
-        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, granted)| granted.reads && **pattern == *b"*"))
-    }
-
-    /// Whether every key that starts with `prefix` is writable. A single pattern must cover them all; see [`glob::covers`].
-    fn writes_all_keys_with(&self, prefix: &[u8]) -> bool {
-        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, granted)| granted.writes && glob::covers(pattern, prefix)))
-    }
-
-    pub(super) fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
-        self.channels.as_ref().is_none_or(|channels| match is_pattern {
-            true => channels.contains(channel),
-            false => channels.keys().any(|pattern| glob::matches(pattern, channel)),
+        self.keys.as_ref().is_none_or(|keys| {
+            keys.iter()
+                .any(|(pattern, granted)| granted.reads && **pattern == *b"*")
         })
     }
 
-    /// The rules that recreate this selector's commands, keys, channels and databases, in that order.
+    /// Whether every key that starts with `prefix` is writable. A single pattern must cover them
+    /// all; see [`glob::covers`].
+    fn writes_all_keys_with(&self, prefix: &[u8]) -> bool {
+        self.keys.as_ref().is_none_or(|keys| {
+            keys.iter()
+                .any(|(pattern, granted)| granted.writes && glob::covers(pattern, prefix))
+        })
+    }
+
+    pub(super) fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
+        self.channels
+            .as_ref()
+            .is_none_or(|channels| match is_pattern {
+                true => channels.contains(channel),
+                false => channels
+                    .keys()
+                    .any(|pattern| glob::matches(pattern, channel)),
+            })
+    }
+
+    /// The rules that recreate this selector's commands, keys, channels and databases, in that
+    /// order.
     pub(super) fn rules(&self) -> [Vec<u8>; 4] {
         let mut commands = (if self.from_all { "+@all" } else { "-@all" }).to_owned();
         for (rule, allow) in self.rules.iter() {
@@ -336,22 +441,36 @@ impl Selector {
             commands += rule;
         }
         let has_several = self.keys.as_ref().is_some_and(|keys| keys.len() > 1);
-        let key = |(pattern, access): (&Arc<[u8]>, &Access)| match [access.prefix(), pattern].concat() {
-            // `~*` would not parse back, because no pattern may follow it.
-            rule if has_several && rule == b"~*" => b"%RW~*".to_vec(),
-            rule => rule,
-        };
-        let keys = self.keys.as_ref().map_or_else(|| b"~*".to_vec(), |keys| keys.iter().map(key).collect::<Vec<_>>().join(&b' '));
+        let key =
+            |(pattern, access): (&Arc<[u8]>, &Access)| match [access.prefix(), pattern].concat() {
+                // `~*` would not parse back, because no pattern may follow it.
+                rule if has_several && rule == b"~*" => b"%RW~*".to_vec(),
+                rule => rule,
+            };
+        let keys = self.keys.as_ref().map_or_else(
+            || b"~*".to_vec(),
+            |keys| keys.iter().map(key).collect::<Vec<_>>().join(&b' '),
+        );
         let channel = |pattern: &Arc<[u8]>| [b"&", &**pattern].concat();
-        let channels = self.channels.as_ref().map_or_else(|| b"&*".to_vec(), |all| all.keys().map(channel).collect::<Vec<_>>().join(&b' '));
-        let dbs = self.dbs.as_ref().map_or_else(|| "alldbs".to_owned(), Databases::rule);
+        let channels = self.channels.as_ref().map_or_else(
+            || b"&*".to_vec(),
+            |all| all.keys().map(channel).collect::<Vec<_>>().join(&b' '),
+        );
+        let dbs = self
+            .dbs
+            .as_ref()
+            .map_or_else(|| "alldbs".to_owned(), Databases::rule);
         [commands.into_bytes(), keys, channels, dbs.into_bytes()]
     }
 
     /// All rules on one line.
     pub(super) fn describe(&self) -> Vec<u8> {
         let [commands, keys, channels, dbs] = self.rules();
-        let reset: &[u8] = if self.channels.is_some() { b"resetchannels" } else { b"" };
+        let reset: &[u8] = if self.channels.is_some() {
+            b"resetchannels"
+        } else {
+            b""
+        };
         let dbs = match &self.dbs {
             // Omit the default, because Redis does not know `alldbs`.
             None => &b""[..],
@@ -359,7 +478,11 @@ impl Selector {
             Some(_) => &dbs,
         };
         let parts = [keys.as_slice(), reset, &channels, dbs, &commands];
-        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b' ')
+        parts
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .collect::<Vec<_>>()
+            .join(&b' ')
     }
 }
 
@@ -376,5 +499,6 @@ impl Access {
 
 /// Whether `text` contains whitespace or NUL, which a space-separated rule list cannot represent.
 fn has_spaces(text: &[u8]) -> bool {
-    text.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
+    text.iter()
+        .any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }

@@ -8,7 +8,9 @@ use crate::wire::Span;
 fn permissions(rules: &str) -> Permissions {
     let mut permissions = Permissions::none(false);
     for rule in split_rules(rules) {
-        permissions.apply(rule.as_bytes(), false).unwrap_or_else(|error| panic!("{rule}: {error}"));
+        permissions
+            .apply(rule.as_bytes(), false)
+            .unwrap_or_else(|error| panic!("{rule}: {error}"));
     }
     permissions
 }
@@ -17,7 +19,10 @@ fn permissions(rules: &str) -> Permissions {
 fn split_rules(rules: &str) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     for word in rules.split(' ') {
-        match all.last_mut().filter(|last| last.starts_with('(') && !last.ends_with(')')) {
+        match all
+            .last_mut()
+            .filter(|last| last.starts_with('(') && !last.ends_with(')'))
+        {
             Some(open) => *open += &format!(" {word}"),
             None => all.push(word.to_owned()),
         }
@@ -27,18 +32,29 @@ fn split_rules(rules: &str) -> Vec<String> {
 
 /// Resolves a database, with database 2 named `shop`.
 fn find(word: &[u8]) -> Option<Db> {
-    if word == b"shop" { Some(Db(2)) } else { by_number(word) }
+    if word == b"shop" {
+        Some(Db(2))
+    } else {
+        by_number(word)
+    }
 }
 
-/// Checks a request on database 0 against `rules`. `expected` is `ok`, or the denial's reason and object.
+/// Checks a request on database 0 against `rules`. `expected` is `ok`, or the denial's reason and
+/// object.
 #[track_caller]
 fn check(rules: &str, line: &str, expected: &str) {
     let permissions = permissions(rules);
-    let actual = with_args(line, |args| match permissions.check(number_of(args), args, Db(0), &find) {
-        Ok(()) => "ok".to_owned(),
-        Err(denial) => {
-            let command = command_of(args);
-            format!("{} {}", denial.reason(), String::from_utf8_lossy(&denial.object(command, args)))
+    let actual = with_args(line, |args| {
+        match permissions.check(number_of(args), args, Db(0), &find) {
+            Ok(()) => "ok".to_owned(),
+            Err(denial) => {
+                let command = command_of(args);
+                format!(
+                    "{} {}",
+                    denial.reason(),
+                    String::from_utf8_lossy(&denial.object(command, args))
+                )
+            }
         }
     });
     assert_eq!(actual, expected, "{rules}: {line}");
@@ -54,7 +70,11 @@ fn command_and_category_rules() {
     check("allkeys +@all -@write +set", "set a 1", "ok");
     check("+@all -client", "client list", "command client|list");
     check("+@all -client +client|id", "client id", "ok");
-    check("+config -config|set", "config set timeout 1", "command config|set");
+    check(
+        "+config -config|set",
+        "config set timeout 1",
+        "command config|set",
+    );
     check("+config -config|set", "config get timeout", "ok");
     check("+select|0", "select 0", "ok");
     check("+select|0", "select 1", "command select");
@@ -84,7 +104,8 @@ fn key_rules_distinguish_reads_and_writes() {
     check(rules, "sinterstore write both read", "ok");
     check(rules, "sinterstore write both write", "key write");
     check(rules, "sintercard 2 read write", "key write");
-    // The command itself rejects the key count, so the ACL check does not treat the arguments as keys.
+    // The command itself rejects the key count, so the ACL check does not treat the arguments as
+    // keys.
     check(rules, "sintercard 3 other other", "ok");
     check(rules, "zunionstore write 2 read both", "ok");
     check(rules, "zunionstore read 2 read both", "key read");
@@ -103,17 +124,33 @@ fn one_selector_must_allow_the_whole_request() {
     check(rules, "get write:1", "key write:1");
     check(rules, "set read:1 a", "key read:1");
     check(rules, "ping", "command ping");
-    check("(+@write ~write:*) clearselectors", "set write:1 a", "command set");
+    check(
+        "(+@write ~write:*) clearselectors",
+        "set write:1 a",
+        "command set",
+    );
     check("+mget ~a ~b (+mget ~a ~c)", "mget a b c", "key c");
 }
 
 #[test]
 fn access_settings_require_acl_setuser() {
     check("+config", "config set timeout 5 hz 10", "ok");
-    check("+config", "config set timeout 5 RequirePass x", "command RequirePass");
-    check("+config", "config set jwt-keys-file x", "command jwt-keys-file");
+    check(
+        "+config",
+        "config set timeout 5 RequirePass x",
+        "command RequirePass",
+    );
+    check(
+        "+config",
+        "config set jwt-keys-file x",
+        "command jwt-keys-file",
+    );
     check("+config +acl|setuser", "config set requirepass x", "ok");
-    check("+config (+acl|setuser)", "config set acl-pubsub-default allchannels", "ok");
+    check(
+        "+config (+acl|setuser)",
+        "config set acl-pubsub-default allchannels",
+        "ok",
+    );
 }
 
 #[test]
@@ -177,10 +214,28 @@ fn databases_are_allowed_by_number() {
     }
     // A forbidden current database denies data commands, even those that target an allowed one.
     let elsewhere = "+@all ~* db=1";
-    for line in ["get a", "set a 1", "move a 1", "copy a b db 1", "scan 0", "dbsize", "keys *", "flushdb", "eval x 1 a", "watch a"] {
+    for line in [
+        "get a",
+        "set a 1",
+        "move a 1",
+        "copy a b db 1",
+        "scan 0",
+        "dbsize",
+        "keys *",
+        "flushdb",
+        "eval x 1 a",
+        "watch a",
+    ] {
         check(elsewhere, line, "database 0");
     }
-    for line in ["select 1", "ping", "eval x 0", "acl list", "publish a b", "subscribe a"] {
+    for line in [
+        "select 1",
+        "ping",
+        "eval x 0",
+        "acl list",
+        "publish a b",
+        "subscribe a",
+    ] {
         check(&format!("{elsewhere} &*"), line, "ok");
     }
     check("+@all ~* resetdbs", "select 0", "database 0");
@@ -215,17 +270,39 @@ fn database_rules_are_listed_only_when_restricted() {
     assert_eq!(format_dbs("db=2,0,2"), b"db=0,2");
     assert_eq!(format_dbs("db=1 db=2"), b"db=2");
     assert_eq!(format_dbs("resetdbs"), b"");
-    assert_eq!(permissions("~* db=0,1 +get").describe(), b"~* resetchannels db=0,1 -@all +get");
-    assert_eq!(permissions("resetdbs (db=3)").describe(), b"resetchannels resetdbs -@all (resetchannels db=3 -@all)");
-    assert!(!permissions("~* &* +@all db=0").is_all() && permissions("~* &* +@all db=0 alldbs").is_all());
+    assert_eq!(
+        permissions("~* db=0,1 +get").describe(),
+        b"~* resetchannels db=0,1 -@all +get"
+    );
+    assert_eq!(
+        permissions("resetdbs (db=3)").describe(),
+        b"resetchannels resetdbs -@all (resetchannels db=3 -@all)"
+    );
+    assert!(
+        !permissions("~* &* +@all db=0").is_all()
+            && permissions("~* &* +@all db=0 alldbs").is_all()
+    );
 }
 
 #[test]
 fn roles_add_permissions() {
     let mut user = permissions("+get ~a");
-    user.set_roles(vec![(b"writer"[..].into(), Arc::new(permissions("+set ~b (+del ~c)")))]);
-    let check = |line: &str| with_args(line, |args| user.check(number_of(args), args, Db(0), &by_number).is_ok());
-    assert!(check("get a") && check("set b 1") && check("del c") && !check("set a 1") && !check("get b"));
+    user.set_roles(vec![(
+        b"writer"[..].into(),
+        Arc::new(permissions("+set ~b (+del ~c)")),
+    )]);
+    let check = |line: &str| {
+        with_args(line, |args| {
+            user.check(number_of(args), args, Db(0), &by_number).is_ok()
+        })
+    };
+    assert!(
+        check("get a")
+            && check("set b 1")
+            && check("del c")
+            && !check("set a 1")
+            && !check("get b")
+    );
     assert_eq!(user.describe(), b"~a resetchannels -@all +get");
     user.set_roles(vec![(b"admin"[..].into(), Arc::new(Permissions::all()))]);
     assert!(user.is_all());
@@ -234,8 +311,15 @@ fn roles_add_permissions() {
 #[test]
 fn channel_rules_limit_subscriptions() {
     let user = permissions("&news &bar:*");
-    assert!(user.may_listen(b"news", false) && user.may_listen(b"bar:1", false) && !user.may_listen(b"bar", false));
-    assert!(user.may_listen(b"bar:*", true) && !user.may_listen(b"bar:1", true), "a pattern subscription must equal an allowed pattern");
+    assert!(
+        user.may_listen(b"news", false)
+            && user.may_listen(b"bar:1", false)
+            && !user.may_listen(b"bar", false)
+    );
+    assert!(
+        user.may_listen(b"bar:*", true) && !user.may_listen(b"bar:1", true),
+        "a pattern subscription must equal an allowed pattern"
+    );
     assert!(permissions("allchannels").may_listen(b"*", true));
     assert!(permissions("(&news)").may_listen(b"news", false));
 }
@@ -246,28 +330,51 @@ fn sort_lookups_require_reading_all_keys() {
     assert_eq!(line("sort list by w_* get #"), Some("BY"));
     assert_eq!(line("sort list by nosort limit 0 1 get #"), Some("GET"));
     assert_eq!(line("sort list limit get 1 asc store by"), None);
-    assert!(permissions("+get %R~*").root.reads_all_keys() && !permissions("+get %W~* ~v*").root.reads_all_keys());
+    assert!(
+        permissions("+get %R~*").root.reads_all_keys()
+            && !permissions("+get %W~* ~v*").root.reads_all_keys()
+    );
 }
 
 /// Checks how `rules` are formatted: commands, keys and channels.
 #[track_caller]
 fn check_format(rules: &str, expected: [&str; 3]) {
-    let actual = permissions(rules).root_rules().map(|part| String::from_utf8(part).unwrap());
+    let actual = permissions(rules)
+        .root_rules()
+        .map(|part| String::from_utf8(part).unwrap());
     assert_eq!(actual[..3], expected, "{rules}");
 }
 
 #[test]
 fn formatting_preserves_rules_as_given() {
-    check_format("+@all -@hash -@slow +hget", ["+@all -@hash -@slow +hget", "", ""]);
-    check_format("+@all -@hash -@slow +hget -@hash", ["+@all -@slow +hget -@hash", "", ""]);
+    check_format(
+        "+@all -@hash -@slow +hget",
+        ["+@all -@hash -@slow +hget", "", ""],
+    );
+    check_format(
+        "+@all -@hash -@slow +hget -@hash",
+        ["+@all -@slow +hget -@hash", "", ""],
+    );
     check_format("+@all -@hash +@hash", ["+@all +@hash", "", ""]);
     check_format("-@string +@all", ["+@all", "", ""]);
     check_format("+@HASH +@hash", ["-@all +@hash", "", ""]);
     check_format("+HGET +hget -hget", ["-@all -hget", "", ""]);
-    check_format("+client|list +config|get +config +acl|list -acl", ["-@all +client|list +config -acl", "", ""]);
-    check_format("+config +config|get -config|set +config", ["-@all +config", "", ""]);
-    check_format("+select|0 +select|0 +debug|segfault +debug", ["-@all +select|0 +debug", "", ""]);
-    check_format("%R~foo %W~foo %RW~bar ~baz %w~qux", ["-@all", "~foo ~bar ~baz %W~qux", ""]);
+    check_format(
+        "+client|list +config|get +config +acl|list -acl",
+        ["-@all +client|list +config -acl", "", ""],
+    );
+    check_format(
+        "+config +config|get -config|set +config",
+        ["-@all +config", "", ""],
+    );
+    check_format(
+        "+select|0 +select|0 +debug|segfault +debug",
+        ["-@all +select|0 +debug", "", ""],
+    );
+    check_format(
+        "%R~foo %W~foo %RW~bar ~baz %w~qux",
+        ["-@all", "~foo ~bar ~baz %W~qux", ""],
+    );
     check_format("allkeys &a &b &a", ["-@all", "~*", "&a &b"]);
     check_format("allkeys resetkeys ~a allchannels", ["-@all", "~a", "&*"]);
     check_format("~a +get &x reset", ["-@all", "", ""]);
@@ -275,14 +382,25 @@ fn formatting_preserves_rules_as_given() {
 
 #[test]
 fn formatted_rules_round_trip() {
-    for rules in ["+@all ~* &*", "~a* %R~b db=1,3 +get -@write &news (+@read ~x resetdbs) (allchannels allkeys +@all -get)", "reset"] {
+    for rules in [
+        "+@all ~* &*",
+        "~a* %R~b db=1,3 +get -@write &news (+@read ~x resetdbs) (allchannels allkeys +@all -get)",
+        "reset",
+    ] {
         let first = permissions(rules);
         let again = permissions(&String::from_utf8(first.describe()).unwrap());
         assert_eq!(first, again, "{rules}");
     }
-    assert_eq!(permissions("~a &b +get (%W~c +set)").describe(), b"~a resetchannels &b -@all +get (%W~c resetchannels -@all +set)");
+    assert_eq!(
+        permissions("~a &b +get (%W~c +set)").describe(),
+        b"~a resetchannels &b -@all +get (%W~c resetchannels -@all +set)"
+    );
     assert_eq!(Permissions::all().describe(), b"~* &* +@all");
-    assert!(Permissions::all().is_all() && permissions("+@all ~* &* -get +get").is_all() && !permissions("+@all ~* &* -get").is_all());
+    assert!(
+        Permissions::all().is_all()
+            && permissions("+@all ~* &* -get +get").is_all()
+            && !permissions("+@all ~* &* -get").is_all()
+    );
 }
 
 #[test]
@@ -292,15 +410,23 @@ fn category_allows_exactly_its_commands() {
         for (number, command) in COMMANDS_BY_NUMBER.iter().enumerate() {
             let request = Args::new(b"", &[Span { start: 0, len: 0 }; 8]);
             let no_auth = command.flags.has(crate::command::Flags::NO_AUTH);
-            let allowed = user.root.check(number as u16, request, Db(0), &find) != Err(Denial::Command);
-            assert_eq!(allowed, no_auth || command.categories_all().has(category), "{} {}", category.name(), command.full_name);
+            let allowed =
+                user.root.check(number as u16, request, Db(0), &find) != Err(Denial::Command);
+            assert_eq!(
+                allowed,
+                no_auth || command.categories_all().has(category),
+                "{} {}",
+                category.name(),
+                command.full_name
+            );
         }
     }
 }
 
 #[test]
 fn invalid_rules_fail_without_side_effects() {
-    const ALL_KEYS: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid";
+    const ALL_KEYS: &str =
+        "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid";
     for (rule, expected) in [
         ("+nosuch", UNKNOWN_COMMAND),
         ("-nosuch", UNKNOWN_COMMAND),
@@ -309,7 +435,10 @@ fn invalid_rules_fail_without_side_effects() {
         ("-config|nosuch", UNKNOWN_COMMAND),
         ("+get|a|b", UNKNOWN_COMMAND),
         ("-get|a", UNKNOWN_COMMAND),
-        ("+config|get|timeout", "Allowing first-arg of a subcommand is not supported"),
+        (
+            "+config|get|timeout",
+            "Allowing first-arg of a subcommand is not supported",
+        ),
         ("+get|", SYNTAX),
         ("nonsense", SYNTAX),
         ("(nonsense)", SYNTAX),
@@ -326,23 +455,39 @@ fn invalid_rules_fail_without_side_effects() {
         ("%RR~a", SYNTAX),
         ("%R", SYNTAX),
         ("(~* ~a)", ALL_KEYS),
-        ("(&* &a)", "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid"),
+        (
+            "(&* &a)",
+            "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid",
+        ),
     ] {
         let mut user = permissions("+get ~x");
         let actual = user.apply(rule.as_bytes(), false).expect_err(rule);
         assert!(actual.starts_with(expected), "{rule}: {actual}");
         assert_eq!(user, permissions("+get ~x"), "{rule}");
     }
-    assert!(permissions("~*").apply(b"~a", false).expect_err("all keys are already allowed").starts_with(ALL_KEYS));
+    assert!(
+        permissions("~*")
+            .apply(b"~a", false)
+            .expect_err("all keys are already allowed")
+            .starts_with(ALL_KEYS)
+    );
 }
 
 #[test]
 fn unresolved_namespace_names_grant_nothing() {
     let mut named = permissions("+get ~* DB=Shop,2,Shop (db=log)");
-    assert_eq!(named.describe(), b"~* resetchannels db=2,Shop -@all +get (resetchannels db=log -@all)");
+    assert_eq!(
+        named.describe(),
+        b"~* resetchannels db=2,Shop -@all +get (resetchannels db=log -@all)"
+    );
     check("+get ~* db=shop", "get a", "database 0");
-    named.map_db_grants(|grant| (*grant == DbGrant::Name("Shop".into())).then_some(DbGrant::Number(Db(1))));
-    assert_eq!(named.describe(), b"~* resetchannels db=1 -@all +get (resetchannels resetdbs -@all)");
+    named.map_db_grants(|grant| {
+        (*grant == DbGrant::Name("Shop".into())).then_some(DbGrant::Number(Db(1)))
+    });
+    assert_eq!(
+        named.describe(),
+        b"~* resetchannels db=1 -@all +get (resetchannels resetdbs -@all)"
+    );
 }
 
 #[test]
@@ -359,9 +504,22 @@ fn roles_apply_only_within_the_users_databases() {
         let mut user = permissions(own);
         user.set_roles(vec![(b"role"[..].into(), Arc::new(permissions(role)))]);
         let dbs = [0, 1, 2].map(Db);
-        assert_eq!(dbs.map(|db| user.check(get, Args::new(b"geta", &spans), db, &by_number).is_ok()), expected, "{own}");
-        assert_eq!(dbs.map(|db| user.allows_store_key(get, db, b"a", crate::stores::Access::Read)), expected, "{own}");
+        assert_eq!(
+            dbs.map(|db| user
+                .check(get, Args::new(b"geta", &spans), db, &by_number)
+                .is_ok()),
+            expected,
+            "{own}"
+        );
+        assert_eq!(
+            dbs.map(|db| user.allows_store_key(get, db, b"a", crate::stores::Access::Read)),
+            expected,
+            "{own}"
+        );
         assert_eq!(dbs.map(|db| user.may_observe(db)), expected, "{own}");
-        assert!(!user.is_all() && user.limit_on_roles().is_some() == (own != "alldbs"), "{own}");
+        assert!(
+            !user.is_all() && user.limit_on_roles().is_some() == (own != "alldbs"),
+            "{own}"
+        );
     }
 }

@@ -3,7 +3,9 @@
 use crate::wal::varint;
 
 pub(super) fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
-    numbers.into_iter().for_each(|number| varint::put(number, out));
+    numbers
+        .into_iter()
+        .for_each(|number| varint::put(number, out));
 }
 
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -33,6 +35,9 @@ pub(super) fn take_text(input: &mut &[u8]) -> Option<String> {
     String::from_utf8(take_bytes(input)?.to_vec()).ok()
 }
 
-pub(super) fn take_list<T>(input: &mut &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
+pub(super) fn take_list<T>(
+    input: &mut &[u8],
+    take: impl Fn(&mut &[u8]) -> Option<T>,
+) -> Option<Vec<T>> {
     (0..varint::take(input)?).map(|_| take(input)).collect()
 }

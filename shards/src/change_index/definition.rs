@@ -1,7 +1,9 @@
 //! A namespace's links, sinks and counter prefixes.
 
 use super::KEY_BYTES_MAX;
-use super::codec::{put_bytes, put_list, put_numbers, take_bytes, take_list, take_numbers, take_text};
+use super::codec::{
+    put_bytes, put_list, put_numbers, take_bytes, take_list, take_numbers, take_text,
+};
 use crate::key::Db;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +20,8 @@ pub type Definitions = BTreeMap<Db, Arc<Definition>>;
 /// Who consumes a namespace's changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
-    /// Rises with every edit, and is at least its time in milliseconds. A link or sink keeps that of its creation as its ID.
+    /// Rises with every edit, and is at least its time in milliseconds. A link or sink keeps that
+    /// of its creation as its ID.
     pub version: u64,
     /// Identifies this region's writes and counter shares. It rises when the counters are cleared.
     pub(super) origin: u64,
@@ -70,11 +73,16 @@ impl Definition {
 
     /// The IDs of its links and sinks.
     pub fn consumers(&self) -> impl Iterator<Item = u64> {
-        self.links.iter().map(|link| link.id).chain(self.sinks.iter().map(|sink| sink.id))
+        self.links
+            .iter()
+            .map(|link| link.id)
+            .chain(self.sinks.iter().map(|sink| sink.id))
     }
 
     pub(super) fn sinks_of(&self, key: &[u8]) -> impl Iterator<Item = &Sink> {
-        self.sinks.iter().filter(|sink| key.starts_with(&sink.prefix))
+        self.sinks
+            .iter()
+            .filter(|sink| key.starts_with(&sink.prefix))
     }
 
     pub(super) fn is_counter(&self, key: &[u8]) -> bool {
@@ -91,22 +99,47 @@ impl Definition {
 
     /// Equal in regions that declare the same counters.
     pub(super) fn counters_digest(&self) -> u64 {
-        self.counters.iter().fold(0, |digest, prefix| digest ^ seahash::hash(prefix))
+        self.counters
+            .iter()
+            .fold(0, |digest, prefix| digest ^ seahash::hash(prefix))
     }
 
     /// The next version, with the changes that `edit` makes.
-    pub fn edited(&self, now: u64, entropy: u64, edit: impl FnOnce(&mut Definition) -> Result<(), String>) -> Result<Definition, String> {
-        let mut next = Definition { version: now.max(self.version + 1), ..self.clone() };
+    pub fn edited(
+        &self,
+        now: u64,
+        entropy: u64,
+        edit: impl FnOnce(&mut Definition) -> Result<(), String>,
+    ) -> Result<Definition, String> {
+        let mut next = Definition {
+            version: now.max(self.version + 1),
+            ..self.clone()
+        };
         edit(&mut next)?;
         next.counters.sort_unstable();
         next.counters.dedup();
-        if [next.links.len(), next.sinks.len(), next.counters.len()].iter().any(|count| *count > ITEMS_MAX) {
-            return Err(format!("a namespace has at most {ITEMS_MAX} links, {ITEMS_MAX} sinks and {ITEMS_MAX} counter prefixes"));
+        if [next.links.len(), next.sinks.len(), next.counters.len()]
+            .iter()
+            .any(|count| *count > ITEMS_MAX)
+        {
+            return Err(format!(
+                "a namespace has at most {ITEMS_MAX} links, {ITEMS_MAX} sinks and {ITEMS_MAX} \
+                 counter prefixes"
+            ));
         }
-        if next.counters.iter().chain(next.sinks.iter().map(|sink| &sink.prefix)).any(|prefix| prefix.len() > PREFIX_BYTES_MAX) {
+        if next
+            .counters
+            .iter()
+            .chain(next.sinks.iter().map(|sink| &sink.prefix))
+            .any(|prefix| prefix.len() > PREFIX_BYTES_MAX)
+        {
             return Err(format!("a prefix has at most {PREFIX_BYTES_MAX} bytes"));
         }
-        if (Definition { version: self.version, ..next.clone() }) == *self {
+        if (Definition {
+            version: self.version,
+            ..next.clone()
+        }) == *self
+        {
             return Ok(self.clone());
         }
         if !self.merges() || !next.merges() {
@@ -117,7 +150,10 @@ impl Definition {
 
     /// An empty definition that supersedes this one.
     pub fn cleared(&self) -> Definition {
-        Definition { version: self.version + 1, ..Definition::default() }
+        Definition {
+            version: self.version + 1,
+            ..Definition::default()
+        }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -134,24 +170,44 @@ impl Definition {
             put_bytes(out, sink.name.as_bytes());
             put_bytes(out, &sink.prefix);
         });
-        put_list(&mut out, &self.counters, |out, prefix| put_bytes(out, prefix));
+        put_list(&mut out, &self.counters, |out, prefix| {
+            put_bytes(out, prefix)
+        });
         out
     }
 
     /// `None` if it is malformed or has another format.
     pub fn decode(mut bytes: &[u8]) -> Option<Definition> {
         let input = &mut bytes;
-        let [FORMAT, version, origin] = take_numbers(input)? else { return None };
+        let [FORMAT, version, origin] = take_numbers(input)? else {
+            return None;
+        };
         let region = take_text(input)?;
         let links = take_list(input, |input| {
             let [id, expel_after_ms] = take_numbers(input)?;
-            Some(Link { id, expel_after_ms, region: take_text(input)?, addresses: take_text(input)? })
+            Some(Link {
+                id,
+                expel_after_ms,
+                region: take_text(input)?,
+                addresses: take_text(input)?,
+            })
         })?;
         let sinks = take_list(input, |input| {
             let [id] = take_numbers(input)?;
-            Some(Sink { id, name: take_text(input)?, prefix: take_bytes(input)?.to_vec() })
+            Some(Sink {
+                id,
+                name: take_text(input)?,
+                prefix: take_bytes(input)?.to_vec(),
+            })
         })?;
         let counters = take_list(input, |input| take_bytes(input).map(<[u8]>::to_vec))?;
-        input.is_empty().then_some(Definition { version, origin, region, links, sinks, counters })
+        input.is_empty().then_some(Definition {
+            version,
+            origin,
+            region,
+            links,
+            sinks,
+            counters,
+        })
     }
 }

@@ -1,8 +1,10 @@
-//! Detects that a partition has gone back in time, as it does when a volume snapshot or older files replace its directory.
+//! Detects that a partition has gone back in time, as it does when a volume snapshot or older files
+//! replace its directory.
 //!
-//! A consumer can only acknowledge what it was sent. A new leader therefore sends it no change before it has *verified* one
-//! acknowledgement against the *ceiling*: the partition's clock when changes could last be sent. A higher acknowledgement is of a write
-//! that this data has lost. The current clock is no substitute, because the first local write moves it past all lost ones.
+//! A consumer can only acknowledge what it was sent. A new leader therefore sends it no change
+//! before it has *verified* one acknowledgement against the *ceiling*: the partition's clock when
+//! changes could last be sent. A higher acknowledgement is of a write that this data has lost. The
+//! current clock is no substitute, because the first local write moves it past all lost ones.
 
 use super::codec::{put_numbers, take_numbers};
 use super::partition::{CEILING, Partition, row_key};
@@ -33,7 +35,11 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn new(tenure: u64, initial_clock: u64) -> History {
-        History { tenure, initial_clock, ..History::default() }
+        History {
+            tenure,
+            initial_clock,
+            ..History::default()
+        }
     }
 
     pub(super) fn is_of(&self, tenure: u64) -> bool {
@@ -41,7 +47,10 @@ impl History {
     }
 
     pub(super) fn verdict(&self, consumer: u64) -> Verdict {
-        self.verdicts.get(&consumer).copied().unwrap_or(Verdict::Unverified)
+        self.verdicts
+            .get(&consumer)
+            .copied()
+            .unwrap_or(Verdict::Unverified)
     }
 
     /// Makes a consumer that has started over unverified again.
@@ -58,9 +67,14 @@ impl Partition<'_> {
         if self.state.history.verdict(consumer) == Verdict::Verified {
             return Verdict::Verified;
         }
-        let verdict = if acknowledged <= self.ceiling(consumer) { Verdict::Verified } else { Verdict::RolledBack };
+        let verdict = if acknowledged <= self.ceiling(consumer) {
+            Verdict::Verified
+        } else {
+            Verdict::RolledBack
+        };
         self.state.history.verdicts.insert(consumer, verdict);
-        // No change is sent before this deletion commits, so no later leader can see an outdated ceiling.
+        // No change is sent before this deletion commits, so no later leader can see an outdated
+        // ceiling.
         if verdict == Verdict::Verified && self.stored_ceiling(consumer).is_some() {
             self.rows.set(&row_key(CEILING, consumer), None);
         }
@@ -68,7 +82,8 @@ impl Partition<'_> {
     }
 
     pub(super) fn ceiling(&self, consumer: u64) -> u64 {
-        self.stored_ceiling(consumer).unwrap_or(self.state.history.initial_clock)
+        self.stored_ceiling(consumer)
+            .unwrap_or(self.state.history.initial_clock)
     }
 
     fn stored_ceiling(&self, consumer: u64) -> Option<u64> {
@@ -76,9 +91,11 @@ impl Partition<'_> {
         take_numbers(&mut row).map(|[ceiling]| ceiling)
     }
 
-    /// Preserves the ceilings of unverified consumers for the next leader. Call it before the clock advances.
+    /// Preserves the ceilings of unverified consumers for the next leader. Call it before the clock
+    /// advances.
     pub(super) fn store_ceilings(&mut self) {
-        // An older release would send changes and leave the rows in place, which would later look like a rollback.
+        // An older release would send changes and leave the rows in place, which would later look
+        // like a rollback.
         if self.state.history.are_ceilings_stored || self.shard.feature_level() < FeatureLevel::V6 {
             return;
         }
@@ -96,10 +113,21 @@ impl Partition<'_> {
     /// Drops what is known about the links and sinks that the definition no longer has.
     pub(super) fn forget_former_consumers(&mut self) {
         let definition = self.definition;
-        self.state.history.verdicts.retain(|id, _| definition.consumers().any(|consumer| consumer == *id));
+        self.state
+            .history
+            .verdicts
+            .retain(|id, _| definition.consumers().any(|consumer| consumer == *id));
 
-        let stored = self.rows.rows_from(&[CEILING]).map(|(key, _)| key).take_while(|key| key[0] == CEILING);
-        let is_former = |key: &&[u8]| definition.consumers().all(|consumer| row_key(CEILING, consumer) != **key);
+        let stored = self
+            .rows
+            .rows_from(&[CEILING])
+            .map(|(key, _)| key)
+            .take_while(|key| key[0] == CEILING);
+        let is_former = |key: &&[u8]| {
+            definition
+                .consumers()
+                .all(|consumer| row_key(CEILING, consumer) != **key)
+        };
         let former: Vec<Vec<u8>> = stored.filter(is_former).map(<[u8]>::to_vec).collect();
         for key in former {
             self.rows.set(&key, None);

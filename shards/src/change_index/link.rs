@@ -18,13 +18,16 @@ const VALUE_BYTES_MAX: usize = 64 << 20;
 const CLOCK_SKEW_MS_MAX: u64 = 5000;
 
 const RELINKED: &str = "the link was removed or made anew";
-pub const EXPELLED: &str = "expelled: changes went unacknowledged for too long; in one region, unlink, empty the namespace and link again";
-pub const ROLLED_BACK: &str = "this data lacks writes that the other region has received from it, as after a restore from a volume \
-    snapshot or from older files; unlink, empty the namespace and link again";
+pub const EXPELLED: &str = "expelled: changes went unacknowledged for too long; in one region, \
+    unlink, empty the namespace and link again";
+pub const ROLLED_BACK: &str = "this data lacks writes that the other region has received from it, \
+    as after a restore from a volume snapshot or from older files; unlink, empty the namespace and \
+    link again";
 /// The other region's view of [`ROLLED_BACK`].
-const PEER_ROLLED_BACK: &str = "its data lacks writes that it has already sent; see `corewheel region status` there";
-const MISSING: &str =
-    "changes are missing after a failover; if this lasts, a region was restored, and must unlink, be emptied and link again";
+const PEER_ROLLED_BACK: &str =
+    "its data lacks writes that it has already sent; see `corewheel region status` there";
+const MISSING: &str = "changes are missing after a failover; if this lasts, a region was restored, \
+    and must unlink, be emptied and link again";
 
 /// One side's view of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,19 +71,28 @@ struct Cursor {
 enum Read {
     /// Its header, and its cost.
     Changes(Page<'static>, usize),
-    /// Only an acknowledgement, with which the other region can [verify](super::history) its own data.
+    /// Only an acknowledgement, with which the other region can [verify](super::history) its own
+    /// data.
     Unverified(Page<'static>),
 }
 
 impl Session {
     pub fn new(peer: Peer) -> Session {
-        Session { peer, cursors: vec![Cursor::default(); PARTITIONS], next: 0, idle_at: None }
+        Session {
+            peer,
+            cursors: vec![Cursor::default(); PARTITIONS],
+            next: 0,
+            idle_at: None,
+        }
     }
 
     /// Makes every partition send a page, by which the receiver notices what it has lost.
     pub fn repeat(&mut self) {
         for cursor in &mut self.cursors {
-            *cursor = Cursor { position: cursor.position, ..Cursor::default() };
+            *cursor = Cursor {
+                position: cursor.position,
+                ..Cursor::default()
+            };
         }
         self.idle_at = None;
     }
@@ -98,7 +110,8 @@ impl Session {
 
 #[doc(hidden)]
 impl Shard {
-    /// The next batch of pages, which may be empty. It may be sent once everything that this shard has logged is committed.
+    /// The next batch of pages, which may be empty. It may be sent once everything that this shard
+    /// has logged is committed.
     ///
     /// Without `acknowledges`, it omits the pages that would only carry an acknowledgement.
     pub fn read_link(
@@ -117,28 +130,49 @@ impl Shard {
         }
         let is_due = |id: &PartitionId| {
             let index = usize::from(id.0);
-            let last = namespace.changed_at[index].max(if acknowledges { namespace.received_at[index] } else { 0 });
+            let last = namespace.changed_at[index].max(if acknowledges {
+                namespace.received_at[index]
+            } else {
+                0
+            });
             session.cursors[index].read_at < Some(last) && is_served(*id)
         };
-        for id in partitions_from(session.next).filter(is_due).collect::<Vec<_>>() {
+        for id in partitions_from(session.next)
+            .filter(is_due)
+            .collect::<Vec<_>>()
+        {
             if cost >= BATCH_BYTES {
                 (session.next, session.idle_at) = (id.0.into(), None);
                 break;
             }
             let cursor = &mut session.cursors[usize::from(id.0)];
             entries.clear();
-            let read = self.with_index(peer.db, id, now, |partition| partition.read_page(peer, cursor.position, &mut entries, counts))?;
+            let read = self.with_index(peer.db, id, now, |partition| {
+                partition.read_page(peer, cursor.position, &mut entries, counts)
+            })?;
             let (page, spent) = match read {
                 Read::Changes(page, spent) => (page, spent),
                 Read::Unverified(page) => {
                     page.put(&mut batch);
-                    *cursor = Cursor { position: None, read_at: Some(events), is_unverified: true };
+                    *cursor = Cursor {
+                        position: None,
+                        read_at: Some(events),
+                        is_unverified: true,
+                    };
                     continue;
                 }
             };
-            Page { entries: &entries, ..page }.put(&mut batch);
+            Page {
+                entries: &entries,
+                ..page
+            }
+            .put(&mut batch);
             let read_at = (page.is_complete && page.to.is_copied()).then_some(events);
-            *cursor = Cursor { position: Some(page.to), read_at, is_unverified: false };
+            *cursor = Cursor {
+                position: Some(page.to),
+                read_at,
+                is_unverified: false,
+            };
             session.idle_at = session.idle_at.and(cursor.read_at);
             // The initial copy takes smaller steps, since it need not keep up with writers.
             cost += spent * if page.from.is_copied() { 1 } else { 4 };
@@ -146,14 +180,26 @@ impl Shard {
         Ok(batch)
     }
 
-    /// Merges a page of a partition that this shard serves. After an error, the sender must start a new [`Session`].
-    pub fn apply_page(&mut self, peer: Peer, page: &Page<'_>, counts: &mut Counts, now: u64) -> Result<(), String> {
+    /// Merges a page of a partition that this shard serves. After an error, the sender must start a
+    /// new [`Session`].
+    pub fn apply_page(
+        &mut self,
+        peer: Peer,
+        page: &Page<'_>,
+        counts: &mut Counts,
+        now: u64,
+    ) -> Result<(), String> {
         self.check_link(peer)?;
-        self.with_index(peer.db, page.partition, now, |partition| partition.apply_page(peer, page, counts))
+        self.with_index(peer.db, page.partition, now, |partition| {
+            partition.apply_page(peer, page, counts)
+        })
     }
 
     pub(super) fn check_link(&self, peer: Peer) -> Result<(), String> {
-        let exists = self.change_definitions().get(&peer.db).is_some_and(|own| own.links.iter().any(|link| link.id == peer.link));
+        let exists = self
+            .change_definitions()
+            .get(&peer.db)
+            .is_some_and(|own| own.links.iter().any(|link| link.id == peer.link));
         if exists { Ok(()) } else { Err(RELINKED.into()) }
     }
 }
@@ -163,7 +209,13 @@ impl Partition<'_> {
     fn join(&mut self, peer: Peer) -> Result<Progress, String> {
         self.store_definition();
         if self.progress(peer.link).epoch < peer.epoch {
-            self.set_progress(peer.link, Progress { epoch: peer.epoch, ..Progress::default() });
+            self.set_progress(
+                peer.link,
+                Progress {
+                    epoch: peer.epoch,
+                    ..Progress::default()
+                },
+            );
             self.state.waiting.remove(&peer.link);
             self.state.history.forget_rollback(peer.link);
             self.note_event();
@@ -176,12 +228,24 @@ impl Partition<'_> {
     }
 
     /// Appends a page's entries to `out`.
-    fn read_page(&mut self, peer: Peer, sent: Option<Position>, out: &mut Vec<u8>, counts: &mut Counts) -> Result<Read, String> {
+    fn read_page(
+        &mut self,
+        peer: Peer,
+        sent: Option<Position>,
+        out: &mut Vec<u8>,
+        counts: &mut Counts,
+    ) -> Result<Read, String> {
         let progress = self.join(peer)?;
         let origin = self.definition.origin;
         let history = &self.state.history;
-        // A region that never received the lost writes cannot detect that, and would pass this one's later changes on.
-        if self.definition.links.iter().any(|link| history.verdict(link.id) == Verdict::RolledBack) {
+        // A region that never received the lost writes cannot detect that, and would pass this
+        // one's later changes on.
+        if self
+            .definition
+            .links
+            .iter()
+            .any(|link| history.verdict(link.id) == Verdict::RolledBack)
+        {
             return Err(ROLLED_BACK.into());
         }
         let acknowledgement = Page {
@@ -199,7 +263,10 @@ impl Partition<'_> {
         }
 
         let acknowledged = progress.acknowledged;
-        let from = self.resume(sent.filter(|sent| sent.sequence >= acknowledged.sequence).unwrap_or(acknowledged));
+        let from = self.resume(
+            sent.filter(|sent| sent.sequence >= acknowledged.sequence)
+                .unwrap_or(acknowledged),
+        );
         let (mut to, mut previous, mut cost, mut is_complete) = (from, from.sequence, 0, true);
         for (change, key) in self.changes_after(from.sequence) {
             if cost + out.len() >= PAGE_BYTES {
@@ -210,7 +277,17 @@ impl Partition<'_> {
             (to.sequence, cost) = (change.sequence, cost + self.read_cost(&key));
             if change.route.source != progress.source(peer.link) {
                 let step = to.sequence - std::mem::replace(&mut previous, to.sequence);
-                self.put_value(&key, Some([step, to.sequence - version.time, version.origin ^ origin, change.route.hops]), out, counts);
+                self.put_value(
+                    &key,
+                    Some([
+                        step,
+                        to.sequence - version.time,
+                        version.origin ^ origin,
+                        change.route.hops,
+                    ]),
+                    out,
+                    counts,
+                );
             }
         }
         while !to.is_copied() && cost + out.len() < PAGE_BYTES {
@@ -226,17 +303,33 @@ impl Partition<'_> {
                 }
             }
         }
-        Ok(Read::Changes(Page { from, to, is_complete, ..acknowledgement }, cost + out.len()))
+        Ok(Read::Changes(
+            Page {
+                from,
+                to,
+                is_complete,
+                ..acknowledgement
+            },
+            cost + out.len(),
+        ))
     }
 
-    fn put_value(&self, key: &Key<'_>, change: Option<[u64; 4]>, out: &mut Vec<u8>, counts: &mut Counts) {
+    fn put_value(
+        &self,
+        key: &Key<'_>,
+        change: Option<[u64; 4]>,
+        out: &mut Vec<u8>,
+        counts: &mut Counts,
+    ) {
         if self.definition.is_counter(key.bytes) {
             counts.sent += 1;
             return put_entry(out, SHARES, change, key.bytes, &self.shares_of(key));
         }
         let mut found = self.shard.live_raw_record(self.db, key, self.now);
         let is_oversized = |record: &mut record::Record<'_>| {
-            let is_small = !record.tag().is_large() && !record.is_stub() && record.bytes().len() <= VALUE_BYTES_MAX;
+            let is_small = !record.tag().is_large()
+                && !record.is_stub()
+                && record.bytes().len() <= VALUE_BYTES_MAX;
             !is_small && self.shard.value_bytes(self.db, key, self.now) > VALUE_BYTES_MAX
         };
         counts.oversized += u64::from(found.take_if(is_oversized).is_some());
@@ -265,12 +358,20 @@ impl Partition<'_> {
                 CLOCK_SKEW_MS_MAX / 1000
             ));
         }
-        let is_continuous = page.from.sequence <= progress.received.sequence && progress.received.has_copied(page.from);
-        if !is_continuous || !(progress.acknowledged.sequence..=self.state.clock).contains(&page.acknowledged.sequence) {
+        let is_continuous = page.from.sequence <= progress.received.sequence
+            && progress.received.has_copied(page.from);
+        if !is_continuous
+            || !(progress.acknowledged.sequence..=self.state.clock)
+                .contains(&page.acknowledged.sequence)
+        {
             return Err(MISSING.into());
         }
-        let is_valid = |entry: &Entry<'_>| matches!(entry.value, Value::Counter(_)) == self.definition.is_counter(entry.key);
-        page.parse().filter(|entries| entries.iter().all(is_valid)).ok_or_else(|| "a page is malformed, or from a newer release".into())
+        let is_valid = |entry: &Entry<'_>| {
+            matches!(entry.value, Value::Counter(_)) == self.definition.is_counter(entry.key)
+        };
+        page.parse()
+            .filter(|entries| entries.iter().all(is_valid))
+            .ok_or_else(|| "a page is malformed, or from a newer release".into())
     }
 
     /// Lets the sender read the withheld changes, or report why it cannot.
@@ -281,23 +382,46 @@ impl Partition<'_> {
             let (namespace, index) = self.note_event();
             namespace.changed_at[index] = namespace.events;
         }
-        if verdict == Verdict::RolledBack { Err(PEER_ROLLED_BACK.into()) } else { Ok(()) }
+        if verdict == Verdict::RolledBack {
+            Err(PEER_ROLLED_BACK.into())
+        } else {
+            Ok(())
+        }
     }
 
-    fn apply_page(&mut self, peer: Peer, page: &Page<'_>, counts: &mut Counts) -> Result<(), String> {
+    fn apply_page(
+        &mut self,
+        peer: Peer,
+        page: &Page<'_>,
+        counts: &mut Counts,
+    ) -> Result<(), String> {
         let before = self.join(peer)?;
         self.verify_link(peer.link, page)?;
         let entries = self.check(page, &before)?;
-        let mut progress = Progress { acknowledged: page.acknowledged, ..before };
+        let mut progress = Progress {
+            acknowledged: page.acknowledged,
+            ..before
+        };
         if page.is_complete {
             progress.stable = page.acknowledged.sequence;
         }
         // A page that ends earlier may be from an old connection, and its copies outdated.
         if page.to.sequence >= before.received.sequence {
             let copies = !before.received.has_copied(page.to);
-            progress.received = Position { copy: if copies { page.to.copy } else { before.received.copy }, ..page.to };
+            progress.received = Position {
+                copy: if copies {
+                    page.to.copy
+                } else {
+                    before.received.copy
+                },
+                ..page.to
+            };
             self.advance_clock(page.to.sequence);
-            for entry in entries.iter().filter(|entry| entry.change.map_or(copies, |(sequence, _)| sequence > before.received.sequence)) {
+            for entry in entries.iter().filter(|entry| {
+                entry
+                    .change
+                    .map_or(copies, |(sequence, _)| sequence > before.received.sequence)
+            }) {
                 counts.received += 1;
                 self.merge(entry, page, before.source(peer.link), counts);
             }
@@ -315,7 +439,13 @@ impl Partition<'_> {
 
     fn merge(&mut self, entry: &Entry<'_>, page: &Page<'_>, source: u64, counts: &mut Counts) {
         let (key, own) = (self.shard.key(entry.key), self.definition.origin);
-        let (route, known) = (Route { source, hops: entry.hops.saturating_add(1) }, self.change_of(&key));
+        let (route, known) = (
+            Route {
+                source,
+                hops: entry.hops.saturating_add(1),
+            },
+            self.change_of(&key),
+        );
         let record = match &entry.value {
             Value::Counter(shares) => return self.update_counter(&key, Some((shares, route))),
             Value::Record(record) => Some(*record),
@@ -324,34 +454,69 @@ impl Partition<'_> {
         let version = match (entry.change, known) {
             (Some((_, version)), None) => version,
             (Some((_, version)), Some(known)) => {
-                let is_in_flight = known.route.source != source && known.sequence > page.acknowledged.sequence;
-                counts.conflicts += u64::from(is_in_flight && (known.version.origin, version.origin) == (own, page.origin));
-                match (version.time, version.origin).cmp(&(known.version.time, known.version.origin)) {
+                let is_in_flight =
+                    known.route.source != source && known.sequence > page.acknowledged.sequence;
+                counts.conflicts += u64::from(
+                    is_in_flight && (known.version.origin, version.origin) == (own, page.origin),
+                );
+                match (version.time, version.origin)
+                    .cmp(&(known.version.time, known.version.origin))
+                {
                     // The sender had the newer version, and has since taken a copy from a new link.
-                    Ordering::Less if !is_in_flight => return self.record(&key, Some(known.version), known.route.restarted()),
+                    Ordering::Less if !is_in_flight => {
+                        return self.record(&key, Some(known.version), known.route.restarted());
+                    }
                     _ if (version, route.round()) <= (known.version, known.route.round()) => return,
                     _ => version,
                 }
             }
             (None, Some(_)) => return,
             (None, None) => {
-                let (Some(new), old) = (record, self.shard.live_raw_record(self.db, &key, self.now)) else { return };
-                // Of two keys that predate the link, the region that first had a link or counter keeps its own.
+                let (Some(new), old) =
+                    (record, self.shard.live_raw_record(self.db, &key, self.now))
+                else {
+                    return;
+                };
+                // Of two keys that predate the link, the region that first had a link or counter
+                // keeps its own.
                 if old.is_some_and(|old| {
-                    own < page.origin || (old.tag(), old.deadline(), old.value()) == (new.tag(), new.deadline(), new.value())
+                    own < page.origin
+                        || (old.tag(), old.deadline(), old.value())
+                            == (new.tag(), new.deadline(), new.value())
                 }) {
                     return;
                 }
-                Version { time: 0, origin: seahash::hash(new.bytes()), has_value: true }
+                Version {
+                    time: 0,
+                    origin: seahash::hash(new.bytes()),
+                    has_value: true,
+                }
             }
         };
         let (db, now) = (self.db, self.now);
-        let digest = |shard: &Shard| (shard.digest_of_value(db, &key, now), shard.peek_metadata(db, &key, now).map(|found| found.ends_at));
+        let digest = |shard: &Shard| {
+            (
+                shard.digest_of_value(db, &key, now),
+                shard
+                    .peek_metadata(db, &key, now)
+                    .map(|found| found.ends_at),
+            )
+        };
         let before = route.may_be_circular().then(|| digest(self.shard));
         if let Some(record) = record.filter(|record| !record.is_over(self.now)) {
             let large = self.shard.unpack_if_large(record.tag(), record.value());
-            let (tag, expiry) = (record.tag().with_large(large.is_some()), record.deadline().map_or(Expiry::Never, Expiry::At));
-            self.shard.put_tagged(self.db, &key, tag, large.as_deref().unwrap_or(record.value()), expiry, self.now);
+            let (tag, expiry) = (
+                record.tag().with_large(large.is_some()),
+                record.deadline().map_or(Expiry::Never, Expiry::At),
+            );
+            self.shard.put_tagged(
+                self.db,
+                &key,
+                tag,
+                large.as_deref().unwrap_or(record.value()),
+                expiry,
+                self.now,
+            );
             self.log_key(&key);
         } else if self.shard.delete(self.db, &key, self.now) {
             self.log_key(&key);
@@ -359,7 +524,8 @@ impl Partition<'_> {
         match before {
             None => self.record(&key, Some(version), route),
             Some(before) if known.is_none() && before == digest(self.shard) => {}
-            // Two versions may be following each other around the cycle. Sending this one in all directions makes them meet.
+            // Two versions may be following each other around the cycle. Sending this one in all
+            // directions makes them meet.
             Some(_) => self.record(&key, Some(version), route.restarted()),
         }
     }

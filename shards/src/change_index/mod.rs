@@ -1,7 +1,9 @@
-//! The change index: the keys of a namespace that a linked region or a sink has yet to acknowledge. See `docs/internals/change-index.md`.
+//! The change index: the keys of a namespace that a linked region or a sink has yet to acknowledge.
+//! See `docs/internals/change-index.md`.
 //!
-//! Each partition's index is a versioned store, so it replicates and moves with the keys. Only a leader runs this code. After each call,
-//! it must log [`Shard::drain_change_log`] in the same atomic group as the write.
+//! Each partition's index is a versioned store, so it replicates and moves with the keys. Only a
+//! leader runs this code. After each call, it must log [`Shard::drain_change_log`] in the same
+//! atomic group as the write.
 
 mod codec;
 mod counter;
@@ -60,7 +62,8 @@ struct Namespace {
     stores: Vec<StoreId>,
     /// When this shard began to lead with a definition.
     since_ms: u64,
-    /// Counts the additions to the indexes and the pages received. Each partition notes the count at its last one of each.
+    /// Counts the additions to the indexes and the pages received. Each partition notes the count
+    /// at its last one of each.
     events: u64,
     changed_at: Box<[u64; PARTITIONS]>,
     received_at: Box<[u64; PARTITIONS]>,
@@ -101,8 +104,13 @@ fn partitions_from(first: usize) -> impl Iterator<Item = PartitionId> {
 impl ChangeIndex {
     #[inline(never)]
     pub(crate) fn capture(&mut self, db: Db, key: &[u8]) {
-        if self.definitions.get(&db).is_some_and(|definition| definition.tracks(key)) {
-            self.captured.insert((db, PartitionId::of(Slot::of(key)), key.into()));
+        if self
+            .definitions
+            .get(&db)
+            .is_some_and(|definition| definition.tracks(key))
+        {
+            self.captured
+                .insert((db, PartitionId::of(Slot::of(key)), key.into()));
         }
     }
 
@@ -120,12 +128,19 @@ impl ChangeIndex {
 impl Shard {
     /// Puts definitions in force, or turns the index off on a shard that does not lead.
     ///
-    /// A partition that has just arrived from another group may hold a newer definition, which then applies instead.
+    /// A partition that has just arrived from another group may hold a newer definition, which then
+    /// applies instead.
     pub fn define_changes(&mut self, definitions: Option<&Definitions>, now: u64) {
         let mut newest = definitions.cloned().unwrap_or_default();
-        for (id, store) in self.stores().iter().filter(|(id, _)| definitions.is_some() && is_index(id)) {
+        for (id, store) in self
+            .stores()
+            .iter()
+            .filter(|(id, _)| definitions.is_some() && is_index(id))
+        {
             let known = newest.entry(Db(id.db)).or_default();
-            if let Some(stored) = partition::stored_definition(store).filter(|stored| stored.version > known.version) {
+            if let Some(stored) =
+                partition::stored_definition(store).filter(|stored| stored.version > known.version)
+            {
                 *known = Arc::new(stored);
             }
         }
@@ -136,7 +151,12 @@ impl Shard {
         index.tenure += u64::from(definitions.is_none());
         index.namespaces.retain(|db, _| newest.contains_key(db));
         for (db, definition) in &newest {
-            let id = |partition| StoreId { db: db.0, name: format!("{CHANGE_INDEX_PREFIX}{{{}}}", tag_of(partition)).as_bytes().into() };
+            let id = |partition| StoreId {
+                db: db.0,
+                name: format!("{CHANGE_INDEX_PREFIX}{{{}}}", tag_of(partition))
+                    .as_bytes()
+                    .into(),
+            };
             let namespace = index.namespaces.entry(*db).or_insert_with(|| Namespace {
                 definition: definition.clone(),
                 stores: partitions().map(id).collect(),
@@ -177,7 +197,8 @@ impl Shard {
 
     /// Adds the captured keys to their indexes, unless a savepoint may still revert them.
     pub fn end_capture(&mut self, now: u64) {
-        (self.change_index.is_capturing, self.is_observed) = (false, self.touches_noted || self.indexing.is_on());
+        (self.change_index.is_capturing, self.is_observed) =
+            (false, self.touches_noted || self.indexing.is_on());
         while !self.change_index.is_held
             && let Some((db, id, mut key)) = self.change_index.captured.pop_first()
         {
@@ -185,8 +206,12 @@ impl Shard {
                 loop {
                     partition.record_write(&key);
                     let captured = &mut partition.shard.change_index.captured;
-                    let is_same = captured.first().is_some_and(|next| (next.0, next.1) == (db, id));
-                    let Some((.., next)) = is_same.then(|| captured.pop_first()).flatten() else { break };
+                    let is_same = captured
+                        .first()
+                        .is_some_and(|next| (next.0, next.1) == (db, id));
+                    let Some((.., next)) = is_same.then(|| captured.pop_first()).flatten() else {
+                        break;
+                    };
                     key = next;
                 }
             });
@@ -195,18 +220,32 @@ impl Shard {
 
     /// Makes sinks start over in the databases that a command has just flushed or swapped.
     pub fn capture_databases(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) {
-        let replaced = self.change_definitions().keys().copied().filter(|db| rules::replaces(command, args, selected, *db));
+        let replaced = self
+            .change_definitions()
+            .keys()
+            .copied()
+            .filter(|db| rules::replaces(command, args, selected, *db));
         for db in replaced.collect::<Vec<_>>() {
-            partitions().for_each(|id| self.with_index(db, id, now, |partition| partition.record_flush()));
+            partitions()
+                .for_each(|id| self.with_index(db, id, now, |partition| partition.record_flush()));
         }
     }
 
     /// Visits and clears what the index has changed.
     pub fn drain_change_log(&mut self, mut visit: impl FnMut(&Shard, Logged<'_>)) {
         let (log, mut start) = (&self.change_index.log, 0);
-        log.keys.iter().for_each(|(db, key)| visit(self, Logged::Key(*db, self.key(key))));
+        log.keys
+            .iter()
+            .for_each(|(db, key)| visit(self, Logged::Key(*db, self.key(key))));
         for (id, partition, end) in &log.stores {
-            visit(self, Logged::Store(id, *partition, &log.effects[std::mem::replace(&mut start, *end)..*end]));
+            visit(
+                self,
+                Logged::Store(
+                    id,
+                    *partition,
+                    &log.effects[std::mem::replace(&mut start, *end)..*end],
+                ),
+            );
         }
         let log = &mut self.change_index.log;
         log.keys.clear();
@@ -217,21 +256,41 @@ impl Shard {
 
     /// Whether evicting a key would lose a change or a counter.
     pub(crate) fn is_pinned(&mut self, db: Db, key: &[u8], now: u64) -> bool {
-        let Some(definition) = self.change_definitions().get(&db).filter(|definition| definition.tracks(key)) else { return false };
+        let Some(definition) = self
+            .change_definitions()
+            .get(&db)
+            .filter(|definition| definition.tracks(key))
+        else {
+            return false;
+        };
         let (key, captured) = (self.key(key), &self.change_index.captured);
         definition.is_counter(key.bytes)
             || (!captured.is_empty() && captured.contains(&(db, key.partition(), key.bytes.into())))
-            || self.with_index(db, key.partition(), now, |partition| partition.is_unsent(&key))
+            || self.with_index(db, key.partition(), now, |partition| {
+                partition.is_unsent(&key)
+            })
     }
 
     /// Opens the index of a partition in a namespace that has a definition.
-    fn with_index<R>(&mut self, db: Db, id: PartitionId, now: u64, step: impl FnOnce(&mut Partition<'_>) -> R) -> R {
+    fn with_index<R>(
+        &mut self,
+        db: Db,
+        id: PartitionId,
+        now: u64,
+        step: impl FnOnce(&mut Partition<'_>) -> R,
+    ) -> R {
         let namespace = &self.change_index.namespaces[&db];
-        let (store, definition) = (namespace.stores[usize::from(id.0)].clone(), namespace.definition.clone());
+        let (store, definition) = (
+            namespace.stores[usize::from(id.0)].clone(),
+            namespace.definition.clone(),
+        );
         let editor = self.store_host.stores.open(&store);
         let mut partition = Partition::open(self, editor, &definition, (db, id), now);
         let result = step(&mut partition);
-        let (editor, mut effects) = (partition.close(), std::mem::take(&mut self.change_index.log.effects));
+        let (editor, mut effects) = (
+            partition.close(),
+            std::mem::take(&mut self.change_index.log.effects),
+        );
         let start = effects.len();
         self.change_stores(|stores| stores.close(&store, editor, now, &mut effects));
         let log = &mut self.change_index.log;

@@ -13,7 +13,8 @@ use crate::storage::record::Record;
 pub struct Position {
     /// It has all changes up to this one.
     pub(super) sequence: u64,
-    /// The place of the initial copy: zero, [`Position::COPIED`], or a tag of the process and its scan cursor.
+    /// The place of the initial copy: zero, [`Position::COPIED`], or a tag of the process and its
+    /// scan cursor.
     pub(super) copy: u64,
 }
 
@@ -26,7 +27,9 @@ impl Position {
 
     /// Whether the copy is at least as far as `other`'s.
     pub(super) fn has_copied(self, other: Position) -> bool {
-        other.copy == 0 || self.is_copied() || (self.copy >> 32 == other.copy >> 32 && self.copy >= other.copy)
+        other.copy == 0
+            || self.is_copied()
+            || (self.copy >> 32 == other.copy >> 32 && self.copy >= other.copy)
     }
 
     pub(super) fn put(self, out: &mut Vec<u8>, base: u64) {
@@ -35,7 +38,10 @@ impl Position {
 
     pub(super) fn take(input: &mut &[u8], base: u64) -> Option<Position> {
         let [sequence, copy] = take_numbers(input)?;
-        Some(Position { sequence: sequence.checked_add(base)?, copy: copy.wrapping_sub(1) })
+        Some(Position {
+            sequence: sequence.checked_add(base)?,
+            copy: copy.wrapping_sub(1),
+        })
     }
 }
 
@@ -75,11 +81,19 @@ pub(super) const RECORD: u64 = 1;
 pub(super) const SHARES: u64 = 2;
 const IS_CHANGE: u64 = 4;
 
-/// Starts an entry. Its `change` has the distance from the previous sequence and to the version's time, the origin XOR the sender's, and
-/// the hops.
-pub(super) fn put_entry(out: &mut Vec<u8>, kind: u64, change: Option<[u64; 4]>, key_or_record: &[u8], shares: &[Share]) {
+/// Starts an entry. Its `change` has the distance from the previous sequence and to the version's
+/// time, the origin XOR the sender's, and the hops.
+pub(super) fn put_entry(
+    out: &mut Vec<u8>,
+    kind: u64,
+    change: Option<[u64; 4]>,
+    key_or_record: &[u8],
+    shares: &[Share],
+) {
     put_numbers(out, [kind | if change.is_some() { IS_CHANGE } else { 0 }]);
-    change.into_iter().for_each(|numbers| put_numbers(out, numbers));
+    change
+        .into_iter()
+        .for_each(|numbers| put_numbers(out, numbers));
     put_bytes(out, key_or_record);
     if kind == SHARES {
         put_list(out, shares, Share::put);
@@ -88,7 +102,15 @@ pub(super) fn put_entry(out: &mut Vec<u8>, kind: u64, change: Option<[u64; 4]>, 
 
 impl<'a> Page<'a> {
     pub fn put(&self, out: &mut Vec<u8>) {
-        put_numbers(out, [self.origin, self.counters, self.is_complete.into(), self.partition.0.into()]);
+        put_numbers(
+            out,
+            [
+                self.origin,
+                self.counters,
+                self.is_complete.into(),
+                self.partition.0.into(),
+            ],
+        );
         self.acknowledged.put(out, 0);
         self.from.put(out, 0);
         self.to.put(out, self.from.sequence);
@@ -100,10 +122,23 @@ impl<'a> Page<'a> {
         let (input, mut pages) = (&mut batch, Vec::new());
         while !input.is_empty() && pages.len() < PARTITION_COUNT.into() {
             let [origin, counters, is_complete, partition] = take_numbers(input)?;
-            let partition = PartitionId(u16::try_from(partition).ok().filter(|number| *number < PARTITION_COUNT)?);
+            let partition = PartitionId(
+                u16::try_from(partition)
+                    .ok()
+                    .filter(|number| *number < PARTITION_COUNT)?,
+            );
             let (acknowledged, from) = (Position::take(input, 0)?, Position::take(input, 0)?);
             let (to, entries) = (Position::take(input, from.sequence)?, take_bytes(input)?);
-            pages.push(Page { partition, from, to, acknowledged, is_complete: is_complete != 0, origin, counters, entries });
+            pages.push(Page {
+                partition,
+                from,
+                to,
+                acknowledged,
+                is_complete: is_complete != 0,
+                origin,
+                counters,
+                entries,
+            });
         }
         input.is_empty().then_some(pages)
     }
@@ -111,7 +146,13 @@ impl<'a> Page<'a> {
     /// The same acknowledgement with an empty range, which continues from any position.
     pub fn without_changes(&self) -> Page<'a> {
         let start = Position::default();
-        Page { from: start, to: start, is_complete: false, entries: &[], ..*self }
+        Page {
+            from: start,
+            to: start,
+            is_complete: false,
+            entries: &[],
+            ..*self
+        }
     }
 
     /// Whether it is more than an acknowledgement.
@@ -121,30 +162,47 @@ impl<'a> Page<'a> {
 
     /// Its keys, each with whether it has a value. Empty if it is malformed.
     pub fn keys(&self) -> impl Iterator<Item = (&'a [u8], bool)> {
-        self.parse().into_iter().flatten().map(|entry| (entry.key, !matches!(entry.value, Value::Absent)))
+        self.parse()
+            .into_iter()
+            .flatten()
+            .map(|entry| (entry.key, !matches!(entry.value, Value::Absent)))
     }
 
     pub(super) fn parse(&self) -> Option<Vec<Entry<'a>>> {
-        let (input, mut sequence, mut entries) = (&mut { self.entries }, self.from.sequence, Vec::new());
+        let (input, mut sequence, mut entries) =
+            (&mut { self.entries }, self.from.sequence, Vec::new());
         while !input.is_empty() {
             let ([kind], mut change, mut hops) = (take_numbers(input)?, None, 0);
             if kind & IS_CHANGE != 0 {
                 let [step, age, origin, crossed] = take_numbers(input)?;
-                sequence = sequence.checked_add(step).filter(|sequence| *sequence <= self.to.sequence)?;
-                let version = Version { time: sequence.checked_sub(age)?, origin: origin ^ self.origin, has_value: kind != IS_CHANGE };
+                sequence = sequence
+                    .checked_add(step)
+                    .filter(|sequence| *sequence <= self.to.sequence)?;
+                let version = Version {
+                    time: sequence.checked_sub(age)?,
+                    origin: origin ^ self.origin,
+                    has_value: kind != IS_CHANGE,
+                };
                 (change, hops) = (Some((sequence, version)), crossed);
             }
             let bytes = take_bytes(input)?;
             let (key, value) = match kind & !IS_CHANGE {
                 ABSENT if change.is_some() => (bytes, Value::Absent),
-                RECORD => Record::check(bytes).ok().map(|record| (record.key(), Value::Record(record)))?,
+                RECORD => Record::check(bytes)
+                    .ok()
+                    .map(|record| (record.key(), Value::Record(record)))?,
                 SHARES => (bytes, Value::Counter(take_list(input, Share::take)?)),
                 _ => return None,
             };
             if key.len() > KEY_BYTES_MAX || PartitionId::of(Slot::of(key)) != self.partition {
                 return None;
             }
-            entries.push(Entry { change, hops, key, value });
+            entries.push(Entry {
+                change,
+                hops,
+                key,
+                value,
+            });
         }
         Some(entries)
     }

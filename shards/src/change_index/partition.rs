@@ -30,7 +30,8 @@ pub(super) struct Version {
     /// Zero for a value from the initial copy.
     pub(super) time: u64,
     pub(super) origin: u64,
-    /// A region that has evicted a value passes its version on without it. The value supersedes that.
+    /// A region that has evicted a value passes its version on without it. The value supersedes
+    /// that.
     pub(super) has_value: bool,
 }
 
@@ -55,19 +56,24 @@ pub(super) struct Route {
 impl Route {
     const ROUND_HOPS: u64 = 32;
 
-    /// A change that is under way when a new link closes a cycle would travel around it forever, so it stops where it has no effect.
+    /// A change that is under way when a new link closes a cycle would travel around it forever, so
+    /// it stops where it has no effect.
     pub(super) fn may_be_circular(self) -> bool {
         self.hops % Route::ROUND_HOPS >= 16
     }
 
-    /// How often the change was restarted. It passes a row of the same version from an earlier round.
+    /// How often the change was restarted. It passes a row of the same version from an earlier
+    /// round.
     pub(super) fn round(self) -> u64 {
         self.hops / Route::ROUND_HOPS
     }
 
     /// Sends the change from here to all links again.
     pub(super) fn restarted(self) -> Route {
-        Route { source: 0, hops: (self.round() + 1).saturating_mul(Route::ROUND_HOPS) }
+        Route {
+            source: 0,
+            hops: (self.round() + 1).saturating_mul(Route::ROUND_HOPS),
+        }
     }
 }
 
@@ -94,10 +100,12 @@ pub(super) struct State {
     /// The version of the stored definition.
     pub(super) version: u64,
     progress: BTreeMap<u64, Progress>,
-    /// The hash of each change's key, and its sequence. Those up to `collected` are removed in bulk.
+    /// The hash of each change's key, and its sequence. Those up to `collected` are removed in
+    /// bulk.
     keys: BTreeSet<(u32, u64)>,
     collected: u64,
-    /// For each consumer that is behind: its acknowledged sequence, and since when a change has followed that.
+    /// For each consumer that is behind: its acknowledged sequence, and since when a change has
+    /// followed that.
     pub(super) waiting: BTreeMap<u64, (u64, u64)>,
     pub(super) history: History,
 }
@@ -130,13 +138,25 @@ pub(super) fn stored_definition(store: &Store) -> Option<Definition> {
 impl Change {
     fn decode(sequence: u64, mut row: &[u8], own_origin: u64) -> Option<(Change, &[u8])> {
         let [age, origin, has_value, source, hops] = take_numbers(&mut row)?;
-        let version = Version { time: sequence.checked_sub(age)?, origin: origin ^ own_origin, has_value: has_value != 0 };
-        Some((Change { sequence, version, route: Route { source, hops } }, row))
+        let version = Version {
+            time: sequence.checked_sub(age)?,
+            origin: origin ^ own_origin,
+            has_value: has_value != 0,
+        };
+        Some((
+            Change {
+                sequence,
+                version,
+                route: Route { source, hops },
+            },
+            row,
+        ))
     }
 }
 
 impl Progress {
-    /// Marks the changes that came over a link. It differs once either region has made the link anew.
+    /// Marks the changes that came over a link. It differs once either region has made the link
+    /// anew.
     pub(super) fn source(&self, link: u64) -> u64 {
         link.rotate_left(22) ^ self.epoch
     }
@@ -145,20 +165,41 @@ impl Progress {
     fn decode(mut row: &[u8]) -> Option<(Progress, u64)> {
         let (acknowledged, received) = (Position::take(&mut row, 0)?, Position::take(&mut row, 0)?);
         let [stable, epoch, is_expelled, clock] = take_numbers(&mut row)?;
-        Some((Progress { acknowledged, stable, received, epoch, is_expelled: is_expelled != 0 }, clock))
+        Some((
+            Progress {
+                acknowledged,
+                stable,
+                received,
+                epoch,
+                is_expelled: is_expelled != 0,
+            },
+            clock,
+        ))
     }
 }
 
 impl State {
     #[cold]
     fn load(shard: &Shard, rows: &Editor) -> Box<State> {
-        let [clock, flushed_at] = rows.row(HEADER).and_then(|mut row| take_numbers(&mut row)).unwrap_or([1, 0]);
+        let [clock, flushed_at] = rows
+            .row(HEADER)
+            .and_then(|mut row| take_numbers(&mut row))
+            .unwrap_or([1, 0]);
         let version = stored_definition(rows).map_or(0, |definition| definition.version);
-        let mut state = Box::new(State { clock, flushed_at, version, ..State::default() });
+        let mut state = Box::new(State {
+            clock,
+            flushed_at,
+            version,
+            ..State::default()
+        });
         for (key, row) in rows.rows_from(&[PROGRESS]) {
-            let Some(number) = number_of(key) else { continue };
+            let Some(number) = number_of(key) else {
+                continue;
+            };
             if key[0] == CHANGE {
-                state.keys.extend(Change::decode(number, row, 0).map(|(_, key)| (shard.key(key).hash, number)));
+                state.keys.extend(
+                    Change::decode(number, row, 0).map(|(_, key)| (shard.key(key).hash, number)),
+                );
                 state.clock = state.clock.max(number);
             } else if let Some((progress, clock)) = Progress::decode(row) {
                 state.progress.insert(number, progress);
@@ -177,14 +218,31 @@ impl State {
 }
 
 impl<'a> Partition<'a> {
-    pub(super) fn open(shard: &'a mut Shard, mut rows: Editor, definition: &'a Definition, (db, id): (Db, PartitionId), now: u64) -> Self {
-        let cached = rows.cache().take().and_then(|cache| cache.downcast::<State>().ok());
+    pub(super) fn open(
+        shard: &'a mut Shard,
+        mut rows: Editor,
+        definition: &'a Definition,
+        (db, id): (Db, PartitionId),
+        now: u64,
+    ) -> Self {
+        let cached = rows
+            .cache()
+            .take()
+            .and_then(|cache| cache.downcast::<State>().ok());
         let mut state = cached.unwrap_or_else(|| State::load(shard, &rows));
         // The cache outlives another leader's tenure if that has changed no row.
         if !state.history.is_of(shard.change_index.tenure) {
             state.start_tenure(shard.change_index.tenure);
         }
-        Partition { shard, rows, state, definition, db, id, now }
+        Partition {
+            shard,
+            rows,
+            state,
+            definition,
+            db,
+            id,
+            now,
+        }
     }
 
     pub(super) fn close(mut self) -> Editor {
@@ -194,7 +252,14 @@ impl<'a> Partition<'a> {
 
     /// Counts an event, and schedules maintenance.
     pub(super) fn note_event(&mut self) -> (&mut Namespace, usize) {
-        let (namespace, index) = (self.shard.change_index.namespaces.get_mut(&self.db).expect("it is open"), usize::from(self.id.0));
+        let (namespace, index) = (
+            self.shard
+                .change_index
+                .namespaces
+                .get_mut(&self.db)
+                .expect("it is open"),
+            usize::from(self.id.0),
+        );
         namespace.events += 1;
         namespace.needs_maintenance[index] = true;
         (namespace, index)
@@ -218,20 +283,30 @@ impl<'a> Partition<'a> {
         self.rows.set(HEADER, Some(&row));
     }
 
-    /// Stores the definition, so that the partition's writes stay tracked wherever it moves, and forgets former consumers.
+    /// Stores the definition, so that the partition's writes stay tracked wherever it moves, and
+    /// forgets former consumers.
     pub(super) fn store_definition(&mut self) {
-        if std::mem::replace(&mut self.state.version, self.definition.version) == self.definition.version {
+        if std::mem::replace(&mut self.state.version, self.definition.version)
+            == self.definition.version
+        {
             return;
         }
         let remains = |id: u64| self.definition.consumers().any(|consumer| consumer == id);
-        if stored_definition(&self.rows).is_some_and(|stored| stored.origin != self.definition.origin && !stored.consumers().any(remains)) {
-            // Maintenance has not freed the old index yet. If the namespace was flushed since, a new link would send its rows as deletes.
+        if stored_definition(&self.rows).is_some_and(|stored| {
+            stored.origin != self.definition.origin && !stored.consumers().any(remains)
+        }) {
+            // Maintenance has not freed the old index yet. If the namespace was flushed since, a
+            // new link would send its rows as deletes.
             self.discard_changes();
         }
         self.rows.set(DEFINITION, Some(&self.definition.encode()));
         self.store_header();
-        self.state.waiting.retain(|id, _| self.definition.consumers().any(|consumer| consumer == *id));
-        for (id, _) in self.state.progress.extract_if(.., |id, _| self.definition.consumers().all(|consumer| consumer != *id)) {
+        self.state
+            .waiting
+            .retain(|id, _| self.definition.consumers().any(|consumer| consumer == *id));
+        for (id, _) in self.state.progress.extract_if(.., |id, _| {
+            self.definition.consumers().all(|consumer| consumer != *id)
+        }) {
             self.rows.set(&row_key(PROGRESS, id), None);
         }
         self.forget_former_consumers();
@@ -239,7 +314,8 @@ impl<'a> Partition<'a> {
 
     pub(super) fn discard_changes(&mut self) {
         if self.count_after(0) > 0 {
-            self.rows.delete_range(&[CHANGE], &row_key(CHANGE, u64::MAX));
+            self.rows
+                .delete_range(&[CHANGE], &row_key(CHANGE, u64::MAX));
         }
         self.state.keys.clear();
         // The last change may have been the only record of the clock.
@@ -247,7 +323,11 @@ impl<'a> Partition<'a> {
     }
 
     pub(super) fn progress(&self, consumer: u64) -> Progress {
-        self.state.progress.get(&consumer).copied().unwrap_or_default()
+        self.state
+            .progress
+            .get(&consumer)
+            .copied()
+            .unwrap_or_default()
     }
 
     pub(super) fn set_progress(&mut self, consumer: u64, progress: Progress) {
@@ -255,25 +335,45 @@ impl<'a> Partition<'a> {
             let mut row = Vec::with_capacity(64);
             progress.acknowledged.put(&mut row, 0);
             progress.received.put(&mut row, 0);
-            put_numbers(&mut row, [progress.stable, progress.epoch, progress.is_expelled.into(), self.state.clock]);
+            put_numbers(
+                &mut row,
+                [
+                    progress.stable,
+                    progress.epoch,
+                    progress.is_expelled.into(),
+                    self.state.clock,
+                ],
+            );
             self.rows.set(&row_key(PROGRESS, consumer), Some(&row));
         }
     }
 
     /// The changes after a sequence, in order.
     pub(super) fn changes_after(&self, sequence: u64) -> impl Iterator<Item = (Change, &[u8])> {
-        let rows = self.rows.rows_from(&row_key(CHANGE, sequence.saturating_add(1)));
+        let rows = self
+            .rows
+            .rows_from(&row_key(CHANGE, sequence.saturating_add(1)));
         rows.filter_map(|(key, row)| Change::decode(number_of(key)?, row, self.definition.origin))
     }
 
     pub(super) fn count_after(&self, sequence: u64) -> usize {
-        self.rows.rows_from(&row_key(CHANGE, sequence.saturating_add(1))).len()
+        self.rows
+            .rows_from(&row_key(CHANGE, sequence.saturating_add(1)))
+            .len()
     }
 
     pub(super) fn change_of(&self, key: &Key<'_>) -> Option<Change> {
-        let mut candidates = self.state.keys.range((key.hash, self.state.collected + 1)..).take_while(|(hash, _)| *hash == key.hash);
+        let mut candidates = self
+            .state
+            .keys
+            .range((key.hash, self.state.collected + 1)..)
+            .take_while(|(hash, _)| *hash == key.hash);
         candidates.find_map(|&(_, sequence)| {
-            let (change, other) = Change::decode(sequence, self.rows.row(&row_key(CHANGE, sequence))?, self.definition.origin)?;
+            let (change, other) = Change::decode(
+                sequence,
+                self.rows.row(&row_key(CHANGE, sequence))?,
+                self.definition.origin,
+            )?;
             (other == key.bytes).then_some(change)
         })
     }
@@ -281,34 +381,66 @@ impl<'a> Partition<'a> {
     /// The progress of the links that must get a change from `source`.
     fn links_for(&self, source: u64) -> impl Iterator<Item = Progress> {
         let links = self.definition.links.iter();
-        links.filter_map(move |link| Some(self.progress(link.id)).filter(|own| !own.is_expelled && own.source(link.id) != source))
+        links.filter_map(move |link| {
+            Some(self.progress(link.id))
+                .filter(|own| !own.is_expelled && own.source(link.id) != source)
+        })
     }
 
     fn sinks_for(&self, key: &[u8]) -> impl Iterator<Item = Progress> {
-        self.definition.sinks_of(key).map(|sink| self.progress(sink.id))
+        self.definition
+            .sinks_of(key)
+            .map(|sink| self.progress(sink.id))
     }
 
     /// Whether a sink lacks the key's value, or a region lacks a value that was written here.
     pub(super) fn is_unsent(&self, key: &Key<'_>) -> bool {
         self.change_of(key).is_some_and(|change| {
-            let links = self.links_for(change.route.source).filter(|_| change.version.origin == self.definition.origin);
-            links.chain(self.sinks_for(key.bytes)).any(|progress| progress.acknowledged.sequence < change.sequence)
+            let links = self
+                .links_for(change.route.source)
+                .filter(|_| change.version.origin == self.definition.origin);
+            links
+                .chain(self.sinks_for(key.bytes))
+                .any(|progress| progress.acknowledged.sequence < change.sequence)
         })
     }
 
     /// Replaces a key's change. Without a `version`, it is a new write of this region.
-    pub(super) fn record(&mut self, key: &Key<'_>, version: Option<Version>, Route { source, hops }: Route) {
+    pub(super) fn record(
+        &mut self,
+        key: &Key<'_>,
+        version: Option<Version>,
+        Route { source, hops }: Route,
+    ) {
         if let Some(old) = self.change_of(key) {
             self.state.keys.remove(&(key.hash, old.sequence));
             self.rows.set(&row_key(CHANGE, old.sequence), None);
         }
-        if self.links_for(source).chain(self.sinks_for(key.bytes)).next().is_none() {
+        if self
+            .links_for(source)
+            .chain(self.sinks_for(key.bytes))
+            .next()
+            .is_none()
+        {
             return;
         }
         let (sequence, own) = (self.tick(), self.definition.origin);
-        let version = version.unwrap_or(Version { time: sequence, origin: own, has_value: true });
+        let version = version.unwrap_or(Version {
+            time: sequence,
+            origin: own,
+            has_value: true,
+        });
         let mut row = Vec::with_capacity(32 + key.bytes.len());
-        put_numbers(&mut row, [sequence - version.time, version.origin ^ own, version.has_value.into(), source, hops]);
+        put_numbers(
+            &mut row,
+            [
+                sequence - version.time,
+                version.origin ^ own,
+                version.has_value.into(),
+                source,
+                hops,
+            ],
+        );
         row.extend_from_slice(key.bytes);
         self.rows.push(&row_key(CHANGE, sequence), &row);
         self.state.keys.insert((key.hash, sequence));
@@ -338,22 +470,36 @@ impl<'a> Partition<'a> {
 
     /// Has the current value of a key logged, after the index itself has changed it.
     pub(super) fn log_key(&mut self, key: &Key<'_>) {
-        self.shard.change_index.log.keys.push((self.db, key.bytes.into()));
+        self.shard
+            .change_index
+            .log
+            .keys
+            .push((self.db, key.bytes.into()));
     }
 
     /// Removes the oldest changes that no consumer needs, and returns their number.
     pub(super) fn collect(&mut self, count_max: usize) -> usize {
         let is_stable = |(change, key): &(Change, &[u8])| {
-            self.links_for(change.route.source).chain(self.sinks_for(key)).all(|progress| progress.stable >= change.sequence)
+            self.links_for(change.route.source)
+                .chain(self.sinks_for(key))
+                .all(|progress| progress.stable >= change.sequence)
         };
-        let Some((count, (Change { sequence: last, .. }, _))) = (1..=count_max).zip(self.changes_after(0).take_while(is_stable)).last()
+        let Some((count, (Change { sequence: last, .. }, _))) = (1..=count_max)
+            .zip(self.changes_after(0).take_while(is_stable))
+            .last()
         else {
             return 0;
         };
         self.rows.delete_range(&[CHANGE], &row_key(CHANGE, last));
         self.state.collected = last;
         if self.state.keys.len() > 2 * self.count_after(last) {
-            self.state.keys = self.state.keys.iter().copied().filter(|(_, sequence)| *sequence > last).collect();
+            self.state.keys = self
+                .state
+                .keys
+                .iter()
+                .copied()
+                .filter(|(_, sequence)| *sequence > last)
+                .collect();
         }
         count
     }
@@ -362,14 +508,25 @@ impl<'a> Partition<'a> {
     pub(super) fn copy_next(&self, position: &mut Position) -> Vec<Box<[u8]>> {
         let mut keys = Vec::new();
         let mut visit = |key: &[u8]| keys.extend(self.definition.tracks(key).then(|| key.into()));
-        let next = self.shard.scan_partition(self.db, self.id, position.copy as u32, &mut visit);
-        position.copy = next.map_or(Position::COPIED, |cursor| self.scan_tag() << 32 | u64::from(cursor));
+        let next = self
+            .shard
+            .scan_partition(self.db, self.id, position.copy as u32, &mut visit);
+        position.copy = next.map_or(Position::COPIED, |cursor| {
+            self.scan_tag() << 32 | u64::from(cursor)
+        });
         keys
     }
 
     /// Restarts a copy that another process began, whose keys had another order.
     pub(super) fn resume(&self, position: Position) -> Position {
-        if position.is_copied() || position.copy >> 32 == self.scan_tag() { position } else { Position { copy: 0, ..position } }
+        if position.is_copied() || position.copy >> 32 == self.scan_tag() {
+            position
+        } else {
+            Position {
+                copy: 0,
+                ..position
+            }
+        }
     }
 
     fn scan_tag(&self) -> u64 {
@@ -378,7 +535,11 @@ impl<'a> Partition<'a> {
 
     /// What reading a key costs besides its size, in bytes of a page. A cold value blocks the core.
     pub(super) fn read_cost(&self, key: &Key<'_>) -> usize {
-        let is_cold = self.shard.spills() && self.shard.live_raw_record(self.db, key, self.now).is_some_and(|record| record.is_stub());
+        let is_cold = self.shard.spills()
+            && self
+                .shard
+                .live_raw_record(self.db, key, self.now)
+                .is_some_and(|record| record.is_stub());
         if is_cold { 16 << 10 } else { 128 }
     }
 }

@@ -1,9 +1,10 @@
 //! Saves what sinks have yet to read, before a flush or swap removes the values.
 //!
-//! Saving replaces all of a partition's changes, so every saved entry precedes every change. It does not alter what a sink ends up
-//! with, so the command may still fail afterwards.
+//! Saving replaces all of a partition's changes, so every saved entry precedes every change. It
+//! does not alter what a sink ends up with, so the command may still fail afterwards.
 //!
-//! An older leader would ignore saved entries. Below feature level 6, the command is therefore refused while there is anything to save.
+//! An older leader would ignore saved entries. Below feature level 6, the command is therefore
+//! refused while there is anything to save.
 
 use super::codec::{put_numbers, take_numbers};
 use super::partition::{Partition, SAVED_ENTRY, SAVED_KEY, number_of, row_key};
@@ -19,10 +20,11 @@ const SAVED_BYTES_MAX: usize = 16 << 20;
 /// An entry is split into rows of this size.
 const CHUNK_BYTES: usize = 64 << 10;
 
-const TOO_FAR_BEHIND: &[u8] = b"-ERR a sink has yet to read more than 16 MiB of a shard's keys, which this command would lose; \
-    let its connector catch up, or run SINK DROP\r\n";
-const NEEDS_UPGRADE: &[u8] = b"-UPGRADE a sink has yet to read keys that this command would lose, and saving them needs feature level 6; \
-    let its connector catch up, or upgrade every node and run `corewheel cluster finalize-upgrade`\r\n";
+const TOO_FAR_BEHIND: &[u8] = b"-ERR a sink has yet to read more than 16 MiB of a shard's keys, \
+    which this command would lose; let its connector catch up, or run SINK DROP\r\n";
+const NEEDS_UPGRADE: &[u8] = b"-UPGRADE a sink has yet to read keys that this command would lose, \
+    and saving them needs feature level 6; let its connector catch up, or upgrade every node and \
+    run `corewheel cluster finalize-upgrade`\r\n";
 
 /// The row that describes a saved entry.
 pub(super) struct Saved<'a> {
@@ -54,16 +56,34 @@ fn chunk_key(sequence: u64, index: u64) -> Vec<u8> {
 
 #[doc(hidden)]
 impl Shard {
-    /// The error reply for a flush or swap before which [`Shard::save_backlogs`] would have to save too much.
-    pub fn backlog_refusal(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) -> Option<&'static [u8]> {
-        let (bytes_max, error) = if self.can_save_backlogs() { (SAVED_BYTES_MAX, TOO_FAR_BEHIND) } else { (0, NEEDS_UPGRADE) };
+    /// The error reply for a flush or swap before which [`Shard::save_backlogs`] would have to save
+    /// too much.
+    pub fn backlog_refusal(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        selected: Db,
+        now: u64,
+    ) -> Option<&'static [u8]> {
+        let (bytes_max, error) = if self.can_save_backlogs() {
+            (SAVED_BYTES_MAX, TOO_FAR_BEHIND)
+        } else {
+            (0, NEEDS_UPGRADE)
+        };
         let mut saved_bytes = 0;
         let mut added_bytes = 0;
         for db in self.replaced_sources(command, args, selected) {
             for id in partitions() {
                 self.with_index(db, id, now, |partition| {
-                    saved_bytes += partition.saved_after(0).map(|saved| saved.entry_bytes).sum::<usize>();
-                    added_bytes += partition.unread(bytes_max).iter().map(|unread| unread.bytes).sum::<usize>();
+                    saved_bytes += partition
+                        .saved_after(0)
+                        .map(|saved| saved.entry_bytes)
+                        .sum::<usize>();
+                    added_bytes += partition
+                        .unread(bytes_max)
+                        .iter()
+                        .map(|unread| unread.bytes)
+                        .sum::<usize>();
                 });
                 if added_bytes > 0 && saved_bytes + added_bytes > bytes_max {
                     return Some(error);
@@ -79,8 +99,15 @@ impl Shard {
             return;
         }
         for db in self.replaced_sources(command, args, selected) {
-            assert!(self.change_index.captured.is_empty(), "a flush cannot be rolled back, so no savepoint holds writes back");
-            self.without_access(|shard| partitions().for_each(|id| shard.with_index(db, id, now, |partition| partition.save_backlog())));
+            assert!(
+                self.change_index.captured.is_empty(),
+                "a flush cannot be rolled back, so no savepoint holds writes back"
+            );
+            self.without_access(|shard| {
+                partitions().for_each(|id| {
+                    shard.with_index(db, id, now, |partition| partition.save_backlog())
+                })
+            });
         }
     }
 
@@ -90,8 +117,14 @@ impl Shard {
 
     /// The namespaces with sinks whose keys a command replaces.
     fn replaced_sources(&self, command: &Command, args: Args<'_>, selected: Db) -> Vec<Db> {
-        let sources = self.change_definitions().iter().filter(|(_, definition)| !definition.sinks.is_empty());
-        sources.map(|(db, _)| *db).filter(|db| rules::replaces(command, args, selected, *db)).collect()
+        let sources = self
+            .change_definitions()
+            .iter()
+            .filter(|(_, definition)| !definition.sinks.is_empty());
+        sources
+            .map(|(db, _)| *db)
+            .filter(|db| rules::replaces(command, args, selected, *db))
+            .collect()
     }
 }
 
@@ -120,26 +153,38 @@ impl Partition<'_> {
     /// The keys that a sink lacks. The list ends once it exceeds `bytes_max`.
     fn unread(&self, bytes_max: usize) -> Vec<Unread> {
         let flushed_at = self.state.flushed_at;
-        let changes = self.changes_after(flushed_at).filter(|(_, key)| self.is_unsent(&self.shard.key(key)));
+        let changes = self
+            .changes_after(flushed_at)
+            .filter(|(_, key)| self.is_unsent(&self.shard.key(key)));
         let changes = changes.map(|(change, key)| (Some(change.sequence), Box::<[u8]>::from(key)));
 
         let is_copying = |sink: &Sink| {
             let acknowledged = self.progress(sink.id).acknowledged;
             !acknowledged.is_copied() || acknowledged.sequence < flushed_at
         };
-        // Without an index, no sink has begun to read the partition, which may belong to another group.
+        // Without an index, no sink has begun to read the partition, which may belong to another
+        // group.
         let needs_scan = self.rows.exists() && self.definition.sinks.iter().any(is_copying);
         let mut position = Position::default();
-        let buckets = std::iter::from_fn(|| (needs_scan && !position.is_copied()).then(|| self.copy_next(&mut position)));
-        let uncopied =
-            buckets.flatten().filter(|key| self.definition.sinks_of(key).any(is_copying) && !self.is_unsent(&self.shard.key(key)));
+        let buckets = std::iter::from_fn(|| {
+            (needs_scan && !position.is_copied()).then(|| self.copy_next(&mut position))
+        });
+        let uncopied = buckets.flatten().filter(|key| {
+            self.definition.sinks_of(key).any(is_copying) && !self.is_unsent(&self.shard.key(key))
+        });
 
         let mut found = Vec::new();
         let mut total_bytes = 0;
         for (sequence, key) in changes.chain(uncopied.map(|key| (None, key))) {
             let hashed = self.shard.key(&key);
-            let bytes = key.len() + self.shard.value_bytes(self.db, &hashed, self.now) + self.read_cost(&hashed);
-            found.push(Unread { sequence, key, bytes });
+            let bytes = key.len()
+                + self.shard.value_bytes(self.db, &hashed, self.now)
+                + self.read_cost(&hashed);
+            found.push(Unread {
+                sequence,
+                key,
+                bytes,
+            });
             total_bytes += bytes;
             if total_bytes > bytes_max {
                 break;
@@ -150,33 +195,60 @@ impl Partition<'_> {
 
     /// The saved entries after a sequence, in order.
     pub(super) fn saved_after(&self, sequence: u64) -> impl Iterator<Item = Saved<'_>> {
-        let rows = self.rows.rows_from(&row_key(SAVED_KEY, sequence.saturating_add(1)));
-        rows.take_while(|(name, _)| name[0] == SAVED_KEY).filter_map(|(name, mut row)| {
-            let [version, entry_bytes] = take_numbers(&mut row)?;
-            Some(Saved { sequence: number_of(name)?, version, entry_bytes: entry_bytes as usize, key: row })
-        })
+        let rows = self
+            .rows
+            .rows_from(&row_key(SAVED_KEY, sequence.saturating_add(1)));
+        rows.take_while(|(name, _)| name[0] == SAVED_KEY)
+            .filter_map(|(name, mut row)| {
+                let [version, entry_bytes] = take_numbers(&mut row)?;
+                Some(Saved {
+                    sequence: number_of(name)?,
+                    version,
+                    entry_bytes: entry_bytes as usize,
+                    key: row,
+                })
+            })
     }
 
     pub(super) fn count_saved_after(&self, sequence: u64) -> usize {
-        self.rows.rows_from(&row_key(SAVED_KEY, sequence.saturating_add(1))).len() - self.rows.rows_from(&[SAVED_KEY + 1]).len()
+        self.rows
+            .rows_from(&row_key(SAVED_KEY, sequence.saturating_add(1)))
+            .len()
+            - self.rows.rows_from(&[SAVED_KEY + 1]).len()
     }
 
     pub(super) fn write_saved(&self, saved: &Saved<'_>, out: &mut Vec<u8>) {
         let start = out.len();
         let chunks = self.rows.rows_from(&chunk_key(saved.sequence, 0));
-        chunks.take(saved.entry_bytes.div_ceil(CHUNK_BYTES)).for_each(|(_, chunk)| out.extend_from_slice(chunk));
-        assert_eq!(out.len() - start, saved.entry_bytes, "an entry's rows are written and removed together");
+        chunks
+            .take(saved.entry_bytes.div_ceil(CHUNK_BYTES))
+            .for_each(|(_, chunk)| out.extend_from_slice(chunk));
+        assert_eq!(
+            out.len() - start,
+            saved.entry_bytes,
+            "an entry's rows are written and removed together"
+        );
     }
 
     /// Removes the oldest saved entries that no sink needs, and returns their number.
     pub(super) fn collect_saved(&mut self, count_max: usize) -> usize {
         let is_read = |saved: &Saved<'_>| {
-            self.definition.sinks.iter().all(|sink| !saved.is_for(sink) || self.progress(sink.id).stable >= saved.sequence)
+            self.definition
+                .sinks
+                .iter()
+                .all(|sink| !saved.is_for(sink) || self.progress(sink.id).stable >= saved.sequence)
         };
-        let sequences = self.saved_after(0).take_while(is_read).map(|saved| saved.sequence);
-        let Some((count, last)) = (1..=count_max).zip(sequences).last() else { return 0 };
-        self.rows.delete_range(&[SAVED_KEY], &row_key(SAVED_KEY, last));
-        self.rows.delete_range(&[SAVED_ENTRY], &chunk_key(last, u64::MAX));
+        let sequences = self
+            .saved_after(0)
+            .take_while(is_read)
+            .map(|saved| saved.sequence);
+        let Some((count, last)) = (1..=count_max).zip(sequences).last() else {
+            return 0;
+        };
+        self.rows
+            .delete_range(&[SAVED_KEY], &row_key(SAVED_KEY, last));
+        self.rows
+            .delete_range(&[SAVED_ENTRY], &chunk_key(last, u64::MAX));
         count
     }
 }

@@ -1,7 +1,9 @@
-//! Evicts keys whose cold value is unreadable, if their policy allows eviction. A client then sees a miss.
+//! Evicts keys whose cold value is unreadable, if their policy allows eviction. A client then sees
+//! a miss.
 //!
 //! The eviction is an ordinary one: it is logged, propagated and reported to observers.
-//! A command evicts its keys before it runs. A reader that cannot change the shard omits the key, and a search then evicts it.
+//! A command evicts its keys before it runs. A reader that cannot change the shard omits the key,
+//! and a search then evicts it.
 
 use super::stub::Stub;
 use super::{SpillId, with_value};
@@ -28,7 +30,8 @@ pub trait DamageLog: Send + Sync {
     fn is_damaged(&self, id: SpillId) -> bool;
 }
 
-/// The position of a scan for the keys of damaged entries. The log does not know the owner of an entry.
+/// The position of a scan for the keys of damaged entries. The log does not know the owner of an
+/// entry.
 #[derive(Default)]
 pub struct DamageSearch {
     db: u16,
@@ -38,8 +41,8 @@ pub struct DamageSearch {
 
 #[doc(hidden)]
 impl Shard {
-    /// Starts or stops tolerating damaged values. Pass `None` unless this server decides which keys exist. While it `is_recovering`,
-    /// evictions are [postponed](super::lost).
+    /// Starts or stops tolerating damaged values. Pass `None` unless this server decides which keys
+    /// exist. While it `is_recovering`, evictions are [postponed](super::lost).
     pub fn set_damage_log(&mut self, log: Option<Arc<dyn DamageLog>>, is_recovering: bool) {
         let cold = self.cold_mut();
         cold.is_recovering = is_recovering && log.is_some();
@@ -48,17 +51,23 @@ impl Shard {
 
     /// Whether it evicts a key as soon as its value turns out to be unreadable.
     pub fn evicts_damaged(&self) -> bool {
-        self.cold.as_ref().is_some_and(|cold| cold.damage_log.is_some() && !cold.is_recovering)
+        self.cold
+            .as_ref()
+            .is_some_and(|cold| cold.damage_log.is_some() && !cold.is_recovering)
     }
 
     /// Reads the cold values that a command uses, and evicts the keys of those that are unreadable.
     pub fn evict_unreadable_keys(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) {
         // A gathering read evicts as it goes, so that it never holds all of its values.
-        if !self.evicts_damaged() || command.spread == Spread::Gather || !(command.properties().uses_value)(args) {
+        if !self.evicts_damaged()
+            || command.spread == Spread::Gather
+            || !(command.properties().uses_value)(args)
+        {
             return;
         }
         self.limit_cold_copies();
-        keys_of(command, args).for_each(|index| _ = self.evict_unreadable_key(db, args.get(index), now));
+        keys_of(command, args)
+            .for_each(|index| _ = self.evict_unreadable_key(db, args.get(index), now));
     }
 
     /// Like [`Shard::evict_unreadable_keys`], for one key. Returns whether it was evicted.
@@ -67,7 +76,8 @@ impl Shard {
             return false;
         }
         let key = self.key(name);
-        self.locate_live(db, &key, now).is_some_and(|(_, handle)| self.evict_if_unreadable(db, key.partition(), handle, now))
+        self.locate_live(db, &key, now)
+            .is_some_and(|(_, handle)| self.evict_if_unreadable(db, key.partition(), handle, now))
     }
 
     /// The number of keys that were evicted because their value was unreadable.
@@ -75,10 +85,13 @@ impl Shard {
         self.cold().damage_evictions
     }
 
-    /// Does a step of a search, and evicts the keys that it finds. Returns whether the search has ended. An entry that was damaged at
-    /// its start and still exists then belongs to data that must not be evicted.
+    /// Does a step of a search, and evicts the keys that it finds. Returns whether the search has
+    /// ended. An entry that was damaged at its start and still exists then belongs to data that
+    /// must not be evicted.
     pub fn search_damaged(&mut self, search: &mut DamageSearch, now: u64) -> bool {
-        let Some(log) = self.cold().damage_log.clone() else { return true };
+        let Some(log) = self.cold().damage_log.clone() else {
+            return true;
+        };
         let mut visits = 0;
         while visits < VISITS_PER_STEP {
             let db = Db(search.db);
@@ -88,21 +101,37 @@ impl Shard {
                 return self.pending_free.is_empty();
             };
             let may_evict = self.eviction_of(db) != Eviction::NoEviction;
-            let Some(partition) = keyspace.partition_from(search.partition).filter(|_| may_evict) else {
-                *search = DamageSearch { db: db.0 + 1, partition: 0, hash: 0 };
+            let Some(partition) = keyspace
+                .partition_from(search.partition)
+                .filter(|_| may_evict)
+            else {
+                *search = DamageSearch {
+                    db: db.0 + 1,
+                    partition: 0,
+                    hash: 0,
+                };
                 continue;
             };
-            let table = keyspace.table(partition).expect("a partition with keys has a table");
-            let first_hash = if partition.0 == search.partition { search.hash } else { 0 };
+            let table = keyspace
+                .table(partition)
+                .expect("a partition with keys has a table");
+            let first_hash = if partition.0 == search.partition {
+                search.hash
+            } else {
+                0
+            };
             let mut damaged = Vec::new();
             let next_hash = table.visit_range(first_hash, &mut |entry| {
                 visits += 1;
                 let record = self.raw_record(entry.handle);
-                if Stub::of(record).is_some_and(|stub| log.is_damaged(stub.id)) && self.is_evictable(db, record) {
+                if Stub::of(record).is_some_and(|stub| log.is_damaged(stub.id))
+                    && self.is_evictable(db, record)
+                {
                     damaged.push(record.key().to_vec());
                 }
             });
-            (search.partition, search.hash) = next_hash.map_or((partition.0 + 1, 0), |hash| (partition.0, hash));
+            (search.partition, search.hash) =
+                next_hash.map_or((partition.0 + 1, 0), |hash| (partition.0, hash));
             for key in damaged {
                 self.evict_damaged(db, partition, &key, now);
             }
@@ -112,10 +141,17 @@ impl Shard {
 }
 
 impl Shard {
-    /// Reads the value of a stub for a client, and evicts the key if that fails. Returns whether it did.
+    /// Reads the value of a stub for a client, and evicts the key if that fails. Returns whether it
+    /// did.
     ///
     /// This covers blocking reads, which cannot wait for a search.
-    pub(crate) fn evict_if_unreadable(&mut self, db: Db, partition: PartitionId, handle: Handle, now: u64) -> bool {
+    pub(crate) fn evict_if_unreadable(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        handle: Handle,
+        now: u64,
+    ) -> bool {
         let record = self.raw_record(handle);
         if !self.evicts_damaged() || !self.is_evictable(db, record) || self.try_load(record) {
             return false;
@@ -124,15 +160,21 @@ impl Shard {
         self.evict_damaged(db, partition, &key, now)
     }
 
-    /// Reads a raw record's value if it is cold, and keeps a copy for [`Shard::record`]. Returns `false` if it is unreadable.
+    /// Reads a raw record's value if it is cold, and keeps a copy for [`Shard::record`]. Returns
+    /// `false` if it is unreadable.
     pub(super) fn try_load(&self, record: Record<'_>) -> bool {
         let cold = self.cold();
-        let Some((stub, log)) = Stub::of(record).zip(cold.damage_log.as_ref()) else { return true };
+        let Some((stub, log)) = Stub::of(record).zip(cold.damage_log.as_ref()) else {
+            return true;
+        };
         if cold.copies.get(stub.id).is_some() {
             return true;
         }
-        let Some(value) = log.try_read(stub.id) else { return false };
-        cold.copies.get_or_insert_with(stub.id, || with_value(record, stub.tag, &value));
+        let Some(value) = log.try_read(stub.id) else {
+            return false;
+        };
+        cold.copies
+            .get_or_insert_with(stub.id, || with_value(record, stub.tag, &value));
         true
     }
 
@@ -143,8 +185,13 @@ impl Shard {
         (!self.may_omit(db, record) || self.try_load(record)).then_some(handle)
     }
 
-    /// Like [`Shard::resolve_once`], but `None` if the value is unreadable and its key will be evicted.
-    pub(crate) fn resolve_or_omit<'s>(&'s self, db: Db, record: Record<'s>) -> Option<Cow<'s, [u8]>> {
+    /// Like [`Shard::resolve_once`], but `None` if the value is unreadable and its key will be
+    /// evicted.
+    pub(crate) fn resolve_or_omit<'s>(
+        &'s self,
+        db: Db,
+        record: Record<'s>,
+    ) -> Option<Cow<'s, [u8]>> {
         if let Some(stub) = Stub::of(record)
             && let Some(log) = &self.cold().damage_log
             && self.cold().copies.get(stub.id).is_none()
@@ -162,7 +209,9 @@ impl Shard {
 
     /// Whether a region link or a sink may still need the key.
     pub(super) fn is_tracked(&self, db: Db, name: &[u8]) -> bool {
-        self.change_definitions().get(&db).is_some_and(|definition| definition.tracks(name))
+        self.change_definitions()
+            .get(&db)
+            .is_some_and(|definition| definition.tracks(name))
     }
 
     pub(super) fn count_damage_eviction(&mut self, db: Db, name: &[u8]) {
@@ -179,7 +228,8 @@ impl Shard {
         }
         let key = self.key(name);
         if self.is_scanned(partition) {
-            // A scan cannot get the old value, so it omits the key. The logged eviction has the same result.
+            // A scan cannot get the old value, so it omits the key. The logged eviction has the
+            // same result.
             self.before_write(db, &key, None);
         }
         let (place, handle) = self.locate(db, &key).expect("the caller has found the key");

@@ -1,7 +1,8 @@
 //! The record that stays in memory for a cold value.
 //!
-//! It has the key, expiry time and access bits of the original. Its tag is [`Tag::STUB`], and its value is
-//! `spill ID u32 | saved bytes i32 | original tag | first byte of the original value`. A stub never leaves its shard.
+//! It has the key, expiry time and access bits of the original. Its tag is [`Tag::STUB`], and its
+//! value is `spill ID u32 | saved bytes i32 | original tag | first byte of the original value`. A
+//! stub never leaves its shard.
 
 use crate::storage::record::{Record, Tag};
 use crate::value::Type;
@@ -13,7 +14,8 @@ pub(super) const STUB_VALUE_BYTES: usize = 10;
 #[derive(Clone, Copy)]
 pub(crate) struct Stub {
     pub(crate) id: SpillId,
-    /// How much more memory the original record took. Negative for a tiny value, which only tests spill.
+    /// How much more memory the original record took. Negative for a tiny value, which only tests
+    /// spill.
     pub(crate) saved_bytes: i32,
     pub(crate) tag: Tag,
     /// Holds the code of an extension type.
@@ -29,13 +31,24 @@ impl Stub {
 
     #[cold]
     fn decode(value: &[u8]) -> Stub {
-        let &[a, b, c, d, e, f, g, h, tag, first_byte] = value else { unreachable!("a stub's value has a fixed length") };
-        let (id, saved_bytes) = (SpillId(u32::from_le_bytes([a, b, c, d])), i32::from_le_bytes([e, f, g, h]));
-        Stub { id, saved_bytes, tag: Tag::from_bits(tag), first_byte }
+        let &[a, b, c, d, e, f, g, h, tag, first_byte] = value else {
+            unreachable!("a stub's value has a fixed length")
+        };
+        let (id, saved_bytes) = (
+            SpillId(u32::from_le_bytes([a, b, c, d])),
+            i32::from_le_bytes([e, f, g, h]),
+        );
+        Stub {
+            id,
+            saved_bytes,
+            tag: Tag::from_bits(tag),
+            first_byte,
+        }
     }
 
     pub(super) fn encode(self) -> [u8; STUB_VALUE_BYTES] {
-        let ([a, b, c, d], [e, f, g, h]) = (self.id.0.to_le_bytes(), self.saved_bytes.to_le_bytes());
+        let ([a, b, c, d], [e, f, g, h]) =
+            (self.id.0.to_le_bytes(), self.saved_bytes.to_le_bytes());
         [a, b, c, d, e, f, g, h, self.tag.bits(), self.first_byte]
     }
 
@@ -44,8 +57,11 @@ impl Stub {
     }
 }
 
-/// The memory that quotas and `MEMORY USAGE` count for a record that occupies `bytes`. It does not depend on where the value is.
+/// The memory that quotas and `MEMORY USAGE` count for a record that occupies `bytes`. It does not
+/// depend on where the value is.
 #[inline]
 pub(crate) fn charged_bytes(record: Record<'_>, bytes: usize) -> usize {
-    Stub::of(record).map_or(bytes, |stub| bytes.strict_add_signed(stub.saved_bytes as isize))
+    Stub::of(record).map_or(bytes, |stub| {
+        bytes.strict_add_signed(stub.saved_bytes as isize)
+    })
 }

@@ -14,17 +14,31 @@ use store::testing::MemorySpill;
 const NOW: u64 = 1_700_000_000_000;
 
 /// `K` and `J` stand for keys, `V` for a value and `N` for a small number.
-const COMMANDS: &str = "SET K V, SET K V PX N0, SET K V GET, SET K V KEEPTTL, GET K, GETEX K PX N00, GETDEL K, APPEND K V, STRLEN K, \
-    SETRANGE K N V, GETRANGE K N N0, SETBIT K N 1, BITCOUNT K, BITOP OR K J K, PFADD K V, PFCOUNT K, INCR K, MGET K J, LCS K J LEN, \
-    HSET K N V, HDEL K N, HGETALL K, HINCRBY K N 1, HPEXPIRE K N00 FIELDS 1 N, SADD K V, SREM K V, SMOVE K J V, SCARD K, \
-    RPUSH K V, LPOP K, LMOVE K J LEFT RIGHT, LRANGE K 0 -1, SORT K ALPHA, ZADD K N V, ZPOPMIN K, ZUNIONSTORE K 2 K J, \
-    JSON.SET K $ [N,N], JSON.NUMINCRBY K $[0] N, JSON.ARRAPPEND K $ N, JSON.GET K, RENAME K J, COPY K J REPLACE, DUMP K, \
-    OBJECT ENCODING K, DEL K, DEL K J, EXISTS K, TYPE K, PEXPIRE K N00, PERSIST K, PTTL K, KV.PUT K V, KV.GET K, KV.DEL K";
+const COMMANDS: &str = "SET K V, SET K V PX N0, SET K V GET, SET K V KEEPTTL, GET K, GETEX K PX \
+    N00, GETDEL K, APPEND K V, STRLEN K, SETRANGE K N V, GETRANGE K N N0, SETBIT K N 1, BITCOUNT \
+    K, BITOP OR K J K, PFADD K V, PFCOUNT K, INCR K, MGET K J, LCS K J LEN, HSET K N V, HDEL K N, \
+    HGETALL K, HINCRBY K N 1, HPEXPIRE K N00 FIELDS 1 N, SADD K V, SREM K V, SMOVE K J V, SCARD K, \
+    RPUSH K V, LPOP K, LMOVE K J LEFT RIGHT, LRANGE K 0 -1, SORT K ALPHA, ZADD K N V, ZPOPMIN K, \
+    ZUNIONSTORE K 2 K J, JSON.SET K $ [N,N], JSON.NUMINCRBY K $[0] N, JSON.ARRAPPEND K $ N, \
+    JSON.GET K, RENAME K J, COPY K J REPLACE, DUMP K, OBJECT ENCODING K, DEL K, DEL K J, EXISTS K, \
+    TYPE K, PEXPIRE K N00, PERSIST K, PTTL K, KV.PUT K V, KV.GET K, KV.DEL K";
 
 fn shards() -> (Shard, Shard, Arc<MemorySpill>) {
-    let [mut cold, hot] = [(); 2].map(|()| Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 2 }));
+    let [mut cold, hot] = [(); 2].map(|()| {
+        Shard::new(ShardConfig {
+            key_seed: KeySeed::new(1),
+            chance_seed: 1,
+            db_count: 2,
+        })
+    });
     let log = Arc::new(MemorySpill::default());
-    cold.attach_spill(log.clone(), SpillOptions { spills_all: true, copies_bytes_max: 1000 });
+    cold.attach_spill(
+        log.clone(),
+        SpillOptions {
+            spills_all: true,
+            copies_bytes_max: 1000,
+        },
+    );
     (cold, hot, log)
 }
 
@@ -43,7 +57,10 @@ fn random_command(rng: &mut Rng) -> String {
         _ if word.starts_with(['N', '[']) => word.replace('N', &number),
         _ => word.to_owned(),
     };
-    format!("{name} {}", arguments.split(' ').map(word).collect::<Vec<_>>().join(" "))
+    format!(
+        "{name} {}",
+        arguments.split(' ').map(word).collect::<Vec<_>>().join(" ")
+    )
 }
 
 #[test]
@@ -63,10 +80,15 @@ fn replies_snapshots_and_digests_do_not_depend_on_residency() {
             }
             match (expected, rng.below(8)) {
                 (None, 0) => {
-                    [&mut cold, &mut hot].into_iter().for_each(|shard| shard.snapshot_begin(partition, now));
+                    [&mut cold, &mut hot]
+                        .into_iter()
+                        .for_each(|shard| shard.snapshot_begin(partition, now));
                     expected = Some(hot.snapshot_step(usize::MAX, usize::MAX, &mut Vec::new()));
                     assert_eq!(cold.digest(Db(0), now), hot.digest(Db(0), now));
-                    assert_eq!(cold.stores().digest(|_| true), hot.stores().digest(|_| true));
+                    assert_eq!(
+                        cold.stores().digest(|_| true),
+                        hot.stores().digest(|_| true)
+                    );
                     cold.check();
                 }
                 (Some(done), _) => match cold.snapshot_step(1, 1, &mut Vec::new()) {
@@ -89,15 +111,29 @@ fn replies_snapshots_and_digests_do_not_depend_on_residency() {
 #[test]
 fn metadata_needs_no_read_and_counts_the_whole_value() {
     let (mut cold, mut hot, log) = shards();
-    for line in [format!("SET a {}", "v".repeat(3000)), "JSON.SET b $ [1]".to_owned(), "SET c v".to_owned()] {
-        [&mut cold, &mut hot].into_iter().for_each(|shard| run(shard, &line, NOW));
+    for line in [
+        format!("SET a {}", "v".repeat(3000)),
+        "JSON.SET b $ [1]".to_owned(),
+        "SET c v".to_owned(),
+    ] {
+        [&mut cold, &mut hot]
+            .into_iter()
+            .for_each(|shard| run(shard, &line, NOW));
     }
     spill_all(&mut cold);
     assert!(cold.used_bytes() + 2900 < hot.used_bytes());
-    let lines = "MEMORY USAGE a, TYPE b, EXISTS a, TOUCH a, EXPIRE a 9, TTL a, PERSIST a, SETNX a v, SCAN 0 TYPE ReJSON-RL, SET c w, DEL b";
+    let lines = "MEMORY USAGE a, TYPE b, EXISTS a, TOUCH a, EXPIRE a 9, TTL a, PERSIST a, SETNX a \
+        v, SCAN 0 TYPE ReJSON-RL, SET c w, DEL b";
     for line in lines.split(", ") {
-        assert_eq!(execute(&mut cold, line, NOW), execute(&mut hot, line, NOW), "{line}");
-        assert!(cold.bytes_of_db(Db(0)).abs_diff(hot.bytes_of_db(Db(0))) < 16, "{line}");
+        assert_eq!(
+            execute(&mut cold, line, NOW),
+            execute(&mut hot, line, NOW),
+            "{line}"
+        );
+        assert!(
+            cold.bytes_of_db(Db(0)).abs_diff(hot.bytes_of_db(Db(0))) < 16,
+            "{line}"
+        );
     }
     assert_eq!((log.reads(), log.entries()), (0, 1));
 }
@@ -107,8 +143,17 @@ fn a_promoted_value_counts_as_much_as_before() {
     for bytes in [300, 3000, 60_000, 300_000] {
         let (mut shard, _, log) = shards();
         run(&mut shard, &format!("SETRANGE a {bytes} v"), NOW);
-        run(&mut shard, &format!("APPEND a {}", "v".repeat(bytes / 3)), NOW);
-        let usage = |shard: &mut Shard| (execute(shard, "MEMORY USAGE a", NOW), shard.bytes_of_db(Db(0)));
+        run(
+            &mut shard,
+            &format!("APPEND a {}", "v".repeat(bytes / 3)),
+            NOW,
+        );
+        let usage = |shard: &mut Shard| {
+            (
+                execute(shard, "MEMORY USAGE a", NOW),
+                shard.bytes_of_db(Db(0)),
+            )
+        };
         let before = usage(&mut shard);
         spill_all(&mut shard);
         assert_eq!(log.entries(), 1);
@@ -127,7 +172,13 @@ fn a_rollback_restores_a_cold_value() {
         spill_all(&mut shard);
         let mut savepoint = Savepoint::new(&shard);
         crate::command::test_support::with_args(line, |args| {
-            savepoint.prepare(&mut shard, crate::command::test_support::command_of(args), args, Db(0), NOW)
+            savepoint.prepare(
+                &mut shard,
+                crate::command::test_support::command_of(args),
+                args,
+                Db(0),
+                NOW,
+            )
         });
         run(&mut shard, line, NOW);
         spill_all(&mut shard);
@@ -144,7 +195,10 @@ fn a_string_stays_in_memory_while_a_snapshot_slices_it() {
     assert_eq!(shard.snapshot_step(1, 1, &mut Vec::new()), Step::More);
     spill_all(&mut shard);
     assert_eq!(log.entries(), 0);
-    assert!(matches!(shard.snapshot_step(usize::MAX, usize::MAX, &mut Vec::new()), Step::Done { count: 1, .. }));
+    assert!(matches!(
+        shard.snapshot_step(usize::MAX, usize::MAX, &mut Vec::new()),
+        Step::Done { count: 1, .. }
+    ));
     spill_all(&mut shard);
     assert_eq!(log.entries(), 1);
 }
@@ -153,7 +207,13 @@ fn a_string_stays_in_memory_while_a_snapshot_slices_it() {
 fn incremental_snapshot(rng: &mut Rng, rows: usize) -> (Shard, Arc<MemorySpill>, Vec<u8>) {
     let ((mut shard, _, log), mut items) = (shards(), Vec::new());
     (0..300).for_each(|_| _ = execute(&mut shard, &random_command(rng), NOW));
-    (0..rows).for_each(|_| _ = execute(&mut shard, &format!("KV.PUT {} {}", rng.below(rows), "v".repeat(2000)), NOW));
+    (0..rows).for_each(|_| {
+        _ = execute(
+            &mut shard,
+            &format!("KV.PUT {} {}", rng.below(rows), "v".repeat(2000)),
+            NOW,
+        )
+    });
     (0..rows).for_each(|_| _ = execute(&mut shard, &format!("KV.DEL {}", rng.below(rows)), NOW));
     spill_all(&mut shard);
     shard.snapshot_begin(shard.key(b"{tag}").partition(), NOW);
@@ -162,24 +222,43 @@ fn incremental_snapshot(rng: &mut Rng, rows: usize) -> (Shard, Arc<MemorySpill>,
     let mut stores = shard.stores().snapshot(|_| true);
     stores.set_incremental();
     while let Some((id, chunk, location)) = stores.next_chunk() {
-        let item = SnapshotItem::Store { db: Db(id.db), name: &id.name, chunk: &chunk };
-        location.map_or(Item::Plain(item), |location| Item::Cold(location, item)).encode(&mut items);
+        let item = SnapshotItem::Store {
+            db: Db(id.db),
+            name: &id.name,
+            chunk: &chunk,
+        };
+        location
+            .map_or(Item::Plain(item), |location| Item::Cold(location, item))
+            .encode(&mut items);
     }
     (shard, log, items)
 }
 
-/// Loads items into a new shard, and leaves three quarters of the cold ones cold. `read` returns the entry at an offset.
-fn load_items(mut items: &[u8], rng: &mut Rng, read: impl Fn(u32) -> Vec<u8>) -> Option<(Shard, Arc<MemorySpill>)> {
+/// Loads items into a new shard, and leaves three quarters of the cold ones cold. `read` returns
+/// the entry at an offset.
+fn load_items(
+    mut items: &[u8],
+    rng: &mut Rng,
+    read: impl Fn(u32) -> Vec<u8>,
+) -> Option<(Shard, Arc<MemorySpill>)> {
     let (mut shard, _, log) = shards();
     while let Some(item) = Item::take(&mut items).ok()? {
         match item {
             Item::Cold(location, item) => {
                 let bytes = read(location.offset);
-                let contents = if rng.below(4) == 0 { Contents::Bytes(&bytes) } else { Contents::Entry(log.append(&bytes)?) };
+                let contents = if rng.below(4) == 0 {
+                    Contents::Bytes(&bytes)
+                } else {
+                    Contents::Entry(log.append(&bytes)?)
+                };
                 shard.load_cold(&item, contents, NOW).ok()?;
             }
-            Item::Plain(SnapshotItem::Store { db, name, chunk }) => shard.load_store(db, name, chunk).ok()?,
-            other => shard.load(&Tally::default().add(other.inner()?).ok()??, None, NOW).ok()?,
+            Item::Plain(SnapshotItem::Store { db, name, chunk }) => {
+                shard.load_store(db, name, chunk).ok()?
+            }
+            other => shard
+                .load(&Tally::default().add(other.inner()?).ok()??, None, NOW)
+                .ok()?,
         }
     }
     Some((shard, log))
@@ -190,14 +269,33 @@ fn an_incremental_snapshot_loads_to_the_same_data() {
     for seed in 0..4 {
         let mut rng = Rng::new(seed);
         let (mut source, source_log, items) = incremental_snapshot(&mut rng, 1500);
-        let (mut loaded, log) = load_items(&items, &mut rng, |offset| source_log.read(SpillId(offset))).unwrap();
-        assert!(log.entries() > 100 && log.reads() == 0, "{} entries, {} reads", log.entries(), log.reads());
+        let (mut loaded, log) =
+            load_items(&items, &mut rng, |offset| source_log.read(SpillId(offset))).unwrap();
+        assert!(
+            log.entries() > 100 && log.reads() == 0,
+            "{} entries, {} reads",
+            log.entries(),
+            log.reads()
+        );
         loaded.check();
         assert_eq!(loaded.digest(Db(0), NOW), source.digest(Db(0), NOW));
-        for line in (0..1500).flat_map(|key| [format!("KV.GET {key}"), format!("KV.DEL {key}"), random_command(&mut rng)]) {
-            assert_eq!(execute(&mut loaded, &line, NOW), execute(&mut source, &line, NOW), "{line}");
+        for line in (0..1500).flat_map(|key| {
+            [
+                format!("KV.GET {key}"),
+                format!("KV.DEL {key}"),
+                random_command(&mut rng),
+            ]
+        }) {
+            assert_eq!(
+                execute(&mut loaded, &line, NOW),
+                execute(&mut source, &line, NOW),
+                "{line}"
+            );
         }
-        assert_eq!(loaded.stores().digest(|_| true), source.stores().digest(|_| true));
+        assert_eq!(
+            loaded.stores().digest(|_| true),
+            source.stores().digest(|_| true)
+        );
     }
 }
 
@@ -219,14 +317,27 @@ fn mutated_incremental_snapshots_do_not_panic() {
 fn an_incremental_snapshot_names_no_deleted_row() {
     let (mut shard, _, _) = shards();
     (1000..2000).for_each(|key| {
-        _ = execute(&mut shard, &format!("KV.PUT {key}-{} {}", ["kept", "gone"][key % 2], "v".repeat(500 + key % 7 * 90)), NOW)
+        _ = execute(
+            &mut shard,
+            &format!(
+                "KV.PUT {key}-{} {}",
+                ["kept", "gone"][key % 2],
+                "v".repeat(500 + key % 7 * 90)
+            ),
+            NOW,
+        )
     });
-    (1001..2000).step_by(2).for_each(|key| _ = execute(&mut shard, &format!("KV.DEL {key}-gone"), NOW));
+    (1001..2000)
+        .step_by(2)
+        .for_each(|key| _ = execute(&mut shard, &format!("KV.DEL {key}-gone"), NOW));
     spill_all(&mut shard);
     let mut stores = shard.stores().snapshot(|_| true);
     stores.set_incremental();
     // Table 0 has the current rows.
-    let leaves = std::iter::from_fn(|| stores.next_chunk()).filter(|(_, chunk, location)| chunk[0] == 0 && location.is_some());
-    let text: String = leaves.map(|(_, chunk, _)| chunk.escape_ascii().to_string()).collect();
+    let leaves = std::iter::from_fn(|| stores.next_chunk())
+        .filter(|(_, chunk, location)| chunk[0] == 0 && location.is_some());
+    let text: String = leaves
+        .map(|(_, chunk, _)| chunk.escape_ascii().to_string())
+        .collect();
     assert!(text.contains("kept") && !text.contains("gone"));
 }

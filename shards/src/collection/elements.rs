@@ -1,8 +1,9 @@
 //! Code shared by sets and hashes, whose elements are looked up by their bytes.
 //!
-//! A set member is treated as a field with an empty value, so lookup, random sampling, scanning and mutation are implemented once.
-//! [`Elements`] reads a collection in place. [`Editor`] modifies one: it edits packed bytes in the record, or in a copy if more than one
-//! element changes, and converts them to [`Members`] when they outgrow [`PackLimits`](super::PackLimits).
+//! A set member is treated as a field with an empty value, so lookup, random sampling, scanning and
+//! mutation are implemented once. [`Elements`] reads a collection in place. [`Editor`] modifies
+//! one: it edits packed bytes in the record, or in a copy if more than one element changes, and
+//! converts them to [`Members`] when they outgrow [`PackLimits`](super::PackLimits).
 
 use super::field_ttl::{Field, Timed};
 use super::members::Members;
@@ -21,10 +22,12 @@ use std::ops::Range;
 /// Home buckets that a scan step visits per requested element. Bounds the work on a sparse table.
 const RANGES_PER_COUNT: usize = 10;
 
-/// A large collection with at least this many times the sample size is sampled by random draws; others are scanned.
+/// A large collection with at least this many times the sample size is sampled by random draws;
+/// others are scanned.
 const SPARSE_SAMPLE_RATIO: usize = 3;
 
-/// Spare capacity in an edited copy of packed bytes, so that adding one element does not reallocate.
+/// Spare capacity in an edited copy of packed bytes, so that adding one element does not
+/// reallocate.
 const SPARE_BYTES: usize = 144;
 
 /// A borrowed view of a set or a hash.
@@ -51,7 +54,10 @@ impl<'a> Elements<'a> {
             View::Large(large, heap) => Form::Large(large.members(), heap),
             View::Timed(timed) => Form::Timed(timed),
         };
-        Elements { form, is_paired: kind == Kind::Hash }
+        Elements {
+            form,
+            is_paired: kind == Kind::Hash,
+        }
     }
 
     /// The number of members, or of field-value pairs.
@@ -78,7 +84,10 @@ impl<'a> Elements<'a> {
     #[inline]
     pub(crate) fn get(&self, member: &[u8]) -> Option<&'a [u8]> {
         match self.form {
-            Form::Packed(pack) if self.is_paired => pack.pairs().find(|(field, _)| *field == member).map(|(_, value)| value),
+            Form::Packed(pack) if self.is_paired => pack
+                .pairs()
+                .find(|(field, _)| *field == member)
+                .map(|(_, value)| value),
             Form::Packed(pack) => pack.iter().any(|element| element == member).then_some(b""),
             Form::Large(members, heap) => members.get(heap, member),
             Form::Timed(timed) => timed.get(member).map(|field| field.value),
@@ -89,7 +98,11 @@ impl<'a> Elements<'a> {
     pub(crate) fn field(&self, name: &[u8]) -> Option<Field<'a>> {
         match self.form {
             Form::Timed(timed) => timed.get(name),
-            _ => self.get(name).map(|value| Field { name: b"", value, deadline: None }),
+            _ => self.get(name).map(|value| Field {
+                name: b"",
+                value,
+                deadline: None,
+            }),
         }
     }
 
@@ -101,18 +114,23 @@ impl<'a> Elements<'a> {
     /// Visits every member and its value.
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) {
         match self.form {
-            Form::Packed(pack) if self.is_paired => pack.pairs().for_each(|(field, value)| visit(field, value)),
+            Form::Packed(pack) if self.is_paired => {
+                pack.pairs().for_each(|(field, value)| visit(field, value))
+            }
             Form::Packed(pack) => pack.iter().for_each(|member| visit(member, b"")),
             Form::Large(members, heap) => members.visit(heap, visit),
             Form::Timed(timed) => timed.visit(&mut |field| visit(field.name, field.value)),
         }
     }
 
-    /// Visits members until `visit` returns false. The underlying scan rarely reads more than a few further members.
+    /// Visits members until `visit` returns false. The underlying scan rarely reads more than a few
+    /// further members.
     pub(crate) fn visit_until(&self, visit: &mut dyn FnMut(&'a [u8]) -> bool) {
         let (mut cursor, mut continues) = (0, true);
         while continues {
-            cursor = self.scan(cursor, 1, &mut |member, _| continues = continues && visit(member));
+            cursor = self.scan(cursor, 1, &mut |member, _| {
+                continues = continues && visit(member)
+            });
             continues &= cursor != 0;
         }
     }
@@ -124,16 +142,26 @@ impl<'a> Elements<'a> {
             Form::Timed(timed) => timed.pick(rng).map(|field| (field.name, field.value)),
             Form::Packed(pack) if pack.len() == 0 => None,
             Form::Packed(pack) if self.is_paired => pack.pairs().nth(rng.below(pack.len())),
-            Form::Packed(pack) => pack.iter().nth(rng.below(pack.len())).map(|member| (member, &b""[..])),
+            Form::Packed(pack) => pack
+                .iter()
+                .nth(rng.below(pack.len()))
+                .map(|member| (member, &b""[..])),
         }
     }
 
     /// Visits `count` distinct random members, or all if there are fewer.
-    pub(crate) fn sample(&self, count: usize, rng: &mut Rng, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) {
+    pub(crate) fn sample(
+        &self,
+        count: usize,
+        rng: &mut Rng,
+        visit: &mut dyn FnMut(&'a [u8], &'a [u8]),
+    ) {
         if self.is_large() && self.len() / SPARSE_SAMPLE_RATIO >= count {
             let mut seen = BTreeSet::new();
             while seen.len() < count {
-                let Some((member, value)) = self.pick(rng) else { return };
+                let Some((member, value)) = self.pick(rng) else {
+                    return;
+                };
                 if seen.insert(member) {
                     visit(member, value);
                 }
@@ -148,13 +176,21 @@ impl<'a> Elements<'a> {
         });
     }
 
-    /// Visits about `count` members from `cursor`, or all of a packed collection. Returns the next cursor, or zero at the end.
-    pub(crate) fn scan(&self, cursor: u64, count: usize, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) -> u64 {
+    /// Visits about `count` members from `cursor`, or all of a packed collection. Returns the next
+    /// cursor, or zero at the end.
+    pub(crate) fn scan(
+        &self,
+        cursor: u64,
+        count: usize,
+        visit: &mut dyn FnMut(&'a [u8], &'a [u8]),
+    ) -> u64 {
         if !self.is_large() {
             self.visit(visit);
             return 0;
         }
-        let Ok(mut at) = u32::try_from(cursor) else { return 0 };
+        let Ok(mut at) = u32::try_from(cursor) else {
+            return 0;
+        };
         let mut left = count;
         for _ in 0..count.saturating_mul(RANGES_PER_COUNT) {
             let mut on_member = |member: &'a [u8], value: &'a [u8]| {
@@ -164,7 +200,9 @@ impl<'a> Elements<'a> {
             let next = match self.form {
                 Form::Packed(_) => None,
                 Form::Large(members, heap) => members.scan(heap, at, &mut on_member),
-                Form::Timed(timed) => timed.scan(at, &mut |field| on_member(field.name, field.value)),
+                Form::Timed(timed) => {
+                    timed.scan(at, &mut |field| on_member(field.name, field.value))
+                }
             };
             match next {
                 None => return 0,
@@ -186,7 +224,10 @@ pub(crate) struct Sampling {
 
 impl Sampling {
     pub(crate) fn new(wanted: usize, of: usize) -> Sampling {
-        Sampling { wanted: wanted.min(of), left: of }
+        Sampling {
+            wanted: wanted.min(of),
+            left: of,
+        }
     }
 
     /// Whether to select the next item. Call it at most once per item.
@@ -200,7 +241,8 @@ impl Sampling {
 }
 
 impl Shard {
-    /// Modifies a large set, or a large hash without field TTLs, in place. See [`Shard::change_large`].
+    /// Modifies a large set, or a large hash without field TTLs, in place. See
+    /// [`Shard::change_large`].
     #[inline]
     pub(crate) fn change_members<R>(
         &mut self,
@@ -212,7 +254,9 @@ impl Shard {
         change: impl FnOnce(&mut Members, &mut Heap) -> (R, bool),
     ) -> Option<R> {
         let handle = found.map(|(_, handle)| handle);
-        self.change_large(db, key, handle, Tag::large(kind), now, |large, heap| change(large.members_mut(), heap))
+        self.change_large(db, key, handle, Tag::large(kind), now, |large, heap| {
+            change(large.members_mut(), heap)
+        })
     }
 }
 
@@ -243,7 +287,13 @@ impl<'s, 'k> Editor<'s, 'k> {
     ///
     /// # Errors
     /// If the key holds another type.
-    pub(crate) fn open(shard: &'s mut Shard, db: Db, key: Key<'k>, kind: Kind, now: u64) -> Result<Editor<'s, 'k>, WrongKind> {
+    pub(crate) fn open(
+        shard: &'s mut Shard,
+        db: Db,
+        key: Key<'k>,
+        kind: Kind,
+        now: u64,
+    ) -> Result<Editor<'s, 'k>, WrongKind> {
         let found = shard.locate_live(db, &key, now);
         Editor::of(shard, db, key, kind, found, now)
     }
@@ -268,19 +318,43 @@ impl<'s, 'k> Editor<'s, 'k> {
 
     /// Like [`Editor::of`], when the type has already been checked.
     #[inline]
-    pub(super) fn at(shard: &'s mut Shard, db: Db, key: Key<'k>, kind: Kind, found: Option<(Place, Handle)>, now: u64) -> Editor<'s, 'k> {
+    pub(super) fn at(
+        shard: &'s mut Shard,
+        db: Db,
+        key: Key<'k>,
+        kind: Kind,
+        found: Option<(Place, Handle)>,
+        now: u64,
+    ) -> Editor<'s, 'k> {
         let state = match found {
             None => State::Absent,
             Some((place, handle)) => {
                 let record = shard.record(handle);
-                debug_assert!(!record.tag().is_timed(), "hashes with field TTLs use TimedEditor");
+                debug_assert!(
+                    !record.tag().is_timed(),
+                    "hashes with field TTLs use TimedEditor"
+                );
                 match record.tag().is_large() {
-                    true => State::Large(OpenLarge { id: LargeId::of(record), record: handle }),
-                    false => State::InRecord(place, shard.make_resident(db, key.partition(), (place, handle))),
+                    true => State::Large(OpenLarge {
+                        id: LargeId::of(record),
+                        record: handle,
+                    }),
+                    false => State::InRecord(
+                        place,
+                        shard.make_resident(db, key.partition(), (place, handle)),
+                    ),
                 }
             }
         };
-        Editor { shard, db, key, kind, now, state, has_changed: false }
+        Editor {
+            shard,
+            db,
+            key,
+            kind,
+            now,
+            state,
+            has_changed: false,
+        }
     }
 
     /// The current contents.
@@ -288,7 +362,9 @@ impl<'s, 'k> Editor<'s, 'k> {
     pub(crate) fn elements(&self) -> Elements<'_> {
         let form = match &self.state {
             State::Absent => Form::Packed(Pack::of(0, b"")),
-            State::InRecord(_, handle) => Form::Packed(Pack::trusted(self.shard.record(*handle).value())),
+            State::InRecord(_, handle) => {
+                Form::Packed(Pack::trusted(self.shard.record(*handle).value()))
+            }
             State::Packed(packed) => Form::Packed(packed.pack()),
             State::Large(open) => {
                 let (large, heap) = self.shard.large(open.id);
@@ -296,7 +372,10 @@ impl<'s, 'k> Editor<'s, 'k> {
             }
             State::Outgrown(members) => Form::Large(members, &self.shard.heap),
         };
-        Elements { form, is_paired: self.is_paired() }
+        Elements {
+            form,
+            is_paired: self.is_paired(),
+        }
     }
 
     /// The value of a member, empty in a set.
@@ -308,7 +387,9 @@ impl<'s, 'k> Editor<'s, 'k> {
     /// Adds a member to a set. Returns whether it is new; if not, nothing changes.
     pub(crate) fn add(&mut self, member: &[u8]) -> bool {
         let is_new = match self.pack() {
-            None => self.members().is_some_and(|(members, heap)| members.add(heap, member)),
+            None => self
+                .members()
+                .is_some_and(|(members, heap)| members.add(heap, member)),
             Some(pack) if find(&pack, false, member).is_some() => false,
             Some(pack) => {
                 if self.shard.pack_limits.admits_member(&pack, member) {
@@ -330,9 +411,14 @@ impl<'s, 'k> Editor<'s, 'k> {
         let is_new = match self.pack() {
             None => self.put_large(field, value),
             Some(pack) => {
-                let (found, len, end) = (find(&pack, true, field), pack.len(), pack.elements().len());
+                let (found, len, end) =
+                    (find(&pack, true, field), pack.len(), pack.elements().len());
                 let is_new = found.is_none();
-                if !self.shard.pack_limits.admits_pair(&pack, is_new, field, value) {
+                if !self
+                    .shard
+                    .pack_limits
+                    .admits_pair(&pack, is_new, field, value)
+                {
                     self.convert_to_large();
                     self.put_large(field, value);
                 } else if let Some(spot) = found {
@@ -350,7 +436,9 @@ impl<'s, 'k> Editor<'s, 'k> {
     /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         let was_there = match self.pack() {
-            None => self.members().is_some_and(|(members, heap)| members.remove(heap, member)),
+            None => self
+                .members()
+                .is_some_and(|(members, heap)| members.remove(heap, member)),
             Some(pack) => {
                 let (found, len) = (find(&pack, self.is_paired(), member), pack.len());
                 found.is_some_and(|spot| {
@@ -363,15 +451,19 @@ impl<'s, 'k> Editor<'s, 'k> {
         was_there
     }
 
-    /// Removes `count` random members and passes each to `taken`. The set must have more than `count`.
+    /// Removes `count` random members and passes each to `taken`. The set must have more than
+    /// `count`.
     pub(crate) fn take(&mut self, count: usize, taken: &mut dyn FnMut(&[u8])) {
         debug_assert!(count < self.elements().len());
         if count == 1 || self.elements().is_large() {
             let mut member = Vec::new();
             for _ in 0..count {
-                // Written back on each iteration, because a removal may use the RNG to update the LFU counter.
+                // Written back on each iteration, because a removal may use the RNG to update the
+                // LFU counter.
                 let mut rng = self.shard.rng.clone();
-                let Some((picked, _)) = self.elements().pick(&mut rng) else { break };
+                let Some((picked, _)) = self.elements().pick(&mut rng) else {
+                    break;
+                };
                 taken(picked);
                 member.clear();
                 member.extend_from_slice(picked);
@@ -382,7 +474,13 @@ impl<'s, 'k> Editor<'s, 'k> {
             let mut rng = self.shard.rng.clone();
             let mut sampling = Sampling::new(count, self.elements().len());
             let mut rest = Packer::default();
-            self.elements().visit(&mut |member, _| if sampling.takes_next(&mut rng) { taken(member) } else { rest.push(member) });
+            self.elements().visit(&mut |member, _| {
+                if sampling.takes_next(&mut rng) {
+                    taken(member)
+                } else {
+                    rest.push(member)
+                }
+            });
             self.state = State::Packed(Packed::copy(&rest.finish()));
             self.shard.rng = rng;
             self.has_changed |= count > 0;
@@ -394,7 +492,15 @@ impl<'s, 'k> Editor<'s, 'k> {
         if !self.has_changed {
             return;
         }
-        let Editor { shard, db, key, kind, now, state, .. } = self;
+        let Editor {
+            shard,
+            db,
+            key,
+            kind,
+            now,
+            state,
+            ..
+        } = self;
         match state {
             // Changes made in the record are already stored.
             State::Absent | State::InRecord(..) => {}
@@ -404,7 +510,11 @@ impl<'s, 'k> Editor<'s, 'k> {
                 shard.delete(db, &key, now);
             }
             State::Outgrown(members) => {
-                let large = if kind == Kind::Hash { Large::Hash(*members) } else { Large::Set(*members) };
+                let large = if kind == Kind::Hash {
+                    Large::Hash(*members)
+                } else {
+                    Large::Set(*members)
+                };
                 shard.close_as_large(db, &key, kind, large, now);
             }
         }
@@ -424,10 +534,12 @@ impl<'s, 'k> Editor<'s, 'k> {
         }
     }
 
-    /// Replaces the byte range `at` of the packed elements with length-prefixed `parts`. `count` is the new element count.
+    /// Replaces the byte range `at` of the packed elements with length-prefixed `parts`. `count` is
+    /// the new element count.
     fn splice(&mut self, at: Range<usize>, parts: &[&[u8]], count: usize) {
         match &self.state {
-            // Most commands change one element, which is done in place. Further changes go to a copy.
+            // Most commands change one element, which is done in place. Further changes go to a
+            // copy.
             State::InRecord(place, handle) if !self.has_changed && count > 0 => {
                 let (place, handle) = (*place, *handle);
                 if self.splice_in_place((place, handle), at.clone(), parts, count) {
@@ -435,7 +547,9 @@ impl<'s, 'k> Editor<'s, 'k> {
                 }
                 self.state = State::Packed(Packed::copy(self.shard.record(handle).value()));
             }
-            State::InRecord(_, handle) => self.state = State::Packed(Packed::copy(self.shard.record(*handle).value())),
+            State::InRecord(_, handle) => {
+                self.state = State::Packed(Packed::copy(self.shard.record(*handle).value()))
+            }
             State::Absent => self.state = State::Packed(Packed::empty()),
             _ => {}
         }
@@ -444,8 +558,15 @@ impl<'s, 'k> Editor<'s, 'k> {
         }
     }
 
-    /// Splices in the record itself. Returns `false` without changes if the encoded count would change length.
-    fn splice_in_place(&mut self, found: (Place, Handle), at: Range<usize>, parts: &[&[u8]], count: usize) -> bool {
+    /// Splices in the record itself. Returns `false` without changes if the encoded count would
+    /// change length.
+    fn splice_in_place(
+        &mut self,
+        found: (Place, Handle),
+        at: Range<usize>,
+        parts: &[&[u8]],
+        count: usize,
+    ) -> bool {
         let value = self.shard.record(found.1).value();
         let head_bytes = varint::len(count as u64);
         if varint::len(Pack::trusted(value).len() as u64) != head_bytes {
@@ -459,7 +580,9 @@ impl<'s, 'k> Editor<'s, 'k> {
             self.shard.before_change(self.db, &self.key);
             self.shard.value_mut(found.1).copy_within(end..len, rest);
         }
-        let (handle, value) = self.shard.resize_at(self.db, &self.key, found, new_len, self.now);
+        let (handle, value) = self
+            .shard
+            .resize_at(self.db, &self.key, found, new_len, self.now);
         if rest > end {
             value.copy_within(end..len, rest);
         }
@@ -471,7 +594,9 @@ impl<'s, 'k> Editor<'s, 'k> {
 
     /// Returns whether the member is new.
     fn put_large(&mut self, member: &[u8], value: &[u8]) -> bool {
-        let Some((members, heap)) = self.members() else { return false };
+        let Some((members, heap)) = self.members() else {
+            return false;
+        };
         members.set(heap, member, value)
     }
 
@@ -525,7 +650,10 @@ pub(super) fn find(pack: &Pack<'_>, is_paired: bool, member: &[u8]) -> Option<Sp
             take_element(&mut rest)?;
         }
         if element == member {
-            return Some(Spot { start, value: value_start..elements.len() - rest.len() });
+            return Some(Spot {
+                start,
+                value: value_start..elements.len() - rest.len(),
+            });
         }
     }
 }
@@ -543,7 +671,11 @@ impl Packed {
     pub(super) fn empty() -> Packed {
         let mut bytes = Vec::with_capacity(SPARE_BYTES);
         bytes.push(0);
-        Packed { bytes, count: 0, head_bytes: 1 }
+        Packed {
+            bytes,
+            count: 0,
+            head_bytes: 1,
+        }
     }
 
     /// Copies a record's value.
@@ -551,7 +683,11 @@ impl Packed {
         let count = Pack::trusted(value).len();
         let mut bytes = Vec::with_capacity(value.len() + SPARE_BYTES);
         bytes.extend_from_slice(value);
-        Packed { bytes, count, head_bytes: varint::len(count as u64) }
+        Packed {
+            bytes,
+            count,
+            head_bytes: varint::len(count as u64),
+        }
     }
 
     /// Copies elements that have no count prefix.
@@ -571,9 +707,14 @@ impl Packed {
         Pack::of(self.count, self.elements())
     }
 
-    /// Replaces the byte range `at` of the elements with length-prefixed `parts`. `count` is the new element count.
+    /// Replaces the byte range `at` of the elements with length-prefixed `parts`. `count` is the
+    /// new element count.
     pub(super) fn splice(&mut self, at: Range<usize>, parts: &[&[u8]], count: usize) {
-        let (start, end, len) = (self.head_bytes + at.start, self.head_bytes + at.end, self.bytes.len());
+        let (start, end, len) = (
+            self.head_bytes + at.start,
+            self.head_bytes + at.end,
+            self.bytes.len(),
+        );
         let rest = start + bytes_of(parts);
         let new_len = len - end + rest;
         if new_len > len {
@@ -601,7 +742,10 @@ impl Packed {
 
 /// The encoded size of `parts`, including length prefixes.
 fn bytes_of(parts: &[&[u8]]) -> usize {
-    parts.iter().map(|part| varint::len(part.len() as u64) + part.len()).sum()
+    parts
+        .iter()
+        .map(|part| varint::len(part.len() as u64) + part.len())
+        .sum()
 }
 
 /// Writes length-prefixed parts, which must fill `target` exactly.

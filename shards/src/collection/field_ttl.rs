@@ -1,10 +1,12 @@
 //! The encoding of hashes with per-field expiry times.
 //!
-//! A hash converts to this encoding when a field first gets a TTL, and does not convert back. Its value starts with [`FieldEnds`]. In
-//! the packed form, each field's value has a six-byte expiry prefix (zero for none). In the large form ([`TimedMembers`]), each
-//! field's record stores its expiry time as a key's record does.
+//! A hash converts to this encoding when a field first gets a TTL, and does not convert back. Its
+//! value starts with [`FieldEnds`]. In the packed form, each field's value has a six-byte expiry
+//! prefix (zero for none). In the large form ([`TimedMembers`]), each field's record stores its
+//! expiry time as a key's record does.
 //!
-//! [`Timed`] reads the hash at a given time and hides expired fields, whether or not they have been freed.
+//! [`Timed`] reads the hash at a given time and hides expired fields, whether or not they have been
+//! freed.
 
 use super::indexed::indexed_members_methods;
 use super::members::{Index, Members};
@@ -15,19 +17,26 @@ use super::undo::OldMember;
 use crate::key::KeySeed;
 use crate::rng::Rng;
 use crate::storage::heap::{Heap, Relocation};
-use crate::storage::record::{DEADLINE_BYTES, Deadline, FieldEnds, Record, put_field_deadline, take_field_deadline};
+use crate::storage::record::{
+    DEADLINE_BYTES, Deadline, FieldEnds, Record, put_field_deadline, take_field_deadline,
+};
 use crate::value::{Large, LargeValue};
 
-/// Random draws before falling back to a scan for a live field. They all fail only while most of a large hash has expired but is not yet
-/// freed.
+/// Random draws before falling back to a scan for a live field. They all fail only while most of a
+/// large hash has expired but is not yet freed.
 const DRAWS_MAX: usize = 256;
 
 /// Iterates over packed fields with their expiry times and values.
 #[inline]
 pub(crate) fn fields<'a>(pack: &Pack<'a>) -> impl Iterator<Item = Field<'a>> + Clone + use<'a> {
     pack.pairs().map(|(name, stored)| {
-        let (deadline, value) = take_field_deadline(stored).expect("each value has an expiry prefix");
-        Field { name, value, deadline }
+        let (deadline, value) =
+            take_field_deadline(stored).expect("each value has an expiry prefix");
+        Field {
+            name,
+            value,
+            deadline,
+        }
     })
 }
 
@@ -86,11 +95,17 @@ enum Form<'a> {
 
 impl<'a> Timed<'a> {
     pub(crate) fn packed(pack: Pack<'a>, now: u64) -> Timed<'a> {
-        Timed { form: Form::Packed(pack), now }
+        Timed {
+            form: Form::Packed(pack),
+            now,
+        }
     }
 
     pub(crate) fn large(members: &'a TimedMembers, heap: &'a Heap, now: u64) -> Timed<'a> {
-        Timed { form: Form::Large(members, heap), now }
+        Timed {
+            form: Form::Large(members, heap),
+            now,
+        }
     }
 
     /// Whether lookups are O(1).
@@ -109,7 +124,9 @@ impl<'a> Timed<'a> {
     pub(crate) fn get(&self, name: &[u8]) -> Option<Field<'a>> {
         match self.form {
             Form::Packed(pack) => self.alive(&pack).find(|field| field.name == name),
-            Form::Large(members, heap) => members.get(heap, name).filter(|field| !field.is_over(self.now)),
+            Form::Large(members, heap) => members
+                .get(heap, name)
+                .filter(|field| !field.is_over(self.now)),
         }
     }
 
@@ -117,7 +134,9 @@ impl<'a> Timed<'a> {
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(Field<'a>)) {
         match self.form {
             Form::Packed(pack) => self.alive(&pack).for_each(visit),
-            Form::Large(members, heap) => members.members.visit_records(heap, |record| self.visit_if_live(field_of(record), visit)),
+            Form::Large(members, heap) => members
+                .members
+                .visit_records(heap, |record| self.visit_if_live(field_of(record), visit)),
         }
     }
 
@@ -131,8 +150,13 @@ impl<'a> Timed<'a> {
             Form::Packed(pack) => return self.alive(&pack).nth(rng.below(len)),
             Form::Large(members, heap) => (members, heap),
         };
-        let drawn = (0..DRAWS_MAX)
-            .find_map(|_| members.members.pick_record(heap, || rng.next()).map(field_of).filter(|field| !field.is_over(self.now)));
+        let drawn = (0..DRAWS_MAX).find_map(|_| {
+            members
+                .members
+                .pick_record(heap, || rng.next())
+                .map(field_of)
+                .filter(|field| !field.is_over(self.now))
+        });
         drawn.or_else(|| {
             let (mut nth, mut picked) = (rng.below(len), None);
             self.visit(&mut |field| {
@@ -143,14 +167,17 @@ impl<'a> Timed<'a> {
         })
     }
 
-    /// Visits one hash range from `cursor`, or all fields of a packed hash. Returns the next cursor, or `None` at the end.
+    /// Visits one hash range from `cursor`, or all fields of a packed hash. Returns the next
+    /// cursor, or `None` at the end.
     pub(crate) fn scan(&self, cursor: u32, visit: &mut dyn FnMut(Field<'a>)) -> Option<u32> {
         match self.form {
             Form::Packed(_) => {
                 self.visit(visit);
                 None
             }
-            Form::Large(members, heap) => members.members.scan_records(heap, cursor, |record| self.visit_if_live(field_of(record), visit)),
+            Form::Large(members, heap) => members.members.scan_records(heap, cursor, |record| {
+                self.visit_if_live(field_of(record), visit)
+            }),
         }
     }
 
@@ -176,7 +203,10 @@ pub(crate) struct TimedMembers {
 impl TimedMembers {
     /// See [`Members::duplicate`].
     pub(super) fn duplicate(&mut self, heap: &mut Heap) -> Option<TimedMembers> {
-        Some(TimedMembers { members: self.members.duplicate(heap)?, order: self.order.clone() })
+        Some(TimedMembers {
+            members: self.members.duplicate(heap)?,
+            order: self.order.clone(),
+        })
     }
 
     #[inline]
@@ -191,12 +221,20 @@ impl TimedMembers {
 
     /// Wraps fields that have no TTL yet. O(1).
     pub(crate) fn of(members: Members) -> TimedMembers {
-        TimedMembers { members, order: Order::default() }
+        TimedMembers {
+            members,
+            order: Order::default(),
+        }
     }
 
     /// Builds a hash from distinct fields.
-    pub(crate) fn of_fields<'f>(fields: impl Iterator<Item = Field<'f>> + Clone, seed: &KeySeed, heap: &mut Heap) -> TimedMembers {
-        let mut members = TimedMembers::of(Members::with_capacity(seed, fields.clone().count(), heap));
+    pub(crate) fn of_fields<'f>(
+        fields: impl Iterator<Item = Field<'f>> + Clone,
+        seed: &KeySeed,
+        heap: &mut Heap,
+    ) -> TimedMembers {
+        let mut members =
+            TimedMembers::of(Members::with_capacity(seed, fields.clone().count(), heap));
         for field in fields {
             members.set(heap, field.name, field.value, field.deadline);
         }
@@ -228,24 +266,45 @@ impl TimedMembers {
     pub(crate) fn ends(&self) -> FieldEnds {
         let timed = self.order.len();
         let at = |place| Deadline(self.order.at(place).score as u64);
-        FieldEnds { first: (timed > 0).then(|| at(0)), last: (timed > 0 && timed == self.len()).then(|| at(timed - 1)) }
+        FieldEnds {
+            first: (timed > 0).then(|| at(0)),
+            last: (timed > 0 && timed == self.len()).then(|| at(timed - 1)),
+        }
     }
 
     /// Looks up a field, even if it has expired.
     pub(crate) fn get<'h>(&'h self, heap: &'h Heap, name: &[u8]) -> Option<Field<'h>> {
-        self.members.find(heap, name).map(|handle| field_of(self.members.store.record(heap, handle)))
+        self.members
+            .find(heap, name)
+            .map(|handle| field_of(self.members.store.record(heap, handle)))
     }
 
     /// Sets a field's value and expiry time. Returns whether it is new.
-    pub(crate) fn set(&mut self, heap: &mut Heap, name: &[u8], value: &[u8], deadline: Option<Deadline>) -> bool {
+    pub(crate) fn set(
+        &mut self,
+        heap: &mut Heap,
+        name: &[u8],
+        value: &[u8],
+        deadline: Option<Deadline>,
+    ) -> bool {
         self.unindex_deadline(heap, name);
         let (is_new, handle) = self.members.put_until(heap, name, value, deadline);
         if let Some(deadline) = deadline {
-            let entry = Entry { score: deadline.0 as f64, handle };
+            let entry = Entry {
+                score: deadline.0 as f64,
+                handle,
+            };
             let place = self.place(entry);
-            self.order.change(heap, |order, _| order.insert(place, entry));
+            self.order
+                .change(heap, |order, _| order.insert(place, entry));
         }
-        self.members.detach_if_big(heap, Some(Index { order: &mut self.order, breaks_ties_by_handle: true }));
+        self.members.detach_if_big(
+            heap,
+            Some(Index {
+                order: &mut self.order,
+                breaks_ties_by_handle: true,
+            }),
+        );
         is_new
     }
 
@@ -255,8 +314,15 @@ impl TimedMembers {
         self.members.remove(heap, name)
     }
 
-    /// Removes up to `limit` expired fields, earliest first, and passes each name to `on_removed`. Returns the number removed.
-    pub(crate) fn remove_expired(&mut self, heap: &mut Heap, now: u64, limit: usize, on_removed: &mut dyn FnMut(&[u8])) -> usize {
+    /// Removes up to `limit` expired fields, earliest first, and passes each name to `on_removed`.
+    /// Returns the number removed.
+    pub(crate) fn remove_expired(
+        &mut self,
+        heap: &mut Heap,
+        now: u64,
+        limit: usize,
+        on_removed: &mut dyn FnMut(&[u8]),
+    ) -> usize {
         let count = self.expired_len(now).min(limit);
         let mut name = Vec::new();
         for _ in 0..count {
@@ -272,15 +338,22 @@ impl TimedMembers {
     /// All fields, packed. O(n).
     pub(crate) fn pack(&self, heap: &Heap) -> Packer {
         let mut packer = Packer::default();
-        self.members.visit_records(heap, |record| packer.push_pair(record.key(), &stored(record.value(), record.deadline())));
+        self.members.visit_records(heap, |record| {
+            packer.push_pair(record.key(), &stored(record.value(), record.deadline()))
+        });
         packer
     }
 
     /// Removes a field from the expiry index before its record changes.
     fn unindex_deadline(&mut self, heap: &mut Heap, name: &[u8]) {
-        let Some(handle) = self.members.find(heap, name) else { return };
+        let Some(handle) = self.members.find(heap, name) else {
+            return;
+        };
         if let Some(deadline) = self.members.store.record(heap, handle).deadline() {
-            let place = self.place(Entry { score: deadline.0 as f64, handle });
+            let place = self.place(Entry {
+                score: deadline.0 as f64,
+                handle,
+            });
             self.order.change(heap, |order, _| order.remove(place));
         }
     }
@@ -296,26 +369,52 @@ impl LargeValue for TimedMembers {
 
     fn check(&self, heap: &Heap) {
         self.members.check(heap);
-        self.order.check(&mut |left, right| key_of(left) < key_of(right));
+        self.order
+            .check(&mut |left, right| key_of(left) < key_of(right));
         let mut timed = 0;
-        self.members.visit_records(heap, |record| timed += usize::from(record.deadline().is_some()));
+        self.members.visit_records(heap, |record| {
+            timed += usize::from(record.deadline().is_some())
+        });
         assert_eq!(timed, self.order.len(), "number of fields with a TTL");
         self.order.visit(0..timed, Direction::Up, &mut |entry| {
-            let deadline = self.members.store.record(heap, entry.handle).deadline().map(|deadline| deadline.0 as f64);
-            assert_eq!(deadline, Some(entry.score), "the index and the record disagree on an expiry time");
+            let deadline = self
+                .members
+                .store
+                .record(heap, entry.handle)
+                .deadline()
+                .map(|deadline| deadline.0 as f64);
+            assert_eq!(
+                deadline,
+                Some(entry.score),
+                "the index and the record disagree on an expiry time"
+            );
         });
     }
 
     fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
-        self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: true }));
-        let next = self.members.defrag_with(heap, pass, cursor, |store, heap, old, handle| {
-            let Some(deadline) = store.record(heap, handle).deadline() else { return };
-            // Handles break ties, so the entry's position changes.
-            let (score, before) = (deadline.0 as f64, self.order.bytes());
-            self.order.remove_scored(score, |other| other.bits() <= old.bits());
-            self.order.insert_scored(Entry { score, handle }, |other| other.bits() < handle.bits());
-            heap.note_directory(before, self.order.bytes());
-        });
+        self.members.reattach_if_small(
+            heap,
+            pass,
+            Some(Index {
+                order: &mut self.order,
+                breaks_ties_by_handle: true,
+            }),
+        );
+        let next = self
+            .members
+            .defrag_with(heap, pass, cursor, |store, heap, old, handle| {
+                let Some(deadline) = store.record(heap, handle).deadline() else {
+                    return;
+                };
+                // Handles break ties, so the entry's position changes.
+                let (score, before) = (deadline.0 as f64, self.order.bytes());
+                self.order
+                    .remove_scored(score, |other| other.bits() <= old.bits());
+                self.order.insert_scored(Entry { score, handle }, |other| {
+                    other.bits() < handle.bits()
+                });
+                heap.note_directory(before, self.order.bytes());
+            });
         next.or_else(|| self.order.defrag(pass, cursor))
     }
 
@@ -349,7 +448,11 @@ fn key_of(entry: Entry) -> (f64, u32) {
 
 #[inline]
 fn field_of(record: Record<'_>) -> Field<'_> {
-    Field { name: record.key(), value: record.value(), deadline: record.deadline() }
+    Field {
+        name: record.key(),
+        value: record.value(),
+        deadline: record.deadline(),
+    }
 }
 
 #[cfg(test)]

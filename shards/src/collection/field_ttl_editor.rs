@@ -1,8 +1,8 @@
 //! Mutation of hashes that have, or are about to have, field TTLs.
 //!
-//! A packed hash is small, so it is edited in a copy with expired fields removed. In a large hash, an expired field is removed when
-//! accessed. Both report removals through [`Shard::drain_expired_fields`], and closing the editor updates the expiry bounds in the
-//! record.
+//! A packed hash is small, so it is edited in a copy with expired fields removed. In a large hash,
+//! an expired field is removed when accessed. Both report removals through
+//! [`Shard::drain_expired_fields`], and closing the editor updates the expiry bounds in the record.
 
 use super::elements::{Packed, find};
 use super::field_ttl::{self, Field, Timed, TimedMembers};
@@ -12,10 +12,13 @@ use crate::key::{Db, Key, PartitionId};
 use crate::modified_keys::Fate;
 use crate::shard::{Expiry, Shard, may_stay_armed};
 use crate::storage::heap::{Handle, Heap};
-use crate::storage::record::{self, Deadline, FIELD_ENDS_BYTES, FieldEnds, Kind, Record, Shape, Tag, earlier};
+use crate::storage::record::{
+    self, Deadline, FIELD_ENDS_BYTES, FieldEnds, Kind, Record, Shape, Tag, earlier,
+};
 use crate::storage::table::Place;
 
-/// An open edit of a hash with field TTLs. The caller must call [`TimedEditor::close`] after any change.
+/// An open edit of a hash with field TTLs. The caller must call [`TimedEditor::close`] after any
+/// change.
 pub(crate) struct TimedEditor<'s, 'k> {
     shard: &'s mut Shard,
     db: Db,
@@ -25,7 +28,8 @@ pub(crate) struct TimedEditor<'s, 'k> {
     /// Whether the hash used the field-TTL encoding before this edit.
     was_timed: bool,
     has_changed: bool,
-    /// Whether an expired field was removed. Clients see no change, but the record's expiry bounds may need updating.
+    /// Whether an expired field was removed. Clients see no change, but the record's expiry bounds
+    /// may need updating.
     has_removed_expired: bool,
 }
 
@@ -39,7 +43,13 @@ enum State {
 
 impl<'s, 'k> TimedEditor<'s, 'k> {
     /// Opens the live hash that was found, or a new one, for editing.
-    pub(super) fn open(shard: &'s mut Shard, db: Db, key: Key<'k>, found: Option<(Place, Handle)>, now: u64) -> TimedEditor<'s, 'k> {
+    pub(super) fn open(
+        shard: &'s mut Shard,
+        db: Db,
+        key: Key<'k>,
+        found: Option<(Place, Handle)>,
+        now: u64,
+    ) -> TimedEditor<'s, 'k> {
         let mut was_timed = false;
         let state = match found {
             None => State::Packed(Packed::empty()),
@@ -49,17 +59,31 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
                 if tag.is_large() {
                     State::Large(LargeId::of(shard.record(handle)))
                 } else if was_timed {
-                    let handle = shard.expire_packed_fields(db, key.partition(), (place, handle), now);
-                    State::Packed(Packed::copy(&shard.record(handle).value()[FIELD_ENDS_BYTES..]))
+                    let handle =
+                        shard.expire_packed_fields(db, key.partition(), (place, handle), now);
+                    State::Packed(Packed::copy(
+                        &shard.record(handle).value()[FIELD_ENDS_BYTES..],
+                    ))
                 } else {
                     let mut packer = Packer::default();
                     let pack = Pack::trusted(shard.record(handle).value());
-                    pack.pairs().for_each(|(name, value)| packer.push_pair(name, &field_ttl::stored(value, None)));
+                    pack.pairs().for_each(|(name, value)| {
+                        packer.push_pair(name, &field_ttl::stored(value, None))
+                    });
                     State::Packed(Packed::copy(&packer.finish()))
                 }
             }
         };
-        TimedEditor { shard, db, key, now, state, was_timed, has_changed: false, has_removed_expired: false }
+        TimedEditor {
+            shard,
+            db,
+            key,
+            now,
+            state,
+            was_timed,
+            has_changed: false,
+            has_removed_expired: false,
+        }
     }
 
     /// Looks up a live field.
@@ -70,21 +94,33 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
             State::Large(id) => match self.shard.large(*id) {
                 (Large::TimedHash(members), heap) => Timed::large(members, heap, self.now),
                 (large, heap) => {
-                    let record = large.members().store.record(heap, large.members().find(heap, name)?);
-                    return Some(Field { name: record.key(), value: record.value(), deadline: None });
+                    let record = large
+                        .members()
+                        .store
+                        .record(heap, large.members().find(heap, name)?);
+                    return Some(Field {
+                        name: record.key(),
+                        value: record.value(),
+                        deadline: None,
+                    });
                 }
             },
         };
         timed.get(name)
     }
 
-    /// Sets a field's value and expiry time, which must be in the future. Returns whether the field is new.
+    /// Sets a field's value and expiry time, which must be in the future. Returns whether the field
+    /// is new.
     pub(crate) fn set(&mut self, name: &[u8], value: &[u8], deadline: Option<Deadline>) -> bool {
         self.has_changed = true;
         if let State::Packed(packed) = &mut self.state {
             let pack = packed.pack();
             let (found, len, end) = (find(&pack, true, name), pack.len(), pack.elements().len());
-            if self.shard.pack_limits.admits_pair(&pack, found.is_none(), name, value) {
+            if self
+                .shard
+                .pack_limits
+                .admits_pair(&pack, found.is_none(), name, value)
+            {
                 let stored = field_ttl::stored(value, deadline);
                 match &found {
                     Some(spot) => packed.splice(spot.value.clone(), &[&stored], len),
@@ -92,7 +128,11 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
                 }
                 return found.is_none();
             }
-            let members = TimedMembers::of_fields(field_ttl::fields(&packed.pack()), &self.shard.config.key_seed, &mut self.shard.heap);
+            let members = TimedMembers::of_fields(
+                field_ttl::fields(&packed.pack()),
+                &self.shard.config.key_seed,
+                &mut self.shard.heap,
+            );
             self.state = State::Outgrown(Box::new(members));
         }
         self.remove_if_expired(name);
@@ -132,14 +172,25 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
         if !self.has_changed && !self.has_removed_expired {
             return;
         }
-        let TimedEditor { shard, db, key, now, state, was_timed, has_changed, .. } = self;
+        let TimedEditor {
+            shard,
+            db,
+            key,
+            now,
+            state,
+            was_timed,
+            has_changed,
+            ..
+        } = self;
         match state {
             State::Packed(packed) if packed.pack().len() == 0 => {
                 shard.delete(db, &key, now);
             }
             State::Packed(packed) => {
                 let value = field_ttl::value_of(&packed.finish());
-                if !was_timed && FieldEnds::take(&value).is_some_and(|(ends, _)| ends.first.is_none()) {
+                if !was_timed
+                    && FieldEnds::take(&value).is_some_and(|(ends, _)| ends.first.is_none())
+                {
                     let packed = field_ttl::without_deadlines(&value[FIELD_ENDS_BYTES..]);
                     return shard.put_packed(db, &key, Kind::Hash, &packed, Expiry::Keep, now);
                 }
@@ -149,7 +200,14 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
                 let ends = members.ends();
                 let id = shard.larges.insert(Large::TimedHash(*members));
                 let value = [&ends.bytes()[..], &id.bytes()].concat();
-                shard.put_tagged(db, &key, Tag::TIMED_HASH.with_large(true), &value, Expiry::Keep, now);
+                shard.put_tagged(
+                    db,
+                    &key,
+                    Tag::TIMED_HASH.with_large(true),
+                    &value,
+                    Expiry::Keep,
+                    now,
+                );
             }
             State::Large(id) if shard.large(id).0.len() == 0 => {
                 shard.delete(db, &key, now);
@@ -165,18 +223,25 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
         }
     }
 
-    /// Removes a field of a large hash if it has expired, so that it is not mistaken for a live one.
+    /// Removes a field of a large hash if it has expired, so that it is not mistaken for a live
+    /// one.
     fn remove_if_expired(&mut self, name: &[u8]) {
         let (large, heap) = match &self.state {
             State::Large(id) => self.shard.large(*id),
             _ => return,
         };
-        let Large::TimedHash(members) = large else { return };
-        if members.get(heap, name).is_some_and(|field| field.is_over(self.now)) {
+        let Large::TimedHash(members) = large else {
+            return;
+        };
+        if members
+            .get(heap, name)
+            .is_some_and(|field| field.is_over(self.now))
+        {
             let (members, heap) = self.members();
             members.remove(heap, name);
             self.shard.note_expired_field(self.db, self.key.bytes, name);
-            self.shard.touch_key(self.db, self.key.bytes, Fate::FieldsExpired);
+            self.shard
+                .touch_key(self.db, self.key.bytes, Fate::FieldsExpired);
             self.has_removed_expired = true;
         }
     }
@@ -199,9 +264,16 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
 }
 
 impl Shard {
-    /// Removes expired fields from a hash that still has live ones: all of them if it is packed, otherwise up to about `budget`. Returns
-    /// the number examined. The hash's record may move.
-    pub(crate) fn expire_fields(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), budget: usize, now: u64) -> usize {
+    /// Removes expired fields from a hash that still has live ones: all of them if it is packed,
+    /// otherwise up to about `budget`. Returns the number examined. The hash's record may move.
+    pub(crate) fn expire_fields(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        found: (Place, Handle),
+        budget: usize,
+        now: u64,
+    ) -> usize {
         let record = self.record(found.1);
         if !record.tag().is_large() {
             let examined = Pack::trusted(&record.value()[FIELD_ENDS_BYTES..]).len();
@@ -212,11 +284,19 @@ impl Shard {
         if self.is_scanned(partition) {
             self.before_removal(db, found.1);
         }
-        let Shard { larges, heap, expired_fields, .. } = self;
-        let count = larges.get_mut(id).timed_mut().remove_expired(heap, now, budget, &mut |name| {
-            expired_fields.note(db, &key);
-            expired_fields.note(db, name);
-        });
+        let Shard {
+            larges,
+            heap,
+            expired_fields,
+            ..
+        } = self;
+        let count = larges
+            .get_mut(id)
+            .timed_mut()
+            .remove_expired(heap, now, budget, &mut |name| {
+                expired_fields.note(db, &key);
+                expired_fields.note(db, name);
+            });
         self.counts.expired_fields += count as u64;
         self.touch_key(db, &key, Fate::FieldsExpired);
         self.update_field_ends(db, partition, found, id, now);
@@ -224,9 +304,19 @@ impl Shard {
     }
 
     /// Removes the expired fields of a packed hash. Returns the record's new handle.
-    fn expire_packed_fields(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), now: u64) -> Handle {
+    fn expire_packed_fields(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        found: (Place, Handle),
+        now: u64,
+    ) -> Handle {
         let record = self.record(found.1);
-        if record.field_ends().and_then(|ends| ends.first).is_none_or(|first| first.0 > now) {
+        if record
+            .field_ends()
+            .and_then(|ends| ends.first)
+            .is_none_or(|first| first.0 > now)
+        {
             return found.1;
         }
         if self.is_scanned(partition) {
@@ -243,23 +333,53 @@ impl Shard {
             }
         }
         self.touch_key(db, &key, Fate::FieldsExpired);
-        self.rewrite_record(db, partition, found, &field_ttl::value_of(&packer.finish()), now)
+        self.rewrite_record(
+            db,
+            partition,
+            found,
+            &field_ttl::value_of(&packer.finish()),
+            now,
+        )
     }
 
     /// Updates the expiry bounds in the record of a large hash.
-    pub(crate) fn update_field_ends(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), id: LargeId, now: u64) {
-        let Large::TimedHash(members) = self.large(id).0 else { return };
+    pub(crate) fn update_field_ends(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        found: (Place, Handle),
+        id: LargeId,
+        now: u64,
+    ) {
+        let Large::TimedHash(members) = self.large(id).0 else {
+            return;
+        };
         let value = [&members.ends().bytes()[..], &id.bytes()].concat();
         self.rewrite_record(db, partition, found, &value, now);
     }
 
-    /// Replaces the record value of a hash with field TTLs and rearms its timer. A large collection that the record refers to is kept.
-    /// Returns the record's new handle.
-    fn rewrite_record(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), value: &[u8], now: u64) -> Handle {
+    /// Replaces the record value of a hash with field TTLs and rearms its timer. A large collection
+    /// that the record refers to is kept. Returns the record's new handle.
+    fn rewrite_record(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        found: (Place, Handle),
+        value: &[u8],
+        now: u64,
+    ) -> Handle {
         let (place, old) = found;
         let record = self.record(old);
-        let (deadline, access, is_armed, old_wake) = (record.deadline(), record.access(), record.is_armed(), record.first_expiry());
-        let (tag, key) = (Tag::TIMED_HASH.with_large(record.tag().is_large()), record.key().to_vec());
+        let (deadline, access, is_armed, old_wake) = (
+            record.deadline(),
+            record.access(),
+            record.is_armed(),
+            record.first_expiry(),
+        );
+        let (tag, key) = (
+            Tag::TIMED_HASH.with_large(record.tag().is_large()),
+            record.key().to_vec(),
+        );
         let field_end = FieldEnds::take(value).and_then(|(ends, _)| ends.first);
         let had_field_deadlines = record.has_field_deadlines();
         self.dbs[usize::from(db.0)].note_field_deadlines(had_field_deadlines, field_end.is_some());

@@ -28,8 +28,15 @@ impl Shard {
     /// # Errors
     /// If the key holds another type.
     #[inline]
-    pub(crate) fn view_hash(&mut self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<Elements<'_>>, WrongKind> {
-        Ok(self.view(db, key, Kind::Hash, now)?.map(|view| Elements::of(view, Kind::Hash)))
+    pub(crate) fn view_hash(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Result<Option<Elements<'_>>, WrongKind> {
+        Ok(self
+            .view(db, key, Kind::Hash, now)?
+            .map(|view| Elements::of(view, Kind::Hash)))
     }
 
     /// Like [`Shard::view_hash`], without side effects. Also `None` if the key holds another type.
@@ -39,9 +46,18 @@ impl Shard {
         Some(Elements::of(view, Kind::Hash))
     }
 
-    /// A hash field's expiry time, if it has one. The outer `None` means that the field does not exist.
-    pub fn field_deadline(&self, db: Db, key: &Key<'_>, field: &[u8], now: u64) -> Option<Option<Deadline>> {
-        self.peek_hash(db, key, now)?.field(field).map(|field| field.deadline)
+    /// A hash field's expiry time, if it has one. The outer `None` means that the field does not
+    /// exist.
+    pub fn field_deadline(
+        &self,
+        db: Db,
+        key: &Key<'_>,
+        field: &[u8],
+        now: u64,
+    ) -> Option<Option<Deadline>> {
+        self.peek_hash(db, key, now)?
+            .field(field)
+            .map(|field| field.deadline)
     }
 
     /// Opens a hash for editing. The key need not exist.
@@ -49,13 +65,19 @@ impl Shard {
     /// # Errors
     /// If the key holds another type.
     #[inline]
-    pub(crate) fn edit_hash<'k>(&mut self, db: Db, key: Key<'k>, now: u64) -> Result<HashEditor<'_, 'k>, WrongKind> {
+    pub(crate) fn edit_hash<'k>(
+        &mut self,
+        db: Db,
+        key: Key<'k>,
+        now: u64,
+    ) -> Result<HashEditor<'_, 'k>, WrongKind> {
         let now = self.changes_hash_at(db, &key, now);
         let found = self.locate_live(db, &key, now);
         self.edit_found_hash(db, key, found, now)
     }
 
-    /// Like [`Shard::edit_hash`], for a key already looked up at the time given by [`Shard::changes_hash_at`].
+    /// Like [`Shard::edit_hash`], for a key already looked up at the time given by
+    /// [`Shard::changes_hash_at`].
     ///
     /// # Errors
     /// If the key holds another type.
@@ -68,10 +90,17 @@ impl Shard {
     ) -> Result<HashEditor<'_, 'k>, WrongKind> {
         match found {
             Some((_, handle)) if self.record(handle).kind() != Kind::Hash => Err(WrongKind),
-            Some((_, handle)) if self.record(handle).tag().is_timed() => {
-                Ok(HashEditor::Timed(TimedEditor::open(self, db, key, found, now)))
-            }
-            _ => Ok(HashEditor::Plain(Editor::at(self, db, key, Kind::Hash, found, now))),
+            Some((_, handle)) if self.record(handle).tag().is_timed() => Ok(HashEditor::Timed(
+                TimedEditor::open(self, db, key, found, now),
+            )),
+            _ => Ok(HashEditor::Plain(Editor::at(
+                self,
+                db,
+                key,
+                Kind::Hash,
+                found,
+                now,
+            ))),
         }
     }
 
@@ -79,25 +108,38 @@ impl Shard {
     ///
     /// # Errors
     /// If the key holds another type.
-    pub(crate) fn edit_fields<'k>(&mut self, db: Db, key: Key<'k>, now: u64) -> Result<TimedEditor<'_, 'k>, WrongKind> {
+    pub(crate) fn edit_fields<'k>(
+        &mut self,
+        db: Db,
+        key: Key<'k>,
+        now: u64,
+    ) -> Result<TimedEditor<'_, 'k>, WrongKind> {
         let now = self.changes_hash_at(db, &key, now);
         let found = self.locate_hash(db, &key, now)?;
         Ok(TimedEditor::open(self, db, key, found, now))
     }
 
-    /// The timestamp at which to edit a hash. With [`Shard::keep_expired`], it precedes every field's expiry time, because the primary may
-    /// be about to extend an expired field.
+    /// The timestamp at which to edit a hash. With [`Shard::keep_expired`], it precedes every
+    /// field's expiry time, because the primary may be about to extend an expired field.
     #[inline]
     pub(crate) fn changes_hash_at(&self, db: Db, key: &Key<'_>, now: u64) -> u64 {
         if !self.keeps_expired() {
             return now;
         }
-        let first = self.locate(db, key).and_then(|(_, handle)| self.raw_record(handle).field_ends()).and_then(|ends| ends.first);
+        let first = self
+            .locate(db, key)
+            .and_then(|(_, handle)| self.raw_record(handle).field_ends())
+            .and_then(|ends| ends.first);
         first.map_or(now, |first| now.min(first.0.saturating_sub(1)))
     }
 
     #[inline]
-    fn locate_hash(&self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<(Place, Handle)>, WrongKind> {
+    fn locate_hash(
+        &self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Result<Option<(Place, Handle)>, WrongKind> {
         let found = self.locate_live(db, key, now);
         match found {
             Some((_, handle)) if self.record(handle).kind() != Kind::Hash => Err(WrongKind),
@@ -161,8 +203,16 @@ impl HashEditor<'_, '_> {
 
 impl PackLimits {
     /// Whether a packed hash stays packed with this field and its value.
-    pub(crate) fn admits_pair(&self, pack: &Pack<'_>, is_new: bool, field: &[u8], value: &[u8]) -> bool {
+    pub(crate) fn admits_pair(
+        &self,
+        pack: &Pack<'_>,
+        is_new: bool,
+        field: &[u8],
+        value: &[u8],
+    ) -> bool {
         let (count_max, bytes_max) = self.hash;
-        pack.len() + usize::from(is_new) <= count_max && field.len() <= bytes_max && value.len() <= bytes_max
+        pack.len() + usize::from(is_new) <= count_max
+            && field.len() <= bytes_max
+            && value.len() <= bytes_max
     }
 }

@@ -1,7 +1,9 @@
-//! What sorted sets and hashes with field TTLs share: a table of members with an ordered index of their handles.
+//! What sorted sets and hashes with field TTLs share: a table of members with an ordered index of
+//! their handles.
 
-/// Implements the [`LargeValue`](crate::value::LargeValue) methods that do not depend on the sort key, for a type with the fields
-/// `members: Members` and `order: Order`, and the methods `member_count` and `purge`.
+/// Implements the [`LargeValue`](crate::value::LargeValue) methods that do not depend on the sort
+/// key, for a type with the fields `members: Members` and `order: Order`, and the methods
+/// `member_count` and `purge`.
 macro_rules! indexed_members_methods {
     () => {
         #[inline]

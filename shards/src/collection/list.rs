@@ -1,7 +1,8 @@
 //! The elements of a large list, in order.
 //!
-//! A deque of nodes ([`node`]), each holding a few kilobytes of packed elements or one longer element. Both ends are O(1). An access in the
-//! middle sums node counts from the nearer end and then changes one node.
+//! A deque of nodes ([`node`]), each holding a few kilobytes of packed elements or one longer
+//! element. Both ends are O(1). An access in the middle sums node counts from the nearer end and
+//! then changes one node.
 
 mod edit;
 mod node;
@@ -65,7 +66,12 @@ impl List {
     /// A copy with the same elements. The caller accounts for its memory.
     pub(super) fn duplicate(&self) -> List {
         let nodes: VecDeque<Node> = self.nodes.iter().map(Node::copy).collect();
-        List { buffer_bytes: nodes.iter().map(Node::buffer_bytes).sum(), nodes, len: self.len, ..List::default() }
+        List {
+            buffer_bytes: nodes.iter().map(Node::buffer_bytes).sum(),
+            nodes,
+            len: self.len,
+            ..List::default()
+        }
     }
 
     /// Builds a list from elements in order.
@@ -96,7 +102,10 @@ impl List {
         }
         self.undo.record(|| Undo::Pop(end));
         self.len += 1;
-        if !self.edge_mut(end).is_some_and(|node| node.push(end, element)) {
+        if !self
+            .edge_mut(end)
+            .is_some_and(|node| node.push(end, element))
+        {
             self.grow(heap, end, element);
         }
     }
@@ -106,12 +115,22 @@ impl List {
     fn grow(&mut self, heap: &mut Heap, end: End, element: &[u8]) {
         self.account(heap, |list| {
             if !list.nodes.is_empty() {
-                let edge = if end == End::Head { 0 } else { list.nodes.len() - 1 };
-                if list.edit_node(edge, |node| node.grow(end, element.len()) && node.push(end, element)) {
+                let edge = if end == End::Head {
+                    0
+                } else {
+                    list.nodes.len() - 1
+                };
+                if list.edit_node(edge, |node| {
+                    node.grow(end, element.len()) && node.push(end, element)
+                }) {
                     return;
                 }
             }
-            let place = if end == End::Head { 0 } else { list.nodes.len() };
+            let place = if end == End::Head {
+                0
+            } else {
+                list.nodes.len()
+            };
             list.put_node(place, Node::of(element, end));
         });
     }
@@ -123,7 +142,9 @@ impl List {
             self.preserve_edge(end);
         }
         self.log_undo(|list| list.inverse_of_pop(end, 1));
-        let Some(node) = self.edge_mut(end) else { return false };
+        let Some(node) = self.edge_mut(end) else {
+            return false;
+        };
         visit(node.edge(end).unwrap_or_default());
         node.drop_edge(end);
         let is_emptied = node.len() == 0;
@@ -137,7 +158,11 @@ impl List {
     #[inline(never)]
     fn drop_edge_node(&mut self, heap: &mut Heap, end: End) {
         self.account(heap, |list| {
-            let edge = if end == End::Head { 0 } else { list.nodes.len() - 1 };
+            let edge = if end == End::Head {
+                0
+            } else {
+                list.nodes.len() - 1
+            };
             list.take_node(edge);
             list.shrink();
         });
@@ -146,22 +171,44 @@ impl List {
     /// Iterates from `index`, inclusive, toward one end. Empty if `index` is out of range.
     pub(crate) fn walk(&self, index: usize, toward: End) -> Walk<'_> {
         if index >= self.len {
-            return Walk { nodes: vec_deque::Iter::default(), rest: &[], toward };
+            return Walk {
+                nodes: vec_deque::Iter::default(),
+                rest: &[],
+                toward,
+            };
         }
         let (at, within) = self.locate(index);
         let node = &self.nodes[at];
         let (nodes, rest) = match toward {
-            End::Head => (self.nodes.range(..at), &node.content()[..node.offset(within + 1)]),
-            End::Tail => (self.nodes.range(at + 1..), &node.content()[node.offset(within)..]),
+            End::Head => (
+                self.nodes.range(..at),
+                &node.content()[..node.offset(within + 1)],
+            ),
+            End::Tail => (
+                self.nodes.range(at + 1..),
+                &node.content()[node.offset(within)..],
+            ),
         };
-        Walk { nodes, rest, toward }
+        Walk {
+            nodes,
+            rest,
+            toward,
+        }
     }
 
     /// Replaces the element at `index`, which must exist.
     pub(crate) fn set(&mut self, heap: &mut Heap, index: usize, element: &[u8]) {
         let (at, within) = self.locate(index);
         self.preserve_node(at);
-        self.log_undo(|list| Undo::Set(index, list.walk(index, End::Tail).next().unwrap_or_default().into()));
+        self.log_undo(|list| {
+            Undo::Set(
+                index,
+                list.walk(index, End::Tail)
+                    .next()
+                    .unwrap_or_default()
+                    .into(),
+            )
+        });
         if !self.nodes[at].overwrite(within, element) {
             self.splice(heap, index, 1, Some(element));
         }
@@ -193,8 +240,15 @@ impl List {
         self.len = self.len + usize::from(with.is_some()) - cut;
     }
 
-    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number removed.
-    pub(crate) fn remove_equal(&mut self, heap: &mut Heap, element: &[u8], limit: usize, from: End) -> usize {
+    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number
+    /// removed.
+    pub(crate) fn remove_equal(
+        &mut self,
+        heap: &mut Heap,
+        element: &[u8],
+        limit: usize,
+        from: End,
+    ) -> usize {
         self.log_undo(|list| list.inverse_of_remove_equal(element, limit, from));
         let mut removed = 0;
         self.account(heap, |list| {
@@ -203,11 +257,19 @@ impl List {
                 if removed == limit {
                     break;
                 }
-                let at = if from == End::Head { step } else { list.nodes.len() - 1 - step };
+                let at = if from == End::Head {
+                    step
+                } else {
+                    list.nodes.len() - 1 - step
+                };
                 let matches = list.nodes[at].count_equal(element);
                 if matches > 0 {
                     let to_remove = matches.min(limit - removed);
-                    let skip = if from == End::Head { 0 } else { matches - to_remove };
+                    let skip = if from == End::Head {
+                        0
+                    } else {
+                        matches - to_remove
+                    };
                     list.edit_node(at, |node| node.remove_equal(element, skip, to_remove));
                     removed += to_remove;
                     (edited, last) = (edited + 1, at);
@@ -228,7 +290,8 @@ impl List {
         removed
     }
 
-    /// Keeps only the elements in `keep`. If many nodes are removed, returns them to be freed later.
+    /// Keeps only the elements in `keep`. If many nodes are removed, returns them to be freed
+    /// later.
     #[must_use]
     pub(crate) fn trim(&mut self, heap: &mut Heap, keep: Range<usize>) -> Option<List> {
         let mut cut = List::default();
@@ -250,7 +313,11 @@ impl List {
             if keep.start > 0 {
                 list.log_undo(|list| list.inverse_of_pop(End::Head, keep.start.min(list.len)));
                 let kept = list.len - keep.start.min(list.len);
-                let (at, within) = if kept == 0 { (list.nodes.len(), 0) } else { list.locate(keep.start) };
+                let (at, within) = if kept == 0 {
+                    (list.nodes.len(), 0)
+                } else {
+                    list.locate(keep.start)
+                };
                 let mut head = list.nodes.drain(..at).collect();
                 list.buffer_bytes -= buffer_bytes_of(&head);
                 list.preserve_trimmed(&mut head, 0);
@@ -333,7 +400,8 @@ impl List {
         node
     }
 
-    /// Merges small nodes among the changed range `first..after` and its neighbours, so that repeated edits do not leave many small nodes.
+    /// Merges small nodes among the changed range `first..after` and its neighbours, so that
+    /// repeated edits do not leave many small nodes.
     fn join(&mut self, first: usize, after: usize) {
         for at in (first.saturating_sub(1)..after).rev() {
             if at + 1 < self.nodes.len() && self.nodes[at].should_join(&self.nodes[at + 1]) {
@@ -404,7 +472,9 @@ impl View<'_> {
     pub(crate) fn visit_range(&self, index: usize, count: usize, visit: impl FnMut(&[u8])) {
         match self {
             View::Packed(pack) => pack.iter().skip(index).take(count).for_each(visit),
-            View::Large(Large::List(list), _) => list.walk(index, End::Tail).take(count).for_each(visit),
+            View::Large(Large::List(list), _) => {
+                list.walk(index, End::Tail).take(count).for_each(visit)
+            }
             _ => unreachable!("only a list has positions"),
         }
     }
@@ -414,7 +484,11 @@ impl View<'_> {
         let mut index = 0;
         let last = self.len().saturating_sub(1);
         let mut visit_next = |element: &[u8]| {
-            let position = if end == End::Head { index } else { last - index };
+            let position = if end == End::Head {
+                index
+            } else {
+                last - index
+            };
             index += 1;
             visit(position, element)
         };
@@ -422,9 +496,20 @@ impl View<'_> {
         match (self, end) {
             (View::Packed(pack), End::Head) => pack.iter().map(&mut visit_next).all(identity),
             // A pack can only be read forwards, but it is small.
-            (View::Packed(pack), End::Tail) => pack.iter().collect::<Vec<_>>().into_iter().rev().map(&mut visit_next).all(identity),
-            (View::Large(Large::List(list), _), End::Head) => list.walk(0, End::Tail).map(&mut visit_next).all(identity),
-            (View::Large(Large::List(list), _), End::Tail) => list.walk(last, End::Head).map(&mut visit_next).all(identity),
+            (View::Packed(pack), End::Tail) => pack
+                .iter()
+                .collect::<Vec<_>>()
+                .into_iter()
+                .rev()
+                .map(&mut visit_next)
+                .all(identity),
+            (View::Large(Large::List(list), _), End::Head) => {
+                list.walk(0, End::Tail).map(&mut visit_next).all(identity)
+            }
+            (View::Large(Large::List(list), _), End::Tail) => list
+                .walk(last, End::Head)
+                .map(&mut visit_next)
+                .all(identity),
             _ => unreachable!("only a list has ends"),
         };
     }

@@ -1,7 +1,8 @@
 //! The elements of a large set or hash, indexed by their bytes.
 //!
-//! Each element is its own record, with the member or field as its key, stored in a [`Table`] like the keys of a partition. As a result,
-//! resizing never pauses, `SCAN` is stable at any size, random picks are possible, and removals free memory immediately.
+//! Each element is its own record, with the member or field as its key, stored in a [`Table`] like
+//! the keys of a partition. As a result, resizing never pauses, `SCAN` is stable at any size,
+//! random picks are possible, and removals free memory immediately.
 
 use super::field_ttl;
 use super::order::{self, Direction, Order};
@@ -15,11 +16,13 @@ use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::storage::table::{Entry, Place, Table};
 use crate::value::{Large, LargeValue};
 
-/// A collection with this many elements or bytes is detached; see [`ElementStore`]. A smaller one is copied if it changes shards.
+/// A collection with this many elements or bytes is detached; see [`ElementStore`]. A smaller one
+/// is copied if it changes shards.
 const DETACHED_LEN_MIN: usize = 1024;
 const DETACHED_BYTES_MIN: usize = 256 * 1024;
 
-/// Defragmentation returns a collection to the shard's heap once it is this many times smaller than that.
+/// Defragmentation returns a collection to the shard's heap once it is this many times smaller than
+/// that.
 const REATTACH_RATIO: usize = 4;
 
 /// A hash table of element records.
@@ -37,7 +40,8 @@ pub(crate) struct Members {
     pub(super) undo: UndoLog<OldMember>,
 }
 
-/// The result of looking up a member, so that a write need not repeat it. Valid until the collection changes.
+/// The result of looking up a member, so that a write need not repeat it. Valid until the
+/// collection changes.
 #[derive(Clone, Copy)]
 pub(crate) struct Lookup {
     hash: u32,
@@ -65,13 +69,25 @@ impl Index<'_> {
         moves.sort_unstable_by_key(|(old, _)| *old);
         let (old, mut entries) = (std::mem::take(self.order), Vec::new());
         old.visit(0..old.len(), Direction::Up, &mut |entry| {
-            let at = moves.binary_search_by_key(&entry.handle.bits(), |(old, _)| *old).expect("every element has moved");
-            entries.push(order::Entry { handle: moves[at].1, ..entry });
+            let at = moves
+                .binary_search_by_key(&entry.handle.bits(), |(old, _)| *old)
+                .expect("every element has moved");
+            entries.push(order::Entry {
+                handle: moves[at].1,
+                ..entry
+            });
         });
         if self.breaks_ties_by_handle {
-            entries.sort_unstable_by(|a, b| a.score.total_cmp(&b.score).then(a.handle.bits().cmp(&b.handle.bits())));
+            entries.sort_unstable_by(|a, b| {
+                a.score
+                    .total_cmp(&b.score)
+                    .then(a.handle.bits().cmp(&b.handle.bits()))
+            });
         }
-        entries.into_iter().enumerate().for_each(|(place, entry)| self.order.insert(place, entry));
+        entries
+            .into_iter()
+            .enumerate()
+            .for_each(|(place, entry)| self.order.insert(place, entry));
         heap.note_directory(old.bytes(), self.order.bytes());
     }
 }
@@ -97,8 +113,15 @@ struct SnapshotCursor {
 
 impl Members {
     /// Builds a collection from distinct elements.
-    pub(crate) fn of<'e>(elements: impl Iterator<Item = (&'e [u8], &'e [u8])> + Clone, shard: &mut Shard) -> Members {
-        let mut members = Members::with_capacity(&shard.config.key_seed, elements.clone().count(), &mut shard.heap);
+    pub(crate) fn of<'e>(
+        elements: impl Iterator<Item = (&'e [u8], &'e [u8])> + Clone,
+        shard: &mut Shard,
+    ) -> Members {
+        let mut members = Members::with_capacity(
+            &shard.config.key_seed,
+            elements.clone().count(),
+            &mut shard.heap,
+        );
         for (member, value) in elements {
             members.set(&mut shard.heap, member, value);
         }
@@ -119,8 +142,8 @@ impl Members {
         }
     }
 
-    /// An empty collection sized for `count` elements. Those of another collection come in hash order, and would all collide at the
-    /// front of a table that is still growing.
+    /// An empty collection sized for `count` elements. Those of another collection come in hash
+    /// order, and would all collide at the front of a table that is still growing.
     pub(crate) fn with_capacity(seed: &KeySeed, count: usize, heap: &mut Heap) -> Members {
         let mut members = Members::new(seed);
         if count >= DETACHED_LEN_MIN {
@@ -130,7 +153,8 @@ impl Members {
         members
     }
 
-    /// A copy with the same handles, if the collection is detached. The caller accounts for its directory.
+    /// A copy with the same handles, if the collection is detached. The caller accounts for its
+    /// directory.
     pub(super) fn duplicate(&mut self, heap: &mut Heap) -> Option<Members> {
         let store = self.store.duplicate(heap)?;
         Some(Members {
@@ -159,7 +183,8 @@ impl Members {
     /// The value of a member.
     #[inline]
     pub(crate) fn get<'h>(&'h self, heap: &'h Heap, member: &[u8]) -> Option<&'h [u8]> {
-        self.find(heap, member).map(|handle| self.store.record(heap, handle).value())
+        self.find(heap, member)
+            .map(|handle| self.store.record(heap, handle).value())
     }
 
     /// The member that a handle refers to.
@@ -180,17 +205,24 @@ impl Members {
         self.table.prefetch(hash);
     }
 
-    /// Prefetches the records that match an element hash. Call it some time after [`Members::prefetch`].
+    /// Prefetches the records that match an element hash. Call it some time after
+    /// [`Members::prefetch`].
     #[inline]
     pub(super) fn prefetch_record(&self, heap: &Heap, hash: u32) {
-        self.table.visit_candidates(hash, |handle| self.store.prefetch(heap, handle));
+        self.table
+            .visit_candidates(hash, |handle| self.store.prefetch(heap, handle));
     }
 
     /// Looks up a member.
     #[inline]
     pub(crate) fn seek(&self, heap: &Heap, member: &[u8]) -> Lookup {
         let hash = self.seed.hash(member);
-        Lookup { hash, found: self.table.find(hash, |handle| self.store.record(heap, handle).key() == member) }
+        Lookup {
+            hash,
+            found: self.table.find(hash, |handle| {
+                self.store.record(heap, handle).key() == member
+            }),
+        }
     }
 
     /// Adds a member without a value. Returns whether it is new; if not, nothing changes.
@@ -208,15 +240,22 @@ impl Members {
         is_new
     }
 
-    /// Like [`Members::set`], but also returns the record's handle, which is valid until the value's length changes or the member is
-    /// removed. The caller must call [`Members::detach_if_big`] once it has indexed the handle.
+    /// Like [`Members::set`], but also returns the record's handle, which is valid until the
+    /// value's length changes or the member is removed. The caller must call
+    /// [`Members::detach_if_big`] once it has indexed the handle.
     pub(crate) fn put(&mut self, heap: &mut Heap, member: &[u8], value: &[u8]) -> (bool, Handle) {
         self.put_until(heap, member, value, None)
     }
 
     /// Like [`Members::put`], and stores an expiry time that only the caller interprets.
     #[inline]
-    pub(crate) fn put_until(&mut self, heap: &mut Heap, member: &[u8], value: &[u8], deadline: Option<Deadline>) -> (bool, Handle) {
+    pub(crate) fn put_until(
+        &mut self,
+        heap: &mut Heap,
+        member: &[u8],
+        value: &[u8],
+        deadline: Option<Deadline>,
+    ) -> (bool, Handle) {
         let lookup = self.seek(heap, member);
         self.put_at(heap, lookup, member, value, deadline)
     }
@@ -232,18 +271,40 @@ impl Members {
         deadline: Option<Deadline>,
     ) -> (bool, Handle) {
         let Lookup { hash, found } = lookup;
-        debug_assert!(found.is_none_or(|(_, handle)| self.store.record(heap, handle).key() == member), "the lookup is stale");
+        debug_assert!(
+            found.is_none_or(|(_, handle)| self.store.record(heap, handle).key() == member),
+            "the lookup is stale"
+        );
         let bytes = Shape::new(member.len(), value.len(), deadline).bytes();
-        self.undo.record(|| old_member(&self.store, heap, member, lookup.record()));
-        let mark = if self.snapshot.is_some() { self.emit_early(heap, hash, found.map(|(_, handle)| handle)) } else { 0 };
+        self.undo
+            .record(|| old_member(&self.store, heap, member, lookup.record()));
+        let mark = if self.snapshot.is_some() {
+            self.emit_early(heap, hash, found.map(|(_, handle)| handle))
+        } else {
+            0
+        };
         if let Some((_, handle)) = found
             && self.store.fits_exactly(heap, handle, bytes)
         {
-            record::write(self.store.bytes_mut(heap, handle), Tag::of(Kind::String), mark, deadline, member, value);
+            record::write(
+                self.store.bytes_mut(heap, handle),
+                Tag::of(Kind::String),
+                mark,
+                deadline,
+                member,
+                value,
+            );
             return (false, handle);
         }
         let new = self.store.take(heap, bytes);
-        record::write(self.store.bytes_mut(heap, new), Tag::of(Kind::String), mark, deadline, member, value);
+        record::write(
+            self.store.bytes_mut(heap, new),
+            Tag::of(Kind::String),
+            mark,
+            deadline,
+            member,
+            value,
+        );
         self.record_bytes += self.store.bytes_of(heap, new);
         match found {
             Some((place, old)) => {
@@ -258,8 +319,13 @@ impl Members {
     /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, heap: &mut Heap, member: &[u8]) -> bool {
         let hash = self.seed.hash(member);
-        let Some((place, handle)) = self.table.find(hash, |handle| self.store.record(heap, handle).key() == member) else { return false };
-        self.undo.record(|| old_member(&self.store, heap, member, Some(handle)));
+        let Some((place, handle)) = self.table.find(hash, |handle| {
+            self.store.record(heap, handle).key() == member
+        }) else {
+            return false;
+        };
+        self.undo
+            .record(|| old_member(&self.store, heap, member, Some(handle)));
         if self.snapshot.is_some() {
             self.emit_early(heap, hash, Some(handle));
         }
@@ -268,36 +334,61 @@ impl Members {
         true
     }
 
-    /// Takes a member that no longer counts out of the table, and leaves its record to [`Members::purge`]. Returns the new lookup.
+    /// Takes a member that no longer counts out of the table, and leaves its record to
+    /// [`Members::purge`]. Returns the new lookup.
     pub(super) fn unlink(&mut self, heap: &mut Heap, lookup: Lookup) -> Lookup {
         if let Some((place, handle)) = lookup.found {
             self.change_table(heap, |table, heap| table.remove(heap, place));
             self.unlinked_bytes += self.store.bytes_of(heap, handle);
         }
-        Lookup { found: None, ..lookup }
+        Lookup {
+            found: None,
+            ..lookup
+        }
     }
 
-    /// Frees records that no longer count, unknown to snapshots and the undo log. Returns how many were still in the table.
+    /// Frees records that no longer count, unknown to snapshots and the undo log. Returns how many
+    /// were still in the table.
     pub(super) fn purge(&mut self, heap: &mut Heap, handles: &[Handle]) -> usize {
-        handles.iter().for_each(|handle| self.store.prefetch(heap, *handle));
-        let hashes: Vec<u32> = handles.iter().map(|handle| self.seed.hash(self.name(heap, *handle))).collect();
+        handles
+            .iter()
+            .for_each(|handle| self.store.prefetch(heap, *handle));
+        let hashes: Vec<u32> = handles
+            .iter()
+            .map(|handle| self.seed.hash(self.name(heap, *handle)))
+            .collect();
         hashes.iter().for_each(|hash| self.table.prefetch(*hash));
         let len = self.len();
         for (&handle, hash) in handles.iter().zip(hashes) {
-            self.unlink(heap, Lookup { hash, found: self.table.find(hash, |other| other == handle) });
+            self.unlink(
+                heap,
+                Lookup {
+                    hash,
+                    found: self.table.find(hash, |other| other == handle),
+                },
+            );
             self.unlinked_bytes -= self.store.bytes_of(heap, handle);
             self.free_record(heap, handle);
         }
         len - self.len()
     }
 
-    /// A uniformly random member and its value, or `None` if the collection is empty. `rng` must return 64 random bits per call.
-    pub(crate) fn pick<'h>(&'h self, heap: &'h Heap, rng: impl FnMut() -> u64) -> Option<(&'h [u8], &'h [u8])> {
+    /// A uniformly random member and its value, or `None` if the collection is empty. `rng` must
+    /// return 64 random bits per call.
+    pub(crate) fn pick<'h>(
+        &'h self,
+        heap: &'h Heap,
+        rng: impl FnMut() -> u64,
+    ) -> Option<(&'h [u8], &'h [u8])> {
         self.pick_record(heap, rng).map(pair)
     }
 
     /// Like [`Members::pick`], but returns the record.
-    pub(crate) fn pick_record<'h>(&'h self, heap: &'h Heap, mut rng: impl FnMut() -> u64) -> Option<Record<'h>> {
+    pub(crate) fn pick_record<'h>(
+        &'h self,
+        heap: &'h Heap,
+        mut rng: impl FnMut() -> u64,
+    ) -> Option<Record<'h>> {
         if self.table.len() == 0 {
             return None;
         }
@@ -309,15 +400,27 @@ impl Members {
         }
     }
 
-    /// Visits one hash range from `cursor`. Returns the next cursor, or `None` at the end. A member that exists throughout the scan is
-    /// visited at least once, whatever changes between calls.
-    pub(crate) fn scan<'h>(&'h self, heap: &'h Heap, cursor: u32, visit: &mut dyn FnMut(&'h [u8], &'h [u8])) -> Option<u32> {
+    /// Visits one hash range from `cursor`. Returns the next cursor, or `None` at the end. A member
+    /// that exists throughout the scan is visited at least once, whatever changes between calls.
+    pub(crate) fn scan<'h>(
+        &'h self,
+        heap: &'h Heap,
+        cursor: u32,
+        visit: &mut dyn FnMut(&'h [u8], &'h [u8]),
+    ) -> Option<u32> {
         self.scan_records(heap, cursor, |record| visit(record.key(), record.value()))
     }
 
     /// Like [`Members::scan`], but visits records.
-    pub(crate) fn scan_records<'h>(&'h self, heap: &'h Heap, cursor: u32, mut visit: impl FnMut(Record<'h>)) -> Option<u32> {
-        self.table.visit_range(cursor, &mut |entry| visit(self.store.record(heap, entry.handle)))
+    pub(crate) fn scan_records<'h>(
+        &'h self,
+        heap: &'h Heap,
+        cursor: u32,
+        mut visit: impl FnMut(Record<'h>),
+    ) -> Option<u32> {
+        self.table.visit_range(cursor, &mut |entry| {
+            visit(self.store.record(heap, entry.handle))
+        })
     }
 
     /// Visits every member and its value.
@@ -327,27 +430,42 @@ impl Members {
 
     /// Visits every member's record.
     pub(crate) fn visit_records<'h>(&'h self, heap: &'h Heap, mut visit: impl FnMut(Record<'h>)) {
-        self.table.visit(&mut |entry| visit(self.store.record(heap, entry.handle)));
+        self.table
+            .visit(&mut |entry| visit(self.store.record(heap, entry.handle)));
     }
 
     /// Starts a snapshot of the current contents; see [`super::snapshot_cursor`]. O(1).
     pub(crate) fn begin_snapshot(&mut self, format: Elements) {
         self.mark = self.mark % MARK_MAX + 1;
-        self.snapshot = Some(Box::new(SnapshotCursor { format, from: Some(0), early: Early::default() }));
+        self.snapshot = Some(Box::new(SnapshotCursor {
+            format,
+            from: Some(0),
+            early: Early::default(),
+        }));
     }
 
-    /// Call before an element is changed, removed or added. Emits its old record unless the snapshot already has it. Returns the mark for
-    /// the new record.
+    /// Call before an element is changed, removed or added. Emits its old record unless the
+    /// snapshot already has it. Returns the mark for the new record.
     #[cold]
     fn emit_early(&mut self, heap: &Heap, hash: u32, old: Option<Handle>) -> u32 {
-        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.from.is_some_and(|from| hash >= from)) else { return 0 };
-        if let Some(old) = old.map(|old| self.store.record(heap, old)).filter(|old| old.access() != self.mark) {
+        let Some(snapshot) = self
+            .snapshot
+            .as_mut()
+            .filter(|snapshot| snapshot.from.is_some_and(|from| hash >= from))
+        else {
+            return 0;
+        };
+        if let Some(old) = old
+            .map(|old| self.store.record(heap, old))
+            .filter(|old| old.access() != self.mark)
+        {
             push(snapshot.early.pack(), old, snapshot.format);
         }
         self.mark
     }
 
-    /// Like [`LargeValue::defrag`]. `moved` gets the old and the new handle while both are readable.
+    /// Like [`LargeValue::defrag`]. `moved` gets the old and the new handle while both are
+    /// readable.
     pub(super) fn defrag_with(
         &mut self,
         heap: &mut Heap,
@@ -357,43 +475,57 @@ impl Members {
     ) -> Option<u64> {
         let from = u32::try_from(cursor).ok()?;
         let relocate = |heap: &mut Heap, pass: &mut Relocation, old| {
-            self.store.relocate(heap, pass, old, |store, heap, new| moved(store, heap, old, new))
+            self.store.relocate(heap, pass, old, |store, heap, new| {
+                moved(store, heap, old, new)
+            })
         };
         self.table.defrag(heap, pass, from, relocate).map(u64::from)
     }
 
-    /// Detaches a collection that has reached the threshold. That changes all handles, including those in `index`.
+    /// Detaches a collection that has reached the threshold. That changes all handles, including
+    /// those in `index`.
     #[inline]
     pub(super) fn detach_if_big(&mut self, heap: &mut Heap, index: Option<Index<'_>>) {
-        if !self.store.is_detached() && (self.len() >= DETACHED_LEN_MIN || self.record_bytes >= DETACHED_BYTES_MIN) {
+        if !self.store.is_detached()
+            && (self.len() >= DETACHED_LEN_MIN || self.record_bytes >= DETACHED_BYTES_MIN)
+        {
             self.switch_store(heap, index);
         }
     }
 
-    /// Reverses [`Members::detach_if_big`], so that a few remaining elements do not keep whole pages.
-    pub(super) fn reattach_if_small(&mut self, heap: &mut Heap, pass: &mut Relocation, index: Option<Index<'_>>) {
-        let is_small = self.len() < DETACHED_LEN_MIN / REATTACH_RATIO && self.record_bytes < DETACHED_BYTES_MIN / REATTACH_RATIO;
+    /// Reverses [`Members::detach_if_big`], so that a few remaining elements do not keep whole
+    /// pages.
+    pub(super) fn reattach_if_small(
+        &mut self,
+        heap: &mut Heap,
+        pass: &mut Relocation,
+        index: Option<Index<'_>>,
+    ) {
+        let is_small = self.len() < DETACHED_LEN_MIN / REATTACH_RATIO
+            && self.record_bytes < DETACHED_BYTES_MIN / REATTACH_RATIO;
         if self.store.is_detached() && is_small && !heap.is_almost_full() {
             pass.work += self.len();
             self.switch_store(heap, index);
         }
     }
 
-    /// Copies the records unchanged and keeps the table's order, so scans and snapshots in progress are unaffected.
+    /// Copies the records unchanged and keeps the table's order, so scans and snapshots in progress
+    /// are unaffected.
     #[cold]
     fn switch_store(&mut self, heap: &mut Heap, index: Option<Index<'_>>) {
         let mut store = ElementStore::new(!self.store.is_detached());
         let (mut moves, mut buffer) = (Vec::with_capacity(self.len()), Vec::new());
         self.record_bytes = 0;
-        self.table.set_detached(heap, store.is_detached(), |heap, old| {
-            self.store.record(heap, old).bytes().clone_into(&mut buffer);
-            self.store.free(heap, old);
-            let new = store.take(heap, buffer.len());
-            store.bytes_mut(heap, new)[..buffer.len()].copy_from_slice(&buffer);
-            self.record_bytes += store.bytes_of(heap, new);
-            moves.push((old.bits(), new));
-            new
-        });
+        self.table
+            .set_detached(heap, store.is_detached(), |heap, old| {
+                self.store.record(heap, old).bytes().clone_into(&mut buffer);
+                self.store.free(heap, old);
+                let new = store.take(heap, buffer.len());
+                store.bytes_mut(heap, new)[..buffer.len()].copy_from_slice(&buffer);
+                self.record_bytes += store.bytes_of(heap, new);
+                moves.push((old.bits(), new));
+                new
+            });
         store.note_blocks(0, self.table.stats().buckets * LINE_BYTES);
         self.store = store;
         if let Some(index) = index {
@@ -451,14 +583,17 @@ impl LargeValue for Members {
             record_bytes += self.store.bytes_of(heap, entry.handle);
         });
         assert_eq!(record_bytes, self.record_bytes);
-        self.store.check(record_bytes, self.table.stats().buckets * LINE_BYTES);
+        self.store
+            .check(record_bytes, self.table.stats().buckets * LINE_BYTES);
     }
 
     fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
         let (mut handles, mut freed) = (Vec::new(), 0);
         while freed < budget.max(1) {
             let mut more = false;
-            self.change_table(heap, |table, heap| more = table.take_segment(heap, &mut handles));
+            self.change_table(heap, |table, heap| {
+                more = table.take_segment(heap, &mut handles)
+            });
             if !more {
                 // Free the rest of the directory too, and stop accounting for it.
                 self.change_table(heap, |table, _| *table = Table::of_elements());
@@ -495,16 +630,32 @@ impl LargeValue for Members {
     }
 
     fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
-        let Some(mut snapshot) = self.snapshot.take() else { return true };
+        let Some(mut snapshot) = self.snapshot.take() else {
+            return true;
+        };
         if !snapshot.early.pop_into(out) {
             let (mut entries, mut seen) = (Vec::new(), 0);
-            while let Some(from) = snapshot.from.filter(|_| seen < budget.len && !budget.is_spent(out)) {
+            while let Some(from) = snapshot
+                .from
+                .filter(|_| seen < budget.len && !budget.is_spent(out))
+            {
                 entries.clear();
-                let next = self.table.visit_range(from, &mut |entry| entries.push(entry));
+                let next = self
+                    .table
+                    .visit_range(from, &mut |entry| entries.push(entry));
                 if let Some(next) = next {
-                    self.table.visit_range(next, &mut |entry| self.store.prefetch(heap, entry.handle));
+                    self.table
+                        .visit_range(next, &mut |entry| self.store.prefetch(heap, entry.handle));
                 }
-                if !emit_range(&mut self.store, heap, &entries, self.mark, snapshot.format, budget, out) {
+                if !emit_range(
+                    &mut self.store,
+                    heap,
+                    &entries,
+                    self.mark,
+                    snapshot.format,
+                    budget,
+                    out,
+                ) {
                     break;
                 }
                 snapshot.from = next;
@@ -517,7 +668,9 @@ impl LargeValue for Members {
     }
 
     fn snapshot_saved_bytes(&self) -> Option<usize> {
-        self.snapshot.as_ref().map(|snapshot| snapshot.early.bytes())
+        self.snapshot
+            .as_ref()
+            .map(|snapshot| snapshot.early.bytes())
     }
 
     fn end_snapshot(&mut self) -> Option<Large> {
@@ -527,7 +680,12 @@ impl LargeValue for Members {
 }
 
 fn old_member(store: &ElementStore, heap: &Heap, name: &[u8], handle: Option<Handle>) -> OldMember {
-    OldMember { name: name.into(), value: handle.map(|handle| store.record(heap, handle)).map(|old| (old.value().into(), old.deadline())) }
+    OldMember {
+        name: name.into(),
+        value: handle
+            .map(|handle| store.record(heap, handle))
+            .map(|old| (old.value().into(), old.deadline())),
+    }
 }
 
 #[inline]
@@ -535,7 +693,8 @@ fn pair(record: Record<'_>) -> (&[u8], &[u8]) {
     (record.key(), record.value())
 }
 
-/// Emits the elements of one hash range. Returns `false` if the budget ran out, after marking those already emitted.
+/// Emits the elements of one hash range. Returns `false` if the budget ran out, after marking those
+/// already emitted.
 fn emit_range(
     store: &mut ElementStore,
     heap: &mut Heap,
@@ -551,7 +710,9 @@ fn emit_range(
             continue;
         }
         if budget.is_spent(out) {
-            entries[..index].iter().for_each(|emitted| record::set_access(store.bytes_mut(heap, emitted.handle), mark));
+            entries[..index].iter().for_each(|emitted| {
+                record::set_access(store.bytes_mut(heap, emitted.handle), mark)
+            });
             return false;
         }
         push(out, record, format);
@@ -569,6 +730,9 @@ fn push(out: &mut Packer, record: Record<'_>, format: Elements) {
     match format {
         Elements::Members => out.push(record.key()),
         Elements::Pairs => out.push_pair(record.key(), record.value()),
-        Elements::Timed => out.push_pair(record.key(), &field_ttl::stored(record.value(), record.deadline())),
+        Elements::Timed => out.push_pair(
+            record.key(),
+            &field_ttl::stored(record.value(), record.deadline()),
+        ),
     }
 }

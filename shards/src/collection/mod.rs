@@ -1,10 +1,12 @@
 //! Collection types: lists, sets, sorted sets, hashes and streams.
 //!
-//! A small collection is packed in its record ([`pack`]). One that outgrows [`PackLimits`] becomes a separate structure ([`Large`]) that
-//! stays fast at any size, and never converts back. Its record then holds only its ID. Streams are always large ([`stream`]).
+//! A small collection is packed in its record ([`pack`]). One that outgrows [`PackLimits`] becomes
+//! a separate structure ([`Large`]) that stays fast at any size, and never converts back. Its
+//! record then holds only its ID. Streams are always large ([`stream`]).
 //!
-//! A command reads a collection with [`Shard::view`] and modifies one between [`Shard::open`] and [`Shard::close`]. A deleted large
-//! collection is freed incrementally by later ticks. What differs between types is behind the traits in [`crate::value`].
+//! A command reads a collection with [`Shard::view`] and modifies one between [`Shard::open`] and
+//! [`Shard::close`]. A deleted large collection is freed incrementally by later ticks. What differs
+//! between types is behind the traits in [`crate::value`].
 
 mod duplicate;
 pub(crate) mod elements;
@@ -42,14 +44,16 @@ use order::Direction;
 use pack::Pack;
 use stream::{NodeLimits, Stream};
 
-/// The largest collection, in element bytes, that can be packed for export. It must fit in one WAL entry, and a frame is at most 1 GiB.
+/// The largest collection, in element bytes, that can be packed for export. It must fit in one WAL
+/// entry, and a frame is at most 1 GiB.
 const PORTABLE_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { 768 << 20 };
 
 /// The key holds another type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WrongKind;
 
-/// The sizes above which collections are no longer packed. They match Redis' settings of the same meaning.
+/// The sizes above which collections are no longer packed. They match Redis' settings of the same
+/// meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PackLimits {
     /// Maximum fields in a hash, and maximum bytes in a field or value.
@@ -60,7 +64,8 @@ pub struct PackLimits {
     pub set: (usize, usize),
     /// Maximum members in a sorted set, and maximum bytes in a member.
     pub sorted_set: (usize, usize),
-    /// If positive, maximum elements in a list. Otherwise maximum bytes: 4, 8, 16, 32 or 64 KiB for -1 to -5; lower values act as -5.
+    /// If positive, maximum elements in a list. Otherwise maximum bytes: 4, 8, 16, 32 or 64 KiB for
+    /// -1 to -5; lower values act as -5.
     pub list: i64,
     /// Maximum bytes in a sparse HyperLogLog.
     pub hyperloglog: usize,
@@ -106,7 +111,11 @@ impl LargeId {
     #[inline]
     pub(crate) fn of_value(value: &[u8]) -> LargeId {
         // Any metadata precedes the ID.
-        LargeId(u32::from_le_bytes(*value.last_chunk().expect("the value ends with a collection ID")))
+        LargeId(u32::from_le_bytes(
+            *value
+                .last_chunk()
+                .expect("the value ends with a collection ID"),
+        ))
     }
 }
 
@@ -151,7 +160,8 @@ impl Larges {
         self.free.push(id.0);
     }
 
-    /// Schedules state that no key refers to, and whose memory is not charged to the heap yet, to be freed.
+    /// Schedules state that no key refers to, and whose memory is not charged to the heap yet, to
+    /// be freed.
     fn adopt_and_free_later(&mut self, heap: &mut Heap, saved: Option<Large>) {
         heap.note_directory(0, saved.as_ref().map_or(0, Large::directory_bytes));
         self.pending_free.extend(saved);
@@ -177,7 +187,8 @@ impl Larges {
         Some(Db(self.dbs[id.0 as usize])).filter(|db| db.0 != NO_DB)
     }
 
-    /// Swaps the collections of two databases. If `b` is `None`, those of `a` no longer belong to any.
+    /// Swaps the collections of two databases. If `b` is `None`, those of `a` no longer belong to
+    /// any.
     pub(crate) fn swap_dbs(&mut self, a: Db, b: Option<Db>) {
         let b = b.map_or(NO_DB, |b| b.0);
         for db in &mut self.dbs {
@@ -200,7 +211,12 @@ impl Larges {
 
     /// The collections' memory outside the heap.
     pub(crate) fn directory_bytes(&self) -> usize {
-        self.slots.iter().flatten().chain(&self.pending_free).map(Large::directory_bytes).sum()
+        self.slots
+            .iter()
+            .flatten()
+            .chain(&self.pending_free)
+            .map(Large::directory_bytes)
+            .sum()
     }
 
     /// Asserts the internal invariants.
@@ -208,20 +224,41 @@ impl Larges {
     /// # Panics
     /// If an invariant is violated.
     pub(crate) fn check(&self, heap: &Heap) {
-        self.slots.iter().flatten().for_each(|large| with_large!(large, large => LargeValue::check(large, heap)));
-        assert_eq!(self.slots.iter().filter(|slot| slot.is_none()).count(), self.free.len(), "number of free IDs");
+        self.slots
+            .iter()
+            .flatten()
+            .for_each(|large| with_large!(large, large => LargeValue::check(large, heap)));
+        assert_eq!(
+            self.slots.iter().filter(|slot| slot.is_none()).count(),
+            self.free.len(),
+            "number of free IDs"
+        );
     }
 
-    /// Approximate memory of deleted collections that are not yet freed, counting only their elements.
+    /// Approximate memory of deleted collections that are not yet freed, counting only their
+    /// elements.
     #[inline]
     pub(crate) fn removed_bytes(&self) -> usize {
-        if self.has_pending_free() || !self.held.is_empty() { self.sum_removed_bytes() } else { 0 }
+        if self.has_pending_free() || !self.held.is_empty() {
+            self.sum_removed_bytes()
+        } else {
+            0
+        }
     }
 
     fn sum_removed_bytes(&self) -> usize {
-        let ghost_bytes =
-            |id: &LargeId| if let Some(Large::SortedSet(ranked)) = &self.slots[id.0 as usize] { ranked.ghost_bytes() } else { 0 };
-        let deleted = self.pending_free.iter().chain(self.held.iter().map(|id| self.get(*id))).map(Large::element_bytes);
+        let ghost_bytes = |id: &LargeId| {
+            if let Some(Large::SortedSet(ranked)) = &self.slots[id.0 as usize] {
+                ranked.ghost_bytes()
+            } else {
+                0
+            }
+        };
+        let deleted = self
+            .pending_free
+            .iter()
+            .chain(self.held.iter().map(|id| self.get(*id)))
+            .map(Large::element_bytes);
         deleted.chain(self.trimmed.iter().map(ghost_bytes)).sum()
     }
 
@@ -243,12 +280,16 @@ impl Larges {
 
     #[inline]
     pub(crate) fn get(&self, id: LargeId) -> &Large {
-        self.slots[id.0 as usize].as_ref().expect("the ID refers to a live collection")
+        self.slots[id.0 as usize]
+            .as_ref()
+            .expect("the ID refers to a live collection")
     }
 
     #[inline]
     fn get_mut(&mut self, id: LargeId) -> &mut Large {
-        self.slots[id.0 as usize].as_mut().expect("the ID refers to a live collection")
+        self.slots[id.0 as usize]
+            .as_mut()
+            .expect("the ID refers to a live collection")
     }
 }
 
@@ -295,17 +336,33 @@ impl View<'_> {
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(&[u8])) {
         match self {
             View::Packed(pack) => pack.iter().for_each(visit),
-            View::Large(Large::Set(members), heap) => members.visit(heap, &mut |member, _| visit(member)),
+            View::Large(Large::Set(members), heap) => {
+                members.visit(heap, &mut |member, _| visit(member))
+            }
             View::Large(Large::List(list), _) => list.walk(0, End::Tail).for_each(visit),
-            View::Large(..) | View::Timed(_) => unreachable!("only lists and sets have plain elements"),
+            View::Large(..) | View::Timed(_) => {
+                unreachable!("only lists and sets have plain elements")
+            }
         }
     }
 
     /// Visits the fields of a hash.
     pub(crate) fn visit_fields(&self, visit: &mut dyn FnMut(Field<'_>)) {
         match self {
-            View::Packed(pack) => pack.pairs().for_each(|(name, value)| visit(Field { name, value, deadline: None })),
-            View::Large(Large::Hash(members), heap) => members.visit(heap, &mut |name, value| visit(Field { name, value, deadline: None })),
+            View::Packed(pack) => pack.pairs().for_each(|(name, value)| {
+                visit(Field {
+                    name,
+                    value,
+                    deadline: None,
+                })
+            }),
+            View::Large(Large::Hash(members), heap) => members.visit(heap, &mut |name, value| {
+                visit(Field {
+                    name,
+                    value,
+                    deadline: None,
+                })
+            }),
             View::Large(..) => unreachable!("only a hash has fields"),
             View::Timed(timed) => timed.visit(visit),
         }
@@ -314,8 +371,12 @@ impl View<'_> {
     /// Visits the members of a sorted set and their scores, in order.
     pub(crate) fn visit_scored(&self, visit: &mut dyn FnMut(&[u8], f64)) {
         match self {
-            View::Packed(pack) => pack.scored().for_each(|(member, score)| visit(member, score)),
-            View::Large(Large::SortedSet(ranked), heap) => ranked.visit(heap, 0..ranked.len(), Direction::Up, visit),
+            View::Packed(pack) => pack
+                .scored()
+                .for_each(|(member, score)| visit(member, score)),
+            View::Large(Large::SortedSet(ranked), heap) => {
+                ranked.visit(heap, 0..ranked.len(), Direction::Up, visit)
+            }
             View::Large(..) | View::Timed(_) => unreachable!("only a sorted set has scores"),
         }
     }
@@ -323,13 +384,15 @@ impl View<'_> {
 
 /// A collection opened for editing.
 pub(crate) enum Open {
-    /// A copy of the packed bytes, or `None` if the key does not exist. [`Shard::close`] stores them.
+    /// A copy of the packed bytes, or `None` if the key does not exist. [`Shard::close`] stores
+    /// them.
     Packed(Option<Vec<u8>>),
     /// Changed in place, see [`Shard::large_mut`].
     Large(OpenLarge),
 }
 
-/// A large collection opened for editing, and its record. The record does not move during the edit, so a command looks it up only once.
+/// A large collection opened for editing, and its record. The record does not move during the edit,
+/// so a command looks it up only once.
 #[derive(Clone, Copy)]
 pub(crate) struct OpenLarge {
     pub(crate) id: LargeId,
@@ -342,12 +405,21 @@ impl Shard {
         self.pack_limits = limits;
     }
 
-    /// Reads a collection for a client: counts a hit or a miss and marks it as used. `None` if the key does not exist.
+    /// Reads a collection for a client: counts a hit or a miss and marks it as used. `None` if the
+    /// key does not exist.
     ///
     /// # Errors
     /// If the key holds another type.
-    pub(crate) fn view(&mut self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Result<Option<View<'_>>, WrongKind> {
-        let Some(handle) = self.read_handle(db, key, now) else { return Ok(None) };
+    pub(crate) fn view(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        kind: Kind,
+        now: u64,
+    ) -> Result<Option<View<'_>>, WrongKind> {
+        let Some(handle) = self.read_handle(db, key, now) else {
+            return Ok(None);
+        };
         let record = self.record(handle);
         if record.kind() != kind {
             return Err(WrongKind);
@@ -356,8 +428,16 @@ impl Shard {
     }
 
     /// Like [`Shard::view`], without side effects.
-    pub(crate) fn peek_view(&self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Result<Option<View<'_>>, WrongKind> {
-        let Some(record) = self.live_record(db, key, now) else { return Ok(None) };
+    pub(crate) fn peek_view(
+        &self,
+        db: Db,
+        key: &Key<'_>,
+        kind: Kind,
+        now: u64,
+    ) -> Result<Option<View<'_>>, WrongKind> {
+        let Some(record) = self.live_record(db, key, now) else {
+            return Ok(None);
+        };
         if record.kind() != kind {
             return Err(WrongKind);
         }
@@ -379,7 +459,8 @@ impl Shard {
     /// The hash with field TTLs that a record of this shard holds or refers to.
     fn timed_of<'s>(&'s self, record: Record<'s>, now: u64) -> Timed<'s> {
         if !record.tag().is_large() {
-            let (_, packed) = FieldEnds::take(record.value()).expect("the value starts with expiry bounds");
+            let (_, packed) =
+                FieldEnds::take(record.value()).expect("the value starts with expiry bounds");
             return Timed::packed(Pack::trusted(packed), now);
         }
         match self.larges.get(LargeId::of(record)) {
@@ -388,20 +469,35 @@ impl Shard {
         }
     }
 
-    /// Opens a collection for editing. The key need not exist. Until [`Shard::close`], only the returned collection may change.
+    /// Opens a collection for editing. The key need not exist. Until [`Shard::close`], only the
+    /// returned collection may change.
     ///
     /// # Errors
     /// If the key holds another type.
     #[inline]
-    pub(crate) fn open(&mut self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Result<Open, WrongKind> {
+    pub(crate) fn open(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        kind: Kind,
+        now: u64,
+    ) -> Result<Open, WrongKind> {
         let found = self.locate_live(db, key, now).map(|(_, handle)| handle);
         self.open_at(found, db, key, kind)
     }
 
     /// Like [`Shard::open`], given the key's live record, if any.
     #[inline]
-    pub(crate) fn open_at(&mut self, found: Option<Handle>, db: Db, key: &Key<'_>, kind: Kind) -> Result<Open, WrongKind> {
-        let Some(handle) = found else { return Ok(Open::Packed(None)) };
+    pub(crate) fn open_at(
+        &mut self,
+        found: Option<Handle>,
+        db: Db,
+        key: &Key<'_>,
+        kind: Kind,
+    ) -> Result<Open, WrongKind> {
+        let Some(handle) = found else {
+            return Ok(Open::Packed(None));
+        };
         let record = self.record(handle);
         if record.kind() != kind {
             return Err(WrongKind);
@@ -426,9 +522,10 @@ impl Shard {
         (self.larges.get_mut(id), &mut self.heap)
     }
 
-    /// Modifies a large collection with this tag in place; `found` is the key's live record. This fast path exists because the generic open
-    /// and close cost more than changing one element. `change` returns its result and whether it modified anything. Returns `None` without
-    /// changes if the value is packed or has another tag.
+    /// Modifies a large collection with this tag in place; `found` is the key's live record. This
+    /// fast path exists because the generic open and close cost more than changing one element.
+    /// `change` returns its result and whether it modified anything. Returns `None` without changes
+    /// if the value is packed or has another tag.
     #[inline]
     pub(crate) fn change_large<R>(
         &mut self,
@@ -444,7 +541,10 @@ impl Shard {
         if record.tag() != tag {
             return None;
         }
-        let open = OpenLarge { id: LargeId::of(record), record: handle };
+        let open = OpenLarge {
+            id: LargeId::of(record),
+            record: handle,
+        };
         self.before_change(db, key);
         let (large, heap) = self.large_mut(open.id);
         let (result, has_changed) = change(large, heap);
@@ -454,7 +554,8 @@ impl Shard {
         Some(result)
     }
 
-    /// Stores a modified packed collection, deleting the key if it is empty. Keeps the key's TTL. The old value must not be large.
+    /// Stores a modified packed collection, deleting the key if it is empty. Keeps the key's TTL.
+    /// The old value must not be large.
     pub(crate) fn close(&mut self, db: Db, key: &Key<'_>, kind: Kind, packed: &[u8], now: u64) {
         if Pack::trusted(packed).len() == 0 {
             self.delete(db, key, now);
@@ -464,15 +565,27 @@ impl Shard {
     }
 
     /// Stores a packed collection that has become large. Keeps the key's TTL.
-    pub(crate) fn close_as_large(&mut self, db: Db, key: &Key<'_>, kind: Kind, large: Large, now: u64) {
+    pub(crate) fn close_as_large(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        kind: Kind,
+        large: Large,
+        now: u64,
+    ) {
         let id = self.larges.insert(large);
         self.put_tagged(db, key, Tag::large(kind), &id.bytes(), Expiry::Keep, now);
     }
 
-    /// Finishes the edit of a modified large collection: counts an access, and deletes the key if it is empty.
+    /// Finishes the edit of a modified large collection: counts an access, and deletes the key if
+    /// it is empty.
     #[inline]
     pub(crate) fn close_large(&mut self, db: Db, key: &Key<'_>, open: OpenLarge, now: u64) {
-        debug_assert_eq!(self.locate_live(db, key, now).map(|(_, handle)| handle), Some(open.record), "the record moved during the edit");
+        debug_assert_eq!(
+            self.locate_live(db, key, now).map(|(_, handle)| handle),
+            Some(open.record),
+            "the record moved during the edit"
+        );
         if self.larges.get(open.id).len() == 0 {
             self.delete(db, key, now);
         } else {
@@ -480,32 +593,48 @@ impl Shard {
         }
     }
 
-    /// Whether a key can be exported in one piece, by [`Shard::export`] or as a `DUMP` payload. True for missing keys and for all but the
-    /// very largest collections.
+    /// Whether a key can be exported in one piece, by [`Shard::export`] or as a `DUMP` payload.
+    /// True for missing keys and for all but the very largest collections.
     pub fn is_portable(&self, db: Db, key: &Key<'_>, now: u64) -> bool {
         self.value_bytes(db, key, now) <= PORTABLE_BYTES_MAX
     }
 
     /// The approximate size of a key's value, or zero if the key does not exist. O(1).
     pub fn value_bytes(&self, db: Db, key: &Key<'_>, now: u64) -> usize {
-        let Some(record) = self.live_raw_record(db, key, now) else { return 0 };
-        if record.tag().is_large() { self.larges.get(LargeId::of(record)).element_bytes() } else { self.value_len(record) }
+        let Some(record) = self.live_raw_record(db, key, now) else {
+            return 0;
+        };
+        if record.tag().is_large() {
+            self.larges.get(LargeId::of(record)).element_bytes()
+        } else {
+            self.value_len(record)
+        }
     }
 
-    /// The value that a large value's record would have if it were packed, or `None` if it already is.
+    /// The value that a large value's record would have if it were packed, or `None` if it already
+    /// is.
     pub(crate) fn flattened(&self, record: Record<'_>) -> Option<Vec<u8>> {
-        let value = Stored { shard: self, record, now: 0 };
-        record.tag().is_large().then(|| value.value_type().with_prefix(value.packed()).into_owned())
+        let value = Stored {
+            shard: self,
+            record,
+            now: 0,
+        };
+        record
+            .tag()
+            .is_large()
+            .then(|| value.value_type().with_prefix(value.packed()).into_owned())
     }
 
     /// Like [`Shard::unpack`], but only if the value exceeds the pack limits.
     pub(crate) fn unpack_if_large(&mut self, tag: Tag, value: &[u8]) -> Option<Vec<u8>> {
         let value_type = Type::identify(tag, value).expect("the caller validated the value");
-        let fits = with_type!(value_type, T => T::fits(value_type.split(value).1, &self.pack_limits));
+        let fits =
+            with_type!(value_type, T => T::fits(value_type.split(value).1, &self.pack_limits));
         (!fits).then(|| self.unpack(value_type, value))
     }
 
-    /// Builds the large form of a record's validated value. Returns the value of a record that refers to it.
+    /// Builds the large form of a record's validated value. Returns the value of a record that
+    /// refers to it.
     fn unpack(&mut self, value_type: Type, value: &[u8]) -> Vec<u8> {
         let (prefix, packed) = value_type.split(value);
         let large = value_type.unpack(packed, self);
@@ -520,12 +649,27 @@ impl Shard {
         self.set_access(db, key, part.access());
     }
 
-    /// Appends a further part. Returns `false` if the key is missing, has another type or already has one of the elements; its contents are
-    /// then unusable.
-    pub(crate) fn import_more(&mut self, db: Db, key: &Key<'_>, part: Record<'_>, now: u64) -> bool {
+    /// Appends a further part. Returns `false` if the key is missing, has another type or already
+    /// has one of the elements; its contents are then unusable.
+    pub(crate) fn import_more(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        part: Record<'_>,
+        now: u64,
+    ) -> bool {
         self.indexing.note_key(db, key.bytes);
-        let Some(record) = self.live_record(db, key, 0).filter(|record| record.tag() == part.tag().with_large(true)) else { return false };
-        let (id, (_, packed), limits) = (LargeId::of(record), Type::of(part).split(part.value()), self.pack_limits);
+        let Some(record) = self
+            .live_record(db, key, 0)
+            .filter(|record| record.tag() == part.tag().with_large(true))
+        else {
+            return false;
+        };
+        let (id, (_, packed), limits) = (
+            LargeId::of(record),
+            Type::of(part).split(part.value()),
+            self.pack_limits,
+        );
         let (large, heap) = self.large_mut(id);
         let is_next = with_large!(large, large: T => T::append_part(large, packed, heap, &limits));
         if part.tag().is_timed() {
@@ -537,7 +681,8 @@ impl Shard {
 
     /// Schedules an unreachable part of a stream to be freed.
     pub(crate) fn doom_stream_part(&mut self, part: Stream) {
-        self.larges.adopt_and_free_later(&mut self.heap, Some(Large::Stream(Box::new(part))));
+        self.larges
+            .adopt_and_free_later(&mut self.heap, Some(Large::Stream(Box::new(part))));
     }
 
     /// Schedules an unreachable part of a large collection to be freed.
@@ -550,13 +695,20 @@ impl Shard {
         let mut done = 0;
         while let Some(id) = self.larges.trimmed.last().filter(|_| done < budget) {
             match &mut self.larges.slots[id.0 as usize] {
-                Some(Large::SortedSet(ranked)) if ranked.needs_purge() => done += ranked.purge(&mut self.heap, budget - done),
+                Some(Large::SortedSet(ranked)) if ranked.needs_purge() => {
+                    done += ranked.purge(&mut self.heap, budget - done)
+                }
                 _ => _ = self.larges.trimmed.pop(),
             }
         }
         while done < budget {
-            let Some(large) = self.larges.pending_free.last_mut() else { break };
-            match with_large!(large, large => LargeValue::free_some(large, &mut self.heap, budget - done)) {
+            let Some(large) = self.larges.pending_free.last_mut() else {
+                break;
+            };
+            match with_large!(
+                large,
+                large => LargeValue::free_some(large, &mut self.heap, budget - done)
+            ) {
                 0 => {
                     // An empty table may still hold memory.
                     let left = large.directory_bytes();

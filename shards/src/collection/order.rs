@@ -1,10 +1,12 @@
 //! The score index of a large sorted set: an order-statistic B+tree of records.
 //!
-//! Inner nodes store each child's entry count and first entry, so finding an entry's rank, the entry at a rank or the rank of a bound takes
-//! one descent. An entry is a score and a record handle. The caller, which can read records, breaks ties between equal scores.
+//! Inner nodes store each child's entry count and first entry, so finding an entry's rank, the
+//! entry at a rank or the rank of a bound takes one descent. An entry is a score and a record
+//! handle. The caller, which can read records, breaks ties between equal scores.
 //!
-//! Each node is a separate allocation, so growth never pauses. Nodes need not be half full: two neighbours merge when they fit well into
-//! one, and appending to a full node starts an empty one, which keeps an append-only set dense.
+//! Each node is a separate allocation, so growth never pauses. Nodes need not be half full: two
+//! neighbours merge when they fit well into one, and appending to a full node starts an empty one,
+//! which keeps an append-only set dense.
 
 use crate::storage::heap::{Handle, Heap, Relocation};
 use std::ops::Range;
@@ -12,7 +14,8 @@ use std::ops::Range;
 /// Maximum entries in a leaf, and maximum children of an inner node.
 const WIDTH_MAX: usize = 64;
 
-/// Neighbours with at most this combined width merge. Well below the maximum, so that a set whose size oscillates does not split again.
+/// Neighbours with at most this combined width merge. Well below the maximum, so that a set whose
+/// size oscillates does not split again.
 const JOINED_MAX: usize = WIDTH_MAX * 3 / 4;
 
 const LEAF_BYTES: usize = size_of::<Entries>();
@@ -78,7 +81,11 @@ impl Order {
     }
 
     /// Modifies the index and reports its change in size to `heap`.
-    pub(crate) fn change<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Order, &Heap) -> T) -> T {
+    pub(crate) fn change<T>(
+        &mut self,
+        heap: &mut Heap,
+        change: impl FnOnce(&mut Order, &Heap) -> T,
+    ) -> T {
         let before = self.bytes;
         let result = change(self, heap);
         heap.note_directory(before, self.bytes);
@@ -121,14 +128,17 @@ impl Order {
         self.insert_by(&mut ToGap(place), entry);
     }
 
-    /// Inserts an entry by score in one descent. Among equal scores, it follows those for which `before` holds.
+    /// Inserts an entry by score in one descent. Among equal scores, it follows those for which
+    /// `before` holds.
     pub(crate) fn insert_scored(&mut self, entry: Entry, before: impl FnMut(Handle) -> bool) {
         self.insert_by(&mut ToScoredGap(entry.score, before), entry);
     }
 
     fn insert_by(&mut self, descent: &mut impl Descent, entry: Entry) {
         let bytes = &mut self.bytes;
-        let root = self.root.get_or_insert_with(|| Node::leaf(Entries::new(), bytes));
+        let root = self
+            .root
+            .get_or_insert_with(|| Node::leaf(Entries::new(), bytes));
         if let Some(right) = root.insert(descent, entry, bytes) {
             let left = self.root.take().expect("the root exists");
             let mut inner = Inner::new();
@@ -143,8 +153,8 @@ impl Order {
         self.remove_by(&mut ToPlace(place))
     }
 
-    /// Removes the last entry with this score for which `up_to` holds, in one descent. There must be one, and `up_to` must also hold for
-    /// all earlier entries with this score.
+    /// Removes the last entry with this score for which `up_to` holds, in one descent. There must
+    /// be one, and `up_to` must also hold for all earlier entries with this score.
     pub(crate) fn remove_scored(&mut self, score: f64, up_to: impl FnMut(Handle) -> bool) -> Entry {
         self.remove_by(&mut ToScored(score, up_to))
     }
@@ -158,7 +168,11 @@ impl Order {
 
     /// Removes a range of ranks in O(log n). [`Order::take_cut`] then yields its entries.
     pub(super) fn cut(&mut self, places: Range<usize>) {
-        self.root.as_mut().expect("the ranks are in range").cut(places, &mut self.cut, &mut self.bytes);
+        self.root.as_mut().expect("the ranks are in range").cut(
+            places,
+            &mut self.cut,
+            &mut self.bytes,
+        );
         self.shrink_root();
     }
 
@@ -173,7 +187,13 @@ impl Order {
         while let Some(node) = self.cut.pop() {
             self.bytes -= node.own_bytes();
             match node {
-                Node::Leaf(entries) => return entries.handles[..entries.len].iter().flatten().copied().collect(),
+                Node::Leaf(entries) => {
+                    return entries.handles[..entries.len]
+                        .iter()
+                        .flatten()
+                        .copied()
+                        .collect();
+                }
                 Node::Inner(inner) => self.cut.extend(inner.children),
             }
         }
@@ -195,10 +215,14 @@ impl Order {
 
     /// Replaces the entry that [`Order::remove_scored`] would remove.
     pub(super) fn replace_scored(&mut self, entry: Entry, up_to: impl FnMut(Handle) -> bool) {
-        self.root.as_mut().expect("the entry exists").replace(&mut ToScored(entry.score, up_to), entry);
+        self.root
+            .as_mut()
+            .expect("the entry exists")
+            .replace(&mut ToScored(entry.score, up_to), entry);
     }
 
-    /// Reallocates one leaf and the inner nodes that start with it. Its cursors follow the 32-bit cursors of the member table.
+    /// Reallocates one leaf and the inner nodes that start with it. Its cursors follow the 32-bit
+    /// cursors of the member table.
     pub(super) fn defrag(&mut self, pass: &mut Relocation, cursor: u64) -> Option<u64> {
         const FIRST_CURSOR: u64 = 1 << 32;
         let cursor = cursor.max(FIRST_CURSOR);
@@ -214,7 +238,11 @@ impl Order {
                 }
                 Node::Inner(inner) => {
                     if place == 0 && pass.reallocates(INNER_BYTES) {
-                        let mut copy = Box::new(Inner { firsts: inner.firsts.clone(), counts: inner.counts, ..Inner::new() });
+                        let mut copy = Box::new(Inner {
+                            firsts: inner.firsts.clone(),
+                            counts: inner.counts,
+                            ..Inner::new()
+                        });
                         copy.children.append(&mut inner.children);
                         *inner = copy;
                     }
@@ -227,7 +255,12 @@ impl Order {
     }
 
     /// Visits the entries in a range of ranks, all of which must exist.
-    pub(crate) fn visit(&self, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(Entry)) {
+    pub(crate) fn visit(
+        &self,
+        places: Range<usize>,
+        direction: Direction,
+        visit: &mut dyn FnMut(Entry),
+    ) {
         if let Some(root) = &self.root
             && !places.is_empty()
         {
@@ -235,16 +268,20 @@ impl Order {
         }
     }
 
-    /// Frees the last leaf, or returns `false` if there is none. Afterwards the tree supports only further calls of this method.
+    /// Frees the last leaf, or returns `false` if there is none. Afterwards the tree supports only
+    /// further calls of this method.
     pub(crate) fn free_leaf(&mut self) -> bool {
-        let Some(root) = &mut self.root else { return false };
+        let Some(root) = &mut self.root else {
+            return false;
+        };
         if root.free_leaf(&mut self.bytes) {
             self.root = None;
         }
         true
     }
 
-    /// Asserts that the cached counts and first entries are correct, and that entries are `in_order`.
+    /// Asserts that the cached counts and first entries are correct, and that entries are
+    /// `in_order`.
     ///
     /// # Panics
     /// If they are not.
@@ -253,11 +290,16 @@ impl Order {
         if let Some(root) = &self.root {
             assert!(root.width() > 0, "an empty root");
             root.check(&mut bytes, &mut |entry| {
-                assert!(last.is_none_or(|last| in_order(last, entry)), "entries out of order");
+                assert!(
+                    last.is_none_or(|last| in_order(last, entry)),
+                    "entries out of order"
+                );
                 last = Some(entry);
             });
         }
-        self.cut.iter().for_each(|node| node.check(&mut bytes, &mut |_| {}));
+        self.cut
+            .iter()
+            .for_each(|node| node.check(&mut bytes, &mut |_| {}));
         assert_eq!(bytes, self.bytes);
     }
 }
@@ -305,7 +347,10 @@ struct ToScoredGap<F>(f64, F);
 
 impl<F: FnMut(Handle) -> bool> Descent for ToScoredGap<F> {
     fn child(&mut self, inner: &Inner) -> usize {
-        inner.firsts.count_before(self.0, &mut self.1).saturating_sub(1)
+        inner
+            .firsts
+            .count_before(self.0, &mut self.1)
+            .saturating_sub(1)
     }
 
     fn place(&mut self, leaf: &Entries) -> usize {
@@ -318,11 +363,17 @@ struct ToScored<F>(f64, F);
 
 impl<F: FnMut(Handle) -> bool> Descent for ToScored<F> {
     fn child(&mut self, inner: &Inner) -> usize {
-        inner.firsts.count_before(self.0, &mut self.1).checked_sub(1).expect("the entry exists")
+        inner
+            .firsts
+            .count_before(self.0, &mut self.1)
+            .checked_sub(1)
+            .expect("the entry exists")
     }
 
     fn place(&mut self, leaf: &Entries) -> usize {
-        leaf.count_before(self.0, &mut self.1).checked_sub(1).expect("the entry exists")
+        leaf.count_before(self.0, &mut self.1)
+            .checked_sub(1)
+            .expect("the entry exists")
     }
 }
 
@@ -368,7 +419,12 @@ impl Node {
     }
 
     /// Returns the new right sibling if the node split.
-    fn insert(&mut self, descent: &mut impl Descent, entry: Entry, bytes: &mut usize) -> Option<Node> {
+    fn insert(
+        &mut self,
+        descent: &mut impl Descent,
+        entry: Entry,
+        bytes: &mut usize,
+    ) -> Option<Node> {
         match self {
             Node::Leaf(entries) => {
                 let place = descent.place(entries);
@@ -388,15 +444,17 @@ impl Node {
                 let at = descent.child(inner);
                 let Some(new) = inner.children[at].insert(descent, entry, bytes) else {
                     inner.counts[at] += 1;
-                    // Only the first child's first entry can change: an entry that precedes another child goes to the end of the previous
-                    // one.
+                    // Only the first child's first entry can change: an entry that precedes another
+                    // child goes to the end of the previous one.
                     if at == 0 {
                         inner.firsts.set(0, inner.children[0].first());
                     }
                     return None;
                 };
                 inner.refresh_child(at);
-                inner.insert_child(at + 1, new).map(|right| Node::inner(right, bytes))
+                inner
+                    .insert_child(at + 1, new)
+                    .map(|right| Node::inner(right, bytes))
             }
         }
     }
@@ -465,8 +523,12 @@ impl Node {
 
     fn visit(&self, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(Entry)) {
         match (self, direction) {
-            (Node::Leaf(entries), Direction::Up) => places.for_each(|place| visit(entries.get(place))),
-            (Node::Leaf(entries), Direction::Down) => places.rev().for_each(|place| visit(entries.get(place))),
+            (Node::Leaf(entries), Direction::Up) => {
+                places.for_each(|place| visit(entries.get(place)))
+            }
+            (Node::Leaf(entries), Direction::Down) => {
+                places.rev().for_each(|place| visit(entries.get(place)))
+            }
             (Node::Inner(inner), Direction::Up) => {
                 let mut start = 0;
                 for (child, count) in inner.children.iter().zip(inner.counts) {
@@ -489,7 +551,11 @@ impl Node {
         let is_emptied = match self {
             Node::Leaf(_) => true,
             Node::Inner(inner) => {
-                if inner.children.last_mut().is_none_or(|last| last.free_leaf(bytes)) {
+                if inner
+                    .children
+                    .last_mut()
+                    .is_none_or(|last| last.free_leaf(bytes))
+                {
                     inner.children.pop();
                 }
                 inner.children.is_empty()
@@ -507,10 +573,17 @@ impl Node {
             Node::Leaf(entries) => (0..entries.len).for_each(|at| visit(entries.get(at))),
             Node::Inner(inner) => {
                 assert_eq!(inner.firsts.len, inner.children.len());
-                assert_eq!(inner.children.capacity(), WIDTH_MAX, "capacity differs from the accounted size");
+                assert_eq!(
+                    inner.children.capacity(),
+                    WIDTH_MAX,
+                    "capacity differs from the accounted size"
+                );
                 for (at, child) in inner.children.iter().enumerate() {
                     assert!(child.width() > 0, "an empty node");
-                    assert_eq!((inner.counts[at] as usize, inner.firsts.get(at)), (child.len(), child.first()));
+                    assert_eq!(
+                        (inner.counts[at] as usize, inner.firsts.get(at)),
+                        (child.len(), child.first())
+                    );
                     child.check(bytes, visit);
                 }
             }
@@ -519,7 +592,14 @@ impl Node {
 }
 
 /// Visits the part of `places` that lies in a child whose first rank is `start`.
-fn visit_part(child: &Node, start: usize, count: usize, places: &Range<usize>, direction: Direction, visit: &mut dyn FnMut(Entry)) {
+fn visit_part(
+    child: &Node,
+    start: usize,
+    count: usize,
+    places: &Range<usize>,
+    direction: Direction,
+    visit: &mut dyn FnMut(Entry),
+) {
     let part = places.start.max(start)..places.end.min(start + count);
     if !part.is_empty() {
         child.visit(part.start - start..part.end - start, direction, visit);
@@ -528,7 +608,11 @@ fn visit_part(child: &Node, start: usize, count: usize, places: &Range<usize>, d
 
 /// Where to split a full node for an insertion at `place`. Appending leaves the old node full.
 fn split_at(place: usize) -> usize {
-    if place == WIDTH_MAX { WIDTH_MAX } else { WIDTH_MAX / 2 }
+    if place == WIDTH_MAX {
+        WIDTH_MAX
+    } else {
+        WIDTH_MAX / 2
+    }
 }
 
 fn sum(counts: &[u32]) -> usize {
@@ -537,7 +621,11 @@ fn sum(counts: &[u32]) -> usize {
 
 impl Clone for Inner {
     fn clone(&self) -> Inner {
-        let mut copy = Inner { firsts: self.firsts.clone(), counts: self.counts, ..Inner::new() };
+        let mut copy = Inner {
+            firsts: self.firsts.clone(),
+            counts: self.counts,
+            ..Inner::new()
+        };
         copy.children.extend_from_slice(&self.children);
         copy
     }
@@ -545,7 +633,11 @@ impl Clone for Inner {
 
 impl Inner {
     fn new() -> Inner {
-        Inner { firsts: Entries::new(), counts: [0; WIDTH_MAX], children: Vec::with_capacity(WIDTH_MAX) }
+        Inner {
+            firsts: Entries::new(),
+            counts: [0; WIDTH_MAX],
+            children: Vec::with_capacity(WIDTH_MAX),
+        }
     }
 
     fn len(&self) -> usize {
@@ -562,7 +654,8 @@ impl Inner {
         (at, place)
     }
 
-    /// The child that receives a new entry at a rank. At a boundary, this is the end of the left child.
+    /// The child that receives a new entry at a rank. At a boundary, this is the end of the left
+    /// child.
     fn child_for(&self, mut place: usize) -> (usize, usize) {
         let mut at = 0;
         while place > self.counts[at] as usize && at + 1 < self.children.len() {
@@ -616,7 +709,9 @@ impl Inner {
 
     /// Merges two neighbours if they fit into one node. Returns whether they did.
     fn join(&mut self, at: usize, bytes: &mut usize) -> bool {
-        let Some(right) = self.children.get(at + 1) else { return false };
+        let Some(right) = self.children.get(at + 1) else {
+            return false;
+        };
         if self.children[at].width() + right.width() > JOINED_MAX {
             return false;
         }
@@ -639,13 +734,20 @@ impl Inner {
 
 impl Entries {
     fn new() -> Entries {
-        Entries { len: 0, scores: [0.0; WIDTH_MAX], handles: [None; WIDTH_MAX] }
+        Entries {
+            len: 0,
+            scores: [0.0; WIDTH_MAX],
+            handles: [None; WIDTH_MAX],
+        }
     }
 
     #[inline]
     fn get(&self, at: usize) -> Entry {
         debug_assert!(at < self.len);
-        Entry { score: self.scores[at], handle: self.handles[at].expect("the slot is occupied") }
+        Entry {
+            score: self.scores[at],
+            handle: self.handles[at].expect("the slot is occupied"),
+        }
     }
 
     fn set(&mut self, at: usize, entry: Entry) {
@@ -702,7 +804,11 @@ impl Entries {
         let (mut low, mut high) = (0, self.len);
         while low < high {
             let middle = low.midpoint(high);
-            if before(self.get(middle)) { low = middle + 1 } else { high = middle }
+            if before(self.get(middle)) {
+                low = middle + 1
+            } else {
+                high = middle
+            }
         }
         low
     }
@@ -714,7 +820,10 @@ mod tests {
     use proptest::prelude::*;
 
     fn entry(number: u32) -> Entry {
-        Entry { score: f64::from(number / 4), handle: Handle::from_bits(number + 1).unwrap() }
+        Entry {
+            score: f64::from(number / 4),
+            handle: Handle::from_bits(number + 1).unwrap(),
+        }
     }
 
     fn is_before(left: Entry, right: Entry) -> bool {
@@ -727,9 +836,19 @@ mod tests {
         assert_eq!(order.len(), model.len());
         let (mut up, mut down) = (Vec::new(), Vec::new());
         order.visit(0..model.len(), Direction::Up, &mut |entry| up.push(entry));
-        order.visit(0..model.len(), Direction::Down, &mut |entry| down.push(entry));
-        assert!(up.iter().copied().eq(model.iter().map(|number| entry(*number))));
-        assert!(down.iter().copied().eq(model.iter().rev().map(|number| entry(*number))));
+        order.visit(0..model.len(), Direction::Down, &mut |entry| {
+            down.push(entry)
+        });
+        assert!(
+            up.iter()
+                .copied()
+                .eq(model.iter().map(|number| entry(*number)))
+        );
+        assert!(
+            down.iter()
+                .copied()
+                .eq(model.iter().rev().map(|number| entry(*number)))
+        );
     }
 
     fn put(order: &mut Order, model: &mut Vec<u32>, number: u32) {
@@ -740,7 +859,8 @@ mod tests {
                 let handle = entry(number).handle;
                 let removed = match number % 2 {
                     0 => order.remove(place),
-                    _ => order.remove_scored(entry(number).score, |other| other.bits() <= handle.bits()),
+                    _ => order
+                        .remove_scored(entry(number).score, |other| other.bits() <= handle.bits()),
                 };
                 assert_eq!(removed, entry(number));
                 model.remove(at);
@@ -749,7 +869,15 @@ mod tests {
                 assert_eq!(place, at);
                 match number % 2 {
                     0 => order.insert(place, entry(number)),
-                    _ => order.insert_scored(entry(number), |other| is_before(Entry { handle: other, ..entry(number) }, entry(number))),
+                    _ => order.insert_scored(entry(number), |other| {
+                        is_before(
+                            Entry {
+                                handle: other,
+                                ..entry(number)
+                            },
+                            entry(number),
+                        )
+                    }),
                 }
                 model.insert(at, number);
             }
@@ -760,7 +888,8 @@ mod tests {
     fn grows_and_shrinks_in_any_order() {
         const LEN: u32 = 10_000;
         let scattered = |number: u32| (u64::from(number) * 7919 % u64::from(LEN)) as u32;
-        let orders: [&dyn Fn(u32) -> u32; 3] = [&|number| number, &|number| LEN - 1 - number, &scattered];
+        let orders: [&dyn Fn(u32) -> u32; 3] =
+            [&|number| number, &|number| LEN - 1 - number, &scattered];
         for insert_order in orders {
             for remove_order in orders {
                 let (mut order, mut model) = (Order::default(), Vec::new());
@@ -768,10 +897,16 @@ mod tests {
                 check_same(&order, &model);
                 let grown = order.bytes();
                 assert!(grown < LEN as usize * 30, "{grown} bytes");
-                (0..LEN * 9 / 10).for_each(|number| put(&mut order, &mut model, remove_order(number)));
+                (0..LEN * 9 / 10)
+                    .for_each(|number| put(&mut order, &mut model, remove_order(number)));
                 check_same(&order, &model);
-                assert!(order.bytes() * 3 < grown, "{} of {grown} bytes are left", order.bytes());
-                (LEN * 9 / 10..LEN).for_each(|number| put(&mut order, &mut model, remove_order(number)));
+                assert!(
+                    order.bytes() * 3 < grown,
+                    "{} of {grown} bytes are left",
+                    order.bytes()
+                );
+                (LEN * 9 / 10..LEN)
+                    .for_each(|number| put(&mut order, &mut model, remove_order(number)));
                 assert_eq!((order.len(), order.bytes()), (0, 0));
             }
         }
@@ -815,8 +950,14 @@ mod tests {
                 let part = from.min(to)..from.max(to);
                 let (mut up, mut down) = (Vec::new(), Vec::new());
                 order.visit(part.clone(), Direction::Up, &mut |entry| up.push(entry));
-                order.visit(part.clone(), Direction::Down, &mut |entry| down.insert(0, entry));
-                prop_assert!(up.iter().copied().eq(model[part].iter().map(|number| entry(*number))));
+                order.visit(part.clone(), Direction::Down, &mut |entry| {
+                    down.insert(0, entry)
+                });
+                prop_assert!(
+                    up.iter()
+                        .copied()
+                        .eq(model[part].iter().map(|number| entry(*number)))
+                );
                 prop_assert_eq!(up, down);
             }
         }

@@ -1,8 +1,8 @@
 //! The packed encoding of a small collection, stored in its record's value.
 //!
-//! `count (varint) | element | element ...`, where each element is `length (varint) | bytes`. A sorted set's members are each followed by
-//! an eight-byte score. Large collections use the same encoding, at any size, outside their shard: in the WAL, in snapshots and between
-//! cores.
+//! `count (varint) | element | element ...`, where each element is `length (varint) | bytes`. A
+//! sorted set's members are each followed by an eight-byte score. Large collections use the same
+//! encoding, at any size, outside their shard: in the WAL, in snapshots and between cores.
 //!
 //! | kind | elements |
 //! | --- | --- |
@@ -47,16 +47,30 @@ impl<'a> Pack<'a> {
         Type::of_kind(kind).is_valid(bytes)
     }
 
-    /// Whether `bytes` are a count and that many elements, at least one. `check` gets each element, and must take whatever follows it.
-    pub(crate) fn check_each(mut bytes: &'a [u8], mut check: impl FnMut(&'a [u8], &mut &'a [u8]) -> Option<()>) -> bool {
-        let Some(count @ 1..) = varint::take(&mut bytes) else { return false };
-        (0..count).try_for_each(|_| check(take_element(&mut bytes)?, &mut bytes)).is_some() && bytes.is_empty()
+    /// Whether `bytes` are a count and that many elements, at least one. `check` gets each element,
+    /// and must take whatever follows it.
+    pub(crate) fn check_each(
+        mut bytes: &'a [u8],
+        mut check: impl FnMut(&'a [u8], &mut &'a [u8]) -> Option<()>,
+    ) -> bool {
+        let Some(count @ 1..) = varint::take(&mut bytes) else {
+            return false;
+        };
+        (0..count)
+            .try_for_each(|_| check(take_element(&mut bytes)?, &mut bytes))
+            .is_some()
+            && bytes.is_empty()
     }
 
     /// Like [`Pack::check_each`], for elements that must be distinct. O(n log n).
-    pub(crate) fn check_unique(bytes: &'a [u8], mut check: impl FnMut(&'a [u8], &mut &'a [u8]) -> Option<()>) -> bool {
+    pub(crate) fn check_unique(
+        bytes: &'a [u8],
+        mut check: impl FnMut(&'a [u8], &mut &'a [u8]) -> Option<()>,
+    ) -> bool {
         let mut seen = Vec::new();
-        let is_valid = Pack::check_each(bytes, |element, rest| check(element, rest).map(|()| seen.push(element)));
+        let is_valid = Pack::check_each(bytes, |element, rest| {
+            check(element, rest).map(|()| seen.push(element))
+        });
         seen.sort_unstable();
         is_valid && seen.windows(2).all(|pair| pair[0] != pair[1])
     }
@@ -235,21 +249,42 @@ mod tests {
             (Kind::List, b"\x02\x01a\x01a"),
             (Kind::Set, b"\x02\x01b\x01a"),
             (Kind::Hash, b"\x02\x01b\x00\x01a\x01x"),
-            (Kind::SortedSet, b"\x02\x01a\0\0\0\0\0\0\0\0\x01b\0\0\0\0\0\0\0\0"),
+            (
+                Kind::SortedSet,
+                b"\x02\x01a\0\0\0\0\0\0\0\0\x01b\0\0\0\0\0\0\0\0",
+            ),
         ];
         for (kind, bytes) in good {
             assert!(Pack::check(kind, bytes), "{kind:?}");
-            assert!((0..bytes.len()).all(|length| !Pack::check(kind, &bytes[..length])), "truncated {kind:?}");
-            assert!(!Pack::check(kind, &[bytes, b"\0"].concat()), "{kind:?} with trailing bytes");
+            assert!(
+                (0..bytes.len()).all(|length| !Pack::check(kind, &bytes[..length])),
+                "truncated {kind:?}"
+            );
+            assert!(
+                !Pack::check(kind, &[bytes, b"\0"].concat()),
+                "{kind:?} with trailing bytes"
+            );
         }
         let bad: [(Kind, &[u8], &str); 7] = [
             (Kind::List, b"\x00", "empty"),
             (Kind::List, b"\xFF\xFF\xFF\xFF\x0F\x01a", "wrong count"),
             (Kind::Set, b"\x02\x01a\x01a", "duplicate member"),
             (Kind::Hash, b"\x02\x01a\x00\x01a\x01x", "duplicate field"),
-            (Kind::SortedSet, b"\x02\x01b\0\0\0\0\0\0\0\0\x01a\0\0\0\0\0\0\0\0", "members out of order"),
-            (Kind::SortedSet, b"\x02\x01a\0\0\0\0\0\0\xF0\x3F\x01b\0\0\0\0\0\0\0\0", "scores out of order"),
-            (Kind::SortedSet, b"\x01\x01a\0\0\0\0\0\0\xF8\x7F", "not a number"),
+            (
+                Kind::SortedSet,
+                b"\x02\x01b\0\0\0\0\0\0\0\0\x01a\0\0\0\0\0\0\0\0",
+                "members out of order",
+            ),
+            (
+                Kind::SortedSet,
+                b"\x02\x01a\0\0\0\0\0\0\xF0\x3F\x01b\0\0\0\0\0\0\0\0",
+                "scores out of order",
+            ),
+            (
+                Kind::SortedSet,
+                b"\x01\x01a\0\0\0\0\0\0\xF8\x7F",
+                "not a number",
+            ),
         ];
         for (kind, bytes, why) in bad {
             assert!(!Pack::check(kind, bytes), "{why}");
@@ -258,7 +293,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn packing_round_trips(elements in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..40)) {
+        fn packing_round_trips(
+            elements in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..40)
+        ) {
             let mut packer = Packer::default();
             elements.iter().for_each(|element| packer.push(element));
             let bytes = packer.finish();
@@ -273,7 +310,11 @@ mod tests {
             for kind in [Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash] {
                 if Pack::check(kind, &bytes) {
                     let pack = Pack::trusted(&bytes);
-                    let _ = (pack.iter().count(), pack.pairs().count(), pack.scored().count());
+                    let _ = (
+                        pack.iter().count(),
+                        pack.pairs().count(),
+                        pack.scored().count(),
+                    );
                 }
             }
         }

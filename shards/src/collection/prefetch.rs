@@ -1,8 +1,9 @@
 //! Prefetches elements of large collections for pipelined commands.
 //!
-//! Prefetching a key loads the collection's record but not its elements, so a pipeline on one key would take cache misses serially.
-//! Elements are prefetched in two stages, like keys: the bucket first, and the record a few requests later. Both are hints, and are
-//! harmless if the collection changes or is deleted in between.
+//! Prefetching a key loads the collection's record but not its elements, so a pipeline on one key
+//! would take cache misses serially. Elements are prefetched in two stages, like keys: the bucket
+//! first, and the record a few requests later. Both are hints, and are harmless if the collection
+//! changes or is deleted in between.
 
 use super::members::Members;
 use super::{LargeId, Larges};
@@ -11,7 +12,8 @@ use crate::shard::Shard;
 use crate::slot::Slot;
 use crate::value::{LargeValue, with_large};
 
-/// Identifies a large collection for prefetching. It remains safe to use after the collection changes or is deleted.
+/// Identifies a large collection for prefetching. It remains safe to use after the collection
+/// changes or is deleted.
 #[derive(Clone, Copy, Debug)]
 pub struct SoughtIn(LargeId);
 
@@ -22,9 +24,13 @@ impl Shard {
         self.config.key_seed.hash(element)
     }
 
-    /// The large collection under a key with this slot and hash. It reads the key's bucket and record, so prefetch those first.
+    /// The large collection under a key with this slot and hash. It reads the key's bucket and
+    /// record, so prefetch those first.
     pub fn seek_collection(&self, db: Db, slot: Slot, hash: u32) -> Option<SoughtIn> {
-        let table = self.dbs.get(usize::from(db.0))?.table(PartitionId::of(slot))?;
+        let table = self
+            .dbs
+            .get(usize::from(db.0))?
+            .table(PartitionId::of(slot))?;
         // Matching the hash alone is enough: prefetching from another key's collection is harmless.
         let (_, handle) = table.find(hash, |handle| self.raw_record(handle).tag().is_large())?;
         Some(SoughtIn(LargeId::of(self.raw_record(handle))))
@@ -77,24 +83,39 @@ mod tests {
     }
 
     fn push_many(shard: &mut Shard, name: &[u8]) {
-        let mut list = shard.edit_list(DB, key(name), None, 0).expect("the key does not exist yet");
+        let mut list = shard
+            .edit_list(DB, key(name), None, 0)
+            .expect("the key does not exist yet");
         list.push(End::Tail, [&b"a"[..]; 20].into_iter());
         list.close();
     }
 
     #[test]
     fn only_large_collections_are_prefetched() {
-        let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(SEED), chance_seed: 5, db_count: 1 });
-        shard.pack_limits = PackLimits { set: (2, 64), list: 2, ..PackLimits::default() };
+        let mut shard = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(SEED),
+            chance_seed: 5,
+            db_count: 1,
+        });
+        shard.pack_limits = PackLimits {
+            set: (2, 64),
+            list: 2,
+            ..PackLimits::default()
+        };
         for (name, members) in [(&b"small"[..], 2), (b"large", 20)] {
-            let mut set = Editor::open(&mut shard, DB, key(name), Kind::Set, 0).expect("the key does not exist yet");
+            let mut set = Editor::open(&mut shard, DB, key(name), Kind::Set, 0)
+                .expect("the key does not exist yet");
             (0..members).for_each(|member| assert!(set.add(&[b'a' + member])));
             set.close();
         }
         push_many(&mut shard, b"list");
         shard.put(DB, &key(b"string"), Kind::String, b"a", Expiry::Never, 0);
         for name in [&b"none"[..], b"small", b"string"] {
-            assert!(seek(&shard, name).is_none(), "{}", String::from_utf8_lossy(name));
+            assert!(
+                seek(&shard, name).is_none(),
+                "{}",
+                String::from_utf8_lossy(name)
+            );
         }
         let element = shard.hash_element(b"a");
         let prefetch = |shard: &Shard, collection| {

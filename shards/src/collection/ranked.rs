@@ -1,10 +1,11 @@
 //! A large sorted set, indexed by member and by score.
 //!
-//! Members are records whose value is their score ([`Members`]), and the [`Order`] holds their handles. The score is stored in both, so
-//! most search steps read no record.
+//! Members are records whose value is their score ([`Members`]), and the [`Order`] holds their
+//! handles. The score is stored in both, so most search steps read no record.
 //!
-//! Removing a long range only cuts it out of the order. Its members stay in the table as *ghosts* until [`Ranked::purge`] frees them, and
-//! meanwhile a lookup checks that the order has the member it found.
+//! Removing a long range only cuts it out of the order. Its members stay in the table as *ghosts*
+//! until [`Ranked::purge`] frees them, and meanwhile a lookup checks that the order has the member
+//! it found.
 
 use super::indexed::indexed_members_methods;
 use super::members::{Index, Lookup, Members};
@@ -34,7 +35,8 @@ pub(crate) struct Ranked {
     snapshot: Option<Box<SnapshotCursor>>,
 }
 
-/// Serialization progress of a sorted set. Members are emitted in order, so that loading rebuilds the set in order.
+/// Serialization progress of a sorted set. Members are emitted in order, so that loading rebuilds
+/// the set in order.
 struct SnapshotCursor {
     next: Next,
     early: Early,
@@ -70,11 +72,19 @@ pub(crate) struct ScoredLookup {
 
 impl Ranked {
     /// Builds a set from distinct members in sorted order.
-    pub(crate) fn of<'e>(scored: impl Iterator<Item = (&'e [u8], f64)>, shard: &mut Shard) -> Ranked {
+    pub(crate) fn of<'e>(
+        scored: impl Iterator<Item = (&'e [u8], f64)>,
+        shard: &mut Shard,
+    ) -> Ranked {
         let mut ranked = Ranked::new(&shard.config.key_seed);
         for (place, (member, score)) in scored.enumerate() {
-            let handle = ranked.members.put(&mut shard.heap, member, &score.to_le_bytes()).1;
-            ranked.order.change(&mut shard.heap, |order, _| order.insert(place, Entry { score, handle }));
+            let handle = ranked
+                .members
+                .put(&mut shard.heap, member, &score.to_le_bytes())
+                .1;
+            ranked.order.change(&mut shard.heap, |order, _| {
+                order.insert(place, Entry { score, handle })
+            });
             ranked.detach_if_big(&mut shard.heap);
         }
         ranked
@@ -82,7 +92,13 @@ impl Ranked {
 
     /// An empty set.
     pub(crate) fn new(seed: &KeySeed) -> Ranked {
-        Ranked { members: Members::new(seed), order: Order::default(), ghosts: 0, mark: 0, snapshot: None }
+        Ranked {
+            members: Members::new(seed),
+            order: Order::default(),
+            ghosts: 0,
+            mark: 0,
+            snapshot: None,
+        }
     }
 
     #[inline]
@@ -100,14 +116,21 @@ impl Ranked {
         if self.order.has_cut() {
             return None;
         }
-        Some(Ranked { members: self.members.duplicate(heap)?, order: self.order.clone(), ghosts: 0, mark: self.mark, snapshot: None })
+        Some(Ranked {
+            members: self.members.duplicate(heap)?,
+            order: self.order.clone(),
+            ghosts: 0,
+            mark: self.mark,
+            snapshot: None,
+        })
     }
 
     /// The score in a record of the table, unless it is a ghost.
     #[inline]
     fn live_score(&self, heap: &Heap, handle: Handle) -> Option<f64> {
         let record = self.members.store.record(heap, handle);
-        Some(score_of(record.value())).filter(|score| self.ghosts == 0 || self.is_ranked(heap, record.key(), *score))
+        Some(score_of(record.value()))
+            .filter(|score| self.ghosts == 0 || self.is_ranked(heap, record.key(), *score))
     }
 
     #[cold]
@@ -130,7 +153,8 @@ impl Ranked {
 
     /// The number of members before a point.
     pub(crate) fn place(&self, heap: &Heap, point: &Point<'_>) -> usize {
-        self.order.place(|entry| point.is_past(entry.score, || self.members.name(heap, entry.handle)))
+        self.order
+            .place(|entry| point.is_past(entry.score, || self.members.name(heap, entry.handle)))
     }
 
     /// The member and score at a rank, which must exist.
@@ -149,7 +173,8 @@ impl Ranked {
         if !is_last || self.ghosts > 0 {
             self.set(heap, member, score);
         } else if let (true, handle) = self.members.put(heap, member, &score.to_le_bytes()) {
-            self.order.change(heap, |order, _| order.insert(len, Entry { score, handle }));
+            self.order
+                .change(heap, |order, _| order.insert(len, Entry { score, handle }));
             self.detach_if_big(heap);
         }
         self.len() > len
@@ -165,11 +190,22 @@ impl Ranked {
     #[inline]
     pub(crate) fn seek(&self, heap: &Heap, member: &[u8]) -> ScoredLookup {
         let lookup = self.members.seek(heap, member);
-        ScoredLookup { lookup, score: lookup.record().and_then(|handle| self.live_score(heap, handle)) }
+        ScoredLookup {
+            lookup,
+            score: lookup
+                .record()
+                .and_then(|handle| self.live_score(heap, handle)),
+        }
     }
 
     /// Like [`Ranked::set`], for a member that has already been looked up.
-    pub(crate) fn set_at(&mut self, heap: &mut Heap, found: ScoredLookup, member: &[u8], score: f64) {
+    pub(crate) fn set_at(
+        &mut self,
+        heap: &mut Heap,
+        found: ScoredLookup,
+        member: &[u8],
+        score: f64,
+    ) {
         let mut lookup = found.lookup;
         if let Some(before) = found.score {
             self.unindex(heap, member, before);
@@ -177,41 +213,72 @@ impl Ranked {
             lookup = self.members.unlink(heap, lookup);
             self.ghosts -= 1;
         }
-        let handle = self.members.put_at(heap, lookup, member, &score.to_le_bytes(), None).1;
-        if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.next.covers(score, member)) {
+        let handle = self
+            .members
+            .put_at(heap, lookup, member, &score.to_le_bytes(), None)
+            .1;
+        if self
+            .snapshot
+            .as_ref()
+            .is_some_and(|snapshot| snapshot.next.covers(score, member))
+        {
             record::set_access(self.members.store.bytes_mut(heap, handle), self.mark);
         }
-        self.order
-            .change(heap, |order, heap| order.insert_scored(Entry { score, handle }, |other| self.members.name(heap, other) < member));
+        self.order.change(heap, |order, heap| {
+            order.insert_scored(Entry { score, handle }, |other| {
+                self.members.name(heap, other) < member
+            })
+        });
         self.detach_if_big(heap);
     }
 
     fn detach_if_big(&mut self, heap: &mut Heap) {
-        self.members.detach_if_big(heap, Some(Index { order: &mut self.order, breaks_ties_by_handle: false }));
+        self.members.detach_if_big(
+            heap,
+            Some(Index {
+                order: &mut self.order,
+                breaks_ties_by_handle: false,
+            }),
+        );
     }
 
     /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, heap: &mut Heap, member: &[u8]) -> bool {
-        let Some(score) = self.score(heap, member) else { return false };
+        let Some(score) = self.score(heap, member) else {
+            return false;
+        };
         self.unindex(heap, member, score);
         self.members.remove(heap, member)
     }
 
     /// Removes an existing member from the score index before it is moved or deleted.
     fn unindex(&mut self, heap: &mut Heap, member: &[u8], score: f64) {
-        let entry = self.order.change(heap, |order, heap| order.remove_scored(score, |other| self.members.name(heap, other) <= member));
-        debug_assert_eq!(self.members.name(heap, entry.handle), member, "the index entry belongs to another member");
+        let entry = self.order.change(heap, |order, heap| {
+            order.remove_scored(score, |other| self.members.name(heap, other) <= member)
+        });
+        debug_assert_eq!(
+            self.members.name(heap, entry.handle),
+            member,
+            "the index entry belongs to another member"
+        );
         self.emit_early(heap, entry);
     }
 
-    /// Removes the members in a range of ranks, all of which must exist. With `may_defer`, the caller must see to [`Ranked::purge`].
+    /// Removes the members in a range of ranks, all of which must exist. With `may_defer`, the
+    /// caller must see to [`Ranked::purge`].
     pub(crate) fn remove_places(&mut self, heap: &mut Heap, places: Range<usize>, may_defer: bool) {
         let is_observed = self.snapshot.is_some() || self.is_undo_active();
-        if may_defer && places.len() >= DEFERRED_LEN_MIN && self.members.store.is_detached() && !is_observed {
+        if may_defer
+            && places.len() >= DEFERRED_LEN_MIN
+            && self.members.store.is_detached()
+            && !is_observed
+        {
             self.ghosts += places.len();
             self.order.change(heap, |order, _| order.cut(places));
         } else {
-            places.clone().for_each(|_| self.remove_at(heap, places.start));
+            places
+                .clone()
+                .for_each(|_| self.remove_at(heap, places.start));
         }
     }
 
@@ -246,12 +313,25 @@ impl Ranked {
     }
 
     /// Visits the members and scores in a range of ranks, all of which must exist.
-    pub(crate) fn visit<'h>(&'h self, heap: &'h Heap, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(&'h [u8], f64)) {
-        self.order.visit(places, direction, &mut |entry| visit(self.members.name(heap, entry.handle), entry.score));
+    pub(crate) fn visit<'h>(
+        &'h self,
+        heap: &'h Heap,
+        places: Range<usize>,
+        direction: Direction,
+        visit: &mut dyn FnMut(&'h [u8], f64),
+    ) {
+        self.order.visit(places, direction, &mut |entry| {
+            visit(self.members.name(heap, entry.handle), entry.score)
+        });
     }
 
     /// Visits one hash range, like [`Members::scan`].
-    pub(crate) fn scan(&self, heap: &Heap, cursor: u32, visit: &mut dyn FnMut(&[u8], f64)) -> Option<u32> {
+    pub(crate) fn scan(
+        &self,
+        heap: &Heap,
+        cursor: u32,
+        visit: &mut dyn FnMut(&[u8], f64),
+    ) -> Option<u32> {
         self.members.scan(heap, cursor, &mut |member, score| {
             if self.ghosts == 0 || self.is_ranked(heap, member, score_of(score)) {
                 visit(member, score_of(score));
@@ -262,13 +342,19 @@ impl Ranked {
     /// Starts a snapshot of the current contents; see [`super::snapshot_cursor`]. O(1).
     pub(crate) fn begin_snapshot(&mut self) {
         self.mark = self.mark % MARK_MAX + 1;
-        self.snapshot = Some(Box::new(SnapshotCursor { next: Next::Start, early: Early::default() }));
+        self.snapshot = Some(Box::new(SnapshotCursor {
+            next: Next::Start,
+            early: Early::default(),
+        }));
     }
 
-    /// Call before a member is changed or removed. Emits its old state unless the snapshot already has it.
+    /// Call before a member is changed or removed. Emits its old state unless the snapshot already
+    /// has it.
     #[inline]
     fn emit_early(&mut self, heap: &Heap, entry: Entry) {
-        let Some(snapshot) = &mut self.snapshot else { return };
+        let Some(snapshot) = &mut self.snapshot else {
+            return;
+        };
         let record = self.members.store.record(heap, entry.handle);
         if record.access() != self.mark && snapshot.next.covers(entry.score, record.key()) {
             snapshot.early.pack().push_scored(record.key(), entry.score);
@@ -284,11 +370,18 @@ impl LargeValue for Ranked {
         let mut count = 0;
         let key = |entry: Entry| (entry.score, self.members.name(heap, entry.handle));
         self.order.check(&mut |left, right| key(left) < key(right));
-        self.order.visit(0..self.len(), Direction::Up, &mut |entry| {
-            let score = self.score(heap, self.members.name(heap, entry.handle)).map(f64::to_bits);
-            assert_eq!(score, Some(entry.score.to_bits()), "the index and the record disagree on a score");
-            count += 1;
-        });
+        self.order
+            .visit(0..self.len(), Direction::Up, &mut |entry| {
+                let score = self
+                    .score(heap, self.members.name(heap, entry.handle))
+                    .map(f64::to_bits);
+                assert_eq!(
+                    score,
+                    Some(entry.score.to_bits()),
+                    "the index and the record disagree on a score"
+                );
+                count += 1;
+            });
         assert_eq!(count, self.len());
     }
 
@@ -296,12 +389,26 @@ impl LargeValue for Ranked {
         if self.needs_purge() {
             return None;
         }
-        self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: false }));
-        let next = self.members.defrag_with(heap, pass, cursor, |store, heap, _, handle| {
-            let record = store.record(heap, handle);
-            self.order
-                .replace_scored(Entry { score: score_of(record.value()), handle }, |other| store.record(heap, other).key() <= record.key());
-        });
+        self.members.reattach_if_small(
+            heap,
+            pass,
+            Some(Index {
+                order: &mut self.order,
+                breaks_ties_by_handle: false,
+            }),
+        );
+        let next = self
+            .members
+            .defrag_with(heap, pass, cursor, |store, heap, _, handle| {
+                let record = store.record(heap, handle);
+                self.order.replace_scored(
+                    Entry {
+                        score: score_of(record.value()),
+                        handle,
+                    },
+                    |other| store.record(heap, other).key() <= record.key(),
+                );
+            });
         next.or_else(|| self.order.defrag(pass, cursor))
     }
 
@@ -316,7 +423,9 @@ impl LargeValue for Ranked {
     }
 
     fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
-        let Some(mut snapshot) = self.snapshot.take() else { return true };
+        let Some(mut snapshot) = self.snapshot.take() else {
+            return true;
+        };
         if snapshot.early.pop_into(out) {
             *out = in_order(out);
         } else {
@@ -338,7 +447,8 @@ impl LargeValue for Ranked {
                 }
                 let record = self.members.store.record(heap, entry.handle);
                 if record.access() == self.mark {
-                    // Marks behind the cursor are never read. Clearing them here leaves none after a complete scan.
+                    // Marks behind the cursor are never read. Clearing them here leaves none after
+                    // a complete scan.
                     record::set_access(self.members.store.bytes_mut(heap, entry.handle), 0);
                 } else {
                     out.push_scored(record.key(), entry.score);
@@ -358,7 +468,9 @@ impl LargeValue for Ranked {
     }
 
     fn snapshot_saved_bytes(&self) -> Option<usize> {
-        self.snapshot.as_ref().map(|snapshot| snapshot.early.bytes())
+        self.snapshot
+            .as_ref()
+            .map(|snapshot| snapshot.early.bytes())
     }
 
     fn end_snapshot(&mut self) -> Option<Large> {
@@ -370,7 +482,10 @@ impl LargeValue for Ranked {
 /// Sorts members by score and then by bytes. No score is NaN, and -0 equals 0.
 pub(crate) fn sort_by_score(members: &mut [(&[u8], f64)]) {
     members.sort_unstable_by(|(left, left_score), (right, right_score)| {
-        left_score.partial_cmp(right_score).expect("scores are never NaN").then_with(|| left.cmp(right))
+        left_score
+            .partial_cmp(right_score)
+            .expect("scores are never NaN")
+            .then_with(|| left.cmp(right))
     });
 }
 
@@ -379,12 +494,16 @@ fn in_order(packer: &Packer) -> Packer {
     let mut scored: Vec<(&[u8], f64)> = packer.pack().scored().collect();
     sort_by_score(&mut scored);
     let mut sorted = Packer::default();
-    scored.into_iter().for_each(|(member, score)| sorted.push_scored(member, score));
+    scored
+        .into_iter()
+        .for_each(|(member, score)| sorted.push_scored(member, score));
     sorted
 }
 
 #[inline]
 fn score_of(value: &[u8]) -> f64 {
-    let bytes: [u8; SCORE_BYTES] = value.try_into().expect("the value of a member is its score");
+    let bytes: [u8; SCORE_BYTES] = value
+        .try_into()
+        .expect("the value of a member is its score");
     f64::from_le_bytes(bytes)
 }

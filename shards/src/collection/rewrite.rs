@@ -12,28 +12,61 @@ const ARGS_MAX: usize = 128;
 const BYTES_MAX: usize = 64 * 1024;
 
 impl Shard {
-    /// Emits commands that replace a key with its current value. They need Redis 6.2, or 7.0 for a stream. The commands belong together, so
-    /// wrap them in a transaction if intermediate states must stay hidden. Costs about as much as reading the value.
+    /// Emits commands that replace a key with its current value. They need Redis 6.2, or 7.0 for a
+    /// stream. The commands belong together, so wrap them in a transaction if intermediate states
+    /// must stay hidden. Costs about as much as reading the value.
     pub fn remake(&self, db: Db, key: &Key<'_>, now: u64, emit: &mut dyn FnMut(&[&[u8]])) {
-        let Some(value) = self.stored(db, key, now) else { return emit(&[b"DEL", key.bytes]) };
+        let Some(value) = self.stored(db, key, now) else {
+            return emit(&[b"DEL", key.bytes]);
+        };
         with_type!(value.value_type(), T => T::rewrite(value, emit));
     }
 
-    /// Emits commands that set a hash's field TTLs, if it has any. They need Redis 7.4. Send them after [`Shard::remake`] and never in a
-    /// transaction with other commands: a server that lacks the command skips it, but would skip the whole transaction. Time and memory are
-    /// proportional to the number of fields with a TTL.
-    pub fn remake_deadlines(&self, db: Db, key: &Key<'_>, now: u64, emit: &mut dyn FnMut(&[&[u8]])) {
-        if !self.peek_metadata(db, key, now).is_some_and(|found| found.is_timed) {
+    /// Emits commands that set a hash's field TTLs, if it has any. They need Redis 7.4. Send them
+    /// after [`Shard::remake`] and never in a transaction with other commands: a server that lacks
+    /// the command skips it, but would skip the whole transaction. Time and memory are proportional
+    /// to the number of fields with a TTL.
+    pub fn remake_deadlines(
+        &self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+        emit: &mut dyn FnMut(&[&[u8]]),
+    ) {
+        if !self
+            .peek_metadata(db, key, now)
+            .is_some_and(|found| found.is_timed)
+        {
             return;
         }
-        let Ok(Some(view)) = self.peek_view(db, key, Kind::Hash, now) else { return };
+        let Ok(Some(view)) = self.peek_view(db, key, Kind::Hash, now) else {
+            return;
+        };
         let mut fields: Vec<(u64, Box<[u8]>)> = Vec::new();
-        view.visit_fields(&mut |field| fields.extend(field.deadline.map(|deadline| (deadline.0, Box::from(field.name)))));
+        view.visit_fields(&mut |field| {
+            fields.extend(
+                field
+                    .deadline
+                    .map(|deadline| (deadline.0, Box::from(field.name))),
+            )
+        });
         // Fields with the same expiry time share a command.
         fields.sort_unstable();
-        for fields in fields.chunk_by(|one, next| one.0 == next.0).flat_map(|fields| fields.chunks(ARGS_MAX)) {
-            let (at, count) = (Digits::of_u64(fields[0].0), Digits::of_u64(fields.len() as u64));
-            let mut args: Vec<&[u8]> = vec![b"HPEXPIREAT", key.bytes, at.as_bytes(), b"FIELDS", count.as_bytes()];
+        for fields in fields
+            .chunk_by(|one, next| one.0 == next.0)
+            .flat_map(|fields| fields.chunks(ARGS_MAX))
+        {
+            let (at, count) = (
+                Digits::of_u64(fields[0].0),
+                Digits::of_u64(fields.len() as u64),
+            );
+            let mut args: Vec<&[u8]> = vec![
+                b"HPEXPIREAT",
+                key.bytes,
+                at.as_bytes(),
+                b"FIELDS",
+                count.as_bytes(),
+            ];
             args.extend(fields.iter().map(|(_, name)| &**name));
             emit(&args);
         }
@@ -42,16 +75,37 @@ impl Shard {
 
 /// Rewrites a value as one `RESTORE`.
 pub(crate) fn as_restore(value: Stored<'_>, emit: &mut Emit<'_>) {
-    let (at, mut payload) = (value.expires_at().unwrap_or_else(|| Digits::of_u64(0)), Vec::new());
+    let (at, mut payload) = (
+        value.expires_at().unwrap_or_else(|| Digits::of_u64(0)),
+        Vec::new(),
+    );
     with_type!(value.value_type(), T => T::dump(value, &mut payload));
-    emit(&[b"RESTORE", value.record.key(), at.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
+    emit(&[
+        b"RESTORE",
+        value.record.key(),
+        at.as_bytes(),
+        &payload,
+        b"REPLACE",
+        b"ABSTTL",
+    ]);
 }
 
-/// Rewrites a collection as `DEL`, then calls of `command` with the arguments that `fill` adds, then its expiry time.
-pub(crate) fn in_batches(value: Stored<'_>, command: &[u8], emit: &mut Emit<'_>, fill: impl FnOnce(&mut Batch<'_>)) {
+/// Rewrites a collection as `DEL`, then calls of `command` with the arguments that `fill` adds,
+/// then its expiry time.
+pub(crate) fn in_batches(
+    value: Stored<'_>,
+    command: &[u8],
+    emit: &mut Emit<'_>,
+    fill: impl FnOnce(&mut Batch<'_>),
+) {
     let key = value.record.key();
     emit(&[b"DEL", key]);
-    let mut batch = Batch { head: [command, key], emit, args: Vec::new(), bytes: Vec::new() };
+    let mut batch = Batch {
+        head: [command, key],
+        emit,
+        args: Vec::new(),
+        bytes: Vec::new(),
+    };
     fill(&mut batch);
     batch.flush();
     if let Some(at) = value.expires_at() {

@@ -19,14 +19,29 @@ impl Shard {
     /// # Errors
     /// If the key holds another type.
     #[inline]
-    pub(crate) fn view_set(&mut self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<Elements<'_>>, WrongKind> {
-        Ok(self.view(db, key, Kind::Set, now)?.map(|view| Elements::of(view, Kind::Set)))
+    pub(crate) fn view_set(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Result<Option<Elements<'_>>, WrongKind> {
+        Ok(self
+            .view(db, key, Kind::Set, now)?
+            .map(|view| Elements::of(view, Kind::Set)))
     }
 
-    /// Like [`Shard::view_set`], without side effects, so that several sets can be borrowed at once.
+    /// Like [`Shard::view_set`], without side effects, so that several sets can be borrowed at
+    /// once.
     #[inline]
-    pub(crate) fn peek_set(&self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<Elements<'_>>, WrongKind> {
-        Ok(self.peek_view(db, key, Kind::Set, now)?.map(|view| Elements::of(view, Kind::Set)))
+    pub(crate) fn peek_set(
+        &self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Result<Option<Elements<'_>>, WrongKind> {
+        Ok(self
+            .peek_view(db, key, Kind::Set, now)?
+            .map(|view| Elements::of(view, Kind::Set)))
     }
 
     /// Opens a set for editing. The key need not exist.
@@ -34,11 +49,17 @@ impl Shard {
     /// # Errors
     /// If the key holds another type.
     #[inline]
-    pub(crate) fn edit_set<'k>(&mut self, db: Db, key: Key<'k>, now: u64) -> Result<Editor<'_, 'k>, WrongKind> {
+    pub(crate) fn edit_set<'k>(
+        &mut self,
+        db: Db,
+        key: Key<'k>,
+        now: u64,
+    ) -> Result<Editor<'_, 'k>, WrongKind> {
         Editor::open(self, db, key, Kind::Set, now)
     }
 
-    /// Replaces the key's value with a set of these distinct members, or deletes the key if there are none.
+    /// Replaces the key's value with a set of these distinct members, or deletes the key if there
+    /// are none.
     pub(crate) fn put_set(&mut self, db: Db, key: &Key<'_>, members: Packer, now: u64) {
         if members.len() == 0 {
             self.delete(db, key, now);
@@ -53,12 +74,15 @@ impl PackLimits {
     pub(crate) fn admits_member(&self, pack: &Pack<'_>, member: &[u8]) -> bool {
         let (count_max, bytes_max) = self.set;
         let count = pack.len() + 1;
-        // Packed members are short or integers, and integers are short too unless the limit is configured very low.
-        let others_are_short = || bytes_max >= I64_BYTES_MAX || pack.iter().all(|other| other.len() <= bytes_max);
+        // Packed members are short or integers, and integers are short too unless the limit is
+        // configured very low.
+        let others_are_short =
+            || bytes_max >= I64_BYTES_MAX || pack.iter().all(|other| other.len() <= bytes_max);
         if count <= count_max && member.len() <= bytes_max && others_are_short() {
             return true;
         }
-        // A larger set is packed only if all members are integers, which was checked when it first exceeded `count_max`.
+        // A larger set is packed only if all members are integers, which was checked when it first
+        // exceeded `count_max`.
         let others_are_integers = || count > count_max + 1 || pack.iter().all(is_integer);
         count <= self.int_set && is_integer(member) && others_are_integers()
     }
@@ -76,8 +100,14 @@ pub(crate) enum Algebra {
 }
 
 impl Algebra {
-    /// Visits each member of the result once. An intersection stops when `visit` returns false. A `None` set is empty.
-    pub(crate) fn apply<'a>(self, shard: &Shard, sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) -> bool) {
+    /// Visits each member of the result once. An intersection stops when `visit` returns false. A
+    /// `None` set is empty.
+    pub(crate) fn apply<'a>(
+        self,
+        shard: &Shard,
+        sets: &[Option<Elements<'a>>],
+        visit: &mut dyn FnMut(&'a [u8]) -> bool,
+    ) {
         match self {
             Algebra::Intersection => intersect(sets, visit),
             Algebra::Union => unite(shard, sets, visit),
@@ -87,14 +117,25 @@ impl Algebra {
 }
 
 fn intersect<'a>(sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) -> bool) {
-    let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else { return };
-    // Probe the other sets for each member of the smallest. The next smallest is the most likely to lack it.
+    let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    // Probe the other sets for each member of the smallest. The next smallest is the most likely to
+    // lack it.
     sets.sort_by_key(Elements::len);
-    let Some((smallest, others)) = sets.split_first() else { return };
-    smallest.visit_until(&mut |member| !others.iter().all(|other| other.contains(member)) || visit(member));
+    let Some((smallest, others)) = sets.split_first() else {
+        return;
+    };
+    smallest.visit_until(&mut |member| {
+        !others.iter().all(|other| other.contains(member)) || visit(member)
+    });
 }
 
-fn unite<'a>(shard: &Shard, sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) -> bool) {
+fn unite<'a>(
+    shard: &Shard,
+    sets: &[Option<Elements<'a>>],
+    visit: &mut dyn FnMut(&'a [u8]) -> bool,
+) {
     let mut seen = HashSet::with_hasher(shard.config.key_seed.hashing());
     for set in sets.iter().flatten() {
         set.visit(&mut |member, _| {
@@ -105,8 +146,14 @@ fn unite<'a>(shard: &Shard, sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut
     }
 }
 
-fn subtract<'a>(shard: &Shard, sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) -> bool) {
-    let Some((Some(first), others)) = sets.split_first() else { return };
+fn subtract<'a>(
+    shard: &Shard,
+    sets: &[Option<Elements<'a>>],
+    visit: &mut dyn FnMut(&'a [u8]) -> bool,
+) {
+    let Some((Some(first), others)) = sets.split_first() else {
+        return;
+    };
     // Large sets have O(1) lookups. Packed sets are short, so they are merged into one hash set.
     let mut excluded = HashSet::with_hasher(shard.config.key_seed.hashing());
     for other in others.iter().flatten().filter(|other| !other.is_large()) {
@@ -114,7 +161,11 @@ fn subtract<'a>(shard: &Shard, sets: &[Option<Elements<'a>>], visit: &mut dyn Fn
             excluded.insert(member);
         });
     }
-    let large: Vec<_> = others.iter().flatten().filter(|other| other.is_large()).collect();
+    let large: Vec<_> = others
+        .iter()
+        .flatten()
+        .filter(|other| other.is_large())
+        .collect();
     first.visit(&mut |member, _| {
         if !excluded.contains(member) && !large.iter().any(|other| other.contains(member)) {
             visit(member);
@@ -139,38 +190,63 @@ mod tests {
             asked in prop::collection::vec(0..NAMES.len(), 1..5),
             limit in 1..20usize,
         ) {
-            let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(5), chance_seed: 5, db_count: 1 });
+            let mut shard = Shard::new(ShardConfig {
+                key_seed: KeySeed::new(5),
+                chance_seed: 5,
+                db_count: 1,
+            });
             // Some sets are packed and some are large.
-            shard.pack_limits = PackLimits { set: (20, 64), int_set: 20, ..PackLimits::default() };
+            shard.pack_limits = PackLimits {
+                set: (20, 64),
+                int_set: 20,
+                ..PackLimits::default()
+            };
             for (name, model) in NAMES.iter().zip(&models) {
                 let mut packer = Packer::default();
-                model.iter().for_each(|number| packer.push(number.to_string().as_bytes()));
+                model
+                    .iter()
+                    .for_each(|number| packer.push(number.to_string().as_bytes()));
                 shard.put_set(Db(0), &shard.key(name), packer, 1);
             }
-            let sets: Vec<_> = asked.iter().map(|index| shard.peek_set(Db(0), &shard.key(NAMES[*index]), 1).unwrap()).collect();
-            let mut wanted = asked.iter().map(|index| models.get(*index).cloned().unwrap_or_default());
+            let sets: Vec<_> = asked
+                .iter()
+                .map(|index| shard.peek_set(Db(0), &shard.key(NAMES[*index]), 1).unwrap())
+                .collect();
+            let mut wanted = asked
+                .iter()
+                .map(|index| models.get(*index).cloned().unwrap_or_default());
             let first = wanted.next().unwrap();
             let others: Vec<BTreeSet<u32>> = wanted.collect();
             for algebra in [Algebra::Intersection, Algebra::Union, Algebra::Difference] {
-                let expected = others.iter().fold(first.clone(), |all, other| match algebra {
-                    Algebra::Intersection => &all & other,
-                    Algebra::Union => &all | other,
-                    Algebra::Difference => &all - other,
-                });
+                let expected = others
+                    .iter()
+                    .fold(first.clone(), |all, other| match algebra {
+                        Algebra::Intersection => &all & other,
+                        Algebra::Union => &all | other,
+                        Algebra::Difference => &all - other,
+                    });
                 let mut visited = Vec::new();
                 algebra.apply(&shard, &sets, &mut |member| {
                     visited.push(String::from_utf8_lossy(member).parse::<u32>().unwrap());
                     true
                 });
                 visited.sort();
-                prop_assert_eq!(visited, expected.iter().copied().collect::<Vec<_>>(), "{:?}", algebra);
+                prop_assert_eq!(
+                    visited,
+                    expected.iter().copied().collect::<Vec<_>>(),
+                    "{:?}",
+                    algebra
+                );
             }
             let mut count = 0;
             Algebra::Intersection.apply(&shard, &sets, &mut |_| {
                 count += 1;
                 count < limit
             });
-            prop_assert_eq!(count, limit.min(others.iter().fold(first, |all, other| &all & other).len()));
+            prop_assert_eq!(
+                count,
+                limit.min(others.iter().fold(first, |all, other| &all & other).len())
+            );
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Incremental point-in-time serialization of a large collection under concurrent writes.
 //!
-//! Each element is emitted once: when the cursor reaches it, or earlier if it is about to be changed or removed. The cursor must then
-//! skip elements that were emitted early or added later. Sets, hashes and sorted sets *mark* these in the unused access bits of the
-//! element's record; lists track them per node ([`super::list`]). Work per step is thus independent of the collection's size, and
-//! extra memory is proportional to the changes not yet written.
+//! Each element is emitted once: when the cursor reaches it, or earlier if it is about to be
+//! changed or removed. The cursor must then skip elements that were emitted early or added later.
+//! Sets, hashes and sorted sets *mark* these in the unused access bits of the element's record;
+//! lists track them per node ([`super::list`]). Work per step is thus independent of the
+//! collection's size, and extra memory is proportional to the changes not yet written.
 //!
-//! Each scan uses a new mark. An aborted scan leaves stale marks, which the next complete scan clears. They could be misread only
-//! after sixteen million consecutive aborted scans.
+//! Each scan uses a new mark. An aborted scan leaves stale marks, which the next complete scan
+//! clears. They could be misread only after sixteen million consecutive aborted scans.
 //!
 //! Streams are serialized like lists, followed by their consumer groups ([`super::stream`]).
 
@@ -63,7 +64,9 @@ impl Early {
 
     /// Moves the oldest pack to `out`. Returns whether there was one.
     pub(crate) fn pop_into(&mut self, out: &mut Packer) -> bool {
-        let Some(pack) = self.packs.pop_front() else { return false };
+        let Some(pack) = self.packs.pop_front() else {
+            return false;
+        };
         if !self.packs.is_empty() {
             self.closed_bytes -= pack.bytes();
         }
@@ -81,18 +84,29 @@ impl Early {
 }
 
 impl Larges {
-    /// Starts an incremental snapshot of a collection, isolated from later changes until [`Larges::end_snapshot`]. Returns the number of
-    /// elements or stream entries, or `None` without starting if it must be packed at once. O(1).
+    /// Starts an incremental snapshot of a collection, isolated from later changes until
+    /// [`Larges::end_snapshot`]. Returns the number of elements or stream entries, or `None`
+    /// without starting if it must be packed at once. O(1).
     pub(crate) fn begin_snapshot(&mut self, id: LargeId) -> Option<usize> {
-        with_large!(self.get_mut(id), large: T => if large.needs_parts() { T::begin_snapshot(large) } else { None })
+        with_large!(
+            self.get_mut(id),
+            large: T => if large.needs_parts() { T::begin_snapshot(large) } else { None }
+        )
     }
 
     /// Emits the next part of a collection other than a stream. Returns whether it was the last.
-    pub(crate) fn emit_next(&mut self, heap: &mut Heap, id: LargeId, budget: Budget, out: &mut Packer) -> bool {
+    pub(crate) fn emit_next(
+        &mut self,
+        heap: &mut Heap,
+        id: LargeId,
+        budget: Budget,
+        out: &mut Packer,
+    ) -> bool {
         with_large!(self.get_mut(id), large => LargeValue::emit_next(large, heap, budget, out))
     }
 
-    /// Ends the snapshot, finished or not. A collection that was deleted meanwhile can now be freed.
+    /// Ends the snapshot, finished or not. A collection that was deleted meanwhile can now be
+    /// freed.
     pub(crate) fn end_snapshot(&mut self, heap: &mut Heap, id: LargeId) {
         let garbage = with_large!(self.get_mut(id), large => LargeValue::end_snapshot(large));
         self.adopt_and_free_later(heap, garbage);

@@ -1,7 +1,7 @@
 //! A sorted set in either encoding.
 //!
-//! All order queries use ranks: a [`Point`] lies between two ranks, and a range is the ranks between two points. Packed sets are searched
-//! linearly, large ones through their score index.
+//! All order queries use ranks: a [`Point`] lies between two ranks, and a range is the ranks
+//! between two points. Packed sets are searched linearly, large ones through their score index.
 
 mod value;
 
@@ -81,7 +81,10 @@ impl<'a> SortedSet<'a> {
     /// The score of a member.
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
         match self {
-            SortedSet::Packed(pack) => pack.scored().find(|(other, _)| *other == member).map(|(_, score)| score),
+            SortedSet::Packed(pack) => pack
+                .scored()
+                .find(|(other, _)| *other == member)
+                .map(|(_, score)| score),
             SortedSet::Large(ranked, heap) => ranked.score(heap, member),
         }
     }
@@ -89,9 +92,11 @@ impl<'a> SortedSet<'a> {
     /// A member's rank and score.
     pub(crate) fn find(&self, member: &[u8]) -> Option<(usize, f64)> {
         match self {
-            SortedSet::Packed(pack) => {
-                pack.scored().enumerate().find(|(_, (other, _))| *other == member).map(|(place, (_, score))| (place, score))
-            }
+            SortedSet::Packed(pack) => pack
+                .scored()
+                .enumerate()
+                .find(|(_, (other, _))| *other == member)
+                .map(|(place, (_, score))| (place, score)),
             SortedSet::Large(ranked, heap) => ranked.find(heap, member),
         }
     }
@@ -99,7 +104,10 @@ impl<'a> SortedSet<'a> {
     /// The number of members before a point.
     pub(crate) fn place(&self, point: &Point<'_>) -> usize {
         match self {
-            SortedSet::Packed(pack) => pack.scored().take_while(|(member, score)| point.is_past(*score, || member)).count(),
+            SortedSet::Packed(pack) => pack
+                .scored()
+                .take_while(|(member, score)| point.is_past(*score, || member))
+                .count(),
             SortedSet::Large(ranked, heap) => ranked.place(heap, point),
         }
     }
@@ -119,14 +127,22 @@ impl<'a> SortedSet<'a> {
     }
 
     /// Visits the members and scores in a range of ranks, all of which must exist.
-    pub(crate) fn visit(&self, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(&'a [u8], f64)) {
+    pub(crate) fn visit(
+        &self,
+        places: Range<usize>,
+        direction: Direction,
+        visit: &mut dyn FnMut(&'a [u8], f64),
+    ) {
         match self {
             SortedSet::Packed(pack) => {
                 let part = pack.scored().skip(places.start).take(places.len());
                 // A pack can only be read forwards.
                 match direction {
                     Direction::Down if places.len() > 1 => {
-                        part.collect::<Vec<_>>().into_iter().rev().for_each(|(member, score)| visit(member, score));
+                        part.collect::<Vec<_>>()
+                            .into_iter()
+                            .rev()
+                            .for_each(|(member, score)| visit(member, score));
                     }
                     _ => part.for_each(|(member, score)| visit(member, score)),
                 }
@@ -165,12 +181,26 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
     ///
     /// # Errors
     /// If the key holds another type.
-    pub(crate) fn open(shard: &'s mut Shard, db: Db, key: &Key<'k>, now: u64) -> Result<SortedSetEdit<'s, 'k>, WrongKind> {
+    pub(crate) fn open(
+        shard: &'s mut Shard,
+        db: Db,
+        key: &Key<'k>,
+        now: u64,
+    ) -> Result<SortedSetEdit<'s, 'k>, WrongKind> {
         let form = match shard.open(db, key, Kind::SortedSet, now)? {
-            Open::Packed(bytes) => Form::Packed(bytes.unwrap_or_else(|| Packer::default().finish())),
+            Open::Packed(bytes) => {
+                Form::Packed(bytes.unwrap_or_else(|| Packer::default().finish()))
+            }
             Open::Large(open) => Form::Large(open),
         };
-        Ok(SortedSetEdit { shard, db, key: *key, now, form, changed: false })
+        Ok(SortedSetEdit {
+            shard,
+            db,
+            key: *key,
+            now,
+            form,
+            changed: false,
+        })
     }
 
     /// The current contents.
@@ -182,8 +212,9 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
         }
     }
 
-    /// Sets a member's score to the result of `decide`, which receives the current score, if any. Returns the old and new scores. Nothing
-    /// changes if they are equal or `decide` returns `None`.
+    /// Sets a member's score to the result of `decide`, which receives the current score, if any.
+    /// Returns the old and new scores. Nothing changes if they are equal or `decide` returns
+    /// `None`.
     ///
     /// # Errors
     /// If `decide` fails.
@@ -247,7 +278,11 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
             self.form = Form::Packed(Packer::default().finish());
             return;
         }
-        let id = if let Form::Large(open) = &self.form { Some(open.id) } else { None };
+        let id = if let Form::Large(open) = &self.form {
+            Some(open.id)
+        } else {
+            None
+        };
         let (ranked, heap) = self.large();
         let was_queued = ranked.needs_purge();
         ranked.remove_places(heap, places, id.is_some());
@@ -262,10 +297,19 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
             return;
         }
         match self.form {
-            Form::Packed(bytes) => self.shard.close(self.db, &self.key, Kind::SortedSet, &bytes, self.now),
+            Form::Packed(bytes) => {
+                self.shard
+                    .close(self.db, &self.key, Kind::SortedSet, &bytes, self.now)
+            }
             Form::Large(open) => self.shard.close_large(self.db, &self.key, open, self.now),
             Form::Grown(ranked) => {
-                self.shard.close_as_large(self.db, &self.key, Kind::SortedSet, Large::SortedSet(*ranked), self.now);
+                self.shard.close_as_large(
+                    self.db,
+                    &self.key,
+                    Kind::SortedSet,
+                    Large::SortedSet(*ranked),
+                    self.now,
+                );
             }
         }
     }
@@ -313,7 +357,12 @@ fn cut_member(bytes: &mut Vec<u8>, member: &[u8]) -> bool {
 fn cut_places(bytes: &mut Vec<u8>, places: Range<usize>) {
     let pack = Pack::trusted(bytes);
     let (count, start) = (pack.len(), offset_of(&pack, places.start));
-    let length: usize = pack.scored().skip(places.start).take(places.len()).map(|(member, _)| packed_bytes(member)).sum();
+    let length: usize = pack
+        .scored()
+        .skip(places.start)
+        .take(places.len())
+        .map(|(member, _)| packed_bytes(member))
+        .sum();
     bytes.drain(start..start + length);
     recount(bytes, count - places.len());
 }
@@ -333,23 +382,53 @@ fn put_member(bytes: &mut Vec<u8>, member: &[u8], score: f64) {
 
 /// The byte offset of the member at a rank.
 fn offset_of(pack: &Pack<'_>, place: usize) -> usize {
-    varint::len(pack.len() as u64) + pack.scored().take(place).map(|(member, _)| packed_bytes(member)).sum::<usize>()
+    varint::len(pack.len() as u64)
+        + pack
+            .scored()
+            .take(place)
+            .map(|(member, _)| packed_bytes(member))
+            .sum::<usize>()
 }
 
 impl Shard {
-    /// Replaces the key's value with a sorted set of these distinct, sorted members, or deletes the key if there are none.
-    pub(crate) fn store_sorted_set(&mut self, db: Db, key: &Key<'_>, scored: &[(&[u8], f64)], now: u64) {
+    /// Replaces the key's value with a sorted set of these distinct, sorted members, or deletes the
+    /// key if there are none.
+    pub(crate) fn store_sorted_set(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        scored: &[(&[u8], f64)],
+        now: u64,
+    ) {
         let (count_max, bytes_max) = self.pack_limits.sorted_set;
         if scored.is_empty() {
             self.delete(db, key, now);
-        } else if scored.len() <= count_max && scored.iter().all(|(member, _)| member.len() <= bytes_max) {
+        } else if scored.len() <= count_max
+            && scored.iter().all(|(member, _)| member.len() <= bytes_max)
+        {
             let mut packer = Packer::default();
-            scored.iter().for_each(|(member, score)| packer.push_scored(member, packed_score(*score)));
-            self.put(db, key, Kind::SortedSet, &packer.finish(), Expiry::Never, now);
+            scored
+                .iter()
+                .for_each(|(member, score)| packer.push_scored(member, packed_score(*score)));
+            self.put(
+                db,
+                key,
+                Kind::SortedSet,
+                &packer.finish(),
+                Expiry::Never,
+                now,
+            );
         } else {
             let ranked = Ranked::of(scored.iter().copied(), self);
             let id = self.larges.insert(Large::SortedSet(ranked));
-            self.put_tagged(db, key, Tag::large(Kind::SortedSet), &id.bytes(), Expiry::Never, now);
+            self.put_tagged(
+                db,
+                key,
+                Tag::large(Kind::SortedSet),
+                &id.bytes(),
+                Expiry::Never,
+                now,
+            );
         }
     }
 

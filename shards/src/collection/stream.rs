@@ -1,7 +1,8 @@
 //! A stream: entries ordered by ID, and the read positions of its consumer groups.
 //!
-//! In its shard a stream is always a large collection, however small ([`row`], [`group`]). Everywhere else it is packed ([`packed`]). An
-//! empty stream is not deleted, because it must remember its last ID.
+//! In its shard a stream is always a large collection, however small ([`row`], [`group`]).
+//! Everywhere else it is packed ([`packed`]). An empty stream is not deleted, because it must
+//! remember its last ID.
 
 pub(crate) mod group;
 pub(crate) mod id;
@@ -97,15 +98,28 @@ impl Stream {
         was_there
     }
 
-    /// Removes the oldest entries. Returns their number and, if there are many, the entries themselves to be freed later.
+    /// Removes the oldest entries. Returns their number and, if there are many, the entries
+    /// themselves to be freed later.
     #[must_use]
     pub(crate) fn trim(&mut self, trim: &Trim) -> (usize, Option<Stream>) {
         let (removed, cut) = self.entries.trim(trim);
-        (removed, cut.map(|entries| Stream { entries, last: self.last, ..Stream::default() }))
+        (
+            removed,
+            cut.map(|entries| Stream {
+                entries,
+                last: self.last,
+                ..Stream::default()
+            }),
+        )
     }
 
     /// Applies `XSETID`.
-    pub(crate) fn set_last(&mut self, last: EntryId, added: Option<u64>, last_removed: Option<EntryId>) {
+    pub(crate) fn set_last(
+        &mut self,
+        last: EntryId,
+        added: Option<u64>,
+        last_removed: Option<EntryId>,
+    ) {
         self.last = last;
         self.entries.note_last(last);
         self.added = added.unwrap_or(self.added);
@@ -123,10 +137,28 @@ impl Stream {
     }
 
     /// Modifies an existing group. `edit` also gets read access to the entries.
-    pub(crate) fn edit_group<T>(&mut self, name: &[u8], edit: impl FnOnce(&mut Group, Reading<'_>) -> T) -> T {
-        let Stream { entries, last, last_removed, added, groups, group_bytes, snapshot, undo } = self;
+    pub(crate) fn edit_group<T>(
+        &mut self,
+        name: &[u8],
+        edit: impl FnOnce(&mut Group, Reading<'_>) -> T,
+    ) -> T {
+        let Stream {
+            entries,
+            last,
+            last_removed,
+            added,
+            groups,
+            group_bytes,
+            snapshot,
+            undo,
+        } = self;
         let group = groups.get_mut(name).expect("the group exists");
-        let reading = Reading { entries, last: *last, last_removed: *last_removed, added: *added };
+        let reading = Reading {
+            entries,
+            last: *last,
+            last_removed: *last_removed,
+            added: *added,
+        };
         if let Some(snapshot) = snapshot {
             snapshot.before_group_edit(name, group);
         }
@@ -153,10 +185,12 @@ impl Stream {
         self.undo.record(|| Undo::RemoveGroup(name.into()));
     }
 
-    /// Removes a group. Returns a stream that holds it, to be freed later; that stream is empty if a snapshot still needs the group.
+    /// Removes a group. Returns a stream that holds it, to be freed later; that stream is empty if
+    /// a snapshot still needs the group.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> Option<Stream> {
         let group = self.groups.remove(name)?;
-        self.undo.record(|| Undo::AddGroup(name.into(), Box::new(group.copy())));
+        self.undo
+            .record(|| Undo::AddGroup(name.into(), Box::new(group.copy())));
         self.group_bytes -= group.bytes() + name.len();
         let group = match &mut self.snapshot {
             Some(snapshot) => snapshot.preserve_removed(name, group),
@@ -171,7 +205,12 @@ impl Stream {
 
     /// The read-only view that consumer groups use.
     pub(crate) fn reading(&self) -> Reading<'_> {
-        Reading { entries: &self.entries, last: self.last, last_removed: self.last_removed, added: self.added }
+        Reading {
+            entries: &self.entries,
+            last: self.last,
+            last_removed: self.last_removed,
+            added: self.added,
+        }
     }
 
     /// The number of entries plus pending entries.
@@ -179,7 +218,8 @@ impl Stream {
         self.entries.len() + self.groups.values().map(Group::pending_len).sum::<usize>()
     }
 
-    /// Frees about `budget` entries and pending entries. Returns the number freed, or zero when nothing is left.
+    /// Frees about `budget` entries and pending entries. Returns the number freed, or zero when
+    /// nothing is left.
     pub(crate) fn free_some(&mut self, budget: usize) -> usize {
         let mut freed = self.entries.free_some(budget);
         while freed < budget
@@ -206,8 +246,17 @@ impl Stream {
     pub(crate) fn check(&self) {
         self.entries.check();
         self.groups.values().for_each(Group::check);
-        assert!(self.entries.last_id().is_none_or(|id| id <= self.last), "an entry's ID exceeds the last ID");
-        assert_eq!(self.groups.iter().map(|(name, group)| group.bytes() + name.len()).sum::<usize>(), self.group_bytes);
+        assert!(
+            self.entries.last_id().is_none_or(|id| id <= self.last),
+            "an entry's ID exceeds the last ID"
+        );
+        assert_eq!(
+            self.groups
+                .iter()
+                .map(|(name, group)| group.bytes() + name.len())
+                .sum::<usize>(),
+            self.group_bytes
+        );
     }
 
     /// Modifies the stream and accounts for its change in size.
@@ -301,13 +350,27 @@ impl Shard {
     /// # Errors
     /// If the key holds another type.
     #[inline]
-    pub(crate) fn find_stream(&self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<FoundStream>, WrongKind> {
-        self.locate_live(db, key, now).map(|(_, handle)| self.stream_at(handle)).transpose()
+    pub(crate) fn find_stream(
+        &self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Result<Option<FoundStream>, WrongKind> {
+        self.locate_live(db, key, now)
+            .map(|(_, handle)| self.stream_at(handle))
+            .transpose()
     }
 
     fn stream_at(&self, handle: Handle) -> Result<FoundStream, WrongKind> {
         let record = self.record(handle);
-        if record.tag() == Tag::large(Kind::Stream) { Ok(FoundStream { handle, id: LargeId::of(record) }) } else { Err(WrongKind) }
+        if record.tag() == Tag::large(Kind::Stream) {
+            Ok(FoundStream {
+                handle,
+                id: LargeId::of(record),
+            })
+        } else {
+            Err(WrongKind)
+        }
     }
 
     /// The stream behind a lookup result.
@@ -320,16 +383,30 @@ impl Shard {
     ///
     /// # Errors
     /// If the key holds another type.
-    pub(crate) fn read_stream(&mut self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<&Stream>, WrongKind> {
-        Ok(self.look_up_stream(db, key, now)?.map(|found| self.stream(found)))
+    pub(crate) fn read_stream(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Result<Option<&Stream>, WrongKind> {
+        Ok(self
+            .look_up_stream(db, key, now)?
+            .map(|found| self.stream(found)))
     }
 
     /// Like [`Shard::read_stream`], for commands that also update consumer groups.
     ///
     /// # Errors
     /// If the key holds another type.
-    pub(crate) fn look_up_stream(&mut self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<FoundStream>, WrongKind> {
-        self.read_handle(db, key, now).map(|handle| self.stream_at(handle)).transpose()
+    pub(crate) fn look_up_stream(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+    ) -> Result<Option<FoundStream>, WrongKind> {
+        self.read_handle(db, key, now)
+            .map(|handle| self.stream_at(handle))
+            .transpose()
     }
 
     /// Creates an empty stream. The key must not exist.
@@ -343,17 +420,32 @@ impl Shard {
         }
     }
 
-    /// Modifies a stream. If the change must be logged, the caller reports it with [`Shard::note_stream_change`].
+    /// Modifies a stream. If the change must be logged, the caller reports it with
+    /// [`Shard::note_stream_change`].
     #[inline]
-    pub(crate) fn edit_stream<T>(&mut self, db: Db, key: &Key<'_>, found: FoundStream, edit: impl FnOnce(&mut Stream) -> T) -> T {
+    pub(crate) fn edit_stream<T>(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        found: FoundStream,
+        edit: impl FnOnce(&mut Stream) -> T,
+    ) -> T {
         self.before_change(db, key);
-        let (Large::Stream(stream), heap) = self.large_mut(found.id) else { unreachable!("the record is tagged as a stream") };
+        let (Large::Stream(stream), heap) = self.large_mut(found.id) else {
+            unreachable!("the record is tagged as a stream")
+        };
         stream.account(heap, edit)
     }
 
     /// Reports a change to a stream.
     #[inline]
-    pub(crate) fn note_stream_change(&mut self, db: Db, key: &Key<'_>, found: FoundStream, now: u64) {
+    pub(crate) fn note_stream_change(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        found: FoundStream,
+        now: u64,
+    ) {
         self.note_change_at(db, key, found.handle, Fate::Written, now);
     }
 

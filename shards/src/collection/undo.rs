@@ -1,7 +1,8 @@
 //! Element-level undo logs of large collections, for [`crate::savepoint`].
 //!
-//! While its log is active, a collection records the inverse of each change and is not freed if its key is deleted. Undoing uses
-//! the ordinary write methods where possible, so a snapshot in progress treats it like any other change.
+//! While its log is active, a collection records the inverse of each change and is not freed if its
+//! key is deleted. Undoing uses the ordinary write methods where possible, so a snapshot in
+//! progress treats it like any other change.
 
 use super::{LargeId, Larges};
 use crate::storage::heap::Heap;
@@ -10,7 +11,10 @@ use crate::value::{LargeValue, with_large};
 
 /// Inverse operations, oldest first.
 #[derive(Debug)]
-#[allow(clippy::box_collection, reason = "an inactive log takes one word in every collection")]
+#[allow(
+    clippy::box_collection,
+    reason = "an inactive log takes one word in every collection"
+)]
 pub(crate) struct UndoLog<T>(Option<Box<Vec<T>>>);
 
 impl<T> Default for UndoLog<T> {

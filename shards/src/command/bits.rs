@@ -11,16 +11,24 @@ use crate::wire::Reply;
 /// `SETBIT key offset value`
 pub fn setbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
     const NOT_BIT: &str = "ERR bit is not an integer or out of range";
-    let Some(offset) = bit_offset(call.args.get(2)) else { return call.reply.error(errors::BIT_OFFSET) };
+    let Some(offset) = bit_offset(call.args.get(2)) else {
+        return call.reply.error(errors::BIT_OFFSET);
+    };
     let on = match call.integer_at_or(3, NOT_BIT) {
         Some(0) => false,
         Some(1) => true,
         Some(_) => return call.reply.error(NOT_BIT),
         None => return,
     };
-    let Some(len) = string_len(shard, call) else { return };
+    let Some(len) = string_len(shard, call) else {
+        return;
+    };
     let (byte_index, mask) = (offset / 8, 0x80 >> (offset % 8));
-    let is_on = |shard: &Shard| shard.peek(call.db, &call.key, call.now).is_some_and(|found| found.value[byte_index] & mask != 0);
+    let is_on = |shard: &Shard| {
+        shard
+            .peek(call.db, &call.key, call.now)
+            .is_some_and(|found| found.value[byte_index] & mask != 0)
+    };
     if byte_index < len && is_on(shard) == on {
         // A no-op write must not signal a key change.
         return call.reply.integer(i64::from(on));
@@ -33,9 +41,15 @@ pub fn setbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `GETBIT key offset`
 pub fn getbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(offset) = bit_offset(call.args.get(2)) else { return call.reply.error(errors::BIT_OFFSET) };
-    let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(0) };
-    let Some(value) = call.string(&found) else { return };
+    let Some(offset) = bit_offset(call.args.get(2)) else {
+        return call.reply.error(errors::BIT_OFFSET);
+    };
+    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+        return call.reply.integer(0);
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
     let byte = value.get(offset / 8).copied().unwrap_or(0);
     call.reply.integer(i64::from(byte >> (7 - offset % 8) & 1));
 }
@@ -53,7 +67,8 @@ enum Unit {
     Bit,
 }
 
-/// Parses the unit at `index`, which defaults to bytes. Replies with an error and returns `None` if it is invalid.
+/// Parses the unit at `index`, which defaults to bytes. Replies with an error and returns `None` if
+/// it is invalid.
 fn unit_at(call: &mut Call<'_, '_>, index: usize) -> Option<Unit> {
     if index >= call.args.len() || call.arg_is(index, "BYTE") {
         return Some(Unit::Byte);
@@ -70,20 +85,30 @@ pub fn bitcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (start, end, unit) = match call.args.len() {
         2 => (0, -1, Unit::Byte),
         4 | 5 => {
-            let Some(start) = call.integer_at(2) else { return };
-            let Some(end) = call.integer_at(3) else { return };
+            let Some(start) = call.integer_at(2) else {
+                return;
+            };
+            let Some(end) = call.integer_at(3) else {
+                return;
+            };
             let Some(unit) = unit_at(call, 4) else { return };
             (start, end, unit)
         }
         _ => return call.reply.error(errors::SYNTAX),
     };
-    let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(0) };
-    let Some(value) = call.string(&found) else { return };
+    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+        return call.reply.integer(0);
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
     if start < 0 && end < 0 && start > end {
         return call.reply.integer(0);
     }
     let count = match unit {
-        Unit::Byte => clamped_range(start, end, value.len()).map_or(0, |bytes| popcount(&value[bytes])),
+        Unit::Byte => {
+            clamped_range(start, end, value.len()).map_or(0, |bytes| popcount(&value[bytes]))
+        }
         Unit::Bit => clamped_range(start, end, value.len() * 8).map_or(0, |bits| {
             let bytes = &value[bits.start / 8..bits.end.div_ceil(8)];
             let before = bytes[0] & !(0xFF >> (bits.start % 8));
@@ -97,8 +122,15 @@ pub fn bitcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// The number of set bits.
 fn popcount(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
-    let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
-    in_words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+    let in_words: u64 = words
+        .iter()
+        .map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()))
+        .sum();
+    in_words
+        + rest
+            .iter()
+            .map(|byte| u64::from(byte.count_ones()))
+            .sum::<u64>()
 }
 
 /// `BITPOS key bit [start [end [BYTE | BIT]]]`
@@ -112,17 +144,31 @@ pub fn bitpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if call.args.len() > 6 {
         return call.reply.error(errors::SYNTAX);
     }
-    let start = if call.args.len() > 3 { call.integer_at(3) } else { Some(0) };
+    let start = if call.args.len() > 3 {
+        call.integer_at(3)
+    } else {
+        Some(0)
+    };
     let Some(start) = start else { return };
     let Some(unit) = unit_at(call, 5) else { return };
     let end_given = call.args.len() > 4;
-    let end = if end_given { call.integer_at(4) } else { Some(-1) };
+    let end = if end_given {
+        call.integer_at(4)
+    } else {
+        Some(-1)
+    };
     let Some(end) = end else { return };
     // A missing key reads as an infinite string of zeros.
-    let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(if wanted { -1 } else { 0 }) };
-    let Some(value) = call.string(&found) else { return };
+    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+        return call.reply.integer(if wanted { -1 } else { 0 });
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
     let bits = match unit {
-        Unit::Byte => clamped_range(start, end, value.len()).map(|bytes| bytes.start * 8..bytes.end * 8),
+        Unit::Byte => {
+            clamped_range(start, end, value.len()).map(|bytes| bytes.start * 8..bytes.end * 8)
+        }
         Unit::Bit => clamped_range(start, end, value.len() * 8),
     };
     let position = bits.and_then(|bits| match first_bit(value, wanted, bits) {
@@ -130,7 +176,8 @@ pub fn bitpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
         None if !wanted && !end_given => Some(value.len() * 8),
         position => position,
     });
-    call.reply.integer(position.map_or(-1, |position| position as i64));
+    call.reply
+        .integer(position.map_or(-1, |position| position as i64));
 }
 
 /// The position of the first bit equal to `wanted`. `bits` must be non-empty and in bounds.
@@ -153,9 +200,17 @@ fn first_other_byte(bytes: &[u8], byte: u8) -> Option<usize> {
     const BLOCK_BYTES: usize = 64;
     let (blocks, rest) = bytes.as_chunks::<BLOCK_BYTES>();
     // Tests a whole block at a time so that the loop is vectorized.
-    let same_blocks = blocks.iter().take_while(|block| block.iter().fold(0, |other, found| other | found ^ byte) == 0).count();
-    let candidates = blocks.get(same_blocks).map_or(rest, |block| block.as_slice());
-    candidates.iter().position(|found| *found != byte).map(|position| same_blocks * BLOCK_BYTES + position)
+    let same_blocks = blocks
+        .iter()
+        .take_while(|block| block.iter().fold(0, |other, found| other | found ^ byte) == 0)
+        .count();
+    let candidates = blocks
+        .get(same_blocks)
+        .map_or(rest, |block| block.as_slice());
+    candidates
+        .iter()
+        .position(|found| *found != byte)
+        .map(|position| same_blocks * BLOCK_BYTES + position)
 }
 
 /// `BITOP AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE destination key [key ...]`
@@ -167,13 +222,19 @@ pub fn bitop(shard: &mut Shard, call: &mut Call<'_, '_>) {
         b"one" => BitOp::One,
         name @ (b"diff" | b"diff1" | b"andor") if call.args.len() == 4 => {
             let name = String::from_utf8_lossy(name).to_uppercase();
-            return call.reply.error(&format!("ERR BITOP {name} must be called with at least two source keys."));
+            return call.reply.error(&format!(
+                "ERR BITOP {name} must be called with at least two source keys."
+            ));
         }
         b"diff" => BitOp::Diff,
         b"diff1" => BitOp::Diff1,
         b"andor" => BitOp::AndOr,
         b"not" if call.args.len() == 4 => BitOp::Not,
-        b"not" => return call.reply.error("ERR BITOP NOT must be called with a single source key."),
+        b"not" => {
+            return call
+                .reply
+                .error("ERR BITOP NOT must be called with a single source key.");
+        }
         _ => return call.reply.error(errors::SYNTAX),
     };
     let mut result: Option<Vec<u8>> = None;
@@ -201,7 +262,14 @@ pub fn bitop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if result.is_empty() {
         shard.delete(call.db, &destination, call.now);
     } else {
-        shard.put(call.db, &destination, Kind::String, &result, Expiry::Never, call.now);
+        shard.put(
+            call.db,
+            &destination,
+            Kind::String,
+            &result,
+            Expiry::Never,
+            call.now,
+        );
     }
     call.reply.integer(result.len() as i64);
 }
@@ -223,7 +291,8 @@ enum BitOp {
 }
 
 impl BitOp {
-    /// Adds a source after the first. `mask` collects the union of those sources, or for `ONE` the bits seen more than once.
+    /// Adds a source after the first. `mask` collects the union of those sources, or for `ONE` the
+    /// bits seen more than once.
     fn fold(self, result: &mut Vec<u8>, mask: &mut Vec<u8>, source: &[u8]) {
         match self {
             BitOp::And => combine(result, source, |a, b| a & b),
@@ -232,7 +301,9 @@ impl BitOp {
             BitOp::Diff | BitOp::Diff1 | BitOp::AndOr => combine(mask, source, |a, b| a | b),
             BitOp::One => {
                 mask.resize(result.len(), 0);
-                mask.iter_mut().zip(result.iter().zip(source)).for_each(|(repeated, (seen, new))| *repeated |= seen & new);
+                mask.iter_mut()
+                    .zip(result.iter().zip(source))
+                    .for_each(|(repeated, (seen, new))| *repeated |= seen & new);
                 combine(result, source, |a, b| a | b);
             }
             BitOp::Not => unreachable!("NOT has one source"),
@@ -250,20 +321,37 @@ impl BitOp {
     }
 }
 
-/// Applies `operator` bytewise, padding the shorter operand with zeros. Generic so that each operator's loop is vectorized.
+/// Applies `operator` bytewise, padding the shorter operand with zeros. Generic so that each
+/// operator's loop is vectorized.
 fn combine(target: &mut Vec<u8>, source: &[u8], operator: impl Fn(u8, u8) -> u8) {
     target.resize(target.len().max(source.len()), 0);
     let (common, beyond) = target.split_at_mut(source.len());
-    common.iter_mut().zip(source).for_each(|(byte, other)| *byte = operator(*byte, *other));
-    beyond.iter_mut().for_each(|byte| *byte = operator(*byte, 0));
+    common
+        .iter_mut()
+        .zip(source)
+        .for_each(|(byte, other)| *byte = operator(*byte, *other));
+    beyond
+        .iter_mut()
+        .for_each(|byte| *byte = operator(*byte, 0));
 }
 
-/// `BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET type offset value | INCRBY type offset increment ...]`
+/// `BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET type offset value | INCRBY
+/// type offset increment ...]`
 pub fn bitfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(steps) = parse_steps(call) else { return };
-    let Some(len) = string_len(shard, call) else { return };
-    // As in Redis, the string first grows to cover every write, even one that then fails with an overflow.
-    let Some(end) = steps.iter().filter(|step| !matches!(step.opcode, Opcode::Get)).map(|step| step.field.byte_end()).max() else {
+    let Some(steps) = parse_steps(call) else {
+        return;
+    };
+    let Some(len) = string_len(shard, call) else {
+        return;
+    };
+    // As in Redis, the string first grows to cover every write, even one that then fails with an
+    // overflow.
+    let Some(end) = steps
+        .iter()
+        .filter(|step| !matches!(step.opcode, Opcode::Get))
+        .map(|step| step.field.byte_end())
+        .max()
+    else {
         return read_fields(shard, call, &steps);
     };
     call.reply.array(steps.len());
@@ -272,7 +360,9 @@ pub fn bitfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
         && !steps.iter().any(|step| step.changes(found.value))
     {
         // A no-op write must not signal a key change.
-        return steps.iter().for_each(|step| step.write_reply(step.field.read(found.value), &mut call.reply));
+        return steps
+            .iter()
+            .for_each(|step| step.write_reply(step.field.read(found.value), &mut call.reply));
     }
     let value = shard.resize(call.db, &call.key, len.max(end), call.now);
     for step in &steps {
@@ -287,9 +377,13 @@ pub fn bitfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `BITFIELD_RO key [GET type offset ...]`
 pub fn bitfield_ro(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(steps) = parse_steps(call) else { return };
+    let Some(steps) = parse_steps(call) else {
+        return;
+    };
     if steps.iter().any(|step| !matches!(step.opcode, Opcode::Get)) {
-        return call.reply.error("ERR BITFIELD_RO only supports the GET subcommand");
+        return call
+            .reply
+            .error("ERR BITFIELD_RO only supports the GET subcommand");
     }
     read_fields(shard, call, &steps);
 }
@@ -303,7 +397,9 @@ fn read_fields(shard: &mut Shard, call: &mut Call<'_, '_>, steps: &[Step]) {
         },
     };
     call.reply.array(steps.len());
-    steps.iter().for_each(|step| call.reply.integer(step.field.read(value)));
+    steps
+        .iter()
+        .for_each(|step| call.reply.integer(step.field.read(value)));
 }
 
 /// One `BITFIELD` operation.
@@ -333,7 +429,11 @@ impl Step {
     /// Replies with the new value for `INCRBY`, otherwise with the old value.
     fn write_reply(&self, old: i64, reply: &mut Reply<'_>) {
         match self.new_value(old) {
-            Some(new) => reply.integer(if matches!(self.opcode, Opcode::IncrBy(_)) { new } else { old }),
+            Some(new) => reply.integer(if matches!(self.opcode, Opcode::IncrBy(_)) {
+                new
+            } else {
+                old
+            }),
             None => reply.null(),
         }
     }
@@ -354,7 +454,8 @@ enum Overflow {
     Fail,
 }
 
-/// Parses all operations before any runs. Replies with an error and returns `None` if one is invalid.
+/// Parses all operations before any runs. Replies with an error and returns `None` if one is
+/// invalid.
 fn parse_steps(call: &mut Call<'_, '_>) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     let mut overflow = Overflow::Wrap;
@@ -377,14 +478,26 @@ fn parse_steps(call: &mut Call<'_, '_>) -> Option<Vec<Step>> {
             }
             (b"get", 2..) => {
                 let field = Field::parse(call, index + 1)?;
-                steps.push(Step { opcode: Opcode::Get, field, overflow });
+                steps.push(Step {
+                    opcode: Opcode::Get,
+                    field,
+                    overflow,
+                });
                 index += 3;
             }
             (b"set" | b"incrby", 3..) => {
                 let field = Field::parse(call, index + 1)?;
                 let number = call.integer_at(index + 3)?;
-                let opcode = if arg == b"set" { Opcode::Set(number) } else { Opcode::IncrBy(number) };
-                steps.push(Step { opcode, field, overflow });
+                let opcode = if arg == b"set" {
+                    Opcode::Set(number)
+                } else {
+                    Opcode::IncrBy(number)
+                };
+                steps.push(Step {
+                    opcode,
+                    field,
+                    overflow,
+                });
                 index += 4;
             }
             _ => {
@@ -411,16 +524,23 @@ struct FieldKind {
 }
 
 impl Field {
-    /// Parses the type at `index` and the offset after it; `#n` means `n` times the field width. Replies with an error and returns `None`
-    /// if either is invalid.
+    /// Parses the type at `index` and the offset after it; `#n` means `n` times the field width.
+    /// Replies with an error and returns `None` if either is invalid.
     fn parse(call: &mut Call<'_, '_>, index: usize) -> Option<Field> {
         let Some(kind) = FieldKind::parse(call.args.get(index)) else {
-            call.reply.error("ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.");
+            call.reply.error(
+                "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not \
+                 supported but i64 is.",
+            );
             return None;
         };
         let offset = match call.args.get(index + 1) {
             [b'#', position @ ..] => number::parse_i64(position)
-                .and_then(|position| usize::try_from(position).ok()?.checked_mul(kind.bits as usize))
+                .and_then(|position| {
+                    usize::try_from(position)
+                        .ok()?
+                        .checked_mul(kind.bits as usize)
+                })
                 .filter(|offset| offset / 8 < STRING_BYTES_MAX),
             position => bit_offset(position),
         };
@@ -438,7 +558,11 @@ impl Field {
     fn read(self, value: &[u8]) -> i64 {
         let wide = self.window(value) << (self.offset % 8);
         let unused = u128::BITS - self.kind.bits;
-        if self.kind.signed { (wide as i128 >> unused) as i64 } else { (wide >> unused) as i64 }
+        if self.kind.signed {
+            (wide as i128 >> unused) as i64
+        } else {
+            (wide >> unused) as i64
+        }
     }
 
     /// `number` must fit the field, and `value` must be long enough.
@@ -452,7 +576,9 @@ impl Field {
 
     /// The bytes that contain the field, left-aligned. A 64-bit field spans at most nine bytes.
     fn window(self, value: &[u8]) -> u128 {
-        let bytes = value.get(self.offset / 8..self.byte_end().min(value.len())).unwrap_or_default();
+        let bytes = value
+            .get(self.offset / 8..self.byte_end().min(value.len()))
+            .unwrap_or_default();
         let mut window = [0; 16];
         window[..bytes.len()].copy_from_slice(bytes);
         u128::from_be_bytes(window)
@@ -468,12 +594,20 @@ impl FieldKind {
             _ => return None,
         };
         let bits = number::parse_i64(width).filter(|bits| (1..=bits_max).contains(bits))?;
-        Some(FieldKind { signed, bits: bits as u32 })
+        Some(FieldKind {
+            signed,
+            bits: bits as u32,
+        })
     }
 
-    /// Widens a `SET` operand before overflow handling. As in Redis, a negative operand for an unsigned field is reinterpreted as `u64`.
+    /// Widens a `SET` operand before overflow handling. As in Redis, a negative operand for an
+    /// unsigned field is reinterpreted as `u64`.
     fn widen(self, number: i64) -> i128 {
-        if self.signed { i128::from(number) } else { i128::from(number as u64) }
+        if self.signed {
+            i128::from(number)
+        } else {
+            i128::from(number as u64)
+        }
     }
 
     fn fit(self, wanted: i128, overflow: Overflow) -> Option<i64> {
@@ -490,7 +624,11 @@ impl FieldKind {
             Overflow::Wrap => {
                 let unused = i128::BITS - self.bits;
                 let top = wanted << unused;
-                Some(if self.signed { top >> unused } else { (top as u128 >> unused) as i128 } as i64)
+                Some(if self.signed {
+                    top >> unused
+                } else {
+                    (top as u128 >> unused) as i128
+                } as i64)
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Command-table metadata and timeout parsing for blocking commands.
 //!
-//! On a shard, these commands return immediately, with an empty reply if there is no data. The caller uses [`Patience::ms`] to decide
-//! whether to send that reply or block the client.
+//! On a shard, these commands return immediately, with an empty reply if there is no data. The
+//! caller uses [`Patience::ms`] to decide whether to send that reply or block the client.
 
 use super::Call;
 use crate::number;
@@ -24,24 +24,33 @@ pub struct Patience {
 pub enum Limit {
     /// Seconds, possibly fractional, at this argument index. A negative index counts from the end.
     Seconds(i8),
-    /// Milliseconds after the `BLOCK` option of `XREAD` or `XREADGROUP`. Without the option, the command does not block.
+    /// Milliseconds after the `BLOCK` option of `XREAD` or `XREADGROUP`. Without the option, the
+    /// command does not block.
     Block,
 }
 
 impl Patience {
-    /// The request's timeout in milliseconds: zero to block indefinitely, `None` if it does not block. Meaningless for an invalid request.
+    /// The request's timeout in milliseconds: zero to block indefinitely, `None` if it does not
+    /// block. Meaningless for an invalid request.
     pub fn ms(&self, args: Args<'_>) -> Option<u64> {
         match self.limit {
             Limit::Seconds(index) => {
-                let index = if index < 0 { args.len() - usize::from(index.unsigned_abs()) } else { index as usize };
+                let index = if index < 0 {
+                    args.len() - usize::from(index.unsigned_abs())
+                } else {
+                    index as usize
+                };
                 seconds(args.get(index)).ok()
             }
             Limit::Block => {
                 let mut at = 1;
                 while at < args.len() {
-                    // Skip option values, because a group or consumer may have the same name as an option.
+                    // Skip option values, because a group or consumer may have the same name as an
+                    // option.
                     at += match args.get(at).to_ascii_lowercase().as_slice() {
-                        b"block" if at + 1 < args.len() => return milliseconds(args.get(at + 1)).ok(),
+                        b"block" if at + 1 < args.len() => {
+                            return milliseconds(args.get(at + 1)).ok();
+                        }
                         b"streams" => return None,
                         b"group" => 3,
                         b"count" | b"claim" => 2,
@@ -61,7 +70,11 @@ fn seconds(text: &[u8]) -> Result<u64, &'static str> {
     if ms >= MS_MAX as f64 {
         return Err("ERR timeout is out of range");
     }
-    if ms < 0.0 { Err("ERR timeout is negative") } else { Ok(ms as u64) }
+    if ms < 0.0 {
+        Err("ERR timeout is negative")
+    } else {
+        Ok(ms as u64)
+    }
 }
 
 /// Parses a timeout in milliseconds.
@@ -74,7 +87,8 @@ pub fn milliseconds(text: &[u8]) -> Result<u64, &'static str> {
     }
 }
 
-/// The timeout limit, over 200 million years. A longer timeout would overflow the client's deadline.
+/// The timeout limit, over 200 million years. A longer timeout would overflow the client's
+/// deadline.
 const MS_MAX: u64 = i64::MAX as u64 - (1 << 42);
 
 impl Call<'_, '_> {
@@ -111,9 +125,15 @@ mod tests {
             assert_eq!(seconds(text.as_bytes()), expected, "{text}");
         }
         assert_eq!(milliseconds(b"1500"), Ok(1500));
-        assert_eq!(milliseconds(b"1.5"), Err("ERR timeout is not an integer or out of range"));
+        assert_eq!(
+            milliseconds(b"1.5"),
+            Err("ERR timeout is not an integer or out of range")
+        );
         assert_eq!(milliseconds(b"-1"), Err("ERR timeout is negative"));
-        assert_eq!(milliseconds(b"9223372036854775807"), Err("ERR timeout is out of range"));
+        assert_eq!(
+            milliseconds(b"9223372036854775807"),
+            Err("ERR timeout is out of range")
+        );
     }
 
     #[test]
@@ -121,10 +141,17 @@ mod tests {
         let check = |limit, line: &str, expected| {
             let (mut bytes, mut spans) = (Vec::new(), Vec::new());
             for word in line.split(' ') {
-                spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+                spans.push(Span {
+                    start: bytes.len() as u32,
+                    len: word.len() as u32,
+                });
                 bytes.extend_from_slice(word.as_bytes());
             }
-            let blocking = Patience { kind: Kind::List, limit, minds_removal: false };
+            let blocking = Patience {
+                kind: Kind::List,
+                limit,
+                minds_removal: false,
+            };
             assert_eq!(blocking.ms(Args::new(&bytes, &spans)), expected, "{line}");
         };
         check(Limit::Seconds(-1), "blpop a b 0.2", Some(200));
@@ -132,7 +159,11 @@ mod tests {
         check(Limit::Block, "xread count 2 block 7 streams a 0", Some(7));
         check(Limit::Block, "xread count 2 streams block block 0 0", None);
         check(Limit::Block, "xread block", None);
-        check(Limit::Block, "xreadgroup group block streams count 2 block 7 streams a >", Some(7));
+        check(
+            Limit::Block,
+            "xreadgroup group block streams count 2 block 7 streams a >",
+            Some(7),
+        );
         check(Limit::Block, "xreadgroup group block 7 streams a >", None);
     }
 }

@@ -1,6 +1,7 @@
 //! ACL categories by name. Unstable: this module may change in any release.
 //!
-//! The public enum [`Category`] cannot grow, so a newer category is the set of commands in the group of the same name.
+//! The public enum [`Category`] cannot grow, so a newer category is the set of commands in the
+//! group of the same name.
 
 use super::{Category, Command};
 
@@ -8,7 +9,10 @@ const GROUP_CATEGORIES: [&str; 1] = ["json"];
 
 /// The names of all categories, without `@`.
 pub fn names() -> impl Iterator<Item = &'static str> + Clone {
-    Category::ALL.into_iter().map(Category::name).chain(GROUP_CATEGORIES)
+    Category::ALL
+        .into_iter()
+        .map(Category::name)
+        .chain(GROUP_CATEGORIES)
 }
 
 /// Looks up a category's name, ignoring case.
@@ -18,7 +22,11 @@ pub fn find(name: &[u8]) -> Option<&'static str> {
 
 /// The names of a command's categories.
 pub fn of(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
-    command.categories_all().iter().map(Category::name).chain(GROUP_CATEGORIES.into_iter().filter(|name| *name == command.group))
+    command.categories_all().iter().map(Category::name).chain(
+        GROUP_CATEGORIES
+            .into_iter()
+            .filter(|name| *name == command.group),
+    )
 }
 
 /// Whether a command is in the category with this lowercase name.

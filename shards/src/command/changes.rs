@@ -1,7 +1,8 @@
 //! What a command changes. Unstable: this module may change in any release.
 //!
-//! Before a command runs, its table row and arguments give the keys that it may write, for quotas and TTL rules. Afterwards, a
-//! [`ChangeRecord`] describes what it did, for the WAL, replicas and keyspace notifications.
+//! Before a command runs, its table row and arguments give the keys that it may write, for quotas
+//! and TTL rules. Afterwards, a [`ChangeRecord`] describes what it did, for the WAL, replicas and
+//! keyspace notifications.
 
 use super::properties::Transfer;
 use super::spec::KeySpec;
@@ -14,7 +15,8 @@ use crate::wire::Args;
 
 /// What one command did. It is valid until the shard runs another.
 ///
-/// The handler's part stays in the shard's reusable buffers: the modified keys and the rewritten commands. The table row supplies the rest.
+/// The handler's part stays in the shard's reusable buffers: the modified keys and the rewritten
+/// commands. The table row supplies the rest.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct ChangeRecord<'a> {
@@ -34,7 +36,8 @@ pub struct ChangeRecord<'a> {
 pub enum Effect {
     /// Nothing changed, apart from expiry and eviction.
     None,
-    /// Some of [`ChangeRecord::written_keys`] changed. Running the command again on the same state has the same result.
+    /// Some of [`ChangeRecord::written_keys`] changed. Running the command again on the same state
+    /// has the same result.
     Keys,
     /// Keys changed, and [`ChangeRecord::rewritten`] must be propagated in place of the command.
     Rewritten,
@@ -45,9 +48,18 @@ pub enum Effect {
 }
 
 impl<'a> ChangeRecord<'a> {
-    /// The record of the command that has just run on `shard`. `has_changed` is whether it advanced [`Shard::changes`].
+    /// The record of the command that has just run on `shard`. `has_changed` is whether it advanced
+    /// [`Shard::changes`].
     #[inline]
-    pub fn new(shard: &Shard, command: &'a Command, args: Args<'a>, key: Key<'a>, db: Db, now: u64, has_changed: bool) -> ChangeRecord<'a> {
+    pub fn new(
+        shard: &Shard,
+        command: &'a Command,
+        args: Args<'a>,
+        key: Key<'a>,
+        db: Db,
+        now: u64,
+        has_changed: bool,
+    ) -> ChangeRecord<'a> {
         let effect = match command.keys {
             _ if !has_changed => Effect::None,
             Keys::None if command.flags.has(Flags::SERVICE) => Effect::Stores,
@@ -55,7 +67,14 @@ impl<'a> ChangeRecord<'a> {
             _ if shard.retold().is_some() => Effect::Rewritten,
             _ => Effect::Keys,
         };
-        ChangeRecord { command, args, key, db, now, effect }
+        ChangeRecord {
+            command,
+            args,
+            key,
+            db,
+            now,
+            effect,
+        }
     }
 
     /// The handler's single-key commands, for [`Effect::Rewritten`].
@@ -68,9 +87,14 @@ impl<'a> ChangeRecord<'a> {
         written_keys(self.command, self.args, self.db)
     }
 
-    /// Emits the keyspace events, once, if the shard records modified keys. A command that changed nothing can have some: `keymiss`.
+    /// Emits the keyspace events, once, if the shard records modified keys. A command that changed
+    /// nothing can have some: `keymiss`.
     pub fn events(&self, shard: &mut Shard, emit: impl FnMut(Event<'_>)) {
-        name_touches(Some((self.command, self.args)), shard.touched_lately(), emit);
+        name_touches(
+            Some((self.command, self.args)),
+            shard.touched_lately(),
+            emit,
+        );
     }
 }
 
@@ -83,22 +107,43 @@ pub fn other_db(command: &Command, args: Args<'_>) -> Option<Db> {
 pub fn written_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<(Db, &'a [u8])> {
     let other = other_db(command, args);
     if command.properties().transfer == Transfer::ToDatabase {
-        return std::iter::once(db).chain(other).map(|db| (db, args.get(1))).collect();
+        return std::iter::once(db)
+            .chain(other)
+            .map(|db| (db, args.get(1)))
+            .collect();
     }
-    let specs = command.key_specs.iter().flatten().filter(|spec| !spec.access.has(KeyAccess::RO));
+    let specs = command
+        .key_specs
+        .iter()
+        .flatten()
+        .filter(|spec| !spec.access.has(KeyAccess::RO));
     // Keys that follow a keyword or a count can only be located by parsing the arguments.
     let is_fixed = |spec: &&KeySpec| spec.keyword.is_none() && !spec.is_counted;
-    let found = if specs.clone().all(|spec| is_fixed(&spec)) { 0 } else { usize::MAX };
-    let found = keys_of(command, args).skip(usize::from(matches!(command.keys, Keys::Announced { .. }))).take(found);
+    let found = if specs.clone().all(|spec| is_fixed(&spec)) {
+        0
+    } else {
+        usize::MAX
+    };
+    let found = keys_of(command, args)
+        .skip(usize::from(matches!(command.keys, Keys::Announced { .. })))
+        .take(found);
     let indices = specs.filter(is_fixed).flat_map(|spec| {
         let first = spec.first as usize;
-        let last = if spec.last < 0 { args.len() - usize::from(spec.last.unsigned_abs()) } else { first + spec.last as usize };
+        let last = if spec.last < 0 {
+            args.len() - usize::from(spec.last.unsigned_abs())
+        } else {
+            first + spec.last as usize
+        };
         (first..=last.min(args.len() - 1)).step_by(spec.step as usize)
     });
-    indices.chain(found).map(|index| (other.unwrap_or(db), args.get(index))).collect()
+    indices
+        .chain(found)
+        .map(|index| (other.unwrap_or(db), args.get(index)))
+        .collect()
 }
 
-/// Those of the [`written_keys`] that a request may create. A command that only takes data from a key does not create it.
+/// Those of the [`written_keys`] that a request may create. A command that only takes data from a
+/// key does not create it.
 pub fn created_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<(Db, &'a [u8])> {
     let mut keys = written_keys(command, args, db);
     match command.properties().transfer {
@@ -118,7 +163,11 @@ mod tests {
 
     #[test]
     fn the_record_classifies_each_effect() {
-        let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 2 });
+        let mut shard = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(1),
+            chance_seed: 2,
+            db_count: 2,
+        });
         for (line, expected) in [
             ("sadd s a b", Effect::Keys),
             ("sadd s a", Effect::None),
@@ -130,9 +179,25 @@ mod tests {
         ] {
             let effect = with_args(line, |args| {
                 let command = command_of(args);
-                let (key, before) = (shard.key(keys_of(command, args).next().map_or(b"", |index| args.get(index))), shard.changes());
+                let (key, before) = (
+                    shard.key(
+                        keys_of(command, args)
+                            .next()
+                            .map_or(b"", |index| args.get(index)),
+                    ),
+                    shard.changes(),
+                );
                 execute(&mut shard, line, 1000);
-                ChangeRecord::new(&shard, command, args, key, Db(0), 1000, shard.changes() != before).effect
+                ChangeRecord::new(
+                    &shard,
+                    command,
+                    args,
+                    key,
+                    Db(0),
+                    1000,
+                    shard.changes() != before,
+                )
+                .effect
             });
             assert_eq!(effect, expected, "{line}");
         }
@@ -140,7 +205,11 @@ mod tests {
 
     #[test]
     fn written_and_created_keys_follow_the_table() {
-        let text = |keys: Vec<(Db, &[u8])>| keys.iter().map(|(db, key)| format!("{}{}", db.0, key.escape_ascii())).collect::<String>();
+        let text = |keys: Vec<(Db, &[u8])>| {
+            keys.iter()
+                .map(|(db, key)| format!("{}{}", db.0, key.escape_ascii()))
+                .collect::<String>()
+        };
         for (line, written, created) in [
             ("get a", "", ""),
             ("mset a 1 b 2", "0a0b", "0a0b"),

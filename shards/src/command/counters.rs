@@ -17,13 +17,17 @@ pub fn decr(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `INCRBY key increment`
 pub fn incrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(increment) = call.integer_at(2) else { return };
+    let Some(increment) = call.integer_at(2) else {
+        return;
+    };
     add(shard, call, increment);
 }
 
 /// `DECRBY key decrement`
 pub fn decrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(decrement) = call.integer_at(2) else { return };
+    let Some(decrement) = call.integer_at(2) else {
+        return;
+    };
     match decrement.checked_neg() {
         Some(increment) => add(shard, call, increment),
         None => call.reply.error("ERR decrement would overflow"),
@@ -35,7 +39,9 @@ fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: i64) {
     let current = match shard.peek(call.db, &call.key, call.now) {
         None => 0,
         Some(found) => {
-            let Some(value) = call.string(&found) else { return };
+            let Some(value) = call.string(&found) else {
+                return;
+            };
             match number::parse_i64(value) {
                 Some(number) => number,
                 None => return call.reply.error(errors::NOT_INTEGER),
@@ -43,11 +49,15 @@ fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: i64) {
         }
     };
     let Some(sum) = current.checked_add(increment) else {
-        return call.reply.error("ERR increment or decrement would overflow");
+        return call
+            .reply
+            .error("ERR increment or decrement would overflow");
     };
     let digits = Digits::of_i64(sum);
     let text = digits.as_bytes();
-    shard.resize(call.db, &call.key, text.len(), call.now).copy_from_slice(text);
+    shard
+        .resize(call.db, &call.key, text.len(), call.now)
+        .copy_from_slice(text);
     call.reply.integer(sum);
 }
 
@@ -56,7 +66,9 @@ pub fn incrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let current = match shard.peek(call.db, &call.key, call.now) {
         None => Some(LongDouble::ZERO),
         Some(found) => {
-            let Some(value) = call.string(&found) else { return };
+            let Some(value) = call.string(&found) else {
+                return;
+            };
             LongDouble::parse(value)
         }
     };
@@ -64,9 +76,13 @@ pub fn incrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.error(errors::NOT_FLOAT);
     };
     let Some(sum) = current.sum(increment) else {
-        return call.reply.error("ERR increment would produce NaN or Infinity");
+        return call
+            .reply
+            .error("ERR increment would produce NaN or Infinity");
     };
     let text = sum.to_string();
-    shard.resize(call.db, &call.key, text.len(), call.now).copy_from_slice(text.as_bytes());
+    shard
+        .resize(call.db, &call.key, text.len(), call.now)
+        .copy_from_slice(text.as_bytes());
     call.reply.bulk(text.as_bytes());
 }

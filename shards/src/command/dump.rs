@@ -27,7 +27,9 @@ pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`
 pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = RestoreOptions::parse(call) else { return };
+    let Some(options) = RestoreOptions::parse(call) else {
+        return;
+    };
     if !options.replace && shard.peek_metadata(call.db, &call.key, call.now).is_some() {
         return call.reply.error("BUSYKEY Target key name already exists.");
     }
@@ -36,14 +38,21 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Some(..0) => return call.reply.error("ERR Invalid TTL value, must be >= 0"),
         Some(0) => Expiry::Never,
         Some(ttl) if options.absolute => Expiry::At(Deadline(ttl as u64)),
-        Some(ttl) => Expiry::At(Deadline((ttl as u64).saturating_add(call.now).min(i64::MAX as u64))),
+        Some(ttl) => Expiry::At(Deadline(
+            (ttl as u64).saturating_add(call.now).min(i64::MAX as u64),
+        )),
     };
     let value = match rdb::decode_packed(call.args.get(3)) {
         Ok(value) => value,
         Err(error) => return call.reply.error_static(error.text()),
     };
-    if let Err(error) = shard.feature_level().require(value.0.level(), "this value type") {
-        return call.reply.error(&format!("{} {}", error.code, error.message));
+    if let Err(error) = shard
+        .feature_level()
+        .require(value.0.level(), "this value type")
+    {
+        return call
+            .reply
+            .error(&format!("{} {}", error.code, error.message));
     }
     match expiry {
         Expiry::At(deadline) if shard.ends_at_once(deadline, call.now) => {
@@ -72,7 +81,9 @@ impl Shard {
         let mut payload = Vec::new();
         for db in (0..self.db_count()).map(Db) {
             let mut keys = Vec::new();
-            self.scan(db, Cursor::default(), usize::MAX, now, &mut |found| keys.push(found.key.to_vec()));
+            self.scan(db, Cursor::default(), usize::MAX, now, &mut |found| {
+                keys.push(found.key.to_vec())
+            });
             for key in keys {
                 if self.evict_unreadable_key(db, &key, now) {
                     continue;
@@ -88,7 +99,9 @@ impl Shard {
 
     /// Appends the `DUMP` payload of a live key to `out`.
     pub(crate) fn encode_value(&self, db: Db, key: &Key<'_>, now: u64, out: &mut Vec<u8>) {
-        let Some(value) = self.stored(db, key, now) else { return };
+        let Some(value) = self.stored(db, key, now) else {
+            return;
+        };
         with_type!(value.value_type(), T => T::dump(value, out));
     }
 }
@@ -102,7 +115,8 @@ struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// Replies with an error and returns `None` if an option is invalid. `IDLETIME` and `FREQ` are mutually exclusive.
+    /// Replies with an error and returns `None` if an option is invalid. `IDLETIME` and `FREQ` are
+    /// mutually exclusive.
     fn parse(call: &mut Call<'_, '_>) -> Option<RestoreOptions> {
         let mut options = RestoreOptions::default();
         let mut index = 4;
@@ -112,7 +126,10 @@ impl RestoreOptions {
                 options.replace = true;
             } else if call.arg_is(index, "ABSTTL") {
                 options.absolute = true;
-            } else if has_value && call.arg_is(index, "IDLETIME") && !matches!(options.usage, Some(Usage::Frequency(_))) {
+            } else if has_value
+                && call.arg_is(index, "IDLETIME")
+                && !matches!(options.usage, Some(Usage::Frequency(_)))
+            {
                 index += 1;
                 let seconds = call.integer_at(index)?;
                 let Ok(seconds) = u64::try_from(seconds) else {
@@ -120,11 +137,15 @@ impl RestoreOptions {
                     return None;
                 };
                 options.usage = Some(Usage::IdleMs(seconds.saturating_mul(1000)));
-            } else if has_value && call.arg_is(index, "FREQ") && !matches!(options.usage, Some(Usage::IdleMs(_))) {
+            } else if has_value
+                && call.arg_is(index, "FREQ")
+                && !matches!(options.usage, Some(Usage::IdleMs(_)))
+            {
                 index += 1;
                 let frequency = call.integer_at(index)?;
                 let Ok(frequency) = u8::try_from(frequency) else {
-                    call.reply.error("ERR Invalid FREQ value, must be >= 0 and <= 255");
+                    call.reply
+                        .error("ERR Invalid FREQ value, must be >= 0 and <= 255");
                     return None;
                 };
                 options.usage = Some(Usage::Frequency(frequency));

@@ -1,11 +1,13 @@
-//! Error messages shared by several commands. Clients match them byte for byte, so they must not change.
+//! Error messages shared by several commands. Clients match them byte for byte, so they must not
+//! change.
 
 /// The arguments do not match the command's syntax.
 pub const SYNTAX: &str = "ERR syntax error";
 /// The value is not an integer, or does not fit in 64 bits.
 pub const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 /// The integer does not fit in 32 bits.
-pub const NOT_INT32: &str = "ERR value is out of range, value must between -2147483648 and 2147483647";
+pub const NOT_INT32: &str =
+    "ERR value is out of range, value must between -2147483648 and 2147483647";
 /// A non-negative count was expected.
 pub const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
 /// A floating-point number was expected.
@@ -23,4 +25,5 @@ pub const DB_OUT_OF_RANGE: &str = "ERR DB index is out of range";
 /// A bit offset is negative, not an integer, or past the maximum string length.
 pub const BIT_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 /// A collection is too large to be exported from its shard as a single record.
-pub const TOO_LONG_TO_CARRY: &str = "ERR a collection of more than 768 MiB cannot be copied, renamed, moved or dumped";
+pub const TOO_LONG_TO_CARRY: &str =
+    "ERR a collection of more than 768 MiB cannot be copied, renamed, moved or dumped";

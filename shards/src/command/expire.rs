@@ -41,12 +41,22 @@ impl TimeForm {
     }
 }
 
-/// Parses the argument at `index` as the expiry time of a value being written. The result may be in the past. Replies with an error and
-/// returns `None` if the argument is not a positive integer or is too large; a range error names `command`.
+/// Parses the argument at `index` as the expiry time of a value being written. The result may be in
+/// the past. Replies with an error and returns `None` if the argument is not a positive integer or
+/// is too large; a range error names `command`.
 #[inline]
-pub(super) fn deadline_at(call: &mut Call<'_, '_>, index: usize, form: TimeForm, command: &str) -> Option<Deadline> {
+pub(super) fn deadline_at(
+    call: &mut Call<'_, '_>,
+    index: usize,
+    form: TimeForm,
+    command: &str,
+) -> Option<Deadline> {
     let time = call.integer_at(index)?;
-    let deadline = if time > 0 { form.absolute_ms(time, call.now) } else { None };
+    let deadline = if time > 0 {
+        form.absolute_ms(time, call.now)
+    } else {
+        None
+    };
     if deadline.is_none() {
         reply_invalid_time(call, command);
     }
@@ -55,7 +65,8 @@ pub(super) fn deadline_at(call: &mut Call<'_, '_>, index: usize, form: TimeForm,
 
 #[cold]
 fn reply_invalid_time(call: &mut Call<'_, '_>, command: &str) {
-    call.reply.error(&format!("ERR invalid expire time in '{command}' command"));
+    call.reply
+        .error(&format!("ERR invalid expire time in '{command}' command"));
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`
@@ -79,10 +90,18 @@ pub fn pexpireat(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn set_expiry(shard: &mut Shard, call: &mut Call<'_, '_>, form: TimeForm, command: &str) {
-    let Some(only_if) = OnlyIf::parse(call) else { return };
-    let Some(time) = call.integer_at(2) else { return };
-    let Some(deadline_ms) = form.absolute_ms(time, call.now) else { return reply_invalid_time(call, command) };
-    let Some(found) = shard.peek_metadata(call.db, &call.key, call.now) else { return call.reply.integer(0) };
+    let Some(only_if) = OnlyIf::parse(call) else {
+        return;
+    };
+    let Some(time) = call.integer_at(2) else {
+        return;
+    };
+    let Some(deadline_ms) = form.absolute_ms(time, call.now) else {
+        return reply_invalid_time(call, command);
+    };
+    let Some(found) = shard.peek_metadata(call.db, &call.key, call.now) else {
+        return call.reply.integer(0);
+    };
     if !only_if.allows(found.deadline, deadline_ms) {
         return call.reply.integer(0);
     }
@@ -96,7 +115,8 @@ fn set_expiry(shard: &mut Shard, call: &mut Call<'_, '_>, form: TimeForm, comman
     call.reply.integer(1);
 }
 
-/// The `NX`, `XX`, `GT` and `LT` conditions on a key's current expiry time. Several may be combined.
+/// The `NX`, `XX`, `GT` and `LT` conditions on a key's current expiry time. Several may be
+/// combined.
 #[derive(Default)]
 pub(super) struct OnlyIf {
     nx: bool,
@@ -109,10 +129,22 @@ impl OnlyIf {
     /// Parses a single condition, ignoring case.
     pub(super) fn named(arg: &[u8]) -> Option<OnlyIf> {
         match arg.to_ascii_lowercase().as_slice() {
-            b"nx" => Some(OnlyIf { nx: true, ..OnlyIf::default() }),
-            b"xx" => Some(OnlyIf { xx: true, ..OnlyIf::default() }),
-            b"gt" => Some(OnlyIf { gt: true, ..OnlyIf::default() }),
-            b"lt" => Some(OnlyIf { lt: true, ..OnlyIf::default() }),
+            b"nx" => Some(OnlyIf {
+                nx: true,
+                ..OnlyIf::default()
+            }),
+            b"xx" => Some(OnlyIf {
+                xx: true,
+                ..OnlyIf::default()
+            }),
+            b"gt" => Some(OnlyIf {
+                gt: true,
+                ..OnlyIf::default()
+            }),
+            b"lt" => Some(OnlyIf {
+                lt: true,
+                ..OnlyIf::default()
+            }),
             _ => None,
         }
     }
@@ -126,27 +158,37 @@ impl OnlyIf {
                 b"gt" => only_if.gt = true,
                 b"lt" => only_if.lt = true,
                 _ => {
-                    call.reply.error(&format!("ERR Unsupported option {}", String::from_utf8_lossy(arg)));
+                    call.reply.error(&format!(
+                        "ERR Unsupported option {}",
+                        String::from_utf8_lossy(arg)
+                    ));
                     return None;
                 }
             }
         }
         if only_if.nx && (only_if.xx || only_if.gt || only_if.lt) {
-            call.reply.error("ERR NX and XX, GT or LT options at the same time are not compatible");
+            call.reply
+                .error("ERR NX and XX, GT or LT options at the same time are not compatible");
             return None;
         }
         if only_if.gt && only_if.lt {
-            call.reply.error("ERR GT and LT options at the same time are not compatible");
+            call.reply
+                .error("ERR GT and LT options at the same time are not compatible");
             return None;
         }
         Some(only_if)
     }
 
-    /// A key without a TTL counts as having an infinite one: `GT` always fails and `LT` always succeeds.
+    /// A key without a TTL counts as having an infinite one: `GT` always fails and `LT` always
+    /// succeeds.
     pub(super) fn allows(&self, current: Option<Deadline>, wanted_ms: i64) -> bool {
         match current.map(|deadline| deadline.0 as i64) {
             None => !self.xx && !self.gt,
-            Some(current_ms) => !self.nx && (!self.gt || current_ms < wanted_ms) && (!self.lt || wanted_ms < current_ms),
+            Some(current_ms) => {
+                !self.nx
+                    && (!self.gt || current_ms < wanted_ms)
+                    && (!self.lt || wanted_ms < current_ms)
+            }
         }
     }
 }
@@ -154,7 +196,9 @@ impl OnlyIf {
 /// `TTL key`
 pub fn ttl(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let now = call.now;
-    reply_expiry(shard, call, |deadline| rounded_seconds(deadline.0.saturating_sub(now)));
+    reply_expiry(shard, call, |deadline| {
+        rounded_seconds(deadline.0.saturating_sub(now))
+    });
 }
 
 /// `PTTL key`
@@ -175,10 +219,13 @@ pub fn pexpiretime(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// Replies with the converted expiry time, -2 if the key is missing, or -1 if it has no TTL.
 fn reply_expiry(shard: &mut Shard, call: &mut Call<'_, '_>, convert: impl FnOnce(Deadline) -> u64) {
-    call.reply.integer(match shard.look(call.db, &call.key, call.now) {
-        None => -2,
-        Some(found) => found.deadline.map_or(-1, |deadline| convert(deadline) as i64),
-    });
+    call.reply
+        .integer(match shard.look(call.db, &call.key, call.now) {
+            None => -2,
+            Some(found) => found
+                .deadline
+                .map_or(-1, |deadline| convert(deadline) as i64),
+        });
 }
 
 fn rounded_seconds(ms: u64) -> u64 {
@@ -187,7 +234,9 @@ fn rounded_seconds(ms: u64) -> u64 {
 
 /// `PERSIST key`
 pub fn persist(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let has_ttl = shard.peek_metadata(call.db, &call.key, call.now).is_some_and(|found| found.deadline.is_some());
+    let has_ttl = shard
+        .peek_metadata(call.db, &call.key, call.now)
+        .is_some_and(|found| found.deadline.is_some());
     if has_ttl {
         shard.set_deadline(call.db, &call.key, None, call.now);
     }

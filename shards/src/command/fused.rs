@@ -1,6 +1,8 @@
-//! The commands of the engine's fused path, which runs a series of similar requests with one round of bookkeeping.
+//! The commands of the engine's fused path, which runs a series of similar requests with one round
+//! of bookkeeping.
 //!
-//! They are recognized by one comparison, have their keys at fixed positions, never block and take no special admission.
+//! They are recognized by one comparison, have their keys at fixed positions, never block and take
+//! no special admission.
 
 use super::table::number_of;
 use super::{Call, Handler, keys, strings};
@@ -42,7 +44,13 @@ const fn fused(name: &str, op: Op, key_step: u8, value_index: u8) -> Fused {
         word[index] = name.as_bytes()[index];
         index += 1;
     }
-    Fused { word: u64::from_le_bytes(word), number: number_of(name), op, key_step, value_index }
+    Fused {
+        word: u64::from_le_bytes(word),
+        number: number_of(name),
+        op,
+        key_step,
+        value_index,
+    }
 }
 
 const ALL: [Fused; 18] = [
@@ -76,8 +84,13 @@ const fn slot_of(word: u64, multiplier: u64) -> usize {
 const PERFECT_HASH: (u64, [Option<Fused>; 1 << SLOT_BITS]) = {
     let mut multiplier = 0x9E37_79B9_7F4A_7C15_u64;
     loop {
-        let (mut slots, mut index): ([Option<Fused>; 1 << SLOT_BITS], _) = ([None; 1 << SLOT_BITS], 0);
-        while index < ALL.len() && slots[slot_of(ALL[index].word, multiplier)].replace(ALL[index]).is_none() {
+        let (mut slots, mut index): ([Option<Fused>; 1 << SLOT_BITS], _) =
+            ([None; 1 << SLOT_BITS], 0);
+        while index < ALL.len()
+            && slots[slot_of(ALL[index].word, multiplier)]
+                .replace(ALL[index])
+                .is_none()
+        {
             index += 1;
         }
         if index == ALL.len() {
@@ -107,7 +120,9 @@ impl Fused {
         let word = kept | SPACES;
         // A name that ends in a space or a zero byte has the same word as a shorter one.
         let is_exact = (word ^ SPACES) >> (name.len.checked_sub(1)? * 8) != 0;
-        BY_NAME[slot_of(word, PERFECT_HASH.0)].as_ref().filter(|fused| fused.word == word && is_exact)
+        BY_NAME[slot_of(word, PERFECT_HASH.0)]
+            .as_ref()
+            .filter(|fused| fused.word == word && is_exact)
     }
 
     /// The fused command with this number.
@@ -117,7 +132,8 @@ impl Fused {
     }
 }
 
-/// The start of a request in the array form, up to the end of a fused command's name. Pipelines mostly repeat it.
+/// The start of a request in the array form, up to the end of a fused command's name. Pipelines
+/// mostly repeat it.
 #[derive(Clone, Copy)]
 pub struct Head {
     pub fused: &'static Fused,
@@ -132,39 +148,64 @@ pub struct Head {
 }
 
 impl Head {
-    /// Recognizes the head that `input` starts with. Anything unusual is left to [`crate::wire::parse`].
+    /// Recognizes the head that `input` starts with. Anything unusual is left to
+    /// [`crate::wire::parse`].
     pub fn parse(input: &[u8]) -> Option<Head> {
         let (args, at) = short_header(input, b'*')?;
         let (len, header_len) = short_header(&input[at..], b'$')?;
-        let name = Span { start: (at + header_len) as u32, len: len as u32 };
+        let name = Span {
+            start: (at + header_len) as u32,
+            len: len as u32,
+        };
         let fused = Fused::named(input, name)?;
         let command = super::COMMANDS_BY_NUMBER[usize::from(fused.number)];
         // A key without its value is refused by the command itself.
         if !command.takes(args) || (fused.key_step == 2 && args.is_multiple_of(2)) {
             return None;
         }
-        let (bytes, end) = (u128::from_le_bytes(*input.first_chunk()?), name.start + name.len);
+        let (bytes, end) = (
+            u128::from_le_bytes(*input.first_chunk()?),
+            name.start + name.len,
+        );
         // A longer head never matches again, because a mask of zero cannot leave the `*`.
-        let mask = 128u32.checked_sub(8 * end).map_or(0, |unused_bits| u128::MAX >> unused_bits);
-        Some(Head { fused, args, element: usize::from(command.element), name, bytes: bytes & (mask | 0xFF), mask })
+        let mask = 128u32
+            .checked_sub(8 * end)
+            .map_or(0, |unused_bits| u128::MAX >> unused_bits);
+        Some(Head {
+            fused,
+            args,
+            element: usize::from(command.element),
+            name,
+            bytes: bytes & (mask | 0xFF),
+            mask,
+        })
     }
 
     /// Whether `input` starts with this head.
     #[inline(always)]
     pub fn starts(&self, input: &[u8]) -> bool {
-        input.first_chunk().is_some_and(|bytes| u128::from_le_bytes(*bytes) & self.mask == self.bytes)
+        input
+            .first_chunk()
+            .is_some_and(|bytes| u128::from_le_bytes(*bytes) & self.mask == self.bytes)
     }
 
-    /// Parses a request with this head, like [`crate::wire::parse`], and returns its length. Appends nothing to `spans` and returns `None`
-    /// unless it is complete, and all of its arguments have 1 to 9,999 bytes.
+    /// Parses a request with this head, like [`crate::wire::parse`], and returns its length.
+    /// Appends nothing to `spans` and returns `None` unless it is complete, and all of its
+    /// arguments have 1 to 9,999 bytes.
     #[inline(always)]
     pub fn parse_arguments(&self, input: &[u8], spans: &mut Vec<Span>) -> Option<usize> {
         let mut at = (self.name.start + self.name.len) as usize + 2;
         let from = spans.len();
         spans.push(self.name);
         while spans.len() < from + self.args {
-            let Some((len, header_len)) = input.get(at..).and_then(|rest| short_header(rest, b'$')) else { break };
-            spans.push(Span { start: (at + header_len) as u32, len: len as u32 });
+            let Some((len, header_len)) = input.get(at..).and_then(|rest| short_header(rest, b'$'))
+            else {
+                break;
+            };
+            spans.push(Span {
+                start: (at + header_len) as u32,
+                len: len as u32,
+            });
             at += header_len + len + 2;
         }
         if spans.len() < from + self.args || at > input.len() {
@@ -175,7 +216,8 @@ impl Head {
     }
 }
 
-/// The number from 1 to 9,999 in a header line, and the line's length. As in Redis, the byte after `\r` is not checked.
+/// The number from 1 to 9,999 in a header line, and the line's length. As in Redis, the byte after
+/// `\r` is not checked.
 #[inline(always)]
 fn short_header(input: &[u8], mark: u8) -> Option<(usize, usize)> {
     let line: &[u8; 7] = input.first_chunk()?;
@@ -199,7 +241,11 @@ fn short_header(input: &[u8], mark: u8) -> Option<(usize, usize)> {
 /// Runs a command with several keys. `hashed` has one entry for each.
 pub fn run_hashed(op: Op, shard: &mut Shard, call: &mut Call<'_, '_>, hashed: &[HashedKey]) {
     let args = call.args;
-    let key = |nth: usize, index: usize| Key { bytes: args.get(index), hash: hashed[nth].hash, slot: hashed[nth].slot };
+    let key = |nth: usize, index: usize| Key {
+        bytes: args.get(index),
+        hash: hashed[nth].hash,
+        slot: hashed[nth].slot,
+    };
     match op {
         Op::Mget => strings::mget_with(shard, call, |_, index| key(index - 1, index)),
         Op::Mset => strings::mset_with(shard, call, |_, index| key(index / 2, index)),
@@ -211,7 +257,9 @@ pub fn run_hashed(op: Op, shard: &mut Shard, call: &mut Call<'_, '_>, hashed: &[
 /// The handler in the command table.
 #[inline]
 pub fn handler_of(number: u16) -> fn(&mut Shard, &mut Call<'_, '_>) {
-    let Handler::Shard(handler) = super::COMMANDS_BY_NUMBER[usize::from(number)].handler else { unreachable!("it runs on a shard") };
+    let Handler::Shard(handler) = super::COMMANDS_BY_NUMBER[usize::from(number)].handler else {
+        unreachable!("it runs on a shard")
+    };
     handler
 }
 
@@ -222,17 +270,45 @@ mod tests {
     use crate::wire::{Args, Limits, Parsed, parse, put_request};
 
     fn named(name: &[u8]) -> Option<u16> {
-        Fused::named(&[name, b"\r\n$1\r\nk\r\n"].concat(), Span { start: 0, len: name.len() as u32 }).map(|fused| fused.number)
+        Fused::named(
+            &[name, b"\r\n$1\r\nk\r\n"].concat(),
+            Span {
+                start: 0,
+                len: name.len() as u32,
+            },
+        )
+        .map(|fused| fused.number)
     }
 
     #[test]
     fn fused_commands_agree_with_the_command_table() {
         for fused in ALL {
             let command = COMMANDS_BY_NUMBER[usize::from(fused.number)];
-            let Keys::Range { first: 1, last, step } = command.keys else { panic!("{} has other keys", command.name) };
-            assert_eq!(fused.key_step, if last == 1 { 0 } else { step as u8 }, "{}", command.name);
-            assert!(!command.flags.has_any(Flags::BLOCKING | Flags::TOUCHES_ARBITRARY_KEYS | Flags::AMPLIFIES), "{}", command.name);
-            assert_eq!(named(command.name.to_uppercase().as_bytes()), Some(fused.number));
+            let Keys::Range {
+                first: 1,
+                last,
+                step,
+            } = command.keys
+            else {
+                panic!("{} has other keys", command.name)
+            };
+            assert_eq!(
+                fused.key_step,
+                if last == 1 { 0 } else { step as u8 },
+                "{}",
+                command.name
+            );
+            assert!(
+                !command
+                    .flags
+                    .has_any(Flags::BLOCKING | Flags::TOUCHES_ARBITRARY_KEYS | Flags::AMPLIFIES),
+                "{}",
+                command.name
+            );
+            assert_eq!(
+                named(command.name.to_uppercase().as_bytes()),
+                Some(fused.number)
+            );
         }
     }
 
@@ -240,21 +316,50 @@ mod tests {
         #[test]
         fn whatever_is_recognized_parses_the_same_in_general(
             name in 0..ALL.len(),
-            lens in proptest::collection::vec(proptest::sample::select(&[0, 1, 9, 10, 99, 100, 999, 1000, 9999, 10_000][..]), 0..12),
-            damage in proptest::collection::vec((0..60usize, proptest::sample::select(&b"*$\r\n0159- aG"[..])), 0..3),
+            lens in proptest::collection::vec(
+                proptest::sample::select(&[0, 1, 9, 10, 99, 100, 999, 1000, 9999, 10_000][..]),
+                0..12,
+            ),
+            damage in proptest::collection::vec(
+                (0..60usize, proptest::sample::select(&b"*$\r\n0159- aG"[..])),
+                0..3,
+            ),
             cut in proptest::option::of(0..80usize),
         ) {
             let values: Vec<Vec<u8>> = lens.iter().map(|len| vec![b'x'; *len]).collect();
-            let name = COMMANDS_BY_NUMBER[usize::from(ALL[name].number)].name.as_bytes();
+            let name = COMMANDS_BY_NUMBER[usize::from(ALL[name].number)]
+                .name
+                .as_bytes();
             let mut intact = Vec::new();
-            put_request(&mut intact, &[name].into_iter().chain(values.iter().map(Vec::as_slice)).collect::<Vec<_>>());
-            let mut input = intact[..cut.map_or(intact.len(), |cut| cut.min(intact.len()))].to_vec();
-            damage.into_iter().for_each(|(at, byte)| input.get_mut(at).into_iter().for_each(|old| *old = byte));
-            for head in [Head::parse(&input), Head::parse(&intact).filter(|head| head.starts(&input))].into_iter().flatten() {
+            put_request(
+                &mut intact,
+                &[name]
+                    .into_iter()
+                    .chain(values.iter().map(Vec::as_slice))
+                    .collect::<Vec<_>>(),
+            );
+            let mut input =
+                intact[..cut.map_or(intact.len(), |cut| cut.min(intact.len()))].to_vec();
+            damage
+                .into_iter()
+                .for_each(|(at, byte)| input.get_mut(at).into_iter().for_each(|old| *old = byte));
+            for head in [
+                Head::parse(&input),
+                Head::parse(&intact).filter(|head| head.starts(&input)),
+            ]
+            .into_iter()
+            .flatten()
+            {
                 let (mut spans, mut expected) = (Vec::new(), Vec::new());
                 if let Some(bytes) = head.parse_arguments(&input, &mut spans) {
-                    assert_eq!(parse(&input, &Limits::OPEN, &mut expected), Parsed::Request { bytes });
-                    assert_eq!(resolve(Args::new(&input, &expected)), Resolved::Command(head.fused.number));
+                    assert_eq!(
+                        parse(&input, &Limits::OPEN, &mut expected),
+                        Parsed::Request { bytes }
+                    );
+                    assert_eq!(
+                        resolve(Args::new(&input, &expected)),
+                        Resolved::Command(head.fused.number)
+                    );
                 }
                 assert_eq!(spans, expected);
             }
@@ -263,7 +368,16 @@ mod tests {
 
     #[test]
     fn similar_names_are_not_fused() {
-        for name in [&b""[..], b"ge", b"get ", b"get\0", b"getx", b"g\x05t", b"pexpireat", b"pexpire "] {
+        for name in [
+            &b""[..],
+            b"ge",
+            b"get ",
+            b"get\0",
+            b"getx",
+            b"g\x05t",
+            b"pexpireat",
+            b"pexpire ",
+        ] {
             assert_eq!(named(name), None, "{name:?}");
         }
     }

@@ -1,4 +1,5 @@
-//! Geospatial commands. An index is a sorted set whose scores are geohash cells (see `grid`). Searches are in `search`.
+//! Geospatial commands. An index is a sorted set whose scores are geohash cells (see `grid`).
+//! Searches are in `search`.
 
 mod grid;
 pub mod search;
@@ -13,22 +14,33 @@ use grid::{Cell, LATITUDE_MAX, LONGITUDE_MAX, Position, STEP_MAX};
 const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
 
 impl Call<'_, '_> {
-    /// Parses the longitude at `index` and the latitude after it. Replies with an error and returns `None` if they are invalid.
+    /// Parses the longitude at `index` and the latitude after it. Replies with an error and returns
+    /// `None` if they are invalid.
     fn position_at(&mut self, index: usize) -> Option<Position> {
         let longitude = self.fraction_at(index, errors::NOT_FLOAT)?;
         let latitude = self.fraction_at(index + 1, errors::NOT_FLOAT)?;
         if longitude.abs() > LONGITUDE_MAX || latitude.abs() > LATITUDE_MAX {
-            self.reply.error(&format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"));
+            self.reply.error(&format!(
+                "ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"
+            ));
             return None;
         }
-        Some(Position { longitude, latitude })
+        Some(Position {
+            longitude,
+            latitude,
+        })
     }
 
-    /// Parses the unit at `index` and returns its length in metres. Replies with an error and returns `None` if it is unknown.
+    /// Parses the unit at `index` and returns its length in metres. Replies with an error and
+    /// returns `None` if it is unknown.
     fn unit_at(&mut self, index: usize) -> Option<f64> {
-        let unit = UNITS.into_iter().find(|(name, _)| self.arg_is(index, name)).map(|(_, metres)| metres);
+        let unit = UNITS
+            .into_iter()
+            .find(|(name, _)| self.arg_is(index, name))
+            .map(|(_, metres)| metres);
         if unit.is_none() {
-            self.reply.error("ERR unsupported unit provided. please use M, KM, FT, MI");
+            self.reply
+                .error("ERR unsupported unit provided. please use M, KM, FT, MI");
         }
         unit
     }
@@ -67,13 +79,19 @@ pub fn geoadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
         index += 1;
     }
     let arg_count = call.args.len() - index;
-    if arg_count == 0 || !arg_count.is_multiple_of(3) || (options.only_new && options.only_existing) {
+    if arg_count == 0 || !arg_count.is_multiple_of(3) || (options.only_new && options.only_existing)
+    {
         return call.reply.error(errors::SYNTAX);
     }
     let mut scored = Vec::with_capacity(arg_count / 3);
     for index in (index..call.args.len()).step_by(3) {
-        let Some(position) = call.position_at(index) else { return };
-        scored.push((Cell::of(position, STEP_MAX, LATITUDE_MAX).bits() as f64, call.args.get(index + 2)));
+        let Some(position) = call.position_at(index) else {
+            return;
+        };
+        scored.push((
+            Cell::of(position, STEP_MAX, LATITUDE_MAX).bits() as f64,
+            call.args.get(index + 2),
+        ));
     }
     put_scored(shard, call, &options, &scored);
 }
@@ -86,8 +104,13 @@ pub fn geodist(shard: &mut Shard, call: &mut Call<'_, '_>) {
         _ => return call.reply.error(errors::SYNTAX),
     };
     let Some(unit) = unit else { return };
-    let Ok(set) = call.sorted_set(shard) else { return };
-    let positions = [2, 3].map(|index| set.and_then(|set| set.score(call.args.get(index))).map(|score| Cell::of_score(score).position()));
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
+    let positions = [2, 3].map(|index| {
+        set.and_then(|set| set.score(call.args.get(index)))
+            .map(|score| Cell::of_score(score).position())
+    });
     match positions {
         [Some(from), Some(to)] => call.distance(grid::distance(from, to) / unit),
         _ => call.reply.null(),
@@ -96,7 +119,9 @@ pub fn geodist(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `GEOPOS key [member ...]`
 pub fn geopos(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Ok(set) = call.sorted_set(shard) else { return };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
     call.reply.array(call.args.len() - 2);
     for member in call.args.iter_from(2) {
         match set.and_then(|set| set.score(member)) {
@@ -108,7 +133,9 @@ pub fn geopos(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `GEOHASH key [member ...]`
 pub fn geohash(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Ok(set) = call.sorted_set(shard) else { return };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
     call.reply.array(call.args.len() - 2);
     for member in call.args.iter_from(2) {
         match set.and_then(|set| set.score(member)) {
@@ -118,8 +145,8 @@ pub fn geohash(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// The standard 11-character geohash of a cell. Unlike scores, it covers latitudes up to the poles. There are too few bits for the last
-/// character, which is always `0`.
+/// The standard 11-character geohash of a cell. Unlike scores, it covers latitudes up to the poles.
+/// There are too few bits for the last character, which is always `0`.
 fn geohash_text(cell: Cell) -> [u8; 11] {
     const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     let bits = Cell::of(cell.position(), STEP_MAX, 90.0).bits();

@@ -1,7 +1,8 @@
 //! Hash field expiry commands (`HEXPIRE` and related).
 //!
-//! They are propagated to the WAL and replicas with absolute times: `HPEXPIREAT` for expiry times, `HDEL` for fields that expire
-//! immediately, and plain `HSET` for values. A replica without field TTL support thus still receives every value and deletion.
+//! They are propagated to the WAL and replicas with absolute times: `HPEXPIREAT` for expiry times,
+//! `HDEL` for fields that expire immediately, and plain `HSET` for values. A replica without field
+//! TTL support thus still receives every value and deletion.
 
 use super::expire::{OnlyIf, TimeForm};
 use super::reply_limit::TOO_LARGE;
@@ -23,26 +24,35 @@ const REMOVED: i64 = 2;
 /// The latest expiry time of a field, in the year 4199. Redis cannot represent a later one.
 const TIME_MS_MAX: i64 = (1 << 46) - 1;
 
-const FIELDS_MISSING: &str = "ERR Mandatory argument FIELDS is missing or not at the right position";
-const FIELD_COUNT_MISMATCH: &str = "ERR The `numfields` parameter must match the number of arguments";
+const FIELDS_MISSING: &str =
+    "ERR Mandatory argument FIELDS is missing or not at the right position";
+const FIELD_COUNT_MISMATCH: &str =
+    "ERR The `numfields` parameter must match the number of arguments";
 const FIELD_COUNT_INVALID: &str = "ERR Number of fields must be a positive integer";
 
-/// Opens the hash at the call's key for changing TTLs. Replies with an error and returns `None` if the key has another type.
+/// Opens the hash at the call's key for changing TTLs. Replies with an error and returns `None` if
+/// the key has another type.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<TimedEditor<'s, 'k>> {
-    shard.edit_fields(call.db, call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
+    shard
+        .edit_fields(call.db, call.key, call.now)
+        .map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE))
+        .ok()
 }
 
-/// Whether the key is a hash or missing. Replies with an error if not. Redis checks this before the other arguments.
+/// Whether the key is a hash or missing. Replies with an error if not. Redis checks this before the
+/// other arguments.
 fn is_hash(shard: &Shard, call: &mut Call<'_, '_>) -> bool {
-    let is_hash = shard.peek(call.db, &call.key, call.now).is_none_or(|found| found.kind == crate::shard::Kind::Hash);
+    let is_hash = shard
+        .peek(call.db, &call.key, call.now)
+        .is_none_or(|found| found.kind == crate::shard::Kind::Hash);
     if !is_hash {
         call.reply.error(errors::WRONG_TYPE);
     }
     is_hash
 }
 
-/// Parses `FIELDS count` at `index` and returns the index of the first field. The fields must be the last arguments. Replies with an error
-/// and returns `None` if they are malformed.
+/// Parses `FIELDS count` at `index` and returns the index of the first field. The fields must be
+/// the last arguments. Replies with an error and returns `None` if they are malformed.
 fn fields_from(call: &mut Call<'_, '_>, index: usize, count_error: &str) -> Option<usize> {
     if index + 1 >= call.args.len() || !call.arg_is(index, "FIELDS") {
         call.reply.error(FIELDS_MISSING);
@@ -57,17 +67,21 @@ fn fields_from(call: &mut Call<'_, '_>, index: usize, count_error: &str) -> Opti
     Some(first)
 }
 
-/// Parses the argument at `index` into Unix milliseconds, which may be in the past. Replies with an error and returns `None` if it is
-/// invalid or exceeds [`TIME_MS_MAX`]; the latter error names `command`.
+/// Parses the argument at `index` into Unix milliseconds, which may be in the past. Replies with an
+/// error and returns `None` if it is invalid or exceeds [`TIME_MS_MAX`]; the latter error names
+/// `command`.
 fn time_at(call: &mut Call<'_, '_>, index: usize, form: TimeForm, command: &str) -> Option<i64> {
     let time = call.integer_at(index)?;
     if time < 0 {
         call.reply.error("ERR invalid expire time, must be >= 0");
         return None;
     }
-    let at = form.absolute_ms(time, call.now).filter(|at| *at <= TIME_MS_MAX);
+    let at = form
+        .absolute_ms(time, call.now)
+        .filter(|at| *at <= TIME_MS_MAX);
     if at.is_none() {
-        call.reply.error(&format!("ERR invalid expire time in '{command}' command"));
+        call.reply
+            .error(&format!("ERR invalid expire time in '{command}' command"));
     }
     at
 }
@@ -96,13 +110,23 @@ fn set_expiry(shard: &mut Shard, call: &mut Call<'_, '_>, form: TimeForm, comman
     if !is_hash(shard, call) {
         return;
     }
-    let Some(at) = time_at(call, 2, form, command) else { return };
+    let Some(at) = time_at(call, 2, form, command) else {
+        return;
+    };
     let only_if = OnlyIf::named(call.args.get(3));
     let index = if only_if.is_some() { 4 } else { 3 };
-    let Some(first) = fields_from(call, index, "ERR Parameter `numFields` should be greater than 0") else { return };
+    let Some(first) = fields_from(
+        call,
+        index,
+        "ERR Parameter `numFields` should be greater than 0",
+    ) else {
+        return;
+    };
     let only_if = only_if.unwrap_or_default();
     let expires_now = shard.ends_at_once(Deadline(at as u64), call.now);
-    let Some(mut hash) = edit(shard, call) else { return };
+    let Some(mut hash) = edit(shard, call) else {
+        return;
+    };
     let mut changed = Vec::new();
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
@@ -137,7 +161,12 @@ fn propagate_expiry(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]], at:
     if shard.ends_at_once(Deadline(at as u64), call.now) {
         return propagate_expired(shard, call, names);
     }
-    shard.retell(&[&expire_command(call.key.bytes, Digits::of_i64(at).as_bytes(), Digits::of_u64(names.len() as u64).as_bytes(), names)]);
+    shard.retell(&[&expire_command(
+        call.key.bytes,
+        Digits::of_i64(at).as_bytes(),
+        Digits::of_u64(names.len() as u64).as_bytes(),
+        names,
+    )]);
 }
 
 /// Propagates fields that were given an expiry time in the past as an `HDEL`.
@@ -147,7 +176,12 @@ fn propagate_expired(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]]) {
 }
 
 /// Builds an `HPEXPIREAT` command.
-fn expire_command<'w>(key: &'w [u8], at: &'w [u8], count: &'w [u8], names: &[&'w [u8]]) -> Vec<&'w [u8]> {
+fn expire_command<'w>(
+    key: &'w [u8],
+    at: &'w [u8],
+    count: &'w [u8],
+    names: &[&'w [u8]],
+) -> Vec<&'w [u8]> {
     [&[b"HPEXPIREAT", key, at, b"FIELDS", count], names].concat()
 }
 
@@ -177,12 +211,18 @@ fn reply_expiry_times(shard: &mut Shard, call: &mut Call<'_, '_>, convert: impl 
     if !is_hash(shard, call) {
         return;
     }
-    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else { return };
+    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else {
+        return;
+    };
     let hash = shard.view_hash(call.db, &call.key, call.now).ok().flatten();
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
         let field = hash.and_then(|hash: Elements<'_>| hash.field(name));
-        call.reply.integer(field.map_or(NO_FIELD, |field| field.deadline.map_or(NO_TTL, |deadline| convert(deadline.0) as i64)));
+        call.reply.integer(field.map_or(NO_FIELD, |field| {
+            field
+                .deadline
+                .map_or(NO_TTL, |deadline| convert(deadline.0) as i64)
+        }));
     }
 }
 
@@ -191,8 +231,12 @@ pub fn hpersist(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
-    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else { return };
-    let Some(mut hash) = edit(shard, call) else { return };
+    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else {
+        return;
+    };
+    let Some(mut hash) = edit(shard, call) else {
+        return;
+    };
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
         let code = match hash.get(name).map(|field| field.deadline.is_some()) {
@@ -219,31 +263,46 @@ enum TtlChange {
     At(i64),
 }
 
-/// `HGETEX key [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds | PERSIST] FIELDS count field...`
+/// `HGETEX key [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds |
+/// PERSIST] FIELDS count field...`
 pub fn hgetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
     let (ttl_change, index) = if let Some(form) = TimeForm::of_option(call.args.get(2)) {
-        let Some(at) = time_at(call, 3, form, "hgetex") else { return };
+        let Some(at) = time_at(call, 3, form, "hgetex") else {
+            return;
+        };
         (TtlChange::At(at), 4)
     } else if call.arg_is(2, "PERSIST") {
         (TtlChange::Persist, 3)
     } else {
         (TtlChange::Unspecified, 2)
     };
-    let Some(first) = fields_from(call, index, FIELD_COUNT_INVALID) else { return };
+    let Some(first) = fields_from(call, index, FIELD_COUNT_INVALID) else {
+        return;
+    };
     if ttl_change == TtlChange::Unspecified {
         return super::hashes::reply_values(shard, call, first);
     }
     if let Some(hash) = shard.peek_hash(call.db, &call.key, call.now) {
-        let bytes: usize = call.args.iter_from(first).filter_map(|name| hash.get(name)).map(<[u8]>::len).sum();
+        let bytes: usize = call
+            .args
+            .iter_from(first)
+            .filter_map(|name| hash.get(name))
+            .map(<[u8]>::len)
+            .sum();
         if bytes > shard.reply_bytes_max(call.db) {
             return call.reply.error(TOO_LARGE);
         }
     }
-    let expires_now = matches!(ttl_change, TtlChange::At(at) if shard.ends_at_once(Deadline(at as u64), call.now));
-    let Some(mut hash) = edit(shard, call) else { return };
+    let expires_now = matches!(
+        ttl_change,
+        TtlChange::At(at) if shard.ends_at_once(Deadline(at as u64), call.now)
+    );
+    let Some(mut hash) = edit(shard, call) else {
+        return;
+    };
     let mut changed = Vec::new();
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
@@ -269,7 +328,11 @@ pub fn hgetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
         TtlChange::At(at) => propagate_expiry(shard, call, &changed, at),
         TtlChange::Persist if !changed.is_empty() => {
             let count = Digits::of_u64(changed.len() as u64);
-            shard.retell(&[&[&[b"HPERSIST", call.key.bytes, b"FIELDS", count.as_bytes()], &changed[..]].concat()]);
+            shard.retell(&[&[
+                &[b"HPERSIST", call.key.bytes, b"FIELDS", count.as_bytes()],
+                &changed[..],
+            ]
+            .concat()]);
         }
         _ => {}
     }
@@ -280,8 +343,12 @@ pub fn hgetdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
-    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else { return };
-    let Ok(mut hash) = shard.edit_hash(call.db, call.key, call.now) else { return };
+    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else {
+        return;
+    };
+    let Ok(mut hash) = shard.edit_hash(call.db, call.key, call.now) else {
+        return;
+    };
     let mut removed = Vec::new();
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
@@ -309,16 +376,27 @@ enum Precondition {
     Old,
 }
 
-/// `HSETEX key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds | KEEPTTL] FIELDS count (field
-/// value)...`
+/// `HSETEX key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT
+/// unix-milliseconds | KEEPTTL] FIELDS count (field value)...`
 pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
-    let Some((precondition, ttl_change, first)) = hsetex_options(call) else { return };
-    let expires_now = matches!(ttl_change, TtlChange::At(at) if shard.ends_at_once(Deadline(at as u64), call.now));
-    let Some(mut hash) = edit(shard, call) else { return };
-    let pairs = || (first..call.args.len()).step_by(2).map(|index| (call.args.get(index), call.args.get(index + 1)));
+    let Some((precondition, ttl_change, first)) = hsetex_options(call) else {
+        return;
+    };
+    let expires_now = matches!(
+        ttl_change,
+        TtlChange::At(at) if shard.ends_at_once(Deadline(at as u64), call.now)
+    );
+    let Some(mut hash) = edit(shard, call) else {
+        return;
+    };
+    let pairs = || {
+        (first..call.args.len())
+            .step_by(2)
+            .map(|index| (call.args.get(index), call.args.get(index + 1)))
+    };
     let is_met = match precondition {
         Precondition::Any => true,
         Precondition::New => pairs().all(|(name, _)| hash.get(name).is_none()),
@@ -344,24 +422,38 @@ pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     hash.close();
     let key = call.key.bytes;
     let names: Vec<&[u8]> = pairs().map(|(name, _)| name).collect();
-    let set = [&[b"HSET", key], &pairs().flat_map(|(name, value)| [name, value]).collect::<Vec<_>>()[..]].concat();
+    let set = [
+        &[b"HSET", key],
+        &pairs()
+            .flat_map(|(name, value)| [name, value])
+            .collect::<Vec<_>>()[..],
+    ]
+    .concat();
     let count = Digits::of_u64(names.len() as u64);
     match ttl_change {
         TtlChange::At(_) if expires_now => propagate_expired(shard, call, &names),
-        TtlChange::At(at) => shard.retell(&[&set, &expire_command(key, Digits::of_i64(at).as_bytes(), count.as_bytes(), &names)]),
+        TtlChange::At(at) => shard.retell(&[
+            &set,
+            &expire_command(key, Digits::of_i64(at).as_bytes(), count.as_bytes(), &names),
+        ]),
         _ => {
             let mut commands = vec![set];
-            commands.extend(expiring.iter().map(|(name, at)| expire_command(key, at.as_bytes(), b"1", &[name])));
+            commands.extend(
+                expiring
+                    .iter()
+                    .map(|(name, at)| expire_command(key, at.as_bytes(), b"1", &[name])),
+            );
             shard.retell(&commands.iter().map(|args| &args[..]).collect::<Vec<_>>());
         }
     }
     call.reply.integer(1);
 }
 
-/// Parses the precondition, the TTL change and the index of the first field. Replies with an error and returns `None` if an option is
-/// invalid.
+/// Parses the precondition, the TTL change and the index of the first field. Replies with an error
+/// and returns `None` if an option is invalid.
 fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Precondition, TtlChange, usize)> {
-    let (mut precondition, mut ttl_change, mut index) = (Precondition::Any, TtlChange::Unspecified, 2);
+    let (mut precondition, mut ttl_change, mut index) =
+        (Precondition::Any, TtlChange::Unspecified, 2);
     while index < call.args.len() {
         if call.arg_is(index, "FIELDS") {
             let pairs = call.args.len().saturating_sub(index + 2);
@@ -369,7 +461,11 @@ fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Precondition, TtlChange, u
                 break;
             }
             let count = call.integer_from_at(index + 1, 1, "ERR invalid number of fields")?;
-            if usize::try_from(count).ok().and_then(|count| count.checked_mul(2)) != Some(pairs) {
+            if usize::try_from(count)
+                .ok()
+                .and_then(|count| count.checked_mul(2))
+                != Some(pairs)
+            {
                 break;
             }
             return Some((precondition, ttl_change, index + 2));
@@ -377,13 +473,20 @@ fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Precondition, TtlChange, u
         let form = TimeForm::of_option(call.args.get(index));
         if call.arg_is(index, "FNX") || call.arg_is(index, "FXX") {
             if precondition != Precondition::Any {
-                call.reply.error("ERR Only one of FXX or FNX arguments can be specified");
+                call.reply
+                    .error("ERR Only one of FXX or FNX arguments can be specified");
                 return None;
             }
-            precondition = if call.arg_is(index, "FNX") { Precondition::New } else { Precondition::Old };
+            precondition = if call.arg_is(index, "FNX") {
+                Precondition::New
+            } else {
+                Precondition::Old
+            };
         } else if form.is_some() || call.arg_is(index, "KEEPTTL") {
             if ttl_change != TtlChange::Unspecified {
-                call.reply.error("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified");
+                call.reply.error(
+                    "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
+                );
                 return None;
             }
             ttl_change = TtlChange::Keep;
@@ -395,11 +498,15 @@ fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Precondition, TtlChange, u
                 ttl_change = TtlChange::At(time_at(call, index, form, "hsetex")?);
             }
         } else {
-            call.reply.error(&format!("ERR unknown argument: {}", String::from_utf8_lossy(call.args.get(index))));
+            call.reply.error(&format!(
+                "ERR unknown argument: {}",
+                String::from_utf8_lossy(call.args.get(index))
+            ));
             return None;
         }
         index += 1;
     }
-    call.reply.error("ERR wrong number of arguments for 'hsetex' command");
+    call.reply
+        .error("ERR wrong number of arguments for 'hsetex' command");
     None
 }

@@ -10,42 +10,68 @@ use crate::number::{self, Digits};
 use crate::shard::{Kind, Shard};
 use crate::wire::{Proto, Reply};
 
-/// Looks up the hash at the call's key. Replies with an error and returns `None` if the key has another type.
+/// Looks up the hash at the call's key. Replies with an error and returns `None` if the key has
+/// another type.
 fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elements<'s>>> {
-    shard.view_hash(call.db, &call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
+    shard
+        .view_hash(call.db, &call.key, call.now)
+        .map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE))
+        .ok()
 }
 
 /// Like [`read`], but opens the hash for writing.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<HashEditor<'s, 'k>> {
-    shard.edit_hash(call.db, call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
+    shard
+        .edit_hash(call.db, call.key, call.now)
+        .map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE))
+        .ok()
 }
 
 /// `HSET key field value [field value ...]`
 pub fn hset(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if let Some(new) = set_pairs(shard, call, "ERR wrong number of arguments for 'hset' command") {
+    if let Some(new) = set_pairs(
+        shard,
+        call,
+        "ERR wrong number of arguments for 'hset' command",
+    ) {
         call.reply.integer(new);
     }
 }
 
 /// `HMSET key field value [field value ...]`
 pub fn hmset(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if set_pairs(shard, call, "ERR wrong number of arguments for 'hmset' command").is_some() {
+    if set_pairs(
+        shard,
+        call,
+        "ERR wrong number of arguments for 'hmset' command",
+    )
+    .is_some()
+    {
         call.reply.ok();
     }
 }
 
-/// Sets the fields and returns how many are new. On failure, replies with an error and returns `None`.
+/// Sets the fields and returns how many are new. On failure, replies with an error and returns
+/// `None`.
 fn set_pairs(shard: &mut Shard, call: &mut Call<'_, '_>, arity_error: &str) -> Option<i64> {
     if !call.args.len().is_multiple_of(2) {
         call.reply.error(arity_error);
         return None;
     }
     let (db, key, args) = (call.db, call.key, call.args);
-    let pairs = (2..args.len()).step_by(2).map(|index| (args.get(index), args.get(index + 1)));
+    let pairs = (2..args.len())
+        .step_by(2)
+        .map(|index| (args.get(index), args.get(index + 1)));
     let now = shard.changes_hash_at(db, &key, call.now);
     let found = shard.locate_live(db, &key, now);
     let new = shard.change_members(db, &key, found, Kind::Hash, now, |hash, heap| {
-        (pairs.clone().filter(|(field, value)| hash.set(heap, field, value)).count(), true)
+        (
+            pairs
+                .clone()
+                .filter(|(field, value)| hash.set(heap, field, value))
+                .count(),
+            true,
+        )
     });
     if let Some(new) = new {
         return Some(new as i64);
@@ -54,14 +80,18 @@ fn set_pairs(shard: &mut Shard, call: &mut Call<'_, '_>, arity_error: &str) -> O
         call.reply.error(errors::WRONG_TYPE);
         return None;
     };
-    let new = pairs.filter(|(field, value)| hash.set(field, value)).count();
+    let new = pairs
+        .filter(|(field, value)| hash.set(field, value))
+        .count();
     hash.close();
     Some(new as i64)
 }
 
 /// `HSETNX key field value`
 pub fn hsetnx(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(mut hash) = edit(shard, call) else { return };
+    let Some(mut hash) = edit(shard, call) else {
+        return;
+    };
     let is_new = hash.get(call.args.get(2)).is_none();
     if is_new {
         hash.set(call.args.get(2), call.args.get(3));
@@ -72,8 +102,13 @@ pub fn hsetnx(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `HGET key field`
 pub fn hget(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(hash) = read(shard, call) else { return };
-    reply_value(hash.and_then(|hash| hash.get(call.args.get(2))), &mut call.reply);
+    let Some(hash) = read(shard, call) else {
+        return;
+    };
+    reply_value(
+        hash.and_then(|hash| hash.get(call.args.get(2))),
+        &mut call.reply,
+    );
 }
 
 /// `HMGET key field [field ...]`
@@ -84,7 +119,9 @@ pub fn hmget(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// Replies with the values of the fields named from argument `first` onward.
 pub(super) fn reply_values(shard: &mut Shard, call: &mut Call<'_, '_>, first: usize) {
     let limit = ReplyLimit::new(shard, call.db, &call.reply);
-    let Some(hash) = read(shard, call) else { return };
+    let Some(hash) = read(shard, call) else {
+        return;
+    };
     call.reply.array(call.args.len() - first);
     for field in call.args.iter_from(first) {
         if limit.refuses(&mut call.reply) {
@@ -103,7 +140,9 @@ fn reply_value(value: Option<&[u8]>, reply: &mut Reply<'_>) {
 
 /// `HGETALL key`
 pub fn hgetall(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(hash) = read(shard, call) else { return };
+    let Some(hash) = read(shard, call) else {
+        return;
+    };
     call.reply.map(hash.map_or(0, |hash| hash.len()));
     if let Some(hash) = hash {
         hash.visit(&mut |field, value| {
@@ -123,8 +162,14 @@ pub fn hvals(shard: &mut Shard, call: &mut Call<'_, '_>) {
     list(shard, call, |_, value| value);
 }
 
-fn list(shard: &mut Shard, call: &mut Call<'_, '_>, part: for<'p> fn(&'p [u8], &'p [u8]) -> &'p [u8]) {
-    let Some(hash) = read(shard, call) else { return };
+fn list(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    part: for<'p> fn(&'p [u8], &'p [u8]) -> &'p [u8],
+) {
+    let Some(hash) = read(shard, call) else {
+        return;
+    };
     call.reply.array(hash.map_or(0, |hash| hash.len()));
     if let Some(hash) = hash {
         hash.visit(&mut |field, value| call.reply.bulk(part(field, value)));
@@ -133,42 +178,60 @@ fn list(shard: &mut Shard, call: &mut Call<'_, '_>, part: for<'p> fn(&'p [u8], &
 
 /// `HLEN key`
 pub fn hlen(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(hash) = read(shard, call) else { return };
+    let Some(hash) = read(shard, call) else {
+        return;
+    };
     call.reply.integer(hash.map_or(0, |hash| hash.len()) as i64);
 }
 
 /// `HEXISTS key field`
 pub fn hexists(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(hash) = read(shard, call) else { return };
+    let Some(hash) = read(shard, call) else {
+        return;
+    };
     let exists = hash.is_some_and(|hash| hash.contains(call.args.get(2)));
     call.reply.integer(i64::from(exists));
 }
 
 /// `HSTRLEN key field`
 pub fn hstrlen(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(hash) = read(shard, call) else { return };
+    let Some(hash) = read(shard, call) else {
+        return;
+    };
     let value = hash.and_then(|hash| hash.get(call.args.get(2)));
     call.reply.integer(value.map_or(0, <[u8]>::len) as i64);
 }
 
 /// `HDEL key field [field ...]`
 pub fn hdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(mut hash) = edit(shard, call) else { return };
-    let removed = call.args.iter_from(2).filter(|field| hash.remove(field)).count();
+    let Some(mut hash) = edit(shard, call) else {
+        return;
+    };
+    let removed = call
+        .args
+        .iter_from(2)
+        .filter(|field| hash.remove(field))
+        .count();
     hash.close();
     call.reply.integer(removed as i64);
 }
 
 /// `HINCRBY key field increment`
 pub fn hincrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(increment) = call.integer_at(3) else { return };
-    let Some(mut hash) = edit(shard, call) else { return };
+    let Some(increment) = call.integer_at(3) else {
+        return;
+    };
+    let Some(mut hash) = edit(shard, call) else {
+        return;
+    };
     let field = call.args.get(2);
     let Some(current) = hash.get(field).map_or(Some(0), number::parse_i64) else {
         return call.reply.error("ERR hash value is not an integer");
     };
     let Some(sum) = current.checked_add(increment) else {
-        return call.reply.error("ERR increment or decrement would overflow");
+        return call
+            .reply
+            .error("ERR increment or decrement would overflow");
     };
     hash.update(field, Digits::of_i64(sum).as_bytes());
     hash.close();
@@ -177,17 +240,26 @@ pub fn hincrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `HINCRBYFLOAT key field increment`
 pub fn hincrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(increment) = LongDouble::parse(call.args.get(3)) else { return call.reply.error(errors::NOT_FLOAT) };
+    let Some(increment) = LongDouble::parse(call.args.get(3)) else {
+        return call.reply.error(errors::NOT_FLOAT);
+    };
     if !increment.is_finite() {
         return call.reply.error("ERR value is NaN or Infinity");
     }
-    let Some(mut hash) = edit(shard, call) else { return };
+    let Some(mut hash) = edit(shard, call) else {
+        return;
+    };
     let field = call.args.get(2);
-    let Some(current) = hash.get(field).map_or(Some(LongDouble::ZERO), LongDouble::parse) else {
+    let Some(current) = hash
+        .get(field)
+        .map_or(Some(LongDouble::ZERO), LongDouble::parse)
+    else {
         return call.reply.error("ERR hash value is not a float");
     };
     let Some(sum) = current.sum(increment) else {
-        return call.reply.error("ERR increment would produce NaN or Infinity");
+        return call
+            .reply
+            .error("ERR increment would produce NaN or Infinity");
     };
     let text = sum.to_string();
     let deadline = hash.update(field, text.as_bytes());
@@ -196,7 +268,17 @@ pub fn hincrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let set: &[&[u8]] = &[b"HSET", call.key.bytes, field, text.as_bytes()];
     match deadline.map(|deadline| Digits::of_u64(deadline.0)) {
         None => shard.retell(&[set]),
-        Some(at) => shard.retell(&[set, &[b"HPEXPIREAT", call.key.bytes, at.as_bytes(), b"FIELDS", b"1", field]]),
+        Some(at) => shard.retell(&[
+            set,
+            &[
+                b"HPEXPIREAT",
+                call.key.bytes,
+                at.as_bytes(),
+                b"FIELDS",
+                b"1",
+                field,
+            ],
+        ]),
     }
     call.reply.bulk(text.as_bytes());
 }
@@ -224,7 +306,9 @@ pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
         (None, _) => call.reply.array(0),
         (Some(hash), Draw::Different(count)) => {
             pairs_header(count.min(hash.len()), with_values, &mut call.reply);
-            hash.sample(count, &mut rng, &mut |field, value| reply_pair(field, value, with_values, &mut call.reply));
+            hash.sample(count, &mut rng, &mut |field, value| {
+                reply_pair(field, value, with_values, &mut call.reply)
+            });
         }
         (Some(hash), Draw::Repeated(count)) => {
             let limit = ReplyLimit::new(shard, call.db, &call.reply);
@@ -246,14 +330,20 @@ fn reply_random_field(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return;
     }
     let mut rng = shard.rng.clone();
-    let picked = shard.peek_hash(call.db, &call.key, call.now).and_then(|hash| hash.pick(&mut rng));
+    let picked = shard
+        .peek_hash(call.db, &call.key, call.now)
+        .and_then(|hash| hash.pick(&mut rng));
     reply_value(picked.map(|(field, _)| field), &mut call.reply);
     shard.rng = rng;
 }
 
 /// Writes the array header. Field-value pairs are nested arrays in RESP3 and flattened in RESP2.
 fn pairs_header(count: usize, with_values: bool, reply: &mut Reply<'_>) {
-    reply.array(if with_values && reply.proto() == Proto::Resp2 { count * 2 } else { count });
+    reply.array(if with_values && reply.proto() == Proto::Resp2 {
+        count * 2
+    } else {
+        count
+    });
 }
 
 fn reply_pair(field: &[u8], value: &[u8], with_values: bool, reply: &mut Reply<'_>) {

@@ -1,13 +1,15 @@
-//! The `HELP` subcommand of container commands, which lists each subcommand with its arguments and summary.
+//! The `HELP` subcommand of container commands, which lists each subcommand with its arguments and
+//! summary.
 //!
-//! Argument lines match Redis, because client test suites look for them. Summaries come from the command table, as does the syntax of
-//! subcommands that Redis does not have.
+//! Argument lines match Redis, because client test suites look for them. Summaries come from the
+//! command table, as does the syntax of subcommands that Redis does not have.
 
 use super::spec::{Command, Handler};
 use super::table::COMMANDS_BY_NUMBER;
 use crate::wire::Reply;
 
-/// Argument syntax as Redis prints it after the subcommand's name, by full name. A newline starts another reply line.
+/// Argument syntax as Redis prints it after the subcommand's name, by full name. A newline starts
+/// another reply line.
 const ARGUMENTS: &[(&str, &str)] = &[
     ("acl|cat", "[<category>]"),
     ("acl|deluser", "<username> [<username> ...]"),
@@ -17,7 +19,10 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("acl|log", "[<count> | RESET]"),
     ("acl|setuser", "<username> <attribute> [<attribute> ...]"),
     ("client|caching", "(YES|NO)"),
-    ("client|kill", "<ip:port>\nKILL <option> <value> [<option> <value> [...]]"),
+    (
+        "client|kill",
+        "<ip:port>\nKILL <option> <value> [<option> <value> [...]]",
+    ),
     ("client|list", "[options ...]"),
     ("client|no-evict", "(ON|OFF)"),
     ("client|no-touch", "(ON|OFF)"),
@@ -25,7 +30,11 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("client|reply", "(ON|OFF|SKIP)"),
     ("client|setinfo", "<option> <value>"),
     ("client|setname", "<name>"),
-    ("client|tracking", "(ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]]\n         [OPTIN] [OPTOUT] [NOLOOP]"),
+    (
+        "client|tracking",
+        "(ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]]\n         [OPTIN] [OPTOUT] \
+         [NOLOOP]",
+    ),
     ("client|unblock", "<clientid> [TIMEOUT|ERROR]"),
     ("command|docs", "[<command-name> ...]"),
     ("command|getkeys", "<full-command>"),
@@ -45,7 +54,10 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("latency|reset", "[<event> ...]"),
     ("memory|usage", "<key> [SAMPLES <count>]"),
     ("module|load", "<path> [<arg> ...]"),
-    ("module|loadex", "<path> [[CONFIG NAME VALUE] [CONFIG NAME VALUE]] [ARGS ...]"),
+    (
+        "module|loadex",
+        "<path> [[CONFIG NAME VALUE] [CONFIG NAME VALUE]] [ARGS ...]",
+    ),
     ("module|unload", "<name>"),
     ("object|encoding", "<key>"),
     ("object|freq", "<key>"),
@@ -64,7 +76,10 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("xgroup|createconsumer", "<key> <groupname> <consumer>"),
     ("xgroup|delconsumer", "<key> <groupname> <consumer>"),
     ("xgroup|destroy", "<key> <groupname>"),
-    ("xgroup|setid", "<key> <groupname> <id|$> [ENTRIESREAD entries_read]"),
+    (
+        "xgroup|setid",
+        "<key> <groupname> <id|$> [ENTRIESREAD entries_read]",
+    ),
     ("xinfo|consumers", "<key> <groupname>"),
     ("xinfo|groups", "<key>"),
     // Redis also omits the closing bracket.
@@ -74,12 +89,26 @@ const ARGUMENTS: &[(&str, &str)] = &[
 /// Replies to `HELP` for the container command with this number.
 pub fn help(container: u16, reply: &mut Reply<'_>) {
     let container = COMMANDS_BY_NUMBER[usize::from(container)];
-    let mut lines = vec![format!("{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:", container.name.to_ascii_uppercase())];
+    let mut lines = vec![format!(
+        "{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        container.name.to_ascii_uppercase()
+    )];
     if !matches!(container.handler, Handler::Container) {
-        lines.extend(["(no subcommand)".to_owned(), format!("    {}", container.summary)]);
+        lines.extend([
+            "(no subcommand)".to_owned(),
+            format!("    {}", container.summary),
+        ]);
     }
-    for subcommand in container.subcommands.iter().filter(|subcommand| subcommand.name != "help") {
-        let line = format!("{} {}", subcommand.name.to_ascii_uppercase(), arguments_of(subcommand));
+    for subcommand in container
+        .subcommands
+        .iter()
+        .filter(|subcommand| subcommand.name != "help")
+    {
+        let line = format!(
+            "{} {}",
+            subcommand.name.to_ascii_uppercase(),
+            arguments_of(subcommand)
+        );
         lines.extend(line.trim_end().split('\n').map(str::to_owned));
         lines.push(format!("    {}", subcommand.summary));
     }
@@ -89,7 +118,10 @@ pub fn help(container: u16, reply: &mut Reply<'_>) {
 }
 
 fn arguments_of(subcommand: &Command) -> &'static str {
-    ARGUMENTS.iter().find(|(name, _)| *name == subcommand.full_name).map_or(subcommand.syntax, |(_, arguments)| arguments)
+    ARGUMENTS
+        .iter()
+        .find(|(name, _)| *name == subcommand.full_name)
+        .map_or(subcommand.syntax, |(_, arguments)| arguments)
 }
 
 #[cfg(test)]
@@ -106,8 +138,15 @@ mod tests {
         help(number, &mut Reply::new(&mut out, Proto::Resp2));
         let text = String::from_utf8(out).unwrap();
         let mut lines = text.split_terminator("\r\n");
-        let count: usize = lines.next().and_then(|head| head.strip_prefix('*')).unwrap().parse().unwrap();
-        let lines: Vec<String> = lines.map(|line| line.strip_prefix('+').expect("a status").to_owned()).collect();
+        let count: usize = lines
+            .next()
+            .and_then(|head| head.strip_prefix('*'))
+            .unwrap()
+            .parse()
+            .unwrap();
+        let lines: Vec<String> = lines
+            .map(|line| line.strip_prefix('+').expect("a status").to_owned())
+            .collect();
         assert_eq!(lines.len(), count);
         lines
     }
@@ -124,7 +163,10 @@ mod tests {
             ("command", "LIST"),
             ("acl", "WHOAMI"),
         ] {
-            assert!(lines_of(name).iter().any(|text| text == line), "{name}: {line}");
+            assert!(
+                lines_of(name).iter().any(|text| text == line),
+                "{name}: {line}"
+            );
         }
     }
 

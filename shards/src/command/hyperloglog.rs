@@ -6,12 +6,17 @@ use crate::number::Digits;
 use crate::shard::{Expiry, Kind, Shard};
 
 impl Call<'_, '_> {
-    /// Validates a string as a HyperLogLog. Replies with an error and returns `None` if it is not one.
+    /// Validates a string as a HyperLogLog. Replies with an error and returns `None` if it is not
+    /// one.
     fn sketch<'v>(&mut self, value: &'v [u8]) -> Option<Sketch<'v>> {
         match Sketch::check(value) {
             Ok(sketch) => return Some(sketch),
-            Err(SketchError::WrongFormat) => self.reply.error("WRONGTYPE Key is not a valid HyperLogLog string value."),
-            Err(SketchError::Corrupt) => self.reply.error("INVALIDOBJ Corrupted HLL object detected"),
+            Err(SketchError::WrongFormat) => self
+                .reply
+                .error("WRONGTYPE Key is not a valid HyperLogLog string value."),
+            Err(SketchError::Corrupt) => {
+                self.reply.error("INVALIDOBJ Corrupted HLL object detected")
+            }
         }
         None
     }
@@ -24,8 +29,12 @@ pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut value = match shard.peek(call.db, &call.key, call.now) {
         None => sketches::empty(),
         Some(found) => {
-            let Some(value) = call.string(&found) else { return };
-            let Some(sketch) = call.sketch(value) else { return };
+            let Some(value) = call.string(&found) else {
+                return;
+            };
+            let Some(sketch) = call.sketch(value) else {
+                return;
+            };
             if !updates().any(|update| sketch.rank(update.index) < update.rank) {
                 return call.reply.integer(0);
             }
@@ -41,7 +50,14 @@ pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     updates().for_each(|update| sketches::raise(&mut value, update, sparse_bytes_max));
     sketches::set_cached_count(&mut value, None);
-    shard.put(call.db, &call.key, Kind::String, &value, Expiry::Keep, call.now);
+    shard.put(
+        call.db,
+        &call.key,
+        Kind::String,
+        &value,
+        Expiry::Keep,
+        call.now,
+    );
     call.reply.integer(1);
 }
 
@@ -53,24 +69,38 @@ pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut registers = Registers::default();
     for index in 1..call.args.len() {
         let key = call.key_at(shard, index);
-        let Some(found) = shard.read(call.db, &key, call.now) else { continue };
-        let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else { return };
+        let Some(found) = shard.read(call.db, &key, call.now) else {
+            continue;
+        };
+        let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else {
+            return;
+        };
         registers.merge(&sketch);
     }
     call.reply.integer(registers.count() as i64);
 }
 
-/// Caches the cardinality in the value. This counts as a write, so that all copies of the value stay byte-identical.
+/// Caches the cardinality in the value. This counts as a write, so that all copies of the value
+/// stay byte-identical.
 fn count_one(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(0) };
-    let Some(value) = call.string(&found) else { return };
-    let Some(sketch) = call.sketch(value) else { return };
+    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+        return call.reply.integer(0);
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
+    let Some(sketch) = call.sketch(value) else {
+        return;
+    };
     if let Some(count) = sketch.cached_count() {
         return call.reply.integer(count as i64);
     }
     let (count, bytes) = (sketches::count(&sketch), value.len());
     if !shard.is_passive {
-        sketches::set_cached_count(shard.resize(call.db, &call.key, bytes, call.now), Some(count));
+        sketches::set_cached_count(
+            shard.resize(call.db, &call.key, bytes, call.now),
+            Some(count),
+        );
         shard.retell(&[&[b"PFCOUNT", call.key.bytes]]);
     }
     call.reply.integer(count as i64);
@@ -82,53 +112,91 @@ pub fn pfmerge(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut any_dense = false;
     for index in 1..call.args.len() {
         let key = call.key_at(shard, index);
-        let Some(found) = shard.read(call.db, &key, call.now) else { continue };
-        let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else { return };
+        let Some(found) = shard.read(call.db, &key, call.now) else {
+            continue;
+        };
+        let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else {
+            return;
+        };
         registers.merge(&sketch);
         any_dense |= sketch.is_dense();
     }
-    let mut value = shard.peek(call.db, &call.key, call.now).map_or_else(sketches::empty, |found| found.value.to_vec());
+    let mut value = shard
+        .peek(call.db, &call.key, call.now)
+        .map_or_else(sketches::empty, |found| found.value.to_vec());
     if any_dense {
         sketches::make_dense(&mut value);
     }
-    registers.updates().for_each(|update| sketches::raise(&mut value, update, shard.pack_limits.hyperloglog));
+    registers
+        .updates()
+        .for_each(|update| sketches::raise(&mut value, update, shard.pack_limits.hyperloglog));
     sketches::set_cached_count(&mut value, None);
-    shard.put(call.db, &call.key, Kind::String, &value, Expiry::Keep, call.now);
+    shard.put(
+        call.db,
+        &call.key,
+        Kind::String,
+        &value,
+        Expiry::Keep,
+        call.now,
+    );
     call.reply.ok();
 }
 
-/// `PFDEBUG (GETREG | DECODE | ENCODING | TODENSE) key`: for testing the sparse and dense encodings.
+/// `PFDEBUG (GETREG | DECODE | ENCODING | TODENSE) key`: for testing the sparse and dense
+/// encodings.
 pub fn pfdebug(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = shard.peek(call.db, &call.key, call.now) else {
         return call.reply.error("ERR The specified key does not exist");
     };
-    let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else { return };
-    if !["GETREG", "DECODE", "ENCODING", "TODENSE"].iter().any(|name| call.arg_is(1, name)) {
+    let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else {
+        return;
+    };
+    if !["GETREG", "DECODE", "ENCODING", "TODENSE"]
+        .iter()
+        .any(|name| call.arg_is(1, name))
+    {
         let text = [b"ERR Unknown PFDEBUG subcommand '", call.args.get(1), b"'"].concat();
         return call.reply.error_bytes(&text);
     }
     if call.arg_is(1, "ENCODING") {
-        return call.reply.status(if sketch.is_dense() { "dense" } else { "sparse" });
+        return call
+            .reply
+            .status(if sketch.is_dense() { "dense" } else { "sparse" });
     }
     if call.arg_is(1, "DECODE") {
-        return if sketch.is_dense() { call.reply.error("ERR HLL encoding is not sparse") } else { call.reply.bulk(&decoded(&sketch)) };
+        return if sketch.is_dense() {
+            call.reply.error("ERR HLL encoding is not sparse")
+        } else {
+            call.reply.bulk(&decoded(&sketch))
+        };
     }
     if call.arg_is(1, "GETREG") {
         let mut registers = Registers::default();
         registers.merge(&sketch);
         call.reply.array(sketches::REGISTERS);
-        registers.ranks().iter().for_each(|rank| call.reply.integer(i64::from(*rank)));
+        registers
+            .ranks()
+            .iter()
+            .for_each(|rank| call.reply.integer(i64::from(*rank)));
     } else {
         call.reply.integer(i64::from(!sketch.is_dense()));
     }
     if !sketch.is_dense() {
         let mut value = found.value.to_vec();
         sketches::make_dense(&mut value);
-        shard.put(call.db, &call.key, Kind::String, &value, Expiry::Keep, call.now);
+        shard.put(
+            call.db,
+            &call.key,
+            Kind::String,
+            &value,
+            Expiry::Keep,
+            call.now,
+        );
     }
 }
 
-/// Formats the runs of a sparse value: `z:` for zeros, `Z:` for zeros with a two-byte opcode, and `v:` for a value and its run length.
+/// Formats the runs of a sparse value: `z:` for zeros, `Z:` for zeros with a two-byte opcode, and
+/// `v:` for a value and its run length.
 fn decoded(sketch: &Sketch<'_>) -> Vec<u8> {
     let mut text = Vec::new();
     for run in sketch.runs() {

@@ -6,29 +6,44 @@ use crate::key::{Db, Key};
 use crate::shard::{Kind, Shard};
 use crate::value::Type;
 
-/// `DEL key [key ...]` and `UNLINK`. They are identical here, because a shard always frees large values incrementally.
+/// `DEL key [key ...]` and `UNLINK`. They are identical here, because a shard always frees large
+/// values incrementally.
 pub fn del(shard: &mut Shard, call: &mut Call<'_, '_>) {
     del_with(shard, call, call.keys_in_order(1));
 }
 
 /// `key_at` returns the key at an argument index.
 #[inline]
-pub(super) fn del_with<'k>(shard: &mut Shard, call: &mut Call<'_, '_>, mut key_at: impl FnMut(&Shard, usize) -> Key<'k>) {
-    let deleted = (1..call.args.len()).filter(|index| shard.delete(call.db, &key_at(shard, *index), call.now)).count();
+pub(super) fn del_with<'k>(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    mut key_at: impl FnMut(&Shard, usize) -> Key<'k>,
+) {
+    let deleted = (1..call.args.len())
+        .filter(|index| shard.delete(call.db, &key_at(shard, *index), call.now))
+        .count();
     call.reply.integer(deleted as i64);
 }
 
 /// `EXISTS key [key ...]`: a key named twice counts twice.
 pub fn exists(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    count_keys(shard, call, |shard, db, key, now| shard.look(db, key, now).is_some());
+    count_keys(shard, call, |shard, db, key, now| {
+        shard.look(db, key, now).is_some()
+    });
 }
 
 /// `TOUCH key [key ...]`
 pub fn touch(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    count_keys(shard, call, |shard, db, key, now| shard.look(db, key, now).is_some() && shard.touch(db, key, now));
+    count_keys(shard, call, |shard, db, key, now| {
+        shard.look(db, key, now).is_some() && shard.touch(db, key, now)
+    });
 }
 
-fn count_keys(shard: &mut Shard, call: &mut Call<'_, '_>, mut counts: impl FnMut(&mut Shard, Db, &Key<'_>, u64) -> bool) {
+fn count_keys(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    mut counts: impl FnMut(&mut Shard, Db, &Key<'_>, u64) -> bool,
+) {
     let mut count = 0;
     for index in 1..call.args.len() {
         let key = call.key_at(shard, index);
@@ -39,9 +54,14 @@ fn count_keys(shard: &mut Shard, call: &mut Call<'_, '_>, mut counts: impl FnMut
 
 /// `TYPE key`
 pub fn r#type(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let name = match shard.look(call.db, &call.key, call.now).map(|found| found.kind) {
+    let name = match shard
+        .look(call.db, &call.key, call.now)
+        .map(|found| found.kind)
+    {
         // Extension types are reported as this kind too.
-        Some(Kind::Stream) => shard.type_name(call.db, &call.key, call.now).unwrap_or("none"),
+        Some(Kind::Stream) => shard
+            .type_name(call.db, &call.key, call.now)
+            .unwrap_or("none"),
         kind => kind.map_or("none", Kind::name),
     };
     call.reply.status(name);
@@ -75,8 +95,9 @@ enum Existing {
     Keep,
 }
 
-/// Returns whether the key was renamed. Replies with an error and returns `None` if it is missing or too large. Renaming a key to itself
-/// does nothing and returns `false`, as for an existing destination.
+/// Returns whether the key was renamed. Replies with an error and returns `None` if it is missing
+/// or too large. Renaming a key to itself does nothing and returns `false`, as for an existing
+/// destination.
 fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) -> Option<bool> {
     let (db, now) = (call.db, call.now);
     let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
@@ -111,8 +132,12 @@ fn copy_record(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>)
     if shard.copy_large(source, target, now) {
         return;
     }
-    let record = shard.export(source.0, source.1, now).expect("the caller checked that the key exists");
-    shard.import(target.0, target.1, &record, now).expect("the record was exported by this shard");
+    let record = shard
+        .export(source.0, source.1, now)
+        .expect("the caller checked that the key exists");
+    shard
+        .import(target.0, target.1, &record, now)
+        .expect("the record was exported by this shard");
 }
 
 /// `COPY source destination [DB destination-db] [REPLACE]`
@@ -142,12 +167,18 @@ pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `MOVE key db`
 pub fn r#move(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(target_db) = call.db_at(shard, 2) else { return };
+    let Some(target_db) = call.db_at(shard, 2) else {
+        return;
+    };
     if target_db == call.db {
         return call.reply.error(errors::SAME_OBJECT);
     }
     let absent = shard.peek_metadata(call.db, &call.key, call.now).is_none();
-    if absent || shard.peek_metadata(target_db, &call.key, call.now).is_some() {
+    if absent
+        || shard
+            .peek_metadata(target_db, &call.key, call.now)
+            .is_some()
+    {
         return call.reply.integer(0);
     }
     if !shard.is_portable(call.db, &call.key, call.now) {
@@ -156,7 +187,12 @@ pub fn r#move(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !call.may_move(shard, target_db) {
         return;
     }
-    relocate(shard, (call.db, &call.key), (target_db, &call.key), call.now);
+    relocate(
+        shard,
+        (call.db, &call.key),
+        (target_db, &call.key),
+        call.now,
+    );
     call.reply.integer(1);
 }
 
@@ -191,7 +227,8 @@ pub fn flushall(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// Accepts `ASYNC` and `SYNC`, which behave the same here. Replies with an error for any other option.
+/// Accepts `ASYNC` and `SYNC`, which behave the same here. Replies with an error for any other
+/// option.
 fn flush_syntax_ok(call: &mut Call<'_, '_>) -> bool {
     let ok = match call.args.len() {
         1 => true,
@@ -207,8 +244,12 @@ fn flush_syntax_ok(call: &mut Call<'_, '_>) -> bool {
 /// `SWAPDB index1 index2`, for this shard only.
 pub fn swapdb(shard: &mut Shard, call: &mut Call<'_, '_>) {
     // Both indexes are parsed before either is range-checked.
-    let Some(first) = call.small_integer_at(1, Some("ERR invalid first DB index")) else { return };
-    let Some(second) = call.small_integer_at(2, Some("ERR invalid second DB index")) else { return };
+    let Some(first) = call.small_integer_at(1, Some("ERR invalid first DB index")) else {
+        return;
+    };
+    let Some(second) = call.small_integer_at(2, Some("ERR invalid second DB index")) else {
+        return;
+    };
     match (Call::db_of(shard, first), Call::db_of(shard, second)) {
         (Some(first), Some(second)) => {
             shard.swap(first, second);

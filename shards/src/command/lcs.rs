@@ -1,10 +1,11 @@
 //! `LCS`: the longest common subsequence of two strings.
 //!
-//! The classic dynamic-programming table takes four bytes per pair of positions and is filled one cell at a time. This bit-parallel version
-//! (Crochemore, Iliopoulos, Pinzon and Reid, 2001) stores each row as a bit vector that marks where the common length grows, and computes a
-//! whole word with one addition. Two strings of 11,580 bytes, the longest equal-length inputs allowed, take 4 ms and under 1 MiB for the
-//! length, or 32 ms and 16 MiB for the matches; redis-server 7.0 takes seconds and 512 MiB. The results equal those of the classic
-//! algorithm, including ties.
+//! The classic dynamic-programming table takes four bytes per pair of positions and is filled one
+//! cell at a time. This bit-parallel version (Crochemore, Iliopoulos, Pinzon and Reid, 2001) stores
+//! each row as a bit vector that marks where the common length grows, and computes a whole word
+//! with one addition. Two strings of 11,580 bytes, the longest equal-length inputs allowed, take 4
+//! ms and under 1 MiB for the length, or 32 ms and 16 MiB for the matches; redis-server 7.0 takes
+//! seconds and 512 MiB. The results equal those of the classic algorithm, including ties.
 
 use super::{Call, STRING_BYTES_MAX, errors};
 use crate::shard::{Kind, Shard};
@@ -12,7 +13,8 @@ use crate::shard::{Kind, Shard};
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
 pub fn lcs(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut values: [&[u8]; 2] = [b"", b""];
-    // Record both accesses first, because `read` borrows the shard mutably and the two values are needed together.
+    // Record both accesses first, because `read` borrows the shard mutably and the two values are
+    // needed together.
     let keys = [1, 2].map(|index| call.key_at(shard, index));
     for key in &keys {
         shard.read(call.db, key, call.now);
@@ -21,17 +23,29 @@ pub fn lcs(shard: &mut Shard, call: &mut Call<'_, '_>) {
         match shard.peek(call.db, key, call.now) {
             None => {}
             Some(found) if found.kind == Kind::String => *value = found.value,
-            Some(_) => return call.reply.error("ERR The specified keys must contain string values"),
+            Some(_) => {
+                return call
+                    .reply
+                    .error("ERR The specified keys must contain string values");
+            }
         }
     }
-    let Some(options) = Options::parse(call) else { return };
+    let Some(options) = Options::parse(call) else {
+        return;
+    };
     let [left, right] = values;
     if table_bytes(left, right) > STRING_BYTES_MAX as u128 {
-        return call.reply.error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
+        return call
+            .reply
+            .error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
     }
     if options.len {
         // The length is symmetric, and fewer, longer rows are faster.
-        let (short, long) = if left.len() < right.len() { (left, right) } else { (right, left) };
+        let (short, long) = if left.len() < right.len() {
+            (left, right)
+        } else {
+            (right, left)
+        };
         return call.reply.integer(common_len(short, long, |_| {}) as i64);
     }
     let traceback = Traceback::new(left, right);
@@ -68,7 +82,8 @@ pub fn lcs(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(traceback.common_len as i64);
 }
 
-/// The size of the classic table. Limiting it matches the limit that clients know from Redis, and also bounds the running time.
+/// The size of the classic table. Limiting it matches the limit that clients know from Redis, and
+/// also bounds the running time.
 fn table_bytes(left: &[u8], right: &[u8]) -> u128 {
     (left.len() as u128 + 1) * (right.len() as u128 + 1) * size_of::<u32>() as u128
 }
@@ -103,21 +118,27 @@ impl Options {
             index += 1;
         }
         if options.index && options.len {
-            call.reply.error("ERR If you want both the length and indexes, please just use IDX.");
+            call.reply
+                .error("ERR If you want both the length and indexes, please just use IDX.");
             return None;
         }
         Some(options)
     }
 }
 
-/// The length of the longest common subsequence. Calls `visit` with the row for each position of `left`. A row has one bit per position of
-/// `right`, which is clear where the common length grows by one.
+/// The length of the longest common subsequence. Calls `visit` with the row for each position of
+/// `left`. A row has one bit per position of `right`, which is clear where the common length grows
+/// by one.
 fn common_len(left: &[u8], right: &[u8], mut visit: impl FnMut(&[u64])) -> usize {
     let mut row = vec![u64::MAX; right.len().div_ceil(WORD_BITS)];
-    // Masks are built only for bytes that occur in `left`, so they never take more memory than the rows would.
+    // Masks are built only for bytes that occur in `left`, so they never take more memory than the
+    // rows would.
     let mut masks = [const { None }; 256];
     for byte in left {
-        next_row(&mut row, masks[usize::from(*byte)].get_or_insert_with(|| match_mask(*byte, right)));
+        next_row(
+            &mut row,
+            masks[usize::from(*byte)].get_or_insert_with(|| match_mask(*byte, right)),
+        );
         visit(&row);
     }
     row.iter().map(|word| word.count_zeros() as usize).sum()
@@ -127,12 +148,17 @@ const WORD_BITS: usize = u64::BITS as usize;
 
 /// A bit mask of the positions of `byte` in `text`.
 fn match_mask(byte: u8, text: &[u8]) -> Vec<u64> {
-    let word = |text: &[u8]| text.iter().rev().fold(0, |word, found| word << 1 | u64::from(*found == byte));
+    let word = |text: &[u8]| {
+        text.iter()
+            .rev()
+            .fold(0, |word, found| word << 1 | u64::from(*found == byte))
+    };
     text.chunks(WORD_BITS).map(word).collect()
 }
 
-/// In each run of set bits, the first match moves the clear bit that ends the run down to its own position: adding the match carries past
-/// the end of the run. Bits beyond the end of `right` never match and stay set.
+/// In each run of set bits, the first match moves the clear bit that ends the run down to its own
+/// position: adding the match carries past the end of the run. Bits beyond the end of `right` never
+/// match and stay set.
 fn next_row(row: &mut [u64], masks: &[u64]) {
     let mut carry = false;
     for (word, masks) in row.iter_mut().zip(masks) {
@@ -169,18 +195,27 @@ impl Traceback {
         let mut rows = 0;
         let common_len = common_len(left, right, |row| {
             if let ([bits], nth @ 1..) = (row, rows % rows_per_word) {
-                let (word, shift) = (words.last_mut().expect("an earlier row started this word"), nth * row_bits);
+                let (word, shift) = (
+                    words.last_mut().expect("an earlier row started this word"),
+                    nth * row_bits,
+                );
                 *word = *word & !(u64::MAX << shift) | bits << shift;
             } else {
                 words.extend_from_slice(row);
             }
             rows += 1;
         });
-        Traceback { common_len, words, row_words, rows_per_word, row_bits }
+        Traceback {
+            common_len,
+            words,
+            row_words,
+            rows_per_word,
+            row_bits,
+        }
     }
 
-    /// Whether backtracking from a mismatch moves toward the start of `left`. It does if the other direction would shorten the common
-    /// length. Ties move toward the start of `right`.
+    /// Whether backtracking from a mismatch moves toward the start of `left`. It does if the other
+    /// direction would shorten the common length. Ties move toward the start of `right`.
     fn up(&self, left: usize, right: usize) -> bool {
         let word = self.words[left / self.rows_per_word * self.row_words + right / WORD_BITS];
         let bit = left % self.rows_per_word * self.row_bits + right % WORD_BITS;
@@ -196,7 +231,11 @@ impl Traceback {
                 left_end -= 1;
                 right_end -= 1;
                 let len = open.map_or(1, |matched| matched.len + 1);
-                open = Some(Match { left: left_end, right: right_end, len });
+                open = Some(Match {
+                    left: left_end,
+                    right: right_end,
+                    len,
+                });
                 continue;
             }
             open.take().into_iter().for_each(&mut visit);
@@ -220,8 +259,11 @@ mod tests {
         let mut table = vec![vec![0; right.len() + 1]; left.len() + 1];
         for i in 1..=left.len() {
             for j in 1..=right.len() {
-                table[i][j] =
-                    if left[i - 1] == right[j - 1] { table[i - 1][j - 1] + 1 } else { usize::max(table[i - 1][j], table[i][j - 1]) };
+                table[i][j] = if left[i - 1] == right[j - 1] {
+                    table[i - 1][j - 1] + 1
+                } else {
+                    usize::max(table[i - 1][j], table[i][j - 1])
+                };
             }
         }
         let (mut i, mut j) = (left.len(), right.len());
@@ -231,7 +273,11 @@ mod tests {
             let same = left[i - 1] == right[j - 1];
             if same {
                 (i, j) = (i - 1, j - 1);
-                let len = if contiguous { matches.pop().expect("a match is in progress").2 + 1 } else { 1 };
+                let len = if contiguous {
+                    matches.pop().expect("a match is in progress").2 + 1
+                } else {
+                    1
+                };
                 matches.push((i, j, len));
             } else if table[i - 1][j] > table[i][j - 1] {
                 i -= 1;
@@ -257,7 +303,9 @@ mod tests {
         fn bit_parallel_matches_classic_algorithm(left in text(), right in text()) {
             let traceback = Traceback::new(&left, &right);
             let mut matches = Vec::new();
-            traceback.for_each_match(&left, &right, |matched| matches.push((matched.left, matched.right, matched.len)));
+            traceback.for_each_match(&left, &right, |matched| {
+                matches.push((matched.left, matched.right, matched.len))
+            });
             prop_assert_eq!((traceback.common_len, matches), by_table(&left, &right));
             prop_assert_eq!(common_len(&left, &right, |_| {}), traceback.common_len);
         }

@@ -1,10 +1,10 @@
 //! The command table, and the commands that run on a shard.
 //!
-//! [`COMMANDS`] is the single declaration of each command: its name, arity, flags, key positions, ACL categories and documentation.
-//! `COMMAND`, ACL checks, routing and completion all read it.
+//! [`COMMANDS`] is the single declaration of each command: its name, arity, flags, key positions,
+//! ACL categories and documentation. `COMMAND`, ACL checks, routing and completion all read it.
 //!
-//! Every handler depends only on the shard's state, the arguments and the call's `now`. It writes exactly one reply and finishes validation
-//! before it changes anything.
+//! Every handler depends only on the shard's state, the arguments and the call's `now`. It writes
+//! exactly one reply and finishes validation before it changes anything.
 
 pub mod bits;
 pub mod blocking;
@@ -50,17 +50,21 @@ pub mod validate;
 pub use crate::compat::in_command::*;
 pub use introspect::keys_with_access;
 pub use spec::{Category, Command, Flags, Handler, KeyAccess, Keys, Spread};
-pub use table::{COMMAND_COUNT, COMMANDS, COMMANDS_BY_NUMBER, KeyIndices, Resolved, find, keys_of, resolve};
+pub use table::{
+    COMMAND_COUNT, COMMANDS, COMMANDS_BY_NUMBER, KeyIndices, Resolved, find, keys_of, resolve,
+};
 
 use crate::key::{Db, Key};
 use crate::number;
 use crate::shard::{Found, HashedKey, Kind, Shard};
 use crate::wire::{Args, Reply};
 
-/// The maximum length of a string that a command may build, Redis's `proto-max-bulk-len`. It fits in both a reply and a request.
+/// The maximum length of a string that a command may build, Redis's `proto-max-bulk-len`. It fits
+/// in both a reply and a request.
 pub const STRING_BYTES_MAX: usize = crate::wire::Limits::OPEN.bulk_bytes_max;
 
-/// The maximum sample size with repetition (a negative count), which the collection's size does not bound.
+/// The maximum sample size with repetition (a negative count), which the collection's size does not
+/// bound.
 pub const REPEATED_DRAWS_MAX: usize = 1 << 24;
 
 /// How a command samples random elements.
@@ -91,14 +95,26 @@ impl<'a> Call<'a, '_> {
     #[inline]
     pub fn key_at(&self, shard: &Shard, index: usize) -> Key<'a> {
         let bytes = self.args.get(index);
-        if std::ptr::eq(bytes, self.key.bytes) { self.key } else { shard.key(bytes) }
+        if std::ptr::eq(bytes, self.key.bytes) {
+            self.key
+        } else {
+            shard.key(bytes)
+        }
     }
 
-    /// Like [`Call::key_at`], for a command that uses every `step`th argument as a key, in order. Prefetches a group of keys at a time.
+    /// Like [`Call::key_at`], for a command that uses every `step`th argument as a key, in order.
+    /// Prefetches a group of keys at a time.
     fn keys_in_order(&self, step: usize) -> impl FnMut(&Shard, usize) -> Key<'a> + use<'a> {
         const GROUP: usize = 16;
         let (args, db) = (self.args, self.db);
-        let (mut group, mut nth) = ([HashedKey { hash: 0, slot: self.key.slot, db }; GROUP], GROUP);
+        let (mut group, mut nth) = (
+            [HashedKey {
+                hash: 0,
+                slot: self.key.slot,
+                db,
+            }; GROUP],
+            GROUP,
+        );
         move |shard, index| {
             if nth == GROUP {
                 let keys = &mut group[..(args.len() - index).div_ceil(step).min(GROUP)];
@@ -112,7 +128,11 @@ impl<'a> Call<'a, '_> {
                 nth = 0;
             }
             nth += 1;
-            Key { bytes: args.get(index), hash: group[nth - 1].hash, slot: group[nth - 1].slot }
+            Key {
+                bytes: args.get(index),
+                hash: group[nth - 1].hash,
+                slot: group[nth - 1].slot,
+            }
         }
     }
 
@@ -122,7 +142,8 @@ impl<'a> Call<'a, '_> {
         self.args.get(index).eq_ignore_ascii_case(word.as_bytes())
     }
 
-    /// Parses the argument at `index` as an integer. Replies with an error and returns `None` on failure.
+    /// Parses the argument at `index` as an integer. Replies with an error and returns `None` on
+    /// failure.
     #[inline]
     pub fn integer_at(&mut self, index: usize) -> Option<i64> {
         self.integer_at_or(index, errors::NOT_INTEGER)
@@ -138,7 +159,8 @@ impl<'a> Call<'a, '_> {
         number
     }
 
-    /// Like [`Call::integer_at`], for a 32-bit integer. `error` replaces both default messages: not an integer, and out of range.
+    /// Like [`Call::integer_at`], for a 32-bit integer. `error` replaces both default messages: not
+    /// an integer, and out of range.
     pub fn small_integer_at(&mut self, index: usize, error: Option<&str>) -> Option<i32> {
         let number = self.integer_at_or(index, error.unwrap_or(errors::NOT_INTEGER))?;
         let small = i32::try_from(number).ok();
@@ -148,14 +170,21 @@ impl<'a> Call<'a, '_> {
         small
     }
 
-    /// Parses the argument at `index` as a sample size. Replies with an error and returns `None` on failure.
+    /// Parses the argument at `index` as a sample size. Replies with an error and returns `None` on
+    /// failure.
     pub fn draw_at(&mut self, index: usize) -> Option<Draw> {
         let count = self.integer_at(index)?;
-        match (usize::try_from(count), usize::try_from(count.unsigned_abs())) {
+        match (
+            usize::try_from(count),
+            usize::try_from(count.unsigned_abs()),
+        ) {
             (Ok(count), _) => Some(Draw::Different(count)),
             (Err(_), Ok(count)) if count <= REPEATED_DRAWS_MAX => Some(Draw::Repeated(count)),
             (Err(_), _) if count == i64::MIN => {
-                self.reply.error("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807");
+                self.reply.error(
+                    "ERR value is out of range, value must between -9223372036854775807 and \
+                     9223372036854775807",
+                );
                 None
             }
             (Err(_), _) => {
@@ -175,7 +204,8 @@ impl<'a> Call<'a, '_> {
         Some(number)
     }
 
-    /// Parses the argument at `index` as a float. Replies with `error` and returns `None` on failure.
+    /// Parses the argument at `index` as a float. Replies with `error` and returns `None` on
+    /// failure.
     pub fn fraction_at(&mut self, index: usize, error: &str) -> Option<f64> {
         let number = number::parse_f64(self.args.get(index));
         if number.is_none() {
@@ -184,14 +214,20 @@ impl<'a> Call<'a, '_> {
         number
     }
 
-    /// Parses the argument at `index` as a database index. Replies with an error and returns `None` if it is invalid.
+    /// Parses the argument at `index` as a database index. Replies with an error and returns `None`
+    /// if it is invalid.
     pub fn db_at(&mut self, shard: &Shard, index: usize) -> Option<Db> {
-        validate::db_index(self.args.get(index), shard.db_count()).inspect_err(|error| self.reply.error(error)).ok()
+        validate::db_index(self.args.get(index), shard.db_count())
+            .inspect_err(|error| self.reply.error(error))
+            .ok()
     }
 
     /// The database with this index, if it exists.
     pub fn db_of(shard: &Shard, number: i32) -> Option<Db> {
-        u16::try_from(number).ok().filter(|number| *number < shard.db_count()).map(Db)
+        u16::try_from(number)
+            .ok()
+            .filter(|number| *number < shard.db_count())
+            .map(Db)
     }
 
     /// The value of a string record. Replies with an error and returns `None` for any other type.

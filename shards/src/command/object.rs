@@ -1,7 +1,7 @@
 //! Key introspection: encoding, eviction metadata and memory usage.
 //!
-//! These commands do not count as an access to the key. The engine implements `DEBUG` and `MEMORY` and calls this module for the per-key
-//! subcommands.
+//! These commands do not count as an access to the key. The engine implements `DEBUG` and `MEMORY`
+//! and calls this module for the per-key subcommands.
 
 use super::{Call, errors};
 use crate::key::Key;
@@ -35,8 +35,8 @@ pub fn idletime(shard: &mut Shard, call: &mut Call<'_, '_>) {
         None => {}
         Some(Usage::IdleMs(idle_ms)) => call.reply.integer((idle_ms / 1000) as i64),
         Some(Usage::Frequency(_)) => call.reply.error(
-            "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between \
-             policies at runtime LRU and LFU data will take some time to adjust.",
+            "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
+             switching between policies at runtime LRU and LFU data will take some time to adjust.",
         ),
     }
 }
@@ -47,8 +47,9 @@ pub fn freq(shard: &mut Shard, call: &mut Call<'_, '_>) {
         None => {}
         Some(Usage::Frequency(uses)) => call.reply.integer(i64::from(uses)),
         Some(Usage::IdleMs(_)) => call.reply.error(
-            "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \
-             between policies at runtime LRU and LFU data will take some time to adjust.",
+            "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
+             note that when switching between policies at runtime LRU and LFU data will take some \
+             time to adjust.",
         ),
     }
 }
@@ -102,6 +103,7 @@ fn debug_line(shard: &Shard, call: &Call<'_, '_>, key: &Key<'_>) -> Option<Strin
     // Redis's LRU clock has 24 bits.
     let lru = used_seconds & 0xFF_FFFF;
     Some(format!(
-        "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{serialized_bytes} lru:{lru} lru_seconds_idle:{idle_seconds}"
+        "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{serialized_bytes} lru:{lru} \
+         lru_seconds_idle:{idle_seconds}"
     ))
 }

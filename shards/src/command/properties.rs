@@ -1,6 +1,8 @@
-//! The static properties of a command that `COMMAND INFO` does not report. Unstable: this module may change in any release.
+//! The static properties of a command that `COMMAND INFO` does not report. Unstable: this module
+//! may change in any release.
 //!
-//! A command's table row declares them. Code outside the table and the handlers reads them instead of comparing names.
+//! A command's table row declares them. Code outside the table and the handlers reads them instead
+//! of comparing names.
 
 use super::spec::KeyAccesses;
 pub use super::table::properties_of;
@@ -13,7 +15,8 @@ use crate::wire::Args;
 use std::ops::Range;
 use store::FeatureLevel;
 
-/// What other subsystems need to know of a command. The defaults suit a command that only reads its keys.
+/// What other subsystems need to know of a command. The defaults suit a command that only reads its
+/// keys.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Properties {
@@ -35,11 +38,13 @@ pub struct Properties {
     pub(crate) databases: Option<Databases>,
     /// The access to its key, if that depends on the arguments.
     pub(crate) key_access: Option<fn(Args<'_>) -> KeyAccesses>,
-    /// The bytes of a string that a request may overwrite, besides growing it or changing its TTL. `None` if it may replace the string.
+    /// The bytes of a string that a request may overwrite, besides growing it or changing its TTL.
+    /// `None` if it may replace the string.
     pub(crate) overwritten_ranges: fn(Args<'_>) -> Option<ByteRanges>,
     /// Whether a request leaves the same state whether or not its keys had expired.
     pub(crate) ignores_old_value: Condition,
-    /// Whether a request may need the values of its keys. If so, it waits until those on disk are read.
+    /// Whether a request may need the values of its keys. If so, it waits until those on disk are
+    /// read.
     pub(crate) uses_value: Condition,
     /// Whether a request stores a whole value, although it may read the previous one.
     pub(crate) replaces_value: Condition,
@@ -57,7 +62,8 @@ pub(crate) type Condition = fn(Args<'_>) -> bool;
 /// Lists the databases that a request accesses, given the selected one.
 pub(crate) type Databases = fn(Args<'_>, Db) -> Vec<Reach>;
 
-/// The size of all copies that a request makes of its arguments, in a database at a time. At most [`json::SIZE_MAX`] are ever stored.
+/// The size of all copies that a request makes of its arguments, in a database at a time. At most
+/// [`json::SIZE_MAX`] are ever stored.
 pub(crate) type CopiedBytes = fn(&Shard, Args<'_>, Db, u64) -> u64;
 
 /// Parts of a string.
@@ -95,13 +101,24 @@ impl Properties {
         (self.padded_bytes)(args)
     }
 
-    /// Whether a request stores more than `bytes_max`: as arguments, as padding, or as copies of an argument in a JSON document.
-    pub fn stores_more_than(&self, bytes_max: u64, shard: &Shard, args: Args<'_>, db: Db, now: u64) -> bool {
+    /// Whether a request stores more than `bytes_max`: as arguments, as padding, or as copies of an
+    /// argument in a JSON document.
+    pub fn stores_more_than(
+        &self,
+        bytes_max: u64,
+        shard: &Shard,
+        args: Args<'_>,
+        db: Db,
+        now: u64,
+    ) -> bool {
         if args.size_bytes() as u64 > bytes_max || self.padded_bytes(args) > bytes_max {
             return true;
         }
         // Counting the copies evaluates a path a second time, which only a small limit needs.
-        bytes_max < json::SIZE_MAX as u64 && self.copied_bytes.is_some_and(|copied_bytes| copied_bytes(shard, args, db, now) > bytes_max)
+        bytes_max < json::SIZE_MAX as u64
+            && self
+                .copied_bytes
+                .is_some_and(|copied_bytes| copied_bytes(shard, args, db, now) > bytes_max)
     }
 
     /// Whether the argument at `index` is a credential, which no log may show.
@@ -114,7 +131,8 @@ impl Properties {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Attribute {
-    /// An engine command that may run while earlier requests are in flight, because it uses only the connection.
+    /// An engine command that may run while earlier requests are in flight, because it uses only
+    /// the connection.
     Pipelined,
     /// Allowed to a RESP2 subscriber.
     ForSubscribers,
@@ -130,7 +148,8 @@ pub enum Attribute {
     ClusterOnly,
     /// Clients send it to the main port to discover the server or its topology.
     Discovery,
-    /// Inspects or changes the leadership of a replica set, so its client is of use without a majority.
+    /// Inspects or changes the leadership of a replica set, so its client is of use without a
+    /// majority.
     Leadership,
     /// May need the leader of a replica set, although it is not a write.
     NeedsLeader,
@@ -148,11 +167,13 @@ pub enum Attribute {
     TakesAclRules,
     /// Accesses the keys of the search index that its first argument names.
     ReadsIndex,
-    /// Replaces or deletes its keys, so a replica need not revive those that have expired by its own clock.
+    /// Replaces or deletes its keys, so a replica need not revive those that have expired by its
+    /// own clock.
     OverwritesKeys,
     /// Like [`Attribute::OverwritesKeys`], for the hash fields that it names.
     OverwritesFields,
-    /// Handlers propagate the expiry times of hash fields as this command. Redis before 7.4 rejects it.
+    /// Handlers propagate the expiry times of hash fields as this command. Redis before 7.4 rejects
+    /// it.
     SetsFieldExpiry,
     /// Appends its second argument to a string.
     Appends,
@@ -164,7 +185,8 @@ pub enum Attribute {
     ForCounters,
 }
 
-/// The part that a command plays in a protocol that spans subsystems, such as transactions or replication. Aliases share an action.
+/// The part that a command plays in a protocol that spans subsystems, such as transactions or
+/// replication. Aliases share an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
@@ -274,7 +296,8 @@ pub enum KeyspaceAction {
     Swap,
 }
 
-/// The data that a command takes unchanged from one key to another. [`Spread::Move`](super::Spread::Move) covers list elements.
+/// The data that a command takes unchanged from one key to another.
+/// [`Spread::Move`](super::Spread::Move) covers list elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Transfer {
@@ -291,7 +314,8 @@ pub enum Transfer {
     Union,
 }
 
-/// The keys whose values a multi-key command uses. It replaces the others or tests their existence, so they are not sent between shards.
+/// The keys whose values a multi-key command uses. It replaces the others or tests their existence,
+/// so they are not sent between shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Inputs {
     All,

@@ -1,7 +1,7 @@
 //! Key iteration: `SCAN` incrementally and `KEYS` in one call.
 //!
-//! Cursors are opaque to clients. Those in this module are local to a shard. The engine scans the shards in order and encodes the shard
-//! number in the cursor it returns.
+//! Cursors are opaque to clients. Those in this module are local to a shard. The engine scans the
+//! shards in order and encodes the shard number in the cursor it returns.
 
 use super::sets::IntMembers;
 use super::{Call, errors};
@@ -14,7 +14,8 @@ use crate::slot::Slot;
 use crate::value::Type;
 use crate::wire::{Proto, Reply};
 
-/// The maximum number of keys that one `SCAN` call visits, regardless of `COUNT`. Bounds the delay for other clients.
+/// The maximum number of keys that one `SCAN` call visits, regardless of `COUNT`. Bounds the delay
+/// for other clients.
 pub const STEP_KEYS_MAX: usize = 100_000;
 
 /// The options of a scan.
@@ -51,9 +52,15 @@ pub enum KindFilter {
 
 impl<'a> Filter<'a> {
     /// The default options of `SCAN`.
-    pub const ALL: Filter<'static> = Filter { pattern: None, kind: KindFilter::Any, count: 10, with_values: true };
+    pub const ALL: Filter<'static> = Filter {
+        pattern: None,
+        kind: KindFilter::Any,
+        count: 10,
+        with_values: true,
+    };
 
-    /// Parses the options of `SCAN`, starting at argument `index`. Replies with an error and returns `None` if one is invalid.
+    /// Parses the options of `SCAN`, starting at argument `index`. Replies with an error and
+    /// returns `None` if one is invalid.
     pub fn parse(call: &mut Call<'a, '_>, index: usize) -> Option<Filter<'a>> {
         Filter::parse_of(call, index, Scanned::Keys).map(|(filter, _)| filter)
     }
@@ -64,7 +71,11 @@ impl<'a> Filter<'a> {
     }
 
     /// Also returns the argument of `TYPE`, because [`KindFilter`] cannot name an extension type.
-    fn parse_of(call: &mut Call<'a, '_>, mut index: usize, scanned: Scanned) -> Option<(Filter<'a>, Option<&'a [u8]>)> {
+    fn parse_of(
+        call: &mut Call<'a, '_>,
+        mut index: usize,
+        scanned: Scanned,
+    ) -> Option<(Filter<'a>, Option<&'a [u8]>)> {
         let (mut filter, mut type_name) = (Filter::ALL, None);
         while index < call.args.len() {
             let has_value = index + 1 < call.args.len();
@@ -78,10 +89,13 @@ impl<'a> Filter<'a> {
                     call.reply.error(errors::SYNTAX);
                     return None;
                 }
-                filter.count = usize::try_from(count).unwrap_or(usize::MAX).min(STEP_KEYS_MAX);
+                filter.count = usize::try_from(count)
+                    .unwrap_or(usize::MAX)
+                    .min(STEP_KEYS_MAX);
             } else if call.arg_is(index, "NOVALUES") {
                 if scanned != Scanned::Hash {
-                    call.reply.error("ERR NOVALUES option can only be used in HSCAN");
+                    call.reply
+                        .error("ERR NOVALUES option can only be used in HSCAN");
                     return None;
                 }
                 filter.with_values = false;
@@ -97,7 +111,8 @@ impl<'a> Filter<'a> {
 
     /// Whether `element` matches the pattern.
     pub(crate) fn matches_pattern(&self, element: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| glob::matches(pattern, element))
+        self.pattern
+            .is_none_or(|pattern| glob::matches(pattern, element))
     }
 }
 
@@ -108,7 +123,10 @@ fn pattern(text: &[u8]) -> Option<&[u8]> {
 
 impl KindFilter {
     fn named(name: &[u8]) -> KindFilter {
-        match Kind::ALL.into_iter().find(|kind| kind.name().as_bytes().eq_ignore_ascii_case(name)) {
+        match Kind::ALL
+            .into_iter()
+            .find(|kind| kind.name().as_bytes().eq_ignore_ascii_case(name))
+        {
             Some(kind) => KindFilter::Only(kind),
             None => KindFilter::Unknown,
         }
@@ -124,8 +142,8 @@ pub struct Step {
     pub keys: usize,
 }
 
-/// Visits the next keys of this shard and appends those that pass the filter to `out` as bulk strings. Calls `expired` for each expired key
-/// that matches the pattern.
+/// Visits the next keys of this shard and appends those that pass the filter to `out` as bulk
+/// strings. Calls `expired` for each expired key that matches the pattern.
 fn scan_step(
     shard: &Shard,
     db: Db,
@@ -139,7 +157,12 @@ fn scan_step(
     let mut bulks = Reply::new(out, Proto::Resp2);
     let mut keys = 0;
     let next = shard.scan_with_expired(db, cursor, filter.count, &mut |record| {
-        let has_type = |name: &[u8]| Type::of(record).name().as_bytes().eq_ignore_ascii_case(name);
+        let has_type = |name: &[u8]| {
+            Type::of(record)
+                .name()
+                .as_bytes()
+                .eq_ignore_ascii_case(name)
+        };
         if record.is_over(now) {
             if filter.matches_pattern(record.key()) {
                 expired(record.key());
@@ -152,9 +175,17 @@ fn scan_step(
     Step { next, keys }
 }
 
-/// Counts this shard's keys in `slot` and appends the first `keys_max` of them to `out` as bulk strings. This is O(all keys), and serves
-/// the rarely used `CLUSTER COUNTKEYSINSLOT` and `CLUSTER GETKEYSINSLOT`.
-pub fn slot_keys(shard: &Shard, db: Db, slot: Slot, keys_max: usize, now: u64, out: &mut Vec<u8>) -> usize {
+/// Counts this shard's keys in `slot` and appends the first `keys_max` of them to `out` as bulk
+/// strings. This is O(all keys), and serves the rarely used `CLUSTER COUNTKEYSINSLOT` and
+/// `CLUSTER GETKEYSINSLOT`.
+pub fn slot_keys(
+    shard: &Shard,
+    db: Db,
+    slot: Slot,
+    keys_max: usize,
+    now: u64,
+    out: &mut Vec<u8>,
+) -> usize {
     let mut bulks = Reply::new(out, Proto::Resp2);
     let mut keys = 0;
     let mut cursor = Cursor::default();
@@ -173,16 +204,21 @@ pub fn slot_keys(shard: &Shard, db: Db, slot: Slot, keys_max: usize, now: u64, o
     }
 }
 
-/// Parses the cursor at argument `index`. Replies with an error and returns `None` if it is invalid.
+/// Parses the cursor at argument `index`. Replies with an error and returns `None` if it is
+/// invalid.
 pub fn cursor_at(call: &mut Call<'_, '_>, index: usize) -> Option<Cursor> {
-    let cursor = std::str::from_utf8(call.args.get(index)).ok().and_then(|text| text.parse().ok()).map(Cursor);
+    let cursor = std::str::from_utf8(call.args.get(index))
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .map(Cursor);
     if cursor.is_none() {
         call.reply.error("ERR invalid cursor");
     }
     cursor
 }
 
-/// Writes a scan reply: the next cursor, then an array of the `step.keys` bulk strings encoded in `bulks`.
+/// Writes a scan reply: the next cursor, then an array of the `step.keys` bulk strings encoded in
+/// `bulks`.
 pub fn answer_step(reply: &mut Reply<'_>, step: Step, bulks: &[u8]) {
     reply.array(2);
     reply.bulk(step.next.0.to_string().as_bytes());
@@ -201,15 +237,32 @@ pub fn sscan(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
-    let Some(cursor) = cursor_at(call, 2) else { return };
+    let Some(cursor) = cursor_at(call, 2) else {
+        return;
+    };
     // As in Redis, the options are validated only if the key exists.
     let view = match shard.view(call.db, &call.key, kind, call.now) {
         Ok(Some(view)) => view,
-        Ok(None) => return answer_step(&mut call.reply, Step { next: Cursor::default(), keys: 0 }, b""),
+        Ok(None) => {
+            return answer_step(
+                &mut call.reply,
+                Step {
+                    next: Cursor::default(),
+                    keys: 0,
+                },
+                b"",
+            );
+        }
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
-    let scanned = if kind == Kind::Hash { Scanned::Hash } else { Scanned::Others };
-    let Some((filter, _)) = Filter::parse_of(call, 3, scanned) else { return };
+    let scanned = if kind == Kind::Hash {
+        Scanned::Hash
+    } else {
+        Scanned::Others
+    };
+    let Some((filter, _)) = Filter::parse_of(call, 3, scanned) else {
+        return;
+    };
     let with_values = kind == Kind::Hash && filter.with_values;
     let (mut bytes, mut count) = (Vec::new(), 0);
     // A small set of integers that is scanned in one call is returned in sorted order.
@@ -218,7 +271,11 @@ fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
     let next = Elements::of(view, kind).scan(cursor.0, filter.count, &mut |member, value| {
         let is_match = filter.matches_pattern(member);
         if let Some(numbers) = &mut numbers {
-            if is_match { numbers.push(member) } else { numbers.skip(member) }
+            if is_match {
+                numbers.push(member)
+            } else {
+                numbers.skip(member)
+            }
         }
         if is_match {
             bulks.bulk(member);
@@ -229,18 +286,40 @@ fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
         }
     });
     let mut sorted = Vec::new();
-    if next == 0 && numbers.is_some_and(|numbers| numbers.reply_sorted(&mut Reply::new(&mut sorted, Proto::Resp2))) {
+    if next == 0
+        && numbers
+            .is_some_and(|numbers| numbers.reply_sorted(&mut Reply::new(&mut sorted, Proto::Resp2)))
+    {
         bytes = sorted;
     }
-    answer_step(&mut call.reply, Step { next: Cursor(next), keys: count }, &bytes);
+    answer_step(
+        &mut call.reply,
+        Step {
+            next: Cursor(next),
+            keys: count,
+        },
+        &bytes,
+    );
 }
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`, for this shard only.
 pub fn scan(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(cursor) = cursor_at(call, 1) else { return };
-    let Some((filter, type_name)) = Filter::parse_of(call, 2, Scanned::Keys) else { return };
+    let Some(cursor) = cursor_at(call, 1) else {
+        return;
+    };
+    let Some((filter, type_name)) = Filter::parse_of(call, 2, Scanned::Keys) else {
+        return;
+    };
     let (mut bulks, mut expired) = (Vec::new(), Vec::new());
-    let step = scan_step(shard, call.db, cursor, (&filter, type_name), call.now, &mut bulks, &mut |key| expired.push(key.to_vec()));
+    let step = scan_step(
+        shard,
+        call.db,
+        cursor,
+        (&filter, type_name),
+        call.now,
+        &mut bulks,
+        &mut |key| expired.push(key.to_vec()),
+    );
     // As in Redis, a scan removes the expired keys that it visits.
     for key in expired {
         let key = shard.key(&key);
@@ -254,18 +333,32 @@ pub fn keys(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let pattern = call.args.get(1);
     // A pattern without wildcards needs only one lookup.
     if let Some(name) = glob::literal(pattern) {
-        let present = shard.peek_metadata(call.db, &shard.key(name), call.now).is_some();
+        let present = shard
+            .peek_metadata(call.db, &shard.key(name), call.now)
+            .is_some();
         call.reply.array(usize::from(present));
         if present {
             call.reply.bulk(name);
         }
         return;
     }
-    let filter = Filter { pattern: self::pattern(pattern), count: usize::MAX, ..Filter::ALL };
+    let filter = Filter {
+        pattern: self::pattern(pattern),
+        count: usize::MAX,
+        ..Filter::ALL
+    };
     let mut bulks = Vec::new();
     let (mut cursor, mut found) = (Cursor::default(), 0);
     loop {
-        let step = scan_step(shard, call.db, cursor, (&filter, None), call.now, &mut bulks, &mut |_| {});
+        let step = scan_step(
+            shard,
+            call.db,
+            cursor,
+            (&filter, None),
+            call.now,
+            &mut bulks,
+            &mut |_| {},
+        );
         (cursor, found) = (step.next, found + step.keys);
         if cursor == Cursor::default() {
             break;

@@ -11,14 +11,21 @@ use crate::number::{self, Digits};
 use crate::shard::{Kind, Shard};
 use crate::wire::Reply;
 
-/// Looks up the set at the call's key. Replies with an error and returns `None` if the key has another type.
+/// Looks up the set at the call's key. Replies with an error and returns `None` if the key has
+/// another type.
 fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elements<'s>>> {
-    shard.view_set(call.db, &call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
+    shard
+        .view_set(call.db, &call.key, call.now)
+        .map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE))
+        .ok()
 }
 
 /// Like [`read`], but opens the set for writing.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<Editor<'s, 'k>> {
-    shard.edit_set(call.db, call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
+    shard
+        .edit_set(call.db, call.key, call.now)
+        .map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE))
+        .ok()
 }
 
 /// `SADD key member [member ...]`
@@ -26,13 +33,18 @@ pub fn sadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (db, key, args, now) = (call.db, call.key, call.args, call.now);
     let found = shard.locate_live(db, &key, now);
     let new = shard.change_members(db, &key, found, Kind::Set, now, |set, heap| {
-        let new = args.iter_from(2).filter(|member| set.add(heap, member)).count();
+        let new = args
+            .iter_from(2)
+            .filter(|member| set.add(heap, member))
+            .count();
         (new, new > 0)
     });
     if let Some(new) = new {
         return call.reply.integer(new as i64);
     }
-    let Ok(mut set) = Editor::of(shard, db, key, Kind::Set, found, now) else { return call.reply.error(errors::WRONG_TYPE) };
+    let Ok(mut set) = Editor::of(shard, db, key, Kind::Set, found, now) else {
+        return call.reply.error(errors::WRONG_TYPE);
+    };
     let new = args.iter_from(2).filter(|member| set.add(member)).count();
     set.close();
     call.reply.integer(new as i64);
@@ -40,8 +52,14 @@ pub fn sadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `SREM key member [member ...]`
 pub fn srem(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(mut set) = edit(shard, call) else { return };
-    let removed = call.args.iter_from(2).filter(|member| set.remove(member)).count();
+    let Some(mut set) = edit(shard, call) else {
+        return;
+    };
+    let removed = call
+        .args
+        .iter_from(2)
+        .filter(|member| set.remove(member))
+        .count();
     set.close();
     call.reply.integer(removed as i64);
 }
@@ -65,7 +83,8 @@ fn reply_members(set: Elements<'_>, reply: &mut Reply<'_>) {
     }
 }
 
-/// Redis stores a set of up to this many integers sorted and returns it in that order. Client test suites rely on this.
+/// Redis stores a set of up to this many integers sorted and returns it in that order. Client test
+/// suites rely on this.
 const INTSET_MEMBERS_MAX: usize = 512;
 
 /// Collects the members of a small all-integer set, to return them in sorted order.
@@ -91,11 +110,14 @@ impl IntMembers {
         self.is_ineligible |= number::parse_i64(member).is_none();
     }
 
-    /// Writes the members in sorted order. Returns `false` and writes nothing unless this is a small all-integer set.
+    /// Writes the members in sorted order. Returns `false` and writes nothing unless this is a
+    /// small all-integer set.
     pub(super) fn reply_sorted(mut self, reply: &mut Reply<'_>) -> bool {
         if !self.is_ineligible {
             self.found.sort_unstable();
-            self.found.iter().for_each(|value| reply.bulk(Digits::of_i64(*value).as_bytes()));
+            self.found
+                .iter()
+                .for_each(|value| reply.bulk(Digits::of_i64(*value).as_bytes()));
         }
         !self.is_ineligible
     }
@@ -113,7 +135,8 @@ pub fn smismember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(set) = read(shard, call) else { return };
     call.reply.array(call.args.len() - 2);
     for member in call.args.iter_from(2) {
-        call.reply.integer(i64::from(set.is_some_and(|set| set.contains(member))));
+        call.reply
+            .integer(i64::from(set.is_some_and(|set| set.contains(member))));
     }
 }
 
@@ -125,7 +148,11 @@ pub fn scard(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `SMOVE source destination member`
 pub fn smove(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let (source, target, member) = (call.key_at(shard, 1), call.key_at(shard, 2), call.args.get(3));
+    let (source, target, member) = (
+        call.key_at(shard, 1),
+        call.key_at(shard, 2),
+        call.args.get(3),
+    );
     let is_member = match shard.peek_set(call.db, &source, call.now) {
         // If the source is missing, the destination's type is not checked.
         Ok(None) => return call.reply.integer(0),
@@ -144,7 +171,10 @@ pub fn smove(shard: &mut Shard, call: &mut Call<'_, '_>) {
             set.add(member);
             set.close();
         }
-        shard.retell(&[&[b"SREM", source.bytes, member], &[b"SADD", target.bytes, member]]);
+        shard.retell(&[
+            &[b"SREM", source.bytes, member],
+            &[b"SADD", target.bytes, member],
+        ]);
     }
     call.reply.integer(i64::from(is_member));
 }
@@ -153,10 +183,13 @@ pub fn smove(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn spop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let count = match call.args.len() {
         2 => None,
-        3 => match number::parse_i64(call.args.get(2)).and_then(|count| usize::try_from(count).ok()) {
-            Some(count) => Some(count),
-            None => return call.reply.error(errors::NOT_POSITIVE),
-        },
+        3 => {
+            match number::parse_i64(call.args.get(2)).and_then(|count| usize::try_from(count).ok())
+            {
+                Some(count) => Some(count),
+                None => return call.reply.error(errors::NOT_POSITIVE),
+            }
+        }
         _ => return call.reply.error(errors::SYNTAX),
     };
     let len = match shard.peek_set(call.db, &call.key, call.now) {
@@ -184,7 +217,10 @@ fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, count: usize, len: usize) {
         }
         taken.iter().for_each(|member| call.reply.bulk(member));
         // Propagate as `SREM`, because a replay would pick different random members.
-        let args: Vec<&[u8]> = [b"SREM", call.key.bytes].into_iter().chain(taken.iter().map(Vec::as_slice)).collect();
+        let args: Vec<&[u8]> = [b"SREM", call.key.bytes]
+            .into_iter()
+            .chain(taken.iter().map(Vec::as_slice))
+            .collect();
         return shard.retell(&[&args]);
     }
     if let Ok(Some(set)) = shard.peek_set(call.db, &call.key, call.now) {
@@ -212,7 +248,10 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     match (set, draw) {
         (None, None) => call.reply.null(),
         (None, Some(_)) => call.reply.array(0),
-        (Some(set), None) => set.pick(&mut rng).into_iter().for_each(|(member, _)| call.reply.bulk(member)),
+        (Some(set), None) => set
+            .pick(&mut rng)
+            .into_iter()
+            .for_each(|(member, _)| call.reply.bulk(member)),
         (Some(set), Some(Draw::Different(count))) if count >= set.len() => {
             call.reply.array(set.len());
             reply_members(set, &mut call.reply);
@@ -291,7 +330,12 @@ fn store_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) 
     if combined.is_some() {
         let members = packer.len();
         let target = call.key_at(shard, 1);
-        if !call.may_store(shard, call.db, &target, collection_bytes(Kind::Set, members, packer.bytes())) {
+        if !call.may_store(
+            shard,
+            call.db,
+            &target,
+            collection_bytes(Kind::Set, members, packer.bytes()),
+        ) {
             return;
         }
         shard.put_set(call.db, &target, packer, call.now);
@@ -302,10 +346,16 @@ fn store_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) 
 /// `SINTERCARD numkeys key [key ...] [LIMIT limit]`
 pub fn sintercard(shard: &mut Shard, call: &mut Call<'_, '_>) {
     const NO_KEYS: &str = "ERR numkeys should be greater than 0";
-    let Some(number) = call.integer_at_or(1, NO_KEYS) else { return };
-    let Some(number) = usize::try_from(number).ok().filter(|number| *number > 0) else { return call.reply.error(NO_KEYS) };
+    let Some(number) = call.integer_at_or(1, NO_KEYS) else {
+        return;
+    };
+    let Some(number) = usize::try_from(number).ok().filter(|number| *number > 0) else {
+        return call.reply.error(NO_KEYS);
+    };
     if number > call.args.len() - 2 {
-        return call.reply.error("ERR Number of keys can't be greater than number of args");
+        return call
+            .reply
+            .error("ERR Number of keys can't be greater than number of args");
     }
     let mut limit = usize::MAX;
     for index in (2 + number..call.args.len()).step_by(2) {
@@ -313,21 +363,36 @@ pub fn sintercard(shard: &mut Shard, call: &mut Call<'_, '_>) {
             return call.reply.error(errors::SYNTAX);
         }
         const NEGATIVE: &str = "ERR LIMIT can't be negative";
-        let Some(requested) = call.integer_at_or(index + 1, NEGATIVE) else { return };
-        let Ok(requested) = usize::try_from(requested) else { return call.reply.error(NEGATIVE) };
-        limit = if requested == 0 { usize::MAX } else { requested };
+        let Some(requested) = call.integer_at_or(index + 1, NEGATIVE) else {
+            return;
+        };
+        let Ok(requested) = usize::try_from(requested) else {
+            return call.reply.error(NEGATIVE);
+        };
+        limit = if requested == 0 {
+            usize::MAX
+        } else {
+            requested
+        };
     }
     let mut members = 0;
-    let combined = combine(shard, call, 2..2 + number, Algebra::Intersection, &mut |_| {
-        members += 1;
-        members < limit
-    });
+    let combined = combine(
+        shard,
+        call,
+        2..2 + number,
+        Algebra::Intersection,
+        &mut |_| {
+            members += 1;
+            members < limit
+        },
+    );
     if combined.is_some() {
         call.reply.integer(members as i64);
     }
 }
 
-/// Visits each member of the result of combining the sets at `keys`. Replies with an error and returns `None` if a key has another type.
+/// Visits each member of the result of combining the sets at `keys`. Replies with an error and
+/// returns `None` if a key has another type.
 fn combine(
     shard: &mut Shard,
     call: &mut Call<'_, '_>,
@@ -344,7 +409,14 @@ fn combine(
     }
     // Every access has been recorded, so the sets can now be borrowed together.
     let shard = &*shard;
-    let sets: Vec<_> = keys.map(|index| shard.peek_set(call.db, &call.key_at(shard, index), call.now).ok().flatten()).collect();
+    let sets: Vec<_> = keys
+        .map(|index| {
+            shard
+                .peek_set(call.db, &call.key_at(shard, index), call.now)
+                .ok()
+                .flatten()
+        })
+        .collect();
     algebra.apply(shard, &sets, visit);
     Some(())
 }

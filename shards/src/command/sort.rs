@@ -1,7 +1,9 @@
-//! `SORT`: sorts the elements of a list, set or sorted set by their own values or by values in other keys.
+//! `SORT`: sorts the elements of a list, set or sorted set by their own values or by values in
+//! other keys.
 //!
-//! A pattern such as `weight_*` names one key per element, so these keys are unknown until the elements have been read. The caller must
-//! make them available on this shard; see [`names_by_pattern`] and [`keys_by_pattern`].
+//! A pattern such as `weight_*` names one key per element, so these keys are unknown until the
+//! elements have been read. The caller must make them available on this shard; see
+//! [`names_by_pattern`] and [`keys_by_pattern`].
 
 use super::reply_limit::{ReplyLimit, TOO_LARGE};
 use super::{Call, errors};
@@ -15,12 +17,14 @@ use crate::wire::Args;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-/// `SORT key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE destination]`
+/// `SORT key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]
+/// [STORE destination]`
 pub fn sort(shard: &mut Shard, call: &mut Call<'_, '_>) {
     run(shard, call, Grammar::Sort);
 }
 
-/// `SORT_RO key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]`
+/// `SORT_RO key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC]
+/// [ALPHA]`
 pub fn sort_ro(shard: &mut Shard, call: &mut Call<'_, '_>) {
     run(shard, call, Grammar::ReadOnly);
 }
@@ -29,16 +33,23 @@ pub fn sort_ro(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn names_by_pattern(args: Args<'_>) -> bool {
     let options: Vec<&[u8]> = args.iter_from(2).collect();
     let names = |pattern: &[u8]| pattern != b"#" && pattern.contains(&b'*');
-    options.windows(2).any(|pair| (pair[0].eq_ignore_ascii_case(b"by") || pair[0].eq_ignore_ascii_case(b"get")) && names(pair[1]))
+    options.windows(2).any(|pair| {
+        (pair[0].eq_ignore_ascii_case(b"by") || pair[0].eq_ignore_ascii_case(b"get"))
+            && names(pair[1])
+    })
 }
 
-/// The keys that the request's patterns expand to, sorted and deduplicated. `shard` must hold the source key.
+/// The keys that the request's patterns expand to, sorted and deduplicated. `shard` must hold the
+/// source key.
 pub fn keys_by_pattern(shard: &Shard, args: Args<'_>, db: Db, now: u64) -> Vec<Vec<u8>> {
     let source = shard.key(args.get(1));
     if shard.locate_readable(db, &source, now).is_none() {
         return Vec::new();
     }
-    let kind = shard.peek(db, &source, now).map(|found| found.kind).filter(|kind| matches!(kind, Kind::List | Kind::Set | Kind::SortedSet));
+    let kind = shard
+        .peek(db, &source, now)
+        .map(|found| found.kind)
+        .filter(|kind| matches!(kind, Kind::List | Kind::Set | Kind::SortedSet));
     let Some(kind) = kind else { return Vec::new() };
     let mut elements = ElementBuffer::default();
     if let Ok(Some(view)) = shard.peek_view(db, &source, kind, now) {
@@ -46,9 +57,15 @@ pub fn keys_by_pattern(shard: &Shard, args: Args<'_>, db: Db, now: u64) -> Vec<V
     }
     let options: Vec<&[u8]> = args.iter_from(2).collect();
     let mut keys = Vec::new();
-    for pair in options.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"by") || pair[0].eq_ignore_ascii_case(b"get")) {
+    for pair in options
+        .windows(2)
+        .filter(|pair| pair[0].eq_ignore_ascii_case(b"by") || pair[0].eq_ignore_ascii_case(b"get"))
+    {
         if let Pattern::Key { before, after, .. } = Pattern::of(pair[1]) {
-            keys.extend((0..elements.ranges.len()).map(|index| [before, elements.get(index), after].concat()));
+            keys.extend(
+                (0..elements.ranges.len())
+                    .map(|index| [before, elements.get(index), after].concat()),
+            );
         }
     }
     keys.sort_unstable();
@@ -144,24 +161,58 @@ impl<'a> Pattern<'a> {
         if text == b"#" {
             return Pattern::Element;
         }
-        let Some(star) = memchr::memchr(b'*', text) else { return Pattern::Nothing };
+        let Some(star) = memchr::memchr(b'*', text) else {
+            return Pattern::Nothing;
+        };
         let (before, after) = (&text[..star], &text[star + 1..]);
         match after.windows(2).position(|pair| pair == b"->") {
-            Some(arrow) if arrow + 2 < after.len() => Pattern::Key { before, after: &after[..arrow], field: Some(&after[arrow + 2..]) },
-            _ => Pattern::Key { before, after, field: None },
+            Some(arrow) if arrow + 2 < after.len() => Pattern::Key {
+                before,
+                after: &after[..arrow],
+                field: Some(&after[arrow + 2..]),
+            },
+            _ => Pattern::Key {
+                before,
+                after,
+                field: None,
+            },
         }
     }
 
-    /// Calls `visit` with the value for `element`, or with `None` if it is missing or has the wrong type.
-    fn look_up<T>(&self, shard: &mut Shard, db: Db, now: u64, element: &[u8], visit: impl FnOnce(Option<&[u8]>) -> T) -> T {
-        let Pattern::Key { before, after, field } = self else {
+    /// Calls `visit` with the value for `element`, or with `None` if it is missing or has the wrong
+    /// type.
+    fn look_up<T>(
+        &self,
+        shard: &mut Shard,
+        db: Db,
+        now: u64,
+        element: &[u8],
+        visit: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> T {
+        let Pattern::Key {
+            before,
+            after,
+            field,
+        } = self
+        else {
             return visit(matches!(self, Pattern::Element).then_some(element));
         };
         let name = [before, element, after].concat();
         let key = shard.key(&name);
         match field {
-            Some(field) => visit(shard.view_hash(db, &key, now).ok().flatten().and_then(|hash| hash.get(field))),
-            None => visit(shard.read(db, &key, now).filter(|found| found.kind == Kind::String).map(|found| found.value)),
+            Some(field) => visit(
+                shard
+                    .view_hash(db, &key, now)
+                    .ok()
+                    .flatten()
+                    .and_then(|hash| hash.get(field)),
+            ),
+            None => visit(
+                shard
+                    .read(db, &key, now)
+                    .filter(|found| found.kind == Kind::String)
+                    .map(|found| found.value),
+            ),
         }
     }
 }
@@ -195,16 +246,24 @@ enum Weight {
 }
 
 fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
-    let Some(mut options) = Options::parse(call, grammar) else { return };
+    let Some(mut options) = Options::parse(call, grammar) else {
+        return;
+    };
     let (db, now) = (call.db, call.now);
     let kind = shard.read(db, &call.key, now).map(|found| found.kind);
     if !matches!(kind, None | Some(Kind::List | Kind::Set | Kind::SortedSet)) {
         return call.reply.error(errors::WRONG_TYPE);
     }
     if options.unsorted && kind == Some(Kind::Set) {
-        // Sets are unordered, but results that are stored or returned to a script must be the same on every replica. Without `STORE`, Redis
-        // also ignores `DESC`.
-        options = Options { by: None, unsorted: false, alpha: true, descending: options.descending && options.store.is_some(), ..options };
+        // Sets are unordered, but results that are stored or returned to a script must be the same
+        // on every replica. Without `STORE`, Redis also ignores `DESC`.
+        options = Options {
+            by: None,
+            unsorted: false,
+            alpha: true,
+            descending: options.descending && options.store.is_some(),
+            ..options
+        };
     }
     let mut elements = ElementBuffer::default();
     if let Some(kind) = kind {
@@ -216,11 +275,17 @@ fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
     let mut order: Vec<usize> = (0..elements.ranges.len()).collect();
     if !options.unsorted {
         let Some(weights) = weights_of(shard, db, now, &options, &elements) else {
-            return call.reply.error("ERR One or more scores can't be converted into double");
+            return call
+                .reply
+                .error("ERR One or more scores can't be converted into double");
         };
         order.sort_by(|left, right| {
             let ordering = compare(&weights, &elements, *left, *right);
-            if options.descending { ordering.reverse() } else { ordering }
+            if options.descending {
+                ordering.reverse()
+            } else {
+                ordering
+            }
         });
     } else if options.descending {
         order.reverse();
@@ -257,15 +322,29 @@ fn read_elements(view: View<'_>, kind: Kind, elements: &mut ElementBuffer) {
 }
 
 /// Computes each element's sort key. `None` if a numeric sort encounters a non-numeric value.
-fn weights_of(shard: &mut Shard, db: Db, now: u64, options: &Options<'_>, elements: &ElementBuffer) -> Option<Vec<Weight>> {
+fn weights_of(
+    shard: &mut Shard,
+    db: Db,
+    now: u64,
+    options: &Options<'_>,
+    elements: &ElementBuffer,
+) -> Option<Vec<Weight>> {
     let weight_of = |index: usize| {
         let element = elements.get(index);
         match (&options.by, options.alpha) {
             (None, true) => Some(Weight::Element),
             (None, false) => number_of(element).map(Weight::Number),
-            (Some(by), true) => Some(Weight::Text(by.look_up(shard, db, now, element, |value| value.map(Box::from)))),
+            (Some(by), true) => {
+                Some(Weight::Text(by.look_up(shard, db, now, element, |value| {
+                    value.map(Box::from)
+                })))
+            }
             // A missing weight counts as zero.
-            (Some(by), false) => by.look_up(shard, db, now, element, |value| value.map_or(Some(0.0), number_of)).map(Weight::Number),
+            (Some(by), false) => by
+                .look_up(shard, db, now, element, |value| {
+                    value.map_or(Some(0.0), number_of)
+                })
+                .map(Weight::Number),
         }
     };
     (0..elements.ranges.len()).map(weight_of).collect()
@@ -274,24 +353,43 @@ fn weights_of(shard: &mut Shard, db: Db, now: u64, options: &Options<'_>, elemen
 /// Parses a weight like C's `strtod`: leading whitespace is ignored and an empty string is zero.
 fn number_of(text: &[u8]) -> Option<f64> {
     let text = number::until_nul(text);
-    if text.is_empty() { Some(0.0) } else { number::parse_f64(text.trim_ascii_start()) }
+    if text.is_empty() {
+        Some(0.0)
+    } else {
+        number::parse_f64(text.trim_ascii_start())
+    }
 }
 
-/// Ties between numbers are broken by comparing the elements, so the result does not depend on the input order.
+/// Ties between numbers are broken by comparing the elements, so the result does not depend on the
+/// input order.
 fn compare(weights: &[Weight], elements: &ElementBuffer, left: usize, right: usize) -> Ordering {
     let by_element = || elements.get(left).cmp(elements.get(right));
     match (&weights[left], &weights[right]) {
-        (Weight::Number(one), Weight::Number(other)) => one.partial_cmp(other).expect("no weight is NaN").then_with(by_element),
+        (Weight::Number(one), Weight::Number(other)) => one
+            .partial_cmp(other)
+            .expect("no weight is NaN")
+            .then_with(by_element),
         (Weight::Text(one), Weight::Text(other)) => one.cmp(other),
         _ => by_element(),
     }
 }
 
 /// Stores the result as a list, replacing the destination. Missing values become empty strings.
-fn store(shard: &mut Shard, call: &mut Call<'_, '_>, destination: usize, get: &[Pattern<'_>], elements: &ElementBuffer, chosen: &[usize]) {
+fn store(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    destination: usize,
+    get: &[Pattern<'_>],
+    elements: &ElementBuffer,
+    chosen: &[usize],
+) {
     let (db, now) = (call.db, call.now);
     // A replica must store what its primary has stored.
-    let bytes_max = if shard.keeps_expired() { usize::MAX } else { shard.reply_bytes_max(db) };
+    let bytes_max = if shard.keeps_expired() {
+        usize::MAX
+    } else {
+        shard.reply_bytes_max(db)
+    };
     let (mut packer, mut bytes) = (Packer::default(), 0);
     for index in chosen {
         for pattern in get {
@@ -312,7 +410,14 @@ fn store(shard: &mut Shard, call: &mut Call<'_, '_>, destination: usize, get: &[
     if count == 0 {
         shard.delete(db, &destination, now);
     } else {
-        shard.put_packed(db, &destination, Kind::List, &packer.finish(), Expiry::Never, now);
+        shard.put_packed(
+            db,
+            &destination,
+            Kind::List,
+            &packer.finish(),
+            Expiry::Never,
+            now,
+        );
     }
     call.reply.integer(count as i64);
 }

@@ -1,6 +1,7 @@
 //! Sorted set commands that work on individual members.
 //!
-//! Range commands are in `range`, pops in `pop`, multi-key operations in `algebra`, and sampling and scans in `walk`.
+//! Range commands are in `range`, pops in `pop`, multi-key operations in `algebra`, and sampling
+//! and scans in `walk`.
 
 pub mod algebra;
 pub mod pop;
@@ -17,9 +18,12 @@ use crate::wire::Proto;
 const NOT_A_NUMBER: &str = "ERR resulting score is not a number (NaN)";
 
 impl<'a> Call<'a, '_> {
-    /// Looks up the sorted set at the call's key; `Ok(None)` if it is missing. Replies with an error and returns `Err` if the key has
-    /// another type.
-    pub(super) fn sorted_set<'s>(&mut self, shard: &'s mut Shard) -> Result<Option<SortedSet<'s>>, ()> {
+    /// Looks up the sorted set at the call's key; `Ok(None)` if it is missing. Replies with an
+    /// error and returns `Err` if the key has another type.
+    pub(super) fn sorted_set<'s>(
+        &mut self,
+        shard: &'s mut Shard,
+    ) -> Result<Option<SortedSet<'s>>, ()> {
         match shard.view(self.db, &self.key, Kind::SortedSet, self.now) {
             Ok(view) => Ok(view.map(SortedSet::of)),
             Err(_) => {
@@ -29,8 +33,12 @@ impl<'a> Call<'a, '_> {
         }
     }
 
-    /// Opens the sorted set for writing. Replies with an error and returns `None` if the key has another type.
-    pub(super) fn open_sorted_set<'s>(&mut self, shard: &'s mut Shard) -> Option<SortedSetEdit<'s, 'a>> {
+    /// Opens the sorted set for writing. Replies with an error and returns `None` if the key has
+    /// another type.
+    pub(super) fn open_sorted_set<'s>(
+        &mut self,
+        shard: &'s mut Shard,
+    ) -> Option<SortedSetEdit<'s, 'a>> {
         let opened = SortedSetEdit::open(shard, self.db, &self.key, self.now).ok();
         if opened.is_none() {
             self.reply.error(errors::WRONG_TYPE);
@@ -38,7 +46,8 @@ impl<'a> Call<'a, '_> {
         opened
     }
 
-    /// Writes the array header for `count` members. Member-score pairs are nested arrays only in RESP3.
+    /// Writes the array header for `count` members. Member-score pairs are nested arrays only in
+    /// RESP3.
     fn begin_members(&mut self, count: usize, with_scores: bool) {
         let flat = with_scores && self.reply.proto() == Proto::Resp2;
         self.reply.array(if flat { count * 2 } else { count });
@@ -62,7 +71,8 @@ pub fn zadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     add(shard, call, false);
 }
 
-/// `ZINCRBY key increment member`: as in Redis, it shares the option parser of `ZADD`, although its arity permits no options.
+/// `ZINCRBY key increment member`: as in Redis, it shares the option parser of `ZADD`, although its
+/// arity permits no options.
 pub fn zincrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
     add(shard, call, true);
 }
@@ -79,10 +89,13 @@ pub(super) struct AddOptions {
 }
 
 impl AddOptions {
-    /// Returns the options and the index of the first score. Replies with an error and returns `None` if the options conflict with each
-    /// other or with the number of remaining arguments.
+    /// Returns the options and the index of the first score. Replies with an error and returns
+    /// `None` if the options conflict with each other or with the number of remaining arguments.
     fn parse(call: &mut Call<'_, '_>, increment: bool) -> Option<(AddOptions, usize)> {
-        let mut options = AddOptions { increment, ..AddOptions::default() };
+        let mut options = AddOptions {
+            increment,
+            ..AddOptions::default()
+        };
         let mut index = 2;
         while index < call.args.len() {
             let arg = call.args.get(index);
@@ -100,7 +113,11 @@ impl AddOptions {
             index += 1;
         }
         let arg_count = call.args.len() - index;
-        let contradictory = [options.only_new, options.only_greater, options.only_less].into_iter().filter(|set| *set).count() > 1;
+        let contradictory = [options.only_new, options.only_greater, options.only_less]
+            .into_iter()
+            .filter(|set| *set)
+            .count()
+            > 1;
         let error = if arg_count == 0 || arg_count % 2 == 1 {
             errors::SYNTAX
         } else if options.only_new && options.only_existing {
@@ -118,11 +135,17 @@ impl AddOptions {
 
     /// The member's new score, or `None` to leave it unchanged. `Err` if the result is NaN.
     fn score(&self, before: Option<f64>, given: f64) -> Result<Option<f64>, ()> {
-        let Some(before) = before else { return Ok((!self.only_existing).then_some(given)) };
+        let Some(before) = before else {
+            return Ok((!self.only_existing).then_some(given));
+        };
         if self.only_new {
             return Ok(None);
         }
-        let score = if self.increment { before + given } else { given };
+        let score = if self.increment {
+            before + given
+        } else {
+            given
+        };
         if score.is_nan() {
             return Err(());
         }
@@ -132,29 +155,45 @@ impl AddOptions {
 }
 
 fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: bool) {
-    let Some((options, first)) = AddOptions::parse(call, increment) else { return };
+    let Some((options, first)) = AddOptions::parse(call, increment) else {
+        return;
+    };
     if call.args.len() - first == 2 {
         // Avoids an allocation in the common case of a single member.
-        let Some(score) = call.fraction_at(first, errors::NOT_FLOAT) else { return };
+        let Some(score) = call.fraction_at(first, errors::NOT_FLOAT) else {
+            return;
+        };
         let member = call.args.get(first + 1);
         return put_scored(shard, call, &options, &[(score, member)]);
     }
     let mut scored = Vec::with_capacity((call.args.len() - first) / 2);
     for index in (first..call.args.len()).step_by(2) {
-        let Some(score) = call.fraction_at(index, errors::NOT_FLOAT) else { return };
+        let Some(score) = call.fraction_at(index, errors::NOT_FLOAT) else {
+            return;
+        };
         scored.push((score, call.args.get(index + 1)));
     }
     put_scored(shard, call, &options, &scored);
 }
 
-/// Adds members to the sorted set at the call's key and replies like `ZADD`. An increment takes exactly one member.
-pub(super) fn put_scored(shard: &mut Shard, call: &mut Call<'_, '_>, options: &AddOptions, scored: &[(f64, &[u8])]) {
-    let Some(mut set) = call.open_sorted_set(shard) else { return };
+/// Adds members to the sorted set at the call's key and replies like `ZADD`. An increment takes
+/// exactly one member.
+pub(super) fn put_scored(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    options: &AddOptions,
+    scored: &[(f64, &[u8])],
+) {
+    let Some(mut set) = call.open_sorted_set(shard) else {
+        return;
+    };
     let (mut added, mut changed, mut last) = (0, 0, None);
     for (score, member) in scored {
         // Only an increment can fail. It has a single member, so nothing has changed yet.
         let updated = set.update(member, |before| options.score(before, *score));
-        let Ok((before, after)) = updated else { return call.reply.error(NOT_A_NUMBER) };
+        let Ok((before, after)) = updated else {
+            return call.reply.error(NOT_A_NUMBER);
+        };
         if after.is_some() && after != before {
             added += i64::from(before.is_none());
             changed += 1;
@@ -165,27 +204,41 @@ pub(super) fn put_scored(shard: &mut Shard, call: &mut Call<'_, '_>, options: &A
     match last {
         Some(score) if options.increment => call.reply.double(score),
         None if options.increment => call.reply.null(),
-        _ => call.reply.integer(if options.count_changed { changed } else { added }),
+        _ => call.reply.integer(if options.count_changed {
+            changed
+        } else {
+            added
+        }),
     }
 }
 
 /// `ZREM key member [member ...]`
 pub fn zrem(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(mut set) = call.open_sorted_set(shard) else { return };
-    let removed = call.args.iter_from(2).filter(|member| set.remove(member)).count();
+    let Some(mut set) = call.open_sorted_set(shard) else {
+        return;
+    };
+    let removed = call
+        .args
+        .iter_from(2)
+        .filter(|member| set.remove(member))
+        .count();
     set.close();
     call.reply.integer(removed as i64);
 }
 
 /// `ZCARD key`
 pub fn zcard(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Ok(set) = call.sorted_set(shard) else { return };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
     call.reply.integer(set.map_or(0, |set| set.len() as i64));
 }
 
 /// `ZSCORE key member`
 pub fn zscore(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Ok(set) = call.sorted_set(shard) else { return };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
     match set.and_then(|set| set.score(call.args.get(2))) {
         Some(score) => call.reply.double(score),
         None => call.reply.null(),
@@ -194,7 +247,9 @@ pub fn zscore(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `ZMSCORE key member [member ...]`
 pub fn zmscore(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Ok(set) = call.sorted_set(shard) else { return };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
     call.reply.array(call.args.len() - 2);
     for member in call.args.iter_from(2) {
         match set.and_then(|set| set.score(member)) {
@@ -217,20 +272,32 @@ pub fn zrevrank(shard: &mut Shard, call: &mut Call<'_, '_>) {
 fn rank(shard: &mut Shard, call: &mut Call<'_, '_>, command: &str) {
     let with_score = call.args.len() > 3;
     if call.args.len() > 4 {
-        return call.reply.error(&format!("ERR wrong number of arguments for '{command}' command"));
+        return call.reply.error(&format!(
+            "ERR wrong number of arguments for '{command}' command"
+        ));
     }
     if with_score && !call.arg_is(3, "WITHSCORE") {
         return call.reply.error(errors::SYNTAX);
     }
-    let Ok(set) = call.sorted_set(shard) else { return };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
     let found = set.and_then(|set| set.find(call.args.get(2)).map(|found| (set.len(), found)));
     let Some((len, (position, score))) = found else {
-        return if with_score { call.reply.null_array() } else { call.reply.null() };
+        return if with_score {
+            call.reply.null_array()
+        } else {
+            call.reply.null()
+        };
     };
     if with_score {
         call.reply.array(2);
     }
-    call.reply.integer(if command == "zrank" { position } else { len - 1 - position } as i64);
+    call.reply.integer(if command == "zrank" {
+        position
+    } else {
+        len - 1 - position
+    } as i64);
     if with_score {
         call.reply.double(score);
     }

@@ -1,7 +1,7 @@
 //! The types that describe a command in the command table.
 //!
-//! Everything here is `const`. A command is declared once, checked by the compiler and the table's tests, and read by routing, limits, ACL
-//! categories, `COMMAND` and completion.
+//! Everything here is `const`. A command is declared once, checked by the compiler and the table's
+//! tests, and read by routing, limits, ACL categories, `COMMAND` and completion.
 
 use super::Call;
 use super::blocking::{Limit, Patience};
@@ -15,7 +15,8 @@ pub struct Command {
     pub name: &'static str,
     /// The lowercase name. For a subcommand, includes the container's name: `client|list`.
     pub full_name: &'static str,
-    /// The number of arguments, including the command and subcommand names. A negative arity is a minimum.
+    /// The number of arguments, including the command and subcommand names. A negative arity is a
+    /// minimum.
     pub arity: i16,
     /// Command flags.
     pub flags: Flags,
@@ -23,8 +24,9 @@ pub struct Command {
     pub keys: Keys,
     /// The key specifications that `COMMAND INFO` reports: one per kind of access, in order.
     pub key_specs: [Option<KeySpec>; KEY_SPECS_MAX],
-    /// The argument index of the first collection element that the command looks up, assuming that no option precedes it, or 0 if there is
-    /// none. It is only a prefetch hint for batches, so a wrong guess affects only speed.
+    /// The argument index of the first collection element that the command looks up, assuming that
+    /// no option precedes it, or 0 if there is none. It is only a prefetch hint for batches, so a
+    /// wrong guess affects only speed.
     pub element: u8,
     /// How it runs when its keys are on several shards.
     pub spread: Spread,
@@ -34,7 +36,8 @@ pub struct Command {
     pub patience: Option<Patience>,
     /// ACL categories in addition to those derived from the flags; see [`Command::categories`].
     pub categories_own: Categories,
-    /// Command tips for clients, as Redis documents them: `request_policy:all_shards`, `nondeterministic_output`.
+    /// Command tips for clients, as Redis documents them: `request_policy:all_shards`,
+    /// `nondeterministic_output`.
     pub tips: &'static [&'static str],
     /// A one-sentence description, not copied from Redis.
     pub summary: &'static str,
@@ -42,19 +45,23 @@ pub struct Command {
     pub complexity: &'static str,
     /// The Redis version whose behavior it implements.
     pub since: &'static str,
-    /// The group in `COMMAND DOCS`: `string`, `list`, `generic`, `connection`, `server`, `bitmap`, `cluster`, `pubsub`.
+    /// The group in `COMMAND DOCS`: `string`, `list`, `generic`, `connection`, `server`, `bitmap`,
+    /// `cluster`, `pubsub`.
     pub group: &'static str,
-    /// Its human-readable argument syntax, in the grammar of [`super::syntax`]: `key value [NX | XX] [GET]`.
+    /// Its human-readable argument syntax, in the grammar of [`super::syntax`]:
+    /// `key value [NX | XX] [GET]`.
     pub syntax: &'static str,
     /// Subcommands, empty for most.
     pub subcommands: &'static [Command],
 }
 
-/// The maximum number of key specifications. `SORT` has the most: its source, its pattern lookups and its destination.
+/// The maximum number of key specifications. `SORT` has the most: its source, its pattern lookups
+/// and its destination.
 pub const KEY_SPECS_MAX: usize = 3;
 
 impl Command {
-    /// A command without flags, keys or documentation; the builder methods add them. A subcommand is named `container|name`.
+    /// A command without flags, keys or documentation; the builder methods add them. A subcommand
+    /// is named `container|name`.
     pub const fn new(full_name: &'static str, arity: i16, handler: Handler) -> Command {
         Command {
             name: after_bar(full_name),
@@ -79,8 +86,18 @@ impl Command {
     }
 
     /// Sets the group, the version that introduced the command, and its complexity.
-    pub const fn about(self, group: &'static str, since: &'static str, complexity: &'static str) -> Command {
-        Command { group, since, complexity, ..self }
+    pub const fn about(
+        self,
+        group: &'static str,
+        since: &'static str,
+        complexity: &'static str,
+    ) -> Command {
+        Command {
+            group,
+            since,
+            complexity,
+            ..self
+        }
     }
 
     /// Sets the flags.
@@ -96,7 +113,10 @@ impl Command {
 
     /// Sets the ACL categories that are not derived from the flags.
     pub const fn categories(self, categories: &[Category]) -> Command {
-        Command { categories_own: Categories::of(categories), ..self }
+        Command {
+            categories_own: Categories::of(categories),
+            ..self
+        }
     }
 
     /// Adds one key, at argument `first`.
@@ -104,15 +124,23 @@ impl Command {
         self.keys(first, 0, 1, access)
     }
 
-    /// Adds a key at every `step`-th argument, starting at `first`. `last` is relative to `first`, or to the end if negative.
+    /// Adds a key at every `step`-th argument, starting at `first`. `last` is relative to `first`,
+    /// or to the end if negative.
     pub const fn keys(self, first: i8, last: i8, step: i8, access: &[KeyAccess]) -> Command {
         let mut command = self;
         let mut count = 0;
         while command.key_specs[count].is_some() {
             count += 1;
         }
-        command.key_specs[count] =
-            Some(KeySpec { first, last, step, is_counted: false, is_half: false, keyword: None, access: KeyAccesses::of(access) });
+        command.key_specs[count] = Some(KeySpec {
+            first,
+            last,
+            step,
+            is_counted: false,
+            is_half: false,
+            keyword: None,
+            access: KeyAccesses::of(access),
+        });
         let last = if last < 0 { last } else { first + last };
         // Consecutive specifications merge into one range: `COPY source destination`.
         command.keys = match command.keys {
@@ -122,14 +150,22 @@ impl Command {
         command
     }
 
-    /// Declares that the command looks up collection elements by value, starting at argument `index`.
+    /// Declares that the command looks up collection elements by value, starting at argument
+    /// `index`.
     pub const fn element(self, index: u8) -> Command {
-        assert!((index as u16) < self.arity.unsigned_abs(), "the element must be a required argument");
-        Command { element: index, ..self }
+        assert!(
+            (index as u16) < self.arity.unsigned_abs(),
+            "the element must be a required argument"
+        );
+        Command {
+            element: index,
+            ..self
+        }
     }
 
-    /// Adds the keys that follow a `numkeys` argument at index `count`. Call this after [`Command::flags`], because it adds a flag, and
-    /// after declaring any fixed key, such as the destination of `ZUNIONSTORE`.
+    /// Adds the keys that follow a `numkeys` argument at index `count`. Call this after
+    /// [`Command::flags`], because it adds a flag, and after declaring any fixed key, such as the
+    /// destination of `ZUNIONSTORE`.
     pub const fn counted(self, count: i8, access: &[KeyAccess]) -> Command {
         self.counted_each(count, 1, access)
     }
@@ -151,13 +187,17 @@ impl Command {
         }
         command.flags = command.flags.and(Flags::MOVABLE_KEYS);
         command.keys = match stored {
-            Keys::Range { first, .. } => Keys::StoredCounted { stored: first, count },
+            Keys::Range { first, .. } => Keys::StoredCounted {
+                stored: first,
+                count,
+            },
             _ => Keys::Counted { count, step },
         };
         command
     }
 
-    /// Adds the keys in the first half of the arguments after `STREAMS`. Call this after [`Command::flags`], because it adds a flag.
+    /// Adds the keys in the first half of the arguments after `STREAMS`. Call this after
+    /// [`Command::flags`], because it adds a flag.
     pub const fn streams(self, from: i8, access: &[KeyAccess]) -> Command {
         let mut command = self.keys(from, -1, 1, access);
         if let Some(spec) = &mut command.key_specs[0] {
@@ -169,8 +209,9 @@ impl Command {
         command
     }
 
-    /// Adds an optional key that follows one of the keywords in `words`, searched from argument `from`. The command must have exactly one
-    /// other key. `passed` lists the options to skip and how many values each takes, because a value may look like a keyword.
+    /// Adds an optional key that follows one of the keywords in `words`, searched from argument
+    /// `from`. The command must have exactly one other key. `passed` lists the options to skip and
+    /// how many values each takes, because a value may look like a keyword.
     pub const fn announced(
         self,
         words: &'static [&'static str],
@@ -189,35 +230,69 @@ impl Command {
             index += 1;
         }
         command.keys = match stored {
-            Keys::Range { first, .. } => Keys::Announced { first, words, passed, from },
+            Keys::Range { first, .. } => Keys::Announced {
+                first,
+                words,
+                passed,
+                from,
+            },
             _ => panic!("declare a fixed key before a keyword key"),
         };
         command
     }
 
-    /// If the command's single key is the empty string, its keys are instead all arguments after the keyword `word`, searched from argument
-    /// `from`. `passed` lists the options to skip and how many values each takes, because a value may look like the keyword.
-    pub const fn listed(self, word: &'static str, passed: &'static [(&'static str, u8)], from: i8, access: &[KeyAccess]) -> Command {
-        let Keys::Range { first, .. } = self.keys else { panic!("declare a fixed key before a key list") };
+    /// If the command's single key is the empty string, its keys are instead all arguments after
+    /// the keyword `word`, searched from argument `from`. `passed` lists the options to skip and
+    /// how many values each takes, because a value may look like the keyword.
+    pub const fn listed(
+        self,
+        word: &'static str,
+        passed: &'static [(&'static str, u8)],
+        from: i8,
+        access: &[KeyAccess],
+    ) -> Command {
+        let Keys::Range { first, .. } = self.keys else {
+            panic!("declare a fixed key before a key list")
+        };
         // Searched from the end, as Redis does.
         let mut command = self.keys(-2, -1, 1, access);
         if let Some(spec) = &mut command.key_specs[1] {
             spec.keyword = Some(word);
         }
         command.flags = command.flags.and(Flags::MOVABLE_KEYS);
-        command.keys = Keys::Listed { first, word, passed, from };
+        command.keys = Keys::Listed {
+            first,
+            word,
+            passed,
+            from,
+        };
         command
     }
 
-    /// Makes the command block until a key holds a value of type `kind`. `limit` locates the timeout argument.
+    /// Makes the command block until a key holds a value of type `kind`. `limit` locates the
+    /// timeout argument.
     pub const fn waits(self, kind: Kind, limit: Limit) -> Command {
-        Command { patience: Some(Patience { kind, limit, minds_removal: false }), flags: self.flags.and(Flags::BLOCKING), ..self }
+        Command {
+            patience: Some(Patience {
+                kind,
+                limit,
+                minds_removal: false,
+            }),
+            flags: self.flags.and(Flags::BLOCKING),
+            ..self
+        }
     }
 
     /// Makes deletion of the key unblock a blocked client.
     pub const fn minds_removal(self) -> Command {
         match self.patience {
-            Some(patience) => Command { patience: Some(Patience { minds_removal: true, ..patience }), ..self },
+            Some(patience) => Command {
+                patience: Some(Patience {
+                    minds_removal: true,
+                    ..patience
+                }),
+                ..self
+            },
             None => panic!("the command must be blocking"),
         }
     }
@@ -234,21 +309,33 @@ impl Command {
 
     /// Sets the subcommands.
     pub const fn subcommands(self, subcommands: &'static [Command]) -> Command {
-        Command { subcommands, ..self }
+        Command {
+            subcommands,
+            ..self
+        }
     }
 
     /// Sets the argument syntax and the summary.
     pub const fn says(self, syntax: &'static str, summary: &'static str) -> Command {
-        Command { syntax, summary, ..self }
+        Command {
+            syntax,
+            summary,
+            ..self
+        }
     }
 
     /// Whether `args_len` arguments satisfy the arity.
     #[inline]
     pub const fn takes(&self, args_len: usize) -> bool {
-        if self.arity >= 0 { args_len == self.arity as usize } else { args_len >= self.arity.unsigned_abs() as usize }
+        if self.arity >= 0 {
+            args_len == self.arity as usize
+        } else {
+            args_len >= self.arity.unsigned_abs() as usize
+        }
     }
 
-    /// All ACL categories of the command: the declared ones and those that Redis derives from the flags.
+    /// All ACL categories of the command: the declared ones and those that Redis derives from the
+    /// flags.
     pub const fn categories_all(&self) -> Categories {
         let mut all = self.categories_own;
         if self.flags.has(Flags::WRITE) {
@@ -267,7 +354,11 @@ impl Command {
         if self.flags.has(Flags::BLOCKING) {
             all = all.with(Category::Blocking);
         }
-        all.with(if self.flags.has(Flags::FAST) { Category::Fast } else { Category::Slow })
+        all.with(if self.flags.has(Flags::FAST) {
+            Category::Fast
+        } else {
+            Category::Slow
+        })
     }
 }
 
@@ -288,7 +379,8 @@ const fn after_bar(full_name: &'static str) -> &'static str {
 pub enum Handler {
     /// On the shard that owns its keys.
     Shard(fn(&mut Shard, &mut Call<'_, '_>)),
-    /// On the worker that received it, which has access to connections, configuration and the other workers.
+    /// On the worker that received it, which has access to connections, configuration and the other
+    /// workers.
     Engine,
     /// Nowhere: the command only contains subcommands.
     Container,
@@ -398,7 +490,19 @@ impl KeyAccess {
     /// All flags, in Redis's order.
     pub const ALL: [KeyAccess; 11] = {
         use KeyAccess::*;
-        [RO, RW, OW, RM, Access, Update, Insert, Delete, NotKey, Incomplete, VariableFlags]
+        [
+            RO,
+            RW,
+            OW,
+            RM,
+            Access,
+            Update,
+            Insert,
+            Delete,
+            NotKey,
+            Incomplete,
+            VariableFlags,
+        ]
     };
 
     /// The name that Redis uses.
@@ -441,11 +545,14 @@ impl KeyAccesses {
 
     /// Iterates over the set in Redis's order.
     pub fn iter(self) -> impl Iterator<Item = KeyAccess> + Clone {
-        KeyAccess::ALL.into_iter().filter(move |access| self.has(*access))
+        KeyAccess::ALL
+            .into_iter()
+            .filter(move |access| self.has(*access))
     }
 }
 
-/// How a command runs when its keys are on several shards. All its keys stay locked while it runs, so it is atomic.
+/// How a command runs when its keys are on several shards. All its keys stay locked while it runs,
+/// so it is atomic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spread {
     /// The command has at most one key.
@@ -454,18 +561,21 @@ pub enum Spread {
     Sum,
     /// Each shard runs its own keys, and the reply elements are merged in request order (`MGET`).
     Gather,
-    /// Each shard reads its own keys, and the non-empty results are merged in request order, each with its key (`XREAD`).
+    /// Each shard reads its own keys, and the non-empty results are merged in request order, each
+    /// with its key (`XREAD`).
     Read,
     /// Each shard runs its own keys and replies `OK` (`MSET`).
     Each,
-    /// The records are sent to one shard, which runs the command and sends the changed records back (`RENAME`, `BITOP`).
+    /// The records are sent to one shard, which runs the command and sends the changed records back
+    /// (`RENAME`, `BITOP`).
     Borrow,
-    /// The shard of the first existing key runs the command and treats other shards' keys as missing (`LMPOP`).
+    /// The shard of the first existing key runs the command and treats other shards' keys as
+    /// missing (`LMPOP`).
     First,
     /// One shard pops an element and the other pushes it (`LMOVE`).
     Move,
-    /// Every shard runs the command, regardless of its arguments, and the engine merges the replies (`DBSIZE`, `KEYS`, `FLUSHALL`). Writes
-    /// lock every shard while they run.
+    /// Every shard runs the command, regardless of its arguments, and the engine merges the replies
+    /// (`DBSIZE`, `KEYS`, `FLUSHALL`). Writes lock every shard while they run.
     Everywhere,
 }
 
@@ -554,7 +664,9 @@ impl Category {
 
     /// Looks up a category by name, ignoring case.
     pub fn named(name: &[u8]) -> Option<Category> {
-        Category::ALL.into_iter().find(|category| category.name().as_bytes().eq_ignore_ascii_case(name))
+        Category::ALL
+            .into_iter()
+            .find(|category| category.name().as_bytes().eq_ignore_ascii_case(name))
     }
 }
 
@@ -586,7 +698,9 @@ impl Categories {
 
     /// Iterates over the set in Redis's order.
     pub fn iter(self) -> impl Iterator<Item = Category> + Clone {
-        Category::ALL.into_iter().filter(move |category| self.has(*category))
+        Category::ALL
+            .into_iter()
+            .filter(move |category| self.has(*category))
     }
 }
 
@@ -640,7 +754,8 @@ impl Flags {
     /// Runs when memory is exhausted although it may allocate, so it draws on a reserve.
     #[doc(hidden)]
     pub const MAY_GROW: Flags = Flags(1 << 28);
-    /// May allocate far more than the size of its arguments, so admitting its transaction does not bound it.
+    /// May allocate far more than the size of its arguments, so admitting its transaction does not
+    /// bound it.
     #[doc(hidden)]
     pub const AMPLIFIES: Flags = Flags(1 << 29);
     /// Belongs to a service and runs on a versioned store; see [`crate::stores`].
@@ -689,7 +804,10 @@ impl Flags {
 
     /// The names of the flags that are set.
     pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
-        Flags::NAMES.iter().filter(move |(flag, _)| self.has(*flag)).map(|(_, name)| *name)
+        Flags::NAMES
+            .iter()
+            .filter(move |(flag, _)| self.has(*flag))
+            .map(|(_, name)| *name)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Stream commands that add, delete and read ranges of entries. `XREAD` and consumer groups are in submodules.
+//! Stream commands that add, delete and read ranges of entries. `XREAD` and consumer groups are in
+//! submodules.
 
 mod claim;
 mod delete;
@@ -9,7 +10,10 @@ mod read;
 
 pub use claim::{xautoclaim, xclaim};
 pub use delete::{xackdel, xdelex};
-pub use groups::{xack, xgroup_create, xgroup_createconsumer, xgroup_delconsumer, xgroup_destroy, xgroup_setid, xpending};
+pub use groups::{
+    xack, xgroup_create, xgroup_createconsumer, xgroup_delconsumer, xgroup_destroy, xgroup_setid,
+    xpending,
+};
 pub use info::{xinfo_consumers, xinfo_groups, xinfo_stream};
 pub(crate) use read::group_name;
 pub(crate) use read::keys_at;
@@ -32,17 +36,24 @@ const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argu
 /// The maximum total size of one entry's fields and values, as in Redis.
 const ENTRY_BYTES_MAX: usize = 1 << 30;
 
-/// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]`
+/// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT
+/// count]] * | id field value [field value ...]`
 #[inline]
 pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = AddOptions::parse(call, true, shard.pack_limits.stream) else { return };
+    let Some(options) = AddOptions::parse(call, true, shard.pack_limits.stream) else {
+        return;
+    };
     let fields_at = options.end + 1;
     let arg_count = call.args.len().saturating_sub(fields_at);
     if arg_count < 2 || arg_count % 2 == 1 {
-        return call.reply.error("ERR wrong number of arguments for 'xadd' command");
+        return call
+            .reply
+            .error("ERR wrong number of arguments for 'xadd' command");
     }
     if options.id == IdSpec::Given(EntryId::MIN) {
-        return call.reply.error("ERR The ID specified in XADD must be greater than 0-0");
+        return call
+            .reply
+            .error("ERR The ID specified in XADD must be greater than 0-0");
     }
     let found = match shard.find_stream(call.db, &call.key, call.now) {
         Ok(None) if options.must_exist => return call.reply.null(),
@@ -51,48 +62,94 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     let last = found.map_or(EntryId::MIN, |found| shard.stream(found).last());
     if last == EntryId::MAX {
-        return call.reply.error("ERR The stream has exhausted the last possible ID, unable to add more items");
+        return call
+            .reply
+            .error("ERR The stream has exhausted the last possible ID, unable to add more items");
     }
     let Some(id) = options.id.choose(last, call.now) else {
-        return call.reply.error("ERR The ID specified in XADD is equal or smaller than the target stream top item");
+        return call.reply.error(
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item",
+        );
     };
-    if call.args.iter_from(fields_at).map(<[u8]>::len).sum::<usize>() > ENTRY_BYTES_MAX {
+    if call
+        .args
+        .iter_from(fields_at)
+        .map(<[u8]>::len)
+        .sum::<usize>()
+        > ENTRY_BYTES_MAX
+    {
         return call.reply.error("ERR Elements are too large to be stored");
     }
-    let (found, args) = (found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now)), call.args);
+    let (found, args) = (
+        found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now)),
+        call.args,
+    );
     let limits = shard.pack_limits.stream;
     shard.edit_stream(call.db, &call.key, found, |stream| {
-        let fields = (0..arg_count / 2).map(|pair| (args.get(fields_at + 2 * pair), args.get(fields_at + 2 * pair + 1)));
+        let fields = (0..arg_count / 2).map(|pair| {
+            (
+                args.get(fields_at + 2 * pair),
+                args.get(fields_at + 2 * pair + 1),
+            )
+        });
         stream.push(limits, id, fields);
     });
-    let deletion = options.trim.map(|trim| delete::trim(shard, call, found, trim, options.policy));
+    let deletion = options
+        .trim
+        .map(|trim| delete::trim(shard, call, found, trim, options.policy));
     shard.note_stream_change(call.db, &call.key, found, call.now);
-    if deletion.as_ref().is_some_and(|deletion| deletion.removed() > 0) {
+    if deletion
+        .as_ref()
+        .is_some_and(|deletion| deletion.removed() > 0)
+    {
         shard.touch_key(call.db, call.key.bytes, Fate::Trimmed);
     }
     let text = id.text();
     call.reply.bulk(text.as_bytes());
     match options.trim {
         _ if options.policy.is_some() => {
-            let add: Vec<&[u8]> = [b"XADD", call.key.bytes, text.as_bytes()].into_iter().chain(args.iter_from(fields_at)).collect();
-            deletion.unwrap_or_default().propagate(shard, call.key.bytes, Some(&add));
+            let add: Vec<&[u8]> = [b"XADD", call.key.bytes, text.as_bytes()]
+                .into_iter()
+                .chain(args.iter_from(fields_at))
+                .collect();
+            deletion
+                .unwrap_or_default()
+                .propagate(shard, call.key.bytes, Some(&add));
         }
         // An approximate trim depends on the node layout, so propagate the exact resulting length.
         Some(Trim { is_rough: true, .. }) => {
             let left = Digits::of_u64(shard.stream(found).entries().len() as u64);
-            let head = [b"XADD", call.key.bytes, b"MAXLEN", b"=", left.as_bytes(), text.as_bytes()];
+            let head = [
+                b"XADD",
+                call.key.bytes,
+                b"MAXLEN",
+                b"=",
+                left.as_bytes(),
+                text.as_bytes(),
+            ];
             let command: Vec<&[u8]> = head.into_iter().chain(args.iter_from(fields_at)).collect();
             shard.retell(&[&command]);
         }
-        _ if !matches!(options.id, IdSpec::Given(_)) => shard.retell_with(args, options.end, text.as_bytes()),
+        _ if !matches!(options.id, IdSpec::Given(_)) => {
+            shard.retell_with(args, options.end, text.as_bytes())
+        }
         _ => {}
     }
 }
 
 /// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]`
 pub fn xtrim(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(AddOptions { trim: Some(trim), policy, .. }) = AddOptions::parse(call, false, shard.pack_limits.stream) else { return };
-    let Some(found) = find(shard, call) else { return };
+    let Some(AddOptions {
+        trim: Some(trim),
+        policy,
+        ..
+    }) = AddOptions::parse(call, false, shard.pack_limits.stream)
+    else {
+        return;
+    };
+    let Some(found) = find(shard, call) else {
+        return;
+    };
     let deletion = delete::trim(shard, call, found, trim, policy);
     if deletion.removed() > 0 {
         shard.note_stream_change(call.db, &call.key, found, call.now);
@@ -103,7 +160,8 @@ pub fn xtrim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(deletion.removed() as i64);
 }
 
-/// Finds the stream at the first key for writing. Returns `None` after replying 0 for a missing key, or an error for another type.
+/// Finds the stream at the first key for writing. Returns `None` after replying 0 for a missing
+/// key, or an error for another type.
 fn find(shard: &Shard, call: &mut Call<'_, '_>) -> Option<FoundStream> {
     match shard.find_stream(call.db, &call.key, call.now) {
         Ok(Some(found)) => return Some(found),
@@ -115,18 +173,27 @@ fn find(shard: &Shard, call: &mut Call<'_, '_>) -> Option<FoundStream> {
 
 /// `XDEL key id [id ...]`
 pub fn xdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = find(shard, call) else { return };
+    let Some(found) = find(shard, call) else {
+        return;
+    };
     let Some(ids) = ids_from(call, 2) else { return };
-    let removed = shard.edit_stream(call.db, &call.key, found, |stream| ids.into_iter().filter(|id| stream.remove(*id)).count());
+    let removed = shard.edit_stream(call.db, &call.key, found, |stream| {
+        ids.into_iter().filter(|id| stream.remove(*id)).count()
+    });
     if removed > 0 {
         shard.note_stream_change(call.db, &call.key, found, call.now);
     }
     call.reply.integer(removed as i64);
 }
 
-/// Parses the IDs from argument `index` onward. Replies with an error and returns `None` if one is invalid.
+/// Parses the IDs from argument `index` onward. Replies with an error and returns `None` if one is
+/// invalid.
 fn ids_from(call: &mut Call<'_, '_>, index: usize) -> Option<Vec<EntryId>> {
-    let ids: Option<Vec<EntryId>> = call.args.iter_from(index).map(|arg| EntryId::parse(arg, 0)).collect();
+    let ids: Option<Vec<EntryId>> = call
+        .args
+        .iter_from(index)
+        .map(|arg| EntryId::parse(arg, 0))
+        .collect();
     if ids.is_none() {
         call.reply.error(INVALID_ID);
     }
@@ -149,13 +216,22 @@ pub fn xsetid(shard: &mut Shard, call: &mut Call<'_, '_>) {
     for index in (3..call.args.len()).step_by(2) {
         let has_value = index + 1 < call.args.len();
         if has_value && call.arg_is(index, "ENTRIESADDED") {
-            let Some(number) = call.integer_at(index + 1) else { return };
-            let Ok(number) = u64::try_from(number) else { return call.reply.error("ERR entries_added must be positive") };
+            let Some(number) = call.integer_at(index + 1) else {
+                return;
+            };
+            let Ok(number) = u64::try_from(number) else {
+                return call.reply.error("ERR entries_added must be positive");
+            };
             added = Some(number);
         } else if has_value && call.arg_is(index, "MAXDELETEDID") {
-            let Some(id) = id_at(call, index + 1) else { return };
+            let Some(id) = id_at(call, index + 1) else {
+                return;
+            };
             if last < id {
-                return call.reply.error("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
+                return call.reply.error(
+                    "ERR The ID specified in XSETID is smaller than the provided \
+                     max_deleted_entry_id",
+                );
             }
             last_removed = id;
         } else {
@@ -169,16 +245,26 @@ pub fn xsetid(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     let stream = shard.stream(found);
     if last < stream.last_removed() {
-        return call.reply.error("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
+        return call
+            .reply
+            .error("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
     }
     if stream.entries().last_id().is_some_and(|top| last < top) {
-        return call.reply.error("ERR The ID specified in XSETID is smaller than the target stream top item");
+        return call
+            .reply
+            .error("ERR The ID specified in XSETID is smaller than the target stream top item");
     }
-    if stream.entries().len() > 0 && added.is_some_and(|added| added < stream.entries().len() as u64) {
-        return call.reply.error("ERR The entries_added specified in XSETID is smaller than the target stream length");
+    if stream.entries().len() > 0
+        && added.is_some_and(|added| added < stream.entries().len() as u64)
+    {
+        return call.reply.error(
+            "ERR The entries_added specified in XSETID is smaller than the target stream length",
+        );
     }
     let last_removed = Some(last_removed).filter(|id| *id > EntryId::MIN);
-    shard.edit_stream(call.db, &call.key, found, |stream| stream.set_last(last, added, last_removed));
+    shard.edit_stream(call.db, &call.key, found, |stream| {
+        stream.set_last(last, added, last_removed)
+    });
     shard.note_stream_kept(call.db, &call.key, found, call.now);
     call.reply.ok();
 }
@@ -186,7 +272,9 @@ pub fn xsetid(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// `XLEN key`
 pub fn xlen(shard: &mut Shard, call: &mut Call<'_, '_>) {
     match shard.read_stream(call.db, &call.key, call.now) {
-        Ok(stream) => call.reply.integer(stream.map_or(0, |stream| stream.entries().len()) as i64),
+        Ok(stream) => call
+            .reply
+            .integer(stream.map_or(0, |stream| stream.entries().len()) as i64),
         Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
 }
@@ -202,26 +290,40 @@ pub fn xrevrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn range(shard: &mut Shard, call: &mut Call<'_, '_>, start: usize, end: usize, direction: Toward) {
-    let Some(from) = start_at(call, start) else { return };
+    let Some(from) = start_at(call, start) else {
+        return;
+    };
     let Some(to) = end_at(call, end) else { return };
     let mut count = None;
     for index in (4..call.args.len()).step_by(2) {
         if index + 1 == call.args.len() || !call.arg_is(index, "COUNT") {
             return call.reply.error(errors::SYNTAX);
         }
-        let Some(number) = call.integer_at(index + 1) else { return };
+        let Some(number) = call.integer_at(index + 1) else {
+            return;
+        };
         count = Some(usize::try_from(number).unwrap_or(0));
     }
     let limit = ReplyLimit::new(shard, call.db, &call.reply);
     match shard.read_stream(call.db, &call.key, call.now) {
         Ok(None) => call.reply.array(0),
         Ok(Some(_)) if count == Some(0) => call.reply.null_array(),
-        Ok(Some(stream)) => _ = write_range(&mut call.reply, stream.entries(), (from, to), direction, count.unwrap_or(usize::MAX), limit),
+        Ok(Some(stream)) => {
+            _ = write_range(
+                &mut call.reply,
+                stream.entries(),
+                (from, to),
+                direction,
+                count.unwrap_or(usize::MAX),
+                limit,
+            )
+        }
         Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
 }
 
-/// Parses a range's start into an inclusive ID. Replies with an error and returns `None` if it is invalid.
+/// Parses a range's start into an inclusive ID. Replies with an error and returns `None` if it is
+/// invalid.
 fn start_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
     let (id, is_open) = bound_at(call, index, 0)?;
     let start = if is_open { id.next() } else { Some(id) };
@@ -231,7 +333,8 @@ fn start_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
     start
 }
 
-/// Parses a range's end into an inclusive ID. Replies with an error and returns `None` if it is invalid.
+/// Parses a range's end into an inclusive ID. Replies with an error and returns `None` if it is
+/// invalid.
 fn end_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
     let (id, is_open) = bound_at(call, index, u64::MAX)?;
     let end = if is_open { id.previous() } else { Some(id) };
@@ -255,8 +358,9 @@ fn bound_at(call: &mut Call<'_, '_>, index: usize, seq_missing: u64) -> Option<(
     bound
 }
 
-/// Writes up to `count` entries of an inclusive range as an array. Entries share their field names in memory, so the reply can be much
-/// larger than the stream. Returns `false` if `limit` has replaced the whole reply with an error.
+/// Writes up to `count` entries of an inclusive range as an array. Entries share their field names
+/// in memory, so the reply can be much larger than the stream. Returns `false` if `limit` has
+/// replaced the whole reply with an error.
 fn write_range(
     reply: &mut Reply<'_>,
     entries: &Row,
@@ -270,7 +374,11 @@ fn write_range(
         entries.visit(range.0, range.1, direction, &mut |entry| {
             write_entry(reply, &entry);
             written += 1;
-            if written < count && !limit.is_reached(reply) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if written < count && !limit.is_reached(reply) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         });
         written
     });
@@ -297,7 +405,13 @@ fn write_id_and_fields(reply: &mut Reply<'_>, entry: &Entry<'_>) {
 /// Replies with a `NOGROUP` error. Names are truncated at the first NUL, as C would print them.
 fn reply_no_group(reply: &mut Reply<'_>, parts: &[&[u8]]) {
     let until_nul = |part: &&[u8]| part[..memchr::memchr(0, part).unwrap_or(part.len())].to_vec();
-    reply.error_bytes(&[&b"NOGROUP No such "[..], &parts.iter().map(until_nul).collect::<Vec<_>>().concat()].concat());
+    reply.error_bytes(
+        &[
+            &b"NOGROUP No such "[..],
+            &parts.iter().map(until_nul).collect::<Vec<_>>().concat(),
+        ]
+        .concat(),
+    );
 }
 
 /// Replies with the error for an unknown or malformed subcommand.

@@ -26,19 +26,34 @@ pub enum Unfinished {
 /// `GET`. With `may_share`, it neither copies a large value nor blocks on a cold one.
 #[doc(hidden)]
 #[inline(always)]
-pub fn get_or_share(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<Unfinished> {
+pub fn get_or_share(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    may_share: bool,
+) -> Option<Unfinished> {
     if shard.reply_short(call.db, &call.key, call.now, &mut call.reply) {
         return None;
     }
     // A new call, so that the compiler need not build the caller's in memory.
-    get_any(shard, &mut Call { reply: call.reply.reborrow(), ..*call }, may_share)
+    get_any(
+        shard,
+        &mut Call {
+            reply: call.reply.reborrow(),
+            ..*call
+        },
+        may_share,
+    )
 }
 
 #[inline(never)]
 fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<Unfinished> {
-    let Ok(found) = shard.read_or_defer(call.db, &call.key, call.now, may_share) else { return Some(Unfinished::Deferred) };
+    let Ok(found) = shard.read_or_defer(call.db, &call.key, call.now, may_share) else {
+        return Some(Unfinished::Deferred);
+    };
     match found {
-        Some((_, record)) if record.tag() != Tag::of(Kind::String) => call.reply.error(errors::WRONG_TYPE),
+        Some((_, record)) if record.tag() != Tag::of(Kind::String) => {
+            call.reply.error(errors::WRONG_TYPE)
+        }
         Some((handle, record)) if record.value().len() >= SHARED_BYTES_MIN && may_share => {
             let (end, len) = (record.bytes().len(), record.value().len());
             if !shard.raw_record(handle).is_stub() {
@@ -53,14 +68,22 @@ fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Optio
     None
 }
 
-/// `SET key value [NX | XX | IFEQ other | IFNE other | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
+/// `SET key value [NX | XX | IFEQ other | IFNE other | IFDEQ digest | IFDNE digest] [GET] [EX s |
+/// PX ms | EXAT s | PXAT ms | KEEPTTL]`
 #[inline(always)]
 pub fn set(shard: &mut Shard, call: &mut Call<'_, '_>) {
     // The two most common forms need no option parser.
-    let expiry = match (call.args.len(), (call.args.len() == 5).then(|| TimeForm::of_option(call.args.get(3))).flatten()) {
+    let expiry = match (
+        call.args.len(),
+        (call.args.len() == 5)
+            .then(|| TimeForm::of_option(call.args.get(3)))
+            .flatten(),
+    ) {
         (3, _) => Expiry::Never,
         (_, Some(form @ (TimeForm::Ex | TimeForm::Px))) => {
-            let Some(deadline) = deadline_at(call, 4, form, "set") else { return };
+            let Some(deadline) = deadline_at(call, 4, form, "set") else {
+                return;
+            };
             Expiry::At(deadline)
         }
         _ => return set_with_options(shard, call),
@@ -71,10 +94,16 @@ pub fn set(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 #[inline(never)]
 fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = SetOptions::parse(call, 3, Grammar::Set) else { return call.reply.error(errors::SYNTAX) };
-    let Some(lifetime) = options.lifetime.resolve(call, "set") else { return };
+    let Some(options) = SetOptions::parse(call, 3, Grammar::Set) else {
+        return call.reply.error(errors::SYNTAX);
+    };
+    let Some(lifetime) = options.lifetime.resolve(call, "set") else {
+        return;
+    };
     if let Condition::Holds(comparison) = options.condition
-        && shard.peek(call.db, &call.key, call.now).is_some_and(|found| found.kind == Kind::String)
+        && shard
+            .peek(call.db, &call.key, call.now)
+            .is_some_and(|found| found.kind == Kind::String)
         && !comparison.is_valid(call)
     {
         return;
@@ -96,7 +125,9 @@ fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Condition::Holds(comparison) => match shard.peek(call.db, &call.key, call.now) {
             None => !comparison.wants_equal,
             Some(found) => {
-                let Some(value) = call.string(&found) else { return };
+                let Some(value) = call.string(&found) else {
+                    return;
+                };
                 comparison.holds(value)
             }
         },
@@ -145,7 +176,8 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Parses `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE` with the operand `other`. `None` for any other keyword.
+    /// Parses `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE` with the operand `other`. `None` for any other
+    /// keyword.
     fn of(keyword: &[u8], other: &'a [u8]) -> Option<Comparison<'a>> {
         let (by_digest, wants_equal) = match keyword.to_ascii_lowercase().as_slice() {
             b"ifeq" => (false, true),
@@ -154,20 +186,29 @@ impl<'a> Comparison<'a> {
             b"ifdne" => (true, false),
             _ => return None,
         };
-        Some(Comparison { other, by_digest, wants_equal })
+        Some(Comparison {
+            other,
+            by_digest,
+            wants_equal,
+        })
     }
 
     /// Checks the length of a digest operand. Replies with an error if it is wrong.
     fn is_valid(self, call: &mut Call<'_, '_>) -> bool {
         let is_valid = !self.by_digest || self.other.len() == DIGEST_DIGITS;
         if !is_valid {
-            call.reply.error("ERR must be exactly 16 hexadecimal characters");
+            call.reply
+                .error("ERR must be exactly 16 hexadecimal characters");
         }
         is_valid
     }
 
     fn holds(self, value: &[u8]) -> bool {
-        let is_equal = if self.by_digest { digest_of(value).eq_ignore_ascii_case(self.other) } else { value == self.other };
+        let is_equal = if self.by_digest {
+            digest_of(value).eq_ignore_ascii_case(self.other)
+        } else {
+            value == self.other
+        };
         is_equal == self.wants_equal
     }
 }
@@ -195,7 +236,9 @@ impl Lifetime {
         match self {
             Lifetime::Unspecified | Lifetime::Persist => Some(Expiry::Never),
             Lifetime::Keep => Some(Expiry::Keep),
-            Lifetime::Until { form, index } => deadline_at(call, index, form, command).map(Expiry::At),
+            Lifetime::Until { form, index } => {
+                deadline_at(call, index, form, command).map(Expiry::At)
+            }
         }
     }
 }
@@ -214,10 +257,14 @@ struct SetOptions<'a> {
 }
 
 impl<'a> SetOptions<'a> {
-    /// Returns `None` on a syntax error. As in Redis, an option may be repeated and the last one applies, but conflicting options are
-    /// rejected.
+    /// Returns `None` on a syntax error. As in Redis, an option may be repeated and the last one
+    /// applies, but conflicting options are rejected.
     fn parse(call: &Call<'a, '_>, from: usize, grammar: Grammar) -> Option<SetOptions<'a>> {
-        let mut options = SetOptions { condition: Condition::Always, get: false, lifetime: Lifetime::Unspecified };
+        let mut options = SetOptions {
+            condition: Condition::Always,
+            get: false,
+            lifetime: Lifetime::Unspecified,
+        };
         let setting = grammar != Grammar::Getex;
         let mut index = from;
         while index < call.args.len() {
@@ -231,19 +278,32 @@ impl<'a> SetOptions<'a> {
                 }
                 index += 1;
                 options.lifetime = Lifetime::Until { form, index };
-            } else if setting && call.arg_is(index, "KEEPTTL") && matches!(options.lifetime, Lifetime::Unspecified | Lifetime::Keep) {
+            } else if setting
+                && call.arg_is(index, "KEEPTTL")
+                && matches!(options.lifetime, Lifetime::Unspecified | Lifetime::Keep)
+            {
                 options.lifetime = Lifetime::Keep;
-            } else if !setting && call.arg_is(index, "PERSIST") && matches!(options.lifetime, Lifetime::Unspecified | Lifetime::Persist) {
+            } else if !setting
+                && call.arg_is(index, "PERSIST")
+                && matches!(options.lifetime, Lifetime::Unspecified | Lifetime::Persist)
+            {
                 options.lifetime = Lifetime::Persist;
             } else if grammar == Grammar::Set && call.arg_is(index, "GET") {
                 options.get = true;
-            } else if setting && call.arg_is(index, "NX") && matches!(options.condition, Condition::Always | Condition::Absent) {
+            } else if setting
+                && call.arg_is(index, "NX")
+                && matches!(options.condition, Condition::Always | Condition::Absent)
+            {
                 options.condition = Condition::Absent;
-            } else if setting && call.arg_is(index, "XX") && matches!(options.condition, Condition::Always | Condition::Present) {
+            } else if setting
+                && call.arg_is(index, "XX")
+                && matches!(options.condition, Condition::Always | Condition::Present)
+            {
                 options.condition = Condition::Present;
             } else if grammar == Grammar::Set
                 && matches!(options.condition, Condition::Always)
-                && let Some(comparison) = Comparison::of(call.args.get(index), next.unwrap_or_default())
+                && let Some(comparison) =
+                    Comparison::of(call.args.get(index), next.unwrap_or_default())
             {
                 next?;
                 options.condition = Condition::Holds(comparison);
@@ -277,7 +337,9 @@ pub fn psetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn set_timed(shard: &mut Shard, call: &mut Call<'_, '_>, form: TimeForm, command: &str) {
-    let Some(deadline) = deadline_at(call, 2, form, command) else { return };
+    let Some(deadline) = deadline_at(call, 2, form, command) else {
+        return;
+    };
     put(shard, call, call.args.get(3), Expiry::At(deadline));
     call.reply.ok();
 }
@@ -296,7 +358,8 @@ pub fn getdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// Replies like `GET`. Returns `false` after an error reply, in which case the caller must not change anything.
+/// Replies like `GET`. Returns `false` after an error reply, in which case the caller must not
+/// change anything.
 fn reply_value(shard: &mut Shard, call: &mut Call<'_, '_>) -> bool {
     match shard.read(call.db, &call.key, call.now) {
         None => call.reply.null(),
@@ -310,10 +373,18 @@ fn reply_value(shard: &mut Shard, call: &mut Call<'_, '_>) -> bool {
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`
 pub fn getex(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = SetOptions::parse(call, 2, Grammar::Getex) else { return call.reply.error(errors::SYNTAX) };
-    let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.null() };
-    let Some(value) = call.string(&found) else { return };
-    let Some(expiry) = options.lifetime.resolve(call, "getex") else { return };
+    let Some(options) = SetOptions::parse(call, 2, Grammar::Getex) else {
+        return call.reply.error(errors::SYNTAX);
+    };
+    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+        return call.reply.null();
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
+    let Some(expiry) = options.lifetime.resolve(call, "getex") else {
+        return;
+    };
     call.reply.bulk(value);
     match (options.lifetime, expiry) {
         (Lifetime::Unspecified, _) => {}
@@ -332,8 +403,12 @@ pub fn getex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `DELIFEQ key value`: Valkey's compare-and-delete, used to release a lock safely.
 pub fn delifeq(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.peek(call.db, &call.key, call.now) else { return call.reply.integer(0) };
-    let Some(value) = call.string(&found) else { return };
+    let Some(found) = shard.peek(call.db, &call.key, call.now) else {
+        return call.reply.integer(0);
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
     let equal = value == call.args.get(2);
     if equal {
         shard.delete(call.db, &call.key, call.now);
@@ -343,12 +418,17 @@ pub fn delifeq(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `DIGEST key`
 pub fn digest(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.null() };
-    let Some(value) = call.string(&found) else { return };
+    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+        return call.reply.null();
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
     call.reply.bulk(&digest_of(value));
 }
 
-/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`: Redis 8's conditional delete.
+/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`: Redis 8's conditional
+/// delete.
 pub fn delex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let comparison = match call.args.len() {
         2 => {
@@ -357,13 +437,25 @@ pub fn delex(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
         4 => match Comparison::of(call.args.get(2), call.args.get(3)) {
             Some(comparison) => comparison,
-            None => return call.reply.error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"),
+            None => {
+                return call
+                    .reply
+                    .error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+            }
         },
-        _ => return call.reply.error("ERR wrong number of arguments for 'delex' command"),
+        _ => {
+            return call
+                .reply
+                .error("ERR wrong number of arguments for 'delex' command");
+        }
     };
-    let Some(found) = shard.peek(call.db, &call.key, call.now) else { return call.reply.integer(0) };
+    let Some(found) = shard.peek(call.db, &call.key, call.now) else {
+        return call.reply.integer(0);
+    };
     if found.kind != Kind::String {
-        return call.reply.error("ERR Key should be of string type if conditions are specified");
+        return call
+            .reply
+            .error("ERR Key should be of string type if conditions are specified");
     }
     if !comparison.is_valid(call) {
         return;
@@ -377,44 +469,70 @@ pub fn delex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `STRLEN key`
 pub fn strlen(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(0) };
-    let Some(value) = call.string(&found) else { return };
+    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+        return call.reply.integer(0);
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
     call.reply.integer(value.len() as i64);
 }
 
 /// `GETRANGE key start end`, and `SUBSTR`, its old name.
 pub fn getrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(start) = call.integer_at(2) else { return };
-    let Some(end) = call.integer_at(3) else { return };
-    let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.bulk(b"") };
-    let Some(value) = call.string(&found) else { return };
+    let Some(start) = call.integer_at(2) else {
+        return;
+    };
+    let Some(end) = call.integer_at(3) else {
+        return;
+    };
+    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+        return call.reply.bulk(b"");
+    };
+    let Some(value) = call.string(&found) else {
+        return;
+    };
     // A reversed range of two negative indexes is empty, even if clamping would make them equal.
     if start < 0 && end < 0 && start > end {
         return call.reply.bulk(b"");
     }
-    call.reply.bulk(clamped_range(start, end, value.len()).map_or(b"", |range| &value[range]));
+    call.reply
+        .bulk(clamped_range(start, end, value.len()).map_or(b"", |range| &value[range]));
 }
 
-/// Clamps an inclusive range to `len`. Negative indexes count from the end. `None` if the result is empty.
+/// Clamps an inclusive range to `len`. Negative indexes count from the end. `None` if the result is
+/// empty.
 pub(super) fn clamped_range(start: i64, end: i64, len: usize) -> Option<std::ops::Range<usize>> {
     let len = len as i64;
-    let from_left = |position: i64| if position < 0 { (len + position).max(0) } else { position };
+    let from_left = |position: i64| {
+        if position < 0 {
+            (len + position).max(0)
+        } else {
+            position
+        }
+    };
     let (start, end) = (from_left(start), from_left(end).min(len - 1));
     (start <= end).then(|| start as usize..end as usize + 1)
 }
 
 /// `SETRANGE key offset value`
 pub fn setrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(offset) = call.integer_at(2) else { return };
+    let Some(offset) = call.integer_at(2) else {
+        return;
+    };
     if offset < 0 {
         return call.reply.error("ERR offset is out of range");
     }
     let data = call.args.get(3);
-    let Some(len) = string_len(shard, call) else { return };
+    let Some(len) = string_len(shard, call) else {
+        return;
+    };
     if data.is_empty() {
         return call.reply.integer(len as i64);
     }
-    let Some(end) = sum_within_max(offset as u64, data.len()) else { return call.reply.error(errors::TOO_LONG) };
+    let Some(end) = sum_within_max(offset as u64, data.len()) else {
+        return call.reply.error(errors::TOO_LONG);
+    };
     let value = shard.resize(call.db, &call.key, len.max(end), call.now);
     value[end - data.len()..end].copy_from_slice(data);
     call.reply.integer(len.max(end) as i64);
@@ -423,13 +541,18 @@ pub fn setrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// `APPEND key value`
 pub fn append(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let data = call.args.get(2);
-    let Some(len) = string_len(shard, call) else { return };
-    let Some(end) = sum_within_max(len as u64, data.len()) else { return call.reply.error(errors::TOO_LONG) };
+    let Some(len) = string_len(shard, call) else {
+        return;
+    };
+    let Some(end) = sum_within_max(len as u64, data.len()) else {
+        return call.reply.error(errors::TOO_LONG);
+    };
     shard.resize(call.db, &call.key, end, call.now)[len..].copy_from_slice(data);
     call.reply.integer(end as i64);
 }
 
-/// The length of the string at the call's key, or zero if it is missing. Replies with an error and returns `None` for another type.
+/// The length of the string at the call's key, or zero if it is missing. Replies with an error and
+/// returns `None` for another type.
 pub(super) fn string_len(shard: &Shard, call: &mut Call<'_, '_>) -> Option<usize> {
     match shard.peek(call.db, &call.key, call.now) {
         None => Some(0),
@@ -438,7 +561,10 @@ pub(super) fn string_len(shard: &Shard, call: &mut Call<'_, '_>) -> Option<usize
 }
 
 fn sum_within_max(offset: u64, len: usize) -> Option<usize> {
-    offset.checked_add(len as u64).filter(|end| *end <= STRING_BYTES_MAX as u64).map(|end| end as usize)
+    offset
+        .checked_add(len as u64)
+        .filter(|end| *end <= STRING_BYTES_MAX as u64)
+        .map(|end| end as usize)
 }
 
 /// `MGET key [key ...]`
@@ -448,7 +574,11 @@ pub fn mget(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `key_at` returns the key at an argument index.
 #[inline(always)]
-pub(super) fn mget_with<'k>(shard: &mut Shard, call: &mut Call<'_, '_>, mut key_at: impl FnMut(&Shard, usize) -> Key<'k>) {
+pub(super) fn mget_with<'k>(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    mut key_at: impl FnMut(&Shard, usize) -> Key<'k>,
+) {
     let limit = ReplyLimit::new(shard, call.db, &call.reply);
     call.reply.array(call.args.len() - 1);
     for index in 1..call.args.len() {
@@ -476,7 +606,11 @@ pub fn mset(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 #[inline]
-pub(super) fn mset_with<'k>(shard: &mut Shard, call: &mut Call<'_, '_>, key_at: impl FnMut(&Shard, usize) -> Key<'k>) {
+pub(super) fn mset_with<'k>(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    key_at: impl FnMut(&Shard, usize) -> Key<'k>,
+) {
     if let Err(error) = super::validate::mset_pairs(call.args) {
         return call.reply.error(error);
     }
@@ -487,10 +621,15 @@ pub(super) fn mset_with<'k>(shard: &mut Shard, call: &mut Call<'_, '_>, key_at: 
 /// `MSETNX key value [key value ...]`: all or nothing.
 pub fn msetnx(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if call.args.len().is_multiple_of(2) {
-        return call.reply.error("ERR wrong number of arguments for 'msetnx' command");
+        return call
+            .reply
+            .error("ERR wrong number of arguments for 'msetnx' command");
     }
     for index in (1..call.args.len()).step_by(2) {
-        if shard.peek_metadata(call.db, &call.key_at(shard, index), call.now).is_some() {
+        if shard
+            .peek_metadata(call.db, &call.key_at(shard, index), call.now)
+            .is_some()
+        {
             return call.reply.integer(0);
         }
     }
@@ -498,10 +637,13 @@ pub fn msetnx(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(1);
 }
 
-/// `MSETEX numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`: all or nothing.
+/// `MSETEX numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms |
+/// KEEPTTL]`: all or nothing.
 pub fn msetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     const NO_COUNT: &str = "ERR invalid numkeys value";
-    let Some(count) = call.integer_at_or(1, NO_COUNT) else { return };
+    let Some(count) = call.integer_at_or(1, NO_COUNT) else {
+        return;
+    };
     if !(1..=i64::from(i32::MAX)).contains(&count) {
         return call.reply.error(NO_COUNT);
     }
@@ -509,11 +651,17 @@ pub fn msetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if end > call.args.len() {
         return call.reply.error("ERR wrong number of key-value pairs");
     }
-    let Some(options) = SetOptions::parse(call, end, Grammar::Msetex) else { return call.reply.error(errors::SYNTAX) };
-    let Some(expiry) = options.lifetime.resolve(call, "msetex") else { return };
+    let Some(options) = SetOptions::parse(call, end, Grammar::Msetex) else {
+        return call.reply.error(errors::SYNTAX);
+    };
+    let Some(expiry) = options.lifetime.resolve(call, "msetex") else {
+        return;
+    };
     let keys = (2..end).step_by(2);
     for index in keys.clone() {
-        let exists = shard.peek_metadata(call.db, &call.key_at(shard, index), call.now).is_some();
+        let exists = shard
+            .peek_metadata(call.db, &call.key_at(shard, index), call.now)
+            .is_some();
         let met = match options.condition {
             Condition::Absent => !exists,
             Condition::Present => exists,
@@ -531,9 +679,19 @@ pub fn msetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 #[inline]
-fn put_pairs<'k>(shard: &mut Shard, call: &Call<'_, '_>, mut key_at: impl FnMut(&Shard, usize) -> Key<'k>) {
+fn put_pairs<'k>(
+    shard: &mut Shard,
+    call: &Call<'_, '_>,
+    mut key_at: impl FnMut(&Shard, usize) -> Key<'k>,
+) {
     for index in (1..call.args.len()).step_by(2) {
         let key = key_at(shard, index);
-        shard.put_string(call.db, &key, call.args.get(index + 1), Expiry::Never, call.now);
+        shard.put_string(
+            call.db,
+            &key,
+            call.args.get(index + 1),
+            Expiry::Never,
+            call.now,
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! The argument syntax used in the command table, and its parser for `COMMAND DOCS`.
 //!
-//! In `key value [NX | XX] [EX seconds | KEEPTTL] (field value)... name:type`, uppercase words are tokens and other words are values. `[ ]`
-//! marks an optional part, `( )` groups, `|` separates alternatives, and a trailing `...` allows repetition. A value's type is inferred
-//! from its name, or given after a colon.
+//! In `key value [NX | XX] [EX seconds | KEEPTTL] (field value)...
+//! name:type`, uppercase words are tokens and other words are values. `[
+//! ]` marks an optional part, `( )` groups, `|` separates alternatives, and a trailing `...` allows
+//! repetition. A value's type is inferred from its name, or given after a colon.
 
 /// An argument or a group of arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +119,10 @@ fn sequence(rest: &mut &'static str) -> Vec<Argument> {
             return arguments;
         }
         let argument = if rest.starts_with('[') {
-            Argument { optional: true, ..group(rest, ']') }
+            Argument {
+                optional: true,
+                ..group(rest, ']')
+            }
         } else if rest.starts_with('(') {
             group(rest, ')')
         } else {
@@ -133,7 +137,11 @@ fn repeated(argument: Argument, rest: &mut &'static str) -> Argument {
     match rest.strip_prefix("...") {
         Some(after) => {
             *rest = after;
-            Argument { multiple: true, multiple_token: argument.token.is_some(), ..argument }
+            Argument {
+                multiple: true,
+                multiple_token: argument.token.is_some(),
+                ..argument
+            }
         }
         None => argument,
     }
@@ -152,7 +160,11 @@ fn group(rest: &mut &'static str, close: char) -> Argument {
         }
         assert!(rest.starts_with('|'), "mismatched closing bracket");
     }
-    if choices.len() == 1 { choices.remove(0) } else { composite("choice", ArgumentKind::OneOf, choices) }
+    if choices.len() == 1 {
+        choices.remove(0)
+    } else {
+        composite("choice", ArgumentKind::OneOf, choices)
+    }
 }
 
 /// Combines a sequence into one argument. A leading token becomes the token of what follows it.
@@ -171,24 +183,49 @@ fn joined(mut arguments: Vec<Argument>) -> Argument {
     } else {
         composite("", ArgumentKind::Block, arguments)
     };
-    let name = if matches!(value.kind, ArgumentKind::OneOf | ArgumentKind::Block) { token.name } else { value.name.clone() };
-    Argument { name, token: token.token, ..value }
+    let name = if matches!(value.kind, ArgumentKind::OneOf | ArgumentKind::Block) {
+        token.name
+    } else {
+        value.name.clone()
+    };
+    Argument {
+        name,
+        token: token.token,
+        ..value
+    }
 }
 
 fn composite(name: &str, kind: ArgumentKind, arguments: Vec<Argument>) -> Argument {
-    Argument { name: name.into(), kind, token: None, optional: false, multiple: false, multiple_token: false, arguments }
+    Argument {
+        name: name.into(),
+        kind,
+        token: None,
+        optional: false,
+        multiple: false,
+        multiple_token: false,
+        arguments,
+    }
 }
 
 /// Parses a token or a value.
 fn word(rest: &mut &'static str) -> Argument {
-    let mut end = rest.find([' ', '[', ']', '(', ')', '|']).unwrap_or(rest.len());
+    let mut end = rest
+        .find([' ', '[', ']', '(', ')', '|'])
+        .unwrap_or(rest.len());
     if let Some(dots) = rest[..end].find("...") {
         end = dots;
     }
     let (word, after) = rest.split_at(end);
     *rest = after;
     if !word.contains(|letter: char| letter.is_ascii_lowercase()) {
-        return Argument { token: Some(word), ..composite(&word.to_ascii_lowercase(), ArgumentKind::PureToken, Vec::new()) };
+        return Argument {
+            token: Some(word),
+            ..composite(
+                &word.to_ascii_lowercase(),
+                ArgumentKind::PureToken,
+                Vec::new(),
+            )
+        };
     }
     let (name, kind) = match word.rsplit_once(':') {
         Some((name, "key")) => (name, ArgumentKind::Key),
@@ -205,36 +242,76 @@ mod tests {
     use super::*;
     use crate::command::COMMANDS_BY_NUMBER;
 
-    /// Formats an argument as `name:kind`, with its token in front, nested arguments in braces, `?` for optional and `+` for multiple.
+    /// Formats an argument as `name:kind`, with its token in front, nested arguments in braces, `?`
+    /// for optional and `+` for multiple.
     fn describe(argument: &Argument) -> String {
-        let token = argument.token.map(|token| format!("{token} ")).unwrap_or_default();
+        let token = argument
+            .token
+            .map(|token| format!("{token} "))
+            .unwrap_or_default();
         let parts: Vec<String> = argument.arguments.iter().map(describe).collect();
-        let parts = if parts.is_empty() { String::new() } else { format!("{{{}}}", parts.join(", ")) };
-        let marks = ["?", "+", "t"].iter().zip([argument.optional, argument.multiple, argument.multiple_token]);
-        let marks: String = marks.filter(|(_, set)| *set).map(|(mark, _)| *mark).collect();
-        format!("{token}{}:{}{parts}{marks}", argument.name, argument.kind.name())
+        let parts = if parts.is_empty() {
+            String::new()
+        } else {
+            format!("{{{}}}", parts.join(", "))
+        };
+        let marks = ["?", "+", "t"].iter().zip([
+            argument.optional,
+            argument.multiple,
+            argument.multiple_token,
+        ]);
+        let marks: String = marks
+            .filter(|(_, set)| *set)
+            .map(|(mark, _)| *mark)
+            .collect();
+        format!(
+            "{token}{}:{}{parts}{marks}",
+            argument.name,
+            argument.kind.name()
+        )
     }
 
     #[track_caller]
     fn check(syntax: &'static str, expected: &str) {
-        assert_eq!(parse(syntax).iter().map(describe).collect::<Vec<_>>().join("; "), expected);
+        assert_eq!(
+            parse(syntax)
+                .iter()
+                .map(describe)
+                .collect::<Vec<_>>()
+                .join("; "),
+            expected
+        );
     }
 
     #[test]
     fn parses_syntax_descriptions() {
         check("", "");
         check("key", "key:key");
-        check("key value [NX | XX] [GET]", "key:key; value:string; choice:oneof{NX nx:pure-token, XX xx:pure-token}?; GET get:pure-token?");
-        check("[EX seconds | PERSIST]", "choice:oneof{EX seconds:integer, PERSIST persist:pure-token}?");
+        check(
+            "key value [NX | XX] [GET]",
+            "key:key; value:string; choice:oneof{NX nx:pure-token, XX xx:pure-token}?; GET \
+             get:pure-token?",
+        );
+        check(
+            "[EX seconds | PERSIST]",
+            "choice:oneof{EX seconds:integer, PERSIST persist:pure-token}?",
+        );
         check("(key value)...", "group:block{key:key, value:string}+");
         check("key...", "key:key+");
         check("[ID client-id...]", "ID client-id:integer?+");
         check("[PREFIX prefix]...", "PREFIX prefix:string?+t");
-        check("[SKIPME (YES | NO)]", "SKIPME skipme:oneof{YES yes:pure-token, NO no:pure-token}?");
-        check("[GET encoding offset]...", "GET get:block{encoding:string, offset:integer}?+t");
+        check(
+            "[SKIPME (YES | NO)]",
+            "SKIPME skipme:oneof{YES yes:pure-token, NO no:pure-token}?",
+        );
+        check(
+            "[GET encoding offset]...",
+            "GET get:block{encoding:string, offset:integer}?+t",
+        );
         check(
             "[start [end [BYTE | BIT]]]",
-            "group:block{start:integer, group:block{end:integer, choice:oneof{BYTE byte:pure-token, BIT bit:pure-token}?}?}?",
+            "group:block{start:integer, group:block{end:integer, choice:oneof{BYTE \
+             byte:pure-token, BIT bit:pure-token}?}?}?",
         );
         check("increment:double", "increment:double");
         check("ip:port", "ip:port:string");
@@ -245,13 +322,29 @@ mod tests {
         for command in COMMANDS_BY_NUMBER {
             let arguments = parse(command.syntax);
             // The syntax must agree with the arity.
-            let given = command.arity.unsigned_abs() as usize - command.full_name.split('|').count();
-            let required = arguments.iter().filter(|argument| !argument.optional).map(min_args).sum::<usize>();
-            let is_variable = arguments.iter().any(|argument| argument.optional || argument.multiple || has_variable_length(argument));
+            let given =
+                command.arity.unsigned_abs() as usize - command.full_name.split('|').count();
+            let required = arguments
+                .iter()
+                .filter(|argument| !argument.optional)
+                .map(min_args)
+                .sum::<usize>();
+            let is_variable = arguments.iter().any(|argument| {
+                argument.optional || argument.multiple || has_variable_length(argument)
+            });
             if command.subcommands.is_empty() && command.arity >= 0 {
-                assert_eq!((required, is_variable), (given, false), "{}", command.full_name);
+                assert_eq!(
+                    (required, is_variable),
+                    (given, false),
+                    "{}",
+                    command.full_name
+                );
             } else if command.subcommands.is_empty() {
-                assert!(required <= given || command.full_name == "client|kill", "{}: {required} of {given}", command.full_name);
+                assert!(
+                    required <= given || command.full_name == "client|kill",
+                    "{}: {required} of {given}",
+                    command.full_name
+                );
                 assert!(
                     is_variable || matches!(command.full_name, "psync" | "quit"),
                     "{}: the arity allows more arguments than the syntax",
@@ -262,7 +355,11 @@ mod tests {
     }
 
     fn min_args(argument: &Argument) -> usize {
-        let parts = argument.arguments.iter().filter(|part| !part.optional).map(min_args);
+        let parts = argument
+            .arguments
+            .iter()
+            .filter(|part| !part.optional)
+            .map(min_args);
         let inside = match argument.kind {
             ArgumentKind::OneOf => parts.min().unwrap_or(0),
             ArgumentKind::Block => parts.sum(),
@@ -273,8 +370,14 @@ mod tests {
     }
 
     fn has_variable_length(argument: &Argument) -> bool {
-        argument.arguments.iter().any(|part| part.optional || part.multiple || has_variable_length(part))
+        argument
+            .arguments
+            .iter()
+            .any(|part| part.optional || part.multiple || has_variable_length(part))
             || argument.kind == ArgumentKind::OneOf
-                && argument.arguments.iter().any(|part| min_args(part) != min_args(&argument.arguments[0]))
+                && argument
+                    .arguments
+                    .iter()
+                    .any(|part| min_args(part) != min_args(&argument.arguments[0]))
     }
 }

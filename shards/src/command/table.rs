@@ -1,7 +1,8 @@
 //! The command table and lookup by name.
 //!
-//! The table is built at compile time, so startup needs no computation or locks. A command's number is its index in [`COMMANDS_BY_NUMBER`].
-//! It is stable for the life of the process, so per-command statistics can use a plain array.
+//! The table is built at compile time, so startup needs no computation or locks. A command's number
+//! is its index in [`COMMANDS_BY_NUMBER`]. It is stable for the life of the process, so per-command
+//! statistics can use a plain array.
 
 mod arguments;
 mod bits;
@@ -117,7 +118,8 @@ static ROWS: [Row; TOP_COUNT] = {
     all
 };
 
-/// The rows of all commands and subcommands, by number, with what they inherit. Only the compiler reads them.
+/// The rows of all commands and subcommands, by number, with what they inherit. Only the compiler
+/// reads them.
 static ROWS_BY_NUMBER: [Row; TOP_COUNT + SUBCOMMAND_COUNT] = {
     let mut all = [ROWS[0]; TOP_COUNT + SUBCOMMAND_COUNT];
     let mut index = 0;
@@ -138,7 +140,9 @@ static COMMANDS_ORDERED: [Command; TOP_COUNT] = {
     let mut index = 0;
     while index < TOP_COUNT {
         let (_, rest) = SUBCOMMANDS.split_at(FIRST_SUBCOMMAND[index] as usize - TOP_COUNT);
-        all[index] = ROWS[index].command.subcommands(rest.split_at(ROWS[index].subcommands.len()).0);
+        all[index] = ROWS[index]
+            .command
+            .subcommands(rest.split_at(ROWS[index].subcommands.len()).0);
         index += 1;
     }
     all
@@ -154,7 +158,8 @@ static SUBCOMMANDS: [Command; SUBCOMMAND_COUNT] = {
     all
 };
 
-/// By command number. They are kept apart from [`Command`], which is a released type and cannot gain fields.
+/// By command number. They are kept apart from [`Command`], which is a released type and cannot
+/// gain fields.
 static PROPERTIES: [Properties; COMMAND_COUNT] = {
     let mut all = [Properties::DEFAULT; COMMAND_COUNT];
     let mut number = 0;
@@ -166,7 +171,8 @@ static PROPERTIES: [Properties; COMMAND_COUNT] = {
     all
 };
 
-/// Every command, in alphabetical order. Its position here is its number; subcommands are numbered after all commands.
+/// Every command, in alphabetical order. Its position here is its number; subcommands are numbered
+/// after all commands.
 pub static COMMANDS: &[Command] = &COMMANDS_ORDERED;
 
 /// Every command and subcommand by its number.
@@ -174,7 +180,11 @@ pub static COMMANDS_BY_NUMBER: [&Command; COMMAND_COUNT] = {
     let mut all = [&COMMANDS_ORDERED[0]; COMMAND_COUNT];
     let mut number = 0;
     while number < COMMAND_COUNT {
-        all[number] = if number < TOP_COUNT { &COMMANDS_ORDERED[number] } else { &SUBCOMMANDS[number - TOP_COUNT] };
+        all[number] = if number < TOP_COUNT {
+            &COMMANDS_ORDERED[number]
+        } else {
+            &SUBCOMMANDS[number - TOP_COUNT]
+        };
         number += 1;
     }
     all
@@ -200,25 +210,30 @@ pub fn properties_of(number: u16) -> &'static Properties {
 }
 
 impl Command {
-    /// The properties that its table row declares. O(1) for a reference into the table; a copy is looked up by name.
+    /// The properties that its table row declares. O(1) for a reference into the table; a copy is
+    /// looked up by name.
     #[doc(hidden)]
     #[inline]
     pub fn properties(&self) -> &'static Properties {
-        self.index_in(&COMMANDS_ORDERED).map_or_else(|| self.find_properties(), |number| &PROPERTIES[number])
+        self.index_in(&COMMANDS_ORDERED)
+            .map_or_else(|| self.find_properties(), |number| &PROPERTIES[number])
     }
 
     #[inline(never)]
     fn find_properties(&self) -> &'static Properties {
         match self.index_in(&SUBCOMMANDS) {
             Some(index) => &PROPERTIES[TOP_COUNT + index],
-            None => find_full(self.full_name.as_bytes()).map_or(&Properties::DEFAULT, |(number, _)| properties_of(number)),
+            None => find_full(self.full_name.as_bytes())
+                .map_or(&Properties::DEFAULT, |(number, _)| properties_of(number)),
         }
     }
 
     /// Its index, if this reference points into `table`.
     #[inline]
     fn index_in(&self, table: &[Command]) -> Option<usize> {
-        let offset = std::ptr::from_ref(self).addr().wrapping_sub(table.as_ptr().addr());
+        let offset = std::ptr::from_ref(self)
+            .addr()
+            .wrapping_sub(table.as_ptr().addr());
         (offset < size_of_val(table)).then(|| offset / size_of::<Command>())
     }
 }
@@ -242,21 +257,32 @@ pub enum Resolved {
     },
 }
 
-/// Resolves a request to a command and checks its arity. A container followed by an argument resolves to its subcommand.
+/// Resolves a request to a command and checks its arity. A container followed by an argument
+/// resolves to its subcommand.
 #[inline]
 pub fn resolve(args: Args<'_>) -> Resolved {
-    let Some((number, command)) = find(args.get(0)) else { return Resolved::UnknownCommand };
+    let Some((number, command)) = find(args.get(0)) else {
+        return Resolved::UnknownCommand;
+    };
     if !command.subcommands.is_empty() && args.len() > 1 {
         return resolve_subcommand(number, command, args);
     }
-    if command.takes(args.len()) { Resolved::Command(number) } else { Resolved::WrongArity { command: number } }
+    if command.takes(args.len()) {
+        Resolved::Command(number)
+    } else {
+        Resolved::WrongArity { command: number }
+    }
 }
 
 fn resolve_subcommand(container: u16, command: &Command, args: Args<'_>) -> Resolved {
     let Some((number, subcommand)) = find_subcommand(container, command, args.get(1)) else {
         return Resolved::UnknownSubcommand { container };
     };
-    if subcommand.takes(args.len()) { Resolved::Command(number) } else { Resolved::WrongArity { command: number } }
+    if subcommand.takes(args.len()) {
+        Resolved::Command(number)
+    } else {
+        Resolved::WrongArity { command: number }
+    }
 }
 
 impl Resolved {
@@ -287,12 +313,21 @@ impl Resolved {
                 text.extend_from_slice(b"unknown subcommand '");
                 text.extend_from_slice(head(args.get(1), ECHO_BYTES_MAX));
                 text.extend_from_slice(b"'. Try ");
-                text.extend_from_slice(COMMANDS_BY_NUMBER[usize::from(container)].name.to_ascii_uppercase().as_bytes());
+                text.extend_from_slice(
+                    COMMANDS_BY_NUMBER[usize::from(container)]
+                        .name
+                        .to_ascii_uppercase()
+                        .as_bytes(),
+                );
                 text.extend_from_slice(b" HELP.");
             }
             Resolved::WrongArity { command } => {
                 text.extend_from_slice(b"wrong number of arguments for '");
-                text.extend_from_slice(COMMANDS_BY_NUMBER[usize::from(command)].full_name.as_bytes());
+                text.extend_from_slice(
+                    COMMANDS_BY_NUMBER[usize::from(command)]
+                        .full_name
+                        .as_bytes(),
+                );
                 text.extend_from_slice(b"' command");
             }
         }
@@ -309,7 +344,9 @@ fn head(arg: &[u8], bytes_max: usize) -> &[u8] {
 /// Looks up a command and its number by name, ignoring case.
 #[inline]
 pub fn find(name: &[u8]) -> Option<(u16, &'static Command)> {
-    let Some(folded) = Folded::new(name) else { return find_long(name) };
+    let Some(folded) = Folded::new(name) else {
+        return find_long(name);
+    };
     let mut slot = folded.slot();
     loop {
         let number = SLOTS[slot % SLOTS.len()];
@@ -328,20 +365,32 @@ fn find_long(name: &[u8]) -> Option<(u16, &'static Command)> {
     if name.len() <= Folded::BYTES_MAX {
         return None;
     }
-    let index = COMMANDS.iter().position(|command| command.name.as_bytes().eq_ignore_ascii_case(name))?;
+    let index = COMMANDS
+        .iter()
+        .position(|command| command.name.as_bytes().eq_ignore_ascii_case(name))?;
     Some((index as u16, &COMMANDS[index]))
 }
 
 /// Looks up a subcommand and its number by name, ignoring case.
-pub fn find_subcommand(container: u16, command: &Command, name: &[u8]) -> Option<(u16, &'static Command)> {
-    let index = command.subcommands.iter().position(|subcommand| subcommand.name.as_bytes().eq_ignore_ascii_case(name))?;
+pub fn find_subcommand(
+    container: u16,
+    command: &Command,
+    name: &[u8],
+) -> Option<(u16, &'static Command)> {
+    let index = command
+        .subcommands
+        .iter()
+        .position(|subcommand| subcommand.name.as_bytes().eq_ignore_ascii_case(name))?;
     let number = FIRST_SUBCOMMAND[usize::from(container)] + index as u16;
     Some((number, COMMANDS_BY_NUMBER[usize::from(number)]))
 }
 
-/// Looks up a command and its number by full name, such as `client`, `client|list` or `CLIENT|LIST`.
+/// Looks up a command and its number by full name, such as `client`, `client|list` or
+/// `CLIENT|LIST`.
 pub fn find_full(name: &[u8]) -> Option<(u16, &'static Command)> {
-    let Some(bar) = memchr::memchr(b'|', name) else { return find(name) };
+    let Some(bar) = memchr::memchr(b'|', name) else {
+        return find(name);
+    };
     let (container, command) = find(&name[..bar])?;
     find_subcommand(container, command, &name[bar + 1..])
 }
@@ -360,9 +409,13 @@ pub fn container_of(number: u16) -> Option<u16> {
     if usize::from(number) < TOP_COUNT {
         return None;
     }
-    // Finds the last command whose subcommands start at or before `number`. A command without subcommands shares the next one's start.
+    // Finds the last command whose subcommands start at or before `number`. A command without
+    // subcommands shares the next one's start.
     let after = FIRST_SUBCOMMAND.partition_point(|first| *first <= number);
-    FIRST_SUBCOMMAND[..after].iter().rposition(|first| *first <= number).map(|index| index as u16)
+    FIRST_SUBCOMMAND[..after]
+        .iter()
+        .rposition(|first| *first <= number)
+        .map(|index| index as u16)
 }
 
 /// The argument indices of a request's keys, in order. Every index is in bounds.
@@ -370,13 +423,32 @@ pub fn container_of(number: u16) -> Option<u16> {
 pub fn keys_of(command: &Command, args: Args<'_>) -> KeyIndices {
     let len = args.len();
     match command.keys {
-        Keys::None => KeyIndices { ahead: None, next: 0, end: 0, step: 1 },
+        Keys::None => KeyIndices {
+            ahead: None,
+            next: 0,
+            end: 0,
+            step: 1,
+        },
         Keys::Range { first, last, step } => {
-            let end = if last < 0 { (len + 1).saturating_sub(usize::from(last.unsigned_abs())) } else { (last as usize + 1).min(len) };
-            KeyIndices { ahead: None, next: first as usize, end, step: step as usize }
+            let end = if last < 0 {
+                (len + 1).saturating_sub(usize::from(last.unsigned_abs()))
+            } else {
+                (last as usize + 1).min(len)
+            };
+            KeyIndices {
+                ahead: None,
+                next: first as usize,
+                end,
+                step: step as usize,
+            }
         }
         Keys::Counted { count, step } => counted_keys(args, count as usize, step as usize),
-        Keys::Announced { first, words, passed, from } => {
+        Keys::Announced {
+            first,
+            words,
+            passed,
+            from,
+        } => {
             let (mut at, mut next, mut end) = (from as usize, 0, 0);
             while at + 1 < len {
                 let is = |word: &str| args.get(at).eq_ignore_ascii_case(word.as_bytes());
@@ -388,38 +460,85 @@ pub fn keys_of(command: &Command, args: Args<'_>) -> KeyIndices {
                 }
                 at += 1;
             }
-            KeyIndices { ahead: Some(first as usize).filter(|first| *first < len), next, end, step: 1 }
+            KeyIndices {
+                ahead: Some(first as usize).filter(|first| *first < len),
+                next,
+                end,
+                step: 1,
+            }
         }
-        Keys::Listed { first, word, passed, from } => {
+        Keys::Listed {
+            first,
+            word,
+            passed,
+            from,
+        } => {
             let (first, mut at) = (first as usize, from as usize);
             if first < len && !args.get(first).is_empty() {
-                return KeyIndices { ahead: None, next: first, end: first + 1, step: 1 };
+                return KeyIndices {
+                    ahead: None,
+                    next: first,
+                    end: first + 1,
+                    step: 1,
+                };
             }
             let is = |at: usize, word: &str| args.get(at).eq_ignore_ascii_case(word.as_bytes());
             while at < len && !is(at, word) {
-                at += 1 + passed.iter().find(|(word, _)| is(at, word)).map_or(0, |(_, count)| usize::from(*count));
+                at += 1 + passed
+                    .iter()
+                    .find(|(word, _)| is(at, word))
+                    .map_or(0, |(_, count)| usize::from(*count));
             }
             if at >= len && first < len {
                 // Without a key list, the key is the empty string.
-                return KeyIndices { ahead: None, next: first, end: first + 1, step: 1 };
+                return KeyIndices {
+                    ahead: None,
+                    next: first,
+                    end: first + 1,
+                    step: 1,
+                };
             }
-            KeyIndices { ahead: None, next: at + 1, end: len, step: 1 }
+            KeyIndices {
+                ahead: None,
+                next: at + 1,
+                end: len,
+                step: 1,
+            }
         }
         Keys::Streams => {
             let keys = super::streams::keys_at(args);
-            KeyIndices { ahead: None, next: keys.start, end: keys.end, step: 1 }
+            KeyIndices {
+                ahead: None,
+                next: keys.start,
+                end: keys.end,
+                step: 1,
+            }
         }
-        Keys::StoredCounted { stored, count } => {
-            KeyIndices { ahead: Some(stored as usize).filter(|stored| *stored < len), ..counted_keys(args, count as usize, 1) }
-        }
+        Keys::StoredCounted { stored, count } => KeyIndices {
+            ahead: Some(stored as usize).filter(|stored| *stored < len),
+            ..counted_keys(args, count as usize, 1)
+        },
     }
 }
 
 /// The keys that follow the `numkeys` argument at `at`, `step` arguments apart.
 fn counted_keys(args: Args<'_>, at: usize, step: usize) -> KeyIndices {
-    let counted = if at < args.len() { number::parse_u64(args.get(at)).unwrap_or(0) } else { 0 };
-    let end = usize::try_from(counted).unwrap_or(usize::MAX).saturating_mul(step).saturating_add(at + 1).min(args.len());
-    KeyIndices { ahead: None, next: at + 1, end, step }
+    let counted = if at < args.len() {
+        number::parse_u64(args.get(at)).unwrap_or(0)
+    } else {
+        0
+    };
+    let end = usize::try_from(counted)
+        .unwrap_or(usize::MAX)
+        .saturating_mul(step)
+        .saturating_add(at + 1)
+        .min(args.len());
+    KeyIndices {
+        ahead: None,
+        next: at + 1,
+        end,
+        step,
+    }
 }
 
 /// Positions of keys; see [`keys_of`].
@@ -450,18 +569,20 @@ impl Iterator for KeyIndices {
 
     #[inline]
     fn size_hint(&self) -> (usize, Option<usize>) {
-        let count = usize::from(self.ahead.is_some()) + self.end.saturating_sub(self.next).div_ceil(self.step);
+        let count = usize::from(self.ahead.is_some())
+            + self.end.saturating_sub(self.next).div_ceil(self.step);
         (count, Some(count))
     }
 }
 
 impl ExactSizeIterator for KeyIndices {}
 
-/// A lowercased name of up to 16 bytes, packed into two words. Values are equal only for equal names, because the possibly overlapping
-/// words and the length determine the name.
+/// A lowercased name of up to 16 bytes, packed into two words. Values are equal only for equal
+/// names, because the possibly overlapping words and the length determine the name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Folded {
-    /// The first eight bytes. Names of 4 to 7 bytes use the first and last four; shorter ones use the first, middle and last byte.
+    /// The first eight bytes. Names of 4 to 7 bytes use the first and last four; shorter ones use
+    /// the first, middle and last byte.
     head: u64,
     /// The last eight bytes, or zero if the name is shorter than that.
     tail: u64,
@@ -474,16 +595,30 @@ impl Folded {
     #[inline]
     const fn new(name: &[u8]) -> Option<Folded> {
         let len = name.len();
-        let (head, tail) = if let (8..=Folded::BYTES_MAX, Some(head), Some(tail)) = (len, name.first_chunk::<8>(), name.last_chunk::<8>()) {
+        let (head, tail) = if let (8..=Folded::BYTES_MAX, Some(head), Some(tail)) =
+            (len, name.first_chunk::<8>(), name.last_chunk::<8>())
+        {
             (u64::from_le_bytes(*head), u64::from_le_bytes(*tail))
-        } else if let (4..=7, Some(head), Some(tail)) = (len, name.first_chunk::<4>(), name.last_chunk::<4>()) {
-            (u32::from_le_bytes(*head) as u64 | (u32::from_le_bytes(*tail) as u64) << 32, 0)
+        } else if let (4..=7, Some(head), Some(tail)) =
+            (len, name.first_chunk::<4>(), name.last_chunk::<4>())
+        {
+            (
+                u32::from_le_bytes(*head) as u64 | (u32::from_le_bytes(*tail) as u64) << 32,
+                0,
+            )
         } else if let 1..=3 = len {
-            (name[0] as u64 | (name[len / 2] as u64) << 8 | (name[len - 1] as u64) << 16, 0)
+            (
+                name[0] as u64 | (name[len / 2] as u64) << 8 | (name[len - 1] as u64) << 16,
+                0,
+            )
         } else {
             return None;
         };
-        Some(Folded { head: fold(head), tail: fold(tail), len })
+        Some(Folded {
+            head: fold(head),
+            tail: fold(tail),
+            len,
+        })
     }
 
     #[inline]
@@ -498,7 +633,8 @@ impl Folded {
 const fn fold(word: u64) -> u64 {
     const EACH: u64 = 0x0101_0101_0101_0101;
     let low = word & (0x7f * EACH);
-    // The top bit of each byte is set if the byte is at least `A`, or greater than `Z`, respectively.
+    // The top bit of each byte is set if the byte is at least `A`, or greater than `Z`,
+    // respectively.
     let from_a = low + (0x80 - b'A' as u64) * EACH;
     let past_z = low + (0x80 - b'Z' as u64 - 1) * EACH;
     let upper = from_a & !past_z & !word & (0x80 * EACH);
@@ -506,7 +642,11 @@ const fn fold(word: u64) -> u64 {
 }
 
 static FOLDED: [Folded; TOP_COUNT] = {
-    let mut all = [Folded { head: 0, tail: 0, len: 0 }; TOP_COUNT];
+    let mut all = [Folded {
+        head: 0,
+        tail: 0,
+        len: 0,
+    }; TOP_COUNT];
     let mut index = 0;
     while index < TOP_COUNT {
         if let Some(folded) = Folded::new(COMMANDS_ORDERED[index].name.as_bytes()) {
@@ -535,7 +675,10 @@ static SLOTS: [u16; 2048] = {
     }
     slots
 };
-const _: () = assert!(TOP_COUNT * 4 <= SLOTS.len(), "a sparse table keeps probe sequences short");
+const _: () = assert!(
+    TOP_COUNT * 4 <= SLOTS.len(),
+    "a sparse table keeps probe sequences short"
+);
 
 const fn is_before(left: &str, right: &str) -> bool {
     let (left, right) = (left.as_bytes(), right.as_bytes());
@@ -563,31 +706,53 @@ mod tests {
         let actual = with_args(line, |args| match resolve(args) {
             Resolved::Command(number) => {
                 let command = COMMANDS_BY_NUMBER[usize::from(number)];
-                let keys: Vec<String> = keys_of(command, args).map(|index| String::from_utf8_lossy(args.get(index)).into()).collect();
+                let keys: Vec<String> = keys_of(command, args)
+                    .map(|index| String::from_utf8_lossy(args.get(index)).into())
+                    .collect();
                 format!("{} {}", command.full_name, keys.join(","))
             }
             error => {
                 let mut out = Vec::new();
                 error.refuse(args, &mut Reply::new(&mut out, Proto::Resp2));
-                String::from_utf8_lossy(&out).trim_end_matches("\r\n").to_string()
+                String::from_utf8_lossy(&out)
+                    .trim_end_matches("\r\n")
+                    .to_string()
             }
         });
-        assert_eq!(actual.trim_end_matches(' '), expected.trim_end_matches(' '), "{line}");
+        assert_eq!(
+            actual.trim_end_matches(' '),
+            expected.trim_end_matches(' '),
+            "{line}"
+        );
     }
 
     #[test]
     fn unreleased_writes_do_not_reach_older_servers() {
         let released = include_str!("../../../ci/fixtures/released/6a969a0/surface.txt");
-        let is_released = |name| released.lines().any(|line| line.strip_prefix("command ") == Some(name));
+        let is_released = |name| {
+            released
+                .lines()
+                .any(|line| line.strip_prefix("command ") == Some(name))
+        };
         assert!(is_released("set"), "the listing has the expected format");
-        for command in COMMANDS_BY_NUMBER.iter().filter(|command| matches!(command.handler, Handler::Shard(_))) {
+        for command in COMMANDS_BY_NUMBER
+            .iter()
+            .filter(|command| matches!(command.handler, Handler::Shard(_)))
+        {
             let (name, properties) = (command.full_name, command.properties());
             if command.flags.has(Flags::WRITE) && !is_released(name) {
-                assert!(properties.level > FeatureLevel::OLDEST, "older members cannot replay {name}: give its row a `level`");
-                // Redis 8 knows the JSON commands, and a replica that does not cannot restore a document either.
+                assert!(
+                    properties.level > FeatureLevel::OLDEST,
+                    "older members cannot replay {name}: give its row a `level`"
+                );
+                // Redis 8 knows the JSON commands, and a replica that does not cannot restore a
+                // document either.
                 // A service's commands are never sent to a replica.
                 let is_exempt = command.group == "json" || command.flags.has(Flags::SERVICE);
-                assert!(properties.form == Form::Outcome || is_exempt, "Redis and older replicas do not know {name}");
+                assert!(
+                    properties.form == Form::Outcome || is_exempt,
+                    "Redis and older replicas do not know {name}"
+                );
             }
         }
     }
@@ -598,10 +763,17 @@ mod tests {
         for command in COMMANDS_BY_NUMBER.iter() {
             let name = command.full_name;
             let level = command.properties().level;
-            let is_released = released.lines().any(|line| line.strip_prefix("command ") == Some(name));
-            let is_replayed = matches!(command.handler, Handler::Shard(_)) && command.flags.has(Flags::WRITE);
+            let is_released = released
+                .lines()
+                .any(|line| line.strip_prefix("command ") == Some(name));
+            let is_replayed =
+                matches!(command.handler, Handler::Shard(_)) && command.flags.has(Flags::WRITE);
             if is_replayed || level > FeatureLevel::OLDEST {
-                assert_eq!(level <= FeatureLevel::V5, is_released, "{name}: levels up to 5 have exactly the commands of 0.2.0");
+                assert_eq!(
+                    level <= FeatureLevel::V5,
+                    is_released,
+                    "{name}: levels up to 5 have exactly the commands of 0.2.0"
+                );
             }
         }
     }
@@ -621,7 +793,10 @@ mod tests {
         check("copy a b", "copy a,b");
         check("RENAME a b", "rename a,b");
         check("XREAD COUNT 2 STREAMS a b 0 $", "xread a,b");
-        check("XREADGROUP GROUP streams STREAMS BLOCK 0 streams a b > 0", "xreadgroup a,b");
+        check(
+            "XREADGROUP GROUP streams STREAMS BLOCK 0 streams a b > 0",
+            "xreadgroup a,b",
+        );
         check("XREAD COUNT 2 BLOCK", "xread ");
         check("XGROUP CREATE a b c", "xgroup|create a");
         check("zunion 2 a b c", "zunion a,b");
@@ -633,7 +808,10 @@ mod tests {
         check("georadius a 1 2 3 m asc store b", "georadius a,b");
         check("georadius a 1 2 3 m store b storedist c", "georadius a,c");
         check("georadius a 1 2 3 m store", "georadius a");
-        check("georadius a 1 2 3 m store store storedist", "georadius a,store");
+        check(
+            "georadius a 1 2 3 m store store storedist",
+            "georadius a,store",
+        );
         check("sort a", "sort a");
         check("sort a limit 0 1 alpha store b get store", "sort a,b");
         check("sort a by store get store store store", "sort a,store");
@@ -660,23 +838,63 @@ mod tests {
 
     #[test]
     fn error_messages_match_redis() {
-        check("foo", "-ERR unknown command 'foo', with args beginning with: ");
-        check("Foo a b", "-ERR unknown command 'Foo', with args beginning with: 'a' 'b' ");
-        check("\"a\\r\\nb\" c", "-ERR unknown command 'a  b', with args beginning with: 'c' ");
+        check(
+            "foo",
+            "-ERR unknown command 'foo', with args beginning with: ",
+        );
+        check(
+            "Foo a b",
+            "-ERR unknown command 'Foo', with args beginning with: 'a' 'b' ",
+        );
+        check(
+            "\"a\\r\\nb\" c",
+            "-ERR unknown command 'a  b', with args beginning with: 'c' ",
+        );
         let long = "x".repeat(200);
-        check(&long, &format!("-ERR unknown command '{}', with args beginning with: ", &long[..128]));
-        check(&format!("foo {long} y"), &format!("-ERR unknown command 'foo', with args beginning with: '{}' ", &long[..128]));
+        check(
+            &long,
+            &format!(
+                "-ERR unknown command '{}', with args beginning with: ",
+                &long[..128]
+            ),
+        );
+        check(
+            &format!("foo {long} y"),
+            &format!(
+                "-ERR unknown command 'foo', with args beginning with: '{}' ",
+                &long[..128]
+            ),
+        );
         check(
             &format!("foo {} {long} y", &long[..100]),
-            &format!("-ERR unknown command 'foo', with args beginning with: '{}' '{}' ", &long[..100], &long[..25]),
+            &format!(
+                "-ERR unknown command 'foo', with args beginning with: '{}' '{}' ",
+                &long[..100],
+                &long[..25]
+            ),
         );
         check("get", "-ERR wrong number of arguments for 'get' command");
-        check("get a b", "-ERR wrong number of arguments for 'get' command");
+        check(
+            "get a b",
+            "-ERR wrong number of arguments for 'get' command",
+        );
         check("set a", "-ERR wrong number of arguments for 'set' command");
-        check("client", "-ERR wrong number of arguments for 'client' command");
-        check("client setname", "-ERR wrong number of arguments for 'client|setname' command");
-        check("client Foo x", "-ERR unknown subcommand 'Foo'. Try CLIENT HELP.");
-        check("\"\" a", "-ERR unknown command '', with args beginning with: 'a' ");
+        check(
+            "client",
+            "-ERR wrong number of arguments for 'client' command",
+        );
+        check(
+            "client setname",
+            "-ERR wrong number of arguments for 'client|setname' command",
+        );
+        check(
+            "client Foo x",
+            "-ERR unknown subcommand 'Foo'. Try CLIENT HELP.",
+        );
+        check(
+            "\"\" a",
+            "-ERR unknown command '', with args beginning with: 'a' ",
+        );
     }
 
     #[test]
@@ -690,30 +908,67 @@ mod tests {
             assert_eq!(container_of(index as u16), None);
             for subcommand in command.subcommands {
                 let (number, found) = find_full(subcommand.full_name.as_bytes()).unwrap();
-                assert!(std::ptr::eq(found, subcommand) && std::ptr::eq(COMMANDS_BY_NUMBER[usize::from(number)], subcommand));
-                assert_eq!(container_of(number), Some(index as u16), "{}", subcommand.full_name);
-                assert_eq!(subcommand.full_name, format!("{}|{}", command.name, subcommand.name));
+                assert!(
+                    std::ptr::eq(found, subcommand)
+                        && std::ptr::eq(COMMANDS_BY_NUMBER[usize::from(number)], subcommand)
+                );
+                assert_eq!(
+                    container_of(number),
+                    Some(index as u16),
+                    "{}",
+                    subcommand.full_name
+                );
+                assert_eq!(
+                    subcommand.full_name,
+                    format!("{}|{}", command.name, subcommand.name)
+                );
             }
         }
         assert_eq!(COMMANDS_BY_NUMBER.len(), COMMAND_COUNT);
-        assert!(COMMANDS.windows(2).all(|pair| pair[0].name < pair[1].name), "names must be sorted and unique");
+        assert!(
+            COMMANDS.windows(2).all(|pair| pair[0].name < pair[1].name),
+            "names must be sorted and unique"
+        );
     }
 
     #[test]
     fn a_reference_a_copy_and_a_number_give_the_same_properties() {
         for (number, command) in (0..).zip(COMMANDS_BY_NUMBER) {
             let copy = *command;
-            assert!(std::ptr::eq(command.properties(), properties_of(number)), "{}", command.full_name);
-            assert!(std::ptr::eq(copy.properties(), properties_of(number)), "{}", command.full_name);
+            assert!(
+                std::ptr::eq(command.properties(), properties_of(number)),
+                "{}",
+                command.full_name
+            );
+            assert!(
+                std::ptr::eq(copy.properties(), properties_of(number)),
+                "{}",
+                command.full_name
+            );
         }
-        assert!(!Command::new("unknown", 1, Handler::Engine).properties().has(Attribute::Audited));
+        assert!(
+            !Command::new("unknown", 1, Handler::Engine)
+                .properties()
+                .has(Attribute::Audited)
+        );
     }
 
     #[test]
     fn subcommands_inherit_attributes() {
-        let has = |name: &str, attribute| find_full(name.as_bytes()).unwrap().1.properties().has(attribute);
-        assert!(has("client|list", Attribute::PauseExempt) && has("client|reply", Attribute::PauseExempt));
-        assert!(has("client|reply", Attribute::Pipelined) && !has("client|list", Attribute::Pipelined));
+        let has = |name: &str, attribute| {
+            find_full(name.as_bytes())
+                .unwrap()
+                .1
+                .properties()
+                .has(attribute)
+        };
+        assert!(
+            has("client|list", Attribute::PauseExempt)
+                && has("client|reply", Attribute::PauseExempt)
+        );
+        assert!(
+            has("client|reply", Attribute::Pipelined) && !has("client|list", Attribute::Pipelined)
+        );
     }
 
     #[test]
@@ -726,7 +981,11 @@ mod tests {
             ("command|count", "server", &[Category::Connection]),
         ] {
             let (_, command) = find_full(name.as_bytes()).unwrap();
-            assert_eq!((command.group, command.categories_own), (group, Categories::of(categories)), "{name}");
+            assert_eq!(
+                (command.group, command.categories_own),
+                (group, Categories::of(categories)),
+                "{name}"
+            );
         }
     }
 
@@ -739,9 +998,16 @@ mod tests {
                     let mut other = name.to_vec();
                     other[index] ^= 1 << bit;
                     let found = find(&other).map(|(_, found)| found.name.as_bytes());
-                    assert!(found.is_none_or(|found| found.eq_ignore_ascii_case(&other)), "{}", other.escape_ascii());
+                    assert!(
+                        found.is_none_or(|found| found.eq_ignore_ascii_case(&other)),
+                        "{}",
+                        other.escape_ascii()
+                    );
                 }
-                assert!(find(&name[..index]).is_none_or(|(_, found)| found.name.as_bytes() == &name[..index]));
+                assert!(
+                    find(&name[..index])
+                        .is_none_or(|(_, found)| found.name.as_bytes() == &name[..index])
+                );
             }
             for last in [0, b' ', b'a', 0xff] {
                 let longer = [name, &[last]].concat();
@@ -749,7 +1015,15 @@ mod tests {
             }
         }
         // Periodic names of different lengths pack into the same words.
-        for name in ["", "infoinfo", "a", "\0", "get\0", "setset", "00000000000000000000"] {
+        for name in [
+            "",
+            "infoinfo",
+            "a",
+            "\0",
+            "get\0",
+            "setset",
+            "00000000000000000000",
+        ] {
             assert!(find(name.as_bytes()).is_none(), "{name:?}");
         }
     }
@@ -759,29 +1033,71 @@ mod tests {
         for command in COMMANDS_BY_NUMBER {
             let name = command.full_name;
             assert!(command.arity != 0, "{name}");
-            assert!(!command.summary.is_empty() && command.summary.ends_with('.'), "{name}");
-            assert!(!command.complexity.is_empty() && !command.since.is_empty() && !command.group.is_empty(), "{name}");
-            assert!(!(command.flags.has(Flags::WRITE) && command.flags.has(Flags::READONLY)), "{name}");
-            assert_eq!(matches!(command.keys, Keys::None), command.key_specs[0].is_none(), "{name}");
-            let is_keyless = command.keys == Keys::None && matches!(command.handler, Handler::Shard(_));
-            assert_eq!(command.spread == Spread::Everywhere || command.flags.has(Flags::SERVICE), is_keyless, "{name}");
+            assert!(
+                !command.summary.is_empty() && command.summary.ends_with('.'),
+                "{name}"
+            );
+            assert!(
+                !command.complexity.is_empty()
+                    && !command.since.is_empty()
+                    && !command.group.is_empty(),
+                "{name}"
+            );
+            assert!(
+                !(command.flags.has(Flags::WRITE) && command.flags.has(Flags::READONLY)),
+                "{name}"
+            );
+            assert_eq!(
+                matches!(command.keys, Keys::None),
+                command.key_specs[0].is_none(),
+                "{name}"
+            );
+            let is_keyless =
+                command.keys == Keys::None && matches!(command.handler, Handler::Shard(_));
+            assert_eq!(
+                command.spread == Spread::Everywhere || command.flags.has(Flags::SERVICE),
+                is_keyless,
+                "{name}"
+            );
             if matches!(command.handler, Handler::Container) {
                 assert!(!command.subcommands.is_empty(), "{name}");
-                assert!(command.subcommands.iter().any(|subcommand| subcommand.name == "help"), "{name}");
+                assert!(
+                    command
+                        .subcommands
+                        .iter()
+                        .any(|subcommand| subcommand.name == "help"),
+                    "{name}"
+                );
             }
-            if matches!(command.spread, Spread::Sum | Spread::Gather | Spread::Read | Spread::Each | Spread::Borrow) {
+            if matches!(
+                command.spread,
+                Spread::Sum | Spread::Gather | Spread::Read | Spread::Each | Spread::Borrow
+            ) {
                 match command.keys {
-                    Keys::Range { first, last, step } => assert!(last < 0 || last >= first + step, "{name} has one key only"),
-                    Keys::Streams => assert!(matches!(command.spread, Spread::Borrow | Spread::Read), "{name}"),
+                    Keys::Range { first, last, step } => {
+                        assert!(last < 0 || last >= first + step, "{name} has one key only")
+                    }
+                    Keys::Streams => assert!(
+                        matches!(command.spread, Spread::Borrow | Spread::Read),
+                        "{name}"
+                    ),
                     Keys::Counted { .. } | Keys::StoredCounted { .. } | Keys::Announced { .. } => {
                         assert_eq!(command.spread, Spread::Borrow, "{name}")
                     }
-                    Keys::None | Keys::Listed { .. } => panic!("{name} has no keys to split across shards"),
+                    Keys::None | Keys::Listed { .. } => {
+                        panic!("{name} has no keys to split across shards")
+                    }
                 }
             }
-            assert!(command.name != "help" || command.properties().has(Attribute::Report), "{name}");
+            assert!(
+                command.name != "help" || command.properties().has(Attribute::Report),
+                "{name}"
+            );
             let categories = command.categories_all();
-            assert!(categories.has(Category::Fast) != categories.has(Category::Slow), "{name}");
+            assert!(
+                categories.has(Category::Fast) != categories.has(Category::Slow),
+                "{name}"
+            );
         }
     }
 }

@@ -7,7 +7,10 @@ use crate::wire::{Args, Limits, Parsed, Proto, Reply, Span, parse, split_words};
 
 /// The words of `line` between single spaces, for `Args::new(line.as_bytes(), ..)`.
 pub(crate) fn spans_of(line: &str) -> Vec<Span> {
-    let span = |word: &str| Span { start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32, len: word.len() as u32 };
+    let span = |word: &str| Span {
+        start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32,
+        len: word.len() as u32,
+    };
     line.split(' ').map(span).collect()
 }
 
@@ -21,12 +24,19 @@ pub(crate) fn with_args<T>(line: &str, inspect: impl FnOnce(Args<'_>) -> T) -> T
         request.extend_from_slice(b"\r\n");
     }
     let mut spans = Vec::new();
-    assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });
+    assert_eq!(
+        parse(&request, &Limits::OPEN, &mut spans),
+        Parsed::Request {
+            bytes: request.len()
+        }
+    );
     inspect(Args::new(&request, &spans))
 }
 
 pub(crate) fn number_of(args: Args<'_>) -> u16 {
-    let Resolved::Command(number) = resolve(args) else { panic!("not a command: {}", args.get(0).escape_ascii()) };
+    let Resolved::Command(number) = resolve(args) else {
+        panic!("not a command: {}", args.get(0).escape_ascii())
+    };
     number
 }
 
@@ -39,14 +49,34 @@ pub(crate) fn execute(shard: &mut Shard, line: &str, now: u64) -> Vec<u8> {
     let (spans, mut reply) = (spans_of(line), Vec::new());
     let args = Args::new(line.as_bytes(), &spans);
     let command = command_of(args);
-    let Handler::Shard(handler) = command.handler else { panic!("not a shard command: {line:.40}") };
-    let key = shard.key(keys_of(command, args).next().map_or(b"", |index| args.get(index)));
-    handler(shard, &mut Call { args, key, db: Db(0), now, reply: Reply::new(&mut reply, Proto::Resp2) });
+    let Handler::Shard(handler) = command.handler else {
+        panic!("not a shard command: {line:.40}")
+    };
+    let key = shard.key(
+        keys_of(command, args)
+            .next()
+            .map_or(b"", |index| args.get(index)),
+    );
+    handler(
+        shard,
+        &mut Call {
+            args,
+            key,
+            db: Db(0),
+            now,
+            reply: Reply::new(&mut reply, Proto::Resp2),
+        },
+    );
     reply
 }
 
 /// Like [`execute`], and asserts that the reply is not an error.
 pub(crate) fn run(shard: &mut Shard, line: &str, now: u64) {
     let reply = execute(shard, line, now);
-    assert_ne!(reply.first(), Some(&b'-'), "{line}: {}", String::from_utf8_lossy(&reply));
+    assert_ne!(
+        reply.first(),
+        Some(&b'-'),
+        "{line}: {}",
+        String::from_utf8_lossy(&reply)
+    );
 }

@@ -13,15 +13,27 @@ fn events(shard: &mut Shard, line: &str) -> String {
     let mut events = Vec::new();
     let touched = shard.take_touched();
     name_touches(Some((command_of(args), args)), touched.iter(), |event| {
-        let place = if event.db == Db(0) { String::new() } else { format!("{}:", event.db.0) };
-        events.push(format!("{} {place}{}", event.name, String::from_utf8_lossy(event.key)));
+        let place = if event.db == Db(0) {
+            String::new()
+        } else {
+            format!("{}:", event.db.0)
+        };
+        events.push(format!(
+            "{} {place}{}",
+            event.name,
+            String::from_utf8_lossy(event.key)
+        ));
     });
     events.join(", ")
 }
 
 #[test]
 fn event_names_match_redis() {
-    let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 2 });
+    let mut shard = Shard::new(ShardConfig {
+        key_seed: KeySeed::new(1),
+        chance_seed: 2,
+        db_count: 2,
+    });
     shard.note_touched(true);
     shard.note_news(true, true);
     for (line, expected) in [
@@ -49,7 +61,10 @@ fn event_names_match_redis() {
         ("ltrim none 0 -1", ""),
         ("ltrim l 5 6", "ltrim l, del l"),
         ("setbit b 1 1", "new b, setbit b"),
-        ("bitfield b set u8 0 64 incrby u8 0 0 overflow fail incrby u8 0 300", ""),
+        (
+            "bitfield b set u8 0 64 incrby u8 0 0 overflow fail incrby u8 0 300",
+            "",
+        ),
         ("bitfield b set u8 0 65", "setbit b"),
         ("del b", "del b"),
         ("rpoplpush m m", "lpush m, rpop m"),
@@ -63,7 +78,10 @@ fn event_names_match_redis() {
         ("xadd e maxlen 5 1-3 f v", "xadd e"),
         ("xsetid e 1-3", "xsetid e"),
         ("xgroup create e g 0", "xgroup-create e"),
-        ("xreadgroup group g me streams e >", "xgroup-createconsumer e"),
+        (
+            "xreadgroup group g me streams e >",
+            "xgroup-createconsumer e",
+        ),
         ("xreadgroup group g me streams e >", ""),
         ("xautoclaim e g you 0 0", "xgroup-createconsumer e"),
         ("hset h f v", "new h, hset h"),
@@ -74,7 +92,10 @@ fn event_names_match_redis() {
         ("hgetex h ex 10 fields 1 f", "hexpire h"),
         ("hgetdel h fields 1 f", "hdel h"),
         ("hgetdel h fields 1 g", "hdel h, del h"),
-        ("hsetex h ex 10 fields 2 f v g w", "new h, hset h, hexpire h"),
+        (
+            "hsetex h ex 10 fields 2 f v g w",
+            "new h, hset h, hexpire h",
+        ),
         ("hsetex h keepttl fields 1 ex px", "hset h"),
         ("hpexpire h 0 fields 1 ex", "hdel h"),
         ("hsetex h px 0 fields 1 f v", "hset h, hdel h"),
@@ -107,8 +128,16 @@ fn class_letters_match_redis() {
         ("KEg$lshzxetdn", "AKE"),
         ("", ""),
     ] {
-        assert_eq!(Classes::parse(input).expect(input).to_string(), expected, "{input}");
+        assert_eq!(
+            Classes::parse(input).expect(input).to_string(),
+            expected,
+            "{input}"
+        );
     }
     assert_eq!(Classes::parse("KEq"), None);
-    assert!(Classes::parse("Kx").unwrap().tells() && !Classes::parse("KE").unwrap().tells() && !Classes::parse("A").unwrap().tells());
+    assert!(
+        Classes::parse("Kx").unwrap().tells()
+            && !Classes::parse("KE").unwrap().tells()
+            && !Classes::parse("A").unwrap().tells()
+    );
 }

@@ -1,13 +1,15 @@
 //! The 24 access bits of a record, which tell eviction how recently or how often it was used.
 //!
-//! Under an LFU policy they hold a minute and Redis' logarithmic counter. Otherwise they hold the time of the last use, in one of two
-//! forms:
+//! Under an LFU policy they hold a minute and Redis' logarithmic counter. Otherwise they hold the
+//! time of the last use, in one of two forms:
 //!
 //! - *Coarse:* Unix seconds, modulo 2^24. Only this form leaves the shard.
-//! - *Fine:* ticks of 2 ms, modulo 2^21, which is 70 minutes. A cache that turns over in seconds needs these to order its keys.
+//! - *Fine:* ticks of 2 ms, modulo 2^21, which is 70 minutes. A cache that turns over in seconds
+//!   needs these to order its keys.
 //!
-//! The top three bits tell the forms apart. A fine stamp has a value that the coarse clock will reach within two months, and so last had
-//! more than 145 days ago. [`Shard::age_access_times`] makes fine stamps coarse before they wrap, and keeps coarse ones out of that range.
+//! The top three bits tell the forms apart. A fine stamp has a value that the coarse clock will
+//! reach within two months, and so last had more than 145 days ago. [`Shard::age_access_times`]
+//! makes fine stamps coarse before they wrap, and keeps coarse ones out of that range.
 //!
 //! The adaptive policy replaces the two lowest bits of either form with a use count.
 
@@ -23,7 +25,8 @@ const COARSE_MASK: u32 = (1 << 24) - 1;
 const FINE_BITS: u32 = 21;
 const FINE_MASK: u32 = (1 << FINE_BITS) - 1;
 const TICK_MS: u64 = 2;
-/// A fine stamp this far in the future counts as now. A read may run at a slightly earlier time than the last write.
+/// A fine stamp this far in the future counts as now. A read may run at a slightly earlier time
+/// than the last write.
 const EARLY_TICKS: u32 = 512;
 /// The idle time at which a fine stamp may be made coarse, and the duration of a pass that does so.
 const AGED_AFTER_MS: u64 = 5 * 60_000;
@@ -31,13 +34,15 @@ const PASS_MS: u64 = 30 * 60_000;
 const _: () = assert!(AGED_AFTER_MS + 2 * PASS_MS < TICK_MS << FINE_BITS);
 /// Fine stamps are written for this long after a call of [`Shard::age_access_times`].
 const FINE_LEASE_MS: u64 = 10_000;
-/// Records per call of [`Shard::age_access_times`]. Ten calls per second then keep up with 70 million keys.
+/// Records per call of [`Shard::age_access_times`]. Ten calls per second then keep up with 70
+/// million keys.
 const AGED_PER_CALL_MAX: usize = 2048;
 /// While fine stamps are in use, longer idle times are reported as this.
 const IDLE_MS_MAX: u64 = 140 * 86_400_000;
 /// The adaptive policy's use count.
 pub(super) const USES_MASK: u32 = 3;
-/// By use count, the logarithm of how fast a key ages. A key that was never used again leaves 32 times sooner than a popular one.
+/// By use count, the logarithm of how fast a key ages. A key that was never used again leaves 32
+/// times sooner than a popular one.
 const AGING_SHIFTS: [u32; 4] = [5, 3, 2, 0];
 
 /// What the access bits record.
@@ -78,7 +83,8 @@ struct Aging {
 pub(crate) struct AccessClock {
     seconds: u32,
     ticks: u32,
-    /// The values that are fine stamps, modulo 2^24: the two ranges of 2^21 after the coarse clock's current one.
+    /// The values that are fine stamps, modulo 2^24: the two ranges of 2^21 after the coarse
+    /// clock's current one.
     fine_from: u32,
     fine_len: u32,
     stamp_mask: u32,
@@ -88,15 +94,24 @@ impl AccessClock {
     /// The age of a fine stamp, or `None` for a coarse one.
     #[inline]
     fn fine_idle_ms(self, access: u32) -> Option<u64> {
-        let ticks =
-            || (self.ticks.wrapping_add(EARLY_TICKS).wrapping_sub(access & self.stamp_mask) & FINE_MASK).saturating_sub(EARLY_TICKS);
-        (access.wrapping_sub(self.fine_from) & COARSE_MASK < self.fine_len).then(|| u64::from(ticks()) * TICK_MS)
+        let ticks = || {
+            (self
+                .ticks
+                .wrapping_add(EARLY_TICKS)
+                .wrapping_sub(access & self.stamp_mask)
+                & FINE_MASK)
+                .saturating_sub(EARLY_TICKS)
+        };
+        (access.wrapping_sub(self.fine_from) & COARSE_MASK < self.fine_len)
+            .then(|| u64::from(ticks()) * TICK_MS)
     }
 
     /// The time since a record's last use.
     #[inline]
     pub(crate) fn idle_ms(self, access: u32) -> u64 {
-        self.fine_idle_ms(access).unwrap_or_else(|| u64::from(self.seconds.wrapping_sub(access & self.stamp_mask) & COARSE_MASK) * 1000)
+        self.fine_idle_ms(access).unwrap_or_else(|| {
+            u64::from(self.seconds.wrapping_sub(access & self.stamp_mask) & COARSE_MASK) * 1000
+        })
     }
 
     /// The idle time, scaled by how seldom the record was used.
@@ -108,11 +123,13 @@ impl AccessClock {
     /// The same access bits in the coarse form.
     #[inline]
     pub(crate) fn coarse(self, access: u32) -> u32 {
-        self.fine_idle_ms(access).map_or(access, |idle_ms| self.coarse_at(idle_ms, access))
+        self.fine_idle_ms(access)
+            .map_or(access, |idle_ms| self.coarse_at(idle_ms, access))
     }
 
     fn coarse_at(self, idle_ms: u64, access: u32) -> u32 {
-        self.seconds.wrapping_sub((idle_ms / 1000) as u32) & self.stamp_mask | access & !self.stamp_mask
+        self.seconds.wrapping_sub((idle_ms / 1000) as u32) & self.stamp_mask
+            | access & !self.stamp_mask
     }
 
     /// Makes the record that `bytes` start with independent of this shard.
@@ -130,8 +147,16 @@ impl AccessTracker {
             seconds: (now / 1000) as u32 & COARSE_MASK,
             ticks: (now / TICK_MS) as u32,
             fine_from: ((now / 1000) as u32 | FINE_MASK).wrapping_add(1),
-            fine_len: if self.has_fine && self.tracking != Tracking::Frequency { 2 << FINE_BITS } else { 0 },
-            stamp_mask: if self.tracking == Tracking::Adaptive { COARSE_MASK & !USES_MASK } else { COARSE_MASK },
+            fine_len: if self.has_fine && self.tracking != Tracking::Frequency {
+                2 << FINE_BITS
+            } else {
+                0
+            },
+            stamp_mask: if self.tracking == Tracking::Adaptive {
+                COARSE_MASK & !USES_MASK
+            } else {
+                COARSE_MASK
+            },
         }
     }
 
@@ -152,7 +177,14 @@ impl AccessTracker {
     fn renew_stamp(&mut self, now: u64) {
         let AccessClock { seconds, ticks, .. } = self.clock(now);
         let fine = (((seconds >> FINE_BITS) + 2) << FINE_BITS) & COARSE_MASK | ticks & FINE_MASK;
-        (self.stamp, self.stamp_ms) = (if now < self.writes_fine_until_ms { fine } else { seconds }, now);
+        (self.stamp, self.stamp_ms) = (
+            if now < self.writes_fine_until_ms {
+                fine
+            } else {
+                seconds
+            },
+            now,
+        );
     }
 
     /// The access bits of a new record. `uses` is the adaptive policy's initial count.
@@ -170,7 +202,9 @@ impl AccessTracker {
     pub(crate) fn used(&mut self, access: u32, now: u64, rng: &mut Rng) -> u32 {
         match self.tracking {
             Tracking::Recency => self.stamp(now),
-            Tracking::Adaptive => self.stamp(now) & !USES_MASK | ((access & USES_MASK) + 1).min(USES_MASK),
+            Tracking::Adaptive => {
+                self.stamp(now) & !USES_MASK | ((access & USES_MASK) + 1).min(USES_MASK)
+            }
             Tracking::Frequency => self.count_use(access, now, rng),
         }
     }
@@ -179,7 +213,8 @@ impl AccessTracker {
     fn count_use(&self, access: u32, now: u64, rng: &mut Rng) -> u32 {
         let counter = self.decayed_counter(access, now);
         let above = u32::from(counter.saturating_sub(COUNTER_START));
-        // Increment with probability 1 / (above * factor + 1), so that the counter grows logarithmically.
+        // Increment with probability 1 / (above * factor + 1), so that the counter grows
+        // logarithmically.
         let step = counter < 255 && rng.below((above * self.lfu.log_factor + 1) as usize) == 0;
         lfu_access(counter + u8::from(step), now)
     }
@@ -187,7 +222,9 @@ impl AccessTracker {
     /// The LFU counter after decay.
     #[inline]
     pub(super) fn decayed_counter(&self, access: u32, now: u64) -> u8 {
-        let lost = idle_minutes(access, now).checked_div(self.lfu.decay_minutes).unwrap_or(0);
+        let lost = idle_minutes(access, now)
+            .checked_div(self.lfu.decay_minutes)
+            .unwrap_or(0);
         (access as u8).saturating_sub(lost.min(255) as u8)
     }
 
@@ -224,11 +261,14 @@ pub(super) fn idle_minutes(access: u32, now: u64) -> u32 {
 }
 
 impl Shard {
-    /// Call about ten times per second. An LRU policy then tracks access times to 2 ms; without these calls, to one second.
+    /// Call about ten times per second. An LRU policy then tracks access times to 2 ms; without
+    /// these calls, to one second.
     #[doc(hidden)]
     pub fn age_access_times(&mut self, now: u64) {
         let is_lru = |policy| matches!(policy, Eviction::AllKeysLru | Eviction::VolatileLru);
-        if self.access.tracking != Tracking::Frequency && (is_lru(self.eviction) || self.spills() || self.bounds.policies().any(is_lru)) {
+        if self.access.tracking != Tracking::Frequency
+            && (is_lru(self.eviction) || self.spills() || self.bounds.policies().any(is_lru))
+        {
             self.access.writes_fine_until_ms = now + FINE_LEASE_MS;
             self.access.has_fine = true;
             self.access.renew_stamp(now);
@@ -237,8 +277,15 @@ impl Shard {
         if self.access.has_fine && self.access.tracking != Tracking::Frequency {
             let keys: usize = self.dbs.iter().map(|keyspace| keyspace.len()).sum();
             // Each table costs a step, even if it is empty.
-            let steps = keys + self.dbs.iter().filter(|keyspace| keyspace.len() > 0).count() * usize::from(PARTITION_COUNT);
-            let mut budget = ((steps as u64).saturating_mul(elapsed_ms).div_ceil(PASS_MS) as usize).min(AGED_PER_CALL_MAX);
+            let steps = keys
+                + self
+                    .dbs
+                    .iter()
+                    .filter(|keyspace| keyspace.len() > 0)
+                    .count()
+                    * usize::from(PARTITION_COUNT);
+            let mut budget = ((steps as u64).saturating_mul(elapsed_ms).div_ceil(PASS_MS) as usize)
+                .min(AGED_PER_CALL_MAX);
             while budget > 0 {
                 budget = budget.saturating_sub(self.age_next_bucket(now).max(1));
             }
@@ -247,18 +294,38 @@ impl Shard {
 
     /// Returns the number of records visited.
     fn age_next_bucket(&mut self, now: u64) -> usize {
-        let Aging { db, partition, hash, began_ms, .. } = self.access.aging;
-        let mut keyspaces = self.dbs.iter().enumerate().skip(db).filter(|(_, keyspace)| keyspace.len() > 0);
+        let Aging {
+            db,
+            partition,
+            hash,
+            began_ms,
+            ..
+        } = self.access.aging;
+        let mut keyspaces = self
+            .dbs
+            .iter()
+            .enumerate()
+            .skip(db)
+            .filter(|(_, keyspace)| keyspace.len() > 0);
         let Some((next_db, keyspace)) = keyspaces.next() else {
             // A whole pass has run since the last fine stamp was old enough.
             self.access.has_fine &= began_ms < self.access.writes_fine_until_ms + AGED_AFTER_MS;
-            self.access.aging = Aging { began_ms: now, last_ms: now, ..Aging::default() };
+            self.access.aging = Aging {
+                began_ms: now,
+                last_ms: now,
+                ..Aging::default()
+            };
             return 0;
         };
-        let (partition, hash) = if next_db == db { (partition, hash) } else { (0, 0) };
+        let (partition, hash) = if next_db == db {
+            (partition, hash)
+        } else {
+            (0, 0)
+        };
         let (clock, mut handles) = (self.access.clock(now), Vec::new());
         let table = keyspace.table(PartitionId(partition));
-        let next_hash = table.and_then(|table| table.visit_range(hash, &mut |entry| handles.push(entry.handle)));
+        let next_hash = table
+            .and_then(|table| table.visit_range(hash, &mut |entry| handles.push(entry.handle)));
         let aging = &mut self.access.aging;
         (aging.db, aging.partition, aging.hash) = match (table, next_hash) {
             (None, _) => (next_db + 1, 0, 0),
@@ -268,8 +335,17 @@ impl Shard {
         for &handle in &handles {
             let access = Record::trusted(self.heap.bytes(handle)).access();
             let idle_ms = clock.idle_ms(access);
-            if idle_ms > if clock.fine_idle_ms(access).is_some() { AGED_AFTER_MS } else { IDLE_MS_MAX } {
-                record::set_access(self.heap.head_mut(handle), clock.coarse_at(idle_ms.min(IDLE_MS_MAX), access));
+            if idle_ms
+                > if clock.fine_idle_ms(access).is_some() {
+                    AGED_AFTER_MS
+                } else {
+                    IDLE_MS_MAX
+                }
+            {
+                record::set_access(
+                    self.heap.head_mut(handle),
+                    clock.coarse_at(idle_ms.min(IDLE_MS_MAX), access),
+                );
             }
         }
         handles.len()

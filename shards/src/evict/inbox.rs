@@ -1,7 +1,8 @@
 //! Keeps the undelivered messages of the SDKs' reliable inboxes from being evicted.
 //!
-//! An inbox is a stream named `groups/GROUP/inbox/ID`. Every release of the SDKs uses that name, and members of different releases share
-//! a group, so the server is the only place that can protect all of them. The SDKs bound an inbox's length and lifetime.
+//! An inbox is a stream named `groups/GROUP/inbox/ID`. Every release of the SDKs uses that name,
+//! and members of different releases share a group, so the server is the only place that can
+//! protect all of them. The SDKs bound an inbox's length and lifetime.
 
 use crate::collection::LargeId;
 use crate::collection::stream::stream_of;
@@ -9,7 +10,8 @@ use crate::shard::Shard;
 use crate::storage::record::{Kind, Record, Tag};
 
 impl Shard {
-    /// Whether the record is an inbox with messages. An empty inbox may be evicted, because the next message creates it again.
+    /// Whether the record is an inbox with messages. An empty inbox may be evicted, because the
+    /// next message creates it again.
     #[inline(always)]
     pub(super) fn has_undelivered_messages(&self, record: Record<'_>) -> bool {
         record.tag() == Tag::large(Kind::Stream) && self.is_nonempty_inbox(record)
@@ -17,7 +19,9 @@ impl Shard {
 
     #[cold]
     fn is_nonempty_inbox(&self, stream: Record<'_>) -> bool {
-        let message_count = stream_of(self.larges.get(LargeId::of(stream))).entries().len();
+        let message_count = stream_of(self.larges.get(LargeId::of(stream)))
+            .entries()
+            .len();
         message_count > 0 && is_inbox_name(stream.key())
     }
 }
@@ -25,7 +29,10 @@ impl Shard {
 /// A group's name has no `/`, but a member's ID may.
 fn is_inbox_name(key: &[u8]) -> bool {
     let mut parts = key.splitn(4, |byte| *byte == b'/');
-    matches!([parts.next(), parts.next(), parts.next(), parts.next()], [Some(b"groups"), Some([_, ..]), Some(b"inbox"), Some(_)])
+    matches!(
+        [parts.next(), parts.next(), parts.next(), parts.next()],
+        [Some(b"groups"), Some([_, ..]), Some(b"inbox"), Some(_)]
+    )
 }
 
 #[cfg(test)]
@@ -40,7 +47,11 @@ mod tests {
 
     /// The streams are the oldest keys and expire first, so every policy prefers them.
     fn shard_with_streams(eviction: Eviction, others: &[&str]) -> Shard {
-        let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
+        let mut shard = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(1),
+            chance_seed: 1,
+            db_count: 1,
+        });
         shard.set_eviction(eviction, Lfu::default());
         let inboxes = (0..INBOXES).map(|member| format!("groups/shop/inbox/web/{member}"));
         for key in inboxes.chain(others.iter().map(|key| (*key).to_owned())) {
@@ -52,12 +63,19 @@ mod tests {
 
     fn assert_inboxes_are_kept(shard: &mut Shard, now: u64) {
         for member in 0..INBOXES {
-            assert_eq!(execute(shard, &format!("XLEN groups/shop/inbox/web/{member}"), now), b":1\r\n", "{:?}", shard.eviction());
+            assert_eq!(
+                execute(shard, &format!("XLEN groups/shop/inbox/web/{member}"), now),
+                b":1\r\n",
+                "{:?}",
+                shard.eviction()
+            );
         }
     }
 
     fn evicting_policies() -> impl Iterator<Item = Eviction> {
-        Eviction::ALL.into_iter().filter(|eviction| *eviction != Eviction::NoEviction)
+        Eviction::ALL
+            .into_iter()
+            .filter(|eviction| *eviction != Eviction::NoEviction)
     }
 
     #[test]
@@ -68,7 +86,11 @@ mod tests {
             let now = START + 600_000;
             for index in 0..300 {
                 assert!(shard.make_room(now), "{eviction:?}");
-                run(&mut shard, &format!("SET cached:{index} {} EX 100000", "x".repeat(2000)), now);
+                run(
+                    &mut shard,
+                    &format!("SET cached:{index} {} EX 100000", "x".repeat(2000)),
+                    now,
+                );
             }
             assert!(shard.counts.evicted > 0);
             assert_inboxes_are_kept(&mut shard, now);
@@ -77,8 +99,16 @@ mod tests {
 
     #[test]
     fn only_inboxes_with_messages_are_kept() {
-        let others = ["groups/shop/inbox/idle", "groups/shop/outbox/a", "groups//inbox/a", "groups/shop/inbox", "old/groups/shop/inbox/a"];
-        for (eviction, only_db) in evicting_policies().flat_map(|eviction| [(eviction, None), (eviction, Some(Db(0)))]) {
+        let others = [
+            "groups/shop/inbox/idle",
+            "groups/shop/outbox/a",
+            "groups//inbox/a",
+            "groups/shop/inbox",
+            "old/groups/shop/inbox/a",
+        ];
+        for (eviction, only_db) in
+            evicting_policies().flat_map(|eviction| [(eviction, None), (eviction, Some(Db(0)))])
+        {
             let mut shard = shard_with_streams(eviction, &others);
             run(&mut shard, "XDEL groups/shop/inbox/idle 1-1", START);
             let evicted = (0..20).filter(|_| shard.evict_one(only_db, START)).count();

@@ -10,7 +10,11 @@ use std::collections::BTreeMap;
 const START: u64 = 1_700_000_000_000;
 
 fn shard(seed: u64, eviction: Eviction, budget: usize) -> Shard {
-    let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(seed), chance_seed: seed, db_count: 2 });
+    let mut shard = Shard::new(ShardConfig {
+        key_seed: KeySeed::new(seed),
+        chance_seed: seed,
+        db_count: 2,
+    });
     shard.set_eviction(eviction, Lfu::default());
     shard.set_memory_budget(Some(budget));
     shard
@@ -62,8 +66,19 @@ struct Redis {
 
 impl Redis {
     fn new(eviction: Eviction, capacity: usize) -> Redis {
-        let tracker = tracker(if eviction.counts_uses() { Tracking::Frequency } else { Tracking::Recency });
-        Redis { tracker, capacity, keys: Vec::new(), access: BTreeMap::new(), pool: Vec::new(), rng: Rng::new(5) }
+        let tracker = tracker(if eviction.counts_uses() {
+            Tracking::Frequency
+        } else {
+            Tracking::Recency
+        });
+        Redis {
+            tracker,
+            capacity,
+            keys: Vec::new(),
+            access: BTreeMap::new(),
+            pool: Vec::new(),
+            rng: Rng::new(5),
+        }
     }
 
     fn use_key(&mut self, key: usize, now: u64) -> bool {
@@ -74,7 +89,8 @@ impl Redis {
         while self.keys.len() >= self.capacity {
             self.evict(now);
         }
-        self.access.insert(key, (self.keys.len(), self.tracker.created(0, now)));
+        self.access
+            .insert(key, (self.keys.len(), self.tracker.created(0, now)));
         self.keys.push(key);
         false
     }
@@ -107,7 +123,8 @@ impl Redis {
     }
 }
 
-/// The hit ratios of the shard and the Redis model on the same requests, with capacity for about a tenth of the keys.
+/// The hit ratios of the shard and the Redis model on the same requests, with capacity for about a
+/// tenth of the keys.
 fn hit_ratios(eviction: Eviction, requests: usize) -> (f64, f64) {
     const KEYS: usize = 20_000;
     let zipf = Zipf::new(KEYS);
@@ -133,10 +150,15 @@ fn hit_ratios(eviction: Eviction, requests: usize) -> (f64, f64) {
         false
     });
     let capacity = ours.len(Db(0));
-    assert!((KEYS / 12..KEYS / 8).contains(&capacity), "{capacity} keys fit");
+    assert!(
+        (KEYS / 12..KEYS / 8).contains(&capacity),
+        "{capacity} keys fit"
+    );
     ours.check();
     let mut redis = Redis::new(eviction, capacity);
-    let redis_ratio = run(&mut Rng::new(1), &mut |index, now| redis.use_key(index, now));
+    let redis_ratio = run(&mut Rng::new(1), &mut |index, now| {
+        redis.use_key(index, now)
+    });
     (our_ratio, redis_ratio)
 }
 
@@ -163,13 +185,25 @@ fn policies_respect_budget_and_eligibility() {
             let bytes = key_bytes(index);
             let key = shard.key(&bytes);
             // A third of the keys have no TTL; the others expire days ahead.
-            let expiry =
-                if index % 3 == 0 { Expiry::Never } else { Expiry::At(Deadline(START + 86_400_000 + (index as u64 * 7919) % 86_400_000)) };
+            let expiry = if index % 3 == 0 {
+                Expiry::Never
+            } else {
+                Expiry::At(Deadline(
+                    START + 86_400_000 + (index as u64 * 7919) % 86_400_000,
+                ))
+            };
             if index % 3 == 0 && index >= 3000 {
                 continue;
             }
             if shard.make_room(now) {
-                shard.put(Db(index as u16 % 2), &key, Kind::String, &bytes, expiry, now);
+                shard.put(
+                    Db(index as u16 % 2),
+                    &key,
+                    Kind::String,
+                    &bytes,
+                    expiry,
+                    now,
+                );
             } else {
                 refused += 1;
             }
@@ -179,9 +213,20 @@ fn policies_respect_budget_and_eligibility() {
         let name = eviction.name();
         // A wheel page and a segment's growth may be allocated after the budget check.
         assert!(used_max < budget + (70 << 10), "{name}: {used_max} used");
-        assert_eq!(refused > 0, eviction == Eviction::NoEviction, "{name}: {refused} refused");
-        assert_eq!(shard.counts().evicted > 0, eviction != Eviction::NoEviction, "{name}");
-        let persistent: usize = [Db(0), Db(1)].into_iter().map(|db| shard.len(db) - shard.len_with_deadline(db)).sum();
+        assert_eq!(
+            refused > 0,
+            eviction == Eviction::NoEviction,
+            "{name}: {refused} refused"
+        );
+        assert_eq!(
+            shard.counts().evicted > 0,
+            eviction != Eviction::NoEviction,
+            "{name}"
+        );
+        let persistent: usize = [Db(0), Db(1)]
+            .into_iter()
+            .map(|db| shard.len(db) - shard.len_with_deadline(db))
+            .sum();
         if name.starts_with("volatile") {
             assert_eq!(persistent, 1000, "{name} evicted a key without a TTL");
         }
@@ -214,7 +259,14 @@ fn pending_frees_count_only_if_sufficient() {
         for index in 0..20_000 {
             let bytes = key_bytes(index);
             let key = shard.key(&bytes);
-            shard.put(Db(u16::from(index >= 100)), &key, Kind::String, b"v", Expiry::Never, START);
+            shard.put(
+                Db(u16::from(index >= 100)),
+                &key,
+                Kind::String,
+                b"v",
+                Expiry::Never,
+                START,
+            );
         }
         shard.clear(Db(1));
         shard.set_memory_budget(Some(budget));
@@ -231,10 +283,20 @@ fn volatile_ttl_evicts_soonest_expiry_first() {
         assert!(shard.make_room(START));
         let bytes = key_bytes(index);
         let key = shard.key(&bytes);
-        shard.put(Db(0), &key, Kind::String, b"v", Expiry::At(Deadline(deadline(index))), START);
+        shard.put(
+            Db(0),
+            &key,
+            Kind::String,
+            b"v",
+            Expiry::At(Deadline(deadline(index))),
+            START,
+        );
     }
     let mean = shard.ttl_ms_mean(Db(0), START);
-    let all = (0..20_000).map(|index| deadline(index) - START).sum::<u64>() / 20_000;
+    let all = (0..20_000)
+        .map(|index| deadline(index) - START)
+        .sum::<u64>()
+        / 20_000;
     // Keeping the right half would give one and a half times the mean.
     assert!(mean > all * 5 / 4, "{mean} of {all}");
 }
@@ -247,7 +309,14 @@ fn one_seed_evicts_the_same_keys() {
             assert!(shard.make_room(START + index as u64));
             let bytes = key_bytes(index);
             let key = shard.key(&bytes);
-            shard.put(Db(0), &key, Kind::String, b"v", Expiry::Never, START + index as u64);
+            shard.put(
+                Db(0),
+                &key,
+                Kind::String,
+                b"v",
+                Expiry::Never,
+                START + index as u64,
+            );
             let used = key_bytes(index / 2);
             let key = shard.key(&used);
             shard.read(Db(0), &key, START + index as u64);
@@ -270,8 +339,14 @@ fn lfu_counter_grows_logarithmically_and_decays() {
         }
     }
     // Redis documents 10, 18, 142 and 255 for factor 10.
-    assert!((8..14).contains(&after[0]) && (15..23).contains(&after[1]), "{after:?}");
-    assert!((130..155).contains(&after[2]) && after[3] == 255, "{after:?}");
+    assert!(
+        (8..14).contains(&after[0]) && (15..23).contains(&after[1]),
+        "{after:?}"
+    );
+    assert!(
+        (130..155).contains(&after[2]) && after[3] == 255,
+        "{after:?}"
+    );
     assert_eq!(lfu.decayed_counter(access, START + 60_000 * 55), 200);
     assert_eq!(lfu.decayed_counter(access, START + 60_000 * 1000), 0);
     lfu.lfu.decay_minutes = 0;
@@ -292,20 +367,34 @@ fn look_aside(shard: &mut Shard, index: usize, expiry: Expiry, now: u64) -> bool
 
 fn idle_ms(shard: &Shard, index: usize, now: u64) -> u64 {
     let bytes = key_bytes(index);
-    let access = shard.live_record(Db(0), &shard.key(&bytes), now).unwrap().access();
+    let access = shard
+        .live_record(Db(0), &shard.key(&bytes), now)
+        .unwrap()
+        .access();
     shard.access.clock(now).idle_ms(access)
 }
 
-/// The hit ratio on Zipf keys at 50 requests per millisecond, among as many keys that are used only once.
+/// The hit ratio on Zipf keys at 50 requests per millisecond, among as many keys that are used only
+/// once.
 fn hit_ratio_with_scan(configure: fn(&mut Shard), has_fine_clock: bool) -> f64 {
-    let (mut shard, zipf, mut rng, mut hits) = (shard(9, Eviction::AllKeysLru, 170_000), Zipf::new(20_000), Rng::new(1), 0);
+    let (mut shard, zipf, mut rng, mut hits) = (
+        shard(9, Eviction::AllKeysLru, 170_000),
+        Zipf::new(20_000),
+        Rng::new(1),
+        0,
+    );
     configure(&mut shard);
     for step in 0..50_000 {
         let now = START + step as u64 / 25;
         if has_fine_clock && step % 2500 == 0 {
             shard.age_access_times(now);
         }
-        hits += usize::from(look_aside(&mut shard, zipf.draw(&mut rng), Expiry::Never, now));
+        hits += usize::from(look_aside(
+            &mut shard,
+            zipf.draw(&mut rng),
+            Expiry::Never,
+            now,
+        ));
         look_aside(&mut shard, 100_000 + step, Expiry::Never, now);
     }
     shard.check();
@@ -314,56 +403,119 @@ fn hit_ratio_with_scan(configure: fn(&mut Shard), has_fine_clock: bool) -> f64 {
 
 #[test]
 fn the_fine_clock_and_the_adaptive_policy_each_raise_the_hit_ratio() {
-    let (coarse, fine) = (hit_ratio_with_scan(|_| {}, false), hit_ratio_with_scan(|_| {}, true));
+    let (coarse, fine) = (
+        hit_ratio_with_scan(|_| {}, false),
+        hit_ratio_with_scan(|_| {}, true),
+    );
     let adaptive = hit_ratio_with_scan(Shard::set_adaptive_eviction, true);
-    assert!(fine > coarse + 0.02 && adaptive > fine + 0.05, "{coarse}, {fine}, {adaptive}");
+    assert!(
+        fine > coarse + 0.02 && adaptive > fine + 0.05,
+        "{coarse}, {fine}, {adaptive}"
+    );
 }
 
 #[test]
 fn idle_times_stay_right_while_the_fine_clock_wraps() {
     // The second start is an hour before the coarse clock enters its next range.
-    for start in [START, (START / 1000).next_multiple_of(1 << 21) * 1000 - 3_600_000] {
+    for start in [
+        START,
+        (START / 1000).next_multiple_of(1 << 21) * 1000 - 3_600_000,
+    ] {
         let mut shard = shard(1, Eviction::AllKeysLru, usize::MAX);
         look_aside(&mut shard, 0, Expiry::Never, start - 5000);
         shard.age_access_times(start);
         (1..500).for_each(|index| _ = look_aside(&mut shard, index, Expiry::Never, start));
-        assert_eq!([0, 1].map(|index| idle_ms(&shard, index, start + 50)), [5000, 50]);
+        assert_eq!(
+            [0, 1].map(|index| idle_ms(&shard, index, start + 50)),
+            [5000, 50]
+        );
         for elapsed_ms in (0..3 * 3_600_000).step_by(1000) {
             shard.age_access_times(start + elapsed_ms);
-            let idle_ms = idle_ms(&shard, 1 + elapsed_ms as usize / 1000 % 499, start + elapsed_ms);
-            assert!(idle_ms.abs_diff(elapsed_ms) <= 1000, "{idle_ms} ms after {elapsed_ms}");
+            let idle_ms = idle_ms(
+                &shard,
+                1 + elapsed_ms as usize / 1000 % 499,
+                start + elapsed_ms,
+            );
+            assert!(
+                idle_ms.abs_diff(elapsed_ms) <= 1000,
+                "{idle_ms} ms after {elapsed_ms}"
+            );
         }
     }
 }
 
 #[test]
 fn each_write_to_a_full_cache_with_ttls_evicts_about_one_key() {
-    for eviction in Eviction::ALL.into_iter().filter(|eviction| *eviction != Eviction::NoEviction) {
+    for eviction in Eviction::ALL
+        .into_iter()
+        .filter(|eviction| *eviction != Eviction::NoEviction)
+    {
         let mut shard = shard(2, eviction, 2_000_000);
         let mut burst_max = 0;
         for batch in 0..1000 {
             let (now, before) = (START + batch as u64, shard.counts().evicted);
             shard.age_access_times(now);
-            (0..100).for_each(|index| _ = look_aside(&mut shard, batch * 100 + index, Expiry::At(Deadline(now + 3_600_000)), now));
+            (0..100).for_each(|index| {
+                _ = look_aside(
+                    &mut shard,
+                    batch * 100 + index,
+                    Expiry::At(Deadline(now + 3_600_000)),
+                    now,
+                )
+            });
             shard.tick(now, 1000);
             burst_max = burst_max.max(shard.counts().evicted - before);
         }
         shard.check();
-        assert!((100..=2 * EVICTIONS_PER_ITERATION as u64).contains(&burst_max), "{}: {burst_max}", eviction.name());
-        assert!(shard.len(Db(0)) > 20_000, "{}: {} keys", eviction.name(), shard.len(Db(0)));
+        assert!(
+            (100..=2 * EVICTIONS_PER_ITERATION as u64).contains(&burst_max),
+            "{}: {burst_max}",
+            eviction.name()
+        );
+        assert!(
+            shard.len(Db(0)) > 20_000,
+            "{}: {} keys",
+            eviction.name(),
+            shard.len(Db(0))
+        );
     }
 }
 
 #[test]
 fn volatile_policies_spare_lasting_keys_whether_those_are_few_or_most() {
-    for (eviction, lasting_count) in [Eviction::VolatileLru, Eviction::VolatileTtl].into_iter().flat_map(|e| [(e, 1000), (e, 15_000)]) {
+    for (eviction, lasting_count) in [Eviction::VolatileLru, Eviction::VolatileTtl]
+        .into_iter()
+        .flat_map(|e| [(e, 1000), (e, 15_000)])
+    {
         let mut shard = shard(3, eviction, usize::MAX);
-        let expiry = |index: usize| if index < lasting_count { Expiry::Never } else { Expiry::At(Deadline(START + 3_600_000)) };
+        let expiry = |index: usize| {
+            if index < lasting_count {
+                Expiry::Never
+            } else {
+                Expiry::At(Deadline(START + 3_600_000))
+            }
+        };
         (0..20_000).for_each(|index| _ = look_aside(&mut shard, index, expiry(index), START));
         shard.set_memory_budget(Some(shard.used_bytes()));
-        (20_000..30_000).for_each(|index| _ = look_aside(&mut shard, index, expiry(index), START + index as u64));
-        assert!((9000..11_500).contains(&shard.counts().evicted), "{}: {}", eviction.name(), shard.counts().evicted);
-        assert!((0..lasting_count).all(|index| look_aside(&mut shard, index, Expiry::Never, START + 30_000)), "{}", eviction.name());
+        (20_000..30_000).for_each(|index| {
+            _ = look_aside(&mut shard, index, expiry(index), START + index as u64)
+        });
+        assert!(
+            (9000..11_500).contains(&shard.counts().evicted),
+            "{}: {}",
+            eviction.name(),
+            shard.counts().evicted
+        );
+        assert!(
+            (0..lasting_count).all(|index| look_aside(
+                &mut shard,
+                index,
+                Expiry::Never,
+                START + 30_000
+            )),
+            "{}",
+            eviction.name()
+        );
     }
 }
 
@@ -371,13 +523,28 @@ fn volatile_policies_spare_lasting_keys_whether_those_are_few_or_most() {
 fn a_lowered_limit_is_reached_in_bounded_steps() {
     for (eviction, cost) in [(Eviction::AllKeysLru, 1), (Eviction::VolatileLru, 3)] {
         let mut shard = shard(2, eviction, usize::MAX);
-        (0..50_000).for_each(|index| _ = look_aside(&mut shard, index, Expiry::At(Deadline(START + 3_600_000)), START));
+        (0..50_000).for_each(|index| {
+            _ = look_aside(
+                &mut shard,
+                index,
+                Expiry::At(Deadline(START + 3_600_000)),
+                START,
+            )
+        });
         shard.set_memory_budget(Some(shard.used_bytes() / 2));
         for step in 1..200 * cost {
             let before = shard.counts().evicted;
-            look_aside(&mut shard, 50_000 + step, Expiry::Never, START + step as u64);
+            look_aside(
+                &mut shard,
+                50_000 + step,
+                Expiry::Never,
+                START + step as u64,
+            );
             shard.tick(START + step as u64, 1000);
-            assert!(shard.counts().evicted - before <= (EVICTIONS_PER_ITERATION / cost + EVICTIONS_PER_CALL_MAX) as u64);
+            assert!(
+                shard.counts().evicted - before
+                    <= (EVICTIONS_PER_ITERATION / cost + EVICTIONS_PER_CALL_MAX) as u64
+            );
         }
         assert!(!shard.is_over_budget());
         shard.check();
@@ -391,10 +558,15 @@ fn eviction_frees_little_more_than_it_must() {
     let (budget, record_bytes) = (shard.used_bytes() - 1, shard.used_bytes() / 150_000);
     shard.set_memory_budget(Some(budget));
     assert!(shard.make_room(START));
-    assert!((512..512 + record_bytes).contains(&(budget - shard.used_bytes())), "{} bytes", budget - shard.used_bytes());
+    assert!(
+        (512..512 + record_bytes).contains(&(budget - shard.used_bytes())),
+        "{} bytes",
+        budget - shard.used_bytes()
+    );
 }
 
-/// An evicted large collection is freed later, possibly after a snapshot. No other key is evicted meanwhile.
+/// An evicted large collection is freed later, possibly after a snapshot. No other key is evicted
+/// meanwhile.
 #[test]
 fn no_eviction_while_pending_frees_suffice() {
     for has_snapshot in [false, true] {
@@ -405,7 +577,14 @@ fn no_eviction_while_pending_frees_suffice() {
         editor.close();
         for index in 0..1000 {
             let bytes = key_bytes(index);
-            shard.put(Db(0), &shard.key(&bytes), Kind::String, b"v", Expiry::Never, START + 100_000);
+            shard.put(
+                Db(0),
+                &shard.key(&bytes),
+                Kind::String,
+                b"v",
+                Expiry::Never,
+                START + 100_000,
+            );
         }
         if has_snapshot {
             shard.snapshot_begin(large.partition(), START);
@@ -415,7 +594,10 @@ fn no_eviction_while_pending_frees_suffice() {
             assert!(shard.make_room(START + 100_000));
         }
         let evicted = shard.counts().evicted;
-        assert!(evicted < 200, "{evicted} keys were evicted before the oldest one");
+        assert!(
+            evicted < 200,
+            "{evicted} keys were evicted before the oldest one"
+        );
         for _ in 0..10 {
             assert!(shard.make_room(START + 100_000));
         }

@@ -1,9 +1,11 @@
 //! The slots of deleted records that the timer wheel still refers to.
 //!
-//! Such a slot cannot return to its page, but it is free memory all the same: the next record of its size class takes it over together
-//! with the timer, if that fires early enough. A full cache whose keys have TTLs thus replaces keys without touching the wheel.
+//! Such a slot cannot return to its page, but it is free memory all the same: the next record of
+//! its size class takes it over together with the timer, if that fires early enough. A full cache
+//! whose keys have TTLs thus replaces keys without touching the wheel.
 //!
-//! Each size class has a list, threaded through its dead slots. It is doubly linked because a timer may fire for any of them.
+//! Each size class has a list, threaded through its dead slots. It is doubly linked because a timer
+//! may fire for any of them.
 
 use crate::storage::heap::{CLASS_COUNT, Handle, Heap, RECORD_BYTES_MIN};
 use crate::storage::record::{self, Deadline};
@@ -23,7 +25,11 @@ pub(crate) struct DeadSlots {
 
 impl Default for DeadSlots {
     fn default() -> DeadSlots {
-        DeadSlots { count: 0, bytes: 0, first: Box::new([None; CLASS_COUNT]) }
+        DeadSlots {
+            count: 0,
+            bytes: 0,
+            first: Box::new([None; CLASS_COUNT]),
+        }
     }
 }
 
@@ -37,7 +43,9 @@ impl DeadSlots {
             let slot = heap.bytes_mut(handle);
             record::set_dead(slot);
             // The lowest byte of this word belongs to a link.
-            slot[FIRES_AT..][..8].copy_from_slice(&(first_expiry.unwrap_or(Deadline::FAR).0.min(u64::MAX >> 8) << 8).to_le_bytes());
+            slot[FIRES_AT..][..8].copy_from_slice(
+                &(first_expiry.unwrap_or(Deadline::FAR).0.min(u64::MAX >> 8) << 8).to_le_bytes(),
+            );
             set_link(slot, PREVIOUS_AT, None);
             set_link(slot, NEXT_AT, next);
             if let Some(next) = next {
@@ -48,9 +56,16 @@ impl DeadSlots {
         self.bytes += heap.bytes_of(handle);
     }
 
-    /// Takes a slot for a record of `bytes` whose timer must fire by `first_expiry`. The record is then armed.
+    /// Takes a slot for a record of `bytes` whose timer must fire by `first_expiry`. The record is
+    /// then armed.
     #[inline(always)]
-    pub(crate) fn reuse(&mut self, heap: &mut Heap, bytes: usize, first_expiry: Option<Deadline>, now: u64) -> Option<Handle> {
+    pub(crate) fn reuse(
+        &mut self,
+        heap: &mut Heap,
+        bytes: usize,
+        first_expiry: Option<Deadline>,
+        now: u64,
+    ) -> Option<Handle> {
         if self.count == 0 {
             return None;
         }
@@ -87,7 +102,11 @@ impl DeadSlots {
             let (mut previous, mut current) = (None, *first);
             while let Some(handle) = current {
                 let slot = heap.bytes(handle);
-                assert!(record::is_dead(slot) && heap.class_of(handle) == class && link(slot, PREVIOUS_AT) == previous);
+                assert!(
+                    record::is_dead(slot)
+                        && heap.class_of(handle) == class
+                        && link(slot, PREVIOUS_AT) == previous
+                );
                 (previous, current, count) = (current, link(slot, NEXT_AT), count + 1);
             }
         }

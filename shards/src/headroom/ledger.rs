@@ -1,7 +1,8 @@
 //! The usage of each limit by each shard, from which large writes are admitted.
 //!
-//! An admitted write holds a *claim* until it has run, so that two shards cannot spend the same memory. If it takes a database over its
-//! quota, the excess becomes the *debt* of the shards that hold the database's evictable keys.
+//! An admitted write holds a *claim* until it has run, so that two shards cannot spend the same
+//! memory. If it takes a database over its quota, the excess becomes the *debt* of the shards that
+//! hold the database's evictable keys.
 
 use super::usage::Usage;
 use super::{SMALL_WRITE_BYTES_MAX, Scope};
@@ -65,13 +66,16 @@ impl HeadroomLedger {
         }
     }
 
-    /// The shards with debt, if any was assigned since the last call. The caller must wake their owners.
+    /// The shards with debt, if any was assigned since the last call. The caller must wake their
+    /// owners.
     pub fn take_new_debtors(&self) -> Vec<usize> {
         // The load keeps the cache line shared.
         if !self.has_new_debt.load(Acquire) || !self.has_new_debt.swap(false, Acquire) {
             return Vec::new();
         }
-        (0..self.shard_count()).filter(|index| self.has_debt(*index)).collect()
+        (0..self.shard_count())
+            .filter(|index| self.has_debt(*index))
+            .collect()
     }
 
     pub(super) fn shard_count(&self) -> usize {
@@ -82,7 +86,10 @@ impl HeadroomLedger {
         let mut balances = self.lock();
         balances.retain(|scope, _| bytes_max.contains_key(scope));
         for (&scope, &limit_bytes) in bytes_max {
-            let empty = || Balance { limit_bytes, accounts: vec![Account::default(); self.shard_count()] };
+            let empty = || Balance {
+                limit_bytes,
+                accounts: vec![Account::default(); self.shard_count()],
+            };
             balances.entry(scope).or_insert_with(empty).limit_bytes = limit_bytes;
         }
         if self.debt_bytes() > 0 {
@@ -94,16 +101,22 @@ impl HeadroomLedger {
     pub(super) fn publish(&self, index: usize, scope: Scope, usage: Usage) -> usize {
         let mut balances = self.lock();
         // Another shard may have newer settings.
-        let Some(balance) = balances.get_mut(&scope) else { return usize::MAX };
+        let Some(balance) = balances.get_mut(&scope) else {
+            return usize::MAX;
+        };
         balance.accounts[index].usage = usage;
-        balance.limit_bytes.saturating_sub(balance.protected_bytes())
+        balance
+            .limit_bytes
+            .saturating_sub(balance.protected_bytes())
     }
 
     /// Grants all claims of a write, or returns a scope in which it does not fit.
     pub(super) fn claim(&self, index: usize, claims: &[Claim]) -> Result<(), Scope> {
         let mut balances = self.lock();
         for claim in claims {
-            let Some(balance) = balances.get_mut(&claim.scope) else { continue };
+            let Some(balance) = balances.get_mut(&claim.scope) else {
+                continue;
+            };
             // The shard's previous write has run, or is the same one.
             balance.accounts[index].claimed_bytes = 0;
             if !balance.admits(claim) {
@@ -111,7 +124,9 @@ impl HeadroomLedger {
             }
         }
         for claim in claims {
-            let Some(balance) = balances.get_mut(&claim.scope) else { continue };
+            let Some(balance) = balances.get_mut(&claim.scope) else {
+                continue;
+            };
             let account = &mut balance.accounts[index];
             account.claimed_bytes = account.usage.bytes + claim.bytes;
             self.signals[index].has_claim.store(true, Release);
@@ -129,12 +144,18 @@ impl HeadroomLedger {
     }
 
     pub(super) fn claimed_scopes(&self, index: usize) -> Vec<Scope> {
-        self.lock().iter().filter(|(_, balance)| balance.accounts[index].claimed_bytes > 0).map(|(scope, _)| *scope).collect()
+        self.lock()
+            .iter()
+            .filter(|(_, balance)| balance.accounts[index].claimed_bytes > 0)
+            .map(|(scope, _)| *scope)
+            .collect()
     }
 
     pub(super) fn release_claims(&self, index: usize) {
         let mut balances = self.lock();
-        balances.values_mut().for_each(|balance| balance.accounts[index].claimed_bytes = 0);
+        balances
+            .values_mut()
+            .for_each(|balance| balance.accounts[index].claimed_bytes = 0);
         self.signals[index].has_claim.store(false, Release);
     }
 
@@ -148,15 +169,23 @@ impl HeadroomLedger {
     }
 
     pub(super) fn indebted_dbs(&self, index: usize) -> Vec<Db> {
-        self.lock().iter().filter(|(_, balance)| balance.accounts[index].debt_bytes > 0).filter_map(|(scope, _)| *scope).collect()
+        self.lock()
+            .iter()
+            .filter(|(_, balance)| balance.accounts[index].debt_bytes > 0)
+            .filter_map(|(scope, _)| *scope)
+            .collect()
     }
 
-    /// Returns a shard's debt, after lowering it to the current excess: the write may have failed, or keys may have been deleted.
-    /// [`HeadroomLedger::repay`] must follow.
+    /// Returns a shard's debt, after lowering it to the current excess: the write may have failed,
+    /// or keys may have been deleted. [`HeadroomLedger::repay`] must follow.
     pub(super) fn review_debt(&self, index: usize, db: Db) -> usize {
         let mut balances = self.lock();
-        let Some(balance) = balances.get_mut(&Some(db)) else { return 0 };
-        let debt_bytes = balance.accounts[index].debt_bytes.min(balance.excess_bytes());
+        let Some(balance) = balances.get_mut(&Some(db)) else {
+            return 0;
+        };
+        let debt_bytes = balance.accounts[index]
+            .debt_bytes
+            .min(balance.excess_bytes());
         balance.accounts[index].debt_bytes = debt_bytes;
         debt_bytes
     }
@@ -173,7 +202,10 @@ impl HeadroomLedger {
     fn signal_debts(&self, balances: &Balances) {
         let mut total_bytes = 0;
         for (index, signals) in self.signals.iter().enumerate() {
-            let bytes: usize = balances.values().map(|balance| balance.accounts[index].debt_bytes).sum();
+            let bytes: usize = balances
+                .values()
+                .map(|balance| balance.accounts[index].debt_bytes)
+                .sum();
             signals.has_debt.store(bytes > 0, Release);
             total_bytes += bytes;
         }
@@ -187,7 +219,10 @@ impl HeadroomLedger {
 
 impl Balance {
     fn admits(&self, claim: &Claim) -> bool {
-        let has_victims = self.accounts.iter().any(|account| account.usage.evictable_bytes > 0);
+        let has_victims = self
+            .accounts
+            .iter()
+            .any(|account| account.usage.evictable_bytes > 0);
         let overshoot_bytes = if claim.is_small {
             (self.limit_bytes / OVERSHOOT_DIVISOR).max(SMALL_WRITE_BYTES_MAX)
         } else if has_victims {
@@ -196,10 +231,12 @@ impl Balance {
         } else {
             self.limit_bytes / OVERSHOOT_DIVISOR
         };
-        self.protected_bytes() + claim.kept_bytes + claim.bytes <= self.limit_bytes.saturating_add(overshoot_bytes)
+        self.protected_bytes() + claim.kept_bytes + claim.bytes
+            <= self.limit_bytes.saturating_add(overshoot_bytes)
     }
 
-    /// Assigns the excess that a claim causes to the shards with the most evictable memory. Returns whether it assigned any.
+    /// Assigns the excess that a claim causes to the shards with the most evictable memory. Returns
+    /// whether it assigned any.
     fn assign_debt(&mut self, claim: &Claim) -> bool {
         let assigned_bytes: usize = self.accounts.iter().map(|account| account.debt_bytes).sum();
         let excess_bytes = self.excess_bytes().saturating_sub(assigned_bytes);
@@ -210,7 +247,10 @@ impl Balance {
         let total_bytes = excess_bytes.min(claim.bytes);
         let mut left_bytes = total_bytes;
         while left_bytes > 0
-            && let Some(debtor) = self.accounts.iter_mut().max_by_key(|account| account.payable_bytes())
+            && let Some(debtor) = self
+                .accounts
+                .iter_mut()
+                .max_by_key(|account| account.payable_bytes())
             && debtor.payable_bytes() > 0
         {
             // A part of less than a key would still cost a whole key.
@@ -227,7 +267,11 @@ impl Balance {
     }
 
     fn excess_bytes(&self) -> usize {
-        self.accounts.iter().map(Account::expected_bytes).sum::<usize>().saturating_sub(self.limit_bytes)
+        self.accounts
+            .iter()
+            .map(Account::expected_bytes)
+            .sum::<usize>()
+            .saturating_sub(self.limit_bytes)
     }
 }
 
@@ -237,7 +281,11 @@ impl Account {
     }
 
     fn protected_bytes(&self) -> usize {
-        let bytes = if self.usage.evicts_new_keys { self.usage.bytes } else { self.expected_bytes() };
+        let bytes = if self.usage.evicts_new_keys {
+            self.usage.bytes
+        } else {
+            self.expected_bytes()
+        };
         bytes - self.usage.evictable_bytes
     }
 

@@ -1,4 +1,5 @@
-//! Measures how much of a shard's memory may be evicted. Where that is uncertain, it errs toward more, so that a write which fits runs.
+//! Measures how much of a shard's memory may be evicted. Where that is uncertain, it errs toward
+//! more, so that a write which fits runs.
 
 use super::Scope;
 use crate::evict::Eviction;
@@ -7,7 +8,8 @@ use crate::rng::Rng;
 use crate::shard::Shard;
 use crate::storage::table::Entry;
 
-/// The table slots that are drawn to size the keys without a TTL. Counting their memory exactly would slow down every write.
+/// The table slots that are drawn to size the keys without a TTL. Counting their memory exactly
+/// would slow down every write.
 const DRAWS: usize = 256;
 /// Fewer samples are not extrapolated.
 const SAMPLES_MIN: usize = 16;
@@ -40,8 +42,13 @@ impl Shard {
             // The sizes of databases include their cold values.
             None if self.spills() => 0,
             None => {
-                let store_bytes = self.stores().resident_bytes().saturating_sub(self.stores().uncharged_bytes());
-                let key_bytes: usize = (0..self.db_count()).map(|db| self.protected_key_bytes(scope, Db(db))).sum();
+                let store_bytes = self
+                    .stores()
+                    .resident_bytes()
+                    .saturating_sub(self.stores().uncharged_bytes());
+                let key_bytes: usize = (0..self.db_count())
+                    .map(|db| self.protected_key_bytes(scope, Db(db)))
+                    .sum();
                 store_bytes + key_bytes
             }
         };
@@ -67,7 +74,8 @@ impl Shard {
         if self.evicts_any_key(scope, db) {
             return 0;
         }
-        let may_evict = self.can_evict(Some(db)) && (scope.is_some() || self.eviction != Eviction::NoEviction);
+        let may_evict =
+            self.can_evict(Some(db)) && (scope.is_some() || self.eviction != Eviction::NoEviction);
         if may_evict && self.len_with_deadline(db) > 0 {
             self.persistent_bytes(db)
         } else {
@@ -90,9 +98,17 @@ impl Shard {
         // A fixed seed gives the same data the same estimate.
         let mut rng = Rng::new(1);
         for _ in 0..DRAWS {
-            let partition = keyspace.partition_of_nth(rng.below(keyspace.len())).expect("the index is below the key count");
-            let table = keyspace.table(partition).expect("a partition with keys has a table");
-            sizes.extend(table.pick(rng.next()).and_then(|entry| self.bytes_if_persistent(entry)));
+            let partition = keyspace
+                .partition_of_nth(rng.below(keyspace.len()))
+                .expect("the index is below the key count");
+            let table = keyspace
+                .table(partition)
+                .expect("a partition with keys has a table");
+            sizes.extend(
+                table
+                    .pick(rng.next())
+                    .and_then(|entry| self.bytes_if_persistent(entry)),
+            );
         }
         sizes.sort_unstable();
         if sizes.len() < SAMPLES_MIN {
@@ -100,11 +116,18 @@ impl Shard {
         }
         // One huge key must not stand for many.
         let median_bytes = sizes[sizes.len() / 2];
-        let mean_bytes = sizes.iter().map(|bytes| median_bytes.min(*bytes)).sum::<usize>() / sizes.len();
+        let mean_bytes = sizes
+            .iter()
+            .map(|bytes| median_bytes.min(*bytes))
+            .sum::<usize>()
+            / sizes.len();
         count * (mean_bytes - mean_bytes / ERROR_DIVISOR)
     }
 
     fn bytes_if_persistent(&self, entry: Entry) -> Option<usize> {
-        self.raw_record(entry.handle).deadline().is_none().then(|| self.memory_at(entry.handle))
+        self.raw_record(entry.handle)
+            .deadline()
+            .is_none()
+            .then(|| self.memory_at(entry.handle))
     }
 }

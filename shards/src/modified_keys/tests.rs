@@ -1,4 +1,5 @@
-//! Tests that each command reports exactly the keys it modifies, and nothing when there are no observers.
+//! Tests that each command reports exactly the keys it modifies, and nothing when there are no
+//! observers.
 
 use super::*;
 use crate::command::test_support::run;
@@ -21,7 +22,11 @@ fn events(shard: &mut Shard) -> String {
 
 #[test]
 fn commands_report_exactly_their_changes() {
-    let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 2 });
+    let mut shard = Shard::new(ShardConfig {
+        key_seed: KeySeed::new(1),
+        chance_seed: 2,
+        db_count: 2,
+    });
     run(&mut shard, "set early 1", 1);
     assert!(!shard.has_touched(), "recording is off");
     shard.note_touched(true);
@@ -65,7 +70,11 @@ fn commands_report_exactly_their_changes() {
 
 #[test]
 fn expiry_is_reported() {
-    let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 1 });
+    let mut shard = Shard::new(ShardConfig {
+        key_seed: KeySeed::new(1),
+        chance_seed: 2,
+        db_count: 1,
+    });
     shard.note_touched(true);
     for key in ["a", "b", "c"] {
         run(&mut shard, &format!("set {key} v px 10"), 1);

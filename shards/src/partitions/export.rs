@@ -1,6 +1,8 @@
-//! Encodes a live partition as a byte stream: a point-in-time snapshot, the WAL entries that followed it, and a digest.
+//! Encodes a live partition as a byte stream: a point-in-time snapshot, the WAL entries that
+//! followed it, and a digest.
 //!
-//! The stream is a sequence of frames, `kind u8 | length varint | body`, and may be cut into chunks anywhere.
+//! The stream is a sequence of frames, `kind u8 | length varint | body`, and may be cut into chunks
+//! anywhere.
 
 use crate::key::{Db, PartitionId};
 use crate::shard::Shard;
@@ -38,14 +40,28 @@ pub struct Tail {
 impl Tail {
     /// An empty tail.
     pub fn new(partition: PartitionId) -> Tail {
-        Tail { partition, frames: Vec::new() }
+        Tail {
+            partition,
+            frames: Vec::new(),
+        }
     }
 
     /// Adds the entry if it changes the partition's keys or stores.
     pub fn push(&mut self, entry: &Entry<'_>, hll_sparse_bytes: u32) {
-        if [self.partition.0, PARTITION_ALL].contains(&entry.partition) && entry.db < super::PARTITIONS_DB && entry.body != Body::Tick {
+        if [self.partition.0, PARTITION_ALL].contains(&entry.partition)
+            && entry.db < super::PARTITIONS_DB
+            && entry.body != Body::Tick
+        {
             let mut bytes = Vec::new();
-            encode(&Entry { in_group: false, part: None, ..*entry }, 0, &mut bytes);
+            encode(
+                &Entry {
+                    in_group: false,
+                    part: None,
+                    ..*entry
+                },
+                0,
+                &mut bytes,
+            );
             put_frame(ENTRY, hll_sparse_bytes.into(), &bytes, &mut self.frames);
         }
     }
@@ -73,18 +89,31 @@ pub struct Export {
 }
 
 impl Export {
-    /// Starts the snapshot, which occupies the shard's scan. Every later WAL entry must reach [`Export::append`].
+    /// Starts the snapshot, which occupies the shard's scan. Every later WAL entry must reach
+    /// [`Export::append`].
     pub fn begin(shard: &mut Shard, partition: PartitionId, clock_ms: u64) -> Export {
         shard.snapshot_begin(partition, clock_ms);
         let stores = Some(shard.stores().snapshot(|id| partition_of(id) == partition));
         let (queued, queued_bytes, current, offset, hasher, stores_digest) = Default::default();
-        Export { partition, clock_ms, is_scanning: true, stores, queued, queued_bytes, current, offset, hasher, stores_digest }
+        Export {
+            partition,
+            clock_ms,
+            is_scanning: true,
+            stores,
+            queued,
+            queued_bytes,
+            current,
+            offset,
+            hasher,
+            stores_digest,
+        }
     }
 
     /// Takes the entries of `tail`.
     pub fn append(&mut self, tail: &mut Tail) {
         self.queued_bytes += tail.frames.len();
-        self.queued.extend(Some(std::mem::take(&mut tail.frames)).filter(|frames| !frames.is_empty()));
+        self.queued
+            .extend(Some(std::mem::take(&mut tail.frames)).filter(|frames| !frames.is_empty()));
     }
 
     /// Ends the stream. `stores_digest` is [`Shard::stores_digest`] after the last appended entry.
@@ -109,7 +138,10 @@ impl Export {
 
     /// Whether everything so far has been read.
     pub fn is_caught_up(&self) -> bool {
-        self.is_in_tail() && self.queued.is_empty() && self.offset == self.current.len() && self.stores_digest.is_none()
+        self.is_in_tail()
+            && self.queued.is_empty()
+            && self.offset == self.current.len()
+            && self.stores_digest.is_none()
     }
 
     /// Returns up to `bytes_max` further bytes, after at most one step of the scan.
@@ -123,10 +155,14 @@ impl Export {
                 if self.is_scanning && std::mem::replace(&mut has_scanned, true) {
                     break;
                 }
-                if !self.is_scanning && !chunk.is_empty() && self.stores.as_mut().is_some_and(Snapshot::awaits_disk) {
+                if !self.is_scanning
+                    && !chunk.is_empty()
+                    && self.stores.as_mut().is_some_and(Snapshot::awaits_disk)
+                {
                     break;
                 }
-                (self.current, self.offset) = (self.next_frames(shard, bytes_max - chunk.len())?, 0);
+                (self.current, self.offset) =
+                    (self.next_frames(shard, bytes_max - chunk.len())?, 0);
                 self.hasher.write(&self.current);
             }
             let length = (self.current.len() - self.offset).min(bytes_max - chunk.len());
@@ -143,12 +179,22 @@ impl Export {
             self.is_scanning = step == Step::More;
             match step {
                 Step::More => {}
-                Step::Done { count, digest } => SnapshotItem::SectionEnd { partition: self.partition.0, count, digest }.encode(&mut items),
+                Step::Done { count, digest } => SnapshotItem::SectionEnd {
+                    partition: self.partition.0,
+                    count,
+                    digest,
+                }
+                .encode(&mut items),
                 Step::Restart => return Err(Flushed),
             }
         } else if let Some(stores) = &mut self.stores {
             match stores.next() {
-                Some((id, chunk)) => SnapshotItem::Store { db: Db(id.db), name: &id.name, chunk: &chunk }.encode(&mut items),
+                Some((id, chunk)) => SnapshotItem::Store {
+                    db: Db(id.db),
+                    name: &id.name,
+                    chunk: &chunk,
+                }
+                .encode(&mut items),
                 None => self.stores = None,
             }
         } else if let Some(frames) = self.queued.pop_front() {

@@ -1,7 +1,8 @@
 //! Builds the hidden copy of a partition from an [`Export`](super::Export).
 //!
-//! The copy has its own tables and stores, but shares the shard's heap and timing wheel, so adopting it copies no record. Like a
-//! follower's data, it expires only by the clocks of the entries that it replays.
+//! The copy has its own tables and stores, but shares the shard's heap and timing wheel, so
+//! adopting it copies no record. Like a follower's data, it expires only by the clocks of the
+//! entries that it replays.
 
 use super::PARTITIONS_DB;
 use super::export::{END, ENTRY, ITEMS};
@@ -41,7 +42,11 @@ pub(super) struct HiddenCopy {
 
 impl Default for HiddenCopy {
     fn default() -> HiddenCopy {
-        HiddenCopy { dbs: Vec::new(), stores: Stores::new(services::SERVICES), hand: Hand::default() }
+        HiddenCopy {
+            dbs: Vec::new(),
+            stores: Stores::new(services::SERVICES),
+            hand: Hand::default(),
+        }
     }
 }
 
@@ -54,9 +59,21 @@ struct Decoder {
 }
 
 impl Shard {
-    pub(super) fn append_import(&mut self, partition: PartitionId, bytes: &[u8]) -> Result<(), LogError> {
-        let mut import = self.partitions.imports.remove(&partition).ok_or_else(|| refused("the partition has no hidden copy"))?;
-        let Import { copy, decoder, buffer } = &mut import;
+    pub(super) fn append_import(
+        &mut self,
+        partition: PartitionId,
+        bytes: &[u8],
+    ) -> Result<(), LogError> {
+        let mut import = self
+            .partitions
+            .imports
+            .remove(&partition)
+            .ok_or_else(|| refused("the partition has no hidden copy"))?;
+        let Import {
+            copy,
+            decoder,
+            buffer,
+        } = &mut import;
         buffer.extend_from_slice(bytes);
         let applied = self.in_hidden_copy(copy, |shard| decoder.apply(shard, partition, buffer));
         let applied = applied.map(|length| drop(buffer.drain(..length)));
@@ -66,27 +83,50 @@ impl Shard {
 
     /// A partition whose hidden copy may have data to spill.
     pub(crate) fn spillable_import(&self) -> Option<PartitionId> {
-        let is_spillable = |copy: &HiddenCopy| !copy.hand.is_exhausted(self.used_bytes(), copy.stores.resident_bytes());
-        self.partitions.imports.iter().find(|(_, import)| is_spillable(&import.copy)).map(|(partition, _)| *partition)
+        let is_spillable = |copy: &HiddenCopy| {
+            !copy
+                .hand
+                .is_exhausted(self.used_bytes(), copy.stores.resident_bytes())
+        };
+        self.partitions
+            .imports
+            .iter()
+            .find(|(_, import)| is_spillable(&import.copy))
+            .map(|(partition, _)| *partition)
     }
 
     /// Runs `change` with that copy in place of the visible data.
-    pub(crate) fn in_spillable_import<T>(&mut self, change: impl FnOnce(&mut Shard) -> T) -> Option<T> {
-        let (partition, mut import) = self.partitions.imports.remove_entry(&self.spillable_import()?)?;
+    pub(crate) fn in_spillable_import<T>(
+        &mut self,
+        change: impl FnOnce(&mut Shard) -> T,
+    ) -> Option<T> {
+        let (partition, mut import) = self
+            .partitions
+            .imports
+            .remove_entry(&self.spillable_import()?)?;
         let result = self.in_hidden_copy(&mut import.copy, change);
         self.partitions.imports.insert(partition, import);
         Some(result)
     }
 
-    /// Runs `change` with `copy` in place of the visible data, unseen by observers, statistics and a scan in progress.
-    fn in_hidden_copy<T>(&mut self, copy: &mut HiddenCopy, change: impl FnOnce(&mut Shard) -> T) -> T {
+    /// Runs `change` with `copy` in place of the visible data, unseen by observers, statistics and
+    /// a scan in progress.
+    fn in_hidden_copy<T>(
+        &mut self,
+        copy: &mut HiddenCopy,
+        change: impl FnOnce(&mut Shard) -> T,
+    ) -> T {
         let mut exchange = |shard: &mut Shard| {
             copy.dbs.resize_with(shard.dbs.len(), Keyspace::default);
             swap(&mut shard.dbs, &mut copy.dbs);
             swap(&mut shard.store_host.stores, &mut copy.stores);
             shard.swap_hand(&mut copy.hand);
         };
-        let scan = (replace(&mut self.scanned_from, NOT_WALKING), self.walk.take(), take(&mut self.digests));
+        let scan = (
+            replace(&mut self.scanned_from, NOT_WALKING),
+            self.walk.take(),
+            take(&mut self.digests),
+        );
         let expired: (Victims, Victims) = (take(&mut self.expired), take(&mut self.expired_fields));
         let saved = (take(&mut self.touches_noted), self.counts, self.pack_limits);
         self.heed_retold(false);
@@ -102,11 +142,21 @@ impl Shard {
     }
 
     pub(super) fn adopt_import(&mut self, partition: PartitionId) -> Result<(), LogError> {
-        if !self.partitions.imports.get(&partition).is_some_and(|import| import.decoder.is_complete) {
+        if !self
+            .partitions
+            .imports
+            .get(&partition)
+            .is_some_and(|import| import.decoder.is_complete)
+        {
             return Err(refused("the partition's hidden copy is incomplete"));
         }
         self.remove_partition(partition);
-        let HiddenCopy { dbs, stores, .. } = self.partitions.imports.remove(&partition).expect("checked above").copy;
+        let HiddenCopy { dbs, stores, .. } = self
+            .partitions
+            .imports
+            .remove(&partition)
+            .expect("checked above")
+            .copy;
         for (mut hidden, db) in dbs.into_iter().zip(0..) {
             // A flush or swap of the visible databases may have reassigned them.
             self.assign_larges(&hidden, Some(Db(db)));
@@ -119,9 +169,13 @@ impl Shard {
 
     /// Deletes a hidden copy, if there is one. Later ticks free the memory.
     pub fn discard_import(&mut self, partition: PartitionId) {
-        let Some(Import { mut copy, .. }) = self.partitions.imports.remove(&partition) else { return };
+        let Some(Import { mut copy, .. }) = self.partitions.imports.remove(&partition) else {
+            return;
+        };
         self.in_hidden_copy(&mut copy, Shard::clear_stores);
-        copy.dbs.into_iter().for_each(|hidden| self.free_later(hidden));
+        copy.dbs
+            .into_iter()
+            .for_each(|hidden| self.free_later(hidden));
         self.merge_stores(copy.stores);
     }
 
@@ -131,7 +185,12 @@ impl Shard {
     }
 
     /// Rearms the timer of a record that is in no visible table, if it may be in a hidden one.
-    pub(crate) fn postpone_hidden_timer(&mut self, partition: PartitionId, handle: Handle, now: u64) {
+    pub(crate) fn postpone_hidden_timer(
+        &mut self,
+        partition: PartitionId,
+        handle: Handle,
+        now: u64,
+    ) {
         if self.partitions.imports.contains_key(&partition) {
             self.wheel.insert(handle.bits(), now + TIMER_RETRY_MS);
             record::set_armed(self.heap.head_mut(handle), true);
@@ -141,7 +200,12 @@ impl Shard {
 
 impl Decoder {
     /// Applies the complete frames at the start of `bytes`, and returns their length.
-    fn apply(&mut self, shard: &mut Shard, partition: PartitionId, bytes: &[u8]) -> Result<usize, LogError> {
+    fn apply(
+        &mut self,
+        shard: &mut Shard,
+        partition: PartitionId,
+        bytes: &[u8],
+    ) -> Result<usize, LogError> {
         let mut rest = bytes;
         while let Some((&kind, mut after)) = rest.split_first()
             && let Some(length) = varint::take(&mut after)
@@ -150,12 +214,20 @@ impl Decoder {
             match (kind, varint::take(&mut body)) {
                 (ITEMS, Some(clock_ms)) => self.load_items(shard, partition, body, clock_ms)?,
                 (ENTRY, Some(hll_sparse_bytes)) => {
-                    let entry = appended(body, 1, 0).next().transpose()?.filter(|(_, entry)| entry.db < PARTITIONS_DB);
-                    let (_, entry) = entry.ok_or_else(|| refused("the entry changes no key or store"))?;
-                    shard.pack_limits = PackLimits { hyperloglog: hll_sparse_bytes as usize, ..shard.pack_limits };
+                    let entry = appended(body, 1, 0)
+                        .next()
+                        .transpose()?
+                        .filter(|(_, entry)| entry.db < PARTITIONS_DB);
+                    let (_, entry) =
+                        entry.ok_or_else(|| refused("the entry changes no key or store"))?;
+                    shard.pack_limits = PackLimits {
+                        hyperloglog: hll_sparse_bytes as usize,
+                        ..shard.pack_limits
+                    };
                     shard.replay(&entry, &|other| other == partition.0)?;
                 }
-                (END, Some(digest)) if digest == self.hasher.finish() ^ shard.stores_digest(partition) => {}
+                (END, Some(digest))
+                    if digest == self.hasher.finish() ^ shard.stores_digest(partition) => {}
                 (END, _) => return Err(refused("the copy's digest differs from the source's")),
                 _ => return Err(refused("invalid frame in a partition's copy")),
             }
@@ -166,8 +238,20 @@ impl Decoder {
         Ok(bytes.len() - rest.len())
     }
 
-    fn load_items(&mut self, shard: &mut Shard, partition: PartitionId, mut items: &[u8], clock_ms: u64) -> Result<(), LogError> {
-        let check = |slot| if PartitionId::of(slot) == partition { Ok(()) } else { Err(refused("a key outside the moving partition")) };
+    fn load_items(
+        &mut self,
+        shard: &mut Shard,
+        partition: PartitionId,
+        mut items: &[u8],
+        clock_ms: u64,
+    ) -> Result<(), LogError> {
+        let check = |slot| {
+            if PartitionId::of(slot) == partition {
+                Ok(())
+            } else {
+                Err(refused("a key outside the moving partition"))
+            }
+        };
         while let Some(item) = SnapshotItem::take(&mut items)? {
             if let Some(loaded) = self.tally.add(&item)? {
                 let key = shard.key(Record::trusted(loaded.bytes).key());

@@ -1,7 +1,8 @@
 //! Partition ownership in a sharded cluster, and the hidden copies of partitions that are arriving.
 //!
-//! Both change only through a [`Change`], which is logged in the partition that it concerns. Followers and recovery therefore reach
-//! the same state on any number of cores. See `docs/internals/sharding.md`.
+//! Both change only through a [`Change`], which is logged in the partition that it concerns.
+//! Followers and recovery therefore reach the same state on any number of cores. See
+//! `docs/internals/sharding.md`.
 
 mod export;
 mod import;
@@ -56,13 +57,22 @@ impl Ownership {
             State::Frozen(group) => (1, group),
             State::Moved(group) => (2, group),
         };
-        [&[state][..], &group.to_le_bytes(), &self.epoch.to_le_bytes()].concat()
+        [
+            &[state][..],
+            &group.to_le_bytes(),
+            &self.epoch.to_le_bytes(),
+        ]
+        .concat()
     }
 
     pub(crate) fn from_bytes([state, low, high, epoch @ ..]: [u8; 11]) -> Option<Ownership> {
         let group = u16::from_le_bytes([low, high]);
-        let state = *[State::Owned, State::Frozen(group), State::Moved(group)].get(usize::from(state))?;
-        Some(Ownership { epoch: u64::from_le_bytes(epoch), state })
+        let state =
+            *[State::Owned, State::Frozen(group), State::Moved(group)].get(usize::from(state))?;
+        Some(Ownership {
+            epoch: u64::from_le_bytes(epoch),
+            state,
+        })
     }
 }
 
@@ -84,7 +94,12 @@ pub enum Change<'a> {
 impl<'a> Change<'a> {
     /// Calls `write` with the body of its WAL entry.
     pub fn encode(self, write: impl FnOnce(Body<'_>)) {
-        let write = |key: &[u8], record: &[u8]| write(Body::Store { key, record: Some(record) });
+        let write = |key: &[u8], record: &[u8]| {
+            write(Body::Store {
+                key,
+                record: Some(record),
+            })
+        };
         match self {
             Change::Set(ownership) => write(b"set", &ownership.to_bytes()),
             Change::Begin => write(b"begin", &[export::VERSION]),
@@ -95,7 +110,13 @@ impl<'a> Change<'a> {
     }
 
     fn decode(body: Body<'a>) -> Option<Change<'a>> {
-        let Body::Store { key, record: Some(record) } = body else { return None };
+        let Body::Store {
+            key,
+            record: Some(record),
+        } = body
+        else {
+            return None;
+        };
         Some(match key {
             b"set" => Change::Set(Ownership::from_bytes(record.try_into().ok()?)?),
             b"begin" if record == [export::VERSION] => Change::Begin,
@@ -126,12 +147,14 @@ pub struct Partitions {
 }
 
 impl Partitions {
-    /// `None` if the partition has never moved to or from this group. It then belongs here only if this is the first group.
+    /// `None` if the partition has never moved to or from this group. It then belongs here only if
+    /// this is the first group.
     pub fn ownership(&self, partition: PartitionId) -> Option<Ownership> {
         self.ownership.get(&partition).copied()
     }
 
-    /// The partitions with a hidden copy. A snapshot cannot represent one, so their sections must not start.
+    /// The partitions with a hidden copy. A snapshot cannot represent one, so their sections must
+    /// not start.
     pub fn importing(&self) -> impl Iterator<Item = PartitionId> {
         self.imports.keys().copied()
     }
@@ -149,8 +172,12 @@ impl Partitions {
 
     /// A digest of the ownership records. Those of several shards combine by wrapping addition.
     pub fn digest(&self) -> u64 {
-        let records = self.ownership.iter().map(|(partition, ownership)| [&partition.0.to_le_bytes()[..], &ownership.to_bytes()].concat());
-        records.map(|record| seahash::hash(&record)).fold(0, u64::wrapping_add)
+        let records = self.ownership.iter().map(|(partition, ownership)| {
+            [&partition.0.to_le_bytes()[..], &ownership.to_bytes()].concat()
+        });
+        records
+            .map(|record| seahash::hash(&record))
+            .fold(0, u64::wrapping_add)
     }
 
     pub(crate) fn hidden_keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
@@ -158,7 +185,10 @@ impl Partitions {
     }
 
     pub(crate) fn hidden_store_bytes(&self) -> usize {
-        self.imports.values().map(|import| import.copy.stores.resident_bytes()).sum()
+        self.imports
+            .values()
+            .map(|import| import.copy.stores.resident_bytes())
+            .sum()
     }
 }
 
@@ -176,19 +206,33 @@ impl Shard {
         self.is_passive && !self.partitions.ownership.is_empty()
     }
 
-    /// Whether this follower has deleted a partition that moved away. A request for it must fail, or it would find its keys missing.
+    /// Whether this follower has deleted a partition that moved away. A request for it must fail,
+    /// or it would find its keys missing.
     ///
-    /// A leader waits for the requests that it has admitted before it gives up a partition, but replay cannot.
+    /// A leader waits for the requests that it has admitted before it gives up a partition, but
+    /// replay cannot.
     #[doc(hidden)]
     pub fn has_released(&self, partition: PartitionId) -> bool {
-        self.is_passive && matches!(self.partitions.ownership(partition), Some(Ownership { state: State::Moved(_), .. }))
+        self.is_passive
+            && matches!(
+                self.partitions.ownership(partition),
+                Some(Ownership {
+                    state: State::Moved(_),
+                    ..
+                })
+            )
     }
 
     /// Applies a step of a move. The caller logs it.
     ///
     /// # Errors
-    /// If the hidden copy is missing, invalid or incomplete. Only [`Change::Discard`] or [`Change::Begin`] may follow.
-    pub fn change_partition(&mut self, partition: PartitionId, change: Change<'_>) -> Result<(), LogError> {
+    /// If the hidden copy is missing, invalid or incomplete. Only [`Change::Discard`] or
+    /// [`Change::Begin`] may follow.
+    pub fn change_partition(
+        &mut self,
+        partition: PartitionId,
+        change: Change<'_>,
+    ) -> Result<(), LogError> {
         match change {
             Change::Set(ownership) => {
                 self.set_ownership(partition, ownership);
@@ -205,7 +249,13 @@ impl Shard {
             Change::Discard => self.discard_import(partition),
             Change::Adopt(epoch) => {
                 self.adopt_import(partition)?;
-                self.set_ownership(partition, Ownership { epoch, state: State::Owned });
+                self.set_ownership(
+                    partition,
+                    Ownership {
+                        epoch,
+                        state: State::Owned,
+                    },
+                );
                 self.on_partition_replaced(partition);
             }
         }
@@ -228,31 +278,54 @@ impl Shard {
 
     /// Estimates a partition's size from a sample of its keys.
     pub fn partition_usage(&self, partition: PartitionId) -> Usage {
-        let stores = self.stores().iter().filter(|(id, _)| partition_of(id) == partition);
-        let mut usage = Usage { keys: 0, bytes: stores.map(|(_, store)| store.stats().bytes as u64).sum() };
-        for (table, db) in self.dbs.iter().zip(0..).filter_map(|(keyspace, db)| Some((keyspace.table(partition)?, Db(db)))) {
+        let stores = self
+            .stores()
+            .iter()
+            .filter(|(id, _)| partition_of(id) == partition);
+        let mut usage = Usage {
+            keys: 0,
+            bytes: stores.map(|(_, store)| store.stats().bytes as u64).sum(),
+        };
+        for (table, db) in self
+            .dbs
+            .iter()
+            .zip(0..)
+            .filter_map(|(keyspace, db)| Some((keyspace.table(partition)?, Db(db))))
+        {
             let (mut samples, mut bytes, mut cursor) = (0, 0, Some(0));
             while let Some(hash) = cursor.filter(|_| samples < USAGE_SAMPLES.min(table.len())) {
                 cursor = table.visit_range(hash, &mut |entry| {
                     samples += 1;
-                    bytes += self.inspect(db, &self.key(self.raw_record(entry.handle).key()), 0).map_or(0, |found| found.memory_bytes);
+                    bytes += self
+                        .inspect(db, &self.key(self.raw_record(entry.handle).key()), 0)
+                        .map_or(0, |found| found.memory_bytes);
                 });
             }
             usage.keys += table.len() as u64;
-            let bytes_per_key = bytes / samples.max(1) + self.indexing.bytes_of(db) / self.len(db).max(1);
+            let bytes_per_key =
+                bytes / samples.max(1) + self.indexing.bytes_of(db) / self.len(db).max(1);
             usage.bytes += (bytes_per_key * table.len()) as u64;
         }
         usage
     }
 
     /// Applies a WAL entry of [`PARTITIONS_DB`].
-    pub(crate) fn replay_partition_change(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
+    pub(crate) fn replay_partition_change(
+        &mut self,
+        entry: &Entry<'_>,
+        partitions: &dyn Fn(u16) -> bool,
+    ) -> Result<(), LogError> {
         let change = Change::decode(entry.body).filter(|_| entry.partition < PARTITION_COUNT);
         let change = change.ok_or_else(|| refused("invalid partition move entry"))?;
-        if partitions(entry.partition) { self.change_partition(PartitionId(entry.partition), change) } else { Ok(()) }
+        if partitions(entry.partition) {
+            self.change_partition(PartitionId(entry.partition), change)
+        } else {
+            Ok(())
+        }
     }
 
-    /// Unlinks a partition's keys and stores, reading each key's header once. Later ticks free the memory.
+    /// Unlinks a partition's keys and stores, reading each key's header once. Later ticks free the
+    /// memory.
     fn remove_partition(&mut self, partition: PartitionId) {
         self.digest_before_replacing(|scanned, _| scanned == partition);
         if self.walked() == Some(partition) {
@@ -273,8 +346,11 @@ impl Shard {
         }
     }
 
-    /// All keys of a partition have appeared or disappeared, without being reported to the key-change observers.
+    /// All keys of a partition have appeared or disappeared, without being reported to the
+    /// key-change observers.
     fn on_partition_replaced(&mut self, partition: PartitionId) {
-        self.partitions.replaced_at.insert(partition, self.partitions.version);
+        self.partitions
+            .replaced_at
+            .insert(partition, self.partitions.version);
     }
 }

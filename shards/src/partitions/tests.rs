@@ -16,44 +16,93 @@ fn partition() -> PartitionId {
 }
 
 fn shard(seed: u64) -> Shard {
-    Shard::new(ShardConfig { key_seed: KeySeed::new(seed), chance_seed: seed, db_count: 2 })
+    Shard::new(ShardConfig {
+        key_seed: KeySeed::new(seed),
+        chance_seed: seed,
+        db_count: 2,
+    })
 }
 
 /// Runs a command in database 0, and logs it to `tail`.
 fn run(shard: &mut Shard, tail: &mut Tail, line: &str) {
     let spans = spans_of(line);
     let (args, mut reply, mut words) = (Args::new(line.as_bytes(), &spans), Vec::new(), Vec::new());
-    let Handler::Shard(handler) = command_of(args).handler else { panic!("{line}") };
+    let Handler::Shard(handler) = command_of(args).handler else {
+        panic!("{line}")
+    };
     let key = shard.key(args.get(1));
-    handler(shard, &mut Call { args, key, db: Db(0), now: NOW, reply: Reply::new(&mut reply, Proto::Resp2) });
+    handler(
+        shard,
+        &mut Call {
+            args,
+            key,
+            db: Db(0),
+            now: NOW,
+            reply: Reply::new(&mut reply, Proto::Resp2),
+        },
+    );
     assert_ne!(reply[0], b'-', "{line}");
     let (partition, body) = match &line[..3] {
-        "KV." => (partition().0, Body::StoreChange { name: b"kv", effects: &shard.stores().effects()[0].1 }),
+        "KV." => (
+            partition().0,
+            Body::StoreChange {
+                name: b"kv",
+                effects: &shard.stores().effects()[0].1,
+            },
+        ),
         "SWA" | "FLU" => (PARTITION_ALL, Body::Command(Words::write(args, &mut words))),
-        _ => (key.partition().0, Body::Command(Words::write(args, &mut words))),
+        _ => (
+            key.partition().0,
+            Body::Command(Words::write(args, &mut words)),
+        ),
     };
-    tail.push(&Entry { partition, db: Db(0), clock_ms: NOW, in_group: false, part: None, body }, 3000);
+    tail.push(
+        &Entry {
+            partition,
+            db: Db(0),
+            clock_ms: NOW,
+            in_group: false,
+            part: None,
+            body,
+        },
+        3000,
+    );
 }
 
 fn write_every_type(shard: &mut Shard, tail: &mut Tail, n: usize) {
-    let lines = "SET {kv}# v PX 50,INCR {kv}n,RPUSH {kv}l #,SADD {kv}s m#,ZADD {kv}z # #,HSET {kv}h # v,HPEXPIRE {kv}h 70 FIELDS 1 #,\
-                 XADD {kv}x #-1 f v,PFADD {kv}p #,KV.PUT k# v";
-    lines.replace('#', &n.to_string()).split(',').for_each(|line| run(shard, tail, line));
+    let lines = "SET {kv}# v PX 50,INCR {kv}n,RPUSH {kv}l #,SADD {kv}s m#,ZADD {kv}z # #,HSET \
+        {kv}h # v,HPEXPIRE {kv}h 70 FIELDS 1 #,XADD {kv}x #-1 f v,PFADD {kv}p #,KV.PUT k# v";
+    lines
+        .replace('#', &n.to_string())
+        .split(',')
+        .for_each(|line| run(shard, tail, line));
 }
 
 fn replay(shard: &mut Shard, change: Change<'_>) -> Result<(), LogError> {
     let mut result = Ok(());
     change.encode(|body| {
-        let entry = Entry { partition: partition().0, db: PARTITIONS_DB, clock_ms: NOW, in_group: false, part: None, body };
+        let entry = Entry {
+            partition: partition().0,
+            db: PARTITIONS_DB,
+            clock_ms: NOW,
+            in_group: false,
+            part: None,
+            body,
+        };
         result = shard.replay(&entry, &|_| true);
     });
     result
 }
 
-/// Exports a partition with `size` elements per collection while it is being written. `last` runs after the snapshot.
+/// Exports a partition with `size` elements per collection while it is being written. `last` runs
+/// after the snapshot.
 fn export(source: &mut Shard, size: usize, last: &str) -> Vec<Vec<u8>> {
     (0..size).for_each(|n| write_every_type(source, &mut Tail::new(partition()), n));
-    let (mut export, mut tail, mut chunks) = (Export::begin(source, partition(), NOW), Tail::new(partition()), Vec::new());
+    let (mut export, mut tail, mut chunks) = (
+        Export::begin(source, partition(), NOW),
+        Tail::new(partition()),
+        Vec::new(),
+    );
     while !export.is_in_tail() {
         write_every_type(source, &mut tail, size + chunks.len());
         export.append(&mut tail);
@@ -70,14 +119,22 @@ fn export(source: &mut Shard, size: usize, last: &str) -> Vec<Vec<u8>> {
 
 fn digests(shard: &Shard, now: u64) -> [u64; 3] {
     shard.check();
-    [shard.digest(Db(0), now), shard.digest(Db(1), now), shard.stores_digest(partition())]
+    [
+        shard.digest(Db(0), now),
+        shard.digest(Db(1), now),
+        shard.stores_digest(partition()),
+    ]
 }
 
 #[test]
 fn a_copy_is_hidden_until_adopted_and_then_equals_the_source() {
     for last in ["PERSIST {kv}0", "SWAPDB 0 1", "FLUSHALL SYNC"] {
         let (mut source, mut target) = (shard(1), shard(2));
-        run(&mut source, &mut Tail::new(partition()), "SETRANGE {kv}long 1100000 x");
+        run(
+            &mut source,
+            &mut Tail::new(partition()),
+            "SETRANGE {kv}long 1100000 x",
+        );
         replay(&mut target, Change::Begin).unwrap();
         for chunk in export(&mut source, 600, last) {
             assert!(replay(&mut target, Change::Adopt(7)).is_err());
@@ -85,7 +142,9 @@ fn a_copy_is_hidden_until_adopted_and_then_equals_the_source() {
             replay(&mut target, Change::Append(&chunk)).unwrap();
             // The target's clock is past every expiry time.
             target.tick(NOW + 100, usize::MAX);
-            assert!(!target.has_touched() && target.partition_usage(partition()) == Usage::default());
+            assert!(
+                !target.has_touched() && target.partition_usage(partition()) == Usage::default()
+            );
             target.note_touched(false);
             target.clear(Db(0));
         }
@@ -95,34 +154,68 @@ fn a_copy_is_hidden_until_adopted_and_then_equals_the_source() {
 
         let [expected, actual] = [&mut source, &mut target].map(|shard| {
             shard.tick(NOW + 1000, usize::MAX);
-            (digests(shard, NOW + 1000), shard.partition_usage(partition()).keys)
+            (
+                digests(shard, NOW + 1000),
+                shard.partition_usage(partition()).keys,
+            )
         });
         assert_eq!(actual, expected, "{last}");
 
         run(&mut source, &mut Tail::new(partition()), "SET other v");
-        replay(&mut source, Change::Set(Ownership { epoch: 7, state: State::Moved(1) })).unwrap();
+        replay(
+            &mut source,
+            Change::Set(Ownership {
+                epoch: 7,
+                state: State::Moved(1),
+            }),
+        )
+        .unwrap();
         source.check();
-        assert_eq!((source.partition_usage(partition()), source.len(Db(0))), (Usage::default(), 1));
+        assert_eq!(
+            (source.partition_usage(partition()), source.len(Db(0))),
+            (Usage::default(), 1)
+        );
     }
 }
 
 #[test]
 fn a_damaged_stream_is_never_adopted_and_leaks_nothing() {
-    let (stream, mut rng, mut target) = (export(&mut shard(1), 3, "DEL {kv}0").concat(), Rng::new(1), shard(2));
+    let (stream, mut rng, mut target) = (
+        export(&mut shard(1), 3, "DEL {kv}0").concat(),
+        Rng::new(1),
+        shard(2),
+    );
     for _ in 0..1000 {
         let mut damaged = stream.clone();
         damaged[rng.below(stream.len())] ^= 1 << rng.below(8);
         let changes = [Change::Begin, Change::Append(&damaged), Change::Adopt(1)];
-        assert!(changes.into_iter().try_for_each(|change| replay(&mut target, change)).is_err());
+        assert!(
+            changes
+                .into_iter()
+                .try_for_each(|change| replay(&mut target, change))
+                .is_err()
+        );
         replay(&mut target, Change::Discard).unwrap();
         target.tick(NOW, usize::MAX);
     }
     target.tick(NOW, usize::MAX);
-    assert_eq!((digests(&target, NOW), target.memory().records), ([0; 3], target.memory().dead));
+    assert_eq!(
+        (digests(&target, NOW), target.memory().records),
+        ([0; 3], target.memory().dead)
+    );
 }
 
 #[test]
 fn the_ownership_layout_is_fixed() {
-    let (ownership, bytes) = (Ownership { epoch: 5, state: State::Frozen(0x102) }, *b"\x01\x02\x01\x05\0\0\0\0\0\0\0");
-    assert_eq!((ownership.to_bytes(), Ownership::from_bytes(bytes)), (bytes.to_vec(), Some(ownership)));
+    let (ownership, bytes) = (
+        Ownership {
+            epoch: 5,
+            state: State::Frozen(0x102),
+        },
+        *b"\x01\x02\x01\x05\0\0\0\0\0\0\0",
+    );
+    assert_eq!(
+        (ownership.to_bytes(), Ownership::from_bytes(bytes)),
+        (bytes.to_vec(), Some(ownership))
+    );
 }

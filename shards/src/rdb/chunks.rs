@@ -49,7 +49,11 @@ impl Chunks {
             && let Some(next) = self.full.pop_front()
         {
             self.full_bytes -= next.len();
-            if taken.is_empty() { taken = next } else { taken.extend_from_slice(&next) }
+            if taken.is_empty() {
+                taken = next
+            } else {
+                taken.extend_from_slice(&next)
+            }
         }
         if taken.is_empty() {
             return std::mem::take(&mut self.last);
@@ -67,7 +71,13 @@ mod tests {
 
     #[test]
     fn chunks_preserve_written_bytes() {
-        for lengths in [&[][..], &[10], &[CHUNK_BYTES], &[100_000, 5, 70_000, 3, 3], &[1; 200_000]] {
+        for lengths in [
+            &[][..],
+            &[10],
+            &[CHUNK_BYTES],
+            &[100_000, 5, 70_000, 3, 3],
+            &[1; 200_000],
+        ] {
             let (mut chunks, mut expected) = (Chunks::default(), Vec::new());
             for round in 0..3u8 {
                 let mut others = Chunks::default();
@@ -82,8 +92,16 @@ mod tests {
             while chunks.len() > 0 {
                 assert_eq!(chunks.len(), expected.len() - taken.len());
                 let next = chunks.take();
-                assert!(next.len() >= CHUNK_BYTES || chunks.len() == 0, "{} bytes", next.len());
-                assert!(next.len() < 2 * CHUNK_BYTES + lengths.iter().max().unwrap_or(&0), "{} bytes", next.len());
+                assert!(
+                    next.len() >= CHUNK_BYTES || chunks.len() == 0,
+                    "{} bytes",
+                    next.len()
+                );
+                assert!(
+                    next.len() < 2 * CHUNK_BYTES + lengths.iter().max().unwrap_or(&0),
+                    "{} bytes",
+                    next.len()
+                );
                 taken.extend(next);
             }
             assert!(taken == expected);

@@ -30,7 +30,8 @@ use std::ops::ControlFlow;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Collection<'a> {
     kind: Kind,
-    /// The packed elements. In a hash with field expiry, each value is prefixed with its expiry time.
+    /// The packed elements. In a hash with field expiry, each value is prefixed with its expiry
+    /// time.
     packed: &'a [u8],
     is_timed: bool,
 }
@@ -38,12 +39,20 @@ pub struct Collection<'a> {
 impl<'a> Collection<'a> {
     /// Wraps bytes returned by [`read`], without validation.
     pub(super) fn trusted(kind: Kind, packed: &'a [u8]) -> Collection<'a> {
-        Collection { kind, packed, is_timed: false }
+        Collection {
+            kind,
+            packed,
+            is_timed: false,
+        }
     }
 
     /// Like [`Collection::trusted`], for a hash with field expiry.
     pub(super) fn timed(packed: &'a [u8]) -> Collection<'a> {
-        Collection { kind: Kind::Hash, packed, is_timed: true }
+        Collection {
+            kind: Kind::Hash,
+            packed,
+            is_timed: true,
+        }
     }
 
     /// The value type, which is never a string.
@@ -52,7 +61,10 @@ impl<'a> Collection<'a> {
     }
 
     /// The number of elements, hash fields or stream entries. Only a stream can be empty.
-    #[expect(clippy::len_without_is_empty, reason = "empty collections are not stored")]
+    #[expect(
+        clippy::len_without_is_empty,
+        reason = "empty collections are not stored"
+    )]
     pub fn len(&self) -> usize {
         Pack::trusted(self.packed).len()
     }
@@ -62,28 +74,36 @@ impl<'a> Collection<'a> {
         self.packed.len()
     }
 
-    /// A list's elements in order, a set's members, or a hash's alternating fields and values. Not for sorted sets or streams.
+    /// A list's elements in order, a set's members, or a hash's alternating fields and values. Not
+    /// for sorted sets or streams.
     pub fn elements(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         debug_assert!(!matches!(self.kind, Kind::SortedSet | Kind::Stream));
         let value_prefix_len = self.value_prefix_len();
         Pack::trusted(self.packed)
             .iter()
             .enumerate()
-            .map(move |(index, element)| &element[if index % 2 == 1 { value_prefix_len } else { 0 }..])
+            .map(move |(index, element)| {
+                &element[if index % 2 == 1 { value_prefix_len } else { 0 }..]
+            })
     }
 
     /// The fields of a hash and their values.
     pub fn pairs(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let value_prefix_len = self.value_prefix_len();
-        Pack::trusted(self.packed).pairs().map(move |(field, value)| (field, &value[value_prefix_len..]))
+        Pack::trusted(self.packed)
+            .pairs()
+            .map(move |(field, value)| (field, &value[value_prefix_len..]))
     }
 
-    /// The expiry time (Unix milliseconds) of each hash field, in the order of [`Collection::pairs`]. Empty if no field expires.
+    /// The expiry time (Unix milliseconds) of each hash field, in the order of
+    /// [`Collection::pairs`]. Empty if no field expires.
     pub fn field_expiries(&self) -> Vec<Option<u64>> {
         if !self.is_timed {
             return Vec::new();
         }
-        field_ttl::fields(&Pack::trusted(self.packed)).map(|field| field.deadline.map(|at| at.0)).collect()
+        field_ttl::fields(&Pack::trusted(self.packed))
+            .map(|field| field.deadline.map(|at| at.0))
+            .collect()
     }
 
     /// A copy of this hash with each field's expiry time mapped. `None` if no field expires.
@@ -91,21 +111,30 @@ impl<'a> Collection<'a> {
         self.is_timed.then(|| {
             let mut packer = Packer::default();
             for field in field_ttl::fields(&Pack::trusted(self.packed)) {
-                let at = field.deadline.map(|at| Deadline(map(at.0).max(1)).min(Deadline::MAX));
+                let at = field
+                    .deadline
+                    .map(|at| Deadline(map(at.0).max(1)).min(Deadline::MAX));
                 packer.push_pair(field.name, &field_ttl::stored(field.value, at));
             }
             Decoded::TimedHash(packer.finish())
         })
     }
 
-    /// Whether the value has state beyond its elements: field expiry, consumer groups, or counters of deleted stream entries.
+    /// Whether the value has state beyond its elements: field expiry, consumer groups, or counters
+    /// of deleted stream entries.
     pub fn has_metadata(&self) -> bool {
         if self.kind != Kind::Stream {
             return self.is_timed;
         }
-        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("a stream that we packed is valid");
-        let implied = (stream.entries().last_id().unwrap_or(EntryId::MIN), stream.entries().len() as u64, EntryId::MIN);
-        stream.groups().len() > 0 || (stream.last(), stream.added(), stream.last_removed()) != implied
+        let stream = Stream::unpack(self.packed, NodeLimits::default())
+            .expect("a stream that we packed is valid");
+        let implied = (
+            stream.entries().last_id().unwrap_or(EntryId::MIN),
+            stream.entries().len() as u64,
+            EntryId::MIN,
+        );
+        stream.groups().len() > 0
+            || (stream.last(), stream.added(), stream.last_removed()) != implied
     }
 
     /// The length of the expiry prefix of each hash value.
@@ -118,25 +147,47 @@ impl<'a> Collection<'a> {
         Pack::trusted(self.packed).scored()
     }
 
-    /// Visits each entry of a stream with its ID and field-value pairs. Allocates a copy of the stream.
+    /// Visits each entry of a stream with its ID and field-value pairs. Allocates a copy of the
+    /// stream.
     pub fn visit_entries(&self, visit: &mut VisitEntry<'_>) {
         debug_assert_eq!(self.kind, Kind::Stream);
-        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("a stream that we packed is valid");
-        stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |mut entry| {
-            visit(entry.id, &mut entry.fields);
-            ControlFlow::Continue(())
-        });
+        let stream = Stream::unpack(self.packed, NodeLimits::default())
+            .expect("a stream that we packed is valid");
+        stream.entries().visit(
+            EntryId::MIN,
+            EntryId::MAX,
+            Toward::Newer,
+            &mut |mut entry| {
+                visit(entry.id, &mut entry.fields);
+                ControlFlow::Continue(())
+            },
+        );
     }
 
-    /// Visits each consumer group of a stream with its name, its last delivered ID, and its consumers with their pending IDs and delivery
-    /// counts. Allocates a copy of the stream.
+    /// Visits each consumer group of a stream with its name, its last delivered ID, and its
+    /// consumers with their pending IDs and delivery counts. Allocates a copy of the stream.
     pub fn visit_groups(&self, visit: &mut VisitGroup<'_>) {
         debug_assert_eq!(self.kind, Kind::Stream);
-        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("a stream that we packed is valid");
+        let stream = Stream::unpack(self.packed, NodeLimits::default())
+            .expect("a stream that we packed is valid");
         for (name, group) in stream.groups() {
-            let pending = |entry| (entry, group.pending(entry).map_or(0, |pending| pending.count));
+            let pending = |entry| {
+                (
+                    entry,
+                    group.pending(entry).map_or(0, |pending| pending.count),
+                )
+            };
             let consumers = group.consumers().map(|(_, consumer)| consumer);
-            visit(name, group.last, &mut consumers.map(|it| (it.name(), it.pending_from(EntryId::MIN).map(pending).collect())));
+            visit(
+                name,
+                group.last,
+                &mut consumers.map(|it| {
+                    (
+                        it.name(),
+                        it.pending_from(EntryId::MIN).map(pending).collect(),
+                    )
+                }),
+            );
         }
     }
 
@@ -146,7 +197,11 @@ impl<'a> Collection<'a> {
     }
 
     pub(super) fn value_type(&self) -> Type {
-        if self.is_timed { Type::TimedHash } else { Type::of_kind(self.kind) }
+        if self.is_timed {
+            Type::TimedHash
+        } else {
+            Type::of_kind(self.kind)
+        }
     }
 
     /// The packed elements.
@@ -156,7 +211,8 @@ impl<'a> Collection<'a> {
 }
 
 impl Decoded<'static> {
-    /// Builds a list or set from elements, a hash from alternating fields and values, or a sorted set from members and scores.
+    /// Builds a list or set from elements, a hash from alternating fields and values, or a sorted
+    /// set from members and scores.
     ///
     /// # Errors
     /// If the elements do not form a non-empty value of that type.
@@ -165,7 +221,10 @@ impl Decoded<'static> {
             return Err("not a list, set, sorted set or hash");
         }
         let mut builder = Builder::new(kind);
-        elements.iter().try_for_each(|element| builder.add(element)).ok_or("a score is not a number")?;
+        elements
+            .iter()
+            .try_for_each(|element| builder.add(element))
+            .ok_or("a score is not a number")?;
         match builder.finish()? {
             Read::Packed(packed) => Ok(Decoded::Collection { kind, packed }),
             Read::Timed(packed) => Ok(Decoded::TimedHash(packed)),
@@ -179,7 +238,8 @@ impl Decoded<'static> {
 type VisitEntry<'v> = dyn FnMut(EntryId, &mut dyn Iterator<Item = (&[u8], &[u8])>) + 'v;
 
 /// A visitor for a consumer group's name, last delivered ID and consumers.
-type VisitGroup<'v> = dyn FnMut(&[u8], EntryId, &mut dyn Iterator<Item = (&[u8], Vec<(EntryId, u32)>)>) + 'v;
+type VisitGroup<'v> =
+    dyn FnMut(&[u8], EntryId, &mut dyn Iterator<Item = (&[u8], Vec<(EntryId, u32)>)>) + 'v;
 
 /// The result of decoding a collection.
 #[derive(Debug, PartialEq, Eq)]
@@ -231,11 +291,16 @@ type Visit = fn(&[u8], &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()>;
 
 /// The value type and encoding of an RDB type byte. `None` unless it is a supported collection.
 pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
-    Type::ALL.iter().find_map(|value_type| with_type!(value_type, T => T::rdb_form(number, family).map(|form| (T::TAG.kind(), form))))
+    Type::ALL.iter().find_map(|value_type| {
+        with_type!(
+            value_type,
+            T => T::rdb_form(number, family).map(|form| (T::TAG.kind(), form))
+        )
+    })
 }
 
-/// The overhead charged per element while reading. It bounds the number of tiny elements, and keeps a re-encoded collection within the
-/// maximum string length.
+/// The overhead charged per element while reading. It bounds the number of tiny elements, and keeps
+/// a re-encoded collection within the maximum string length.
 const ELEMENT_BYTES: usize = 16;
 
 pub(super) const INVALID_ENCODING: &str = "invalid collection encoding";
@@ -248,7 +313,12 @@ const SCORE_INFINITE: u8 = 254;
 const SCORE_MINUS_INFINITE: u8 = 255;
 
 /// Reads a whole collection. `text` is a scratch buffer for strings.
-pub(super) fn read<R: BufRead>(source: &mut Source<R>, kind: Kind, form: Form, text: &mut Vec<u8>) -> Result<Read, ReadError> {
+pub(super) fn read<R: BufRead>(
+    source: &mut Source<R>,
+    kind: Kind,
+    form: Form,
+    text: &mut Vec<u8>,
+) -> Result<Read, ReadError> {
     let mut builder = Builder::new(kind);
     match form {
         Form::Stream(number) => return stream::read(source, number, text),
@@ -264,7 +334,12 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, kind: Kind, form: Form, t
             }
         }
         Form::ScoresInText => scored(source, score_in_text, text, &mut builder)?,
-        Form::ScoresInDoubles => scored(source, |source| source.array().map(f64::from_le_bytes), text, &mut builder)?,
+        Form::ScoresInDoubles => scored(
+            source,
+            |source| source.array().map(f64::from_le_bytes),
+            text,
+            &mut builder,
+        )?,
         Form::Nodes => {
             for _ in 0..source.length()? {
                 read_blob(source, ziplist::visit, text, &mut builder)?;
@@ -281,14 +356,23 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, kind: Kind, form: Form, t
         }
         Form::Timed(_) | Form::TimedBlob(_) | Form::TimedValkey => {
             timed_fields(source, form, text, &mut builder)?;
-            return builder.finish_timed().map_or_else(|error| source.damaged(error), Ok);
+            return builder
+                .finish_timed()
+                .map_or_else(|error| source.damaged(error), Ok);
         }
     }
-    builder.finish().map_or_else(|error| source.damaged(error), Ok)
+    builder
+        .finish()
+        .map_or_else(|error| source.damaged(error), Ok)
 }
 
 /// Reads one string and adds the elements encoded in it.
-fn read_blob<R: BufRead>(source: &mut Source<R>, visit: Visit, text: &mut Vec<u8>, builder: &mut Builder) -> Result<(), ReadError> {
+fn read_blob<R: BufRead>(
+    source: &mut Source<R>,
+    visit: Visit,
+    text: &mut Vec<u8>,
+    builder: &mut Builder,
+) -> Result<(), ReadError> {
     read_blob_with(source, visit, text, builder, &mut Builder::add)
 }
 
@@ -304,28 +388,46 @@ fn read_blob_with<R: BufRead>(
         builder.discard();
         return Ok(());
     }
-    visit(text, &mut |element| take(builder, element)).map_or_else(|| source.damaged(INVALID_ENCODING), Ok)
+    visit(text, &mut |element| take(builder, element))
+        .map_or_else(|| source.damaged(INVALID_ENCODING), Ok)
 }
 
 /// Reads hash fields with their values and expiry times.
-fn timed_fields<R: BufRead>(source: &mut Source<R>, form: Form, text: &mut Vec<u8>, builder: &mut Builder) -> Result<(), ReadError> {
+fn timed_fields<R: BufRead>(
+    source: &mut Source<R>,
+    form: Form,
+    text: &mut Vec<u8>,
+    builder: &mut Builder,
+) -> Result<(), ReadError> {
     let first = match form {
-        Form::Timed(Since::First) | Form::TimedBlob(Since::First) => u64::from_le_bytes(source.array()?),
+        Form::Timed(Since::First) | Form::TimedBlob(Since::First) => {
+            u64::from_le_bytes(source.array()?)
+        }
         _ => 0,
     };
     if let Form::TimedBlob(_) = form {
         // In this encoding the leading expiry time is only a scheduling hint, not a base.
         let mut parts = (Vec::new(), Vec::new(), 0);
-        read_blob_with(source, listpack::visit, text, builder, &mut |builder, part| {
-            match parts.2 {
-                0 => parts.0 = part.to_vec(),
-                1 => parts.1 = part.to_vec(),
-                _ => builder.add_field(&parts.0, &parts.1, u64::try_from(number::parse_i64(part)?).ok()?),
-            }
-            parts.2 = (parts.2 + 1) % 3;
-            builder.is_half = parts.2 != 0;
-            Some(())
-        })?;
+        read_blob_with(
+            source,
+            listpack::visit,
+            text,
+            builder,
+            &mut |builder, part| {
+                match parts.2 {
+                    0 => parts.0 = part.to_vec(),
+                    1 => parts.1 = part.to_vec(),
+                    _ => builder.add_field(
+                        &parts.0,
+                        &parts.1,
+                        u64::try_from(number::parse_i64(part)?).ok()?,
+                    ),
+                }
+                parts.2 = (parts.2 + 1) % 3;
+                builder.is_half = parts.2 != 0;
+                Some(())
+            },
+        )?;
         return Ok(());
     }
     let mut field = Vec::new();
@@ -400,16 +502,25 @@ struct Builder {
 
 impl Builder {
     fn new(kind: Kind) -> Builder {
-        Builder { kind, packer: Packer::default(), bytes: 0, is_too_long: false, first: Vec::new(), is_half: false }
+        Builder {
+            kind,
+            packer: Packer::default(),
+            bytes: 0,
+            is_too_long: false,
+            first: Vec::new(),
+            is_half: false,
+        }
     }
 
-    /// Marks the collection as too large and drops its elements. The remaining input is still parsed.
+    /// Marks the collection as too large and drops its elements. The remaining input is still
+    /// parsed.
     fn discard(&mut self) {
         self.is_too_long = true;
         self.packer = Packer::default();
     }
 
-    /// Adds an element. Hashes alternate fields and values, and sorted sets members and textual scores. `None` for an invalid score.
+    /// Adds an element. Hashes alternate fields and values, and sorted sets members and textual
+    /// scores. `None` for an invalid score.
     fn add(&mut self, element: &[u8]) -> Option<()> {
         if matches!(self.kind, Kind::List | Kind::Set) {
             if self.charge(element.len()) {
@@ -441,7 +552,8 @@ impl Builder {
     fn add_field(&mut self, field: &[u8], value: &[u8], at: u64) {
         if self.charge(field.len() + value.len()) {
             let deadline = (at > 0).then(|| Deadline(at).min(Deadline::MAX));
-            self.packer.push_pair(field, &field_ttl::stored(value, deadline));
+            self.packer
+                .push_pair(field, &field_ttl::stored(value, deadline));
         }
     }
 
@@ -478,7 +590,9 @@ impl Builder {
         let packed = self.packer.finish();
         match self.kind {
             Kind::List => Ok(Read::Packed(packed)),
-            Kind::SortedSet => sorted(&packed).map(Read::Packed).ok_or("duplicate sorted set member"),
+            Kind::SortedSet => sorted(&packed)
+                .map(Read::Packed)
+                .ok_or("duplicate sorted set member"),
             kind if Pack::check(kind, &packed) => Ok(Read::Packed(packed)),
             _ => Err("duplicate set member or hash field"),
         }
@@ -494,7 +608,9 @@ fn sorted(packed: &[u8]) -> Option<Vec<u8>> {
     }
     sort_by_score(&mut members);
     let mut packer = Packer::default();
-    members.iter().for_each(|(member, score)| packer.push_scored(member, *score));
+    members
+        .iter()
+        .for_each(|(member, score)| packer.push_scored(member, *score));
     Some(packer.finish())
 }
 

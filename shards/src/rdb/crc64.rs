@@ -32,7 +32,11 @@ static TABLES: [[u64; 256]; 8] = {
         let mut crc = byte as u64;
         let mut bit = 0;
         while bit < 8 {
-            crc = if crc & 1 != 0 { crc >> 1 ^ POLYNOMIAL } else { crc >> 1 };
+            crc = if crc & 1 != 0 {
+                crc >> 1 ^ POLYNOMIAL
+            } else {
+                crc >> 1
+            };
             bit += 1;
         }
         tables[0][byte] = crc;
@@ -65,9 +69,14 @@ mod tests {
     fn slicing_by_eight_matches_bytewise() {
         let bytes: Vec<u8> = (0..100u32).map(|index| (index * 37) as u8).collect();
         for end in 0..bytes.len() {
-            let slow = bytes[..end].iter().fold(0u64, |crc, byte| TABLES[0][usize::from(crc as u8 ^ byte)] ^ crc >> 8);
+            let slow = bytes[..end].iter().fold(0u64, |crc, byte| {
+                TABLES[0][usize::from(crc as u8 ^ byte)] ^ crc >> 8
+            });
             assert_eq!(crc64(&bytes[..end]), slow);
-            assert_eq!(crc64_append(crc64(&bytes[..end / 3]), &bytes[end / 3..end]), slow);
+            assert_eq!(
+                crc64_append(crc64(&bytes[..end / 3]), &bytes[end / 3..end]),
+                slow
+            );
         }
     }
 }

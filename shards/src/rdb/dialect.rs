@@ -1,8 +1,9 @@
 //! Encodings on which Redis and Valkey versions disagree.
 //!
-//! - A listpack string of 16,378, 2,097,146 or 268,435,450 bytes has a back-length that is one byte shorter since Redis 8.8 and
-//!   Valkey 9.1. The RDB version does not tell the forms apart, and a server crashes when it reads the form it does not write.
-//!   Only streams are affected, because Corewheel writes no other type as a listpack.
+//! - A listpack string of 16,378, 2,097,146 or 268,435,450 bytes has a back-length that is one byte
+//!   shorter since Redis 8.8 and Valkey 9.1. The RDB version does not tell the forms apart, and a
+//!   server crashes when it reads the form it does not write. Only streams are affected, because
+//!   Corewheel writes no other type as a listpack.
 //! - Hashes with field expiry are type 24 in Redis and type 22 in Valkey.
 
 use super::listpack::BackLength;
@@ -42,8 +43,16 @@ impl Dialect {
 
     /// Whether a payload from our `DUMP` is encoded differently in some dialect.
     pub fn matters_for(payload: &[u8]) -> bool {
-        matches!(payload.first(), Some(&(TimedHashType::RDB_TYPE | stream::TYPE_WRITTEN | stream::TYPE_WITH_ACTIVE_TIMES)))
-            && decode(payload).is_ok_and(|value| value.collection().is_some_and(|value| value.depends_on_dialect()))
+        matches!(
+            payload.first(),
+            Some(
+                &(TimedHashType::RDB_TYPE | stream::TYPE_WRITTEN | stream::TYPE_WITH_ACTIVE_TIMES)
+            )
+        ) && decode(payload).is_ok_and(|value| {
+            value
+                .collection()
+                .is_some_and(|value| value.depends_on_dialect())
+        })
     }
 
     pub(crate) fn is_valkey(self) -> bool {
@@ -51,14 +60,19 @@ impl Dialect {
     }
 
     pub(super) fn back_length(self) -> BackLength {
-        if matches!(self, Dialect::Redis8_8 | Dialect::Valkey9_1) { BackLength::Minimal } else { BackLength::Padded }
+        if matches!(self, Dialect::Redis8_8 | Dialect::Valkey9_1) {
+            BackLength::Minimal
+        } else {
+            BackLength::Padded
+        }
     }
 }
 
 impl Collection<'_> {
     /// Whether no single encoding of this value is readable by every server.
     pub fn depends_on_dialect(&self) -> bool {
-        self.value_type() == Type::TimedHash || (self.kind() == Kind::Stream && stream::is_ambiguous(self.packed()))
+        self.value_type() == Type::TimedHash
+            || (self.kind() == Kind::Stream && stream::is_ambiguous(self.packed()))
     }
 
     /// Appends a `RESTORE` payload in the given dialect.
@@ -75,15 +89,34 @@ mod tests {
 
     #[test]
     fn both_back_length_forms_are_written_and_read() {
-        for (length, differs) in [(16_377, false), (16_378, true), (16_379, false), (2_097_146, true)] {
-            let value = Decoded::stream(&[(EntryId { ms: 1, seq: 1 }, vec![b"f".to_vec(), vec![b'x'; length]])]).unwrap();
+        for (length, differs) in [
+            (16_377, false),
+            (16_378, true),
+            (16_379, false),
+            (2_097_146, true),
+        ] {
+            let value = Decoded::stream(&[(
+                EntryId { ms: 1, seq: 1 },
+                vec![b"f".to_vec(), vec![b'x'; length]],
+            )])
+            .unwrap();
             let [old, new] = [Dialect::Redis7, Dialect::Valkey9_1].map(|dialect| {
                 let mut payload = Vec::new();
-                value.collection().unwrap().encode_for(dialect, &mut payload);
-                assert!(decode(&payload).as_ref() == Ok(&value), "{length} {dialect:?}");
+                value
+                    .collection()
+                    .unwrap()
+                    .encode_for(dialect, &mut payload);
+                assert!(
+                    decode(&payload).as_ref() == Ok(&value),
+                    "{length} {dialect:?}"
+                );
                 payload
             });
-            assert_eq!((old != new, Dialect::matters_for(&old)), (differs, differs), "{length}");
+            assert_eq!(
+                (old != new, Dialect::matters_for(&old)),
+                (differs, differs),
+                "{length}"
+            );
         }
     }
 }

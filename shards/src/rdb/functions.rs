@@ -45,10 +45,17 @@ mod tests {
 
     #[test]
     fn round_trips_and_detects_corruption() {
-        let codes: [&[u8]; 3] = [b"#!lua name=a\nredis.register_function('f', function() return 1 end)", b"12", b""];
+        let codes: [&[u8]; 3] = [
+            b"#!lua name=a\nredis.register_function('f', function() return 1 end)",
+            b"12",
+            b"",
+        ];
         let mut payload = Vec::new();
         encode_functions(codes.into_iter(), &mut payload);
-        assert_eq!(decode_functions(&payload).expect("the payload is valid"), codes);
+        assert_eq!(
+            decode_functions(&payload).expect("the payload is valid"),
+            codes
+        );
         for index in 0..payload.len() {
             let mut damaged = payload.clone();
             damaged[index] ^= 4;
@@ -56,6 +63,9 @@ mod tests {
         }
         let mut none = Vec::new();
         encode_functions(std::iter::empty(), &mut none);
-        assert_eq!(decode_functions(&none).expect("a payload without libraries is valid"), Vec::<Vec<u8>>::new());
+        assert_eq!(
+            decode_functions(&none).expect("a payload without libraries is valid"),
+            Vec::<Vec<u8>>::new()
+        );
     }
 }

@@ -27,7 +27,10 @@ pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> 
 
 /// Decodes a signed little-endian integer of up to eight bytes.
 pub(super) fn signed(bytes: &[u8]) -> i64 {
-    let magnitude = bytes.iter().rev().fold(0u64, |number, byte| number << 8 | u64::from(*byte));
+    let magnitude = bytes
+        .iter()
+        .rev()
+        .fold(0u64, |number, byte| number << 8 | u64::from(*byte));
     let unused = 64 - 8 * bytes.len() as u32;
     // Sign-extend.
     ((magnitude << unused) as i64) >> unused

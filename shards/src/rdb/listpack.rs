@@ -1,6 +1,7 @@
 //! The listpack encoding: total size (4 bytes), entry count (2), entries, terminator.
 //!
-//! Each entry is an encoding byte, the data, and a back-length for reverse traversal. Integers are little-endian.
+//! Each entry is an encoding byte, the data, and a back-length for reverse traversal. Integers are
+//! little-endian.
 
 use super::intset::{signed, take_bytes};
 use crate::number::{self, Digits};
@@ -10,7 +11,8 @@ const HEADER_BYTES: usize = 6;
 const COUNT_UNKNOWN: u16 = u16::MAX;
 const END: u8 = 0xFF;
 
-/// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or `take` fails.
+/// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or
+/// `take` fails.
 pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (head, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     let [total @ .., count_low, count_high] = head;
@@ -53,14 +55,19 @@ fn entry(rest: &mut &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<
     take(take_bytes(rest, length)?)
 }
 
-/// Validates and skips the back-length of an entry of `length` bytes. It is big-endian with seven bits per byte, and every byte but the
-/// first has its top bit set.
+/// Validates and skips the back-length of an entry of `length` bytes. It is big-endian with seven
+/// bits per byte, and every byte but the first has its top bit set.
 fn skip_back_length(rest: &mut &[u8], length: usize) -> Option<()> {
     // The padded form starts with a zero byte; the minimal form never does.
     let is_minimal = is_boundary(length) && *rest.first()? != 0;
     let encoded = take_bytes(rest, back_width(length) - usize::from(is_minimal))?;
-    let is_marked = encoded.iter().enumerate().all(|(index, byte)| (byte & 0x80 != 0) == (index > 0));
-    let number = encoded.iter().fold(0u64, |number, byte| number << 7 | u64::from(byte & 0x7F));
+    let is_marked = encoded
+        .iter()
+        .enumerate()
+        .all(|(index, byte)| (byte & 0x80 != 0) == (index > 0));
+    let number = encoded
+        .iter()
+        .fold(0u64, |number, byte| number << 7 | u64::from(byte & 0x7F));
     (is_marked && number == length as u64).then_some(())
 }
 
@@ -80,7 +87,8 @@ fn is_boundary(entry_length: usize) -> bool {
     matches!(entry_length, 16_383 | 2_097_151 | 268_435_455)
 }
 
-/// Whether servers disagree on the back-length of this string. Long strings have a five-byte header.
+/// Whether servers disagree on the back-length of this string. Long strings have a five-byte
+/// header.
 pub(super) fn is_ambiguous(text: &[u8]) -> bool {
     is_boundary(text.len() + 5)
 }
@@ -140,19 +148,28 @@ pub(super) struct Listpack {
 
 impl Listpack {
     pub(super) fn new(back: BackLength) -> Listpack {
-        Listpack { back, ..Listpack::default() }
+        Listpack {
+            back,
+            ..Listpack::default()
+        }
     }
 
     /// Appends an entry, using an integer encoding if possible.
     pub(super) fn put(&mut self, text: &[u8]) {
-        let text = if self.back == BackLength::Placeholder && is_ambiguous(text) { &[] } else { text };
+        let text = if self.back == BackLength::Placeholder && is_ambiguous(text) {
+            &[]
+        } else {
+            text
+        };
         if let Some(number) = number::parse_i64(text) {
             return self.put_number(number);
         }
         let from = self.entries.len();
         match text.len() {
             length @ 0..0x40 => self.entries.push(0x80 | length as u8),
-            length @ 0x40..0x1000 => self.entries.extend([0xE0 | (length >> 8) as u8, length as u8]),
+            length @ 0x40..0x1000 => self
+                .entries
+                .extend([0xE0 | (length >> 8) as u8, length as u8]),
             length => {
                 self.entries.push(0xF0);
                 self.entries.extend((length as u32).to_le_bytes());
@@ -168,7 +185,9 @@ impl Listpack {
         let wide = |mark: u8, width: usize| [&[mark], &number.to_le_bytes()[..width]].concat();
         match number {
             0..0x80 => self.entries.push(number as u8),
-            -0x1000..0x1000 => self.entries.extend([0xC0 | (number >> 8 & 0x1F) as u8, number as u8]),
+            -0x1000..0x1000 => self
+                .entries
+                .extend([0xC0 | (number >> 8 & 0x1F) as u8, number as u8]),
             -0x8000..0x8000 => self.entries.extend(wide(0xF1, 2)),
             -0x80_0000..0x80_0000 => self.entries.extend(wide(0xF2, 3)),
             -0x8000_0000..0x8000_0000 => self.entries.extend(wide(0xF3, 4)),
@@ -179,10 +198,12 @@ impl Listpack {
 
     fn end_entry(&mut self, from: usize) {
         let length = self.entries.len() - from;
-        let width = back_width(length) - usize::from(self.back == BackLength::Minimal && is_boundary(length));
+        let width = back_width(length)
+            - usize::from(self.back == BackLength::Minimal && is_boundary(length));
         for nth in 0..width {
             let mark = if nth == 0 { 0 } else { 0x80 };
-            self.entries.push((length >> (7 * (width - 1 - nth)) & 0x7F) as u8 | mark);
+            self.entries
+                .push((length >> (7 * (width - 1 - nth)) & 0x7F) as u8 | mark);
         }
         self.count += 1;
     }
@@ -191,7 +212,11 @@ impl Listpack {
     pub(super) fn finish(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + self.entries.len() + 1);
         bytes.extend(((HEADER_BYTES + self.entries.len() + 1) as u32).to_le_bytes());
-        bytes.extend(u16::try_from(self.count).unwrap_or(COUNT_UNKNOWN).to_le_bytes());
+        bytes.extend(
+            u16::try_from(self.count)
+                .unwrap_or(COUNT_UNKNOWN)
+                .to_le_bytes(),
+        );
         bytes.extend(self.entries);
         bytes.push(END);
         bytes
@@ -205,17 +230,33 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_round_trip(numbers: Vec<i64>, bits in 0..64u32, texts in prop::collection::vec((any::<u8>(), 0..20_000usize), 0..8)) {
+        fn entries_round_trip(
+            numbers: Vec<i64>,
+            bits in 0..64u32,
+            texts in prop::collection::vec((any::<u8>(), 0..20_000usize), 0..8)
+        ) {
             let mut listpack = Listpack::default();
-            let numbers = numbers.iter().map(|number| (number >> bits).to_string().into_bytes());
-            let elements: Vec<Vec<u8>> = numbers.chain(texts.iter().map(|(byte, length)| vec![*byte; *length])).collect();
+            let numbers = numbers
+                .iter()
+                .map(|number| (number >> bits).to_string().into_bytes());
+            let elements: Vec<Vec<u8>> = numbers
+                .chain(texts.iter().map(|(byte, length)| vec![*byte; *length]))
+                .collect();
             elements.iter().for_each(|element| listpack.put(element));
             let (bytes, mut read) = (listpack.finish(), Vec::new());
-            prop_assert_eq!(EMPTY_BYTES + elements.iter().map(|element| text_bytes(element)).sum::<usize>(), bytes.len());
+            prop_assert_eq!(
+                EMPTY_BYTES
+                    + elements
+                        .iter()
+                        .map(|element| text_bytes(element))
+                        .sum::<usize>(),
+                bytes.len()
+            );
             visit(&bytes, &mut |element| {
                 read.push(element.to_vec());
                 Some(())
-            }).expect("the listpack is valid");
+            })
+            .expect("the listpack is valid");
             prop_assert_eq!(read, elements);
         }
     }

@@ -1,7 +1,8 @@
 //! LZF string compression: literal runs and back-references.
 //!
-//! A control byte `n` below 32 is followed by `n + 1` literals. Any other starts a back-reference. Its top three bits are the length minus
-//! two; if they are 7, the next byte is added. Its low five bits and the following byte are the distance minus one.
+//! A control byte `n` below 32 is followed by `n + 1` literals. Any other starts a back-reference.
+//! Its top three bits are the length minus two; if they are 7, the next byte is added. Its low five
+//! bits and the following byte are the distance minus one.
 
 /// The longest run of literals.
 const LITERALS_MAX: usize = 32;
@@ -19,7 +20,8 @@ const TABLE_BITS: u32 = 13;
 /// Compresses `value`. `None` if that would save fewer than four bytes.
 pub(super) fn compress(value: &[u8]) -> Option<Vec<u8>> {
     let compressed_bytes_max = value.len().checked_sub(SAVED_BYTES_MIN)?;
-    // Positions plus one; zero is an empty slot. The table is 32 KiB, so it is kept off the worker's stack.
+    // Positions plus one; zero is an empty slot. The table is 32 KiB, so it is kept off the
+    // worker's stack.
     let mut table = vec![0u32; 1 << TABLE_BITS];
     let mut compressed = Vec::new();
     let (mut at, mut literals_from) = (0, 0);
@@ -27,18 +29,23 @@ pub(super) fn compress(value: &[u8]) -> Option<Vec<u8>> {
         let slot = &mut table[hash([next[0], next[1], next[2]])];
         let seen = (*slot as usize).checked_sub(1);
         *slot = at as u32 + 1;
-        let Some(seen) = seen.filter(|seen| at - seen <= DISTANCE_MAX && value[*seen..][..LENGTH_MIN] == *next) else {
+        let Some(seen) =
+            seen.filter(|seen| at - seen <= DISTANCE_MAX && value[*seen..][..LENGTH_MIN] == *next)
+        else {
             at += 1;
             continue;
         };
         let longest = LENGTH_MAX.min(value.len() - at);
-        let length = (LENGTH_MIN..longest).find(|index| value[seen + index] != value[at + index]).unwrap_or(longest);
+        let length = (LENGTH_MIN..longest)
+            .find(|index| value[seen + index] != value[at + index])
+            .unwrap_or(longest);
         write_literals(&value[literals_from..at], &mut compressed);
         write_reference(at - seen, length, &mut compressed);
         if compressed.len() > compressed_bytes_max {
             return None;
         }
-        // Index only the last two positions of the match. That is cheap, and enough to find what follows a repetition.
+        // Index only the last two positions of the match. That is cheap, and enough to find what
+        // follows a repetition.
         at += length;
         literals_from = at;
         for inside in at - 2..at {
@@ -51,7 +58,8 @@ pub(super) fn compress(value: &[u8]) -> Option<Vec<u8>> {
     (compressed.len() <= compressed_bytes_max).then_some(compressed)
 }
 
-/// Decompresses data whose result must be exactly `value_bytes` long. Never preallocates based on a declared length.
+/// Decompresses data whose result must be exactly `value_bytes` long. Never preallocates based on a
+/// declared length.
 pub(super) fn decompress(compressed: &[u8], value_bytes: usize) -> Option<Vec<u8>> {
     let mut value = Vec::new();
     let mut rest = compressed;
@@ -66,11 +74,14 @@ pub(super) fn decompress(compressed: &[u8], value_bytes: usize) -> Option<Vec<u8
                 (7, [more, after @ ..]) => (7 + usize::from(*more), after),
                 (length, after) => (length, after),
             };
-            let [low, after @ ..] = after else { return None };
+            let [low, after @ ..] = after else {
+                return None;
+            };
             let distance = ((control & 0x1F) << 8 | usize::from(*low)) + 1;
             let from = value.len().checked_sub(distance)?;
             let end = value.len() + length + 2;
-            // A reference may overlap its own output. It then repeats, and each copy doubles what the next can take.
+            // A reference may overlap its own output. It then repeats, and each copy doubles what
+            // the next can take.
             while value.len() < end {
                 let copy_bytes = (end - value.len()).min(value.len() - from);
                 value.extend_from_within(from..from + copy_bytes);
@@ -118,7 +129,10 @@ mod tests {
             let value = unit.repeat(10_000 / unit.len());
             let compressed = compress(value.as_bytes()).unwrap();
             assert!(compressed.len() < 150, "{unit}: {}", compressed.len());
-            assert_eq!(decompress(&compressed, value.len()).unwrap(), value.as_bytes());
+            assert_eq!(
+                decompress(&compressed, value.len()).unwrap(),
+                value.as_bytes()
+            );
         }
         assert_eq!(compress(b""), None);
         assert_eq!(compress(&(0..=255).collect::<Vec<u8>>()), None);
@@ -127,8 +141,15 @@ mod tests {
     #[test]
     fn round_trips_at_the_distance_limit() {
         for gap in [DISTANCE_MAX - 8, DISTANCE_MAX - 7, DISTANCE_MAX + 1] {
-            let noise = (0..gap as u32).map(|index| (index.wrapping_mul(2_654_435_761) >> 13) as u8);
-            let value: Vec<u8> = b"SIGNAL!!".iter().copied().chain(noise).chain(*b"SIGNAL!!").chain([0; 64]).collect();
+            let noise =
+                (0..gap as u32).map(|index| (index.wrapping_mul(2_654_435_761) >> 13) as u8);
+            let value: Vec<u8> = b"SIGNAL!!"
+                .iter()
+                .copied()
+                .chain(noise)
+                .chain(*b"SIGNAL!!")
+                .chain([0; 64])
+                .collect();
             let compressed = compress(&value).unwrap();
             assert_eq!(decompress(&compressed, value.len()).unwrap(), value);
         }
@@ -136,8 +157,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn compression_round_trips(units in prop::collection::vec(("[abc]{1,6}", 1usize..200), 0..20)) {
-            let value: Vec<u8> = units.iter().flat_map(|(unit, times)| unit.repeat(*times).into_bytes()).collect();
+        fn compression_round_trips(
+            units in prop::collection::vec(("[abc]{1,6}", 1usize..200), 0..20)
+        ) {
+            let value: Vec<u8> = units
+                .iter()
+                .flat_map(|(unit, times)| unit.repeat(*times).into_bytes())
+                .collect();
             if let Some(compressed) = compress(&value) {
                 prop_assert!(compressed.len() + SAVED_BYTES_MIN <= value.len());
                 prop_assert_eq!(decompress(&compressed, value.len()), Some(value));

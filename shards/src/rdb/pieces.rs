@@ -1,13 +1,18 @@
-//! Builds one RDB file from several shards: each encodes its snapshot scan into a [`Leaf`], and a [`Binding`] concatenates the output.
+//! Builds one RDB file from several shards: each encodes its snapshot scan into a [`Leaf`], and a
+//! [`Binding`] concatenates the output.
 //!
-//! Each fragment selects its database, so fragments of different shards may interleave except in the middle of a key. A key must appear
-//! only once, so a restarted scan ([`crate::snapshot::Step::Restart`]) invalidates the file.
+//! Each fragment selects its database, so fragments of different shards may interleave except in
+//! the middle of a key. A key must appear only once, so a restarted scan
+//! ([`crate::snapshot::Step::Restart`]) invalidates the file.
 
 use super::chunks::Chunks;
 use super::functions::OPCODE_FUNCTION;
 use super::listpack::BackLength;
 use super::writer::{OPCODE_AUX, OPCODE_END, OPCODE_EXPIRE_MS, OPCODE_SELECT_DB};
-use super::{Dialect, Encoder, VERSION_WRITTEN, crc64_append, encode_length, encode_text_plain, format_of, stream};
+use super::{
+    Dialect, Encoder, VERSION_WRITTEN, crc64_append, encode_length, encode_text_plain, format_of,
+    stream,
+};
 use crate::collection::field_ttl;
 use crate::collection::hash::TimedHashType;
 use crate::key::Db;
@@ -15,8 +20,8 @@ use crate::snapshot::{Assembly, Extent, SnapshotItem};
 use crate::value::Type;
 use crate::wal::LogError;
 
-/// Encodes one shard's keys as RDB fragments. Large collections span fragments (see [`Leaf::is_open`]); other large records are
-/// buffered until complete.
+/// Encodes one shard's keys as RDB fragments. Large collections span fragments (see
+/// [`Leaf::is_open`]); other large records are buffered until complete.
 #[derive(Debug, Default)]
 pub struct Leaf {
     out: Chunks,
@@ -33,24 +38,37 @@ pub struct Leaf {
 }
 
 impl Leaf {
-    /// A leaf for a receiver of unknown [`Dialect`]. Stream strings that could crash it are written as empty placeholders, and the
-    /// caller must resend the keys from [`Leaf::take_deferred`] as commands.
+    /// A leaf for a receiver of unknown [`Dialect`]. Stream strings that could crash it are written
+    /// as empty placeholders, and the caller must resend the keys from [`Leaf::take_deferred`] as
+    /// commands.
     pub fn deferring_streams() -> Leaf {
-        Leaf { back: BackLength::Placeholder, ..Leaf::default() }
+        Leaf {
+            back: BackLength::Placeholder,
+            ..Leaf::default()
+        }
     }
 
-    /// A leaf for a file that no commands follow. If a hash has field TTLs, reading the file needs Redis 7.4 or later.
+    /// A leaf for a file that no commands follow. If a hash has field TTLs, reading the file needs
+    /// Redis 7.4 or later.
     #[doc(hidden)]
     pub fn with_field_ttls() -> Leaf {
-        Leaf { includes_field_ttls: true, ..Leaf::default() }
+        Leaf {
+            includes_field_ttls: true,
+            ..Leaf::default()
+        }
     }
 
     /// Takes the keys of completed streams that contain placeholders.
     pub fn take_deferred(&mut self) -> Vec<(Db, Box<[u8]>)> {
-        if self.is_open() { Vec::new() } else { std::mem::take(&mut self.deferred) }
+        if self.is_open() {
+            Vec::new()
+        } else {
+            std::mem::take(&mut self.deferred)
+        }
     }
 
-    /// Encodes the output of a snapshot scan; see [`crate::shard::Shard::snapshot_step`]. O(n) in the size of `items`.
+    /// Encodes the output of a snapshot scan; see [`crate::shard::Shard::snapshot_step`]. O(n) in
+    /// the size of `items`.
     ///
     /// # Errors
     /// If `items` is malformed.
@@ -63,7 +81,11 @@ impl Leaf {
                 _ => {
                     let mut assembly = std::mem::take(&mut self.assembly);
                     self.add_item(&mut assembly, &item)?;
-                    self.assembly = if assembly.is_open() { assembly } else { Assembly::default() };
+                    self.assembly = if assembly.is_open() {
+                        assembly
+                    } else {
+                        Assembly::default()
+                    };
                 }
             }
             if !self.held_back.is_empty() && !self.is_open() {
@@ -74,14 +96,26 @@ impl Leaf {
         Ok(())
     }
 
-    fn add_item(&mut self, assembly: &mut Assembly, item: &SnapshotItem<'_>) -> Result<(), LogError> {
-        let Some((db, record, extent)) = assembly.add(item)? else { return Ok(()) };
+    fn add_item(
+        &mut self,
+        assembly: &mut Assembly,
+        item: &SnapshotItem<'_>,
+    ) -> Result<(), LogError> {
+        let Some((db, record, extent)) = assembly.add(item)? else {
+            return Ok(());
+        };
         let (value_type, value) = (Type::of(record), Type::of(record).split(record.value()).1);
-        // A replica gets field expiry times as commands, because servers before Redis 7.4 would reject the whole file.
+        // A replica gets field expiry times as commands, because servers before Redis 7.4 would
+        // reject the whole file.
         let omits_field_ttls = record.tag().is_timed() && !self.includes_field_ttls;
         let without_deadlines = omits_field_ttls.then(|| field_ttl::without_deadlines(value));
-        let (value_type, value) = without_deadlines.as_deref().map_or((value_type, value), |value| (Type::Hash, value));
-        if self.back == BackLength::Placeholder && value_type == Type::Stream && stream::is_ambiguous(value) {
+        let (value_type, value) = without_deadlines
+            .as_deref()
+            .map_or((value_type, value), |value| (Type::Hash, value));
+        if self.back == BackLength::Placeholder
+            && value_type == Type::Stream
+            && stream::is_ambiguous(value)
+        {
             let key = (db, record.key().into());
             if self.deferred.last() != Some(&key) {
                 self.deferred.push(key);
@@ -89,7 +123,10 @@ impl Leaf {
         }
         if extent == Extent::Next {
             match *item {
-                SnapshotItem::StreamPart { rest, .. } => self.stream.add(value, rest, self.back, encode_text_plain, &mut self.out),
+                SnapshotItem::StreamPart { rest, .. } => {
+                    self.stream
+                        .add(value, rest, self.back, encode_text_plain, &mut self.out)
+                }
                 _ => encoder(self.back, self.out.end()).elements(value_type, value),
             }
             return Ok(());
@@ -111,7 +148,8 @@ impl Leaf {
         encode_text_plain(record.key(), out);
         if let SnapshotItem::StreamPart { rest, .. } = *item {
             self.stream = stream::Parts::default();
-            self.stream.add(value, rest, self.back, encode_text_plain, &mut self.out);
+            self.stream
+                .add(value, rest, self.back, encode_text_plain, &mut self.out);
         } else if let Extent::First(total) = extent {
             if value_type == Type::TimedHash {
                 out.extend_from_slice(&TimedHashType::RDB_PARTS_BASE_MS.to_le_bytes());
@@ -124,12 +162,16 @@ impl Leaf {
         Ok(())
     }
 
-    /// Adds a function library's source code between two keys. Reading such a file needs Redis 7.0 or later.
+    /// Adds a function library's source code between two keys. Reading such a file needs Redis 7.0
+    /// or later.
     ///
     /// # Panics
     /// If the last key is not complete.
     pub fn add_library(&mut self, code: &[u8]) {
-        assert!(!self.is_open(), "cannot add a library in the middle of a key");
+        assert!(
+            !self.is_open(),
+            "cannot add a library in the middle of a key"
+        );
         let out = self.out.end();
         out.push(OPCODE_FUNCTION);
         encode_text_plain(code, out);
@@ -140,7 +182,8 @@ impl Leaf {
         self.assembly.has_parts()
     }
 
-    /// Takes the keys of hashes whose field expiry times were omitted. The caller must send those to the receiver separately.
+    /// Takes the keys of hashes whose field expiry times were omitted. The caller must send those
+    /// to the receiver separately.
     pub fn take_timed(&mut self) -> Vec<(Db, Box<[u8]>)> {
         std::mem::take(&mut self.timed)
     }
@@ -155,8 +198,9 @@ impl Leaf {
         self.out.len() == 0
     }
 
-    /// Takes the next 64 KiB or slightly more, or everything if less is buffered. While bytes remain or the last key [is
-    /// open](Leaf::is_open), the next fragment in the file must come from this leaf.
+    /// Takes the next 64 KiB or slightly more, or everything if less is buffered. While bytes
+    /// remain or the last key [is open](Leaf::is_open), the next fragment in the file must come
+    /// from this leaf.
     pub fn take(&mut self) -> Vec<u8> {
         let taken = self.out.take();
         if self.is_empty() {
@@ -167,7 +211,12 @@ impl Leaf {
 }
 
 fn encoder(back: BackLength, out: &mut Vec<u8>) -> Encoder<'_> {
-    Encoder { dialect: Dialect::default(), back, text: encode_text_plain, out }
+    Encoder {
+        dialect: Dialect::default(),
+        back,
+        text: encode_text_plain,
+        out,
+    }
 }
 
 /// Writes the header, terminator and checksum around the fragments.
@@ -186,7 +235,9 @@ impl Binding {
             encode_text_plain(name.as_bytes(), out);
             encode_text_plain(value.as_bytes(), out);
         }
-        Binding { crc: crc64_append(0, &out[from..]) }
+        Binding {
+            crc: crc64_append(0, &out[from..]),
+        }
     }
 
     /// Appends a fragment from a [`Leaf`].
@@ -205,7 +256,9 @@ impl Binding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collection::stream::{ConsumerTimes, EntryId, Group, NodeLimits, Pending, Stream, Toward};
+    use crate::collection::stream::{
+        ConsumerTimes, EntryId, Group, NodeLimits, Pending, Stream, Toward,
+    };
     use crate::key::{KeySeed, PartitionId};
     use crate::rdb::{Entry, Item, Reader, Value};
     use crate::shard::{Deadline, Expiry, Kind, Shard, ShardConfig};
@@ -232,16 +285,32 @@ mod tests {
         bytes
     }
 
-    /// A long stream with a group in which some consumers have many pending entries and one has none.
+    /// A long stream with a group in which some consumers have many pending entries and one has
+    /// none.
     fn long_stream() -> Stream {
         let mut stream = Stream::default();
         for number in 1..5_000 {
-            let id = EntryId { ms: number / 7, seq: number };
-            let name = if number % 9 == 0 { &b"other"[..] } else { b"field" };
-            stream.push(NodeLimits::default(), id, [(name, number.to_string().as_bytes())].into_iter());
+            let id = EntryId {
+                ms: number / 7,
+                seq: number,
+            };
+            let name = if number % 9 == 0 {
+                &b"other"[..]
+            } else {
+                b"field"
+            };
+            stream.push(
+                NodeLimits::default(),
+                id,
+                [(name, number.to_string().as_bytes())].into_iter(),
+            );
         }
         stream.remove(EntryId { ms: 10, seq: 75 });
-        for (name, read) in [(&b"empty"[..], None), (b"group", Some(4_000)), (b"last", Some(0))] {
+        for (name, read) in [
+            (&b"empty"[..], None),
+            (b"group", Some(4_000)),
+            (b"last", Some(0)),
+        ] {
             stream.add_group(name, Group::new(EntryId { ms: 3, seq: 21 }, read));
         }
         stream.edit_group(b"group", |group, reading| {
@@ -250,18 +319,31 @@ mod tests {
                 group.consumer_mut(id).active_ms = Some(900);
                 id
             });
-            reading.entries.visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
-                let consumer = consumers[(entry.id.seq % 3) as usize];
-                group.give(entry.id, Pending { consumer, count: 1 + entry.id.seq as u32 % 5, at_ms: 800 });
-                std::ops::ControlFlow::Continue(())
-            });
+            reading
+                .entries
+                .visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+                    let consumer = consumers[(entry.id.seq % 3) as usize];
+                    group.give(
+                        entry.id,
+                        Pending {
+                            consumer,
+                            count: 1 + entry.id.seq as u32 % 5,
+                            at_ms: 800,
+                        },
+                    );
+                    std::ops::ControlFlow::Continue(())
+                });
         });
         stream
     }
 
     #[test]
     fn multipart_stream_becomes_one_key() {
-        let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed: 1, db_count: 1 });
+        let mut shard = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(7),
+            chance_seed: 1,
+            db_count: 1,
+        });
         let (packed, mut file) = (long_stream().pack(ConsumerTimes::Included), Vec::new());
         for key in [&b"stream"[..], b"{stream}"] {
             let key = shard.key(key);
@@ -272,7 +354,11 @@ mod tests {
         binding.end(&mut file);
         let mut reader = Reader::begin(&file[..]).expect("the header is valid");
         for _ in 0..2 {
-            let Item::Key(Entry { value: Value::Collection(found), .. }) = reader.next().expect("the file is valid") else {
+            let Item::Key(Entry {
+                value: Value::Collection(found),
+                ..
+            }) = reader.next().expect("the file is valid")
+            else {
                 panic!("expected a collection")
             };
             assert!(found.packed() == packed);
@@ -283,36 +369,71 @@ mod tests {
     #[test]
     fn fragments_of_several_shards_form_one_file() {
         let mut expected = BTreeMap::new();
-        let mut shards: Vec<Shard> =
-            (0..2).map(|chance_seed| Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed, db_count: 3 })).collect();
+        let mut shards: Vec<Shard> = (0..2)
+            .map(|chance_seed| {
+                Shard::new(ShardConfig {
+                    key_seed: KeySeed::new(7),
+                    chance_seed,
+                    db_count: 3,
+                })
+            })
+            .collect();
         for (index, shard) in shards.iter_mut().enumerate() {
             for number in 0..300_u32 {
                 let key = format!("{index}:{number}").into_bytes();
-                let value = if number == 7 { vec![b'x'; 3 << 20] } else { format!("{number}").into_bytes() };
+                let value = if number == 7 {
+                    vec![b'x'; 3 << 20]
+                } else {
+                    format!("{number}").into_bytes()
+                };
                 let deadline = (number % 3 == 0).then_some(Deadline(5_000 + u64::from(number)));
                 let db = Db((number % 2) as u16 * 2);
                 let hashed = shard.key(&key);
-                shard.put(db, &hashed, Kind::String, &value, deadline.map_or(Expiry::Never, Expiry::At), 1_000);
-                expected.insert((u32::from(db.0), key), (value, deadline.map(|deadline| deadline.0)));
+                shard.put(
+                    db,
+                    &hashed,
+                    Kind::String,
+                    &value,
+                    deadline.map_or(Expiry::Never, Expiry::At),
+                    1_000,
+                );
+                expected.insert(
+                    (u32::from(db.0), key),
+                    (value, deadline.map(|deadline| deadline.0)),
+                );
             }
         }
         let mut file = Vec::new();
         let mut binding = Binding::begin(&[("redis-bits", "64")], &mut file);
-        shards.iter_mut().for_each(|shard| binding.add(&leaf_of(shard), &mut file));
+        shards
+            .iter_mut()
+            .for_each(|shard| binding.add(&leaf_of(shard), &mut file));
         binding.end(&mut file);
         let mut reader = Reader::begin(&file[..]).expect("the header is valid");
         let mut found = BTreeMap::new();
         loop {
             match reader.next().expect("the file and its checksum are valid") {
-                Item::Key(Entry { db, key, value: Value::String(value), expires_at_ms }) => {
+                Item::Key(Entry {
+                    db,
+                    key,
+                    value: Value::String(value),
+                    expires_at_ms,
+                }) => {
                     let before = found.insert((db, key.to_vec()), (value.to_vec(), expires_at_ms));
                     assert!(before.is_none(), "duplicate key");
                 }
-                Item::About { name, value } => assert_eq!((name, value), (&b"redis-bits"[..], &b"64"[..])),
+                Item::About { name, value } => {
+                    assert_eq!((name, value), (&b"redis-bits"[..], &b"64"[..]))
+                }
                 Item::End => break,
                 other => panic!("{other:?} was not written"),
             }
         }
-        assert!(found == expected, "{} keys instead of {}", found.len(), expected.len());
+        assert!(
+            found == expected,
+            "{} keys instead of {}",
+            found.len(),
+            expected.len()
+        );
     }
 }

@@ -1,12 +1,14 @@
 //! A streaming reader for RDB snapshots, full syncs and AOF preambles.
 //!
-//! Unsupported values are skipped and reported. Memory is bounded by the largest value. The reader consumes exactly the file's bytes.
+//! Unsupported values are skipped and reported. Memory is bounded by the largest value. The reader
+//! consumes exactly the file's bytes.
 
 use super::collection::{self, Collection, Read};
 use super::functions::OPCODE_FUNCTION;
 use super::source::{RETAINED_BYTES_MAX, ReadError, Source};
 use super::structure::{
-    Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, read_module_data, skip_key_metadata, skip_module_data, skip_value,
+    Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, read_module_data, skip_key_metadata,
+    skip_module_data, skip_value,
 };
 use super::{MODULE_VERSIONS, TYPE_MODULE, TYPE_STRING, type_of_module};
 use crate::value::{ValueType, with_type};
@@ -127,21 +129,35 @@ impl<R: BufRead> Reader<R> {
         if !digits.iter().all(u8::is_ascii_digit) {
             return Err(ReadError::NotRdb);
         }
-        let version = digits.iter().fold(0, |number, digit| number * 10 + u16::from(digit - b'0'));
+        let version = digits
+            .iter()
+            .fold(0, |number, digit| number * 10 + u16::from(digit - b'0'));
         let known = match family {
             Family::Redis => (1..=super::VERSION_REDIS_MAX).contains(&version),
             Family::Valkey => version == super::VERSION_VALKEY,
         };
         if !known {
-            return Err(ReadError::Version { family: family.name(), version });
+            return Err(ReadError::Version {
+                family: family.name(),
+                version,
+            });
         }
         Ok(Reader::at(source, family, version, 0))
     }
 
     /// Resumes reading at `position`, where `input` must be positioned.
     pub fn resume(input: R, position: Position) -> Reader<R> {
-        let family = if position.version == super::VERSION_VALKEY { Family::Valkey } else { Family::Redis };
-        Reader::at(Source::new(input, position.at, position.crc), family, position.version, position.db)
+        let family = if position.version == super::VERSION_VALKEY {
+            Family::Valkey
+        } else {
+            Family::Redis
+        };
+        Reader::at(
+            Source::new(input, position.at, position.crc),
+            family,
+            position.version,
+            position.db,
+        )
     }
 
     fn at(source: Source<R>, family: Family, version: u16, db: u32) -> Reader<R> {
@@ -161,28 +177,46 @@ impl<R: BufRead> Reader<R> {
 
     /// Where the next item begins.
     pub fn position(&self) -> Position {
-        Position { at: self.source.at, crc: self.source.crc, db: self.db, version: self.version }
+        Position {
+            at: self.source.at,
+            crc: self.source.crc,
+            db: self.db,
+            version: self.version,
+        }
     }
 
     /// The most recent key and its database, for messages. Long keys are truncated.
     pub fn key_label(&self) -> String {
-        format!("key \"{}\" in database {}", self.name[..self.name.len().min(128)].escape_ascii(), self.db)
+        format!(
+            "key \"{}\" in database {}",
+            self.name[..self.name.len().min(128)].escape_ascii(),
+            self.db
+        )
     }
 
     /// The type name of the value that was just returned as [`Value::Other`].
     pub fn type_name(&self, kind: OtherKind) -> &'static str {
-        if self.key_type == Some(TYPE_ARRAY) { "array" } else { kind.name() }
+        if self.key_type == Some(TYPE_ARRAY) {
+            "array"
+        } else {
+            kind.name()
+        }
     }
 
-    /// The key and the `DUMP` payload of the value just returned as [`Value::Other`], if it has one of this server's extension types.
+    /// The key and the `DUMP` payload of the value just returned as [`Value::Other`], if it has one
+    /// of this server's extension types.
     #[doc(hidden)]
     pub fn extension_value(&self) -> Option<(&[u8], &[u8])> {
-        (self.key_type == Some(TYPE_MODULE) && !self.packed.is_empty()).then_some((&self.name, &self.packed))
+        (self.key_type == Some(TYPE_MODULE) && !self.packed.is_empty())
+            .then_some((&self.name, &self.packed))
     }
 
     /// Formats an error from [`Reader::next`] with the key and type that were being read.
     pub fn describe(&self, error: &ReadError) -> String {
-        self.key_type.map_or_else(|| error.to_string(), |number| format!("{error} ({}, RDB type {number})", self.key_label()))
+        self.key_type.map_or_else(
+            || error.to_string(),
+            |number| format!("{error} ({}, RDB type {number})", self.key_label()),
+        )
     }
 
     /// Whether [`Item::End`] has been returned.
@@ -195,8 +229,12 @@ impl<R: BufRead> Reader<R> {
         self.source.input
     }
 
-    /// Reads the next item. Keeps returning [`Item::End`] at the end. The reader is unusable after an error.
-    #[expect(clippy::should_implement_trait, reason = "an item borrows from the reader")]
+    /// Reads the next item. Keeps returning [`Item::End`] at the end. The reader is unusable after
+    /// an error.
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "an item borrows from the reader"
+    )]
     pub fn next(&mut self) -> Result<Item<'_>, ReadError> {
         if self.ended {
             return Ok(Item::End);
@@ -229,11 +267,19 @@ impl<R: BufRead> Reader<R> {
                 OPCODE_KEY_METADATA if self.version >= 13 => skip_key_metadata(&mut self.source)?,
                 OPCODE_RESIZE_DB => {
                     let (keys, expires) = (self.source.length()?, self.source.length()?);
-                    return Ok(Item::Sizes { db: self.db, keys, expires });
+                    return Ok(Item::Sizes {
+                        db: self.db,
+                        keys,
+                        expires,
+                    });
                 }
                 OPCODE_AUX => return self.aux_field(),
                 OPCODE_FUNCTION => return self.library(),
-                OPCODE_FUNCTION_EARLY => return self.source.damaged("the function format of Redis 7.0 RC is not supported"),
+                OPCODE_FUNCTION_EARLY => {
+                    return self
+                        .source
+                        .damaged("the function format of Redis 7.0 RC is not supported");
+                }
                 OPCODE_MODULE_AUX => {
                     // The module ID, and whether its data precedes or follows the keys.
                     self.skip_lengths(3)?;
@@ -266,7 +312,10 @@ impl<R: BufRead> Reader<R> {
 
     fn aux_field(&mut self) -> Result<Item<'_>, ReadError> {
         if self.source.string(&mut self.name)? && self.source.string(&mut self.text)? {
-            Ok(Item::About { name: &self.name, value: &self.text })
+            Ok(Item::About {
+                name: &self.name,
+                value: &self.text,
+            })
         } else {
             self.source.damaged("auxiliary field exceeds 512 MiB")
         }
@@ -277,25 +326,36 @@ impl<R: BufRead> Reader<R> {
         self.key_type = Some(kind);
         let expires_at_ms = self.expires_at_ms.take();
         let value = match (kind, collection::form_of(kind, self.family)) {
-            (TYPE_STRING, _) if self.source.string(&mut self.text)? && key_fits => Value::String(&self.text),
+            (TYPE_STRING, _) if self.source.string(&mut self.text)? && key_fits => {
+                Value::String(&self.text)
+            }
             (TYPE_STRING, _) => Value::Other(OtherKind::LongString),
-            (TYPE_MODULE, _) => self.module_value(key_fits).map(|()| Value::Other(OtherKind::Module))?,
-            (_, Some((kind, form))) => match collection::read(&mut self.source, kind, form, &mut self.text)? {
-                _ if !key_fits => Value::Other(OtherKind::LongString),
-                Read::Empty => Value::Other(OtherKind::EmptyCollection),
-                Read::TooLong => Value::Other(OtherKind::LongCollection),
-                Read::Packed(packed) => {
-                    self.packed = packed;
-                    Value::Collection(Collection::trusted(kind, &self.packed))
+            (TYPE_MODULE, _) => self
+                .module_value(key_fits)
+                .map(|()| Value::Other(OtherKind::Module))?,
+            (_, Some((kind, form))) => {
+                match collection::read(&mut self.source, kind, form, &mut self.text)? {
+                    _ if !key_fits => Value::Other(OtherKind::LongString),
+                    Read::Empty => Value::Other(OtherKind::EmptyCollection),
+                    Read::TooLong => Value::Other(OtherKind::LongCollection),
+                    Read::Packed(packed) => {
+                        self.packed = packed;
+                        Value::Collection(Collection::trusted(kind, &self.packed))
+                    }
+                    Read::Timed(packed) => {
+                        self.packed = packed;
+                        Value::Collection(Collection::timed(&self.packed))
+                    }
                 }
-                Read::Timed(packed) => {
-                    self.packed = packed;
-                    Value::Collection(Collection::timed(&self.packed))
-                }
-            },
+            }
             (_, None) => Value::Other(skip_value(&mut self.source, kind, self.family)?),
         };
-        Ok(Item::Key(Entry { db: self.db, key: &self.name, value, expires_at_ms }))
+        Ok(Item::Key(Entry {
+            db: self.db,
+            key: &self.name,
+            value,
+            expires_at_ms,
+        }))
     }
 
     /// Skips a module value, but keeps the `DUMP` payload of an extension type.
@@ -304,7 +364,10 @@ impl<R: BufRead> Reader<R> {
         let value_type = type_of_module(id).filter(|_| key_fits);
         if read_module_data(&mut self.source, value_type.map(|_| &mut self.text))?
             && let Some(value_type) = value_type
-            && let Some(packed) = with_type!(value_type, T => T::decode_rdb_module(id % MODULE_VERSIONS, std::mem::take(&mut self.text)))
+            && let Some(packed) = with_type!(
+                value_type,
+                T => T::decode_rdb_module(id % MODULE_VERSIONS, std::mem::take(&mut self.text))
+            )
         {
             super::encode(value_type, &packed, &mut self.packed);
         }
@@ -313,7 +376,11 @@ impl<R: BufRead> Reader<R> {
 
     fn end(&mut self) -> Result<Item<'_>, ReadError> {
         let computed = self.source.crc;
-        let written = if self.version < VERSION_CHECKSUM { 0 } else { u64::from_le_bytes(self.source.array()?) };
+        let written = if self.version < VERSION_CHECKSUM {
+            0
+        } else {
+            u64::from_le_bytes(self.source.array()?)
+        };
         // Zero means that the writer had checksums disabled.
         if written != 0 && written != computed {
             return self.source.damaged("checksum mismatch");

@@ -1,8 +1,9 @@
-//! Reads RDB lengths and strings while tracking the offset and checksum. Buffers grow with the input, never by a declared length.
+//! Reads RDB lengths and strings while tracking the offset and checksum. Buffers grow with the
+//! input, never by a declared length.
 
 use super::{
-    ENCODED, ENCODED_I8, ENCODED_I16, ENCODED_I32, ENCODED_LZF, LEN_6_BIT, LEN_14_BIT, LEN_32_BIT, LEN_64_BIT, STRING_BYTES_MAX,
-    crc64_append, lzf,
+    ENCODED, ENCODED_I8, ENCODED_I16, ENCODED_I32, ENCODED_LZF, LEN_6_BIT, LEN_14_BIT, LEN_32_BIT,
+    LEN_64_BIT, STRING_BYTES_MAX, crc64_append, lzf,
 };
 use crate::number::Digits;
 use std::fmt;
@@ -42,9 +43,15 @@ impl fmt::Display for ReadError {
             ReadError::Input(error) => write!(f, "read failed: {error}"),
             ReadError::Ended { at } => write!(f, "truncated at byte {at}"),
             ReadError::Damaged { at, what } => write!(f, "damaged at byte {at}: {what}"),
-            ReadError::NotRdb => f.write_str("not an RDB file: it begins with neither REDIS nor VALKEY"),
+            ReadError::NotRdb => {
+                f.write_str("not an RDB file: it begins with neither REDIS nor VALKEY")
+            }
             ReadError::Version { family, version } => {
-                write!(f, "RDB version {version} of {family} is not supported (supported: Redis 1 to 14, Valkey 80)")
+                write!(
+                    f,
+                    "RDB version {version} of {family} is not supported (supported: Redis 1 to 14, \
+                     Valkey 80)"
+                )
             }
         }
     }
@@ -78,7 +85,12 @@ enum Head {
 
 impl<R: BufRead> Source<R> {
     pub(super) fn new(input: R, at: u64, crc: u64) -> Source<R> {
-        Source { input, at, crc, compressed: Vec::new() }
+        Source {
+            input,
+            at,
+            crc,
+            compressed: Vec::new(),
+        }
     }
 
     pub(super) fn damaged<T>(&self, what: &'static str) -> Result<T, ReadError> {
@@ -86,7 +98,11 @@ impl<R: BufRead> Source<R> {
     }
 
     /// Consumes `count` bytes and passes them to `take` in as many chunks as the input delivers.
-    fn read_chunks(&mut self, mut count: u64, mut take: impl FnMut(&[u8])) -> Result<(), ReadError> {
+    fn read_chunks(
+        &mut self,
+        mut count: u64,
+        mut take: impl FnMut(&[u8]),
+    ) -> Result<(), ReadError> {
         while count > 0 {
             let buffered = match self.input.fill_buf() {
                 Ok([]) => return Err(ReadError::Ended { at: self.at }),
@@ -94,7 +110,8 @@ impl<R: BufRead> Source<R> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(ReadError::Input(error)),
             };
-            let chunk = &buffered[..usize::try_from(count).map_or(buffered.len(), |count| count.min(buffered.len()))];
+            let chunk = &buffered[..usize::try_from(count)
+                .map_or(buffered.len(), |count| count.min(buffered.len()))];
             self.crc = crc64_append(self.crc, chunk);
             take(chunk);
             let taken = chunk.len();
@@ -143,33 +160,46 @@ impl<R: BufRead> Source<R> {
         }
     }
 
-    /// Reads the next string into `text`. Returns `false` if it exceeds the maximum length and was skipped.
+    /// Reads the next string into `text`. Returns `false` if it exceeds the maximum length and was
+    /// skipped.
     pub(super) fn string(&mut self, text: &mut Vec<u8>) -> Result<bool, ReadError> {
         const LONGEST: u64 = STRING_BYTES_MAX as u64;
         text.clear();
-        let mut push_integer = |number: i64| text.extend_from_slice(Digits::of_i64(number).as_bytes());
+        let mut push_integer =
+            |number: i64| text.extend_from_slice(Digits::of_i64(number).as_bytes());
         match self.head()? {
             Head::Encoded(ENCODED_I8) => push_integer(i64::from(i8::from_le_bytes(self.array()?))),
-            Head::Encoded(ENCODED_I16) => push_integer(i64::from(i16::from_le_bytes(self.array()?))),
-            Head::Encoded(ENCODED_I32) => push_integer(i64::from(i32::from_le_bytes(self.array()?))),
+            Head::Encoded(ENCODED_I16) => {
+                push_integer(i64::from(i16::from_le_bytes(self.array()?)))
+            }
+            Head::Encoded(ENCODED_I32) => {
+                push_integer(i64::from(i32::from_le_bytes(self.array()?)))
+            }
             Head::Encoded(ENCODED_LZF) => {
                 let (compressed_bytes, value_bytes) = (self.length()?, self.length()?);
-                // Compression never expands data, so a compressed length over the limit means that the string is corrupt or too long.
+                // Compression never expands data, so a compressed length over the limit means that
+                // the string is corrupt or too long.
                 if value_bytes > LONGEST || compressed_bytes > LONGEST {
                     return self.skip(compressed_bytes).map(|()| false);
                 }
                 let mut compressed = std::mem::take(&mut self.compressed);
                 compressed.clear();
-                self.read_chunks(compressed_bytes, |chunk| compressed.extend_from_slice(chunk))?;
+                self.read_chunks(compressed_bytes, |chunk| {
+                    compressed.extend_from_slice(chunk)
+                })?;
                 let decompressed = lzf::decompress(&compressed, value_bytes as usize);
                 compressed.shrink_to(RETAINED_BYTES_MAX);
                 self.compressed = compressed;
-                let Some(decompressed) = decompressed else { return self.damaged("invalid LZF data") };
+                let Some(decompressed) = decompressed else {
+                    return self.damaged("invalid LZF data");
+                };
                 *text = decompressed;
             }
             Head::Encoded(_) => return self.damaged("unknown string encoding"),
             Head::Plain(length) if length > LONGEST => return self.skip(length).map(|()| false),
-            Head::Plain(length) => self.read_chunks(length, |chunk| text.extend_from_slice(chunk))?,
+            Head::Plain(length) => {
+                self.read_chunks(length, |chunk| text.extend_from_slice(chunk))?
+            }
         }
         Ok(true)
     }

@@ -8,16 +8,21 @@
 //! | 26 | 8.6 | Idempotent producer state (skipped) |
 //! | 27 | 8.8 | Pending entries without an owner |
 //!
-//! A node starts with `count | deleted | field count | fields ... | 0`. An entry is `flags | ms | seq | [field count] | fields and
-//! values, or values only | element count`, with `ms` and `seq` relative to the node's key.
+//! A node starts with `count | deleted | field count | fields ... | 0`. An entry is `flags | ms |
+//! seq | [field count] | fields and values, or values only | element count`, with `ms` and `seq`
+//! relative to the node's key.
 
 mod parts;
 
 use super::collection::{INVALID_ENCODING, Read};
 use super::listpack::{self, BackLength, Listpack};
 use super::source::{ReadError, Source};
-use super::{Decoded, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text};
-use crate::collection::stream::{ConsumerTimes, Entry, EntryId, Group, NodeLimits, Pending, Stream, Toward};
+use super::{
+    Decoded, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text,
+};
+use crate::collection::stream::{
+    ConsumerTimes, Entry, EntryId, Group, NodeLimits, Pending, Stream, Toward,
+};
 use crate::number::{self, Digits};
 use crate::storage::record::Kind;
 use std::collections::BTreeMap;
@@ -45,23 +50,32 @@ const NODE_BYTES: usize = 4096;
 
 /// Appends the encoding of a packed stream.
 pub(crate) fn encode(packed: &[u8], encoder: &mut Encoder<'_>) {
-    let stream = Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid");
+    let stream =
+        Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid");
     encode_stream(&stream, false, encoder.back, encoder.text, encoder.out);
 }
 
-/// The `DUMP` payload of a stream whose consumers' active times would be lost in type 19. `None` for other streams.
+/// The `DUMP` payload of a stream whose consumers' active times would be lost in type 19. `None`
+/// for other streams.
 pub(crate) fn payload_with_active_times(stream: &Stream) -> Option<Vec<u8>> {
     let mut consumers = stream.groups().flat_map(|(_, group)| group.consumers());
     if consumers.all(|(_, consumer)| consumer.active_ms == Some(consumer.seen_ms)) {
         return None;
     }
     let mut payload = vec![TYPE_WITH_ACTIVE_TIMES];
-    encode_stream(stream, true, super::Dialect::default().back_length(), encode_text, &mut payload);
+    encode_stream(
+        stream,
+        true,
+        super::Dialect::default().back_length(),
+        encode_text,
+        &mut payload,
+    );
     append_footer(VERSION_WITH_ACTIVE_TIMES, 0, &mut payload);
     Some(payload)
 }
 
-/// Converts one of our `DUMP` payloads so that Redis 7.0 accepts it if it is a stream. Other payloads are copied.
+/// Converts one of our `DUMP` payloads so that Redis 7.0 accepts it if it is a stream. Other
+/// payloads are copied.
 pub fn without_active_times(payload: &[u8]) -> Vec<u8> {
     if payload.first() == Some(&TYPE_WITH_ACTIVE_TIMES)
         && let Ok(value) = super::decode(payload)
@@ -74,55 +88,108 @@ pub fn without_active_times(payload: &[u8]) -> Vec<u8> {
     payload.to_vec()
 }
 
-fn encode_stream(stream: &Stream, active_times: bool, back: BackLength, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
-    let mut nodes = Nodes { text, back, count: 0, written: Vec::new(), open: None };
-    stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
-        nodes.add(&entry);
-        ControlFlow::Continue(())
-    });
+fn encode_stream(
+    stream: &Stream,
+    active_times: bool,
+    back: BackLength,
+    text: fn(&[u8], &mut Vec<u8>),
+    out: &mut Vec<u8>,
+) {
+    let mut nodes = Nodes {
+        text,
+        back,
+        count: 0,
+        written: Vec::new(),
+        open: None,
+    };
+    stream
+        .entries()
+        .visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+            nodes.add(&entry);
+            ControlFlow::Continue(())
+        });
     nodes.close();
     encode_length(nodes.count, out);
     out.extend_from_slice(&nodes.written);
     encode_length(stream.entries().len(), out);
-    let first = stream.entries().first().map_or(EntryId::MIN, |entry| entry.id);
-    [stream.last(), first, stream.last_removed()].iter().for_each(|id| encode_id(*id, out));
+    let first = stream
+        .entries()
+        .first()
+        .map_or(EntryId::MIN, |entry| entry.id);
+    [stream.last(), first, stream.last_removed()]
+        .iter()
+        .for_each(|id| encode_id(*id, out));
     encode_tail(stream, active_times, text, out);
 }
 
 /// Whether a packed stream has a field or value for which servers disagree on the encoding.
 pub(super) fn is_ambiguous(packed: &[u8]) -> bool {
     packed.len() >= AMBIGUOUS_BYTES_MIN
-        && has_ambiguous_entry(&Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid"))
+        && has_ambiguous_entry(
+            &Stream::unpack(packed, NodeLimits::default())
+                .expect("a stream that we packed is valid"),
+        )
 }
 
 /// Like [`is_ambiguous`], for an unpacked stream.
 pub(crate) fn has_ambiguous_entry(stream: &Stream) -> bool {
     let mut found = false;
-    stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |mut entry| {
-        found = entry.fields.any(|(name, value)| listpack::is_ambiguous(name) || listpack::is_ambiguous(value));
-        if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    });
+    stream.entries().visit(
+        EntryId::MIN,
+        EntryId::MAX,
+        Toward::Newer,
+        &mut |mut entry| {
+            found = entry
+                .fields
+                .any(|(name, value)| listpack::is_ambiguous(name) || listpack::is_ambiguous(value));
+            if found {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        },
+    );
     found
 }
 
-/// Emits commands that rebuild a stream without any listpack: `RESTORE` for the groups, `XADD` per entry, then `XSETID`.
-pub(crate) fn rebuild_with_commands(stream: &Stream, key: &[u8], expires_at: &[u8], emit: &mut dyn FnMut(&[&[u8]])) {
+/// Emits commands that rebuild a stream without any listpack: `RESTORE` for the groups, `XADD` per
+/// entry, then `XSETID`.
+pub(crate) fn rebuild_with_commands(
+    stream: &Stream,
+    key: &[u8],
+    expires_at: &[u8],
+    emit: &mut dyn FnMut(&[&[u8]]),
+) {
     // No nodes, length 0, and 0-0 as the last, first and last deleted ID.
     let mut payload = vec![TYPE_WRITTEN, 0, 0, 0, 0, 0, 0, 0, 0];
     encode_tail(stream, false, encode_text, &mut payload);
     append_footer(VERSION_WRITTEN, 0, &mut payload);
     emit(&[b"RESTORE", key, expires_at, &payload, b"REPLACE", b"ABSTTL"]);
-    stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
-        let id = entry.id.text();
-        let mut args: Vec<&[u8]> = vec![b"XADD", key, id.as_bytes()];
-        for (name, value) in entry.fields {
-            args.extend([name, value]);
-        }
-        emit(&args);
-        ControlFlow::Continue(())
-    });
-    let (last, added, removed) = (stream.last().text(), Digits::of_u64(stream.added()), stream.last_removed().text());
-    emit(&[b"XSETID", key, last.as_bytes(), b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", removed.as_bytes()]);
+    stream
+        .entries()
+        .visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+            let id = entry.id.text();
+            let mut args: Vec<&[u8]> = vec![b"XADD", key, id.as_bytes()];
+            for (name, value) in entry.fields {
+                args.extend([name, value]);
+            }
+            emit(&args);
+            ControlFlow::Continue(())
+        });
+    let (last, added, removed) = (
+        stream.last().text(),
+        Digits::of_u64(stream.added()),
+        stream.last_removed().text(),
+    );
+    emit(&[
+        b"XSETID",
+        key,
+        last.as_bytes(),
+        b"ENTRIESADDED",
+        added.as_bytes(),
+        b"MAXDELETEDID",
+        removed.as_bytes(),
+    ]);
 }
 
 impl Decoded<'static> {
@@ -139,14 +206,28 @@ impl Decoded<'static> {
             if fields.is_empty() || !fields.len().is_multiple_of(2) {
                 return Err("a stream entry needs pairs of field and value");
             }
-            stream.push(NodeLimits::default(), *id, fields.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..])));
+            stream.push(
+                NodeLimits::default(),
+                *id,
+                fields
+                    .chunks_exact(2)
+                    .map(|pair| (&pair[0][..], &pair[1][..])),
+            );
         }
-        Ok(Decoded::Collection { kind: Kind::Stream, packed: stream.pack(ConsumerTimes::Included) })
+        Ok(Decoded::Collection {
+            kind: Kind::Stream,
+            packed: stream.pack(ConsumerTimes::Included),
+        })
     }
 }
 
 /// Appends the entries-added counter and the consumer groups.
-fn encode_tail(stream: &Stream, active_times: bool, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+fn encode_tail(
+    stream: &Stream,
+    active_times: bool,
+    text: fn(&[u8], &mut Vec<u8>),
+    out: &mut Vec<u8>,
+) {
     encode_length(stream.added() as usize, out);
     encode_length(stream.groups().len(), out);
     for (name, group) in stream.groups() {
@@ -162,7 +243,12 @@ fn encode_group_head(name: &[u8], group: &Group, text: fn(&[u8], &mut Vec<u8>), 
     encode_length(group.read.map_or(usize::MAX, |read| read as usize), out);
 }
 
-fn encode_group(group: &Group, active_times: bool, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+fn encode_group(
+    group: &Group,
+    active_times: bool,
+    text: fn(&[u8], &mut Vec<u8>),
+    out: &mut Vec<u8>,
+) {
     encode_length(group.pending_len(), out);
     for (id, pending) in group.pending_from(EntryId::MIN) {
         encode_pending(id, pending, out);
@@ -171,8 +257,16 @@ fn encode_group(group: &Group, active_times: bool, text: fn(&[u8], &mut Vec<u8>)
     for (_, consumer) in group.consumers() {
         // "Never active" is -1.
         let times = [consumer.seen_ms, consumer.active_ms.unwrap_or(u64::MAX)];
-        encode_consumer_head(consumer.name(), &times[..=usize::from(active_times)], consumer.pending_len(), text, out);
-        consumer.pending_from(EntryId::MIN).for_each(|id| out.extend_from_slice(&raw(id)));
+        encode_consumer_head(
+            consumer.name(),
+            &times[..=usize::from(active_times)],
+            consumer.pending_len(),
+            text,
+            out,
+        );
+        consumer
+            .pending_from(EntryId::MIN)
+            .for_each(|id| out.extend_from_slice(&raw(id)));
     }
 }
 
@@ -183,9 +277,17 @@ fn encode_pending(id: EntryId, pending: Pending, out: &mut Vec<u8>) {
 }
 
 /// Appends the part of a consumer that precedes its pending IDs.
-fn encode_consumer_head(name: &[u8], times_ms: &[u64], pending: usize, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+fn encode_consumer_head(
+    name: &[u8],
+    times_ms: &[u64],
+    pending: usize,
+    text: fn(&[u8], &mut Vec<u8>),
+    out: &mut Vec<u8>,
+) {
     text(name, out);
-    times_ms.iter().for_each(|time| out.extend_from_slice(&time.to_le_bytes()));
+    times_ms
+        .iter()
+        .for_each(|time| out.extend_from_slice(&time.to_le_bytes()));
     encode_length(pending, out);
 }
 
@@ -201,7 +303,10 @@ fn raw(id: EntryId) -> [u8; 16] {
 
 fn of_raw(bytes: [u8; 16]) -> EntryId {
     let both = u128::from_be_bytes(bytes);
-    EntryId { ms: (both >> 64) as u64, seq: both as u64 }
+    EntryId {
+        ms: (both >> 64) as u64,
+        seq: both as u64,
+    }
 }
 
 /// Encodes entries into nodes.
@@ -230,7 +335,11 @@ enum Item {
 
 impl Nodes {
     fn add(&mut self, entry: &Entry<'_>) {
-        if self.open.as_ref().is_some_and(|open| open.len >= NODE_ENTRIES || open.bytes >= NODE_BYTES) {
+        if self
+            .open
+            .as_ref()
+            .is_some_and(|open| open.len >= NODE_ENTRIES || open.bytes >= NODE_BYTES)
+        {
             self.close();
         }
         self.add_to_open(entry);
@@ -245,11 +354,19 @@ impl Nodes {
             len: 0,
             bytes: 0,
         });
-        let same_fields = entry.fields.len() == open.names.len() && entry.fields.zip(&open.names).all(|((name, _), other)| name == other);
+        let same_fields = entry.fields.len() == open.names.len()
+            && entry
+                .fields
+                .zip(&open.names)
+                .all(|((name, _), other)| name == other);
         let from = open.entries.len();
         let flags = if same_fields { FLAG_SAME_FIELDS } else { 0 };
-        let (ms, seq) = (entry.id.ms.wrapping_sub(open.base.ms), entry.id.seq.wrapping_sub(open.base.seq));
-        open.entries.extend([flags, ms as i64, seq as i64].map(Item::Number));
+        let (ms, seq) = (
+            entry.id.ms.wrapping_sub(open.base.ms),
+            entry.id.seq.wrapping_sub(open.base.seq),
+        );
+        open.entries
+            .extend([flags, ms as i64, seq as i64].map(Item::Number));
         if !same_fields {
             open.entries.push(Item::Number(entry.fields.len() as i64));
         }
@@ -268,7 +385,9 @@ impl Nodes {
     fn close(&mut self) {
         let Some(open) = self.open.take() else { return };
         let mut node = Listpack::new(self.back);
-        [open.len, 0, open.names.len()].iter().for_each(|number| node.put_number(*number as i64));
+        [open.len, 0, open.names.len()]
+            .iter()
+            .for_each(|number| node.put_number(*number as i64));
         open.names.iter().for_each(|name| node.put(name));
         node.put_number(0);
         for item in &open.entries {
@@ -284,7 +403,11 @@ impl Nodes {
 }
 
 /// Reads a whole stream of RDB type `number`. `text` is a scratch buffer for strings.
-pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Vec<u8>) -> Result<Read, ReadError> {
+pub(super) fn read<R: BufRead>(
+    source: &mut Source<R>,
+    number: u8,
+    text: &mut Vec<u8>,
+) -> Result<Read, ReadError> {
     let since_7_0 = number >= 19;
     let mut stream = Stream::default();
     let (mut bytes, mut is_too_long) = (0usize, false);
@@ -292,7 +415,9 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Ve
         if !source.string(text)? {
             return source.damaged(INVALID_ENCODING);
         }
-        let Ok(base) = <[u8; 16]>::try_from(&text[..]) else { return source.damaged(INVALID_ENCODING) };
+        let Ok(base) = <[u8; 16]>::try_from(&text[..]) else {
+            return source.damaged(INVALID_ENCODING);
+        };
         is_too_long |= !source.string(text)?;
         bytes = bytes.saturating_add(text.len());
         is_too_long |= bytes > STRING_BYTES_MAX;
@@ -317,7 +442,11 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Ve
         is_too_long |= !source.string(text)?;
         let name = text.clone();
         let last = read_id(source)?;
-        let read = if since_7_0 { Some(source.length()?).filter(|read| *read <= i64::MAX as u64) } else { stream.reading().count_to(last) };
+        let read = if since_7_0 {
+            Some(source.length()?).filter(|read| *read <= i64::MAX as u64)
+        } else {
+            stream.reading().count_to(last)
+        };
         let group = read_group(source, Group::new(last, read), number, text)?;
         if stream.group(&name).is_some() {
             return source.damaged("duplicate consumer group");
@@ -327,10 +456,15 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Ve
     if number >= 26 {
         skip_idempotency_state(source)?;
     }
-    Ok(if is_too_long { Read::TooLong } else { Read::Packed(stream.pack(ConsumerTimes::Included)) })
+    Ok(if is_too_long {
+        Read::TooLong
+    } else {
+        Read::Packed(stream.pack(ConsumerTimes::Included))
+    })
 }
 
-/// Skips the deduplication state of `XADD ... IDMP`: two settings, each producer's recent IDs, and two counters.
+/// Skips the deduplication state of `XADD ... IDMP`: two settings, each producer's recent IDs, and
+/// two counters.
 fn skip_idempotency_state<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
     source.length()?;
     source.length()?;
@@ -346,10 +480,18 @@ fn skip_idempotency_state<R: BufRead>(source: &mut Source<R>) -> Result<(), Read
 }
 
 fn read_id<R: BufRead>(source: &mut Source<R>) -> Result<EntryId, ReadError> {
-    Ok(EntryId { ms: source.length()?, seq: source.length()? })
+    Ok(EntryId {
+        ms: source.length()?,
+        seq: source.length()?,
+    })
 }
 
-fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, text: &mut Vec<u8>) -> Result<Group, ReadError> {
+fn read_group<R: BufRead>(
+    source: &mut Source<R>,
+    mut group: Group,
+    number: u8,
+    text: &mut Vec<u8>,
+) -> Result<Group, ReadError> {
     let mut pending = BTreeMap::new();
     for _ in 0..source.length()? {
         let id = of_raw(source.array()?);
@@ -367,24 +509,50 @@ fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, 
         let seen_ms = u64::from_le_bytes(source.array()?);
         let consumer = group.add(text, seen_ms);
         // Older types have no active time, so it defaults to the seen time.
-        let active_ms = if number >= 21 { i64::from_le_bytes(source.array()?) } else { seen_ms as i64 };
+        let active_ms = if number >= 21 {
+            i64::from_le_bytes(source.array()?)
+        } else {
+            seen_ms as i64
+        };
         group.consumer_mut(consumer).active_ms = u64::try_from(active_ms).ok();
         for _ in 0..source.length()? {
             let id = of_raw(source.array()?);
-            let Some((at_ms, count)) = pending.remove(&id) else { return source.damaged("a consumer owns an entry that is not pending") };
-            group.give(id, Pending { consumer, count, at_ms });
+            let Some((at_ms, count)) = pending.remove(&id) else {
+                return source.damaged("a consumer owns an entry that is not pending");
+            };
+            group.give(
+                id,
+                Pending {
+                    consumer,
+                    count,
+                    at_ms,
+                },
+            );
         }
     }
     if number >= 27 {
         // Entries released by XNACK have no owner. Redis lists them under the empty consumer name.
         for _ in 0..source.length()? {
             let id = of_raw(source.array()?);
-            let Some((at_ms, count)) = pending.remove(&id) else { return source.damaged("a released stream entry is not pending") };
+            let Some((at_ms, count)) = pending.remove(&id) else {
+                return source.damaged("a released stream entry is not pending");
+            };
             let consumer = group.find(b"").unwrap_or_else(|| group.add(b"", 0));
-            group.give(id, Pending { consumer, count, at_ms });
+            group.give(
+                id,
+                Pending {
+                    consumer,
+                    count,
+                    at_ms,
+                },
+            );
         }
     }
-    if pending.is_empty() { Ok(group) } else { source.damaged("a pending entry has no consumer") }
+    if pending.is_empty() {
+        Ok(group)
+    } else {
+        source.damaged("a pending entry has no consumer")
+    }
 }
 
 /// Adds the entries of a node to `stream`. `None` if the node is malformed.
@@ -404,14 +572,19 @@ fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
     };
     let number = |element: Option<&[u8]>| number::parse_i64(element?);
     let (live, removed, names_count) = (number(next())?, number(next())?, number(next())?);
-    let names = (0..names_count).map(|_| next()).collect::<Option<Vec<&[u8]>>>()?;
+    let names = (0..names_count)
+        .map(|_| next())
+        .collect::<Option<Vec<&[u8]>>>()?;
     if number(next())? != 0 {
         return None;
     }
     let mut found = 0;
     for _ in 0..live.checked_add(removed)? {
         let (flags, ms, seq) = (number(next())?, number(next())?, number(next())?);
-        let id = EntryId { ms: base.ms.wrapping_add(ms as u64), seq: base.seq.wrapping_add(seq as u64) };
+        let id = EntryId {
+            ms: base.ms.wrapping_add(ms as u64),
+            seq: base.seq.wrapping_add(seq as u64),
+        };
         let mut fields: Vec<(&[u8], &[u8])> = Vec::new();
         if flags & FLAG_SAME_FIELDS != 0 {
             for name in &names {

@@ -60,8 +60,13 @@ pub(super) const OPCODE_KEY_METADATA: u8 = 243;
 
 const DOUBLE_BYTES: u64 = 8;
 
-/// Skips a value whose type byte `kind` has been read. Not for modules, or the types that [`super::collection::form_of`] knows.
-pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8, family: Family) -> Result<OtherKind, ReadError> {
+/// Skips a value whose type byte `kind` has been read. Not for modules, or the types that
+/// [`super::collection::form_of`] knows.
+pub(super) fn skip_value<R: BufRead>(
+    source: &mut Source<R>,
+    kind: u8,
+    family: Family,
+) -> Result<OtherKind, ReadError> {
     match kind {
         TYPE_ARRAY if family == Family::Redis => skip_array(source).map(|()| OtherKind::Module),
         6 => source.damaged("a module value from before Redis 4.0 cannot be skipped"),
@@ -74,8 +79,12 @@ pub(super) fn skip_module_data<R: BufRead>(source: &mut Source<R>) -> Result<(),
     read_module_data(source, None).map(drop)
 }
 
-/// Like [`skip_module_data`], but returns whether the data was exactly one string, which is then in `text`.
-pub(super) fn read_module_data<R: BufRead>(source: &mut Source<R>, mut text: Option<&mut Vec<u8>>) -> Result<bool, ReadError> {
+/// Like [`skip_module_data`], but returns whether the data was exactly one string, which is then in
+/// `text`.
+pub(super) fn read_module_data<R: BufRead>(
+    source: &mut Source<R>,
+    mut text: Option<&mut Vec<u8>>,
+) -> Result<bool, ReadError> {
     let mut is_one_string = false;
     loop {
         let opcode = source.length()?;
@@ -95,7 +104,8 @@ pub(super) fn read_module_data<R: BufRead>(source: &mut Source<R>, mut text: Opt
     }
 }
 
-/// Skips an array: its length, an optional insert position, then an index, a tag and a value per element.
+/// Skips an array: its length, an optional insert position, then an index, a tag and a value per
+/// element.
 fn skip_array<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
     let count = source.length()?;
     if source.length()? != 0 {

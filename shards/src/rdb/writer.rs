@@ -1,10 +1,14 @@
-//! Writes RDB files. The default is version 9 (Redis 5); streams and functions need Redis 7.0, and hash field expiry 7.4.
+//! Writes RDB files. The default is version 9 (Redis 5); streams and functions need Redis 7.0, and
+//! hash field expiry 7.4.
 //!
 //! The caller must not write a key twice in one database, or Redis refuses the file.
 
 use super::collection::Collection;
 use super::functions::OPCODE_FUNCTION;
-use super::{Dialect, Encoder, VERSION_VALKEY, VERSION_WRITTEN, crc64_append, encode_length, encode_text, format_of};
+use super::{
+    Dialect, Encoder, VERSION_VALKEY, VERSION_WRITTEN, crc64_append, encode_length, encode_text,
+    format_of,
+};
 use crate::value::Type;
 use std::io::{self, Write};
 
@@ -34,10 +38,19 @@ impl<W: Write> Writer<W> {
 
     /// Begins a file for a particular server.
     pub fn begin_for(dialect: Dialect, output: W) -> Writer<W> {
-        let magic = if dialect.is_valkey() { format!("VALKEY{VERSION_VALKEY:03}") } else { format!("REDIS{VERSION_WRITTEN:04}") };
+        let magic = if dialect.is_valkey() {
+            format!("VALKEY{VERSION_VALKEY:03}")
+        } else {
+            format!("REDIS{VERSION_WRITTEN:04}")
+        };
         let mut buffer = Vec::with_capacity(BUFFER_BYTES);
         buffer.extend_from_slice(magic.as_bytes());
-        Writer { output, dialect, crc: 0, buffer }
+        Writer {
+            output,
+            dialect,
+            crc: 0,
+            buffer,
+        }
     }
 
     /// Writes an auxiliary field. Readers ignore names that they do not know.
@@ -48,14 +61,16 @@ impl<W: Write> Writer<W> {
         self.flush_if_full()
     }
 
-    /// Writes a function library, which must precede all keys. Reading such a file needs Valkey, or Redis 7.0 or later.
+    /// Writes a function library, which must precede all keys. Reading such a file needs Valkey, or
+    /// Redis 7.0 or later.
     pub fn library(&mut self, code: &[u8]) -> io::Result<()> {
         self.buffer.push(OPCODE_FUNCTION);
         encode_text(code, &mut self.buffer);
         self.flush_if_full()
     }
 
-    /// Selects database `db` for the following keys. `keys` and `expires` are hints of its number of keys, and of keys with a TTL.
+    /// Selects database `db` for the following keys. `keys` and `expires` are hints of its number
+    /// of keys, and of keys with a TTL.
     pub fn database(&mut self, db: u32, keys: u64, expires: u64) -> io::Result<()> {
         self.buffer.push(OPCODE_SELECT_DB);
         encode_length(db as usize, &mut self.buffer);
@@ -66,16 +81,32 @@ impl<W: Write> Writer<W> {
     }
 
     /// Writes a string key, with an optional expiry time in Unix milliseconds.
-    pub fn string(&mut self, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
+    pub fn string(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires_at_ms: Option<u64>,
+    ) -> io::Result<()> {
         self.key(Type::String, key, value, expires_at_ms)
     }
 
     /// Writes a collection key.
-    pub fn collection(&mut self, key: &[u8], value: &Collection<'_>, expires_at_ms: Option<u64>) -> io::Result<()> {
+    pub fn collection(
+        &mut self,
+        key: &[u8],
+        value: &Collection<'_>,
+        expires_at_ms: Option<u64>,
+    ) -> io::Result<()> {
         self.key(value.value_type(), key, value.packed(), expires_at_ms)
     }
 
-    pub(crate) fn key(&mut self, value_type: Type, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
+    pub(crate) fn key(
+        &mut self,
+        value_type: Type,
+        key: &[u8],
+        value: &[u8],
+        expires_at_ms: Option<u64>,
+    ) -> io::Result<()> {
         if let Some(at_ms) = expires_at_ms {
             self.buffer.push(OPCODE_EXPIRE_MS);
             self.buffer.extend_from_slice(&at_ms.to_le_bytes());
@@ -86,7 +117,8 @@ impl<W: Write> Writer<W> {
         self.flush_if_full()
     }
 
-    /// Writes the end marker and checksum, and returns the output. The caller must flush and sync it.
+    /// Writes the end marker and checksum, and returns the output. The caller must flush and sync
+    /// it.
     pub fn end(mut self) -> io::Result<W> {
         self.buffer.push(OPCODE_END);
         self.crc = crc64_append(self.crc, &self.buffer);

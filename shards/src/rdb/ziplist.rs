@@ -1,6 +1,8 @@
-//! The ziplist encoding before Redis 7: total size (4 bytes), tail offset (4), entry count (2), entries, terminator.
+//! The ziplist encoding before Redis 7: total size (4 bytes), tail offset (4), entry count (2),
+//! entries, terminator.
 //!
-//! Each entry starts with the previous entry's length and its own encoding. Integers are little-endian, string lengths big-endian.
+//! Each entry starts with the previous entry's length and its own encoding. Integers are
+//! little-endian, string lengths big-endian.
 
 use super::intset::{signed, take_bytes};
 use crate::number::Digits;
@@ -12,10 +14,13 @@ const END: u8 = 0xFF;
 /// Marks that the previous entry's length is in the next four bytes.
 const LONG_PREV_LEN: u8 = 0xFE;
 
-/// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or `take` fails.
+/// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or
+/// `take` fails.
 pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (head, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
-    let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize;
+    let word = |at: usize| {
+        u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize
+    };
     if word(0) != bytes.len() {
         return None;
     }
@@ -31,7 +36,8 @@ pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> 
         prev_len = from - rest.len();
         seen += 1;
     }
-    (rest.len() == 1 && last == tail && (count == COUNT_UNKNOWN || usize::from(count) == seen)).then_some(())
+    (rest.len() == 1 && last == tail && (count == COUNT_UNKNOWN || usize::from(count) == seen))
+        .then_some(())
 }
 
 fn read_prev_len(rest: &mut &[u8]) -> Option<usize> {

@@ -1,14 +1,17 @@
-//! The zipmap encoding of small hashes before Redis 2.6: a count, length-prefixed fields and values, and a terminator.
+//! The zipmap encoding of small hashes before Redis 2.6: a count, length-prefixed fields and
+//! values, and a terminator.
 //!
 //! Each value's length is followed by the number of unused bytes after the value.
 
 use super::intset::take_bytes;
 
-/// As a length, marks that a four-byte little-endian length follows. As a count, means that the real one does not fit in a byte.
+/// As a length, marks that a four-byte little-endian length follows. As a count, means that the
+/// real one does not fit in a byte.
 const LONG: u8 = 0xFE;
 const END: u8 = 0xFF;
 
-/// Passes alternating fields and values to `take`. `None` if the encoding is malformed or `take` fails.
+/// Passes alternating fields and values to `take`. `None` if the encoding is malformed or `take`
+/// fails.
 pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (count, mut rest) = bytes.split_first()?;
     let mut seen = 0usize;

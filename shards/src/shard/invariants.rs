@@ -7,54 +7,88 @@ use crate::key::Db;
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
 
 impl Shard {
-    /// Asserts the invariants of the tables, the totals and the wheel, which has one entry per armed record. Reads every record; for tests
-    /// and `DEBUG`.
+    /// Asserts the invariants of the tables, the totals and the wheel, which has one entry per
+    /// armed record. Reads every record; for tests and `DEBUG`.
     ///
     /// # Panics
     /// If an invariant is violated.
     pub fn check(&self) {
         let mut armed = 0;
-        let alive = self.dbs.iter().enumerate().map(|(number, keyspace)| (keyspace, Some(Db(number as u16))));
-        for (keyspace, db) in alive.chain(self.pending_free.iter().map(|keyspace| (keyspace, None))) {
+        let alive = self
+            .dbs
+            .iter()
+            .enumerate()
+            .map(|(number, keyspace)| (keyspace, Some(Db(number as u16))));
+        for (keyspace, db) in alive.chain(self.pending_free.iter().map(|keyspace| (keyspace, None)))
+        {
             let is_flushed = db.is_none();
             let (mut timed, mut hashes_timed, mut len, mut record_bytes) = (0, 0, 0, 0);
             keyspace.visit(&mut |partition, entry| {
                 let record = self.raw_record(entry.handle);
                 let key = self.key(record.key());
-                assert_eq!((key.hash, key.partition()), (entry.hash, partition), "a record is stored under the wrong hash or partition");
+                assert_eq!(
+                    (key.hash, key.partition()),
+                    (entry.hash, partition),
+                    "a record is stored under the wrong hash or partition"
+                );
                 let bytes = if is_flushed { 0 } else { record.bytes().len() };
                 assert!(bytes <= self.heap.capacity(entry.handle));
-                assert!(is_flushed || record.is_armed() || record.first_expiry().is_none(), "a record with an expiry time is not armed");
+                assert!(
+                    is_flushed || record.is_armed() || record.first_expiry().is_none(),
+                    "a record with an expiry time is not armed"
+                );
                 if !is_flushed && record.tag().is_timed() {
                     self.check_timed(record);
                 }
                 if record.tag().is_large() {
-                    assert_eq!(self.larges.db_of(LargeId::of(record)), db, "a large collection is assigned to the wrong database");
+                    assert_eq!(
+                        self.larges.db_of(LargeId::of(record)),
+                        db,
+                        "a large collection is assigned to the wrong database"
+                    );
                 }
                 len += 1;
-                record_bytes += charged_bytes(record, self.heap.bytes_of(entry.handle)) + ENTRY_BYTES;
+                record_bytes +=
+                    charged_bytes(record, self.heap.bytes_of(entry.handle)) + ENTRY_BYTES;
                 timed += usize::from(record.deadline().is_some());
                 hashes_timed += usize::from(!is_flushed && record.has_field_deadlines());
                 armed += usize::from(record.is_armed());
             });
             if !is_flushed {
                 keyspace.check();
-                assert_eq!((len, timed, record_bytes), (keyspace.len(), keyspace.timed(), keyspace.record_bytes()));
+                assert_eq!(
+                    (len, timed, record_bytes),
+                    (keyspace.len(), keyspace.timed(), keyspace.record_bytes())
+                );
                 assert_eq!(hashes_timed, keyspace.hashes_timed());
             }
         }
-        let mut directories: usize = self.dbs.iter().chain(&self.pending_free).map(Keyspace::directory_bytes).sum();
+        let mut directories: usize = self
+            .dbs
+            .iter()
+            .chain(&self.pending_free)
+            .map(Keyspace::directory_bytes)
+            .sum();
         directories += self.partitions.hidden_store_bytes();
         for hidden in self.partitions.hidden_keyspaces() {
             directories += hidden.directory_bytes();
-            hidden.visit(&mut |_, entry| armed += usize::from(self.raw_record(entry.handle).is_armed()));
+            hidden.visit(&mut |_, entry| {
+                armed += usize::from(self.raw_record(entry.handle).is_armed())
+            });
         }
         assert_eq!(
-            directories + self.larges.directory_bytes() + self.stores().resident_bytes() + self.history.bytes(),
+            directories
+                + self.larges.directory_bytes()
+                + self.stores().resident_bytes()
+                + self.history.bytes(),
             self.heap.bytes_directories() - self.indexing.bytes()
         );
         self.larges.check(&self.heap);
-        assert_eq!(self.wheel.len(), armed + self.dead.count, "one entry for each armed or dead handle");
+        assert_eq!(
+            self.wheel.len(),
+            armed + self.dead.count,
+            "one entry for each armed or dead handle"
+        );
         self.dead.check(&self.heap);
         self.heap.check();
     }

@@ -30,25 +30,60 @@ impl NewRecord<'_> {
 impl Shard {
     /// Stores a value, replacing any existing one.
     #[inline]
-    pub fn put(&mut self, db: Db, key: &Key<'_>, kind: Kind, value: &[u8], expiry: Expiry, now: u64) {
+    pub fn put(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        kind: Kind,
+        value: &[u8],
+        expiry: Expiry,
+        now: u64,
+    ) {
         self.put_tagged(db, key, Tag::of(kind), value, expiry, now);
     }
 
-    /// Lets the next [`Shard::put`] of the offered key and value keep their buffer instead of copying it. `None` withdraws the offer.
+    /// Lets the next [`Shard::put`] of the offered key and value keep their buffer instead of
+    /// copying it. `None` withdraws the offer.
     #[doc(hidden)]
     pub fn offer_buffer(&mut self, offer: Option<BufferOffer>) {
         self.offer = offer;
     }
 
-    /// Like [`Shard::put`], with a tag; the value of a large collection is its ID. Frees the old value, including a large collection.
-    pub(crate) fn put_tagged(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
-        self.put_inlined(db, key, self.locate_inlined(db, key), (tag, value), expiry, now);
+    /// Like [`Shard::put`], with a tag; the value of a large collection is its ID. Frees the old
+    /// value, including a large collection.
+    pub(crate) fn put_tagged(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        tag: Tag,
+        value: &[u8],
+        expiry: Expiry,
+        now: u64,
+    ) {
+        self.put_inlined(
+            db,
+            key,
+            self.locate_inlined(db, key),
+            (tag, value),
+            expiry,
+            now,
+        );
     }
 
     /// [`Shard::put`] of a string, without the code for other types.
     #[inline(always)]
-    pub(crate) fn put_string(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) {
-        match self.dbs[usize::from(db.0)].table(key.partition()).and_then(|table| table.first_match(key.hash)) {
+    pub(crate) fn put_string(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        now: u64,
+    ) {
+        match self.dbs[usize::from(db.0)]
+            .table(key.partition())
+            .and_then(|table| table.first_match(key.hash))
+        {
             None => self.put_new_string(db, key, value, expiry, now),
             Some(handle) if self.overwrite_short(db, key, handle, value, expiry, now) => {}
             Some(_) => self.put_any_string(db, key, value, expiry, now),
@@ -63,7 +98,14 @@ impl Shard {
 
     #[inline(never)]
     fn put_any_string(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) {
-        self.put_inlined(db, key, self.locate_inlined(db, key), (Tag::of(Kind::String), value), expiry, now);
+        self.put_inlined(
+            db,
+            key,
+            self.locate_inlined(db, key),
+            (Tag::of(Kind::String), value),
+            expiry,
+            now,
+        );
     }
 
     /// `located` is the key's current entry.
@@ -81,7 +123,9 @@ impl Shard {
         if self.is_scanned(key.partition()) {
             self.before_write(db, key, located.map(|(_, handle)| handle));
         }
-        let old = located.map(|(_, handle)| self.raw_record(handle)).filter(|record| !record.is_over(now));
+        let old = located
+            .map(|(_, handle)| self.raw_record(handle))
+            .filter(|record| !record.is_over(now));
         let deadline = match expiry {
             Expiry::Never => None,
             Expiry::Keep => old.and_then(Record::deadline),
@@ -93,11 +137,22 @@ impl Shard {
             None => self.note_new_key(db, key, located, now),
         };
         self.touch_key(db, key.bytes, Fate::Written);
-        let field_end = if tag.is_timed() { FieldEnds::take(value).and_then(|(ends, _)| ends.first) } else { None };
+        let field_end = if tag.is_timed() {
+            FieldEnds::take(value).and_then(|(ends, _)| ends.first)
+        } else {
+            None
+        };
         if tag.is_large() {
             self.larges.set_db(LargeId::of_value(value), Some(db));
         }
-        let new = NewRecord { tag, access, deadline, first_expiry: earlier(deadline, field_end), key: key.bytes, value };
+        let new = NewRecord {
+            tag,
+            access,
+            deadline,
+            first_expiry: earlier(deadline, field_end),
+            key: key.bytes,
+            value,
+        };
         let Some((place, handle)) = located else {
             let handle = self.allocate(&new, now);
             let keyspace = &mut self.dbs[usize::from(db.0)];
@@ -107,13 +162,16 @@ impl Shard {
             return self.arm(handle, now);
         };
         let record = self.raw_record(handle);
-        let (old_deadline, old_first_expiry, armed) = (record.deadline(), record.first_expiry(), record.is_armed());
+        let (old_deadline, old_first_expiry, armed) =
+            (record.deadline(), record.first_expiry(), record.is_armed());
         let had_field_deadlines = record.has_field_deadlines();
         self.free_outside_record(Some(db), handle);
         let keyspace = &mut self.dbs[usize::from(db.0)];
         keyspace.note_deadline(old_deadline, deadline);
         keyspace.note_field_deadlines(had_field_deadlines, field_end.is_some());
-        if self.heap.fits_exactly(handle, new.bytes()) && may_stay_armed(armed, old_first_expiry, new.first_expiry) && self.offer.is_none()
+        if self.heap.fits_exactly(handle, new.bytes())
+            && may_stay_armed(armed, old_first_expiry, new.first_expiry)
+            && self.offer.is_none()
         {
             let target = self.heap.bytes_mut(handle);
             record::write(target, tag, access, deadline, key.bytes, value);
@@ -130,7 +188,13 @@ impl Shard {
 
     /// Reports a new key, and the expired record that it replaces, if any. Returns its access bits.
     #[inline(always)]
-    fn note_new_key(&mut self, db: Db, key: &Key<'_>, expired: Option<(Place, Handle)>, now: u64) -> u32 {
+    fn note_new_key(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        expired: Option<(Place, Handle)>,
+        now: u64,
+    ) -> u32 {
         if let Some((_, handle)) = expired {
             self.touch_key(db, key.bytes, Shard::fate_of(self.raw_record(handle)));
             self.counts.expired += 1;
@@ -139,16 +203,27 @@ impl Shard {
         if self.made_noted {
             self.touch_key(db, key.bytes, Fate::Made);
         }
-        self.access.created(self.history.initial_uses(db, key.partition(), key.hash), now)
+        self.access.created(
+            self.history.initial_uses(db, key.partition(), key.hash),
+            now,
+        )
     }
 
     /// Writes a record to the offered buffer, a dead slot or new memory.
     #[inline(always)]
     fn allocate(&mut self, new: &NewRecord<'_>, now: u64) -> Handle {
-        let NewRecord { tag, access, deadline, first_expiry, key, value } = *new;
+        let NewRecord {
+            tag,
+            access,
+            deadline,
+            first_expiry,
+            key,
+            value,
+        } = *new;
         if let Some(offer) = self.offer.take_if(|offer| offer.holds(key, value)) {
             let mut header = [0; HEADER_BYTES_MAX];
-            let len = record::write_header(&mut header, tag, access, deadline, key.len(), value.len());
+            let len =
+                record::write_header(&mut header, tag, access, deadline, key.len(), value.len());
             return self.heap.adopt(offer, &header[..len]);
         }
         let (handle, is_armed) = self.take_slot(new.bytes(), first_expiry, now);
@@ -158,23 +233,53 @@ impl Shard {
         handle
     }
 
-    /// Allocates memory for a record. Also returns whether it comes with a timer that fires by `first_expiry`.
+    /// Allocates memory for a record. Also returns whether it comes with a timer that fires by
+    /// `first_expiry`.
     #[inline]
-    pub(super) fn take_slot(&mut self, bytes: usize, first_expiry: Option<Deadline>, now: u64) -> (Handle, bool) {
+    pub(super) fn take_slot(
+        &mut self,
+        bytes: usize,
+        first_expiry: Option<Deadline>,
+        now: u64,
+    ) -> (Handle, bool) {
         match self.dead.reuse(&mut self.heap, bytes, first_expiry, now) {
             Some(handle) => (handle, true),
             None => (self.heap.take(bytes), false),
         }
     }
 
-    /// Stores a validated external value: a string, or packed elements, which become a large collection if they exceed the pack limits.
-    pub(crate) fn put_packed(&mut self, db: Db, key: &Key<'_>, kind: Kind, value: &[u8], expiry: Expiry, now: u64) {
+    /// Stores a validated external value: a string, or packed elements, which become a large
+    /// collection if they exceed the pack limits.
+    pub(crate) fn put_packed(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        kind: Kind,
+        value: &[u8],
+        expiry: Expiry,
+        now: u64,
+    ) {
         self.put_packed_as(db, key, Tag::of(kind), value, expiry, now);
     }
 
     /// Like [`Shard::put_packed`], for any type. `value` includes the type's prefix.
-    pub(crate) fn put_packed_as(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
+    pub(crate) fn put_packed_as(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        tag: Tag,
+        value: &[u8],
+        expiry: Expiry,
+        now: u64,
+    ) {
         let large = self.unpack_if_large(tag, value);
-        self.put_tagged(db, key, tag.with_large(large.is_some()), large.as_deref().unwrap_or(value), expiry, now);
+        self.put_tagged(
+            db,
+            key,
+            tag.with_large(large.is_some()),
+            large.as_deref().unwrap_or(value),
+            expiry,
+            now,
+        );
     }
 }

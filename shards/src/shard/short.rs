@@ -1,4 +1,5 @@
-//! The most common work of a cache, without the general machinery: reading and overwriting a [`ShortString`], and prefetching for it.
+//! The most common work of a cache, without the general machinery: reading and overwriting a
+//! [`ShortString`], and prefetching for it.
 //!
 //! Each shortcut either does exactly what the general operation would, or does nothing and says so.
 
@@ -10,7 +11,8 @@ use crate::storage::heap::Handle;
 use crate::storage::record::{self, DEADLINE_BYTES, ShortString, short_deadline};
 use crate::wire::Reply;
 
-/// Keys whose buckets are prefetched before the first of their records. About as many cache misses as a CPU can overlap.
+/// Keys whose buckets are prefetched before the first of their records. About as many cache misses
+/// as a CPU can overlap.
 const PREFETCH_GROUP: usize = 16;
 
 /// Where to look for a key.
@@ -29,10 +31,18 @@ impl Shard {
     /// Prefetches the buckets and records of keys that are about to be used.
     #[doc(hidden)]
     pub fn prefetch_keys(&self, keys: &[HashedKey]) {
-        let home = |key: &HashedKey| self.dbs.get(usize::from(key.db.0))?.table(PartitionId::of(key.slot))?.prefetch_home(key.hash);
+        let home = |key: &HashedKey| {
+            self.dbs
+                .get(usize::from(key.db.0))?
+                .table(PartitionId::of(key.slot))?
+                .prefetch_home(key.hash)
+        };
         let mut homes = [None; PREFETCH_GROUP];
         let (first, later) = keys.split_at(keys.len().min(PREFETCH_GROUP));
-        homes.iter_mut().zip(first).for_each(|(slot, key)| *slot = home(key));
+        homes
+            .iter_mut()
+            .zip(first)
+            .for_each(|(slot, key)| *slot = home(key));
         for (index, key) in keys.iter().enumerate() {
             let slot = &mut homes[index % PREFETCH_GROUP];
             if let Some(home) = *slot {
@@ -44,19 +54,41 @@ impl Shard {
         }
     }
 
-    /// Replies like `GET` if the key holds a short string or is plainly absent. Returns whether it did.
+    /// Replies like `GET` if the key holds a short string or is plainly absent. Returns whether it
+    /// did.
     #[inline(always)]
-    pub(crate) fn reply_short(&mut self, db: Db, key: &Key<'_>, now: u64, reply: &mut Reply<'_>) -> bool {
-        let Some(handle) = self.dbs[usize::from(db.0)].table(key.partition()).and_then(|table| table.first_match(key.hash)) else {
+    pub(crate) fn reply_short(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+        reply: &mut Reply<'_>,
+    ) -> bool {
+        let Some(handle) = self.dbs[usize::from(db.0)]
+            .table(key.partition())
+            .and_then(|table| table.first_match(key.hash))
+        else {
             self.note_miss(db, key);
             reply.null();
             return true;
         };
-        let Some(string) = self.heap.slot_mut(handle).and_then(|slot| ShortString::live(slot, key.bytes, now)) else { return false };
-        let Some(value) = string.rest.get(..string.value_len()) else { return false };
+        let Some(string) = self
+            .heap
+            .slot_mut(handle)
+            .and_then(|slot| ShortString::live(slot, key.bytes, now))
+        else {
+            return false;
+        };
+        let Some(value) = string.rest.get(..string.value_len()) else {
+            return false;
+        };
         self.counts.hits += 1;
         let access = record::access_of(string.head);
-        let used = if self.no_touch { access } else { self.access.used(access, now, &mut self.rng) };
+        let used = if self.no_touch {
+            access
+        } else {
+            self.access.used(access, now, &mut self.rng)
+        };
         if used != access {
             record::set_access(string.head, used);
         }
@@ -64,29 +96,47 @@ impl Shard {
         true
     }
 
-    /// Does a [`Shard::put`] that replaces a short string with one of the same length, and needs no new timer. Returns whether it did.
-    /// `handle` is the first record with the key's hash.
+    /// Does a [`Shard::put`] that replaces a short string with one of the same length, and needs no
+    /// new timer. Returns whether it did. `handle` is the first record with the key's hash.
     #[inline(always)]
-    pub(super) fn overwrite_short(&mut self, db: Db, key: &Key<'_>, handle: Handle, value: &[u8], expiry: Expiry, now: u64) -> bool {
+    pub(super) fn overwrite_short(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        handle: Handle,
+        value: &[u8],
+        expiry: Expiry,
+        now: u64,
+    ) -> bool {
         if self.is_observed || self.no_touch || key.partition().0 >= self.scanned_from {
             return false;
         }
         let keyspace = &mut self.dbs[usize::from(db.0)];
-        let Some(string) = self.heap.slot_mut(handle).and_then(|slot| ShortString::live(slot, key.bytes, now)) else { return false };
+        let Some(string) = self
+            .heap
+            .slot_mut(handle)
+            .and_then(|slot| ShortString::live(slot, key.bytes, now))
+        else {
+            return false;
+        };
         let is_armed = string.is_armed();
         if string.value_len() != value.len() {
             return false;
         }
         match (string.deadline, expiry) {
             (None, Expiry::Never | Expiry::Keep) | (Some(_), Expiry::Keep) => {}
-            (Some(bytes), Expiry::At(new)) if is_armed && (short_deadline(bytes)..=Deadline::MAX).contains(&new) => {
+            (Some(bytes), Expiry::At(new))
+                if is_armed && (short_deadline(bytes)..=Deadline::MAX).contains(&new) =>
+            {
                 keyspace.note_deadline(Some(short_deadline(bytes)), Some(new));
                 bytes.copy_from_slice(&new.0.to_le_bytes()[..DEADLINE_BYTES]);
             }
             _ => return false,
         }
         self.changes += 1;
-        let access = self.access.used(record::access_of(string.head), now, &mut self.rng);
+        let access = self
+            .access
+            .used(record::access_of(string.head), now, &mut self.rng);
         record::set_access(string.head, access);
         bytes::copy(string.rest, value);
         true

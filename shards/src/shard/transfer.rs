@@ -7,7 +7,8 @@ use crate::storage::record::{self, MalformedRecord, Record, Shape};
 use std::borrow::Cow;
 
 impl Shard {
-    /// The whole record in its canonical layout, for another core, the WAL or a peer. `None` if the key does not exist.
+    /// The whole record in its canonical layout, for another core, the WAL or a peer. `None` if the
+    /// key does not exist.
     pub fn export(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Vec<u8>> {
         let (_, handle) = self.locate_live(db, key, now)?;
         let mut bytes = self.whole(self.raw_record(handle)).into_owned();
@@ -15,9 +16,15 @@ impl Shard {
         Some(bytes)
     }
 
-    /// Stores a record from [`Shard::export`] under `key`, which may differ from its original key, replacing any existing value. Fails if
-    /// the bytes are not a valid record.
-    pub fn import(&mut self, db: Db, key: &Key<'_>, record: &[u8], now: u64) -> Result<(), MalformedRecord> {
+    /// Stores a record from [`Shard::export`] under `key`, which may differ from its original key,
+    /// replacing any existing value. Fails if the bytes are not a valid record.
+    pub fn import(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        record: &[u8],
+        now: u64,
+    ) -> Result<(), MalformedRecord> {
         let record = Record::check(record)?;
         let large = self.unpack_if_large(record.tag(), record.value());
         if large.is_none() && self.locate(db, key).is_none() && record.key() == key.bytes {
@@ -26,7 +33,14 @@ impl Shard {
             return Ok(());
         }
         let expiry = record.deadline().map_or(Expiry::Never, Expiry::At);
-        self.put_tagged(db, key, record.tag().with_large(large.is_some()), large.as_deref().unwrap_or(record.value()), expiry, now);
+        self.put_tagged(
+            db,
+            key,
+            record.tag().with_large(large.is_some()),
+            large.as_deref().unwrap_or(record.value()),
+            expiry,
+            now,
+        );
         self.set_access(db, key, record.access());
         Ok(())
     }
@@ -51,12 +65,18 @@ impl Shard {
         self.arm(handle, now);
     }
 
-    /// Like [`Shard::import`], for a stream whose entries are unchanged. As with an in-place change to its groups, `WATCH` and client
-    /// tracking are not notified.
+    /// Like [`Shard::import`], for a stream whose entries are unchanged. As with an in-place change
+    /// to its groups, `WATCH` and client tracking are not notified.
     ///
     /// # Errors
     /// If the bytes are not a valid record.
-    pub fn import_kept(&mut self, db: Db, key: &Key<'_>, record: &[u8], now: u64) -> Result<(), MalformedRecord> {
+    pub fn import_kept(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        record: &[u8],
+        now: u64,
+    ) -> Result<(), MalformedRecord> {
         let noted = std::mem::replace(&mut self.touches_noted, false);
         let outcome = self.import(db, key, record, now);
         self.touches_noted = noted;
@@ -64,27 +84,61 @@ impl Shard {
         outcome
     }
 
-    /// Moves a large collection of any size, with its TTL, to another key or database, replacing any existing value. Returns `false`
-    /// without changes if the source is not a large collection.
-    pub(crate) fn carry_large(&mut self, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) -> bool {
-        let Some(record) = self.live_raw_record(source.0, source.1, now).filter(|record| record.tag().is_large()) else { return false };
-        let (tag, value, access, deadline) = (record.tag(), record.value().to_vec(), record.access(), record.deadline());
+    /// Moves a large collection of any size, with its TTL, to another key or database, replacing
+    /// any existing value. Returns `false` without changes if the source is not a large collection.
+    pub(crate) fn carry_large(
+        &mut self,
+        source: (Db, &Key<'_>),
+        target: (Db, &Key<'_>),
+        now: u64,
+    ) -> bool {
+        let Some(record) = self
+            .live_raw_record(source.0, source.1, now)
+            .filter(|record| record.tag().is_large())
+        else {
+            return false;
+        };
+        let (tag, value, access, deadline) = (
+            record.tag(),
+            record.value().to_vec(),
+            record.access(),
+            record.deadline(),
+        );
         self.before_change(source.0, source.1);
-        self.put_tagged(target.0, target.1, tag, &value, deadline.map_or(Expiry::Never, Expiry::At), now);
+        self.put_tagged(
+            target.0,
+            target.1,
+            tag,
+            &value,
+            deadline.map_or(Expiry::Never, Expiry::At),
+            now,
+        );
         self.set_access(target.0, target.1, access);
-        let (place, handle) = self.locate(source.0, source.1).expect("storing the target leaves the source in place");
+        let (place, handle) = self
+            .locate(source.0, source.1)
+            .expect("storing the target leaves the source in place");
         self.touch_key(source.0, source.1.bytes, Fate::Removed);
         self.unlink_at(source.0, source.1.partition(), place, handle);
         true
     }
 
-    /// A raw record's bytes with its full value. Reads a cold value, and packs a large collection in O(n).
+    /// A raw record's bytes with its full value. Reads a cold value, and packs a large collection
+    /// in O(n).
     pub(crate) fn whole<'s>(&'s self, record: Record<'s>) -> Cow<'s, [u8]> {
-        let Some(value) = self.flattened(record) else { return self.resolve_once(record) };
+        let Some(value) = self.flattened(record) else {
+            return self.resolve_once(record);
+        };
         let (key, deadline) = (record.key(), record.deadline());
         let shape = Shape::new(key.len(), value.len(), deadline);
         let mut bytes = vec![0; shape.bytes()];
-        record::write(&mut bytes, record.tag().with_large(false), record.access(), deadline, key, &value);
+        record::write(
+            &mut bytes,
+            record.tag().with_large(false),
+            record.access(),
+            deadline,
+            key,
+            &value,
+        );
         Cow::Owned(bytes)
     }
 }

@@ -33,9 +33,16 @@ impl<'a> Item<'a> {
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Item::Plain(item) => item.encode(out),
-            Item::Segment(SegmentItem { number, entry_bytes, file, key }) => {
+            Item::Segment(SegmentItem {
+                number,
+                entry_bytes,
+                file,
+                key,
+            }) => {
                 out.push(SEGMENT);
-                [*number, *entry_bytes].into_iter().for_each(|number| varint::put(number.into(), out));
+                [*number, *entry_bytes]
+                    .into_iter()
+                    .for_each(|number| varint::put(number.into(), out));
                 out.extend(file.to_bytes());
                 out.extend(*key);
             }
@@ -49,9 +56,15 @@ impl<'a> Item<'a> {
     /// Like [`SnapshotItem::take`].
     #[inline]
     pub fn take(block: &mut &'a [u8]) -> Result<Option<Item<'a>>, LogError> {
-        let Some((&tag @ (SEGMENT | COLD), mut left)) = block.split_first() else { return Ok(SnapshotItem::take(block)?.map(Item::Plain)) };
-        let item = take_fields(tag, &mut left)
-            .ok_or_else(|| LogError::new(0, "invalid reference to cold data in a block with a valid checksum"))?;
+        let Some((&tag @ (SEGMENT | COLD), mut left)) = block.split_first() else {
+            return Ok(SnapshotItem::take(block)?.map(Item::Plain));
+        };
+        let item = take_fields(tag, &mut left).ok_or_else(|| {
+            LogError::new(
+                0,
+                "invalid reference to cold data in a block with a valid checksum",
+            )
+        })?;
         *block = left;
         Ok(Some(item))
     }
@@ -66,19 +79,46 @@ impl<'a> Item<'a> {
 }
 
 /// Makes the next item an [`Item::Cold`].
-pub(super) fn put_location(Location { segment, offset, len }: Location, out: &mut Vec<u8>) {
+pub(super) fn put_location(
+    Location {
+        segment,
+        offset,
+        len,
+    }: Location,
+    out: &mut Vec<u8>,
+) {
     out.push(COLD);
-    [segment, offset, len].into_iter().for_each(|number| varint::put(number.into(), out));
+    [segment, offset, len]
+        .into_iter()
+        .for_each(|number| varint::put(number.into(), out));
 }
 
 fn take_fields<'a>(tag: u8, bytes: &mut &'a [u8]) -> Option<Item<'a>> {
     let mut number = || u32::try_from(varint::take(bytes)?).ok();
     if tag == SEGMENT {
-        let (number, entry_bytes, file) = (number()?, number()?, LinkedSegment::from_bytes(fixed(bytes)?));
-        return Some(Item::Segment(SegmentItem { number, entry_bytes, file, key: bytes.split_off(..32)?.first_chunk()? }));
+        let (number, entry_bytes, file) = (
+            number()?,
+            number()?,
+            LinkedSegment::from_bytes(fixed(bytes)?),
+        );
+        return Some(Item::Segment(SegmentItem {
+            number,
+            entry_bytes,
+            file,
+            key: bytes.split_off(..32)?.first_chunk()?,
+        }));
     }
-    let location = Location { segment: number()?, offset: number()?, len: number()? };
+    let location = Location {
+        segment: number()?,
+        offset: number()?,
+        len: number()?,
+    };
     take(bytes)
-        .filter(|item| matches!(item, SnapshotItem::Record { .. } | SnapshotItem::Store { .. }))
+        .filter(|item| {
+            matches!(
+                item,
+                SnapshotItem::Record { .. } | SnapshotItem::Store { .. }
+            )
+        })
         .map(|item| Item::Cold(location, item))
 }

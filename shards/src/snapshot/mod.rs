@@ -1,8 +1,9 @@
 //! The snapshot file format, and the shard scan that produces it.
 //!
-//! A file is a sequence of blocks of whole items. Each partition has a [`SnapshotItem::SectionStart`], its records, and a
-//! [`SnapshotItem::SectionEnd`] with their count and digest, or a [`SnapshotItem::Void`] if its scan restarted. The scan emits the
-//! records and the file writer adds the rest.
+//! A file is a sequence of blocks of whole items. Each partition has a
+//! [`SnapshotItem::SectionStart`], its records, and a [`SnapshotItem::SectionEnd`] with their count
+//! and digest, or a [`SnapshotItem::Void`] if its scan restarted. The scan emits the records and
+//! the file writer adds the rest.
 
 #[doc(hidden)]
 pub mod digest;
@@ -58,8 +59,8 @@ pub enum SnapshotItem<'a> {
         /// The slice.
         bytes: &'a [u8],
     },
-    /// Some elements of a large collection, encoded as a record. Parts are consecutive, though other records may come between them. A
-    /// list's elements are in order.
+    /// Some elements of a large collection, encoded as a record. Parts are consecutive, though
+    /// other records may come between them. A list's elements are in order.
     Part {
         /// Its database.
         db: Db,
@@ -70,8 +71,8 @@ pub enum SnapshotItem<'a> {
         /// A record of these elements only.
         bytes: &'a [u8],
     },
-    /// Part of a large stream, encoded as a record: a run of entries, or of one group's pending entries. Parts are in order, though other
-    /// records may come between them.
+    /// Part of a large stream, encoded as a record: a run of entries, or of one group's pending
+    /// entries. Parts are in order, though other records may come between them.
     StreamPart {
         /// Its database.
         db: Db,
@@ -80,21 +81,24 @@ pub enum SnapshotItem<'a> {
         /// A record of this part only.
         bytes: &'a [u8],
     },
-    /// A function library, in the section of [`crate::LIBRARIES_AT`]. Not part of the section's count or digest.
+    /// A function library, in the section of [`crate::LIBRARIES_AT`]. Not part of the section's
+    /// count or digest.
     Library {
         /// The library's name.
         name: &'a [u8],
         /// Its source.
         code: &'a [u8],
     },
-    /// A system record, in the section of [`crate::system::SYSTEM_PARTITION`]. Not part of the section's count or digest.
+    /// A system record, in the section of [`crate::system::SYSTEM_PARTITION`]. Not part of the
+    /// section's count or digest.
     System {
         /// The record's name.
         name: &'a [u8],
         /// The record's value.
         value: &'a [u8],
     },
-    /// A chunk of a versioned store. Not part of the section's count or digest: a store carries its own digest.
+    /// A chunk of a versioned store. Not part of the section's count or digest: a store carries its
+    /// own digest.
     Store {
         /// The store's database.
         db: Db,
@@ -143,7 +147,11 @@ impl<'a> SnapshotItem<'a> {
     /// Appends the encoded item to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match *self {
-            SnapshotItem::SectionStart { partition, as_of: (generation, lsn), clock_ms } => {
+            SnapshotItem::SectionStart {
+                partition,
+                as_of: (generation, lsn),
+                clock_ms,
+            } => {
                 out.push(SECTION_START);
                 out.extend_from_slice(&partition.to_le_bytes());
                 for number in [generation.0, lsn.0, clock_ms] {
@@ -151,14 +159,24 @@ impl<'a> SnapshotItem<'a> {
                 }
             }
             SnapshotItem::Record { db, bytes } => put_record(db, bytes, out),
-            SnapshotItem::Slice { db, total, offset, bytes } => {
+            SnapshotItem::Slice {
+                db,
+                total,
+                offset,
+                bytes,
+            } => {
                 out.push(SLICE);
                 for number in [u64::from(db.0), total, offset, bytes.len() as u64] {
                     varint::put(number, out);
                 }
                 out.extend_from_slice(bytes);
             }
-            SnapshotItem::Part { db, total, offset, bytes } => {
+            SnapshotItem::Part {
+                db,
+                total,
+                offset,
+                bytes,
+            } => {
                 out.push(PART);
                 for number in [u64::from(db.0), total, offset, bytes.len() as u64] {
                     varint::put(number, out);
@@ -167,7 +185,14 @@ impl<'a> SnapshotItem<'a> {
             }
             SnapshotItem::StreamPart { db, rest, bytes } => {
                 out.push(STREAM_PART);
-                for number in [u64::from(db.0), rest.nodes, rest.groups, rest.consumers, rest.pending, bytes.len() as u64] {
+                for number in [
+                    u64::from(db.0),
+                    rest.nodes,
+                    rest.groups,
+                    rest.consumers,
+                    rest.pending,
+                    bytes.len() as u64,
+                ] {
                     varint::put(number, out);
                 }
                 out.extend_from_slice(bytes);
@@ -182,7 +207,11 @@ impl<'a> SnapshotItem<'a> {
                 out.push(OWNERSHIP);
                 out.extend(ownership.to_bytes());
             }
-            SnapshotItem::SectionEnd { partition, count, digest } => {
+            SnapshotItem::SectionEnd {
+                partition,
+                count,
+                digest,
+            } => {
                 out.push(SECTION_END);
                 out.extend_from_slice(&partition.to_le_bytes());
                 out.extend_from_slice(&count.to_le_bytes());
@@ -208,14 +237,18 @@ impl<'a> SnapshotItem<'a> {
             return Ok(None);
         }
         let mut left = *block;
-        let item = take(&mut left).ok_or_else(|| LogError::new(0, "invalid snapshot item in a block with a valid checksum"))?;
+        let item = take(&mut left).ok_or_else(|| {
+            LogError::new(0, "invalid snapshot item in a block with a valid checksum")
+        })?;
         *block = left;
         Ok(Some(item))
     }
 
     /// The key of a whole record, for prefetching ahead of [`Shard::load`].
     pub fn key(&self) -> Option<&'a [u8]> {
-        let SnapshotItem::Record { bytes, .. } = *self else { return None };
+        let SnapshotItem::Record { bytes, .. } = *self else {
+            return None;
+        };
         Record::check(bytes).ok().map(Record::key)
     }
 }
@@ -245,14 +278,28 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<SnapshotItem<'a>> {
     Some(match *tag {
         SECTION_START => SnapshotItem::SectionStart {
             partition: u16::from_le_bytes(fixed(bytes)?),
-            as_of: (Generation(u64::from_le_bytes(fixed(bytes)?)), Lsn(u64::from_le_bytes(fixed(bytes)?))),
+            as_of: (
+                Generation(u64::from_le_bytes(fixed(bytes)?)),
+                Lsn(u64::from_le_bytes(fixed(bytes)?)),
+            ),
             clock_ms: u64::from_le_bytes(fixed(bytes)?),
         },
-        RECORD => SnapshotItem::Record { db: db(bytes)?, bytes: take_bytes(bytes)? },
-        SLICE => {
-            SnapshotItem::Slice { db: db(bytes)?, total: varint::take(bytes)?, offset: varint::take(bytes)?, bytes: take_bytes(bytes)? }
-        }
-        PART => SnapshotItem::Part { db: db(bytes)?, total: varint::take(bytes)?, offset: varint::take(bytes)?, bytes: take_bytes(bytes)? },
+        RECORD => SnapshotItem::Record {
+            db: db(bytes)?,
+            bytes: take_bytes(bytes)?,
+        },
+        SLICE => SnapshotItem::Slice {
+            db: db(bytes)?,
+            total: varint::take(bytes)?,
+            offset: varint::take(bytes)?,
+            bytes: take_bytes(bytes)?,
+        },
+        PART => SnapshotItem::Part {
+            db: db(bytes)?,
+            total: varint::take(bytes)?,
+            offset: varint::take(bytes)?,
+            bytes: take_bytes(bytes)?,
+        },
         STREAM_PART => SnapshotItem::StreamPart {
             db: db(bytes)?,
             rest: StreamRest {
@@ -263,17 +310,31 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<SnapshotItem<'a>> {
             },
             bytes: take_bytes(bytes)?,
         },
-        LIBRARY => SnapshotItem::Library { name: take_bytes(bytes)?, code: take_bytes(bytes)? },
-        SYSTEM => SnapshotItem::System { name: take_bytes(bytes)?, value: take_bytes(bytes)? },
-        STORE => SnapshotItem::Store { name: take_bytes(bytes)?, chunk: take_bytes(bytes)?, db: db(bytes)? },
+        LIBRARY => SnapshotItem::Library {
+            name: take_bytes(bytes)?,
+            code: take_bytes(bytes)?,
+        },
+        SYSTEM => SnapshotItem::System {
+            name: take_bytes(bytes)?,
+            value: take_bytes(bytes)?,
+        },
+        STORE => SnapshotItem::Store {
+            name: take_bytes(bytes)?,
+            chunk: take_bytes(bytes)?,
+            db: db(bytes)?,
+        },
         OWNERSHIP => SnapshotItem::Ownership(Ownership::from_bytes(fixed(bytes)?)?),
         SECTION_END => SnapshotItem::SectionEnd {
             partition: u16::from_le_bytes(fixed(bytes)?),
             count: u64::from_le_bytes(fixed(bytes)?),
             digest: u64::from_le_bytes(fixed(bytes)?),
         },
-        VOID => SnapshotItem::Void { partition: u16::from_le_bytes(fixed(bytes)?) },
-        END => SnapshotItem::End { sections: u16::from_le_bytes(fixed(bytes)?) },
+        VOID => SnapshotItem::Void {
+            partition: u16::from_le_bytes(fixed(bytes)?),
+        },
+        END => SnapshotItem::End {
+            sections: u16::from_le_bytes(fixed(bytes)?),
+        },
         _ => return None,
     })
 }
@@ -318,7 +379,8 @@ pub struct Loaded<'a> {
 /// The error for a part that is out of sequence.
 const PART_OUT_OF_SEQUENCE: &str = "collection part is out of sequence";
 
-/// Reassembles sliced records and validates the order of collection parts. Buffers at most one record.
+/// Reassembles sliced records and validates the order of collection parts. Buffers at most one
+/// record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Assembly {
     db: Db,
@@ -341,31 +403,61 @@ struct Parts {
 
 impl Assembly {
     /// Returns the record that this item completes, if any.
-    pub(crate) fn add<'s>(&'s mut self, item: &SnapshotItem<'s>) -> Result<Option<(Db, Record<'s>, Extent)>, LogError> {
-        let malformed = |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
+    pub(crate) fn add<'s>(
+        &'s mut self,
+        item: &SnapshotItem<'s>,
+    ) -> Result<Option<(Db, Record<'s>, Extent)>, LogError> {
+        let malformed =
+            |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
         match *item {
-            SnapshotItem::Record { db, bytes } => Ok(Some((db, Record::check(bytes).map_err(malformed)?, Extent::Whole))),
-            SnapshotItem::Part { db, total, offset, bytes } => {
+            SnapshotItem::Record { db, bytes } => Ok(Some((
+                db,
+                Record::check(bytes).map_err(malformed)?,
+                Extent::Whole,
+            ))),
+            SnapshotItem::Part {
+                db,
+                total,
+                offset,
+                bytes,
+            } => {
                 let record = Record::check(bytes).map_err(malformed)?;
-                Ok(Some((db, record, self.add_part(db, total, offset, record)?)))
+                Ok(Some((
+                    db,
+                    record,
+                    self.add_part(db, total, offset, record)?,
+                )))
             }
             SnapshotItem::StreamPart { db, rest, bytes } => {
                 let record = Record::check(bytes).map_err(malformed)?;
                 Ok(Some((db, record, self.add_stream_part(db, rest, record)?)))
             }
-            SnapshotItem::Slice { db, total, offset, bytes } => {
+            SnapshotItem::Slice {
+                db,
+                total,
+                offset,
+                bytes,
+            } => {
                 if offset == 0 {
                     (self.db, self.total, self.bytes) = (db, total, Vec::new());
                 }
                 let len = self.bytes.len() as u64;
-                if offset != len || (db, total) != (self.db, self.total) || bytes.is_empty() || bytes.len() as u64 > total - len {
+                if offset != len
+                    || (db, total) != (self.db, self.total)
+                    || bytes.is_empty()
+                    || bytes.len() as u64 > total - len
+                {
                     return Err(LogError::new(0, "record slice is out of sequence"));
                 }
                 self.bytes.extend_from_slice(bytes);
                 if (self.bytes.len() as u64) < total {
                     return Ok(None);
                 }
-                Ok(Some((db, Record::check(&self.bytes).map_err(malformed)?, Extent::Whole)))
+                Ok(Some((
+                    db,
+                    Record::check(&self.bytes).map_err(malformed)?,
+                    Extent::Whole,
+                )))
             }
             _ => {
                 *self = Assembly::default();
@@ -374,16 +466,38 @@ impl Assembly {
         }
     }
 
-    fn add_part(&mut self, db: Db, total: u64, offset: u64, record: Record<'_>) -> Result<Extent, LogError> {
+    fn add_part(
+        &mut self,
+        db: Db,
+        total: u64,
+        offset: u64,
+        record: Record<'_>,
+    ) -> Result<Extent, LogError> {
         let wrong = LogError::new(0, PART_OUT_OF_SEQUENCE);
         if matches!(record.kind(), Kind::String | Kind::Stream) {
             return Err(wrong);
         }
         let head = (record.tag(), record.deadline(), record.key().into());
-        let extent = if offset == 0 { Extent::First(total) } else { Extent::Next };
+        let extent = if offset == 0 {
+            Extent::First(total)
+        } else {
+            Extent::Next
+        };
         let mut parts = match self.parts.take() {
-            None if offset == 0 => Parts { db, head, total, len: 0, rest: StreamRest::default() },
-            Some(parts) if offset > 0 && (parts.db, parts.total, parts.len) == (db, total, offset) && parts.head == head => parts,
+            None if offset == 0 => Parts {
+                db,
+                head,
+                total,
+                len: 0,
+                rest: StreamRest::default(),
+            },
+            Some(parts)
+                if offset > 0
+                    && (parts.db, parts.total, parts.len) == (db, total, offset)
+                    && parts.head == head =>
+            {
+                parts
+            }
             _ => return Err(wrong),
         };
         parts.len += record.elements().len() as u64;
@@ -394,15 +508,30 @@ impl Assembly {
         Ok(extent)
     }
 
-    fn add_stream_part(&mut self, db: Db, rest: StreamRest, record: Record<'_>) -> Result<Extent, LogError> {
+    fn add_stream_part(
+        &mut self,
+        db: Db,
+        rest: StreamRest,
+        record: Record<'_>,
+    ) -> Result<Extent, LogError> {
         let head = (record.tag(), record.deadline(), record.key().into());
         let extent = match &self.parts {
-            _ if record.tag() != Tag::of(Kind::Stream) => return Err(LogError::new(0, PART_OUT_OF_SEQUENCE)),
+            _ if record.tag() != Tag::of(Kind::Stream) => {
+                return Err(LogError::new(0, PART_OUT_OF_SEQUENCE));
+            }
             None => Extent::FirstOfStream,
-            Some(parts) if rest < parts.rest && (parts.db, &parts.head) == (db, &head) => Extent::Next,
+            Some(parts) if rest < parts.rest && (parts.db, &parts.head) == (db, &head) => {
+                Extent::Next
+            }
             Some(_) => return Err(LogError::new(0, PART_OUT_OF_SEQUENCE)),
         };
-        self.parts = (!rest.is_over()).then_some(Parts { db, head, total: 0, len: 0, rest });
+        self.parts = (!rest.is_over()).then_some(Parts {
+            db,
+            head,
+            total: 0,
+            len: 0,
+            rest,
+        });
         Ok(extent)
     }
 
@@ -426,20 +555,31 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Adds the next item, and verifies the totals at a section's end. A section start or a void resets them. Returns the record that this
-    /// item completes, if any.
+    /// Adds the next item, and verifies the totals at a section's end. A section start or a void
+    /// resets them. Returns the record that this item completes, if any.
     ///
     /// # Errors
     /// If a record is malformed, or the section's count or digest does not match.
     pub fn add<'s>(&'s mut self, item: &SnapshotItem<'s>) -> Result<Option<Loaded<'s>>, LogError> {
         match *item {
-            SnapshotItem::Record { .. } | SnapshotItem::Slice { .. } | SnapshotItem::Part { .. } | SnapshotItem::StreamPart { .. } => {}
+            SnapshotItem::Record { .. }
+            | SnapshotItem::Slice { .. }
+            | SnapshotItem::Part { .. }
+            | SnapshotItem::StreamPart { .. } => {}
             SnapshotItem::SectionEnd { count, digest, .. } => {
-                let is_valid = !self.assembly.is_open() && (count, digest) == (self.count, self.digest);
+                let is_valid =
+                    !self.assembly.is_open() && (count, digest) == (self.count, self.digest);
                 *self = Tally::default();
-                return if is_valid { Ok(None) } else { Err(LogError::new(0, "section record count or digest mismatch")) };
+                return if is_valid {
+                    Ok(None)
+                } else {
+                    Err(LogError::new(0, "section record count or digest mismatch"))
+                };
             }
-            SnapshotItem::Library { .. } | SnapshotItem::System { .. } | SnapshotItem::Store { .. } | SnapshotItem::Ownership(_) => {
+            SnapshotItem::Library { .. }
+            | SnapshotItem::System { .. }
+            | SnapshotItem::Store { .. }
+            | SnapshotItem::Ownership(_) => {
                 return Ok(None);
             }
             _ => {
@@ -447,14 +587,20 @@ impl Tally {
                 return Ok(None);
             }
         }
-        let Some((db, record, extent)) = self.assembly.add(item)? else { return Ok(None) };
+        let Some((db, record, extent)) = self.assembly.add(item)? else {
+            return Ok(None);
+        };
         self.count += u64::from(extent != Extent::Next);
         self.digest ^= match *item {
             SnapshotItem::Part { offset, .. } => digest_of_part(record, &[offset]),
             SnapshotItem::StreamPart { rest, .. } => digest_of_part(record, &place_of(rest)),
             _ => digest_of(&Found::new(record)),
         };
-        Ok(Some(Loaded { db, bytes: record.bytes(), extent }))
+        Ok(Some(Loaded {
+            db,
+            bytes: record.bytes(),
+            extent,
+        }))
     }
 }
 
@@ -467,29 +613,50 @@ fn place_of(rest: StreamRest) -> [u64; 4] {
 fn digest_of_part(record: Record<'_>, place: &[u64]) -> u64 {
     let mut digest = RecordDigest::new(record.key(), record.value().len());
     digest.value(record.value());
-    place.iter().for_each(|number| digest.value(&number.to_le_bytes()));
+    place
+        .iter()
+        .for_each(|number| digest.value(&number.to_le_bytes()));
     digest.finish(record.deadline())
 }
 
 impl Shard {
-    /// Reserves capacity for `count` keys that are about to be loaded into a partition, so that its table need not grow incrementally. Does
-    /// nothing if the table has entries.
+    /// Reserves capacity for `count` keys that are about to be loaded into a partition, so that its
+    /// table need not grow incrementally. Does nothing if the table has entries.
     pub fn load_ahead(&mut self, db: Db, partition: PartitionId, count: usize) {
         if db.0 < self.db_count() {
             self.dbs[usize::from(db.0)].reserve(&mut self.heap, partition, count);
         }
     }
 
-    /// Loads a snapshot's record. `now` is its section's clock, and `key` is the record's key if it is already hashed.
+    /// Loads a snapshot's record. `now` is its section's clock, and `key` is the record's key if it
+    /// is already hashed.
     ///
     /// # Errors
-    /// If the record is malformed, is in a database that does not exist, or does not continue the preceding one. Nothing is stored then.
-    pub fn load(&mut self, loaded: &Loaded<'_>, key: Option<Key<'_>>, now: u64) -> Result<(), LogError> {
-        let Loaded { db, bytes: record, extent } = *loaded;
-        let malformed = |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
+    /// If the record is malformed, is in a database that does not exist, or does not continue the
+    /// preceding one. Nothing is stored then.
+    pub fn load(
+        &mut self,
+        loaded: &Loaded<'_>,
+        key: Option<Key<'_>>,
+        now: u64,
+    ) -> Result<(), LogError> {
+        let Loaded {
+            db,
+            bytes: record,
+            extent,
+        } = *loaded;
+        let malformed =
+            |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
         if db.0 >= self.db_count() {
-            let why = format!("a record of database {}, and there are {}: set `databases` as it was", db.0, self.db_count());
-            return Err(LogError { place: 0, why: why.into() });
+            let why = format!(
+                "a record of database {}, and there are {}: set `databases` as it was",
+                db.0,
+                self.db_count()
+            );
+            return Err(LogError {
+                place: 0,
+                why: why.into(),
+            });
         }
         let key = match key {
             Some(key) => key,
@@ -501,12 +668,20 @@ impl Shard {
                 self.import_part(db, &key, Record::check(record).map_err(malformed)?, now);
                 Ok(())
             }
-            Extent::Next if self.import_more(db, &key, Record::check(record).map_err(malformed)?, now) => Ok(()),
-            Extent::Next => Err(LogError::new(0, "collection part does not match the preceding collection")),
+            Extent::Next
+                if self.import_more(db, &key, Record::check(record).map_err(malformed)?, now) =>
+            {
+                Ok(())
+            }
+            Extent::Next => Err(LogError::new(
+                0,
+                "collection part does not match the preceding collection",
+            )),
         }
     }
 
-    /// Releases the capacity that [`Shard::load_ahead`] reserved for a partition but that was not used.
+    /// Releases the capacity that [`Shard::load_ahead`] reserved for a partition but that was not
+    /// used.
     pub fn loaded(&mut self, partition: PartitionId) {
         for keyspace in &mut self.dbs {
             keyspace.fit(&mut self.heap, partition);
@@ -520,25 +695,69 @@ mod tests {
     use proptest::prelude::*;
 
     fn item() -> impl Strategy<Value = (u8, u16, [u64; 3], Vec<u8>)> {
-        (1..11u8, any::<u16>(), any::<[u64; 3]>(), prop::collection::vec(any::<u8>(), 6..300))
+        (
+            1..11u8,
+            any::<u16>(),
+            any::<[u64; 3]>(),
+            prop::collection::vec(any::<u8>(), 6..300),
+        )
     }
 
-    fn with<T>((tag, small, [a, b, c], bytes): &(u8, u16, [u64; 3], Vec<u8>), check: impl FnOnce(SnapshotItem<'_>) -> T) -> T {
+    fn with<T>(
+        (tag, small, [a, b, c], bytes): &(u8, u16, [u64; 3], Vec<u8>),
+        check: impl FnOnce(SnapshotItem<'_>) -> T,
+    ) -> T {
         let mut bytes = bytes.clone();
         bytes[0] &= !0x40; // Encoding clears the armed flag.
         check(match tag {
-            1 => SnapshotItem::SectionStart { partition: *small, as_of: (Generation(*a), Lsn(*b)), clock_ms: *c },
-            2 => SnapshotItem::Record { db: Db(*small), bytes: &bytes },
-            3 => SnapshotItem::Slice { db: Db(*small), total: *a, offset: *b, bytes: &bytes },
-            4 => SnapshotItem::SectionEnd { partition: *small, count: *a, digest: *b },
+            1 => SnapshotItem::SectionStart {
+                partition: *small,
+                as_of: (Generation(*a), Lsn(*b)),
+                clock_ms: *c,
+            },
+            2 => SnapshotItem::Record {
+                db: Db(*small),
+                bytes: &bytes,
+            },
+            3 => SnapshotItem::Slice {
+                db: Db(*small),
+                total: *a,
+                offset: *b,
+                bytes: &bytes,
+            },
+            4 => SnapshotItem::SectionEnd {
+                partition: *small,
+                count: *a,
+                digest: *b,
+            },
             5 => SnapshotItem::Void { partition: *small },
-            7 => SnapshotItem::Part { db: Db(*small), total: *a, offset: *b, bytes: &bytes },
+            7 => SnapshotItem::Part {
+                db: Db(*small),
+                total: *a,
+                offset: *b,
+                bytes: &bytes,
+            },
             8 => {
-                let rest = StreamRest { nodes: *a, groups: *b, consumers: *c, pending: a ^ b };
-                SnapshotItem::StreamPart { db: Db(*small), rest, bytes: &bytes }
+                let rest = StreamRest {
+                    nodes: *a,
+                    groups: *b,
+                    consumers: *c,
+                    pending: a ^ b,
+                };
+                SnapshotItem::StreamPart {
+                    db: Db(*small),
+                    rest,
+                    bytes: &bytes,
+                }
             }
-            9 => SnapshotItem::Library { name: &bytes[..3], code: &bytes },
-            10 => SnapshotItem::System { name: &bytes[..3], value: &bytes },
+            9 => SnapshotItem::Library {
+                name: &bytes[..3],
+                code: &bytes,
+            },
+            10 => SnapshotItem::System {
+                name: &bytes[..3],
+                value: &bytes,
+            },
             _ => SnapshotItem::End { sections: *small },
         })
     }
@@ -546,27 +765,76 @@ mod tests {
     #[test]
     fn layout_is_stable() {
         let mut out = Vec::new();
-        SnapshotItem::SectionStart { partition: 1, as_of: (Generation(2), Lsn(3)), clock_ms: 4 }.encode(&mut out);
-        SnapshotItem::Record { db: Db(200), bytes: b"\x00abc" }.encode(&mut out);
-        SnapshotItem::Slice { db: Db(1), total: 300, offset: 0, bytes: b"xy" }.encode(&mut out);
-        SnapshotItem::SectionEnd { partition: 1, count: 2, digest: 3 }.encode(&mut out);
+        SnapshotItem::SectionStart {
+            partition: 1,
+            as_of: (Generation(2), Lsn(3)),
+            clock_ms: 4,
+        }
+        .encode(&mut out);
+        SnapshotItem::Record {
+            db: Db(200),
+            bytes: b"\x00abc",
+        }
+        .encode(&mut out);
+        SnapshotItem::Slice {
+            db: Db(1),
+            total: 300,
+            offset: 0,
+            bytes: b"xy",
+        }
+        .encode(&mut out);
+        SnapshotItem::SectionEnd {
+            partition: 1,
+            count: 2,
+            digest: 3,
+        }
+        .encode(&mut out);
         SnapshotItem::Void { partition: 7 }.encode(&mut out);
         SnapshotItem::End { sections: 9 }.encode(&mut out);
-        SnapshotItem::Part { db: Db(1), total: 300, offset: 2, bytes: b"xyz" }.encode(&mut out);
-        let rest = StreamRest { nodes: 300, groups: 2, consumers: 3, pending: 4 };
-        SnapshotItem::StreamPart { db: Db(1), rest, bytes: b"xyz" }.encode(&mut out);
-        SnapshotItem::Library { name: b"lib", code: b"#!lua" }.encode(&mut out);
-        SnapshotItem::System { name: b"n", value: b"vv" }.encode(&mut out);
-        let expected: &[u8] =
-            b"\x01\x01\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x02\xC8\x01\x04\0abc\x03\x01\xAC\x02\0\x02xy\
-            \x04\x01\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x05\x07\0\x06\x09\0\x07\x01\xAC\x02\x02\x03xyz\
-            \x08\x01\xAC\x02\x02\x03\x04\x03xyz\x09\x03lib\x05#!lua\x0A\x01n\x02vv";
+        SnapshotItem::Part {
+            db: Db(1),
+            total: 300,
+            offset: 2,
+            bytes: b"xyz",
+        }
+        .encode(&mut out);
+        let rest = StreamRest {
+            nodes: 300,
+            groups: 2,
+            consumers: 3,
+            pending: 4,
+        };
+        SnapshotItem::StreamPart {
+            db: Db(1),
+            rest,
+            bytes: b"xyz",
+        }
+        .encode(&mut out);
+        SnapshotItem::Library {
+            name: b"lib",
+            code: b"#!lua",
+        }
+        .encode(&mut out);
+        SnapshotItem::System {
+            name: b"n",
+            value: b"vv",
+        }
+        .encode(&mut out);
+        let expected: &[u8] = b"\x01\x01\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\
+            \x02\xC8\x01\x04\0abc\x03\x01\xAC\x02\0\x02xy\x04\x01\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\
+            \0\0\x05\x07\0\x06\x09\0\x07\x01\xAC\x02\x02\x03xyz\x08\x01\xAC\x02\x02\x03\x04\x03xyz\
+            \x09\x03lib\x05#!lua\x0A\x01n\x02vv";
         assert_eq!(out, expected);
     }
 
     #[test]
     fn out_of_order_slices_are_rejected() {
-        let slice = |db, total, offset, bytes| SnapshotItem::Slice { db: Db(db), total, offset, bytes };
+        let slice = |db, total, offset, bytes| SnapshotItem::Slice {
+            db: Db(db),
+            total,
+            offset,
+            bytes,
+        };
         for second in [
             slice(0, 10, 4, b"abc"),
             slice(0, 10, 2, b"abc"),
@@ -581,14 +849,28 @@ mod tests {
         }
         let mut tally = Tally::default();
         tally.add(&slice(0, 10, 0, b"abc")).unwrap();
-        assert!(tally.add(&SnapshotItem::SectionEnd { partition: 0, count: 0, digest: 0 }).is_err(), "an incomplete record");
+        assert!(
+            tally
+                .add(&SnapshotItem::SectionEnd {
+                    partition: 0,
+                    count: 0,
+                    digest: 0
+                })
+                .is_err(),
+            "an incomplete record"
+        );
     }
 
     proptest! {
         #[test]
-        fn encoding_round_trips(items in prop::collection::vec(item(), 0..10), cut in 0usize..1 << 16) {
+        fn encoding_round_trips(
+            items in prop::collection::vec(item(), 0..10),
+            cut in 0usize..1 << 16
+        ) {
             let mut out = Vec::new();
-            items.iter().for_each(|item| with(item, |item| item.encode(&mut out)));
+            items
+                .iter()
+                .for_each(|item| with(item, |item| item.encode(&mut out)));
             let mut left = &out[..];
             for item in &items {
                 let read = SnapshotItem::take(&mut left).unwrap().unwrap();

@@ -1,17 +1,21 @@
 //! An incremental, point-in-time scan of one partition, interleaved with commands.
 //!
-//! Each record is emitted once: when the scan reaches it, or just before a command modifies or deletes it. Keys emitted early are
-//! remembered until the partition is done, so that their new values are skipped. Extra memory is proportional to the changes during
-//! one partition's scan.
+//! Each record is emitted once: when the scan reaches it, or just before a command modifies or
+//! deletes it. Keys emitted early are remembered until the partition is done, so that their new
+//! values are skipped. Extra memory is proportional to the changes during one partition's scan.
 //!
-//! Long records are emitted in slices, and large collections in parts by the same algorithm over their elements
-//! ([`crate::collection::snapshot_cursor`]). A collection modified before the scan reaches it starts its cursor then and is queued.
+//! Long records are emitted in slices, and large collections in parts by the same algorithm over
+//! their elements ([`crate::collection::snapshot_cursor`]). A collection modified before the scan
+//! reaches it starts its cursor then and is queued.
 //!
-//! A cold value is queued while it is read from the disk, and stays cold. An incremental scan emits its location instead, if it can.
+//! A cold value is queued while it is read from the disk, and stays cold. An incremental scan emits
+//! its location instead, if it can.
 
 use super::digest::DigestScan;
 use super::incremental::put_location;
-use super::{RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, digest_of_part, place_of, put_record};
+use super::{
+    RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, digest_of_part, place_of, put_record,
+};
 use crate::cold::Reader;
 use crate::collection::LargeId;
 use crate::collection::field_ttl;
@@ -47,7 +51,8 @@ pub enum Step {
         /// XOR of the record digests.
         digest: u64,
     },
-    /// The partition was flushed or swapped. The scan has ended, and its output must be discarded. Start a new one.
+    /// The partition was flushed or swapped. The scan has ended, and its output must be discarded.
+    /// Start a new one.
     Restart,
 }
 
@@ -66,8 +71,8 @@ pub(crate) struct Walk {
     out: Vec<u8>,
     /// Long records that the scan has reached. The first may be partly emitted.
     long: VecDeque<Long>,
-    /// Large collections that the scan has reached, or that were modified ahead of it. They are emitted one at a time, after the long
-    /// records.
+    /// Large collections that the scan has reached, or that were modified ahead of it. They are
+    /// emitted one at a time, after the long records.
     collections: VecDeque<Collection>,
     /// Keys that the scan has reached, and whose values are being read.
     cold: VecDeque<(Db, Box<[u8]>)>,
@@ -98,7 +103,8 @@ struct Collection {
     access: u32,
     deadline: Option<Deadline>,
     key: Box<[u8]>,
-    /// Its original number of elements, and the number emitted. For a stream, `offset` counts parts.
+    /// Its original number of elements, and the number emitted. For a stream, `offset` counts
+    /// parts.
     total: usize,
     offset: usize,
 }
@@ -107,9 +113,19 @@ impl Collection {
     /// Appends some of its elements as a record. Returns their digest.
     fn emit(&mut self, packer: Packer, out: &mut Vec<u8>) -> u64 {
         let (len, packed) = (packer.len(), packer.finish());
-        let bytes = self.record_of(&if self.tag.is_timed() { field_ttl::value_of(&packed) } else { packed });
+        let bytes = self.record_of(&if self.tag.is_timed() {
+            field_ttl::value_of(&packed)
+        } else {
+            packed
+        });
         let (total, offset) = (self.total as u64, self.offset as u64);
-        SnapshotItem::Part { db: self.db, total, offset, bytes: &bytes }.encode(out);
+        SnapshotItem::Part {
+            db: self.db,
+            total,
+            offset,
+            bytes: &bytes,
+        }
+        .encode(out);
         self.offset += len;
         digest_of_part(Record::trusted(&bytes), &[offset])
     }
@@ -117,7 +133,12 @@ impl Collection {
     /// Like [`Collection::emit`], for a part of a stream.
     fn emit_stream(&mut self, part: &Part, out: &mut Vec<u8>) -> u64 {
         let bytes = self.record_of(&part.packed);
-        SnapshotItem::StreamPart { db: self.db, rest: part.rest, bytes: &bytes }.encode(out);
+        SnapshotItem::StreamPart {
+            db: self.db,
+            rest: part.rest,
+            bytes: &bytes,
+        }
+        .encode(out);
         self.offset += 1;
         digest_of_part(Record::trusted(&bytes), &place_of(part.rest))
     }
@@ -126,7 +147,14 @@ impl Collection {
     fn record_of(&self, value: &[u8]) -> Vec<u8> {
         let shape = Shape::new(self.key.len(), value.len(), self.deadline);
         let mut bytes = vec![0; shape.bytes()];
-        record::write(&mut bytes, self.tag, self.access, self.deadline, &self.key, value);
+        record::write(
+            &mut bytes,
+            self.tag,
+            self.access,
+            self.deadline,
+            &self.key,
+            value,
+        );
         bytes
     }
 }
@@ -144,15 +172,24 @@ impl Walk {
     }
 
     fn has_changed(&self, db: u16, key: &[u8]) -> bool {
-        self.changed.get(&db).is_some_and(|changed| changed.contains(key))
+        self.changed
+            .get(&db)
+            .is_some_and(|changed| changed.contains(key))
     }
 
     /// Emits the next slice of the first long record, up to `bytes_max`.
     fn emit_slice(&mut self, record: Record<'_>, bytes_max: usize, clock: AccessClock) {
-        let Some(long) = self.long.front_mut() else { return };
+        let Some(long) = self.long.front_mut() else {
+            return;
+        };
         let bytes = record.bytes();
         let piece = &bytes[long.offset..bytes.len().min(long.offset.saturating_add(bytes_max))];
-        let item = SnapshotItem::Slice { db: long.db, total: bytes.len() as u64, offset: long.offset as u64, bytes: piece };
+        let item = SnapshotItem::Slice {
+            db: long.db,
+            total: bytes.len() as u64,
+            offset: long.offset as u64,
+            bytes: piece,
+        };
         item.encode(&mut self.out);
         if long.offset == 0 {
             let first = self.out.len() - piece.len();
@@ -171,8 +208,9 @@ impl Walk {
 }
 
 impl Shard {
-    /// Starts a point-in-time scan of one partition in all databases, aborting any previous scan. Records that expire by `clock_ms`, the
-    /// entry clock, are omitted. The shard may change freely between steps. O(1).
+    /// Starts a point-in-time scan of one partition in all databases, aborting any previous scan.
+    /// Records that expire by `clock_ms`, the entry clock, are omitted. The shard may change freely
+    /// between steps. O(1).
     pub fn snapshot_begin(&mut self, partition: PartitionId, clock_ms: u64) {
         self.snapshot_abort();
         self.walk = Some(Box::new(Walk {
@@ -195,10 +233,13 @@ impl Shard {
         self.update_scanned_from();
     }
 
-    /// Appends whole items to `out`: first those emitted by commands since the last step, then up to about `records` records or `bytes`
-    /// bytes, and at least one if any remain. Returns [`Step::Restart`] if no scan is in progress.
+    /// Appends whole items to `out`: first those emitted by commands since the last step, then up
+    /// to about `records` records or `bytes` bytes, and at least one if any remain. Returns
+    /// [`Step::Restart`] if no scan is in progress.
     pub fn snapshot_step(&mut self, records: usize, bytes: usize, out: &mut Vec<u8>) -> Step {
-        let Some(mut walk) = self.walk.take() else { return Step::Restart };
+        let Some(mut walk) = self.walk.take() else {
+            return Step::Restart;
+        };
         if walk.is_invalidated {
             self.update_scanned_from();
             return Step::Restart;
@@ -213,17 +254,26 @@ impl Shard {
             if !walk.long.is_empty() {
                 self.step_long(&mut walk, SLICE_BYTES);
             } else if !walk.collections.is_empty() {
-                let budget = Budget { len: left, bytes: bytes.saturating_sub(walk.out.len() - from) };
+                let budget = Budget {
+                    len: left,
+                    bytes: bytes.saturating_sub(walk.out.len() - from),
+                };
                 left = left.saturating_sub(self.step_collection(&mut walk, budget).max(1));
             } else if self.step_cold(&mut walk) {
                 left -= 1;
-            } else if walk.cold.len() >= COLD_AHEAD || (!walk.cold.is_empty() && usize::from(walk.db) == self.dbs.len()) {
+            } else if walk.cold.len() >= COLD_AHEAD
+                || (!walk.cold.is_empty() && usize::from(walk.db) == self.dbs.len())
+            {
                 walk.awaits_disk = true;
                 break false;
             } else {
                 let (seen, is_end) = self.step_entries(&mut walk, left.min(ENTRIES_AHEAD));
                 left = left.saturating_sub(seen.max(1));
-                if is_end && walk.long.is_empty() && walk.collections.is_empty() && walk.cold.is_empty() {
+                if is_end
+                    && walk.long.is_empty()
+                    && walk.collections.is_empty()
+                    && walk.cold.is_empty()
+                {
                     break true;
                 }
             }
@@ -234,22 +284,32 @@ impl Shard {
         std::mem::swap(&mut walk.out, out);
         if is_done {
             self.update_scanned_from();
-            return Step::Done { count: walk.count, digest: walk.digest };
+            return Step::Done {
+                count: walk.count,
+                digest: walk.digest,
+            };
         }
         self.walk = Some(walk);
         Step::More
     }
 
-    /// Makes the scan that has just begun refer to the cold values in linked segments instead of reading them.
+    /// Makes the scan that has just begun refer to the cold values in linked segments instead of
+    /// reading them.
     #[doc(hidden)]
     pub fn snapshot_set_incremental(&mut self) {
-        self.walk.iter_mut().for_each(|walk| walk.is_incremental = true);
+        self.walk
+            .iter_mut()
+            .for_each(|walk| walk.is_incremental = true);
     }
 
     /// Whether a scan may need this key's value before it changes.
     pub(crate) fn scans_value(&self, db: Db, key: &Key<'_>) -> bool {
-        let is_linked = || self.locate(db, key).is_some_and(|(_, handle)| self.placeholder(self.raw_record(handle)).is_some());
-        let is_incremental = self.digests.is_empty() && self.walk.as_ref().is_some_and(|walk| walk.is_incremental);
+        let is_linked = || {
+            self.locate(db, key)
+                .is_some_and(|(_, handle)| self.placeholder(self.raw_record(handle)).is_some())
+        };
+        let is_incremental =
+            self.digests.is_empty() && self.walk.as_ref().is_some_and(|walk| walk.is_incremental);
         self.is_scanned(key.partition()) && !(is_incremental && is_linked())
     }
 
@@ -261,7 +321,11 @@ impl Shard {
 
     /// Whether the scan is emitting this key's record in slices, for which it must stay in memory.
     pub(crate) fn is_being_sliced(&self, db: Db, key: &[u8]) -> bool {
-        self.walk.as_ref().is_some_and(|walk| walk.long.iter().any(|long| long.db == db && *long.key == *key))
+        self.walk.as_ref().is_some_and(|walk| {
+            walk.long
+                .iter()
+                .any(|long| long.db == db && *long.key == *key)
+        })
     }
 
     /// Ends the scan, finished or not.
@@ -272,7 +336,8 @@ impl Shard {
         self.update_scanned_from();
     }
 
-    /// Whether a change in this partition must first call [`Shard::before_write`]. One comparison while nothing is scanned.
+    /// Whether a change in this partition must first call [`Shard::before_write`]. One comparison
+    /// while nothing is scanned.
     #[inline]
     pub(crate) fn is_scanned(&self, partition: PartitionId) -> bool {
         partition.0 >= self.scanned_from && self.has_scan_of(partition)
@@ -285,32 +350,59 @@ impl Shard {
 
     /// The partition of the snapshot scan.
     pub(crate) fn walked(&self) -> Option<PartitionId> {
-        self.walk.as_ref().filter(|walk| !walk.is_invalidated).map(|walk| walk.partition)
+        self.walk
+            .as_ref()
+            .filter(|walk| !walk.is_invalidated)
+            .map(|walk| walk.partition)
     }
 
     pub(crate) fn update_scanned_from(&mut self) {
-        let partitions = self.digests.iter().filter_map(DigestScan::first_partition).chain(self.walked());
-        self.scanned_from = partitions.min().map_or(NOT_WALKING, |partition| partition.0);
+        let partitions = self
+            .digests
+            .iter()
+            .filter_map(DigestScan::first_partition)
+            .chain(self.walked());
+        self.scanned_from = partitions
+            .min()
+            .map_or(NOT_WALKING, |partition| partition.0);
     }
 
-    /// Extra memory held by the current scan, roughly the data that has changed since it began and is not yet written out.
+    /// Extra memory held by the current scan, roughly the data that has changed since it began and
+    /// is not yet written out.
     pub fn snapshot_bytes(&self) -> usize {
         let Some(walk) = &self.walk else { return 0 };
-        let snapshot_saved_bytes = walk.collections.iter().map(|collection| self.larges.snapshot_saved_bytes(collection.id)).sum::<usize>();
+        let snapshot_saved_bytes = walk
+            .collections
+            .iter()
+            .map(|collection| self.larges.snapshot_saved_bytes(collection.id))
+            .sum::<usize>();
         walk.changed_bytes + walk.out.capacity() + snapshot_saved_bytes
     }
 
-    /// Call before a key in a scanned partition changes, so that its old value is emitted first. `old` is its record, unless it
-    /// has none or the value is lost.
+    /// Call before a key in a scanned partition changes, so that its old value is emitted first.
+    /// `old` is its record, unless it has none or the value is lost.
     #[cold]
     pub(crate) fn before_write(&mut self, db: Db, key: &Key<'_>, old: Option<Handle>) {
         self.digest_before_change(db, key, old);
-        let Some(mut walk) = self.walk.take_if(|walk| walk.partition == key.partition() && !walk.is_invalidated) else { return };
+        let Some(mut walk) = self
+            .walk
+            .take_if(|walk| walk.partition == key.partition() && !walk.is_invalidated)
+        else {
+            return;
+        };
         let (hash, key) = (key.hash, key.bytes);
         if (db.0, hash) < (walk.db, walk.hash) {
-            if let Some(index) = walk.long.iter().position(|long| long.db == db && *long.key == *key) {
+            if let Some(index) = walk
+                .long
+                .iter()
+                .position(|long| long.db == db && *long.key == *key)
+            {
                 self.finish_long(&mut walk, index);
-            } else if let Some(index) = walk.cold.iter().position(|cold| cold.0 == db && *cold.1 == *key) {
+            } else if let Some(index) = walk
+                .cold
+                .iter()
+                .position(|cold| cold.0 == db && *cold.1 == *key)
+            {
                 walk.cold.remove(index);
                 if let Some(old) = old {
                     self.emit_whole(&mut walk, db, old);
@@ -335,8 +427,8 @@ impl Shard {
         self.before_write(db, &self.key(&key), Some(handle));
     }
 
-    /// Call before databases are flushed or swapped. This invalidates the scan, unless it has finished all of them or all are empty in its
-    /// partition.
+    /// Call before databases are flushed or swapped. This invalidates the scan, unless it has
+    /// finished all of them or all are empty in its partition.
     pub(crate) fn before_replacing_dbs(&mut self, dbs: &[Db]) {
         self.indexing.note_databases(dbs);
         if let Some(headroom) = &mut self.headroom {
@@ -344,13 +436,27 @@ impl Shard {
         }
         self.digest_before_replacing(|_, db| dbs.contains(&db));
         let Some(walk) = &mut self.walk else { return };
-        let is_finished =
-            |db: &Db| db.0 < walk.db && walk.long.iter().all(|long| long.db != *db) && walk.cold.iter().all(|cold| cold.0 != *db);
-        // An empty table may have had records when the scan began, but all have been emitted by now.
-        let is_empty = |db: &Db| self.dbs[usize::from(db.0)].table(walk.partition).is_none_or(|table| table.len() == 0);
+        let is_finished = |db: &Db| {
+            db.0 < walk.db
+                && walk.long.iter().all(|long| long.db != *db)
+                && walk.cold.iter().all(|cold| cold.0 != *db)
+        };
+        // An empty table may have had records when the scan began, but all have been emitted by
+        // now.
+        let is_empty = |db: &Db| {
+            self.dbs[usize::from(db.0)]
+                .table(walk.partition)
+                .is_none_or(|table| table.len() == 0)
+        };
         if !dbs.iter().all(is_finished) && !dbs.iter().all(is_empty) {
             walk.is_invalidated = true;
-            (walk.changed, walk.changed_bytes, walk.out, walk.long, walk.cold) = Default::default();
+            (
+                walk.changed,
+                walk.changed_bytes,
+                walk.out,
+                walk.long,
+                walk.cold,
+            ) = Default::default();
             let collections = std::mem::take(&mut walk.collections);
             self.update_scanned_from();
             self.end_collections(collections);
@@ -359,10 +465,13 @@ impl Shard {
 
     /// Ends the snapshots of these collections.
     fn end_collections(&mut self, collections: VecDeque<Collection>) {
-        collections.into_iter().for_each(|collection| self.larges.end_snapshot(&mut self.heap, collection.id));
+        collections
+            .into_iter()
+            .for_each(|collection| self.larges.end_snapshot(&mut self.heap, collection.id));
     }
 
-    /// Starts an incremental snapshot of a record's collection. Returns `false` without starting one if the record can be emitted at once.
+    /// Starts an incremental snapshot of a record's collection. Returns `false` without starting
+    /// one if the record can be emitted at once.
     fn begin_collection(&mut self, walk: &mut Walk, db: Db, handle: Handle) -> bool {
         let record = Record::trusted(self.heap.bytes(handle));
         if !record.tag().is_large() {
@@ -372,32 +481,71 @@ impl Shard {
             return true; // Expired, so nothing is emitted.
         }
         let id = LargeId::of(record);
-        let Some(total) = self.larges.begin_snapshot(id) else { return false };
-        let (tag, access, deadline) =
-            (record.tag().with_large(false), self.access.latest_clock().coarse(record.access()), record.deadline());
-        walk.collections.push_back(Collection { db, id, tag, access, deadline, key: record.key().into(), total, offset: 0 });
+        let Some(total) = self.larges.begin_snapshot(id) else {
+            return false;
+        };
+        let (tag, access, deadline) = (
+            record.tag().with_large(false),
+            self.access.latest_clock().coarse(record.access()),
+            record.deadline(),
+        );
+        walk.collections.push_back(Collection {
+            db,
+            id,
+            tag,
+            access,
+            deadline,
+            key: record.key().into(),
+            total,
+            offset: 0,
+        });
         true
     }
 
     /// Emits the next part of the first queued collection. Returns the number of elements emitted.
     fn step_collection(&mut self, walk: &mut Walk, budget: Budget) -> usize {
-        let Some(collection) = walk.collections.front_mut() else { return 0 };
+        let Some(collection) = walk.collections.front_mut() else {
+            return 0;
+        };
         let was_first = collection.offset == 0;
         let (len, digest, is_over) = if collection.tag.kind() == Kind::Stream {
-            let Some(part) = self.larges.emit_stream_part(&mut self.heap, collection.id, budget) else { return 0 };
-            (part.len, collection.emit_stream(&part, &mut walk.out), part.rest.is_over())
+            let Some(part) = self
+                .larges
+                .emit_stream_part(&mut self.heap, collection.id, budget)
+            else {
+                return 0;
+            };
+            (
+                part.len,
+                collection.emit_stream(&part, &mut walk.out),
+                part.rest.is_over(),
+            )
         } else {
             let mut packer = Packer::default();
-            let is_over = self.larges.emit_next(&mut self.heap, collection.id, budget, &mut packer);
+            let is_over = self
+                .larges
+                .emit_next(&mut self.heap, collection.id, budget, &mut packer);
             let len = packer.len();
-            (len, if len > 0 { collection.emit(packer, &mut walk.out) } else { 0 }, is_over)
+            (
+                len,
+                if len > 0 {
+                    collection.emit(packer, &mut walk.out)
+                } else {
+                    0
+                },
+                is_over,
+            )
         };
         walk.count += u64::from(was_first && collection.offset > 0);
         walk.digest ^= digest;
         if is_over {
             // Each part of a stream carries its own count of what remains.
-            let is_complete = collection.tag.kind() == Kind::Stream || collection.offset == collection.total;
-            assert!(is_complete, "a snapshot emits exactly the original elements");
+            let is_complete =
+                collection.tag.kind() == Kind::Stream || collection.offset == collection.total;
+            assert!(
+                is_complete,
+                "a snapshot emits exactly the original elements"
+            );
             self.larges.end_snapshot(&mut self.heap, collection.id);
             walk.collections.pop_front();
         }
@@ -409,24 +557,43 @@ impl Shard {
         if record.is_over(walk.clock_ms) || self.emit_location(walk, db, record) {
             return;
         }
-        let whole = if record.is_stub() { self.resolve_or_omit(db, record) } else { Some(self.whole(record)) };
+        let whole = if record.is_stub() {
+            self.resolve_or_omit(db, record)
+        } else {
+            Some(self.whole(record))
+        };
         if let Some(whole) = whole {
             walk.emit(db, Record::trusted(&whole), self.access.latest_clock());
         }
     }
 
-    /// Emits an unexpired record by its location, if it has one in a linked segment. Returns whether it did.
+    /// Emits an unexpired record by its location, if it has one in a linked segment. Returns
+    /// whether it did.
     fn emit_location(&self, walk: &mut Walk, db: Db, record: Record<'_>) -> bool {
-        let Some((location, placeholder)) = walk.is_incremental.then(|| self.placeholder(record)).flatten() else { return false };
+        let Some((location, placeholder)) = walk
+            .is_incremental
+            .then(|| self.placeholder(record))
+            .flatten()
+        else {
+            return false;
+        };
         put_location(location, &mut walk.out);
-        walk.emit(db, Record::trusted(&placeholder), self.access.latest_clock());
+        walk.emit(
+            db,
+            Record::trusted(&placeholder),
+            self.access.latest_clock(),
+        );
         true
     }
 
     /// Emits the first queued cold value if it has been read. Returns whether it did.
     fn step_cold(&self, walk: &mut Walk) -> bool {
-        let Some(&(db, ref key)) = walk.cold.front() else { return false };
-        let (_, handle) = self.locate(db, &self.key(key)).expect("the key is unchanged since the scan reached it");
+        let Some(&(db, ref key)) = walk.cold.front() else {
+            return false;
+        };
+        let (_, handle) = self
+            .locate(db, &self.key(key))
+            .expect("the key is unchanged since the scan reached it");
         let is_ready = self.prefetch_stub(self.raw_record(handle), Reader::Background);
         if is_ready {
             walk.cold.pop_front();
@@ -440,29 +607,40 @@ impl Shard {
         if index == 0 {
             self.step_long(walk, usize::MAX);
         } else if let Some(long) = walk.long.remove(index) {
-            let record = self.record_of(walk.partition, &long).expect("the record is unchanged since the scan reached it");
+            let record = self
+                .record_of(walk.partition, &long)
+                .expect("the record is unchanged since the scan reached it");
             walk.emit(long.db, record, self.access.latest_clock());
         }
     }
 
     fn record_of(&self, partition: PartitionId, long: &Long) -> Option<Record<'_>> {
         let table = self.dbs[usize::from(long.db.0)].table(partition)?;
-        let (_, handle) = table.find(long.hash, |handle| self.raw_record(handle).key() == &*long.key)?;
+        let (_, handle) = table.find(long.hash, |handle| {
+            self.raw_record(handle).key() == &*long.key
+        })?;
         Some(self.raw_record(handle))
     }
 
     /// Emits the next slice of the first long record.
     fn step_long(&self, walk: &mut Walk, bytes_max: usize) {
-        let Some(long) = walk.long.front() else { return };
-        let record = self.record_of(walk.partition, long).expect("the record is unchanged since the scan reached it");
+        let Some(long) = walk.long.front() else {
+            return;
+        };
+        let record = self
+            .record_of(walk.partition, long)
+            .expect("the record is unchanged since the scan reached it");
         walk.emit_slice(record, bytes_max, self.access.latest_clock());
     }
 
-    /// Scans about `limit` records. Returns the number visited, and whether the scan reached the end.
+    /// Scans about `limit` records. Returns the number visited, and whether the scan reached the
+    /// end.
     fn step_entries(&mut self, walk: &mut Walk, limit: usize) -> (usize, bool) {
         let mut entries: Vec<(Db, Entry)> = Vec::with_capacity(2 * ENTRIES_AHEAD);
         while entries.len() < limit {
-            let Some(keyspace) = self.dbs.get(usize::from(walk.db)) else { break };
+            let Some(keyspace) = self.dbs.get(usize::from(walk.db)) else {
+                break;
+            };
             let db = Db(walk.db);
             let next = keyspace.table(walk.partition).and_then(|table| {
                 table.visit_range(walk.hash, &mut |entry| {
@@ -497,7 +675,13 @@ impl Shard {
                 walk.emit(*db, Record::trusted(&whole), self.access.latest_clock());
             } else {
                 let digest = RecordDigest::new(record.key(), record.value().len());
-                walk.long.push_back(Long { db: *db, key: record.key().into(), hash: *hash, offset: 0, digest });
+                walk.long.push_back(Long {
+                    db: *db,
+                    key: record.key().into(),
+                    hash: *hash,
+                    offset: 0,
+                    digest,
+                });
             }
         }
         (entries.len(), usize::from(walk.db) == self.dbs.len())

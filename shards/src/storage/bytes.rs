@@ -1,4 +1,5 @@
-//! Comparison and copying of byte strings. Most keys and values are so short that a call of the C library costs more than the work.
+//! Comparison and copying of byte strings. Most keys and values are so short that a call of the C
+//! library costs more than the work.
 
 /// `a == b`.
 #[inline(always)]
@@ -28,12 +29,15 @@ pub(crate) fn copy(target: &mut [u8], source: &[u8]) {
 pub(crate) fn append_line(out: &mut Vec<u8>, head: [u8; 8], head_len: usize, body: &[u8]) {
     let head_len = head_len.min(head.len());
     out.reserve(head.len() + body.len() + 2);
-    // SAFETY: all writes are within the reserved capacity, and together they initialize the bytes that the length grows by.
+    // SAFETY: all writes are within the reserved capacity, and together they initialize the bytes
+    // that the length grows by.
     unsafe {
         let end = out.as_mut_ptr().add(out.len());
         end.cast::<[u8; 8]>().write(head);
         copy_to(end.add(head_len), body);
-        end.add(head_len + body.len()).cast::<[u8; 2]>().write(*b"\r\n");
+        end.add(head_len + body.len())
+            .cast::<[u8; 2]>()
+            .write(*b"\r\n");
         out.set_len(out.len() + head_len + body.len() + 2);
     }
 }
@@ -47,7 +51,9 @@ unsafe fn copy_to(target: *mut u8, source: &[u8]) {
     unsafe {
         let copy_ends = |bytes: usize| {
             target.copy_from_nonoverlapping(from, bytes);
-            target.add(len - bytes).copy_from_nonoverlapping(from.add(len - bytes), bytes);
+            target
+                .add(len - bytes)
+                .copy_from_nonoverlapping(from.add(len - bytes), bytes);
         };
         match len {
             8..=16 => copy_ends(8),

@@ -1,13 +1,16 @@
 //! The record layout: a key, its value and its metadata in one contiguous byte string.
 //!
-//! `head (6) | long lengths (8, if either length needs more than a byte) | expiry time (6, optional) | key | value`
+//! `head (6) | long lengths (8, if either length needs more than a byte) | expiry time (6,
+//! optional) | key | value`
 //!
-//! A deadline that needs more than 48 bits is *wide*. Its record uses the long lengths, and the two length bytes of the head, which
-//! are otherwise zero in that layout, hold bits 48 to 62 and a marker bit.
+//! A deadline that needs more than 48 bits is *wide*. Its record uses the long lengths, and the two
+//! length bytes of the head, which are otherwise zero in that layout, hold bits 48 to 62 and a
+//! marker bit.
 //!
-//! The same little-endian, unaligned layout is used in memory, in the WAL, in snapshots and in messages, and is read in place. A
-//! 16-byte key with a 16-byte value takes 38 bytes, or 44 with an expiry time. Records in the shard's heap are trusted; all others
-//! must first pass [`Record::check`], which validates the layout and lengths.
+//! The same little-endian, unaligned layout is used in memory, in the WAL, in snapshots and in
+//! messages, and is read in place. A 16-byte key with a 16-byte value takes 38 bytes, or 44 with an
+//! expiry time. Records in the shard's heap are trusted; all others must first pass
+//! [`Record::check`], which validates the layout and lengths.
 
 use crate::collection::pack::Pack;
 use crate::storage::bytes;
@@ -37,11 +40,18 @@ pub enum Kind {
 
 impl Kind {
     /// All value types.
-    pub const ALL: [Kind; 6] = [Kind::String, Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash, Kind::Stream];
+    pub const ALL: [Kind; 6] = [
+        Kind::String,
+        Kind::List,
+        Kind::Set,
+        Kind::SortedSet,
+        Kind::Hash,
+        Kind::Stream,
+    ];
 }
 
-/// The bits of a record's first byte that describe the value: its type, whether it is the ID of a large collection, and whether it is
-/// prefixed with [`FieldEnds`].
+/// The bits of a record's first byte that describe the value: its type, whether it is the ID of a
+/// large collection, and whether it is prefixed with [`FieldEnds`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tag(u8);
 
@@ -61,10 +71,12 @@ impl Tag {
     /// The tag of a packed hash with field TTLs.
     pub(crate) const TIMED_HASH: Tag = Tag(Kind::Hash as u8 | FLAG_EXTENDED);
 
-    /// The tag of every type that has no [`Kind`]. The value starts with the type's extension code, as a varint.
+    /// The tag of every type that has no [`Kind`]. The value starts with the type's extension code,
+    /// as a varint.
     pub(crate) const EXTENSION: Tag = Tag(KIND_EXTENSION);
 
-    /// The tag of a [stub](crate::cold::stub), which has no [`Kind`]. Meaningful only in one shard's memory.
+    /// The tag of a [stub](crate::cold::stub), which has no [`Kind`]. Meaningful only in one
+    /// shard's memory.
     pub(crate) const STUB: Tag = Tag(KIND_STUB);
 
     pub(crate) fn bits(self) -> u8 {
@@ -78,13 +90,26 @@ impl Tag {
     /// This tag with the large flag set or cleared.
     #[inline]
     pub(crate) fn with_large(self, is_large: bool) -> Tag {
-        Tag(if is_large { self.0 | KIND_LARGE } else { self.0 & !KIND_LARGE })
+        Tag(if is_large {
+            self.0 | KIND_LARGE
+        } else {
+            self.0 & !KIND_LARGE
+        })
     }
 
-    /// An extension type counts as a stream, so that the commands of all other types reject it. Stream commands compare the whole tag.
+    /// An extension type counts as a stream, so that the commands of all other types reject it.
+    /// Stream commands compare the whole tag.
     #[inline]
     pub(crate) fn kind(self) -> Kind {
-        const KINDS: [Kind; 7] = [Kind::String, Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash, Kind::Stream, Kind::Stream];
+        const KINDS: [Kind; 7] = [
+            Kind::String,
+            Kind::List,
+            Kind::Set,
+            Kind::SortedSet,
+            Kind::Hash,
+            Kind::Stream,
+            Kind::Stream,
+        ];
         KINDS[usize::from(self.0 & KIND_MASK & !KIND_LARGE)]
     }
 
@@ -128,8 +153,9 @@ impl Deadline {
     }
 }
 
-/// The earliest and latest field expiry times, stored before the value of a hash with field TTLs. They show, without a scan, whether
-/// any field is live and when the timer wheel must next visit the hash.
+/// The earliest and latest field expiry times, stored before the value of a hash with field TTLs.
+/// They show, without a scan, whether any field is live and when the timer wheel must next visit
+/// the hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FieldEnds {
     /// Earliest expiry time, or `None` if no field has a TTL.
@@ -150,7 +176,10 @@ impl FieldEnds {
             last = last.max(deadline);
             first = earlier(first, deadline);
         }
-        FieldEnds { first, last: last.filter(|_| !has_persistent) }
+        FieldEnds {
+            first,
+            last: last.filter(|_| !has_persistent),
+        }
     }
 
     /// Encodes the value prefix.
@@ -174,7 +203,10 @@ impl FieldEnds {
 #[inline]
 pub(crate) fn put_field_deadline(deadline: Option<Deadline>, target: &mut [u8]) {
     let deadline = deadline.map_or(0, |deadline| deadline.0);
-    debug_assert!(deadline <= Deadline::MAX.0, "a field's expiry time is out of range");
+    debug_assert!(
+        deadline <= Deadline::MAX.0,
+        "a field's expiry time is out of range"
+    );
     target.copy_from_slice(&deadline.to_le_bytes()[..DEADLINE_BYTES]);
 }
 
@@ -219,7 +251,9 @@ const LONG_BYTES: usize = size_of::<LongLengths>();
 pub(crate) const DEADLINE_BYTES: usize = 6;
 /// The most bytes before a key.
 pub(crate) const HEADER_BYTES_MAX: usize = HEAD_BYTES + LONG_BYTES + DEADLINE_BYTES;
-const _: () = assert!(HEAD_BYTES == 6 && LONG_BYTES == 8 && align_of::<Head>() == 1 && align_of::<LongLengths>() == 1);
+const _: () = assert!(
+    HEAD_BYTES == 6 && LONG_BYTES == 8 && align_of::<Head>() == 1 && align_of::<LongLengths>() == 1
+);
 
 const KIND_MASK: u8 = 0x0F;
 /// The last usable type code: 7 with [`KIND_LARGE`] would be [`KIND_DEAD`].
@@ -234,8 +268,8 @@ const FLAG_DEADLINE: u8 = 0x10;
 const FLAG_LONG: u8 = 0x20;
 /// The wheel holds one entry with this record's handle. Meaningful only in one process's memory.
 const FLAG_ARMED: u8 = 0x40;
-/// The value is prefixed with metadata. For a hash this is [`FieldEnds`]. For other types it is reserved for extensions (version, lease,
-/// label).
+/// The value is prefixed with metadata. For a hash this is [`FieldEnds`]. For other types it is
+/// reserved for extensions (version, lease, label).
 const FLAG_EXTENDED: u8 = 0x80;
 
 /// Marks a wide deadline, in the last byte of the head of a record with long lengths.
@@ -253,7 +287,12 @@ pub(crate) struct Shape {
 impl Shape {
     #[inline]
     pub(crate) fn new(key_bytes: usize, value_bytes: usize, deadline: Option<Deadline>) -> Shape {
-        Shape { key_bytes, value_bytes, has_deadline: deadline.is_some(), is_wide: deadline.is_some_and(Deadline::is_wide) }
+        Shape {
+            key_bytes,
+            value_bytes,
+            has_deadline: deadline.is_some(),
+            is_wide: deadline.is_some_and(Deadline::is_wide),
+        }
     }
 
     /// Length of the whole record.
@@ -279,7 +318,12 @@ impl Shape {
 
     /// Whether a value of this length keeps the same header layout.
     pub(crate) fn keeps_layout(self, value_bytes: usize) -> bool {
-        self.is_long() == Shape { value_bytes, ..self }.is_long()
+        self.is_long()
+            == Shape {
+                value_bytes,
+                ..self
+            }
+            .is_long()
     }
 }
 
@@ -291,11 +335,17 @@ impl<'a> Record<'a> {
     /// Wraps bytes that this process wrote as a record and that have stayed in its memory.
     #[inline]
     pub(crate) fn trusted(bytes: &'a [u8]) -> Record<'a> {
-        debug_assert!(Record(bytes).extent().is_some_and(|extent| extent <= bytes.len()), "not a valid record");
+        debug_assert!(
+            Record(bytes)
+                .extent()
+                .is_some_and(|extent| extent <= bytes.len()),
+            "not a valid record"
+        );
         Record(bytes)
     }
 
-    /// Validates untrusted bytes: exactly one record, of a known type, in the canonical layout for its lengths.
+    /// Validates untrusted bytes: exactly one record, of a known type, in the canonical layout for
+    /// its lengths.
     pub(crate) fn check(bytes: &'a [u8]) -> Result<Record<'a>, MalformedRecord> {
         let head = bytes.get(..HEAD_BYTES).ok_or(MalformedRecord)?;
         let head = rkyv::access::<Head, rancor::Failure>(head).map_err(|_| MalformedRecord)?;
@@ -308,8 +358,12 @@ impl<'a> Record<'a> {
         }
         let is_long = head.kind_flags & FLAG_LONG != 0;
         let blank = head.key_bytes == 0 && head.value_bytes == 0;
-        let is_valid = Type::identify(record.tag(), record.value()).is_some_and(|value_type| value_type.is_valid(record.value()));
-        if is_long != record.shape().is_long() || (is_long && !blank && !record.deadline().is_some_and(Deadline::is_wide)) || !is_valid {
+        let is_valid = Type::identify(record.tag(), record.value())
+            .is_some_and(|value_type| value_type.is_valid(record.value()));
+        if is_long != record.shape().is_long()
+            || (is_long && !blank && !record.deadline().is_some_and(Deadline::is_wide))
+            || !is_valid
+        {
             return Err(MalformedRecord);
         }
         Ok(record)
@@ -327,8 +381,8 @@ impl<'a> Record<'a> {
 
     #[inline]
     fn head(self) -> &'a Head {
-        // SAFETY: a record starts with a header, which is six bytes that are valid in any bit pattern. `trusted`, `check` and `extent` have
-        // verified that they are present.
+        // SAFETY: a record starts with a header, which is six bytes that are valid in any bit
+        // pattern. `trusted`, `check` and `extent` have verified that they are present.
         unsafe { rkyv::access_unchecked::<Head>(self.0.get_unchecked(..HEAD_BYTES)) }
     }
 
@@ -338,9 +392,17 @@ impl<'a> Record<'a> {
         if head.kind_flags & FLAG_LONG == 0 {
             return (usize::from(head.key_bytes), usize::from(head.value_bytes));
         }
-        // SAFETY: with this flag the long lengths follow the header, as eight bytes that are valid in any bit pattern.
-        let long = unsafe { rkyv::access_unchecked::<LongLengths>(self.0.get_unchecked(HEAD_BYTES..HEAD_BYTES + LONG_BYTES)) };
-        (long.key_bytes.to_native() as usize, long.value_bytes.to_native() as usize)
+        // SAFETY: with this flag the long lengths follow the header, as eight bytes that are valid
+        // in any bit pattern.
+        let long = unsafe {
+            rkyv::access_unchecked::<LongLengths>(
+                self.0.get_unchecked(HEAD_BYTES..HEAD_BYTES + LONG_BYTES),
+            )
+        };
+        (
+            long.key_bytes.to_native() as usize,
+            long.value_bytes.to_native() as usize,
+        )
     }
 
     #[inline]
@@ -348,7 +410,12 @@ impl<'a> Record<'a> {
         let (key_bytes, value_bytes) = self.lengths();
         let head = self.head();
         let is_wide = head.kind_flags & FLAG_LONG != 0 && head.value_bytes & WIDE_MARK != 0;
-        Shape { key_bytes, value_bytes, has_deadline: head.kind_flags & FLAG_DEADLINE != 0, is_wide }
+        Shape {
+            key_bytes,
+            value_bytes,
+            has_deadline: head.kind_flags & FLAG_DEADLINE != 0,
+            is_wide,
+        }
     }
 
     /// Exactly the record's bytes.
@@ -377,7 +444,8 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn key(self) -> &'a [u8] {
         let (start, (key_bytes, _)) = (header_bytes(self.head().kind_flags), self.lengths());
-        // SAFETY: a record is at least as long as its flags and lengths imply; see `trusted` and `check`.
+        // SAFETY: a record is at least as long as its flags and lengths imply; see `trusted` and
+        // `check`.
         unsafe { self.0.get_unchecked(start..start + key_bytes) }
     }
 
@@ -397,7 +465,9 @@ impl<'a> Record<'a> {
 
     /// The elements of a packed collection.
     pub(crate) fn elements(self) -> Pack<'a> {
-        let packed = FieldEnds::take(self.value()).filter(|_| self.tag().is_timed()).map(|(_, packed)| packed);
+        let packed = FieldEnds::take(self.value())
+            .filter(|_| self.tag().is_timed())
+            .map(|(_, packed)| packed);
         Pack::trusted(packed.unwrap_or(self.value()))
     }
 
@@ -409,7 +479,11 @@ impl<'a> Record<'a> {
         if self.head().kind_flags & FLAG_LONG != 0 {
             return self.long_deadline();
         }
-        Some(Some(self.compact_deadline()).filter(|deadline| *deadline <= Deadline::MAX).unwrap_or(Deadline::FAR))
+        Some(
+            Some(self.compact_deadline())
+                .filter(|deadline| *deadline <= Deadline::MAX)
+                .unwrap_or(Deadline::FAR),
+        )
     }
 
     fn long_deadline(self) -> Option<Deadline> {
@@ -418,11 +492,16 @@ impl<'a> Record<'a> {
         let mut bytes = [0; 8];
         bytes[..DEADLINE_BYTES].copy_from_slice(&self.0[start..start + DEADLINE_BYTES]);
         if shape.is_wide {
-            bytes[DEADLINE_BYTES..].copy_from_slice(&[self.head().key_bytes, self.head().value_bytes & !WIDE_MARK]);
+            bytes[DEADLINE_BYTES..]
+                .copy_from_slice(&[self.head().key_bytes, self.head().value_bytes & !WIDE_MARK]);
             return Some(Deadline(u64::from_le_bytes(bytes)));
         }
         let deadline = Deadline(u64::from_le_bytes(bytes));
-        Some(if deadline > Deadline::MAX { Deadline::FAR } else { deadline })
+        Some(if deadline > Deadline::MAX {
+            Deadline::FAR
+        } else {
+            deadline
+        })
     }
 
     /// Whether the key, or its last field, has expired.
@@ -448,19 +527,30 @@ impl<'a> Record<'a> {
     /// The stored expiry time of a record that has one, and no long lengths.
     #[inline(always)]
     fn compact_deadline(self) -> Deadline {
-        short_deadline(self.0[HEAD_BYTES..].first_chunk().expect("the record has an expiry time"))
+        short_deadline(
+            self.0[HEAD_BYTES..]
+                .first_chunk()
+                .expect("the record has an expiry time"),
+        )
     }
 
-    /// When the key disappears: its own expiry time or that of its last field, whichever is earlier.
+    /// When the key disappears: its own expiry time or that of its last field, whichever is
+    /// earlier.
     #[inline]
     pub(crate) fn ends_at(self) -> Option<Deadline> {
-        earlier(self.deadline(), self.field_ends().and_then(|ends| ends.last))
+        earlier(
+            self.deadline(),
+            self.field_ends().and_then(|ends| ends.last),
+        )
     }
 
     /// The earliest expiry time of the key or any field, which is when its timer must fire.
     #[inline]
     pub(crate) fn first_expiry(self) -> Option<Deadline> {
-        earlier(self.deadline(), self.field_ends().and_then(|ends| ends.first))
+        earlier(
+            self.deadline(),
+            self.field_ends().and_then(|ends| ends.first),
+        )
     }
 
     /// The field expiry bounds of a hash with field TTLs.
@@ -490,7 +580,8 @@ impl<'a> Record<'a> {
     }
 }
 
-/// A string whose key and value each have at most 255 bytes: most of what a cache holds. Its header has a fixed layout.
+/// A string whose key and value each have at most 255 bytes: most of what a cache holds. Its header
+/// has a fixed layout.
 pub(crate) struct ShortString<'a> {
     pub(crate) head: &'a mut [u8; HEAD_BYTES],
     /// Its expiry time, if it has one.
@@ -504,7 +595,9 @@ impl<'a> ShortString<'a> {
     #[inline(always)]
     pub(crate) fn live(slot: &'a mut [u8], key: &[u8], now: u64) -> Option<ShortString<'a>> {
         let (head, mut rest) = slot.split_first_chunk_mut::<HEAD_BYTES>()?;
-        if head[0] & !(FLAG_DEADLINE | FLAG_ARMED) != Kind::String as u8 || usize::from(head[4]) != key.len() {
+        if head[0] & !(FLAG_DEADLINE | FLAG_ARMED) != Kind::String as u8
+            || usize::from(head[4]) != key.len()
+        {
             return None;
         }
         let mut deadline = None;
@@ -514,7 +607,11 @@ impl<'a> ShortString<'a> {
             deadline = Some(Some(bytes).filter(|bytes| short_deadline(bytes).0 > now)?);
         }
         let (own_key, rest) = rest.split_at_mut_checked(key.len())?;
-        bytes::are_equal(own_key, key).then_some(ShortString { head, deadline, rest })
+        bytes::are_equal(own_key, key).then_some(ShortString {
+            head,
+            deadline,
+            rest,
+        })
     }
 
     #[inline(always)]
@@ -528,10 +625,13 @@ impl<'a> ShortString<'a> {
     }
 }
 
-/// An expiry time in the compact layout. [`Deadline::FAR`] reads as one more than [`Deadline::MAX`].
+/// An expiry time in the compact layout. [`Deadline::FAR`] reads as one more than
+/// [`Deadline::MAX`].
 #[inline(always)]
 pub(crate) fn short_deadline(&[a, b, c, d, e, f]: &[u8; DEADLINE_BYTES]) -> Deadline {
-    Deadline(u64::from(u32::from_le_bytes([a, b, c, d])) | u64::from(u16::from_le_bytes([e, f])) << 32)
+    Deadline(
+        u64::from(u32::from_le_bytes([a, b, c, d])) | u64::from(u16::from_le_bytes([e, f])) << 32,
+    )
 }
 
 /// The earlier of two optional times.
@@ -545,14 +645,28 @@ pub(crate) fn earlier(a: Option<Deadline>, b: Option<Deadline>) -> Option<Deadli
 
 /// Writes an unarmed record at the start of `target`, which may be longer.
 #[inline(always)]
-pub(crate) fn write(target: &mut [u8], tag: Tag, access: u32, deadline: Option<Deadline>, key: &[u8], value: &[u8]) {
+pub(crate) fn write(
+    target: &mut [u8],
+    tag: Tag,
+    access: u32,
+    deadline: Option<Deadline>,
+    key: &[u8],
+    value: &[u8],
+) {
     let value_start = write_front(target, tag, access, deadline, key, value.len());
     bytes::copy(&mut target[value_start..], value);
 }
 
 /// Writes everything except the value. Returns the value's offset.
 #[inline(always)]
-pub(crate) fn write_front(target: &mut [u8], tag: Tag, access: u32, deadline: Option<Deadline>, key: &[u8], value_bytes: usize) -> usize {
+pub(crate) fn write_front(
+    target: &mut [u8],
+    tag: Tag,
+    access: u32,
+    deadline: Option<Deadline>,
+    key: &[u8],
+    value_bytes: usize,
+) -> usize {
     let start = write_header(target, tag, access, deadline, key.len(), value_bytes);
     bytes::copy(&mut target[start..], key);
     start + key.len()
@@ -578,7 +692,14 @@ pub(crate) fn write_header(
         target[HEAD_BYTES..HEAD_BYTES + 4].copy_from_slice(&key_bytes.to_le_bytes());
         target[HEAD_BYTES + 4..HEAD_BYTES + LONG_BYTES].copy_from_slice(&value_bytes.to_le_bytes());
     } else {
-        target[..HEAD_BYTES].copy_from_slice(&[flags, access_0, access_1, access_2, key_bytes as u8, value_bytes as u8]);
+        target[..HEAD_BYTES].copy_from_slice(&[
+            flags,
+            access_0,
+            access_1,
+            access_2,
+            key_bytes as u8,
+            value_bytes as u8,
+        ]);
     }
     if let Some(deadline) = deadline {
         target[0] |= FLAG_DEADLINE;
@@ -591,7 +712,12 @@ pub(crate) fn write_header(
 #[inline]
 pub(crate) fn set_deadline(target: &mut [u8], deadline: Deadline) {
     debug_assert!(target[0] & FLAG_DEADLINE != 0);
-    let start = HEAD_BYTES + if target[0] & FLAG_LONG != 0 { LONG_BYTES } else { 0 };
+    let start = HEAD_BYTES
+        + if target[0] & FLAG_LONG != 0 {
+            LONG_BYTES
+        } else {
+            0
+        };
     let bytes = deadline.clamped().0.to_le_bytes();
     target[start..start + DEADLINE_BYTES].copy_from_slice(&bytes[..DEADLINE_BYTES]);
     if deadline.is_wide() {
@@ -599,10 +725,12 @@ pub(crate) fn set_deadline(target: &mut [u8], deadline: Deadline) {
     }
 }
 
-/// Changes the value's length of a record whose layout stays (see [`Shape::keeps_layout`]) and returns the value.
+/// Changes the value's length of a record whose layout stays (see [`Shape::keeps_layout`]) and
+/// returns the value.
 pub(crate) fn set_value_bytes(target: &mut [u8], value_bytes: usize) -> &mut [u8] {
     if target[0] & FLAG_LONG != 0 {
-        target[HEAD_BYTES + 4..HEAD_BYTES + LONG_BYTES].copy_from_slice(&length_u32(value_bytes).to_le_bytes());
+        target[HEAD_BYTES + 4..HEAD_BYTES + LONG_BYTES]
+            .copy_from_slice(&length_u32(value_bytes).to_le_bytes());
     } else {
         target[5] = value_bytes as u8;
     }
@@ -643,7 +771,9 @@ pub(crate) fn set_dead(target: &mut [u8]) {
 #[inline]
 pub(crate) fn is_dead(bytes: &[u8]) -> bool {
     // A large record's body is freed immediately, which leaves no bytes to read.
-    bytes.first().is_none_or(|flags| flags & KIND_MASK == KIND_DEAD)
+    bytes
+        .first()
+        .is_none_or(|flags| flags & KIND_MASK == KIND_DEAD)
 }
 
 fn length_u32(bytes: usize) -> u32 {
@@ -653,7 +783,17 @@ fn length_u32(bytes: usize) -> u32 {
 /// Bytes before the key in a record with these flags.
 #[inline]
 fn header_bytes(flags: u8) -> usize {
-    HEAD_BYTES + if flags & FLAG_LONG != 0 { LONG_BYTES } else { 0 } + if flags & FLAG_DEADLINE != 0 { DEADLINE_BYTES } else { 0 }
+    HEAD_BYTES
+        + if flags & FLAG_LONG != 0 {
+            LONG_BYTES
+        } else {
+            0
+        }
+        + if flags & FLAG_DEADLINE != 0 {
+            DEADLINE_BYTES
+        } else {
+            0
+        }
 }
 
 #[cfg(test)]
@@ -664,7 +804,14 @@ mod tests {
     fn written(deadline: Option<u64>, key: &[u8], value: &[u8]) -> Vec<u8> {
         let shape = Shape::new(key.len(), value.len(), deadline.map(Deadline));
         let mut bytes = vec![0xEE; shape.bytes()];
-        write(&mut bytes, Tag::of(Kind::String), 0x0012_3456, deadline.map(Deadline), key, value);
+        write(
+            &mut bytes,
+            Tag::of(Kind::String),
+            0x0012_3456,
+            deadline.map(Deadline),
+            key,
+            value,
+        );
         bytes
     }
 
@@ -678,12 +825,18 @@ mod tests {
 
     #[test]
     fn layout_is_stable() {
-        assert_eq!(written(Some(Deadline::FAR.0), b"k", b"v"), b"\x10\x56\x34\x12\x01\x01\xff\xff\xff\xff\xff\xffkv");
+        assert_eq!(
+            written(Some(Deadline::FAR.0), b"k", b"v"),
+            b"\x10\x56\x34\x12\x01\x01\xff\xff\xff\xff\xff\xffkv"
+        );
         assert_eq!(
             written(Some(0x0807_0605_0403_0201), b"k", b"v"),
             b"\x30\x56\x34\x12\x07\x88\x01\0\0\0\x01\0\0\0\x01\x02\x03\x04\x05\x06kv"
         );
-        assert_eq!(written(Some(0x0605_0403_0201), b"k", b"v"), b"\x10\x56\x34\x12\x01\x01\x01\x02\x03\x04\x05\x06kv");
+        assert_eq!(
+            written(Some(0x0605_0403_0201), b"k", b"v"),
+            b"\x10\x56\x34\x12\x01\x01\x01\x02\x03\x04\x05\x06kv"
+        );
         let mut expected = b"\x20\x56\x34\x12\x00\x00\x01\x00\x00\x00\x00\x01\x00\x00k".to_vec();
         expected.extend([7; 256]);
         assert_eq!(written(None, b"k", &[7; 256]), expected);
@@ -718,16 +871,29 @@ mod tests {
         assert!(Record::check(&long).is_err(), "both short and long lengths");
         let mut short = vec![0x20, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0];
         short.extend(b"kv");
-        assert!(Record::check(&short).is_err(), "long lengths that were not needed");
-        let huge = [0x20, 0, 0, 0, 0, 0, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF];
+        assert!(
+            Record::check(&short).is_err(),
+            "long lengths that were not needed"
+        );
+        let huge = [
+            0x20, 0, 0, 0, 0, 0, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF,
+        ];
         assert!(Record::check(&huge).is_err());
     }
 
     proptest! {
         #[test]
-        fn encoding_round_trips(key in prop::collection::vec(any::<u8>(), 0..300), value in prop::collection::vec(any::<u8>(), 0..600),
-            deadline in prop::option::of(prop_oneof![0..=Deadline::MAX.0, 0..Deadline::FAR.0, Just(Deadline::FAR.0)]),
-            armed: bool, access in 0u32..1 << 24) {
+        fn encoding_round_trips(
+            key in prop::collection::vec(any::<u8>(), 0..300),
+            value in prop::collection::vec(any::<u8>(), 0..600),
+            deadline in prop::option::of(prop_oneof![
+                0..=Deadline::MAX.0,
+                0..Deadline::FAR.0,
+                Just(Deadline::FAR.0)
+            ]),
+            armed: bool,
+            access in 0u32..1 << 24
+        ) {
             let mut bytes = written(deadline, &key, &value);
             set_armed(&mut bytes, armed);
             set_access(&mut bytes, access);
@@ -748,7 +914,12 @@ mod tests {
         fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             if let Ok(record) = Record::check(&bytes) {
                 prop_assert_eq!(record.bytes(), &bytes[..]);
-                let _ = (record.key(), record.value(), record.deadline(), record.kind());
+                let _ = (
+                    record.key(),
+                    record.value(),
+                    record.deadline(),
+                    record.kind(),
+                );
             }
         }
     }

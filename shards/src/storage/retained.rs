@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Byte strings by key. Adding one needs only a shared reference, and removing one an exclusive reference.
+/// Byte strings by key. Adding one needs only a shared reference, and removing one an exclusive
+/// reference.
 pub(crate) struct Retained<K>(Mutex<State<K>>);
 
 struct State<K> {
@@ -13,13 +14,17 @@ struct State<K> {
 
 impl<K: Ord + Copy> Retained<K> {
     pub(crate) fn new() -> Retained<K> {
-        Retained(Mutex::new(State { values: BTreeMap::new(), bytes: 0 }))
+        Retained(Mutex::new(State {
+            values: BTreeMap::new(),
+            bytes: 0,
+        }))
     }
 
     pub(crate) fn get(&self, key: K) -> Option<&[u8]> {
         let state = self.lock();
         let value = state.values.get(&key)?;
-        // SAFETY: a vector's contents stay in place when the map moves it, and only methods with `&mut self` change or drop one.
+        // SAFETY: a vector's contents stay in place when the map moves it, and only methods with
+        // `&mut self` change or drop one.
         Some(unsafe { std::slice::from_raw_parts(value.as_ptr(), value.len()) })
     }
 
@@ -42,7 +47,13 @@ impl<K: Ord + Copy> Retained<K> {
     /// Removes all values if together they are longer than `bytes_max`.
     #[inline]
     pub(crate) fn clear_above(&mut self, bytes_max: usize) {
-        if self.0.get_mut().unwrap_or_else(PoisonError::into_inner).bytes > bytes_max {
+        if self
+            .0
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner)
+            .bytes
+            > bytes_max
+        {
             *self = Retained::new();
         }
     }

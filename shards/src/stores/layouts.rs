@@ -1,4 +1,5 @@
-//! The names and slots of the stores that namespaces have for their state machines. See `docs/internals/versioned-store.md`.
+//! The names and slots of the stores that namespaces have for their state machines. See
+//! `docs/internals/versioned-store.md`.
 
 use super::ServiceCommand;
 use crate::key::{Db, PARTITION_COUNT, PartitionId};
@@ -10,8 +11,9 @@ use std::sync::{Arc, LazyLock};
 use store::layout::{Layout, Target, store_name};
 use store::{Error, FeatureLevel, Result, SharedLevel};
 
-/// About 256 divided by the golden ratio, and odd. Consecutive stores and namespaces thus differ in their core, which owns a contiguous
-/// range of partitions, and in their group, which owns evenly spaced ones.
+/// About 256 divided by the golden ratio, and odd. Consecutive stores and namespaces thus differ in
+/// their core, which owns a contiguous range of partitions, and in their group, which owns evenly
+/// spaced ones.
 const PARTITION_STRIDE: usize = 157;
 
 /// For each partition, the lowest number that hashes to it.
@@ -61,7 +63,10 @@ pub struct Layouts {
 impl Layouts {
     /// A server's layouts. Namespaces get stores of their own only if it `has_coordinator`.
     pub fn new(counts: &StoreCounts, level: &SharedLevel, has_coordinator: bool) -> Layouts {
-        Layouts { counts: Some(counts.clone()), level: has_coordinator.then(|| level.clone()) }
+        Layouts {
+            counts: Some(counts.clone()),
+            level: has_coordinator.then(|| level.clone()),
+        }
     }
 
     /// The slot of the request's store, or `None` if the request is for the coordinator.
@@ -75,31 +80,67 @@ impl Layouts {
     }
 
     /// The name of the store of a request that was routed to `slot`.
-    pub(super) fn routed_name(&self, command: ServiceCommand, args: &[&[u8]], db: Db, slot: Slot) -> Result<Vec<u8>> {
+    pub(super) fn routed_name(
+        &self,
+        command: ServiceCommand,
+        args: &[&[u8]],
+        db: Db,
+        slot: Slot,
+    ) -> Result<Vec<u8>> {
         let may_have_changed = self.level.is_some() && command.depends_on_layout();
-        let name = self.name(command, args, db)?.filter(|name| !may_have_changed || Slot::of(name) == slot);
-        name.ok_or_else(|| Error::new("TRYAGAIN", "the namespace's stores have changed; the request was not executed"))
+        let name = self
+            .name(command, args, db)?
+            .filter(|name| !may_have_changed || Slot::of(name) == slot);
+        name.ok_or_else(|| {
+            Error::new(
+                "TRYAGAIN",
+                "the namespace's stores have changed; the request was not executed",
+            )
+        })
     }
 
-    fn name(&self, ServiceCommand { service, command }: ServiceCommand, args: &[&[u8]], db: Db) -> Result<Option<Vec<u8>>> {
+    fn name(
+        &self,
+        ServiceCommand { service, command }: ServiceCommand,
+        args: &[&[u8]],
+        db: Db,
+    ) -> Result<Option<Vec<u8>>> {
         let root = || service.store_name(command, args.first().copied());
-        let Some(locate) = service.locator else { return Ok(Some(root())) };
+        let Some(locate) = service.locator else {
+            return Ok(Some(root()));
+        };
         let count = self.counts.as_ref().map_or(0, |counts| counts.get(db));
-        let can_claim = self.level.as_ref().is_some_and(|level| level.get() >= FeatureLevel::V4);
+        let can_claim = self
+            .level
+            .as_ref()
+            .is_some_and(|level| level.get() >= FeatureLevel::V4);
         // The first store of database 0 would be in the root store's partition anyway.
-        Ok(match locate(command.name, args, Layout { count, can_claim, claims_by_default: db != Db(0) })? {
-            Target::Coordinator => None,
-            Target::Store(index) if count > 0 => Some(own_name(service.name, db, index, count)),
-            Target::Store(_) | Target::Root => Some(root()),
-        })
+        Ok(
+            match locate(
+                command.name,
+                args,
+                Layout {
+                    count,
+                    can_claim,
+                    claims_by_default: db != Db(0),
+                },
+            )? {
+                Target::Coordinator => None,
+                Target::Store(index) if count > 0 => Some(own_name(service.name, db, index, count)),
+                Target::Store(_) | Target::Root => Some(root()),
+            },
+        )
     }
 }
 
 /// This is part of the disk format.
 fn own_name(service: &str, db: Db, index: u8, count: u8) -> Vec<u8> {
     let first = usize::from(PartitionId::of(Slot::of(service.as_bytes())).0);
-    let partition = (first + (usize::from(db.0) + usize::from(index)) * PARTITION_STRIDE) % TAGS.len();
-    [service, "/", &store_name(index, count, TAGS[partition])].concat().into()
+    let partition =
+        (first + (usize::from(db.0) + usize::from(index)) * PARTITION_STRIDE) % TAGS.len();
+    [service, "/", &store_name(index, count, TAGS[partition])]
+        .concat()
+        .into()
 }
 
 #[cfg(test)]
@@ -110,7 +151,13 @@ mod tests {
     #[test]
     fn stores_and_namespaces_get_different_partitions() {
         let partition = |db, index| PartitionId::of(Slot::of(&own_name("sm", Db(db), index, 64))).0;
-        assert_eq!(BTreeSet::from_iter((0..256).map(|db| partition(db, 0))).len(), 256);
-        assert_eq!(BTreeSet::from_iter((0..64).map(|index| partition(u16::MAX, index))).len(), 64);
+        assert_eq!(
+            BTreeSet::from_iter((0..256).map(|db| partition(db, 0))).len(),
+            256
+        );
+        assert_eq!(
+            BTreeSet::from_iter((0..64).map(|index| partition(u16::MAX, index))).len(),
+            64
+        );
     }
 }

@@ -1,10 +1,13 @@
-//! The list of value types, and the traits through which the rest of the crate handles a value of any type.
+//! The list of value types, and the traits through which the rest of the crate handles a value of
+//! any type.
 //!
-//! A value has two forms. The *packed* form is a byte string, used in a small value's record and everywhere outside the shard. The *large*
-//! form is a separate structure ([`LargeValue`]), whose record holds only an ID. In both, a record's value may start with a prefix
-//! ([`Type::split`]), which the methods of [`ValueType`] do not see.
+//! A value has two forms. The *packed* form is a byte string, used in a small value's record and
+//! everywhere outside the shard. The *large* form is a separate structure ([`LargeValue`]), whose
+//! record holds only an ID. In both, a record's value may start with a prefix ([`Type::split`]),
+//! which the methods of [`ValueType`] do not see.
 //!
-//! Dispatch is static: `with_type!` and `with_large!` expand to a `match`. Handlers that know their type use neither.
+//! Dispatch is static: `with_type!` and `with_large!` expand to a `match`. Handlers that know their
+//! type use neither.
 
 pub mod json;
 #[cfg(test)]
@@ -27,7 +30,8 @@ use crate::wal::varint;
 use std::borrow::Cow;
 use store::FeatureLevel;
 
-/// Generates the enums and the dispatch macros. `$d` is a dollar sign, which a nested macro definition cannot spell.
+/// Generates the enums and the dispatch macros. `$d` is a dollar sign, which a nested macro
+/// definition cannot spell.
 macro_rules! value_types {
     ($d:tt $($(#[$attribute:meta])* $name:ident => $type:ty,)+) => {
         /// Identifies a [`ValueType`].
@@ -56,7 +60,11 @@ macro_rules! value_types {
             #[allow(unreachable_code, reason = "a type may have no large form")]
             pub(crate) fn unpack(self, packed: &[u8], shard: &mut Shard) -> Large {
                 match self {
-                    $($(#[$attribute])* Type::$name => Large::$name(<$type>::unpack(packed, shard)),)+
+                    $(
+                        $(#[$attribute])* Type::$name => Large::$name(
+                            <$type>::unpack(packed, shard)
+                        ),
+                    )+
                 }
             }
         }
@@ -65,16 +73,25 @@ macro_rules! value_types {
         macro_rules! with_type {
             ($d value:expr, $d T:ident => $d body:expr) => {
                 match $d value {
-                    $($(#[$attribute])* crate::value::Type::$name => { type $d T = $type; $d body })+
+                    $(
+                        $(#[$attribute])* crate::value::Type::$name => {
+                            type $d T = $type; $d body
+                        }
+                    )+
                 }
             };
         }
 
-        /// Evaluates an expression with the structure inside a [`Large`], and optionally with `T` as its [`ValueType`].
+        /// Evaluates an expression with the structure inside a [`Large`], and optionally with `T`
+        /// as its [`ValueType`].
         macro_rules! with_large {
             ($d value:expr, $d large:ident $d(: $d T:ident)? => $d body:expr) => {
                 match $d value {
-                    $($(#[$attribute])* crate::value::Large::$name($d large) => { $d(type $d T = $type;)? $d body })+
+                    $(
+                        $(#[$attribute])* crate::value::Large::$name($d large) => {
+                            $d(type $d T = $type;)? $d body
+                        }
+                    )+
                 }
             };
         }
@@ -106,16 +123,19 @@ pub(crate) trait ValueType {
     const NAME: &'static str;
     /// The tag of a record that holds the packed form.
     const TAG: Tag = Tag::EXTENSION;
-    /// Distinguishes the types that share [`Tag::EXTENSION`]. It is stored in files, so it must never change or be reused.
+    /// Distinguishes the types that share [`Tag::EXTENSION`]. It is stored in files, so it must
+    /// never change or be reused.
     const EXTENSION_CODE: Option<u64> = None;
     /// The feature level that introduced the type. `RESTORE` refuses it at lower levels.
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
     /// The RDB type byte that is written.
     const RDB_TYPE: u8 = rdb::TYPE_MODULE;
-    /// The ID of the Redis module whose RDB encoding an extension type uses. Its data must be one string.
+    /// The ID of the Redis module whose RDB encoding an extension type uses. Its data must be one
+    /// string.
     const RDB_MODULE: Option<u64> = None;
 
-    /// Whether untrusted bytes are a complete, canonical packed value. The other methods may assume that they are.
+    /// Whether untrusted bytes are a complete, canonical packed value. The other methods may assume
+    /// that they are.
     fn is_valid(packed: &[u8]) -> bool;
 
     /// Whether a packed value is small enough to stay in its record.
@@ -127,28 +147,38 @@ pub(crate) trait ValueType {
     /// Packs the whole value. O(n).
     fn pack(large: &Self::Large, heap: &Heap) -> Vec<u8>;
 
-    /// The encoding that Redis would report for this value. Tools group keys by it; the server does not depend on it.
+    /// The encoding that Redis would report for this value. Tools group keys by it; the server does
+    /// not depend on it.
     fn encoding(value: Stored<'_>) -> &'static str;
 
-    /// Digests `name` and the value. The result must not depend on the value's form or on the shard, because replicas compare it.
+    /// Digests `name` and the value. The result must not depend on the value's form or on the
+    /// shard, because replicas compare it.
     fn digest(value: Stored<'_>, name: &[u8]) -> RecordDigest {
         let flattened = value.shard.flattened(value.record);
         RecordDigest::of(name, flattened.as_deref().unwrap_or(value.record.value()))
     }
 
-    /// Emits commands that replace the key with this value and its expiry time; see [`Shard::remake`].
+    /// Emits commands that replace the key with this value and its expiry time; see
+    /// [`Shard::remake`].
     fn rewrite(value: Stored<'_>, emit: &mut Emit<'_>) {
         collection::rewrite::as_restore(value, emit);
     }
 
-    /// Starts an incremental snapshot of a value that [needs parts](LargeValue::needs_parts), and returns its number of elements. O(1).
-    /// `None` if the type is always written whole, as an extension type must be.
+    /// Starts an incremental snapshot of a value that [needs parts](LargeValue::needs_parts), and
+    /// returns its number of elements. O(1). `None` if the type is always written whole, as an
+    /// extension type must be.
     fn begin_snapshot(_large: &mut Self::Large) -> Option<usize> {
         None
     }
 
-    /// Adds a further part of a snapshot. Returns `false` if it does not continue the value, which is then unusable.
-    fn append_part(_large: &mut Self::Large, _packed: &[u8], _heap: &mut Heap, _limits: &PackLimits) -> bool {
+    /// Adds a further part of a snapshot. Returns `false` if it does not continue the value, which
+    /// is then unusable.
+    fn append_part(
+        _large: &mut Self::Large,
+        _packed: &[u8],
+        _heap: &mut Heap,
+        _limits: &PackLimits,
+    ) -> bool {
         false
     }
 
@@ -177,13 +207,17 @@ pub(crate) trait ValueType {
         None
     }
 
-    /// Converts the untrusted data of [`ValueType::RDB_MODULE`] to the packed form. The inverse of [`ValueType::encode_rdb`].
+    /// Converts the untrusted data of [`ValueType::RDB_MODULE`] to the packed form. The inverse of
+    /// [`ValueType::encode_rdb`].
     fn decode_rdb_module(version: u64, data: Vec<u8>) -> Option<Vec<u8>> {
-        (Some(version) == Self::RDB_MODULE.map(|id| id % rdb::MODULE_VERSIONS) && Self::is_valid(&data)).then_some(data)
+        (Some(version) == Self::RDB_MODULE.map(|id| id % rdb::MODULE_VERSIONS)
+            && Self::is_valid(&data))
+        .then_some(data)
     }
 }
 
-/// The structure that holds a large value. The defaults suit one that allocates nothing from the shard's heap.
+/// The structure that holds a large value. The defaults suit one that allocates nothing from the
+/// shard's heap.
 ///
 /// Every change of [`LargeValue::directory_bytes`] must be reported with [`Heap::note_directory`].
 pub(crate) trait LargeValue {
@@ -203,7 +237,8 @@ pub(crate) trait LargeValue {
         self.directory_bytes()
     }
 
-    /// The hash table of elements, if any. It is prefetched, and is the only place where the value may keep records of the shard's heap.
+    /// The hash table of elements, if any. It is prefetched, and is the only place where the value
+    /// may keep records of the shard's heap.
     #[inline]
     fn table(&self) -> Option<&Members> {
         None
@@ -215,7 +250,8 @@ pub(crate) trait LargeValue {
     /// Frees about `budget` elements. Returns the number freed, or zero when nothing is left.
     fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize;
 
-    /// Defragments a few elements and returns the next cursor, or `None` at the end. The first cursor is zero; any value is safe.
+    /// Defragments a few elements and returns the next cursor, or `None` at the end. The first
+    /// cursor is zero; any value is safe.
     fn defrag(&mut self, _heap: &mut Heap, _pass: &mut Relocation, _cursor: u64) -> Option<u64> {
         None
     }
@@ -233,7 +269,8 @@ pub(crate) trait LargeValue {
         self.len() > WHOLE_LEN_MAX || self.element_bytes() > WHOLE_BYTES_MAX
     }
 
-    /// Emits the next elements after [`ValueType::begin_snapshot`]. Returns whether the snapshot is complete.
+    /// Emits the next elements after [`ValueType::begin_snapshot`]. Returns whether the snapshot is
+    /// complete.
     fn emit_next(&mut self, _heap: &mut Heap, _budget: Budget, _out: &mut Packer) -> bool {
         unreachable!("this type is not emitted as packs of elements")
     }
@@ -243,7 +280,8 @@ pub(crate) trait LargeValue {
         None
     }
 
-    /// Ends the snapshot, finished or not. Returns any saved state that must be freed incrementally.
+    /// Ends the snapshot, finished or not. Returns any saved state that must be freed
+    /// incrementally.
     fn end_snapshot(&mut self) -> Option<Large> {
         None
     }
@@ -254,7 +292,9 @@ impl Type {
     #[inline]
     pub(crate) fn of(record: Record<'_>) -> Type {
         let identified = Type::identify(record.tag(), record.value());
-        identified.or_else(|| Stub::of(record).map(Stub::value_type)).expect("a stored record has a known type")
+        identified
+            .or_else(|| Stub::of(record).map(Stub::value_type))
+            .expect("a stored record has a known type")
     }
 
     /// The type without a prefix that a public [`Kind`] names.
@@ -266,7 +306,14 @@ impl Type {
     #[inline]
     pub(crate) fn identify(tag: Tag, mut value: &[u8]) -> Option<Type> {
         let tag = tag.with_large(false);
-        Type::with_code(tag, if tag == Tag::EXTENSION { Some(varint::take(&mut value)?) } else { None })
+        Type::with_code(
+            tag,
+            if tag == Tag::EXTENSION {
+                Some(varint::take(&mut value)?)
+            } else {
+                None
+            },
+        )
     }
 
     pub(crate) fn tag(self) -> Tag {
@@ -286,10 +333,15 @@ impl Type {
     }
 
     fn prefix_bytes(self) -> usize {
-        if self.tag().is_timed() { FIELD_ENDS_BYTES } else { self.extension_code().map_or(0, varint::len) }
+        if self.tag().is_timed() {
+            FIELD_ENDS_BYTES
+        } else {
+            self.extension_code().map_or(0, varint::len)
+        }
     }
 
-    /// The prefix of a record's value: an extension type's code, the expiry bounds of a hash with field TTLs, or nothing.
+    /// The prefix of a record's value: an extension type's code, the expiry bounds of a hash with
+    /// field TTLs, or nothing.
     fn prefix(self, packed: &[u8]) -> Vec<u8> {
         let mut prefix = Vec::new();
         if let Some(code) = self.extension_code() {
@@ -308,14 +360,21 @@ impl Type {
     /// The value of a record that holds this packed form.
     pub(crate) fn with_prefix(self, packed: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
         let prefix = self.prefix(&packed);
-        if prefix.is_empty() { packed } else { [&prefix[..], &packed].concat().into() }
+        if prefix.is_empty() {
+            packed
+        } else {
+            [&prefix[..], &packed].concat().into()
+        }
     }
 
     /// Whether untrusted bytes are the value of a record that holds a packed value of this type.
     #[inline]
     pub(crate) fn is_valid(self, value: &[u8]) -> bool {
-        let Some((prefix, packed)) = value.split_at_checked(self.prefix_bytes()) else { return false };
-        with_type!(self, T => T::is_valid(packed)) && (prefix.is_empty() || prefix == self.prefix(packed))
+        let Some((prefix, packed)) = value.split_at_checked(self.prefix_bytes()) else {
+            return false;
+        };
+        with_type!(self, T => T::is_valid(packed))
+            && (prefix.is_empty() || prefix == self.prefix(packed))
     }
 }
 
@@ -356,7 +415,10 @@ impl<'a> Stored<'a> {
     }
 
     pub(crate) fn large(self) -> Option<&'a Large> {
-        self.record.tag().is_large().then(|| self.shard.larges.get(LargeId::of(self.record)))
+        self.record
+            .tag()
+            .is_large()
+            .then(|| self.shard.larges.get(LargeId::of(self.record)))
     }
 
     /// The packed form. O(n) for a large value.
@@ -381,17 +443,37 @@ impl<'a> Stored<'a> {
 impl Shard {
     /// The value of a live key, without side effects.
     pub(crate) fn stored(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Stored<'_>> {
-        self.live_record(db, key, now).map(|record| Stored { shard: self, record, now })
+        self.live_record(db, key, now).map(|record| Stored {
+            shard: self,
+            record,
+            now,
+        })
     }
 
-    /// The name that `TYPE` reports for a live key. Unlike [`Kind`], it distinguishes the extension types.
+    /// The name that `TYPE` reports for a live key. Unlike [`Kind`], it distinguishes the extension
+    /// types.
     #[doc(hidden)]
     pub fn type_name(&self, db: Db, key: &Key<'_>, now: u64) -> Option<&'static str> {
-        self.live_raw_record(db, key, now).map(|record| Type::of(record).name())
+        self.live_raw_record(db, key, now)
+            .map(|record| Type::of(record).name())
     }
 
     /// Stores a validated packed value, in the large form if it exceeds the pack limits.
-    pub(crate) fn put_value(&mut self, db: Db, key: &Key<'_>, (value_type, packed): (Type, Cow<'_, [u8]>), expiry: Expiry, now: u64) {
-        self.put_packed_as(db, key, value_type.tag(), &value_type.with_prefix(packed), expiry, now);
+    pub(crate) fn put_value(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        (value_type, packed): (Type, Cow<'_, [u8]>),
+        expiry: Expiry,
+        now: u64,
+    ) {
+        self.put_packed_as(
+            db,
+            key,
+            value_type.tag(),
+            &value_type.with_prefix(packed),
+            expiry,
+            now,
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Sequential reader for snapshot blocks. A snapshot file is complete before it is used, so unlike in a WAL, any invalid block
-//! means corruption.
+//! Sequential reader for snapshot blocks. A snapshot file is complete before it is used, so unlike
+//! in a WAL, any invalid block means corruption.
 
 use super::frame::{FrameHeader, FrameKind, Parsed, frame_bytes, parse_frame};
 use super::{LogError, SEGMENT_HEADER_BYTES, SegmentHeader};
@@ -22,14 +22,21 @@ pub struct Blocks {
 impl Blocks {
     /// Starts reading after the file header.
     pub fn begin(header: &SegmentHeader, seed: u32) -> Blocks {
-        Blocks { seed, align_bytes: header.align_bytes, number: 0, at: SEGMENT_HEADER_BYTES as u64, buffer: Vec::new() }
+        Blocks {
+            seed,
+            align_bytes: header.align_bytes,
+            number: 0,
+            at: SEGMENT_HEADER_BYTES as u64,
+            buffer: Vec::new(),
+        }
     }
 
-    /// Consumes consecutive bytes, starting at [`SEGMENT_HEADER_BYTES`], and passes each completed block to `take`. Buffers at most one
-    /// incomplete block.
+    /// Consumes consecutive bytes, starting at [`SEGMENT_HEADER_BYTES`], and passes each completed
+    /// block to `take`. Buffers at most one incomplete block.
     ///
     /// # Errors
-    /// If the bytes are not the next block, or `take` fails. The error's offset is relative to the file.
+    /// If the bytes are not the next block, or `take` fails. The error's offset is relative to the
+    /// file.
     pub fn feed(&mut self, bytes: &[u8], take: &mut TakeBlock<'_>) -> Result<(), LogError> {
         let mut buffer = std::mem::take(&mut self.buffer);
         if buffer.is_empty() {
@@ -49,13 +56,25 @@ impl Blocks {
     /// # Errors
     /// If it ends within a block.
     pub fn finish(self) -> Result<(), LogError> {
-        if self.buffer.is_empty() { Ok(()) } else { Err(LogError { place: self.at, why: "truncated block".into() }) }
+        if self.buffer.is_empty() {
+            Ok(())
+        } else {
+            Err(LogError {
+                place: self.at,
+                why: "truncated block".into(),
+            })
+        }
     }
 
     fn parse(&mut self, bytes: &[u8], take: &mut TakeBlock<'_>) -> Result<usize, LogError> {
         let mut used = 0;
         while used < bytes.len() {
-            let refused = |why: &'static str| Err(LogError { place: self.at, why: why.into() });
+            let refused = |why: &'static str| {
+                Err(LogError {
+                    place: self.at,
+                    why: why.into(),
+                })
+            };
             let (header, payload) = match parse_frame(&bytes[used..], self.seed) {
                 Parsed::Frame(header, payload) => (header, payload),
                 Parsed::Incomplete(_) => break,
@@ -71,7 +90,10 @@ impl Blocks {
             if step > bytes.len() - used {
                 break;
             }
-            take(&header, payload).map_err(|error| LogError { place: self.at, why: error.why })?;
+            take(&header, payload).map_err(|error| LogError {
+                place: self.at,
+                why: error.why,
+            })?;
             (self.number, self.at) = (self.number + 1, self.at + step as u64);
             used += step;
         }
@@ -92,7 +114,10 @@ mod tests {
         let header = SegmentHeader {
             kind: SegmentKind::Snapshot,
             node: NodeId([1; 16]),
-            stream: StreamId { generation: Generation(1), core: 0 },
+            stream: StreamId {
+                generation: Generation(1),
+                core: 0,
+            },
             core_count: 1,
             partitions: 0..256,
             seq: 1,
@@ -147,9 +172,14 @@ mod tests {
             } else {
                 bytes[at] ^= 1 << bit;
             }
-            // Truncation at a block boundary is detected by the caller, which knows the file's length. Padding is not checked.
+            // Truncation at a block boundary is detected by the caller, which knows the file's
+            // length. Padding is not checked.
             let found = read(&bytes, 700);
-            prop_assert!(found.is_err() || found.unwrap() == payloads[..] || (cut && at.is_multiple_of(ALIGN_BYTES as usize)));
+            prop_assert!(
+                found.is_err()
+                    || found.unwrap() == payloads[..]
+                    || (cut && at.is_multiple_of(ALIGN_BYTES as usize))
+            );
         }
     }
 
@@ -159,6 +189,9 @@ mod tests {
         let (first, second) = bytes[SEGMENT_HEADER_BYTES..].split_at_mut(512);
         first.swap_with_slice(second);
         let error = read(&bytes, 512).unwrap_err();
-        assert_eq!((error.place, &*error.why), (header.to_bytes().len() as u64, "misplaced block"));
+        assert_eq!(
+            (error.place, &*error.why),
+            (header.to_bytes().len() as u64, "misplaced block")
+        );
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! `bytes varint | tag u8 | partition u16 | db varint | clock varint | [part] | body`
 //!
-//! `bytes` is the length of the rest, and `clock` is an offset from the frame's clock. The tag's low nibble is the body type. One
-//! more bit marks a cross-shard part, and another that the group continues with the next entry. A group never spans frames, which
-//! makes it atomic.
+//! `bytes` is the length of the rest, and `clock` is an offset from the frame's clock. The tag's
+//! low nibble is the body type. One more bit marks a cross-shard part, and another that the group
+//! continues with the next entry. A group never spans frames, which makes it atomic.
 
 use super::frame::FrameHeader;
 use super::{LogError, Lsn, varint};
@@ -18,7 +18,8 @@ pub struct Entry<'a> {
     pub partition: u16,
     /// The database it applies to.
     pub db: Db,
-    /// The Unix time in milliseconds at which it ran. Never less than that of an earlier entry that changed keys.
+    /// The Unix time in milliseconds at which it ran. Never less than that of an earlier entry that
+    /// changed keys.
     pub clock_ms: u64,
     /// Whether the next entry belongs to the same atomic group.
     pub in_group: bool,
@@ -59,7 +60,8 @@ pub enum Body<'a> {
 /// How recovery treats a cross-shard command when one of its parts is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PartMode {
-    /// Drop only the other parts. No client saw them, because their keys stayed locked until all parts were durable.
+    /// Drop only the other parts. No client saw them, because their keys stayed locked until all
+    /// parts were durable.
     Held,
     /// Truncate each participant's WAL before the command.
     Cut,
@@ -70,7 +72,8 @@ pub enum PartMode {
 pub struct Part<'a> {
     /// The coordinating core.
     pub origin: u16,
-    /// The coordinator's sequence number. With `origin` and the generation, it identifies the command.
+    /// The coordinator's sequence number. With `origin` and the generation, it identifies the
+    /// command.
     pub number: u64,
     /// What recovery does if a part is missing.
     pub mode: PartMode,
@@ -88,7 +91,9 @@ impl<'a> Cores<'a> {
     /// Encodes `cores` into `buffer` and borrows the result.
     pub fn write(cores: impl IntoIterator<Item = u16>, buffer: &'a mut Vec<u8>) -> Cores<'a> {
         buffer.clear();
-        cores.into_iter().for_each(|core| varint::put(u64::from(core), buffer));
+        cores
+            .into_iter()
+            .for_each(|core| varint::put(u64::from(core), buffer));
         Cores { bytes: buffer }
     }
 
@@ -104,7 +109,9 @@ impl<'a> Cores<'a> {
         for _ in 0..count {
             u16::try_from(varint::take(bytes)?).ok()?;
         }
-        Some(Cores { bytes: &start[..start.len() - bytes.len()] })
+        Some(Cores {
+            bytes: &start[..start.len() - bytes.len()],
+        })
     }
 }
 
@@ -116,11 +123,15 @@ pub struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// Encodes `args` into `buffer` and borrows the result. For entries that [`encode_command`] cannot express.
+    /// Encodes `args` into `buffer` and borrows the result. For entries that [`encode_command`]
+    /// cannot express.
     pub fn write(args: Args<'_>, buffer: &'a mut Vec<u8>) -> Words<'a> {
         buffer.clear();
         args.iter_from(0).for_each(|arg| put_bytes(arg, buffer));
-        Words { bytes: buffer, count: args.len() }
+        Words {
+            bytes: buffer,
+            count: args.len(),
+        }
     }
 
     /// The number of arguments, including the name; at least one.
@@ -144,13 +155,18 @@ impl<'a> Words<'a> {
         let mut left = self.bytes;
         while let Some(word) = take_bytes(&mut left) {
             let end = self.bytes.len() - left.len();
-            spans.push(Span { start: (end - word.len()) as u32, len: word.len() as u32 });
+            spans.push(Span {
+                start: (end - word.len()) as u32,
+                len: word.len() as u32,
+            });
         }
         Args::new(self.bytes, spans)
     }
 
     fn take(bytes: &mut &'a [u8]) -> Option<Words<'a>> {
-        let count = usize::try_from(varint::take(bytes)?).ok().filter(|count| *count > 0)?;
+        let count = usize::try_from(varint::take(bytes)?)
+            .ok()
+            .filter(|count| *count > 0)?;
         let start = *bytes;
         for _ in 0..count {
             take_bytes(bytes)?;
@@ -158,7 +174,10 @@ impl<'a> Words<'a> {
         let words = &start[..start.len() - bytes.len()];
         // Spans have 32-bit offsets. No request comes near that length.
         u32::try_from(words.len()).ok()?;
-        Some(Words { bytes: words, count })
+        Some(Words {
+            bytes: words,
+            count,
+        })
     }
 }
 
@@ -191,13 +210,23 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
     let mut part_bytes = 0;
     if let Some(part) = &entry.part {
         tag |= TAG_PART;
-        part_bytes =
-            2 + varint::len(part.number) + 1 + varint::len(part.participants.iter().count() as u64) + part.participants.bytes.len();
+        part_bytes = 2
+            + varint::len(part.number)
+            + 1
+            + varint::len(part.participants.iter().count() as u64)
+            + part.participants.bytes.len();
     }
     if entry.in_group {
         tag |= TAG_GROUP;
     }
-    put_head(tag, entry.partition, entry.db, clock_offset, part_bytes + body_bytes, out);
+    put_head(
+        tag,
+        entry.partition,
+        entry.db,
+        clock_offset,
+        part_bytes + body_bytes,
+        out,
+    );
     if let Some(part) = &entry.part {
         out.extend_from_slice(&part.origin.to_le_bytes());
         varint::put(part.number, out);
@@ -240,17 +269,40 @@ pub fn end_group(at: usize, out: &mut [u8]) {
     out[tag] &= !TAG_GROUP;
 }
 
-/// Appends a standalone command, with no part or group. Equivalent to [`encode`], but without an extra copy of the arguments.
+/// Appends a standalone command, with no part or group. Equivalent to [`encode`], but without an
+/// extra copy of the arguments.
 #[inline]
-pub fn encode_command(partition: u16, db: Db, clock_ms: u64, clock_base_ms: u64, args: Args<'_>, out: &mut Vec<u8>) {
-    let body_bytes = varint::len(args.len() as u64) + args.iter_from(0).map(bytes_len).sum::<usize>();
-    put_head(KIND_COMMAND, partition, db, clock_ms.wrapping_sub(clock_base_ms), body_bytes, out);
+pub fn encode_command(
+    partition: u16,
+    db: Db,
+    clock_ms: u64,
+    clock_base_ms: u64,
+    args: Args<'_>,
+    out: &mut Vec<u8>,
+) {
+    let body_bytes =
+        varint::len(args.len() as u64) + args.iter_from(0).map(bytes_len).sum::<usize>();
+    put_head(
+        KIND_COMMAND,
+        partition,
+        db,
+        clock_ms.wrapping_sub(clock_base_ms),
+        body_bytes,
+        out,
+    );
     varint::put(args.len() as u64, out);
     args.iter_from(0).for_each(|arg| put_bytes(arg, out));
 }
 
 #[inline]
-fn put_head(tag: u8, partition: u16, db: Db, clock_offset: u64, rest_bytes: usize, out: &mut Vec<u8>) {
+fn put_head(
+    tag: u8,
+    partition: u16,
+    db: Db,
+    clock_offset: u64,
+    rest_bytes: usize,
+    out: &mut Vec<u8>,
+) {
     let bytes = 1 + 2 + varint::len(u64::from(db.0)) + varint::len(clock_offset) + rest_bytes;
     out.reserve(varint::VARINT_BYTES_MAX + bytes);
     varint::put(bytes as u64, out);
@@ -294,18 +346,36 @@ fn take_u16(bytes: &mut &[u8]) -> Option<u16> {
     Some(u16::from_le_bytes(*taken))
 }
 
-/// Iterates over the entries of a frame's decompressed and decrypted payload, each with its LSN. Stops after the first error, which means
-/// that the frame has a valid checksum but is not in a format that this version writes. A payload that is still compressed or encrypted
-/// yields that error first.
+/// Iterates over the entries of a frame's decompressed and decrypted payload, each with its LSN.
+/// Stops after the first error, which means that the frame has a valid checksum but is not in a
+/// format that this version writes. A payload that is still compressed or encrypted yields that
+/// error first.
 pub fn entries<'a>(payload: &'a [u8], header: &FrameHeader) -> Entries<'a> {
     let is_decoded = header.flags.is_plain() || payload.len() == header.raw_bytes as usize;
-    let (left, count) = if is_decoded { (payload, header.entry_count) } else { (&payload[..0], 1) };
-    Entries { payload, left, next: header.first_lsn, count, clock_base_ms: header.clock_ms }
+    let (left, count) = if is_decoded {
+        (payload, header.entry_count)
+    } else {
+        (&payload[..0], 1)
+    };
+    Entries {
+        payload,
+        left,
+        next: header.first_lsn,
+        count,
+        clock_base_ms: header.clock_ms,
+    }
 }
 
-/// Iterates over `count` entries in `payload` that are not yet in a frame. Their clocks are relative to `clock_base_ms`.
+/// Iterates over `count` entries in `payload` that are not yet in a frame. Their clocks are
+/// relative to `clock_base_ms`.
 pub fn appended(payload: &[u8], count: u32, clock_base_ms: u64) -> Entries<'_> {
-    Entries { payload, left: payload, next: Lsn(0), count, clock_base_ms }
+    Entries {
+        payload,
+        left: payload,
+        next: Lsn(0),
+        count,
+        clock_base_ms,
+    }
 }
 
 /// An iterator over a frame's entries; see [`entries`].
@@ -327,11 +397,21 @@ impl<'a> Iterator for Entries<'a> {
         let place = self.payload.len() - self.left.len();
         if self.count == 0 {
             let is_over = std::mem::take(&mut self.left).is_empty();
-            return (!is_over).then(|| Err(LogError::new(place, "trailing bytes after the last entry of a frame")));
+            return (!is_over).then(|| {
+                Err(LogError::new(
+                    place,
+                    "trailing bytes after the last entry of a frame",
+                ))
+            });
         }
-        let Some(entry) = take_bytes(&mut self.left).and_then(|bytes| read(bytes, self.clock_base_ms)) else {
+        let Some(entry) =
+            take_bytes(&mut self.left).and_then(|bytes| read(bytes, self.clock_base_ms))
+        else {
             (self.count, self.left) = (0, &[]);
-            return Some(Err(LogError::new(place, "invalid entry in a frame with a valid checksum; it may be from a newer version")));
+            return Some(Err(LogError::new(
+                place,
+                "invalid entry in a frame with a valid checksum; it may be from a newer version",
+            )));
         };
         let lsn = self.next;
         self.next = Lsn(lsn.0.wrapping_add(1));
@@ -350,7 +430,11 @@ fn read(mut bytes: &[u8], clock_base_ms: u64) -> Option<Entry<'_>> {
     let partition = take_u16(bytes)?;
     let db = Db(u16::try_from(varint::take(bytes)?).ok()?);
     let clock_ms = clock_base_ms.wrapping_add(varint::take(bytes)?);
-    let part = if tag & TAG_PART == 0 { None } else { Some(read_part(bytes)?) };
+    let part = if tag & TAG_PART == 0 {
+        None
+    } else {
+        Some(read_part(bytes)?)
+    };
     let body = match tag & TAG_KIND {
         KIND_COMMAND => Body::Command(Words::take(bytes)?),
         KIND_STORE => Body::Store {
@@ -361,12 +445,24 @@ fn read(mut bytes: &[u8], clock_base_ms: u64) -> Option<Entry<'_>> {
                 _ => return None,
             },
         },
-        KIND_EVICT => Body::Evict { key: take_bytes(bytes)? },
+        KIND_EVICT => Body::Evict {
+            key: take_bytes(bytes)?,
+        },
         KIND_TICK => Body::Tick,
-        KIND_STORE_CHANGE => Body::StoreChange { name: take_bytes(bytes)?, effects: take_bytes(bytes)? },
+        KIND_STORE_CHANGE => Body::StoreChange {
+            name: take_bytes(bytes)?,
+            effects: take_bytes(bytes)?,
+        },
         _ => return None,
     };
-    let entry = Entry { partition, db, clock_ms, in_group: tag & TAG_GROUP != 0, part, body };
+    let entry = Entry {
+        partition,
+        db,
+        clock_ms,
+        in_group: tag & TAG_GROUP != 0,
+        part,
+        body,
+    };
     bytes.is_empty().then_some(entry)
 }
 
@@ -390,7 +486,9 @@ impl Entry<'_> {
 
     /// Whether the data that earlier entries deleted must leave the spill log.
     pub fn is_erasure(&self) -> bool {
-        self.partition == super::PARTITION_ALL && self.db == Entry::ERASURE_DB && self.body == Body::Tick
+        self.partition == super::PARTITION_ALL
+            && self.db == Entry::ERASURE_DB
+            && self.body == Body::Tick
     }
 }
 
@@ -422,27 +520,55 @@ mod tests {
     impl Owned {
         fn with<T>(&self, check: impl FnOnce(&Entry<'_>) -> T) -> T {
             let (mut cores, mut words) = (Vec::new(), Vec::new());
-            let part = self.part.as_ref().map(|(origin, number, is_cut, participants)| Part {
-                origin: *origin,
-                number: *number,
-                mode: if *is_cut { PartMode::Cut } else { PartMode::Held },
-                participants: Cores::write(participants.iter().copied(), &mut cores),
-            });
+            let part = self
+                .part
+                .as_ref()
+                .map(|(origin, number, is_cut, participants)| Part {
+                    origin: *origin,
+                    number: *number,
+                    mode: if *is_cut {
+                        PartMode::Cut
+                    } else {
+                        PartMode::Held
+                    },
+                    participants: Cores::write(participants.iter().copied(), &mut cores),
+                });
             let body = match &self.body {
-                OwnedBody::Command(args) => with_args(args, |args| Body::Command(Words::write(args, &mut words))),
-                OwnedBody::Store(key, record) => Body::Store { key, record: record.as_deref() },
+                OwnedBody::Command(args) => {
+                    with_args(args, |args| Body::Command(Words::write(args, &mut words)))
+                }
+                OwnedBody::Store(key, record) => Body::Store {
+                    key,
+                    record: record.as_deref(),
+                },
                 OwnedBody::Evict(key) => Body::Evict { key },
                 OwnedBody::Tick => Body::Tick,
             };
-            let Owned { partition, db, clock_ms, in_group, .. } = *self;
-            check(&Entry { partition, db: Db(db), clock_ms, in_group, part, body })
+            let Owned {
+                partition,
+                db,
+                clock_ms,
+                in_group,
+                ..
+            } = *self;
+            check(&Entry {
+                partition,
+                db: Db(db),
+                clock_ms,
+                in_group,
+                part,
+                body,
+            })
         }
     }
 
     fn with_args<T>(args: &[Vec<u8>], check: impl FnOnce(Args<'_>) -> T) -> T {
         let (mut bytes, mut spans) = (Vec::new(), Vec::new());
         for arg in args {
-            spans.push(Span { start: bytes.len() as u32, len: arg.len() as u32 });
+            spans.push(Span {
+                start: bytes.len() as u32,
+                len: arg.len() as u32,
+            });
             bytes.extend(arg);
         }
         check(Args::new(&bytes, &spans))
@@ -455,21 +581,32 @@ mod tests {
     fn owned() -> impl Strategy<Value = Owned> {
         let body = prop_oneof![
             3 => prop::collection::vec(bytes(200), 1..6).prop_map(OwnedBody::Command),
-            2 => (bytes(40), prop::option::of(bytes(300))).prop_map(|(key, record)| OwnedBody::Store(key, record)),
+            2 => (bytes(40), prop::option::of(bytes(300)))
+                .prop_map(|(key, record)| OwnedBody::Store(key, record)),
             1 => bytes(40).prop_map(OwnedBody::Evict),
             1 => Just(OwnedBody::Tick),
         ];
-        let part = prop::option::weighted(0.3, (any::<u16>(), any::<u64>(), any::<bool>(), prop::collection::vec(any::<u16>(), 0..5)));
+        let part = prop::option::weighted(
+            0.3,
+            (
+                any::<u16>(),
+                any::<u64>(),
+                any::<bool>(),
+                prop::collection::vec(any::<u16>(), 0..5),
+            ),
+        );
         let partition = prop_oneof![0..256u16, Just(PARTITION_ALL)];
         let clock_ms = prop_oneof![CLOCK..CLOCK + 500, any::<u64>()];
-        (partition, 0..300u16, clock_ms, any::<bool>(), part, body).prop_map(|(partition, db, clock_ms, in_group, part, body)| Owned {
-            partition,
-            db,
-            clock_ms,
-            in_group,
-            part,
-            body,
-        })
+        (partition, 0..300u16, clock_ms, any::<bool>(), part, body).prop_map(
+            |(partition, db, clock_ms, in_group, part, body)| Owned {
+                partition,
+                db,
+                clock_ms,
+                in_group,
+                part,
+                body,
+            },
+        )
     }
 
     const CLOCK: u64 = 1_700_000_000_000;
@@ -491,7 +628,9 @@ mod tests {
     #[test]
     fn small_set_entry_has_expected_size() {
         let mut out = Vec::new();
-        with_args(&[b"SET".to_vec(), vec![b'k'; 16], vec![b'v'; 64]], |args| encode_command(3, Db(0), CLOCK + 1, CLOCK, args, &mut out));
+        with_args(&[b"SET".to_vec(), vec![b'k'; 16], vec![b'v'; 64]], |args| {
+            encode_command(3, Db(0), CLOCK + 1, CLOCK, args, &mut out)
+        });
         assert_eq!(out.len(), 93);
         assert_eq!(out[..8], [92, 1, 3, 0, 0, 1, 3, 3]);
     }
@@ -510,8 +649,12 @@ mod tests {
         entry.with(|entry| encode(entry, CLOCK, &mut out));
         assert_eq!(
             out,
-            [21, 0x32, 2, 1, 0xC8, 1, 0xAC, 2, 4, 3, 5, 2, 2, 1, 0x80, 1, 1, b'k', 1, 2, b'r', b'r'],
-            "length, tag, partition, db, clock; origin, number, mode, participants; key, presence, record"
+            [
+                21, 0x32, 2, 1, 0xC8, 1, 0xAC, 2, 4, 3, 5, 2, 2, 1, 0x80, 1, 1, b'k', 1, 2, b'r',
+                b'r'
+            ],
+            "length, tag, partition, db, clock; origin, number, mode, participants; key, presence, \
+             record"
         );
     }
 
@@ -519,11 +662,29 @@ mod tests {
     fn undecoded_payload_is_rejected() {
         let mut out = Vec::new();
         let body = Body::Evict { key: b"k" };
-        encode(&Entry { partition: 1, db: Db(0), clock_ms: CLOCK, in_group: false, part: None, body }, CLOCK, &mut out);
+        encode(
+            &Entry {
+                partition: 1,
+                db: Db(0),
+                clock_ms: CLOCK,
+                in_group: false,
+                part: None,
+                body,
+            },
+            CLOCK,
+            &mut out,
+        );
         for how in [FrameFlags::LZ4, FrameFlags::ZSTD, FrameFlags::ENCRYPTED] {
-            let opened = FrameHeader { flags: FrameFlags::ENTRIES.with(how), raw_bytes: out.len() as u32, ..header(1, 1) };
+            let opened = FrameHeader {
+                flags: FrameFlags::ENTRIES.with(how),
+                raw_bytes: out.len() as u32,
+                ..header(1, 1)
+            };
             assert!(entries(&out, &opened).all(|entry| entry.is_ok()));
-            let stored = FrameHeader { raw_bytes: opened.raw_bytes + 9, ..opened };
+            let stored = FrameHeader {
+                raw_bytes: opened.raw_bytes + 9,
+                ..opened
+            };
             assert!(entries(&out, &stored).next().unwrap().is_err());
         }
     }
@@ -531,29 +692,54 @@ mod tests {
     #[test]
     fn wrong_entry_counts_are_rejected() {
         let mut out = Vec::new();
-        with_args(&[b"GET".to_vec(), b"k".to_vec()], |args| encode_command(1, Db(0), CLOCK, CLOCK, args, &mut out));
+        with_args(&[b"GET".to_vec(), b"k".to_vec()], |args| {
+            encode_command(1, Db(0), CLOCK, CLOCK, args, &mut out)
+        });
         assert!(entries(&out, &header(1, 1)).all(|entry| entry.is_ok()));
-        assert_eq!(entries(&out, &header(0, 1)).filter(|entry| entry.is_err()).count(), 1, "more entries than declared");
-        assert_eq!(entries(&out, &header(2, 1)).filter(|entry| entry.is_err()).count(), 1, "fewer entries than declared");
+        assert_eq!(
+            entries(&out, &header(0, 1))
+                .filter(|entry| entry.is_err())
+                .count(),
+            1,
+            "more entries than declared"
+        );
+        assert_eq!(
+            entries(&out, &header(2, 1))
+                .filter(|entry| entry.is_err())
+                .count(),
+            1,
+            "fewer entries than declared"
+        );
         out[1] |= 0x40;
-        assert!(entries(&out, &header(1, 1)).next().unwrap().is_err(), "an unknown tag bit");
+        assert!(
+            entries(&out, &header(1, 1)).next().unwrap().is_err(),
+            "an unknown tag bit"
+        );
     }
 
     proptest! {
         #[test]
-        fn encoding_round_trips(all in prop::collection::vec(owned(), 0..12), first in 1u64..1 << 60) {
+        fn encoding_round_trips(
+            all in prop::collection::vec(owned(), 0..12),
+            first in 1u64..1 << 60
+        ) {
             let mut out = Vec::new();
-            all.iter().for_each(|entry| entry.with(|entry| encode(entry, CLOCK, &mut out)));
+            all.iter()
+                .for_each(|entry| entry.with(|entry| encode(entry, CLOCK, &mut out)));
             let read: Vec<_> = entries(&out, &header(all.len() as u32, first)).collect();
             prop_assert_eq!(read.len(), all.len());
             for (index, (read, owned)) in read.iter().zip(&all).enumerate() {
                 let (lsn, entry) = read.as_ref().unwrap();
                 prop_assert_eq!(*lsn, Lsn(first + index as u64));
                 owned.with(|expected| assert_eq!(entry, expected));
-                if let (Body::Command(words), OwnedBody::Command(args)) = (entry.body, &owned.body) {
+                if let (Body::Command(words), OwnedBody::Command(args)) = (entry.body, &owned.body)
+                {
                     let mut spans = Vec::new();
                     let seen = words.spans(&mut spans);
-                    prop_assert!(seen.iter_from(0).eq(args.iter().map(|arg| &arg[..])) && words.iter().eq(seen.iter_from(0)));
+                    prop_assert!(
+                        seen.iter_from(0).eq(args.iter().map(|arg| &arg[..]))
+                            && words.iter().eq(seen.iter_from(0))
+                    );
                 }
                 if let (Some(part), Some((_, _, _, cores))) = (entry.part, &owned.part) {
                     prop_assert!(part.participants.iter().eq(cores.iter().copied()));
@@ -563,14 +749,33 @@ mod tests {
 
         #[test]
         fn encode_command_matches_encode(
-            args in prop::collection::vec(bytes(300), 1..6), partition: u16, db in 0..300u16, clock_offset in 0u64..100_000
+            args in prop::collection::vec(bytes(300), 1..6),
+            partition: u16,
+            db in 0..300u16,
+            clock_offset in 0u64..100_000
         ) {
             let (mut fast, mut slow, mut words) = (Vec::new(), Vec::new(), Vec::new());
             with_args(&args, |args| {
-                encode_command(partition, Db(db), CLOCK + clock_offset, CLOCK, args, &mut fast);
+                encode_command(
+                    partition,
+                    Db(db),
+                    CLOCK + clock_offset,
+                    CLOCK,
+                    args,
+                    &mut fast,
+                );
                 let body = Body::Command(Words::write(args, &mut words));
                 encode(
-                    &Entry { partition, db: Db(db), clock_ms: CLOCK + clock_offset, in_group: false, part: None, body }, CLOCK, &mut slow
+                    &Entry {
+                        partition,
+                        db: Db(db),
+                        clock_ms: CLOCK + clock_offset,
+                        in_group: false,
+                        part: None,
+                        body,
+                    },
+                    CLOCK,
+                    &mut slow,
                 );
             });
             prop_assert_eq!(fast, slow);
@@ -581,7 +786,8 @@ mod tests {
             let mut again = Vec::new();
             let all: Result<Vec<_>, _> = entries(&bytes, &header(count, 1)).collect();
             if let Ok(all) = all {
-                all.iter().for_each(|(_, entry)| encode(entry, CLOCK, &mut again));
+                all.iter()
+                    .for_each(|(_, entry)| encode(entry, CLOCK, &mut again));
                 prop_assert_eq!(again, bytes);
             }
         }

@@ -1,7 +1,8 @@
-//! Frames, the unit of one write: a 64-byte header, the payload, and zero padding up to the file's alignment.
+//! Frames, the unit of one write: a 64-byte header, the payload, and zero padding up to the file's
+//! alignment.
 //!
-//! The checksum is seeded per file and covers the rest of the header, including the frame's offset, and the payload. This detects
-//! misdirected writes.
+//! The checksum is seeded per file and covers the rest of the header, including the frame's offset,
+//! and the payload. This detects misdirected writes.
 
 use super::{FRAME_HEADER_BYTES, LogError, Lsn};
 use rkyv::Portable;
@@ -69,14 +70,16 @@ impl FrameFlags {
     pub const LZ4: FrameFlags = FrameFlags(0x10);
     /// The payload is a Zstandard frame.
     pub const ZSTD: FrameFlags = FrameFlags(0x20);
-    /// The payload, compressed or not, is encrypted with AES-256-GCM and followed by its authentication tag.
+    /// The payload, compressed or not, is encrypted with AES-256-GCM and followed by its
+    /// authentication tag.
     pub const ENCRYPTED: FrameFlags = FrameFlags(0x40);
 
     /// Never written. Set when reading a frame that uses a field unknown to this version.
     const NEWER: FrameFlags = FrameFlags(1 << 31);
 
     const KIND: u32 = 0xF;
-    const KNOWN: u32 = FrameFlags::KIND | FrameFlags::LZ4.0 | FrameFlags::ZSTD.0 | FrameFlags::ENCRYPTED.0;
+    const KNOWN: u32 =
+        FrameFlags::KIND | FrameFlags::LZ4.0 | FrameFlags::ZSTD.0 | FrameFlags::ENCRYPTED.0;
 
     /// The frame's type, or `None` if this version does not know it.
     pub fn kind(self) -> Option<FrameKind> {
@@ -153,8 +156,9 @@ pub struct FrameHeader {
 pub const FRAME_VOUCHED_BYTES: usize = FRAME_HEADER_BYTES - COVERED_AT;
 
 impl FrameSpec {
-    /// The header fields after the checksum, for a frame with this stored payload length. They are the associated data of an encrypted
-    /// payload, which therefore fails to decrypt under any other header.
+    /// The header fields after the checksum, for a frame with this stored payload length. They are
+    /// the associated data of an encrypted payload, which therefore fails to decrypt under any
+    /// other header.
     pub fn vouched(&self, stored_bytes: u32) -> [u8; FRAME_VOUCHED_BYTES] {
         let mut vouched = [0; FRAME_VOUCHED_BYTES];
         vouched[..4].copy_from_slice(&stored_bytes.to_le_bytes());
@@ -170,8 +174,9 @@ impl FrameSpec {
     }
 }
 
-/// The 64 header bytes of a frame whose stored payload is `stored`. The caller writes the header, the payload and the padding. `seed` is
-/// the file's checksum seed; see [`super::SegmentHeader::read`].
+/// The 64 header bytes of a frame whose stored payload is `stored`. The caller writes the header,
+/// the payload and the padding. `seed` is the file's checksum seed; see
+/// [`super::SegmentHeader::read`].
 ///
 /// # Panics
 /// If the payload is 4 GiB or longer.
@@ -205,17 +210,25 @@ pub(crate) enum Parsed<'a> {
 pub(crate) fn parse_frame(bytes: &[u8], seed: u32) -> Parsed<'_> {
     let Some((header, rest)) = bytes.split_at_checked(FRAME_HEADER_BYTES) else {
         let is_magic_prefix = bytes.iter().zip(MAGIC).all(|(byte, magic)| *byte == magic);
-        return if is_magic_prefix { Parsed::Incomplete(FRAME_HEADER_BYTES) } else { Parsed::Invalid };
+        return if is_magic_prefix {
+            Parsed::Incomplete(FRAME_HEADER_BYTES)
+        } else {
+            Parsed::Invalid
+        };
     };
     if header[..4] != MAGIC {
         return Parsed::Invalid;
     }
-    let Ok(stored) = rkyv::access::<Stored, rancor::Failure>(header) else { return Parsed::Invalid };
+    let Ok(stored) = rkyv::access::<Stored, rancor::Failure>(header) else {
+        return Parsed::Invalid;
+    };
     let stored_bytes = stored.stored_bytes.to_native();
     let Some(payload) = rest.get(..stored_bytes as usize) else {
         return Parsed::Incomplete(FRAME_HEADER_BYTES + stored_bytes as usize);
     };
-    if crc32c::crc32c_append(crc32c::crc32c_append(seed, &header[COVERED_AT..]), payload) != stored.crc.to_native() {
+    if crc32c::crc32c_append(crc32c::crc32c_append(seed, &header[COVERED_AT..]), payload)
+        != stored.crc.to_native()
+    {
         return Parsed::Invalid;
     }
     let flags = FrameFlags(stored.flags.to_native());
@@ -227,7 +240,11 @@ pub(crate) fn parse_frame(bytes: &[u8], seed: u32) -> Parsed<'_> {
         entry_count: stored.entry_count.to_native(),
         stored_bytes,
         raw_bytes: stored.raw_bytes.to_native(),
-        flags: if stored.reserved.to_native() == 0 { flags } else { flags.with(FrameFlags::NEWER) },
+        flags: if stored.reserved.to_native() == 0 {
+            flags
+        } else {
+            flags.with(FrameFlags::NEWER)
+        },
         key_number: stored.key_number.to_native(),
     };
     Parsed::Frame(header, payload)
@@ -237,25 +254,50 @@ impl FrameHeader {
     /// The frame's type.
     ///
     /// # Errors
-    /// If this version cannot read the frame. That is not corruption and must not be treated as such.
+    /// If this version cannot read the frame. That is not corruption and must not be treated as
+    /// such.
     pub fn kind(&self) -> Result<FrameKind, LogError> {
         let lengths_match = !self.flags.is_plain() || self.raw_bytes == self.stored_bytes;
         let key_matches = self.flags.have(FrameFlags::ENCRYPTED) == (self.key_number != 0);
         match self.flags.kind() {
             Some(kind) if self.flags.are_known() && lengths_match && key_matches => Ok(kind),
-            _ => Err(LogError { place: self.at, why: "frame written by a newer version".into() }),
+            _ => Err(LogError {
+                place: self.at,
+                why: "frame written by a newer version".into(),
+            }),
         }
     }
 
     /// See [`FrameSpec::vouched`].
     pub fn vouched(&self) -> [u8; FRAME_VOUCHED_BYTES] {
-        let FrameHeader { at, first_lsn, synced_lsn, clock_ms, entry_count, stored_bytes, raw_bytes, flags, key_number } = *self;
-        FrameSpec { at, first_lsn, synced_lsn, clock_ms, entry_count, raw_bytes, flags, key_number }.vouched(stored_bytes)
+        let FrameHeader {
+            at,
+            first_lsn,
+            synced_lsn,
+            clock_ms,
+            entry_count,
+            stored_bytes,
+            raw_bytes,
+            flags,
+            key_number,
+        } = *self;
+        FrameSpec {
+            at,
+            first_lsn,
+            synced_lsn,
+            clock_ms,
+            entry_count,
+            raw_bytes,
+            flags,
+            key_number,
+        }
+        .vouched(stored_bytes)
     }
 }
 
-/// The frame at the start of `bytes`, which are at offset `at` in a file with this seed. `None` unless it is complete and was written for
-/// that offset. For inspecting data after the point where [`super::Scan`] stopped.
+/// The frame at the start of `bytes`, which are at offset `at` in a file with this seed. `None`
+/// unless it is complete and was written for that offset. For inspecting data after the point where
+/// [`super::Scan`] stopped.
 pub fn frame_at(bytes: &[u8], at: u64, seed: u32) -> Option<(FrameHeader, &[u8])> {
     match parse_frame(bytes, seed) {
         Parsed::Frame(header, payload) if header.at == at => Some((header, payload)),
@@ -263,17 +305,30 @@ pub fn frame_at(bytes: &[u8], at: u64, seed: u32) -> Option<(FrameHeader, &[u8])
     }
 }
 
-/// Reads block `number` of a snapshot or generation manifest, which is neither compressed nor encrypted. `bytes` start at file offset `at`.
-/// Returns its header and payload; the next block is [`frame_bytes`] further on.
+/// Reads block `number` of a snapshot or generation manifest, which is neither compressed nor
+/// encrypted. `bytes` start at file offset `at`. Returns its header and payload; the next block is
+/// [`frame_bytes`] further on.
 ///
 /// # Errors
 /// If the block is truncated, corrupt or misplaced.
-pub fn read_block(bytes: &[u8], at: u64, number: u64, seed: u32) -> Result<(FrameHeader, &[u8]), LogError> {
-    let refused = |why: &'static str| Err(LogError { place: at, why: why.into() });
+pub fn read_block(
+    bytes: &[u8],
+    at: u64,
+    number: u64,
+    seed: u32,
+) -> Result<(FrameHeader, &[u8]), LogError> {
+    let refused = |why: &'static str| {
+        Err(LogError {
+            place: at,
+            why: why.into(),
+        })
+    };
     match parse_frame(bytes, seed) {
         Parsed::Frame(header, payload) => match header.kind()? {
             _ if !header.flags.is_plain() => refused("unexpected compressed or encrypted block"),
-            FrameKind::Block if header.at == at && header.first_lsn.0 == number => Ok((header, payload)),
+            FrameKind::Block if header.at == at && header.first_lsn.0 == number => {
+                Ok((header, payload))
+            }
             FrameKind::Block => refused("misplaced block"),
             _ => refused("invalid block header"),
         },
@@ -283,7 +338,14 @@ pub fn read_block(bytes: &[u8], at: u64, number: u64, seed: u32) -> Result<(Fram
 }
 
 /// Appends a padded block to `out`, which holds the file so far.
-pub(crate) fn append_block(out: &mut Vec<u8>, payload: &[u8], number: u64, clock_ms: u64, align_bytes: u32, seed: u32) {
+pub(crate) fn append_block(
+    out: &mut Vec<u8>,
+    payload: &[u8],
+    number: u64,
+    clock_ms: u64,
+    align_bytes: u32,
+    seed: u32,
+) {
     let spec = FrameSpec {
         at: out.len() as u64,
         first_lsn: Lsn(number),
@@ -318,7 +380,10 @@ mod tests {
     }
 
     fn encoded(payload: &[u8], seed: u32) -> Vec<u8> {
-        let spec = FrameSpec { raw_bytes: payload.len() as u32, ..spec() };
+        let spec = FrameSpec {
+            raw_bytes: payload.len() as u32,
+            ..spec()
+        };
         [&frame_header(&spec, payload, seed)[..], payload].concat()
     }
 
@@ -326,34 +391,90 @@ mod tests {
     fn layout_is_stable() {
         let header = frame_header(&spec(), b"abc", 7);
         assert_eq!(header[..4], *b"CWFR");
-        assert_eq!(header[4..8], crc32c::crc32c_append(crc32c::crc32c_append(7, &header[8..]), b"abc").to_le_bytes());
+        assert_eq!(
+            header[4..8],
+            crc32c::crc32c_append(crc32c::crc32c_append(7, &header[8..]), b"abc").to_le_bytes()
+        );
         assert_eq!(header[8..16], [3, 0, 0, 0, 3, 0, 0, 0]);
-        assert_eq!(header[16..32], [0, 0x10, 0, 0, 0, 0, 0, 0, 0x11, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(header[32..48], [0x10, 0, 0, 0, 0, 0, 0, 0, 6, 5, 4, 3, 2, 1, 0, 0]);
-        assert_eq!(header[48..], [2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!((frame_bytes(0, 512), frame_bytes(448, 512), frame_bytes(449, 512), frame_bytes(1, 4096)), (512, 512, 1024, 4096));
+        assert_eq!(
+            header[16..32],
+            [0, 0x10, 0, 0, 0, 0, 0, 0, 0x11, 0, 0, 0, 0, 0, 0, 0]
+        );
+        assert_eq!(
+            header[32..48],
+            [0x10, 0, 0, 0, 0, 0, 0, 0, 6, 5, 4, 3, 2, 1, 0, 0]
+        );
+        assert_eq!(
+            header[48..],
+            [2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]
+        );
+        assert_eq!(
+            (
+                frame_bytes(0, 512),
+                frame_bytes(448, 512),
+                frame_bytes(449, 512),
+                frame_bytes(1, 4096)
+            ),
+            (512, 512, 1024, 4096)
+        );
     }
 
     #[test]
     fn newer_frames_are_not_corruption() {
-        for (flags, raw_bytes, key_number) in [(0, 0, 0), (9, 0, 0), (0x31, 0, 0), (0x81, 0, 0), (0x41, 0, 0), (1, 0, 5), (1, 9, 0)] {
-            let bytes = frame_header(&FrameSpec { flags: FrameFlags(flags), raw_bytes, key_number, ..spec() }, b"", 7);
-            let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else { panic!("the checksum is valid") };
+        for (flags, raw_bytes, key_number) in [
+            (0, 0, 0),
+            (9, 0, 0),
+            (0x31, 0, 0),
+            (0x81, 0, 0),
+            (0x41, 0, 0),
+            (1, 0, 5),
+            (1, 9, 0),
+        ] {
+            let bytes = frame_header(
+                &FrameSpec {
+                    flags: FrameFlags(flags),
+                    raw_bytes,
+                    key_number,
+                    ..spec()
+                },
+                b"",
+                7,
+            );
+            let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else {
+                panic!("the checksum is valid")
+            };
             assert_eq!(header.kind().unwrap_err().place, 0x1000);
         }
         let mut bytes = encoded(b"x", 7);
         bytes[62] = 1;
         let crc = crc32c::crc32c_append(7, &bytes[8..]);
         bytes[4..8].copy_from_slice(&crc.to_le_bytes());
-        let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else { panic!("the checksum is valid") };
+        let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else {
+            panic!("the checksum is valid")
+        };
         assert_eq!(header.kind().unwrap_err().place, 0x1000);
         let bytes = encoded(b"x", 7);
-        let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else { panic!("the checksum is valid") };
+        let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else {
+            panic!("the checksum is valid")
+        };
         assert_eq!(header.kind(), Ok(FrameKind::Entries));
         for (flags, key_number) in [(0x11, 0), (0x21, 0), (0x41, 5), (0x51, 5), (0x61, 5)] {
-            let bytes = frame_header(&FrameSpec { flags: FrameFlags(flags), key_number, ..spec() }, b"x", 7);
-            let Parsed::Frame(header, _) = parse_frame(&[&bytes[..], b"x"].concat(), 7) else { panic!("the checksum is valid") };
-            assert_eq!((header.kind(), header.flags.is_plain()), (Ok(FrameKind::Entries), false));
+            let bytes = frame_header(
+                &FrameSpec {
+                    flags: FrameFlags(flags),
+                    key_number,
+                    ..spec()
+                },
+                b"x",
+                7,
+            );
+            let Parsed::Frame(header, _) = parse_frame(&[&bytes[..], b"x"].concat(), 7) else {
+                panic!("the checksum is valid")
+            };
+            assert_eq!(
+                (header.kind(), header.flags.is_plain()),
+                (Ok(FrameKind::Entries), false)
+            );
             assert_eq!(header.vouched(), bytes[8..]);
         }
     }
@@ -361,15 +482,27 @@ mod tests {
     proptest! {
         #[test]
         fn corrupt_truncated_or_foreign_frames_are_rejected(
-            payload in prop::collection::vec(any::<u8>(), 0..300), seed: u32, at in 0usize..1 << 16, bit in 0u32..8, other in 1u32..u32::MAX
+            payload in prop::collection::vec(any::<u8>(), 0..300),
+            seed: u32,
+            at in 0usize..1 << 16,
+            bit in 0u32..8,
+            other in 1u32..u32::MAX
         ) {
             let bytes = encoded(&payload, seed);
-            let Parsed::Frame(header, stored) = parse_frame(&bytes, seed) else { panic!("just written") };
+            let Parsed::Frame(header, stored) = parse_frame(&bytes, seed) else {
+                panic!("just written")
+            };
             prop_assert_eq!(stored, &payload[..]);
-            prop_assert_eq!((header.first_lsn, header.synced_lsn, header.at), (Lsn(0x11), Lsn(0x10), 0x1000));
+            prop_assert_eq!(
+                (header.first_lsn, header.synced_lsn, header.at),
+                (Lsn(0x11), Lsn(0x10), 0x1000)
+            );
             prop_assert_eq!(parse_frame(&bytes, seed ^ other), Parsed::Invalid);
             let at = at % bytes.len();
-            prop_assert!(!matches!(parse_frame(&bytes[..at], seed), Parsed::Frame(..)));
+            prop_assert!(!matches!(
+                parse_frame(&bytes[..at], seed),
+                Parsed::Frame(..)
+            ));
             let mut flipped = bytes.clone();
             flipped[at] ^= 1 << bit;
             prop_assert!(!matches!(parse_frame(&flipped, seed), Parsed::Frame(..)));
@@ -377,7 +510,8 @@ mod tests {
 
         #[test]
         fn blocks_are_valid_only_at_their_position(
-            payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..700), 1..5), seed: u32
+            payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..700), 1..5),
+            seed: u32
         ) {
             let mut file = vec![0; 4096];
             for (number, payload) in payloads.iter().enumerate() {
@@ -385,10 +519,13 @@ mod tests {
             }
             let mut at = 4096;
             for (number, payload) in payloads.iter().enumerate() {
-                let (header, read) = read_block(&file[at..], at as u64, number as u64, seed).unwrap();
+                let (header, read) =
+                    read_block(&file[at..], at as u64, number as u64, seed).unwrap();
                 prop_assert_eq!(read, &payload[..]);
                 prop_assert!(read_block(&file[at..], at as u64, number as u64 + 1, seed).is_err());
-                prop_assert!(read_block(&file[at..], at as u64 + 512, number as u64, seed).is_err());
+                prop_assert!(
+                    read_block(&file[at..], at as u64 + 512, number as u64, seed).is_err()
+                );
                 at += frame_bytes(header.stored_bytes as usize, 512);
             }
             prop_assert_eq!(at, file.len());

@@ -1,9 +1,13 @@
-//! The spill segments that an incremental snapshot links into its folder, as listed in its manifest's second block.
+//! The spill segments that an incremental snapshot links into its folder, as listed in its
+//! manifest's second block.
 
 use super::frame::append_block;
-use super::{FeatureLevel, LogError, Manifest, SEGMENT_HEADER_BYTES, SegmentHeader, frame_bytes, read_block};
+use super::{
+    FeatureLevel, LogError, Manifest, SEGMENT_HEADER_BYTES, SegmentHeader, frame_bytes, read_block,
+};
 
-/// An immutable spill segment. Its file name has all fields, so it can be verified without a key or a manifest.
+/// An immutable spill segment. Its file name has all fields, so it can be verified without a key or
+/// a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkedSegment {
     /// Random, and the same in every snapshot and on every node.
@@ -24,28 +28,46 @@ impl LinkedSegment {
     pub fn of_name(name: &str) -> Option<LinkedSegment> {
         let (id, rest) = name.strip_suffix(".spill")?.split_once('-')?;
         let (bytes, crc32c) = rest.split_once('-')?;
-        let (id, bytes, crc32c) = (u64::from_str_radix(id, 16).ok()?, bytes.parse().ok()?, u32::from_str_radix(crc32c, 16).ok()?);
+        let (id, bytes, crc32c) = (
+            u64::from_str_radix(id, 16).ok()?,
+            bytes.parse().ok()?,
+            u32::from_str_radix(crc32c, 16).ok()?,
+        );
         Some(LinkedSegment { id, bytes, crc32c }).filter(|segment| segment.name() == name)
     }
 
-    /// Adds the file's next bytes to `self`, which describes those before them, as far as they belong to `whole`.
+    /// Adds the file's next bytes to `self`, which describes those before them, as far as they
+    /// belong to `whole`.
     pub fn extend(&mut self, bytes: &[u8], whole: LinkedSegment) {
         let bytes = &bytes[..bytes.len().min((whole.bytes - self.bytes) as usize)];
-        (self.bytes, self.crc32c) = (self.bytes + bytes.len() as u32, crc32c::crc32c_append(self.crc32c, bytes));
+        (self.bytes, self.crc32c) = (
+            self.bytes + bytes.len() as u32,
+            crc32c::crc32c_append(self.crc32c, bytes),
+        );
     }
 
-    /// The segment without contents. [Extending](LinkedSegment::extend) it by an intact file gives `self`.
+    /// The segment without contents. [Extending](LinkedSegment::extend) it by an intact file gives
+    /// `self`.
     pub fn emptied(self) -> LinkedSegment {
-        LinkedSegment { bytes: 0, crc32c: 0, ..self }
+        LinkedSegment {
+            bytes: 0,
+            crc32c: 0,
+            ..self
+        }
     }
 
     pub(crate) fn to_bytes(self) -> [u8; 16] {
-        (u128::from(self.id) | u128::from(self.bytes) << 64 | u128::from(self.crc32c) << 96).to_le_bytes()
+        (u128::from(self.id) | u128::from(self.bytes) << 64 | u128::from(self.crc32c) << 96)
+            .to_le_bytes()
     }
 
     pub(crate) fn from_bytes(bytes: [u8; 16]) -> LinkedSegment {
         let bits = u128::from_le_bytes(bytes);
-        LinkedSegment { id: bits as u64, bytes: (bits >> 64) as u32, crc32c: (bits >> 96) as u32 }
+        LinkedSegment {
+            id: bits as u64,
+            bytes: (bits >> 64) as u32,
+            crc32c: (bits >> 96) as u32,
+        }
     }
 }
 
@@ -65,13 +87,25 @@ impl Manifest {
     /// Like [`Manifest::to_bytes`], in version 5 if there are `links`.
     pub fn to_bytes_with(&self, links: Option<&Links>) -> Vec<u8> {
         let mut file = self.to_bytes();
-        if let Some(Links { has_unlogged_data, live_bytes, segments }) = links {
+        if let Some(Links {
+            has_unlogged_data,
+            live_bytes,
+            segments,
+        }) = links
+        {
             let (header, seed) = SegmentHeader::read(&file).expect("it was just encoded");
             file[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.to_bytes_at(FeatureLevel::V5));
             let mut payload = vec![u8::from(*has_unlogged_data)];
             payload.extend(live_bytes.to_le_bytes());
             payload.extend(segments.iter().flat_map(|segment| segment.to_bytes()));
-            append_block(&mut file, &payload, 1, self.clock_ms, header.align_bytes, seed);
+            append_block(
+                &mut file,
+                &payload,
+                1,
+                self.clock_ms,
+                header.align_bytes,
+                seed,
+            );
         }
         file
     }
@@ -83,14 +117,31 @@ impl Manifest {
             return Ok((manifest, None));
         }
         let (header, seed) = SegmentHeader::read(file)?;
-        let block = |at: usize, number| read_block(file.get(at..).unwrap_or_default(), at as u64, number, seed).map(|(_, payload)| payload);
-        let at = SEGMENT_HEADER_BYTES + frame_bytes(block(SEGMENT_HEADER_BYTES, 0)?.len(), header.align_bytes);
-        let fields = block(at, 1)?.split_first_chunk::<9>().map(|(first, rest)| (*first, rest.as_chunks()));
+        let block = |at: usize, number| {
+            read_block(file.get(at..).unwrap_or_default(), at as u64, number, seed)
+                .map(|(_, payload)| payload)
+        };
+        let at = SEGMENT_HEADER_BYTES
+            + frame_bytes(block(SEGMENT_HEADER_BYTES, 0)?.len(), header.align_bytes);
+        let fields = block(at, 1)?
+            .split_first_chunk::<9>()
+            .map(|(first, rest)| (*first, rest.as_chunks()));
         let Some(([flag @ (0 | 1), live_bytes @ ..], (segments, []))) = fields else {
             return Err(LogError::new(at, "invalid list of spill segments"));
         };
-        let segments = segments.iter().copied().map(LinkedSegment::from_bytes).collect();
-        Ok((manifest, Some(Links { has_unlogged_data: flag == 1, live_bytes: u64::from_le_bytes(live_bytes), segments })))
+        let segments = segments
+            .iter()
+            .copied()
+            .map(LinkedSegment::from_bytes)
+            .collect();
+        Ok((
+            manifest,
+            Some(Links {
+                has_unlogged_data: flag == 1,
+                live_bytes: u64::from_le_bytes(live_bytes),
+                segments,
+            }),
+        ))
     }
 }
 
@@ -99,27 +150,59 @@ mod tests {
     use super::*;
     use crate::wal::NodeId;
 
-    const SEGMENT: LinkedSegment = LinkedSegment { id: 0xab, bytes: 512, crc32c: 7 };
+    const SEGMENT: LinkedSegment = LinkedSegment {
+        id: 0xab,
+        bytes: 512,
+        crc32c: 7,
+    };
 
     #[test]
     fn only_canonical_names_are_segments() {
-        assert_eq!(LinkedSegment::of_name("00000000000000ab-512-00000007.spill"), Some(SEGMENT));
-        for name in ["ab-512-7.spill", "c0000-00000001.spill", "00000000000000ab-+512-00000007.spill", "--.spill"] {
+        assert_eq!(
+            LinkedSegment::of_name("00000000000000ab-512-00000007.spill"),
+            Some(SEGMENT)
+        );
+        for name in [
+            "ab-512-7.spill",
+            "c0000-00000001.spill",
+            "00000000000000ab-+512-00000007.spill",
+            "--.spill",
+        ] {
             assert_eq!(LinkedSegment::of_name(name), None);
         }
     }
 
     #[test]
     fn damage_never_changes_the_list() {
-        let manifest =
-            Manifest { id: 1, node: NodeId([2; 16]), created_ms: 3, clock_ms: 4, files: vec![], sections: vec![], log_start: vec![] };
-        let links = Links { has_unlogged_data: true, live_bytes: 9, segments: [SEGMENT].into() };
-        let (file, expected) = (manifest.to_bytes_with(Some(&links)), (manifest, Some(links)));
+        let manifest = Manifest {
+            id: 1,
+            node: NodeId([2; 16]),
+            created_ms: 3,
+            clock_ms: 4,
+            files: vec![],
+            sections: vec![],
+            log_start: vec![],
+        };
+        let links = Links {
+            has_unlogged_data: true,
+            live_bytes: 9,
+            segments: [SEGMENT].into(),
+        };
+        let (file, expected) = (
+            manifest.to_bytes_with(Some(&links)),
+            (manifest, Some(links)),
+        );
         assert_eq!(Manifest::read_with_links(&file).as_ref(), Ok(&expected));
         for at in 0..file.len() {
             let mut flipped = file.clone();
             flipped[at] ^= 1 << (at % 8);
-            assert!([&flipped, &file[..at]].into_iter().flat_map(Manifest::read_with_links).all(|read| read == expected), "{at}");
+            assert!(
+                [&flipped, &file[..at]]
+                    .into_iter()
+                    .flat_map(Manifest::read_with_links)
+                    .all(|read| read == expected),
+                "{at}"
+            );
         }
     }
 }

@@ -1,6 +1,8 @@
-//! The snapshot manifest: the location of each partition's records, and the LSNs at which WAL replay resumes.
+//! The snapshot manifest: the location of each partition's records, and the LSNs at which WAL
+//! replay resumes.
 //!
-//! It is written last, after all files are durable and verified. A directory without a manifest is not a snapshot.
+//! It is written last, after all files are durable and verified. A directory without a manifest is
+//! not a snapshot.
 
 use super::opening::{from_file, to_file};
 use super::segment::SegmentKind;
@@ -48,10 +50,21 @@ pub struct Manifest {
 impl Manifest {
     /// Encodes the whole file.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let stream = StreamId { generation: Generation(0), core: 0 };
+        let stream = StreamId {
+            generation: Generation(0),
+            core: 0,
+        };
         let core_count = self.files.len() as u16;
-        let archived = rkyv::to_bytes::<rancor::Error>(self).expect("serializing to memory cannot fail");
-        to_file(SegmentKind::Manifest, self.node, stream, self.id, (core_count, self.created_ms, self.clock_ms), &archived)
+        let archived =
+            rkyv::to_bytes::<rancor::Error>(self).expect("serializing to memory cannot fail");
+        to_file(
+            SegmentKind::Manifest,
+            self.node,
+            stream,
+            self.id,
+            (core_count, self.created_ms, self.clock_ms),
+            &archived,
+        )
     }
 
     /// Decodes the whole file.
@@ -61,8 +74,13 @@ impl Manifest {
     pub fn read(bytes: &[u8]) -> Result<Manifest, LogError> {
         let (header, archived) = from_file(SegmentKind::Manifest, bytes)?;
         match rkyv::from_bytes::<Manifest, rancor::Error>(archived) {
-            Ok(manifest) if manifest.id == header.seq && manifest.node == header.node => Ok(manifest),
-            _ => Err(LogError::new(SEGMENT_HEADER_BYTES, "the checksum is valid, but this version cannot decode the contents")),
+            Ok(manifest) if manifest.id == header.seq && manifest.node == header.node => {
+                Ok(manifest)
+            }
+            _ => Err(LogError::new(
+                SEGMENT_HEADER_BYTES,
+                "the checksum is valid, but this version cannot decode the contents",
+            )),
         }
     }
 }
@@ -90,7 +108,22 @@ mod tests {
             clock_ms: 2,
             files: vec![(0, 4096), (3, 1 << 40)],
             sections: (0..sections).map(section).collect(),
-            log_start: vec![(StreamId { generation, core: 0 }, Lsn(5)), (StreamId { generation, core: 3 }, Lsn(1))],
+            log_start: vec![
+                (
+                    StreamId {
+                        generation,
+                        core: 0,
+                    },
+                    Lsn(5),
+                ),
+                (
+                    StreamId {
+                        generation,
+                        core: 3,
+                    },
+                    Lsn(1),
+                ),
+            ],
         }
     }
 

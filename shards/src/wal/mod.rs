@@ -1,7 +1,9 @@
-//! On-disk formats of the write-ahead log (WAL) and of snapshot containers, and the recovery decisions based on them.
+//! On-disk formats of the write-ahead log (WAL) and of snapshot containers, and the recovery
+//! decisions based on them.
 //!
-//! A *stream* is one worker's WAL in one *generation* (one run of the server). It consists of segment files, which hold frames, one
-//! per write, which hold entries numbered by [`Lsn`]. This module does no I/O. The layouts are in `docs/internals/file-formats.md`.
+//! A *stream* is one worker's WAL in one *generation* (one run of the server). It consists of
+//! segment files, which hold frames, one per write, which hold entries numbered by [`Lsn`]. This
+//! module does no I/O. The layouts are in `docs/internals/file-formats.md`.
 //!
 //! Checksums are verified before data is used, and every error has an offset and a reason.
 
@@ -17,8 +19,14 @@ mod segment;
 pub(crate) mod varint;
 
 pub use blocks::{Blocks, TakeBlock};
-pub use entry::{Body, Cores, Entries, Entry, Part, PartMode, Words, appended, encode, encode_command, end_group, entries};
-pub use frame::{FRAME_VOUCHED_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, frame_at, frame_bytes, frame_header, read_block};
+pub use entry::{
+    Body, Cores, Entries, Entry, Part, PartMode, Words, appended, encode, encode_command,
+    end_group, entries,
+};
+pub use frame::{
+    FRAME_VOUCHED_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, frame_at, frame_bytes,
+    frame_header, read_block,
+};
 #[doc(hidden)]
 pub use links::{LinkedSegment, Links};
 pub use manifest::{Manifest, Section};
@@ -26,8 +34,8 @@ pub use opening::GenerationManifest;
 pub use plan::{FoundPart, Plan, gap, gap_filled, gap_of};
 pub use scan::{Scan, Tail, retired_bytes};
 pub use segment::{
-    MANIFEST_NAME, SegmentHeader, SegmentKind, opening_generation, opening_name, segment_name, segment_of, snapshot_file_core,
-    snapshot_file_name, snapshot_id, snapshot_name,
+    MANIFEST_NAME, SegmentHeader, SegmentKind, opening_generation, opening_name, segment_name,
+    segment_of, snapshot_file_core, snapshot_file_name, snapshot_id, snapshot_name,
 };
 #[doc(hidden)]
 pub use store::{FeatureLevel, SharedLevel};
@@ -36,15 +44,53 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// A log sequence number within one stream. The first entry is 1.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct Lsn(pub u64);
 
 /// The number of a server run on a data directory, starting at 1.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct Generation(pub u64);
 
 /// Identifies one worker's WAL in one generation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct StreamId {
     /// The generation it belongs to.
     pub generation: Generation,
@@ -82,7 +128,10 @@ pub struct LogError {
 
 impl LogError {
     pub(crate) fn new(place: usize, why: &'static str) -> LogError {
-        LogError { place: place as u64, why: Cow::Borrowed(why) }
+        LogError {
+            place: place as u64,
+            why: Cow::Borrowed(why),
+        }
     }
 }
 

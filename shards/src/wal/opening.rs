@@ -1,8 +1,8 @@
-//! The generation manifest, which records recovery's decisions: where each earlier WAL ends, and which cross-shard commands are
-//! dropped.
+//! The generation manifest, which records recovery's decisions: where each earlier WAL ends, and
+//! which cross-shard commands are dropped.
 //!
-//! It is written before the generation's first segment, so later recoveries repeat those decisions and a discarded tail stays
-//! discarded.
+//! It is written before the generation's first segment, so later recoveries repeat those decisions
+//! and a discarded tail stays discarded.
 
 use super::frame::{append_block, read_block};
 use super::segment::{SegmentHeader, SegmentKind};
@@ -33,9 +33,20 @@ pub(super) const ALIGN_BYTES: u32 = 4096;
 impl GenerationManifest {
     /// Encodes the whole file.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let stream = StreamId { generation: self.generation, core: 0 };
-        let archived = rkyv::to_bytes::<rancor::Error>(self).expect("serializing to memory cannot fail");
-        to_file(SegmentKind::Opening, self.node, stream, 0, (self.core_count, self.created_ms, self.clock_ms), &archived)
+        let stream = StreamId {
+            generation: self.generation,
+            core: 0,
+        };
+        let archived =
+            rkyv::to_bytes::<rancor::Error>(self).expect("serializing to memory cannot fail");
+        to_file(
+            SegmentKind::Opening,
+            self.node,
+            stream,
+            0,
+            (self.core_count, self.created_ms, self.clock_ms),
+            &archived,
+        )
     }
 
     /// Decodes the whole file.
@@ -44,7 +55,9 @@ impl GenerationManifest {
     /// If it is not a generation manifest, or is truncated or corrupt.
     pub fn read(bytes: &[u8]) -> Result<GenerationManifest, LogError> {
         let (header, archived) = from_file(SegmentKind::Opening, bytes)?;
-        let manifest: GenerationManifest = rkyv::from_bytes::<GenerationManifest, rancor::Error>(archived).map_err(|_| not_readable())?;
+        let manifest: GenerationManifest =
+            rkyv::from_bytes::<GenerationManifest, rancor::Error>(archived)
+                .map_err(|_| not_readable())?;
         if manifest.generation != header.stream.generation || manifest.node != header.node {
             return Err(not_readable());
         }
@@ -53,7 +66,10 @@ impl GenerationManifest {
 }
 
 fn not_readable() -> LogError {
-    LogError::new(SEGMENT_HEADER_BYTES, "the checksum is valid, but this version cannot decode the contents")
+    LogError::new(
+        SEGMENT_HEADER_BYTES,
+        "the checksum is valid, but this version cannot decode the contents",
+    )
 }
 
 /// Encodes a file with one block.
@@ -84,10 +100,16 @@ pub(super) fn to_file(
 }
 
 /// The inverse of [`to_file`].
-pub(super) fn from_file(kind: SegmentKind, bytes: &[u8]) -> Result<(SegmentHeader, &[u8]), LogError> {
+pub(super) fn from_file(
+    kind: SegmentKind,
+    bytes: &[u8],
+) -> Result<(SegmentHeader, &[u8]), LogError> {
     let (header, seed) = SegmentHeader::read(bytes)?;
     if header.kind != kind {
-        return Err(LogError::new(10, "the file type does not match the file name"));
+        return Err(LogError::new(
+            10,
+            "the file type does not match the file name",
+        ));
     }
     let rest = bytes.get(SEGMENT_HEADER_BYTES..).unwrap_or_default();
     let (_, payload) = read_block(rest, SEGMENT_HEADER_BYTES as u64, 0, seed)?;
@@ -100,11 +122,25 @@ pub(super) mod tests {
     use crate::wal::Lsn;
     use proptest::prelude::*;
 
-    fn manifest(ends: Vec<(u64, u16, u64)>, dropped: Vec<(u64, u16, u16, u64)>) -> GenerationManifest {
-        let stream = |generation, core| StreamId { generation: Generation(generation), core };
+    fn manifest(
+        ends: Vec<(u64, u16, u64)>,
+        dropped: Vec<(u64, u16, u16, u64)>,
+    ) -> GenerationManifest {
+        let stream = |generation, core| StreamId {
+            generation: Generation(generation),
+            core,
+        };
         let plan = Plan {
-            ends: ends.into_iter().map(|(generation, core, lsn)| (stream(generation, core), Lsn(lsn))).collect(),
-            dropped: dropped.into_iter().map(|(generation, core, origin, number)| (stream(generation, core), origin, number)).collect(),
+            ends: ends
+                .into_iter()
+                .map(|(generation, core, lsn)| (stream(generation, core), Lsn(lsn)))
+                .collect(),
+            dropped: dropped
+                .into_iter()
+                .map(|(generation, core, origin, number)| {
+                    (stream(generation, core), origin, number)
+                })
+                .collect(),
         };
         GenerationManifest {
             node: NodeId(*b"0123456789abcdef"),
@@ -117,7 +153,10 @@ pub(super) mod tests {
     }
 
     /// After any bit flip or truncation, a file either decodes to the original or fails.
-    pub(crate) fn check_every_fault<T: PartialEq + std::fmt::Debug>(bytes: &[u8], read: impl Fn(&[u8]) -> Result<T, LogError>) {
+    pub(crate) fn check_every_fault<T: PartialEq + std::fmt::Debug>(
+        bytes: &[u8],
+        read: impl Fn(&[u8]) -> Result<T, LogError>,
+    ) {
         let expected = read(bytes).unwrap();
         for at in 0..bytes.len() {
             let mut bad = bytes.to_vec();
@@ -145,15 +184,27 @@ pub(super) mod tests {
 
     #[test]
     fn wrong_file_type_is_rejected() {
-        let stream = StreamId { generation: Generation(9), core: 0 };
-        let file = to_file(SegmentKind::Manifest, NodeId([0; 16]), stream, 0, (1, 1, 1), b"");
+        let stream = StreamId {
+            generation: Generation(9),
+            core: 0,
+        };
+        let file = to_file(
+            SegmentKind::Manifest,
+            NodeId([0; 16]),
+            stream,
+            0,
+            (1, 1, 1),
+            b"",
+        );
         assert!(GenerationManifest::read(&file).is_err());
     }
 
     proptest! {
         #[test]
-        fn encoding_round_trips(ends in prop::collection::vec(any::<(u64, u16, u64)>(), 0..40),
-                                   dropped in prop::collection::vec(any::<(u64, u16, u16, u64)>(), 0..40)) {
+        fn encoding_round_trips(
+            ends in prop::collection::vec(any::<(u64, u16, u64)>(), 0..40),
+            dropped in prop::collection::vec(any::<(u64, u16, u16, u64)>(), 0..40)
+        ) {
             let manifest = manifest(ends, dropped);
             let bytes = manifest.to_bytes();
             prop_assert_eq!(bytes.len() % ALIGN_BYTES as usize, 0);

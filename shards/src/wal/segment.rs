@@ -13,7 +13,8 @@ use store::FeatureLevel;
 
 const MAGIC: [u8; 8] = *b"CWSEGMT1";
 
-/// The version of new files, which changes with their layout. A standalone server's `node` file has the feature level instead.
+/// The version of new files, which changes with their layout. A standalone server's `node` file has
+/// the feature level instead.
 const VERSION: u16 = 3;
 
 /// The newest readable version.
@@ -82,7 +83,9 @@ impl SegmentKind {
 
     fn of(number: u16) -> Option<SegmentKind> {
         use SegmentKind::*;
-        [Log, Snapshot, Opening, Manifest, Node].into_iter().find(|kind| kind.number() == number)
+        [Log, Snapshot, Opening, Manifest, Node]
+            .into_iter()
+            .find(|kind| kind.number() == number)
     }
 }
 
@@ -109,8 +112,8 @@ pub struct SegmentHeader {
     pub key_number: u32,
     /// Prefix of each frame's nonce.
     pub nonce_prefix: u32,
-    /// Preallocated length of a WAL segment, or 0 if the file grows. The file is never shorter until the WAL moves to the next segment
-    /// or is closed.
+    /// Preallocated length of a WAL segment, or 0 if the file grows. The file is never shorter
+    /// until the WAL moves to the next segment or is closed.
     pub room_bytes: u64,
 }
 
@@ -118,7 +121,8 @@ impl SegmentHeader {
     /// Length of the encoded fields, without the checksum.
     pub const SAID_BYTES: usize = CRC_AT;
 
-    /// The input of the file's checksum seed and encryption key: its fields as version 1 encodes them, whatever its own version.
+    /// The input of the file's checksum seed and encryption key: its fields as version 1 encodes
+    /// them, whatever its own version.
     pub fn identity(&self) -> [u8; Self::SAID_BYTES] {
         self.stored(VERSION_1)
     }
@@ -155,21 +159,38 @@ impl SegmentHeader {
         let mut stored = Vec::with_capacity(CRC_AT);
         stored.extend_from_slice(&MAGIC);
         let Range { start, end } = self.partitions;
-        for number in [version, self.kind.number(), self.stream.core, self.core_count, start, end, PARTITION_COUNT, 0] {
+        for number in [
+            version,
+            self.kind.number(),
+            self.stream.core,
+            self.core_count,
+            start,
+            end,
+            PARTITION_COUNT,
+            0,
+        ] {
             stored.extend_from_slice(&number.to_le_bytes());
         }
         stored.extend_from_slice(&self.node.0);
-        for number in [self.seq, self.room_bytes, self.stream.generation.0, self.created_ms] {
+        for number in [
+            self.seq,
+            self.room_bytes,
+            self.stream.generation.0,
+            self.created_ms,
+        ] {
             stored.extend_from_slice(&number.to_le_bytes());
         }
         for number in [self.align_bytes, self.key_number, self.nonce_prefix] {
             stored.extend_from_slice(&number.to_le_bytes());
         }
-        stored.try_into().expect("the fields fill the header exactly")
+        stored
+            .try_into()
+            .expect("the fields fill the header exactly")
     }
 
-    /// Reads a file's first block from whichever copy is valid. Also returns the *seed* of the file's frame checksums, which prevents a
-    /// frame of another file from passing as one of this file.
+    /// Reads a file's first block from whichever copy is valid. Also returns the *seed* of the
+    /// file's frame checksums, which prevents a frame of another file from passing as one of this
+    /// file.
     ///
     /// # Errors
     /// If both copies are invalid. The error describes the first.
@@ -191,42 +212,70 @@ impl SegmentHeader {
 }
 
 fn version_of(bytes: &[u8]) -> Option<u16> {
-    let valid = COPIES.into_iter().filter_map(|at| bytes.get(at..)).find(|copy| read_copy(copy).is_ok())?;
-    valid[MAGIC.len()..].first_chunk().copied().map(u16::from_le_bytes)
+    let valid = COPIES
+        .into_iter()
+        .filter_map(|at| bytes.get(at..))
+        .find(|copy| read_copy(copy).is_ok())?;
+    valid[MAGIC.len()..]
+        .first_chunk()
+        .copied()
+        .map(u16::from_le_bytes)
 }
 
 fn read_copy(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {
-    let stored = bytes.get(..STORED_BYTES).ok_or_else(|| LogError::new(bytes.len(), "the file is too short for a header"))?;
+    let stored = bytes
+        .get(..STORED_BYTES)
+        .ok_or_else(|| LogError::new(bytes.len(), "the file is too short for a header"))?;
     let crc = crc32c::crc32c(&stored[..CRC_AT]);
-    let stored = rkyv::access::<Stored, rancor::Failure>(stored).map_err(|_| LogError::new(0, "invalid file header"))?;
+    let stored = rkyv::access::<Stored, rancor::Failure>(stored)
+        .map_err(|_| LogError::new(0, "invalid file header"))?;
     if stored.magic != MAGIC {
-        return Err(LogError::new(0, "not a Corewheel data file: it does not begin with CWSEGMT1"));
+        return Err(LogError::new(
+            0,
+            "not a Corewheel data file: it does not begin with CWSEGMT1",
+        ));
     }
     if stored.crc.to_native() != crc {
         return Err(LogError::new(CRC_AT, "header checksum mismatch"));
     }
     let version = stored.version.to_native();
     if !(VERSION_1..=VERSION_MAX).contains(&version) {
-        let why = format!("unsupported format version {version} (supported: {VERSION_1} to {VERSION_MAX}); use a newer release");
-        return Err(LogError { place: 8, why: why.into() });
+        let why = format!(
+            "unsupported format version {version} (supported: {VERSION_1} to {VERSION_MAX}); use a \
+             newer release"
+        );
+        return Err(LogError {
+            place: 8,
+            why: why.into(),
+        });
     }
-    let kind = SegmentKind::of(stored.kind.to_native()).ok_or_else(|| LogError::new(10, "unknown file type"))?;
+    let kind = SegmentKind::of(stored.kind.to_native())
+        .ok_or_else(|| LogError::new(10, "unknown file type"))?;
     if stored.partition_count.to_native() != PARTITION_COUNT {
-        return Err(LogError::new(20, "written with a different number of partitions"));
+        return Err(LogError::new(
+            20,
+            "written with a different number of partitions",
+        ));
     }
     let partitions = stored.partition_first.to_native()..stored.partition_end.to_native();
     if partitions.start > partitions.end || partitions.end > PARTITION_COUNT {
         return Err(LogError::new(16, "invalid partition range"));
     }
     let align_bytes = stored.align_bytes.to_native();
-    if !align_bytes.is_power_of_two() || align_bytes as usize > SEGMENT_HEADER_BYTES || align_bytes < 64 {
+    if !align_bytes.is_power_of_two()
+        || align_bytes as usize > SEGMENT_HEADER_BYTES
+        || align_bytes < 64
+    {
         return Err(LogError::new(72, "invalid frame alignment"));
     }
     let generation = Generation(stored.generation.to_native());
     let header = SegmentHeader {
         kind,
         node: NodeId(stored.node),
-        stream: StreamId { generation, core: stored.core.to_native() },
+        stream: StreamId {
+            generation,
+            core: stored.core.to_native(),
+        },
         core_count: stored.core_count.to_native(),
         partitions,
         seq: stored.seq.to_native(),
@@ -245,14 +294,20 @@ pub const MANIFEST_NAME: &str = "manifest";
 
 /// The file name of segment `seq` of a WAL.
 pub fn segment_name(stream: StreamId, seq: u64) -> String {
-    format!("g{:08}-c{:04}-{seq:08}.log", stream.generation.0, stream.core)
+    format!(
+        "g{:08}-c{:04}-{seq:08}.log",
+        stream.generation.0, stream.core
+    )
 }
 
 /// The inverse of [`segment_name`]; `None` for any other name.
 pub fn segment_of(name: &str) -> Option<(StreamId, u64)> {
     let (generation, rest) = name.strip_prefix('g')?.split_once("-c")?;
     let (core, seq) = rest.strip_suffix(".log")?.split_once('-')?;
-    let stream = StreamId { generation: Generation(generation.parse().ok()?), core: core.parse().ok()? };
+    let stream = StreamId {
+        generation: Generation(generation.parse().ok()?),
+        core: core.parse().ok()?,
+    };
     let seq = seq.parse().ok()?;
     (segment_name(stream, seq) == name).then_some((stream, seq))
 }
@@ -264,7 +319,12 @@ pub fn opening_name(generation: Generation) -> String {
 
 /// The inverse of [`opening_name`]; `None` for any other name.
 pub fn opening_generation(name: &str) -> Option<Generation> {
-    let generation = Generation(name.strip_prefix('g')?.strip_suffix(".open")?.parse().ok()?);
+    let generation = Generation(
+        name.strip_prefix('g')?
+            .strip_suffix(".open")?
+            .parse()
+            .ok()?,
+    );
     (opening_name(generation) == name).then_some(generation)
 }
 
@@ -285,7 +345,11 @@ pub fn snapshot_file_name(core: u16) -> String {
 
 /// The inverse of [`snapshot_file_name`]; `None` for any other name.
 pub fn snapshot_file_core(name: &str) -> Option<u16> {
-    let core = name.strip_prefix('c')?.strip_suffix(".snap")?.parse().ok()?;
+    let core = name
+        .strip_prefix('c')?
+        .strip_suffix(".snap")?
+        .parse()
+        .ok()?;
     (snapshot_file_name(core) == name).then_some(core)
 }
 
@@ -298,7 +362,10 @@ mod tests {
         SegmentHeader {
             kind: SegmentKind::Log,
             node: NodeId(*b"0123456789abcdef"),
-            stream: StreamId { generation: Generation(3), core: 2 },
+            stream: StreamId {
+                generation: Generation(3),
+                core: 2,
+            },
             core_count: 4,
             partitions: 64..128,
             seq: 7,
@@ -313,9 +380,15 @@ mod tests {
     #[test]
     fn layout_is_stable() {
         let bytes = header().to_bytes();
-        assert_eq!(bytes[..24], *b"CWSEGMT1\x03\0\x01\0\x02\0\x04\0\x40\0\x80\0\0\x01\0\0");
+        assert_eq!(
+            bytes[..24],
+            *b"CWSEGMT1\x03\0\x01\0\x02\0\x04\0\x40\0\x80\0\0\x01\0\0"
+        );
         assert_eq!(bytes[24..40], *b"0123456789abcdef");
-        assert_eq!(bytes[40..64], *b"\x07\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\x03\0\0\0\0\0\0\0");
+        assert_eq!(
+            bytes[40..64],
+            *b"\x07\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\x03\0\0\0\0\0\0\0"
+        );
         assert_eq!(bytes[72..84], *b"\0\x02\0\0\x09\0\0\0\x04\x03\x02\x01");
         assert_eq!(bytes[88..2048], [0; 1960]);
         assert_eq!(bytes[..2048], bytes[2048..]);
@@ -323,24 +396,48 @@ mod tests {
 
     #[test]
     fn file_names_round_trip() {
-        let stream = StreamId { generation: Generation(12), core: 3 };
+        let stream = StreamId {
+            generation: Generation(12),
+            core: 3,
+        };
         assert_eq!(segment_name(stream, 5), "g00000012-c0003-00000005.log");
         assert_eq!(opening_name(Generation(12)), "g00000012.open");
-        assert_eq!((snapshot_name(4), snapshot_file_name(11)), ("00000004".to_string(), "c0011.snap".to_string()));
+        assert_eq!(
+            (snapshot_name(4), snapshot_file_name(11)),
+            ("00000004".to_string(), "c0011.snap".to_string())
+        );
         for seq in [0, 5, 99_999_999, 100_000_000, u64::MAX] {
-            let stream = StreamId { generation: Generation(seq), core: u16::MAX };
+            let stream = StreamId {
+                generation: Generation(seq),
+                core: u16::MAX,
+            };
             assert_eq!(segment_of(&segment_name(stream, seq)), Some((stream, seq)));
-            assert_eq!(opening_generation(&opening_name(Generation(seq))), Some(Generation(seq)));
+            assert_eq!(
+                opening_generation(&opening_name(Generation(seq))),
+                Some(Generation(seq))
+            );
             assert_eq!(snapshot_id(&snapshot_name(seq)), Some(seq));
-            assert_eq!(snapshot_file_core(&snapshot_file_name(seq as u16)), Some(seq as u16));
+            assert_eq!(
+                snapshot_file_core(&snapshot_file_name(seq as u16)),
+                Some(seq as u16)
+            );
         }
-        for other in
-            ["", "g1-c1-1.log", "g00000012-c0003-00000005.log.tmp", "g00000012-c0003-+0000005.log", "g000000012-c0003-00000005.log"]
-        {
+        for other in [
+            "",
+            "g1-c1-1.log",
+            "g00000012-c0003-00000005.log.tmp",
+            "g00000012-c0003-+0000005.log",
+            "g000000012-c0003-00000005.log",
+        ] {
             assert_eq!(segment_of(other), None, "{other}");
         }
         assert_eq!(
-            (opening_generation("g1.open"), snapshot_id("4"), snapshot_id("manifest"), snapshot_file_core("c1.snap")),
+            (
+                opening_generation("g1.open"),
+                snapshot_id("4"),
+                snapshot_id("manifest"),
+                snapshot_file_core("c1.snap")
+            ),
             (None, None, None, None)
         );
     }
@@ -348,7 +445,11 @@ mod tests {
     #[test]
     fn invalid_headers_give_descriptive_errors() {
         for (at, value, why) in [
-            (8, 7, "unsupported format version 7 (supported: 1 to 6); use a newer release"),
+            (
+                8,
+                7,
+                "unsupported format version 7 (supported: 1 to 6); use a newer release",
+            ),
             (10, 9, "unknown file type"),
             (18, 0, "invalid partition range"),
             (20, 1, "written with a different number of partitions"),
@@ -364,7 +465,10 @@ mod tests {
         }
         assert_eq!(SegmentHeader::read(b"short").unwrap_err().place, 5);
         assert!(
-            SegmentHeader::read(&[0; SEGMENT_HEADER_BYTES]).unwrap_err().to_string().starts_with("at byte 0: not a Corewheel data file")
+            SegmentHeader::read(&[0; SEGMENT_HEADER_BYTES])
+                .unwrap_err()
+                .to_string()
+                .starts_with("at byte 0: not a Corewheel data file")
         );
     }
 
@@ -373,7 +477,10 @@ mod tests {
         let mut fields = header().to_bytes()[..CRC_AT].to_vec();
         fields[8] = 1;
         let crc = crc32c::crc32c(&fields);
-        assert_eq!(SegmentHeader::read(&[&fields[..], &crc.to_le_bytes()].concat()), Ok((header(), crc)));
+        assert_eq!(
+            SegmentHeader::read(&[&fields[..], &crc.to_le_bytes()].concat()),
+            Ok((header(), crc))
+        );
         assert_eq!(header().identity()[..], fields);
     }
 

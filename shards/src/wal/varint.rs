@@ -1,4 +1,5 @@
-//! Unsigned LEB128 integers: seven bits per byte, least significant first. Non-canonical encodings are rejected.
+//! Unsigned LEB128 integers: seven bits per byte, least significant first. Non-canonical encodings
+//! are rejected.
 
 /// The encoded length of the largest 64-bit number.
 pub(crate) const VARINT_BYTES_MAX: usize = 10;
@@ -20,7 +21,8 @@ pub(crate) fn put(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
-/// Takes a number from the front of `bytes`. Returns `None` and leaves `bytes` unchanged if there is no canonical encoding.
+/// Takes a number from the front of `bytes`. Returns `None` and leaves `bytes` unchanged if there
+/// is no canonical encoding.
 #[inline]
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
@@ -63,9 +65,18 @@ mod tests {
         ] {
             assert_eq!(written(number), expected, "{number}");
         }
-        assert_eq!(written(u64::MAX), [0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 1]);
-        for bad in [&[][..], &[0x80], &[0x80, 0], &[0xFF, 0x80, 0], &[0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 2], &[0x80; 11]]
-        {
+        assert_eq!(
+            written(u64::MAX),
+            [0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 1]
+        );
+        for bad in [
+            &[][..],
+            &[0x80],
+            &[0x80, 0],
+            &[0xFF, 0x80, 0],
+            &[0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 2],
+            &[0x80; 11],
+        ] {
             let mut bytes = bad;
             assert_eq!(take(&mut bytes), None, "{bad:?}");
             assert_eq!(bytes, bad);
@@ -74,7 +85,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn varints_round_trip(number: u64, bits in 0u32..64, rest in prop::collection::vec(any::<u8>(), 0..4)) {
+        fn varints_round_trip(
+            number: u64,
+            bits in 0u32..64,
+            rest in prop::collection::vec(any::<u8>(), 0..4)
+        ) {
             let number = number >> bits;
             let mut bytes = written(number);
             prop_assert_eq!(bytes.len(), len(number));

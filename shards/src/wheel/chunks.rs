@@ -1,7 +1,8 @@
-//! Lists of IDs in fixed-size chunks, so that a list costs four bytes per ID and no spare capacity per timer slot.
+//! Lists of IDs in fixed-size chunks, so that a list costs four bytes per ID and no spare capacity
+//! per timer slot.
 //!
-//! Lists concatenate in O(1). Chunks come from the wheel's own arena, which releases pages when they become empty. A chunk's index
-//! determines its address.
+//! Lists concatenate in O(1). Chunks come from the wheel's own arena, which releases pages when
+//! they become empty. A chunk's index determines its address.
 
 use crate::storage::arena::{PageSize, Slab, Unit};
 
@@ -22,7 +23,11 @@ struct Chunk {
 const _: () = assert!(size_of::<Chunk>() == 256);
 
 impl Unit for Chunk {
-    const BLANK: Chunk = Chunk { next: NONE, len: 0, ids: [0; IDS] };
+    const BLANK: Chunk = Chunk {
+        next: NONE,
+        len: 0,
+        ids: [0; IDS],
+    };
 
     fn link(&self) -> u32 {
         self.next
@@ -41,7 +46,10 @@ pub(super) struct List {
 }
 
 impl List {
-    pub(super) const EMPTY: List = List { first: NONE, last: NONE };
+    pub(super) const EMPTY: List = List {
+        first: NONE,
+        last: NONE,
+    };
 
     pub(super) fn is_empty(self) -> bool {
         self.first == NONE
@@ -53,7 +61,8 @@ pub(super) struct Chunks(Slab<Chunk>);
 
 impl Default for Chunks {
     fn default() -> Chunks {
-        // Lists are read sequentially and appended to at few places, so small pages suffice, and they fault in without a pause.
+        // Lists are read sequentially and appended to at few places, so small pages suffice, and
+        // they fault in without a pause.
         Chunks(Slab::new(PAGES_MAX, PageSize::Small))
     }
 }
@@ -105,8 +114,8 @@ impl Chunks {
         *source = List::EMPTY;
     }
 
-    /// Visits a few IDs from each of up to `chunks` consecutive chunks, starting at a position chosen by `random`, until `visit` returns
-    /// false.
+    /// Visits a few IDs from each of up to `chunks` consecutive chunks, starting at a position
+    /// chosen by `random`, until `visit` returns false.
     pub(super) fn sample(&self, random: u64, chunks: usize, visit: &mut dyn FnMut(u32) -> bool) {
         let count = self.0.end() as usize;
         let start = ((u128::from(random) * count as u128) >> 64) as usize;
@@ -118,9 +127,12 @@ impl Chunks {
             // A free chunk has no ids.
             let chunk = self.0.get(index);
             let len = chunk.len as usize;
-            // IDs in one chunk are due at about the same time, so taking more than a few would bias the sample.
+            // IDs in one chunk are due at about the same time, so taking more than a few would bias
+            // the sample.
             for step in 0..len.min(SAMPLE_IDS) {
-                if !visit(chunk.ids[(random as usize % len + step * (len / SAMPLE_IDS).max(1)) % len]) {
+                if !visit(
+                    chunk.ids[(random as usize % len + step * (len / SAMPLE_IDS).max(1)) % len],
+                ) {
                     return;
                 }
             }

@@ -1,11 +1,13 @@
 //! A hierarchical timing wheel for all of a shard's timers.
 //!
-//! It stores only 32-bit IDs, at four bytes each; the owner knows what an ID means and when it is due. An entry therefore cannot be
-//! cancelled: the owner drops a cancelled ID when it fires, or runs a sweep. Insertion is O(1). An ID cascades at most once per level,
-//! ahead of its due time and in batches as small as the owner chooses.
+//! It stores only 32-bit IDs, at four bytes each; the owner knows what an ID means and when it is
+//! due. An entry therefore cannot be cancelled: the owner drops a cancelled ID when it fires, or
+//! runs a sweep. Insertion is O(1). An ID cascades at most once per level, ahead of its due time
+//! and in batches as small as the owner chooses.
 //!
-//! Time is in millisecond ticks and comes only from [`Wheel::advance`]. An ID becomes due at the first `advance` at or after its time,
-//! never earlier. The wheel reads no clock and knows nothing about records.
+//! Time is in millisecond ticks and comes only from [`Wheel::advance`]. An ID becomes due at the
+//! first `advance` at or after its time, never earlier. The wheel reads no clock and knows nothing
+//! about records.
 
 mod chunks;
 
@@ -22,7 +24,10 @@ pub struct Batch {
 
 impl Batch {
     /// An empty batch.
-    pub const EMPTY: Batch = Batch { ids: [0; BATCH], len: 0 };
+    pub const EMPTY: Batch = Batch {
+        ids: [0; BATCH],
+        len: 0,
+    };
 
     /// The ids.
     pub fn ids(&self) -> &[u32] {
@@ -33,7 +38,8 @@ impl Batch {
 /// A slot spans one tick at level 0, 256 ticks at level 1, and 64 times more at each further level.
 const LEVELS: usize = 8;
 const SHIFTS: [u32; LEVELS] = [0, 8, 14, 20, 26, 32, 38, 44];
-/// Each level spans two slots of the level above: the current one, and the next, which is being cascaded.
+/// Each level spans two slots of the level above: the current one, and the next, which is being
+/// cascaded.
 const SLOTS: [usize; LEVELS] = [512, 128, 128, 128, 128, 128, 128, 128];
 const SLOTS_ALL: usize = 512 + 7 * 128;
 const _: () = assert!(SLOTS[1] << SHIFTS[1] >= 2 << SHIFTS[2] && SLOTS[0] >= 2 << SHIFTS[1]);
@@ -48,8 +54,8 @@ pub struct Wheel {
     slots: Vec<List>,
     /// A bit for each slot that is not empty.
     occupied: [u64; SLOTS_ALL / 64],
-    /// Each level's first unopened slot, counted from time zero. Earlier slots have been passed to the level below or, from level 0, to
-    /// `due`.
+    /// Each level's first unopened slot, counted from time zero. Earlier slots have been passed to
+    /// the level below or, from level 0, to `due`.
     opened: [u64; LEVELS],
     /// IDs from opened slots that have not been cascaded yet.
     opening: [List; LEVELS],
@@ -137,7 +143,11 @@ impl Wheel {
         while level + 1 < LEVELS && at >> SHIFTS[level + 1] >= self.opened[level + 1] {
             level += 1;
         }
-        let opens_at = if level == 0 { at } else { (at >> SHIFTS[level]).saturating_sub(1) << SHIFTS[level] };
+        let opens_at = if level == 0 {
+            at
+        } else {
+            (at >> SHIFTS[level]).saturating_sub(1) << SHIFTS[level]
+        };
         self.next_at_min = self.next_at_min.min(opens_at);
         let slot = slot_of(level, at >> SHIFTS[level]);
         self.chunks.push(&mut self.slots[slot], id);
@@ -145,8 +155,8 @@ impl Wheel {
         self.occupied[slot / 64] |= 1 << (slot % 64);
     }
 
-    /// Advances time to `now`, inclusive. Cheap for any interval, because IDs are only queued for [`Wheel::take_due`] and
-    /// [`Wheel::take_opening`]. Earlier times are ignored.
+    /// Advances time to `now`, inclusive. Cheap for any interval, because IDs are only queued for
+    /// [`Wheel::take_due`] and [`Wheel::take_opening`]. Earlier times are ignored.
     pub fn advance(&mut self, now: u64) {
         let now = now.min(TIME_MAX);
         if now < self.opened[0] {
@@ -158,7 +168,8 @@ impl Wheel {
         for level in (1..LEVELS).rev() {
             let target = (now >> SHIFTS[level]) + 2;
             while self.opened[level] < target {
-                let Some(number) = self.first_occupied(level).filter(|number| *number < target) else {
+                let Some(number) = self.first_occupied(level).filter(|number| *number < target)
+                else {
                     self.opened[level] = target;
                     break;
                 };
@@ -176,7 +187,8 @@ impl Wheel {
         self.opened[0] = now + 1;
     }
 
-    /// Resets time to zero. Every ID is then returned by [`Wheel::take_opening`] or [`Wheel::take_due`], to be reinserted.
+    /// Resets time to zero. Every ID is then returned by [`Wheel::take_opening`] or
+    /// [`Wheel::take_due`], to be reinserted.
     pub(crate) fn rewind(&mut self) {
         for slot in 0..SLOTS_ALL {
             if self.slot_lens[slot] > 0 {
@@ -188,7 +200,8 @@ impl Wheel {
         self.next_at_min = 0;
     }
 
-    /// Takes due IDs, and returns whether there were any. The owner must reinsert those that are not due by its own clock.
+    /// Takes due IDs, and returns whether there were any. The owner must reinsert those that are
+    /// not due by its own clock.
     pub fn take_due(&mut self, batch: &mut Batch, limit: usize) -> bool {
         let mut due = self.due;
         self.take(&mut due, batch, limit);
@@ -197,8 +210,8 @@ impl Wheel {
         batch.len > 0
     }
 
-    /// Takes IDs that must cascade to a lower level, and returns whether there were any. The owner reinserts or drops each. Call it
-    /// promptly, because they cannot become due until then.
+    /// Takes IDs that must cascade to a lower level, and returns whether there were any. The owner
+    /// reinserts or drops each. Call it promptly, because they cannot become due until then.
     pub fn take_opening(&mut self, batch: &mut Batch, limit: usize) -> bool {
         batch.len = 0;
         for level in 1..LEVELS {
@@ -220,7 +233,8 @@ impl Wheel {
         }
     }
 
-    /// Takes the next IDs of a sweep, each of which the owner reinserts or drops. Returns `false` when the sweep is finished.
+    /// Takes the next IDs of a sweep, each of which the owner reinserts or drops. Returns `false`
+    /// when the sweep is finished.
     pub fn take_sweep(&mut self, batch: &mut Batch, limit: usize) -> bool {
         batch.len = 0;
         while self.sweeping.is_empty() {
@@ -246,14 +260,16 @@ impl Wheel {
         self.sweep.is_some()
     }
 
-    /// The next time at which [`Wheel::advance`] yields work. Never later than the first due time, and earlier if IDs must cascade first.
+    /// The next time at which [`Wheel::advance`] yields work. Never later than the first due time,
+    /// and earlier if IDs must cascade first.
     pub fn next_at(&self) -> Option<u64> {
         if self.due_len > 0 || self.opening_len > 0 || !self.sweeping.is_empty() {
             return Some(self.opened[0].saturating_sub(1));
         }
         let levels = (1..LEVELS).filter_map(|level| {
             // A slot is opened one slot ahead of its time.
-            self.first_occupied(level).map(|number| (number.saturating_sub(1) << SHIFTS[level]).max(self.opened[0]))
+            self.first_occupied(level)
+                .map(|number| (number.saturating_sub(1) << SHIFTS[level]).max(self.opened[0]))
         });
         self.first_occupied(0).into_iter().chain(levels).min()
     }
@@ -270,12 +286,14 @@ impl Wheel {
         }
     }
 
-    /// Visits some IDs near a position chosen by `random`, until `visit` returns false or `chunks` chunks of 62 have been read.
+    /// Visits some IDs near a position chosen by `random`, until `visit` returns false or `chunks`
+    /// chunks of 62 have been read.
     pub fn sample(&self, random: u64, chunks: usize, visit: &mut dyn FnMut(u32) -> bool) {
         self.chunks.sample(random, chunks, visit);
     }
 
-    /// Lets `update` replace the id stored at `cursor`, if any. Returns the next cursor in memory order; the first is zero.
+    /// Lets `update` replace the id stored at `cursor`, if any. Returns the next cursor in memory
+    /// order; the first is zero.
     pub(crate) fn update_at(&mut self, cursor: u64, update: impl FnOnce(&mut u32)) -> Option<u64> {
         self.chunks.update_at(cursor, update)
     }
@@ -291,7 +309,9 @@ impl Wheel {
     fn take(&mut self, list: &mut List, batch: &mut Batch, limit: usize) {
         batch.len = 0;
         while batch.len < BATCH.min(limit) {
-            let Some(id) = self.chunks.pop(list) else { break };
+            let Some(id) = self.chunks.pop(list) else {
+                break;
+            };
             batch.ids[batch.len] = id;
             batch.len += 1;
         }
@@ -307,7 +327,8 @@ impl Wheel {
         self.occupied[slot / 64] &= !(1 << (slot % 64));
     }
 
-    /// A level's first occupied slot, counted from time zero. All its entries lie within one rotation from `opened`.
+    /// A level's first occupied slot, counted from time zero. All its entries lie within one
+    /// rotation from `opened`.
     fn first_occupied(&self, level: usize) -> Option<u64> {
         let (count, start) = (SLOTS[level], self.opened[level]);
         let first_word = slot_of(level, 0) / 64;
@@ -332,7 +353,11 @@ impl Wheel {
 
 /// The index in `slots` of a level's slot `number`, counted from time zero.
 fn slot_of(level: usize, number: u64) -> usize {
-    let before = if level == 0 { 0 } else { SLOTS[0] + (level - 1) * SLOTS[1] };
+    let before = if level == 0 {
+        0
+    } else {
+        SLOTS[0] + (level - 1) * SLOTS[1]
+    };
     before + number as usize % SLOTS[level]
 }
 
@@ -362,7 +387,12 @@ mod tests {
         /// Advances and takes everything. The fired IDs must match the model exactly.
         fn advance(&mut self, now: u64, limit: usize) {
             self.now = self.now.max(now);
-            let expected: Vec<u32> = self.times.iter().filter(|(_, at)| **at <= self.now).map(|(id, _)| *id).collect();
+            let expected: Vec<u32> = self
+                .times
+                .iter()
+                .filter(|(_, at)| **at <= self.now)
+                .map(|(id, _)| *id)
+                .collect();
             self.wheel.advance(now);
             let mut fired = Vec::new();
             let mut batch = Batch::EMPTY;
@@ -392,7 +422,11 @@ mod tests {
             assert!(self.wheel.len() >= self.times.len());
             match (self.wheel.next_at(), self.times.values().min()) {
                 (None, Some(at)) => panic!("{at} would be missed"),
-                (Some(next), Some(at)) => assert!(next <= *at && next > self.now, "{next} where {at} is next, now {}", self.now),
+                (Some(next), Some(at)) => assert!(
+                    next <= *at && next > self.now,
+                    "{next} where {at} is next, now {}",
+                    self.now
+                ),
                 _ => {}
             }
         }
@@ -408,7 +442,14 @@ mod tests {
     }
 
     fn span() -> impl Strategy<Value = u64> {
-        prop_oneof![0..4u64, 0..600u64, 0..40_000u64, 0..3_000_000u64, 0..1u64 << 33, 0..1u64 << 47]
+        prop_oneof![
+            0..4u64,
+            0..600u64,
+            0..40_000u64,
+            0..3_000_000u64,
+            0..1u64 << 33,
+            0..1u64 << 47
+        ]
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -424,7 +465,8 @@ mod tests {
     proptest! {
         #[test]
         fn fires_what_is_due_and_nothing_else(
-            start in prop_oneof![Just(0u64), Just(1_700_000_000_000u64)], steps in prop::collection::vec(step(), 1..200)
+            start in prop_oneof![Just(0u64), Just(1_700_000_000_000u64)],
+            steps in prop::collection::vec(step(), 1..200)
         ) {
             let mut owner = Owner::default();
             owner.advance(start, 8);
@@ -443,7 +485,9 @@ mod tests {
                             owner.times.remove(&id);
                         }
                     }
-                    Step::Advance { by, limit } => owner.advance((owner.now + by).min(TIME_MAX - 1), limit),
+                    Step::Advance { by, limit } => {
+                        owner.advance((owner.now + by).min(TIME_MAX - 1), limit)
+                    }
                     Step::Sweep => {
                         let mut batch = Batch::EMPTY;
                         owner.wheel.start_sweep();
@@ -473,7 +517,11 @@ mod tests {
             owner.advance(next, 8);
         }
         assert!(owner.times.is_empty());
-        assert!(owner.moves.values().all(|moves| *moves < LEVELS as u32), "{:?}", owner.moves);
+        assert!(
+            owner.moves.values().all(|moves| *moves < LEVELS as u32),
+            "{:?}",
+            owner.moves
+        );
         assert!(owner.moves.values().sum::<u32>() <= 1 + 1 + 2 + 3 + 4);
     }
 
@@ -486,7 +534,11 @@ mod tests {
         while wheel.take_sweep(&mut batch, BATCH) {
             seen += batch.ids().len();
             // Retained IDs are reinserted behind the sweep, so they are not seen twice.
-            batch.ids().iter().filter(|id| **id % 2 == 0).for_each(|id| wheel.insert(*id, 10 + u64::from(*id) * 100));
+            batch
+                .ids()
+                .iter()
+                .filter(|id| **id % 2 == 0)
+                .for_each(|id| wheel.insert(*id, 10 + u64::from(*id) * 100));
         }
         assert_eq!((seen, wheel.len()), (10_000, 5000));
         assert!(!wheel.is_sweeping());

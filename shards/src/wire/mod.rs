@@ -9,5 +9,8 @@ pub mod tokens;
 pub mod value;
 
 pub use reply::{Proto, Reply};
-pub use request::{Args, Limits, Malformed, Parsed, Partial, REQUEST_BYTES_MAX, Span, parse, parse_rest, put_request, split_words};
+pub use request::{
+    Args, Limits, Malformed, Parsed, Partial, REQUEST_BYTES_MAX, Span, parse, parse_rest,
+    put_request, split_words,
+};
 pub use value::{Extent, Garbled, Value};

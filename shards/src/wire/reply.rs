@@ -1,7 +1,8 @@
 //! Reply encoding into a connection's output buffer.
 //!
-//! Every method appends one complete reply, or the header of an aggregate whose elements follow. Only the output buffer allocates. RESP3
-//! types are written as their documented RESP2 substitutes where needed, so commands need not check the protocol version.
+//! Every method appends one complete reply, or the header of an aggregate whose elements follow.
+//! Only the output buffer allocates. RESP3 types are written as their documented RESP2 substitutes
+//! where needed, so commands need not check the protocol version.
 
 use crate::number::{self, Digits};
 use crate::storage::bytes::append_line;
@@ -11,7 +12,11 @@ use memchr::memchr2;
 static BULK_HEADERS: [[u8; 8]; 256] = {
     let (mut headers, mut len) = ([[0; 8]; 256], 0);
     while len < headers.len() {
-        let [hundreds, tens, ones] = [b'0' + (len / 100) as u8, b'0' + (len / 10 % 10) as u8, b'0' + (len % 10) as u8];
+        let [hundreds, tens, ones] = [
+            b'0' + (len / 100) as u8,
+            b'0' + (len / 10 % 10) as u8,
+            b'0' + (len % 10) as u8,
+        ];
         headers[len] = match len {
             0..10 => [b'$', ones, b'\r', b'\n', 0, 0, 0, 4],
             10..100 => [b'$', tens, ones, b'\r', b'\n', 0, 0, 5],
@@ -53,7 +58,10 @@ impl<'a> Reply<'a> {
 
     #[inline(always)]
     pub(crate) fn reborrow(&mut self) -> Reply<'_> {
-        Reply { out: self.out, proto: self.proto }
+        Reply {
+            out: self.out,
+            proto: self.proto,
+        }
     }
 
     /// The length of the output buffer.
@@ -88,13 +96,15 @@ impl<'a> Reply<'a> {
         self.error_bytes(text.as_bytes());
     }
 
-    /// An error that echoes client input, which may be binary. CR and LF become spaces, and authentication tokens are redacted.
+    /// An error that echoes client input, which may be binary. CR and LF become spaces, and
+    /// authentication tokens are redacted.
     #[cold]
     pub fn error_bytes(&mut self, text: &[u8]) {
         self.out.reserve(text.len() + 3);
         self.out.push(b'-');
         let from = self.out.len();
-        self.out.extend_from_slice(&super::tokens::redact_tokens(text));
+        self.out
+            .extend_from_slice(&super::tokens::redact_tokens(text));
         for byte in &mut self.out[from..] {
             if matches!(byte, b'\r' | b'\n') {
                 *byte = b' ';
@@ -115,7 +125,8 @@ impl<'a> Reply<'a> {
     pub fn integer(&mut self, value: i64) {
         // Fast path: most integer replies are small counts or booleans.
         if (0..10).contains(&value) {
-            self.out.extend_from_slice(&[b':', b'0' + value as u8, b'\r', b'\n']);
+            self.out
+                .extend_from_slice(&[b':', b'0' + value as u8, b'\r', b'\n']);
         } else {
             self.integer_of_any_length(value);
         }
@@ -124,7 +135,11 @@ impl<'a> Reply<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        if bytes.len() < BULK_HEADERS.len() { self.short_bulk(bytes) } else { self.long_bulk(bytes) }
+        if bytes.len() < BULK_HEADERS.len() {
+            self.short_bulk(bytes)
+        } else {
+            self.long_bulk(bytes)
+        }
     }
 
     /// A bulk string of at most 255 bytes.
@@ -176,10 +191,15 @@ impl<'a> Reply<'a> {
         self.length(b'*', count);
     }
 
-    /// An aggregate whose length is not known in advance. `write` writes the elements and returns their count, and `head` writes the
-    /// header, which is then moved in front. This moves the elements once.
+    /// An aggregate whose length is not known in advance. `write` writes the elements and returns
+    /// their count, and `head` writes the header, which is then moved in front. This moves the
+    /// elements once.
     #[inline]
-    pub fn counted(&mut self, head: fn(&mut Reply<'a>, usize), write: impl FnOnce(&mut Reply<'a>) -> usize) {
+    pub fn counted(
+        &mut self,
+        head: fn(&mut Reply<'a>, usize),
+        write: impl FnOnce(&mut Reply<'a>) -> usize,
+    ) {
         let from = self.out.len();
         let count = write(self);
         let end = self.out.len();
@@ -212,8 +232,9 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The header of an attribute map: `pairs` times two replies follow, then the reply that they annotate. RESP2 has no attributes, so
-    /// this returns `false` and the caller must not write the pairs.
+    /// The header of an attribute map: `pairs` times two replies follow, then the reply that they
+    /// annotate. RESP2 has no attributes, so this returns `false` and the caller must not write the
+    /// pairs.
     pub fn attribute(&mut self, pairs: usize) -> bool {
         match self.proto {
             Proto::Resp2 => false,
@@ -257,11 +278,14 @@ impl<'a> Reply<'a> {
     pub fn boolean(&mut self, value: bool) {
         match self.proto {
             Proto::Resp2 => self.integer(i64::from(value)),
-            Proto::Resp3 => self.out.extend_from_slice(if value { b"#t\r\n" } else { b"#f\r\n" }),
+            Proto::Resp3 => self
+                .out
+                .extend_from_slice(if value { b"#t\r\n" } else { b"#f\r\n" }),
         }
     }
 
-    /// Human-readable text such as `INFO` output: a bulk string, or a verbatim string of format `txt`.
+    /// Human-readable text such as `INFO` output: a bulk string, or a verbatim string of format
+    /// `txt`.
     pub fn verbatim(&mut self, text: &[u8]) {
         self.verbatim_as(*b"txt", text);
     }
@@ -295,14 +319,27 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Writes a type byte and a count. Fixed-size arrays compile to single stores, whereas a slice would need a call.
+    /// Writes a type byte and a count. Fixed-size arrays compile to single stores, whereas a slice
+    /// would need a call.
     #[inline]
     fn length(&mut self, kind: u8, count: usize) {
         let digit = |value: usize| b'0' + (value % 10) as u8;
         match count {
-            0..10 => self.out.extend_from_slice(&[kind, digit(count), b'\r', b'\n']),
-            10..100 => self.out.extend_from_slice(&[kind, digit(count / 10), digit(count), b'\r', b'\n']),
-            100..1000 => self.out.extend_from_slice(&[kind, digit(count / 100), digit(count / 10), digit(count), b'\r', b'\n']),
+            0..10 => self
+                .out
+                .extend_from_slice(&[kind, digit(count), b'\r', b'\n']),
+            10..100 => {
+                self.out
+                    .extend_from_slice(&[kind, digit(count / 10), digit(count), b'\r', b'\n'])
+            }
+            100..1000 => self.out.extend_from_slice(&[
+                kind,
+                digit(count / 100),
+                digit(count / 10),
+                digit(count),
+                b'\r',
+                b'\n',
+            ]),
             _ => self.length_of_any_length(kind, count),
         }
     }
@@ -330,7 +367,11 @@ mod tests {
         for (proto, expected) in [(Proto::Resp2, resp2), (Proto::Resp3, resp3)] {
             let mut out = Vec::new();
             write(&mut Reply::new(&mut out, proto));
-            assert_eq!(String::from_utf8(out).unwrap().replace("\r\n", "|"), expected, "{proto:?}");
+            assert_eq!(
+                String::from_utf8(out).unwrap().replace("\r\n", "|"),
+                expected,
+                "{proto:?}"
+            );
         }
     }
 
@@ -338,17 +379,42 @@ mod tests {
     fn encodes_every_type_in_both_protocols() {
         check(|reply| reply.ok(), "+OK|", "+OK|");
         check(|reply| reply.status("PONG"), "+PONG|", "+PONG|");
-        check(|reply| reply.error("ERR a\r\nb"), "-ERR a  b|", "-ERR a  b|");
-        check(|reply| reply.error_static("ERR syntax error"), "-ERR syntax error|", "-ERR syntax error|");
-        for (value, text) in
-            [(0, "0"), (9, "9"), (10, "10"), (-1, "-1"), (i64::MAX, "9223372036854775807"), (i64::MIN, "-9223372036854775808")]
-        {
-            check(|reply| reply.integer(value), &format!(":{text}|"), &format!(":{text}|"));
-            check(|reply| reply.bulk_integer(value), &format!("${}|{text}|", text.len()), &format!("${}|{text}|", text.len()));
+        check(
+            |reply| reply.error("ERR a\r\nb"),
+            "-ERR a  b|",
+            "-ERR a  b|",
+        );
+        check(
+            |reply| reply.error_static("ERR syntax error"),
+            "-ERR syntax error|",
+            "-ERR syntax error|",
+        );
+        for (value, text) in [
+            (0, "0"),
+            (9, "9"),
+            (10, "10"),
+            (-1, "-1"),
+            (i64::MAX, "9223372036854775807"),
+            (i64::MIN, "-9223372036854775808"),
+        ] {
+            check(
+                |reply| reply.integer(value),
+                &format!(":{text}|"),
+                &format!(":{text}|"),
+            );
+            check(
+                |reply| reply.bulk_integer(value),
+                &format!("${}|{text}|", text.len()),
+                &format!("${}|{text}|", text.len()),
+            );
         }
         for len in [0, 1, 9, 10, 99, 100, 999, 1000, 123_456] {
             let body = "x".repeat(len);
-            check(|reply| reply.bulk(body.as_bytes()), &format!("${len}|{body}|"), &format!("${len}|{body}|"));
+            check(
+                |reply| reply.bulk(body.as_bytes()),
+                &format!("${len}|{body}|"),
+                &format!("${len}|{body}|"),
+            );
         }
         check(|reply| reply.null(), "$-1|", "_|");
         check(|reply| reply.null_array(), "*-1|", "_|");
@@ -366,14 +432,34 @@ mod tests {
         check(|reply| reply.map(6), "*12|", "%6|");
         check(|reply| reply.set(3), "*3|", "~3|");
         check(|reply| reply.push(3), "*3|", ">3|");
-        check(|reply| assert_eq!(reply.attribute(1), reply.proto() == Proto::Resp3), "", "|1|");
+        check(
+            |reply| assert_eq!(reply.attribute(1), reply.proto() == Proto::Resp3),
+            "",
+            "|1|",
+        );
         check(|reply| reply.double(1.5), "$3|1.5|", ",1.5|");
-        check(|reply| reply.double(f64::NEG_INFINITY), "$4|-inf|", ",-inf|");
-        check(|reply| reply.big_number("12345678901234567890"), "$20|12345678901234567890|", "(12345678901234567890|");
+        check(
+            |reply| reply.double(f64::NEG_INFINITY),
+            "$4|-inf|",
+            ",-inf|",
+        );
+        check(
+            |reply| reply.big_number("12345678901234567890"),
+            "$20|12345678901234567890|",
+            "(12345678901234567890|",
+        );
         check(|reply| reply.boolean(true), ":1|", "#t|");
         check(|reply| reply.boolean(false), ":0|", "#f|");
-        check(|reply| reply.verbatim(b"hello"), "$5|hello|", "=9|txt:hello|");
-        check(|reply| reply.verbatim_as(*b"mkd", b"*a*"), "$3|*a*|", "=7|mkd:*a*|");
+        check(
+            |reply| reply.verbatim(b"hello"),
+            "$5|hello|",
+            "=9|txt:hello|",
+        );
+        check(
+            |reply| reply.verbatim_as(*b"mkd", b"*a*"),
+            "$3|*a*|",
+            "=7|mkd:*a*|",
+        );
         check(|reply| reply.raw(b"+x\r\n"), "+x|", "+x|");
     }
 }

@@ -1,7 +1,8 @@
 //! Zero-copy request parsing: arguments are offsets into the receive buffer.
 //!
-//! The parser yields the same requests however the input is fragmented, reads each byte once regardless of the request's size, never
-//! allocates based on a declared length, and never panics. Its behavior and error messages match Redis, even for malformed input.
+//! The parser yields the same requests however the input is fragmented, reads each byte once
+//! regardless of the request's size, never allocates based on a declared length, and never panics.
+//! Its behavior and error messages match Redis, even for malformed input.
 
 use crate::number;
 use memchr::{memchr, memchr2};
@@ -17,7 +18,8 @@ pub struct Span {
     pub len: u32,
 }
 
-/// A request's arguments, starting with the command name. Cheap to copy; borrows the receive buffer.
+/// A request's arguments, starting with the command name. Cheap to copy; borrows the receive
+/// buffer.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
     bytes: &'a [u8],
@@ -54,17 +56,23 @@ impl<'a> Args<'a> {
     /// The arguments after the first `count`. At least one must remain.
     pub fn skip(&self, count: usize) -> Args<'a> {
         assert!(count < self.spans.len());
-        Args { bytes: self.bytes, spans: &self.spans[count..] }
+        Args {
+            bytes: self.bytes,
+            spans: &self.spans[count..],
+        }
     }
 
     /// The arguments from `index` on.
     pub fn iter_from(&self, index: usize) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a> {
         let bytes = self.bytes;
-        self.spans[index.min(self.spans.len())..].iter().map(move |span| &bytes[span.start as usize..][..span.len as usize])
+        self.spans[index.min(self.spans.len())..]
+            .iter()
+            .map(move |span| &bytes[span.start as usize..][..span.len as usize])
     }
 }
 
-/// The maximum size of a request. Redis disconnects a client whose unparsed input exceeds the same limit (`client-query-buffer-limit`).
+/// The maximum size of a request. Redis disconnects a client whose unparsed input exceeds the same
+/// limit (`client-query-buffer-limit`).
 pub const REQUEST_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Offsets must fit in a [`Span`].
 const _: () = assert!(REQUEST_BYTES_MAX <= u32::MAX as usize / 2);
@@ -78,22 +86,33 @@ pub struct Limits {
     pub bulk_bytes_max: usize,
     /// The maximum length of an inline command or a header line.
     pub line_bytes_max: usize,
-    /// Whether the client is authenticated or needs no authentication. Affects only the error messages.
+    /// Whether the client is authenticated or needs no authentication. Affects only the error
+    /// messages.
     pub authenticated: bool,
 }
 
 impl Limits {
     /// The limits for authenticated clients.
-    pub const OPEN: Limits =
-        Limits { args_max: 16 * 1024 * 1024, bulk_bytes_max: 512 * 1024 * 1024, line_bytes_max: 64 * 1024, authenticated: true };
+    pub const OPEN: Limits = Limits {
+        args_max: 16 * 1024 * 1024,
+        bulk_bytes_max: 512 * 1024 * 1024,
+        line_bytes_max: 64 * 1024,
+        authenticated: true,
+    };
     /// The limits before authentication, as in Redis.
-    pub const UNAUTHENTICATED: Limits = Limits { args_max: 10, bulk_bytes_max: 16 * 1024, line_bytes_max: 64 * 1024, authenticated: false };
+    pub const UNAUTHENTICATED: Limits = Limits {
+        args_max: 10,
+        bulk_bytes_max: 16 * 1024,
+        line_bytes_max: 64 * 1024,
+        authenticated: false,
+    };
 }
 
 /// The result of parsing the start of a buffer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// A complete request. Its arguments were appended to `spans`, relative to the start of the buffer.
+    /// A complete request. Its arguments were appended to `spans`, relative to the start of the
+    /// buffer.
     Request {
         /// Length of the request.
         bytes: usize,
@@ -103,7 +122,8 @@ pub enum Parsed {
         /// The number of bytes to skip.
         bytes: usize,
     },
-    /// An inline command. `request` is the same command in the array form, with quotes and escapes resolved.
+    /// An inline command. `request` is the same command in the array form, with quotes and escapes
+    /// resolved.
     Inline {
         /// Length of the line, including its terminator.
         bytes: usize,
@@ -116,7 +136,8 @@ pub enum Parsed {
     Malformed(Malformed),
 }
 
-/// A protocol error. The peer causes it, so it is reported and never asserted. The messages match Redis.
+/// A protocol error. The peer causes it, so it is reported and never asserted. The messages match
+/// Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
     /// The array length is not a number or is out of range.
@@ -142,18 +163,24 @@ pub enum Malformed {
     RequestLength,
     /// An inline command has unbalanced quotes.
     Quotes,
-    /// An HTTP line, which suggests a cross-protocol attack through a browser. Close without replying.
+    /// An HTTP line, which suggests a cross-protocol attack through a browser. Close without
+    /// replying.
     CrossProtocol,
 }
 
 impl Malformed {
-    /// The error to send before closing, starting with its code. `None` where Redis closes silently.
+    /// The error to send before closing, starting with its code. `None` where Redis closes
+    /// silently.
     pub fn text(&self) -> Option<Cow<'static, str>> {
         Some(Cow::Borrowed(match *self {
             Malformed::ArgCount => "ERR Protocol error: invalid multibulk length",
-            Malformed::ArgCountUnauthenticated => "ERR Protocol error: unauthenticated multibulk length",
+            Malformed::ArgCountUnauthenticated => {
+                "ERR Protocol error: unauthenticated multibulk length"
+            }
             Malformed::BulkLength => "ERR Protocol error: invalid bulk length",
-            Malformed::BulkLengthUnauthenticated => "ERR Protocol error: unauthenticated bulk length",
+            Malformed::BulkLengthUnauthenticated => {
+                "ERR Protocol error: unauthenticated bulk length"
+            }
             Malformed::ArgCountLine => "ERR Protocol error: too big mbulk count string",
             Malformed::BulkLengthLine => "ERR Protocol error: too big bulk count string",
             Malformed::InlineLine => "ERR Protocol error: too big inline request",
@@ -165,14 +192,17 @@ impl Malformed {
                     1..=0x7f => char::from(found),
                     _ => '?',
                 };
-                return Some(Cow::Owned(format!("ERR Protocol error: expected '$', got '{shown}'")));
+                return Some(Cow::Owned(format!(
+                    "ERR Protocol error: expected '$', got '{shown}'"
+                )));
             }
             Malformed::CrossProtocol => return None,
         }))
     }
 }
 
-/// Parses the request at the start of `bytes`. Appends its arguments to `spans`. No allocation, except for inline commands.
+/// Parses the request at the start of `bytes`. Appends its arguments to `spans`. No allocation,
+/// except for inline commands.
 #[inline]
 pub fn parse(bytes: &[u8], limits: &Limits, spans: &mut Vec<Span>) -> Parsed {
     match bytes.first() {
@@ -192,10 +222,16 @@ pub fn parse(bytes: &[u8], limits: &Limits, spans: &mut Vec<Span>) -> Parsed {
     parsed
 }
 
-/// Like [`parse`], for a request whose first `begun_bytes` are identical to those of an already parsed one. Only the remaining `missing`
-/// arguments are parsed and appended to `spans`.
+/// Like [`parse`], for a request whose first `begun_bytes` are identical to those of an already
+/// parsed one. Only the remaining `missing` arguments are parsed and appended to `spans`.
 #[inline]
-pub fn parse_rest(bytes: &[u8], begun_bytes: usize, mut missing: usize, limits: &Limits, spans: &mut Vec<Span>) -> Parsed {
+pub fn parse_rest(
+    bytes: &[u8],
+    begun_bytes: usize,
+    mut missing: usize,
+    limits: &Limits,
+    spans: &mut Vec<Span>,
+) -> Parsed {
     let (mut at, appended_from) = (begun_bytes, spans.len());
     let parsed = arguments(bytes, limits, &mut at, &mut missing, spans);
     if !matches!(parsed, Parsed::Request { .. }) {
@@ -204,11 +240,12 @@ pub fn parse_rest(bytes: &[u8], begun_bytes: usize, mut missing: usize, limits: 
     parsed
 }
 
-/// The parser state of an incomplete request. It lets a fragmented request be read only once, without allocating based on a declared
-/// length.
+/// The parser state of an incomplete request. It lets a fragmented request be read only once,
+/// without allocating based on a declared length.
 #[derive(Debug, Default)]
 pub struct Partial {
-    /// The arguments found so far, relative to the request's first byte; all of them once [`Parsed::Request`] is returned.
+    /// The arguments found so far, relative to the request's first byte; all of them once
+    /// [`Parsed::Request`] is returned.
     pub spans: Vec<Span>,
     /// Bytes parsed so far.
     at: usize,
@@ -221,8 +258,9 @@ pub struct Partial {
 }
 
 impl Partial {
-    /// Continues parsing. `bytes` is everything received so far, from the start of the request. After any result other than
-    /// [`Parsed::Incomplete`], call [`Partial::clear`] before the next request.
+    /// Continues parsing. `bytes` is everything received so far, from the start of the request.
+    /// After any result other than [`Parsed::Incomplete`], call [`Partial::clear`] before the next
+    /// request.
     pub fn advance(&mut self, bytes: &[u8], limits: &Limits) -> Parsed {
         self.arrived = bytes.len();
         match bytes.first() {
@@ -236,10 +274,17 @@ impl Partial {
                 Err(other) => return other,
             };
         }
-        arguments(bytes, limits, &mut self.at, &mut self.missing, &mut self.spans)
+        arguments(
+            bytes,
+            limits,
+            &mut self.at,
+            &mut self.missing,
+            &mut self.spans,
+        )
     }
 
-    /// Resets the state for the next request. Keeps the allocation of `spans` unless it is unusually large.
+    /// Resets the state for the next request. Keeps the allocation of `spans` unless it is
+    /// unusually large.
     pub fn clear(&mut self) {
         const SPANS_KEPT_MAX: usize = 1024;
         self.spans.clear();
@@ -247,22 +292,29 @@ impl Partial {
         (self.at, self.missing, self.searched, self.arrived) = (0, 0, 0, 0);
     }
 
-    /// A lower bound on the bytes still needed, based on the declared length of the current argument. Always at least 1.
+    /// A lower bound on the bytes still needed, based on the declared length of the current
+    /// argument. Always at least 1.
     ///
-    /// This is an untrusted hint for sizing a buffer. Grow in proportion to the bytes received, for example by doubling, and use this value
-    /// only to cap the growth.
+    /// This is an untrusted hint for sizing a buffer. Grow in proportion to the bytes received, for
+    /// example by doubling, and use this value only to cap the growth.
     pub fn missing_bytes_min(&self, bytes: &[u8]) -> usize {
-        self.current_argument(bytes).map_or(1, |(start, length)| (start + length + 2).saturating_sub(bytes.len()).max(1))
+        self.current_argument(bytes).map_or(1, |(start, length)| {
+            (start + length + 2).saturating_sub(bytes.len()).max(1)
+        })
     }
 
     /// The number of bytes parsed: everything before the data of the current argument.
     pub fn understood_bytes(&self, bytes: &[u8]) -> usize {
-        self.current_argument(bytes).map_or(self.at, |(start, _)| start)
+        self.current_argument(bytes)
+            .map_or(self.at, |(start, _)| start)
     }
 
-    /// The start and declared length of the argument being received, or `None` if its header is incomplete.
+    /// The start and declared length of the argument being received, or `None` if its header is
+    /// incomplete.
     fn current_argument(&self, bytes: &[u8]) -> Option<(usize, usize)> {
-        let pending = bytes.get(self.at..).filter(|pending| self.missing > 0 && pending.first() == Some(&b'$'))?;
+        let pending = bytes
+            .get(self.at..)
+            .filter(|pending| self.missing > 0 && pending.first() == Some(&b'$'))?;
         match header(pending, 0) {
             Header::Length { value, end } => Some((self.at + end, value as usize)),
             _ => None,
@@ -270,11 +322,14 @@ impl Partial {
     }
 }
 
-/// Parses the array header. Returns the argument count and the offset of the first argument's header.
+/// Parses the array header. Returns the argument count and the offset of the first argument's
+/// header.
 #[inline(always)]
 fn arg_count(bytes: &[u8], limits: &Limits) -> Result<(usize, usize), Parsed> {
     match header(bytes, 0) {
-        Header::Length { value, end } if value as usize <= limits.args_max && value > 0 => Ok((value as usize, end)),
+        Header::Length { value, end } if value as usize <= limits.args_max && value > 0 => {
+            Ok((value as usize, end))
+        }
         header => Err(unusual_arg_count(header, bytes, limits)),
     }
 }
@@ -282,16 +337,29 @@ fn arg_count(bytes: &[u8], limits: &Limits) -> Result<(usize, usize), Parsed> {
 #[cold]
 fn unusual_arg_count(header: Header, bytes: &[u8], limits: &Limits) -> Parsed {
     match header {
-        Header::Length { value: 0, end } | Header::Negative { end } => Parsed::Nothing { bytes: end },
-        Header::Length { .. } if !limits.authenticated => Parsed::Malformed(Malformed::ArgCountUnauthenticated),
+        Header::Length { value: 0, end } | Header::Negative { end } => {
+            Parsed::Nothing { bytes: end }
+        }
+        Header::Length { .. } if !limits.authenticated => {
+            Parsed::Malformed(Malformed::ArgCountUnauthenticated)
+        }
         Header::Length { .. } | Header::NotANumber => Parsed::Malformed(Malformed::ArgCount),
-        Header::Unterminated => bad_header(bytes, limits, Malformed::ArgCount, Malformed::ArgCountLine),
+        Header::Unterminated => {
+            bad_header(bytes, limits, Malformed::ArgCount, Malformed::ArgCountLine)
+        }
     }
 }
 
-/// Parses the arguments starting at `at`. If more bytes are needed, the progress is saved in `at`, `missing` and `spans`.
+/// Parses the arguments starting at `at`. If more bytes are needed, the progress is saved in `at`,
+/// `missing` and `spans`.
 #[inline(always)]
-fn arguments(bytes: &[u8], limits: &Limits, at: &mut usize, missing: &mut usize, spans: &mut Vec<Span>) -> Parsed {
+fn arguments(
+    bytes: &[u8],
+    limits: &Limits,
+    at: &mut usize,
+    missing: &mut usize,
+    spans: &mut Vec<Span>,
+) -> Parsed {
     // Kept in registers; written back once.
     let (mut here, mut left) = (*at, *missing);
     let bound = bytes.len().min(REQUEST_BYTES_MAX);
@@ -305,15 +373,24 @@ fn arguments(bytes: &[u8], limits: &Limits, at: &mut usize, missing: &mut usize,
             None => break Parsed::Incomplete,
         }
         let (value, start) = match header(bytes, here) {
-            Header::Length { value, end } if value as usize <= limits.bulk_bytes_max => (value as usize, end),
+            Header::Length { value, end } if value as usize <= limits.bulk_bytes_max => {
+                (value as usize, end)
+            }
             header => break bulk_header_error(header, &bytes[here..], limits),
         };
         let end = start + value;
         if end + 2 > bound {
-            break if end + 2 > REQUEST_BYTES_MAX { Parsed::Malformed(Malformed::RequestLength) } else { Parsed::Incomplete };
+            break if end + 2 > REQUEST_BYTES_MAX {
+                Parsed::Malformed(Malformed::RequestLength)
+            } else {
+                Parsed::Incomplete
+            };
         }
         // As in Redis, the CRLF after a bulk string is skipped without being checked.
-        spans.push(Span { start: start as u32, len: value as u32 });
+        spans.push(Span {
+            start: start as u32,
+            len: value as u32,
+        });
         here = end + 2;
         left -= 1;
     };
@@ -325,21 +402,36 @@ fn arguments(bytes: &[u8], limits: &Limits, at: &mut usize, missing: &mut usize,
 fn bulk_header_error(header: Header, line: &[u8], limits: &Limits) -> Parsed {
     match header {
         // A length above the general limit gets the general error, even before authentication.
-        Header::Length { value, .. } if !limits.authenticated && value as usize <= Limits::OPEN.bulk_bytes_max => {
+        Header::Length { value, .. }
+            if !limits.authenticated && value as usize <= Limits::OPEN.bulk_bytes_max =>
+        {
             Parsed::Malformed(Malformed::BulkLengthUnauthenticated)
         }
-        Header::Length { .. } | Header::Negative { .. } | Header::NotANumber => Parsed::Malformed(Malformed::BulkLength),
-        Header::Unterminated => bad_header(line, limits, Malformed::BulkLength, Malformed::BulkLengthLine),
+        Header::Length { .. } | Header::Negative { .. } | Header::NotANumber => {
+            Parsed::Malformed(Malformed::BulkLength)
+        }
+        Header::Unterminated => bad_header(
+            line,
+            limits,
+            Malformed::BulkLength,
+            Malformed::BulkLengthLine,
+        ),
     }
 }
 
 /// Reports a missing `$`, but only once the line is complete, as Redis does.
 #[cold]
 fn not_bulk(found: u8, line: &[u8], limits: &Limits) -> Parsed {
-    bad_header(line, limits, Malformed::NotBulk { found }, Malformed::BulkLengthLine)
+    bad_header(
+        line,
+        limits,
+        Malformed::NotBulk { found },
+        Malformed::BulkLengthLine,
+    )
 }
 
-/// The result for an invalid header: `unreadable` once the line is complete, or `too_long` if it exceeds the line limit.
+/// The result for an invalid header: `unreadable` once the line is complete, or `too_long` if it
+/// exceeds the line limit.
 fn bad_header(line: &[u8], limits: &Limits, unreadable: Malformed, too_long: Malformed) -> Parsed {
     let window = &line[..line.len().min(limits.line_bytes_max)];
     match memchr(b'\r', window) {
@@ -378,7 +470,10 @@ fn header(bytes: &[u8], at: usize) -> Header {
                     return Header::Length { value, end: at + 5 };
                 }
                 if digit(third) < 10 && fourth == b'\r' {
-                    return Header::Length { value: value * 10 + digit(third), end: at + 6 };
+                    return Header::Length {
+                        value: value * 10 + digit(third),
+                        end: at + 6,
+                    };
                 }
             }
         }
@@ -398,7 +493,10 @@ fn header_of_any_length(bytes: &[u8], at: usize) -> Header {
     let end = at + 1 + len + 2;
     match number::parse_i64(&line[..len]) {
         Some(value) if value < 0 => Header::Negative { end },
-        Some(value) if value <= i64::from(i32::MAX) => Header::Length { value: value as u32, end },
+        Some(value) if value <= i64::from(i32::MAX) => Header::Length {
+            value: value as u32,
+            end,
+        },
         _ => Header::NotANumber,
     }
 }
@@ -411,22 +509,32 @@ fn inline(bytes: &[u8], limits: &Limits, searched: &mut usize) -> Parsed {
     let end = memchr2(b'\n', 0, &window[from..]).map(|offset| from + offset);
     let Some(end) = end.filter(|end| bytes[*end] == b'\n') else {
         *searched = end.unwrap_or(window.len());
-        return if bytes.len() > limits.line_bytes_max { Parsed::Malformed(Malformed::InlineLine) } else { Parsed::Incomplete };
+        return if bytes.len() > limits.line_bytes_max {
+            Parsed::Malformed(Malformed::InlineLine)
+        } else {
+            Parsed::Incomplete
+        };
     };
     let line = bytes[..end].strip_suffix(b"\r").unwrap_or(&bytes[..end]);
-    let Some(words) = split_words(line) else { return Parsed::Malformed(Malformed::Quotes) };
+    let Some(words) = split_words(line) else {
+        return Parsed::Malformed(Malformed::Quotes);
+    };
     match words.first() {
         None => Parsed::Nothing { bytes: end + 1 },
         // Sent by a browser that was tricked into contacting a server on a private network.
         Some(name) if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") => {
             Parsed::Malformed(Malformed::CrossProtocol)
         }
-        Some(_) => Parsed::Inline { bytes: end + 1, request: array_form(&words) },
+        Some(_) => Parsed::Inline {
+            bytes: end + 1,
+            request: array_form(&words),
+        },
     }
 }
 
 fn array_form(words: &[Vec<u8>]) -> Vec<u8> {
-    let mut request = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum::<usize>() + 16);
+    let mut request =
+        Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum::<usize>() + 16);
     let mut line = |mark: u8, number: usize, body: Option<&[u8]>| {
         request.push(mark);
         number::write_u64(&mut request, number as u64);
@@ -443,11 +551,13 @@ fn array_form(words: &[Vec<u8>]) -> Vec<u8> {
     request
 }
 
-/// Splits a line like a shell, following the rules of `sdssplitargs`: whitespace separates words, `"..."` supports escapes, and `'...'`
-/// supports only `\'`. `None` if a quote is unclosed or a closing quote is directly followed by another character.
+/// Splits a line like a shell, following the rules of `sdssplitargs`: whitespace separates words,
+/// `"..."` supports escapes, and `'...'` supports only `\'`. `None` if a quote is unclosed or a
+/// closing quote is directly followed by another character.
 pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let ends_word = |byte: u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r');
-    // Vertical tabs and form feeds count as whitespace only before a word and after a closing quote.
+    // Vertical tabs and form feeds count as whitespace only before a word and after a closing
+    // quote.
     let blank = |byte: u8| ends_word(byte) || matches!(byte, 0x0b | 0x0c);
     let mut line = line;
     let mut words = Vec::new();
@@ -496,7 +606,9 @@ fn double_quoted<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]>
         line = match line {
             [] => return None,
             [b'"', rest @ ..] => return Some(rest),
-            [b'\\', b'x', high, low, rest @ ..] if digit(high).is_some() && digit(low).is_some() => {
+            [b'\\', b'x', high, low, rest @ ..]
+                if digit(high).is_some() && digit(low).is_some() =>
+            {
                 word.push(digit(high)? * 16 + digit(low)?);
                 rest
             }
@@ -552,7 +664,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Models an engine connection: all input is parsed on arrival, and only an incomplete request stays buffered.
+    /// Models an engine connection: all input is parsed on arrival, and only an incomplete request
+    /// stays buffered.
     #[derive(Default)]
     struct Connection {
         buffer: Vec<u8>,
@@ -575,7 +688,12 @@ mod tests {
                 }
                 match parsed {
                     Parsed::Request { bytes } => {
-                        self.requests.push(Args::new(&self.buffer[..bytes], &spans).iter_from(0).map(<[u8]>::to_vec).collect());
+                        self.requests.push(
+                            Args::new(&self.buffer[..bytes], &spans)
+                                .iter_from(0)
+                                .map(<[u8]>::to_vec)
+                                .collect(),
+                        );
                         self.skip(bytes);
                     }
                     Parsed::Inline { bytes, request } => {
@@ -585,7 +703,12 @@ mod tests {
                             Parsed::Malformed(malformed) => return self.failure = Some(malformed),
                             other => panic!("an inline command became {other:?}"),
                         }
-                        self.requests.push(Args::new(&request, &spans).iter_from(0).map(<[u8]>::to_vec).collect());
+                        self.requests.push(
+                            Args::new(&request, &spans)
+                                .iter_from(0)
+                                .map(<[u8]>::to_vec)
+                                .collect(),
+                        );
                         self.skip(bytes);
                     }
                     Parsed::Nothing { bytes } => self.skip(bytes),
@@ -605,30 +728,50 @@ mod tests {
         }
     }
 
-    fn parse_fragmented(stream: &[u8], pieces: &[usize], limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Option<Malformed>) {
+    fn parse_fragmented(
+        stream: &[u8],
+        pieces: &[usize],
+        limits: &Limits,
+    ) -> (Vec<Vec<Vec<u8>>>, Option<Malformed>) {
         let mut connection = Connection::default();
         let mut rest = stream;
         let mut lens = pieces.iter().copied().cycle();
         while !rest.is_empty() {
-            let (piece, after) = rest.split_at(lens.next().unwrap_or(usize::MAX).clamp(1, rest.len()));
+            let (piece, after) =
+                rest.split_at(lens.next().unwrap_or(usize::MAX).clamp(1, rest.len()));
             connection.receive(piece, limits);
             rest = after;
         }
         (connection.requests, connection.failure)
     }
 
-    /// Checks that `stream` parses to `expected` for several fragment sizes. Requests are joined by `;` and arguments by `,`, followed by
-    /// any error.
+    /// Checks that `stream` parses to `expected` for several fragment sizes. Requests are joined by
+    /// `;` and arguments by `,`, followed by any error.
     #[track_caller]
     fn check_within(limits: &Limits, stream: &[u8], expected: &str) {
         for piece in [usize::MAX, 1, 2, 3, 7] {
             let (requests, failure) = parse_fragmented(stream, &[piece], limits);
             let mut actual: Vec<String> = requests
                 .iter()
-                .map(|words| words.iter().map(|word| word.escape_ascii().to_string()).collect::<Vec<_>>().join(","))
+                .map(|words| {
+                    words
+                        .iter()
+                        .map(|word| word.escape_ascii().to_string())
+                        .collect::<Vec<_>>()
+                        .join(",")
+                })
                 .collect();
-            actual.extend(failure.map(|malformed| format!("! {}", malformed.text().unwrap_or("(no reply)".into()))));
-            assert_eq!(actual.join(";"), expected, "{:?} in pieces of {piece}", stream.escape_ascii().to_string());
+            actual.extend(
+                failure.map(|malformed| {
+                    format!("! {}", malformed.text().unwrap_or("(no reply)".into()))
+                }),
+            );
+            assert_eq!(
+                actual.join(";"),
+                expected,
+                "{:?} in pieces of {piece}",
+                stream.escape_ascii().to_string()
+            );
         }
     }
 
@@ -640,10 +783,16 @@ mod tests {
     #[test]
     fn arrays_of_bulks() {
         check("*1\r\n$4\r\nPING\r\n", "PING");
-        check("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$0\r\n\r\n*2\r\n$3\r\nGET\r\n$1\r\na\r\n", "SET,a,;GET,a");
+        check(
+            "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$0\r\n\r\n*2\r\n$3\r\nGET\r\n$1\r\na\r\n",
+            "SET,a,;GET,a",
+        );
         check("*2\r\n$4\r\nECHO\r\n$2\r\n\r\n\r\n", "ECHO,\\r\\n");
         let long = "x".repeat(1234);
-        check(&format!("*2\r\n$4\r\nECHO\r\n$1234\r\n{long}\r\n"), &format!("ECHO,{long}"));
+        check(
+            &format!("*2\r\n$4\r\nECHO\r\n$1234\r\n{long}\r\n"),
+            &format!("ECHO,{long}"),
+        );
         check("*0\r\n*-1\r\n*-100\r\n*1\r\n$4\r\nPING\r\n", "PING");
         // As in Redis, the bytes in place of a line terminator are not checked.
         check("*1\rx$4\ryPINGab", "PING");
@@ -660,28 +809,69 @@ mod tests {
         check("get \"\"\r\n", "get,");
         check("get a\x0bb\r\n\x0bget \x0ca\r\n", "get,a\\x0bb;get,a");
         check("get a\0b\r\nget a\r\n", "");
-        check("get \"a\r\n", "! ERR Protocol error: unbalanced quotes in request");
-        check("get 'a\r\n", "! ERR Protocol error: unbalanced quotes in request");
-        check("get \"a\"b\r\n", "! ERR Protocol error: unbalanced quotes in request");
+        check(
+            "get \"a\r\n",
+            "! ERR Protocol error: unbalanced quotes in request",
+        );
+        check(
+            "get 'a\r\n",
+            "! ERR Protocol error: unbalanced quotes in request",
+        );
+        check(
+            "get \"a\"b\r\n",
+            "! ERR Protocol error: unbalanced quotes in request",
+        );
         check("PING\r\nPOST / HTTP/1.1\r\n", "PING;! (no reply)");
-        check("GET / HTTP/1.1\r\nHost: localhost\r\n", "GET,/,HTTP/1.1;! (no reply)");
+        check(
+            "GET / HTTP/1.1\r\nHost: localhost\r\n",
+            "GET,/,HTTP/1.1;! (no reply)",
+        );
     }
 
     #[test]
     fn malformed_requests() {
-        for count in ["", "a", "+1", "01", "-0", "1 ", "2147483648", "20000000", "9999999999999999999999999", &"1".repeat(100)] {
-            check(&format!("*{count}\r\n"), "! ERR Protocol error: invalid multibulk length");
+        for count in [
+            "",
+            "a",
+            "+1",
+            "01",
+            "-0",
+            "1 ",
+            "2147483648",
+            "20000000",
+            "9999999999999999999999999",
+            &"1".repeat(100),
+        ] {
+            check(
+                &format!("*{count}\r\n"),
+                "! ERR Protocol error: invalid multibulk length",
+            );
             if count != "20000000" {
-                check(&format!("*1\r\n${count}\r\n"), "! ERR Protocol error: invalid bulk length");
+                check(
+                    &format!("*1\r\n${count}\r\n"),
+                    "! ERR Protocol error: invalid bulk length",
+                );
             }
         }
         check("*16777216\r\n", "");
-        check("*16777217\r\n", "! ERR Protocol error: invalid multibulk length");
+        check(
+            "*16777217\r\n",
+            "! ERR Protocol error: invalid multibulk length",
+        );
         check("*1\r\n$-1\r\n", "! ERR Protocol error: invalid bulk length");
-        check("*1\r\n$2000000000\r\n", "! ERR Protocol error: invalid bulk length");
-        check("*3\r\n$3\r\nSET\r\n$1\r\nx\r\nfooz\r\n", "! ERR Protocol error: expected '$', got 'f'");
+        check(
+            "*1\r\n$2000000000\r\n",
+            "! ERR Protocol error: invalid bulk length",
+        );
+        check(
+            "*3\r\n$3\r\nSET\r\n$1\r\nx\r\nfooz\r\n",
+            "! ERR Protocol error: expected '$', got 'f'",
+        );
         check("*1\r\n\r\n", "! ERR Protocol error: expected '$', got ' '");
-        check("*1\r\n\u{ff}\r\n", "! ERR Protocol error: expected '$', got '?'");
+        check(
+            "*1\r\n\u{ff}\r\n",
+            "! ERR Protocol error: expected '$', got '?'",
+        );
         check("*1\r\nfoo", "");
         let endless = "1".repeat(70_000);
         for (stream, error) in [
@@ -700,17 +890,36 @@ mod tests {
     #[test]
     fn limits_are_lower_before_authentication() {
         let limits = &Limits::UNAUTHENTICATED;
-        check_within(limits, b"*11\r\n", "! ERR Protocol error: unauthenticated multibulk length");
-        check_within(limits, b"*2147483648\r\n", "! ERR Protocol error: invalid multibulk length");
-        check_within(limits, b"*1\r\n$16385\r\n", "! ERR Protocol error: unauthenticated bulk length");
-        check_within(limits, b"*1\r\n$536870913\r\n", "! ERR Protocol error: invalid bulk length");
+        check_within(
+            limits,
+            b"*11\r\n",
+            "! ERR Protocol error: unauthenticated multibulk length",
+        );
+        check_within(
+            limits,
+            b"*2147483648\r\n",
+            "! ERR Protocol error: invalid multibulk length",
+        );
+        check_within(
+            limits,
+            b"*1\r\n$16385\r\n",
+            "! ERR Protocol error: unauthenticated bulk length",
+        );
+        check_within(
+            limits,
+            b"*1\r\n$536870913\r\n",
+            "! ERR Protocol error: invalid bulk length",
+        );
         check_within(limits, b"*10\r\n$4\r\nAUTH\r\n", "");
     }
 
     #[test]
     fn a_declared_length_reserves_nothing() {
         let mut spans = Vec::new();
-        assert_eq!(parse(b"*1000000\r\n", &Limits::OPEN, &mut spans), Parsed::Incomplete);
+        assert_eq!(
+            parse(b"*1000000\r\n", &Limits::OPEN, &mut spans),
+            Parsed::Incomplete
+        );
         assert_eq!(spans.capacity(), 0);
         let mut partial = Partial::default();
         let stream = b"*2\r\n$3\r\nGET\r\n$500000000\r\nabc";
@@ -723,9 +932,15 @@ mod tests {
 
     #[test]
     fn total_size_is_limited_to_one_gibibyte() {
-        let limits = Limits { bulk_bytes_max: REQUEST_BYTES_MAX, ..Limits::OPEN };
+        let limits = Limits {
+            bulk_bytes_max: REQUEST_BYTES_MAX,
+            ..Limits::OPEN
+        };
         let stream = format!("*2\r\n${REQUEST_BYTES_MAX}\r\n");
-        assert_eq!(parse(stream.as_bytes(), &limits, &mut Vec::new()), Parsed::Malformed(Malformed::RequestLength));
+        assert_eq!(
+            parse(stream.as_bytes(), &limits, &mut Vec::new()),
+            Parsed::Malformed(Malformed::RequestLength)
+        );
     }
 
     fn any_request() -> impl Strategy<Value = Vec<u8>> {
@@ -774,11 +989,24 @@ mod tests {
         }
 
         #[test]
-        fn arguments_round_trip(words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..20)) {
+        fn arguments_round_trip(
+            words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..20)
+        ) {
             let request = array_form(&words);
             let mut spans = Vec::new();
-            prop_assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });
-            prop_assert_eq!(Args::new(&request, &spans).iter_from(0).map(<[u8]>::to_vec).collect::<Vec<_>>(), words);
+            prop_assert_eq!(
+                parse(&request, &Limits::OPEN, &mut spans),
+                Parsed::Request {
+                    bytes: request.len()
+                }
+            );
+            prop_assert_eq!(
+                Args::new(&request, &spans)
+                    .iter_from(0)
+                    .map(<[u8]>::to_vec)
+                    .collect::<Vec<_>>(),
+                words
+            );
         }
     }
 }

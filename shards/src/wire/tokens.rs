@@ -1,6 +1,7 @@
 //! Recognizes authentication tokens in arbitrary text, so that errors and logs can hide them.
 //!
-//! It goes by form alone, because a token that this server rejects may be valid elsewhere, or differ from a valid one by a typo.
+//! It goes by form alone, because a token that this server rejects may be valid elsewhere, or
+//! differ from a valid one by a typo.
 
 use std::borrow::Cow;
 
@@ -34,7 +35,8 @@ pub fn redact_tokens(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(output)
 }
 
-/// The first `bytes_max` bytes of `text` with tokens redacted, including one that the limit truncates. O(`bytes_max`).
+/// The first `bytes_max` bytes of `text` with tokens redacted, including one that the limit
+/// truncates. O(`bytes_max`).
 pub fn redact_prefix(text: &[u8], bytes_max: usize) -> Cow<'_, [u8]> {
     match redact_tokens(&text[..text.len().min(bytes_max + TOKEN_BYTES_MIN)]) {
         Cow::Borrowed(_) => Cow::Borrowed(&text[..text.len().min(bytes_max)]),
@@ -77,21 +79,37 @@ mod tests {
     fn tokens_are_redacted_at_any_position() {
         for token in [API, JWT, &API.replace("cwt", "cwe"), &API[..API.len() - 1]] {
             assert_eq!(redacted(token), "(redacted)");
-            assert_eq!(redacted(&format!("Bearer {token}, 'x{token}' é")), "Bearer (redacted), 'x(redacted)' é");
+            assert_eq!(
+                redacted(&format!("Bearer {token}, 'x{token}' é")),
+                "Bearer (redacted), 'x(redacted)' é"
+            );
         }
-        for text in
-            ["", "cwt_", "cwt_short", "eyJ.a.b", "eyJhbGciOiJIUzI1NiJ9AAAAAAAAAAAAAAAAAAAAAAAAAAAA", "a.long.key.name.with.dots.eyJ"]
-        {
+        for text in [
+            "",
+            "cwt_",
+            "cwt_short",
+            "eyJ.a.b",
+            "eyJhbGciOiJIUzI1NiJ9AAAAAAAAAAAAAAAAAAAAAAAAAAAA",
+            "a.long.key.name.with.dots.eyJ",
+        ] {
             assert_eq!(redacted(text), text);
         }
     }
 
     #[test]
     fn no_limit_exposes_part_of_a_secret() {
-        for text in [format!("key {API} {API} end"), format!("{JWT} {API} {JWT}"), format!("{API} x {JWT}")] {
+        for text in [
+            format!("key {API} {API} end"),
+            format!("{JWT} {API} {JWT}"),
+            format!("{API} x {JWT}"),
+        ] {
             for bytes_max in 0..text.len() + 2 {
                 let output = redact_prefix(text.as_bytes(), bytes_max);
-                assert!(output.len() <= bytes_max && !output.contains(&b'Q'), "{bytes_max}: {}", output.escape_ascii());
+                assert!(
+                    output.len() <= bytes_max && !output.contains(&b'Q'),
+                    "{bytes_max}: {}",
+                    output.escape_ascii()
+                );
             }
         }
         assert_eq!(&*redact_prefix(b"plain text", 5), b"plain");

@@ -2,9 +2,11 @@
 
 use std::fmt;
 
-/// The maximum nesting depth of aggregates. A `KV.TXN` reply needs two levels for each of its 16, and `EXEC` and its entries add a few.
+/// The maximum nesting depth of aggregates. A `KV.TXN` reply needs two levels for each of its 16,
+/// and `EXEC` and its entries add a few.
 const DEPTH_MAX: usize = 128;
-/// The maximum length of a number, error or status line. `MONITOR` sends a whole request as one status.
+/// The maximum length of a number, error or status line. `MONITOR` sends a whole request as one
+/// status.
 const LINE_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of elements to preallocate for an aggregate.
 const PREALLOCATED_PARTS_MAX: usize = 1024;
@@ -44,7 +46,8 @@ pub enum Value {
     Map(Vec<Value>),
 }
 
-/// A malformed reply. The receiver has lost its position in the stream and must close the connection.
+/// A malformed reply. The receiver has lost its position in the stream and must close the
+/// connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Garbled(String);
 
@@ -56,7 +59,8 @@ impl fmt::Display for Garbled {
 
 impl std::error::Error for Garbled {}
 
-/// Incrementally finds the end of the reply at the start of a buffer. Each byte is examined once, however the reply is fragmented.
+/// Incrementally finds the end of the reply at the start of a buffer. Each byte is examined once,
+/// however the reply is fragmented.
 #[derive(Clone, Debug)]
 pub struct Extent {
     /// The offset parsed so far.
@@ -67,24 +71,33 @@ pub struct Extent {
 
 impl Default for Extent {
     fn default() -> Extent {
-        Extent { at: 0, remaining: 1 }
+        Extent {
+            at: 0,
+            remaining: 1,
+        }
     }
 }
 
 impl Extent {
-    /// The length of the reply at the start of `bytes`, or `None` if it is incomplete. `bytes` must extend the previous call's input.
+    /// The length of the reply at the start of `bytes`, or `None` if it is incomplete. `bytes` must
+    /// extend the previous call's input.
     ///
     /// # Errors
     /// If the reply is malformed.
     pub fn find(&mut self, bytes: &[u8]) -> Result<Option<usize>, Garbled> {
         while self.remaining > 0 {
-            let Some((kind, line, next)) = line_at(bytes, self.at)? else { return Ok(None) };
+            let Some((kind, line, next)) = line_at(bytes, self.at)? else {
+                return Ok(None);
+            };
             let mut end = next;
             let mut parts = 0;
             match kind {
                 b'$' | b'=' | b'!' => {
                     if let Some(length) = length_of(line)? {
-                        end = next.checked_add(length).and_then(|end| end.checked_add(2)).ok_or_else(|| garbled(line))?;
+                        end = next
+                            .checked_add(length)
+                            .and_then(|end| end.checked_add(2))
+                            .ok_or_else(|| garbled(line))?;
                     }
                 }
                 b'*' | b'~' | b'>' => parts = length_of(line)?.unwrap_or(0) as u64,
@@ -97,7 +110,9 @@ impl Extent {
                 return Ok(None);
             }
             self.at = end;
-            self.remaining = (self.remaining - 1).checked_add(parts).ok_or_else(|| garbled(line))?;
+            self.remaining = (self.remaining - 1)
+                .checked_add(parts)
+                .ok_or_else(|| garbled(line))?;
         }
         Ok(Some(self.at))
     }
@@ -108,9 +123,13 @@ type Line<'a> = (u8, &'a [u8], usize);
 
 /// The line that begins at `at`.
 fn line_at(bytes: &[u8], at: usize) -> Result<Option<Line<'_>>, Garbled> {
-    let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) else { return Ok(None) };
+    let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) else {
+        return Ok(None);
+    };
     match memchr::memchr(b'\n', &rest[..rest.len().min(LINE_BYTES_MAX)]) {
-        Some(end) if end > 1 && rest[end - 1] == b'\r' => Ok(Some((rest[0], &rest[1..end - 1], at + end + 1))),
+        Some(end) if end > 1 && rest[end - 1] == b'\r' => {
+            Ok(Some((rest[0], &rest[1..end - 1], at + end + 1)))
+        }
         Some(end) => Err(garbled(&rest[..end])),
         None if rest.len() >= LINE_BYTES_MAX => Err(garbled(rest)),
         None => Ok(None),
@@ -119,7 +138,9 @@ fn line_at(bytes: &[u8], at: usize) -> Result<Option<Line<'_>>, Garbled> {
 
 /// Parses a length. `None` for -1, which denotes null.
 fn length_of(line: &[u8]) -> Result<Option<usize>, Garbled> {
-    let number = std::str::from_utf8(line).ok().and_then(|text| text.parse::<i64>().ok());
+    let number = std::str::from_utf8(line)
+        .ok()
+        .and_then(|text| text.parse::<i64>().ok());
     match number {
         Some(-1) => Ok(None),
         Some(length) => usize::try_from(length).map(Some).map_err(|_| garbled(line)),
@@ -132,8 +153,9 @@ fn garbled(bytes: &[u8]) -> Garbled {
 }
 
 impl Value {
-    /// Parses the reply at the start of `bytes` and returns it with its length, or `None` if it is incomplete. Attributes are dropped. Each
-    /// call starts over, so socket readers should use [`Extent`] to detect a complete reply first.
+    /// Parses the reply at the start of `bytes` and returns it with its length, or `None` if it is
+    /// incomplete. Attributes are dropped. Each call starts over, so socket readers should use
+    /// [`Extent`] to detect a complete reply first.
     ///
     /// # Errors
     /// If the reply is malformed.
@@ -141,13 +163,24 @@ impl Value {
         Value::take_within(bytes, 0, DEPTH_MAX)
     }
 
-    fn take_within(bytes: &[u8], at: usize, depth: usize) -> Result<Option<(Value, usize)>, Garbled> {
-        let Some((kind, line, mut at)) = line_at(bytes, at)? else { return Ok(None) };
+    fn take_within(
+        bytes: &[u8],
+        at: usize,
+        depth: usize,
+    ) -> Result<Option<(Value, usize)>, Garbled> {
+        let Some((kind, line, mut at)) = line_at(bytes, at)? else {
+            return Ok(None);
+        };
         let text = || String::from_utf8_lossy(line).into_owned();
         let value = match kind {
             b'+' => Value::Status(text()),
             b'-' => Value::Error(text()),
-            b':' => Value::Integer(std::str::from_utf8(line).ok().and_then(|text| text.parse().ok()).ok_or_else(|| garbled(line))?),
+            b':' => Value::Integer(
+                std::str::from_utf8(line)
+                    .ok()
+                    .and_then(|text| text.parse().ok())
+                    .ok_or_else(|| garbled(line))?,
+            ),
             b',' => Value::Double(text()),
             b'(' => Value::BigNumber(text()),
             b'#' => Value::Boolean(line == b"t"),
@@ -155,8 +188,12 @@ impl Value {
             b'$' | b'=' | b'!' => match length_of(line)? {
                 None => Value::NullBulk,
                 Some(length) => {
-                    let Some(body) = bytes.get(at..).and_then(|rest| rest.get(..length)) else { return Ok(None) };
-                    let Some(end) = bytes.get(at + length..at + length + 2) else { return Ok(None) };
+                    let Some(body) = bytes.get(at..).and_then(|rest| rest.get(..length)) else {
+                        return Ok(None);
+                    };
+                    let Some(end) = bytes.get(at + length..at + length + 2) else {
+                        return Ok(None);
+                    };
                     if end != b"\r\n" {
                         return Err(garbled(end));
                     }
@@ -169,12 +206,20 @@ impl Value {
                 }
             },
             b'*' | b'~' | b'>' | b'%' | b'|' if depth > 0 => {
-                let Some(count) = length_of(line)? else { return Ok(Some((Value::NullArray, at))) };
-                let count = if matches!(kind, b'%' | b'|') { count.checked_mul(2).ok_or_else(|| garbled(line))? } else { count };
+                let Some(count) = length_of(line)? else {
+                    return Ok(Some((Value::NullArray, at)));
+                };
+                let count = if matches!(kind, b'%' | b'|') {
+                    count.checked_mul(2).ok_or_else(|| garbled(line))?
+                } else {
+                    count
+                };
                 // The declared count is untrusted, so the vector grows as elements are parsed.
                 let mut parts = Vec::with_capacity(count.min(PREALLOCATED_PARTS_MAX));
                 for _ in 0..count {
-                    let Some((part, end)) = Value::take_within(bytes, at, depth - 1)? else { return Ok(None) };
+                    let Some((part, end)) = Value::take_within(bytes, at, depth - 1)? else {
+                        return Ok(None);
+                    };
                     parts.push(part);
                     at = end;
                 }
@@ -221,7 +266,9 @@ impl Value {
     /// If the value has another type.
     pub fn parts(&self) -> &[Value] {
         match self {
-            Value::Array(parts) | Value::Set(parts) | Value::Push(parts) | Value::Map(parts) => parts,
+            Value::Array(parts) | Value::Set(parts) | Value::Push(parts) | Value::Map(parts) => {
+                parts
+            }
             other => panic!("not made of parts: {other}"),
         }
     }
@@ -289,23 +336,48 @@ mod tests {
         for (bytes, expected) in CASES {
             let mut extent = Extent::default();
             for end in 0..bytes.len() {
-                assert_eq!(Value::take(&bytes[..end]), Ok(None), "{expected} cut at {end}");
-                assert_eq!(extent.find(&bytes[..end]), Ok(None), "{expected} cut at {end}");
+                assert_eq!(
+                    Value::take(&bytes[..end]),
+                    Ok(None),
+                    "{expected} cut at {end}"
+                );
+                assert_eq!(
+                    extent.find(&bytes[..end]),
+                    Ok(None),
+                    "{expected} cut at {end}"
+                );
             }
             let more = [*bytes, b"+next"].concat();
             assert_eq!(extent.find(&more), Ok(Some(bytes.len())), "{expected}");
             let (value, length) = Value::take(&more).unwrap().unwrap();
-            assert_eq!((value.to_string().as_str(), length), (*expected, bytes.len()));
+            assert_eq!(
+                (value.to_string().as_str(), length),
+                (*expected, bytes.len())
+            );
         }
     }
 
     #[test]
     fn malformed_replies_are_rejected() {
         let deep = b"*1\r\n".repeat(DEPTH_MAX + 1);
-        for bytes in [&b"hello\r\n"[..], b"$x\r\n", b"$-2\r\n", b"+OK\n", b"$1\r\nabc\r\n", b"*99999999999999999999\r\n", &deep] {
+        for bytes in [
+            &b"hello\r\n"[..],
+            b"$x\r\n",
+            b"$-2\r\n",
+            b"+OK\n",
+            b"$1\r\nabc\r\n",
+            b"*99999999999999999999\r\n",
+            &deep,
+        ] {
             assert!(Value::take(bytes).is_err(), "{}", bytes.escape_ascii());
         }
-        assert!(Extent::default().find(b"$-2\r\n").is_err() && Extent::default().find(b"+OK\n").is_err());
-        assert!(Extent::default().find(&vec![b'+'; LINE_BYTES_MAX]).is_err(), "an unterminated line must be rejected");
+        assert!(
+            Extent::default().find(b"$-2\r\n").is_err()
+                && Extent::default().find(b"+OK\n").is_err()
+        );
+        assert!(
+            Extent::default().find(&vec![b'+'; LINE_BYTES_MAX]).is_err(),
+            "an unterminated line must be rejected"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Fuzzes every command with arbitrary arguments. Each must write exactly one deterministic reply, and change nothing on error.
+//! Fuzzes every command with arbitrary arguments. Each must write exactly one deterministic reply,
+//! and change nothing on error.
 
 use super::script::Session;
 use proptest::prelude::*;
@@ -6,7 +7,8 @@ use shards::command::{COMMANDS_BY_NUMBER, Command, Handler};
 
 const KEYS: [&str; 4] = ["a", "b", "{a}c", ""];
 
-/// Numbers at the parsers' limits. Each is either cheap to execute or rejected, to avoid allocating half a gigabyte of zeros.
+/// Numbers at the parsers' limits. Each is either cheap to execute or rejected, to avoid allocating
+/// half a gigabyte of zeros.
 const EDGES: [&str; 24] = [
     "0",
     "1",
@@ -39,11 +41,15 @@ pub(super) fn shard_commands() -> Vec<&'static Command> {
     COMMANDS_BY_NUMBER
         .iter()
         .copied()
-        .filter(|command| matches!(command.handler, Handler::Shard(_)) && !command.flags.has(shards::command::Flags::SERVICE))
+        .filter(|command| {
+            matches!(command.handler, Handler::Shard(_))
+                && !command.flags.has(shards::command::Flags::SERVICE)
+        })
         .collect()
 }
 
-/// An argument: a keyword from the command's syntax, a bit field type, a key, a number or arbitrary bytes.
+/// An argument: a keyword from the command's syntax, a bit field type, a key, a number or arbitrary
+/// bytes.
 pub(super) fn word(command: &'static Command) -> BoxedStrategy<Vec<u8>> {
     let options: Vec<Vec<u8>> = command
         .syntax
@@ -68,8 +74,13 @@ fn request() -> impl Strategy<Value = Vec<Vec<u8>>> {
         let command = shard_commands()[index];
         let name: Vec<Vec<u8>> = command.full_name.split('|').map(Vec::from).collect();
         let min_args = usize::from(command.arity.unsigned_abs()) - name.len();
-        let max_args = if command.arity < 0 { min_args + 6 } else { min_args };
-        prop::collection::vec(word(command), min_args..=max_args).prop_map(move |args| name.iter().cloned().chain(args).collect())
+        let max_args = if command.arity < 0 {
+            min_args + 6
+        } else {
+            min_args
+        };
+        prop::collection::vec(word(command), min_args..=max_args)
+            .prop_map(move |args| name.iter().cloned().chain(args).collect())
     })
 }
 
@@ -85,7 +96,10 @@ fn state(session: &mut Session) -> Vec<Vec<u8>> {
 }
 
 /// A request's reply, and the state before and after it.
-fn send_with_state(session: &mut Session, request: &[Vec<u8>]) -> (Vec<Vec<u8>>, Vec<u8>, Vec<Vec<u8>>) {
+fn send_with_state(
+    session: &mut Session,
+    request: &[Vec<u8>],
+) -> (Vec<Vec<u8>>, Vec<u8>, Vec<Vec<u8>>) {
     (state(session), session.send(request), state(session))
 }
 
@@ -100,7 +114,9 @@ fn after_reply(bytes: &[u8]) -> Option<&[u8]> {
         b'_' => line.len().eq(&1).then_some(rest),
         b'$' => match number()? {
             -1 => Some(rest),
-            len => rest.get(usize::try_from(len).ok()?..)?.strip_prefix(b"\r\n"),
+            len => rest
+                .get(usize::try_from(len).ok()?..)?
+                .strip_prefix(b"\r\n"),
         },
         b'*' | b'~' | b'%' => {
             let replies = number()? * if line[0] == b'%' { 2 } else { 1 };
@@ -119,7 +135,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn arbitrary_arguments_get_one_reply(requests in prop::collection::vec(request(), 1..40), resp3 in any::<bool>()) {
+    fn arbitrary_arguments_get_one_reply(
+        requests in prop::collection::vec(request(), 1..40),
+        resp3 in any::<bool>()
+    ) {
         let (mut session, mut twin) = (Session::new(), Session::new());
         if resp3 {
             session.directive("resp3");
@@ -127,12 +146,31 @@ proptest! {
         }
         for request in &requests {
             let (before, reply, after) = send_with_state(&mut session, request);
-            let printable: Vec<_> = request.iter().map(|word| String::from_utf8_lossy(word)).collect();
-            prop_assert_eq!(after_reply(&reply), Some(b"".as_slice()), "{:?} got {:?}", printable, String::from_utf8_lossy(&reply));
+            let printable: Vec<_> = request
+                .iter()
+                .map(|word| String::from_utf8_lossy(word))
+                .collect();
+            prop_assert_eq!(
+                after_reply(&reply),
+                Some(b"".as_slice()),
+                "{:?} got {:?}",
+                printable,
+                String::from_utf8_lossy(&reply)
+            );
             if reply[0] == b'-' {
-                prop_assert_eq!(&before, &after, "{:?} failed after changing data", printable);
+                prop_assert_eq!(
+                    &before,
+                    &after,
+                    "{:?} failed after changing data",
+                    printable
+                );
             }
-            prop_assert_eq!((before, reply, after), send_with_state(&mut twin, request), "{:?} is not deterministic", printable);
+            prop_assert_eq!(
+                (before, reply, after),
+                send_with_state(&mut twin, request),
+                "{:?} is not deterministic",
+                printable
+            );
         }
     }
 }

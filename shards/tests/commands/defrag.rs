@@ -5,7 +5,8 @@ use shards::Db;
 
 const COUNT: usize = 12_000;
 
-/// Runs commands with `#` replaced by a number, `%` by one of a few scores, and `$` by a long unique string.
+/// Runs commands with `#` replaced by a number, `%` by one of a few scores, and `$` by a long
+/// unique string.
 fn run(session: &mut Session, commands: &str, number: usize) {
     for command in commands.split("; ") {
         let expand = |word| match word {
@@ -27,15 +28,25 @@ fn survivors_of_every_type_are_compacted() {
         ("HSET # field $", "DEL #", false),
         ("SADD key $", "SREM key $", false),
         ("HSET key # $", "HDEL key #", false),
-        ("HSET key # $; HEXPIRE key 1000 FIELDS 1 #", "HDEL key #", true),
+        (
+            "HSET key # $; HEXPIRE key 1000 FIELDS 1 #",
+            "HDEL key #",
+            true,
+        ),
         ("ZADD key % $", "ZREM key $", false),
     ] {
         let mut session = Session::new();
         (0..COUNT).for_each(|number| run(&mut session, add, number));
-        (0..COUNT).filter(|number| number % 20 != 0).for_each(|number| run(&mut session, remove, number));
+        (0..COUNT)
+            .filter(|number| number % 20 != 0)
+            .for_each(|number| run(&mut session, remove, number));
         session.tick_until_idle();
         session.with_shard_mut(|shard, now| {
-            let (resident, digest, changes) = (shard.memory().resident, shard.digest(Db(0), now), shard.changes());
+            let (resident, digest, changes) = (
+                shard.memory().resident,
+                shard.digest(Db(0), now),
+                shard.changes(),
+            );
             shard.defrag_begin();
             let mut hits = 0;
             while shard.defrag_step(50) {
@@ -43,11 +54,23 @@ fn survivors_of_every_type_are_compacted() {
                 assert!(hits - before < 100, "{add}: a step exceeded its budget");
             }
             shard.check();
-            assert_eq!((shard.digest(Db(0), now), shard.changes()), (digest, changes), "{add}");
-            assert!(shard.memory().resident < resident / 8, "{add}: from {resident} to {:?}", shard.memory());
+            assert_eq!(
+                (shard.digest(Db(0), now), shard.changes()),
+                (digest, changes),
+                "{add}"
+            );
+            assert!(
+                shard.memory().resident < resident / 8,
+                "{add}: from {resident} to {:?}",
+                shard.memory()
+            );
         });
         session.directive("+1000000");
         session.tick_until_idle();
-        assert_eq!(session.with_shard(|shard, _| shard.len(Db(0)) == 0), expires, "{add}");
+        assert_eq!(
+            session.with_shard(|shard, _| shard.len(Db(0)) == 0),
+            expires,
+            "{add}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Checks hash field expiry against a map model, across encodings, expiry paths, and copies of the key.
+//! Checks hash field expiry against a map model, across encodings, expiry paths, and copies of the
+//! key.
 
 use super::script::Session;
 use proptest::prelude::*;
@@ -34,8 +35,10 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (field(), any::<u16>()).prop_map(|(field, value)| Step::Set(field, value)),
         1 => (field(), any::<i8>()).prop_map(|(field, value)| Step::Add(field, value)),
-        2 => (field(), any::<u16>(), time()).prop_map(|(field, value, time)| Step::SetEx(field, value, time)),
-        4 => (field(), field(), time(), condition).prop_map(|(one, other, time, condition)| Step::Expire(one, other, time, condition)),
+        2 => (field(), any::<u16>(), time())
+            .prop_map(|(field, value, time)| Step::SetEx(field, value, time)),
+        4 => (field(), field(), time(), condition)
+            .prop_map(|(one, other, time, condition)| Step::Expire(one, other, time, condition)),
         1 => field().prop_map(Step::Persist),
         1 => field().prop_map(Step::Remove),
         1 => field().prop_map(Step::GetDel),
@@ -50,12 +53,18 @@ fn integer(number: i64) -> Vec<u8> {
 }
 
 fn integers(numbers: &[i64]) -> Vec<u8> {
-    [format!("*{}\r\n", numbers.len()).into_bytes(), numbers.iter().flat_map(|number| integer(*number)).collect()].concat()
+    [
+        format!("*{}\r\n", numbers.len()).into_bytes(),
+        numbers.iter().flat_map(|number| integer(*number)).collect(),
+    ]
+    .concat()
 }
 
 /// Applies `HPEXPIRE` to one field of the model and returns its reply code.
 fn expire(model: &mut Model, name: &'static str, at: u64, now: u64, condition: &str) -> i64 {
-    let Some((_, deadline)) = model.get_mut(name) else { return -2 };
+    let Some((_, deadline)) = model.get_mut(name) else {
+        return -2;
+    };
     let is_met = match (condition, *deadline) {
         ("", _) | ("NX" | "LT", None) | ("XX", Some(_)) => true,
         ("GT", Some(old)) => at > old,
@@ -81,13 +90,21 @@ fn run_steps(steps: &[Step], limits: PackLimits) {
             Step::Set(field, value) => {
                 let (name, value) = (FIELDS[field], value.to_string());
                 let is_new = model.insert(name, (value.clone(), None)).is_none();
-                assert_eq!(session.send(&["HSET", "h", name, &value]), integer(is_new.into()));
+                assert_eq!(
+                    session.send(&["HSET", "h", name, &value]),
+                    integer(is_new.into())
+                );
             }
             Step::Add(field, by) => {
-                let entry = model.entry(FIELDS[field]).or_insert_with(|| ("0".into(), None));
+                let entry = model
+                    .entry(FIELDS[field])
+                    .or_insert_with(|| ("0".into(), None));
                 let sum = entry.0.parse::<i64>().unwrap() + i64::from(by);
                 entry.0 = sum.to_string();
-                assert_eq!(session.send(&["HINCRBY", "h", FIELDS[field], &by.to_string()]), integer(sum));
+                assert_eq!(
+                    session.send(&["HINCRBY", "h", FIELDS[field], &by.to_string()]),
+                    integer(sum)
+                );
             }
             Step::SetEx(field, value, time) => {
                 let (name, value) = (FIELDS[field], value.to_string());
@@ -96,10 +113,23 @@ fn run_steps(steps: &[Step], limits: PackLimits) {
                 } else {
                     model.insert(name, (value.clone(), Some(now + time)))
                 };
-                assert_eq!(session.send(&["HSETEX", "h", "PX", &time.to_string(), "FIELDS", "1", name, &value]), integer(1));
+                assert_eq!(
+                    session.send(&[
+                        "HSETEX",
+                        "h",
+                        "PX",
+                        &time.to_string(),
+                        "FIELDS",
+                        "1",
+                        name,
+                        &value
+                    ]),
+                    integer(1)
+                );
             }
             Step::Expire(one, other, time, condition) => {
-                let expected = [one, other].map(|field| expire(&mut model, FIELDS[field], now + time, now, condition));
+                let expected = [one, other]
+                    .map(|field| expire(&mut model, FIELDS[field], now + time, now, condition));
                 let time = time.to_string();
                 let mut args = vec!["HPEXPIRE", "h", &time];
                 args.extend(Some(condition).filter(|condition| !condition.is_empty()));
@@ -107,18 +137,31 @@ fn run_steps(steps: &[Step], limits: PackLimits) {
                 assert_eq!(session.send(&args), integers(&expected));
             }
             Step::Persist(field) => {
-                let expected = model.get_mut(FIELDS[field]).map_or(-2, |(_, deadline)| if deadline.take().is_some() { 1 } else { -1 });
-                assert_eq!(session.send(&["HPERSIST", "h", "FIELDS", "1", FIELDS[field]]), integers(&[expected]));
+                let expected = model.get_mut(FIELDS[field]).map_or(-2, |(_, deadline)| {
+                    if deadline.take().is_some() { 1 } else { -1 }
+                });
+                assert_eq!(
+                    session.send(&["HPERSIST", "h", "FIELDS", "1", FIELDS[field]]),
+                    integers(&[expected])
+                );
             }
             Step::Remove(field) => {
                 let existed = model.remove(FIELDS[field]).is_some();
-                assert_eq!(session.send(&["HDEL", "h", FIELDS[field]]), integer(existed.into()));
+                assert_eq!(
+                    session.send(&["HDEL", "h", FIELDS[field]]),
+                    integer(existed.into())
+                );
             }
             Step::GetDel(field) => {
                 let value = model
                     .remove(FIELDS[field])
-                    .map_or("*1\r\n$-1\r\n".into(), |(value, _)| format!("*1\r\n${}\r\n{value}\r\n", value.len()));
-                assert_eq!(session.send(&["HGETDEL", "h", "FIELDS", "1", FIELDS[field]]), value.into_bytes());
+                    .map_or("*1\r\n$-1\r\n".into(), |(value, _)| {
+                        format!("*1\r\n${}\r\n{value}\r\n", value.len())
+                    });
+                assert_eq!(
+                    session.send(&["HGETDEL", "h", "FIELDS", "1", FIELDS[field]]),
+                    value.into_bytes()
+                );
             }
             Step::Wait(time) => {
                 now += time;
@@ -133,7 +176,10 @@ fn run_steps(steps: &[Step], limits: PackLimits) {
                 let reply = session.send(&["DUMP", "h"]);
                 let from = reply.iter().position(|byte| *byte == b'\n').unwrap() + 1;
                 let payload = &reply[from..reply.len() - 2];
-                assert_eq!(session.send(&[&b"RESTORE"[..], b"h", b"0", payload, b"REPLACE"]), b"+OK\r\n");
+                assert_eq!(
+                    session.send(&[&b"RESTORE"[..], b"h", b"0", payload, b"REPLACE"]),
+                    b"+OK\r\n"
+                );
             }
             Step::RoundTrip("copy") => {
                 assert_eq!(session.send(&["COPY", "h", "other", "REPLACE"]), integer(1));
@@ -160,21 +206,44 @@ fn run_steps(steps: &[Step], limits: PackLimits) {
 
 /// Checks that all client-visible state matches the model.
 fn check_model(session: &mut Session, model: &Model) {
-    assert_eq!(session.send(&["EXISTS", "h"]), integer((!model.is_empty()).into()));
+    assert_eq!(
+        session.send(&["EXISTS", "h"]),
+        integer((!model.is_empty()).into())
+    );
     assert_eq!(session.send(&["HLEN", "h"]), integer(model.len() as i64));
     let mut pairs = BTreeMap::new();
     let reply = session.send(&["HGETALL", "h"]);
     let text = String::from_utf8(reply).unwrap();
     let words: Vec<&str> = text.split("\r\n").skip(2).step_by(2).collect();
-    words.chunks_exact(2).for_each(|pair| assert!(pairs.insert(pair[0], pair[1]).is_none()));
-    assert_eq!(pairs, model.iter().map(|(name, (value, _))| (*name, value.as_str())).collect());
-    let expiry_times: Vec<i64> =
-        FIELDS.iter().map(|name| model.get(name).map_or(-2, |(_, deadline)| deadline.map_or(-1, |at| at as i64))).collect();
-    let request: Vec<&str> = ["HPEXPIRETIME", "h", "FIELDS", "8"].into_iter().chain(FIELDS).collect();
+    words
+        .chunks_exact(2)
+        .for_each(|pair| assert!(pairs.insert(pair[0], pair[1]).is_none()));
+    assert_eq!(
+        pairs,
+        model
+            .iter()
+            .map(|(name, (value, _))| (*name, value.as_str()))
+            .collect()
+    );
+    let expiry_times: Vec<i64> = FIELDS
+        .iter()
+        .map(|name| {
+            model
+                .get(name)
+                .map_or(-2, |(_, deadline)| deadline.map_or(-1, |at| at as i64))
+        })
+        .collect();
+    let request: Vec<&str> = ["HPEXPIRETIME", "h", "FIELDS", "8"]
+        .into_iter()
+        .chain(FIELDS)
+        .collect();
     assert_eq!(session.send(&request), integers(&expiry_times));
     let picked = String::from_utf8(session.send(&["HRANDFIELD", "h"])).unwrap();
     let picked = picked.split("\r\n").nth(1).filter(|name| !name.is_empty());
-    assert!(picked.map_or(model.is_empty(), |name| model.contains_key(name)), "{picked:?} is not in the model");
+    assert!(
+        picked.map_or(model.is_empty(), |name| model.contains_key(name)),
+        "{picked:?} is not in the model"
+    );
 }
 
 proptest! {
@@ -187,23 +256,39 @@ proptest! {
 
     #[test]
     fn growing_hash_matches_model(steps in prop::collection::vec(step(), 1..80)) {
-        run_steps(&steps, PackLimits { hash: (4, 12), ..PackLimits::default() });
+        run_steps(
+            &steps,
+            PackLimits {
+                hash: (4, 12),
+                ..PackLimits::default()
+            },
+        );
     }
 
     #[test]
     fn large_hash_matches_model(steps in prop::collection::vec(step(), 1..80)) {
-        run_steps(&steps, PackLimits { hash: (0, 0), ..PackLimits::default() });
+        run_steps(
+            &steps,
+            PackLimits {
+                hash: (0, 0),
+                ..PackLimits::default()
+            },
+        );
     }
 }
 
-/// A replica keeps expired fields until its primary deletes them, and may receive a TTL extension after a field has expired.
+/// A replica keeps expired fields until its primary deletes them, and may receive a TTL extension
+/// after a field has expired.
 #[test]
 fn replica_can_extend_an_expired_field() {
     const FAR: &str = "3000000000000";
     for hash in [(4, 12), (0, 0), (100, 100)] {
         let mut session = Session::new();
         session.with_shard_mut(|shard, _| {
-            shard.set_pack_limits(PackLimits { hash, ..PackLimits::default() });
+            shard.set_pack_limits(PackLimits {
+                hash,
+                ..PackLimits::default()
+            });
             shard.keep_expired(true);
         });
         let mut send = |line: &str| {
@@ -219,23 +304,42 @@ fn replica_can_extend_an_expired_field() {
             let args: Vec<&str> = line.split(' ').collect();
             String::from_utf8(session.send(&args)).unwrap()
         };
-        assert_eq!(send("HMGET h renewed other"), "*2\r\n$-1\r\n$1\r\n5\r\n", "expired fields must be hidden");
+        assert_eq!(
+            send("HMGET h renewed other"),
+            "*2\r\n$-1\r\n$1\r\n5\r\n",
+            "expired fields must be hidden"
+        );
         assert_eq!(send("EXISTS all"), ":0\r\n");
-        assert_eq!((send("HSET h other 6"), send("HSET all new 1")), (":0\r\n".into(), ":1\r\n".into()));
-        assert_eq!(send(&format!("HPEXPIREAT h {FAR} FIELDS 1 renewed")), "*1\r\n:1\r\n");
+        assert_eq!(
+            (send("HSET h other 6"), send("HSET all new 1")),
+            (":0\r\n".into(), ":1\r\n".into())
+        );
+        assert_eq!(
+            send(&format!("HPEXPIREAT h {FAR} FIELDS 1 renewed")),
+            "*1\r\n:1\r\n"
+        );
         assert_eq!(send("HINCRBY h changed 1"), ":3\r\n");
         assert_eq!(send("HPERSIST all FIELDS 1 renewed"), "*1\r\n:1\r\n");
         // The primary ran this before the expiry time, but the replica receives it afterwards.
-        assert_eq!(send("HPEXPIREAT h 2000000000090 FIELDS 1 late"), "*1\r\n:1\r\n");
+        assert_eq!(
+            send("HPEXPIREAT h 2000000000090 FIELDS 1 late"),
+            "*1\r\n:1\r\n"
+        );
         assert_eq!(send("HPERSIST h FIELDS 1 late"), "*1\r\n:1\r\n");
-        assert_eq!(send("HMGET h renewed gone late"), "*3\r\n$1\r\n1\r\n$-1\r\n$1\r\n4\r\n");
+        assert_eq!(
+            send("HMGET h renewed gone late"),
+            "*3\r\n$1\r\n1\r\n$-1\r\n$1\r\n4\r\n"
+        );
         session.with_shard_mut(|shard, _| {
             shard.check();
             shard.keep_expired(false);
         });
         session.directive("+1");
         session.tick_until_idle();
-        assert_eq!((session.send(&["HLEN", "h"]), session.send(&["HLEN", "all"])), (integer(3), integer(2)));
+        assert_eq!(
+            (session.send(&["HLEN", "h"]), session.send(&["HLEN", "all"])),
+            (integer(3), integer(2))
+        );
         session.with_shard(|shard, _| shard.check());
     }
 }

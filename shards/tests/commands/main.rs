@@ -1,7 +1,7 @@
 //! Tests of every shard command through its replies, and of the formats that commands read.
 //!
-//! Most cases are data: `scripts/*.script` lists requests with their expected replies. Model-based tests cover properties that hold for all
-//! inputs.
+//! Most cases are data: `scripts/*.script` lists requests with their expected replies. Model-based
+//! tests cover properties that hold for all inputs.
 
 mod any_words; // every command with arbitrary arguments
 mod bits; // bit and range commands against naive models

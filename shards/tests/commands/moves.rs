@@ -1,4 +1,5 @@
-//! Big collections change shards without being copied, and their memory is accounted to the new owner.
+//! Big collections change shards without being copied, and their memory is accounted to the new
+//! owner.
 
 use super::script::Session;
 use shards::snapshot::{SnapshotItem, Step, Tally};
@@ -16,9 +17,15 @@ const KINDS: [(&str, &str); 4] = [
 
 fn run(session: &mut Session, commands: &str, numbers: impl Iterator<Item = usize>) {
     for number in numbers {
-        let element = number.to_string() + &"x".repeat(if number % 500 == 0 { 9000 } else { number % 5 });
+        let element =
+            number.to_string() + &"x".repeat(if number % 500 == 0 { 9000 } else { number % 5 });
         for command in commands.replace('$', &element).split("; ") {
-            assert!(session.send(&command.split(' ').collect::<Vec<_>>()).ends_with(b":1\r\n"), "{command}");
+            assert!(
+                session
+                    .send(&command.split(' ').collect::<Vec<_>>())
+                    .ends_with(b":1\r\n"),
+                "{command}"
+            );
         }
     }
 }
@@ -53,10 +60,17 @@ fn a_moved_collection_outlives_its_first_shard() {
         run(&mut source, add, 0..COUNT);
         let bytes = data_bytes(&mut source);
         assert_eq!(move_key(&mut source, &mut target), 0, "{add}");
-        assert_eq!((data_bytes(&mut source), data_bytes(&mut target)), (0, bytes), "{add}");
+        assert_eq!(
+            (data_bytes(&mut source), data_bytes(&mut target)),
+            (0, bytes),
+            "{add}"
+        );
         drop(source);
         // The first cycle compacts the pool, and the second returns the rest to the shard's heap.
-        for removed in [|number: &usize| !number.is_multiple_of(5), |number: &usize| number.is_multiple_of(5) && *number >= 50] {
+        for removed in [
+            |number: &usize| !number.is_multiple_of(5),
+            |number: &usize| number.is_multiple_of(5) && *number >= 50,
+        ] {
             run(&mut target, remove, (0..COUNT).filter(removed));
             target.with_shard_mut(|shard, _| {
                 shard.defrag_begin();
@@ -65,26 +79,44 @@ fn a_moved_collection_outlives_its_first_shard() {
             });
         }
         let mut last = Session::new();
-        assert!(move_key(&mut target, &mut last) > 0, "{add}: a shrunken collection must be copied");
+        assert!(
+            move_key(&mut target, &mut last) > 0,
+            "{add}: a shrunken collection must be copied"
+        );
         run(&mut last, remove, (0..50).step_by(5));
-        assert_eq!((data_bytes(&mut target), data_bytes(&mut last)), (0, 0), "{add}");
+        assert_eq!(
+            (data_bytes(&mut target), data_bytes(&mut last)),
+            (0, 0),
+            "{add}"
+        );
     }
 }
 
 #[test]
 fn move_copies_only_during_a_snapshot() {
-    for ((add, _), scanned) in KINDS.into_iter().flat_map(|kind| [(kind, "key"), (kind, "other")]) {
+    for ((add, _), scanned) in KINDS
+        .into_iter()
+        .flat_map(|kind| [(kind, "key"), (kind, "other")])
+    {
         let (mut source, mut out) = (Session::new(), Vec::new());
         run(&mut source, add, 0..800);
         let digest = source.with_shard_mut(|shard, now| {
             shard.snapshot_begin(PartitionId::of(Slot::of(scanned.as_bytes())), now);
-            assert!(scanned != "key" || shard.snapshot_step(300, usize::MAX, &mut out) == Step::More);
+            assert!(
+                scanned != "key" || shard.snapshot_step(300, usize::MAX, &mut out) == Step::More
+            );
             shard.digest(Db(0), now)
         });
         // It is detached in the middle of the snapshot.
         run(&mut source, add, 800..COUNT);
-        assert_eq!(move_key(&mut source, &mut Session::new()) > 0, scanned == "key", "{add}");
-        source.with_shard_mut(|shard, _| while shard.snapshot_step(300, usize::MAX, &mut out) == Step::More {});
+        assert_eq!(
+            move_key(&mut source, &mut Session::new()) > 0,
+            scanned == "key",
+            "{add}"
+        );
+        source.with_shard_mut(|shard, _| {
+            while shard.snapshot_step(300, usize::MAX, &mut out) == Step::More {}
+        });
         Session::new().with_shard_mut(|loaded, now| {
             let (mut tally, mut rest) = (Tally::default(), &out[..]);
             while let Some(item) = SnapshotItem::take(&mut rest).unwrap() {
@@ -92,7 +124,11 @@ fn move_copies_only_during_a_snapshot() {
                     loaded.load(&record, None, now).unwrap();
                 }
             }
-            assert_eq!(loaded.digest(Db(0), now) == digest, scanned == "key", "{add}");
+            assert_eq!(
+                loaded.digest(Db(0), now) == digest,
+                scanned == "key",
+                "{add}"
+            );
         });
     }
 }

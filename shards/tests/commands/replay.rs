@@ -2,28 +2,54 @@
 
 use super::any_words::{shard_commands, word};
 use proptest::prelude::*;
-use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve};
+use shards::command::{
+    COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve,
+};
 use shards::savepoint::Savepoint;
-use shards::wal::{Body, Entry, FrameFlags, FrameHeader, Lsn, PARTITION_ALL, encode, encode_command, entries};
+use shards::wal::{
+    Body, Entry, FrameFlags, FrameHeader, Lsn, PARTITION_ALL, encode, encode_command, entries,
+};
 use shards::wire::{Args, Proto, Reply, Span};
-use shards::{Db, Eviction, KeySeed, Lfu, NodeLimits, PackLimits, PartitionId, Shard, ShardConfig, Slot};
+use shards::{
+    Db, Eviction, KeySeed, Lfu, NodeLimits, PackLimits, PartitionId, Shard, ShardConfig, Slot,
+};
 
 const START: u64 = 2_000_000_000_000;
 const DBS: u16 = 3;
 
 fn shard(seed: u64) -> Shard {
-    Shard::new(ShardConfig { key_seed: KeySeed::new(seed), chance_seed: seed, db_count: DBS })
+    Shard::new(ShardConfig {
+        key_seed: KeySeed::new(seed),
+        chance_seed: seed,
+        db_count: DBS,
+    })
 }
 
 #[test]
 fn rewrites_are_recorded_only_when_enabled() {
-    let mut logged = Logged { shard: shard(1), payload: Vec::new(), count: 0, now: START };
-    let send = |logged: &mut Logged| logged.send(Db(0), &["XADD", "s", "*", "f", "v"].map(|word| word.as_bytes().to_vec()));
+    let mut logged = Logged {
+        shard: shard(1),
+        payload: Vec::new(),
+        count: 0,
+        now: START,
+    };
+    let send = |logged: &mut Logged| {
+        logged.send(
+            Db(0),
+            &["XADD", "s", "*", "f", "v"].map(|word| word.as_bytes().to_vec()),
+        )
+    };
     send(&mut logged);
-    assert!(logged.shard.retold().is_some(), "rewrites are recorded by default");
+    assert!(
+        logged.shard.retold().is_some(),
+        "rewrites are recorded by default"
+    );
     logged.shard.heed_retold(false);
     send(&mut logged);
-    assert!(logged.shard.retold().is_none(), "the previous command's rewrite must not remain");
+    assert!(
+        logged.shard.retold().is_none(),
+        "the previous command's rewrite must not remain"
+    );
     logged.shard.heed_retold(true);
     send(&mut logged);
     assert!(logged.shard.retold().is_some());
@@ -57,7 +83,18 @@ impl Logged {
         let (payload, count, now) = (&mut self.payload, &mut self.count, self.now);
         self.shard.drain_victims(&mut |db, key| {
             let partition = PartitionId::of(Slot::of(key)).0;
-            encode(&Entry { partition, db, clock_ms: now, in_group: false, part: None, body: Body::Evict { key } }, START, payload);
+            encode(
+                &Entry {
+                    partition,
+                    db,
+                    clock_ms: now,
+                    in_group: false,
+                    part: None,
+                    body: Body::Evict { key },
+                },
+                START,
+                payload,
+            );
             *count += 1;
         });
     }
@@ -65,14 +102,23 @@ impl Logged {
     fn send(&mut self, db: Db, request: &[Vec<u8>]) {
         let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
         for word in request {
-            spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+            spans.push(Span {
+                start: bytes.len() as u32,
+                len: word.len() as u32,
+            });
             bytes.extend_from_slice(word);
         }
         let args = Args::new(&bytes, &spans);
-        let Resolved::Command(number) = resolve(args) else { return };
+        let Resolved::Command(number) = resolve(args) else {
+            return;
+        };
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
-        let Handler::Shard(handler) = command.handler else { return };
-        let keys: Vec<_> = keys_of(command, args).map(|index| self.shard.key(args.get(index))).collect();
+        let Handler::Shard(handler) = command.handler else {
+            return;
+        };
+        let keys: Vec<_> = keys_of(command, args)
+            .map(|index| self.shard.key(args.get(index)))
+            .collect();
         let partition = keys.first().map_or(PARTITION_ALL, |key| key.partition().0);
         if keys.iter().any(|key| key.partition().0 != partition) {
             return;
@@ -83,10 +129,27 @@ impl Logged {
         self.log_evictions();
         let before = self.shard.changes();
         let key = keys.first().copied().unwrap_or_else(|| self.shard.key(b""));
-        handler(&mut self.shard, &mut Call { args, key, db, now: self.now, reply: Reply::new(&mut out, Proto::Resp2) });
+        handler(
+            &mut self.shard,
+            &mut Call {
+                args,
+                key,
+                db,
+                now: self.now,
+                reply: Reply::new(&mut out, Proto::Resp2),
+            },
+        );
         if self.shard.changes() != before {
-            assert!(Savepoint::must_prepare(command), "{} changed data but is not marked as a command that can", command.full_name);
-            assert_ne!(out[0], b'-', "{} failed after changing data", command.full_name);
+            assert!(
+                Savepoint::must_prepare(command),
+                "{} changed data but is not marked as a command that can",
+                command.full_name
+            );
+            assert_ne!(
+                out[0], b'-',
+                "{} failed after changing data",
+                command.full_name
+            );
             match self.shard.retold() {
                 None => {
                     encode_command(partition, db, self.now, START, args, &mut self.payload);
@@ -104,7 +167,13 @@ impl Logged {
 }
 
 fn digests(shards: &[&Shard], now: u64) -> Vec<u64> {
-    (0..DBS).map(|db| shards.iter().fold(0, |digest, shard| digest ^ shard.digest(Db(db), now))).collect()
+    (0..DBS)
+        .map(|db| {
+            shards
+                .iter()
+                .fold(0, |digest, shard| digest ^ shard.digest(Db(db), now))
+        })
+        .collect()
 }
 
 /// A keyless command, or one whose keys are in one of a few partitions.
@@ -113,56 +182,99 @@ fn request() -> impl Strategy<Value = Vec<Vec<u8>>> {
         let command = shard_commands()[index];
         let name: Vec<Vec<u8>> = command.full_name.split('|').map(Vec::from).collect();
         let min_args = usize::from(command.arity.unsigned_abs()) - name.len();
-        let max_args = if command.arity < 0 { min_args + 4 } else { min_args };
+        let max_args = if command.arity < 0 {
+            min_args + 4
+        } else {
+            min_args
+        };
         let key = (0..4u8).prop_map(move |key| format!("{{{tag}}}{key}").into_bytes());
-        let first = if command.keys == Keys::None { word(command) } else { prop_oneof![9 => key.clone(), 1 => word(command)].boxed() };
-        let other = prop_oneof![1 => key, 2 => (0..3u8).prop_map(|db| db.to_string().into_bytes()), 3 => word(command)];
-        (first, prop::collection::vec(other, min_args.max(1) - 1..=max_args.max(1) - 1)).prop_map(move |(first, others)| {
-            let args = if max_args == 0 { vec![] } else { [vec![first], others].concat() };
-            name.iter().cloned().chain(args).collect()
-        })
+        let first = if command.keys == Keys::None {
+            word(command)
+        } else {
+            prop_oneof![9 => key.clone(), 1 => word(command)].boxed()
+        };
+        let other = prop_oneof![
+            1 => key,
+            2 => (0..3u8).prop_map(|db| db.to_string().into_bytes()),
+            3 => word(command)
+        ];
+        (
+            first,
+            prop::collection::vec(other, min_args.max(1) - 1..=max_args.max(1) - 1),
+        )
+            .prop_map(move |(first, others)| {
+                let args = if max_args == 0 {
+                    vec![]
+                } else {
+                    [vec![first], others].concat()
+                };
+                name.iter().cloned().chain(args).collect()
+            })
     })
 }
 
 /// Valid `SET` commands, to give the other commands data to work on.
 fn plain() -> impl Strategy<Value = Vec<Vec<u8>>> {
-    (0..6u8, 0..4u8, 1..3000usize, prop::option::of(1..5000u64)).prop_map(|(tag, key, bytes, ttl)| {
-        let mut args = vec![b"SET".to_vec(), format!("{{{tag}}}{key}").into_bytes(), vec![b'1'; bytes]];
-        if let Some(ttl) = ttl {
-            args.extend([b"PX".to_vec(), ttl.to_string().into_bytes()]);
-        }
-        args
-    })
+    (0..6u8, 0..4u8, 1..3000usize, prop::option::of(1..5000u64)).prop_map(
+        |(tag, key, bytes, ttl)| {
+            let mut args = vec![
+                b"SET".to_vec(),
+                format!("{{{tag}}}{key}").into_bytes(),
+                vec![b'1'; bytes],
+            ];
+            if let Some(ttl) = ttl {
+                args.extend([b"PX".to_vec(), ttl.to_string().into_bytes()]);
+            }
+            args
+        },
+    )
 }
 
 /// Lists that are too large for the packed encoding.
 fn long_list() -> impl Strategy<Value = Vec<Vec<u8>>> {
     (0..6u8, 0..4u8, 2..6usize, 1000..5000usize).prop_map(|(tag, key, count, bytes)| {
         let args = [b"RPUSH".to_vec(), format!("{{{tag}}}{key}").into_bytes()];
-        args.into_iter().chain((0..count).map(|number| vec![b'1' + number as u8; bytes])).collect()
+        args.into_iter()
+            .chain((0..count).map(|number| vec![b'1' + number as u8; bytes]))
+            .collect()
     })
 }
 
 /// Adds or removes a few or many set members or hash fields.
 fn elements() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let name = prop::sample::select(vec!["SADD", "SREM", "HSET", "HDEL"]);
-    (name, 0..6u8, 0..4u8, 0..150usize, prop_oneof![3 => 1..10usize, 1 => 1..150usize]).prop_map(|(name, tag, key, first, count)| {
-        let mut args = vec![name.as_bytes().to_vec(), format!("{{{tag}}}{key}").into_bytes()];
-        for index in first..first + count {
-            args.push(format!("m{index}").into_bytes());
-            if name == "HSET" {
-                args.push(vec![b'v'; index % 70]);
+    (
+        name,
+        0..6u8,
+        0..4u8,
+        0..150usize,
+        prop_oneof![3 => 1..10usize, 1 => 1..150usize],
+    )
+        .prop_map(|(name, tag, key, first, count)| {
+            let mut args = vec![
+                name.as_bytes().to_vec(),
+                format!("{{{tag}}}{key}").into_bytes(),
+            ];
+            for index in first..first + count {
+                args.push(format!("m{index}").into_bytes());
+                if name == "HSET" {
+                    args.push(vec![b'v'; index % 70]);
+                }
             }
-        }
-        args
-    })
+            args
+        })
 }
 
 /// Small and large sorted sets.
 fn sorted_sets() -> impl Strategy<Value = Vec<Vec<u8>>> {
     (0..6u8, 0..4u8, 1..300u32, 1..50u32).prop_map(|(tag, key, members, scores)| {
-        let pairs = (0..members).flat_map(|member| [(member % scores).to_string(), member.to_string()].map(String::into_bytes));
-        [b"ZADD".to_vec(), format!("{{{tag}}}{key}").into_bytes()].into_iter().chain(pairs).collect()
+        let pairs = (0..members).flat_map(|member| {
+            [(member % scores).to_string(), member.to_string()].map(String::into_bytes)
+        });
+        [b"ZADD".to_vec(), format!("{{{tag}}}{key}").into_bytes()]
+            .into_iter()
+            .chain(pairs)
+            .collect()
     })
 }
 
@@ -170,7 +282,10 @@ fn sorted_sets() -> impl Strategy<Value = Vec<Vec<u8>>> {
 fn sketches() -> impl Strategy<Value = Vec<Vec<u8>>> {
     (0..2u8, prop::option::of(0..50u8)).prop_map(|(tag, element)| {
         let key = format!("{{{tag}}}sketch");
-        let line = element.map_or_else(|| format!("PFCOUNT {key}"), |element| format!("PFADD {key} {element}"));
+        let line = element.map_or_else(
+            || format!("PFCOUNT {key}"),
+            |element| format!("PFADD {key} {element}"),
+        );
         line.split(' ').map(Vec::from).collect()
     })
 }
@@ -178,7 +293,14 @@ fn sketches() -> impl Strategy<Value = Vec<Vec<u8>>> {
 /// Stream and consumer group commands. They mix generated and explicit IDs, so that some IDs recur.
 fn streams() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let id = (0..30u64, 0..3u64).prop_map(|(ms, seq)| format!("{}-{seq}", START + 100 * ms));
-    let any = (0..6u8, 0..3u8, 0..3u8, 0..12usize, prop::collection::vec(id, 1..5), 0..20u8);
+    let any = (
+        0..6u8,
+        0..3u8,
+        0..3u8,
+        0..12usize,
+        prop::collection::vec(id, 1..5),
+        0..20u8,
+    );
     any.prop_map(|(tag, key, consumer, count, ids, which)| {
         let key = format!("{{{tag}}}{key}");
         let ids = ids.join(" ");
@@ -192,11 +314,19 @@ fn streams() -> impl Strategy<Value = Vec<Vec<u8>>> {
             7 => format!("XDEL {key} {ids}"),
             8 => format!("XGROUP CREATE {key} g {first} MKSTREAM ENTRIESREAD {count}"),
             9 => format!("XREADGROUP GROUP g c{consumer} COUNT {count} BLOCK 5 STREAMS {key} >"),
-            10 => format!("XREADGROUP GROUP g c{consumer} COUNT {count} NOACK STREAMS {key} {{{tag}}}0 > 0"),
-            11 if count % 2 == 0 => format!("XREADGROUP GROUP g c{consumer} COUNT {count} CLAIM {} STREAMS {key} >", 100 * count),
+            10 => format!(
+                "XREADGROUP GROUP g c{consumer} COUNT {count} NOACK STREAMS {key} {{{tag}}}0 > 0"
+            ),
+            11 if count % 2 == 0 => format!(
+                "XREADGROUP GROUP g c{consumer} COUNT {count} CLAIM {} STREAMS {key} >",
+                100 * count
+            ),
             11 => format!("XREADGROUP GROUP g c{consumer} STREAMS {key} {first}"),
             12 => format!("XACK {key} g {ids}"),
-            13 => format!("XCLAIM {key} g c{consumer} {} {ids} FORCE LASTID {first}", 100 * count),
+            13 => format!(
+                "XCLAIM {key} g c{consumer} {} {ids} FORCE LASTID {first}",
+                100 * count
+            ),
             14 => format!("XAUTOCLAIM {key} g c{consumer} {} 0 COUNT 3", 100 * count),
             15 => format!("XDELEX {key} {policy} IDS 1 {first}"),
             16 => format!("XACKDEL {key} g {policy} IDS 1 {first}"),
@@ -234,13 +364,28 @@ proptest! {
 
     #[test]
     fn replay_matches_on_any_shard_count(
-        steps in prop::collection::vec(step(), 1..150), budget in prop::option::weighted(0.4, 40_000..200_000usize), bound in 0..257u16
+        steps in prop::collection::vec(step(), 1..150),
+        budget in prop::option::weighted(0.4, 40_000..200_000usize),
+        bound in 0..257u16
     ) {
-        let mut logged = Logged { shard: shard(1), payload: Vec::new(), count: 0, now: START };
+        let mut logged = Logged {
+            shard: shard(1),
+            payload: Vec::new(),
+            count: 0,
+            now: START,
+        };
         logged.shard.note_victims(true);
         // Node boundaries are not logged, so replay must not depend on them.
-        logged.shard.set_pack_limits(PackLimits { stream: NodeLimits { bytes: 0, entries: 3 }, ..PackLimits::default() });
-        logged.shard.set_eviction(Eviction::AllKeysLru, Lfu::default());
+        logged.shard.set_pack_limits(PackLimits {
+            stream: NodeLimits {
+                bytes: 0,
+                entries: 3,
+            },
+            ..PackLimits::default()
+        });
+        logged
+            .shard
+            .set_eviction(Eviction::AllKeysLru, Lfu::default());
         logged.shard.set_memory_budget(budget);
         for step in steps {
             match step {
@@ -255,8 +400,12 @@ proptest! {
         let (mut whole, mut lower, mut upper) = (shard(2), shard(3), shard(4));
         for (_, entry) in logged.entries() {
             whole.replay(&entry, &|_| true).unwrap();
-            lower.replay(&entry, &|partition| partition < bound).unwrap();
-            upper.replay(&entry, &|partition| partition >= bound).unwrap();
+            lower
+                .replay(&entry, &|partition| partition < bound)
+                .unwrap();
+            upper
+                .replay(&entry, &|partition| partition >= bound)
+                .unwrap();
         }
         let now = logged.now;
         let expected = digests(&[&logged.shard], now);
@@ -276,8 +425,13 @@ proptest! {
 fn replay_knows_every_keyless_write() {
     let all: Vec<&str> = COMMANDS_BY_NUMBER
         .iter()
-        .filter(|command| matches!(command.handler, Handler::Shard(_)) && command.flags.has(Flags::WRITE))
-        .filter(|command| command.spread == Spread::Everywhere || (command.keys == Keys::None && !command.flags.has(Flags::SERVICE)))
+        .filter(|command| {
+            matches!(command.handler, Handler::Shard(_)) && command.flags.has(Flags::WRITE)
+        })
+        .filter(|command| {
+            command.spread == Spread::Everywhere
+                || (command.keys == Keys::None && !command.flags.has(Flags::SERVICE))
+        })
         .map(|command: &&Command| command.full_name)
         .collect();
     assert_eq!(all, ["flushall", "flushdb", "swapdb"]);
@@ -289,27 +443,77 @@ fn invalid_entries_fail_without_side_effects() {
     let mut check_rejected = |partition: u16, db: u16, words: &[&str], why: &str| {
         let (mut payload, mut bytes, mut spans) = (Vec::new(), Vec::new(), Vec::new());
         for word in words {
-            spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+            spans.push(Span {
+                start: bytes.len() as u32,
+                len: word.len() as u32,
+            });
             bytes.extend_from_slice(word.as_bytes());
         }
-        encode_command(partition, Db(db), START, START, Args::new(&bytes, &spans), &mut payload);
-        let logged = Logged { shard: self::shard(9), payload, count: 1, now: START };
+        encode_command(
+            partition,
+            Db(db),
+            START,
+            START,
+            Args::new(&bytes, &spans),
+            &mut payload,
+        );
+        let logged = Logged {
+            shard: self::shard(9),
+            payload,
+            count: 1,
+            now: START,
+        };
         let (_, entry) = logged.entries().next().unwrap();
         let error = shard.replay(&entry, &|_| true).unwrap_err();
         assert_eq!(error.why, why);
         assert_eq!(digests(&[&shard], START), [0, 0, 0]);
     };
     let own = PartitionId::of(Slot::of(b"k")).0;
-    check_rejected(own, 3, &["SET", "k", "v"], "entry for database 3, but only 3 are configured: set `databases` to its previous value");
-    check_rejected(own + 1, 0, &["SET", "k", "v"], "a key outside its entry's partition");
-    check_rejected(own, 0, &["MSET", "k", "v", "other", "v"], "a key outside its entry's partition");
+    check_rejected(
+        own,
+        3,
+        &["SET", "k", "v"],
+        "entry for database 3, but only 3 are configured: set `databases` to its previous value",
+    );
+    check_rejected(
+        own + 1,
+        0,
+        &["SET", "k", "v"],
+        "a key outside its entry's partition",
+    );
+    check_rejected(
+        own,
+        0,
+        &["MSET", "k", "v", "other", "v"],
+        "a key outside its entry's partition",
+    );
     check_rejected(256, 0, &["SET", "k", "v"], "invalid partition 256");
-    check_rejected(own, 0, &["SAT", "k", "v"], "'SAT' is an unknown command or has the wrong number of arguments");
+    check_rejected(
+        own,
+        0,
+        &["SAT", "k", "v"],
+        "'SAT' is an unknown command or has the wrong number of arguments",
+    );
     check_rejected(own, 0, &["PING"], "ping changes no data");
     check_rejected(own, 0, &["FLUSHALL"], "flushall has no keys");
-    check_rejected(own, 0, &["INCRBY", "k", "x"], "incrby failed with -ERR value is not an integer or out of range");
-    check_rejected(PARTITION_ALL, 0, &["SET", "k", "v"], "set does not apply to all partitions");
-    check_rejected(PARTITION_ALL, 0, &["SWAPDB", "0", "3"], "swapdb names a database that does not exist");
+    check_rejected(
+        own,
+        0,
+        &["INCRBY", "k", "x"],
+        "incrby failed with -ERR value is not an integer or out of range",
+    );
+    check_rejected(
+        PARTITION_ALL,
+        0,
+        &["SET", "k", "v"],
+        "set does not apply to all partitions",
+    );
+    check_rejected(
+        PARTITION_ALL,
+        0,
+        &["SWAPDB", "0", "3"],
+        "swapdb names a database that does not exist",
+    );
 }
 
 #[test]
@@ -321,7 +525,14 @@ fn evictions_are_reported_once_when_enabled() {
         for index in 0..2000 {
             let bytes = format!("key:{index}");
             let key = shard.key(bytes.as_bytes());
-            shard.put(Db(1), &key, shards::Kind::String, &[b'v'; 100], shards::shard::Expiry::Never, START);
+            shard.put(
+                Db(1),
+                &key,
+                shards::Kind::String,
+                &[b'v'; 100],
+                shards::shard::Expiry::Never,
+                START,
+            );
         }
         shard.set_memory_budget(Some(shard.used_bytes() / 2));
         let (mut victims, changes) = (Vec::new(), shard.changes());
@@ -331,11 +542,19 @@ fn evictions_are_reported_once_when_enabled() {
         }
         let len = victims.len();
         assert_eq!(len as u64, if enabled { shard.counts().evicted } else { 0 });
-        assert_eq!(changes, shard.changes(), "evictions must not count as changes");
+        assert_eq!(
+            changes,
+            shard.changes(),
+            "evictions must not count as changes"
+        );
         victims.sort();
         victims.dedup();
         assert_eq!(victims.len(), len);
-        assert!(victims.iter().all(|(db, key)| *db == Db(1) && shard.peek(Db(1), &shard.key(key), START).is_none()));
+        assert!(
+            victims.iter().all(
+                |(db, key)| *db == Db(1) && shard.peek(Db(1), &shard.key(key), START).is_none()
+            )
+        );
         shard.drain_victims(&mut |_, _| panic!("an eviction was reported twice"));
     }
 }

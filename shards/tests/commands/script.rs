@@ -1,8 +1,8 @@
 //! Runs a test script against an empty shard.
 //!
-//! Each line is one case: `REQUEST => REPLY`. Arguments may be quoted, with the escapes of an inline command. A reply is written as its
-//! bytes, with `|` for each CRLF but the last, which is omitted. `@ +MS` advances the clock, `@ resp3` switches the protocol, and `# `
-//! starts a comment.
+//! Each line is one case: `REQUEST => REPLY`. Arguments may be quoted, with the escapes of an
+//! inline command. A reply is written as its bytes, with `|` for each CRLF but the last, which is
+//! omitted. `@ +MS` advances the clock, `@ resp3` switches the protocol, and `# ` starts a comment.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, keys_of, resolve};
 use shards::savepoint::Savepoint;
@@ -35,11 +35,16 @@ pub(super) fn check(script: &str) {
             session.directive(directive);
             continue;
         }
-        let (request, wanted) = line.split_once(" => ").unwrap_or_else(|| panic!("line {}: no ` => `", index + 1));
+        let (request, wanted) = line
+            .split_once(" => ")
+            .unwrap_or_else(|| panic!("line {}: no ` => `", index + 1));
         let reply = format_reply(&session.send(&words(request)));
         cases += 1;
         if reply != wanted {
-            failures += &format!("line {}: {request}\n  wanted {wanted}\n  got    {reply}\n", index + 1);
+            failures += &format!(
+                "line {}: {request}\n  wanted {wanted}\n  got    {reply}\n",
+                index + 1
+            );
         }
     }
     assert!(cases > 0, "the script has no cases");
@@ -49,15 +54,30 @@ pub(super) fn check(script: &str) {
 impl Session {
     /// A session with an empty shard.
     pub(super) fn new() -> Session {
-        let shard = Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed: 7, db_count: 16 });
-        Session { shard, db: Db(0), now: NOW_MS, proto: Proto::Resp2, savepoint: None }
+        let shard = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(7),
+            chance_seed: 7,
+            db_count: 16,
+        });
+        Session {
+            shard,
+            db: Db(0),
+            now: NOW_MS,
+            proto: Proto::Resp2,
+            savepoint: None,
+        }
     }
 
     pub(super) fn directive(&mut self, directive: &str) {
         match directive {
             "resp3" => self.proto = Proto::Resp3,
             "resp2" => self.proto = Proto::Resp2,
-            _ => self.now += directive.strip_prefix('+').and_then(|ms| ms.parse::<u64>().ok()).expect("a known directive"),
+            _ => {
+                self.now += directive
+                    .strip_prefix('+')
+                    .and_then(|ms| ms.parse::<u64>().ok())
+                    .expect("a known directive")
+            }
         }
     }
 
@@ -80,10 +100,14 @@ impl Session {
 
     /// Runs the shard's background work to completion.
     pub(super) fn tick_until_idle(&mut self) {
-        while self.shard.tick(self.now, 1000) > 0 || self.shard.backlog() > 0 || self.shard.next_deadline() == Some(Deadline(0)) {}
+        while self.shard.tick(self.now, 1000) > 0
+            || self.shard.backlog() > 0
+            || self.shard.next_deadline() == Some(Deadline(0))
+        {}
     }
 
-    /// Dispatches a request through the command table, as the engine does on one shard, and returns the reply bytes.
+    /// Dispatches a request through the command table, as the engine does on one shard, and returns
+    /// the reply bytes.
     pub(super) fn send<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Vec<u8> {
         let mut bytes = Vec::new();
         let spans: Vec<Span> = words
@@ -91,14 +115,19 @@ impl Session {
             .map(|word| {
                 let start = bytes.len() as u32;
                 bytes.extend_from_slice(word.as_ref());
-                Span { start, len: word.as_ref().len() as u32 }
+                Span {
+                    start,
+                    len: word.as_ref().len() as u32,
+                }
             })
             .collect();
         let args = Args::new(&bytes, &spans);
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, self.proto);
         if args.get(0).eq_ignore_ascii_case(b"select") {
-            self.db = Db(String::from_utf8_lossy(args.get(1)).parse().expect("a number"));
+            self.db = Db(String::from_utf8_lossy(args.get(1))
+                .parse()
+                .expect("a number"));
             reply.ok();
             return out;
         }
@@ -109,13 +138,26 @@ impl Session {
                 return out;
             }
         };
-        let Handler::Shard(handler) = command.handler else { panic!("{} does not run on a shard", command.full_name) };
+        let Handler::Shard(handler) = command.handler else {
+            panic!("{} does not run on a shard", command.full_name)
+        };
         if let Some(savepoint) = &mut self.savepoint {
             assert!(savepoint.prepare(&mut self.shard, command, args, self.db, self.now));
         }
-        let first_key = keys_of(command, args).next().map_or(b"".as_slice(), |index| args.get(index));
+        let first_key = keys_of(command, args)
+            .next()
+            .map_or(b"".as_slice(), |index| args.get(index));
         let key = self.shard.key(first_key);
-        handler(&mut self.shard, &mut Call { args, key, db: self.db, now: self.now, reply });
+        handler(
+            &mut self.shard,
+            &mut Call {
+                args,
+                key,
+                db: self.db,
+                now: self.now,
+                reply,
+            },
+        );
         out
     }
 }
@@ -138,8 +180,13 @@ fn words(line: &str) -> Vec<Vec<u8>> {
                             b'n' => b'\n',
                             b'r' => b'\r',
                             b'x' => {
-                                let digits = [rest.next(), rest.next()].map(|digit| digit.expect("two digits"));
-                                u8::from_str_radix(std::str::from_utf8(&digits).expect("digits"), 16).expect("digits")
+                                let digits = [rest.next(), rest.next()]
+                                    .map(|digit| digit.expect("two digits"));
+                                u8::from_str_radix(
+                                    std::str::from_utf8(&digits).expect("digits"),
+                                    16,
+                                )
+                                .expect("digits")
                             }
                             other => other,
                         }),

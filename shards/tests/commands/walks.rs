@@ -1,4 +1,5 @@
-//! A snapshot scan of large collections under concurrent writes yields their state at its start, in small steps.
+//! A snapshot scan of large collections under concurrent writes yields their state at its start, in
+//! small steps.
 
 use super::script::Session;
 use proptest::prelude::*;
@@ -25,7 +26,8 @@ fn element(number: usize) -> Vec<u8> {
     [format!("e{number}").into_bytes(), vec![b'.'; length]].concat()
 }
 
-/// Expands a request template: `%` is a key of the command's type, `$` an element, `@` a stream entry ID, `&` a group and `^` a consumer.
+/// Expands a request template: `%` is a key of the command's type, `$` an element, `@` a stream
+/// entry ID, `&` a group and `^` a consumer.
 fn request(line: &str, keys: usize, elements: &[usize]) -> Vec<Vec<u8>> {
     let mut elements = elements.iter();
     let kind = match line.as_bytes()[0] {
@@ -45,9 +47,19 @@ fn request(line: &str, keys: usize, elements: &[usize]) -> Vec<Vec<u8>> {
             }
             "$" => element(*elements.next().expect("one element per placeholder")),
             "@" => entry_id(*elements.next().expect("one element per placeholder")),
-            "&" => format!("g{}", elements.next().expect("one element per placeholder") % 3).into_bytes(),
-            "^" => format!("c{}", elements.next().expect("one element per placeholder") % 5).into_bytes(),
-            "#" => (*elements.next().expect("one element per placeholder") as i64 - 600).to_string().into_bytes(),
+            "&" => format!(
+                "g{}",
+                elements.next().expect("one element per placeholder") % 3
+            )
+            .into_bytes(),
+            "^" => format!(
+                "c{}",
+                elements.next().expect("one element per placeholder") % 5
+            )
+            .into_bytes(),
+            "#" => (*elements.next().expect("one element per placeholder") as i64 - 600)
+                .to_string()
+                .into_bytes(),
             _ => word.as_bytes().to_vec(),
         })
         .collect()
@@ -116,8 +128,15 @@ const CHANGES: &[&str] = &[
 ];
 
 /// Commands that modify whole keys.
-const KEY_CHANGES: &[&str] =
-    &["DEL %", "RENAME % %", "COPY % % REPLACE", "COPY % % DB 1 REPLACE", "PEXPIRE % 40", "PERSIST %", "EXPIRE % 1000"];
+const KEY_CHANGES: &[&str] = &[
+    "DEL %",
+    "RENAME % %",
+    "COPY % % REPLACE",
+    "COPY % % DB 1 REPLACE",
+    "PEXPIRE % 40",
+    "PERSIST %",
+    "EXPIRE % 1000",
+];
 
 /// Writes to a long string, and others that a savepoint treats specially.
 const SAVEPOINT_CHANGES: &[&str] = &[
@@ -142,22 +161,38 @@ const DB_CHANGES: &[&str] = &["FLUSHDB", "SWAPDB 0 1"];
 
 #[derive(Clone, Debug)]
 enum Event {
-    Send { request: Vec<Vec<u8>> },
-    AdvanceClock { ms: u64 },
+    Send {
+        request: Vec<Vec<u8>>,
+    },
+    AdvanceClock {
+        ms: u64,
+    },
     Evict,
-    Savepoint { requests: Vec<Vec<Vec<u8>>>, rolls_back: bool },
-    Step { records: usize, bytes: usize },
+    Savepoint {
+        requests: Vec<Vec<Vec<u8>>>,
+        rolls_back: bool,
+    },
+    Step {
+        records: usize,
+        bytes: usize,
+    },
 }
 
 fn event() -> impl Strategy<Value = Event> {
     let send = |lines: &'static [&'static str]| {
-        (prop::sample::select(lines), 0..10usize, prop::collection::vec(0..1200usize, 6)).prop_map(|(line, keys, elements)| {
-            let request = request(line, keys, &elements);
-            Event::Send { request }
-        })
+        (
+            prop::sample::select(lines),
+            0..10usize,
+            prop::collection::vec(0..1200usize, 6),
+        )
+            .prop_map(|(line, keys, elements)| {
+                let request = request(line, keys, &elements);
+                Event::Send { request }
+            })
     };
     let line = prop::sample::select([CHANGES, KEY_CHANGES, SAVEPOINT_CHANGES].concat());
-    let any = (line, 0..10usize, prop::collection::vec(0..1200usize, 6)).prop_map(|(line, keys, elements)| request(line, keys, &elements));
+    let any = (line, 0..10usize, prop::collection::vec(0..1200usize, 6))
+        .prop_map(|(line, keys, elements)| request(line, keys, &elements));
     let savepoint = (prop::collection::vec(any, 1..60), prop::bool::weighted(0.8));
     prop_oneof![
         8 => savepoint.prop_map(|(requests, rolls_back)| Event::Savepoint { requests, rolls_back }),
@@ -166,7 +201,8 @@ fn event() -> impl Strategy<Value = Event> {
         2 => send(DB_CHANGES),
         8 => (0..30u64).prop_map(|ms| Event::AdvanceClock { ms }),
         2 => Just(Event::Evict),
-        200 => (1..300usize, prop_oneof![1..2000usize, Just(STEP_BYTES)]).prop_map(|(records, bytes)| Event::Step { records, bytes }),
+        200 => (1..300usize, prop_oneof![1..2000usize, Just(STEP_BYTES)])
+            .prop_map(|(records, bytes)| Event::Step { records, bytes }),
     ]
 }
 
@@ -187,7 +223,11 @@ fn fill_streams(session: &mut Session, len: usize) {
         for group in 0..2 {
             session.send(&request("XGROUP CREATE % & 0", key, &[group]));
             for from in (0..len * 3 / 4).step_by(50) {
-                session.send(&request("XREADGROUP GROUP & ^ COUNT 50 STREAMS % >", key, &[group, from / 50]));
+                session.send(&request(
+                    "XREADGROUP GROUP & ^ COUNT 50 STREAMS % >",
+                    key,
+                    &[group, from / 50],
+                ));
             }
         }
     }
@@ -201,8 +241,13 @@ fn fill(session: &mut Session, len: usize) {
                 let mut args = request(&format!("{name} %"), key, &[]);
                 for number in from..len.min(from + 100) {
                     match (name, step) {
-                        ("ZADD", _) => args.extend([(number * 7919 % 1000).to_string().into_bytes(), element(number)]),
-                        ("HSET", _) => args.extend([element(number), number.to_string().into_bytes()]),
+                        ("ZADD", _) => args.extend([
+                            (number * 7919 % 1000).to_string().into_bytes(),
+                            element(number),
+                        ]),
+                        ("HSET", _) => {
+                            args.extend([element(number), number.to_string().into_bytes()])
+                        }
                         _ => args.push(element(number)),
                     }
                 }
@@ -244,24 +289,49 @@ impl Scan {
             shard.snapshot_begin(partition(), now);
             let mut count = 0;
             for db in 0..DBS {
-                shard.scan(Db(db), shards::shard::Cursor::default(), 1000, now, &mut |_| count += 1);
+                shard.scan(
+                    Db(db),
+                    shards::shard::Cursor::default(),
+                    1000,
+                    now,
+                    &mut |_| count += 1,
+                );
             }
-            Scan { digests: digests(shard, now), count, clock_ms: now, streams: streams(shard, now), out: Vec::new() }
+            Scan {
+                digests: digests(shard, now),
+                count,
+                clock_ms: now,
+                streams: streams(shard, now),
+                out: Vec::new(),
+            }
         })
     }
 
     fn check(self, count: u64, digest: u64) {
         assert_eq!(count, self.count);
-        let mut loaded = Shard::new(ShardConfig { key_seed: KeySeed::new(3), chance_seed: 3, db_count: DBS });
+        let mut loaded = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(3),
+            chance_seed: 3,
+            db_count: DBS,
+        });
         let (mut tally, mut left) = (Tally::default(), &self.out[..]);
         while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
             if let Some(record) = tally.add(&item).unwrap() {
                 loaded.load(&record, None, self.clock_ms).unwrap();
             }
         }
-        tally.add(&SnapshotItem::SectionEnd { partition: partition().0, count, digest }).unwrap();
+        tally
+            .add(&SnapshotItem::SectionEnd {
+                partition: partition().0,
+                count,
+                digest,
+            })
+            .unwrap();
         assert_eq!(digests(&loaded, self.clock_ms), self.digests);
-        assert!(streams(&loaded, self.clock_ms) == self.streams, "the loaded streams differ");
+        assert!(
+            streams(&loaded, self.clock_ms) == self.streams,
+            "the loaded streams differ"
+        );
         loaded.check();
     }
 }
@@ -270,13 +340,21 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn snapshot_captures_initial_state(len in 200..1200usize, events in prop::collection::vec(event(), 50..400)) {
+    fn snapshot_captures_initial_state(
+        len in 200..1200usize,
+        events in prop::collection::vec(event(), 50..400)
+    ) {
         let mut session = Session::new();
         fill(&mut session, len);
         fill_streams(&mut session, len);
-        session.with_shard_mut(|shard, _| shard.set_eviction(shards::Eviction::AllKeysRandom, shards::Lfu::default()));
+        session.with_shard_mut(|shard, _| {
+            shard.set_eviction(shards::Eviction::AllKeysRandom, shards::Lfu::default())
+        });
         let mut scan = Scan::begin(&mut session);
-        let end = Event::Step { records: 100, bytes: STEP_BYTES };
+        let end = Event::Step {
+            records: 100,
+            bytes: STEP_BYTES,
+        };
         let mut completed = 0;
         for event in events.iter().chain(std::iter::repeat_n(&end, 2000)) {
             session.with_shard_mut(|shard, _| {
@@ -288,14 +366,20 @@ proptest! {
                 Event::Send { request } => {
                     session.send(request);
                 }
-                Event::Savepoint { requests, rolls_back } => {
+                Event::Savepoint {
+                    requests,
+                    rolls_back,
+                } => {
                     let state = |shard: &Shard, now| (digests(shard, now), streams(shard, now));
                     session.send(&["SETRANGE", "{w}text", "5000", "x"]);
                     let before = session.with_shard(state);
                     let savepoint = session.send_after_savepoint(requests);
                     if *rolls_back {
                         session.with_shard_mut(|shard, now| savepoint.roll_back(shard, now));
-                        prop_assert!(session.with_shard(state) == before, "the rollback changed the data");
+                        prop_assert!(
+                            session.with_shard(state) == before,
+                            "the rollback changed the data"
+                        );
                     } else {
                         session.with_shard_mut(|shard, _| savepoint.release(shard));
                     }
@@ -310,13 +394,18 @@ proptest! {
                     shard.set_memory_budget(None);
                 }),
                 Event::Step { records, bytes } => {
-                    match session.with_shard_mut(|shard, _| shard.snapshot_step(*records, *bytes, &mut scan.out)) {
+                    match session.with_shard_mut(|shard, _| {
+                        shard.snapshot_step(*records, *bytes, &mut scan.out)
+                    }) {
                         Step::More => continue,
                         Step::Restart => {}
                         Step::Done { count, digest } => {
                             scan.check(count, digest);
                             completed += 1;
-                            prop_assert_eq!(session.with_shard(|shard, _| shard.snapshot_bytes()), 0);
+                            prop_assert_eq!(
+                                session.with_shard(|shard, _| shard.snapshot_bytes()),
+                                0
+                            );
                         }
                     }
                     scan = Scan::begin(&mut session);
@@ -333,7 +422,8 @@ proptest! {
     }
 }
 
-/// However large a collection is, a step stays within its budget and a write forces only the changed part to be serialized.
+/// However large a collection is, a step stays within its budget and a write forces only the
+/// changed part to be serialized.
 #[test]
 fn work_is_independent_of_collection_size() {
     const LEN: usize = 6_000;
@@ -347,7 +437,13 @@ fn work_is_independent_of_collection_size() {
         ("stream", "XACK % g0 @"),
         ("stream", "XADD % * f $"),
     ] {
-        for (removal, is_scanning) in [("DEL %", false), ("DEL %", true), ("RENAME % %", true), ("SET % x", true), ("PEXPIRE % 1", true)] {
+        for (removal, is_scanning) in [
+            ("DEL %", false),
+            ("DEL %", true),
+            ("RENAME % %", true),
+            ("SET % x", true),
+            ("PEXPIRE % 1", true),
+        ] {
             let mut session = Session::new();
             if kind == "stream" {
                 fill_streams(&mut session, LEN)
@@ -356,35 +452,52 @@ fn work_is_independent_of_collection_size() {
             }
             let numbered = |line: &str, number| {
                 let mut args = request(line, 0, &[number]);
-                args.iter_mut().filter(|word| word.starts_with(b"{w}")).for_each(|word| {
-                    *word = [b"{w}", kind.as_bytes(), &word[word.len() - 1..]].concat();
-                });
+                args.iter_mut()
+                    .filter(|word| word.starts_with(b"{w}"))
+                    .for_each(|word| {
+                        *word = [b"{w}", kind.as_bytes(), &word[word.len() - 1..]].concat();
+                    });
                 args
             };
             let mut scan = Scan::begin(&mut session);
             let mut step = |session: &mut Session| {
                 let before = scan.out.len();
-                let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out));
-                // A list node is serialized whole: 4 KiB of elements, each with one more byte in the record.
+                let step = session.with_shard_mut(|shard, _| {
+                    shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out)
+                });
+                // A list node is serialized whole: 4 KiB of elements, each with one more byte in
+                // the record.
                 let limit = STEP_BYTES + 3 * 5100;
-                assert!(scan.out.len() - before < limit, "{} bytes in one step", scan.out.len() - before);
+                assert!(
+                    scan.out.len() - before < limit,
+                    "{} bytes in one step",
+                    scan.out.len() - before
+                );
                 step
             };
             if is_scanning {
                 (0..12).for_each(|_| assert_eq!(step(&mut session), Step::More));
             }
-            let buffered = |session: &Session| session.with_shard(|shard, _| shard.snapshot_bytes());
+            let buffered =
+                |session: &Session| session.with_shard(|shard, _| shard.snapshot_bytes());
             for number in 0..100 {
                 let before = buffered(&session);
                 session.send(&numbered(change, 1000 + 45 * number));
                 let growth = buffered(&session) - before;
-                assert!(growth < 2 * 5100, "{kind}: {change} serialized {growth} bytes");
+                assert!(
+                    growth < 2 * 5100,
+                    "{kind}: {change} serialized {growth} bytes"
+                );
             }
             let before = buffered(&session);
             session.send(&numbered(removal, 0));
             session.directive("+10");
             session.with_shard_mut(|shard, now| shard.tick(now, 100));
-            assert!(buffered(&session) < before + 1000, "{kind}: {removal} serialized {} bytes", buffered(&session) - before);
+            assert!(
+                buffered(&session) < before + 1000,
+                "{kind}: {removal} serialized {} bytes",
+                buffered(&session) - before
+            );
             let mut steps = 0;
             let (count, digest) = loop {
                 steps += 1;
@@ -408,11 +521,21 @@ fn aborted_scan_releases_memory() {
     for _ in 0..3 {
         let mut scan = Scan::begin(&mut session);
         for _ in 0..20 {
-            let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out));
+            let step = session.with_shard_mut(|shard, _| {
+                shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out)
+            });
             assert_eq!(step, Step::More);
         }
         for number in 0..400 {
-            for line in ["LSET % # x", "SADD % $", "HSET % $ y", "HEXPIRE % 1000 FIELDS 1 $", "ZADD % 5 $", "XDEL % @", "XACK % g1 @"] {
+            for line in [
+                "LSET % # x",
+                "SADD % $",
+                "HSET % $ y",
+                "HEXPIRE % 1000 FIELDS 1 $",
+                "ZADD % 5 $",
+                "XDEL % @",
+                "XACK % g1 @",
+            ] {
                 session.send(&request(line, number, &[600 + number]));
             }
         }
@@ -424,13 +547,21 @@ fn aborted_scan_releases_memory() {
     let mut scan = Scan::begin(&mut session);
     for key in 0..2 {
         for keys in 0..5 {
-            assert_eq!(session.send(&request("DEL %", 2 * keys + key, &[])), b":1\r\n");
+            assert_eq!(
+                session.send(&request("DEL %", 2 * keys + key, &[])),
+                b":1\r\n"
+            );
         }
     }
     session.tick_until_idle();
-    assert!(session.with_shard(|shard, _| shard.used_bytes()) > 100_000, "deleted data must be retained until it is serialized");
+    assert!(
+        session.with_shard(|shard, _| shard.used_bytes()) > 100_000,
+        "deleted data must be retained until it is serialized"
+    );
     let (count, digest) = loop {
-        let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out));
+        let step = session.with_shard_mut(|shard, _| {
+            shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out)
+        });
         if let Step::Done { count, digest } = step {
             break (count, digest);
         }

@@ -1,7 +1,8 @@
 //! Encodes operators, so that another process with the same catalog can run them.
 //!
-//! Tables and types are named by OID. Subqueries, lateral joins and row locks need the session, and cannot be encoded. The format is not
-//! stored, so it only has to agree between the processes of one version.
+//! Tables and types are named by OID. Subqueries, lateral joins and row locks need the session, and
+//! cannot be encoded. The format is not stored, so it only has to agree between the processes of
+//! one version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +11,14 @@ use sql_executor::Estimate;
 use sql_planner::binder::type_by_oid;
 use sql_planner::schema::Table;
 use sql_planner::{
-    AggregateCall, Catalog, Comparison, Expr, ExprKind, FrameBound, FrameUnits, JoinKind, SetKind, SortKey, TableScan, WindowCall,
+    AggregateCall, Catalog, Comparison, Expr, ExprKind, FrameBound, FrameUnits, JoinKind, SetKind,
+    SortKey, TableScan, WindowCall,
 };
 use sql_types::encoding::{decode_value, encode_value};
-use sql_types::{Datum, Error, Field, FrameExclusion, Function, FunctionKind, Result, Type, UserKind, Volatility, sqlstate};
+use sql_types::{
+    Datum, Error, Field, FrameExclusion, Function, FunctionKind, Result, Type, UserKind,
+    Volatility, sqlstate,
+};
 
 use crate::operator::{Aggregate, Join, JoinMethod, Kind, Operator, Sort, TableRead, Tree};
 
@@ -24,15 +29,24 @@ const DEPTH_MAX: usize = 12_000;
 
 pub(crate) fn encode(plan: &Operator) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    VERSION.put(&mut bytes).and_then(|()| plan.put(&mut bytes)).map(|()| bytes)
+    VERSION
+        .put(&mut bytes)
+        .and_then(|()| plan.put(&mut bytes))
+        .map(|()| bytes)
 }
 
 pub(crate) fn decode(bytes: &[u8], catalog: &dyn Catalog) -> Result<Operator> {
-    let mut input = Input { bytes, catalog, depth: 0 };
+    let mut input = Input {
+        bytes,
+        catalog,
+        depth: 0,
+    };
     if bytes.len() > BYTES_MAX || usize::take(&mut input)? != VERSION {
         return Err(malformed());
     }
-    Some(Operator::take(&mut input)?).filter(|_| input.bytes.is_empty()).ok_or_else(malformed)
+    Some(Operator::take(&mut input)?)
+        .filter(|_| input.bytes.is_empty())
+        .ok_or_else(malformed)
 }
 
 /// The same plan, with every part that another process could run encoded and decoded.
@@ -40,8 +54,15 @@ pub(crate) fn round_trip(plan: &Tree, catalog: &dyn Catalog) -> Result<Tree> {
     if plan.all(&Operator::is_self_contained) {
         return decode(&encode(plan)?, catalog).map(Arc::new);
     }
-    let inputs = plan.inputs.iter().map(|input| round_trip(input, catalog)).collect::<Result<_>>()?;
-    Ok(Arc::new(Operator { inputs, ..Operator::clone(plan) }))
+    let inputs = plan
+        .inputs
+        .iter()
+        .map(|input| round_trip(input, catalog))
+        .collect::<Result<_>>()?;
+    Ok(Arc::new(Operator {
+        inputs,
+        ..Operator::clone(plan)
+    }))
 }
 
 fn malformed() -> Error {
@@ -57,7 +78,11 @@ struct Input<'a> {
 impl Input<'_> {
     fn nested<T>(&mut self, take: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         self.depth += 1;
-        let value = if self.depth <= DEPTH_MAX { take(self) } else { Err(malformed()) };
+        let value = if self.depth <= DEPTH_MAX {
+            take(self)
+        } else {
+            Err(malformed())
+        };
         self.depth -= 1;
         value
     }
@@ -79,11 +104,16 @@ macro_rules! values {
                 if out.len() <= BYTES_MAX {
                     return Ok(());
                 }
-                Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("an encoded plan exceeds {} MiB", BYTES_MAX >> 20)))
+                Err(Error::new(
+                    sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                    format!("an encoded plan exceeds {} MiB", BYTES_MAX >> 20),
+                ))
             }
 
             fn take(input: &mut Input) -> Result<Self> {
-                if let Ok($pattern) = decode_value(&mut input.bytes) { $from.ok_or_else(malformed) } else { Err(malformed()) }
+                if let Ok($pattern) = decode_value(&mut input.bytes) {
+                    $from.ok_or_else(malformed)
+                } else { Err(malformed()) }
             }
         }
     )*};
@@ -161,14 +191,44 @@ macro_rules! enums {
 
 enums! {
     Kind {
-        Scan(read), Values(columns, rows), WorkTable(id, columns), Filter(condition), Map(columns), Expand(calls, columns, is_numbered),
-        Join(join), Aggregate(aggregate), Distinct(keys), Window(windows), Sort(sort), Limit(limit, offset), Append(columns, sides),
-        Merge(columns, sides, order), Repeat(kind, all, counts), Recursion(id, all, columns, sides), Gather(workers),
+        Scan(read),
+        Values(columns, rows),
+        WorkTable(id, columns),
+        Filter(condition),
+        Map(columns),
+        Expand(calls, columns, is_numbered),
+        Join(join),
+        Aggregate(aggregate),
+        Distinct(keys),
+        Window(windows),
+        Sort(sort),
+        Limit(limit, offset),
+        Append(columns, sides),
+        Merge(columns, sides, order),
+        Repeat(kind, all, counts),
+        Recursion(id, all, columns, sides),
+        Gather(workers),
         OnWorker(worker), Receive(position, columns)
     }
     ExprKind {
-        Literal(value), Column(id), Parameter(position), Call(function), Cast { explicit, typmod }, Compare(comparison),
-        CompareAny(comparison), And, Or, Not, IsNull, FieldsAreNull(is_null), Case, Coalesce, Array, Row(names), Any(test), Let(body)
+        Literal(value),
+        Column(id),
+        Parameter(position),
+        Call(function),
+        Cast { explicit, typmod },
+        Compare(comparison),
+        CompareAny(comparison),
+        And,
+        Or,
+        Not,
+        IsNull,
+        FieldsAreNull(is_null),
+        Case,
+        Coalesce,
+        Array,
+        Row(names),
+        Any(test),
+        Let(body)
     }
     Comparison { Eq, NotEq, Lt, LtEq, Gt, GtEq }
     JoinKind { Inner, Left, Full, Semi, Anti }
@@ -181,7 +241,10 @@ enums! {
     Volatility { Immutable, Stable, Volatile }
 }
 
-fn put_all<'a, T: Wire + 'a>(items: impl ExactSizeIterator<Item = &'a T>, out: &mut Vec<u8>) -> Result<()> {
+fn put_all<'a, T: Wire + 'a>(
+    items: impl ExactSizeIterator<Item = &'a T>,
+    out: &mut Vec<u8>,
+) -> Result<()> {
     items.len().put(out)?;
     items.into_iter().try_for_each(|item| item.put(out))
 }
@@ -198,7 +261,12 @@ impl<T: Wire> Wire for Vec<T> {
 
 /// Types that are written as another.
 macro_rules! conversions {
-    ($([$($parameter:ident),*] $ty:ty: |$own:ident, $out:ident| $put:expr, |$value:ident: $from:ty| $take:expr;)*) => {$(
+    (
+        $(
+            [$($parameter:ident),*] $ty:ty: |$own:ident, $out:ident| $put:expr,
+            |$value:ident: $from:ty| $take:expr;
+        )*
+    ) => {$(
         impl<$($parameter: Wire),*> Wire for $ty {
             fn put(&self, $out: &mut Vec<u8>) -> Result<()> {
                 let $own = self;
@@ -214,7 +282,8 @@ macro_rules! conversions {
 }
 
 conversions! {
-    [T] Option<T>: |own, out| put_all(own.iter(), out), |items: Vec<T>| Some(items.into_iter().next());
+    [T] Option<T>: |own, out| put_all(own.iter(), out),
+    |items: Vec<T>| Some(items.into_iter().next());
     [T] [T; 2]: |own, out| put_all(own.iter(), out), |items: Vec<T>| items.try_into().ok();
     [T] Box<T>: |own, out| T::put(own, out), |value: T| Some(Box::new(value));
     [] Tree: |own, out| Operator::put(own, out), |value: Operator| Some(Arc::new(value));
@@ -234,11 +303,18 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 
 impl Wire for Expr {
     fn put(&self, out: &mut Vec<u8>) -> Result<()> {
-        self.kind.put(out).and_then(|()| self.args.put(out)).and_then(|()| self.ty.put(out))
+        self.kind
+            .put(out)
+            .and_then(|()| self.args.put(out))
+            .and_then(|()| self.ty.put(out))
     }
 
     fn take(input: &mut Input) -> Result<Self> {
-        Ok(Self::new(Wire::take(input)?, Wire::take(input)?, Wire::take(input)?))
+        Ok(Self::new(
+            Wire::take(input)?,
+            Wire::take(input)?,
+            Wire::take(input)?,
+        ))
     }
 }
 
@@ -264,23 +340,40 @@ impl Wire for Datum {
 /// An anonymous record type has no OID of its own, so its fields follow.
 impl Wire for Type {
     fn put(&self, out: &mut Vec<u8>) -> Result<()> {
-        let (is_array, element) = if let Self::Array(element) = self { (true, **element) } else { (false, *self) };
-        let fields = element.user_type().filter(|user| user.oid == Self::Record.oid()).map(|user| match &user.kind {
-            UserKind::Composite(fields) => fields.iter().flatten().map(|field| (Arc::<str>::from(&*field.name), field.ty)).collect(),
-            _ => Vec::new(),
-        });
+        let (is_array, element) = if let Self::Array(element) = self {
+            (true, **element)
+        } else {
+            (false, *self)
+        };
+        let fields = element
+            .user_type()
+            .filter(|user| user.oid == Self::Record.oid())
+            .map(|user| match &user.kind {
+                UserKind::Composite(fields) => fields
+                    .iter()
+                    .flatten()
+                    .map(|field| (Arc::<str>::from(&*field.name), field.ty))
+                    .collect(),
+                _ => Vec::new(),
+            });
         ((is_array, element.oid()), fields).put(out)
     }
 
     fn take(input: &mut Input) -> Result<Self> {
         let (is_array, oid) = Wire::take(input)?;
         let element = match <Option<Vec<(Arc<str>, Self)>> as Wire>::take(input)? {
-            Some(fields) => {
-                Self::check_capacity().map(|()| Self::record_of(fields.into_iter().map(|(name, ty)| (name.to_string(), ty))))?
-            }
-            None => Self::from_oid(oid).or_else(|| type_by_oid(input.catalog, oid)).ok_or_else(malformed)?,
+            Some(fields) => Self::check_capacity().map(|()| {
+                Self::record_of(fields.into_iter().map(|(name, ty)| (name.to_string(), ty)))
+            })?,
+            None => Self::from_oid(oid)
+                .or_else(|| type_by_oid(input.catalog, oid))
+                .ok_or_else(malformed)?,
         };
-        if is_array { element.array() } else { Ok(element) }
+        if is_array {
+            element.array()
+        } else {
+            Ok(element)
+        }
     }
 }
 
@@ -291,25 +384,53 @@ impl Wire for Arc<Table> {
 
     fn take(input: &mut Input) -> Result<Self> {
         let (oid, shape) = Wire::take(input)?;
-        let table = input.catalog.relation_by_oid(oid).filter(|table| (table.storage, table.columns.len()) == shape);
-        table.ok_or_else(|| Error::new(sqlstate::SERIALIZATION_FAILURE, format!("relation {oid} differs from the one in an encoded plan")))
+        let table = input
+            .catalog
+            .relation_by_oid(oid)
+            .filter(|table| (table.storage, table.columns.len()) == shape);
+        table.ok_or_else(|| {
+            Error::new(
+                sqlstate::SERIALIZATION_FAILURE,
+                format!("relation {oid} differs from the one in an encoded plan"),
+            )
+        })
     }
 }
 
 impl Wire for Function {
     fn put(&self, out: &mut Vec<u8>) -> Result<()> {
-        ((Arc::<str>::from(self.name), self.overload_number()), self.routine()).put(out)?;
-        ((self.args.clone(), self.ret), ((self.kind, self.exclusion()), (self.strict, self.volatility))).put(out)
+        (
+            (Arc::<str>::from(self.name), self.overload_number()),
+            self.routine(),
+        )
+            .put(out)?;
+        (
+            (self.args.clone(), self.ret),
+            (
+                (self.kind, self.exclusion()),
+                (self.strict, self.volatility),
+            ),
+        )
+            .put(out)
     }
 
     fn take(input: &mut Input) -> Result<Self> {
-        let ((name, number), routine): ((Arc<str>, Option<usize>), Option<u32>) = Wire::take(input)?;
+        let ((name, number), routine): ((Arc<str>, Option<usize>), Option<u32>) =
+            Wire::take(input)?;
         let ((args, ret), ((kind, exclusion), (strict, volatility))) = Wire::take(input)?;
         let mut function = match routine {
             Some(oid) => Self::of_routine(oid, Vec::new(), ret, kind, strict, volatility),
-            None => number.and_then(|number| Self::numbered(&name, number)).ok_or_else(malformed)?,
+            None => number
+                .and_then(|number| Self::numbered(&name, number))
+                .ok_or_else(malformed)?,
         };
-        (function.args, function.ret, function.kind, function.strict, function.volatility) = (args, ret, kind, strict, volatility);
+        (
+            function.args,
+            function.ret,
+            function.kind,
+            function.strict,
+            function.volatility,
+        ) = (args, ret, kind, strict, volatility);
         Ok(function.excluding(exclusion))
     }
 }
@@ -333,13 +454,30 @@ mod tests {
     }
 
     fn sample() -> Operator {
-        let operator = |kind, inputs| Operator { kind, inputs, estimate: Estimate::default(), signature: Some(u64::MAX) };
+        let operator = |kind, inputs| Operator {
+            kind,
+            inputs,
+            estimate: Estimate::default(),
+            signature: Some(u64::MAX),
+        };
         let record = Type::record_of([("a".to_owned(), Type::Int4)]);
-        let row = vec![Expr::literal("x", Type::Text), Expr::literal(record.compose([Datum::Int(1)]), record)];
-        let values = operator(Kind::Values(vec![(0, Type::Text), (1, record)], vec![row]), Vec::new());
-        let length =
-            Expr::new(ExprKind::Call(resolve_function("length", &[Type::Text]).unwrap()), vec![Expr::column(0, Type::Text)], Type::Int4);
-        operator(Kind::Filter(length.compare(Comparison::Lt, Expr::literal(5, Type::Int4))), vec![Arc::new(values)])
+        let row = vec![
+            Expr::literal("x", Type::Text),
+            Expr::literal(record.compose([Datum::Int(1)]), record),
+        ];
+        let values = operator(
+            Kind::Values(vec![(0, Type::Text), (1, record)], vec![row]),
+            Vec::new(),
+        );
+        let length = Expr::new(
+            ExprKind::Call(resolve_function("length", &[Type::Text]).unwrap()),
+            vec![Expr::column(0, Type::Text)],
+            Type::Int4,
+        );
+        operator(
+            Kind::Filter(length.compare(Comparison::Lt, Expr::literal(5, Type::Int4))),
+            vec![Arc::new(values)],
+        )
     }
 
     #[test]
@@ -347,7 +485,10 @@ mod tests {
         let (plan, bytes) = (sample(), encode(&sample()).unwrap());
         let decoded = decode(&bytes, &NoTables).unwrap();
         assert_eq!(decoded.kind.expressions(), plan.kind.expressions());
-        assert_eq!(decoded.inputs[0].kind.expressions(), plan.inputs[0].kind.expressions());
+        assert_eq!(
+            decoded.inputs[0].kind.expressions(),
+            plan.inputs[0].kind.expressions()
+        );
         assert_eq!(encode(&decoded).unwrap(), bytes);
     }
 

@@ -36,7 +36,9 @@ impl From<ArrowError> for Failure {
 impl From<DataFusionError> for Failure {
     fn from(error: DataFusionError) -> Self {
         match error.find_root() {
-            DataFusionError::External(inner) if let Some(error) = inner.downcast_ref::<Error>() => Self(error.clone()),
+            DataFusionError::External(inner) if let Some(error) = inner.downcast_ref::<Error>() => {
+                Self(error.clone())
+            }
             other => Self::internal(other),
         }
     }

@@ -1,8 +1,9 @@
 //! General SQL queries and system catalogs.
 //!
-//! `rewrite` turns subqueries into joins and moves conditions toward the scans. `optimizer` then chooses `operator`s by cost, and `run`
-//! executes them on batches of Arrow arrays, with DataFusion's hash tables and merges. Values are computed by the kernels in `vector` or
-//! by the planner's evaluator, which has PostgreSQL's semantics.
+//! `rewrite` turns subqueries into joins and moves conditions toward the scans. `optimizer` then
+//! chooses `operator`s by cost, and `run` executes them on batches of Arrow arrays, with
+//! DataFusion's hash tables and merges. Values are computed by the kernels in `vector` or by the
+//! planner's evaluator, which has PostgreSQL's semantics.
 
 mod batch;
 mod cache;
@@ -25,7 +26,9 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::{Context, ExplainOptions, Instance, PlanNode, PlanReport, QueryEngine, RowStream};
+use sql_executor::{
+    Context, ExplainOptions, Instance, PlanNode, PlanReport, QueryEngine, RowStream,
+};
 pub use sql_planner::STACK_SIZE;
 use sql_planner::schema::{Oid, Table, TableKind};
 use sql_planner::{OutputColumn, Query};
@@ -71,10 +74,21 @@ impl Default for Analytics {
 impl Analytics {
     /// Creates the engine.
     pub fn new() -> Self {
-        let worker_count = std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1));
-        let (cache, workers) = (Arc::new(ColumnCache::new()), Arc::new(Semaphore::new(worker_count)));
+        let worker_count =
+            std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1));
+        let (cache, workers) = (
+            Arc::new(ColumnCache::new()),
+            Arc::new(Semaphore::new(worker_count)),
+        );
         let (feedback, disk, network) = Default::default();
-        Self(Arc::new(Resources { cache, feedback, worker_count, workers, disk, network }))
+        Self(Arc::new(Resources {
+            cache,
+            feedback,
+            worker_count,
+            workers,
+            disk,
+            network,
+        }))
     }
 
     /// Begins to run parts of other nodes' queries.
@@ -83,34 +97,60 @@ impl Analytics {
         distributed::serve(instance.clone(), self.0.clone())
     }
 
-    /// The worker's tasks, the bytes that they have sent, and the distributed queries that ran in this process instead.
+    /// The worker's tasks, the bytes that they have sent, and the distributed queries that ran in
+    /// this process instead.
     #[doc(hidden)]
     pub fn metrics(&self) -> [u64; 3] {
         self.0.network.metrics()
     }
 
-    async fn plan(&self, query: &Query, context: &Arc<Context>, is_measured: bool) -> Result<(Tree, Arc<Execution>)> {
+    async fn plan(
+        &self,
+        query: &Query,
+        context: &Arc<Context>,
+        is_measured: bool,
+    ) -> Result<(Tree, Arc<Execution>)> {
         sql_executor::leave_io_thread().await;
         let execution = Arc::new(Execution::new(context.clone(), self.0.clone(), is_measured));
         let plan = optimizer::optimize(&query.plan, &execution).await?;
-        Ok((if execution.tuning.round_trip { codec::round_trip(&plan, &**context)? } else { plan }, execution))
+        Ok((
+            if execution.tuning.round_trip {
+                codec::round_trip(&plan, &**context)?
+            } else {
+                plan
+            },
+            execution,
+        ))
     }
 }
 
 fn run(query: &Query, plan: &Tree, execution: &Arc<Execution>) -> Result<RowStream> {
-    let (types, memory) = (Vec::from_iter(query.columns.iter().map(|column| column.ty)), execution.context.memory().clone());
-    let batches = execution.run(plan, &Vec::from_iter(query.columns.iter().map(OutputColumn::expr)))?;
-    let pieces = batches.map_ok(|batch| stream::iter(batch.split(batch::MAX_ROWS, batch::MAX_BYTES).map(Ok)));
-    let rows = pieces.try_flatten().map(move |batch: error::Result<batch::Batch>| {
-        let batch = batch?;
-        memory.check(batch.size())?;
-        Ok(batch.to_rows(&types)?)
-    });
+    let (types, memory) = (
+        Vec::from_iter(query.columns.iter().map(|column| column.ty)),
+        execution.context.memory().clone(),
+    );
+    let batches = execution.run(
+        plan,
+        &Vec::from_iter(query.columns.iter().map(OutputColumn::expr)),
+    )?;
+    let pieces = batches
+        .map_ok(|batch| stream::iter(batch.split(batch::MAX_ROWS, batch::MAX_BYTES).map(Ok)));
+    let rows = pieces
+        .try_flatten()
+        .map(move |batch: error::Result<batch::Batch>| {
+            let batch = batch?;
+            memory.check(batch.size())?;
+            Ok(batch.to_rows(&types)?)
+        });
     Ok(rows.boxed())
 }
 
 fn report(query: &Query, plan: Tree, execution: Arc<Execution>) -> PlanReport {
-    let outputs = query.columns.iter().map(|column| (column.id, column.ty)).collect();
+    let outputs = query
+        .columns
+        .iter()
+        .map(|column| (column.id, column.ty))
+        .collect();
     Box::new(move || Ok(explain::explain(&plan, outputs, &execution)?))
 }
 
@@ -121,13 +161,25 @@ impl QueryEngine for Analytics {
         run(query, &plan, &execution)
     }
 
-    async fn explain(&self, query: &Query, context: &Arc<Context>, analyze: bool, _verbose: bool) -> Result<Vec<String>> {
+    async fn explain(
+        &self,
+        query: &Query,
+        context: &Arc<Context>,
+        analyze: bool,
+        _verbose: bool,
+    ) -> Result<Vec<String>> {
         let started = Instant::now();
         let (plan, execution) = self.plan(query, context, analyze).await?;
         if analyze {
-            run(query, &plan, &execution)?.try_for_each(|_| async { Ok(()) }).await?;
+            run(query, &plan, &execution)?
+                .try_for_each(|_| async { Ok(()) })
+                .await?;
         }
-        Ok(report(query, plan, execution)()?.render(ExplainOptions::new(analyze), None, Some(started.elapsed())))
+        Ok(report(query, plan, execution)()?.render(
+            ExplainOptions::new(analyze),
+            None,
+            Some(started.elapsed()),
+        ))
     }
 
     async fn describe(&self, query: &Query, context: &Arc<Context>) -> Result<PlanNode> {
@@ -135,9 +187,16 @@ impl QueryEngine for Analytics {
         report(query, plan, execution)()
     }
 
-    async fn measure(&self, query: &Query, context: &Arc<Context>) -> Result<(RowStream, PlanReport)> {
+    async fn measure(
+        &self,
+        query: &Query,
+        context: &Arc<Context>,
+    ) -> Result<(RowStream, PlanReport)> {
         let (plan, execution) = self.plan(query, context, true).await?;
-        Ok((run(query, &plan, &execution)?, report(query, plan, execution)))
+        Ok((
+            run(query, &plan, &execution)?,
+            report(query, plan, execution),
+        ))
     }
 
     fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>> {

@@ -1,10 +1,12 @@
-//! The session's settings for the optimizer and its operators. None of them changes a result, so an invalid value is not an error.
+//! The session's settings for the optimizer and its operators. None of them changes a result, so an
+//! invalid value is not an error.
 
 use sql_executor::Context;
 
 /// Less would spill every batch.
 const WORK_BYTES_MIN: usize = 64 << 10;
-/// One sort or hash table may take this fraction of the statement's limit. It needs as much again while it is built.
+/// One sort or hash table may take this fraction of the statement's limit. It needs as much again
+/// while it is built.
 const WORK_SHARE: usize = 4;
 const WORKERS_MAX: usize = 64;
 
@@ -22,7 +24,8 @@ pub(crate) struct Tuning {
     /// Whether plans are encoded and decoded before they run.
     pub(crate) round_trip: bool,
     pub(crate) distribution: bool,
-    /// For tests: even small and local tables are read by workers, and a worker's failure is never hidden.
+    /// For tests: even small and local tables are read by workers, and a worker's failure is never
+    /// hidden.
     pub(crate) always_distributes: bool,
     pub(crate) min_distributed_rows: f64,
     pub(crate) min_columnar_rows: f64,
@@ -39,10 +42,15 @@ impl Tuning {
     pub(crate) fn new(context: &Context) -> Self {
         let is_enabled = |name| {
             let value = context.hint(name);
-            !["off", "false", "f", "no", "n", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
+            !["off", "false", "f", "no", "n", "0"]
+                .iter()
+                .any(|word| value.eq_ignore_ascii_case(word))
         };
         let work_bytes = parse_size(context.hint("work_mem")).unwrap_or(usize::MAX);
-        let workers = context.hint("max_parallel_workers_per_gather").parse().unwrap_or(0);
+        let workers = context
+            .hint("max_parallel_workers_per_gather")
+            .parse()
+            .unwrap_or(0);
         let always_distributes = is_enabled("debug_distribute_plans");
         Self {
             hash_join: is_enabled("enable_hashjoin"),
@@ -61,13 +69,25 @@ impl Tuning {
             min_distributed_rows: if always_distributes {
                 0.0
             } else {
-                context.hint("min_distributed_rows").parse().unwrap_or(f64::INFINITY)
+                context
+                    .hint("min_distributed_rows")
+                    .parse()
+                    .unwrap_or(f64::INFINITY)
             },
             min_columnar_rows: context.min_columnar_rows(),
-            min_parallel_rows: context.hint("min_parallel_table_rows").parse().unwrap_or(f64::INFINITY),
+            min_parallel_rows: context
+                .hint("min_parallel_table_rows")
+                .parse()
+                .unwrap_or(f64::INFINITY),
             // An idle cursor would keep its workers from other queries.
-            workers: if context.is_suspendable() || context.writes_on_demand() { 0 } else { workers.min(WORKERS_MAX) },
-            work_bytes: work_bytes.min(context.memory().limit() / WORK_SHARE).max(WORK_BYTES_MIN),
+            workers: if context.is_suspendable() || context.writes_on_demand() {
+                0
+            } else {
+                workers.min(WORKERS_MAX)
+            },
+            work_bytes: work_bytes
+                .min(context.memory().limit() / WORK_SHARE)
+                .max(WORK_BYTES_MIN),
             spill_bytes: parse_size(context.hint("temp_file_limit")),
         }
     }
@@ -76,7 +96,17 @@ impl Tuning {
 /// Reads a size in PostgreSQL's units. A bare number counts kilobytes.
 fn parse_size(text: &str) -> Option<usize> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let shift = [("B", 0), ("", 10), ("kB", 10), ("MB", 20), ("GB", 30), ("TB", 40)].iter().find(|(name, _)| *name == unit.trim())?.1;
+    let shift = [
+        ("B", 0),
+        ("", 10),
+        ("kB", 10),
+        ("MB", 20),
+        ("GB", 30),
+        ("TB", 40),
+    ]
+    .iter()
+    .find(|(name, _)| *name == unit.trim())?
+    .1;
     let number: f64 = number.trim().parse().ok()?;
     (number >= 0.0).then_some((number * (1_u64 << shift) as f64) as usize)
 }
@@ -88,6 +118,16 @@ mod tests {
     #[test]
     fn sizes_have_postgresql_units() {
         let sizes = ["64", "1.5 MB", "2GB", "-1", "4mb", ""].map(parse_size);
-        assert_eq!(sizes, [Some(64 << 10), Some(3 << 19), Some(2 << 30), None, None, None]);
+        assert_eq!(
+            sizes,
+            [
+                Some(64 << 10),
+                Some(3 << 19),
+                Some(2 << 30),
+                None,
+                None,
+                None
+            ]
+        );
     }
 }

@@ -48,8 +48,17 @@ pub enum HeldLock {
 impl Activity {
     pub(crate) fn start(&mut self, sql: &str, statement_time: i64, transaction_time: i64) {
         sql[..sql.floor_char_boundary(QUERY_BYTES_MAX)].clone_into(&mut self.query);
-        (self.query_start, self.transaction_start, self.state_change, self.idle) =
-            (Some(statement_time), Some(transaction_time), statement_time, None);
+        (
+            self.query_start,
+            self.transaction_start,
+            self.state_change,
+            self.idle,
+        ) = (
+            Some(statement_time),
+            Some(transaction_time),
+            statement_time,
+            None,
+        );
     }
 }
 
@@ -71,7 +80,8 @@ impl Events {
         self.0.1.notified().await;
     }
 
-    /// The notifications to send, which wait while a transaction is open. An error ends the session.
+    /// The notifications to send, which wait while a transaction is open. An error ends the
+    /// session.
     pub fn take(&self, status: Status) -> Result<Vec<Arc<Notification>>> {
         let mut queue = lock(&self.0.0);
         match &queue.fatal {
@@ -83,24 +93,33 @@ impl Events {
 
     pub(crate) fn push(&self, notification: Arc<Notification>) {
         let mut queue = lock(&self.0.0);
-        queue.bytes += size_of::<Notification>() + notification.channel.len() + notification.payload.len();
+        queue.bytes +=
+            size_of::<Notification>() + notification.channel.len() + notification.payload.len();
         if queue.bytes > QUEUED_BYTES_MAX {
             drop(queue);
-            return self.end(&format!("more than {} MiB of notifications are waiting for it", QUEUED_BYTES_MAX >> 20));
+            return self.end(&format!(
+                "more than {} MiB of notifications are waiting for it",
+                QUEUED_BYTES_MAX >> 20
+            ));
         }
         queue.notifications.push(notification);
         self.0.1.notify_one();
     }
 
     pub(crate) fn end(&self, cause: &str) {
-        lock(&self.0.0).fatal.get_or_insert_with(|| error!(ADMIN_SHUTDOWN, "terminating connection because {cause}"));
+        lock(&self.0.0).fatal.get_or_insert_with(|| {
+            error!(ADMIN_SHUTDOWN, "terminating connection because {cause}")
+        });
         self.0.1.notify_one();
     }
 }
 
 impl Context {
     fn sessions(&self) -> Vec<Arc<SessionState>> {
-        lock(&self.session().instance.sessions).values().filter_map(Weak::upgrade).collect()
+        lock(&self.session().instance.sessions)
+            .values()
+            .filter_map(Weak::upgrade)
+            .collect()
     }
 
     /// The sessions of this process. The statements of other users are hidden.
@@ -108,15 +127,28 @@ impl Context {
     pub fn activity(&self) -> Vec<Activity> {
         let describe = |session: Arc<SessionState>| {
             let mut activity = lock(&session.activity).clone();
-            session.settings().get("application_name").unwrap_or_default().clone_into(&mut activity.application);
+            session
+                .settings()
+                .get("application_name")
+                .unwrap_or_default()
+                .clone_into(&mut activity.application);
             activity.locks.extend(session.variables().locks.describe());
             if let Some(transaction) = activity.transaction.take() {
-                let tables = transaction.guarded_keys().into_iter().filter_map(|key| crate::layout::split_catalog_key(&key));
-                activity.locks.extend(tables.map(|(_, oid)| HeldLock::Relation(oid)));
+                let tables = transaction
+                    .guarded_keys()
+                    .into_iter()
+                    .filter_map(|key| crate::layout::split_catalog_key(&key));
+                activity
+                    .locks
+                    .extend(tables.map(|(_, oid)| HeldLock::Relation(oid)));
                 activity.is_waiting_for_lock = transaction.is_waiting_for_lock();
             }
-            activity.is_waiting_for_lock |= activity.locks.iter().any(|held| matches!(held, HeldLock::Advisory(.., false)));
-            if !self.may_signal(&session) && !self.inherits(self.user(), crate::privileges::MONITOR) {
+            activity.is_waiting_for_lock |= activity
+                .locks
+                .iter()
+                .any(|held| matches!(held, HeldLock::Advisory(.., false)));
+            if !self.may_signal(&session) && !self.inherits(self.user(), crate::privileges::MONITOR)
+            {
                 (activity.query, activity.client) = ("<insufficient privilege>".to_owned(), None);
             }
             activity
@@ -130,11 +162,22 @@ impl Context {
 
     /// Returns false if this process has no such session.
     pub(crate) fn signal(&self, process_id: i64, terminates: bool) -> Result<bool> {
-        let Some(session) = self.sessions().into_iter().find(|session| i64::from(session.process_id) == process_id) else {
-            self.session().notify("WARNING", error!(WARNING, "PID {process_id} is not a session of this node"));
+        let Some(session) = self
+            .sessions()
+            .into_iter()
+            .find(|session| i64::from(session.process_id) == process_id)
+        else {
+            self.session().notify(
+                "WARNING",
+                error!(WARNING, "PID {process_id} is not a session of this node"),
+            );
             return Ok(false);
         };
-        ensure!(self.may_signal(&session), INSUFFICIENT_PRIVILEGE, "must be a superuser or the user whose session it is");
+        ensure!(
+            self.may_signal(&session),
+            INSUFFICIENT_PRIVILEGE,
+            "must be a superuser or the user whose session it is"
+        );
         if terminates {
             session.events.end("of an administrator command");
         }

@@ -80,7 +80,8 @@ impl Catalog {
             grants: [(PUBLIC.to_owned(), [Privilege::Usage].into())].into(),
             comment: Some("standard public schema".to_owned()),
         };
-        let (schemas, schema_names, tables, names, objects, properties, records, log) = Default::default();
+        let (schemas, schema_names, tables, names, objects, properties, records, log) =
+            Default::default();
         let (version, base, changed, unlinked, rules, domains, numbers) = Default::default();
         let mut catalog = Self {
             version,
@@ -104,7 +105,10 @@ impl Catalog {
             variants: Mutex::default(),
         };
         catalog.put_schema(public);
-        Self { changed: Default::default(), ..catalog }
+        Self {
+            changed: Default::default(),
+            ..catalog
+        }
     }
 
     /// The same definitions, without what has been computed from them.
@@ -134,7 +138,10 @@ impl Catalog {
 
     /// A copy to which DDL applies its changes.
     pub(crate) fn fork(self: &Arc<Self>) -> Self {
-        Self { base: Some(self.committed().clone()), ..self.copy() }
+        Self {
+            base: Some(self.committed().clone()),
+            ..self.copy()
+        }
     }
 
     /// The same definitions, for planning with other scan methods.
@@ -142,8 +149,17 @@ impl Catalog {
         if scan_methods == self.scan_methods {
             return self.clone();
         }
-        let variant = || Arc::new(Self { scan_methods, generation: self.generation, ..self.copy() });
-        lock(&self.variants).entry(scan_methods).or_insert_with(variant).clone()
+        let variant = || {
+            Arc::new(Self {
+                scan_methods,
+                generation: self.generation,
+                ..self.copy()
+            })
+        };
+        lock(&self.variants)
+            .entry(scan_methods)
+            .or_insert_with(variant)
+            .clone()
     }
 
     /// This catalog without the transaction's changes.
@@ -151,7 +167,8 @@ impl Catalog {
         self.base.as_ref().unwrap_or(self)
     }
 
-    /// Applies the transaction's changes to another committed version. Its locks have kept other changes away from those objects.
+    /// Applies the transaction's changes to another committed version. Its locks have kept other
+    /// changes away from those objects.
     pub(crate) fn rebase(self: &Arc<Self>, committed: Arc<Self>) -> Arc<Self> {
         if self.version == committed.version {
             return self.clone();
@@ -165,38 +182,66 @@ impl Catalog {
             catalog.remove_object(oid);
         }
         for &oid in &self.changed {
-            self.schema_by_oid(oid).into_iter().for_each(|schema| catalog.put_schema(schema.clone()));
-            self.table(oid).into_iter().for_each(|table| catalog.put_table(table.clone()));
-            self.objects.get(oid).into_iter().for_each(|object| catalog.put_object(object.clone()));
+            self.schema_by_oid(oid)
+                .into_iter()
+                .for_each(|schema| catalog.put_schema(schema.clone()));
+            self.table(oid)
+                .into_iter()
+                .for_each(|table| catalog.put_table(table.clone()));
+            self.objects
+                .get(oid)
+                .into_iter()
+                .for_each(|object| catalog.put_object(object.clone()));
         }
         catalog.link();
         Arc::new(catalog)
     }
 
-    /// Gives the declarations that have changed, and those whose types have, the present definitions of their types.
+    /// Gives the declarations that have changed, and those whose types have, the present
+    /// definitions of their types.
     pub(crate) fn link(&mut self) {
         let (unlinked, mut known) = (std::mem::take(&mut self.unlinked), HashMap::new());
         let affected = self.with_type_users(unlinked);
         let mut relink = |types: Vec<&mut Type>| {
             let mut has_changed = false;
             for ty in types.into_iter().filter(|ty| ty.user_type().is_some()) {
-                let current = *known.entry(ty.oid()).or_insert_with(|| self.objects.current(*ty, &|oid| self.table(oid).cloned()));
+                let current = *known
+                    .entry(ty.oid())
+                    .or_insert_with(|| self.objects.current(*ty, &|oid| self.table(oid).cloned()));
                 has_changed |= std::mem::replace(ty, current).version() != current.version();
             }
             has_changed
         };
         let tables: Vec<_> = (affected.iter().filter_map(|oid| self.table(*oid)))
-            .filter(|table| table.columns.iter().any(|column| column.ty.user_type().is_some()))
+            .filter(|table| {
+                table
+                    .columns
+                    .iter()
+                    .any(|column| column.ty.user_type().is_some())
+            })
             .map(|table| Table::clone(table))
-            .filter_map(|mut table| relink(table.columns.iter_mut().map(|column| &mut column.ty).collect()).then_some(table))
+            .filter_map(|mut table| {
+                relink(
+                    table
+                        .columns
+                        .iter_mut()
+                        .map(|column| &mut column.ty)
+                        .collect(),
+                )
+                .then_some(table)
+            })
             .collect();
         let objects: Vec<_> = (affected.iter().filter_map(|oid| self.objects.get(*oid)))
             .filter(|object| object.types().iter().any(|ty| ty.user_type().is_some()))
             .map(|object| Object::clone(object))
             .filter_map(|mut object| relink(object.types_mut()).then_some(object))
             .collect();
-        tables.into_iter().for_each(|table| self.tables.insert_mut(table.oid, Arc::new(table)));
-        objects.into_iter().for_each(|object| self.objects.insert(Arc::new(object)));
+        tables
+            .into_iter()
+            .for_each(|table| self.tables.insert_mut(table.oid, Arc::new(table)));
+        objects
+            .into_iter()
+            .for_each(|object| self.objects.insert(Arc::new(object)));
     }
 
     /// Whether any DDL has been committed.
@@ -205,7 +250,8 @@ impl Catalog {
     }
 
     pub(crate) fn has_schema_like(&self, schema: &Schema) -> bool {
-        self.schema(&schema.name).is_some_and(|own| layout::encode_record(own) == layout::encode_record(schema))
+        self.schema(&schema.name)
+            .is_some_and(|own| layout::encode_record(own) == layout::encode_record(schema))
     }
 
     fn note_change(&mut self, oid: Oid, properties: HashSet<Property>) {
@@ -232,7 +278,8 @@ impl Catalog {
         &self.objects
     }
 
-    /// An OID for a part of a definition that has no stored one, such as a default. It is valid in this snapshot.
+    /// An OID for a part of a definition that has no stored one, such as a default. It is valid in
+    /// this snapshot.
     #[doc(hidden)]
     pub fn number(&self, owner: Oid, part: usize) -> Oid {
         let Numbers { by_part, owners } = &mut *lock(&self.numbers);
@@ -245,24 +292,36 @@ impl Catalog {
     /// The definition for which [`Self::number`] returned this OID.
     #[doc(hidden)]
     pub fn numbered_owner(&self, oid: Oid) -> Option<Oid> {
-        lock(&self.numbers).owners.get(oid.checked_sub(ARRAY_OID_OFFSET)? as usize).copied()
+        lock(&self.numbers)
+            .owners
+            .get(oid.checked_sub(ARRAY_OID_OFFSET)? as usize)
+            .copied()
     }
 
     /// A table and all its partitions, each before its own.
     #[doc(hidden)]
     pub fn family(&self, table: Oid) -> Vec<Oid> {
-        std::iter::once(table).chain(self.objects.partitions(table).flat_map(|partition| self.family(partition))).collect()
+        std::iter::once(table)
+            .chain(
+                self.objects
+                    .partitions(table)
+                    .flat_map(|partition| self.family(partition)),
+            )
+            .collect()
     }
 
     pub(crate) fn put_schema(&mut self, schema: Schema) {
         self.remove_schema(schema.oid);
         self.note_change(schema.oid, index::of_schema(&schema));
-        self.schema_names.insert_mut(schema.name.clone(), schema.oid);
+        self.schema_names
+            .insert_mut(schema.name.clone(), schema.oid);
         self.schemas.insert_mut(schema.oid, schema);
     }
 
     pub(crate) fn remove_schema(&mut self, oid: Oid) {
-        let Some(name) = self.schema_by_oid(oid).map(|schema| schema.name.clone()) else { return };
+        let Some(name) = self.schema_by_oid(oid).map(|schema| schema.name.clone()) else {
+            return;
+        };
         self.note_change(oid, HashSet::new());
         self.schemas.remove_mut(&oid);
         // While several changes are applied, another schema may already have taken the name.
@@ -288,8 +347,12 @@ impl Catalog {
     }
 
     fn release_names(&mut self, oid: Oid) {
-        let Some(table) = self.tables.get(&oid) else { return };
-        let Some(names) = self.names.get_mut(&table.schema) else { return };
+        let Some(table) = self.tables.get(&oid) else {
+            return;
+        };
+        let Some(names) = self.names.get_mut(&table.schema) else {
+            return;
+        };
         for name in relation_names(table) {
             if names.get(name) == Some(&oid) {
                 names.remove_mut(name);
@@ -305,15 +368,20 @@ impl Catalog {
         &self.database
     }
 
-    /// The role that owns the database. It differs from the first owner if that user was deleted and the name used again.
+    /// The role that owns the database. It differs from the first owner if that user was deleted
+    /// and the name used again.
     #[doc(hidden)]
     pub fn database_owner(&self) -> &str {
-        self.objects.database().map_or(&self.database.owner, |object| &object.owner)
+        self.objects
+            .database()
+            .map_or(&self.database.owner, |object| &object.owner)
     }
 
     /// Whether any definition names a role.
     pub(crate) fn mentions_role(&self, name: &str) -> bool {
-        self.database_owner() == name || self.objects.role(name).is_some() || self.find(&Property::Role(name.to_owned())).next().is_some()
+        self.database_owner() == name
+            || self.objects.role(name).is_some()
+            || self.find(&Property::Role(name.to_owned())).next().is_some()
     }
 
     /// The user schemas, by name.
@@ -323,7 +391,10 @@ impl Catalog {
 
     /// The user schemas whose names start with `prefix`.
     pub(crate) fn schemas_from(&self, prefix: &'static str) -> impl Iterator<Item = &Schema> {
-        let names = self.schema_names.range(prefix.to_owned()..).take_while(move |(name, _)| name.starts_with(prefix));
+        let names = self
+            .schema_names
+            .range(prefix.to_owned()..)
+            .take_while(move |(name, _)| name.starts_with(prefix));
         counted(names).map(|(_, oid)| &self.schemas[oid])
     }
 
@@ -362,18 +433,23 @@ impl Catalog {
 
     /// Looks up a user relation by name.
     pub fn table_named(&self, schema: &str, name: &str) -> Option<&Arc<Table>> {
-        self.name_owner(schema, name).filter(|table| table.name == name)
+        self.name_owner(schema, name)
+            .filter(|table| table.name == name)
     }
 
     /// Looks up an index and its table.
     pub fn index(&self, oid: Oid) -> Option<(&Arc<Table>, &Index)> {
-        self.tables_with(&Property::Part(oid)).find_map(|table| Some((table, table.indexes.iter().find(|index| index.oid == oid)?)))
+        self.tables_with(&Property::Part(oid))
+            .find_map(|table| Some((table, table.indexes.iter().find(|index| index.oid == oid)?)))
     }
 
     /// Looks up an index and its table by the index's name.
     pub fn index_named(&self, schema: &str, name: &str) -> Option<(&Arc<Table>, &Index)> {
         let table = self.name_owner(schema, name)?;
-        Some((table, table.indexes.iter().find(|index| index.name == name)?))
+        Some((
+            table,
+            table.indexes.iter().find(|index| index.name == name)?,
+        ))
     }
 
     /// The relation that has this name, or has an index with it.
@@ -382,19 +458,28 @@ impl Catalog {
     }
 
     pub(crate) fn require(&self, oid: Oid) -> Result<&Arc<Table>> {
-        self.table(oid).ok_or_else(|| error!(UNDEFINED_TABLE, "relation with OID {oid} does not exist"))
+        self.table(oid)
+            .ok_or_else(|| error!(UNDEFINED_TABLE, "relation with OID {oid} does not exist"))
     }
 
     /// The foreign keys that point at a table.
     pub(crate) fn references_to(&self, oid: Oid) -> Vec<(&Arc<Table>, &Constraint, &ForeignKey)> {
         let users = self.tables_with(&Property::Uses(oid));
-        let all = users.flat_map(|table| table.foreign_keys().map(move |(constraint, key)| (table, constraint, key)));
+        let all = users.flat_map(|table| {
+            table
+                .foreign_keys()
+                .map(move |(constraint, key)| (table, constraint, key))
+        });
         all.filter(|(.., key)| key.table == oid).collect()
     }
 
-    /// The foreign keys that may reference rows of a table: its own, and those of the tables that it is a partition of.
+    /// The foreign keys that may reference rows of a table: its own, and those of the tables that
+    /// it is a partition of.
     pub(crate) fn references_into(&self, oid: Oid) -> Vec<(&Arc<Table>, &Constraint, &ForeignKey)> {
-        self.objects().ancestors(oid).flat_map(|ancestor| self.references_to(ancestor)).collect()
+        self.objects()
+            .ancestors(oid)
+            .flat_map(|ancestor| self.references_to(ancestor))
+            .collect()
     }
 
     pub(crate) fn rules(&self, oid: Oid) -> Result<Arc<Rules>> {
@@ -410,12 +495,18 @@ impl Catalog {
         if let Some(domain) = lock(&self.domains).get(&oid) {
             return Ok(domain.clone());
         }
-        Domain::compile(self, oid).map(Arc::new).inspect(|domain| _ = lock(&self.domains).insert(oid, domain.clone()))
+        Domain::compile(self, oid)
+            .map(Arc::new)
+            .inspect(|domain| _ = lock(&self.domains).insert(oid, domain.clone()))
     }
 }
 
 fn relation_names(table: &Table) -> impl Iterator<Item = &String> {
-    table.indexes.iter().map(|index| &index.name).chain([&table.name])
+    table
+        .indexes
+        .iter()
+        .map(|index| &index.name)
+        .chain([&table.name])
 }
 
 /// Stored definitions name nothing but OIDs.

@@ -1,4 +1,5 @@
-//! Everything that one execution of a statement reads: its transaction, catalog, parameters and session.
+//! Everything that one execution of a statement reads: its transaction, catalog, parameters and
+//! session.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +23,8 @@ use crate::{Catalog, Row};
 
 /// Stands for the session's own temporary schema, whose name is this and a number.
 pub(crate) const TEMPORARY_SCHEMA: &str = "pg_temp";
-const RESTART_MESSAGE: &str = "could not serialize access because what the statement uses kept changing";
+const RESTART_MESSAGE: &str =
+    "could not serialize access because what the statement uses kept changing";
 
 /// The environment in which a statement is bound and evaluated.
 pub struct Context {
@@ -72,11 +74,16 @@ impl Context {
     }
 
     pub(crate) fn relations(&self) -> Relations<'_> {
-        Relations { catalog: self.catalog(), engine: &*self.session().instance.engine }
+        Relations {
+            catalog: self.catalog(),
+            engine: &*self.session().instance.engine,
+        }
     }
 
     pub(crate) fn shared(&self) -> Arc<Self> {
-        self.this.upgrade().expect("a context only exists inside an Arc")
+        self.this
+            .upgrade()
+            .expect("a context only exists inside an Arc")
     }
 
     pub(crate) fn transaction(&self) -> &Transaction {
@@ -97,7 +104,8 @@ impl Context {
         &self.scope.catalog
     }
 
-    /// The catalog from which to make access paths, which then obey `enable_seqscan` and similar settings.
+    /// The catalog from which to make access paths, which then obey `enable_seqscan` and similar
+    /// settings.
     pub(crate) fn planning_catalog(&self) -> Arc<Catalog> {
         self.catalog().with_scan_methods(self.settings.scan_methods)
     }
@@ -114,7 +122,10 @@ impl Context {
 
     /// Every run-time parameter with its value.
     pub fn settings(&self) -> Vec<(String, String)> {
-        self.settings.all().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        self.settings
+            .all()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect()
     }
 
     /// The statement's memory use and limit.
@@ -124,7 +135,11 @@ impl Context {
 
     /// The rows of a system table, which a statement computes only once.
     #[doc(hidden)]
-    pub async fn system_rows(&self, table: Oid, compute: impl Future<Output = Result<Vec<Row>>>) -> Result<Arc<[Row]>> {
+    pub async fn system_rows(
+        &self,
+        table: Oid,
+        compute: impl Future<Output = Result<Vec<Row>>>,
+    ) -> Result<Arc<[Row]>> {
         if let Some(rows) = crate::lock(&self.system_rows).get(&table) {
             return Ok(rows.clone());
         }
@@ -136,8 +151,11 @@ impl Context {
     /// The server's databases.
     pub async fn databases(&self) -> Result<Vec<Database>> {
         let mut databases = self.session().instance.databases().await?;
-        // Only the catalog knows the number in the name of the role that has replaced a deleted owner.
-        if let Some(own) = databases.iter_mut().find(|database| database.oid == self.catalog().database().oid)
+        // Only the catalog knows the number in the name of the role that has replaced a deleted
+        // owner.
+        if let Some(own) = databases
+            .iter_mut()
+            .find(|database| database.oid == self.catalog().database().oid)
             && self.catalog().database_owner() != self.catalog().database().owner
         {
             self.catalog().database_owner().clone_into(&mut own.owner);
@@ -163,7 +181,10 @@ impl Context {
 
     /// The schemas of the search path that exist and that the user may use.
     pub fn search_path(&self) -> Vec<String> {
-        self.searched_schemas(None).into_iter().map(str::to_owned).collect()
+        self.searched_schemas(None)
+            .into_iter()
+            .map(str::to_owned)
+            .collect()
     }
 
     /// The schemas in which to look for a name with this qualifier.
@@ -175,24 +196,48 @@ impl Context {
         if let Some(schema) = qualifier {
             return vec![expand(schema)];
         }
-        let path = self.settings.search_path.iter().map(|name| if name == "$user" { self.user() } else { expand(name) });
-        let temporary = self.temporary_schema().filter(|_| !self.settings.search_path.iter().any(|name| name == TEMPORARY_SCHEMA));
+        let path = self.settings.search_path.iter().map(|name| {
+            if name == "$user" {
+                self.user()
+            } else {
+                expand(name)
+            }
+        });
+        let temporary = self.temporary_schema().filter(|_| {
+            !self
+                .settings
+                .search_path
+                .iter()
+                .any(|name| name == TEMPORARY_SCHEMA)
+        });
         temporary
             .into_iter()
             .chain(path)
-            .filter(|name| is_system_schema(name) || self.require_schema(name, Privilege::Usage).is_ok())
+            .filter(|name| {
+                is_system_schema(name) || self.require_schema(name, Privilege::Usage).is_ok()
+            })
             .collect()
     }
 
     /// The schemas of the search path without the implicit ones. New objects go to the first.
     pub(crate) fn listed_schemas(&self) -> Vec<&str> {
         let mut schemas = self.searched_schemas(None);
-        schemas.retain(|name| !is_temporary_schema(name) || self.settings.search_path.iter().any(|name| name == TEMPORARY_SCHEMA));
+        schemas.retain(|name| {
+            !is_temporary_schema(name)
+                || self
+                    .settings
+                    .search_path
+                    .iter()
+                    .any(|name| name == TEMPORARY_SCHEMA)
+        });
         schemas
     }
 
     pub(crate) fn temporary_schema(&self) -> Option<&str> {
-        self.session().temporary_schema.get().map(|schema| schema.name.as_str())
+        self.session()
+            .temporary_schema
+            .get()
+            .map(|schema| schema.name.as_str())
     }
 
     /// Looks up a user or system relation.
@@ -201,22 +246,38 @@ impl Context {
         if schema.is_none() && !schemas.contains(&"pg_catalog") {
             schemas.insert(0, "pg_catalog");
         }
-        schemas.into_iter().find_map(|schema| self.catalog().table_named(schema, name).cloned().or_else(|| self.system_table(schema, name)))
+        schemas.into_iter().find_map(|schema| {
+            self.catalog()
+                .table_named(schema, name)
+                .cloned()
+                .or_else(|| self.system_table(schema, name))
+        })
     }
 
     /// Fails if a user schema exists and the user may not look up names in it.
     pub fn check_schema_usage(&self, name: &str) -> Result<()> {
-        self.catalog().schema(name).map_or(Ok(()), |_| self.require_schema(name, Privilege::Usage).map(drop))
+        self.catalog().schema(name).map_or(Ok(()), |_| {
+            self.require_schema(name, Privilege::Usage).map(drop)
+        })
     }
 
     /// Looks up the user relation that a utility statement names.
     pub(crate) fn require_relation(&self, name: &Name) -> Result<Arc<Table>> {
-        if let Some(schema) = name.schema.as_ref().filter(|schema| *schema != TEMPORARY_SCHEMA) {
+        if let Some(schema) = name
+            .schema
+            .as_ref()
+            .filter(|schema| *schema != TEMPORARY_SCHEMA)
+        {
             self.require_schema(schema, Privilege::Usage)?;
         }
         let table = self.resolve(name.schema.as_deref(), &name.name);
-        let table = table.ok_or_else(|| error!(UNDEFINED_TABLE, "relation \"{name}\" does not exist"))?;
-        ensure!(!is_system_schema(&table.schema), INSUFFICIENT_PRIVILEGE, "permission denied: \"{name}\" is a system catalog");
+        let table =
+            table.ok_or_else(|| error!(UNDEFINED_TABLE, "relation \"{name}\" does not exist"))?;
+        ensure!(
+            !is_system_schema(&table.schema),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied: \"{name}\" is a system catalog"
+        );
         Ok(table)
     }
 
@@ -224,17 +285,27 @@ impl Context {
         if self.session().database.store.is_level_6() {
             return Ok(());
         }
-        let error = error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "{feature} needs feature level 6");
+        let error = error!(
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "{feature} needs feature level 6"
+        );
         Err(error.with_hint("Upgrade every node, then run `corewheel cluster finalize-upgrade`."))
     }
 
     /// What the scalar evaluator needs.
     pub fn eval(&self) -> sql_planner::Context<'_> {
-        sql_planner::Context { env: self, parameters: &self.parameters }
+        sql_planner::Context {
+            env: self,
+            parameters: &self.parameters,
+        }
     }
 
     pub(crate) async fn value(&self, expr: &Expr, row: &[Datum]) -> Result<Datum> {
-        if expr.needs_io() { Box::pin(expr.eval_io(row, &self.eval(), self)).await } else { expr.eval(row, &self.eval()) }
+        if expr.needs_io() {
+            Box::pin(expr.eval_io(row, &self.eval(), self)).await
+        } else {
+            expr.eval(row, &self.eval())
+        }
     }
 
     pub(crate) async fn values(&self, exprs: &[Expr], row: &[Datum]) -> Result<Row> {
@@ -246,7 +317,9 @@ impl Context {
     }
 
     pub(crate) async fn passes(&self, filter: Option<&Expr>, row: &[Datum]) -> Result<bool> {
-        let Some(filter) = filter else { return Ok(true) };
+        let Some(filter) = filter else {
+            return Ok(true);
+        };
         if !matches!(filter.kind, ExprKind::And) {
             return Ok(self.value(filter, row).await?.as_bool() == Some(true));
         }
@@ -274,7 +347,12 @@ impl sql_planner::Catalog for Context {
         self.resolve(schema, name)
     }
 
-    fn relation_in_view(&self, view: &Table, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
+    fn relation_in_view(
+        &self,
+        view: &Table,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<Arc<Table>> {
         self.relations().in_view(view, schema, name)
     }
 
@@ -291,13 +369,23 @@ impl sql_planner::Catalog for Context {
     }
 
     fn schemas(&self, qualifier: Option<&str>) -> Result<Vec<String>> {
-        if let Some(name) = qualifier.filter(|name| !is_system_schema(name) && !matches!(*name, TEMPORARY_SCHEMA | "pg_oid")) {
+        if let Some(name) = qualifier
+            .filter(|name| !is_system_schema(name) && !matches!(*name, TEMPORARY_SCHEMA | "pg_oid"))
+        {
             self.require_schema(name, Privilege::Usage)?;
         }
-        Ok(self.searched_schemas(qualifier).into_iter().map(str::to_owned).collect())
+        Ok(self
+            .searched_schemas(qualifier)
+            .into_iter()
+            .map(str::to_owned)
+            .collect())
     }
 
-    fn policies(&self, table: &Table, through_view: Option<&Table>) -> Result<Option<Vec<Arc<Object>>>> {
+    fn policies(
+        &self,
+        table: &Table,
+        through_view: Option<&Table>,
+    ) -> Result<Option<Vec<Arc<Object>>>> {
         let role = through_view.map_or(self.user(), |view| &view.owner);
         if !self.is_restricted(role, table) {
             return Ok(None);
@@ -308,17 +396,34 @@ impl sql_planner::Catalog for Context {
             "query would be affected by row-level security policy for table \"{}\"",
             table.name
         );
-        let applies =
-            |object: &&Arc<Object>| object.policy().is_some_and(|policy| policy.roles.iter().any(|named| self.inherits(role, named)));
-        Ok(Some(self.catalog().objects().of_relation(table.oid).filter(applies).cloned().collect()))
+        let applies = |object: &&Arc<Object>| {
+            object
+                .policy()
+                .is_some_and(|policy| policy.roles.iter().any(|named| self.inherits(role, named)))
+        };
+        Ok(Some(
+            self.catalog()
+                .objects()
+                .of_relation(table.oid)
+                .filter(applies)
+                .cloned()
+                .collect(),
+        ))
     }
 
     fn check_storable(&self, function: &Function) -> Result<()> {
-        if function.needs_level_6() { self.require_level_6(&format!("storing this call of {}", function.name)) } else { Ok(()) }
+        if function.needs_level_6() {
+            self.require_level_6(&format!("storing this call of {}", function.name))
+        } else {
+            Ok(())
+        }
     }
 
     fn variables(&self) -> Option<&dyn Variables> {
-        self.scope.bindings.as_deref().map(|bindings| bindings as &dyn Variables)
+        self.scope
+            .bindings
+            .as_deref()
+            .map(|bindings| bindings as &dyn Variables)
     }
 }
 
@@ -330,7 +435,8 @@ pub(crate) fn is_system_schema(name: &str) -> bool {
     matches!(name, "pg_catalog" | "information_schema")
 }
 
-/// Asks the session to undo the statement and run it on a new snapshot. Its locks stay held, so the retry makes progress.
+/// Asks the session to undo the statement and run it on a new snapshot. Its locks stay held, so the
+/// retry makes progress.
 pub(crate) fn restart() -> Error {
     error!(SERIALIZATION_FAILURE, "{RESTART_MESSAGE}")
 }
@@ -339,10 +445,14 @@ pub(crate) fn is_restart(error: &Error) -> bool {
     error.message == RESTART_MESSAGE
 }
 
-/// Turns a request for a restart into a plain error, for a query of which some rows have been used already.
+/// Turns a request for a restart into a plain error, for a query of which some rows have been used
+/// already.
 pub(crate) fn without_restart(error: Error) -> Error {
     if is_restart(&error) || sql_storage::is_stale_catalog(&error) {
-        error!(SERIALIZATION_FAILURE, "could not serialize access due to a concurrent change while rows were being fetched")
+        error!(
+            SERIALIZATION_FAILURE,
+            "could not serialize access due to a concurrent change while rows were being fetched"
+        )
     } else {
         error
     }

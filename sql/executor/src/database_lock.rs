@@ -1,8 +1,9 @@
 //! Shows `DROP DATABASE` the sessions of all nodes.
 //!
-//! A process holds one shared lock in the list of databases for all its sessions in a database, and `DROP DATABASE` takes it exclusively.
-//! `FORCE` does not wait for it, and a failover or an expired lease loses it. So the process also checks each second that the database
-//! exists, ends its sessions if it does not, and takes the lock again.
+//! A process holds one shared lock in the list of databases for all its sessions in a database, and
+//! `DROP DATABASE` takes it exclusively. `FORCE` does not wait for it, and a failover or an expired
+//! lease loses it. So the process also checks each second that the database exists, ends its
+//! sessions if it does not, and takes the lock again.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,7 +26,10 @@ pub(crate) struct DatabaseLock {
 
 impl DatabaseLock {
     /// The lock of this process, for a new session. `None` for the database that cannot be dropped.
-    pub(crate) async fn share(instance: &Arc<Instance>, open: &OpenDatabase) -> Result<Option<Arc<Self>>> {
+    pub(crate) async fn share(
+        instance: &Arc<Instance>,
+        open: &OpenDatabase,
+    ) -> Result<Option<Arc<Self>>> {
         let database = lock(&open.catalog).database().clone();
         if database.oid == DEFAULT_DATABASE_OID {
             return Ok(None);
@@ -40,7 +44,10 @@ impl DatabaseLock {
         if !instance.exists(&database).await? {
             return Err(unknown_database(&database.name));
         }
-        let held = Arc::new(Self { database, holder: holder.into() });
+        let held = Arc::new(Self {
+            database,
+            holder: holder.into(),
+        });
         *shared = Arc::downgrade(&held);
         tokio::spawn(watch(Arc::downgrade(instance), Arc::downgrade(&held)));
         Ok(Some(held))
@@ -62,17 +69,35 @@ impl DatabaseLock {
     }
 }
 
-/// Waits until no process has a session in a database, and keeps new ones out until `transaction` ends. Returns false after `timeout`.
-pub(crate) async fn exclude_sessions(transaction: &Transaction, database: Oid, timeout: Duration) -> Result<bool> {
+/// Waits until no process has a session in a database, and keeps new ones out until `transaction`
+/// ends. Returns false after `timeout`.
+pub(crate) async fn exclude_sessions(
+    transaction: &Transaction,
+    database: Oid,
+    timeout: Duration,
+) -> Result<bool> {
     transaction.set_lock_timeout(Some(timeout));
-    match transaction.lock_keys(&[layout::catalog_key(record::SESSIONS, database)], LockMode::Update, LockWait::Block).await {
+    match transaction
+        .lock_keys(
+            &[layout::catalog_key(record::SESSIONS, database)],
+            LockMode::Update,
+            LockWait::Block,
+        )
+        .await
+    {
         Err(error) if error.code == sqlstate::LOCK_NOT_AVAILABLE => Ok(false),
         locked => locked.map(|_| true),
     }
 }
 
 async fn hold(holder: &Transaction, database: Oid) -> Result<()> {
-    holder.lock_keys(&[layout::catalog_key(record::SESSIONS, database)], LockMode::KeyShare, LockWait::Block).await?;
+    holder
+        .lock_keys(
+            &[layout::catalog_key(record::SESSIONS, database)],
+            LockMode::KeyShare,
+            LockWait::Block,
+        )
+        .await?;
     holder.release_snapshot();
     Ok(())
 }
@@ -80,7 +105,9 @@ async fn hold(holder: &Transaction, database: Oid) -> Result<()> {
 async fn watch(instance: Weak<Instance>, held: Weak<DatabaseLock>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let Some((instance, held)) = instance.upgrade().zip(held.upgrade()) else { return };
+        let Some((instance, held)) = instance.upgrade().zip(held.upgrade()) else {
+            return;
+        };
         // Without a leader nothing can be dropped either, and the next attempt follows.
         _ = held.renew(&instance).await;
     }

@@ -18,7 +18,13 @@ use crate::{Context, Row, Rows, lock};
 /// Whether a function has an effect that stays when its statement is undone.
 fn is_irreversible(name: &str) -> bool {
     name.contains("_advisory_")
-        || matches!(name, "pg_cancel_backend" | "pg_terminate_backend" | "pg_stat_statements_reset" | "pg_index_advice_reset")
+        || matches!(
+            name,
+            "pg_cancel_backend"
+                | "pg_terminate_backend"
+                | "pg_stat_statements_reset"
+                | "pg_index_advice_reset"
+        )
         || name == "pg_accept_split_transactions"
 }
 
@@ -44,7 +50,11 @@ impl Env for Context {
     }
 
     fn call_routine(&self, function: &Function, args: &[Datum]) -> Result<Datum> {
-        let fetcher = if function.volatility == Volatility::Volatile { self.fetcher() } else { None };
+        let fetcher = if function.volatility == Volatility::Volatile {
+            self.fetcher()
+        } else {
+            None
+        };
         crate::routines::call(fetcher.as_deref().unwrap_or(self), function, args, None)
     }
 
@@ -55,7 +65,8 @@ impl Env for Context {
             return Env::call(&*fetcher, name, args);
         }
         if is_irreversible {
-            // A restart would repeat the call, so the catalog that the statement was planned with is verified first.
+            // A restart would repeat the call, so the catalog that the statement was planned with
+            // is verified first.
             self.wait(self.transaction().finish_statement())?;
         }
         let session = self.session();
@@ -65,23 +76,44 @@ impl Env for Context {
             ("session_user", _) => (*self.settings.identity.session).into(),
             ("current_schema", _) => self.listed_schemas().first().copied().into(),
             ("current_schemas", [Datum::Bool(implicit)]) => {
-                let schemas = if *implicit { self.searched_schemas(None) } else { self.listed_schemas() };
+                let schemas = if *implicit {
+                    self.searched_schemas(None)
+                } else {
+                    self.listed_schemas()
+                };
                 let first = (*implicit && !schemas.contains(&"pg_catalog")).then_some("pg_catalog");
                 Datum::Array(first.into_iter().chain(schemas).map(Datum::from).collect())
             }
-            ("current_setting", [Datum::Text(name), Datum::Bool(true)]) => session.settings().get(name).ok().into(),
+            ("current_setting", [Datum::Text(name), Datum::Bool(true)]) => {
+                session.settings().get(name).ok().into()
+            }
             ("current_setting", [Datum::Text(name), ..]) => session.settings().get(name)?.into(),
             ("set_config", [name, value, local]) => {
-                let name = name.as_str().ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
-                self.scope.set(name, value.as_str(), local.as_bool() == Some(true))?;
+                let name = name
+                    .as_str()
+                    .ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
+                self.scope
+                    .set(name, value.as_str(), local.as_bool() == Some(true))?;
                 session.settings().get(name)?.into()
             }
             ("pg_backend_pid", _) => session.process_id.into(),
-            ("version", _) => format!("PostgreSQL {SERVER_VERSION} (Corewheel {})", env!("CARGO_PKG_VERSION")).into(),
+            ("version", _) => format!(
+                "PostgreSQL {SERVER_VERSION} (Corewheel {})",
+                env!("CARGO_PKG_VERSION")
+            )
+            .into(),
             ("currval", [Datum::Int(oid)]) => self.current_value(*oid)?.into(),
             ("lastval", _) => {
-                let last = session.variables().last_sequence.filter(|oid| self.catalog().table(*oid).is_some());
-                let oid = last.ok_or_else(|| error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "lastval is not yet defined in this session"))?;
+                let last = session
+                    .variables()
+                    .last_sequence
+                    .filter(|oid| self.catalog().table(*oid).is_some());
+                let oid = last.ok_or_else(|| {
+                    error!(
+                        OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        "lastval is not yet defined in this session"
+                    )
+                })?;
                 self.current_value(oid.into())?.into()
             }
             _ => self.session_function(name, args)?,
@@ -95,8 +127,16 @@ impl Context {
         if let Some(id) = self.session().variables().transaction_id {
             return Ok(id);
         }
-        let options = SequenceOptions { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: true };
-        let id = self.wait(self.transaction().next_values(b"txid", &options, 1))?.map_or(0, |(id, _)| id);
+        let options = SequenceOptions {
+            start: 1,
+            increment: 1,
+            min: 1,
+            max: i64::MAX,
+            cycle: true,
+        };
+        let id = self
+            .wait(self.transaction().next_values(b"txid", &options, 1))?
+            .map_or(0, |(id, _)| id);
         Ok(*self.session().variables().transaction_id.get_or_insert(id))
     }
 
@@ -104,14 +144,28 @@ impl Context {
         let session = self.session();
         Ok(match (name, args) {
             ("domain_check", [value, Datum::Int(oid), ..]) => {
-                let ty = sql_planner::binder::type_by_oid(self, *oid as Oid).ok_or_else(|| Error::internal("a domain is missing"))?;
+                let ty = sql_planner::binder::type_by_oid(self, *oid as Oid)
+                    .ok_or_else(|| Error::internal("a domain is missing"))?;
                 self.check_domains(ty, value).map(|()| value.clone())?
             }
-            ("pg_row_table", [Datum::Bytea(key)]) => self.catalog().table_of_row(key).map(|table| table.oid).into(),
-            ("pg_notify", [channel, payload]) => {
-                self.send_notification(channel.as_str().unwrap_or(""), payload.as_str().unwrap_or("")).map(|()| "")?.into()
-            }
-            ("pg_listening_channels", _) => Datum::Array(self.listening_channels().into_iter().map(Datum::from).collect()),
+            ("pg_row_table", [Datum::Bytea(key)]) => self
+                .catalog()
+                .table_of_row(key)
+                .map(|table| table.oid)
+                .into(),
+            ("pg_notify", [channel, payload]) => self
+                .send_notification(
+                    channel.as_str().unwrap_or(""),
+                    payload.as_str().unwrap_or(""),
+                )
+                .map(|()| "")?
+                .into(),
+            ("pg_listening_channels", _) => Datum::Array(
+                self.listening_channels()
+                    .into_iter()
+                    .map(Datum::from)
+                    .collect(),
+            ),
             _ if name.contains("_advisory_") => self.advisory_lock(name, args)?,
             ("pg_cancel_backend" | "pg_terminate_backend", [Datum::Int(id), ..]) => {
                 session.variables().signalled_sessions += 1;
@@ -127,17 +181,29 @@ impl Context {
                 .map(|client| Datum::from_text(&client.ip().to_string(), Type::Inet, self))
                 .transpose()?
                 .into(),
-            ("inet_client_port", _) => lock(&session.activity).client.map(|client| i64::from(client.port())).into(),
-            ("pg_my_temp_schema", _) => {
-                self.temporary_schema().and_then(|name| self.catalog().schema(name)).map_or(0, |schema| schema.oid).into()
-            }
+            ("inet_client_port", _) => lock(&session.activity)
+                .client
+                .map(|client| i64::from(client.port()))
+                .into(),
+            ("pg_my_temp_schema", _) => self
+                .temporary_schema()
+                .and_then(|name| self.catalog().schema(name))
+                .map_or(0, |schema| schema.oid)
+                .into(),
             ("pg_is_other_temp_schema", [Datum::Int(oid)]) => {
                 let schema = self.catalog().schema_by_oid(*oid as Oid);
-                schema.is_some_and(|schema| is_temporary_schema(&schema.name) && self.temporary_schema() != Some(&schema.name)).into()
+                schema
+                    .is_some_and(|schema| {
+                        is_temporary_schema(&schema.name)
+                            && self.temporary_schema() != Some(&schema.name)
+                    })
+                    .into()
             }
-            ("row_security_active", [Datum::Int(oid)]) => {
-                self.catalog().table(*oid as Oid).is_some_and(|table| self.is_restricted(self.user(), table)).into()
-            }
+            ("row_security_active", [Datum::Int(oid)]) => self
+                .catalog()
+                .table(*oid as Oid)
+                .is_some_and(|table| self.is_restricted(self.user(), table))
+                .into(),
             _ => session.instance.engine.call(name, args, self)?,
         })
     }
@@ -147,7 +213,11 @@ impl Context {
 impl Runtime for Context {
     async fn query(&self, query: &Query) -> Result<Vec<Row>> {
         self.check_interrupt()?;
-        QueryPlan::new(self.catalog(), query)?.run(self).await?.collect(self).await
+        QueryPlan::new(self.catalog(), query)?
+            .run(self)
+            .await?
+            .collect(self)
+            .await
     }
 
     async fn call(&self, function: &Function, args: &[Datum]) -> Result<Datum> {
@@ -160,13 +230,21 @@ impl Runtime for Context {
                 Ok(self.next_values(table, 1).await?.pop().into())
             }
             ("setval", [Datum::Int(oid), Datum::Int(value), is_called @ ..]) => {
-                self.set_value(self.sequence(*oid, &[Privilege::Update])?, *value, is_called != [Datum::Bool(false)]).await?;
+                self.set_value(
+                    self.sequence(*oid, &[Privilege::Update])?,
+                    *value,
+                    is_called != [Datum::Bool(false)],
+                )
+                .await?;
                 Ok(Datum::Int(*value))
             }
             ("pg_sleep", [Datum::Float(seconds)]) => {
                 // A restart would sleep again.
                 self.transaction().finish_statement().await?;
-                tokio::time::sleep(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)).await;
+                tokio::time::sleep(
+                    Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX),
+                )
+                .await;
                 Ok("".into())
             }
             _ => function.call(args, self),
@@ -177,7 +255,12 @@ impl Runtime for Context {
         &self.subqueries
     }
 
-    async fn visit_rows(&self, subquery: &Arc<Subquery>, outer: &[Datum], visit: &mut RowVisitor<'_>) -> Result<()> {
+    async fn visit_rows(
+        &self,
+        subquery: &Arc<Subquery>,
+        outer: &[Datum],
+        visit: &mut RowVisitor<'_>,
+    ) -> Result<()> {
         let mut batches = match self.rows_on_demand(subquery, outer) {
             Some(batches) => batches,
             None => Rows::Ready(subquery.rows(outer, self).await?.to_vec()).into_stream(),
@@ -196,25 +279,61 @@ impl Runtime for Context {
 impl Context {
     /// A sequence's last value, and whether `nextval` has returned it.
     pub async fn sequence_state(&self, table: &Table) -> Result<(i64, bool)> {
-        Ok(self.transaction().sequence(&table.storage.to_be_bytes()).await?.unwrap_or((sequence_of(table)?.start, false)))
+        Ok(self
+            .transaction()
+            .sequence(&table.storage.to_be_bytes())
+            .await?
+            .unwrap_or((sequence_of(table)?.start, false)))
     }
 
     /// Advances a sequence `count` times, without checking privileges.
     pub(crate) async fn next_values(&self, table: &Table, count: usize) -> Result<Vec<i64>> {
-        let &Sequence { start, increment, min, max, cycle, .. } = sequence_of(table)?;
-        let (id, options) = (table.storage.to_be_bytes(), SequenceOptions { start, increment, min, max, cycle });
+        let &Sequence {
+            start,
+            increment,
+            min,
+            max,
+            cycle,
+            ..
+        } = sequence_of(table)?;
+        let (id, options) = (
+            table.storage.to_be_bytes(),
+            SequenceOptions {
+                start,
+                increment,
+                min,
+                max,
+                cycle,
+            },
+        );
         self.require_writable("nextval()")?;
         self.guard(table.oid);
         let mut values = Vec::with_capacity(count);
         while values.len() < count {
-            let Some((first, taken)) = self.transaction().next_values(&id, &options, (count - values.len()) as u64).await? else {
-                let (end, limit) = if increment > 0 { ("maximum", max) } else { ("minimum", min) };
-                bail!(SEQUENCE_GENERATOR_LIMIT_EXCEEDED, "nextval: reached {end} value of sequence \"{}\" ({limit})", table.name);
+            let Some((first, taken)) = self
+                .transaction()
+                .next_values(&id, &options, (count - values.len()) as u64)
+                .await?
+            else {
+                let (end, limit) = if increment > 0 {
+                    ("maximum", max)
+                } else {
+                    ("minimum", min)
+                };
+                bail!(
+                    SEQUENCE_GENERATOR_LIMIT_EXCEEDED,
+                    "nextval: reached {end} value of sequence \"{}\" ({limit})",
+                    table.name
+                );
             };
-            values.extend(std::iter::successors(Some(first), |value| value.checked_add(increment)).take(taken as usize));
+            values.extend(
+                std::iter::successors(Some(first), |value| value.checked_add(increment))
+                    .take(taken as usize),
+            );
         }
         let mut variables = self.session().variables();
-        Arc::make_mut(&mut variables.sequence_values).extend(values.last().map(|last| (table.oid, *last)));
+        Arc::make_mut(&mut variables.sequence_values)
+            .extend(values.last().map(|last| (table.oid, *last)));
         variables.last_sequence = Some(table.oid);
         Ok(values)
     }
@@ -223,10 +342,16 @@ impl Context {
         let &Sequence { min, max, .. } = sequence_of(table)?;
         self.require_writable("setval()")?;
         if !(min..=max).contains(&value) {
-            bail!(NUMERIC_VALUE_OUT_OF_RANGE, "setval: value {value} is out of bounds for sequence \"{}\" ({min}..{max})", table.name);
+            bail!(
+                NUMERIC_VALUE_OUT_OF_RANGE,
+                "setval: value {value} is out of bounds for sequence \"{}\" ({min}..{max})",
+                table.name
+            );
         }
         self.guard(table.oid);
-        self.transaction().set_sequence(&table.storage.to_be_bytes(), value, is_called).await?;
+        self.transaction()
+            .set_sequence(&table.storage.to_be_bytes(), value, is_called)
+            .await?;
         if is_called {
             Arc::make_mut(&mut self.session().variables().sequence_values).insert(table.oid, value);
         }
@@ -234,9 +359,15 @@ impl Context {
     }
 
     fn current_value(&self, oid: i64) -> Result<i64> {
-        let Table { oid, name, .. } = &**self.sequence(oid, &[Privilege::Usage, Privilege::Select])?;
+        let Table { oid, name, .. } =
+            &**self.sequence(oid, &[Privilege::Usage, Privilege::Select])?;
         let value = self.session().variables().sequence_values.get(oid).copied();
-        value.ok_or_else(|| error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "currval of sequence \"{name}\" is not yet defined in this session"))
+        value.ok_or_else(|| {
+            error!(
+                OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "currval of sequence \"{name}\" is not yet defined in this session"
+            )
+        })
     }
 
     fn sequence(&self, oid: i64, any_of: &[Privilege]) -> Result<&Arc<Table>> {
@@ -248,5 +379,7 @@ impl Context {
 }
 
 pub(crate) fn sequence_of(table: &Table) -> Result<&Sequence> {
-    table.sequence().ok_or_else(|| error!(WRONG_OBJECT_TYPE, "\"{}\" is not a sequence", table.name))
+    table
+        .sequence()
+        .ok_or_else(|| error!(WRONG_OBJECT_TYPE, "\"{}\" is not a sequence", table.name))
 }

@@ -38,7 +38,11 @@ impl Canceller {
     }
 
     pub(crate) fn interrupt(&self, deadline: Option<Instant>) -> Interrupt {
-        Interrupt { signal: self.0.clone(), deadline, is_resumed: false }
+        Interrupt {
+            signal: self.0.clone(),
+            deadline,
+            is_resumed: false,
+        }
     }
 }
 
@@ -53,12 +57,20 @@ pub(crate) struct Interrupt {
 
 impl Interrupt {
     fn deadline(&self) -> Option<Instant> {
-        if self.is_resumed { *lock(&self.signal.deadline) } else { self.deadline }
+        if self.is_resumed {
+            *lock(&self.signal.deadline)
+        } else {
+            self.deadline
+        }
     }
 
     /// The timeout does not apply to a commit.
     pub(crate) fn check_cancelled(&self) -> Result<()> {
-        ensure!(!self.signal.cancelled.load(Ordering::SeqCst), QUERY_CANCELED, "canceling statement due to user request");
+        ensure!(
+            !self.signal.cancelled.load(Ordering::SeqCst),
+            QUERY_CANCELED,
+            "canceling statement due to user request"
+        );
         Ok(())
     }
 
@@ -71,7 +83,11 @@ impl Interrupt {
 
     fn check_at(&self, now: Instant) -> Result<()> {
         self.check_cancelled()?;
-        ensure!(self.deadline().is_none_or(|at| now < at), QUERY_CANCELED, "canceling statement due to statement timeout");
+        ensure!(
+            self.deadline().is_none_or(|at| now < at),
+            QUERY_CANCELED,
+            "canceling statement due to statement timeout"
+        );
         Ok(())
     }
 
@@ -100,10 +116,14 @@ impl Interrupt {
     }
 
     pub(crate) fn stream(&self, rows: RowStream) -> RowStream {
-        let batches = futures::stream::try_unfold((self.clone(), rows), |(interrupt, mut rows)| async move {
-            interrupt.check()?;
-            Ok(interrupt.run(rows.try_next()).await?.map(|batch| (batch, (interrupt, rows))))
-        });
+        let batches =
+            futures::stream::try_unfold((self.clone(), rows), |(interrupt, mut rows)| async move {
+                interrupt.check()?;
+                Ok(interrupt
+                    .run(rows.try_next())
+                    .await?
+                    .map(|batch| (batch, (interrupt, rows))))
+            });
         batches.boxed()
     }
 }

@@ -1,8 +1,9 @@
 //! The stored format of a database.
 //!
-//! Every key starts with a 4-byte big-endian storage identifier, which is never reused. Identifier 0 is the catalog, 1 holds recent
-//! notifications, 2 the log of catalog changes, and 4 the stores of partition bounds. A partition's identifiers name its
-//! [store](sql_storage::Place), where its catalog key is mirrored with an empty value.
+//! Every key starts with a 4-byte big-endian storage identifier, which is never reused. Identifier
+//! 0 is the catalog, 1 holds recent notifications, 2 the log of catalog changes, and 4 the stores
+//! of partition bounds. A partition's identifiers name its [store](sql_storage::Place), where its
+//! catalog key is mirrored with an empty value.
 //!
 //! | Key after the identifier | Value |
 //! | --- | --- |
@@ -24,13 +25,15 @@ use sql_types::{Datum, Error, Result, encoding};
 
 use crate::Row;
 
-/// Covers the catalog records and the key and row encodings. A database stays in the first format, which older releases read, until it
-/// gets an object, column type or missing value of the second. Each format has a record of its own.
+/// Covers the catalog records and the key and row encodings. A database stays in the first format,
+/// which older releases read, until it gets an object, column type or missing value of the second.
+/// Each format has a record of its own.
 pub(crate) const FIRST_FORMAT: u32 = 1;
 pub(crate) const FORMAT_VERSION: u32 = 2;
 /// Has tables outside the home store.
 pub(crate) const DISTRIBUTED_FORMAT: u32 = 3;
-/// Has privileges that were revoked from an owner, options of schemas, the attachments of partitions and the generations of roles.
+/// Has privileges that were revoked from an owner, options of schemas, the attachments of
+/// partitions and the generations of roles.
 pub(crate) const FOURTH_FORMAT: u32 = 4;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
@@ -65,12 +68,22 @@ pub(crate) mod record {
 }
 
 pub(crate) fn catalog_key(kind: u8, oid: Oid) -> Bytes {
-    [&CATALOG.to_be_bytes()[..], &[kind], &oid.to_be_bytes()].concat().into()
+    [&CATALOG.to_be_bytes()[..], &[kind], &oid.to_be_bytes()]
+        .concat()
+        .into()
 }
 
 /// The name of a relation or index, or with an empty `schema`, of a schema.
 pub(crate) fn name_key(schema: &str, name: &str) -> Bytes {
-    [&CATALOG.to_be_bytes()[..], &[record::NAME], schema.as_bytes(), &[0], name.as_bytes()].concat().into()
+    [
+        &CATALOG.to_be_bytes()[..],
+        &[record::NAME],
+        schema.as_bytes(),
+        &[0],
+        name.as_bytes(),
+    ]
+    .concat()
+    .into()
 }
 
 pub(crate) fn split_catalog_key(key: &[u8]) -> Option<(u8, Oid)> {
@@ -79,11 +92,14 @@ pub(crate) fn split_catalog_key(key: &[u8]) -> Option<(u8, Oid)> {
 }
 
 pub(crate) fn encode_record(record: &impl Serialize) -> Result<Bytes> {
-    serde_json::to_vec(record).map(Bytes::from).map_err(|error| Error::internal(error.to_string()))
+    serde_json::to_vec(record)
+        .map(Bytes::from)
+        .map_err(|error| Error::internal(error.to_string()))
 }
 
 pub(crate) fn decode_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    serde_json::from_slice(bytes).map_err(|error| error!(DATA_CORRUPTED, "invalid catalog record: {error}"))
+    serde_json::from_slice(bytes)
+        .map_err(|error| error!(DATA_CORRUPTED, "invalid catalog record: {error}"))
 }
 
 pub(crate) fn range(storage: u32) -> KeyRange {
@@ -93,7 +109,9 @@ pub(crate) fn range(storage: u32) -> KeyRange {
 pub(crate) fn key<'a>(storage: u32, values: impl IntoIterator<Item = &'a Datum>) -> Vec<u8> {
     let mut key = Vec::with_capacity(32);
     key.extend_from_slice(&storage.to_be_bytes());
-    values.into_iter().for_each(|value| push_key(&mut key, value));
+    values
+        .into_iter()
+        .for_each(|value| push_key(&mut key, value));
     key
 }
 
@@ -103,7 +121,9 @@ pub(crate) fn push_key(key: &mut Vec<u8>, value: &Datum) {
 
 /// The key of the row that an index entry's value points to.
 pub(crate) fn referenced_key(table: &Table, entry: &[u8]) -> Bytes {
-    [&table.storage.to_be_bytes(), split_entry(entry).0].concat().into()
+    [&table.storage.to_be_bytes(), split_entry(entry).0]
+        .concat()
+        .into()
 }
 
 /// The row encoding of the columns in an index entry's value. It is empty if the entry has none.
@@ -113,16 +133,27 @@ pub(crate) fn covered_columns(entry: &[u8]) -> &[u8] {
 
 fn split_entry(entry: &[u8]) -> (&[u8], &[u8]) {
     match entry {
-        [COVERING, high, low, rest @ ..] => rest.split_at(rest.len().min(u16::from_be_bytes([*high, *low]).into())),
+        [COVERING, high, low, rest @ ..] => {
+            rest.split_at(rest.len().min(u16::from_be_bytes([*high, *low]).into()))
+        }
         key => (key, &[]),
     }
 }
 
 /// The value of an index entry that has these first columns of a row, unless they are too large.
 pub(crate) fn covering_entry(table: &Table, row_key: &[u8], columns: &[Datum]) -> Option<Bytes> {
-    let (key, columns) = (&row_key[PREFIX_BYTES..], encode_row(table, columns, &mut Vec::new()));
-    let length = u16::try_from(key.len()).ok().filter(|_| columns.len() <= COVERED_BYTES_MAX)?;
-    Some([&[COVERING][..], &length.to_be_bytes(), key, &columns].concat().into())
+    let (key, columns) = (
+        &row_key[PREFIX_BYTES..],
+        encode_row(table, columns, &mut Vec::new()),
+    );
+    let length = u16::try_from(key.len())
+        .ok()
+        .filter(|_| columns.len() <= COVERED_BYTES_MAX)?;
+    Some(
+        [&[COVERING][..], &length.to_be_bytes(), key, &columns]
+            .concat()
+            .into(),
+    )
 }
 
 /// The storage key in a row's pseudo-column.
@@ -147,11 +178,18 @@ pub(crate) fn encode_row(table: &Table, row: &[Datum], buffer: &mut Vec<u8>) -> 
 
 /// The value of a column in the rows that were stored before it was added.
 pub(crate) fn missing_value(table: &Table, position: usize) -> Datum {
-    table.columns[position].missing_value().unwrap_or(Datum::Null)
+    table.columns[position]
+        .missing_value()
+        .unwrap_or(Datum::Null)
 }
 
 /// Overwrites the columns at some ascending positions of a row.
-pub(crate) fn decode_columns(table: &Table, mut value: &[u8], positions: &[usize], row: &mut [Datum]) -> Result<()> {
+pub(crate) fn decode_columns(
+    table: &Table,
+    mut value: &[u8],
+    positions: &[usize],
+    row: &mut [Datum],
+) -> Result<()> {
     let mut next = 0;
     for &position in positions {
         while next < position && !value.is_empty() {
@@ -169,18 +207,37 @@ pub(crate) fn decode_columns(table: &Table, mut value: &[u8], positions: &[usize
 }
 
 /// Returns the table's columns followed by the key. Positions that are not `wanted` are NULL.
-pub(crate) fn decode_row(table: &Table, key: &[u8], mut value: &[u8], wanted: impl Fn(usize) -> bool) -> Result<Row> {
+pub(crate) fn decode_row(
+    table: &Table,
+    key: &[u8],
+    mut value: &[u8],
+    wanted: impl Fn(usize) -> bool,
+) -> Result<Row> {
     let mut row = Vec::with_capacity(table.columns.len() + 1);
     while !value.is_empty() {
         let is_wanted = wanted(row.len());
-        row.push(if is_wanted { encoding::decode_value(&mut value)? } else { encoding::skip_value(&mut value).map(|()| Datum::Null)? });
+        row.push(if is_wanted {
+            encoding::decode_value(&mut value)?
+        } else {
+            encoding::skip_value(&mut value).map(|()| Datum::Null)?
+        });
     }
     let stored = row.len();
     row.resize(table.columns.len(), Datum::Null);
-    for (value, column) in row.iter_mut().zip(&table.columns).filter(|(_, column)| column.ty.user_type().is_some()) {
+    for (value, column) in row
+        .iter_mut()
+        .zip(&table.columns)
+        .filter(|(_, column)| column.ty.user_type().is_some())
+    {
         *value = column.ty.restore(value);
     }
-    (stored..row.len()).filter(|position| wanted(*position)).for_each(|position| row[position] = missing_value(table, position));
-    row.push(if wanted(row.len()) { Datum::Bytea(key.into()) } else { Datum::Null });
+    (stored..row.len())
+        .filter(|position| wanted(*position))
+        .for_each(|position| row[position] = missing_value(table, position));
+    row.push(if wanted(row.len()) {
+        Datum::Bytea(key.into())
+    } else {
+        Datum::Null
+    });
     Ok(row)
 }

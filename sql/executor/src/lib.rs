@@ -1,11 +1,13 @@
 //! SQL sessions, DDL, DML and index lookups.
 //!
-//! A [`Session`] parses, plans and runs statements. It executes single-table queries and all writes itself, and passes other queries to
-//! a [`QueryEngine`], which reads tables through [`Scan`].
+//! A [`Session`] parses, plans and runs statements. It executes single-table queries and all writes
+//! itself, and passes other queries to a [`QueryEngine`], which reads tables through [`Scan`].
 
 /// Builds an error from a SQLSTATE condition name and a format string.
 macro_rules! error {
-    ($code:ident, $($message:tt)+) => { sql_types::Error::new(sql_types::sqlstate::$code, format!($($message)+)) };
+    ($code:ident, $($message:tt)+) => {
+        sql_types::Error::new(sql_types::sqlstate::$code, format!($($message)+))
+    };
 }
 
 macro_rules! bail {
@@ -68,7 +70,9 @@ pub use crate::context::Context;
 pub use crate::delegation::{Delegation, Scheme};
 pub use crate::dml::CopyIn;
 #[doc(hidden)]
-pub use crate::explain::{Estimate, ExplainOptions, Measurement, PlanNode, PlanReport, expr_text, sort_key_text};
+pub use crate::explain::{
+    Estimate, ExplainOptions, Measurement, PlanNode, PlanReport, expr_text, sort_key_text,
+};
 #[doc(hidden)]
 pub use crate::inheritance::{inherited_constraint, inherited_index, is_valid_index};
 pub use crate::instance::{Instance, Limits, QueryEngine};
@@ -97,5 +101,7 @@ pub use crate::usage::{IndexAdvice, StatementFilter, StatementKey, StatementTota
 
 /// Locks a mutex whose data stays usable if another session panicked.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    mutex
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -1,7 +1,8 @@
 //! `LISTEN` and `NOTIFY`.
 //!
-//! A transaction appends its notifications to a log in the database's store, under a lock that orders them as the commits are. Each process
-//! with a listener polls the log. Later commits delete entries that are older than [`RETENTION_MICROS`].
+//! A transaction appends its notifications to a log in the database's store, under a lock that
+//! orders them as the commits are. Each process with a listener polls the log. Later commits delete
+//! entries that are older than [`RETENTION_MICROS`].
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, Weak};
@@ -37,7 +38,10 @@ pub struct Notification {
 
 /// A command that takes effect at commit.
 pub(crate) enum Signal {
-    Notify(Notification, #[expect(dead_code, reason = "it reserves the payload's memory")] sql_planner::Budget),
+    Notify(
+        Notification,
+        #[expect(dead_code, reason = "it reserves the payload's memory")] sql_planner::Budget,
+    ),
     Listen(String),
     /// Without a name, from every channel.
     Unlisten(Option<String>),
@@ -74,20 +78,40 @@ fn decode_head(value: Option<&Bytes>) -> Result<Head> {
 
 impl Context {
     pub(crate) fn send_notification(&self, channel: &str, payload: &str) -> Result<()> {
-        ensure!((1..64).contains(&channel.len()), INVALID_PARAMETER_VALUE, "a channel name must have between 1 and 63 bytes");
-        ensure!(payload.len() <= PAYLOAD_BYTES_MAX, INVALID_PARAMETER_VALUE, "payload string too long");
-        ensure!(self.session().user.can_write, READ_ONLY_SQL_TRANSACTION, "cannot execute NOTIFY as a read-only user");
+        ensure!(
+            (1..64).contains(&channel.len()),
+            INVALID_PARAMETER_VALUE,
+            "a channel name must have between 1 and 63 bytes"
+        );
+        ensure!(
+            payload.len() <= PAYLOAD_BYTES_MAX,
+            INVALID_PARAMETER_VALUE,
+            "payload string too long"
+        );
+        ensure!(
+            self.session().user.can_write,
+            READ_ONLY_SQL_TRANSACTION,
+            "cannot execute NOTIFY as a read-only user"
+        );
         let mut budget = self.session().memory.budget();
         budget.charge_bytes(size_of::<Signal>() + channel.len() + payload.len())?;
         self.signal_at_commit(Signal::Notify(
-            Notification { process_id: self.session().process_id, channel: channel.to_owned(), payload: payload.to_owned() },
+            Notification {
+                process_id: self.session().process_id,
+                channel: channel.to_owned(),
+                payload: payload.to_owned(),
+            },
             budget,
         ))
     }
 
     pub(crate) fn signal_at_commit(&self, signal: Signal) -> Result<()> {
         let signals = &mut self.session().variables().signals;
-        ensure!((signals.len() as u64) < SIGNALS_MAX, PROGRAM_LIMIT_EXCEEDED, "a transaction can send at most {SIGNALS_MAX} notifications");
+        ensure!(
+            (signals.len() as u64) < SIGNALS_MAX,
+            PROGRAM_LIMIT_EXCEEDED,
+            "a transaction can send at most {SIGNALS_MAX} notifications"
+        );
         signals.push(signal);
         Ok(())
     }
@@ -99,17 +123,27 @@ impl Context {
             .unwrap_or_default()
     }
 
-    /// Writes the notifications just before the commit, and returns the channels to listen on after it.
+    /// Writes the notifications just before the commit, and returns the channels to listen on after
+    /// it.
     pub(crate) async fn write_signals(&self, signals: &[Signal]) -> Result<BTreeSet<String>> {
-        let (mut channels, mut sent, mut seen) = (self.listening_channels(), Vec::new(), HashSet::new());
+        let (mut channels, mut sent, mut seen) =
+            (self.listening_channels(), Vec::new(), HashSet::new());
         for signal in signals {
             match signal {
-                Signal::Notify(notification, _) => sent.extend(seen.insert(notification).then_some(notification)),
+                Signal::Notify(notification, _) => {
+                    sent.extend(seen.insert(notification).then_some(notification))
+                }
                 Signal::Listen(channel) => _ = channels.insert(channel.clone()),
-                Signal::Unlisten(name) => channels.retain(|channel| name.as_ref().is_some_and(|name| name != channel)),
+                Signal::Unlisten(name) => {
+                    channels.retain(|channel| name.as_ref().is_some_and(|name| name != channel))
+                }
             }
         }
-        ensure!(channels.len() <= CHANNELS_MAX, PROGRAM_LIMIT_EXCEEDED, "a session can listen on at most {CHANNELS_MAX} channels");
+        ensure!(
+            channels.len() <= CHANNELS_MAX,
+            PROGRAM_LIMIT_EXCEEDED,
+            "a session can listen on at most {CHANNELS_MAX} channels"
+        );
         if !channels.is_empty() {
             self.session().start_listening().await?;
         }
@@ -117,24 +151,39 @@ impl Context {
             return Ok(channels);
         }
         let transaction = self.transaction();
-        let mut head = decode_head(transaction.lock_keys(&[head_key()], LockMode::Update, LockWait::Block).await?[0].value.as_ref())?;
+        let mut head = decode_head(
+            transaction
+                .lock_keys(&[head_key()], LockMode::Update, LockWait::Block)
+                .await?[0]
+                .value
+                .as_ref(),
+        )?;
         if sql_types::now() - head.checkpoint.1 > RETENTION_MICROS {
             let end = head.checkpoint.0.min(head.first + 2 * SIGNALS_MAX);
-            (std::mem::replace(&mut head.first, end)..end).try_for_each(|number| transaction.delete(entry_key(number)))?;
-            head.checkpoint = if end == head.checkpoint.0 { (head.next, sql_types::now()) } else { head.checkpoint };
+            (std::mem::replace(&mut head.first, end)..end)
+                .try_for_each(|number| transaction.delete(entry_key(number)))?;
+            head.checkpoint = if end == head.checkpoint.0 {
+                (head.next, sql_types::now())
+            } else {
+                head.checkpoint
+            };
         }
         for notification in sent {
             transaction.put(entry_key(head.next), layout::encode_record(notification)?)?;
             head.next += 1;
         }
-        transaction.put(head_key(), layout::encode_record(&head)?).map(|()| channels)
+        transaction
+            .put(head_key(), layout::encode_record(&head)?)
+            .map(|()| channels)
     }
 }
 
 impl SessionState {
     /// Makes sure that the log is polled, and that everything before this point has been delivered.
     async fn start_listening(&self) -> Result<()> {
-        lock(&self.database.listeners.sessions).entry(self.process_id).or_insert_with(|| (self.events.clone(), BTreeSet::new()));
+        lock(&self.database.listeners.sessions)
+            .entry(self.process_id)
+            .or_insert_with(|| (self.events.clone(), BTreeSet::new()));
         let mut position = self.database.listeners.position.lock().await;
         let next = self.database.deliver(*position).await?;
         if position.replace(next).is_none() {
@@ -143,14 +192,17 @@ impl SessionState {
         Ok(())
     }
 
-    /// Applies the committed channels. A session receives its own notifications before its commit returns.
+    /// Applies the committed channels. A session receives its own notifications before its commit
+    /// returns.
     pub(crate) async fn listen_on(&self, channels: BTreeSet<String>) {
         let listeners = &self.database.listeners;
         if channels.is_empty() {
             lock(&listeners.sessions).remove(&self.process_id);
         } else {
             lock(&listeners.sessions).insert(self.process_id, (self.events.clone(), channels));
-            self.database.catch_up(&mut *listeners.position.lock().await).await;
+            self.database
+                .catch_up(&mut *listeners.position.lock().await)
+                .await;
         }
     }
 }
@@ -171,20 +223,42 @@ impl OpenDatabase {
         let head = decode_head(transaction.get(&[head_key()], View::Statement).await?[0].as_ref())?;
         let position = position.unwrap_or(head.next);
         if !(head.first..=head.next).contains(&position) {
-            lock(&self.listeners.sessions).values().for_each(|(events, _)| events.end("it has missed notifications"));
+            lock(&self.listeners.sessions)
+                .values()
+                .for_each(|(events, _)| events.end("it has missed notifications"));
             return Ok(head.next);
         }
-        let (mut scan, mut wanted) =
-            (transaction.scan(KeyRange { start: entry_key(position), end: entry_key(head.next) }, ScanOptions::default()), Vec::new());
+        let (mut scan, mut wanted) = (
+            transaction.scan(
+                KeyRange {
+                    start: entry_key(position),
+                    end: entry_key(head.next),
+                },
+                ScanOptions::default(),
+            ),
+            Vec::new(),
+        );
         while let Some(page) = scan.next_page().await? {
-            let page = page.iter().map(|(_, value)| layout::decode_record::<Notification>(value)).collect::<Result<Vec<_>>>()?;
+            let page = page
+                .iter()
+                .map(|(_, value)| layout::decode_record::<Notification>(value))
+                .collect::<Result<Vec<_>>>()?;
             let sessions = lock(&self.listeners.sessions);
             wanted.extend(
-                page.into_iter().filter(|sent| sessions.values().any(|(_, channels)| channels.contains(&sent.channel))).map(Arc::new),
+                page.into_iter()
+                    .filter(|sent| {
+                        sessions
+                            .values()
+                            .any(|(_, channels)| channels.contains(&sent.channel))
+                    })
+                    .map(Arc::new),
             );
         }
         for (events, channels) in lock(&self.listeners.sessions).values() {
-            wanted.iter().filter(|sent| channels.contains(&sent.channel)).for_each(|sent| events.push(sent.clone()));
+            wanted
+                .iter()
+                .filter(|sent| channels.contains(&sent.channel))
+                .for_each(|sent| events.push(sent.clone()));
         }
         Ok(head.next)
     }
@@ -193,7 +267,9 @@ impl OpenDatabase {
 async fn poll(database: Weak<OpenDatabase>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let Some(database) = database.upgrade() else { return };
+        let Some(database) = database.upgrade() else {
+            return;
+        };
         let mut position = database.listeners.position.lock().await;
         if lock(&database.listeners.sessions).is_empty() {
             *position = None;

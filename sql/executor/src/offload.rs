@@ -1,7 +1,8 @@
 //! Keeps statements off the threads that serve sockets.
 //!
-//! A connection's task starts each message on such a thread, because handing over costs as much as a point query. Before any work whose
-//! time is not known to be short, it calls [`leave_io_thread`]. Each further poll then first passes the thread's other tasks to a new
+//! A connection's task starts each message on such a thread, because handing over costs as much as
+//! a point query. Before any work whose time is not known to be short, it calls
+//! [`leave_io_thread`]. Each further poll then first passes the thread's other tasks to a new
 //! thread, so that it delays them no more than the operating system's scheduler does.
 
 use std::cell::Cell;
@@ -16,7 +17,8 @@ const YIELD_INTERVAL: Duration = Duration::from_micros(20);
 const REQUEST_TIME: Duration = Duration::from_micros(300);
 
 thread_local! {
-    /// Whether the task that is being polled has asked to leave. `None` outside [`with_offloading`].
+    /// Whether the task that is being polled has asked to leave. `None` outside
+    /// [`with_offloading`].
     static HAS_LEFT: Cell<Option<bool>> = const { Cell::new(None) };
     static NEXT_YIELD: Cell<Option<Instant>> = const { Cell::new(None) };
 }
@@ -30,7 +32,11 @@ pub async fn with_offloading<T>(task: impl Future<Output = T>) -> T {
             (task.as_mut().poll(context), HAS_LEFT.take() == Some(true))
         };
         let result;
-        (result, has_left) = if has_left { tokio::task::block_in_place(poll) } else { poll() };
+        (result, has_left) = if has_left {
+            tokio::task::block_in_place(poll)
+        } else {
+            poll()
+        };
         result
     })
     .await
@@ -49,14 +55,17 @@ pub async fn leave_io_thread() {
     .await;
 }
 
-/// Lets a waiting thread run, such as a core of the engine with a cache request. Linux would make it wait for the rest of a time slice,
-/// which takes milliseconds. A lower priority would starve the statement while it holds locks.
+/// Lets a waiting thread run, such as a core of the engine with a cache request. Linux would make
+/// it wait for the rest of a time slice, which takes milliseconds. A lower priority would starve
+/// the statement while it holds locks.
 pub(crate) fn share_cpu(now: Instant) {
     if HAS_LEFT.get() == Some(true) && NEXT_YIELD.get().is_none_or(|next| next <= now) {
         std::thread::yield_now();
         // After giving way to another computation, this one runs as long.
         let resumed = Instant::now();
-        NEXT_YIELD.set(Some(resumed + YIELD_INTERVAL + (resumed - now).saturating_sub(REQUEST_TIME)));
+        NEXT_YIELD.set(Some(
+            resumed + YIELD_INTERVAL + (resumed - now).saturating_sub(REQUEST_TIME),
+        ));
     }
 }
 
@@ -78,7 +87,10 @@ mod tests {
 
     #[test]
     fn more_tasks_than_threads_can_block_at_once() {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .build()
+            .unwrap();
         let barrier = Arc::new(Barrier::new(8));
         let tasks = (0..8).map(|_| {
             let barrier = barrier.clone();
@@ -87,7 +99,12 @@ mod tests {
                 barrier.wait().is_leader()
             }))
         });
-        let leaders = runtime.block_on(futures::future::try_join_all(tasks)).unwrap();
-        assert_eq!(leaders.into_iter().filter(|is_leader| *is_leader).count(), 1);
+        let leaders = runtime
+            .block_on(futures::future::try_join_all(tasks))
+            .unwrap();
+        assert_eq!(
+            leaders.into_iter().filter(|is_leader| *is_leader).count(),
+            1
+        );
     }
 }

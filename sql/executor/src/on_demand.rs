@@ -1,7 +1,8 @@
 //! Computes subqueries with side effects only as far as they are read.
 //!
-//! An operator that evaluates a side effect takes and returns one row at a time, so a consumer that stops also stops the effects. A
-//! subquery would hide its consumer by being computed in full. While a statement runs on demand, such a subquery is a stream instead.
+//! An operator that evaluates a side effect takes and returns one row at a time, so a consumer that
+//! stops also stops the effects. A subquery would hide its consumer by being computed in full.
+//! While a statement runs on demand, such a subquery is a stream instead.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,8 @@ use crate::plan::QueryPlan;
 use crate::scan::BATCH_ROWS;
 use crate::{Context, Row, RowStream, Rows, lock};
 
-/// A statement runs on demand for as long as this exists. The context cannot own it, because its streams refer to the context.
+/// A statement runs on demand for as long as this exists. The context cannot own it, because its
+/// streams refer to the context.
 #[derive(Default)]
 pub(crate) struct OnDemand {
     /// By the address of the subquery.
@@ -39,7 +41,12 @@ struct Progress {
 
 impl OnDemand {
     /// Makes `rows` the result of a data-modifying `WITH` query. Returns another reader of them.
-    pub(crate) fn provide(&self, subquery: &Arc<Subquery>, rows: RowStream, budget: Budget) -> RowStream {
+    pub(crate) fn provide(
+        &self,
+        subquery: &Arc<Subquery>,
+        rows: RowStream,
+        budget: Budget,
+    ) -> RowStream {
         self.has_writers.store(true, Ordering::Relaxed);
         let spool = Spool::new(subquery, rows, budget);
         lock(&self.spools).insert(Arc::as_ptr(subquery).addr(), spool.clone());
@@ -67,19 +74,23 @@ impl Context {
         lock(&self.on_demand).strong_count() > 0
     }
 
-    /// Whether reading a `WITH` query may change rows, which only the statement's own thread can do.
+    /// Whether reading a `WITH` query may change rows, which only the statement's own thread can
+    /// do.
     #[doc(hidden)]
     pub fn writes_on_demand(&self) -> bool {
         self.compound.get().is_some() && self.is_on_demand()
     }
 
-    /// The rows of a subquery for these outer values, if they must not be computed before they are read.
+    /// The rows of a subquery for these outer values, if they must not be computed before they are
+    /// read.
     #[doc(hidden)]
     pub fn rows_on_demand(&self, subquery: &Arc<Subquery>, outer: &[Datum]) -> Option<RowStream> {
         let on_demand = lock(&self.on_demand).upgrade()?;
         let address = Arc::as_ptr(subquery).addr();
         // A `WITH` query without side effects of its own may read one that changes rows.
-        let may_write = on_demand.has_writers.load(Ordering::Relaxed) && subquery.kind == SubqueryKind::Rows && outer.is_empty();
+        let may_write = on_demand.has_writers.load(Ordering::Relaxed)
+            && subquery.kind == SubqueryKind::Rows
+            && outer.is_empty();
         if !may_write && !subquery.side_effects().any() {
             return None;
         }
@@ -87,8 +98,13 @@ impl Context {
             return Some(self.run_when_read(subquery.query.instantiate(&subquery.outer, outer)));
         }
         let mut spools = lock(&on_demand.spools);
-        let spool =
-            spools.entry(address).or_insert_with(|| Spool::new(subquery, self.run_when_read(subquery.query.clone()), self.budget()));
+        let spool = spools.entry(address).or_insert_with(|| {
+            Spool::new(
+                subquery,
+                self.run_when_read(subquery.query.clone()),
+                self.budget(),
+            )
+        });
         Some(spool.clone().read())
     }
 
@@ -96,16 +112,28 @@ impl Context {
         let context = self.shared();
         let start = async move {
             context.check_interrupt()?;
-            QueryPlan::new(context.catalog(), &query)?.run(&context).await
+            QueryPlan::new(context.catalog(), &query)?
+                .run(&context)
+                .await
         };
-        stream::once(start).map_ok(Rows::into_stream).try_flatten().boxed()
+        stream::once(start)
+            .map_ok(Rows::into_stream)
+            .try_flatten()
+            .boxed()
     }
 }
 
 impl Spool {
     fn new(subquery: &Arc<Subquery>, rows: RowStream, budget: Budget) -> Arc<Self> {
-        let progress = Progress { rows: Vec::new(), rest: Some(rows), budget };
-        Arc::new(Self { _subquery: subquery.clone(), progress: progress.into() })
+        let progress = Progress {
+            rows: Vec::new(),
+            rest: Some(rows),
+            budget,
+        };
+        Arc::new(Self {
+            _subquery: subquery.clone(),
+            progress: progress.into(),
+        })
     }
 
     fn read(self: Arc<Self>) -> RowStream {
@@ -125,12 +153,18 @@ impl Spool {
         {
             match rest.try_next().await? {
                 Some(batch) => {
-                    batch.iter().try_for_each(|row| progress.budget.charge(row))?;
+                    batch
+                        .iter()
+                        .try_for_each(|row| progress.budget.charge(row))?;
                     progress.rows.extend(batch);
                 }
                 None => progress.rest = None,
             }
         }
-        Ok(progress.rows[position..].iter().take(BATCH_ROWS).cloned().collect())
+        Ok(progress.rows[position..]
+            .iter()
+            .take(BATCH_ROWS)
+            .cloned()
+            .collect())
     }
 }

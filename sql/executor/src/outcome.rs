@@ -58,7 +58,10 @@ pub enum Outcome {
 
 impl Outcome {
     pub(crate) fn done(command: &'static str) -> Self {
-        Self::Done(Tag { command, rows: None })
+        Self::Done(Tag {
+            command,
+            rows: None,
+        })
     }
 }
 
@@ -74,7 +77,8 @@ pub struct Tag {
 impl fmt::Display for Tag {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.command)?;
-        self.rows.map_or(Ok(()), |rows| write!(formatter, " {rows}"))
+        self.rows
+            .map_or(Ok(()), |rows| write!(formatter, " {rows}"))
     }
 }
 
@@ -119,7 +123,11 @@ impl Rows {
     }
 
     /// Takes whole batches until it has `count` rows. It returns fewer only at the end.
-    pub(crate) async fn take_at_least(&mut self, count: usize, context: &Context) -> Result<Vec<Row>> {
+    pub(crate) async fn take_at_least(
+        &mut self,
+        count: usize,
+        context: &Context,
+    ) -> Result<Vec<Row>> {
         let (mut rows, mut budget) = (Vec::new(), context.budget());
         while rows.len() < count
             && let Some(batch) = self.next_batch().await?

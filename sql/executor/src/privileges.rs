@@ -1,4 +1,5 @@
-//! Privilege checks. Superusers hold every privilege, and owners all that they have not revoked from themselves.
+//! Privilege checks. Superusers hold every privilege, and owners all that they have not revoked
+//! from themselves.
 
 use sql_planner::schema::{Grants, Oid, Privilege, Schema, Table};
 use sql_planner::{Access, AccessKind};
@@ -25,10 +26,24 @@ impl Context {
 
     /// Whether `user` has a privilege on the object with this OID, this owner and these grants.
     #[doc(hidden)]
-    pub fn holds(&self, user: &str, oid: Oid, owner: &str, grants: &Grants, privilege: Privilege) -> bool {
-        (self.inherits(user, owner) && !self.catalog().objects().revoked_from_owner(oid).contains(&privilege))
+    pub fn holds(
+        &self,
+        user: &str,
+        oid: Oid,
+        owner: &str,
+        grants: &Grants,
+        privilege: Privilege,
+    ) -> bool {
+        (self.inherits(user, owner)
+            && !self
+                .catalog()
+                .objects()
+                .revoked_from_owner(oid)
+                .contains(&privilege))
             || self.is_superuser_role(user)
-            || grants.iter().any(|(role, granted)| granted.contains(&privilege) && self.inherits(user, role))
+            || grants
+                .iter()
+                .any(|(role, granted)| granted.contains(&privilege) && self.inherits(user, role))
     }
 
     /// Whether `user` has a privilege on the database.
@@ -36,47 +51,95 @@ impl Context {
     pub fn has_database_privilege(&self, user: &str, privilege: Privilege) -> bool {
         let objects = self.catalog().objects();
         let oid = objects.database().map_or(0, |object| object.oid);
-        self.holds(user, oid, self.catalog().database_owner(), objects.database_grants(), privilege)
+        self.holds(
+            user,
+            oid,
+            self.catalog().database_owner(),
+            objects.database_grants(),
+            privilege,
+        )
     }
 
     pub(crate) fn require_database_privilege(&self, privilege: Privilege) -> Result<()> {
-        let (is_allowed, name) =
-            (self.is_superuser() || self.has_database_privilege(self.user(), privilege), &self.catalog().database().name);
-        ensure!(is_allowed, INSUFFICIENT_PRIVILEGE, "permission denied for database {name}");
+        let (is_allowed, name) = (
+            self.is_superuser() || self.has_database_privilege(self.user(), privilege),
+            &self.catalog().database().name,
+        );
+        ensure!(
+            is_allowed,
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied for database {name}"
+        );
         Ok(())
     }
 
     /// Requires at least one of the privileges.
     pub(crate) fn require_privilege(&self, table: &Table, any_of: &[Privilege]) -> Result<()> {
-        if any_of.iter().any(|privilege| self.has_privilege(self.user(), table, *privilege)) { Ok(()) } else { Err(denied(table)) }
+        if any_of
+            .iter()
+            .any(|privilege| self.has_privilege(self.user(), table, *privilege))
+        {
+            Ok(())
+        } else {
+            Err(denied(table))
+        }
     }
 
     /// A foreign key's action runs with the privileges of the owner of the table that it changes.
     pub(crate) fn require_owner_privilege(&self, table: Oid, privilege: Privilege) -> Result<()> {
         let catalog = self.catalog();
-        let mut tables = catalog.objects().ancestors(table).filter_map(|oid| catalog.table(oid));
-        tables.find(|table| !self.has_privilege(&table.owner, table, privilege)).map_or(Ok(()), |table| Err(denied(table)))
+        let mut tables = catalog
+            .objects()
+            .ancestors(table)
+            .filter_map(|oid| catalog.table(oid));
+        tables
+            .find(|table| !self.has_privilege(&table.owner, table, privilege))
+            .map_or(Ok(()), |table| Err(denied(table)))
     }
 
     pub(crate) fn require_schema(&self, name: &str, privilege: Privilege) -> Result<&Schema> {
         match self.catalog().schema(name) {
             Some(schema) if is_temporary_schema(name) => {
-                ensure!(self.temporary_schema() == Some(name), FEATURE_NOT_SUPPORTED, "cannot access temporary objects of other sessions");
+                ensure!(
+                    self.temporary_schema() == Some(name),
+                    FEATURE_NOT_SUPPORTED,
+                    "cannot access temporary objects of other sessions"
+                );
                 Ok(schema)
             }
-            Some(schema) if self.holds(self.user(), schema.oid, &schema.owner, &schema.grants, privilege) => Ok(schema),
-            None if !is_system_schema(name) => bail!(INVALID_SCHEMA_NAME, "schema \"{name}\" does not exist"),
-            _ => bail!(INSUFFICIENT_PRIVILEGE, "permission denied for schema {name}"),
+            Some(schema)
+                if self.holds(
+                    self.user(),
+                    schema.oid,
+                    &schema.owner,
+                    &schema.grants,
+                    privilege,
+                ) =>
+            {
+                Ok(schema)
+            }
+            None if !is_system_schema(name) => {
+                bail!(INVALID_SCHEMA_NAME, "schema \"{name}\" does not exist")
+            }
+            _ => bail!(
+                INSUFFICIENT_PRIVILEGE,
+                "permission denied for schema {name}"
+            ),
         }
     }
 
     pub(crate) fn require_writable(&self, command: &str) -> Result<()> {
         let is_writable = self.session().user.can_write && !self.settings.read_only;
-        ensure!(is_writable, READ_ONLY_SQL_TRANSACTION, "cannot execute {command} in a read-only transaction");
+        ensure!(
+            is_writable,
+            READ_ONLY_SQL_TRANSACTION,
+            "cannot execute {command} in a read-only transaction"
+        );
         Ok(())
     }
 
-    /// Checks the relations of a bound statement. Those inside a view are accessed with its owner's privileges.
+    /// Checks the relations of a bound statement. Those inside a view are accessed with its owner's
+    /// privileges.
     pub(crate) async fn authorize(&self, accesses: &[Access]) -> Result<()> {
         for access in accesses {
             let (privilege, command) = match access.kind {
@@ -86,7 +149,11 @@ impl Context {
                 AccessKind::Delete => (Privilege::Delete, Some("DELETE")),
             };
             let Some(table) = self.catalog().table(access.relation) else {
-                ensure!(command.is_none(), INSUFFICIENT_PRIVILEGE, "permission denied: system catalogs are read-only");
+                ensure!(
+                    command.is_none(),
+                    INSUFFICIENT_PRIVILEGE,
+                    "permission denied: system catalogs are read-only"
+                );
                 continue;
             };
             if let Some(view) = access.through_view {
@@ -98,8 +165,10 @@ impl Context {
                 self.require_schema(&table.schema, Privilege::Usage)?;
                 self.require_privilege(table, &[privilege])?;
             }
-            // After DDL, conflicting writes may go to other key ranges than those that this statement reads.
-            self.transaction().note_read(|| layout::catalog_key(layout::record::TABLE, table.oid));
+            // After DDL, conflicting writes may go to other key ranges than those that this
+            // statement reads.
+            self.transaction()
+                .note_read(|| layout::catalog_key(layout::record::TABLE, table.oid));
             if let Some(command) = command {
                 if !(is_temporary_schema(&table.schema) && self.session().user.can_write) {
                     self.require_writable(command)?;
@@ -112,5 +181,10 @@ impl Context {
 }
 
 fn denied(table: &Table) -> Error {
-    error!(INSUFFICIENT_PRIVILEGE, "permission denied for {} {}", ObjectKind::of(table), table.name)
+    error!(
+        INSUFFICIENT_PRIVILEGE,
+        "permission denied for {} {}",
+        ObjectKind::of(table),
+        table.name
+    )
 }

@@ -80,13 +80,23 @@ impl Cursor {
     /// Reads the newest version of every row that the table itself stores.
     pub(crate) fn whole_table(rules: Arc<Rules>) -> Self {
         let columns = 0..=rules.table.key_position();
-        Self { started: rules.partitions.is_some(), ..Self::new(Arc::new(AccessPath::new(rules, None, columns)), View::Latest, None) }
+        Self {
+            started: rules.partitions.is_some(),
+            ..Self::new(
+                Arc::new(AccessPath::new(rules, None, columns)),
+                View::Latest,
+                None,
+            )
+        }
     }
 
     /// The next rows that pass the filter, possibly none, or `None` at the end.
     pub(crate) async fn next(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
-        let rows =
-            if self.path.rules.partitions.is_some() { self.next_of_partitions(context).await } else { self.next_own(context).await }?;
+        let rows = if self.path.rules.partitions.is_some() {
+            self.next_of_partitions(context).await
+        } else {
+            self.next_own(context).await
+        }?;
         context.count_rows(&*self.path, Stage::Scan, rows.as_ref().map_or(0, Vec::len));
         Ok(rows)
     }
@@ -95,7 +105,9 @@ impl Cursor {
         if !self.untested.is_empty() {
             return Box::pin(self.test_until_match(context)).await.map(Some);
         }
-        let Some(mut rows) = self.next_unfiltered(context).await? else { return Ok(None) };
+        let Some(mut rows) = self.next_unfiltered(context).await? else {
+            return Ok(None);
+        };
         if self.filter().is_some_and(Expr::is_row_wise) {
             self.untested = rows.into();
             return Box::pin(self.test_until_match(context)).await.map(Some);
@@ -104,7 +116,11 @@ impl Cursor {
         if let Some(filter) = self.filter() {
             let needs_io = filter.needs_io();
             for row in std::mem::take(&mut rows) {
-                if if needs_io { context.passes(Some(filter), &row).await? } else { filter.is_true(&row, &context.eval())? } {
+                if if needs_io {
+                    context.passes(Some(filter), &row).await?
+                } else {
+                    filter.is_true(&row, &context.eval())?
+                } {
                     rows.push(row);
                 }
             }
@@ -115,7 +131,11 @@ impl Cursor {
 
     /// What the keys leave to be tested.
     fn filter(&self) -> Option<&Expr> {
-        if self.exact { self.path.residual.as_ref() } else { self.path.filter.as_ref() }
+        if self.exact {
+            self.path.residual.as_ref()
+        } else {
+            self.path.filter.as_ref()
+        }
     }
 
     /// The first of the untested rows that passes the filter, if any does.
@@ -131,22 +151,38 @@ impl Cursor {
         Ok(Vec::new())
     }
 
-    /// For index advice. A caller of [`Self::next_unfiltered`] reports how many of its rows it needed.
+    /// For index advice. A caller of [`Self::next_unfiltered`] reports how many of its rows it
+    /// needed.
     pub(crate) fn count(&mut self, context: &Context, rows_read: usize, rows_returned: usize) {
-        self.report.add(context, &self.path, rows_read, rows_returned);
+        self.report
+            .add(context, &self.path, rows_read, rows_returned);
     }
 
-    fn next_of_partitions<'a>(&'a mut self, context: &'a Context) -> futures::future::BoxFuture<'a, Result<Option<Vec<Row>>>> {
+    fn next_of_partitions<'a>(
+        &'a mut self,
+        context: &'a Context,
+    ) -> futures::future::BoxFuture<'a, Result<Option<Vec<Row>>>> {
         Box::pin(async move {
             if !std::mem::replace(&mut self.started, true) {
                 let paths = self.path.partitions(context).await?;
-                self.partitions = paths.into_iter().map(|path| Self::new(path, self.view, Some(self.first_page))).collect();
+                self.partitions = paths
+                    .into_iter()
+                    .map(|path| Self::new(path, self.view, Some(self.first_page)))
+                    .collect();
             }
             while let Some(cursor) = self.partitions.front_mut() {
                 let rows = cursor.next(context).await?;
-                context.count_rows(&*self.path, Stage::Partition(cursor.path.table().oid), rows.as_ref().map_or(0, Vec::len));
+                context.count_rows(
+                    &*self.path,
+                    Stage::Partition(cursor.path.table().oid),
+                    rows.as_ref().map_or(0, Vec::len),
+                );
                 if let Some(rows) = rows {
-                    return Ok(Some(rows.into_iter().map(|row| convert(row, cursor.path.table(), self.path.table())).collect()));
+                    return Ok(Some(
+                        rows.into_iter()
+                            .map(|row| convert(row, cursor.path.table(), self.path.table()))
+                            .collect(),
+                    ));
                 }
                 self.partitions.pop_front();
             }
@@ -161,48 +197,90 @@ impl Cursor {
             match &table.kind {
                 TableKind::Sequence(_) => {
                     let (value, is_called) = Box::pin(context.sequence_state(table)).await?;
-                    return Ok(Some(vec![vec![value.into(), Datum::Int(0), is_called.into(), Datum::Null]]));
+                    return Ok(Some(vec![vec![
+                        value.into(),
+                        Datum::Int(0),
+                        is_called.into(),
+                        Datum::Null,
+                    ]]));
                 }
-                TableKind::MaterializedView(view) if !view.populated && matches!(self.view, View::Statement) => {
-                    bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "materialized view \"{}\" has not been populated", table.name)
+                TableKind::MaterializedView(view)
+                    if !view.populated && matches!(self.view, View::Statement) =>
+                {
+                    bail!(
+                        OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        "materialized view \"{}\" has not been populated",
+                        table.name
+                    )
                 }
                 _ => match self.path.keys_in(context, self.view).await? {
                     Keys::Points(keys) => self.points = keys.into(),
-                    Keys::Ranges { ranges, exact } => (self.ranges, self.exact) = (ranges.into(), exact),
+                    Keys::Ranges { ranges, exact } => {
+                        (self.ranges, self.exact) = (ranges.into(), exact)
+                    }
                 },
             }
         }
         let is_indirect = self.path.is_secondary() || self.path.may_repeat();
-        let page = if is_indirect { Box::pin(self.next_indexed_rows(context)).await? } else { self.next_page(context).await? };
+        let page = if is_indirect {
+            Box::pin(self.next_indexed_rows(context)).await?
+        } else {
+            self.next_page(context).await?
+        };
         self.rows_read += page.as_ref().map_or(0, Vec::len);
-        self.bytes_read += page.iter().flatten().map(|(_, value)| value.len()).sum::<usize>();
+        self.bytes_read += page
+            .iter()
+            .flatten()
+            .map(|(_, value)| value.len())
+            .sum::<usize>();
         if self.rows_read > SHORT_SCAN_ROWS || self.bytes_read > SHORT_READ_BYTES {
             leave_io_thread().await;
             context.check_interrupt()?;
         }
-        let decode =
-            |(key, value): &(Bytes, Bytes)| layout::decode_row(self.path.table(), key, value, |position| self.path.wanted[position]);
-        page.map(|page| page.iter().map(decode).collect()).transpose()
+        let decode = |(key, value): &(Bytes, Bytes)| {
+            layout::decode_row(self.path.table(), key, value, |position| {
+                self.path.wanted[position]
+            })
+        };
+        page.map(|page| page.iter().map(decode).collect())
+            .transpose()
     }
 
     async fn next_indexed_rows(&mut self, context: &Context) -> Result<Option<Page>> {
         if self.entries.is_empty() {
-            let Some(page) = self.next_page(context).await? else { return Ok(None) };
+            let Some(page) = self.next_page(context).await? else {
+                return Ok(None);
+            };
             self.entries = page.into();
         }
-        let entries: Page = self.entries.drain(..self.entries.len().min(BATCH_ROWS)).collect();
-        let (table, mut rows, mut keys) = (self.path.table(), Page::new(), Vec::with_capacity(entries.len()));
+        let entries: Page = self
+            .entries
+            .drain(..self.entries.len().min(BATCH_ROWS))
+            .collect();
+        let (table, mut rows, mut keys) = (
+            self.path.table(),
+            Page::new(),
+            Vec::with_capacity(entries.len()),
+        );
         // The rows that are fetched come last, so either all are or none.
         let is_covered = self.exact
             && match self.path.needs {
-                Needs::Entry => entries.iter().all(|(_, value)| !layout::covered_columns(value).is_empty()),
+                Needs::Entry => entries
+                    .iter()
+                    .all(|(_, value)| !layout::covered_columns(value).is_empty()),
                 needs => needs == Needs::Key,
             };
         for (key, value) in entries {
             let is_row = key.starts_with(&table.storage.to_be_bytes());
-            let key = if is_row { key } else { layout::referenced_key(table, &value) };
+            let key = if is_row {
+                key
+            } else {
+                layout::referenced_key(table, &value)
+            };
             if self.path.may_repeat() {
-                let (seen, budget) = self.seen.get_or_insert_with(|| (HashSet::new(), context.budget()));
+                let (seen, budget) = self
+                    .seen
+                    .get_or_insert_with(|| (HashSet::new(), context.budget()));
                 if !seen.insert(Bytes::copy_from_slice(&key)) {
                     continue;
                 }
@@ -210,7 +288,9 @@ impl Cursor {
             }
             match () {
                 () if is_row => rows.push((key, value)),
-                () if is_covered => rows.push((key, value.slice_ref(layout::covered_columns(&value)))),
+                () if is_covered => {
+                    rows.push((key, value.slice_ref(layout::covered_columns(&value))))
+                }
                 () => keys.push(key),
             }
         }
@@ -220,7 +300,10 @@ impl Cursor {
 
     async fn next_page(&mut self, context: &Context) -> Result<Option<Page>> {
         if !self.points.is_empty() {
-            let keys = self.points.drain(..self.points.len().min(BATCH_ROWS)).collect();
+            let keys = self
+                .points
+                .drain(..self.points.len().min(BATCH_ROWS))
+                .collect();
             fetch(context, keys, self.view).await.map(Some)
         } else if self.open.is_empty() && self.ranges.is_empty() {
             Ok(None)
@@ -234,21 +317,49 @@ impl Cursor {
         tokio::task::consume_budget().await;
         if self.open.is_empty() {
             let first_page =
-                if self.first_page == 0 && (self.ranges.len() > 1 || self.path.uses_index()) { PARALLEL_RANGES } else { self.first_page };
-            let opening = self.ranges.drain(..self.ranges.len().min(PARALLEL_RANGES)).map(|range| {
-                let mut scan =
-                    context.transaction().scan(range, ScanOptions { view: self.view, reverse: self.path.is_backward(), first_page });
-                async move { scan.next_page().await.map(|page| (page, scan)) }
-            });
-            self.open = futures::future::try_join_all(opening.collect::<Vec<_>>()).await?.into();
+                if self.first_page == 0 && (self.ranges.len() > 1 || self.path.uses_index()) {
+                    PARALLEL_RANGES
+                } else {
+                    self.first_page
+                };
+            let opening = self
+                .ranges
+                .drain(..self.ranges.len().min(PARALLEL_RANGES))
+                .map(|range| {
+                    let mut scan = context.transaction().scan(
+                        range,
+                        ScanOptions {
+                            view: self.view,
+                            reverse: self.path.is_backward(),
+                            first_page,
+                        },
+                    );
+                    async move { scan.next_page().await.map(|page| (page, scan)) }
+                });
+            self.open = futures::future::try_join_all(opening.collect::<Vec<_>>())
+                .await?
+                .into();
         }
         let (mut page, mut bytes) = (Page::new(), 0);
-        while page.len() < if self.first_page > 0 { self.first_page } else { BATCH_ROWS }
+        while page.len()
+            < if self.first_page > 0 {
+                self.first_page
+            } else {
+                BATCH_ROWS
+            }
             && bytes < BATCH_BYTES
             && let Some((first, scan)) = self.open.front_mut()
         {
-            match if first.is_some() { first.take() } else { scan.next_page().await? } {
-                Some(entries) => page.extend(entries.into_iter().inspect(|(_, value)| bytes += value.len())),
+            match if first.is_some() {
+                first.take()
+            } else {
+                scan.next_page().await?
+            } {
+                Some(entries) => page.extend(
+                    entries
+                        .into_iter()
+                        .inspect(|(_, value)| bytes += value.len()),
+                ),
                 None => _ = self.open.pop_front(),
             }
         }
@@ -258,9 +369,16 @@ impl Cursor {
 
 async fn fetch(context: &Context, keys: Vec<Bytes>, view: View) -> Result<Page> {
     let values = context.transaction().get(&keys, view).await?;
-    Ok(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect())
+    Ok(keys
+        .into_iter()
+        .zip(values)
+        .filter_map(|(key, value)| Some((key, value?)))
+        .collect())
 }
 
 pub(crate) fn project(row: &[Datum], positions: &[usize]) -> Row {
-    positions.iter().map(|position| row[*position].clone()).collect()
+    positions
+        .iter()
+        .map(|position| row[*position].clone())
+        .collect()
 }

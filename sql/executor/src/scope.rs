@@ -76,9 +76,11 @@ pub(crate) struct Variables {
     pub(crate) transaction_id: Option<i64>,
     /// The tables to which running statements write.
     pub(crate) writing: Vec<Oid>,
-    /// The kinds of change that the transaction has made outside its database, which a rollback must report.
+    /// The kinds of change that the transaction has made outside its database, which a rollback
+    /// must report.
     pub(crate) lasting_changes: BTreeSet<&'static str>,
-    /// The names that the statement has used whose [predecessors](Context::has_predecessor) must be retired first.
+    /// The names that the statement has used whose [predecessors](Context::has_predecessor) must be
+    /// retired first.
     pub(crate) predecessors: BTreeSet<String>,
 }
 
@@ -95,8 +97,18 @@ pub(crate) struct Mark {
 
 impl Variables {
     pub(crate) fn new(settings: Settings) -> Self {
-        let (notices, deferred, sequence_values, last_sequence, cursors, signals, locks, changed_catalog, nested_changes, writing) =
-            Default::default();
+        let (
+            notices,
+            deferred,
+            sequence_values,
+            last_sequence,
+            cursors,
+            signals,
+            locks,
+            changed_catalog,
+            nested_changes,
+            writing,
+        ) = Default::default();
         Self {
             settings,
             mode_limits: ModeLimits::default(),
@@ -154,21 +166,37 @@ impl SessionState {
 
     pub(crate) fn notify(&self, severity: &'static str, mut error: Error) {
         let rank = |level: &str| {
-            ["debug", "log", "notice", "warning", "error", "info"].iter().position(|known| level.to_lowercase().starts_with(known))
+            ["debug", "log", "notice", "warning", "error", "info"]
+                .iter()
+                .position(|known| level.to_lowercase().starts_with(known))
         };
-        if rank(severity) < self.settings().get("client_min_messages").ok().and_then(rank) {
+        if rank(severity)
+            < self
+                .settings()
+                .get("client_min_messages")
+                .ok()
+                .and_then(rank)
+        {
             return;
         }
         let fields = &mut *error;
-        for text in [&mut fields.detail, &mut fields.hint].into_iter().flatten().chain([&mut fields.message]) {
+        for text in [&mut fields.detail, &mut fields.hint]
+            .into_iter()
+            .flatten()
+            .chain([&mut fields.message])
+        {
             *text = text[..text.floor_char_boundary(NOTICE_BYTES_MAX)].to_owned();
         }
         let notices = &mut self.variables().notices;
         match notices.len() {
             ..NOTICES_MAX => notices.push(Notice { severity, error }),
-            NOTICES_MAX => {
-                notices.push(Notice { severity: "WARNING", error: error!(WARNING, "notices after the first {NOTICES_MAX} are not sent") })
-            }
+            NOTICES_MAX => notices.push(Notice {
+                severity: "WARNING",
+                error: error!(
+                    WARNING,
+                    "notices after the first {NOTICES_MAX} are not sent"
+                ),
+            }),
             _ => {}
         }
     }
@@ -197,9 +225,15 @@ impl Scope {
         settings: Settings,
         transaction: Transaction,
     ) -> Self {
-        let memory = instance.pool.memory(&user.name, instance.limits.memory_bytes);
+        let memory = instance
+            .pool
+            .memory(&user.name, instance.limits.memory_bytes);
         let catalog = lock(&database.catalog).clone();
-        let (canceller, now, name) = (Canceller::default(), sql_types::now(), (catalog.database().oid, catalog.database().name.clone()));
+        let (canceller, now, name) = (
+            Canceller::default(),
+            sql_types::now(),
+            (catalog.database().oid, catalog.database().name.clone()),
+        );
         let activity = Activity {
             process_id,
             database: name,
@@ -209,7 +243,8 @@ impl Scope {
             idle: Some(Status::Idle),
             ..Activity::default()
         };
-        let (interrupt, (events, routines, wasm_instances, temporary_schema)) = (canceller.start_statement(None), Default::default());
+        let (interrupt, (events, routines, wasm_instances, temporary_schema)) =
+            (canceller.start_statement(None), Default::default());
         let session = Arc::new(SessionState {
             instance: instance.clone(),
             database,
@@ -225,7 +260,17 @@ impl Scope {
             temporary_schema,
             fetcher: Mutex::default(),
         });
-        Self { session, transaction, catalog, interrupt, memory, transaction_time: now, statement_time: now, depth: (0, 0), bindings: None }
+        Self {
+            session,
+            transaction,
+            catalog,
+            interrupt,
+            memory,
+            transaction_time: now,
+            statement_time: now,
+            depth: (0, 0),
+            bindings: None,
+        }
     }
 
     pub(crate) fn context(&self) -> Arc<Context> {
@@ -240,21 +285,34 @@ impl Scope {
             "role" => return context.set_role(value, local),
             "session_authorization" => return context.set_session_user(value, local),
             "session_replication_role" => {
-                ensure!(context.is_superuser(), INSUFFICIENT_PRIVILEGE, "permission denied to set parameter \"{name}\"")
+                ensure!(
+                    context.is_superuser(),
+                    INSUFFICIENT_PRIVILEGE,
+                    "permission denied to set parameter \"{name}\""
+                )
             }
             _ => {}
         }
         // PostgreSQL 15 does not check `RESET`.
         if let Some(value) = value {
-            self.session.variables().mode_limits.check(&lower_name, value, &context.settings)?;
+            self.session
+                .variables()
+                .mode_limits
+                .check(&lower_name, value, &context.settings)?;
         }
         self.session.variables().settings.set(name, value, local)?;
-        self.transaction.set_isolation(self.session.settings().isolation)
+        self.transaction
+            .set_isolation(self.session.settings().isolation)
     }
 
     /// Makes the catalog that of the statement's snapshot.
     pub(crate) async fn refresh_catalog(&mut self) -> Result<()> {
-        let committed = Box::pin(self.session.instance.catalog(&self.session.database, &self.transaction)).await?;
+        let committed = Box::pin(
+            self.session
+                .instance
+                .catalog(&self.session.database, &self.transaction),
+        )
+        .await?;
         Maintainers::start(&self.session, &committed);
         self.catalog = self.catalog.rebase(committed);
         Ok(())
@@ -263,18 +321,34 @@ impl Scope {
     /// This scope with the newest catalog, which is read without giving the transaction a snapshot.
     pub(crate) async fn with_latest_catalog(&self) -> Result<Self> {
         let lookup = self.session.database.store.begin(Isolation::ReadCommitted);
-        let committed = Box::pin(self.session.instance.catalog(&self.session.database, &lookup)).await?;
+        let committed = Box::pin(
+            self.session
+                .instance
+                .catalog(&self.session.database, &lookup),
+        )
+        .await?;
         Maintainers::start(&self.session, &committed);
-        Ok(Self { catalog: self.catalog.rebase(committed), ..self.clone() })
+        Ok(Self {
+            catalog: self.catalog.rebase(committed),
+            ..self.clone()
+        })
     }
 
     /// Whether the statement that failed should run again on a new snapshot and catalog.
     pub(crate) async fn should_restart(&self, error: &Error) -> bool {
-        // An error found before any request, such as an unknown column, may be due to the cached catalog.
-        let may_be_stale = !matches!(error.code, sqlstate::QUERY_CANCELED | sqlstate::LOCK_NOT_AVAILABLE)
-            && !matches!(&error.code[..2], "08" | "40" | "57");
+        // An error found before any request, such as an unknown column, may be due to the cached
+        // catalog.
+        let may_be_stale = !matches!(
+            error.code,
+            sqlstate::QUERY_CANCELED | sqlstate::LOCK_NOT_AVAILABLE
+        ) && !matches!(&error.code[..2], "08" | "40" | "57");
         is_restart(error)
             || is_stale_catalog(error)
-            || (may_be_stale && self.transaction.finish_statement().await.is_err_and(|error| is_stale_catalog(&error)))
+            || (may_be_stale
+                && self
+                    .transaction
+                    .finish_statement()
+                    .await
+                    .is_err_and(|error| is_stale_catalog(&error)))
     }
 }

@@ -28,9 +28,18 @@ pub struct StoredRows {
 impl Context {
     /// Where the statement finds the rows of a table.
     pub fn stored_rows(&self, table: &Table) -> StoredRows {
-        let (store, range) = (self.session().database.store.clone(), layout::range(table.storage));
-        let is_committed = std::sync::Arc::ptr_eq(self.catalog().committed(), self.catalog()) && !self.transaction().has_written(&range);
-        StoredRows { store, transaction: self.transaction().clone(), range, is_committed }
+        let (store, range) = (
+            self.session().database.store.clone(),
+            layout::range(table.storage),
+        );
+        let is_committed = std::sync::Arc::ptr_eq(self.catalog().committed(), self.catalog())
+            && !self.transaction().has_written(&range);
+        StoredRows {
+            store,
+            transaction: self.transaction().clone(),
+            range,
+            is_committed,
+        }
     }
 
     /// The value of a column in the rows that were stored before it was added.
@@ -51,7 +60,9 @@ impl Context {
 
     /// The fewest rows for which a table is read as columns.
     pub fn min_columnar_rows(&self) -> f64 {
-        self.hint("min_columnar_table_rows").parse().unwrap_or(f64::INFINITY)
+        self.hint("min_columnar_table_rows")
+            .parse()
+            .unwrap_or(f64::INFINITY)
     }
 
     /// The user who logged in.

@@ -1,7 +1,9 @@
-//! Queries whose rows are read after later statements of the transaction: cursors, and portals with a row limit.
+//! Queries whose rows are read after later statements of the transaction: cursors, and portals with
+//! a row limit.
 //!
-//! Such a query reads through a transaction of its own, which keeps its snapshot and cannot write. Its side effects belong to the
-//! statement that fetches the row, the *fetcher*, and so to the session's real transaction.
+//! Such a query reads through a transaction of its own, which keeps its snapshot and cannot write.
+//! Its side effects belong to the statement that fetches the row, the *fetcher*, and so to the
+//! session's real transaction.
 
 use std::sync::{Arc, Weak};
 
@@ -28,7 +30,8 @@ impl Scope {
             return None;
         }
         let context = self.context();
-        let previous = std::mem::replace(&mut *lock(&self.session.fetcher), Arc::downgrade(&context));
+        let previous =
+            std::mem::replace(&mut *lock(&self.session.fetcher), Arc::downgrade(&context));
         Some(Fetching { context, previous })
     }
 }
@@ -42,7 +45,11 @@ impl Drop for Fetching {
 impl Context {
     /// For a suspended query, the context in which its side effects take place.
     pub(crate) fn fetcher(&self) -> Option<Arc<Self>> {
-        if self.is_suspendable() { lock(&self.session().fetcher).upgrade() } else { None }
+        if self.is_suspendable() {
+            lock(&self.session().fetcher).upgrade()
+        } else {
+            None
+        }
     }
 }
 
@@ -56,7 +63,8 @@ pub(crate) async fn open_cursor(plan: &Arc<Plan>, context: &Context) -> Result<O
     }
 }
 
-/// Starts a portal's query. Its first row is computed now, while the statement can still be restarted.
+/// Starts a portal's query. Its first row is computed now, while the statement can still be
+/// restarted.
 pub(crate) async fn open_portal(plan: &Arc<Plan>, context: &Context) -> Result<Outcome> {
     if !plan.can_defer_effects() || plan.returns_single_row() {
         return suspend(plan, context).await;
@@ -64,17 +72,30 @@ pub(crate) async fn open_portal(plan: &Arc<Plan>, context: &Context) -> Result<O
     let mut rest = defer(plan, context).await?;
     let _fetching = context.scope.begin_fetch();
     let first: Vec<Row> = rest.try_next().await?.unwrap_or_default();
-    Ok(plan.outcome(if first.is_empty() { Rows::Ready(first) } else { Rows::preceded_by(first, rest) }))
+    Ok(plan.outcome(if first.is_empty() {
+        Rows::Ready(first)
+    } else {
+        Rows::preceded_by(first, rest)
+    }))
 }
 
 pub(crate) async fn run_to_end(plan: &Plan, context: &Context) -> Result<Outcome> {
     Ok(match plan.run(context).await? {
-        Outcome::Rows { columns, rows, command } => Outcome::Rows { columns, rows: Rows::Ready(rows.collect(context).await?), command },
+        Outcome::Rows {
+            columns,
+            rows,
+            command,
+        } => Outcome::Rows {
+            columns,
+            rows: Rows::Ready(rows.collect(context).await?),
+            command,
+        },
         other => other,
     })
 }
 
-/// Starts a query without side effects. If its rows cannot be computed later, they are computed now.
+/// Starts a query without side effects. If its rows cannot be computed later, they are computed
+/// now.
 async fn suspend(plan: &Plan, context: &Context) -> Result<Outcome> {
     // A reader copies the transaction's writes, and costs a point query a second request.
     if !plan.can_suspend() || plan.is_self_contained || context.transaction().is_large() {
@@ -85,9 +106,15 @@ async fn suspend(plan: &Plan, context: &Context) -> Result<Outcome> {
     let outcome = plan.run(&reading).await;
     context.transaction().adopt_reads(reading.transaction());
     Ok(match outcome? {
-        Outcome::Rows { columns, rows: Rows::Stream(batches), command } => {
-            Outcome::Rows { columns, rows: Rows::Stream(account_for(batches, context, &reading)?), command }
-        }
+        Outcome::Rows {
+            columns,
+            rows: Rows::Stream(batches),
+            command,
+        } => Outcome::Rows {
+            columns,
+            rows: Rows::Stream(account_for(batches, context, &reading)?),
+            command,
+        },
         complete => complete,
     })
 }
@@ -99,21 +126,29 @@ async fn defer(plan: &Arc<Plan>, context: &Context) -> Result<RowStream> {
         let (plan, reading) = (plan.clone(), reading.clone());
         async move { plan.rows(&reading, Demand::Gradual).await }
     };
-    let batches = stream::once(start).map_ok(Rows::into_stream).try_flatten().boxed();
+    let batches = stream::once(start)
+        .map_ok(Rows::into_stream)
+        .try_flatten()
+        .boxed();
     account_for(reading.scope.interrupt.stream(batches), context, &reading)
 }
 
 async fn reading_context(context: &Context) -> Result<Arc<Context>> {
-    let mut scope = Scope { transaction: context.transaction().reader().await?, ..context.scope.clone() };
+    let mut scope = Scope {
+        transaction: context.transaction().reader().await?,
+        ..context.scope.clone()
+    };
     scope.interrupt.is_resumed = true;
     Ok(Context::new(scope, context.parameters().to_vec()))
 }
 
-/// Charges the memory of a suspended query to its statement, and makes its reads count as the transaction's.
+/// Charges the memory of a suspended query to its statement, and makes its reads count as the
+/// transaction's.
 fn account_for(mut batches: RowStream, context: &Context, reading: &Context) -> Result<RowStream> {
     let (own, reader) = (context.transaction().clone(), reading.transaction().clone());
     let mut budget = context.budget();
-    budget.charge_bytes(READ_AHEAD_BYTES.min(context.memory().limit() / 16) + own.reader_bytes())?;
+    budget
+        .charge_bytes(READ_AHEAD_BYTES.min(context.memory().limit() / 16) + own.reader_bytes())?;
     let batches = stream::poll_fn(move |task| {
         let _reserved = &budget;
         let batch = batches.poll_next_unpin(task);

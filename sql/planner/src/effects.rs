@@ -11,7 +11,8 @@ use crate::{Assignment, Bound, Expr};
 pub struct Program {
     /// For `MERGE` and `CALL`, the statement is the query that supplies their input.
     pub bound: Bound,
-    /// The checks of each data-modifying `WITH` query, and then of the statement if it modifies data.
+    /// The checks of each data-modifying `WITH` query, and then of the statement if it modifies
+    /// data.
     pub checks: Vec<Vec<RowCheck>>,
     /// Set for `MERGE`.
     pub merge: Option<Merge>,
@@ -43,7 +44,8 @@ pub enum Subject {
     ToDelete,
 }
 
-/// A bound `MERGE`. Its expressions read the table's row, which is NULL without a match, followed by columns of the source.
+/// A bound `MERGE`. Its expressions read the table's row, which is NULL without a match, followed
+/// by columns of the source.
 pub struct Merge {
     /// The target.
     pub table: Arc<Table>,

@@ -40,10 +40,19 @@ pub trait Runtime: Send + Sync {
     /// The subquery results of this execution.
     fn subqueries(&self) -> &SubqueryCache;
 
-    /// Visits the rows of a subquery with side effects. An implementation should not compute a row that `visit` does not want.
+    /// Visits the rows of a subquery with side effects. An implementation should not compute a row
+    /// that `visit` does not want.
     #[doc(hidden)]
-    async fn visit_rows(&self, subquery: &Arc<Subquery>, outer: &[Datum], visit: &mut RowVisitor<'_>) -> Result<()> {
-        for row in self.query(&subquery.query.instantiate(&subquery.outer, outer)).await? {
+    async fn visit_rows(
+        &self,
+        subquery: &Arc<Subquery>,
+        outer: &[Datum],
+        visit: &mut RowVisitor<'_>,
+    ) -> Result<()> {
+        for row in self
+            .query(&subquery.query.instantiate(&subquery.outer, outer))
+            .await?
+        {
             if visit(&row)? {
                 break;
             }
@@ -59,7 +68,10 @@ pub fn row_count(expr: &Expr, context: &Context, clause: &str) -> Result<Option<
         _ => sqlstate::INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE,
     };
     let count = expr.eval(&[], context)?.as_int();
-    count.map(usize::try_from).transpose().map_err(|_| Error::new(code, format!("{clause} must not be negative")))
+    count
+        .map(usize::try_from)
+        .transpose()
+        .map_err(|_| Error::new(code, format!("{clause} must not be negative")))
 }
 
 /// Three-valued `OR` that stops at the first true value.
@@ -76,7 +88,11 @@ pub(crate) fn any(results: impl Iterator<Item = Result<Datum>>) -> Result<Datum>
 }
 
 fn compare(comparison: Comparison, left: &Datum, right: &Datum) -> Datum {
-    if left.is_null() || right.is_null() { Datum::Null } else { Datum::Bool(comparison.holds(left.cmp(right))) }
+    if left.is_null() || right.is_null() {
+        Datum::Null
+    } else {
+        Datum::Bool(comparison.holds(left.cmp(right)))
+    }
 }
 
 #[derive(Default)]
@@ -89,7 +105,10 @@ impl Operands {
     fn push(&mut self, value: Datum) -> Result<()> {
         self.bytes += value.memory_size();
         if self.bytes > MAX_OPERAND_BYTES {
-            let message = format!("the operands of an expression exceed {} MiB", MAX_OPERAND_BYTES >> 20);
+            let message = format!(
+                "the operands of an expression exceed {} MiB",
+                MAX_OPERAND_BYTES >> 20
+            );
             return Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }
         self.values.push(value);
@@ -112,7 +131,11 @@ impl<'a> ShortCircuit<'a> {
             ExprKind::Case | ExprKind::Coalesce => Datum::Null,
             _ => return None,
         };
-        Some(Self { expr, next: 0, result })
+        Some(Self {
+            expr,
+            next: 0,
+            result,
+        })
     }
 
     fn operand(&self) -> Option<&'a Expr> {
@@ -127,7 +150,9 @@ impl<'a> ShortCircuit<'a> {
                 self.next += usize::from(condition.as_bool() != Some(true));
             }
             (ExprKind::And, Datum::Bool(true)) | (ExprKind::Or, Datum::Bool(false)) => {}
-            (ExprKind::And | ExprKind::Or | ExprKind::Coalesce, Datum::Null) => self.result = Datum::Null,
+            (ExprKind::And | ExprKind::Or | ExprKind::Coalesce, Datum::Null) => {
+                self.result = Datum::Null
+            }
             (_, value) => (self.result, self.next) = (value, count),
         }
     }
@@ -144,20 +169,27 @@ impl Expr {
         if !matches!(self.kind, ExprKind::And) {
             return Ok(self.value(row, context)?.as_bool() == Some(true));
         }
-        self.args.iter().try_fold(true, |all, condition| Ok(all && condition.is_true(row, context)?))
+        self.args.iter().try_fold(true, |all, condition| {
+            Ok(all && condition.is_true(row, context)?)
+        })
     }
 
     fn value<'a>(&'a self, row: &'a [Datum], context: &Context<'a>) -> Result<Cow<'a, Datum>> {
         let lookup = |values: &'a [Datum], position: usize| {
-            values.get(position).map(Cow::Borrowed).ok_or_else(|| Error::internal(format!("{:?} has no value", self.kind)))
+            values
+                .get(position)
+                .map(Cow::Borrowed)
+                .ok_or_else(|| Error::internal(format!("{:?} has no value", self.kind)))
         };
         let value = match (&self.kind, &self.args[..]) {
             (ExprKind::Literal(value), _) => return Ok(Cow::Borrowed(value)),
             (ExprKind::Column(position), _) => return lookup(row, *position),
             (ExprKind::Parameter(position), _) => return lookup(context.parameters, *position),
-            (ExprKind::Compare(comparison), [left, right]) => {
-                compare(*comparison, &*left.value(row, context)?, &*right.value(row, context)?)
-            }
+            (ExprKind::Compare(comparison), [left, right]) => compare(
+                *comparison,
+                &*left.value(row, context)?,
+                &*right.value(row, context)?,
+            ),
             (_, args) => match (ShortCircuit::start(self), args) {
                 (Some(mut state), _) => {
                     while let Some(operand) = state.operand() {
@@ -166,12 +198,18 @@ impl Expr {
                     state.result
                 }
                 (None, [only]) => self.apply(&[only.eval(row, context)?], context)?,
-                (None, [left, right]) if !matches!(self.kind, ExprKind::Row(_) | ExprKind::Array) => {
-                    self.apply(&[left.eval(row, context)?, right.eval(row, context)?], context)?
+                (None, [left, right])
+                    if !matches!(self.kind, ExprKind::Row(_) | ExprKind::Array) =>
+                {
+                    self.apply(
+                        &[left.eval(row, context)?, right.eval(row, context)?],
+                        context,
+                    )?
                 }
                 (None, _) => {
                     let mut operands = Operands::default();
-                    args.iter().try_for_each(|arg| operands.push(arg.eval(row, context)?))?;
+                    args.iter()
+                        .try_for_each(|arg| operands.push(arg.eval(row, context)?))?;
                     self.apply(&operands.values, context)?
                 }
             },
@@ -184,38 +222,66 @@ impl Expr {
         match (&self.kind, args) {
             (ExprKind::Call(function), _) => function.call(args, context.env),
             (ExprKind::Cast { explicit, typmod }, [value]) => {
-                cast(value.clone(), self.args[0].ty, self.ty, context.env)?.apply_typmod(self.ty, *typmod, *explicit)
+                cast(value.clone(), self.args[0].ty, self.ty, context.env)?
+                    .apply_typmod(self.ty, *typmod, *explicit)
             }
             (ExprKind::Compare(comparison), [left, right]) => Ok(compare(*comparison, left, right)),
             (ExprKind::CompareAny(_) | ExprKind::Any(_), [_, Datum::Null]) => Ok(Datum::Null),
-            (ExprKind::CompareAny(comparison), [left, array]) if let Some(elements) = array.as_array() => {
-                any(elements.iter().map(|element| Ok(compare(*comparison, left, element))))
+            (ExprKind::CompareAny(comparison), [left, array])
+                if let Some(elements) = array.as_array() =>
+            {
+                any(elements
+                    .iter()
+                    .map(|element| Ok(compare(*comparison, left, element))))
             }
             (ExprKind::Any(test), [left, array]) if let Some(elements) = array.as_array() => {
-                any(elements.iter().map(|element| test.eval(&[left.clone(), element.clone()], context)))
+                any(elements
+                    .iter()
+                    .map(|element| test.eval(&[left.clone(), element.clone()], context)))
             }
             (ExprKind::Not, [value]) => Ok(value.as_bool().map(|value| !value).into()),
             (ExprKind::IsNull, [value]) => Ok(value.is_null().into()),
-            (ExprKind::FieldsAreNull(null), [Datum::Record(fields)]) => {
-                Ok(fields.iter().all(|field| field.value.is_null() == *null).into())
-            }
+            (ExprKind::FieldsAreNull(null), [Datum::Record(fields)]) => Ok(fields
+                .iter()
+                .all(|field| field.value.is_null() == *null)
+                .into()),
             (ExprKind::FieldsAreNull(null), _) => Ok(Datum::Bool(*null)),
             (ExprKind::Array, _) => Ok(Datum::Array(args.into())),
             (ExprKind::Row(_), _) if self.ty != sql_types::Type::Record => {
                 Datum::record(self.ty.compose(args.iter().cloned()).fields().to_vec())
             }
             (ExprKind::Row(names), _) => {
-                let fields = names.iter().cloned().chain((1..).map(|number| format!("f{number}").into())).zip(&self.args).zip(args);
-                Datum::record(fields.map(|((name, arg), value)| Field { name, ty: arg.ty, value: value.clone() }))
+                let fields = names
+                    .iter()
+                    .cloned()
+                    .chain((1..).map(|number| format!("f{number}").into()))
+                    .zip(&self.args)
+                    .zip(args);
+                Datum::record(fields.map(|((name, arg), value)| Field {
+                    name,
+                    ty: arg.ty,
+                    value: value.clone(),
+                }))
             }
             (ExprKind::Let(body), _) => body.eval(args, context),
-            _ => Err(Error::internal("an expression that needs I/O was evaluated synchronously")),
+            _ => Err(Error::internal(
+                "an expression that needs I/O was evaluated synchronously",
+            )),
         }
     }
 
     /// Evaluates any expression, including subqueries and sequence functions.
-    pub async fn eval_io(&self, row: &[Datum], context: &Context<'_>, runtime: &dyn Runtime) -> Result<Datum> {
-        if self.needs_io() { self.eval_boxed(row, context, runtime).await } else { self.eval(row, context) }
+    pub async fn eval_io(
+        &self,
+        row: &[Datum],
+        context: &Context<'_>,
+        runtime: &dyn Runtime,
+    ) -> Result<Datum> {
+        if self.needs_io() {
+            self.eval_boxed(row, context, runtime).await
+        } else {
+            self.eval(row, context)
+        }
     }
 
     fn eval_boxed<'a>(
@@ -239,7 +305,9 @@ impl Expr {
             match &self.kind {
                 ExprKind::Subquery(subquery) => subquery.eval(&args, context, runtime).await,
                 ExprKind::Let(body) => body.eval_io(&args, context, runtime).await,
-                ExprKind::Call(function) if performs_io(function) && !args.iter().any(Datum::is_null) => {
+                ExprKind::Call(function)
+                    if performs_io(function) && !args.iter().any(Datum::is_null) =>
+                {
                     runtime.call(function, &args).await
                 }
                 _ => self.apply(&args, context),

@@ -4,7 +4,9 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sql_types::{Datum, Function, FunctionKind, NO_TYPMOD, Type, Volatility, cast_is_noop, cast_volatility};
+use sql_types::{
+    Datum, Function, FunctionKind, NO_TYPMOD, Type, Volatility, cast_is_noop, cast_volatility,
+};
 use sqlparser::tokenizer::Location;
 
 use crate::plan::Query;
@@ -22,7 +24,8 @@ pub struct Expr {
     pub args: Vec<Expr>,
     /// The result type.
     pub ty: Type,
-    /// Where the expression stands in the statement, as a byte column of the first line. Empty if unknown.
+    /// Where the expression stands in the statement, as a byte column of the first line. Empty if
+    /// unknown.
     pub location: Location,
 }
 
@@ -68,7 +71,8 @@ pub enum ExprKind {
     Row(Vec<Arc<str>>),
     /// Whether a test of the row (`args[0]`, element) holds for any element of the array `args[1]`.
     Any(Box<Expr>),
-    /// An expression over the row of operands. It lets a volatile operand be evaluated once and used several times.
+    /// An expression over the row of operands. It lets a volatile operand be evaluated once and
+    /// used several times.
     Let(Box<Expr>),
     /// A subquery. The last operands are the values of its outer columns.
     Subquery(Arc<Subquery>),
@@ -113,10 +117,28 @@ impl PartialEq for Subquery {
 impl Subquery {
     /// Returns the subquery and references to its outer columns.
     pub fn new(kind: SubqueryKind, query: Query) -> (Arc<Self>, Vec<Expr>) {
-        let (outer, references) = query.plan.outer_columns().into_iter().map(|(id, ty)| (id, Expr::column(id, ty))).unzip();
+        let (outer, references) = query
+            .plan
+            .outer_columns()
+            .into_iter()
+            .map(|(id, ty)| (id, Expr::column(id, ty)))
+            .unzip();
         let volatile = query.plan.is_volatile();
-        let side_effects = if volatile { query.plan.side_effects() } else { SideEffects::default() };
-        (Arc::new(Self { kind, query, outer, volatile, side_effects }), references)
+        let side_effects = if volatile {
+            query.plan.side_effects()
+        } else {
+            SideEffects::default()
+        };
+        (
+            Arc::new(Self {
+                kind,
+                query,
+                outer,
+                volatile,
+                side_effects,
+            }),
+            references,
+        )
     }
 
     #[doc(hidden)]
@@ -124,7 +146,8 @@ impl Subquery {
         self.side_effects
     }
 
-    /// Whether its rows are compared one after another. PostgreSQL reads an uncorrelated `IN` list in full.
+    /// Whether its rows are compared one after another. PostgreSQL reads an uncorrelated `IN` list
+    /// in full.
     pub(crate) fn stops_at_first_match(&self) -> bool {
         match self.kind {
             SubqueryKind::Any(_) => true,
@@ -158,7 +181,16 @@ pub enum Comparison {
 
 impl Comparison {
     pub(crate) fn from_symbol(symbol: &str) -> Option<Self> {
-        [Self::Eq, Self::NotEq, Self::Lt, Self::LtEq, Self::Gt, Self::GtEq].into_iter().find(|comparison| comparison.symbol() == symbol)
+        [
+            Self::Eq,
+            Self::NotEq,
+            Self::Lt,
+            Self::LtEq,
+            Self::Gt,
+            Self::GtEq,
+        ]
+        .into_iter()
+        .find(|comparison| comparison.symbol() == symbol)
     }
 
     /// The SQL spelling.
@@ -198,7 +230,8 @@ impl Comparison {
 }
 
 impl PartialEq for Expr {
-    /// Literals must be identical, not merely equal: `x * 1.0` and `x * 1.00` have different results.
+    /// Literals must be identical, not merely equal: `x * 1.0` and `x * 1.00` have different
+    /// results.
     fn eq(&self, other: &Self) -> bool {
         let encoded = |value| {
             let mut bytes = Vec::new();
@@ -206,11 +239,19 @@ impl PartialEq for Expr {
             bytes
         };
         let same_args = || match self.kind {
-            // The binder omits the casts of a comparison that keep the value, and a stored definition spells them out.
-            ExprKind::Compare(_) | ExprKind::CompareAny(_) => self.args.iter().map(Self::uncast).eq(other.args.iter().map(Self::uncast)),
+            // The binder omits the casts of a comparison that keep the value, and a stored
+            // definition spells them out.
+            ExprKind::Compare(_) | ExprKind::CompareAny(_) => self
+                .args
+                .iter()
+                .map(Self::uncast)
+                .eq(other.args.iter().map(Self::uncast)),
             _ => self.args == other.args,
         };
-        self.ty == other.ty && self.kind == other.kind && same_args() && self.as_literal().map(encoded) == other.as_literal().map(encoded)
+        self.ty == other.ty
+            && self.kind == other.kind
+            && same_args()
+            && self.as_literal().map(encoded) == other.as_literal().map(encoded)
     }
 }
 
@@ -225,14 +266,24 @@ impl std::ops::Not for Expr {
 impl Expr {
     /// An operation on operands.
     pub fn new(kind: ExprKind, args: Vec<Self>, ty: Type) -> Self {
-        Self { kind, args, ty, location: Location::empty() }
+        Self {
+            kind,
+            args,
+            ty,
+            location: Location::empty(),
+        }
     }
 
     /// This expression without the outer casts that keep its value.
     #[doc(hidden)]
     pub fn uncast(&self) -> &Self {
         match (&self.kind, &self.args[..]) {
-            (ExprKind::Cast { typmod: NO_TYPMOD, .. }, [inner]) if cast_is_noop(inner.ty, self.ty) => inner.uncast(),
+            (
+                ExprKind::Cast {
+                    typmod: NO_TYPMOD, ..
+                },
+                [inner],
+            ) if cast_is_noop(inner.ty, self.ty) => inner.uncast(),
             _ => self,
         }
     }
@@ -242,7 +293,11 @@ impl Expr {
     }
 
     pub(crate) fn with_source(self, source: sql_syntax::ast::Location) -> Self {
-        Self { location: u64::try_from(source.0).map_or(Location::empty(), |offset| Location::new(1, offset + 1)), ..self }
+        Self {
+            location: u64::try_from(source.0)
+                .map_or(Location::empty(), |offset| Location::new(1, offset + 1)),
+            ..self
+        }
     }
 
     /// A constant.
@@ -264,12 +319,20 @@ impl Expr {
 
     /// True if all the conditions are.
     pub fn and(mut conditions: Vec<Self>) -> Self {
-        if conditions.len() == 1 { conditions.remove(0) } else { Self::new(ExprKind::And, conditions, Type::Bool) }
+        if conditions.len() == 1 {
+            conditions.remove(0)
+        } else {
+            Self::new(ExprKind::And, conditions, Type::Bool)
+        }
     }
 
     /// True if any of the conditions is.
     pub fn or(mut conditions: Vec<Self>) -> Self {
-        if conditions.len() == 1 { conditions.remove(0) } else { Self::new(ExprKind::Or, conditions, Type::Bool) }
+        if conditions.len() == 1 {
+            conditions.remove(0)
+        } else {
+            Self::new(ExprKind::Or, conditions, Type::Bool)
+        }
     }
 
     /// Compares this with a value of the same type.
@@ -290,12 +353,20 @@ impl Expr {
 
     /// The column, if this is a plain column reference.
     pub fn as_column(&self) -> Option<ColumnId> {
-        if let ExprKind::Column(id) = self.kind { Some(id) } else { None }
+        if let ExprKind::Column(id) = self.kind {
+            Some(id)
+        } else {
+            None
+        }
     }
 
     /// The value, if this is a literal.
     pub fn as_literal(&self) -> Option<&Datum> {
-        if let ExprKind::Literal(value) = &self.kind { Some(value) } else { None }
+        if let ExprKind::Literal(value) = &self.kind {
+            Some(value)
+        } else {
+            None
+        }
     }
 
     /// The function, if this is a call that returns a set.
@@ -308,19 +379,30 @@ impl Expr {
 
     /// The column types that this call yields as a `FROM` item.
     pub(crate) fn result_types(&self) -> Vec<Type> {
-        self.as_set_function().map_or(vec![self.ty], |function| function.columns().into_iter().map(|(_, ty)| ty).collect())
+        self.as_set_function().map_or(vec![self.ty], |function| {
+            function.columns().into_iter().map(|(_, ty)| ty).collect()
+        })
     }
 
     /// The conditions that are joined by `AND`.
     pub fn conjuncts(&self) -> Vec<&Self> {
-        if matches!(self.kind, ExprKind::And) { self.args.iter().flat_map(Self::conjuncts).collect() } else { vec![self] }
+        if matches!(self.kind, ExprKind::And) {
+            self.args.iter().flat_map(Self::conjuncts).collect()
+        } else {
+            vec![self]
+        }
     }
 
-    /// Whether a condition has an `IN` or `EXISTS` subquery, which the general engine may turn into a join.
+    /// Whether a condition has an `IN` or `EXISTS` subquery, which the general engine may turn into
+    /// a join.
     pub(crate) fn tests_membership(&self) -> bool {
-        self.descendants().any(
-            |expr| matches!(&expr.kind, ExprKind::Subquery(subquery) if matches!(subquery.kind, SubqueryKind::In | SubqueryKind::Exists)),
-        )
+        self.descendants().any(|expr| {
+            matches!(
+                &expr.kind,
+                ExprKind::Subquery(subquery)
+                    if matches!(subquery.kind, SubqueryKind::In | SubqueryKind::Exists)
+            )
+        })
     }
 
     /// This expression and all its operands, recursively.
@@ -331,7 +413,8 @@ impl Expr {
 
     /// Every column reference, with its type.
     pub fn typed_columns(&self) -> impl Iterator<Item = (ColumnId, Type)> {
-        self.descendants().filter_map(|expr| Some((expr.as_column()?, expr.ty)))
+        self.descendants()
+            .filter_map(|expr| Some((expr.as_column()?, expr.ty)))
     }
 
     /// The columns that are read.
@@ -339,7 +422,8 @@ impl Expr {
         self.descendants().filter_map(Self::as_column).collect()
     }
 
-    /// Whether the value is the same for every row of one execution and can be computed without I/O.
+    /// Whether the value is the same for every row of one execution and can be computed without
+    /// I/O.
     pub fn is_constant(&self) -> bool {
         self.operation_is_foldable() && self.args.iter().all(Self::is_constant)
     }
@@ -347,7 +431,9 @@ impl Expr {
     pub(crate) fn operation_is_foldable(&self) -> bool {
         match &self.kind {
             ExprKind::Column(_) | ExprKind::Subquery(_) | ExprKind::Let(_) => false,
-            ExprKind::Call(function) => function.kind == FunctionKind::Scalar && function.volatility != Volatility::Volatile,
+            ExprKind::Call(function) => {
+                function.kind == FunctionKind::Scalar && function.volatility != Volatility::Volatile
+            }
             _ => true,
         }
     }
@@ -385,22 +471,36 @@ impl Expr {
     pub fn substitute(&mut self, replacement: &dyn Fn(ColumnId, Type) -> Option<Self>) {
         match self.as_column().and_then(|id| replacement(id, self.ty)) {
             Some(expr) => *self = expr,
-            None => self.args.iter_mut().for_each(|arg| arg.substitute(replacement)),
+            None => self
+                .args
+                .iter_mut()
+                .for_each(|arg| arg.substitute(replacement)),
         }
     }
 
     /// Replaces references to computed columns with their definitions.
     pub fn inline(&mut self, columns: &[(ColumnId, Self)]) {
-        self.substitute(&|id, _| columns.iter().find(|(defined, _)| *defined == id).map(|(_, expr)| expr.clone()));
+        self.substitute(&|id, _| {
+            columns
+                .iter()
+                .find(|(defined, _)| *defined == id)
+                .map(|(_, expr)| expr.clone())
+        });
     }
 
     /// Rewrites the expression to read a row that holds the given columns in order.
     pub fn reposition(&mut self, layout: &[ColumnId]) {
-        self.substitute(&|id, ty| layout.iter().position(|column| *column == id).map(|position| Self::column(position, ty)));
+        self.substitute(&|id, ty| {
+            layout
+                .iter()
+                .position(|column| *column == id)
+                .map(|position| Self::column(position, ty))
+        });
     }
 }
 
 /// Whether a function is evaluated by [`crate::Runtime::call`].
 pub(crate) fn performs_io(function: &Function) -> bool {
-    function.volatility == Volatility::Volatile && matches!(function.name, "nextval" | "setval" | "pg_sleep")
+    function.volatility == Volatility::Volatile
+        && matches!(function.name, "nextval" | "setval" | "pg_sleep")
 }

@@ -1,7 +1,8 @@
 //! SQL name resolution and type checking.
 //!
-//! [`binder`] resolves the names and types of a syntax tree by PostgreSQL's rules, and returns a [`Plan`] of typed [`Expr`]s. Every
-//! execution path evaluates those expressions with the code in this crate. [`definition`] is the form in which the catalog stores them.
+//! [`binder`] resolves the names and types of a syntax tree by PostgreSQL's rules, and returns a
+//! [`Plan`] of typed [`Expr`]s. Every execution path evaluates those expressions with the code in
+//! this crate. [`definition`] is the form in which the catalog stores them.
 
 #[doc(hidden)]
 pub mod binder;
@@ -39,9 +40,13 @@ pub use sql_types::{Budget, Memory};
 pub use statement::*;
 pub use subquery::{SubqueryCache, SubqueryRows};
 
-/// The stack size of threads that parse, bind or run statements. The nesting limits keep an unoptimized build within it.
+/// The stack size of threads that parse, bind or run statements. The nesting limits keep an
+/// unoptimized build within it.
 pub const STACK_SIZE: usize = 256 << 20;
 
 fn too_complex(limit: impl std::fmt::Display) -> sql_types::Error {
-    sql_types::Error::new(sql_types::sqlstate::STATEMENT_TOO_COMPLEX, format!("statement is too complex: {limit}"))
+    sql_types::Error::new(
+        sql_types::sqlstate::STATEMENT_TOO_COMPLEX,
+        format!("statement is too complex: {limit}"),
+    )
 }

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 pub use sql_syntax::ast::LockStrength;
 use sql_types::{Datum, Type};
 
-use crate::{ColumnId, Expr, ExprKind, JoinKind, LockWait, Node, Plan, Query, RowLock, SubqueryKind, TableScan};
+use crate::{
+    ColumnId, Expr, ExprKind, JoinKind, LockWait, Node, Plan, Query, RowLock, SubqueryKind,
+    TableScan,
+};
 
 /// The lock that a query takes on the rows of one table.
 #[derive(Clone, Debug)]
@@ -19,12 +22,29 @@ pub struct TableLock {
 }
 
 impl TableLock {
-    /// Builds a [`Node::Lock`]. The released [`RowLock`] has only two modes, so a table is listed twice for the weaker form of each.
+    /// Builds a [`Node::Lock`]. The released [`RowLock`] has only two modes, so a table is listed
+    /// twice for the weaker form of each.
     pub(crate) fn encode(locks: Vec<Self>) -> Node {
-        let entries = locks.into_iter().flat_map(|Self { scan, strength, wait }| {
-            let is_weak = matches!(strength, LockStrength::KeyShare | LockStrength::NoKeyUpdate);
-            std::iter::repeat_n((scan, RowLock { exclusive: strength >= LockStrength::NoKeyUpdate, wait }), 1 + usize::from(is_weak))
-        });
+        let entries = locks.into_iter().flat_map(
+            |Self {
+                 scan,
+                 strength,
+                 wait,
+             }| {
+                let is_weak =
+                    matches!(strength, LockStrength::KeyShare | LockStrength::NoKeyUpdate);
+                std::iter::repeat_n(
+                    (
+                        scan,
+                        RowLock {
+                            exclusive: strength >= LockStrength::NoKeyUpdate,
+                            wait,
+                        },
+                    ),
+                    1 + usize::from(is_weak),
+                )
+            },
+        );
         Node::Lock(entries.collect())
     }
 
@@ -38,13 +58,18 @@ impl TableLock {
                 (false, 1) => LockStrength::Share,
                 (false, _) => LockStrength::KeyShare,
             };
-            Self { scan, strength, wait }
+            Self {
+                scan,
+                strength,
+                wait,
+            }
         });
         locks.collect()
     }
 }
 
-/// One step in deriving a result row again, from newer versions of the locked rows and the same rows of all other inputs.
+/// One step in deriving a result row again, from newer versions of the locked rows and the same
+/// rows of all other inputs.
 pub enum Recheck {
     /// The row is left out unless this is true.
     Require(Expr),
@@ -54,7 +79,11 @@ pub enum Recheck {
 
 /// The steps for the rows of `plan`, in order.
 pub fn recheck(plan: &Plan, locks: &[TableLock]) -> Vec<Recheck> {
-    let mut changing = locks.iter().flat_map(|lock| lock.scan.columns()).map(|(id, _)| id).collect();
+    let mut changing = locks
+        .iter()
+        .flat_map(|lock| lock.scan.columns())
+        .map(|(id, _)| id)
+        .collect();
     let mut steps = Vec::new();
     add_steps(plan, &mut changing, &mut steps);
     steps
@@ -66,19 +95,40 @@ fn add_steps(plan: &Plan, changing: &mut BTreeSet<ColumnId>, steps: &mut Vec<Rec
             add_steps(input, changing, steps);
         }
     }
-    let changes = |expr: &Expr, changing: &BTreeSet<ColumnId>| !expr.columns().is_disjoint(changing);
+    let changes =
+        |expr: &Expr, changing: &BTreeSet<ColumnId>| !expr.columns().is_disjoint(changing);
     match &plan.node {
         Node::Filter(condition) | Node::Join(JoinKind::Inner, condition) => {
-            steps.extend(condition.conjuncts().into_iter().filter(|test| changes(test, changing)).cloned().map(Recheck::Require));
+            steps.extend(
+                condition
+                    .conjuncts()
+                    .into_iter()
+                    .filter(|test| changes(test, changing))
+                    .cloned()
+                    .map(Recheck::Require),
+            );
         }
         Node::Join(kind @ (JoinKind::Semi | JoinKind::Anti), condition) => {
-            let matches = Query { plan: plan.inputs[1].clone().filter([condition.clone()]), columns: Vec::new() };
+            let matches = Query {
+                plan: plan.inputs[1].clone().filter([condition.clone()]),
+                columns: Vec::new(),
+            };
             let exists = Expr::subquery(SubqueryKind::Exists, matches, Vec::new(), Type::Bool);
-            steps.extend(changes(&exists, changing).then(|| Recheck::Require(if *kind == JoinKind::Semi { exists } else { !exists })));
+            steps.extend(changes(&exists, changing).then(|| {
+                Recheck::Require(if *kind == JoinKind::Semi {
+                    exists
+                } else {
+                    !exists
+                })
+            }));
         }
         Node::Join(JoinKind::Left, condition) if changes(condition, changing) => {
             for (id, ty) in plan.inputs[1].columns() {
-                let arms = vec![condition.clone(), Expr::column(id, ty), Expr::literal(Datum::Null, ty)];
+                let arms = vec![
+                    condition.clone(),
+                    Expr::column(id, ty),
+                    Expr::literal(Datum::Null, ty),
+                ];
                 steps.push(Recheck::Assign(id, Expr::new(ExprKind::Case, arms, ty)));
                 changing.insert(id);
             }

@@ -1,7 +1,8 @@
 //! The value that a column has in the rows that were stored before it was added.
 //!
-//! [`Column`] is released and cannot get a field, so the value travels in front of the comment, between NULs, which no comment has.
-//! Code that shows or changes a comment must use these methods. The stored record of a table has the two apart.
+//! [`Column`] is released and cannot get a field, so the value travels in front of the comment,
+//! between NULs, which no comment has. Code that shows or changes a comment must use these methods.
+//! The stored record of a table has the two apart.
 
 use sql_types::{Datum, encoding};
 
@@ -10,14 +11,23 @@ use crate::schema::Column;
 #[doc(hidden)]
 impl Column {
     fn annotations(&self) -> (Option<&str>, Option<&str>) {
-        match self.comment.as_deref().and_then(|text| text.strip_prefix('\0')?.split_once('\0')) {
-            Some((missing, comment)) => (Some(missing), Some(comment).filter(|comment| !comment.is_empty())),
+        match self
+            .comment
+            .as_deref()
+            .and_then(|text| text.strip_prefix('\0')?.split_once('\0'))
+        {
+            Some((missing, comment)) => (
+                Some(missing),
+                Some(comment).filter(|comment| !comment.is_empty()),
+            ),
             None => (None, self.comment.as_deref()),
         }
     }
 
     fn annotate(missing: Option<&str>, comment: Option<&str>) -> Option<String> {
-        missing.map(|missing| format!("\0{missing}\0{}", comment.unwrap_or_default())).or(comment.map(String::from))
+        missing
+            .map(|missing| format!("\0{missing}\0{}", comment.unwrap_or_default()))
+            .or(comment.map(String::from))
     }
 
     /// Set by `COMMENT ON`.
@@ -42,8 +52,14 @@ impl Column {
 
     /// `None` if the column has none, or if it cannot be decoded.
     pub fn missing_value(&self) -> Option<Datum> {
-        let value = encoding::decode_value(&mut &hex::decode(self.encoded_missing_value()?).ok()?[..]).ok()?;
-        Some(if self.ty.user_type().is_some() { self.ty.restore(&value) } else { value })
+        let value =
+            encoding::decode_value(&mut &hex::decode(self.encoded_missing_value()?).ok()?[..])
+                .ok()?;
+        Some(if self.ty.user_type().is_some() {
+            self.ty.restore(&value)
+        } else {
+            value
+        })
     }
 
     /// NULL removes it.

@@ -1,6 +1,8 @@
-//! Definitions of the objects other than schemas and relations: types, routines, triggers, policies, roles and extensions.
+//! Definitions of the objects other than schemas and relations: types, routines, triggers,
+//! policies, roles and extensions.
 //!
-//! These types are part of the stored catalog format (JSON), so a new field needs a default. Expressions are [definitions](crate::definition).
+//! These types are part of the stored catalog format (JSON), so a new field needs a default.
+//! Expressions are [definitions](crate::definition).
 
 mod groups;
 mod set;
@@ -28,7 +30,8 @@ pub struct Object {
     pub owner: String,
     /// `Usage` stands for `EXECUTE` on a routine.
     pub grants: Grants,
-    /// The privileges that the owner has given up. The options of a relation or schema hold those of its owner.
+    /// The privileges that the owner has given up. The options of a relation or schema hold those
+    /// of its owner.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub revoked_from_owner: BTreeSet<Privilege>,
     pub comment: Option<String>,
@@ -51,9 +54,11 @@ pub enum Definition {
     Options(RelationOptions),
     Role(Role),
     Extension,
-    /// Holds the comment of the database and its privileges: `Create`, [`CONNECT`] and [`TEMPORARY`].
+    /// Holds the comment of the database and its privileges: `Create`, [`CONNECT`] and
+    /// [`TEMPORARY`].
     Database,
-    /// Its grants go to the objects that its owner creates, of a kind as in `pg_default_acl`, in one schema or else in any.
+    /// Its grants go to the objects that its owner creates, of a kind as in `pg_default_acl`, in
+    /// one schema or else in any.
     DefaultGrants(char, Option<Oid>),
 }
 
@@ -194,7 +199,8 @@ pub struct Role {
     pub inherits: bool,
     pub can_login: bool,
     pub bypasses_row_security: bool,
-    /// The server's generation of the name, which rises when a user is deleted. The catalog's entries for the name belong to this one.
+    /// The server's generation of the name, which rises when a user is deleted. The catalog's
+    /// entries for the name belong to this one.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
 }
@@ -209,8 +215,8 @@ fn is_zero(number: &u64) -> bool {
 pub struct RelationOptions {
     pub partitioning: Option<(Strategy, Vec<IndexKey>)>,
     pub partition_of: Option<(Oid, PartitionBound)>,
-    /// For each index and foreign key of a partition's parent, the partition's own that is attached to it. A partition from before
-    /// feature level 6 has no such list.
+    /// For each index and foreign key of a partition's parent, the partition's own that is attached
+    /// to it. A partition from before feature level 6 has no such list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attachments: Option<BTreeMap<Oid, Oid>>,
     pub on_commit: Option<OnCommit>,
@@ -233,11 +239,14 @@ pub struct IndexOptions {
     pub nulls_not_distinct: bool,
     /// Set if it enforces a deferrable key. The index itself is then neither unique nor primary.
     pub deferral: Option<Deferral>,
-    /// Whether the entries are stored in the declared order of each key part, rather than ascending.
+    /// Whether the entries are stored in the declared order of each key part, rather than
+    /// ascending.
     pub is_directed: bool,
-    /// Set until a concurrent build has finished. Writers maintain the index, and queries ignore it.
+    /// Set until a concurrent build has finished. Writers maintain the index, and queries ignore
+    /// it.
     pub is_invalid: bool,
-    /// For an exclusion constraint, the operator of each key part. Its constraint is a unique one, and the index is not unique.
+    /// For an exclusion constraint, the operator of each key part. Its constraint is a unique one,
+    /// and the index is not unique.
     pub exclusion: Vec<String>,
     /// Those of `WITH`, which have no effect.
     pub parameters: Vec<(String, String)>,
@@ -285,7 +294,9 @@ impl Serialize for Constant {
 
 impl<'de> Deserialize<'de> for Constant {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        encoding::decode_value(&mut &Vec::deserialize(deserializer)?[..]).map(Self).map_err(serde::de::Error::custom)
+        encoding::decode_value(&mut &Vec::deserialize(deserializer)?[..])
+            .map(Self)
+            .map_err(serde::de::Error::custom)
     }
 }
 
@@ -298,20 +309,49 @@ macro_rules! accessors {
 }
 
 impl Object {
-    accessors!(routine: Routine -> Routine, trigger: Trigger -> Trigger, policy: Policy -> Policy, role: Role -> Role);
-    accessors!(options: Options -> RelationOptions, domain: Domain -> Table, composite: Composite -> Table);
+    accessors!(
+        routine: Routine -> Routine,
+        trigger: Trigger -> Trigger,
+        policy: Policy -> Policy,
+        role: Role -> Role
+    );
+    accessors!(
+        options: Options -> RelationOptions,
+        domain: Domain -> Table,
+        composite: Composite -> Table
+    );
 
     pub fn is_type(&self) -> bool {
-        matches!(self.definition, Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..))
+        matches!(
+            self.definition,
+            Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..)
+        )
     }
 
     /// Every type that it is declared with.
     pub fn types(&self) -> Vec<Type> {
         match &self.definition {
-            Definition::Composite(table) | Definition::Domain(table, _) => table.visible_columns().map(|(_, column)| column.ty).collect(),
-            Definition::Routine(Routine { kind, parameters, result, .. }) => {
-                let state = if let RoutineKind::Aggregate(aggregate) = kind { Some(aggregate.state) } else { None };
-                parameters.iter().map(|parameter| parameter.ty).chain([*result]).chain(state).collect()
+            Definition::Composite(table) | Definition::Domain(table, _) => table
+                .visible_columns()
+                .map(|(_, column)| column.ty)
+                .collect(),
+            Definition::Routine(Routine {
+                kind,
+                parameters,
+                result,
+                ..
+            }) => {
+                let state = if let RoutineKind::Aggregate(aggregate) = kind {
+                    Some(aggregate.state)
+                } else {
+                    None
+                };
+                parameters
+                    .iter()
+                    .map(|parameter| parameter.ty)
+                    .chain([*result])
+                    .chain(state)
+                    .collect()
             }
             _ => Vec::new(),
         }
@@ -319,10 +359,28 @@ impl Object {
 
     pub fn types_mut(&mut self) -> Vec<&mut Type> {
         match &mut self.definition {
-            Definition::Composite(table) | Definition::Domain(table, _) => table.columns.iter_mut().map(|column| &mut column.ty).collect(),
-            Definition::Routine(Routine { kind, parameters, result, .. }) => {
-                let state = if let RoutineKind::Aggregate(aggregate) = kind { Some(&mut aggregate.state) } else { None };
-                parameters.iter_mut().map(|parameter| &mut parameter.ty).chain([result]).chain(state).collect()
+            Definition::Composite(table) | Definition::Domain(table, _) => table
+                .columns
+                .iter_mut()
+                .map(|column| &mut column.ty)
+                .collect(),
+            Definition::Routine(Routine {
+                kind,
+                parameters,
+                result,
+                ..
+            }) => {
+                let state = if let RoutineKind::Aggregate(aggregate) = kind {
+                    Some(&mut aggregate.state)
+                } else {
+                    None
+                };
+                parameters
+                    .iter_mut()
+                    .map(|parameter| &mut parameter.ty)
+                    .chain([result])
+                    .chain(state)
+                    .collect()
             }
             _ => Vec::new(),
         }
@@ -331,11 +389,15 @@ impl Object {
 
 impl Routine {
     pub fn inputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
-        self.parameters.iter().filter(|parameter| parameter.is_input())
+        self.parameters
+            .iter()
+            .filter(|parameter| parameter.is_input())
     }
 
     pub fn outputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
-        self.parameters.iter().filter(|parameter| parameter.is_output())
+        self.parameters
+            .iter()
+            .filter(|parameter| parameter.is_output())
     }
 
     /// The types that distinguish it from other routines of its name.
@@ -356,8 +418,17 @@ impl Routine {
         if self.outputs().count() <= usize::from(self.kind != RoutineKind::Procedure) {
             return self.result.instantiate(element);
         }
-        let name = |output: &Parameter, number| if output.name.is_empty() { format!("column{number}") } else { output.name.clone() };
-        let fields = self.outputs().zip(1..).map(|(output, number)| Ok((name(output, number), output.ty.instantiate(element)?)));
+        let name = |output: &Parameter, number| {
+            if output.name.is_empty() {
+                format!("column{number}")
+            } else {
+                output.name.clone()
+            }
+        };
+        let fields = self
+            .outputs()
+            .zip(1..)
+            .map(|(output, number)| Ok((name(output, number), output.ty.instantiate(element)?)));
         fields.collect::<Result<Vec<_>>>().map(Type::record_of)
     }
 }

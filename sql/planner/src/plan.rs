@@ -53,7 +53,8 @@ pub enum Node {
     Filter(Expr),
     /// Adds computed columns.
     Map(Vec<(ColumnId, Expr)>),
-    /// Repeats each row for the results of set-returning functions, which advance together. The optional column numbers the results.
+    /// Repeats each row for the results of set-returning functions, which advance together. The
+    /// optional column numbers the results.
     Expand(Vec<(Vec<ColumnId>, Expr)>, Option<ColumnId>),
     /// Joins on a condition. In a lateral join the right input reads columns of the left.
     Join(JoinKind, Expr),
@@ -61,7 +62,8 @@ pub enum Node {
     Aggregate(Vec<(ColumnId, Expr)>, Vec<(ColumnId, AggregateCall)>),
     /// Adds the result of a window function.
     Window(ColumnId, Box<WindowCall>),
-    /// Keeps the first row, in the given order, of each group of rows with equal keys. The result is unordered.
+    /// Keeps the first row, in the given order, of each group of rows with equal keys. The result
+    /// is unordered.
     Distinct(Vec<Expr>, Vec<SortKey>),
     /// Orders the rows.
     Sort(Vec<SortKey>),
@@ -73,7 +75,8 @@ pub enum Node {
     SetOperation(SetOperation),
     /// The rows of the previous iteration of the recursion with the given identifier.
     WorkTable(usize, Vec<(ColumnId, Type)>),
-    /// The rows of a materialized `WITH` query, given as a subquery expression that all its references share.
+    /// The rows of a materialized `WITH` query, given as a subquery expression that all its
+    /// references share.
     Shared(Vec<(ColumnId, Type)>, Expr),
 }
 
@@ -195,14 +198,21 @@ pub enum SetKind {
     Intersect,
     /// Rows of the first input only.
     Except,
-    /// A union whose second input reads the [`Node::WorkTable`] with this identifier, until it returns no rows.
+    /// A union whose second input reads the [`Node::WorkTable`] with this identifier, until it
+    /// returns no rows.
     Recursive(usize),
 }
 
 impl OutputColumn {
     /// A column without a type modifier or origin.
     pub fn new(id: ColumnId, name: impl Into<String>, ty: Type) -> Self {
-        Self { id, name: name.into(), ty, typmod: sql_types::NO_TYPMOD, origin: None }
+        Self {
+            id,
+            name: name.into(),
+            ty,
+            typmod: sql_types::NO_TYPMOD,
+            origin: None,
+        }
     }
 
     /// A reference to the column.
@@ -221,7 +231,15 @@ impl WindowCall {
 impl TableScan {
     /// Every column, followed by the storage key.
     pub fn columns(&self) -> Vec<(ColumnId, Type)> {
-        (self.first..).zip(self.table.columns.iter().map(|column| column.ty.base()).chain([Type::Bytea])).collect()
+        (self.first..)
+            .zip(
+                self.table
+                    .columns
+                    .iter()
+                    .map(|column| column.ty.base())
+                    .chain([Type::Bytea]),
+            )
+            .collect()
     }
 }
 
@@ -231,7 +249,9 @@ macro_rules! expressions {
         fn keys(keys: &$($mutable)? [SortKey]) -> impl Iterator<Item = &$($mutable)? Expr> {
             keys.$iter().map(|SortKey { expr, .. }| expr)
         }
-        fn operands(AggregateCall { args, order, filter, .. }: &$($mutable)? AggregateCall) -> impl Iterator<Item = &$($mutable)? Expr> {
+        fn operands(
+            AggregateCall { args, order, filter, .. }: &$($mutable)? AggregateCall
+        ) -> impl Iterator<Item = &$($mutable)? Expr> {
             args.$iter().chain(keys(order)).chain(filter)
         }
         match $node {
@@ -241,12 +261,16 @@ macro_rules! expressions {
             Node::Map(columns) => columns.$iter().map(|(_, expr)| expr).collect(),
             Node::Expand(calls, _) => calls.$iter().map(|(_, expr)| expr).collect(),
             Node::Aggregate(groups, calls) => {
-                groups.$iter().map(|(_, expr)| expr).chain(calls.$iter().flat_map(|(_, call)| operands(call))).collect()
+                groups.$iter().map(|(_, expr)| expr).chain(
+                    calls.$iter().flat_map(|(_, call)| operands(call))
+                ).collect()
             }
             Node::Window(_, window) => {
                 let WindowCall { call, partition, order, bounds, .. } = &$($mutable)? **window;
                 let offsets = bounds.$iter().filter_map(|bound| match bound {
-                    FrameBound::Preceding(Some(offset)) | FrameBound::Following(Some(offset)) => Some(offset),
+                    FrameBound::Preceding(
+                        Some(offset)
+                    ) | FrameBound::Following(Some(offset)) => Some(offset),
                     _ => None,
                 });
                 operands(call).chain(partition).chain(keys(order)).chain(offsets).collect()
@@ -272,22 +296,38 @@ impl Node {
 
     /// The columns that the operator creates.
     pub fn defined_columns(&self) -> Vec<(ColumnId, Type)> {
-        let typed = |ids: &[ColumnId], values: &[Expr]| ids.iter().zip(values).map(|(id, value)| (*id, value.ty)).collect();
+        let typed = |ids: &[ColumnId], values: &[Expr]| {
+            ids.iter()
+                .zip(values)
+                .map(|(id, value)| (*id, value.ty))
+                .collect()
+        };
         match self {
             Self::Scan(scan) => scan.columns(),
             Self::Values(ids, rows) => typed(ids, &rows[0]),
             Self::Map(columns) => columns.iter().map(|(id, expr)| (*id, expr.ty)).collect(),
             Self::Expand(calls, ordinality) => {
-                let results = calls.iter().flat_map(|(ids, call)| ids.iter().copied().zip(call.result_types()));
-                results.chain(ordinality.map(|id| (id, Type::Int8))).collect()
+                let results = calls
+                    .iter()
+                    .flat_map(|(ids, call)| ids.iter().copied().zip(call.result_types()));
+                results
+                    .chain(ordinality.map(|id| (id, Type::Int8)))
+                    .collect()
             }
-            Self::Aggregate(keys, calls) => {
-                keys.iter().map(|(id, key)| (*id, key.ty)).chain(calls.iter().map(|(id, call)| (*id, call.function.ret))).collect()
-            }
+            Self::Aggregate(keys, calls) => keys
+                .iter()
+                .map(|(id, key)| (*id, key.ty))
+                .chain(calls.iter().map(|(id, call)| (*id, call.function.ret)))
+                .collect(),
             Self::Window(id, window) => vec![(*id, window.call.function.ret)],
             Self::SetOperation(operation) => typed(&operation.columns, &operation.sides[0]),
             Self::WorkTable(_, columns) | Self::Shared(columns, _) => columns.clone(),
-            Self::Filter(_) | Self::Join(..) | Self::Distinct(..) | Self::Sort(_) | Self::Lock(_) | Self::Limit(..) => Vec::new(),
+            Self::Filter(_)
+            | Self::Join(..)
+            | Self::Distinct(..)
+            | Self::Sort(_)
+            | Self::Lock(_)
+            | Self::Limit(..) => Vec::new(),
         }
     }
 }
@@ -302,28 +342,45 @@ impl Default for Plan {
 impl Plan {
     /// An operator without inputs.
     pub fn leaf(node: Node) -> Self {
-        Self { node, inputs: Vec::new() }
+        Self {
+            node,
+            inputs: Vec::new(),
+        }
     }
 
     /// Applies an operator to this plan.
     pub fn then(self, node: Node) -> Self {
-        Self { node, inputs: vec![self] }
+        Self {
+            node,
+            inputs: vec![self],
+        }
     }
 
     /// Keeps the rows that meet all the conditions.
     pub fn filter(self, conditions: impl IntoIterator<Item = Expr>) -> Self {
         let conditions: Vec<_> = conditions.into_iter().collect();
-        if conditions.is_empty() { self } else { self.then(Node::Filter(Expr::and(conditions))) }
+        if conditions.is_empty() {
+            self
+        } else {
+            self.then(Node::Filter(Expr::and(conditions)))
+        }
     }
 
     /// Adds computed columns.
     pub fn map(self, columns: Vec<(ColumnId, Expr)>) -> Self {
-        if columns.is_empty() { self } else { self.then(Node::Map(columns)) }
+        if columns.is_empty() {
+            self
+        } else {
+            self.then(Node::Map(columns))
+        }
     }
 
     /// Joins this plan with another.
     pub fn join(self, kind: JoinKind, right: Self, conditions: Vec<Expr>) -> Self {
-        Self { node: Node::Join(kind, Expr::and(conditions)), inputs: vec![self, right] }
+        Self {
+            node: Node::Join(kind, Expr::and(conditions)),
+            inputs: vec![self, right],
+        }
     }
 
     /// Whether this is one row without columns.
@@ -339,31 +396,57 @@ impl Plan {
             _ => &self.inputs[..],
         };
         let mut columns = inputs.first().map(Self::columns).unwrap_or_default();
-        columns.extend(inputs.iter().skip(1).flat_map(Self::columns).chain(self.node.defined_columns()));
+        columns.extend(
+            inputs
+                .iter()
+                .skip(1)
+                .flat_map(Self::columns)
+                .chain(self.node.defined_columns()),
+        );
         columns
     }
 
     /// The plan's operators, without those of subquery expressions.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         let mut pending = vec![self];
-        std::iter::from_fn(move || pending.pop().inspect(|plan| pending.extend(&plan.inputs)).map(|plan| &plan.node))
+        std::iter::from_fn(move || {
+            pending
+                .pop()
+                .inspect(|plan| pending.extend(&plan.inputs))
+                .map(|plan| &plan.node)
+        })
     }
 
     /// The columns that the plan reads from enclosing queries.
     pub fn outer_columns(&self) -> BTreeMap<ColumnId, Type> {
-        let defined: BTreeSet<_> = self.nodes().flat_map(Node::defined_columns).map(|(id, _)| id).collect();
-        self.nodes().flat_map(Node::expressions).flat_map(Expr::typed_columns).filter(|(id, _)| !defined.contains(id)).collect()
+        let defined: BTreeSet<_> = self
+            .nodes()
+            .flat_map(Node::defined_columns)
+            .map(|(id, _)| id)
+            .collect();
+        self.nodes()
+            .flat_map(Node::expressions)
+            .flat_map(Expr::typed_columns)
+            .filter(|(id, _)| !defined.contains(id))
+            .collect()
     }
 
     /// Whether running the plan has side effects or unrepeatable results.
     pub fn is_volatile(&self) -> bool {
-        self.nodes().any(|node| matches!(node, Node::Lock(_)) || node.expressions().into_iter().any(Expr::is_volatile))
+        self.nodes().any(|node| {
+            matches!(node, Node::Lock(_)) || node.expressions().into_iter().any(Expr::is_volatile)
+        })
     }
 
     /// Replaces the references to the columns for which `replacement` returns an expression.
     pub fn substitute(&mut self, replacement: &dyn Fn(ColumnId, Type) -> Option<Expr>) {
-        self.node.expressions_mut().into_iter().for_each(|expr| expr.substitute(replacement));
-        self.inputs.iter_mut().for_each(|input| input.substitute(replacement));
+        self.node
+            .expressions_mut()
+            .into_iter()
+            .for_each(|expr| expr.substitute(replacement));
+        self.inputs
+            .iter_mut()
+            .for_each(|input| input.substitute(replacement));
     }
 }
 

@@ -1,4 +1,5 @@
-//! The released functions that take or return the syntax trees of `sqlparser`. The server uses none of them.
+//! The released functions that take or return the syntax trees of `sqlparser`. The server uses none
+//! of them.
 //!
 //! A tree is bound by printing it and parsing the text with PostgreSQL's grammar.
 
@@ -20,22 +21,80 @@ const MAX_IDENTIFIER_BYTES: usize = 63;
 pub const RESERVED: &[Keyword] = {
     use Keyword::*;
     &[
-        ALL, AND, ANY, AS, ASC, CHECK, COLLATE, COLUMN, CONSTRAINT, CREATE, CROSS, DESC, DISTINCT, DO, ELSE, END, EXCEPT, FETCH, FOR,
-        FOREIGN, FROM, FULL, GRANT, GROUP, HAVING, IN, INNER, INTERSECT, INTO, JOIN, LATERAL, LIMIT, NATURAL, OFFSET, OR, ORDER, OUTER,
-        PRIMARY, REFERENCES, RETURNING, SELECT, SYMMETRIC, TABLE, TABLESAMPLE, THEN, TO, UNION, UNIQUE, USING, WHEN, WHERE, WINDOW, WITH,
+        ALL,
+        AND,
+        ANY,
+        AS,
+        ASC,
+        CHECK,
+        COLLATE,
+        COLUMN,
+        CONSTRAINT,
+        CREATE,
+        CROSS,
+        DESC,
+        DISTINCT,
+        DO,
+        ELSE,
+        END,
+        EXCEPT,
+        FETCH,
+        FOR,
+        FOREIGN,
+        FROM,
+        FULL,
+        GRANT,
+        GROUP,
+        HAVING,
+        IN,
+        INNER,
+        INTERSECT,
+        INTO,
+        JOIN,
+        LATERAL,
+        LIMIT,
+        NATURAL,
+        OFFSET,
+        OR,
+        ORDER,
+        OUTER,
+        PRIMARY,
+        REFERENCES,
+        RETURNING,
+        SELECT,
+        SYMMETRIC,
+        TABLE,
+        TABLESAMPLE,
+        THEN,
+        TO,
+        UNION,
+        UNIQUE,
+        USING,
+        WHEN,
+        WHERE,
+        WINDOW,
+        WITH,
     ]
 };
 
 /// Returns the tokens of each non-empty statement, without whitespace and comments.
 pub fn split(sql: &str) -> Result<Vec<Vec<TokenWithSpan>>> {
-    let mut tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().map_err(|error| syntax_error(error.into()))?;
+    let mut tokens = Tokenizer::new(&PostgreSqlDialect {}, sql)
+        .tokenize_with_location()
+        .map_err(|error| syntax_error(error.into()))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    Ok(tokens.split(|token| token.token == Token::SemiColon).filter(|statement| !statement.is_empty()).map(<[_]>::to_vec).collect())
+    Ok(tokens
+        .split(|token| token.token == Token::SemiColon)
+        .filter(|statement| !statement.is_empty())
+        .map(<[_]>::to_vec)
+        .collect())
 }
 
 /// A parser for tokens that [`split`] returned.
 pub fn parser(tokens: Vec<TokenWithSpan>) -> Parser<'static> {
-    Parser::new(&PostgreSqlDialect {}).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens)
+    Parser::new(&PostgreSqlDialect {})
+        .with_recursion_limit(MAX_NESTING)
+        .with_tokens_with_locations(tokens)
 }
 
 /// Parses the tokens of one statement.
@@ -53,23 +112,36 @@ pub fn parse_query(sql: &str) -> Result<ast::Query> {
     parse_all(split(sql)?.concat(), Parser::parse_query).map(|query| *query)
 }
 
-fn parse_all<T>(tokens: Vec<TokenWithSpan>, parse: fn(&mut Parser<'static>) -> Result<T, ParserError>) -> Result<T> {
+fn parse_all<T>(
+    tokens: Vec<TokenWithSpan>,
+    parse: fn(&mut Parser<'static>) -> Result<T, ParserError>,
+) -> Result<T> {
     let mut parser = parser(tokens);
-    parse(&mut parser).and_then(|parsed| parser.expect_token(&Token::EOF).map(|_| parsed)).map_err(syntax_error)
+    parse(&mut parser)
+        .and_then(|parsed| parser.expect_token(&Token::EOF).map(|_| parsed))
+        .map_err(syntax_error)
 }
 
 /// Converts a parser error to a SQL error.
 pub fn syntax_error(error: ParserError) -> Error {
     match error {
-        ParserError::TokenizerError(message) | ParserError::ParserError(message) => Error::syntax(format!("syntax error: {message}")),
-        ParserError::RecursionLimitExceeded => too_complex(format_args!("it is nested too deeply (at most {MAX_NESTING} levels)")),
+        ParserError::TokenizerError(message) | ParserError::ParserError(message) => {
+            Error::syntax(format!("syntax error: {message}"))
+        }
+        ParserError::RecursionLimitExceeded => too_complex(format_args!(
+            "it is nested too deeply (at most {MAX_NESTING} levels)"
+        )),
     }
 }
 
 /// The name that an identifier stands for: lower case unless quoted, and at most 63 bytes.
 pub fn identifier(ident: &ast::Ident) -> String {
     let name = &ident.value[..ident.value.floor_char_boundary(MAX_IDENTIFIER_BYTES)];
-    if ident.quote_style.is_some() { name.to_owned() } else { name.to_ascii_lowercase() }
+    if ident.quote_style.is_some() {
+        name.to_owned()
+    } else {
+        name.to_ascii_lowercase()
+    }
 }
 
 /// Splits a name into its optional schema and the object's name.
@@ -77,14 +149,24 @@ pub fn qualified_name(name: &ast::ObjectName) -> Result<(Option<String>, String)
     use ast::ObjectNamePart::Identifier;
     match &name.0[..] {
         [Identifier(object)] => Ok((None, identifier(object))),
-        [Identifier(schema), Identifier(object)] => Ok((Some(identifier(schema)), identifier(object))),
-        _ => Err(Error::unsupported(format_args!("the database-qualified name {name}"))),
+        [Identifier(schema), Identifier(object)] => {
+            Ok((Some(identifier(schema)), identifier(object)))
+        }
+        _ => Err(Error::unsupported(format_args!(
+            "the database-qualified name {name}"
+        ))),
     }
 }
 
 /// Binds a query, `INSERT`, `UPDATE` or `DELETE`. The types of undeclared parameters are inferred.
-pub fn bind(statement: &ast::Statement, catalog: &dyn Catalog, declared: &[Option<Type>]) -> Result<Bound> {
-    let (_, tree) = sql_syntax::parse(&statement.to_string())?.pop().unwrap_or_default();
+pub fn bind(
+    statement: &ast::Statement,
+    catalog: &dyn Catalog,
+    declared: &[Option<Type>],
+) -> Result<Bound> {
+    let (_, tree) = sql_syntax::parse(&statement.to_string())?
+        .pop()
+        .unwrap_or_default();
     let program = binder::bind(&tree, catalog, declared)?;
     if program.merge.is_some() || program.call.is_some() {
         Err(Error::unsupported("MERGE or CALL in this function"))
@@ -98,12 +180,25 @@ pub fn bind_query(query: &ast::Query, catalog: &dyn Catalog) -> Result<Bound> {
     binder::bind_query(&*sql_syntax::parse_query(&query.to_string())?, catalog)
 }
 
-/// Binds an expression of a table definition over that table's row, with an assignment cast to the `target` type and modifier.
-pub fn bind_scalar(expr: &ast::Expr, table: Option<&Table>, target: Option<(Type, i32)>) -> Result<Expr> {
-    binder::bind_scalar(&sql_syntax::parse_expr(&expr.to_string())?, table, target, &binder::NoCatalog)
+/// Binds an expression of a table definition over that table's row, with an assignment cast to the
+/// `target` type and modifier.
+pub fn bind_scalar(
+    expr: &ast::Expr,
+    table: Option<&Table>,
+    target: Option<(Type, i32)>,
+) -> Result<Expr> {
+    binder::bind_scalar(
+        &sql_syntax::parse_expr(&expr.to_string())?,
+        table,
+        target,
+        &binder::NoCatalog,
+    )
 }
 
 /// Resolves a type name to the type and its modifier.
 pub fn bind_type(data_type: &ast::DataType) -> Result<(Type, i32)> {
-    binder::bind_type(&*sql_syntax::parse_type(&data_type.to_string())?, &binder::NoCatalog)
+    binder::bind_type(
+        &*sql_syntax::parse_type(&data_type.to_string())?,
+        &binder::NoCatalog,
+    )
 }

@@ -1,7 +1,8 @@
 //! Definitions of database objects.
 //!
-//! These types are the stored catalog format (JSON), so a new field needs a default. Expressions and queries are [definitions](crate::definition). Columns are
-//! identified by their position in [`Table::columns`], which never changes: a dropped column keeps its place.
+//! These types are the stored catalog format (JSON), so a new field needs a default. Expressions
+//! and queries are [definitions](crate::definition). Columns are identified by their position in
+//! [`Table::columns`], which never changes: a dropped column keeps its place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +64,8 @@ pub struct Table {
     pub grants: Grants,
     /// Set by `COMMENT ON`.
     pub comment: Option<String>,
-    /// The key prefix of the rows, or of a sequence's counter. Truncating or rewriting the table assigns a new one.
+    /// The key prefix of the rows, or of a sequence's counter. Truncating or rewriting the table
+    /// assigns a new one.
     pub storage: u32,
     /// Set by `ANALYZE`, and stored in a record of its own.
     #[serde(skip)]
@@ -101,7 +103,8 @@ pub struct Column {
     pub default: Option<String>,
     /// Set for identity columns.
     pub identity: Option<Identity>,
-    /// The expression of a stored generated column. The executor computes it, and statements may only assign `DEFAULT`.
+    /// The expression of a stored generated column. The executor computes it, and statements may
+    /// only assign `DEFAULT`.
     pub generated: Option<String>,
     /// A dropped column is invisible to name resolution and `*`.
     pub dropped: bool,
@@ -139,7 +142,8 @@ pub struct Index {
     pub comment: Option<String>,
 }
 
-/// One part of an index key. Entries are always stored in ascending order; the options are kept for the catalogs.
+/// One part of an index key. Entries are always stored in ascending order; the options are kept for
+/// the catalogs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct IndexKey {
     /// What is indexed.
@@ -230,7 +234,8 @@ pub enum ReferentialAction {
 pub struct View {
     /// The query. Its output columns take the names in [`Table::columns`].
     pub query: String,
-    /// What the query's relation names meant at creation, so that renames and new columns do not change the view.
+    /// What the query's relation names meant at creation, so that renames and new columns do not
+    /// change the view.
     pub sources: Vec<ViewSource>,
     /// False for a materialized view created or refreshed `WITH NO DATA`.
     pub populated: bool,
@@ -318,12 +323,17 @@ pub enum Privilege {
 impl Table {
     /// The columns that have not been dropped, with their positions.
     pub fn visible_columns(&self) -> impl Iterator<Item = (usize, &Column)> {
-        self.columns.iter().enumerate().filter(|(_, column)| !column.dropped)
+        self.columns
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| !column.dropped)
     }
 
     /// The position of a visible column.
     pub fn column(&self, name: &str) -> Option<usize> {
-        self.columns.iter().position(|column| !column.dropped && column.name == name)
+        self.columns
+            .iter()
+            .position(|column| !column.dropped && column.name == name)
     }
 
     /// The position of the pseudo-column that holds a row's storage key as `bytea`.
@@ -354,10 +364,12 @@ impl Table {
 
     /// The table's foreign keys.
     pub fn foreign_keys(&self) -> impl Iterator<Item = (&Constraint, &ForeignKey)> {
-        self.constraints.iter().filter_map(|constraint| match &constraint.kind {
-            ConstraintKind::ForeignKey(key) => Some((constraint, key)),
-            _ => None,
-        })
+        self.constraints
+            .iter()
+            .filter_map(|constraint| match &constraint.kind {
+                ConstraintKind::ForeignKey(key) => Some((constraint, key)),
+                _ => None,
+            })
     }
 }
 

@@ -1,6 +1,8 @@
-//! Finds the calls and row locks for which it matters how often, and in which order, they are evaluated.
+//! Finds the calls and row locks for which it matters how often, and in which order, they are
+//! evaluated.
 //!
-//! This is narrower than volatility. No client can observe that `random()` ran for a whole batch, so it has no side effect.
+//! This is narrower than volatility. No client can observe that `random()` ran for a whole batch,
+//! so it has no side effect.
 
 use std::ops::BitOr;
 
@@ -40,7 +42,8 @@ impl SideEffects {
         self.calls || self.locks
     }
 
-    /// Whether a batch could show, even to a consumer that reads every row. Locks that are all taken anyway can be requested together.
+    /// Whether a batch could show, even to a consumer that reads every row. Locks that are all
+    /// taken anyway can be requested together.
     pub fn forbid_batches(self) -> bool {
         self.calls || self.optional_locks
     }
@@ -58,8 +61,13 @@ impl SideEffects {
     }
 
     fn of_function(function: &Function) -> Self {
-        let calls = function.volatility == Volatility::Volatile && !INDEPENDENT_FUNCTIONS.contains(&function.name);
-        Self { calls, routines: calls && function.routine().is_some(), ..Self::default() }
+        let calls = function.volatility == Volatility::Volatile
+            && !INDEPENDENT_FUNCTIONS.contains(&function.name);
+        Self {
+            calls,
+            routines: calls && function.routine().is_some(),
+            ..Self::default()
+        }
     }
 }
 
@@ -89,7 +97,11 @@ impl Expr {
             ExprKind::Call(function) => SideEffects::of_function(function),
             ExprKind::Subquery(subquery) => {
                 let inner = subquery.side_effects();
-                SideEffects { optional_locks: inner.optional_locks || (inner.locks && subquery.stops_at_first_match()), ..inner }
+                SideEffects {
+                    optional_locks: inner.optional_locks
+                        || (inner.locks && subquery.stops_at_first_match()),
+                    ..inner
+                }
             }
             ExprKind::Let(body) | ExprKind::Any(body) => body.side_effects(),
             _ => SideEffects::default(),
@@ -102,7 +114,9 @@ impl Expr {
         let effects = self.side_effects();
         // An uncorrelated subquery takes its locks once, however many rows read it.
         let locks_for_each_row = |expr: &Self| match &expr.kind {
-            ExprKind::Subquery(subquery) => subquery.side_effects().locks && !subquery.outer.is_empty(),
+            ExprKind::Subquery(subquery) => {
+                subquery.side_effects().locks && !subquery.outer.is_empty()
+            }
             _ => false,
         };
         effects.forbid_batches() || (effects.locks && self.descendants().any(locks_for_each_row))
@@ -114,12 +128,22 @@ impl Plan {
     pub fn side_effects(&self) -> SideEffects {
         let inputs: SideEffects = self.inputs.iter().map(Self::side_effects).collect();
         let own = match &self.node {
-            Node::Lock(_) => SideEffects { locks: true, ..SideEffects::default() },
+            Node::Lock(_) => SideEffects {
+                locks: true,
+                ..SideEffects::default()
+            },
             Node::Limit(Some(_), _) if inputs.locks => {
                 // A locking clause obeys the limit of its own query.
                 let input = &self.inputs[0];
-                let source = if matches!(input.node, Node::Lock(_)) { &input.inputs[0] } else { input };
-                SideEffects { optional_locks: source.is_volatile(), ..SideEffects::default() }
+                let source = if matches!(input.node, Node::Lock(_)) {
+                    &input.inputs[0]
+                } else {
+                    input
+                };
+                SideEffects {
+                    optional_locks: source.is_volatile(),
+                    ..SideEffects::default()
+                }
             }
             _ => SideEffects::default(),
         };
@@ -135,18 +159,28 @@ impl BoundStatement {
             Self::Query(query) => query.plan.side_effects(),
             Self::Insert(insert) => {
                 let source = match &insert.source {
-                    InsertSource::Values(rows) => SideEffects::of_all(rows.iter().flatten().flatten()),
+                    InsertSource::Values(rows) => {
+                        SideEffects::of_all(rows.iter().flatten().flatten())
+                    }
                     InsertSource::Query(query) => query.plan.side_effects(),
                 };
                 let updates = insert.on_conflict.iter().flat_map(|clause| &clause.update);
-                let update: SideEffects =
-                    updates.map(|update| SideEffects::of_assignments(&update.assignments) | SideEffects::of_all(&update.filter)).collect();
+                let update: SideEffects = updates
+                    .map(|update| {
+                        SideEffects::of_assignments(&update.assignments)
+                            | SideEffects::of_all(&update.filter)
+                    })
+                    .collect();
                 source | update | SideEffects::of_all(&insert.returning)
             }
             Self::Update(update) => {
-                of_target(&update.target) | SideEffects::of_assignments(&update.assignments) | SideEffects::of_all(&update.returning)
+                of_target(&update.target)
+                    | SideEffects::of_assignments(&update.assignments)
+                    | SideEffects::of_all(&update.returning)
             }
-            Self::Delete(delete) => of_target(&delete.target) | SideEffects::of_all(&delete.returning),
+            Self::Delete(delete) => {
+                of_target(&delete.target) | SideEffects::of_all(&delete.returning)
+            }
         }
     }
 }
@@ -164,6 +198,9 @@ impl Merge {
     pub fn side_effects(&self) -> SideEffects {
         let conditions = self.actions.iter().flat_map(|action| &action.condition);
         let changes = self.actions.iter().flat_map(|action| &action.change);
-        SideEffects::of_all(conditions) | changes.map(|(_, assignments)| SideEffects::of_assignments(assignments)).collect()
+        SideEffects::of_all(conditions)
+            | changes
+                .map(|(_, assignments)| SideEffects::of_assignments(assignments))
+                .collect()
     }
 }

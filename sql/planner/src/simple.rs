@@ -12,7 +12,8 @@ pub struct SimpleSelect {
     pub table: Option<Arc<Table>>,
     /// The `WHERE` clause.
     pub filter: Option<Expr>,
-    /// Aggregates over all rows, without `DISTINCT` or `ORDER BY`. If there are any, `output` reads the row of their results.
+    /// Aggregates over all rows, without `DISTINCT` or `ORDER BY`. If there are any, `output` reads
+    /// the row of their results.
     pub aggregates: Vec<AggregateCall>,
     /// The `ORDER BY` clause.
     pub order: Vec<SortKey>,
@@ -31,22 +32,46 @@ pub struct SimpleSelect {
 impl Query {
     /// The query as a [`SimpleSelect`], if it has that form.
     pub fn as_simple(&self) -> Option<SimpleSelect> {
-        let mut select = SimpleSelect { output: self.columns.iter().map(OutputColumn::expr).collect(), ..SimpleSelect::default() };
+        let mut select = SimpleSelect {
+            output: self.columns.iter().map(OutputColumn::expr).collect(),
+            ..SimpleSelect::default()
+        };
         let plan = select.take_presentation(&self.plan)?;
         let mut plan = select.take_aggregates(plan)?;
         while let Node::Filter(condition) = &plan.node {
             // A policy is below the query's own conditions, and must be evaluated first.
-            select.filter = Some(Expr::and(std::iter::once(condition.clone()).chain(select.filter).collect()));
+            select.filter = Some(Expr::and(
+                std::iter::once(condition.clone())
+                    .chain(select.filter)
+                    .collect(),
+            ));
             plan = &plan.inputs[0];
         }
-        let Node::Scan(scan) = &plan.node else { return plan.is_unit().then_some(select) };
-        if select.filter.iter().any(Expr::tests_membership) || !matches!(scan.table.kind, TableKind::Table | TableKind::MaterializedView(_))
+        let Node::Scan(scan) = &plan.node else {
+            return plan.is_unit().then_some(select);
+        };
+        if select.filter.iter().any(Expr::tests_membership)
+            || !matches!(
+                scan.table.kind,
+                TableKind::Table | TableKind::MaterializedView(_)
+            )
         {
             return None;
         }
-        let output = if select.aggregates.is_empty() { &mut select.output[..] } else { &mut [] };
-        let arguments = select.aggregates.iter_mut().flat_map(|call| call.args.iter_mut().chain(&mut call.filter));
-        for expr in arguments.chain(output).chain(&mut select.filter).chain(select.order.iter_mut().map(|key| &mut key.expr)) {
+        let output = if select.aggregates.is_empty() {
+            &mut select.output[..]
+        } else {
+            &mut []
+        };
+        let arguments = select
+            .aggregates
+            .iter_mut()
+            .flat_map(|call| call.args.iter_mut().chain(&mut call.filter));
+        for expr in arguments
+            .chain(output)
+            .chain(&mut select.filter)
+            .chain(select.order.iter_mut().map(|key| &mut key.expr))
+        {
             expr.substitute(&|id, ty| Some(Expr::column(id.checked_sub(scan.first)?, ty)));
         }
         select.table = Some(scan.table.clone());
@@ -58,8 +83,16 @@ impl SimpleSelect {
     /// Absorbs the select list, limit, lock, order and `DISTINCT`. Returns the plan below them.
     fn take_presentation<'a>(&mut self, mut plan: &'a Plan) -> Option<&'a Plan> {
         if let Node::Map(columns) = &plan.node {
-            let uses = |id| self.output.iter().filter(|expr| expr.as_column() == Some(id)).count();
-            if columns.iter().any(|(id, expr)| expr.is_volatile() && uses(*id) != 1) {
+            let uses = |id| {
+                self.output
+                    .iter()
+                    .filter(|expr| expr.as_column() == Some(id))
+                    .count()
+            };
+            if columns
+                .iter()
+                .any(|(id, expr)| expr.is_volatile() && uses(*id) != 1)
+            {
                 return None;
             }
             self.output.iter_mut().for_each(|expr| expr.inline(columns));
@@ -91,13 +124,22 @@ impl SimpleSelect {
 
     /// Absorbs an ungrouped aggregation. Returns the plan below it.
     fn take_aggregates<'a>(&mut self, plan: &'a Plan) -> Option<&'a Plan> {
-        let Node::Aggregate(keys, calls) = &plan.node else { return Some(plan) };
-        if !keys.is_empty() || calls.is_empty() || calls.iter().any(|(_, call)| call.distinct || !call.order.is_empty()) {
+        let Node::Aggregate(keys, calls) = &plan.node else {
+            return Some(plan);
+        };
+        if !keys.is_empty()
+            || calls.is_empty()
+            || calls
+                .iter()
+                .any(|(_, call)| call.distinct || !call.order.is_empty())
+        {
             return None;
         }
         let layout: Vec<_>;
         (layout, self.aggregates) = calls.iter().cloned().unzip();
-        self.output.iter_mut().for_each(|expr| expr.reposition(&layout));
+        self.output
+            .iter_mut()
+            .for_each(|expr| expr.reposition(&layout));
         self.order.clear();
         Some(&plan.inputs[0])
     }

@@ -1,6 +1,7 @@
 //! Bound queries and data-modifying statements.
 //!
-//! In these structures `ExprKind::Column(i)` is position `i` of a row that starts with all of `Table::columns` and the storage key.
+//! In these structures `ExprKind::Column(i)` is position `i` of a row that starts with all of
+//! `Table::columns` and the storage key.
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ pub struct Bound {
     pub accesses: Vec<Access>,
     /// The data-modifying queries of the `WITH` clause, in order.
     pub modifying_ctes: Vec<ModifyingCte>,
-    /// The casts of the query's own string literals that are left for run time. Only [`crate::bind_query`] collects them.
+    /// The casts of the query's own string literals that are left for run time. Only
+    /// [`crate::bind_query`] collects them.
     pub literal_casts: Vec<Expr>,
 }
 
@@ -32,7 +34,8 @@ pub struct Bound {
 pub struct ModifyingCte {
     /// What to run.
     pub statement: BoundStatement,
-    /// Present if the query is referenced. Its rows must be given to [`crate::SubqueryCache::provide`] before they are read.
+    /// Present if the query is referenced. Its rows must be given to
+    /// [`crate::SubqueryCache::provide`] before they are read.
     pub result: Option<Arc<Subquery>>,
 }
 
@@ -56,7 +59,8 @@ pub struct Access {
     pub relation: u32,
     /// The privilege needed.
     pub kind: AccessKind,
-    /// The OID of the view whose definition makes this access. Its owner needs the privilege, not the session's user.
+    /// The OID of the view whose definition makes this access. Its owner needs the privilege, not
+    /// the session's user.
     pub through_view: Option<u32>,
     /// Positions of the columns that are read.
     pub columns: Vec<usize>,
@@ -114,7 +118,8 @@ pub struct OnConflict {
 pub enum ConflictTarget {
     /// Every unique index.
     Any,
-    /// The unique indexes with exactly these keys, in any order, and no predicate beyond the given one.
+    /// The unique indexes with exactly these keys, in any order, and no predicate beyond the given
+    /// one.
     Keys(Vec<Expr>, Option<Expr>),
     /// The index of the named constraint.
     Constraint(String),
@@ -145,8 +150,9 @@ pub struct Target {
     pub table: Arc<Table>,
     /// The `WHERE` clause. It must be checked again if a row changed while its lock was awaited.
     pub filter: Option<Expr>,
-    /// Present with `FROM`, `USING` or an `IN` or `EXISTS` subquery. It returns the rows that pass `filter`: the table's columns,
-    /// then the joined columns that the statement's expressions read. A table row may appear more than once.
+    /// Present with `FROM`, `USING` or an `IN` or `EXISTS` subquery. It returns the rows that pass
+    /// `filter`: the table's columns, then the joined columns that the statement's expressions
+    /// read. A table row may appear more than once.
     pub join: Option<Query>,
 }
 

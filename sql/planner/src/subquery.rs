@@ -10,7 +10,8 @@ use sql_types::{Datum, Error, Result, row_size, sqlstate};
 use crate::eval::any;
 use crate::{Budget, Context, Memory, Runtime, Subquery, SubqueryKind};
 
-/// Results of correlated subqueries are no longer cached once they take this much memory, or an eighth of the statement's limit.
+/// Results of correlated subqueries are no longer cached once they take this much memory, or an
+/// eighth of the statement's limit.
 const MAX_CORRELATED_BYTES: usize = 16 << 20;
 /// The approximate size of a cache entry without its key and rows.
 const ENTRY_BYTES: usize = 128;
@@ -39,7 +40,8 @@ pub struct SubqueryCache {
 
 #[derive(Default)]
 struct Entries {
-    /// Keyed by the subquery's address and its encoded outer values. Holding the subquery keeps its address from being reused.
+    /// Keyed by the subquery's address and its encoded outer values. Holding the subquery keeps its
+    /// address from being reused.
     results: HashMap<(usize, Vec<u8>), (Arc<Subquery>, Rows)>,
     correlated_bytes: usize,
 }
@@ -47,13 +49,19 @@ struct Entries {
 impl SubqueryCache {
     /// An empty cache, whose results are charged to `memory`.
     pub fn new(memory: Memory) -> Self {
-        Self { entries: Mutex::default(), memory }
+        Self {
+            entries: Mutex::default(),
+            memory,
+        }
     }
 
     /// Sets the result of an uncorrelated subquery, whose own query then never runs.
     pub fn provide(&self, subquery: &Arc<Subquery>, rows: Vec<Vec<Datum>>) -> Result<()> {
         let (rows, _) = self.charge(&[], rows)?;
-        self.entries().results.insert((Arc::as_ptr(subquery).addr(), Vec::new()), (subquery.clone(), rows));
+        self.entries().results.insert(
+            (Arc::as_ptr(subquery).addr(), Vec::new()),
+            (subquery.clone(), rows),
+        );
         Ok(())
     }
 
@@ -63,9 +71,18 @@ impl SubqueryCache {
 
     /// Reserves memory for a result, and also returns its size.
     fn charge(&self, key: &[u8], rows: Vec<Vec<Datum>>) -> Result<(Rows, usize)> {
-        let (mut budget, bytes) = (self.memory.budget(), ENTRY_BYTES + key.len() + rows.iter().map(|row| row_size(row)).sum::<usize>());
+        let (mut budget, bytes) = (
+            self.memory.budget(),
+            ENTRY_BYTES + key.len() + rows.iter().map(|row| row_size(row)).sum::<usize>(),
+        );
         budget.charge_bytes(bytes)?;
-        Ok((Arc::new(SubqueryRows { rows, _budget: budget }), bytes))
+        Ok((
+            Arc::new(SubqueryRows {
+                rows,
+                _budget: budget,
+            }),
+            bytes,
+        ))
     }
 }
 
@@ -76,45 +93,72 @@ fn has_null(row: &[Datum]) -> bool {
 impl Subquery {
     /// The rows for the given values of the outer columns.
     pub async fn rows(self: &Arc<Self>, outer: &[Datum], runtime: &dyn Runtime) -> Result<Rows> {
-        // Equal values such as 1.0 and 1.00 can give different results, so the key is their exact encoding.
+        // Equal values such as 1.0 and 1.00 can give different results, so the key is their exact
+        // encoding.
         let mut key = (Arc::as_ptr(self).addr(), Vec::new());
         encode_row(outer, &mut key.1);
         if let Some((_, rows)) = runtime.subqueries().entries().results.get(&key) {
             return Ok(rows.clone());
         }
-        let mut rows = runtime.query(&self.query.instantiate(&self.outer, outer)).await?;
+        let mut rows = runtime
+            .query(&self.query.instantiate(&self.outer, outer))
+            .await?;
         if self.kind == SubqueryKind::In {
-            rows.sort_unstable_by(|left, right| (has_null(left), left).cmp(&(has_null(right), right)));
+            rows.sort_unstable_by(|left, right| {
+                (has_null(left), left).cmp(&(has_null(right), right))
+            });
             rows.dedup();
         }
         let cache = runtime.subqueries();
         let (rows, bytes) = cache.charge(&key.1, rows)?;
         let mut entries = cache.entries();
         if !outer.is_empty() {
-            if self.is_volatile() || entries.correlated_bytes + bytes > MAX_CORRELATED_BYTES.min(cache.memory.limit() / 8) {
+            if self.is_volatile()
+                || entries.correlated_bytes + bytes
+                    > MAX_CORRELATED_BYTES.min(cache.memory.limit() / 8)
+            {
                 return Ok(rows);
             }
             entries.correlated_bytes += bytes;
         }
-        Ok(entries.results.entry(key).or_insert((self.clone(), rows)).1.clone())
+        Ok(entries
+            .results
+            .entry(key)
+            .or_insert((self.clone(), rows))
+            .1
+            .clone())
     }
 
-    pub(crate) async fn eval(self: &Arc<Self>, args: &[Datum], context: &Context<'_>, runtime: &dyn Runtime) -> Result<Datum> {
+    pub(crate) async fn eval(
+        self: &Arc<Self>,
+        args: &[Datum],
+        context: &Context<'_>,
+        runtime: &dyn Runtime,
+    ) -> Result<Datum> {
         let (operands, outer) = args.split_at(args.len() - self.outer.len());
         if self.side_effects().any() && self.stops_at_first_match() {
             return self.find_match(operands, outer, context, runtime).await;
         }
         let rows = self.rows(outer, runtime).await?;
         match &self.kind {
-            SubqueryKind::Scalar if rows.len() > 1 => {
-                Err(Error::new(sqlstate::CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression"))
-            }
+            SubqueryKind::Scalar if rows.len() > 1 => Err(Error::new(
+                sqlstate::CARDINALITY_VIOLATION,
+                "more than one row returned by a subquery used as an expression",
+            )),
             SubqueryKind::Scalar => Ok(rows.first().map_or(Datum::Null, |row| row[0].clone())),
             SubqueryKind::Exists => Ok(Datum::Bool(!rows.is_empty())),
-            SubqueryKind::Array if matches!(self.query.columns[0].ty, sql_types::Type::Array(_)) => Datum::stack(&rows.concat()),
-            SubqueryKind::Array => Ok(Datum::Array(rows.iter().map(|row| row[0].clone()).collect())),
+            SubqueryKind::Array
+                if matches!(self.query.columns[0].ty, sql_types::Type::Array(_)) =>
+            {
+                Datum::stack(&rows.concat())
+            }
+            SubqueryKind::Array => Ok(Datum::Array(
+                rows.iter().map(|row| row[0].clone()).collect(),
+            )),
             SubqueryKind::In => Ok(membership(operands, &rows)),
-            SubqueryKind::Any(test) => any(rows.iter().map(|row| test.eval(&[operands, row].concat(), context))),
+            SubqueryKind::Any(test) => any(rows
+                .iter()
+                .map(|row| test.eval(&[operands, row].concat(), context))),
             SubqueryKind::Rows => Err(Error::internal("a relation was evaluated as a value")),
         }
     }
@@ -146,10 +190,25 @@ impl Subquery {
 
 /// Three-valued `IN`. The rows are sorted, and those that contain NULL come last.
 fn membership(wanted: &[Datum], rows: &[Vec<Datum>]) -> Datum {
-    let searchable = if has_null(wanted) { 0 } else { rows.partition_point(|row| !has_null(row)) };
-    if rows[..searchable].binary_search_by(|row| row[..].cmp(wanted)).is_ok() {
+    let searchable = if has_null(wanted) {
+        0
+    } else {
+        rows.partition_point(|row| !has_null(row))
+    };
+    if rows[..searchable]
+        .binary_search_by(|row| row[..].cmp(wanted))
+        .is_ok()
+    {
         return Datum::Bool(true);
     }
-    let may_match = |row: &Vec<Datum>| row.iter().zip(wanted).all(|(left, right)| left.is_null() || right.is_null() || left == right);
-    if rows[searchable..].iter().any(may_match) { Datum::Null } else { Datum::Bool(false) }
+    let may_match = |row: &Vec<Datum>| {
+        row.iter()
+            .zip(wanted)
+            .all(|(left, right)| left.is_null() || right.is_null() || left == right)
+    };
+    if rows[searchable..].iter().any(may_match) {
+        Datum::Null
+    } else {
+        Datum::Bool(false)
+    }
 }

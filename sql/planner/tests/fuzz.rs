@@ -1,5 +1,6 @@
-//! Seeded mutations of valid statements must be bound or rejected with a SQL error, never with a panic or an internal error.
-//! The stored form of each valid query must bind to the same result types.
+//! Seeded mutations of valid statements must be bound or rejected with a SQL error, never with a
+//! panic or an internal error. The stored form of each valid query must bind to the same result
+//! types.
 
 use std::sync::Arc;
 
@@ -17,8 +18,16 @@ struct AnyTable;
 
 fn table(name: &str) -> Arc<Table> {
     let integers = ["id", "i", "j", "n", "x"].map(|name| Column::new(name, Type::Int4));
-    let columns = integers.into_iter().chain(["t", "v", "y"].map(|name| Column::new(name, Type::Text))).collect();
-    Arc::new(Table { oid: name.as_bytes()[0].into(), name: name.into(), columns, ..Table::default() })
+    let columns = integers
+        .into_iter()
+        .chain(["t", "v", "y"].map(|name| Column::new(name, Type::Text)))
+        .collect();
+    Arc::new(Table {
+        oid: name.as_bytes()[0].into(),
+        name: name.into(),
+        columns,
+        ..Table::default()
+    })
 }
 
 impl Catalog for AnyTable {
@@ -39,8 +48,17 @@ fn check(sql: &str) -> Result<()> {
     for (_, statement) in sql_syntax::parse(sql)? {
         if let BoundStatement::Query(query) = bind(&statement, &AnyTable, &[])?.bound.statement {
             let available = query.plan.columns();
-            assert!(query.plan.outer_columns().is_empty(), "undefined column in {sql}");
-            assert!(query.columns.iter().all(|column| available.get(&column.id) == Some(&column.ty)), "wrong result type in {sql}");
+            assert!(
+                query.plan.outer_columns().is_empty(),
+                "undefined column in {sql}"
+            );
+            assert!(
+                query
+                    .columns
+                    .iter()
+                    .all(|column| available.get(&column.id) == Some(&column.ty)),
+                "wrong result type in {sql}"
+            );
             check_stored_form(&statement)?;
         }
     }
@@ -48,29 +66,68 @@ fn check(sql: &str) -> Result<()> {
 }
 
 fn check_stored_form(statement: &Node) -> Result<()> {
-    let Node::SelectStmt(select) = statement else { return Ok(()) };
+    let Node::SelectStmt(select) = statement else {
+        return Ok(());
+    };
     let (query, columns) = define_view(select, &AnyTable, &DefaultEnv)?;
     let types: Vec<_> = columns.iter().map(|column| column.ty).collect();
-    let columns = types.iter().enumerate().map(|(position, ty)| Column::new(format!("c{position}"), *ty)).collect();
-    let kind = TableKind::View(View { query: query.clone(), sources: Vec::new(), populated: true });
-    let bound =
-        bind_view(&Arc::new(Table { columns, kind, ..Table::default() }), &AnyTable).unwrap_or_else(|error| panic!("{error}: {query}"));
-    assert_eq!(bound.columns.iter().map(|column| column.ty).collect::<Vec<_>>(), types, "{query}");
+    let columns = types
+        .iter()
+        .enumerate()
+        .map(|(position, ty)| Column::new(format!("c{position}"), *ty))
+        .collect();
+    let kind = TableKind::View(View {
+        query: query.clone(),
+        sources: Vec::new(),
+        populated: true,
+    });
+    let bound = bind_view(
+        &Arc::new(Table {
+            columns,
+            kind,
+            ..Table::default()
+        }),
+        &AnyTable,
+    )
+    .unwrap_or_else(|error| panic!("{error}: {query}"));
+    assert_eq!(
+        bound
+            .columns
+            .iter()
+            .map(|column| column.ty)
+            .collect::<Vec<_>>(),
+        types,
+        "{query}"
+    );
     Ok(())
 }
 
 #[test]
 fn mutated_statements() {
-    let spaced = CORPUS.replace('(', " ( ").replace(')', " ) ").replace(',', " , ");
-    let lines: Vec<Vec<_>> = spaced.lines().filter(|line| !line.starts_with("--")).map(|line| line.split_whitespace().collect()).collect();
+    let spaced = CORPUS
+        .replace('(', " ( ")
+        .replace(')', " ) ")
+        .replace(',', " , ");
+    let lines: Vec<Vec<_>> = spaced
+        .lines()
+        .filter(|line| !line.starts_with("--"))
+        .map(|line| line.split_whitespace().collect())
+        .collect();
     let (words, mut rng, mut accepted) = (lines.concat(), StdRng::seed_from_u64(1), 0);
     for line in lines.iter().cycle().take(15_000) {
         let (mut line, source) = (line.clone(), rng.random_range(0..words.len() - 3));
         let start = rng.random_range(0..line.len());
         let end = line.len().min(start + rng.random_range(0..3));
-        line.splice(start..end, words[source..source + rng.random_range(0..3)].iter().copied());
+        line.splice(
+            start..end,
+            words[source..source + rng.random_range(0..3)]
+                .iter()
+                .copied(),
+        );
         let sql = line.join(" ");
-        match std::panic::catch_unwind(|| check(&sql)).unwrap_or_else(|_| panic!("panicked on {sql}")) {
+        match std::panic::catch_unwind(|| check(&sql))
+            .unwrap_or_else(|_| panic!("panicked on {sql}"))
+        {
             Ok(()) => accepted += 1,
             Err(error) => assert_ne!(error.code, "XX000", "{sql}: {error}"),
         }

@@ -9,7 +9,9 @@ use crate::server::Client;
 use crate::wire::{Body, MESSAGE_BYTES_MAX, Wire, violation};
 use bytes::Bytes;
 use futures::FutureExt;
-use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, NotificationResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::response::{
+    CommandComplete, EmptyQueryResponse, NotificationResponse, ReadyForQuery, TransactionStatus,
+};
 use pgwire::messages::startup::ParameterStatus;
 use results::Formats;
 use sql_executor::{Events, Outcome, Status, leave_io_thread, return_to_io_thread};
@@ -20,7 +22,8 @@ use std::panic::AssertUnwindSafe;
 /// A longer message counts toward the session's memory, and is handled off the I/O threads.
 const SHORT_MESSAGE_BYTES: usize = 8 * 1024;
 
-/// A message's type, and its body with the reservation for it. The body is an error if there was no memory for it.
+/// A message's type, and its body with the reservation for it. The body is an error if there was no
+/// memory for it.
 type Message = (u8, Result<(Bytes, Option<Budget>)>);
 
 struct Connection {
@@ -32,12 +35,19 @@ struct Connection {
 }
 
 pub(crate) async fn serve(wire: Wire, client: Client) {
-    let mut connection =
-        Connection { wire, events: client.session.events(), client, statements: BTreeMap::new(), portals: BTreeMap::new() };
+    let mut connection = Connection {
+        wire,
+        events: client.session.events(),
+        client,
+        statements: BTreeMap::new(),
+        portals: BTreeMap::new(),
+    };
     let result = AssertUnwindSafe(connection.run()).catch_unwind().await;
     connection.client.session.disconnect().await;
     drop(connection.client);
-    if let Err(error) = result.unwrap_or_else(|_| Err(Error::internal("the session crashed; see the server's log"))) {
+    if let Err(error) =
+        result.unwrap_or_else(|_| Err(Error::internal("the session crashed; see the server's log")))
+    {
         connection.wire.close_with(&error).await;
     }
 }
@@ -87,7 +97,9 @@ impl Connection {
     }
 
     async fn next_request(&mut self) -> Result<Message> {
-        let Some(limit) = self.client.session.idle_timeout() else { return self.wait_for_request().await };
+        let Some(limit) = self.client.session.idle_timeout() else {
+            return self.wait_for_request().await;
+        };
         let message = "terminating connection due to idle-in-transaction timeout";
         Box::pin(tokio::time::timeout(limit, self.wait_for_request()))
             .await
@@ -112,7 +124,11 @@ impl Connection {
 
     fn send_notifications(&mut self) -> Result<()> {
         for event in self.events.take(self.client.session.status())? {
-            self.wire.send(&NotificationResponse::new(event.process_id, event.channel.clone(), event.payload.clone()))?;
+            self.wire.send(&NotificationResponse::new(
+                event.process_id,
+                event.channel.clone(),
+                event.payload.clone(),
+            ))?;
         }
         Ok(())
     }
@@ -121,7 +137,9 @@ impl Connection {
         if self.client.revoked.is_cancelled() {
             return None;
         }
-        self.wire.take_buffered(SHORT_MESSAGE_BYTES).map(|(kind, body)| (kind, Ok((body, None))))
+        self.wire
+            .take_buffered(SHORT_MESSAGE_BYTES)
+            .map(|(kind, body)| (kind, Ok((body, None))))
     }
 
     async fn receive(&mut self) -> Result<Message> {
@@ -138,11 +156,18 @@ impl Connection {
                     return wire.skip().await.map(|()| (kind, Err(error)));
                 }
             }
-            Ok((kind, Ok((wire.receive(MESSAGE_BYTES_MAX).await?.1, Some(budget)))))
+            Ok((
+                kind,
+                Ok((wire.receive(MESSAGE_BYTES_MAX).await?.1, Some(budget))),
+            ))
         });
         let message = Box::pin(message).await;
         message.unwrap_or_else(|| {
-            Err(Error::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection because the user's permissions changed or its token expired"))
+            Err(Error::new(
+                sqlstate::ADMIN_SHUTDOWN,
+                "terminating connection because the user's permissions changed or its token \
+                 expired",
+            ))
         })
     }
 
@@ -167,7 +192,11 @@ impl Connection {
             self.complete(tag)?;
             self.wire.flush_if_full().await?;
         }
-        if statements.is_empty() { self.complete(None) } else { Ok(()) }
+        if statements.is_empty() {
+            self.complete(None)
+        } else {
+            Ok(())
+        }
     }
 
     fn complete(&mut self, tag: Option<String>) -> Result<()> {
@@ -179,7 +208,10 @@ impl Connection {
     }
 
     async fn fail(&mut self, error: Error) -> Result<()> {
-        if matches!(error.code, sqlstate::CONNECTION_FAILURE | sqlstate::ADMIN_SHUTDOWN) {
+        if matches!(
+            error.code,
+            sqlstate::CONNECTION_FAILURE | sqlstate::ADMIN_SHUTDOWN
+        ) {
             return Err(error);
         }
         self.events.take(Status::Failed)?;
@@ -197,7 +229,8 @@ impl Connection {
         self.send_notices()?;
         self.send_notifications()?;
         for (name, value) in self.client.session.take_parameter_changes() {
-            self.wire.send(&ParameterStatus::new(name.to_owned(), value))?;
+            self.wire
+                .send(&ParameterStatus::new(name.to_owned(), value))?;
         }
         let status = match self.client.session.status() {
             Status::Idle => TransactionStatus::Idle,
@@ -213,6 +246,10 @@ impl Connection {
     }
 
     fn send_notices(&mut self) -> Result<()> {
-        self.client.session.take_notices().iter().try_for_each(|notice| self.wire.report(notice.severity, &notice.error))
+        self.client
+            .session
+            .take_notices()
+            .iter()
+            .try_for_each(|notice| self.wire.report(notice.severity, &notice.error))
     }
 }

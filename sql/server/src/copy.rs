@@ -1,4 +1,5 @@
-//! COPY's options. Its CSV dialect tells a quoted empty string from NULL, which general CSV libraries do not.
+//! COPY's options. Its CSV dialect tells a quoted empty string from NULL, which general CSV
+//! libraries do not.
 
 mod decode;
 mod encode;
@@ -21,7 +22,14 @@ const END_MARKER: &[u8] = b"\\.";
 /// The option that lets a format with names have data for which the COPY has no column.
 const IGNORE_EXTRA_COLUMNS: &str = "ignore_extra_columns";
 /// Control characters with their letters in the text format.
-const ESCAPES: [(u8, u8); 6] = [(8, b'b'), (b'\t', b't'), (b'\n', b'n'), (11, b'v'), (12, b'f'), (b'\r', b'r')];
+const ESCAPES: [(u8, u8); 6] = [
+    (8, b'b'),
+    (b'\t', b't'),
+    (b'\n', b'n'),
+    (11, b'v'),
+    (12, b'f'),
+    (b'\r', b'r'),
+];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
@@ -81,7 +89,12 @@ impl Options<'_> {
     }
 
     fn flag(&self, name: &str) -> Result<bool> {
-        match self.text(name)?.unwrap_or("false").to_ascii_lowercase().as_str() {
+        match self
+            .text(name)?
+            .unwrap_or("false")
+            .to_ascii_lowercase()
+            .as_str()
+        {
             "false" | "off" | "0" => Ok(false),
             "true" | "on" | "1" => Ok(true),
             _ => Err(Error::syntax(format!("{name} requires a Boolean value"))),
@@ -92,18 +105,33 @@ impl Options<'_> {
         match self.text(name)?.map(str::as_bytes) {
             None => Ok(default),
             Some([byte]) => Ok(*byte),
-            Some(_) => Err(Error::unsupported(format!("a COPY {name} other than a single one-byte character"))),
+            Some(_) => Err(Error::unsupported(format!(
+                "a COPY {name} other than a single one-byte character"
+            ))),
         }
     }
 
     fn selects(&self, name: &str, column: &str) -> bool {
-        self.0.get(name).is_some_and(|columns| columns.iter().any(|listed| listed == "*" || listed == column))
+        self.0.get(name).is_some_and(|columns| {
+            columns
+                .iter()
+                .any(|listed| listed == "*" || listed == column)
+        })
     }
 }
 
 impl Layout {
-    pub(crate) fn new(columns: &[OutputColumn], given: &CopyOptions, direction: Direction) -> Result<Layout> {
-        let options = Options(given.iter().map(|(name, values)| (name.as_str(), values.as_slice())).collect());
+    pub(crate) fn new(
+        columns: &[OutputColumn],
+        given: &CopyOptions,
+        direction: Direction,
+    ) -> Result<Layout> {
+        let options = Options(
+            given
+                .iter()
+                .map(|(name, values)| (name.as_str(), values.as_slice()))
+                .collect(),
+        );
         if options.0.len() < given.len() {
             return Err(Error::syntax("conflicting or redundant options"));
         }
@@ -113,32 +141,77 @@ impl Layout {
             "binary" => (Format::Binary, b'\t', ""),
             "jsonl" => (Format::JsonLines, b'\t', ""),
             "parquet" => (Format::Parquet, b'\t', ""),
-            other => return Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("COPY format \"{other}\" not recognized"))),
+            other => {
+                return Err(Error::new(
+                    sqlstate::INVALID_PARAMETER_VALUE,
+                    format!("COPY format \"{other}\" not recognized"),
+                ));
+            }
         };
         let compression = match options.text("compression")?.unwrap_or("snappy") {
             "none" => Compression::UNCOMPRESSED,
             "snappy" => Compression::SNAPPY,
             "zstd" => Compression::ZSTD(Default::default()),
-            other => return Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("COPY compression \"{other}\" not recognized"))),
+            other => {
+                return Err(Error::new(
+                    sqlstate::INVALID_PARAMETER_VALUE,
+                    format!("COPY compression \"{other}\" not recognized"),
+                ));
+            }
         };
-        let header = match options.text("header")?.unwrap_or("false").to_ascii_lowercase().as_str() {
+        let header = match options
+            .text("header")?
+            .unwrap_or("false")
+            .to_ascii_lowercase()
+            .as_str()
+        {
             "false" | "off" | "0" => Header::Absent,
             "true" | "on" | "1" => Header::Present,
             "match" => Header::Match,
-            _ => return Err(Error::syntax("header requires a Boolean value or \"match\"")),
+            _ => {
+                return Err(Error::syntax(
+                    "header requires a Boolean value or \"match\"",
+                ));
+            }
         };
-        let columns = columns.iter().map(|OutputColumn { name, ty, typmod, .. }| {
-            let [force_quote, force_null, force_not_null] =
-                ["force_quote", "force_null", "force_not_null"].map(|list| options.selects(list, name));
-            Column { name: name.clone(), ty: *ty, typmod: *typmod, force_quote, force_null, force_not_null }
-        });
-        let (null, delimiter) = (options.text("null")?.unwrap_or(null).into(), options.byte("delimiter", delimiter)?);
+        let columns = columns.iter().map(
+            |OutputColumn {
+                 name, ty, typmod, ..
+             }| {
+                let [force_quote, force_null, force_not_null] =
+                    ["force_quote", "force_null", "force_not_null"]
+                        .map(|list| options.selects(list, name));
+                Column {
+                    name: name.clone(),
+                    ty: *ty,
+                    typmod: *typmod,
+                    force_quote,
+                    force_null,
+                    force_not_null,
+                }
+            },
+        );
+        let (null, delimiter) = (
+            options.text("null")?.unwrap_or(null).into(),
+            options.byte("delimiter", delimiter)?,
+        );
         let quote = options.byte("quote", b'"')?;
         let escape = options.byte("escape", quote)?;
         let ignores_extra_columns = options.flag(IGNORE_EXTRA_COLUMNS)?;
-        let layout =
-            Layout { columns: columns.collect(), format, header, null, delimiter, quote, escape, compression, ignores_extra_columns };
-        given.iter().try_for_each(|(name, values)| layout.check_option(name, values, direction))?;
+        let layout = Layout {
+            columns: columns.collect(),
+            format,
+            header,
+            null,
+            delimiter,
+            quote,
+            escape,
+            compression,
+            ignores_extra_columns,
+        };
+        given
+            .iter()
+            .try_for_each(|(name, values)| layout.check_option(name, values, direction))?;
         layout.check_names()?;
         layout.check_characters().map(|()| layout)
     }
@@ -154,7 +227,11 @@ impl Layout {
 
     /// Builds the message that announces the format.
     pub(crate) fn response<T>(&self, new: fn(i8, i16, Vec<i16>) -> T) -> T {
-        new(self.is_binary().into(), self.columns.len() as i16, vec![self.is_binary().into(); self.columns.len()])
+        new(
+            self.is_binary().into(),
+            self.columns.len() as i16,
+            vec![self.is_binary().into(); self.columns.len()],
+        )
     }
 
     fn check_option(&self, name: &str, values: &[String], direction: Direction) -> Result<()> {
@@ -163,8 +240,17 @@ impl Layout {
             "delimiter" | "null" | "header" if self.has_names() => false,
             IGNORE_EXTRA_COLUMNS => self.has_names() && direction == Direction::From,
             "compression" => self.format == Format::Parquet && direction == Direction::To,
-            "delimiter" | "null" if self.is_binary() => return Err(Error::syntax(format!("cannot specify {name} in BINARY mode"))),
-            "encoding" if !values.concat().replace(['-', '_'], "").eq_ignore_ascii_case("utf8") => {
+            "delimiter" | "null" if self.is_binary() => {
+                return Err(Error::syntax(format!(
+                    "cannot specify {name} in BINARY mode"
+                )));
+            }
+            "encoding"
+                if !values
+                    .concat()
+                    .replace(['-', '_'], "")
+                    .eq_ignore_ascii_case("utf8") =>
+            {
                 return Err(Error::unsupported("a COPY encoding other than UTF8"));
             }
             "format" | "freeze" | "delimiter" | "null" | "encoding" => true,
@@ -176,37 +262,71 @@ impl Layout {
             _ => return Err(Error::syntax(format!("option \"{name}\" not recognized"))),
         };
         if !applies {
-            return Err(Error::unsupported(format!("COPY option {name} with this format and direction")));
+            return Err(Error::unsupported(format!(
+                "COPY option {name} with this format and direction"
+            )));
         }
-        let is_unknown =
-            |value: &&String| name.starts_with("force_") && *value != "*" && self.columns.iter().all(|column| column.name != **value);
+        let is_unknown = |value: &&String| {
+            name.starts_with("force_")
+                && *value != "*"
+                && self.columns.iter().all(|column| column.name != **value)
+        };
         values.iter().find(is_unknown).map_or(Ok(()), |column| {
-            Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, format!("{name} column \"{column}\" not referenced by COPY")))
+            Err(Error::new(
+                sqlstate::INVALID_COLUMN_REFERENCE,
+                format!("{name} column \"{column}\" not referenced by COPY"),
+            ))
         })
     }
 
     fn check_names(&self) -> Result<()> {
         let mut names = BTreeSet::new();
-        match self.columns.iter().find(|column| self.has_names() && !names.insert(&column.name)) {
-            Some(Column { name, .. }) => Err(Error::new(sqlstate::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once"))),
-            None if self.format == Format::Parquet && self.columns.is_empty() => Err(Error::unsupported("a Parquet file without columns")),
+        match self
+            .columns
+            .iter()
+            .find(|column| self.has_names() && !names.insert(&column.name))
+        {
+            Some(Column { name, .. }) => Err(Error::new(
+                sqlstate::DUPLICATE_COLUMN,
+                format!("column \"{name}\" specified more than once"),
+            )),
+            None if self.format == Format::Parquet && self.columns.is_empty() => {
+                Err(Error::unsupported("a Parquet file without columns"))
+            }
             None => Ok(()),
         }
     }
 
     fn check_characters(&self) -> Result<()> {
         let is_csv = self.format == Format::Csv;
-        let is_ambiguous =
-            if is_csv { self.delimiter == self.quote } else { matches!(self.delimiter, b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9') };
-        if self.null.iter().chain([&self.delimiter]).any(|byte| b"\r\n".contains(byte)) {
+        let is_ambiguous = if is_csv {
+            self.delimiter == self.quote
+        } else {
+            matches!(self.delimiter, b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9')
+        };
+        if self
+            .null
+            .iter()
+            .chain([&self.delimiter])
+            .any(|byte| b"\r\n".contains(byte))
+        {
             Err(Error::new(
                 sqlstate::INVALID_PARAMETER_VALUE,
                 "COPY delimiter and null representation cannot use newline or carriage return",
             ))
         } else if is_ambiguous {
-            Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("COPY delimiter cannot be \"{}\"", char::from(self.delimiter))))
-        } else if self.null.contains(&self.delimiter) || (is_csv && self.null.contains(&self.quote)) {
-            Err(Error::unsupported("a delimiter or quote in the NULL specification"))
+            Err(Error::new(
+                sqlstate::INVALID_PARAMETER_VALUE,
+                format!(
+                    "COPY delimiter cannot be \"{}\"",
+                    char::from(self.delimiter)
+                ),
+            ))
+        } else if self.null.contains(&self.delimiter) || (is_csv && self.null.contains(&self.quote))
+        {
+            Err(Error::unsupported(
+                "a delimiter or quote in the NULL specification",
+            ))
         } else {
             Ok(())
         }
@@ -215,5 +335,6 @@ impl Layout {
 
 /// Refuses input that would be dropped.
 fn extra_data(message: String) -> Error {
-    Error::new(sqlstate::BAD_COPY_FILE_FORMAT, message).with_hint("To leave it out, add the option IGNORE_EXTRA_COLUMNS.")
+    Error::new(sqlstate::BAD_COPY_FILE_FORMAT, message)
+        .with_hint("To leave it out, add the option IGNORE_EXTRA_COLUMNS.")
 }

@@ -1,4 +1,5 @@
-//! Runs the gateway's `/v1/sql` requests. Each is one line of JSON on an internal socket, and gets a session of its own.
+//! Runs the gateway's `/v1/sql` requests. Each is one line of JSON on an internal socket, and gets
+//! a session of its own.
 
 use crate::ACCEPT_BACKOFF;
 use crate::connection::row_tag;
@@ -44,7 +45,10 @@ struct Table {
 pub(crate) async fn serve(listener: UnixListener, server: Arc<Server>) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(with_offloading(answer(stream, server.clone())))),
+            Ok((stream, _)) => drop(tokio::spawn(with_offloading(answer(
+                stream,
+                server.clone(),
+            )))),
             Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
         }
     }
@@ -56,20 +60,53 @@ async fn answer(mut stream: UnixStream, server: Arc<Server>) -> io::Result<()> {
         return Ok(());
     }
     let mut line = String::new();
-    BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).read_line(&mut line).await?;
+    BufReader::new((&mut stream).take(REQUEST_BYTES_MAX))
+        .read_line(&mut line)
+        .await?;
     leave_io_thread().await;
     let request: Request = serde_json::from_str(&line)?;
-    if request.secret.as_bytes().ct_ne(server.setup.secret.as_bytes()).into() {
+    if request
+        .secret
+        .as_bytes()
+        .ct_ne(server.setup.secret.as_bytes())
+        .into()
+    {
         return Ok(());
     }
-    let result = run_session(request, &server, &mut stream).await.map_err(|error| (error.code, error.to_string()));
+    let result = run_session(request, &server, &mut stream)
+        .await
+        .map_err(|error| (error.code, error.to_string()));
     stream.write_all(&serde_json::to_vec(&result)?).await
 }
 
-async fn run_session(request: Request, server: &Arc<Server>, stream: &mut UnixStream) -> Result<Vec<Table>> {
-    let user = server.storage.users().await?.into_iter().find(|user| user.name == request.user);
-    let user = user.ok_or_else(|| Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, "this user may not use SQL"))?;
-    let mut client = Client::open(server, Identity { user, expiry_s: None }, request.origin, request.database, Vec::new()).await?;
+async fn run_session(
+    request: Request,
+    server: &Arc<Server>,
+    stream: &mut UnixStream,
+) -> Result<Vec<Table>> {
+    let user = server
+        .storage
+        .users()
+        .await?
+        .into_iter()
+        .find(|user| user.name == request.user);
+    let user = user.ok_or_else(|| {
+        Error::new(
+            sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+            "this user may not use SQL",
+        )
+    })?;
+    let mut client = Client::open(
+        server,
+        Identity {
+            user,
+            expiry_s: None,
+        },
+        request.origin,
+        request.database,
+        Vec::new(),
+    )
+    .await?;
     client.set_token(request.token.filter(|token| may_contain_token(token)));
     let (canceller, revoked) = (client.session.canceller(), client.revoked.clone());
     let cancel_when_unwanted = async {
@@ -89,30 +126,45 @@ async fn run_session(request: Request, server: &Arc<Server>, stream: &mut UnixSt
 
 async fn run_statements(client: &mut Client, sql: &str) -> Result<Vec<Table>> {
     let (mut tables, mut bytes) = (Vec::new(), 0);
-    for statement in client.session.parse_query(sql_types::utf8(sql.as_bytes())?).await? {
+    for statement in client
+        .session
+        .parse_query(sql_types::utf8(sql.as_bytes())?)
+        .await?
+    {
         let _timer = client.time_statement();
         let result = client.session.run(&statement).await;
         let mut table = Table::default();
         match client.audit(statement.text(sql), result).await? {
             Outcome::Empty => continue,
             Outcome::Done(tag) | Outcome::Deallocate(_, tag) => table.tag = tag.to_string(),
-            Outcome::CopyIn { .. } | Outcome::CopyOut { .. } => return Err(Error::unsupported("COPY over HTTP")),
-            Outcome::Rows { columns, mut rows, command } => {
+            Outcome::CopyIn { .. } | Outcome::CopyOut { .. } => {
+                return Err(Error::unsupported("COPY over HTTP"));
+            }
+            Outcome::Rows {
+                columns,
+                mut rows,
+                command,
+            } => {
                 let (env, mut count) = (client.session.environment(), 0);
                 while let Some(batch) = rows.next_batch().await? {
                     count += batch.len();
                     for row in batch {
                         if table.rows.len() < ROWS_MAX && bytes < REPLY_BYTES {
                             let values = row.iter().zip(&*columns);
-                            let texts: Vec<_> =
-                                values.map(|(value, column)| (!value.is_null()).then(|| value.to_text(column.ty, &*env))).collect();
-                            bytes += 4 * (texts.len() + 1) + texts.iter().flatten().map(String::len).sum::<usize>();
+                            let texts: Vec<_> = values
+                                .map(|(value, column)| {
+                                    (!value.is_null()).then(|| value.to_text(column.ty, &*env))
+                                })
+                                .collect();
+                            bytes += 4 * (texts.len() + 1)
+                                + texts.iter().flatten().map(String::len).sum::<usize>();
                             table.rows.push(texts);
                         }
                     }
                 }
                 table.columns = columns.iter().map(|column| column.name.clone()).collect();
-                (table.tag, table.is_truncated) = (row_tag(command, count), count > table.rows.len());
+                (table.tag, table.is_truncated) =
+                    (row_tag(command, count), count > table.rows.len());
             }
         }
         tables.push(table);
@@ -120,6 +172,9 @@ async fn run_statements(client: &mut Client, sql: &str) -> Result<Vec<Table>> {
     client.session.sync().await?;
     match client.session.status() {
         Status::Idle => Ok(tables),
-        _ => Err(Error::new(sqlstate::ACTIVE_SQL_TRANSACTION, "the request ended without COMMIT, so its transaction was rolled back")),
+        _ => Err(Error::new(
+            sqlstate::ACTIVE_SQL_TRANSACTION,
+            "the request ended without COMMIT, so its transaction was rolled back",
+        )),
     }
 }

@@ -1,6 +1,7 @@
 //! The PostgreSQL-compatible front end. `corewheel server --sql-port` starts it.
 //!
-//! It reads a line of configuration from standard input, prints its addresses, and exits when the input closes. It keeps no data.
+//! It reads a line of configuration from standard input, prints its addresses, and exits when the
+//! input closes. It keeps no data.
 
 #![forbid(unsafe_code)]
 
@@ -31,12 +32,15 @@ use tokio::sync::Semaphore;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Sockets beyond the session limit, for handshakes and cancel requests. Further ones wait in an accept queue of the same size.
+/// Sockets beyond the session limit, for handshakes and cancel requests. Further ones wait in an
+/// accept queue of the same size.
 const BACKLOG: u16 = 1024;
 /// The pause after a failed accept, such as when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Keepalive frees the locks of a client whose host has gone.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(10));
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(60))
+    .with_interval(Duration::from_secs(10));
 
 /// The configuration that the engine sends.
 #[derive(Deserialize)]
@@ -57,31 +61,53 @@ struct Setup {
 
 fn main() -> ExitCode {
     if std::env::args_os().len() > 1 || io::stdin().is_terminal() {
-        println!("corewheel-sql {VERSION}\nInstall this program beside corewheel, then run: corewheel server --sql-port 5433");
+        println!(
+            "corewheel-sql {VERSION}\nInstall this program beside corewheel, then run: corewheel \
+             server --sql-port 5433"
+        );
         return ExitCode::SUCCESS;
     }
-    let Err(error) = run() else { return ExitCode::SUCCESS };
+    let Err(error) = run() else {
+        return ExitCode::SUCCESS;
+    };
     println!("cannot start: {error}");
     ExitCode::FAILURE
 }
 
 fn run() -> Result<(), Box<dyn Error>> {
     let mut input = io::stdin().lines();
-    let setup: Setup = serde_json::from_str(&input.next().ok_or("use corewheel server --sql-port")??)?;
+    let setup: Setup =
+        serde_json::from_str(&input.next().ok_or("use corewheel server --sql-port")??)?;
     if setup.version != VERSION {
-        return Err(format!("corewheel-sql is version {VERSION}, but the server is {}", setup.version).into());
+        return Err(format!(
+            "corewheel-sql is version {VERSION}, but the server is {}",
+            setup.version
+        )
+        .into());
     }
     let configure_log = logging::start();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    // The engine needs CPUs too, and fewer I/O threads send it larger batches. With only one, a small machine is partly idle.
+    // The engine needs CPUs too, and fewer I/O threads send it larger batches. With only one, a
+    // small machine is partly idle.
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        builder.worker_threads(std::thread::available_parallelism().map_or(1, |cpus| cpus.get() / 2 + 1));
+        builder.worker_threads(
+            std::thread::available_parallelism().map_or(1, |cpus| cpus.get() / 2 + 1),
+        );
     }
     // Each session may compute on one thread, and leave a cancelled parse behind on another.
     builder.max_blocking_threads(2 * setup.connections_max + sql_analytics::QUERY_TASKS_MAX);
-    let runtime = builder.thread_name("sql").thread_stack_size(sql_analytics::STACK_SIZE).enable_all().build()?;
-    println!("{}", serde_json::to_string(&runtime.block_on(async { start(setup) })?)?);
-    input.map_while(Result::ok).for_each(|line| configure_log(&line));
+    let runtime = builder
+        .thread_name("sql")
+        .thread_stack_size(sql_analytics::STACK_SIZE)
+        .enable_all()
+        .build()?;
+    println!(
+        "{}",
+        serde_json::to_string(&runtime.block_on(async { start(setup) })?)?
+    );
+    input
+        .map_while(Result::ok)
+        .for_each(|line| configure_log(&line));
     runtime.shutdown_background();
     Ok(())
 }
@@ -89,21 +115,30 @@ fn run() -> Result<(), Box<dyn Error>> {
 fn start(setup: Setup) -> Result<Vec<SocketAddr>, Box<dyn Error>> {
     let server = Server::start(setup)?;
     let mut bound: Vec<SocketAddr> = Vec::new();
-    tokio::spawn(http_queries::serve(UnixListener::bind(format!("\0{}.sql", server.setup.socket))?, server.clone()));
+    tokio::spawn(http_queries::serve(
+        UnixListener::bind(format!("\0{}.sql", server.setup.socket))?,
+        server.clone(),
+    ));
     for address in &server.setup.addresses {
         // With port 0, all addresses share the port picked for the first.
         let address = SocketAddr::new(address.ip(), bound.first().unwrap_or(address).port());
-        let listener = listen(address, server.setup.takes_over).map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        let listener = listen(address, server.setup.takes_over)
+            .map_err(|error| format!("cannot listen on {address}: {error}"))?;
         bound.push(listener.local_addr()?);
         tokio::spawn(accept(listener, server.clone()));
     }
     Ok(bound)
 }
 
-/// `SO_REUSEPORT` allows a later hot restart, so an exclusive trial bind checks that the port is free.
+/// `SO_REUSEPORT` allows a later hot restart, so an exclusive trial bind checks that the port is
+/// free.
 fn listen(address: SocketAddr, takes_over: bool) -> io::Result<TcpListener> {
     let bind = |shares| {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+        let socket = Socket::new(
+            Domain::for_address(address),
+            Type::STREAM.nonblocking(),
+            None,
+        )?;
         if address.is_ipv6() {
             socket.set_only_v6(true)?;
         }
@@ -125,11 +160,17 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
             tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        let Some(handshake) = handshakes.begin(peer.ip(), sockets.available_permits(), sockets_max) else {
-            tracing::debug!(%peer, "SQL connection rejected: its address has too many logins in progress");
+        let Some(handshake) = handshakes.begin(peer.ip(), sockets.available_permits(), sockets_max)
+        else {
+            tracing::debug!(
+                %peer,
+                "SQL connection rejected: its address has too many logins in progress"
+            );
             continue;
         };
-        _ = stream.set_nodelay(true).and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE));
+        _ = stream
+            .set_nodelay(true)
+            .and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE));
         let server = server.clone();
         tokio::spawn(sql_executor::with_offloading(async move {
             let session = startup::handshake(stream, peer, &server).await;

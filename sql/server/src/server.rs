@@ -19,7 +19,9 @@ use tokio_util::sync::CancellationToken;
 /// How often metrics are reported and permissions rechecked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Command tags. A `SELECT` tag without rows belongs to `CREATE ... AS`.
-const AUDITED_COMMANDS: [&str; 7] = ["ALTER", "CREATE", "DROP", "GRANT", "REVOKE", "SELECT", "TRUNCATE"];
+const AUDITED_COMMANDS: [&str; 7] = [
+    "ALTER", "CREATE", "DROP", "GRANT", "REVOKE", "SELECT", "TRUNCATE",
+];
 const AUDITED_BYTES_MAX: usize = 1024;
 
 pub(crate) struct Server {
@@ -55,21 +57,44 @@ struct Metrics {
 
 impl Server {
     pub(crate) fn start(setup: Setup) -> io::Result<Arc<Server>> {
-        let storage =
-            Storage::new(Config { socket: setup.socket.clone(), secret: setup.secret.clone(), is_replica_set: setup.is_replica_set })?;
-        let limits = Limits { statement_timeout_ms: setup.statement_timeout_s * 1000, memory_bytes: setup.query_memory_mib << 20 };
+        let storage = Storage::new(Config {
+            socket: setup.socket.clone(),
+            secret: setup.secret.clone(),
+            is_replica_set: setup.is_replica_set,
+        })?;
+        let limits = Limits {
+            statement_timeout_ms: setup.statement_timeout_s * 1000,
+            memory_bytes: setup.query_memory_mib << 20,
+        };
         let analytics = Arc::new(Analytics::new());
-        let instance = Instance::with_pool(storage.clone(), analytics.clone(), limits, MemoryPool::new(setup.memory_mib << 20));
+        let instance = Instance::with_pool(
+            storage.clone(),
+            analytics.clone(),
+            limits,
+            MemoryPool::new(setup.memory_mib << 20),
+        );
         analytics.start_worker(&instance)?;
         let (certificates, clients, metrics) = Default::default();
-        let server = Arc::new(Server { setup, storage, certificates, instance, clients, next_process_id: 1.into(), metrics });
+        let server = Arc::new(Server {
+            setup,
+            storage,
+            certificates,
+            instance,
+            clients,
+            next_process_id: 1.into(),
+            metrics,
+        });
         tokio::spawn(server.clone().report_metrics(analytics));
         tokio::spawn(server.clone().revoke_sessions());
         Ok(server)
     }
 
     pub(crate) fn cancel(&self, process_id: i32, key: i32) {
-        if let Some(entry) = self.clients().get(&process_id).filter(|entry| entry.cancel_key == key) {
+        if let Some(entry) = self
+            .clients()
+            .get(&process_id)
+            .filter(|entry| entry.cancel_key == key)
+        {
             entry.canceller.cancel();
         }
     }
@@ -79,10 +104,25 @@ impl Server {
     }
 
     async fn report_metrics(self: Arc<Server>, analytics: Arc<Analytics>) {
-        let Metrics { statements, statement_ns, errors, serialization_failures, deadlocks } = &self.metrics;
+        let Metrics {
+            statements,
+            statement_ns,
+            errors,
+            serialization_failures,
+            deadlocks,
+        } = &self.metrics;
         loop {
             let mut values = vec![self.clients().len() as u64];
-            values.extend([statements, statement_ns, errors, serialization_failures, deadlocks].map(|counter| counter.load(Relaxed)));
+            values.extend(
+                [
+                    statements,
+                    statement_ns,
+                    errors,
+                    serialization_failures,
+                    deadlocks,
+                ]
+                .map(|counter| counter.load(Relaxed)),
+            );
             values.extend(analytics.metrics());
             _ = self.storage.report_metrics(&values).await;
             _ = self.instance.report_custom_metrics().await;
@@ -91,7 +131,8 @@ impl Server {
         }
     }
 
-    /// Ends the sessions whose token has expired or was revoked, or whose user was removed or now has other permissions.
+    /// Ends the sessions whose token has expired or was revoked, or whose user was removed or now
+    /// has other permissions.
     async fn revoke_sessions(self: Arc<Server>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -101,13 +142,29 @@ impl Server {
                 && let Ok(users) = self.storage.users().await
             {
                 let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-                for Entry { identity, generation, token, canceller, revoked, .. } in entries {
+                for Entry {
+                    identity,
+                    generation,
+                    token,
+                    canceller,
+                    revoked,
+                    ..
+                } in entries
+                {
                     let is_revoked = match &token {
-                        Some(token) => self.storage.is_token_revoked(&identity.user.name, token).await.unwrap_or(false),
+                        Some(token) => self
+                            .storage
+                            .is_token_revoked(&identity.user.name, token)
+                            .await
+                            .unwrap_or(false),
                         None => false,
                     };
-                    let is_same_user = users.contains(&identity.user) && self.storage.generation(&identity.user.name) == generation;
-                    if is_revoked || !is_same_user || identity.expiry_s.is_some_and(|expiry_s| expiry_s <= now_s) {
+                    let is_same_user = users.contains(&identity.user)
+                        && self.storage.generation(&identity.user.name) == generation;
+                    if is_revoked
+                        || !is_same_user
+                        || identity.expiry_s.is_some_and(|expiry_s| expiry_s <= now_s)
+                    {
                         revoked.cancel();
                         canceller.cancel();
                     }
@@ -137,28 +194,64 @@ impl Client {
         database: String,
         options: Vec<(String, String)>,
     ) -> Result<Client> {
-        let (process_id, user) = (server.next_process_id.fetch_add(1, Relaxed) & i32::MAX, identity.user.name.clone());
+        let (process_id, user) = (
+            server.next_process_id.fetch_add(1, Relaxed) & i32::MAX,
+            identity.user.name.clone(),
+        );
         let has_other_users = server.storage.users().await?.len() > 1;
         let generation = server.storage.generation(&user);
-        let login = Login { user: identity.user.clone(), database: database.clone(), process_id, options };
+        let login = Login {
+            user: identity.user.clone(),
+            database: database.clone(),
+            process_id,
+            options,
+        };
         let session = Session::connect(&server.instance, login).await?;
         session.set_client(peer);
-        let too_many = |message| Err(Error::new(sqlstate::TOO_MANY_CONNECTIONS, message).with_hint("See --sql-max-connections."));
-        let needs_share = has_other_users && server.clients().len() >= server.setup.connections_max / 2;
+        let too_many = |message| {
+            Err(Error::new(sqlstate::TOO_MANY_CONNECTIONS, message)
+                .with_hint("See --sql-max-connections."))
+        };
+        let needs_share =
+            has_other_users && server.clients().len() >= server.setup.connections_max / 2;
         let (mut clients, total) = (server.clients(), server.setup.connections_max);
         if clients.len() >= total || clients.contains_key(&process_id) {
             return too_many("sorry, too many clients already".to_owned());
         }
-        let held = || clients.values().filter(|entry| entry.identity.user.name == user).count();
+        let held = || {
+            clients
+                .values()
+                .filter(|entry| entry.identity.user.name == user)
+                .count()
+        };
         if needs_share && !is_within_share(held(), total - clients.len() - 1, total) {
-            return too_many(format!("too many connections for role \"{user}\"; the remaining ones are reserved for other roles"));
+            return too_many(format!(
+                "too many connections for role \"{user}\"; the remaining ones are reserved for \
+                 other roles"
+            ));
         }
         let (cancel_key, revoked) = (rand::random(), CancellationToken::new());
         clients.insert(
             process_id,
-            Entry { identity, generation, token: None, cancel_key, canceller: session.canceller(), revoked: revoked.clone() },
+            Entry {
+                identity,
+                generation,
+                token: None,
+                cancel_key,
+                canceller: session.canceller(),
+                revoked: revoked.clone(),
+            },
         );
-        Ok(Client { session, process_id, cancel_key, revoked, server: server.clone(), user, database, peer })
+        Ok(Client {
+            session,
+            process_id,
+            cancel_key,
+            revoked,
+            server: server.clone(),
+            user,
+            database,
+            peer,
+        })
     }
 
     /// Makes the session end when `token` is revoked.
@@ -170,25 +263,38 @@ impl Client {
 
     /// Counts a statement, and its time until the result is dropped.
     pub(crate) fn time_statement(&self) -> StatementTimer {
-        StatementTimer { server: self.server.clone(), started: Instant::now() }
+        StatementTimer {
+            server: self.server.clone(),
+            started: Instant::now(),
+        }
     }
 
     pub(crate) fn count_error(&self, error: &Error) {
         let metrics = &self.server.metrics;
         metrics.errors.fetch_add(1, Relaxed);
-        metrics.serialization_failures.fetch_add((error.code == sqlstate::SERIALIZATION_FAILURE).into(), Relaxed);
-        metrics.deadlocks.fetch_add((error.code == sqlstate::DEADLOCK_DETECTED).into(), Relaxed);
+        metrics.serialization_failures.fetch_add(
+            (error.code == sqlstate::SERIALIZATION_FAILURE).into(),
+            Relaxed,
+        );
+        metrics
+            .deadlocks
+            .fetch_add((error.code == sqlstate::DEADLOCK_DETECTED).into(), Relaxed);
         if error.code == sqlstate::INTERNAL_ERROR {
             tracing::warn!(%error, "internal error in a SQL statement");
         }
     }
 
-    /// Records schema changes, privilege changes and denials. The text ends before its first string literal, which may be a secret.
+    /// Records schema changes, privilege changes and denials. The text ends before its first string
+    /// literal, which may be a secret.
     pub(crate) async fn audit(&mut self, sql: &str, result: Result<Outcome>) -> Result<Outcome> {
         for nested in self.session.take_nested_changes() {
             self.record(&nested, "ok").await;
         }
-        let is_audited = |command: &str| AUDITED_COMMANDS.iter().any(|word| command.starts_with(word));
+        let is_audited = |command: &str| {
+            AUDITED_COMMANDS
+                .iter()
+                .any(|word| command.starts_with(word))
+        };
         let summary = match &result {
             Ok(Outcome::Done(tag)) if is_audited(tag.command) => "ok",
             Err(error) if error.code == sqlstate::INSUFFICIENT_PRIVILEGE => &error.message,
@@ -199,8 +305,19 @@ impl Client {
     }
 
     async fn record(&mut self, sql: &str, summary: &str) {
-        let text = sql[..sql.floor_char_boundary(AUDITED_BYTES_MAX)].split(['\'', '$']).next().unwrap_or_default();
-        if let Err(error) = Box::pin(self.server.storage.audit(&self.user, self.peer, &self.database, text.trim(), summary)).await {
+        let text = sql[..sql.floor_char_boundary(AUDITED_BYTES_MAX)]
+            .split(['\'', '$'])
+            .next()
+            .unwrap_or_default();
+        if let Err(error) = Box::pin(self.server.storage.audit(
+            &self.user,
+            self.peer,
+            &self.database,
+            text.trim(),
+            summary,
+        ))
+        .await
+        {
             tracing::warn!(%error, "cannot audit a SQL statement");
         }
     }
@@ -220,6 +337,9 @@ pub(crate) struct StatementTimer {
 impl Drop for StatementTimer {
     fn drop(&mut self) {
         self.server.metrics.statements.fetch_add(1, Relaxed);
-        self.server.metrics.statement_ns.fetch_add(self.started.elapsed().as_nanos() as u64, Relaxed);
+        self.server
+            .metrics
+            .statement_ns
+            .fetch_add(self.started.elapsed().as_nanos() as u64, Relaxed);
     }
 }

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// A tenant may hold this many units for each that stays free.
 const HELD_PER_FREE: usize = 15;
 
-/// Whether a tenant that holds `held` units may take one more, after which `free` of `total` remain. Its first is always granted.
+/// Whether a tenant that holds `held` units may take one more, after which `free` of `total`
+/// remain. Its first is always granted.
 pub(crate) fn is_within_share(held: usize, free: usize, total: usize) -> bool {
     held == 0 || held < HELD_PER_FREE * free || total <= HELD_PER_FREE
 }
@@ -20,7 +21,8 @@ pub(crate) struct Handshakes(Arc<Mutex<HashMap<IpAddr, usize>>>);
 pub(crate) struct Handshake(Handshakes, IpAddr);
 
 impl Handshakes {
-    /// Counts a new socket, unless its address has used up its share. `free` of `total` sockets remain.
+    /// Counts a new socket, unless its address has used up its share. `free` of `total` sockets
+    /// remain.
     pub(crate) fn begin(&self, ip: IpAddr, free: usize, total: usize) -> Option<Handshake> {
         let network = match ip.to_canonical() {
             IpAddr::V6(ip) => IpAddr::V6((u128::from(ip) >> 64 << 64).into()),

@@ -3,7 +3,9 @@
 use crate::server::{Client, Server};
 use crate::wire::{Body, Wire, disconnected, violation};
 use pgwire::messages::response::SslResponse;
-use pgwire::messages::startup::{Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey};
+use pgwire::messages::startup::{
+    Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey,
+};
 use sql_storage::Identity;
 use sql_storage::scram::{Exchange, MECHANISM};
 use sql_types::{Error, Result, sqlstate, utf8};
@@ -37,13 +39,28 @@ struct Handshake<'a> {
 }
 
 /// Returns `None` after a cancel request or an error.
-pub(crate) async fn handshake(stream: TcpStream, peer: SocketAddr, server: &Arc<Server>) -> Option<(Wire, Client)> {
-    let mut handshake = Handshake { server, wire: Wire::new(stream), peer, is_tls: false, certificate_user: None, token: None };
+pub(crate) async fn handshake(
+    stream: TcpStream,
+    peer: SocketAddr,
+    server: &Arc<Server>,
+) -> Option<(Wire, Client)> {
+    let mut handshake = Handshake {
+        server,
+        wire: Wire::new(stream),
+        peer,
+        is_tls: false,
+        certificate_user: None,
+        token: None,
+    };
     match tokio::time::timeout(TIMEOUT, handshake.run()).await.ok()? {
         Ok(client) => Some((handshake.wire, client?)),
         Err(error) => {
             // The message may quote the user or database name.
-            let error = if may_contain_token(&error.to_string()) { Error::new(error.code, "connection rejected") } else { error };
+            let error = if may_contain_token(&error.to_string()) {
+                Error::new(error.code, "connection rejected")
+            } else {
+                error
+            };
             tracing::debug!(%peer, %error, "SQL connection rejected");
             handshake.wire.close_with(&error).await;
             None
@@ -65,19 +82,41 @@ impl Handshake<'_> {
                     self.server.cancel(body.i32()?, body.i32()?);
                     return Ok(None);
                 }
-                request @ (SSL_REQUEST | GSS_REQUEST) if !self.is_tls => self.encrypt(request).await?,
-                version if version >> 16 == 3 => return self.open_session(version, body).await.map(Some),
-                version => return Err(Error::unsupported(format!("frontend protocol {}.{}", version >> 16, version & 0xffff))),
+                request @ (SSL_REQUEST | GSS_REQUEST) if !self.is_tls => {
+                    self.encrypt(request).await?
+                }
+                version if version >> 16 == 3 => {
+                    return self.open_session(version, body).await.map(Some);
+                }
+                version => {
+                    return Err(Error::unsupported(format!(
+                        "frontend protocol {}.{}",
+                        version >> 16,
+                        version & 0xffff
+                    )));
+                }
             }
         }
     }
 
     async fn encrypt(&mut self, request: i32) -> Result<()> {
-        let tls = self.server.certificates.current(&self.server.storage).await.filter(|_| request == SSL_REQUEST);
-        self.wire.send(if tls.is_some() { &SslResponse::Accept } else { &SslResponse::Refuse })?;
+        let tls = self
+            .server
+            .certificates
+            .current(&self.server.storage)
+            .await
+            .filter(|_| request == SSL_REQUEST);
+        self.wire.send(if tls.is_some() {
+            &SslResponse::Accept
+        } else {
+            &SslResponse::Refuse
+        })?;
         self.wire.flush().await?;
         if let Some(tls) = tls {
-            let stream = TlsAcceptor::from(tls.config.clone()).accept(self.wire.take_stream()?).await.map_err(disconnected)?;
+            let stream = TlsAcceptor::from(tls.config.clone())
+                .accept(self.wire.take_stream()?)
+                .await
+                .map_err(disconnected)?;
             (self.is_tls, self.certificate_user) = (true, tls.user_of(stream.get_ref().1));
             self.wire = Wire::new(stream);
         }
@@ -93,57 +132,106 @@ impl Handshake<'_> {
         while let Some(name) = Some(body.text()?).filter(|name| !name.is_empty()) {
             options.insert(name.to_owned(), body.text()?.to_owned());
         }
-        let extensions: Vec<_> = options.extract_if(.., |name, _| name.starts_with("_pq_.")).map(|(name, _)| name).collect();
+        let extensions: Vec<_> = options
+            .extract_if(.., |name, _| name.starts_with("_pq_."))
+            .map(|(name, _)| name)
+            .collect();
         if version != PROTOCOL_3_0 || !extensions.is_empty() {
-            self.wire.send(&NegotiateProtocolVersion::new(PROTOCOL_3_0, extensions))?;
+            self.wire
+                .send(&NegotiateProtocolVersion::new(PROTOCOL_3_0, extensions))?;
         }
         let mut take = |name| options.remove(name).filter(|value| !value.is_empty());
-        if take("replication").is_some_and(|value| !["0", "false", "no", "off"].contains(&value.as_str())) {
+        if take("replication")
+            .is_some_and(|value| !["0", "false", "no", "off"].contains(&value.as_str()))
+        {
             return Err(Error::unsupported("the replication protocol"));
         }
-        let user = take("user").ok_or_else(|| rejected("no user name specified in startup packet"))?;
+        let user =
+            take("user").ok_or_else(|| rejected("no user name specified in startup packet"))?;
         let database = take("database").unwrap_or_else(|| user.clone());
         let identity = self.authenticate(&user).await?;
         self.wire.send(&Authentication::Ok)?;
-        let client = Client::open(self.server, identity, self.peer, database, options.into_iter().collect()).await?;
+        let client = Client::open(
+            self.server,
+            identity,
+            self.peer,
+            database,
+            options.into_iter().collect(),
+        )
+        .await?;
         client.set_token(self.token.take());
-        self.wire.send(&BackendKeyData::new(client.process_id, SecretKey::I32(client.cancel_key)))?;
+        self.wire.send(&BackendKeyData::new(
+            client.process_id,
+            SecretKey::I32(client.cancel_key),
+        ))?;
         Ok(client)
     }
 
-    /// Without a SCRAM verifier the password travels as it is, because the other hashes cannot answer a challenge.
+    /// Without a SCRAM verifier the password travels as it is, because the other hashes cannot
+    /// answer a challenge.
     async fn authenticate(&mut self, user: &str) -> Result<Identity> {
         let storage = &self.server.storage;
         if self.certificate_user.as_deref() == Some(user) {
             return storage.log_in(self.peer, &[user]).await;
         }
-        // Clients send the name of the OS account unless told otherwise, so a server without other users takes any name.
-        if user == "default" || storage.users().await?.iter().all(|known| known.name == "default") {
+        // Clients send the name of the OS account unless told otherwise, so a server without other
+        // users takes any name.
+        if user == "default"
+            || storage
+                .users()
+                .await?
+                .iter()
+                .all(|known| known.name == "default")
+        {
             match storage.log_in(self.peer, &[]).await {
                 Err(error) if error.code == sqlstate::INVALID_PASSWORD => {}
                 result => return result,
             }
         }
         let (secret, signature) = match storage.scram_verifier(user).await? {
-            Some(verifier) => self.scram(&verifier).await.map(|(secret, signature)| (secret, Some(signature)))?,
-            None => (Body(&self.ask(Authentication::CleartextPassword).await?).text()?.to_owned(), None),
+            Some(verifier) => self
+                .scram(&verifier)
+                .await
+                .map(|(secret, signature)| (secret, Some(signature)))?,
+            None => (
+                Body(&self.ask(Authentication::CleartextPassword).await?)
+                    .text()?
+                    .to_owned(),
+                None,
+            ),
         };
         self.token = (signature.is_none() && may_contain_token(&secret)).then(|| secret.clone());
-        let identity = storage.log_in(self.peer, &[user, &secret]).await.map_err(|error| match error.code {
-            sqlstate::INVALID_PASSWORD => Error::new(error.code, format!("password authentication failed for user \"{user}\"")),
-            _ => error,
-        })?;
-        signature.map_or(Ok(()), |signature| self.wire.send(&Authentication::SASLFinal(signature.into()))).map(|()| identity)
+        let identity = storage
+            .log_in(self.peer, &[user, &secret])
+            .await
+            .map_err(|error| match error.code {
+                sqlstate::INVALID_PASSWORD => Error::new(
+                    error.code,
+                    format!("password authentication failed for user \"{user}\""),
+                ),
+                _ => error,
+            })?;
+        signature
+            .map_or(Ok(()), |signature| {
+                self.wire.send(&Authentication::SASLFinal(signature.into()))
+            })
+            .map(|()| identity)
     }
 
     async fn scram(&mut self, verifier: &str) -> Result<(String, String)> {
-        let first = self.ask(Authentication::SASL(vec![MECHANISM.to_owned()])).await?;
+        let first = self
+            .ask(Authentication::SASL(vec![MECHANISM.to_owned()]))
+            .await?;
         let mut body = Body(&first);
         if body.text()? != MECHANISM || body.i32()? as usize != body.0.len() {
             return Err(violation("invalid SASL initial response"));
         }
         let exchange = Exchange::start(verifier, utf8(body.0)?)?;
-        let last = self.ask(Authentication::SASLContinue(exchange.challenge.clone().into())).await?;
+        let last = self
+            .ask(Authentication::SASLContinue(
+                exchange.challenge.clone().into(),
+            ))
+            .await?;
         exchange.finish(utf8(&last)?)
     }
 
@@ -151,6 +239,10 @@ impl Handshake<'_> {
         self.wire.send(&request)?;
         self.wire.flush().await?;
         let (kind, answer) = self.wire.receive(PACKET_BYTES_MAX).await?;
-        if kind == b'p' { Ok(answer) } else { Err(violation("expected password response")) }
+        if kind == b'p' {
+            Ok(answer)
+        } else {
+            Err(violation("expected password response"))
+        }
     }
 }

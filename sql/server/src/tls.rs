@@ -20,8 +20,13 @@ pub(crate) struct Tls {
 impl Tls {
     /// The user that the client's verified certificate names.
     pub(crate) fn user_of(&self, connection: &ServerConnection) -> Option<String> {
-        let certificate = connection.peer_certificates().filter(|_| self.allows_certificate_login)?.first()?;
-        X509Certificate::from_der(certificate).ok()?.subject_common_name()
+        let certificate = connection
+            .peer_certificates()
+            .filter(|_| self.allows_certificate_login)?
+            .first()?;
+        X509Certificate::from_der(certificate)
+            .ok()?
+            .subject_common_name()
     }
 }
 
@@ -36,7 +41,12 @@ impl Certificates {
         if let Ok(Some(settings)) = storage.tls_settings(&cached.0).await {
             match load(&settings) {
                 Ok(tls) => *cached = (settings.version, tls),
-                Err(error) => tracing::warn!("the SQL server cannot load the new certificate; keeping the previous one: {error}"),
+                Err(error) => {
+                    tracing::warn!(
+                        "the SQL server cannot load the new certificate; keeping the previous one: \
+                         {error}"
+                    )
+                }
             }
         }
         cached.1.clone()
@@ -49,22 +59,43 @@ fn load(settings: &TlsSettings) -> Result<Option<Tls>, Box<dyn Error>> {
         return Ok(None);
     }
     let certificates = |name| read_certificates(setting(name));
-    #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but gives the same cipher suites as the engine")]
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange, but gives the same cipher suites as the \
+            engine"
+    )]
     let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
     let verifier = match setting("tls-auth-clients") {
         "no" => WebPkiClientVerifier::no_client_auth(),
         mode => {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(certificates("tls-ca-cert-file")?);
-            let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
-            if mode == "optional" { builder.allow_unauthenticated() } else { builder }.build()?
+            let builder =
+                WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+            if mode == "optional" {
+                builder.allow_unauthenticated()
+            } else {
+                builder
+            }
+            .build()?
         }
     };
-    let versions = if setting("tls-protocols").contains("1.2") { vec![&TLS13, &TLS12] } else { vec![&TLS13] };
-    let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions)?.with_client_cert_verifier(verifier);
-    let config =
-        builder.with_single_cert(certificates("tls-cert-file")?, PrivateKeyDer::from_pem_slice(&read_pem(setting("tls-key-file"))?)?)?;
-    Ok(Some(Tls { config: config.into(), allows_certificate_login: setting("tls-auth-clients-user").eq_ignore_ascii_case("cn") }))
+    let versions = if setting("tls-protocols").contains("1.2") {
+        vec![&TLS13, &TLS12]
+    } else {
+        vec![&TLS13]
+    };
+    let builder = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)?
+        .with_client_cert_verifier(verifier);
+    let config = builder.with_single_cert(
+        certificates("tls-cert-file")?,
+        PrivateKeyDer::from_pem_slice(&read_pem(setting("tls-key-file"))?)?,
+    )?;
+    Ok(Some(Tls {
+        config: config.into(),
+        allows_certificate_login: setting("tls-auth-clients-user").eq_ignore_ascii_case("cn"),
+    }))
 }
 
 fn read_certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, Box<dyn Error>> {
@@ -75,5 +106,8 @@ fn read_certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, Box<dyn
 /// A byte order mark would hide the file's first section from the parser.
 fn read_pem(path: &str) -> Result<Vec<u8>, String> {
     let text = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
-    Ok(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text).to_vec())
+    Ok(text
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(&text)
+        .to_vec())
 }

@@ -1,5 +1,5 @@
-//! Message framing. `pgwire` encodes the replies. Requests are read here, because its decoders replace invalid UTF-8 silently and
-//! panic on a truncated message.
+//! Message framing. `pgwire` encodes the replies. Requests are read here, because its decoders
+//! replace invalid UTF-8 silently and panic on a truncated message.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pgwire::messages::Message;
@@ -41,15 +41,23 @@ pub(crate) struct Wire {
 
 impl Wire {
     pub(crate) fn new(stream: impl Transport + 'static) -> Wire {
-        Wire { stream: Box::new(stream), input: BytesMut::new(), output: BytesMut::new() }
+        Wire {
+            stream: Box::new(stream),
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+        }
     }
 
-    /// Takes the socket for a TLS handshake. Plaintext that was sent ahead must not pass as encrypted.
+    /// Takes the socket for a TLS handshake. Plaintext that was sent ahead must not pass as
+    /// encrypted.
     pub(crate) fn take_stream(&mut self) -> Result<Box<dyn Transport>> {
         if !self.input.is_empty() {
             return Err(violation("received unencrypted data after SSL request"));
         }
-        Ok(std::mem::replace(&mut self.stream, Box::new(tokio::io::empty())))
+        Ok(std::mem::replace(
+            &mut self.stream,
+            Box::new(tokio::io::empty()),
+        ))
     }
 
     /// Returns a message's type and body. Cancel safe.
@@ -58,10 +66,13 @@ impl Wire {
         Ok((frame[0], frame.slice(5..)))
     }
 
-    /// Like [`Wire::receive`], for a message that has arrived whole and is shorter than `bytes_max`.
+    /// Like [`Wire::receive`], for a message that has arrived whole and is shorter than
+    /// `bytes_max`.
     pub(crate) fn take_buffered(&mut self, bytes_max: usize) -> Option<(u8, Bytes)> {
         let len = self.input.get(1..5)?.get_u32() as usize;
-        let kind = (4..bytes_max.min(self.input.len())).contains(&len).then(|| self.input[0])?;
+        let kind = (4..bytes_max.min(self.input.len()))
+            .contains(&len)
+            .then(|| self.input[0])?;
         self.input.advance(5);
         Some((kind, self.input.split_to(len - 4).freeze()))
     }
@@ -93,7 +104,17 @@ impl Wire {
 
     async fn read(&mut self) -> Result<()> {
         self.input.reserve(READ_BYTES);
-        if self.stream.read_buf(&mut self.input).await.map_err(disconnected)? == 0 { Err(disconnected(())) } else { Ok(()) }
+        if self
+            .stream
+            .read_buf(&mut self.input)
+            .await
+            .map_err(disconnected)?
+            == 0
+        {
+            Err(disconnected(()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the body of a startup packet, which has no type.
@@ -103,9 +124,15 @@ impl Wire {
 
     async fn frame(&mut self, offset: usize, bytes_max: usize) -> Result<Bytes> {
         loop {
-            if let Some(len) = self.input.get(offset..offset + 4).map(|mut len| len.get_u32() as usize) {
+            if let Some(len) = self
+                .input
+                .get(offset..offset + 4)
+                .map(|mut len| len.get_u32() as usize)
+            {
                 if !(4..=bytes_max).contains(&len) {
-                    return Err(violation(format!("invalid message length {len}; the maximum is {bytes_max}")));
+                    return Err(violation(format!(
+                        "invalid message length {len}; the maximum is {bytes_max}"
+                    )));
                 }
                 if self.input.len() >= offset + len {
                     let frame = self.input.split_to(offset + len).freeze();
@@ -129,7 +156,8 @@ impl Wire {
 
     /// Sends a body that is already encoded, which saves an allocation per row.
     pub(crate) fn send_raw(&mut self, kind: u8, body: &[u8]) -> Result<()> {
-        let len = i32::try_from(body.len() + 4).map_err(|_| Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the row exceeds 2 GiB"))?;
+        let len = i32::try_from(body.len() + 4)
+            .map_err(|_| Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the row exceeds 2 GiB"))?;
         self.output.put_u8(kind);
         self.output.put_i32(len);
         self.output.extend_from_slice(body);
@@ -140,12 +168,29 @@ impl Wire {
     pub(crate) fn report(&mut self, severity: &str, error: &Error) -> Result<()> {
         let position = error.position.map(|position| position.to_string());
         let required = [severity, severity, error.code, &error.message].map(Some);
-        let optional =
-            [&error.detail, &error.hint, &position, &error.context, &error.schema, &error.table, &error.column, &error.constraint];
-        let fields = b"SVCMDHPWstcn".iter().zip(required.into_iter().chain(optional.map(Option::as_deref)));
-        let shorten = |text: &str| text[..text.floor_char_boundary(ERROR_FIELD_BYTES_MAX)].replace('\0', " ");
-        let fields = fields.filter_map(|(kind, text)| Some((*kind, shorten(text?)))).collect();
-        if matches!(severity, "ERROR" | "FATAL") { self.send(&ErrorResponse::new(fields)) } else { self.send(&NoticeResponse::new(fields)) }
+        let optional = [
+            &error.detail,
+            &error.hint,
+            &position,
+            &error.context,
+            &error.schema,
+            &error.table,
+            &error.column,
+            &error.constraint,
+        ];
+        let fields = b"SVCMDHPWstcn"
+            .iter()
+            .zip(required.into_iter().chain(optional.map(Option::as_deref)));
+        let shorten =
+            |text: &str| text[..text.floor_char_boundary(ERROR_FIELD_BYTES_MAX)].replace('\0', " ");
+        let fields = fields
+            .filter_map(|(kind, text)| Some((*kind, shorten(text?))))
+            .collect();
+        if matches!(severity, "ERROR" | "FATAL") {
+            self.send(&ErrorResponse::new(fields))
+        } else {
+            self.send(&NoticeResponse::new(fields))
+        }
     }
 
     pub(crate) async fn close_with(mut self, error: &Error) {
@@ -154,15 +199,25 @@ impl Wire {
     }
 
     pub(crate) async fn flush_if_full(&mut self) -> Result<()> {
-        if self.output.len() >= FLUSH_BYTES { self.flush().await } else { Ok(()) }
+        if self.output.len() >= FLUSH_BYTES {
+            self.flush().await
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) async fn flush(&mut self) -> Result<()> {
         let is_large = self.output.len() > RETAINED_BYTES_MAX;
         // A vectored write would pass through the file layer of the kernel.
         while !self.output.is_empty() {
-            let written = self.stream.write(&self.output).await.ok().filter(|written| *written > 0);
-            self.output.advance(written.ok_or_else(|| disconnected(()))?);
+            let written = self
+                .stream
+                .write(&self.output)
+                .await
+                .ok()
+                .filter(|written| *written > 0);
+            self.output
+                .advance(written.ok_or_else(|| disconnected(()))?);
         }
         if is_large {
             self.output = BytesMut::new();
@@ -176,7 +231,9 @@ pub(crate) struct Body<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Body<'a> {
     pub(crate) fn bytes(&mut self, len: usize) -> Result<&'a [u8]> {
-        self.0.split_off(..len).ok_or_else(|| violation("insufficient data left in message"))
+        self.0
+            .split_off(..len)
+            .ok_or_else(|| violation("insufficient data left in message"))
     }
 
     pub(crate) fn u16(&mut self) -> Result<u16> {
@@ -188,7 +245,11 @@ impl<'a> Body<'a> {
     }
 
     pub(crate) fn text(&mut self) -> Result<&'a str> {
-        let len = self.0.iter().position(|byte| *byte == 0).ok_or_else(|| violation("invalid string in message"))?;
+        let len = self
+            .0
+            .iter()
+            .position(|byte| *byte == 0)
+            .ok_or_else(|| violation("invalid string in message"))?;
         utf8(&self.bytes(len + 1)?[..len])
     }
 
@@ -203,18 +264,40 @@ impl<'a> Body<'a> {
     }
 
     pub(crate) fn finish(self) -> Result<()> {
-        if self.0.is_empty() { Ok(()) } else { Err(violation("invalid message format")) }
+        if self.0.is_empty() {
+            Ok(())
+        } else {
+            Err(violation("invalid message format"))
+        }
     }
 }
 
-/// The session's environment, which takes time to make, unless the text of these types depends on no setting.
-pub(crate) fn environment(session: &Session, mut types: impl Iterator<Item = Type>) -> Arc<dyn Env> {
+/// The session's environment, which takes time to make, unless the text of these types depends on
+/// no setting.
+pub(crate) fn environment(
+    session: &Session,
+    mut types: impl Iterator<Item = Type>,
+) -> Arc<dyn Env> {
     use Type::{Bool, Bpchar, Int2, Int4, Int8, Numeric, Text, Uuid, Varchar};
-    let is_fixed = |ty| matches!(ty, Bool | Int2 | Int4 | Int8 | Numeric | Text | Varchar | Bpchar | Uuid);
-    if types.all(is_fixed) { Arc::new(DefaultEnv) } else { session.environment() }
+    let is_fixed = |ty| {
+        matches!(
+            ty,
+            Bool | Int2 | Int4 | Int8 | Numeric | Text | Varchar | Bpchar | Uuid
+        )
+    };
+    if types.all(is_fixed) {
+        Arc::new(DefaultEnv)
+    } else {
+        session.environment()
+    }
 }
 
-pub(crate) fn decode_value(value: Option<&[u8]>, ty: Type, is_binary: bool, env: &dyn Env) -> Result<Datum> {
+pub(crate) fn decode_value(
+    value: Option<&[u8]>,
+    ty: Type,
+    is_binary: bool,
+    env: &dyn Env,
+) -> Result<Datum> {
     match value {
         None => Ok(Datum::Null),
         Some(bytes) if is_binary => Datum::from_binary(bytes, ty),
@@ -222,8 +305,14 @@ pub(crate) fn decode_value(value: Option<&[u8]>, ty: Type, is_binary: bool, env:
     }
 }
 
-/// Appends a row as in `DataRow` and binary COPY. `columns` gives each type, and whether to use its binary format.
-pub(crate) fn encode_row(row: &[Datum], columns: impl ExactSizeIterator<Item = (Type, bool)>, env: &dyn Env, out: &mut Vec<u8>) {
+/// Appends a row as in `DataRow` and binary COPY. `columns` gives each type, and whether to use its
+/// binary format.
+pub(crate) fn encode_row(
+    row: &[Datum],
+    columns: impl ExactSizeIterator<Item = (Type, bool)>,
+    env: &dyn Env,
+    out: &mut Vec<u8>,
+) {
     let mut text = String::new();
     out.put_u16(columns.len() as u16);
     for (value, (ty, is_binary)) in row.iter().zip(columns) {

@@ -59,7 +59,8 @@ struct Shared {
     leader: Link,
     databases: Mutex<HashMap<String, Database>>,
     users: Mutex<Arc<[User]>>,
-    /// The highest [generation](Storage::generation) that was seen of each name, unless that is zero.
+    /// The highest [generation](Storage::generation) that was seen of each name, unless that is
+    /// zero.
     generations: Mutex<BTreeMap<String, u64>>,
     /// Leases are renewed on their own thread, which long queries cannot starve.
     renewals: Handle,
@@ -70,10 +71,18 @@ impl Storage {
     pub fn new(config: Config) -> io::Result<Storage> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let renewals = runtime.handle().clone();
-        std::thread::Builder::new().name("leases".to_owned()).spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        std::thread::Builder::new()
+            .name("leases".to_owned())
+            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
         let node_id = BuildHasherDefault::<DefaultHasher>::default().hash_one(&config.socket) >> 33;
-        let (client, config) = (node_id << 32 | u64::from(std::process::id()), Arc::new(config));
-        let (node, leader) = (Link::new(&config, Target::ThisNode), Link::new(&config, Target::Leader));
+        let (client, config) = (
+            node_id << 32 | u64::from(std::process::id()),
+            Arc::new(config),
+        );
+        let (node, leader) = (
+            Link::new(&config, Target::ThisNode),
+            Link::new(&config, Target::Leader),
+        );
         Ok(Storage(Arc::new(Shared {
             config,
             client,
@@ -89,30 +98,56 @@ impl Storage {
 
     /// The database in the store of this name, which exists from its first write.
     pub fn database(&self, store: &str) -> Database {
-        let Shared { config, client, level, databases, renewals, .. } = &*self.0;
+        let Shared {
+            config,
+            client,
+            level,
+            databases,
+            renewals,
+            ..
+        } = &*self.0;
         let mut databases = lock(databases);
         if !databases.contains_key(store) {
             databases.retain(|_, database| database.is_in_use());
         }
-        databases.entry(store.to_owned()).or_insert_with(|| Database::open(config, store, *client, level, renewals)).clone()
+        databases
+            .entry(store.to_owned())
+            .or_insert_with(|| Database::open(config, store, *client, level, renewals))
+            .clone()
     }
 
     /// Finds out the cluster's feature level, which never falls.
     #[doc(hidden)]
     pub async fn check_feature_level(&self) -> Result<()> {
         if self.0.level.load(Ordering::Relaxed) < LATEST_LEVEL {
-            let level = self.call_node(Args::of(&["GATEWAY", "SQL", "LEVEL"])).await?.unsigned()?;
+            let level = self
+                .call_node(Args::of(&["GATEWAY", "SQL", "LEVEL"]))
+                .await?
+                .unsigned()?;
             self.0.level.fetch_max(level, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Authenticates a client. `credentials` are empty (the default user), a verified name, or a name and its password or token.
+    /// Authenticates a client. `credentials` are empty (the default user), a verified name, or a
+    /// name and its password or token.
     pub async fn log_in(&self, origin: SocketAddr, credentials: &[&str]) -> Result<Identity> {
-        let caller = Args::of(&["GATEWAY", "AS", "0", &origin.to_string()]).append(&Args::of(credentials));
-        let requests = [caller.request(), Args::of(&["GATEWAY", "SQL", "LOGIN"]).request()];
-        let [user, expiry_s] = self.0.leader.call(&requests, Delivery::Exclusive).await?.fields()?;
-        Ok(Identity { user: parse_user(user)?, expiry_s: Some(expiry_s.unsigned()?).filter(|time| *time > 0) })
+        let caller =
+            Args::of(&["GATEWAY", "AS", "0", &origin.to_string()]).append(&Args::of(credentials));
+        let requests = [
+            caller.request(),
+            Args::of(&["GATEWAY", "SQL", "LOGIN"]).request(),
+        ];
+        let [user, expiry_s] = self
+            .0
+            .leader
+            .call(&requests, Delivery::Exclusive)
+            .await?
+            .fields()?;
+        Ok(Identity {
+            user: parse_user(user)?,
+            expiry_s: Some(expiry_s.unsigned()?).filter(|time| *time > 0),
+        })
     }
 
     /// The SCRAM verifier of a user who has one.
@@ -122,19 +157,44 @@ impl Storage {
         if self.0.level.load(Ordering::Relaxed) < 4 {
             return Ok(None);
         }
-        self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "SCRAM", user]).request()], Delivery::Exclusive).await?.optional(Reply::text)
+        self.0
+            .leader
+            .call(
+                &[Args::of(&["GATEWAY", "SQL", "SCRAM", user]).request()],
+                Delivery::Exclusive,
+            )
+            .await?
+            .optional(Reply::text)
     }
 
-    /// Replaces a user's password, as `caller` connected from `origin`. A user who does not exist is created with the right to use SQL.
+    /// Replaces a user's password, as `caller` connected from `origin`. A user who does not exist
+    /// is created with the right to use SQL.
     #[doc(hidden)]
-    pub async fn set_password(&self, (caller, origin): (&str, SocketAddr), user: &str, password: &str) -> Result<()> {
+    pub async fn set_password(
+        &self,
+        (caller, origin): (&str, SocketAddr),
+        user: &str,
+        password: &str,
+    ) -> Result<()> {
         let run = async |command: Args| {
             self.0
                 .leader
-                .call(&[Args::of(&["GATEWAY", "AS", "0", &origin.to_string(), caller]).request(), command.request()], Delivery::Exclusive)
+                .call(
+                    &[
+                        Args::of(&["GATEWAY", "AS", "0", &origin.to_string(), caller]).request(),
+                        command.request(),
+                    ],
+                    Delivery::Exclusive,
+                )
                 .await
         };
-        let mut rules = Args::of(&["ACL", "SETUSER", user, "resetpass", &format!("#{}", crate::scram::verifier(password))]);
+        let mut rules = Args::of(&[
+            "ACL",
+            "SETUSER",
+            user,
+            "resetpass",
+            &format!("#{}", crate::scram::verifier(password)),
+        ]);
         // The cached list lacks a user who was just created.
         if self.users().await?.iter().all(|known| known.name != user) {
             if !matches!(run(Args::of(&["ACL", "GETUSER", user])).await?, Reply::Null) {
@@ -148,39 +208,77 @@ impl Storage {
         run(rules).await.map(drop)
     }
 
-    /// Pins a partition of the cluster to a group, or unpins it, as `caller` connected from `origin`.
+    /// Pins a partition of the cluster to a group, or unpins it, as `caller` connected from
+    /// `origin`.
     #[doc(hidden)]
-    pub async fn pin(&self, (caller, origin): (&str, SocketAddr), partition: u16, group: Option<&str>) -> Result<()> {
-        let command = Args::of(&["REPLICASET", if group.is_some() { "PIN" } else { "UNPIN" }]).number(partition);
-        let requests = [Args::of(&["GATEWAY", "AS", "0", &origin.to_string(), caller]), group.into_iter().fold(command, Args::arg)];
-        let reply = self.0.leader.call(&requests.map(|args| args.request()), Delivery::Exclusive).await;
+    pub async fn pin(
+        &self,
+        (caller, origin): (&str, SocketAddr),
+        partition: u16,
+        group: Option<&str>,
+    ) -> Result<()> {
+        let command = Args::of(&["REPLICASET", if group.is_some() { "PIN" } else { "UNPIN" }])
+            .number(partition);
+        let requests = [
+            Args::of(&["GATEWAY", "AS", "0", &origin.to_string(), caller]),
+            group.into_iter().fold(command, Args::arg),
+        ];
+        let reply = self
+            .0
+            .leader
+            .call(&requests.map(|args| args.request()), Delivery::Exclusive)
+            .await;
         reply.map(drop).map_err(|error| match error.code {
-            sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => Error::new(sqlstate::INSUFFICIENT_PRIVILEGE, error.message.clone()),
-            sqlstate::SYSTEM_ERROR => Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.message.clone()),
+            sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => {
+                Error::new(sqlstate::INSUFFICIENT_PRIVILEGE, error.message.clone())
+            }
+            sqlstate::SYSTEM_ERROR => Error::new(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                error.message.clone(),
+            ),
             _ => error,
         })
     }
 
-    /// Whether the server has snapshots but no WAL, so that a restart finds each store as of another moment.
+    /// Whether the server has snapshots but no WAL, so that a restart finds each store as of
+    /// another moment.
     #[doc(hidden)]
     pub async fn has_only_snapshots(&self) -> Result<bool> {
-        self.call_node(Args::of(&["GATEWAY", "SQL", "SNAPSHOTSONLY"])).await?.flag()
+        self.call_node(Args::of(&["GATEWAY", "SQL", "SNAPSHOTSONLY"]))
+            .await?
+            .flag()
     }
 
     /// The users who may use SQL.
     pub async fn users(&self) -> Result<Vec<User>> {
         let users = match self.ask_for_generations(&["USERS", "GENERATIONS"]).await? {
-            Some(reply) => reply.list()?.into_iter().map(|entry| self.parse_listed_user(entry)).collect::<Result<Vec<_>>>()?,
+            Some(reply) => reply
+                .list()?
+                .into_iter()
+                .map(|entry| self.parse_listed_user(entry))
+                .collect::<Result<Vec<_>>>()?,
             None => {
-                let reply = self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "USERS"]).request()], Delivery::Exclusive).await?;
-                reply.list()?.into_iter().map(parse_user).collect::<Result<_>>()?
+                let reply = self
+                    .0
+                    .leader
+                    .call(
+                        &[Args::of(&["GATEWAY", "SQL", "USERS"]).request()],
+                        Delivery::Exclusive,
+                    )
+                    .await?;
+                reply
+                    .list()?
+                    .into_iter()
+                    .map(parse_user)
+                    .collect::<Result<_>>()?
             }
         };
         *lock(&self.0.users) = users.as_slice().into();
         Ok(users)
     }
 
-    /// A number that rises whenever a user with this name is deleted, as [`Storage::users`] or [`Storage::read_generation`] last saw it.
+    /// A number that rises whenever a user with this name is deleted, as [`Storage::users`] or
+    /// [`Storage::read_generation`] last saw it.
     #[doc(hidden)]
     pub fn generation(&self, name: &str) -> u64 {
         lock(&self.0.generations).get(name).copied().unwrap_or(0)
@@ -200,14 +298,25 @@ impl Storage {
     pub fn recreated_users(&self) -> Vec<String> {
         let users = lock(&self.0.users).clone();
         let generations = lock(&self.0.generations);
-        users.iter().filter(|user| generations.contains_key(&user.name)).map(|user| user.name.clone()).collect()
+        users
+            .iter()
+            .filter(|user| generations.contains_key(&user.name))
+            .map(|user| user.name.clone())
+            .collect()
     }
 
-    /// `None` if the leader runs release 0.2.0, which has no generations and no other way to report that.
+    /// `None` if the leader runs release 0.2.0, which has no generations and no other way to report
+    /// that.
     async fn ask_for_generations(&self, words: &[&str]) -> Result<Option<Reply>> {
-        let request = Args::of(&["GATEWAY", "SQL"]).append(&Args::of(words)).request();
+        let request = Args::of(&["GATEWAY", "SQL"])
+            .append(&Args::of(words))
+            .request();
         match self.0.leader.call(&[request], Delivery::Exclusive).await {
-            Err(error) if error.code == sqlstate::SYSTEM_ERROR && error.message == UNKNOWN_REQUEST => Ok(None),
+            Err(error)
+                if error.code == sqlstate::SYSTEM_ERROR && error.message == UNKNOWN_REQUEST =>
+            {
+                Ok(None)
+            }
             reply => reply.map(Some),
         }
     }
@@ -230,46 +339,110 @@ impl Storage {
     /// A user as the last call of [`Storage::users`] listed it.
     #[doc(hidden)]
     pub fn known_user(&self, name: &str) -> Option<User> {
-        lock(&self.0.users).iter().find(|user| user.name == name).cloned()
+        lock(&self.0.users)
+            .iter()
+            .find(|user| user.name == name)
+            .cloned()
     }
 
     /// Whether the secret that `user` logged in with is a token that is no longer valid.
     #[doc(hidden)]
     pub async fn is_token_revoked(&self, user: &str, secret: &str) -> Result<bool> {
-        self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "REVOKED", user, secret]).request()], Delivery::Exclusive).await?.flag()
+        self.0
+            .leader
+            .call(
+                &[Args::of(&["GATEWAY", "SQL", "REVOKED", user, secret]).request()],
+                Delivery::Exclusive,
+            )
+            .await?
+            .flag()
     }
 
     /// Whether the user's ACL allows `sql.destroy`.
     #[doc(hidden)]
     pub async fn may_drop_databases(&self, user: &str) -> Result<bool> {
-        self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "MAYDROP", user]).request()], Delivery::Exclusive).await?.flag()
+        self.0
+            .leader
+            .call(
+                &[Args::of(&["GATEWAY", "SQL", "MAYDROP", user]).request()],
+                Delivery::Exclusive,
+            )
+            .await?
+            .flag()
     }
 
     /// Returns `None` if the settings still have this version.
     pub async fn tls_settings(&self, version: &str) -> Result<Option<TlsSettings>> {
-        self.call_node(Args::of(&["GATEWAY", "TLS", version])).await?.optional(|reply| {
-            let mut texts = reply.list()?.into_iter().map(Reply::text).collect::<Result<Vec<_>>>()?.into_iter();
-            let version = texts.next().ok_or_else(malformed)?;
-            Ok(TlsSettings { version, values: std::iter::from_fn(|| texts.next().zip(texts.next())).collect() })
-        })
+        self.call_node(Args::of(&["GATEWAY", "TLS", version]))
+            .await?
+            .optional(|reply| {
+                let mut texts = reply
+                    .list()?
+                    .into_iter()
+                    .map(Reply::text)
+                    .collect::<Result<Vec<_>>>()?
+                    .into_iter();
+                let version = texts.next().ok_or_else(malformed)?;
+                Ok(TlsSettings {
+                    version,
+                    values: std::iter::from_fn(|| texts.next().zip(texts.next())).collect(),
+                })
+            })
     }
 
     /// Records a statement in this node's audit log.
-    pub async fn audit(&self, user: &str, origin: SocketAddr, database: &str, statement: &str, result: &str) -> Result<()> {
-        self.call_node(Args::of(&["GATEWAY", "SQL", "AUDIT", user, &origin.to_string(), result, database, statement])).await.map(drop)
+    pub async fn audit(
+        &self,
+        user: &str,
+        origin: SocketAddr,
+        database: &str,
+        statement: &str,
+        result: &str,
+    ) -> Result<()> {
+        self.call_node(Args::of(&[
+            "GATEWAY",
+            "SQL",
+            "AUDIT",
+            user,
+            &origin.to_string(),
+            result,
+            database,
+            statement,
+        ]))
+        .await
+        .map(drop)
     }
 
     /// Publishes the process's metrics, in the order of the engine's `telemetry::sql`.
     pub async fn report_metrics(&self, values: &[u64]) -> Result<()> {
-        self.call_node(values.iter().copied().fold(Args::of(&["GATEWAY", "SQL", "METRICS"]), Args::number)).await.map(drop)
+        self.call_node(
+            values
+                .iter()
+                .copied()
+                .fold(Args::of(&["GATEWAY", "SQL", "METRICS"]), Args::number),
+        )
+        .await
+        .map(drop)
     }
 
-    /// Publishes custom metrics of a database's functions. A key is whether the metric is a counter, and its name.
+    /// Publishes custom metrics of a database's functions. A key is whether the metric is a
+    /// counter, and its name.
     #[doc(hidden)]
-    pub async fn report_custom_metrics(&self, database: &str, metrics: BTreeMap<(bool, String), f64>) -> Result<()> {
-        let add =
-            |args: Args, ((is_counter, name), value): ((bool, String), f64)| args.flag(is_counter).arg(name).arg(format!("{value:e}"));
-        self.call_node(metrics.into_iter().fold(Args::of(&["GATEWAY", "SQL", "CUSTOM", database]), add)).await.map(drop)
+    pub async fn report_custom_metrics(
+        &self,
+        database: &str,
+        metrics: BTreeMap<(bool, String), f64>,
+    ) -> Result<()> {
+        let add = |args: Args, ((is_counter, name), value): ((bool, String), f64)| {
+            args.flag(is_counter).arg(name).arg(format!("{value:e}"))
+        };
+        self.call_node(
+            metrics
+                .into_iter()
+                .fold(Args::of(&["GATEWAY", "SQL", "CUSTOM", database]), add),
+        )
+        .await
+        .map(drop)
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -277,11 +450,18 @@ impl Storage {
     }
 
     async fn call_node(&self, args: Args) -> Result<Reply> {
-        self.0.node.call(&[args.request()], Delivery::Pipelined).await
+        self.0
+            .node
+            .call(&[args.request()], Delivery::Pipelined)
+            .await
     }
 }
 
 fn parse_user(reply: Reply) -> Result<User> {
     let [name, is_superuser, can_write] = reply.fields()?;
-    Ok(User { name: name.text()?, is_superuser: is_superuser.flag()?, can_write: can_write.flag()? })
+    Ok(User {
+        name: name.text()?,
+        is_superuser: is_superuser.flag()?,
+        can_write: can_write.flag()?,
+    })
 }

@@ -1,4 +1,5 @@
-//! A database: its stores, its open transactions, and requests that wait for whatever is in their way.
+//! A database: its stores, its open transactions, and requests that wait for whatever is in their
+//! way.
 
 mod deadlocks;
 mod leases;
@@ -63,15 +64,25 @@ pub(crate) struct IdBlock {
     pub(crate) unused: Range<u64>,
 }
 
-/// It follows the time in microseconds, because a prepared transaction outlives its process, whose successor may get the same ID.
+/// It follows the time in microseconds, because a prepared transaction outlives its process, whose
+/// successor may get the same ID.
 fn next_number() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
-    NEXT.fetch_max(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64, Ordering::Relaxed);
+    NEXT.fetch_max(
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64,
+        Ordering::Relaxed,
+    );
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 impl Database {
-    pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, level: &Arc<AtomicU64>, renewals: &Handle) -> Database {
+    pub(crate) fn open(
+        config: &Arc<Config>,
+        name: &str,
+        client: u64,
+        level: &Arc<AtomicU64>,
+        renewals: &Handle,
+    ) -> Database {
         let splits = SplitMonitor::default();
         let shared = Arc::new(Shared {
             config: config.clone(),
@@ -93,7 +104,8 @@ impl Database {
     /// Starts a transaction without any I/O.
     pub fn begin(&self, isolation: Isolation) -> Transaction {
         let mut state = lock(&self.0.state);
-        // Numbered under the lock, so that a renewal lists every open transaction below its own number.
+        // Numbered under the lock, so that a renewal lists every open transaction below its own
+        // number.
         let number = next_number();
         state.open.insert(number, (Place::HOME, 0));
         state.idle_intervals = 0;
@@ -103,21 +115,47 @@ impl Database {
     /// Estimates the committed keys in a range. O(log n).
     pub async fn count(&self, range: &KeyRange) -> Result<u64> {
         let args = Args::default().arg(&range.start).arg(&range.end);
-        self.call(self.place_of(&range.start), "SQL.COUNT", Position::default(), &args, Delivery::Immediate).await?.result.unsigned()
+        self.call(
+            self.place_of(&range.start),
+            "SQL.COUNT",
+            Position::default(),
+            &args,
+            Delivery::Immediate,
+        )
+        .await?
+        .result
+        .unsigned()
     }
 
-    /// The newest keys and values at positions within a range, until they exceed `bytes_max`. It needs feature level 4.
+    /// The newest keys and values at positions within a range, until they exceed `bytes_max`. It
+    /// needs feature level 4.
     #[doc(hidden)]
-    pub async fn sample(&self, range: &KeyRange, mut positions: &[u64], bytes_max: usize) -> Result<Vec<(Bytes, Bytes)>> {
+    pub async fn sample(
+        &self,
+        range: &KeyRange,
+        mut positions: &[u64],
+        bytes_max: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while !positions.is_empty() && bytes < bytes_max {
-            let args = positions.iter().copied().take(BATCH_KEYS_MAX).fold(Args::default().arg(&range.start).arg(&range.end), Args::number);
+            let args = positions.iter().copied().take(BATCH_KEYS_MAX).fold(
+                Args::default().arg(&range.start).arg(&range.end),
+                Args::number,
+            );
             let [packed, answered] = self
-                .call(self.place_of(&range.start), "SQL.SAMPLE", Position::default(), &args, Delivery::Exclusive)
+                .call(
+                    self.place_of(&range.start),
+                    "SQL.SAMPLE",
+                    Position::default(),
+                    &args,
+                    Delivery::Exclusive,
+                )
                 .await?
                 .result
                 .fields()?;
-            positions = positions.get(answered.unsigned()?.max(1) as usize..).unwrap_or_default();
+            positions = positions
+                .get(answered.unsigned()?.max(1) as usize..)
+                .unwrap_or_default();
             let mut packed = packed.bytes()?;
             bytes += packed.len();
             while !packed.is_empty() {
@@ -130,7 +168,14 @@ impl Database {
     /// Deletes all data. The store's name must not be used again.
     pub async fn destroy(&self) -> Result<()> {
         for place in self.places().await?.into_iter().chain([Place::HOME]) {
-            self.call(place, "SQL.DESTROY", Position::default(), &Args::default(), Delivery::Exclusive).await?;
+            self.call(
+                place,
+                "SQL.DESTROY",
+                Position::default(),
+                &Args::default(),
+                Delivery::Exclusive,
+            )
+            .await?;
             self.store(place).link.disconnect();
         }
         Ok(())
@@ -171,11 +216,15 @@ impl Database {
     pub(crate) fn move_pin(&self, pin: u64, transaction: u64) {
         let open = &mut lock(&self.0.state).open;
         let snapshot = open.remove(&pin).unwrap_or_default();
-        open.entry(transaction).and_modify(|pinned| *pinned = snapshot);
+        open.entry(transaction)
+            .and_modify(|pinned| *pinned = snapshot);
     }
 
     pub(crate) fn unpin(&self, transaction: u64) {
-        lock(&self.0.state).open.entry(transaction).and_modify(|(_, pinned)| *pinned = 0);
+        lock(&self.0.state)
+            .open
+            .entry(transaction)
+            .and_modify(|(_, pinned)| *pinned = 0);
     }
 
     pub(crate) fn end(&self, transaction: u64) {
@@ -183,16 +232,42 @@ impl Database {
     }
 
     /// Releases the locks taken since a savepoint, or all for zero.
-    pub(crate) async fn release(&self, positions: Vec<(Place, Position)>, savepoint: u64) -> Result<()> {
+    pub(crate) async fn release(
+        &self,
+        positions: Vec<(Place, Position)>,
+        savepoint: u64,
+    ) -> Result<()> {
         let args = Args::default().number(savepoint);
-        let releases = positions.into_iter().map(|(place, at)| self.call(place, "SQL.RELEASE", at, &args, Delivery::AtMostOnce));
-        futures::future::join_all(releases).await.into_iter().try_for_each(|released| released.map(drop))
+        let releases = positions
+            .into_iter()
+            .map(|(place, at)| self.call(place, "SQL.RELEASE", at, &args, Delivery::AtMostOnce));
+        futures::future::join_all(releases)
+            .await
+            .into_iter()
+            .try_for_each(|released| released.map(drop))
     }
 
-    /// Sends a command. A new snapshot of the home store stays pinned until the transaction's next one.
+    /// Sends a command. A new snapshot of the home store stays pinned until the transaction's next
+    /// one.
     /// An immediate request that would have to wait is repeated where it can.
-    pub(crate) async fn call(&self, place: Place, command: &str, position: Position, args: &Args, delivery: Delivery) -> Result<Response> {
-        let (store, mut request) = (self.store(place), Request { command, client: self.0.client, position, args, delivery });
+    pub(crate) async fn call(
+        &self,
+        place: Place,
+        command: &str,
+        position: Position,
+        args: &Args,
+        delivery: Delivery,
+    ) -> Result<Response> {
+        let (store, mut request) = (
+            self.store(place),
+            Request {
+                command,
+                client: self.0.client,
+                position,
+                args,
+                delivery,
+            },
+        );
         if !self.is_level_4() {
             request.allow_waiting();
         }
@@ -205,7 +280,9 @@ impl Database {
                     return Ok(response);
                 }
                 Ok(None) if request.delivery == Delivery::Immediate => request.allow_waiting(),
-                Ok(None) if self.is_distributed() => Box::pin(self.check_deadlock(self.id(position.transaction))).await?,
+                Ok(None) if self.is_distributed() => {
+                    Box::pin(self.check_deadlock(self.id(position.transaction))).await?
+                }
                 Ok(None) => {}
                 Err(error) if error.code == NO_CLOCK => Box::pin(self.start_clock()).await?,
                 Err(error) if error.code == PENDING => {
@@ -222,10 +299,22 @@ impl Database {
         }
     }
 
-    fn note_snapshot(&self, Position { transaction, snapshot, .. }: Position) {
+    fn note_snapshot(
+        &self,
+        Position {
+            transaction,
+            snapshot,
+            ..
+        }: Position,
+    ) {
         let pin = |(_, pinned): &mut (Place, u64)| {
-            // A validation in several calls names revisions, while other stores still need the timestamp.
-            *pinned = if snapshot < TIMESTAMP_MIN && *pinned >= TIMESTAMP_MIN { *pinned } else { snapshot };
+            // A validation in several calls names revisions, while other stores still need the
+            // timestamp.
+            *pinned = if snapshot < TIMESTAMP_MIN && *pinned >= TIMESTAMP_MIN {
+                *pinned
+            } else {
+                snapshot
+            };
         };
         lock(&self.0.state).open.entry(transaction).and_modify(pin);
         if snapshot >= TIMESTAMP_MIN {
@@ -234,6 +323,9 @@ impl Database {
     }
 
     pub(crate) fn id(&self, number: u64) -> TransactionId {
-        TransactionId { number, client: self.0.client }
+        TransactionId {
+            number,
+            client: self.0.client,
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Byte-level transactions on the engine's versioned store. The engine's half is `services/sql`; see `docs/internals/sql.md`.
+//! Byte-level transactions on the engine's versioned store. The engine's half is `services/sql`;
+//! see `docs/internals/sql.md`.
 
 mod control;
 mod database;
@@ -29,7 +30,8 @@ pub use range::KeyRange;
 #[doc(hidden)]
 pub use sorted_rows::SortedRows;
 pub use transaction::{
-    Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions, Transaction, View, is_stale_catalog,
+    Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions,
+    Transaction, View, is_stale_catalog,
 };
 #[doc(hidden)]
 pub use transaction::{KeyCounts, RangeVersion};

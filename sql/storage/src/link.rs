@@ -1,4 +1,5 @@
-//! Connections to the engine's internal socket. In a replica set or cluster, the local engine tunnels them to the right leader.
+//! Connections to the engine's internal socket. In a replica set or cluster, the local engine
+//! tunnels them to the right leader.
 
 use crate::lock;
 use crate::resp::{Args, Decoder, Reply};
@@ -21,7 +22,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_CONNECTIONS_MAX: usize = 64;
 const PIPELINE_DEPTH_MAX: usize = 1024;
 
-/// The codes of errors that [`crate::Database`] handles itself: a commit is in the way, or timestamps must be reserved.
+/// The codes of errors that [`crate::Database`] handles itself: a commit is in the way, or
+/// timestamps must be reserved.
 pub(crate) const PENDING: &str = "XXP01";
 pub(crate) const NO_CLOCK: &str = "XXP02";
 
@@ -46,7 +48,8 @@ pub(crate) enum Target {
 pub(crate) enum Delivery {
     /// On a connection that all sessions share, for requests with quick replies.
     Pipelined,
-    /// On another shared connection, for `TRY` requests, whose replies wait for neither a lock nor the WAL.
+    /// On another shared connection, for `TRY` requests, whose replies wait for neither a lock nor
+    /// the WAL.
     Immediate,
     /// On a connection of its own. Dropping the future cancels a blocked request.
     Exclusive,
@@ -68,7 +71,13 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(config: &Arc<Config>, target: Target) -> Link {
-        Link { config: config.clone(), target, slot: OnceLock::new(), idle: Mutex::default(), pipelines: Mutex::default() }
+        Link {
+            config: config.clone(),
+            target,
+            slot: OnceLock::new(),
+            idle: Mutex::default(),
+            pipelines: Mutex::default(),
+        }
     }
 
     /// Sends requests in turn on one connection, stops at an error, and returns the last reply.
@@ -81,27 +90,41 @@ impl Link {
                 (_, [request]) if self.config.secret.is_empty() => {
                     crate::simulation::send(&self.config.socket, request, &mut is_sent).await
                 }
-                (Delivery::Pipelined | Delivery::Immediate, [request]) => self.send_shared(request, delivery).await,
-                _ => {
-                    Box::pin(timeout(REPLY_TIMEOUT, self.send_alone(requests, &mut is_sent))).await.unwrap_or_else(|late| Err(late.into()))
+                (Delivery::Pipelined | Delivery::Immediate, [request]) => {
+                    self.send_shared(request, delivery).await
                 }
+                _ => Box::pin(timeout(
+                    REPLY_TIMEOUT,
+                    self.send_alone(requests, &mut is_sent),
+                ))
+                .await
+                .unwrap_or_else(|late| Err(late.into())),
             };
             let cause = match result {
                 Ok(Reply::Error(error)) if self.should_retry(&error) => error,
                 Ok(Reply::Error(error)) => return Err(translate(&error)),
                 Ok(reply) => return Ok(reply),
                 Err(_) if is_sent && delivery == Delivery::AtMostOnce => {
-                    let message = "lost the connection to the leader; the transaction may or may not have committed";
-                    return Err(Error::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, message));
+                    let message = "lost the connection to the leader; the transaction may or may \
+                        not have committed";
+                    return Err(Error::new(
+                        sqlstate::TRANSACTION_RESOLUTION_UNKNOWN,
+                        message,
+                    ));
                 }
                 Err(error) => match self.slot.get() {
-                    Some(slot) => format!("cannot reach the leader of the group with slot {slot} ({error})"),
+                    Some(slot) => {
+                        format!("cannot reach the leader of the group with slot {slot} ({error})")
+                    }
                     None => format!("cannot reach a leader ({error})"),
                 },
             };
             self.disconnect();
             if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_WINDOW {
-                return Err(Error::new(sqlstate::CANNOT_CONNECT_NOW, format!("the database is unavailable: {cause}")));
+                return Err(Error::new(
+                    sqlstate::CANNOT_CONNECT_NOW,
+                    format!("the database is unavailable: {cause}"),
+                ));
             }
             sleep(RETRY_DELAY).await;
         }
@@ -117,7 +140,11 @@ impl Link {
     fn should_retry(&self, error: &str) -> bool {
         let mut words = error.split(' ');
         match words.next().unwrap_or_default() {
-            "MOVED" => words.next().and_then(|slot| slot.parse().ok()).map(|slot| self.slot.set(slot)).is_some(),
+            "MOVED" => words
+                .next()
+                .and_then(|slot| slot.parse().ok())
+                .map(|slot| self.slot.set(slot))
+                .is_some(),
             "READONLY" => self.config.is_replica_set,
             code => ["BUSY", "CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNBLOCKED"].contains(&code),
         }
@@ -125,8 +152,14 @@ impl Link {
 
     async fn send_shared(&self, request: &Bytes, delivery: Delivery) -> io::Result<Reply> {
         let (sender, reply) = oneshot::channel();
-        _ = self.pipeline(usize::from(delivery == Delivery::Immediate)).await?.send((request.clone(), sender)).await;
-        reply.await.map_err(|_| io::ErrorKind::ConnectionReset.into())
+        _ = self
+            .pipeline(usize::from(delivery == Delivery::Immediate))
+            .await?
+            .send((request.clone(), sender))
+            .await;
+        reply
+            .await
+            .map_err(|_| io::ErrorKind::ConnectionReset.into())
     }
 
     async fn send_alone(&self, requests: &[Bytes], is_sent: &mut bool) -> io::Result<Reply> {
@@ -165,7 +198,14 @@ impl Link {
     async fn connect(&self) -> io::Result<Connection> {
         if self.config.is_replica_set && !matches!(self.target, Target::ThisNode) {
             let (mut tunnel, greeting) = match self.slot.get() {
-                Some(slot) => Connection::open(&self.config, ".route", &[&b"S"[..], &slot.to_be_bytes()].concat()).await?,
+                Some(slot) => {
+                    Connection::open(
+                        &self.config,
+                        ".route",
+                        &[&b"S"[..], &slot.to_be_bytes()].concat(),
+                    )
+                    .await?
+                }
                 None => Connection::open(&self.config, ".leader", &[]).await?,
             };
             if greeting != "ME" {
@@ -182,9 +222,19 @@ impl Link {
 
     /// Gets access to the store, if that is the target, and returns its core.
     async fn attach(&self, connection: &mut Connection) -> io::Result<Option<i64>> {
-        let Target::Store(name) = &self.target else { return Ok(None) };
-        connection.stream.write_all(&Args::of(&["GATEWAY", "SQL", "ATTACH", &format!("sql/{name}")]).request()).await?;
-        connection.receive().await?.integer().map(Some).map_err(io::Error::other)
+        let Target::Store(name) = &self.target else {
+            return Ok(None);
+        };
+        connection
+            .stream
+            .write_all(&Args::of(&["GATEWAY", "SQL", "ATTACH", &format!("sql/{name}")]).request())
+            .await?;
+        connection
+            .receive()
+            .await?
+            .integer()
+            .map(Some)
+            .map_err(io::Error::other)
     }
 }
 
@@ -194,10 +244,26 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) async fn open(config: &Config, suffix: &str, route: &[u8]) -> io::Result<(Connection, Bytes)> {
+    pub(crate) async fn open(
+        config: &Config,
+        suffix: &str,
+        route: &[u8],
+    ) -> io::Result<(Connection, Bytes)> {
         let stream = UnixStream::connect(format!("\0{}{suffix}", config.socket)).await?;
-        let mut connection = Connection { stream, decoder: Decoder::default() };
-        connection.stream.write_all(&[&Args::of(&["GATEWAY", "OPEN", &config.secret]).request(), route].concat()).await?;
+        let mut connection = Connection {
+            stream,
+            decoder: Decoder::default(),
+        };
+        connection
+            .stream
+            .write_all(
+                &[
+                    &Args::of(&["GATEWAY", "OPEN", &config.secret]).request(),
+                    route,
+                ]
+                .concat(),
+            )
+            .await?;
         match connection.receive().await? {
             Reply::Bytes(greeting) => Ok((connection, greeting)),
             other => Err(io::Error::other(format!("{other:?}"))),
@@ -205,7 +271,9 @@ impl Connection {
     }
 
     fn is_open(&self) -> bool {
-        self.stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        self.stream
+            .try_read(&mut [0])
+            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     async fn receive(&mut self) -> io::Result<Reply> {
@@ -219,27 +287,34 @@ impl Connection {
         }
     }
 
-    /// Runs until the connection fails or the link drops it. Callers then repeat their unanswered requests.
+    /// Runs until the connection fails or the link drops it. Callers then repeat their unanswered
+    /// requests.
     async fn run_pipeline(mut self, mut calls: mpsc::Receiver<Call>) -> Option<()> {
         let (mut reader, mut writer) = self.stream.split();
         let (mut output, mut waiting) = (BytesMut::new(), VecDeque::new());
         // One timer for the connection costs less than one for each request.
-        let (mut checks, mut is_stalled, mut batch) = (tokio::time::interval(REPLY_TIMEOUT / 2), false, Vec::new());
+        let (mut checks, mut is_stalled, mut batch) =
+            (tokio::time::interval(REPLY_TIMEOUT / 2), false, Vec::new());
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
                 call = calls.recv(), if waiting.len() < PIPELINE_DEPTH_MAX => {
                     batch.push(call?);
-                    // The other sessions that are ready add their requests, so that one write carries them all.
+                    // The other sessions that are ready add their requests, so that one write
+                    // carries them all.
                     tokio::task::yield_now().await;
-                    batch.extend(std::iter::from_fn(|| calls.try_recv().ok()).take(PIPELINE_DEPTH_MAX - waiting.len() - 1));
+                    batch.extend(
+                        std::iter::from_fn(|| calls.try_recv().ok())
+                            .take(PIPELINE_DEPTH_MAX - waiting.len() - 1),
+                    );
                     for (request, sender) in batch.drain(..) {
                         output.extend_from_slice(&request);
                         waiting.push_back(sender);
                     }
                 }
-                written = writer.write_buf(&mut output), if !output.is_empty() => written.map(drop).ok()?,
+                written = writer.write_buf(&mut output),
+                if !output.is_empty() => written.map(drop).ok()?,
                 read = reader.read_buf(&mut self.decoder.input) => {
                     read.ok().filter(|bytes| *bytes > 0)?;
                     is_stalled = false;
@@ -276,11 +351,16 @@ fn translate(error: &str) -> Error {
 
 fn snapshot_too_old() -> Error {
     serialization_failure("the snapshot is too old")
-        .with_detail("The row versions that it needs no longer fit in memory, or its lease expired.")
+        .with_detail(
+            "The row versions that it needs no longer fit in memory, or its lease expired.",
+        )
         .with_hint("Retry the transaction. To keep more versions, raise maxmemory or disk-limit.")
 }
 
 pub(crate) fn serialization_failure(cause: &str) -> Error {
-    Error::new(sqlstate::SERIALIZATION_FAILURE, format!("could not serialize access: {cause}"))
-        .with_hint("The transaction might succeed if retried.")
+    Error::new(
+        sqlstate::SERIALIZATION_FAILURE,
+        format!("could not serialize access: {cause}"),
+    )
+    .with_hint("The transaction might succeed if retried.")
 }

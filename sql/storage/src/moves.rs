@@ -1,4 +1,5 @@
-//! Tells the engine where a transaction's rows went, so that statements that wait for them can follow a change of primary key.
+//! Tells the engine where a transaction's rows went, so that statements that wait for them can
+//! follow a change of primary key.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
@@ -11,7 +12,10 @@ pub(crate) fn compose(moves: Vec<Move>) -> impl Iterator<Item = Move> {
     let (mut destinations, mut origins) = (BTreeMap::new(), HashMap::new());
     for (from, to) in moves {
         // A key whose first row has left can only hold a new row.
-        if let Some(origin) = origins.remove(&from).or_else(|| (!destinations.contains_key(&from)).then_some(from)) {
+        if let Some(origin) = origins
+            .remove(&from)
+            .or_else(|| (!destinations.contains_key(&from)).then_some(from))
+        {
             origins.extend(to.clone().map(|to| (to, origin.clone())));
             destinations.insert(origin, to);
         }
@@ -25,8 +29,13 @@ mod tests {
 
     fn composed(steps: &str) -> String {
         let key = |byte: u8| Bytes::from(vec![byte]);
-        let moves = steps.split(' ').map(str::as_bytes).map(|step| (key(step[0]), step.get(1).copied().map(key))).collect();
-        let steps = compose(moves).map(|(from, to)| String::from_utf8([from, to.unwrap_or_default()].concat()).unwrap());
+        let moves = steps
+            .split(' ')
+            .map(str::as_bytes)
+            .map(|step| (key(step[0]), step.get(1).copied().map(key)))
+            .collect();
+        let steps = compose(moves)
+            .map(|(from, to)| String::from_utf8([from, to.unwrap_or_default()].concat()).unwrap());
         steps.collect::<Vec<_>>().join(" ")
     }
 

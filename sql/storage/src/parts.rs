@@ -22,14 +22,23 @@ pub(crate) fn encode<'a>(
     let (mut operations, mut puts) = (operations.iter(), Vec::new());
     Box::new(std::iter::from_fn(move || {
         let (mut part, mut count) = (Args::default(), 0);
-        while count < OPERATIONS_MAX * LOADED_PER_OPERATION && part.bytes() + puts.len() < PART_BYTES {
-            let (write, cost) = loaded.next().map_or_else(|| (writes.next(), LOADED_PER_OPERATION), |row| (Some(row), 1));
+        while count < OPERATIONS_MAX * LOADED_PER_OPERATION
+            && part.bytes() + puts.len() < PART_BYTES
+        {
+            let (write, cost) = loaded.next().map_or_else(
+                || (writes.next(), LOADED_PER_OPERATION),
+                |row| (Some(row), 1),
+            );
             match write {
-                Some((key, Some(value))) if packs => [key, value].iter().for_each(|bytes| pack(&mut puts, bytes)),
+                Some((key, Some(value))) if packs => {
+                    [key, value].iter().for_each(|bytes| pack(&mut puts, bytes))
+                }
                 Some((key, Some(value))) => part = part.arg("PUT").arg(key).arg(value),
                 Some((key, None)) => part = end_puts(part, &mut puts).arg("DEL").arg(key),
                 None => match operations.next() {
-                    Some(Operation::DropRange(range)) => part = part.arg("DROP").arg(&range.start).arg(&range.end),
+                    Some(Operation::DropRange(range)) => {
+                        part = part.arg("DROP").arg(&range.start).arg(&range.end)
+                    }
                     Some(Operation::DropSequence(id)) => part = part.arg("DROPSEQUENCE").arg(id),
                     Some(Operation::ChangeCatalog) => part = part.arg("CATALOG"),
                     Some(Operation::BeforeCommit(_)) => continue,
@@ -43,5 +52,9 @@ pub(crate) fn encode<'a>(
 }
 
 fn end_puts(part: Args, puts: &mut Vec<u8>) -> Args {
-    if puts.is_empty() { part } else { part.arg("PUTS").arg(puts.drain(..)) }
+    if puts.is_empty() {
+        part
+    } else {
+        part.arg("PUTS").arg(puts.drain(..))
+    }
 }

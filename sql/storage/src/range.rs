@@ -24,7 +24,10 @@ impl KeyRange {
             Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
             None => vec![0xff; KEY_BYTES_MAX + 1],
         };
-        KeyRange { start: Bytes::copy_from_slice(prefix), end: end.into() }
+        KeyRange {
+            start: Bytes::copy_from_slice(prefix),
+            end: end.into(),
+        }
     }
 
     /// Whether `key` is in the range.
@@ -34,26 +37,43 @@ impl KeyRange {
 
     /// A key in the last table that the range reaches.
     pub(crate) fn last_table(&self) -> &[u8] {
-        if self.end <= KeyRange::prefix(&self.start[..self.start.len().min(4)]).end { &self.start } else { &self.end }
+        if self.end <= KeyRange::prefix(&self.start[..self.start.len().min(4)]).end {
+            &self.start
+        } else {
+            &self.end
+        }
     }
 
     pub(crate) fn key(key: &Bytes) -> KeyRange {
-        KeyRange { start: key.clone(), end: successor(key) }
+        KeyRange {
+            start: key.clone(),
+            end: successor(key),
+        }
     }
 }
 
-/// The keys that share their first four bytes with any of `ranges`, as at most [`TABLE_RANGES_MAX`] sorted ranges. Those bytes identify a
-/// table or index, and no scan leaves one.
-pub(crate) fn whole_tables<'a>(ranges: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Vec<KeyRange> {
+/// The keys that share their first four bytes with any of `ranges`, as at most [`TABLE_RANGES_MAX`]
+/// sorted ranges. Those bytes identify a table or index, and no scan leaves one.
+pub(crate) fn whole_tables<'a>(
+    ranges: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+) -> Vec<KeyRange> {
     let table = |key: &'a [u8]| &key[..key.len().min(4)];
-    let mut tables: Vec<_> = ranges.map(|(start, end)| (table(start), table(end))).collect::<BTreeSet<_>>().into_iter().collect();
+    let mut tables: Vec<_> = ranges
+        .map(|(start, end)| (table(start), table(end)))
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect();
     tables.dedup_by(|next, kept| {
         let overlaps = next.0 <= kept.1;
         kept.1 = if overlaps { kept.1.max(next.1) } else { kept.1 };
         overlaps
     });
     let runs = tables.chunks(tables.len().div_ceil(TABLE_RANGES_MAX).max(1));
-    runs.map(|run| KeyRange { start: Bytes::copy_from_slice(run[0].0), end: KeyRange::prefix(run[run.len() - 1].1).end }).collect()
+    runs.map(|run| KeyRange {
+        start: Bytes::copy_from_slice(run[0].0),
+        end: KeyRange::prefix(run[run.len() - 1].1).end,
+    })
+    .collect()
 }
 
 pub(crate) fn successor(key: &[u8]) -> Bytes {
@@ -66,7 +86,10 @@ pub(crate) struct ReadSet(Vec<KeyRange>);
 impl ReadSet {
     pub(crate) fn add(&mut self, range: &KeyRange) {
         // A copy does not keep a whole page of rows alive.
-        self.0.push(KeyRange { start: Bytes::copy_from_slice(&range.start), end: Bytes::copy_from_slice(&range.end) });
+        self.0.push(KeyRange {
+            start: Bytes::copy_from_slice(&range.start),
+            end: Bytes::copy_from_slice(&range.end),
+        });
         if self.0.len() >= 2 * READ_RANGES_MAX {
             self.0 = self.take();
         }
@@ -87,8 +110,15 @@ impl ReadSet {
             }
             touches
         });
-        let join = |run: &[KeyRange]| KeyRange { start: run[0].start.clone(), end: run[run.len() - 1].end.clone() };
-        if ranges.len() > READ_RANGES_MAX { ranges.chunks(2).map(join).collect() } else { ranges }
+        let join = |run: &[KeyRange]| KeyRange {
+            start: run[0].start.clone(),
+            end: run[run.len() - 1].end.clone(),
+        };
+        if ranges.len() > READ_RANGES_MAX {
+            ranges.chunks(2).map(join).collect()
+        } else {
+            ranges
+        }
     }
 }
 
@@ -98,11 +128,16 @@ mod tests {
 
     #[test]
     fn a_full_read_set_still_covers_every_read() {
-        let keys: Vec<Bytes> = (0..20_000u32).map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes().to_vec().into()).collect();
+        let keys: Vec<Bytes> = (0..20_000u32)
+            .map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes().to_vec().into())
+            .collect();
         let mut set = ReadSet::default();
         keys.iter().for_each(|key| set.add(&KeyRange::key(key)));
         let ranges = set.take();
         assert!(ranges.len() <= READ_RANGES_MAX && ranges.is_sorted_by(|a, b| a.end < b.start));
-        assert!(keys.iter().all(|key| ranges[ranges.partition_point(|range| range.end <= key)].contains(key)));
+        assert!(
+            keys.iter()
+                .all(|key| ranges[ranges.partition_point(|range| range.end <= key)].contains(key))
+        );
     }
 }

@@ -19,15 +19,30 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) fn of(args: &[&str]) -> Args {
-        args.iter().fold(Args { count: 0, encoded: Vec::with_capacity(256) }, Args::arg)
+        args.iter().fold(
+            Args {
+                count: 0,
+                encoded: Vec::with_capacity(256),
+            },
+            Args::arg,
+        )
     }
 
     pub(crate) fn arg(mut self, arg: impl AsRef<[u8]>) -> Args {
         let arg = arg.as_ref();
         match arg.len() {
             // Formatting would take longer than copying a short argument.
-            short @ ..10 => self.encoded.extend_from_slice(&[b'$', b'0' + short as u8, b'\r', b'\n']),
-            short @ ..100 => self.encoded.extend_from_slice(&[b'$', b'0' + short as u8 / 10, b'0' + short as u8 % 10, b'\r', b'\n']),
+            short @ ..10 => {
+                self.encoded
+                    .extend_from_slice(&[b'$', b'0' + short as u8, b'\r', b'\n'])
+            }
+            short @ ..100 => self.encoded.extend_from_slice(&[
+                b'$',
+                b'0' + short as u8 / 10,
+                b'0' + short as u8 % 10,
+                b'\r',
+                b'\n',
+            ]),
             long => _ = write!(self.encoded, "${long}\r\n"),
         }
         self.encoded.extend_from_slice(arg);
@@ -55,7 +70,14 @@ impl Args {
     }
 
     pub(crate) fn request(&self) -> Bytes {
-        [b"*", itoa::Buffer::new().format(self.count).as_bytes(), b"\r\n", &self.encoded].concat().into()
+        [
+            b"*",
+            itoa::Buffer::new().format(self.count).as_bytes(),
+            b"\r\n",
+            &self.encoded,
+        ]
+        .concat()
+        .into()
     }
 }
 
@@ -86,7 +108,11 @@ pub(crate) fn malformed() -> Error {
 
 impl Reply {
     pub(crate) fn integer(self) -> Result<i64> {
-        if let Reply::Integer(number) = self { Ok(number) } else { Err(malformed()) }
+        if let Reply::Integer(number) = self {
+            Ok(number)
+        } else {
+            Err(malformed())
+        }
     }
 
     pub(crate) fn unsigned(self) -> Result<u64> {
@@ -98,7 +124,11 @@ impl Reply {
     }
 
     pub(crate) fn bytes(self) -> Result<Bytes> {
-        if let Reply::Bytes(bytes) = self { Ok(bytes) } else { Err(malformed()) }
+        if let Reply::Bytes(bytes) = self {
+            Ok(bytes)
+        } else {
+            Err(malformed())
+        }
     }
 
     pub(crate) fn text(self) -> Result<String> {
@@ -106,7 +136,11 @@ impl Reply {
     }
 
     pub(crate) fn list(self) -> Result<Vec<Reply>> {
-        if let Reply::Array(items) = self { Ok(items) } else { Err(malformed()) }
+        if let Reply::Array(items) = self {
+            Ok(items)
+        } else {
+            Err(malformed())
+        }
     }
 
     pub(crate) fn fields<const N: usize>(self) -> Result<[Reply; N]> {
@@ -114,14 +148,23 @@ impl Reply {
     }
 
     pub(crate) fn optional<T>(self, convert: impl FnOnce(Reply) -> Result<T>) -> Result<Option<T>> {
-        if self == Reply::Null { Ok(None) } else { convert(self).map(Some) }
+        if self == Reply::Null {
+            Ok(None)
+        } else {
+            convert(self).map(Some)
+        }
     }
 }
 
 fn parse_integer(text: &[u8]) -> Option<i64> {
-    let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
+    let (sign, digits) = text
+        .strip_prefix(b"-")
+        .map_or((1, text), |digits| (-1, digits));
     digits.first()?;
-    digits.iter().try_fold(0_i64, |sum, digit| sum.checked_mul(10)?.checked_add(sign * i64::from(char::from(*digit).to_digit(10)?)))
+    digits.iter().try_fold(0_i64, |sum, digit| {
+        sum.checked_mul(10)?
+            .checked_add(sign * i64::from(char::from(*digit).to_digit(10)?))
+    })
 }
 
 /// Parses replies incrementally.
@@ -136,7 +179,9 @@ impl Decoder {
     /// Returns `None` if more input is needed.
     pub(crate) fn decode(&mut self) -> io::Result<Option<Reply>> {
         while let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
-            let [kind, line @ .., b'\r'] = &self.input[..end] else { return Err(io::ErrorKind::InvalidData.into()) };
+            let [kind, line @ .., b'\r'] = &self.input[..end] else {
+                return Err(io::ErrorKind::InvalidData.into());
+            };
             let mut used = end + 1;
             let mut reply = match (kind, parse_integer(line)) {
                 (b'+', _) => Some(Reply::Bytes(Bytes::copy_from_slice(line))),
@@ -150,7 +195,9 @@ impl Decoder {
                         break;
                     }
                     if len < UNCOPIED_BYTES_MIN {
-                        Some(Reply::Bytes(Bytes::copy_from_slice(&self.input[end + 1..used - 2])))
+                        Some(Reply::Bytes(Bytes::copy_from_slice(
+                            &self.input[end + 1..used - 2],
+                        )))
                     } else {
                         let whole = self.input.split_to(std::mem::take(&mut used)).freeze();
                         Some(Reply::Bytes(whole.slice(end + 1..whole.len() - 2)))
@@ -158,16 +205,22 @@ impl Decoder {
                 }
                 (b'*', Some(0)) => Some(Reply::Array(Vec::new())),
                 (b'*', Some(len @ 1..=LENGTH_MAX)) if self.open.len() < DEPTH_MAX => {
-                    self.open.push((Vec::with_capacity(len.min(1024) as usize), len as usize));
+                    self.open
+                        .push((Vec::with_capacity(len.min(1024) as usize), len as usize));
                     None
                 }
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             };
             self.input.advance(used);
             while let Some(item) = reply {
-                let Some((items, _)) = self.open.last_mut() else { return Ok(Some(item)) };
+                let Some((items, _)) = self.open.last_mut() else {
+                    return Ok(Some(item));
+                };
                 items.push(item);
-                reply = self.open.pop_if(|(items, len)| items.len() == *len).map(|(items, _)| Reply::Array(items));
+                reply = self
+                    .open
+                    .pop_if(|(items, len)| items.len() == *len)
+                    .map(|(items, _)| Reply::Array(items));
             }
         }
         self.input.reserve(4096);
@@ -191,9 +244,18 @@ mod tests {
     #[test]
     fn chunking_does_not_matter_even_for_damaged_replies() {
         let input = b"*2\r\n:-7\r\n*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n";
-        let inner = vec![Reply::Bytes("\r\n".into()), Reply::Null, Reply::Array(Vec::new())];
-        assert_eq!(decode(input, 1), Some(Reply::Array(vec![Reply::Integer(-7), Reply::Array(inner)])));
-        for (index, byte) in (0..input.len()).flat_map(|index| (0..=255).map(move |byte| (index, byte))) {
+        let inner = vec![
+            Reply::Bytes("\r\n".into()),
+            Reply::Null,
+            Reply::Array(Vec::new()),
+        ];
+        assert_eq!(
+            decode(input, 1),
+            Some(Reply::Array(vec![Reply::Integer(-7), Reply::Array(inner)]))
+        );
+        for (index, byte) in
+            (0..input.len()).flat_map(|index| (0..=255).map(move |byte| (index, byte)))
+        {
             let mut damaged = *input;
             damaged[index] = byte;
             assert_eq!(decode(&damaged, 1), decode(&damaged, 100));

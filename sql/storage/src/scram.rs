@@ -1,4 +1,5 @@
-//! The server's side of SCRAM-SHA-256 (RFC 7677), without channel binding. The engine stores the verifiers and judges the result.
+//! The server's side of SCRAM-SHA-256 (RFC 7677), without channel binding. The engine stores the
+//! verifiers and judges the result.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,11 +14,15 @@ pub const MECHANISM: &str = "SCRAM-SHA-256";
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).unwrap();
 
 fn sign(key: &[u8], message: &[u8]) -> Vec<u8> {
-    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message).as_ref().to_vec()
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message)
+        .as_ref()
+        .to_vec()
 }
 
 fn random() -> [u8; 16] {
-    ring::rand::generate(&SystemRandom::new()).expect("the system RNG is available").expose()
+    ring::rand::generate(&SystemRandom::new())
+        .expect("the system RNG is available")
+        .expose()
 }
 
 fn malformed() -> Error {
@@ -26,14 +31,35 @@ fn malformed() -> Error {
 
 /// Hashes a password, unless the client has already done so.
 pub(crate) fn verifier(password: &str) -> String {
-    if password.starts_with("SCRAM-SHA-256$") { password.to_owned() } else { verifier_with_salt(password, &random()) }
+    if password.starts_with("SCRAM-SHA-256$") {
+        password.to_owned()
+    } else {
+        verifier_with_salt(password, &random())
+    }
 }
 
 fn verifier_with_salt(password: &str, salt: &[u8]) -> String {
-    let (password, mut salted) = (stringprep::saslprep(password).unwrap_or(password.into()), [0; 32]);
-    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, salt, password.as_bytes(), &mut salted);
-    let (stored_key, server_key) = (digest(&SHA256, &sign(&salted, b"Client Key")), sign(&salted, b"Server Key"));
-    format!("{MECHANISM}${ITERATIONS}:{}${}:{}", STANDARD.encode(salt), STANDARD.encode(stored_key), STANDARD.encode(server_key))
+    let (password, mut salted) = (
+        stringprep::saslprep(password).unwrap_or(password.into()),
+        [0; 32],
+    );
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA256,
+        ITERATIONS,
+        salt,
+        password.as_bytes(),
+        &mut salted,
+    );
+    let (stored_key, server_key) = (
+        digest(&SHA256, &sign(&salted, b"Client Key")),
+        sign(&salted, b"Server Key"),
+    );
+    format!(
+        "{MECHANISM}${ITERATIONS}:{}${}:{}",
+        STANDARD.encode(salt),
+        STANDARD.encode(stored_key),
+        STANDARD.encode(server_key)
+    )
 }
 
 /// An exchange that waits for the client's proof.
@@ -53,11 +79,19 @@ impl Exchange {
     }
 
     fn start_with_nonce(verifier: &str, message: &str, own_nonce: &str) -> Result<Self> {
-        let [_, iterations, salt, stored_key, server_key] = verifier.split(['$', ':']).collect::<Vec<_>>()[..] else {
+        let [_, iterations, salt, stored_key, server_key] =
+            verifier.split(['$', ':']).collect::<Vec<_>>()[..]
+        else {
             return Err(malformed());
         };
-        let (header @ ("n,," | "y,,"), bare) = message.split_at_checked(3).unwrap_or_default() else { return Err(malformed()) };
-        let nonce = bare.strip_prefix("n=").and_then(|rest| rest.split(',').nth(1)?.strip_prefix("r=")).ok_or_else(malformed)?;
+        let (header @ ("n,," | "y,,"), bare) = message.split_at_checked(3).unwrap_or_default()
+        else {
+            return Err(malformed());
+        };
+        let nonce = bare
+            .strip_prefix("n=")
+            .and_then(|rest| rest.split(',').nth(1)?.strip_prefix("r="))
+            .ok_or_else(malformed)?;
         let key = |text| STANDARD.decode(text).map_err(|_| malformed());
         Ok(Self {
             challenge: format!("r={nonce}{own_nonce},s={salt},i={iterations}"),
@@ -67,14 +101,30 @@ impl Exchange {
         })
     }
 
-    /// Returns the secret to log in with, and the server's last message, which may be sent only if the login succeeds.
+    /// Returns the secret to log in with, and the server's last message, which may be sent only if
+    /// the login succeeds.
     pub fn finish(self, message: &str) -> Result<(String, String)> {
-        let (start, proof) = message.rsplit_once(",p=").filter(|(start, _)| *start == self.expected).ok_or_else(malformed)?;
+        let (start, proof) = message
+            .rsplit_once(",p=")
+            .filter(|(start, _)| *start == self.expected)
+            .ok_or_else(malformed)?;
         let transcript = format!("{},{},{start}", self.client_first, self.challenge);
-        let [client_signature, server_signature] = self.keys.map(|key| sign(&key, transcript.as_bytes()));
-        let proof = STANDARD.decode(proof).ok().filter(|proof| proof.len() == client_signature.len()).ok_or_else(malformed)?;
-        let client_key: Vec<u8> = proof.iter().zip(client_signature).map(|(proof, signature)| proof ^ signature).collect();
-        Ok((format!("scram-client-key:{}", STANDARD.encode(client_key)), format!("v={}", STANDARD.encode(server_signature))))
+        let [client_signature, server_signature] =
+            self.keys.map(|key| sign(&key, transcript.as_bytes()));
+        let proof = STANDARD
+            .decode(proof)
+            .ok()
+            .filter(|proof| proof.len() == client_signature.len())
+            .ok_or_else(malformed)?;
+        let client_key: Vec<u8> = proof
+            .iter()
+            .zip(client_signature)
+            .map(|(proof, signature)| proof ^ signature)
+            .collect();
+        Ok((
+            format!("scram-client-key:{}", STANDARD.encode(client_key)),
+            format!("v={}", STANDARD.encode(server_signature)),
+        ))
     }
 }
 
@@ -84,27 +134,39 @@ mod tests {
 
     // The example of RFC 7677.
     const FIRST: &str = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
-    const LAST: &str = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
+    const LAST: &str = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
+        p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
 
     fn exchange(first: &str, last: &str) -> Result<(String, String)> {
-        static VERIFIER: std::sync::LazyLock<String> =
-            std::sync::LazyLock::new(|| verifier_with_salt("pencil", &STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap()));
+        static VERIFIER: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+            verifier_with_salt(
+                "pencil",
+                &STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap(),
+            )
+        });
         Exchange::start_with_nonce(&VERIFIER, first, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0")?.finish(last)
     }
 
     #[test]
     fn follows_the_standard() {
         let (secret, signature) = exchange(FIRST, LAST).unwrap();
-        assert_eq!(secret, "scram-client-key:pg/JI9Z+hkSpLRa5btpe9GVrDHJcSEN0viVTVXaZbos=");
+        assert_eq!(
+            secret,
+            "scram-client-key:pg/JI9Z+hkSpLRa5btpe9GVrDHJcSEN0viVTVXaZbos="
+        );
         assert_eq!(signature, "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
     }
 
     #[test]
     fn no_damaged_message_reveals_the_key() {
         let damaged = |text: &'static str| {
-            (0..text.len()).flat_map(move |at| ["", "é", "!"].map(|filler| format!("{}{filler}{}", &text[..at], &text[at + 1..])))
+            (0..text.len()).flat_map(move |at| {
+                ["", "é", "!"].map(|filler| format!("{}{filler}{}", &text[..at], &text[at + 1..]))
+            })
         };
-        let results = damaged(FIRST).map(|first| exchange(&first, LAST)).chain(damaged(LAST).map(|last| exchange(FIRST, &last)));
+        let results = damaged(FIRST)
+            .map(|first| exchange(&first, LAST))
+            .chain(damaged(LAST).map(|last| exchange(FIRST, &last)));
         let (secret, _) = exchange(FIRST, LAST).unwrap();
         assert!(results.flatten().all(|(other, _)| other != secret));
     }

@@ -15,7 +15,8 @@ pub struct SortedRows {
     items: Vec<Item>,
 }
 
-/// The first bytes of a key after the shared ones, which decide most comparisons, and then the row's offset.
+/// The first bytes of a key after the shared ones, which decide most comparisons, and then the
+/// row's offset.
 #[derive(Clone, Copy)]
 struct Item(u128);
 
@@ -32,7 +33,9 @@ impl Item {
 
     fn row(self, packed: &[u8]) -> (&[u8], &[u8]) {
         let mut rest = &packed[self.offset()..];
-        take_packed(&mut rest).zip(take_packed(&mut rest)).expect("the offset is that of a row")
+        take_packed(&mut rest)
+            .zip(take_packed(&mut rest))
+            .expect("the offset is that of a row")
     }
 }
 
@@ -42,7 +45,9 @@ impl SortedRows {
         check_sizes(key, value)?;
         let (own, mut head) = (&key[SHARED_BYTES..], [0; 16]);
         head.iter_mut().zip(own).for_each(|(to, from)| *to = *from);
-        self.items.push(Item(u128::from_be_bytes(head) >> OFFSET_BITS << OFFSET_BITS | self.packed.len() as u128));
+        self.items.push(Item(
+            u128::from_be_bytes(head) >> OFFSET_BITS << OFFSET_BITS | self.packed.len() as u128,
+        ));
         pack(&mut self.packed, key);
         pack(&mut self.packed, value);
         Ok(())
@@ -52,8 +57,14 @@ impl SortedRows {
     pub fn sort(&mut self, env: &dyn Env) -> Result<()> {
         let key = |item: &Item| item.row(&self.packed).0;
         sort_interruptibly(&mut self.items, env, |a, b| a.head().cmp(&b.head()))?;
-        // Rows come in the order of the primary key, with which entries end, so most ties are in order and are read only once.
-        for (number, ties) in self.items.chunk_by_mut(|a, b| a.head() == b.head()).filter(|ties| ties.len() > 1).enumerate() {
+        // Rows come in the order of the primary key, with which entries end, so most ties are in
+        // order and are read only once.
+        for (number, ties) in self
+            .items
+            .chunk_by_mut(|a, b| a.head() == b.head())
+            .filter(|ties| ties.len() > 1)
+            .enumerate()
+        {
             if number % 64 == 0 {
                 env.check_interrupt()?;
             }
@@ -70,8 +81,13 @@ impl SortedRows {
     /// The keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.items.chunks(64).flat_map(|items| {
-            // Sorted rows are scattered over the buffer. Touching many at once overlaps their cache misses.
-            std::hint::black_box(items.iter().fold(0, |sum, item| sum ^ self.packed[item.offset()]));
+            // Sorted rows are scattered over the buffer. Touching many at once overlaps their cache
+            // misses.
+            std::hint::black_box(
+                items
+                    .iter()
+                    .fold(0, |sum, item| sum ^ self.packed[item.offset()]),
+            );
             items.iter().map(|item| item.row(&self.packed))
         })
     }
@@ -81,7 +97,8 @@ impl SortedRows {
     }
 
     fn rank(&self, key: &[u8]) -> usize {
-        self.items.partition_point(|item| item.row(&self.packed).0 < key)
+        self.items
+            .partition_point(|item| item.row(&self.packed).0 < key)
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&[u8]> {
@@ -89,7 +106,12 @@ impl SortedRows {
         (found == key).then_some(value)
     }
 
-    pub(crate) fn range(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> + use<'_> {
-        self.items[self.rank(&range.start)..self.rank(&range.end)].iter().map(|item| item.row(&self.packed))
+    pub(crate) fn range(
+        &self,
+        range: &KeyRange,
+    ) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> + use<'_> {
+        self.items[self.rank(&range.start)..self.rank(&range.end)]
+            .iter()
+            .map(|item| item.row(&self.packed))
     }
 }

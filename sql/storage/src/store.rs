@@ -7,10 +7,17 @@ use sql_types::Result;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-const BLOCKING_COMMANDS: [&str; 5] = ["SQL.LOCK", "SQL.COMMIT", "SQL.FORCECOMMIT", "SQL.SYNC", "SQL.STORES"];
+const BLOCKING_COMMANDS: [&str; 5] = [
+    "SQL.LOCK",
+    "SQL.COMMIT",
+    "SQL.FORCECOMMIT",
+    "SQL.SYNC",
+    "SQL.STORES",
+];
 /// A blocked request is repeated at this interval, which is when the engine notices expired leases.
 pub(crate) const BLOCK_MS: u64 = 500;
-/// A snapshot below this is a revision of one store. From here on it is a timestamp, which holds in all stores of its database.
+/// A snapshot below this is a revision of one store. From here on it is a timestamp, which holds in
+/// all stores of its database.
 pub(crate) const TIMESTAMP_MIN: u64 = 1 << 60;
 
 /// Identifies a transaction among those of all processes. A younger one sorts later.
@@ -22,7 +29,10 @@ pub(crate) struct TransactionId {
 
 impl TransactionId {
     pub(crate) fn parse(client: Reply, number: Reply) -> Result<TransactionId> {
-        Ok(TransactionId { client: client.unsigned()?, number: number.unsigned()? })
+        Ok(TransactionId {
+            client: client.unsigned()?,
+            number: number.unsigned()?,
+        })
     }
 }
 
@@ -47,7 +57,11 @@ impl Request<'_> {
     /// Makes an immediate request one that can wait.
     pub(crate) fn allow_waiting(&mut self) {
         if self.delivery == Delivery::Immediate {
-            self.delivery = if BLOCKING_COMMANDS.contains(&self.command) { Delivery::Exclusive } else { Delivery::Pipelined };
+            self.delivery = if BLOCKING_COMMANDS.contains(&self.command) {
+                Delivery::Exclusive
+            } else {
+                Delivery::Pipelined
+            };
         }
     }
 }
@@ -74,7 +88,11 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(config: &Arc<Config>, name: String, has_new_epoch: &Arc<AtomicBool>) -> Store {
+    pub(crate) fn new(
+        config: &Arc<Config>,
+        name: String,
+        has_new_epoch: &Arc<AtomicBool>,
+    ) -> Store {
         let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.clone())));
         Store {
             name,
@@ -93,22 +111,56 @@ impl Store {
 
     /// `None` means that the request has to wait, or is still blocked.
     pub(crate) async fn send(&self, link: &Link, request: Request<'_>) -> Result<Option<Response>> {
-        let Request { command, client, position: at, args, delivery } = request;
-        let header = [client, at.transaction, at.epoch, at.snapshot, lock(&self.known).1];
-        let header = header.into_iter().fold(Args::of(&[command, &self.name]), Args::number);
+        let Request {
+            command,
+            client,
+            position: at,
+            args,
+            delivery,
+        } = request;
+        let header = [
+            client,
+            at.transaction,
+            at.epoch,
+            at.snapshot,
+            lock(&self.known).1,
+        ];
+        let header = header
+            .into_iter()
+            .fold(Args::of(&[command, &self.name]), Args::number);
         let header = match delivery {
             Delivery::Immediate => header.arg("TRY"),
             _ if BLOCKING_COMMANDS.contains(&command) => header.arg("BLOCK").number(BLOCK_MS),
             _ => header,
         };
-        link.call(&[header.append(args).request()], delivery).await?.optional(|reply| {
-            let [epoch, snapshot, durable, catalog_version, result] = reply.fields()?;
-            let (position, mut known) = (Position { epoch: epoch.unsigned()?, snapshot: snapshot.unsigned()?, ..at }, lock(&self.known));
-            if known.0 != position.epoch {
-                self.has_new_epoch.store(true, Ordering::Relaxed);
-            }
-            *known = (position.epoch, durable.unsigned()?.max(if known.0 == position.epoch { known.1 } else { 0 }));
-            Ok(Response { position, catalog_version: catalog_version.unsigned()?, result })
-        })
+        link.call(&[header.append(args).request()], delivery)
+            .await?
+            .optional(|reply| {
+                let [epoch, snapshot, durable, catalog_version, result] = reply.fields()?;
+                let (position, mut known) = (
+                    Position {
+                        epoch: epoch.unsigned()?,
+                        snapshot: snapshot.unsigned()?,
+                        ..at
+                    },
+                    lock(&self.known),
+                );
+                if known.0 != position.epoch {
+                    self.has_new_epoch.store(true, Ordering::Relaxed);
+                }
+                *known = (
+                    position.epoch,
+                    durable.unsigned()?.max(if known.0 == position.epoch {
+                        known.1
+                    } else {
+                        0
+                    }),
+                );
+                Ok(Response {
+                    position,
+                    catalog_version: catalog_version.unsigned()?,
+                    result,
+                })
+            })
     }
 }

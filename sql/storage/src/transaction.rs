@@ -1,4 +1,5 @@
-//! A transaction's state, statements and writes. Every future may be dropped, except that of [`Transaction::commit`].
+//! A transaction's state, statements and writes. Every future may be dropped, except that of
+//! [`Transaction::commit`].
 
 mod changes;
 mod commit;
@@ -31,7 +32,8 @@ use std::time::Duration;
 
 /// The engine's limit on the keys of a request.
 pub(crate) const BATCH_KEYS_MAX: usize = 512;
-/// A larger page or lock request would delay the point reads of other sessions on the shared connection.
+/// A larger page or lock request would delay the point reads of other sessions on the shared
+/// connection.
 const PIPELINED_KEYS_MAX: usize = 64;
 const STALE_CATALOG: &str = "could not serialize access due to a concurrent schema change";
 
@@ -103,7 +105,8 @@ struct State {
     pending_guards: Vec<(Place, Bytes)>,
     /// Each with the savepoint after which it was taken.
     held_guards: BTreeMap<Bytes, u64>,
-    /// Such a request may still arrive and release locks that were taken after it, so the transaction must not write.
+    /// Such a request may still arrive and release locks that were taken after it, so the
+    /// transaction must not write.
     unanswered_releases: u32,
     used_sequence: bool,
     /// See [`Transaction::allow_non_atomic_commit`].
@@ -119,32 +122,60 @@ struct Branch {
     needs_release: bool,
     /// The store has granted locks, so the transaction must fail if the store forgets it.
     is_registered: bool,
-    /// Some of them are not guards. A guard matters only beside writes, which check their own store.
+    /// Some of them are not guards. A guard matters only beside writes, which check their own
+    /// store.
     has_locks: bool,
 }
 
 impl State {
     fn branch(&mut self, place: Place) -> &mut Branch {
-        if place == Place::HOME { &mut self.home } else { self.others.entry(place).or_default() }
+        if place == Place::HOME {
+            &mut self.home
+        } else {
+            self.others.entry(place).or_default()
+        }
     }
 
     fn places(&self, select: fn(&Branch) -> bool) -> impl Iterator<Item = Place> {
-        [(&Place::HOME, &self.home)].into_iter().chain(&self.others).filter(move |(_, branch)| select(branch)).map(|(place, _)| *place)
+        [(&Place::HOME, &self.home)]
+            .into_iter()
+            .chain(&self.others)
+            .filter(move |(_, branch)| select(branch))
+            .map(|(place, _)| *place)
     }
 
-    /// A snapshot that is a revision predates the other stores, so it has only the transaction's own tables there.
+    /// A snapshot that is a revision predates the other stores, so it has only the transaction's
+    /// own tables there.
     fn position_in(&self, place: Place) -> Position {
-        let branch = if place == Place::HOME { Some(&self.home) } else { self.others.get(&place) };
-        let snapshot = if place == Place::HOME || self.snapshot >= TIMESTAMP_MIN { self.snapshot } else { 0 };
-        Position { transaction: self.number, epoch: branch.map_or(0, |branch| branch.epoch), snapshot }
+        let branch = if place == Place::HOME {
+            Some(&self.home)
+        } else {
+            self.others.get(&place)
+        };
+        let snapshot = if place == Place::HOME || self.snapshot >= TIMESTAMP_MIN {
+            self.snapshot
+        } else {
+            0
+        };
+        Position {
+            transaction: self.number,
+            epoch: branch.map_or(0, |branch| branch.epoch),
+            snapshot,
+        }
     }
 
     fn unreleased(&self) -> Vec<(Place, Position)> {
-        self.places(|branch| branch.needs_release).map(|place| (place, self.position_in(place))).collect()
+        self.places(|branch| branch.needs_release)
+            .map(|place| (place, self.position_in(place)))
+            .collect()
     }
 
     fn check_catalog(&self) -> Result<()> {
-        if self.expected_catalog.is_none() || self.expected_catalog == self.catalog_version { Ok(()) } else { Err(stale_catalog()) }
+        if self.expected_catalog.is_none() || self.expected_catalog == self.catalog_version {
+            Ok(())
+        } else {
+            Err(stale_catalog())
+        }
     }
 
     fn is_known_empty(&self, key: &[u8]) -> bool {
@@ -159,7 +190,9 @@ impl State {
 
     fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
         if self.is_reader {
-            return Err(Error::unsupported("a write by a stable function of a cursor's query"));
+            return Err(Error::unsupported(
+                "a write by a stable function of a cursor's query",
+            ));
         }
         self.keys.written += 1;
         self.writes.write(key, value)
@@ -173,8 +206,17 @@ impl State {
 
 impl Transaction {
     pub(crate) fn new(database: Database, number: u64, isolation: Isolation) -> Transaction {
-        let state = State { isolation, number, ..State::default() };
-        Transaction(Arc::new(Shared { database, state: state.into(), taking_snapshot: ().into(), locking: ().into() }))
+        let state = State {
+            isolation,
+            number,
+            ..State::default()
+        };
+        Transaction(Arc::new(Shared {
+            database,
+            state: state.into(),
+            taking_snapshot: ().into(),
+            locking: ().into(),
+        }))
     }
 
     /// The isolation level.
@@ -186,7 +228,10 @@ impl Transaction {
     pub fn set_isolation(&self, isolation: Isolation) -> Result<()> {
         let mut state = self.state();
         if state.catalog_version.is_some() && state.isolation != isolation {
-            return Err(Error::new(sqlstate::ACTIVE_SQL_TRANSACTION, "SET TRANSACTION ISOLATION LEVEL must be called before any query"));
+            return Err(Error::new(
+                sqlstate::ACTIVE_SQL_TRANSACTION,
+                "SET TRANSACTION ISOLATION LEVEL must be called before any query",
+            ));
         }
         state.isolation = isolation;
         Ok(())
@@ -207,7 +252,8 @@ impl Transaction {
         }
     }
 
-    /// At READ COMMITTED, lets compaction pass the last statement's snapshot. Its rows must all have been read.
+    /// At READ COMMITTED, lets compaction pass the last statement's snapshot. Its rows must all
+    /// have been read.
     pub fn release_snapshot(&self) {
         let mut state = self.state();
         if state.isolation == Isolation::ReadCommitted {
@@ -241,28 +287,32 @@ impl Transaction {
         self.state().check_catalog()
     }
 
-    /// Makes the statement's requests fail, as [`is_stale_catalog`] recognizes, unless the snapshot has this catalog version.
+    /// Makes the statement's requests fail, as [`is_stale_catalog`] recognizes, unless the snapshot
+    /// has this catalog version.
     pub fn expect_catalog(&self, version: u64) {
         let mut state = self.state();
         (state.expected_catalog, state.is_catalog_checked) = (Some(version), false);
     }
 
-    /// Declares that the statement reads at most one key in [`View::Statement`]. At READ COMMITTED it then needs no timestamp, and
-    /// each request reads the newest data of its store.
+    /// Declares that the statement reads at most one key in [`View::Statement`]. At READ COMMITTED
+    /// it then needs no timestamp, and each request reads the newest data of its store.
     #[doc(hidden)]
     pub fn expect_point_access(&self) {
         let mut state = self.state();
         state.is_point_access = state.isolation == Isolation::ReadCommitted;
     }
 
-    /// A point access needs no request just to check the catalog, if the transaction has guarded all definitions that it uses.
+    /// A point access needs no request just to check the catalog, if the transaction has guarded
+    /// all definitions that it uses.
     #[doc(hidden)]
     pub fn trust_catalog_if_guarded(&self, mut descriptors: impl Iterator<Item = Bytes>) {
         let state = &mut *self.state();
-        state.is_catalog_checked |= state.check_catalog().is_ok() && descriptors.all(|key| state.held_guards.contains_key(&key));
+        state.is_catalog_checked |= state.check_catalog().is_ok()
+            && descriptors.all(|key| state.held_guards.contains_key(&key));
     }
 
-    /// The revision of the snapshot's last commit that called [`Transaction::change_catalog`], or zero. Clears the expectation.
+    /// The revision of the snapshot's last commit that called [`Transaction::change_catalog`], or
+    /// zero. Clears the expectation.
     pub async fn catalog_version(&self) -> Result<u64> {
         self.state().expected_catalog = None;
         self.take_snapshot().await?;
@@ -280,7 +330,8 @@ impl Transaction {
         self.state().writes.change_schema(Operation::ChangeCatalog);
     }
 
-    /// Buffers a write. The caller must hold a lock that covers the key, unless the key contains a fresh unique ID.
+    /// Buffers a write. The caller must hold a lock that covers the key, unless the key contains a
+    /// fresh unique ID.
     pub fn put(&self, key: Bytes, value: Bytes) -> Result<()> {
         self.state().write(key, Some(value))
     }
@@ -290,7 +341,8 @@ impl Transaction {
         self.state().write(key, None)
     }
 
-    /// Announces that a row is about to be written under a new key. `from` is its old key, unless it is a new row.
+    /// Announces that a row is about to be written under a new key. `from` is its old key, unless
+    /// it is a new row.
     #[doc(hidden)]
     pub fn place_row(&self, from: Option<&Bytes>, to: &Bytes) {
         self.state().writes.place_row(from, to);
@@ -308,17 +360,21 @@ impl Transaction {
         self.state().writes.is_large()
     }
 
-    /// Declares a range that no other transaction can know of. Reads and locks inside it need no I/O.
+    /// Declares a range that no other transaction can know of. Reads and locks inside it need no
+    /// I/O.
     pub fn assume_empty(&self, range: KeyRange) {
         self.state().empty_ranges.push(range);
     }
 
     /// Deletes a range in the background after commit. It must never be used again.
     pub fn drop_range(&self, range: KeyRange) {
-        self.state().writes.change_schema(Operation::DropRange(range));
+        self.state()
+            .writes
+            .change_schema(Operation::DropRange(range));
     }
 
-    /// Gives a range its first contents. It must have been [assumed empty](Transaction::assume_empty), and have no writes.
+    /// Gives a range its first contents. It must have been [assumed
+    /// empty](Transaction::assume_empty), and have no writes.
     #[doc(hidden)]
     pub fn load(&self, range: KeyRange, rows: SortedRows) -> Result<()> {
         self.state().keys.written += rows.len() as u64;
@@ -331,7 +387,8 @@ impl Transaction {
         self.state().keys
     }
 
-    /// Adds to the keys read. A cache calls this for the rows that it supplies instead of the engine.
+    /// Adds to the keys read. A cache calls this for the rows that it supplies instead of the
+    /// engine.
     #[doc(hidden)]
     pub fn count_reads(&self, keys: usize) {
         self.state().keys.read += keys as u64;
@@ -343,7 +400,12 @@ impl Transaction {
 
     async fn take_snapshot(&self) -> Result<()> {
         if self.state().snapshot == 0 {
-            Box::pin(self.request_home("SQL.GET", &Args::default().flag(false), Delivery::Immediate)).await?;
+            Box::pin(self.request_home(
+                "SQL.GET",
+                &Args::default().flag(false),
+                Delivery::Immediate,
+            ))
+            .await?;
         }
         Ok(())
     }
@@ -355,12 +417,26 @@ impl Transaction {
     /// How many of the first keys can share a request, and their store.
     fn next_batch<'a>(&self, mut keys: impl Iterator<Item = &'a Bytes>) -> (usize, Place) {
         let database = &self.0.database;
-        let place = keys.next().map_or(Place::HOME, |key| database.place_of(key));
-        (1 + keys.take(BATCH_KEYS_MAX - 1).take_while(|key| database.place_of(key) == place).count(), place)
+        let place = keys
+            .next()
+            .map_or(Place::HOME, |key| database.place_of(key));
+        (
+            1 + keys
+                .take(BATCH_KEYS_MAX - 1)
+                .take_while(|key| database.place_of(key) == place)
+                .count(),
+            place,
+        )
     }
 
     /// Sends a command at the snapshot, which it takes if there is none.
-    async fn request(&self, place: Place, command: &str, args: &Args, delivery: Delivery) -> Result<Reply> {
+    async fn request(
+        &self,
+        place: Place,
+        command: &str,
+        args: &Args,
+        delivery: Delivery,
+    ) -> Result<Reply> {
         if place == Place::HOME {
             return self.request_home(command, args, delivery).await;
         }
@@ -368,36 +444,61 @@ impl Transaction {
         Box::pin(self.request_other(place, command, args, delivery, !is_point_access)).await
     }
 
-    async fn request_other(&self, place: Place, command: &str, args: &Args, delivery: Delivery, needs_snapshot: bool) -> Result<Reply> {
+    async fn request_other(
+        &self,
+        place: Place,
+        command: &str,
+        args: &Args,
+        delivery: Delivery,
+        needs_snapshot: bool,
+    ) -> Result<Reply> {
         if needs_snapshot || self.state().expected_catalog.is_none() {
             self.take_snapshot().await?;
         }
         let position = self.open_state()?.position_in(place);
-        let response = self.0.database.call(place, command, position, args, delivery).await?;
+        let response = self
+            .0
+            .database
+            .call(place, command, position, args, delivery)
+            .await?;
         let mut state = self.open_state()?;
         state.branch(place).epoch = response.position.epoch;
         if state.snapshot == 0 && position.snapshot == 0 {
-            (state.catalog_version, state.is_catalog_checked) = (Some(response.catalog_version), true);
+            (state.catalog_version, state.is_catalog_checked) =
+                (Some(response.catalog_version), true);
         }
         state.check_catalog().map(|()| response.result)
     }
 
     async fn request_home(&self, command: &str, args: &Args, delivery: Delivery) -> Result<Reply> {
         let needs_snapshot = self.state().snapshot == 0;
-        let _taking_snapshot = if needs_snapshot { Some(self.0.taking_snapshot.lock().await) } else { None };
+        let _taking_snapshot = if needs_snapshot {
+            Some(self.0.taking_snapshot.lock().await)
+        } else {
+            None
+        };
         let position = self.open_state()?.position_in(Place::HOME);
-        let response = Box::pin(self.0.database.call(Place::HOME, command, position, args, delivery)).await?;
+        let response =
+            Box::pin(
+                self.0
+                    .database
+                    .call(Place::HOME, command, position, args, delivery),
+            )
+            .await?;
         let mut state = self.open_state()?;
         // A late reply to a task of an earlier statement must not bring its snapshot back.
         if state.snapshot == position.snapshot {
-            (state.home.epoch, state.snapshot) = (response.position.epoch, response.position.snapshot);
+            (state.home.epoch, state.snapshot) =
+                (response.position.epoch, response.position.snapshot);
             state.catalog_version = Some(response.catalog_version);
         }
         state.check_catalog().map(|()| response.result)
     }
 
     fn open_state(&self) -> Result<MutexGuard<'_, State>> {
-        Some(self.state()).filter(|state| !state.is_finished).ok_or_else(|| Error::internal("the transaction has ended"))
+        Some(self.state())
+            .filter(|state| !state.is_finished)
+            .ok_or_else(|| Error::internal("the transaction has ended"))
     }
 }
 

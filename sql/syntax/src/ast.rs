@@ -1,5 +1,5 @@
-//! Syntax trees. Types and fields have the names of PostgreSQL's `parsenodes.h`, which documents them. Identifiers are case-folded and
-//! truncated, and an omitted string is empty.
+//! Syntax trees. Types and fields have the names of PostgreSQL's `parsenodes.h`, which documents
+//! them. Identifiers are case-folded and truncated, and an omitted string is empty.
 
 #![expect(missing_docs, reason = "PostgreSQL documents its nodes")]
 
@@ -9,7 +9,8 @@ use sql_types::{Error, Result};
 
 use crate::decode::{choices, nodes};
 
-/// A byte offset in the statement's text, or a negative number if unknown. It takes no part in comparing trees.
+/// A byte offset in the statement's text, or a negative number if unknown. It takes no part in
+/// comparing trees.
 #[derive(Clone, Copy, Debug, Default, serde::Deserialize)]
 pub struct Location(pub i32);
 
@@ -22,9 +23,12 @@ impl PartialEq for Location {
 impl Location {
     pub const UNKNOWN: Self = Self(-1);
 
-    /// Gives an error this position, unless it has one. [`crate::locate`] must be applied before a client sees it.
+    /// Gives an error this position, unless it has one. [`crate::locate`] must be applied before a
+    /// client sees it.
     pub fn blame(self, mut error: Error) -> Error {
-        error.position = error.position.or(usize::try_from(self.0).ok().map(|offset| offset + 1));
+        error.position = error
+            .position
+            .or(usize::try_from(self.0).ok().map(|offset| offset + 1));
         error
     }
 }
@@ -57,7 +61,17 @@ impl Deref for Names {
 impl Names {
     /// Fails if a node is not a string.
     pub fn of(nodes: &[Node]) -> Option<Self> {
-        nodes.iter().map(|node| if let Node::String(name) = node { Some(name.clone()) } else { None }).collect::<Option<_>>().map(Self)
+        nodes
+            .iter()
+            .map(|node| {
+                if let Node::String(name) = node {
+                    Some(name.clone())
+                } else {
+                    None
+                }
+            })
+            .collect::<Option<_>>()
+            .map(Self)
     }
 
     /// The schema, if there is one, and the object's name.
@@ -66,7 +80,10 @@ impl Names {
             [name] => Ok((None, name)),
             [schema, name] => Ok((Some(schema), name)),
             [_, _, _] => Err(Error::unsupported("a name qualified with a database")),
-            _ => Err(Error::syntax(format!("improper qualified name (too many dotted names): {}", self.join(".")))),
+            _ => Err(Error::syntax(format!(
+                "improper qualified name (too many dotted names): {}",
+                self.join(".")
+            ))),
         }
     }
 
@@ -108,13 +125,20 @@ impl Node {
                 }
             };
         }
-        located!(ColumnRef ParamRef AExpr BoolExpr FuncCall TypeCast SubLink NullTest BooleanTest CaseExpr CoalesceExpr MinMaxExpr RowExpr
-            AArrayExpr SqlValueFunction CollateClause SetToDefault NamedArgExpr RangeVar GroupingFunc)
+        located!(
+            ColumnRef ParamRef AExpr BoolExpr FuncCall TypeCast SubLink NullTest BooleanTest
+            CaseExpr CoalesceExpr MinMaxExpr RowExpr AArrayExpr SqlValueFunction CollateClause
+            SetToDefault NamedArgExpr RangeVar GroupingFunc
+        )
     }
 
     /// The error for a node that cannot be used where it stands.
     pub fn unsupported(&self) -> Error {
-        let kind = if let Self::Other(kind) = self { kind.as_str() } else { "" };
+        let kind = if let Self::Other(kind) = self {
+            kind.as_str()
+        } else {
+            ""
+        };
         Error::unsupported(match kind {
             "CurrentOfExpr" => "WHERE CURRENT OF",
             "RangeTableSample" => "TABLESAMPLE",
@@ -161,32 +185,93 @@ impl<T: Walk> Walk for Vec<T> {
 
 choices! {
     AExprKind {
-        Op: "AEXPR_OP", Any: "AEXPR_OP_ANY", All: "AEXPR_OP_ALL", Distinct: "AEXPR_DISTINCT", NotDistinct: "AEXPR_NOT_DISTINCT",
-        NullIf: "AEXPR_NULLIF", In: "AEXPR_IN", Like: "AEXPR_LIKE", ILike: "AEXPR_ILIKE", Similar: "AEXPR_SIMILAR",
-        Between: "AEXPR_BETWEEN", NotBetween: "AEXPR_NOT_BETWEEN", BetweenSymmetric: "AEXPR_BETWEEN_SYM",
+        Op: "AEXPR_OP",
+        Any: "AEXPR_OP_ANY",
+        All: "AEXPR_OP_ALL",
+        Distinct: "AEXPR_DISTINCT",
+        NotDistinct: "AEXPR_NOT_DISTINCT",
+        NullIf: "AEXPR_NULLIF",
+        In: "AEXPR_IN",
+        Like: "AEXPR_LIKE",
+        ILike: "AEXPR_ILIKE",
+        Similar: "AEXPR_SIMILAR",
+        Between: "AEXPR_BETWEEN",
+        NotBetween: "AEXPR_NOT_BETWEEN",
+        BetweenSymmetric: "AEXPR_BETWEEN_SYM",
         NotBetweenSymmetric: "AEXPR_NOT_BETWEEN_SYM",
     }
     BoolExprType { And: "AND_EXPR", Or: "OR_EXPR", Not: "NOT_EXPR" }
     BoolTestType {
-        True: "IS_TRUE", NotTrue: "IS_NOT_TRUE", False: "IS_FALSE", NotFalse: "IS_NOT_FALSE", Unknown: "IS_UNKNOWN",
+        True: "IS_TRUE",
+        NotTrue: "IS_NOT_TRUE",
+        False: "IS_FALSE",
+        NotFalse: "IS_NOT_FALSE",
+        Unknown: "IS_UNKNOWN",
         NotUnknown: "IS_NOT_UNKNOWN",
     }
-    CoercionForm { Call: "COERCE_EXPLICIT_CALL", Cast: "COERCE_EXPLICIT_CAST", Implicit: "COERCE_IMPLICIT_CAST", Syntax: "COERCE_SQL_SYNTAX" }
-    CteMaterialize { Default: "CTEMaterializeDefault", Always: "CTEMaterializeAlways", Never: "CTEMaterializeNever" }
+    CoercionForm {
+        Call: "COERCE_EXPLICIT_CALL",
+        Cast: "COERCE_EXPLICIT_CAST",
+        Implicit: "COERCE_IMPLICIT_CAST",
+        Syntax: "COERCE_SQL_SYNTAX",
+    }
+    CteMaterialize {
+        Default: "CTEMaterializeDefault",
+        Always: "CTEMaterializeAlways",
+        Never: "CTEMaterializeNever",
+    }
     DropBehavior { Restrict: "DROP_RESTRICT", Cascade: "DROP_CASCADE" }
-    GroupingSetKind { Empty: "GROUPING_SET_EMPTY", Rollup: "GROUPING_SET_ROLLUP", Cube: "GROUPING_SET_CUBE", Sets: "GROUPING_SET_SETS" }
+    GroupingSetKind {
+        Empty: "GROUPING_SET_EMPTY",
+        Rollup: "GROUPING_SET_ROLLUP",
+        Cube: "GROUPING_SET_CUBE",
+        Sets: "GROUPING_SET_SETS",
+    }
     JoinType { Inner: "JOIN_INNER", Left: "JOIN_LEFT", Right: "JOIN_RIGHT", Full: "JOIN_FULL" }
-    LimitOption { None: "LIMIT_OPTION_DEFAULT", Count: "LIMIT_OPTION_COUNT", WithTies: "LIMIT_OPTION_WITH_TIES" }
-    LockStrength { KeyShare: "LCS_FORKEYSHARE", Share: "LCS_FORSHARE", NoKeyUpdate: "LCS_FORNOKEYUPDATE", Update: "LCS_FORUPDATE" }
+    LimitOption {
+        None: "LIMIT_OPTION_DEFAULT",
+        Count: "LIMIT_OPTION_COUNT",
+        WithTies: "LIMIT_OPTION_WITH_TIES",
+    }
+    LockStrength {
+        KeyShare: "LCS_FORKEYSHARE",
+        Share: "LCS_FORSHARE",
+        NoKeyUpdate: "LCS_FORNOKEYUPDATE",
+        Update: "LCS_FORUPDATE",
+    }
     LockWaitPolicy { Block: "LockWaitBlock", Skip: "LockWaitSkip", Error: "LockWaitError" }
     MinMaxOp { Greatest: "IS_GREATEST", Least: "IS_LEAST" }
     NullTestType { Null: "IS_NULL", NotNull: "IS_NOT_NULL" }
     OnConflictAction { Nothing: "ONCONFLICT_NOTHING", Update: "ONCONFLICT_UPDATE" }
-    Overriding { None: "OVERRIDING_NOT_SET", UserValue: "OVERRIDING_USER_VALUE", SystemValue: "OVERRIDING_SYSTEM_VALUE" }
-    SetOperation { None: "SETOP_NONE", Union: "SETOP_UNION", Intersect: "SETOP_INTERSECT", Except: "SETOP_EXCEPT" }
-    SortByDir { Default: "SORTBY_DEFAULT", Ascending: "SORTBY_ASC", Descending: "SORTBY_DESC", Using: "SORTBY_USING" }
-    SortByNulls { Default: "SORTBY_NULLS_DEFAULT", First: "SORTBY_NULLS_FIRST", Last: "SORTBY_NULLS_LAST" }
-    SubLinkType { Expr: "EXPR_SUBLINK", Exists: "EXISTS_SUBLINK", Any: "ANY_SUBLINK", All: "ALL_SUBLINK", Array: "ARRAY_SUBLINK" }
+    Overriding {
+        None: "OVERRIDING_NOT_SET",
+        UserValue: "OVERRIDING_USER_VALUE",
+        SystemValue: "OVERRIDING_SYSTEM_VALUE",
+    }
+    SetOperation {
+        None: "SETOP_NONE",
+        Union: "SETOP_UNION",
+        Intersect: "SETOP_INTERSECT",
+        Except: "SETOP_EXCEPT",
+    }
+    SortByDir {
+        Default: "SORTBY_DEFAULT",
+        Ascending: "SORTBY_ASC",
+        Descending: "SORTBY_DESC",
+        Using: "SORTBY_USING",
+    }
+    SortByNulls {
+        Default: "SORTBY_NULLS_DEFAULT",
+        First: "SORTBY_NULLS_FIRST",
+        Last: "SORTBY_NULLS_LAST",
+    }
+    SubLinkType {
+        Expr: "EXPR_SUBLINK",
+        Exists: "EXISTS_SUBLINK",
+        Any: "ANY_SUBLINK",
+        All: "ALL_SUBLINK",
+        Array: "ARRAY_SUBLINK",
+    }
 }
 
 /// The bits of `WindowDef::frame_options`.
@@ -205,38 +290,81 @@ pub mod frame {
     pub const EXCLUDE_TIES: i32 = 0x20000;
 }
 
-// `Store` is not a node of the library. It is the value of `target` after an assignment to one of its fields or elements.
-// Where the library has an enum with many values, of which few are implemented, the field is a string such as `OBJECT_TABLE`.
+// `Store` is not a node of the library. It is the value of `target` after an assignment to one of
+// its fields or elements. Where the library has an enum with many values, of which few are
+// implemented, the field is a string such as `OBJECT_TABLE`.
 nodes! {
     ParseResult { stmts: Vec<RawStmt> }
     RawStmt { stmt: Node, stmt_location: usize, stmt_len: usize }
 
     Alias { aliasname: String, colnames: Names }
     CaseWhen { expr: Node, result: Node }
-    CommonTableExpr { ctename: String, aliascolnames: Names, ctematerialized: CteMaterialize, ctequery: Node, location: Location }
+    CommonTableExpr {
+        ctename: String,
+        aliascolnames: Names,
+        ctematerialized: CteMaterialize,
+        ctequery: Node,
+        location: Location,
+    }
     InferClause { index_elems: Vec<IndexElem>, where_clause: Node, conname: String }
     IntoClause {
-        rel: RangeVar, col_names: Names, access_method: String, options: Vec<DefElem>, on_commit: String, table_space_name: String,
+        rel: RangeVar,
+        col_names: Names,
+        access_method: String,
+        options: Vec<DefElem>,
+        on_commit: String,
+        table_space_name: String,
         skip_data: bool,
     }
-    LockingClause { locked_rels: Vec<RangeVar>, strength: LockStrength, wait_policy: LockWaitPolicy }
-    OnConflictClause { action: OnConflictAction, infer: Option<InferClause>, target_list: Vec<ResTarget>, where_clause: Node }
+    LockingClause {
+        locked_rels: Vec<RangeVar>,
+        strength: LockStrength,
+        wait_policy: LockWaitPolicy
+    }
+    OnConflictClause {
+        action: OnConflictAction,
+        infer: Option<InferClause>,
+        target_list: Vec<ResTarget>,
+        where_clause: Node
+    }
     ResTarget { name: String, indirection: Vec<Node>, val: Node, location: Location }
     ReturningClause { exprs: Vec<ResTarget> }
     SortBy { node: Node, sortby_dir: SortByDir, sortby_nulls: SortByNulls, use_op: Names }
     WindowDef {
-        name: String, refname: String, partition_clause: Vec<Node>, order_clause: Vec<SortBy>, frame_options: i32, start_offset: Node,
+        name: String,
+        refname: String,
+        partition_clause: Vec<Node>,
+        order_clause: Vec<SortBy>,
+        frame_options: i32,
+        start_offset: Node,
         end_offset: Node, location: Location,
     }
     WithClause { ctes: Vec<CommonTableExpr>, recursive: bool }
 
     AccessPriv { priv_name: String, cols: Names }
-    AlterTableCmd { subtype: String, name: String, newowner: RoleSpec, def: Node, behavior: DropBehavior, missing_ok: bool }
+    AlterTableCmd {
+        subtype: String,
+        name: String,
+        newowner: RoleSpec,
+        def: Node,
+        behavior: DropBehavior,
+        missing_ok: bool,
+    }
         MergeWhenClause {
-        match_kind: String, command_type: String, r#override: Overriding, condition: Node, target_list: Vec<ResTarget>, values: Vec<Node>,
+        match_kind: String,
+        command_type: String,
+        r#override: Overriding,
+        condition: Node,
+        target_list: Vec<ResTarget>,
+        values: Vec<Node>,
     }
     PartitionBoundSpec {
-        strategy: String, is_default: bool, modulus: i32, remainder: i32, listdatums: Vec<Node>, lowerdatums: Vec<Node>,
+        strategy: String,
+        is_default: bool,
+        modulus: i32,
+        remainder: i32,
+        listdatums: Vec<Node>,
+        lowerdatums: Vec<Node>,
         upperdatums: Vec<Node>,
     }
     PartitionSpec { strategy: String, part_params: Vec<PartitionElem> }
@@ -250,8 +378,17 @@ nodes! {
     TypeCast { arg: Node, type_name: TypeName, location: Location }
     BoolExpr { boolop: BoolExprType, args: Vec<Node>, location: Location }
     FuncCall {
-        funcname: Names, args: Vec<Node>, agg_order: Vec<SortBy>, agg_filter: Node, over: Option<Box<WindowDef>>, agg_star: bool,
-        agg_distinct: bool, agg_within_group: bool, func_variadic: bool, funcformat: CoercionForm, location: Location,
+        funcname: Names,
+        args: Vec<Node>,
+        agg_order: Vec<SortBy>,
+        agg_filter: Node,
+        over: Option<Box<WindowDef>>,
+        agg_star: bool,
+        agg_distinct: bool,
+        agg_within_group: bool,
+        func_variadic: bool,
+        funcformat: CoercionForm,
+        location: Location,
     }
     AArrayExpr { elements: Vec<Node>, location: Location }
     AIndices { is_slice: bool, lidx: Node, uidx: Node }
@@ -269,41 +406,101 @@ nodes! {
     RowExpr { args: Vec<Node>, row_format: CoercionForm, location: Location }
     SetToDefault { location: Location }
     SqlValueFunction { op: String, typmod: i32, location: Location }
-    SubLink { sub_link_type: SubLinkType, testexpr: Node, oper_name: Names, subselect: SelectStmt, location: Location }
-    TypeName { names: Names, typmods: Vec<Node>, array_bounds: Vec<Node>, setof: bool, pct_type: bool, location: Location }
+    SubLink {
+        sub_link_type: SubLinkType,
+        testexpr: Node,
+        oper_name: Names,
+        subselect: SelectStmt,
+        location: Location,
+    }
+    TypeName {
+        names: Names,
+        typmods: Vec<Node>,
+        array_bounds: Vec<Node>,
+        setof: bool,
+        pct_type: bool,
+        location: Location
+    }
     Store { target: Node, indirection: Vec<Node>, value: Node }
 
-    RangeVar { schemaname: String, relname: String, inh: bool, relpersistence: String, alias: Option<Alias>, location: Location }
+    RangeVar {
+        schemaname: String,
+        relname: String,
+        inh: bool,
+        relpersistence: String,
+        alias: Option<Alias>,
+        location: Location
+    }
     JoinExpr {
-        jointype: JoinType, is_natural: bool, larg: Node, rarg: Node, using_clause: Names, join_using_alias: Option<Alias>, quals: Node,
+        jointype: JoinType,
+        is_natural: bool,
+        larg: Node,
+        rarg: Node,
+        using_clause: Names,
+        join_using_alias: Option<Alias>,
+        quals: Node,
         alias: Option<Alias>,
     }
     RangeFunction {
-        lateral: bool, ordinality: bool, is_rowsfrom: bool, functions: Vec<Node>, alias: Option<Alias>, coldeflist: Vec<Node>,
+        lateral: bool,
+        ordinality: bool,
+        is_rowsfrom: bool,
+        functions: Vec<Node>,
+        alias: Option<Alias>,
+        coldeflist: Vec<Node>,
     }
     RangeSubselect { lateral: bool, subquery: SelectStmt, alias: Option<Alias> }
 
     SelectStmt {
-        distinct_clause: Vec<Node>, into_clause: Option<Box<IntoClause>>, target_list: Vec<ResTarget>, from_clause: Vec<Node>,
-        where_clause: Node, group_clause: Vec<Node>, group_distinct: bool, having_clause: Node, window_clause: Vec<WindowDef>,
-        values_lists: Vec<Node>, sort_clause: Vec<SortBy>, limit_offset: Node, limit_count: Node, limit_option: LimitOption,
-        locking_clause: Vec<LockingClause>, with_clause: Option<WithClause>, op: SetOperation, all: bool, larg: Option<Box<SelectStmt>>,
+        distinct_clause: Vec<Node>,
+        into_clause: Option<Box<IntoClause>>,
+        target_list: Vec<ResTarget>,
+        from_clause: Vec<Node>,
+        where_clause: Node,
+        group_clause: Vec<Node>,
+        group_distinct: bool,
+        having_clause: Node,
+        window_clause: Vec<WindowDef>,
+        values_lists: Vec<Node>,
+        sort_clause: Vec<SortBy>,
+        limit_offset: Node,
+        limit_count: Node,
+        limit_option: LimitOption,
+        locking_clause: Vec<LockingClause>,
+        with_clause: Option<WithClause>,
+        op: SetOperation,
+        all: bool,
+        larg: Option<Box<SelectStmt>>,
         rarg: Option<Box<SelectStmt>>,
     }
     InsertStmt {
-        relation: RangeVar, cols: Vec<ResTarget>, select_stmt: Option<SelectStmt>, on_conflict_clause: Option<OnConflictClause>,
+        relation: RangeVar,
+        cols: Vec<ResTarget>,
+        select_stmt: Option<SelectStmt>,
+        on_conflict_clause: Option<OnConflictClause>,
         returning_clause: ReturningClause, with_clause: Option<WithClause>, r#override: Overriding,
     }
     UpdateStmt {
-        relation: RangeVar, target_list: Vec<ResTarget>, where_clause: Node, from_clause: Vec<Node>, returning_clause: ReturningClause,
+        relation: RangeVar,
+        target_list: Vec<ResTarget>,
+        where_clause: Node,
+        from_clause: Vec<Node>,
+        returning_clause: ReturningClause,
         with_clause: Option<WithClause>,
     }
     DeleteStmt {
-        relation: RangeVar, using_clause: Vec<Node>, where_clause: Node, returning_clause: ReturningClause, with_clause: Option<WithClause>,
+        relation: RangeVar,
+        using_clause: Vec<Node>,
+        where_clause: Node,
+        returning_clause: ReturningClause,
+        with_clause: Option<WithClause>,
     }
 
     MergeStmt {
-        relation: RangeVar, source_relation: Node, join_condition: Node, merge_when_clauses: Vec<MergeWhenClause>,
+        relation: RangeVar,
+        source_relation: Node,
+        join_condition: Node,
+        merge_when_clauses: Vec<MergeWhenClause>,
         with_clause: Option<WithClause>,
     }
 
@@ -315,7 +512,13 @@ nodes! {
     ClosePortalStmt { portalname: String }
     ConstraintsSetStmt { constraints: Vec<RangeVar>, deferred: bool }
     CopyStmt {
-        relation: Option<RangeVar>, query: Node, attlist: Names, is_from: bool, is_program: bool, filename: String, options: Vec<DefElem>,
+        relation: Option<RangeVar>,
+        query: Node,
+        attlist: Names,
+        is_from: bool,
+        is_program: bool,
+        filename: String,
+        options: Vec<DefElem>,
         where_clause: Node,
     }
     DeallocateStmt { name: String, isall: bool }
@@ -327,89 +530,245 @@ nodes! {
     FetchStmt { direction: String, how_many: i64, portalname: String, ismove: bool }
     LockStmt { relations: Vec<RangeVar>, mode: i32, nowait: bool }
     PrepareStmt { name: String, argtypes: Vec<TypeName>, query: Node }
-    TransactionStmt { kind: String, options: Vec<DefElem>, savepoint_name: String, gid: String, chain: bool }
+    TransactionStmt {
+        kind: String,
+        options: Vec<DefElem>,
+        savepoint_name: String,
+        gid: String,
+        chain: bool
+    }
     VacuumStmt { options: Vec<DefElem>, rels: Vec<VacuumRelation>, is_vacuumcmd: bool }
     VariableSetStmt { kind: String, name: String, args: Vec<Node>, is_local: bool }
     VariableShowStmt { name: String }
 
-    AlterDomainStmt { subtype: String, type_name: Names, name: String, def: Node, behavior: DropBehavior, missing_ok: bool }
+    AlterDomainStmt {
+        subtype: String,
+        type_name: Names,
+        name: String,
+        def: Node,
+        behavior: DropBehavior,
+        missing_ok: bool,
+    }
     AlterEnumStmt {
-        type_name: Names, old_val: Option<String>, new_val: String, new_val_neighbor: Option<String>, new_val_is_after: bool,
+        type_name: Names,
+        old_val: Option<String>,
+        new_val: String,
+        new_val_neighbor: Option<String>,
+        new_val_is_after: bool,
         skip_if_new_val_exists: bool,
     }
     AlterFunctionStmt { objtype: String, func: ObjectWithArgs, actions: Vec<DefElem> }
-    AlterPolicyStmt { policy_name: String, table: RangeVar, roles: Vec<RoleSpec>, qual: Node, with_check: Node }
+    AlterPolicyStmt {
+        policy_name: String,
+        table: RangeVar,
+        roles: Vec<RoleSpec>,
+        qual: Node,
+        with_check: Node
+    }
     AlterRoleStmt { role: RoleSpec, options: Vec<DefElem>, action: i32 }
-    AtAlterConstraint { conname: String, alter_deferrability: bool, deferrable: bool, initdeferred: bool }
+    AtAlterConstraint {
+        conname: String,
+        alter_deferrability: bool,
+        deferrable: bool,
+        initdeferred: bool,
+    }
     CompositeTypeStmt { typevar: RangeVar, coldeflist: Vec<ColumnDef> }
-    CreateDomainStmt { domainname: Names, type_name: TypeName, coll_clause: Option<CollateClause>, constraints: Vec<Constraint> }
+    CreateDomainStmt {
+        domainname: Names,
+        type_name: TypeName,
+        coll_clause: Option<CollateClause>,
+        constraints: Vec<Constraint>
+    }
     CreateEnumStmt { type_name: Names, vals: Names }
     CreateExtensionStmt { extname: String, if_not_exists: bool, options: Vec<DefElem> }
     CreateFunctionStmt {
-        is_procedure: bool, replace: bool, funcname: Names, parameters: Vec<FunctionParameter>, return_type: Option<TypeName>,
+        is_procedure: bool,
+        replace: bool,
+        funcname: Names,
+        parameters: Vec<FunctionParameter>,
+        return_type: Option<TypeName>,
         options: Vec<DefElem>, sql_body: Node,
     }
     CreatePolicyStmt {
-        policy_name: String, table: RangeVar, cmd_name: String, permissive: bool, roles: Vec<RoleSpec>, qual: Node, with_check: Node,
+        policy_name: String,
+        table: RangeVar,
+        cmd_name: String,
+        permissive: bool,
+        roles: Vec<RoleSpec>,
+        qual: Node,
+        with_check: Node,
     }
     CreateRoleStmt { stmt_type: String, role: String, options: Vec<DefElem> }
     CreateTrigStmt {
-        replace: bool, isconstraint: bool, trigname: String, relation: RangeVar, funcname: Names, args: Names, row: bool, timing: i32,
-        events: i32, columns: Names, when_clause: Node, transition_rels: Vec<TriggerTransition>, deferrable: bool, initdeferred: bool,
+        replace: bool,
+        isconstraint: bool,
+        trigname: String,
+        relation: RangeVar,
+        funcname: Names,
+        args: Names,
+        row: bool,
+        timing: i32,
+        events: i32,
+        columns: Names,
+        when_clause: Node,
+        transition_rels: Vec<TriggerTransition>,
+        deferrable: bool,
+        initdeferred: bool,
     }
-    DefineStmt { kind: String, oldstyle: bool, defnames: Names, args: Vec<Node>, definition: Vec<DefElem>, replace: bool }
+    DefineStmt {
+        kind: String,
+        oldstyle: bool,
+        defnames: Names,
+        args: Vec<Node>,
+        definition: Vec<DefElem>,
+        replace: bool
+    }
     DropRoleStmt { roles: Vec<RoleSpec>, missing_ok: bool }
     FunctionParameter { name: String, arg_type: TypeName, mode: String, defexpr: Node }
-    GrantRoleStmt { granted_roles: Vec<AccessPriv>, grantee_roles: Vec<RoleSpec>, is_grant: bool, behavior: DropBehavior }
-    ObjectWithArgs { objname: Names, objargs: Vec<Node>, objfuncargs: Vec<FunctionParameter>, args_unspecified: bool }
+    GrantRoleStmt {
+        granted_roles: Vec<AccessPriv>,
+        grantee_roles: Vec<RoleSpec>,
+        is_grant: bool,
+        behavior: DropBehavior
+    }
+    ObjectWithArgs {
+        objname: Names,
+        objargs: Vec<Node>,
+        objfuncargs: Vec<FunctionParameter>,
+        args_unspecified: bool
+    }
     PartitionCmd { name: RangeVar, bound: Option<PartitionBoundSpec>, concurrent: bool }
     ReindexStmt { kind: String, relation: Option<RangeVar>, name: String, params: Vec<DefElem> }
     RoleSpec { roletype: String, rolename: String }
-    AlterObjectSchemaStmt { object_type: String, relation: Option<RangeVar>, object: Node, newschema: String, missing_ok: bool }
-    AlterOwnerStmt { object_type: String, relation: Option<RangeVar>, object: Node, newowner: RoleSpec }
+    AlterObjectSchemaStmt {
+        object_type: String,
+        relation: Option<RangeVar>,
+        object: Node,
+        newschema: String,
+        missing_ok: bool
+    }
+    AlterOwnerStmt {
+        object_type: String,
+        relation: Option<RangeVar>,
+        object: Node,
+        newowner: RoleSpec
+    }
     AlterSeqStmt { sequence: RangeVar, options: Vec<DefElem>, missing_ok: bool }
-    AlterTableStmt { relation: RangeVar, cmds: Vec<AlterTableCmd>, objtype: String, missing_ok: bool }
+    AlterTableStmt {
+        relation: RangeVar,
+        cmds: Vec<AlterTableCmd>,
+        objtype: String,
+        missing_ok: bool
+    }
     ColumnDef {
-        colname: String, type_name: TypeName, raw_default: Node, coll_clause: Option<CollateClause>, constraints: Vec<Constraint>,
+        colname: String,
+        type_name: TypeName,
+        raw_default: Node,
+        coll_clause: Option<CollateClause>,
+        constraints: Vec<Constraint>,
     }
     CommentStmt { objtype: String, object: Node, comment: String }
     Constraint {
-        contype: String, conname: String, deferrable: bool, initdeferred: bool, is_enforced: bool, skip_validation: bool,
-        is_no_inherit: bool, raw_expr: Node, generated_when: String, generated_kind: String, keys: Names, options: Vec<DefElem>,
-        indexspace: String, access_method: String, pktable: RangeVar, fk_attrs: Names, pk_attrs: Names, fk_matchtype: String,
-        fk_upd_action: String, fk_del_action: String, including: Names, exclusions: Vec<Node>, where_clause: Node,
+        contype: String,
+        conname: String,
+        deferrable: bool,
+        initdeferred: bool,
+        is_enforced: bool,
+        skip_validation: bool,
+        is_no_inherit: bool,
+        raw_expr: Node,
+        generated_when: String,
+        generated_kind: String,
+        keys: Names,
+        options: Vec<DefElem>,
+        indexspace: String,
+        access_method: String,
+        pktable: RangeVar,
+        fk_attrs: Names,
+        pk_attrs: Names,
+        fk_matchtype: String,
+        fk_upd_action: String,
+        fk_del_action: String,
+        including: Names,
+        exclusions: Vec<Node>,
+        where_clause: Node,
         nulls_not_distinct: bool, indexname: String, location: Location,
     }
     CreatedbStmt { dbname: String, options: Vec<DefElem> }
     CreateSchemaStmt { schemaname: String, authrole: Option<RoleSpec>, if_not_exists: bool }
     CreateSeqStmt { sequence: RangeVar, options: Vec<DefElem>, if_not_exists: bool }
     CreateStmt {
-        relation: RangeVar, table_elts: Vec<Node>, options: Vec<DefElem>, oncommit: String, tablespacename: String, access_method: String,
-        if_not_exists: bool, inh_relations: Vec<RangeVar>, partbound: Option<PartitionBoundSpec>, partspec: Option<PartitionSpec>,
+        relation: RangeVar,
+        table_elts: Vec<Node>,
+        options: Vec<DefElem>,
+        oncommit: String,
+        tablespacename: String,
+        access_method: String,
+        if_not_exists: bool,
+        inh_relations: Vec<RangeVar>,
+        partbound: Option<PartitionBoundSpec>,
+        partspec: Option<PartitionSpec>,
     }
     CreateTableAsStmt { query: Node, into: IntoClause, objtype: String, if_not_exists: bool }
     DropdbStmt { dbname: String, missing_ok: bool, options: Vec<DefElem> }
-    DropStmt { objects: Vec<Node>, remove_type: String, behavior: DropBehavior, missing_ok: bool, concurrent: bool }
+    DropStmt {
+        objects: Vec<Node>,
+        remove_type: String,
+        behavior: DropBehavior,
+        missing_ok: bool,
+        concurrent: bool
+    }
     AlterDefaultPrivilegesStmt { options: Vec<DefElem>, action: GrantStmt }
     GrantStmt {
-        is_grant: bool, targtype: String, objtype: String, objects: Vec<Node>, privileges: Vec<AccessPriv>, grantees: Vec<RoleSpec>,
+        is_grant: bool,
+        targtype: String,
+        objtype: String,
+        objects: Vec<Node>,
+        privileges: Vec<AccessPriv>,
+        grantees: Vec<RoleSpec>,
         behavior: DropBehavior,
     }
     IndexElem {
-        name: String, expr: Node, collation: Names, opclass: Names, opclassopts: Vec<DefElem>, ordering: SortByDir,
+        name: String,
+        expr: Node,
+        collation: Names,
+        opclass: Names,
+        opclassopts: Vec<DefElem>,
+        ordering: SortByDir,
         nulls_ordering: SortByNulls,
     }
     IndexStmt {
-        idxname: String, relation: RangeVar, access_method: String, table_space: String, index_params: Vec<IndexElem>,
-        options: Vec<DefElem>, where_clause: Node, unique: bool, concurrent: bool, if_not_exists: bool, index_including_params: Vec<IndexElem>,
+        idxname: String,
+        relation: RangeVar,
+        access_method: String,
+        table_space: String,
+        index_params: Vec<IndexElem>,
+        options: Vec<DefElem>,
+        where_clause: Node,
+        unique: bool,
+        concurrent: bool,
+        if_not_exists: bool,
+        index_including_params: Vec<IndexElem>,
         nulls_not_distinct: bool,
     }
     RefreshMatViewStmt { concurrent: bool, skip_data: bool, relation: RangeVar }
     RenameStmt {
-        rename_type: String, relation_type: String, relation: Option<RangeVar>, object: Node, subname: String, newname: String,
+        rename_type: String,
+        relation_type: String,
+        relation: Option<RangeVar>,
+        object: Node,
+        subname: String,
+        newname: String,
         behavior: DropBehavior, missing_ok: bool,
     }
     TableLikeClause { relation: RangeVar, options: u32 }
     TruncateStmt { relations: Vec<RangeVar>, restart_seqs: bool, behavior: DropBehavior }
-    ViewStmt { view: RangeVar, aliases: Names, query: SelectStmt, replace: bool, options: Vec<DefElem>, with_check_option: String }
+    ViewStmt {
+        view: RangeVar,
+        aliases: Names,
+        query: SelectStmt,
+        replace: bool,
+        options: Vec<DefElem>,
+        with_check_option: String
+    }
 }

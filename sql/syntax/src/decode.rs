@@ -1,10 +1,13 @@
-//! Reads the library's JSON. A node is an object whose only key is its kind, and a field with its default value is left out.
+//! Reads the library's JSON. A node is an object whose only key is its kind, and a field with its
+//! default value is left out.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::marker::PhantomData;
 
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
+use serde::de::{
+    Deserialize, DeserializeOwned, Deserializer, Error as _, IgnoredAny, MapAccess, Visitor,
+};
 use sql_types::{Error, Result, sqlstate};
 
 use crate::ast::{Location, Names, Node, Value};
@@ -51,15 +54,21 @@ thread_local! {
 }
 
 pub(crate) fn too_deep() -> Error {
-    Error::new(sqlstate::STATEMENT_TOO_COMPLEX, "statement is too complex: it is nested too deeply")
+    Error::new(
+        sqlstate::STATEMENT_TOO_COMPLEX,
+        "statement is too complex: it is nested too deeply",
+    )
 }
 
 pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
     let mut deserializer = serde_json::Deserializer::from_slice(json);
     deserializer.disable_recursion_limit();
     DEPTH.set(0);
-    T::deserialize(&mut deserializer)
-        .map_err(|cause| FAILURE.take().unwrap_or_else(|| Error::internal(format!("bad syntax tree: {cause}"))))
+    T::deserialize(&mut deserializer).map_err(|cause| {
+        FAILURE
+            .take()
+            .unwrap_or_else(|| Error::internal(format!("bad syntax tree: {cause}")))
+    })
 }
 
 fn fail<T, E: serde::de::Error>(error: Error) -> Result<T, E> {
@@ -70,7 +79,10 @@ fn fail<T, E: serde::de::Error>(error: Error) -> Result<T, E> {
 /// Compares a name of the library with one of ours. They differ in case and underscores.
 pub(crate) fn is_named(key: &str, name: &str) -> bool {
     fn letters(text: &str) -> impl Iterator<Item = u8> {
-        text.trim_start_matches("r#").bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
+        text.trim_start_matches("r#")
+            .bytes()
+            .filter(|byte| *byte != b'_')
+            .map(|byte| byte.to_ascii_lowercase())
     }
     letters(key).eq(letters(name))
 }
@@ -120,7 +132,8 @@ fn refusal(key: &str) -> Error {
     }
 }
 
-/// Declares structs with the fields of the library's nodes, and a variant of `Node` for each one after the semicolon.
+/// Declares structs with the fields of the library's nodes, and a variant of `Node` for each one
+/// after the semicolon.
 macro_rules! nodes {
     ($($part:ident $part_fields:tt)* ; $($name:ident $fields:tt)*) => {
         $(nodes!(@struct $part $part_fields);)*
@@ -157,11 +170,20 @@ macro_rules! nodes {
         }
 
         impl $crate::decode::Fields for Node {
-            fn read<'de, A: serde::de::MapAccess<'de>>(&mut self, kind: &str, map: &mut A) -> Result<bool, A::Error> {
+            fn read<'de, A: serde::de::MapAccess<'de>>(
+                &mut self, kind: &str, map: &mut A
+            ) -> Result<bool, A::Error> {
                 *self = match $crate::decode::leaf(kind, map)? {
                     Some(leaf) => leaf,
-                    $(None if $crate::decode::is_named(kind, stringify!($name)) => Node::$name(map.next_value()?),)*
-                    None => map.next_value::<serde::de::IgnoredAny>().map(|_| Node::Other(kind.to_owned()))?,
+                    $(
+                        None
+                            if $crate::decode::is_named(
+                                kind, stringify!($name)
+                            ) => Node::$name(map.next_value()?),
+                    )*
+                    None => map.next_value::<serde::de::IgnoredAny>().map(
+                        |_| Node::Other(kind.to_owned())
+                    )?,
                 };
                 Ok(true)
             }
@@ -180,9 +202,12 @@ macro_rules! nodes {
         }
 
         impl $crate::decode::Fields for $name {
-            fn read<'de, A: serde::de::MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<bool, A::Error> {
+            fn read<'de, A: serde::de::MapAccess<'de>>(
+                &mut self, key: &str, map: &mut A
+            ) -> Result<bool, A::Error> {
                 // A field that the library declares as any node names the kind.
-                if key.starts_with(char::is_uppercase) && $crate::decode::is_named(key, stringify!($name)) {
+                if key.starts_with(char::is_uppercase)
+                    && $crate::decode::is_named(key, stringify!($name)) {
                     *self = map.next_value()?;
                 } $(else if $crate::decode::is_named(key, stringify!($field)) {
                     self.$field = map.next_value()?;
@@ -203,7 +228,13 @@ macro_rules! nodes {
 
 /// Declares enums with the library's names for their values. The first is the default.
 macro_rules! choices {
-    ($($name:ident { $first:ident: $first_text:literal $(, $variant:ident: $text:literal)* $(,)? })*) => {$(
+    (
+        $(
+            $name:ident {
+                $first:ident: $first_text:literal $(, $variant:ident: $text:literal)* $(,)?
+            }
+        )*
+    ) => {$(
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
         pub enum $name {
             #[default]
@@ -255,9 +286,16 @@ impl<'de> Deserialize<'de> for Constant {
 }
 
 /// Reads a node that has no struct, if it is one.
-pub(crate) fn leaf<'de, A: MapAccess<'de>>(kind: &str, map: &mut A) -> Result<Option<Node>, A::Error> {
+pub(crate) fn leaf<'de, A: MapAccess<'de>>(
+    kind: &str,
+    map: &mut A,
+) -> Result<Option<Node>, A::Error> {
     let convert: fn(Leaf) -> Node = match kind {
-        "A_Const" => return map.next_value().map(|Constant(value, location)| Some(Node::Const(Box::new(value), location))),
+        "A_Const" => {
+            return map
+                .next_value()
+                .map(|Constant(value, location)| Some(Node::Const(Box::new(value), location)));
+        }
         "String" => |leaf| Node::String(leaf.sval),
         "List" => |leaf| Node::List(leaf.items),
         "Integer" => |leaf| Node::Number(leaf.ival.to_string()),
@@ -277,6 +315,7 @@ impl<'de> Deserialize<'de> for Node {
 
 impl<'de> Deserialize<'de> for Names {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Names::of(&Vec::deserialize(deserializer)?).ok_or_else(|| D::Error::custom("expected names"))
+        Names::of(&Vec::deserialize(deserializer)?)
+            .ok_or_else(|| D::Error::custom("expected names"))
     }
 }

@@ -1,7 +1,8 @@
 //! Parses SQL with PostgreSQL's own grammar, from `libpg_query`.
 //!
-//! The library returns its tree as JSON, which is read into the types of [`ast`]. They declare only the clauses that are implemented,
-//! and reading any other fails with its name, so no clause can be ignored by accident.
+//! The library returns its tree as JSON, which is read into the types of [`ast`]. They declare only
+//! the clauses that are implemented, and reading any other fails with its name, so no clause can be
+//! ignored by accident.
 
 #![doc(hidden)]
 
@@ -36,7 +37,10 @@ pub fn parse_query(sql: &str) -> Result<Box<SelectStmt>> {
 /// Parses one expression.
 pub fn parse_expr(sql: &str) -> Result<Node> {
     if let Some(Node::SelectStmt(mut query)) = only(parse_as(sql, Mode::Expression)?)
-        && let Some(target) = query.target_list.pop().filter(|target| target.name.is_empty())
+        && let Some(target) = query
+            .target_list
+            .pop()
+            .filter(|target| target.name.is_empty())
         && *query == SelectStmt::default()
     {
         return Ok(target.val);
@@ -61,17 +65,31 @@ fn parse_as(sql: &str, mode: Mode) -> Result<Vec<(Range<usize>, Node)>> {
     let result: ParseResult = library::parse(sql, mode, decode::read)?;
     let statements = result.stmts.into_iter().map(|statement| {
         let start = statement.stmt_location;
-        (start..if statement.stmt_len == 0 { sql.len() } else { start + statement.stmt_len }, statement.stmt)
+        (
+            start..if statement.stmt_len == 0 {
+                sql.len()
+            } else {
+                start + statement.stmt_len
+            },
+            statement.stmt,
+        )
     });
     Ok(statements.collect())
 }
 
 fn only(mut statements: Vec<(Range<usize>, Node)>) -> Option<Node> {
-    statements.pop().filter(|_| statements.is_empty()).map(|(_, statement)| statement)
+    statements
+        .pop()
+        .filter(|_| statements.is_empty())
+        .map(|(_, statement)| statement)
 }
 
-/// Converts the position that [`ast::Location::blame`] gave an error, which counts bytes of `sql`, to the characters that clients expect.
+/// Converts the position that [`ast::Location::blame`] gave an error, which counts bytes of `sql`,
+/// to the characters that clients expect.
 pub fn locate(mut error: Error, sql: &str) -> Error {
-    error.position = error.position.and_then(|position| sql.get(..position - 1)).map(|before| before.chars().count() + 1);
+    error.position = error
+        .position
+        .and_then(|position| sql.get(..position - 1))
+        .map(|before| before.chars().count() + 1);
     error
 }

@@ -1,5 +1,5 @@
-//! Calls `libpg_query`. The `pg_query` crate builds it, but its wrapper drops the position of an error, and its nodes take about
-//! twenty times the memory of ours.
+//! Calls `libpg_query`. The `pg_query` crate builds it, but its wrapper drops the position of an
+//! error, and its nodes take about twenty times the memory of ours.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 
@@ -38,7 +38,8 @@ unsafe extern "C" {
     fn pg_query_free_parse_result(result: Parsed);
 }
 
-/// The library does not return SQLSTATEs. These parts of its messages identify those other than 42601.
+/// The library does not return SQLSTATEs. These parts of its messages identify those other
+/// than 42601.
 const CODES: &[(&str, &str)] = &[
     ("memory exhausted", sqlstate::STATEMENT_TOO_COMPLEX),
     ("stack depth limit", sqlstate::STATEMENT_TOO_COMPLEX),
@@ -51,19 +52,34 @@ const CODES: &[(&str, &str)] = &[
     ("is only supported for", sqlstate::FEATURE_NOT_SUPPORTED),
     ("frame start", sqlstate::WINDOWING_ERROR),
     ("frame end", sqlstate::WINDOWING_ERROR),
-    ("precision for type float", sqlstate::INVALID_PARAMETER_VALUE),
-    ("invalid byte sequence", sqlstate::CHARACTER_NOT_IN_REPERTOIRE),
+    (
+        "precision for type float",
+        sqlstate::INVALID_PARAMETER_VALUE,
+    ),
+    (
+        "invalid byte sequence",
+        sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
+    ),
     ("is reserved", sqlstate::RESERVED_NAME),
 ];
 
 /// Parses `sql`, and passes the JSON of its tree to `read`.
 pub(crate) fn parse<T>(sql: &str, mode: Mode, read: impl FnOnce(&[u8]) -> Result<T>) -> Result<T> {
-    let input = CString::new(sql).map_err(|_| Error::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, "a statement cannot contain NUL"))?;
-    // SAFETY: the input ends in NUL. The result has a failure with a message, or else a tree, and both live until it is freed.
+    let input = CString::new(sql).map_err(|_| {
+        Error::new(
+            sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
+            "a statement cannot contain NUL",
+        )
+    })?;
+    // SAFETY: the input ends in NUL. The result has a failure with a message, or else a tree, and
+    // both live until it is freed.
     unsafe {
         let parsed = pg_query_parse_opts(input.as_ptr(), mode as c_int);
         let result = match parsed.failure.as_ref() {
-            Some(failure) => Err(error(&CStr::from_ptr(failure.message).to_string_lossy(), failure.position)),
+            Some(failure) => Err(error(
+                &CStr::from_ptr(failure.message).to_string_lossy(),
+                failure.position,
+            )),
             None => read(CStr::from_ptr(parsed.tree).to_bytes()),
         };
         pg_query_free_parse_result(parsed);
@@ -73,9 +89,17 @@ pub(crate) fn parse<T>(sql: &str, mode: Mode, read: impl FnOnce(&[u8]) -> Result
 
 fn error(message: &str, position: c_int) -> Error {
     let own_words = message.split(" at or near ").next().unwrap_or_default();
-    let error = match CODES.iter().find(|(part, _)| own_words.contains(part)).map_or(sqlstate::SYNTAX_ERROR, |(_, code)| code) {
+    let error = match CODES
+        .iter()
+        .find(|(part, _)| own_words.contains(part))
+        .map_or(sqlstate::SYNTAX_ERROR, |(_, code)| code)
+    {
         sqlstate::STATEMENT_TOO_COMPLEX => crate::decode::too_deep(),
         code => Error::new(code, message),
     };
-    if position > 0 { error.with_position(position as usize) } else { error }
+    if position > 0 {
+        error.with_position(position as usize)
+    } else {
+        error
+    }
 }

@@ -1,13 +1,18 @@
-//! Splits text into tokens without allocating. This measures a statement before it is parsed, and finds the SQL inside PL/pgSQL.
+//! Splits text into tokens without allocating. This measures a statement before it is parsed, and
+//! finds the SQL inside PL/pgSQL.
 
 use std::ops::Range;
 
-/// An upper bound on the words, constants and operators in `sql`. Commas and closing brackets add no node, and are not counted.
+/// An upper bound on the words, constants and operators in `sql`. Commas and closing brackets add
+/// no node, and are not counted.
 pub fn count_tokens(sql: &str) -> usize {
-    tokens(sql).filter(|token| !matches!(&sql[token.clone()], "," | ")" | "]")).count()
+    tokens(sql)
+        .filter(|token| !matches!(&sql[token.clone()], "," | ")" | "]"))
+        .count()
 }
 
-/// The bytes of each word, constant and punctuation character. A doubled quote ends one token and starts the next.
+/// The bytes of each word, constant and punctuation character. A doubled quote ends one token and
+/// starts the next.
 pub fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
     let mut end = 0;
     let all = std::iter::from_fn(move || {
@@ -17,12 +22,21 @@ pub fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
             [b'-', b'-', ..] => (line_length(rest), false),
             [b'/', b'*', ..] => (comment_length(rest), false),
             [b'e' | b'E', b'\'', ..] => (1 + escape_string_length(&rest[1..]), true),
-            [quote @ (b'\'' | b'"'), body @ ..] => (body.iter().position(|byte| byte == quote).map_or(rest.len(), |end| end + 2), true),
-            [b'$', digits @ ..] if span(digits, u8::is_ascii_digit) > 0 => (1 + span(digits, u8::is_ascii_digit), true),
+            [quote @ (b'\'' | b'"'), body @ ..] => (
+                body.iter()
+                    .position(|byte| byte == quote)
+                    .map_or(rest.len(), |end| end + 2),
+                true,
+            ),
+            [b'$', digits @ ..] if span(digits, u8::is_ascii_digit) > 0 => {
+                (1 + span(digits, u8::is_ascii_digit), true)
+            }
             [b'$', ..] => (dollar_string_length(rest).unwrap_or(1), true),
             // In `1$a$`, unlike in `x$a$`, the dollar sign starts a string.
             [b'0'..=b'9', ..] => (span(rest, is_word), true),
-            [first, ..] if is_word(first) => (span(rest, |byte| is_word(byte) || *byte == b'$'), true),
+            [first, ..] if is_word(first) => {
+                (span(rest, |byte| is_word(byte) || *byte == b'$'), true)
+            }
             _ => (1, true),
         };
         let start = end;
@@ -85,8 +99,12 @@ fn continuation_length(text: &[u8]) -> Option<usize> {
 }
 
 fn dollar_string_length(text: &[u8]) -> Option<usize> {
-    let tag = text.get(..span(&text[1..], is_word) + 2).filter(|tag| tag.ends_with(b"$"))?;
+    let tag = text
+        .get(..span(&text[1..], is_word) + 2)
+        .filter(|tag| tag.ends_with(b"$"))?;
     let body = &text[tag.len()..];
-    let end = (0..body.len()).find(|start| body[*start] == b'$' && body[start + 1..].iter().zip(&tag[1..]).all(|(a, b)| a == b));
+    let end = (0..body.len()).find(|start| {
+        body[*start] == b'$' && body[start + 1..].iter().zip(&tag[1..]).all(|(a, b)| a == b)
+    });
     Some(end.map_or(text.len(), |end| end + 2 * tag.len()))
 }

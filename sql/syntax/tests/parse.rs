@@ -13,7 +13,14 @@ fn failure(sql: &str) -> (&'static str, Option<usize>, String) {
 #[test]
 fn statements_have_their_ranges() {
     let sql = "select 'é';; commit";
-    assert_eq!(parse(sql).unwrap().into_iter().map(|(range, _)| sql[range].trim()).collect::<Vec<_>>(), ["select 'é'", "commit"]);
+    assert_eq!(
+        parse(sql)
+            .unwrap()
+            .into_iter()
+            .map(|(range, _)| sql[range].trim())
+            .collect::<Vec<_>>(),
+        ["select 'é'", "commit"]
+    );
     assert!(parse(" -- nothing").unwrap().is_empty());
 }
 
@@ -29,51 +36,103 @@ fn constants_keep_their_values() {
         ("''", string("")),
         (r#"e'\001"\\\xc3\xa9'"#, string("\u{1}\"\\é")),
     ] {
-        assert_eq!(parse_expr(sql).unwrap(), Node::Const(Box::new(value), Location::UNKNOWN));
+        assert_eq!(
+            parse_expr(sql).unwrap(),
+            Node::Const(Box::new(value), Location::UNKNOWN)
+        );
     }
 }
 
 #[test]
 fn fragments_cannot_carry_further_clauses() {
-    assert!(["1, 2", "1 from t", "1 as x", "1; select 2", ""].iter().all(|sql| parse_expr(sql).is_err()));
-    assert!(["int + 1", "int::text", "int from t"].iter().all(|sql| parse_type(sql).is_err()));
-    assert_eq!(parse_type("double precision[]").unwrap().names.name(), "float8");
+    assert!(
+        ["1, 2", "1 from t", "1 as x", "1; select 2", ""]
+            .iter()
+            .all(|sql| parse_expr(sql).is_err())
+    );
+    assert!(
+        ["int + 1", "int::text", "int from t"]
+            .iter()
+            .all(|sql| parse_type(sql).is_err())
+    );
+    assert_eq!(
+        parse_type("double precision[]").unwrap().names.name(),
+        "float8"
+    );
 }
 
 #[test]
 fn positions_count_characters() {
-    assert_eq!(failure("select 'é' from from"), ("42601", Some(17), "syntax error at or near \"from\"".into()));
-    assert_eq!(locate(Location(12).blame(Error::syntax("")), "select 'é', x").position, Some(12));
+    assert_eq!(
+        failure("select 'é' from from"),
+        ("42601", Some(17), "syntax error at or near \"from\"".into())
+    );
+    assert_eq!(
+        locate(Location(12).blame(Error::syntax("")), "select 'é', x").position,
+        Some(12)
+    );
 }
 
 #[test]
 fn a_clause_that_is_not_declared_is_refused_by_name() {
-    assert_eq!(failure("select from a.b.c"), ("0A000", None, "a name qualified with a database is not supported".into()));
+    assert_eq!(
+        failure("select from a.b.c"),
+        (
+            "0A000",
+            None,
+            "a name qualified with a database is not supported".into()
+        )
+    );
 }
 
 #[test]
 fn deep_nesting_is_refused() {
     let check = || {
-        for sql in [format!("select 1{}", "+1".repeat(50_000)), format!("select {}1", "(".repeat(50_000))] {
+        for sql in [
+            format!("select 1{}", "+1".repeat(50_000)),
+            format!("select {}1", "(".repeat(50_000)),
+        ] {
             assert_eq!(failure(&sql).0, "54001");
         }
     };
-    std::thread::Builder::new().stack_size(256 << 20).spawn(check).unwrap().join().unwrap();
+    std::thread::Builder::new()
+        .stack_size(256 << 20)
+        .spawn(check)
+        .unwrap()
+        .join()
+        .unwrap();
 }
 
 #[test]
 fn no_text_has_more_tokens_than_are_counted() {
-    let pieces = ["'", "'", "e'", "\\", "\"", "$", "$a$", "$$", "$1", "--", "/*", "*/", "\n", " ", " ", "a", "1", "+", ".", "é", "u&", "b"];
+    let pieces = [
+        "'", "'", "e'", "\\", "\"", "$", "$a$", "$$", "$1", "--", "/*", "*/", "\n", " ", " ", "a",
+        "1", "+", ".", "é", "u&", "b",
+    ];
     let (mut rng, mut valid) = (StdRng::seed_from_u64(1), 0);
     for _ in 0..100_000 {
-        let sql: String = (0..rng.random_range(1..14)).map(|_| *pieces.choose(&mut rng).unwrap()).chain([" x y z"]).collect();
+        let sql: String = (0..rng.random_range(1..14))
+            .map(|_| *pieces.choose(&mut rng).unwrap())
+            .chain([" x y z"])
+            .collect();
         let count = count_tokens(&sql);
         if let Ok(tokens) = pg_query::scan_tokens(&sql) {
             let text = |token: &pg_query::protobuf::ScanToken| &sql[token.start as usize..];
-            assert!(tokens.iter().map(text).filter(|text| !text.starts_with("--") && !text.starts_with("/*")).count() <= count, "{sql:?}");
+            assert!(
+                tokens
+                    .iter()
+                    .map(text)
+                    .filter(|text| !text.starts_with("--") && !text.starts_with("/*"))
+                    .count()
+                    <= count,
+                "{sql:?}"
+            );
             valid += 1;
         }
     }
     assert!(valid > 10_000);
-    assert_eq!(count_tokens("insert into t values ('a, b', $x$ + + $x$), (1, 2) -- + +"), 10);
+    assert_eq!(
+        count_tokens("insert into t values ('a, b', $x$ + + $x$), (1, 2) -- + +"),
+        10
+    );
 }

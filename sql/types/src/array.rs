@@ -1,7 +1,8 @@
 //! Arrays with any dimensions and bounds, and their text format.
 //!
-//! A one-dimensional array that starts at 1 is a [`Datum::Array`]. Any other is a record of two fields: its items in row-major order,
-//! marked by the type `anyarray`, and the length and lower bound of each dimension.
+//! A one-dimensional array that starts at 1 is a [`Datum::Array`]. Any other is a record of two
+//! fields: its items in row-major order, marked by the type `anyarray`, and the length and lower
+//! bound of each dimension.
 
 use std::sync::Arc;
 
@@ -25,18 +26,32 @@ impl Dimension {
     }
 
     pub(crate) fn between(lower: i64, upper: i64) -> Self {
-        Self { lower, length: (upper - lower + 1).max(0) as usize }
+        Self {
+            lower,
+            length: (upper - lower + 1).max(0) as usize,
+        }
     }
 
     pub(crate) fn position(self, subscript: i64) -> Option<usize> {
-        usize::try_from(subscript - self.lower).ok().filter(|position| *position < self.length)
+        usize::try_from(subscript - self.lower)
+            .ok()
+            .filter(|position| *position < self.length)
     }
 }
 
 /// The items and the dimensions of an array that is not a plain [`Datum::Array`].
 pub(crate) fn shaped(value: &Datum) -> Option<(&Arc<[Datum]>, &Datum)> {
     match value {
-        Datum::Record(fields) if let [Field { ty: Type::AnyArray, value: Datum::Array(items), .. }, shape] = &fields[..] => {
+        Datum::Record(fields)
+            if let [
+                Field {
+                    ty: Type::AnyArray,
+                    value: Datum::Array(items),
+                    ..
+                },
+                shape,
+            ] = &fields[..] =>
+        {
             Some((items, &shape.value))
         }
         _ => None,
@@ -47,11 +62,26 @@ pub(crate) fn shaped(value: &Datum) -> Option<(&Arc<[Datum]>, &Datum)> {
 pub(crate) fn dimensions(value: &Datum, ty: Type) -> Vec<Dimension> {
     match (shaped(value), value.as_array()) {
         (Some((_, shape)), _) => {
-            let numbers: Vec<_> = shape.as_array().into_iter().flatten().filter_map(Datum::as_int).collect();
+            let numbers: Vec<_> = shape
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Datum::as_int)
+                .collect();
             let (lengths, lowers) = numbers.split_at(numbers.len() / 2);
-            lengths.iter().zip(lowers).map(|(length, lower)| Dimension { lower: *lower, length: *length as usize }).collect()
+            lengths
+                .iter()
+                .zip(lowers)
+                .map(|(length, lower)| Dimension {
+                    lower: *lower,
+                    length: *length as usize,
+                })
+                .collect()
         }
-        (None, Some(items @ [_, ..])) => vec![Dimension { lower: ty.lower_bound(), length: items.len() }],
+        (None, Some(items @ [_, ..])) => vec![Dimension {
+            lower: ty.lower_bound(),
+            length: items.len(),
+        }],
         _ => Vec::new(),
     }
 }
@@ -65,11 +95,17 @@ pub(crate) fn count(dimensions: &[Dimension]) -> Result<usize> {
         "number of array dimensions ({given}) exceeds the maximum allowed ({DIMENSIONS_MAX})"
     );
     ensure!(
-        dimensions.iter().all(|each| each.upper() < i32::MAX.into() && each.lower >= i32::MIN.into()),
+        dimensions
+            .iter()
+            .all(|each| each.upper() < i32::MAX.into() && each.lower >= i32::MIN.into()),
         PROGRAM_LIMIT_EXCEEDED,
         "array bound is out of range"
     );
-    let count = dimensions.iter().fold(usize::from(given > 0), |count, each| count.saturating_mul(each.length));
+    let count = dimensions
+        .iter()
+        .fold(usize::from(given > 0), |count, each| {
+            count.saturating_mul(each.length)
+        });
     check_size(count.saturating_mul(size_of::<Datum>())).map(|()| count)
 }
 
@@ -78,19 +114,42 @@ pub(crate) fn build(items: impl Into<Arc<[Datum]>>, dimensions: &[Dimension]) ->
     if items.is_empty() || matches!(dimensions, [Dimension { lower: 1, .. }]) {
         return Ok(Datum::Array(items));
     }
-    ensure!(count(dimensions)? == items.len(), INTERNAL_ERROR, "an array does not fill its dimensions");
-    let shape = dimensions.iter().map(|each| each.length as i64).chain(dimensions.iter().map(|each| each.lower)).map(Datum::Int).collect();
-    let field = |ty, values| Field { name: "".into(), ty, value: Datum::Array(values) };
-    Ok(Datum::Record([field(Type::AnyArray, items), field(Type::Array(&Type::Int4), shape)].into()))
+    ensure!(
+        count(dimensions)? == items.len(),
+        INTERNAL_ERROR,
+        "an array does not fill its dimensions"
+    );
+    let shape = dimensions
+        .iter()
+        .map(|each| each.length as i64)
+        .chain(dimensions.iter().map(|each| each.lower))
+        .map(Datum::Int)
+        .collect();
+    let field = |ty, values| Field {
+        name: "".into(),
+        ty,
+        value: Datum::Array(values),
+    };
+    Ok(Datum::Record(
+        [
+            field(Type::AnyArray, items),
+            field(Type::Array(&Type::Int4), shape),
+        ]
+        .into(),
+    ))
 }
 
 impl Datum {
     /// Converts each item of an array, and keeps its dimensions. NULL stays NULL.
     #[doc(hidden)]
     pub fn map_items(&self, convert: impl FnMut(&Datum) -> Result<Datum>) -> Result<Datum> {
-        let Some(items) = self.as_array() else { return Ok(self.clone()) };
+        let Some(items) = self.as_array() else {
+            return Ok(self.clone());
+        };
         match Datum::collect(items.iter().map(convert))? {
-            Datum::Array(items) if shaped(self).is_some() => build(items, &dimensions(self, Type::AnyArray)),
+            Datum::Array(items) if shaped(self).is_some() => {
+                build(items, &dimensions(self, Type::AnyArray))
+            }
             plain => Ok(plain),
         }
     }
@@ -105,59 +164,125 @@ impl Datum {
             ARRAY_SUBSCRIPT_ERROR,
             "multidimensional arrays must have array expressions with matching dimensions"
         );
-        let all = [&[Dimension { lower: 1, length: arrays.len() }], &inner[..]].concat();
+        let all = [
+            &[Dimension {
+                lower: 1,
+                length: arrays.len(),
+            }],
+            &inner[..],
+        ]
+        .concat();
         count(&all)?;
-        build(arrays.iter().filter_map(Datum::as_array).flatten().cloned().collect::<Vec<_>>(), &all)
+        build(
+            arrays
+                .iter()
+                .filter_map(Datum::as_array)
+                .flatten()
+                .cloned()
+                .collect::<Vec<_>>(),
+            &all,
+        )
     }
 
     /// The arrays of `depth` dimensions of which this one consists.
     #[doc(hidden)]
     pub fn slices(&self, depth: usize) -> Result<Vec<Datum>> {
         let all = dimensions(self, Type::AnyArray);
-        ensure!(depth <= all.len(), ARRAY_SUBSCRIPT_ERROR, "slice dimension ({depth}) is out of the valid range 0..{}", all.len());
+        ensure!(
+            depth <= all.len(),
+            ARRAY_SUBSCRIPT_ERROR,
+            "slice dimension ({depth}) is out of the valid range 0..{}",
+            all.len()
+        );
         let inner = &all[all.len() - depth..];
-        self.as_array().unwrap_or_default().chunks(count(inner)?.max(1)).map(|items| build(items, inner)).collect()
+        self.as_array()
+            .unwrap_or_default()
+            .chunks(count(inner)?.max(1))
+            .map(|items| build(items, inner))
+            .collect()
     }
 }
 
-/// Nests the texts of the items. `symbols` are the opening bracket, the delimiter and the closing bracket.
-pub(crate) fn nest(items: &[Datum], dimensions: &[Dimension], symbols: [char; 3], text: &dyn Fn(&Datum) -> String) -> String {
+/// Nests the texts of the items. `symbols` are the opening bracket, the delimiter and the closing
+/// bracket.
+pub(crate) fn nest(
+    items: &[Datum],
+    dimensions: &[Dimension],
+    symbols: [char; 3],
+    text: &dyn Fn(&Datum) -> String,
+) -> String {
     let parts: Vec<_> = match dimensions {
-        [outer, inner @ ..] if !inner.is_empty() => {
-            items.chunks(items.len() / outer.length).map(|part| nest(part, inner, symbols, text)).collect()
-        }
+        [outer, inner @ ..] if !inner.is_empty() => items
+            .chunks(items.len() / outer.length)
+            .map(|part| nest(part, inner, symbols, text))
+            .collect(),
         _ => items.iter().map(text).collect(),
     };
-    format!("{}{}{}", symbols[0], parts.join(&symbols[1].to_string()), symbols[2])
+    format!(
+        "{}{}{}",
+        symbols[0],
+        parts.join(&symbols[1].to_string()),
+        symbols[2]
+    )
 }
 
 pub(crate) fn format_bounds(dimensions: &[Dimension]) -> String {
-    dimensions.iter().map(|each| format!("[{}:{}]", each.lower, each.upper())).collect()
+    dimensions
+        .iter()
+        .map(|each| format!("[{}:{}]", each.lower, each.upper()))
+        .collect()
 }
 
 pub(crate) fn format(value: &Datum, element: Type, env: &dyn Env) -> String {
     let dimensions = dimensions(value, Type::AnyArray);
-    let text = nest(value.as_array().unwrap_or_default(), &dimensions, ['{', element.delimiter(), '}'], &|item| {
-        let text = item.to_text(element, env);
-        if item.is_null() {
-            "NULL".into()
-        } else if (needs_quotes(&text, "{}") && element.delimiter() == ',') || text.eq_ignore_ascii_case("null") {
-            format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-        } else {
-            text
-        }
-    });
-    if dimensions.iter().all(|each| each.lower == 1) { text } else { format!("{}={text}", format_bounds(&dimensions)) }
+    let text = nest(
+        value.as_array().unwrap_or_default(),
+        &dimensions,
+        ['{', element.delimiter(), '}'],
+        &|item| {
+            let text = item.to_text(element, env);
+            if item.is_null() {
+                "NULL".into()
+            } else if (needs_quotes(&text, "{}") && element.delimiter() == ',')
+                || text.eq_ignore_ascii_case("null")
+            {
+                format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+            } else {
+                text
+            }
+        },
+    );
+    if dimensions.iter().all(|each| each.lower == 1) {
+        text
+    } else {
+        format!("{}={text}", format_bounds(&dimensions))
+    }
 }
 
 pub(crate) fn parse(text: &str, element: Type, env: &dyn Env) -> Result<Datum> {
-    let mut parser = Parser { text, rest: text, items: Vec::new(), bytes: 0, element, env };
+    let mut parser = Parser {
+        text,
+        rest: text,
+        items: Vec::new(),
+        bytes: 0,
+        element,
+        env,
+    };
     let mut declared = Vec::new();
     while parser.eat('[') {
-        let (bounds, rest) = parser.rest.split_once(']').ok_or_else(|| parser.malformed())?;
+        let (bounds, rest) = parser
+            .rest
+            .split_once(']')
+            .ok_or_else(|| parser.malformed())?;
         let (lower, upper) = bounds.split_once(':').unwrap_or(("1", bounds));
-        let (Ok(lower), Ok(upper)) = (lower.parse::<i32>(), upper.parse::<i32>()) else { return Err(parser.malformed()) };
-        ensure!(lower <= upper, ARRAY_SUBSCRIPT_ERROR, "upper bound cannot be less than lower bound");
+        let (Ok(lower), Ok(upper)) = (lower.parse::<i32>(), upper.parse::<i32>()) else {
+            return Err(parser.malformed());
+        };
+        ensure!(
+            lower <= upper,
+            ARRAY_SUBSCRIPT_ERROR,
+            "upper bound cannot be less than lower bound"
+        );
         declared.push(Dimension::between(lower.into(), upper.into()));
         parser.rest = rest;
         count(&declared)?;
@@ -167,10 +292,18 @@ pub(crate) fn parse(text: &str, element: Type, env: &dyn Env) -> Result<Datum> {
     }
     let lengths = parser.list(1)?;
     if declared.is_empty() {
-        declared.extend(lengths.iter().map(|length| Dimension { lower: 1, length: *length }));
+        declared.extend(lengths.iter().map(|length| Dimension {
+            lower: 1,
+            length: *length,
+        }));
     }
-    let is_complete = parser.rest.trim_ascii().is_empty() && declared.iter().map(|each| each.length).eq(lengths);
-    if is_complete { build(parser.items, &declared) } else { Err(parser.malformed()) }
+    let is_complete =
+        parser.rest.trim_ascii().is_empty() && declared.iter().map(|each| each.length).eq(lengths);
+    if is_complete {
+        build(parser.items, &declared)
+    } else {
+        Err(parser.malformed())
+    }
 }
 
 struct Parser<'a> {
@@ -184,12 +317,18 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn malformed(&self) -> Error {
-        error!(INVALID_TEXT_REPRESENTATION, "malformed array literal: \"{}\"", self.text)
+        error!(
+            INVALID_TEXT_REPRESENTATION,
+            "malformed array literal: \"{}\"", self.text
+        )
     }
 
     fn eat(&mut self, symbol: char) -> bool {
         self.rest = self.rest.trim_ascii_start();
-        self.rest.strip_prefix(symbol).map(|rest| self.rest = rest).is_some()
+        self.rest
+            .strip_prefix(symbol)
+            .map(|rest| self.rest = rest)
+            .is_some()
     }
 
     /// Reads up to the closing brace, and returns the length of each dimension.
@@ -204,7 +343,11 @@ impl Parser<'_> {
             if length > 0 && !self.eat(self.element.delimiter()) {
                 return Err(self.malformed());
             }
-            let own = if self.eat('{') { self.list(depth + 1)? } else { self.item().map(|()| Vec::new())? };
+            let own = if self.eat('{') {
+                self.list(depth + 1)?
+            } else {
+                self.item().map(|()| Vec::new())?
+            };
             if *inner.get_or_insert_with(|| own.clone()) != own {
                 return Err(self.malformed());
             }
@@ -214,9 +357,16 @@ impl Parser<'_> {
     }
 
     fn item(&mut self) -> Result<()> {
-        let (text, rest) = split_item(self.rest, self.element.delimiter()).ok_or_else(|| self.malformed())?;
-        let is_null = self.rest[..self.rest.len() - rest.len()].trim_ascii().eq_ignore_ascii_case("null");
-        let item = if is_null { Datum::Null } else { Datum::from_text(&text, self.element, self.env)? };
+        let (text, rest) =
+            split_item(self.rest, self.element.delimiter()).ok_or_else(|| self.malformed())?;
+        let is_null = self.rest[..self.rest.len() - rest.len()]
+            .trim_ascii()
+            .eq_ignore_ascii_case("null");
+        let item = if is_null {
+            Datum::Null
+        } else {
+            Datum::from_text(&text, self.element, self.env)?
+        };
         (self.rest, self.bytes) = (rest, self.bytes + item.memory_size());
         self.items.push(item);
         check_size(self.bytes)

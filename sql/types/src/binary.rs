@@ -32,7 +32,11 @@ impl Datum {
     pub fn from_binary(bytes: &[u8], ty: Type) -> Result<Datum> {
         let mut reader = Reader(bytes);
         let value = reader.value(ty.base())?;
-        ensure!(reader.0.is_empty(), INVALID_BINARY_REPRESENTATION, "incorrect binary data format for type {ty}");
+        ensure!(
+            reader.0.is_empty(),
+            INVALID_BINARY_REPRESENTATION,
+            "incorrect binary data format for type {ty}"
+        );
         Ok(value)
     }
 
@@ -41,26 +45,45 @@ impl Datum {
         let ty = ty.base();
         match self {
             Datum::Null => {}
-            _ if ty == Type::Citext || ty.labels().is_some() => out.extend(self.to_text(ty, &DefaultEnv).into_bytes()),
+            _ if ty == Type::Citext || ty.labels().is_some() => {
+                out.extend(self.to_text(ty, &DefaultEnv).into_bytes())
+            }
             Datum::Text(text) if ty.is_bits() => bits::write_binary(text, out),
-            Datum::Text(text) if ty == Type::TsVector => Vector::parse(text).unwrap_or_default().write_binary(out),
-            Datum::Text(text) if ty == Type::TsQuery => Query::parse(text, None).unwrap_or(Query::Empty).write_binary(out),
+            Datum::Text(text) if ty == Type::TsVector => {
+                Vector::parse(text).unwrap_or_default().write_binary(out)
+            }
+            Datum::Text(text) if ty == Type::TsQuery => Query::parse(text, None)
+                .unwrap_or(Query::Empty)
+                .write_binary(out),
             Datum::Bytea(_)
                 if ty != Type::Bytea
                     && let Ok(network) = Network::of(self) =>
             {
-                out.extend([if network.width == 32 { 2 } else { 3 }, network.prefix, (ty == Type::Cidr).into(), network.width / 8]);
+                out.extend([
+                    if network.width == 32 { 2 } else { 3 },
+                    network.prefix,
+                    (ty == Type::Cidr).into(),
+                    network.width / 8,
+                ]);
                 out.extend(network.octets());
             }
             Datum::Array(_) if let Some(subtype) = ty.subtype() => write_range(self, subtype, out),
-            Datum::Array(_) if ty.is_geometric() => out.extend(coordinates(self).flat_map(f64::to_be_bytes)),
+            Datum::Array(_) if ty.is_geometric() => {
+                out.extend(coordinates(self).flat_map(f64::to_be_bytes))
+            }
             Datum::Array(_) => write_array(self, ty, out),
             Datum::Record(_) if ty.element().is_some() => write_array(self, ty, out),
             Datum::Bool(flag) => out.push((*flag).into()),
-            Datum::Int(number) => out.extend_from_slice(&number.to_be_bytes()[8 - ty.size().clamp(2, 8) as usize..]),
-            Datum::Float(number) if ty == Type::Float4 => out.extend((*number as f32).to_be_bytes()),
+            Datum::Int(number) => {
+                out.extend_from_slice(&number.to_be_bytes()[8 - ty.size().clamp(2, 8) as usize..])
+            }
+            Datum::Float(number) if ty == Type::Float4 => {
+                out.extend((*number as f32).to_be_bytes())
+            }
             Datum::Float(number) => out.extend(number.to_be_bytes()),
-            Datum::Numeric(number) => out.extend(numeric_words(number).into_iter().flat_map(u16::to_be_bytes)),
+            Datum::Numeric(number) => {
+                out.extend(numeric_words(number).into_iter().flat_map(u16::to_be_bytes))
+            }
             Datum::Text(text) if ty == Type::Char && text.is_empty() => out.push(0),
             Datum::Text(text) | Datum::Bpchar(text) => out.extend_from_slice(text.as_bytes()),
             Datum::Bytea(bytes) => out.extend_from_slice(bytes),
@@ -85,7 +108,13 @@ impl Datum {
                 write_ints(&[fields.len() as i32], out);
                 let mut declared = ty.attributes().into_iter().flatten();
                 for field in fields.iter() {
-                    out.extend(declared.next().map_or(field.ty, |attribute| attribute.ty).oid().to_be_bytes());
+                    out.extend(
+                        declared
+                            .next()
+                            .map_or(field.ty, |attribute| attribute.ty)
+                            .oid()
+                            .to_be_bytes(),
+                    );
                     write_with_length(&field.value, field.ty, out);
                 }
             }
@@ -94,19 +123,43 @@ impl Datum {
 }
 
 fn write_array(value: &Datum, ty: Type, out: &mut Vec<u8>) {
-    let (element, items, dimensions) =
-        (ty.element().unwrap_or(Type::Unknown), value.as_array().unwrap_or_default(), array::dimensions(value, ty));
-    write_ints(&[dimensions.len() as i32, items.contains(&Datum::Null).into(), element.oid() as i32], out);
-    dimensions.iter().for_each(|each| write_ints(&[each.length as i32, each.lower as i32], out));
-    items.iter().for_each(|item| write_with_length(item, element, out));
+    let (element, items, dimensions) = (
+        ty.element().unwrap_or(Type::Unknown),
+        value.as_array().unwrap_or_default(),
+        array::dimensions(value, ty),
+    );
+    write_ints(
+        &[
+            dimensions.len() as i32,
+            items.contains(&Datum::Null).into(),
+            element.oid() as i32,
+        ],
+        out,
+    );
+    dimensions
+        .iter()
+        .for_each(|each| write_ints(&[each.length as i32, each.lower as i32], out));
+    items
+        .iter()
+        .for_each(|item| write_with_length(item, element, out));
 }
 
 fn write_range(value: &Datum, subtype: Type, out: &mut Vec<u8>) {
-    let Some(bounds) = range::bounds(value) else { return out.push(RANGE_EMPTY) };
-    let flag =
-        |bound: &Bound| if bound.infinity != 0 { RANGE_LOWER_UNBOUNDED } else { RANGE_LOWER_INCLUSIVE * u8::from(bound.offset == 0) };
+    let Some(bounds) = range::bounds(value) else {
+        return out.push(RANGE_EMPTY);
+    };
+    let flag = |bound: &Bound| {
+        if bound.infinity != 0 {
+            RANGE_LOWER_UNBOUNDED
+        } else {
+            RANGE_LOWER_INCLUSIVE * u8::from(bound.offset == 0)
+        }
+    };
     out.push(flag(&bounds[0]) | flag(&bounds[1]) << 1);
-    bounds.iter().filter(|bound| bound.infinity == 0).for_each(|bound| write_with_length(&bound.value, subtype, out));
+    bounds
+        .iter()
+        .filter(|bound| bound.infinity == 0)
+        .for_each(|bound| write_with_length(&bound.value, subtype, out));
 }
 
 fn write_ints(values: &[i32], out: &mut Vec<u8>) {
@@ -116,11 +169,19 @@ fn write_ints(values: &[i32], out: &mut Vec<u8>) {
 fn write_with_length(value: &Datum, ty: Type, out: &mut Vec<u8>) {
     let mut bytes = Vec::new();
     value.write_binary(ty, &mut bytes);
-    write_ints(&[if value.is_null() { NULL_LENGTH } else { bytes.len() as i32 }], out);
+    write_ints(
+        &[if value.is_null() {
+            NULL_LENGTH
+        } else {
+            bytes.len() as i32
+        }],
+        out,
+    );
     out.extend(bytes);
 }
 
-/// The digit count, the weight of the first digit, the sign, the scale, and the digits in base 10000.
+/// The digit count, the weight of the first digit, the sign, the scale, and the digits in
+/// base 10000.
 fn numeric_words(number: &Numeric) -> Vec<u16> {
     // PostgreSQL sends this scale with infinities.
     const INFINITE_SCALE: u16 = 32;
@@ -132,19 +193,46 @@ fn numeric_words(number: &Numeric) -> Vec<u16> {
         Numeric::Finite(value) if value.is_zero() => return vec![0, 0, POSITIVE, scale],
         Numeric::Finite(value) => value,
     };
-    let (_, decimal) = value.with_scale(scale.next_multiple_of(4).into()).into_bigint_and_scale().0.to_radix_be(10);
-    let mut digits: Vec<u16> =
-        decimal.rchunks(4).rev().map(|group| group.iter().fold(0, |sum, &digit| sum * 10 + u16::from(digit))).collect();
+    let (_, decimal) = value
+        .with_scale(scale.next_multiple_of(4).into())
+        .into_bigint_and_scale()
+        .0
+        .to_radix_be(10);
+    let mut digits: Vec<u16> = decimal
+        .rchunks(4)
+        .rev()
+        .map(|group| {
+            group
+                .iter()
+                .fold(0, |sum, &digit| sum * 10 + u16::from(digit))
+        })
+        .collect();
     let weight = (digits.len() as u16).wrapping_sub(scale.div_ceil(4) + 1);
     while digits.pop_if(|digit| *digit == 0).is_some() {}
-    [&[digits.len() as u16, weight, if number.class() < 0.0 { NEGATIVE } else { POSITIVE }, scale], &digits[..]].concat()
+    [
+        &[
+            digits.len() as u16,
+            weight,
+            if number.class() < 0.0 {
+                NEGATIVE
+            } else {
+                POSITIVE
+            },
+            scale,
+        ],
+        &digits[..],
+    ]
+    .concat()
 }
 
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N]> {
-        let (head, rest) = self.0.split_first_chunk().ok_or_else(|| error!(PROTOCOL_VIOLATION, "insufficient data left in message"))?;
+        let (head, rest) = self
+            .0
+            .split_first_chunk()
+            .ok_or_else(|| error!(PROTOCOL_VIOLATION, "insufficient data left in message"))?;
         self.0 = rest;
         Ok(*head)
     }
@@ -166,7 +254,10 @@ impl Reader<'_> {
     }
 
     fn point(&mut self) -> Result<Point> {
-        Ok([f64::from_be_bytes(self.take()?), f64::from_be_bytes(self.take()?)])
+        Ok([
+            f64::from_be_bytes(self.take()?),
+            f64::from_be_bytes(self.take()?),
+        ])
     }
 
     fn value(&mut self, ty: Type) -> Result<Datum> {
@@ -192,19 +283,37 @@ impl Reader<'_> {
                 infinite @ (i64::MIN | i64::MAX) => infinite,
                 micros => check_timestamp(micros.into())?,
             }),
-            Type::Interval => Interval { micros: self.long()?, days: self.int()?, months: self.int()? }.into(),
+            Type::Interval => Interval {
+                micros: self.long()?,
+                days: self.int()?,
+                months: self.int()?,
+            }
+            .into(),
             Type::Uuid => Datum::Uuid(self.take()?),
             Type::Jsonb => {
-                ensure!(self.take()? == [JSONB_VERSION], INVALID_BINARY_REPRESENTATION, "unsupported jsonb version number");
+                ensure!(
+                    self.take()? == [JSONB_VERSION],
+                    INVALID_BINARY_REPRESENTATION,
+                    "unsupported jsonb version number"
+                );
                 self.text(ty)?
             }
             _ if ty.is_oid() => (self.int()? as u32).into(),
-            Type::Bit | Type::VarBit => bits::read_binary(self.int()?, std::mem::take(&mut self.0))?,
-            Type::Hstore => (0..self.int()?).map(|_| self.pair()).collect::<Result<Vec<_>>>().map(hstore::build)?,
+            Type::Bit | Type::VarBit => {
+                bits::read_binary(self.int()?, std::mem::take(&mut self.0))?
+            }
+            Type::Hstore => (0..self.int()?)
+                .map(|_| self.pair())
+                .collect::<Result<Vec<_>>>()
+                .map(hstore::build)?,
             Type::Point => point(self.point()?),
             Type::Box => Rectangle::new(self.point()?, self.point()?).to_datum(ty),
             Type::Inet | Type::Cidr => self.network(ty)?,
-            Type::TsVector | Type::TsQuery => return Err(crate::Error::unsupported(format_args!("binary input of type {ty}"))),
+            Type::TsVector | Type::TsQuery => {
+                return Err(crate::Error::unsupported(format_args!(
+                    "binary input of type {ty}"
+                )));
+            }
             _ if let Some(subtype) = ty.subtype() => self.range(subtype)?,
             Type::User(_) if ty.is_row() => self.composite(ty)?,
             _ => match ty.element() {
@@ -215,11 +324,20 @@ impl Reader<'_> {
     }
 
     fn numeric(&mut self) -> Result<Numeric> {
-        let (count, weight, sign, scale) = (self.word()?, self.word()? as i16, self.word()?, self.word()?);
+        let (count, weight, sign, scale) = (
+            self.word()?,
+            self.word()? as i16,
+            self.word()?,
+            self.word()?,
+        );
         let mut digits = BigInt::ZERO;
         for _ in 0..count {
             let digit = self.word()?;
-            ensure!(digit < 10_000, INVALID_BINARY_REPRESENTATION, "invalid digit in external \"numeric\" value");
+            ensure!(
+                digit < 10_000,
+                INVALID_BINARY_REPRESENTATION,
+                "invalid digit in external \"numeric\" value"
+            );
             digits = digits * 10_000u16 + digit;
         }
         let magnitude = BigDecimal::new(digits, 4 * (i64::from(count) - i64::from(weight) - 1));
@@ -229,7 +347,10 @@ impl Reader<'_> {
             (NAN, _) => Ok(Numeric::NaN),
             (INFINITY, _) => Ok(Numeric::Infinity),
             (NEGATIVE_INFINITY, _) => Ok(Numeric::NegativeInfinity),
-            _ => Err(error!(INVALID_BINARY_REPRESENTATION, "invalid sign or scale in external \"numeric\" value")),
+            _ => Err(error!(
+                INVALID_BINARY_REPRESENTATION,
+                "invalid sign or scale in external \"numeric\" value"
+            )),
         }
     }
 
@@ -239,17 +360,37 @@ impl Reader<'_> {
             return Ok(Datum::Null);
         }
         let bytes = self.0.split_off(..length as usize);
-        Datum::from_binary(bytes.ok_or_else(|| error!(INVALID_BINARY_REPRESENTATION, "insufficient data left in message"))?, ty)
+        Datum::from_binary(
+            bytes.ok_or_else(|| {
+                error!(
+                    INVALID_BINARY_REPRESENTATION,
+                    "insufficient data left in message"
+                )
+            })?,
+            ty,
+        )
     }
 
     fn pair(&mut self) -> Result<(String, Option<String>)> {
-        let mut text = || self.with_length(Type::Text).map(|text| text.as_str().map(str::to_owned));
-        Ok((text()?.ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "null value not allowed for hstore key"))?, text()?))
+        let mut text = || {
+            self.with_length(Type::Text)
+                .map(|text| text.as_str().map(str::to_owned))
+        };
+        Ok((
+            text()?.ok_or_else(|| {
+                error!(
+                    NULL_VALUE_NOT_ALLOWED,
+                    "null value not allowed for hstore key"
+                )
+            })?,
+            text()?,
+        ))
     }
 
     fn network(&mut self, ty: Type) -> Result<Datum> {
         let ([family, prefix, _, length], octets) = (self.take()?, std::mem::take(&mut self.0));
-        let is_valid = matches!((family, length, octets.len()), (2, 4, 4) | (3, 16, 16)) && prefix <= 8 * length;
+        let is_valid = matches!((family, length, octets.len()), (2, 4, 4) | (3, 16, 16))
+            && prefix <= 8 * length;
         let network = Network::from_octets(octets, prefix);
         ensure!(
             is_valid && (ty == Type::Inet || network == network.masked()),
@@ -262,18 +403,37 @@ impl Reader<'_> {
     fn range(&mut self, subtype: Type) -> Result<Datum> {
         let [flags] = self.take()?;
         let mut bound = |flags: u8, side| {
-            let value = if flags & RANGE_LOWER_UNBOUNDED == 0 { self.with_length(subtype)? } else { Datum::Null };
+            let value = if flags & RANGE_LOWER_UNBOUNDED == 0 {
+                self.with_length(subtype)?
+            } else {
+                Datum::Null
+            };
             Result::Ok(Bound::new(value, flags & RANGE_LOWER_INCLUSIVE != 0, side))
         };
-        if flags & RANGE_EMPTY == 0 { range::build(bound(flags, -1)?, bound(flags >> 1, 1)?, subtype) } else { Ok(range::pack(None)) }
+        if flags & RANGE_EMPTY == 0 {
+            range::build(bound(flags, -1)?, bound(flags >> 1, 1)?, subtype)
+        } else {
+            Ok(range::pack(None))
+        }
     }
 
     fn composite(&mut self, ty: Type) -> Result<Datum> {
-        let (attributes, mut values) = (Vec::from_iter(ty.attributes().into_iter().flatten()), Vec::new());
-        ensure!(self.int()? as usize == attributes.len(), DATATYPE_MISMATCH, "wrong number of columns for type {ty}");
+        let (attributes, mut values) = (
+            Vec::from_iter(ty.attributes().into_iter().flatten()),
+            Vec::new(),
+        );
+        ensure!(
+            self.int()? as usize == attributes.len(),
+            DATATYPE_MISMATCH,
+            "wrong number of columns for type {ty}"
+        );
         for attribute in attributes {
             self.expect_type(attribute.ty)?;
-            values.push(self.with_length(attribute.ty)?.apply_typmod(attribute.ty, attribute.typmod, false)?);
+            values.push(self.with_length(attribute.ty)?.apply_typmod(
+                attribute.ty,
+                attribute.typmod,
+                false,
+            )?);
         }
         Ok(ty.compose(values))
     }
@@ -291,12 +451,20 @@ impl Reader<'_> {
 
     fn array(&mut self, element: Type, lower_bound: i64) -> Result<Datum> {
         let (count, _has_nulls, ()) = (self.int()? as u32, self.int()?, self.expect_type(element)?);
-        let dimensions = (0..count.min(7))
-            .map(|_| Ok(Dimension { length: self.int()? as u32 as usize, lower: i64::from(self.int()?) + 1 - lower_bound }));
+        let dimensions = (0..count.min(7)).map(|_| {
+            Ok(Dimension {
+                length: self.int()? as u32 as usize,
+                lower: i64::from(self.int()?) + 1 - lower_bound,
+            })
+        });
         let dimensions = dimensions.collect::<Result<Vec<_>>>()?;
-        let items = Datum::collect((0..array::count(&dimensions)?).map(|_| self.with_length(element)))?;
+        let items =
+            Datum::collect((0..array::count(&dimensions)?).map(|_| self.with_length(element)))?;
         ensure!(
-            lower_bound == 1 || dimensions.iter().eq(&array::dimensions(&items, Type::AnyArray)),
+            lower_bound == 1
+                || dimensions
+                    .iter()
+                    .eq(&array::dimensions(&items, Type::AnyArray)),
             INVALID_BINARY_REPRESENTATION,
             "a vector must start at 0"
         );

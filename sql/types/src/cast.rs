@@ -20,7 +20,16 @@ pub enum CastContext {
 
 /// Numbers convert implicitly to types of a higher rank.
 fn numeric_rank(ty: Type) -> Option<usize> {
-    [Type::Int2, Type::Int4, Type::Int8, Type::Numeric, Type::Float4, Type::Float8].iter().position(|&other| other == ty)
+    [
+        Type::Int2,
+        Type::Int4,
+        Type::Int8,
+        Type::Numeric,
+        Type::Float4,
+        Type::Float8,
+    ]
+    .iter()
+    .position(|&other| other == ty)
 }
 
 fn required_context(from: Type, to: Type) -> Option<CastContext> {
@@ -33,7 +42,12 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
     }
     Some(match (from, to) {
         _ if from == to || from == Type::Unknown => Implicit,
-        _ if from.is_row() && to.is_row() && [from, to].iter().any(|ty| ty.oid() == Type::Record.oid()) => Implicit,
+        _ if from.is_row()
+            && to.is_row()
+            && [from, to].iter().any(|ty| ty.oid() == Type::Record.oid()) =>
+        {
+            Implicit
+        }
         _ if from.is_bits() && to.is_bits() => Implicit,
         (Type::Bit, Type::Int4 | Type::Int8) | (Type::Hstore, Type::Json | Type::Jsonb) => Explicit,
         (Type::Cidr, Type::Inet)
@@ -43,13 +57,20 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
         (Type::Box, Type::Point) => Explicit,
         (Type::Inet, Type::Cidr) | (Type::Point, Type::Box) | (_, Type::Citext) => Assignment,
         (Type::Text | Type::Varchar | Type::Bpchar, _) if to.is_string() => Implicit,
-        (Type::Name | Type::Char, Type::Text) | (Type::Text | Type::Varchar, Type::RegClass) => Implicit,
-        (Type::Date, Type::Timestamp) | (Type::Date | Type::Timestamp, Type::TimestampTz) | (Type::Time, Type::Interval) => Implicit,
+        (Type::Name | Type::Char, Type::Text) | (Type::Text | Type::Varchar, Type::RegClass) => {
+            Implicit
+        }
+        (Type::Date, Type::Timestamp)
+        | (Type::Date | Type::Timestamp, Type::TimestampTz)
+        | (Type::Time, Type::Interval) => Implicit,
         (Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid, _) if to.is_oid() => Implicit,
         (_, Type::Oid) if from.is_oid() => Implicit,
         (_, Type::Int4 | Type::Int8) if from.is_oid() => Assignment,
-        (Type::Timestamp | Type::TimestampTz, Type::Date | Type::Time | Type::Timestamp) | (Type::Interval, Type::Time) => Assignment,
-        (Type::Json, Type::Jsonb) | (Type::Jsonb, Type::Json) | (Type::Text | Type::Varchar | Type::Bpchar, Type::Char) => Assignment,
+        (Type::Timestamp | Type::TimestampTz, Type::Date | Type::Time | Type::Timestamp)
+        | (Type::Interval, Type::Time) => Assignment,
+        (Type::Json, Type::Jsonb)
+        | (Type::Jsonb, Type::Json)
+        | (Type::Text | Type::Varchar | Type::Bpchar, Type::Char) => Assignment,
         (Type::Int4, Type::Bool | Type::Char) | (Type::Bool | Type::Char, Type::Int4) => Explicit,
         (Type::Jsonb, _) if to == Type::Bool || numeric_rank(to).is_some() => Explicit,
         _ if to.is_string() => Assignment,
@@ -66,8 +87,13 @@ pub fn can_cast(from: Type, to: Type, context: CastContext) -> bool {
 /// Whether a cast returns every value unchanged.
 pub fn cast_is_noop(from: Type, to: Type) -> bool {
     match (from, to) {
-        (Type::Int2, Type::Int4) | (Type::Int2 | Type::Int4, Type::Int8) | (Type::Float4, Type::Float8) => true,
-        (Type::Text | Type::Varchar | Type::Name | Type::Char | Type::Unknown, Type::Text | Type::Varchar) => true,
+        (Type::Int2, Type::Int4)
+        | (Type::Int2 | Type::Int4, Type::Int8)
+        | (Type::Float4, Type::Float8) => true,
+        (
+            Type::Text | Type::Varchar | Type::Name | Type::Char | Type::Unknown,
+            Type::Text | Type::Varchar,
+        ) => true,
         (Type::Cidr, Type::Inet) | (Type::Bit, Type::VarBit) | (Type::VarBit, Type::Bit) => true,
         (Type::User(_), Type::Record) => from.is_row(),
         _ => from == to || (from.is_oid() && to.is_oid()),
@@ -82,12 +108,16 @@ pub fn cast_volatility(from: Type, to: Type) -> Volatility {
     let text_varies = either(|ty| {
         ty.category() == Category::DateTime
             || ty.is_row()
-            || ty.subtype().is_some_and(|bound| bound.category() == Category::DateTime)
+            || ty
+                .subtype()
+                .is_some_and(|bound| bound.category() == Category::DateTime)
             || (ty.is_oid() && !matches!(ty, Type::Oid | Type::RegConfig))
     });
     // A label can be renamed.
     let prints_label = from.labels().is_some();
-    if from != to && (either(|ty| ty == Type::TimestampTz) || (uses_text && text_varies) || prints_label) {
+    if from != to
+        && (either(|ty| ty == Type::TimestampTz) || (uses_text && text_varies) || prints_label)
+    {
         Volatility::Stable
     } else {
         Volatility::Immutable
@@ -105,12 +135,18 @@ pub fn common_type(construct: &str, types: &[Type]) -> Result<Type> {
             DATATYPE_MISMATCH,
             "{construct} types {common} and {ty} cannot be matched"
         );
-        if (!common.is_preferred() && implicit(common, ty) && !implicit(ty, common)) || (ty == Type::Record && common.is_row()) {
+        if (!common.is_preferred() && implicit(common, ty) && !implicit(ty, common))
+            || (ty == Type::Record && common.is_row())
+        {
             common = ty;
         }
     }
     for &ty in types {
-        ensure!(implicit(ty, common), CANNOT_COERCE, "{construct} could not convert type {ty} to {common}");
+        ensure!(
+            implicit(ty, common),
+            CANNOT_COERCE,
+            "{construct} could not convert type {ty} to {common}"
+        );
     }
     Ok(common)
 }
@@ -123,20 +159,44 @@ pub(crate) fn fit_integer(value: Option<i64>, ty: Type) -> Result<Datum> {
         Type::Int8 => true,
         _ => u32::try_from(value).is_ok(),
     };
-    value.filter(fits).map(Datum::Int).ok_or_else(|| error!(NUMERIC_VALUE_OUT_OF_RANGE, "{ty} out of range"))
+    value
+        .filter(fits)
+        .map(Datum::Int)
+        .ok_or_else(|| error!(NUMERIC_VALUE_OUT_OF_RANGE, "{ty} out of range"))
 }
 
-/// Rounds to the precision of a float type, and rejects an infinity or a zero that the inputs do not explain.
-pub(crate) fn fit_float(value: f64, ty: Type, may_be_infinite: bool, may_be_zero: bool) -> Result<Datum> {
-    let value = if ty == Type::Float4 { f64::from(value as f32) } else { value };
-    ensure!(may_be_infinite || !value.is_infinite(), NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow");
-    ensure!(may_be_zero || value != 0.0, NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow");
+/// Rounds to the precision of a float type, and rejects an infinity or a zero that the inputs do
+/// not explain.
+pub(crate) fn fit_float(
+    value: f64,
+    ty: Type,
+    may_be_infinite: bool,
+    may_be_zero: bool,
+) -> Result<Datum> {
+    let value = if ty == Type::Float4 {
+        f64::from(value as f32)
+    } else {
+        value
+    };
+    ensure!(
+        may_be_infinite || !value.is_infinite(),
+        NUMERIC_VALUE_OUT_OF_RANGE,
+        "value out of range: overflow"
+    );
+    ensure!(
+        may_be_zero || value != 0.0,
+        NUMERIC_VALUE_OUT_OF_RANGE,
+        "value out of range: underflow"
+    );
     Ok(value.into())
 }
 
 /// The nearest integer, if it fits.
 pub(crate) fn float_to_int(value: f64) -> Option<i64> {
-    (value.round_ties_even() as i128).try_into().ok().filter(|_| !value.is_nan())
+    (value.round_ties_even() as i128)
+        .try_into()
+        .ok()
+        .filter(|_| !value.is_nan())
 }
 
 /// Converts a value. The caller has checked [`can_cast`].
@@ -147,7 +207,9 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
     }
     Ok(match (&value, to) {
         (Datum::Bytea(_), Type::Cidr) if from == Type::Inet => Network::of(&value)?.masked().into(),
-        (Datum::Bytea(_), Type::Text | Type::Varchar) if from == Type::Inet => Network::of(&value)?.format(Type::Cidr).into(),
+        (Datum::Bytea(_), Type::Text | Type::Varchar) if from == Type::Inet => {
+            Network::of(&value)?.format(Type::Cidr).into()
+        }
         (_, Type::Box) if from == Type::Point => Rectangle::of(&value).to_datum(to),
         (_, Type::Point) if from == Type::Box => point(Rectangle::of(&value).center()?),
         (Datum::Record(fields), Type::User(_)) if from.is_row() => cast_row(fields, to, env)?,
@@ -156,37 +218,76 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
             if from.lower_bound() == 1 {
                 items
             } else {
-                array::build(items.as_array().unwrap_or_default(), &array::dimensions(&value, from))?
+                array::build(
+                    items.as_array().unwrap_or_default(),
+                    &array::dimensions(&value, from),
+                )?
             }
         }
-        (_, Type::Citext) => Datum::citext(cast(value, from, Type::Text, env)?.as_str().unwrap_or_default()),
-        (Datum::Jsonb(_), Type::Json | Type::Jsonb) if from == Type::Hstore => cast(value, Type::Jsonb, to, env)?,
+        (_, Type::Citext) => Datum::citext(
+            cast(value, from, Type::Text, env)?
+                .as_str()
+                .unwrap_or_default(),
+        ),
+        (Datum::Jsonb(_), Type::Json | Type::Jsonb) if from == Type::Hstore => {
+            cast(value, Type::Jsonb, to, env)?
+        }
         (Datum::Bool(flag), Type::Int4) => i64::from(*flag).into(),
-        (Datum::Bool(flag), Type::Text | Type::Varchar | Type::Bpchar) => Datum::from_text(&flag.to_string(), to, env)?,
-        (Datum::Bpchar(text), _) if to.is_string() => Datum::from_text(text.trim_end_matches(' '), to, env)?,
-        (Datum::Text(text), Type::Int4 | Type::Int8) if from == Type::Bit => bits::to_integer(text, to)?,
-        (Datum::Text(text), Type::Int4) if from == Type::Char => text.bytes().next().map_or(0, i64::from).into(),
+        (Datum::Bool(flag), Type::Text | Type::Varchar | Type::Bpchar) => {
+            Datum::from_text(&flag.to_string(), to, env)?
+        }
+        (Datum::Bpchar(text), _) if to.is_string() => {
+            Datum::from_text(text.trim_end_matches(' '), to, env)?
+        }
+        (Datum::Text(text), Type::Int4 | Type::Int8) if from == Type::Bit => {
+            bits::to_integer(text, to)?
+        }
+        (Datum::Text(text), Type::Int4) if from == Type::Char => {
+            text.bytes().next().map_or(0, i64::from).into()
+        }
         (Datum::Text(text), _) => Datum::from_text(text, to, env)?,
         (Datum::Int(number), _) if !to.is_string() => cast_integer(*number, from, to)?,
-        (Datum::Float(number), Type::Float4) => fit_float(*number, to, number.is_infinite(), *number == 0.0)?,
-        (Datum::Float(number), Type::Numeric) => {
-            Numeric::from_float(*number, if from == Type::Float4 { f32::DIGITS } else { f64::DIGITS })?.into()
+        (Datum::Float(number), Type::Float4) => {
+            fit_float(*number, to, number.is_infinite(), *number == 0.0)?
         }
+        (Datum::Float(number), Type::Numeric) => Numeric::from_float(
+            *number,
+            if from == Type::Float4 {
+                f32::DIGITS
+            } else {
+                f64::DIGITS
+            },
+        )?
+        .into(),
         (Datum::Float(number), _) if to.is_integer() => fit_integer(float_to_int(*number), to)?,
         (Datum::Numeric(number), _) if to.is_integer() => {
-            ensure!(number.finite().is_some(), FEATURE_NOT_SUPPORTED, "cannot convert {number} to {to}");
+            ensure!(
+                number.finite().is_some(),
+                FEATURE_NOT_SUPPORTED,
+                "cannot convert {number} to {to}"
+            );
             fit_integer(number.to_int(), to)?
         }
-        (Datum::Date(days), Type::Timestamp | Type::TimestampTz) => {
-            cast(Datum::Timestamp(datetime::midnight(*days)?), Type::Timestamp, to, env)?
-        }
+        (Datum::Date(days), Type::Timestamp | Type::TimestampTz) => cast(
+            Datum::Timestamp(datetime::midnight(*days)?),
+            Type::Timestamp,
+            to,
+            env,
+        )?,
         (Datum::Timestamp(micros), _) if !to.is_string() => cast_timestamp(*micros, from, to, env)?,
         (Datum::Time(micros), Type::Interval) => Interval::from_micros(*micros).into(),
         (Datum::Interval(interval), Type::Time) => Datum::Time(interval.micros.rem_euclid(DAY)),
         (Datum::Jsonb(json), _) if !to.is_string() && to != Type::Json => match &**json {
             Json::Bool(flag) if to == Type::Bool => (*flag).into(),
-            Json::Number(number) if to != Type::Bool => cast(number.clone().into(), Type::Numeric, to, env)?,
-            _ => return Err(error!(INVALID_PARAMETER_VALUE, "cannot cast jsonb value {json} to type {to}")),
+            Json::Number(number) if to != Type::Bool => {
+                cast(number.clone().into(), Type::Numeric, to, env)?
+            }
+            _ => {
+                return Err(error!(
+                    INVALID_PARAMETER_VALUE,
+                    "cannot cast jsonb value {json} to type {to}"
+                ));
+            }
         },
         _ => Datum::from_text(&value.to_text(from, env), to, env)?,
     })
@@ -194,13 +295,31 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
 
 fn cast_row(fields: &[crate::Field], to: Type, env: &dyn Env) -> Result<Datum> {
     let attributes = Vec::from_iter(to.attributes().into_iter().flatten());
-    let mismatch = |detail: String| error!(CANNOT_COERCE, "cannot cast type record to {to}").with_detail(detail);
+    let mismatch = |detail: String| {
+        error!(CANNOT_COERCE, "cannot cast type record to {to}").with_detail(detail)
+    };
     if fields.len() != attributes.len() {
-        return Err(mismatch(format!("Input has too {} columns.", if fields.len() < attributes.len() { "few" } else { "many" })));
+        return Err(mismatch(format!(
+            "Input has too {} columns.",
+            if fields.len() < attributes.len() {
+                "few"
+            } else {
+                "many"
+            }
+        )));
     }
-    let values = fields.iter().zip(attributes).map(|(field, target)| match can_cast(field.ty, target.ty, CastContext::Explicit) {
-        true => cast(field.value.clone(), field.ty, target.ty, env)?.apply_typmod(target.ty, target.typmod, false),
-        false => Err(mismatch(format!("Cannot cast type {} to {} in column \"{}\".", field.ty, target.ty, target.name))),
+    let values = fields.iter().zip(attributes).map(|(field, target)| {
+        match can_cast(field.ty, target.ty, CastContext::Explicit) {
+            true => cast(field.value.clone(), field.ty, target.ty, env)?.apply_typmod(
+                target.ty,
+                target.typmod,
+                false,
+            ),
+            false => Err(mismatch(format!(
+                "Cannot cast type {} to {} in column \"{}\".",
+                field.ty, target.ty, target.name
+            ))),
+        }
     });
     Ok(to.compose(values.collect::<Result<Vec<_>>>()?))
 }
@@ -208,7 +327,11 @@ fn cast_row(fields: &[crate::Field], to: Type, env: &dyn Env) -> Result<Datum> {
 fn cast_integer(number: i64, from: Type, to: Type) -> Result<Datum> {
     Ok(match to {
         Type::Char => {
-            ensure!(i8::try_from(number).is_ok(), NUMERIC_VALUE_OUT_OF_RANGE, "\"char\" out of range");
+            ensure!(
+                i8::try_from(number).is_ok(),
+                NUMERIC_VALUE_OUT_OF_RANGE,
+                "\"char\" out of range"
+            );
             Datum::from_binary(&[number as u8], to)?
         }
         Type::Bool => (number != 0).into(),
@@ -232,11 +355,14 @@ fn cast_timestamp(micros: i64, from: Type, to: Type, env: &dyn Env) -> Result<Da
 }
 
 impl Datum {
-    /// Enforces a declared length or precision. An explicit cast truncates a long string, while an assignment rejects it.
+    /// Enforces a declared length or precision. An explicit cast truncates a long string, while an
+    /// assignment rejects it.
     pub fn apply_typmod(self, ty: Type, typmod: i32, explicit: bool) -> Result<Datum> {
         let (ty, typmod) = ty.base_with(typmod);
         let ty = ty.element().unwrap_or(ty);
-        let Some((precision, scale)) = ty.decode_typmod(typmod) else { return Ok(self) };
+        let Some((precision, scale)) = ty.decode_typmod(typmod) else {
+            return Ok(self);
+        };
         if let Datum::Numeric(number) = self {
             return number.fit(precision, scale).map(Datum::Numeric);
         }
@@ -246,30 +372,72 @@ impl Datum {
             micros.saturating_add(micros.signum() * unit / 2) / unit * unit
         };
         Ok(match &self {
-            Datum::Array(_) | Datum::Record(_) => self.map_items(|item| item.clone().apply_typmod(ty, typmod, explicit))?,
+            Datum::Array(_) | Datum::Record(_) => {
+                self.map_items(|item| item.clone().apply_typmod(ty, typmod, explicit))?
+            }
             Datum::Text(text) if ty.is_bits() => bits::fit(text, ty, length, explicit)?,
             Datum::Text(text) if text.len() <= length => self,
             Datum::Bpchar(text) if text.len() == length && text.is_ascii() => self,
-            Datum::Bpchar(text) if text.len() < length && text.is_ascii() => Datum::padded(text, length - text.len()),
+            Datum::Bpchar(text) if text.len() < length && text.is_ascii() => {
+                Datum::padded(text, length - text.len())
+            }
             Datum::Text(text) | Datum::Bpchar(text) => {
-                let (head, excess) = text.split_at(text.char_indices().nth(length).map_or(text.len(), |(index, _)| index));
+                let (head, excess) = text.split_at(
+                    text.char_indices()
+                        .nth(length)
+                        .map_or(text.len(), |(index, _)| index),
+                );
                 ensure!(
                     explicit || excess.bytes().all(|byte| byte == b' '),
                     STRING_DATA_RIGHT_TRUNCATION,
                     "value too long for type {}",
                     ty.format(typmod)
                 );
-                if ty == Type::Bpchar { Datum::padded(head, length - head.chars().count()) } else { head.into() }
+                if ty == Type::Bpchar {
+                    Datum::padded(head, length - head.chars().count())
+                } else {
+                    head.into()
+                }
             }
             Datum::Time(micros) => Datum::Time(round(*micros)),
-            Datum::Timestamp(micros) if datetime::is_finite(*micros) => Datum::Timestamp(round(*micros)),
-            &Datum::Interval(Interval { months, days, micros }) => Datum::Interval(match Type::interval_fields(typmod).last().copied() {
-                Some("year") => Interval { months: months / 12 * 12, days: 0, micros: 0 },
-                Some("month") => Interval { months, days: 0, micros: 0 },
-                Some("day") => Interval { months, days, micros: 0 },
-                Some("hour") => Interval { months, days, micros: micros / HOUR * HOUR },
-                Some("minute") => Interval { months, days, micros: micros / MINUTE * MINUTE },
-                _ => Interval { months, days, micros: round(micros) },
+            Datum::Timestamp(micros) if datetime::is_finite(*micros) => {
+                Datum::Timestamp(round(*micros))
+            }
+            &Datum::Interval(Interval {
+                months,
+                days,
+                micros,
+            }) => Datum::Interval(match Type::interval_fields(typmod).last().copied() {
+                Some("year") => Interval {
+                    months: months / 12 * 12,
+                    days: 0,
+                    micros: 0,
+                },
+                Some("month") => Interval {
+                    months,
+                    days: 0,
+                    micros: 0,
+                },
+                Some("day") => Interval {
+                    months,
+                    days,
+                    micros: 0,
+                },
+                Some("hour") => Interval {
+                    months,
+                    days,
+                    micros: micros / HOUR * HOUR,
+                },
+                Some("minute") => Interval {
+                    months,
+                    days,
+                    micros: micros / MINUTE * MINUTE,
+                },
+                _ => Interval {
+                    months,
+                    days,
+                    micros: round(micros),
+                },
             }),
             _ => self,
         })

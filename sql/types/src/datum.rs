@@ -10,8 +10,8 @@ use crate::{Interval, Json, Numeric, Result, Type};
 
 /// A SQL value. Its [`Type`] is kept separately.
 ///
-/// `Eq`, `Ord` and `Hash` follow the index order of the type: `1.0` equals `1.00`, NaN is greater than any number,
-/// and NULL equals NULL and sorts last.
+/// `Eq`, `Ord` and `Hash` follow the index order of the type: `1.0` equals `1.00`, NaN is greater
+/// than any number, and NULL equals NULL and sorts last.
 #[derive(Clone, Debug, Default)]
 pub enum Datum {
     /// NULL of any type.
@@ -35,7 +35,8 @@ pub enum Datum {
     Date(i32),
     /// Microseconds since midnight.
     Time(i64),
-    /// Microseconds since 2000-01-01, in UTC for `timestamptz`. The extreme values are the infinities.
+    /// Microseconds since 2000-01-01, in UTC for `timestamptz`. The extreme values are the
+    /// infinities.
     Timestamp(i64),
     /// `interval`
     Interval(Interval),
@@ -68,22 +69,38 @@ impl Datum {
 
     /// The value of a boolean.
     pub fn as_bool(&self) -> Option<bool> {
-        if let Datum::Bool(value) = self { Some(*value) } else { None }
+        if let Datum::Bool(value) = self {
+            Some(*value)
+        } else {
+            None
+        }
     }
 
     /// The value of an integer or object identifier.
     pub fn as_int(&self) -> Option<i64> {
-        if let Datum::Int(value) = self { Some(*value) } else { None }
+        if let Datum::Int(value) = self {
+            Some(*value)
+        } else {
+            None
+        }
     }
 
     /// The contents of a string, padding included.
     pub fn as_str(&self) -> Option<&str> {
-        if let Datum::Text(text) | Datum::Bpchar(text) = self { Some(text) } else { None }
+        if let Datum::Text(text) | Datum::Bpchar(text) = self {
+            Some(text)
+        } else {
+            None
+        }
     }
 
     /// The elements of an array, in row-major order.
     pub fn as_array(&self) -> Option<&[Datum]> {
-        if let Datum::Array(items) = self { Some(items) } else { crate::array::shaped(self).map(|(items, _)| &**items) }
+        if let Datum::Array(items) = self {
+            Some(items)
+        } else {
+            crate::array::shaped(self).map(|(items, _)| &**items)
+        }
     }
 
     /// Approximate bytes of memory, counting shared data in full.
@@ -94,7 +111,10 @@ impl Datum {
             Datum::Bytea(bytes) => bytes.len(),
             Datum::Jsonb(json) => json.memory_size(),
             Datum::Array(items) => items.iter().map(Datum::memory_size).sum(),
-            Datum::Record(fields) => fields.iter().map(|field| size_of::<Field>() + field.name.len() + field.value.memory_size()).sum(),
+            Datum::Record(fields) => fields
+                .iter()
+                .map(|field| size_of::<Field>() + field.name.len() + field.value.memory_size())
+                .sum(),
             _ => 0,
         };
         size_of::<Datum>() + heap
@@ -109,19 +129,35 @@ impl Datum {
         Datum::Bpchar(padded[..text.len() + spaces].into())
     }
 
-    /// A `citext` is a record whose one field is named by the text, and holds it in lower case. Only that part is compared.
+    /// A `citext` is a record whose one field is named by the text, and holds it in lower case.
+    /// Only that part is compared.
     pub(crate) fn citext(text: &str) -> Datum {
-        Datum::Record([Field { name: text.into(), ty: Type::Text, value: text.to_ascii_lowercase().into() }].into())
+        Datum::Record(
+            [Field {
+                name: text.into(),
+                ty: Type::Text,
+                value: text.to_ascii_lowercase().into(),
+            }]
+            .into(),
+        )
     }
 
     pub(crate) fn as_citext(&self) -> Option<&str> {
-        if let Datum::Record(fields) = self { fields.first().map(|field| &*field.name) } else { None }
+        if let Datum::Record(fields) = self {
+            fields.first().map(|field| &*field.name)
+        } else {
+            None
+        }
     }
 
     /// The fields of a row value. NULL has none.
     #[doc(hidden)]
     pub fn fields(&self) -> &[Field] {
-        if let Datum::Record(fields) = self { fields } else { &[] }
+        if let Datum::Record(fields) = self {
+            fields
+        } else {
+            &[]
+        }
     }
 
     /// Collects an array, and stops at the size limit.
@@ -146,11 +182,17 @@ impl Ord for Datum {
         match (self, other) {
             (Datum::Null, _) | (_, Datum::Null) => self.is_null().cmp(&other.is_null()),
             (Datum::Bool(a), Datum::Bool(b)) => a.cmp(b),
-            (Datum::Int(a), Datum::Int(b)) | (Datum::Time(a), Datum::Time(b)) | (Datum::Timestamp(a), Datum::Timestamp(b)) => a.cmp(b),
-            (Datum::Float(a), Datum::Float(b)) => a.partial_cmp(b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan())),
+            (Datum::Int(a), Datum::Int(b))
+            | (Datum::Time(a), Datum::Time(b))
+            | (Datum::Timestamp(a), Datum::Timestamp(b)) => a.cmp(b),
+            (Datum::Float(a), Datum::Float(b)) => a
+                .partial_cmp(b)
+                .unwrap_or_else(|| a.is_nan().cmp(&b.is_nan())),
             (Datum::Numeric(a), Datum::Numeric(b)) => a.cmp(b),
             (Datum::Text(a), Datum::Text(b)) => a.cmp(b),
-            (Datum::Bpchar(a), Datum::Bpchar(b)) => a.trim_end_matches(' ').cmp(b.trim_end_matches(' ')),
+            (Datum::Bpchar(a), Datum::Bpchar(b)) => {
+                a.trim_end_matches(' ').cmp(b.trim_end_matches(' '))
+            }
             (Datum::Bytea(a), Datum::Bytea(b)) => a.cmp(b),
             (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
             (Datum::Interval(a), Datum::Interval(b)) => a.span().cmp(&b.span()),
@@ -195,7 +237,16 @@ macro_rules! conversions {
     )*};
 }
 
-conversions!(bool => Bool, i16 => Int, i32 => Int, i64 => Int, u32 => Int, f64 => Float, Numeric => Numeric, Interval => Interval);
+conversions!(
+    bool => Bool,
+    i16 => Int,
+    i32 => Int,
+    i64 => Int,
+    u32 => Int,
+    f64 => Float,
+    Numeric => Numeric,
+    Interval => Interval
+);
 conversions!(&str => Text, String => Text, &[u8] => Bytea, Json => Jsonb, Vec<Datum> => Array);
 
 impl<T: Into<Datum>> From<Option<T>> for Datum {

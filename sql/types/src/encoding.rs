@@ -1,9 +1,11 @@
 //! The stored forms of values. Both formats are persistent: add tags, but never change one.
 //!
-//! A **key** compares bytewise as its value does, and no key is a prefix of another. Equal values have equal keys, so a key
-//! loses the scale of a numeric and the padding of a string and cannot be decoded.
+//! A **key** compares bytewise as its value does, and no key is a prefix of another. Equal values
+//! have equal keys, so a key loses the scale of a numeric and the padding of a string and cannot be
+//! decoded.
 //!
-//! A **row** is a sequence of values. Each is a tag, then nothing, a zigzag varint, or a varint length and that many bytes.
+//! A **row** is a sequence of values. Each is a tag, then nothing, a zigzag varint, or a varint
+//! length and that many bytes.
 
 mod borrowed;
 
@@ -44,17 +46,25 @@ mod tag {
 
 const KEY_NULL_FIRST: u8 = 0x00;
 const KEY_NULL_LAST: u8 = 0xfe;
-/// Integer keys start with this byte plus their length, or, if negative, with the byte before it minus their length.
+/// Integer keys start with this byte plus their length, or, if negative, with the byte before it
+/// minus their length.
 const KEY_INT_ZERO: u8 = 0x80;
 const KEY_END: u8 = 0x00;
 /// Ends the items of an array that has its dimensions after them.
 const KEY_SHAPE: u8 = 0x01;
 
-/// Appends the index key of a value. Its first byte is 0x00 or 0xFE for NULL, and between those otherwise.
+/// Appends the index key of a value. Its first byte is 0x00 or 0xFE for NULL, and between those
+/// otherwise.
 pub fn encode_key(value: &Datum, descending: bool, nulls_first: bool, out: &mut Vec<u8>) {
     let start = out.len();
     match value {
-        Datum::Null => return out.push(if nulls_first { KEY_NULL_FIRST } else { KEY_NULL_LAST }),
+        Datum::Null => {
+            return out.push(if nulls_first {
+                KEY_NULL_FIRST
+            } else {
+                KEY_NULL_LAST
+            });
+        }
         Datum::Int(number) => int_key(*number, out),
         Datum::Bool(flag) => out.extend([tag::TRUE, u8::from(*flag)]),
         Datum::Date(days) => int_key((*days).into(), tagged(tag::DATE, out)),
@@ -63,25 +73,42 @@ pub fn encode_key(value: &Datum, descending: bool, nulls_first: bool, out: &mut 
         Datum::Float(number) => {
             let magnitude = number.abs().to_bits() as i64;
             let rank = if *number < 0.0 { -magnitude } else { magnitude };
-            int_key(if number.is_nan() { i64::MAX } else { rank }, tagged(tag::FLOAT, out));
+            int_key(
+                if number.is_nan() { i64::MAX } else { rank },
+                tagged(tag::FLOAT, out),
+            );
         }
-        Datum::Numeric(number) if let Some((digits, scale)) = number.as_scaled() => encode_scaled_key(digits, scale, out),
+        Datum::Numeric(number) if let Some((digits, scale)) = number.as_scaled() => {
+            encode_scaled_key(digits, scale, out)
+        }
         Datum::Numeric(number) => numeric_key(number, tagged(tag::NUMERIC, out)),
         Datum::Text(text) => bytes_key(text.as_bytes(), tagged(tag::TEXT, out)),
-        Datum::Bpchar(text) => bytes_key(text.trim_end_matches(' ').as_bytes(), tagged(tag::BPCHAR, out)),
+        Datum::Bpchar(text) => bytes_key(
+            text.trim_end_matches(' ').as_bytes(),
+            tagged(tag::BPCHAR, out),
+        ),
         Datum::Bytea(bytes) => bytes_key(bytes, tagged(tag::BYTEA, out)),
-        Datum::Interval(interval) => tagged(tag::INTERVAL, out).extend((interval.span() ^ i128::MIN).to_be_bytes()),
+        Datum::Interval(interval) => {
+            tagged(tag::INTERVAL, out).extend((interval.span() ^ i128::MIN).to_be_bytes())
+        }
         Datum::Uuid(bytes) => tagged(tag::UUID, out).extend(bytes),
         // PostgreSQL sorts an empty top-level array before all other documents.
-        Datum::Jsonb(json) if **json == Json::Array(Vec::new()) => out.extend([tag::JSONB, KEY_END]),
+        Datum::Jsonb(json) if **json == Json::Array(Vec::new()) => {
+            out.extend([tag::JSONB, KEY_END])
+        }
         Datum::Jsonb(json) => json_key(json, tagged(tag::JSONB, out)),
         Datum::Array(items) => list_key(items.iter(), tagged(tag::ARRAY, out)),
         Datum::Record(_) if let Some((items, shape)) = crate::array::shaped(value) => {
             out.push(tag::ARRAY);
-            items.iter().for_each(|item| encode_key(item, false, false, out));
+            items
+                .iter()
+                .for_each(|item| encode_key(item, false, false, out));
             encode_key(shape, false, false, tagged(KEY_SHAPE, out));
         }
-        Datum::Record(fields) => list_key(fields.iter().map(|field| &field.value), tagged(tag::RECORD, out)),
+        Datum::Record(fields) => list_key(
+            fields.iter().map(|field| &field.value),
+            tagged(tag::RECORD, out),
+        ),
     }
     if descending {
         invert(&mut out[start..]);
@@ -99,7 +126,11 @@ fn invert(bytes: &mut [u8]) {
 
 fn int_key(value: i64, out: &mut Vec<u8>) {
     let length = 8 - (value.max(!value).leading_zeros() / 8) as u8;
-    out.push(if value < 0 { KEY_INT_ZERO - 1 - length } else { KEY_INT_ZERO + length });
+    out.push(if value < 0 {
+        KEY_INT_ZERO - 1 - length
+    } else {
+        KEY_INT_ZERO + length
+    });
     out.extend_from_slice(&value.to_be_bytes()[8 - usize::from(length)..]);
 }
 
@@ -107,7 +138,11 @@ fn int_key(value: i64, out: &mut Vec<u8>) {
 fn bytes_key(bytes: &[u8], out: &mut Vec<u8>) {
     out.reserve(bytes.len() + 1);
     for &byte in bytes {
-        if byte <= 1 { out.extend([1, byte + 1]) } else { out.push(byte) }
+        if byte <= 1 {
+            out.extend([1, byte + 1])
+        } else {
+            out.push(byte)
+        }
     }
     out.push(KEY_END);
 }
@@ -173,16 +208,21 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
         Datum::Time(micros) => put_varint(*micros, tagged(tag::TIME, out)),
         Datum::Timestamp(micros) => put_varint(*micros, tagged(tag::TIMESTAMP, out)),
         // Round numbers end in zero bytes, which the swap turns into a short varint.
-        Datum::Float(number) => put_varint(number.to_bits().swap_bytes() as i64, tagged(tag::FLOAT, out)),
+        Datum::Float(number) => put_varint(
+            number.to_bits().swap_bytes() as i64,
+            tagged(tag::FLOAT, out),
+        ),
         Datum::Numeric(Numeric::NegativeInfinity) => out.push(tag::NEGATIVE_INFINITY),
         Datum::Numeric(Numeric::Infinity) => out.push(tag::INFINITY),
         Datum::Numeric(Numeric::NaN) => out.push(tag::NAN),
-        Datum::Numeric(number) if let Some((digits, scale)) = number.as_scaled() => put_nested(tag::NUMERIC, out, |out| {
-            put_varint(scale.into(), out);
-            // Two's complement, without the bytes that only repeat the sign.
-            out.extend_from_slice(&digits.to_le_bytes());
-            out.truncate(out.len() - (digits.max(!digits).leading_zeros() as usize - 1) / 8);
-        }),
+        Datum::Numeric(number) if let Some((digits, scale)) = number.as_scaled() => {
+            put_nested(tag::NUMERIC, out, |out| {
+                put_varint(scale.into(), out);
+                // Two's complement, without the bytes that only repeat the sign.
+                out.extend_from_slice(&digits.to_le_bytes());
+                out.truncate(out.len() - (digits.max(!digits).leading_zeros() as usize - 1) / 8);
+            })
+        }
         Datum::Numeric(Numeric::Finite(number)) => put_nested(tag::NUMERIC, out, |out| {
             let (digits, scale) = number.as_bigint_and_scale();
             put_varint(scale, out);
@@ -190,7 +230,12 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
         }),
         Datum::Text(text) => put_bytes(text.as_bytes(), tagged(tag::TEXT, out)),
         Datum::Bpchar(text) => put_nested(tag::BPCHAR, out, |out| {
-            let padding = text.bytes().rev().take_while(|byte| *byte == b' ').count().min(u16::MAX.into());
+            let padding = text
+                .bytes()
+                .rev()
+                .take_while(|byte| *byte == b' ')
+                .count()
+                .min(u16::MAX.into());
             put_varint(padding as i64, out);
             out.extend_from_slice(&text.as_bytes()[..text.len() - padding]);
         }),
@@ -198,13 +243,20 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
         Datum::Uuid(bytes) => put_bytes(bytes, tagged(tag::UUID, out)),
         Datum::Jsonb(json) => put_bytes(json.to_string().as_bytes(), tagged(tag::JSONB, out)),
         Datum::Interval(interval) => put_nested(tag::INTERVAL, out, |out| {
-            [interval.months.into(), interval.days.into(), interval.micros].into_iter().for_each(|part| put_varint(part, out));
+            [
+                interval.months.into(),
+                interval.days.into(),
+                interval.micros,
+            ]
+            .into_iter()
+            .for_each(|part| put_varint(part, out));
         }),
         Datum::Array(items) => put_nested(tag::ARRAY, out, |out| encode_row(items, out)),
         Datum::Record(fields) => put_nested(tag::RECORD, out, |out| {
             for field in fields.iter() {
                 put_bytes(field.name.as_bytes(), out);
-                // A table holds no record with a field of a user-defined type; see `Type::to_stored`.
+                // A table holds no record with a field of a user-defined type; see
+                // `Type::to_stored`.
                 put_varint(field.ty.transient_id(), out);
                 encode_value(&field.value, out);
             }
@@ -285,7 +337,11 @@ fn decode_payload(tag: u8, payload: &mut &[u8], depth: usize) -> Option<Datum> {
     check_depth(depth).ok()?;
     let take_field = |input: &mut &[u8]| {
         let name = str::from_utf8(take_bytes(input)?).ok()?.into();
-        Some(Field { name, ty: Type::from_transient_id(take_varint(input)?)?, value: take_value(input, depth + 1)? })
+        Some(Field {
+            name,
+            ty: Type::from_transient_id(take_varint(input)?)?,
+            value: take_value(input, depth + 1)?,
+        })
     };
     Some(match tag {
         tag::TEXT => str::from_utf8(payload).ok()?.into(),
@@ -296,9 +352,19 @@ fn decode_payload(tag: u8, payload: &mut &[u8], depth: usize) -> Option<Datum> {
         tag::BYTEA => (*payload).into(),
         tag::NUMERIC => {
             let scale: u16 = take_varint(payload)?;
-            Numeric::new(BigDecimal::new(BigInt::from_signed_bytes_le(payload), scale.into())).ok()?.into()
+            Numeric::new(BigDecimal::new(
+                BigInt::from_signed_bytes_le(payload),
+                scale.into(),
+            ))
+            .ok()?
+            .into()
         }
-        tag::INTERVAL => Interval { months: take_varint(payload)?, days: take_varint(payload)?, micros: take_varint(payload)? }.into(),
+        tag::INTERVAL => Interval {
+            months: take_varint(payload)?,
+            days: take_varint(payload)?,
+            micros: take_varint(payload)?,
+        }
+        .into(),
         tag::UUID => Datum::Uuid((*payload).try_into().ok()?),
         tag::JSONB => Json::parse(str::from_utf8(payload).ok()?).ok()?.into(),
         tag::ARRAY => take_all(payload, |input| take_value(input, depth + 1))?.into(),
@@ -318,7 +384,9 @@ fn take_varint<T: TryFrom<i64>>(input: &mut &[u8]) -> Option<T> {
         let byte = *input.split_off_first()?;
         value |= u64::from(byte & 0x7f).checked_shl(shift)?;
         if byte < 0x80 {
-            return ((value >> 1) as i64 ^ -((value & 1) as i64)).try_into().ok();
+            return ((value >> 1) as i64 ^ -((value & 1) as i64))
+                .try_into()
+                .ok();
         }
         shift += 7;
     }

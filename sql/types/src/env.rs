@@ -22,7 +22,8 @@ pub trait Env: Send + Sync {
         self.transaction_time()
     }
 
-    /// Fails if the statement was cancelled or has timed out. Functions that can take quadratic time poll this.
+    /// Fails if the statement was cancelled or has timed out. Functions that can take quadratic
+    /// time poll this.
     fn check_interrupt(&self) -> Result<()> {
         Ok(())
     }
@@ -33,17 +34,24 @@ pub trait Env: Send + Sync {
         OutputStyle::default()
     }
 
-    /// Evaluates a user-defined function. A set is returned as an array, and an aggregate gets the arguments of each row as one.
+    /// Evaluates a user-defined function. A set is returned as an array, and an aggregate gets the
+    /// arguments of each row as one.
     #[doc(hidden)]
     fn call_routine(&self, _function: &Function, _args: &[Datum]) -> Result<Datum> {
-        Err(Error::unsupported("a user-defined function in this context"))
+        Err(Error::unsupported(
+            "a user-defined function in this context",
+        ))
     }
 
-    /// Evaluates a function that reads the session or the catalog. `functions/system.rs` declares the signatures.
+    /// Evaluates a function that reads the session or the catalog. `functions/system.rs` declares
+    /// the signatures.
     ///
-    /// Object identifier types are converted from and to text by `regclassin`, `regclassout` and so on.
+    /// Object identifier types are converted from and to text by `regclassin`, `regclassout` and so
+    /// on.
     fn call(&self, name: &str, _args: &[Datum]) -> Result<Datum> {
-        Err(Error::unsupported(format_args!("function {name} in this context")))
+        Err(Error::unsupported(format_args!(
+            "function {name} in this context"
+        )))
     }
 }
 
@@ -86,14 +94,31 @@ impl<'a> Progress<'a> {
     #[inline]
     pub(crate) fn step(&mut self) -> Result<()> {
         self.steps = self.steps.wrapping_add(1);
-        if self.steps == 0 { self.env.check_interrupt() } else { Ok(()) }
+        if self.steps == 0 {
+            self.env.check_interrupt()
+        } else {
+            Ok(())
+        }
     }
 }
 
-/// A stable sort that ends early if the statement is interrupted. Unwinding is the only way out of the standard library's sort.
-pub fn sort_interruptibly<T>(items: &mut [T], env: &dyn Env, compare: impl Fn(&T, &T) -> Ordering) -> Result<()> {
+/// A stable sort that ends early if the statement is interrupted. Unwinding is the only way out of
+/// the standard library's sort.
+pub fn sort_interruptibly<T>(
+    items: &mut [T],
+    env: &dyn Env,
+    compare: impl Fn(&T, &T) -> Ordering,
+) -> Result<()> {
     let mut progress = Progress::new(env);
-    let checked = |a: &T, b: &T| progress.step().map_or_else(|error| resume_unwind(Box::new(error)), |()| compare(a, b));
+    let checked = |a: &T, b: &T| {
+        progress
+            .step()
+            .map_or_else(|error| resume_unwind(Box::new(error)), |()| compare(a, b))
+    };
     let sorted = catch_unwind(AssertUnwindSafe(|| items.sort_by(checked)));
-    sorted.map_err(|cause| cause.downcast().map_or_else(|panic| resume_unwind(panic), |error| *error))
+    sorted.map_err(|cause| {
+        cause
+            .downcast()
+            .map_or_else(|panic| resume_unwind(panic), |error| *error)
+    })
 }

@@ -57,18 +57,29 @@ macro_rules! setters {
 impl Error {
     /// Creates an error with a code from [`sqlstate`].
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
-        let fields = ErrorFields { code, message: message.into(), ..ErrorFields::default() };
-        Self(Box::new(Details { fields, is_missing_feature: false }))
+        let fields = ErrorFields {
+            code,
+            message: message.into(),
+            ..ErrorFields::default()
+        };
+        Self(Box::new(Details {
+            fields,
+            is_missing_feature: false,
+        }))
     }
 
     /// Reports a PostgreSQL feature that this server lacks.
     pub fn unsupported(feature: impl Display) -> Self {
-        let mut error = Self::new(sqlstate::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported"));
+        let mut error = Self::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            format!("{feature} is not supported"),
+        );
         error.0.is_missing_feature = true;
         error
     }
 
-    /// Whether it comes from [`Self::unsupported`]. PostgreSQL's own refusals, and errors that users raise, can have the same code.
+    /// Whether it comes from [`Self::unsupported`]. PostgreSQL's own refusals, and errors that
+    /// users raise, can have the same code.
     #[doc(hidden)]
     pub fn is_missing_feature(&self) -> bool {
         self.0.is_missing_feature
@@ -114,7 +125,9 @@ impl DerefMut for Error {
 
 /// Builds an [`Error`] from a condition name and a format string.
 macro_rules! error {
-    ($code:ident, $($message:tt)+) => { $crate::Error::new($crate::sqlstate::$code, format!($($message)+)) };
+    ($code:ident, $($message:tt)+) => {
+        $crate::Error::new($crate::sqlstate::$code, format!($($message)+))
+    };
 }
 
 /// Returns an [`Error`] unless the condition holds.

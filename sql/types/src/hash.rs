@@ -1,4 +1,5 @@
-//! The hashes by which PostgreSQL assigns rows to partitions. Its dumps load each partition directly, so ours must be the same.
+//! The hashes by which PostgreSQL assigns rows to partitions. Its dumps load each partition
+//! directly, so ours must be the same.
 //!
 //! The terms of indexes use the same function.
 //!
@@ -14,15 +15,24 @@ pub fn partition_hash(key: &[Datum]) -> u64 {
     key.iter()
         .filter(|value| !value.is_null())
         .map(|value| hash(value, PARTITION_SEED))
-        .fold(0, |sum, next| sum ^ next.wrapping_add(0x49a0_f4dd_15e5_a8e3).wrapping_add(sum << 54).wrapping_add(sum >> 7))
+        .fold(0, |sum, next| {
+            sum ^ next
+                .wrapping_add(0x49a0_f4dd_15e5_a8e3)
+                .wrapping_add(sum << 54)
+                .wrapping_add(sum >> 7)
+        })
 }
 
 /// Equal to PostgreSQL's hash for booleans, integers, strings, bytes, UUIDs, dates and times.
 pub(crate) fn hash(value: &Datum, seed: u64) -> u64 {
-    let integer = |number: i64| (number as u32 ^ (if number < 0 { !number } else { number } >> 32) as u32).to_le_bytes();
+    let integer = |number: i64| {
+        (number as u32 ^ (if number < 0 { !number } else { number } >> 32) as u32).to_le_bytes()
+    };
     match value {
         Datum::Bool(flag) => hash_bytes(&integer((*flag).into()), seed),
-        Datum::Int(number) | Datum::Time(number) | Datum::Timestamp(number) => hash_bytes(&integer(*number), seed),
+        Datum::Int(number) | Datum::Time(number) | Datum::Timestamp(number) => {
+            hash_bytes(&integer(*number), seed)
+        }
         Datum::Date(days) => hash_bytes(&days.to_le_bytes(), seed),
         Datum::Text(text) => hash_bytes(text.as_bytes(), seed),
         Datum::Bpchar(text) => hash_bytes(text.trim_end_matches(' ').as_bytes(), seed),
@@ -38,8 +48,14 @@ pub(crate) fn hash(value: &Datum, seed: u64) -> u64 {
 
 pub(crate) fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let mut state = [(bytes.len() as u32).wrapping_add(0x9e37_79b9 + 3_923_095); 3];
-    let add = |state: &mut [u32; 3], words: [u32; 3]| state.iter_mut().zip(words).for_each(|(own, word)| *own = own.wrapping_add(word));
-    let words = |block: &[u8; 12]| [0, 1, 2].map(|index| u32::from_le_bytes(block.as_chunks().0[index]));
+    let add = |state: &mut [u32; 3], words: [u32; 3]| {
+        state
+            .iter_mut()
+            .zip(words)
+            .for_each(|(own, word)| *own = own.wrapping_add(word))
+    };
+    let words =
+        |block: &[u8; 12]| [0, 1, 2].map(|index| u32::from_le_bytes(block.as_chunks().0[index]));
     if seed != 0 {
         add(&mut state, [(seed >> 32) as u32, seed as u32, 0]);
         mix(&mut state);

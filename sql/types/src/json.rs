@@ -1,6 +1,7 @@
 //! JSON documents. `json` keeps its text, and `jsonb` is a normalized tree.
 //!
-//! `serde_json` splits the text one level at a time. Its own tree would round numbers and drop repeated keys.
+//! `serde_json` splits the text one level at a time. Its own tree would round numbers and drop
+//! repeated keys.
 
 use std::fmt;
 
@@ -61,8 +62,13 @@ impl<'de> Visitor<'de> for Members<'de> {
 }
 
 fn deserialize<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
-    serde_json::from_str(text)
-        .map_err(|cause| error!(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type json").with_detail(cause.to_string()))
+    serde_json::from_str(text).map_err(|cause| {
+        error!(
+            INVALID_TEXT_REPRESENTATION,
+            "invalid input syntax for type json"
+        )
+        .with_detail(cause.to_string())
+    })
 }
 
 /// Checks the syntax, and returns the document without surrounding white space.
@@ -75,7 +81,11 @@ pub(crate) fn quote(text: &str) -> String {
 }
 
 fn check_string(text: &str) -> Result<()> {
-    ensure!(!text.contains('\0'), UNTRANSLATABLE_CHARACTER, "unsupported Unicode escape sequence: \\u0000 cannot be converted to text");
+    ensure!(
+        !text.contains('\0'),
+        UNTRANSLATABLE_CHARACTER,
+        "unsupported Unicode escape sequence: \\u0000 cannot be converted to text"
+    );
     Ok(())
 }
 
@@ -106,8 +116,15 @@ impl Json {
         check_depth(depth)?;
         let mut child = |raw: &RawValue| Self::parse_nested(raw.get(), depth + 1, size);
         let json = match Shallow::parse(text)? {
-            Shallow::Array(items) => Json::Array(items.into_iter().map(child).collect::<Result<_>>()?),
-            Shallow::Object(members) => Json::object(members.into_iter().map(|(key, raw)| Ok((key, child(raw)?))).collect::<Result<_>>()?),
+            Shallow::Array(items) => {
+                Json::Array(items.into_iter().map(child).collect::<Result<_>>()?)
+            }
+            Shallow::Object(members) => Json::object(
+                members
+                    .into_iter()
+                    .map(|(key, raw)| Ok((key, child(raw)?)))
+                    .collect::<Result<_>>()?,
+            ),
             Shallow::String(string) => Json::String(string),
             Shallow::Token("null") => Json::Null,
             Shallow::Token(token @ ("true" | "false")) => Json::Bool(token == "true"),
@@ -126,8 +143,12 @@ impl Json {
     }
 
     pub(crate) fn member(&self, key: &str) -> Option<&Json> {
-        let Json::Object(members) = self else { return None };
-        let index = members.binary_search_by_key(&(key.len(), key), |(key, _)| (key.len(), key)).ok()?;
+        let Json::Object(members) = self else {
+            return None;
+        };
+        let index = members
+            .binary_search_by_key(&(key.len(), key), |(key, _)| (key.len(), key))
+            .ok()?;
         Some(&members[index].1)
     }
 
@@ -136,20 +157,34 @@ impl Json {
     }
 
     fn children(&self) -> impl Iterator<Item = &Json> {
-        let items = if let Json::Array(items) = self { &items[..] } else { &[] };
-        let members = if let Json::Object(members) = self { &members[..] } else { &[] };
+        let items = if let Json::Array(items) = self {
+            &items[..]
+        } else {
+            &[]
+        };
+        let members = if let Json::Object(members) = self {
+            &members[..]
+        } else {
+            &[]
+        };
         items.iter().chain(members.iter().map(|(_, value)| value))
     }
 
     pub(crate) fn depth(&self) -> usize {
-        self.children().map(|child| child.depth() + 1).max().unwrap_or(0)
+        self.children()
+            .map(|child| child.depth() + 1)
+            .max()
+            .unwrap_or(0)
     }
 
     fn node_size(&self) -> usize {
         let heap = match self {
             Json::Number(number) => number.memory_size(),
             Json::String(text) => text.len(),
-            Json::Object(members) => members.iter().map(|(key, _)| size_of::<String>() + key.len()).sum(),
+            Json::Object(members) => members
+                .iter()
+                .map(|(key, _)| size_of::<String>() + key.len())
+                .sum(),
             _ => 0,
         };
         size_of::<Json>() + heap
@@ -170,12 +205,18 @@ impl fmt::Display for Json {
             Json::String(text) => f.write_str(&quote(text)),
             Json::Array(items) => {
                 f.write_str("[")?;
-                separators.zip(items).try_for_each(|(separator, item)| write!(f, "{separator}{item}"))?;
+                separators
+                    .zip(items)
+                    .try_for_each(|(separator, item)| write!(f, "{separator}{item}"))?;
                 f.write_str("]")
             }
             Json::Object(members) => {
                 f.write_str("{")?;
-                separators.zip(members).try_for_each(|(separator, (key, value))| write!(f, "{separator}{}: {value}", quote(key)))?;
+                separators
+                    .zip(members)
+                    .try_for_each(|(separator, (key, value))| {
+                        write!(f, "{separator}{}: {value}", quote(key))
+                    })?;
                 f.write_str("}")
             }
         }

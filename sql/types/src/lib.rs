@@ -1,7 +1,8 @@
 //! SQL values, casts, functions and encodings.
 //!
-//! Every scalar in the SQL server is typed and evaluated here, whichever engine runs the query. Values, result types and
-//! SQLSTATEs are those of PostgreSQL 15 with UTF-8 encoding and the C locale; `ci/sql/scalars.py` compares them.
+//! Every scalar in the SQL server is typed and evaluated here, whichever engine runs the query.
+//! Values, result types and SQLSTATEs are those of PostgreSQL 15 with UTF-8 encoding and the C
+//! locale; `ci/sql/scalars.py` compares them.
 
 mod array;
 mod binary;
@@ -40,9 +41,14 @@ pub use env::{DefaultEnv, Env};
 #[doc(hidden)]
 pub use env::{IntervalStyle, OutputStyle, sort_interruptibly};
 pub use error::{Error, ErrorFields, Result};
-pub use functions::{Accumulator, Function, FunctionKind, Rows, Volatility, function_kind, resolve_function, resolve_operator};
+pub use functions::{
+    Accumulator, Function, FunctionKind, Rows, Volatility, function_kind, resolve_function,
+    resolve_operator,
+};
 #[doc(hidden)]
-pub use functions::{EXTENSIONS, FrameExclusion, Partial, Resolution, resolve_call, resolve_symbol};
+pub use functions::{
+    EXTENSIONS, FrameExclusion, Partial, Resolution, resolve_call, resolve_symbol,
+};
 #[doc(hidden)]
 pub use functions::{Signature, signatures, type_category};
 #[doc(hidden)]

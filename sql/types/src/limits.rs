@@ -1,4 +1,5 @@
-//! Size limits of values. Functions whose output can be much larger than their input check before they allocate.
+//! Size limits of values. Functions whose output can be much larger than their input check before
+//! they allocate.
 
 use crate::Result;
 use crate::error::ensure;
@@ -11,12 +12,21 @@ const MAX_DEPTH: usize = 128;
 const MAX_NAME_BYTES: usize = 63;
 
 pub(crate) fn check_size(bytes: usize) -> Result<()> {
-    ensure!(bytes <= MAX_VALUE_BYTES, PROGRAM_LIMIT_EXCEEDED, "value exceeds the size limit of {} MiB", MAX_VALUE_BYTES >> 20);
+    ensure!(
+        bytes <= MAX_VALUE_BYTES,
+        PROGRAM_LIMIT_EXCEEDED,
+        "value exceeds the size limit of {} MiB",
+        MAX_VALUE_BYTES >> 20
+    );
     Ok(())
 }
 
 pub(crate) fn check_depth(depth: usize) -> Result<()> {
-    ensure!(depth <= MAX_DEPTH, STATEMENT_TOO_COMPLEX, "value is nested more than {MAX_DEPTH} levels deep");
+    ensure!(
+        depth <= MAX_DEPTH,
+        STATEMENT_TOO_COMPLEX,
+        "value is nested more than {MAX_DEPTH} levels deep"
+    );
     Ok(())
 }
 

@@ -1,4 +1,5 @@
-//! Memory limits. Each statement has one, and the statements, transactions and sessions of a process share another.
+//! Memory limits. Each statement has one, and the statements, transactions and sessions of a
+//! process share another.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicUsize;
@@ -8,7 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use crate::error::{ensure, error};
 use crate::{Datum, Error, Result};
 
-/// What a counter may hold even when the process is at its limit, so that small statements and `ROLLBACK` keep working.
+/// What a counter may hold even when the process is at its limit, so that small statements and
+/// `ROLLBACK` keep working.
 const GUARANTEED_BYTES: usize = 256 << 10;
 /// A user may hold this many bytes for each that stays free.
 const HELD_PER_FREE: usize = 15;
@@ -31,7 +33,11 @@ struct Account {
 impl MemoryPool {
     /// An empty pool, with a limit in bytes.
     pub fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { used: AtomicUsize::new(0), limit, users: Mutex::default() })
+        Arc::new(Self {
+            used: AtomicUsize::new(0),
+            limit,
+            users: Mutex::default(),
+        })
     }
 
     /// The bytes in use.
@@ -48,12 +54,18 @@ impl MemoryPool {
     pub fn memory(self: &Arc<Self>, user: &str, limit: usize) -> Memory {
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
         let account = users.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let account = Arc::new(Account { used: AtomicUsize::new(0), pool: self.clone() });
+            let account = Arc::new(Account {
+                used: AtomicUsize::new(0),
+                pool: self.clone(),
+            });
             users.retain(|_, account| account.strong_count() > 0);
             users.insert(user.to_owned(), Arc::downgrade(&account));
             account
         });
-        Memory { account: Some(account), ..Memory::new(limit) }
+        Memory {
+            account: Some(account),
+            ..Memory::new(limit)
+        }
     }
 }
 
@@ -68,13 +80,22 @@ pub struct Memory {
 impl Memory {
     /// Starts at zero, with a limit in bytes.
     pub fn new(limit: usize) -> Self {
-        Self { used: Arc::default(), limit, account: None }
+        Self {
+            used: Arc::default(),
+            limit,
+            account: None,
+        }
     }
 
-    /// Another counter of the same user and pool. It starts with `counted` bytes, which the pool has counted already.
+    /// Another counter of the same user and pool. It starts with `counted` bytes, which the pool
+    /// has counted already.
     #[doc(hidden)]
     pub fn sibling(&self, limit: usize, counted: usize) -> Self {
-        Self { used: Arc::new(AtomicUsize::new(counted)), limit, account: self.account.clone() }
+        Self {
+            used: Arc::new(AtomicUsize::new(counted)),
+            limit,
+            account: self.account.clone(),
+        }
     }
 
     /// The limit in bytes.
@@ -93,12 +114,15 @@ impl Memory {
         if total > self.limit {
             return Err(self.exhausted());
         }
-        if let Some(Account { used, pool }) = self.account.as_deref().filter(|_| total > GUARANTEED_BYTES) {
+        if let Some(Account { used, pool }) =
+            self.account.as_deref().filter(|_| total > GUARANTEED_BYTES)
+        {
             let free = pool.limit.saturating_sub(pool.used() + bytes);
             ensure!(
                 used.load(Relaxed) + bytes <= free.saturating_mul(HELD_PER_FREE),
                 OUT_OF_MEMORY,
-                "statements and uncommitted writes exceed this user's share of sql-memory-mb ({} MiB)",
+                "statements and uncommitted writes exceed this user's share of sql-memory-mb ({} \
+                 MiB)",
                 pool.limit >> 20
             );
         }
@@ -107,26 +131,39 @@ impl Memory {
 
     /// The error of a statement that exceeds the limit.
     pub fn exhausted(&self) -> Error {
-        error!(OUT_OF_MEMORY, "the statement exceeds its memory limit of {} bytes", self.limit).with_hint("See sql-query-memory-mb.")
+        error!(
+            OUT_OF_MEMORY,
+            "the statement exceeds its memory limit of {} bytes", self.limit
+        )
+        .with_hint("See sql-query-memory-mb.")
     }
 
     /// Adds to the count without checking the limit.
     pub fn grow(&self, bytes: usize) {
-        self.counters().for_each(|counter| _ = counter.fetch_add(bytes, Relaxed));
+        self.counters()
+            .for_each(|counter| _ = counter.fetch_add(bytes, Relaxed));
     }
 
     /// Undoes [`Self::grow`].
     pub fn shrink(&self, bytes: usize) {
-        self.counters().for_each(|counter| _ = counter.fetch_sub(bytes, Relaxed));
+        self.counters()
+            .for_each(|counter| _ = counter.fetch_sub(bytes, Relaxed));
     }
 
     /// An empty reservation.
     pub fn budget(&self) -> Budget {
-        Budget { memory: self.clone(), bytes: 0 }
+        Budget {
+            memory: self.clone(),
+            bytes: 0,
+        }
     }
 
     fn counters(&self) -> impl Iterator<Item = &AtomicUsize> {
-        std::iter::once(&*self.used).chain(self.account.iter().flat_map(|account| [&account.used, &account.pool.used]))
+        std::iter::once(&*self.used).chain(
+            self.account
+                .iter()
+                .flat_map(|account| [&account.used, &account.pool.used]),
+        )
     }
 }
 

@@ -1,4 +1,5 @@
-//! `inet` and `cidr`. A value is stored as bytes that sort as it does: its width, its network, the length of its prefix and its address.
+//! `inet` and `cidr`. A value is stored as bytes that sort as it does: its width, its network, the
+//! length of its prefix and its address.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -32,7 +33,9 @@ impl Network {
         Self {
             width: if octets.len() == 4 { 32 } else { 128 },
             prefix,
-            address: octets.iter().fold(0, |sum, byte| sum << 8 | u128::from(*byte)),
+            address: octets
+                .iter()
+                .fold(0, |sum, byte| sum << 8 | u128::from(*byte)),
         }
     }
 
@@ -41,34 +44,59 @@ impl Network {
     }
 
     pub(crate) fn host_mask(self) -> u128 {
-        u128::MAX.checked_shr(u32::from(128 - self.width + self.prefix)).unwrap_or(0)
+        u128::MAX
+            .checked_shr(u32::from(128 - self.width + self.prefix))
+            .unwrap_or(0)
     }
 
     /// Without the bits of the host.
     pub(crate) fn masked(self) -> Self {
-        Self { address: self.address & !self.host_mask(), ..self }
+        Self {
+            address: self.address & !self.host_mask(),
+            ..self
+        }
     }
 
     pub(crate) fn contains(self, other: Self) -> bool {
-        self.prefix <= other.prefix && Self { prefix: self.prefix, ..other }.masked() == self.masked()
+        self.prefix <= other.prefix
+            && Self {
+                prefix: self.prefix,
+                ..other
+            }
+            .masked()
+                == self.masked()
     }
 
     pub(crate) fn parse(text: &str, ty: Type) -> Result<Self> {
         let network = Self::read(text, ty == Type::Cidr).ok_or_else(|| invalid_input(ty, text))?;
-        ensure!(ty == Type::Inet || network == network.masked(), INVALID_TEXT_REPRESENTATION, "invalid cidr value: \"{text}\"");
+        ensure!(
+            ty == Type::Inet || network == network.masked(),
+            INVALID_TEXT_REPRESENTATION,
+            "invalid cidr value: \"{text}\""
+        );
         Ok(network)
     }
 
     fn read(text: &str, is_cidr: bool) -> Option<Self> {
-        let number = |digits: &str| digits.parse::<u8>().ok().filter(|_| !digits.starts_with('+'));
+        let number = |digits: &str| {
+            digits
+                .parse::<u8>()
+                .ok()
+                .filter(|_| !digits.starts_with('+'))
+        };
         let (host, prefix) = match text.split_once('/') {
             Some((host, prefix)) => (host, Some(number(prefix)?)),
             None => (text, None),
         };
         if let Ok(address) = host.parse::<Ipv6Addr>() {
-            return Some(Self::from_octets(&address.octets(), prefix.unwrap_or(128))).filter(|network| network.prefix <= 128);
+            return Some(Self::from_octets(&address.octets(), prefix.unwrap_or(128)))
+                .filter(|network| network.prefix <= 128);
         }
-        let mut octets = host.split('.').map(number).collect::<Option<Vec<_>>>().filter(|octets| octets.len() <= 4)?;
+        let mut octets = host
+            .split('.')
+            .map(number)
+            .collect::<Option<Vec<_>>>()
+            .filter(|octets| octets.len() <= 4)?;
         let given = 8 * octets.len() as u8;
         // Without a prefix, an abbreviated `cidr` has at least that of its address class.
         let class = match octets[0] {
@@ -80,24 +108,40 @@ impl Network {
         };
         let prefix = prefix.unwrap_or(if is_cidr { given.max(class) } else { 32 });
         octets.resize(4, 0);
-        (prefix <= 32 && (is_cidr || prefix / 8 <= given / 8)).then(|| Self::from_octets(&octets, prefix))
+        (prefix <= 32 && (is_cidr || prefix / 8 <= given / 8))
+            .then(|| Self::from_octets(&octets, prefix))
     }
 
     pub(crate) fn host(self) -> String {
         match (self.width, self.address) {
             (32, address) => Ipv4Addr::from_bits(address as u32).to_string(),
-            (_, compatible @ 0x1_0000..=0xffff_ffff) => format!("::{}", Ipv4Addr::from_bits(compatible as u32)),
+            (_, compatible @ 0x1_0000..=0xffff_ffff) => {
+                format!("::{}", Ipv4Addr::from_bits(compatible as u32))
+            }
             (_, address) => Ipv6Addr::from_bits(address).to_string(),
         }
     }
 
     pub(crate) fn format(self, ty: Type) -> String {
-        if ty == Type::Inet && self.prefix == self.width { self.host() } else { format!("{}/{}", self.host(), self.prefix) }
+        if ty == Type::Inet && self.prefix == self.width {
+            self.host()
+        } else {
+            format!("{}/{}", self.host(), self.prefix)
+        }
     }
 }
 
 impl From<Network> for Datum {
     fn from(network: Network) -> Self {
-        Datum::Bytea([vec![network.width], network.masked().octets(), vec![network.prefix], network.octets()].concat().into())
+        Datum::Bytea(
+            [
+                vec![network.width],
+                network.masked().octets(),
+                vec![network.prefix],
+                network.octets(),
+            ]
+            .concat()
+            .into(),
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! The state of `count`, `sum` or `avg` for a set of rows from which rows can also be removed, without changing any digit of the result.
+//! The state of `count`, `sum` or `avg` for a set of rows from which rows can also be removed,
+//! without changing any digit of the result.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +11,20 @@ const NAN: i64 = -1;
 const INFINITY: i64 = -2;
 const NEGATIVE_INFINITY: i64 = -3;
 
-/// The number and the sum of the values in each class. A finite numeric's class is its scale, because a sum has the largest scale among
-/// its present values. Other values are in class 0. A number is negative if more rows were removed than added.
+/// The number and the sum of the values in each class. A finite numeric's class is its scale,
+/// because a sum has the largest scale among its present values. Other values are in class 0. A
+/// number is negative if more rows were removed than added.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Tally(BTreeMap<i64, (i64, Datum)>);
 
 #[doc(hidden)]
 impl Function {
-    /// Whether a [`Tally`] can compute this aggregate. Sums of floating-point numbers depend on the order of additions.
+    /// Whether a [`Tally`] can compute this aggregate. Sums of floating-point numbers depend on the
+    /// order of additions.
     pub fn has_tally(&self) -> bool {
-        matches!(self.name, "count" | "sum" | "avg") && !matches!(self.ret, Type::Float4 | Type::Float8)
+        matches!(self.name, "count" | "sum" | "avg")
+            && !matches!(self.ret, Type::Float4 | Type::Float8)
     }
 }
 
@@ -48,9 +52,17 @@ impl Tally {
 
     /// Applies the additions and removals of another tally.
     pub fn merge(&mut self, function: &Function, other: Self) -> Result<()> {
-        other.0.into_iter().try_for_each(|(class, part)| self.add(class, part))?;
+        other
+            .0
+            .into_iter()
+            .try_for_each(|(class, part)| self.add(class, part))?;
         self.0.retain(|_, (count, _)| *count != 0);
-        ensure!(self.0.values().all(|(count, _)| *count > 0), DATA_CORRUPTED, "{} has lost more rows than it had", function.name);
+        ensure!(
+            self.0.values().all(|(count, _)| *count > 0),
+            DATA_CORRUPTED,
+            "{} has lost more rows than it had",
+            function.name
+        );
         Ok(())
     }
 
@@ -60,7 +72,9 @@ impl Tally {
         *sum = match (std::mem::take(sum), value) {
             (Datum::Int(a), Datum::Int(b)) if let Some(sum) = a.checked_add(b) => sum.into(),
             (Datum::Int(a), Datum::Int(b)) => Numeric::from(a).add(&b.into())?.into(),
-            (Datum::Int(a), Datum::Numeric(b)) | (Datum::Numeric(b), Datum::Int(a)) => b.add(&a.into())?.into(),
+            (Datum::Int(a), Datum::Numeric(b)) | (Datum::Numeric(b), Datum::Int(a)) => {
+                b.add(&a.into())?.into()
+            }
             (Datum::Numeric(a), Datum::Numeric(b)) => a.add(&b)?.into(),
             (Datum::Interval(a), Datum::Interval(b)) => a.add(b)?.into(),
             (_, first) => first,
@@ -72,8 +86,15 @@ impl Tally {
     pub fn finish(&self, function: &Function) -> Result<Datum> {
         let mut accumulator = function.accumulator();
         for (class, (count, sum)) in &self.0 {
-            let special = [(NAN, Numeric::NaN), (INFINITY, Numeric::Infinity), (NEGATIVE_INFINITY, Numeric::NegativeInfinity)];
-            let value = special.into_iter().find(|(own, _)| own == class).map_or_else(|| sum.clone(), |(_, value)| value.into());
+            let special = [
+                (NAN, Numeric::NaN),
+                (INFINITY, Numeric::Infinity),
+                (NEGATIVE_INFINITY, Numeric::NegativeInfinity),
+            ];
+            let value = special
+                .into_iter()
+                .find(|(own, _)| own == class)
+                .map_or_else(|| sum.clone(), |(_, value)| value.into());
             accumulator.merge(&vec![(*count).into(), value].into())?;
         }
         accumulator.finish(&DefaultEnv)
@@ -83,18 +104,34 @@ impl Tally {
     pub fn memory_size(&self) -> usize {
         /// A tree's smallest node.
         const NODE_BYTES: usize = 11 * size_of::<(i64, i64, Datum)>();
-        self.0.values().fold(NODE_BYTES, |bytes, (_, sum)| bytes + sum.memory_size())
+        self.0
+            .values()
+            .fold(NODE_BYTES, |bytes, (_, sum)| bytes + sum.memory_size())
     }
 
     /// The stored form: the class, number and sum of each class, in one array.
     pub fn to_datum(&self) -> Datum {
-        Datum::Array(self.0.iter().flat_map(|(class, (count, sum))| [(*class).into(), (*count).into(), sum.clone()]).collect())
+        Datum::Array(
+            self.0
+                .iter()
+                .flat_map(|(class, (count, sum))| [(*class).into(), (*count).into(), sum.clone()])
+                .collect(),
+        )
     }
 
     /// Reads the stored form.
     pub fn from_datum(stored: &Datum) -> Result<Self> {
-        let part = |part: &[Datum]| Some((part.first()?.as_int()?, (part.get(1)?.as_int()?, part.get(2)?.clone())));
-        let parts = stored.as_array().and_then(|parts| parts.chunks(3).map(part).collect());
-        parts.map(Self).ok_or_else(|| error!(DATA_CORRUPTED, "invalid state of an aggregate"))
+        let part = |part: &[Datum]| {
+            Some((
+                part.first()?.as_int()?,
+                (part.get(1)?.as_int()?, part.get(2)?.clone()),
+            ))
+        };
+        let parts = stored
+            .as_array()
+            .and_then(|parts| parts.chunks(3).map(part).collect());
+        parts
+            .map(Self)
+            .ok_or_else(|| error!(DATA_CORRUPTED, "invalid state of an aggregate"))
     }
 }

@@ -17,13 +17,21 @@ const INTERVAL_ALL_FIELDS: i32 = 0x7fff << 16;
 /// The lower half when no precision is declared.
 const INTERVAL_ALL_DIGITS: i32 = 0xffff;
 /// The bits of the upper half, from the largest field to the smallest.
-const INTERVAL_FIELDS: [(i32, &str); 6] = [(2, "year"), (1, "month"), (3, "day"), (10, "hour"), (11, "minute"), (12, "second")];
+const INTERVAL_FIELDS: [(i32, &str); 6] = [
+    (2, "year"),
+    (1, "month"),
+    (3, "day"),
+    (10, "hour"),
+    (11, "minute"),
+    (12, "second"),
+];
 const MAX_DECLARED_LENGTH: i32 = 10 << 20;
 
 /// PostgreSQL types that get 0A000 instead of "does not exist".
-const UNSUPPORTED: &str = "aclitem cid circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr macaddr8 money \
-    nummultirange path pg_lsn pg_snapshot polygon regcollation regdictionary regoper regoperator tid timetz tsmultirange \
-    tstzmultirange txid_snapshot xid xid8 xml event_trigger internal cstring anymultirange anycompatiblerange";
+const UNSUPPORTED: &str = "aclitem cid circle datemultirange int4multirange int8multirange \
+    jsonpath line lseg macaddr macaddr8 money nummultirange path pg_lsn pg_snapshot polygon \
+    regcollation regdictionary regoper regoperator tid timetz tsmultirange tstzmultirange \
+    txid_snapshot xid xid8 xml event_trigger internal cstring anymultirange anycompatiblerange";
 /// Each range type, and the type of its bounds.
 const RANGES: [(Type, Type); 6] = [
     (Type::Int4Range, Type::Int4),
@@ -56,7 +64,16 @@ pub(crate) enum Category {
 }
 
 macro_rules! types {
-    ($($variant:ident: $name:literal, $display:literal, $oid:literal, $array_oid:literal, $size:literal, $category:ident;)*) => {
+    (
+        $(
+            $variant:ident: $name:literal,
+            $display:literal,
+            $oid:literal,
+            $array_oid:literal,
+            $size:literal,
+            $category:ident;
+        )*
+    ) => {
         /// A SQL data type, without its modifier.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[non_exhaustive]
@@ -77,7 +94,8 @@ macro_rules! types {
                 match self {
                     $(Type::$variant => $oid, Type::Array(Type::$variant) => $array_oid,)*
                     Type::User(user) => user.oid,
-                    Type::Array(Type::User(user)) if user.oid == Type::Record.oid() => Type::Array(&Type::Record).oid(),
+                    Type::Array(Type::User(user))
+                        if user.oid == Type::Record.oid() => Type::Array(&Type::Record).oid(),
                     Type::Array(Type::User(user)) => user.oid + ARRAY_OID_OFFSET,
                     Type::Array(inner) => inner.oid(),
                 }
@@ -189,7 +207,12 @@ types! {
 impl Type {
     /// Every type, arrays included.
     pub fn all() -> impl Iterator<Item = Type> {
-        Self::SCALARS.iter().copied().chain(Self::SCALARS.iter().map(Type::Array).filter(|ty| ty.oid() != 0))
+        Self::SCALARS.iter().copied().chain(
+            Self::SCALARS
+                .iter()
+                .map(Type::Array)
+                .filter(|ty| ty.oid() != 0),
+        )
     }
 
     /// Looks up a type by OID.
@@ -211,8 +234,15 @@ impl Type {
                 Ok(user.array())
             };
         }
-        let element = Self::SCALARS.iter().find(|ty| **ty == self).unwrap_or(&Type::Unknown);
-        ensure!(Type::Array(element).oid() != 0, UNDEFINED_OBJECT, "could not find array type for data type {self}");
+        let element = Self::SCALARS
+            .iter()
+            .find(|ty| **ty == self)
+            .unwrap_or(&Type::Unknown);
+        ensure!(
+            Type::Array(element).oid() != 0,
+            UNDEFINED_OBJECT,
+            "could not find array type for data type {self}"
+        );
         Ok(Type::Array(element))
     }
 
@@ -234,18 +264,25 @@ impl Type {
     /// The type of a range's bounds.
     #[doc(hidden)]
     pub fn subtype(self) -> Option<Type> {
-        RANGES.iter().find(|(range, _)| *range == self).map(|(_, subtype)| *subtype)
+        RANGES
+            .iter()
+            .find(|(range, _)| *range == self)
+            .map(|(_, subtype)| *subtype)
     }
 
     pub(crate) fn range(self) -> Option<Type> {
-        RANGES.iter().find(|(_, subtype)| *subtype == self).map(|(range, _)| *range)
+        RANGES
+            .iter()
+            .find(|(_, subtype)| *subtype == self)
+            .map(|(range, _)| *range)
     }
 
     /// Whether no column can have this type.
     #[doc(hidden)]
     pub fn is_pseudo(self) -> bool {
         let ty = self.element().unwrap_or(self);
-        matches!(ty.category(), Category::Pseudo | Category::Unknown) || ty.oid() == Type::Record.oid()
+        matches!(ty.category(), Category::Pseudo | Category::Unknown)
+            || ty.oid() == Type::Record.oid()
     }
 
     /// Whether it stands for a type that each call of a function determines.
@@ -279,7 +316,11 @@ impl Type {
     /// What separates the items of an array in its text.
     #[doc(hidden)]
     pub fn delimiter(self) -> char {
-        if self.element().unwrap_or(self).base() == Type::Box { ';' } else { ',' }
+        if self.element().unwrap_or(self).base() == Type::Box {
+            ';'
+        } else {
+            ','
+        }
     }
 
     pub(crate) fn is_geometric(self) -> bool {
@@ -313,17 +354,34 @@ impl Type {
 
     /// Whether overload resolution favors this type within its category.
     pub(crate) fn is_preferred(self) -> bool {
-        matches!(self, Type::Bool | Type::Float8 | Type::Oid | Type::Text | Type::TimestampTz | Type::Interval | Type::Inet | Type::VarBit)
+        matches!(
+            self,
+            Type::Bool
+                | Type::Float8
+                | Type::Oid
+                | Type::Text
+                | Type::TimestampTz
+                | Type::Interval
+                | Type::Inet
+                | Type::VarBit
+        )
     }
 
     /// The declared length or precision in a modifier of this type, and the scale of a numeric.
     pub fn decode_typmod(self, typmod: i32) -> Option<(i32, i32)> {
         match self {
-            Type::Varchar | Type::Bpchar if typmod >= TYPMOD_OFFSET => Some((typmod - TYPMOD_OFFSET, 0)),
+            Type::Varchar | Type::Bpchar if typmod >= TYPMOD_OFFSET => {
+                Some((typmod - TYPMOD_OFFSET, 0))
+            }
             Type::Bit | Type::VarBit if typmod > 0 => Some((typmod, 0)),
             // The scale is a signed 11-bit number.
-            Type::Numeric if typmod >= TYPMOD_OFFSET => Some(((typmod - TYPMOD_OFFSET) >> 16, (typmod - TYPMOD_OFFSET) << 21 >> 21)),
-            Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval if typmod >= 0 => Some(((typmod & 0xffff).min(6), 0)),
+            Type::Numeric if typmod >= TYPMOD_OFFSET => Some((
+                (typmod - TYPMOD_OFFSET) >> 16,
+                (typmod - TYPMOD_OFFSET) << 21 >> 21,
+            )),
+            Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval if typmod >= 0 => {
+                Some(((typmod & 0xffff).min(6), 0))
+            }
             _ => None,
         }
     }
@@ -341,7 +399,11 @@ impl Type {
                     [only] => format!(" {only}"),
                     [first, .., last] => format!(" {first} to {last}"),
                 };
-                if typmod & 0xffff == INTERVAL_ALL_DIGITS { format!("interval{fields}") } else { format!("interval{fields}({digits})") }
+                if typmod & 0xffff == INTERVAL_ALL_DIGITS {
+                    format!("interval{fields}")
+                } else {
+                    format!("interval{fields}({digits})")
+                }
             }
             (Type::Numeric, Some((precision, scale))) => format!("numeric({precision},{scale})"),
             (Type::Time | Type::Timestamp | Type::TimestampTz, Some((digits, _))) => {
@@ -351,21 +413,34 @@ impl Type {
         }
     }
 
-    /// The fields to which the modifier of an interval restricts it, if any, starting with the largest.
+    /// The fields to which the modifier of an interval restricts it, if any, starting with the
+    /// largest.
     #[doc(hidden)]
     pub fn interval_fields(typmod: i32) -> Vec<&'static str> {
-        let is_listed = |bit: i32| typmod & INTERVAL_ALL_FIELDS != INTERVAL_ALL_FIELDS && typmod >> 16 & 1 << bit != 0;
-        INTERVAL_FIELDS.iter().filter(|(bit, _)| is_listed(*bit)).map(|(_, name)| *name).collect()
+        let is_listed = |bit: i32| {
+            typmod & INTERVAL_ALL_FIELDS != INTERVAL_ALL_FIELDS && typmod >> 16 & 1 << bit != 0
+        };
+        INTERVAL_FIELDS
+            .iter()
+            .filter(|(bit, _)| is_listed(*bit))
+            .map(|(_, name)| *name)
+            .collect()
     }
 
     /// Resolves a name in `pg_type` with the modifiers that PostgreSQL's grammar gives it.
     #[doc(hidden)]
     pub fn with_modifiers(name: &str, modifiers: &[i32]) -> Result<(Type, i32)> {
         match (Self::from_name(name), modifiers) {
-            (Some(Type::Interval), &[fields @ 1..=0x7fff]) => Ok((Type::Interval, fields << 16 | INTERVAL_ALL_DIGITS)),
-            (Some(Type::Interval), &[fields @ 1..=0x7fff, digits @ (0..)]) => Ok((Type::Interval, fields << 16 | digits.min(6))),
+            (Some(Type::Interval), &[fields @ 1..=0x7fff]) => {
+                Ok((Type::Interval, fields << 16 | INTERVAL_ALL_DIGITS))
+            }
+            (Some(Type::Interval), &[fields @ 1..=0x7fff, digits @ (0..)]) => {
+                Ok((Type::Interval, fields << 16 | digits.min(6)))
+            }
             (Some(ty), _) => Ok((ty, ty.element().unwrap_or(ty).encode_typmod(modifiers)?)),
-            (None, _) if UNSUPPORTED.split(' ').any(|known| known == name) => Err(Error::unsupported(format_args!("type {name}"))),
+            (None, _) if UNSUPPORTED.split(' ').any(|known| known == name) => {
+                Err(Error::unsupported(format_args!("type {name}")))
+            }
             (None, _) => Err(error!(UNDEFINED_OBJECT, "type \"{name}\" does not exist")),
         }
     }
@@ -380,18 +455,36 @@ impl Type {
         let mut modifiers = Vec::new();
         if let Some((head, rest)) = name.split_once('(') {
             let (list, tail) = rest.split_once(')').ok_or_else(invalid)?;
-            modifiers = list.split(',').map(|item| item.trim().parse().map_err(|_| invalid())).collect::<Result<_>>()?;
+            modifiers = list
+                .split(',')
+                .map(|item| item.trim().parse().map_err(|_| invalid()))
+                .collect::<Result<_>>()?;
             name = format!("{head} {tail}");
         }
-        let (ty, typmod) = Self::resolve(&name.split_whitespace().collect::<Vec<_>>().join(" "), &modifiers)?;
-        Ok((if array_suffix.is_some() { ty.array()? } else { ty }, typmod))
+        let (ty, typmod) = Self::resolve(
+            &name.split_whitespace().collect::<Vec<_>>().join(" "),
+            &modifiers,
+        )?;
+        Ok((
+            if array_suffix.is_some() {
+                ty.array()?
+            } else {
+                ty
+            },
+            typmod,
+        ))
     }
 
     fn resolve(spelling: &str, modifiers: &[i32]) -> Result<(Type, i32)> {
         let name = match (spelling, modifiers) {
             ("float", [1..=24]) => return Ok((Type::Float4, NO_TYPMOD)),
             ("float", [] | [25..=53]) => return Ok((Type::Float8, NO_TYPMOD)),
-            ("float", _) => return Err(error!(INVALID_PARAMETER_VALUE, "precision for type float must be between 1 and 53 bits")),
+            ("float", _) => {
+                return Err(error!(
+                    INVALID_PARAMETER_VALUE,
+                    "precision for type float must be between 1 and 53 bits"
+                ));
+            }
             ("char" | "character" | "nchar", []) => return Self::resolve("bpchar", &[1]),
             ("char" | "nchar", _) => "bpchar",
             ("char varying", _) => "varchar",
@@ -399,11 +492,16 @@ impl Type {
             ("dec" | "decimal", _) => "numeric",
             ("time with time zone", _) => "timetz",
 
-            _ => spelling.trim_start_matches("pg_catalog.").trim_start_matches("\"pg_catalog\".").trim_matches('"'),
+            _ => spelling
+                .trim_start_matches("pg_catalog.")
+                .trim_start_matches("\"pg_catalog\".")
+                .trim_matches('"'),
         };
         match Self::from_name(name).or_else(|| Self::all().find(|ty| ty.to_string() == spelling)) {
             Some(ty) => Ok((ty, ty.encode_typmod(modifiers)?)),
-            None if name.starts_with("interval ") || UNSUPPORTED.split(' ').any(|known| known == name) => {
+            None if name.starts_with("interval ")
+                || UNSUPPORTED.split(' ').any(|known| known == name) =>
+            {
                 Err(Error::unsupported(format_args!("type {spelling}")))
             }
             None => Err(error!(UNDEFINED_OBJECT, "type \"{name}\" does not exist")),
@@ -413,19 +511,30 @@ impl Type {
     fn encode_typmod(self, modifiers: &[i32]) -> Result<i32> {
         match (self, modifiers) {
             (_, []) => Ok(NO_TYPMOD),
-            (Type::Varchar | Type::Bpchar, [length @ 1..=MAX_DECLARED_LENGTH]) => Ok(length + TYPMOD_OFFSET),
+            (Type::Varchar | Type::Bpchar, [length @ 1..=MAX_DECLARED_LENGTH]) => {
+                Ok(length + TYPMOD_OFFSET)
+            }
             (Type::Bit | Type::VarBit, &[length @ 1..=MAX_DECLARED_LENGTH]) => Ok(length),
-            (Type::Varchar | Type::Bpchar | Type::Bit | Type::VarBit, _) => {
-                Err(error!(INVALID_PARAMETER_VALUE, "length for type {self} must be between 1 and {MAX_DECLARED_LENGTH}"))
-            }
+            (Type::Varchar | Type::Bpchar | Type::Bit | Type::VarBit, _) => Err(error!(
+                INVALID_PARAMETER_VALUE,
+                "length for type {self} must be between 1 and {MAX_DECLARED_LENGTH}"
+            )),
             (Type::Numeric, &[precision]) => self.encode_typmod(&[precision, 0]),
-            (Type::Numeric, [precision @ 1..=1000, scale @ -1000..=1000]) => Ok(((precision << 16) | (scale & 0x7ff)) + TYPMOD_OFFSET),
-            (Type::Numeric, _) => {
-                Err(error!(INVALID_PARAMETER_VALUE, "NUMERIC precision must be between 1 and 1000, and scale between -1000 and 1000"))
+            (Type::Numeric, [precision @ 1..=1000, scale @ -1000..=1000]) => {
+                Ok(((precision << 16) | (scale & 0x7ff)) + TYPMOD_OFFSET)
             }
-            (Type::Time | Type::Timestamp | Type::TimestampTz, &[digits @ (0..)]) => Ok(digits.min(6)),
+            (Type::Numeric, _) => Err(error!(
+                INVALID_PARAMETER_VALUE,
+                "NUMERIC precision must be between 1 and 1000, and scale between -1000 and 1000"
+            )),
+            (Type::Time | Type::Timestamp | Type::TimestampTz, &[digits @ (0..)]) => {
+                Ok(digits.min(6))
+            }
             (Type::Interval, &[digits @ (0..)]) => Ok(INTERVAL_ALL_FIELDS | digits.min(6)),
-            _ => Err(error!(SYNTAX_ERROR, "invalid type modifier for type {self}")),
+            _ => Err(error!(
+                SYNTAX_ERROR,
+                "invalid type modifier for type {self}"
+            )),
         }
     }
 }
@@ -445,8 +554,13 @@ impl<'de> Deserialize<'de> for Type {
         let name = String::deserialize(deserializer)?;
         if let Some(Ok(oid)) = name.strip_prefix('#').map(str::parse::<u32>) {
             let element = Type::define(oid % ARRAY_OID_OFFSET, "", UserKind::Unresolved);
-            return if oid < ARRAY_OID_OFFSET { Ok(element) } else { element.array().map_err(serde::de::Error::custom) };
+            return if oid < ARRAY_OID_OFFSET {
+                Ok(element)
+            } else {
+                element.array().map_err(serde::de::Error::custom)
+            };
         }
-        Type::from_name(&name).ok_or_else(|| serde::de::Error::custom(format_args!("unknown type {name}")))
+        Type::from_name(&name)
+            .ok_or_else(|| serde::de::Error::custom(format_args!("unknown type {name}")))
     }
 }

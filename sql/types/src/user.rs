@@ -1,7 +1,7 @@
 //! Enums, composite types and domains.
 //!
-//! A [`Type`] is `Copy` and has no lifetime, so each distinct definition is kept until the process ends. Altering a type makes a new one
-//! that compares equal to the old.
+//! A [`Type`] is `Copy` and has no lifetime, so each distinct definition is kept until the process
+//! ends. Altering a type makes a new one that compares equal to the old.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -17,7 +17,8 @@ const DEFINITION_BYTES_MAX: usize = 256 << 20;
 
 /// One version of a user-defined type.
 pub struct UserType {
-    /// A table's row type has the OID of the table. The result of a function with several columns has that of `record`.
+    /// A table's row type has the OID of the table. The result of a function with several columns
+    /// has that of `record`.
     pub oid: u32,
     /// The name without its schema.
     pub name: String,
@@ -34,7 +35,8 @@ pub enum UserKind {
     Enum(Vec<(String, f64)>),
     /// `None` for a dropped attribute.
     Composite(Vec<Option<Attribute>>),
-    /// The underlying type and its modifier. Only declarations have a domain type; expressions have its [base](Type::base).
+    /// The underlying type and its modifier. Only declarations have a domain type; expressions have
+    /// its [base](Type::base).
     Domain(Type, i32),
     /// Read from a catalog record, and not yet looked up.
     Unresolved,
@@ -62,11 +64,23 @@ static DEFINITIONS: LazyLock<RwLock<Definitions>> = LazyLock::new(RwLock::defaul
 
 impl UserType {
     fn identity(&self) -> (u32, usize) {
-        (self.oid, if self.oid == Type::Record.oid() { self.number } else { 0 })
+        (
+            self.oid,
+            if self.oid == Type::Record.oid() {
+                self.number
+            } else {
+                0
+            },
+        )
     }
 
     pub(crate) fn array(&self) -> Type {
-        Type::Array(DEFINITIONS.read().unwrap_or_else(PoisonError::into_inner).by_number[self.number])
+        Type::Array(
+            DEFINITIONS
+                .read()
+                .unwrap_or_else(PoisonError::into_inner)
+                .by_number[self.number],
+        )
     }
 }
 
@@ -108,18 +122,34 @@ impl Type {
     pub fn define(oid: u32, name: &str, kind: UserKind) -> Type {
         let content = format!("{oid} {name:?} {kind:?}");
         let definitions = &mut *DEFINITIONS.write().unwrap_or_else(PoisonError::into_inner);
-        *definitions.by_content.entry(content).or_insert_with_key(|content| {
-            let (number, array_name) = (definitions.by_number.len(), format!("_{}", &name[..name.floor_char_boundary(62)]));
-            let ty = Type::User(Box::leak(Box::new(UserType { oid, name: name.to_owned(), kind, array_name, number })));
-            definitions.bytes += size_of::<UserType>() + 3 * content.len();
-            definitions.by_number.push(Box::leak(Box::new(ty)));
-            ty
-        })
+        *definitions
+            .by_content
+            .entry(content)
+            .or_insert_with_key(|content| {
+                let (number, array_name) = (
+                    definitions.by_number.len(),
+                    format!("_{}", &name[..name.floor_char_boundary(62)]),
+                );
+                let ty = Type::User(Box::leak(Box::new(UserType {
+                    oid,
+                    name: name.to_owned(),
+                    kind,
+                    array_name,
+                    number,
+                })));
+                definitions.bytes += size_of::<UserType>() + 3 * content.len();
+                definitions.by_number.push(Box::leak(Box::new(ty)));
+                ty
+            })
     }
 
     /// Statements call this before they make new definitions. Loading a catalog does not.
     pub fn check_capacity() -> Result<()> {
-        let fits = DEFINITIONS.read().unwrap_or_else(PoisonError::into_inner).bytes < DEFINITION_BYTES_MAX;
+        let fits = DEFINITIONS
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .bytes
+            < DEFINITION_BYTES_MAX;
         ensure!(
             fits,
             PROGRAM_LIMIT_EXCEEDED,
@@ -131,8 +161,18 @@ impl Type {
 
     /// An anonymous record whose fields are known.
     pub fn record_of(fields: impl IntoIterator<Item = (String, Type)>) -> Type {
-        let attributes = fields.into_iter().map(|(name, ty)| Some(Attribute { name, ty, typmod: NO_TYPMOD }));
-        Type::define(Type::Record.oid(), "record", UserKind::Composite(attributes.collect()))
+        let attributes = fields.into_iter().map(|(name, ty)| {
+            Some(Attribute {
+                name,
+                ty,
+                typmod: NO_TYPMOD,
+            })
+        });
+        Type::define(
+            Type::Record.oid(),
+            "record",
+            UserKind::Composite(attributes.collect()),
+        )
     }
 
     /// The definition of this type or of its elements, if a user made it.
@@ -150,13 +190,25 @@ impl Type {
 
     /// A negative number that stands for a user-defined type within this process, or else the OID.
     pub(crate) fn transient_id(self) -> i64 {
-        self.version().map_or(self.oid().into(), |number| -1 - 2 * number as i64 - i64::from(matches!(self, Type::Array(_))))
+        self.version().map_or(self.oid().into(), |number| {
+            -1 - 2 * number as i64 - i64::from(matches!(self, Type::Array(_)))
+        })
     }
 
     pub(crate) fn from_transient_id(id: i64) -> Option<Type> {
-        let Ok(code) = usize::try_from(!id) else { return Type::from_oid(id.try_into().ok()?) };
-        let ty = **DEFINITIONS.read().unwrap_or_else(PoisonError::into_inner).by_number.get(code / 2)?;
-        if code % 2 == 0 { Some(ty) } else { ty.array().ok() }
+        let Ok(code) = usize::try_from(!id) else {
+            return Type::from_oid(id.try_into().ok()?);
+        };
+        let ty = **DEFINITIONS
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .by_number
+            .get(code / 2)?;
+        if code % 2 == 0 {
+            Some(ty)
+        } else {
+            ty.array().ok()
+        }
     }
 
     /// The type without domains.
@@ -166,19 +218,48 @@ impl Type {
 
     /// The type without domains, and the modifier that applies to it.
     pub fn base_with(self, typmod: i32) -> (Type, i32) {
-        let Some(&UserType { kind: UserKind::Domain(inner, own), .. }) = self.user_type() else { return (self, typmod) };
+        let Some(&UserType {
+            kind: UserKind::Domain(inner, own),
+            ..
+        }) = self.user_type()
+        else {
+            return (self, typmod);
+        };
         let (base, typmod) = inner.base_with(own);
-        (if matches!(self, Type::Array(_)) { base.array().unwrap_or(base) } else { base }, typmod)
+        (
+            if matches!(self, Type::Array(_)) {
+                base.array().unwrap_or(base)
+            } else {
+                base
+            },
+            typmod,
+        )
     }
 
     /// The fields of a composite type.
     pub fn attributes(self) -> Option<impl Iterator<Item = &'static Attribute> + Clone> {
-        if let Type::User(UserType { kind: UserKind::Composite(attributes), .. }) = self { Some(attributes.iter().flatten()) } else { None }
+        if let Type::User(UserType {
+            kind: UserKind::Composite(attributes),
+            ..
+        }) = self
+        {
+            Some(attributes.iter().flatten())
+        } else {
+            None
+        }
     }
 
     /// The labels of an enum, each with its value.
     pub fn labels(self) -> Option<&'static [(String, f64)]> {
-        if let Type::User(UserType { kind: UserKind::Enum(labels), .. }) = self { Some(labels) } else { None }
+        if let Type::User(UserType {
+            kind: UserKind::Enum(labels),
+            ..
+        }) = self
+        {
+            Some(labels)
+        } else {
+            None
+        }
     }
 
     /// Whether values are rows.
@@ -191,8 +272,13 @@ impl Type {
         test(self)
             || match self {
                 Type::Array(element) => element.contains(test),
-                Type::User(UserType { kind: UserKind::Domain(inner, _), .. }) => inner.contains(test),
-                _ => self.attributes().is_some_and(|mut fields| fields.any(|field| field.ty.contains(test))),
+                Type::User(UserType {
+                    kind: UserKind::Domain(inner, _),
+                    ..
+                }) => inner.contains(test),
+                _ => self
+                    .attributes()
+                    .is_some_and(|mut fields| fields.any(|field| field.ty.contains(test))),
             }
     }
 
@@ -203,36 +289,71 @@ impl Type {
 
     /// Builds a value of a composite type. Missing fields are NULL.
     pub fn compose(self, values: impl IntoIterator<Item = Datum>) -> Datum {
-        let fields = self.attributes().into_iter().flatten().zip(values.into_iter().chain(std::iter::repeat(Datum::Null)));
-        Datum::Record(fields.map(|(field, value)| Field { name: field.name.as_str().into(), ty: field.ty.base(), value }).collect())
+        let fields = self
+            .attributes()
+            .into_iter()
+            .flatten()
+            .zip(values.into_iter().chain(std::iter::repeat(Datum::Null)));
+        Datum::Record(
+            fields
+                .map(|(field, value)| Field {
+                    name: field.name.as_str().into(),
+                    ty: field.ty.base(),
+                    value,
+                })
+                .collect(),
+        )
     }
 
     pub(crate) fn parse_label(self, text: &str) -> Result<Datum> {
-        let found = self.labels().unwrap_or_default().iter().find(|(label, _)| label == text);
-        found
-            .map(|(_, order)| Datum::Float(*order))
-            .ok_or_else(|| error!(INVALID_TEXT_REPRESENTATION, "invalid input value for enum {self}: \"{text}\""))
+        let found = self
+            .labels()
+            .unwrap_or_default()
+            .iter()
+            .find(|(label, _)| label == text);
+        found.map(|(_, order)| Datum::Float(*order)).ok_or_else(|| {
+            error!(
+                INVALID_TEXT_REPRESENTATION,
+                "invalid input value for enum {self}: \"{text}\""
+            )
+        })
     }
 
     /// The label of an enum's value.
     pub fn label(self, order: f64) -> Option<&'static str> {
         let labels = self.labels()?;
-        labels.binary_search_by(|(_, own)| own.total_cmp(&order)).ok().map(|position| labels[position].0.as_str())
+        labels
+            .binary_search_by(|(_, own)| own.total_cmp(&order))
+            .ok()
+            .map(|position| labels[position].0.as_str())
     }
 
-    /// In a table, a composite value is an array with one item for each attribute, so that altering its type does not change it.
+    /// In a table, a composite value is an array with one item for each attribute, so that altering
+    /// its type does not change it.
     pub fn to_stored(self, value: &Datum) -> Datum {
         match (self.base(), value) {
-            (Type::User(UserType { kind: UserKind::Composite(attributes), .. }), Datum::Record(fields)) => {
+            (
+                Type::User(UserType {
+                    kind: UserKind::Composite(attributes),
+                    ..
+                }),
+                Datum::Record(fields),
+            ) => {
                 let mut fields = fields.iter();
                 Datum::Array(
                     attributes
                         .iter()
-                        .map(|slot| slot.as_ref().and_then(|own| Some(own.ty.to_stored(&fields.next()?.value))).into())
+                        .map(|slot| {
+                            slot.as_ref()
+                                .and_then(|own| Some(own.ty.to_stored(&fields.next()?.value)))
+                                .into()
+                        })
                         .collect(),
                 )
             }
-            (Type::Array(element @ Type::User(_)), _) => value.map_items(|item| Ok(element.to_stored(item))).unwrap_or_default(),
+            (Type::Array(element @ Type::User(_)), _) => value
+                .map_items(|item| Ok(element.to_stored(item)))
+                .unwrap_or_default(),
             _ => value.clone(),
         }
     }
@@ -240,10 +361,21 @@ impl Type {
     /// The inverse of [`Type::to_stored`].
     pub fn restore(self, value: &Datum) -> Datum {
         match (self.base(), value) {
-            (ty @ Type::User(UserType { kind: UserKind::Composite(attributes), .. }), Datum::Array(items)) => {
-                ty.compose(attributes.iter().zip(items.iter()).filter_map(|(slot, item)| Some(slot.as_ref()?.ty.restore(item))))
-            }
-            (Type::Array(element @ Type::User(_)), _) => value.map_items(|item| Ok(element.restore(item))).unwrap_or_default(),
+            (
+                ty @ Type::User(UserType {
+                    kind: UserKind::Composite(attributes),
+                    ..
+                }),
+                Datum::Array(items),
+            ) => ty.compose(
+                attributes
+                    .iter()
+                    .zip(items.iter())
+                    .filter_map(|(slot, item)| Some(slot.as_ref()?.ty.restore(item))),
+            ),
+            (Type::Array(element @ Type::User(_)), _) => value
+                .map_items(|item| Ok(element.restore(item)))
+                .unwrap_or_default(),
             _ => value.clone(),
         }
     }

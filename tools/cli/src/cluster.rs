@@ -1,4 +1,5 @@
-//! `corewheel cluster`: inspects and changes a replica set or sharded cluster through the `REPLICASET` commands.
+//! `corewheel cluster`: inspects and changes a replica set or sharded cluster through the
+//! `REPLICASET` commands.
 
 mod sharding;
 mod upgrade;
@@ -53,7 +54,8 @@ enum Action {
         #[command(flatten)]
         common: Common,
     },
-    /// Set the clock that decides expiry back to the leader's system clock; writes pause while every key is scanned
+    /// Set the clock that decides expiry back to the leader's system clock; writes pause while
+    /// every key is scanned
     ResetClock(Common),
     /// Make a learner a voter
     Promote(OnMember),
@@ -63,7 +65,8 @@ enum Action {
     Verify(Common),
     /// List the groups of a sharded cluster, and the progress of partition moves
     Groups(Common),
-    /// Spread the partitions evenly over the groups. The moves continue if this command is interrupted
+    /// Spread the partitions evenly over the groups. The moves continue if this command is
+    /// interrupted
     Rebalance(PlanOptions),
     /// Move all partitions out of a group, and remove it unless it is the first
     Drain {
@@ -76,14 +79,17 @@ enum Action {
     Cancel(Common),
     /// Back up all groups to the store in the nodes' --backup-to; see `corewheel restore --cluster`
     Backup(Common),
-    /// Enable the new release's features after every node was upgraded. Until then, nodes can be rolled back
+    /// Enable the new release's features after every node was upgraded. Until then, nodes can be
+    /// rolled back
     FinalizeUpgrade(upgrade::UpgradeOptions),
-    /// Restart one node as the only member, after a majority was permanently lost. On a waiting node, replace its lost group
+    /// Restart one node as the only member, after a majority was permanently lost. On a waiting
+    /// node, replace its lost group
     ForceRecover {
         /// The node's ID. Without it, nothing changes and the command lists what may be lost
         #[arg(long, value_name = "ID")]
         confirm: Option<String>,
-        /// Continue revisions, fencing tokens and job IDs above any issued before. This is the default from feature level 6
+        /// Continue revisions, fencing tokens and job IDs above any issued before. This is the
+        /// default from feature level 6
         #[arg(long)]
         raise_counters: bool,
         /// Continue them from this node's. Fencing tokens repeat, and watchers can miss changes
@@ -120,13 +126,29 @@ pub fn run(options: ClusterOptions) -> ExitCode {
     ended(match options.action {
         Action::Status(common) => common.status(),
         Action::History(common) => common.run("HISTORY", None, history),
-        Action::TransferLeader { member, force, common } => {
+        Action::TransferLeader {
+            member,
+            force,
+            common,
+        } => {
             let arguments = member.into_iter().chain(force.then(|| "FORCE".to_owned()));
-            common.run("TRANSFER-LEADER", arguments, |reply| changed(reply, "is now the leader"))
+            common.run("TRANSFER-LEADER", arguments, |reply| {
+                changed(reply, "is now the leader")
+            })
         }
-        Action::ResetClock(common) => common.run("RESET-CLOCK", None, |reply| changed(reply, "now leads by its system clock")),
-        Action::Promote(OnMember { member, common }) => common.run("PROMOTE", Some(member), |reply| changed(reply, "is now a voter")),
-        Action::Remove(OnMember { member, common }) => common.run("REMOVE", Some(member), |reply| changed(reply, "was removed")),
+        Action::ResetClock(common) => common.run("RESET-CLOCK", None, |reply| {
+            changed(reply, "now leads by its system clock")
+        }),
+        Action::Promote(OnMember { member, common }) => {
+            common.run("PROMOTE", Some(member), |reply| {
+                changed(reply, "is now a voter")
+            })
+        }
+        Action::Remove(OnMember { member, common }) => {
+            common.run("REMOVE", Some(member), |reply| {
+                changed(reply, "was removed")
+            })
+        }
         Action::Verify(common) => common.run("VERIFY", None, digests),
         Action::Groups(common) => common.run("GROUPS", None, sharding::groups),
         Action::Rebalance(plan) => plan.run(&["REBALANCE"]),
@@ -134,18 +156,41 @@ pub fn run(options: ClusterOptions) -> ExitCode {
         Action::Cancel(common) => common.run("CANCEL", None, sharding::cancelled),
         Action::Backup(common) => common.run("BACKUP", None, sharding::backup),
         Action::FinalizeUpgrade(options) => options.run(),
-        Action::ForceRecover { confirm, raise_counters, keep_counters, common } => {
-            let counters = raise_counters.then_some("RAISE-COUNTERS").or(keep_counters.then_some("KEEP-COUNTERS"));
-            common.run("FORCE-RECOVER", confirm.into_iter().chain(counters.map(str::to_owned)), recovery)
+        Action::ForceRecover {
+            confirm,
+            raise_counters,
+            keep_counters,
+            common,
+        } => {
+            let counters = raise_counters
+                .then_some("RAISE-COUNTERS")
+                .or(keep_counters.then_some("KEEP-COUNTERS"));
+            common.run(
+                "FORCE-RECOVER",
+                confirm.into_iter().chain(counters.map(str::to_owned)),
+                recovery,
+            )
         }
     })
 }
 
 impl Common {
-    fn run(&self, subcommand: &str, arguments: impl IntoIterator<Item = String>, render: Render) -> Result<u8, ToolError> {
+    fn run(
+        &self,
+        subcommand: &str,
+        arguments: impl IntoIterator<Item = String>,
+        render: Render,
+    ) -> Result<u8, ToolError> {
         let arguments = Vec::from_iter(arguments);
-        let args: Vec<&str> = [subcommand].into_iter().chain(arguments.iter().map(String::as_str)).collect();
-        Ok(if self.print(&self.server()?.ask(&args)?, render) { 0 } else { EXIT_WRONG })
+        let args: Vec<&str> = [subcommand]
+            .into_iter()
+            .chain(arguments.iter().map(String::as_str))
+            .collect();
+        Ok(if self.print(&self.server()?.ask(&args)?, render) {
+            0
+        } else {
+            EXIT_WRONG
+        })
     }
 
     fn status(&self) -> Result<u8, ToolError> {
@@ -158,13 +203,21 @@ impl Common {
                     fields.insert("configuration_problems".to_owned(), json!(problems));
                 }
             }
-            Err(error) => eprintln!("corewheel: settings and certificates were not checked: {error}"),
+            Err(error) => {
+                eprintln!("corewheel: settings and certificates were not checked: {error}")
+            }
         }
-        Ok(if self.print(&report, status) { 0 } else { EXIT_WRONG })
+        Ok(if self.print(&report, status) {
+            0
+        } else {
+            EXIT_WRONG
+        })
     }
 
     fn server(&self) -> Result<Server, ToolError> {
-        self.target.resolve().map(|(endpoint, login)| Server { endpoint, login })
+        self.target
+            .resolve()
+            .map(|(endpoint, login)| Server { endpoint, login })
     }
 
     /// Returns whether the report means success.
@@ -185,7 +238,12 @@ struct Server {
 
 impl Server {
     fn configuration_problems(&self) -> Result<Vec<Problem>, ToolError> {
-        let mut link = Link::connect(&self.endpoint, &self.login, "corewheel-cluster", WaitPolicy::short())?;
+        let mut link = Link::connect(
+            &self.endpoint,
+            &self.login,
+            "corewheel-cluster",
+            WaitPolicy::short(),
+        )?;
         let text = reply::text(&link.ask("INFO server replication")?).unwrap_or_default();
         Ok(configuration_problems(&Info::parse(&text)))
     }
@@ -196,40 +254,96 @@ impl Server {
         let wait_policy = match args[0] {
             "STATUS" | "HISTORY" => WaitPolicy::short(),
             "BACKUP" => WaitPolicy::default(),
-            _ => WaitPolicy { timeout: Some(CHANGE_TIMEOUT), ..WaitPolicy::default() },
+            _ => WaitPolicy {
+                timeout: Some(CHANGE_TIMEOUT),
+                ..WaitPolicy::default()
+            },
         };
-        let reply = Link::connect(endpoint, login, "corewheel-cluster", wait_policy)?.call(&[&["REPLICASET"], args].concat())?;
+        let reply = Link::connect(endpoint, login, "corewheel-cluster", wait_policy)?
+            .call(&[&["REPLICASET"], args].concat())?;
         let reply = reply::text(&reply::checked(reply)?).unwrap_or_default();
         match args[0] {
-            "TRANSFER-LEADER" | "PROMOTE" | "REMOVE" | "RESET-CLOCK" => Ok(json!({ "member": reply })),
-            _ => serde_json::from_str(&reply).map_err(|error| ToolError::Refused(format!("invalid reply from {endpoint}: {error}"))),
+            "TRANSFER-LEADER" | "PROMOTE" | "REMOVE" | "RESET-CLOCK" => {
+                Ok(json!({ "member": reply }))
+            }
+            _ => serde_json::from_str(&reply).map_err(|error| {
+                ToolError::Refused(format!("invalid reply from {endpoint}: {error}"))
+            }),
         }
     }
 }
 
 fn status(report: &Value) -> (String, bool) {
     let members = items(&report["members"]);
-    let [name, id, role, term, index] = ["cluster_name", "id", "role", "term", "commit_index"].map(|field| cell(&report[field]));
-    let mut text = format!("Replica set {name}: term {term}, commit index {index}. This node is {id} ({role}).\n\n");
+    let [name, id, role, term, index] =
+        ["cluster_name", "id", "role", "term", "commit_index"].map(|field| cell(&report[field]));
+    let mut text = format!(
+        "Replica set {name}: term {term}, commit index {index}. This node is {id} ({role}).\n\n"
+    );
     let row = |member: &Value| {
-        ["id", "role", "health", "peer_address", "client_address", "lag_entries", "priority", "tags"].map(|field| cell(&member[field]))
+        [
+            "id",
+            "role",
+            "health",
+            "peer_address",
+            "client_address",
+            "lag_entries",
+            "priority",
+            "tags",
+        ]
+        .map(|field| cell(&member[field]))
     };
-    text += &table(["ID", "ROLE", "HEALTH", "PEER", "CLIENT", "LAG", "PRIORITY", "TAGS"], members.iter().map(row));
+    text += &table(
+        [
+            "ID", "ROLE", "HEALTH", "PEER", "CLIENT", "LAG", "PRIORITY", "TAGS",
+        ],
+        members.iter().map(row),
+    );
     text += &upgrade::notice(report);
-    let is_listed = members.iter().any(|member| member["id"] == report["id"] && member["problem"] == report["problem"]);
-    let mut problems = Vec::from_iter(report["problem"].as_str().filter(|_| !is_listed).map(str::to_owned));
-    for member in members.iter().filter(|member| member["problem"].is_string()) {
-        problems.push(format!("{}: {}", cell(&member["peer_address"]), cell(&member["problem"])));
+    let is_listed = members
+        .iter()
+        .any(|member| member["id"] == report["id"] && member["problem"] == report["problem"]);
+    let mut problems = Vec::from_iter(
+        report["problem"]
+            .as_str()
+            .filter(|_| !is_listed)
+            .map(str::to_owned),
+    );
+    for member in members
+        .iter()
+        .filter(|member| member["problem"].is_string())
+    {
+        problems.push(format!(
+            "{}: {}",
+            cell(&member["peer_address"]),
+            cell(&member["problem"])
+        ));
     }
-    problems.extend(report["leader"].is_null().then(|| "this node knows no leader".to_owned()));
+    problems.extend(
+        report["leader"]
+            .is_null()
+            .then(|| "this node knows no leader".to_owned()),
+    );
     for member in members.iter().filter(|member| member["health"] != "alive") {
         let cause = member["error"].as_str().unwrap_or("no answer");
-        problems.push(format!("{} is {}: {cause}", cell(&member["peer_address"]), cell(&member["health"])));
+        problems.push(format!(
+            "{} is {}: {cause}",
+            cell(&member["peer_address"]),
+            cell(&member["health"])
+        ));
     }
-    problems.extend(items(&report["configuration_problems"]).iter().map(|problem| cell(&problem["what"])));
+    problems.extend(
+        items(&report["configuration_problems"])
+            .iter()
+            .map(|problem| cell(&problem["what"])),
+    );
     text += &sharding::membership(&report["sharding"]);
     problems.extend(sharding::problems(&report["sharding"]));
-    text.extend(problems.iter().map(|problem| format!("Problem: {problem}\n")));
+    text.extend(
+        problems
+            .iter()
+            .map(|problem| format!("Problem: {problem}\n")),
+    );
     (text, problems.is_empty())
 }
 
@@ -237,10 +351,26 @@ fn history(report: &Value) -> (String, bool) {
     let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let row = |term: &Value| {
         let age = span(now_s.saturating_sub(term["time_ms"].as_u64().unwrap_or(0) / 1000));
-        let cause = if term["transferred"] == true { "transfer" } else { "election" };
-        [cell(&term["term"]), cell(&term["leader"]), cell(&term["peer_address"]), cause.to_owned(), format!("{age} ago")]
+        let cause = if term["transferred"] == true {
+            "transfer"
+        } else {
+            "election"
+        };
+        [
+            cell(&term["term"]),
+            cell(&term["leader"]),
+            cell(&term["peer_address"]),
+            cause.to_owned(),
+            format!("{age} ago"),
+        ]
     };
-    (table(["TERM", "LEADER", "PEER", "CAUSE", "STARTED"], items(report).iter().map(row)), true)
+    (
+        table(
+            ["TERM", "LEADER", "PEER", "CAUSE", "STARTED"],
+            items(report).iter().map(row),
+        ),
+        true,
+    )
 }
 
 fn changed(report: &Value, outcome: &str) -> (String, bool) {
@@ -249,7 +379,10 @@ fn changed(report: &Value, outcome: &str) -> (String, bool) {
 
 fn digests(report: &Value) -> (String, bool) {
     let (members, is_consistent) = (items(&report["members"]), report["consistent"] == true);
-    let answers: Vec<&str> = members.iter().filter_map(|member| member["digest"].as_str()).collect();
+    let answers: Vec<&str> = members
+        .iter()
+        .filter_map(|member| member["digest"].as_str())
+        .collect();
     let verdict = if is_consistent {
         "All members have the same data"
     } else if answers.len() < members.len() && answers.iter().all(|digest| *digest == answers[0]) {
@@ -257,19 +390,38 @@ fn digests(report: &Value) -> (String, bool) {
     } else {
         "The data DIFFERS"
     };
-    let rows = members.iter().map(|member| ["id", "peer_address", "keys", "digest"].map(|field| cell(&member[field])));
-    (format!("{}\n{verdict} at log index {}.\n", table(["ID", "PEER", "KEYS", "DIGEST"], rows), report["index"]), is_consistent)
+    let rows = members
+        .iter()
+        .map(|member| ["id", "peer_address", "keys", "digest"].map(|field| cell(&member[field])));
+    (
+        format!(
+            "{}\n{verdict} at log index {}.\n",
+            table(["ID", "PEER", "KEYS", "DIGEST"], rows),
+            report["index"]
+        ),
+        is_consistent,
+    )
 }
 
 fn recovery(report: &Value) -> (String, bool) {
     let (id, is_started) = (cell(&report["id"]), report["started"] == true);
     let (mut text, outcome) = match report["group"].as_str() {
-        Some(group) => {
-            (format!("Forced recovery founds group {group} again, with {id} as its only member.\n\n"), "The node is taking over.")
-        }
-        None => (format!("Forced recovery makes {id} the only member of a new replica set.\n\n"), "The node is restarting."),
+        Some(group) => (
+            format!(
+                "Forced recovery founds group {group} again, with {id} as its only member.\n\n"
+            ),
+            "The node is taking over.",
+        ),
+        None => (
+            format!("Forced recovery makes {id} the only member of a new replica set.\n\n"),
+            "The node is restarting.",
+        ),
     };
-    text.extend(items(&report["warnings"]).iter().map(|warning| format!("  - {}\n", cell(warning))));
+    text.extend(
+        items(&report["warnings"])
+            .iter()
+            .map(|warning| format!("  - {}\n", cell(warning))),
+    );
     if is_started {
         text += &format!("\n{outcome}\n");
     } else {
@@ -286,14 +438,37 @@ pub(crate) fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.clone(),
-        Value::Object(tags) => tags.iter().map(|(name, value)| format!("{name}={}", cell(value))).collect::<Vec<_>>().join(","),
+        Value::Object(tags) => tags
+            .iter()
+            .map(|(name, value)| format!("{name}={}", cell(value)))
+            .collect::<Vec<_>>()
+            .join(","),
         other => other.to_string(),
     }
 }
 
-pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
-    let rows: Vec<[String; N]> = std::iter::once(headings.map(str::to_owned)).chain(rows).collect();
-    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0).min(255));
-    let line = |row: &[String; N]| row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect::<Vec<_>>().join("  ");
-    rows.iter().map(|row| line(row).trim_end().to_owned() + "\n").collect()
+pub(crate) fn table<const N: usize>(
+    headings: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
+    let rows: Vec<[String; N]> = std::iter::once(headings.map(str::to_owned))
+        .chain(rows)
+        .collect();
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        rows.iter()
+            .map(|row| row[column].len())
+            .max()
+            .unwrap_or(0)
+            .min(255)
+    });
+    let line = |row: &[String; N]| {
+        row.iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:width$}"))
+            .collect::<Vec<_>>()
+            .join("  ")
+    };
+    rows.iter()
+        .map(|row| line(row).trim_end().to_owned() + "\n")
+        .collect()
 }

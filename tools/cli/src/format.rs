@@ -4,7 +4,12 @@ use std::time::Duration;
 
 /// `16.5 MiB`
 pub(crate) fn bytes(count: u64) -> String {
-    let units = [("TiB", 1_u64 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    let units = [
+        ("TiB", 1_u64 << 40),
+        ("GiB", 1 << 30),
+        ("MiB", 1 << 20),
+        ("KiB", 1 << 10),
+    ];
     match units.iter().find(|(_, unit)| count >= *unit) {
         Some((name, unit)) => format!("{:.1} {name}", count as f64 / *unit as f64),
         None => format!("{count} B"),
@@ -33,20 +38,32 @@ pub(crate) fn micros(us: f64) -> String {
 
 /// `3 days 4 hours`: the two largest units.
 pub(crate) fn span(seconds: u64) -> String {
-    let units = [("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1)];
+    let units = [
+        ("day", 86_400),
+        ("hour", 3_600),
+        ("minute", 60),
+        ("second", 1),
+    ];
     let mut rest = seconds;
     let mut words = Vec::new();
     for (name, unit) in units {
         let count = rest / unit;
         rest %= unit;
         if count > 0 {
-            words.push(format!("{count} {name}{}", if count == 1 { "" } else { "s" }));
+            words.push(format!(
+                "{count} {name}{}",
+                if count == 1 { "" } else { "s" }
+            ));
         } else if !words.is_empty() {
             break;
         }
     }
     words.truncate(2);
-    if words.is_empty() { "0 seconds".to_owned() } else { words.join(" ") }
+    if words.is_empty() {
+        "0 seconds".to_owned()
+    } else {
+        words.join(" ")
+    }
 }
 
 /// `12 %`
@@ -57,13 +74,19 @@ pub(crate) fn percent(share: f64) -> String {
 /// A sparkline with one character per value in `0..=1`.
 pub(crate) fn strip(shares: impl Iterator<Item = f64>) -> String {
     const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-    shares.map(|share| LEVELS[((share.clamp(0.0, 1.0) * 8.0) as usize).min(7)]).collect()
+    shares
+        .map(|share| LEVELS[((share.clamp(0.0, 1.0) * 8.0) as usize).min(7)])
+        .collect()
 }
 
 /// Parses `1s`, `500ms`, `2m` or a number of seconds.
 pub(crate) fn read_span(text: &str) -> Result<Duration, String> {
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let number: f64 = text[..end].parse().map_err(|_| format!("invalid duration `{text}`; examples: 1s, 500ms, 2m"))?;
+    let end = text
+        .find(|c: char| !c.is_ascii_digit() && c != '.')
+        .unwrap_or(text.len());
+    let number: f64 = text[..end]
+        .parse()
+        .map_err(|_| format!("invalid duration `{text}`; examples: 1s, 500ms, 2m"))?;
     let unit = match &text[end..] {
         "" | "s" => 1.0,
         "ms" => 1e-3,
@@ -83,10 +106,22 @@ mod tests {
 
     #[test]
     fn formats_quantities() {
-        assert_eq!([bytes(12), bytes(1536), bytes(3 << 30)], ["12 B", "1.5 KiB", "3.0 GiB"]);
-        assert_eq!([count(999.6), count(12_345.0), count(2.5e6)], ["1000", "12.3k", "2.5M"]);
-        assert_eq!([micros(1.25), micros(850.0), micros(1500.0), micros(2e6)], ["1.2 us", "850 us", "1.5 ms", "2.0 s"]);
-        assert_eq!([span(0), span(61), span(3_600), span(3 * 86_400 + 5)], ["0 seconds", "1 minute 1 second", "1 hour", "3 days"]);
+        assert_eq!(
+            [bytes(12), bytes(1536), bytes(3 << 30)],
+            ["12 B", "1.5 KiB", "3.0 GiB"]
+        );
+        assert_eq!(
+            [count(999.6), count(12_345.0), count(2.5e6)],
+            ["1000", "12.3k", "2.5M"]
+        );
+        assert_eq!(
+            [micros(1.25), micros(850.0), micros(1500.0), micros(2e6)],
+            ["1.2 us", "850 us", "1.5 ms", "2.0 s"]
+        );
+        assert_eq!(
+            [span(0), span(61), span(3_600), span(3 * 86_400 + 5)],
+            ["0 seconds", "1 minute 1 second", "1 hour", "3 days"]
+        );
         assert_eq!(strip([0.0, 0.5, 0.99, 7.0].into_iter()), "▁▅██");
     }
 

@@ -1,8 +1,9 @@
-//! Command-line tools: [`cli`] runs commands, [`status`] and [`top`] monitor a server, [`doctor`] diagnoses it and its host, and
-//! [`tune`] adjusts kernel settings. [`cluster`] administers a replica set.
+//! Command-line tools: [`cli`] runs commands, [`status`] and [`top`] monitor a server, [`doctor`]
+//! diagnoses it and its host, and [`tune`] adjusts kernel settings. [`cluster`] administers a
+//! replica set.
 //!
-//! All but `tune`, `cluster`, [`machine`], [`job`] and the [`coordination`] tools also work with Redis and Valkey. Results go to standard
-//! output and diagnostics to standard error.
+//! All but `tune`, `cluster`, [`machine`], [`job`] and the [`coordination`] tools also work with
+//! Redis and Valkey. Results go to standard output and diagnostics to standard error.
 
 #![forbid(unsafe_code)]
 
@@ -107,7 +108,7 @@ enum Output {
 
 /// Whether standard output is a color terminal and `NO_COLOR` is unset.
 fn use_color() -> bool {
-    let refused =
-        std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty()) || std::env::var_os("TERM").is_some_and(|term| term == "dumb");
+    let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
+        || std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     io::stdout().is_terminal() && !refused
 }

@@ -1,4 +1,5 @@
-//! A tool's server connection: adds login, Ctrl-C handling and exit-status mapping to the shared client.
+//! A tool's server connection: adds login, Ctrl-C handling and exit-status mapping to the shared
+//! client.
 
 use crate::target::Login;
 use crate::{ToolError, reply};
@@ -25,7 +26,10 @@ pub(crate) struct WaitPolicy {
 impl WaitPolicy {
     /// A five-second timeout, for non-blocking commands.
     pub(crate) fn short() -> WaitPolicy {
-        WaitPolicy { timeout: Some(Duration::from_secs(5)), ..WaitPolicy::default() }
+        WaitPolicy {
+            timeout: Some(Duration::from_secs(5)),
+            ..WaitPolicy::default()
+        }
     }
 
     pub(crate) fn is_interrupted(&self) -> bool {
@@ -56,15 +60,29 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Connects, authenticates and selects the database. A missing password only shows in later `NOAUTH` replies.
-    pub(crate) fn connect(endpoint: &Endpoint, login: &Login, name: &str, wait_policy: WaitPolicy) -> Result<Link, ToolError> {
-        let stream = Connector::new(CONNECT_TIMEOUT, login.tls.as_ref()).connect(endpoint).and_then(|stream| {
-            stream.set_timeout(SEND_TIMEOUT)?;
-            stream.set_read_timeout(Some(POLL_INTERVAL))?;
-            Ok(stream)
-        });
-        let stream = stream.map_err(|error| ToolError::Unreachable(format!("cannot connect to {endpoint}: {error}")))?;
-        let mut link = Link { connection: Connection::new(stream), endpoint: endpoint.clone(), wait_policy };
+    /// Connects, authenticates and selects the database. A missing password only shows in later
+    /// `NOAUTH` replies.
+    pub(crate) fn connect(
+        endpoint: &Endpoint,
+        login: &Login,
+        name: &str,
+        wait_policy: WaitPolicy,
+    ) -> Result<Link, ToolError> {
+        let stream = Connector::new(CONNECT_TIMEOUT, login.tls.as_ref())
+            .connect(endpoint)
+            .and_then(|stream| {
+                stream.set_timeout(SEND_TIMEOUT)?;
+                stream.set_read_timeout(Some(POLL_INTERVAL))?;
+                Ok(stream)
+            });
+        let stream = stream.map_err(|error| {
+            ToolError::Unreachable(format!("cannot connect to {endpoint}: {error}"))
+        })?;
+        let mut link = Link {
+            connection: Connection::new(stream),
+            endpoint: endpoint.clone(),
+            wait_policy,
+        };
         link.handshake(login, name)?;
         Ok(link)
     }
@@ -73,13 +91,22 @@ impl Link {
     fn handshake(&mut self, login: &Login, name: &str) -> Result<(), ToolError> {
         let user = login.user.as_deref().unwrap_or("default").as_bytes();
         let mut args: Vec<&[u8]> = vec![b"HELLO", b"3"];
-        args.extend(login.password.iter().flat_map(|password| [&b"AUTH"[..], user, password]));
+        args.extend(
+            login
+                .password
+                .iter()
+                .flat_map(|password| [&b"AUTH"[..], user, password]),
+        );
         args.extend([&b"SETNAME"[..], name.as_bytes()]);
         match self.call(&args)? {
             Value::Error(text) if text.starts_with("NOAUTH") => return Ok(()),
-            Value::Error(text) if text.starts_with("WRONGPASS") => return Err(ToolError::Refused(text)),
+            Value::Error(text) if text.starts_with("WRONGPASS") => {
+                return Err(ToolError::Refused(text));
+            }
             Value::Error(_) => {
-                let Some(password) = &login.password else { return self.select(login.db) };
+                let Some(password) = &login.password else {
+                    return self.select(login.db);
+                };
                 // Before Redis 6 there was one user, and AUTH took a password only.
                 let reply = match &login.user {
                     Some(user) => self.call(&[b"AUTH", user.as_bytes(), password])?,
@@ -113,21 +140,36 @@ impl Link {
     pub(crate) fn ask(&mut self, line: &str) -> Result<Value, ToolError> {
         let args: Vec<&str> = line.split(' ').collect();
         match self.call(&args)? {
-            Value::Error(text) => Err(ToolError::Refused(format!("{line} failed on {}: {text}", self.endpoint))),
+            Value::Error(text) => Err(ToolError::Refused(format!(
+                "{line} failed on {}: {text}",
+                self.endpoint
+            ))),
             reply => Ok(reply),
         }
     }
 
     pub(crate) fn send<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<(), ToolError> {
-        self.connection.send(args).map_err(|error| self.failed(&error))
+        self.connection
+            .send(args)
+            .map_err(|error| self.failed(&error))
     }
 
     /// Sends `count` encoded requests and returns their replies.
     ///
-    /// Nothing is read until all are sent, so either the replies, or the requests after the first, must fit in the socket buffers.
-    pub(crate) fn pipeline(&mut self, requests: &[u8], count: usize) -> Result<Vec<Value>, ToolError> {
-        self.connection.send_raw(requests).map_err(|error| self.failed(&error))?;
-        std::iter::repeat_with(|| self.next()).filter(|reply| !matches!(reply, Ok(Value::Push(_)))).take(count).collect()
+    /// Nothing is read until all are sent, so either the replies, or the requests after the first,
+    /// must fit in the socket buffers.
+    pub(crate) fn pipeline(
+        &mut self,
+        requests: &[u8],
+        count: usize,
+    ) -> Result<Vec<Value>, ToolError> {
+        self.connection
+            .send_raw(requests)
+            .map_err(|error| self.failed(&error))?;
+        std::iter::repeat_with(|| self.next())
+            .filter(|reply| !matches!(reply, Ok(Value::Push(_))))
+            .take(count)
+            .collect()
     }
 
     /// Reads the next reply or push message.
@@ -135,8 +177,14 @@ impl Link {
         let began = Instant::now();
         loop {
             match self.connection.receive() {
-                Err(Error::Timeout) if self.wait_policy.is_interrupted() => return Err(ToolError::Interrupted),
-                Err(Error::Timeout) if self.wait_policy.timeout.is_none_or(|timeout| began.elapsed() <= timeout) => {}
+                Err(Error::Timeout) if self.wait_policy.is_interrupted() => {
+                    return Err(ToolError::Interrupted);
+                }
+                Err(Error::Timeout)
+                    if self
+                        .wait_policy
+                        .timeout
+                        .is_none_or(|timeout| began.elapsed() <= timeout) => {}
                 result => return result.map_err(|error| self.failed(&error)),
             }
         }
@@ -152,8 +200,12 @@ impl Link {
         match error {
             Error::ReplyTooLarge(_) => ToolError::Refused(error.to_string()),
             Error::Closed => ToolError::Unreachable(format!("{endpoint} closed the connection")),
-            Error::TlsRequired => ToolError::Unreachable(format!("{endpoint} requires TLS; use --tls")),
-            Error::Io(_) => ToolError::Unreachable(format!("connection to {endpoint} lost: {error}")),
+            Error::TlsRequired => {
+                ToolError::Unreachable(format!("{endpoint} requires TLS; use --tls"))
+            }
+            Error::Io(_) => {
+                ToolError::Unreachable(format!("connection to {endpoint} lost: {error}"))
+            }
             _ => ToolError::Unreachable(format!("{endpoint}: {error}")),
         }
     }

@@ -32,9 +32,11 @@ pub struct RegionOptions {
 enum Action {
     /// Exchange a namespace's keys with another cluster, or change the link to it
     Link(LinkOptions),
-    /// Resume the suspended links and sinks of a data directory that was moved. After a restore, rejoin empty instead
+    /// Resume the suspended links and sinks of a data directory that was moved. After a restore,
+    /// rejoin empty instead
     Resume {
-        /// Confirm that the original has stopped for good, and that this data lacks none of its writes
+        /// Confirm that the original has stopped for good, and that this data lacks none of its
+        /// writes
         #[arg(long, required = true)]
         nothing_lost: bool,
         #[command(flatten)]
@@ -61,13 +63,16 @@ enum Action {
 struct LinkOptions {
     /// The --peer-listen address of a node in the other cluster, or several separated by commas
     peer_address: String,
-    /// Add up the increments of the keys with this prefix, in place of last-write-wins. Repeat for more; all regions need the same
+    /// Add up the increments of the keys with this prefix, in place of last-write-wins. Repeat for
+    /// more; all regions need the same
     #[arg(long, value_name = "PREFIX")]
     counter: Vec<String>,
-    /// Stop retaining changes for a region that has acknowledged none for this long [default: 86400, or as before]
+    /// Stop retaining changes for a region that has acknowledged none for this long [default:
+    /// 86400, or as before]
     #[arg(long, value_name = "SECONDS")]
     expel_after: Option<u64>,
-    /// Link a namespace that has SQL tables, versioned keys, locks, jobs or state machines, which become read-only
+    /// Link a namespace that has SQL tables, versioned keys, locks, jobs or state machines, which
+    /// become read-only
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -97,12 +102,20 @@ pub fn run(options: RegionOptions) -> ExitCode {
 impl Common {
     /// Also returns the number of the namespace, if the user chose one.
     fn connect(&self) -> Result<(FailoverLink, Option<u32>), ToolError> {
-        let ((endpoint, mut login), policy) = (self.target.resolve()?, WaitPolicy { timeout: Some(TIMEOUT), ..WaitPolicy::default() });
+        let ((endpoint, mut login), policy) = (
+            self.target.resolve()?,
+            WaitPolicy {
+                timeout: Some(TIMEOUT),
+                ..WaitPolicy::default()
+            },
+        );
         if let Some(name) = &self.namespace {
-            let info =
-                FailoverLink::open(endpoint.clone(), login.clone(), policy.clone())?.call(&[b"NAMESPACE", b"INFO", name.as_bytes()])?;
+            let info = FailoverLink::open(endpoint.clone(), login.clone(), policy.clone())?
+                .call(&[b"NAMESPACE", b"INFO", name.as_bytes()])?;
             let number = reply::field(&info, "number").and_then(reply::number);
-            login.db = number.ok_or_else(|| ToolError::Refused(format!("invalid reply from {endpoint}")))? as u32;
+            login.db = number
+                .ok_or_else(|| ToolError::Refused(format!("invalid reply from {endpoint}")))?
+                as u32;
         }
         let is_chosen = self.namespace.is_some() || login.db != 0;
         let namespace = is_chosen.then_some(login.db);
@@ -111,48 +124,77 @@ impl Common {
 }
 
 fn ask(server: &mut FailoverLink, args: &[&str]) -> Result<String, ToolError> {
-    let args: Vec<&[u8]> = ["REGION"].iter().chain(args).map(|arg| arg.as_bytes()).collect();
+    let args: Vec<&[u8]> = ["REGION"]
+        .iter()
+        .chain(args)
+        .map(|arg| arg.as_bytes())
+        .collect();
     Ok(reply::text(&server.call_within(&args, Duration::from_secs(5))?).unwrap_or_default())
 }
 
 fn ask_json(server: &mut FailoverLink, args: &[&str]) -> Result<Value, ToolError> {
-    serde_json::from_str(&ask(server, args)?).map_err(|error| ToolError::Refused(format!("invalid reply: {error}")))
+    serde_json::from_str(&ask(server, args)?)
+        .map_err(|error| ToolError::Refused(format!("invalid reply: {error}")))
 }
 
 fn link(options: &LinkOptions) -> Result<u8, ToolError> {
     let (mut server, namespace) = options.common.connect()?;
     let mut addresses = Vec::from_iter(options.peer_address.split(',').map(str::to_owned));
     let mut probe = |address: &String| ask_json(&mut server, &["PROBE", address]);
-    let other = probe(&addresses[0]).or_else(|error| addresses[1..].iter().find_map(|address| probe(address).ok()).ok_or(error));
+    let other = probe(&addresses[0]).or_else(|error| {
+        addresses[1..]
+            .iter()
+            .find_map(|address| probe(address).ok())
+            .ok_or(error)
+    });
     let other = other.map_err(|error| match error {
-        ToolError::Refused(why) if why.ends_with("timed out") => ToolError::Refused(format!("{why}; is that its --peer-listen address?")),
+        ToolError::Refused(why) if why.ends_with("timed out") => {
+            ToolError::Refused(format!("{why}; is that its --peer-listen address?"))
+        }
         error => error,
     })?;
     if other["has_services"] == true && !options.force {
-        let why = "this namespace has SQL tables, versioned keys, locks, jobs or state machines, which cannot merge between regions";
-        return Err(ToolError::Refused(format!("{why}; link another namespace, or pass --force to make them read-only")));
+        let why = "this namespace has SQL tables, versioned keys, locks, jobs or state machines, \
+            which cannot merge between regions";
+        return Err(ToolError::Refused(format!(
+            "{why}; link another namespace, or pass --force to make them read-only"
+        )));
     }
     // First, so that no counter is exchanged as an ordinary key.
     for prefix in &options.counter {
         ask(&mut server, &["COUNTER", prefix])?;
     }
     addresses.extend(items(&other["addresses"]).iter().map(cell));
-    let (region, addresses, seconds) =
-        (cell(&other["region"]), addresses.join(","), options.expel_after.map(|seconds| seconds.to_string()));
+    let (region, addresses, seconds) = (
+        cell(&other["region"]),
+        addresses.join(","),
+        options.expel_after.map(|seconds| seconds.to_string()),
+    );
     let expel = seconds.iter().flat_map(|seconds| ["EXPEL", seconds]);
-    ask(&mut server, &Vec::from_iter(["LINK", &region, &addresses].into_iter().chain(expel)))?;
+    ask(
+        &mut server,
+        &Vec::from_iter(["LINK", &region, &addresses].into_iter().chain(expel)),
+    )?;
     // The link is made, even if the user may not read its status.
     let report = ask_json(&mut server, &["STATUS"]).unwrap_or_default();
-    let mut links = items(&report).iter().flat_map(|namespace| items(&namespace["links"]));
+    let mut links = items(&report)
+        .iter()
+        .flat_map(|namespace| items(&namespace["links"]));
     if links.any(|link| link["region"] == other["region"] && link["state"] == "suspended") {
-        return Err(ToolError::Refused(format!("the link to region {region} stays suspended; see `corewheel region status`")));
+        return Err(ToolError::Refused(format!(
+            "the link to region {region} stays suspended; see `corewheel region status`"
+        )));
     }
-    println!("Linked to region {region}. Keys are exchanged while it is linked to this one too; see `corewheel region status`.");
+    println!(
+        "Linked to region {region}. Keys are exchanged while it is linked to this one too; see \
+         `corewheel region status`."
+    );
     // The user may lack the permission to ask.
     if evicts(&mut server, namespace.unwrap_or(0)).unwrap_or(false) {
         eprintln!(
-            "warning: this namespace evicts keys. HSET or INCR on an evicted key starts a new value, which replaces the other regions' \
-             copies. Unless it is a cache, set its eviction policy to noeviction."
+            "warning: this namespace evicts keys. HSET or INCR on an evicted key starts a new \
+             value, which replaces the other regions' copies. Unless it is a cache, set its \
+             eviction policy to noeviction."
         );
     }
     Ok(0)
@@ -160,12 +202,16 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
 
 fn evicts(server: &mut FailoverLink, namespace: u32) -> Result<bool, ToolError> {
     let options = server.call(&[b"NAMESPACE", b"INFO", namespace.to_string().as_bytes()])?;
-    let policy = reply::field(&options, "eviction").and_then(reply::text).unwrap_or_default();
+    let policy = reply::field(&options, "eviction")
+        .and_then(reply::text)
+        .unwrap_or_default();
     if policy != "default" {
         return Ok(policy != "noeviction");
     }
     let memory = reply::text(&server.call(&[b"INFO", b"memory"])?).unwrap_or_default();
-    Ok(!memory.lines().any(|line| line == "maxmemory_policy:noeviction"))
+    Ok(!memory
+        .lines()
+        .any(|line| line == "maxmemory_policy:noeviction"))
 }
 
 fn unlink(region: &str, common: &Common) -> Result<u8, ToolError> {
@@ -173,18 +219,25 @@ fn unlink(region: &str, common: &Common) -> Result<u8, ToolError> {
     // A user who may not read the status can still unlink.
     let report = ask_json(&mut server, &["STATUS"]).unwrap_or_default();
     server.call_once(&[b"REGION", b"UNLINK", region.as_bytes()])?;
-    println!("Unlinked {region}. Unless you link again, unlink there too: it retains its changes until it expels this region.");
+    println!(
+        "Unlinked {region}. Unless you link again, unlink there too: it retains its changes until \
+         it expels this region."
+    );
 
-    let [last_link] = items(&report[0]["links"]) else { return Ok(0) };
+    let [last_link] = items(&report[0]["links"]) else {
+        return Ok(0);
+    };
     let is_suspended = last_link["state"] == "suspended";
     if is_suspended {
-        // The server does this too, but only sees whether its own group was rolled back. The status covers all groups.
+        // The server does this too, but only sees whether its own group was rolled back. The status
+        // covers all groups.
         ask(&mut server, &["NOCOUNTERS"])?;
     }
     if is_suspended || last_link["state"] == "expelled" {
         eprintln!(
-            "warning: this region has missed writes. Before you link it again, empty the namespace with REGION NOCOUNTERS and FLUSHDB in \
-             each group. Otherwise deleted keys return, and its counters can be counted twice."
+            "warning: this region has missed writes. Before you link it again, empty the namespace \
+             with REGION NOCOUNTERS and FLUSHDB in each group. Otherwise deleted keys return, and \
+             its counters can be counted twice."
         );
     }
     Ok(0)
@@ -196,53 +249,124 @@ fn resume(common: &Common) -> Result<u8, ToolError> {
     // The command has succeeded, even if the user may not read the status.
     let report = ask_json(&mut server, &["STATUS"]).unwrap_or_default();
     if is_suspended(&report) {
-        return Err(ToolError::Refused("writes were lost, so a link or sink stays suspended; see `corewheel region status`".into()));
+        return Err(ToolError::Refused(
+            "writes were lost, so a link or sink stays suspended; see `corewheel region status`"
+                .into(),
+        ));
     }
     println!("Resumed the namespace's links and sinks.");
     Ok(0)
 }
 
 fn is_suspended(report: &Value) -> bool {
-    let mut links = items(report).iter().flat_map(|namespace| items(&namespace["links"]));
-    let mut sinks = items(report).iter().flat_map(|namespace| items(&namespace["sinks"]));
+    let mut links = items(report)
+        .iter()
+        .flat_map(|namespace| items(&namespace["links"]));
+    let mut sinks = items(report)
+        .iter()
+        .flat_map(|namespace| items(&namespace["sinks"]));
     links.any(|link| link["state"] == "suspended") || sinks.any(|sink| sink["error"].is_string())
 }
 
 fn status(common: &Common, output: Output) -> Result<u8, ToolError> {
     let (mut server, namespace) = common.connect()?;
-    let report = ask_json(&mut server, if namespace.is_some() { &["STATUS"] } else { &["STATUS", "ALL"] })?;
+    let report = ask_json(
+        &mut server,
+        if namespace.is_some() {
+            &["STATUS"]
+        } else {
+            &["STATUS", "ALL"]
+        },
+    )?;
     match output {
-        Output::Text if items(&report).is_empty() => println!("There are no links, counters or sinks."),
-        Output::Text => print!("{}", reply::harmless(&Vec::from_iter(items(&report).iter().map(describe)).join("\n"))),
+        Output::Text if items(&report).is_empty() => {
+            println!("There are no links, counters or sinks.")
+        }
+        Output::Text => print!(
+            "{}",
+            reply::harmless(&Vec::from_iter(items(&report).iter().map(describe)).join("\n"))
+        ),
         Output::Json => println!("{report:#}"),
     }
-    let mut links = items(&report).iter().flat_map(|namespace| items(&namespace["links"]));
+    let mut links = items(&report)
+        .iter()
+        .flat_map(|namespace| items(&namespace["links"]));
     let is_expelled = links.any(|link| link["state"] == "expelled");
-    Ok(if is_expelled || is_suspended(&report) { EXIT_WRONG } else { 0 })
+    Ok(if is_expelled || is_suspended(&report) {
+        EXIT_WRONG
+    } else {
+        0
+    })
 }
 
 fn describe(namespace: &Value) -> String {
-    let [counters, links, sinks] = ["counters", "links", "sinks"].map(|list| items(&namespace[list]));
-    let region = namespace["region"].as_str().map(|region| format!(" in region {region}")).unwrap_or_default();
+    let [counters, links, sinks] =
+        ["counters", "links", "sinks"].map(|list| items(&namespace[list]));
+    let region = namespace["region"]
+        .as_str()
+        .map(|region| format!(" in region {region}"))
+        .unwrap_or_default();
     let mut text = format!("Namespace {}{region}\n", cell(&namespace["namespace"]));
     if !counters.is_empty() {
-        text += &format!("Counters: {}\n", Vec::from_iter(counters.iter().map(Value::to_string)).join(", "));
+        text += &format!(
+            "Counters: {}\n",
+            Vec::from_iter(counters.iter().map(Value::to_string)).join(", ")
+        );
     }
     if !links.is_empty() {
-        let row = |link: &Value| ["region", "state", "lag_ms", "pending", "sent", "received", "conflicts"].map(|field| cell(&link[field]));
-        text += &table(["REGION", "STATE", "LAG MS", "PENDING", "SENT", "RECEIVED", "CONFLICTS"], links.iter().map(row));
+        let row = |link: &Value| {
+            [
+                "region",
+                "state",
+                "lag_ms",
+                "pending",
+                "sent",
+                "received",
+                "conflicts",
+            ]
+            .map(|field| cell(&link[field]))
+        };
+        text += &table(
+            [
+                "REGION",
+                "STATE",
+                "LAG MS",
+                "PENDING",
+                "SENT",
+                "RECEIVED",
+                "CONFLICTS",
+            ],
+            links.iter().map(row),
+        );
     }
     if !sinks.is_empty() {
-        let row = |sink: &Value| ["name", "prefix", "lag_ms", "pending", "copying_partitions"].map(|field| cell(&sink[field]));
-        text += &table(["SINK", "PREFIX", "LAG MS", "PENDING", "PARTITIONS TO COPY"], sinks.iter().map(row));
+        let row = |sink: &Value| {
+            ["name", "prefix", "lag_ms", "pending", "copying_partitions"]
+                .map(|field| cell(&sink[field]))
+        };
+        text += &table(
+            ["SINK", "PREFIX", "LAG MS", "PENDING", "PARTITIONS TO COPY"],
+            sinks.iter().map(row),
+        );
     }
     for link in links {
-        let oversized = (link["oversized"] != 0).then(|| format!("{} values above 64 MiB were not sent", link["oversized"]));
-        let problems = link["error"].as_str().map(str::to_owned).into_iter().chain(oversized);
-        text.extend(problems.map(|problem| format!("Problem with {}: {problem}\n", cell(&link["region"]))));
+        let oversized = (link["oversized"] != 0)
+            .then(|| format!("{} values above 64 MiB were not sent", link["oversized"]));
+        let problems = link["error"]
+            .as_str()
+            .map(str::to_owned)
+            .into_iter()
+            .chain(oversized);
+        text.extend(
+            problems.map(|problem| format!("Problem with {}: {problem}\n", cell(&link["region"]))),
+        );
     }
     for sink in sinks {
-        text.extend(sink["error"].as_str().map(|problem| format!("Sink {} is suspended: {problem}\n", cell(&sink["name"]))));
+        text.extend(
+            sink["error"]
+                .as_str()
+                .map(|problem| format!("Sink {} is suspended: {problem}\n", cell(&sink["name"]))),
+        );
     }
     text
 }

@@ -3,7 +3,8 @@
 use crate::ToolError;
 use shards::wire::Value;
 
-/// The elements of an array, set or map. Map keys and values alternate, so a map reads the same in RESP2 and RESP3.
+/// The elements of an array, set or map. Map keys and values alternate, so a map reads the same in
+/// RESP2 and RESP3.
 pub(crate) fn parts(value: &Value) -> &[Value] {
     match value {
         Value::Array(parts) | Value::Set(parts) | Value::Map(parts) | Value::Push(parts) => parts,
@@ -33,20 +34,37 @@ pub(crate) fn number(value: &Value) -> Option<i64> {
 
 /// Keys and values of a map.
 pub(crate) fn pairs(value: &Value) -> impl Iterator<Item = (String, &Value)> {
-    parts(value).chunks_exact(2).filter_map(|pair| Some((text(&pair[0])?, &pair[1])))
+    parts(value)
+        .chunks_exact(2)
+        .filter_map(|pair| Some((text(&pair[0])?, &pair[1])))
 }
 
 /// Looks up a key in a map.
 pub(crate) fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
-    pairs(value).find(|(key, _)| key == name).map(|(_, value)| value)
+    pairs(value)
+        .find(|(key, _)| key == name)
+        .map(|(_, value)| value)
 }
 
 /// Turns an error reply into [`ToolError::Refused`].
 pub(crate) fn checked(reply: Value) -> Result<Value, ToolError> {
-    if let Value::Error(text) = reply { Err(ToolError::Refused(text)) } else { Ok(reply) }
+    if let Value::Error(text) = reply {
+        Err(ToolError::Refused(text))
+    } else {
+        Ok(reply)
+    }
 }
 
-/// Replaces control characters in untrusted text, so that it cannot move the cursor or change the window title.
+/// Replaces control characters in untrusted text, so that it cannot move the cursor or change the
+/// window title.
 pub(crate) fn harmless(text: &str) -> String {
-    text.chars().map(|char| if char.is_control() && !matches!(char, '\n' | '\t') { char::REPLACEMENT_CHARACTER } else { char }).collect()
+    text.chars()
+        .map(|char| {
+            if char.is_control() && !matches!(char, '\n' | '\t') {
+                char::REPLACEMENT_CHARACTER
+            } else {
+                char
+            }
+        })
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! `corewheel status`: a one-screen summary of a server, with an exit status that indicates its health.
+//! `corewheel status`: a one-screen summary of a server, with an exit status that indicates its
+//! health.
 
 use crate::format::{bytes, count, micros, percent, span, strip};
 use crate::health::{Problem, problems};
@@ -78,7 +79,8 @@ struct MemoryStatus {
     full_in_s: Option<u64>,
 }
 
-/// Server-side command latency since startup, excluding the network. Values are bucket bounds of a power-of-two histogram.
+/// Server-side command latency since startup, excluding the network. Values are bucket bounds of a
+/// power-of-two histogram.
 #[derive(Debug, Serialize)]
 struct Latency {
     p50: u64,
@@ -121,7 +123,10 @@ pub fn run(options: StatusOptions) -> ExitCode {
 /// The problems that `status` reports for this reply to `INFO`, each with its fix.
 #[doc(hidden)]
 pub fn check_health(info: &str) -> Vec<(String, String)> {
-    problems(&Info::parse(info)).into_iter().map(|Problem { what, fix }| (what, fix)).collect()
+    problems(&Info::parse(info))
+        .into_iter()
+        .map(|Problem { what, fix }| (what, fix))
+        .collect()
 }
 
 fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
@@ -130,7 +135,11 @@ fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
     let info = Info::parse(&reply::text(&link.ask("INFO everything")?).unwrap_or_default());
     // Optional: Redis added it in 7.0, and the user may lack permission.
     let latency = link.ask("LATENCY HISTOGRAM").ok();
-    let status = Status::read(&info, latency.as_ref().and_then(latency_of), link.endpoint().to_string());
+    let status = Status::read(
+        &info,
+        latency.as_ref().and_then(latency_of),
+        link.endpoint().to_string(),
+    );
     let text = match options.output {
         Output::Text => status.text(use_color()),
         Output::Json => serde_json::to_string_pretty(&status).expect("plain fields") + "\n",
@@ -141,8 +150,14 @@ fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
 
 fn latency_of(reply: &shards::wire::Value) -> Option<Latency> {
     let mut all = Histogram::default();
-    Histogram::read_all(reply).values().for_each(|each| all.add(each));
-    Some(Latency { p50: all.quantile(0.5)?, p99: all.quantile(0.99)?, p999: all.quantile(0.999)? })
+    Histogram::read_all(reply)
+        .values()
+        .for_each(|each| all.add(each));
+    Some(Latency {
+        p50: all.quantile(0.5)?,
+        p99: all.quantile(0.99)?,
+        p999: all.quantile(0.999)?,
+    })
 }
 
 impl Status {
@@ -152,7 +167,8 @@ impl Status {
         let get = |name: &str| info.get(name).unwrap_or("unknown").to_owned();
         let counted = |name: &str| info.count(name).unwrap_or(0);
         let (hits, misses) = (counted("keyspace_hits"), counted("keyspace_misses"));
-        let row_count = |row: crate::info::Row<'_>, name: &str| row.number(name).unwrap_or(0.0) as u64;
+        let row_count =
+            |row: crate::info::Row<'_>, name: &str| row.number(name).unwrap_or(0.0) as u64;
         Status {
             address,
             healthy: problems.is_empty(),
@@ -160,7 +176,9 @@ impl Status {
             server,
             version,
             role: get("role").replace("slave", "replica"),
-            io_backend: info.get("io_backend").map_or_else(|| get("multiplexing_api"), str::to_owned),
+            io_backend: info
+                .get("io_backend")
+                .map_or_else(|| get("multiplexing_api"), str::to_owned),
             system: get("os"),
             uptime_s: counted("uptime_in_seconds"),
             cores: info
@@ -179,7 +197,10 @@ impl Status {
                 policy: get("maxmemory_policy"),
                 full_in_s: info.count("memory_full_in_s"),
             },
-            keys: info.numbered("db").map(|(_, row)| row_count(row, "keys")).sum(),
+            keys: info
+                .numbered("db")
+                .map(|(_, row)| row_count(row, "keys"))
+                .sum(),
             hit_ratio: (hits + misses > 0).then(|| hits as f64 / (hits + misses) as f64),
             ops_per_second: counted("instantaneous_ops_per_sec"),
             latency_us,
@@ -190,13 +211,21 @@ impl Status {
             },
             durability: Durability::read(info),
             replica_set: info.get("replica_set_role").map(|role| {
-                let (term, alive, voters) = (get("replica_set_term"), get("replica_set_voters_alive"), get("replica_set_voters"));
+                let (term, alive, voters) = (
+                    get("replica_set_term"),
+                    get("replica_set_voters_alive"),
+                    get("replica_set_voters"),
+                );
                 format!("{role} in term {term}; {alive} of {voters} voters alive")
             }),
             replicas: info
                 .numbered("slave")
                 .map(|(_, row)| Replica {
-                    address: format!("{}:{}", row.get("ip").unwrap_or("?"), row.get("port").unwrap_or("?")),
+                    address: format!(
+                        "{}:{}",
+                        row.get("ip").unwrap_or("?"),
+                        row.get("port").unwrap_or("?")
+                    ),
                     state: row.get("state").unwrap_or("unknown").to_owned(),
                     lag_s: row.number("lag").unwrap_or(0.0),
                 })
@@ -206,31 +235,79 @@ impl Status {
 
     /// Renders one screen. Cores, the longest list, take one character each.
     fn text(&self, colored: bool) -> String {
-        let paint = |code: &str, text: &str| if colored { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
-        let verdict = if self.healthy { paint("32", "healthy") } else { paint("31", "unhealthy") };
-        let mut text = format!("{} {} at {}: {verdict}\n\n", self.server, self.version, self.address);
+        let paint = |code: &str, text: &str| {
+            if colored {
+                format!("\x1b[{code}m{text}\x1b[0m")
+            } else {
+                text.to_owned()
+            }
+        };
+        let verdict = if self.healthy {
+            paint("32", "healthy")
+        } else {
+            paint("31", "unhealthy")
+        };
+        let mut text = format!(
+            "{} {} at {}: {verdict}\n\n",
+            self.server, self.version, self.address
+        );
         let mut line = |name: &str, value: String| {
             let _ = writeln!(text, "  {} {value}", paint("2", &format!("{name:<11}")));
         };
-        line("role", self.replica_set.clone().unwrap_or_else(|| self.role_text()));
-        line("up", format!("{}, {} on {}", span(self.uptime_s), self.io_backend, self.system));
+        line(
+            "role",
+            self.replica_set.clone().unwrap_or_else(|| self.role_text()),
+        );
+        line(
+            "up",
+            format!(
+                "{}, {} on {}",
+                span(self.uptime_s),
+                self.io_backend,
+                self.system
+            ),
+        );
         if !self.cores.is_empty() {
-            let mean = self.cores.iter().map(|core| core.utilisation).sum::<f64>() / self.cores.len() as f64;
+            let mean = self.cores.iter().map(|core| core.utilisation).sum::<f64>()
+                / self.cores.len() as f64;
             line(
                 "cores",
-                format!("{}, {} busy  {}", self.cores.len(), percent(mean), strip(self.cores.iter().map(|core| core.utilisation))),
+                format!(
+                    "{}, {} busy  {}",
+                    self.cores.len(),
+                    percent(mean),
+                    strip(self.cores.iter().map(|core| core.utilisation))
+                ),
             );
         }
         line("memory", self.memory.text());
-        let hits = self.hit_ratio.map_or_else(String::new, |ratio| format!("; {:.1} % hit ratio", ratio * 100.0));
+        let hits = self.hit_ratio.map_or_else(String::new, |ratio| {
+            format!("; {:.1} % hit ratio", ratio * 100.0)
+        });
         line("keys", format!("{}{hits}", count(self.keys as f64)));
-        line("requests", format!("{}/s", count(self.ops_per_second as f64)));
+        line(
+            "requests",
+            format!("{}/s", count(self.ops_per_second as f64)),
+        );
         if let Some(Latency { p50, p99, p999 }) = &self.latency_us {
             let [p50, p99, p999] = [p50, p99, p999].map(|us| micros(*us as f64));
-            line("latency", format!("p50 {p50}, p99 {p99}, p99.9 {p999} (server-side, since startup)"));
+            line(
+                "latency",
+                format!("p50 {p50}, p99 {p99}, p99.9 {p999} (server-side, since startup)"),
+            );
         }
-        let ClientStatus { connected, max, blocked } = &self.clients;
-        line("clients", format!("{connected}{}; {blocked} blocked", max.map_or_else(String::new, |max| format!(" of {max}"))));
+        let ClientStatus {
+            connected,
+            max,
+            blocked,
+        } = &self.clients;
+        line(
+            "clients",
+            format!(
+                "{connected}{}; {blocked} blocked",
+                max.map_or_else(String::new, |max| format!(" of {max}"))
+            ),
+        );
         line("durability", self.durability.text());
         for Problem { what, fix } in &self.problems {
             text += &format!("\n  {} {what}\n    {fix}\n", paint("31", "!"));
@@ -242,8 +319,11 @@ impl Status {
         if self.replicas.is_empty() {
             return format!("{}, no replicas", self.role);
         }
-        let replicas: Vec<String> =
-            self.replicas.iter().map(|each| format!("{} {} ({} s)", each.address, each.state, each.lag_s)).collect();
+        let replicas: Vec<String> = self
+            .replicas
+            .iter()
+            .map(|each| format!("{} {} ({} s)", each.address, each.state, each.lag_s))
+            .collect();
         format!("{} of {}", self.role, replicas.join(", "))
     }
 }
@@ -252,11 +332,21 @@ impl MemoryStatus {
     fn text(&self) -> String {
         let used = bytes(self.used_bytes);
         let limit = match self.max_bytes {
-            Some(max) => format!("{used} of {} ({})", bytes(max), percent(self.used_bytes as f64 / max as f64)),
+            Some(max) => format!(
+                "{used} of {} ({})",
+                bytes(max),
+                percent(self.used_bytes as f64 / max as f64)
+            ),
             None => format!("{used}, no limit"),
         };
-        let full = self.full_in_s.map_or_else(String::new, |seconds| format!("; full in {}", span(seconds)));
-        format!("{limit}, policy {}; {} resident{full}", self.policy, bytes(self.resident_bytes))
+        let full = self.full_in_s.map_or_else(String::new, |seconds| {
+            format!("; full in {}", span(seconds))
+        });
+        format!(
+            "{limit}, policy {}; {} resident{full}",
+            self.policy,
+            bytes(self.resident_bytes)
+        )
     }
 }
 
@@ -271,9 +361,14 @@ impl Durability {
         let saved = info.count("rdb_saves") != Some(0);
         Durability {
             promise,
-            log_bytes: info.count("log_bytes").or_else(|| info.count("aof_current_size")),
+            log_bytes: info
+                .count("log_bytes")
+                .or_else(|| info.count("aof_current_size")),
             waiting_replies: info.count("log_parked"),
-            last_snapshot_s_ago: info.count("rdb_last_save_time").filter(|_| saved).and_then(|saved| Some(now_s?.saturating_sub(saved))),
+            last_snapshot_s_ago: info
+                .count("rdb_last_save_time")
+                .filter(|_| saved)
+                .and_then(|saved| Some(now_s?.saturating_sub(saved))),
             disk_free_bytes: info.count("disk_free_bytes").filter(|free| *free > 0),
             disk_full_in_s: info.count("disk_full_in_s"),
         }
@@ -305,15 +400,24 @@ impl Durability {
 mod tests {
     use super::*;
 
-    const INFO: &str = "redis_version:7.4.1\nserver_name:corewheel\ncorewheel_version:0.1.0\nos:Linux 6.18 x86_64\nio_backend:io_uring\nrole:master\n\
-        server_time_usec:1000000000\nuptime_in_seconds:93600\nused_memory:1048576\nmaxmemory:4194304\nmaxmemory_policy:noeviction\nused_memory_rss:2097152\n\
-        keyspace_hits:3\nkeyspace_misses:1\ninstantaneous_ops_per_sec:12345\nconnected_clients:2\nmaxclients:10\nblocked_clients:1\ndurability:batch\n\
-        log_bytes:1024\nlog_parked:0\nrdb_saves:1\nrdb_last_save_time:940\ncore0:utilisation=0.5,clients=2,keys=5\ncore1:utilisation=0.1,clients=0,keys=2\n\
-        db0:keys=4,expires=0\ndb2:keys=3,expires=0\nslave0:ip=r,port=1,state=online,offset=1,lag=0\n";
+    const INFO: &str = "redis_version:7.4.1\nserver_name:corewheel\ncorewheel_version:0.1.0\n\
+        os:Linux 6.18 x86_64\nio_backend:io_uring\nrole:master\n\
+        server_time_usec:1000000000\nuptime_in_seconds:93600\nused_memory:1048576\n\
+        maxmemory:4194304\nmaxmemory_policy:noeviction\nused_memory_rss:2097152\n\
+        keyspace_hits:3\nkeyspace_misses:1\ninstantaneous_ops_per_sec:12345\nconnected_clients:2\n\
+        maxclients:10\nblocked_clients:1\ndurability:batch\n\
+        log_bytes:1024\nlog_parked:0\nrdb_saves:1\nrdb_last_save_time:940\n\
+        core0:utilisation=0.5,clients=2,keys=5\ncore1:utilisation=0.1,clients=0,keys=2\n\
+        db0:keys=4,expires=0\ndb2:keys=3,expires=0\n\
+        slave0:ip=r,port=1,state=online,offset=1,lag=0\n";
 
     #[test]
     fn renders_full_status() {
-        let latency = Some(Latency { p50: 8, p99: 64, p999: 2048 });
+        let latency = Some(Latency {
+            p50: 8,
+            p99: 64,
+            p999: 2048,
+        });
         let text = Status::read(&Info::parse(INFO), latency, "h:1".to_owned()).text(false);
         let expected = "corewheel 0.1.0 at h:1: healthy
 
@@ -328,13 +432,19 @@ mod tests {
   durability  batch; 1.0 KiB of WAL, 0 replies awaiting fsync; last snapshot 1 minute ago
 ";
         assert_eq!(text, expected);
-        let filling = format!("{INFO}memory_full_in_s:7200\ndisk_free_bytes:1048576\ndisk_full_in_s:3600\n");
+        let filling =
+            format!("{INFO}memory_full_in_s:7200\ndisk_free_bytes:1048576\ndisk_full_in_s:3600\n");
         let text = Status::read(&Info::parse(&filling), None, "h:1".to_owned()).text(false);
         assert!(
-            text.contains("2.0 MiB resident; full in 2 hours\n") && text.contains("; disk has 1.0 MiB left, full in 1 hour\n"),
+            text.contains("2.0 MiB resident; full in 2 hours\n")
+                && text.contains("; disk has 1.0 MiB left, full in 1 hour\n"),
             "{text}"
         );
-        let steady = Status::read(&Info::parse("memory_full_in_s:-1\ndisk_free_bytes:0\ndisk_full_in_s:-1"), None, "h:1".to_owned());
+        let steady = Status::read(
+            &Info::parse("memory_full_in_s:-1\ndisk_free_bytes:0\ndisk_full_in_s:-1"),
+            None,
+            "h:1".to_owned(),
+        );
         assert!(!steady.text(false).contains("full in"));
     }
 
@@ -342,14 +452,25 @@ mod tests {
     fn problems_are_listed_last_with_fixes() {
         let status = Status::read(&Info::parse("log_disk_low:1"), None, "h:1".to_owned());
         assert!(!status.healthy);
-        assert!(status.text(false).ends_with("\n  ! the disk is nearly full\n    free disk space on the data volume\n"));
+        assert!(
+            status.text(false).ends_with(
+                "\n  ! the disk is nearly full\n    free disk space on the data volume\n"
+            )
+        );
     }
 
     #[test]
     fn tolerates_missing_fields_of_older_servers() {
-        let status = Status::read(&Info::parse("redis_version:6.0.16\nrole:slave\n"), None, "h:1".to_owned());
+        let status = Status::read(
+            &Info::parse("redis_version:6.0.16\nrole:slave\n"),
+            None,
+            "h:1".to_owned(),
+        );
         let json = serde_json::to_value(&status).unwrap();
-        assert_eq!((json["server"].as_str(), json["role"].as_str()), (Some("redis"), Some("replica")));
+        assert_eq!(
+            (json["server"].as_str(), json["role"].as_str()),
+            (Some("redis"), Some("replica"))
+        );
         assert!(json["cores"].is_null() && json["hit_ratio"].is_null() && json["healthy"] == true);
     }
 }

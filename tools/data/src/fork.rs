@@ -4,14 +4,24 @@ use persistence::timeline::Counters;
 
 /// The meaning of `--keep-counters`.
 pub(crate) fn counters(keeps_counters: bool) -> Counters {
-    if keeps_counters { Counters::Keep } else { Counters::Raise }
+    if keeps_counters {
+        Counters::Keep
+    } else {
+        Counters::Raise
+    }
 }
 
 /// Lines for the user.
 pub(crate) fn consequences(counters: Counters) -> String {
     let numbers = match counters {
         Counters::Raise => "revisions, fencing tokens and job IDs continue above any issued before",
-        Counters::Keep => "warning: with --keep-counters, fencing tokens and job IDs repeat, and watchers can miss changes",
+        Counters::Keep => {
+            "warning: with --keep-counters, fencing tokens and job IDs repeat, and watchers can \
+             miss changes"
+        }
     };
-    format!("{numbers}\nany links to other regions and sinks start suspended; see `corewheel region status`\n")
+    format!(
+        "{numbers}\nany links to other regions and sinks start suspended; see `corewheel region \
+         status`\n"
+    )
 }

@@ -1,6 +1,7 @@
 //! Command-line tools that move and check data.
 //!
-//! [`import`] and [`export`] are ordinary clients of a running server. [`backup`] and [`integrity`] work on files.
+//! [`import`] and [`export`] are ordinary clients of a running server. [`backup`] and [`integrity`]
+//! work on files.
 //!
 //! This crate is internal and unstable.
 
@@ -49,11 +50,17 @@ pub(crate) struct ToolError {
 
 impl ToolError {
     fn new(text: impl Into<String>) -> ToolError {
-        ToolError { text: text.into(), usage: false }
+        ToolError {
+            text: text.into(),
+            usage: false,
+        }
     }
 
     fn usage(text: impl Into<String>) -> ToolError {
-        ToolError { text: text.into(), usage: true }
+        ToolError {
+            text: text.into(),
+            usage: true,
+        }
     }
 
     /// Wraps an I/O error with the step that failed.
@@ -92,15 +99,17 @@ impl Stop {
         let signals = Signals::block()?;
         let stop = Stop(Arc::new(AtomicBool::new(false)));
         let noted = stop.clone();
-        std::thread::Builder::new().name("signals".into()).spawn(move || {
-            if let Ok(signal) = signals.wait() {
-                eprintln!("{signal}: stopping");
-                noted.0.store(true, Ordering::Relaxed);
-            }
-            if signals.wait().is_ok() {
-                std::process::exit(i32::from(EXIT_STOPPED));
-            }
-        })?;
+        std::thread::Builder::new()
+            .name("signals".into())
+            .spawn(move || {
+                if let Ok(signal) = signals.wait() {
+                    eprintln!("{signal}: stopping");
+                    noted.0.store(true, Ordering::Relaxed);
+                }
+                if signals.wait().is_ok() {
+                    std::process::exit(i32::from(EXIT_STOPPED));
+                }
+            })?;
         Ok(stop)
     }
 
@@ -110,23 +119,43 @@ impl Stop {
 }
 
 /// The settings of a running server, by name. Its password is in the environment.
-pub fn running_settings(address: &str, tls: &client::TlsOptions) -> Result<BTreeMap<String, String>, String> {
+pub fn running_settings(
+    address: &str,
+    tls: &client::TlsOptions,
+) -> Result<BTreeMap<String, String>, String> {
     let read = || -> Result<Answer, ToolError> {
         let (address, tls) = Address::parse_with_tls("--running", address, tls)?;
         let password = Password::find(None, "COREWHEEL_PASSWORD")?;
-        Ok(Peer::open("server", &address, password.as_ref(), tls.as_ref())?.demand(&[&b"CONFIG"[..], b"GET", b"*"])?)
+        Ok(
+            Peer::open("server", &address, password.as_ref(), tls.as_ref())?.demand(&[
+                &b"CONFIG"[..],
+                b"GET",
+                b"*",
+            ])?,
+        )
     };
     let words = match read().map_err(|error| error.to_string())? {
         Answer::Array(words) => words,
         _ => return Err("unexpected reply to CONFIG GET".to_owned()),
     };
-    let text = |word: &Answer| if let Answer::Bulk(bytes) = word { String::from_utf8_lossy(bytes).into_owned() } else { String::new() };
-    Ok(words.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect())
+    let text = |word: &Answer| {
+        if let Answer::Bulk(bytes) = word {
+            String::from_utf8_lossy(bytes).into_owned()
+        } else {
+            String::new()
+        }
+    };
+    Ok(words
+        .chunks_exact(2)
+        .map(|pair| (text(&pair[0]), text(&pair[1])))
+        .collect())
 }
 
 /// Runs a tool and maps its result to an exit code.
 fn conclude(run: impl FnOnce(Stop) -> Result<Outcome, ToolError>) -> ExitCode {
-    let outcome = Stop::on_signals().map_err(ToolError::step("cannot block signals")).and_then(run);
+    let outcome = Stop::on_signals()
+        .map_err(ToolError::step("cannot block signals"))
+        .and_then(run);
     match outcome {
         Ok(Outcome::Whole) => ExitCode::SUCCESS,
         Ok(Outcome::Skipped) => ExitCode::from(EXIT_SKIPPED),
@@ -143,15 +172,20 @@ pub fn complain(code: u8, what: &dyn fmt::Display) -> ExitCode {
 
 /// Unix time in milliseconds.
 fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| {
+            u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        })
 }
 
 #[cfg(test)]
 mod tests {
     use shards::Db;
     use shards::wal::{
-        Body, Cores, Entry, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, Part, PartMode,
-        Plan, Section, SegmentHeader, SegmentKind, StreamId, encode, frame_header, opening_name, segment_name, snapshot_file_name,
+        Body, Cores, Entry, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn,
+        MANIFEST_NAME, Manifest, NodeId, Part, PartMode, Plan, Section, SegmentHeader, SegmentKind,
+        StreamId, encode, frame_header, opening_name, segment_name, snapshot_file_name,
         snapshot_name,
     };
     use std::path::{Path, PathBuf};
@@ -163,7 +197,8 @@ mod tests {
 
     impl Folder {
         pub(super) fn new(name: &str) -> Folder {
-            let path = std::env::temp_dir().join(format!("corewheel-{name}-{}", std::process::id()));
+            let path =
+                std::env::temp_dir().join(format!("corewheel-{name}-{}", std::process::id()));
             let _ = std::fs::remove_dir_all(&path);
             std::fs::create_dir_all(&path).expect("the temporary directory is writable");
             Folder { path }
@@ -188,28 +223,72 @@ mod tests {
 
     /// Writes the node file of a synthetic data directory.
     pub(super) fn write_node(root: &Path) {
-        let header = header(SegmentKind::Node, StreamId { generation: Generation(0), core: 0 }, 0);
+        let header = header(
+            SegmentKind::Node,
+            StreamId {
+                generation: Generation(0),
+                core: 0,
+            },
+            0,
+        );
         put(&root.join("node"), &header.to_bytes());
     }
 
-    pub(super) fn write_generation_manifest(root: &Path, generation: u64, ends: &[(StreamId, Lsn)], clock_ms: u64) {
-        let plan = Plan { ends: ends.to_vec(), dropped: vec![] };
-        let manifest =
-            GenerationManifest { node: NODE, generation: Generation(generation), core_count: 2, plan, clock_ms, created_ms: clock_ms };
-        put(&root.join("log").join(opening_name(manifest.generation)), &manifest.to_bytes());
+    pub(super) fn write_generation_manifest(
+        root: &Path,
+        generation: u64,
+        ends: &[(StreamId, Lsn)],
+        clock_ms: u64,
+    ) {
+        let plan = Plan {
+            ends: ends.to_vec(),
+            dropped: vec![],
+        };
+        let manifest = GenerationManifest {
+            node: NODE,
+            generation: Generation(generation),
+            core_count: 2,
+            plan,
+            clock_ms,
+            created_ms: clock_ms,
+        };
+        put(
+            &root.join("log").join(opening_name(manifest.generation)),
+            &manifest.to_bytes(),
+        );
     }
 
-    /// Writes a WAL segment with one frame per entry, followed by `tail`, and returns its valid length. An entry is a timestamp, whether
-    /// its group continues, and optionally the number of a command that spans both cores.
-    pub(super) fn write_segment(root: &Path, id: StreamId, seq: u64, first: u64, entries: &[(u64, bool, Option<u64>)], tail: &[u8]) -> u64 {
+    /// Writes a WAL segment with one frame per entry, followed by `tail`, and returns its valid
+    /// length. An entry is a timestamp, whether its group continues, and optionally the number of a
+    /// command that spans both cores.
+    pub(super) fn write_segment(
+        root: &Path,
+        id: StreamId,
+        seq: u64,
+        first: u64,
+        entries: &[(u64, bool, Option<u64>)],
+        tail: &[u8],
+    ) -> u64 {
         let header = header(SegmentKind::Log, id, seq);
         let mut bytes = header.to_bytes().to_vec();
         for (index, (clock_ms, in_group, number)) in entries.iter().enumerate() {
             let mut cores = Vec::new();
             let participants = Cores::write([0, 1], &mut cores);
-            let part = number.map(|number| Part { origin: 0, number, mode: PartMode::Held, participants });
+            let part = number.map(|number| Part {
+                origin: 0,
+                number,
+                mode: PartMode::Held,
+                participants,
+            });
             let mut payload = Vec::new();
-            let entry = Entry { partition: 0, db: Db(0), clock_ms: *clock_ms, in_group: *in_group, part, body: Body::Tick };
+            let entry = Entry {
+                partition: 0,
+                db: Db(0),
+                clock_ms: *clock_ms,
+                in_group: *in_group,
+                part,
+                body: Body::Tick,
+            };
             encode(&entry, *clock_ms, &mut payload);
             let lsn = first + index as u64;
             let spec = FrameSpec {
@@ -232,11 +311,32 @@ mod tests {
         meant
     }
 
-    /// Writes a two-core snapshot that contains everything before LSN `as_of` of generation 1. Its WAL starts at `log_start`.
-    pub(super) fn write_snapshot(root: &Path, id: u64, (log_start, as_of): (u64, u64), clock_ms: u64) {
-        let section =
-            |core| Section { partition: core, as_of: (Generation(1), Lsn(as_of)), clock_ms, file: core, at: 4096, count: 0, digest: 0 };
-        let start = |core| (StreamId { generation: Generation(1), core }, Lsn(log_start));
+    /// Writes a two-core snapshot that contains everything before LSN `as_of` of generation 1. Its
+    /// WAL starts at `log_start`.
+    pub(super) fn write_snapshot(
+        root: &Path,
+        id: u64,
+        (log_start, as_of): (u64, u64),
+        clock_ms: u64,
+    ) {
+        let section = |core| Section {
+            partition: core,
+            as_of: (Generation(1), Lsn(as_of)),
+            clock_ms,
+            file: core,
+            at: 4096,
+            count: 0,
+            digest: 0,
+        };
+        let start = |core| {
+            (
+                StreamId {
+                    generation: Generation(1),
+                    core,
+                },
+                Lsn(log_start),
+            )
+        };
         let manifest = Manifest {
             id,
             node: NODE,
@@ -270,7 +370,8 @@ mod tests {
     }
 
     fn put(path: &Path, bytes: &[u8]) {
-        std::fs::create_dir_all(path.parent().expect("a file is in a directory")).expect("the temporary directory is writable");
+        std::fs::create_dir_all(path.parent().expect("a file is in a directory"))
+            .expect("the temporary directory is writable");
         std::fs::write(path, bytes).expect("the temporary directory is writable");
     }
 }

@@ -21,13 +21,23 @@ impl Progress {
             return Progress::hidden();
         }
         let (bar, template) = match total {
-            Some(total) => {
-                (ProgressBar::new(total), "{prefix:.bold} {bar:24.cyan/dim} {bytes} of {total_bytes}  {bytes_per_sec}  {eta}{msg}")
-            }
-            None => (ProgressBar::no_length(), "{prefix:.bold} {spinner} {bytes}  {bytes_per_sec}{msg}"),
+            Some(total) => (
+                ProgressBar::new(total),
+                "{prefix:.bold} {bar:24.cyan/dim} {bytes} of {total_bytes}  {bytes_per_sec}  \
+                 {eta}{msg}",
+            ),
+            None => (
+                ProgressBar::no_length(),
+                "{prefix:.bold} {spinner} {bytes}  {bytes_per_sec}{msg}",
+            ),
         };
-        let style = ProgressStyle::with_template(template).expect("a constant template").progress_chars("━━─");
-        Progress { bar: bar.with_style(style).with_prefix(label), printed: (!std::io::stderr().is_terminal()).then(Instant::now) }
+        let style = ProgressStyle::with_template(template)
+            .expect("a constant template")
+            .progress_chars("━━─");
+        Progress {
+            bar: bar.with_style(style).with_prefix(label),
+            printed: (!std::io::stderr().is_terminal()).then(Instant::now),
+        }
     }
 
     pub(super) fn of_bytes(label: &'static str, total: u64) -> Progress {
@@ -35,7 +45,10 @@ impl Progress {
     }
 
     pub(super) fn hidden() -> Progress {
-        Progress { bar: ProgressBar::hidden(), printed: None }
+        Progress {
+            bar: ProgressBar::hidden(),
+            printed: None,
+        }
     }
 
     pub(super) fn add(&mut self, bytes: u64) {
@@ -45,13 +58,27 @@ impl Progress {
     /// Sets the totals so far. An item count of 0 is not shown.
     pub(super) fn set(&mut self, bytes: u64, items: u64) {
         self.bar.set_position(bytes);
-        let message = || if items > 0 { format!("  {items} keys and commands") } else { String::new() };
+        let message = || {
+            if items > 0 {
+                format!("  {items} keys and commands")
+            } else {
+                String::new()
+            }
+        };
         match self.printed {
             None => self.bar.set_message(message()),
             Some(printed) if printed.elapsed() >= LINE_INTERVAL => {
                 self.printed = Some(Instant::now());
-                let total = self.bar.length().map_or(String::new(), |total| format!(" of {}", human_bytes(total)));
-                eprintln!("{} {}{total}{}", self.bar.prefix(), human_bytes(bytes), message());
+                let total = self
+                    .bar
+                    .length()
+                    .map_or(String::new(), |total| format!(" of {}", human_bytes(total)));
+                eprintln!(
+                    "{} {}{total}{}",
+                    self.bar.prefix(),
+                    human_bytes(bytes),
+                    message()
+                );
             }
             Some(_) => {}
         }

@@ -1,4 +1,5 @@
-//! The values that import and export handle. They extend those of `shards::rdb`, whose public enums cannot grow, with JSON documents.
+//! The values that import and export handle. They extend those of `shards::rdb`, whose public enums
+//! cannot grow, with JSON documents.
 
 use shards::json::Document;
 use shards::rdb::{self, Collection, OtherKind, Reader};
@@ -32,7 +33,9 @@ pub(crate) enum Decoded<'a> {
 impl<'a> Decoded<'a> {
     /// Decodes a `DUMP` payload. `None` if it is corrupt or has an unsupported type.
     pub(crate) fn of(payload: &'a [u8]) -> Option<Decoded<'a>> {
-        Document::from_dump(payload).map(Decoded::Json).or_else(|| rdb::decode(payload).ok().map(Decoded::Basic))
+        Document::from_dump(payload)
+            .map(Decoded::Json)
+            .or_else(|| rdb::decode(payload).ok().map(Decoded::Basic))
     }
 
     pub(crate) fn value(&self) -> Value<'_> {
@@ -54,20 +57,49 @@ impl<'a> From<rdb::Value<'a>> for Value<'a> {
 }
 
 impl Value<'_> {
-    /// Appends a request that stores the value, overwriting only if `replaces`. Appends nothing for a value that is skipped.
-    pub(crate) fn put_store(self, out: &mut Vec<u8>, key: &[u8], expires_at_ms: Option<u64>, replaces: bool) {
+    /// Appends a request that stores the value, overwriting only if `replaces`. Appends nothing for
+    /// a value that is skipped.
+    pub(crate) fn put_store(
+        self,
+        out: &mut Vec<u8>,
+        key: &[u8],
+        expires_at_ms: Option<u64>,
+        replaces: bool,
+    ) {
         match self {
-            Value::String(text) => put_store(out, key, &rdb::Value::String(text), expires_at_ms, replaces),
-            Value::Collection(collection) => put_store(out, key, &rdb::Value::Collection(collection), expires_at_ms, replaces),
-            Value::Json(document) => put_restore(out, key, &document.dump(), expires_at_ms, replaces),
+            Value::String(text) => {
+                put_store(out, key, &rdb::Value::String(text), expires_at_ms, replaces)
+            }
+            Value::Collection(collection) => put_store(
+                out,
+                key,
+                &rdb::Value::Collection(collection),
+                expires_at_ms,
+                replaces,
+            ),
+            Value::Json(document) => {
+                put_restore(out, key, &document.dump(), expires_at_ms, replaces)
+            }
             Value::Other(_) => {}
         }
     }
 }
 
 impl<'a> From<rdb::Entry<'a>> for Entry<'a> {
-    fn from(rdb::Entry { db, key, value, expires_at_ms }: rdb::Entry<'a>) -> Entry<'a> {
-        Entry { db, key, value: value.into(), expires_at_ms }
+    fn from(
+        rdb::Entry {
+            db,
+            key,
+            value,
+            expires_at_ms,
+        }: rdb::Entry<'a>,
+    ) -> Entry<'a> {
+        Entry {
+            db,
+            key,
+            value: value.into(),
+            expires_at_ms,
+        }
     }
 }
 

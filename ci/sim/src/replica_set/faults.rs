@@ -71,13 +71,17 @@ const FAULTS: &[Fault] = &[
 
 impl World {
     pub(super) fn inject_random_fault(&mut self) {
-        let (fault, any) = (FAULTS[self.rng.below(FAULTS.len() as u64) as usize], self.rng.below(self.nodes.len() as u64) as usize);
+        let (fault, any) = (
+            FAULTS[self.rng.below(FAULTS.len() as u64) as usize],
+            self.rng.below(self.nodes.len() as u64) as usize,
+        );
         let target = self.leader().filter(|_| !self.rng.one_in(3)).unwrap_or(any);
         self.inject(fault, target);
     }
 
     pub(super) fn inject_any_fault(&mut self, target: usize) {
-        // Groups whose clocks differ by an hour refuse to move partitions until an operator resets them.
+        // Groups whose clocks differ by an hour refuse to move partitions until an operator resets
+        // them.
         let fault = match FAULTS[self.rng.below(FAULTS.len() as u64) as usize] {
             Fault::WrongClock | Fault::AllClocksAhead => Fault::WallClockJump,
             fault => fault,
@@ -86,7 +90,11 @@ impl World {
     }
 
     pub(super) fn cut_off_leader(&mut self) {
-        let fault = if self.rng.one_in(2) { Fault::Isolate } else { Fault::Pause(Pause::Shard) };
+        let fault = if self.rng.one_in(2) {
+            Fault::Isolate
+        } else {
+            Fault::Pause(Pause::Shard)
+        };
         self.inject(fault, self.leader().unwrap_or(0));
     }
 
@@ -98,26 +106,66 @@ impl World {
         let (node, healthy) = (&mut self.nodes[target], DiskOptions::default());
         node.may_fail |= matches!(fault, Fault::FailingDisk | Fault::FullDisk);
         match (fault, &mut node.process) {
-            (Fault::Isolate, _) => self.network.partition(routes.filter(|&(from, to)| from == target || to == target).collect()),
-            (Fault::BlockIncoming, _) => self.network.partition(routes.filter(|&(_, to)| to == target).collect()),
-            (Fault::BlockOutgoing, _) => self.network.partition(routes.filter(|&(from, _)| from == target).collect()),
-            (Fault::RandomPartition, _) => self.network.partition(routes.filter(|_| self.rng.one_in(3)).collect()),
-            (Fault::SlowNetwork, _) => self.network.delay_ns_max.set(self.rng.within(&(10..=150)) * MS),
+            (Fault::Isolate, _) => self.network.partition(
+                routes
+                    .filter(|&(from, to)| from == target || to == target)
+                    .collect(),
+            ),
+            (Fault::BlockIncoming, _) => self
+                .network
+                .partition(routes.filter(|&(_, to)| to == target).collect()),
+            (Fault::BlockOutgoing, _) => self
+                .network
+                .partition(routes.filter(|&(from, _)| from == target).collect()),
+            (Fault::RandomPartition, _) => self
+                .network
+                .partition(routes.filter(|_| self.rng.one_in(3)).collect()),
+            (Fault::SlowNetwork, _) => self
+                .network
+                .delay_ns_max
+                .set(self.rng.within(&(10..=150)) * MS),
             (Fault::ResetConnections, _) => self.network.reset_some_connections(),
             (Fault::PowerLossEverywhere, _) => (0..count).for_each(|node| self.crash(node, true)),
-            (Fault::SlowDisk, _) => node.disk.set_options(DiskOptions { slow_one_in: 3, slow_ns: 5 * MS..=400 * MS, ..healthy }),
-            (Fault::FailingDisk, _) => node.disk.set_options(DiskOptions { write_error_one_in: 12, sync_error_one_in: 12, ..healthy }),
-            (Fault::FullDisk, _) => node.disk.set_options(DiskOptions { full_one_in: 1, ..healthy }),
+            (Fault::SlowDisk, _) => node.disk.set_options(DiskOptions {
+                slow_one_in: 3,
+                slow_ns: 5 * MS..=400 * MS,
+                ..healthy
+            }),
+            (Fault::FailingDisk, _) => node.disk.set_options(DiskOptions {
+                write_error_one_in: 12,
+                sync_error_one_in: 12,
+                ..healthy
+            }),
+            (Fault::FullDisk, _) => node.disk.set_options(DiskOptions {
+                full_one_in: 1,
+                ..healthy
+            }),
             (Fault::CrashInDiskRequest, _) => node.disk.crash_at(1 + self.rng.below(60)),
-            (Fault::WrongClock, _) => self.set_clock_error(target, if other.is_multiple_of(2) { HOUR_MS } else { -HOUR_MS }),
-            (Fault::AllClocksAhead, _) => (0..count).for_each(|node| self.set_clock_error(node, HOUR_MS)),
+            (Fault::WrongClock, _) => self.set_clock_error(
+                target,
+                if other.is_multiple_of(2) {
+                    HOUR_MS
+                } else {
+                    -HOUR_MS
+                },
+            ),
+            (Fault::AllClocksAhead, _) => {
+                (0..count).for_each(|node| self.set_clock_error(node, HOUR_MS))
+            }
             (_, None) => {}
             (Fault::Crash, _) => self.crash(target, other.is_multiple_of(2)),
             (Fault::Pause(pause), Some(process)) => process.set_pause(Some(pause)),
-            (Fault::WallClockJump, Some(process)) => process.machine.move_wall_clock(self.rng.below(4000) as i64 - 2000),
-            (Fault::Command(line), Some(process)) => Client::connect(&process.machine, MAIN.parse().expect("an address")).send(line),
+            (Fault::WallClockJump, Some(process)) => process
+                .machine
+                .move_wall_clock(self.rng.below(4000) as i64 - 2000),
+            (Fault::Command(line), Some(process)) => {
+                Client::connect(&process.machine, MAIN.parse().expect("an address")).send(line)
+            }
             (Fault::Transfer, Some(process)) => {
-                process.handle.admin(AdminRequest::TransferLeader((other != target).then(|| peer_address(other))), drop);
+                process.handle.admin(
+                    AdminRequest::TransferLeader((other != target).then(|| peer_address(other))),
+                    drop,
+                );
             }
             (Fault::Verify, _) => self.verify(target),
             (Fault::Remove | Fault::Wipe, Some(process)) => {
@@ -125,7 +173,9 @@ impl World {
                 let handle = process.handle.clone();
                 if self.is_complete() && !std::mem::replace(&mut self.has_lost_member, true) {
                     match fault {
-                        Fault::Remove => handle.admin(AdminRequest::Remove(peer_address(target)), drop),
+                        Fault::Remove => {
+                            handle.admin(AdminRequest::Remove(peer_address(target)), drop)
+                        }
                         _ => self.wipe(target),
                     }
                 }
@@ -156,7 +206,9 @@ impl World {
             self.set_clock_error(index, 0);
             let node = &mut self.nodes[index];
             node.disk.set_options(DiskOptions::default());
-            let Some(process) = &mut node.process else { continue };
+            let Some(process) = &mut node.process else {
+                continue;
+            };
             process.set_pause(None);
             if process.handle.status().role == Role::Removed {
                 self.wipe(index);

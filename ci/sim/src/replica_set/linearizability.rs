@@ -1,7 +1,7 @@
 //! An incremental linearizability check, with [`history::apply`] as the sequential model.
 //!
-//! It keeps every state that some order of the operations so far can produce. An operation whose connection closed may have taken
-//! effect before that moment, or not at all.
+//! It keeps every state that some order of the operations so far can produce. An operation whose
+//! connection closed may have taken effect before that moment, or not at all.
 
 use crate::history::{self, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,21 +46,33 @@ impl Operation {
     }
 }
 
-/// A history is linearizable exactly if that of each object is. Checked together, their numbers of possible states would multiply.
-/// Beyond `states_max` states, the check fails instead of exhausting the machine's memory.
+/// A history is linearizable exactly if that of each object is. Checked together, their numbers of
+/// possible states would multiply. Beyond `states_max` states, the check fails instead of
+/// exhausting the machine's memory.
 pub fn check(operations: &[&Operation], states_max: usize) -> Result<(), String> {
     let mut by_object = BTreeMap::<_, Vec<_>>::new();
     for &operation in operations {
-        let Some(object) = operation.object() else { return check_together(operations, states_max) };
-        by_object.entry((operation.db, object)).or_default().push(operation);
+        let Some(object) = operation.object() else {
+            return check_together(operations, states_max);
+        };
+        by_object
+            .entry((operation.db, object))
+            .or_default()
+            .push(operation);
     }
-    by_object.values().try_for_each(|operations| check_together(operations, states_max))
+    by_object
+        .values()
+        .try_for_each(|operations| check_together(operations, states_max))
 }
 
 fn check_together(operations: &[&Operation], states_max: usize) -> Result<(), String> {
-    let effective = operations.iter().enumerate().filter(|(_, operation)| !matches!(operation.outcome, Outcome::Refused));
-    let events: BTreeMap<u64, usize> =
-        effective.flat_map(|(index, operation)| [(operation.called, index), (operation.returned, index)]).collect();
+    let effective = operations
+        .iter()
+        .enumerate()
+        .filter(|(_, operation)| !matches!(operation.outcome, Outcome::Refused));
+    let events: BTreeMap<u64, usize> = effective
+        .flat_map(|(index, operation)| [(operation.called, index), (operation.returned, index)])
+        .collect();
     let mut open = BTreeSet::new();
     // Each state, with the open operations that it already includes.
     let mut possible = BTreeSet::from([(State::new(), BTreeSet::<usize>::new())]);
@@ -68,7 +80,8 @@ fn check_together(operations: &[&Operation], states_max: usize) -> Result<(), St
         if open.insert(index) {
             continue;
         }
-        let (mut stack, mut visited, mut next) = (Vec::from_iter(possible), BTreeSet::new(), BTreeSet::new());
+        let (mut stack, mut visited, mut next) =
+            (Vec::from_iter(possible), BTreeSet::new(), BTreeSet::new());
         while let Some((state, mut included)) = stack.pop() {
             if included.remove(&index) {
                 next.insert((state, included));
@@ -78,12 +91,20 @@ fn check_together(operations: &[&Operation], states_max: usize) -> Result<(), St
                 continue;
             }
             if visited.len() > states_max {
-                return Err(format!("too many possible states to check, with {} open operations at {:?}", open.len(), operations[index]));
+                return Err(format!(
+                    "too many possible states to check, with {} open operations at {:?}",
+                    open.len(),
+                    operations[index]
+                ));
             }
             for &other in open.difference(&included) {
                 let (operation, mut after) = (operations[other], state.clone());
                 let reply = history::apply(&mut after, operation.db, &operation.args);
-                if if let Outcome::Replied(seen) = &operation.outcome { *seen == reply } else { after != state } {
+                if if let Outcome::Replied(seen) = &operation.outcome {
+                    *seen == reply
+                } else {
+                    after != state
+                } {
                     stack.push((after, included.iter().copied().chain([other]).collect()));
                 }
             }
@@ -92,10 +113,24 @@ fn check_together(operations: &[&Operation], states_max: usize) -> Result<(), St
             }
         }
         if next.is_empty() {
-            let recent = operations[..=index].iter().rev().filter(|operation| !matches!(operation.outcome, Outcome::Refused)).take(6);
-            let describe = |op: &&Operation| format!("{} ms, node {}, db {}: {:?} {:?}", op.time_ms, op.node, op.db, op.args, op.outcome);
-            let (recent, state) = (recent.map(describe).collect::<Vec<_>>().join("\n  after "), visited.first().map(|first| &first.0));
-            return Err(format!("not linearizable: {recent}\n  one possible state: {state:?}"));
+            let recent = operations[..=index]
+                .iter()
+                .rev()
+                .filter(|operation| !matches!(operation.outcome, Outcome::Refused))
+                .take(6);
+            let describe = |op: &&Operation| {
+                format!(
+                    "{} ms, node {}, db {}: {:?} {:?}",
+                    op.time_ms, op.node, op.db, op.args, op.outcome
+                )
+            };
+            let (recent, state) = (
+                recent.map(describe).collect::<Vec<_>>().join("\n  after "),
+                visited.first().map(|first| &first.0),
+            );
+            return Err(format!(
+                "not linearizable: {recent}\n  one possible state: {state:?}"
+            ));
         }
         open.remove(&index);
         possible = next;

@@ -1,6 +1,8 @@
-//! Nodes that stay half alive. Unlike the random faults, these last, so the replica set itself must route around them.
+//! Nodes that stay half alive. Unlike the random faults, these last, so the replica set itself must
+//! route around them.
 //!
-//! Each run ends like any other: the node is cured, all members must converge, and the history must be linearizable.
+//! Each run ends like any other: the node is cured, all members must converge, and the history must
+//! be linearizable.
 //!
 //! This module is unstable.
 
@@ -50,19 +52,29 @@ pub enum Case {
 /// Runs one seed and adds to `report`. An error describes the violation.
 pub fn run(seed: u64, case: Case, report: &mut Report) -> Result<(), String> {
     run_world(seed, None, report, |world| {
-        world.nodes.iter_mut().for_each(|node| node.config.node.priority = 1);
+        world
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.config.node.priority = 1);
         world.history.spares_databases = true;
         world.wait_until("readiness", RECOVERY_NS_MAX, |world| {
-            world.is_complete() && (0..world.nodes.len()).all(|node| world.diagnosis(node).not_ready.is_none())
+            world.is_complete()
+                && (0..world.nodes.len()).all(|node| world.diagnosis(node).not_ready.is_none())
         })?;
         let leader = world.leader().ok_or("no leader")?;
         world.note(format!("{case:?} with leader {leader}"));
         match case {
             Case::Leader(sickness) => world.replace_sick_leader(leader, sickness),
             Case::Follower(sickness) => world.avoid_sick_follower(leader, sickness),
-            Case::Everyone(sickness) => world.keep_leader(leader, |world, node| world.infect(node, sickness)),
+            Case::Everyone(sickness) => {
+                world.keep_leader(leader, |world, node| world.infect(node, sickness))
+            }
             Case::SlowDisks => world.keep_leader(leader, |world, node| {
-                world.nodes[node].disk.set_options(DiskOptions { slow_one_in: 1, slow_ns: 50 * MS..=150 * MS, ..DiskOptions::default() });
+                world.nodes[node].disk.set_options(DiskOptions {
+                    slow_one_in: 1,
+                    slow_ns: 50 * MS..=150 * MS,
+                    ..DiskOptions::default()
+                });
             }),
             Case::ForcedTransfer => world.force_transfer(leader),
             Case::ShiftedClock => world.reset_shifted_clock(leader),
@@ -87,7 +99,10 @@ impl World {
         self.expect(leader, WRITE, "+OK")?;
         self.expect_diagnosis(leader, sick, sickness)?;
         for force in ["", " FORCE"] {
-            let reply = self.ask(leader, &format!("REPLICASET TRANSFER-LEADER {}{force}", peer_address(sick)))?;
+            let reply = self.ask(
+                leader,
+                &format!("REPLICASET TRANSFER-LEADER {}{force}", peer_address(sick)),
+            )?;
             if !reply.contains("cannot lead") {
                 return Err(format!("a transfer to the sick node gave {reply}"));
             }
@@ -100,13 +115,21 @@ impl World {
     }
 
     /// Applies `change` to every node, and checks that no election follows.
-    fn keep_leader(&mut self, leader: usize, change: impl Fn(&mut World, usize)) -> Result<(), String> {
+    fn keep_leader(
+        &mut self,
+        leader: usize,
+        change: impl Fn(&mut World, usize),
+    ) -> Result<(), String> {
         let term = |world: &World| world.statuses().map(|status| status.term).max();
         let before = term(self);
         (0..self.nodes.len()).for_each(|node| change(self, node));
         self.send(leader, WRITE);
         self.run_until(self.network.now_ns() + SUPERVISION_STALL_NS * 3 / 2)?;
-        if (term(self), self.leader()) == (before, Some(leader)) { Ok(()) } else { Err("a needless election".into()) }
+        if (term(self), self.leader()) == (before, Some(leader)) {
+            Ok(())
+        } else {
+            Err("a needless election".into())
+        }
     }
 
     fn force_transfer(&mut self, sick: usize) -> Result<(), String> {
@@ -114,8 +137,14 @@ impl World {
         let (asked, target) = ((sick + 1) % 3, (sick + 2) % 3);
         let id = self.statuses().nth(target).unwrap_or_default().id;
         let reply = self.ask(asked, &format!("REPLICASET TRANSFER-LEADER {id} FORCE"))?;
-        let successor = self.await_successor(sick, SUPERVISION_STALL_NS / 2).map_err(|why| format!("{why} after {reply}"))?;
-        if successor == target && reply.contains(&id.to_string()) { Ok(()) } else { Err(format!("node {successor} leads after {reply}")) }
+        let successor = self
+            .await_successor(sick, SUPERVISION_STALL_NS / 2)
+            .map_err(|why| format!("{why} after {reply}"))?;
+        if successor == target && reply.contains(&id.to_string()) {
+            Ok(())
+        } else {
+            Err(format!("node {successor} leads after {reply}"))
+        }
     }
 
     fn reset_shifted_clock(&mut self, leader: usize) -> Result<(), String> {
@@ -126,11 +155,18 @@ impl World {
         self.expect(leader, "HPEXPIRE probe:hash 30 FIELDS 1 gone", "[:1]")?;
         self.expect(leader, "SET probe:kept 1 EX 600", "+OK")?;
         self.keep_leader(leader, |world, node| world.set_clock_error(node, 0))?;
-        if self.diagnosis(leader).problem != Some(Problem::ShiftedClock) || self.check_expiry(leader, "probe:").is_ok() {
+        if self.diagnosis(leader).problem != Some(Problem::ShiftedClock)
+            || self.check_expiry(leader, "probe:").is_ok()
+        {
             return Err("the shifted clock is not reported, or has no effect".into());
         }
-        while self.ask(leader, "REPLICASET RESET-CLOCK")?.contains("snapshot") {}
-        self.wait_until("the end of the problem", 500 * MS, |world| world.diagnosis(leader).problem.is_none())?;
+        while self
+            .ask(leader, "REPLICASET RESET-CLOCK")?
+            .contains("snapshot")
+        {}
+        self.wait_until("the end of the problem", 500 * MS, |world| {
+            world.diagnosis(leader).problem.is_none()
+        })?;
         self.check_expiry(leader, "probe:")?;
         self.crash(leader, true);
         self.nodes[leader].start_ns = u64::MAX;
@@ -156,18 +192,34 @@ impl World {
     fn await_successor(&mut self, sick: usize, limit_ns: u64) -> Result<usize, String> {
         let deadline_ns = self.network.now_ns() + limit_ns;
         let serving = |world: &World| {
-            let is_serving =
-                |&node: &usize| world.nodes[node].process.as_ref().is_some_and(|process| process.shared.replica_set.is_leading());
-            world.leader().filter(|&node| node != sick).filter(is_serving)
+            let is_serving = |&node: &usize| {
+                world.nodes[node]
+                    .process
+                    .as_ref()
+                    .is_some_and(|process| process.shared.replica_set.is_leading())
+            };
+            world
+                .leader()
+                .filter(|&node| node != sick)
+                .filter(is_serving)
         };
         self.wait_until("a successor", limit_ns, |world| serving(world).is_some())?;
         let successor = serving(self).expect("it was just found");
         self.expect(successor, WRITE, "+OK")?;
-        if self.network.now_ns() <= deadline_ns { Ok(successor) } else { Err("the successor's first write came too late".into()) }
+        if self.network.now_ns() <= deadline_ns {
+            Ok(successor)
+        } else {
+            Err("the successor's first write came too late".into())
+        }
     }
 
     /// The sick node must not be ready, and `observer` must know why.
-    fn expect_diagnosis(&mut self, observer: usize, sick: usize, sickness: Sickness) -> Result<(), String> {
+    fn expect_diagnosis(
+        &mut self,
+        observer: usize,
+        sick: usize,
+        sickness: Sickness,
+    ) -> Result<(), String> {
         let id = self.statuses().nth(sick).unwrap_or_default().id;
         let problem = match sickness {
             Sickness::StalledDisk => Problem::DiskStalled,
@@ -175,23 +227,46 @@ impl World {
             Sickness::ClockAhead | Sickness::ClockBehind => Problem::WrongClock,
         };
         self.wait_until(&format!("{problem:?}"), FAILOVER_NS_MAX, |world| {
-            world.diagnosis(observer).problems.get(&id) == Some(&problem) && world.diagnosis(sick).not_ready.is_some()
+            world.diagnosis(observer).problems.get(&id) == Some(&problem)
+                && world.diagnosis(sick).not_ready.is_some()
         })
     }
 
-    /// A key that expires in ten minutes of true time must exist, and one that has expired must not.
+    /// A key that expires in ten minutes of true time must exist, and one that has expired must
+    /// not.
     pub(super) fn check_expiry(&mut self, leader: usize, prefix: &str) -> Result<(), String> {
         let now_ms = SimOptions::default().wall_start_ms + self.network.now_ns() / MS;
-        self.expect(leader, &format!("SET {prefix}live 1 PXAT {}", now_ms + 600_000), "+OK")?;
-        self.expect(leader, &format!("SET {prefix}dead 1 PXAT {}", now_ms - 600_000), "+OK")?;
-        self.expect(leader, &format!("MGET {prefix}live {prefix}dead"), "[\"1\" nil]")
+        self.expect(
+            leader,
+            &format!("SET {prefix}live 1 PXAT {}", now_ms + 600_000),
+            "+OK",
+        )?;
+        self.expect(
+            leader,
+            &format!("SET {prefix}dead 1 PXAT {}", now_ms - 600_000),
+            "+OK",
+        )?;
+        self.expect(
+            leader,
+            &format!("MGET {prefix}live {prefix}dead"),
+            "[\"1\" nil]",
+        )
     }
 
     fn diagnosis(&self, node: usize) -> Arc<Diagnosis> {
-        self.nodes[node].process.as_ref().map(|process| process.handle.diagnosis(None)).unwrap_or_default()
+        self.nodes[node]
+            .process
+            .as_ref()
+            .map(|process| process.handle.diagnosis(None))
+            .unwrap_or_default()
     }
 
-    fn wait_until(&mut self, what: &str, limit_ns: u64, is_done: impl Fn(&World) -> bool) -> Result<(), String> {
+    fn wait_until(
+        &mut self,
+        what: &str,
+        limit_ns: u64,
+        is_done: impl Fn(&World) -> bool,
+    ) -> Result<(), String> {
         let deadline_ns = self.network.now_ns() + limit_ns;
         while !is_done(self) {
             if self.network.now_ns() > deadline_ns {
@@ -212,18 +287,31 @@ impl World {
     }
 
     pub(super) fn ask(&mut self, node: usize, line: &str) -> Result<String, String> {
-        let (mut client, deadline_ns, mut replies) = (self.send(node, line), self.network.now_ns() + FAILOVER_NS_MAX, Vec::new());
+        let (mut client, deadline_ns, mut replies) = (
+            self.send(node, line),
+            self.network.now_ns() + FAILOVER_NS_MAX,
+            Vec::new(),
+        );
         while replies.len() < 2 && !client.is_closed() && self.network.now_ns() < deadline_ns {
             self.run_until(self.network.now_ns() + MS)?;
             client.pump();
             replies.extend(std::iter::from_fn(|| client.take_reply()));
         }
         client.close();
-        replies.get(1).map(ToString::to_string).ok_or_else(|| format!("node {node} did not answer {line}"))
+        replies
+            .get(1)
+            .map(ToString::to_string)
+            .ok_or_else(|| format!("node {node} did not answer {line}"))
     }
 
     fn expect(&mut self, node: usize, line: &str, expected: &str) -> Result<(), String> {
         let reply = self.ask(node, line)?;
-        if reply == expected { Ok(()) } else { Err(format!("node {node} answered {line} with {reply}, not {expected}")) }
+        if reply == expected {
+            Ok(())
+        } else {
+            Err(format!(
+                "node {node} answered {line} with {reply}, not {expected}"
+            ))
+        }
     }
 }

@@ -1,7 +1,8 @@
-//! Simulates a replica set: production cores and replication shards on machines with separate clocks and disks.
+//! Simulates a replica set: production cores and replication shards on machines with separate
+//! clocks and disks.
 //!
-//! A seed injects faults under a client workload, then ends them. The replica set must recover with all its members and equal
-//! digests, and the clients' history must be linearizable.
+//! A seed injects faults under a client workload, then ends them. The replica set must recover with
+//! all its members and equal digests, and the clients' history must be linearizable.
 
 mod clients;
 mod faults;
@@ -23,7 +24,10 @@ use netio::sim::{DiskOptions, Rng, SimDisk};
 use network::Network;
 use platform::peer_address;
 use process::Process;
-use replication::{AdminReply, AdminRequest, Config, Health, InjectedBug, Limits, PeerSource, Role, Status, Timeouts};
+use replication::{
+    AdminReply, AdminRequest, Config, Health, InjectedBug, Limits, PeerSource, Role, Status,
+    Timeouts,
+};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -49,7 +53,8 @@ const RECOVERY_NS_MAX: u64 = 20_000 * MS;
 pub enum Scenario {
     /// Any, at any time.
     Random,
-    /// The leader is cut off once, for long enough to be replaced. This finds the injected bugs quickly.
+    /// The leader is cut off once, for long enough to be replaced. This finds the injected bugs
+    /// quickly.
     LostLeader,
 }
 
@@ -84,8 +89,13 @@ struct Node {
 
 impl Node {
     fn next_event_ns(&self) -> u64 {
-        let Some(process) = &self.process else { return self.start_ns };
-        self.sessions.iter().map(|session| session.next_ns).fold(process.next_event_ns(), u64::min)
+        let Some(process) = &self.process else {
+            return self.start_ns;
+        };
+        self.sessions
+            .iter()
+            .map(|session| session.next_ns)
+            .fold(process.next_event_ns(), u64::min)
     }
 }
 
@@ -111,7 +121,12 @@ struct World {
 }
 
 /// Runs one seed and adds to `report`. An error describes the violation and the faults before it.
-pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>, report: &mut Report) -> Result<(), String> {
+pub fn run(
+    seed: u64,
+    scenario: Scenario,
+    bug: Option<InjectedBug>,
+    report: &mut Report,
+) -> Result<(), String> {
     run_world(seed, bug, report, |world| match scenario {
         Scenario::Random => world.run_random_faults(),
         Scenario::LostLeader => {
@@ -122,7 +137,8 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>, report: &mut
     })
 }
 
-/// Runs one seed that compares the members' digests repeatedly, under heavy load and with cores that are often preempted.
+/// Runs one seed that compares the members' digests repeatedly, under heavy load and with cores
+/// that are often preempted.
 #[doc(hidden)]
 pub fn run_verifications(seed: u64, report: &mut Report) -> Result<(), String> {
     run_world(seed, None, report, |world| {
@@ -130,7 +146,10 @@ pub fn run_verifications(seed: u64, report: &mut Report) -> Result<(), String> {
         world.run_until(LISTEN_NS + 600 * MS)?;
         world.history.is_busy = true;
         for _ in 0..VERIFICATIONS_PER_SEED {
-            world.leader().into_iter().for_each(|leader| world.verify(leader));
+            world
+                .leader()
+                .into_iter()
+                .for_each(|leader| world.verify(leader));
             world.run_until(world.network.now_ns() + 50 * MS)?;
             world.check_digests()?;
         }
@@ -146,21 +165,35 @@ fn run_world(
     faults: impl FnOnce(&mut World) -> Result<(), String>,
 ) -> Result<(), String> {
     let mut world = World::new(seed, bug, *report);
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        faults(&mut world).and_then(|()| world.finish())
+    }))
+    .unwrap_or_else(|_| Err("panicked".into()));
     let result =
-        catch_unwind(AssertUnwindSafe(|| faults(&mut world).and_then(|()| world.finish()))).unwrap_or_else(|_| Err("panicked".into()));
-    let result = result.map_err(|why| format!("COREWHEEL_SIM_SEED={seed}: {why}\n{}", world.describe()));
+        result.map_err(|why| format!("COREWHEEL_SIM_SEED={seed}: {why}\n{}", world.describe()));
     (0..world.nodes.len()).for_each(|node| world.stop(node));
     *report = world.report;
     result
 }
 
 fn node_config(node: usize, founders: usize, total: usize, rng: &mut Rng) -> Config {
-    let (mut config, ms) = (Config::new("/data".into(), 1, peer_address(node)), Duration::from_millis);
-    config.discovery.sources = (0..founders).map(peer_address).map(PeerSource::Address).collect();
+    let (mut config, ms) = (
+        Config::new("/data".into(), 1, peer_address(node)),
+        Duration::from_millis,
+    );
+    config.discovery.sources = (0..founders)
+        .map(peer_address)
+        .map(PeerSource::Address)
+        .collect();
     config.discovery.join_only = node >= founders;
     config.node.permanent_learner = node == 3 && total == 4 && rng.one_in(2);
     config.node.priority += u32::from(rng.one_in(8));
-    config.timeouts = Timeouts { heartbeat: ms(50), election: ms(if rng.one_in(8) { 400 } else { 200 }), suspect: ms(800), dead: ms(1500) };
+    config.timeouts = Timeouts {
+        heartbeat: ms(50),
+        election: ms(if rng.one_in(8) { 400 } else { 200 }),
+        suspect: ms(800),
+        dead: ms(1500),
+    };
     config.limits = Limits {
         fragment_bytes: 256 << rng.below(6),
         segment_bytes: 16 << 10 << rng.below(3),
@@ -174,34 +207,77 @@ fn node_config(node: usize, founders: usize, total: usize, rng: &mut Rng) -> Con
 
 /// Prints the nodes' logs if `COREWHEEL_SIM_LOG` names a level.
 fn enable_logs() {
-    let Ok(level) = std::env::var("COREWHEEL_SIM_LOG") else { return };
-    let level: LevelFilter = level.parse().unwrap_or_else(|_| panic!("COREWHEEL_SIM_LOG={level} is not a log level"));
+    let Ok(level) = std::env::var("COREWHEEL_SIM_LOG") else {
+        return;
+    };
+    let level: LevelFilter = level
+        .parse()
+        .unwrap_or_else(|_| panic!("COREWHEEL_SIM_LOG={level} is not a log level"));
     // Only the first world of a process installs the subscriber.
-    let _ = tracing_subscriber::fmt().with_max_level(level).with_ansi(false).without_time().with_test_writer().try_init();
+    let _ = tracing_subscriber::fmt()
+        .with_max_level(level)
+        .with_ansi(false)
+        .without_time()
+        .with_test_writer()
+        .try_init();
 }
 
 impl World {
     fn new(seed: u64, bug: Option<InjectedBug>, report: Report) -> World {
         enable_logs();
         let mut rng = Rng::new(seed);
-        let (founders, total) = [(3, 3), (3, 3), (3, 3), (3, 3), (3, 3), (3, 4), (3, 5), (5, 5)][rng.below(8) as usize];
+        let (founders, total) = [
+            (3, 3),
+            (3, 3),
+            (3, 3),
+            (3, 3),
+            (3, 3),
+            (3, 4),
+            (3, 5),
+            (5, 5),
+        ][rng.below(8) as usize];
         let is_strict = !rng.one_in(8);
         let options = [
-            ("durability", if is_strict { "batch" } else { ["periodic:100", "every:4"][rng.below(2) as usize] }),
-            ("log-compression", if rng.one_in(4) { "lz4" } else { "none" }),
+            (
+                "durability",
+                if is_strict {
+                    "batch"
+                } else {
+                    ["periodic:100", "every:4"][rng.below(2) as usize]
+                },
+            ),
+            (
+                "log-compression",
+                if rng.one_in(4) { "lz4" } else { "none" },
+            ),
         ];
         let listens = vec![Listen::Tcp(MAIN.parse().expect("an address"))];
-        let settings = Settings { memory_bytes_max: 1 << 30, db_count: 4, dir: Some("/data".into()), listens, ..Settings::default() };
-        let mut settings = settings.changed(&options.map(|(name, value)| (name.into(), value.into()))).expect("valid settings");
+        let settings = Settings {
+            memory_bytes_max: 1 << 30,
+            db_count: 4,
+            dir: Some("/data".into()),
+            listens,
+            ..Settings::default()
+        };
+        let mut settings = settings
+            .changed(&options.map(|(name, value)| (name.into(), value.into())))
+            .expect("valid settings");
         crate::cold::configure(&mut settings);
         let read_mode = if rng.one_in(4) { "read-index" } else { "lease" };
-        settings.fixed.extend([("read-mode", read_mode.into()), ("peer-listen", "10.0.0.1:7379".into())]);
+        settings.fixed.extend([
+            ("read-mode", read_mode.into()),
+            ("peer-listen", "10.0.0.1:7379".into()),
+        ]);
         let secret = rng.one_in(4).then(|| vec![1; 32]);
         if secret.is_some() {
             settings.keys = Keyring::parse(&format!("1 {:064x}\n", 1)).expect("a numbered key");
         }
         let nodes = (0..total).map(|node| Node {
-            config: Config { secret: secret.clone(), injected_bug: bug, ..node_config(node, founders, total, &mut rng) },
+            config: Config {
+                secret: secret.clone(),
+                injected_bug: bug,
+                ..node_config(node, founders, total, &mut rng)
+            },
             disk: SimDisk::new(rng.bits(), DiskOptions::default()),
             process: None,
             start_ns: rng.below(if node < founders { 20 } else { 1500 } * MS),
@@ -229,9 +305,17 @@ impl World {
     fn run_random_faults(&mut self) -> Result<(), String> {
         self.run_until(LISTEN_NS)?;
         for _ in 0..FAULTS_PER_SEED {
-            let delay_ns = if self.rng.one_in(4) { 0 } else { self.rng.below(700 * MS) };
+            let delay_ns = if self.rng.one_in(4) {
+                0
+            } else {
+                self.rng.below(700 * MS)
+            };
             let at_ns = self.network.now_ns() + delay_ns;
-            let at_ns = if delay_ns == 0 { at_ns } else { at_ns.next_multiple_of(BURST_INTERVAL_NS) } + self.rng.below(3 * MS);
+            let at_ns = if delay_ns == 0 {
+                at_ns
+            } else {
+                at_ns.next_multiple_of(BURST_INTERVAL_NS)
+            } + self.rng.below(3 * MS);
             self.run_until(at_ns)?;
             if delay_ns > 0 && !self.rng.one_in(3) {
                 self.note("faults end".into());
@@ -245,14 +329,23 @@ impl World {
     /// Ends the faults, and checks the outcome.
     fn finish(&mut self) -> Result<(), String> {
         self.recover()?;
-        self.report.leaders += self.statuses().map(|status| status.history.len() as u64).max().unwrap_or(0);
+        self.report.leaders += self
+            .statuses()
+            .map(|status| status.history.len() as u64)
+            .max()
+            .unwrap_or(0);
         (0..self.nodes.len()).for_each(|node| self.stop(node));
         self.report.replies += self.history.replies().count() as u64;
         self.history.check_atomicity()?;
-        if self.is_strict { self.history.check_linearizability() } else { Ok(()) }
+        if self.is_strict {
+            self.history.check_linearizability()
+        } else {
+            Ok(())
+        }
     }
 
-    /// Runs without faults until all members have equal digests, no client is left waiting, and the final state has been read.
+    /// Runs without faults until all members have equal digests, no client is left waiting, and the
+    /// final state has been read.
     fn recover(&mut self) -> Result<(), String> {
         self.note("recovery begins".into());
         self.history.is_ending = true;
@@ -265,18 +358,35 @@ impl World {
             }
             self.run_until(self.network.now_ns() + 100 * MS)?;
             verified |= self.check_digests()?;
-            let mut waiting = self.nodes.iter().flat_map(|node| &node.sessions).filter_map(Session::waiting_since_ms);
+            let mut waiting = self
+                .nodes
+                .iter()
+                .flat_map(|node| &node.sessions)
+                .filter_map(Session::waiting_since_ms);
             let is_late = |time_ms| time_ms > start_ns / MS;
-            if verified && waiting.all(is_late) && self.history.replies().any(|(op, _)| op.db == 0 && is_late(op.time_ms)) {
+            if verified
+                && waiting.all(is_late)
+                && self
+                    .history
+                    .replies()
+                    .any(|(op, _)| op.db == 0 && is_late(op.time_ms))
+            {
                 return Ok(());
             }
         }
-        Err(format!("no recovery after the faults ended (digests compared: {verified})"))
+        Err(format!(
+            "no recovery after the faults ended (digests compared: {verified})"
+        ))
     }
 
     fn verify(&self, node: usize) {
-        let (sender, process) = (self.verifications.0.clone(), self.nodes[node].process.as_ref().expect("the node runs"));
-        process.handle.admin(AdminRequest::Verify, move |reply| reply.into_iter().for_each(|reply| drop(sender.send(reply))));
+        let (sender, process) = (
+            self.verifications.0.clone(),
+            self.nodes[node].process.as_ref().expect("the node runs"),
+        );
+        process.handle.admin(AdminRequest::Verify, move |reply| {
+            reply.into_iter().for_each(|reply| drop(sender.send(reply)))
+        });
     }
 
     /// Returns whether some verification covered every node.
@@ -301,11 +411,17 @@ impl World {
 
     /// Runs the next events, or all nodes if there is none before `until_ns`.
     fn run_next(&mut self, until_ns: u64) -> Result<(), String> {
-        let next_ns = self.nodes.iter().map(Node::next_event_ns).fold(self.network.next_event_ns().min(until_ns), u64::min);
+        let next_ns = self
+            .nodes
+            .iter()
+            .map(Node::next_event_ns)
+            .fold(self.network.next_event_ns().min(until_ns), u64::min);
         let now_ns = next_ns.max(self.network.now_ns() + STEP_NS);
         self.network.advance_to(now_ns);
         for node in 0..self.nodes.len() {
-            if self.nodes[node].next_event_ns() <= now_ns || now_ns >= until_ns && self.nodes[node].process.is_some() {
+            if self.nodes[node].next_event_ns() <= now_ns
+                || now_ns >= until_ns && self.nodes[node].process.is_some()
+            {
                 self.step(node, now_ns)?;
             }
         }
@@ -319,23 +435,49 @@ impl World {
             self.start(index);
             return Ok(());
         };
-        let step = if index < self.measured_nodes { Process::measured_step } else { Process::step };
-        let (result, power_loss) = (step(process, now_ns, self.rng.one_in(2)), self.rng.one_in(2));
+        let step = if index < self.measured_nodes {
+            Process::measured_step
+        } else {
+            Process::step
+        };
+        let (result, power_loss) = (
+            step(process, now_ns, self.rng.one_in(2)),
+            self.rng.one_in(2),
+        );
         for session in &mut node.sessions {
-            session.step(index, &process.machine, now_ns, &mut self.history, &mut self.rng);
+            session.step(
+                index,
+                &process.machine,
+                now_ns,
+                &mut self.history,
+                &mut self.rng,
+            );
         }
         process.schedule();
         match result {
             Ok(()) if node.disk.crashed() || process.has_stopped() => self.crash(index, power_loss),
             Ok(()) if process.was_promoted() => {
-                // Writes on the new leader, and requests to the others soon after, would reveal a second leader.
+                // Writes on the new leader, and requests to the others soon after, would reveal a
+                // second leader.
                 for (other, node) in self.nodes.iter_mut().enumerate() {
-                    let at_ns = now_ns + if other == index { 0 } else { self.rng.below(20 * MS) };
-                    node.sessions.iter_mut().for_each(|session| session.resume_by(at_ns));
+                    let at_ns = now_ns
+                        + if other == index {
+                            0
+                        } else {
+                            self.rng.below(20 * MS)
+                        };
+                    node.sessions
+                        .iter_mut()
+                        .for_each(|session| session.resume_by(at_ns));
                 }
             }
             Ok(()) => {}
-            Err(error) if node.may_fail && ["os error 5)", "os error 28)"].iter().any(|injected| error.contains(injected)) => {
+            Err(error)
+                if node.may_fail
+                    && ["os error 5)", "os error 28)"]
+                        .iter()
+                        .any(|injected| error.contains(injected)) =>
+            {
                 self.note(error);
                 self.crash(index, power_loss);
             }
@@ -345,74 +487,159 @@ impl World {
     }
 
     fn start(&mut self, index: usize) {
-        let cores = if self.rng.one_in(24) { 8 } else { 1 + self.rng.below(3) as u16 };
+        let cores = if self.rng.one_in(24) {
+            8
+        } else {
+            1 + self.rng.below(3) as u16
+        };
         let cores = if self.is_uniform { 2 } else { cores };
         self.note(format!("node {index} starts with {cores} cores"));
         let node = &mut self.nodes[index];
         node.may_fail = node.disk.options() != DiskOptions::default();
-        let config = Config { cores, ..node.config.clone() };
+        let config = Config {
+            cores,
+            ..node.config.clone()
+        };
         let mut settings = self.settings.clone();
         if let Some(group) = &config.discovery.group {
-            settings.fixed.extend([("join", peer_address(0)), ("group", group.clone())]);
+            settings
+                .fixed
+                .extend([("join", peer_address(0)), ("group", group.clone())]);
         }
         self.network.set_listening(index, true);
         let clock_error_ms = self.clock_errors_ms.get(&index).copied().unwrap_or(0);
-        let process =
-            node.process.insert(Process::start(index, &self.network, &node.disk, settings, config, clock_error_ms, &mut self.rng));
-        process.preempt_one_in = if self.is_uniform { 0 } else { self.preempt_one_in };
+        let process = node.process.insert(Process::start(
+            index,
+            &self.network,
+            &node.disk,
+            settings,
+            config,
+            clock_error_ms,
+            &mut self.rng,
+        ));
+        process.preempt_one_in = if self.is_uniform {
+            0
+        } else {
+            self.preempt_one_in
+        };
     }
 
     fn stop(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        let Some(process) = node.process.take() else { return };
+        let Some(process) = node.process.take() else {
+            return;
+        };
         let counters = process.handle.status().counters;
         self.report.reloads += counters.reloads;
         self.report.snapshot_transfers += counters.snapshots_received;
-        node.sessions.iter_mut().for_each(|session| session.disconnect(&mut self.history));
+        node.sessions
+            .iter_mut()
+            .for_each(|session| session.disconnect(&mut self.history));
         self.network.set_listening(index, false);
     }
 
     fn crash(&mut self, index: usize, power_loss: bool) {
-        self.note(format!("node {index} {}", if power_loss { "loses power" } else { "exits" }));
+        self.note(format!(
+            "node {index} {}",
+            if power_loss { "loses power" } else { "exits" }
+        ));
         self.report.crashes += u64::from(self.nodes[index].process.is_some());
         self.stop(index);
-        let (node, down_ms) = (&mut self.nodes[index], if self.rng.one_in(2) { 30 } else { 900 });
+        let (node, down_ms) = (
+            &mut self.nodes[index],
+            if self.rng.one_in(2) { 30 } else { 900 },
+        );
         node.start_ns = self.network.now_ns() + self.rng.below(down_ms * MS);
-        if power_loss { node.disk.lose_power() } else { node.disk.kill() }
+        if power_loss {
+            node.disk.lose_power()
+        } else {
+            node.disk.kill()
+        }
     }
 
     fn statuses(&self) -> impl Iterator<Item = Arc<Status>> {
-        self.nodes.iter().map(|node| node.process.as_ref().map(|process| process.handle.status()).unwrap_or_default())
+        self.nodes.iter().map(|node| {
+            node.process
+                .as_ref()
+                .map(|process| process.handle.status())
+                .unwrap_or_default()
+        })
     }
 
     fn leader(&self) -> Option<usize> {
-        let leaders = self.statuses().enumerate().filter(|(_, status)| status.role == Role::Leader);
-        leaders.max_by_key(|(_, status)| status.term).map(|(node, _)| node)
+        let leaders = self
+            .statuses()
+            .enumerate()
+            .filter(|(_, status)| status.role == Role::Leader);
+        leaders
+            .max_by_key(|(_, status)| status.term)
+            .map(|(node, _)| node)
     }
 
     /// Whether every node lists exactly the running nodes, alive and in their final roles.
     fn is_complete(&self) -> bool {
-        let mut ids: Vec<_> = self.statuses().map(|status| (status.id, true, Health::Alive)).collect();
+        let mut ids: Vec<_> = self
+            .statuses()
+            .map(|status| (status.id, true, Health::Alive))
+            .collect();
         ids.sort_by_key(|entry| entry.0);
         self.statuses().all(|status| {
-            let members = status.members.iter().map(|m| (m.id, (m.role == Role::Learner) == m.info.permanent_learner, m.health));
+            let members = status.members.iter().map(|m| {
+                (
+                    m.id,
+                    (m.role == Role::Learner) == m.info.permanent_learner,
+                    m.health,
+                )
+            });
             status.commit_index > 1 && members.eq(ids.iter().copied())
         })
     }
 
     fn note(&mut self, event: String) {
-        self.trace.push(format!("{} ms: {event}", self.network.now_ns() / MS));
+        self.trace
+            .push(format!("{} ms: {event}", self.network.now_ns() / MS));
     }
 
     fn describe(&self) -> String {
-        let nodes =
-            self.statuses().zip(&self.nodes).enumerate().filter(|(_, (_, node))| node.process.is_some()).map(|(index, (status, node))| {
-                let Status { id, role, term, last_index, commit_index, applied_index, problem, .. } = &*status;
-                let members: Vec<_> = status.members.iter().map(|member| (member.role, member.health)).collect();
-                let waiting: Vec<_> = node.sessions.iter().filter_map(Session::waiting_since_ms).collect();
-                let log = format!("term {term}, last {last_index}, commit {commit_index}, applied {applied_index}");
-                format!("\n  node {index}: {id} {role:?}, {log}, {members:?}, clients waiting since {waiting:?}, {problem:?}")
+        let nodes = self
+            .statuses()
+            .zip(&self.nodes)
+            .enumerate()
+            .filter(|(_, (_, node))| node.process.is_some())
+            .map(|(index, (status, node))| {
+                let Status {
+                    id,
+                    role,
+                    term,
+                    last_index,
+                    commit_index,
+                    applied_index,
+                    problem,
+                    ..
+                } = &*status;
+                let members: Vec<_> = status
+                    .members
+                    .iter()
+                    .map(|member| (member.role, member.health))
+                    .collect();
+                let waiting: Vec<_> = node
+                    .sessions
+                    .iter()
+                    .filter_map(Session::waiting_since_ms)
+                    .collect();
+                let log = format!(
+                    "term {term}, last {last_index}, commit {commit_index}, applied {applied_index}"
+                );
+                format!(
+                    "\n  node {index}: {id} {role:?}, {log}, {members:?}, clients waiting since \
+                     {waiting:?}, {problem:?}"
+                )
             });
-        format!("  {}; now {} ms{}", self.trace.join("; "), self.network.now_ns() / MS, nodes.collect::<String>())
+        format!(
+            "  {}; now {} ms{}",
+            self.trace.join("; "),
+            self.network.now_ns() / MS,
+            nodes.collect::<String>()
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! True time, and the network between nodes. As with TCP, a partition delays bytes and never drops or reorders them.
+//! True time, and the network between nodes. As with TCP, a partition delays bytes and never drops
+//! or reorders them.
 
 use netio::sim::Rng;
 use replication::platform::{AsyncRead, AsyncWrite, ReadBuf};
@@ -68,18 +69,32 @@ impl Network {
     }
 
     pub(super) fn next_event_ns(&self) -> u64 {
-        self.timers.borrow().keys().next().copied().unwrap_or(u64::MAX)
+        self.timers
+            .borrow()
+            .keys()
+            .next()
+            .copied()
+            .unwrap_or(u64::MAX)
     }
 
     pub(super) fn advance_to(&self, now_ns: u64) {
         self.now_ns.set(now_ns);
-        while let Some(due) = self.timers.borrow_mut().first_entry().filter(|due| *due.key() <= now_ns) {
+        while let Some(due) = self
+            .timers
+            .borrow_mut()
+            .first_entry()
+            .filter(|due| *due.key() <= now_ns)
+        {
             due.remove().into_iter().for_each(Waker::wake);
         }
     }
 
     fn wake_at(&self, at_ns: u64, waker: Waker) {
-        self.timers.borrow_mut().entry(at_ns).or_default().push(waker);
+        self.timers
+            .borrow_mut()
+            .entry(at_ns)
+            .or_default()
+            .push(waker);
     }
 
     pub(super) fn poll_time(&self, at_ns: u64, cx: &Context<'_>) -> Poll<()> {
@@ -105,14 +120,26 @@ impl Network {
     /// Replaces the set of blocked directions.
     pub(super) fn partition(&self, blocked: BTreeSet<(usize, usize)>) {
         self.blocked.replace(blocked);
-        self.waiting_for_route.take().into_iter().for_each(|waker| self.wake_at(self.arrival_ns(), waker));
+        self.waiting_for_route
+            .take()
+            .into_iter()
+            .for_each(|waker| self.wake_at(self.arrival_ns(), waker));
     }
 
     pub(super) fn reset_some_connections(&self) {
-        for pipe in self.pipes.borrow().iter().filter_map(Weak::upgrade).filter(|_| self.random().is_multiple_of(3)) {
+        for pipe in self
+            .pipes
+            .borrow()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|_| self.random().is_multiple_of(3))
+        {
             let mut pipe = pipe.borrow_mut();
             pipe.is_reset = true;
-            [pipe.reader.take(), pipe.writer.take()].into_iter().flatten().for_each(Waker::wake);
+            [pipe.reader.take(), pipe.writer.take()]
+                .into_iter()
+                .flatten()
+                .for_each(Waker::wake);
         }
     }
 
@@ -129,17 +156,34 @@ impl Network {
         let mut listeners = self.listeners.borrow_mut();
         let listener = listeners.get_mut(&to).ok_or(ErrorKind::ConnectionRefused)?;
         let [up, down]: [Rc<RefCell<Pipe>>; 2] = Default::default();
-        self.pipes.borrow_mut().extend([&up, &down].map(Rc::downgrade));
-        listener.backlog.push_back(Socket { network: self.clone(), local: to, remote: from, incoming: up.clone(), outgoing: down.clone() });
+        self.pipes
+            .borrow_mut()
+            .extend([&up, &down].map(Rc::downgrade));
+        listener.backlog.push_back(Socket {
+            network: self.clone(),
+            local: to,
+            remote: from,
+            incoming: up.clone(),
+            outgoing: down.clone(),
+        });
         listener.waker.take().into_iter().for_each(Waker::wake);
-        Ok(Socket { network: self.clone(), local: from, remote: to, incoming: down, outgoing: up })
+        Ok(Socket {
+            network: self.clone(),
+            local: from,
+            remote: to,
+            incoming: down,
+            outgoing: up,
+        })
     }
 
     pub(super) fn poll_accept(&self, node: usize, cx: &Context<'_>) -> Poll<Socket> {
         let mut listeners = self.listeners.borrow_mut();
         let listener = listeners.get_mut(&node).expect("a running node listens");
         listener.waker = Some(cx.waker().clone());
-        listener.backlog.pop_front().map_or(Poll::Pending, Poll::Ready)
+        listener
+            .backlog
+            .pop_front()
+            .map_or(Poll::Pending, Poll::Ready)
     }
 }
 
@@ -169,7 +213,11 @@ impl Drop for Socket {
 }
 
 impl AsyncRead for Socket {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let pipe = &mut *self.incoming.borrow_mut();
         if pipe.is_reset {
             return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
@@ -192,11 +240,17 @@ impl AsyncRead for Socket {
 }
 
 impl AsyncWrite for Socket {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.outgoing.borrow().is_reset {
             return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
         }
-        let mut length = bytes.len().min(PIPE_BYTES_MAX - self.outgoing.borrow().bytes);
+        let mut length = bytes
+            .len()
+            .min(PIPE_BYTES_MAX - self.outgoing.borrow().bytes);
         if length == 0 {
             self.outgoing.borrow_mut().writer = Some(cx.waker().clone());
             return Poll::Pending;
@@ -204,7 +258,12 @@ impl AsyncWrite for Socket {
         if self.network.random().is_multiple_of(16) {
             length = 1 + self.network.random() as usize % length;
         }
-        *self.network.writes.borrow_mut().entry((self.local, self.remote)).or_default() += u64::from(length == bytes.len());
+        *self
+            .network
+            .writes
+            .borrow_mut()
+            .entry((self.local, self.remote))
+            .or_default() += u64::from(length == bytes.len());
         self.send(&bytes[..length]);
         Poll::Ready(Ok(length))
     }

@@ -1,4 +1,5 @@
-//! The replication shard's platform on a simulated machine. It shares the disk with that machine's cores.
+//! The replication shard's platform on a simulated machine. It shares the disk with that machine's
+//! cores.
 
 use super::network::Network;
 use netio::sim::{Sim, SimNet};
@@ -36,7 +37,10 @@ impl Clock {
     }
 
     pub(super) fn true_ns(self, local_ns: u64) -> u64 {
-        self.started_ns + (local_ns - self.offset_ns).saturating_mul(100).div_ceil(self.rate_percent)
+        self.started_ns
+            + (local_ns - self.offset_ns)
+                .saturating_mul(100)
+                .div_ceil(self.rate_percent)
     }
 }
 
@@ -62,7 +66,11 @@ impl Platform for SimPlatform {
     }
 
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()>>> {
-        let (network, at_ns) = (self.network.clone(), self.clock.true_ns(self.now_ns() + duration.as_nanos() as u64));
+        let (network, at_ns) = (
+            self.network.clone(),
+            self.clock
+                .true_ns(self.now_ns() + duration.as_nanos() as u64),
+        );
         Box::pin(poll_fn(move |cx| network.poll_time(at_ns, cx)))
     }
 
@@ -72,7 +80,9 @@ impl Platform for SimPlatform {
 
     fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, Box<dyn Socket>> {
         Box::pin(async move {
-            let to = (0..NODES_MAX).find(|&node| peer_address(node) == address).ok_or(ErrorKind::HostUnreachable)?;
+            let to = (0..NODES_MAX)
+                .find(|&node| peer_address(node) == address)
+                .ok_or(ErrorKind::HostUnreachable)?;
             Ok(Box::new(self.network.connect(self.node, to).await?) as _)
         })
     }
@@ -112,18 +122,27 @@ pub(super) struct Files(Rc<RefCell<Requests>>);
 
 impl Files {
     pub(super) fn new(kernel: Sim) -> Files {
-        Files(Rc::new(RefCell::new(Requests { kernel, next_token: 0, waiting: BTreeMap::new() })))
+        Files(Rc::new(RefCell::new(Requests {
+            kernel,
+            next_token: 0,
+            waiting: BTreeMap::new(),
+        })))
     }
 
     /// Delivers completed operations.
     pub(super) fn poll(&self) {
         let (mut requests, mut events) = (self.0.borrow_mut(), Vec::new());
-        requests.kernel.turn(Wait::Forever, &mut events).expect("a simulated kernel does not fail");
+        requests
+            .kernel
+            .turn(Wait::Forever, &mut events)
+            .expect("a simulated kernel does not fail");
         for event in events {
             if let Event::File { token, outcome } = event
                 && let Some(completion) = requests.waiting.remove(&token)
             {
-                completion.outcome.set(Some(outcome.map_err(|failure| failure.cause)));
+                completion
+                    .outcome
+                    .set(Some(outcome.map_err(|failure| failure.cause)));
                 completion.waker.take().into_iter().for_each(Waker::wake);
             }
         }
@@ -132,7 +151,9 @@ impl Files {
     fn submit(&self, request: FileRequest) -> impl Future<Output = io::Result<FileDone>> + use<> {
         let (requests, completion) = (&mut *self.0.borrow_mut(), Rc::<Completion>::default());
         requests.next_token += 1;
-        requests.waiting.insert(requests.next_token, completion.clone());
+        requests
+            .waiting
+            .insert(requests.next_token, completion.clone());
         requests.kernel.file(requests.next_token, request);
         poll_fn(move |cx| {
             completion.waker.set(Some(cx.waker().clone()));
@@ -144,19 +165,50 @@ impl Files {
         Box::pin(async { self.submit(request).await.map(drop) })
     }
 
-    async fn open_with(&self, request: FileRequest, syncs_writes: bool) -> io::Result<(Box<dyn File>, u64)> {
-        let FileDone::Opened { file, traits } = self.submit(request).await? else { unreachable!("the answer to an open") };
-        Ok((Box::new(SimFile { files: self.clone(), file, traits, syncs_writes }), traits.bytes))
+    async fn open_with(
+        &self,
+        request: FileRequest,
+        syncs_writes: bool,
+    ) -> io::Result<(Box<dyn File>, u64)> {
+        let FileDone::Opened { file, traits } = self.submit(request).await? else {
+            unreachable!("the answer to an open")
+        };
+        Ok((
+            Box::new(SimFile {
+                files: self.clone(),
+                file,
+                traits,
+                syncs_writes,
+            }),
+            traits.bytes,
+        ))
     }
 }
 
 impl Disk for Files {
     fn open<'a>(&'a self, path: &'a Path) -> Pending<'a, (Box<dyn File>, u64)> {
-        Box::pin(self.open_with(FileRequest::OpenRead { path: path.into(), direct: false }, false))
+        Box::pin(self.open_with(
+            FileRequest::OpenRead {
+                path: path.into(),
+                direct: false,
+            },
+            false,
+        ))
     }
 
     fn create<'a>(&'a self, path: &'a Path, bytes: u64) -> Pending<'a, Box<dyn File>> {
-        Box::pin(async move { Ok(self.open_with(FileRequest::Create { path: path.into(), bytes }, bytes > 0).await?.0) })
+        Box::pin(async move {
+            Ok(self
+                .open_with(
+                    FileRequest::Create {
+                        path: path.into(),
+                        bytes,
+                    },
+                    bytes > 0,
+                )
+                .await?
+                .0)
+        })
     }
 
     /// The simulated kernel truncates only files that are open for writing.
@@ -165,7 +217,10 @@ impl Disk for Files {
     }
 
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Pending<'a, ()> {
-        self.perform(FileRequest::Rename { from: from.into(), to: to.into() })
+        self.perform(FileRequest::Rename {
+            from: from.into(),
+            to: to.into(),
+        })
     }
 
     fn remove<'a>(&'a self, path: &'a Path) -> Pending<'a, ()> {
@@ -182,7 +237,11 @@ impl Disk for Files {
 
     fn list<'a>(&'a self, path: &'a Path) -> Pending<'a, Vec<String>> {
         Box::pin(async {
-            let FileDone::Listed(names) = self.submit(FileRequest::List { path: path.into() }).await? else { unreachable!("a listing") };
+            let FileDone::Listed(names) =
+                self.submit(FileRequest::List { path: path.into() }).await?
+            else {
+                unreachable!("a listing")
+            };
             Ok(names.into_iter().map(|listed| listed.name).collect())
         })
     }
@@ -210,8 +269,17 @@ impl File for SimFile {
         Box::pin(async move {
             let mut buffer = Aligned::with_capacity(length);
             buffer.resize(length.max(1).next_multiple_of(self.alignment() as usize));
-            let read = self.files.submit(FileRequest::Read { file: self.file, at, buffer }).await?;
-            let FileDone::Read { buffer } = read else { unreachable!("the answer to a read") };
+            let read = self
+                .files
+                .submit(FileRequest::Read {
+                    file: self.file,
+                    at,
+                    buffer,
+                })
+                .await?;
+            let FileDone::Read { buffer } = read else {
+                unreachable!("the answer to a read")
+            };
             Ok(buffer[..length.min(buffer.len())].to_vec())
         })
     }
@@ -219,7 +287,12 @@ impl File for SimFile {
     fn write(&self, at: u64, bytes: Vec<u8>) -> Pending<'_, ()> {
         let mut buffer = Aligned::with_capacity(bytes.len());
         buffer.extend_from_slice(&bytes);
-        self.files.perform(FileRequest::Write { file: self.file, at, buffer, sync: self.syncs_writes })
+        self.files.perform(FileRequest::Write {
+            file: self.file,
+            at,
+            buffer,
+            sync: self.syncs_writes,
+        })
     }
 
     fn sync(&self) -> Pending<'_, ()> {

@@ -80,33 +80,74 @@ impl Process {
         rng: &mut Rng,
     ) -> Process {
         let rate_percent = 100 - DRIFT_PERCENT + rng.below(3) * DRIFT_PERCENT;
-        let wall_start_ms = SimOptions::default().wall_start_ms + network.now_ns() / 1_000_000 + rng.below(WALL_SKEW_MS);
+        let wall_start_ms = SimOptions::default().wall_start_ms
+            + network.now_ns() / 1_000_000
+            + rng.below(WALL_SKEW_MS);
         let wall_start_ms = wall_start_ms.saturating_add_signed(clock_error_ms);
-        let machine = SimNet::new(rng.bits(), SimOptions { wall_start_ms, short_one_in: 16, ..SimOptions::default() });
+        let machine = SimNet::new(
+            rng.bits(),
+            SimOptions {
+                wall_start_ms,
+                short_one_in: 16,
+                ..SimOptions::default()
+            },
+        );
         machine.insert_disk(0, disk.clone());
         let (slots, now) = (SlotMap::new(config.cores), machine.now());
-        let clock = Clock { started_ns: network.now_ns(), offset_ns: now.monotonic.0, rate_percent };
+        let clock = Clock {
+            started_ns: network.now_ns(),
+            offset_ns: now.monotonic.0,
+            rate_percent,
+        };
         settings.cpus = (0..usize::from(config.cores)).collect();
-        let (settings, shared) = (Arc::new(settings), Arc::new(SharedState::new(slots, now.wall, now.monotonic, || rng.bits())));
+        let (settings, shared) = (
+            Arc::new(settings),
+            Arc::new(SharedState::new(slots, now.wall, now.monotonic, || {
+                rng.bits()
+            })),
+        );
         config.codec = shared.replica_set.codec();
         let (handle, shard) = Shard::new(config).expect("a valid configuration");
-        handle.supervise(Supervision::new(Duration::from_nanos(SUPERVISION_STALL_NS), SUPERVISION_SKEW));
+        handle.supervise(Supervision::new(
+            Duration::from_nanos(SUPERVISION_STALL_NS),
+            SUPERVISION_SKEW,
+        ));
         shared.replica_set.attach(handle.clone(), None);
 
-        let kernel = || machine.kernel(Options { receive_buffers: 16, ..Options::default() });
+        let kernel = || {
+            machine.kernel(Options {
+                receive_buffers: 16,
+                ..Options::default()
+            })
+        };
         let kernels: Vec<Sim> = slots.cores().map(|_| kernel()).collect();
         let wakers: Vec<_> = kernels.iter().map(Kernel::waker).collect();
-        let cores = slots.cores().zip(kernels).zip(Mesh::all(slots)).map(|((id, kernel), mut mesh)| {
-            mesh.set_wakers(&wakers);
-            let mut core = Core::new(id, slots, kernel, settings.clone(), shared.clone(), mesh);
-            core.listen().expect("the port is free");
-            core
-        });
+        let cores =
+            slots
+                .cores()
+                .zip(kernels)
+                .zip(Mesh::all(slots))
+                .map(|((id, kernel), mut mesh)| {
+                    mesh.set_wakers(&wakers);
+                    let mut core =
+                        Core::new(id, slots, kernel, settings.clone(), shared.clone(), mesh);
+                    core.listen().expect("the port is free");
+                    core
+                });
         let cores = cores.zip(wakers.clone()).collect();
         let file_kernel = kernel();
         let (file_waker, files) = (file_kernel.waker(), Files::new(file_kernel));
-        let platform = SimPlatform { node, network: network.clone(), machine: machine.clone(), clock, files: files.clone() };
-        let shard = shard.run(Rc::new(platform), Box::new(move |core| netio::Wake::wake(&wakers[usize::from(core)])));
+        let platform = SimPlatform {
+            node,
+            network: network.clone(),
+            machine: machine.clone(),
+            clock,
+            files: files.clone(),
+        };
+        let shard = shard.run(
+            Rc::new(platform),
+            Box::new(move |core| netio::Wake::wake(&wakers[usize::from(core)])),
+        );
         let woken = Arc::new(Woken(AtomicBool::new(true)));
         Process {
             shard,
@@ -142,7 +183,8 @@ impl Process {
 
     /// Whether it has begun to lead since the last call.
     pub(super) fn was_promoted(&mut self) -> bool {
-        !std::mem::replace(&mut self.was_leading, self.shared.replica_set.is_leading()) && self.was_leading
+        !std::mem::replace(&mut self.was_leading, self.shared.replica_set.is_leading())
+            && self.was_leading
     }
 
     pub(super) fn has_stopped(&self) -> bool {
@@ -150,7 +192,11 @@ impl Process {
     }
 
     pub(super) fn next_event_ns(&self) -> u64 {
-        if self.shard_is_runnable() { 0 } else { self.next_ns }
+        if self.shard_is_runnable() {
+            0
+        } else {
+            self.next_ns
+        }
     }
 
     pub(super) fn cores(&self) -> impl Iterator<Item = &Core<Sim>> {
@@ -158,7 +204,10 @@ impl Process {
     }
 
     pub(super) fn has_lease(&self, now_ns: u64) -> bool {
-        self.shared.replica_set.is_leading() && self.handle.lease_is_valid(self.handle.status().term, self.clock.local_ns(now_ns))
+        self.shared.replica_set.is_leading()
+            && self
+                .handle
+                .lease_is_valid(self.handle.status().term, self.clock.local_ns(now_ns))
     }
 
     /// A step whose instructions callgrind counts, by this function's name.
@@ -169,21 +218,34 @@ impl Process {
 
     /// Runs whatever is due. An error ends the process.
     pub(super) fn step(&mut self, now_ns: u64, cores_first: bool) -> Result<(), String> {
-        self.machine.advance(Duration::from_nanos(self.clock.local_ns(now_ns) - self.machine.now().monotonic.0));
+        self.machine.advance(Duration::from_nanos(
+            self.clock.local_ns(now_ns) - self.machine.now().monotonic.0,
+        ));
         if self.pause != Some(Pause::Disk) && self.machine.has_input(&self.files.1) {
             self.files.0.poll();
         }
         let cores_are_due = self.next_ns <= now_ns;
         if self.shard_is_runnable() && !(cores_first && cores_are_due) {
             self.woken.0.store(false, Relaxed);
-            if let Poll::Ready(result) = self.shard.as_mut().poll(&mut Context::from_waker(&Waker::from(self.woken.clone()))) {
-                return Err(result.map_or_else(|error| error.to_string(), |()| "the replication shard stopped".into()));
+            if let Poll::Ready(result) = self
+                .shard
+                .as_mut()
+                .poll(&mut Context::from_waker(&Waker::from(self.woken.clone())))
+            {
+                return Err(result.map_or_else(
+                    |error| error.to_string(),
+                    |()| "the replication shard stopped".into(),
+                ));
             }
         }
         for index in 0..self.cores.len() {
             if cores_are_due && self.runs_core(index) {
-                self.step_core(index, now_ns).map_err(|error| error.to_string())?;
-                self.cores[index].0.refusal().map_or(Ok(()), |error| Err(error.to_string()))?;
+                self.step_core(index, now_ns)
+                    .map_err(|error| error.to_string())?;
+                self.cores[index]
+                    .0
+                    .refusal()
+                    .map_or(Ok(()), |error| Err(error.to_string()))?;
             }
         }
         Ok(())
@@ -191,7 +253,9 @@ impl Process {
 
     fn step_core(&mut self, index: usize, now_ns: u64) -> Result<(), Box<dyn std::error::Error>> {
         let (core, preemption) = (&mut self.cores[index].0, &mut self.preemptions[index]);
-        if let Some(Preemption { had_input, .. }) = preemption.take_if(|preemption| preemption.until_ns <= now_ns) {
+        if let Some(Preemption { had_input, .. }) =
+            preemption.take_if(|preemption| preemption.until_ns <= now_ns)
+        {
             core.finish_iteration(had_input)?;
         }
         if preemption.is_some() || core.is_stopped() {
@@ -200,7 +264,10 @@ impl Process {
         let wait = core.wait();
         let had_input = core.begin_iteration(wait)?;
         if self.preempt_one_in > 0 && self.rng.one_in(self.preempt_one_in) {
-            *preemption = Some(Preemption { until_ns: now_ns + self.rng.below(PREEMPTION_NS_MAX), had_input });
+            *preemption = Some(Preemption {
+                until_ns: now_ns + self.rng.below(PREEMPTION_NS_MAX),
+                had_input,
+            });
             return Ok(());
         }
         Ok(core.finish_iteration(had_input)?)
@@ -212,7 +279,13 @@ impl Process {
             Some(preemption) => Some(preemption.until_ns),
             None => self.machine.has_input(&self.cores[core].1).then_some(0),
         };
-        let machine_ns = self.machine.next_event_ns().map_or(u64::MAX, |local_ns| self.clock.true_ns(local_ns));
-        self.next_ns = (0..self.cores.len()).filter(|core| self.runs_core(*core)).filter_map(due_ns).fold(machine_ns, u64::min);
+        let machine_ns = self
+            .machine
+            .next_event_ns()
+            .map_or(u64::MAX, |local_ns| self.clock.true_ns(local_ns));
+        self.next_ns = (0..self.cores.len())
+            .filter(|core| self.runs_core(*core))
+            .filter_map(due_ns)
+            .fold(machine_ns, u64::min);
     }
 }

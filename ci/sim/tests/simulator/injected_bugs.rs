@@ -6,7 +6,8 @@ use base::fault_injection::Bug;
 use simulation::crash::CrashWorld;
 use simulation::plan::{Fault, Plan};
 
-/// Each fault, the failure that it must cause, and the seed to start from. That seed only saves time: the test prints the current one.
+/// Each fault, the failure that it must cause, and the seed to start from. That seed only saves
+/// time: the test prints the current one.
 const FAULTS: [(Bug, &str, u64); 12] = [
     (Bug::SyncSkipped, "unreadable WAL frame", 1),
     (Bug::AckedBeforeSync, "ago is lost", 1),
@@ -14,8 +15,16 @@ const FAULTS: [(Bug, &str, u64); 12] = [
     (Bug::DirectorySyncForgotten, "the file is missing", 1),
     (Bug::EntryReplayedTwice, "what is left is no prefix", 1),
     (Bug::ReadNotParked, "writes are left", 53),
-    (Bug::HoldsReleasedEarly, "a write over several cores is left on some only", 34),
-    (Bug::HalfTransactionKept, "a write over several cores is left on some only", 4),
+    (
+        Bug::HoldsReleasedEarly,
+        "a write over several cores is left on some only",
+        34,
+    ),
+    (
+        Bug::HalfTransactionKept,
+        "a write over several cores is left on some only",
+        4,
+    ),
     (Bug::ClockFloorForgotten, "the entry clock went back", 1),
     (Bug::TailNotSyncedAfterKill, "unreadable WAL frame", 1),
     (Bug::SyncErrorIgnored, "unreadable WAL frame", 27),
@@ -35,7 +44,12 @@ fn plan(bug: Bug, seed: u64) -> Plan {
         // At other levels, keys stay locked and no WAL is truncated.
         Bug::CutTakenForSafe => {
             let policy = "periodic:20".parse().expect("a valid policy");
-            Plan { ladder: policy, operated: false, room_bytes: None, ..Plan::on(seed, CRASHES, Some(Fault::Slow)) }
+            Plan {
+                ladder: policy,
+                operated: false,
+                room_bytes: None,
+                ..Plan::on(seed, CRASHES, Some(Fault::Slow))
+            }
         }
         _ => Plan::of(seed, CRASHES),
     }
@@ -49,7 +63,9 @@ fn every_injected_fault_is_detected() {
                 panic!("{}", finding.why);
             }
         };
-        let seed = fault_injection::with(Some(bug), || detecting_seed(bug, symptom, first_seed..first_seed + SEEDS, run));
+        let seed = fault_injection::with(Some(bug), || {
+            detecting_seed(bug, symptom, first_seed..first_seed + SEEDS, run)
+        });
         // Without the fault, the same seed passes.
         run(seed);
     }
@@ -58,10 +74,20 @@ fn every_injected_fault_is_detected() {
 /// The fault also produces the WALs of earlier releases, all of which must open.
 #[test]
 fn clock_drift_finds_unmerged_clocks() {
-    let runs: Vec<_> =
-        (1..=12).map(|seed| fault_injection::with(Some(Bug::ClocksNotMerged), || simulation::drift::compare(seed))).collect();
+    let runs: Vec<_> = (1..=12)
+        .map(|seed| {
+            fault_injection::with(Some(Bug::ClocksNotMerged), || {
+                simulation::drift::compare(seed)
+            })
+        })
+        .collect();
     assert!(runs.iter().any(|run| run.live != run.replayed), "{runs:?}");
     for resolution in [": recovered;", ": ambiguous;"] {
-        assert!(runs.iter().flat_map(|run| &run.report).any(|line| line.contains(resolution)), "{resolution} {runs:?}");
+        assert!(
+            runs.iter()
+                .flat_map(|run| &run.report)
+                .any(|line| line.contains(resolution)),
+            "{resolution} {runs:?}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Seeded tests of whole servers. They are one program, because each program compiles and links its own copy of shared code.
+//! Seeded tests of whole servers. They are one program, because each program compiles and links its
+//! own copy of shared code.
 
 mod crash;
 mod detection;

@@ -1,6 +1,7 @@
 //! Who may name whom: the arrows of ARCHITECTURE.md, in manifests and in paths.
 //!
-//! A crate that is not in the table may not exist, so a new boundary is decided here and not by accident.
+//! A crate that is not in the table may not exist, so a new boundary is decided here and not by
+//! accident.
 
 use super::scan::word_positions;
 use super::{File, Finding};
@@ -27,51 +28,159 @@ enum Limit {
 }
 
 const fn free(to: &'static str) -> Edge {
-    Edge { to, limit: Limit::Free }
+    Edge {
+        to,
+        limit: Limit::Free,
+    }
 }
 
 const fn module(to: &'static str, module: &'static str) -> Edge {
-    Edge { to, limit: Limit::Module(module) }
+    Edge {
+        to,
+        limit: Limit::Module(module),
+    }
 }
 
 const fn program(to: &'static str) -> Edge {
-    Edge { to, limit: Limit::Program }
+    Edge {
+        to,
+        limit: Limit::Program,
+    }
 }
 
 const MEMBERS: &[Member] = &[
-    Member { name: "netio", folder: "netio/", may_name: &[] },
-    Member { name: "store", folder: "services/store/", may_name: &[] },
-    Member { name: "coordination", folder: "services/coordination/", may_name: &[free("store")] },
-    Member { name: "statemachine", folder: "services/statemachine/", may_name: &[free("store")] },
-    Member { name: "sqlstore", folder: "services/sql/", may_name: &[free("store")] },
-    Member { name: "jobs", folder: "services/jobs/", may_name: &[free("store")] },
+    Member {
+        name: "netio",
+        folder: "netio/",
+        may_name: &[],
+    },
+    Member {
+        name: "store",
+        folder: "services/store/",
+        may_name: &[],
+    },
+    Member {
+        name: "coordination",
+        folder: "services/coordination/",
+        may_name: &[free("store")],
+    },
+    Member {
+        name: "statemachine",
+        folder: "services/statemachine/",
+        may_name: &[free("store")],
+    },
+    Member {
+        name: "sqlstore",
+        folder: "services/sql/",
+        may_name: &[free("store")],
+    },
+    Member {
+        name: "jobs",
+        folder: "services/jobs/",
+        may_name: &[free("store")],
+    },
     Member {
         name: "services",
         folder: "services/registry/",
-        may_name: &[free("store"), free("coordination"), free("statemachine"), free("jobs"), free("sqlstore")],
+        may_name: &[
+            free("store"),
+            free("coordination"),
+            free("statemachine"),
+            free("jobs"),
+            free("sqlstore"),
+        ],
     },
-    Member { name: "search", folder: "services/search/", may_name: &[free("store")] },
-    Member { name: "shards", folder: "shards/", may_name: &[free("store"), free("services")] },
-    Member { name: "plugins", folder: "lib/wasm/", may_name: &[] },
-    Member { name: "scripts", folder: "lib/lua/", may_name: &[free("plugins")] },
-    Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal"), module("shards", "wire")] },
-    Member { name: "objects", folder: "lib/object-store/", may_name: &[] },
-    Member { name: "client", folder: "lib/client/", may_name: &[module("shards", "wire")] },
+    Member {
+        name: "search",
+        folder: "services/search/",
+        may_name: &[free("store")],
+    },
+    Member {
+        name: "shards",
+        folder: "shards/",
+        may_name: &[free("store"), free("services")],
+    },
+    Member {
+        name: "plugins",
+        folder: "lib/wasm/",
+        may_name: &[],
+    },
+    Member {
+        name: "scripts",
+        folder: "lib/lua/",
+        may_name: &[free("plugins")],
+    },
+    Member {
+        name: "replication",
+        folder: "replication/",
+        may_name: &[module("shards", "wal"), module("shards", "wire")],
+    },
+    Member {
+        name: "objects",
+        folder: "lib/object-store/",
+        may_name: &[],
+    },
+    Member {
+        name: "client",
+        folder: "lib/client/",
+        may_name: &[module("shards", "wire")],
+    },
     Member {
         name: "gateway",
         folder: "gateway/",
-        may_name: &[free("client"), module("shards", "share"), module("shards", "slot"), module("shards", "wire")],
+        may_name: &[
+            free("client"),
+            module("shards", "share"),
+            module("shards", "slot"),
+            module("shards", "wire"),
+        ],
     },
-    Member { name: "terminal", folder: "tools/cli/", may_name: &[free("client"), free("statemachine"), module("shards", "wire")] },
-    Member { name: "loadgen", folder: "loadgen/", may_name: &[free("client"), module("shards", "slot"), module("shards", "wire")] },
+    Member {
+        name: "terminal",
+        folder: "tools/cli/",
+        may_name: &[
+            free("client"),
+            free("statemachine"),
+            module("shards", "wire"),
+        ],
+    },
+    Member {
+        name: "loadgen",
+        folder: "loadgen/",
+        may_name: &[
+            free("client"),
+            module("shards", "slot"),
+            module("shards", "wire"),
+        ],
+    },
     // Nested folders come before `engine/`, because the first match decides.
-    Member { name: "base", folder: "engine/base/", may_name: &[free("netio"), free("shards")] },
-    Member { name: "telemetry", folder: "engine/telemetry/", may_name: &[free("base"), free("netio"), free("shards")] },
-    Member { name: "auth", folder: "engine/auth/", may_name: &[free("base"), free("telemetry"), free("shards")] },
+    Member {
+        name: "base",
+        folder: "engine/base/",
+        may_name: &[free("netio"), free("shards")],
+    },
+    Member {
+        name: "telemetry",
+        folder: "engine/telemetry/",
+        may_name: &[free("base"), free("netio"), free("shards")],
+    },
+    Member {
+        name: "auth",
+        folder: "engine/auth/",
+        may_name: &[free("base"), free("telemetry"), free("shards")],
+    },
     Member {
         name: "config",
         folder: "engine/config/",
-        may_name: &[free("auth"), free("base"), free("telemetry"), free("client"), free("netio"), free("replication"), free("shards")],
+        may_name: &[
+            free("auth"),
+            free("base"),
+            free("telemetry"),
+            free("client"),
+            free("netio"),
+            free("replication"),
+            free("shards"),
+        ],
     },
     Member {
         name: "persistence",
@@ -87,11 +196,22 @@ const MEMBERS: &[Member] = &[
             free("shards"),
         ],
     },
-    Member { name: "upstream", folder: "engine/upstream/", may_name: &[free("client"), free("shards")] },
+    Member {
+        name: "upstream",
+        folder: "engine/upstream/",
+        may_name: &[free("client"), free("shards")],
+    },
     Member {
         name: "regions",
         folder: "engine/regions/",
-        may_name: &[free("base"), free("config"), free("persistence"), free("telemetry"), free("replication"), free("shards")],
+        may_name: &[
+            free("base"),
+            free("config"),
+            free("persistence"),
+            free("telemetry"),
+            free("replication"),
+            free("shards"),
+        ],
     },
     Member {
         name: "tools",
@@ -138,14 +258,34 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "benches",
         folder: "benches/",
-        may_name: &[free("netio"), free("shards"), free("replication"), free("loadgen"), free("base"), free("scripts"), free("simulation")],
+        may_name: &[
+            free("netio"),
+            free("shards"),
+            free("replication"),
+            free("loadgen"),
+            free("base"),
+            free("scripts"),
+            free("simulation"),
+        ],
     },
     Member {
         name: "simulation",
         folder: "ci/sim/",
-        may_name: &[free("base"), free("config"), free("engine"), free("netio"), free("persistence"), free("replication"), free("shards")],
+        may_name: &[
+            free("base"),
+            free("config"),
+            free("engine"),
+            free("netio"),
+            free("persistence"),
+            free("replication"),
+            free("shards"),
+        ],
     },
-    Member { name: "xtask", folder: "ci/xtask/", may_name: &[] },
+    Member {
+        name: "xtask",
+        folder: "ci/xtask/",
+        may_name: &[],
+    },
 ];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
@@ -153,7 +293,10 @@ pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
         check_members(file, found);
         return;
     }
-    let Some(member) = MEMBERS.iter().find(|member| file.path.starts_with(member.folder)) else {
+    let Some(member) = MEMBERS
+        .iter()
+        .find(|member| file.path.starts_with(member.folder))
+    else {
         return;
     };
     if file.path == format!("{}Cargo.toml", member.folder) {
@@ -175,8 +318,12 @@ fn check_members(file: &File, found: &mut Vec<Finding>) {
         let Some(folder) = line.split('"').nth(1).filter(|_| inside) else {
             continue;
         };
-        if !MEMBERS.iter().any(|member| member.folder.trim_end_matches('/') == folder) {
-            let what = format!("`{folder}` has no line in tidy/edges.rs that says whom it may name");
+        if !MEMBERS
+            .iter()
+            .any(|member| member.folder.trim_end_matches('/') == folder)
+        {
+            let what =
+                format!("`{folder}` has no line in tidy/edges.rs that says whom it may name");
             found.push(file.finding(index + 1, "edge", what));
         }
     }
@@ -202,26 +349,39 @@ fn check_manifest(member: &Member, file: &File, found: &mut Vec<Finding>) {
 fn check_edge(member: &Member, name: &str, file: &File, line: usize, found: &mut Vec<Finding>) {
     let ours = MEMBERS.iter().any(|other| other.name == name);
     if ours && !member.may_name.iter().any(|edge| edge.to == name) {
-        found.push(file.finding(line, "edge", format!("`{}` may not depend on `{name}`", member.name)));
+        found.push(file.finding(
+            line,
+            "edge",
+            format!("`{}` may not depend on `{name}`", member.name),
+        ));
     }
 }
 
 fn check_paths(member: &Member, file: &File, found: &mut Vec<Finding>) {
     let modules = declared_modules(&file.code);
     // Where a module of one's own has a crate's name, the module is meant.
-    for other in MEMBERS.iter().filter(|other| other.name != member.name && !modules.contains(&other.name)) {
+    for other in MEMBERS
+        .iter()
+        .filter(|other| other.name != member.name && !modules.contains(&other.name))
+    {
         let edges = || member.may_name.iter().filter(|edge| edge.to == other.name);
         for path in paths(&file.code, other.name) {
-            let edge = edges().find(|edge| matches!(edge.limit, Limit::Module(module) if path.first == module)).or(edges().next());
+            let edge = edges()
+                .find(|edge| matches!(edge.limit, Limit::Module(module) if path.first == module))
+                .or(edges().next());
             let refused = match edge.map(|edge| &edge.limit) {
                 None => Some(format!("`{}` may not name `{}`", member.name, other.name)),
                 Some(Limit::Free) => None,
                 Some(Limit::Module(module)) if path.first == *module => None,
-                Some(Limit::Module(module)) => {
-                    Some(format!("`{}` may name only `{}::{module}`, not `{}`", member.name, other.name, path.first))
-                }
+                Some(Limit::Module(module)) => Some(format!(
+                    "`{}` may name only `{}::{module}`, not `{}`",
+                    member.name, other.name, path.first
+                )),
                 Some(Limit::Program) if is_program(member, file) => None,
-                Some(Limit::Program) => Some(format!("only the program of `{}` may name `{}`, not its library", member.name, other.name)),
+                Some(Limit::Program) => Some(format!(
+                    "only the program of `{}` may name `{}`, not its library",
+                    member.name, other.name
+                )),
             };
             if let Some(what) = refused {
                 found.push(file.finding(path.line, "edge", what));
@@ -232,32 +392,42 @@ fn check_paths(member: &Member, file: &File, found: &mut Vec<Finding>) {
 
 /// Whether `file` is outside the crate's library: a test, an example, or under `src/bin/`.
 fn is_program(member: &Member, file: &File) -> bool {
-    file.path.strip_prefix(&format!("{}src/", member.folder)).is_none_or(|inside| inside.starts_with("bin/"))
+    file.path
+        .strip_prefix(&format!("{}src/", member.folder))
+        .is_none_or(|inside| inside.starts_with("bin/"))
 }
 
 fn declared_modules(code: &str) -> Vec<&str> {
-    let declarations = word_positions(code, "mod").filter_map(|position| code[position + "mod".len()..].lines().next());
-    declarations.map(|rest| rest.trim_start().trim_end_matches([';', '{', ' '])).collect()
+    let declarations = word_positions(code, "mod")
+        .filter_map(|position| code[position + "mod".len()..].lines().next());
+    declarations
+        .map(|rest| rest.trim_start().trim_end_matches([';', '{', ' ']))
+        .collect()
 }
 
-/// A place in code that names an item of a crate: the first part of the path after the crate's name.
+/// A place in code that names an item of a crate: the first part of the path after the crate's
+/// name.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NamedPath {
     pub(super) line: usize,
     pub(super) first: String,
 }
 
-/// Every path in `code` that starts at the crate `root`; a braced import counts once for each of its parts.
+/// Every path in `code` that starts at the crate `root`; a braced import counts once for each of
+/// its parts.
 ///
-/// A name in a longer path (`crate::shards`, `self::shards`) is a module of one's own and is not reported. An import
-/// of the crate as a whole (`use shards;`, `use shards as s;`) is reported with an empty first part: it would hide
-/// what is named from then on.
+/// A name in a longer path (`crate::shards`, `self::shards`) is a module of one's own and is not
+/// reported. An import of the crate as a whole (`use shards;`, `use shards as s;`) is reported with
+/// an empty first part: it would hide what is named from then on.
 pub(super) fn paths(code: &str, root: &str) -> Vec<NamedPath> {
     let mut found = Vec::new();
     for position in word_positions(code, root) {
         let before = code[..position].trim_end();
         if let Some(outer) = before.strip_suffix("::")
-            && outer.chars().next_back().is_some_and(|char| char.is_alphanumeric() || "_>})".contains(char))
+            && outer
+                .chars()
+                .next_back()
+                .is_some_and(|char| char.is_alphanumeric() || "_>})".contains(char))
         {
             continue;
         }
@@ -268,7 +438,10 @@ pub(super) fn paths(code: &str, root: &str) -> Vec<NamedPath> {
                 found.push(NamedPath { line, first });
             }
         } else if before.ends_with("use") || before.ends_with("extern crate") {
-            found.push(NamedPath { line, first: String::new() });
+            found.push(NamedPath {
+                line,
+                first: String::new(),
+            });
         }
     }
     found
@@ -308,8 +481,14 @@ mod tests {
     use super::*;
 
     fn check(code: &str, expected: &[(usize, &str)]) {
-        let found: Vec<(usize, String)> = paths(code, "shards").into_iter().map(|path| (path.line, path.first)).collect();
-        let expected: Vec<(usize, String)> = expected.iter().map(|(line, first)| (*line, first.to_string())).collect();
+        let found: Vec<(usize, String)> = paths(code, "shards")
+            .into_iter()
+            .map(|path| (path.line, path.first))
+            .collect();
+        let expected: Vec<(usize, String)> = expected
+            .iter()
+            .map(|(line, first)| (*line, first.to_string()))
+            .collect();
         assert_eq!(found, expected, "in {code:?}");
     }
 
@@ -317,47 +496,114 @@ mod tests {
     fn paths_are_found_in_every_spelling() {
         check("use shards::wire::Reply;", &[(1, "wire")]);
         check("\nlet x = shards::slot::of(key);", &[(2, "slot")]);
-        check("use shards::{wire::{self, Reply}, slot, log as l};", &[(1, "wire"), (1, "slot"), (1, "log")]);
+        check(
+            "use shards::{wire::{self, Reply}, slot, log as l};",
+            &[(1, "wire"), (1, "slot"), (1, "log")],
+        );
         check("use shards::{\n    wire,\n};", &[(1, "wire")]);
         check("use ::shards::wire;", &[(1, "wire")]);
         check("use shards::*;", &[(1, "*")]);
         check("use shards as s;", &[(1, "")]);
         check("extern crate shards;", &[(1, "")]);
-        check("use crate::shards::wire; let shards = 3; my_shards::x();", &[]);
+        check(
+            "use crate::shards::wire; let shards = 3; my_shards::x();",
+            &[],
+        );
     }
 
     #[test]
     fn an_arrow_that_must_not_exist_is_reported_in_the_manifest() {
-        let manifest = "[package]\nname = \"netio\"\n[dependencies]\nlibc = \"0.2\"\nshards = { workspace = true }\n";
-        check_findings(&[("netio/Cargo.toml", manifest)], &["netio/Cargo.toml:5: edge"]);
+        let manifest = "[package]\nname = \"netio\"\n[dependencies]\nlibc = \"0.2\"\n\
+            shards = { workspace = true }\n";
+        check_findings(
+            &[("netio/Cargo.toml", manifest)],
+            &["netio/Cargo.toml:5: edge"],
+        );
         let development = "[dev-dependencies]\nengine.workspace = true\n";
-        check_findings(&[("shards/Cargo.toml", development)], &["shards/Cargo.toml:2: edge"]);
+        check_findings(
+            &[("shards/Cargo.toml", development)],
+            &["shards/Cargo.toml:2: edge"],
+        );
         let table = "[target.'cfg(unix)'.dependencies.engine]\npath = \"../engine\"\n";
-        check_findings(&[("loadgen/Cargo.toml", table)], &["loadgen/Cargo.toml:1: edge"]);
-        check_findings(&[("engine/Cargo.toml", "[dependencies]\nnetio = 1\nshards = 1\nloadgen = 1\n")], &[]);
+        check_findings(
+            &[("loadgen/Cargo.toml", table)],
+            &["loadgen/Cargo.toml:1: edge"],
+        );
+        check_findings(
+            &[(
+                "engine/Cargo.toml",
+                "[dependencies]\nnetio = 1\nshards = 1\nloadgen = 1\n",
+            )],
+            &[],
+        );
     }
 
     #[test]
     fn an_arrow_that_must_not_exist_is_reported_in_code() {
         check_findings(
-            &[("replication/src/offer.rs", "//! Head.\nuse shards::storage::table::Table;\n")],
+            &[(
+                "replication/src/offer.rs",
+                "//! Head.\nuse shards::storage::table::Table;\n",
+            )],
             &["replication/src/offer.rs:2: edge"],
         );
-        check_findings(&[("replication/src/offer.rs", "//! Head.\nuse shards::wal::Lsn;\n")], &[]);
-        check_findings(&[("loadgen/src/client.rs", "//! Head.\nuse shards::{wire::Reply, wal};\n")], &["loadgen/src/client.rs:2: edge"]);
-        check_findings(&[("shards/tests/it.rs", "//! Head.\nfn f() { engine::run(); }\n")], &["shards/tests/it.rs:2: edge"]);
-        check_findings(&[("netio/src/a.rs", "//! Head.\nmod shards;\nuse shards::storage::table::Table;\n")], &[]);
-        check_findings(&[("netio/src/a.rs", "//! Head.\n// shards::wire is not named here\n")], &[]);
+        check_findings(
+            &[(
+                "replication/src/offer.rs",
+                "//! Head.\nuse shards::wal::Lsn;\n",
+            )],
+            &[],
+        );
+        check_findings(
+            &[(
+                "loadgen/src/client.rs",
+                "//! Head.\nuse shards::{wire::Reply, wal};\n",
+            )],
+            &["loadgen/src/client.rs:2: edge"],
+        );
+        check_findings(
+            &[(
+                "shards/tests/it.rs",
+                "//! Head.\nfn f() { engine::run(); }\n",
+            )],
+            &["shards/tests/it.rs:2: edge"],
+        );
+        check_findings(
+            &[(
+                "netio/src/a.rs",
+                "//! Head.\nmod shards;\nuse shards::storage::table::Table;\n",
+            )],
+            &[],
+        );
+        check_findings(
+            &[(
+                "netio/src/a.rs",
+                "//! Head.\n// shards::wire is not named here\n",
+            )],
+            &[],
+        );
     }
 
     #[test]
     fn only_the_program_may_name_the_load_generator() {
-        let main = ("engine/src/bin/corewheel/main.rs", "//! Head.\nmod bench;\nfn main() { loadgen::run(); }\n");
+        let main = (
+            "engine/src/bin/corewheel/main.rs",
+            "//! Head.\nmod bench;\nfn main() { loadgen::run(); }\n",
+        );
         let library = ("engine/src/lib.rs", "//! Head.\npub mod turn;\n");
-        let bench = ("engine/src/bin/corewheel/bench.rs", "//! Head.\nuse loadgen::Plan;\n");
-        let turn = ("engine/src/runtime/core.rs", "//! Head.\nuse loadgen::Plan;\n");
+        let bench = (
+            "engine/src/bin/corewheel/bench.rs",
+            "//! Head.\nuse loadgen::Plan;\n",
+        );
+        let turn = (
+            "engine/src/runtime/core.rs",
+            "//! Head.\nuse loadgen::Plan;\n",
+        );
         check_findings(&[main, library, bench], &[]);
-        check_findings(&[main, library, turn], &["engine/src/runtime/core.rs:2: edge"]);
+        check_findings(
+            &[main, library, turn],
+            &["engine/src/runtime/core.rs:2: edge"],
+        );
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! What a crate may not touch: devices in pure code, `unsafe` outside the few places that argue it.
 //!
-//! `shards` gets bytes and `now` and gives replies, so that a replay, a follower and the simulator run what the live
-//! server runs. `engine` reaches the machine through `netio`'s trait, start-up and the program aside. Time in tests
-//! comes from the test, so their own code is held to the same rule.
+//! `shards` gets bytes and `now` and gives replies, so that a replay, a follower and the simulator
+//! run what the live server runs. `engine` reaches the machine through `netio`'s trait, start-up
+//! and the program aside. Time in tests comes from the test, so their own code is held to the same
+//! rule.
 
 use super::edges::paths;
 use super::scan::word_positions;
@@ -20,7 +21,12 @@ struct Pure {
 }
 
 const PURE: &[Pure] = &[
-    Pure { folder: "services/", modules: &["fs", "net", "thread", "process", "env", "os"], types: &["Instant", "SystemTime"], except: &[] },
+    Pure {
+        folder: "services/",
+        modules: &["fs", "net", "thread", "process", "env", "os"],
+        types: &["Instant", "SystemTime"],
+        except: &[],
+    },
     Pure {
         folder: "shards/src/",
         modules: &["fs", "net", "thread", "process", "env", "os"],
@@ -130,19 +136,29 @@ fn check_devices(file: &File, found: &mut Vec<Finding>) {
     let Some(pure) = PURE.iter().find(|pure| file.path.starts_with(pure.folder)) else {
         return;
     };
-    if pure.except.iter().any(|except| file.path.starts_with(except)) {
+    if pure
+        .except
+        .iter()
+        .any(|except| file.path.starts_with(except))
+    {
         return;
     }
     for path in paths(&file.code, "std") {
         if pure.modules.contains(&path.first.as_str()) {
-            let what = format!("`std::{}` does not belong in `{}`: devices are netio's", path.first, pure.folder);
+            let what = format!(
+                "`std::{}` does not belong in `{}`: devices are netio's",
+                path.first, pure.folder
+            );
             found.push(file.finding(path.line, "device", what));
         }
     }
     for (index, line) in file.code.lines().enumerate() {
         for name in pure.types {
             if word_positions(line, name).next().is_some() {
-                let what = format!("`{name}` reads a clock: `now` is given to `{}`, never taken", pure.folder);
+                let what = format!(
+                    "`{name}` reads a clock: `now` is given to `{}`, never taken",
+                    pure.folder
+                );
                 found.push(file.finding(index + 1, "clock", what));
             }
         }
@@ -150,12 +166,17 @@ fn check_devices(file: &File, found: &mut Vec<Finding>) {
 }
 
 fn check_unsafe(file: &File, found: &mut Vec<Finding>) {
-    if UNSAFE_PLACES.iter().any(|place| file.path.starts_with(place)) {
+    if UNSAFE_PLACES
+        .iter()
+        .any(|place| file.path.starts_with(place))
+    {
         return;
     }
     for (index, line) in file.code.lines().enumerate() {
         if word_positions(line, "unsafe").next().is_some() {
-            let what = "only netio, the lanes, the record core and the boundary to Lua hold `unsafe`".to_string();
+            let what =
+                "only netio, the lanes, the record core and the boundary to Lua hold `unsafe`"
+                    .to_string();
             found.push(file.finding(index + 1, "unsafe", what));
         }
     }
@@ -163,16 +184,29 @@ fn check_unsafe(file: &File, found: &mut Vec<Finding>) {
 
 /// Markers of work that is not done, and tests that do not run.
 fn check_unfinished(file: &File, found: &mut Vec<Finding>) {
-    let marks: Vec<_> = ["todo!", "unimplemented!", "dbg!"].into_iter().filter(|mark| file.code.contains(mark)).collect();
+    let marks: Vec<_> = ["todo!", "unimplemented!", "dbg!"]
+        .into_iter()
+        .filter(|mark| file.code.contains(mark))
+        .collect();
     for (index, line) in file.code.lines().enumerate() {
         for mark in &marks {
             let name = mark.trim_end_matches('!');
-            if word_positions(line, name).any(|position| line[position + name.len()..].starts_with('!')) {
-                found.push(file.finding(index + 1, "unfinished", format!("`{mark}` is not an answer")));
+            if word_positions(line, name)
+                .any(|position| line[position + name.len()..].starts_with('!'))
+            {
+                found.push(file.finding(
+                    index + 1,
+                    "unfinished",
+                    format!("`{mark}` is not an answer"),
+                ));
             }
         }
         if line.trim_start().starts_with("#[ignore") {
-            found.push(file.finding(index + 1, "unfinished", "a test that does not run proves nothing".to_string()));
+            found.push(file.finding(
+                index + 1,
+                "unfinished",
+                "a test that does not run proves nothing".to_string(),
+            ));
         }
     }
 }
@@ -184,39 +218,89 @@ mod tests {
     #[test]
     fn pure_code_touches_no_device() {
         check_findings(
-            &[("shards/src/a.rs", "//! Head.\nuse std::fs::File;\nuse std::{fmt, net::TcpStream};\n")],
+            &[(
+                "shards/src/a.rs",
+                "//! Head.\nuse std::fs::File;\nuse std::{fmt, net::TcpStream};\n",
+            )],
             &["shards/src/a.rs:2: device", "shards/src/a.rs:3: device"],
         );
         check_findings(
-            &[("shards/src/a.rs", "//! Head.\nfn f() { std::thread::spawn(g); let t = Instant::now(); }\n")],
+            &[(
+                "shards/src/a.rs",
+                "//! Head.\nfn f() { std::thread::spawn(g); let t = Instant::now(); }\n",
+            )],
             &["shards/src/a.rs:2: device", "shards/src/a.rs:2: clock"],
         );
-        check_findings(&[("shards/tests/fuzz.rs", "//! Head.\nuse std::time::Instant;\n")], &[]);
         check_findings(
-            &[("engine/src/runtime/core.rs", "//! Head.\nuse std::net::TcpStream;\n")],
+            &[(
+                "shards/tests/fuzz.rs",
+                "//! Head.\nuse std::time::Instant;\n",
+            )],
+            &[],
+        );
+        check_findings(
+            &[(
+                "engine/src/runtime/core.rs",
+                "//! Head.\nuse std::net::TcpStream;\n",
+            )],
             &["engine/src/runtime/core.rs:2: device"],
         );
-        check_findings(&[("engine/base/src/clock/boot.rs", "//! Head.\nuse std::fs;\nuse std::time::Instant;\n")], &[]);
-        check_findings(&[("netio/src/uring.rs", "//! Head.\nuse std::net::TcpStream;\n")], &[]);
+        check_findings(
+            &[(
+                "engine/base/src/clock/boot.rs",
+                "//! Head.\nuse std::fs;\nuse std::time::Instant;\n",
+            )],
+            &[],
+        );
+        check_findings(
+            &[(
+                "netio/src/uring.rs",
+                "//! Head.\nuse std::net::TcpStream;\n",
+            )],
+            &[],
+        );
     }
 
     #[test]
     fn unsafe_stands_only_where_it_is_argued() {
         let text = "//! Head.\nfn f() { unsafe { g() } }\n";
-        check_findings(&[("shards/src/command.rs", text)], &["shards/src/command.rs:2: unsafe"]);
-        check_findings(&[("loadgen/src/a.rs", text)], &["loadgen/src/a.rs:2: unsafe"]);
         check_findings(
-            &[("netio/src/uring.rs", text), ("engine/base/src/mesh/spsc.rs", text), ("shards/src/storage/table/bucket.rs", text)],
+            &[("shards/src/command.rs", text)],
+            &["shards/src/command.rs:2: unsafe"],
+        );
+        check_findings(
+            &[("loadgen/src/a.rs", text)],
+            &["loadgen/src/a.rs:2: unsafe"],
+        );
+        check_findings(
+            &[
+                ("netio/src/uring.rs", text),
+                ("engine/base/src/mesh/spsc.rs", text),
+                ("shards/src/storage/table/bucket.rs", text),
+            ],
             &[],
         );
-        check_findings(&[("shards/src/b.rs", "//! Head.\n#![forbid(unsafe_code)]\n// unsafe\n")], &[]);
+        check_findings(
+            &[(
+                "shards/src/b.rs",
+                "//! Head.\n#![forbid(unsafe_code)]\n// unsafe\n",
+            )],
+            &[],
+        );
     }
 
     #[test]
     fn unfinished_work_is_reported() {
         check_findings(
-            &[("shards/src/a.rs", "//! Head.\nfn f() { todo!() }\nfn todo() {}\n#[ignore]\nfn g() { dbg!(1); }\n")],
-            &["shards/src/a.rs:2: unfinished", "shards/src/a.rs:4: unfinished", "shards/src/a.rs:5: unfinished"],
+            &[(
+                "shards/src/a.rs",
+                "//! Head.\nfn f() { todo!() }\nfn todo() {}\n#[ignore]\nfn g() { dbg!(1); }\n",
+            )],
+            &[
+                "shards/src/a.rs:2: unfinished",
+                "shards/src/a.rs:4: unfinished",
+                "shards/src/a.rs:5: unfinished",
+            ],
         );
     }
 }

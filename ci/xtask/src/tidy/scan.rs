@@ -1,7 +1,8 @@
 //! Rust text with everything that is not code blanked out: comments, strings, characters.
 //!
-//! Line numbers survive, so a rule can search the rest by words and still say where. It is a scanner of tokens, not a
-//! parser: a word produced by a macro is not seen, which is fine for rules about what people write.
+//! Line numbers survive, so a rule can search the rest by words and still say where. It is a
+//! scanner of tokens, not a parser: a word produced by a macro is not seen, which is fine for rules
+//! about what people write.
 
 /// The same text with comments and the insides of literals replaced by spaces. Line ends stay.
 pub(super) fn code_only(text: &str) -> String {
@@ -14,7 +15,11 @@ pub(super) fn code_only(text: &str) -> String {
             code.push(chars[at]);
             at += 1;
         } else {
-            code.extend(chars[at..end].iter().map(|&char| if char == '\n' { '\n' } else { ' ' }));
+            code.extend(
+                chars[at..end]
+                    .iter()
+                    .map(|&char| if char == '\n' { '\n' } else { ' ' }),
+            );
             at = end;
         }
     }
@@ -35,7 +40,10 @@ fn literal_end(chars: &[char], at: usize) -> usize {
 }
 
 fn line_end(chars: &[char], at: usize) -> usize {
-    chars[at..].iter().position(|&char| char == '\n').map_or(chars.len(), |length| at + length)
+    chars[at..]
+        .iter()
+        .position(|&char| char == '\n')
+        .map_or(chars.len(), |length| at + length)
 }
 
 /// Block comments nest.
@@ -74,7 +82,8 @@ fn string_end(chars: &[char], at: usize) -> usize {
     chars.len()
 }
 
-/// `b"…"`, `c"…"`, `r"…"`, `br#"…"#` and `b'…'`; `at` itself where the letters begin an ordinary word.
+/// `b"…"`, `c"…"`, `r"…"`, `br#"…"#` and `b'…'`; `at` itself where the letters begin an ordinary
+/// word.
 fn prefixed_string_end(chars: &[char], at: usize) -> usize {
     let mut next = at;
     let mut raw = false;
@@ -88,7 +97,10 @@ fn prefixed_string_end(chars: &[char], at: usize) -> usize {
             _ => break,
         }
     }
-    let hashes = chars[next..].iter().take_while(|&&char| char == '#').count();
+    let hashes = chars[next..]
+        .iter()
+        .take_while(|&&char| char == '#')
+        .count();
     match chars.get(next + hashes) {
         Some('"') if raw => raw_string_end(chars, next + hashes + 1, hashes),
         Some('"') if hashes == 0 => string_end(chars, next + 1),
@@ -101,7 +113,8 @@ fn raw_string_end(chars: &[char], at: usize, hashes: usize) -> usize {
     let mut next = at;
     while next < chars.len() {
         let closing = &chars[next + 1..chars.len().min(next + 1 + hashes)];
-        if chars[next] == '"' && closing.len() == hashes && closing.iter().all(|&char| char == '#') {
+        if chars[next] == '"' && closing.len() == hashes && closing.iter().all(|&char| char == '#')
+        {
             return next + 1 + hashes;
         }
         next += 1;
@@ -114,7 +127,9 @@ fn char_end(chars: &[char], at: usize) -> usize {
     match chars.get(at + 1) {
         Some('\\') => {
             let body = at + 3;
-            let close = chars[body.min(chars.len())..].iter().position(|&char| char == '\'');
+            let close = chars[body.min(chars.len())..]
+                .iter()
+                .position(|&char| char == '\'');
             close.map_or(chars.len(), |length| body + length + 1)
         }
         Some(_) if chars.get(at + 2) == Some(&'\'') => at + 3,
@@ -124,11 +139,13 @@ fn char_end(chars: &[char], at: usize) -> usize {
 
 /// Byte positions where `word` stands alone in `line`, not as a part of a longer word.
 pub(super) fn word_positions<'a>(line: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
-    line.match_indices(word).map(|(position, _)| position).filter(move |&position| {
-        let before = line[..position].chars().next_back().unwrap_or(' ');
-        let after = line[position + word.len()..].chars().next().unwrap_or(' ');
-        !is_word(before) && !is_word(after)
-    })
+    line.match_indices(word)
+        .map(|(position, _)| position)
+        .filter(move |&position| {
+            let before = line[..position].chars().next_back().unwrap_or(' ');
+            let after = line[position + word.len()..].chars().next().unwrap_or(' ');
+            !is_word(before) && !is_word(after)
+        })
 }
 
 fn is_word(char: char) -> bool {
@@ -140,7 +157,10 @@ mod tests {
     use super::*;
 
     fn check(text: &str, expected: &str) {
-        let blanked: String = code_only(text).split_whitespace().collect::<Vec<_>>().join(" ");
+        let blanked: String = code_only(text)
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
         assert_eq!(blanked, expected, "from {text:?}");
     }
 
@@ -153,8 +173,14 @@ mod tests {
         check(r#"a(b"unsafe", c"unsafe", br"unsafe\", d)"#, "a( , , , d)");
         check("let c = '\"'; unsafe {}", "let c = ; unsafe {}");
         check(r"let c = '\''; unsafe {}", "let c = ; unsafe {}");
-        check("fn f<'a>(x: &'a str) -> &'a str { x }", "fn f<'a>(x: &'a str) -> &'a str { x }");
-        check("let bar = rb + b; crab(b'x', 'y')", "let bar = rb + b; crab( , )");
+        check(
+            "fn f<'a>(x: &'a str) -> &'a str { x }",
+            "fn f<'a>(x: &'a str) -> &'a str { x }",
+        );
+        check(
+            "let bar = rb + b; crab(b'x', 'y')",
+            "let bar = rb + b; crab( , )",
+        );
     }
 
     #[test]
@@ -173,6 +199,9 @@ mod tests {
 
     #[test]
     fn words_are_whole_words() {
-        assert_eq!(word_positions("unsafe_code unsafe {", "unsafe").collect::<Vec<_>>(), [12]);
+        assert_eq!(
+            word_positions("unsafe_code unsafe {", "unsafe").collect::<Vec<_>>(),
+            [12]
+        );
     }
 }

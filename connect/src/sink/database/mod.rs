@@ -1,4 +1,5 @@
-//! What differs between PostgreSQL and SQLite. Parameters (`$1`, ...) and result columns are text or bytes, so statements cast integers.
+//! What differs between PostgreSQL and SQLite. Parameters (`$1`, ...) and result columns are text
+//! or bytes, so statements cast integers.
 
 mod postgres;
 mod sqlite;
@@ -40,21 +41,38 @@ pub(super) trait Database {
     /// Runs a statement once for each list of parameters, and streams the resulting rows.
     fn run(&mut self, sql: &str, runs: &[Vec<Cell<'_>>], visit: Visitor<'_>) -> Result<()>;
 
-    /// Within a transaction, runs `delete` for each key that `select` returns for `prefix` and that `filter` accepts.
-    fn delete_selected(&mut self, select: &str, prefix: &[u8], filter: &dyn Fn(&[u8]) -> bool, delete: &str) -> Result<()>;
+    /// Within a transaction, runs `delete` for each key that `select` returns for `prefix` and that
+    /// `filter` accepts.
+    fn delete_selected(
+        &mut self,
+        select: &str,
+        prefix: &[u8],
+        filter: &dyn Fn(&[u8]) -> bool,
+        delete: &str,
+    ) -> Result<()>;
 
     /// Collects a small result, with NULL as an empty value.
     fn query(&mut self, sql: &str, parameters: &[&[u8]]) -> Result<Vec<Vec<Vec<u8>>>> {
         let mut rows = Vec::new();
-        self.run(sql, &[parameters.iter().copied().map(Some).collect()], &mut |row| {
-            rows.push(row.iter().map(|cell| cell.unwrap_or_default().to_vec()).collect());
-            Ok(())
-        })?;
+        self.run(
+            sql,
+            &[parameters.iter().copied().map(Some).collect()],
+            &mut |row| {
+                rows.push(
+                    row.iter()
+                        .map(|cell| cell.unwrap_or_default().to_vec())
+                        .collect(),
+                );
+                Ok(())
+            },
+        )?;
         Ok(rows)
     }
 
     fn has_table(&mut self, name: &str) -> Result<bool> {
-        Ok(!self.query(self.dialect().find_table, &[name.as_bytes()])?.is_empty())
+        Ok(!self
+            .query(self.dialect().find_table, &[name.as_bytes()])?
+            .is_empty())
     }
 }
 
@@ -65,12 +83,24 @@ pub(super) enum Location {
 
 impl Location {
     pub(super) fn parse(url: &str, password_file: Option<&Path>) -> Result<Location> {
-        let invalid = || Error::Usage("invalid URL; expected postgres://user@host:port/database or sqlite:///absolute/path".into());
+        let invalid = || {
+            Error::Usage(
+                "invalid URL; expected postgres://user@host:port/database or \
+                 sqlite:///absolute/path"
+                    .into(),
+            )
+        };
         match url.split_once(':') {
-            Some(("postgres" | "postgresql", _)) => Config::parse(url, password_file).map(Location::Postgres),
+            Some(("postgres" | "postgresql", _)) => {
+                Config::parse(url, password_file).map(Location::Postgres)
+            }
             Some(("sqlite", path)) if !path.contains('?') && !path.ends_with(":memory:") => {
-                let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path)).decode_utf8().map_err(|_| invalid())?;
-                std::path::absolute(&*path).map(Location::Sqlite).map_err(|_| invalid())
+                let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path))
+                    .decode_utf8()
+                    .map_err(|_| invalid())?;
+                std::path::absolute(&*path)
+                    .map(Location::Sqlite)
+                    .map_err(|_| invalid())
             }
             _ => Err(invalid()),
         }
@@ -79,7 +109,9 @@ impl Location {
     pub(super) fn open(&self, may_create: bool) -> Result<Box<dyn Database>> {
         Ok(match self {
             Location::Postgres(config) => Box::new(postgres::Postgres::open(config)?),
-            Location::Sqlite(path) => Box::new(sqlite::open(path, may_create).map_err(|error| error.about(path.display()))?),
+            Location::Sqlite(path) => Box::new(
+                sqlite::open(path, may_create).map_err(|error| error.about(path.display()))?,
+            ),
         })
     }
 }

@@ -10,9 +10,12 @@ const DIALECT: Dialect = Dialect {
     bytes_type: "bytea",
     // A B-tree entry is limited to about 2,700 bytes, and a hash index cannot be unique.
     unique_key: "sha256(key)",
-    // An index on an expression can neither serve `WHERE key = ...` nor identify rows for a publication.
+    // An index on an expression can neither serve `WHERE key = ...` nor identify rows for a
+    // publication.
     finish_table: |name| {
-        format!(r#"CREATE INDEX "{name}_lookup" ON "{name}" USING hash (key); ALTER TABLE "{name}" REPLICA IDENTITY FULL"#)
+        format!(
+            r#"CREATE INDEX "{name}_lookup" ON "{name}" USING hash (key); ALTER TABLE "{name}" REPLICA IDENTITY FULL"#
+        )
     },
     has_prefix: "position($1 IN key) = 1",
     find_table: "SELECT '' WHERE to_regclass(quote_ident($1)) IS NOT NULL",
@@ -35,7 +38,10 @@ pub(super) struct Postgres {
 
 impl Postgres {
     pub(super) fn open(config: &Config) -> Result<Postgres> {
-        Ok(Postgres { connection: Connection::open(config, &SETTINGS)?, address: config.address.clone() })
+        Ok(Postgres {
+            connection: Connection::open(config, &SETTINGS)?,
+            address: config.address.clone(),
+        })
     }
 }
 
@@ -45,7 +51,9 @@ impl Database for Postgres {
     }
 
     fn identity(&mut self) -> Result<String> {
-        let [schema] = self.connection.query_one("SELECT (current_database(), current_schema())", &[])?;
+        let [schema] = self
+            .connection
+            .query_one("SELECT (current_database(), current_schema())", &[])?;
         Ok(format!("{}/{schema}", self.address))
     }
 
@@ -57,14 +65,27 @@ impl Database for Postgres {
         self.connection.run_binary(sql, runs, visit)
     }
 
-    fn delete_selected(&mut self, select: &str, prefix: &[u8], filter: &dyn Fn(&[u8]) -> bool, delete: &str) -> Result<()> {
-        self.query(&format!("DECLARE selected NO SCROLL CURSOR FOR {select}"), &[prefix])?;
+    fn delete_selected(
+        &mut self,
+        select: &str,
+        prefix: &[u8],
+        filter: &dyn Fn(&[u8]) -> bool,
+        delete: &str,
+    ) -> Result<()> {
+        self.query(
+            &format!("DECLARE selected NO SCROLL CURSOR FOR {select}"),
+            &[prefix],
+        )?;
         loop {
             let rows = self.query("FETCH 1000 FROM selected", &[])?;
             if rows.is_empty() {
                 return self.execute("CLOSE selected");
             }
-            let keys: Vec<_> = rows.iter().filter(|row| filter(&row[0])).map(|row| vec![Some(&row[0][..])]).collect();
+            let keys: Vec<_> = rows
+                .iter()
+                .filter(|row| filter(&row[0]))
+                .map(|row| vec![Some(&row[0][..])])
+                .collect();
             self.run(delete, &keys, &mut |_| Ok(()))?;
         }
     }

@@ -1,4 +1,5 @@
-//! A sink's connection to SQLite. A BLOB never equals a string literal, so bytes are bound as TEXT unless they are binary.
+//! A sink's connection to SQLite. A BLOB never equals a string literal, so bytes are bound as TEXT
+//! unless they are binary.
 
 use super::{Cell, Database, Dialect, Visitor};
 use crate::error::{Error, Result};
@@ -27,12 +28,17 @@ pub(super) struct Sqlite {
 pub(super) fn open(path: &Path, may_create: bool) -> Result<Sqlite> {
     let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE;
     flags.set(OpenFlags::SQLITE_OPEN_CREATE, may_create);
-    let mut database = Sqlite { connection: Connection::open_with_flags(path, flags)?, path: path.into(), inode: path.metadata()?.ino() };
+    let mut database = Sqlite {
+        connection: Connection::open_with_flags(path, flags)?,
+        path: path.into(),
+        inode: path.metadata()?.ino(),
+    };
     if database.query("PRAGMA encoding", &[])? != [[b"UTF-8"]] {
         return Err(Error::Fatal("the database's encoding must be UTF-8".into()));
     }
     if may_create {
-        // Readers must not block the sink, and a commit must be durable before its cursor is acknowledged.
+        // Readers must not block the sink, and a commit must be durable before its cursor is
+        // acknowledged.
         database.execute("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
     }
     Ok(database)
@@ -47,11 +53,22 @@ impl Database for Sqlite {
         Ok(self.connection.path().unwrap_or_default().into())
     }
 
-    /// In WAL mode, SQLite commits to a file that has been deleted. Such a commit must not be acknowledged.
+    /// In WAL mode, SQLite commits to a file that has been deleted. Such a commit must not be
+    /// acknowledged.
     fn execute(&mut self, statements: &str) -> Result<()> {
         self.connection.execute_batch(statements)?;
-        let is_same_file = self.path.metadata().is_ok_and(|metadata| metadata.ino() == self.inode);
-        if is_same_file { Ok(()) } else { Err(Error::Fatal(format!("{} was deleted or replaced", self.path.display()))) }
+        let is_same_file = self
+            .path
+            .metadata()
+            .is_ok_and(|metadata| metadata.ino() == self.inode);
+        if is_same_file {
+            Ok(())
+        } else {
+            Err(Error::Fatal(format!(
+                "{} was deleted or replaced",
+                self.path.display()
+            )))
+        }
     }
 
     fn run(&mut self, sql: &str, runs: &[Vec<Cell<'_>>], visit: Visitor<'_>) -> Result<()> {
@@ -59,34 +76,65 @@ impl Database for Sqlite {
     }
 
     /// SQLite allows deleting the current row of a running query.
-    fn delete_selected(&mut self, select: &str, prefix: &[u8], filter: &dyn Fn(&[u8]) -> bool, delete: &str) -> Result<()> {
-        run(&self.connection, select, &[vec![Some(prefix)]], &mut |row| {
-            if row[0].is_some_and(filter) { run(&self.connection, delete, &[row.to_vec()], &mut |_| Ok(())) } else { Ok(()) }
-        })
+    fn delete_selected(
+        &mut self,
+        select: &str,
+        prefix: &[u8],
+        filter: &dyn Fn(&[u8]) -> bool,
+        delete: &str,
+    ) -> Result<()> {
+        run(
+            &self.connection,
+            select,
+            &[vec![Some(prefix)]],
+            &mut |row| {
+                if row[0].is_some_and(filter) {
+                    run(&self.connection, delete, &[row.to_vec()], &mut |_| Ok(()))
+                } else {
+                    Ok(())
+                }
+            },
+        )
     }
 }
 
-fn run(connection: &Connection, sql: &str, runs: &[Vec<Cell<'_>>], visit: Visitor<'_>) -> Result<()> {
+fn run(
+    connection: &Connection,
+    sql: &str,
+    runs: &[Vec<Cell<'_>>],
+    visit: Visitor<'_>,
+) -> Result<()> {
     let mut statement = connection.prepare_cached(&sql.replace('$', "?"))?;
     let columns = statement.column_count();
     for parameters in runs {
-        let mut rows = statement.query(params_from_iter(parameters.iter().copied().map(parameter)))?;
+        let mut rows =
+            statement.query(params_from_iter(parameters.iter().copied().map(parameter)))?;
         while let Some(row) = rows.next()? {
-            let cells: std::result::Result<Vec<_>, _> = (0..columns).map(|column| row.get_ref_unwrap(column).as_bytes_or_null()).collect();
-            visit(&cells.map_err(|_| Error::Fatal("SQLite returned a number; declare the columns as TEXT".into()))?)?;
+            let cells: std::result::Result<Vec<_>, _> = (0..columns)
+                .map(|column| row.get_ref_unwrap(column).as_bytes_or_null())
+                .collect();
+            visit(&cells.map_err(|_| {
+                Error::Fatal("SQLite returned a number; declare the columns as TEXT".into())
+            })?)?;
         }
     }
     Ok(())
 }
 
 fn parameter(cell: Cell<'_>) -> ValueRef<'_> {
-    cell.map_or(ValueRef::Null, |bytes| as_text(bytes).map_or(ValueRef::Blob(bytes), ValueRef::from))
+    cell.map_or(ValueRef::Null, |bytes| {
+        as_text(bytes).map_or(ValueRef::Blob(bytes), ValueRef::from)
+    })
 }
 
 impl From<rusqlite::Error> for Error {
     fn from(error: rusqlite::Error) -> Error {
         let kind = match error.sqlite_error_code() {
-            Some(ErrorCode::DatabaseBusy | ErrorCode::FileLockingProtocolFailed | ErrorCode::DiskFull) => Error::Transient,
+            Some(
+                ErrorCode::DatabaseBusy
+                | ErrorCode::FileLockingProtocolFailed
+                | ErrorCode::DiskFull,
+            ) => Error::Transient,
             _ => Error::Fatal,
         };
         kind(format!("SQLite: {error}"))

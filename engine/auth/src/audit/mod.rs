@@ -1,10 +1,12 @@
 //! The audit log: one JSON line per action, with the user, client address and result.
 //!
-//! It records logins; changes to settings, users, functions and replication; reads of password hashes; flushes and shutdowns.
-//! Workers pass entries to a writer thread through a bounded queue, so a slow disk never blocks a client. Dropped entries are
-//! counted in the next line. Passwords, tokens and secret settings are never logged.
+//! It records logins; changes to settings, users, functions and replication; reads of password
+//! hashes; flushes and shutdowns. Workers pass entries to a writer thread through a bounded queue,
+//! so a slow disk never blocks a client. Dropped entries are counted in the next line. Passwords,
+//! tokens and secret settings are never logged.
 //!
-//! The access log is a second instance. It records reads and writes of keys that match `access-log-prefixes`, without values.
+//! The access log is a second instance. It records reads and writes of keys that match
+//! `access-log-prefixes`, without values.
 
 pub mod key_filter;
 
@@ -78,13 +80,18 @@ pub struct Audit {
 
 /// Maximum arguments logged per request.
 pub const WORDS_MAX: usize = 32;
-/// Maximum bytes logged per argument, so that a client cannot rotate other entries away with long arguments.
+/// Maximum bytes logged per argument, so that a client cannot rotate other entries away with long
+/// arguments.
 const WORD_BYTES_MAX: usize = 128;
 
 /// An argument as it is logged: truncated, and without tokens.
 pub fn cut(word: &[u8]) -> String {
     let text = String::from_utf8_lossy(&redact_prefix(word, WORD_BYTES_MAX)).into_owned();
-    if word.len() > WORD_BYTES_MAX { text + "…" } else { text }
+    if word.len() > WORD_BYTES_MAX {
+        text + "…"
+    } else {
+        text
+    }
 }
 
 /// Whether a command is audited.
@@ -100,7 +107,9 @@ impl Audit {
     pub fn begin(&self, path: &Path) -> io::Result<()> {
         let (entries, taken) = flume::bounded(WAITING_MAX);
         let writer = Writer::open(path)?;
-        std::thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(&taken))?;
+        std::thread::Builder::new()
+            .name("audit".to_owned())
+            .spawn(move || writer.run(&taken))?;
         // Only the first call in a process takes effect.
         let _ = self.entries.set(entries);
         self.record_server_event("start");
@@ -111,7 +120,11 @@ impl Audit {
     pub fn end(&self) {
         self.record_server_event("end");
         let (done, is_done) = flume::bounded(1);
-        if self.entries.get().is_some_and(|entries| entries.send_timeout(Line::End(done), END_WITHIN).is_ok()) {
+        if self
+            .entries
+            .get()
+            .is_some_and(|entries| entries.send_timeout(Line::End(done), END_WITHIN).is_ok())
+        {
             let _ = is_done.recv_timeout(END_WITHIN);
         }
     }
@@ -127,8 +140,13 @@ impl Audit {
 
     /// Logs the server's start or end, so that readers can identify gaps.
     fn record_server_event(&self, what: &str) {
-        let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-        let what = vec![format!("server {what}"), env!("CARGO_PKG_VERSION").to_owned()];
+        let now_ms = SystemTime::now()
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .map_or(0, |since| since.as_millis() as u64);
+        let what = vec![
+            format!("server {what}"),
+            env!("CARGO_PKG_VERSION").to_owned(),
+        ];
         self.enqueue(now_ms, b"", String::new(), None, what, "ok".to_owned());
     }
 
@@ -139,13 +157,31 @@ impl Audit {
     }
 
     /// Queues an entry without blocking.
-    pub fn enqueue(&self, now_ms: u64, user: &[u8], from: String, db: Option<u16>, what: Vec<String>, result: String) {
-        let Some(entries) = self.entries.get() else { return };
+    pub fn enqueue(
+        &self,
+        now_ms: u64,
+        user: &[u8],
+        from: String,
+        db: Option<u16>,
+        what: Vec<String>,
+        result: String,
+    ) {
+        let Some(entries) = self.entries.get() else {
+            return;
+        };
         let missing = self.missing.swap(0, Ordering::Relaxed);
-        let entry =
-            Entry { at: timestamp::show(now_ms), user: String::from_utf8_lossy(user).into_owned(), from, db, what, result, missing };
-        if let Err(TrySendError::Full(Line::Entry(entry)) | TrySendError::Disconnected(Line::Entry(entry))) =
-            entries.try_send(Line::Entry(entry))
+        let entry = Entry {
+            at: timestamp::show(now_ms),
+            user: String::from_utf8_lossy(user).into_owned(),
+            from,
+            db,
+            what,
+            result,
+            missing,
+        };
+        if let Err(
+            TrySendError::Full(Line::Entry(entry)) | TrySendError::Disconnected(Line::Entry(entry)),
+        ) = entries.try_send(Line::Entry(entry))
         {
             self.missing.fetch_add(entry.missing + 1, Ordering::Relaxed);
         }
@@ -166,9 +202,17 @@ struct Writer {
 
 impl Writer {
     fn open(path: &Path) -> io::Result<Writer> {
-        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
+        let file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(path)?;
         let bytes = file.metadata()?.len();
-        Ok(Writer { path: path.to_owned(), file, bytes })
+        Ok(Writer {
+            path: path.to_owned(),
+            file,
+            bytes,
+        })
     }
 
     fn run(mut self, lines: &Receiver<Line>) {
@@ -176,7 +220,11 @@ impl Writer {
             match line {
                 Line::Entry(entry) => {
                     if let Err(error) = self.write(&entry) {
-                        tracing::error!(%error, "cannot write audit log entry: {}", UserData(format!("{entry:?}")));
+                        tracing::error!(
+                            %error,
+                            "cannot write audit log entry: {}",
+                            UserData(format!("{entry:?}"))
+                        );
                     }
                 }
                 Line::Reopen => match Writer::open(&self.path) {
@@ -211,7 +259,10 @@ impl Writer {
             }
             PathBuf::from(name)
         };
-        for number in (0..FILES_KEPT).rev().filter(|number| name(*number).exists()) {
+        for number in (0..FILES_KEPT)
+            .rev()
+            .filter(|number| name(*number).exists())
+        {
             std::fs::rename(name(number), name(number + 1))?;
         }
         *self = Writer::open(&self.path)?;
@@ -243,11 +294,16 @@ mod tests {
             writer.write(&entry(&turn.to_string())).unwrap();
         }
         let line = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap_or_default();
-        assert!(line("audit.log").contains("\"11\"") && line("audit.log.1").contains("\"10\"") && line("audit.log.8").contains("\"3\""));
+        assert!(
+            line("audit.log").contains("\"11\"")
+                && line("audit.log.1").contains("\"10\"")
+                && line("audit.log.8").contains("\"3\"")
+        );
         assert!(!folder.join("audit.log.9").exists());
         assert_eq!(
             line("audit.log"),
-            "{\"at\":\"1970-01-01T00:00:00.000Z\",\"user\":\"default\",\"from\":\"127.0.0.1:1\",\"what\":[\"FLUSHALL\",\"11\"],\"result\":\"ok\"}\n"
+            "{\"at\":\"1970-01-01T00:00:00.000Z\",\"user\":\"default\",\"from\":\"127.0.0.1:1\",\
+             \"what\":[\"FLUSHALL\",\"11\"],\"result\":\"ok\"}\n"
         );
         std::fs::remove_dir_all(&folder).unwrap();
     }

@@ -7,8 +7,11 @@ use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, EncodingKey};
 use ring::hmac;
 use ring::signature as ciphers;
 
-static PROVIDER: CryptoProvider =
-    CryptoProvider { signer_factory: unsupported_signer, verifier_factory: check_with, key_utils: KeyUtils::new_unimplemented() };
+static PROVIDER: CryptoProvider = CryptoProvider {
+    signer_factory: unsupported_signer,
+    verifier_factory: check_with,
+    key_utils: KeyUtils::new_unimplemented(),
+};
 
 /// Installs the provider. Call before decoding a token; repeated calls are cheap.
 pub(super) fn install() {
@@ -21,11 +24,15 @@ fn unsupported_signer(_: &Algorithm, _: &EncodingKey) -> Result<Box<dyn JwtSigne
 }
 
 fn check_with(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>, Error> {
-    // Prevents algorithm confusion: a public key used as an HMAC secret would let anyone sign tokens.
+    // Prevents algorithm confusion: a public key used as an HMAC secret would let anyone sign
+    // tokens.
     if !key.family().algorithms().contains(algorithm) {
         return Err(ErrorKind::InvalidAlgorithm.into());
     }
-    Ok(Box::new(Check { algorithm: *algorithm, key: key.clone() }))
+    Ok(Box::new(Check {
+        algorithm: *algorithm,
+        key: key.clone(),
+    }))
 }
 
 struct Check {
@@ -46,13 +53,23 @@ impl Verifier<Vec<u8>> for Check {
                 let key = ciphers::RsaPublicKeyComponents { n, e };
                 rsa(self.algorithm).is_some_and(|how| key.verify(how, message, signature).is_ok())
             }
-            DecodingKeyKind::SecretOrDer(secret) => match (hash(self.algorithm), curve(self.algorithm)) {
-                (Some(hash), _) => hmac::verify(&hmac::Key::new(hash, secret), message, signature).is_ok(),
-                (None, Some(how)) => ciphers::UnparsedPublicKey::new(how, secret).verify(message, signature).is_ok(),
-                (None, None) => false,
-            },
+            DecodingKeyKind::SecretOrDer(secret) => {
+                match (hash(self.algorithm), curve(self.algorithm)) {
+                    (Some(hash), _) => {
+                        hmac::verify(&hmac::Key::new(hash, secret), message, signature).is_ok()
+                    }
+                    (None, Some(how)) => ciphers::UnparsedPublicKey::new(how, secret)
+                        .verify(message, signature)
+                        .is_ok(),
+                    (None, None) => false,
+                }
+            }
         };
-        if is_right { Ok(()) } else { Err(signature::Error::new()) }
+        if is_right {
+            Ok(())
+        } else {
+            Err(signature::Error::new())
+        }
     }
 }
 

@@ -7,8 +7,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The wall clock time. The monotonic time is zero, because cores measure from their own start.
 pub fn now() -> Now {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Now { monotonic: MonotonicNs(0), wall: WallMs(since.as_millis() as u64), wall_us_part: (since.subsec_micros() % 1000) as u16 }
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    Now {
+        monotonic: MonotonicNs(0),
+        wall: WallMs(since.as_millis() as u64),
+        wall_us_part: (since.subsec_micros() % 1000) as u16,
+    }
 }
 
 /// 64 random bits from the operating system, through the standard library's seeded hasher.

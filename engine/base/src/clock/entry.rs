@@ -1,9 +1,11 @@
 //! The entry clock: a per-core wall clock that never goes backwards.
 //!
-//! It decides expiry, so a backward step would resurrect expired keys. If the system clock steps back, this clock advances by
-//! monotonic time until the system clock catches up. After a restart, it starts no earlier than the newest timestamp on disk.
+//! It decides expiry, so a backward step would resurrect expired keys. If the system clock steps
+//! back, this clock advances by monotonic time until the system clock catches up. After a restart,
+//! it starts no earlier than the newest timestamp on disk.
 //!
-//! In a replica set, a forward step is not followed either until the peers' clocks have confirmed it.
+//! In a replica set, a forward step is not followed either until the peers' clocks have confirmed
+//! it.
 
 use netio::{MonotonicNs, Now, WallMs};
 
@@ -26,7 +28,14 @@ pub struct EntryClock {
 impl EntryClock {
     /// A clock that starts at the system time.
     pub fn new(now: Now) -> EntryClock {
-        EntryClock { last_us: micros(now), ahead_from: None, ahead_us: 0, last: now.monotonic, observed: WallMs(0), ceiling_us: u64::MAX }
+        EntryClock {
+            last_us: micros(now),
+            ahead_from: None,
+            ahead_us: 0,
+            last: now.monotonic,
+            observed: WallMs(0),
+            ceiling_us: u64::MAX,
+        }
     }
 
     /// Returns `now` with this clock's wall time.
@@ -36,12 +45,21 @@ impl EntryClock {
         self.observe(self.observed.0, now)
     }
 
-    /// Merges a timestamp from another core into `now`, as a Lamport clock does. The clock then waits there for the system clock:
-    /// running on from it, as after [`EntryClock::raise`], would let cores push each other further ahead with every message.
+    /// Merges a timestamp from another core into `now`, as a Lamport clock does. The clock then
+    /// waits there for the system clock: running on from it, as after [`EntryClock::raise`], would
+    /// let cores push each other further ahead with every message.
     #[inline]
     pub fn observe(&mut self, ms: u64, now: Now) -> Now {
         self.observed = self.observed.max(WallMs(ms));
-        if now.wall < self.observed { Now { wall: self.observed, wall_us_part: 0, ..now } } else { now }
+        if now.wall < self.observed {
+            Now {
+                wall: self.observed,
+                wall_us_part: 0,
+                ..now
+            }
+        } else {
+            now
+        }
     }
 
     #[inline]
@@ -65,7 +83,11 @@ impl EntryClock {
             return now;
         }
         (self.ahead_us, self.last_us) = (us.saturating_sub(wall_us), us);
-        Now { wall: WallMs(us / 1000), wall_us_part: (us % 1000) as u16, ..now }
+        Now {
+            wall: WallMs(us / 1000),
+            wall_us_part: (us % 1000) as u16,
+            ..now
+        }
     }
 
     /// Ensures that all later readings are at least `floor_ms`.
@@ -84,7 +106,10 @@ impl EntryClock {
 
     /// Returns to the system clock. The caller ensures that no expired key comes back.
     pub fn rewind(&mut self, now: Now) {
-        *self = EntryClock { ceiling_us: self.ceiling_us, ..EntryClock::new(now) };
+        *self = EntryClock {
+            ceiling_us: self.ceiling_us,
+            ..EntryClock::new(now)
+        };
     }
 
     /// The lead over the system clock, in milliseconds.
@@ -102,7 +127,11 @@ mod tests {
     use super::*;
 
     fn at(monotonic_us: u64, wall_us: u64) -> Now {
-        Now { monotonic: MonotonicNs(monotonic_us * 1000), wall: WallMs(wall_us / 1000), wall_us_part: (wall_us % 1000) as u16 }
+        Now {
+            monotonic: MonotonicNs(monotonic_us * 1000),
+            wall: WallMs(wall_us / 1000),
+            wall_us_part: (wall_us % 1000) as u16,
+        }
     }
 
     #[test]
@@ -124,7 +153,10 @@ mod tests {
         }
         assert_eq!(clock.ahead_ms(), 40_000);
         // The system clock has caught up, so both agree again.
-        assert_eq!(clock.advance(at(1_000_100, 60_000_000)), at(1_000_100, 60_000_000));
+        assert_eq!(
+            clock.advance(at(1_000_100, 60_000_000)),
+            at(1_000_100, 60_000_000)
+        );
         assert_eq!(clock.ahead_ms(), 0);
     }
 
@@ -133,10 +165,17 @@ mod tests {
         let mut clock = EntryClock::new(at(0, 1_000_000));
         clock.set_ceiling(6_000);
         assert_eq!(micros(clock.advance(at(2_000, 3_601_002_000))), 1_002_000);
-        assert_eq!(clock.advance(at(3_000, 1_003_000)), at(3_000, 1_003_000), "a step that is undone leaves no trace");
+        assert_eq!(
+            clock.advance(at(3_000, 1_003_000)),
+            at(3_000, 1_003_000),
+            "a step that is undone leaves no trace"
+        );
         assert_eq!(micros(clock.advance(at(4_000, 3_601_004_000))), 1_004_000);
         clock.set_ceiling(3_606_000);
-        assert_eq!(clock.advance(at(5_000, 3_601_005_000)), at(5_000, 3_601_005_000));
+        assert_eq!(
+            clock.advance(at(5_000, 3_601_005_000)),
+            at(5_000, 3_601_005_000)
+        );
         clock.rewind(at(6_000, 1_006_000));
         assert_eq!(clock.advance(at(7_000, 1_007_000)), at(7_000, 1_007_000));
     }
@@ -155,6 +194,10 @@ mod tests {
         clock.raise(7_000, at(0, 1_000_000));
         assert_eq!(micros(clock.advance(at(2_000, 1_002_000))), 7_002_000);
         clock.raise(3_000, at(2_000, 1_002_000));
-        assert_eq!(micros(clock.advance(at(3_000, 1_003_000))), 7_003_000, "a lower floor changes nothing");
+        assert_eq!(
+            micros(clock.advance(at(3_000, 1_003_000))),
+            7_003_000,
+            "a lower floor changes nothing"
+        );
     }
 }

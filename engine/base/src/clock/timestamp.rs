@@ -9,18 +9,21 @@ use time::{Duration, OffsetDateTime};
 /// Bare numbers in this range are Unix seconds. As milliseconds they would be dates before 1974.
 const UNIX_SECONDS: Range<u64> = 1_000_000_000..100_000_000_000;
 
-/// The spellings accepted beside the standard ones: SQL style, and the output of `date` in the C and English locales.
+/// The spellings accepted beside the standard ones: SQL style, and the output of `date` in the C
+/// and English locales.
 const FORMATS: [&[BorrowedFormatItem<'_>]; 3] = [
     format_description!(
         version = 2,
-        "[year]-[month]-[day][first [T] [ ]][hour]:[minute][optional [:[second][optional [[first [.] [,]][subsecond]]]]][optional [ ]]\
-         [offset_hour sign:mandatory][optional [[optional [:]][offset_minute]]]"
+        "[year]-[month]-[day][first [T] [ ]][hour]:[minute][optional [:[second][optional [[first \
+         [.] [,]][subsecond]]]]][optional [ ]][offset_hour sign:mandatory][optional [[optional \
+         [:]][offset_minute]]]"
     ),
     format_description!(
         version = 2,
-        "[weekday repr:short] [first [[month repr:short] [day padding:none]] [[day padding:none] [month repr:short]]] \
-         [first [[hour repr:12]:[minute]:[second] [period]] [[hour]:[minute]:[second]]] \
-         [offset_hour sign:mandatory][optional [[offset_minute]]] [year]"
+        "[weekday repr:short] [first [[month repr:short] [day padding:none]] [[day padding:none] \
+         [month repr:short]]] [first [[hour repr:12]:[minute]:[second] [period]] \
+         [[hour]:[minute]:[second]]] [offset_hour sign:mandatory][optional [[offset_minute]]] \
+         [year]"
     ),
     format_description!(
         version = 2,
@@ -33,19 +36,27 @@ const FORMATS: [&[BorrowedFormatItem<'_>]; 3] = [
 /// Parses a date and time with a UTC offset, a Unix time, or an age such as `5 minutes ago`.
 ///
 /// # Errors
-/// If the text is invalid or ambiguous. A time without an offset is ambiguous, and so is a zone abbreviation such as `CST`.
+/// If the text is invalid or ambiguous. A time without an offset is ambiguous, and so is a zone
+/// abbreviation such as `CST`.
 pub fn parse(text: &str) -> Result<u64, String> {
     parse_at(text.trim(), super::boot::now().wall.0).ok_or_else(|| {
         format!(
-            "invalid or ambiguous time `{text}`: expected a time since 1970 with Z, UTC or a numeric offset (2026-11-21T16:55:12Z, \
-             2026-11-21 17:55:12 +01:00), Unix seconds or milliseconds, or an age (5 minutes ago)"
+            "invalid or ambiguous time `{text}`: expected a time since 1970 with Z, UTC or a \
+             numeric offset (2026-11-21T16:55:12Z, 2026-11-21 17:55:12 +01:00), Unix seconds or \
+             milliseconds, or an age (5 minutes ago)"
         )
     })
 }
 
 fn parse_at(text: &str, now_ms: u64) -> Option<u64> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return text.parse().ok().map(|number| if UNIX_SECONDS.contains(&number) { number * 1000 } else { number });
+        return text.parse().ok().map(|number| {
+            if UNIX_SECONDS.contains(&number) {
+                number * 1000
+            } else {
+                number
+            }
+        });
     }
     if let Some(age) = text.strip_suffix(" ago") {
         return now_ms.checked_sub(parse_span(age)?);
@@ -55,18 +66,35 @@ fn parse_at(text: &str, now_ms: u64) -> Option<u64> {
     if spelled.starts_with(|first: char| first.is_ascii_digit()) {
         spelled.make_ascii_uppercase();
     }
-    let spelled = ["UTC", "GMT", "Z"].iter().fold(spelled, |spelled, zone| spelled.replace(zone, "+0000"));
+    let spelled = ["UTC", "GMT", "Z"]
+        .iter()
+        .fold(spelled, |spelled, zone| spelled.replace(zone, "+0000"));
     let parsed = (OffsetDateTime::parse(text, &Rfc3339).ok())
-        .or_else(|| FORMATS.iter().chain([&unix]).find_map(|format| OffsetDateTime::parse(&spelled, format).ok()))
+        .or_else(|| {
+            FORMATS
+                .iter()
+                .chain([&unix])
+                .find_map(|format| OffsetDateTime::parse(&spelled, format).ok())
+        })
         .or_else(|| OffsetDateTime::parse(text, &Iso8601::PARSING).ok())
-        .or_else(|| OffsetDateTime::parse(&spelled, &Rfc2822).ok().filter(|_| spelled.ends_with(|last: char| last.is_ascii_digit())))?;
+        .or_else(|| {
+            OffsetDateTime::parse(&spelled, &Rfc2822)
+                .ok()
+                .filter(|_| spelled.ends_with(|last: char| last.is_ascii_digit()))
+        })?;
     u64::try_from(parsed.unix_timestamp_nanos().div_euclid(1_000_000)).ok()
 }
 
-/// Formats a timestamp as RFC 3339 in UTC, with milliseconds. Saturates at the end of the year 9999.
+/// Formats a timestamp as RFC 3339 in UTC, with milliseconds. Saturates at the end of the
+/// year 9999.
 pub fn show(ms: u64) -> String {
-    let time = OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::milliseconds(i64::try_from(ms).unwrap_or(i64::MAX)));
-    time.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z")).expect("all components exist")
+    let time = OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::milliseconds(
+        i64::try_from(ms).unwrap_or(i64::MAX),
+    ));
+    time.format(format_description!(
+        "[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z"
+    ))
+    .expect("all components exist")
 }
 
 /// Formats a timestamp for use in a file name. The names sort chronologically.
@@ -138,11 +166,23 @@ mod tests {
     #[test]
     fn common_spellings_are_accepted() {
         for text in SPELLINGS {
-            assert_eq!(parse_at(text, 1_795_280_400_000), Some(1_795_280_100_000), "{text}");
+            assert_eq!(
+                parse_at(text, 1_795_280_400_000),
+                Some(1_795_280_100_000),
+                "{text}"
+            );
         }
         assert_eq!(parse("@1795280100.25"), Ok(1_795_280_100_250));
-        assert_eq!(parse("Sun Nov  1 04:00:00 UTC 2026"), parse("2026-11-01T04:00:00Z"));
-        for text in ["Sat Nov 21 16:55:00 CST 2026", "Sat, 21 Nov 2026 16:55:00 CST", "2026-11-21 16:55:00 UTC+1", "2026-02-30T00:00:00Z"] {
+        assert_eq!(
+            parse("Sun Nov  1 04:00:00 UTC 2026"),
+            parse("2026-11-01T04:00:00Z")
+        );
+        for text in [
+            "Sat Nov 21 16:55:00 CST 2026",
+            "Sat, 21 Nov 2026 16:55:00 CST",
+            "2026-11-21 16:55:00 UTC+1",
+            "2026-02-30T00:00:00Z",
+        ] {
             assert!(parse(text).is_err(), "{text}");
         }
         assert_eq!(show(u64::MAX), "9999-12-31T23:59:59.999Z");
@@ -160,14 +200,28 @@ mod tests {
 
     #[test]
     fn ambiguous_or_out_of_range_times_are_rejected() {
-        for text in ["", "yesterday", "2026-11-21", "2026-11-21T16:55:12", "16:55:12", "1969-12-31T23:59:59Z", "99999999999999999999"] {
+        for text in [
+            "",
+            "yesterday",
+            "2026-11-21",
+            "2026-11-21T16:55:12",
+            "16:55:12",
+            "1969-12-31T23:59:59Z",
+            "99999999999999999999",
+        ] {
             assert!(parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn spans_have_a_unit() {
-        assert_eq!(["7d", "12h", "30m", "90s", "0d"].map(parse_span), [604_800_000, 43_200_000, 1_800_000, 90_000, 0].map(Some));
-        assert_eq!(["7", "d", "", "-1d", "1.5h", "300000000000d"].map(parse_span), [None; 6]);
+        assert_eq!(
+            ["7d", "12h", "30m", "90s", "0d"].map(parse_span),
+            [604_800_000, 43_200_000, 1_800_000, 90_000, 0].map(Some)
+        );
+        assert_eq!(
+            ["7", "d", "", "-1d", "1.5h", "300000000000d"].map(parse_span),
+            [None; 6]
+        );
     }
 }

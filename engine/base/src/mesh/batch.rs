@@ -15,7 +15,8 @@ pub const BATCH_BYTES_TARGET: usize = 256 * 1024;
 /// Batches in flight on one queue before backpressure applies.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 16;
 
-/// What cores send to each other. A batch builds the two kinds of message whose data it holds itself.
+/// What cores send to each other. A batch builds the two kinds of message whose data it holds
+/// itself.
 pub trait Message: Send {
     /// A forwarded request.
     fn request(request: ForwardedRequest) -> Self;
@@ -24,7 +25,8 @@ pub trait Message: Send {
     fn reply(handle: ReplyHandle, bytes: Range<u32>) -> Self;
 }
 
-/// Bytes that travel by reference: a whole large request, or the value that follows the header in a reply.
+/// Bytes that travel by reference: a whole large request, or the value that follows the header in a
+/// reply.
 pub struct Attachment {
     /// The request or reply that it belongs to.
     pub handle: ReplyHandle,
@@ -92,7 +94,10 @@ impl<M: Message> MessageBatch<M> {
 
     /// Memory used, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.external_bytes + self.spans.capacity() * size_of::<Span>() + self.items.capacity() * size_of::<M>()
+        self.bytes.capacity()
+            + self.external_bytes
+            + self.spans.capacity() * size_of::<Span>()
+            + self.items.capacity() * size_of::<M>()
     }
 
     /// Appends a self-contained message.
@@ -109,22 +114,32 @@ impl<M: Message> MessageBatch<M> {
 
     /// Appends a request. `make_request` builds the message from its byte and span ranges.
     #[inline]
-    pub fn put_request(&mut self, request: &[u8], spans: &[Span], make_request: impl FnOnce(Range<u32>, Range<u32>) -> ForwardedRequest) {
+    pub fn put_request(
+        &mut self,
+        request: &[u8],
+        spans: &[Span],
+        make_request: impl FnOnce(Range<u32>, Range<u32>) -> ForwardedRequest,
+    ) {
         let bytes_from = self.bytes.len() as u32;
         let spans_from = self.spans.len() as u32;
         self.bytes.extend_from_slice(request);
         self.spans.extend_from_slice(spans);
-        self.items.push(M::request(make_request(bytes_from..self.bytes.len() as u32, spans_from..self.spans.len() as u32)));
+        self.items.push(M::request(make_request(
+            bytes_from..self.bytes.len() as u32,
+            spans_from..self.spans.len() as u32,
+        )));
     }
 
     /// Appends the reply that `write` produces.
     pub fn put_answer(&mut self, handle: ReplyHandle, write: impl FnOnce(&mut Vec<u8>)) {
         let from = self.bytes.len() as u32;
         write(&mut self.bytes);
-        self.items.push(M::reply(handle, from..self.bytes.len() as u32));
+        self.items
+            .push(M::reply(handle, from..self.bytes.len() as u32));
     }
 
-    /// The buffer for replies and the list of messages, for a caller that appends several replies itself.
+    /// The buffer for replies and the list of messages, for a caller that appends several replies
+    /// itself.
     #[inline]
     pub fn answers_mut(&mut self) -> (&mut Vec<u8>, &mut Vec<M>) {
         (&mut self.bytes, &mut self.items)
@@ -133,13 +148,18 @@ impl<M: Message> MessageBatch<M> {
     /// Adds the attachment of the last request or reply.
     pub fn attach(&mut self, attachment: Attachment) {
         self.external_bytes += attachment.bytes.len();
-        self.extras.get_or_insert_default().attachments.push_back(attachment);
+        self.extras
+            .get_or_insert_default()
+            .attachments
+            .push_back(attachment);
     }
 
     /// Whether any attachment has yet to be taken.
     #[inline]
     pub fn has_attachments(&self) -> bool {
-        self.extras.as_ref().is_some_and(|extras| !extras.attachments.is_empty())
+        self.extras
+            .as_ref()
+            .is_some_and(|extras| !extras.attachments.is_empty())
     }
 
     /// Offers a socket for the reply to the first request.
@@ -159,7 +179,11 @@ impl<M: Message> MessageBatch<M> {
     /// Takes the attachment of a request or reply. Call it for each of them, in order.
     pub fn take_attachment(&mut self, handle: ReplyHandle) -> Option<Attachment> {
         let all = &mut self.extras.as_mut()?.attachments;
-        if all.front()?.handle == handle { all.pop_front() } else { None }
+        if all.front()?.handle == handle {
+            all.pop_front()
+        } else {
+            None
+        }
     }
 
     /// The positions of a forwarded request's arguments.
@@ -171,7 +195,8 @@ impl<M: Message> MessageBatch<M> {
     /// Appends `data`, and the message that `describe` builds from its range.
     #[inline]
     pub fn put_data(&mut self, data: &[u8], describe: impl FnOnce(Range<usize>) -> M) {
-        self.items.push(describe(self.bytes.len()..self.bytes.len() + data.len()));
+        self.items
+            .push(describe(self.bytes.len()..self.bytes.len() + data.len()));
         self.bytes.extend_from_slice(data);
     }
 
@@ -181,7 +206,8 @@ impl<M: Message> MessageBatch<M> {
         &self.bytes[range]
     }
 
-    /// Takes the messages. [`MessageBatch::args`] and [`MessageBatch::bytes`] remain valid for them.
+    /// Takes the messages. [`MessageBatch::args`] and [`MessageBatch::bytes`] remain valid for
+    /// them.
     pub fn take_items(&mut self) -> Vec<M> {
         std::mem::take(&mut self.items)
     }
@@ -211,7 +237,11 @@ impl<M: Message> MessageBatch<M> {
         self.bytes.clear();
         self.spans.clear();
         (self.external_bytes, self.stamp) = (0, None);
-        if self.extras.as_ref().is_some_and(|extras| extras.socket.is_some() || extras.attachments.capacity() > 0) {
+        if self
+            .extras
+            .as_ref()
+            .is_some_and(|extras| extras.socket.is_some() || extras.attachments.capacity() > 0)
+        {
             self.extras = None;
         }
         if self.memory_bytes() > 2 * BATCH_BYTES_TARGET {

@@ -62,7 +62,10 @@ impl CoreSet {
                 return None;
             }
             while words.0[0] == 0 {
-                (first, words.0) = (first + 64, std::array::from_fn(|index| words.0.get(index + 1).copied().unwrap_or(0)));
+                (first, words.0) = (
+                    first + 64,
+                    std::array::from_fn(|index| words.0.get(index + 1).copied().unwrap_or(0)),
+                );
             }
             let core = CoreId(first + words.0[0].trailing_zeros() as u16);
             words.0[0] &= words.0[0] - 1;
@@ -81,7 +84,10 @@ impl AtomicCoreSet {
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.0.iter().fold(0, |bits, word| bits | word.load(Ordering::Relaxed)) == 0
+        self.0
+            .iter()
+            .fold(0, |bits, word| bits | word.load(Ordering::Relaxed))
+            == 0
     }
 
     #[inline]

@@ -1,8 +1,10 @@
-//! Lets a key's owner write its reply straight to the client's socket, which saves waking the connection's core.
+//! Lets a key's owner write its reply straight to the client's socket, which saves waking the
+//! connection's core.
 //!
-//! The connection's core *offers* the socket with a forwarded request, and sends nothing on it until that request is answered. The reply
-//! reaches it in exactly one way: the owner marks the offer as *answered*, or sends what it has not written in an ordinary message. A
-//! core that must be woken for the reply *withdraws* its offer, which forces the second way.
+//! The connection's core *offers* the socket with a forwarded request, and sends nothing on it
+//! until that request is answered. The reply reaches it in exactly one way: the owner marks the
+//! offer as *answered*, or sends what it has not written in an ordinary message. A core that must
+//! be woken for the reply *withdraws* its offer, which forces the second way.
 
 use crate::request::ReplyHandle;
 use netio::{Kernel, SharedSocket};
@@ -25,10 +27,16 @@ pub struct SocketOffer {
 impl SocketOffer {
     #[inline]
     pub fn new(handle: ReplyHandle, socket: SharedSocket) -> SocketOffer {
-        SocketOffer { handle, socket, state: AtomicU8::new(OPEN), sent_bytes: AtomicUsize::new(0) }
+        SocketOffer {
+            handle,
+            socket,
+            state: AtomicU8::new(OPEN),
+            sent_bytes: AtomicUsize::new(0),
+        }
     }
 
-    /// Tries to send the reply. Unless that answers the offer, returns the rest for a message, which is needed even if it is empty.
+    /// Tries to send the reply. Unless that answers the offer, returns the rest for a message,
+    /// which is needed even if it is empty.
     #[inline]
     pub fn send<'r>(&self, kernel: &mut impl Kernel, reply: &'r [u8]) -> Option<&'r [u8]> {
         if self.state.load(Ordering::Relaxed) != OPEN {
@@ -58,6 +66,8 @@ impl SocketOffer {
 
     #[inline]
     fn close_as(&self, state: u8) -> bool {
-        self.state.compare_exchange(OPEN, state, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        self.state
+            .compare_exchange(OPEN, state, Ordering::AcqRel, Ordering::Acquire)
+            .is_ok()
     }
 }

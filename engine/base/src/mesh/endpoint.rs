@@ -1,14 +1,16 @@
 //! The SPSC queues between each pair of cores, and the wakeup protocol.
 //!
-//! Requests and responses use separate queues. A core always accepts responses, and accepts requests only while it can respond.
-//! Two congested cores therefore cannot deadlock.
+//! Requests and responses use separate queues. A core always accepts responses, and accepts
+//! requests only while it can respond. Two congested cores therefore cannot deadlock.
 //!
-//! An iteration visits only the links that have traffic. A sender sets its bit in the receiver's ready bitmap after each batch,
-//! and the receiver takes batches until the iteration's byte budget is spent: responses from each sender in turn, and requests oldest
-//! first, in the order of the `sequencer`. A core also has queues to itself, for local work that must follow that order.
+//! An iteration visits only the links that have traffic. A sender sets its bit in the receiver's
+//! ready bitmap after each batch, and the receiver takes batches until the iteration's byte budget
+//! is spent: responses from each sender in turn, and requests oldest first, in the order of the
+//! `sequencer`. A core also has queues to itself, for local work that must follow that order.
 //!
-//! Push messages (pub/sub, invalidations) bypass the batches. Each core has one multi-producer queue for them, written at once,
-//! so a push is there before any client or core can learn of the write that caused it.
+//! Push messages (pub/sub, invalidations) bypass the batches. Each core has one multi-producer
+//! queue for them, written at once, so a push is there before any client or core can learn of the
+//! write that caused it.
 
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::batch::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX, Message, MessageBatch};
@@ -125,19 +127,29 @@ struct Queues<M> {
 impl<M: Message> Queues<M> {
     fn loopback() -> Self {
         let (sender, receiver) = lane(BATCHES_IN_FLIGHT_MAX);
-        Queues { sender, receiver, outbox: MessageBatch::default() }
+        Queues {
+            sender,
+            receiver,
+            outbox: MessageBatch::default(),
+        }
     }
 
     fn pair() -> [Queues<M>; 2] {
-        let ((to_b, from_a), (to_a, from_b)) = (lane(BATCHES_IN_FLIGHT_MAX), lane(BATCHES_IN_FLIGHT_MAX));
-        [(to_b, from_b), (to_a, from_a)].map(|(sender, receiver)| Queues { sender, receiver, outbox: MessageBatch::default() })
+        let ((to_b, from_a), (to_a, from_b)) =
+            (lane(BATCHES_IN_FLIGHT_MAX), lane(BATCHES_IN_FLIGHT_MAX));
+        [(to_b, from_b), (to_a, from_a)].map(|(sender, receiver)| Queues {
+            sender,
+            receiver,
+            outbox: MessageBatch::default(),
+        })
     }
 }
 
 impl<W: Wake, M: Message> Mesh<W, M> {
     /// Creates the endpoints of all cores, in core order.
     pub fn all(placement: SlotMap) -> Vec<Self> {
-        let (senders, receivers): (Vec<_>, Vec<_>) = placement.cores().map(|_| mpsc::channel()).unzip();
+        let (senders, receivers): (Vec<_>, Vec<_>) =
+            placement.cores().map(|_| mpsc::channel()).unzip();
         let inbox = |pushes| Inbox {
             sleeping: AtomicBool::new(false),
             ready: Default::default(),
@@ -173,8 +185,16 @@ impl<W: Wake, M: Message> Mesh<W, M> {
                 has_pushed: false,
             });
             for b in a + 1..views.len() {
-                for ((core, asks), answers) in [a, b].into_iter().zip(Queues::pair()).zip(Queues::pair()) {
-                    views[core].links.push(Link { waker: None, queues: [asks, answers], head: None, wake: false, has_pushed: false });
+                for ((core, asks), answers) in
+                    [a, b].into_iter().zip(Queues::pair()).zip(Queues::pair())
+                {
+                    views[core].links.push(Link {
+                        waker: None,
+                        queues: [asks, answers],
+                        head: None,
+                        wake: false,
+                        has_pushed: false,
+                    });
                 }
             }
         }
@@ -191,7 +211,9 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     /// Every other core.
     pub fn others(&self) -> impl Iterator<Item = CoreId> + use<W, M> {
         let me = self.me;
-        (0..self.inboxes.len() as u16).map(CoreId).filter(move |core| *core != me)
+        (0..self.inboxes.len() as u16)
+            .map(CoreId)
+            .filter(move |core| *core != me)
     }
 
     /// The batch to send to `core` at the end of this iteration.
@@ -207,11 +229,21 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         self.outbox(core, channel).put(item);
     }
 
-    /// Sends a [`Push`] that references `bytes` of data. The caller must bound [`Mesh::push_bytes`].
+    /// Sends a [`Push`] that references `bytes` of data. The caller must bound
+    /// [`Mesh::push_bytes`].
     pub fn push(&mut self, core: CoreId, message: M, cause: Option<ReplyHandle>, bytes: usize) {
         let (inbox, bytes) = (self.inbox(core), bytes + size_of::<Push<M>>());
         inbox.push_bytes.fetch_add(bytes, Ordering::SeqCst);
-        if inbox.pushes.send(Push { from: self.me, message, cause, bytes }).is_err() {
+        if inbox
+            .pushes
+            .send(Push {
+                from: self.me,
+                message,
+                cause,
+                bytes,
+            })
+            .is_err()
+        {
             // That core has shut down, and has no clients left.
             inbox.push_bytes.store(0, Ordering::SeqCst);
         }
@@ -230,9 +262,15 @@ impl<W: Wake, M: Message> Mesh<W, M> {
 
     /// The next push, if `bytes_left` is positive. Its size is deducted.
     pub fn next_push(&mut self, bytes_left: &mut usize) -> Option<Push<M>> {
-        let push = if *bytes_left > 0 { self.pushes.try_recv().ok()? } else { return None };
+        let push = if *bytes_left > 0 {
+            self.pushes.try_recv().ok()?
+        } else {
+            return None;
+        };
         *bytes_left = bytes_left.saturating_sub(push.bytes);
-        self.inbox(self.me).push_bytes.fetch_sub(push.bytes, Ordering::SeqCst);
+        self.inbox(self.me)
+            .push_bytes
+            .fetch_sub(push.bytes, Ordering::SeqCst);
         Some(push)
     }
 
@@ -245,7 +283,9 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     /// Whether any core is congested with this core's requests or pushes.
     #[inline]
     pub fn any_congested(&mut self) -> bool {
-        self.dirty.iter().any(|core| self.is_congested(core) || self.has_push_backlog(core))
+        self.dirty
+            .iter()
+            .any(|core| self.is_congested(core) || self.has_push_backlog(core))
     }
 
     fn has_push_backlog(&mut self, core: CoreId) -> bool {
@@ -260,24 +300,33 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     /// The next response batch and its sender, within the budget that [`Mesh::publish`] renews.
     #[inline]
     pub fn next_answers(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
-        if self.may_receive(Channel::Answer) { self.receive_answers() } else { None }
+        if self.may_receive(Channel::Answer) {
+            self.receive_answers()
+        } else {
+            None
+        }
     }
 
     /// Whether any sender has announced a batch that has not been received.
     #[inline(always)]
     fn may_receive(&self, channel: Channel) -> bool {
-        !self.polls[channel as usize].ready.is_empty() || !self.inbox(self.me).ready[channel as usize].is_empty()
+        !self.polls[channel as usize].ready.is_empty()
+            || !self.inbox(self.me).ready[channel as usize].is_empty()
     }
 
     fn receive_answers(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
         let poll = &mut self.polls[Channel::Answer as usize];
         if poll.bytes == 0 || poll.ready.is_empty() {
-            self.inboxes[usize::from(self.me.0)].ready[Channel::Answer as usize].drain_into(&mut poll.ready);
+            self.inboxes[usize::from(self.me.0)].ready[Channel::Answer as usize]
+                .drain_into(&mut poll.ready);
         }
         while poll.bytes < POLL_BYTES_MAX && !poll.ready.is_empty() {
             let core = poll.ready.take_next(poll.cursor)?;
-            let receiver = &mut self.links[usize::from(core.0)].queues[Channel::Answer as usize].receiver;
-            let Some(batch) = receiver.receive() else { continue };
+            let receiver =
+                &mut self.links[usize::from(core.0)].queues[Channel::Answer as usize].receiver;
+            let Some(batch) = receiver.receive() else {
+                continue;
+            };
             if !receiver.is_empty() {
                 poll.ready.insert(core);
             }
@@ -288,7 +337,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         None
     }
 
-    /// The next request batch in the global order, within the same budget. It waits while its sender's response queue is backed up.
+    /// The next request batch in the global order, within the same budget. It waits while its
+    /// sender's response queue is backed up.
     #[inline]
     pub fn next_asks(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
         self.find_backlog().and_then(|core| self.receive_asks(core))
@@ -296,7 +346,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
 
     fn receive_asks(&mut self, core: CoreId) -> Option<(CoreId, MessageBatch<M>)> {
         if self.polls[Channel::Ask as usize].bytes >= POLL_BYTES_MAX
-            || (self.queues(core, Channel::Answer).outbox.is_heavy() && !self.send(core, Channel::Answer))
+            || (self.queues(core, Channel::Answer).outbox.is_heavy()
+                && !self.send(core, Channel::Answer))
         {
             return None;
         }
@@ -307,7 +358,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         Some((core, batch))
     }
 
-    /// The sender of the oldest request batch within the horizon. The first call after a publication reads a new horizon.
+    /// The sender of the oldest request batch within the horizon. The first call after a
+    /// publication reads a new horizon.
     #[inline(always)]
     pub fn find_backlog(&mut self) -> Option<CoreId> {
         if self.horizon.is_none() {
@@ -327,8 +379,9 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         { *ready }.iter().for_each(|core| self.load_head(core));
     }
 
-    /// Announces that this core's clock has reached `time_ms`, so that later publications carry at least that time. Returns the
-    /// timestamp of the oldest request batch that was published before and has not been received.
+    /// Announces that this core's clock has reached `time_ms`, so that later publications carry at
+    /// least that time. Returns the timestamp of the oldest request batch that was published before
+    /// and has not been received.
     pub fn announce_time(&mut self, time_ms: u64) -> Option<u64> {
         self.sequencer.announce(time_ms);
         self.horizon = None;
@@ -348,11 +401,18 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         self.sequencer.time_ms(self.sequencer.horizon())
     }
 
-    /// The timestamp of the next request batch. Without a backlog, the latest time that no request batch can precede.
+    /// The timestamp of the next request batch. Without a backlog, the latest time that no request
+    /// batch can precede.
     #[inline(always)]
     pub fn ordered_time_ms(&mut self) -> u64 {
         self.find_backlog();
-        self.sequencer.time_ms(self.backlog.peek().map(|Reverse((number, _))| *number).or(self.horizon).unwrap_or(0))
+        self.sequencer.time_ms(
+            self.backlog
+                .peek()
+                .map(|Reverse((number, _))| *number)
+                .or(self.horizon)
+                .unwrap_or(0),
+        )
     }
 
     /// Adds the oldest request batch of `core` to the backlog, if it is within the horizon.
@@ -361,14 +421,27 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         if link.head.is_none() {
             link.head = link.queues[Channel::Ask as usize].receiver.receive();
         }
-        match link.head.as_ref().and_then(|batch| batch.stamp.as_ref()).map(|stamp| self.sequencer.number(stamp)) {
+        match link
+            .head
+            .as_ref()
+            .and_then(|batch| batch.stamp.as_ref())
+            .map(|stamp| self.sequencer.number(stamp))
+        {
             Some(number) if Some(number) > self.horizon => {}
-            Some(number) => self.backlog.push(Reverse((if planted(Bug::BatchesUnordered) { 0 } else { number }, core))),
+            Some(number) => self.backlog.push(Reverse((
+                if planted(Bug::BatchesUnordered) {
+                    0
+                } else {
+                    number
+                },
+                core,
+            ))),
             None => self.polls[Channel::Ask as usize].ready.remove(core),
         }
     }
 
-    /// Whether this core has yet to execute requests whose effects on other shards a client may already have seen.
+    /// Whether this core has yet to execute requests whose effects on other shards a client may
+    /// already have seen.
     #[inline]
     pub fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
@@ -389,12 +462,16 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
     }
 
-    /// Spares the next publication a visit to `core`, if nothing was put into the [`Mesh::outbox`] after all.
+    /// Spares the next publication a visit to `core`, if nothing was put into the [`Mesh::outbox`]
+    /// after all.
     #[doc(hidden)]
     #[inline]
     pub fn skip_if_empty(&mut self, core: CoreId) {
         let link = &self.links[usize::from(core.0)];
-        if !link.wake && !link.has_pushed && link.queues.iter().all(|queues| queues.outbox.is_empty()) {
+        if !link.wake
+            && !link.has_pushed
+            && link.queues.iter().all(|queues| queues.outbox.is_empty())
+        {
             self.dirty.remove(core);
         }
     }
@@ -411,12 +488,14 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
     }
 
-    /// Frees half of the spare batches. Called periodically, so that a burst does not count toward `maxmemory` forever.
+    /// Frees half of the spare batches. Called periodically, so that a burst does not count toward
+    /// `maxmemory` forever.
     pub fn trim_spare(&mut self) {
         self.spare.truncate(self.spare.len() / 2);
     }
 
-    /// Sends the batches and wakes sleeping receivers. `arrival` is set if requests are being timed.
+    /// Sends the batches and wakes sleeping receivers. `arrival` is set if requests are being
+    /// timed.
     #[inline]
     pub fn publish<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
         self.polls.iter_mut().for_each(|poll| poll.bytes = 0);
@@ -440,9 +519,16 @@ impl<W: Wake, M: Message> Mesh<W, M> {
             }
         }
         if !self.is_blocked && !targets.is_empty() {
-            self.send_requests(targets, arrival.map(|arrival| Departure { arrival, sent_ns: kernel.stamp_ns() }));
+            self.send_requests(
+                targets,
+                arrival.map(|arrival| Departure {
+                    arrival,
+                    sent_ns: kernel.stamp_ns(),
+                }),
+            );
         }
-        // Pairs with the fence in `may_sleep`: either we see that the core sleeps, or it sees what we sent.
+        // Pairs with the fence in `may_sleep`: either we see that the core sleeps, or it sees what
+        // we sent.
         fence(Ordering::SeqCst);
         for core in dirty.iter() {
             let has_push_backlog = self.has_push_backlog(core);
@@ -451,8 +537,16 @@ impl<W: Wake, M: Message> Mesh<W, M> {
                 link.has_pushed = false;
                 self.dirty.remove(core);
             }
-            if std::mem::take(&mut link.wake) && self.inboxes[usize::from(core.0)].sleeping.load(Ordering::Relaxed) {
-                kernel.wake(link.waker.as_ref().expect("wakers are set before the first iteration"));
+            if std::mem::take(&mut link.wake)
+                && self.inboxes[usize::from(core.0)]
+                    .sleeping
+                    .load(Ordering::Relaxed)
+            {
+                kernel.wake(
+                    link.waker
+                        .as_ref()
+                        .expect("wakers are set before the first iteration"),
+                );
             }
         }
     }
@@ -468,7 +562,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         self.sequencer.mark_queued(&stamp);
     }
 
-    /// Sends the current batch, if there is one. Returns `false` if it must wait because the queue is full.
+    /// Sends the current batch, if there is one. Returns `false` if it must wait because the queue
+    /// is full.
     fn send(&mut self, core: CoreId, channel: Channel) -> bool {
         let queues = self.queues(core, channel);
         if queues.outbox.is_empty() || queues.sender.is_full() {
@@ -476,9 +571,16 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
         let count = queues.outbox.len() as u64;
         self.messages_sent += if core == self.me { 0 } else { count };
-        let spare = self.spare.pop().or_else(|| self.inbox(self.me).returned.try_lock().ok()?.take()).unwrap_or_default();
+        let spare = self
+            .spare
+            .pop()
+            .or_else(|| self.inbox(self.me).returned.try_lock().ok()?.take())
+            .unwrap_or_default();
         let Queues { sender, outbox, .. } = self.queues(core, channel);
-        assert!(sender.send(std::mem::replace(outbox, spare)).is_ok(), "the queue is not full");
+        assert!(
+            sender.send(std::mem::replace(outbox, spare)).is_ok(),
+            "the queue is not full"
+        );
         self.inbox(core).ready[channel as usize].insert(self.me);
         self.link(core).wake = core != self.me;
         true
@@ -489,7 +591,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         std::mem::take(&mut self.messages_sent)
     }
 
-    /// Announces that this core is about to sleep. Returns `false` if it must not, because work is pending.
+    /// Announces that this core is about to sleep. Returns `false` if it must not, because work is
+    /// pending.
     #[inline(always)]
     pub fn may_sleep(&mut self) -> bool {
         if self.links.len() == 1 {
@@ -506,7 +609,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         true
     }
 
-    /// Whether there is certainly nothing to receive or publish, which is usual on a server with one core.
+    /// Whether there is certainly nothing to receive or publish, which is usual on a server with
+    /// one core.
     #[inline]
     pub fn is_unused(&self) -> bool {
         self.is_unused
@@ -523,16 +627,33 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     /// Whether any message is waiting to be received or sent.
     #[inline(always)]
     pub fn has_work(&mut self) -> bool {
-        !self.dirty.is_empty() || self.may_receive(Channel::Ask) || self.may_receive(Channel::Answer) || self.push_bytes(self.me) > 0
+        !self.dirty.is_empty()
+            || self.may_receive(Channel::Ask)
+            || self.may_receive(Channel::Answer)
+            || self.push_bytes(self.me) > 0
     }
 
-    /// Memory of the outgoing and spare batches, and of incoming pushes. Linear in the number of cores.
+    /// Memory of the outgoing and spare batches, and of incoming pushes. Linear in the number of
+    /// cores.
     ///
-    /// An outgoing batch counts up to its target size: a burst of large replies leaves at once, and must not evict keys.
+    /// An outgoing batch counts up to its target size: a burst of large replies leaves at once, and
+    /// must not evict keys.
     pub fn memory_bytes(&self) -> usize {
-        let outboxes = self.links.iter().flat_map(|link| &link.queues).map(|queues| &queues.outbox);
-        let outgoing: usize = outboxes.map(|outbox| outbox.memory_bytes().min(BATCH_BYTES_TARGET)).sum();
-        outgoing + self.spare.iter().map(MessageBatch::memory_bytes).sum::<usize>() + self.push_bytes(self.me)
+        let outboxes = self
+            .links
+            .iter()
+            .flat_map(|link| &link.queues)
+            .map(|queues| &queues.outbox);
+        let outgoing: usize = outboxes
+            .map(|outbox| outbox.memory_bytes().min(BATCH_BYTES_TARGET))
+            .sum();
+        outgoing
+            + self
+                .spare
+                .iter()
+                .map(MessageBatch::memory_bytes)
+                .sum::<usize>()
+            + self.push_bytes(self.me)
     }
 
     #[inline]

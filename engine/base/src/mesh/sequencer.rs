@@ -1,17 +1,20 @@
 //! A global order of request batches, without locks.
 //!
-//! A core publishes its request batches for all destinations together, and they share one [`Stamp`]. It queues them first, then
-//! *seals* the stamp with the next value of a shared counter. A receiver reads the counter as its *horizon*, and executes the batches
-//! numbered up to it in order. Those were all queued before they were numbered, so none can arrive late.
+//! A core publishes its request batches for all destinations together, and they share one
+//! [`Stamp`]. It queues them first, then *seals* the stamp with the next value of a shared counter.
+//! A receiver reads the counter as its *horizon*, and executes the batches numbered up to it in
+//! order. Those were all queued before they were numbered, so none can arrive late.
 //!
-//! Every shard therefore sees the same order, which makes a publication atomic. The order also respects real time, provided that a
-//! core reads a horizon after it has received a client's request, and catches up with it before running that request.
+//! Every shard therefore sees the same order, which makes a publication atomic. The order also
+//! respects real time, provided that a core reads a horizon after it has received a client's
+//! request, and catches up with it before running that request.
 //!
-//! A preempted sender delays no other core: an unsealed stamp will be numbered after any horizon read so far, and a receiver that
-//! finds a sealed stamp without a number assigns one itself.
+//! A preempted sender delays no other core: an unsealed stamp will be numbered after any horizon
+//! read so far, and a receiver that finds a sealed stamp without a number assigns one itself.
 //!
-//! The counter is a hybrid logical clock: its high bits are the latest time that any core has announced. A publication thus has one
-//! timestamp for all shards, and timestamps follow the order. See the engine's `runtime::clock` module.
+//! The counter is a hybrid logical clock: its high bits are the latest time that any core has
+//! announced. A publication thus has one timestamp for all shards, and timestamps follow the order.
+//! See the engine's `runtime::clock` module.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -22,7 +25,8 @@ const OPEN: u64 = u64::MAX;
 /// All batches are queued, and the stamp needs a number.
 const QUEUED: u64 = u64::MAX - 1;
 
-/// The low bits of a number, which count the publications within a millisecond. An overflow only advances the time.
+/// The low bits of a number, which count the publications within a millisecond. An overflow only
+/// advances the time.
 const COUNT_BITS: u32 = 18;
 /// About the year 3085. Later times are not announced, which keeps numbers far below [`QUEUED`].
 const TIME_MS_MAX: u64 = 1 << 45;
@@ -32,7 +36,8 @@ const TIME_MS_MAX: u64 = 1 << 45;
 #[repr(align(128))]
 pub(super) struct Sequencer {
     last: AtomicU64,
-    /// How far the time in a number is ahead of Unix time. Numbers never decrease, so rewinding the clock raises this instead.
+    /// How far the time in a number is ahead of Unix time. Numbers never decrease, so rewinding the
+    /// clock raises this instead.
     offset_ms: AtomicU64,
 }
 
@@ -54,7 +59,13 @@ impl Sequencer {
 
     /// Makes every later number carry at least this Unix time.
     pub(super) fn announce(&self, time_ms: u64) {
-        self.last.fetch_max(time_ms.saturating_add(self.offset_ms.load(SeqCst)).min(TIME_MS_MAX) << COUNT_BITS, SeqCst);
+        self.last.fetch_max(
+            time_ms
+                .saturating_add(self.offset_ms.load(SeqCst))
+                .min(TIME_MS_MAX)
+                << COUNT_BITS,
+            SeqCst,
+        );
     }
 
     /// The Unix time in a number or horizon.
@@ -65,7 +76,10 @@ impl Sequencer {
 
     /// Makes the numbers so far carry at most this Unix time.
     pub(super) fn rewind(&self, time_ms: u64) {
-        self.offset_ms.fetch_max((self.horizon() >> COUNT_BITS).saturating_sub(time_ms), SeqCst);
+        self.offset_ms.fetch_max(
+            (self.horizon() >> COUNT_BITS).saturating_sub(time_ms),
+            SeqCst,
+        );
     }
 
     /// Call once all of the stamp's batches are visible to their receivers.
@@ -81,7 +95,10 @@ impl Sequencer {
             return current;
         }
         let next = self.last.fetch_add(1, SeqCst) + 1;
-        stamp.0.compare_exchange(QUEUED, next, SeqCst, SeqCst).map_or_else(|assigned| assigned, |_| next)
+        stamp
+            .0
+            .compare_exchange(QUEUED, next, SeqCst, SeqCst)
+            .map_or_else(|assigned| assigned, |_| next)
     }
 }
 
@@ -108,7 +125,10 @@ mod tests {
         sequencer.announce(9000);
         let before = sequencer.horizon();
         sequencer.rewind(5);
-        assert_eq!((sequencer.horizon(), sequencer.time_ms(before)), (before, 5));
+        assert_eq!(
+            (sequencer.horizon(), sequencer.time_ms(before)),
+            (before, 5)
+        );
         sequencer.announce(6);
         assert!(sequencer.horizon() > before && sequencer.time_ms(sequencer.horizon()) == 6);
     }

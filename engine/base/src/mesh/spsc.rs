@@ -1,8 +1,9 @@
 //! A bounded, lock-free single-producer single-consumer queue.
 //!
-//! A full queue rejects the element, and the sender applies backpressure to its sockets. This is Lamport's ring buffer with
-//! cached indices, as in the SPSC queues of folly and rigtorp. Each side reloads the other's index only when its cached copy
-//! indicates full or empty, so the cores exchange one cache line per batch instead of one per element.
+//! A full queue rejects the element, and the sender applies backpressure to its sockets. This is
+//! Lamport's ring buffer with cached indices, as in the SPSC queues of folly and rigtorp. Each side
+//! reloads the other's index only when its cached copy indicates full or empty, so the cores
+//! exchange one cache line per batch instead of one per element.
 
 use std::cell::UnsafeCell;
 use std::mem::MaybeUninit;
@@ -15,9 +16,26 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// If `capacity` is not a power of two.
 pub fn lane<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity.is_power_of_two());
-    let slots = (0..capacity).map(|_| UnsafeCell::new(MaybeUninit::uninit())).collect();
-    let ring = Arc::new(Ring { slots, head: CachePadded(AtomicUsize::new(0)), tail: CachePadded(AtomicUsize::new(0)) });
-    (Sender { ring: ring.clone(), tail: 0, head_seen: 0 }, Receiver { ring, head: 0, tail_seen: 0 })
+    let slots = (0..capacity)
+        .map(|_| UnsafeCell::new(MaybeUninit::uninit()))
+        .collect();
+    let ring = Arc::new(Ring {
+        slots,
+        head: CachePadded(AtomicUsize::new(0)),
+        tail: CachePadded(AtomicUsize::new(0)),
+    });
+    (
+        Sender {
+            ring: ring.clone(),
+            tail: 0,
+            head_seen: 0,
+        },
+        Receiver {
+            ring,
+            head: 0,
+            tail_seen: 0,
+        },
+    )
 }
 
 /// Keeps an index alone on its cache line (two lines: the prefetcher fetches pairs).
@@ -32,9 +50,9 @@ struct Ring<T> {
     tail: CachePadded,
 }
 
-// SAFETY: a slot is touched by the sender only while it lies outside head..tail and by the receiver only while inside;
-// the release store of an index and the acquire load of it on the other side order those accesses. `T: Send` lets the
-// element itself cross.
+// SAFETY: a slot is touched by the sender only while it lies outside head..tail and by the receiver
+// only while inside; the release store of an index and the acquire load of it on the other side
+// order those accesses. `T: Send` lets the element itself cross.
 unsafe impl<T: Send> Sync for Ring<T> {}
 // SAFETY: as above; the ring owns its elements.
 unsafe impl<T: Send> Send for Ring<T> {}
@@ -48,7 +66,8 @@ impl<T> Ring<T> {
 impl<T> Drop for Ring<T> {
     fn drop(&mut self) {
         for index in *self.head.0.get_mut()..*self.tail.0.get_mut() {
-            // SAFETY: both ends are dropped, and the slots in head..tail are initialized and unread.
+            // SAFETY: both ends are dropped, and the slots in head..tail are initialized and
+            // unread.
             unsafe { (*self.slot(index)).assume_init_drop() };
         }
     }
@@ -62,12 +81,14 @@ pub struct Sender<T> {
 }
 
 impl<T: Send> Sender<T> {
-    /// Enqueues an element, or returns it if the queue is full. The receiver can see it immediately.
+    /// Enqueues an element, or returns it if the queue is full. The receiver can see it
+    /// immediately.
     pub fn send(&mut self, element: T) -> Result<(), T> {
         if self.is_full() {
             return Err(element);
         }
-        // SAFETY: the queue is not full, so this slot is outside head..tail and belongs to the sender.
+        // SAFETY: the queue is not full, so this slot is outside head..tail and belongs to the
+        // sender.
         unsafe { (*self.ring.slot(self.tail)).write(element) };
         self.tail = self.tail.wrapping_add(1);
         self.ring.tail.0.store(self.tail, Ordering::Release);
@@ -97,8 +118,8 @@ impl<T: Send> Receiver<T> {
         if self.is_empty() {
             return None;
         }
-        // SAFETY: the queue is not empty, so this slot is inside head..tail and initialized. It is read only once, because the
-        // store below returns it to the sender.
+        // SAFETY: the queue is not empty, so this slot is inside head..tail and initialized. It is
+        // read only once, because the store below returns it to the sender.
         let element = unsafe { (*self.ring.slot(self.head)).assume_init_read() };
         self.head = self.head.wrapping_add(1);
         self.ring.head.0.store(self.head, Ordering::Release);
@@ -126,7 +147,10 @@ mod tests {
         assert_eq!(sender.send(3), Err(3));
         assert_eq!(receiver.receive(), Some(1));
         assert_eq!(sender.send(3), Ok(()));
-        assert_eq!([receiver.receive(), receiver.receive(), receiver.receive()], [Some(2), Some(3), None]);
+        assert_eq!(
+            [receiver.receive(), receiver.receive(), receiver.receive()],
+            [Some(2), Some(3), None]
+        );
     }
 
     #[test]
@@ -160,7 +184,9 @@ mod tests {
         let witness = Arc::new(());
         let (mut sender, receiver) = lane(4);
         for _ in 0..3 {
-            sender.send(witness.clone()).expect("the queue has capacity");
+            sender
+                .send(witness.clone())
+                .expect("the queue has capacity");
         }
         drop(receiver);
         drop(sender);

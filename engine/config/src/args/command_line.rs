@@ -1,4 +1,5 @@
-//! The server's command line, including the forms of `redis-server`: a positional file and `--directive value...`.
+//! The server's command line, including the forms of `redis-server`: a positional file and
+//! `--directive value...`.
 
 use super::{ConfigError, ConfigSources, ServerConfig, ServerOptions, known_names, otel, warnings};
 use crate::password_file;
@@ -25,8 +26,8 @@ pub struct ServerArgs {
     #[command(flatten)]
     pub options: ServerOptions,
 
-    /// Disk space in --dir for data that does not fit in --maxmemory, such as 80gb; 0 keeps all data in memory. Default: the
-    /// directory's previous value, or 0.
+    /// Disk space in --dir for data that does not fit in --maxmemory, such as 80gb; 0 keeps all
+    /// data in memory. Default: the directory's previous value, or 0.
     #[arg(long, value_name = "BYTES")]
     disk_limit: Option<String>,
 
@@ -46,27 +47,41 @@ pub struct LoadedConfig {
 
 impl From<ServerOptions> for ServerArgs {
     fn from(options: ServerOptions) -> ServerArgs {
-        ServerArgs { options, ..ServerArgs::default() }
+        ServerArgs {
+            options,
+            ..ServerArgs::default()
+        }
     }
 }
 
 impl ServerArgs {
-    /// Rewrites `redis-server` style flags into a form that clap can parse. Unknown flags are left for clap to report.
+    /// Rewrites `redis-server` style flags into a form that clap can parse. Unknown flags are left
+    /// for clap to report.
     pub fn normalize(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
         let native = PeerFlags::augment_args(ServerOptions::augment_args(Command::new("server")));
         let mut args = args.into_iter().peekable();
         let mut normalized = Vec::new();
         while let Some(arg) = args.next() {
-            let flag = arg.to_str().and_then(|arg| arg.strip_prefix("--")).unwrap_or_default();
-            let (name, attached) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
-            let is_native = native.get_arguments().any(|known| known.get_long() == Some(name));
+            let flag = arg
+                .to_str()
+                .and_then(|arg| arg.strip_prefix("--"))
+                .unwrap_or_default();
+            let (name, attached) = flag
+                .split_once('=')
+                .map_or((flag, None), |(name, value)| (name, Some(value)));
+            let is_native = native
+                .get_arguments()
+                .any(|known| known.get_long() == Some(name));
             let name = canonical_name(name);
             let is_variadic = ["bind", "replicaof", "role", "user"].contains(&name.as_str());
             if (is_native && !is_variadic) || !known_names().any(|known| known == name) {
                 normalized.push(arg);
                 continue;
             }
-            let is_value = |arg: &OsString| arg.to_str().is_some_and(|arg| !arg.starts_with("--") && arg != "-h");
+            let is_value = |arg: &OsString| {
+                arg.to_str()
+                    .is_some_and(|arg| !arg.starts_with("--") && arg != "-h")
+            };
             let values: Vec<String> = match attached {
                 Some(value) => vec![value.to_owned()],
                 None => std::iter::from_fn(|| args.next_if(is_value)?.into_string().ok()).collect(),
@@ -75,7 +90,12 @@ impl ServerArgs {
                 let values: Vec<String> = values.iter().map(|value| quote(value)).collect();
                 normalized.push(format!("--directive={name} {}", values.join(" ")).into());
             } else if name == "bind" {
-                normalized.extend(values.join(" ").split(' ').map(|address| format!("--bind={address}").into()));
+                normalized.extend(
+                    values
+                        .join(" ")
+                        .split(' ')
+                        .map(|address| format!("--bind={address}").into()),
+                );
             } else {
                 normalized.push(format!("--{name}={}", values.join(" ")).into());
             }
@@ -83,7 +103,8 @@ impl ServerArgs {
         normalized
     }
 
-    /// The flag, variable or file that determines a setting. `sources` must come from [`ServerArgs::load`].
+    /// The flag, variable or file that determines a setting. `sources` must come from
+    /// [`ServerArgs::load`].
     pub fn source_of(&self, name: &str, sources: &ConfigSources) -> Option<String> {
         let name = canonical_name(name);
         if ["masterauth", "requirepass"].contains(&name.as_str())
@@ -102,7 +123,10 @@ impl ServerArgs {
         if let Some(flag) = names.iter().find(|name| self.options.has_flag(name)) {
             return Some(format!("--{flag}"));
         }
-        sources.last_flag(&names).or_else(|| Some(sources.get(&name)?.1)).map(ToString::to_string)
+        sources
+            .last_flag(&names)
+            .or_else(|| Some(sources.get(&name)?.1))
+            .map(ToString::to_string)
     }
 
     /// Reads the file and the environment, applies the flags and validates the result.
@@ -113,8 +137,19 @@ impl ServerArgs {
         let mut options = self.options.clone();
         options.config = self.file.clone().or(options.config);
         let mut sources = ConfigSources::load(options.config.as_deref(), std::env::vars_os())?;
-        let disk_limit = self.disk_limit.as_ref().map(|bytes| format!("disk-limit {}", quote(bytes)));
-        sources.add_flags(&[&self.directives[..], disk_limit.as_slice(), &self.replica_set.0].concat(), &options.sets)?;
+        let disk_limit = self
+            .disk_limit
+            .as_ref()
+            .map(|bytes| format!("disk-limit {}", quote(bytes)));
+        sources.add_flags(
+            &[
+                &self.directives[..],
+                disk_limit.as_slice(),
+                &self.replica_set.0,
+            ]
+            .concat(),
+            &options.sets,
+        )?;
         let mut warnings = Vec::new();
         if options.otlp_endpoint.is_none() {
             match otel::endpoint(|name| std::env::var(name).ok()) {
@@ -124,18 +159,28 @@ impl ServerArgs {
         }
         let config = options.resolve(&sources)?;
         warnings.extend(warnings::collect(&config.settings, &sources));
-        Ok(LoadedConfig { config, sources, warnings })
+        Ok(LoadedConfig {
+            config,
+            sources,
+            warnings,
+        })
     }
 
-    /// Loads only the password, inline users and namespaces that a restart of the `running` server would be configured with.
-    pub fn load_definitions(mut self, running: &Settings) -> Result<(Settings, ConfigSources), ConfigError> {
+    /// Loads only the password, inline users and namespaces that a restart of the `running` server
+    /// would be configured with.
+    pub fn load_definitions(
+        mut self,
+        running: &Settings,
+    ) -> Result<(Settings, ConfigSources), ConfigError> {
         let mut sources = ConfigSources::load(running.config_file.as_deref(), std::env::vars_os())?;
         sources.add_flags(&self.directives, &self.options.sets)?;
         let mut settings = Settings::default();
         self.options.apply(&mut settings, &sources)?;
         if let Some(path) = &self.options.requirepass_file {
             // The file may exist only during startup.
-            settings.password = password_file::read(path).ok().or_else(|| running.said_passwords.own.clone());
+            settings.password = password_file::read(path)
+                .ok()
+                .or_else(|| running.said_passwords.own.clone());
         }
         settings.said_passwords.own.clone_from(&settings.password);
         if self.options.aclfile.is_none() {

@@ -24,7 +24,9 @@ use crate::keyring::Keyring;
 use crate::namespaces::file;
 use crate::password_file;
 use crate::replica_set::{ReplicaSetConfig, cluster_port_offset};
-use crate::settings::{ConfiguredPasswords, Settings, addresses, bind_word, parse_bytes, read_keys};
+use crate::settings::{
+    ConfiguredPasswords, Settings, addresses, bind_word, parse_bytes, read_keys,
+};
 use auth::Users;
 use base::slot_map::CORE_COUNT_MAX;
 use clap::{Args, ValueEnum};
@@ -71,28 +73,33 @@ pub struct ServerOptions {
     #[arg(long, value_name = "PATH")]
     pub unixsocket: Option<PathBuf>,
 
-    /// Unix socket permissions in octal, such as 770. Connecting requires write permission. Default: from the umask.
+    /// Unix socket permissions in octal, such as 770. Connecting requires write permission.
+    /// Default: from the umask.
     #[arg(long, value_name = "MODE", value_parser = permission_bits)]
     pub unixsocketperm: Option<u32>,
 
-    /// CPUs to run on, one shard each, such as 0-3 or 0,2,4. Default: all available CPUs, up to the cgroup CPU quota.
+    /// CPUs to run on, one shard each, such as 0-3 or 0,2,4. Default: all available CPUs, up to the
+    /// cgroup CPU quota.
     #[arg(long, value_name = "LIST")]
     pub cores: Option<CpuList>,
 
-    /// Memory limit for data, buffers and connections, such as 4gb. Default: 80% of the machine's or container's memory.
+    /// Memory limit for data, buffers and connections, such as 4gb. Default: 80% of the machine's
+    /// or container's memory.
     #[arg(long, value_name = "BYTES")]
     pub maxmemory: Option<String>,
 
-    /// Eviction policy: noeviction, allkeys-adaptive, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl.
+    /// Eviction policy: noeviction, allkeys-adaptive, allkeys-lru, allkeys-lfu, allkeys-random,
+    /// volatile-lru, volatile-lfu, volatile-random or volatile-ttl.
     #[arg(long, value_name = "POLICY")]
     pub maxmemory_policy: Option<String>,
 
-    /// Data directory for the write-ahead log (WAL) and snapshots. Without it, nothing is persisted.
+    /// Data directory for the write-ahead log (WAL) and snapshots. Without it, nothing is
+    /// persisted.
     #[arg(long, value_name = "PATH")]
     pub dir: Option<PathBuf>,
 
-    /// When the WAL is synced: batch (before each reply), every:WRITES, periodic:MILLISECONDS or none (no WAL). Add NUMBER=LEVEL to
-    /// override one namespace. Default with --dir: batch.
+    /// When the WAL is synced: batch (before each reply), every:WRITES, periodic:MILLISECONDS or
+    /// none (no WAL). Add NUMBER=LEVEL to override one namespace. Default with --dir: batch.
     #[arg(long, value_name = "LEVEL")]
     pub durability: Option<String>,
 
@@ -104,8 +111,8 @@ pub struct ServerOptions {
     #[arg(long, value_name = "CODEC")]
     pub log_compression: Option<String>,
 
-    /// Keys for encryption at rest. Each line has a key number and 64 hex digits; the highest number encrypts new files.
-    /// COREWHEEL_ENCRYPTION_KEY may hold the same lines instead.
+    /// Keys for encryption at rest. Each line has a key number and 64 hex digits; the highest
+    /// number encrypts new files. COREWHEEL_ENCRYPTION_KEY may hold the same lines instead.
     #[arg(long, value_name = "FILE")]
     pub encryption_key_file: Option<PathBuf>,
 
@@ -141,11 +148,13 @@ pub struct ServerOptions {
     #[arg(long, value_name = "RULES")]
     pub user: Vec<String>,
 
-    /// Define a role, such as "cache-reader %R~cache:* +@read"; repeatable. Assign it with the rule role=cache-reader.
+    /// Define a role, such as "cache-reader %R~cache:* +@read"; repeatable. Assign it with the rule
+    /// role=cache-reader.
     #[arg(long, value_name = "RULES")]
     pub role: Vec<String>,
 
-    /// ACL file with one user or role per line, used by ACL LOAD and ACL SAVE. Cannot be combined with --user or --role.
+    /// ACL file with one user or role per line, used by ACL LOAD and ACL SAVE. Cannot be combined
+    /// with --user or --role.
     #[arg(long, value_name = "FILE")]
     pub aclfile: Option<PathBuf>,
 
@@ -161,7 +170,8 @@ pub struct ServerOptions {
     #[arg(long, value_name = "PORT")]
     pub etcd_port: Option<GatewayPort>,
 
-    /// Port of the PostgreSQL protocol, usually 5433. Needs corewheel-sql beside this program. Default: off.
+    /// Port of the PostgreSQL protocol, usually 5433. Needs corewheel-sql beside this program.
+    /// Default: off.
     #[arg(long, value_name = "PORT")]
     pub sql_port: Option<GatewayPort>,
 
@@ -189,7 +199,8 @@ pub struct ServerOptions {
     #[arg(long, value_name = "COUNT")]
     pub rcp_max_connections: Option<std::num::NonZeroU16>,
 
-    /// Close RCP connections that have no subscription and are idle for this long. Default: 0 (never).
+    /// Close RCP connections that have no subscription and are idle for this long. Default: 0
+    /// (never).
     #[arg(long, value_name = "SECONDS")]
     pub rcp_idle_timeout: Option<u16>,
 
@@ -197,11 +208,13 @@ pub struct ServerOptions {
     #[arg(long, value_name = "COUNT")]
     pub gateway_threads: Option<std::num::NonZeroU8>,
 
-    /// Allow HTTP, gRPC, RCP and the etcd API without TLS. Default: on, unless the RESP port is TLS-only.
+    /// Allow HTTP, gRPC, RCP and the etcd API without TLS. Default: on, unless the RESP port is
+    /// TLS-only.
     #[arg(long, value_enum, value_name = "on|off")]
     pub http_plain: Option<Switch>,
 
-    /// Audit log of logins, flushes, and changes to settings and users. Rotated at 64 MB; eight files are retained.
+    /// Audit log of logins, flushes, and changes to settings and users. Rotated at 64 MB; eight
+    /// files are retained.
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 
@@ -209,12 +222,13 @@ pub struct ServerOptions {
     #[arg(long, value_name = "FILE")]
     pub access_log: Option<PathBuf>,
 
-    /// OTLP/HTTP collector for traces and metrics, such as http://127.0.0.1:4318. Default: OTEL_EXPORTER_OTLP_TRACES_ENDPOINT or
-    /// OTEL_EXPORTER_OTLP_ENDPOINT.
+    /// OTLP/HTTP collector for traces and metrics, such as http://127.0.0.1:4318. Default:
+    /// OTEL_EXPORTER_OTLP_TRACES_ENDPOINT or OTEL_EXPORTER_OTLP_ENDPOINT.
     #[arg(long, value_name = "URL", value_parser = collector_url)]
     pub otlp_endpoint: Option<String>,
 
-    /// Store for backups requested through /v1/backups: a directory, or an s3://, gs:// or az:// address.
+    /// Store for backups requested through /v1/backups: a directory, or an s3://, gs:// or az://
+    /// address.
     #[arg(long, value_name = "STORE")]
     pub backup_to: Option<String>,
 
@@ -222,7 +236,8 @@ pub struct ServerOptions {
     #[arg(long, value_enum, value_name = "BACKEND")]
     pub io: Option<IoChoice>,
 
-    /// Give each core its own port, where it appears as a Redis Cluster node. Default: on with several cores or in a replica set.
+    /// Give each core its own port, where it appears as a Redis Cluster node. Default: on with
+    /// several cores or in a replica set.
     #[arg(long, value_enum, value_name = "on|off")]
     pub cluster_ports: Option<Switch>,
 
@@ -245,7 +260,11 @@ pub struct ServerOptions {
 
 fn collector_url(text: &str) -> Result<String, String> {
     let is_url = text.is_empty() || text.starts_with("http://") || text.starts_with("https://");
-    if is_url { Ok(text.to_owned()) } else { Err("expected a URL that begins with http:// or https://".to_owned()) }
+    if is_url {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a URL that begins with http:// or https://".to_owned())
+    }
 }
 
 /// I/O backend.
@@ -278,7 +297,9 @@ impl std::str::FromStr for CpuList {
 
     fn from_str(text: &str) -> Result<CpuList, String> {
         let number = |word: &str| {
-            word.trim().parse::<usize>().map_err(|_| format!("invalid CPU number '{word}'; expected a list such as 0-3 or 0,2,4"))
+            word.trim().parse::<usize>().map_err(|_| {
+                format!("invalid CPU number '{word}'; expected a list such as 0-3 or 0,2,4")
+            })
         };
         let mut cpus = Vec::new();
         for word in text.split(',') {
@@ -287,10 +308,14 @@ impl std::str::FromStr for CpuList {
                 Some((first, last)) => {
                     let (first, last) = (number(first)?, number(last)?);
                     if first > last {
-                        return Err(format!("the range '{word}' counts down; use {last}-{first}"));
+                        return Err(format!(
+                            "the range '{word}' counts down; use {last}-{first}"
+                        ));
                     }
                     if last - first >= usize::from(CORE_COUNT_MAX) {
-                        return Err(format!("the range '{word}' has more than {CORE_COUNT_MAX} CPUs"));
+                        return Err(format!(
+                            "the range '{word}' has more than {CORE_COUNT_MAX} CPUs"
+                        ));
                     }
                     cpus.extend(first..=last);
                 }
@@ -318,7 +343,8 @@ pub struct ServerConfig {
     pub audit_log: Option<PathBuf>,
     /// Path of the access log.
     pub access_log: Option<PathBuf>,
-    /// Per-core ports were not requested explicitly, so the server may start without them if they are in use.
+    /// Per-core ports were not requested explicitly, so the server may start without them if they
+    /// are in use.
     pub may_lack_ports: bool,
 }
 
@@ -330,10 +356,16 @@ impl ServerOptions {
 
     /// Combines the flags with `sources`, loads the files they name and validates the result.
     fn resolve(mut self, sources: &ConfigSources) -> Result<ServerConfig, ConfigError> {
-        let mut settings = Settings { logging: LogConfig::of_environment(), ..Settings::default() };
+        let mut settings = Settings {
+            logging: LogConfig::of_environment(),
+            ..Settings::default()
+        };
         let port_is_directive = self.port.is_none() && sources.directive("port").is_some();
         self.apply(&mut settings, sources)?;
-        settings.config_file = self.config.clone().map(|path| fs::canonicalize(&path).unwrap_or(path));
+        settings.config_file = self
+            .config
+            .clone()
+            .map(|path| fs::canonicalize(&path).unwrap_or(path));
         if let Some(path) = &self.requirepass_file {
             settings.password = Some(password_file::read(path)?);
         }
@@ -348,14 +380,18 @@ impl ServerOptions {
         if let Some(dir) = settings.dir.clone().filter(|_| !has_namespaces)
             && let Some(kept) = file::load(&dir).map_err(ConfigError::Conflict)?
         {
-            settings.set_namespaces(kept).map_err(ConfigError::Conflict)?;
+            settings
+                .set_namespaces(kept)
+                .map_err(ConfigError::Conflict)?;
         }
         self.resolve_cpus_and_ports(&mut settings)?;
         crate::disk_limit::resolve(&mut settings)?;
         if port_is_directive && settings.port == 0 {
             settings.listens.retain(|at| !matches!(at, Listen::Tcp(_)));
             if settings.listens.is_empty() && settings.tls.port.is_none() {
-                return Err(ConfigError::Conflict("`port 0` disables TCP, so unixsocket or tls-port is required".into()));
+                return Err(ConfigError::Conflict(
+                    "`port 0` disables TCP, so unixsocket or tls-port is required".into(),
+                ));
             }
         }
         if !settings.has_plain_port() && settings.tls.port.is_some() {
@@ -363,7 +399,10 @@ impl ServerOptions {
         }
         let gateway = self.gateway_config(&settings)?;
         settings.door = Some(GatewaySocket::new());
-        settings.said_passwords = ConfiguredPasswords { own: settings.password.clone(), origin: settings.origin_password.clone() };
+        settings.said_passwords = ConfiguredPasswords {
+            own: settings.password.clone(),
+            origin: settings.origin_password.clone(),
+        };
         settings.fixed.extend(self.fixed());
         ReplicaSetConfig::from_settings(&settings)?;
         let may_lack_ports = self.cluster_ports.is_none() && self.cluster_port_first.is_none();
@@ -390,7 +429,13 @@ impl ServerOptions {
             "tls-port" => self.tls_port.is_some(),
             "unixsocket" => self.unixsocket.is_some(),
             "unixsocketperm" => self.unixsocketperm.is_some(),
-            _ => self.flags_of_settings().any(|(flag, _)| flag == name) || self.fixed().get(name).is_some_and(|value| !value.is_empty()),
+            _ => {
+                self.flags_of_settings().any(|(flag, _)| flag == name)
+                    || self
+                        .fixed()
+                        .get(name)
+                        .is_some_and(|value| !value.is_empty())
+            }
         }
     }
 
@@ -406,8 +451,14 @@ impl ServerOptions {
             ("tls-key-file", self.tls_key_file.clone()),
             ("tls-ca-cert-file", self.tls_ca_cert_file.clone()),
             ("snapshot-log-bytes", self.snapshot_log_bytes.clone()),
-            ("snapshot-interval-s", self.snapshot_interval_s.map(|seconds| seconds.to_string())),
-            ("snapshot-keep", self.snapshot_keep.map(|count| count.to_string())),
+            (
+                "snapshot-interval-s",
+                self.snapshot_interval_s.map(|seconds| seconds.to_string()),
+            ),
+            (
+                "snapshot-keep",
+                self.snapshot_keep.map(|count| count.to_string()),
+            ),
             ("replicaof", self.replicaof.clone()),
         ]
         .into_iter()
@@ -417,19 +468,31 @@ impl ServerOptions {
     /// Loads the configured users and roles.
     fn load_users(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         let none = Users::new(settings);
-        let to_error = |why: Vec<u8>| ConfigError::Credentials(String::from_utf8_lossy(&why).trim_end().to_owned());
+        let to_error = |why: Vec<u8>| {
+            ConfigError::Credentials(String::from_utf8_lossy(&why).trim_end().to_owned())
+        };
         let users = match &self.aclfile {
             None if self.user.is_empty() && self.role.is_empty() => return Ok(()),
             None => {
                 let lines = |kind: &'static str, all: &[String]| {
-                    let line = |(index, rules): (usize, &String)| (format!("{kind}:{}", index + 1), format!("{kind} {rules}"));
+                    let line = |(index, rules): (usize, &String)| {
+                        (format!("{kind}:{}", index + 1), format!("{kind} {rules}"))
+                    };
                     all.iter().enumerate().map(line).collect::<Vec<_>>()
                 };
                 let lines = [lines("role", &self.role), lines("user", &self.user)].concat();
-                none.parse(lines.iter().map(|(place, line)| (place.clone(), line.as_bytes())), settings).map_err(to_error)?
+                none.parse(
+                    lines
+                        .iter()
+                        .map(|(place, line)| (place.clone(), line.as_bytes())),
+                    settings,
+                )
+                .map_err(to_error)?
             }
             Some(_) if !self.user.is_empty() || !self.role.is_empty() => {
-                return Err(ConfigError::Conflict("aclfile cannot be combined with user or role definitions".into()));
+                return Err(ConfigError::Conflict(
+                    "aclfile cannot be combined with user or role definitions".into(),
+                ));
             }
             Some(path) => none.read(path, settings).map_err(to_error)?,
         };
@@ -439,26 +502,36 @@ impl ServerOptions {
     }
 
     /// Loads the encryption keys from the file or the environment.
-    fn load_keys(&self, settings: &mut Settings, variable: Option<OsString>) -> Result<(), ConfigError> {
+    fn load_keys(
+        &self,
+        settings: &mut Settings,
+        variable: Option<OsString>,
+    ) -> Result<(), ConfigError> {
         match keys_of(self.encryption_key_file.as_deref(), variable)? {
             Some(keys) => settings.keys = keys,
             None => return Ok(()),
         }
         if settings.dir.is_none() {
-            return Err(ConfigError::Conflict("encryption requires a data directory; start the server with --dir".into()));
+            return Err(ConfigError::Conflict(
+                "encryption requires a data directory; start the server with --dir".into(),
+            ));
         }
-        settings.encryption_key_file.clone_from(&self.encryption_key_file);
+        settings
+            .encryption_key_file
+            .clone_from(&self.encryption_key_file);
         Ok(())
     }
 
     /// Resolves CPUs and listen addresses.
     fn resolve_cpus_and_ports(&self, settings: &mut Settings) -> Result<(), ConfigError> {
-        let allowed =
-            netio::placement::allowed_cpus().map_err(|error| ConfigError::Conflict(format!("cannot read the CPU affinity: {error}")))?;
+        let allowed = netio::placement::allowed_cpus().map_err(|error| {
+            ConfigError::Conflict(format!("cannot read the CPU affinity: {error}"))
+        })?;
         settings.cpus = match &self.cores {
             None => {
                 let count = netio::placement::usable_cpu_count().unwrap_or(allowed.len());
-                // A quota reserves no particular CPUs. If workers were pinned, all containers on a host would share the first few.
+                // A quota reserves no particular CPUs. If workers were pinned, all containers on a
+                // host would share the first few.
                 settings.pins_workers = count >= allowed.len();
                 allowed.iter().copied().take(count).collect()
             }
@@ -478,9 +551,14 @@ impl ServerOptions {
             settings.bind.clone_from(&self.bind);
         }
         let port = settings.port;
-        settings.listens = addresses(&settings.bind).into_iter().map(|ip| Listen::Tcp(SocketAddr::new(ip, port))).collect();
+        settings.listens = addresses(&settings.bind)
+            .into_iter()
+            .map(|ip| Listen::Tcp(SocketAddr::new(ip, port)))
+            .collect();
         if self.bind.is_empty() && !ipv6_loopback_exists() {
-            settings.listens.retain(|at| !matches!(at, Listen::Tcp(addr) if addr.is_ipv6()));
+            settings
+                .listens
+                .retain(|at| !matches!(at, Listen::Tcp(addr) if addr.is_ipv6()));
             settings.bind.retain(|text| text != "::1");
         }
         if port == 0 {
@@ -490,10 +568,14 @@ impl ServerOptions {
         settings.tls.port = self.tls_port.filter(|port| *port != 0);
         if let Some(tls_port) = settings.tls.port {
             if !settings.tls.is_ready() {
-                return Err(ConfigError::Conflict("--tls-port needs --tls-cert-file and --tls-key-file".into()));
+                return Err(ConfigError::Conflict(
+                    "--tls-port needs --tls-cert-file and --tls-key-file".into(),
+                ));
             }
             if tls_port == port {
-                return Err(ConfigError::Conflict(format!("--tls-port {tls_port} is the main port; use --port 0 for a TLS-only server")));
+                return Err(ConfigError::Conflict(format!(
+                    "--tls-port {tls_port} is the main port; use --port 0 for a TLS-only server"
+                )));
             }
             if port == 0 {
                 settings.listens.clear();
@@ -501,18 +583,40 @@ impl ServerOptions {
         }
         settings.unix_socket.clone_from(&self.unixsocket);
         settings.unix_socket_mode = self.unixsocketperm;
-        settings.listens.extend(self.unixsocket.clone().map(|path| Listen::Unix { path, mode: self.unixsocketperm }));
+        settings
+            .listens
+            .extend(self.unixsocket.clone().map(|path| Listen::Unix {
+                path,
+                mode: self.unixsocketperm,
+            }));
         let cores = settings.cpus.len() as u16;
         let base = settings.port_base();
-        let offset = if settings.is_replica_set() { cluster_port_offset(base, cores) } else { 100 };
-        let wanted = self.cluster_ports.map_or((cores > 1 || settings.is_replica_set()) && base != 0, |switch| switch == Switch::On);
+        let offset = if settings.is_replica_set() {
+            cluster_port_offset(base, cores)
+        } else {
+            100
+        };
+        let wanted = self.cluster_ports.map_or(
+            (cores > 1 || settings.is_replica_set()) && base != 0,
+            |switch| switch == Switch::On,
+        );
         if wanted {
-            let Some(first) = self.cluster_port_first.or_else(|| if base == 0 { None } else { base.checked_add(offset) }) else {
-                return Err(ConfigError::Conflict("--cluster-ports on needs --cluster-port-first when --port is 0 or above 65435".into()));
+            let Some(first) = self.cluster_port_first.or_else(|| {
+                if base == 0 {
+                    None
+                } else {
+                    base.checked_add(offset)
+                }
+            }) else {
+                return Err(ConfigError::Conflict(
+                    "--cluster-ports on needs --cluster-port-first when --port is 0 or above 65435"
+                        .into(),
+                ));
             };
             if first.checked_add(cores - 1).is_none() {
                 return Err(ConfigError::Conflict(format!(
-                    "the ports of {cores} cores do not fit above {first}; choose a lower --cluster-port-first"
+                    "the ports of {cores} cores do not fit above {first}; choose a lower \
+                     --cluster-port-first"
                 )));
             }
             if (first..first + cores).contains(&port) {
@@ -521,8 +625,15 @@ impl ServerOptions {
                     first + cores - 1
                 )));
             }
-            if settings.tls.port.is_some_and(|port| (first..first + cores).contains(&port)) {
-                return Err(ConfigError::Conflict(format!("the per-core ports {first} to {} include --tls-port", first + cores - 1)));
+            if settings
+                .tls
+                .port
+                .is_some_and(|port| (first..first + cores).contains(&port))
+            {
+                return Err(ConfigError::Conflict(format!(
+                    "the per-core ports {first} to {} include --tls-port",
+                    first + cores - 1
+                )));
             }
             settings.cluster_port_first = Some(first);
         }
@@ -539,23 +650,47 @@ impl ServerOptions {
     fn gateway_config(&self, settings: &Settings) -> Result<Option<GatewayConfig>, ConfigError> {
         let base = settings.port_base();
         let at = |wanted: Option<GatewayPort>, above: u16| {
-            let default = base.checked_add(above).filter(|_| base != 0).map_or(GatewayPort::Off, GatewayPort::At);
-            let GatewayPort::At(port) = wanted.unwrap_or(default) else { return Vec::new() };
-            addresses(&settings.bind).into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
+            let default = base
+                .checked_add(above)
+                .filter(|_| base != 0)
+                .map_or(GatewayPort::Off, GatewayPort::At);
+            let GatewayPort::At(port) = wanted.unwrap_or(default) else {
+                return Vec::new();
+            };
+            addresses(&settings.bind)
+                .into_iter()
+                .map(|ip| SocketAddr::new(ip, port))
+                .collect()
         };
         let only_tls = self.http_plain == Some(Switch::Off);
         if only_tls && !settings.tls.is_ready() {
-            return Err(ConfigError::Conflict("--http-plain off needs --tls-cert-file and --tls-key-file".into()));
+            return Err(ConfigError::Conflict(
+                "--http-plain off needs --tls-cert-file and --tls-key-file".into(),
+            ));
         }
         let otlp_endpoint = self.otlp_endpoint.clone().filter(|url| !url.is_empty());
         if self.backup_to.is_some() && settings.dir.is_none() {
-            return Err(ConfigError::Conflict("--backup-to requires a data directory; start the server with --dir".into()));
+            return Err(ConfigError::Conflict(
+                "--backup-to requires a data directory; start the server with --dir".into(),
+            ));
         }
         let backup_to = self.backup_to.clone();
-        let (http, grpc) = (at(self.http_port, HTTP_PORT_ABOVE), at(self.grpc_port, GRPC_PORT_ABOVE));
-        let has_optional = [self.etcd_port, self.rcp_port, self.sql_port].iter().any(|port| matches!(port, Some(GatewayPort::At(_))));
-        let is_wanted = has_optional || !http.is_empty() || !grpc.is_empty() || otlp_endpoint.is_some();
-        Ok(is_wanted.then_some(GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to }))
+        let (http, grpc) = (
+            at(self.http_port, HTTP_PORT_ABOVE),
+            at(self.grpc_port, GRPC_PORT_ABOVE),
+        );
+        let has_optional = [self.etcd_port, self.rcp_port, self.sql_port]
+            .iter()
+            .any(|port| matches!(port, Some(GatewayPort::At(_))));
+        let is_wanted =
+            has_optional || !http.is_empty() || !grpc.is_empty() || otlp_endpoint.is_some();
+        Ok(is_wanted.then_some(GatewayConfig {
+            http,
+            grpc,
+            only_tls,
+            otlp_endpoint,
+            backup_to,
+        }))
     }
 }
 
@@ -567,7 +702,8 @@ fn permission_bits(text: &str) -> Result<u32, String> {
 }
 
 fn ipv6_loopback_exists() -> bool {
-    fs::read_to_string("/proc/net/if_inet6").is_ok_and(|text| text.lines().any(|line| line.ends_with(" lo")))
+    fs::read_to_string("/proc/net/if_inet6")
+        .is_ok_and(|text| text.lines().any(|line| line.ends_with(" lo")))
 }
 
 /// Formats a CPU list, such as `0-3,8`.
@@ -579,13 +715,18 @@ pub fn ranges(cpus: &[usize]) -> String {
         while end + 1 < cpus.len() && cpus[end + 1] == cpus[end] + 1 {
             end += 1;
         }
-        words.push(if end > at { format!("{}-{}", cpus[at], cpus[end]) } else { cpus[at].to_string() });
+        words.push(if end > at {
+            format!("{}-{}", cpus[at], cpus[end])
+        } else {
+            cpus[at].to_string()
+        });
         at = end + 1;
     }
     words.join(",")
 }
 
-/// Loads encryption keys for offline tools, from a file or the environment. The keyring is empty if neither is set.
+/// Loads encryption keys for offline tools, from a file or the environment. The keyring is empty if
+/// neither is set.
 ///
 /// # Errors
 /// If both are set, or the keys are invalid.
@@ -593,15 +734,23 @@ pub fn read_given_keys(file: Option<&Path>) -> Result<Keyring, ConfigError> {
     Ok(keys_of(file, std::env::var_os(KEY_VARIABLE))?.unwrap_or_default())
 }
 
-fn keys_of(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Keyring>, ConfigError> {
+fn keys_of(
+    file: Option<&Path>,
+    variable: Option<OsString>,
+) -> Result<Option<Keyring>, ConfigError> {
     let variable = variable.map(|text| Zeroizing::new(text.into_encoded_bytes()));
     match (file, variable) {
         (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(ConfigError::Conflict(format!("--encryption-key-file cannot be combined with {KEY_VARIABLE}"))),
+        (Some(_), Some(_)) => Err(ConfigError::Conflict(format!(
+            "--encryption-key-file cannot be combined with {KEY_VARIABLE}"
+        ))),
         (Some(path), None) => read_keys(path).map(Some).map_err(ConfigError::Credentials),
         (None, Some(text)) => {
-            let text = std::str::from_utf8(&text).map_err(|_| ConfigError::Credentials(format!("{KEY_VARIABLE}: invalid UTF-8")))?;
-            Keyring::parse(text).map(Some).map_err(|why| ConfigError::Credentials(format!("{KEY_VARIABLE}: {why}")))
+            let text = std::str::from_utf8(&text)
+                .map_err(|_| ConfigError::Credentials(format!("{KEY_VARIABLE}: invalid UTF-8")))?;
+            Keyring::parse(text)
+                .map(Some)
+                .map_err(|why| ConfigError::Credentials(format!("{KEY_VARIABLE}: {why}")))
         }
     }
 }
@@ -615,7 +764,11 @@ pub fn human_bytes(bytes: u64) -> String {
         value /= 1024.0;
         unit += 1;
     }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
+    if unit == 0 {
+        format!("{bytes} B")
+    } else {
+        format!("{value:.1} {}", UNITS[unit])
+    }
 }
 
 /// Clap value parser for sizes.
@@ -631,15 +784,26 @@ mod tests {
         let mut settings = Settings::default();
         let mut options = options;
         let sources = ConfigSources::of(Path::new("a.toml"), file);
-        sources.and_then(|sources| options.apply(&mut settings, &sources)).map_err(|error| error.to_string())?;
+        sources
+            .and_then(|sources| options.apply(&mut settings, &sources))
+            .map_err(|error| error.to_string())?;
         Ok((options, settings))
     }
 
     #[test]
     fn flags_win_over_the_file() {
-        let (options, settings) =
-            config("port = 7000\nio = \"epoll\"\ntimeout = 5\n", ServerOptions { port: Some(1), ..Default::default() }).expect("valid");
-        assert_eq!((options.port, options.io, settings.idle_timeout_s), (Some(1), Some(IoChoice::Epoll), 5));
+        let (options, settings) = config(
+            "port = 7000\nio = \"epoll\"\ntimeout = 5\n",
+            ServerOptions {
+                port: Some(1),
+                ..Default::default()
+            },
+        )
+        .expect("valid");
+        assert_eq!(
+            (options.port, options.io, settings.idle_timeout_s),
+            (Some(1), Some(IoChoice::Epoll), 5)
+        );
     }
 
     #[test]
@@ -662,27 +826,58 @@ mod tests {
     fn users_come_from_one_place() {
         let load_users = |file: &str| {
             let (options, mut settings) = config(file, ServerOptions::default())?;
-            options.load_users(&mut settings).map_err(|why| why.to_string())?;
-            let lines = settings.users.iter().flat_map(|users| users.iter().map(|user| user.line()).collect::<Vec<_>>());
-            Ok::<_, String>(lines.map(|line| String::from_utf8_lossy(&line).into_owned()).collect::<Vec<_>>())
+            options
+                .load_users(&mut settings)
+                .map_err(|why| why.to_string())?;
+            let lines = settings
+                .users
+                .iter()
+                .flat_map(|users| users.iter().map(|user| user.line()).collect::<Vec<_>>());
+            Ok::<_, String>(
+                lines
+                    .map(|line| String::from_utf8_lossy(&line).into_owned())
+                    .collect::<Vec<_>>(),
+            )
         };
         assert_eq!(load_users(""), Ok(vec![]));
         let default = "user default on nopass sanitize-payload ~* resetchannels +@all";
-        assert_eq!(load_users("user = \"default on nopass ~* +@all\""), Ok(vec![default.to_owned()]));
-        let alice = "user alice off sanitize-payload resetchannels -@all (~a resetchannels -@all +get)";
+        assert_eq!(
+            load_users("user = \"default on nopass ~* +@all\""),
+            Ok(vec![default.to_owned()])
+        );
+        let alice =
+            "user alice off sanitize-payload resetchannels -@all (~a resetchannels -@all +get)";
         let open = "user default on nopass sanitize-payload ~* &* +@all";
-        assert_eq!(load_users("user = [\"alice (~a +get)\"]"), Ok(vec![alice.to_owned(), open.to_owned()]));
+        assert_eq!(
+            load_users("user = [\"alice (~a +get)\"]"),
+            Ok(vec![alice.to_owned(), open.to_owned()])
+        );
         for (file, expected) in [
-            ("user = [\"a\", \"a\"]", "WARNING: Duplicate user 'a' found on line 2."),
-            ("user = \"a +nothing\"", "user:1: Error in applying operation '+nothing': Unknown command"),
+            (
+                "user = [\"a\", \"a\"]",
+                "WARNING: Duplicate user 'a' found on line 2.",
+            ),
+            (
+                "user = \"a +nothing\"",
+                "user:1: Error in applying operation '+nothing': Unknown command",
+            ),
             ("user = \"a (+get\"", "user:1: Unmatched parenthesis"),
-            ("user = \"a #secret\"", "user:1: The password hash must be exactly 64 characters"),
+            (
+                "user = \"a #secret\"",
+                "user:1: The password hash must be exactly 64 characters",
+            ),
             ("user = 5", "expected a string"),
             ("user = \"a\"\naclfile = \"x\"", "cannot be combined"),
-            ("aclfile = \"/nowhere/users\"", "Error loading ACLs, opening file '/nowhere/users': No such file or directory"),
+            (
+                "aclfile = \"/nowhere/users\"",
+                "Error loading ACLs, opening file '/nowhere/users': No such file or directory",
+            ),
         ] {
             let error = load_users(file).expect_err(file);
-            assert!(error.contains(expected) && !error.contains("secret"), "{file}: {error}");
+            assert!(
+                error.contains(expected) && !error.contains("secret"),
+                "{file}: {error}"
+            );
         }
     }
 
@@ -690,22 +885,42 @@ mod tests {
     fn keys_come_from_one_place_and_need_a_directory() {
         const KEY: &str = "1 00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
         let load_keys = |options: ServerOptions, variable: Option<&str>| {
-            let mut settings = Settings { dir: options.dir.clone(), ..Settings::default() };
-            options.load_keys(&mut settings, variable.map(OsString::from)).map(|()| settings.keys.newest()).map_err(|why| why.to_string())
+            let mut settings = Settings {
+                dir: options.dir.clone(),
+                ..Settings::default()
+            };
+            options
+                .load_keys(&mut settings, variable.map(OsString::from))
+                .map(|()| settings.keys.newest())
+                .map_err(|why| why.to_string())
         };
-        let kept = || ServerOptions { dir: Some("/data".into()), ..ServerOptions::default() };
+        let kept = || ServerOptions {
+            dir: Some("/data".into()),
+            ..ServerOptions::default()
+        };
         assert_eq!(load_keys(kept(), None), Ok(None));
         assert_eq!(load_keys(kept(), Some(KEY)), Ok(Some(1)));
         let (file, _) = config("encryption_key_file = \"/nowhere/keys\"", kept()).expect("valid");
         assert_eq!(file.encryption_key_file, Some("/nowhere/keys".into()));
         for (options, variable, expected) in [
-            (ServerOptions::default(), Some(KEY), "start the server with --dir"),
+            (
+                ServerOptions::default(),
+                Some(KEY),
+                "start the server with --dir",
+            ),
             (file.clone(), Some(KEY), "cannot be combined"),
             (file, None, "cannot read /nowhere/keys: No such file"),
-            (kept(), Some("1 0011"), "COREWHEEL_ENCRYPTION_KEY: line 1: a key must be 64 hexadecimal digits"),
+            (
+                kept(),
+                Some("1 0011"),
+                "COREWHEEL_ENCRYPTION_KEY: line 1: a key must be 64 hexadecimal digits",
+            ),
         ] {
             let error = load_keys(options, variable).expect_err(expected);
-            assert!(error.contains(expected) && !error.contains("0011"), "{error}");
+            assert!(
+                error.contains(expected) && !error.contains("0011"),
+                "{error}"
+            );
         }
     }
 
@@ -713,7 +928,11 @@ mod tests {
     fn cpu_lists_are_read_and_shown() {
         assert_eq!("0-2,5".parse(), Ok(CpuList(vec![0, 1, 2, 5])));
         assert_eq!("1,1".parse(), Ok(CpuList(vec![1, 1])));
-        assert!("".parse::<CpuList>().is_err() && "a".parse::<CpuList>().is_err() && "0-99999".parse::<CpuList>().is_err());
+        assert!(
+            "".parse::<CpuList>().is_err()
+                && "a".parse::<CpuList>().is_err()
+                && "0-99999".parse::<CpuList>().is_err()
+        );
         assert_eq!(ranges(&[0, 1, 2, 5]), "0-2,5");
         assert_eq!(human_bytes(1536 * 1024), "1.5 MiB");
     }

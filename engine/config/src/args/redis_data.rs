@@ -1,6 +1,8 @@
-//! Chooses the RDB or AOF that a first start loads: the one that Redis would load with the same configuration.
+//! Chooses the RDB or AOF that a first start loads: the one that Redis would load with the same
+//! configuration.
 //!
-//! Where Redis would ignore a file and start empty, the file is loaded or the start is refused. An empty primary wipes its replicas.
+//! Where Redis would ignore a file and start empty, the file is loaded or the start is refused. An
+//! empty primary wipes its replicas.
 
 use super::{ConfigError, ConfigSources};
 use crate::redis_conf::directives::DATA_FILES;
@@ -11,36 +13,62 @@ use std::path::{Path, PathBuf};
 /// The file that every Corewheel data directory has.
 const NODE_FILE: &str = "node";
 
-/// The RDB file, AOF or AOF manifest that a server with this configuration must load before it serves.
+/// The RDB file, AOF or AOF manifest that a server with this configuration must load before it
+/// serves.
 ///
 /// # Errors
 /// If there is such a file, but loading it needs a decision by the operator.
-pub fn redis_data_to_load(settings: &Settings, sources: &ConfigSources) -> Result<Option<PathBuf>, ConfigError> {
+pub fn redis_data_to_load(
+    settings: &Settings,
+    sources: &ConfigSources,
+) -> Result<Option<PathBuf>, ConfigError> {
     // Redis defaults to the working directory.
     let dir = settings.dir.as_deref().unwrap_or(Path::new("."));
     let is_first_start = settings.dir.is_none() || !exists(&dir.join(NODE_FILE));
     // A node that joins gets its data from the replica set.
     let is_joining = sources.text("join").is_some_and(|peers| !peers.is_empty());
-    if !is_first_start || is_joining || !is_redis_configuration(settings, sources) || LOAD_REDIS_DATA.text(settings) == "no" {
+    if !is_first_start
+        || is_joining
+        || !is_redis_configuration(settings, sources)
+        || LOAD_REDIS_DATA.text(settings) == "no"
+    {
         return Ok(None);
     }
     let refuse = |path: &Path, why: &str| {
-        let text = format!("{} contains Redis data, but {why}, or ignore it with --load-redis-data no", path.display());
+        let text = format!(
+            "{} contains Redis data, but {why}, or ignore it with --load-redis-data no",
+            path.display()
+        );
         Err(ConfigError::Conflict(text))
     };
-    let uses_aof = sources.text("appendonly").is_some_and(|value| value.eq_ignore_ascii_case("yes"));
+    let uses_aof = sources
+        .text("appendonly")
+        .is_some_and(|value| value.eq_ignore_ascii_case("yes"));
     let path = match (find_aof(dir, sources), find_rdb(dir, sources)) {
         (Some(aof), _) if uses_aof => aof,
-        // With `appendonly yes` and no AOF, Redis has never run with this configuration, and its data is in the RDB file.
+        // With `appendonly yes` and no AOF, Redis has never run with this configuration, and its
+        // data is in the RDB file.
         (_, Some(rdb)) => rdb,
-        (Some(aof), None) => return refuse(&aof, "appendonly is off, so it may be outdated; load it with --appendonly yes"),
+        (Some(aof), None) => {
+            return refuse(
+                &aof,
+                "appendonly is off, so it may be outdated; load it with --appendonly yes",
+            );
+        }
         (None, None) => return Ok(None),
     };
     if settings.dir.is_none() {
-        return refuse(&path, "dir is not set, so nothing would be persisted; load it with --dir .");
+        return refuse(
+            &path,
+            "dir is not set, so nothing would be persisted; load it with --dir .",
+        );
     }
     if settings.is_replica_set() {
-        return refuse(&path, "only one node of a new replica set may have data; load it by starting that node once without its peers");
+        return refuse(
+            &path,
+            "only one node of a new replica set may have data; load it by starting that node once \
+             without its peers",
+        );
     }
     Ok(Some(path))
 }
@@ -48,7 +76,8 @@ pub fn redis_data_to_load(settings: &Settings, sources: &ConfigSources) -> Resul
 /// Whether the configuration is a `redis.conf`, or has the persistence flags of `redis-server`.
 fn is_redis_configuration(settings: &Settings, sources: &ConfigSources) -> bool {
     let mut persistence = DATA_FILES.into_iter().chain(["appendonly", "save"]);
-    sources.has_redis_conf() || (settings.dir.is_some() && persistence.any(|name| sources.directive(name).is_some()))
+    sources.has_redis_conf()
+        || (settings.dir.is_some() && persistence.any(|name| sources.directive(name).is_some()))
 }
 
 fn find_rdb(dir: &Path, sources: &ConfigSources) -> Option<PathBuf> {
@@ -58,13 +87,20 @@ fn find_rdb(dir: &Path, sources: &ConfigSources) -> Option<PathBuf> {
 /// The manifest of Redis 7, or else the single file of earlier versions.
 fn find_aof(dir: &Path, sources: &ConfigSources) -> Option<PathBuf> {
     let name = file_name(sources, "appendfilename", "appendonly.aof");
-    let manifest = dir.join(file_name(sources, "appenddirname", "appendonlydir")).join(format!("{name}.manifest"));
-    [manifest, dir.join(name)].into_iter().find(|path| exists(path))
+    let manifest = dir
+        .join(file_name(sources, "appenddirname", "appendonlydir"))
+        .join(format!("{name}.manifest"));
+    [manifest, dir.join(name)]
+        .into_iter()
+        .find(|path| exists(path))
 }
 
 /// `CONFIG GET` reports these names as empty, which therefore means the default.
 fn file_name<'a>(sources: &'a ConfigSources, directive: &str, default: &'a str) -> &'a str {
-    sources.text(directive).filter(|name| !name.is_empty()).unwrap_or(default)
+    sources
+        .text(directive)
+        .filter(|name| !name.is_empty())
+        .unwrap_or(default)
 }
 
 /// A path that cannot be examined counts as present, so that reading it reports the cause.

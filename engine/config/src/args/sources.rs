@@ -1,4 +1,5 @@
-//! Merges settings from the configuration file, the environment and `redis-server` style flags, in increasing order of precedence.
+//! Merges settings from the configuration file, the environment and `redis-server` style flags, in
+//! increasing order of precedence.
 
 use crate::redis_conf::Directive;
 use crate::redis_conf::directives::canonical_name;
@@ -58,16 +59,28 @@ pub(super) enum Syntax {
 
 impl Entry {
     fn new(value: impl Into<toml::Value>, source: Source, syntax: Syntax) -> Entry {
-        Entry { value: value.into(), source, syntax, line: None, flag_index: None }
+        Entry {
+            value: value.into(),
+            source,
+            syntax,
+            line: None,
+            flag_index: None,
+        }
     }
 
     /// The value as `CONFIG SET` takes it.
     pub(super) fn text(&self) -> Option<String> {
-        let plain = |value: &toml::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let plain = |value: &toml::Value| {
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        };
         match &self.value {
             toml::Value::String(_) | toml::Value::Integer(_) => Some(plain(&self.value)),
             toml::Value::Boolean(flag) => Some((if *flag { "yes" } else { "no" }).to_owned()),
-            toml::Value::Array(items) => Some(items.iter().map(plain).collect::<Vec<_>>().join(",")),
+            toml::Value::Array(items) => {
+                Some(items.iter().map(plain).collect::<Vec<_>>().join(","))
+            }
             _ => None,
         }
     }
@@ -79,8 +92,12 @@ impl Entry {
             "false" | "off" | "no" | "n" => false,
             _ => return None,
         };
-        let is_in_native_file = self.syntax == Syntax::Native && matches!(self.source, Source::File(_));
-        is_in_native_file.then(|| Entry { value: flag.into(), ..self.clone() })
+        let is_in_native_file =
+            self.syntax == Syntax::Native && matches!(self.source, Source::File(_));
+        is_in_native_file.then(|| Entry {
+            value: flag.into(),
+            ..self.clone()
+        })
     }
 
     /// Identifies the entry in an error. The value is omitted because it may be a password.
@@ -113,7 +130,10 @@ impl fmt::Display for Source {
 
 impl ConfigSources {
     /// Like [`ConfigSources::load`], with the error as text.
-    pub fn read(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<ConfigSources, String> {
+    pub fn read(
+        file: Option<&Path>,
+        environment: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Result<ConfigSources, String> {
         ConfigSources::load(file, environment).map_err(|error| error.to_string())
     }
 
@@ -121,17 +141,32 @@ impl ConfigSources {
     ///
     /// # Errors
     /// If the file cannot be read or parsed.
-    pub fn load(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<ConfigSources, ConfigError> {
+    pub fn load(
+        file: Option<&Path>,
+        environment: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Result<ConfigSources, ConfigError> {
         let mut sources = match file {
             None => ConfigSources::default(),
             Some(path) => ConfigSources::of(path, &text_file::read(path)?)?,
         };
-        sources.empty_file = file.filter(|_| sources.entries.is_empty()).map(Path::to_owned);
+        sources.empty_file = file
+            .filter(|_| sources.entries.is_empty())
+            .map(Path::to_owned);
         for (name, value) in environment {
-            let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else { continue };
-            let Some(setting) = name.strip_prefix(PREFIX).filter(|setting| !NO_SETTINGS.contains(setting)) else { continue };
+            let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else {
+                continue;
+            };
+            let Some(setting) = name
+                .strip_prefix(PREFIX)
+                .filter(|setting| !NO_SETTINGS.contains(setting))
+            else {
+                continue;
+            };
             if !is_injected_service_variable(setting, value) {
-                sources.entries.insert(canonical_name(setting), Entry::new(value, Source::Variable(name.to_owned()), Syntax::Native));
+                sources.entries.insert(
+                    canonical_name(setting),
+                    Entry::new(value, Source::Variable(name.to_owned()), Syntax::Native),
+                );
             }
         }
         Ok(sources)
@@ -144,46 +179,94 @@ impl ConfigSources {
         let table: BTreeMap<String, Option<toml::Value>> = match format {
             Format::Redis => return ConfigSources::of_redis_conf(path, text),
             Format::Json => serde_json::from_str(text).map_err(|error| invalid(&error))?,
-            Format::Yaml => serde_saphyr::from_str_with_options(text, yaml_options()).map_err(|error| invalid(&error))?,
+            Format::Yaml => serde_saphyr::from_str_with_options(text, yaml_options())
+                .map_err(|error| invalid(&error))?,
             Format::Xml => xml::parse(text).map_err(|error| invalid(&error))?,
-            Format::Toml => toml::from_str(text).map_err(|error| invalid(&describe_toml_error(text, &error)))?,
+            Format::Toml => {
+                toml::from_str(text).map_err(|error| invalid(&describe_toml_error(text, &error)))?
+            }
         };
         let mut sources = ConfigSources::default();
         for (name, value) in table {
-            let value = value.ok_or_else(|| invalid(&format!("{name}: null is not a valid value; remove the entry to use the default")))?;
+            let value = value.ok_or_else(|| {
+                invalid(&format!(
+                    "{name}: null is not a valid value; remove the entry to use the default"
+                ))
+            })?;
             let setting = canonical_name(&name);
             let value = match value.as_integer() {
-                // The digits of a file mode are octal, so `660` is valid as it stands. But the parsers have turned `0o660` into 432.
-                Some(mode) if setting == "unixsocketperm" && has_radix_prefix(format, text, &name) => format!("{mode:o}").into(),
+                // The digits of a file mode are octal, so `660` is valid as it stands. But the
+                // parsers have turned `0o660` into 432.
+                Some(mode)
+                    if setting == "unixsocketperm" && has_radix_prefix(format, text, &name) =>
+                {
+                    format!("{mode:o}").into()
+                }
                 _ => value,
             };
-            sources.entries.insert(setting, Entry::new(value, Source::File(path.to_owned()), Syntax::Native));
+            sources.entries.insert(
+                setting,
+                Entry::new(value, Source::File(path.to_owned()), Syntax::Native),
+            );
         }
         Ok(sources)
     }
 
     pub(crate) fn of_redis_conf(path: &Path, text: &str) -> Result<ConfigSources, ConfigError> {
-        let mut sources = ConfigSources { has_redis_conf: true, ..ConfigSources::default() };
+        let mut sources = ConfigSources {
+            has_redis_conf: true,
+            ..ConfigSources::default()
+        };
         for (Directive { name, value }, path, line) in redis_conf::parse(path, text)? {
-            sources.merge(name, Entry { line: Some(line), ..Entry::new(value, Source::File(path), Syntax::Redis) });
+            sources.merge(
+                name,
+                Entry {
+                    line: Some(line),
+                    ..Entry::new(value, Source::File(path), Syntax::Redis)
+                },
+            );
         }
         Ok(sources)
     }
 
     /// Adds `--NAME VALUE` flags, given as `redis.conf` lines, and then `--set NAME=VALUE` flags.
-    pub(super) fn add_flags(&mut self, directives: &[String], sets: &[String]) -> Result<(), ConfigError> {
+    pub(super) fn add_flags(
+        &mut self,
+        directives: &[String],
+        sets: &[String],
+    ) -> Result<(), ConfigError> {
         let mut flags = Vec::new();
         for line in directives {
-            if let Some(Directive { name, value }) = Directive::parse(line).map_err(|reason| ConfigError::syntax("command line", reason))? {
-                flags.push((Entry::new(value, Source::Variable(format!("--{name}")), Syntax::Redis), name));
+            if let Some(Directive { name, value }) = Directive::parse(line)
+                .map_err(|reason| ConfigError::syntax("command line", reason))?
+            {
+                flags.push((
+                    Entry::new(value, Source::Variable(format!("--{name}")), Syntax::Redis),
+                    name,
+                ));
             }
         }
         for set in sets {
-            let (name, value) = set.split_once('=').ok_or_else(|| ConfigError::syntax(format!("--set {set}"), "expected NAME=VALUE"))?;
-            flags.push((Entry::new(value, Source::Variable(format!("--set {name}")), Syntax::Native), canonical_name(name)));
+            let (name, value) = set.split_once('=').ok_or_else(|| {
+                ConfigError::syntax(format!("--set {set}"), "expected NAME=VALUE")
+            })?;
+            flags.push((
+                Entry::new(
+                    value,
+                    Source::Variable(format!("--set {name}")),
+                    Syntax::Native,
+                ),
+                canonical_name(name),
+            ));
         }
         for (index, (entry, name)) in flags.into_iter().enumerate() {
-            self.merge(name, Entry { flag_index: Some(index), ..entry });
+            self.merge(
+                name,
+                Entry {
+                    flag_index: Some(index),
+                    ..entry
+                },
+            );
         }
         Ok(())
     }
@@ -192,17 +275,23 @@ impl ConfigSources {
     fn merge(&mut self, name: String, mut entry: Entry) {
         use toml::Value::{Array, String};
         let previous = self.entries.remove(&name).map(|previous| previous.value);
-        let is_cumulative = name == "client-output-buffer-limit" || (name == "save" && entry.syntax == Syntax::Redis);
+        let is_cumulative = name == "client-output-buffer-limit"
+            || (name == "save" && entry.syntax == Syntax::Redis);
         entry.value = match (name.as_str(), previous, entry.value) {
             ("user" | "role", Some(Array(mut rules)), rule) => {
                 if let Some(flag) = rule.as_str().filter(|_| entry.flag_index.is_some()) {
-                    rules.retain(|line| !line.as_str().is_some_and(|line| is_same_name(line, flag)));
+                    rules
+                        .retain(|line| !line.as_str().is_some_and(|line| is_same_name(line, flag)));
                 }
                 rules.push(rule);
                 Array(rules)
             }
-            ("user" | "role", previous, rule) => Array(previous.into_iter().chain([rule]).collect()),
-            (_, Some(String(previous)), String(value)) if is_cumulative && !value.is_empty() => String(previous + " " + &value),
+            ("user" | "role", previous, rule) => {
+                Array(previous.into_iter().chain([rule]).collect())
+            }
+            (_, Some(String(previous)), String(value)) if is_cumulative && !value.is_empty() => {
+                String(previous + " " + &value)
+            }
             (_, _, value) => value,
         };
         self.entries.insert(name, entry);
@@ -210,33 +299,54 @@ impl ConfigSources {
 
     /// All entries, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &toml::Value, &Source)> {
-        self.entries.iter().map(|(name, entry)| (name.as_str(), &entry.value, &entry.source))
+        self.entries
+            .iter()
+            .map(|(name, entry)| (name.as_str(), &entry.value, &entry.source))
     }
 
-    /// The order in which to apply entries: those that others depend on first, and flags last so that they override aliases too.
+    /// The order in which to apply entries: those that others depend on first, and flags last so
+    /// that they override aliases too.
     pub(super) fn in_order(&self) -> Vec<(&String, &Entry)> {
         let mut entries: Vec<_> = self.entries.iter().collect();
-        entries.sort_by_key(|(name, entry)| (!["databases", "dir"].contains(&name.as_str()), entry.flag_index));
+        entries.sort_by_key(|(name, entry)| {
+            (
+                !["databases", "dir"].contains(&name.as_str()),
+                entry.flag_index,
+            )
+        });
         entries
     }
 
     /// The value and origin of a setting, by canonical name.
     pub fn get(&self, name: &str) -> Option<(&toml::Value, &Source)> {
-        self.entries.get(name).map(|entry| (&entry.value, &entry.source))
+        self.entries
+            .get(name)
+            .map(|entry| (&entry.value, &entry.source))
     }
 
     /// The last `--NAME` or `--set` flag that sets one of `names`.
     pub(super) fn last_flag(&self, names: &[&str]) -> Option<&Source> {
-        let flags = names.iter().filter_map(|name| self.entries.get(*name)).filter(|entry| entry.flag_index.is_some());
-        flags.max_by_key(|entry| entry.flag_index).map(|entry| &entry.source)
+        let flags = names
+            .iter()
+            .filter_map(|name| self.entries.get(*name))
+            .filter(|entry| entry.flag_index.is_some());
+        flags
+            .max_by_key(|entry| entry.flag_index)
+            .map(|entry| &entry.source)
     }
 
-    /// Whether the file or the environment determines this setting, directly or through a Redis alias.
+    /// Whether the file or the environment determines this setting, directly or through a Redis
+    /// alias.
     pub fn is_reloadable(&self, name: &str) -> bool {
-        let has = |name: &str| self.entries.get(name).is_some_and(|entry| entry.flag_index.is_none());
+        let has = |name: &str| {
+            self.entries
+                .get(name)
+                .is_some_and(|entry| entry.flag_index.is_none())
+        };
         has(name)
             || (name == "durability" && (has("appendonly") || has("appendfsync")))
-            || (["save", "snapshot-interval-s"].contains(&name) && (has("save") || (self.has_redis_conf && has("appendonly"))))
+            || (["save", "snapshot-interval-s"].contains(&name)
+                && (has("save") || (self.has_redis_conf && has("appendonly"))))
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
@@ -245,7 +355,11 @@ impl ConfigSources {
 
     /// The value of a setting that was given in Redis syntax.
     pub(super) fn directive(&self, name: &str) -> Option<&str> {
-        self.entries.get(name).filter(|entry| entry.syntax == Syntax::Redis)?.value.as_str()
+        self.entries
+            .get(name)
+            .filter(|entry| entry.syntax == Syntax::Redis)?
+            .value
+            .as_str()
     }
 
     pub(super) fn has_redis_conf(&self) -> bool {
@@ -261,14 +375,25 @@ fn yaml_options() -> serde_saphyr::Options {
 /// Leaves out the line's text, which may be a password.
 fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
     let offset = error.span().map_or(0, |span| span.start);
-    let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    let line = 1 + text
+        .bytes()
+        .take(offset)
+        .filter(|byte| *byte == b'\n')
+        .count();
     format!("TOML parse error at line {line}: {}", error.message())
 }
 
 /// Whether the integer called `name` is written with a prefix such as `0o`.
 fn has_radix_prefix(format: Format, file: &str, name: &str) -> bool {
     let start = || match format {
-        Format::Toml => Some(toml::de::DeTable::parse(file).ok()?.get_ref().get(name)?.span().start),
+        Format::Toml => Some(
+            toml::de::DeTable::parse(file)
+                .ok()?
+                .get_ref()
+                .get(name)?
+                .span()
+                .start,
+        ),
         Format::Yaml => {
             let table: BTreeMap<String, serde_saphyr::Spanned<Option<toml::Value>>> =
                 serde_saphyr::from_str_with_options(file, yaml_options()).ok()?;
@@ -285,12 +410,18 @@ pub(super) fn is_same_name(one: &str, other: &str) -> bool {
     one.split_whitespace().next() == other.split_whitespace().next()
 }
 
-/// Detects the variables that Kubernetes and Docker inject for a service named corewheel, such as `COREWHEEL_PORT=tcp://10.0.0.7:6379`.
+/// Detects the variables that Kubernetes and Docker inject for a service named corewheel, such as
+/// `COREWHEEL_PORT=tcp://10.0.0.7:6379`.
 fn is_injected_service_variable(setting: &str, value: &str) -> bool {
     let words: Vec<&str> = setting.split('_').collect();
-    let is_numbered_port = |pair: &[&str]| pair[0] == "PORT" && pair[1].bytes().all(|byte| byte.is_ascii_digit());
-    let is_service = |pair: &[&str]| pair[0] == "SERVICE" && (pair[1] == "HOST" || pair[1] == "PORT");
-    words.windows(2).any(|pair| is_numbered_port(pair) || is_service(pair)) || (words.last() == Some(&"PORT") && value.contains("://"))
+    let is_numbered_port =
+        |pair: &[&str]| pair[0] == "PORT" && pair[1].bytes().all(|byte| byte.is_ascii_digit());
+    let is_service =
+        |pair: &[&str]| pair[0] == "SERVICE" && (pair[1] == "HOST" || pair[1] == "PORT");
+    words
+        .windows(2)
+        .any(|pair| is_numbered_port(pair) || is_service(pair))
+        || (words.last() == Some(&"PORT") && value.contains("://"))
 }
 
 #[cfg(test)]
@@ -298,19 +429,38 @@ mod tests {
     use super::*;
 
     fn parse(path: &Path, text: &str) -> Result<toml::Table, ConfigError> {
-        Ok(ConfigSources::of(path, text)?.iter().map(|(name, value, _)| (name.to_owned(), value.clone())).collect())
+        Ok(ConfigSources::of(path, text)?
+            .iter()
+            .map(|(name, value, _)| (name.to_owned(), value.clone()))
+            .collect())
     }
 
     #[test]
     fn toml_yaml_and_json_are_equivalent() {
         let same = [
-            ("a.toml", "port = 7000\nmaxmemory_policy = \"allkeys-lfu\"\nbind = [\"127.0.0.1\"]"),
-            ("a.yaml", "port: 7000\nmaxmemory_policy: allkeys-lfu\nbind: [127.0.0.1]"),
-            ("a.json", "{\"port\": 7000, \"maxmemory_policy\": \"allkeys-lfu\", \"bind\": [\"127.0.0.1\"]}"),
+            (
+                "a.toml",
+                "port = 7000\nmaxmemory_policy = \"allkeys-lfu\"\nbind = [\"127.0.0.1\"]",
+            ),
+            (
+                "a.yaml",
+                "port: 7000\nmaxmemory_policy: allkeys-lfu\nbind: [127.0.0.1]",
+            ),
+            (
+                "a.json",
+                "{\"port\": 7000, \"maxmemory_policy\": \"allkeys-lfu\", \"bind\": \
+                 [\"127.0.0.1\"]}",
+            ),
         ];
         let tables = same.map(|(path, text)| parse(Path::new(path), text).unwrap());
-        assert!(tables[0] == tables[1] && tables[1] == tables[2], "{tables:?}");
-        assert!(parse(Path::new("a.yaml"), "port: [").is_err() && parse(Path::new("a.json"), "port = 7").is_err());
+        assert!(
+            tables[0] == tables[1] && tables[1] == tables[2],
+            "{tables:?}"
+        );
+        assert!(
+            parse(Path::new("a.yaml"), "port: [").is_err()
+                && parse(Path::new("a.json"), "port = 7").is_err()
+        );
     }
 
     #[test]
@@ -326,10 +476,24 @@ mod tests {
             ("COREWHEEL_TO_PASSWORD", "secret"),
             ("PATH", "/bin"),
         ];
-        let sources = ConfigSources::read(None, variables.iter().map(|(name, value)| (name.into(), value.into()))).unwrap();
-        let all: Vec<String> = sources.iter().map(|(name, value, place)| format!("{name}={value} by {place}")).collect();
-        assert_eq!(all, ["maxmemory-policy=\"allkeys-lru\" by COREWHEEL_MAXMEMORY_POLICY"]);
-        let port = ConfigSources::read(None, [("COREWHEEL_PORT".into(), "7000".into())].into_iter()).unwrap();
+        let sources = ConfigSources::read(
+            None,
+            variables
+                .iter()
+                .map(|(name, value)| (name.into(), value.into())),
+        )
+        .unwrap();
+        let all: Vec<String> = sources
+            .iter()
+            .map(|(name, value, place)| format!("{name}={value} by {place}"))
+            .collect();
+        assert_eq!(
+            all,
+            ["maxmemory-policy=\"allkeys-lru\" by COREWHEEL_MAXMEMORY_POLICY"]
+        );
+        let port =
+            ConfigSources::read(None, [("COREWHEEL_PORT".into(), "7000".into())].into_iter())
+                .unwrap();
         assert!(port.get("port").is_some());
     }
 }

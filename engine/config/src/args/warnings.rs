@@ -14,42 +14,74 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
         warnings.push(format!("{} has no settings", path.display()));
     }
     warnings.extend(memory_warning(settings));
-    let ignored: BTreeSet<&str> = without_effect().filter(|name| sources.get(name).is_some()).collect();
+    let ignored: BTreeSet<&str> = without_effect()
+        .filter(|name| sources.get(name).is_some())
+        .collect();
     if !ignored.is_empty() {
-        warnings.push(format!("these Redis directives have no effect: {}", Vec::from_iter(ignored).join(", ")));
+        warnings.push(format!(
+            "these Redis directives have no effect: {}",
+            Vec::from_iter(ignored).join(", ")
+        ));
     }
-    let is_set_to = |name, value| sources.get(name).is_some() && settings.value(name).as_deref() == Some(value);
+    let is_set_to =
+        |name, value| sources.get(name).is_some() && settings.value(name).as_deref() == Some(value);
     let has_wal = settings.ladder().logs();
     let differences = [
         (
             sources.has_redis_conf() && settings.dir.is_none() && !is_set_to("save", ""),
-            "nothing is persisted because dir is not set; Redis would save snapshots in the working directory",
+            "nothing is persisted because dir is not set; Redis would save snapshots in the \
+             working directory",
         ),
         (
             is_set_to("aof-load-truncated", "no") && has_wal,
-            "aof-load-truncated: a torn, unsynced WAL tail is always discarded; missing synced data always prevents startup",
+            "aof-load-truncated: a torn, unsynced WAL tail is always discarded; missing synced \
+             data always prevents startup",
         ),
     ];
-    warnings.extend(differences.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned()));
+    warnings.extend(
+        differences
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, warning)| warning.to_owned()),
+    );
     let disk_bytes: u64 = DISK_LIMIT.get(settings);
     if disk_bytes > 0 && sources.get("disk-limit").is_none() {
         let limit = human_bytes(disk_bytes);
-        warnings.push(format!("disk-limit is not set, so the directory's previous {limit} applies; --disk-limit 0 turns it off"));
+        warnings.push(format!(
+            "disk-limit is not set, so the directory's previous {limit} applies; --disk-limit 0 \
+             turns it off"
+        ));
     }
     // A start reports a refusal itself.
     if let Ok(loaded) = redis_data_to_load(settings, sources) {
-        let is_loaded = |path: &PathBuf| loaded.as_ref().is_some_and(|loaded| loaded.starts_with(path));
-        for path in redis_data(settings, sources).iter().filter(|path| !is_loaded(path)) {
+        let is_loaded = |path: &PathBuf| {
+            loaded
+                .as_ref()
+                .is_some_and(|loaded| loaded.starts_with(path))
+        };
+        for path in redis_data(settings, sources)
+            .iter()
+            .filter(|path| !is_loaded(path))
+        {
             let path = path.display();
             warnings.push(format!(
-                "{path} contains Redis data that this start does not load; move it away, or load it with \
-                 `corewheel import {path} --to HOST:PORT`"
+                "{path} contains Redis data that this start does not load; move it away, or load \
+                 it with `corewheel import {path} --to HOST:PORT`"
             ));
         }
     }
-    for (name, password) in [("requirepass", &settings.password), ("masterauth", &settings.origin_password)] {
-        if password.as_ref().is_some_and(|password| password.bytes().trim_ascii() != password.bytes()) {
-            warnings.push(format!("{name}: the password has leading or trailing whitespace, which counts as part of it"));
+    for (name, password) in [
+        ("requirepass", &settings.password),
+        ("masterauth", &settings.origin_password),
+    ] {
+        if password
+            .as_ref()
+            .is_some_and(|password| password.bytes().trim_ascii() != password.bytes())
+        {
+            warnings.push(format!(
+                "{name}: the password has leading or trailing whitespace, which counts as part of \
+                 it"
+            ));
         }
     }
     warnings
@@ -60,7 +92,8 @@ pub fn memory_warning(settings: &Settings) -> Option<String> {
     let available_bytes = base::host_memory::available_bytes();
     (settings.memory_bytes_max > available_bytes).then(|| {
         format!(
-            "maxmemory is {}, but this machine or container has {}; the kernel may kill the server before maxmemory-policy applies",
+            "maxmemory is {}, but this machine or container has {}; the kernel may kill the server \
+             before maxmemory-policy applies",
             human_bytes(settings.memory_bytes_max),
             human_bytes(available_bytes)
         )
@@ -72,9 +105,18 @@ fn redis_data(settings: &Settings, sources: &ConfigSources) -> BTreeSet<PathBuf>
     let configured = DATA_FILES.map(|name| sources.text(name));
     let is_redis_data = |path: &PathBuf| {
         let has_name = |name: &str| path.file_name() == Some(name.as_ref());
-        configured.into_iter().flatten().chain(["appendonlydir"]).any(has_name)
-            || path.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb") || end.eq_ignore_ascii_case("aof"))
+        configured
+            .into_iter()
+            .flatten()
+            .chain(["appendonlydir"])
+            .any(has_name)
+            || path.extension().is_some_and(|end| {
+                end.eq_ignore_ascii_case("rdb") || end.eq_ignore_ascii_case("aof")
+            })
     };
     let entries = settings.dir.iter().flat_map(fs::read_dir).flatten();
-    entries.filter_map(|entry| Some(entry.ok()?.path())).filter(is_redis_data).collect()
+    entries
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .filter(is_redis_data)
+        .collect()
 }

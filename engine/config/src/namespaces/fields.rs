@@ -40,12 +40,19 @@ pub static FIELDS: &[Field] = &[
         kind: Kind::Text("a name that begins with a letter"),
         get: |n| n.name.clone(),
         set: |n, text| {
-            let is_word = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+            let is_word =
+                |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
             if text.len() > NAME_BYTES_MAX
                 || !text.bytes().all(is_word)
-                || text.bytes().next().is_some_and(|first| !first.is_ascii_alphabetic())
+                || text
+                    .bytes()
+                    .next()
+                    .is_some_and(|first| !first.is_ascii_alphabetic())
             {
-                return Err(format!("a name begins with a letter and has up to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.'"));
+                return Err(format!(
+                    "a name begins with a letter and has up to {NAME_BYTES_MAX} letters, digits, \
+                     '-', '_' and '.'"
+                ));
             }
             n.name = text.to_owned();
             Ok(())
@@ -90,14 +97,21 @@ pub static FIELDS: &[Field] = &[
         name: "durability",
         summary: "Durability level of the namespace; default uses the server's level.",
         kind: Kind::Text("default, none, periodic:MS, every:WRITES or batch"),
-        get: |n| n.durability.map_or_else(|| DEFAULT.to_owned(), |level| level.to_string()),
+        get: |n| {
+            n.durability
+                .map_or_else(|| DEFAULT.to_owned(), |level| level.to_string())
+        },
         set: |n, text| unless_default(text, str::parse::<Level>).map(|level| n.durability = level),
     },
     Field {
         name: "eviction",
         summary: "Eviction policy when the namespace is full; default uses maxmemory-policy.",
         kind: Kind::Text("default, or a maxmemory-policy value"),
-        get: |n| n.eviction.map_or(DEFAULT, |policy| policy.name()).to_owned(),
+        get: |n| {
+            n.eviction
+                .map_or(DEFAULT, |policy| policy.name())
+                .to_owned()
+        },
         set: |n, text| unless_default(text, eviction_named).map(|policy| n.eviction = policy),
     },
     Field {
@@ -114,7 +128,11 @@ pub static FIELDS: &[Field] = &[
         get: |n| {
             let mut text = String::new();
             for Retention { prefix, seconds } in &n.retention {
-                let _ = write!(text, "{}{prefix}:{seconds}", if text.is_empty() { "" } else { "+" });
+                let _ = write!(
+                    text,
+                    "{}{prefix}:{seconds}",
+                    if text.is_empty() { "" } else { "+" }
+                );
             }
             text
         },
@@ -127,8 +145,15 @@ pub static FIELDS: &[Field] = &[
 
 const DEFAULT: &str = "default";
 
-fn unless_default<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result<Option<T>, String> {
-    if text.eq_ignore_ascii_case(DEFAULT) { Ok(None) } else { parse(text).map(Some) }
+fn unless_default<T>(
+    text: &str,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    if text.eq_ignore_ascii_case(DEFAULT) {
+        Ok(None)
+    } else {
+        parse(text).map(Some)
+    }
 }
 
 fn eviction_named(text: &str) -> Result<Eviction, String> {
@@ -139,19 +164,32 @@ fn eviction_named(text: &str) -> Result<Eviction, String> {
 fn retention_of(text: &str) -> Result<Vec<Retention>, String> {
     let mut rules: Vec<Retention> = Vec::new();
     for rule in text.split('+').filter(|rule| !rule.is_empty()) {
-        let found = rule.rsplit_once(':').and_then(|(prefix, seconds)| Some((prefix, seconds.parse().ok()?)));
-        let (prefix, seconds) = found.ok_or_else(|| format!("'{rule}': expected prefix:seconds"))?;
+        let found = rule
+            .rsplit_once(':')
+            .and_then(|(prefix, seconds)| Some((prefix, seconds.parse().ok()?)));
+        let (prefix, seconds) =
+            found.ok_or_else(|| format!("'{rule}': expected prefix:seconds"))?;
         if !(1..=SECONDS_MAX).contains(&seconds) {
-            return Err(format!("'{rule}': the seconds must be between 1 and {SECONDS_MAX}"));
+            return Err(format!(
+                "'{rule}': the seconds must be between 1 and {SECONDS_MAX}"
+            ));
         }
         // A prefix cannot contain the separators of namespaces, fields or rules.
-        if !prefix.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b',' | b';')) {
-            return Err(format!("'{rule}': a prefix must be printable ASCII without spaces, ',', ';' or '+'"));
+        if !prefix
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && !matches!(byte, b',' | b';'))
+        {
+            return Err(format!(
+                "'{rule}': a prefix must be printable ASCII without spaces, ',', ';' or '+'"
+            ));
         }
         if rules.iter().any(|other| other.prefix == prefix) {
             return Err(format!("prefix '{prefix}' is defined twice"));
         }
-        rules.push(Retention { prefix: prefix.to_owned(), seconds });
+        rules.push(Retention {
+            prefix: prefix.to_owned(),
+            seconds,
+        });
     }
     Ok(rules)
 }

@@ -1,7 +1,8 @@
-//! The `namespaces` file that earlier releases kept in the data directory, with one definition per line.
+//! The `namespaces` file that earlier releases kept in the data directory, with one definition per
+//! line.
 //!
-//! Startup reads it as if it were the `namespaces` setting, which copies it into system records. The first recovery that finds
-//! those records deletes the file.
+//! Startup reads it as if it were the `namespaces` setting, which copies it into system records.
+//! The first recovery that finds those records deletes the file.
 
 use super::Namespaces;
 use std::fs;

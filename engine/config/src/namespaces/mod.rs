@@ -1,7 +1,7 @@
 //! Namespace definitions: numbered databases with an optional name, quotas and TTL rules.
 //!
-//! Every database starts as a namespace without a name or limits. The definitions are part of the settings, and change on all workers
-//! together.
+//! Every database starts as a namespace without a name or limits. The definitions are part of the
+//! settings, and change on all workers together.
 
 mod fields;
 pub mod file;
@@ -56,7 +56,10 @@ pub struct Retention {
 impl Namespace {
     /// A namespace with default settings.
     fn plain(db: Db) -> Namespace {
-        Namespace { db, ..Namespace::default() }
+        Namespace {
+            db,
+            ..Namespace::default()
+        }
     }
 
     fn is_plain(&self) -> bool {
@@ -65,22 +68,34 @@ impl Namespace {
 
     /// The display name: its name, or else its number.
     pub fn title(&self) -> String {
-        if self.name.is_empty() { self.db.0.to_string() } else { self.name.clone() }
+        if self.name.is_empty() {
+            self.db.0.to_string()
+        } else {
+            self.name.clone()
+        }
     }
 
     /// Whether its writes need checks before or after they run.
     pub fn rules_writes(&self) -> bool {
-        self.keys_max > 0 || self.bytes_max > 0 || self.value_bytes_max > 0 || self.ttl_s > 0 || !self.retention.is_empty()
+        self.keys_max > 0
+            || self.bytes_max > 0
+            || self.value_bytes_max > 0
+            || self.ttl_s > 0
+            || !self.retention.is_empty()
     }
 
-    /// The limits that cores enforce at run time. A replica mirrors its primary, so it has no key or memory limit and never evicts.
+    /// The limits that cores enforce at run time. A replica mirrors its primary, so it has no key
+    /// or memory limit and never evicts.
     fn quota(&self, is_replica: bool) -> Option<Namespace> {
         let mut limits = self.clone();
         if is_replica {
             (limits.keys_max, limits.bytes_max, limits.eviction) = (0, 0, None);
         }
-        let is_any =
-            limits.keys_max > 0 || limits.bytes_max > 0 || limits.ops_max > 0 || limits.clients_max > 0 || limits.eviction.is_some();
+        let is_any = limits.keys_max > 0
+            || limits.bytes_max > 0
+            || limits.ops_max > 0
+            || limits.clients_max > 0
+            || limits.eviction.is_some();
         is_any.then_some(limits)
     }
 
@@ -89,11 +104,19 @@ impl Namespace {
     /// # Errors
     /// If the field is unknown or the value is invalid.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        let Some(field) = FIELDS.iter().find(|field| field.name.eq_ignore_ascii_case(name)) else {
+        let Some(field) = FIELDS
+            .iter()
+            .find(|field| field.name.eq_ignore_ascii_case(name))
+        else {
             let names: Vec<&str> = FIELDS.iter().map(|field| field.name).collect();
-            return Err(format!("unknown namespace setting '{name}'; valid settings are {}", names.join(", ")));
+            return Err(format!(
+                "unknown namespace setting '{name}'; valid settings are {}",
+                names.join(", ")
+            ));
         };
-        field.change(self, value).map_err(|why| format!("{}: {why}", field.name))
+        field
+            .change(self, value)
+            .map_err(|why| format!("{}: {why}", field.name))
     }
 }
 
@@ -102,8 +125,12 @@ impl fmt::Display for Namespace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plain = Namespace::plain(self.db);
         write!(f, "{}", self.db.0)?;
-        let fields = FIELDS.iter().map(|field| (field.name, (field.get)(self), (field.get)(&plain)));
-        fields.filter(|(_, value, default)| value != default).try_for_each(|(name, value, _)| write!(f, " {name}={value}"))
+        let fields = FIELDS
+            .iter()
+            .map(|field| (field.name, (field.get)(self), (field.get)(&plain)));
+        fields
+            .filter(|(_, value, default)| value != default)
+            .try_for_each(|(name, value, _)| write!(f, " {name}={value}"))
     }
 }
 
@@ -113,10 +140,13 @@ impl FromStr for Namespace {
     fn from_str(text: &str) -> Result<Namespace, String> {
         let mut words = text.split_ascii_whitespace();
         let number = words.next().and_then(|word| word.parse().ok());
-        let number = number.ok_or_else(|| format!("'{}' must start with a database number", text.trim()))?;
+        let number =
+            number.ok_or_else(|| format!("'{}' must start with a database number", text.trim()))?;
         let mut namespace = Namespace::plain(Db(number));
         for word in words {
-            let (name, value) = word.split_once('=').ok_or_else(|| format!("'{word}': expected setting=value"))?;
+            let (name, value) = word
+                .split_once('=')
+                .ok_or_else(|| format!("'{word}': expected setting=value"))?;
             namespace.set(name, value)?;
         }
         Ok(namespace)
@@ -136,42 +166,67 @@ impl Namespaces {
     /// A namespace's definition; `None` if it has only defaults.
     #[inline]
     pub fn get(&self, db: Db) -> Option<&Namespace> {
-        self.0.binary_search_by_key(&db, |namespace| namespace.db).ok().map(|at| &self.0[at])
+        self.0
+            .binary_search_by_key(&db, |namespace| namespace.db)
+            .ok()
+            .map(|at| &self.0[at])
     }
 
     /// The limits that cores enforce at run time.
     pub fn quotas(&self, is_replica: bool) -> Vec<Namespace> {
-        self.0.iter().filter_map(|namespace| namespace.quota(is_replica)).collect()
+        self.0
+            .iter()
+            .filter_map(|namespace| namespace.quota(is_replica))
+            .collect()
     }
 
     /// Resolves a namespace name or number to its database, which must be below `db_count`.
     pub fn find(&self, word: &[u8], db_count: u16) -> Option<Db> {
         let number = shards::number::parse_u64(word).and_then(|number| u16::try_from(number).ok());
-        let named = || self.0.iter().find(|namespace| !namespace.name.is_empty() && namespace.name.as_bytes() == word);
-        number.map(Db).or_else(|| named().map(|namespace| namespace.db)).filter(|db| db.0 < db_count)
+        let named = || {
+            self.0
+                .iter()
+                .find(|namespace| !namespace.name.is_empty() && namespace.name.as_bytes() == word)
+        };
+        number
+            .map(Db)
+            .or_else(|| named().map(|namespace| namespace.db))
+            .filter(|db| db.0 < db_count)
     }
 
     /// The name of a database, if it has one.
     pub fn name(&self, db: Db) -> Option<&str> {
-        self.get(db).map(|namespace| namespace.name.as_str()).filter(|name| !name.is_empty())
+        self.get(db)
+            .map(|namespace| namespace.name.as_str())
+            .filter(|name| !name.is_empty())
     }
 
     /// The named namespaces that `next` removes or replaces with one of another name.
     pub fn removed_in<'a>(&'a self, next: &'a Namespaces) -> impl Iterator<Item = &'a Namespace> {
-        self.iter().filter(|namespace| !namespace.name.is_empty() && next.name(namespace.db) != Some(&namespace.name))
+        self.iter().filter(|namespace| {
+            !namespace.name.is_empty() && next.name(namespace.db) != Some(&namespace.name)
+        })
     }
 
     /// A database's display name.
     pub fn title(&self, db: Db) -> String {
-        self.get(db).map_or_else(|| db.0.to_string(), Namespace::title)
+        self.get(db)
+            .map_or_else(|| db.0.to_string(), Namespace::title)
     }
 
     /// Changes a namespace's definition.
     ///
     /// # Errors
     /// If `change` fails, or another namespace has the same name.
-    pub fn change(&mut self, db: Db, change: impl FnOnce(&mut Namespace) -> Result<(), String>) -> Result<(), String> {
-        let mut namespace = self.get(db).cloned().unwrap_or_else(|| Namespace::plain(db));
+    pub fn change(
+        &mut self,
+        db: Db,
+        change: impl FnOnce(&mut Namespace) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let mut namespace = self
+            .get(db)
+            .cloned()
+            .unwrap_or_else(|| Namespace::plain(db));
         change(&mut namespace)?;
         self.put(namespace)
     }
@@ -183,9 +238,14 @@ impl Namespaces {
 
     /// Adds or replaces a definition. Fails if another namespace has the same name.
     pub fn put(&mut self, namespace: Namespace) -> Result<(), String> {
-        let duplicate = self.0.iter().find(|other| other.db != namespace.db && !other.name.is_empty() && other.name == namespace.name);
+        let duplicate = self.0.iter().find(|other| {
+            other.db != namespace.db && !other.name.is_empty() && other.name == namespace.name
+        });
         if let Some(duplicate) = duplicate {
-            return Err(format!("namespace {} is already named {}", duplicate.db.0, duplicate.name));
+            return Err(format!(
+                "namespace {} is already named {}",
+                duplicate.db.0, duplicate.name
+            ));
         }
         self.remove(namespace.db);
         if !namespace.is_plain() {
@@ -212,10 +272,14 @@ impl fmt::Display for Namespaces {
 impl FromStr for Namespaces {
     type Err = String;
 
-    /// Parses definitions separated by newlines, `;` or `,`. Lists in configuration files are joined with commas.
+    /// Parses definitions separated by newlines, `;` or `,`. Lists in configuration files are
+    /// joined with commas.
     fn from_str(text: &str) -> Result<Namespaces, String> {
         let mut namespaces = Namespaces::default();
-        for part in text.split([';', ',', '\n']).filter(|part| !part.trim().is_empty()) {
+        for part in text
+            .split([';', ',', '\n'])
+            .filter(|part| !part.trim().is_empty())
+        {
             let namespace: Namespace = part.parse()?;
             if namespaces.get(namespace.db).is_some() {
                 return Err(format!("namespace {} is defined twice", namespace.db.0));
@@ -230,15 +294,28 @@ impl FromStr for Namespaces {
 mod tests {
     use super::*;
 
-    const ALL: &str = "1 name=shop max-memory=104857600 max-keys=1000 max-ops=500 max-clients=9 max-value-size=4096 durability=periodic:100 \
-                       eviction=allkeys-lru default-ttl=60 retention=user::2592000+log:3600; 3 name=other";
+    const ALL: &str = "1 name=shop max-memory=104857600 max-keys=1000 max-ops=500 max-clients=9 \
+        max-value-size=4096 durability=periodic:100 eviction=allkeys-lru default-ttl=60 \
+        retention=user::2592000+log:3600; 3 name=other";
 
     #[test]
     fn definitions_round_trip_through_text() {
         let namespaces: Namespaces = ALL.parse().unwrap();
         assert_eq!(namespaces.to_string(), ALL);
-        assert_eq!(namespaces.get(Db(1)).unwrap().retention[0], Retention { prefix: "user:".into(), seconds: 2_592_000 });
-        assert_eq!("2 max-memory=1mb, 1 max-keys=0".parse::<Namespaces>().unwrap().to_string(), "2 max-memory=1048576");
+        assert_eq!(
+            namespaces.get(Db(1)).unwrap().retention[0],
+            Retention {
+                prefix: "user:".into(),
+                seconds: 2_592_000
+            }
+        );
+        assert_eq!(
+            "2 max-memory=1mb, 1 max-keys=0"
+                .parse::<Namespaces>()
+                .unwrap()
+                .to_string(),
+            "2 max-memory=1048576"
+        );
         assert_eq!("".parse::<Namespaces>(), Ok(Namespaces::default()));
     }
 
@@ -247,10 +324,20 @@ mod tests {
         let namespaces: Namespaces = ALL.parse().unwrap();
         let found = |word: &str| namespaces.find(word.as_bytes(), 16).map(|db| db.0);
         assert_eq!(
-            (found("shop"), found("1"), found("15"), found("16"), found("Shop"), found("")),
+            (
+                found("shop"),
+                found("1"),
+                found("15"),
+                found("16"),
+                found("Shop"),
+                found("")
+            ),
             (Some(1), Some(1), Some(15), None, None, None)
         );
-        assert_eq!((namespaces.title(Db(3)), namespaces.title(Db(4))), ("other".to_owned(), "4".to_owned()));
+        assert_eq!(
+            (namespaces.title(Db(3)), namespaces.title(Db(4))),
+            ("other".to_owned(), "4".to_owned())
+        );
     }
 
     #[test]
@@ -262,7 +349,10 @@ mod tests {
             ("1 name=5", "begins with a letter"),
             ("1 name=a; 2 name=a", "namespace 1 is already named a"),
             ("1 name=a; 1 name=b", "defined twice"),
-            ("1 max-keys=many", "max-keys: argument couldn't be parsed into an integer"),
+            (
+                "1 max-keys=many",
+                "max-keys: argument couldn't be parsed into an integer",
+            ),
             ("1 durability=often", "invalid durability"),
             ("1 eviction=often", "one of the following"),
             ("1 retention=user:", "prefix:seconds"),

@@ -1,4 +1,5 @@
-//! Classifies Redis and Valkey directives that are not Corewheel settings. A directive that is listed nowhere is an error.
+//! Classifies Redis and Valkey directives that are not Corewheel settings. A directive that is
+//! listed nowhere is an error.
 
 use crate::settings::{INERT, resolve_alias};
 
@@ -12,11 +13,20 @@ pub struct Unsupported {
     pub advice: &'static str,
 }
 
-const fn unsupported(name: &'static str, default: &'static str, advice: &'static str) -> Unsupported {
-    Unsupported { name, default, advice }
+const fn unsupported(
+    name: &'static str,
+    default: &'static str,
+    advice: &'static str,
+) -> Unsupported {
+    Unsupported {
+        name,
+        default,
+        advice,
+    }
 }
 
-const FIXED_CIPHERS: &str = "cipher suites are fixed (AEAD with forward secrecy); restrict versions with tls-protocols";
+const FIXED_CIPHERS: &str =
+    "cipher suites are fixed (AEAD with forward secrecy); restrict versions with tls-protocols";
 const PLAIN_KEY: &str = "decrypt the key with `openssl pkey` and restrict its file permissions";
 
 /// Directives that prevent startup rather than being ignored.
@@ -24,26 +34,59 @@ pub const UNSUPPORTED: &[Unsupported] = &[
     unsupported(
         "aof-load-truncated",
         "yes",
-        "remove it: missing synced data always prevents startup, and only unsynced writes are discarded",
+        "remove it: missing synced data always prevents startup, and only unsynced writes are \
+         discarded",
     ),
-    unsupported("cluster-enabled", "no", "this server cannot join a Redis Cluster; for cluster clients, use cluster-ports"),
+    unsupported(
+        "cluster-enabled",
+        "no",
+        "this server cannot join a Redis Cluster; for cluster clients, use cluster-ports",
+    ),
     unsupported("import-mode", "no", "use `corewheel import`"),
     unsupported("loadmodule", "", "modules cannot be loaded"),
-    unsupported("propagation-error-behavior", "ignore", "monitor the replica's log"),
+    unsupported(
+        "propagation-error-behavior",
+        "ignore",
+        "monitor the replica's log",
+    ),
     unsupported("rdma-port", "0", "use TCP or a Unix socket"),
-    unsupported("rename-command", "", "deny the command with an ACL rule such as -flushall"),
-    unsupported("replica-ignore-disk-write-errors", "no", "disk errors are never ignored"),
+    unsupported(
+        "rename-command",
+        "",
+        "deny the command with an ACL rule such as -flushall",
+    ),
+    unsupported(
+        "replica-ignore-disk-write-errors",
+        "no",
+        "disk errors are never ignored",
+    ),
     unsupported("sentinel", "", "this server cannot run as a Sentinel"),
     unsupported("socket-mark-id", "0", "match traffic by port or cgroup"),
-    unsupported("tls-auto-reload-interval", "0", "certificates reload when their files change"),
-    unsupported("tls-ca-cert-dir", "", "concatenate the certificates into tls-ca-cert-file"),
+    unsupported(
+        "tls-auto-reload-interval",
+        "0",
+        "certificates reload when their files change",
+    ),
+    unsupported(
+        "tls-ca-cert-dir",
+        "",
+        "concatenate the certificates into tls-ca-cert-file",
+    ),
     unsupported("tls-ciphers", "", FIXED_CIPHERS),
     unsupported("tls-ciphersuites", "", FIXED_CIPHERS),
     unsupported("tls-client-key-file-pass", "", PLAIN_KEY),
     unsupported("tls-key-file-pass", "", PLAIN_KEY),
     unsupported("tls-prefer-server-ciphers", "no", FIXED_CIPHERS),
-    unsupported("tls-session-caching", "yes", "session resumption is not configurable"),
-    unsupported("unixsocketgroup", "", "put the socket in a setgid directory owned by that group"),
+    unsupported(
+        "tls-session-caching",
+        "yes",
+        "session resumption is not configurable",
+    ),
+    unsupported(
+        "unixsocketgroup",
+        "",
+        "put the socket in a setgid directory owned by that group",
+    ),
 ];
 
 /// Directives that are accepted at startup with any value, and not stored in the settings.
@@ -168,11 +211,13 @@ pub(super) const VARIADIC: &[&str] = &[
 
 /// All directives that are accepted and have no effect. A name may occur twice.
 pub fn without_effect() -> impl Iterator<Item = &'static str> {
-    let inert = INERT
-        .iter()
-        .map(|inert| inert.0)
-        .filter(|name| !PROCESS.contains(name) && UNSUPPORTED.iter().all(|directive| directive.name != *name));
-    inert.chain(DISCARDED.iter().copied()).chain(["maxmemory-samples", "tcp-keepalive"]).filter(|name| !DATA_FILES.contains(name))
+    let inert = INERT.iter().map(|inert| inert.0).filter(|name| {
+        !PROCESS.contains(name) && UNSUPPORTED.iter().all(|directive| directive.name != *name)
+    });
+    inert
+        .chain(DISCARDED.iter().copied())
+        .chain(["maxmemory-samples", "tcp-keepalive"])
+        .filter(|name| !DATA_FILES.contains(name))
 }
 
 /// Whether the value is a path that Redis would resolve relative to `dir`.

@@ -28,8 +28,14 @@ impl Directive {
             return Ok(None);
         }
         let words = split_words(line.as_bytes()).ok_or("unbalanced quotes")?;
-        let words = words.into_iter().map(String::from_utf8).collect::<Result<Vec<_>, _>>().map_err(|_| "arguments must be UTF-8 text")?;
-        let Some((name, args)) = words.split_first() else { return Ok(None) };
+        let words = words
+            .into_iter()
+            .map(String::from_utf8)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|_| "arguments must be UTF-8 text")?;
+        let Some((name, args)) = words.split_first() else {
+            return Ok(None);
+        };
         let name = canonical_name(name);
         if args.is_empty() && name != "save" {
             return Err(format!("{name}: missing value"));
@@ -38,15 +44,25 @@ impl Directive {
             return Err(format!("{name}: a comment must be on its own line"));
         }
         if args.len() > 1 && !VARIADIC.contains(&name.as_str()) {
-            return Err(format!("{name}: expected one value; quote it if it contains spaces"));
+            return Err(format!(
+                "{name}: expected one value; quote it if it contains spaces"
+            ));
         }
         // Rules are joined with spaces, so a space inside a password would start another rule.
-        if ["user", "role"].contains(&name.as_str()) && args.iter().any(|arg| arg.contains(char::is_whitespace) && !arg.starts_with('(')) {
-            return Err(format!("{name}: a rule cannot contain spaces; give such a password as #SHA256"));
+        if ["user", "role"].contains(&name.as_str())
+            && args
+                .iter()
+                .any(|arg| arg.contains(char::is_whitespace) && !arg.starts_with('('))
+        {
+            return Err(format!(
+                "{name}: a rule cannot contain spaces; give such a password as #SHA256"
+            ));
         }
         let value = args.join(" ");
         let value = match (name.as_str(), value.to_ascii_lowercase().as_str()) {
-            ("bind", "") => return Err("bind: missing address; use `port 0` to disable TCP".to_owned()),
+            ("bind", "") => {
+                return Err("bind: missing address; use `port 0` to disable TCP".to_owned());
+            }
             ("bind", addresses) => addresses.replace("localhost", "127.0.0.1"),
             ("replicaof", "no one") | ("unixsocketperm", "0") => String::new(),
             ("log-format", "legacy") => "text".to_owned(),
@@ -58,15 +74,23 @@ impl Directive {
 
 /// Quotes an argument where necessary, so that parsing returns it unchanged.
 pub(super) fn quote(arg: &str) -> String {
-    if !arg.is_empty() && arg.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"'\\".contains(&byte)) {
+    if !arg.is_empty()
+        && arg
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && !b"\"'\\".contains(&byte))
+    {
         arg.to_owned()
     } else {
         format!("\"{}\"", arg.as_bytes().escape_ascii())
     }
 }
 
-/// Parses a file and its includes. Returns the directives in order, each with its file and line number.
-pub(super) fn parse(path: &Path, text: &str) -> Result<Vec<(Directive, PathBuf, usize)>, ConfigError> {
+/// Parses a file and its includes. Returns the directives in order, each with its file and line
+/// number.
+pub(super) fn parse(
+    path: &Path,
+    text: &str,
+) -> Result<Vec<(Directive, PathBuf, usize)>, ConfigError> {
     let mut parser = Parser::default();
     parser.parse(path, text, 0)?;
     Ok(parser.directives)
@@ -83,8 +107,12 @@ struct Parser {
 impl Parser {
     fn parse(&mut self, path: &Path, text: &str, depth: usize) -> Result<(), ConfigError> {
         for (line, number) in text.lines().zip(1..) {
-            let error = |reason: String| ConfigError::syntax(format!("{}:{number}", path.display()), reason);
-            let Some(directive) = Directive::parse(line).map_err(error)? else { continue };
+            let error = |reason: String| {
+                ConfigError::syntax(format!("{}:{number}", path.display()), reason)
+            };
+            let Some(directive) = Directive::parse(line).map_err(error)? else {
+                continue;
+            };
             if directive.name == "dir" {
                 self.dir = PathBuf::from(&directive.value);
             }
@@ -95,7 +123,10 @@ impl Parser {
             for included in self.expand(&directive.value).map_err(error)? {
                 self.includes += 1;
                 if depth == INCLUDE_DEPTH_MAX || self.includes > INCLUDES_MAX {
-                    return Err(error(format!("include: more than {INCLUDE_DEPTH_MAX} levels or {INCLUDES_MAX} files; check for a cycle")));
+                    return Err(error(format!(
+                        "include: more than {INCLUDE_DEPTH_MAX} levels or {INCLUDES_MAX} files; \
+                         check for a cycle"
+                    )));
                 }
                 self.parse(&included, &text_file::read(&included)?, depth + 1)?;
             }
@@ -109,8 +140,15 @@ impl Parser {
         if !pattern.contains(['*', '?', '[']) {
             return Ok(vec![path]);
         }
-        let options = glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
-        let matches = glob::glob_with(&path.to_string_lossy(), options).map_err(|error| format!("include: {error}"))?;
-        matches.take(INCLUDES_MAX + 1).collect::<Result<_, _>>().map_err(|error| format!("include: {error}"))
+        let options = glob::MatchOptions {
+            require_literal_leading_dot: true,
+            ..glob::MatchOptions::new()
+        };
+        let matches = glob::glob_with(&path.to_string_lossy(), options)
+            .map_err(|error| format!("include: {error}"))?;
+        matches
+            .take(INCLUDES_MAX + 1)
+            .collect::<Result<_, _>>()
+            .map_err(|error| format!("include: {error}"))
     }
 }

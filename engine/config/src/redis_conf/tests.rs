@@ -12,7 +12,8 @@ struct Sandbox(PathBuf);
 
 impl Sandbox {
     fn new(name: &str) -> Sandbox {
-        let path = std::env::temp_dir().join(format!("corewheel-config-{name}-{}", std::process::id()));
+        let path =
+            std::env::temp_dir().join(format!("corewheel-config-{name}-{}", std::process::id()));
         fs::create_dir_all(&path).unwrap();
         Sandbox(path)
     }
@@ -27,9 +28,18 @@ impl Sandbox {
 
     fn load(&self, line: &str) -> Result<LoadedConfig, String> {
         let words = split_words(self.expand(&format!("server {line}")).as_bytes()).unwrap();
-        let args = ServerArgs::normalize(words.into_iter().map(|word| String::from_utf8(word).unwrap().into()));
-        let matches = ServerArgs::augment_args(Command::new("server")).try_get_matches_from(args).map_err(|error| error.to_string())?;
-        ServerArgs::from_arg_matches(&matches).unwrap().load().map_err(|error| error.to_string())
+        let args = ServerArgs::normalize(
+            words
+                .into_iter()
+                .map(|word| String::from_utf8(word).unwrap().into()),
+        );
+        let matches = ServerArgs::augment_args(Command::new("server"))
+            .try_get_matches_from(args)
+            .map_err(|error| error.to_string())?;
+        ServerArgs::from_arg_matches(&matches)
+            .unwrap()
+            .load()
+            .map_err(|error| error.to_string())
     }
 
     fn load_conf(&self, text: &str, flags: &str) -> Result<LoadedConfig, String> {
@@ -37,16 +47,24 @@ impl Sandbox {
         self.load(&format!("$DIR/redis.conf {flags}"))
     }
 
-    /// Loads `text`, applies `changes` and rewrites the file. Checks that a restart gives the same settings.
+    /// Loads `text`, applies `changes` and rewrites the file. Checks that a restart gives the same
+    /// settings.
     fn rewrite(&self, text: &str, changes: &[(&str, &str)]) -> String {
         let mut settings = self.load_conf(text, "").unwrap().config.settings;
-        changes.iter().for_each(|(name, value)| settings.set(name, value).unwrap());
+        changes
+            .iter()
+            .for_each(|(name, value)| settings.set(name, value).unwrap());
         let path = self.0.join("redis.conf");
         settings.rewrite(&path).unwrap();
         let restarted = self.load("$DIR/redis.conf").unwrap().config.settings;
-        settings.pairs().zip(restarted.pairs()).for_each(|(before, after)| assert_eq!(before, after));
+        settings
+            .pairs()
+            .zip(restarted.pairs())
+            .for_each(|(before, after)| assert_eq!(before, after));
         assert_eq!(settings.password, restarted.password);
-        fs::read_to_string(path).unwrap().replace(self.0.to_str().unwrap(), "$DIR")
+        fs::read_to_string(path)
+            .unwrap()
+            .replace(self.0.to_str().unwrap(), "$DIR")
     }
 }
 
@@ -67,7 +85,12 @@ fn directives_and_flags_have_their_redis_meaning() {
     sandbox.write("2.inc", "timeout 2");
     let limits = "normal 1 1 1 slave 2 2 2 pubsub 33554432 8388608 60";
     for (text, flags, name, expected) in [
-        ("\u{feff}# comment\r\n\r\n  MaxMemory\t1MB\r\n", "", "maxmemory", "1048576"),
+        (
+            "\u{feff}# comment\r\n\r\n  MaxMemory\t1MB\r\n",
+            "",
+            "maxmemory",
+            "1048576",
+        ),
         ("timeout 1\ntimeout 2", "", "timeout", "2"),
         ("timeout 1", "--timeout 3", "timeout", "3"),
         ("timeout = 4", "", "timeout", "4"),
@@ -75,50 +98,137 @@ fn directives_and_flags_have_their_redis_meaning() {
         ("dir $DIR\ninclude 1.inc", "", "maxclients", "7"),
         ("port 7000", "", "protected-mode", "yes"),
         ("port 7000", "", "stop-writes-on-bgsave-error", "yes"),
-        ("stop-writes-on-bgsave-error no", "", "stop-writes-on-bgsave-error", "no"),
+        (
+            "stop-writes-on-bgsave-error no",
+            "",
+            "stop-writes-on-bgsave-error",
+            "no",
+        ),
         ("port = 7000", "", "stop-writes-on-bgsave-error", "no"),
         ("aof-load-truncated = false", "", "aof-load-truncated", "no"),
         ("port 7000", "", "enable-debug-command", "no"),
         ("port 7000", "--set port=7001", "port", "7001"),
         ("logfile a.log\ndir $DIR", "", "logfile", "$DIR/a.log"),
         ("slaveof a 1\nreplicaof NO ONE", "", "replicaof", ""),
-        ("client-output-buffer-limit normal 1 1 1\nclient-output-buffer-limit replica 2 2 2", "", "client-output-buffer-limit", limits),
         (
+            "client-output-buffer-limit normal 1 1 1\nclient-output-buffer-limit replica 2 2 2",
             "",
-            "--set 'client-output-buffer-limit=normal 1 1 1' --set 'client-output-buffer-limit=slave 2 2 2'",
             "client-output-buffer-limit",
             limits,
         ),
-        ("save 5 5\nsave \"\"\nsave 900 1", "--save 60 100", "save", "900 1 60 100"),
-        ("appendonly no\nsave 900 1\nsave 30 100", "", "snapshot-interval-s", "30"),
+        (
+            "",
+            "--set 'client-output-buffer-limit=normal 1 1 1' --set \
+             'client-output-buffer-limit=slave 2 2 2'",
+            "client-output-buffer-limit",
+            limits,
+        ),
+        (
+            "save 5 5\nsave \"\"\nsave 900 1",
+            "--save 60 100",
+            "save",
+            "900 1 60 100",
+        ),
+        (
+            "appendonly no\nsave 900 1\nsave 30 100",
+            "",
+            "snapshot-interval-s",
+            "30",
+        ),
         ("appendonly no\ndir $DIR", "", "snapshot-interval-s", "60"),
-        ("appendonly no\ndir $DIR", "--save ''", "snapshot-interval-s", "0"),
-        ("appendonly no\nappendfsync everysec", "--appendonly yes", "durability", "periodic:1000"),
-        ("durability = \"none\"", "--appendonly yes", "durability", "batch"),
-        ("", "--dir $DIR --set durability=none --set appendonly=yes", "durability", "batch"),
+        (
+            "appendonly no\ndir $DIR",
+            "--save ''",
+            "snapshot-interval-s",
+            "0",
+        ),
+        (
+            "appendonly no\nappendfsync everysec",
+            "--appendonly yes",
+            "durability",
+            "periodic:1000",
+        ),
+        (
+            "durability = \"none\"",
+            "--appendonly yes",
+            "durability",
+            "batch",
+        ),
+        (
+            "",
+            "--dir $DIR --set durability=none --set appendonly=yes",
+            "durability",
+            "batch",
+        ),
         ("", "--appendonly yes", "dir", "."),
-        ("namespaces \"20 name=shop\"", "--databases 32", "databases", "32"),
-        ("", "--bind 127.0.0.1 -::1 --loglevel warning", "bind", "127.0.0.1 -::1"),
-        ("", "--replicaof 127.0.0.1 17000", "replicaof", "127.0.0.1 17000"),
-        ("", "--slowlog-log-slower-than -1", "slowlog-log-slower-than", "-1"),
+        (
+            "namespaces \"20 name=shop\"",
+            "--databases 32",
+            "databases",
+            "32",
+        ),
+        (
+            "",
+            "--bind 127.0.0.1 -::1 --loglevel warning",
+            "bind",
+            "127.0.0.1 -::1",
+        ),
+        (
+            "",
+            "--replicaof 127.0.0.1 17000",
+            "replicaof",
+            "127.0.0.1 17000",
+        ),
+        (
+            "",
+            "--slowlog-log-slower-than -1",
+            "slowlog-log-slower-than",
+            "-1",
+        ),
         ("", "--set pidfile=/run/a.pid", "pidfile", "/run/a.pid"),
     ] {
-        let loaded = sandbox.load_conf(text, flags).unwrap_or_else(|error| panic!("{text} {flags}: {error}"));
-        assert_eq!(loaded.config.settings.value(name), Some(sandbox.expand(expected)), "{text} {flags}");
+        let loaded = sandbox
+            .load_conf(text, flags)
+            .unwrap_or_else(|error| panic!("{text} {flags}: {error}"));
+        assert_eq!(
+            loaded.config.settings.value(name),
+            Some(sandbox.expand(expected)),
+            "{text} {flags}"
+        );
     }
     let settings = |text, flags| sandbox.load_conf(text, flags).unwrap().config.settings;
-    assert_eq!(password(&settings(r#"requirepass "a b\x21#""#, "")), b"a b!#");
+    assert_eq!(
+        password(&settings(r#"requirepass "a b\x21#""#, "")),
+        b"a b!#"
+    );
     assert_eq!(password(&settings("", "--requirepass 'a \"b'")), b"a \"b");
     assert!(!settings("port 0\nunixsocket $DIR/socket", "").has_plain_port());
-    assert_eq!(settings("user a on\nuser b on", "--user c on ~*").users.unwrap().iter().count(), 4);
-    assert_eq!(settings("", "--user a --set user=b").users.unwrap().iter().count(), 3);
+    assert_eq!(
+        settings("user a on\nuser b on", "--user c on ~*")
+            .users
+            .unwrap()
+            .iter()
+            .count(),
+        4
+    );
+    assert_eq!(
+        settings("", "--user a --set user=b")
+            .users
+            .unwrap()
+            .iter()
+            .count(),
+        3
+    );
 }
 
 #[test]
 fn unsafe_or_malformed_directives_are_errors_that_hide_secrets() {
     let sandbox = Sandbox::new("errors");
     for (text, expected) in [
-        ("port 1\nrename-command CONFIG sesame", "redis.conf:2: rename-command: not supported; deny the command with an ACL"),
+        (
+            "port 1\nrename-command CONFIG sesame",
+            "redis.conf:2: rename-command: not supported; deny the command with an ACL",
+        ),
         ("tls-key-file-pass sesame", "not supported"),
         ("aof-load-truncated no", "not supported"),
         ("cluster-enabled yes", "not supported"),
@@ -134,29 +244,67 @@ fn unsafe_or_malformed_directives_are_errors_that_hide_secrets() {
         ("include $DIR/missing", "cannot read"),
     ] {
         let error = sandbox.load_conf(text, "").err().expect(text);
-        assert!(error.contains(expected) && !error.contains("sesame"), "{text}: {error}");
+        assert!(
+            error.contains(expected) && !error.contains("sesame"),
+            "{text}: {error}"
+        );
     }
-    assert!(sandbox.load("--requirepass --port 1").err().unwrap().contains("missing value"));
+    assert!(
+        sandbox
+            .load("--requirepass --port 1")
+            .err()
+            .unwrap()
+            .contains("missing value")
+    );
 }
 
 #[test]
 fn directives_without_effect_are_listed_once() {
-    let loaded = Sandbox::new("ignored").load_conf("dir $DIR\nhz 5\nhz 6\ntcp-backlog 1\ntimeout 1", "--io-threads 4").unwrap();
-    assert_eq!(loaded.warnings, ["these Redis directives have no effect: hz, io-threads, tcp-backlog"]);
+    let loaded = Sandbox::new("ignored")
+        .load_conf(
+            "dir $DIR\nhz 5\nhz 6\ntcp-backlog 1\ntimeout 1",
+            "--io-threads 4",
+        )
+        .unwrap();
+    assert_eq!(
+        loaded.warnings,
+        ["these Redis directives have no effect: hz, io-threads, tcp-backlog"]
+    );
 }
 
 #[test]
 fn rewrite_changes_only_what_differs() {
     let sandbox = Sandbox::new("rewrite");
-    let text = "# mine\nbind 127.0.0.1\ndir $DIR\nmaxmemory 1gb\nappendonly no\nsave 900 1\nsave 60 5\nrequirepass a\nlogfile a.log\n";
+    let text = "# mine\nbind 127.0.0.1\ndir $DIR\nmaxmemory 1gb\nappendonly no\nsave 900 1\n\
+        save 60 5\nrequirepass a\nlogfile a.log\n";
     assert_eq!(sandbox.rewrite(text, &[]), text);
-    assert_eq!(sandbox.rewrite(text, &[("maxmemory", "5"), ("loglevel", "warning")]), text.replace("1gb", "5") + "loglevel warning\n");
-    assert_eq!(sandbox.rewrite(text, &[("requirepass", "b c")]), text.replace("pass a", "pass \"b c\""));
-    assert!(!sandbox.rewrite(text, &[("appendonly", "yes"), ("appendfsync", "everysec")]).contains("durability"));
-    assert!(sandbox.rewrite(text, &[("durability", "every:7")]).contains("\ndurability every:7\n"));
+    assert_eq!(
+        sandbox.rewrite(text, &[("maxmemory", "5"), ("loglevel", "warning")]),
+        text.replace("1gb", "5") + "loglevel warning\n"
+    );
+    assert_eq!(
+        sandbox.rewrite(text, &[("requirepass", "b c")]),
+        text.replace("pass a", "pass \"b c\"")
+    );
+    assert!(
+        !sandbox
+            .rewrite(text, &[("appendonly", "yes"), ("appendfsync", "everysec")])
+            .contains("durability")
+    );
+    assert!(
+        sandbox
+            .rewrite(text, &[("durability", "every:7")])
+            .contains("\ndurability every:7\n")
+    );
     sandbox.write("shared", "timeout 2\nsave 10 10\nreplicaof a 1");
-    let after = sandbox.rewrite("dir $DIR\ntimeout 1\ninclude shared\n", &[("timeout", "0"), ("save", "20 1"), ("replicaof", "")]);
-    assert!(after.ends_with("replicaof no one\nsave \"\"\nsave 20 1\ntimeout 0\n"), "{after}");
+    let after = sandbox.rewrite(
+        "dir $DIR\ntimeout 1\ninclude shared\n",
+        &[("timeout", "0"), ("save", "20 1"), ("replicaof", "")],
+    );
+    assert!(
+        after.ends_with("replicaof no one\nsave \"\"\nsave 20 1\ntimeout 0\n"),
+        "{after}"
+    );
 }
 
 #[test]
@@ -164,46 +312,120 @@ fn a_file_without_settings_causes_a_warning() {
     let sandbox = Sandbox::new("empty");
     for (text, is_empty) in [("", true), ("<html></html>", true), ("timeout = 5", false)] {
         sandbox.write("config", text);
-        let warnings = sandbox.load("--config $DIR/config --timeout 7").unwrap().warnings;
-        assert_eq!(warnings.iter().any(|warning| warning.ends_with("config has no settings")), is_empty, "{text}");
+        let warnings = sandbox
+            .load("--config $DIR/config --timeout 7")
+            .unwrap()
+            .warnings;
+        assert_eq!(
+            warnings
+                .iter()
+                .any(|warning| warning.ends_with("config has no settings")),
+            is_empty,
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn a_syntax_error_does_not_quote_the_file() {
     let sandbox = Sandbox::new("quote");
-    for (name, text) in [("password", "s3cret"), ("c.toml", "requirepass = s3cret"), ("c.yaml", "requirepass: [s3cret}")] {
+    for (name, text) in [
+        ("password", "s3cret"),
+        ("c.toml", "requirepass = s3cret"),
+        ("c.yaml", "requirepass: [s3cret}"),
+    ] {
         sandbox.write(name, text);
-        let error = sandbox.load(&format!("--config $DIR/{name}")).err().unwrap();
-        assert!(error.contains("line 1") && !error.contains("s3cret"), "{error}");
+        let error = sandbox
+            .load(&format!("--config $DIR/{name}"))
+            .err()
+            .unwrap();
+        assert!(
+            error.contains("line 1") && !error.contains("s3cret"),
+            "{error}"
+        );
     }
 }
 
 #[test]
 fn files_are_read_as_editors_save_them() {
     let sandbox = Sandbox::new("editors");
-    for (name, text) in [("c.YAML", "timeout: 5"), ("c.Json", "{\"timeout\": 5}"), ("c.TOML", "timeout = 5")] {
+    for (name, text) in [
+        ("c.YAML", "timeout: 5"),
+        ("c.Json", "{\"timeout\": 5}"),
+        ("c.TOML", "timeout = 5"),
+    ] {
         sandbox.write(name, &format!("\u{feff}{text}\r\n"));
-        assert_eq!(sandbox.load(&format!("--config $DIR/{name}")).unwrap().config.settings.idle_timeout_s, 5);
+        assert_eq!(
+            sandbox
+                .load(&format!("--config $DIR/{name}"))
+                .unwrap()
+                .config
+                .settings
+                .idle_timeout_s,
+            5
+        );
     }
     sandbox.write("null.json", "{\"timeout\": null}");
-    assert!(sandbox.load("$DIR/null.json").err().unwrap().contains("timeout: null"));
+    assert!(
+        sandbox
+            .load("$DIR/null.json")
+            .err()
+            .unwrap()
+            .contains("timeout: null")
+    );
     sandbox.write("password", "\u{feff}secret\r\n");
-    assert_eq!(password(&sandbox.load("--requirepass-file $DIR/password").unwrap().config.settings), b"secret");
+    assert_eq!(
+        password(
+            &sandbox
+                .load("--requirepass-file $DIR/password")
+                .unwrap()
+                .config
+                .settings
+        ),
+        b"secret"
+    );
     sandbox.write("password", "secret \n");
-    assert!(sandbox.load("--requirepass-file $DIR/password").unwrap().warnings[0].contains("trailing whitespace"));
+    assert!(
+        sandbox
+            .load("--requirepass-file $DIR/password")
+            .unwrap()
+            .warnings[0]
+            .contains("trailing whitespace")
+    );
     sandbox.write("keys", &format!("\u{feff}7 {}\r\n", "ab".repeat(32)));
-    assert_eq!(sandbox.load("--dir $DIR --encryption-key-file $DIR/keys").unwrap().config.settings.keys.newest(), Some(7));
+    assert_eq!(
+        sandbox
+            .load("--dir $DIR --encryption-key-file $DIR/keys")
+            .unwrap()
+            .config
+            .settings
+            .keys
+            .newest(),
+        Some(7)
+    );
     fs::write(sandbox.0.join("wide"), b"\xff\xfea\0").unwrap();
     for flag in ["--config", "--requirepass-file", "--encryption-key-file"] {
-        assert!(sandbox.load(&format!("{flag} $DIR/wide")).err().unwrap().contains("UTF-16"), "{flag}");
+        assert!(
+            sandbox
+                .load(&format!("{flag} $DIR/wide"))
+                .err()
+                .unwrap()
+                .contains("UTF-16"),
+            "{flag}"
+        );
     }
 }
 
 proptest! {
     #[test]
     fn quoted_values_round_trip(value in "(?s).{0,20}") {
-        prop_assert_eq!(Directive::parse(&format!("requirepass {}", quote(&value))).unwrap().unwrap().value, value);
+        prop_assert_eq!(
+            Directive::parse(&format!("requirepass {}", quote(&value)))
+                .unwrap()
+                .unwrap()
+                .value,
+            value
+        );
     }
 
     #[test]
@@ -211,7 +433,8 @@ proptest! {
         name in proptest::sample::select(crate::args::known_names().collect::<Vec<_>>()),
         args in r#"( (yes|no|-?[0-9]{1,20}|[a-z"'\\#é=:%]{0,6})){0,4}"#,
     ) {
-        let sources = crate::args::ConfigSources::of_redis_conf(Path::new("f"), &format!("{name}{args}"));
+        let sources =
+            crate::args::ConfigSources::of_redis_conf(Path::new("f"), &format!("{name}{args}"));
         if let Err(error) = sources.and_then(|sources| crate::args::settings_from(&sources, None)) {
             prop_assert!(error.to_string().starts_with("f:1: "), "{}", error);
         }

@@ -10,9 +10,15 @@ pub const DEFAULT_NAME: &str = "main";
 /// # Errors
 /// If `name` is not a valid group name.
 pub fn check_name(name: &str) -> Result<(), String> {
-    let is_valid = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) && name.len() <= NAME_BYTES_MAX;
+    let is_valid = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        && name.len() <= NAME_BYTES_MAX;
     if is_valid && name.starts_with(char::is_alphanumeric) {
         return Ok(());
     }
-    Err(format!("a group name has 1 to {NAME_BYTES_MAX} letters, digits, '-' or '_', and starts with a letter or digit"))
+    Err(format!(
+        "a group name has 1 to {NAME_BYTES_MAX} letters, digits, '-' or '_', and starts with a \
+         letter or digit"
+    ))
 }

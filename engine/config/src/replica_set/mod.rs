@@ -21,7 +21,8 @@ use tls::PeerCertificates;
 
 /// The configuration of one node of a replica set.
 pub struct ReplicaSetConfig {
-    /// Where to accept peers. If the peer address is a Unix socket, this is port 0 of the loopback address.
+    /// Where to accept peers. If the peer address is a Unix socket, this is port 0 of the loopback
+    /// address.
     pub listen: SocketAddr,
     /// The caller adds the log codec.
     pub raft: replication::Config,
@@ -34,26 +35,50 @@ impl ReplicaSetConfig {
     /// If an option is invalid, or conflicts with another setting.
     pub fn from_settings(settings: &Settings) -> Result<Option<ReplicaSetConfig>, ConfigError> {
         if !settings.is_replica_set() {
-            return match OPTIONS.iter().find(|option| settings.peer_option(option.name) != option.default) {
-                Some(option) => Err(conflict(format!("--{} requires --peer-listen", option.name))),
+            return match OPTIONS
+                .iter()
+                .find(|option| settings.peer_option(option.name) != option.default)
+            {
+                Some(option) => Err(conflict(format!(
+                    "--{} requires --peer-listen",
+                    option.name
+                ))),
                 None => Ok(None),
             };
         }
         let listen = match settings.peer_option("peer-listen") {
             text if socket_path(text).is_some() => Some(SocketAddr::from(([127, 0, 0, 1], 0))),
-            text => text.parse::<SocketAddr>().ok().filter(|address| address.port() != 0),
+            text => text
+                .parse::<SocketAddr>()
+                .ok()
+                .filter(|address| address.port() != 0),
         };
-        let listen =
-            listen.ok_or_else(|| invalid("peer-listen", "expected IP:PORT, such as 127.0.0.1:7379, or unix: and an absolute path"))?;
-        let dir = settings.dir.clone().ok_or_else(|| conflict("a replica set requires a data directory; start the server with --dir"))?;
+        let listen = listen.ok_or_else(|| {
+            invalid(
+                "peer-listen",
+                "expected IP:PORT, such as 127.0.0.1:7379, or unix: and an absolute path",
+            )
+        })?;
+        let dir = settings.dir.clone().ok_or_else(|| {
+            conflict("a replica set requires a data directory; start the server with --dir")
+        })?;
         if settings.origin.is_some() {
-            return Err(conflict("--replicaof cannot be combined with --peer-listen"));
+            return Err(conflict(
+                "--replicaof cannot be combined with --peer-listen",
+            ));
         }
         if settings.port_base() == 0 {
-            return Err(conflict("a replica set requires a fixed --port or --tls-port"));
+            return Err(conflict(
+                "a replica set requires a fixed --port or --tls-port",
+            ));
         }
-        if listen.port() != 0 && [Some(settings.port), settings.tls.port].contains(&Some(listen.port())) {
-            return Err(conflict(format!("--peer-listen needs its own port, but clients use {}", listen.port())));
+        if listen.port() != 0
+            && [Some(settings.port), settings.tls.port].contains(&Some(listen.port()))
+        {
+            return Err(conflict(format!(
+                "--peer-listen needs its own port, but clients use {}",
+                listen.port()
+            )));
         }
         let ms = |name| Duration::from_millis(settings.peer_number(name));
         let mut raft = replication::Config::new(dir, settings.cpus.len() as u16, String::new());
@@ -74,7 +99,10 @@ impl ReplicaSetConfig {
         }
         load_credentials(settings, &mut raft)?;
         if !listen.ip().is_loopback() && raft.secret.is_none() && raft.tls.is_none() {
-            return Err(conflict("peers on a non-loopback address must authenticate: set --peer-secret-file or --peer-tls-cert-file"));
+            return Err(conflict(
+                "peers on a non-loopback address must authenticate: set --peer-secret-file or \
+                 --peer-tls-cert-file",
+            ));
         }
         raft.validate().map_err(conflict)?;
         Ok(Some(ReplicaSetConfig { listen, raft }))
@@ -114,64 +142,134 @@ impl Settings {
     }
 
     pub fn group_name(&self) -> &str {
-        Some(self.peer_option("group")).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_NAME)
+        Some(self.peer_option("group"))
+            .filter(|name| !name.is_empty())
+            .unwrap_or(DEFAULT_NAME)
     }
 
     fn peer_option(&self, name: &str) -> &str {
-        self.fixed.get(name).map_or_else(|| options::find(name).expect("the option is in the table").default, String::as_str)
+        self.fixed.get(name).map_or_else(
+            || {
+                options::find(name)
+                    .expect("the option is in the table")
+                    .default
+            },
+            String::as_str,
+        )
     }
 
     fn peer_number(&self, name: &str) -> u64 {
-        self.peer_option(name).parse().expect("validated when it was set")
+        self.peer_option(name)
+            .parse()
+            .expect("validated when it was set")
     }
 
     fn peer_list(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.peer_option(name).split(',').map(str::trim).filter(|item| !item.is_empty())
+        self.peer_option(name)
+            .split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
     }
 }
 
 /// Valid combinations that are probably mistakes.
 pub(super) fn warnings(settings: &Settings) -> Vec<String> {
-    let Ok(Some(ReplicaSetConfig { listen, raft })) = ReplicaSetConfig::from_settings(settings) else { return Vec::new() };
+    let Ok(Some(ReplicaSetConfig { listen, raft })) = ReplicaSetConfig::from_settings(settings)
+    else {
+        return Vec::new();
+    };
     let mut warnings = Vec::new();
-    if raft.secret.is_none() && raft.tls.is_none() && (settings.password.is_some() || settings.users.is_some()) {
-        warnings.push("any local user can join this replica set without a password; set --peer-secret-file".to_owned());
+    if raft.secret.is_none()
+        && raft.tls.is_none()
+        && (settings.password.is_some() || settings.users.is_some())
+    {
+        warnings.push(
+            "any local user can join this replica set without a password; set --peer-secret-file"
+                .to_owned(),
+        );
     }
     if !listen.ip().is_loopback() && addresses(&settings.bind).iter().all(IpAddr::is_loopback) {
-        warnings.push(format!("clients are directed to {}, but --bind has only loopback addresses", raft.node.client_address));
+        warnings.push(format!(
+            "clients are directed to {}, but --bind has only loopback addresses",
+            raft.node.client_address
+        ));
     }
     warnings
 }
 
-/// The default distance from the main port to the first per-core port. Nodes with consecutive main ports get disjoint ranges.
+/// The default distance from the main port to the first per-core port. Nodes with consecutive main
+/// ports get disjoint ranges.
 pub(super) fn cluster_port_offset(port: u16, cores: u16) -> u16 {
     100 + (port % 10 + 1) % 10 * (cores - 1)
 }
 
 fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, ConfigError> {
-    let socket = Some(settings.peer_option("peer-listen")).filter(|text| socket_path(text).is_some());
+    let socket =
+        Some(settings.peer_option("peer-listen")).filter(|text| socket_path(text).is_some());
     let peer = match settings.peer_option("peer-advertise") {
-        text if socket.is_some() && !text.is_empty() => return Err(conflict("--peer-advertise cannot be combined with a Unix socket")),
-        "" if listen.ip().is_unspecified() => return Err(conflict(format!("--peer-listen {listen} requires --peer-advertise HOST:PORT"))),
-        "" => Address { host: listen.ip().to_string(), port: listen.port() },
+        text if socket.is_some() && !text.is_empty() => {
+            return Err(conflict(
+                "--peer-advertise cannot be combined with a Unix socket",
+            ));
+        }
+        "" if listen.ip().is_unspecified() => {
+            return Err(conflict(format!(
+                "--peer-listen {listen} requires --peer-advertise HOST:PORT"
+            )));
+        }
+        "" => Address {
+            host: listen.ip().to_string(),
+            port: listen.port(),
+        },
         text => address("peer-advertise", text)?,
     };
     let client = match settings.peer_option("advertise") {
-        "" => Address { host: peer.host.clone(), port: settings.port_base() },
-        text if text.contains(':') && text.parse::<IpAddr>().is_err() => address("advertise", text)?,
-        host => address("advertise", &Address { host: host.to_owned(), port: settings.port_base() }.to_string())?,
+        "" => Address {
+            host: peer.host.clone(),
+            port: settings.port_base(),
+        },
+        text if text.contains(':') && text.parse::<IpAddr>().is_err() => {
+            address("advertise", text)?
+        }
+        host => address(
+            "advertise",
+            &Address {
+                host: host.to_owned(),
+                port: settings.port_base(),
+            }
+            .to_string(),
+        )?,
     };
-    let port_of = |name: &str| settings.fixed.get(name).filter(|port| !port.is_empty()).map(|port| port.parse::<u16>().unwrap_or(0));
-    let http = port_of("http-port").or(settings.port_base().checked_add(super::args::HTTP_PORT_ABOVE)).filter(|port| *port != 0);
+    let port_of = |name: &str| {
+        settings
+            .fixed
+            .get(name)
+            .filter(|port| !port.is_empty())
+            .map(|port| port.parse::<u16>().unwrap_or(0))
+    };
+    let http = port_of("http-port")
+        .or(settings
+            .port_base()
+            .checked_add(super::args::HTTP_PORT_ABOVE))
+        .filter(|port| *port != 0);
     let mut metadata = BTreeMap::from([(CORES_KEY.to_owned(), settings.cpus.len().to_string())]);
     let tls = settings.tls.port.filter(|_| settings.has_plain_port());
-    for (name, port) in [("cluster", settings.cluster_port_first), ("tls", tls), ("etcd", port_of("etcd-port"))] {
-        metadata.extend(port.filter(|port| *port != 0).map(|port| (format!("{PORT_KEY}{name}"), port.to_string())));
+    for (name, port) in [
+        ("cluster", settings.cluster_port_first),
+        ("tls", tls),
+        ("etcd", port_of("etcd-port")),
+    ] {
+        metadata.extend(
+            port.filter(|port| *port != 0)
+                .map(|port| (format!("{PORT_KEY}{name}"), port.to_string())),
+        );
     }
     Ok(NodeInfo {
         peer_address: socket.map_or_else(|| peer.to_string(), str::to_owned),
         client_address: client.to_string(),
-        http_address: http.map(|port| Address { port, ..client }.to_string()).unwrap_or_default(),
+        http_address: http
+            .map(|port| Address { port, ..client }.to_string())
+            .unwrap_or_default(),
         tags: tags(settings)?,
         metadata,
         priority: settings.peer_number("leader-priority") as u32,
@@ -180,14 +278,28 @@ fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, Config
 }
 
 fn tags(settings: &Settings) -> Result<BTreeMap<String, String>, ConfigError> {
-    let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte));
+    let is_name = |name: &str| {
+        !name.is_empty()
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte))
+    };
     let mut tags = BTreeMap::new();
     for tag in settings.peer_list("node-tags") {
-        let Some((name, value)) = tag.split_once('=').filter(|(name, value)| is_name(name) && !value.contains(char::is_control)) else {
-            return Err(invalid("node-tags", format!("{tag:?} is not NAME=VALUE with a name of letters, digits and -_./")));
+        let Some((name, value)) = tag
+            .split_once('=')
+            .filter(|(name, value)| is_name(name) && !value.contains(char::is_control))
+        else {
+            return Err(invalid(
+                "node-tags",
+                format!("{tag:?} is not NAME=VALUE with a name of letters, digits and -_./"),
+            ));
         };
         if tags.insert(name.to_owned(), value.to_owned()).is_some() {
-            return Err(invalid("node-tags", format!("the tag '{name}' appears twice")));
+            return Err(invalid(
+                "node-tags",
+                format!("the tag '{name}' appears twice"),
+            ));
         }
     }
     Ok(tags)
@@ -202,50 +314,90 @@ fn discovery(settings: &Settings) -> Result<Discovery, ConfigError> {
     let expected_nodes = settings.peer_number("peers-expected") as usize;
     let source = |text: &str| match text.split_once(':') {
         Some(("file", path)) => {
-            replication::parse_peers(&text_file::read(Path::new(path))?).map_err(|error| ConfigError::syntax(path, error))?;
+            replication::parse_peers(&text_file::read(Path::new(path))?)
+                .map_err(|error| ConfigError::syntax(path, error))?;
             Ok(PeerSource::File(path.into()))
         }
-        Some(("dns", _)) if !join_only && expected_nodes == 0 => Err(conflict("--peers dns:NAME:PORT requires --peers-expected")),
-        Some(("dns", host)) => Ok(PeerSource::Dns(address(name, host)?.to_string())),
-        Some(("s3" | "gs" | "az", path)) if path.starts_with("//") => match !join_only && expected_nodes == 0 {
-            true => Err(conflict(format!("--peers {text} requires --peers-expected"))),
-            false => Ok(PeerSource::Address(text.to_owned())),
-        },
-        Some(("unix", path)) if path.parse::<u16>().is_err() => {
-            replication::check_address(text).map_err(|why| invalid(name, why)).map(|()| PeerSource::Address(text.to_owned()))
+        Some(("dns", _)) if !join_only && expected_nodes == 0 => {
+            Err(conflict("--peers dns:NAME:PORT requires --peers-expected"))
         }
+        Some(("dns", host)) => Ok(PeerSource::Dns(address(name, host)?.to_string())),
+        Some(("s3" | "gs" | "az", path)) if path.starts_with("//") => {
+            match !join_only && expected_nodes == 0 {
+                true => Err(conflict(format!(
+                    "--peers {text} requires --peers-expected"
+                ))),
+                false => Ok(PeerSource::Address(text.to_owned())),
+            }
+        }
+        Some(("unix", path)) if path.parse::<u16>().is_err() => replication::check_address(text)
+            .map_err(|why| invalid(name, why))
+            .map(|()| PeerSource::Address(text.to_owned())),
         _ => Ok(PeerSource::Address(address(name, text)?.to_string())),
     };
-    let sources = settings.peer_list(name).map(source).collect::<Result<Vec<_>, _>>()?;
+    let sources = settings
+        .peer_list(name)
+        .map(source)
+        .collect::<Result<Vec<_>, _>>()?;
     if sources.is_empty() && !settings.peer_option(name).is_empty() {
         return Err(invalid(name, "the list has no address"));
     }
     check_name(settings.group_name()).map_err(|why| invalid("group", why))?;
-    Ok(Discovery { sources, join_only, expected_nodes, group: settings.joins_cluster().then(|| settings.group_name().to_owned()) })
+    Ok(Discovery {
+        sources,
+        join_only,
+        expected_nodes,
+        group: settings
+            .joins_cluster()
+            .then(|| settings.group_name().to_owned()),
+    })
 }
 
-fn load_credentials(settings: &Settings, raft: &mut replication::Config) -> Result<(), ConfigError> {
-    let path = |name| Some(settings.peer_option(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
+fn load_credentials(
+    settings: &Settings,
+    raft: &mut replication::Config,
+) -> Result<(), ConfigError> {
+    let path = |name| {
+        Some(settings.peer_option(name))
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from)
+    };
     if let Some(path) = path("peer-secret-file") {
         raft.secret = Some(crate::password_file::read(&path)?.bytes().to_vec());
     }
-    match ["peer-tls-cert-file", "peer-tls-key-file", "peer-tls-ca-cert-file"].map(path) {
+    match [
+        "peer-tls-cert-file",
+        "peer-tls-key-file",
+        "peer-tls-ca-cert-file",
+    ]
+    .map(path)
+    {
         [None, None, None] => {}
         [Some(cert), Some(key), Some(ca)] => {
-            let certificates = PeerCertificates::open([cert, key, ca]).map_err(|error| ConfigError::Credentials(error.to_string()))?;
+            let certificates = PeerCertificates::open([cert, key, ca])
+                .map_err(|error| ConfigError::Credentials(error.to_string()))?;
             raft.tls = Some(Arc::new(certificates));
         }
-        _ => return Err(conflict("--peer-tls-cert-file, --peer-tls-key-file and --peer-tls-ca-cert-file must be set together")),
+        _ => {
+            return Err(conflict(
+                "--peer-tls-cert-file, --peer-tls-key-file and --peer-tls-ca-cert-file must be set \
+                 together",
+            ));
+        }
     }
     Ok(())
 }
 
 fn address(option: &str, text: &str) -> Result<Address, ConfigError> {
-    Address::parse(text).ok_or_else(|| invalid(option, format!("{text:?} is not a reachable HOST:PORT")))
+    Address::parse(text)
+        .ok_or_else(|| invalid(option, format!("{text:?} is not a reachable HOST:PORT")))
 }
 
 fn invalid(option: &str, reason: impl Into<String>) -> ConfigError {
-    ConfigError::Setting { location: option.to_owned(), error: SettingError::Invalid(reason.into()) }
+    ConfigError::Setting {
+        location: option.to_owned(),
+        error: SettingError::Invalid(reason.into()),
+    }
 }
 
 fn conflict(reason: impl ToString) -> ConfigError {

@@ -5,7 +5,8 @@ use crate::ConfigError;
 use crate::settings::Settings;
 use replication::{MEMBERS_MAX, NodeInfo, REGION_TAG, STALENESS_KEY, check_region};
 
-/// The priority that a region has over the next in `leader-region`. Leaders of older releases honor it too.
+/// The priority that a region has over the next in `leader-region`. Leaders of older releases honor
+/// it too.
 const PRIORITY_STEP: u32 = 1_000_000;
 const STALENESS_MS_MIN: u64 = 50;
 
@@ -13,26 +14,52 @@ pub(super) fn configure(settings: &Settings, node: &mut NodeInfo) -> Result<(), 
     let region = settings.peer_option("region");
     if !region.is_empty() {
         check_region(region).map_err(|why| invalid("region", why))?;
-        if node.tags.insert(REGION_TAG.to_owned(), region.to_owned()).is_some_and(|tag| tag != region) {
+        if node
+            .tags
+            .insert(REGION_TAG.to_owned(), region.to_owned())
+            .is_some_and(|tag| tag != region)
+        {
             return Err(conflict("--region differs from the region in --node-tags"));
         }
     }
     match settings.peer_number("follower-staleness-ms") {
         0 => {}
-        1..STALENESS_MS_MIN => return Err(invalid("follower-staleness-ms", format!("expected 0, or at least {STALENESS_MS_MIN}"))),
-        ms => _ = node.metadata.insert(STALENESS_KEY.to_owned(), ms.to_string()),
+        1..STALENESS_MS_MIN => {
+            return Err(invalid(
+                "follower-staleness-ms",
+                format!("expected 0, or at least {STALENESS_MS_MIN}"),
+            ));
+        }
+        ms => {
+            _ = node
+                .metadata
+                .insert(STALENESS_KEY.to_owned(), ms.to_string())
+        }
     }
-    node.priority += region_priority(&settings.peer_list("leader-region").collect::<Vec<_>>(), node)?;
+    node.priority += region_priority(
+        &settings.peer_list("leader-region").collect::<Vec<_>>(),
+        node,
+    )?;
     Ok(())
 }
 
 fn region_priority(preferred: &[&str], node: &NodeInfo) -> Result<u32, ConfigError> {
-    preferred.iter().try_for_each(|name| check_region(name)).map_err(|why| invalid("leader-region", why))?;
+    preferred
+        .iter()
+        .try_for_each(|name| check_region(name))
+        .map_err(|why| invalid("leader-region", why))?;
     match node.region() {
         _ if preferred.is_empty() => Ok(0),
-        _ if preferred.len() > MEMBERS_MAX => Err(invalid("leader-region", format!("more than {MEMBERS_MAX} regions"))),
-        _ if node.priority >= PRIORITY_STEP => Err(conflict(format!("--leader-region requires a --leader-priority below {PRIORITY_STEP}"))),
+        _ if preferred.len() > MEMBERS_MAX => Err(invalid(
+            "leader-region",
+            format!("more than {MEMBERS_MAX} regions"),
+        )),
+        _ if node.priority >= PRIORITY_STEP => Err(conflict(format!(
+            "--leader-region requires a --leader-priority below {PRIORITY_STEP}"
+        ))),
         None => Err(conflict("--leader-region requires --region")),
-        Some(own) => Ok(preferred.iter().skip_while(|name| **name != own).count() as u32 * PRIORITY_STEP),
+        Some(own) => {
+            Ok(preferred.iter().skip_while(|name| **name != own).count() as u32 * PRIORITY_STEP)
+        }
     }
 }

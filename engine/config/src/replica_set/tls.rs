@@ -21,7 +21,10 @@ pub(super) struct PeerCertificates {
 
 impl PeerCertificates {
     pub(super) fn open(files: Files) -> Result<PeerCertificates, Box<dyn Error>> {
-        Ok(PeerCertificates { loaded: Mutex::new((modified(&files), load(&files)?)), files })
+        Ok(PeerCertificates {
+            loaded: Mutex::new((modified(&files), load(&files)?)),
+            files,
+        })
     }
 
     fn current(&self) -> Configs {
@@ -30,7 +33,12 @@ impl PeerCertificates {
         if std::mem::replace(known, latest) != latest {
             match load(&self.files) {
                 Ok(renewed) => *configs = renewed,
-                Err(error) => tracing::warn!(%error, "cannot reload the peer certificates; keeping the previous ones"),
+                Err(error) => {
+                    tracing::warn!(
+                        %error,
+                        "cannot reload the peer certificates; keeping the previous ones"
+                    )
+                }
             }
         }
         configs.clone()
@@ -48,17 +56,31 @@ impl replication::PeerTls for PeerCertificates {
 }
 
 fn modified(files: &Files) -> Modified {
-    files.each_ref().map(|file| file.metadata().and_then(|metadata| metadata.modified()).ok())
+    files.each_ref().map(|file| {
+        file.metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok()
+    })
 }
 
 fn load([cert, key, ca]: &Files) -> Result<Configs, Box<dyn Error>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let (identity, roots) = (load_identity(cert, key)?, Arc::new(load_roots(ca)?));
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
-    let server = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13])?;
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
+    let server =
+        ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13])?;
     let client = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
     Ok((
-        Arc::new(server.with_client_cert_verifier(verifier).with_cert_resolver(identity.clone())),
-        Arc::new(client.with_root_certificates(roots).with_client_cert_resolver(identity)),
+        Arc::new(
+            server
+                .with_client_cert_verifier(verifier)
+                .with_cert_resolver(identity.clone()),
+        ),
+        Arc::new(
+            client
+                .with_root_certificates(roots)
+                .with_client_cert_resolver(identity),
+        ),
     ))
 }

@@ -1,6 +1,7 @@
 //! Getters and setters for the table of settings.
 //!
-//! The macros declare a setting that is stored in one field of [`Settings`]. Their expansions use names that the caller imports.
+//! The macros declare a setting that is stored in one field of [`Settings`]. Their expansions use
+//! names that the caller imports.
 
 use super::{OutputLimit, Setting, Settings, parse_bytes, read_keys};
 use std::path::PathBuf;
@@ -60,9 +61,13 @@ pub(super) fn keep<T>(place: &mut T, value: T) -> Result<(), String> {
 
 pub(super) fn reload_keys(settings: &mut Settings) -> Result<(), String> {
     let Some(path) = &settings.encryption_key_file else {
-        return Err("no key file to reload: the server was started without --encryption-key-file".into());
+        return Err(
+            "no key file to reload: the server was started without --encryption-key-file".into(),
+        );
     };
-    settings.keys = read_keys(path)?.follow(&settings.keys).map_err(|why| format!("{}: {why}", path.display()))?;
+    settings.keys = read_keys(path)?
+        .follow(&settings.keys)
+        .map_err(|why| format!("{}: {why}", path.display()))?;
     Ok(())
 }
 
@@ -78,7 +83,10 @@ pub(super) fn yes(value: bool) -> String {
     (if value { "yes" } else { "no" }).to_owned()
 }
 
-pub(super) fn parse_output_limits(current: &[OutputLimit; 3], text: &str) -> Result<[OutputLimit; 3], String> {
+pub(super) fn parse_output_limits(
+    current: &[OutputLimit; 3],
+    text: &str,
+) -> Result<[OutputLimit; 3], String> {
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
     if words.is_empty() || !words.len().is_multiple_of(4) {
         return Err("Wrong number of arguments in buffer limit configuration.".into());
@@ -89,9 +97,13 @@ pub(super) fn parse_output_limits(current: &[OutputLimit; 3], text: &str) -> Res
             "normal" => 0,
             "slave" | "replica" => 1,
             "pubsub" => 2,
-            _ => return Err("Invalid client class specified in buffer limit configuration.".into()),
+            _ => {
+                return Err("Invalid client class specified in buffer limit configuration.".into());
+            }
         };
-        let wrong = |_| "Error in hard, soft or soft_seconds setting in buffer limit configuration.".to_owned();
+        let wrong = |_| {
+            "Error in hard, soft or soft_seconds setting in buffer limit configuration.".to_owned()
+        };
         limits[class] = OutputLimit {
             hard_bytes: parse_bytes(group[1]).map_err(wrong)? as usize,
             soft_bytes: parse_bytes(group[2]).map_err(wrong)? as usize,

@@ -9,7 +9,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 /// # Errors
 /// If an address is invalid.
 pub fn bind_words(text: &str) -> Result<Vec<String>, String> {
-    text.split([',', ' ']).filter(|word| !word.is_empty()).map(bind_word).collect()
+    text.split([',', ' '])
+        .filter(|word| !word.is_empty())
+        .map(bind_word)
+        .collect()
 }
 
 /// Validates an IP address, `*` (all IPv4) or `::*` (all IPv6). A `-` prefix makes it optional.
@@ -19,7 +22,9 @@ pub fn bind_words(text: &str) -> Result<Vec<String>, String> {
 pub fn bind_word(word: &str) -> Result<String, String> {
     match address_of(word) {
         Some(_) => Ok(word.to_owned()),
-        None => Err(format!("Failed to bind to specified addresses: {word} is not an IP address")),
+        None => Err(format!(
+            "Failed to bind to specified addresses: {word} is not an IP address"
+        )),
     }
 }
 
@@ -34,7 +39,9 @@ fn address_of(word: &str) -> Option<IpAddr> {
 /// Resolves `bind` values, omitting optional addresses that are unavailable.
 pub fn addresses(words: &[String]) -> Vec<IpAddr> {
     let is_there = |address: &IpAddr| UdpSocket::bind((*address, 0)).is_ok();
-    let found = words.iter().filter_map(|word| address_of(word).filter(|address| !word.starts_with('-') || is_there(address)));
+    let found = words.iter().filter_map(|word| {
+        address_of(word).filter(|address| !word.starts_with('-') || is_there(address))
+    });
     found.collect()
 }
 
@@ -44,16 +51,31 @@ impl Settings {
     /// # Errors
     /// If the port is a per-core or TLS port.
     pub(super) fn listen_at(&mut self, bind: Vec<String>, port: u16) -> Result<(), String> {
-        let is_own = |first: u16| port.checked_sub(first).is_some_and(|core| usize::from(core) < self.cpus.len());
+        let is_own = |first: u16| {
+            port.checked_sub(first)
+                .is_some_and(|core| usize::from(core) < self.cpus.len())
+        };
         if self.cluster_port_first.is_some_and(is_own) {
-            return Err("Unable to listen on this port: it is a per-core port, see cluster-port-first".into());
+            return Err(
+                "Unable to listen on this port: it is a per-core port, see cluster-port-first"
+                    .into(),
+            );
         }
         if port != 0 && self.tls.port == Some(port) {
             return Err("Unable to listen on this port: it is the TLS port, see tls-port".into());
         }
-        let found = if port == 0 { Vec::new() } else { addresses(&bind) };
+        let found = if port == 0 {
+            Vec::new()
+        } else {
+            addresses(&bind)
+        };
         self.listens.retain(|at| matches!(at, Listen::Unix { .. }));
-        self.listens.splice(0..0, found.into_iter().map(|address| Listen::Tcp(SocketAddr::new(address, port))));
+        self.listens.splice(
+            0..0,
+            found
+                .into_iter()
+                .map(|address| Listen::Tcp(SocketAddr::new(address, port))),
+        );
         (self.bind, self.port) = (bind, port);
         Ok(())
     }

@@ -25,28 +25,39 @@ pub struct ConfiguredPasswords {
 }
 
 impl Settings {
-    /// Writes changed settings and `users` to a configuration file. Existing entries are updated in place, new ones are appended, and other
-    /// lines are preserved.
+    /// Writes changed settings and `users` to a configuration file. Existing entries are updated in
+    /// place, new ones are appended, and other lines are preserved.
     ///
-    /// The default user's password is written as a hash, unless the configuration already provides it.
+    /// The default user's password is written as a hash, unless the configuration already provides
+    /// it.
     ///
     /// # Errors
-    /// If the file cannot be written, or a restart would lack a password that only this process has.
+    /// If the file cannot be written, or a restart would lack a password that only this process
+    /// has.
     pub fn rewrite(&self, path: &Path) -> Result<(), String> {
         let before = text_file::read(path).map_err(|error| error.to_string())?;
         let after = match Format::detect(path, &before) {
             Format::Toml => self.rewritten(&before)?,
-            Format::Redis => redis_conf::rewrite::rewritten(self, path, &before).map_err(|error| error.to_string())?,
-            Format::Json | Format::Yaml | Format::Xml => return Err("only TOML and redis.conf files can be rewritten".to_owned()),
+            Format::Redis => redis_conf::rewrite::rewritten(self, path, &before)
+                .map_err(|error| error.to_string())?,
+            Format::Json | Format::Yaml | Format::Xml => {
+                return Err("only TOML and redis.conf files can be rewritten".to_owned());
+            }
         };
         replace_file(path, &after).map_err(|error| error.to_string())
     }
 
     /// Fails if a restart would lose the current `masterauth`.
     pub(crate) fn check_masterauth_is_stored(&self) -> Result<(), String> {
-        if !self.is_stored("masterauth", self.origin_password.as_ref(), self.said_passwords.origin.as_ref()) {
+        if !self.is_stored(
+            "masterauth",
+            self.origin_password.as_ref(),
+            self.said_passwords.origin.as_ref(),
+        ) {
             return Err(
-                "masterauth was changed at runtime and is not written in plaintext; store it in the file named by masterauth-file".into()
+                "masterauth was changed at runtime and is not written in plaintext; store it in \
+                 the file named by masterauth-file"
+                    .into(),
             );
         }
         Ok(())
@@ -72,7 +83,9 @@ impl Settings {
             after += &format!("{name} = {value}\n");
         }
         // Line-based editing would corrupt a multi-line value.
-        after.parse::<toml::Table>().map_err(|_| "cannot update a multi-line value; put it on one line".to_owned())?;
+        after
+            .parse::<toml::Table>()
+            .map_err(|_| "cannot update a multi-line value; put it on one line".to_owned())?;
         Ok(after)
     }
 
@@ -82,49 +95,103 @@ impl Settings {
         let settings = self
             .rewritable(names_setting(before, "namespaces"))
             .filter(|(name, _)| !NOT_REWRITTEN.contains(name))
-            .filter(|(name, value)| defaults.value(name).as_ref() != Some(value) || names_setting(before, name));
-        let acl = self.acl_entries().into_iter().filter(|(name, rules)| !rules.is_empty() || names_setting(before, name));
-        settings.map(|(name, value)| (name, value.into())).chain(acl.map(|(name, rules)| (name, rules.into()))).collect()
+            .filter(|(name, value)| {
+                defaults.value(name).as_ref() != Some(value) || names_setting(before, name)
+            });
+        let acl = self
+            .acl_entries()
+            .into_iter()
+            .filter(|(name, rules)| !rules.is_empty() || names_setting(before, name));
+        settings
+            .map(|(name, value)| (name, value.into()))
+            .chain(acl.map(|(name, rules)| (name, rules.into())))
+            .collect()
     }
 
     /// The settings that can change at runtime, except passwords.
-    pub(crate) fn rewritable(&self, file_has_namespaces: bool) -> impl Iterator<Item = (&'static str, String)> {
+    pub(crate) fn rewritable(
+        &self,
+        file_has_namespaces: bool,
+    ) -> impl Iterator<Item = (&'static str, String)> {
         SETTINGS
             .iter()
-            .filter(|setting| setting.is_live() && !["masterauth", "requirepass"].contains(&setting.name))
+            .filter(|setting| {
+                setting.is_live() && !["masterauth", "requirepass"].contains(&setting.name)
+            })
             // Namespaces are persisted in the data directory, unless the file defines them.
-            .filter(move |setting| setting.name != "namespaces" || self.dir.is_none() || file_has_namespaces)
+            .filter(move |setting| {
+                setting.name != "namespaces" || self.dir.is_none() || file_has_namespaces
+            })
             .map(|setting| (setting.name, (setting.get)(self)))
-            .chain(self.inert.iter().zip(INERT).filter(|(_, inert)| inert.2.is_some()).map(|(pair, _)| pair.clone()))
+            .chain(
+                self.inert
+                    .iter()
+                    .zip(INERT)
+                    .filter(|(_, inert)| inert.2.is_some())
+                    .map(|(pair, _)| pair.clone()),
+            )
     }
 
     /// The `role` and `user` definitions that belong in the configuration file.
     pub(crate) fn acl_entries(&self) -> Vec<(&'static str, Vec<String>)> {
-        let Some(users) = self.users.as_ref().filter(|_| self.acl_file.is_none()) else { return Vec::new() };
-        let explicit = users.iter().filter(|user| *user.name != *DEFAULT_USER || !self.recreates_default_user(user));
-        let entry = |name: &'static str, lines: Vec<Vec<u8>>| {
-            (name, lines.iter().map(|line| String::from_utf8_lossy(&line[name.len() + 1..]).into_owned()).collect())
+        let Some(users) = self.users.as_ref().filter(|_| self.acl_file.is_none()) else {
+            return Vec::new();
         };
-        vec![entry("role", users.roles().lines().collect()), entry("user", explicit.map(|user| user.line()).collect())]
+        let explicit = users
+            .iter()
+            .filter(|user| *user.name != *DEFAULT_USER || !self.recreates_default_user(user));
+        let entry = |name: &'static str, lines: Vec<Vec<u8>>| {
+            (
+                name,
+                lines
+                    .iter()
+                    .map(|line| String::from_utf8_lossy(&line[name.len() + 1..]).into_owned())
+                    .collect(),
+            )
+        };
+        vec![
+            entry("role", users.roles().lines().collect()),
+            entry("user", explicit.map(|user| user.line()).collect()),
+        ]
     }
 
     /// Whether a restart would recreate this default user without a `user` entry.
     pub fn recreates_default_user(&self, user: &User) -> bool {
-        let without_passwords = |user: &User| User { passwords: OrderedMap::default(), ..user.clone() }.line();
+        let without_passwords = |user: &User| {
+            User {
+                passwords: OrderedMap::default(),
+                ..user.clone()
+            }
+            .line()
+        };
         let has_its_password = match &self.password {
             None => user.passwords.is_empty(),
             // The stored hash may be salted.
-            Some(secret) => user.passwords.len() == 1 && user.passwords.keys().all(|password| password.is_of(secret.bytes())),
+            Some(secret) => {
+                user.passwords.len() == 1
+                    && user
+                        .passwords
+                        .keys()
+                        .all(|password| password.is_of(secret.bytes()))
+            }
         };
         has_its_password
-            && self.is_stored("requirepass", self.password.as_ref(), self.said_passwords.own.as_ref())
+            && self.is_stored(
+                "requirepass",
+                self.password.as_ref(),
+                self.said_passwords.own.as_ref(),
+            )
             && without_passwords(user) == without_passwords(Users::new(self).default_user())
     }
 
-    /// Whether a restart would use this password, from the startup configuration or the current contents of its password file.
+    /// Whether a restart would use this password, from the startup configuration or the current
+    /// contents of its password file.
     fn is_stored(&self, name: &str, password: Option<&Secret>, at_start: Option<&Secret>) -> bool {
         let in_file = || {
-            let path = self.fixed.get(format!("{name}-file").as_str()).filter(|path| !path.is_empty())?;
+            let path = self
+                .fixed
+                .get(format!("{name}-file").as_str())
+                .filter(|path| !path.is_empty())?;
             crate::password_file::read(Path::new(path)).ok()
         };
         password == at_start || (password.is_some() && password == in_file().as_ref())
@@ -134,7 +201,12 @@ impl Settings {
 /// Replaces a file atomically and preserves its permissions.
 fn replace_file(path: &Path, text: &str) -> io::Result<()> {
     let temporary = base::temporary::beside(path);
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&temporary)?;
     file.set_permissions(fs::metadata(path)?.permissions())?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
@@ -144,7 +216,8 @@ fn replace_file(path: &Path, text: &str) -> io::Result<()> {
 
 /// Whether a TOML line sets `name`, under any spelling or alias.
 fn line_names(line: &str, name: &str) -> bool {
-    line.split_once('=').is_some_and(|(key, _)| canonical_name(key.trim().trim_matches('"')) == name)
+    line.split_once('=')
+        .is_some_and(|(key, _)| canonical_name(key.trim().trim_matches('"')) == name)
 }
 
 fn names_setting(text: &str, name: &str) -> bool {

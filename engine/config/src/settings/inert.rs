@@ -1,7 +1,8 @@
 //! Redis parameters that `CONFIG` accepts but the workers do not use, and legacy aliases.
 //!
-//! Defaults describe this server's actual behavior. Values are validated as in Redis and stored. Where accepting a value would be
-//! misleading, only the actual one is accepted. The binary reads `daemonize`, `logfile` and `pidfile` from here at startup.
+//! Defaults describe this server's actual behavior. Values are validated as in Redis and stored.
+//! Where accepting a value would be misleading, only the actual one is accepted. The binary reads
+//! `daemonize`, `logfile` and `pidfile` from here at startup.
 
 use super::Kind;
 use super::kind::{I32_MAX, UNBOUNDED};
@@ -9,14 +10,20 @@ use crate::SettingError;
 use Kind::{Bytes, Count, Switch, Word};
 
 /// Name, default and accepted values of a parameter. `None` means immutable.
-pub(crate) struct Inert(pub(crate) &'static str, pub(super) &'static str, pub(super) Option<Kind>);
+pub(crate) struct Inert(
+    pub(crate) &'static str,
+    pub(super) &'static str,
+    pub(super) Option<Kind>,
+);
 
 impl Inert {
     /// Validates and normalizes a value.
     pub(super) fn check(&self, text: &str) -> Result<String, SettingError> {
         let Inert(_, actual, kind) = self;
         match kind {
-            Some(Word([only])) if !only.eq_ignore_ascii_case(text) => Err(SettingError::Invalid(format!("only '{actual}' is supported"))),
+            Some(Word([only])) if !only.eq_ignore_ascii_case(text) => Err(SettingError::Invalid(
+                format!("only '{actual}' is supported"),
+            )),
             Some(kind) => kind.check(text).map_err(SettingError::Invalid),
             None => Err(SettingError::Immutable),
         }
@@ -35,17 +42,37 @@ pub(crate) const INERT: &[Inert] = &[
     Inert("aof-use-rdb-preamble", "yes", Some(Switch)),
     Inert("appenddirname", "", None),
     Inert("appendfilename", "", None),
-    Inert("auto-aof-rewrite-min-size", "67108864", Some(Bytes(0, u64::MAX))),
-    Inert("auto-aof-rewrite-percentage", "100", Some(Count(0, I32_MAX, ""))),
+    Inert(
+        "auto-aof-rewrite-min-size",
+        "67108864",
+        Some(Bytes(0, u64::MAX)),
+    ),
+    Inert(
+        "auto-aof-rewrite-percentage",
+        "100",
+        Some(Count(0, I32_MAX, "")),
+    ),
     Inert("close-on-oom", "no", Some(Switch)),
     Inert("cluster-allow-pubsubshard-when-down", "yes", Some(Switch)),
     Inert("cluster-allow-reads-when-down", "no", Some(Switch)),
     Inert("cluster-allow-replica-migration", "yes", Some(Switch)),
     Inert("cluster-link-sendbuf-limit", "0", Some(Bytes(0, u64::MAX))),
-    Inert("cluster-migration-barrier", "1", Some(Count(0, I32_MAX, ""))),
-    Inert("cluster-node-timeout", "15000", Some(Count(0, UNBOUNDED, ""))),
+    Inert(
+        "cluster-migration-barrier",
+        "1",
+        Some(Count(0, I32_MAX, "")),
+    ),
+    Inert(
+        "cluster-node-timeout",
+        "15000",
+        Some(Count(0, UNBOUNDED, "")),
+    ),
     Inert("cluster-replica-no-failover", "no", Some(Switch)),
-    Inert("cluster-replica-validity-factor", "10", Some(Count(0, I32_MAX, ""))),
+    Inert(
+        "cluster-replica-validity-factor",
+        "10",
+        Some(Count(0, I32_MAX, "")),
+    ),
     Inert("cluster-require-full-coverage", "yes", Some(Switch)),
     Inert("crash-log-enabled", "no", Some(Word(&["no"]))),
     Inert("crash-memcheck-enabled", "no", Some(Word(&["no"]))),
@@ -73,14 +100,26 @@ pub(crate) const INERT: &[Inert] = &[
     Inert("rdbchecksum", "yes", None),
     Inert("rdbcompression", "yes", Some(Switch)),
     Inert("repl-disable-tcp-nodelay", "no", Some(Switch)),
-    Inert("repl-diskless-load", "disabled", Some(Word(&["disabled", "on-empty-db", "swapdb"]))),
+    Inert(
+        "repl-diskless-load",
+        "disabled",
+        Some(Word(&["disabled", "on-empty-db", "swapdb"])),
+    ),
     Inert("repl-diskless-sync", "yes", Some(Switch)),
     Inert("repl-diskless-sync-delay", "5", Some(Count(0, I32_MAX, ""))),
-    Inert("repl-diskless-sync-max-replicas", "0", Some(Count(0, I32_MAX, ""))),
+    Inert(
+        "repl-diskless-sync-max-replicas",
+        "0",
+        Some(Count(0, I32_MAX, "")),
+    ),
     Inert("replica-announced", "yes", Some(Switch)),
     Inert("replica-ignore-maxmemory", "yes", Some(Word(&["yes"]))),
     Inert("replica-lazy-flush", "no", Some(Switch)),
-    Inert("sanitize-dump-payload", "yes", Some(Word(&["no", "yes", "clients"]))),
+    Inert(
+        "sanitize-dump-payload",
+        "yes",
+        Some(Word(&["no", "yes", "clients"])),
+    ),
     Inert("set-proc-title", "no", None),
     Inert("shutdown-on-sigint", "default", Some(Word(&["default"]))),
     Inert("shutdown-on-sigterm", "default", Some(Word(&["default"]))),
@@ -110,5 +149,8 @@ pub(super) const OLD_NAMES: &[(&str, &str)] = &[
 
 /// Resolves a legacy alias.
 pub(crate) fn resolve_alias(name: &str) -> &str {
-    OLD_NAMES.iter().find(|(old, _)| *old == name).map_or(name, |(_, now)| now)
+    OLD_NAMES
+        .iter()
+        .find(|(old, _)| *old == name)
+        .map_or(name, |(_, now)| now)
 }

@@ -27,7 +27,8 @@ pub(crate) const U32_MAX: i64 = u32::MAX as i64;
 pub(super) const I32_MAX: i64 = i32::MAX as i64;
 
 impl Kind {
-    /// Validates and normalizes a value: plain digits for numbers and sizes, and the declared case for words.
+    /// Validates and normalizes a value: plain digits for numbers and sizes, and the declared case
+    /// for words.
     ///
     /// # Errors
     /// The message that Redis gives for an invalid value.
@@ -40,11 +41,16 @@ impl Kind {
             Kind::Count(min, max, _) => number(text, min, max).map(|value| value.to_string()),
             Kind::Bytes(min, max) => match parse_bytes(text)? {
                 bytes if (min..=max).contains(&bytes) => Ok(bytes.to_string()),
-                _ => Err(format!("argument must be between {min} and {max} inclusive")),
+                _ => Err(format!(
+                    "argument must be between {min} and {max} inclusive"
+                )),
             },
             Kind::Word(words) => match words.iter().find(|word| word.eq_ignore_ascii_case(text)) {
                 Some(word) => Ok((*word).to_owned()),
-                None => Err(format!("argument(s) must be one of the following: {}", words.join(", "))),
+                None => Err(format!(
+                    "argument(s) must be one of the following: {}",
+                    words.join(", ")
+                )),
             },
             Kind::Text(_) => Ok(text.to_owned()),
         }
@@ -74,7 +80,9 @@ impl fmt::Display for Kind {
             Kind::Bytes(0, max) if max >= UNBOUNDED as u64 => f.write_str("bytes, such as 100mb"),
             Kind::Bytes(min, max) if max >= UNBOUNDED as u64 => write!(f, "{} or more", Size(min)),
             Kind::Bytes(min, max) => write!(f, "{} to {}", Size(min), Size(max)),
-            Kind::Word([others @ .., last]) if !others.is_empty() => write!(f, "{} or {last}", others.join(", ")),
+            Kind::Word([others @ .., last]) if !others.is_empty() => {
+                write!(f, "{} or {last}", others.join(", "))
+            }
             Kind::Word(words) => f.write_str(&words.join(", ")),
             Kind::Text(form) => f.write_str(form),
         }
@@ -93,7 +101,10 @@ struct Size(u64);
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let units = [(30, "gb"), (20, "mb"), (10, "kb")];
-        match units.iter().find(|(bits, _)| self.0 > 0 && self.0.is_multiple_of(1 << bits)) {
+        match units
+            .iter()
+            .find(|(bits, _)| self.0 > 0 && self.0.is_multiple_of(1 << bits))
+        {
             Some((bits, unit)) => write!(f, "{}{unit}", self.0 >> bits),
             None => write!(f, "{}", self.0),
         }
@@ -111,17 +122,45 @@ mod tests {
             (Kind::Switch, "YES", Ok("yes")),
             (Kind::Switch, "on", Err("argument must be 'yes' or 'no'")),
             (Kind::Count(0, 9, "seconds"), "007", Ok("7")),
-            (Kind::Count(0, 9, "seconds"), "10", Err("argument must be between 0 and 9 inclusive")),
-            (Kind::Count(0, 9, "seconds"), "99999999999999999999999", Err("argument must be between 0 and 9 inclusive")),
-            (Kind::Count(0, 9, "seconds"), "ten", Err("argument couldn't be parsed into an integer")),
+            (
+                Kind::Count(0, 9, "seconds"),
+                "10",
+                Err("argument must be between 0 and 9 inclusive"),
+            ),
+            (
+                Kind::Count(0, 9, "seconds"),
+                "99999999999999999999999",
+                Err("argument must be between 0 and 9 inclusive"),
+            ),
+            (
+                Kind::Count(0, 9, "seconds"),
+                "ten",
+                Err("argument couldn't be parsed into an integer"),
+            ),
             (Kind::Bytes(1024, 4096), "2kb", Ok("2048")),
-            (Kind::Bytes(1024, 4096), "1k", Err("argument must be between 1024 and 4096 inclusive")),
-            (Kind::Bytes(1024, 4096), "2 kb", Err("argument must be a memory value")),
+            (
+                Kind::Bytes(1024, 4096),
+                "1k",
+                Err("argument must be between 1024 and 4096 inclusive"),
+            ),
+            (
+                Kind::Bytes(1024, 4096),
+                "2 kb",
+                Err("argument must be a memory value"),
+            ),
             (words, "cn", Ok("CN")),
-            (words, "", Err("argument(s) must be one of the following: off, CN")),
+            (
+                words,
+                "",
+                Err("argument(s) must be one of the following: off, CN"),
+            ),
             (Kind::Text("anything"), "As It Is", Ok("As It Is")),
         ] {
-            assert_eq!(kind.check(text), taken.map(str::to_owned).map_err(str::to_owned), "{kind}: {text}");
+            assert_eq!(
+                kind.check(text),
+                taken.map(str::to_owned).map_err(str::to_owned),
+                "{kind}: {text}"
+            );
         }
     }
 
@@ -129,7 +168,10 @@ mod tests {
     fn kinds_describe_their_accepted_values() {
         for (kind, expected) in [
             (Kind::Switch, "yes or no"),
-            (Kind::Count(-1, UNBOUNDED, "microseconds"), "-1 or more microseconds"),
+            (
+                Kind::Count(-1, UNBOUNDED, "microseconds"),
+                "-1 or more microseconds",
+            ),
             (Kind::Count(1, 10, ""), "1 to 10"),
             (Kind::Bytes(0, u64::MAX), "bytes, such as 100mb"),
             (Kind::Bytes(1 << 20, i64::MAX as u64), "1mb or more"),
@@ -141,6 +183,13 @@ mod tests {
             assert_eq!(kind.to_string(), expected);
         }
         let bytes = Kind::Bytes(0, u64::MAX);
-        assert_eq!([bytes.show("67108864"), bytes.show("0"), Kind::Text("").show("1024")], ["64mb", "0", "1024"]);
+        assert_eq!(
+            [
+                bytes.show("67108864"),
+                bytes.show("0"),
+                Kind::Text("").show("1024")
+            ],
+            ["64mb", "0", "1024"]
+        );
     }
 }

@@ -15,7 +15,12 @@ impl LatestSettings {
 
     /// Calls `inspect` with the most recent settings, which cannot change until it returns.
     pub fn hold<T>(&self, known: &Arc<Settings>, inspect: impl FnOnce(&Arc<Settings>) -> T) -> T {
-        inspect(self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| known.clone()))
+        inspect(
+            self.0
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .get_or_insert_with(|| known.clone()),
+        )
     }
 
     /// Applies `change` atomically. The caller must broadcast the result to all workers.

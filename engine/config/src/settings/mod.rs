@@ -1,6 +1,8 @@
-//! Runtime settings. Each is declared once in [`SETTINGS`], with its type, description and accessors.
+//! Runtime settings. Each is declared once in [`SETTINGS`], with its type, description and
+//! accessors.
 //!
-//! Every worker holds an `Arc<Settings>`. A change creates a new value and broadcasts it, so no worker sees a partial update.
+//! Every worker holds an `Arc<Settings>`. A change creates a new value and broadcasts it, so no
+//! worker sees a partial update.
 
 mod accessors;
 mod bind;
@@ -232,9 +234,13 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The previous process in a hot restart. It has no address, because the connection is inherited.
+    /// The previous process in a hot restart. It has no address, because the connection is
+    /// inherited.
     pub fn before() -> Origin {
-        Origin { host: String::new(), port: 0 }
+        Origin {
+            host: String::new(),
+            port: 0,
+        }
     }
 
     pub fn is_before(&self) -> bool {
@@ -256,9 +262,14 @@ impl std::str::FromStr for Origin {
 
     fn from_str(text: &str) -> Result<Origin, String> {
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
-        let [host, port] = words[..] else { return Err("expected a host and a port, separated by a space".into()) };
+        let [host, port] = words[..] else {
+            return Err("expected a host and a port, separated by a space".into());
+        };
         let port = port.parse().map_err(|_| "Invalid master port".to_owned())?;
-        Ok(Origin { host: host.to_owned(), port })
+        Ok(Origin {
+            host: host.to_owned(),
+            port,
+        })
     }
 }
 
@@ -296,7 +307,8 @@ impl FromStr for ClientShare {
 /// Client class for output buffer limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientClass {
-    /// Ordinary clients. By default they have no limit: one that does not read is paused, see `stuck-client-timeout`.
+    /// Ordinary clients. By default they have no limit: one that does not read is paused, see
+    /// `stuck-client-timeout`.
     Normal,
     /// Replicas, and clients in `MONITOR`.
     Replica,
@@ -364,9 +376,21 @@ impl Default for Settings {
             bulk_bytes_max: 512 * MIB,
             query_bytes_max: 1024 * MIB,
             output_limits: [
-                OutputLimit { hard_bytes: 0, soft_bytes: 0, soft_s: 0 },
-                OutputLimit { hard_bytes: 256 * MIB, soft_bytes: 64 * MIB, soft_s: 60 },
-                OutputLimit { hard_bytes: 32 * MIB, soft_bytes: 8 * MIB, soft_s: 60 },
+                OutputLimit {
+                    hard_bytes: 0,
+                    soft_bytes: 0,
+                    soft_s: 0,
+                },
+                OutputLimit {
+                    hard_bytes: 256 * MIB,
+                    soft_bytes: 64 * MIB,
+                    soft_s: 60,
+                },
+                OutputLimit {
+                    hard_bytes: 32 * MIB,
+                    soft_bytes: 8 * MIB,
+                    soft_s: 60,
+                },
             ],
             slowlog_slower_than_us: 10_000,
             slowlog_entries_max: 128,
@@ -417,7 +441,10 @@ impl Default for Settings {
             pack_limits: PackLimits::default(),
             said_passwords: ConfiguredPasswords::default(),
             fixed: BTreeMap::new(),
-            inert: INERT.iter().map(|inert| (inert.0, inert.1.to_owned())).collect(),
+            inert: INERT
+                .iter()
+                .map(|inert| (inert.0, inert.1.to_owned()))
+                .collect(),
         }
     }
 }
@@ -448,10 +475,15 @@ impl Setting {
     /// Validates and applies a value.
     ///
     /// # Errors
-    /// If the setting is immutable or the value is invalid. The caller must then discard `settings`.
+    /// If the setting is immutable or the value is invalid. The caller must then discard
+    /// `settings`.
     fn change(&self, settings: &mut Settings, text: &str) -> Result<(), SettingError> {
         match self.set {
-            Some(set) => self.kind.check(text).and_then(|text| set(settings, &text)).map_err(SettingError::Invalid),
+            Some(set) => self
+                .kind
+                .check(text)
+                .and_then(|text| set(settings, &text))
+                .map_err(SettingError::Invalid),
             // Tools write back what they have read.
             None if (self.get)(settings) == text => Ok(()),
             None => Err(SettingError::Immutable),
@@ -464,15 +496,22 @@ pub const HIDDEN: &str = "(hidden)";
 
 /// Parses an integer within bounds.
 fn number<T: FromStr + PartialOrd + fmt::Display>(text: &str, min: T, max: T) -> Result<T, String> {
-    let whole: i128 = text.parse().map_err(|_| "argument couldn't be parsed into an integer".to_owned())?;
+    let whole: i128 = text
+        .parse()
+        .map_err(|_| "argument couldn't be parsed into an integer".to_owned())?;
     // A value that overflows the type is out of bounds too.
-    let value = T::from_str(&whole.to_string()).ok().filter(|value| (&min..=&max).contains(&value));
+    let value = T::from_str(&whole.to_string())
+        .ok()
+        .filter(|value| (&min..=&max).contains(&value));
     value.ok_or_else(|| format!("argument must be between {min} and {max} inclusive"))
 }
 
-/// Bytes with an optional unit, as Redis writes them: `100mb`, `1g`. `k`, `m`, `g` are powers of ten, `kb`, `mb`, `gb` of two.
+/// Bytes with an optional unit, as Redis writes them: `100mb`, `1g`. `k`, `m`, `g` are powers of
+/// ten, `kb`, `mb`, `gb` of two.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let split = text
+        .find(|c: char| !c.is_ascii_digit())
+        .unwrap_or(text.len());
     let (digits, unit) = text.split_at(split);
     let factor: u64 = match unit.to_ascii_lowercase().as_str() {
         "" | "b" => 1,
@@ -484,8 +523,12 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         "gb" => 1 << 30,
         _ => return Err("argument must be a memory value".into()),
     };
-    let count: u64 = digits.parse().map_err(|_| "argument must be a memory value".to_owned())?;
-    count.checked_mul(factor).ok_or_else(|| "argument must be a memory value".to_owned())
+    let count: u64 = digits
+        .parse()
+        .map_err(|_| "argument must be a memory value".to_owned())?;
+    count
+        .checked_mul(factor)
+        .ok_or_else(|| "argument must be a memory value".to_owned())
 }
 
 /// Size limit for a key file.
@@ -498,13 +541,20 @@ const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 pub fn read_keys(path: &Path) -> Result<Keyring, String> {
     // Allocate once, so that reallocation leaves no copy of the keys.
     let mut text = Zeroizing::new(Vec::with_capacity(2 * KEY_FILE_BYTES_MAX as usize));
-    let read = fs::File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut text));
+    let read = fs::File::open(path)
+        .and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut text));
     read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if text.len() as u64 > KEY_FILE_BYTES_MAX {
-        return Err(format!("{}: a key file cannot be longer than {KEY_FILE_BYTES_MAX} bytes", path.display()));
+        return Err(format!(
+            "{}: a key file cannot be longer than {KEY_FILE_BYTES_MAX} bytes",
+            path.display()
+        ));
     }
-    let text = strip_bom(&text).and_then(|text| str::from_utf8(text).map_err(|_| "the file is not valid UTF-8"));
-    text.map_err(str::to_owned).and_then(Keyring::parse).map_err(|why| format!("{}: {why}", path.display()))
+    let text = strip_bom(&text)
+        .and_then(|text| str::from_utf8(text).map_err(|_| "the file is not valid UTF-8"));
+    text.map_err(str::to_owned)
+        .and_then(Keyring::parse)
+        .map_err(|why| format!("{}: {why}", path.display()))
 }
 
 impl Settings {
@@ -514,12 +564,22 @@ impl Settings {
         for (index, (name, value)) in changes.iter().enumerate() {
             let name = name.to_ascii_lowercase();
             let name = resolve_alias(&name);
-            if changes[..index].iter().any(|(earlier, _)| resolve_alias(&earlier.to_ascii_lowercase()) == name) {
-                return Err(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - duplicate parameter"));
+            if changes[..index]
+                .iter()
+                .any(|(earlier, _)| resolve_alias(&earlier.to_ascii_lowercase()) == name)
+            {
+                return Err(format!(
+                    "ERR CONFIG SET failed (possibly related to argument '{name}') - duplicate \
+                     parameter"
+                ));
             }
             next.set(name, value).map_err(|error| match error {
-                SettingError::Unknown(_) => format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"),
-                error => format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {error}"),
+                SettingError::Unknown(_) => {
+                    format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'")
+                }
+                error => format!(
+                    "ERR CONFIG SET failed (possibly related to argument '{name}') - {error}"
+                ),
             })?;
         }
         Ok(next)
@@ -531,7 +591,10 @@ impl Settings {
             self.inert[index].1 = INERT[index].check(value)?;
             return Ok(());
         }
-        match (SETTINGS.iter().find(|setting| setting.name == name), self.fixed.get(name)) {
+        match (
+            SETTINGS.iter().find(|setting| setting.name == name),
+            self.fixed.get(name),
+        ) {
             (Some(setting), _) => setting.change(self, value),
             (None, Some(current)) if current == value => Ok(()),
             (None, Some(_)) => Err(SettingError::Immutable),
@@ -541,35 +604,59 @@ impl Settings {
 
     /// Like [`Settings::set`], but also accepts settings that are immutable once the server runs.
     pub(super) fn set_at_startup(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
-        let inert = self.inert.iter_mut().take(INERT.len()).find(|(known, _)| *known == name);
+        let inert = self
+            .inert
+            .iter_mut()
+            .take(INERT.len())
+            .find(|(known, _)| *known == name);
         let result = match (name, inert) {
-            ("databases", _) => table::DATABASES.check(value).and_then(|value| put(&mut self.db_count, &value)),
+            ("databases", _) => table::DATABASES
+                .check(value)
+                .and_then(|value| put(&mut self.db_count, &value)),
             ("disk-limit", _) => table::DISK_BYTES
                 .check(value)
                 .map_err(|why| format!("{why}: a whole number of kb, mb or gb, such as 1500gb"))
                 .and_then(|value| extended::DISK_LIMIT.store(self, &value)),
-            ("disk-spill-all", _) => Kind::Switch.check(value).and_then(|value| extended::DISK_SPILL_ALL.store(self, &value)),
-            ("enable-debug-command", _) => table::DEBUG_ACCESS.check(value).map(|value| self.debug_command = value),
-            ("http-max-connections", _) => {
-                table::HTTP_CONNECTIONS.check(value).and_then(|value| extended::HTTP_CONNECTIONS_MAX.store(self, &value))
+            ("disk-spill-all", _) => Kind::Switch
+                .check(value)
+                .and_then(|value| extended::DISK_SPILL_ALL.store(self, &value)),
+            ("enable-debug-command", _) => table::DEBUG_ACCESS
+                .check(value)
+                .map(|value| self.debug_command = value),
+            ("http-max-connections", _) => table::HTTP_CONNECTIONS
+                .check(value)
+                .and_then(|value| extended::HTTP_CONNECTIONS_MAX.store(self, &value)),
+            ("load-redis-data", _) => table::REDIS_DATA_MODES
+                .check(value)
+                .and_then(|value| extended::LOAD_REDIS_DATA.store(self, &value)),
+            ("otlp-metrics-every-s", _) => table::OTLP_INTERVAL
+                .check(value)
+                .and_then(|value| extended::OTLP_METRICS_EVERY_S.store(self, &value)),
+            ("sql-memory-mb", _) => table::SQL_MEMORY
+                .check(value)
+                .and_then(|value| extended::SQL_MEMORY_MIB.store(self, &value)),
+            ("daemonize", Some((_, stored))) => {
+                Kind::Switch.check(value).map(|value| *stored = value)
             }
-            ("load-redis-data", _) => table::REDIS_DATA_MODES.check(value).and_then(|value| extended::LOAD_REDIS_DATA.store(self, &value)),
-            ("otlp-metrics-every-s", _) => {
-                table::OTLP_INTERVAL.check(value).and_then(|value| extended::OTLP_METRICS_EVERY_S.store(self, &value))
-            }
-            ("sql-memory-mb", _) => table::SQL_MEMORY.check(value).and_then(|value| extended::SQL_MEMORY_MIB.store(self, &value)),
-            ("daemonize", Some((_, stored))) => Kind::Switch.check(value).map(|value| *stored = value),
             ("logfile" | "pidfile", Some((_, stored))) => put(stored, value),
             _ => return self.set(name, value),
         };
         result.map_err(SettingError::Invalid)
     }
 
-    /// Like [`Settings::changed`], and then reloads TLS and JWT files once, so that a certificate and its key can change together.
+    /// Like [`Settings::changed`], and then reloads TLS and JWT files once, so that a certificate
+    /// and its key can change together.
     pub fn changed_now(&self, changes: &[(String, String)]) -> Result<Settings, String> {
         let mut next = self.changed(changes)?;
-        let failed = |name: &str, why: String| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
-        let first = |family: &str| changes.iter().map(|(name, _)| name).find(|name| name.to_ascii_lowercase().starts_with(family));
+        let failed = |name: &str, why: String| {
+            format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
+        };
+        let first = |family: &str| {
+            changes
+                .iter()
+                .map(|(name, _)| name)
+                .find(|name| name.to_ascii_lowercase().starts_with(family))
+        };
         if let Some(name) = first("tls-") {
             next.tls.load().map_err(|why| failed(name, why))?;
         }
@@ -586,17 +673,31 @@ impl Settings {
 
     /// The port that default port offsets apply to: the main port, or else the TLS port, or 0.
     pub fn port_base(&self) -> u16 {
-        if self.port == 0 { self.tls.port.unwrap_or(0) } else { self.port }
+        if self.port == 0 {
+            self.tls.port.unwrap_or(0)
+        } else {
+            self.port
+        }
     }
 
     /// The TLS listen addresses, shared by all cores.
     pub fn tls_addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
-        self.tls.port.into_iter().flat_map(|port| addresses(&self.bind).into_iter().map(move |ip| SocketAddr::new(ip, port)))
+        self.tls.port.into_iter().flat_map(|port| {
+            addresses(&self.bind)
+                .into_iter()
+                .map(move |ip| SocketAddr::new(ip, port))
+        })
     }
 
     /// The `durability` setting. Defaults to `batch` with a data directory.
     pub fn ladder_said(&self) -> DurabilityPolicy {
-        let default = || DurabilityPolicy::of(if self.dir.is_some() { Level::Batch } else { Level::None });
+        let default = || {
+            DurabilityPolicy::of(if self.dir.is_some() {
+                Level::Batch
+            } else {
+                Level::None
+            })
+        };
         self.durability.clone().unwrap_or_else(default)
     }
 
@@ -608,10 +709,15 @@ impl Settings {
                 policy.set(namespace.db, level);
             }
         }
-        if self.is_replica_set() { policy.replicated() } else { policy }
+        if self.is_replica_set() {
+            policy.replicated()
+        } else {
+            policy
+        }
     }
 
-    /// Resolves a database number or name. ACL checks and commands share this function so that they cannot disagree.
+    /// Resolves a database number or name. ACL checks and commands share this function so that they
+    /// cannot disagree.
     pub fn db_meant(&self, word: &[u8]) -> Option<Db> {
         self.namespaces.find(word, self.db_count)
     }
@@ -623,10 +729,19 @@ impl Settings {
     pub fn set_namespaces(&mut self, namespaces: Namespaces) -> Result<(), String> {
         for namespace in namespaces.iter() {
             if namespace.db.0 >= self.db_count {
-                return Err(format!("there is no namespace {}: the number must be below {}", namespace.db.0, self.db_count));
+                return Err(format!(
+                    "there is no namespace {}: the number must be below {}",
+                    namespace.db.0, self.db_count
+                ));
             }
-            if self.dir.is_none() && namespace.durability.is_some_and(|level| level != Level::None) {
-                return Err("persistence requires a data directory; start the server with --dir".into());
+            if self.dir.is_none()
+                && namespace
+                    .durability
+                    .is_some_and(|level| level != Level::None)
+            {
+                return Err(
+                    "persistence requires a data directory; start the server with --dir".into(),
+                );
             }
         }
         self.namespaces = namespaces;
@@ -635,19 +750,38 @@ impl Settings {
 
     /// Every name and value, for `CONFIG GET`.
     pub fn pairs(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let old = OLD_NAMES.iter().filter_map(|(old, now)| Some((*old, self.value(now)?)));
+        let old = OLD_NAMES
+            .iter()
+            .filter_map(|(old, now)| Some((*old, self.value(now)?)));
         SETTINGS
             .iter()
             .map(|setting| (setting.name, (setting.get)(self)))
-            .chain(self.fixed.iter().map(|(name, value)| (*name, value.clone())))
-            .chain(self.inert.iter().take(INERT.len()).map(|(name, value)| (*name, value.clone())))
+            .chain(
+                self.fixed
+                    .iter()
+                    .map(|(name, value)| (*name, value.clone())),
+            )
+            .chain(
+                self.inert
+                    .iter()
+                    .take(INERT.len())
+                    .map(|(name, value)| (*name, value.clone())),
+            )
             .chain(old)
     }
 
     /// The value of a setting, as `CONFIG GET` shows it.
     pub fn value(&self, name: &str) -> Option<String> {
-        let setting = SETTINGS.iter().find(|setting| setting.name == name).map(|setting| (setting.get)(self));
-        setting.or_else(|| self.inert.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()))
+        let setting = SETTINGS
+            .iter()
+            .find(|setting| setting.name == name)
+            .map(|setting| (setting.get)(self));
+        setting.or_else(|| {
+            self.inert
+                .iter()
+                .find(|(known, _)| *known == name)
+                .map(|(_, value)| value.clone())
+        })
     }
 
     /// The memory limit for all client buffers; zero for no limit.

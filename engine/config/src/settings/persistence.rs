@@ -5,18 +5,29 @@ use crate::durability::{DurabilityPolicy, Level};
 use crate::namespaces::Namespace;
 
 pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String> {
-    let numbers: Option<Vec<u32>> = text.split_ascii_whitespace().map(|word| word.parse().ok()).collect();
-    let Some(numbers) = numbers.filter(|numbers| numbers.len().is_multiple_of(2)) else { return Err("Invalid save parameters".into()) };
+    let numbers: Option<Vec<u32>> = text
+        .split_ascii_whitespace()
+        .map(|word| word.parse().ok())
+        .collect();
+    let Some(numbers) = numbers.filter(|numbers| numbers.len().is_multiple_of(2)) else {
+        return Err("Invalid save parameters".into());
+    };
     // The WAL covers the time between snapshots, so use the rule with the fewest changes.
     match numbers.chunks_exact(2).min_by_key(|pair| pair[1]) {
         None if settings.save.is_empty() => {}
         // Snapshots are still needed to truncate the WAL.
         None => settings.snapshot_interval_s = Settings::default().snapshot_interval_s,
         Some([0, _]) => return Err("Invalid save parameters".into()),
-        Some(_) if settings.dir.is_none() => return Err("snapshots require a data directory; start the server with --dir".into()),
+        Some(_) if settings.dir.is_none() => {
+            return Err("snapshots require a data directory; start the server with --dir".into());
+        }
         Some(pair) => settings.snapshot_interval_s = pair[0],
     }
-    settings.save = numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(" ");
+    settings.save = numbers
+        .iter()
+        .map(u32::to_string)
+        .collect::<Vec<_>>()
+        .join(" ");
     Ok(())
 }
 
@@ -27,9 +38,22 @@ pub(super) fn set_ladder(settings: &mut Settings, policy: DurabilityPolicy) -> R
     if let Some(db) = policy.db_max().filter(|db| db.0 >= settings.db_count) {
         return Err(format!("there is no namespace {}", db.0));
     }
-    let own = |namespace: &&Namespace| namespace.durability.is_some_and(|own| own != policy.level(namespace.db));
-    if let Some(named) = settings.namespaces.iter().filter(|namespace| policy.names(namespace.db)).find(own) {
-        return Err(format!("namespace {} overrides the durability level; see NAMESPACE CONFIG {}", named.title(), named.db.0));
+    let own = |namespace: &&Namespace| {
+        namespace
+            .durability
+            .is_some_and(|own| own != policy.level(namespace.db))
+    };
+    if let Some(named) = settings
+        .namespaces
+        .iter()
+        .filter(|namespace| policy.names(namespace.db))
+        .find(own)
+    {
+        return Err(format!(
+            "namespace {} overrides the durability level; see NAMESPACE CONFIG {}",
+            named.title(),
+            named.db.0
+        ));
     }
     settings.durability = Some(policy);
     Ok(())

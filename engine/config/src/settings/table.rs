@@ -1,15 +1,20 @@
 //! The table of settings.
 
-use super::accessors::{field, keep, optional_path, parse_output_limits, path_of, reload_keys, shown_path, switch, yes};
-use super::extended::{KEYSPACE_SCOPE, LOAD_REDIS_DATA, OTLP_METRICS_EVERY_S, RESTORE_POINT_EVERY_S};
+use super::accessors::{
+    field, keep, optional_path, parse_output_limits, path_of, reload_keys, shown_path, switch, yes,
+};
+use super::extended::{
+    KEYSPACE_SCOPE, LOAD_REDIS_DATA, OTLP_METRICS_EVERY_S, RESTORE_POINT_EVERY_S,
+};
 use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
-    ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, bind_words, defrag,
-    number,
+    ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit,
+    Secret, Setting, bind_words, defrag, number,
 };
 use crate::settings::extended::{
-    DISK_LIMIT, DISK_SPILL_ALL, HISTORY_PERCENT_MAX, HTTP_CONNECTIONS_MAX, POLICY_NAMES, SQL_MEMORY_MIB, policy_name, set_policy,
+    DISK_LIMIT, DISK_SPILL_ALL, HISTORY_PERCENT_MAX, HTTP_CONNECTIONS_MAX, POLICY_NAMES,
+    SQL_MEMORY_MIB, policy_name, set_policy,
 };
 use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
@@ -26,7 +31,8 @@ pub(super) const DATABASES: Kind = Count(1, 1024, "");
 pub(super) const REDIS_DATA_MODES: Kind = Word(&["yes", "partial", "no"]);
 pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
 
-/// Every setting, in alphabetical order, except the inert parameters; see [`Settings::inert`](super::Settings::inert).
+/// Every setting, in alphabetical order, except the inert parameters; see
+/// [`Settings::inert`](super::Settings::inert).
 pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "access-log-prefixes",
@@ -37,16 +43,32 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "acl-password-hash",
-        summary: "Hash for new passwords: sha256, as in Redis, or argon2id, which resists brute-force attacks.",
+        summary: "Hash for new passwords: sha256, as in Redis, or argon2id, which resists \
+            brute-force attacks.",
         kind: Word(&["sha256", "argon2id"]),
-        get: |s| (if s.user_defaults.slow_passwords { "argon2id" } else { "sha256" }).to_owned(),
+        get: |s| {
+            (if s.user_defaults.slow_passwords {
+                "argon2id"
+            } else {
+                "sha256"
+            })
+            .to_owned()
+        },
         set: Some(|s, text| keep(&mut s.user_defaults.slow_passwords, text == "argon2id")),
     },
     Setting {
         name: "acl-pubsub-default",
-        summary: "Default channel permissions of new users: none (resetchannels) or all (allchannels).",
+        summary: "Default channel permissions of new users: none (resetchannels) or all \
+            (allchannels).",
         kind: Word(&["allchannels", "resetchannels"]),
-        get: |s| (if s.user_defaults.all_channels { "allchannels" } else { "resetchannels" }).to_owned(),
+        get: |s| {
+            (if s.user_defaults.all_channels {
+                "allchannels"
+            } else {
+                "resetchannels"
+            })
+            .to_owned()
+        },
         set: Some(|s, text| keep(&mut s.user_defaults.all_channels, text == "allchannels")),
     },
     Setting {
@@ -56,7 +78,8 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| shown_path(s.acl_file.as_ref()),
         set: None,
     },
-    field!("acllog-max-len", refusals_max, Count(0, 100_000, "entries")).summary("Maximum length of ACL LOG."),
+    field!("acllog-max-len", refusals_max, Count(0, 100_000, "entries"))
+        .summary("Maximum length of ACL LOG."),
     defrag::CYCLE_MAX,
     defrag::CYCLE_MIN,
     defrag::IGNORE_BYTES,
@@ -66,9 +89,17 @@ pub static SETTINGS: &[Setting] = &[
     defrag::ENABLED,
     Setting {
         name: "appendfsync",
-        summary: "Redis alias for the durability level: always is batch, everysec is periodic:1000, no is periodic:30000.",
+        summary: "Redis alias for the durability level: always is batch, everysec is \
+            periodic:1000, no is periodic:30000.",
         kind: Word(&["everysec", "always", "no"]),
-        get: |s| appendfsync_of(if s.ladder().logs() { s.ladder().default_level() } else { s.level_logged }).to_owned(),
+        get: |s| {
+            appendfsync_of(if s.ladder().logs() {
+                s.ladder().default_level()
+            } else {
+                s.level_logged
+            })
+            .to_owned()
+        },
         set: Some(set_appendfsync),
     },
     Setting {
@@ -80,12 +111,17 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "bind",
-        summary: "Listen addresses: * for all IPv4, ::* for all IPv6. A - prefix marks an address as optional.",
+        summary: "Listen addresses: * for all IPv4, ::* for all IPv6. A - prefix marks an address \
+            as optional.",
         kind: Text("space-separated addresses"),
         get: |s| s.bind.join(" "),
         set: Some(|s, text| {
             if s.port == 0 && s.listens.iter().any(|at| matches!(at, Listen::Tcp(_))) {
-                return Err("Failed to bind to specified addresses: the server was started with port 0; set port first".into());
+                return Err(
+                    "Failed to bind to specified addresses: the server was started with port 0; \
+                     set port first"
+                        .into(),
+                );
             }
             s.listen_at(bind_words(text)?, s.port)
         }),
@@ -94,28 +130,55 @@ pub static SETTINGS: &[Setting] = &[
         name: "bind-source-addr",
         summary: "Source address for connections to the primary; empty for any.",
         kind: Text("an address"),
-        get: |s| s.origin_from.map_or_else(String::new, |addr| addr.to_string()),
+        get: |s| {
+            s.origin_from
+                .map_or_else(String::new, |addr| addr.to_string())
+        },
         set: Some(|s, text| {
-            let addr = if text.is_empty() { Ok(None) } else { text.parse().map(Some) };
-            addr.map(|addr| s.origin_from = addr).map_err(|_| "argument must be an IP address".to_owned())
+            let addr = if text.is_empty() {
+                Ok(None)
+            } else {
+                text.parse().map(Some)
+            };
+            addr.map(|addr| s.origin_from = addr)
+                .map_err(|_| "argument must be an IP address".to_owned())
         }),
     },
-    field!("busy-reply-threshold", busy_ms, Count(0, U32_MAX, "milliseconds"))
-        .summary("Script run time after which waiting clients receive a BUSY error."),
+    field!(
+        "busy-reply-threshold",
+        busy_ms,
+        Count(0, U32_MAX, "milliseconds")
+    )
+    .summary("Script run time after which waiting clients receive a BUSY error."),
     Setting {
         name: "client-output-buffer-limit",
-        summary: "Output buffer limits at which a client is disconnected, for the classes normal, replica and pubsub.",
+        summary: "Output buffer limits at which a client is disconnected, for the classes normal, \
+            replica and pubsub.",
         kind: Text("one or more groups of CLASS HARD-BYTES SOFT-BYTES SOFT-SECONDS"),
         get: |s| {
             let limit = |class: usize| {
-                let OutputLimit { hard_bytes, soft_bytes, soft_s } = s.output_limits[class];
-                format!("{} {hard_bytes} {soft_bytes} {soft_s}", ClientClass::NAMES[class])
+                let OutputLimit {
+                    hard_bytes,
+                    soft_bytes,
+                    soft_s,
+                } = s.output_limits[class];
+                format!(
+                    "{} {hard_bytes} {soft_bytes} {soft_s}",
+                    ClientClass::NAMES[class]
+                )
             };
             [limit(0), limit(1), limit(2)].join(" ")
         },
-        set: Some(|s, text| parse_output_limits(&s.output_limits, text).map(|limits| s.output_limits = limits)),
+        set: Some(|s, text| {
+            parse_output_limits(&s.output_limits, text).map(|limits| s.output_limits = limits)
+        }),
     },
-    field!("client-query-buffer-limit", query_bytes_max, Bytes(1 << 20, UNBOUNDED as u64)).summary("Maximum unprocessed input per client."),
+    field!(
+        "client-query-buffer-limit",
+        query_bytes_max,
+        Bytes(1 << 20, UNBOUNDED as u64)
+    )
+    .summary("Maximum unprocessed input per client."),
     Setting {
         name: "cluster-enabled",
         summary: "Reports whether the cores appear as cluster nodes; set with cluster-ports.",
@@ -123,24 +186,37 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| yes(s.cluster_port_first.is_some()),
         set: None,
     },
-    Setting { name: "databases", summary: "Number of databases.", kind: DATABASES, get: |s| s.db_count.to_string(), set: None },
+    Setting {
+        name: "databases",
+        summary: "Number of databases.",
+        kind: DATABASES,
+        get: |s| s.db_count.to_string(),
+        set: None,
+    },
     Setting {
         name: "dir",
         summary: "Data directory for the WAL and snapshots. Without it, nothing is persisted.",
         kind: Text("a path"),
-        get: |s| s.dir.clone().map_or_else(std::env::current_dir, Ok).map_or_else(|_| String::new(), |dir| dir.display().to_string()),
+        get: |s| {
+            s.dir
+                .clone()
+                .map_or_else(std::env::current_dir, Ok)
+                .map_or_else(|_| String::new(), |dir| dir.display().to_string())
+        },
         set: None,
     },
     Setting {
         name: "disk-limit",
-        summary: "Disk space in the data directory for data that does not fit in maxmemory, or 0. The directory remembers it.",
+        summary: "Disk space in the data directory for data that does not fit in maxmemory, or 0. \
+            The directory remembers it.",
         kind: DISK_BYTES,
         get: |s| DISK_LIMIT.text(s).to_owned(),
         set: None,
     },
     Setting {
         name: "disk-spill-all",
-        summary: "With disk-limit, move every value to disk at once, however small or hot. For tests.",
+        summary: "With disk-limit, move every value to disk at once, however small or hot. For \
+            tests.",
         kind: Kind::Switch,
         get: |s| DISK_SPILL_ALL.text(s).to_owned(),
         set: None,
@@ -149,7 +225,8 @@ pub static SETTINGS: &[Setting] = &[
         .summary("How long to keep serving after SIGTERM while /readyz reports the shutdown."),
     Setting {
         name: "durability",
-        summary: "When the WAL is synced. The level batch syncs before replying. NUMBER=LEVEL overrides a namespace.",
+        summary: "When the WAL is synced. The level batch syncs before replying. NUMBER=LEVEL \
+            overrides a namespace.",
         kind: Text("none, periodic:MS, every:WRITES or batch, and NUMBER=LEVEL"),
         get: |s| s.ladder_said().to_string(),
         set: Some(|s, text| set_ladder(s, text.parse()?)),
@@ -173,12 +250,26 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Set to yes to reload the key file. New files use the newest key.",
         kind: Switch,
         get: |_| yes(false),
-        set: Some(|s, text| if text == "yes" { reload_keys(s) } else { Ok(()) }),
+        set: Some(|s, text| {
+            if text == "yes" {
+                reload_keys(s)
+            } else {
+                Ok(())
+            }
+        }),
     },
-    field!("hash-max-listpack-entries", pack_limits.hash.0, Count(0, UNBOUNDED, "fields"))
-        .summary("Maximum number of fields in a compactly encoded hash."),
-    field!("hash-max-listpack-value", pack_limits.hash.1, Count(0, UNBOUNDED, "bytes"))
-        .summary("Maximum field or value size in a compactly encoded hash."),
+    field!(
+        "hash-max-listpack-entries",
+        pack_limits.hash.0,
+        Count(0, UNBOUNDED, "fields")
+    )
+    .summary("Maximum number of fields in a compactly encoded hash."),
+    field!(
+        "hash-max-listpack-value",
+        pack_limits.hash.1,
+        Count(0, UNBOUNDED, "bytes")
+    )
+    .summary("Maximum field or value size in a compactly encoded hash."),
     Setting {
         name: "hello-server",
         summary: "Server name in the HELLO reply. Some clients accept only redis.",
@@ -193,20 +284,32 @@ pub static SETTINGS: &[Setting] = &[
             }
         }),
     },
-    switch!("hide-user-data-from-log", hides_user_data).summary("Redact keys and values from the server log."),
+    switch!("hide-user-data-from-log", hides_user_data)
+        .summary("Redact keys and values from the server log."),
     Setting {
         name: "history-max-percent",
-        summary: "Share of maxmemory, or of a namespace's quota, that the history of versioned keys and state machines may take.",
+        summary: "Share of maxmemory, or of a namespace's quota, that the history of versioned \
+            keys and state machines may take.",
         kind: Count(1, 90, "percent"),
         get: |s| HISTORY_PERCENT_MAX.text(s).to_owned(),
         set: Some(|s, text| HISTORY_PERCENT_MAX.store(s, text)),
     },
-    field!("hll-sparse-max-bytes", pack_limits.hyperloglog, Count(0, UNBOUNDED, "bytes")).summary("Maximum size of a sparse HyperLogLog."),
-    field!("hotkeys-sample", heat_sample, Count(0, 1_000_000, "requests"))
-        .summary("Sample one in this many requests for HOTKEYS, BIGKEYS and traces; 0 disables."),
+    field!(
+        "hll-sparse-max-bytes",
+        pack_limits.hyperloglog,
+        Count(0, UNBOUNDED, "bytes")
+    )
+    .summary("Maximum size of a sparse HyperLogLog."),
+    field!(
+        "hotkeys-sample",
+        heat_sample,
+        Count(0, 1_000_000, "requests")
+    )
+    .summary("Sample one in this many requests for HOTKEYS, BIGKEYS and traces; 0 disables."),
     Setting {
         name: "http-max-connections",
-        summary: "Connections per user that the HTTP port serves at once, and likewise the gRPC port. Further ones wait.",
+        summary: "Connections per user that the HTTP port serves at once, and likewise the gRPC \
+            port. Further ones wait.",
         kind: HTTP_CONNECTIONS,
         get: |s| HTTP_CONNECTIONS_MAX.text(s).to_owned(),
         set: None,
@@ -223,50 +326,105 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Accepted JWT audiences (aud claim).",
         kind: Text("space-separated names"),
         get: |s| s.jwt.audiences.join(" "),
-        set: Some(|s, text| keep(&mut s.jwt.audiences, text.split_ascii_whitespace().map(str::to_owned).collect())),
+        set: Some(|s, text| {
+            keep(
+                &mut s.jwt.audiences,
+                text.split_ascii_whitespace().map(str::to_owned).collect(),
+            )
+        }),
     },
     Setting {
         name: "jwt-issuer",
         summary: "Accepted JWT issuers (iss claim); empty accepts any.",
         kind: Text("space-separated names"),
         get: |s| s.jwt.issuers.join(" "),
-        set: Some(|s, text| keep(&mut s.jwt.issuers, text.split_ascii_whitespace().map(str::to_owned).collect())),
+        set: Some(|s, text| {
+            keep(
+                &mut s.jwt.issuers,
+                text.split_ascii_whitespace().map(str::to_owned).collect(),
+            )
+        }),
     },
-    optional_path!("jwt-keys-file", jwt.keys_file).summary("JWK Set used to verify JWTs. Setting it again reloads the file."),
-    field!("jwt-user-claim", jwt.user_claim, Text("the name of a claim")).summary("The JWT claim that holds the username."),
-    field!("latency-monitor-threshold", latency_threshold_ms, Count(0, UNBOUNDED, "milliseconds"))
-        .summary("Minimum duration of events recorded for LATENCY; 0 disables."),
-    switch!("latency-tracking", latency_tracking).summary("Enables per-command latency histograms."),
+    optional_path!("jwt-keys-file", jwt.keys_file)
+        .summary("JWK Set used to verify JWTs. Setting it again reloads the file."),
+    field!(
+        "jwt-user-claim",
+        jwt.user_claim,
+        Text("the name of a claim")
+    )
+    .summary("The JWT claim that holds the username."),
+    field!(
+        "latency-monitor-threshold",
+        latency_threshold_ms,
+        Count(0, UNBOUNDED, "milliseconds")
+    )
+    .summary("Minimum duration of events recorded for LATENCY; 0 disables."),
+    switch!("latency-tracking", latency_tracking)
+        .summary("Enables per-command latency histograms."),
     Setting {
         name: "latency-tracking-info-percentiles",
         summary: "Percentiles reported by INFO latencystats.",
         kind: Text("space-separated numbers from 0 to 100"),
-        get: |s| s.latency_percentiles.iter().map(f64::to_string).collect::<Vec<_>>().join(" "),
+        get: |s| {
+            s.latency_percentiles
+                .iter()
+                .map(f64::to_string)
+                .collect::<Vec<_>>()
+                .join(" ")
+        },
         set: Some(|s, text| {
             let percentile = |word: &str| match word.parse::<f64>() {
                 Err(_) => Err("Invalid latency-tracking-info-percentiles parameters".to_owned()),
                 Ok(value) if (0.0..=100.0).contains(&value) => Ok(value),
-                Ok(_) => Err("latency-tracking-info-percentiles parameters should sit between [0.0,100.0]".to_owned()),
+                Ok(_) => Err(
+                    "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]"
+                        .to_owned(),
+                ),
             };
-            s.latency_percentiles = text.split_ascii_whitespace().map(percentile).collect::<Result<_, _>>()?;
+            s.latency_percentiles = text
+                .split_ascii_whitespace()
+                .map(percentile)
+                .collect::<Result<_, _>>()?;
             Ok(())
         }),
     },
-    field!("lfu-decay-time", lfu_decay_minutes, Count(0, u16::MAX as i64, "minutes"))
-        .summary("Idle time per decrement of a key's LFU counter."),
-    field!("lfu-log-factor", lfu_log_factor, Count(0, u8::MAX as i64, ""))
-        .summary("Logarithmic factor of the LFU counter. Higher values need more accesses per increment."),
-    field!("list-max-listpack-size", pack_limits.list, Count(i32::MIN as i64, I32_MAX, "elements"))
-        .summary("Maximum length of a compactly encoded list. -1 to -5 limit its size to 4, 8, 16, 32 or 64 KiB; lower values act as -5."),
+    field!(
+        "lfu-decay-time",
+        lfu_decay_minutes,
+        Count(0, u16::MAX as i64, "minutes")
+    )
+    .summary("Idle time per decrement of a key's LFU counter."),
+    field!(
+        "lfu-log-factor",
+        lfu_log_factor,
+        Count(0, u8::MAX as i64, "")
+    )
+    .summary(
+        "Logarithmic factor of the LFU counter. Higher values need more accesses per increment.",
+    ),
+    field!(
+        "list-max-listpack-size",
+        pack_limits.list,
+        Count(i32::MIN as i64, I32_MAX, "elements")
+    )
+    .summary(
+        "Maximum length of a compactly encoded list. -1 to -5 limit its size to 4, 8, 16, 32 or 64 \
+         KiB; lower values act as -5.",
+    ),
     Setting {
         name: "load-redis-data",
-        summary: "Whether a first start from a redis.conf loads its RDB or AOF. With partial, it skips what is not supported.",
+        summary: "Whether a first start from a redis.conf loads its RDB or AOF. With partial, it \
+            skips what is not supported.",
         kind: REDIS_DATA_MODES,
         get: |s| LOAD_REDIS_DATA.text(s).to_owned(),
         set: None,
     },
-    field!("log-compression", log_compression, Word(&["none", "lz4", "zstd"]))
-        .summary("Compression of new WAL and snapshot data. Existing files are unchanged."),
+    field!(
+        "log-compression",
+        log_compression,
+        Word(&["none", "lz4", "zstd"])
+    )
+    .summary("Compression of new WAL and snapshot data. Existing files are unchanged."),
     Setting {
         name: "log-format",
         summary: "Format of the server log.",
@@ -274,15 +432,36 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| (if s.logging.is_json { "json" } else { "text" }).to_owned(),
         set: Some(|s, text| keep(&mut s.logging.is_json, text == "json")),
     },
-    field!("log-levels", logging.levels, Text("LEVEL[,MODULE=LEVEL...]"))
-        .summary("Log level (trace, debug, info, warn, error or off), with optional per-module overrides."),
-    field!("log-segment-bytes", log_segment_bytes, Bytes(LOG_SEGMENT_BYTES_MIN, LOG_SEGMENT_BYTES_MAX)).summary("WAL segment size."),
-    field!("login-failures-max", login_limits.failures_max, Count(0, 1_000_000, "logins"))
-        .summary("Consecutive failed logins per user and address before a lockout; 0 disables."),
-    field!("login-lockout", login_limits.lockout_s, Count(1, 86_400, "seconds")).summary("Duration of a login lockout."),
+    field!(
+        "log-levels",
+        logging.levels,
+        Text("LEVEL[,MODULE=LEVEL...]")
+    )
+    .summary(
+        "Log level (trace, debug, info, warn, error or off), with optional per-module overrides.",
+    ),
+    field!(
+        "log-segment-bytes",
+        log_segment_bytes,
+        Bytes(LOG_SEGMENT_BYTES_MIN, LOG_SEGMENT_BYTES_MAX)
+    )
+    .summary("WAL segment size."),
+    field!(
+        "login-failures-max",
+        login_limits.failures_max,
+        Count(0, 1_000_000, "logins")
+    )
+    .summary("Consecutive failed logins per user and address before a lockout; 0 disables."),
+    field!(
+        "login-lockout",
+        login_limits.lockout_s,
+        Count(1, 86_400, "seconds")
+    )
+    .summary("Duration of a login lockout."),
     Setting {
         name: "loglevel",
-        summary: "Redis alias for log-levels: verbose and notice are info, warning is warn, nothing is off.",
+        summary: "Redis alias for log-levels: verbose and notice are info, warning is warn, \
+            nothing is off.",
         kind: Word(&["debug", "verbose", "notice", "warning", "nothing"]),
         get: |s| s.logging.levels.redis_word().to_owned(),
         set: Some(|s, text| {
@@ -302,7 +481,13 @@ pub static SETTINGS: &[Setting] = &[
         name: "masterauth",
         summary: "Password for authenticating to the primary.",
         kind: Text("a password"),
-        get: |s| if s.origin_password.is_some() { HIDDEN.into() } else { String::new() },
+        get: |s| {
+            if s.origin_password.is_some() {
+                HIDDEN.into()
+            } else {
+                String::new()
+            }
+        },
         set: Some(|s, text| {
             if text != HIDDEN || s.origin_password.is_none() {
                 s.origin_password = (!text.is_empty()).then(|| Secret::new(text.as_bytes()));
@@ -312,21 +497,35 @@ pub static SETTINGS: &[Setting] = &[
     },
     field!("masteruser", origin_user, Text("a username"))
         .summary("Username for authenticating to the primary; empty for the default user."),
-    field!("maxclients", clients_max, Count(1, U32_MAX, "connections")).summary("Maximum number of client connections across all cores."),
+    field!("maxclients", clients_max, Count(1, U32_MAX, "connections"))
+        .summary("Maximum number of client connections across all cores."),
     Setting {
         name: "maxmemory",
-        summary: "Memory limit for data; buffers have limits of their own. 0 means 80% of the machine's or container's memory.",
+        summary: "Memory limit for data; buffers have limits of their own. 0 means 80% of the \
+            machine's or container's memory.",
         kind: Bytes(0, u64::MAX),
-        // Tools and tests write back what they read, and expect Redis's default. INFO reports the effective limit.
+        // Tools and tests write back what they read, and expect Redis's default. INFO reports the
+        // effective limit.
         get: |s| s.memory_bytes_asked.to_string(),
         set: Some(|s, text| {
             put(&mut s.memory_bytes_asked, text)?;
-            s.memory_bytes_max = if s.memory_bytes_asked == 0 { base::host_memory::default_bytes_max() } else { s.memory_bytes_asked };
+            s.memory_bytes_max = if s.memory_bytes_asked == 0 {
+                base::host_memory::default_bytes_max()
+            } else {
+                s.memory_bytes_asked
+            };
             Ok(())
         }),
     },
-    field!("maxmemory-clients", client_share, Text("bytes, or a percentage of maxmemory such as 5%"))
-        .summary("Memory limit for all client buffers. Above it, the largest clients are disconnected; 0 selects a budget that closes only stalled ones."),
+    field!(
+        "maxmemory-clients",
+        client_share,
+        Text("bytes, or a percentage of maxmemory such as 5%")
+    )
+    .summary(
+        "Memory limit for all client buffers. Above it, the largest clients are disconnected; 0 \
+         selects a budget that closes only stalled ones.",
+    ),
     Setting {
         name: "maxmemory-policy",
         summary: "Eviction policy when maxmemory is reached.",
@@ -334,11 +533,23 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| policy_name(s).to_owned(),
         set: Some(set_policy),
     },
-    field!("maxmemory-samples", maxmemory_samples, Count(1, 64, "")).summary("No effect: eviction samples whole buckets."),
-    field!("min-replicas-max-lag", replicas_lag_max_s, Count(0, I32_MAX, "seconds"))
-        .summary("Maximum time since a replica's last acknowledgment for it to count toward min-replicas-to-write."),
-    field!("min-replicas-to-write", replicas_min, Count(0, I32_MAX, "replicas"))
-        .summary("Reject writes when fewer replicas are connected; 0 disables."),
+    field!("maxmemory-samples", maxmemory_samples, Count(1, 64, ""))
+        .summary("No effect: eviction samples whole buckets."),
+    field!(
+        "min-replicas-max-lag",
+        replicas_lag_max_s,
+        Count(0, I32_MAX, "seconds")
+    )
+    .summary(
+        "Maximum time since a replica's last acknowledgment for it to count toward \
+         min-replicas-to-write.",
+    ),
+    field!(
+        "min-replicas-to-write",
+        replicas_min,
+        Count(0, I32_MAX, "replicas")
+    )
+    .summary("Reject writes when fewer replicas are connected; 0 disables."),
     Setting {
         name: "namespaces",
         summary: "Namespace definitions, such as 1 name=shop max-keys=1000; see NAMESPACE.",
@@ -348,14 +559,22 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "notify-keyspace-events",
-        summary: "Keyspace notifications to publish: K and E select channels, g$lshzxetnm select event classes, A selects most classes.",
+        summary: "Keyspace notifications to publish: K and E select channels, g$lshzxetnm select \
+            event classes, A selects most classes.",
         kind: Text("letters"),
         get: |s| s.notices.to_string(),
-        set: Some(|s, text| keep(&mut s.notices, Classes::parse(text).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?)),
+        set: Some(|s, text| {
+            keep(
+                &mut s.notices,
+                Classes::parse(text)
+                    .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?,
+            )
+        }),
     },
     Setting {
         name: "notify-keyspace-scope",
-        summary: "With primary, a subscriber gets only the events of keys that its port serves, as in Redis Cluster.",
+        summary: "With primary, a subscriber gets only the events of keys that its port serves, as \
+            in Redis Cluster.",
         kind: Word(&["cluster", "primary"]),
         get: |s| KEYSPACE_SCOPE.text(s).to_owned(),
         set: Some(|s, text| KEYSPACE_SCOPE.store(s, text)),
@@ -369,9 +588,17 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "pipeline-order",
-        summary: "With relaxed, a pipelined read may run before the connection's earlier requests for other shards.",
+        summary: "With relaxed, a pipelined read may run before the connection's earlier requests \
+            for other shards.",
         kind: Word(&["strict", "relaxed"]),
-        get: |s| (if s.strict_pipeline_order { "strict" } else { "relaxed" }).to_owned(),
+        get: |s| {
+            (if s.strict_pipeline_order {
+                "strict"
+            } else {
+                "relaxed"
+            })
+            .to_owned()
+        },
         set: Some(|s, text| keep(&mut s.strict_pipeline_order, text == "strict")),
     },
     Setting {
@@ -381,27 +608,58 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| s.port.to_string(),
         set: Some(|s, text| s.listen_at(s.bind.clone(), number(text, 0, u16::MAX)?)),
     },
-    switch!("protected-mode", protected_mode).summary("Reject remote clients while the default user has no password."),
-    field!("proto-max-bulk-len", bulk_bytes_max, Bytes(1 << 20, 512 << 20))
-        .summary("Maximum size of an argument, and therefore of a string value."),
-    field!("repl-backlog-size", backlog_bytes, Bytes(1, 64 << 30))
-        .summary("Size of the replication backlog used for partial resynchronization. At least 16kb is kept."),
-    field!("repl-backlog-ttl", backlog_ttl_s, Count(0, U32_MAX, "seconds"))
-        .summary("How long the backlog is retained after the last replica disconnects; 0 for no limit."),
-    field!("repl-ping-replica-period", replica_ping_s, Count(1, U32_MAX, "seconds")).summary("Interval between pings to replicas."),
-    field!("repl-timeout", replica_timeout_s, Count(1, U32_MAX, "seconds"))
-        .summary("Disconnect a replica that has been silent for this long."),
+    switch!("protected-mode", protected_mode)
+        .summary("Reject remote clients while the default user has no password."),
+    field!(
+        "proto-max-bulk-len",
+        bulk_bytes_max,
+        Bytes(1 << 20, 512 << 20)
+    )
+    .summary("Maximum size of an argument, and therefore of a string value."),
+    field!("repl-backlog-size", backlog_bytes, Bytes(1, 64 << 30)).summary(
+        "Size of the replication backlog used for partial resynchronization. At least 16kb is \
+         kept.",
+    ),
+    field!(
+        "repl-backlog-ttl",
+        backlog_ttl_s,
+        Count(0, U32_MAX, "seconds")
+    )
+    .summary(
+        "How long the backlog is retained after the last replica disconnects; 0 for no limit.",
+    ),
+    field!(
+        "repl-ping-replica-period",
+        replica_ping_s,
+        Count(1, U32_MAX, "seconds")
+    )
+    .summary("Interval between pings to replicas."),
+    field!(
+        "repl-timeout",
+        replica_timeout_s,
+        Count(1, U32_MAX, "seconds")
+    )
+    .summary("Disconnect a replica that has been silent for this long."),
     field!("replica-priority", replica_priority, Count(0, I32_MAX, ""))
         .summary("Sentinel promotion priority. Lower values are preferred; 0 prevents promotion."),
     switch!("replica-read-only", replica_read_only).summary("Reject client writes on a replica."),
-    switch!("replica-serve-stale-data", replica_serves_stale).summary("Keep serving clients while the link to the primary is down."),
+    switch!("replica-serve-stale-data", replica_serves_stale)
+        .summary("Keep serving clients while the link to the primary is down."),
     Setting {
         name: "replicaof",
         summary: "The primary to replicate from. At runtime, use the REPLICAOF command.",
         kind: Text("HOST PORT"),
-        get: |s| s.origin.as_ref().map_or_else(String::new, Origin::to_string),
+        get: |s| {
+            s.origin
+                .as_ref()
+                .map_or_else(String::new, Origin::to_string)
+        },
         set: Some(|s, text| {
-            s.origin = if text.is_empty() { None } else { Some(text.parse()?) };
+            s.origin = if text.is_empty() {
+                None
+            } else {
+                Some(text.parse()?)
+            };
             Ok(())
         }),
     },
@@ -410,7 +668,13 @@ pub static SETTINGS: &[Setting] = &[
         summary: "The default user's password; empty for none.",
         kind: Text("a password"),
         // Redis reveals the password to anyone who may run CONFIG. This shows only that one is set.
-        get: |s| if s.password.is_some() { HIDDEN.into() } else { String::new() },
+        get: |s| {
+            if s.password.is_some() {
+                HIDDEN.into()
+            } else {
+                String::new()
+            }
+        },
         set: Some(|s, text| {
             // Writing back the placeholder leaves the password unchanged.
             if text != HIDDEN || s.password.is_none() {
@@ -421,14 +685,16 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "restore-point-every-s",
-        summary: "Interval between the restore points of a sharded cluster that is backed up or archived; 0 disables them.",
+        summary: "Interval between the restore points of a sharded cluster that is backed up or \
+            archived; 0 disables them.",
         kind: Count(0, 86_400, "seconds"),
         get: |s| RESTORE_POINT_EVERY_S.text(s).to_owned(),
         set: Some(|s, text| RESTORE_POINT_EVERY_S.store(s, text)),
     },
     Setting {
         name: "save",
-        summary: "Redis snapshot rules. Sets snapshot-interval-s to the interval of the rule with the fewest changes.",
+        summary: "Redis snapshot rules. Sets snapshot-interval-s to the interval of the rule with \
+            the fewest changes.",
         kind: Text("pairs of SECONDS CHANGES"),
         get: |s| s.save.clone(),
         set: Some(set_save),
@@ -446,42 +712,93 @@ pub static SETTINGS: &[Setting] = &[
             Ok(())
         }),
     },
-    field!("set-max-intset-entries", pack_limits.int_set, Count(0, UNBOUNDED, "members"))
-        .summary("Maximum number of members in a compactly encoded set of integers."),
-    field!("set-max-listpack-entries", pack_limits.set.0, Count(0, UNBOUNDED, "members"))
-        .summary("Maximum number of members in a compactly encoded set."),
-    field!("set-max-listpack-value", pack_limits.set.1, Count(0, UNBOUNDED, "bytes"))
-        .summary("Maximum member size in a compactly encoded set."),
-    field!("slowlog-log-slower-than", slowlog_slower_than_us, Count(-1, UNBOUNDED, "microseconds"))
-        .summary("Minimum execution time of commands recorded in the slow log; -1 disables."),
-    field!("slowlog-max-len", slowlog_entries_max, Count(0, 1_000_000, "entries")).summary("Maximum length of the slow log."),
-    field!("snapshot-interval-s", snapshot_interval_s, Count(0, U32_MAX, "seconds"))
-        .summary("Take a snapshot at this interval if data has changed; 0 disables."),
-    field!("snapshot-keep", snapshot_keep, Count(1, 1000, "snapshots")).summary("Number of snapshots to retain."),
-    field!("snapshot-log-bytes", snapshot_log_bytes, Bytes(0, u64::MAX)).summary("Take a snapshot after this much WAL growth; 0 disables."),
-    field!("spin-us", spin_us, Count(0, 1_000_000, "microseconds"))
-        .summary("How long an idle worker busy-polls before it sleeps. Trades CPU time for latency."),
+    field!(
+        "set-max-intset-entries",
+        pack_limits.int_set,
+        Count(0, UNBOUNDED, "members")
+    )
+    .summary("Maximum number of members in a compactly encoded set of integers."),
+    field!(
+        "set-max-listpack-entries",
+        pack_limits.set.0,
+        Count(0, UNBOUNDED, "members")
+    )
+    .summary("Maximum number of members in a compactly encoded set."),
+    field!(
+        "set-max-listpack-value",
+        pack_limits.set.1,
+        Count(0, UNBOUNDED, "bytes")
+    )
+    .summary("Maximum member size in a compactly encoded set."),
+    field!(
+        "slowlog-log-slower-than",
+        slowlog_slower_than_us,
+        Count(-1, UNBOUNDED, "microseconds")
+    )
+    .summary("Minimum execution time of commands recorded in the slow log; -1 disables."),
+    field!(
+        "slowlog-max-len",
+        slowlog_entries_max,
+        Count(0, 1_000_000, "entries")
+    )
+    .summary("Maximum length of the slow log."),
+    field!(
+        "snapshot-interval-s",
+        snapshot_interval_s,
+        Count(0, U32_MAX, "seconds")
+    )
+    .summary("Take a snapshot at this interval if data has changed; 0 disables."),
+    field!("snapshot-keep", snapshot_keep, Count(1, 1000, "snapshots"))
+        .summary("Number of snapshots to retain."),
+    field!("snapshot-log-bytes", snapshot_log_bytes, Bytes(0, u64::MAX))
+        .summary("Take a snapshot after this much WAL growth; 0 disables."),
+    field!("spin-us", spin_us, Count(0, 1_000_000, "microseconds")).summary(
+        "How long an idle worker busy-polls before it sleeps. Trades CPU time for latency.",
+    ),
     Setting {
         name: "sql-memory-mb",
-        summary: "Memory of all SQL statements, cursors and uncommitted writes together; 0 for half of the available memory.",
+        summary: "Memory of all SQL statements, cursors and uncommitted writes together; 0 for \
+            half of the available memory.",
         kind: SQL_MEMORY,
         get: |s| SQL_MEMORY_MIB.text(s).to_owned(),
         set: None,
     },
-    switch!("stop-writes-on-bgsave-error", stops_writes_on_save_error)
-        .summary("Reject writes after a failed snapshot, if the data depends on snapshots. Defaults to yes with a redis.conf."),
-    field!("stream-node-max-bytes", pack_limits.stream.bytes, Bytes(0, u64::MAX))
-        .summary("Maximum size of a stream node, the unit of approximate trimming; 0 for no limit."),
-    field!("stream-node-max-entries", pack_limits.stream.entries, Count(0, UNBOUNDED, "entries"))
-        .summary("Maximum number of entries in a stream node; 0 for no limit."),
-    field!("stuck-client-timeout", stuck_timeout_s, Count(0, U32_MAX, "seconds"))
-        .summary("Disconnect a client that reads none of its pending output for this long; 0 disables."),
-    field!("tcp-keepalive", tcp_keepalive_s, Count(0, I32_MAX, "seconds"))
-        .summary("No effect: the TCP keepalive interval is always 300 seconds."),
-    field!("timeout", idle_timeout_s, Count(0, I32_MAX, "seconds")).summary("Disconnect a client that is idle for this long; 0 disables."),
+    switch!("stop-writes-on-bgsave-error", stops_writes_on_save_error).summary(
+        "Reject writes after a failed snapshot, if the data depends on snapshots. Defaults to yes \
+         with a redis.conf.",
+    ),
+    field!(
+        "stream-node-max-bytes",
+        pack_limits.stream.bytes,
+        Bytes(0, u64::MAX)
+    )
+    .summary("Maximum size of a stream node, the unit of approximate trimming; 0 for no limit."),
+    field!(
+        "stream-node-max-entries",
+        pack_limits.stream.entries,
+        Count(0, UNBOUNDED, "entries")
+    )
+    .summary("Maximum number of entries in a stream node; 0 for no limit."),
+    field!(
+        "stuck-client-timeout",
+        stuck_timeout_s,
+        Count(0, U32_MAX, "seconds")
+    )
+    .summary(
+        "Disconnect a client that reads none of its pending output for this long; 0 disables.",
+    ),
+    field!(
+        "tcp-keepalive",
+        tcp_keepalive_s,
+        Count(0, I32_MAX, "seconds")
+    )
+    .summary("No effect: the TCP keepalive interval is always 300 seconds."),
+    field!("timeout", idle_timeout_s, Count(0, I32_MAX, "seconds"))
+        .summary("Disconnect a client that is idle for this long; 0 disables."),
     Setting {
         name: "tls-auth-clients",
-        summary: "Whether TLS clients must present a certificate. Defaults to yes when tls-ca-cert-file is set.",
+        summary: "Whether TLS clients must present a certificate. Defaults to yes when \
+            tls-ca-cert-file is set.",
         kind: Word(&["no", "optional", "yes"]),
         get: |s| match s.tls.clients() {
             ClientCertificates::No => "no".to_owned(),
@@ -499,19 +816,25 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "tls-auth-clients-user",
-        summary: "With CN, authenticate a client as the user named by its certificate's common name.",
+        summary: "With CN, authenticate a client as the user named by its certificate's common \
+            name.",
         kind: Word(&["off", "CN"]),
         get: |s| (if s.tls.names_user { "CN" } else { "off" }).to_owned(),
         set: Some(|s, text| keep(&mut s.tls.names_user, text == "CN")),
     },
-    optional_path!("tls-ca-cert-file", tls.ca_file).summary("Trusted CA certificates (PEM). Setting it again reloads the TLS files."),
-    optional_path!("tls-cert-file", tls.cert_file)
-        .summary("Server certificate chain (PEM). Setting it again reloads the TLS files without disconnecting clients."),
+    optional_path!("tls-ca-cert-file", tls.ca_file)
+        .summary("Trusted CA certificates (PEM). Setting it again reloads the TLS files."),
+    optional_path!("tls-cert-file", tls.cert_file).summary(
+        "Server certificate chain (PEM). Setting it again reloads the TLS files without \
+         disconnecting clients.",
+    ),
     optional_path!("tls-client-cert-file", tls.client_cert_file)
         .summary("Certificate chain for outgoing connections (PEM). Default: tls-cert-file."),
-    optional_path!("tls-client-key-file", tls.client_key_file).summary("Private key of tls-client-cert-file (PEM)."),
+    optional_path!("tls-client-key-file", tls.client_key_file)
+        .summary("Private key of tls-client-cert-file (PEM)."),
     switch!("tls-cluster", tls.cluster).summary("Use TLS for MIGRATE."),
-    optional_path!("tls-key-file", tls.key_file).summary("Private key of the server certificate (PEM)."),
+    optional_path!("tls-key-file", tls.key_file)
+        .summary("Private key of the server certificate (PEM)."),
     Setting {
         name: "tls-port",
         summary: "TLS port; 0 disables.",
@@ -523,9 +846,19 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls-protocols",
         summary: "Enabled TLS versions.",
         kind: Text("TLSv1.3, or TLSv1.2 TLSv1.3"),
-        get: |s| (if s.tls.only_newest { "TLSv1.3" } else { "TLSv1.2 TLSv1.3" }).to_owned(),
+        get: |s| {
+            (if s.tls.only_newest {
+                "TLSv1.3"
+            } else {
+                "TLSv1.2 TLSv1.3"
+            })
+            .to_owned()
+        },
         set: Some(|s, text| {
-            let words: Vec<String> = text.split_ascii_whitespace().map(str::to_ascii_lowercase).collect();
+            let words: Vec<String> = text
+                .split_ascii_whitespace()
+                .map(str::to_ascii_lowercase)
+                .collect();
             match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 [] | ["tlsv1.2", "tlsv1.3"] | ["tlsv1.3", "tlsv1.2"] => s.tls.only_newest = false,
                 ["tlsv1.3"] => s.tls.only_newest = true,
@@ -542,10 +875,16 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| yes(!s.tls.skips_hostname),
         set: Some(|s, text| keep(&mut s.tls.skips_hostname, text == "no")),
     },
-    field!("trace-sample", trace_sample, Count(0, U32_MAX, "requests"))
-        .summary("Trace about one in this many requests for --otlp-endpoint; 0 traces only requests with a traceparent header."),
-    field!("tracking-table-max-keys", tracked_keys_max, Count(0, UNBOUNDED, "keys"))
-        .summary("Maximum number of keys tracked for client-side caching; 0 for no limit."),
+    field!("trace-sample", trace_sample, Count(0, U32_MAX, "requests")).summary(
+        "Trace about one in this many requests for --otlp-endpoint; 0 traces only requests with a \
+         traceparent header.",
+    ),
+    field!(
+        "tracking-table-max-keys",
+        tracked_keys_max,
+        Count(0, UNBOUNDED, "keys")
+    )
+    .summary("Maximum number of keys tracked for client-side caching; 0 for no limit."),
     Setting {
         name: "unixsocket",
         summary: "Path of the Unix socket.",
@@ -560,8 +899,16 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| format!("{:o}", s.unix_socket_mode.unwrap_or(0)),
         set: None,
     },
-    field!("zset-max-listpack-entries", pack_limits.sorted_set.0, Count(0, UNBOUNDED, "members"))
-        .summary("Maximum number of members in a compactly encoded sorted set."),
-    field!("zset-max-listpack-value", pack_limits.sorted_set.1, Count(0, UNBOUNDED, "bytes"))
-        .summary("Maximum member size in a compactly encoded sorted set."),
+    field!(
+        "zset-max-listpack-entries",
+        pack_limits.sorted_set.0,
+        Count(0, UNBOUNDED, "members")
+    )
+    .summary("Maximum number of members in a compactly encoded sorted set."),
+    field!(
+        "zset-max-listpack-value",
+        pack_limits.sorted_set.1,
+        Count(0, UNBOUNDED, "bytes")
+    )
+    .summary("Maximum member size in a compactly encoded sorted set."),
 ];

@@ -1,4 +1,5 @@
-//! Replays committed batches on a follower's shard. An entry that does not replay is an error, never skipped.
+//! Replays committed batches on a follower's shard. An entry that does not replay is an error,
+//! never skipped.
 
 use crate::records::cluster_map;
 use crate::wal::replicated::{Position, split_payload};
@@ -35,7 +36,8 @@ pub struct Changed {
     pub clock: bool,
 }
 
-/// Replays the entries of a batch that `partitions` do not contain yet. `limits` are this node's own.
+/// Replays the entries of a batch that `partitions` do not contain yet. `limits` are this node's
+/// own.
 pub fn apply(
     batch: &Batch,
     shard: &mut Shard,
@@ -44,28 +46,50 @@ pub fn apply(
     positions: &mut [Position],
     changed: &mut Changed,
 ) -> Result<(), ApplyError> {
-    let applied = visit_new_entries(batch, partitions, positions, |NewEntry { entry, is_new_to, hll_sparse_bytes }| {
-        let is_cluster_map =
-            entry.db == SYSTEM_DB && matches!(entry.body, Body::Store { key, .. } if key.starts_with(cluster_map::RECORDS));
-        changed.cluster_map |= is_cluster_map;
-        changed.system_records |= entry.db == SYSTEM_DB && !is_cluster_map;
-        changed.libraries |= entry.db == LIBRARIES;
-        changed.databases |= entry.partition == PARTITION_ALL && entry.body != Body::Tick;
-        changed.clock |= resets_clock(entry) && is_new_to(entry.partition);
-        shard.set_pack_limits(PackLimits { hyperloglog: hll_sparse_bytes, ..limits });
-        shard.replay(entry, is_new_to).map_err(|error| error.why.into_owned())
-    });
+    let applied = visit_new_entries(
+        batch,
+        partitions,
+        positions,
+        |NewEntry {
+             entry,
+             is_new_to,
+             hll_sparse_bytes,
+         }| {
+            let is_cluster_map = entry.db == SYSTEM_DB
+                && matches!(
+                    entry.body,
+                    Body::Store { key, .. } if key.starts_with(cluster_map::RECORDS)
+                );
+            changed.cluster_map |= is_cluster_map;
+            changed.system_records |= entry.db == SYSTEM_DB && !is_cluster_map;
+            changed.libraries |= entry.db == LIBRARIES;
+            changed.databases |= entry.partition == PARTITION_ALL && entry.body != Body::Tick;
+            changed.clock |= resets_clock(entry) && is_new_to(entry.partition);
+            shard.set_pack_limits(PackLimits {
+                hyperloglog: hll_sparse_bytes,
+                ..limits
+            });
+            shard
+                .replay(entry, is_new_to)
+                .map_err(|error| error.why.into_owned())
+        },
+    );
     shard.set_pack_limits(limits);
     applied
 }
 
-/// Starts to read the cold values that replaying a batch's `partitions` needs. Returns whether they are all there.
+/// Starts to read the cold values that replaying a batch's `partitions` needs. Returns whether they
+/// are all there.
 pub fn prefetch(batch: &Batch, shard: &Shard, partitions: &Range<u16>) -> bool {
     let mut is_ready = true;
     for payload in &batch.payloads {
         // Replay reports what is malformed.
         let (entries, _) = split_payload(payload).unwrap_or_default();
-        let count = payload.last_lsn.0.wrapping_add(1).wrapping_sub(payload.first_lsn.0) as u32;
+        let count = payload
+            .last_lsn
+            .0
+            .wrapping_add(1)
+            .wrapping_sub(payload.first_lsn.0) as u32;
         for (_, entry) in appended(entries, count, payload.clock_ms).map_while(Result::ok) {
             is_ready &= !partitions.contains(&entry.partition) || shard.prefetch_entry(&entry);
         }
@@ -85,7 +109,8 @@ pub(super) struct NewEntry<'a> {
     hll_sparse_bytes: usize,
 }
 
-/// Visits a batch's entries for `partitions`, and advances `positions`, which is indexed by partition.
+/// Visits a batch's entries for `partitions`, and advances `positions`, which is indexed by
+/// partition.
 pub(super) fn visit_new_entries(
     batch: &Batch,
     partitions: &Range<u16>,
@@ -93,11 +118,23 @@ pub(super) fn visit_new_entries(
     mut visit: impl FnMut(NewEntry<'_>) -> Result<(), String>,
 ) -> Result<(), ApplyError> {
     for payload in &batch.payloads {
-        let [start, end] = [payload.slots.start, payload.slots.end].map(|slot| slot / SLOTS_PER_PARTITION);
+        let [start, end] =
+            [payload.slots.start, payload.slots.end].map(|slot| slot / SLOTS_PER_PARTITION);
         let shared = start.max(partitions.start)..end.min(partitions.end);
         if !shared.is_empty() {
-            let visited = visit_payload(Generation(batch.term), payload, &shared, positions, &mut visit);
-            visited.map_err(|why| ApplyError { index: batch.index, term: batch.term, core: payload.core, why })?;
+            let visited = visit_payload(
+                Generation(batch.term),
+                payload,
+                &shared,
+                positions,
+                &mut visit,
+            );
+            visited.map_err(|why| ApplyError {
+                index: batch.index,
+                term: batch.term,
+                core: payload.core,
+                why,
+            })?;
         }
     }
     Ok(())
@@ -111,28 +148,56 @@ fn visit_payload(
     visit: &mut impl FnMut(NewEntry<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
     let indexes = usize::from(partitions.start)..usize::from(partitions.end);
-    if payload.first_lsn > Lsn(1) && positions[indexes.clone()].iter().any(|position| position.next < (term, payload.first_lsn)) {
-        return Err(format!("entries before LSN {} are missing", payload.first_lsn.0));
+    if payload.first_lsn > Lsn(1)
+        && positions[indexes.clone()]
+            .iter()
+            .any(|position| position.next < (term, payload.first_lsn))
+    {
+        return Err(format!(
+            "entries before LSN {} are missing",
+            payload.first_lsn.0
+        ));
     }
     let end = payload.last_lsn.0.saturating_add(1);
-    let count = end.checked_sub(payload.first_lsn.0).and_then(|count| u32::try_from(count).ok()).ok_or("invalid LSN range")?;
+    let count = end
+        .checked_sub(payload.first_lsn.0)
+        .and_then(|count| u32::try_from(count).ok())
+        .ok_or("invalid LSN range")?;
     let (entries, hll_sparse_bytes) = split_payload(payload).ok_or("the payload is too short")?;
 
     let mut clock_ms = 0;
     for (entry, lsn) in appended(entries, count, payload.clock_ms).zip(payload.first_lsn.0..=end) {
         let (_, entry) = entry.map_err(|error| format!("LSN {lsn}: {}", error.why))?;
-        clock_ms = if resets_clock(&entry) { 0 } else { clock_ms.max(entry.clock_ms) };
-        let is_new_to = |partition: u16| partitions.contains(&partition) && positions[usize::from(partition)].next <= (term, Lsn(lsn));
+        clock_ms = if resets_clock(&entry) {
+            0
+        } else {
+            clock_ms.max(entry.clock_ms)
+        };
+        let is_new_to = |partition: u16| {
+            partitions.contains(&partition)
+                && positions[usize::from(partition)].next <= (term, Lsn(lsn))
+        };
         if entry.partition == PARTITION_ALL || is_new_to(entry.partition) {
-            visit(NewEntry { entry: &entry, is_new_to: &is_new_to, hll_sparse_bytes }).map_err(|why| format!("LSN {lsn}: {why}"))?;
+            visit(NewEntry {
+                entry: &entry,
+                is_new_to: &is_new_to,
+                hll_sparse_bytes,
+            })
+            .map_err(|why| format!("LSN {lsn}: {why}"))?;
             if resets_clock(&entry) {
                 positions[usize::from(entry.partition)].clock_ms = 0;
             }
         }
     }
     // A partition that has the whole payload may be past a reset.
-    for position in positions[indexes].iter_mut().filter(|position| position.next < (term, Lsn(end))) {
-        *position = Position { next: (term, Lsn(end)), clock_ms: position.clock_ms.max(clock_ms) };
+    for position in positions[indexes]
+        .iter_mut()
+        .filter(|position| position.next < (term, Lsn(end)))
+    {
+        *position = Position {
+            next: (term, Lsn(end)),
+            clock_ms: position.clock_ms.max(clock_ms),
+        };
     }
     Ok(())
 }

@@ -27,7 +27,11 @@ impl LogCodec {
 }
 
 fn missing_key(header: &SegmentHeader, keys: &Keyring) -> String {
-    format!("it is encrypted with key {}, and {}", header.key_number, keys.said())
+    format!(
+        "it is encrypted with key {}, and {}",
+        header.key_number,
+        keys.said()
+    )
 }
 
 impl Codec for LogCodec {
@@ -37,12 +41,17 @@ impl Codec for LogCodec {
 
     fn encoder(&self, header: &SegmentHeader) -> Result<Box<dyn FrameEncoder>, String> {
         let (keys, compression) = &*self.lock();
-        Ok(Box::new(SegmentEncoder(Encoder::of(header, keys).ok_or_else(|| missing_key(header, keys))?, *compression)))
+        Ok(Box::new(SegmentEncoder(
+            Encoder::of(header, keys).ok_or_else(|| missing_key(header, keys))?,
+            *compression,
+        )))
     }
 
     fn decoder(&self, header: &SegmentHeader) -> Result<Box<dyn FrameDecoder>, String> {
         let (keys, _) = &*self.lock();
-        Ok(Box::new(Decoder::of(header, keys).ok_or_else(|| missing_key(header, keys))?))
+        Ok(Box::new(
+            Decoder::of(header, keys).ok_or_else(|| missing_key(header, keys))?,
+        ))
     }
 }
 
@@ -55,7 +64,12 @@ impl FrameEncoder for SegmentEncoder {
 }
 
 impl FrameDecoder for Decoder {
-    fn decode<'a>(&'a mut self, header: &FrameHeader, stored: &'a [u8]) -> Result<&'a [u8], String> {
-        self.open(header, stored).map_err(|error| error.into_error().why.into_owned())
+    fn decode<'a>(
+        &'a mut self,
+        header: &FrameHeader,
+        stored: &'a [u8],
+    ) -> Result<&'a [u8], String> {
+        self.open(header, stored)
+            .map_err(|error| error.into_error().why.into_owned())
     }
 }

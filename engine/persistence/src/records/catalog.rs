@@ -1,5 +1,5 @@
-//! The index definitions, aliases, synonyms, dictionaries, numbers of state machine stores, links and sinks, which all cores share and
-//! which are persisted as system records.
+//! The index definitions, aliases, synonyms, dictionaries, numbers of state machine stores, links
+//! and sinks, which all cores share and which are persisted as system records.
 
 use crate::records::SystemRecordError;
 use crate::records::fork::Fork;
@@ -18,7 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(crate) const RECORD_PREFIX: &[u8] = b"index/";
 /// The start of an alias's record name. It extends [`RECORD_PREFIX`].
 const ALIAS_PREFIX: &[u8] = b"index/alias/";
-/// The start of the record of an index's synonyms. With an empty index name, it has the namespace's dictionaries.
+/// The start of the record of an index's synonyms. With an empty index name, it has the namespace's
+/// dictionaries.
 const LEXICON_PREFIX: &[u8] = b"index/words/";
 /// The start of the record of a namespace's number of state machine stores.
 pub(crate) const STORES_PREFIX: &[u8] = b"machine-stores/";
@@ -40,7 +41,10 @@ pub struct Catalog {
 
 /// Clients match these words.
 pub fn unknown_index(name: &[u8]) -> Error {
-    Error::syntax(format!("Unknown index name '{}': no such index", name[..name.len().min(64)].escape_ascii()))
+    Error::syntax(format!(
+        "Unknown index name '{}': no such index",
+        name[..name.len().min(64)].escape_ascii()
+    ))
 }
 
 impl Catalog {
@@ -50,7 +54,8 @@ impl Catalog {
 
     /// The index with this name or alias.
     pub fn resolve(&self, db: Db, name: &[u8]) -> Option<&Arc<Schema>> {
-        self.get(db, name).or_else(|| self.get(db, self.aliases.get(&(db, name.to_vec()))?))
+        self.get(db, name)
+            .or_else(|| self.get(db, self.aliases.get(&(db, name.to_vec()))?))
     }
 
     /// The definitions, ordered by database and name.
@@ -64,31 +69,42 @@ impl Catalog {
             return Err(Error::new("Index", "already exists"));
         }
         if self.iter().filter(|(other, _)| *other == db).count() >= INDEXES_MAX {
-            return Err(Error::too_large(format!("more than {INDEXES_MAX} indexes in a namespace")));
+            return Err(Error::too_large(format!(
+                "more than {INDEXES_MAX} indexes in a namespace"
+            )));
         }
         self.replace(db, schema);
         Ok(())
     }
 
     pub fn replace(&mut self, db: Db, schema: Schema) {
-        self.indexes.insert((db, schema.name().into()), Arc::new(schema));
+        self.indexes
+            .insert((db, schema.name().into()), Arc::new(schema));
     }
 
     /// Removes an index, its aliases and its synonyms.
     pub fn remove(&mut self, db: Db, name: &str) {
         self.indexes.remove(&(db, name.into()));
         self.lexicons.remove(&(db, name.into()));
-        self.aliases.retain(|(other, _), target| (*other, &**target) != (db, name.as_bytes()));
+        self.aliases
+            .retain(|(other, _), target| (*other, &**target) != (db, name.as_bytes()));
     }
 
     pub fn set_alias(&mut self, db: Db, alias: &[u8], target: &[u8]) -> Result<(), Error> {
         if alias.is_empty() || alias.len() > NAME_BYTES_MAX {
-            return Err(Error::syntax(format!("an alias must have 1 to {NAME_BYTES_MAX} bytes")));
+            return Err(Error::syntax(format!(
+                "an alias must have 1 to {NAME_BYTES_MAX} bytes"
+            )));
         }
-        let others =
-            self.aliases.range((db, Vec::new())..).take_while(|((other, _), _)| *other == db).filter(|((_, name), _)| name != alias);
+        let others = self
+            .aliases
+            .range((db, Vec::new())..)
+            .take_while(|((other, _), _)| *other == db)
+            .filter(|((_, name), _)| name != alias);
         if others.count() >= ALIASES_MAX {
-            return Err(Error::too_large(format!("more than {ALIASES_MAX} index aliases in a namespace")));
+            return Err(Error::too_large(format!(
+                "more than {ALIASES_MAX} index aliases in a namespace"
+            )));
         }
         self.aliases.insert((db, alias.into()), target.into());
         Ok(())
@@ -104,10 +120,21 @@ impl Catalog {
     }
 
     /// Changes nothing if `change` fails.
-    pub fn change_lexicon<T>(&mut self, db: Db, index: &str, change: impl FnOnce(&mut Lexicon) -> Result<T, Error>) -> Result<T, Error> {
-        let mut lexicon = self.lexicon(db, index).map(|known| Lexicon::clone(known)).unwrap_or_default();
+    pub fn change_lexicon<T>(
+        &mut self,
+        db: Db,
+        index: &str,
+        change: impl FnOnce(&mut Lexicon) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut lexicon = self
+            .lexicon(db, index)
+            .map(|known| Lexicon::clone(known))
+            .unwrap_or_default();
         let result = change(&mut lexicon)?;
-        let others = self.lexicons.iter().filter(|((other, name), _)| *other == db && name != index.as_bytes());
+        let others = self
+            .lexicons
+            .iter()
+            .filter(|((other, name), _)| *other == db && name != index.as_bytes());
         Lexicon::check_total(others.map(|(_, other)| &**other).chain([&lexicon]))?;
         if lexicon.is_empty() {
             self.lexicons.remove(&(db, index.into()));
@@ -117,13 +144,15 @@ impl Catalog {
         Ok(result)
     }
 
-    /// Gives a namespace `count` stores unless it has some, and returns how many it has. `None` if `count` is invalid.
+    /// Gives a namespace `count` stores unless it has some, and returns how many it has. `None` if
+    /// `count` is invalid.
     pub fn add_stores(&mut self, db: Db, count: &[u8]) -> Option<u8> {
         let count = parse_u64(count).filter(|count| (1..=STORES_MAX.into()).contains(count))?;
         Some(*self.store_counts.entry(db).or_insert(count as u8))
     }
 
-    /// The links, counters and sinks. A namespace keeps an empty definition, which supersedes the copies in its change index.
+    /// The links, counters and sinks. A namespace keeps an empty definition, which supersedes the
+    /// copies in its change index.
     pub fn changes(&self) -> &Definitions {
         &self.changes
     }
@@ -141,12 +170,21 @@ impl Catalog {
         self.changes.get(&db)?.sink(name)
     }
 
-    pub fn edit_changes(&mut self, db: Db, edit: impl FnOnce(&Definition) -> Result<Definition, String>) -> Result<(), String> {
-        edit(&self.changes.get(&db).cloned().unwrap_or_default()).map(|next| _ = self.changes.insert(db, Arc::new(next)))
+    pub fn edit_changes(
+        &mut self,
+        db: Db,
+        edit: impl FnOnce(&Definition) -> Result<Definition, String>,
+    ) -> Result<(), String> {
+        edit(&self.changes.get(&db).cloned().unwrap_or_default())
+            .map(|next| _ = self.changes.insert(db, Arc::new(next)))
     }
 
     pub fn clear(&mut self, db: Db) {
-        if let Some(definition) = self.changes.get_mut(&db).filter(|definition| !definition.is_empty()) {
+        if let Some(definition) = self
+            .changes
+            .get_mut(&db)
+            .filter(|definition| !definition.is_empty())
+        {
             *definition = Arc::new(definition.cleared());
         }
         self.store_counts.remove(&db);
@@ -158,46 +196,94 @@ impl Catalog {
     /// The system records, without their version byte and without [`Fork::records`].
     pub fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let record = |prefix: &[u8], (db, name): &(Db, Vec<u8>), value: &[u8]| {
-            ([prefix, format!("{}/", db.0).as_bytes(), name].concat(), value.into())
+            (
+                [prefix, format!("{}/", db.0).as_bytes(), name].concat(),
+                value.into(),
+            )
         };
-        let indexes = self.indexes.iter().map(move |(key, schema)| record(RECORD_PREFIX, key, schema.encoded()));
-        let lexicons = self.lexicons.iter().map(move |(key, lexicon)| record(LEXICON_PREFIX, key, &lexicon.encode()));
-        let stores =
-            self.store_counts.iter().map(|(db, count)| ([STORES_PREFIX, db.0.to_string().as_bytes()].concat(), count.to_string().into()));
-        let changes = self.changes.iter().map(|(db, changes)| ([CHANGES_PREFIX, db.0.to_string().as_bytes()].concat(), changes.encode()));
-        indexes
-            .chain(stores)
-            .chain(changes)
-            .chain(lexicons)
-            .chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
+        let indexes = self
+            .indexes
+            .iter()
+            .map(move |(key, schema)| record(RECORD_PREFIX, key, schema.encoded()));
+        let lexicons = self
+            .lexicons
+            .iter()
+            .map(move |(key, lexicon)| record(LEXICON_PREFIX, key, &lexicon.encode()));
+        let stores = self.store_counts.iter().map(|(db, count)| {
+            (
+                [STORES_PREFIX, db.0.to_string().as_bytes()].concat(),
+                count.to_string().into(),
+            )
+        });
+        let changes = self.changes.iter().map(|(db, changes)| {
+            (
+                [CHANGES_PREFIX, db.0.to_string().as_bytes()].concat(),
+                changes.encode(),
+            )
+        });
+        indexes.chain(stores).chain(changes).chain(lexicons).chain(
+            self.aliases
+                .iter()
+                .map(move |(key, target)| record(ALIAS_PREFIX, key, target)),
+        )
     }
 
     /// Reads the catalog's records among `stored`, whose version bytes the caller has checked.
     pub fn from_records(stored: &Records) -> Result<Catalog, SystemRecordError> {
-        let mut catalog = Catalog { fork: Fork::from_records(stored)?, ..Catalog::default() };
-        for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(RECORD_PREFIX)) {
+        let mut catalog = Catalog {
+            fork: Fork::from_records(stored)?,
+            ..Catalog::default()
+        };
+        for (record, value) in stored
+            .iter()
+            .filter(|(name, _)| name.starts_with(RECORD_PREFIX))
+        {
             let invalid = |why: String| SystemRecordError::Invalid(record.clone(), why);
-            let (alias, lexicon) = (record.strip_prefix(ALIAS_PREFIX), record.strip_prefix(LEXICON_PREFIX));
-            let mut parts = alias.or(lexicon).unwrap_or(&record[RECORD_PREFIX.len()..]).splitn(2, |byte| *byte == b'/');
-            let db = parts.next().and_then(|number| str::from_utf8(number).ok()?.parse().ok());
+            let (alias, lexicon) = (
+                record.strip_prefix(ALIAS_PREFIX),
+                record.strip_prefix(LEXICON_PREFIX),
+            );
+            let mut parts = alias
+                .or(lexicon)
+                .unwrap_or(&record[RECORD_PREFIX.len()..])
+                .splitn(2, |byte| *byte == b'/');
+            let db = parts
+                .next()
+                .and_then(|number| str::from_utf8(number).ok()?.parse().ok());
             let db = Db(db.ok_or_else(|| invalid("invalid database number".into()))?);
             let name = parts.next().unwrap_or_default();
             match (alias, lexicon) {
                 (Some(_), _) => catalog.set_alias(db, name, &value[1..]),
-                (_, Some(_)) => {
-                    Lexicon::decode(&value[1..]).map(|lexicon| _ = catalog.lexicons.insert((db, name.into()), Arc::new(lexicon)))
-                }
+                (_, Some(_)) => Lexicon::decode(&value[1..]).map(|lexicon| {
+                    _ = catalog
+                        .lexicons
+                        .insert((db, name.into()), Arc::new(lexicon))
+                }),
                 _ => Schema::decode(&value[1..]).and_then(|schema| catalog.insert(db, schema)),
             }
             .map_err(|error| invalid(error.message))?;
         }
-        for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(STORES_PREFIX)) {
-            let added = parse_u64(&record[STORES_PREFIX.len()..]).and_then(|db| catalog.add_stores(Db(db.try_into().ok()?), &value[1..]));
-            added.ok_or_else(|| SystemRecordError::Invalid(record.clone(), "invalid database or number of stores".into()))?;
+        for (record, value) in stored
+            .iter()
+            .filter(|(name, _)| name.starts_with(STORES_PREFIX))
+        {
+            let added = parse_u64(&record[STORES_PREFIX.len()..])
+                .and_then(|db| catalog.add_stores(Db(db.try_into().ok()?), &value[1..]));
+            added.ok_or_else(|| {
+                SystemRecordError::Invalid(
+                    record.clone(),
+                    "invalid database or number of stores".into(),
+                )
+            })?;
         }
-        for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(CHANGES_PREFIX)) {
+        for (record, value) in stored
+            .iter()
+            .filter(|(name, _)| name.starts_with(CHANGES_PREFIX))
+        {
             let db = parse_u64(&record[CHANGES_PREFIX.len()..]).and_then(|db| db.try_into().ok());
-            let (db, definition) = db.zip(Definition::decode(&value[1..])).ok_or_else(|| SystemRecordError::Version(record.clone()))?;
+            let (db, definition) = db
+                .zip(Definition::decode(&value[1..]))
+                .ok_or_else(|| SystemRecordError::Version(record.clone()))?;
             catalog.changes.insert(Db(db), Arc::new(definition));
         }
         Ok(catalog)
@@ -214,7 +300,10 @@ pub struct SharedCatalog {
 
 impl SharedCatalog {
     pub fn get(&self) -> Arc<Catalog> {
-        self.catalog.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.catalog
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// The catalog's numbers of stores, for routing without a lock.
@@ -234,7 +323,8 @@ impl SharedCatalog {
         let result = change(&mut next);
         if next != **current {
             for db in current.store_counts.keys().chain(next.store_counts.keys()) {
-                self.store_counts.set(*db, next.store_counts.get(db).copied().unwrap_or(0));
+                self.store_counts
+                    .set(*db, next.store_counts.get(db).copied().unwrap_or(0));
             }
             *current = Arc::new(next);
             self.version.fetch_add(1, Ordering::Release);

@@ -1,6 +1,7 @@
 //! The system records that suspend links and sinks after a [fork](crate::timeline).
 //!
-//! An older leader would delete them, so they need feature level 6. Below it, only the members' timeline files hold a fork.
+//! An older leader would delete them, so they need feature level 6. Below it, only the members'
+//! timeline files hold a fork.
 
 use super::SystemRecordError;
 use shards::Db;
@@ -41,23 +42,38 @@ impl Fork {
         self.resumed_ms.insert(db, now_ms.max(self.time_ms()));
     }
 
-    /// The system records, without their version byte. Below level 6, these are only those that standalone data has brought along.
+    /// The system records, without their version byte. Below level 6, these are only those that
+    /// standalone data has brought along.
     pub fn records(&self, level: FeatureLevel) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        let resumed = self.resumed_ms.iter().map(|(db, time_ms)| ([RESUMED_PREFIX, db.0.to_string().as_bytes()].concat(), *time_ms));
-        let forked_ms = if level >= FeatureLevel::V6 { self.time_ms() } else { self.recorded_ms };
+        let resumed = self.resumed_ms.iter().map(|(db, time_ms)| {
+            (
+                [RESUMED_PREFIX, db.0.to_string().as_bytes()].concat(),
+                *time_ms,
+            )
+        });
+        let forked_ms = if level >= FeatureLevel::V6 {
+            self.time_ms()
+        } else {
+            self.recorded_ms
+        };
         let forked = (forked_ms > 0).then(|| (RECORD.to_vec(), forked_ms));
-        resumed.chain(forked).map(|(name, time_ms)| (name, time_ms.to_string().into_bytes()))
+        resumed
+            .chain(forked)
+            .map(|(name, time_ms)| (name, time_ms.to_string().into_bytes()))
     }
 
     pub(super) fn from_records(stored: &Records) -> Result<Fork, SystemRecordError> {
         let mut fork = Fork::default();
         for (name, value) in stored {
-            let invalid = || SystemRecordError::Invalid(name.clone(), "invalid database or time".into());
+            let invalid =
+                || SystemRecordError::Invalid(name.clone(), "invalid database or time".into());
             let time_ms = || value.get(1..).and_then(parse_u64).ok_or_else(invalid);
             if name == RECORD {
                 fork.recorded_ms = time_ms()?;
             } else if let Some(number) = name.strip_prefix(RESUMED_PREFIX) {
-                let db = parse_u64(number).and_then(|db| db.try_into().ok()).ok_or_else(invalid)?;
+                let db = parse_u64(number)
+                    .and_then(|db| db.try_into().ok())
+                    .ok_or_else(invalid)?;
                 fork.resumed_ms.insert(Db(db), time_ms()?);
             }
         }

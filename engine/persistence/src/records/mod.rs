@@ -1,4 +1,5 @@
-//! The stored form of system records: users, roles, tokens, namespaces, search indexes and the cluster map.
+//! The stored form of system records: users, roles, tokens, namespaces, search indexes and the
+//! cluster map.
 //!
 //! Each value starts with a format version byte. In version 1 the rest is text:
 //!
@@ -38,11 +39,15 @@ pub const NAMESPACE: &[u8] = b"namespace/";
 pub const SETTING: &[u8] = b"setting/";
 pub const CONFIGURED: &[u8] = b"configured/";
 
-/// Why stored system records cannot be used. The server then refuses to start, rather than run with weaker protection.
+/// Why stored system records cannot be used. The server then refuses to start, rather than run with
+/// weaker protection.
 #[derive(Debug, thiserror::Error)]
 pub enum SystemRecordError {
     /// The named record was written by a newer release.
-    #[error("system record '{}' has an unsupported format version; use a newer release", .0.escape_ascii())]
+    #[error(
+        "system record '{}' has an unsupported format version; use a newer release",
+        .0.escape_ascii()
+    )]
     Version(Vec<u8>),
     /// The named record cannot be parsed or applied, for the given reason.
     #[error("cannot load system record '{}': {}", .0.escape_ascii(), .1)]
@@ -54,12 +59,20 @@ pub enum SystemRecordError {
 
 pub fn namespace_records(namespaces: &Namespaces) -> Records {
     let name = |number: u16| [NAMESPACE, number.to_string().as_bytes()].concat();
-    namespaces.iter().map(|namespace| (name(namespace.db.0), namespace.to_string().into_bytes())).collect()
+    namespaces
+        .iter()
+        .map(|namespace| (name(namespace.db.0), namespace.to_string().into_bytes()))
+        .collect()
 }
 
-/// Whether `stored` supersedes the `namespaces` file that earlier releases kept in the data directory.
+/// Whether `stored` supersedes the `namespaces` file that earlier releases kept in the data
+/// directory.
 pub(crate) fn has_namespaces(stored: &Records) -> bool {
-    stored.keys().any(|name| name.strip_prefix(CONFIGURED).unwrap_or(name).starts_with(NAMESPACE))
+    stored.keys().any(|name| {
+        name.strip_prefix(CONFIGURED)
+            .unwrap_or(name)
+            .starts_with(NAMESPACE)
+    })
 }
 
 /// Splits stored records into definitions and baseline, without version bytes.
@@ -67,12 +80,22 @@ pub fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError
     let (mut definitions, mut baseline) = (Records::new(), Records::new());
     level::decode(stored)?;
     for (name, value) in stored.iter().filter(|(name, _)| *name != level::RECORD) {
-        let [FORMAT_VERSION, value @ ..] = value.as_slice() else { return Err(SystemRecordError::Version(name.clone())) };
+        let [FORMAT_VERSION, value @ ..] = value.as_slice() else {
+            return Err(SystemRecordError::Version(name.clone()));
+        };
         match name.strip_prefix(CONFIGURED) {
             Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
             None if name.starts_with(SETTING) || name.starts_with(cluster_map::RECORDS) => None,
-            None if name.starts_with(catalog::RECORD_PREFIX) || name == cluster_map::PINS_RECORD => None,
-            None if name.starts_with(catalog::STORES_PREFIX) || name.starts_with(catalog::CHANGES_PREFIX) => None,
+            None if name.starts_with(catalog::RECORD_PREFIX)
+                || name == cluster_map::PINS_RECORD =>
+            {
+                None
+            }
+            None if name.starts_with(catalog::STORES_PREFIX)
+                || name.starts_with(catalog::CHANGES_PREFIX) =>
+            {
+                None
+            }
             None => definitions.insert(name.clone(), value.to_vec()),
         };
     }
@@ -84,7 +107,9 @@ pub fn validate(stored: &Records) -> Result<(), SystemRecordError> {
     let (definitions, _) = decode(stored)?;
     cluster_map::View::read(stored)?;
     Catalog::from_records(stored)?;
-    let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
+    let (namespaces, acl) = definitions
+        .into_iter()
+        .partition(|(name, _)| name.starts_with(NAMESPACE));
     let (settings, empty) = (Settings::default(), Baseline::default());
     merge::users(acl, &empty, &empty, &Users::new(&settings), &settings)?;
     merge::namespaces(namespaces, &empty, &empty, &settings).map(drop)

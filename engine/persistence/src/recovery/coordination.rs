@@ -65,28 +65,41 @@ pub(crate) struct Decision {
     pub(crate) ends: HashMap<StreamId, Lsn>,
     /// Parts of incomplete cross-shard writes: WAL, coordinating core and transaction number.
     pub(crate) dropped: HashSet<(StreamId, u16, u64)>,
-    /// Namespaces whose entries are skipped from this LSN on, because their base snapshot is missing.
+    /// Namespaces whose entries are skipped from this LSN on, because their base snapshot is
+    /// missing.
     pub(crate) gaps: Vec<(StreamId, Db, Lsn)>,
 }
 
 impl Decision {
-    /// Whether replay corrects inaccurate timestamps in a WAL. It must not if a server has already started without the corrections and
-    /// logged more, because those later entries depend on the uncorrected state.
+    /// Whether replay corrects inaccurate timestamps in a WAL. It must not if a server has already
+    /// started without the corrections and logged more, because those later entries depend on the
+    /// uncorrected state.
     pub(crate) fn corrects(&self, stream: StreamId) -> bool {
         self.dropped.contains(&correction_marker(stream))
-            || !self.ends.iter().any(|(later, end)| later.generation > stream.generation && *end > Lsn(1))
+            || !self
+                .ends
+                .iter()
+                .any(|(later, end)| later.generation > stream.generation && *end > Lsn(1))
     }
 
     /// Whether `repair` has run since this WAL was written.
     pub(crate) fn is_repaired(&self, stream: StreamId) -> bool {
-        self.dropped.iter().any(|marker| marker.0.generation > stream.generation && *marker == repair_marker(marker.0.generation))
+        self.dropped.iter().any(|marker| {
+            marker.0.generation > stream.generation && *marker == repair_marker(marker.0.generation)
+        })
     }
 
-    /// Whether replay skips an entry: its cross-shard write is incomplete, or its namespace lacks a base snapshot. Entries that flush a
-    /// namespace still apply.
+    /// Whether replay skips an entry: its cross-shard write is incomplete, or its namespace lacks a
+    /// base snapshot. Entries that flush a namespace still apply.
     pub(crate) fn skips(&self, stream: StreamId, lsn: Lsn, entry: &Entry<'_>) -> bool {
-        entry.part.is_some_and(|part| self.dropped.contains(&(stream, part.origin, part.number)))
-            || (entry.partition != PARTITION_ALL && self.gaps.iter().any(|(of, db, from)| (*of, *db) == (stream, entry.db) && lsn >= *from))
+        entry
+            .part
+            .is_some_and(|part| self.dropped.contains(&(stream, part.origin, part.number)))
+            || (entry.partition != PARTITION_ALL
+                && self
+                    .gaps
+                    .iter()
+                    .any(|(of, db, from)| (*of, *db) == (stream, entry.db) && lsn >= *from))
     }
 }
 
@@ -116,7 +129,10 @@ impl RecoveryState {
 
     /// The applied and total bytes of snapshot and WAL. The total is zero until it is known.
     pub fn progress(&self) -> (u64, u64) {
-        (self.bytes_done.load(Ordering::Relaxed), self.bytes_total.load(Ordering::Relaxed))
+        (
+            self.bytes_done.load(Ordering::Relaxed),
+            self.bytes_total.load(Ordering::Relaxed),
+        )
     }
 
     /// Entries and records applied.
@@ -149,15 +165,26 @@ impl RecoveryState {
     }
 
     /// The result of `verify`, or of the first call for this file.
-    pub(crate) async fn verify_once<E>(&self, path: &Path, verify: impl Future<Output = Result<bool, E>>) -> Result<bool, E> {
+    pub(crate) async fn verify_once<E>(
+        &self,
+        path: &Path,
+        verify: impl Future<Output = Result<bool, E>>,
+    ) -> Result<bool, E> {
         if let Some(is_intact) = self.coordination().verified.get(path) {
             return Ok(*is_intact);
         }
-        verify.await.inspect(|is_intact| _ = self.coordination().verified.insert(path.to_owned(), *is_intact))
+        verify.await.inspect(|is_intact| {
+            _ = self
+                .coordination()
+                .verified
+                .insert(path.to_owned(), *is_intact)
+        })
     }
 
     fn coordination(&self) -> MutexGuard<'_, Coordination> {
-        self.coordination.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.coordination
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     /// Aborts recovery on all cores. The first error is kept.
@@ -174,13 +201,18 @@ impl RecoveryState {
         self.log_bytes.store(log_bytes, Ordering::Relaxed);
         self.bytes_done.store(0, Ordering::Relaxed);
         self.entries_done.store(0, Ordering::Relaxed);
-        self.bytes_total.store(base_bytes + log_bytes, Ordering::Relaxed);
+        self.bytes_total
+            .store(base_bytes + log_bytes, Ordering::Relaxed);
     }
 
     /// Whether recovery is expected to be brief: nothing to load has been found so far.
     pub(crate) fn is_short(&self) -> bool {
         let coordination = self.coordination();
-        coordination.refusal.is_none() && coordination.inventory.as_ref().is_none_or(|inventory| inventory.is_new())
+        coordination.refusal.is_none()
+            && coordination
+                .inventory
+                .as_ref()
+                .is_none_or(|inventory| inventory.is_new())
     }
 
     pub(crate) fn publish_inventory(&self, inventory: Inventory) {
@@ -202,10 +234,15 @@ impl RecoveryState {
     }
 
     /// Takes all scan results once every core has published its own. Only core 0 calls this.
-    pub(crate) fn take_scans(&self, attempt: usize, placement: SlotMap) -> Option<Result<Vec<ScanResult>, Refused>> {
+    pub(crate) fn take_scans(
+        &self,
+        attempt: usize,
+        placement: SlotMap,
+    ) -> Option<Result<Vec<ScanResult>, Refused>> {
         let mut coordination = self.coordination();
         let attempt_state = coordination.attempt_state(attempt);
-        let all = (attempt_state.scans_done == placement.core_count()).then(|| std::mem::take(&mut attempt_state.scans));
+        let all = (attempt_state.scans_done == placement.core_count())
+            .then(|| std::mem::take(&mut attempt_state.scans));
         unless_aborted(&coordination, all)
     }
 
@@ -228,10 +265,15 @@ impl RecoveryState {
     }
 
     /// Once all cores have tried to load the snapshot, the error that makes it unusable, if any.
-    pub(crate) fn placed(&self, attempt: usize, placement: SlotMap) -> Option<Result<Option<RecoveryError>, Refused>> {
+    pub(crate) fn placed(
+        &self,
+        attempt: usize,
+        placement: SlotMap,
+    ) -> Option<Result<Option<RecoveryError>, Refused>> {
         let mut coordination = self.coordination();
         let attempt_state = coordination.attempt_state(attempt);
-        let snapshot_error = (attempt_state.placed == placement.core_count()).then(|| attempt_state.snapshot_error.clone());
+        let snapshot_error = (attempt_state.placed == placement.core_count())
+            .then(|| attempt_state.snapshot_error.clone());
         unless_aborted(&coordination, snapshot_error)
     }
 
@@ -244,10 +286,15 @@ impl RecoveryState {
     }
 
     /// The newest timestamp that any core saw, once all have finished replay.
-    pub(crate) fn applied(&self, attempt: usize, placement: SlotMap) -> Option<Result<u64, Refused>> {
+    pub(crate) fn applied(
+        &self,
+        attempt: usize,
+        placement: SlotMap,
+    ) -> Option<Result<u64, Refused>> {
         let mut coordination = self.coordination();
         let attempt_state = coordination.attempt_state(attempt);
-        let clock_ms = (attempt_state.applied == placement.core_count()).then_some(attempt_state.clock_ms);
+        let clock_ms =
+            (attempt_state.applied == placement.core_count()).then_some(attempt_state.clock_ms);
         unless_aborted(&coordination, clock_ms)
     }
 
@@ -261,7 +308,8 @@ impl RecoveryState {
         unless_aborted(&coordination, coordination.identity.clone())
     }
 
-    /// Reports that one core has loaded `keys` keys and opened its WAL. Serving starts when the last core reports.
+    /// Reports that one core has loaded `keys` keys and opened its WAL. Serving starts when the
+    /// last core reports.
     pub(crate) fn report_ready(&self, core: CoreId, keys: u64, placement: SlotMap) {
         self.keys.fetch_add(keys, Ordering::Relaxed);
         let mut coordination = self.coordination();
@@ -277,7 +325,11 @@ impl RecoveryState {
 pub(crate) struct Refused;
 
 fn unless_aborted<T>(coordination: &Coordination, what: Option<T>) -> Option<Result<T, Refused>> {
-    if coordination.refusal.is_some() { Some(Err(Refused)) } else { what.map(Ok) }
+    if coordination.refusal.is_some() {
+        Some(Err(Refused))
+    } else {
+        what.map(Ok)
+    }
 }
 
 impl Coordination {

@@ -1,4 +1,5 @@
-//! Recovery that changes no file and keeps no data, so that `check`, `repair` and `backup verify` can report what a start would do.
+//! Recovery that changes no file and keeps no data, so that `check`, `repair` and `backup verify`
+//! can report what a start would do.
 
 use super::inventory::Inventory;
 use super::log_scan::Reader;
@@ -40,7 +41,8 @@ const DB_COUNT: u16 = 1024;
 /// A member is replayed in at least this many passes, each with a part of the keyspace in memory.
 const MEMBER_SLICES: u16 = 4;
 
-/// Loads and replays a data directory as a start would, without changing it. The caller ensures that no server is using it.
+/// Loads and replays a data directory as a start would, without changing it. The caller ensures
+/// that no server is using it.
 ///
 /// # Errors
 /// The error with which a server would refuse to start.
@@ -50,10 +52,12 @@ pub fn dry_run(directory: &DataDir, keys: &Keyring) -> Result<ReplayReport, Reco
     let (directory, keys) = (directory.clone(), keys.clone());
     let task = Task::new(FileOwner::Load, |ctx| async move {
         ctx.set_read_only();
-        replay_in_slices(&ctx, &directory, &keys).await.map_err(|failed| match failed {
-            Failed::Here(error) => error,
-            Failed::There(_) => unreachable!("a dry run has one core"),
-        })
+        replay_in_slices(&ctx, &directory, &keys)
+            .await
+            .map_err(|failed| match failed {
+                Failed::Here(error) => error,
+                Failed::There(_) => unreachable!("a dry run has one core"),
+            })
     });
     TaskRunner::new(Settings::default())?.run(task)
 }
@@ -68,7 +72,10 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
     let snapshot = log.summary().snapshot;
     let folder = snapshot.as_ref().map(|snapshot| root.join(&snapshot.dir));
     let snapshot_bytes = folder.as_deref().map_or(0, folder_bytes);
-    let mut runner = TaskRunner::new(Settings { keys: keys.clone(), ..Settings::default() })?;
+    let mut runner = TaskRunner::new(Settings {
+        keys: keys.clone(),
+        ..Settings::default()
+    })?;
     let slices = SlotMap::new(slices_to_fit(snapshot_bytes).max(MEMBER_SLICES));
     let progress = Arc::new(RecoveryState::none());
     for slice in slices.cores() {
@@ -76,13 +83,36 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
         let (directory, folder, progress) = (directory.clone(), folder.clone(), progress.clone());
         let load = Task::new(FileOwner::Load, |task| async move {
             task.set_read_only();
-            load_snapshot(&task, &directory, folder.as_deref(), slices.partitions_of(slice), &progress).await
+            load_snapshot(
+                &task,
+                &directory,
+                folder.as_deref(),
+                slices.partitions_of(slice),
+                &progress,
+            )
+            .await
         });
-        let mut positions = Position::all_after(runner.run(load.numbered_from(u64::from(slice.0) << 32))?.as_ref());
-        let (shard, partitions, mut applied) = (&mut runner.shard, slices.partitions_of(slice), Ok(()));
+        let mut positions = Position::all_after(
+            runner
+                .run(load.numbered_from(u64::from(slice.0) << 32))?
+                .as_ref(),
+        );
+        let (shard, partitions, mut applied) =
+            (&mut runner.shard, slices.partitions_of(slice), Ok(()));
         let replayed = log.replay(snapshot.as_ref(), &mut |batch| {
-            applied = apply(&batch, shard, PackLimits::default(), &partitions, &mut positions, &mut Changed::default());
-            if applied.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            applied = apply(
+                &batch,
+                shard,
+                PackLimits::default(),
+                &partitions,
+                &mut positions,
+                &mut Changed::default(),
+            );
+            if applied.is_ok() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         });
         replayed.map_err(|error| damaged(error.to_string()))?;
         applied.map_err(|error| damaged(error.to_string()))?;
@@ -91,18 +121,42 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
     Ok(())
 }
 
-async fn replay_in_slices(ctx: &TaskContext, directory: &DataDir, keys: &Keyring) -> Result<ReplayReport, Failed> {
+async fn replay_in_slices(
+    ctx: &TaskContext,
+    directory: &DataDir,
+    keys: &Keyring,
+) -> Result<ReplayReport, Failed> {
     let inventory = Inventory::find(ctx, directory, [0; 16], 0, FeatureLevel::LATEST).await?;
-    let reader = Reader { ctx: ctx.clone(), directory: directory.clone(), node: inventory.node, keys: keys.clone() };
+    let reader = Reader {
+        ctx: ctx.clone(),
+        directory: directory.clone(),
+        node: inventory.node,
+        keys: keys.clone(),
+    };
     let progress = RecoveryState::none();
-    let planner = Planner { me: CoreId(0), placement: SlotMap::new(1), progress: &progress, reader: &reader };
-    let shards = inventory.history.openings.values().map(|generation_manifest| generation_manifest.core_count).fold(1, u16::max);
+    let planner = Planner {
+        me: CoreId(0),
+        placement: SlotMap::new(1),
+        progress: &progress,
+        reader: &reader,
+    };
+    let shards = inventory
+        .history
+        .openings
+        .values()
+        .map(|generation_manifest| generation_manifest.core_count)
+        .fold(1, u16::max);
     let (mut attempt, mut snapshot_error) = (0, None);
     'snapshots: loop {
         let base = inventory.snapshots.get(attempt);
-        let decision = planner.decide(attempt, &inventory, base, snapshot_error.take()).await?;
+        let decision = planner
+            .decide(attempt, &inventory, base, snapshot_error.take())
+            .await?;
         let (_, bytes) = progress.progress();
-        let slices = bytes.div_ceil(SLICE_BYTES).clamp(1, u64::from(shards) * SLICES_PER_SHARD_MAX).max(slices_to_fit(bytes).into());
+        let slices = bytes
+            .div_ceil(SLICE_BYTES)
+            .clamp(1, u64::from(shards) * SLICES_PER_SHARD_MAX)
+            .max(slices_to_fit(bytes).into());
         let slices = SlotMap::new(slices.min(PARTITION_COUNT.into()) as u16);
         let replayed = RecoveryState::none();
         for slice in slices.cores() {
@@ -118,22 +172,34 @@ async fn replay_in_slices(ctx: &TaskContext, directory: &DataDir, keys: &Keyring
                 }
             }
             scope.apply(&reader, &decision, &replayed).await?;
-            // The records are the combined result of several files, so the error names the directory.
+            // The records are the combined result of several files, so the error names the
+            // directory.
             let root = directory.root();
-            let validated = ctx.with_shard(|state| records::validate(state.shard.system_records())).await;
-            validated.map_err(|error| RecoveryError::damaged(root, root.to_owned(), 0, error.to_string()))?;
+            let validated = ctx
+                .with_shard(|state| records::validate(state.shard.system_records()))
+                .await;
+            validated.map_err(|error| {
+                RecoveryError::damaged(root, root.to_owned(), 0, error.to_string())
+            })?;
         }
         return Ok(replayed.report());
     }
 }
 
-/// The slices that files of this size need on this machine. With `disk-limit`, the data can be larger than its memory.
+/// The slices that files of this size need on this machine. With `disk-limit`, the data can be
+/// larger than its memory.
 fn slices_to_fit(file_bytes: u64) -> u16 {
-    file_bytes.div_ceil((available_bytes() / 4).max(SLICE_BYTES)).min(PARTITION_COUNT.into()) as u16
+    file_bytes
+        .div_ceil((available_bytes() / 4).max(SLICE_BYTES))
+        .min(PARTITION_COUNT.into()) as u16
 }
 
 fn empty_shard() -> Shard {
-    Shard::new(ShardConfig { key_seed: KeySeed::new(boot::entropy()), chance_seed: 0, db_count: DB_COUNT })
+    Shard::new(ShardConfig {
+        key_seed: KeySeed::new(boot::entropy()),
+        chance_seed: 0,
+        db_count: DB_COUNT,
+    })
 }
 
 /// Runs tasks to completion on a shard of its own, without an event loop.
@@ -145,22 +211,43 @@ struct TaskRunner {
 
 impl TaskRunner {
     fn new(settings: Settings) -> Result<TaskRunner, RecoveryError> {
-        // Every spill segment of a snapshot stays open. If the limit stays too low, opening one reports it.
+        // Every spill segment of a snapshot stays open. If the limit stays too low, opening one
+        // reports it.
         _ = netio::placement::raise_descriptor_limit(1 << 20);
-        let kernel = Epoll::open(Options::default(), None).map_err(|error| RecoveryError::Machine(error.to_string()))?;
-        Ok(TaskRunner { kernel, shard: empty_shard(), settings: Arc::new(settings) })
+        let kernel = Epoll::open(Options::default(), None)
+            .map_err(|error| RecoveryError::Machine(error.to_string()))?;
+        Ok(TaskRunner {
+            kernel,
+            shard: empty_shard(),
+            settings: Arc::new(settings),
+        })
     }
 
     fn run<T>(&mut self, mut task: Task<Result<T, RecoveryError>>) -> Result<T, RecoveryError> {
-        let TaskRunner { kernel, shard, settings } = self;
-        let mut state = ShardState { shard, wal_buffer: &mut WalBuffer::default(), scan_lock: &mut ScanLock::default(), settings };
+        let TaskRunner {
+            kernel,
+            shard,
+            settings,
+        } = self;
+        let mut state = ShardState {
+            shard,
+            wal_buffer: &mut WalBuffer::default(),
+            scan_lock: &mut ScanLock::default(),
+            settings,
+        };
         let (now_ms, mut events) = (kernel.now().wall.0, Vec::new());
         loop {
             if let Some(result) = task.step(kernel, &mut state, now_ms) {
                 return result;
             }
-            let wait = if task.rest() == Rest::Files { Wait::AtMost(Duration::from_secs(1)) } else { Wait::Poll };
-            kernel.turn(wait, &mut events).map_err(|error| RecoveryError::Machine(error.to_string()))?;
+            let wait = if task.rest() == Rest::Files {
+                Wait::AtMost(Duration::from_secs(1))
+            } else {
+                Wait::Poll
+            };
+            kernel
+                .turn(wait, &mut events)
+                .map_err(|error| RecoveryError::Machine(error.to_string()))?;
             for event in events.drain(..) {
                 if let Event::File { token, outcome } = event {
                     task.take(FileOwner::of(token).1, outcome);

@@ -9,9 +9,11 @@ use std::path::{Path, PathBuf};
 /// Ends the description of damage to cold data that only a dry run finds.
 pub const COLD_DAMAGE_ADVICE: &str = "restore a backup, or delete these keys and run BGREWRITEAOF";
 /// Ends the description of a damaged spill segment whose snapshot has unlogged data.
-pub(crate) const UNLOGGED_ADVICE: &str = "the WAL lacks this snapshot's data, so restore the file, or remove its folder to accept the loss";
+pub(crate) const UNLOGGED_ADVICE: &str = "the WAL lacks this snapshot's data, so restore the file, \
+    or remove its folder to accept the loss";
 
-/// Why recovery failed. No existing file was changed, except that incomplete ones may have been deleted.
+/// Why recovery failed. No existing file was changed, except that incomplete ones may have been
+/// deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecoveryError {
     /// Another process has locked the directory.
@@ -58,27 +60,62 @@ pub struct Loss {
 impl RecoveryError {
     /// Whether a start that meets this error in a snapshot tries the previous one.
     pub(crate) fn allows_fallback(&self) -> bool {
-        matches!(self, RecoveryError::Damaged(Damage { why, .. }) if !why.ends_with(COLD_DAMAGE_ADVICE) && !why.ends_with(UNLOGGED_ADVICE))
+        matches!(
+            self,
+            RecoveryError::Damaged(Damage { why, .. })
+                if !why.ends_with(COLD_DAMAGE_ADVICE) && !why.ends_with(UNLOGGED_ADVICE)
+        )
     }
 
     /// The first line, without the advice for a start that has failed.
     pub(crate) fn summary(&self) -> String {
-        self.to_string().lines().next().unwrap_or_default().to_owned()
+        self.to_string()
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .to_owned()
     }
 
     /// A corrupt or missing file.
-    pub(crate) fn damaged(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>) -> RecoveryError {
-        RecoveryError::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: None })
+    pub(crate) fn damaged(
+        directory: &Path,
+        file: PathBuf,
+        at: u64,
+        why: impl Into<String>,
+    ) -> RecoveryError {
+        RecoveryError::Damaged(Damage {
+            file,
+            at,
+            why: why.into(),
+            directory: directory.to_owned(),
+            loss: None,
+        })
     }
 
     /// Committed entries are missing.
-    pub(crate) fn lost(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>, loss: Loss) -> RecoveryError {
-        RecoveryError::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: Some(loss) })
+    pub(crate) fn lost(
+        directory: &Path,
+        file: PathBuf,
+        at: u64,
+        why: impl Into<String>,
+        loss: Loss,
+    ) -> RecoveryError {
+        RecoveryError::Damaged(Damage {
+            file,
+            at,
+            why: why.into(),
+            directory: directory.to_owned(),
+            loss: Some(loss),
+        })
     }
 
     /// A failure to lock the directory.
     pub(crate) fn locking(directory: &Path, failure: FileFailure) -> RecoveryError {
-        if failure.cause.kind() == io::ErrorKind::WouldBlock { RecoveryError::InUse(directory.to_owned()) } else { failure.into() }
+        if failure.cause.kind() == io::ErrorKind::WouldBlock {
+            RecoveryError::InUse(directory.to_owned())
+        } else {
+            failure.into()
+        }
     }
 }
 
@@ -91,23 +128,44 @@ impl From<FileFailure> for RecoveryError {
 impl fmt::Display for RecoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RecoveryError::InUse(path) => write!(f, "another process is using {}; stop it, or choose another --dir", path.display()),
+            RecoveryError::InUse(path) => write!(
+                f,
+                "another process is using {}; stop it, or choose another --dir",
+                path.display()
+            ),
             RecoveryError::Machine(text) => f.write_str(text),
             RecoveryError::Key { file, why } => write!(
                 f,
-                "{} cannot be read: {why}\n  The server did not start and changed nothing. Provide the encryption keys with \
-                 --encryption-key-file or COREWHEEL_ENCRYPTION_KEY.",
+                "{} cannot be read: {why}\n  The server did not start and changed nothing. Provide \
+                 the encryption keys with --encryption-key-file or COREWHEEL_ENCRYPTION_KEY.",
                 file.display()
             ),
-            RecoveryError::Damaged(Damage { file, at, why, directory, loss }) => {
+            RecoveryError::Damaged(Damage {
+                file,
+                at,
+                why,
+                directory,
+                loss,
+            }) => {
                 write!(f, "{} is damaged at byte {at}: {why}", file.display())?;
-                if let Some(Loss { stream, from, known }) = loss {
+                if let Some(Loss {
+                    stream,
+                    from,
+                    known,
+                }) = loss
+                {
                     let count = (known.0 + 1).saturating_sub(from.0);
-                    write!(f, "\n  Entries {} to {} of {stream} were durable but are unreadable: at least {count}.", from.0, known.0)?;
+                    write!(
+                        f,
+                        "\n  Entries {} to {} of {stream} were durable but are unreadable: at \
+                         least {count}.",
+                        from.0, known.0
+                    )?;
                 }
                 write!(
                     f,
-                    "\n  The server did not start and changed nothing. Keep a copy of {0}, then run: corewheel check {0}",
+                    "\n  The server did not start and changed nothing. Keep a copy of {0}, then \
+                     run: corewheel check {0}",
                     directory.display()
                 )
             }
@@ -124,12 +182,28 @@ mod tests {
 
     #[test]
     fn error_reports_offset_and_lost_entries() {
-        let loss = Loss { stream: StreamId { generation: Generation(2), core: 1 }, from: Lsn(17), known: Lsn(41) };
-        let refusal = RecoveryError::lost(Path::new("/data"), PathBuf::from("/data/log/x.log"), 8192, "the checksum does not hold", loss);
+        let loss = Loss {
+            stream: StreamId {
+                generation: Generation(2),
+                core: 1,
+            },
+            from: Lsn(17),
+            known: Lsn(41),
+        };
+        let refusal = RecoveryError::lost(
+            Path::new("/data"),
+            PathBuf::from("/data/log/x.log"),
+            8192,
+            "the checksum does not hold",
+            loss,
+        );
         let text = refusal.to_string();
-        for words in
-            ["/data/log/x.log is damaged at byte 8192", "Entries 17 to 41 of generation 2 core 1", "at least 25", "Keep a copy of /data"]
-        {
+        for words in [
+            "/data/log/x.log is damaged at byte 8192",
+            "Entries 17 to 41 of generation 2 core 1",
+            "at least 25",
+            "Keep a copy of /data",
+        ] {
             assert!(text.contains(words), "{text}");
         }
     }

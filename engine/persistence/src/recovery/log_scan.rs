@@ -1,4 +1,5 @@
-//! The first pass over a WAL: verifies checksums, finds its end and collects the parts of cross-shard writes.
+//! The first pass over a WAL: verifies checksums, finds its end and collects the parts of
+//! cross-shard writes.
 
 use super::chunks::{Chunks, read_front};
 use super::error::{Loss, RecoveryError};
@@ -6,12 +7,15 @@ use super::plan::RequiredStream;
 use crate::codec::{DecodeError, Decoder};
 use crate::data_dir::DataDir;
 use crate::task::{Open, TaskContext};
-use crate::wal::scanner::{Visitor, WalScanner, first_lsn_hint, new_part, read_header, wrong_key_text};
+use crate::wal::scanner::{
+    Visitor, WalScanner, first_lsn_hint, new_part, read_header, wrong_key_text,
+};
 use base::fault_injection::{Bug, planted};
 use config::keyring::Keyring;
 use netio::{Aligned, FileRequest};
 use shards::wal::{
-    Entry, FRAME_HEADER_BYTES, FoundPart, FrameHeader, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, StreamId, Tail,
+    Entry, FRAME_HEADER_BYTES, FoundPart, FrameHeader, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES,
+    SegmentHeader, StreamId, Tail,
 };
 use std::ops::Range;
 
@@ -84,28 +88,59 @@ impl Reader {
         let mut chunks = Chunks::open(&self.ctx, &path, 0, false).await?;
         let first = chunks.next().await?;
         let bytes = first.as_deref().unwrap_or_default();
-        let (header, seed) = read_header(bytes, Some(self.node), id, seq).map_err(|error| self.refused(id, seq, &error))?;
+        let (header, seed) = read_header(bytes, Some(self.node), id, seq)
+            .map_err(|error| self.refused(id, seq, &error))?;
         let is_version_1 = SegmentHeader::is_version_1(bytes);
-        let rest = first.filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES).map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
+        let rest = first
+            .filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES)
+            .map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
         let Some(decoder) = Decoder::of(&header, &self.keys) else {
-            let why = format!("it is encrypted with key {}, and {}", header.key_number, self.keys.said());
+            let why = format!(
+                "it is encrypted with key {}, and {}",
+                header.key_number,
+                self.keys.said()
+            );
             return Err(RecoveryError::Key { file: path, why });
         };
-        Ok(Reading { chunks, rest, header, seed, is_version_1, decoder: Some(decoder) })
+        Ok(Reading {
+            chunks,
+            rest,
+            header,
+            seed,
+            is_version_1,
+            decoder: Some(decoder),
+        })
     }
 
     /// Scans the required part of a WAL.
-    pub(crate) async fn scan_wal(&self, needed: &RequiredStream) -> Result<ScanResult, RecoveryError> {
+    pub(crate) async fn scan_wal(
+        &self,
+        needed: &RequiredStream,
+    ) -> Result<ScanResult, RecoveryError> {
         let segments = self.segments_from(needed).await?;
-        let mut found = Found { needed, parts: Vec::new(), clock_ms: 0, bytes: 0, error: None };
+        let mut found = Found {
+            needed,
+            parts: Vec::new(),
+            clock_ms: 0,
+            bytes: 0,
+            error: None,
+        };
         let mut scanner = WalScanner::new(needed.from);
         // Anything after a fixed end is ignored.
-        let is_over = |scanner: &WalScanner| needed.decided.is_some_and(|end| scanner.has_reached(end));
+        let is_over =
+            |scanner: &WalScanner| needed.decided.is_some_and(|end| scanner.has_reached(end));
         let mut files = Vec::new();
         for segment in &segments {
             let mut reading = self.open(needed.id, *segment).await?;
             let refused = |at: LogError| self.refused(needed.id, *segment, &at);
-            scanner.begin_segment(&reading.header, reading.seed, reading.decoder.take(), &mut found).map_err(refused)?;
+            scanner
+                .begin_segment(
+                    &reading.header,
+                    reading.seed,
+                    reading.decoder.take(),
+                    &mut found,
+                )
+                .map_err(refused)?;
             while let Some((bytes, from)) = reading.next().await? {
                 // Yield after each chunk, so that the scan does not block the event loop.
                 self.ctx.yield_now().await;
@@ -124,17 +159,45 @@ impl Reader {
             }
         }
         let last = *segments.last().expect("a required WAL has a segment");
-        let tail = scanner.finish(needed.durable, needed.decided, &mut found).tail.map_err(|at| self.refused(needed.id, last, &at))?;
+        let tail = scanner
+            .finish(needed.durable, needed.decided, &mut found)
+            .tail
+            .map_err(|at| self.refused(needed.id, last, &at))?;
         if let Some(error) = found.error.take() {
             return Err(self.unopened(needed.id, last, &error));
         }
         let torn = match tail {
             Tail::Clean { .. } => None,
-            Tail::Torn { segment, at, bytes, .. } => Some(Torn { seq: segment, at, bytes }),
-            Tail::Damaged { segment, at, .. } if planted(Bug::DamageTakenForTornTail) => Some(Torn { seq: segment, at, bytes: 0 }),
-            Tail::Damaged { end, segment, at, known } => return Err(self.lost(needed.id, segment, at, end, known)),
-            Tail::Cut { segment, at, room_bytes, .. } => {
-                let error = LogError { place: at, why: cut_text(room_bytes).into() };
+            Tail::Torn {
+                segment, at, bytes, ..
+            } => Some(Torn {
+                seq: segment,
+                at,
+                bytes,
+            }),
+            Tail::Damaged { segment, at, .. } if planted(Bug::DamageTakenForTornTail) => {
+                Some(Torn {
+                    seq: segment,
+                    at,
+                    bytes: 0,
+                })
+            }
+            Tail::Damaged {
+                end,
+                segment,
+                at,
+                known,
+            } => return Err(self.lost(needed.id, segment, at, end, known)),
+            Tail::Cut {
+                segment,
+                at,
+                room_bytes,
+                ..
+            } => {
+                let error = LogError {
+                    place: at,
+                    why: cut_text(room_bytes).into(),
+                };
                 return Err(self.refused(needed.id, segment, &error));
             }
         };
@@ -165,14 +228,18 @@ impl Reader {
         Ok(())
     }
 
-    /// The segments from the one with the first required entry onward. Earlier ones are not read, but stay in place because an older
-    /// snapshot may need them.
+    /// The segments from the one with the first required entry onward. Earlier ones are not read,
+    /// but stay in place because an older snapshot may need them.
     async fn segments_from(&self, needed: &RequiredStream) -> Result<Vec<u64>, RecoveryError> {
         let mut first = needed.segments.len() - 1;
         while first > 0 {
             let path = self.directory.segment(needed.id, needed.segments[first]);
             let front = read_front(&self.ctx, &path, 2 * SEGMENT_HEADER_BYTES).await?;
-            if front.get(SEGMENT_HEADER_BYTES..).and_then(first_lsn_hint).is_some_and(|lsn| lsn <= needed.from) {
+            if front
+                .get(SEGMENT_HEADER_BYTES..)
+                .and_then(first_lsn_hint)
+                .is_some_and(|lsn| lsn <= needed.from)
+            {
                 break;
             }
             first -= 1;
@@ -181,20 +248,38 @@ impl Reader {
     }
 
     fn refused(&self, id: StreamId, seq: u64, error: &LogError) -> RecoveryError {
-        RecoveryError::damaged(self.directory.root(), self.directory.segment(id, seq), error.place, error.why.clone())
+        RecoveryError::damaged(
+            self.directory.root(),
+            self.directory.segment(id, seq),
+            error.place,
+            error.why.clone(),
+        )
     }
 
     /// The recovery error for a frame that could not be decoded.
     pub(crate) fn unopened(&self, id: StreamId, seq: u64, error: &DecodeError) -> RecoveryError {
         match error {
-            DecodeError::WrongKey(number) => RecoveryError::Key { file: self.directory.segment(id, seq), why: wrong_key_text(*number) },
+            DecodeError::WrongKey(number) => RecoveryError::Key {
+                file: self.directory.segment(id, seq),
+                why: wrong_key_text(*number),
+            },
             DecodeError::Damaged(error) => self.refused(id, seq, error),
         }
     }
 
     fn lost(&self, id: StreamId, seq: u64, at: u64, from: Lsn, known: Lsn) -> RecoveryError {
         let why = "unreadable WAL frame";
-        RecoveryError::lost(self.directory.root(), self.directory.segment(id, seq), at, why, Loss { stream: id, from, known })
+        RecoveryError::lost(
+            self.directory.root(),
+            self.directory.segment(id, seq),
+            at,
+            why,
+            Loss {
+                stream: id,
+                from,
+                known,
+            },
+        )
     }
 }
 
@@ -210,7 +295,10 @@ impl Reading {
 
 /// The error text for a WAL whose last segment is shorter than its preallocated size.
 pub fn cut_text(room_bytes: u64) -> String {
-    format!("the last segment is shorter than its preallocated {room_bytes} bytes: it was truncated, or a later segment is missing")
+    format!(
+        "the last segment is shorter than its preallocated {room_bytes} bytes: it was truncated, \
+         or a later segment is missing"
+    )
 }
 
 /// State accumulated during a scan.
@@ -233,7 +321,8 @@ impl Visitor for Found<'_> {
         self.clock_ms = self.clock_ms.max(entry.clock_ms);
         let part = new_part(&self.parts, self.needed.id, lsn, entry);
         // If the WAL's end is already fixed, its cross-shard writes are not evaluated again.
-        self.parts.extend(part.filter(|part| self.needed.decided.is_none() || part.is_gap()));
+        self.parts
+            .extend(part.filter(|part| self.needed.decided.is_none() || part.is_gap()));
         Ok(())
     }
 

@@ -1,5 +1,5 @@
-//! Recovery on a member of a replica set. It only prepares the directory; the replication shard then names the snapshot to load and
-//! supplies the log after it.
+//! Recovery on a member of a replica set. It only prepares the directory; the replication shard
+//! then names the snapshot to load and supplies the log after it.
 
 use super::chunks::read_whole;
 use super::inventory::{Inventory, delete_snapshot, has_every_partition};
@@ -11,7 +11,9 @@ use crate::server::ShardState;
 use crate::task::TaskContext;
 use netio::FileFailure;
 use shards::system::SYSTEM_PARTITION;
-use shards::wal::{Generation, MANIFEST_NAME, Manifest, opening_generation, segment_of, snapshot_id};
+use shards::wal::{
+    Generation, MANIFEST_NAME, Manifest, opening_generation, segment_of, snapshot_id,
+};
 use std::ops::Range;
 use std::path::Path;
 
@@ -30,20 +32,55 @@ impl Start {
                 raft.start(self.server.initial_snapshot().map(str::to_owned));
             }
         }
-        Ok(Recovered { identity: NodeIdentity { node: inventory.node, generation: Generation(0), clock_ms: 0 }, changes_placed: 0 })
+        Ok(Recovered {
+            identity: NodeIdentity {
+                node: inventory.node,
+                generation: Generation(0),
+                clock_ms: 0,
+            },
+            changes_placed: 0,
+        })
     }
 
-    /// Restored data may wait for its place in a cluster indefinitely, and is loaded only then. This reads its users, so that an
-    /// operator can log in meanwhile. The full load meets any error again, and reports it.
+    /// Restored data may wait for its place in a cluster indefinitely, and is loaded only then.
+    /// This reads its users, so that an operator can log in meanwhile. The full load meets any
+    /// error again, and reports it.
     async fn restore_waiting_users(&self) {
-        let Some(folder) = self.server.initial_snapshot().map(|dir| self.directory.root().join(dir)) else { return };
-        if !self.ctx.with_shard(|state| state.settings.joins_cluster()).await {
+        let Some(folder) = self
+            .server
+            .initial_snapshot()
+            .map(|dir| self.directory.root().join(dir))
+        else {
+            return;
+        };
+        if !self
+            .ctx
+            .with_shard(|state| state.settings.joins_cluster())
+            .await
+        {
             return;
         }
-        let (partitions, progress) = (SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, RecoveryState::none());
-        if load_snapshot(&self.ctx, &self.directory, Some(&folder), partitions, &progress).await.is_ok() {
+        let (partitions, progress) = (
+            SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1,
+            RecoveryState::none(),
+        );
+        if load_snapshot(
+            &self.ctx,
+            &self.directory,
+            Some(&folder),
+            partitions,
+            &progress,
+        )
+        .await
+        .is_ok()
+        {
             let server = self.server.clone();
-            let _ = self.ctx.with_shard(move |state| server.follow_records(state.shard.system_records(), state.settings)).await;
+            let _ = self
+                .ctx
+                .with_shard(move |state| {
+                    server.follow_records(state.shard.system_records(), state.settings)
+                })
+                .await;
         }
         self.ctx.with_shard(clear_shard).await;
     }
@@ -51,16 +88,32 @@ impl Start {
     /// Fails if the directory has a Raft log. A standalone server would ignore the writes in it.
     pub(super) async fn refuse_member_directory(&self) -> Result<(), RecoveryError> {
         let root = self.directory.root();
-        let has_folder = self.ctx.list(root).await?.iter().any(|entry| entry.name == replication::LOG_DIR);
-        if !has_folder || !self.ctx.list(&root.join(replication::LOG_DIR)).await?.iter().any(|file| file.name.ends_with(".log")) {
+        let has_folder = self
+            .ctx
+            .list(root)
+            .await?
+            .iter()
+            .any(|entry| entry.name == replication::LOG_DIR);
+        if !has_folder
+            || !self
+                .ctx
+                .list(&root.join(replication::LOG_DIR))
+                .await?
+                .iter()
+                .any(|file| file.name.ends_with(".log"))
+        {
             return Ok(());
         }
         let advice = "for a standalone copy of its data, back it up and restore the backup";
-        Err(RecoveryError::Machine(format!("{} belongs to a replica set, so the server needs --peer-listen; {advice}", root.display())))
+        Err(RecoveryError::Machine(format!(
+            "{} belongs to a replica set, so the server needs --peer-listen; {advice}",
+            root.display()
+        )))
     }
 }
 
-/// Replaces the shard's contents with its `partitions` of the snapshot in `folder`, which any node may have written.
+/// Replaces the shard's contents with its `partitions` of the snapshot in `folder`, which any node
+/// may have written.
 pub async fn load_snapshot(
     task: &TaskContext,
     directory: &DataDir,
@@ -71,10 +124,13 @@ pub async fn load_snapshot(
     task.with_shard(clear_shard).await;
     // Free the old data first, so that a reload needs no extra memory.
     while task.with_shard(free_some).await {}
-    let Some(folder) = folder else { return Ok(None) };
+    let Some(folder) = folder else {
+        return Ok(None);
+    };
     let path = folder.join(MANIFEST_NAME);
     let damaged = |at, why: &str| RecoveryError::damaged(directory.root(), path.clone(), at, why);
-    let manifest = Manifest::read(&read_whole(task, &path).await?).map_err(|error| damaged(error.place, &error.why))?;
+    let manifest = Manifest::read(&read_whole(task, &path).await?)
+        .map_err(|error| damaged(error.place, &error.why))?;
     if !has_every_partition(&manifest) {
         return Err(damaged(0, "it does not list every partition exactly once"));
     }
@@ -83,8 +139,15 @@ pub async fn load_snapshot(
         progress.begin_progress(manifest.files.iter().map(|(_, bytes)| bytes).sum(), 0);
     }
     let keys = task.with_shard(|state| state.settings.keys.clone()).await;
-    let reader = Reader { ctx: task.clone(), directory: directory.clone(), node: manifest.node, keys };
-    ReplayScope::new(partitions, None).place_from(&reader, folder, &manifest, progress).await?;
+    let reader = Reader {
+        ctx: task.clone(),
+        directory: directory.clone(),
+        node: manifest.node,
+        keys,
+    };
+    ReplayScope::new(partitions, None)
+        .place_from(&reader, folder, &manifest, progress)
+        .await?;
     Ok(Some(manifest))
 }
 
@@ -95,16 +158,30 @@ fn free_some(ShardState { shard, .. }: &mut ShardState<'_>) -> bool {
     shard.backlog() < before
 }
 
-/// Deletes what the snapshot in `current` supersedes: other local snapshots, and the WAL of a formerly standalone directory.
-pub async fn delete_superseded(task: &TaskContext, directory: &DataDir, current: &Path) -> Result<(), FileFailure> {
+/// Deletes what the snapshot in `current` supersedes: other local snapshots, and the WAL of a
+/// formerly standalone directory.
+pub async fn delete_superseded(
+    task: &TaskContext,
+    directory: &DataDir,
+    current: &Path,
+) -> Result<(), FileFailure> {
     for file in task.list(&directory.log()).await? {
         if segment_of(&file.name).is_some() || opening_generation(&file.name).is_some() {
             task.unlink(&directory.log().join(file.name)).await?;
         }
     }
     let listed = task.list(&directory.snapshots()).await?;
-    for id in listed.iter().filter_map(|entry| snapshot_id(&entry.name)).filter(|id| directory.snapshot(*id) != current) {
-        if task.list(&directory.snapshot(id)).await?.iter().any(|file| file.name == MANIFEST_NAME) {
+    for id in listed
+        .iter()
+        .filter_map(|entry| snapshot_id(&entry.name))
+        .filter(|id| directory.snapshot(*id) != current)
+    {
+        if task
+            .list(&directory.snapshot(id))
+            .await?
+            .iter()
+            .any(|file| file.name == MANIFEST_NAME)
+        {
             task.unlink(&directory.manifest(id)).await?;
         }
         delete_snapshot(task, directory, id).await?;

@@ -4,7 +4,8 @@
 //!
 //! 1. Core 0 lists the directory ([`inventory`]).
 //! 2. The cores scan the WALs in parallel ([`log_scan`]), and core 0 decides where each ends.
-//! 3. Each core loads and replays its partitions, which may differ from those it owned before ([`snapshot_load`], [`replay`]).
+//! 3. Each core loads and replays its partitions, which may differ from those it owned before
+//!    ([`snapshot_load`], [`replay`]).
 //! 4. Core 0 records the decision in a new generation manifest. Only then are new entries written.
 //!
 //! Files of earlier generations are never modified.
@@ -51,7 +52,9 @@ use log_scan::{Reader, ScanResult, Torn};
 use netio::{Kernel, MonotonicNs};
 use replay::ReplayScope;
 use shards::Db;
-use shards::wal::{FeatureLevel, Generation, GenerationManifest, Lsn, Manifest, NodeId, Plan, StreamId};
+use shards::wal::{
+    FeatureLevel, Generation, GenerationManifest, Lsn, Manifest, NodeId, Plan, StreamId,
+};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -125,7 +128,17 @@ impl Recovery {
         now: netio::Now,
     ) -> Recovery {
         let task = Task::new(FileOwner::Load, |ctx| {
-            let start = Start { ctx, me, placement, server, directory, keys, random_id, now_ms: now.wall.0, disk_limit_text: None };
+            let start = Start {
+                ctx,
+                me,
+                placement,
+                server,
+                directory,
+                keys,
+                random_id,
+                now_ms: now.wall.0,
+                disk_limit_text: None,
+            };
             async move {
                 let server = start.server.clone();
                 start.recover().await.map_err(|failed| match failed {
@@ -175,8 +188,19 @@ impl Start {
         if self.is_first() {
             let settings = self.ctx.with_shard(|state| state.settings.clone()).await;
             self.disk_limit_text = config::disk_limit::file_text(&settings);
-            let level = if self.server.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::LATEST };
-            let inventory = Inventory::find(&self.ctx, &self.directory, self.random_id, self.now_ms, level).await?;
+            let level = if self.server.is_member() {
+                FeatureLevel::OLDEST
+            } else {
+                FeatureLevel::LATEST
+            };
+            let inventory = Inventory::find(
+                &self.ctx,
+                &self.directory,
+                self.random_id,
+                self.now_ms,
+                level,
+            )
+            .await?;
             if !self.server.is_member() {
                 self.refuse_member_directory().await?;
             }
@@ -186,16 +210,31 @@ impl Start {
         if self.server.is_member() {
             return self.prepare_member(&inventory).await;
         }
-        let reader = Reader { ctx: self.ctx.clone(), directory: self.directory.clone(), node: inventory.node, keys: self.keys.clone() };
-        let planner = Planner { me: self.me, placement: self.placement, progress: loading, reader: &reader };
+        let reader = Reader {
+            ctx: self.ctx.clone(),
+            directory: self.directory.clone(),
+            node: inventory.node,
+            keys: self.keys.clone(),
+        };
+        let planner = Planner {
+            me: self.me,
+            placement: self.placement,
+            progress: loading,
+            reader: &reader,
+        };
         let mut attempt = 0;
         let mut snapshot_error = None;
         let (base, decision, scope) = loop {
             let base = inventory.snapshots.get(attempt);
-            let decision = planner.decide(attempt, &inventory, base, snapshot_error.clone()).await?;
-            self.restore_system_records_early(&reader, base, &decision).await?;
+            let decision = planner
+                .decide(attempt, &inventory, base, snapshot_error.clone())
+                .await?;
+            self.restore_system_records_early(&reader, base, &decision)
+                .await?;
             let scope = ReplayScope::new(self.placement.partitions_of(self.me), base);
-            let Some(manifest) = base else { break (base, decision, scope) };
+            let Some(manifest) = base else {
+                break (base, decision, scope);
+            };
             let placed = scope.place(&reader, manifest, loading).await;
             if let Err(error) = &placed
                 && !error.allows_fallback()
@@ -203,10 +242,19 @@ impl Start {
                 return Err(error.clone().into());
             }
             loading.report_loaded(attempt, placed.err());
-            snapshot_error = self.ctx.until(|| loading.placed(attempt, self.placement)).await?;
-            let Some(why) = &snapshot_error else { break (base, decision, scope) };
+            snapshot_error = self
+                .ctx
+                .until(|| loading.placed(attempt, self.placement))
+                .await?;
+            let Some(why) = &snapshot_error else {
+                break (base, decision, scope);
+            };
             if self.is_first() {
-                tracing::warn!("snapshot {} is unusable, falling back to the previous one: {}", manifest.id, why.summary());
+                tracing::warn!(
+                    "snapshot {} is unusable, falling back to the previous one: {}",
+                    manifest.id,
+                    why.summary()
+                );
             }
             self.ctx.with_shard(clear_shard).await;
             attempt += 1;
@@ -215,29 +263,56 @@ impl Start {
         let clock_ms = scope.apply(&reader, &decision, loading).await?;
         self.restore_system_records().await?;
         loading.report_replayed(attempt, clock_ms);
-        let applied_ms = self.ctx.until(|| loading.applied(attempt, self.placement)).await?;
+        let applied_ms = self
+            .ctx
+            .until(|| loading.applied(attempt, self.placement))
+            .await?;
         if self.is_first() {
-            let scanned_ms = decision.streams.iter().map(|stream| stream.clock_ms).max().unwrap_or(0);
+            let scanned_ms = decision
+                .streams
+                .iter()
+                .map(|stream| stream.clock_ms)
+                .max()
+                .unwrap_or(0);
             let base_ms = base.map_or(0, |base| base.clock_ms);
-            let clock_ms = applied_ms.max(scanned_ms).max(base_ms).max(inventory.clock_ms());
-            // A killed process may have left a snapshot with unsynced directory entries. Sync them, because it now counts as retained.
+            let clock_ms = applied_ms
+                .max(scanned_ms)
+                .max(base_ms)
+                .max(inventory.clock_ms());
+            // A killed process may have left a snapshot with unsynced directory entries. Sync them,
+            // because it now counts as retained.
             for kept in &inventory.snapshots[attempt..] {
-                self.ctx.sync_directory(&self.directory.snapshot(kept.id)).await.map_err(RecoveryError::from)?;
+                self.ctx
+                    .sync_directory(&self.directory.snapshot(kept.id))
+                    .await
+                    .map_err(RecoveryError::from)?;
             }
             inventory.upgrade_format(&self.ctx, &self.directory).await?;
             self.remember_disk_limit().await?;
-            self.open_generation(&inventory, &decision, clock_ms).await?;
+            self.open_generation(&inventory, &decision, clock_ms)
+                .await?;
             self.delete_namespace_file().await?;
             for id in &inventory.unfinished {
-                delete_snapshot(&self.ctx, &self.directory, *id).await.map_err(RecoveryError::from)?;
+                delete_snapshot(&self.ctx, &self.directory, *id)
+                    .await
+                    .map_err(RecoveryError::from)?;
             }
             crate::spill::note_snapshots(&self.ctx, &self.directory.snapshots()).await;
             // Newer snapshots that failed to load are not retained.
-            self.server.snapshots().open(&inventory.snapshots[attempt..], inventory.snapshot_next);
-            loading.publish_identity(NodeIdentity { node: inventory.node, generation: inventory.generation, clock_ms });
+            self.server
+                .snapshots()
+                .open(&inventory.snapshots[attempt..], inventory.snapshot_next);
+            loading.publish_identity(NodeIdentity {
+                node: inventory.node,
+                generation: inventory.generation,
+                clock_ms,
+            });
         }
         let identity = self.ctx.until(|| loading.identity()).await?;
-        Ok(Recovered { identity, changes_placed })
+        Ok(Recovered {
+            identity,
+            changes_placed,
+        })
     }
 
     /// Whether this is core 0, which coordinates recovery.
@@ -245,21 +320,38 @@ impl Start {
         self.me == CoreId(0)
     }
 
-    /// Stores `disk-limit` for later starts that omit it. A start that fails before this changes nothing.
+    /// Stores `disk-limit` for later starts that omit it. A start that fails before this changes
+    /// nothing.
     async fn remember_disk_limit(&self) -> Result<(), RecoveryError> {
-        let Some(text) = &self.disk_limit_text else { return Ok(()) };
+        let Some(text) = &self.disk_limit_text else {
+            return Ok(());
+        };
         let path = self.directory.disk_limit();
         // Rewriting an unchanged file could fail on a full disk.
-        if !chunks::read_whole(&self.ctx, &path).await.is_ok_and(|stored| stored.starts_with(text.as_bytes())) {
+        if !chunks::read_whole(&self.ctx, &path)
+            .await
+            .is_ok_and(|stored| stored.starts_with(text.as_bytes()))
+        {
             self.ctx.write_file(&path, text.as_bytes()).await?;
         }
         Ok(())
     }
 
     /// Persists the decision in a generation manifest, which binds all later starts.
-    async fn open_generation(&self, inventory: &Inventory, decision: &Decision, clock_ms: u64) -> Result<(), RecoveryError> {
+    async fn open_generation(
+        &self,
+        inventory: &Inventory,
+        decision: &Decision,
+        clock_ms: u64,
+    ) -> Result<(), RecoveryError> {
         let mut ends: Vec<(StreamId, Lsn)> = inventory.ends().collect();
-        ends.extend(decision.streams.iter().filter(|stream| !stream.is_decided).map(|stream| (stream.id, decision.ends[&stream.id])));
+        ends.extend(
+            decision
+                .streams
+                .iter()
+                .filter(|stream| !stream.is_decided)
+                .map(|stream| (stream.id, decision.ends[&stream.id])),
+        );
         ends.sort_unstable();
         let mut dropped: Vec<(StreamId, u16, u64)> = decision.dropped.iter().copied().collect();
         let report = self.server.recovery().report();
@@ -275,7 +367,13 @@ impl Start {
             clock_ms,
             created_ms: self.now_ms,
         };
-        Ok(self.ctx.write_file(&self.directory.opening(inventory.generation), &manifest.to_bytes()).await?)
+        Ok(self
+            .ctx
+            .write_file(
+                &self.directory.opening(inventory.generation),
+                &manifest.to_bytes(),
+            )
+            .await?)
     }
 }
 
@@ -296,28 +394,64 @@ impl Planner<'_> {
         base: Option<&Manifest>,
         snapshot_error: Option<RecoveryError>,
     ) -> Result<Arc<Decision>, Failed> {
-        let Planner { me, placement, progress: loading, reader } = *self;
+        let Planner {
+            me,
+            placement,
+            progress: loading,
+            reader,
+        } = *self;
         let needed = inventory.needed(&reader.directory, base, snapshot_error.clone())?;
         let mut mine = Vec::new();
-        for stream in needed.iter().skip(usize::from(me.0)).step_by(usize::from(placement.core_count())) {
+        for stream in needed
+            .iter()
+            .skip(usize::from(me.0))
+            .step_by(usize::from(placement.core_count()))
+        {
             mine.push(reader.scan_wal(stream).await?);
         }
         loading.publish_scans(attempt, mine);
         if me == CoreId(0) {
-            let scans = reader.ctx.until(|| loading.take_scans(attempt, placement)).await?;
-            if let Some(missing) = inventory.history.robbed(scans.iter().map(|stream| (stream.id, stream.end))) {
+            let scans = reader
+                .ctx
+                .until(|| loading.take_scans(attempt, placement))
+                .await?;
+            if let Some(missing) = inventory
+                .history
+                .robbed(scans.iter().map(|stream| (stream.id, stream.end)))
+            {
                 return Err(refuse_missing(&reader.directory, missing).into());
             }
             if let Some(loss) = without_base(inventory, &needed, &scans) {
                 let why = "the WAL depends on a snapshot that is missing or unreadable";
-                let lost = || RecoveryError::lost(reader.directory.root(), reader.directory.snapshots(), 0, why, loss);
+                let lost = || {
+                    RecoveryError::lost(
+                        reader.directory.root(),
+                        reader.directory.snapshots(),
+                        0,
+                        why,
+                        loss,
+                    )
+                };
                 return Err(snapshot_error.unwrap_or_else(lost).into());
             }
             let decision = Decision::of(inventory, &needed, scans);
             decision.log_discarded(&reader.directory);
-            let readers = |stream: &ScanResult| placement.cores().filter(|core| stream.overlaps(&placement.partitions_of(*core))).count();
-            let log_bytes: u64 = decision.streams.iter().map(|stream| stream.bytes * readers(stream) as u64).sum();
-            let base_bytes: u64 = base.iter().flat_map(|base| &base.files).map(|(_, bytes)| bytes).sum();
+            let readers = |stream: &ScanResult| {
+                placement
+                    .cores()
+                    .filter(|core| stream.overlaps(&placement.partitions_of(*core)))
+                    .count()
+            };
+            let log_bytes: u64 = decision
+                .streams
+                .iter()
+                .map(|stream| stream.bytes * readers(stream) as u64)
+                .sum();
+            let base_bytes: u64 = base
+                .iter()
+                .flat_map(|base| &base.files)
+                .map(|(_, bytes)| bytes)
+                .sum();
             loading.begin_progress(base_bytes, log_bytes);
             loading.publish_decision(attempt, decision);
         }
@@ -334,28 +468,64 @@ fn clear_shard(ShardState { shard, .. }: &mut ShardState<'_>) {
     shard.clear_stores();
 }
 
-/// The entries that would be lost because a WAL that was relied on builds on a base snapshot other than the loaded one.
-fn without_base(inventory: &Inventory, needed: &[RequiredStream], scans: &[ScanResult]) -> Option<Loss> {
+/// The entries that would be lost because a WAL that was relied on builds on a base snapshot other
+/// than the loaded one.
+fn without_base(
+    inventory: &Inventory,
+    needed: &[RequiredStream],
+    scans: &[ScanResult],
+) -> Option<Loss> {
     scans.iter().find_map(|stream| {
         let needed = needed.iter().find(|needed| needed.id == stream.id)?;
-        let gap = inventory.history.without_base(needed, stream.end, &stream.parts)?;
-        Some(Loss { stream: stream.id, from: gap.lsn, known: Lsn(stream.end.0 - 1) })
+        let gap = inventory
+            .history
+            .without_base(needed, stream.end, &stream.parts)?;
+        Some(Loss {
+            stream: stream.id,
+            from: gap.lsn,
+            known: Lsn(stream.end.0 - 1),
+        })
     })
 }
 
 impl Decision {
-    fn of(inventory: &Inventory, needed: &[RequiredStream], mut scans: Vec<ScanResult>) -> Decision {
+    fn of(
+        inventory: &Inventory,
+        needed: &[RequiredStream],
+        mut scans: Vec<ScanResult>,
+    ) -> Decision {
         scans.sort_by_key(|stream| stream.id);
         let open = || scans.iter().filter(|stream| !stream.is_decided);
-        let starts: Vec<(StreamId, Lsn)> = needed.iter().map(|stream| (stream.id, stream.replay_from)).collect();
-        let parts: Vec<_> = open().filter(|_| !planted(Bug::HalfTransactionKept)).flat_map(|stream| stream.parts.iter().cloned()).collect();
-        let plan = Plan::since(&starts, open().map(|stream| (stream.id, stream.end)).collect(), &parts);
-        let mut ends: HashMap<StreamId, Lsn> = scans.iter().map(|stream| (stream.id, stream.end)).collect();
+        let starts: Vec<(StreamId, Lsn)> = needed
+            .iter()
+            .map(|stream| (stream.id, stream.replay_from))
+            .collect();
+        let parts: Vec<_> = open()
+            .filter(|_| !planted(Bug::HalfTransactionKept))
+            .flat_map(|stream| stream.parts.iter().cloned())
+            .collect();
+        let plan = Plan::since(
+            &starts,
+            open().map(|stream| (stream.id, stream.end)).collect(),
+            &parts,
+        );
+        let mut ends: HashMap<StreamId, Lsn> =
+            scans.iter().map(|stream| (stream.id, stream.end)).collect();
         ends.extend(plan.ends);
         let dropped: HashSet<_> = inventory.dropped().chain(plan.dropped).collect();
-        let gaps = scans.iter().flat_map(|stream| &stream.parts).filter(|part| dropped.contains(&part.name()));
-        let gaps = gaps.filter_map(|part| Some((part.stream, part.gap_db()?, part.lsn))).collect();
-        Decision { streams: scans, ends, dropped, gaps }
+        let gaps = scans
+            .iter()
+            .flat_map(|stream| &stream.parts)
+            .filter(|part| dropped.contains(&part.name()));
+        let gaps = gaps
+            .filter_map(|part| Some((part.stream, part.gap_db()?, part.lsn)))
+            .collect();
+        Decision {
+            streams: scans,
+            ends,
+            dropped,
+            gaps,
+        }
     }
 
     /// Logs the entries that recovery discards.
@@ -364,29 +534,42 @@ impl Decision {
             if let Some(Torn { seq, at, bytes }) = stream.torn {
                 let file = directory.segment(stream.id, seq);
                 tracing::warn!(
-                    "{}: discarding a torn write that was never reported durable: {bytes} bytes at offset {at}, after entry {}",
+                    "{}: discarding a torn write that was never reported durable: {bytes} bytes at \
+                     offset {at}, after entry {}",
                     file.display(),
                     stream.end.0 - 1
                 );
             }
             let end = self.ends[&stream.id];
-            for (_, db, from) in self.gaps.iter().filter(|(of, ..)| *of == stream.id && !stream.is_decided) {
+            for (_, db, from) in self
+                .gaps
+                .iter()
+                .filter(|(of, ..)| *of == stream.id && !stream.is_decided)
+            {
                 tracing::warn!(
-                    "{}: discarding writes to namespace {} from entry {}: its WAL had just been enabled, and the base snapshot \
-                     was incomplete",
+                    "{}: discarding writes to namespace {} from entry {}: its WAL had just been \
+                     enabled, and the base snapshot was incomplete",
                     stream.id,
                     db.0,
                     from.0
                 );
             }
             if end < stream.end {
-                let is_gap = stream.parts.iter().any(|part| part.is_gap() && part.lsn == end);
+                let is_gap = stream
+                    .parts
+                    .iter()
+                    .any(|part| part.is_gap() && part.lsn == end);
                 let why = if is_gap {
                     "the WAL had just been enabled, and the base snapshot was incomplete"
                 } else {
                     "they follow an incomplete cross-shard command"
                 };
-                tracing::warn!("{}: discarding entries {} to {}: {why}", stream.id, end.0, stream.end.0 - 1);
+                tracing::warn!(
+                    "{}: discarding entries {} to {}: {why}",
+                    stream.id,
+                    end.0,
+                    stream.end.0 - 1
+                );
             }
         }
     }
@@ -409,10 +592,24 @@ impl Recovery {
             return RecoveryStep::Pending;
         }
         match self.task.step(cx.kernel, &mut cx.state, cx.now.wall.0) {
-            Some(Ok(Recovered { identity, changes_placed })) => {
-                let directory = DataDir::new(cx.state.settings.dir.clone().expect("recovery needs a directory"));
-                let snapshotter =
-                    Snapshotter::new(directory, identity.clone(), cx.server.recovery().log_bytes(), changes_placed, cx.now.monotonic);
+            Some(Ok(Recovered {
+                identity,
+                changes_placed,
+            })) => {
+                let directory = DataDir::new(
+                    cx.state
+                        .settings
+                        .dir
+                        .clone()
+                        .expect("recovery needs a directory"),
+                );
+                let snapshotter = Snapshotter::new(
+                    directory,
+                    identity.clone(),
+                    cx.server.recovery().log_bytes(),
+                    changes_placed,
+                    cx.now.monotonic,
+                );
                 self.identity = Some(identity.clone());
                 RecoveryStep::Loaded(identity, Box::new(snapshotter))
             }
@@ -422,11 +619,17 @@ impl Recovery {
     }
 
     /// Reports this core as ready once its WAL is open. Returns whether all cores are ready.
-    pub fn poll_ready<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, wal_is_open: bool) -> bool {
+    pub fn poll_ready<K: Kernel>(
+        &mut self,
+        cx: &mut Context<'_, K, impl Server>,
+        wal_is_open: bool,
+    ) -> bool {
         if self.identity.is_some() && !self.is_ready && wal_is_open {
             self.is_ready = true;
             let shard = &*cx.state.shard;
-            let keys = (0..shard.db_count()).map(|db| shard.len(Db(db)) as u64).sum();
+            let keys = (0..shard.db_count())
+                .map(|db| shard.len(Db(db)) as u64)
+                .sum();
             cx.server.recovery().report_ready(cx.id, keys, cx.placement);
         }
         let is_over = cx.server.recovery().is_over();
@@ -434,7 +637,9 @@ impl Recovery {
             self.progress_log_at = MonotonicNs(cx.now.monotonic.0 + PROGRESS_LOG_NS);
             self.log_progress(cx, is_over);
         }
-        self.delays_requests &= !is_over && cx.now.monotonic.since(self.started) < WAIT_NS_MAX && cx.server.recovery().is_short();
+        self.delays_requests &= !is_over
+            && cx.now.monotonic.since(self.started) < WAIT_NS_MAX
+            && cx.server.recovery().is_short();
         is_over
     }
 
@@ -443,12 +648,14 @@ impl Recovery {
         self.knows_users
     }
 
-    /// Returns true once, when the stored users and namespaces have become available. The caller must then adopt them.
+    /// Returns true once, when the stored users and namespaces have become available. The caller
+    /// must then adopt them.
     pub fn poll_system_records(&mut self, server: &impl Server) -> bool {
         server.has_system_records() && !std::mem::replace(&mut self.knows_users, true)
     }
 
-    /// Whether recovery is expected to be so short that requests wait for it instead of getting `LOADING`.
+    /// Whether recovery is expected to be so short that requests wait for it instead of getting
+    /// `LOADING`.
     pub fn delays_requests(&self) -> bool {
         self.delays_requests
     }
@@ -460,11 +667,21 @@ impl Recovery {
         let seconds = cx.now.monotonic.since(self.started) as f64 / 1e9;
         let entries = loading.entries_done();
         if is_over {
-            tracing::info!("serving: loaded {entries} entries ({}) in {seconds:.1} s", human_bytes(done));
-        } else if !cx.server.raft().is_some_and(|raft| raft.status().role == replication::Role::Joining && total == 0) {
+            tracing::info!(
+                "serving: loaded {entries} entries ({}) in {seconds:.1} s",
+                human_bytes(done)
+            );
+        } else if !cx
+            .server
+            .raft()
+            .is_some_and(|raft| raft.status().role == replication::Role::Joining && total == 0)
+        {
             // The total is unknown during the WAL scan.
             let percent = (done.min(total) * 100).checked_div(total).unwrap_or(0);
-            tracing::info!("loading: {percent} % of {}, {entries} entries, {seconds:.0} s", human_bytes(total));
+            tracing::info!(
+                "loading: {percent} % of {}, {entries} entries, {seconds:.0} s",
+                human_bytes(total)
+            );
         }
     }
 

@@ -1,4 +1,5 @@
-//! The WAL entries that did not replay as they were executed. [`shards::replay::StreamReplay`] detects and resolves them.
+//! The WAL entries that did not replay as they were executed. [`shards::replay::StreamReplay`]
+//! detects and resolves them.
 
 use shards::replay::{Divergence, Resolution};
 use shards::wal::{Generation, Lsn, StreamId};
@@ -23,13 +24,24 @@ pub struct ReplayReport {
 
 impl ReplayReport {
     pub(super) fn add(&mut self, stream: StreamId, lsn: Lsn, divergence: Divergence) {
-        let Divergence { command, db, mut key, resolution } = divergence;
+        let Divergence {
+            command,
+            db,
+            mut key,
+            resolution,
+        } = divergence;
         let (count, outcome) = match resolution {
             Resolution::Recovered => {
                 self.corrected.insert(stream);
-                (&mut self.recovered, "recovered; it was logged with an inaccurate timestamp".to_owned())
+                (
+                    &mut self.recovered,
+                    "recovered; it was logged with an inaccurate timestamp".to_owned(),
+                )
             }
-            Resolution::Ambiguous => (&mut self.ambiguous, "ambiguous; applied after the key expired, but may have run before".to_owned()),
+            Resolution::Ambiguous => (
+                &mut self.ambiguous,
+                "ambiguous; applied after the key expired, but may have run before".to_owned(),
+            ),
             Resolution::Skipped(why) => (&mut self.skipped, format!("skipped; {}", UserData(why))),
         };
         *count += 1;
@@ -46,10 +58,21 @@ impl ReplayReport {
 
     /// One line per entry, followed by the totals. Empty if every entry replayed exactly.
     pub fn lines(&self) -> impl Iterator<Item = String> {
-        let ReplayReport { recovered, ambiguous, skipped, listed, .. } = self;
-        let totals =
-            format!("WAL entries that replay differently than they ran: {recovered} recovered, {ambiguous} ambiguous, {skipped} skipped");
-        listed.iter().cloned().chain((!listed.is_empty()).then_some(totals))
+        let ReplayReport {
+            recovered,
+            ambiguous,
+            skipped,
+            listed,
+            ..
+        } = self;
+        let totals = format!(
+            "WAL entries that replay differently than they ran: {recovered} recovered, {ambiguous} \
+             ambiguous, {skipped} skipped"
+        );
+        listed
+            .iter()
+            .cloned()
+            .chain((!listed.is_empty()).then_some(totals))
     }
 
     /// Whether the recovered data may differ from what was acknowledged to clients.
@@ -57,22 +80,32 @@ impl ReplayReport {
         self.ambiguous + self.skipped > 0
     }
 
-    /// What the next generation manifest must record, so that later starts make the same corrections.
+    /// What the next generation manifest must record, so that later starts make the same
+    /// corrections.
     pub(super) fn markers(&self) -> impl Iterator<Item = (StreamId, u16, u64)> {
         self.corrected.iter().copied().map(correction_marker)
     }
 }
 
 /// Ends the error for a logged command that fails on replay.
-pub const FAILED_ENTRY_ADVICE: &str = "`corewheel repair --skip` lets the server start without such entries";
+pub const FAILED_ENTRY_ADVICE: &str =
+    "`corewheel repair --skip` lets the server start without such entries";
 
-/// Marks the WALs before `generation` as repaired, so that entries which depend on lost ones are skipped. It is stored like a
-/// correction marker.
+/// Marks the WALs before `generation` as repaired, so that entries which depend on lost ones are
+/// skipped. It is stored like a correction marker.
 pub fn repair_marker(generation: Generation) -> (StreamId, u16, u64) {
-    (StreamId { generation, core: 0 }, u16::MAX, 1)
+    (
+        StreamId {
+            generation,
+            core: 0,
+        },
+        u16::MAX,
+        1,
+    )
 }
 
-/// Marks a WAL as corrected. It is stored among a manifest's dropped commands, under a core number that no command has.
+/// Marks a WAL as corrected. It is stored among a manifest's dropped commands, under a core number
+/// that no command has.
 pub(super) fn correction_marker(stream: StreamId) -> (StreamId, u16, u64) {
     (stream, u16::MAX, 0)
 }

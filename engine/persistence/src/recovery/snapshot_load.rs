@@ -13,7 +13,8 @@ use netio::Aligned;
 use shards::snapshot::incremental::Item;
 use shards::snapshot::{Extent, SnapshotItem, Tally};
 use shards::wal::{
-    Blocks, FrameHeader, LogError, MANIFEST_NAME, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, snapshot_file_name,
+    Blocks, FrameHeader, LogError, MANIFEST_NAME, Manifest, SEGMENT_HEADER_BYTES, Section,
+    SegmentHeader, SegmentKind, snapshot_file_name,
 };
 use shards::{Db, Key, PartitionId, Shard};
 use std::path::Path;
@@ -46,8 +47,14 @@ struct SnapshotLoader {
 
 impl ReplayScope {
     /// Loads this core's partitions of a snapshot into its empty shard.
-    pub(crate) async fn place(&self, reader: &Reader, base: &Manifest, loading: &RecoveryState) -> Result<(), RecoveryError> {
-        self.place_from(reader, &reader.directory.snapshot(base.id), base, loading).await
+    pub(crate) async fn place(
+        &self,
+        reader: &Reader,
+        base: &Manifest,
+        loading: &RecoveryState,
+    ) -> Result<(), RecoveryError> {
+        self.place_from(reader, &reader.directory.snapshot(base.id), base, loading)
+            .await
     }
 
     /// Like [`ReplayScope::place`], for a snapshot whose files are in `folder`.
@@ -62,11 +69,14 @@ impl ReplayScope {
             let sections: Vec<Section> = base
                 .sections
                 .iter()
-                .filter(|section| section.file == *core && self.partitions.contains(&section.partition))
+                .filter(|section| {
+                    section.file == *core && self.partitions.contains(&section.partition)
+                })
                 .cloned()
                 .collect();
             if !sections.is_empty() {
-                self.place_file(reader, folder, base.id, *core, sections, loading).await?;
+                self.place_file(reader, folder, base.id, *core, sections, loading)
+                    .await?;
             }
         }
         Ok(())
@@ -82,16 +92,34 @@ impl ReplayScope {
         loading: &RecoveryState,
     ) -> Result<(), RecoveryError> {
         let path = folder.join(snapshot_file_name(core));
-        let refused = |error: &LogError| RecoveryError::damaged(reader.directory.root(), path.clone(), error.place, error.why.clone());
-        // The file is read once, so the page cache would only add a copy, which costs a fifth of the restart time.
+        let refused = |error: &LogError| {
+            RecoveryError::damaged(
+                reader.directory.root(),
+                path.clone(),
+                error.place,
+                error.why.clone(),
+            )
+        };
+        // The file is read once, so the page cache would only add a copy, which costs a fifth of
+        // the restart time.
         let mut chunks = Chunks::open(&reader.ctx, &path, 0, true).await?;
         let mut header = chunks.next().await?;
-        let (read, seed) = SegmentHeader::read(header.as_deref().unwrap_or_default()).map_err(|error| refused(&error))?;
-        if (read.kind, read.node, read.seq, read.stream.core) != (SegmentKind::Snapshot, reader.node, id, core) {
-            return Err(refused(&LogError { place: 10, why: "the header does not match the file name".into() }));
+        let (read, seed) = SegmentHeader::read(header.as_deref().unwrap_or_default())
+            .map_err(|error| refused(&error))?;
+        if (read.kind, read.node, read.seq, read.stream.core)
+            != (SegmentKind::Snapshot, reader.node, id, core)
+        {
+            return Err(refused(&LogError {
+                place: 10,
+                why: "the header does not match the file name".into(),
+            }));
         }
         let Some(decoder) = Decoder::of(&read, &reader.keys) else {
-            let why = format!("it is encrypted with key {}, and {}", read.key_number, reader.keys.said());
+            let why = format!(
+                "it is encrypted with key {}, and {}",
+                read.key_number,
+                reader.keys.said()
+            );
             return Err(RecoveryError::Key { file: path, why });
         };
         let left = sections.len();
@@ -122,11 +150,17 @@ impl ReplayScope {
             };
             let Some(mut bytes) = next else { break };
             while from < bytes.len() && loader.wants_input() {
-                (loader, bytes, from) = reader.ctx.with_shard(move |state| loader.feed(bytes, from, state.shard)).await;
+                (loader, bytes, from) = reader
+                    .ctx
+                    .with_shard(move |state| loader.feed(bytes, from, state.shard))
+                    .await;
                 if let Some(cold) = loader.cold.take() {
                     loader.cold = Some(cold.drain(reader, &path, loading).await?);
                 }
-                loading.note_progress(std::mem::take(&mut loader.bytes), std::mem::take(&mut loader.records));
+                loading.note_progress(
+                    std::mem::take(&mut loader.bytes),
+                    std::mem::take(&mut loader.records),
+                );
             }
             from = 0;
             chunks.recycle(bytes);
@@ -135,21 +169,42 @@ impl ReplayScope {
             }
         }
         if let Some(number) = loader.wrong_key {
-            return Err(RecoveryError::Key { file: path, why: format!("key {number} is not the one it was written with") });
+            return Err(RecoveryError::Key {
+                file: path,
+                why: format!("key {number} is not the one it was written with"),
+            });
         }
         match loader.error {
             Some(error) => Err(refused(&error)),
-            None if loader.left > 0 => Err(refused(&LogError { place: chunks.bytes(), why: "it ends before its last section".into() })),
+            None if loader.left > 0 => Err(refused(&LogError {
+                place: chunks.bytes(),
+                why: "it ends before its last section".into(),
+            })),
             None => loader.cold.map_or(Ok(()), |cold| cold.finish(reader)),
         }
     }
 }
 
-async fn cold_loader(reader: &Reader, folder: &Path, is_only_reader: bool) -> Result<ColdLoader, RecoveryError> {
+async fn cold_loader(
+    reader: &Reader,
+    folder: &Path,
+    is_only_reader: bool,
+) -> Result<ColdLoader, RecoveryError> {
     let path = folder.join(MANIFEST_NAME);
     let read = Manifest::read_with_links(&read_whole(&reader.ctx, &path).await?);
-    let (_, links) = read.map_err(|error| RecoveryError::damaged(reader.directory.root(), path, error.place, error.why))?;
-    Ok(ColdLoader::new(Adopter::new(&reader.ctx, &reader.directory, folder, links.unwrap_or_default(), is_only_reader).await))
+    let (_, links) = read.map_err(|error| {
+        RecoveryError::damaged(reader.directory.root(), path, error.place, error.why)
+    })?;
+    Ok(ColdLoader::new(
+        Adopter::new(
+            &reader.ctx,
+            &reader.directory,
+            folder,
+            links.unwrap_or_default(),
+            is_only_reader,
+        )
+        .await,
+    ))
 }
 
 impl SnapshotLoader {
@@ -158,7 +213,12 @@ impl SnapshotLoader {
     }
 
     /// Loads the slice that starts at `from`, and also returns its end.
-    fn feed(mut self, bytes: Aligned, from: usize, shard: &mut Shard) -> (SnapshotLoader, Aligned, usize) {
+    fn feed(
+        mut self,
+        bytes: Aligned,
+        from: usize,
+        shard: &mut Shard,
+    ) -> (SnapshotLoader, Aligned, usize) {
         let mut blocks = self.blocks.take().expect("put back below");
         let mut decoder = self.decoder.take().expect("put back below");
         let mut unfed = 0;
@@ -168,14 +228,22 @@ impl SnapshotLoader {
                 unfed += piece.len();
                 return Ok(());
             }
-            blocks.feed(piece, &mut |header, stored| self.take(header, stored, &mut decoder, shard))
+            blocks.feed(piece, &mut |header, stored| {
+                self.take(header, stored, &mut decoder, shard)
+            })
         });
         (self.blocks, self.decoder) = (Some(blocks), Some(decoder));
         self.error = fed.err();
         (self, bytes, from + len - unfed)
     }
 
-    fn take(&mut self, header: &FrameHeader, stored: &[u8], decoder: &mut Decoder, shard: &mut Shard) -> Result<(), LogError> {
+    fn take(
+        &mut self,
+        header: &FrameHeader,
+        stored: &[u8],
+        decoder: &mut Decoder,
+        shard: &mut Shard,
+    ) -> Result<(), LogError> {
         self.bytes += stored.len() as u64;
         let mut items = Vec::new();
         let mut left = decoder.open(header, stored).map_err(|error| {
@@ -192,7 +260,8 @@ impl SnapshotLoader {
         for (index, item) in items.iter().enumerate() {
             let key = ahead[index % AHEAD].take();
             if self.active.is_some()
-                && let Some(next @ SnapshotItem::Record { db, .. }) = items.get(index + AHEAD).and_then(Item::inner)
+                && let Some(next @ SnapshotItem::Record { db, .. }) =
+                    items.get(index + AHEAD).and_then(Item::inner)
                 && let Some(key) = next.key()
             {
                 let key = shard.key(key);
@@ -204,16 +273,36 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_item(&mut self, at: u64, outer: &Item<'_>, key: Option<Key<'_>>, shard: &mut Shard) -> Result<(), LogError> {
-        let wrong = |why: &'static str| Err(LogError { place: 0, why: why.into() });
+    fn take_item(
+        &mut self,
+        at: u64,
+        outer: &Item<'_>,
+        key: Option<Key<'_>>,
+        shard: &mut Shard,
+    ) -> Result<(), LogError> {
+        let wrong = |why: &'static str| {
+            Err(LogError {
+                place: 0,
+                why: why.into(),
+            })
+        };
         let item = match (outer, &mut self.cold) {
             (Item::Plain(item), _) | (Item::Cold(_, item), Some(_)) => item,
             (Item::Segment(_), Some(cold)) => return cold.take(outer, 0, shard),
             (_, None) => return wrong("a reference to cold data needs format version 5"),
         };
-        if let SnapshotItem::SectionStart { partition, as_of, clock_ms } = *item {
+        if let SnapshotItem::SectionStart {
+            partition,
+            as_of,
+            clock_ms,
+        } = *item
+        {
             // A section may have been restarted. Only the copy at the manifest's offset is valid.
-            self.active = self.sections.iter().find(|section| section.partition == partition && section.at == at).cloned();
+            self.active = self
+                .sections
+                .iter()
+                .find(|section| section.partition == partition && section.at == at)
+                .cloned();
             (self.tally, self.placed, self.db) = (Tally::default(), 0, None);
             return match &self.active {
                 Some(section) if (section.as_of, section.clock_ms) != (as_of, clock_ms) => {
@@ -222,11 +311,14 @@ impl SnapshotLoader {
                 _ => Ok(()),
             };
         }
-        let Some(section) = &self.active else { return Ok(()) };
+        let Some(section) = &self.active else {
+            return Ok(());
+        };
         if let Some(loaded) = self.tally.add(item)? {
             let db = loaded.db;
             if self.db.replace(db) != Some(db) {
-                // All remaining records may belong to this database. Unused capacity is released at the end of the section.
+                // All remaining records may belong to this database. Unused capacity is released at
+                // the end of the section.
                 let left = section.count.saturating_sub(self.placed);
                 shard.load_ahead(db, PartitionId(section.partition), left as usize);
             }
@@ -235,7 +327,9 @@ impl SnapshotLoader {
                 return shard.load(&loaded, key, section.clock_ms);
             }
         }
-        if let (Some(cold), SnapshotItem::Record { .. } | SnapshotItem::Store { .. }) = (&mut self.cold, item) {
+        if let (Some(cold), SnapshotItem::Record { .. } | SnapshotItem::Store { .. }) =
+            (&mut self.cold, item)
+        {
             return cold.take(outer, section.clock_ms, shard);
         }
         match *item {
@@ -253,8 +347,13 @@ impl SnapshotLoader {
                 shard.store_library(name, Some(code));
                 Ok(())
             }
-            SnapshotItem::SectionEnd { partition, count, digest } => {
-                if (partition, count, digest) != (section.partition, section.count, section.digest) {
+            SnapshotItem::SectionEnd {
+                partition,
+                count,
+                digest,
+            } => {
+                if (partition, count, digest) != (section.partition, section.count, section.digest)
+                {
                     return wrong("a section does not match the manifest");
                 }
                 shard.loaded(PartitionId(partition));

@@ -1,4 +1,5 @@
-//! The recovery steps that restore users and namespaces. They run on the first worker, which owns the system partition.
+//! The recovery steps that restore users and namespaces. They run on the first worker, which owns
+//! the system partition.
 
 use super::coordination::{Decision, RecoveryState};
 use super::log_scan::Reader;
@@ -13,7 +14,8 @@ use std::sync::Arc;
 const EARLY_PASS_BYTES_MIN: u64 = 4 << 20;
 
 impl Start {
-    /// Recovers the system partition alone, so that clients can log in and watch the progress of a long recovery.
+    /// Recovers the system partition alone, so that clients can log in and watch the progress of a
+    /// long recovery.
     ///
     /// This costs one more read of the first worker's WAL. The shard is empty again afterwards.
     pub(super) async fn restore_system_records_early(
@@ -23,10 +25,16 @@ impl Start {
         decision: &Arc<Decision>,
     ) -> Result<(), RecoveryError> {
         let (_, total_bytes) = self.server.recovery().progress();
-        if !self.is_first() || self.server.has_system_records() || total_bytes < EARLY_PASS_BYTES_MIN {
+        if !self.is_first()
+            || self.server.has_system_records()
+            || total_bytes < EARLY_PASS_BYTES_MIN
+        {
             return Ok(());
         }
-        let (scope, progress) = (ReplayScope::new(SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, base), RecoveryState::none());
+        let (scope, progress) = (
+            ReplayScope::new(SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, base),
+            RecoveryState::none(),
+        );
         let recover = async {
             if let Some(manifest) = base {
                 scope.place(reader, manifest, &progress).await?;
@@ -51,12 +59,17 @@ impl Start {
             crate::counter_floor::adopt(state.shard);
             server.restore_records(state.shard.system_records(), state.settings)
         });
-        restored.await.map_err(|error| RecoveryError::Machine(error.to_string()))
+        restored
+            .await
+            .map_err(|error| RecoveryError::Machine(error.to_string()))
     }
 
     /// Deletes an earlier release's `namespaces` file once durable records supersede it.
     pub(super) async fn delete_namespace_file(&self) -> Result<(), RecoveryError> {
-        let is_superseded = self.ctx.with_shard(|state| has_namespaces(state.shard.system_records())).await;
+        let is_superseded = self
+            .ctx
+            .with_shard(|state| has_namespaces(state.shard.system_records()))
+            .await;
         if is_superseded && self.ctx.unlink(&self.directory.namespaces()).await.is_ok() {
             self.ctx.sync_directory(self.directory.root()).await?;
         }

@@ -21,8 +21,8 @@ pub struct Snapshots {
     wanted: AtomicBool,
     /// The requested snapshot is a WAL rewrite.
     rewrites: AtomicBool,
-    /// The base snapshot needed after logging was enabled on existing data: its number, `u64::MAX` until it is requested, or 0 if
-    /// none is needed.
+    /// The base snapshot needed after logging was enabled on existing data: its number, `u64::MAX`
+    /// until it is requested, or 0 if none is needed.
     base: AtomicU64,
     /// The replication shard has asked for a snapshot.
     compaction: AtomicBool,
@@ -93,29 +93,43 @@ pub struct Progress {
 impl RetainedSnapshot {
     /// Extracts the metadata from a manifest.
     pub(crate) fn of(manifest: &Manifest) -> RetainedSnapshot {
-        RetainedSnapshot { id: manifest.id, generation: crate::recovery::generation_of(manifest), log_start: manifest.log_start.clone() }
+        RetainedSnapshot {
+            id: manifest.id,
+            generation: crate::recovery::generation_of(manifest),
+            log_start: manifest.log_start.clone(),
+        }
     }
 }
 
 impl Snapshots {
     fn coordination(&self) -> MutexGuard<'_, Coordination> {
-        self.coordination.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.coordination
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Enables snapshots after recovery. `found` lists the retained ones, newest first, and `id_next` is the next ID.
+    /// Enables snapshots after recovery. `found` lists the retained ones, newest first, and
+    /// `id_next` is the next ID.
     pub(crate) fn open(&self, found: &[Manifest], id_next: u64) {
         let mut coordination = self.coordination();
         coordination.open = true;
-        coordination.kept = found.iter().rev().map(|manifest| Arc::new(RetainedSnapshot::of(manifest))).collect();
+        coordination.kept = found
+            .iter()
+            .rev()
+            .map(|manifest| Arc::new(RetainedSnapshot::of(manifest)))
+            .collect();
         coordination.id_next = id_next;
         coordination.progress.saved_ms = found.first().map_or(0, |newest| newest.created_ms);
     }
 
-    /// Requests a snapshot and returns its number, counted from 1 since startup. `None` if one is already requested or in progress, or
-    /// there is no data directory.
+    /// Requests a snapshot and returns its number, counted from 1 since startup. `None` if one is
+    /// already requested or in progress, or there is no data directory.
     pub fn want(&self, rewrites: bool) -> Option<u64> {
         let coordination = self.coordination();
-        if !coordination.open || coordination.current.is_some() || self.wanted.load(Ordering::Acquire) {
+        if !coordination.open
+            || coordination.current.is_some()
+            || self.wanted.load(Ordering::Acquire)
+        {
             return None;
         }
         self.rewrites.store(rewrites, Ordering::Release);
@@ -123,8 +137,8 @@ impl Snapshots {
         Some(self.begun() + 1)
     }
 
-    /// Schedules another snapshot if the current one is of the other kind (save or WAL rewrite), and returns whether it is. One that has
-    /// not started yet serves as both.
+    /// Schedules another snapshot if the current one is of the other kind (save or WAL rewrite),
+    /// and returns whether it is. One that has not started yet serves as both.
     pub fn want_next(&self, rewrites: bool) -> bool {
         let coordination = self.coordination();
         let purpose = match &coordination.current {
@@ -142,7 +156,8 @@ impl Snapshots {
         true
     }
 
-    /// Notes that logging was enabled on unlogged data. The WAL is usable only once a base snapshot contains that data.
+    /// Notes that logging was enabled on unlogged data. The WAL is usable only once a base snapshot
+    /// contains that data.
     pub fn need_base(&self) {
         self.base.store(u64::MAX, Ordering::Release);
     }
@@ -157,11 +172,15 @@ impl Snapshots {
         self.base.load(Ordering::Acquire) == u64::MAX
     }
 
-    /// Requests the base snapshot, once every core logs. A snapshot in progress started too early to serve as one.
+    /// Requests the base snapshot, once every core logs. A snapshot in progress started too early
+    /// to serve as one.
     pub fn want_base(&self) {
         let coordination = self.coordination();
         let is_unannounced = coordination.current.is_some() && self.begun() == self.ended();
-        self.base.store(self.begun() + 1 + u64::from(is_unannounced), Ordering::Release);
+        self.base.store(
+            self.begun() + 1 + u64::from(is_unannounced),
+            Ordering::Release,
+        );
         self.rewrites.store(true, Ordering::Release);
         self.wanted.store(true, Ordering::Release);
     }
@@ -193,7 +212,8 @@ impl Snapshots {
 
     /// Asks for a snapshot so that the Raft log can be purged.
     pub fn request_compaction(&self) {
-        self.compaction.store(!self.is_in_progress(), Ordering::Release);
+        self.compaction
+            .store(!self.is_in_progress(), Ordering::Release);
     }
 
     pub(super) fn take_compaction_request(&self) -> bool {
@@ -208,11 +228,14 @@ impl Snapshots {
     }
 
     pub(super) fn is_recorded(&self) -> bool {
-        self.coordination().current.as_ref().is_some_and(|current| current.is_recorded)
+        self.coordination()
+            .current
+            .as_ref()
+            .is_some_and(|current| current.is_recorded)
     }
 
-    /// Notes that a member has loaded the snapshot at a log index. IDs continue after the index, so that backups do not see one
-    /// reused after an installed snapshot has replaced all local ones.
+    /// Notes that a member has loaded the snapshot at a log index. IDs continue after the index, so
+    /// that backups do not see one reused after an installed snapshot has replaced all local ones.
     pub fn note_loaded(&self, index: u64, created_ms: u64) {
         let mut coordination = self.coordination();
         coordination.id_next = coordination.id_next.max(index + 1);
@@ -227,7 +250,9 @@ impl Snapshots {
     /// Whether `stop-writes-on-bgsave-error` currently rejects writes.
     #[inline]
     pub fn blocks_writes(&self, settings: &Settings) -> bool {
-        settings.stops_writes_on_save_error && self.failed.load(Ordering::Acquire) && FinalSave::is_needed(settings, self)
+        settings.stops_writes_on_save_error
+            && self.failed.load(Ordering::Acquire)
+            && FinalSave::is_needed(settings, self)
     }
 
     /// Whether a snapshot is in progress.
@@ -240,7 +265,8 @@ impl Snapshots {
         self.coordination().progress.clone()
     }
 
-    /// Starts the requested snapshot, if any, and returns its ID. It is announced once its directory exists.
+    /// Starts the requested snapshot, if any, and returns its ID. It is announced once its
+    /// directory exists.
     pub(crate) fn begin(&self, now_ms: u64) -> Option<u64> {
         if !self.wanted.load(Ordering::Acquire) {
             return None;
@@ -249,7 +275,11 @@ impl Snapshots {
         self.wanted.store(false, Ordering::Release);
         let id = coordination.id_next;
         coordination.id_next += 1;
-        coordination.current = Some(InProgress { id, rewrites: self.rewrites.load(Ordering::Acquire), ..InProgress::default() });
+        coordination.current = Some(InProgress {
+            id,
+            rewrites: self.rewrites.load(Ordering::Acquire),
+            ..InProgress::default()
+        });
         coordination.progress.begun_ms = Some(now_ms);
         self.cancelled.store(false, Ordering::Release);
         Some(id)
@@ -262,7 +292,10 @@ impl Snapshots {
 
     /// Whether the snapshot in progress is a WAL rewrite.
     pub(super) fn is_rewrite(&self) -> bool {
-        self.coordination().current.as_ref().is_some_and(|current| current.rewrites)
+        self.coordination()
+            .current
+            .as_ref()
+            .is_some_and(|current| current.rewrites)
     }
 
     /// The ID of the snapshot in progress.
@@ -279,7 +312,10 @@ impl Snapshots {
 
     /// Whether every core is prepared.
     pub(crate) fn all_prepared(&self, placement: SlotMap) -> bool {
-        self.coordination().current.as_ref().is_some_and(|current| current.prepared.len() == usize::from(placement.core_count()))
+        self.coordination()
+            .current
+            .as_ref()
+            .is_some_and(|current| current.prepared.len() == usize::from(placement.core_count()))
     }
 
     /// Reports that one core's file is complete, and that all writes in it are durable in the WAL.
@@ -298,7 +334,8 @@ impl Snapshots {
         self.cancelled.store(true, Ordering::Release);
     }
 
-    /// Once every core has finished or given up, takes the files and WAL start positions, or returns the failure.
+    /// Once every core has finished or given up, takes the files and WAL start positions, or
+    /// returns the failure.
     pub(crate) fn take_written(&self, placement: SlotMap) -> Option<Result<CoreOutputs, String>> {
         let mut coordination = self.coordination();
         let current = coordination.current.as_mut()?;
@@ -308,17 +345,27 @@ impl Snapshots {
         }
         match &current.failure {
             Some(why) => Some(Err(why.clone())),
-            None => Some(Ok(CoreOutputs { files: std::mem::take(&mut current.written), log_start: std::mem::take(&mut current.prepared) })),
+            None => Some(Ok(CoreOutputs {
+                files: std::mem::take(&mut current.written),
+                log_start: std::mem::take(&mut current.prepared),
+            })),
         }
     }
 
-    /// Records a durable snapshot, retains the newest `keep`, and publishes the oldest of those to all cores.
+    /// Records a durable snapshot, retains the newest `keep`, and publishes the oldest of those to
+    /// all cores.
     pub(crate) fn commit(&self, manifest: &Manifest, keep: usize) -> Arc<RetainedSnapshot> {
         let mut coordination = self.coordination();
-        coordination.kept.push(Arc::new(RetainedSnapshot::of(manifest)));
+        coordination
+            .kept
+            .push(Arc::new(RetainedSnapshot::of(manifest)));
         let over = coordination.kept.len().saturating_sub(keep.max(1));
         coordination.kept.drain(..over);
-        let floor = coordination.kept.first().expect("one was just pushed").clone();
+        let floor = coordination
+            .kept
+            .first()
+            .expect("one was just pushed")
+            .clone();
         if let Some(current) = &mut coordination.current {
             current.floor = Some(floor.clone());
         }
@@ -344,7 +391,10 @@ impl Snapshots {
 
     /// Whether every core has deleted its obsolete WAL segments.
     pub(crate) fn all_compacted(&self, placement: SlotMap) -> bool {
-        self.coordination().current.as_ref().is_some_and(|current| current.compacted == placement.core_count())
+        self.coordination()
+            .current
+            .as_ref()
+            .is_some_and(|current| current.compacted == placement.core_count())
     }
 
     /// Ends the snapshot in progress. `announced` is whether the other cores knew of it.
@@ -370,17 +420,29 @@ mod tests {
     fn second_snapshot_is_scheduled_only_for_the_other_kind() {
         let (save, rewrite) = (false, true);
         let snapshots = Snapshots::default();
-        assert!(snapshots.want(save).is_none() && !snapshots.want_next(rewrite), "there is no directory");
+        assert!(
+            snapshots.want(save).is_none() && !snapshots.want_next(rewrite),
+            "there is no directory"
+        );
         snapshots.open(&[], 1);
         assert_eq!(snapshots.want(save), Some(1));
-        assert!(snapshots.want_next(rewrite), "the pending snapshot serves as both");
+        assert!(
+            snapshots.want_next(rewrite),
+            "the pending snapshot serves as both"
+        );
         assert_eq!(snapshots.begin(0), Some(1));
         assert!(snapshots.begin(0).is_none());
         assert!(!snapshots.want_next(save) && snapshots.want(save).is_none());
-        assert!(snapshots.want_next(rewrite) && snapshots.want_next(rewrite), "scheduled after the snapshot in progress");
+        assert!(
+            snapshots.want_next(rewrite) && snapshots.want_next(rewrite),
+            "scheduled after the snapshot in progress"
+        );
         snapshots.end(None, true, 0);
         assert_eq!(snapshots.begin(0), Some(2));
-        assert!(!snapshots.want_next(rewrite) && snapshots.want(rewrite).is_none(), "a rewrite is already in progress");
+        assert!(
+            !snapshots.want_next(rewrite) && snapshots.want(rewrite).is_none(),
+            "a rewrite is already in progress"
+        );
         assert!(snapshots.want_next(save));
     }
 }

@@ -1,4 +1,5 @@
-//! The snapshot coordinator on core 0: commits the cores' files with a manifest, applies retention and deletes obsolete files.
+//! The snapshot coordinator on core 0: commits the cores' files with a manifest, applies retention
+//! and deletes obsolete files.
 
 use super::coordination::{CoreOutputs, RetainedSnapshot};
 use crate::data_dir::DataDir;
@@ -8,7 +9,10 @@ use crate::spill::note_snapshots;
 use crate::task::TaskContext;
 use base::slot_map::SlotMap;
 use netio::FileFailure;
-use shards::wal::{Generation, MANIFEST_NAME, Manifest, NodeId, opening_generation, segment_of, snapshot_id, snapshot_name};
+use shards::wal::{
+    Generation, MANIFEST_NAME, Manifest, NodeId, opening_generation, segment_of, snapshot_id,
+    snapshot_name,
+};
 use std::sync::Arc;
 
 /// The inputs of one snapshot's coordinator task.
@@ -37,9 +41,15 @@ impl Coordinator {
                 return;
             }
         };
-        let written = self.ctx.until(|| self.server.snapshots().take_written(self.placement)).await;
+        let written = self
+            .ctx
+            .until(|| self.server.snapshots().take_written(self.placement))
+            .await;
         let committed = match written {
-            Ok(outputs) => self.commit(outputs).await.map_err(|failure| failure.to_string()),
+            Ok(outputs) => self
+                .commit(outputs)
+                .await
+                .map_err(|failure| failure.to_string()),
             Err(why) => Err(why),
         };
         let failure = match committed {
@@ -47,9 +57,19 @@ impl Coordinator {
                 let floor = self.server.snapshots().commit(&manifest, self.keep);
                 if let Err(failure) = self.compact(&floor).await {
                     // The leftover files only waste space. The next snapshot tries again.
-                    tracing::warn!("cannot delete the files replaced by snapshot {}: {failure}", self.id);
+                    tracing::warn!(
+                        "cannot delete the files replaced by snapshot {}: {failure}",
+                        self.id
+                    );
                 }
-                self.ctx.until(|| self.server.snapshots().all_compacted(self.placement).then_some(())).await;
+                self.ctx
+                    .until(|| {
+                        self.server
+                            .snapshots()
+                            .all_compacted(self.placement)
+                            .then_some(())
+                    })
+                    .await;
                 self.sync_log().await;
                 None
             }
@@ -70,24 +90,35 @@ impl Coordinator {
         if let Some(why) = &failure {
             tracing::warn!("snapshot {} failed: {why}", self.id);
         }
-        self.server.snapshots().end(failure, announced, self.ctx.now_ms());
+        self.server
+            .snapshots()
+            .end(failure, announced, self.ctx.now_ms());
     }
 
     async fn begin(&self) -> Result<(), FileFailure> {
-        self.ctx.make_directory(&self.directory.snapshot(self.id)).await?;
+        self.ctx
+            .make_directory(&self.directory.snapshot(self.id))
+            .await?;
         self.ctx.sync_directory(&self.directory.snapshots()).await
     }
 
-    /// Writes the manifest. Every core's file must be durable and verified, and all writes in it durable in every WAL.
+    /// Writes the manifest. Every core's file must be durable and verified, and all writes in it
+    /// durable in every WAL.
     async fn commit(&self, outputs: CoreOutputs) -> Result<Manifest, FileFailure> {
-        let CoreOutputs { mut files, mut log_start } = outputs;
+        let CoreOutputs {
+            mut files,
+            mut log_start,
+        } = outputs;
         files.sort_by_key(|file| file.core);
         log_start.sort_unstable();
         let raft = self.server.raft();
         if raft.is_some() {
             log_start.clear();
         }
-        let mut sections: Vec<_> = files.iter().flat_map(|file| file.sections.iter().cloned()).collect();
+        let mut sections: Vec<_> = files
+            .iter()
+            .flat_map(|file| file.sections.iter().cloned())
+            .collect();
         sections.sort_by_key(|section| section.partition);
         let manifest = Manifest {
             id: self.id,
@@ -98,13 +129,21 @@ impl Coordinator {
             sections,
             log_start,
         };
-        let links = files.iter_mut().filter_map(|file| file.links.take()).reduce(|mut all, links| {
-            all.has_unlogged_data |= links.has_unlogged_data;
-            all.live_bytes += links.live_bytes;
-            all.segments.extend(links.segments);
-            all
-        });
-        self.ctx.write_file(&self.directory.manifest(self.id), &manifest.to_bytes_with(links.as_ref())).await?;
+        let links = files
+            .iter_mut()
+            .filter_map(|file| file.links.take())
+            .reduce(|mut all, links| {
+                all.has_unlogged_data |= links.has_unlogged_data;
+                all.live_bytes += links.live_bytes;
+                all.segments.extend(links.segments);
+                all
+            });
+        self.ctx
+            .write_file(
+                &self.directory.manifest(self.id),
+                &manifest.to_bytes_with(links.as_ref()),
+            )
+            .await?;
         self.ctx.sync_directory(&self.directory.snapshots()).await?;
         if let Some(raft) = raft {
             let snapshot = replication::Snapshot {
@@ -113,7 +152,9 @@ impl Coordinator {
                 end_index: files.iter().map(|file| file.indexes.1).max().unwrap_or(0),
             };
             raft.send(0, replication::Request::SnapshotFinished(snapshot));
-            self.ctx.until(|| self.server.snapshots().is_recorded().then_some(())).await;
+            self.ctx
+                .until(|| self.server.snapshots().is_recorded().then_some(()))
+                .await;
         }
         Ok(manifest)
     }
@@ -125,11 +166,22 @@ impl Coordinator {
             return Ok(());
         }
         let listed = self.ctx.list(&self.directory.snapshots()).await?;
-        for old in listed.iter().filter_map(|entry| snapshot_id(&entry.name)).filter(|id| *id < floor.id) {
+        for old in listed
+            .iter()
+            .filter_map(|entry| snapshot_id(&entry.name))
+            .filter(|id| *id < floor.id)
+        {
             let folder = self.directory.snapshot(old);
-            if self.ctx.list(&folder).await?.iter().any(|file| file.name == MANIFEST_NAME) {
+            if self
+                .ctx
+                .list(&folder)
+                .await?
+                .iter()
+                .any(|file| file.name == MANIFEST_NAME)
+            {
                 self.ctx.unlink(&self.directory.manifest(old)).await?;
-                // Remove the manifest durably first, so that a crash cannot leave a valid snapshot with a missing file.
+                // Remove the manifest durably first, so that a crash cannot leave a valid snapshot
+                // with a missing file.
                 self.ctx.sync_directory(&folder).await?;
             }
             delete_snapshot(&self.ctx, &self.directory, old).await?;
@@ -138,12 +190,18 @@ impl Coordinator {
         for file in self.ctx.list(&self.directory.log()).await? {
             let is_over = match (segment_of(&file.name), opening_generation(&file.name)) {
                 (Some((stream, _)), _) => stream.generation < oldest,
-                // The current generation's manifest is needed. The others only record decisions about the generations before them.
+                // The current generation's manifest is needed. The others only record decisions
+                // about the generations before them.
                 (_, Some(generation)) => generation <= oldest && generation != self.generation,
                 _ => false,
             };
             if is_over {
-                self.ctx.retire_wal_file(&self.directory.log().join(&file.name), self.server.archive().is_on()).await?;
+                self.ctx
+                    .retire_wal_file(
+                        &self.directory.log().join(&file.name),
+                        self.server.archive().is_on(),
+                    )
+                    .await?;
             }
         }
         Ok(())

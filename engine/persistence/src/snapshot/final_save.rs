@@ -1,7 +1,8 @@
 //! The snapshot that a server takes before it stops, when the WAL does not contain all its data.
 //!
-//! Every core pauses writes and reports in, then a snapshot is taken. Writes that were already in flight may miss it, so the cores report
-//! again, and the snapshot is repeated if any has unsaved changes. If it fails, the server resumes writes and keeps running, as Redis does.
+//! Every core pauses writes and reports in, then a snapshot is taken. Writes that were already in
+//! flight may miss it, so the cores report again, and the snapshot is repeated if any has unsaved
+//! changes. If it fails, the server resumes writes and keeps running, as Redis does.
 
 use super::Snapshots;
 use base::slot_map::{CoreId, SlotMap};
@@ -53,10 +54,13 @@ pub enum SaveStep {
 }
 
 impl FinalSave {
-    /// Whether a plain shutdown saves first. Unlogged namespaces beside logged ones count as caches unless `save` is set.
+    /// Whether a plain shutdown saves first. Unlogged namespaces beside logged ones count as caches
+    /// unless `save` is set.
     pub fn is_needed(settings: &Settings, snapshots: &Snapshots) -> bool {
         let policy = settings.ladder();
-        let relies_on_snapshots = settings.snapshot_interval_s > 0 && !policy.logs_all() && (!policy.logs() || !settings.save.is_empty());
+        let relies_on_snapshots = settings.snapshot_interval_s > 0
+            && !policy.logs_all()
+            && (!policy.logs() || !settings.save.is_empty());
         settings.dir.is_some() && (relies_on_snapshots || snapshots.needs_base())
     }
 
@@ -80,21 +84,40 @@ impl FinalSave {
 
     /// Fails the save in progress. Returns whether there was one.
     pub fn fail(&self, why: &str) -> bool {
-        self.attempt().as_ref().is_some_and(|attempt| attempt.outcome.set(Err(why.to_owned())).is_ok())
+        self.attempt()
+            .as_ref()
+            .is_some_and(|attempt| attempt.outcome.set(Err(why.to_owned())).is_ok())
     }
 
     /// Cancels the shutdown, even a forced one. Returns whether its save was in progress.
     pub fn abort(&self) -> bool {
         let mut attempt = self.attempt();
-        let Some(attempt) = attempt.as_mut().filter(|attempt| attempt.outcome.get().is_none()) else { return false };
+        let Some(attempt) = attempt
+            .as_mut()
+            .filter(|attempt| attempt.outcome.get().is_none())
+        else {
+            return false;
+        };
         attempt.after = AfterSave::Stop;
-        attempt.outcome.set(Err("aborted by SHUTDOWN ABORT".to_owned())).is_ok()
+        attempt
+            .outcome
+            .set(Err("aborted by SHUTDOWN ABORT".to_owned()))
+            .is_ok()
     }
 
-    /// Advances the save. Every core calls this periodically; `has_unsaved` is `None` while its shard is on another core.
-    pub fn poll(&self, snapshots: &Snapshots, placement: SlotMap, core: CoreId, has_unsaved: Option<bool>) -> SaveStep {
+    /// Advances the save. Every core calls this periodically; `has_unsaved` is `None` while its
+    /// shard is on another core.
+    pub fn poll(
+        &self,
+        snapshots: &Snapshots,
+        placement: SlotMap,
+        core: CoreId,
+        has_unsaved: Option<bool>,
+    ) -> SaveStep {
         let mut slot = self.attempt();
-        let Some(attempt) = slot.as_mut() else { return SaveStep::Serve };
+        let Some(attempt) = slot.as_mut() else {
+            return SaveStep::Serve;
+        };
         if attempt.outcome.get().is_none()
             && let Some(outcome) = attempt.advance(snapshots, placement, core, has_unsaved)
         {
@@ -104,7 +127,10 @@ impl FinalSave {
             (None, _) | (Some(Ok(())), AfterSave::StayPaused) => SaveStep::PauseWrites,
             (Some(Ok(())), _) | (_, AfterSave::ForceStop) => SaveStep::Stop,
             (Some(Err(why)), _) => {
-                tracing::error!("not shutting down, because the final snapshot failed: {why}; SHUTDOWN NOSAVE stops without saving");
+                tracing::error!(
+                    "not shutting down, because the final snapshot failed: {why}; SHUTDOWN NOSAVE \
+                     stops without saving"
+                );
                 *slot = None;
                 SaveStep::Resume
             }
@@ -121,7 +147,8 @@ impl Attempt {
         has_unsaved: Option<bool>,
     ) -> Option<Result<(), String>> {
         if self.awaited.is_some() {
-            self.awaited.take_if(|number| snapshots.ended() >= *number)?;
+            self.awaited
+                .take_if(|number| snapshots.ended() >= *number)?;
             return snapshots.progress().failure.map(Err);
         }
         self.reports.insert(core, has_unsaved?);

@@ -1,8 +1,9 @@
 //! Forkless snapshots. Each partition is captured at one point in time while commands continue.
 //!
-//! Core 0 runs the [`coordinator`], each core runs a [`writer`] for its partitions, and they synchronize through
-//! [`coordination`]. A snapshot is valid once its files have been read back, all writes it contains are durable in every WAL, and
-//! its manifest is durable. Files that no retained snapshot needs are then deleted.
+//! Core 0 runs the [`coordinator`], each core runs a [`writer`] for its partitions, and they
+//! synchronize through [`coordination`]. A snapshot is valid once its files have been read back,
+//! all writes it contains are durable in every WAL, and its manifest is durable. Files that no
+//! retained snapshot needs are then deleted.
 
 mod coordination;
 mod coordinator;
@@ -101,7 +102,13 @@ enum Stage {
 }
 
 impl Snapshotter {
-    pub(crate) fn new(directory: DataDir, identity: NodeIdentity, log_bytes_found: u64, changes: u64, now: MonotonicNs) -> Snapshotter {
+    pub(crate) fn new(
+        directory: DataDir,
+        identity: NodeIdentity,
+        log_bytes_found: u64,
+        changes: u64,
+        now: MonotonicNs,
+    ) -> Snapshotter {
         Snapshotter {
             directory,
             identity,
@@ -131,10 +138,14 @@ impl Snapshotter {
 
     /// Removes and returns the clients whose final save has ended.
     pub fn take_final_save_clients(&mut self) -> Vec<ReplyHandle> {
-        self.stopping.extract_if(.., |(_, outcome)| outcome.get().is_some()).map(|(client, _)| client).collect()
+        self.stopping
+            .extract_if(.., |(_, outcome)| outcome.get().is_some())
+            .map(|(client, _)| client)
+            .collect()
     }
 
-    /// Starts a task that updates the `unlogged` file, if it is out of date. Returns whether it did.
+    /// Starts a task that updates the `unlogged` file, if it is out of date. Returns whether it
+    /// did.
     fn record_policy(&mut self, policy: &DurabilityPolicy, snapshots: &Snapshots) -> bool {
         let unlogged = (!policy.logs_all()).then_some(policy);
         // A WAL that has just been enabled is incomplete until its base snapshot exists.
@@ -143,19 +154,30 @@ impl Snapshotter {
         }
         self.unlogged = unlogged.cloned();
         let directory = self.directory.clone();
-        self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| unlogged::record(ctx, directory, unlogged.cloned())));
+        self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| {
+            unlogged::record(ctx, directory, unlogged.cloned())
+        }));
         true
     }
 
-    /// Creates a task with its own range of request numbers, because a completion for an earlier task may arrive late.
-    fn task<T, F: Future<Output = T> + 'static>(&mut self, owner: FileOwner, steps: impl FnOnce(crate::task::TaskContext) -> F) -> Task<T> {
+    /// Creates a task with its own range of request numbers, because a completion for an earlier
+    /// task may arrive late.
+    fn task<T, F: Future<Output = T> + 'static>(
+        &mut self,
+        owner: FileOwner,
+        steps: impl FnOnce(crate::task::TaskContext) -> F,
+    ) -> Task<T> {
         self.tasks += 1;
         Task::new(owner, steps).numbered_from(self.tasks << 32)
     }
 
     /// Delivers a file completion to the task that made the request.
     pub fn take_file(&mut self, owner: FileOwner, number: u64, outcome: Outcome) {
-        match (owner, &mut self.coordinator, self.part.as_mut().map(|part| &mut part.stage)) {
+        match (
+            owner,
+            &mut self.coordinator,
+            self.part.as_mut().map(|part| &mut part.stage),
+        ) {
             (FileOwner::Keeper, Some(coordinator), _) => coordinator.take(number, outcome),
             (FileOwner::Snapshot, _, Some(Stage::Writing(task))) => task.take(number, outcome),
             (FileOwner::Snapshot, _, Some(Stage::Compacting(task))) => task.take(number, outcome),
@@ -165,8 +187,13 @@ impl Snapshotter {
 }
 
 impl Snapshotter {
-    /// Advances the snapshot in progress. Returns the replies of the `SAVE` commands that have finished.
-    pub fn poll<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, wal: &mut Wal) -> Vec<(ReplyHandle, String)> {
+    /// Advances the snapshot in progress. Returns the replies of the `SAVE` commands that have
+    /// finished.
+    pub fn poll<K: Kernel>(
+        &mut self,
+        cx: &mut Context<'_, K, impl Server>,
+        wal: &mut Wal,
+    ) -> Vec<(ReplyHandle, String)> {
         if cx.id == CoreId(0) {
             self.coordinate(cx);
         }
@@ -176,7 +203,8 @@ impl Snapshotter {
             let stage = Stage::Preparing(Lsn(cx.state.wal_buffer.last().0 + 1));
             let shard = &*cx.state.shard;
             let start_index = wal.replicated().map_or(0, |log| log.index);
-            // A snapshot that fails before its announcement ends without this core. By now, the next one may be preparing.
+            // A snapshot that fails before its announcement ends without this core. By now, the
+            // next one may be preparing.
             self.part = (!snapshots.has_ended(self.seen)).then(|| Part {
                 stage,
                 changes: shard.changes(),
@@ -197,19 +225,34 @@ impl Snapshotter {
         let ended = snapshots.ended();
         let reply = || match snapshots.progress().failure {
             None => "+OK\r\n".to_owned(),
-            Some(why) => format!("-ERR snapshot failed: {}\r\n", why.replace(['\r', '\n'], " ")),
+            Some(why) => format!(
+                "-ERR snapshot failed: {}\r\n",
+                why.replace(['\r', '\n'], " ")
+            ),
         };
-        self.waiting.extract_if(.., |(_, number)| *number <= ended).map(|(handle, _)| (handle, reply())).collect()
+        self.waiting
+            .extract_if(.., |(_, number)| *number <= ended)
+            .map(|(handle, _)| (handle, reply()))
+            .collect()
     }
 
-    /// Reports how many requests this core has received or run so far. A snapshot makes way for them.
+    /// Reports how many requests this core has received or run so far. A snapshot makes way for
+    /// them.
     pub fn note_requests(&mut self, total: u64, now: MonotonicNs) {
         self.pace.note_requests(total, now);
     }
 
     /// Fails every pending `SAVE`, and returns the replies.
     pub fn abandon_waiters(&mut self) -> Vec<(ReplyHandle, String)> {
-        self.waiting.drain(..).map(|(handle, _)| (handle, "-ERR the server is stopping: snapshot cancelled\r\n".to_owned())).collect()
+        self.waiting
+            .drain(..)
+            .map(|(handle, _)| {
+                (
+                    handle,
+                    "-ERR the server is stopping: snapshot cancelled\r\n".to_owned(),
+                )
+            })
+            .collect()
     }
 
     /// Registers a reply that is due when snapshot `number` has ended.
@@ -227,7 +270,8 @@ impl Snapshotter {
         self.data_changes_saved != Some(shard.data_changes())
     }
 
-    /// Records in the WAL that logging starts on top of unlogged data of `db` (`None`: all databases), which needs a base snapshot.
+    /// Records in the WAL that logging starts on top of unlogged data of `db` (`None`: all
+    /// databases), which needs a base snapshot.
     pub fn open_gap<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, db: Option<Db>) {
         self.gap_is_open = true;
         cx.state.wal_buffer.open_gap(cx.id, db, cx.now.wall.0);
@@ -235,7 +279,10 @@ impl Snapshotter {
 
     fn coordinate<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) {
         if let Some(coordinator) = &mut self.coordinator {
-            if coordinator.step(cx.kernel, &mut cx.state, cx.now.wall.0).is_some() {
+            if coordinator
+                .step(cx.kernel, &mut cx.state, cx.now.wall.0)
+                .is_some()
+            {
                 self.coordinator = None;
                 if cx.server.snapshots().progress().failure.is_some() {
                     self.retry_next = MonotonicNs(cx.now.monotonic.0 + RETRY_NS);
@@ -246,20 +293,41 @@ impl Snapshotter {
         if self.record_policy(cx.state.wal_buffer.ladder(), cx.server.snapshots()) {
             return;
         }
-        let Some(id) = cx.server.snapshots().begin(cx.now.wall.0) else { return };
+        let Some(id) = cx.server.snapshots().begin(cx.now.wall.0) else {
+            return;
+        };
         self.begun = cx.now.monotonic;
         self.log_bytes_begun = cx.server.wal_bytes();
         self.log_bytes_found = 0;
-        let (server, directory, placement) = (cx.server.clone(), self.directory.clone(), cx.placement);
-        let NodeIdentity { node, generation, .. } = self.identity;
+        let (server, directory, placement) =
+            (cx.server.clone(), self.directory.clone(), cx.placement);
+        let NodeIdentity {
+            node, generation, ..
+        } = self.identity;
         let (created_ms, keep) = (cx.now.wall.0, cx.state.settings.snapshot_keep as usize);
         self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| {
-            Coordinator { ctx, server, directory, placement, node, generation, id, created_ms, keep }.make()
+            Coordinator {
+                ctx,
+                server,
+                directory,
+                placement,
+                node,
+                generation,
+                id,
+                created_ms,
+                keep,
+            }
+            .make()
         }));
     }
 
     /// Advances this core's part. Returns `None` once it has ended.
-    fn step_part<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, wal: &mut Wal, mut part: Part) -> Option<Part> {
+    fn step_part<K: Kernel>(
+        &mut self,
+        cx: &mut Context<'_, K, impl Server>,
+        wal: &mut Wal,
+        mut part: Part,
+    ) -> Option<Part> {
         let is_polling = !matches!(part.stage, Stage::Writing(_) | Stage::Compacting(_));
         if is_polling && cx.now.monotonic < self.poll_next {
             return Some(part);
@@ -268,7 +336,10 @@ impl Snapshotter {
         let server = cx.server.clone();
         let snapshots = server.snapshots();
         let generation = self.identity.generation;
-        let stream = StreamId { generation, core: cx.id.0 };
+        let stream = StreamId {
+            generation,
+            core: cx.id.0,
+        };
         part.stage = match part.stage {
             Stage::Preparing(from) if cx.state.wal_buffer.commit_parts_before(from) => {
                 snapshots.report_prepared(stream, from);
@@ -276,10 +347,18 @@ impl Snapshotter {
             }
             Stage::Waiting if snapshots.all_prepared(cx.placement) => {
                 let (directory, node) = (self.directory.clone(), self.identity.node);
-                let (core_count, partitions) = (cx.placement.core_count(), cx.placement.partitions_of(cx.id));
+                let (core_count, partitions) =
+                    (cx.placement.core_count(), cx.placement.partitions_of(cx.id));
                 let (id, created_ms, server) = (snapshots.id()?, cx.now.wall.0, server.clone());
-                let (keys, compression) = (cx.state.settings.keys.clone(), cx.state.settings.log_compression);
-                let nonce_prefix = if keys.newest().is_some() { cx.kernel.entropy() as u32 } else { 0 };
+                let (keys, compression) = (
+                    cx.state.settings.keys.clone(),
+                    cx.state.settings.log_compression,
+                );
+                let nonce_prefix = if keys.newest().is_some() {
+                    cx.kernel.entropy() as u32
+                } else {
+                    0
+                };
                 Stage::Writing(self.task(FileOwner::Snapshot, |ctx| {
                     let snapshot = ShardSnapshot {
                         ctx,
@@ -299,12 +378,21 @@ impl Snapshotter {
                     snapshot.write()
                 }))
             }
-            Stage::Writing(task) if cx.now.monotonic < self.pace.resumes_at() => Stage::Writing(task),
-            Stage::Writing(mut task) => match self.pace.run(cx, |cx| task.step(cx.kernel, &mut cx.state, cx.now.wall.0)) {
+            Stage::Writing(task) if cx.now.monotonic < self.pace.resumes_at() => {
+                Stage::Writing(task)
+            }
+            Stage::Writing(mut task) => match self
+                .pace
+                .run(cx, |cx| task.step(cx.kernel, &mut cx.state, cx.now.wall.0))
+            {
                 None => Stage::Writing(task),
                 Some(Ok(written)) => Stage::Settling(written),
                 Some(Err(ended)) => {
-                    snapshots.give_up(if let Ended::Failed(why) = ended { Some(why) } else { None });
+                    snapshots.give_up(if let Ended::Failed(why) = ended {
+                        Some(why)
+                    } else {
+                        None
+                    });
                     return None;
                 }
             },
@@ -313,14 +401,19 @@ impl Snapshotter {
                 return None;
             }
             Stage::Settling(mut written) => {
-                // The writes in the file must survive a crash, or the WAL could not continue from the snapshot.
+                // The writes in the file must survive a crash, or the WAL could not continue from
+                // the snapshot.
                 let last = Lsn(written.end.0 - 1);
                 cx.state.wal_buffer.request_commit(last);
                 let is_safe = cx.state.wal_buffer.committed() >= last;
                 if is_safe {
-                    // Other cores may have completed its writes in iterations that started after this one, so read the clock again.
+                    // Other cores may have completed its writes in iterations that started after
+                    // this one, so read the clock again.
                     written.clock_ms = written.clock_ms.max(cx.kernel.precise_now().wall.0);
-                    written.indexes = (part.start_index, wal.replicated().map_or(0, |log| log.index));
+                    written.indexes = (
+                        part.start_index,
+                        wal.replicated().map_or(0, |log| log.index),
+                    );
                     snapshots.report_written(written);
                     Stage::Reported
                 } else {
@@ -336,7 +429,8 @@ impl Snapshotter {
                 }
                 None => Stage::Reported,
             },
-            Stage::Compacting(mut task) => match task.step(cx.kernel, &mut cx.state, cx.now.wall.0) {
+            Stage::Compacting(mut task) => match task.step(cx.kernel, &mut cx.state, cx.now.wall.0)
+            {
                 None => Stage::Compacting(task),
                 Some(()) => {
                     snapshots.report_compacted();
@@ -349,14 +443,29 @@ impl Snapshotter {
     }
 
     /// Starts deleting this core's obsolete WAL segments.
-    fn begin_compaction<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, wal: &mut Wal, floor: &Arc<RetainedSnapshot>) -> Stage {
-        let stream = StreamId { generation: self.identity.generation, core: cx.id.0 };
-        let start = floor.log_start.iter().find(|(of, _)| *of == stream).map_or(Lsn(0), |(_, lsn)| *lsn);
+    fn begin_compaction<K: Kernel>(
+        &mut self,
+        cx: &mut Context<'_, K, impl Server>,
+        wal: &mut Wal,
+        floor: &Arc<RetainedSnapshot>,
+    ) -> Stage {
+        let stream = StreamId {
+            generation: self.identity.generation,
+            core: cx.id.0,
+        };
+        let start = floor
+            .log_start
+            .iter()
+            .find(|(of, _)| *of == stream)
+            .map_or(Lsn(0), |(_, lsn)| *lsn);
         let seqs = wal.take_segments_before(start);
         let (directory, is_archived) = (self.directory.clone(), cx.server.archive().is_on());
         Stage::Compacting(self.task(FileOwner::Snapshot, |ctx| async move {
             for seq in seqs {
-                if let Err(failure) = ctx.retire_wal_file(&directory.segment(stream, seq), is_archived).await {
+                if let Err(failure) = ctx
+                    .retire_wal_file(&directory.segment(stream, seq), is_archived)
+                    .await
+                {
                     tracing::warn!("cannot delete an obsolete WAL segment: {failure}");
                 }
             }
@@ -369,17 +478,26 @@ impl Snapshotter {
         if cx.id != CoreId(0) || self.coordinator.is_some() {
             return;
         }
-        let logged = cx.server.wal_bytes().saturating_sub(self.log_bytes_begun) + self.log_bytes_found;
+        let logged =
+            cx.server.wal_bytes().saturating_sub(self.log_bytes_begun) + self.log_bytes_found;
         let by_size = settings.snapshot_log_bytes > 0 && logged >= settings.snapshot_log_bytes;
         let elapsed_s = now.since(self.begun) / 1_000_000_000;
-        let by_time = settings.snapshot_interval_s > 0 && elapsed_s >= u64::from(settings.snapshot_interval_s);
+        let by_time = settings.snapshot_interval_s > 0
+            && elapsed_s >= u64::from(settings.snapshot_interval_s);
         let snapshots = cx.server.snapshots();
-        let is_urgent = snapshots.take_compaction_request() || snapshots.needs_base() || snapshots.blocks_writes(&settings);
-        if now >= self.retry_next && (((by_size || by_time) && cx.server.has_unsaved_changes()) || is_urgent) {
+        let is_urgent = snapshots.take_compaction_request()
+            || snapshots.needs_base()
+            || snapshots.blocks_writes(&settings);
+        if now >= self.retry_next
+            && (((by_size || by_time) && cx.server.has_unsaved_changes()) || is_urgent)
+        {
             snapshots.want(false);
         }
-        // The client that enabled logging may have disconnected before requesting the base snapshot.
-        let missed_since = snapshots.has_no_base().then(|| self.base_missed.unwrap_or(now));
+        // The client that enabled logging may have disconnected before requesting the base
+        // snapshot.
+        let missed_since = snapshots
+            .has_no_base()
+            .then(|| self.base_missed.unwrap_or(now));
         self.base_missed = missed_since;
         if missed_since.is_some_and(|since| now.since(since) >= BASE_TIMEOUT_NS) {
             snapshots.want_base();
@@ -394,11 +512,16 @@ impl Snapshotter {
             Rest::Others => Some(POLL_NS),
         };
         let part = self.part.as_ref().and_then(|part| match &part.stage {
-            Stage::Writing(task) => of_task(task.rest()).map(|ns| ns.max(self.pace.resumes_at().since(now))),
+            Stage::Writing(task) => {
+                of_task(task.rest()).map(|ns| ns.max(self.pace.resumes_at().since(now)))
+            }
             Stage::Compacting(task) => of_task(task.rest()),
             _ => Some(POLL_NS),
         });
-        let coordinator = self.coordinator.as_ref().and_then(|coordinator| of_task(coordinator.rest()));
+        let coordinator = self
+            .coordinator
+            .as_ref()
+            .and_then(|coordinator| of_task(coordinator.rest()));
         let waiting = (!self.waiting.is_empty()).then_some(POLL_NS);
         part.into_iter().chain(coordinator).chain(waiting).min()
     }

@@ -1,7 +1,8 @@
 //! Limits the share of a busy core that writing a snapshot takes.
 //!
-//! A worker that is always runnable loses its CPU for whole scheduler slices, to the kernel's I/O threads among others. One that sleeps
-//! between slices of work is woken at once when a request arrives.
+//! A worker that is always runnable loses its CPU for whole scheduler slices, to the kernel's I/O
+//! threads among others. One that sleeps between slices of work is woken at once when a request
+//! arrives.
 
 use crate::server::{Context, Server};
 use netio::{Kernel, MonotonicNs};
@@ -11,7 +12,8 @@ const SLICE_NS: u64 = 100_000;
 const REST_FACTOR: u64 = 3;
 /// Time lost to preemption earns no longer rest than this.
 const REST_NS_MAX: u64 = 2_000_000;
-/// A core counts as busy if it had this many requests in the last period. Health checks alone do not slow a snapshot down.
+/// A core counts as busy if it had this many requests in the last period. Health checks alone do
+/// not slow a snapshot down.
 const PERIOD_NS: u64 = 10_000_000;
 const BUSY_REQUESTS: u64 = 4;
 
@@ -29,7 +31,8 @@ impl Pace {
     pub(super) fn note_requests(&mut self, total: u64, now: MonotonicNs) {
         let (since, before) = self.period;
         if now.since(since) >= PERIOD_NS {
-            self.is_busy = total.saturating_sub(before) >= BUSY_REQUESTS.saturating_mul(now.since(since) / PERIOD_NS);
+            self.is_busy = total.saturating_sub(before)
+                >= BUSY_REQUESTS.saturating_mul(now.since(since) / PERIOD_NS);
             self.period = (now, total);
         }
     }
@@ -47,14 +50,22 @@ impl Pace {
     ) -> T {
         let began_ns = cx.kernel.stamp_ns();
         let result = step(cx);
-        self.record(cx.kernel.stamp_ns().saturating_sub(began_ns), || cx.kernel.precise_now().monotonic);
+        self.record(cx.kernel.stamp_ns().saturating_sub(began_ns), || {
+            cx.kernel.precise_now().monotonic
+        });
         result
     }
 
     fn record(&mut self, step_ns: u64, now: impl FnOnce() -> MonotonicNs) {
-        self.worked_ns = if self.is_busy { self.worked_ns + step_ns } else { 0 };
+        self.worked_ns = if self.is_busy {
+            self.worked_ns + step_ns
+        } else {
+            0
+        };
         if self.worked_ns >= SLICE_NS {
-            self.resumes_at = MonotonicNs(now().0 + (std::mem::take(&mut self.worked_ns) * REST_FACTOR).min(REST_NS_MAX));
+            self.resumes_at = MonotonicNs(
+                now().0 + (std::mem::take(&mut self.worked_ns) * REST_FACTOR).min(REST_NS_MAX),
+            );
         }
     }
 }
@@ -77,6 +88,9 @@ mod tests {
 
     #[test]
     fn a_snapshot_takes_a_quarter_of_a_busy_core_and_all_of_an_idle_one() {
-        assert_eq!([0, 10, 1000, 1_000_000].map(duty_percent), [100, 100, 25, 25]);
+        assert_eq!(
+            [0, 10, 1000, 1_000_000].map(duty_percent),
+            [100, 100, 25, 25]
+        );
     }
 }

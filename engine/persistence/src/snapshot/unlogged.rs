@@ -4,7 +4,8 @@ use crate::data_dir::{DataDir, unfinished};
 use crate::task::TaskContext;
 use config::durability::DurabilityPolicy;
 
-/// A durability policy under which some writes reach the disk only in snapshots. Stored as one line: `SINCE_MS POLICY`.
+/// A durability policy under which some writes reach the disk only in snapshots. Stored as one
+/// line: `SINCE_MS POLICY`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unlogged {
     /// When the policy took effect.
@@ -16,8 +17,15 @@ pub struct Unlogged {
 impl Unlogged {
     /// Parses the file's contents.
     pub fn parse(bytes: &[u8]) -> Option<Unlogged> {
-        let (since_ms, policy) = std::str::from_utf8(bytes).ok()?.lines().next()?.split_once(' ')?;
-        Some(Unlogged { since_ms: since_ms.parse().ok()?, policy: policy.parse().ok()? })
+        let (since_ms, policy) = std::str::from_utf8(bytes)
+            .ok()?
+            .lines()
+            .next()?
+            .split_once(' ')?;
+        Some(Unlogged {
+            since_ms: since_ms.parse().ok()?,
+            policy: policy.parse().ok()?,
+        })
     }
 }
 
@@ -25,7 +33,10 @@ impl Unlogged {
 pub(super) async fn record(ctx: TaskContext, directory: DataDir, policy: Option<DurabilityPolicy>) {
     let path = directory.unlogged();
     let recorded = match policy {
-        Some(policy) => ctx.write_file(&path, format!("{} {policy}\n", ctx.now_ms()).as_bytes()).await,
+        Some(policy) => {
+            ctx.write_file(&path, format!("{} {policy}\n", ctx.now_ms()).as_bytes())
+                .await
+        }
         None => ctx.unlink(&path).await,
     };
     if let Err(error) = recorded {

@@ -13,7 +13,8 @@ use std::ops::Range;
 const STEP_BYTES: usize = 32 << 10;
 /// IDs looked up per event-loop iteration. Each is a cache miss.
 const STEP_ENTRIES: usize = 256;
-/// Compacting a segment with a smaller fraction of unused space might free nothing, because the copies are padded too.
+/// Compacting a segment with a smaller fraction of unused space might free nothing, because the
+/// copies are padded too.
 const GARBAGE_DIVISOR_MIN: u32 = 16;
 /// A segment with a smaller fraction of live entries is compacted even if space is plentiful.
 const LIVE_DIVISOR_CHEAP: u32 = 8;
@@ -25,7 +26,8 @@ pub(super) struct Compaction {
     listed: usize,
     /// The offset, length and ID of the entries that were live then, and are not copied yet.
     queue: BinaryHeap<Reverse<(u32, u32, SpillId)>>,
-    /// The part of the file that was last requested, and its bytes or the reason why they are unreadable.
+    /// The part of the file that was last requested, and its bytes or the reason why they are
+    /// unreadable.
     extent: Range<u32>,
     chunk: Result<Aligned, String>,
     is_reading: bool,
@@ -35,7 +37,8 @@ pub(super) struct Compaction {
 pub(super) enum Need {
     Step,
     Read(Range<u32>),
-    /// A read or write in flight must complete, a segment must be created, or damaged entries must be released.
+    /// A read or write in flight must complete, a segment must be created, or damaged entries must
+    /// be released.
     Wait,
     /// The segment is empty.
     Nothing,
@@ -44,24 +47,40 @@ pub(super) enum Need {
 impl State {
     /// The segments that are complete on disk, and gain no more entries.
     pub(super) fn finished_segments(&self) -> impl Iterator<Item = (u32, &Segment)> {
-        let is_finished =
-            |number| ![self.active, self.spare].contains(&Some(number)) && self.blocks.iter().all(|block| block.segment != number);
-        let loaded = self.segments.iter().filter(|(_, segment)| !segment.is_loading || spill_bug(SpillBug::LoadingSegmentFreed));
-        loaded.map(|(number, segment)| (*number, segment)).filter(move |(number, _)| is_finished(*number))
+        let is_finished = |number| {
+            ![self.active, self.spare].contains(&Some(number))
+                && self.blocks.iter().all(|block| block.segment != number)
+        };
+        let loaded = self
+            .segments
+            .iter()
+            .filter(|(_, segment)| !segment.is_loading || spill_bug(SpillBug::LoadingSegmentFreed));
+        loaded
+            .map(|(number, segment)| (*number, segment))
+            .filter(move |(number, _)| is_finished(*number))
     }
 }
 
 impl Compaction {
     /// Starts on the emptiest segment that is worth it. `is_urgent` if space is short.
     pub(super) fn begin(state: &State, is_urgent: bool) -> Option<Compaction> {
-        let is_worthwhile = |&Segment { live_bytes, file_bytes, must_compact, .. }: &Segment| match is_urgent {
+        let is_worthwhile = |&Segment {
+                                 live_bytes,
+                                 file_bytes,
+                                 must_compact,
+                                 ..
+                             }: &Segment| match is_urgent {
             _ if must_compact => true,
             true => live_bytes <= file_bytes - file_bytes / GARBAGE_DIVISOR_MIN,
             // A snapshot would have to read the copies.
             false => !state.is_linking && live_bytes <= file_bytes / LIVE_DIVISOR_CHEAP,
         };
-        let candidates = state.finished_segments().filter(|(_, segment)| segment.live_bytes > 0 && is_worthwhile(segment));
-        let (segment, _) = candidates.min_by_key(|(_, segment)| (u64::from(segment.live_bytes) << 16) / u64::from(segment.file_bytes))?;
+        let candidates = state
+            .finished_segments()
+            .filter(|(_, segment)| segment.live_bytes > 0 && is_worthwhile(segment));
+        let (segment, _) = candidates.min_by_key(|(_, segment)| {
+            (u64::from(segment.live_bytes) << 16) / u64::from(segment.file_bytes)
+        })?;
         Some(Compaction {
             segment,
             listed: 0,
@@ -90,25 +109,42 @@ impl Compaction {
         } else if segment.live_bytes == 0 {
             return Need::Nothing;
         } else if self.listed < segment.entries.len() {
-            let located = segment.entries[self.listed..].iter().take(STEP_ENTRIES).filter_map(|id| Some((state.slots.get(*id)?, *id)));
-            self.queue.extend(located.filter(|(at, _)| at.segment == self.segment).map(|(at, id)| Reverse((at.offset, at.len, id))));
+            let located = segment.entries[self.listed..]
+                .iter()
+                .take(STEP_ENTRIES)
+                .filter_map(|id| Some((state.slots.get(*id)?, *id)));
+            self.queue.extend(
+                located
+                    .filter(|(at, _)| at.segment == self.segment)
+                    .map(|(at, id)| Reverse((at.offset, at.len, id))),
+            );
             self.listed += STEP_ENTRIES;
             return Need::Step;
         }
         let (file, mut bytes) = (segment.file.clone(), 0);
         if self.queue.is_empty() {
-            assert!(!state.damaged.is_empty(), "every live entry is queued or damaged");
+            assert!(
+                !state.damaged.is_empty(),
+                "every live entry is queued or damaged"
+            );
             return Need::Wait;
         }
         while bytes < STEP_BYTES
             && let Some(&Reverse((offset, len, id))) = self.queue.peek()
         {
-            let here = Location { segment: self.segment, offset, len };
-            let is_live = state.slots.get(id).is_some_and(|location| location == here || spill_bug(SpillBug::CompactionRevivesEntry));
+            let here = Location {
+                segment: self.segment,
+                offset,
+                len,
+            };
+            let is_live = state.slots.get(id).is_some_and(|location| {
+                location == here || spill_bug(SpillBug::CompactionRevivesEntry)
+            });
             if is_live && !state.damaged.contains(&id) {
                 let Range { start, end } = file.extent(here);
                 if end > self.extent.end {
-                    (self.extent, self.is_reading) = (start..end.max(start + state.space.block_bytes), true);
+                    (self.extent, self.is_reading) =
+                        (start..end.max(start + state.space.block_bytes), true);
                     return Need::Read(self.extent.clone());
                 }
                 let chunk = self.chunk.as_ref().map_err(String::clone);

@@ -1,7 +1,8 @@
 //! Decides what follows a failed read: the eviction of the entry's key, or the end of the server.
 //!
-//! A damaged entry stays in the log, and requests for it keep waiting, until its owner releases it. The shard searches its keys for the
-//! owner and evicts it if the policy allows. An entry that outlives a whole search belongs to data that must not be lost.
+//! A damaged entry stays in the log, and requests for it keep waiting, until its owner releases it.
+//! The shard searches its keys for the owner and evicts it if the policy allows. An entry that
+//! outlives a whole search belongs to data that must not be lost.
 
 use super::SpillLog;
 use super::log::{State, read_error};
@@ -49,11 +50,15 @@ impl DamageHandler {
             // The ID of a released entry may be reused.
             search.wanted.retain(|id| damaged.contains(id));
         } else {
-            self.search = Some(Search { position: DamageSearch::default(), wanted: damaged.clone() });
+            self.search = Some(Search {
+                position: DamageSearch::default(),
+                wanted: damaged.clone(),
+            });
         }
     }
 
-    /// Advances the search. `shard` is `None` while it is transferred. The error is the message with which the server must stop.
+    /// Advances the search. `shard` is `None` while it is transferred. The error is the message
+    /// with which the server must stop.
     pub(super) fn step(
         &mut self,
         log: &Arc<SpillLog>,
@@ -63,10 +68,13 @@ impl DamageHandler {
     ) -> Result<(), String> {
         let Some(shard) = shard else { return Ok(()) };
         if self.response.replace(response) != Some(response) {
-            let damage_log = (response != DamageResponse::Stop).then(|| log.clone() as Arc<dyn DamageLog>);
+            let damage_log =
+                (response != DamageResponse::Stop).then(|| log.clone() as Arc<dyn DamageLog>);
             shard.set_damage_log(damage_log, response == DamageResponse::Postpone);
         }
-        let Some(search) = &mut self.search else { return Ok(()) };
+        let Some(search) = &mut self.search else {
+            return Ok(());
+        };
         let is_over = match response {
             DamageResponse::Evict => shard.search_damaged(&mut search.position, now_ms),
             DamageResponse::Postpone => false,
@@ -76,7 +84,12 @@ impl DamageHandler {
             let state = log.lock();
             if let Some(id) = search.wanted.intersection(&state.damaged).next() {
                 let segment = &state.segments[&state.location(*id).segment];
-                return Err(read_error(segment.damage.as_deref().expect("a damaged entry is never moved")));
+                return Err(read_error(
+                    segment
+                        .damage
+                        .as_deref()
+                        .expect("a damaged entry is never moved"),
+                ));
             }
             self.search = None;
         }
@@ -86,15 +99,18 @@ impl DamageHandler {
 }
 
 impl State {
-    /// Notes that a live entry is unreadable. Its segment is rewritten, which finds any other damage in it and keeps it out of later
-    /// snapshots.
+    /// Notes that a live entry is unreadable. Its segment is rewritten, which finds any other
+    /// damage in it and keeps it out of later snapshots.
     pub(super) fn note_damage(&mut self, id: SpillId, why: String) {
         self.damaged.insert(id);
         let number = self.location(id).segment;
         if self.active == Some(number) {
             self.end_segment();
         }
-        let segment = self.segments.get_mut(&number).expect("it holds a live entry");
+        let segment = self
+            .segments
+            .get_mut(&number)
+            .expect("it holds a live entry");
         if segment.damage.is_none() {
             tracing::warn!("{why}; check the disk");
             segment.damage = Some(why);
@@ -110,7 +126,9 @@ impl DamageLog for SpillLog {
         if self.is_damaged(id) {
             return None;
         }
-        self.read_blocking(id).map_err(|why| self.lock_for_work().note_damage(id, why)).ok()
+        self.read_blocking(id)
+            .map_err(|why| self.lock_for_work().note_damage(id, why))
+            .ok()
     }
 
     fn is_damaged(&self, id: SpillId) -> bool {

@@ -1,7 +1,8 @@
-//! The asynchronous I/O of one spill log: reads, block writes, compaction, and creating and deleting segments.
+//! The asynchronous I/O of one spill log: reads, block writes, compaction, and creating and
+//! deleting segments.
 //!
-//! A failed write loses nothing, because its block stays in memory until a retry succeeds. The log refuses appends meanwhile. A failed
-//! read is noted as [damage](super::damage).
+//! A failed write loses nothing, because its block stays in memory until a retry succeeds. The log
+//! refuses appends meanwhile. A failed read is noted as [damage](super::damage).
 
 use super::SpillLog;
 use super::compaction::{Compaction, Need};
@@ -21,8 +22,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// File requests in flight above which none of each kind is started. Together they leave the WAL and snapshots over a quarter of
-/// [`netio::file::FILE_REQUESTS_MAX`].
+/// File requests in flight above which none of each kind is started. Together they leave the WAL
+/// and snapshots over a quarter of [`netio::file::FILE_REQUESTS_MAX`].
 const REQUESTS_FOR_READS_MAX: usize = 160;
 const REQUESTS_MAX: usize = 176;
 const RETRY_NS: u64 = 1_000_000_000;
@@ -54,19 +55,34 @@ struct Io {
 
 /// A file request in flight.
 enum Pending {
-    Read { id: ReadId, location: Location, file: Arc<SegmentFile>, began_ns: u64 },
-    Write { segment: u32, offset: u32 },
+    Read {
+        id: ReadId,
+        location: Location,
+        file: Arc<SegmentFile>,
+        began_ns: u64,
+    },
+    Write {
+        segment: u32,
+        offset: u32,
+    },
     Chunk,
     MakeFolder,
     CheckSpace,
     Create(u32, PathBuf),
-    Unlink { file_bytes: u32 },
+    Unlink {
+        file_bytes: u32,
+    },
     Close,
 }
 
 impl SpillDriver {
     /// A driver that keeps the files of `log` in `folder`.
-    pub fn new(log: Arc<SpillLog>, core: CoreId, folder: PathBuf, writes_eagerly: bool) -> SpillDriver {
+    pub fn new(
+        log: Arc<SpillLog>,
+        core: CoreId,
+        folder: PathBuf,
+        writes_eagerly: bool,
+    ) -> SpillDriver {
         let io = Io {
             core,
             folder,
@@ -78,7 +94,11 @@ impl SpillDriver {
             write_retry: None,
             create_retry: None,
         };
-        SpillDriver { log, io, writes_eagerly }
+        SpillDriver {
+            log,
+            io,
+            writes_eagerly,
+        }
     }
 
     pub fn log(&self) -> &Arc<SpillLog> {
@@ -94,8 +114,12 @@ impl SpillDriver {
     /// Whether the log takes appends now, or will once its I/O has caught up.
     pub fn has_capacity(&self) -> bool {
         let state = &mut *self.log.lock();
-        state.others_live_bytes = state.space.exchange_live_bytes(self.io.core.0.into(), state.stats.live_bytes);
-        !state.stats.is_failing && !state.is_full() && (!state.space.is_in_reserve() || state.space.is_any_compacting())
+        state.others_live_bytes = state
+            .space
+            .exchange_live_bytes(self.io.core.0.into(), state.stats.live_bytes);
+        !state.stats.is_failing
+            && !state.is_full()
+            && (!state.space.is_in_reserve() || state.space.is_any_compacting())
     }
 
     /// Whether a file could not be created or written, and no retry has succeeded.
@@ -105,11 +129,15 @@ impl SpillDriver {
 
     /// Whether blocks are on their way to the disk, which will free their memory.
     pub fn is_writing(&self) -> bool {
-        self.log.lock().blocks.front().is_some_and(|block| block.stage != Stage::Open)
+        self.log
+            .lock()
+            .blocks
+            .front()
+            .is_some_and(|block| block.stage != Stage::Open)
     }
 
-    /// Starts the I/O that is due and advances compaction. `has_waiters` if a request may wait for a read. Returns whether such
-    /// requests should ask again.
+    /// Starts the I/O that is due and advances compaction. `has_waiters` if a request may wait for
+    /// a read. Returns whether such requests should ask again.
     pub fn poll(&mut self, kernel: &mut impl Kernel, has_waiters: bool) -> bool {
         let (state, io) = (&mut *self.log.lock(), &mut self.io);
         if !has_waiters {
@@ -125,9 +153,18 @@ impl SpillDriver {
         }
         io.start_writes(state, kernel);
         let can_create = io.start_creation(state, kernel);
-        let is_stuck = state.stats.is_failing || state.cannot_grow || (state.lacks_segment && !can_create) || !state.damaged.is_empty();
-        state.space.set_compacting(io.core.0.into(), io.deletions > 0 || (io.compaction.is_some() && !is_stuck));
-        self.log.has_work.store(is_compacting || io.compaction.as_ref().is_some_and(Compaction::is_new), Relaxed);
+        let is_stuck = state.stats.is_failing
+            || state.cannot_grow
+            || (state.lacks_segment && !can_create)
+            || !state.damaged.is_empty();
+        state.space.set_compacting(
+            io.core.0.into(),
+            io.deletions > 0 || (io.compaction.is_some() && !is_stuck),
+        );
+        self.log.has_work.store(
+            is_compacting || io.compaction.as_ref().is_some_and(Compaction::is_new),
+            Relaxed,
+        );
         state.reads.take_news()
     }
 
@@ -143,31 +180,73 @@ impl SpillDriver {
         self.review();
     }
 
-    /// Takes the completion of a file request. Returns whether requests that wait for a read should ask again.
+    /// Takes the completion of a file request. Returns whether requests that wait for a read should
+    /// ask again.
     pub fn take_file(&mut self, kernel: &mut impl Kernel, number: u64, outcome: Outcome) -> bool {
         let (state, io) = (&mut *self.log.lock(), &mut self.io);
         self.log.has_work.store(true, Relaxed);
-        match (io.requests.remove(&number).expect("each request completes once"), outcome) {
+        match (
+            io.requests
+                .remove(&number)
+                .expect("each request completes once"),
+            outcome,
+        ) {
             (Pending::Read { id, .. }, _) if !state.reads.is_wanted(id) => {}
-            (Pending::Read { id, location, file, began_ns }, Ok(FileDone::Read { buffer })) => {
+            (
+                Pending::Read {
+                    id,
+                    location,
+                    file,
+                    began_ns,
+                },
+                Ok(FileDone::Read { buffer }),
+            ) => {
                 state.stats.reads += 1;
-                state.stats.read_latency.record(kernel.stamp_ns().saturating_sub(began_ns));
+                state
+                    .stats
+                    .read_latency
+                    .record(kernel.stamp_ns().saturating_sub(began_ns));
                 match file.decode(location, &buffer, file.extent(location).start) {
                     Ok(value) => state.reads.complete(id, value),
                     Err(why) => state.note_damage(id.entry, why),
                 }
             }
-            (Pending::Read { id, .. }, Err(failure)) => state.note_damage(id.entry, failure.to_string()),
+            (Pending::Read { id, .. }, Err(failure)) => {
+                state.note_damage(id.entry, failure.to_string())
+            }
             (Pending::Chunk, Ok(FileDone::Read { buffer })) => io.take_chunk(Ok(buffer)),
             (Pending::Chunk, Err(failure)) => io.take_chunk(Err(failure.to_string())),
-            (Pending::Write { segment, offset }, outcome) => io.end_write(state, (segment, offset), outcome, kernel.now().monotonic),
-            (Pending::MakeFolder, Ok(_)) => io.submit(kernel, Pending::CheckSpace, FileRequest::Space { path: io.folder.clone() }),
-            (Pending::CheckSpace, Ok(FileDone::Space(space))) => io.create_file(state, kernel, space),
+            (Pending::Write { segment, offset }, outcome) => {
+                io.end_write(state, (segment, offset), outcome, kernel.now().monotonic)
+            }
+            (Pending::MakeFolder, Ok(_)) => io.submit(
+                kernel,
+                Pending::CheckSpace,
+                FileRequest::Space {
+                    path: io.folder.clone(),
+                },
+            ),
+            (Pending::CheckSpace, Ok(FileDone::Space(space))) => {
+                io.create_file(state, kernel, space)
+            }
             (Pending::Create(number, path), Ok(FileDone::Opened { file, traits })) => {
                 let key = [(); 4].map(|()| kernel.entropy().to_le_bytes());
-                let (blocking, key) = (kernel.blocking_file(file).expect("the file is open"), key.as_flattened().try_into());
-                let file = Arc::new(SegmentFile::new(file, path, traits.align_bytes, blocking, key.expect("four words")));
-                io.add_segment(state, number, Segment::new(file, kernel.entropy(), state.space.segment_bytes));
+                let (blocking, key) = (
+                    kernel.blocking_file(file).expect("the file is open"),
+                    key.as_flattened().try_into(),
+                );
+                let file = Arc::new(SegmentFile::new(
+                    file,
+                    path,
+                    traits.align_bytes,
+                    blocking,
+                    key.expect("four words"),
+                ));
+                io.add_segment(
+                    state,
+                    number,
+                    Segment::new(file, kernel.entropy(), state.space.segment_bytes),
+                );
             }
             (Pending::MakeFolder | Pending::CheckSpace | Pending::Create(..), Err(failure)) => {
                 io.fail_creation(state, &failure.to_string(), kernel.now().monotonic);
@@ -206,27 +285,70 @@ impl Io {
             let location = state.location(id.entry);
             let file = state.file_of(location);
             let extent = file.extent(location);
-            let request = FileRequest::Read { file: file.id, at: extent.start.into(), buffer: buffer_for(&extent) };
-            self.submit(kernel, Pending::Read { id, location, file, began_ns: kernel.stamp_ns() }, request);
+            let request = FileRequest::Read {
+                file: file.id,
+                at: extent.start.into(),
+                buffer: buffer_for(&extent),
+            };
+            self.submit(
+                kernel,
+                Pending::Read {
+                    id,
+                    location,
+                    file,
+                    began_ns: kernel.stamp_ns(),
+                },
+                request,
+            );
         }
     }
 
     fn start_writes(&mut self, state: &mut State, kernel: &mut impl Kernel) {
-        if self.write_retry.is_some_and(|at| kernel.now().monotonic < at) {
+        if self
+            .write_retry
+            .is_some_and(|at| kernel.now().monotonic < at)
+        {
             return;
         }
         let free_requests = REQUESTS_MAX.saturating_sub(self.requests.len());
-        for block in state.blocks.iter_mut().filter(|block| block.stage == Stage::Closed).take(free_requests) {
+        for block in state
+            .blocks
+            .iter_mut()
+            .filter(|block| block.stage == Stage::Closed)
+            .take(free_requests)
+        {
             let mut buffer = Aligned::with_capacity(block.bytes.len());
             buffer.extend_from_slice(&block.bytes);
             block.stage = Stage::Writing;
-            let request = FileRequest::Write { file: state.segments[&block.segment].file.id, at: block.offset.into(), buffer, sync: false };
-            self.submit(kernel, Pending::Write { segment: block.segment, offset: block.offset }, request);
+            let request = FileRequest::Write {
+                file: state.segments[&block.segment].file.id,
+                at: block.offset.into(),
+                buffer,
+                sync: false,
+            };
+            self.submit(
+                kernel,
+                Pending::Write {
+                    segment: block.segment,
+                    offset: block.offset,
+                },
+                request,
+            );
         }
     }
 
-    fn end_write(&mut self, state: &mut State, place: (u32, u32), outcome: Outcome, now: MonotonicNs) {
-        let index = state.blocks.iter().position(|block| (block.segment, block.offset) == place).expect("the block waits for its write");
+    fn end_write(
+        &mut self,
+        state: &mut State,
+        place: (u32, u32),
+        outcome: Outcome,
+        now: MonotonicNs,
+    ) {
+        let index = state
+            .blocks
+            .iter()
+            .position(|block| (block.segment, block.offset) == place)
+            .expect("the block waits for its write");
         match outcome {
             Err(failure) if !spill_bug(SpillBug::FailedWriteForgotten) => {
                 state.blocks[index].stage = Stage::Closed;
@@ -234,49 +356,92 @@ impl Io {
                 note_failure(state, &failure.to_string());
             }
             _ => {
-                state.stats.written_bytes += state.blocks.remove(index).map_or(0, |block| block.bytes.len() as u64);
+                state.stats.written_bytes += state
+                    .blocks
+                    .remove(index)
+                    .map_or(0, |block| block.bytes.len() as u64);
                 state.needs_review |= state.active != Some(place.0);
-                self.write_retry.take_if(|_| state.blocks.iter().all(|block| block.stage == Stage::Open));
+                self.write_retry
+                    .take_if(|_| state.blocks.iter().all(|block| block.stage == Stage::Open));
                 self.note_success(state);
             }
         }
     }
 
-    /// Begins to create the spare segment if it is due. Returns `false` if the disk limit prevents that.
+    /// Begins to create the spare segment if it is due. Returns `false` if the disk limit prevents
+    /// that.
     fn start_creation(&mut self, state: &mut State, kernel: &mut impl Kernel) -> bool {
         let segment_bytes = state.space.segment_bytes;
-        let is_needed = state.lacks_segment || state.active.is_some_and(|active| state.segments[&active].end > segment_bytes / 2);
-        let is_due = self.create_retry.map_or(is_needed && state.spare.is_none(), |at| kernel.now().monotonic >= at);
+        let is_needed = state.lacks_segment
+            || state
+                .active
+                .is_some_and(|active| state.segments[&active].end > segment_bytes / 2);
+        let is_due = self
+            .create_retry
+            .map_or(is_needed && state.spare.is_none(), |at| {
+                kernel.now().monotonic >= at
+            });
         if self.is_creating || !is_due {
             return true;
         }
         self.is_creating = (self.compaction.is_some() || !state.space.is_in_reserve())
-            && state.space.take(segment_bytes, self.compaction.is_some() && state.has_adopted);
+            && state.space.take(
+                segment_bytes,
+                self.compaction.is_some() && state.has_adopted,
+            );
         if self.is_creating {
-            self.submit(kernel, Pending::MakeFolder, FileRequest::MakeDirectory { path: self.folder.clone() });
+            self.submit(
+                kernel,
+                Pending::MakeFolder,
+                FileRequest::MakeDirectory {
+                    path: self.folder.clone(),
+                },
+            );
         }
         self.is_creating
     }
 
-    fn create_file(&mut self, state: &mut State, kernel: &mut impl Kernel, Space { free_bytes, total_bytes }: Space) {
+    fn create_file(
+        &mut self,
+        state: &mut State,
+        kernel: &mut impl Kernel,
+        Space {
+            free_bytes,
+            total_bytes,
+        }: Space,
+    ) {
         let bytes = u64::from(state.space.segment_bytes);
         // Compaction frees a segment for each that it needs.
-        if self.compaction.is_none() && free_bytes < bytes + (total_bytes / HEADROOM_DIVISOR).min(HEADROOM_BYTES_MAX) {
+        if self.compaction.is_none()
+            && free_bytes < bytes + (total_bytes / HEADROOM_DIVISOR).min(HEADROOM_BYTES_MAX)
+        {
             return self.fail_creation(
                 state,
-                &format!("the file system of {} is almost full", self.folder.display()),
+                &format!(
+                    "the file system of {} is almost full",
+                    self.folder.display()
+                ),
                 kernel.now().monotonic,
             );
         }
         let number = state.next_segment_number();
         let path = self.folder.join(file_name(self.core.0, number));
-        self.submit(kernel, Pending::Create(number, path.clone()), FileRequest::Create { path, bytes });
+        self.submit(
+            kernel,
+            Pending::Create(number, path.clone()),
+            FileRequest::Create { path, bytes },
+        );
     }
 
     fn add_segment(&mut self, state: &mut State, number: u32, segment: Segment) {
         state.stats.file_bytes += u64::from(segment.file_bytes);
         state.segments.insert(number, segment);
-        (state.spare, state.lacks_segment, self.is_creating, self.create_retry) = (Some(number), false, false, None);
+        (
+            state.spare,
+            state.lacks_segment,
+            self.is_creating,
+            self.create_retry,
+        ) = (Some(number), false, false, None);
         self.note_success(state);
     }
 
@@ -287,7 +452,10 @@ impl Io {
     }
 
     fn note_success(&self, state: &mut State) {
-        if self.write_retry.is_none() && self.create_retry.is_none() && std::mem::take(&mut state.stats.is_failing) {
+        if self.write_retry.is_none()
+            && self.create_retry.is_none()
+            && std::mem::take(&mut state.stats.is_failing)
+        {
             tracing::info!("data moves to the disk again");
         }
     }
@@ -295,40 +463,73 @@ impl Io {
     /// Deletes empty segments, and starts a compaction if one is due.
     fn review_segments(&mut self, state: &mut State, kernel: &mut impl Kernel) {
         state.needs_review = false;
-        if state.active.is_some_and(|active| state.slots.len() == 0 && state.segments[&active].end > state.space.segment_bytes / 2) {
+        if state.active.is_some_and(|active| {
+            state.slots.len() == 0 && state.segments[&active].end > state.space.segment_bytes / 2
+        }) {
             state.end_segment();
         }
-        let compacted = self.compaction.as_ref().map(|compaction| compaction.segment);
-        let empty = state.finished_segments().filter(|(number, segment)| segment.live_bytes == 0 && Some(*number) != compacted);
-        let empty: Vec<u32> = empty.map(|(number, _)| number).take(REQUESTS_MAX.saturating_sub(self.requests.len()).min(8) / 2).collect();
+        let compacted = self
+            .compaction
+            .as_ref()
+            .map(|compaction| compaction.segment);
+        let empty = state
+            .finished_segments()
+            .filter(|(number, segment)| segment.live_bytes == 0 && Some(*number) != compacted);
+        let empty: Vec<u32> = empty
+            .map(|(number, _)| number)
+            .take(REQUESTS_MAX.saturating_sub(self.requests.len()).min(8) / 2)
+            .collect();
         for number in empty {
-            let Segment { file, file_bytes, is_loading, .. } = state.segments.remove(&number).expect("it was just listed");
+            let Segment {
+                file,
+                file_bytes,
+                is_loading,
+                ..
+            } = state.segments.remove(&number).expect("it was just listed");
             assert!(!is_loading, "a segment is deleted while it is loading");
             self.deletions += 1;
             self.submit(kernel, Pending::Close, FileRequest::Close { file: file.id });
             let path = file.path.clone();
             // An open file would keep its space after the unlink.
             drop(file);
-            self.submit(kernel, Pending::Unlink { file_bytes }, FileRequest::Unlink { path });
+            self.submit(
+                kernel,
+                Pending::Unlink { file_bytes },
+                FileRequest::Unlink { path },
+            );
         }
         if self.compaction.is_none() {
-            let is_urgent = self.deletions == 0 && (state.space.needs_compaction() || self.create_retry.is_some());
+            let is_urgent = self.deletions == 0
+                && (state.space.needs_compaction() || self.create_retry.is_some());
             self.compaction = Compaction::begin(state, is_urgent);
         }
     }
 
     fn take_chunk(&mut self, chunk: Result<Aligned, String>) {
-        self.compaction.as_mut().expect("it waits for its read").take_chunk(chunk);
+        self.compaction
+            .as_mut()
+            .expect("it waits for its read")
+            .take_chunk(chunk);
     }
 
     /// Returns whether compaction can continue without waiting for I/O.
     fn compact(&mut self, state: &mut State, kernel: &mut impl Kernel) -> bool {
-        let Some(compaction) = &mut self.compaction else { return false };
+        let Some(compaction) = &mut self.compaction else {
+            return false;
+        };
         match compaction.step(state) {
             Need::Step => return true,
             Need::Read(extent) => {
                 let file = state.segments[&compaction.segment].file.id;
-                self.submit(kernel, Pending::Chunk, FileRequest::Read { file, at: extent.start.into(), buffer: buffer_for(&extent) });
+                self.submit(
+                    kernel,
+                    Pending::Chunk,
+                    FileRequest::Read {
+                        file,
+                        at: extent.start.into(),
+                        buffer: buffer_for(&extent),
+                    },
+                );
             }
             Need::Wait => {}
             Need::Nothing => {
@@ -343,6 +544,9 @@ impl Io {
 fn note_failure(state: &mut State, why: &str) {
     state.stats.write_errors += 1;
     if !std::mem::replace(&mut state.stats.is_failing, true) {
-        tracing::warn!("no more data can move to the disk: {why}; maxmemory-policy applies until a retry succeeds");
+        tracing::warn!(
+            "no more data can move to the disk: {why}; maxmemory-policy applies until a retry \
+             succeeds"
+        );
     }
 }

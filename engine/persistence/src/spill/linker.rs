@@ -1,7 +1,8 @@
 //! Hard-links a log's finished segments into the snapshot that is being written.
 //!
-//! The snapshot refers to a segment only once it is linked, synced and read back. It copies the values of any other segment, so a failure
-//! here costs only time, and compaction never waits for a snapshot.
+//! The snapshot refers to a segment only once it is linked, synced and read back. It copies the
+//! values of any other segment, so a failure here costs only time, and compaction never waits for a
+//! snapshot.
 
 use super::SpillLog;
 use super::segment::{SegmentFile, stored_bytes};
@@ -40,23 +41,48 @@ pub(crate) struct Linker {
 
 impl Linker {
     /// `ends_segment` makes the active segment eligible too, for tests.
-    pub(crate) fn new(task: TaskContext, log: Arc<SpillLog>, folder: PathBuf, verifies_all: bool, ends_segment: bool) -> Linker {
+    pub(crate) fn new(
+        task: TaskContext,
+        log: Arc<SpillLog>,
+        folder: PathBuf,
+        verifies_all: bool,
+        ends_segment: bool,
+    ) -> Linker {
         log.lock().is_linking = true;
         if ends_segment {
             log.lock_for_work().end_segment();
         }
         let (tried, queue, linked, section, used) = Default::default();
-        Linker { task, log, folder, verifies_all, tried, queue, has_warned: false, linked, section, used }
+        Linker {
+            task,
+            log,
+            folder,
+            verifies_all,
+            tried,
+            queue,
+            has_warned: false,
+            linked,
+            section,
+            used,
+        }
     }
 
-    /// Tries to link one more segment, and appends its item to `out`. Returns `false` once, when it has tried all that were finished at
-    /// its first call, so that a busy log cannot hold up the snapshot.
+    /// Tries to link one more segment, and appends its item to `out`. Returns `false` once, when it
+    /// has tried all that were finished at its first call, so that a busy log cannot hold up the
+    /// snapshot.
     pub(crate) async fn link_next(&mut self, out: &mut Vec<u8>) -> bool {
         if self.queue.is_empty() {
             let state = self.log.lock();
-            let eligible = state.finished_segments().filter(|(_, segment)| segment.live_bytes > 0 && state.may_share(segment));
-            let numbers = eligible.map(|(number, _)| number).chain(state.active.filter(|_| spill_bug(SpillBug::OpenSegmentLinked)));
-            self.queue.extend(numbers.filter(|number| self.tried.insert(*number)));
+            let eligible = state
+                .finished_segments()
+                .filter(|(_, segment)| segment.live_bytes > 0 && state.may_share(segment));
+            let numbers = eligible.map(|(number, _)| number).chain(
+                state
+                    .active
+                    .filter(|_| spill_bug(SpillBug::OpenSegmentLinked)),
+            );
+            self.queue
+                .extend(numbers.filter(|number| self.tried.insert(*number)));
         }
         if let Some(number) = self.queue.pop() {
             self.link(number, out).await;
@@ -65,32 +91,59 @@ impl Linker {
     }
 
     async fn link(&mut self, number: u32, out: &mut Vec<u8>) -> Option<()> {
-        let (source, file, is_durable) =
-            self.log.lock().segments.get(&number).map(|found| (found.file.clone(), found.as_linked(), found.is_durable))?;
+        let (source, file, is_durable) = self
+            .log
+            .lock()
+            .segments
+            .get(&number)
+            .map(|found| (found.file.clone(), found.as_linked(), found.is_durable))?;
         let path = self.folder.join(file.name());
         self.create_link(&source, &path).await?;
         self.linked.insert(number, file);
-        let is_trusted = (is_durable && !self.verifies_all) || spill_bug(SpillBug::OpenSegmentLinked);
-        let is_sound =
-            is_trusted || self.make_durable(&path, file).await.inspect_err(|failure| tracing::warn!("{failure}")).unwrap_or(false);
+        let is_trusted =
+            (is_durable && !self.verifies_all) || spill_bug(SpillBug::OpenSegmentLinked);
+        let is_sound = is_trusted
+            || self
+                .make_durable(&path, file)
+                .await
+                .inspect_err(|failure| tracing::warn!("{failure}"))
+                .unwrap_or(false);
         let state = &mut *self.log.lock_for_work();
         let segment = state.segments.get_mut(&number)?;
         if !is_sound {
-            tracing::warn!("{} is damaged or cannot be synced; copying its values", source.path.display());
+            tracing::warn!(
+                "{} is damaged or cannot be synced; copying its values",
+                source.path.display()
+            );
             // A second sync could succeed without writing what the first one lost.
             (segment.must_compact, state.needs_review) = (true, true);
             return None;
         }
         (segment.is_durable, segment.is_linked) = (true, true);
-        state.space.retained.lock().insert(file.id, segment.file_bytes.into());
-        Item::Segment(SegmentItem { number, entry_bytes: segment.entry_bytes, file, key: &source.key }).encode(out);
+        state
+            .space
+            .retained
+            .lock()
+            .insert(file.id, segment.file_bytes.into());
+        Item::Segment(SegmentItem {
+            number,
+            entry_bytes: segment.entry_bytes,
+            file,
+            key: &source.key,
+        })
+        .encode(out);
         Some(())
     }
 
     async fn create_link(&mut self, source: &SegmentFile, path: &Path) -> Option<()> {
-        let Err(failure) = self.task.link(&source.path, path).await else { return Some(()) };
+        let Err(failure) = self.task.link(&source.path, path).await else {
+            return Some(());
+        };
         // Compaction may have deleted it, and a reload may have adopted it twice.
-        let is_expected = matches!(failure.cause.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists);
+        let is_expected = matches!(
+            failure.cause.kind(),
+            ErrorKind::NotFound | ErrorKind::AlreadyExists
+        );
         if !is_expected && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!("the snapshot copies cold data: {failure}");
         }
@@ -109,10 +162,15 @@ impl Linker {
     /// Counts the next item of the finished file.
     pub(crate) fn count(&mut self, item: &Item<'_>) {
         match item {
-            Item::Cold(location, _) => *self.section.entry(location.segment).or_default() += u64::from(stored_bytes(location.len)),
+            Item::Cold(location, _) => {
+                *self.section.entry(location.segment).or_default() +=
+                    u64::from(stored_bytes(location.len))
+            }
             Item::Plain(SnapshotItem::SectionStart { .. }) => self.section.clear(),
             Item::Plain(SnapshotItem::SectionEnd { .. }) => {
-                self.used.segments.extend(self.section.keys().map(|number| self.linked[number]));
+                self.used
+                    .segments
+                    .extend(self.section.keys().map(|number| self.linked[number]));
                 self.used.live_bytes += self.section.values().sum::<u64>();
             }
             _ => {}
@@ -121,7 +179,11 @@ impl Linker {
 
     /// Removes the links that no counted item uses, and makes the others durable.
     pub(crate) async fn finish(&mut self) -> Result<Links, FileFailure> {
-        for unused in self.linked.values().filter(|file| !self.used.segments.contains(file)) {
+        for unused in self
+            .linked
+            .values()
+            .filter(|file| !self.used.segments.contains(file))
+        {
             self.task.unlink(&self.folder.join(unused.name())).await?;
         }
         self.task.sync_directory(&self.folder).await?;
@@ -133,12 +195,19 @@ impl Drop for Linker {
     fn drop(&mut self) {
         let mut state = self.log.lock();
         state.is_linking = false;
-        state.segments.values_mut().for_each(|segment| segment.is_linked = false);
+        state
+            .segments
+            .values_mut()
+            .for_each(|segment| segment.is_linked = false);
     }
 }
 
 /// Reads a whole segment, bypassing the page cache if possible, and compares its checksum.
-pub(super) async fn is_intact(task: &TaskContext, path: &Path, expected: LinkedSegment) -> Result<bool, FileFailure> {
+pub(super) async fn is_intact(
+    task: &TaskContext,
+    path: &Path,
+    expected: LinkedSegment,
+) -> Result<bool, FileFailure> {
     let (mut chunks, mut found) = (Chunks::open(task, path, 0, true).await?, expected.emptied());
     while let Some(chunk) = chunks.next().await? {
         for slice in chunk.chunks(VERIFY_BYTES) {

@@ -1,6 +1,7 @@
 //! The state of one spill log, and the operations that need no asynchronous I/O.
 //!
-//! An entry is readable from the moment it is appended: from its block in memory, until the block's write has succeeded.
+//! An entry is readable from the moment it is appended: from its block in memory, until the block's
+//! write has succeeded.
 
 use super::reads::Reads;
 use super::segment::{Segment, SegmentFile, stored_bytes};
@@ -17,7 +18,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Blocks that may wait to be written before appends are refused. Compaction may add one more.
 const BLOCKS_UNWRITTEN_MAX: u32 = 4;
-/// A segment ends early if an entry does not fit and less than this fraction of it is left. Otherwise the entry extends it.
+/// A segment ends early if an entry does not fit and less than this fraction of it is left.
+/// Otherwise the entry extends it.
 const TAIL_DIVISOR: u32 = 64;
 
 /// One core's spill log.
@@ -49,7 +51,8 @@ pub(super) struct State {
     pub(super) is_erasing: bool,
     /// A snapshot is being written.
     pub(super) is_linking: bool,
-    /// It has taken over a snapshot's segments. They may exceed the disk limit, which must not keep compaction from shrinking them.
+    /// It has taken over a snapshot's segments. They may exceed the disk limit, which must not keep
+    /// compaction from shrinking them.
     pub(super) has_adopted: bool,
     /// Entries that are not known to be on disk. Only the last block can be open.
     pub(super) blocks: VecDeque<Block>,
@@ -99,7 +102,12 @@ impl SpillLog {
             others_live_bytes: 0,
             stats: SpillStats::default(),
         };
-        SpillLog { state: Mutex::new(state), has_work: AtomicBool::new(false), space, read_budget_bytes }
+        SpillLog {
+            state: Mutex::new(state),
+            has_work: AtomicBool::new(false),
+            space,
+            read_budget_bytes,
+        }
     }
 
     /// The log that is attached to a shard.
@@ -113,7 +121,12 @@ impl SpillLog {
         SpillStats {
             entries: state.slots.len() as u64,
             memory_bytes: state.memory_bytes() as u64,
-            unerased_segments: state.segments.values().filter(|segment| segment.must_compact).count() as u64 + u64::from(state.is_erasing),
+            unerased_segments: state
+                .segments
+                .values()
+                .filter(|segment| segment.must_compact)
+                .count() as u64
+                + u64::from(state.is_erasing),
             is_full: state.is_full(),
             ..state.stats.clone()
         }
@@ -128,17 +141,24 @@ impl SpillLog {
         self.lock().table_bytes()
     }
 
-    /// If an erasure was requested, has the segments with deleted entries compacted. All deleted data must have released its entries.
+    /// If an erasure was requested, has the segments with deleted entries compacted. All deleted
+    /// data must have released its entries.
     pub fn begin_requested_erasure(&self) {
         let mut state = self.lock();
         if !std::mem::take(&mut state.is_erasing) {
             return;
         }
         self.has_work.store(true, Relaxed);
-        if state.active.is_some_and(|active| state.segments[&active].has_deletions()) {
+        if state
+            .active
+            .is_some_and(|active| state.segments[&active].has_deletions())
+        {
             state.end_segment();
         }
-        state.segments.values_mut().for_each(|segment| segment.must_compact |= segment.has_deletions());
+        state
+            .segments
+            .values_mut()
+            .for_each(|segment| segment.must_compact |= segment.has_deletions());
         state.needs_review = true;
     }
 
@@ -175,7 +195,9 @@ impl Spill for SpillLog {
         assert!(bytes.len() <= self.entry_bytes_max());
         let mut state = self.lock_for_work();
 
-        let id = state.slots.next_id().filter(|_| !self.space.is_in_reserve() && !state.stats.is_failing && !state.is_full())?;
+        let id = state.slots.next_id().filter(|_| {
+            !self.space.is_in_reserve() && !state.stats.is_failing && !state.is_full()
+        })?;
         let location = state.write(id, bytes, false)?;
         state.stats.spilled_bytes += bytes.len() as u64;
         Some(state.slots.insert(location))
@@ -189,12 +211,16 @@ impl Spill for SpillLog {
         let mut state = self.lock_for_work();
         state.reads.is_complete(id).unwrap_or_else(|| {
             let location = state.location(id);
-            state.block_of(location).is_some() || !state.reads.request(id, location.len as usize, reader, self.read_budget_bytes)
+            state.block_of(location).is_some()
+                || !state
+                    .reads
+                    .request(id, location.len as usize, reader, self.read_budget_bytes)
         })
     }
 
     fn read(&self, id: SpillId) -> Vec<u8> {
-        self.read_blocking(id).unwrap_or_else(|why| panic!("{}", read_error(&why)))
+        self.read_blocking(id)
+            .unwrap_or_else(|why| panic!("{}", read_error(&why)))
     }
 
     fn release(&self, id: SpillId) {
@@ -221,7 +247,10 @@ impl Spill for SpillLog {
 
 /// The message with which a failed read stops the server.
 pub(super) fn read_error(why: &str) -> String {
-    format!("cannot read cold data: {why}; check the disk, and run `corewheel check` on the data directory before a restart")
+    format!(
+        "cannot read cold data: {why}; check the disk, and run `corewheel check` on the data \
+         directory before a restart"
+    )
 }
 
 impl State {
@@ -245,33 +274,57 @@ impl State {
 
     /// Whether live entries have all the space that they may take.
     pub(super) fn is_full(&self) -> bool {
-        self.stats.live_bytes + self.others_live_bytes >= self.space.live_bytes_max() || self.slots.next_id().is_none()
+        self.stats.live_bytes + self.others_live_bytes >= self.space.live_bytes_max()
+            || self.slots.next_id().is_none()
     }
 
     fn table_bytes(&self) -> usize {
-        self.segments.values().map(|segment| segment.entries.capacity() * size_of::<SpillId>()).sum::<usize>() + self.slots.memory_bytes()
+        self.segments
+            .values()
+            .map(|segment| segment.entries.capacity() * size_of::<SpillId>())
+            .sum::<usize>()
+            + self.slots.memory_bytes()
     }
 
     fn memory_bytes(&self) -> usize {
-        self.table_bytes() + self.reads.memory_bytes() + self.blocks.iter().map(|block| block.bytes.capacity()).sum::<usize>()
+        self.table_bytes()
+            + self.reads.memory_bytes()
+            + self
+                .blocks
+                .iter()
+                .map(|block| block.bytes.capacity())
+                .sum::<usize>()
     }
 
-    fn block_of(&self, Location { segment, offset, .. }: Location) -> Option<&Block> {
-        self.blocks
-            .iter()
-            .find(|block| block.segment == segment && (block.offset..block.offset + block.bytes.len() as u32).contains(&offset))
+    fn block_of(
+        &self,
+        Location {
+            segment, offset, ..
+        }: Location,
+    ) -> Option<&Block> {
+        self.blocks.iter().find(|block| {
+            block.segment == segment
+                && (block.offset..block.offset + block.bytes.len() as u32).contains(&offset)
+        })
     }
 
     /// An entry's value, if its block is still in memory.
     pub(super) fn read_unwritten(&self, id: SpillId) -> Option<Vec<u8>> {
         let location = self.location(id);
         let block = self.block_of(location)?;
-        Some(self.segments[&location.segment].file.decode(location, &block.bytes, block.offset).expect("the block never left memory"))
+        Some(
+            self.segments[&location.segment]
+                .file
+                .decode(location, &block.bytes, block.offset)
+                .expect("the block never left memory"),
+        )
     }
 
     /// Moves a live entry to the active segment. Returns `false` if that must wait.
     pub(super) fn relocate(&mut self, id: SpillId, value: &[u8]) -> bool {
-        let Some(location) = self.write(id, value, true) else { return false };
+        let Some(location) = self.write(id, value, true) else {
+            return false;
+        };
         let old = self.slots.replace(id, location);
         self.forget(old);
         true
@@ -279,33 +332,76 @@ impl State {
 
     /// Adds an entry to the open block, unless too many are unwritten or there is no space.
     fn write(&mut self, id: SpillId, value: &[u8], is_compaction: bool) -> Option<Location> {
-        let (len, SpillSpace { segment_bytes, block_bytes, .. }) = (value.len() as u32, &*self.space);
-        let (stored, segment_bytes, block_bytes) = (stored_bytes(len), *segment_bytes, *block_bytes);
+        let (
+            len,
+            SpillSpace {
+                segment_bytes,
+                block_bytes,
+                ..
+            },
+        ) = (value.len() as u32, &*self.space);
+        let (stored, segment_bytes, block_bytes) =
+            (stored_bytes(len), *segment_bytes, *block_bytes);
         let blocks_max = BLOCKS_UNWRITTEN_MAX + u32::from(is_compaction);
-        if self.blocks.iter().map(|block| block.bytes.len()).sum::<usize>() >= (blocks_max * block_bytes) as usize {
+        if self
+            .blocks
+            .iter()
+            .map(|block| block.bytes.len())
+            .sum::<usize>()
+            >= (blocks_max * block_bytes) as usize
+        {
             return None;
         }
-        let is_over = |end: u32| end + stored > segment_bytes && end + segment_bytes / TAIL_DIVISOR >= segment_bytes;
-        if self.active.is_some_and(|active| is_over(self.segments[&active].end)) {
+        let is_over = |end: u32| {
+            end + stored > segment_bytes && end + segment_bytes / TAIL_DIVISOR >= segment_bytes
+        };
+        if self
+            .active
+            .is_some_and(|active| is_over(self.segments[&active].end))
+        {
             self.end_segment();
         }
         self.active = self.active.or_else(|| self.spare.take());
         self.lacks_segment = self.active.is_none();
         let number = self.active?;
-        let segment = self.segments.get_mut(&number).expect("the active segment exists");
-        let growth = (segment.end + stored).next_multiple_of(segment.file.align_bytes).saturating_sub(segment.file_bytes);
-        self.cannot_grow = growth > 0 && !self.space.take(growth, is_compaction && self.has_adopted);
+        let segment = self
+            .segments
+            .get_mut(&number)
+            .expect("the active segment exists");
+        let growth = (segment.end + stored)
+            .next_multiple_of(segment.file.align_bytes)
+            .saturating_sub(segment.file_bytes);
+        self.cannot_grow =
+            growth > 0 && !self.space.take(growth, is_compaction && self.has_adopted);
         if self.cannot_grow {
             return None;
         }
-        let location = Location { segment: number, offset: segment.end, len };
-        if self.blocks.back().is_none_or(|block| block.stage != Stage::Open) {
-            self.blocks.push_back(Block { segment: number, offset: segment.end, bytes: Vec::new(), stage: Stage::Open });
+        let location = Location {
+            segment: number,
+            offset: segment.end,
+            len,
+        };
+        if self
+            .blocks
+            .back()
+            .is_none_or(|block| block.stage != Stage::Open)
+        {
+            self.blocks.push_back(Block {
+                segment: number,
+                offset: segment.end,
+                bytes: Vec::new(),
+                stage: Stage::Open,
+            });
         }
         let block = self.blocks.back_mut().expect("a block is open");
-        segment.file.encode(location.offset, value, &mut block.bytes);
-        (segment.file_bytes, segment.end, segment.entry_bytes) =
-            (segment.file_bytes + growth, segment.end + stored, segment.entry_bytes + stored);
+        segment
+            .file
+            .encode(location.offset, value, &mut block.bytes);
+        (segment.file_bytes, segment.end, segment.entry_bytes) = (
+            segment.file_bytes + growth,
+            segment.end + stored,
+            segment.entry_bytes + stored,
+        );
         segment.add(id, stored);
         self.stats.file_bytes += u64::from(growth);
         self.stats.live_bytes += u64::from(stored);
@@ -318,7 +414,12 @@ impl State {
 
     /// Accounts for an entry that is no longer at `location`.
     fn forget(&mut self, location: Location) {
-        let (segment, stored) = (self.segments.get_mut(&location.segment).expect("it holds a live entry"), stored_bytes(location.len));
+        let (segment, stored) = (
+            self.segments
+                .get_mut(&location.segment)
+                .expect("it holds a live entry"),
+            stored_bytes(location.len),
+        );
         segment.live_bytes -= stored;
         self.stats.live_bytes -= u64::from(stored);
         self.needs_review |= segment.live_bytes == 0;
@@ -326,8 +427,17 @@ impl State {
 
     /// Pads the open block, if there is one, so that it can be written.
     pub(super) fn close_block(&mut self) {
-        let Some(block) = self.blocks.back_mut().filter(|block| block.stage == Stage::Open) else { return };
-        let segment = self.segments.get_mut(&block.segment).expect("a segment outlives its blocks");
+        let Some(block) = self
+            .blocks
+            .back_mut()
+            .filter(|block| block.stage == Stage::Open)
+        else {
+            return;
+        };
+        let segment = self
+            .segments
+            .get_mut(&block.segment)
+            .expect("a segment outlives its blocks");
         segment.end = segment.end.next_multiple_of(segment.file.align_bytes);
         block.bytes.resize((segment.end - block.offset) as usize, 0);
         block.stage = Stage::Closed;

@@ -8,11 +8,12 @@ const CHARGE_BYTES_MIN: usize = 512;
 /// Periodic ticks after which a value that has not been requested again is dropped.
 const IDLE_TICKS_MAX: u8 = 10;
 
-/// Waiters ask again once this fraction of the incomplete reads is done. Each asks for all its values, so doing it after every read
-/// would take quadratic time.
+/// Waiters ask again once this fraction of the incomplete reads is done. Each asks for all its
+/// values, so doing it after every read would take quadratic time.
 const NEWS_DIVISOR: usize = 4;
 
-/// Names one read. An ID alone does not, because it may be released and reused while the read is in flight.
+/// Names one read. An ID alone does not, because it may be released and reused while the read is in
+/// flight.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReadId {
     pub(super) entry: SpillId,
@@ -55,14 +56,36 @@ impl Reads {
         Some(read.value.is_some())
     }
 
-    /// Queues a read if the reader's budget allows it. Returns whether any read is incomplete, so that there will be news.
-    pub(super) fn request(&mut self, entry: SpillId, len: usize, reader: Reader, budget_bytes: usize) -> bool {
-        let (charged, charge_bytes) = (&mut self.charged_bytes[reader as usize], len.max(CHARGE_BYTES_MIN));
+    /// Queues a read if the reader's budget allows it. Returns whether any read is incomplete, so
+    /// that there will be news.
+    pub(super) fn request(
+        &mut self,
+        entry: SpillId,
+        len: usize,
+        reader: Reader,
+        budget_bytes: usize,
+    ) -> bool {
+        let (charged, charge_bytes) = (
+            &mut self.charged_bytes[reader as usize],
+            len.max(CHARGE_BYTES_MIN),
+        );
         if *charged == 0 || *charged + charge_bytes <= budget_bytes {
             *charged += charge_bytes;
             (self.serial, self.incomplete) = (self.serial + 1, self.incomplete + 1);
-            self.reads.insert(entry, Read { serial: self.serial, reader, charge_bytes, idle_ticks: 0, value: None });
-            self.queue.push_back(ReadId { entry, serial: self.serial });
+            self.reads.insert(
+                entry,
+                Read {
+                    serial: self.serial,
+                    reader,
+                    charge_bytes,
+                    idle_ticks: 0,
+                    value: None,
+                },
+            );
+            self.queue.push_back(ReadId {
+                entry,
+                serial: self.serial,
+            });
         }
         self.incomplete > 0
     }
@@ -79,12 +102,17 @@ impl Reads {
 
     /// Whether the read has not been cancelled.
     pub(super) fn is_wanted(&self, id: ReadId) -> bool {
-        self.reads.get(&id.entry).is_some_and(|read| read.serial == id.serial)
+        self.reads
+            .get(&id.entry)
+            .is_some_and(|read| read.serial == id.serial)
     }
 
     /// Stores the result of a read that [is wanted](Reads::is_wanted).
     pub(super) fn complete(&mut self, id: ReadId, value: Vec<u8>) {
-        self.reads.get_mut(&id.entry).expect("the read is wanted").value = Some(value);
+        self.reads
+            .get_mut(&id.entry)
+            .expect("the read is wanted")
+            .value = Some(value);
         (self.incomplete, self.news) = (self.incomplete - 1, self.news + 1);
     }
 
@@ -107,7 +135,8 @@ impl Reads {
 
     /// Whether those who wait should ask again.
     pub(super) fn take_news(&mut self) -> bool {
-        let is_due = self.news >= self.incomplete / NEWS_DIVISOR && std::mem::take(&mut self.news) > 0;
+        let is_due =
+            self.news >= self.incomplete / NEWS_DIVISOR && std::mem::take(&mut self.news) > 0;
         self.has_retried |= is_due;
         is_due
     }
@@ -126,7 +155,8 @@ impl Reads {
     fn drop_values(&mut self, mut is_unused: impl FnMut(&mut Read) -> bool) {
         self.reads.retain(|_, read| {
             let is_dropped = read.value.is_some() && is_unused(read);
-            self.charged_bytes[read.reader as usize] -= if is_dropped { read.charge_bytes } else { 0 };
+            self.charged_bytes[read.reader as usize] -=
+                if is_dropped { read.charge_bytes } else { 0 };
             !is_dropped
         });
     }
@@ -139,7 +169,9 @@ mod tests {
     #[test]
     fn waiters_ask_again_a_logarithmic_number_of_times() {
         let (mut reads, mut retries, mut has_news) = (Reads::default(), 0, false);
-        (0..10_000).for_each(|entry| assert!(reads.request(SpillId(entry), 1, Reader::Request, usize::MAX)));
+        (0..10_000).for_each(|entry| {
+            assert!(reads.request(SpillId(entry), 1, Reader::Request, usize::MAX))
+        });
         while let Some(id) = reads.next_queued() {
             reads.complete(id, Vec::new());
             has_news = reads.take_news();

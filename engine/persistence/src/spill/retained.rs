@@ -17,13 +17,17 @@ impl Retained {
     }
 }
 
-/// Records the segments in `folder` and its subfolders as all that snapshots have. What cannot be listed counts as empty.
+/// Records the segments in `folder` and its subfolders as all that snapshots have. What cannot be
+/// listed counts as empty.
 pub(crate) async fn note_snapshots(task: &TaskContext, folder: &Path) {
-    let Some(log) = task.with_shard(|state| SpillLog::of(state.shard)).await else { return };
+    let Some(log) = task.with_shard(|state| SpillLog::of(state.shard)).await else {
+        return;
+    };
     let (mut folders, mut segments): (Vec<PathBuf>, _) = (vec![folder.to_owned()], BTreeMap::new());
     while let Some(next) = folders.pop() {
         for file in task.list(&next).await.unwrap_or_default() {
-            segments.extend(LinkedSegment::of_name(&file.name).map(|segment| (segment.id, file.bytes)));
+            segments
+                .extend(LinkedSegment::of_name(&file.name).map(|segment| (segment.id, file.bytes)));
             folders.extend((file.is_directory && next == folder).then(|| next.join(file.name)));
         }
     }
@@ -31,8 +35,16 @@ pub(crate) async fn note_snapshots(task: &TaskContext, folder: &Path) {
 }
 
 /// The size of the segments that are in a snapshot but in none of the server's `logs`.
-pub fn snapshot_only_bytes<'a>(space: &super::SpillSpace, logs: impl Iterator<Item = &'a SpillLog>) -> u64 {
+pub fn snapshot_only_bytes<'a>(
+    space: &super::SpillSpace,
+    logs: impl Iterator<Item = &'a SpillLog>,
+) -> u64 {
     let mut segments = space.retained.lock().clone();
-    logs.for_each(|log| log.lock().segments.values().for_each(|segment| _ = segments.remove(&segment.id)));
+    logs.for_each(|log| {
+        log.lock()
+            .segments
+            .values()
+            .for_each(|segment| _ = segments.remove(&segment.id))
+    });
     segments.values().sum()
 }

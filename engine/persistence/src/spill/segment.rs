@@ -1,7 +1,8 @@
 //! A segment file and its entries.
 //!
-//! An entry is `ciphertext | tag`, and zeros pad a write to the file's alignment. The cipher is AES-256-GCM, with a random key per segment
-//! that only snapshots store. The nonce is the entry's offset, so the tag also detects a damaged, misplaced or missing write.
+//! An entry is `ciphertext | tag`, and zeros pad a write to the file's alignment. The cipher is
+//! AES-256-GCM, with a random key per segment that only snapshots store. The nonce is the entry's
+//! offset, so the tag also detects a damaged, misplaced or missing write.
 
 use base::fault_injection::{SpillBug, spill_bug};
 use netio::{Aligned, BlockingFile, FileId};
@@ -21,8 +22,11 @@ pub(super) fn file_name(core: u16, number: u32) -> String {
 
 /// Whether `name` has the form of [`file_name`].
 pub(crate) fn is_file_name(name: &str) -> bool {
-    let numbers = name.strip_prefix('c').and_then(|name| name.strip_suffix(SUFFIX)?.split_once('-'));
-    numbers.is_some_and(|(core, number)| core.parse::<u16>().is_ok() && number.parse::<u32>().is_ok())
+    let numbers = name
+        .strip_prefix('c')
+        .and_then(|name| name.strip_suffix(SUFFIX)?.split_once('-'));
+    numbers
+        .is_some_and(|(core, number)| core.parse::<u16>().is_ok() && number.parse::<u32>().is_ok())
 }
 
 /// The size on disk of an entry with a value of `len` bytes.
@@ -81,7 +85,11 @@ impl Segment {
     }
 
     pub(super) fn as_linked(&self) -> LinkedSegment {
-        LinkedSegment { id: self.id, bytes: self.end, crc32c: self.crc32c }
+        LinkedSegment {
+            id: self.id,
+            bytes: self.end,
+            crc32c: self.crc32c,
+        }
     }
 
     /// Counts a live entry that takes `stored` bytes.
@@ -106,25 +114,57 @@ pub(super) struct SegmentFile {
 }
 
 impl SegmentFile {
-    pub(super) fn new(id: FileId, path: PathBuf, align_bytes: u32, blocking: Arc<dyn BlockingFile>, key: &[u8; 32]) -> SegmentFile {
-        let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the key has the cipher's length"));
-        SegmentFile { id, path, align_bytes, blocking, key: *key, cipher }
+    pub(super) fn new(
+        id: FileId,
+        path: PathBuf,
+        align_bytes: u32,
+        blocking: Arc<dyn BlockingFile>,
+        key: &[u8; 32],
+    ) -> SegmentFile {
+        let cipher = LessSafeKey::new(
+            UnboundKey::new(&AES_256_GCM, key).expect("the key has the cipher's length"),
+        );
+        SegmentFile {
+            id,
+            path,
+            align_bytes,
+            blocking,
+            key: *key,
+            cipher,
+        }
     }
 
     /// Appends the entry for `offset` to `out`. No offset may be used twice.
     pub(super) fn encode(&self, offset: u32, value: &[u8], out: &mut Vec<u8>) {
         let from = out.len();
         out.extend_from_slice(value);
-        let tag = self.cipher.seal_in_place_separate_tag(nonce_of(offset), Aad::empty(), &mut out[from..]);
-        out.extend_from_slice(tag.expect("an entry is far below the cipher's limit").as_ref());
+        let tag = self.cipher.seal_in_place_separate_tag(
+            nonce_of(offset),
+            Aad::empty(),
+            &mut out[from..],
+        );
+        out.extend_from_slice(
+            tag.expect("an entry is far below the cipher's limit")
+                .as_ref(),
+        );
     }
 
-    /// The value of an entry. `bytes` were read from the offset `at`. The error is a message for the operator.
-    pub(super) fn decode(&self, location: Location, bytes: &[u8], at: u32) -> Result<Vec<u8>, String> {
+    /// The value of an entry. `bytes` were read from the offset `at`. The error is a message for
+    /// the operator.
+    pub(super) fn decode(
+        &self,
+        location: Location,
+        bytes: &[u8],
+        at: u32,
+    ) -> Result<Vec<u8>, String> {
         let from = (location.offset - at) as usize;
         let stored = bytes.get(from..from + stored_bytes(location.len) as usize);
-        let mut value = stored.ok_or_else(|| self.damage(location.offset, "the file is truncated"))?.to_vec();
-        let opened = self.cipher.open_in_place(nonce_of(location.offset), Aad::empty(), &mut value);
+        let mut value = stored
+            .ok_or_else(|| self.damage(location.offset, "the file is truncated"))?
+            .to_vec();
+        let opened = self
+            .cipher
+            .open_in_place(nonce_of(location.offset), Aad::empty(), &mut value);
         if opened.is_err() && !spill_bug(SpillBug::DamageIgnored) {
             return Err(self.damage(location.offset, "checksum mismatch"));
         }
@@ -134,13 +174,17 @@ impl SegmentFile {
 
     /// The aligned range of the file that holds an entry.
     pub(super) fn extent(&self, Location { offset, len, .. }: Location) -> Range<u32> {
-        offset - offset % self.align_bytes..(offset + stored_bytes(len)).next_multiple_of(self.align_bytes)
+        offset - offset % self.align_bytes
+            ..(offset + stored_bytes(len)).next_multiple_of(self.align_bytes)
     }
 
     /// Reads an entry on the calling thread.
     pub(super) fn read_blocking(&self, location: Location) -> Result<Vec<u8>, String> {
         let extent = self.extent(location);
-        let bytes = self.blocking.read(extent.start.into(), buffer_for(&extent)).map_err(|failure| failure.to_string())?;
+        let bytes = self
+            .blocking
+            .read(extent.start.into(), buffer_for(&extent))
+            .map_err(|failure| failure.to_string())?;
         self.decode(location, &bytes, extent.start)
     }
 

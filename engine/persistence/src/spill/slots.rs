@@ -1,4 +1,5 @@
-//! The table from an entry's ID to its place. Owners hold only IDs, so compaction moves an entry without finding its owner.
+//! The table from an entry's ID to its place. Owners hold only IDs, so compaction moves an entry
+//! without finding its owner.
 
 use shards::cold::{Location, SpillId};
 
@@ -16,7 +17,11 @@ pub(super) struct Slots {
 
 impl Slots {
     pub(super) fn new() -> Slots {
-        Slots { chunks: Vec::new(), first_free: NONE, len: 0 }
+        Slots {
+            chunks: Vec::new(),
+            first_free: NONE,
+            len: 0,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -30,7 +35,10 @@ impl Slots {
     /// The ID that [`Slots::insert`] will return, or `None` if all are in use.
     pub(super) fn next_id(&self) -> Option<SpillId> {
         let fresh = (self.len < NONE as usize).then_some(self.len as u32);
-        (self.first_free != NONE).then_some(self.first_free).or(fresh).map(SpillId)
+        (self.first_free != NONE)
+            .then_some(self.first_free)
+            .or(fresh)
+            .map(SpillId)
     }
 
     pub(super) fn insert(&mut self, location: Location) -> SpillId {
@@ -49,7 +57,11 @@ impl Slots {
 
     /// `None` if the ID is not in use.
     pub(super) fn get(&self, SpillId(id): SpillId) -> Option<Location> {
-        self.chunks.get(id as usize / CHUNK_LEN)?.get(id as usize % CHUNK_LEN).copied().filter(|location| location.segment != FREE)
+        self.chunks
+            .get(id as usize / CHUNK_LEN)?
+            .get(id as usize % CHUNK_LEN)
+            .copied()
+            .filter(|location| location.segment != FREE)
     }
 
     /// Returns the old location.
@@ -60,7 +72,14 @@ impl Slots {
     }
 
     pub(super) fn remove(&mut self, id: SpillId) -> Location {
-        let old = self.replace(id, Location { segment: FREE, offset: self.first_free, len: 0 });
+        let old = self.replace(
+            id,
+            Location {
+                segment: FREE,
+                offset: self.first_free,
+                len: 0,
+            },
+        );
         (self.first_free, self.len) = (id.0, self.len - 1);
         if self.len == 0 {
             *self = Slots::new();

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 const SEGMENTS_PER_CORE_MIN: u64 = 64;
-const SEGMENT_BYTES_MIN: u64 = config::settings::extended::DISK_LIMIT_PER_CORE_MIN / SEGMENTS_PER_CORE_MIN;
+const SEGMENT_BYTES_MIN: u64 =
+    config::settings::extended::DISK_LIMIT_PER_CORE_MIN / SEGMENTS_PER_CORE_MIN;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 const BLOCK_BYTES_MAX: u32 = 256 << 10;
 /// An entry is encrypted and copied in one step, so its size bounds the delay that clients see.
@@ -34,7 +35,8 @@ struct Account {
 impl SpillSpace {
     /// `limit_bytes` for the logs of `core_count` cores.
     pub fn new(limit_bytes: u64, core_count: u16) -> SpillSpace {
-        let segment_bytes = (limit_bytes / u64::from(core_count) / SEGMENTS_PER_CORE_MIN).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        let segment_bytes = (limit_bytes / u64::from(core_count) / SEGMENTS_PER_CORE_MIN)
+            .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         let segment_bytes = (segment_bytes - segment_bytes % SEGMENT_BYTES_MIN) as u32;
         SpillSpace {
             limit_bytes,
@@ -57,7 +59,8 @@ impl SpillSpace {
         self.limit_bytes / 4 * 3
     }
 
-    /// Whether only compaction may write, because the files have reached the space that is reserved for it.
+    /// Whether only compaction may write, because the files have reached the space that is reserved
+    /// for it.
     pub(super) fn is_in_reserve(&self) -> bool {
         self.file_bytes.load(Relaxed) + self.reserve_bytes() > self.limit_bytes
     }
@@ -69,15 +72,21 @@ impl SpillSpace {
 
     /// Every core may be compacting, and extend its new segment by one entry.
     fn reserve_bytes(&self) -> u64 {
-        self.accounts.len() as u64 * u64::from(self.segment_bytes + self.entry_bytes_max) + u64::from(self.segment_bytes)
+        self.accounts.len() as u64 * u64::from(self.segment_bytes + self.entry_bytes_max)
+            + u64::from(self.segment_bytes)
     }
 
     /// Takes space for a file, unless that would exceed the limit and `may_exceed` is false.
     pub(super) fn take(&self, bytes: u32, may_exceed: bool) -> bool {
-        let add = |used: u64| Some(used + u64::from(bytes)).filter(|total| may_exceed || *total <= self.limit_bytes);
+        let add = |used: u64| {
+            Some(used + u64::from(bytes)).filter(|total| may_exceed || *total <= self.limit_bytes)
+        };
         let mut used = self.file_bytes.load(Relaxed);
         while let Some(total) = add(used) {
-            match self.file_bytes.compare_exchange_weak(used, total, Relaxed, Relaxed) {
+            match self
+                .file_bytes
+                .compare_exchange_weak(used, total, Relaxed, Relaxed)
+            {
                 Ok(_) => return true,
                 Err(current) => used = current,
             }
@@ -97,15 +106,22 @@ impl SpillSpace {
 
     /// The live bytes of all logs, as last published.
     pub(super) fn live_bytes(&self) -> u64 {
-        self.accounts.iter().map(|account| account.live_bytes.load(Relaxed)).sum()
+        self.accounts
+            .iter()
+            .map(|account| account.live_bytes.load(Relaxed))
+            .sum()
     }
 
     /// Publishes whether a log is about to free space.
     pub(super) fn set_compacting(&self, core: usize, is_compacting: bool) {
-        self.accounts[core].is_compacting.store(is_compacting, Relaxed);
+        self.accounts[core]
+            .is_compacting
+            .store(is_compacting, Relaxed);
     }
 
     pub(super) fn is_any_compacting(&self) -> bool {
-        self.accounts.iter().any(|account| account.is_compacting.load(Relaxed))
+        self.accounts
+            .iter()
+            .any(|account| account.is_compacting.load(Relaxed))
     }
 }

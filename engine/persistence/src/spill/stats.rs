@@ -54,6 +54,10 @@ impl SpillStats {
 
     /// Bytes written per byte spilled, or zero before the first.
     pub fn write_amplification(&self) -> f64 {
-        if self.spilled_bytes == 0 { 0.0 } else { self.written_bytes as f64 / self.spilled_bytes as f64 }
+        if self.spilled_bytes == 0 {
+            0.0
+        } else {
+            self.written_bytes as f64 / self.spilled_bytes as f64
+        }
     }
 }

@@ -1,14 +1,16 @@
 //! Durability barriers: consistent cuts across all WALs that split no cross-shard write.
 //!
-//! Other commands may build on a cross-shard write as soon as it has executed. If a crash loses one of its parts, recovery truncates
-//! the other WALs at theirs, which can discard parts of further writes. It never truncates before a completed barrier, so an LSN after
-//! a part counts as committed only once a barrier covers that part.
+//! Other commands may build on a cross-shard write as soon as it has executed. If a crash loses one
+//! of its parts, recovery truncates the other WALs at theirs, which can discard parts of further
+//! writes. It never truncates before a completed barrier, so an LSN after a part counts as
+//! committed only once a barrier covers that part.
 //!
 //! Any core may start a barrier, one at a time:
 //!
-//! 1. It sends [`BarrierStep::Draw`] to all cores. Requests have one global order, so a cross-shard write precedes the barrier on
-//!    all of its shards or on none.
-//! 2. Each core places the barrier after the earlier writes, and syncs its WAL if it has an uncommitted part.
+//! 1. It sends [`BarrierStep::Draw`] to all cores. Requests have one global order, so a cross-shard
+//!    write precedes the barrier on all of its shards or on none.
+//! 2. Each core places the barrier after the earlier writes, and syncs its WAL if it has an
+//!    uncommitted part.
 //! 3. The last core to finish sends [`BarrierStep::Safe`] to all.
 
 use config::durability::Level;
@@ -45,7 +47,10 @@ pub struct BarrierProgress {
 impl BarrierProgress {
     /// Starts a barrier. Returns `false` if one is in progress.
     pub fn try_start(&self, core_count: u16) -> bool {
-        let started = self.unsynced.compare_exchange(0, core_count, Ordering::SeqCst, Ordering::SeqCst).is_ok();
+        let started = self
+            .unsynced
+            .compare_exchange(0, core_count, Ordering::SeqCst, Ordering::SeqCst)
+            .is_ok();
         if started {
             self.unplaced.store(core_count, Ordering::SeqCst);
         }
@@ -70,7 +75,8 @@ impl BarrierProgress {
         !self.is_abandoned() && self.unsynced.fetch_sub(1, Ordering::SeqCst) == 1
     }
 
-    /// Records that a shutdown has left a part unexecuted. No further barrier completes, and recovery truncates the other parts.
+    /// Records that a shutdown has left a part unexecuted. No further barrier completes, and
+    /// recovery truncates the other parts.
     pub fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::SeqCst);
     }
@@ -80,8 +86,15 @@ impl BarrierProgress {
     }
 }
 
-/// How long a part may wait for a barrier if no reply does: 3/8 of the sync period, which leaves time for two slow syncs.
+/// How long a part may wait for a barrier if no reply does: 3/8 of the sync period, which leaves
+/// time for two slow syncs.
 pub(crate) fn barrier_delay_ns(levels: impl Iterator<Item = Level>) -> u64 {
-    let periods = levels.filter_map(|level| if let Level::Periodic { ms } = level { Some(u64::from(ms) * 375_000) } else { None });
+    let periods = levels.filter_map(|level| {
+        if let Level::Periodic { ms } = level {
+            Some(u64::from(ms) * 375_000)
+        } else {
+            None
+        }
+    });
     periods.min().unwrap_or(0)
 }

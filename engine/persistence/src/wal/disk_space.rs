@@ -16,9 +16,14 @@ pub(crate) enum DiskSpace {
 const RESERVE_BYTES: u64 = 8 * 1024 * 1024;
 
 impl DiskSpace {
-    /// The state after the next segment could not be created, with `rest_bytes` of the current one's `segment_bytes` left.
+    /// The state after the next segment could not be created, with `rest_bytes` of the current
+    /// one's `segment_bytes` left.
     pub(crate) fn without_next(rest_bytes: u64, segment_bytes: u64) -> DiskSpace {
-        if rest_bytes < RESERVE_BYTES.min(segment_bytes / 2) { DiskSpace::Full } else { DiskSpace::Low }
+        if rest_bytes < RESERVE_BYTES.min(segment_bytes / 2) {
+            DiskSpace::Full
+        } else {
+            DiskSpace::Low
+        }
     }
 }
 
@@ -31,7 +36,13 @@ mod tests {
         const MIB: u64 = 1024 * 1024;
         assert_eq!(DiskSpace::without_next(9 * MIB, 64 * MIB), DiskSpace::Low);
         assert_eq!(DiskSpace::without_next(7 * MIB, 64 * MIB), DiskSpace::Full);
-        assert_eq!(DiskSpace::without_next(40 * 1024, 64 * 1024), DiskSpace::Low);
-        assert_eq!(DiskSpace::without_next(30 * 1024, 64 * 1024), DiskSpace::Full);
+        assert_eq!(
+            DiskSpace::without_next(40 * 1024, 64 * 1024),
+            DiskSpace::Low
+        );
+        assert_eq!(
+            DiskSpace::without_next(30 * 1024, 64 * 1024),
+            DiskSpace::Full
+        );
     }
 }

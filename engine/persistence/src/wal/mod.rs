@@ -29,8 +29,14 @@ pub enum FileOwner {
 }
 
 impl FileOwner {
-    const ALL: [FileOwner; 6] =
-        [FileOwner::Log, FileOwner::Snapshot, FileOwner::Load, FileOwner::Keeper, FileOwner::Spill, FileOwner::Graph];
+    const ALL: [FileOwner; 6] = [
+        FileOwner::Log,
+        FileOwner::Snapshot,
+        FileOwner::Load,
+        FileOwner::Keeper,
+        FileOwner::Spill,
+        FileOwner::Graph,
+    ];
     const SHIFT: u32 = 56;
 
     /// The token of this owner's request `number`.
@@ -38,7 +44,10 @@ impl FileOwner {
     /// # Panics
     /// If the number needs the top byte.
     pub fn token(self, number: u64) -> u64 {
-        assert!(number >> FileOwner::SHIFT == 0, "the top byte names the owner");
+        assert!(
+            number >> FileOwner::SHIFT == 0,
+            "the top byte names the owner"
+        );
         (self as u64) << FileOwner::SHIFT | number
     }
 
@@ -47,7 +56,10 @@ impl FileOwner {
     /// # Panics
     /// If the top byte is not a valid owner.
     pub fn of(token: u64) -> (FileOwner, u64) {
-        (FileOwner::ALL[(token >> FileOwner::SHIFT) as usize], token & ((1 << FileOwner::SHIFT) - 1))
+        (
+            FileOwner::ALL[(token >> FileOwner::SHIFT) as usize],
+            token & ((1 << FileOwner::SHIFT) - 1),
+        )
     }
 }
 

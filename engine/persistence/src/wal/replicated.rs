@@ -1,8 +1,9 @@
 //! One core's end of the Raft log, which replaces its WAL files in a replica set.
 //!
-//! In each term, a partition belongs to one core of the leader, and that core numbers its entries from 1. The pair of term and LSN
-//! therefore orders a partition's entries in the same way on every node. Snapshot sections record it, with the term as their
-//! generation, so replay can skip what a section already contains.
+//! In each term, a partition belongs to one core of the leader, and that core numbers its entries
+//! from 1. The pair of term and LSN therefore orders a partition's entries in the same way on every
+//! node. Snapshot sections record it, with the term as their generation, so replay can skip what a
+//! section already contains.
 
 use super::LogCounts;
 use super::buffer::WalBuffer;
@@ -19,13 +20,16 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// Uncommitted bytes that one core may have sent. Beyond this, entries stay in the WAL buffer, which applies backpressure.
+/// Uncommitted bytes that one core may have sent. Beyond this, entries stay in the WAL buffer,
+/// which applies backpressure.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
-/// Entries that no reply waits for are sent at this size or age, because every batch costs an fsync on each node.
+/// Entries that no reply waits for are sent at this size or age, because every batch costs an fsync
+/// on each node.
 const SEND_BYTES: usize = 64 << 10;
 const SEND_AGE_NS: u64 = 3_000_000;
 
-/// Splits a payload into its entries and the `hll-sparse-max-bytes` that they ran with, which determines their result.
+/// Splits a payload into its entries and the `hll-sparse-max-bytes` that they ran with, which
+/// determines their result.
 pub(crate) fn split_payload(payload: &Payload) -> Option<(&[u8], usize)> {
     let (entries, trailer) = payload.bytes.split_last_chunk()?;
     Some((entries, u32::from_le_bytes(*trailer) as usize))
@@ -41,13 +45,23 @@ pub struct Position {
 }
 
 impl Position {
-    /// The position of every partition after loading `snapshot`. A standalone server's snapshot precedes the whole log.
+    /// The position of every partition after loading `snapshot`. A standalone server's snapshot
+    /// precedes the whole log.
     pub fn all_after(snapshot: Option<&Manifest>) -> Vec<Position> {
         let mut positions = vec![Position::default(); usize::from(PARTITION_COUNT)];
-        let Some(manifest) = snapshot else { return positions };
+        let Some(manifest) = snapshot else {
+            return positions;
+        };
         for section in &manifest.sections {
-            let next = if manifest.log_start.is_empty() { section.as_of } else { Position::default().next };
-            positions[usize::from(section.partition)] = Position { next, clock_ms: section.clock_ms };
+            let next = if manifest.log_start.is_empty() {
+                section.as_of
+            } else {
+                Position::default().next
+            };
+            positions[usize::from(section.partition)] = Position {
+                next,
+                clock_ms: section.clock_ms,
+            };
         }
         positions
     }
@@ -63,7 +77,13 @@ struct Term {
 
 impl Term {
     fn position(self, buffer: &WalBuffer) -> Position {
-        Position { next: (Generation(self.number), Lsn(buffer.last().0 - self.base.0 + 1)), clock_ms: buffer.clock_ms() }
+        Position {
+            next: (
+                Generation(self.number),
+                Lsn(buffer.last().0 - self.base.0 + 1),
+            ),
+            clock_ms: buffer.clock_ms(),
+        }
     }
 }
 
@@ -75,9 +95,17 @@ pub struct Positions {
 }
 
 impl Positions {
-    /// The position of a snapshot section that starts now. The section omits expired keys, so a leader logs its clock first.
-    pub(crate) fn begin_section(&self, partition: u16, buffer: &mut WalBuffer, now_ms: u64) -> Position {
-        let Some(term) = self.term else { return self.applied[usize::from(partition)] };
+    /// The position of a snapshot section that starts now. The section omits expired keys, so a
+    /// leader logs its clock first.
+    pub(crate) fn begin_section(
+        &self,
+        partition: u16,
+        buffer: &mut WalBuffer,
+        now_ms: u64,
+    ) -> Position {
+        let Some(term) = self.term else {
+            return self.applied[usize::from(partition)];
+        };
         buffer.log_clock(now_ms);
         term.position(buffer)
     }
@@ -111,7 +139,10 @@ impl ReplicatedLog {
             handle,
             core,
             slots,
-            positions: Rc::new(RefCell::new(Positions { applied: Position::all_after(None), term: None })),
+            positions: Rc::new(RefCell::new(Positions {
+                applied: Position::all_after(None),
+                term: None,
+            })),
             index: 0,
             committed: Lsn(0),
             is_deposed: false,
@@ -131,35 +162,43 @@ impl ReplicatedLog {
     /// Starts to replicate the entries appended from now on.
     pub fn begin_term(&mut self, number: u64, buffer: &mut WalBuffer) {
         self.discard(buffer);
-        self.positions.borrow_mut().term = Some(Term { number, base: buffer.last() });
+        self.positions.borrow_mut().term = Some(Term {
+            number,
+            base: buffer.last(),
+        });
         self.committed = buffer.last();
         buffer.set_follower(false);
     }
 
-    /// Stops sending and refuses further writes. Uncommitted entries stay uncommitted until [`ReplicatedLog::discard`].
+    /// Stops sending and refuses further writes. Uncommitted entries stay uncommitted until
+    /// [`ReplicatedLog::discard`].
     pub fn depose(&mut self, buffer: &mut WalBuffer) {
         self.is_deposed = true;
         buffer.set_follower(true);
     }
 
-    /// Ends the term. Returns whether the shard has changes that did not commit. Expiry counts too: the next leader's clock may be
-    /// behind this one.
+    /// Ends the term. Returns whether the shard has changes that did not commit. Expiry counts too:
+    /// the next leader's clock may be behind this one.
     pub fn end_term(&mut self, buffer: &mut WalBuffer) -> bool {
         buffer.log_expiry_clock();
         self.discard(buffer);
         self.is_deposed = false;
         let mut positions = self.positions.borrow_mut();
-        let Some(term) = positions.term.take() else { return false };
+        let Some(term) = positions.term.take() else {
+            return false;
+        };
         positions.applied.fill(term.position(buffer));
         buffer.last() > self.committed
     }
 
-    /// Drops the uncommitted entries and marks them as synced, so that whatever waits for them ends. No client may be waiting.
-    /// Returns whether any unsent entry was a write.
+    /// Drops the uncommitted entries and marks them as synced, so that whatever waits for them
+    /// ends. No client may be waiting. Returns whether any unsent entry was a write.
     pub fn discard(&mut self, buffer: &mut WalBuffer) -> bool {
         let mut had_writes = false;
         while let Some(payload) = buffer.take_payload() {
-            had_writes |= appended(&payload.bytes, payload.count, payload.clock_ms).flatten().any(|(_, entry)| entry.body != Body::Tick);
+            had_writes |= appended(&payload.bytes, payload.count, payload.clock_ms)
+                .flatten()
+                .any(|(_, entry)| entry.body != Body::Tick);
         }
         buffer.take_barriers();
         buffer.note_synced(buffer.last());
@@ -171,11 +210,20 @@ impl ReplicatedLog {
     /// Records a commit. `lsn` is relative to the term.
     pub fn commit(&mut self, index: u64, lsn: Lsn, buffer: &mut WalBuffer) {
         self.index = self.index.max(index);
-        let Some(term) = self.term().filter(|term| term.base.0 + lsn.0 > self.committed.0) else { return };
+        let Some(term) = self
+            .term()
+            .filter(|term| term.base.0 + lsn.0 > self.committed.0)
+        else {
+            return;
+        };
         self.committed = Lsn(term.base.0 + lsn.0);
         self.counts.syncs += 1;
         buffer.note_synced(self.committed);
-        while let Some(&(_, bytes)) = self.in_flight.front().filter(|(last, _)| *last <= self.committed) {
+        while let Some(&(_, bytes)) = self
+            .in_flight
+            .front()
+            .filter(|(last, _)| *last <= self.committed)
+        {
             self.in_flight_bytes -= bytes;
             self.in_flight.pop_front();
         }
@@ -198,22 +246,31 @@ impl ReplicatedLog {
         if buffer.has_new_barriers() {
             return Some(MonotonicNs(0));
         }
-        let since = buffer.waiting_since().filter(|_| self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)?;
+        let since = buffer
+            .waiting_since()
+            .filter(|_| self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)?;
         let is_urgent = buffer.requested() > buffer.taken() || buffer.waiting_bytes() >= SEND_BYTES;
-        Some(MonotonicNs(if is_urgent { 0 } else { since.0 + SEND_AGE_NS }))
+        Some(MonotonicNs(if is_urgent {
+            0
+        } else {
+            since.0 + SEND_AGE_NS
+        }))
     }
 
     /// Sends the entries and barriers that are due.
     pub(super) fn flush(&mut self, buffer: &mut WalBuffer, now: MonotonicNs) {
         if self.due(buffer).is_some_and(|due| due <= now) {
-            // Payloads in flight may be waiting for the barrier, so the limit does not apply before it.
+            // Payloads in flight may be waiting for the barrier, so the limit does not apply before
+            // it.
             self.send(buffer, buffer.last_barrier().1);
         }
     }
 
     /// Sends the entries up to `required`, and later ones within the limit.
     fn send(&mut self, buffer: &mut WalBuffer, required: Lsn) {
-        let Some(Term { number: term, base }) = self.term().filter(|_| !self.is_deposed) else { return };
+        let Some(Term { number: term, base }) = self.term().filter(|_| !self.is_deposed) else {
+            return;
+        };
         while (self.in_flight_bytes < IN_FLIGHT_BYTES_MAX || buffer.taken() < required)
             && let Some(frame) = buffer.take_payload()
         {
@@ -226,7 +283,8 @@ impl ReplicatedLog {
                 bytes: [&frame.bytes[..], &self.hll_sparse_bytes.to_le_bytes()].concat(),
             };
             if let Some((tail, lsns)) = &mut self.tail {
-                let entries = appended(&frame.bytes, frame.count, frame.clock_ms).zip(frame.first.0..);
+                let entries =
+                    appended(&frame.bytes, frame.count, frame.clock_ms).zip(frame.first.0..);
                 for (entry, _) in entries.filter(|(_, lsn)| lsns.contains(lsn)) {
                     let (_, entry) = entry.expect("this core encoded it");
                     if !(planted(Bug::MoveTailDropped) && matches!(entry.body, Body::Command(_))) {
@@ -237,11 +295,19 @@ impl ReplicatedLog {
             self.in_flight.push_back((frame.last(), frame.bytes.len()));
             self.in_flight_bytes += frame.bytes.len();
             self.count(&payload);
-            self.handle.send(self.core, Request::Append { term, payload, barrier: buffer.barrier_for(frame.first).unwrap_or(0) });
+            self.handle.send(
+                self.core,
+                Request::Append {
+                    term,
+                    payload,
+                    barrier: buffer.barrier_for(frame.first).unwrap_or(0),
+                },
+            );
             buffer.recycle(frame.bytes);
         }
         for (barrier, _) in buffer.take_barriers() {
-            self.handle.send(self.core, Request::Barrier { term, barrier });
+            self.handle
+                .send(self.core, Request::Barrier { term, barrier });
         }
     }
 
@@ -252,7 +318,9 @@ impl ReplicatedLog {
 
     /// Excludes later entries. The tail is complete once the earlier ones have committed.
     pub fn end_tail(&mut self, buffer: &WalBuffer) {
-        self.tail.iter_mut().for_each(|(_, lsns)| lsns.end = buffer.last().0 + 1);
+        self.tail
+            .iter_mut()
+            .for_each(|(_, lsns)| lsns.end = buffer.last().0 + 1);
     }
 
     pub fn tail(&mut self) -> Option<&mut Tail> {

@@ -13,7 +13,8 @@ use netio::{FileDone, FileFailure, Kernel, MonotonicNs};
 use shards::wal::{Generation, Lsn, NodeId, StreamId};
 use shards::{Db, Shard};
 
-/// One core's WAL. It does nothing until [`Wal::open`], which a server without a data directory never calls.
+/// One core's WAL. It does nothing until [`Wal::open`], which a server without a data directory
+/// never calls.
 #[derive(Default)]
 pub struct Wal {
     writer: Option<Writer>,
@@ -32,21 +33,39 @@ fn expired_count(shard: &Shard) -> u64 {
 
 impl Wal {
     /// Starts this core's WAL for a new generation. No entry gets a clock below `clock_floor_ms`.
-    pub fn open<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, node: NodeId, generation: Generation, clock_floor_ms: u64) {
-        let ShardState { shard, wal_buffer, settings, .. } = &mut cx.state;
+    pub fn open<K: Kernel>(
+        &mut self,
+        cx: &mut Context<'_, K, impl Server>,
+        node: NodeId,
+        generation: Generation,
+        clock_floor_ms: u64,
+    ) {
+        let ShardState {
+            shard,
+            wal_buffer,
+            settings,
+            ..
+        } = &mut cx.state;
         shard.note_victims(true);
         shard.note_expired(true);
         wal_buffer.open(clock_floor_ms);
         if let Some(handle) = cx.server.raft() {
             wal_buffer.set_barrier_framing(true);
             wal_buffer.set_follower(true);
-            self.replicated = Some(ReplicatedLog::new(handle.clone(), cx.id.0, cx.placement.slots_of(cx.id)));
+            self.replicated = Some(ReplicatedLog::new(
+                handle.clone(),
+                cx.id.0,
+                cx.placement.slots_of(cx.id),
+            ));
             return;
         }
         let identity = Identity {
             directory: DataDir::new(settings.dir.as_ref().expect("a WAL needs a directory")),
             node,
-            stream: StreamId { generation, core: cx.id.0 },
+            stream: StreamId {
+                generation,
+                core: cx.id.0,
+            },
             core_count: cx.placement.core_count(),
             partitions: cx.placement.partitions_of(cx.id),
         };
@@ -62,7 +81,9 @@ impl Wal {
 
     /// The Raft log of a member whose WAL is open.
     pub fn replicated_mut(&mut self) -> &mut ReplicatedLog {
-        self.replicated.as_mut().expect("only members use the Raft log")
+        self.replicated
+            .as_mut()
+            .expect("only members use the Raft log")
     }
 
     /// Stops the worker before it executes another command.
@@ -84,7 +105,8 @@ impl Wal {
     /// Whether [`Wal::close`] was called.
     #[inline]
     pub fn is_closing(&self) -> bool {
-        self.writer.as_ref().is_some_and(Writer::is_ending) || self.replicated.as_ref().is_some_and(|log| log.is_closing)
+        self.writer.as_ref().is_some_and(Writer::is_ending)
+            || self.replicated.as_ref().is_some_and(|log| log.is_closing)
     }
 
     /// Ends the WAL cleanly. Call again until it returns true; nothing may be appended meanwhile.
@@ -99,7 +121,8 @@ impl Wal {
         })
     }
 
-    /// Applies new settings. Returns the databases that were not logged before and are now (`None`: all of them).
+    /// Applies new settings. Returns the databases that were not logged before and are now (`None`:
+    /// all of them).
     pub fn configure(&mut self, buffer: &mut WalBuffer, settings: &Settings) -> Vec<Option<Db>> {
         if let Some(writer) = &mut self.writer {
             writer.set_segment_bytes(settings.log_segment_bytes);
@@ -112,7 +135,10 @@ impl Wal {
         if policy == *before {
             return Vec::new();
         }
-        let mut gaps: Vec<_> = before.newly_logged(&policy, settings.db_count).map(Some).collect();
+        let mut gaps: Vec<_> = before
+            .newly_logged(&policy, settings.db_count)
+            .map(Some)
+            .collect();
         if !before.logs() && !gaps.is_empty() {
             gaps = vec![None];
         }
@@ -148,7 +174,9 @@ impl Wal {
     /// Logs the clock if a key or field has expired since it was last logged.
     #[inline]
     pub fn log_expiry(&mut self, state: &mut ShardState<'_>, now_ms: u64) {
-        if self.has_unlogged_expiry(state.shard) && (!state.wal_buffer.is_on() || state.wal_buffer.tick(now_ms)) {
+        if self.has_unlogged_expiry(state.shard)
+            && (!state.wal_buffer.is_on() || state.wal_buffer.tick(now_ms))
+        {
             self.expired_logged = expired_count(state.shard);
         }
     }
@@ -167,8 +195,17 @@ impl Wal {
         outcome: Result<FileDone, FileFailure>,
     ) -> bool {
         let synced = cx.state.wal_buffer.synced();
-        let writer = self.writer.as_mut().expect("only the writer makes these requests");
-        if let Err(why) = writer.take(number, outcome, cx.kernel, cx.state.wal_buffer, cx.now.wall.0) {
+        let writer = self
+            .writer
+            .as_mut()
+            .expect("only the writer makes these requests");
+        if let Err(why) = writer.take(
+            number,
+            outcome,
+            cx.kernel,
+            cx.state.wal_buffer,
+            cx.now.wall.0,
+        ) {
             self.failure = Some(why);
             return false;
         }
@@ -181,9 +218,12 @@ impl Wal {
         self.failure.take()
     }
 
-    /// Removes and returns the segments that end before `start`. The caller deletes or archives them.
+    /// Removes and returns the segments that end before `start`. The caller deletes or archives
+    /// them.
     pub(crate) fn take_segments_before(&mut self, start: Lsn) -> Vec<u64> {
-        self.writer.as_mut().map_or_else(Vec::new, |writer| writer.take_segments_before(start))
+        self.writer
+            .as_mut()
+            .map_or_else(Vec::new, |writer| writer.take_segments_before(start))
     }
 
     /// Bytes written in this generation.
@@ -192,18 +232,34 @@ impl Wal {
     }
 
     fn counts(&self) -> Option<LogCounts> {
-        self.writer.as_ref().map(|writer| writer.counts).or(self.replicated.as_ref().map(|log| log.counts))
+        self.writer
+            .as_ref()
+            .map(|writer| writer.counts)
+            .or(self.replicated.as_ref().map(|log| log.counts))
     }
 
     /// Memory held by the writer and `buffer`.
     pub fn memory_bytes(&self, buffer: &WalBuffer) -> usize {
-        let own = self.writer.as_ref().map(Writer::memory_bytes).or(self.replicated.as_ref().map(ReplicatedLog::memory_bytes));
+        let own = self
+            .writer
+            .as_ref()
+            .map(Writer::memory_bytes)
+            .or(self.replicated.as_ref().map(ReplicatedLog::memory_bytes));
         own.map_or(0, |bytes| bytes + buffer.memory_bytes())
     }
 
-    /// The memory that will be freed when the disk or the replica set has caught up. None will while the WAL refuses writes.
+    /// The memory that will be freed when the disk or the replica set has caught up. None will
+    /// while the WAL refuses writes.
     pub fn backlog_bytes(&self, buffer: &WalBuffer) -> usize {
-        if buffer.refuses_all() { 0 } else { buffer.closed_bytes() + self.replicated.as_ref().map_or(0, ReplicatedLog::memory_bytes) }
+        if buffer.refuses_all() {
+            0
+        } else {
+            buffer.closed_bytes()
+                + self
+                    .replicated
+                    .as_ref()
+                    .map_or(0, ReplicatedLog::memory_bytes)
+        }
     }
 
     /// Statistics for `INFO`, given the number of commit waiters.
@@ -214,7 +270,10 @@ impl Wal {
             synced_lsn: buffer.committed().0,
             waiting_bytes: buffer.waiting_bytes() as u64,
             parked: waiters as u64,
-            is_low: self.writer.as_ref().is_some_and(|writer| writer.room() != DiskSpace::Enough),
+            is_low: self
+                .writer
+                .as_ref()
+                .is_some_and(|writer| writer.room() != DiskSpace::Enough),
             refuses: self.writer.is_some() && buffer.refuses_all(),
         })
     }

@@ -1,8 +1,10 @@
-//! Writes one core's WAL frames to segment files, one write at a time. Syncs when a reply waits or the policy requires it.
+//! Writes one core's WAL frames to segment files, one write at a time. Syncs when a reply waits or
+//! the policy requires it.
 //!
-//! The next segment is prepared under a temporary name. Its allocation, header, rename and directory entry are made durable in
-//! that order before any frame is written to it. Written bytes are never overwritten. A write and its optional sync form one
-//! request, during which the next frame fills in the [`WalBuffer`].
+//! The next segment is prepared under a temporary name. Its allocation, header, rename and
+//! directory entry are made durable in that order before any frame is written to it. Written bytes
+//! are never overwritten. A write and its optional sync form one request, during which the next
+//! frame fills in the [`WalBuffer`].
 
 use super::FileOwner;
 use super::disk_space::DiskSpace;
@@ -12,23 +14,25 @@ use crate::wal::buffer::{Payload, WalBuffer};
 use base::fault_injection::{Bug, planted};
 use config::compression::Compression;
 use config::keyring::Keyring;
-use netio::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel, MonotonicNs, Now};
+use netio::{
+    Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel, MonotonicNs, Now,
+};
 use shards::wal::{
-    FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, frame_bytes,
-    frame_header, retired_bytes,
+    FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader,
+    SegmentKind, StreamId, frame_bytes, frame_header, retired_bytes,
 };
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 
-/// Entries are written at this size or age even if no sync is due. At any logged level, this bounds the loss when the process is
-/// killed but the host survives.
+/// Entries are written at this size or age even if no sync is due. At any logged level, this bounds
+/// the loss when the process is killed but the host survives.
 const WRITE_BYTES: usize = 128 * 1024;
 const WRITE_AGE_NS: u64 = 10_000_000;
 
-/// The maximum group commit delay while every iteration adds entries. A sync costs as much as tens of requests, whatever its
-/// size. An idle core syncs immediately.
+/// The maximum group commit delay while every iteration adds entries. A sync costs as much as tens
+/// of requests, whatever its size. An idle core syncs immediately.
 const GATHER_NS: u64 = 2_000_000;
 
 /// The largest write buffer kept for reuse.
@@ -76,8 +80,8 @@ pub(crate) struct Writer {
     in_flight: Option<InFlight>,
     /// A frame that failed for lack of space. It is retried before any other.
     stuck: Option<(Aligned, Frame)>,
-    /// The previous segment. It is not truncated until the next one has a durable frame, which tells recovery that it may be
-    /// short.
+    /// The previous segment. It is not truncated until the next one has a durable frame, which
+    /// tells recovery that it may be short.
     full: Option<Segment>,
     /// Finished segments to truncate and close. The first is in progress.
     retiring: VecDeque<(FileId, u64)>,
@@ -201,7 +205,11 @@ impl Writer {
     /// Ends the WAL once everything is written. A WAL that was never opened closes immediately.
     pub(crate) fn end(&mut self) {
         if self.ending == Ending::No {
-            self.ending = if self.is_open() { Ending::Wanted } else { Ending::Closed };
+            self.ending = if self.is_open() {
+                Ending::Wanted
+            } else {
+                Ending::Closed
+            };
         }
     }
 
@@ -218,8 +226,14 @@ impl Writer {
     /// The memory held by the writer. Buffers in flight are counted by the kernel.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.buffer.as_ref().map_or(0, Aligned::capacity)
-            + self.current.as_ref().map_or(0, |current| current.seal.memory_bytes())
-            + self.stuck.as_ref().map_or(0, |(buffer, _)| buffer.capacity())
+            + self
+                .current
+                .as_ref()
+                .map_or(0, |current| current.seal.memory_bytes())
+            + self
+                .stuck
+                .as_ref()
+                .map_or(0, |(buffer, _)| buffer.capacity())
     }
 
     /// Sets the compression for new frames, and the keys whose newest encrypts new segments.
@@ -236,27 +250,49 @@ impl Writer {
     /// Removes and returns the numbers of the segments that end before `start`.
     pub(crate) fn take_segments_before(&mut self, start: Lsn) -> Vec<u64> {
         let mut over = Vec::new();
-        while self.segments.get(1).is_some_and(|(_, first)| *first <= start) {
+        while self
+            .segments
+            .get(1)
+            .is_some_and(|(_, first)| *first <= start)
+        {
             over.extend(self.segments.pop_front().map(|(seq, _)| seq));
         }
         over
     }
 
-    /// Starts any I/O that is due, with at most one frame write. `wanted` is the highest LSN that a reply waits for.
-    pub(crate) fn pump<K: Kernel>(&mut self, kernel: &mut K, wal: &mut WalBuffer, wanted: Lsn, now: Now) {
+    /// Starts any I/O that is due, with at most one frame write. `wanted` is the highest LSN that a
+    /// reply waits for.
+    pub(crate) fn pump<K: Kernel>(
+        &mut self,
+        kernel: &mut K,
+        wal: &mut WalBuffer,
+        wanted: Lsn,
+        now: Now,
+    ) {
         self.adopt_spare_first();
         self.prepare_spare(kernel, wal);
         self.update_disk_space(wal);
-        if self.in_flight.is_some() || self.stuck.is_some() || self.current.is_none() || self.ending >= Ending::Written {
+        if self.in_flight.is_some()
+            || self.stuck.is_some()
+            || self.current.is_none()
+            || self.ending >= Ending::Written
+        {
             return;
         }
         let grows = wal.last() > std::mem::replace(&mut self.seen, wal.last());
-        let due = wanted > wal.synced() || wal.sync_due().is_some_and(|at| at <= now.monotonic) || self.ending == Ending::Wanted;
+        let due = wanted > wal.synced()
+            || wal.sync_due().is_some_and(|at| at <= now.monotonic)
+            || self.ending == Ending::Wanted;
         if wal.next_bytes().is_some() {
-            let age_ns = wal.waiting_since().map_or(0, |since| now.monotonic.since(since));
+            let age_ns = wal
+                .waiting_since()
+                .map_or(0, |since| now.monotonic.since(since));
             // Entries that are due under a periodic level have already waited long enough.
-            let gathers =
-                grows && self.ending == Ending::No && wal.unsynced_since().is_none_or(|since| now.monotonic.since(since) < GATHER_NS);
+            let gathers = grows
+                && self.ending == Ending::No
+                && wal
+                    .unsynced_since()
+                    .is_none_or(|since| now.monotonic.since(since) < GATHER_NS);
             if (due && !gathers) || age_ns >= WRITE_AGE_NS || wal.waiting_bytes() >= WRITE_BYTES {
                 self.write_entries(kernel, wal, due, now);
             }
@@ -269,23 +305,32 @@ impl Writer {
 
     /// When [`Writer::pump`] next has work. `None` if it is idle or waits for I/O.
     pub(crate) fn due(&self, wal: &WalBuffer, wanted: Lsn) -> Option<MonotonicNs> {
-        if self.in_flight.is_some() || self.stuck.is_some() || self.current.is_none() || self.waits_for_spare(wal) {
+        if self.in_flight.is_some()
+            || self.stuck.is_some()
+            || self.current.is_none()
+            || self.waits_for_spare(wal)
+        {
             return None;
         }
         if wanted > wal.synced() {
             return Some(MonotonicNs(0));
         }
-        let write = wal.waiting_since().map(|since| MonotonicNs(since.0 + WRITE_AGE_NS));
+        let write = wal
+            .waiting_since()
+            .map(|since| MonotonicNs(since.0 + WRITE_AGE_NS));
         wal.sync_due().into_iter().chain(write).min()
     }
 
     fn waits_for_spare(&self, wal: &WalBuffer) -> bool {
-        let (Some(current), Some(bytes)) = (&self.current, wal.next_bytes()) else { return false };
+        let (Some(current), Some(bytes)) = (&self.current, wal.next_bytes()) else {
+            return false;
+        };
         let is_synced = self.written <= wal.synced() && !self.mark_unsynced && self.full.is_none();
         !current.fits(bytes) && !matches!(self.spare, Spare::Ready(_)) && is_synced
     }
 
-    /// Retries what failed for lack of space, and writes a marker if more is durable than the last frame says. Runs ten times a second.
+    /// Retries what failed for lack of space, and writes a marker if more is durable than the last
+    /// frame says. Runs ten times a second.
     pub(crate) fn round<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, now: Now) {
         if matches!(self.spare, Spare::Refused) {
             self.spare = Spare::None;
@@ -305,31 +350,47 @@ impl Writer {
     }
 
     fn adopt_spare_first(&mut self) {
-        if self.current.is_none() && matches!(self.spare, Spare::Ready(_)) && self.ending == Ending::No {
+        if self.current.is_none()
+            && matches!(self.spare, Spare::Ready(_))
+            && self.ending == Ending::No
+        {
             self.adopt_spare();
         }
     }
 
     fn adopt_spare(&mut self) {
-        let Spare::Ready(segment) = std::mem::replace(&mut self.spare, Spare::None) else { unreachable!("checked by the caller") };
+        let Spare::Ready(segment) = std::mem::replace(&mut self.spare, Spare::None) else {
+            unreachable!("checked by the caller")
+        };
         self.current = Some(segment);
-        self.segments.push_back((self.counts.segments, Lsn(self.written.0 + 1)));
+        self.segments
+            .push_back((self.counts.segments, Lsn(self.written.0 + 1)));
         self.counts.segments += 1;
     }
 
     fn prepare_spare<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer) {
         let fits_next = |current: &Segment| current.fits(wal.next_bytes().unwrap_or(0));
         let is_wanted = |current: &Segment| match self.ending {
-            // A frame may be larger than half a segment, and so not fit in one that is nearly empty.
+            // A frame may be larger than half a segment, and so not fit in one that is nearly
+            // empty.
             Ending::No => current.at > current.bytes / 2 || !fits_next(current),
             // The remaining frames need space, even if only the end frame is left.
             Ending::Wanted => !fits_next(current),
             Ending::Written | Ending::Closed => false,
         };
-        let wanted = self.current.as_ref().map_or(self.ending == Ending::No, is_wanted);
+        let wanted = self
+            .current
+            .as_ref()
+            .map_or(self.ending == Ending::No, is_wanted);
         if wanted && matches!(self.spare, Spare::None) {
             let path = self.spare_path();
-            kernel.file(token(SPARE), FileRequest::Create { path, bytes: self.segment_bytes });
+            kernel.file(
+                token(SPARE),
+                FileRequest::Create {
+                    path,
+                    bytes: self.segment_bytes,
+                },
+            );
             self.spare = Spare::Creating;
         }
     }
@@ -338,7 +399,12 @@ impl Writer {
     fn log_disk_full(&self, failure: &FileFailure) {
         if self.room == DiskSpace::Enough {
             let core = self.identity.stream.core;
-            tracing::warn!(core, %failure, "the WAL disk is full: once the current segment fills up, writes are rejected until space is freed");
+            tracing::warn!(
+                core,
+                %failure,
+                "the WAL disk is full: once the current segment fills up, writes are rejected \
+                 until space is freed"
+            );
         }
     }
 
@@ -351,16 +417,29 @@ impl Writer {
             }
             (Spare::Refused | Spare::Removing, None) => DiskSpace::Full,
             // Keep the previous state until the retry has a result.
-            (Spare::None | Spare::Creating | Spare::Heading(_), _) if self.room != DiskSpace::Enough => self.room,
+            (Spare::None | Spare::Creating | Spare::Heading(_), _)
+                if self.room != DiskSpace::Enough =>
+            {
+                self.room
+            }
             _ => DiskSpace::Enough,
         };
         if before != DiskSpace::Enough && self.room == DiskSpace::Enough {
-            tracing::info!(core = self.identity.stream.core, "the WAL disk has free space again");
+            tracing::info!(
+                core = self.identity.stream.core,
+                "the WAL disk has free space again"
+            );
         }
         wal.set_refuses(self.room == DiskSpace::Full);
     }
 
-    fn write_entries<K: Kernel>(&mut self, kernel: &mut K, wal: &mut WalBuffer, sync: bool, now: Now) {
+    fn write_entries<K: Kernel>(
+        &mut self,
+        kernel: &mut K,
+        wal: &mut WalBuffer,
+        sync: bool,
+        now: Now,
+    ) {
         let bytes = wal.next_bytes().expect("the caller checked for entries");
         if !self.ensure_space(kernel, wal, bytes) {
             return;
@@ -384,24 +463,43 @@ impl Writer {
     }
 
     /// Writes a frame without entries.
-    fn write_empty_frame<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, flags: FrameFlags, now: Now) {
+    fn write_empty_frame<K: Kernel>(
+        &mut self,
+        kernel: &mut K,
+        wal: &WalBuffer,
+        flags: FrameFlags,
+        now: Now,
+    ) {
         if !self.ensure_space(kernel, wal, 0) {
             return;
         }
         let is_end = flags == FrameFlags::END;
-        let frame = Frame { last: self.written, bytes: 0, sync: is_end, announces: wal.synced(), is_mark: !is_end, is_end };
-        let payload = Payload { first: Lsn(self.written.0 + 1), clock_ms: wal.clock_ms().max(now.wall.0), ..Payload::default() };
+        let frame = Frame {
+            last: self.written,
+            bytes: 0,
+            sync: is_end,
+            announces: wal.synced(),
+            is_mark: !is_end,
+            is_end,
+        };
+        let payload = Payload {
+            first: Lsn(self.written.0 + 1),
+            clock_ms: wal.clock_ms().max(now.wall.0),
+            ..Payload::default()
+        };
         self.framed_at = now.monotonic;
         self.write_frame(kernel, &payload, flags, frame);
     }
 
-    /// Whether the current segment has space for a frame with `bytes` of entries. If not, advances the switch to the next segment.
+    /// Whether the current segment has space for a frame with `bytes` of entries. If not, advances
+    /// the switch to the next segment.
     fn ensure_space<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, bytes: usize) -> bool {
         let current = self.current.as_ref().expect("checked by the caller");
         if current.fits(bytes) {
             return true;
         }
-        // The next segment will report this one's frames as durable, so sync first. The sync also retires the previous segment.
+        // The next segment will report this one's frames as durable, so sync first. The sync also
+        // retires the previous segment.
         if self.written > wal.synced() || self.mark_unsynced || self.full.is_some() {
             self.sync(kernel);
             return false;
@@ -414,7 +512,13 @@ impl Writer {
         true
     }
 
-    fn write_frame<K: Kernel>(&mut self, kernel: &mut K, payload: &Payload, flags: FrameFlags, mut frame: Frame) {
+    fn write_frame<K: Kernel>(
+        &mut self,
+        kernel: &mut K,
+        payload: &Payload,
+        flags: FrameFlags,
+        mut frame: Frame,
+    ) {
         let current = self.current.as_mut().expect("checked by the caller");
         let mut spec = FrameSpec {
             at: current.at,
@@ -426,9 +530,14 @@ impl Writer {
             flags,
             key_number: 0,
         };
-        let stored = current.seal.seal(self.compression, &mut spec, &payload.bytes);
+        let stored = current
+            .seal
+            .seal(self.compression, &mut spec, &payload.bytes);
         let bytes = frame_bytes(stored.len(), current.align_bytes);
-        let mut buffer = self.buffer.take().unwrap_or_else(|| Aligned::with_capacity(bytes));
+        let mut buffer = self
+            .buffer
+            .take()
+            .unwrap_or_else(|| Aligned::with_capacity(bytes));
         buffer.clear();
         buffer.extend_from_slice(&frame_header(&spec, stored, current.seed));
         buffer.extend_from_slice(stored);
@@ -441,7 +550,15 @@ impl Writer {
     fn submit<K: Kernel>(&mut self, kernel: &mut K, buffer: Aligned, frame: Frame) {
         let current = self.current.as_ref().expect("checked by the caller");
         self.counts.syncs_under_way = frame.sync.into();
-        kernel.file(token(FRAME), FileRequest::Write { file: current.file, at: current.at, buffer, sync: frame.sync });
+        kernel.file(
+            token(FRAME),
+            FileRequest::Write {
+                file: current.file,
+                at: current.at,
+                buffer,
+                sync: frame.sync,
+            },
+        );
         self.in_flight = Some(InFlight::Frame(frame));
     }
 
@@ -456,14 +573,21 @@ impl Writer {
         let bytes = retired_bytes(segment.at, segment.bytes, segment.align_bytes);
         self.retiring.push_back((segment.file, bytes));
         if self.retiring.len() == 1 {
-            kernel.file(token(RETIRE), FileRequest::Truncate { file: segment.file, bytes });
+            kernel.file(
+                token(RETIRE),
+                FileRequest::Truncate {
+                    file: segment.file,
+                    bytes,
+                },
+            );
         }
     }
 
     /// Handles the completion of file request `number`.
     ///
     /// # Errors
-    /// A fatal error. It is not retried, because the file's contents are unknown after a failed sync.
+    /// A fatal error. It is not retried, because the file's contents are unknown after a failed
+    /// sync.
     pub(crate) fn take<K: Kernel>(
         &mut self,
         number: u64,
@@ -489,8 +613,14 @@ impl Writer {
         kernel: &mut K,
         wal: &mut WalBuffer,
     ) -> Result<(), WriteError> {
-        let in_flight = self.in_flight.take().expect("a completion has a request in flight");
-        let ignored = planted(Bug::SyncErrorIgnored) && outcome.as_ref().is_err_and(|failure| failure.step == "sync");
+        let in_flight = self
+            .in_flight
+            .take()
+            .expect("a completion has a request in flight");
+        let ignored = planted(Bug::SyncErrorIgnored)
+            && outcome
+                .as_ref()
+                .is_err_and(|failure| failure.step == "sync");
         match (outcome, in_flight) {
             (Ok(FileDone::Wrote { buffer }), InFlight::Frame(frame)) => {
                 if buffer.capacity() <= BUFFER_BYTES_KEPT {
@@ -502,13 +632,17 @@ impl Writer {
             (Ok(done), InFlight::Frame(_)) => unreachable!("unexpected write completion: {done:?}"),
             (Err(_), InFlight::Frame(frame)) if ignored => self.note_written(frame, kernel, wal),
             (Err(_), InFlight::Sync(last)) if ignored => self.note_synced(last, kernel, wal),
-            (Err(mut failure), InFlight::Frame(frame)) if is_full(&failure) && failure.step != "sync" => match failure.buffer.take() {
-                Some(buffer) => {
-                    self.log_disk_full(&failure);
-                    self.stuck = Some((buffer, frame));
+            (Err(mut failure), InFlight::Frame(frame))
+                if is_full(&failure) && failure.step != "sync" =>
+            {
+                match failure.buffer.take() {
+                    Some(buffer) => {
+                        self.log_disk_full(&failure);
+                        self.stuck = Some((buffer, frame));
+                    }
+                    None => return Err(failure.to_string()),
                 }
-                None => return Err(failure.to_string()),
-            },
+            }
             (Err(failure), _) => return Err(failure.to_string()),
         }
         self.counts.syncs_under_way = 0;
@@ -516,7 +650,10 @@ impl Writer {
     }
 
     fn note_written<K: Kernel>(&mut self, frame: Frame, kernel: &mut K, wal: &mut WalBuffer) {
-        self.current.as_mut().expect("a write needs a current segment").at += frame.bytes;
+        self.current
+            .as_mut()
+            .expect("a write needs a current segment")
+            .at += frame.bytes;
         self.written = frame.last;
         self.announced = frame.announces;
         self.counts.bytes += frame.bytes;
@@ -527,12 +664,21 @@ impl Writer {
         }
         if frame.is_end {
             self.ending = Ending::Written;
-            let last = self.current.take().expect("a write needs a current segment");
+            let last = self
+                .current
+                .take()
+                .expect("a write needs a current segment");
             self.retire(kernel, last);
-            // A spare that is still being prepared is left to finish, and remains as a segment without frames.
+            // A spare that is still being prepared is left to finish, and remains as a segment
+            // without frames.
             if let Spare::Ready(spare) = &self.spare {
                 kernel.file(token(IGNORED), FileRequest::Close { file: spare.file });
-                kernel.file(token(IGNORED), FileRequest::Unlink { path: spare.path.clone() });
+                kernel.file(
+                    token(IGNORED),
+                    FileRequest::Unlink {
+                        path: spare.path.clone(),
+                    },
+                );
                 self.spare = Spare::None;
             }
         }
@@ -548,13 +694,26 @@ impl Writer {
         }
     }
 
-    fn take_spare<K: Kernel>(&mut self, outcome: Result<FileDone, FileFailure>, kernel: &mut K, now_ms: u64) -> Result<(), WriteError> {
+    fn take_spare<K: Kernel>(
+        &mut self,
+        outcome: Result<FileDone, FileFailure>,
+        kernel: &mut K,
+        now_ms: u64,
+    ) -> Result<(), WriteError> {
         let step = std::mem::replace(&mut self.spare, Spare::None);
         self.spare = match (step, outcome) {
-            (Spare::Creating, Ok(FileDone::Opened { file, traits })) => self.head_spare(kernel, file, traits, now_ms),
+            (Spare::Creating, Ok(FileDone::Opened { file, traits })) => {
+                self.head_spare(kernel, file, traits, now_ms)
+            }
             (Spare::Heading(segment), Ok(FileDone::Wrote { .. })) => {
                 let from = self.spare_path();
-                kernel.file(token(SPARE), FileRequest::Rename { from, to: segment.path.clone() });
+                kernel.file(
+                    token(SPARE),
+                    FileRequest::Rename {
+                        from,
+                        to: segment.path.clone(),
+                    },
+                );
                 Spare::Naming(segment)
             }
             (Spare::Naming(segment), Ok(_)) => {
@@ -562,7 +721,12 @@ impl Writer {
                 if planted(Bug::DirectorySyncForgotten) {
                     Spare::Ready(segment)
                 } else {
-                    kernel.file(token(SPARE), FileRequest::SyncDirectory { path: self.identity.directory.log() });
+                    kernel.file(
+                        token(SPARE),
+                        FileRequest::SyncDirectory {
+                            path: self.identity.directory.log(),
+                        },
+                    );
                     Spare::Publishing(segment)
                 }
             }
@@ -572,10 +736,17 @@ impl Writer {
                 self.log_disk_full(&failure);
                 Spare::Refused
             }
-            (Spare::Heading(segment) | Spare::Naming(segment), Err(failure)) if is_full(&failure) => {
+            (Spare::Heading(segment) | Spare::Naming(segment), Err(failure))
+                if is_full(&failure) =>
+            {
                 self.log_disk_full(&failure);
                 kernel.file(token(IGNORED), FileRequest::Close { file: segment.file });
-                kernel.file(token(SPARE), FileRequest::Unlink { path: self.spare_path() });
+                kernel.file(
+                    token(SPARE),
+                    FileRequest::Unlink {
+                        path: self.spare_path(),
+                    },
+                );
                 Spare::Removing
             }
             (_, Err(failure)) => return Err(failure.to_string()),
@@ -584,8 +755,20 @@ impl Writer {
         Ok(())
     }
 
-    fn head_spare<K: Kernel>(&mut self, kernel: &mut K, file: FileId, traits: FileTraits, now_ms: u64) -> Spare {
-        let Identity { node, stream, core_count, partitions, .. } = self.identity.clone();
+    fn head_spare<K: Kernel>(
+        &mut self,
+        kernel: &mut K,
+        file: FileId,
+        traits: FileTraits,
+        now_ms: u64,
+    ) -> Spare {
+        let Identity {
+            node,
+            stream,
+            core_count,
+            partitions,
+            ..
+        } = self.identity.clone();
         let key_number = self.keys.newest().unwrap_or(0);
         let header = SegmentHeader {
             kind: SegmentKind::Log,
@@ -597,14 +780,26 @@ impl Writer {
             created_ms: now_ms,
             align_bytes: traits.align_bytes,
             key_number,
-            nonce_prefix: if key_number == 0 { 0 } else { kernel.entropy() as u32 },
+            nonce_prefix: if key_number == 0 {
+                0
+            } else {
+                kernel.entropy() as u32
+            },
             room_bytes: traits.bytes,
         };
         let block = header.to_bytes();
         let (_, seed) = SegmentHeader::read(&block).expect("the header was just encoded");
         let mut buffer = Aligned::with_capacity(SEGMENT_HEADER_BYTES);
         buffer.extend_from_slice(&block);
-        kernel.file(token(SPARE), FileRequest::Write { file, at: 0, buffer, sync: true });
+        kernel.file(
+            token(SPARE),
+            FileRequest::Write {
+                file,
+                at: 0,
+                buffer,
+                sync: true,
+            },
+        );
         let path = self.identity.directory.segment(stream, self.next_seq);
         Spare::Heading(Segment {
             file,
@@ -619,7 +814,11 @@ impl Writer {
 
     fn take_retired<K: Kernel>(&mut self, outcome: Result<FileDone, FileFailure>, kernel: &mut K) {
         let &(file, _) = self.retiring.front().expect("something is being retired");
-        if matches!(outcome, Ok(FileDone::Closed)) || outcome.as_ref().is_err_and(|failure| failure.step == "close") {
+        if matches!(outcome, Ok(FileDone::Closed))
+            || outcome
+                .as_ref()
+                .is_err_and(|failure| failure.step == "close")
+        {
             self.retiring.pop_front();
             if let Some(&(file, bytes)) = self.retiring.front() {
                 kernel.file(token(RETIRE), FileRequest::Truncate { file, bytes });
@@ -636,14 +835,22 @@ impl Writer {
     }
 
     fn spare_path(&self) -> PathBuf {
-        unfinished(&self.identity.directory.segment(self.identity.stream, self.next_seq))
+        unfinished(
+            &self
+                .identity
+                .directory
+                .segment(self.identity.stream, self.next_seq),
+        )
     }
 }
 
 impl Segment {
-    /// Whether a frame with `bytes` of entries fits. An empty segment accepts any frame, and grows if necessary.
+    /// Whether a frame with `bytes` of entries fits. An empty segment accepts any frame, and grows
+    /// if necessary.
     fn fits(&self, bytes: usize) -> bool {
-        self.at == SEGMENT_HEADER_BYTES as u64 || self.at + frame_bytes(self.seal.bytes_max(bytes), self.align_bytes) as u64 <= self.bytes
+        self.at == SEGMENT_HEADER_BYTES as u64
+            || self.at + frame_bytes(self.seal.bytes_max(bytes), self.align_bytes) as u64
+                <= self.bytes
     }
 }
 
@@ -653,7 +860,10 @@ fn token(number: u64) -> u64 {
 
 /// Whether the failure was a full disk or an exceeded quota.
 fn is_full(failure: &FileFailure) -> bool {
-    matches!(failure.cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    matches!(
+        failure.cause.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 const _: () = assert!(FRAME_HEADER_BYTES < config::settings::LOG_SEGMENT_BYTES_MIN as usize / 2);

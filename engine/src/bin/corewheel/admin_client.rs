@@ -14,7 +14,9 @@ pub(crate) struct AdminClient(Connection);
 
 impl AdminClient {
     pub(crate) fn connect(gateway: &GatewaySocket) -> Result<AdminClient, Error> {
-        let address = SocketAddr::from_abstract_name(gateway.socket.to_string_lossy().trim_start_matches('@'))?;
+        let address = SocketAddr::from_abstract_name(
+            gateway.socket.to_string_lossy().trim_start_matches('@'),
+        )?;
         let stream = Stream::plain(UnixStream::connect_addr(&address)?);
         stream.set_timeout(TIMEOUT)?;
         let mut connection = Connection::new(stream);

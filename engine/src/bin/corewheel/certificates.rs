@@ -1,6 +1,8 @@
-//! Reloads the TLS files when they change, and publishes the expiry times of the certificates in use.
+//! Reloads the TLS files when they change, and publishes the expiry times of the certificates in
+//! use.
 //!
-//! The files are polled, because Kubernetes and most renewal tools replace a link or a directory instead of writing to the file.
+//! The files are polled, because Kubernetes and most renewal tools replace a link or a directory
+//! instead of writing to the file.
 
 use crate::admin_client::AdminClient;
 use config::certificates::TlsFile;
@@ -16,7 +18,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn watch(shared: Arc<SharedState>, settings: Arc<Settings>) -> std::io::Result<()> {
     let clients = Loaded::read(TlsFile::of_clients(&settings));
     let peers = Loaded::read(TlsFile::of_peers(&settings));
-    let mut watcher = Watcher { shared, settings, last_seen: clients.versions.clone(), clients, peers };
+    let mut watcher = Watcher {
+        shared,
+        settings,
+        last_seen: clients.versions.clone(),
+        clients,
+        peers,
+    };
     watcher.publish();
     let thread = std::thread::Builder::new().name("certificates".into());
     let poll_until_stop = move || {
@@ -51,8 +59,15 @@ struct Loaded {
 impl Loaded {
     fn read(files: Vec<TlsFile>) -> Loaded {
         let versions = versions_of(&files);
-        let expiries = files.iter().filter_map(|file| Some((file.setting, file.expiry_s()?))).collect();
-        Loaded { files, versions, expiries }
+        let expiries = files
+            .iter()
+            .filter_map(|file| Some((file.setting, file.expiry_s()?)))
+            .collect();
+        Loaded {
+            files,
+            versions,
+            expiries,
+        }
     }
 }
 
@@ -71,7 +86,8 @@ impl Watcher {
         self.settings = self.shared.settings.get(&self.settings);
         let files = TlsFile::of_clients(&self.settings);
         let versions = versions_of(&files);
-        // A certificate and its key are replaced one after the other, so both must have been left alone for one interval.
+        // A certificate and its key are replaced one after the other, so both must have been left
+        // alone for one interval.
         let is_settled = versions == self.last_seen;
         self.last_seen = versions.clone();
         if files != self.clients.files {
@@ -84,19 +100,35 @@ impl Watcher {
 
     /// A failure keeps the certificates in use. It is not retried until the files change again.
     fn reload(&mut self, renewed: Loaded) {
-        let (Some(socket), Some(file)) = (&self.settings.door, renewed.files.first()) else { return };
+        let (Some(socket), Some(file)) = (&self.settings.door, renewed.files.first()) else {
+            return;
+        };
         let mut client = match AdminClient::connect(socket) {
             Ok(client) => client,
-            Err(error) => return tracing::warn!(%error, "cannot connect to the server to reload the TLS files; retrying"),
+            Err(error) => {
+                return tracing::warn!(
+                    %error,
+                    "cannot connect to the server to reload the TLS files; retrying"
+                );
+            }
         };
         // Setting any of the paths reloads all files.
-        match client.ask(&["GATEWAY", "CONFIG", "RENEW", file.setting, &file.path.to_string_lossy()]) {
+        match client.ask(&[
+            "GATEWAY",
+            "CONFIG",
+            "RENEW",
+            file.setting,
+            &file.path.to_string_lossy(),
+        ]) {
             Ok(_) => {
                 tracing::info!("the TLS files changed, and were reloaded");
                 self.clients = renewed;
             }
             Err(error) => {
-                tracing::error!(%error, "the TLS files changed, but cannot be loaded; keeping the previous certificates");
+                tracing::error!(
+                    %error,
+                    "the TLS files changed, but cannot be loaded; keeping the previous certificates"
+                );
                 self.clients.versions = renewed.versions;
             }
         }
@@ -114,6 +146,8 @@ impl Watcher {
     }
 
     fn publish(&self) {
-        self.shared.certificates.set([&self.clients.expiries[..], &self.peers.expiries[..]].concat());
+        self.shared
+            .certificates
+            .set([&self.clients.expiries[..], &self.peers.expiries[..]].concat());
     }
 }

@@ -8,12 +8,26 @@ use tools::backup::cluster::{back_up_group, write_manifest};
 
 /// Lets a server that has `--backup-to` take part in cluster backups.
 pub(crate) fn enable(shared: &SharedState, settings: &Settings) {
-    let store = settings.fixed.get("backup-to").filter(|store| !store.is_empty()).cloned();
-    let Some((store, dir)) = store.zip(settings.dir.clone()) else { return };
+    let store = settings
+        .fixed
+        .get("backup-to")
+        .filter(|store| !store.is_empty())
+        .cloned();
+    let Some((store, dir)) = store.zip(settings.dir.clone()) else {
+        return;
+    };
     let address = store.clone();
-    shared.groups.backups.set_manifest_writer(Arc::new(move |groups, point| write_manifest(&address, groups, Some(point))));
-    shared.groups.backups.set_runner(Arc::new(move |step| match step {
-        BackupStep::Group(name) => back_up_group(&dir, &store, &name),
-        BackupStep::Manifest(groups) => write_manifest(&store, groups, None),
-    }));
+    shared
+        .groups
+        .backups
+        .set_manifest_writer(Arc::new(move |groups, point| {
+            write_manifest(&address, groups, Some(point))
+        }));
+    shared
+        .groups
+        .backups
+        .set_runner(Arc::new(move |step| match step {
+            BackupStep::Group(name) => back_up_group(&dir, &store, &name),
+            BackupStep::Manifest(groups) => write_manifest(&store, groups, None),
+        }));
 }

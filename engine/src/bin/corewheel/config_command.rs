@@ -31,14 +31,16 @@ enum Action {
         #[command(flatten)]
         options: Box<ServerArgs>,
     },
-    /// Describe settings: purpose, accepted values, default, and whether they can change at runtime.
+    /// Describe settings: purpose, accepted values, default, and whether they can change at
+    /// runtime.
     Describe {
         /// Setting names. Default: all.
         names: Vec<String>,
     },
     /// Compare a running server's settings with a configuration.
     Diff {
-        /// The running server: host:port, or redis://user@host:port. Its password is read from COREWHEEL_PASSWORD.
+        /// The running server: host:port, or redis://user@host:port. Its password is read from
+        /// COREWHEEL_PASSWORD.
         #[arg(long, default_value = "127.0.0.1:6379", value_name = "ADDRESS")]
         running: String,
         #[command(flatten)]
@@ -52,9 +54,17 @@ enum Action {
 pub(crate) fn run(options: ConfigOptions) -> ExitCode {
     let result = match options.action {
         Action::Check(options) => options.load().map(|loaded| check(&loaded)),
-        Action::Show { changed, options } => options.load().map(|loaded| show(&options, &loaded, changed)),
+        Action::Show { changed, options } => options
+            .load()
+            .map(|loaded| show(&options, &loaded, changed)),
         Action::Describe { names } => Ok(describe(&names)),
-        Action::Diff { running, tls, options } => options.load().map(|loaded| diff(&loaded.config.settings, &running, &tls)),
+        Action::Diff {
+            running,
+            tls,
+            options,
+        } => options
+            .load()
+            .map(|loaded| diff(&loaded.config.settings, &running, &tls)),
     };
     result.unwrap_or_else(|error| complain(EXIT_USAGE, &error))
 }
@@ -62,11 +72,19 @@ pub(crate) fn run(options: ConfigOptions) -> ExitCode {
 fn check(loaded: &LoadedConfig) -> ExitCode {
     let settings = &loaded.config.settings;
     let protection = Protection::configured(settings);
-    loaded.warnings.iter().chain(protection.warnings()).for_each(|warning| eprintln!("warning: {warning}"));
+    loaded
+        .warnings
+        .iter()
+        .chain(protection.warnings())
+        .for_each(|warning| eprintln!("warning: {warning}"));
     let mut out = format!("the configuration is valid\nconfigured password: {protection}\n");
-    // The stored users are not read, because that takes a recovery and a server may be using the directory.
+    // The stored users are not read, because that takes a recovery and a server may be using the
+    // directory.
     if let Some(dir) = settings.dir.as_ref().filter(|dir| dir.exists()) {
-        out += &format!("users stored in {} can override this; see the startup banner or `corewheel doctor`\n", dir.display());
+        out += &format!(
+            "users stored in {} can override this; see the startup banner or `corewheel doctor`\n",
+            dir.display()
+        );
     }
     print_out(out.as_bytes(), ExitCode::SUCCESS)
 }
@@ -77,20 +95,46 @@ fn describe(names: &[String]) -> ExitCode {
         return complain(EXIT_USAGE, &format!("no such setting: {unknown}"));
     }
     let mut out = String::new();
-    for (name, Description { summary, kind, default, is_live }) in
-        all.iter().filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == *name))
+    for (
+        name,
+        Description {
+            summary,
+            kind,
+            default,
+            is_live,
+        },
+    ) in all
+        .iter()
+        .filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == *name))
     {
-        let default = if default.is_empty() { String::new() } else { format!("Default: {default}. ") };
-        let lasts = if *is_live { "Can change at runtime." } else { "Requires a restart." };
+        let default = if default.is_empty() {
+            String::new()
+        } else {
+            format!("Default: {default}. ")
+        };
+        let lasts = if *is_live {
+            "Can change at runtime."
+        } else {
+            "Requires a restart."
+        };
         out += &format!("{name}\n    {summary}\n    Takes {kind}. {default}{lasts}\n");
         for field in FIELDS.iter().filter(|_| *name == "namespaces") {
-            out += &format!("    {}: {} Takes {}.\n", field.name, field.summary, field.kind);
+            out += &format!(
+                "    {}: {} Takes {}.\n",
+                field.name, field.summary, field.kind
+            );
         }
     }
     print_out(out.as_bytes(), ExitCode::SUCCESS)
 }
 
-fn show(args: &ServerArgs, LoadedConfig { config, sources, .. }: &LoadedConfig, changed: bool) -> ExitCode {
+fn show(
+    args: &ServerArgs,
+    LoadedConfig {
+        config, sources, ..
+    }: &LoadedConfig,
+    changed: bool,
+) -> ExitCode {
     let settings = &config.settings;
     let defaults = default_values();
     let mut out = String::new();
@@ -106,20 +150,45 @@ fn show(args: &ServerArgs, LoadedConfig { config, sources, .. }: &LoadedConfig, 
             None if is_default => "default".to_owned(),
             None => "derived".to_owned(),
         };
-        out += &format!("{:<44} # {who}\n", format!("{name} = {}", toml::Value::String(value)));
+        out += &format!(
+            "{:<44} # {who}\n",
+            format!("{name} = {}", toml::Value::String(value))
+        );
     }
     print_out(out.as_bytes(), ExitCode::SUCCESS)
 }
 
 /// The documented settings with their values and sources, for the HTTP API.
-pub(crate) fn annotated(settings: &Settings, source_of: impl Fn(&str) -> Option<String>) -> Vec<SettingInfo> {
+pub(crate) fn annotated(
+    settings: &Settings,
+    source_of: impl Fn(&str) -> Option<String>,
+) -> Vec<SettingInfo> {
     let defaults = default_values();
     let mut values: BTreeMap<&str, String> = settings.pairs().collect();
-    let annotate = |(name, Description { summary, kind, is_live, .. }): (&str, Description)| {
+    let annotate = |(
+        name,
+        Description {
+            summary,
+            kind,
+            is_live,
+            ..
+        },
+    ): (&str, Description)| {
         let value = values.remove(name)?;
-        let implicit = if defaults.get(name).map_or("", String::as_str) == value { "default" } else { "derived" };
+        let implicit = if defaults.get(name).map_or("", String::as_str) == value {
+            "default"
+        } else {
+            "derived"
+        };
         let source = source_of(name).unwrap_or_else(|| implicit.to_owned());
-        Some(SettingInfo { name: name.to_owned(), value, source, summary, accepts: kind.to_string(), is_mutable: is_live })
+        Some(SettingInfo {
+            name: name.to_owned(),
+            value,
+            source,
+            summary,
+            accepts: kind.to_string(),
+            is_mutable: is_live,
+        })
     };
     descriptions().into_iter().filter_map(annotate).collect()
 }
@@ -130,8 +199,13 @@ fn diff(settings: &Settings, address: &str, tls: &client::TlsOptions) -> ExitCod
         Err(why) => return complain(EXIT_USAGE, &why),
     };
     let mut out = String::new();
-    let is_stored = |name: &str, value: &str| name == "namespaces" && value.is_empty() && settings.dir.is_some();
-    for (name, value) in settings.pairs().filter(|(name, value)| value != HIDDEN && !is_stored(name, value)) {
+    let is_stored = |name: &str, value: &str| {
+        name == "namespaces" && value.is_empty() && settings.dir.is_some()
+    };
+    for (name, value) in settings
+        .pairs()
+        .filter(|(name, value)| value != HIDDEN && !is_stored(name, value))
+    {
         if let Some(now) = running.get(name).filter(|now| **now != value) {
             out += &format!("{name}: {now} now, {value} after a restart\n");
         }

@@ -1,7 +1,7 @@
 //! Redis's process directives: `daemonize`, `logfile` and `pidfile`.
 //!
-//! To daemonize, the binary starts itself again in a new session. The parent waits on a pipe until the child is listening, so its exit
-//! status reports whether startup succeeded.
+//! To daemonize, the binary starts itself again in a new session. The parent waits on a pipe until
+//! the child is listening, so its exit status reports whether startup succeeded.
 
 use crate::{EXIT_FAILED, complain};
 use config::settings::Settings;
@@ -22,42 +22,67 @@ pub(crate) struct Daemon {
 impl Daemon {
     pub(crate) fn new(settings: &Settings, is_child: bool, is_hot_restart: bool) -> Daemon {
         let value = |name| settings.value(name).filter(|value| !value.is_empty());
-        // systemd and container runtimes treat the exit of the first process as the end of the service.
+        // systemd and container runtimes treat the exit of the first process as the end of the
+        // service.
         let is_supervised = std::env::var_os("NOTIFY_SOCKET").is_some() || std::process::id() == 1;
         Daemon {
-            daemonize: value("daemonize").is_some_and(|value| value == "yes") && !is_supervised && !is_child && !is_hot_restart,
+            daemonize: value("daemonize").is_some_and(|value| value == "yes")
+                && !is_supervised
+                && !is_child
+                && !is_hot_restart,
             logfile: logfile(settings),
             pidfile: value("pidfile"),
             is_child: is_child && !is_hot_restart,
         }
     }
 
-    /// Detaches and redirects output as configured. Returns an exit code if this process must not run the server.
+    /// Detaches and redirects output as configured. Returns an exit code if this process must not
+    /// run the server.
     pub(crate) fn enter(&self) -> Option<ExitCode> {
         if self.daemonize {
-            return Some(self.spawn().unwrap_or_else(|error| complain(EXIT_FAILED, &format!("cannot daemonize: {error}"))));
+            return Some(self.spawn().unwrap_or_else(|error| {
+                complain(EXIT_FAILED, &format!("cannot daemonize: {error}"))
+            }));
         }
         if self.is_child
             && let Err(error) = rustix::process::setsid()
         {
-            return Some(complain(EXIT_FAILED, &format!("cannot start a new session: {error}")));
+            return Some(complain(
+                EXIT_FAILED,
+                &format!("cannot start a new session: {error}"),
+            ));
         }
         let path = self.logfile.as_ref()?;
-        redirect_output(path).err().map(|error| complain(EXIT_FAILED, &format!("logfile: cannot open {path}: {error}")))
+        redirect_output(path).err().map(|error| {
+            complain(
+                EXIT_FAILED,
+                &format!("logfile: cannot open {path}: {error}"),
+            )
+        })
     }
 
     fn spawn(&self) -> io::Result<ExitCode> {
         let (mut reader, writer) = io::pipe()?;
-        let mut child =
-            Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).arg("--daemon-child").stdin(writer).spawn()?;
+        let mut child = Command::new(std::env::current_exe()?)
+            .args(std::env::args_os().skip(1))
+            .arg("--daemon-child")
+            .stdin(writer)
+            .spawn()?;
         if reader.read_exact(&mut [0]).is_ok() {
             return Ok(ExitCode::SUCCESS);
         }
-        let hint = self.logfile.as_ref().map_or_else(String::new, |path| format!("; see {path}"));
-        Ok(complain(EXIT_FAILED, &format!("the server failed to start ({}){hint}", child.wait()?)))
+        let hint = self
+            .logfile
+            .as_ref()
+            .map_or_else(String::new, |path| format!("; see {path}"));
+        Ok(complain(
+            EXIT_FAILED,
+            &format!("the server failed to start ({}){hint}", child.wait()?),
+        ))
     }
 
-    /// Writes the PID file and releases the parent. Must run before the gateway starts, because it inherits standard error.
+    /// Writes the PID file and releases the parent. Must run before the gateway starts, because it
+    /// inherits standard error.
     pub(crate) fn started(&self) {
         if let Some(path) = &self.pidfile
             && let Err(error) = fs::write(path, pid_line())
@@ -80,7 +105,11 @@ impl Daemon {
 impl Drop for Daemon {
     fn drop(&mut self) {
         // After a hot restart or a failed start, the file belongs to another process.
-        if let Some(path) = self.pidfile.as_ref().filter(|path| fs::read_to_string(path).is_ok_and(|text| text == pid_line())) {
+        if let Some(path) = self
+            .pidfile
+            .as_ref()
+            .filter(|path| fs::read_to_string(path).is_ok_and(|text| text == pid_line()))
+        {
             let _ = fs::remove_file(path);
         }
     }
@@ -105,7 +134,11 @@ fn pid_line() -> String {
 }
 
 fn redirect_output(path: &str) -> io::Result<()> {
-    let file = File::options().append(true).create(true).mode(0o640).open(path)?;
+    let file = File::options()
+        .append(true)
+        .create(true)
+        .mode(0o640)
+        .open(path)?;
     rustix::stdio::dup2_stdout(&file)?;
     Ok(rustix::stdio::dup2_stderr(&file)?)
 }

@@ -1,7 +1,8 @@
 //! Prepares the data directory before the server opens a port, so that a start destroys no data.
 //!
-//! A first start loads Redis's RDB or AOF into a private server, which only this process can reach. That server saves a snapshot in a
-//! [staging folder](tools::import::staging), and the real server then recovers it like any other.
+//! A first start loads Redis's RDB or AOF into a private server, which only this process can reach.
+//! That server saves a snapshot in a [staging folder](tools::import::staging), and the real server
+//! then recovers it like any other.
 
 use crate::sd_notify;
 use config::args::{ConfigSources, ServerConfig, human_bytes, redis_data_to_load};
@@ -27,7 +28,10 @@ use tools::import::startup::{self, Loaded};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns the reason if the server must not start.
-pub(crate) fn prepare(config: &ServerConfig, sources: &ConfigSources) -> Result<(), Box<dyn Error>> {
+pub(crate) fn prepare(
+    config: &ServerConfig,
+    sources: &ConfigSources,
+) -> Result<(), Box<dyn Error>> {
     let settings = &config.settings;
     let directory = settings.dir.as_ref().map(DataDir::new);
     if let Some(directory) = &directory {
@@ -36,52 +40,92 @@ pub(crate) fn prepare(config: &ServerConfig, sources: &ConfigSources) -> Result<
     }
     // Recovery reports a directory that has data but no `node` file.
     let unused = directory.filter(|directory| !directory.is_used());
-    let Some((source, directory)) = redis_data_to_load(settings, sources)?.zip(unused) else { return Ok(()) };
+    let Some((source, directory)) = redis_data_to_load(settings, sources)?.zip(unused) else {
+        return Ok(());
+    };
     load_redis_data(config, &source, directory).map_err(|why| {
-        let advice = "The server did not start, and the Redis files are unchanged. To start without them, pass --load-redis-data no.";
+        let advice = "The server did not start, and the Redis files are unchanged. To start \
+            without them, pass --load-redis-data no.";
         format!("cannot load {}: {why}\n  {advice}", source.display()).into()
     })
 }
 
-/// A directory that was restored, or written by an earlier release, can have cold data without remembering a `disk-limit`.
+/// A directory that was restored, or written by an earlier release, can have cold data without
+/// remembering a `disk-limit`.
 fn require_disk_limit(settings: &Settings, directory: &DataDir) -> Result<(), String> {
-    if DISK_LIMIT.is_set(settings) || settings.policy == Eviction::NoEviction || !directory.has_cold_data() {
+    if DISK_LIMIT.is_set(settings)
+        || settings.policy == Eviction::NoEviction
+        || !directory.has_cold_data()
+    {
         return Ok(());
     }
     Err(format!(
-        "{} has cold data, which maxmemory-policy would evict if it does not fit in memory; set --disk-limit to its previous value, \
-         or to 0 to go ahead",
+        "{} has cold data, which maxmemory-policy would evict if it does not fit in memory; set \
+         --disk-limit to its previous value, or to 0 to go ahead",
         directory.root().display()
     ))
 }
 
-fn load_redis_data(config: &ServerConfig, source: &Path, directory: DataDir) -> Result<(), Box<dyn Error>> {
+fn load_redis_data(
+    config: &ServerConfig,
+    source: &Path,
+    directory: DataDir,
+) -> Result<(), Box<dyn Error>> {
     let settings = &config.settings;
     require_free_addresses(settings)?;
     let staging = Staging::begin(directory)?;
-    tracing::info!("first start: loading {}; the ports open afterwards", source.display());
+    tracing::info!(
+        "first start: loading {}; the ports open afterwards",
+        source.display()
+    );
     sd_notify::notify("STATUS=loading the Redis data");
     let (loaded, used_bytes) = without_info_logs(|| load_into(config, source, staging.folder()))?;
     staging.commit()?;
-    loaded.skipped.iter().for_each(|skipped| tracing::warn!("first start: skipped {skipped}"));
-    tracing::info!("first start: loaded {} keys from {}, which later starts do not read", loaded.keys, source.display());
-    if settings.memory_bytes_asked > 0 && used_bytes > settings.memory_bytes_asked && DISK_LIMIT.get::<u64>(settings) == 0 {
-        tracing::warn!("the data takes {}, which exceeds maxmemory, so maxmemory-policy applies", human_bytes(used_bytes));
+    loaded
+        .skipped
+        .iter()
+        .for_each(|skipped| tracing::warn!("first start: skipped {skipped}"));
+    tracing::info!(
+        "first start: loaded {} keys from {}, which later starts do not read",
+        loaded.keys,
+        source.display()
+    );
+    if settings.memory_bytes_asked > 0
+        && used_bytes > settings.memory_bytes_asked
+        && DISK_LIMIT.get::<u64>(settings) == 0
+    {
+        tracing::warn!(
+            "the data takes {}, which exceeds maxmemory, so maxmemory-policy applies",
+            human_bytes(used_bytes)
+        );
     }
     Ok(())
 }
 
-/// If Redis is still running, its files are outdated, and the start after it has stopped would no longer be the first.
+/// If Redis is still running, its files are outdated, and the start after it has stopped would no
+/// longer be the first.
 fn require_free_addresses(settings: &Settings) -> Result<(), String> {
-    for at in settings.listens.iter().cloned().chain(settings.tls_addresses().map(Listen::Tcp)) {
+    for at in settings
+        .listens
+        .iter()
+        .cloned()
+        .chain(settings.tls_addresses().map(Listen::Tcp))
+    {
         let address = match at {
-            Listen::Tcp(address) if TcpListener::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse) => {
+            Listen::Tcp(address)
+                if TcpListener::bind(address)
+                    .is_err_and(|error| error.kind() == ErrorKind::AddrInUse) =>
+            {
                 address.to_string()
             }
-            Listen::Unix { path, .. } if UnixStream::connect(&path).is_ok() => path.display().to_string(),
+            Listen::Unix { path, .. } if UnixStream::connect(&path).is_ok() => {
+                path.display().to_string()
+            }
             _ => continue,
         };
-        return Err(format!("{address} is in use; stop Redis first, so that its files are complete"));
+        return Err(format!(
+            "{address} is in use; stop Redis first, so that its files are complete"
+        ));
     }
     Ok(())
 }
@@ -90,7 +134,10 @@ fn require_free_addresses(settings: &Settings) -> Result<(), String> {
 fn without_info_logs<T>(run: impl FnOnce() -> T) -> T {
     let configured = LogConfig::now();
     if configured.levels.redis_word() == "notice" {
-        logging::switch(LogConfig { levels: "warn".parse().expect("it is a level"), ..configured.clone() });
+        logging::switch(LogConfig {
+            levels: "warn".parse().expect("it is a level"),
+            ..configured.clone()
+        });
     }
     let result = run();
     logging::switch(configured);
@@ -98,15 +145,26 @@ fn without_info_logs<T>(run: impl FnOnce() -> T) -> T {
 }
 
 /// Leaves the data of `source` in a snapshot in `folder`. Also returns the memory that it takes.
-fn load_into(config: &ServerConfig, source: &Path, folder: &Path) -> Result<(Loaded, u64), Box<dyn Error>> {
+fn load_into(
+    config: &ServerConfig,
+    source: &Path,
+    folder: &Path,
+) -> Result<(Loaded, u64), Box<dyn Error>> {
     crate::check_spill_resources(&config.settings)?;
     let socket = GatewaySocket::new();
-    let server = Server::start_private(private_settings(&config.settings, folder, &socket), crate::choose_backend(config.io)?)?;
+    let server = Server::start_private(
+        private_settings(&config.settings, folder, &socket),
+        crate::choose_backend(config.io)?,
+    )?;
     let shared = server.shared.clone();
     while !shared.loading.is_over() && shared.loading.refusal().is_none() && !shared.is_stopping() {
         std::thread::sleep(POLL_INTERVAL);
     }
-    match startup::load(source, &socket, LOAD_REDIS_DATA.text(&config.settings) == "partial") {
+    match startup::load(
+        source,
+        &socket,
+        LOAD_REDIS_DATA.text(&config.settings) == "partial",
+    ) {
         Ok(loaded) => {
             server.save_and_stop()?;
             Ok((loaded, shared.memory_bytes()))
@@ -120,11 +178,15 @@ fn load_into(config: &ServerConfig, source: &Path, folder: &Path) -> Result<(Loa
     }
 }
 
-/// Only what determines how data is stored. Users, quotas, eviction and replication would refuse or drop a part of it.
+/// Only what determines how data is stored. Users, quotas, eviction and replication would refuse or
+/// drop a part of it.
 fn private_settings(settings: &Settings, folder: &Path, socket: &GatewaySocket) -> Settings {
-    // As in Redis, all data is loaded before `maxmemory` applies. The disk tier needs the limit, to know when to spill.
+    // As in Redis, all data is loaded before `maxmemory` applies. The disk tier needs the limit, to
+    // know when to spill.
     let spills = DISK_LIMIT.get::<u64>(settings) > 0 && settings.memory_bytes_max > 0;
-    let unspilled_bytes_max = settings.memory_bytes_max.max(base::host_memory::default_bytes_max());
+    let unspilled_bytes_max = settings
+        .memory_bytes_max
+        .max(base::host_memory::default_bytes_max());
     Settings {
         listens: Vec::new(),
         cluster_port_first: None,
@@ -132,9 +194,17 @@ fn private_settings(settings: &Settings, folder: &Path, socket: &GatewaySocket) 
         cpus: settings.cpus.clone(),
         pins_workers: settings.pins_workers,
         db_count: settings.db_count,
-        memory_bytes_max: if spills { settings.memory_bytes_max } else { unspilled_bytes_max },
-        bulk_bytes_max: settings.bulk_bytes_max.max(Settings::default().bulk_bytes_max),
-        query_bytes_max: settings.query_bytes_max.max(Settings::default().query_bytes_max),
+        memory_bytes_max: if spills {
+            settings.memory_bytes_max
+        } else {
+            unspilled_bytes_max
+        },
+        bulk_bytes_max: settings
+            .bulk_bytes_max
+            .max(Settings::default().bulk_bytes_max),
+        query_bytes_max: settings
+            .query_bytes_max
+            .max(Settings::default().query_bytes_max),
         pack_limits: settings.pack_limits,
         dir: Some(folder.to_owned()),
         durability: Some(DurabilityPolicy::of(Level::None)),

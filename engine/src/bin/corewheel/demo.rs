@@ -1,4 +1,5 @@
-//! `corewheel demo`: an in-memory server on free ports, with sample data and a light background load.
+//! `corewheel demo`: an in-memory server on free ports, with sample data and a light background
+//! load.
 
 mod groups;
 mod jobs;
@@ -32,19 +33,39 @@ pub(crate) struct DemoOptions {
     port: u16,
 
     /// Run a replica set of this many nodes, in a temporary directory.
-    #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(
+        long,
+        default_value_t = 1,
+        value_name = "COUNT",
+        value_parser = clap::value_parser!(u16).range(1..=9)
+    )]
     nodes: u16,
 
     /// Run a sharded cluster of this many groups, each with --nodes nodes.
-    #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=8))]
+    #[arg(
+        long,
+        default_value_t = 1,
+        value_name = "COUNT",
+        value_parser = clap::value_parser!(u16).range(1..=8)
+    )]
     groups: u16,
 
     /// Number of sample keys.
-    #[arg(long, default_value_t = 10_000, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
+    #[arg(
+        long,
+        default_value_t = 10_000,
+        value_name = "COUNT",
+        value_parser = clap::value_parser!(u64).range(1..=10_000_000)
+    )]
     keys: u64,
 
     /// Background load in requests per second; 0 disables it.
-    #[arg(long, default_value_t = 200, value_name = "RATE", value_parser = clap::value_parser!(u32).range(0..=10_000))]
+    #[arg(
+        long,
+        default_value_t = 200,
+        value_name = "RATE",
+        value_parser = clap::value_parser!(u32).range(0..=10_000)
+    )]
     rate: u32,
 }
 
@@ -55,7 +76,10 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
     };
     if options.nodes > 1 || options.groups > 1 {
-        return replica_set::run(&options, signals).map_or_else(|error| complain(EXIT_FAILED, &error), |()| ExitCode::SUCCESS);
+        return replica_set::run(&options, signals).map_or_else(
+            |error| complain(EXIT_FAILED, &error),
+            |()| ExitCode::SUCCESS,
+        );
     }
     let server_options = ServerOptions {
         port: Some(options.port),
@@ -63,7 +87,9 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         grpc_port: Some(GatewayPort::Off),
         etcd_port: Some(GatewayPort::At(0)),
         rcp_port: Some(GatewayPort::At(0)),
-        sql_port: crate::sql_process::path().is_file().then_some(GatewayPort::At(0)),
+        sql_port: crate::sql_process::path()
+            .is_file()
+            .then_some(GatewayPort::At(0)),
         ..ServerOptions::default()
     };
     let config = match server_options.into_config() {
@@ -75,33 +101,55 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         Ok(server) => server,
         Err(failure) => return complain(EXIT_FAILED, &failure),
     };
-    if let Err(error) = engine::memory::capacity_forecast::watch(server.shared.clone(), &server.settings) {
+    if let Err(error) =
+        engine::memory::capacity_forecast::watch(server.shared.clone(), &server.settings)
+    {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
     crate::import_expiry::watch(&server);
     let port = server.settings.port;
-    let mut client = match Client::connect(port).and_then(|mut client| client.fill(options.keys).map(|()| client)) {
+    let mut client = match Client::connect(port)
+        .and_then(|mut client| client.fill(options.keys).map(|()| client))
+    {
         Ok(client) => client,
         Err(error) => {
             server.shared.stop();
             let _ = server.join();
-            return complain(EXIT_FAILED, &format!("cannot load the sample data: {error}"));
+            return complain(
+                EXIT_FAILED,
+                &format!("cannot load the sample data: {error}"),
+            );
         }
     };
-    let gateway = gateway.as_ref().zip(server.settings.door.as_ref()).and_then(|(config, socket)| {
-        GatewayProcess::begin(config, socket, &server.settings, |_| None, false)
-            .inspect_err(|error| tracing::warn!(%error, "cannot start the HTTP gateway"))
-            .ok()
-    });
+    let gateway = gateway
+        .as_ref()
+        .zip(server.settings.door.as_ref())
+        .and_then(|(config, socket)| {
+            GatewayProcess::begin(config, socket, &server.settings, |_| None, false)
+                .inspect_err(|error| tracing::warn!(%error, "cannot start the HTTP gateway"))
+                .ok()
+        });
     let (gateway, listening) = gateway.unzip();
     let bound = listening.flatten().unwrap_or_default();
-    bound.standard.http.iter().take(1).for_each(|http| samples::load_tables(http.port()));
-    println!("{}{}", banner(&server, &bound), hints(port, &bound, options.keys));
+    bound
+        .standard
+        .http
+        .iter()
+        .take(1)
+        .for_each(|http| samples::load_tables(http.port()));
+    println!(
+        "{}{}",
+        banner(&server, &bound),
+        hints(port, &bound, options.keys)
+    );
     handle_signals(&server, signals, None);
     let shared = Arc::clone(&server.shared);
     let load = thread::spawn(move || {
         // The loop also ends when the server stops and closes the connection.
-        while options.rate > 0 && !shared.is_stopping() && client.beat(options.rate, |_| true).is_ok() {
+        while options.rate > 0
+            && !shared.is_stopping()
+            && client.beat(options.rate, |_| true).is_ok()
+        {
             thread::sleep(BEAT_INTERVAL);
         }
     });
@@ -117,11 +165,32 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
 }
 
 fn hints(port: u16, bound: &Bound, keys: u64) -> String {
-    let console = bound.standard.http.first().map(|http| format!("Console: http://{http}/console/\n\n")).unwrap_or_default();
-    let (http, etcd) = (bound.standard.http.first(), bound.optional.get(&Protocol::Etcd).and_then(|addresses| addresses.first()));
-    let etcdctl = etcd.map(|etcd| format!("  etcdctl --endpoints {etcd} put /config/mode fast\n")).unwrap_or_default();
-    let psql = bound.sql.first().map(|sql| format!("  psql postgresql://default@{sql}/postgres\n")).unwrap_or_default();
-    let curl = http.map(|http| format!("  curl http://{http}/v1/keys/user:0:name\n  curl http://{http}/metrics\n")).unwrap_or_default();
+    let console = bound
+        .standard
+        .http
+        .first()
+        .map(|http| format!("Console: http://{http}/console/\n\n"))
+        .unwrap_or_default();
+    let (http, etcd) = (
+        bound.standard.http.first(),
+        bound
+            .optional
+            .get(&Protocol::Etcd)
+            .and_then(|addresses| addresses.first()),
+    );
+    let etcdctl = etcd
+        .map(|etcd| format!("  etcdctl --endpoints {etcd} put /config/mode fast\n"))
+        .unwrap_or_default();
+    let psql = bound
+        .sql
+        .first()
+        .map(|sql| format!("  psql postgresql://default@{sql}/postgres\n"))
+        .unwrap_or_default();
+    let curl = http
+        .map(|http| {
+            format!("  curl http://{http}/v1/keys/user:0:name\n  curl http://{http}/metrics\n")
+        })
+        .unwrap_or_default();
     format!(
         "
 {console}Loaded {keys} sample keys. Try these in another terminal:
@@ -148,13 +217,19 @@ struct Client {
 
 impl Client {
     fn connect(port: u16) -> Result<Client, Error> {
-        let stream = Connector::new(TIMEOUT, None).connect_address(SocketAddr::from(([127, 0, 0, 1], port)))?;
-        Ok(Client { connection: Connection::new(stream), beats: 0 })
+        let stream = Connector::new(TIMEOUT, None)
+            .connect_address(SocketAddr::from(([127, 0, 0, 1], port)))?;
+        Ok(Client {
+            connection: Connection::new(stream),
+            beats: 0,
+        })
     }
 
     /// Loads the sample data: users, expiring sessions, counters and more.
     fn fill(&mut self, keys: u64) -> Result<(), Error> {
-        const NAMES: [&str; 8] = ["Ada", "Grace", "Edsger", "Barbara", "Tony", "Leslie", "Nancy", "Butler"];
+        const NAMES: [&str; 8] = [
+            "Ada", "Grace", "Edsger", "Barbara", "Tony", "Leslie", "Nancy", "Butler",
+        ];
         let number = |index: u64| index.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
         for first in (0..keys).step_by(500) {
             let mut batch = Vec::new();
@@ -162,12 +237,32 @@ impl Client {
             for index in first..last {
                 let id = index / 3;
                 match index % 3 {
-                    0 => request(&mut batch, &["SET", &format!("user:{id}:name"), NAMES[(number(id) % 8) as usize]]),
+                    0 => request(
+                        &mut batch,
+                        &[
+                            "SET",
+                            &format!("user:{id}:name"),
+                            NAMES[(number(id) % 8) as usize],
+                        ],
+                    ),
                     1 => request(
                         &mut batch,
-                        &["SET", &format!("session:{id}"), &format!("{:06x}", number(id)), "EX", &(600 + number(id) % 3600).to_string()],
+                        &[
+                            "SET",
+                            &format!("session:{id}"),
+                            &format!("{:06x}", number(id)),
+                            "EX",
+                            &(600 + number(id) % 3600).to_string(),
+                        ],
                     ),
-                    _ => request(&mut batch, &["SET", &format!("counter:{id}"), &(number(id) % 1000).to_string()]),
+                    _ => request(
+                        &mut batch,
+                        &[
+                            "SET",
+                            &format!("counter:{id}"),
+                            &(number(id) % 1000).to_string(),
+                        ],
+                    ),
                 }
             }
             self.exchange(&batch, (last - first) as usize)?;
@@ -208,5 +303,8 @@ impl Client {
 }
 
 fn request(batch: &mut Vec<u8>, args: &[&str]) {
-    put_request(batch, &args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
+    put_request(
+        batch,
+        &args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>(),
+    );
 }

@@ -1,6 +1,8 @@
-//! Supervises the gateway and SQL processes: starts them, restarts them if they exit, and stops them with the server.
+//! Supervises the gateway and SQL processes: starts them, restarts them if they exit, and stops
+//! them with the server.
 //!
-//! The gateway is this same binary. Each reads its configuration, and later any logging changes, from a pipe, and exits when the pipe closes.
+//! The gateway is this same binary. Each reads its configuration, and later any logging changes,
+//! from a pipe, and exits when the pipe closes.
 
 use crate::sql_process::SqlProgram;
 use crate::{EXIT_FAILED, complain};
@@ -24,10 +26,12 @@ use std::time::Duration;
 use telemetry::logging;
 use telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, LogConfig};
 
-/// How long the startup banner waits for a program that is slow to start. With port 0, only the banner shows the address.
+/// How long the startup banner waits for a program that is slow to start. With port 0, only the
+/// banner shows the address.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// If a program fails, for example because its port is taken, the banner waits only for the retries up to this backoff.
+/// If a program fails, for example because its port is taken, the banner waits only for the retries
+/// up to this backoff.
 const STARTUP_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Initial and maximum restart backoff.
@@ -48,7 +52,8 @@ pub(crate) trait Program: Send + 'static {
     /// The first line of its input.
     fn setup(&self) -> serde_json::Result<String>;
 
-    /// Parses the first line of its output, and keeps the ports for a restart. `None` if the line is an error message.
+    /// Parses the first line of its output, and keeps the ports for a restart. `None` if the line
+    /// is an error message.
     fn started(&mut self, report: &str) -> Option<Bound>;
 }
 
@@ -82,8 +87,8 @@ pub(crate) struct GatewayProcess {
 }
 
 impl GatewayProcess {
-    /// Starts the gateway and returns its addresses if it reports them in time. With `takes_over`, it briefly shares its ports with the
-    /// previous server's gateway.
+    /// Starts the gateway and returns its addresses if it reports them in time. With `takes_over`,
+    /// it briefly shares its ports with the previous server's gateway.
     pub(crate) fn begin(
         config: &GatewayConfig,
         gateway_socket: &GatewaySocket,
@@ -91,45 +96,113 @@ impl GatewayProcess {
         source_of: impl Fn(&str) -> Option<String>,
         takes_over: bool,
     ) -> std::io::Result<(GatewayProcess, Option<Bound>)> {
-        let GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to } = config.clone();
-        let server = settings.listens.iter().find_map(|at| if let Listen::Tcp(address) = at { Some(*address) } else { None });
+        let GatewayConfig {
+            http,
+            grpc,
+            only_tls,
+            otlp_endpoint,
+            backup_to,
+        } = config.clone();
+        let server = settings.listens.iter().find_map(|at| {
+            if let Listen::Tcp(address) = at {
+                Some(*address)
+            } else {
+                None
+            }
+        });
         let collector = otlp_endpoint.map(|endpoint| Collector { endpoint, server });
-        let (gateway_socket, secret) = (gateway_socket.socket.display().to_string(), gateway_socket.secret().to_owned());
-        let backups = backup_to.zip(settings.dir.as_ref()).map(|(store, dir)| Source { dir: dir.display().to_string(), store });
-        let mut plan = Setup::from(Config { door: gateway_socket, secret, http, grpc, only_tls, collector, backups, takes_over });
-        let number = |name: &str| settings.fixed.get(name).and_then(|value| value.parse::<u16>().ok());
-        plan.threads = number("gateway-threads").map_or(settings.cpus.len().div_ceil(4), usize::from);
-        if let Some(replica_set) = ReplicaSetConfig::from_settings(settings).map_err(std::io::Error::other)? {
+        let (gateway_socket, secret) = (
+            gateway_socket.socket.display().to_string(),
+            gateway_socket.secret().to_owned(),
+        );
+        let backups = backup_to
+            .zip(settings.dir.as_ref())
+            .map(|(store, dir)| Source {
+                dir: dir.display().to_string(),
+                store,
+            });
+        let mut plan = Setup::from(Config {
+            door: gateway_socket,
+            secret,
+            http,
+            grpc,
+            only_tls,
+            collector,
+            backups,
+            takes_over,
+        });
+        let number = |name: &str| {
+            settings
+                .fixed
+                .get(name)
+                .and_then(|value| value.parse::<u16>().ok())
+        };
+        plan.threads =
+            number("gateway-threads").map_or(settings.cpus.len().div_ceil(4), usize::from);
+        if let Some(replica_set) =
+            ReplicaSetConfig::from_settings(settings).map_err(std::io::Error::other)?
+        {
             plan.is_replica_set = true;
             if let Some(secret) = replica_set.raft.secret {
-                let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), b"corewheel gateway tokens");
+                let derived = hmac::sign(
+                    &hmac::Key::new(hmac::HMAC_SHA256, &secret),
+                    b"corewheel gateway tokens",
+                );
                 plan.token_secret = Some(derived.as_ref().to_vec());
             }
         }
         let slots = SlotMap::new(settings.cpus.len() as u16);
-        [plan.store_core, plan.rcp.core] = [b"kv", b"sm"].map(|store| slots.core_of(shards::Slot::of(store)).0);
-        plan.rcp.namespace = settings.fixed.get("rcp-namespace").filter(|name| !name.is_empty()).unwrap_or(&plan.rcp.namespace).clone();
-        plan.rcp.connections_max = number("rcp-max-connections").unwrap_or(plan.rcp.connections_max);
+        [plan.store_core, plan.rcp.core] =
+            [b"kv", b"sm"].map(|store| slots.core_of(shards::Slot::of(store)).0);
+        plan.rcp.namespace = settings
+            .fixed
+            .get("rcp-namespace")
+            .filter(|name| !name.is_empty())
+            .unwrap_or(&plan.rcp.namespace)
+            .clone();
+        plan.rcp.connections_max =
+            number("rcp-max-connections").unwrap_or(plan.rcp.connections_max);
         plan.rcp.idle_timeout_s = number("rcp-idle-timeout").unwrap_or(plan.rcp.idle_timeout_s);
         plan.settings = crate::config_command::annotated(settings, source_of);
         for protocol in Protocol::ALL {
             if let Some(port) = number(&format!("{}-port", protocol.name())) {
-                plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| (ip, port).into()).collect());
+                plan.optional.insert(
+                    *protocol,
+                    addresses(&settings.bind)
+                        .into_iter()
+                        .map(|ip| (ip, port).into())
+                        .collect(),
+                );
             }
         }
-        let mut processes = GatewayProcess { supervisors: Vec::new() };
-        let sql = SqlProgram::new(settings, &plan).map(|program| processes.supervise(program, settings)).transpose()?;
-        let mut bound = processes.supervise(plan, settings)?.recv_timeout(STARTUP_TIMEOUT).ok();
+        let mut processes = GatewayProcess {
+            supervisors: Vec::new(),
+        };
+        let sql = SqlProgram::new(settings, &plan)
+            .map(|program| processes.supervise(program, settings))
+            .transpose()?;
+        let mut bound = processes
+            .supervise(plan, settings)?
+            .recv_timeout(STARTUP_TIMEOUT)
+            .ok();
         if let Some(report) = sql.and_then(|reports| reports.recv_timeout(STARTUP_TIMEOUT).ok()) {
             bound.get_or_insert_default().sql = report.sql;
         }
         Ok((processes, bound))
     }
 
-    fn supervise<P: Program>(&mut self, program: P, settings: &Settings) -> std::io::Result<Receiver<Bound>> {
-        let log = crate::daemon::logfile(settings).map(|_| relay_log()).transpose()?;
+    fn supervise<P: Program>(
+        &mut self,
+        program: P,
+        settings: &Settings,
+    ) -> std::io::Result<Receiver<Bound>> {
+        let log = crate::daemon::logfile(settings)
+            .map(|_| relay_log())
+            .transpose()?;
         let ((stop, stopped), (notify, reports)) = (channel(), channel());
-        let task = std::thread::Builder::new().name(P::NAME.to_owned()).spawn(move || monitor(program, log.as_ref(), &stopped, &notify))?;
+        let task = std::thread::Builder::new()
+            .name(P::NAME.to_owned())
+            .spawn(move || monitor(program, log.as_ref(), &stopped, &notify))?;
         self.supervisors.push((stop, task));
         Ok(reports)
     }
@@ -145,39 +218,74 @@ impl GatewayProcess {
 
 /// Starts the one part of the gateway that runs in the server's process.
 pub(crate) fn start_coordinator(settings: &Settings) -> std::io::Result<()> {
-    let Some(socket) = &settings.door else { return Ok(()) };
-    let coordinator = gateway::Coordinator::start(socket.name(), socket.secret(), settings.is_replica_set())?;
-    _ = COORDINATOR.set(Box::new(move |Job { request, user, address, stores, respond }| {
-        Box::new(coordinator.submit(user, &address, request.db.0, stores, request.args(), respond))
-    }));
+    let Some(socket) = &settings.door else {
+        return Ok(());
+    };
+    let coordinator =
+        gateway::Coordinator::start(socket.name(), socket.secret(), settings.is_replica_set())?;
+    _ = COORDINATOR.set(Box::new(
+        move |Job {
+                  request,
+                  user,
+                  address,
+                  stores,
+                  respond,
+              }| {
+            Box::new(coordinator.submit(
+                user,
+                &address,
+                request.db.0,
+                stores,
+                request.args(),
+                respond,
+            ))
+        },
+    ));
     Ok(())
 }
 
 /// The startup banner with the gateway's addresses.
 pub(crate) fn banner(server: &Server, bound: &Bound) -> String {
-    let optional = bound.optional.iter().map(|(protocol, at)| (protocol.name(), at)).chain([("sql", &bound.sql)]);
-    let optional = optional.filter_map(|(name, at)| Some(format!("  {name:<11} {}\n", at.first()?)));
-    let mut text = engine::runtime::banner::banner(server, &bound.standard.http, &bound.standard.grpc);
+    let optional = bound
+        .optional
+        .iter()
+        .map(|(protocol, at)| (protocol.name(), at))
+        .chain([("sql", &bound.sql)]);
+    let optional =
+        optional.filter_map(|(name, at)| Some(format!("  {name:<11} {}\n", at.first()?)));
+    let mut text =
+        engine::runtime::banner::banner(server, &bound.standard.http, &bound.standard.grpc);
     // The list of listeners ends before the memory line.
-    text.insert_str(text.find("  memory ").unwrap_or(text.len()), &optional.collect::<String>());
+    text.insert_str(
+        text.find("  memory ").unwrap_or(text.len()),
+        &optional.collect::<String>(),
+    );
     text
 }
 
-/// Returns a pipe whose lines are copied to standard error. An inherited descriptor would keep pointing at a rotated log file.
+/// Returns a pipe whose lines are copied to standard error. An inherited descriptor would keep
+/// pointing at a rotated log file.
 fn relay_log() -> std::io::Result<PipeWriter> {
     let (reader, writer) = std::io::pipe()?;
-    std::thread::Builder::new().name("gateway-log".to_owned()).spawn(move || {
-        for mut line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
-            line.push(b'\n');
-            // Keep draining if the log is unwritable, so that the gateway does not block.
-            let _ = std::io::stderr().write_all(&line);
-        }
-    })?;
+    std::thread::Builder::new()
+        .name("gateway-log".to_owned())
+        .spawn(move || {
+            for mut line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+                line.push(b'\n');
+                // Keep draining if the log is unwritable, so that the gateway does not block.
+                let _ = std::io::stderr().write_all(&line);
+            }
+        })?;
     Ok(writer)
 }
 
 /// Restarts the program until the server stops.
-fn monitor<P: Program>(mut program: P, log: Option<&PipeWriter>, stopped: &Receiver<()>, notify: &Sender<Bound>) {
+fn monitor<P: Program>(
+    mut program: P,
+    log: Option<&PipeWriter>,
+    stopped: &Receiver<()>,
+    notify: &Sender<Bound>,
+) {
     let (mut backoff, name, outage) = (BACKOFF, P::NAME, P::OUTAGE);
     loop {
         // The gateway shares standard error, so it must use the same log format.
@@ -195,7 +303,10 @@ fn monitor<P: Program>(mut program: P, log: Option<&PipeWriter>, stopped: &Recei
             Ok((child, pipe, Err(why))) => {
                 drop(pipe);
                 end(child);
-                tracing::warn!("{outage}: the {name} {why}; retrying in {} s", backoff.as_secs_f32());
+                tracing::warn!(
+                    "{outage}: the {name} {why}; retrying in {} s",
+                    backoff.as_secs_f32()
+                );
             }
             Err(error) => tracing::warn!(%error, "{outage}: cannot start the {name} process"),
         }
@@ -212,25 +323,48 @@ fn monitor<P: Program>(mut program: P, log: Option<&PipeWriter>, stopped: &Recei
 
 type Started = (Child, ChildStdin, Result<Bound, String>);
 
-fn start(program: &mut impl Program, log: Option<&PipeWriter>, log_config: &LogConfig) -> std::io::Result<Started> {
+fn start(
+    program: &mut impl Program,
+    log: Option<&PipeWriter>,
+    log_config: &LogConfig,
+) -> std::io::Result<Started> {
     // A separate process group keeps Ctrl-C from stopping the gateway before the server.
     let mut command = program.command();
-    command.env(LEVELS_VARIABLE, log_config.levels.to_string()).env(FORMAT_VARIABLE, if log_config.is_json { "json" } else { "text" });
+    command
+        .env(LEVELS_VARIABLE, log_config.levels.to_string())
+        .env(
+            FORMAT_VARIABLE,
+            if log_config.is_json { "json" } else { "text" },
+        );
     if let Some(log) = log {
         command.stderr(log.try_clone()?);
     }
-    let mut child = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut child = command
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
     let mut pipe = child.stdin.take().expect("stdin is piped");
     writeln!(pipe, "{}", program.setup()?)?;
     let mut line = String::new();
     BufReader::new(child.stdout.take().expect("stdout is piped")).read_line(&mut line)?;
-    let listening =
-        program.started(&line).ok_or_else(|| if line.is_empty() { "exited during startup".to_owned() } else { line.trim_end().to_owned() });
+    let listening = program.started(&line).ok_or_else(|| {
+        if line.is_empty() {
+            "exited during startup".to_owned()
+        } else {
+            line.trim_end().to_owned()
+        }
+    });
     Ok((child, pipe, listening))
 }
 
 /// Forwards logging changes until the server stops (true) or the gateway exits (false).
-fn is_ended_by_stop(child: &mut Child, pipe: &mut ChildStdin, mut log_config: LogConfig, stopped: &Receiver<()>) -> bool {
+fn is_ended_by_stop(
+    child: &mut Child,
+    pipe: &mut ChildStdin,
+    mut log_config: LogConfig,
+    stopped: &Receiver<()>,
+) -> bool {
     loop {
         if stopped.recv_timeout(BACKOFF) != Err(RecvTimeoutError::Timeout) {
             return true;
@@ -261,20 +395,39 @@ fn end(mut child: Child) {
 /// Builds the gateway's TLS configuration from the server's settings.
 fn tls_config(settings: &[(String, String)]) -> Result<Option<Tls>, String> {
     let tls = Settings::default().changed_now(settings)?.tls;
-    Ok(tls.config().map(|config| Tls { config: config.clone(), user_of: tls.names_user.then_some(common_name) }))
+    Ok(tls.config().map(|config| Tls {
+        config: config.clone(),
+        user_of: tls.names_user.then_some(common_name),
+    }))
 }
 
 /// Entry point of `corewheel gateway`.
 pub(crate) fn serve() -> ExitCode {
     let mut parent = BufReader::new(std::io::stdin());
     let mut line = String::new();
-    let read = parent.read_line(&mut line).map_err(|error| error.to_string());
-    let plan = read.and_then(|_| serde_json::from_str::<Setup>(&line).map_err(|error| error.to_string()));
+    let read = parent
+        .read_line(&mut line)
+        .map_err(|error| error.to_string());
+    let plan =
+        read.and_then(|_| serde_json::from_str::<Setup>(&line).map_err(|error| error.to_string()));
     let plan = match plan {
-        Ok(plan) => Setup { diagnose: Some(terminal::doctor::diagnose), ..plan },
-        Err(_) => return complain(EXIT_FAILED, &"this is an internal command; use corewheel server --http-port"),
+        Ok(plan) => Setup {
+            diagnose: Some(terminal::doctor::diagnose),
+            ..plan
+        },
+        Err(_) => {
+            return complain(
+                EXIT_FAILED,
+                &"this is an internal command; use corewheel server --http-port",
+            );
+        }
     };
-    let notify = |listening: &Bound| println!("{}", serde_json::to_string(listening).expect("addresses are serializable"));
+    let notify = |listening: &Bound| {
+        println!(
+            "{}",
+            serde_json::to_string(listening).expect("addresses are serializable")
+        )
+    };
     let until_orphaned = move || {
         for line in parent.lines().map_while(Result::ok) {
             match line.parse() {
@@ -286,7 +439,13 @@ pub(crate) fn serve() -> ExitCode {
             }
         }
     };
-    match gateway::serve_with_checks(&plan, Some(terminal::status::check_health), until_orphaned, tls_config, notify) {
+    match gateway::serve_with_checks(
+        &plan,
+        Some(terminal::status::check_health),
+        until_orphaned,
+        tls_config,
+        notify,
+    ) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             println!("{failure}");

@@ -22,14 +22,25 @@ pub(crate) fn run(options: &HealthcheckOptions) -> ExitCode {
     let probe = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(&options.http)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        write!(stream, "GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", options.http)?;
+        write!(
+            stream,
+            "GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n",
+            options.http
+        )?;
         let mut answer = String::new();
         stream.take(64 * 1024).read_to_string(&mut answer)?;
         Ok(answer)
     };
     match probe() {
         Ok(answer) if answer.starts_with("HTTP/1.1 200 ") => ExitCode::SUCCESS,
-        Ok(answer) => complain(EXIT_FAILED, &answer.rsplit("\r\n\r\n").next().unwrap_or_default().trim_end()),
+        Ok(answer) => complain(
+            EXIT_FAILED,
+            &answer
+                .rsplit("\r\n\r\n")
+                .next()
+                .unwrap_or_default()
+                .trim_end(),
+        ),
         Err(error) => complain(EXIT_FAILED, &format!("{}: {error}", options.http)),
     }
 }

@@ -1,12 +1,13 @@
-//! Hot restart on `SIGUSR2`: the installed binary replaces this process without refusing clients. This module is the handshake between the
-//! two processes; [`engine::net::hot_restart`] is the workers' side.
+//! Hot restart on `SIGUSR2`: the installed binary replaces this process without refusing clients.
+//! This module is the handshake between the two processes; [`engine::net::hot_restart`] is the
+//! workers' side.
 //!
-//! The new process gets the same arguments. If it fails to start, the old one continues. Only one process can lock a data directory, so the
-//! new one loads it after the old one releases it, while clients wait. Without a directory, the data is replicated while the old process
-//! still serves.
+//! The new process gets the same arguments. If it fails to start, the old one continues. Only one
+//! process can lock a data directory, so the new one loads it after the old one releases it, while
+//! clients wait. Without a directory, the data is replicated while the old process still serves.
 //!
-//! An intermediate process reparents the new server to the service manager. Otherwise systemd would kill it on stop instead of waiting for
-//! a graceful shutdown.
+//! An intermediate process reparents the new server to the service manager. Otherwise systemd would
+//! kill it on stop instead of waiting for a graceful shutdown.
 
 mod settings;
 
@@ -51,13 +52,22 @@ pub(crate) fn hand_over(shared: &Arc<SharedState>, settings: &Arc<Settings>) {
 fn try_hand_over(shared: &Arc<SharedState>, settings: &Settings) -> Result<(), String> {
     check_preconditions(shared, settings)?;
     // Wait until all listeners are open, or some would not be transferred.
-    while settings.stands_aside && !shared.succession.is_settled(settings.cpus.len()) && !shared.is_stopping() {
+    while settings.stands_aside
+        && !shared.succession.is_settled(settings.cpus.len())
+        && !shared.is_stopping()
+    {
         thread::sleep(POLL_INTERVAL);
     }
-    let (channel, theirs) = FdChannel::open().map_err(|error| format!("cannot open a socket: {error}"))?;
-    let program = installed_program().map_err(|error| format!("cannot locate the executable: {error}"))?;
-    let (pid, child) = spawn_detached(&program, &channel, theirs).map_err(|why| format!("cannot start {}: {why}", program.display()))?;
-    tracing::info!("hot restart: started process {pid} from {}", program.display());
+    let (channel, theirs) =
+        FdChannel::open().map_err(|error| format!("cannot open a socket: {error}"))?;
+    let program =
+        installed_program().map_err(|error| format!("cannot locate the executable: {error}"))?;
+    let (pid, child) = spawn_detached(&program, &channel, theirs)
+        .map_err(|why| format!("cannot start {}: {why}", program.display()))?;
+    tracing::info!(
+        "hot restart: started process {pid} from {}",
+        program.display()
+    );
     if let Err(why) = prepare(shared, settings, &channel).and_then(|()| save(shared, settings)) {
         if let Some(child) = child {
             child.kill();
@@ -70,11 +80,24 @@ fn try_hand_over(shared: &Arc<SharedState>, settings: &Settings) -> Result<(), S
     Ok(())
 }
 
-/// Starts the binary through [`launch`]. Returns its PID, and a handle unless it has already exited.
-fn spawn_detached(program: &Path, channel: &FdChannel, theirs: FdChannel) -> Result<(u32, Option<Process>), String> {
-    let arguments = std::env::args_os().skip(1).filter(|argument| argument != FLAG);
+/// Starts the binary through [`launch`]. Returns its PID, and a handle unless it has already
+/// exited.
+fn spawn_detached(
+    program: &Path,
+    channel: &FdChannel,
+    theirs: FdChannel,
+) -> Result<(u32, Option<Process>), String> {
+    let arguments = std::env::args_os()
+        .skip(1)
+        .filter(|argument| argument != FLAG);
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("corewheel").arg("launch").arg(program).args(arguments).arg(FLAG).stdin(OwnedFd::from(theirs));
+    command
+        .arg0("corewheel")
+        .arg("launch")
+        .arg(program)
+        .args(arguments)
+        .arg(FLAG)
+        .stdin(OwnedFd::from(theirs));
     let mut launcher = command.spawn().map_err(|error| error.to_string())?;
     // Close our copy of the child's socket, so that its exit is seen as EOF.
     drop(command);
@@ -87,31 +110,55 @@ fn spawn_detached(program: &Path, channel: &FdChannel, theirs: FdChannel) -> Res
     }
 }
 
-/// Entry point of `corewheel launch PROGRAM ARGUMENT...`. It exits at once, so the service manager adopts its child.
+/// Entry point of `corewheel launch PROGRAM ARGUMENT...`. It exits at once, so the service manager
+/// adopts its child.
 pub(crate) fn launch(command: &[OsString]) -> ExitCode {
-    let channel = io::stdin().as_fd().try_clone_to_owned().map(FdChannel::inherited);
-    let (Some((program, arguments)), Ok(channel)) = (command.split_first(), channel) else { return ExitCode::from(EXIT_FAILED) };
+    let channel = io::stdin()
+        .as_fd()
+        .try_clone_to_owned()
+        .map(FdChannel::inherited);
+    let (Some((program, arguments)), Ok(channel)) = (command.split_first(), channel) else {
+        return ExitCode::from(EXIT_FAILED);
+    };
     let message = match Command::new(program).args(arguments).spawn() {
         Ok(child) => RestartMessage::Launched { pid: child.id() },
-        Err(error) => RestartMessage::NotLaunched { why: error.to_string() },
+        Err(error) => RestartMessage::NotLaunched {
+            why: error.to_string(),
+        },
     };
     match message.say(&channel, None) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(_) => complain(EXIT_FAILED, &"this is an internal command; send SIGUSR2 to restart a server"),
+        Err(_) => complain(
+            EXIT_FAILED,
+            &"this is an internal command; send SIGUSR2 to restart a server",
+        ),
     }
 }
 
 fn prepare(shared: &SharedState, settings: &Settings, channel: &FdChannel) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot communicate with the new process: {error}");
-    let gateway_socket = settings.door.as_ref().map(|gateway_socket| gateway_socket.socket.as_path());
+    let gateway_socket = settings
+        .door
+        .as_ref()
+        .map(|gateway_socket| gateway_socket.socket.as_path());
     for socket in inherited_listeners::listening(gateway_socket).map_err(failed)? {
-        RestartMessage::Listener.say(channel, Some(socket.as_fd())).map_err(failed)?;
+        RestartMessage::Listener
+            .say(channel, Some(socket.as_fd()))
+            .map_err(failed)?;
     }
-    let keys = if settings.dir.is_none() { Some(shared.succession.call().map_err(failed)?) } else { None };
-    RestartMessage::Begin.say(channel, keys.as_ref().map(AsFd::as_fd)).map_err(failed)?;
+    let keys = if settings.dir.is_none() {
+        Some(shared.succession.call().map_err(failed)?)
+    } else {
+        None
+    };
+    RestartMessage::Begin
+        .say(channel, keys.as_ref().map(AsFd::as_fd))
+        .map_err(failed)?;
     drop(keys);
     match RestartMessage::hear(channel).map_err(failed)? {
-        Some((RestartMessage::Ready, _)) if shared.is_leaving() => Err("the server is shutting down".to_owned()),
+        Some((RestartMessage::Ready, _)) if shared.is_leaving() => {
+            Err("the server is shutting down".to_owned())
+        }
         Some((RestartMessage::Ready, _)) => Ok(()),
         _ => Err("the new process exited; see its log output".to_owned()),
     }
@@ -121,16 +168,25 @@ fn prepare(shared: &SharedState, settings: &Settings, channel: &FdChannel) -> Re
 fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), String> {
     let is_any_port = |at: &Listen| matches!(at, Listen::Tcp(addr) if addr.port() == 0);
     if shared.replica_set.is_member() {
-        return Err("the server belongs to a replica set; restart its nodes one at a time instead".to_owned());
+        return Err(
+            "the server belongs to a replica set; restart its nodes one at a time instead"
+                .to_owned(),
+        );
     }
     if std::process::id() == 1 {
-        return Err("the server is PID 1, so its container would exit; start a new container instead".to_owned());
+        return Err(
+            "the server is PID 1, so its container would exit; start a new container instead"
+                .to_owned(),
+        );
     }
     if shared.is_leaving() || !shared.loading.is_over() {
         return Err("the server is loading or shutting down".to_owned());
     }
     if settings.listens.iter().any(is_any_port) {
-        return Err("the server was started with --port 0, so the new process would use a different port".to_owned());
+        return Err(
+            "the server was started with --port 0, so the new process would use a different port"
+                .to_owned(),
+        );
     }
     settings::check_size(shared, settings)?;
     if settings.dir.is_some() {
@@ -138,15 +194,23 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
     }
     // Only a data directory would remember that.
     if shared.importers.status().is_abandoned {
-        return Err("the server is restoring the expiry times of an unfinished import; try again when the log reports the end".to_owned());
+        return Err(
+            "the server is restoring the expiry times of an unfinished import; try again when the \
+             log reports the end"
+                .to_owned(),
+        );
     }
     if let Some(origin) = &settings.origin {
-        return Err(format!("the server is an in-memory replica of {origin}; restart it normally to resynchronize"));
+        return Err(format!(
+            "the server is an in-memory replica of {origin}; restart it normally to resynchronize"
+        ));
     }
     let (wanted, free) = (shared.memory_bytes(), free_bytes());
     if wanted > free {
         let [wanted, free] = [wanted, free].map(config::args::human_bytes);
-        return Err(format!("not enough memory for a second copy of the data: {wanted} needed, {free} free"));
+        return Err(format!(
+            "not enough memory for a second copy of the data: {wanted} needed, {free} free"
+        ));
     }
     Ok(())
 }
@@ -155,31 +219,54 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
 fn installed_program() -> io::Result<PathBuf> {
     const REPLACED: &str = " (deleted)";
     let path = std::fs::read_link("/proc/self/exe")?;
-    let replaced = path.to_str().and_then(|path| path.strip_suffix(REPLACED)).map(PathBuf::from);
+    let replaced = path
+        .to_str()
+        .and_then(|path| path.strip_suffix(REPLACED))
+        .map(PathBuf::from);
     Ok(replaced.unwrap_or(path))
 }
 
-/// Sends `Ended`. Without a data directory, the system records and versioned stores follow through an attached pipe.
+/// Sends `Ended`. Without a data directory, the system records and versioned stores follow through
+/// an attached pipe.
 fn send_ended(shared: &SharedState, settings: &Settings, successor: &FdChannel) -> io::Result<()> {
     let ended = settings::encode_ended(shared, settings);
-    let Some(records) = shared.export_system_records() else { return successor.say(&ended, None) };
+    let Some(records) = shared.export_system_records() else {
+        return successor.say(&ended, None);
+    };
     let (reader, mut writer) = io::pipe()?;
     successor.say(&ended, Some(reader.as_fd()))?;
     drop(reader);
     // An older release closes the pipe unread.
-    if let Err(error) = writer.write_all(&records).and_then(|()| shared.export_stores(&mut writer)) {
-        tracing::warn!(%error, "the new process did not take over the users, namespaces and versioned stores");
+    if let Err(error) = writer
+        .write_all(&records)
+        .and_then(|()| shared.export_stores(&mut writer))
+    {
+        tracing::warn!(
+            %error,
+            "the new process did not take over the users, namespaces and versioned stores"
+        );
     }
     Ok(())
 }
 
-/// Completes the handover after the workers have stopped. The gateway runs until its replacement is up.
-pub(crate) fn end(shared: &SharedState, settings: &Settings, successor: &FdChannel, gateway_process: Option<GatewayProcess>) -> ExitCode {
+/// Completes the handover after the workers have stopped. The gateway runs until its replacement is
+/// up.
+pub(crate) fn end(
+    shared: &SharedState,
+    settings: &Settings,
+    successor: &FdChannel,
+    gateway_process: Option<GatewayProcess>,
+) -> ExitCode {
     for (text, stays) in shared.scripts.all() {
         // Clients must reload oversized or non-UTF-8 scripts, as after any restart.
-        let _ = RestartMessage::Script { text: String::from_utf8_lossy(&text).into_owned(), stays }.say(successor, None);
+        let _ = RestartMessage::Script {
+            text: String::from_utf8_lossy(&text).into_owned(),
+            stays,
+        }
+        .say(successor, None);
     }
-    let message = send_ended(shared, settings, successor).and_then(|()| RestartMessage::hear(successor));
+    let message =
+        send_ended(shared, settings, successor).and_then(|()| RestartMessage::hear(successor));
     if let Some(gateway_process) = gateway_process {
         gateway_process.end();
     }
@@ -188,12 +275,19 @@ pub(crate) fn end(shared: &SharedState, settings: &Settings, successor: &FdChann
             sd_notify::notify(&format!("MAINPID={pid}"));
             ExitCode::SUCCESS
         }
-        _ => complain(EXIT_FAILED, &"the new process exited before it was serving; see its log output"),
+        _ => complain(
+            EXIT_FAILED,
+            &"the new process exited before it was serving; see its log output",
+        ),
     }
 }
 
-/// Starts the replacement server. The caller must start the gateway and then call [`Predecessor::dismiss`].
-pub(crate) fn start(mut config: ServerConfig, baseline: &SettingsBaseline) -> Result<(Server, Predecessor), String> {
+/// Starts the replacement server. The caller must start the gateway and then call
+/// [`Predecessor::dismiss`].
+pub(crate) fn start(
+    mut config: ServerConfig,
+    baseline: &SettingsBaseline,
+) -> Result<(Server, Predecessor), String> {
     let mut predecessor = Predecessor::inherit_listeners(&mut config)?;
     let start = |config| crate::start(config).map_err(|failure| failure.to_string());
     let Some(keys) = predecessor.keys.take() else {
@@ -211,10 +305,17 @@ pub(crate) fn start(mut config: ServerConfig, baseline: &SettingsBaseline) -> Re
     settings::apply_before_promotion(baseline, &handover.settings, configured_limits, &mut server);
     if let Some(mut pipe) = handover.system_records.as_ref() {
         let mut records = Vec::new();
-        pipe.read_to_end(&mut records).map_err(|error| format!("cannot receive the users and namespaces: {error}"))?;
-        server.shared.import_stores(&records).map_err(|error| format!("cannot receive the versioned stores: {error}"))?;
+        pipe.read_to_end(&mut records)
+            .map_err(|error| format!("cannot receive the users and namespaces: {error}"))?;
+        server
+            .shared
+            .import_stores(&records)
+            .map_err(|error| format!("cannot receive the versioned stores: {error}"))?;
         // The promotion below makes every worker adopt them.
-        server.shared.import_system_records(&records, &server.settings).map_err(|error| error.to_string())?;
+        server
+            .shared
+            .import_system_records(&records, &server.settings)
+            .map_err(|error| error.to_string())?;
     }
     server.shared.lead_after(handover.final_offset)?;
     handover.admit_clients(&server.shared)?;
@@ -240,13 +341,22 @@ struct Handover {
 impl Predecessor {
     /// Inherits the listening sockets and adjusts `config`. The old process keeps serving.
     fn inherit_listeners(config: &mut ServerConfig) -> Result<Predecessor, String> {
-        let socket = io::stdin().as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
+        let socket = io::stdin()
+            .as_fd()
+            .try_clone_to_owned()
+            .map_err(|error| error.to_string())?;
         let channel = FdChannel::inherited(socket);
         let keys = loop {
             match RestartMessage::hear(&channel) {
-                Ok(Some((RestartMessage::Listener, Some(socket)))) => inherited_listeners::inherit(socket),
+                Ok(Some((RestartMessage::Listener, Some(socket)))) => {
+                    inherited_listeners::inherit(socket)
+                }
                 Ok(Some((RestartMessage::Begin, keys))) => break keys,
-                _ => return Err(format!("{FLAG} is internal; send SIGUSR2 to restart a server")),
+                _ => {
+                    return Err(format!(
+                        "{FLAG} is internal; send SIGUSR2 to restart a server"
+                    ));
+                }
             }
         };
         config.settings.stands_aside = true;
@@ -259,17 +369,33 @@ impl Predecessor {
     /// Asks the old process to stop and receives its clients.
     fn take_over(&self) -> Result<Handover, String> {
         let gone = || "the previous process exited unexpectedly".to_owned();
-        RestartMessage::Ready.say(&self.channel, None).map_err(|_| gone())?;
+        RestartMessage::Ready
+            .say(&self.channel, None)
+            .map_err(|_| gone())?;
         let (mut clients, mut scripts) = (Vec::new(), Vec::new());
         loop {
             let (bytes, descriptor) = self.channel.hear().ok().flatten().ok_or_else(gone)?;
-            let invalid = |error: serde_json::Error| format!("invalid message from the previous process at column {}", error.column());
-            match (serde_json::from_slice::<RestartMessage>(&bytes).map_err(invalid)?, descriptor) {
+            let invalid = |error: serde_json::Error| {
+                format!(
+                    "invalid message from the previous process at column {}",
+                    error.column()
+                )
+            };
+            match (
+                serde_json::from_slice::<RestartMessage>(&bytes).map_err(invalid)?,
+                descriptor,
+            ) {
                 (RestartMessage::Guest(client), Some(socket)) => clients.push((client, socket)),
                 (RestartMessage::Script { text, stays }, _) => scripts.push((text, stays)),
                 (RestartMessage::Ended { said: final_offset }, pipe) => {
                     let settings = settings::decode_ended(&bytes).map_err(invalid)?;
-                    return Ok(Handover { clients, scripts, final_offset, settings, system_records: pipe.map(PipeReader::from) });
+                    return Ok(Handover {
+                        clients,
+                        scripts,
+                        final_offset,
+                        settings,
+                        system_records: pipe.map(PipeReader::from),
+                    });
                 }
                 _ => {}
             }
@@ -278,7 +404,10 @@ impl Predecessor {
 
     /// Lets the old process exit.
     pub(crate) fn dismiss(self) {
-        let _ = RestartMessage::Serving { pid: std::process::id() }.say(&self.channel, None);
+        let _ = RestartMessage::Serving {
+            pid: std::process::id(),
+        }
+        .say(&self.channel, None);
         // After EOF, the service manager treats this process as the main one.
         while let Ok(Some(_)) = RestartMessage::hear(&self.channel) {}
     }
@@ -287,23 +416,39 @@ impl Predecessor {
 impl Handover {
     /// Admits new and transferred clients once loading finishes or times out.
     fn admit_clients(self, shared: &Arc<SharedState>) -> Result<(), String> {
-        self.scripts.iter().for_each(|(text, stays)| shared.scripts.keep(text.as_bytes(), *stays));
-        self.clients.into_iter().for_each(|(client, socket)| shared.succession.welcome(client, socket));
+        self.scripts
+            .iter()
+            .for_each(|(text, stays)| shared.scripts.keep(text.as_bytes(), *stays));
+        self.clients
+            .into_iter()
+            .for_each(|(client, socket)| shared.succession.welcome(client, socket));
         let shared = shared.clone();
         let wait = move || {
             let began = Instant::now();
-            while !shared.loading.is_over() && began.elapsed() < LOADING_HOLD_MAX && !shared.is_stopping() {
+            while !shared.loading.is_over()
+                && began.elapsed() < LOADING_HOLD_MAX
+                && !shared.is_stopping()
+            {
                 thread::sleep(POLL_INTERVAL);
             }
             shared.succession.let_in();
         };
-        let waiter = thread::Builder::new().name("succession".to_owned()).spawn(wait);
-        waiter.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+        let waiter = thread::Builder::new()
+            .name("succession".to_owned())
+            .spawn(wait);
+        waiter
+            .map(drop)
+            .map_err(|error| format!("cannot start a thread: {error}"))
     }
 }
 
 /// Saves what is not in the WAL, because the new process loads its data from the directory.
 fn save(shared: &SharedState, settings: &Settings) -> Result<(), String> {
-    let Some(outcome) = shared.save_if_needed(settings, AfterSave::StayPaused) else { return Ok(()) };
-    outcome.wait().clone().map_err(|why| format!("the final snapshot failed: {why}"))
+    let Some(outcome) = shared.save_if_needed(settings, AfterSave::StayPaused) else {
+        return Ok(());
+    };
+    outcome
+        .wait()
+        .clone()
+        .map_err(|why| format!("the final snapshot failed: {why}"))
 }

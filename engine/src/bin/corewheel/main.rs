@@ -1,4 +1,5 @@
-//! The `corewheel` binary: subcommand dispatch, and the server's startup, signal handling and shutdown.
+//! The `corewheel` binary: subcommand dispatch, and the server's startup, signal handling and
+//! shutdown.
 
 // Replaces the print macros with versions that tolerate a closed pipe.
 #[macro_use]
@@ -167,8 +168,10 @@ const SERVER_EXAMPLES: &str = "Examples:
   corewheel server --config /etc/corewheel/corewheel.toml --set timeout=300
   corewheel server redis.conf --appendonly yes --save 60 1
 
-Any setting can be given as --NAME VALUE, as --set NAME=VALUE, in the environment as COREWHEEL_NAME, or in the file.
-Flags override the environment, which overrides the file. `corewheel config describe` lists the settings.
+Any setting can be given as --NAME VALUE, as --set NAME=VALUE, in the environment as \
+    COREWHEEL_NAME, or in the file.
+Flags override the environment, which overrides the file. `corewheel config describe` lists the \
+    settings.
 
 Signals:
   SIGTERM, SIGINT  Shut down gracefully; repeat to exit immediately
@@ -176,13 +179,16 @@ Signals:
   SIGUSR2          Restart into the installed binary without disconnecting clients";
 
 const CHECK_HELP: &str = "The directory must not be in use by a server.
-Exit status: 0 intact, 1 an unacknowledged write was torn by a crash, 2 the check could not run, 3 corrupt.";
+Exit status: 0 intact, 1 an unacknowledged write was torn by a crash, 2 the check could not run, 3 \
+    corrupt.";
 
-const REPAIR_HELP: &str = "Copy the directory first. Replaced files are kept with the suffix .damaged, and any data loss is reported.
+const REPAIR_HELP: &str = "Copy the directory first. Replaced files are kept with the suffix \
+    .damaged, and any data loss is reported.
 A directory that the server can already open is left unchanged.";
 
 fn main() -> ExitCode {
-    // Builds for tests unwind, which would hide a panic on a background thread. Release builds abort.
+    // Builds for tests unwind, which would hide a panic on a background thread. Release builds
+    // abort.
     #[cfg(panic = "unwind")]
     {
         let report = std::panic::take_hook();
@@ -197,9 +203,20 @@ fn main() -> ExitCode {
         logging::begin();
     }
     match program.what {
-        Command::Server { args, daemon_child, exit_with_parent } => {
-            if exit_with_parent && let Err(error) = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL)) {
-                return complain(EXIT_FAILED, &format!("cannot watch the parent process: {error}"));
+        Command::Server {
+            args,
+            daemon_child,
+            exit_with_parent,
+        } => {
+            if exit_with_parent
+                && let Err(error) = rustix::process::set_parent_process_death_signal(Some(
+                    rustix::process::Signal::KILL,
+                ))
+            {
+                return complain(
+                    EXIT_FAILED,
+                    &format!("cannot watch the parent process: {error}"),
+                );
             }
             run_server(*args, daemon_child)
         }
@@ -236,22 +253,37 @@ fn main() -> ExitCode {
             clap_complete::generate(shell, &mut Program::command(), "corewheel", &mut script);
             print_out(&script, ExitCode::SUCCESS)
         }
-        Command::Man { directory } => match clap_mangen::generate_to(Program::command(), &directory) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => complain(EXIT_FAILED, &format!("cannot write into {}: {error}", directory.display())),
-        },
+        Command::Man { directory } => {
+            match clap_mangen::generate_to(Program::command(), &directory) {
+                Ok(()) => ExitCode::SUCCESS,
+                Err(error) => complain(
+                    EXIT_FAILED,
+                    &format!("cannot write into {}: {error}", directory.display()),
+                ),
+            }
+        }
     }
 }
 
 fn parse_command_line() -> Program {
     let args: Vec<_> = std::env::args_os().collect();
-    let takes_server_args = args.get(1).is_some_and(|command| command == "server" || command == "config");
-    Program::parse_from(if takes_server_args { ServerArgs::normalize(args) } else { args })
+    let takes_server_args = args
+        .get(1)
+        .is_some_and(|command| command == "server" || command == "config");
+    Program::parse_from(if takes_server_args {
+        ServerArgs::normalize(args)
+    } else {
+        args
+    })
 }
 
 /// Loads the configuration, sets up the process and serves.
 fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
-    let LoadedConfig { mut config, sources, warnings } = match args.load() {
+    let LoadedConfig {
+        mut config,
+        sources,
+        warnings,
+    } = match args.load() {
         Ok(loaded) => loaded,
         Err(error) => return complain(EXIT_USAGE, &error),
     };
@@ -263,12 +295,15 @@ fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
     logging::begin();
     logging::switch(config.settings.logging.clone());
     logging::hide_user_data(config.settings.hides_user_data);
-    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    warnings
+        .iter()
+        .for_each(|warning| tracing::warn!("{warning}"));
     // In a hot restart, the previous process has prepared the directory and still uses it.
     if !take_over && let Err(why) = data_directory::prepare(&config, &sources) {
         return complain(EXIT_FAILED, &why);
     }
-    // This may lower `maxclients`, which is not a run-time change. A hot restart also needs a descriptor for each transferred client.
+    // This may lower `maxclients`, which is not a run-time change. A hot restart also needs a
+    // descriptor for each transferred client.
     fit_descriptors(&mut config.settings);
     let baseline = SettingsBaseline::new(args.clone(), &sources, &config.settings);
     let reloader = Reloader::new(args, sources, &config.settings);
@@ -276,7 +311,13 @@ fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
 }
 
 /// Runs the server from startup to shutdown.
-fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloader, baseline: SettingsBaseline) -> ExitCode {
+fn serve(
+    config: ServerConfig,
+    take_over: bool,
+    daemon: &Daemon,
+    reloader: Reloader,
+    baseline: SettingsBaseline,
+) -> ExitCode {
     let signals = match Signals::block() {
         Ok(signals) => signals,
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
@@ -286,11 +327,17 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
         Err(why) => return complain(EXIT_USAGE, &why),
     };
     let (archive, gateway) = (config.archive.clone(), config.gateway.clone());
-    let records = [("--audit-log", config.audit_log.clone()), ("--access-log", config.access_log.clone())];
+    let records = [
+        ("--audit-log", config.audit_log.clone()),
+        ("--access-log", config.access_log.clone()),
+    ];
     let started = if take_over {
-        hot_restart::start(config, &baseline).map(|(server, predecessor)| (server, Some(predecessor)))
+        hot_restart::start(config, &baseline)
+            .map(|(server, predecessor)| (server, Some(predecessor)))
     } else {
-        start(config).map(|server| (server, None)).map_err(|failure| failure.to_string())
+        start(config)
+            .map(|server| (server, None))
+            .map_err(|failure| failure.to_string())
     };
     let (server, predecessor) = match started {
         Ok(started) => started,
@@ -304,21 +351,41 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
         {
             shared.stop();
             let _ = server.join();
-            return complain(EXIT_USAGE, &format!("{flag}: cannot write {}: {error}", path.display()));
+            return complain(
+                EXIT_USAGE,
+                &format!("{flag}: cannot write {}: {error}", path.display()),
+            );
         }
     }
-    let carried = shared.settings_baseline.get_or_init(|| baseline).changes_in(&server.settings);
+    let carried = shared
+        .settings_baseline
+        .get_or_init(|| baseline)
+        .changes_in(&server.settings);
     import_expiry::watch(&server);
     if let Err(error) = capacity_forecast::watch(server.shared.clone(), &server.settings) {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
     if let Err(error) = certificates::watch(server.shared.clone(), server.settings.clone()) {
-        tracing::warn!(%error, "cannot start the certificate thread; reload renewed certificates with SIGHUP");
+        tracing::warn!(
+            %error,
+            "cannot start the certificate thread; reload renewed certificates with SIGHUP"
+        );
     }
-    if let Some(Err(error)) = server.settings.dir.clone().map(|dir| timeline::watch(server.shared.clone(), dir)) {
-        tracing::warn!(%error, "cannot start the timeline thread; a copy of the data directory may not be recognized");
+    if let Some(Err(error)) = server
+        .settings
+        .dir
+        .clone()
+        .map(|dir| timeline::watch(server.shared.clone(), dir))
+    {
+        tracing::warn!(
+            %error,
+            "cannot start the timeline thread; a copy of the data directory may not be recognized"
+        );
     }
-    let archiver = match archive.map(|archive| Archiver::begin(archive, server.shared.clone())).transpose() {
+    let archiver = match archive
+        .map(|archive| Archiver::begin(archive, server.shared.clone()))
+        .transpose()
+    {
         Ok(archiver) => archiver,
         Err(why) => {
             server.shared.stop();
@@ -326,7 +393,11 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
             return complain(EXIT_USAGE, &why);
         }
     };
-    if let Some(Err(error)) = shared.replica_set.handle().map(|handle| peer_buckets.start(handle)) {
+    if let Some(Err(error)) = shared
+        .replica_set
+        .handle()
+        .map(|handle| peer_buckets.start(handle))
+    {
         tracing::error!(%error, "cannot start the discovery thread");
     }
     cluster_backups::enable(&shared, &server.settings);
@@ -334,18 +405,40 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     if let (Some(_), Some(socket)) = (shared.replica_set.handle(), &server.settings.door)
         && let Err(error) = engine::cluster::forward::start(&shared, socket)
     {
-        tracing::warn!(%error, "cannot route to the leader; HTTP and gRPC requests for data will fail");
+        tracing::warn!(
+            %error,
+            "cannot route to the leader; HTTP and gRPC requests for data will fail"
+        );
     }
     let source_of = |name: &str| {
         let is_carried = predecessor.is_some() && carried.iter().any(|change| change.name == name);
-        if is_carried { Some("runtime".to_owned()) } else { reloader.source_of(name) }
+        if is_carried {
+            Some("runtime".to_owned())
+        } else {
+            reloader.source_of(name)
+        }
     };
-    let begin = |(config, socket)| GatewayProcess::begin(config, socket, &server.settings, source_of, predecessor.is_some());
-    let gateway_process = gateway.as_ref().zip(server.settings.door.as_ref()).map(begin).transpose();
+    let begin = |(config, socket)| {
+        GatewayProcess::begin(
+            config,
+            socket,
+            &server.settings,
+            source_of,
+            predecessor.is_some(),
+        )
+    };
+    let gateway_process = gateway
+        .as_ref()
+        .zip(server.settings.door.as_ref())
+        .map(begin)
+        .transpose();
     let (gateway_process, listening) = match gateway_process {
         Ok(begun) => begun.unzip(),
         Err(error) => {
-            tracing::warn!(%error, "cannot start the gateway supervisor; HTTP and gRPC are unavailable");
+            tracing::warn!(
+                %error,
+                "cannot start the gateway supervisor; HTTP and gRPC are unavailable"
+            );
             (None, None)
         }
     };
@@ -363,7 +456,12 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
         archiver.end(ended.is_ok());
     }
     if let (Ok(()), Some(successor)) = (&ended, shared.succession.heir()) {
-        return hot_restart::end(&shared, &shared.settings.get(&settings), successor, gateway_process);
+        return hot_restart::end(
+            &shared,
+            &shared.settings.get(&settings),
+            successor,
+            gateway_process,
+        );
     }
     if let Some(gateway_process) = gateway_process {
         gateway_process.end();
@@ -384,7 +482,12 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
 
 /// Starts the workers on the selected I/O backend.
 pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
-    let ServerConfig { mut settings, io, may_lack_ports, .. } = config;
+    let ServerConfig {
+        mut settings,
+        io,
+        may_lack_ports,
+        ..
+    } = config;
     check_spill_resources(&settings).map_err(|why| ServerError::Open(CoreId(0), why))?;
     fit_descriptors(&mut settings);
     gateway_process::start_coordinator(&settings).map_err(ServerError::Thread)?;
@@ -403,43 +506,74 @@ fn choose_backend(io: IoChoice) -> Result<Backend, ServerError> {
     netio::choose(choice).map_err(|refused| ServerError::Open(CoreId(0), refused.to_string()))
 }
 
-/// Disables or moves the per-core ports if one is in use, as happens when two servers have adjacent main ports.
+/// Disables or moves the per-core ports if one is in use, as happens when two servers have adjacent
+/// main ports.
 fn fit_ports(settings: &mut Settings) {
-    let Some(first) = settings.cluster_port_first else { return };
+    let Some(first) = settings.cluster_port_first else {
+        return;
+    };
     let last = first + settings.cpus.len() as u16 - 1;
     let is_taken = |address| {
         let is_ours = netio::inherited_listeners::is_left(&netio::Listen::Tcp(address));
-        !is_ours && TcpListener::bind(address).is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
+        !is_ours
+            && TcpListener::bind(address)
+                .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
     };
     let addresses = addresses(&settings.bind);
-    let wanted = || (first..=last).flat_map(|port| addresses.iter().map(move |ip| SocketAddr::new(*ip, port)));
+    let wanted = || {
+        (first..=last).flat_map(|port| addresses.iter().map(move |ip| SocketAddr::new(*ip, port)))
+    };
     // The sockets of a killed server stay open briefly after it exits.
     let is_free = |attempt: u32| {
         std::thread::sleep(Duration::from_millis(if attempt == 0 { 0 } else { 25 }));
         !wanted().any(is_taken)
     };
     if !(0..=20).any(is_free) {
-        // Cluster clients need these ports to fail over, and learn their numbers from the main port.
-        let is_usable = |port| addresses.iter().all(|ip| !is_taken(SocketAddr::new(*ip, port)));
-        let mut alternatives = (first.saturating_add(300)..u16::MAX - (last - first)).take(if settings.is_replica_set() { 500 } else { 0 });
-        settings.cluster_port_first = alternatives.find(|start| (*start..=start + (last - first)).all(is_usable));
+        // Cluster clients need these ports to fail over, and learn their numbers from the main
+        // port.
+        let is_usable = |port| {
+            addresses
+                .iter()
+                .all(|ip| !is_taken(SocketAddr::new(*ip, port)))
+        };
+        let mut alternatives = (first.saturating_add(300)..u16::MAX - (last - first))
+            .take(if settings.is_replica_set() { 500 } else { 0 });
+        settings.cluster_port_first =
+            alternatives.find(|start| (*start..=start + (last - first)).all(is_usable));
     }
     if settings.cluster_port_first.is_none() {
-        tracing::warn!("per-core ports are disabled because one of {first} to {last} is in use; choose others with --cluster-port-first");
+        tracing::warn!(
+            "per-core ports are disabled because one of {first} to {last} is in use; choose others \
+             with --cluster-port-first"
+        );
     }
 }
 
-/// Fails if the spill files would leave no descriptors for clients, and warns if they cannot fit in their file system.
+/// Fails if the spill files would leave no descriptors for clients, and warns if they cannot fit in
+/// their file system.
 fn check_spill_resources(settings: &Settings) -> Result<(), String> {
     const CLIENTS_MIN: u64 = 32;
-    let (limit_bytes, needed): (u64, _) = (DISK_LIMIT.get(settings), own_descriptors(settings) + CLIENTS_MIN);
-    let Some(dir) = settings.dir.as_ref().filter(|_| limit_bytes > 0) else { return Ok(()) };
-    let space = std::path::absolute(dir).ok().and_then(|dir| dir.ancestors().find_map(|dir| netio::disk_space(dir).ok()));
+    let (limit_bytes, needed): (u64, _) = (
+        DISK_LIMIT.get(settings),
+        own_descriptors(settings) + CLIENTS_MIN,
+    );
+    let Some(dir) = settings.dir.as_ref().filter(|_| limit_bytes > 0) else {
+        return Ok(());
+    };
+    let space = std::path::absolute(dir)
+        .ok()
+        .and_then(|dir| dir.ancestors().find_map(|dir| netio::disk_space(dir).ok()));
     if space.is_some_and(|space| space.total_bytes < limit_bytes) {
-        tracing::warn!("disk-limit exceeds the size of the file system of {}; maxmemory-policy applies when that is full", dir.display());
+        tracing::warn!(
+            "disk-limit exceeds the size of the file system of {}; maxmemory-policy applies when \
+             that is full",
+            dir.display()
+        );
     }
     match netio::placement::raise_descriptor_limit(needed) {
-        Ok(limit) if limit < needed => Err(format!("this disk-limit needs {needed} open files, but `ulimit -n` allows {limit}")),
+        Ok(limit) if limit < needed => Err(format!(
+            "this disk-limit needs {needed} open files, but `ulimit -n` allows {limit}"
+        )),
         _ => Ok(()),
     }
 }
@@ -448,7 +582,8 @@ fn check_spill_resources(settings: &Settings) -> Result<(), String> {
 fn own_descriptors(settings: &Settings) -> u64 {
     /// Descriptors per core for listeners, io_uring rings and eventfds.
     const RESERVED_PER_CORE: u64 = 32;
-    let spill_files = SpillSpace::new(DISK_LIMIT.get(settings), settings.cpus.len() as u16).segments_max();
+    let spill_files =
+        SpillSpace::new(DISK_LIMIT.get(settings), settings.cpus.len() as u16).segments_max();
     RESERVED_PER_CORE * (settings.cpus.len() as u64 + 1) + spill_files
 }
 
@@ -458,9 +593,12 @@ fn fit_descriptors(settings: &mut Settings) {
     let wanted = u64::from(settings.clients_max) + own;
     match netio::placement::raise_descriptor_limit(wanted) {
         Ok(limit) if limit < wanted => {
-            settings.clients_max = u32::try_from(limit.saturating_sub(own)).unwrap_or(u32::MAX).max(1);
+            settings.clients_max = u32::try_from(limit.saturating_sub(own))
+                .unwrap_or(u32::MAX)
+                .max(1);
             tracing::warn!(
-                "the open file limit is {limit}, so maxclients is reduced to {}; raise `ulimit -n` to {wanted}",
+                "the open file limit is {limit}, so maxclients is reduced to {}; raise `ulimit -n` \
+                 to {wanted}",
                 settings.clients_max
             );
         }
@@ -469,37 +607,63 @@ fn fit_descriptors(settings: &mut Settings) {
     }
 }
 
-/// Starts the signal thread. Successive stop signals begin the drain delay, begin shutdown, and exit immediately. With a `reloader`,
-/// `SIGHUP` reloads the configuration and `SIGUSR2` starts a hot restart.
+/// Starts the signal thread. Successive stop signals begin the drain delay, begin shutdown, and
+/// exit immediately. With a `reloader`, `SIGHUP` reloads the configuration and `SIGUSR2` starts a
+/// hot restart.
 pub(crate) fn handle_signals(server: &Server, signals: Signals, mut reloader: Option<Reloader>) {
-    let (shared, settings, socket) = (server.shared.clone(), server.settings.clone(), server.settings.door.clone());
+    let (shared, settings, socket) = (
+        server.shared.clone(),
+        server.settings.clone(),
+        server.settings.door.clone(),
+    );
     let waiter = std::thread::Builder::new().name("signals".into());
     let spawned = waiter.spawn(move || {
         let mut restart: Option<JoinHandle<()>> = None;
         while let Ok(signal) = signals.wait() {
             match (signal, reloader.as_mut().zip(socket.as_ref())) {
-                (Signal::Stop(name), _) if !shared.is_leaving() => drain_and_stop(name, &shared, &settings),
+                (Signal::Stop(name), _) if !shared.is_leaving() => {
+                    drain_and_stop(name, &shared, &settings)
+                }
                 (Signal::Stop(name), _) if !shared.is_stopping() => stop(name, &shared, &settings),
                 (Signal::Stop(_), _) => std::process::exit(i32::from(EXIT_FAILED)),
-                (Signal::GiveWay, None) => tracing::info!("SIGUSR2: hot restart is not available in this mode"),
-                (Signal::GiveWay, Some(_)) if restart.as_ref().is_some_and(|restart| !restart.is_finished()) => {
+                (Signal::GiveWay, None) => {
+                    tracing::info!("SIGUSR2: hot restart is not available in this mode")
+                }
+                (Signal::GiveWay, Some(_))
+                    if restart
+                        .as_ref()
+                        .is_some_and(|restart| !restart.is_finished()) =>
+                {
                     tracing::info!("SIGUSR2: a hot restart is already in progress");
                 }
                 (Signal::GiveWay, Some(_)) => {
                     // Use another thread, so that this one still handles stop signals.
                     let (shared, settings) = (shared.clone(), settings.clone());
-                    let spawned =
-                        std::thread::Builder::new().name("handover".into()).spawn(move || hot_restart::hand_over(&shared, &settings));
-                    restart = spawned.inspect_err(|error| tracing::error!(%error, "SIGUSR2: cannot start the hot restart thread")).ok();
+                    let spawned = std::thread::Builder::new()
+                        .name("handover".into())
+                        .spawn(move || hot_restart::hand_over(&shared, &settings));
+                    restart = spawned
+                        .inspect_err(|error| {
+                            tracing::error!(
+                                %error, "SIGUSR2: cannot start the hot restart thread"
+                            )
+                        })
+                        .ok();
                 }
                 (Signal::Reload, None) => tracing::info!("SIGHUP: no configuration to reload"),
                 (Signal::Reload, Some((reloader, socket))) => {
                     // Supports external log rotation.
                     daemon::reopen_log(&settings);
-                    [&shared.audit, &shared.accesses].iter().for_each(|log| log.reopen());
+                    [&shared.audit, &shared.accesses]
+                        .iter()
+                        .for_each(|log| log.reopen());
                     match reloader.reload(&shared, &settings, socket) {
-                        Ok(messages) if messages.is_empty() => tracing::info!("SIGHUP: configuration reloaded; no changes"),
-                        Ok(messages) => messages.iter().for_each(|what| tracing::info!("SIGHUP: {what}")),
+                        Ok(messages) if messages.is_empty() => {
+                            tracing::info!("SIGHUP: configuration reloaded; no changes")
+                        }
+                        Ok(messages) => messages
+                            .iter()
+                            .for_each(|what| tracing::info!("SIGHUP: {what}")),
                         Err(why) => tracing::error!("SIGHUP: nothing was changed: {why}"),
                     }
                 }
@@ -518,7 +682,10 @@ fn drain_and_stop(signal: &'static str, shared: &Arc<SharedState>, settings: &Ar
     if delay_s == 0 {
         return stop(signal, shared, settings);
     }
-    tracing::info!("{signal}: draining; /readyz now fails, and shutdown begins in {delay_s} s or at the next signal");
+    tracing::info!(
+        "{signal}: draining; /readyz now fails, and shutdown begins in {delay_s} s or at the next \
+         signal"
+    );
     shared.drain();
     let (state, initial) = (shared.clone(), settings.clone());
     let wait = move || {
@@ -534,7 +701,10 @@ fn drain_and_stop(signal: &'static str, shared: &Arc<SharedState>, settings: &Ar
 }
 
 fn stop(why: &str, shared: &SharedState, settings: &Arc<Settings>) {
-    if shared.save_if_needed(&shared.settings.get(settings), AfterSave::Stop).is_some() {
+    if shared
+        .save_if_needed(&shared.settings.get(settings), AfterSave::Stop)
+        .is_some()
+    {
         return;
     }
     tracing::info!("{why}: shutting down after in-flight requests complete");
@@ -544,9 +714,10 @@ fn stop(why: &str, shared: &SharedState, settings: &Arc<Settings>) {
 /// Prints `text` and returns `status`. A closed pipe is not an error.
 pub(crate) fn print_out(text: &[u8], status: ExitCode) -> ExitCode {
     match std::io::stdout().write_all(text) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            complain(EXIT_FAILED, &format!("cannot write to the standard output: {error}"))
-        }
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => complain(
+            EXIT_FAILED,
+            &format!("cannot write to the standard output: {error}"),
+        ),
         _ => status,
     }
 }

@@ -1,7 +1,8 @@
 //! Configuration reload on `SIGHUP`.
 //!
-//! All changes are applied by one atomic `CONFIG SET`. Settings that the configuration does not mention keep their runtime values.
-//! So do those that decide which data survives, unless they were edited.
+//! All changes are applied by one atomic `CONFIG SET`. Settings that the configuration does not
+//! mention keep their runtime values. So do those that decide which data survives, unless they were
+//! edited.
 
 use crate::admin_client::AdminClient;
 use config::args::{ConfigSources, LoadedConfig, ServerArgs};
@@ -14,11 +15,20 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 
-/// Aliases of `durability`, and settings whose value `CONFIG GET` does not reveal or the configuration does not determine.
-const NOT_COMPARED: &[&str] =
-    &["appendfsync", "appendonly", "cluster-enabled", "encryption-reload", "io-threads", "masterauth", "requirepass"];
+/// Aliases of `durability`, and settings whose value `CONFIG GET` does not reveal or the
+/// configuration does not determine.
+const NOT_COMPARED: &[&str] = &[
+    "appendfsync",
+    "appendonly",
+    "cluster-enabled",
+    "encryption-reload",
+    "io-threads",
+    "masterauth",
+    "requirepass",
+];
 
-/// The signal also rotates logs and certificates, which must not lose data by undoing a `CONFIG SET`.
+/// The signal also rotates logs and certificates, which must not lose data by undoing a
+/// `CONFIG SET`.
 const RELOADED_ONLY_IF_EDITED: &[&str] = &[
     "durability",
     "history-max-percent",
@@ -40,8 +50,16 @@ pub(crate) struct Reloader {
 }
 
 impl Reloader {
-    pub(crate) fn new(args: ServerArgs, at_startup: ConfigSources, settings: &Settings) -> Reloader {
-        Reloader { args, at_startup, passwords: settings.said_passwords.clone() }
+    pub(crate) fn new(
+        args: ServerArgs,
+        at_startup: ConfigSources,
+        settings: &Settings,
+    ) -> Reloader {
+        Reloader {
+            args,
+            at_startup,
+            passwords: settings.said_passwords.clone(),
+        }
     }
 
     pub(crate) fn args(&self) -> &ServerArgs {
@@ -60,29 +78,55 @@ impl Reloader {
         initial: &Arc<Settings>,
         socket: &GatewaySocket,
     ) -> Result<Vec<String>, Box<dyn Error>> {
-        let LoadedConfig { config, sources, .. } = self.args.load()?;
+        let LoadedConfig {
+            config, sources, ..
+        } = self.args.load()?;
         let mut next = config.settings;
         crate::fit_descriptors(&mut next);
         let mut client = AdminClient::connect(socket)?;
         let running = client.ask(&["GATEWAY", "CONFIG", "GET", "*"])?;
-        let running = running.parts().chunks_exact(2).map(|pair| (pair[0].text(), pair[1].text())).collect();
+        let running = running
+            .parts()
+            .chunks_exact(2)
+            .map(|pair| (pair[0].text(), pair[1].text()))
+            .collect();
         let mut changes = Changes::default();
-        let baseline = shared.settings_baseline.get().expect("it is set before signals are handled");
+        let baseline = shared
+            .settings_baseline
+            .get()
+            .expect("it is set before signals are handled");
         let mut wanted = next.clone();
         wanted.namespaces = shared.reloaded_namespaces(&shared.settings.get(initial), &next)?;
         changes.compare_settings(&running, &wanted, &sources, baseline);
         changes.compare_passwords(&self.passwords, &next.said_passwords)?;
-        for name in ["role", "user"].into_iter().filter(|name| sources.get(name) != self.at_startup.get(name)) {
-            changes.messages.push(format!("{name}: changed definitions need a restart"));
+        for name in ["role", "user"]
+            .into_iter()
+            .filter(|name| sources.get(name) != self.at_startup.get(name))
+        {
+            changes
+                .messages
+                .push(format!("{name}: changed definitions need a restart"));
         }
         if next.encryption_key_file.is_some() {
             changes.values.push(("encryption-reload", "yes".to_owned()));
         }
         if !changes.values.is_empty() {
-            let values = changes.values.iter().flat_map(|(name, value)| [*name, value]);
-            client.ask(&["GATEWAY", "CONFIG", "SET"].into_iter().chain(values).collect::<Vec<_>>())?;
+            let values = changes
+                .values
+                .iter()
+                .flat_map(|(name, value)| [*name, value]);
+            client.ask(
+                &["GATEWAY", "CONFIG", "SET"]
+                    .into_iter()
+                    .chain(values)
+                    .collect::<Vec<_>>(),
+            )?;
         }
-        if changes.values.iter().any(|(name, _)| *name == "requirepass") {
+        if changes
+            .values
+            .iter()
+            .any(|(name, _)| *name == "requirepass")
+        {
             shared.set_configured_password(&next);
         }
         if sources.is_reloadable("namespaces") {
@@ -109,46 +153,85 @@ impl Changes {
         sources: &ConfigSources,
         baseline: &SettingsBaseline,
     ) {
-        let settings = SETTINGS.iter().map(|setting| (setting.name, (setting.get)(next), setting.is_live()));
-        let process = PROCESS.iter().filter_map(|name| Some((*name, next.value(name)?)));
-        let startup_only = next.fixed.clone().into_iter().chain(process).map(|(name, value)| (name, value, false));
+        let settings = SETTINGS
+            .iter()
+            .map(|setting| (setting.name, (setting.get)(next), setting.is_live()));
+        let process = PROCESS
+            .iter()
+            .filter_map(|name| Some((*name, next.value(name)?)));
+        let startup_only = next
+            .fixed
+            .clone()
+            .into_iter()
+            .chain(process)
+            .map(|(name, value)| (name, value, false));
         let mut reloads_files = false;
-        for (name, wanted, is_live) in settings.chain(startup_only).filter(|(name, ..)| !NOT_COMPARED.contains(name)) {
+        for (name, wanted, is_live) in settings
+            .chain(startup_only)
+            .filter(|(name, ..)| !NOT_COMPARED.contains(name))
+        {
             let current = running.get(name).map_or("", String::as_str);
             // The contents may have changed even if the path has not.
-            let is_key_file = (name.starts_with("tls-") || name.starts_with("jwt-")) && name.ends_with("-file") && !wanted.is_empty();
-            let is_reset_by_save = name == "snapshot-interval-s" && self.values.iter().any(|(name, _)| *name == "save");
+            let is_key_file = (name.starts_with("tls-") || name.starts_with("jwt-"))
+                && name.ends_with("-file")
+                && !wanted.is_empty();
+            let is_reset_by_save = name == "snapshot-interval-s"
+                && self.values.iter().any(|(name, _)| *name == "save");
             let is_changed = current != wanted && sources.is_reloadable(name);
             if !(is_changed || is_key_file || is_reset_by_save) {
                 continue;
             }
             // A new `save` overwrites the interval, so there is no run-time value left to keep.
-            if RELOADED_ONLY_IF_EDITED.contains(&name) && baseline.has_value(name, &wanted) && !is_reset_by_save {
-                self.messages
-                    .push(format!("{name}: keeping the run-time value '{current}', because the configured '{wanted}' was not edited"));
+            if RELOADED_ONLY_IF_EDITED.contains(&name)
+                && baseline.has_value(name, &wanted)
+                && !is_reset_by_save
+            {
+                self.messages.push(format!(
+                    "{name}: keeping the run-time value '{current}', because the configured \
+                     '{wanted}' was not edited"
+                ));
             } else if name == "replicaof" {
-                self.messages.push(format!("{name}: changing '{current}' to '{wanted}' needs a restart or the REPLICAOF command"));
+                self.messages.push(format!(
+                    "{name}: changing '{current}' to '{wanted}' needs a restart or the REPLICAOF \
+                     command"
+                ));
             } else if !is_live {
-                self.messages.push(format!("{name}: changing '{current}' to '{wanted}' needs a restart"));
+                self.messages.push(format!(
+                    "{name}: changing '{current}' to '{wanted}' needs a restart"
+                ));
             } else {
-                self.messages.extend((current != wanted).then(|| format!("{name}: changed from '{current}' to '{wanted}'")));
+                self.messages.extend(
+                    (current != wanted)
+                        .then(|| format!("{name}: changed from '{current}' to '{wanted}'")),
+                );
                 self.values.push((name, wanted));
                 reloads_files |= is_key_file;
             }
         }
         if reloads_files {
-            self.messages.push("certificates and keys reloaded".to_owned());
+            self.messages
+                .push("certificates and keys reloaded".to_owned());
         }
     }
 
-    fn compare_passwords(&mut self, before: &ConfiguredPasswords, after: &ConfiguredPasswords) -> Result<(), String> {
-        for (name, before, after) in [("requirepass", &before.own, &after.own), ("masterauth", &before.origin, &after.origin)] {
+    fn compare_passwords(
+        &mut self,
+        before: &ConfiguredPasswords,
+        after: &ConfiguredPasswords,
+    ) -> Result<(), String> {
+        for (name, before, after) in [
+            ("requirepass", &before.own, &after.own),
+            ("masterauth", &before.origin, &after.origin),
+        ] {
             match after {
                 _ if before == after => {}
-                None => self.messages.push(format!("{name}: no longer configured; the current password stays in effect")),
+                None => self.messages.push(format!(
+                    "{name}: no longer configured; the current password stays in effect"
+                )),
                 Some(secret) => {
-                    let text =
-                        str::from_utf8(secret.bytes()).map_err(|_| format!("{name}: a password that is not UTF-8 needs a restart"))?;
+                    let text = str::from_utf8(secret.bytes()).map_err(|_| {
+                        format!("{name}: a password that is not UTF-8 needs a restart")
+                    })?;
                     self.values.push((name, text.to_owned()));
                     self.messages.push(format!("{name}: changed"));
                 }

@@ -11,12 +11,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sends a notification such as `STOPPING=1`, on a best-effort basis.
 pub(crate) fn notify(what: &str) {
-    let Some(place) = std::env::var("NOTIFY_SOCKET").ok().filter(|place| !place.is_empty()) else { return };
+    let Some(place) = std::env::var("NOTIFY_SOCKET")
+        .ok()
+        .filter(|place| !place.is_empty())
+    else {
+        return;
+    };
     let address = match place.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name),
         None => SocketAddr::from_pathname(&place),
     };
-    let sent = address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(what.as_bytes(), &address));
+    let sent = address
+        .and_then(|address| UnixDatagram::unbound()?.send_to_addr(what.as_bytes(), &address));
     if let Err(error) = sent {
         tracing::debug!(%error, "cannot notify the service manager");
     }
@@ -31,7 +37,10 @@ pub(crate) fn notify_when_ready(shared: Arc<SharedState>) {
     let spawned = waiter.spawn(move || {
         while !shared.loading.is_over() && !shared.is_stopping() {
             let (done, total) = shared.loading.progress();
-            notify(&format!("STATUS=loading the data set, {} % done", done.min(total) * 100 / total.max(1)));
+            notify(&format!(
+                "STATUS=loading the data set, {} % done",
+                done.min(total) * 100 / total.max(1)
+            ));
             std::thread::sleep(POLL_INTERVAL);
         }
         notify("READY=1\nSTATUS=serving");

@@ -17,7 +17,11 @@ pub(crate) struct SqlProgram {
 
 /// `$COREWHEEL_SQL`, or the file beside this executable. It may not exist.
 pub(crate) fn path() -> PathBuf {
-    let beside = || std::env::current_exe().unwrap_or_default().with_file_name("corewheel-sql");
+    let beside = || {
+        std::env::current_exe()
+            .unwrap_or_default()
+            .with_file_name("corewheel-sql")
+    };
     std::env::var_os("COREWHEEL_SQL").map_or_else(beside, PathBuf::from)
 }
 
@@ -27,7 +31,11 @@ impl SqlProgram {
         let number = |name: &str| settings.fixed.get(name)?.parse::<u32>().ok();
         let (port, path) = (u16::try_from(number("sql-port")?).ok()?, path());
         if !path.is_file() {
-            tracing::warn!("SQL is unavailable: {} is missing. In the source tree, run: {}", path.display(), build_command(&path));
+            tracing::warn!(
+                "SQL is unavailable: {} is missing. In the source tree, run: {}",
+                path.display(),
+                build_command(&path)
+            );
             return None;
         }
         let setup = json!({
@@ -35,12 +43,17 @@ impl SqlProgram {
             "socket": gateway.config.door.trim_start_matches('@'),
             "secret": gateway.config.secret,
             "is_replica_set": gateway.is_replica_set,
-            "addresses": addresses(&settings.bind).into_iter().map(|ip| SocketAddr::new(ip, port)).collect::<Vec<_>>(),
+            "addresses": addresses(&settings.bind)
+                .into_iter()
+                .map(|ip| SocketAddr::new(ip, port))
+                .collect::<Vec<_>>(),
             "takes_over": gateway.config.takes_over,
             "only_tls": gateway.config.only_tls,
             "connections_max": number("sql-max-connections").unwrap_or(1000),
             "query_memory_mib": number("sql-query-memory-mb").unwrap_or(1024),
-            "memory_mib": Some(SQL_MEMORY_MIB.get(settings)).filter(|mib| *mib > 0).unwrap_or((available_bytes() / 2) >> 20),
+            "memory_mib": Some(SQL_MEMORY_MIB.get(settings))
+                .filter(|mib| *mib > 0)
+                .unwrap_or((available_bytes() / 2) >> 20),
             "statement_timeout_s": number("sql-statement-timeout").unwrap_or(600),
         });
         Some(SqlProgram { path, setup })
@@ -49,7 +62,10 @@ impl SqlProgram {
 
 fn build_command(path: &Path) -> String {
     let build = "cargo build --release --manifest-path sql/Cargo.toml";
-    format!("{build} && install sql/target/release/corewheel-sql '{}'", path.display())
+    format!(
+        "{build} && install sql/target/release/corewheel-sql '{}'",
+        path.display()
+    )
 }
 
 impl Program for SqlProgram {
@@ -68,6 +84,9 @@ impl Program for SqlProgram {
         let sql: Vec<SocketAddr> = serde_json::from_str(report).ok()?;
         self.setup["addresses"] = json!(sql);
         self.setup["takes_over"] = json!(false);
-        Some(Bound { sql, ..Bound::default() })
+        Some(Bound {
+            sql,
+            ..Bound::default()
+        })
     }
 }

@@ -10,9 +10,13 @@ use std::{io, thread};
 /// The polling interval while the server loads its data.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Starts a thread. On a standalone server, it ends once the file exists. On a member, it then sleeps until the fork time changes.
+/// Starts a thread. On a standalone server, it ends once the file exists. On a member, it then
+/// sleeps until the fork time changes.
 pub(crate) fn watch(shared: Arc<SharedState>, dir: PathBuf) -> io::Result<()> {
-    thread::Builder::new().name("timeline".into()).spawn(move || run(&shared, &dir)).map(drop)
+    thread::Builder::new()
+        .name("timeline".into())
+        .spawn(move || run(&shared, &dir))
+        .map(drop)
 }
 
 fn run(shared: &SharedState, dir: &Path) {

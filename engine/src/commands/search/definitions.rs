@@ -17,23 +17,39 @@ use std::sync::Arc;
 
 pub(super) fn list<K: Kernel>(ctx: &CommandContext<'_, K>, db: Db, reply: &mut Reply<'_>) {
     let catalog = ctx.shared().catalog.get();
-    let names: Vec<&str> = catalog.iter().filter(|(other, _)| *other == db).map(|(_, schema)| schema.name()).collect();
+    let names: Vec<&str> = catalog
+        .iter()
+        .filter(|(other, _)| *other == db)
+        .map(|(_, schema)| schema.name())
+        .collect();
     reply.array(names.len());
     names.iter().for_each(|name| reply.bulk(name.as_bytes()));
 }
 
-pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
+pub(super) fn create<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+) -> Result<()> {
     let schema = Schema::parse_at(ctx.shared().feature_level(), args)?;
     check_paths(&schema)?;
     require_write_access(&restricted_user(ctx), request, &schema)?;
     change(ctx, request, |catalog| catalog.insert(request.db, schema))
 }
 
-pub(super) fn alter<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
-    ctx.shared().feature_level().require(FeatureLevel::V4, "FT.ALTER")?;
+pub(super) fn alter<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+) -> Result<()> {
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V4, "FT.ALTER")?;
     let user = restricted_user(ctx);
     change(ctx, request, |catalog| {
-        let schema = catalog.resolve(request.db, args[0]).ok_or_else(|| Error::new("Unknown", "index name"))?;
+        let schema = catalog
+            .resolve(request.db, args[0])
+            .ok_or_else(|| Error::new("Unknown", "index name"))?;
         require_write_access(&user, request, schema)?;
         let altered = schema.alter(&args[1..])?;
         check_paths(&altered).map(|()| catalog.replace(request.db, altered))
@@ -41,14 +57,26 @@ pub(super) fn alter<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 }
 
 /// `FT.ALIASADD` and `FT.ALIASUPDATE`.
-pub(super) fn set_alias<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]], may_replace: bool) -> Result<()> {
-    ctx.shared().feature_level().require(FeatureLevel::V4, "an index alias")?;
+pub(super) fn set_alias<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+    may_replace: bool,
+) -> Result<()> {
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V4, "an index alias")?;
     let (user, db, alias) = (restricted_user(ctx), request.db, args[0]);
     change(ctx, request, |catalog| {
-        let target = catalog.get(db, args[1]).ok_or_else(|| Error::new("Unknown", "index name (or name is an alias itself)"))?.clone();
+        let target = catalog
+            .get(db, args[1])
+            .ok_or_else(|| Error::new("Unknown", "index name (or name is an alias itself)"))?
+            .clone();
         require_write_access(&user, request, &target)?;
         match catalog.resolve(db, alias) {
-            Some(_) if catalog.get(db, alias).is_some() => Err(Error::new("Alias", "conflicts with an existing index name")),
+            Some(_) if catalog.get(db, alias).is_some() => {
+                Err(Error::new("Alias", "conflicts with an existing index name"))
+            }
             Some(_) if !may_replace => Err(Error::new("Alias", "already exists")),
             Some(previous) => require_write_access(&user, request, previous),
             None => Ok(()),
@@ -57,12 +85,24 @@ pub(super) fn set_alias<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     })
 }
 
-pub(super) fn remove_alias<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, alias: &[u8]) -> Result<()> {
-    ctx.shared().feature_level().require(FeatureLevel::V4, "an index alias")?;
+pub(super) fn remove_alias<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    alias: &[u8],
+) -> Result<()> {
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V4, "an index alias")?;
     let (user, db) = (restricted_user(ctx), request.db);
     change(ctx, request, |catalog| {
-        let target = catalog.resolve(db, alias).filter(|_| catalog.get(db, alias).is_none());
-        require_write_access(&user, request, target.ok_or_else(|| Error::new("Alias", "does not exist"))?)?;
+        let target = catalog
+            .resolve(db, alias)
+            .filter(|_| catalog.get(db, alias).is_none());
+        require_write_access(
+            &user,
+            request,
+            target.ok_or_else(|| Error::new("Alias", "does not exist"))?,
+        )?;
         catalog.remove_alias(db, alias);
         Ok(())
     })
@@ -70,21 +110,36 @@ pub(super) fn remove_alias<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
 
 /// Drops an index in this group, which is the first of a sharded cluster.
 pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, db: Db, schema: &Schema) {
-    ctx.shared().catalog.change(|catalog| catalog.remove(db, schema.name()));
+    ctx.shared()
+        .catalog
+        .change(|catalog| catalog.remove(db, schema.name()));
     commit(ctx, Value::Ok);
 }
 
 /// `FT.CONFIG SET`, for programs that set what is already the case.
 pub(super) fn confirm_setting(name: &[u8], value: &[u8]) -> Result<()> {
-    match search::settings().into_iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name)) {
+    match search::settings()
+        .into_iter()
+        .find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name))
+    {
         Some((_, fixed)) if fixed.as_bytes().eq_ignore_ascii_case(value) => Ok(()),
-        Some((name, fixed)) => Err(Error::syntax(format!("changing {name} is not supported; it is {fixed}"))),
-        None => Err(Error::syntax(format!("Invalid option: '{}' is not supported", name[..name.len().min(64)].escape_ascii()))),
+        Some((name, fixed)) => Err(Error::syntax(format!(
+            "changing {name} is not supported; it is {fixed}"
+        ))),
+        None => Err(Error::syntax(format!(
+            "Invalid option: '{}' is not supported",
+            name[..name.len().min(64)].escape_ascii()
+        ))),
     }
 }
 
-/// Changes the catalog, or has the first group of a sharded cluster run the request. `apply` must change nothing if it fails.
-fn change<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, apply: impl FnOnce(&mut Catalog) -> Result<()>) -> Result<()> {
+/// Changes the catalog, or has the first group of a sharded cluster run the request. `apply` must
+/// change nothing if it fails.
+fn change<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    apply: impl FnOnce(&mut Catalog) -> Result<()>,
+) -> Result<()> {
     change_with_reply(ctx, request, |catalog| apply(catalog).map(|()| Value::Ok))
 }
 
@@ -96,7 +151,13 @@ pub(super) fn change_with_reply<K: Kernel>(
     if ctx.spans_groups() {
         let (client, request) = (ctx.client(request), request.clone());
         ctx.reply_from_task(move |network, _| async move {
-            client.define(&network, request.proto, &request.args().iter_from(0).collect::<Vec<_>>()).await
+            client
+                .define(
+                    &network,
+                    request.proto,
+                    &request.args().iter_from(0).collect::<Vec<_>>(),
+                )
+                .await
         });
     } else {
         let value = ctx.shared().catalog.change(apply)?;
@@ -107,12 +168,25 @@ pub(super) fn change_with_reply<K: Kernel>(
 
 /// Replies once the system records are durable.
 fn commit<K: Kernel>(ctx: &mut CommandContext<'_, K>, value: Value) {
-    ctx.scatter(ShardQuery::Users, Box::new(move |_, _, reply| write_value(&value, reply)));
+    ctx.scatter(
+        ShardQuery::Users,
+        Box::new(move |_, _, reply| write_value(&value, reply)),
+    );
 }
 
-pub(super) fn require_write_access(user: &Option<Arc<User>>, request: &Request, schema: &Schema) -> Result<()> {
-    if user.as_ref().is_none_or(|user| covers(user, request, schema, Access::Write)) {
+pub(super) fn require_write_access(
+    user: &Option<Arc<User>>,
+    request: &Request,
+    schema: &Schema,
+) -> Result<()> {
+    if user
+        .as_ref()
+        .is_none_or(|user| covers(user, request, schema, Access::Write))
+    {
         return Ok(());
     }
-    Err(Error::new("NOPERM", "creating, changing or dropping an index needs write access to all keys with its prefixes"))
+    Err(Error::new(
+        "NOPERM",
+        "creating, changing or dropping an index needs write access to all keys with its prefixes",
+    ))
 }

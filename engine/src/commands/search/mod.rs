@@ -16,7 +16,11 @@ use shards::wire::Reply;
 use std::sync::Arc;
 
 /// Every `FT.*` command but those for suggestions, which are data commands.
-pub(super) fn handle<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn handle<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
     let reply = &mut Reply::new(out, request.proto);
     let args: Vec<&[u8]> = request.args().iter_from(1).collect();
     let started = match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
@@ -35,8 +39,11 @@ pub(super) fn handle<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         "ft.dictdel" => words::change_dictionary(ctx, request, &args, false),
         "ft.dictdump" => return words::dump_dictionary(ctx, request.db, args[0], reply),
         "ft.dropindex" => queries::start(ctx, request, Verb::Drop, &args),
-        "ft.explain" => queries::explain(ctx, request, &args).map(|text| reply.bulk(text.as_bytes())),
-        "ft.explaincli" => queries::explain(ctx, request, &args).map(|text| write_value(&text.split('\n').collect(), reply)),
+        "ft.explain" => {
+            queries::explain(ctx, request, &args).map(|text| reply.bulk(text.as_bytes()))
+        }
+        "ft.explaincli" => queries::explain(ctx, request, &args)
+            .map(|text| write_value(&text.split('\n').collect(), reply)),
         "ft.hybrid" => queries::hybrid(ctx, request, &args),
         "ft.info" => queries::start(ctx, request, Verb::Info, &args),
         "ft.profile" => queries::profile(ctx, request, &args),
@@ -53,10 +60,20 @@ pub(super) fn handle<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
 
 /// The caller, unless it may do everything.
 fn restricted_user<K: Kernel>(ctx: &mut CommandContext<'_, K>) -> Option<Arc<User>> {
-    ctx.connection()?.user.clone().filter(|user| !user.rights.is_all())
+    ctx.connection()?
+        .user
+        .clone()
+        .filter(|user| !user.rights.is_all())
 }
 
 /// Whether `user` has `access` to every key that the index can cover.
 fn covers(user: &User, request: &Request, schema: &Schema, access: Access) -> bool {
-    schema.prefixes().iter().all(|prefix| user.rights.allows_key_range(request.command, request.db, &KeyRange::prefix(prefix), access))
+    schema.prefixes().iter().all(|prefix| {
+        user.rights.allows_key_range(
+            request.command,
+            request.db,
+            &KeyRange::prefix(prefix),
+            access,
+        )
+    })
 }

@@ -1,6 +1,7 @@
 //! Sends a query to the cores or groups, and replies with the merged result or its first page.
 //!
-//! A ranked query takes two rounds. The first collects the statistics from which every shard then computes the same scores.
+//! A ranked query takes two rounds. The first collects the statistics from which every shard then
+//! computes the same scores.
 
 use super::replies::Timing;
 use super::words::DICTIONARIES;
@@ -13,7 +14,9 @@ use crate::shared_state::SharedState;
 use base::request::Request;
 use netio::Kernel;
 use persistence::records::catalog::unknown_index;
-use search::{Args, Error, Form, KeyFilter, Lexicon, Partial, Partitions, Plan, Result, Schema, Verb};
+use search::{
+    Args, Error, Form, KeyFilter, Lexicon, Partial, Partitions, Plan, Result, Schema, Verb,
+};
 use shards::share::Tenant;
 use shards::stores::{Access, write_value};
 use shards::wal::FeatureLevel;
@@ -21,38 +24,66 @@ use shards::wire::{Proto, Reply};
 use std::sync::Arc;
 
 /// Parses a request for an existing index, and starts it.
-pub(super) fn start<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, verb: Verb, args: &[&[u8]]) -> Result<()> {
+pub(super) fn start<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    verb: Verb,
+    args: &[&[u8]],
+) -> Result<()> {
     // Clients compare the whole text of the first two.
     let schema = find(ctx, request, args[0]).map_err(|error| match verb {
         Verb::Drop => Error::new("Unknown", "Index name"),
         Verb::Info => Error::new("Unknown", "index name"),
         _ => error,
     })?;
-    let plan = Plan::parse_with(schema.clone(), lexicon(ctx, request, schema.name()), verb, &args[1..])?;
+    let plan = Plan::parse_with(
+        schema.clone(),
+        lexicon(ctx, request, schema.name()),
+        verb,
+        &args[1..],
+    )?;
     if verb == Verb::Drop {
         definitions::require_write_access(&restricted_user(ctx), request, &plan.schema)?;
     }
     run(ctx, request, plan)
 }
 
-pub(super) fn explain<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<String> {
+pub(super) fn explain<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+) -> Result<String> {
     parse(ctx, request, args[0], "SEARCH", &args[1..])?.explain()
 }
 
-pub(super) fn hybrid<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
+pub(super) fn hybrid<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+) -> Result<()> {
     let plan = parse(ctx, request, args[0], "HYBRID", &args[1..])?;
     run(ctx, request, plan)
 }
 
 /// `FT.PROFILE index SEARCH|AGGREGATE|HYBRID [LIMITED] QUERY ...`
-pub(super) fn profile<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
+pub(super) fn profile<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+) -> Result<()> {
     let head = &mut Args::new(&args[1..]);
-    let kind = head.one_of(&["SEARCH", "AGGREGATE", "HYBRID"]).ok_or(Error::syntax("No `SEARCH`, `AGGREGATE`, or `HYBRID` provided"))?;
+    let kind = head
+        .one_of(&["SEARCH", "AGGREGATE", "HYBRID"])
+        .ok_or(Error::syntax(
+            "No `SEARCH`, `AGGREGATE`, or `HYBRID` provided",
+        ))?;
     let start = 3 + usize::from(head.keyword("LIMITED"));
     if !head.keyword("QUERY") {
         return Err(Error::syntax("The QUERY keyword is expected"));
     }
-    ctx.shared().feature_level().require(FeatureLevel::V4, "FT.PROFILE")?;
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V4, "FT.PROFILE")?;
     let mut plan = parse(ctx, request, args[0], kind, &args[start..])?;
     if plan.paging.is_some() {
         return Err(Error::syntax("FT.PROFILE does not support cursor"));
@@ -61,26 +92,61 @@ pub(super) fn profile<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     run(ctx, request, plan)
 }
 
-pub(super) fn spellcheck<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
-    let plan = Plan::parse_spellcheck(find(ctx, request, args[0])?, lexicon(ctx, request, DICTIONARIES).unwrap_or_default(), &args[1..])?;
+pub(super) fn spellcheck<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+) -> Result<()> {
+    let plan = Plan::parse_spellcheck(
+        find(ctx, request, args[0])?,
+        lexicon(ctx, request, DICTIONARIES).unwrap_or_default(),
+        &args[1..],
+    )?;
     run(ctx, request, plan)
 }
 
 /// Parses the arguments that follow the index name in `FT.SEARCH`, `FT.AGGREGATE` or `FT.HYBRID`.
-fn parse<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request, index: &[u8], kind: &str, args: &[&[u8]]) -> Result<Plan> {
+fn parse<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    request: &Request,
+    index: &[u8],
+    kind: &str,
+    args: &[&[u8]],
+) -> Result<Plan> {
     let schema = find(ctx, request, index)?;
     let synonyms = lexicon(ctx, request, schema.name());
     match kind {
         "HYBRID" => Plan::parse_hybrid(schema, synonyms, args),
-        _ => Plan::parse_with(schema, synonyms, if kind == "SEARCH" { Verb::Search } else { Verb::Aggregate }, args),
+        _ => Plan::parse_with(
+            schema,
+            synonyms,
+            if kind == "SEARCH" {
+                Verb::Search
+            } else {
+                Verb::Aggregate
+            },
+            args,
+        ),
     }
 }
 
-fn lexicon<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request, index: &str) -> Option<Arc<Lexicon>> {
-    ctx.shared().catalog.get().lexicon(request.db, index).cloned()
+fn lexicon<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    request: &Request,
+    index: &str,
+) -> Option<Arc<Lexicon>> {
+    ctx.shared()
+        .catalog
+        .get()
+        .lexicon(request.db, index)
+        .cloned()
 }
 
-pub(super) fn tag_values<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
+pub(super) fn tag_values<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+) -> Result<()> {
     let plan = Plan::parse_tag_values(find(ctx, request, args[0])?, &args[1..])?;
     run(ctx, request, plan)
 }
@@ -93,7 +159,10 @@ pub(super) fn read_cursor<K: Kernel>(
 ) -> Result<()> {
     let args = &mut Args::new(args);
     let (owner, id) = parse_cursor(ctx, request, args)?;
-    let (page, next) = ctx.shared().cursors.read(id, &owner, args, ctx.now().monotonic)?;
+    let (page, next) = ctx
+        .shared()
+        .cursors
+        .read(id, &owner, args, ctx.now().monotonic)?;
     replies::write_cursor_page(&page, next, reply);
     Ok(())
 }
@@ -108,25 +177,58 @@ pub(super) fn delete_cursor<K: Kernel>(
     ctx.shared().cursors.delete(id, &owner).map(|()| reply.ok())
 }
 
-fn parse_cursor<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &mut Args<'_>) -> Result<(Owner, u64)> {
+fn parse_cursor<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &mut Args<'_>,
+) -> Result<(Owner, u64)> {
     let schema = find(ctx, request, args.bytes("the index")?)?;
     Ok((owner(ctx, request, &schema), args.unsigned("the cursor")?))
 }
 
 fn owner<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, schema: &Schema) -> Owner {
-    let name = ctx.connection().map(|conn| conn.user_name().into()).unwrap_or_default();
-    Owner { db: request.db, index: schema.name().into(), name, rights: restricted_user(ctx).map(|user| user.rights.clone()) }
+    let name = ctx
+        .connection()
+        .map(|conn| conn.user_name().into())
+        .unwrap_or_default();
+    Owner {
+        db: request.db,
+        index: schema.name().into(),
+        name,
+        rights: restricted_user(ctx).map(|user| user.rights.clone()),
+    }
 }
 
 /// The cursor to open for the result, if the client wants one.
-fn opening<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: &Plan) -> Option<Opening> {
+fn opening<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    plan: &Plan,
+) -> Option<Opening> {
     let (paging, owner) = (plan.paging?, owner(ctx, request, &plan.schema));
-    let tenant = ctx.tenant_of().unwrap_or_else(|| Tenant::User(owner.name.as_slice().into()));
-    Some(Opening { owner, tenant, paging, entropy: ctx.entropy(), at: ctx.now().monotonic })
+    let tenant = ctx
+        .tenant_of()
+        .unwrap_or_else(|| Tenant::User(owner.name.as_slice().into()));
+    Some(Opening {
+        owner,
+        tenant,
+        paging,
+        entropy: ctx.entropy(),
+        at: ctx.now().monotonic,
+    })
 }
 
-fn find<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request, name: &[u8]) -> Result<Arc<Schema>> {
-    ctx.shared().catalog.get().resolve(request.db, name).cloned().ok_or_else(|| unknown_index(name))
+fn find<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    request: &Request,
+    name: &[u8],
+) -> Result<Arc<Schema>> {
+    ctx.shared()
+        .catalog
+        .get()
+        .resolve(request.db, name)
+        .cloned()
+        .ok_or_else(|| unknown_index(name))
 }
 
 fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan) -> Result<()> {
@@ -146,7 +248,11 @@ fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan
 fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, mut plan: Plan) {
     let (client, mut opening) = (ctx.client(&request), opening(ctx, &request, &plan));
     ctx.reply_from_task(move |network, shared| async move {
-        let (mut args, mut out, started_ns) = (Vec::from_iter(request.args().iter_from(0)), Vec::new(), network.now_ns());
+        let (mut args, mut out, started_ns) = (
+            Vec::from_iter(request.args().iter_from(0)),
+            Vec::new(),
+            network.now_ns(),
+        );
         // An alias may change while the groups are asked.
         let schema = plan.schema.clone();
         args[1] = schema.name().as_bytes();
@@ -157,10 +263,19 @@ fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, m
         if plan.verb == Verb::Drop && merged.is_ok() {
             return client.define(&network, request.proto, &args[..2]).await;
         }
-        let timing = Timing { total_ns: network.now_ns().saturating_sub(started_ns), cores: Vec::new() };
-        opening.iter_mut().for_each(|opening| opening.at.0 += timing.total_ns);
+        let timing = Timing {
+            total_ns: network.now_ns().saturating_sub(started_ns),
+            cores: Vec::new(),
+        };
+        opening
+            .iter_mut()
+            .for_each(|opening| opening.at.0 += timing.total_ns);
         let reply = &mut Reply::new(&mut out, request.proto);
-        if let Err(error) = merged.and_then(|merged| Ok(write_result(&shared, &plan, merged, opening, &timing, reply)?)) {
+        if let Err(error) = merged.and_then(|merged| {
+            Ok(write_result(
+                &shared, &plan, merged, opening, &timing, reply,
+            )?)
+        }) {
             reply.error(&error.to_string());
         }
         Ok(out)
@@ -168,12 +283,27 @@ fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, m
 }
 
 /// If `next` is given, `plan` collects its statistics.
-fn run_on_cores<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan, next: Option<Plan>, timing: Timing) {
+fn run_on_cores<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    plan: Plan,
+    next: Option<Plan>,
+    timing: Timing,
+) {
     let (command, db) = (request.command, request.db);
-    let reader = restricted_user(ctx).filter(|user| plan.verb != Verb::Drop && !covers(user, request, &plan.schema, Access::Read));
+    let reader = restricted_user(ctx).filter(|user| {
+        plan.verb != Verb::Drop && !covers(user, request, &plan.schema, Access::Read)
+    });
     let address = reader.as_ref().map_or(0, |user| Arc::as_ptr(user).addr());
-    let readable = reader.map(|user| -> KeyFilter { Arc::new(move |key| user.rights.allows_store_key(command, db, key, Access::Read)) });
-    let query = Arc::new(IndexQuery { request: request.clone(), plan: Arc::new(plan), readable, reader: address });
+    let readable = reader.map(|user| -> KeyFilter {
+        Arc::new(move |key| user.rights.allows_store_key(command, db, key, Access::Read))
+    });
+    let query = Arc::new(IndexQuery {
+        request: request.clone(),
+        plan: Arc::new(plan),
+        readable,
+        reader: address,
+    });
     let sent = ShardQuery::Index(query.clone());
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         if let Err(error) = gather(ctx, &query, next, timing, responses, reply) {
@@ -195,10 +325,17 @@ fn gather<K: Kernel>(
     let (mut merged, mut outcome, mut total_ns) = (Partial::default(), Ok(()), 0);
     timing.cores.resize(responses.len(), (0, 0));
     for (response, core) in responses.into_iter().zip(&mut timing.cores) {
-        let ShardResponse::Index { result, busy_ns } = response else { unreachable!("the query was for an index") };
+        let ShardResponse::Index { result, busy_ns } = response else {
+            unreachable!("the query was for an index")
+        };
         total_ns += busy_ns;
-        *core = (core.0 + busy_ns, result.as_ref().as_ref().map_or(0, Partial::matches));
-        outcome = outcome.and(*result).and_then(|partial| merged.merge(plan, partial));
+        *core = (
+            core.0 + busy_ns,
+            result.as_ref().as_ref().map_or(0, Partial::matches),
+        );
+        outcome = outcome
+            .and(*result)
+            .and_then(|partial| merged.merge(plan, partial));
     }
     ctx.count_deferred(request, total_ns, outcome.is_err());
     outcome?;
@@ -227,14 +364,27 @@ fn write_result(
     reply: &mut Reply<'_>,
 ) -> Result<()> {
     if plan.verb == Verb::Info {
-        write_value(&search::describe(&plan.schema, merged, reply.proto() == Proto::Resp3), reply);
+        write_value(
+            &search::describe(&plan.schema, merged, reply.proto() == Proto::Resp3),
+            reply,
+        );
     } else if let Some(opening) = opening {
-        let (page, next) = shared.cursors.open(&shared.shares.cursor_bytes, opening, merged.into_page(plan)?)?;
+        let (page, next) = shared.cursors.open(
+            &shared.shares.cursor_bytes,
+            opening,
+            merged.into_page(plan)?,
+        )?;
         replies::write_cursor_page(&page, next, reply);
     } else if plan.form == Form::Corrections {
         replies::write_corrections(&merged.into_corrections(plan), reply);
     } else if plan.is_profiled {
-        replies::write_profile(plan, &merged.into_page(plan)?, timing, &plan.explain()?, reply);
+        replies::write_profile(
+            plan,
+            &merged.into_page(plan)?,
+            timing,
+            &plan.explain()?,
+            reply,
+        );
     } else {
         replies::write_page(plan, &merged.into_page(plan)?, timing, reply);
     }

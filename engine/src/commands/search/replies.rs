@@ -26,7 +26,13 @@ fn milliseconds(ns: u64) -> f64 {
 
 pub(super) fn write_page(plan: &Plan, page: &Page, timing: &Timing, reply: &mut Reply<'_>) {
     if plan.form == Form::Tags {
-        let tags = || page.records.iter().flat_map(|record| &record.fields).map(|(_, tag)| tag).filter(|tag| **tag != Value::Null);
+        let tags = || {
+            page.records
+                .iter()
+                .flat_map(|record| &record.fields)
+                .map(|(_, tag)| tag)
+                .filter(|tag| **tag != Value::Null)
+        };
         reply.set(tags().count());
         tags().for_each(|tag| write_value(tag, reply));
     } else if plan.form == Form::Hybrid {
@@ -35,18 +41,41 @@ pub(super) fn write_page(plan: &Plan, page: &Page, timing: &Timing, reply: &mut 
         reply.integer(page.total as i64);
         reply.status("results");
         reply.array(page.records.len());
-        page.records.iter().for_each(|record| write_record(Shape { has_key: false, has_fields: true }, record, reply, |_, _| {}));
+        page.records.iter().for_each(|record| {
+            write_record(
+                Shape {
+                    has_key: false,
+                    has_fields: true,
+                },
+                record,
+                reply,
+                |_, _| {},
+            )
+        });
         reply.status("warnings");
         reply.array(0);
         reply.status("execution_time");
         reply.double(milliseconds(timing.total_ns));
     } else {
-        write(Shape { has_key: plan.verb == Verb::Search, has_fields: !plan.omits_content }, page, reply);
+        write(
+            Shape {
+                has_key: plan.verb == Verb::Search,
+                has_fields: !plan.omits_content,
+            },
+            page,
+            reply,
+        );
     }
 }
 
 /// `tree` is the parsed query.
-pub(super) fn write_profile(plan: &Plan, page: &Page, timing: &Timing, tree: &str, reply: &mut Reply<'_>) {
+pub(super) fn write_profile(
+    plan: &Plan,
+    page: &Page,
+    timing: &Timing,
+    tree: &str,
+    reply: &mut Reply<'_>,
+) {
     let is_map = reply.proto() == Proto::Resp3;
     let label = |reply: &mut Reply<'_>, name| {
         if is_map {
@@ -114,8 +143,11 @@ pub(super) fn write_corrections(corrections: &[Correction], reply: &mut Reply<'_
 
 /// `FT.CONFIG GET`
 pub(super) fn write_settings(name: &[u8], reply: &mut Reply<'_>) {
-    let settings =
-        Vec::from_iter(search::settings().into_iter().filter(|(known, _)| name == b"*" || known.as_bytes().eq_ignore_ascii_case(name)));
+    let settings = Vec::from_iter(
+        search::settings()
+            .into_iter()
+            .filter(|(known, _)| name == b"*" || known.as_bytes().eq_ignore_ascii_case(name)),
+    );
     let is_map = reply.proto() == Proto::Resp3;
     if is_map {
         reply.map(settings.len())
@@ -134,18 +166,31 @@ pub(super) fn write_settings(name: &[u8], reply: &mut Reply<'_>) {
 /// `next` is the cursor's ID, or zero after its last page.
 pub(super) fn write_cursor_page(page: &Page, next: u64, reply: &mut Reply<'_>) {
     reply.array(2);
-    write(Shape { has_key: false, has_fields: true }, page, reply);
+    write(
+        Shape {
+            has_key: false,
+            has_fields: true,
+        },
+        page,
+        reply,
+    );
     reply.integer(next as i64);
 }
 
 fn write(shape: Shape, page: &Page, reply: &mut Reply<'_>) {
     let parts = |record: &Record| {
-        usize::from(shape.has_key) + usize::from(record.score.is_some()) + record.extras.len() + usize::from(shape.has_fields)
+        usize::from(shape.has_key)
+            + usize::from(record.score.is_some())
+            + record.extras.len()
+            + usize::from(shape.has_fields)
     };
     if reply.proto() == Proto::Resp2 {
         reply.array(1 + page.records.iter().map(parts).sum::<usize>());
         reply.integer(page.total as i64);
-        return page.records.iter().for_each(|record| write_record(shape, record, reply, |_, _| {}));
+        return page
+            .records
+            .iter()
+            .for_each(|record| write_record(shape, record, reply, |_, _| {}));
     }
     reply.map(5);
     reply.status("attributes");
@@ -166,7 +211,12 @@ fn write(shape: Shape, page: &Page, reply: &mut Reply<'_>) {
     reply.array(0);
 }
 
-fn write_record(shape: Shape, record: &Record, reply: &mut Reply<'_>, label: impl Fn(&mut Reply<'_>, &str)) {
+fn write_record(
+    shape: Shape,
+    record: &Record,
+    reply: &mut Reply<'_>,
+    label: impl Fn(&mut Reply<'_>, &str),
+) {
     if shape.has_key {
         label(reply, "id");
         reply.bulk(&record.key);

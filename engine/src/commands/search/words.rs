@@ -13,25 +13,52 @@ use shards::wire::Reply;
 /// The catalog keeps the dictionaries under this index name.
 pub(super) const DICTIONARIES: &str = "";
 
-/// `FT.SYNUPDATE index group [SKIPINITIALSCAN] word...`. Synonyms expand queries, so there is no scan to skip.
-pub(super) fn add_synonyms<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
-    ctx.shared().feature_level().require(FeatureLevel::V4, "FT.SYNUPDATE")?;
-    let (user, words) = (restricted_user(ctx), &args[2 + usize::from(args[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN"))..]);
+/// `FT.SYNUPDATE index group [SKIPINITIALSCAN] word...`. Synonyms expand queries, so there is no
+/// scan to skip.
+pub(super) fn add_synonyms<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+) -> Result<()> {
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V4, "FT.SYNUPDATE")?;
+    let (user, words) = (
+        restricted_user(ctx),
+        &args[2 + usize::from(args[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN"))..],
+    );
     change_with_reply(ctx, request, |catalog| {
-        let schema = catalog.resolve(request.db, args[0]).ok_or_else(|| Error::new("Unknown", "index name"))?.clone();
+        let schema = catalog
+            .resolve(request.db, args[0])
+            .ok_or_else(|| Error::new("Unknown", "index name"))?
+            .clone();
         require_write_access(&user, request, &schema)?;
         catalog.change_lexicon(request.db, schema.name(), |lexicon| {
-            words.iter().try_for_each(|word| lexicon.insert_folded(args[1], word).map(drop))
+            words
+                .iter()
+                .try_for_each(|word| lexicon.insert_folded(args[1], word).map(drop))
         })?;
         Ok(Value::Ok)
     })
 }
 
 /// `FT.SYNDUMP index`
-pub(super) fn dump_synonyms<K: Kernel>(ctx: &CommandContext<'_, K>, db: Db, name: &[u8], reply: &mut Reply<'_>) -> Result<()> {
+pub(super) fn dump_synonyms<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    db: Db,
+    name: &[u8],
+    reply: &mut Reply<'_>,
+) -> Result<()> {
     let catalog = ctx.shared().catalog.get();
-    let schema = catalog.resolve(db, name).ok_or_else(|| Error::new("Unknown", "index name"))?;
-    let entries = Vec::from_iter(catalog.lexicon(db, schema.name()).into_iter().flat_map(|lexicon| lexicon.entries()));
+    let schema = catalog
+        .resolve(db, name)
+        .ok_or_else(|| Error::new("Unknown", "index name"))?;
+    let entries = Vec::from_iter(
+        catalog
+            .lexicon(db, schema.name())
+            .into_iter()
+            .flat_map(|lexicon| lexicon.entries()),
+    );
     let words = || entries.chunk_by(|a, b| a.0 == b.0);
     reply.map(words().count());
     for groups in words() {
@@ -43,20 +70,46 @@ pub(super) fn dump_synonyms<K: Kernel>(ctx: &CommandContext<'_, K>, db: Db, name
 }
 
 /// `FT.DICTADD` and `FT.DICTDEL`, which reply with the number of words that changed.
-pub(super) fn change_dictionary<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]], adds: bool) -> Result<()> {
-    ctx.shared().feature_level().require(FeatureLevel::V4, "a spelling dictionary")?;
+pub(super) fn change_dictionary<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+    adds: bool,
+) -> Result<()> {
+    ctx.shared()
+        .feature_level()
+        .require(FeatureLevel::V4, "a spelling dictionary")?;
     change_with_reply(ctx, request, |catalog| {
         catalog.change_lexicon(request.db, DICTIONARIES, |lexicon| {
-            let changed = args[1..].iter().map(|word| if adds { lexicon.insert(args[0], word) } else { Ok(lexicon.remove(args[0], word)) });
-            changed.map(|changed| changed.map(i64::from)).sum::<Result<i64>>().map(Value::Integer)
+            let changed = args[1..].iter().map(|word| {
+                if adds {
+                    lexicon.insert(args[0], word)
+                } else {
+                    Ok(lexicon.remove(args[0], word))
+                }
+            });
+            changed
+                .map(|changed| changed.map(i64::from))
+                .sum::<Result<i64>>()
+                .map(Value::Integer)
         })
     })
 }
 
 /// `FT.DICTDUMP dictionary`
-pub(super) fn dump_dictionary<K: Kernel>(ctx: &CommandContext<'_, K>, db: Db, name: &[u8], reply: &mut Reply<'_>) {
+pub(super) fn dump_dictionary<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    db: Db,
+    name: &[u8],
+    reply: &mut Reply<'_>,
+) {
     let catalog = ctx.shared().catalog.get();
-    let words = Vec::from_iter(catalog.lexicon(db, DICTIONARIES).into_iter().flat_map(|lexicon| lexicon.words(name)));
+    let words = Vec::from_iter(
+        catalog
+            .lexicon(db, DICTIONARIES)
+            .into_iter()
+            .flat_map(|lexicon| lexicon.words(name)),
+    );
     reply.array(words.len());
     words.iter().for_each(|word| reply.bulk(word));
 }

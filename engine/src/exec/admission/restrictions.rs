@@ -9,7 +9,8 @@ use shards::acl::by_number;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use shards::wire::Args;
 
-/// The restrictions on one connection's requests. They hold until it runs a command on the general path.
+/// The restrictions on one connection's requests. They hold until it runs a command on the general
+/// path.
 #[derive(Clone, Copy)]
 pub(crate) struct Restrictions(u8);
 
@@ -27,13 +28,27 @@ impl Restrictions {
 
     /// Whether a single-shard request must take the general path.
     #[inline]
-    pub(crate) fn apply_to<'a>(self, conn: &Connection, number: u16, args: impl FnOnce() -> Args<'a>, settings: &Settings) -> bool {
+    pub(crate) fn apply_to<'a>(
+        self,
+        conn: &Connection,
+        number: u16,
+        args: impl FnOnce() -> Args<'a>,
+        settings: &Settings,
+    ) -> bool {
         self.0 != 0 && self.match_request(conn, number, args(), settings)
     }
 
     #[inline(never)]
-    fn match_request(self, conn: &Connection, number: u16, args: Args<'_>, settings: &Settings) -> bool {
-        let (command, has) = (COMMANDS_BY_NUMBER[usize::from(number)], |bit: u8| self.0 & bit != 0);
+    fn match_request(
+        self,
+        conn: &Connection,
+        number: u16,
+        args: Args<'_>,
+        settings: &Settings,
+    ) -> bool {
+        let (command, has) = (COMMANDS_BY_NUMBER[usize::from(number)], |bit: u8| {
+            self.0 & bit != 0
+        });
         let may_access_audited_key = || {
             let mut keys = keys_of(command, args);
             keys.len() == 0
@@ -44,32 +59,45 @@ impl Restrictions {
             || (has(Self::WRITES) && command.flags.has_any(Flags::WRITE | Flags::MAY_REPLICATE))
             // The general path records a denial, and resolves namespace names.
             || (has(Self::ACL) && conn.check(number, args, conn.db, &by_number).is_err())
-            || (has(Self::AUDITED_COMMANDS) && is_audited_command(number) && keys_of(command, args).len() == 0)
+            || (
+                has(Self::AUDITED_COMMANDS)
+                    && is_audited_command(number)
+                    && keys_of(command, args).len() == 0
+            )
             || (has(Self::AUDITED_KEYS) && may_access_audited_key())
     }
 }
 
 impl<K: Kernel> Core<K> {
-    /// Every state in which [`Core::admit`] can stop a single-shard request must show here. Only partitions that are not served do
-    /// not: the parser changes the route of their requests.
+    /// Every state in which [`Core::admit`] can stop a single-shard request must show here. Only
+    /// partitions that are not served do not: the parser changes the route of their requests.
     ///
-    /// Other cores change some of these states without a message, so the word is computed for each run of a connection's input.
-    /// Without `may_write`, it omits the states that only stop writes.
+    /// Other cores change some of these states without a message, so the word is computed for each
+    /// run of a connection's input. Without `may_write`, it omits the states that only stop writes.
     #[inline]
     pub(crate) fn restrictions(&self, conn: &Connection, may_write: bool) -> Restrictions {
         if !conn.authenticated || conn.modes.has(Modes::PER_REQUEST) {
             return Restrictions(Restrictions::ALL);
         }
         let bit = |bit: u8, is_set: bool| if is_set { bit } else { 0 };
-        let is_unavailable = self.is_loading() || self.transfer.is_busy() || self.shared.busy_scripts.is_held();
-        let mut bits = bit(Restrictions::ALL, is_unavailable || self.monitors.is_active())
-            | bit(Restrictions::ACL, conn.modes.has(Modes::CHECKED))
+        let is_unavailable =
+            self.is_loading() || self.transfer.is_busy() || self.shared.busy_scripts.is_held();
+        let mut bits = bit(
+            Restrictions::ALL,
+            is_unavailable || self.monitors.is_active(),
+        ) | bit(Restrictions::ACL, conn.modes.has(Modes::CHECKED))
             | bit(Restrictions::AUDITED_COMMANDS, self.shared.audit.is_on())
             | bit(Restrictions::AUDITED_KEYS, self.shared.accesses.is_on());
         if !conn.modes.has(Modes::SOURCE) {
             let pause = self.clients.pause();
-            bits |= bit(Restrictions::ALL, self.read_restriction().is_some() || pause.is_some_and(|pause| !pause.writes_only))
-                | bit(Restrictions::WRITES, may_write && (pause.is_some() || self.is_read_only() || self.write_error().is_some()));
+            bits |= bit(
+                Restrictions::ALL,
+                self.read_restriction().is_some() || pause.is_some_and(|pause| !pause.writes_only),
+            ) | bit(
+                Restrictions::WRITES,
+                may_write
+                    && (pause.is_some() || self.is_read_only() || self.write_error().is_some()),
+            );
         }
         Restrictions(bits)
     }

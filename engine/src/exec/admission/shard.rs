@@ -1,4 +1,5 @@
-//! Admission on a shard: whether its WAL, its namespaces and the server's memory can take a write, and whether it still has a read's keys.
+//! Admission on a shard: whether its WAL, its namespaces and the server's memory can take a write,
+//! and whether it still has a read's keys.
 
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::exec::memory_limit::may_be_large;
@@ -15,24 +16,33 @@ pub(crate) const MAY_ALLOCATE: Flags = Flags::DENYOOM.and(Flags::MAY_GROW);
 /// A shard admits every command that has none of these flags.
 pub(crate) const NEEDS_ADMISSION: Flags = MAY_ALLOCATE.and(Flags::WRITE);
 
-const NEEDS_UPGRADE: &[u8] =
-    b"-UPGRADE this command needs a higher feature level; upgrade every node, then run `corewheel cluster finalize-upgrade`\r\n";
+const NEEDS_UPGRADE: &[u8] = b"-UPGRADE this command needs a higher feature level; upgrade every \
+    node, then run `corewheel cluster finalize-upgrade`\r\n";
 
-/// The core whose keys a shard holds, for work that spans several. `None` if it has all keys of the work.
+/// The core whose keys a shard holds, for work that spans several. `None` if it has all keys of the
+/// work.
 pub(crate) type Owner = Option<(SlotMap, CoreId)>;
 
 /// What a shard is asked to accept.
 #[derive(Clone, Copy)]
 pub(crate) enum Demand<'a> {
-    /// The command that runs next. [`Executor::granted`] is set if its transaction was already admitted.
+    /// The command that runs next. [`Executor::granted`] is set if its transaction was already
+    /// admitted.
     Command(&'a Job<'a>, &'a Command),
     /// A write that is about to be sent to several shards, where it must not fail for its size.
     CrossShard(&'a Request),
-    /// This shard's part of a transaction, as a whole. Its `requests` are checked against their namespaces.
-    Part { requests: &'a [Request], owner: Owner, writes: bool, needs_memory: bool },
+    /// This shard's part of a transaction, as a whole. Its `requests` are checked against their
+    /// namespaces.
+    Part {
+        requests: &'a [Request],
+        owner: Owner,
+        writes: bool,
+        needs_memory: bool,
+    },
     /// Only the size of a script's command. The rest is checked when it runs.
     Size(&'a Request),
-    /// A command that may use the [reserves](crate::memory::reserve), because its transaction or script must not stop halfway.
+    /// A command that may use the [reserves](crate::memory::reserve), because its transaction or
+    /// script must not stop halfway.
     Reserve(&'a Request, Owner),
     /// Memory outside the shard, such as a queued command's.
     Memory,
@@ -41,16 +51,26 @@ pub(crate) enum Demand<'a> {
 impl<'a> Demand<'a> {
     /// The part of `requests` on the shard of `owner`.
     pub(crate) fn part(requests: &'a [Request], owner: Owner) -> Demand<'a> {
-        let has = |flags| requests.iter().any(|request| command_of(request).flags.has(flags));
+        let has = |flags| {
+            requests
+                .iter()
+                .any(|request| command_of(request).flags.has(flags))
+        };
         let writes = has(Flags::WRITE);
-        Demand::Part { requests: if writes { requests } else { &[] }, owner, writes, needs_memory: writes && has(Flags::DENYOOM) }
+        Demand::Part {
+            requests: if writes { requests } else { &[] },
+            owner,
+            writes,
+            needs_memory: writes && has(Flags::DENYOOM),
+        }
     }
 }
 
 impl Executor {
     /// Accepts a demand, evicting keys if that is needed and allowed, or returns the error reply.
     ///
-    /// The WAL comes first, so that a refused write evicts nothing. A namespace evicts its own keys before the server evicts others.
+    /// The WAL comes first, so that a refused write evicts nothing. A namespace evicts its own keys
+    /// before the server evicts others.
     #[inline(always)]
     pub(crate) fn admit(&mut self, demand: Demand<'_>, now: u64) -> Result<(), &'static [u8]> {
         if self.journal.is_on()
@@ -71,11 +91,15 @@ impl Executor {
         self.journal.refuses_all() || self.quotas.rule_writes()
     }
 
-    /// Whether a follower has released the partition of one of a request's keys since the request was admitted.
+    /// Whether a follower has released the partition of one of a request's keys since the request
+    /// was admitted.
     #[inline(never)]
     pub(crate) fn has_released_keys(&self, job: &Job<'_>) -> bool {
         let mut keys = keys_of(COMMANDS_BY_NUMBER[usize::from(job.command)], job.args);
-        keys.any(|index| self.shard.has_released(PartitionId::of(Slot::of(job.args.get(index)))))
+        keys.any(|index| {
+            self.shard
+                .has_released(PartitionId::of(Slot::of(job.args.get(index))))
+        })
     }
 
     /// Counts a rejected command and its error reply.
@@ -92,8 +116,15 @@ impl Executor {
             Demand::Command(_, command) if !command.flags.has(Flags::WRITE) => None,
             Demand::Command(job, _) if self.lacks_level(job.command) => Some(NEEDS_UPGRADE),
             Demand::CrossShard(request) if self.lacks_level(request.command) => Some(NEEDS_UPGRADE),
-            Demand::Command(job, command) => wal.refusal(command, job.args, job.db, wal.carried_bytes(&self.shard, job, command)),
-            Demand::CrossShard(request) => wal.refusal(command_of(request), request.args(), request.db, 0),
+            Demand::Command(job, command) => wal.refusal(
+                command,
+                job.args,
+                job.db,
+                wal.carried_bytes(&self.shard, job, command),
+            ),
+            Demand::CrossShard(request) => {
+                wal.refusal(command_of(request), request.args(), request.db, 0)
+            }
             Demand::Part { writes, .. } => (writes && wal.refuses_all()).then(|| wal.write_error()),
             Demand::Size(_) | Demand::Reserve(..) | Demand::Memory => None,
         }
@@ -111,20 +142,32 @@ impl Executor {
         }
         match demand {
             Demand::Command(_, command) if !command.flags.has(Flags::WRITE) => None,
-            Demand::Command(job, command) if !self.granted => self.namespace_error(command, job.args, job.db, now),
+            Demand::Command(job, command) if !self.granted => {
+                self.namespace_error(command, job.args, job.db, now)
+            }
             Demand::Command(job, command) if command.flags.has(Flags::AMPLIFIES) => {
                 // What it will add may depend on the transaction's earlier commands.
-                (self.write_size_error(command, job.args, job.db, now))
-                    .or_else(|| self.namespace_reserve_error(other_db(command, job.args).unwrap_or(job.db), None, now))
+                (self.write_size_error(command, job.args, job.db, now)).or_else(|| {
+                    self.namespace_reserve_error(
+                        other_db(command, job.args).unwrap_or(job.db),
+                        None,
+                        now,
+                    )
+                })
             }
             Demand::CrossShard(request) | Demand::Size(request) => {
                 self.size_limit_error(command_of(request), request.args(), request.db, now)
             }
-            Demand::Part { requests, owner, .. } => growing(requests)
+            Demand::Part {
+                requests, owner, ..
+            } => growing(requests)
                 .find_map(|request| self.namespace_reserve_error(request.db, None, now))
                 .or_else(|| self.transaction_limit_error(requests, |key| owns(owner, key), now)),
             Demand::Reserve(request, owner) => {
-                let (db, core) = (other_db(command_of(request), request.args()).unwrap_or(request.db), owner.map(|(_, core)| core));
+                let (db, core) = (
+                    other_db(command_of(request), request.args()).unwrap_or(request.db),
+                    owner.map(|(_, core)| core),
+                );
                 (self.size_limit_error(command_of(request), request.args(), request.db, now))
                     .or_else(|| self.namespace_reserve_error(db, core, now))
                     .or_else(|| self.key_reserve_error(request, core, |key| owns(owner, key), now))
@@ -140,7 +183,10 @@ impl Executor {
                 self.shard.backlog_refusal(command, job.args, job.db, now)
             }
             Demand::Part { requests, .. } if self.shard.tracks_changes() => {
-                requests.iter().find_map(|request| self.shard.backlog_refusal(command_of(request), request.args(), request.db, now))
+                requests.iter().find_map(|request| {
+                    self.shard
+                        .backlog_refusal(command_of(request), request.args(), request.db, now)
+                })
             }
             _ => None,
         }
@@ -156,15 +202,21 @@ impl Executor {
                 {
                     return Some(error);
                 }
-                let is_refused = !self.shard.make_room(now) && self.is_refused_when_full(job, command);
+                let is_refused =
+                    !self.shard.make_room(now) && self.is_refused_when_full(job, command);
                 // An admitted command logs the evictions together with its own changes.
                 if is_refused && (self.journal.is_on() || self.effects.is_on()) {
                     self.tell_removed(now);
                 }
                 is_refused.then_some(OUT_OF_MEMORY)
             }
-            Demand::Part { requests, needs_memory, .. } => self.arguments_error(requests, now).or_else(|| {
-                let is_full = (needs_memory && !self.has_room(now)) || (growing(requests).next().is_some() && self.lacks_reserve(now));
+            Demand::Part {
+                requests,
+                needs_memory,
+                ..
+            } => self.arguments_error(requests, now).or_else(|| {
+                let is_full = (needs_memory && !self.has_room(now))
+                    || (growing(requests).next().is_some() && self.lacks_reserve(now));
                 is_full.then_some(OUT_OF_MEMORY)
             }),
             Demand::CrossShard(request) | Demand::Size(request) | Demand::Reserve(request, _)
@@ -175,9 +227,9 @@ impl Executor {
             }
             // These claim their memory as a command or in parts, when they run.
             Demand::CrossShard(_) | Demand::Size(_) => None,
-            Demand::Reserve(request, _) => {
-                self.arguments_error(std::slice::from_ref(request), now).or_else(|| self.lacks_reserve(now).then_some(OUT_OF_MEMORY))
-            }
+            Demand::Reserve(request, _) => self
+                .arguments_error(std::slice::from_ref(request), now)
+                .or_else(|| self.lacks_reserve(now).then_some(OUT_OF_MEMORY)),
             Demand::Memory => (!self.has_room(now)).then_some(OUT_OF_MEMORY),
         }
     }
@@ -189,7 +241,9 @@ fn command_of(request: &Request) -> &'static Command {
 
 /// The requests that a full server or namespace runs on its reserve.
 fn growing(requests: &[Request]) -> impl Iterator<Item = &Request> {
-    requests.iter().filter(|request| command_of(request).flags.has(Flags::MAY_GROW))
+    requests
+        .iter()
+        .filter(|request| command_of(request).flags.has(Flags::MAY_GROW))
 }
 
 fn owns(owner: Owner, key: &[u8]) -> bool {

@@ -1,6 +1,9 @@
 //! Tracks this core's blocked connections, and retries those whose keys span several cores.
 
-use super::{Blocked, Client, Sockets, UnblockReason, WaitRegistration, WaitStep, awaited, deadline_after, is_null_reply};
+use super::{
+    Blocked, Client, Sockets, UnblockReason, WaitRegistration, WaitStep, awaited, deadline_after,
+    is_null_reply,
+};
 use crate::exec::executor::Executor;
 use crate::net::clients::Clients;
 use crate::net::connection::Modes;
@@ -56,7 +59,8 @@ pub(crate) enum Ended {
     DelegatedTo(CoreId, ReplyHandle),
 }
 
-/// What the event loop does after a step of [`Waits`]. A step reads nothing that its own actions can change.
+/// What the event loop does after a step of [`Waits`]. A step reads nothing that its own actions
+/// can change.
 pub(super) enum Action {
     /// Sends a step to a key owner.
     Send(CoreId, WaitStep),
@@ -82,30 +86,58 @@ pub(crate) struct Waits<'a> {
 impl Blocked {
     /// The connections that are blocked in a selected request, in a deterministic order.
     pub(crate) fn clients_where(&self, select: impl Fn(&Request) -> bool) -> Vec<ConnId> {
-        let selected = self.connections.iter().filter(|(_, blocked)| select(&blocked.request));
+        let selected = self
+            .connections
+            .iter()
+            .filter(|(_, blocked)| select(&blocked.request));
         let mut clients: Vec<ConnId> = selected.map(|(id, _)| *id).collect();
         clients.sort_unstable();
         clients
     }
 
     pub(super) fn add(&mut self, handle: ReplyHandle, place: WaitLocation, request: Request) {
-        self.connections.insert(handle.conn, BlockedClient { handle, place, denial: None, request, is_retrying: false });
+        self.connections.insert(
+            handle.conn,
+            BlockedClient {
+                handle,
+                place,
+                denial: None,
+                request,
+                is_retrying: false,
+            },
+        );
     }
 
     /// Whether an earlier attempt for this request found no data.
     pub(crate) fn has_attempted(&self, handle: ReplyHandle) -> bool {
-        let blocked_client = self.connections.get(&handle.conn).filter(|blocked_client| blocked_client.handle == handle);
-        matches!(blocked_client, Some(BlockedClient { place: WaitLocation::Here(search), .. }) if search.has_attempted)
+        let blocked_client = self
+            .connections
+            .get(&handle.conn)
+            .filter(|blocked_client| blocked_client.handle == handle);
+        matches!(
+            blocked_client,
+            Some(BlockedClient { place: WaitLocation::Here(search), .. }) if search.has_attempted
+        )
     }
 
-    /// Whether the wait ends regardless of what the current attempt finds. The first attempt never times out.
+    /// Whether the wait ends regardless of what the current attempt finds. The first attempt never
+    /// times out.
     pub(crate) fn is_over(&mut self, handle: ReplyHandle) -> bool {
-        let Some(search) = self.search(handle) else { return false };
-        search.ending.is_some_and(|ending| search.has_attempted || !matches!(ending, UnblockReason::Timeout))
+        let Some(search) = self.search(handle) else {
+            return false;
+        };
+        search
+            .ending
+            .is_some_and(|ending| search.has_attempted || !matches!(ending, UnblockReason::Timeout))
     }
 
     fn search(&mut self, handle: ReplyHandle) -> Option<&mut Search> {
-        match self.connections.get_mut(&handle.conn).filter(|blocked_client| blocked_client.handle == handle)?.place {
+        match self
+            .connections
+            .get_mut(&handle.conn)
+            .filter(|blocked_client| blocked_client.handle == handle)?
+            .place
+        {
             WaitLocation::Here(ref mut search) => Some(search),
             WaitLocation::Core(_) => None,
         }
@@ -120,17 +152,35 @@ impl Blocked {
 
 impl Waits<'_> {
     /// Registers a client with the owners of its keys, then makes the first attempt.
-    pub(super) fn begin_search(&mut self, handle: ReplyHandle, request: Request, placement: SlotMap, now: MonotonicNs) {
+    pub(super) fn begin_search(
+        &mut self,
+        handle: ReplyHandle,
+        request: Request,
+        placement: SlotMap,
+        now: MonotonicNs,
+    ) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let wait_spec = command.patience.expect("only blocking commands wait");
         let is_time_dependent = streams::claims(request.args());
         let mut joining: Vec<(CoreId, WaitRegistration)> = Vec::new();
         for key in awaited(command, request.args()) {
             let core = placement.core_of(Slot::of(key));
-            let place = joining.iter().position(|(known, _)| *known == core).unwrap_or_else(|| {
-                joining.push((core, WaitRegistration { handle, db: request.db, keys: Vec::new(), wait_spec, is_time_dependent }));
-                joining.len() - 1
-            });
+            let place = joining
+                .iter()
+                .position(|(known, _)| *known == core)
+                .unwrap_or_else(|| {
+                    joining.push((
+                        core,
+                        WaitRegistration {
+                            handle,
+                            db: request.db,
+                            keys: Vec::new(),
+                            wait_spec,
+                            is_time_dependent,
+                        },
+                    ));
+                    joining.len() - 1
+                });
             joining[place].1.keys.push(key.into());
         }
         // An invalid timeout does not matter: the command will fail.
@@ -148,9 +198,14 @@ impl Waits<'_> {
             needs_retry: false,
             ending: None,
         };
-        self.blocked.add(handle, WaitLocation::Here(Box::new(search)), request.clone());
+        self.blocked.add(
+            handle,
+            WaitLocation::Here(Box::new(search)),
+            request.clone(),
+        );
         for (core, joining) in joining {
-            self.actions.push(Action::Send(core, WaitStep::Join(Box::new(joining))));
+            self.actions
+                .push(Action::Send(core, WaitStep::Join(Box::new(joining))));
         }
         self.actions.push(Action::Attempt(handle, request));
     }
@@ -158,25 +213,37 @@ impl Waits<'_> {
     /// Handles an offer: an awaited key changed on core `from`, which waits for the outcome.
     pub(super) fn on_offer(&mut self, from: CoreId, handle: ReplyHandle) {
         // If the client is no longer blocked, that core has already been notified.
-        let Some(search) = self.blocked.search(handle) else { return };
+        let Some(search) = self.blocked.search(handle) else {
+            return;
+        };
         search.offers.push(from);
         if search.is_attempting {
             search.needs_retry = true;
-        } else if self.sockets.has_left(Client { conn_core: self.id, handle }) {
+        } else if self.sockets.has_left(Client {
+            conn_core: self.id,
+            handle,
+        }) {
             self.leave(handle.conn, UnblockReason::Gone);
         } else {
             search.is_attempting = true;
-            self.actions.push(Action::Attempt(handle, search.request.clone()));
+            self.actions
+                .push(Action::Attempt(handle, search.request.clone()));
         }
     }
 
-    /// Handles a cross-shard attempt that found no data. Returns `true` if the caller must not send `reply`.
+    /// Handles a cross-shard attempt that found no data. Returns `true` if the caller must not send
+    /// `reply`.
     pub(crate) fn continue_waiting(&mut self, handle: ReplyHandle, reply: &[u8]) -> bool {
         if !is_null_reply(reply) {
             return false;
         }
-        let is_closing = self.clients.get_mut(handle.conn).is_some_and(|conn| conn.modes.has(Modes::CLOSE_AFTER_REPLY));
-        let Some(search) = self.blocked.search(handle) else { return false };
+        let is_closing = self
+            .clients
+            .get_mut(handle.conn)
+            .is_some_and(|conn| conn.modes.has(Modes::CLOSE_AFTER_REPLY));
+        let Some(search) = self.blocked.search(handle) else {
+            return false;
+        };
         self.actions.push(Action::ReleasePushes(handle));
         (search.is_attempting, search.has_attempted) = (false, true);
         if is_closing {
@@ -187,10 +254,12 @@ impl Waits<'_> {
             self.actions.push(Action::Reply(handle, reply));
         } else if std::mem::take(&mut search.needs_retry) {
             search.is_attempting = true;
-            self.actions.push(Action::Attempt(handle, search.request.clone()));
+            self.actions
+                .push(Action::Attempt(handle, search.request.clone()));
         } else {
             for core in std::mem::take(&mut search.offers) {
-                self.actions.push(Action::Send(core, WaitStep::Pass(handle)));
+                self.actions
+                    .push(Action::Send(core, WaitStep::Pass(handle)));
             }
         }
         true
@@ -198,12 +267,19 @@ impl Waits<'_> {
 
     /// Deregisters an unblocked or closed connection from all cores.
     pub(crate) fn forget(&mut self, id: ConnId, is_gone: bool) {
-        let Some(blocked_client) = self.blocked.connections.remove(&id) else { return };
+        let Some(blocked_client) = self.blocked.connections.remove(&id) else {
+            return;
+        };
         if !matches!(blocked_client.place, WaitLocation::Core(core) if core == self.id) {
             self.sockets.unregister(self.id, id);
         }
-        if let (WaitLocation::Core(owner), Some(_)) = (&blocked_client.place, &blocked_client.denial) {
-            self.actions.push(Action::Push(*owner, WaitStep::Deny(blocked_client.handle, None)));
+        if let (WaitLocation::Core(owner), Some(_)) =
+            (&blocked_client.place, &blocked_client.denial)
+        {
+            self.actions.push(Action::Push(
+                *owner,
+                WaitStep::Deny(blocked_client.handle, None),
+            ));
         }
         let cores = match blocked_client.place {
             WaitLocation::Core(core) if is_gone => vec![core],
@@ -216,7 +292,10 @@ impl Waits<'_> {
             }
         };
         for core in cores {
-            self.actions.push(Action::Send(core, WaitStep::Leave(blocked_client.handle, UnblockReason::Gone)));
+            self.actions.push(Action::Send(
+                core,
+                WaitStep::Leave(blocked_client.handle, UnblockReason::Gone),
+            ));
         }
     }
 
@@ -230,13 +309,16 @@ impl Waits<'_> {
             conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
         }
         if let Ended::DelegatedTo(core, handle) = self.end_early(id, ending) {
-            self.actions.push(Action::Send(core, WaitStep::Leave(handle, ending)));
+            self.actions
+                .push(Action::Send(core, WaitStep::Leave(handle, ending)));
         }
     }
 
     /// Unblocks a connection locally, or returns the core that must decide.
     pub(crate) fn end_early(&mut self, id: ConnId, ending: UnblockReason) -> Ended {
-        let Some(blocked_client) = self.blocked.connections.get_mut(&id) else { return Ended::Decided(false) };
+        let Some(blocked_client) = self.blocked.connections.get_mut(&id) else {
+            return Ended::Decided(false);
+        };
         let handle = blocked_client.handle;
         match &mut blocked_client.place {
             WaitLocation::Core(core) => Ended::DelegatedTo(*core, handle),
@@ -246,30 +328,48 @@ impl Waits<'_> {
             }
             WaitLocation::Here(search) => {
                 let reply = ending.reply(search.request.proto);
-                self.executor.metrics.count_failure(search.request.command, &reply);
+                self.executor
+                    .metrics
+                    .count_failure(search.request.command, &reply);
                 self.actions.push(Action::Reply(handle, reply));
                 Ended::Decided(true)
             }
         }
     }
 
-    /// Cancels a wait without a reply and puts its request back into the connection's input, unless it has already been served.
+    /// Cancels a wait without a reply and puts its request back into the connection's input, unless
+    /// it has already been served.
     pub(crate) fn retry(&mut self, id: ConnId) {
-        if self.blocked.connections.get_mut(&id).is_some_and(|blocked| !std::mem::replace(&mut blocked.is_retrying, true))
+        if self
+            .blocked
+            .connections
+            .get_mut(&id)
+            .is_some_and(|blocked| !std::mem::replace(&mut blocked.is_retrying, true))
             && let Ended::DelegatedTo(core, handle) = self.end_early(id, UnblockReason::Gone)
         {
-            self.actions.push(Action::Send(core, WaitStep::Leave(handle, UnblockReason::Gone)));
+            self.actions.push(Action::Send(
+                core,
+                WaitStep::Leave(handle, UnblockReason::Gone),
+            ));
         }
     }
 
-    /// Checks a blocked command against new permissions. A forbidden service command disconnects its client. Any other fails when it
-    /// would have been served, as in Redis.
+    /// Checks a blocked command against new permissions. A forbidden service command disconnects
+    /// its client. Any other fails when it would have been served, as in Redis.
     pub(crate) fn recheck(&mut self, id: ConnId) {
-        let (Some(conn), Some(blocked)) = (self.clients.get(id), self.blocked.connections.get_mut(&id)) else { return };
+        let (Some(conn), Some(blocked)) =
+            (self.clients.get(id), self.blocked.connections.get_mut(&id))
+        else {
+            return;
+        };
         let call = &blocked.request;
         let command = COMMANDS_BY_NUMBER[usize::from(call.command)];
         let error = if conn.authenticated {
-            let denial = conn.check(call.command, call.args(), call.db, &|name| self.executor.settings.db_meant(name)).err();
+            let denial = conn
+                .check(call.command, call.args(), call.db, &|name| {
+                    self.executor.settings.db_meant(name)
+                })
+                .err();
             denial.map(|denial| denial.error(conn.user_name(), command))
         } else {
             Some(b"NOAUTH Authentication required.".to_vec())
@@ -285,7 +385,8 @@ impl Waits<'_> {
         if std::mem::replace(&mut blocked.denial, denial.clone()) != denial
             && let WaitLocation::Core(owner) = blocked.place
         {
-            self.actions.push(Action::Push(owner, WaitStep::Deny(blocked.handle, denial)));
+            self.actions
+                .push(Action::Push(owner, WaitStep::Deny(blocked.handle, denial)));
         }
     }
 }

@@ -1,7 +1,10 @@
 //! Runs and retries blocking commands on the core that owns their keys.
 
 use super::waitlist::{Client, WaitScope, Waiter};
-use super::{Answer, Blocked, RETRIES_PER_ITERATION_MAX, WaitRegistration, awaited, deadline_after, execute, is_null_reply};
+use super::{
+    Answer, Blocked, RETRIES_PER_ITERATION_MAX, WaitRegistration, awaited, deadline_after, execute,
+    is_null_reply,
+};
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::held_key;
 use base::request::Request;
@@ -42,29 +45,69 @@ impl Blocked {
         let keys = awaited(command, request.args());
         let is_unattempted = self.list.has_pending_retry(request.db, &keys);
         if !is_unattempted && let Some((reply, until)) = try_once(ctx, &request, hash, slot) {
-            return Some(Answer { client, reply, until, served: Some(request) });
+            return Some(Answer {
+                client,
+                reply,
+                until,
+                served: Some(request),
+            });
         }
-        let request = if streams::floats(request.args()) { pin(&ctx.executor.shard, &request, ctx.now.wall.0) } else { request };
+        let request = if streams::floats(request.args()) {
+            pin(&ctx.executor.shard, &request, ctx.now.wall.0)
+        } else {
+            request
+        };
         let keys = awaited(command, request.args());
         let wait_spec = command.patience.expect("only blocking commands wait");
-        let ms = wait_spec.ms(request.args()).expect("the first attempt validated the timeout");
+        let ms = wait_spec
+            .ms(request.args())
+            .expect("the first attempt validated the timeout");
         let keys = keys.into_iter().map(Into::into).collect();
         let until = deadline_after(ctx.now.monotonic, ms);
         let (db, is_time_dependent) = (request.db, streams::claims(request.args()));
         let scope = WaitScope::Whole(request, hash, slot);
-        self.list.join(Waiter { client, db, keys, wait_spec, scope, is_time_dependent, until, is_unattempted });
+        self.list.join(Waiter {
+            client,
+            db,
+            keys,
+            wait_spec,
+            scope,
+            is_time_dependent,
+            until,
+            is_unattempted,
+        });
         None
     }
 
     /// Registers this core's share of a wait that `conn_core` coordinates.
     pub(super) fn join(&mut self, conn_core: CoreId, registration: WaitRegistration) {
-        let WaitRegistration { handle, db, keys, wait_spec, is_time_dependent } = registration;
+        let WaitRegistration {
+            handle,
+            db,
+            keys,
+            wait_spec,
+            is_time_dependent,
+        } = registration;
         let (client, scope) = (Client { conn_core, handle }, WaitScope::Part);
-        self.list.join(Waiter { client, db, keys, wait_spec, scope, is_time_dependent, until: None, is_unattempted: false });
+        self.list.join(Waiter {
+            client,
+            db,
+            keys,
+            wait_spec,
+            scope,
+            is_time_dependent,
+            until: None,
+            is_unattempted: false,
+        });
     }
 
     /// Retries the next waiter of a changed key.
-    pub(super) fn retry_next(&mut self, ctx: &mut WorkerContext<'_, impl Kernel>, db: Db, key: &[u8]) -> Retry {
+    pub(super) fn retry_next(
+        &mut self,
+        ctx: &mut WorkerContext<'_, impl Kernel>,
+        db: Db,
+        key: &[u8],
+    ) -> Retry {
         let (shard, locks) = (&ctx.executor.shard, &ctx.executor.holds);
         if self.retries >= RETRIES_PER_ITERATION_MAX {
             return Retry::OverBudget;
@@ -73,8 +116,12 @@ impl Blocked {
             // The shard may have been transferred to the lock holder.
             return Retry::Locked;
         }
-        let kind = shard.peek_metadata(db, &shard.key(key), ctx.now.wall.0).map(|found| found.kind);
-        let Some(waiter) = self.list.next_waiter(db, key, kind) else { return Retry::Finished };
+        let kind = shard
+            .peek_metadata(db, &shard.key(key), ctx.now.wall.0)
+            .map(|found| found.kind);
+        let Some(waiter) = self.list.next_waiter(db, key, kind) else {
+            return Retry::Finished;
+        };
         let client = waiter.client;
         let WaitScope::Whole(request, hash, slot) = &waiter.scope else {
             if locks.is_held(db, key) {
@@ -104,12 +151,23 @@ impl Blocked {
         };
         let served = Some(request.clone());
         self.list.leave(client);
-        Retry::Answer(Answer { client, reply, until, served })
+        Retry::Answer(Answer {
+            client,
+            reply,
+            until,
+            served,
+        })
     }
 }
 
-/// Runs the request once. Returns the reply and the LSN it must wait for, or `None` if there is no data.
-fn try_once(ctx: &mut WorkerContext<'_, impl Kernel>, request: &Request, hash: u32, slot: Slot) -> Option<(Vec<u8>, Lsn)> {
+/// Runs the request once. Returns the reply and the LSN it must wait for, or `None` if there is no
+/// data.
+fn try_once(
+    ctx: &mut WorkerContext<'_, impl Kernel>,
+    request: &Request,
+    hash: u32,
+    slot: Slot,
+) -> Option<(Vec<u8>, Lsn)> {
     ctx.executor.noticed = None;
     Some(execute(ctx, request, hash, slot)).filter(|(reply, _)| !is_null_reply(reply))
 }
@@ -117,5 +175,13 @@ fn try_once(ctx: &mut WorkerContext<'_, impl Kernel>, request: &Request, hash: u
 /// Replaces relative stream IDs such as `$` with their current values. Only valid for local keys.
 pub(crate) fn pin(shard: &Shard, request: &Request, now: u64) -> Request {
     let words = streams::pinned(shard, request.db, request.args(), now);
-    Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words.iter().map(|word| &**word)) }
+    Request {
+        no_touch: request.no_touch,
+        ..Request::of(
+            request.command,
+            request.db,
+            request.proto,
+            words.iter().map(|word| &**word),
+        )
+    }
 }

@@ -22,17 +22,39 @@ use shards::wire::{Reply, put_request};
 impl<K: Kernel> Core<K> {
     /// Runs a step on this core's blocked connections, then carries out its actions in order.
     pub(crate) fn with_waits<R>(&mut self, step: impl FnOnce(&mut Waits<'_>) -> R) -> R {
-        let Core { blocked, clients, executor, shared, .. } = self;
-        let mut waits = Waits { id: self.id, blocked, clients, executor, sockets: &shared.waiting_sockets, actions: Vec::new() };
+        let Core {
+            blocked,
+            clients,
+            executor,
+            shared,
+            ..
+        } = self;
+        let mut waits = Waits {
+            id: self.id,
+            blocked,
+            clients,
+            executor,
+            sockets: &shared.waiting_sockets,
+            actions: Vec::new(),
+        };
         let result = step(&mut waits);
         for action in waits.actions {
             match action {
-                Action::Send(to, step) => self.send_message(to, Channel::Ask, MeshMessage::Wait(step)),
+                Action::Send(to, step) => {
+                    self.send_message(to, Channel::Ask, MeshMessage::Wait(step))
+                }
                 Action::Push(to, step) => self.send_push(to, MeshMessage::Wait(step), 0),
                 Action::Reply(handle, reply) => self.complete_reply(handle, &reply),
-                Action::ReleasePushes(handle) => self.pubsub.release_pushes(&mut self.clients, handle),
+                Action::ReleasePushes(handle) => {
+                    self.pubsub.release_pushes(&mut self.clients, handle)
+                }
                 Action::Attempt(handle, request) => {
-                    if let Some(error) = self.blocked.connections.get(&handle.conn).and_then(|blocked| blocked.denial.clone()) {
+                    if let Some(error) = self
+                        .blocked
+                        .connections
+                        .get(&handle.conn)
+                        .and_then(|blocked| blocked.denial.clone())
+                    {
                         self.complete_reply(handle, &error);
                     } else {
                         hold_pushes(&mut self.clients, handle);
@@ -45,12 +67,25 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Starts a blocking request whose keys are on core `to`, or on several cores if `None`.
-    pub(crate) fn begin_wait(&mut self, id: ConnId, to: Option<CoreId>, mut request: Request, hash: u32, slot: Slot) {
-        // The connection's later requests, such as other clients' on a gateway connection, need not wait for this one's commit.
+    pub(crate) fn begin_wait(
+        &mut self,
+        id: ConnId,
+        to: Option<CoreId>,
+        mut request: Request,
+        hash: u32,
+        slot: Slot,
+    ) {
+        // The connection's later requests, such as other clients' on a gateway connection, need not
+        // wait for this one's commit.
         if let Some(to) = to.filter(|_| only_carries_caller(request.command, request.args())) {
-            let Some(conn) = self.clients.get_mut(id) else { return };
+            let Some(conn) = self.clients.get_mut(id) else {
+                return;
+            };
             conn.has_queued_locally |= to == self.id;
-            let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+            let handle = ReplyHandle {
+                conn: id,
+                sequence: conn.reserve_reply(),
+            };
             let request = append_caller(conn, request);
             return self.send_request(handle, to, request, hash, slot);
         }
@@ -58,15 +93,23 @@ impl<K: Kernel> Core<K> {
         if (to.is_none() || self.shared.groups.is_sharded()) && streams::floats(request.args()) {
             return self.pin_and_wait(id, to, request, hash, slot);
         }
-        let Some(conn) = self.clients.get_mut(id) else { return };
-        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let Some(conn) = self.clients.get_mut(id) else {
+            return;
+        };
+        let handle = ReplyHandle {
+            conn: id,
+            sequence: conn.reserve_reply(),
+        };
         if let Some(to) = to {
-            self.blocked.add(handle, WaitLocation::Core(to), request.clone());
+            self.blocked
+                .add(handle, WaitLocation::Core(to), request.clone());
             request = append_caller(conn, request);
         }
         self.clients.stall(id, Stalls::WAIT);
         if to != Some(self.id) {
-            self.shared.waiting_sockets.put(self.id, id, self.kernel.descriptor(id));
+            self.shared
+                .waiting_sockets
+                .put(self.id, id, self.kernel.descriptor(id));
         }
         let (placement, now) = (self.placement, self.now.monotonic);
         match to {
@@ -76,9 +119,25 @@ impl<K: Kernel> Core<K> {
                 if self.clients.is_tracked(id, &request) {
                     self.with_pubsub(|pubsub| pubsub.mark_tracked(pubsub.id, handle));
                 }
-                match held_key(request.command, request.args(), request.db, &self.executor.holds).map(Box::<[u8]>::from) {
-                    Some(locked) => self.executor.holds.wait(request.db, &locked, Waiter::Own(handle, hash, slot, request)),
-                    None if self.executor.awaits_disk(request.command, request.args(), request.db) => {
+                match held_key(
+                    request.command,
+                    request.args(),
+                    request.db,
+                    &self.executor.holds,
+                )
+                .map(Box::<[u8]>::from)
+                {
+                    Some(locked) => self.executor.holds.wait(
+                        request.db,
+                        &locked,
+                        Waiter::Own(handle, hash, slot, request),
+                    ),
+                    None if self.executor.awaits_disk(
+                        request.command,
+                        request.args(),
+                        request.db,
+                    ) =>
+                    {
                         self.schedule(Waiter::Own(handle, hash, slot, request));
                     }
                     None => self.attempt(self.id, handle, request, hash, slot),
@@ -90,22 +149,53 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Resolves relative stream IDs such as `$` on core `to` or on all cores, then starts the blocking request.
-    fn pin_and_wait(&mut self, id: ConnId, to: Option<CoreId>, request: Request, hash: u32, slot: Slot) {
+    /// Resolves relative stream IDs such as `$` on core `to` or on all cores, then starts the
+    /// blocking request.
+    fn pin_and_wait(
+        &mut self,
+        id: ConnId,
+        to: Option<CoreId>,
+        request: Request,
+        hash: u32,
+        slot: Slot,
+    ) {
         let query = ShardQuery::Pin(request.clone());
-        let then = move |core: &mut Core<K>, id: ConnId, responses: Vec<ShardResponse>, _: &mut Reply<'_>| {
+        let then = move |core: &mut Core<K>,
+                         id: ConnId,
+                         responses: Vec<ShardResponse>,
+                         _: &mut Reply<'_>| {
             let args = request.args();
-            let keys: Vec<usize> = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).collect();
+            let keys: Vec<usize> =
+                keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).collect();
             let mut words: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
             for response in responses {
-                let ShardResponse::Pinned(owner, pinned_args) = response else { unreachable!("a Pin query returns pinned arguments") };
-                for index in keys.iter().filter(|index| core.placement.core_of(Slot::of(args.get(**index))) == owner) {
+                let ShardResponse::Pinned(owner, pinned_args) = response else {
+                    unreachable!("a Pin query returns pinned arguments")
+                };
+                for index in keys
+                    .iter()
+                    .filter(|index| core.placement.core_of(Slot::of(args.get(**index))) == owner)
+                {
                     words[index + keys.len()].clone_from(&pinned_args[index + keys.len()]);
                 }
             }
-            let pinned = Request::of(request.command, request.db, request.proto, words.iter().map(|word| &word[..]));
+            let pinned = Request::of(
+                request.command,
+                request.db,
+                request.proto,
+                words.iter().map(|word| &word[..]),
+            );
             core.unstall(id, Stalls::JOINT);
-            core.begin_wait(id, to, Request { no_touch: request.no_touch, ..pinned }, hash, slot);
+            core.begin_wait(
+                id,
+                to,
+                Request {
+                    no_touch: request.no_touch,
+                    ..pinned
+                },
+                hash,
+                slot,
+            );
             // A move may have begun since the request was admitted.
             if !core.moves.admits(&request) {
                 core.with_waits(|waits| waits.retry(id));
@@ -119,13 +209,26 @@ impl<K: Kernel> Core<K> {
 
     /// Unblocks the connection if `handle` is the reply it was waiting for.
     pub(crate) fn end_blocked(&mut self, handle: ReplyHandle, reply: &[u8]) {
-        let Some(blocked) = self.blocked.connections.get(&handle.conn).filter(|blocked| blocked.handle == handle) else { return };
+        let Some(blocked) = self
+            .blocked
+            .connections
+            .get(&handle.conn)
+            .filter(|blocked| blocked.handle == handle)
+        else {
+            return;
+        };
         if blocked.is_retrying
             && reply.is_empty()
-            && let Some(conn) = self.clients.get_mut(handle.conn).filter(|conn| !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
+            && let Some(conn) = self
+                .clients
+                .get_mut(handle.conn)
+                .filter(|conn| !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
         {
             let mut input = Vec::new();
-            put_request(&mut input, &blocked.request.args().iter_from(0).collect::<Vec<_>>());
+            put_request(
+                &mut input,
+                &blocked.request.args().iter_from(0).collect::<Vec<_>>(),
+            );
             input.extend_from_slice(conn.input.as_slice());
             (conn.input, conn.partial, conn.input_bytes_wanted) = (ReadBuffer::of(input), None, 0);
             conn.input.came_ns = self.iteration_start_ns;
@@ -133,7 +236,8 @@ impl<K: Kernel> Core<K> {
         if blocked.denial.as_deref() == Some(reply) {
             let call = blocked.request.clone();
             // Records it in `ACL LOG`.
-            self.sessions().denial(handle.conn, call.command, call.args());
+            self.sessions()
+                .denial(handle.conn, call.command, call.args());
             self.executor.metrics.commands[usize::from(call.command)].rejected += 1;
             self.executor.metrics.count_error(reply);
         }
@@ -142,12 +246,18 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn end_forbidden_waits(&mut self) {
-        self.blocked.clients_where(|_| true).into_iter().for_each(|id| self.with_waits(|waits| waits.recheck(id)));
+        self.blocked
+            .clients_where(|_| true)
+            .into_iter()
+            .for_each(|id| self.with_waits(|waits| waits.recheck(id)));
     }
 
     /// Unblocks all of this core's connections. Waits owned by other cores end asynchronously.
     pub(crate) fn leave_all_waits(&mut self, ending: UnblockReason) {
-        self.blocked.clients_where(|_| true).into_iter().for_each(|id| self.with_waits(|waits| waits.leave(id, ending)));
+        self.blocked
+            .clients_where(|_| true)
+            .into_iter()
+            .for_each(|id| self.with_waits(|waits| waits.leave(id, ending)));
     }
 }
 

@@ -1,23 +1,29 @@
 //! Blocking commands such as `BLPOP`.
 //!
-//! The command first runs normally. On a null reply the client blocks: its connection stalls and its reply slot stays reserved.
-//! The *home core* (`conn_core`) is the one that owns the connection.
+//! The command first runs normally. On a null reply the client blocks: its connection stalls and
+//! its reply slot stays reserved. The *home core* (`conn_core`) is the one that owns the
+//! connection.
 //!
-//! - **Keys on one core.** That core stores the request (see [`waitlist`]), owns the timeout, and reruns the request when a key
-//!   changes, before any other command. It ends the wait with exactly one response to the home core. It also decides `CLIENT
-//!   UNBLOCK` and disconnects, so either the client was already served or nothing more is popped for it.
-//! - **Keys on several cores.** The home core coordinates (see [`clients`]). When a key changes, its owner sends an *offer* and
-//!   suspends that key's queue. The home core retries the request as a cross-shard operation, and declines the offer if it finds
-//!   no data. Only the home core pops for the client, so pops cannot race. It registers the client before the first attempt, and
-//!   mesh queues are FIFO, so no change is missed. Offers received during an attempt cause one more attempt.
+//! - **Keys on one core.** That core stores the request (see [`waitlist`]), owns the timeout, and
+//!   reruns the request when a key changes, before any other command. It ends the wait with exactly
+//!   one response to the home core. It also decides `CLIENT UNBLOCK` and disconnects, so either the
+//!   client was already served or nothing more is popped for it.
+//! - **Keys on several cores.** The home core coordinates (see [`clients`]). When a key changes,
+//!   its owner sends an *offer* and suspends that key's queue. The home core retries the request as
+//!   a cross-shard operation, and declines the offer if it finds no data. Only the home core pops
+//!   for the client, so pops cannot race. It registers the client before the first attempt, and
+//!   mesh queues are FIFO, so no change is missed. Offers received during an attempt cause one more
+//!   attempt.
 //!
-//! In the first case no command can run between a push and the blocked pop. In the second, a plain `LPOP` can take the offered
-//! element, and the client stays blocked. New blocking commands queue behind the offer, and do not time out before their turn.
+//! In the first case no command can run between a push and the blocked pop. In the second, a plain
+//! `LPOP` can take the offered element, and the client stays blocked. New blocking commands queue
+//! behind the offer, and do not time out before their turn.
 //!
 //! Waiters on a locked key (see [`crate::txn::locks`]) are served when the lock is released.
 //!
-//! [`clients`], [`keys`] and [`stores`] decide what happens next. [`lifecycle`] (on the home core) and [`serve`] (on the owner) carry
-//! that out, since a reply or a local message can re-enter the event loop.
+//! [`clients`], [`keys`] and [`stores`] decide what happens next. [`lifecycle`] (on the home core)
+//! and [`serve`] (on the owner) carry that out, since a reply or a local message can re-enter the
+//! event loop.
 
 mod clients;
 mod keys;
@@ -46,7 +52,8 @@ pub(crate) use sockets::Sockets;
 use std::collections::{BTreeSet, HashMap};
 use waitlist::{Client, Waitlist};
 
-/// Maximum retries per event-loop iteration. With more waiters on one key, other commands may run between them.
+/// Maximum retries per event-loop iteration. With more waiters on one key, other commands may run
+/// between them.
 const RETRIES_PER_ITERATION_MAX: usize = 4096;
 
 /// One core's state for blocking commands.
@@ -78,7 +85,12 @@ impl Blocked {
     pub(crate) fn stats(&self) -> BlockedStats {
         let (keys, keys_minded) = self.list.key_counts();
         let timed = (self.list.timed() + self.due.len()) as u64;
-        BlockedStats { clients: self.connections.len() as u64, timed, keys, keys_minded }
+        BlockedStats {
+            clients: self.connections.len() as u64,
+            timed,
+            keys,
+            keys_minded,
+        }
     }
 
     /// Resets the retry budget at the start of an iteration.
@@ -134,9 +146,11 @@ pub enum WaitStep {
     Leave(ReplyHandle, UnblockReason),
     /// To the client's home core: one of its keys has changed.
     Offer(ReplyHandle),
-    /// To the client's home core, as a push: the reply is on its way, and later pushes must follow it.
+    /// To the client's home core, as a push: the reply is on its way, and later pushes must follow
+    /// it.
     Served(ReplyHandle),
-    /// To the owner of all the keys, as a push: sets or clears the error that the client gets instead of data.
+    /// To the owner of all the keys, as a push: sets or clears the error that the client gets
+    /// instead of data.
     Deny(ReplyHandle, Option<Box<[u8]>>),
 }
 
@@ -172,7 +186,10 @@ impl UnblockReason {
             UnblockReason::Error => reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
             UnblockReason::Gone => {}
             UnblockReason::Follows => {
-                reply.error("UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)");
+                reply.error(
+                    "UNBLOCKED force unblock from blocking operation, instance state changed \
+                     (master -> replica?)",
+                );
             }
         }
         out
@@ -192,12 +209,22 @@ struct Answer {
 impl Answer {
     /// A reply that reveals no write.
     fn immediate(client: Client, reply: Vec<u8>) -> Answer {
-        Answer { client, reply, until: Lsn(0), served: None }
+        Answer {
+            client,
+            reply,
+            until: Lsn(0),
+            served: None,
+        }
     }
 }
 
 /// Runs a request that may block. Returns the reply and the LSN that it must wait for.
-fn execute(ctx: &mut WorkerContext<'_, impl Kernel>, request: &Request, hash: u32, slot: Slot) -> (Vec<u8>, Lsn) {
+fn execute(
+    ctx: &mut WorkerContext<'_, impl Kernel>,
+    request: &Request,
+    hash: u32,
+    slot: Slot,
+) -> (Vec<u8>, Lsn) {
     let mut reply = Vec::new();
     ctx.executor.may_wait = true;
     let until = ctx.execute(request, hash, slot, &mut reply);
@@ -208,20 +235,25 @@ fn execute(ctx: &mut WorkerContext<'_, impl Kernel>, request: &Request, hash: u3
 /// Whether the request can block.
 #[inline]
 pub(crate) fn may_wait(command: &Command, args: Args<'_>) -> bool {
-    command.flags.0 & (Flags::BLOCKING | Flags::SERVICE).0 != 0 && takes_blocking_path(command, args)
+    command.flags.0 & (Flags::BLOCKING | Flags::SERVICE).0 != 0
+        && takes_blocking_path(command, args)
 }
 
 #[inline(never)]
 fn takes_blocking_path(command: &Command, args: Args<'_>) -> bool {
     match ServiceCommand::of(command) {
         Some(service) => service.may_block(args) || service.checks_keys(args),
-        None => command.patience.is_some_and(|wait_spec| wait_spec.ms(args).is_some()),
+        None => command
+            .patience
+            .is_some_and(|wait_spec| wait_spec.ms(args).is_some()),
     }
 }
 
-/// Whether a request for which [`may_wait`] holds cannot block, and takes that path only to be authorized on its store's core.
+/// Whether a request for which [`may_wait`] holds cannot block, and takes that path only to be
+/// authorized on its store's core.
 pub(crate) fn only_carries_caller(command: u16, args: Args<'_>) -> bool {
-    ServiceCommand::of(shards::command::COMMANDS_BY_NUMBER[usize::from(command)]).is_some_and(|service| !service.may_block(args))
+    ServiceCommand::of(shards::command::COMMANDS_BY_NUMBER[usize::from(command)])
+        .is_some_and(|service| !service.may_block(args))
 }
 
 /// Whether the reply is null.
@@ -231,8 +263,15 @@ pub(crate) fn is_null_reply(reply: &[u8]) -> bool {
 
 /// The distinct keys that a request blocks on. Excludes the destination of a move.
 fn awaited<'a>(command: &'a Command, args: Args<'a>) -> Vec<&'a [u8]> {
-    let count = if command.key_specs[1].is_some() { 1 } else { usize::MAX };
-    let mut keys: Vec<&[u8]> = keys_of(command, args).take(count).map(|index| args.get(index)).collect();
+    let count = if command.key_specs[1].is_some() {
+        1
+    } else {
+        usize::MAX
+    };
+    let mut keys: Vec<&[u8]> = keys_of(command, args)
+        .take(count)
+        .map(|index| args.get(index))
+        .collect();
     drop_repeats(&mut keys);
     keys
 }

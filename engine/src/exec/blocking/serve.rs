@@ -17,18 +17,43 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {
-    /// Runs a blocking request from `conn_core`, then replies or blocks the client. All keys must be local and unlocked.
-    pub(crate) fn attempt(&mut self, conn_core: CoreId, handle: ReplyHandle, request: Request, hash: u32, slot: Slot) {
+    /// Runs a blocking request from `conn_core`, then replies or blocks the client. All keys must
+    /// be local and unlocked.
+    pub(crate) fn attempt(
+        &mut self,
+        conn_core: CoreId,
+        handle: ReplyHandle,
+        request: Request,
+        hash: u32,
+        slot: Slot,
+    ) {
         let client = Client { conn_core, handle };
-        if let Some(position) = self.blocked.pending_unblocks.iter().position(|(other, _)| *other == client) {
+        if let Some(position) = self
+            .blocked
+            .pending_unblocks
+            .iter()
+            .position(|(other, _)| *other == client)
+        {
             let (_, ending) = self.blocked.pending_unblocks.swap_remove(position);
             return self.answer(Answer::immediate(client, ending.reply(request.proto)));
         }
-        if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::SERVICE) {
-            if let Some(answer) = self.blocked.stores.attempt(&mut context!(self), self.auth.users(), client, request, slot) {
+        if COMMANDS_BY_NUMBER[usize::from(request.command)]
+            .flags
+            .has(Flags::SERVICE)
+        {
+            if let Some(answer) = self.blocked.stores.attempt(
+                &mut context!(self),
+                self.auth.users(),
+                client,
+                request,
+                slot,
+            ) {
                 self.answer(answer);
             }
-        } else if let Some(answer) = self.blocked.attempt(&mut context!(self), client, request, hash, slot) {
+        } else if let Some(answer) =
+            self.blocked
+                .attempt(&mut context!(self), client, request, hash, slot)
+        {
             self.answer(answer);
             self.run_key_hooks_after(conn_core, handle);
         } else {
@@ -36,25 +61,44 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Sends a reply to a local or remote client once it is committed. Tracks the keys that served it, if the client caches them.
-    fn answer(&mut self, Answer { client: Client { conn_core, handle }, reply, until, served }: Answer) {
+    /// Sends a reply to a local or remote client once it is committed. Tracks the keys that served
+    /// it, if the client caches them.
+    fn answer(
+        &mut self,
+        Answer {
+            client: Client { conn_core, handle },
+            reply,
+            until,
+            served,
+        }: Answer,
+    ) {
         let mut sample = None;
         if let Some(request) = served {
             self.send_push(conn_core, MeshMessage::Wait(WaitStep::Served(handle)), 0);
             self.end_tracked(conn_core, handle, || keys_read(&request));
-            sample = self.executor.noticed.take_if(|sample| sample.slow.is_some());
+            sample = self
+                .executor
+                .noticed
+                .take_if(|sample| sample.slow.is_some());
         }
         self.tracking.take_mark(conn_core, handle);
         match (conn_core == self.id, until) {
             (true, Lsn(0)) => self.complete_reply(handle, &reply),
             (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply)),
-            (false, Lsn(0)) => self.mesh.outbox(conn_core, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(&reply)),
+            (false, Lsn(0)) => self
+                .mesh
+                .outbox(conn_core, Channel::Answer)
+                .put_answer(handle, |out| out.extend_from_slice(&reply)),
             (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply)),
         }
         if let Some(mut sample) = sample {
             // The home core adds the client to the slow log entry.
             sample.is_syncing = until > Lsn(0);
-            self.send_message(conn_core, Channel::Answer, MeshMessage::Noticed(handle, sample));
+            self.send_message(
+                conn_core,
+                Channel::Answer,
+                MeshMessage::Noticed(handle, sample),
+            );
         }
     }
 
@@ -75,9 +119,11 @@ impl<K: Kernel> Core<K> {
                     Retry::Locked => break self.blocked.list.postpone((db, key)),
                     Retry::Finished => break self.blocked.list.end_retries(db, &key),
                     Retry::NoData => {}
-                    Retry::Offer(client) => {
-                        self.send_message(client.conn_core, Channel::Answer, MeshMessage::Wait(WaitStep::Offer(client.handle)))
-                    }
+                    Retry::Offer(client) => self.send_message(
+                        client.conn_core,
+                        Channel::Answer,
+                        MeshMessage::Wait(WaitStep::Offer(client.handle)),
+                    ),
                     Retry::Gone(client) => _ = self.end_wait(client, UnblockReason::Gone),
                     Retry::Answer(answer) => self.answer(answer),
                 }
@@ -89,8 +135,15 @@ impl<K: Kernel> Core<K> {
     /// Reruns the service commands that a change, a timeout or a disconnect has woken.
     pub(crate) fn serve_store_waiters(&mut self) {
         let (may_write, mut bytes) = (self.may_write_stores(), 0);
-        self.blocked.stores.wake(self.executor.shard.stores(), may_write, self.now.monotonic);
-        while let Some(answer) = self.blocked.stores.rerun(&mut context!(self), self.auth.users(), may_write, &mut bytes) {
+        self.blocked
+            .stores
+            .wake(self.executor.shard.stores(), may_write, self.now.monotonic);
+        while let Some(answer) = self.blocked.stores.rerun(
+            &mut context!(self),
+            self.auth.users(),
+            may_write,
+            &mut bytes,
+        ) {
             self.answer(answer);
         }
     }
@@ -121,13 +174,37 @@ impl<K: Kernel> Core<K> {
                 self.blocked.join(from, *joining);
                 self.update_key_hooks();
             }
-            WaitStep::Pass(handle) => self.blocked.list.pass(Client { conn_core: from, handle }),
+            WaitStep::Pass(handle) => self.blocked.list.pass(Client {
+                conn_core: from,
+                handle,
+            }),
             WaitStep::Leave(handle, ending) => {
-                self.end_wait(Client { conn_core: from, handle }, ending);
+                self.end_wait(
+                    Client {
+                        conn_core: from,
+                        handle,
+                    },
+                    ending,
+                );
             }
-            WaitStep::Deny(handle, Some(error)) => return drop(self.blocked.denials.insert(Client { conn_core: from, handle }, error)),
-            WaitStep::Deny(handle, None) => return drop(self.blocked.denials.remove(&Client { conn_core: from, handle })),
-            WaitStep::Offer(handle) => return self.with_waits(|waits| waits.on_offer(from, handle)),
+            WaitStep::Deny(handle, Some(error)) => {
+                return drop(self.blocked.denials.insert(
+                    Client {
+                        conn_core: from,
+                        handle,
+                    },
+                    error,
+                ));
+            }
+            WaitStep::Deny(handle, None) => {
+                return drop(self.blocked.denials.remove(&Client {
+                    conn_core: from,
+                    handle,
+                }));
+            }
+            WaitStep::Offer(handle) => {
+                return self.with_waits(|waits| waits.on_offer(from, handle));
+            }
             WaitStep::Served(handle) => return hold_pushes(&mut self.clients, handle),
         }
         self.serve_blocked();
@@ -135,7 +212,12 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Ends a wait on this core. Returns `false` if the client was already served.
-    pub(crate) fn end_wait_of(&mut self, conn_core: CoreId, handle: ReplyHandle, ending: UnblockReason) -> bool {
+    pub(crate) fn end_wait_of(
+        &mut self,
+        conn_core: CoreId,
+        handle: ReplyHandle,
+        ending: UnblockReason,
+    ) -> bool {
         let ended = self.end_wait(Client { conn_core, handle }, ending);
         self.serve_blocked();
         ended
@@ -160,9 +242,22 @@ impl<K: Kernel> Core<K> {
             metrics.count_run(request.command, 0, self.executor.settings.latency_tracking);
             metrics.count_failure(request.command, &reply);
             // A null reply reveals the write that emptied the key, so it must wait for that write.
-            let keys: Vec<DbKey> = waiter.keys.iter().map(|key| (waiter.db, key.clone())).collect();
-            let until = if self.executor.journal.is_on() { self.executor.reply_lsn(&keys, self.now.wall.0) } else { Lsn(0) };
-            self.answer(Answer { client, reply, until, served: None });
+            let keys: Vec<DbKey> = waiter
+                .keys
+                .iter()
+                .map(|key| (waiter.db, key.clone()))
+                .collect();
+            let until = if self.executor.journal.is_on() {
+                self.executor.reply_lsn(&keys, self.now.wall.0)
+            } else {
+                Lsn(0)
+            };
+            self.answer(Answer {
+                client,
+                reply,
+                until,
+                served: None,
+            });
         }
         true
     }

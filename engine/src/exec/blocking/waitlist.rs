@@ -1,11 +1,11 @@
 //! FIFO queues of the clients that are blocked on this core's keys.
 //!
-//! A changed key becomes ready, and its waiters are retried in arrival order until no data is left. If all of a client's keys are
-//! local, a retry reruns its command. Otherwise it is an offer to the client's home core, which suspends the queue until
-//! answered.
+//! A changed key becomes ready, and its waiters are retried in arrival order until no data is left.
+//! If all of a client's keys are local, a retry reruns its command. Otherwise it is an offer to the
+//! client's home core, which suspends the queue until answered.
 //!
-//! This module touches no shard or connection; [`super`] does. Its size is bounded because a connection blocks on one request at
-//! a time.
+//! This module touches no shard or connection; [`super`] does. Its size is bounded because a
+//! connection blocks on one request at a time.
 
 use base::request::{DbKey, ReplyHandle, Request};
 use base::slot_map::CoreId;
@@ -97,7 +97,12 @@ impl Waitlist {
     /// The number of awaited keys, and of those whose deletion unblocks a waiter.
     pub(crate) fn key_counts(&self) -> (u64, u64) {
         let queues = || self.queues.values().flat_map(HashMap::values);
-        (queues().count() as u64, queues().filter(|queues| queues.iter().any(|queue| queue.removal_waiters > 0)).count() as u64)
+        (
+            queues().count() as u64,
+            queues()
+                .filter(|queues| queues.iter().any(|queue| queue.removal_waiters > 0))
+                .count() as u64,
+        )
     }
 
     /// Whether any key has waiters to retry.
@@ -108,8 +113,16 @@ impl Waitlist {
 
     /// Whether any of these keys has a retry or offer pending, so that a new client must queue.
     pub(crate) fn has_pending_retry(&self, db: Db, keys: &[&[u8]]) -> bool {
-        let Some(queues) = self.queues.get(&db) else { return false };
-        keys.iter().any(|key| queues.get(*key).into_iter().flatten().any(|queue| queue.is_moving || queue.offered.is_some()))
+        let Some(queues) = self.queues.get(&db) else {
+            return false;
+        };
+        keys.iter().any(|key| {
+            queues
+                .get(*key)
+                .into_iter()
+                .flatten()
+                .any(|queue| queue.is_moving || queue.offered.is_some())
+        })
     }
 
     /// Appends a waiter.
@@ -122,17 +135,20 @@ impl Waitlist {
         let queues = self.queues.entry(waiter.db).or_default();
         for key in &waiter.keys {
             let queues = queues.entry(key.clone()).or_default();
-            let place = queues.iter().position(|queue| queue.kind == waiter.wait_spec.kind).unwrap_or_else(|| {
-                queues.push(Queue {
-                    kind: waiter.wait_spec.kind,
-                    waiting: BTreeSet::new(),
-                    removal_waiters: 0,
-                    next_waiter: 0,
-                    offered: None,
-                    is_moving: false,
+            let place = queues
+                .iter()
+                .position(|queue| queue.kind == waiter.wait_spec.kind)
+                .unwrap_or_else(|| {
+                    queues.push(Queue {
+                        kind: waiter.wait_spec.kind,
+                        waiting: BTreeSet::new(),
+                        removal_waiters: 0,
+                        next_waiter: 0,
+                        offered: None,
+                        is_moving: false,
+                    });
+                    queues.len() - 1
                 });
-                queues.len() - 1
-            });
             queues[place].waiting.insert(number);
             queues[place].removal_waiters += usize::from(waiter.wait_spec.minds_removal);
         }
@@ -156,19 +172,32 @@ impl Waitlist {
     /// Removes a waiter, if present.
     pub(crate) fn leave(&mut self, client: Client) -> Option<Waiter> {
         let number = self.numbers.remove(&client)?;
-        let waiter = self.waiters.remove(&number).expect("whoever has a number waits");
+        let waiter = self
+            .waiters
+            .remove(&number)
+            .expect("whoever has a number waits");
         self.time_dependent.remove(&number);
         if let Some(until) = waiter.until {
             self.due.remove(&(until, number));
         }
-        let queues = self.queues.get_mut(&waiter.db).expect("it waits for keys of this database");
+        let queues = self
+            .queues
+            .get_mut(&waiter.db)
+            .expect("it waits for keys of this database");
         for key in &waiter.keys {
             let of_key = queues.get_mut(key).expect("it waits for this key");
-            let place = of_key.iter().position(|queue| queue.kind == waiter.wait_spec.kind).expect("and for this kind");
+            let place = of_key
+                .iter()
+                .position(|queue| queue.kind == waiter.wait_spec.kind)
+                .expect("and for this kind");
             let queue = &mut of_key[place];
             queue.waiting.remove(&number);
             queue.removal_waiters -= usize::from(waiter.wait_spec.minds_removal);
-            if queue.offered.take_if(|offered| *offered == number).is_some() {
+            if queue
+                .offered
+                .take_if(|offered| *offered == number)
+                .is_some()
+            {
                 queue.is_moving = true;
                 self.ready.push_back((waiter.db, key.clone()));
             }
@@ -187,7 +216,13 @@ impl Waitlist {
 
     /// Marks a changed key ready and restarts its queues.
     pub(crate) fn note_key(&mut self, db: Db, key: &[u8]) {
-        let Some(queues) = self.queues.get_mut(&db).and_then(|queues| queues.get_mut(key)) else { return };
+        let Some(queues) = self
+            .queues
+            .get_mut(&db)
+            .and_then(|queues| queues.get_mut(key))
+        else {
+            return;
+        };
         queues.iter_mut().for_each(Queue::restart);
         self.ready.push_back((db, key.into()));
     }
@@ -205,15 +240,21 @@ impl Waitlist {
 
     /// Marks all awaited keys of a database ready, oldest waiter first.
     pub(crate) fn note_database(&mut self, db: Db) {
-        let Some(queues) = self.queues.get_mut(&db) else { return };
+        let Some(queues) = self.queues.get_mut(&db) else {
+            return;
+        };
         let mut keys: Vec<(u64, Box<[u8]>)> = Vec::new();
         for (key, queues) in queues {
             queues.iter_mut().for_each(Queue::restart);
-            let first = queues.iter().filter_map(|queue| queue.waiting.first()).min();
+            let first = queues
+                .iter()
+                .filter_map(|queue| queue.waiting.first())
+                .min();
             keys.push((*first.expect("a queue has somebody in it"), key.clone()));
         }
         keys.sort_unstable();
-        self.ready.extend(keys.into_iter().map(|(_, key)| (db, key)));
+        self.ready
+            .extend(keys.into_iter().map(|(_, key)| (db, key)));
     }
 
     /// Takes the next ready key.
@@ -223,8 +264,14 @@ impl Waitlist {
 
     /// Call when all of the key's waiters were retried or its queue is suspended.
     pub(crate) fn end_retries(&mut self, db: Db, key: &[u8]) {
-        let queues = self.queues.get_mut(&db).and_then(|queues| queues.get_mut(key));
-        queues.into_iter().flatten().for_each(|queue| queue.is_moving = false);
+        let queues = self
+            .queues
+            .get_mut(&db)
+            .and_then(|queues| queues.get_mut(key));
+        queues
+            .into_iter()
+            .flatten()
+            .for_each(|queue| queue.is_moving = false);
     }
 
     /// Postpones a ready key until a key lock is released.
@@ -242,41 +289,76 @@ impl Waitlist {
         self.ready.extend(self.held.drain(..));
     }
 
-    /// The next waiter to retry, given the key's current type. `None` if all were retried or the queue is suspended.
+    /// The next waiter to retry, given the key's current type. `None` if all were retried or the
+    /// queue is suspended.
     pub(crate) fn next_waiter(&self, db: Db, key: &[u8], kind: Option<Kind>) -> Option<&Waiter> {
-        self.queues.get(&db)?.get(key)?.iter().filter(|queue| queue.offered.is_none()).find_map(|queue| {
-            // A value of another type counts as a missing key.
-            let is_there = kind == Some(queue.kind);
-            let mut waiters = queue.waiting.range(queue.next_waiter..).map(|number| &self.waiters[number]);
-            if is_there || queue.removal_waiters > 0 { waiters.find(|waiter| is_there || waiter.wait_spec.minds_removal) } else { None }
-        })
+        self.queues
+            .get(&db)?
+            .get(key)?
+            .iter()
+            .filter(|queue| queue.offered.is_none())
+            .find_map(|queue| {
+                // A value of another type counts as a missing key.
+                let is_there = kind == Some(queue.kind);
+                let mut waiters = queue
+                    .waiting
+                    .range(queue.next_waiter..)
+                    .map(|number| &self.waiters[number]);
+                if is_there || queue.removal_waiters > 0 {
+                    waiters.find(|waiter| is_there || waiter.wait_spec.minds_removal)
+                } else {
+                    None
+                }
+            })
     }
 
     /// Records a retry that left the client blocked.
     pub(crate) fn record_retry(&mut self, client: Client, key: &[u8]) {
         self.with_queue(client, key, |queue, number| queue.next_waiter = number + 1);
-        if let Some(waiter) = self.numbers.get(&client).and_then(|number| self.waiters.get_mut(number)) {
+        if let Some(waiter) = self
+            .numbers
+            .get(&client)
+            .and_then(|number| self.waiters.get_mut(number))
+        {
             waiter.is_unattempted = false;
         }
     }
 
     /// Records an offer to the client's home core and suspends the queue.
     pub(crate) fn offer(&mut self, client: Client, key: &[u8]) {
-        self.with_queue(client, key, |queue, number| (queue.next_waiter, queue.offered) = (number + 1, Some(number)));
+        self.with_queue(client, key, |queue, number| {
+            (queue.next_waiter, queue.offered) = (number + 1, Some(number))
+        });
     }
 
     fn with_queue(&mut self, client: Client, key: &[u8], change: impl FnOnce(&mut Queue, u64)) {
-        let Some(number) = self.numbers.get(&client) else { return };
+        let Some(number) = self.numbers.get(&client) else {
+            return;
+        };
         let waiter = &self.waiters[number];
-        let queues = self.queues.get_mut(&waiter.db).and_then(|queues| queues.get_mut(key)).expect("it waits for this key");
-        change(queues.iter_mut().find(|queue| queue.kind == waiter.wait_spec.kind).expect("and for this kind"), *number);
+        let queues = self
+            .queues
+            .get_mut(&waiter.db)
+            .and_then(|queues| queues.get_mut(key))
+            .expect("it waits for this key");
+        change(
+            queues
+                .iter_mut()
+                .find(|queue| queue.kind == waiter.wait_spec.kind)
+                .expect("and for this kind"),
+            *number,
+        );
     }
 
     /// Resumes the queues whose offer the client declined.
     pub(crate) fn pass(&mut self, client: Client) {
-        let Some(number) = self.numbers.get(&client) else { return };
+        let Some(number) = self.numbers.get(&client) else {
+            return;
+        };
         let waiter = &self.waiters[number];
-        let Some(queues) = self.queues.get_mut(&waiter.db) else { return };
+        let Some(queues) = self.queues.get_mut(&waiter.db) else {
+            return;
+        };
         for key in &waiter.keys {
             for queue in queues.get_mut(key).into_iter().flatten() {
                 if queue.offered.take_if(|offered| offered == number).is_some() {
@@ -292,18 +374,26 @@ impl Waitlist {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// A client whose timeout has expired. One that still awaits its first attempt keeps waiting, since there may be data for it.
+    /// A client whose timeout has expired. One that still awaits its first attempt keeps waiting,
+    /// since there may be data for it.
     pub(crate) fn overdue(&mut self, now: MonotonicNs) -> Option<Client> {
         loop {
             let (_, number) = *self.due.first().filter(|(due, _)| *due <= now)?;
             let waiter = &self.waiters[&number];
-            if !waiter.is_unattempted || !waiter.keys.iter().any(|key| self.has_pending_retry(waiter.db, &[key])) {
+            if !waiter.is_unattempted
+                || !waiter
+                    .keys
+                    .iter()
+                    .any(|key| self.has_pending_retry(waiter.db, &[key]))
+            {
                 return Some(waiter.client);
             }
             let until = MonotonicNs(now.0 + TIMEOUT_EXTENSION_NS);
             self.due.pop_first();
             self.due.insert((until, number));
-            self.waiters.entry(number).and_modify(|waiter| waiter.until = Some(until));
+            self.waiters
+                .entry(number)
+                .and_modify(|waiter| waiter.until = Some(until));
         }
     }
 }
@@ -321,11 +411,24 @@ mod tests {
     use shards::command::blocking::Limit;
 
     fn client(number: u32) -> Client {
-        Client { conn_core: CoreId(0), handle: ReplyHandle { conn: ConnId { index: number, generation: 0 }, sequence: 0 } }
+        Client {
+            conn_core: CoreId(0),
+            handle: ReplyHandle {
+                conn: ConnId {
+                    index: number,
+                    generation: 0,
+                },
+                sequence: 0,
+            },
+        }
     }
 
     fn waiter(number: u32, keys: &[&str], kind: Kind, until: Option<u64>) -> Waiter {
-        let wait_spec = Patience { kind, limit: Limit::Seconds(0), minds_removal: kind == Kind::Hash };
+        let wait_spec = Patience {
+            kind,
+            limit: Limit::Seconds(0),
+            minds_removal: kind == Kind::Hash,
+        };
         let keys = keys.iter().map(|key| key.as_bytes().into()).collect();
         Waiter {
             client: client(number),
@@ -340,7 +443,8 @@ mod tests {
     }
 
     fn next_waiter(list: &Waitlist, key: &str, kind: Option<Kind>) -> Option<u32> {
-        list.next_waiter(Db(0), key.as_bytes(), kind).map(|waiter| waiter.client.handle.conn.index)
+        list.next_waiter(Db(0), key.as_bytes(), kind)
+            .map(|waiter| waiter.client.handle.conn.index)
     }
 
     #[test]
@@ -355,7 +459,11 @@ mod tests {
         list.note_key(Db(0), b"a");
         assert_eq!(list.next_ready(), Some((Db(0), b"a".as_slice().into())));
         assert_eq!(
-            (next_waiter(&list, "a", Some(Kind::SortedSet)), next_waiter(&list, "a", Some(Kind::String)), next_waiter(&list, "a", None)),
+            (
+                next_waiter(&list, "a", Some(Kind::SortedSet)),
+                next_waiter(&list, "a", Some(Kind::String)),
+                next_waiter(&list, "a", None)
+            ),
             (Some(2), None, None)
         );
         assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(1));
@@ -364,7 +472,11 @@ mod tests {
         list.record_retry(client(3), b"a");
         assert_eq!(next_waiter(&list, "a", Some(Kind::List)), None);
         list.note_key(Db(0), b"a");
-        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(1), "it changed again");
+        assert_eq!(
+            next_waiter(&list, "a", Some(Kind::List)),
+            Some(1),
+            "it changed again"
+        );
     }
 
     #[test]
@@ -376,27 +488,57 @@ mod tests {
         assert!(!list.has_pending_retry(Db(0), &keys));
         list.offer(client(1), b"a");
         assert!(list.has_pending_retry(Db(0), &keys));
-        assert_eq!((next_waiter(&list, "a", Some(Kind::List)), next_waiter(&list, "b", Some(Kind::List))), (None, Some(1)));
+        assert_eq!(
+            (
+                next_waiter(&list, "a", Some(Kind::List)),
+                next_waiter(&list, "b", Some(Kind::List))
+            ),
+            (None, Some(1))
+        );
         list.pass(client(1));
         assert!(list.has_ready() && list.has_pending_retry(Db(0), &keys));
-        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(2), "the first one has had its turn");
+        assert_eq!(
+            next_waiter(&list, "a", Some(Kind::List)),
+            Some(2),
+            "the first one has had its turn"
+        );
         list.note_key(Db(0), b"a");
         list.offer(client(1), b"a");
         assert!(list.leave(client(1)).is_some() && list.leave(client(1)).is_none());
-        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(2), "who leaves does not hold up the others");
+        assert_eq!(
+            next_waiter(&list, "a", Some(Kind::List)),
+            Some(2),
+            "who leaves does not hold up the others"
+        );
     }
 
     #[test]
     fn whoever_leaves_leaves_nothing_behind() {
         let mut list = Waitlist::default();
         for number in 0..100 {
-            list.join(waiter(number, &["a", "b", "c"][..1 + number as usize % 3], Kind::List, Some(u64::from(number) % 7)));
+            list.join(waiter(
+                number,
+                &["a", "b", "c"][..1 + number as usize % 3],
+                Kind::List,
+                Some(u64::from(number) % 7),
+            ));
         }
-        assert_eq!((list.due(), list.overdue(MonotonicNs(0))), (Some(MonotonicNs(0)), Some(client(0))));
+        assert_eq!(
+            (list.due(), list.overdue(MonotonicNs(0))),
+            (Some(MonotonicNs(0)), Some(client(0)))
+        );
         while let Some(client) = list.overdue(MonotonicNs(6)) {
             assert!(list.leave(client).is_some());
         }
-        assert_eq!((list.len(), list.numbers.len(), list.queues.len(), list.due.len()), (0, 0, 0, 0));
+        assert_eq!(
+            (
+                list.len(),
+                list.numbers.len(),
+                list.queues.len(),
+                list.due.len()
+            ),
+            (0, 0, 0, 0)
+        );
     }
 
     #[test]
@@ -407,10 +549,25 @@ mod tests {
         list.join(waiter(3, &["b"], Kind::Hash, None));
         list.note_database(Db(0));
         let ready: Vec<DbKey> = std::iter::from_fn(|| list.next_ready()).collect();
-        assert_eq!(ready, [(Db(0), b"a".as_slice().into()), (Db(0), b"b".as_slice().into())]);
-        assert_eq!((next_waiter(&list, "a", None), next_waiter(&list, "b", None)), (Some(2), Some(3)));
+        assert_eq!(
+            ready,
+            [
+                (Db(0), b"a".as_slice().into()),
+                (Db(0), b"b".as_slice().into())
+            ]
+        );
+        assert_eq!(
+            (next_waiter(&list, "a", None), next_waiter(&list, "b", None)),
+            (Some(2), Some(3))
+        );
         // A value of another type replaced the key.
-        assert_eq!((next_waiter(&list, "b", Some(Kind::String)), next_waiter(&list, "a", Some(Kind::List))), (Some(3), Some(1)));
+        assert_eq!(
+            (
+                next_waiter(&list, "b", Some(Kind::String)),
+                next_waiter(&list, "a", Some(Kind::List))
+            ),
+            (Some(3), Some(1))
+        );
     }
 
     #[test]
@@ -418,13 +575,22 @@ mod tests {
         let mut list = Waitlist::default();
         list.join(waiter(1, &["a"], Kind::List, None));
         list.offer(client(1), b"a");
-        list.join(Waiter { is_unattempted: true, ..waiter(2, &["a", "b"], Kind::List, Some(5)) });
-        assert_eq!([list.next_ready(), list.next_ready()], [Some((Db(0), b"b"[..].into())), None]);
+        list.join(Waiter {
+            is_unattempted: true,
+            ..waiter(2, &["a", "b"], Kind::List, Some(5))
+        });
+        assert_eq!(
+            [list.next_ready(), list.next_ready()],
+            [Some((Db(0), b"b"[..].into())), None]
+        );
         list.end_retries(Db(0), b"b");
         assert_eq!(list.overdue(MonotonicNs(5)), None);
         list.leave(client(1));
         list.end_retries(Db(0), b"a");
-        assert_eq!(list.overdue(MonotonicNs(5 + TIMEOUT_EXTENSION_NS)), Some(client(2)));
+        assert_eq!(
+            list.overdue(MonotonicNs(5 + TIMEOUT_EXTENSION_NS)),
+            Some(client(2))
+        );
         list.leave(client(2));
         assert_eq!(list.due(), None);
     }

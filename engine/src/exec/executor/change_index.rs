@@ -23,11 +23,15 @@ impl Executor {
         self.indexed(job.now, |executor| {
             let from = out.len();
             if command.spread == Spread::Everywhere {
-                executor.shard.save_backlogs(command, job.args, job.db, job.now);
+                executor
+                    .shard
+                    .save_backlogs(command, job.args, job.db, job.now);
             }
             executor.perform(job, command, handler, out);
             if command.spread == Spread::Everywhere && !out[from..].starts_with(b"-") {
-                executor.shard.capture_databases(command, job.args, job.db, job.now);
+                executor
+                    .shard
+                    .capture_databases(command, job.args, job.db, job.now);
             }
         });
     }
@@ -59,19 +63,36 @@ impl Host for Executor {
     }
 
     fn is_locked(&self, db: Db, page: &Page<'_>) -> bool {
-        !self.holds.is_empty() && page.keys().any(|(key, _)| self.holds.is_held_whole() || self.holds.is_held(db, key))
+        !self.holds.is_empty()
+            && page
+                .keys()
+                .any(|(key, _)| self.holds.is_held_whole() || self.holds.is_held(db, key))
     }
 
     fn make_room(&mut self, db: Db, page: &Page<'_>, now: u64) -> bool {
-        let (keys_max, bytes_max) = self.settings.namespaces.get(db).map_or((0, 0), |namespace| (namespace.keys_max, namespace.bytes_max));
+        let (keys_max, bytes_max) = self
+            .settings
+            .namespaces
+            .get(db)
+            .map_or((0, 0), |namespace| {
+                (namespace.keys_max, namespace.bytes_max)
+            });
         let mut has_room = true;
         if keys_max > 0 || bytes_max > 0 || self.shard.is_over_budget() {
-            // A call evicts for about one key. Without the reserves, two regions that are full of unsent keys would wait for each other.
+            // A call evicts for about one key. Without the reserves, two regions that are full of
+            // unsent keys would wait for each other.
             for (key, _) in page.keys().filter(|(_, has_value)| *has_value) {
-                let is_new = self.shard.peek_metadata(db, &self.shard.key(key), now).is_none();
+                let is_new = self
+                    .shard
+                    .peek_metadata(db, &self.shard.key(key), now)
+                    .is_none();
                 has_room = has_room
-                    && (self.quotas.make_room(&mut self.shard, db, is_new.into(), now) != Err(Full::Keys)
-                        || self.quotas.total_keys(&self.shard, db, None) < keys_max.saturating_add(reserve_keys(keys_max)))
+                    && (self
+                        .quotas
+                        .make_room(&mut self.shard, db, is_new.into(), now)
+                        != Err(Full::Keys)
+                        || self.quotas.total_keys(&self.shard, db, None)
+                            < keys_max.saturating_add(reserve_keys(keys_max)))
                     && self.namespace_reserve_error(db, None, now).is_none()
                     && !self.lacks_reserve(now);
             }
@@ -82,10 +103,18 @@ impl Host for Executor {
 
     fn log_changes(&mut self, now: u64) {
         self.tell_removed(now);
-        let Executor { shard, journal, effects, notices, .. } = self;
+        let Executor {
+            shard,
+            journal,
+            effects,
+            notices,
+            ..
+        } = self;
         let (has_begun, mut has_large_values) = (journal.join_group(), None);
         shard.drain_change_log(|shard, logged| match logged {
-            Logged::Store(id, partition, changes) => journal.record_store(id, partition, changes, now),
+            Logged::Store(id, partition, changes) => {
+                journal.record_store(id, partition, changes, now)
+            }
             Logged::Key(db, key) => {
                 if journal.is_on() && journal.ladder().level(db) != Level::None {
                     journal.store(db, &key, shard.export(db, &key, now).as_deref(), now, false);
@@ -94,12 +123,18 @@ impl Host for Executor {
                     effects.record_keys(shard, &[(db, key.bytes)], now);
                 }
                 if notices.is_on() {
-                    let (class, name) = match shard.peek_metadata(db, &key, now).map(|found| found.kind) {
-                        Some(Kind::String) => (Classes::STRING, "set"),
-                        Some(_) => (Classes::GENERIC, "restore"),
-                        None => (Classes::GENERIC, "del"),
-                    };
-                    notices.push(Event { class, name, db, key: key.bytes });
+                    let (class, name) =
+                        match shard.peek_metadata(db, &key, now).map(|found| found.kind) {
+                            Some(Kind::String) => (Classes::STRING, "set"),
+                            Some(_) => (Classes::GENERIC, "restore"),
+                            None => (Classes::GENERIC, "del"),
+                        };
+                    notices.push(Event {
+                        class,
+                        name,
+                        db,
+                        key: key.bytes,
+                    });
                 }
                 has_large_values = shard.has_larges().then_some(db);
             }

@@ -12,10 +12,23 @@ use shards::{Db, Shard};
 impl Executor {
     /// Calls the handler and passes its effects to the WAL, replicas and keyspace notifications.
     #[inline]
-    pub(crate) fn perform(&mut self, job: &Job<'_>, command: &Command, handler: fn(&mut Shard, &mut Call<'_, '_>), out: &mut Vec<u8>) {
+    pub(crate) fn perform(
+        &mut self,
+        job: &Job<'_>,
+        command: &Command,
+        handler: fn(&mut Shard, &mut Call<'_, '_>),
+        out: &mut Vec<u8>,
+    ) {
         let changes_before = self.shard.changes();
-        self.shard.heed_retold(self.journal.is_on() || self.effects.is_on());
-        let mut call = Call { args: job.args, key: job.key, db: job.db, now: job.now, reply: Reply::new(out, job.proto) };
+        self.shard
+            .heed_retold(self.journal.is_on() || self.effects.is_on());
+        let mut call = Call {
+            args: job.args,
+            key: job.key,
+            db: job.db,
+            now: job.now,
+            reply: Reply::new(out, job.proto),
+        };
         if job.no_touch {
             self.shard.set_no_touch(true);
         }
@@ -28,15 +41,23 @@ impl Executor {
         }
     }
 
-    /// Passes the request's change record to its consumers, and notes the LSN that its reply depends on. Not inlined, as a plain cache
-    /// has no consumers.
+    /// Passes the request's change record to its consumers, and notes the LSN that its reply
+    /// depends on. Not inlined, as a plain cache has no consumers.
     #[inline(never)]
     pub(super) fn publish_change(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
         if (self.journal.is_on() || self.effects.is_on()) && self.shard.has_removals() {
             self.propagate_removals(job.now, false);
         }
         let has_changed = self.shard.changes() != changes_before;
-        let change = ChangeRecord::new(&self.shard, command, job.args, job.key, job.db, job.now, has_changed);
+        let change = ChangeRecord::new(
+            &self.shard,
+            command,
+            job.args,
+            job.key,
+            job.db,
+            job.now,
+            has_changed,
+        );
         if self.journal.is_on() {
             self.journal.record_change(&self.shard, &change);
             self.depends = self.journal.depends(&self.shard, job, command);
@@ -49,7 +70,8 @@ impl Executor {
         }
     }
 
-    /// Revives keys that a replicated command needs and that have expired by the local clock but not by the primary's.
+    /// Revives keys that a replicated command needs and that have expired by the local clock but
+    /// not by the primary's.
     #[cold]
     pub(super) fn revive_keys(&mut self, job: &Job<'_>, command: &Command) {
         let properties = command.properties();
@@ -61,13 +83,16 @@ impl Executor {
         // WAL replay would not find an overdue field that this command renews or builds on.
         if command.categories_own.has(Category::Hash)
             && !properties.has(Attribute::OverwritesFields)
-            && self.shard.revive_fields(job.db, &job.key, job.args.iter_from(2), job.now)
+            && self
+                .shard
+                .revive_fields(job.db, &job.key, job.args.iter_from(2), job.now)
         {
             self.record_revival(job.db, job.key.bytes, job.now);
         }
     }
 
-    /// Revives one key. It is also logged and propagated, because replay and replicas would consider it expired.
+    /// Revives one key. It is also logged and propagated, because replay and replicas would
+    /// consider it expired.
     pub(crate) fn revive(&mut self, db: Db, key: &[u8], now: u64) {
         if self.shard.revive(db, &self.shard.key(key), now) {
             self.record_revival(db, key, now);
@@ -75,10 +100,21 @@ impl Executor {
     }
 
     fn record_revival(&mut self, db: Db, key: &[u8], now: u64) {
-        let Executor { shard, journal, effects, .. } = self;
+        let Executor {
+            shard,
+            journal,
+            effects,
+            ..
+        } = self;
         let hashed = shard.key(key);
         if journal.is_on() && journal.ladder().level(db) != Level::None {
-            journal.store(db, &hashed, shard.export(db, &hashed, now).as_deref(), now, false);
+            journal.store(
+                db,
+                &hashed,
+                shard.export(db, &hashed, now).as_deref(),
+                now,
+                false,
+            );
         }
         if effects.is_on() {
             effects.record_keys(shard, &[(db, key)], now);
@@ -93,12 +129,15 @@ impl Executor {
         }
     }
 
-    /// See [`Executor::tell_removed`]. `is_settled` is false if an executed command has yet to be propagated.
+    /// See [`Executor::tell_removed`]. `is_settled` is false if an executed command has yet to be
+    /// propagated.
     fn propagate_removals(&mut self, now: u64, is_settled: bool) {
         let mut victims: Vec<DbKey> = Vec::new();
         let mut expired: Vec<DbKey> = Vec::new();
-        self.shard.drain_victims(&mut |db, key| victims.push((db, key.into())));
-        self.shard.drain_expired(&mut |db, key| expired.push((db, key.into())));
+        self.shard
+            .drain_victims(&mut |db, key| victims.push((db, key.into())));
+        self.shard
+            .drain_expired(&mut |db, key| expired.push((db, key.into())));
         let mut fields: Vec<(DbKey, Box<[u8]>)> = Vec::new();
         let is_recording = self.effects.is_recording();
         let mut hashes: Vec<Box<[u8]>> = Vec::new();
@@ -110,11 +149,21 @@ impl Executor {
                 fields.push(((field.db, field.key.into()), field.name.into()));
             }
         });
-        self.effects.record_field_removals(&self.shard, &fields, now, is_settled);
+        self.effects
+            .record_field_removals(&self.shard, &fields, now, is_settled);
         if self.journal.is_on() {
-            expired.iter().map(|(_, key)| key).chain(&hashes).for_each(|key| self.journal.note_expired(&self.shard.key(key), now));
-            victims.iter().for_each(|(db, key)| self.journal.evict(*db, &self.shard.key(key), now));
+            expired
+                .iter()
+                .map(|(_, key)| key)
+                .chain(&hashes)
+                .for_each(|key| self.journal.note_expired(&self.shard.key(key), now));
+            victims
+                .iter()
+                .for_each(|(db, key)| self.journal.evict(*db, &self.shard.key(key), now));
         }
-        expired.iter().chain(&victims).for_each(|(db, key)| self.effects.record_removal(*db, key));
+        expired
+            .iter()
+            .chain(&victims)
+            .for_each(|(db, key)| self.effects.record_removal(*db, key));
     }
 }

@@ -1,7 +1,9 @@
-//! The fused path: runs a *streak* of requests for one common command, with one round of timing and bookkeeping.
+//! The fused path: runs a *streak* of requests for one common command, with one round of timing and
+//! bookkeeping.
 //!
-//! Replies and effects are those of [`Executor::run`]. A streak ends with any request that needs more attention: one that is sampled,
-//! large or rejected, or whose change has an observer. That request is the last, so the caller treats it like one that ran alone.
+//! Replies and effects are those of [`Executor::run`]. A streak ends with any request that needs
+//! more attention: one that is sampled, large or rejected, or whose change has an observer. That
+//! request is the last, so the caller treats it like one that ran alone.
 
 use super::Executor;
 use crate::exec::admission::shard::Demand;
@@ -16,7 +18,8 @@ use shards::wire::Reply;
 
 /// The longest streak. Each of its requests is assigned their mean time.
 const STREAK_MAX: u32 = 32;
-/// A request and reply of this size may be slow, and the slow log can only name the last request of a streak.
+/// A request and reply of this size may be slow, and the slow log can only name the last request of
+/// a streak.
 const LARGE_BYTES: usize = 4096;
 
 /// Where the requests of a streak come from, and where their replies go.
@@ -24,13 +27,15 @@ pub(crate) trait Streak<'a> {
     /// Whether a request that needs the disk may be left to the caller. Otherwise it blocks.
     const MAY_DEFER: bool = true;
 
-    /// Moves on to the next request, if it has the same command and may run now. Otherwise nothing changes.
+    /// Moves on to the next request, if it has the same command and may run now. Otherwise nothing
+    /// changes.
     fn advance(&mut self, executor: &Executor) -> Option<Job<'a>>;
 
     /// A list that starts with the current request's keys, or `None` if they have yet to be hashed.
     fn hashed_keys(&self) -> Option<&[HashedKey]>;
 
-    /// Takes the reply `out[from..]` to the request before the current one. It must wait for [`Executor::depends`].
+    /// Takes the reply `out[from..]` to the request before the current one. It must wait for
+    /// [`Executor::depends`].
     fn replied(&mut self, executor: &mut Executor, out: &mut Vec<u8>, from: usize);
 }
 
@@ -49,8 +54,13 @@ impl Executor {
     /// Whether a command may take the fused path now.
     #[inline]
     pub(crate) fn may_fuse(&self, fused: &Fused) -> bool {
-        let writes = || COMMANDS_BY_NUMBER[usize::from(fused.number)].flags.has(Flags::WRITE);
-        self.streak.may_be && !((self.quotas.rule_writes() || self.shard.keeps_expired()) && writes())
+        let writes = || {
+            COMMANDS_BY_NUMBER[usize::from(fused.number)]
+                .flags
+                .has(Flags::WRITE)
+        };
+        self.streak.may_be
+            && !((self.quotas.rule_writes() || self.shard.keeps_expired()) && writes())
     }
 
     /// The number of requests that have taken the fused path.
@@ -58,7 +68,8 @@ impl Executor {
         self.streak.fused_total
     }
 
-    /// Runs `first`, whose client may touch keys, and what follows it in `streak`. With `may_share`, a large value is not copied.
+    /// Runs `first`, whose client may touch keys, and what follows it in `streak`. With
+    /// `may_share`, a large value is not copied.
     #[inline(always)]
     pub(crate) fn run_streak<'a, S: Streak<'a>>(
         &mut self,
@@ -112,15 +123,26 @@ impl Executor {
     ) -> StreakEnd {
         debug_assert!(!job.no_touch && self.streak.untimed == 0);
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
-        let (is_logged, evicted_before) = (self.journal.is_on() || self.effects.is_on(), self.shard.counts().evicted);
-        let (writes, has_consumers) = (MAY_WRITE && command.flags.has(Flags::WRITE), is_logged || self.notices.is_on());
+        let (is_logged, evicted_before) = (
+            self.journal.is_on() || self.effects.is_on(),
+            self.shard.counts().evicted,
+        );
+        let (writes, has_consumers) = (
+            MAY_WRITE && command.flags.has(Flags::WRITE),
+            is_logged || self.notices.is_on(),
+        );
         let may_have_released = self.shard.may_have_released();
         let mut count = 0;
         loop {
             let from = out.len();
             if may_have_released && self.has_released_keys(&job) {
                 self.streak.untimed = count;
-                return StreakEnd { from, ended_ns: self.reject(&job, RELEASED, out, started_ns, clock), value: None, is_deferred: false };
+                return StreakEnd {
+                    from,
+                    ended_ns: self.reject(&job, RELEASED, out, started_ns, clock),
+                    value: None,
+                    is_deferred: false,
+                };
             }
             // `GET` finds out by itself, which saves a lookup.
             if MAY_WRITE && self.shard.spills() {
@@ -131,25 +153,44 @@ impl Executor {
             }
             if writes && let Err(error) = self.admit(Demand::Command(&job, command), job.now) {
                 self.streak.untimed = count;
-                return StreakEnd { from, ended_ns: self.reject(&job, error, out, started_ns, clock), value: None, is_deferred: false };
+                return StreakEnd {
+                    from,
+                    ended_ns: self.reject(&job, error, out, started_ns, clock),
+                    value: None,
+                    is_deferred: false,
+                };
             }
             let changes_before = self.shard.changes();
             if has_consumers {
                 self.shard.heed_retold(is_logged);
             }
-            let mut call = Call { args: job.args, key: job.key, db: job.db, now: job.now, reply: Reply::new(out, job.proto) };
+            let mut call = Call {
+                args: job.args,
+                key: job.key,
+                db: job.db,
+                now: job.now,
+                reply: Reply::new(out, job.proto),
+            };
             let mut value = match handler(&mut self.shard, &mut call, streak) {
                 None => None,
                 Some(Unfinished::Shared(value)) => Some(value),
-                Some(Unfinished::Deferred) => return self.defer(job.command, count, from, (started_ns, clock)),
+                Some(Unfinished::Deferred) => {
+                    return self.defer(job.command, count, from, (started_ns, clock));
+                }
             };
             // Most reads concern no consumer.
-            if has_consumers && (writes || self.notices.is_on() || self.shard.has_removals() || self.journal.may_delay_reads()) {
+            if has_consumers
+                && (writes
+                    || self.notices.is_on()
+                    || self.shard.has_removals()
+                    || self.journal.may_delay_reads())
+            {
                 self.publish_change(&job, command, changes_before);
             }
             self.metrics.count_failure(job.command, &out[from..]);
             let is_due = self.heat.is_due(job.args.size_bytes());
-            let is_small = value.is_none() && job.args.size_bytes() + out.len() - from < LARGE_BYTES;
+            let is_small =
+                value.is_none() && job.args.size_bytes() + out.len() - from < LARGE_BYTES;
             if is_small
                 && !is_due
                 && count + 1 < STREAK_MAX
@@ -169,7 +210,13 @@ impl Executor {
             self.streak.fused_total += u64::from(count) + 1;
             return StreakEnd {
                 from,
-                ended_ns: self.conclude(&job, &out[from..], (started_ns, clock()), evicted_before, is_due),
+                ended_ns: self.conclude(
+                    &job,
+                    &out[from..],
+                    (started_ns, clock()),
+                    evicted_before,
+                    is_due,
+                ),
                 value,
                 is_deferred: false,
             };
@@ -178,10 +225,21 @@ impl Executor {
 
     /// Ends a streak of `count` requests before one that must wait for the disk.
     #[cold]
-    fn defer(&mut self, command: u16, count: u32, from: usize, (started_ns, clock): (u64, impl Fn() -> u64)) -> StreakEnd {
+    fn defer(
+        &mut self,
+        command: u16,
+        count: u32,
+        from: usize,
+        (started_ns, clock): (u64, impl Fn() -> u64),
+    ) -> StreakEnd {
         self.streak.untimed = count;
         self.streak.fused_total += u64::from(count);
-        StreakEnd { from, ended_ns: self.end_timing_batch(command, started_ns, clock), value: None, is_deferred: true }
+        StreakEnd {
+            from,
+            ended_ns: self.end_timing_batch(command, started_ns, clock),
+            value: None,
+            is_deferred: true,
+        }
     }
 }
 

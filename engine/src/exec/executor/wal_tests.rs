@@ -21,7 +21,11 @@ use telemetry::slowlog::Slowlog;
 const CLOCK: u64 = 1_700_000_000_000;
 
 fn shard(seed: u64) -> Shard {
-    Shard::new(ShardConfig { key_seed: KeySeed::new(seed), chance_seed: seed, db_count: 4 })
+    Shard::new(ShardConfig {
+        key_seed: KeySeed::new(seed),
+        chance_seed: seed,
+        db_count: 4,
+    })
 }
 
 /// An executor whose WAL buffer is open with this policy.
@@ -58,14 +62,29 @@ fn executor(policy: &str) -> Executor {
 fn run(executor: &mut Executor, db: u16, line: &str, now: u64) -> Lsn {
     let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
     for word in split_words(line.as_bytes()).expect("balanced quotes") {
-        spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+        spans.push(Span {
+            start: bytes.len() as u32,
+            len: word.len() as u32,
+        });
         bytes.extend_from_slice(&word);
     }
     let args = Args::new(&bytes, &spans);
-    let Resolved::Command(command) = resolve(args) else { panic!("{line} is a command") };
+    let Resolved::Command(command) = resolve(args) else {
+        panic!("{line} is a command")
+    };
     let index = keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next();
-    let key = executor.shard.key(index.map_or(b"", |index| args.get(index)));
-    let job = Job { command, args, key, db: Db(db), proto: Proto::Resp2, now, no_touch: false };
+    let key = executor
+        .shard
+        .key(index.map_or(b"", |index| args.get(index)));
+    let job = Job {
+        command,
+        args,
+        key,
+        db: Db(db),
+        proto: Proto::Resp2,
+        now,
+        no_touch: false,
+    };
     executor.run(&job, &mut out, 0, || 0);
     executor.take_depends()
 }
@@ -91,16 +110,30 @@ fn take_logged(journal: &mut WalBuffer) -> Vec<String> {
         for entry in entries(&payload.bytes, &header(&payload)) {
             let (lsn, entry) = entry.expect("a valid entry");
             let body = match entry.body {
-                Body::Command(words) => words.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join(" "),
+                Body::Command(words) => words
+                    .iter()
+                    .map(String::from_utf8_lossy)
+                    .collect::<Vec<_>>()
+                    .join(" "),
                 Body::Store { key, record } => {
-                    format!("{} {}", if record.is_some() { "store" } else { "remove" }, String::from_utf8_lossy(key))
+                    format!(
+                        "{} {}",
+                        if record.is_some() { "store" } else { "remove" },
+                        String::from_utf8_lossy(key)
+                    )
                 }
                 Body::Evict { key } => format!("evict {}", String::from_utf8_lossy(key)),
                 Body::StoreChange { .. } => "store change".to_owned(),
                 Body::Tick => "tick".to_owned(),
             };
-            let part = entry.part.map_or(String::new(), |part| format!(" part {}", part.number));
-            all.push(format!("{} {body}{}{part}", lsn.0, if entry.in_group { " &" } else { "" }));
+            let part = entry
+                .part
+                .map_or(String::new(), |part| format!(" part {}", part.number));
+            all.push(format!(
+                "{} {body}{}{part}",
+                lsn.0,
+                if entry.in_group { " &" } else { "" }
+            ));
         }
     }
     all
@@ -109,17 +142,32 @@ fn take_logged(journal: &mut WalBuffer) -> Vec<String> {
 #[test]
 fn no_op_commands_are_not_logged() {
     let mut executor = executor("batch");
-    for line in ["GET a", "SET a 1", "SETNX a 2", "DEL b", "EXPIRE b 10", "PERSIST a", "DBSIZE", "APPEND a 2"] {
+    for line in [
+        "GET a",
+        "SET a 1",
+        "SETNX a 2",
+        "DEL b",
+        "EXPIRE b 10",
+        "PERSIST a",
+        "DBSIZE",
+        "APPEND a 2",
+    ] {
         run(&mut executor, 0, line, CLOCK);
     }
-    assert_eq!(take_logged(&mut executor.journal), ["1 SET a 1", "2 APPEND a 2"]);
+    assert_eq!(
+        take_logged(&mut executor.journal),
+        ["1 SET a 1", "2 APPEND a 2"]
+    );
 }
 
 #[test]
 fn transcript_starts_at_the_wal_clock() {
     let mut executor = executor("batch");
     run(&mut executor, 0, "SET a 1", 1_000_000);
-    assert_eq!(executor.journal.transcript().clock_ms(), executor.journal.clock_ms());
+    assert_eq!(
+        executor.journal.transcript().clock_ms(),
+        executor.journal.clock_ms()
+    );
 }
 
 #[test]
@@ -151,9 +199,24 @@ fn a_command_on_several_partitions_is_one_group() {
 fn oversized_writes_are_rejected_before_execution() {
     let mut executor = executor("batch");
     executor.journal.limit_command_bytes(3 << 20);
-    run(&mut executor, 0, &format!("SET {{a}}1 {}", "x".repeat(2 << 20)), CLOCK);
-    run(&mut executor, 0, &format!("SADD {{a}}s {}", "x".repeat(2 << 20)), CLOCK);
-    run(&mut executor, 0, &format!("SADD {{c}}s {}", "y".repeat(2 << 20)), CLOCK);
+    run(
+        &mut executor,
+        0,
+        &format!("SET {{a}}1 {}", "x".repeat(2 << 20)),
+        CLOCK,
+    );
+    run(
+        &mut executor,
+        0,
+        &format!("SADD {{a}}s {}", "x".repeat(2 << 20)),
+        CLOCK,
+    );
+    run(
+        &mut executor,
+        0,
+        &format!("SADD {{c}}s {}", "y".repeat(2 << 20)),
+        CLOCK,
+    );
     take_logged(&mut executor.journal);
     run(&mut executor, 0, "SUNIONSTORE u {a}s {c}s", CLOCK);
     assert!(take_logged(&mut executor.journal).is_empty());
@@ -163,8 +226,19 @@ fn oversized_writes_are_rejected_before_execution() {
     run(&mut executor, 0, "COPY {a}2 c", CLOCK);
     run(&mut executor, 0, "COPY {a}2 {a}3", CLOCK);
     executor.end_group(CLOCK);
-    assert_eq!(take_logged(&mut executor.journal), ["4 RENAME {a}1 {a}2", "5 store b &", "6 COPY {a}2 {a}3"]);
-    assert_eq!(executor.metrics.commands.iter().map(|counts| counts.rejected).sum::<u64>(), 2);
+    assert_eq!(
+        take_logged(&mut executor.journal),
+        ["4 RENAME {a}1 {a}2", "5 store b &", "6 COPY {a}2 {a}3"]
+    );
+    assert_eq!(
+        executor
+            .metrics
+            .commands
+            .iter()
+            .map(|counts| counts.rejected)
+            .sum::<u64>(),
+        2
+    );
 }
 
 #[test]
@@ -209,7 +283,10 @@ fn collection_effects_are_logged_per_partition() {
 fn part_tags_every_entry_and_is_logged_even_if_empty() {
     let mut executor = executor("batch");
     let tag = |number| PartTag {
-        joint: TxnId { core: CoreId(1), number },
+        joint: TxnId {
+            core: CoreId(1),
+            number,
+        },
         mode: PartMode::Held,
         participants: [CoreId(0), CoreId(1)].as_slice().into(),
         line: 0,
@@ -221,25 +298,50 @@ fn part_tags_every_entry_and_is_logged_even_if_empty() {
     run(&mut executor, 0, "DEL none", CLOCK);
     assert_eq!(executor.journal.end_part(CLOCK), Lsn(3));
     run(&mut executor, 0, "SET c z", CLOCK);
-    assert_eq!(take_logged(&mut executor.journal), ["1 MSET {b}1 y & part 7", "2 MSET {a}1 x part 7", "3 tick part 8", "4 SET c z"]);
+    assert_eq!(
+        take_logged(&mut executor.journal),
+        [
+            "1 MSET {b}1 y & part 7",
+            "2 MSET {a}1 x part 7",
+            "3 tick part 8",
+            "4 SET c z"
+        ]
+    );
 }
 
 #[test]
 fn synced_part_is_uncommitted_until_a_barrier() {
     let mut executor = executor("periodic:40");
     let cut = |executor: &mut Executor, number| {
-        let (txn, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].as_slice().into());
-        executor.journal.begin_part(PartTag { joint: txn, mode: PartMode::Cut, participants, line: 0 });
+        let (txn, participants) = (
+            TxnId {
+                core: CoreId(1),
+                number,
+            },
+            [CoreId(0), CoreId(1)].as_slice().into(),
+        );
+        executor.journal.begin_part(PartTag {
+            joint: txn,
+            mode: PartMode::Cut,
+            participants,
+            line: 0,
+        });
         run(executor, 0, "SET a 1", CLOCK);
         executor.journal.end_part(CLOCK)
     };
     run(&mut executor, 0, "SET a 1", CLOCK);
     executor.journal.begin_turn(MonotonicNs(1_000_000));
-    assert_eq!((cut(&mut executor, 7), executor.journal.line_due()), (Lsn(2), Some(MonotonicNs(16_000_000))));
+    assert_eq!(
+        (cut(&mut executor, 7), executor.journal.line_due()),
+        (Lsn(2), Some(MonotonicNs(16_000_000)))
+    );
     run(&mut executor, 0, "SET b 1", CLOCK);
     executor.journal.take_payload().expect("three entries");
     executor.journal.note_synced(Lsn(3));
-    assert_eq!((executor.journal.synced(), executor.journal.safe()), (Lsn(3), Lsn(1)));
+    assert_eq!(
+        (executor.journal.synced(), executor.journal.safe()),
+        (Lsn(3), Lsn(1))
+    );
 
     // Everything is synced locally but still overdue, because another core's part may be missing.
     executor.journal.begin_turn(MonotonicNs(41_000_000));
@@ -251,25 +353,56 @@ fn synced_part_is_uncommitted_until_a_barrier() {
     executor.journal.note_synced(Lsn(5));
     assert_eq!(executor.journal.safe(), Lsn(1));
     executor.journal.pass_line();
-    assert_eq!((executor.journal.safe(), executor.journal.has_open_cut()), (Lsn(4), true));
+    assert_eq!(
+        (executor.journal.safe(), executor.journal.has_open_cut()),
+        (Lsn(4), true)
+    );
     assert_eq!(executor.journal.draw_line(), Some(Lsn(5)));
     executor.journal.pass_line();
-    assert_eq!((executor.journal.safe(), executor.journal.line_due(), executor.journal.draw_line()), (Lsn(5), None, None));
+    assert_eq!(
+        (
+            executor.journal.safe(),
+            executor.journal.line_due(),
+            executor.journal.draw_line()
+        ),
+        (Lsn(5), None, None)
+    );
 }
 
 #[test]
 fn stronger_level_waits_for_uncommitted_parts() {
     let mut executor = executor("periodic:40");
-    let (txn, participants) = (TxnId { core: CoreId(1), number: 1 }, [CoreId(0), CoreId(1)].as_slice().into());
-    executor.journal.begin_part(PartTag { joint: txn, mode: PartMode::Cut, participants, line: 0 });
+    let (txn, participants) = (
+        TxnId {
+            core: CoreId(1),
+            number: 1,
+        },
+        [CoreId(0), CoreId(1)].as_slice().into(),
+    );
+    executor.journal.begin_part(PartTag {
+        joint: txn,
+        mode: PartMode::Cut,
+        participants,
+        line: 0,
+    });
     run(&mut executor, 0, "SET a 1", CLOCK);
     executor.journal.end_part(CLOCK);
-    executor.journal.set_ladder("batch".parse().expect("a valid policy"));
+    executor
+        .journal
+        .set_ladder("batch".parse().expect("a valid policy"));
     assert_eq!(run(&mut executor, 0, "SET b 1", CLOCK), Lsn(2));
     executor.journal.take_payload().expect("two entries");
     executor.journal.note_synced(Lsn(2));
-    assert_eq!(run(&mut executor, 0, "GET b", CLOCK), Lsn(2), "synced, but truncated if another part is missing");
-    assert_eq!(executor.journal.line_due(), Some(MonotonicNs(0)), "a reply is waiting");
+    assert_eq!(
+        run(&mut executor, 0, "GET b", CLOCK),
+        Lsn(2),
+        "synced, but truncated if another part is missing"
+    );
+    assert_eq!(
+        executor.journal.line_due(),
+        Some(MonotonicNs(0)),
+        "a reply is waiting"
+    );
 }
 
 #[test]
@@ -279,7 +412,11 @@ fn reply_waits_for_the_writes_it_reveals() {
     assert_eq!(run(&mut executor, 0, "SET a 1", CLOCK), Lsn(1));
     assert_eq!(run(&mut executor, 0, "SET b 1", CLOCK), Lsn(2));
     assert_eq!(run(&mut executor, 0, "GET a", CLOCK), Lsn(1));
-    assert_eq!(run(&mut executor, 0, "SETNX a 2", CLOCK), Lsn(1), "the reply reveals the existing value");
+    assert_eq!(
+        run(&mut executor, 0, "SETNX a 2", CLOCK),
+        Lsn(1),
+        "the reply reveals the existing value"
+    );
     assert_eq!(run(&mut executor, 0, "MGET none a b", CLOCK), Lsn(2));
     assert_eq!(run(&mut executor, 0, "DBSIZE", CLOCK), Lsn(2));
     assert_eq!(executor.journal.taken(), Lsn(0));
@@ -289,14 +426,21 @@ fn reply_waits_for_the_writes_it_reveals() {
     assert_eq!(run(&mut executor, 0, "GET a", CLOCK), Lsn(0));
     assert_eq!(run(&mut executor, 0, "GET b", CLOCK), Lsn(2));
     assert_eq!(run(&mut executor, 0, "FLUSHALL", CLOCK), Lsn(3));
-    assert_eq!(run(&mut executor, 0, "GET other", CLOCK), Lsn(3), "the flush may have deleted it");
+    assert_eq!(
+        run(&mut executor, 0, "GET other", CLOCK),
+        Lsn(3),
+        "the flush may have deleted it"
+    );
 }
 
 #[test]
 fn level_limits_how_far_replies_run_ahead_of_sync() {
     let depends = |policy: &str, count: u64| {
         let mut executor = executor(policy);
-        (0..count).map(|_| run(&mut executor, 0, "SET a 1", CLOCK)).last().expect("at least one")
+        (0..count)
+            .map(|_| run(&mut executor, 0, "SET a 1", CLOCK))
+            .last()
+            .expect("at least one")
     };
     assert_eq!(depends("every:3", 2), Lsn(0));
     assert_eq!(depends("every:3", 3), Lsn(1));
@@ -309,7 +453,11 @@ fn level_limits_how_far_replies_run_ahead_of_sync() {
     assert_eq!(run(&mut late, 0, "SET a 2", CLOCK), Lsn(0));
     late.journal.begin_turn(MonotonicNs(10_000_000));
     assert_eq!(run(&mut late, 0, "SET a 3", CLOCK), Lsn(3));
-    assert_eq!(run(&mut late, 0, "GET a", CLOCK), Lsn(0), "reads do not wait");
+    assert_eq!(
+        run(&mut late, 0, "GET a", CLOCK),
+        Lsn(0),
+        "reads do not wait"
+    );
 }
 
 #[test]
@@ -327,7 +475,16 @@ fn only_logged_namespaces_produce_entries() {
     ] {
         run(&mut executor, db, line, CLOCK);
     }
-    assert_eq!(take_logged(&mut executor.journal), ["1 SET b 1", "2 remove b", "3 store a", "4 store d", "5 DEL a"]);
+    assert_eq!(
+        take_logged(&mut executor.journal),
+        [
+            "1 SET b 1",
+            "2 remove b",
+            "3 store a",
+            "4 store d",
+            "5 DEL a"
+        ]
+    );
 }
 
 fn line() -> impl Strategy<Value = String> {
@@ -353,7 +510,9 @@ fn line() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn replay_reproduces_the_data(lines in prop::collection::vec((0..4u16, line(), 0..50u64), 1..80)) {
+    fn replay_reproduces_the_data(
+        lines in prop::collection::vec((0..4u16, line(), 0..50u64), 1..80)
+    ) {
         let mut executor = executor("batch");
         let mut now = CLOCK;
         for (db, line, ms) in &lines {
@@ -373,7 +532,12 @@ proptest! {
         }
         prop_assert_eq!(last, executor.journal.last());
         for db in (0..4).map(Db) {
-            prop_assert_eq!(again.digest(db, now), executor.shard.digest(db, now), "namespace {}", db.0);
+            prop_assert_eq!(
+                again.digest(db, now),
+                executor.shard.digest(db, now),
+                "namespace {}",
+                db.0
+            );
         }
     }
 }
@@ -384,8 +548,19 @@ fn barrier_framing_separates_the_entries_that_need_a_barrier() {
     executor.journal.set_barrier_framing(true);
     for number in 0..2 {
         run(&mut executor, 0, "SET a 1", CLOCK);
-        let (txn, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].into());
-        executor.journal.begin_part(PartTag { joint: txn, mode: PartMode::Cut, participants, line: 0 });
+        let (txn, participants) = (
+            TxnId {
+                core: CoreId(1),
+                number,
+            },
+            [CoreId(0), CoreId(1)].into(),
+        );
+        executor.journal.begin_part(PartTag {
+            joint: txn,
+            mode: PartMode::Cut,
+            participants,
+            line: 0,
+        });
         executor.journal.end_part(CLOCK);
         run(&mut executor, 0, "SET b 1", CLOCK);
         if number == 0 {
@@ -393,18 +568,44 @@ fn barrier_framing_separates_the_entries_that_need_a_barrier() {
         }
     }
     let wal = &mut executor.journal;
-    let frames: Vec<_> = std::iter::from_fn(|| wal.take_payload().map(|frame| (frame.first.0, wal.barrier_for(frame.first)))).collect();
+    let frames: Vec<_> = std::iter::from_fn(|| {
+        wal.take_payload()
+            .map(|frame| (frame.first.0, wal.barrier_for(frame.first)))
+    })
+    .collect();
     assert_eq!(frames, [(1, None), (2, Some(1)), (4, None), (5, Some(2))]);
-    assert_eq!((wal.take_barriers(), wal.has_new_barriers()), (vec![(1, Lsn(3))], false));
-    assert_eq!((wal.needs_barrier_from(), wal.line_due()), (Some(Lsn(5)), Some(MonotonicNs(0))));
+    assert_eq!(
+        (wal.take_barriers(), wal.has_new_barriers()),
+        (vec![(1, Lsn(3))], false)
+    );
+    assert_eq!(
+        (wal.needs_barrier_from(), wal.line_due()),
+        (Some(Lsn(5)), Some(MonotonicNs(0)))
+    );
 }
 
 #[test]
 fn writes_above_the_feature_level_are_refused() {
     let mut executor = executor("batch");
     let required = properties_of(find(b"set").expect("a command").0).level;
-    executor.shard.stores().level().set(FeatureLevel(required.0 - 1));
-    assert_eq!((run(&mut executor, 0, "SET a 1", CLOCK), executor.shard.len(Db(0))), (Lsn(0), 0));
+    executor
+        .shard
+        .stores()
+        .level()
+        .set(FeatureLevel(required.0 - 1));
+    assert_eq!(
+        (
+            run(&mut executor, 0, "SET a 1", CLOCK),
+            executor.shard.len(Db(0))
+        ),
+        (Lsn(0), 0)
+    );
     executor.shard.stores().level().set(required);
-    assert_eq!((run(&mut executor, 0, "SET a 1", CLOCK), executor.shard.len(Db(0))), (Lsn(1), 1));
+    assert_eq!(
+        (
+            run(&mut executor, 0, "SET a 1", CLOCK),
+            executor.shard.len(Db(0))
+        ),
+        (Lsn(1), 1)
+    );
 }

@@ -8,7 +8,8 @@ use shards::wire::Args;
 use shards::{Db, Key, Shard};
 
 impl Requests {
-    /// Takes fused requests from `bytes[at..]` until the batch has `requests_end`, or another request follows. Returns where it stopped.
+    /// Takes fused requests from `bytes[at..]` until the batch has `requests_end`, or another
+    /// request follows. Returns where it stopped.
     #[inline(never)]
     pub(super) fn parse_fused(
         &mut self,
@@ -25,10 +26,16 @@ impl Requests {
                 self.head = Head::parse(input);
             }
             let Some(head) = &self.head else { return at };
-            let Some(length) = head.parse_arguments(input, &mut self.spans) else { return at };
+            let Some(length) = head.parse_arguments(input, &mut self.spans) else {
+                return at;
+            };
             let args = Args::new(input, &self.spans[spans_from..]);
             let Key { hash, slot, .. } = shard.key(args.get(1));
-            let (key, route, index) = (HashedKey { hash, slot, db }, router.route_of(slot), self.requests.len() as u32);
+            let (key, route, index) = (
+                HashedKey { hash, slot, db },
+                router.route_of(slot),
+                self.requests.len() as u32,
+            );
             self.requests.push(ParsedRequest {
                 start: at,
                 end: at + length,
@@ -50,7 +57,8 @@ impl Requests {
             } else if route == Route::Own {
                 self.ahead.keys.push(key);
                 if head.element != 0 {
-                    self.ahead.seek_element(index, key, shard.hash_element(args.get(head.element)));
+                    self.ahead
+                        .seek_element(index, key, shard.hash_element(args.get(head.element)));
                 }
             }
             at += length;
@@ -60,15 +68,32 @@ impl Requests {
         }
     }
 
-    /// Hashes the keys after `first` of the last request, which `input` starts with, and corrects its route.
+    /// Hashes the keys after `first` of the last request, which `input` starts with, and corrects
+    /// its route.
     #[inline(never)]
     fn add_all_keys(&mut self, input: &[u8], first: HashedKey, router: &Router<'_>, shard: &Shard) {
-        let Some(request @ &mut ParsedRequest { fused: Some(fused), .. }) = self.requests.last_mut() else { return };
+        let Some(
+            request @ &mut ParsedRequest {
+                fused: Some(fused), ..
+            },
+        ) = self.requests.last_mut()
+        else {
+            return;
+        };
         let (keys, step) = (&mut self.ahead.keys, usize::from(fused.key_step));
         keys.push(first);
-        for span in self.spans[request.spans.clone()].iter().skip(1 + step).step_by(step) {
-            let Key { hash, slot, .. } = shard.key(&input[span.start as usize..][..span.len as usize]);
-            keys.push(HashedKey { hash, slot, ..first });
+        for span in self.spans[request.spans.clone()]
+            .iter()
+            .skip(1 + step)
+            .step_by(step)
+        {
+            let Key { hash, slot, .. } =
+                shard.key(&input[span.start as usize..][..span.len as usize]);
+            keys.push(HashedKey {
+                hash,
+                slot,
+                ..first
+            });
         }
         let from = request.first_key as usize;
         request.has_more_keys = keys.len() > from + 1;

@@ -1,7 +1,7 @@
 //! The fast path: parses, routes and executes the input of one event-loop iteration.
 //!
-//! All input is parsed first, and keys are hashed while parsing. Their buckets and records are then prefetched
-//! across all connections, so that cache misses overlap.
+//! All input is parsed first, and keys are hashed while parsing. Their buckets and records are then
+//! prefetched across all connections, so that cache misses overlap.
 
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
@@ -27,7 +27,8 @@ mod run;
 mod single_shard;
 mod tenants;
 
-/// Maximum requests parsed per connection and iteration, so that one pipeline cannot starve other clients.
+/// Maximum requests parsed per connection and iteration, so that one pipeline cannot starve other
+/// clients.
 const REQUESTS_PER_RUN_MAX: usize = 1024;
 
 /// The input of one iteration.
@@ -100,7 +101,8 @@ struct ParsedRequest {
     db: Db,
     /// Its index in the batch.
     index: u32,
-    /// Where its keys start in [`Prefetcher::keys`] or, for an `MGET` that spans shards, in [`Requests::split_keys`].
+    /// Where its keys start in [`Prefetcher::keys`] or, for an `MGET` that spans shards, in
+    /// [`Requests::split_keys`].
     first_key: u32,
     /// The next request is in the same timing batch.
     continues_timing_batch: bool,
@@ -140,14 +142,16 @@ impl Batch {
     #[inline]
     pub(crate) fn take_buffer(&mut self, conn: ConnId, db: Db, buffer: BufferId, came_ns: u64) {
         self.tenants.note(db);
-        self.runs.push(Run::new(conn, came_ns, Source::Buffer(buffer)));
+        self.runs
+            .push(Run::new(conn, came_ns, Source::Buffer(buffer)));
     }
 
     /// Adds a connection's buffered input.
     #[inline]
     pub(crate) fn take_input(&mut self, conn: ConnId, db: Db, input: ReadBuffer) {
         self.tenants.note(db);
-        self.runs.push(Run::new(conn, input.came_ns, Source::Input(input)));
+        self.runs
+            .push(Run::new(conn, input.came_ns, Source::Input(input)));
     }
 
     /// Parses and runs the core's batch.
@@ -158,22 +162,50 @@ impl Batch {
         }
         let mut parsed = core.batch.parsed.take().unwrap_or_default();
         let mut runs = std::mem::take(&mut core.batch.runs);
-        let began_ns = if core.executor.times_requests { core.kernel.stamp_ns() } else { 0 };
+        let began_ns = if core.executor.times_requests {
+            core.kernel.stamp_ns()
+        } else {
+            0
+        };
         runs.iter_mut().for_each(|run| parsed.parse_run(core, run));
         core.batch.tenants.clear();
         parsed.ahead.start();
         let mut stamp_ns = Some(core.kernel.stamp_ns());
-        let parse_ns = stamp_ns.filter(|_| core.executor.times_requests).map_or(0, |stamp_ns| stamp_ns.saturating_sub(began_ns));
-        core.arrival = Arrival { came_ns: core.iteration_start_ns, parse_ns };
+        let parse_ns = stamp_ns
+            .filter(|_| core.executor.times_requests)
+            .map_or(0, |stamp_ns| stamp_ns.saturating_sub(began_ns));
+        core.arrival = Arrival {
+            came_ns: core.iteration_start_ns,
+            parse_ns,
+        };
         let is_one_of_many = runs.len() > 1;
         for run in &mut runs {
-            parsed.run_one(core, run, is_one_of_many, stamp_ns.take().unwrap_or_else(|| core.kernel.stamp_ns()));
+            parsed.run_one(
+                core,
+                run,
+                is_one_of_many,
+                stamp_ns.take().unwrap_or_else(|| core.kernel.stamp_ns()),
+            );
         }
-        if let ([run], [ParsedRequest { route: Route::Hop(to), .. }]) = (&runs[..], &parsed.requests[..])
+        if let (
+            [run],
+            [
+                ParsedRequest {
+                    route: Route::Hop(to),
+                    ..
+                },
+            ],
+        ) = (&runs[..], &parsed.requests[..])
             && core.timers.is_quiet(core.now.monotonic)
             && let Some(conn) = core.clients.get(run.conn)
         {
-            core.direct_reply.offer(conn, *to, &mut core.mesh, &mut core.kernel, &core.executor.settings);
+            core.direct_reply.offer(
+                conn,
+                *to,
+                &mut core.mesh,
+                &mut core.kernel,
+                &core.executor.settings,
+            );
         }
         runs.clear();
         parsed.requests.clear();
@@ -182,7 +214,10 @@ impl Batch {
         parsed.split_keys.clear();
         // What these replace is empty, and not worth a destructor call.
         debug_assert!(core.batch.runs.capacity() == 0 && core.batch.parsed.is_none());
-        std::mem::forget((std::mem::replace(&mut core.batch.runs, runs), core.batch.parsed.replace(parsed)));
+        std::mem::forget((
+            std::mem::replace(&mut core.batch.runs, runs),
+            core.batch.parsed.replace(parsed),
+        ));
     }
 }
 
@@ -190,7 +225,10 @@ impl Requests {
     /// The arguments of a request in the run with these bytes.
     #[inline(always)]
     fn args<'a>(&'a self, bytes: &'a [u8], request: &ParsedRequest) -> Args<'a> {
-        Args::new(&bytes[request.start..request.end], &self.spans[request.spans.clone()])
+        Args::new(
+            &bytes[request.start..request.end],
+            &self.spans[request.spans.clone()],
+        )
     }
 }
 
@@ -198,14 +236,28 @@ impl ParsedRequest {
     /// The key to prefetch.
     #[inline]
     fn sought_key(&self) -> HashedKey {
-        HashedKey { db: self.db, slot: self.slot, hash: self.hash }
+        HashedKey {
+            db: self.db,
+            slot: self.slot,
+            hash: self.hash,
+        }
     }
 }
 
 impl Run {
     #[inline]
     fn new(conn: ConnId, came_ns: u64, source: Source) -> Run {
-        Run { conn, came_ns, source, requests: 0..0, whole_bytes: 0, is_whole: false, malformed: None, incomplete: false, partial: None }
+        Run {
+            conn,
+            came_ns,
+            source,
+            requests: 0..0,
+            whole_bytes: 0,
+            is_whole: false,
+            malformed: None,
+            incomplete: false,
+            partial: None,
+        }
     }
 }
 

@@ -21,7 +21,8 @@ struct GeneralParser<'a, 'p> {
     limits: Limits,
     router: &'p mut Router<'a>,
     db: Db,
-    /// The state of a request that began in earlier input, and afterwards that of an incomplete one.
+    /// The state of a request that began in earlier input, and afterwards that of an incomplete
+    /// one.
     partial: &'p mut Option<Box<Partial>>,
     /// The number of requests in the batch at which to stop.
     requests_end: usize,
@@ -33,18 +34,44 @@ impl Requests {
     pub(super) fn parse_run<K: Kernel>(&mut self, core: &mut Core<K>, run: &mut Run) {
         run.requests = self.requests.len()..self.requests.len();
         let now = core.now.monotonic;
-        let Core { clients, kernel, executor, placement, id, moves, batch, timers, .. } = core;
+        let Core {
+            clients,
+            kernel,
+            executor,
+            placement,
+            id,
+            moves,
+            batch,
+            timers,
+            ..
+        } = core;
         let Some(conn) = clients.get_mut(run.conn) else {
             return;
         };
         let limits = |conn: &Connection| {
-            let limits = if conn.is_known() { Limits::OPEN } else { Limits::UNAUTHENTICATED };
-            let bulk_bytes_max = if conn.modes.has(Modes::SOURCE) { usize::MAX } else { executor.settings.bulk_bytes_max };
-            Limits { bulk_bytes_max: limits.bulk_bytes_max.min(bulk_bytes_max), ..limits }
+            let limits = if conn.is_known() {
+                Limits::OPEN
+            } else {
+                Limits::UNAUTHENTICATED
+            };
+            let bulk_bytes_max = if conn.modes.has(Modes::SOURCE) {
+                usize::MAX
+            } else {
+                executor.settings.bulk_bytes_max
+            };
+            Limits {
+                bulk_bytes_max: limits.bulk_bytes_max.min(bulk_bytes_max),
+                ..limits
+            }
         };
         let mut partial = conn.partial.take();
-        // Parse one request at a time until authenticated, because `AUTH` changes the limits for the next.
-        let mut requests_max = if conn.is_known() { batch.tenants.requests_max(conn.db) } else { 1 };
+        // Parse one request at a time until authenticated, because `AUTH` changes the limits for
+        // the next.
+        let mut requests_max = if conn.is_known() {
+            batch.tenants.requests_max(conn.db)
+        } else {
+            1
+        };
         let is_metered = executor.quotas.are_metered() && conn.is_tenant();
         if is_metered {
             requests_max = requests_max.min(executor.quotas.allowance(conn.db, now));
@@ -57,7 +84,13 @@ impl Requests {
         }
         let mut bytes = run.source.bytes(kernel);
         if bytes.first() != Some(&b'*') {
-            run.convert_inline_requests(conn, kernel, partial.is_some(), &limits(conn), requests_max);
+            run.convert_inline_requests(
+                conn,
+                kernel,
+                partial.is_some(),
+                &limits(conn),
+                requests_max,
+            );
             bytes = run.source.bytes(kernel);
         }
         let mut router = Router::new(*placement, *id, conn.modes.has(Modes::CLUSTER_PORT));
@@ -80,7 +113,12 @@ impl Requests {
         }
         run.requests.end = self.requests.len();
         if moves.is_restricted() {
-            partitions::divert_unserved(&mut self.requests[run.requests.clone()], bytes, &self.spans, moves);
+            partitions::divert_unserved(
+                &mut self.requests[run.requests.clone()],
+                bytes,
+                &self.spans,
+                moves,
+            );
         }
         (run.whole_bytes, run.is_whole) = (at, at == bytes.len());
         if partial.is_some() {
@@ -90,17 +128,34 @@ impl Requests {
             self.separate_large_request(run, conn);
         }
         if is_metered {
-            executor.quotas.spend(conn.db, run.requests.len(), requests_max, now);
+            executor
+                .quotas
+                .spend(conn.db, run.requests.len(), requests_max, now);
         }
     }
 
-    /// Parses requests from `at` on. Returns where it stopped, whether an incomplete request follows, and any protocol error.
+    /// Parses requests from `at` on. Returns where it stopped, whether an incomplete request
+    /// follows, and any protocol error.
     #[inline(never)]
-    fn parse_any(&mut self, mut at: usize, parser: &mut GeneralParser<'_, '_>, shard: &Shard) -> (usize, bool, Option<Malformed>) {
-        let GeneralParser { bytes, ref limits, ref mut router, db, ref mut partial, requests_end, may_fuse } = *parser;
+    fn parse_any(
+        &mut self,
+        mut at: usize,
+        parser: &mut GeneralParser<'_, '_>,
+        shard: &Shard,
+    ) -> (usize, bool, Option<Malformed>) {
+        let GeneralParser {
+            bytes,
+            ref limits,
+            ref mut router,
+            db,
+            ref mut partial,
+            requests_end,
+            may_fuse,
+        } = *parser;
         while at < bytes.len() && self.requests.len() < requests_end {
             if let Some(route_prefix) = router.route_prefix()
-                && let Some(length) = self.parse_with_prefix(&bytes[at..], at, &route_prefix, limits, shard)
+                && let Some(length) =
+                    self.parse_with_prefix(&bytes[at..], at, &route_prefix, limits, shard)
             {
                 at += length;
                 continue;
@@ -119,14 +174,24 @@ impl Requests {
             match parsed {
                 Parsed::Request { bytes: length } => {
                     **partial = None;
-                    let is_fused = self.add(&bytes[at..at + length], (at, spans_from), db, router, shard);
+                    let is_fused =
+                        self.add(&bytes[at..at + length], (at, spans_from), db, router, shard);
                     at += length;
-                    let stores_value = || self.requests.last().and_then(|last| last.fused).is_some_and(|fused| fused.value_index != 0);
+                    let stores_value = || {
+                        self.requests
+                            .last()
+                            .and_then(|last| last.fused)
+                            .is_some_and(|fused| fused.value_index != 0)
+                    };
                     if length >= SHARED_BYTES_MIN && stores_value() {
                         break;
                     }
                     // A pipeline of other commands does not try the fused parser for each.
-                    if is_fused && may_fuse && at < bytes.len() && self.requests.len() < requests_end {
+                    if is_fused
+                        && may_fuse
+                        && at < bytes.len()
+                        && self.requests.len() < requests_end
+                    {
                         router.forget_last();
                         at = self.parse_fused(bytes, at, requests_end, db, router, shard);
                     }
@@ -149,9 +214,17 @@ impl Requests {
         (at, false, None)
     }
 
-    /// Routes the request of these bytes, whose spans were just added. It starts at `at` in its run. Returns whether its command is fused.
+    /// Routes the request of these bytes, whose spans were just added. It starts at `at` in its
+    /// run. Returns whether its command is fused.
     #[inline(always)]
-    fn add<'a>(&mut self, request: &'a [u8], (at, spans_from): (usize, usize), db: Db, router: &mut Router<'a>, shard: &Shard) -> bool {
+    fn add<'a>(
+        &mut self,
+        request: &'a [u8],
+        (at, spans_from): (usize, usize),
+        db: Db,
+        router: &mut Router<'a>,
+        shard: &Shard,
+    ) -> bool {
         let index = self.requests.len() as u32;
         // Filled in place: moving it afterwards would stall on reading back the pending stores.
         self.requests.push(ParsedRequest {
@@ -170,31 +243,51 @@ impl Requests {
             first_key: self.ahead.keys.len() as u32,
             continues_timing_batch: false,
         });
-        let (parsed_request, spans) = (self.requests.last_mut().expect("just pushed"), &self.spans[spans_from..]);
+        let (parsed_request, spans) = (
+            self.requests.last_mut().expect("just pushed"),
+            &self.spans[spans_from..],
+        );
         router.route(request, spans, shard, parsed_request);
         if parsed_request.route == Route::Own && parsed_request.key_index != 0 {
             let key = parsed_request.sought_key();
             if !router.repeats_key() {
                 self.ahead.keys.push(key);
             }
-            let element = usize::from(COMMANDS_BY_NUMBER[usize::from(parsed_request.command)].element);
+            let element =
+                usize::from(COMMANDS_BY_NUMBER[usize::from(parsed_request.command)].element);
             if element != 0 {
-                self.ahead.seek_element(index, key, shard.hash_element(Args::new(request, spans).get(element)));
+                self.ahead.seek_element(
+                    index,
+                    key,
+                    shard.hash_element(Args::new(request, spans).get(element)),
+                );
             }
         }
         Fused::numbered(parsed_request.command).is_some()
     }
 
-    /// If the run's only request stores a large value, prepares its buffer to become the record. Later input returns to the connection.
+    /// If the run's only request stores a large value, prepares its buffer to become the record.
+    /// Later input returns to the connection.
     #[cold]
     fn separate_large_request(&mut self, run: &mut Run, conn: &mut Connection) {
-        let ([request], Source::Input(input)) = (&mut self.requests[run.requests.clone()], &mut run.source) else { return };
+        let ([request], Source::Input(input)) =
+            (&mut self.requests[run.requests.clone()], &mut run.source)
+        else {
+            return;
+        };
         let spans = &mut self.spans[request.spans.clone()];
-        let value_index = request.fused.map_or(0, |fused| usize::from(fused.value_index));
-        if request.start != 0 || value_index == 0 || (spans[value_index].len as usize) < SHARED_BYTES_MIN {
+        let value_index = request
+            .fused
+            .map_or(0, |fused| usize::from(fused.value_index));
+        if request.start != 0
+            || value_index == 0
+            || (spans[value_index].len as usize) < SHARED_BYTES_MIN
+        {
             return;
         }
-        let Some((buffer, mut rest)) = input.split_request(request.end) else { return };
+        let Some((buffer, mut rest)) = input.split_request(request.end) else {
+            return;
+        };
         rest.extend(conn.input.as_slice());
         (rest.came_ns, conn.input) = (run.came_ns, ReadBuffer::default());
         if !rest.is_empty() {
@@ -205,8 +298,8 @@ impl Requests {
         run.source = Source::Large(Box::new((bytes, Cell::new(offer))));
     }
 
-    /// Parses a request with the same command and key as the previous one, reusing its route. Returns its length, or `None` if
-    /// the prefix differs or the request is incomplete.
+    /// Parses a request with the same command and key as the previous one, reusing its route.
+    /// Returns its length, or `None` if the prefix differs or the request is incomplete.
     #[inline]
     fn parse_with_prefix(
         &mut self,
@@ -232,26 +325,40 @@ impl Requests {
         for index in known..known + RoutePrefix::ARGS {
             self.spans.push(self.spans[index]);
         }
-        let Parsed::Request { bytes: length } =
-            parse_rest(bytes, route_prefix.bytes.len(), route_prefix.args_behind, limits, &mut self.spans)
-        else {
+        let Parsed::Request { bytes: length } = parse_rest(
+            bytes,
+            route_prefix.bytes.len(),
+            route_prefix.args_behind,
+            limits,
+            &mut self.spans,
+        ) else {
             self.spans.truncate(spans_from);
             return None;
         };
         let spans = spans_from..self.spans.len();
         if route_prefix.element != 0 && parsed_request.route == Route::Own {
             let element = Args::new(bytes, &self.spans[spans.clone()]).get(route_prefix.element);
-            self.ahead.seek_element(parsed_request.index, parsed_request.sought_key(), shard.hash_element(element));
+            self.ahead.seek_element(
+                parsed_request.index,
+                parsed_request.sought_key(),
+                shard.hash_element(element),
+            );
         }
         let place = self.requests.len();
-        self.requests[place - 1].continues_timing_batch = route_prefix.is_fast && !place.is_multiple_of(TIMING_BATCH_MAX);
-        self.requests.push(ParsedRequest { end: at + length, spans, ..parsed_request });
+        self.requests[place - 1].continues_timing_batch =
+            route_prefix.is_fast && !place.is_multiple_of(TIMING_BATCH_MAX);
+        self.requests.push(ParsedRequest {
+            end: at + length,
+            spans,
+            ..parsed_request
+        });
         Some(length)
     }
 }
 
 impl Run {
-    /// Replaces the input with its leading inline commands in the array form. The rest returns to the connection.
+    /// Replaces the input with its leading inline commands in the array form. The rest returns to
+    /// the connection.
     #[cold]
     fn convert_inline_requests(
         &mut self,
@@ -262,7 +369,8 @@ impl Run {
         requests_max: usize,
     ) {
         if let Source::Buffer(buffer) = self.source
-            && let Some((bytes, requests)) = Run::inline_requests(kernel.bytes(buffer), limits, requests_max)
+            && let Some((bytes, requests)) =
+                Run::inline_requests(kernel.bytes(buffer), limits, requests_max)
         {
             let mut rest = ReadBuffer::of(kernel.bytes(buffer)[bytes..].to_vec());
             rest.extend(conn.input.as_slice());
@@ -271,7 +379,8 @@ impl Run {
             self.source = Source::Input(ReadBuffer::of(requests));
         } else if !is_begun
             && let Source::Input(input) = &mut self.source
-            && let Some((bytes, requests)) = Run::inline_requests(input.as_slice(), limits, requests_max)
+            && let Some((bytes, requests)) =
+                Run::inline_requests(input.as_slice(), limits, requests_max)
         {
             input.consume(bytes);
             conn.input = std::mem::take(input);
@@ -279,16 +388,23 @@ impl Run {
         }
     }
 
-    /// Converts leading inline commands to RESP arrays, stopping at the first array. Returns the bytes consumed and the converted
-    /// requests, or `None` if there are none.
-    fn inline_requests(bytes: &[u8], limits: &Limits, requests_max: usize) -> Option<(usize, Vec<u8>)> {
+    /// Converts leading inline commands to RESP arrays, stopping at the first array. Returns the
+    /// bytes consumed and the converted requests, or `None` if there are none.
+    fn inline_requests(
+        bytes: &[u8],
+        limits: &Limits,
+        requests_max: usize,
+    ) -> Option<(usize, Vec<u8>)> {
         if bytes.first().is_none_or(|first| *first == b'*') {
             return None;
         }
         let (mut at, mut requests, mut spans) = (0, Vec::new(), Vec::new());
         for _ in 0..requests_max {
             match parse(&bytes[at..], limits, &mut spans) {
-                Parsed::Inline { bytes: length, request } => {
+                Parsed::Inline {
+                    bytes: length,
+                    request,
+                } => {
                     requests.extend_from_slice(&request);
                     at += length;
                 }

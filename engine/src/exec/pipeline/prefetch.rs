@@ -1,9 +1,10 @@
 //! Prefetches cache lines for the requests of a batch.
 //!
-//! The buckets and records of a window of keys are fetched together, across connections, so that their cache misses overlap. Fetching a
-//! whole batch at once does not work: the sends between its connections push the lines and their TLB entries out again. The bucket and then
-//! the record of an element in a large collection follow a few requests ahead of their use. Prefetches are only hints: a key that changes
-//! in between does not affect correctness.
+//! The buckets and records of a window of keys are fetched together, across connections, so that
+//! their cache misses overlap. Fetching a whole batch at once does not work: the sends between its
+//! connections push the lines and their TLB entries out again. The bucket and then the record of an
+//! element in a large collection follow a few requests ahead of their use. Prefetches are only
+//! hints: a key that changes in between does not affect correctness.
 
 use super::{ParsedRequest, Route};
 use shards::shard::HashedKey;
@@ -12,10 +13,12 @@ use std::cell::Cell;
 
 /// Keys that are prefetched together.
 const WINDOW_KEYS: usize = 32;
-/// Prefetch distances in requests: long enough to hide a miss (a request takes about 100 ns), short enough to stay in L1.
+/// Prefetch distances in requests: long enough to hide a miss (a request takes about 100 ns), short
+/// enough to stay in L1.
 const ELEMENT_BUCKETS: u32 = 12;
 const ELEMENT_RECORDS: u32 = 2;
-/// Requests prefetched at once. Less than the gap between stages, because the second reads what the first fetched.
+/// Requests prefetched at once. Less than the gap between stages, because the second reads what the
+/// first fetched.
 const STRIDE: u32 = 6;
 const _: () = assert!(ELEMENT_BUCKETS > ELEMENT_RECORDS + STRIDE);
 
@@ -45,14 +48,21 @@ impl Prefetcher {
     /// Registers a lookup of an element in the key's collection.
     #[inline]
     pub(super) fn seek_element(&mut self, request: u32, key: HashedKey, hash: u32) {
-        self.elements.push(PrefetchedElement { request, key, hash, collection: Cell::new(None) });
+        self.elements.push(PrefetchedElement {
+            request,
+            key,
+            hash,
+            collection: Cell::new(None),
+        });
     }
 
     /// Call when all lookups are registered. A single one has nothing to overlap with.
     #[inline]
     pub(super) fn start(&mut self) {
-        self.keys_fetched.set(if self.keys.len() > 1 { 0 } else { usize::MAX });
-        self.due.set(if self.elements.len() > 1 { 0 } else { u32::MAX });
+        self.keys_fetched
+            .set(if self.keys.len() > 1 { 0 } else { usize::MAX });
+        self.due
+            .set(if self.elements.len() > 1 { 0 } else { u32::MAX });
     }
 
     /// Call before running a request, to prefetch for it and the following ones.
@@ -70,9 +80,20 @@ impl Prefetcher {
     #[inline(never)]
     fn prefetch_window(&self, shard: &Shard, request: &ParsedRequest) {
         if request.route != Route::CrossShard {
-            let end = self.keys.len().min(request.first_key as usize + request.spans.len() + WINDOW_KEYS);
-            shard.prefetch_keys(self.keys.get(self.keys_fetched.get().max(request.first_key as usize)..end).unwrap_or_default());
-            self.keys_fetched.set(if end == self.keys.len() { usize::MAX } else { end });
+            let end = self
+                .keys
+                .len()
+                .min(request.first_key as usize + request.spans.len() + WINDOW_KEYS);
+            shard.prefetch_keys(
+                self.keys
+                    .get(self.keys_fetched.get().max(request.first_key as usize)..end)
+                    .unwrap_or_default(),
+            );
+            self.keys_fetched.set(if end == self.keys.len() {
+                usize::MAX
+            } else {
+                end
+            });
         }
     }
 
@@ -83,7 +104,9 @@ impl Prefetcher {
         for element in due(&self.elements, &mut buckets, until + ELEMENT_BUCKETS) {
             let HashedKey { hash, slot, db } = element.key;
             // Pipelines often work on one collection.
-            let collection = match last.filter(|last| (last.key.hash, last.key.slot, last.key.db) == (hash, slot, db)) {
+            let collection = match last
+                .filter(|last| (last.key.hash, last.key.slot, last.key.db) == (hash, slot, db))
+            {
                 Some(last) => last.collection.get(),
                 None => shard.seek_collection(db, slot, hash),
             };
@@ -99,7 +122,11 @@ impl Prefetcher {
             }
         }
         self.taken.set((buckets, records));
-        self.due.set(if records == self.elements.len() { u32::MAX } else { until });
+        self.due.set(if records == self.elements.len() {
+            u32::MAX
+        } else {
+            until
+        });
     }
 
     /// Resets for the next batch.
@@ -114,7 +141,10 @@ impl Prefetcher {
 #[inline]
 fn due<'a>(all: &'a [PrefetchedElement], taken: &mut usize, until: u32) -> &'a [PrefetchedElement] {
     let from = *taken;
-    while all.get(*taken).is_some_and(|element| element.request < until) {
+    while all
+        .get(*taken)
+        .is_some_and(|element| element.request < until)
+    {
         *taken += 1;
     }
     &all[from..*taken]
@@ -146,7 +176,11 @@ mod tests {
 
     #[test]
     fn keys_and_elements_are_fetched_in_time_but_not_all_at_once() {
-        let shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
+        let shard = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(1),
+            chance_seed: 1,
+            db_count: 1,
+        });
         let mut ahead = Prefetcher::default();
         for _batch in 0..2 {
             let mut requests = Vec::new();
@@ -164,10 +198,20 @@ mod tests {
             ahead.look(&shard, &request(0, 3000, 10, Route::CrossShard));
             for request in &requests {
                 ahead.look(&shard, request);
-                let (fetched, needed) =
-                    (ahead.keys_fetched.get().min(ahead.keys.len()), request.first_key as usize + request.spans.len() - 1);
-                assert!((needed..=needed + 1 + WINDOW_KEYS).contains(&fetched), "request {}: {fetched}", request.index);
-                assert!(ahead.taken.get().1 >= (request.index as usize + 1).clamp(100, 150) - 100, "request {}", request.index);
+                let (fetched, needed) = (
+                    ahead.keys_fetched.get().min(ahead.keys.len()),
+                    request.first_key as usize + request.spans.len() - 1,
+                );
+                assert!(
+                    (needed..=needed + 1 + WINDOW_KEYS).contains(&fetched),
+                    "request {}: {fetched}",
+                    request.index
+                );
+                assert!(
+                    ahead.taken.get().1 >= (request.index as usize + 1).clamp(100, 150) - 100,
+                    "request {}",
+                    request.index
+                );
             }
             assert_eq!((ahead.taken.get(), ahead.due.get()), ((50, 50), u32::MAX));
             ahead.clear();

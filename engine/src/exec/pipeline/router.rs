@@ -6,7 +6,10 @@ use crate::exec::blocking::may_wait;
 use base::slot_map::{CoreId, SlotMap};
 use shards::command::fused::Fused;
 use shards::command::properties::{Action, KeyspaceAction};
-use shards::command::{COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve, sort};
+use shards::command::{
+    COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Resolved, Spread, keys_of,
+    resolve, sort,
+};
 use shards::shard::HashedKey;
 use shards::stores::ServiceCommand;
 use shards::wire::{Args, Span};
@@ -28,7 +31,8 @@ pub(super) struct Router<'a> {
     route_prefix: Option<RoutePrefix<'a>>,
 }
 
-/// A request's prefix through its only key. When a pipeline repeats it, one comparison replaces parsing, hashing and routing.
+/// A request's prefix through its only key. When a pipeline repeats it, one comparison replaces
+/// parsing, hashing and routing.
 #[derive(Clone, Copy)]
 pub(super) struct RoutePrefix<'a> {
     pub(super) bytes: &'a [u8],
@@ -48,7 +52,15 @@ impl RoutePrefix<'_> {
 impl<'a> Router<'a> {
     /// A router for core `me`. `moved` is set for connections to its per-core port.
     pub(super) fn new(placement: SlotMap, me: CoreId, moved: bool) -> Router<'a> {
-        Router { placement, me, moved, last: None, last_key: None, repeats_key: false, route_prefix: None }
+        Router {
+            placement,
+            me,
+            moved,
+            last: None,
+            last_key: None,
+            repeats_key: false,
+            route_prefix: None,
+        }
     }
 
     /// The prefix with which the next request can reuse the last route.
@@ -71,9 +83,21 @@ impl<'a> Router<'a> {
 
     /// Caches the prefix of a routed request whose key was repeated, and is likely to be again.
     #[inline(never)]
-    fn cache_route_prefix(&mut self, request: &'a [u8], spans: &[Span], command: &Command, route: Route) {
-        let is_routed_by_key = matches!(command.keys, Keys::Range { first: 1, last: 1, .. })
-            && !command.flags.has(Flags::BLOCKING)
+    fn cache_route_prefix(
+        &mut self,
+        request: &'a [u8],
+        spans: &[Span],
+        command: &Command,
+        route: Route,
+    ) {
+        let is_routed_by_key = matches!(
+            command.keys,
+            Keys::Range {
+                first: 1,
+                last: 1,
+                ..
+            }
+        ) && !command.flags.has(Flags::BLOCKING)
             && !command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS)
             && matches!(route, Route::Own | Route::Hop(_));
         self.route_prefix = is_routed_by_key.then(|| {
@@ -90,7 +114,11 @@ impl<'a> Router<'a> {
 
     /// On a per-core port, applies `MOVED` and `CROSSSLOT` to engine commands such as `SSUBSCRIBE`.
     #[cold]
-    fn route_by_slot<'k>(&self, mut names: impl Iterator<Item = &'k [u8]>, parsed_request: &mut ParsedRequest) {
+    fn route_by_slot<'k>(
+        &self,
+        mut names: impl Iterator<Item = &'k [u8]>,
+        parsed_request: &mut ParsedRequest,
+    ) {
         let Some(first) = names.next() else { return };
         parsed_request.slot = Slot::of(first);
         if names.any(|name| Slot::of(name) != parsed_request.slot) {
@@ -108,8 +136,13 @@ impl<'a> Router<'a> {
         {
             return Some(number);
         }
-        let Resolved::Command(number) = resolve(args) else { return None };
-        if COMMANDS.get(usize::from(number)).is_some_and(|command| command.subcommands.is_empty()) {
+        let Resolved::Command(number) = resolve(args) else {
+            return None;
+        };
+        if COMMANDS
+            .get(usize::from(number))
+            .is_some_and(|command| command.subcommands.is_empty())
+        {
             self.last = Some((name, args.len(), number));
         }
         Some(number)
@@ -145,7 +178,11 @@ impl<'a> Router<'a> {
         let owner = self.placement.core_of(keys[0].slot);
         if self.moved && keys.iter().any(|key| key.slot != keys[0].slot) {
             Route::CrossSlot
-        } else if self.placement.core_count() > 1 && keys.iter().any(|key| self.placement.core_of(key.slot) != owner) {
+        } else if self.placement.core_count() > 1
+            && keys
+                .iter()
+                .any(|key| self.placement.core_of(key.slot) != owner)
+        {
             Route::CrossShard
         } else {
             self.route_of(keys[0].slot)
@@ -154,41 +191,63 @@ impl<'a> Router<'a> {
 
     /// Resolves the command and sets the request's route.
     #[inline]
-    pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsed_request: &mut ParsedRequest) {
+    pub(super) fn route(
+        &mut self,
+        request: &'a [u8],
+        spans: &[Span],
+        shard: &Shard,
+        parsed_request: &mut ParsedRequest,
+    ) {
         self.route_prefix = None;
         let args = Args::new(request, spans);
-        let argument = |index: usize| &request[spans[index].start as usize..][..spans[index].len as usize];
-        let Some(number) = self.resolve(argument(0), args) else { return };
+        let argument =
+            |index: usize| &request[spans[index].start as usize..][..spans[index].len as usize];
+        let Some(number) = self.resolve(argument(0), args) else {
+            return;
+        };
         parsed_request.command = number;
-        // The fused parser leaves some of its requests to the general one, such as those with a large value.
+        // The fused parser leaves some of its requests to the general one, such as those with a
+        // large value.
         parsed_request.fused = Fused::numbered(number).filter(|fused| fused.key_step == 0);
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
         if !matches!(command.handler, Handler::Shard(_)) {
             parsed_request.route = Route::Engine;
             if self.moved {
-                self.route_by_slot(keys_of(command, args).map(|index| args.get(index)), parsed_request);
+                self.route_by_slot(
+                    keys_of(command, args).map(|index| args.get(index)),
+                    parsed_request,
+                );
             }
             return;
         }
         if command.spread == Spread::Everywhere {
-            parsed_request.route = match (self.placement.core_count(), command.flags.has(Flags::WRITE)) {
-                // On one core too, because that runs a long listing in slices.
-                _ if command.properties().action == Action::Keyspace(KeyspaceAction::List) && shard.len(parsed_request.db) > KEYS_SLICE => {
-                    Route::Everywhere
-                }
-                (1, _) => Route::Own,
-                // Must be atomic, and must not interleave with another cross-shard operation.
-                (_, true) => Route::CrossShard,
-                // A cluster client treats each core as a node and queries them all itself.
-                (_, false) if self.moved => Route::Own,
-                (_, false) => Route::Everywhere,
-            };
+            parsed_request.route =
+                match (self.placement.core_count(), command.flags.has(Flags::WRITE)) {
+                    // On one core too, because that runs a long listing in slices.
+                    _ if command.properties().action == Action::Keyspace(KeyspaceAction::List)
+                        && shard.len(parsed_request.db) > KEYS_SLICE =>
+                    {
+                        Route::Everywhere
+                    }
+                    (1, _) => Route::Own,
+                    // Must be atomic, and must not interleave with another cross-shard operation.
+                    (_, true) => Route::CrossShard,
+                    // A cluster client treats each core as a node and queries them all itself.
+                    (_, false) if self.moved => Route::Own,
+                    (_, false) => Route::Everywhere,
+                };
             return;
         }
         let mut keys = keys_of(command, args);
-        let Some(first) = keys.next() else { return self.route_keyless(command, args, shard, parsed_request) };
+        let Some(first) = keys.next() else {
+            return self.route_keyless(command, args, shard, parsed_request);
+        };
         let (key, is_repeated) = self.hash(argument(first), shard);
-        (parsed_request.hash, parsed_request.slot, parsed_request.key_index) = (key.hash, key.slot, first as u8);
+        (
+            parsed_request.hash,
+            parsed_request.slot,
+            parsed_request.key_index,
+        ) = (key.hash, key.slot, first as u8);
         parsed_request.has_more_keys = keys.clone().next().is_some();
         self.repeats_key = is_repeated;
         if self.placement.core_count() == 1 && !self.moved {
@@ -208,18 +267,24 @@ impl<'a> Router<'a> {
             same_slot &= slot == key.slot;
             same_core &= self.placement.core_of(slot) == owner;
         }
-        let step = if let Keys::Range { step, .. } = command.keys { step as usize } else { 1 };
+        let step = if let Keys::Range { step, .. } = command.keys {
+            step as usize
+        } else {
+            1
+        };
         parsed_request.route = match (self.moved, same_slot, same_core, owner == self.me) {
             (true, false, _, _) => Route::CrossSlot,
             (true, true, _, false) => Route::Moved,
             (_, _, true, true) => Route::Own,
             (_, _, true, false) => Route::Hop(owner),
-            // A key without its value (`MSET a 1 b`) is refused by the command itself, before it looks at any key.
+            // A key without its value (`MSET a 1 b`) is refused by the command itself, before it
+            // looks at any key.
             (_, _, false, _) if last + step > args.len() => Route::Own,
             (_, _, false, _) => Route::CrossShard,
         };
-        let may_read_undeclared_keys =
-            self.placement.core_count() > 1 && command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args);
+        let may_read_undeclared_keys = self.placement.core_count() > 1
+            && command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS)
+            && sort::names_by_pattern(args);
         if may_read_undeclared_keys && matches!(parsed_request.route, Route::Own | Route::Hop(_)) {
             // The keys it reads, and so their cores, are not known yet.
             parsed_request.route = Route::CrossShard;
@@ -230,15 +295,32 @@ impl<'a> Router<'a> {
         }
     }
 
-    /// A service command goes to its store's core, from any port. Other shard commands without a key run here.
+    /// A service command goes to its store's core, from any port. Other shard commands without a
+    /// key run here.
     #[inline(never)]
-    fn route_keyless(&self, command: &Command, args: Args<'_>, shard: &Shard, parsed_request: &mut ParsedRequest) {
+    fn route_keyless(
+        &self,
+        command: &Command,
+        args: Args<'_>,
+        shard: &Shard,
+        parsed_request: &mut ParsedRequest,
+    ) {
         parsed_request.route = Route::Own;
         if let Some(service) = ServiceCommand::of(command) {
-            let Some(slot) = shard.layouts().slot(service, args, parsed_request.db) else { return parsed_request.route = Route::Engine };
+            let Some(slot) = shard.layouts().slot(service, args, parsed_request.db) else {
+                return parsed_request.route = Route::Engine;
+            };
             parsed_request.slot = slot;
             let owner = self.placement.core_of(parsed_request.slot);
-            parsed_request.route = self.waiting(if owner == self.me { Route::Own } else { Route::Hop(owner) }, command, args);
+            parsed_request.route = self.waiting(
+                if owner == self.me {
+                    Route::Own
+                } else {
+                    Route::Hop(owner)
+                },
+                command,
+                args,
+            );
         }
     }
 

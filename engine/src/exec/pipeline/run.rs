@@ -16,14 +16,20 @@ use shards::wire::put_request;
 /// The largest buffer that is kept for the next `MGET` that spans shards.
 const SPLIT_BYTES_KEPT: usize = 16 * 1024;
 
-/// Less output than this is sent after the other connections' requests have run, because sends cost less back to back. Fused requests are
-/// too quick for that to outweigh the copy.
+/// Less output than this is sent after the other connections' requests have run, because sends cost
+/// less back to back. Fused requests are too quick for that to outweigh the copy.
 const DEFERRED_BYTES_MAX: usize = 4096;
 
 impl Requests {
     /// Runs the requests of one run, starting at the time `stamp_ns`.
     #[inline(never)]
-    pub(super) fn run_one<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, is_one_of_many: bool, mut stamp_ns: u64) {
+    pub(super) fn run_one<K: Kernel>(
+        &self,
+        core: &mut Core<K>,
+        run: &mut Run,
+        is_one_of_many: bool,
+        mut stamp_ns: u64,
+    ) {
         let id = run.conn;
         let (mut blocked, mut was_idle) = (true, false);
         if let Some(conn) = core.connection(id) {
@@ -35,7 +41,10 @@ impl Requests {
         let mut next = run.requests.start;
         core.arrival.came_ns = run.came_ns;
         if core.executor.settings.latency_tracking {
-            core.executor.metrics.queue.record(stamp_ns.saturating_sub(run.came_ns));
+            core.executor
+                .metrics
+                .queue
+                .record(stamp_ns.saturating_sub(run.came_ns));
         }
         while !blocked {
             let pause = self.run_single_shard(core, run, &mut next, &mut output, &mut stamp_ns);
@@ -53,8 +62,13 @@ impl Requests {
         {
             conn.hang_up(reason, &mut output, &mut core.executor.metrics);
         }
-        if !all_ran && core.executor.quotas.are_metered() && core.connection(id).is_some_and(|conn| conn.is_tenant()) {
-            core.executor.quotas.give_back(self.requests[next].db, run.requests.end - next);
+        if !all_ran
+            && core.executor.quotas.are_metered()
+            && core.connection(id).is_some_and(|conn| conn.is_tenant())
+        {
+            core.executor
+                .quotas
+                .give_back(self.requests[next].db, run.requests.end - next);
         }
         let Some(conn) = core.clients.get_mut(id) else {
             output.clear();
@@ -92,7 +106,14 @@ impl Requests {
 
     /// Does what the request loop has paused for. Returns whether it may continue.
     #[inline(never)]
-    fn resolve_pause<K: Kernel>(&self, core: &mut Core<K>, pause: Pause, run: &Run, next: &mut usize, output: &mut Vec<u8>) -> bool {
+    fn resolve_pause<K: Kernel>(
+        &self,
+        core: &mut Core<K>,
+        pause: Pause,
+        run: &Run,
+        next: &mut usize,
+        output: &mut Vec<u8>,
+    ) -> bool {
         let id = run.conn;
         match pause {
             Pause::Done => {}
@@ -110,14 +131,19 @@ impl Requests {
                 if let Some(reason) = reason {
                     core.clients.stall(id, reason);
                 }
-                if core.connection(id).is_some_and(|conn| conn.output.len() >= OUTPUT_BURST_BYTES) {
+                if core
+                    .connection(id)
+                    .is_some_and(|conn| conn.output.len() >= OUTPUT_BURST_BYTES)
+                {
                     core.flush(id, output);
                 }
             }
             Pause::Split if self.split(core, run, *next) => *next += 1,
             Pause::Engine | Pause::Split => {
                 let request = self.request(core, run, *next);
-                let ParsedRequest { route, hash, slot, .. } = self.requests[*next];
+                let ParsedRequest {
+                    route, hash, slot, ..
+                } = self.requests[*next];
                 let logged_before = core.executor.journal.last();
                 if let Some(reason) = core.dispatch(id, route, request, (hash, slot), output) {
                     core.clients.stall(id, reason);
@@ -129,41 +155,83 @@ impl Requests {
                     core.clients.stall(id, Stalls::LANE);
                 }
                 if let Some(conn) = core.connection(id).filter(|conn| conn.told_bytes() > 0) {
-                    // Messages that the command sent to its own client go between this reply and the next.
+                    // Messages that the command sent to its own client go between this reply and
+                    // the next.
                     conn.output.append(output);
                     conn.catch_up();
                 }
-                if core.connection(id).is_some_and(|conn| conn.output.len() + output.len() >= OUTPUT_BURST_BYTES) {
+                if core
+                    .connection(id)
+                    .is_some_and(|conn| conn.output.len() + output.len() >= OUTPUT_BURST_BYTES)
+                {
                     core.flush(id, output);
                 }
-                if route == Route::Engine && core.connection(id).is_some_and(|conn| self.has_stale_route(run, *next, conn.db)) {
+                if route == Route::Engine
+                    && core
+                        .connection(id)
+                        .is_some_and(|conn| self.has_stale_route(run, *next, conn.db))
+                {
                     return false;
                 }
             }
         }
-        core.connection(id).is_some_and(|conn| !conn.stalls.any() && !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
+        core.connection(id)
+            .is_some_and(|conn| !conn.stalls.any() && !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
     }
 
-    /// Whether a request up to the next engine command was routed by the stores of another namespace, and must be parsed again.
+    /// Whether a request up to the next engine command was routed by the stores of another
+    /// namespace, and must be parsed again.
     fn has_stale_route(&self, run: &Run, next: usize, db: Db) -> bool {
-        let service = |request: &ParsedRequest| ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]);
-        let uses_layout = |request: &ParsedRequest| service(request).is_some_and(ServiceCommand::depends_on_layout);
-        let mut stale = self.requests[next..run.requests.end].iter().take_while(|request| request.db != db);
-        stale.find(|request| request.route == Route::Engine || uses_layout(request)).is_some_and(uses_layout)
+        let service = |request: &ParsedRequest| {
+            ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)])
+        };
+        let uses_layout = |request: &ParsedRequest| {
+            service(request).is_some_and(ServiceCommand::depends_on_layout)
+        };
+        let mut stale = self.requests[next..run.requests.end]
+            .iter()
+            .take_while(|request| request.db != db);
+        stale
+            .find(|request| request.route == Route::Engine || uses_layout(request))
+            .is_some_and(uses_layout)
     }
 
-    /// Sends an `MGET` to its shards, with the hashes from parsing. Returns `false` if it needs the general path.
+    /// Sends an `MGET` to its shards, with the hashes from parsing. Returns `false` if it needs the
+    /// general path.
     fn split<K: Kernel>(&self, core: &mut Core<K>, run: &Run, index: usize) -> bool {
         let (parsed, is_restricted) = (&self.requests[index], core.moves.is_restricted());
-        let Some(conn) = core.clients.get_mut(run.conn).filter(|conn| conn.db == parsed.db && !is_restricted) else { return false };
-        let (command, db, proto, no_touch) = (parsed.command, conn.db, conn.proto, conn.modes.has(Modes::NO_TOUCH));
-        let (mut bytes, mut spans) = self.split_request.take().map(|request| (request.bytes, request.spans)).unwrap_or_default();
+        let Some(conn) = core
+            .clients
+            .get_mut(run.conn)
+            .filter(|conn| conn.db == parsed.db && !is_restricted)
+        else {
+            return false;
+        };
+        let (command, db, proto, no_touch) = (
+            parsed.command,
+            conn.db,
+            conn.proto,
+            conn.modes.has(Modes::NO_TOUCH),
+        );
+        let (mut bytes, mut spans) = self
+            .split_request
+            .take()
+            .map(|request| (request.bytes, request.spans))
+            .unwrap_or_default();
         run.source.bytes(&core.kernel)[parsed.start..parsed.end].clone_into(&mut bytes);
         self.spans[parsed.spans.clone()].clone_into(&mut spans);
-        let request = Request { command, db, proto, no_touch, bytes, spans };
+        let request = Request {
+            command,
+            db,
+            proto,
+            no_touch,
+            bytes,
+            spans,
+        };
         let keys = &self.split_keys[parsed.first_key as usize..][..parsed.spans.len() - 1];
         let is_sent = core.try_one_hop(run.conn, std::slice::from_ref(&request), keys, false);
-        self.split_request.set(Some(request).filter(|request| request.bytes.capacity() <= SPLIT_BYTES_KEPT));
+        self.split_request
+            .set(Some(request).filter(|request| request.bytes.capacity() <= SPLIT_BYTES_KEPT));
         if let Some(conn) = core.clients.get_mut(run.conn).filter(|_| is_sent) {
             conn.totals.commands += 1;
             conn.last_command = Some(command);
@@ -172,15 +240,29 @@ impl Requests {
         is_sent
     }
 
-    /// After a script was forwarded, also forwards the scripts for the same shard that directly follow it.
-    fn pipeline_scripts<K: Kernel>(&self, core: &mut Core<K>, run: &Run, next: &mut usize, output: &mut Vec<u8>) {
+    /// After a script was forwarded, also forwards the scripts for the same shard that directly
+    /// follow it.
+    fn pipeline_scripts<K: Kernel>(
+        &self,
+        core: &mut Core<K>,
+        run: &Run,
+        next: &mut usize,
+        output: &mut Vec<u8>,
+    ) {
         while *next < run.requests.end
-            && let ParsedRequest { route: Route::Engine, hash, slot, .. } = self.requests[*next]
+            && let ParsedRequest {
+                route: Route::Engine,
+                hash,
+                slot,
+                ..
+            } = self.requests[*next]
             && let Some(owner) = core.clients.script_pipeline(run.conn)
             && let request = self.request(core, run, *next)
             && script_owner(&request, core.placement) == Some(owner)
             && core.moves.admits(&request)
-            && core.dispatch(run.conn, Route::Engine, request, (hash, slot), output).is_none()
+            && core
+                .dispatch(run.conn, Route::Engine, request, (hash, slot), output)
+                .is_none()
         {
             *next += 1;
         }
@@ -190,8 +272,14 @@ impl Requests {
     #[inline(never)]
     fn save_remaining_input<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, next: usize) {
         let (id, all_ran) = (run.conn, next == run.requests.end);
-        let from = if all_ran { run.whole_bytes } else { self.requests[next].start };
-        let Core { clients, kernel, .. } = core;
+        let from = if all_ran {
+            run.whole_bytes
+        } else {
+            self.requests[next].start
+        };
+        let Core {
+            clients, kernel, ..
+        } = core;
         let conn = clients.get_mut(id);
         if let Some(conn) = conn
             && !conn.modes.has(Modes::CLOSE_AFTER_REPLY)
@@ -208,13 +296,21 @@ impl Requests {
                 Source::Large(large) => {
                     let mut request = Vec::new();
                     if !all_ran {
-                        put_request(&mut request, &self.args(&large.0, &self.requests[next]).iter_from(0).collect::<Vec<_>>());
+                        put_request(
+                            &mut request,
+                            &self
+                                .args(&large.0, &self.requests[next])
+                                .iter_from(0)
+                                .collect::<Vec<_>>(),
+                        );
                     }
                     ReadBuffer::of(request)
                 }
             };
             let wanted_before = conn.input_bytes_wanted;
-            conn.input_bytes_wanted = conn.partial.as_ref().map_or(0, |partial| rest.len() + partial.missing_bytes_min(rest.as_slice()));
+            conn.input_bytes_wanted = conn.partial.as_ref().map_or(0, |partial| {
+                rest.len() + partial.missing_bytes_min(rest.as_slice())
+            });
             // Input received later in this iteration goes after the unexecuted input.
             let more_came = !conn.input.is_empty();
             if !rest.is_empty() {
@@ -230,7 +326,9 @@ impl Requests {
                     kernel.resume_receive(id);
                 }
                 // The rest of a large argument may already be in the socket.
-                if !waits || (conn.awaits_large_argument() && conn.input_bytes_wanted != wanted_before) {
+                if !waits
+                    || (conn.awaits_large_argument() && conn.input_bytes_wanted != wanted_before)
+                {
                     clients.mark_ready(id);
                 }
             }
@@ -240,8 +338,12 @@ impl Requests {
     fn request<K: Kernel>(&self, core: &Core<K>, run: &Run, index: usize) -> Request {
         let request = &self.requests[index];
         let bytes = run.source.bytes(&core.kernel);
-        let (db, proto, no_touch) =
-            core.clients.get(run.conn).map_or_else(Default::default, |conn| (conn.db, conn.proto, conn.modes.has(Modes::NO_TOUCH)));
+        let (db, proto, no_touch) = core
+            .clients
+            .get(run.conn)
+            .map_or_else(Default::default, |conn| {
+                (conn.db, conn.proto, conn.modes.has(Modes::NO_TOUCH))
+            });
         Request {
             command: request.command,
             db,

@@ -53,8 +53,15 @@ impl<'a> Cursor<'a, '_> {
     #[inline(always)]
     fn job(&self, request: &ParsedRequest, key_index: u8) -> Job<'a> {
         let (args, conn) = (self.parsed.args(self.bytes, request), &*self.conn);
-        let key =
-            Key { bytes: if key_index == 0 { b"" } else { args.get(usize::from(key_index)) }, hash: request.hash, slot: request.slot };
+        let key = Key {
+            bytes: if key_index == 0 {
+                b""
+            } else {
+                args.get(usize::from(key_index))
+            },
+            hash: request.hash,
+            slot: request.slot,
+        };
         Job {
             command: request.command,
             args,
@@ -66,13 +73,16 @@ impl<'a> Cursor<'a, '_> {
         }
     }
 
-    /// Queues a reply that must wait for a commit or for earlier replies. Returns the LSN that it waits for.
+    /// Queues a reply that must wait for a commit or for earlier replies. Returns the LSN that it
+    /// waits for.
     #[inline(never)]
     fn hold_reply(&mut self, executor: &mut Executor, output: &mut Vec<u8>, from: usize) -> Lsn {
         let until = executor.take_depends();
-        self.conn.queue_reply(until, &output[from..], executor.journal.taken());
+        self.conn
+            .queue_reply(until, &output[from..], executor.journal.taken());
         output.truncate(from);
-        self.commit_queue.park_connection(&mut executor.journal, self.conn);
+        self.commit_queue
+            .park_connection(&mut executor.journal, self.conn);
         until
     }
 
@@ -80,23 +90,37 @@ impl<'a> Cursor<'a, '_> {
     #[inline]
     fn forward<W: Wake>(&mut self, source: &Source, to: CoreId, mesh: &mut Mesh<W>) {
         let (request, conn) = (self.request, &mut *self.conn);
-        let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
-        let (outbox, mut bytes) = (mesh.outbox(to, Channel::Ask), &self.bytes[request.start..request.end]);
+        let handle = ReplyHandle {
+            conn: conn.id,
+            sequence: conn.reserve_reply(),
+        };
+        let (outbox, mut bytes) = (
+            mesh.outbox(to, Channel::Ask),
+            &self.bytes[request.start..request.end],
+        );
         if let Source::Large(large) = source {
-            outbox.attach(Attachment { handle, bytes: large.0.clone(), offer: large.1.take() });
+            outbox.attach(Attachment {
+                handle,
+                bytes: large.0.clone(),
+                offer: large.1.take(),
+            });
             bytes = &[];
         }
-        outbox.put_request(bytes, &self.parsed.spans[request.spans.clone()], |at, spans| ForwardedRequest {
-            ticket: handle,
-            command: request.command,
-            proto: conn.proto,
-            db: conn.db,
-            no_touch: conn.modes.has(Modes::NO_TOUCH),
-            hash: request.hash,
-            slot: request.slot,
-            request: at,
-            spans,
-        });
+        outbox.put_request(
+            bytes,
+            &self.parsed.spans[request.spans.clone()],
+            |at, spans| ForwardedRequest {
+                ticket: handle,
+                command: request.command,
+                proto: conn.proto,
+                db: conn.db,
+                no_touch: conn.modes.has(Modes::NO_TOUCH),
+                hash: request.hash,
+                slot: request.slot,
+                request: at,
+                spans,
+            },
+        );
     }
 }
 
@@ -104,11 +128,18 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
     #[inline(always)]
     fn advance(&mut self, executor: &Executor) -> Option<Job<'a>> {
         let (next, following) = self.following.split_first()?;
-        if next.command != self.request.command || next.route != Route::Own || next.fused.is_none() || self.may_queue {
+        if next.command != self.request.command
+            || next.route != Route::Own
+            || next.fused.is_none()
+            || self.may_queue
+        {
             return None;
         }
         let job = self.job(next, 1);
-        if self.restrictions.apply_to(self.conn, job.command, || job.args, &executor.settings) {
+        if self
+            .restrictions
+            .apply_to(self.conn, job.command, || job.args, &executor.settings)
+        {
             return None;
         }
         self.parsed.ahead.look(&executor.shard, next);
@@ -118,7 +149,10 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
 
     #[inline(always)]
     fn hashed_keys(&self) -> Option<&[HashedKey]> {
-        self.parsed.ahead.keys.get(self.request.first_key as usize..)
+        self.parsed
+            .ahead
+            .keys
+            .get(self.request.first_key as usize..)
     }
 
     #[inline(always)]
@@ -130,7 +164,8 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
 }
 
 impl Requests {
-    /// Executes or forwards single-shard requests, starting with `next`, until one needs the caller.
+    /// Executes or forwards single-shard requests, starting with `next`, until one needs the
+    /// caller.
     #[inline(always)]
     pub(super) fn run_single_shard<K: Kernel>(
         &self,
@@ -141,16 +176,48 @@ impl Requests {
         stamp_ns: &mut u64,
     ) -> Pause {
         let requests = &self.requests[*next..run.requests.end];
-        let is_one_get = matches!(requests, [ParsedRequest { fused: Some(Fused { op: Op::Get, .. }), .. }]);
-        let Some(((request, following), conn)) = requests.split_first().zip(core.clients.get(run.conn)) else { return Pause::Done };
+        let is_one_get = matches!(
+            requests,
+            [ParsedRequest {
+                fused: Some(Fused { op: Op::Get, .. }),
+                ..
+            }]
+        );
+        let Some(((request, following), conn)) =
+            requests.split_first().zip(core.clients.get(run.conn))
+        else {
+            return Pause::Done;
+        };
         let (now, restrictions) = (core.now.wall.0, core.restrictions(conn, !is_one_get));
-        let Core { clients, kernel, executor, mesh, commit_queue, traces, arrival, timers, id, .. } = core;
-        let Some(conn) = clients.get_mut(run.conn) else { return Pause::Done };
+        let Core {
+            clients,
+            kernel,
+            executor,
+            mesh,
+            commit_queue,
+            traces,
+            arrival,
+            timers,
+            id,
+            ..
+        } = core;
+        let Some(conn) = clients.get_mut(run.conn) else {
+            return Pause::Done;
+        };
         executor.noticed = None;
         let may_queue = conn.in_flight > 0 || mesh.has_backlog() || !executor.holds.is_empty();
         let (kernel, first) = (&*kernel, *next);
-        let mut cursor =
-            Cursor { parsed: self, bytes: run.source.bytes(kernel), request, following, conn, commit_queue, restrictions, now, may_queue };
+        let mut cursor = Cursor {
+            parsed: self,
+            bytes: run.source.bytes(kernel),
+            request,
+            following,
+            conn,
+            commit_queue,
+            restrictions,
+            now,
+            may_queue,
+        };
         let paused = loop {
             let request = cursor.request;
             self.ahead.look(&executor.shard, request);
@@ -163,9 +230,14 @@ impl Requests {
                     Err(reason) => break Pause::Stall(reason),
                 }
             }
-            let is_split = || route == Route::CrossShard && request.fused.is_some_and(|fused| fused.op == Op::Mget);
+            let is_split = || {
+                route == Route::CrossShard
+                    && request.fused.is_some_and(|fused| fused.op == Op::Mget)
+            };
             let is_single_shard = matches!(route, Route::Own | Route::Hop(_));
-            if !(is_single_shard || is_split()) || restrictions.apply_to(cursor.conn, request.command, args, &executor.settings) {
+            if !(is_single_shard || is_split())
+                || restrictions.apply_to(cursor.conn, request.command, args, &executor.settings)
+            {
                 break Pause::Engine;
             }
             if !is_single_shard {
@@ -182,11 +254,22 @@ impl Requests {
                 if let Source::Large(large) = &run.source {
                     executor.shard.offer_buffer(large.1.take());
                 }
-                if let Some(fused) = request.fused.filter(|fused| !job.no_touch && executor.may_fuse(fused)) {
-                    let end = executor.run_streak((fused, job), &mut cursor, output, true, (*stamp_ns, || kernel.stamp_ns()));
+                if let Some(fused) = request
+                    .fused
+                    .filter(|fused| !job.no_touch && executor.may_fuse(fused))
+                {
+                    let end = executor.run_streak(
+                        (fused, job),
+                        &mut cursor,
+                        output,
+                        true,
+                        (*stamp_ns, || kernel.stamp_ns()),
+                    );
                     (from, *stamp_ns, is_deferred) = (end.from, end.ended_ns, end.is_deferred);
                     match end.value {
-                        Some(value) if cursor.conn.pending.is_empty() && cursor.conn.may_send_shared() => {
+                        Some(value)
+                            if cursor.conn.pending.is_empty() && cursor.conn.may_send_shared() =>
+                        {
                             cursor.conn.send_shared(output, [Piece::Shared(value)]);
                             output.extend_from_slice(b"\r\n");
                             has_shared_value = true;
@@ -195,12 +278,14 @@ impl Requests {
                         None => {}
                     }
                 } else if executor.awaits_disk(job.command, job.args, job.db) {
-                    *stamp_ns = executor.end_timing_batch(job.command, *stamp_ns, || kernel.stamp_ns());
+                    *stamp_ns =
+                        executor.end_timing_batch(job.command, *stamp_ns, || kernel.stamp_ns());
                     is_deferred = true;
                 } else {
                     timers.end_quiet();
                     // With key hooks active, any write can end the loop, so timing is not batched.
-                    executor.streak.goes_on = request.continues_timing_batch && !executor.shard.notes_touched();
+                    executor.streak.goes_on =
+                        request.continues_timing_batch && !executor.shard.notes_touched();
                     *stamp_ns = executor.run(&job, output, *stamp_ns, || kernel.stamp_ns());
                 }
                 if let Source::Large(_) = &run.source {
@@ -221,14 +306,17 @@ impl Requests {
                 }
             }
             *next = run.requests.end - cursor.following.len();
-            let owed = (cursor.conn.pending_bytes >= OUTPUT_BURST_BYTES || disk_is_behind).then_some(Stalls::LANE);
+            let owed = (cursor.conn.pending_bytes >= OUTPUT_BURST_BYTES || disk_is_behind)
+                .then_some(Stalls::LANE);
             if executor.shard.has_touched() {
                 break Pause::Touched(owed);
             }
             if let Some(reason) = owed {
                 break Pause::Stall(reason);
             }
-            let Some((request, following)) = cursor.following.split_first() else { break Pause::Done };
+            let Some((request, following)) = cursor.following.split_first() else {
+                break Pause::Done;
+            };
             if output.len() >= OUTPUT_BURST_BYTES || has_shared_value {
                 break Pause::Output;
             }

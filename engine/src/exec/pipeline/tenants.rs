@@ -3,7 +3,8 @@
 use super::REQUESTS_PER_RUN_MAX;
 use shards::Db;
 
-/// Requests per namespace and iteration when several namespaces have input. Every connection still gets at least one.
+/// Requests per namespace and iteration when several namespaces have input. Every connection still
+/// gets at least one.
 const REQUESTS_PER_NAMESPACE: usize = 1024;
 
 /// The namespaces with input, and their numbers of active connections.
@@ -25,7 +26,11 @@ impl Tenants {
         if self.0.len() <= 1 {
             return REQUESTS_PER_RUN_MAX;
         }
-        let count = self.0.iter().find(|(known, _)| *known == db).map_or(1, |(_, count)| *count);
+        let count = self
+            .0
+            .iter()
+            .find(|(known, _)| *known == db)
+            .map_or(1, |(_, count)| *count);
         (REQUESTS_PER_NAMESPACE / count).clamp(1, REQUESTS_PER_RUN_MAX)
     }
 
@@ -42,11 +47,15 @@ mod tests {
     #[test]
     fn who_is_alone_has_the_turn_and_others_share_it() {
         let mut tenants = Tenants::default();
-        let noted = |tenants: &mut Tenants, db, count| (0..count).for_each(|_| tenants.note(Db(db)));
+        let noted =
+            |tenants: &mut Tenants, db, count| (0..count).for_each(|_| tenants.note(Db(db)));
         noted(&mut tenants, 0, 50);
         assert_eq!(tenants.requests_max(Db(0)), REQUESTS_PER_RUN_MAX);
         noted(&mut tenants, 1, 1);
-        assert_eq!((tenants.requests_max(Db(0)), tenants.requests_max(Db(1))), (20, 1024));
+        assert_eq!(
+            (tenants.requests_max(Db(0)), tenants.requests_max(Db(1))),
+            (20, 1024)
+        );
         noted(&mut tenants, 2, 5000);
         assert_eq!(tenants.requests_max(Db(2)), 1, "nobody is left out");
         tenants.clear();

@@ -36,17 +36,36 @@ const REQUEST_BYTES_KEPT: usize = 64 * 1024;
 
 /// Starts or resumes a request's script.
 pub(crate) fn run(server: &mut impl Server, progress: &mut Progress, request: &Request) -> Pause {
-    let Context { worker, scripts, .. } = server.context();
-    let mut vm = scripts.vm.take().unwrap_or_else(|| Box::new(Vm::new(new_runtime(worker.shared, worker.id))));
+    let Context {
+        worker, scripts, ..
+    } = server.context();
+    let mut vm = scripts
+        .vm
+        .take()
+        .unwrap_or_else(|| Box::new(Vm::new(new_runtime(worker.shared, worker.id))));
     let pause = run_slice(server, &mut vm, progress, request);
     server.context().scripts.vm = Some(vm);
     pause
 }
 
-fn run_slice(server: &mut impl Server, vm: &mut Vm, progress: &mut Progress, request: &Request) -> Pause {
+fn run_slice(
+    server: &mut impl Server,
+    vm: &mut Vm,
+    progress: &mut Progress,
+    request: &Request,
+) -> Pause {
     let args = request.args();
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-    let Progress { transaction, replies, now, until, transferred_shards, scope, run, .. } = progress;
+    let Progress {
+        transaction,
+        replies,
+        now,
+        until,
+        transferred_shards,
+        scope,
+        run,
+        ..
+    } = progress;
     scope.db.get_or_insert(request.db);
     let (run, scope_flags) = (run.take(), scope.flags);
     let mut host = ScriptHost {
@@ -72,7 +91,11 @@ fn run_slice(server: &mut impl Server, vm: &mut Vm, progress: &mut Progress, req
             Ok((named, count)) => {
                 let words: Vec<&[u8]> = args.iter_from(3).collect();
                 let (keys, args) = words.split_at(count);
-                let call = Call { keys, args, resp3: host.proto_is_3 };
+                let call = Call {
+                    keys,
+                    args,
+                    resp3: host.proto_is_3,
+                };
                 match named {
                     Named::Script(script) => {
                         host.declare(script.flags());
@@ -100,10 +123,18 @@ fn run_slice(server: &mut impl Server, vm: &mut Vm, progress: &mut Progress, req
         return Pause::Suspended;
     }
     // Reset the per-script state for the transaction's next script.
-    let ScriptScope { db, is_killed, has_written, flags, error, .. } = &mut progress.scope;
+    let ScriptScope {
+        db,
+        is_killed,
+        has_written,
+        flags,
+        error,
+        ..
+    } = &mut progress.scope;
     (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
     let error = std::mem::take(error);
-    replies.error_is_counted = !error.is_empty() && replies.bytes()[reply_from..].starts_with(error.trim_ascii_end());
+    replies.error_is_counted =
+        !error.is_empty() && replies.bytes()[reply_from..].starts_with(error.trim_ascii_end());
     server.context().scripts.error_is_counted = replies.error_is_counted;
     replies.end();
     Pause::Done
@@ -131,7 +162,13 @@ impl<S: Server> Host for ScriptHost<'_, S> {
     fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
         let proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
         let db = self.scope.db.expect("a script is running");
-        let mut request = self.server.context().scripts.request.take().unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
+        let mut request = self
+            .server
+            .context()
+            .scripts
+            .request
+            .take()
+            .unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
         request.fill(words);
         (request.db, request.proto) = (db, proto);
         let from = reply.len();
@@ -143,14 +180,18 @@ impl<S: Server> Host for ScriptHost<'_, S> {
         let before = counters(&self.worker().executor.metrics, command);
         let answer = match admitted {
             Ok(()) => match self.run(&request, reply) {
-                Answer::Done if self.server.context().monitors.is_active() => self.monitor(&request),
+                Answer::Done if self.server.context().monitors.is_active() => {
+                    self.monitor(&request)
+                }
                 answer => answer,
             },
             Err(error) => {
                 reply.extend_from_slice(&error);
                 let metrics = &mut self.worker().executor.metrics;
                 metrics.count_error(&reply[from..]);
-                if let Resolved::Command(command) | Resolved::WrongArity { command } = resolve(request.args()) {
+                if let Resolved::Command(command) | Resolved::WrongArity { command } =
+                    resolve(request.args())
+                {
                     metrics.commands[usize::from(command)].rejected += 1;
                 }
                 self.scope.error = error;
@@ -158,24 +199,49 @@ impl<S: Server> Host for ScriptHost<'_, S> {
             }
         };
         if let Some(undo) = &mut self.scope.undo {
-            undo.note_counted(&self.server.context().worker.executor.metrics, command, before, &reply[from..]);
+            undo.note_counted(
+                &self.server.context().worker.executor.metrics,
+                command,
+                before,
+                &reply[from..],
+            );
         }
         // A script that must be rerun is audited during the rerun.
-        let Context { worker, scripts, .. } = self.server.context();
-        if worker.shared.audit.is_on() && matches!(answer, Answer::Done) && is_audited_command(request.command) {
-            record_script_call(worker.shared, worker.now.wall.0, self.caller, &request, &reply[from..]);
+        let Context {
+            worker, scripts, ..
+        } = self.server.context();
+        if worker.shared.audit.is_on()
+            && matches!(answer, Answer::Done)
+            && is_audited_command(request.command)
+        {
+            record_script_call(
+                worker.shared,
+                worker.now.wall.0,
+                self.caller,
+                &request,
+                &reply[from..],
+            );
         }
-        scripts.request = Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
+        scripts.request =
+            Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
         answer
     }
 
     fn permits(&mut self, words: &[&[u8]]) -> Option<bool> {
         let db = self.scope.db.expect("a script is running");
         let request = Request::of(0, db, Proto::Resp2, words.iter().copied());
-        let Resolved::Command(command) = resolve(request.args()) else { return None };
+        let Resolved::Command(command) = resolve(request.args()) else {
+            return None;
+        };
         let settings = &self.server.context().worker.executor.settings;
         let db_meant = |word: &[u8]| settings.db_meant(word);
-        Some(self.caller.is_none_or(|caller| caller.user.rights.check(command, request.args(), db, &db_meant).is_ok()))
+        Some(self.caller.is_none_or(|caller| {
+            caller
+                .user
+                .rights
+                .check(command, request.args(), db, &db_meant)
+                .is_ok()
+        }))
     }
 
     fn log(&mut self, level: Level, text: &[u8]) {
@@ -183,11 +249,19 @@ impl<S: Server> Host for ScriptHost<'_, S> {
     }
 
     fn report_metric(&mut self, library: &str, kind: MetricKind, name: String, value: f64) {
-        self.scope.metrics.push(CustomSample { library: library.to_owned(), is_counter: kind == MetricKind::Counter, name, value });
+        self.scope.metrics.push(CustomSample {
+            library: library.to_owned(),
+            is_counter: kind == MetricKind::Counter,
+            name,
+            value,
+        });
     }
 
     fn has_wrong_arity(&mut self, words: &[&[u8]]) -> bool {
-        matches!(resolve(Request::of(0, Db(0), Proto::Resp2, words.iter().copied()).args()), Resolved::WrongArity { .. })
+        matches!(
+            resolve(Request::of(0, Db(0), Proto::Resp2, words.iter().copied()).args()),
+            Resolved::WrongArity { .. }
+        )
     }
 
     fn clock_seconds(&mut self) -> f64 {
@@ -199,8 +273,13 @@ impl<S: Server> Host for ScriptHost<'_, S> {
             return Pulse::Kill;
         }
         self.pulses += 1;
-        let is_slice_over = self.stamp_ns().saturating_sub(self.begun_ns) > SLICE_NS || self.pulses > SLICE_PULSES;
-        if is_slice_over { Pulse::Suspend } else { Pulse::Go }
+        let is_slice_over =
+            self.stamp_ns().saturating_sub(self.begun_ns) > SLICE_NS || self.pulses > SLICE_PULSES;
+        if is_slice_over {
+            Pulse::Suspend
+        } else {
+            Pulse::Go
+        }
     }
 }
 
@@ -224,11 +303,23 @@ impl<S: Server> ScriptHost<'_, S> {
     fn admit(&mut self, request: &mut Request) -> Result<(), Vec<u8>> {
         match resolve(request.args()) {
             Resolved::Command(number) => request.command = number,
-            Resolved::WrongArity { .. } => return Err(b"-ERR Wrong number of args calling Redis command from script\r\n".to_vec()),
+            Resolved::WrongArity { .. } => {
+                return Err(
+                    b"-ERR Wrong number of args calling Redis command from script\r\n".to_vec(),
+                );
+            }
             _ => return Err(b"-ERR Unknown Redis command called from script\r\n".to_vec()),
         }
-        let source = Source::Script { caller: self.caller, is_read_only: self.is_read_only, has_written: self.scope.has_written };
-        if let Admission::Reject(error) = self.server.admit_call(source, request) { Err(error) } else { Ok(()) }
+        let source = Source::Script {
+            caller: self.caller,
+            is_read_only: self.is_read_only,
+            has_written: self.scope.has_written,
+        };
+        if let Admission::Reject(error) = self.server.admit_call(source, request) {
+            Err(error)
+        } else {
+            Ok(())
+        }
     }
 
     fn run(&mut self, request: &Request, reply: &mut Vec<u8>) -> Answer {
@@ -248,16 +339,42 @@ impl<S: Server> ScriptHost<'_, S> {
             return Answer::Done;
         }
         let may_run_here = self.scope.undo.is_none() || self.is_local(request);
-        let Context { worker, txn, mesh, .. } = self.server.context();
-        if !may_run_here || !worker.executor.prepare_undo(&mut self.scope.undo, self.transferred_shards, request, self.now) {
+        let Context {
+            worker, txn, mesh, ..
+        } = self.server.context();
+        if !may_run_here
+            || !worker.executor.prepare_undo(
+                &mut self.scope.undo,
+                self.transferred_shards,
+                request,
+                self.now,
+            )
+        {
             return self.restart();
         }
-        // A script that has written is not left half done for lack of memory, unless it exhausts the reserve too.
+        // A script that has written is not left half done for lack of memory, unless it exhausts
+        // the reserve too.
         let granted = self.scope.flags.allow_oom || self.scope.has_written;
-        let uses_reserve = command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW });
-        let demand = |request, owner| if uses_reserve { Demand::Reserve(request, owner) } else { Demand::Size(request) };
+        let uses_reserve = command.flags.has_any(if granted {
+            MAY_ALLOCATE
+        } else {
+            Flags::MAY_GROW
+        });
+        let demand = |request, owner| {
+            if uses_reserve {
+                Demand::Reserve(request, owner)
+            } else {
+                Demand::Size(request)
+            }
+        };
         if command.flags.has_any(NEEDS_ADMISSION)
-            && let Err(why) = worker.executor.admit_on_shards(worker.placement, request, demand, self.transferred_shards, self.now)
+            && let Err(why) = worker.executor.admit_on_shards(
+                worker.placement,
+                request,
+                demand,
+                self.transferred_shards,
+                self.now,
+            )
         {
             reply.extend_from_slice(why);
             self.scope.error = why.to_vec();
@@ -268,14 +385,19 @@ impl<S: Server> ScriptHost<'_, S> {
             reads.record_write(request);
         }
         if self.transferred_shards.is_empty() {
-            let WorkerContext { executor, kernel, .. } = worker;
+            let WorkerContext {
+                executor, kernel, ..
+            } = worker;
             executor.granted = granted;
-            executor.run_request(request, self.now, reply, kernel.stamp_ns(), || kernel.stamp_ns());
+            executor.run_request(request, self.now, reply, kernel.stamp_ns(), || {
+                kernel.stamp_ns()
+            });
             executor.granted = false;
             *self.until = (*self.until).max(executor.take_depends());
         } else {
             let shards = visible_shards(self.node, request, self.transferred_shards);
-            Runner::new(worker, txn, mesh).run_on_transferred(request, shards, self.now, granted, reply);
+            Runner::new(worker, txn, mesh)
+                .run_on_transferred(request, shards, self.now, granted, reply);
         }
         let has_failed = reply.get(from) == Some(&b'-');
         if has_failed {
@@ -290,7 +412,9 @@ impl<S: Server> ScriptHost<'_, S> {
         let WorkerContext { id, placement, .. } = self.worker();
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let args: Args<'_> = request.args();
-        let mut owners = keys_of(command, args).map(|index| placement.core_of(Slot::of(args.get(index)))).peekable();
+        let mut owners = keys_of(command, args)
+            .map(|index| placement.core_of(Slot::of(args.get(index))))
+            .peekable();
         self.scope.first_owner = self.scope.first_owner.or(owners.peek().copied());
         (command.spread != Spread::Everywhere || self.node.is_some())
             && !request.may_read_undeclared_keys()
@@ -305,23 +429,40 @@ impl<S: Server> ScriptHost<'_, S> {
 
     fn monitor(&mut self, request: &Request) -> Answer {
         let Some(undo) = &mut self.scope.undo else {
-            let Context { worker, monitors, .. } = self.server.context();
+            let Context {
+                worker, monitors, ..
+            } = self.server.context();
             monitors.record(worker.now, "lua", request);
             return Answer::Done;
         };
-        if undo.monitor(request) { Answer::Done } else { self.restart() }
+        if undo.monitor(request) {
+            Answer::Done
+        } else {
+            self.restart()
+        }
     }
 
-    /// A time in the millisecond at which the script runs. Successive scripts get different microseconds, which some use as IDs.
+    /// A time in the millisecond at which the script runs. Successive scripts get different
+    /// microseconds, which some use as IDs.
     fn frozen_time(&mut self) -> Now {
-        let Context { worker, scripts, .. } = self.server.context();
+        let Context {
+            worker, scripts, ..
+        } = self.server.context();
         let (now, first_us, last_us) = (worker.now, self.now * 1000, &mut scripts.last_time_us);
         let time_us = *self.scope.time_us.get_or_insert_with(|| {
-            let iteration_us = if now.wall.0 == self.now { first_us + u64::from(now.wall_us_part) } else { first_us };
+            let iteration_us = if now.wall.0 == self.now {
+                first_us + u64::from(now.wall_us_part)
+            } else {
+                first_us
+            };
             *last_us = iteration_us.max(*last_us + 1).min(first_us + 999);
             *last_us
         });
-        Now { wall: WallMs(time_us / 1000), wall_us_part: (time_us % 1000) as u16, ..now }
+        Now {
+            wall: WallMs(time_us / 1000),
+            wall_us_part: (time_us % 1000) as u16,
+            ..now
+        }
     }
 
     /// Runs the engine commands that scripts may use.
@@ -331,7 +472,9 @@ impl<S: Server> ScriptHost<'_, S> {
         match properties.action {
             _ if properties.has(Attribute::Immediate) => self.server.run_handler(request, out),
             Action::KeySlot if self.node.is_some() => reply.integer(Slot::of(args.get(2)).0.into()),
-            _ if properties.has(Attribute::ClusterOnly) && self.node.is_none() => self.server.run_handler(request, out),
+            _ if properties.has(Attribute::ClusterOnly) && self.node.is_none() => {
+                self.server.run_handler(request, out)
+            }
             Action::Time => write_time(self.frozen_time(), &mut reply),
             Action::Select => {
                 let settings = &self.worker().executor.settings;
@@ -347,8 +490,18 @@ impl<S: Server> ScriptHost<'_, S> {
             Action::Debug => debug_in_script(args, &mut reply),
             Action::Publish { is_sharded } => {
                 let publication = Publication::new(is_sharded, args.get(1), args.get(2));
-                let WorkerContext { id, executor, shared, .. } = self.worker();
-                reply.integer(shared.interest.count_subscribers(id, &executor.shard, &publication) as i64);
+                let WorkerContext {
+                    id,
+                    executor,
+                    shared,
+                    ..
+                } = self.worker();
+                reply.integer(
+                    shared
+                        .interest
+                        .count_subscribers(id, &executor.shard, &publication)
+                        as i64,
+                );
                 self.scope.publications.push(publication);
             }
             _ if properties.has(Attribute::Report) => return self.report(request, out),

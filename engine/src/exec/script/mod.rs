@@ -1,7 +1,7 @@
 //! Runs scripts within transactions.
 //!
-//! A script's commands run on its transaction's shards (see [`crate::txn::multi`]). They are logged and propagated as one atomic
-//! group, so recovery and replicas never rerun the script.
+//! A script's commands run on its transaction's shards (see [`crate::txn::multi`]). They are logged
+//! and propagated as one atomic group, so recovery and replicas never rerun the script.
 
 mod host;
 mod queries;
@@ -37,7 +37,8 @@ pub(crate) struct Context<'a, K: Kernel> {
     pub(crate) mesh: &'a mut Mesh<K::Waker>,
 }
 
-/// The steps of `redis.call` that need the whole event loop. They are synchronous, because the script continues with their result.
+/// The steps of `redis.call` that need the whole event loop. They are synchronous, because the
+/// script continues with their result.
 pub(crate) trait Server {
     type Kernel: Kernel;
 
@@ -52,7 +53,10 @@ pub(crate) trait Server {
 
 /// An empty Lua runtime for a core.
 pub(crate) fn new_runtime(shared: &SharedState, core: CoreId) -> Runtime {
-    let settings = scripts::Settings { version: REDIS_VERSION.to_owned(), ..scripts::Settings::default() };
+    let settings = scripts::Settings {
+        version: REDIS_VERSION.to_owned(),
+        ..scripts::Settings::default()
+    };
     Runtime::new(&settings, shared.key_seed ^ u64::from(core.0))
 }
 
@@ -72,7 +76,8 @@ pub(crate) struct LocalScripts {
     pub(crate) query: ScriptQuery,
 }
 
-/// A server-wide query, such as `INFO`, made by a script. Such a script has all shards, so there is at most one.
+/// A server-wide query, such as `INFO`, made by a script. Such a script has all shards, so there is
+/// at most one.
 #[derive(Default)]
 pub(crate) enum ScriptQuery {
     #[default]
@@ -85,24 +90,45 @@ pub(crate) enum ScriptQuery {
 
 impl LocalScripts {
     pub(crate) fn vm(&mut self, shared: &SharedState, core: CoreId) -> &mut Vm {
-        self.vm.get_or_insert_with(|| Box::new(Vm::new(new_runtime(shared, core))))
+        self.vm
+            .get_or_insert_with(|| Box::new(Vm::new(new_runtime(shared, core))))
     }
 
     /// The declared flags of a request's script; the defaults if it does not exist.
-    pub(crate) fn flags(&mut self, shared: &SharedState, core: CoreId, request: &Request) -> scripts::Flags {
-        let vm = if is_function(request) { Some(self.vm(shared, core)) } else { self.vm.as_deref_mut() };
+    pub(crate) fn flags(
+        &mut self,
+        shared: &SharedState,
+        core: CoreId,
+        request: &Request,
+    ) -> scripts::Flags {
+        let vm = if is_function(request) {
+            Some(self.vm(shared, core))
+        } else {
+            self.vm.as_deref_mut()
+        };
         declared_flags(vm, &shared.scripts, request)
     }
 
-    /// `SCRIPT LOAD`: compiles and caches a script, at the tenant's expense. The error is a reply without its `-`.
-    pub(crate) fn load(&mut self, shared: &SharedState, core: CoreId, tenant: Option<Tenant>, text: &[u8]) -> Result<Digest, String> {
-        let permit = shared.scripts.permit(&shared.shares.script_bytes, tenant, text)?;
+    /// `SCRIPT LOAD`: compiles and caches a script, at the tenant's expense. The error is a reply
+    /// without its `-`.
+    pub(crate) fn load(
+        &mut self,
+        shared: &SharedState,
+        core: CoreId,
+        tenant: Option<Tenant>,
+        text: &[u8],
+    ) -> Result<Digest, String> {
+        let permit = shared
+            .scripts
+            .permit(&shared.shares.script_bytes, tenant, text)?;
         self.vm(shared, core).load(&shared.scripts, text, permit)
     }
 
     /// Collects one core's response to a script's query.
     pub(crate) fn on_response(&mut self, response: ShardResponse) {
-        let ScriptQuery::Sent(responses) = &mut self.query else { unreachable!("the script waits for every response") };
+        let ScriptQuery::Sent(responses) = &mut self.query else {
+            unreachable!("the script waits for every response")
+        };
         responses.push(response);
     }
 
@@ -122,7 +148,9 @@ impl LocalScripts {
 
     /// Memory used by this core's Lua VM.
     pub(crate) fn vm_bytes(&self) -> u64 {
-        self.vm.as_ref().map_or(0, |vm| vm.runtime.memory_used_bytes()) as u64
+        self.vm
+            .as_ref()
+            .map_or(0, |vm| vm.runtime.memory_used_bytes()) as u64
     }
 }
 
@@ -158,6 +186,8 @@ pub(crate) struct ScriptScope {
 impl Progress {
     /// The request whose script is suspended.
     pub(crate) fn running(&self) -> Option<&Request> {
-        self.run.as_ref().and_then(|_| self.transaction.requests.get(self.replies.count()))
+        self.run
+            .as_ref()
+            .and_then(|_| self.transaction.requests.get(self.replies.count()))
     }
 }

@@ -9,23 +9,41 @@ use scripts::Answer;
 use shards::{Db, Shard};
 
 impl<S: Server> ScriptHost<'_, S> {
-    /// Runs a command that reports on the server. If it needs other cores, the script is suspended until they have responded.
+    /// Runs a command that reports on the server. If it needs other cores, the script is suspended
+    /// until they have responded.
     pub(super) fn report(&mut self, request: &Request, out: &mut Vec<u8>) -> Answer {
-        let Context { worker: WorkerContext { executor, placement, .. }, scripts, .. } = self.server.context();
+        let Context {
+            worker:
+                WorkerContext {
+                    executor,
+                    placement,
+                    ..
+                },
+            scripts,
+            ..
+        } = self.server.context();
         if let ScriptQuery::Sent(responses) = &mut scripts.query {
             if responses.len() < usize::from(placement.core_count()) {
                 return Answer::Later;
             }
             for response in responses {
                 if let ShardResponse::Stats(stats) = response
-                    && let Some((_, transferred)) = self.transferred_shards.iter_mut().find(|(core, _)| *core == stats.core)
+                    && let Some((_, transferred)) = self
+                        .transferred_shards
+                        .iter_mut()
+                        .find(|(core, _)| *core == stats.core)
                 {
-                    transferred.with(executor, |executor| fill_in_shard(stats, &executor.shard, self.now));
+                    transferred.with(executor, |executor| {
+                        fill_in_shard(stats, &executor.shard, self.now)
+                    });
                 }
             }
         }
         self.server.run_handler(request, out);
-        let ScriptQuery::Wanted(query) = std::mem::take(&mut self.server.context().scripts.query) else { return Answer::Done };
+        let ScriptQuery::Wanted(query) = std::mem::take(&mut self.server.context().scripts.query)
+        else {
+            return Answer::Done;
+        };
         if self.scope.undo.is_some() {
             return self.restart();
         }
@@ -39,9 +57,18 @@ impl<S: Server> ScriptHost<'_, S> {
 
 /// Adds the statistics that a core could not report without its shard.
 fn fill_in_shard(stats: &mut CoreStats, shard: &Shard, now: u64) {
-    (stats.counts, stats.memory, stats.removed_large) = (*shard.counts(), shard.memory(), shard.removed_large_now() as u64);
+    (stats.counts, stats.memory, stats.removed_large) = (
+        *shard.counts(),
+        shard.memory(),
+        shard.removed_large_now() as u64,
+    );
     stats.changes_unsaved = stats.changes_unsaved.wrapping_add(shard.changes());
-    for ((stats, bytes), db) in stats.dbs.iter_mut().zip(shard.bytes_by_db()).zip((0..shard.db_count()).map(Db)) {
+    for ((stats, bytes), db) in stats
+        .dbs
+        .iter_mut()
+        .zip(shard.bytes_by_db())
+        .zip((0..shard.db_count()).map(Db))
+    {
         stats.keys = shard.len(db) as u64;
         stats.timed = shard.len_with_deadline(db) as u64;
         stats.hashes_timed = shard.len_with_field_deadlines(db) as u64;

@@ -1,4 +1,5 @@
-//! Core 0's part: in the first group it changes the map and serves copies, and in the others it logs them.
+//! Core 0's part: in the first group it changes the map and serves copies, and in the others it
+//! logs them.
 
 use super::{Action, Context, Effect, encoded};
 use crate::groups::control::{Pairs, Update, Version};
@@ -42,41 +43,77 @@ impl Copies {
 
 impl<K: Kernel> Context<'_, K> {
     pub(super) fn stored_view(&self) -> Result<Option<View>, CallError> {
-        View::read(self.shard.system_records()).map_err(|error| CallError::Refused(error.to_string()))
+        View::read(self.shard.system_records())
+            .map_err(|error| CallError::Refused(error.to_string()))
     }
 
     /// The first group's map, including uncommitted changes.
     pub(super) fn authoritative_map(&self) -> Result<ClusterMap, CallError> {
         match self.stored_view()? {
             // With `--join`, restored data replaces a lost first group, and its map is outdated.
-            Some(View { own: GroupId::FIRST, map }) if map.id != 0 || !self.state.joins_cluster => Ok(map),
-            None if !self.state.joins_cluster => {
-                Err(CallError::Refused("this replica set is the only group; start a node with --join and --group to add one".to_owned()))
-            }
-            _ => Err(CallError::Unavailable("this group has not joined its cluster yet".to_owned())),
+            Some(View {
+                own: GroupId::FIRST,
+                map,
+            }) if map.id != 0 || !self.state.joins_cluster => Ok(map),
+            None if !self.state.joins_cluster => Err(CallError::Refused(
+                "this replica set is the only group; start a node with --join and --group to add \
+                 one"
+                .to_owned(),
+            )),
+            _ => Err(CallError::Unavailable(
+                "this group has not joined its cluster yet".to_owned(),
+            )),
         }
     }
 
-    /// The first registration turns a replica set into the first group of a cluster. The other groups admit only its replacement.
-    pub(super) fn register_node(&mut self, registration: &Registration) -> Result<Admission, CallError> {
-        if let Some(View { map, .. }) = self.stored_view()?.filter(|view| view.own != GroupId::FIRST)
-            && map.group(GroupId::FIRST).is_some_and(|first| first.founder == Some(registration.member.0))
+    /// The first registration turns a replica set into the first group of a cluster. The other
+    /// groups admit only its replacement.
+    pub(super) fn register_node(
+        &mut self,
+        registration: &Registration,
+    ) -> Result<Admission, CallError> {
+        if let Some(View { map, .. }) = self
+            .stored_view()?
+            .filter(|view| view.own != GroupId::FIRST)
+            && map
+                .group(GroupId::FIRST)
+                .is_some_and(|first| first.founder == Some(registration.member.0))
         {
-            return Ok(Admission { directory: map.directory(GroupId::FIRST), is_founder: true });
+            return Ok(Admission {
+                directory: map.directory(GroupId::FIRST),
+                is_founder: true,
+            });
         }
-        let is_new = self.stored_view()?.is_none() && !self.state.joins_cluster && self.owns_system_records;
+        let is_new =
+            self.stored_view()?.is_none() && !self.state.joins_cluster && self.owns_system_records;
         let before = match is_new {
-            true => ClusterMap::new(self.kernel.entropy().max(1), self.settings.group_name(), peers(&self.node.handle().status())),
+            true => ClusterMap::new(
+                self.kernel.entropy().max(1),
+                self.settings.group_name(),
+                peers(&self.node.handle().status()),
+            ),
             false => self.authoritative_map()?,
         };
         if before.id == 0 {
-            return Err(CallError::Unavailable("the restored first group is starting".to_owned()));
+            return Err(CallError::Unavailable(
+                "the restored first group is starting".to_owned(),
+            ));
         }
         let mut map = before.clone();
         let admission = map.register(registration).map_err(CallError::Refused)?;
         if is_new || map != before {
-            tracing::info!("{} joins the cluster in group '{}'", registration.address, registration.group);
-            self.store_view(View { own: GroupId::FIRST, map: ClusterMap { epoch: map.epoch + 1, ..map } });
+            tracing::info!(
+                "{} joins the cluster in group '{}'",
+                registration.address,
+                registration.group
+            );
+            self.store_view(View {
+                own: GroupId::FIRST,
+                map: ClusterMap {
+                    epoch: map.epoch + 1,
+                    ..map
+                },
+            });
         }
         Ok(admission)
     }
@@ -89,7 +126,10 @@ impl<K: Kernel> Context<'_, K> {
         if map.id == 0 {
             map.id = self.kernel.entropy().max(1);
         }
-        self.store_view(View { own: GroupId::FIRST, map });
+        self.store_view(View {
+            own: GroupId::FIRST,
+            map,
+        });
         Ok(true)
     }
 
@@ -101,29 +141,47 @@ impl<K: Kernel> Context<'_, K> {
     }
 
     /// Replaces the system records whose names are selected, and returns the number of changes.
-    pub(super) fn replace_records(&mut self, records: Records, is_selected: fn(&[u8]) -> bool) -> u64 {
+    pub(super) fn replace_records(
+        &mut self,
+        records: Records,
+        is_selected: fn(&[u8]) -> bool,
+    ) -> u64 {
         let (stored, now) = (self.shard.system_records(), self.now.wall.0);
         let mut changes = system::difference(stored, records);
         changes.retain(|(name, _)| is_selected(name));
         for (name, value) in &changes {
             self.shard.store_system_record(name, value.as_deref());
-            self.journal.store_system_record(name, value.as_deref(), now);
+            self.journal
+                .store_system_record(name, value.as_deref(), now);
         }
         changes.len() as u64
     }
 
     fn copy_version(&self) -> Version {
         let (shard, map) = (&*self.shard, self.state.copies.map_changes);
-        Version { term: self.term, map, records: shard.changes() - shard.data_changes() - map, libraries: self.library_version }
+        Version {
+            term: self.term,
+            map,
+            records: shard.changes() - shard.data_changes() - map,
+            libraries: self.library_version,
+        }
     }
 
     pub(super) fn queue_fetch(&mut self, group: GroupId, known: Version, responder: Responder) {
         self.state.copies.committed.insert(group, known);
-        self.state.copies.fetches.push(Waiter { version: known, since: self.now.monotonic, responder });
+        self.state.copies.fetches.push(Waiter {
+            version: known,
+            since: self.now.monotonic,
+            responder,
+        });
     }
 
     pub(super) fn await_copies(&mut self, responder: Responder) {
-        let waiter = Waiter { version: self.copy_version(), since: self.now.monotonic, responder };
+        let waiter = Waiter {
+            version: self.copy_version(),
+            since: self.now.monotonic,
+            responder,
+        };
         self.state.copies.barriers.push(waiter);
     }
 
@@ -133,17 +191,44 @@ impl<K: Kernel> Context<'_, K> {
         let has_expired = |waiter: &Waiter| now.since(waiter.since) >= WAIT_NS;
         let is_due = |fetch: &Waiter| fetch.version != current || has_expired(fetch);
         while let Some(position) = self.state.copies.fetches.iter().position(is_due) {
-            let Waiter { version, responder, .. } = self.state.copies.fetches.swap_remove(position);
-            self.respond_when_committed(responder, encoded(self.authoritative_map().map(|map| self.update_since(version, map))));
+            let Waiter {
+                version, responder, ..
+            } = self.state.copies.fetches.swap_remove(position);
+            self.respond_when_committed(
+                responder,
+                encoded(
+                    self.authoritative_map()
+                        .map(|map| self.update_since(version, map)),
+                ),
+            );
         }
-        while let Some(position) = self.state.copies.barriers.iter().position(|each| has_expired(each) || self.is_copied(each.version)) {
-            self.state.copies.barriers.swap_remove(position).responder.send(encoded(Ok(())));
+        while let Some(position) = self
+            .state
+            .copies
+            .barriers
+            .iter()
+            .position(|each| has_expired(each) || self.is_copied(each.version))
+        {
+            self.state
+                .copies
+                .barriers
+                .swap_remove(position)
+                .responder
+                .send(encoded(Ok(())));
         }
     }
 
     fn is_copied(&self, version: Version) -> bool {
-        let is_behind = |id| self.state.copies.committed.get(&id) < Some(&version) && self.node.topology(id).is_available;
-        self.node.groups().view().is_none_or(|view| view.map.groups.iter().all(|group| group.id == view.own || !is_behind(group.id)))
+        let is_behind = |id| {
+            self.state.copies.committed.get(&id) < Some(&version)
+                && self.node.topology(id).is_available
+        };
+        self.node.groups().view().is_none_or(|view| {
+            view.map
+                .groups
+                .iter()
+                .all(|group| group.id == view.own || !is_behind(group.id))
+        })
     }
 
     pub(super) fn whole_update(&self, map: ClusterMap) -> Update {
@@ -153,8 +238,21 @@ impl<K: Kernel> Context<'_, K> {
     fn update_since(&self, known: Version, map: ClusterMap) -> Update {
         let version = self.copy_version();
         let (shard, is_new_term) = (&*self.shard, known.term != version.term);
-        let records = || shard.system_records().clone().into_iter().filter(|(name, _)| !is_cluster_record(name)).collect();
-        let libraries = || shard.libraries().iter().map(|(name, code)| (name.to_vec(), code.to_vec())).collect();
+        let records = || {
+            shard
+                .system_records()
+                .clone()
+                .into_iter()
+                .filter(|(name, _)| !is_cluster_record(name))
+                .collect()
+        };
+        let libraries = || {
+            shard
+                .libraries()
+                .iter()
+                .map(|(name, code)| (name.to_vec(), code.to_vec()))
+                .collect()
+        };
         Update {
             version,
             map,
@@ -164,22 +262,45 @@ impl<K: Kernel> Context<'_, K> {
     }
 
     /// The update takes effect before it commits here, since the first group has committed it.
-    pub(super) fn install_update(&mut self, term: u64, own: GroupId, update: Update) -> Result<Action, CallError> {
-        let (Update { map, records, libraries, .. }, stored) = (update, self.stored_view()?);
+    pub(super) fn install_update(
+        &mut self,
+        term: u64,
+        own: GroupId,
+        update: Update,
+    ) -> Result<Action, CallError> {
+        let (
+            Update {
+                map,
+                records,
+                libraries,
+                ..
+            },
+            stored,
+        ) = (update, self.stored_view()?);
         map.validate().map_err(CallError::Refused)?;
         if term != self.term {
             return Err(CallError::Unavailable("the term has ended".to_owned()));
         }
         if !self.may_install(stored.as_ref(), own, &map) {
-            return Err(CallError::Refused(format!("this directory does not hold the restored data of group '{}'", map.name(own))));
+            return Err(CallError::Refused(format!(
+                "this directory does not hold the restored data of group '{}'",
+                map.name(own)
+            )));
         }
         self.journal.begin_group();
         self.replace_records(View { own, map }.records(), is_cluster_record);
-        let records = records.map(|records| counter_floor::keep_higher(self.shard.system_records(), records.into_iter().collect()));
-        let changes = records.map_or(0, |records| self.replace_records(records, |name| !is_cluster_record(name)));
+        let records = records.map(|records| {
+            counter_floor::keep_higher(self.shard.system_records(), records.into_iter().collect())
+        });
+        let changes = records.map_or(0, |records| {
+            self.replace_records(records, |name| !is_cluster_record(name))
+        });
         let libraries = libraries.is_some_and(|libraries| self.replace_libraries(&libraries));
         self.journal.end_group();
-        Ok(Action::PublishCopied { system_records: changes > 0, libraries })
+        Ok(Action::PublishCopied {
+            system_records: changes > 0,
+            libraries,
+        })
     }
 
     /// Whether this directory's data can be that of group `own` in `map`.
@@ -189,15 +310,21 @@ impl<K: Kernel> Context<'_, K> {
             None => state != Some(GroupState::Restoring),
             Some(stored) if stored.map.id != 0 => stored.own == own && stored.map.id == map.id,
             // The backup of a lost group, in its replacement.
-            Some(stored) if state == Some(GroupState::Joining) => stored.map.name(stored.own) == map.name(own),
-            // The stored map may have lagged at the restore point, but the ownership records cannot have.
+            Some(stored) if state == Some(GroupState::Joining) => {
+                stored.map.name(stored.own) == map.name(own)
+            }
+            // The stored map may have lagged at the restore point, but the ownership records cannot
+            // have.
             Some(stored) => stored.own == own && (self.ownership_agrees)(map, own),
         }
     }
 
     /// Returns whether any library changed.
     fn replace_libraries(&mut self, libraries: &Pairs) -> bool {
-        let wanted = libraries.iter().map(|(name, code)| (name.as_slice(), code.as_slice())).collect();
+        let wanted = libraries
+            .iter()
+            .map(|(name, code)| (name.as_slice(), code.as_slice()))
+            .collect();
         let (steps, now) = (self.shard.libraries().steps_to(&wanted), self.now.wall.0);
         for (name, code) in &steps {
             self.shard.store_library(name, *code);

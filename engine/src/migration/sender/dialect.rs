@@ -1,4 +1,5 @@
-//! Re-encodes the few `MIGRATE` payloads whose format depends on the target server; see [`Dialect`].
+//! Re-encodes the few `MIGRATE` payloads whose format depends on the target server; see
+//! [`Dialect`].
 
 use shards::rdb::{self, Dialect};
 use shards::wire::{Args, Limits, Parsed, Value, parse, put_request};
@@ -20,16 +21,23 @@ fn for_each_request(mut requests: &[u8], mut visit: impl FnMut(Args<'_>)) -> &[u
 /// Whether the target must be identified before these `RESTORE` requests are sent.
 pub(super) fn needs_dialect(requests: &[u8]) -> bool {
     let mut needs_dialect = false;
-    for_each_request(requests, |args| needs_dialect = needs_dialect || Dialect::matters_for(args.get(PAYLOAD)));
+    for_each_request(requests, |args| {
+        needs_dialect = needs_dialect || Dialect::matters_for(args.get(PAYLOAD))
+    });
     needs_dialect
 }
 
-/// Rewrites the requests for the server that sent this `HELLO` reply. `None` if the server is not recognized.
+/// Rewrites the requests for the server that sent this `HELLO` reply. `None` if the server is not
+/// recognized.
 pub(super) fn adapt(requests: &[u8], hello: &Value) -> Option<Vec<u8>> {
-    let Value::Array(fields) = hello else { return None };
+    let Value::Array(fields) = hello else {
+        return None;
+    };
     let field = |wanted: &[u8]| {
         fields.chunks_exact(2).find_map(|pair| match pair {
-            [Value::Bulk(name), Value::Bulk(value)] if name == wanted => std::str::from_utf8(value).ok(),
+            [Value::Bulk(name), Value::Bulk(value)] if name == wanted => {
+                std::str::from_utf8(value).ok()
+            }
             _ => None,
         })
     };

@@ -19,18 +19,26 @@ impl<K: Kernel> Core<K> {
         }
         match self.listeners.state() {
             AcceptState::Open => {}
-            AcceptState::Aside if self.shared.succession.is_on_standby.load(Ordering::Acquire) || !self.knows_users() => {}
+            AcceptState::Aside
+                if self.shared.succession.is_on_standby.load(Ordering::Acquire)
+                    || !self.knows_users() => {}
             AcceptState::Aside => {
                 self.listeners.set_state(AcceptState::Opened);
                 self.listeners.sync(&mut context!(self));
-                self.sessions().adopt_clients().into_iter().for_each(|id| self.revoke(id));
+                self.sessions()
+                    .adopt_clients()
+                    .into_iter()
+                    .for_each(|id| self.revoke(id));
             }
             AcceptState::Opened => {
                 self.listeners.set_state(AcceptState::Open);
                 if self.id == CoreId(0) {
                     self.listeners.open_inherited(&mut context!(self));
                 }
-                self.shared.succession.settled.fetch_add(1, Ordering::Release);
+                self.shared
+                    .succession
+                    .settled
+                    .fetch_add(1, Ordering::Release);
             }
         }
     }
@@ -41,7 +49,10 @@ impl<K: Kernel> Sessions<'_, K> {
     pub(crate) fn adopt_internal_connections(&mut self) {
         for caller in std::mem::take(&mut *lock(&self.cx.shared.succession.internal_connections)) {
             if let Some(conn) = self.adopt_socket(caller.into()) {
-                self.keep_connection(Connection { authenticated: true, ..conn });
+                self.keep_connection(Connection {
+                    authenticated: true,
+                    ..conn
+                });
             }
         }
     }
@@ -49,15 +60,27 @@ impl<K: Kernel> Sessions<'_, K> {
     /// Returns the clients whose token is no longer valid.
     fn adopt_clients(&mut self) -> Vec<ConnId> {
         let mut revoked = Vec::new();
-        let is_mine = |(client, _): &mut (TransferredClient, OwnedFd)| client.core % self.cx.placement.core_count() == self.cx.id.0;
-        let transferred: Vec<_> = lock(&self.cx.shared.succession.transferred).extract_if(.., is_mine).collect();
+        let is_mine = |(client, _): &mut (TransferredClient, OwnedFd)| {
+            client.core % self.cx.placement.core_count() == self.cx.id.0
+        };
+        let transferred: Vec<_> = lock(&self.cx.shared.succession.transferred)
+            .extract_if(.., is_mine)
+            .collect();
         for (client, socket) in transferred {
             // A client whose user no longer exists is closed and must reconnect.
-            let user = client.user.as_ref().map(|name| self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned());
+            let user = client.user.as_ref().map(|name| {
+                self.auth
+                    .users()
+                    .get(name.as_bytes())
+                    .filter(|user| user.is_on)
+                    .cloned()
+            });
             if matches!(user, Some(None)) || client.db >= self.cx.executor.settings.db_count {
                 continue;
             }
-            let Some(mut conn) = self.adopt_socket(socket) else { continue };
+            let Some(mut conn) = self.adopt_socket(socket) else {
+                continue;
+            };
             conn.reset_to_default_user(self.auth.users().default_user().clone());
             if let Some(user) = user.flatten() {
                 conn.authenticated = true;
@@ -78,9 +101,12 @@ impl<K: Kernel> Sessions<'_, K> {
         revoked
     }
 
-    /// Transfers idle clients to the new server, if any. Returns them, and whether more may be ready after another iteration.
+    /// Transfers idle clients to the new server, if any. Returns them, and whether more may be
+    /// ready after another iteration.
     pub(crate) fn transfer_clients(&mut self) -> (Vec<ConnId>, bool) {
-        let Some(successor) = self.cx.shared.succession.heir() else { return (Vec::new(), false) };
+        let Some(successor) = self.cx.shared.succession.heir() else {
+            return (Vec::new(), false);
+        };
         let mut is_any_left = false;
         let mut transferred: Vec<(ConnId, TransferredClient)> = Vec::new();
         for conn in self.clients.iter().filter(|conn| conn.is_plain()) {
@@ -101,7 +127,10 @@ impl<K: Kernel> Sessions<'_, K> {
                 continue;
             };
             if let Err(error) = RestartMessage::Guest(client).say(successor, Some(socket.as_fd())) {
-                tracing::warn!(%error, "cannot transfer a client to the new process; connection closed");
+                tracing::warn!(
+                    %error,
+                    "cannot transfer a client to the new process; connection closed"
+                );
             }
             detached.push(id);
         }
@@ -111,11 +140,13 @@ impl<K: Kernel> Sessions<'_, K> {
     /// The client's session state, or `None` if it is not idle.
     fn transferable_client(&self, conn: &Connection) -> Option<TransferredClient> {
         let is_busy = conn.sending || conn.queued || conn.ended || conn.stalls.any();
-        if is_busy || !(conn.input.is_empty() && conn.output.is_empty() && conn.pending.is_empty()) {
+        if is_busy || !(conn.input.is_empty() && conn.output.is_empty() && conn.pending.is_empty())
+        {
             return None;
         }
         let user = conn.user.as_ref()?;
-        let has_logged_in = conn.authenticated && !(Arc::ptr_eq(user, self.auth.users().default_user()) && user.is_open());
+        let has_logged_in = conn.authenticated
+            && !(Arc::ptr_eq(user, self.auth.users().default_user()) && user.is_open());
         let names = conn.names.as_deref().cloned().unwrap_or_default();
         Some(TransferredClient {
             core: self.cx.id.0,

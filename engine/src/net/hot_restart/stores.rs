@@ -1,6 +1,8 @@
-//! Transfers versioned stores in a hot restart without a data directory, since `PSYNC` carries only the keyspace.
+//! Transfers versioned stores in a hot restart without a data directory, since `PSYNC` carries only
+//! the keyspace.
 //!
-//! They follow the system records in the same pipe, as snapshot items. A release without stores ignores them.
+//! They follow the system records in the same pipe, as snapshot items. A release without stores
+//! ignores them.
 
 use super::{POLL_INTERVAL, lock};
 use crate::exec::context::WorkerContext;
@@ -29,17 +31,24 @@ struct Chunk {
 /// In the old process, hands over the stores of a worker that has stopped.
 pub(crate) fn release_stores<K>(cx: &WorkerContext<'_, K>) {
     if cx.shared.succession.heir().is_some() && cx.executor.settings.dir.is_none() {
-        lock(&cx.shared.succession.stores.outgoing).push(cx.executor.shard.stores().snapshot(|_| true));
+        lock(&cx.shared.succession.stores.outgoing)
+            .push(cx.executor.shard.stores().snapshot(|_| true));
     }
 }
 
 /// In the new process, loads the stores that belong to this worker.
 pub(super) fn adopt_stores<K>(cx: &mut WorkerContext<'_, K>) {
     let is_mine = |chunk: &mut Chunk| cx.placement.core_of(Slot::of(&chunk.name)) == cx.id;
-    let chunks: Vec<Chunk> = lock(&cx.shared.succession.stores.incoming).extract_if(.., is_mine).collect();
+    let chunks: Vec<Chunk> = lock(&cx.shared.succession.stores.incoming)
+        .extract_if(.., is_mine)
+        .collect();
     for Chunk { db, name, bytes } in chunks {
         if let Err(error) = cx.executor.shard.load_store(db, &name, &bytes) {
-            tracing::error!(%error, store = %name.escape_ascii(), "cannot take over a versioned store");
+            tracing::error!(
+                %error,
+                store = %name.escape_ascii(),
+                "cannot take over a versioned store"
+            );
         }
     }
 }
@@ -50,11 +59,19 @@ impl SharedState {
     /// # Errors
     /// If writing fails.
     pub fn export_stores(&self, out: &mut impl Write) -> io::Result<()> {
-        lock(&self.succession.stores.outgoing).drain(..).flatten().try_for_each(|(id, chunk)| {
-            let mut item = Vec::new();
-            SnapshotItem::Store { db: Db(id.db), name: &id.name, chunk: &chunk }.encode(&mut item);
-            out.write_all(&item)
-        })
+        lock(&self.succession.stores.outgoing)
+            .drain(..)
+            .flatten()
+            .try_for_each(|(id, chunk)| {
+                let mut item = Vec::new();
+                SnapshotItem::Store {
+                    db: Db(id.db),
+                    name: &id.name,
+                    chunk: &chunk,
+                }
+                .encode(&mut item);
+                out.write_all(&item)
+            })
     }
 
     /// Passes the stores among `items` to the workers, and waits until they have taken them.
@@ -65,7 +82,11 @@ impl SharedState {
         let mut chunks = Vec::new();
         while let Some(item) = SnapshotItem::take(&mut items)? {
             if let SnapshotItem::Store { db, name, chunk } = item {
-                chunks.push(Chunk { db, name: name.to_vec(), bytes: chunk.to_vec() });
+                chunks.push(Chunk {
+                    db,
+                    name: name.to_vec(),
+                    bytes: chunk.to_vec(),
+                });
             }
         }
         let incoming = &self.succession.stores.incoming;

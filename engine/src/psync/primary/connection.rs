@@ -1,7 +1,7 @@
 //! Sends the RDB file and then the replication stream to a replica.
 //!
-//! The socket applies backpressure to the scan. The stream is buffered until the replica acknowledges the file, up to `client-output-
-//! buffer-limit replica`.
+//! The socket applies backpressure to the scan. The stream is buffered until the replica
+//! acknowledges the file, up to `client-output- buffer-limit replica`.
 
 use super::{Action, COORDINATOR_CORE, Context, PsyncMessage, RdbContents, ReplicaId, Replication};
 use base::slot_map::CoreId;
@@ -68,8 +68,9 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// Identifies the replica. The handshake does not reveal a recent server's [`shards::rdb::Dialect`], so streams whose encoding
-    /// depends on it are sent as commands after the RDB file.
+    /// Identifies the replica. The handshake does not reveal a recent server's
+    /// [`shards::rdb::Dialect`], so streams whose encoding depends on it are sent as commands after
+    /// the RDB file.
     pub(crate) fn replica_id(&self, home: CoreId, conn: ConnId) -> ReplicaId {
         let is_dialect_unknown = self.is_recent && !self.reads_any_listpack && !self.is_plain;
         let rdb = if self.keys_only {
@@ -138,24 +139,50 @@ impl Replica {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let gathered = if let Step::Keys { frame: Frame::Length(file), .. } = &self.step { file.capacity() } else { 0 };
-        self.stream_bytes + gathered + self.fragments.iter().map(|sent| sent.bytes.len()).sum::<usize>()
+        let gathered = if let Step::Keys {
+            frame: Frame::Length(file),
+            ..
+        } = &self.step
+        {
+            file.capacity()
+        } else {
+            0
+        };
+        self.stream_bytes
+            + gathered
+            + self
+                .fragments
+                .iter()
+                .map(|sent| sent.bytes.len())
+                .sum::<usize>()
     }
 
     /// Whether the whole stream has been written to the socket, or the replica is not online.
     pub(super) fn is_flushed(&self, clients: &mut impl Connections) -> bool {
-        let is_sent = clients.socket(self.conn).is_none_or(|socket| !socket.is_sending && socket.output.is_empty());
+        let is_sent = clients
+            .socket(self.conn)
+            .is_none_or(|socket| !socket.is_sending && socket.output.is_empty());
         !matches!(self.step, Step::Following) || (self.stream.is_empty() && is_sent)
     }
 
     /// Whether nothing can be sent yet, so the replica needs keepalives.
     fn waits(&self) -> bool {
-        matches!(self.step, Step::Waiting | Step::Keys { frame: Frame::Length(_), .. })
+        matches!(
+            self.step,
+            Step::Waiting
+                | Step::Keys {
+                    frame: Frame::Length(_),
+                    ..
+                }
+        )
     }
 
     /// The next fragment for the file, if it has arrived.
     fn next_fragment(&mut self) -> Option<Sent> {
-        let index = self.fragments.iter().position(|sent| self.open.is_none_or(|open| open == sent.from))?;
+        let index = self
+            .fragments
+            .iter()
+            .position(|sent| self.open.is_none_or(|open| open == sent.from))?;
         let sent = self.fragments.remove(index)?;
         self.open = sent.is_open.then_some(sent.from);
         Some(sent)
@@ -182,7 +209,10 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     }
 
     fn replica(&mut self, conn: ConnId) -> Option<&mut Replica> {
-        self.state.replicas.iter_mut().find(|replica| replica.conn == conn)
+        self.state
+            .replicas
+            .iter_mut()
+            .find(|replica| replica.conn == conn)
     }
 
     fn write_to_replica(&mut self, conn: ConnId, bytes: &[u8]) {
@@ -196,31 +226,52 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let mut random = || self.kernel.entropy();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
         let seconds = (self.now.wall.0 / 1000).to_string();
-        let about = [("redis-ver", self.redis_version), ("redis-bits", "64"), ("ctime", &seconds)];
-        let Some(replica) = self.replica(conn) else { return };
+        let about = [
+            ("redis-ver", self.redis_version),
+            ("redis-bits", "64"),
+            ("ctime", &seconds),
+        ];
+        let Some(replica) = self.replica(conn) else {
+            return;
+        };
         let mut head = Vec::new();
         if !replica.handshake.is_plain {
             head.extend_from_slice(format!("+FULLRESYNC {id} {offset}\r\n").as_bytes());
         }
         replica.step = if replica.handshake.knows_eof {
             head.extend_from_slice(format!("$EOF:{mark}\r\n").as_bytes());
-            Step::Keys { binding: Binding::begin(&about, &mut head), frame: Frame::Mark(mark) }
+            Step::Keys {
+                binding: Binding::begin(&about, &mut head),
+                frame: Frame::Mark(mark),
+            }
         } else {
             let mut file = Vec::new();
-            Step::Keys { binding: Binding::begin(&about, &mut file), frame: Frame::Length(file) }
+            Step::Keys {
+                binding: Binding::begin(&about, &mut file),
+                frame: Frame::Length(file),
+            }
         };
         self.write_to_replica(conn, &head);
         tracing::info!("full sync started for replica {}", self.replica_text(conn));
     }
 
     pub(super) fn continue_stream(&mut self, conn: ConnId, id: &str, chunks: Vec<Arc<[u8]>>) {
-        let Some(replica) = self.replica(conn) else { return };
+        let Some(replica) = self.replica(conn) else {
+            return;
+        };
         replica.step = Step::Following;
         replica.stream_bytes = chunks.iter().map(|chunk| chunk.len()).sum();
         replica.stream = chunks.into();
-        let reply = if replica.handshake.knows_psync2 { format!("+CONTINUE {id}\r\n") } else { "+CONTINUE\r\n".to_owned() };
+        let reply = if replica.handshake.knows_psync2 {
+            format!("+CONTINUE {id}\r\n")
+        } else {
+            "+CONTINUE\r\n".to_owned()
+        };
         self.write_to_replica(conn, reply.as_bytes());
-        tracing::info!("partial resync accepted for replica {}", self.replica_text(conn));
+        tracing::info!(
+            "partial resync accepted for replica {}",
+            self.replica_text(conn)
+        );
     }
 
     pub(super) fn on_fragment(&mut self, conn: ConnId, sent: Sent, is_last: bool) {
@@ -232,7 +283,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
 
     pub(super) fn on_stream(&mut self, conn: ConnId, bytes: Arc<[u8]>) {
         let limit = self.settings.output_limit(ClientClass::Replica);
-        let Some(replica) = self.replica(conn) else { return };
+        let Some(replica) = self.replica(conn) else {
+            return;
+        };
         replica.stream_bytes += bytes.len();
         replica.stream.push_back(bytes);
         if limit.hard_bytes > 0 && replica.stream_bytes > limit.hard_bytes {
@@ -244,7 +297,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     /// `REPLCONF ACK`.
     pub(crate) fn on_replica_ack(&mut self, conn: ConnId, offset: u64) {
         let home = self.id;
-        let Some(replica) = self.replica(conn) else { return };
+        let Some(replica) = self.replica(conn) else {
+            return;
+        };
         let id = replica.id(home);
         match replica.step {
             Step::Waiting | Step::Keys { .. } => return,
@@ -260,26 +315,54 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     /// Fills the output of this core's replicas, up to what their sockets accept.
     pub(super) fn feed_replicas(&mut self) {
         for index in 0..self.state.replicas.len() {
-            let Some(replica) = self.state.replicas.get_mut(index) else { return };
-            let Some(Socket { output, queued_bytes, .. }) = self.clients.socket(replica.conn) else { continue };
-            let (before, mut taken, mut outcome, mut has_file_ended) = (output.len(), Vec::new(), None, false);
+            let Some(replica) = self.state.replicas.get_mut(index) else {
+                return;
+            };
+            let Some(Socket {
+                output,
+                queued_bytes,
+                ..
+            }) = self.clients.socket(replica.conn)
+            else {
+                continue;
+            };
+            let (before, mut taken, mut outcome, mut has_file_ended) =
+                (output.len(), Vec::new(), None, false);
             while output.len() + queued_bytes < OUTPUT_BYTES_AHEAD {
                 match &mut replica.step {
                     Step::Keys { .. } if !replica.fragments.is_empty() => {
-                        let Some(Sent { from, number, bytes, .. }) = replica.next_fragment() else { break };
-                        let Step::Keys { binding, frame } = &mut replica.step else { break };
+                        let Some(Sent {
+                            from,
+                            number,
+                            bytes,
+                            ..
+                        }) = replica.next_fragment()
+                        else {
+                            break;
+                        };
+                        let Step::Keys { binding, frame } = &mut replica.step else {
+                            break;
+                        };
                         match frame {
                             Frame::Mark(_) => binding.add(&bytes, output),
                             Frame::Length(file) => binding.add(&bytes, file),
                         }
                         taken.push((from, number, bytes.len()));
-                        if matches!(frame, Frame::Length(file) if file.len() > BUFFERED_RDB_BYTES_MAX) {
-                            outcome = Some(Err("a snapshot over 256 MiB requires REPLCONF capa eof"));
+                        if matches!(
+                            frame,
+                            Frame::Length(file) if file.len() > BUFFERED_RDB_BYTES_MAX
+                        ) {
+                            outcome =
+                                Some(Err("a snapshot over 256 MiB requires REPLCONF capa eof"));
                             break;
                         }
                     }
                     Step::Keys { .. } if replica.cores_left == 0 => {
-                        let Step::Keys { binding, frame } = std::mem::replace(&mut replica.step, Step::Loading) else { break };
+                        let Step::Keys { binding, frame } =
+                            std::mem::replace(&mut replica.step, Step::Loading)
+                        else {
+                            break;
+                        };
                         match frame {
                             Frame::Mark(mark) => {
                                 binding.end(output);
@@ -289,7 +372,8 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                                 binding.end(&mut file);
                                 output.extend_from_slice(format!("${}\r\n", file.len()).as_bytes());
                                 output.append(&mut file);
-                                // Such a replica does not acknowledge the file, so the stream follows immediately.
+                                // Such a replica does not acknowledge the file, so the stream
+                                // follows immediately.
                                 replica.step = Step::Following;
                                 outcome = Some(Ok(()));
                             }
@@ -297,7 +381,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                         has_file_ended = true;
                     }
                     Step::Following => {
-                        let Some(bytes) = replica.stream.pop_front() else { break };
+                        let Some(bytes) = replica.stream.pop_front() else {
+                            break;
+                        };
                         replica.stream_bytes -= bytes.len();
                         output.extend_from_slice(&bytes);
                     }
@@ -309,7 +395,8 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                 self.clients.mark_dirty(id.conn);
             }
             if has_file_ended {
-                self.clients.set_close_after_reply(id.conn, replica.handshake.keys_only);
+                self.clients
+                    .set_close_after_reply(id.conn, replica.handshake.keys_only);
             }
             for (core, number, bytes) in taken {
                 self.send(core, PsyncMessage::Taken(number, bytes));
@@ -327,27 +414,42 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let now = self.now.monotonic;
         let settings = self.settings;
         let limit = settings.output_limit(ClientClass::Replica);
-        let (soft_ns, silent_ns) = (u64::from(limit.soft_s) * 1_000_000_000, u64::from(settings.replica_timeout_s) * 1_000_000_000);
+        let (soft_ns, silent_ns) = (
+            u64::from(limit.soft_s) * 1_000_000_000,
+            u64::from(settings.replica_timeout_s) * 1_000_000_000,
+        );
         let (mut dropped, mut keepalives) = (Vec::new(), Vec::new());
         for replica in &mut self.state.replicas {
-            let Some(socket) = self.clients.socket(replica.conn) else { continue };
-            let is_over = limit.soft_bytes > 0 && replica.stream_bytes > limit.soft_bytes && matches!(replica.step, Step::Following);
+            let Some(socket) = self.clients.socket(replica.conn) else {
+                continue;
+            };
+            let is_over = limit.soft_bytes > 0
+                && replica.stream_bytes > limit.soft_bytes
+                && matches!(replica.step, Step::Following);
             replica.over_soft_since = is_over.then(|| replica.over_soft_since.unwrap_or(now));
-            if replica.over_soft_since.is_some_and(|since| now.since(since) > soft_ns) {
+            if replica
+                .over_soft_since
+                .is_some_and(|since| now.since(since) > soft_ns)
+            {
                 dropped.push((replica.conn, "soft client-output-buffer-limit exceeded"));
             } else if matches!(replica.step, Step::Loading | Step::Following)
                 && !replica.handshake.is_plain
                 && now.since(socket.active_at) > silent_ns
             {
                 dropped.push((replica.conn, "no acknowledgement within repl-timeout"));
-            } else if matches!(replica.step, Step::Keys { .. }) && socket.is_sending && now.since(socket.progress_at) > silent_ns {
+            } else if matches!(replica.step, Step::Keys { .. })
+                && socket.is_sending
+                && now.since(socket.progress_at) > silent_ns
+            {
                 dropped.push((replica.conn, "full sync stalled for repl-timeout"));
             } else if replica.waits() && now.since(replica.newline) >= NEWLINE_NS {
                 replica.newline = now;
                 keepalives.push(replica.conn);
             }
         }
-        keepalives.into_iter().for_each(|conn| self.write_to_replica(conn, b"\n"));
+        keepalives
+            .into_iter()
+            .for_each(|conn| self.write_to_replica(conn, b"\n"));
         for (conn, why) in dropped {
             self.drop_replica(conn, why);
         }
@@ -357,7 +459,8 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     pub(super) fn drop_replica(&mut self, conn: ConnId, why: &str) {
         if self.replica(conn).is_some() {
             tracing::warn!("disconnecting replica {}: {why}", self.replica_text(conn));
-            // The rest of this call must not see the replica, although its connection closes only afterwards.
+            // The rest of this call must not see the replica, although its connection closes only
+            // afterwards.
             self.forget(conn);
             self.actions.push(Action::Close(conn));
         }
@@ -365,7 +468,11 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
 
     /// Removes the replication state of a connection that closes.
     pub(crate) fn forget(&mut self, conn: ConnId) {
-        let Replication { handshakes, replicas, .. } = self.state;
+        let Replication {
+            handshakes,
+            replicas,
+            ..
+        } = self.state;
         handshakes.remove(&conn);
         if let Some(position) = replicas.iter().position(|replica| replica.conn == conn) {
             let id = replicas.swap_remove(position).id(self.id);

@@ -1,7 +1,10 @@
-//! What the primary side borrows from its core, and how it passes messages between that core and the coordinator.
+//! What the primary side borrows from its core, and how it passes messages between that core and
+//! the coordinator.
 
 use super::connection::Sent;
-use super::{COORDINATOR_CORE, Connections, Effects, Piece, PsyncMessage, Replication, SyncRequest};
+use super::{
+    COORDINATOR_CORE, Connections, Effects, Piece, PsyncMessage, Replication, SyncRequest,
+};
 use base::request::ReplyHandle;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
@@ -12,7 +15,8 @@ use persistence::wal::buffer::WalBuffer;
 use shards::Shard;
 use telemetry::metrics::Metrics;
 
-/// The queues to the other cores. Their capacity decides what is sent next, so sends cannot be actions.
+/// The queues to the other cores. Their capacity decides what is sent next, so sends cannot be
+/// actions.
 pub(crate) trait Queues {
     fn has_capacity(&mut self, to: CoreId) -> bool;
     fn send(&mut self, to: CoreId, message: PsyncMessage);
@@ -79,12 +83,18 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
 
     /// Sends a message to a core, or handles it directly if that is this core.
     pub(super) fn send(&mut self, to: CoreId, message: PsyncMessage) {
-        if to == self.id { self.on_message(to, message) } else { self.queues.send(to, message) }
+        if to == self.id {
+            self.on_message(to, message)
+        } else {
+            self.queues.send(to, message)
+        }
     }
 
     /// Queues a message that reveals this shard's data, until a client could see that data too.
     pub(super) fn send_after_commit(&mut self, to: CoreId, message: PsyncMessage) {
-        let until = self.wal.park_until(self.wal.ladder().strongest(), self.wal.last());
+        let until = self
+            .wal
+            .park_until(self.wal.ladder().strongest(), self.wal.last());
         self.wal.request_commit(until);
         self.state.uncommitted.push_back((until, to, message));
     }
@@ -97,7 +107,14 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     fn empty_outbox(&mut self) {
         for core in self.placement.cores() {
             while self.can_send_to(core) {
-                let Some(message) = self.state.coordinator.as_mut().and_then(|coordinator| coordinator.next(core)) else { break };
+                let Some(message) = self
+                    .state
+                    .coordinator
+                    .as_mut()
+                    .and_then(|coordinator| coordinator.next(core))
+                else {
+                    break;
+                };
                 self.send(core, message);
             }
         }
@@ -115,7 +132,12 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                 let first = self.placement.partitions_of(self.id).start;
                 self.effects.prepare(number, first);
             }
-            PsyncMessage::Go { number, to, walks, libraries } => self.begin_full_sync(number, to, walks, libraries),
+            PsyncMessage::Go {
+                number,
+                to,
+                walks,
+                libraries,
+            } => self.begin_full_sync(number, to, walks, libraries),
             PsyncMessage::Cancel(_) => self.cancel_full_sync(),
             PsyncMessage::Off => {
                 self.effects.turn_off();
@@ -127,13 +149,36 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             PsyncMessage::Continue { conn, id, chunks } => self.continue_stream(conn, &id, chunks),
             PsyncMessage::Stream { conn, bytes } => self.on_stream(conn, bytes),
             PsyncMessage::Drop { conn, why } => self.drop_replica(conn, why),
-            PsyncMessage::Leaf { conn, number, bytes, is_open, is_last } => {
-                self.on_fragment(conn, Sent { from, number, bytes, is_open }, is_last);
+            PsyncMessage::Leaf {
+                conn,
+                number,
+                bytes,
+                is_open,
+                is_last,
+            } => {
+                self.on_fragment(
+                    conn,
+                    Sent {
+                        from,
+                        number,
+                        bytes,
+                        is_open,
+                    },
+                    is_last,
+                );
             }
             PsyncMessage::Taken(number, bytes) => self.on_fragment_written(number, bytes),
             PsyncMessage::Mark(handle) => self.effects.push(Piece::Mark(from, handle)),
-            PsyncMessage::Reached { ticket: handle, replicas, is_enough } => {
-                self.actions.push(Action::ReportReplicas { handle, replicas, is_enough });
+            PsyncMessage::Reached {
+                ticket: handle,
+                replicas,
+                is_enough,
+            } => {
+                self.actions.push(Action::ReportReplicas {
+                    handle,
+                    replicas,
+                    is_enough,
+                });
             }
             for_coordinator => self.on_coordinator_message(from, for_coordinator),
         }
@@ -141,11 +186,18 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
 
     fn on_coordinator_message(&mut self, from: CoreId, message: PsyncMessage) {
         let mut random = || self.kernel.entropy();
-        let Some(coordinator) = &mut self.state.coordinator else { unreachable!("only core 0 receives {message:?}") };
+        let Some(coordinator) = &mut self.state.coordinator else {
+            unreachable!("only core 0 receives {message:?}")
+        };
         match message {
             PsyncMessage::Wish(mut request) => {
-                request.known.take_if(|(_, offset)| *offset < self.state.resume_offset_min);
-                coordinator.on_sync_request(request, format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32));
+                request
+                    .known
+                    .take_if(|(_, offset)| *offset < self.state.resume_offset_min);
+                coordinator.on_sync_request(
+                    request,
+                    format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32),
+                );
             }
             PsyncMessage::Acked(id, offset) => coordinator.on_ack(id, offset),
             PsyncMessage::Gone(id) => coordinator.on_disconnect(id),
@@ -156,7 +208,8 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         }
     }
 
-    /// Completes a `WAIT` through [`Action::ReportReplicas`] once `replicas` replicas have all earlier writes of all cores.
+    /// Completes a `WAIT` through [`Action::ReportReplicas`] once `replicas` replicas have all
+    /// earlier writes of all cores.
     pub(crate) fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64) {
         self.state.waiting.push(handle);
         for core in self.placement.cores() {

@@ -1,7 +1,9 @@
-//! Merges the writes of all cores into one replication stream and schedules full syncs, one at a time. Runs on core 0.
+//! Merges the writes of all cores into one replication stream and schedules full syncs, one at a
+//! time. Runs on core 0.
 //!
-//! Writes are ordered per core. A command on the whole keyspace is a barrier: it is emitted once every core has executed its part. The
-//! [`Backlog`] allows partial resynchronization. Outgoing messages are queued per core, up to each replica's output limit.
+//! Writes are ordered per core. A command on the whole keyspace is a barrier: it is emitted once
+//! every core has executed its part. The [`Backlog`] allows partial resynchronization. Outgoing
+//! messages are queued per core, up to each replica's output limit.
 
 use super::effects::{Chunk, Piece, put_array};
 use super::{PsyncMessage, ReplicaId, SyncRequest};
@@ -141,7 +143,9 @@ impl Backlog {
         self.bytes += piece.len();
         self.pieces.push_back(piece);
         while self.bytes + self.pieces.len() * PIECE_BYTES > bytes_max {
-            let Some(oldest) = self.pieces.pop_front() else { break };
+            let Some(oldest) = self.pieces.pop_front() else {
+                break;
+            };
             self.bytes -= oldest.len();
         }
     }
@@ -154,7 +158,11 @@ impl Backlog {
             if skip >= piece.len() {
                 skip -= piece.len();
             } else {
-                newest.push(if skip == 0 { piece.clone() } else { piece[skip..].into() });
+                newest.push(if skip == 0 {
+                    piece.clone()
+                } else {
+                    piece[skip..].into()
+                });
                 skip = 0;
             }
         }
@@ -196,7 +204,12 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(super) fn new(core_count: u16, id: String, now: MonotonicNs, limits: Limits) -> Coordinator {
+    pub(super) fn new(
+        core_count: u16,
+        id: String,
+        now: MonotonicNs,
+        limits: Limits,
+    ) -> Coordinator {
         Coordinator {
             core_count,
             limits,
@@ -213,7 +226,10 @@ impl Coordinator {
             sync_number: 0,
             waiters: Vec::new(),
             needs_getack: false,
-            outbox: Outbox { queues: (0..core_count).map(|_| VecDeque::new()).collect(), len: 0 },
+            outbox: Outbox {
+                queues: (0..core_count).map(|_| VecDeque::new()).collect(),
+                len: 0,
+            },
             counts: SyncCounts::default(),
             now,
             last_replica_at: now,
@@ -243,7 +259,9 @@ impl Coordinator {
     /// The number of online replicas that acknowledged within `lag_max_s` seconds.
     pub(super) fn following(&self, now: MonotonicNs, lag_max_s: u32) -> usize {
         let lag_max_ns = (u64::from(lag_max_s) + 1) * 1_000_000_000;
-        let is_in_sync = |follower: &&ReplicaStatus| follower.stage == Stage::Online && now.since(follower.acked_at) < lag_max_ns;
+        let is_in_sync = |follower: &&ReplicaStatus| {
+            follower.stage == Stage::Online && now.since(follower.acked_at) < lag_max_ns
+        };
         self.followers.iter().filter(is_in_sync).count()
     }
 
@@ -262,7 +280,10 @@ impl Coordinator {
     /// Memory used by queued writes and the backlog.
     pub(super) fn memory_bytes(&self) -> usize {
         let behind: usize = self.inboxes.iter().map(|inbox| inbox.bytes).sum();
-        behind + self.unflushed.capacity() + self.backlog.bytes + self.backlog.pieces.len() * PIECE_BYTES
+        behind
+            + self.unflushed.capacity()
+            + self.backlog.bytes
+            + self.backlog.pieces.len() * PIECE_BYTES
     }
 
     /// Pops the oldest message for a core.
@@ -270,18 +291,36 @@ impl Coordinator {
         let message = self.outbox.queues[usize::from(core.0)].pop_front()?;
         self.outbox.len -= 1;
         if let PsyncMessage::Stream { conn, bytes } = &message
-            && let Some(follower) = self.followers.iter_mut().find(|follower| (follower.id.home, follower.id.conn) == (core, *conn))
+            && let Some(follower) = self
+                .followers
+                .iter_mut()
+                .find(|follower| (follower.id.home, follower.id.conn) == (core, *conn))
         {
             follower.waiting_bytes -= bytes.len();
         }
         Some(message)
     }
 
-    /// Handles `SYNC` or `PSYNC`. `fresh_id` becomes the replication ID if this starts a new stream.
+    /// Handles `SYNC` or `PSYNC`. `fresh_id` becomes the replication ID if this starts a new
+    /// stream.
     pub(super) fn on_sync_request(&mut self, request: SyncRequest, fresh_id: String) {
-        let SyncRequest { id, address, port, keys_only, no_keys, no_libraries, known } = request;
+        let SyncRequest {
+            id,
+            address,
+            port,
+            keys_only,
+            no_keys,
+            no_libraries,
+            known,
+        } = request;
         if self.followers.len() >= REPLICAS_MAX {
-            return self.send(id.home, PsyncMessage::Drop { conn: id.conn, why: "there are too many replicas" });
+            return self.send(
+                id.home,
+                PsyncMessage::Drop {
+                    conn: id.conn,
+                    why: "there are too many replicas",
+                },
+            );
         }
         let mut follower = ReplicaStatus {
             id,
@@ -297,13 +336,22 @@ impl Coordinator {
         };
         if let Some((name, from)) = known {
             self.flush();
-            let missing = (self.on && name == self.id).then(|| self.offset.checked_sub(from)).flatten();
+            let missing = (self.on && name == self.id)
+                .then(|| self.offset.checked_sub(from))
+                .flatten();
             if let Some(missing) = missing.filter(|missing| *missing <= self.backlog.bytes as u64) {
                 self.counts.partial += 1;
                 (follower.stage, follower.acked) = (Stage::Online, from);
                 self.followers.push(follower);
                 let chunks = self.backlog.newest(missing as usize);
-                return self.send(id.home, PsyncMessage::Continue { conn: id.conn, id: self.id.clone(), chunks });
+                return self.send(
+                    id.home,
+                    PsyncMessage::Continue {
+                        conn: id.conn,
+                        id: self.id.clone(),
+                        chunks,
+                    },
+                );
             }
             self.counts.partial_refused += 1;
         }
@@ -341,13 +389,24 @@ impl Coordinator {
 
     /// Cancels a `WAIT`.
     pub(super) fn on_unwait(&mut self, client_core: CoreId, handle: ReplyHandle) {
-        self.waiters.retain(|waiter| (waiter.client_core, waiter.handle) != (client_core, handle));
+        self.waiters
+            .retain(|waiter| (waiter.client_core, waiter.handle) != (client_core, handle));
     }
 
     fn waiter(&mut self, client_core: CoreId, handle: ReplyHandle) -> &mut Waiter {
-        let found = self.waiters.iter().position(|waiter| (waiter.client_core, waiter.handle) == (client_core, handle));
+        let found = self
+            .waiters
+            .iter()
+            .position(|waiter| (waiter.client_core, waiter.handle) == (client_core, handle));
         let index = found.unwrap_or_else(|| {
-            self.waiters.push(Waiter { client_core, handle, unmarked: self.core_count, wanted: None, reported: 0, offset: 0 });
+            self.waiters.push(Waiter {
+                client_core,
+                handle,
+                unmarked: self.core_count,
+                wanted: None,
+                reported: 0,
+                offset: 0,
+            });
             self.waiters.len() - 1
         });
         &mut self.waiters[index]
@@ -365,17 +424,28 @@ impl Coordinator {
         }
     }
 
-    /// Processes one core's pieces until its inbox is empty or at a barrier. Returns whether there were any.
+    /// Processes one core's pieces until its inbox is empty or at a barrier. Returns whether there
+    /// were any.
     fn drain_inbox(&mut self, index: usize) -> bool {
         let mut any = false;
         while self.inboxes[index].behind.is_none() {
-            let Some(piece) = self.inboxes[index].pieces.pop_front() else { break };
+            let Some(piece) = self.inboxes[index].pieces.pop_front() else {
+                break;
+            };
             any = true;
             self.inboxes[index].bytes -= piece.bytes();
             match piece {
                 Piece::Commands(chunk) => self.append(&chunk),
-                Piece::Everywhere { joint: None, swaps, chunk } => self.append_global(swaps, &chunk),
-                Piece::Everywhere { joint: Some(txn), swaps, chunk } => self.reach_barrier(index, txn, swaps, &chunk),
+                Piece::Everywhere {
+                    joint: None,
+                    swaps,
+                    chunk,
+                } => self.append_global(swaps, &chunk),
+                Piece::Everywhere {
+                    joint: Some(txn),
+                    swaps,
+                    chunk,
+                } => self.reach_barrier(index, txn, swaps, &chunk),
                 Piece::Mark(client_core, handle) => self.mark(client_core, handle),
                 Piece::Prepared(number) => self.note_prepared(number),
                 Piece::Walked(number) => self.note_scanned(number),
@@ -395,7 +465,10 @@ impl Coordinator {
             return;
         }
         self.arrived.remove(&txn);
-        self.inboxes.iter_mut().filter(|inbox| inbox.behind == Some(txn)).for_each(|inbox| inbox.behind = None);
+        self.inboxes
+            .iter_mut()
+            .filter(|inbox| inbox.behind == Some(txn))
+            .for_each(|inbox| inbox.behind = None);
         self.append_global(swaps, chunk);
     }
 
@@ -411,7 +484,10 @@ impl Coordinator {
             return;
         }
         if self.db != Some(chunk.first) {
-            put_array(&[b"SELECT", Digits::of_u64(chunk.first.0.into()).as_bytes()], &mut self.unflushed);
+            put_array(
+                &[b"SELECT", Digits::of_u64(chunk.first.0.into()).as_bytes()],
+                &mut self.unflushed,
+            );
         }
         self.unflushed.extend_from_slice(&chunk.bytes);
         self.db = Some(chunk.last);
@@ -432,17 +508,34 @@ impl Coordinator {
         }
     }
 
-    /// Reports to each waiter how many replicas have reached its offset, if that count changed or is sufficient.
+    /// Reports to each waiter how many replicas have reached its offset, if that count changed or
+    /// is sufficient.
     fn answer_waiters(&mut self) {
-        let Coordinator { waiters, followers, outbox, .. } = self;
+        let Coordinator {
+            waiters,
+            followers,
+            outbox,
+            ..
+        } = self;
         waiters.retain_mut(|waiter| {
-            let Some(wanted) = waiter.wanted.filter(|_| waiter.unmarked == 0) else { return true };
-            let has_it = |follower: &&ReplicaStatus| follower.stage == Stage::Online && follower.acked >= waiter.offset;
+            let Some(wanted) = waiter.wanted.filter(|_| waiter.unmarked == 0) else {
+                return true;
+            };
+            let has_it = |follower: &&ReplicaStatus| {
+                follower.stage == Stage::Online && follower.acked >= waiter.offset
+            };
             let replicas = followers.iter().filter(has_it).count() as u64;
             let is_enough = replicas >= wanted;
             if is_enough || replicas != waiter.reported {
                 waiter.reported = replicas;
-                outbox.push(waiter.client_core, PsyncMessage::Reached { ticket: waiter.handle, replicas, is_enough });
+                outbox.push(
+                    waiter.client_core,
+                    PsyncMessage::Reached {
+                        ticket: waiter.handle,
+                        replicas,
+                        is_enough,
+                    },
+                );
             }
             !is_enough
         });
@@ -454,11 +547,18 @@ impl Coordinator {
         if self.sync.is_some() {
             return;
         }
-        let Some(follower) = self.followers.iter().find(is_next) else { return };
+        let Some(follower) = self.followers.iter().find(is_next) else {
+            return;
+        };
         let (to, keys_only) = (follower.id, follower.keys_only);
         self.sync_number += 1;
         let preparing = if keys_only { 0 } else { self.core_count };
-        self.sync = Some(Sync { number: self.sync_number, to, preparing, scanning: self.core_count });
+        self.sync = Some(Sync {
+            number: self.sync_number,
+            to,
+            preparing,
+            scanning: self.core_count,
+        });
         if keys_only {
             return self.start_scan();
         }
@@ -467,7 +567,9 @@ impl Coordinator {
     }
 
     fn note_prepared(&mut self, number: u64) {
-        let Some(sync) = self.sync.as_mut().filter(|sync| sync.number == number) else { return };
+        let Some(sync) = self.sync.as_mut().filter(|sync| sync.number == number) else {
+            return;
+        };
         sync.preparing -= 1;
         if sync.preparing == 0 {
             self.start_scan();
@@ -476,21 +578,39 @@ impl Coordinator {
 
     /// Starts the replica's stream at the current offset, then tells the cores to scan.
     fn start_scan(&mut self) {
-        let Some(Sync { to, .. }) = self.sync else { return };
+        let Some(Sync { to, .. }) = self.sync else {
+            return;
+        };
         // Earlier bytes are not for this replica: its stream starts at the offset sent below.
         self.flush();
         self.db = None;
         self.counts.full += 1;
-        let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == to) else { return };
+        let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == to) else {
+            return;
+        };
         follower.stage = Stage::Sending;
         follower.acked_at = self.now;
         let (walks, libraries) = (!follower.no_keys, !follower.no_libraries);
-        self.send(to.home, PsyncMessage::Begin { conn: to.conn, id: self.id.clone(), offset: self.offset });
-        self.send_all(|number| PsyncMessage::Go { number, to, walks, libraries });
+        self.send(
+            to.home,
+            PsyncMessage::Begin {
+                conn: to.conn,
+                id: self.id.clone(),
+                offset: self.offset,
+            },
+        );
+        self.send_all(|number| PsyncMessage::Go {
+            number,
+            to,
+            walks,
+            libraries,
+        });
     }
 
     fn note_scanned(&mut self, number: u64) {
-        let Some(sync) = self.sync.as_mut().filter(|sync| sync.number == number) else { return };
+        let Some(sync) = self.sync.as_mut().filter(|sync| sync.number == number) else {
+            return;
+        };
         sync.scanning -= 1;
         if sync.scanning == 0 {
             self.sync = None;
@@ -500,7 +620,9 @@ impl Coordinator {
 
     /// Disconnects the replica of a failed full sync.
     fn fail_sync(&mut self, number: u64, why: &'static str) {
-        let Some(Sync { to, .. }) = self.sync.as_ref().filter(|sync| sync.number == number) else { return };
+        let Some(Sync { to, .. }) = self.sync.as_ref().filter(|sync| sync.number == number) else {
+            return;
+        };
         self.drop_follower(*to, why);
     }
 
@@ -517,11 +639,20 @@ impl Coordinator {
 
     /// Handles a gap in the stream: every replica must do a full sync.
     fn abort_stream(&mut self, why: &'static str) {
-        let (kept, dropped): (Vec<ReplicaStatus>, Vec<ReplicaStatus>) = self.followers.drain(..).partition(|follower| follower.keys_only);
+        let (kept, dropped): (Vec<ReplicaStatus>, Vec<ReplicaStatus>) = self
+            .followers
+            .drain(..)
+            .partition(|follower| follower.keys_only);
         self.followers = kept;
         self.turn_off();
-        dropped.iter().for_each(|ReplicaStatus { id, .. }| self.send(id.home, PsyncMessage::Drop { conn: id.conn, why }));
-        if self.sync.as_ref().is_some_and(|sync| dropped.iter().any(|follower| follower.id == sync.to)) {
+        dropped.iter().for_each(|ReplicaStatus { id, .. }| {
+            self.send(id.home, PsyncMessage::Drop { conn: id.conn, why })
+        });
+        if self
+            .sync
+            .as_ref()
+            .is_some_and(|sync| dropped.iter().any(|follower| follower.id == sync.to))
+        {
             self.end_sync();
         }
     }
@@ -532,13 +663,16 @@ impl Coordinator {
         self.backlog = Backlog::default();
         for inbox in &mut self.inboxes {
             // Control messages are processed even without replicas.
-            inbox.pieces.retain(|piece| !matches!(piece, Piece::Commands(_)));
+            inbox
+                .pieces
+                .retain(|piece| !matches!(piece, Piece::Commands(_)));
             inbox.bytes = inbox.pieces.iter().map(Piece::bytes).sum();
         }
         self.send_all(|_| PsyncMessage::Off);
     }
 
-    /// Moves new stream bytes to the backlog and the outbox, batched into about one chunk per iteration.
+    /// Moves new stream bytes to the backlog and the outbox, batched into about one chunk per
+    /// iteration.
     fn flush(&mut self) {
         if self.unflushed.is_empty() {
             return;
@@ -552,19 +686,28 @@ impl Coordinator {
                 continue;
             }
             follower.waiting_bytes += bytes.len();
-            if self.limits.waiting_bytes_max > 0 && follower.waiting_bytes > self.limits.waiting_bytes_max {
+            if self.limits.waiting_bytes_max > 0
+                && follower.waiting_bytes > self.limits.waiting_bytes_max
+            {
                 slow.push(follower.id);
             }
-            let message = PsyncMessage::Stream { conn: follower.id.conn, bytes: bytes.clone() };
+            let message = PsyncMessage::Stream {
+                conn: follower.id.conn,
+                bytes: bytes.clone(),
+            };
             self.outbox.push(follower.id.home, message);
         }
-        slow.into_iter().for_each(|id| self.drop_follower(id, "its core fell behind the replication stream"));
+        slow.into_iter()
+            .for_each(|id| self.drop_follower(id, "its core fell behind the replication stream"));
     }
 
     /// Runs once per event-loop iteration.
     pub(super) fn poll(&mut self, now: MonotonicNs) {
         self.now = now;
-        if std::mem::take(&mut self.needs_getack) && self.has_streaming_replicas() && !self.waiters.is_empty() {
+        if std::mem::take(&mut self.needs_getack)
+            && self.has_streaming_replicas()
+            && !self.waiters.is_empty()
+        {
             put_array(&[b"REPLCONF", b"GETACK", b"*"], &mut self.unflushed);
         }
         self.flush();
@@ -580,14 +723,24 @@ impl Coordinator {
         }
         if self.followers.iter().any(|follower| !follower.keys_only) {
             self.last_replica_at = now;
-        } else if self.on && self.limits.backlog_ttl_s > 0 && after_s(self.last_replica_at, self.limits.backlog_ttl_s) {
-            tracing::info!("replication backlog freed after {} s without replicas", self.limits.backlog_ttl_s);
+        } else if self.on
+            && self.limits.backlog_ttl_s > 0
+            && after_s(self.last_replica_at, self.limits.backlog_ttl_s)
+        {
+            tracing::info!(
+                "replication backlog freed after {} s without replicas",
+                self.limits.backlog_ttl_s
+            );
             self.turn_off();
         }
     }
 
     fn has_streaming_replicas(&self) -> bool {
-        self.on && self.followers.iter().any(|follower| !follower.keys_only && follower.stage != Stage::Waiting)
+        self.on
+            && self
+                .followers
+                .iter()
+                .any(|follower| !follower.keys_only && follower.stage != Stage::Waiting)
     }
 
     fn send(&mut self, core: CoreId, message: PsyncMessage) {
@@ -596,7 +749,8 @@ impl Coordinator {
 
     fn send_all(&mut self, message: impl Fn(u64) -> PsyncMessage) {
         let number = self.sync.as_ref().map_or(0, |sync| sync.number);
-        (0..self.outbox.queues.len() as u16).for_each(|core| self.send(CoreId(core), message(number)));
+        (0..self.outbox.queues.len() as u16)
+            .for_each(|core| self.send(CoreId(core), message(number)));
     }
 }
 

@@ -1,10 +1,13 @@
-//! Rewrites this core's writes as deterministic commands for Redis 6.2 and later, in execution order.
+//! Rewrites this core's writes as deterministic commands for Redis 6.2 and later, in execution
+//! order.
 //!
-//! A replica receives each partition as of its scan, plus every write since before the first scan. A write to an unscanned partition
-//! must therefore be idempotent, so the resulting value ([`Form::Outcome`]) is sent instead of the operation ([`Form::Change`]). Expiry
-//! and eviction are propagated as deletions.
+//! A replica receives each partition as of its scan, plus every write since before the first scan.
+//! A write to an unscanned partition must therefore be idempotent, so the resulting value
+//! ([`Form::Outcome`]) is sent instead of the operation ([`Form::Change`]). Expiry and eviction are
+//! propagated as deletions.
 //!
-//! `HPEXPIREAT` is never sent inside a transaction: Redis before 7.4 rejects it and would discard the whole transaction.
+//! `HPEXPIREAT` is never sent inside a transaction: Redis before 7.4 rejects it and would discard
+//! the whole transaction.
 
 use base::request::{DbKey, Job, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
@@ -103,7 +106,8 @@ pub struct Effects {
     group: Option<bool>,
     /// Field expiry times to propagate after the group.
     deferred: Vec<DeferredExpiry>,
-    /// Keys that expired or were evicted during the group. They stay deleted even if it is rolled back.
+    /// Keys that expired or were evicted during the group. They stay deleted even if it is rolled
+    /// back.
     removed_keys: Vec<DbKey>,
     /// The chunk's length and selected database at the start of the group.
     group_from: (usize, Db),
@@ -163,13 +167,18 @@ impl Effects {
     /// Starts recording for a full sync, with every partition unscanned.
     pub(super) fn prepare(&mut self, sync: u64, first_partition: u16) {
         self.on = true;
-        self.scan = Some(ScanProgress { next: first_partition, stream_started: false, known: HashSet::new() });
+        self.scan = Some(ScanProgress {
+            next: first_partition,
+            stream_started: false,
+            known: HashSet::new(),
+        });
         self.push(Piece::Prepared(sync));
         self.update_active();
     }
 
-    /// Whether a full sync is prepared but this core has not yet learned that its stream has started. Until then no value counts as known
-    /// to the replica, so a hash is resent in full each time it loses a field.
+    /// Whether a full sync is prepared but this core has not yet learned that its stream has
+    /// started. Until then no value counts as known to the replica, so a hash is resent in full
+    /// each time it loses a field.
     pub(crate) fn awaits_listener(&self) -> bool {
         self.scan.as_ref().is_some_and(|scan| !scan.stream_started)
     }
@@ -198,7 +207,8 @@ impl Effects {
         self.on = false;
         self.scan = None;
         self.chunk = Chunk::default();
-        self.pieces.retain(|piece| !matches!(piece, Piece::Commands(_)));
+        self.pieces
+            .retain(|piece| !matches!(piece, Piece::Commands(_)));
         self.closed_bytes = 0;
         self.group = self.group.and(Some(false));
         self.deferred = Vec::new();
@@ -235,7 +245,10 @@ impl Effects {
 
     /// Records a command that has just changed data.
     pub fn record(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
-        self.record_change(shard, &ChangeRecord::new(shard, command, job.args, job.key, job.db, job.now, true));
+        self.record_change(
+            shard,
+            &ChangeRecord::new(shard, command, job.args, job.key, job.db, job.now, true),
+        );
     }
 
     /// Records what a command has just changed. The stream has no form for versioned stores.
@@ -251,29 +264,57 @@ impl Effects {
         }
     }
 
-    /// Records a command in the form that its table row gives, or as its keys' current values if the replica may lack their previous ones.
+    /// Records a command in the form that its table row gives, or as its keys' current values if
+    /// the replica may lack their previous ones.
     fn record_in_form(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
-        let ChangeRecord { command, args, key, db, now, .. } = *change;
+        let ChangeRecord {
+            command,
+            args,
+            key,
+            db,
+            now,
+            ..
+        } = *change;
         match command.properties().form {
             Form::Verbatim => self.emit_verbatim(change),
-            Form::Change if command.spread == Spread::Single && self.note_known(shard, db, &key, now) => self.emit_verbatim(change),
-            Form::Fields if self.note_known(shard, db, &key, now) => self.emit_field_expiry(db, args),
+            Form::Change
+                if command.spread == Spread::Single && self.note_known(shard, db, &key, now) =>
+            {
+                self.emit_verbatim(change)
+            }
+            Form::Fields if self.note_known(shard, db, &key, now) => {
+                self.emit_field_expiry(db, args)
+            }
             Form::Deadline => self.emit_expiry(shard, db, &key, now),
             _ => self.record_keys(shard, &change.written_keys(), now),
         }
     }
 
-    /// Records a command's rewritten form, or its keys' current values if the replica may lack their previous ones.
+    /// Records a command's rewritten form, or its keys' current values if the replica may lack
+    /// their previous ones.
     fn record_rewritten(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
         let rewritten = change.rewritten(shard);
-        let mut keys: Vec<(Db, &[u8])> = rewritten.commands().map(|args| (change.db, key_of(args))).collect();
-        if !keys.iter().all(|(db, key)| self.note_known(shard, *db, &shard.key(key), change.now)) {
+        let mut keys: Vec<(Db, &[u8])> = rewritten
+            .commands()
+            .map(|args| (change.db, key_of(args)))
+            .collect();
+        if !keys
+            .iter()
+            .all(|(db, key)| self.note_known(shard, *db, &shard.key(key), change.now))
+        {
             keys.dedup();
             return self.record_keys(shard, &keys, change.now);
         }
-        let is_deferred =
-            |args: &Args<'_>| find(args.get(0)).is_some_and(|(_, command)| command.properties().has(Attribute::SetsFieldExpiry));
-        let is_group = self.group.is_none() && rewritten.commands().filter(|args| !is_deferred(args)).count() > 1;
+        let is_deferred = |args: &Args<'_>| {
+            find(args.get(0))
+                .is_some_and(|(_, command)| command.properties().has(Attribute::SetsFieldExpiry))
+        };
+        let is_group = self.group.is_none()
+            && rewritten
+                .commands()
+                .filter(|args| !is_deferred(args))
+                .count()
+                > 1;
         if is_group {
             self.begin_group();
         }
@@ -284,7 +325,10 @@ impl Effects {
         if is_group {
             self.end_group(shard, change.now);
         }
-        rewritten.commands().filter(is_deferred).for_each(|args| self.emit_field_expiry(change.db, args));
+        rewritten
+            .commands()
+            .filter(is_deferred)
+            .for_each(|args| self.emit_field_expiry(change.db, args));
     }
 
     /// Records the current values of these keys atomically.
@@ -292,9 +336,13 @@ impl Effects {
         if !self.may_emit() {
             return;
         }
-        let Some((first, key)) = keys.first() else { return };
-        let is_one_command =
-            keys.len() == 1 && shard.peek_metadata(*first, &shard.key(key), now).is_none_or(|found| found.kind == Kind::String);
+        let Some((first, key)) = keys.first() else {
+            return;
+        };
+        let is_one_command = keys.len() == 1
+            && shard
+                .peek_metadata(*first, &shard.key(key), now)
+                .is_none_or(|found| found.kind == Kind::String);
         let is_group = !is_one_command && self.group.is_none();
         if is_group {
             self.begin_group();
@@ -310,30 +358,40 @@ impl Effects {
         }
     }
 
-    /// Propagates a stream that a full sync wrote with placeholders. Only the replica's output limit bounds its size.
+    /// Propagates a stream that a full sync wrote with placeholders. Only the replica's output
+    /// limit bounds its size.
     pub(super) fn record_deferred(&mut self, shard: &Shard, db: Db, key: &[u8], now: u64) {
         let key = shard.key(key);
         // If the key was replaced meanwhile, that write has been propagated.
-        if self.may_emit() && shard.peek_metadata(db, &key, now).is_some_and(|found| found.kind == Kind::Stream) {
+        if self.may_emit()
+            && shard
+                .peek_metadata(db, &key, now)
+                .is_some_and(|found| found.kind == Kind::Stream)
+        {
             self.close_chunk();
             self.begin_group();
             self.emit_outcome(shard, db, &key, now);
             self.end_group(shard, now);
-            self.pieces.push(Piece::Commands(std::mem::take(&mut self.chunk)));
+            self.pieces
+                .push(Piece::Commands(std::mem::take(&mut self.chunk)));
         }
     }
 
     /// Records the expiry times of a hash's fields.
     pub fn record_deadlines(&mut self, shard: &Shard, db: Db, key: &[u8], now: u64) {
         if self.group.is_some() {
-            self.deferred.push(DeferredExpiry { db, key: key.into(), field: None });
+            self.deferred.push(DeferredExpiry {
+                db,
+                key: key.into(),
+                field: None,
+            });
         } else if self.may_emit() {
             shard.remake_deadlines(db, &shard.key(key), now, &mut |words| self.emit(db, words));
         }
     }
 
-    /// Records a change to the function libraries: verbatim if replicas have the previous state, otherwise as a restore of `dumped`, the
-    /// `FUNCTION DUMP` payload.
+    /// Records a change to the function libraries: verbatim if replicas have the previous state,
+    /// otherwise as a restore of `dumped`, the `FUNCTION DUMP` payload.
     pub(crate) fn record_libraries(&mut self, args: Args<'_>, dumped: impl FnOnce() -> Vec<u8>) {
         if !self.may_emit() {
             return;
@@ -347,8 +405,15 @@ impl Effects {
         }
     }
 
-    /// Records expired hash fields. `is_settled` means that the shard has no other change still to be recorded.
-    pub fn record_field_removals(&mut self, shard: &Shard, fields: &[(DbKey, Box<[u8]>)], now: u64, is_settled: bool) {
+    /// Records expired hash fields. `is_settled` means that the shard has no other change still to
+    /// be recorded.
+    pub fn record_field_removals(
+        &mut self,
+        shard: &Shard,
+        fields: &[(DbKey, Box<[u8]>)],
+        now: u64,
+        is_settled: bool,
+    ) {
         let mut rewritten: HashSet<&DbKey> = HashSet::new();
         for (of, field) in fields {
             if !self.may_emit() {
@@ -359,8 +424,13 @@ impl Effects {
                 continue;
             }
             let hashed = shard.key(key);
-            // If a command on the hash is still to be recorded, do not mark the hash as known: the replica would apply the command twice.
-            let is_known = if is_settled { self.note_known(shard, db, &hashed, now) } else { self.is_known(shard, db, &hashed, now) };
+            // If a command on the hash is still to be recorded, do not mark the hash as known: the
+            // replica would apply the command twice.
+            let is_known = if is_settled {
+                self.note_known(shard, db, &hashed, now)
+            } else {
+                self.is_known(shard, db, &hashed, now)
+            };
             if is_known {
                 self.emit(db, &[b"HDEL", key, field]);
             } else {
@@ -390,7 +460,11 @@ impl Effects {
         }
         // The command is emitted once every core has run its part, so it cannot be inside `MULTI`.
         self.close_multi();
-        let mut chunk = Chunk { first: change.db, last: change.db, bytes: Vec::new() };
+        let mut chunk = Chunk {
+            first: change.db,
+            last: change.db,
+            bytes: Vec::new(),
+        };
         put_args(change.args, &mut chunk.bytes);
         self.push(Piece::Everywhere {
             joint: self.txn.map(|(txn, _)| txn),
@@ -401,7 +475,8 @@ impl Effects {
 
     /// Whether recording is enabled. Aborts the stream if the buffer has overflowed.
     fn may_emit(&mut self) -> bool {
-        if self.on && !self.muted && self.closed_bytes + self.chunk.bytes.len() > WAITING_BYTES_MAX {
+        if self.on && !self.muted && self.closed_bytes + self.chunk.bytes.len() > WAITING_BYTES_MAX
+        {
             self.abort_stream("the propagation buffer overflowed");
         }
         self.on && !self.muted
@@ -412,7 +487,8 @@ impl Effects {
         self.push(Piece::Broken(why));
     }
 
-    /// Whether replicas have the key's value from before this change. If not, the caller must propagate the whole value.
+    /// Whether replicas have the key's value from before this change. If not, the caller must
+    /// propagate the whole value.
     fn note_known(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
         if self.is_known(shard, db, key, now) {
             return true;
@@ -432,7 +508,9 @@ impl Effects {
     fn is_known(&self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
         let Some(scan) = &self.scan else { return true };
         key.partition().0 < scan.next
-            || (scan.stream_started && is_long(shard, db, key, now) && scan.known.contains(&(db, key.bytes.into())))
+            || (scan.stream_started
+                && is_long(shard, db, key, now)
+                && scan.known.contains(&(db, key.bytes.into())))
     }
 
     fn emit_outcome(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
@@ -440,10 +518,16 @@ impl Effects {
     }
 
     fn emit_expiry(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
-        match shard.peek_metadata(db, key, now).map(|found| found.deadline) {
+        match shard
+            .peek_metadata(db, key, now)
+            .map(|found| found.deadline)
+        {
             None => self.emit(db, &[b"DEL", key.bytes]),
             Some(None) => self.emit(db, &[b"PERSIST", key.bytes]),
-            Some(Some(at)) => self.emit(db, &[b"PEXPIREAT", key.bytes, Digits::of_u64(at.0).as_bytes()]),
+            Some(Some(at)) => self.emit(
+                db,
+                &[b"PEXPIREAT", key.bytes, Digits::of_u64(at.0).as_bytes()],
+            ),
         }
     }
 
@@ -461,7 +545,10 @@ impl Effects {
         if self.chunk.bytes.is_empty() {
             self.chunk.first = db;
         } else if self.chunk.last != db {
-            put_array(&[b"SELECT", Digits::of_u64(db.0.into()).as_bytes()], &mut self.chunk.bytes);
+            put_array(
+                &[b"SELECT", Digits::of_u64(db.0.into()).as_bytes()],
+                &mut self.chunk.bytes,
+            );
         }
         self.chunk.last = db;
         if self.group == Some(false) {
@@ -493,23 +580,41 @@ impl Effects {
                 _ if !self.may_emit() => {}
                 None => {}
                 Some(None) => self.emit(db, &[b"HPERSIST", &key, b"FIELDS", b"1", &field]),
-                Some(Some(at)) => self.emit(db, &[b"HPEXPIREAT", &key, Digits::of_u64(at.0).as_bytes(), b"FIELDS", b"1", &field]),
+                Some(Some(at)) => self.emit(
+                    db,
+                    &[
+                        b"HPEXPIREAT",
+                        &key,
+                        Digits::of_u64(at.0).as_bytes(),
+                        b"FIELDS",
+                        b"1",
+                        &field,
+                    ],
+                ),
             }
         }
     }
 
-    /// Emits a command that changes field expiry times: `... FIELDS count field...`. Inside a group, only the fields are noted, and their
-    /// final expiry times are emitted after it.
+    /// Emits a command that changes field expiry times: `... FIELDS count field...`. Inside a
+    /// group, only the fields are noted, and their final expiry times are emitted after it.
     fn emit_field_expiry(&mut self, db: Db, args: Args<'_>) {
         if self.group.is_none() {
             self.select(db);
             return put_args(args, &mut self.chunk.bytes);
         }
-        let fields = args.iter_from(2).skip_while(|word| !word.eq_ignore_ascii_case(b"FIELDS")).skip(2);
-        self.deferred.extend(fields.map(|field| DeferredExpiry { db, key: args.get(1).into(), field: Some(field.into()) }));
+        let fields = args
+            .iter_from(2)
+            .skip_while(|word| !word.eq_ignore_ascii_case(b"FIELDS"))
+            .skip(2);
+        self.deferred.extend(fields.map(|field| DeferredExpiry {
+            db,
+            key: args.get(1).into(),
+            field: Some(field.into()),
+        }));
     }
 
-    /// Rolls back the group, which must lie within the current chunk. Returns the keys that expired or were evicted during it.
+    /// Rolls back the group, which must lie within the current chunk. Returns the keys that expired
+    /// or were evicted during it.
     pub(crate) fn forget_group(&mut self) -> Vec<DbKey> {
         let (bytes, last) = self.group_from;
         self.chunk.bytes.truncate(bytes);
@@ -542,7 +647,9 @@ impl Effects {
 
 /// Whether a value is large enough to track in [`ScanProgress::known`].
 fn is_long(shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
-    shard.peek_metadata(db, key, now).is_some_and(|found| found.is_large || shard.value_bytes(db, key, now) > VALUE_BYTES_LONG)
+    shard
+        .peek_metadata(db, key, now)
+        .is_some_and(|found| found.is_large || shard.value_bytes(db, key, now) > VALUE_BYTES_LONG)
 }
 
 /// Appends a command as a RESP array.

@@ -1,4 +1,5 @@
-//! Scans one core's keys for a full sync, partition by partition, between commands and under backpressure from the replica.
+//! Scans one core's keys for a full sync, partition by partition, between commands and under
+//! backpressure from the replica.
 
 use super::{Connections, Context, Piece, PsyncMessage, RdbContents, ReplicaId};
 use netio::Kernel;
@@ -22,7 +23,8 @@ const LEAF_BYTES: usize = 64 * 1024;
 /// Maximum bytes in transit or waiting for the replica's socket. A single record may be larger.
 const IN_FLIGHT_BYTES_MAX: usize = 1024 * 1024;
 
-/// Maximum bytes of old values that the snapshot retains for concurrent writes while the replica applies backpressure.
+/// Maximum bytes of old values that the snapshot retains for concurrent writes while the replica
+/// applies backpressure.
 const KEPT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// One core's progress in a full sync.
@@ -46,7 +48,13 @@ impl FullSync {
 
 impl<K: Kernel, C: Connections> Context<'_, K, C> {
     /// Starts this core's part of a full sync.
-    pub(super) fn begin_full_sync(&mut self, number: u64, to: ReplicaId, has_keys: bool, has_libraries: bool) {
+    pub(super) fn begin_full_sync(
+        &mut self,
+        number: u64,
+        to: ReplicaId,
+        has_keys: bool,
+        has_libraries: bool,
+    ) {
         self.effects.note_stream_started();
         let mut partitions = self.placement.partitions_of(self.id);
         if !has_keys {
@@ -54,8 +62,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         }
         if has_keys && self.shard.stores().iter().any(|(id, _)| !is_index(id)) {
             tracing::warn!(
-                "a replica or RDB file gets only Redis keys, not this server's SQL tables, versioned keys, locks, jobs or state machines; \
-                 use a replica set or `corewheel backup` for those"
+                "a replica or RDB file gets only Redis keys, not this server's SQL tables, \
+                 versioned keys, locks, jobs or state machines; use a replica set or `corewheel \
+                 backup` for those"
             );
         }
         let mut leaf = match to.rdb {
@@ -64,10 +73,21 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             RdbContents::WithoutFieldTtlsAndAmbiguousStreams => Leaf::deferring_streams(),
         };
         if has_libraries {
-            // Only one core holds libraries. They precede its keys, and later changes to them are propagated.
-            self.shard.libraries().iter().for_each(|(_, code)| leaf.add_library(code));
+            // Only one core holds libraries. They precede its keys, and later changes to them are
+            // propagated.
+            self.shard
+                .libraries()
+                .iter()
+                .for_each(|(_, code)| leaf.add_library(code));
         }
-        self.state.full_sync = Some(FullSync { number, to, partitions, is_scanning: false, leaf, in_flight_bytes: 0 });
+        self.state.full_sync = Some(FullSync {
+            number,
+            to,
+            partitions,
+            is_scanning: false,
+            leaf,
+            in_flight_bytes: 0,
+        });
     }
 
     /// Advances this core's part of a full sync, if any.
@@ -75,7 +95,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         if !self.is_shard_available {
             return;
         }
-        let Some(mut full_sync) = self.state.full_sync.take() else { return };
+        let Some(mut full_sync) = self.state.full_sync.take() else {
+            return;
+        };
         if self.shard.snapshot_bytes() > KEPT_BYTES_MAX && full_sync.is_scanning {
             return self.fail_full_sync(&full_sync, "full sync is too slow for the write rate");
         }
@@ -97,11 +119,17 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                 full_sync.is_scanning = true;
             }
             let mut items = Vec::new();
-            let step = self.shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
-            full_sync.leaf.add(&items).expect("a scan yields complete records");
+            let step = self
+                .shard
+                .snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
+            full_sync
+                .leaf
+                .add(&items)
+                .expect("a scan yields complete records");
             let now = self.now.wall.0;
             for (db, key) in full_sync.leaf.take_timed() {
-                // Changes since the snapshot have been propagated, so the current expiry times are correct.
+                // Changes since the snapshot have been propagated, so the current expiry times are
+                // correct.
                 self.effects.record_deadlines(self.shard, db, &key, now);
             }
             for (db, key) in full_sync.leaf.take_deferred() {
@@ -117,7 +145,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                 return self.fail_full_sync(&full_sync, "a database was flushed during full sync");
             }
         }
-        if (full_sync.leaf.len() >= LEAF_BYTES && full_sync.has_work()) || (!full_sync.leaf.is_empty() && full_sync.in_flight_bytes == 0) {
+        if (full_sync.leaf.len() >= LEAF_BYTES && full_sync.has_work())
+            || (!full_sync.leaf.is_empty() && full_sync.in_flight_bytes == 0)
+        {
             self.send_fragment(&mut full_sync, false);
         }
         self.state.full_sync = Some(full_sync);
@@ -125,7 +155,12 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
 
     /// Releases in-flight bytes that the replica's core has written out.
     pub(super) fn on_fragment_written(&mut self, number: u64, bytes: usize) {
-        if let Some(full_sync) = self.state.full_sync.as_mut().filter(|full_sync| full_sync.number == number) {
+        if let Some(full_sync) = self
+            .state
+            .full_sync
+            .as_mut()
+            .filter(|full_sync| full_sync.number == number)
+        {
             full_sync.in_flight_bytes -= bytes;
         }
     }
@@ -154,7 +189,13 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let bytes = full_sync.leaf.take();
         let is_open = full_sync.leaf.is_open() || !full_sync.leaf.is_empty();
         full_sync.in_flight_bytes += bytes.len();
-        let message = PsyncMessage::Leaf { conn: full_sync.to.conn, number: full_sync.number, bytes, is_open, is_last };
+        let message = PsyncMessage::Leaf {
+            conn: full_sync.to.conn,
+            number: full_sync.number,
+            bytes,
+            is_open,
+            is_last,
+        };
         self.send_after_commit(full_sync.to.home, message);
     }
 

@@ -1,8 +1,9 @@
 //! The primary side of `SYNC` and `PSYNC`.
 //!
-//! Each core records its writes ([`effects`]) and scans its keys ([`full_sync`]). Core 0 merges the writes into one replication stream
-//! ([`coordinator`]). The core that owns a replica's [`connection`] sends the RDB file and then the stream. Nothing forks or blocks: a
-//! replica that exceeds its buffer limit is disconnected. Without replicas, a write pays for one branch.
+//! Each core records its writes ([`effects`]) and scans its keys ([`full_sync`]). Core 0 merges the
+//! writes into one replication stream ([`coordinator`]). The core that owns a replica's
+//! [`connection`] sends the RDB file and then the stream. Nothing forks or blocks: a replica that
+//! exceeds its buffer limit is disconnected. Without replicas, a write pays for one branch.
 
 mod connection;
 mod context;
@@ -96,7 +97,8 @@ pub enum PsyncMessage {
     /// Stop recording writes.
     Off,
 
-    /// From the coordinator to a replica's core: a full sync starts, and the stream follows from `offset`.
+    /// From the coordinator to a replica's core: a full sync starts, and the stream follows from
+    /// `offset`.
     Begin {
         /// The replica's connection.
         conn: ConnId,
@@ -136,7 +138,8 @@ pub enum PsyncMessage {
         number: u64,
         /// A piece of an RDB file.
         bytes: Vec<u8>,
-        /// The last key continues in this core's next fragment, so no other core's fragment may come between.
+        /// The last key continues in this core's next fragment, so no other core's fragment may
+        /// come between.
         is_open: bool,
         /// This is the core's last fragment.
         is_last: bool,
@@ -144,7 +147,8 @@ pub enum PsyncMessage {
     /// To the core that sent fragments: this many bytes were written out.
     Taken(u64, usize),
 
-    /// To every core, from a core whose client is in `WAIT`: queue a marker after all earlier writes.
+    /// To every core, from a core whose client is in `WAIT`: queue a marker after all earlier
+    /// writes.
     Mark(ReplyHandle),
     /// From the coordinator to that core: the number of replicas that have those writes.
     Reached {
@@ -168,7 +172,8 @@ pub(crate) struct Replication {
     /// Clients that wait for replicas.
     waiting: Vec<ReplyHandle>,
     shutdown_phase: ShutdownPhase,
-    /// Messages with data, each with the LSN that must commit before it is sent. WAL backpressure bounds them.
+    /// Messages with data, each with the LSN that must commit before it is sent. WAL backpressure
+    /// bounds them.
     uncommitted: VecDeque<(Lsn, CoreId, PsyncMessage)>,
     /// A replica may resume only from this offset on.
     resume_offset_min: u64,
@@ -195,14 +200,18 @@ pub(crate) trait SharedShutdown {
 }
 
 impl Replication {
-    /// Whether [`Context::poll`] must run in this iteration. If not, this advances the coordinator's clock in its place.
+    /// Whether [`Context::poll`] must run in this iteration. If not, this advances the
+    /// coordinator's clock in its place.
     #[inline]
     pub(crate) fn needs_poll(&mut self, effects: &Effects, now: MonotonicNs) -> bool {
         !effects.is_empty()
             || self.full_sync.is_some()
             || !self.uncommitted.is_empty()
             || !self.replicas.is_empty()
-            || self.coordinator.as_mut().is_some_and(|coordinator| coordinator.needs_poll(now))
+            || self
+                .coordinator
+                .as_mut()
+                .is_some_and(|coordinator| coordinator.needs_poll(now))
     }
 
     /// Whether the next iteration has replication work.
@@ -211,27 +220,40 @@ impl Replication {
         !effects.is_empty()
             || self.has_committed_message(wal)
             || self.full_sync.as_ref().is_some_and(FullSync::has_work)
-            || self.coordinator.as_ref().is_some_and(|coordinator| coordinator.has_work())
+            || self
+                .coordinator
+                .as_ref()
+                .is_some_and(|coordinator| coordinator.has_work())
     }
 
     #[inline]
     fn has_committed_message(&self, wal: &WalBuffer) -> bool {
-        self.uncommitted.front().is_some_and(|(until, ..)| *until <= wal.committed())
+        self.uncommitted
+            .front()
+            .is_some_and(|(until, ..)| *until <= wal.committed())
     }
 
-    /// Runs the coordinator's periodic tick, if it is on this core. Returns the number of replicas that are in sync.
+    /// Runs the coordinator's periodic tick, if it is on this core. Returns the number of replicas
+    /// that are in sync.
     pub(crate) fn tick(&mut self, now: MonotonicNs, settings: &Settings) -> Option<usize> {
         let coordinator = self.coordinator.as_mut()?;
         coordinator.round(now);
         Some(coordinator.following(now, settings.replicas_lag_max_s))
     }
 
-    /// Removes the clients in `WAIT` that `has_ended` selects. Each needs a [`Context::cancel_wait`].
-    pub(crate) fn take_waits(&mut self, has_ended: impl Fn(&ReplyHandle) -> bool) -> Vec<ReplyHandle> {
-        self.waiting.extract_if(.., |handle| has_ended(handle)).collect()
+    /// Removes the clients in `WAIT` that `has_ended` selects. Each needs a
+    /// [`Context::cancel_wait`].
+    pub(crate) fn take_waits(
+        &mut self,
+        has_ended: impl Fn(&ReplyHandle) -> bool,
+    ) -> Vec<ReplyHandle> {
+        self.waiting
+            .extract_if(.., |handle| has_ended(handle))
+            .collect()
     }
 
-    /// Call at shutdown, after the last write. Returns whether the event loop must keep running to flush the stream to replicas.
+    /// Call at shutdown, after the last write. Returns whether the event loop must keep running to
+    /// flush the stream to replicas.
     pub(crate) fn must_flush(
         &mut self,
         id: CoreId,
@@ -254,7 +276,12 @@ impl Replication {
                 None if shared.is_forwarded() => ShutdownPhase::Forwarded,
                 None => ShutdownPhase::Sent,
             },
-            ShutdownPhase::Forwarded => return !self.replicas.iter().all(|replica| replica.is_flushed(clients)),
+            ShutdownPhase::Forwarded => {
+                return !self
+                    .replicas
+                    .iter()
+                    .all(|replica| replica.is_flushed(clients));
+            }
             shutdown_phase => shutdown_phase,
         };
         true
@@ -269,8 +296,21 @@ impl Replication {
         self.handshakes.insert(id, handshake);
     }
 
-    pub(crate) fn new(id: CoreId, core_count: u16, stream_id: String, now: MonotonicNs, settings: &Settings) -> Replication {
-        let coordinator = (id == COORDINATOR_CORE).then(|| Box::new(Coordinator::new(core_count, stream_id, now, limits(settings))));
+    pub(crate) fn new(
+        id: CoreId,
+        core_count: u16,
+        stream_id: String,
+        now: MonotonicNs,
+        settings: &Settings,
+    ) -> Replication {
+        let coordinator = (id == COORDINATOR_CORE).then(|| {
+            Box::new(Coordinator::new(
+                core_count,
+                stream_id,
+                now,
+                limits(settings),
+            ))
+        });
         Replication {
             coordinator,
             full_sync: None,
@@ -283,14 +323,17 @@ impl Replication {
         }
     }
 
-    /// Forces earlier replicas into a full sync, because the stream lacks the writes of other leaders.
+    /// Forces earlier replicas into a full sync, because the stream lacks the writes of other
+    /// leaders.
     pub(crate) fn invalidate_backlog(&mut self) {
         self.resume_offset_min = self.status().map_or(0, |status| status.offset + 1);
     }
 
     /// The replication status, if this core runs the coordinator.
     pub(crate) fn status(&self) -> Option<PrimaryStatus> {
-        self.coordinator.as_ref().map(|coordinator| coordinator.status())
+        self.coordinator
+            .as_ref()
+            .map(|coordinator| coordinator.status())
     }
 
     /// Applies changed settings.
@@ -307,7 +350,9 @@ impl Replication {
 
     /// Memory used by the backlog and by writes not yet merged into it.
     pub(crate) fn backlog_bytes(&self) -> usize {
-        self.coordinator.as_ref().map_or(0, |coordinator| coordinator.memory_bytes())
+        self.coordinator
+            .as_ref()
+            .map_or(0, |coordinator| coordinator.memory_bytes())
     }
 }
 

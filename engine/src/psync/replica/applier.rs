@@ -1,6 +1,7 @@
 //! Pipelines the primary's commands to core 0 over a socket pair and checks the replies.
 //!
-//! A full socket applies backpressure to the primary. Memory is bounded by one batch plus the largest request.
+//! A full socket applies backpressure to the primary. Memory is bounded by one batch plus the
+//! largest request.
 
 use shards::command::find;
 use shards::command::properties::{Action, KeyspaceAction};
@@ -21,7 +22,17 @@ const LOGGED_MAX: usize = 64;
 const NAME_BYTES: usize = 16;
 
 /// Errors that mean a write was lost, so replication cannot continue.
-const FATAL_ERRORS: [&str; 9] = ["OOM", "MISCONF", "BUSY", "LOADING", "EXECABORT", "NOAUTH", "NOPERM", "READONLY", "NOREPLICAS"];
+const FATAL_ERRORS: [&str; 9] = [
+    "OOM",
+    "MISCONF",
+    "BUSY",
+    "LOADING",
+    "EXECABORT",
+    "NOAUTH",
+    "NOPERM",
+    "READONLY",
+    "NOREPLICAS",
+];
 
 /// A request awaiting its reply.
 struct PendingReply {
@@ -65,7 +76,10 @@ impl Applier {
         let mut kept = [0; NAME_BYTES];
         let length = name.len().min(NAME_BYTES);
         kept[..length].copy_from_slice(&name[..length]);
-        self.pending.push_back(PendingReply { end: self.sent + self.batch.len() as u64, name: kept });
+        self.pending.push_back(PendingReply {
+            end: self.sent + self.batch.len() as u64,
+            name: kept,
+        });
         if self.batch.len() >= BATCH_BYTES {
             self.flush()?;
         }
@@ -83,7 +97,8 @@ impl Applier {
         self.put(words[0], &raw)
     }
 
-    /// Sends the batch. Reads replies when the socket is full, because the server stops reading while its replies are unread.
+    /// Sends the batch. Reads replies when the socket is full, because the server stops reading
+    /// while its replies are unread.
     pub(super) fn flush(&mut self) -> Result<(), UpstreamError> {
         let flushed = self.send();
         if flushed.is_err() {
@@ -100,7 +115,11 @@ impl Applier {
         while !rest.is_empty() {
             let mut taken = self.send_now(rest)?;
             if taken == 0 {
-                let first = self.pending.front().expect("every queued request awaits a reply").end;
+                let first = self
+                    .pending
+                    .front()
+                    .expect("every queued request awaits a reply")
+                    .end;
                 if first <= self.sent {
                     self.read_reply()?;
                     continue;
@@ -120,24 +139,43 @@ impl Applier {
 
     fn send_now(&mut self, bytes: &[u8]) -> Result<usize, UpstreamError> {
         let stream = self.peer.input.get_mut();
-        let sent = stream.set_nonblocking(true).and_then(|()| stream.write(bytes));
-        stream.set_nonblocking(false).map_err(UpstreamError::step("internal socket"))?;
+        let sent = stream
+            .set_nonblocking(true)
+            .and_then(|()| stream.write(bytes));
+        stream
+            .set_nonblocking(false)
+            .map_err(UpstreamError::step("internal socket"))?;
         match sent {
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => Ok(0),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
+                ) =>
+            {
+                Ok(0)
+            }
             sent => sent.map_err(UpstreamError::step("internal socket")),
         }
     }
 
-    /// Sends the batch and reads every reply. All requests are then applied, at this server's durability level.
+    /// Sends the batch and reads every reply. All requests are then applied, at this server's
+    /// durability level.
     pub(super) fn drain(&mut self) -> Result<(), UpstreamError> {
         self.flush()?;
         while !self.pending.is_empty() {
             self.read_reply()?;
         }
-        if self.has_failed { Err(UpstreamError::new("some replicated commands were not applied")) } else { Ok(()) }
+        if self.has_failed {
+            Err(UpstreamError::new(
+                "some replicated commands were not applied",
+            ))
+        } else {
+            Ok(())
+        }
     }
 
-    /// Waits for every sent request despite errors, so that none is applied later. Returns whether all queued requests were applied.
+    /// Waits for every sent request despite errors, so that none is applied later. Returns whether
+    /// all queued requests were applied.
     pub(super) fn finish(&mut self) -> bool {
         let _ = self.flush();
         while !self.pending.is_empty() && !self.is_lost {
@@ -163,13 +201,21 @@ impl Applier {
 
     fn check_reply(&mut self, name: &[u8], answer: &Answer) -> Result<(), UpstreamError> {
         match answer {
-            Answer::Array(answers) => answers.iter().try_for_each(|answer| self.check_reply(name, answer)),
+            Answer::Array(answers) => answers
+                .iter()
+                .try_for_each(|answer| self.check_reply(name, answer)),
             Answer::Error(why) => {
-                let name = String::from_utf8_lossy(name.split(|byte| *byte == 0).next().unwrap_or_default()).to_ascii_uppercase();
+                let name = String::from_utf8_lossy(
+                    name.split(|byte| *byte == 0).next().unwrap_or_default(),
+                )
+                .to_ascii_uppercase();
                 let code = why.split(' ').next().unwrap_or_default();
                 let why = format!("{code} {}", UserData(why[code.len()..].trim_start()));
                 let action = find(name.as_bytes()).map(|(_, command)| command.properties().action);
-                let changes_databases = matches!(action, Some(Action::Select | Action::Keyspace(KeyspaceAction::Swap)));
+                let changes_databases = matches!(
+                    action,
+                    Some(Action::Select | Action::Keyspace(KeyspaceAction::Swap))
+                );
                 if FATAL_ERRORS.contains(&code) || changes_databases {
                     return Err(UpstreamError::new(format!("cannot apply {name}: {why}")));
                 }
@@ -231,18 +277,32 @@ mod tests {
     use std::io::{BufRead, BufReader, Read};
     use std::thread;
 
-    /// A mock server that replies with `answer` to each request, and stops reading while its replies are unread.
+    /// A mock server that replies with `answer` to each request, and stops reading while its
+    /// replies are unread.
     fn answers(socket: UnixStream, answer: &'static [u8]) -> thread::JoinHandle<usize> {
         thread::spawn(move || {
-            let (mut input, mut output, mut count) = (BufReader::new(socket.try_clone().expect("a socket")), socket, 0);
+            let (mut input, mut output, mut count) = (
+                BufReader::new(socket.try_clone().expect("a socket")),
+                socket,
+                0,
+            );
             let mut line = String::new();
             while input.read_line(&mut line).expect("text") > 0 {
-                let words: usize = line.trim_end().trim_start_matches('*').parse().expect("a request");
+                let words: usize = line
+                    .trim_end()
+                    .trim_start_matches('*')
+                    .parse()
+                    .expect("a request");
                 for _ in 0..words {
                     line.clear();
                     input.read_line(&mut line).expect("text");
-                    let length: u64 = line.trim_end().trim_start_matches('$').parse().expect("a length");
-                    io::copy(&mut input.by_ref().take(length + 2), &mut io::sink()).expect("an argument");
+                    let length: u64 = line
+                        .trim_end()
+                        .trim_start_matches('$')
+                        .parse()
+                        .expect("a length");
+                    io::copy(&mut input.by_ref().take(length + 2), &mut io::sink())
+                        .expect("an argument");
                 }
                 line.clear();
                 count += 1;
@@ -255,13 +315,21 @@ mod tests {
     #[test]
     fn replies_larger_than_the_socket_buffer_do_not_deadlock() {
         let (ours, theirs) = UnixStream::pair().expect("sockets");
-        let long: &'static [u8] = Box::leak(format!("$300000\r\n{}\r\n", "x".repeat(300_000)).into_bytes().into_boxed_slice());
+        let long: &'static [u8] = Box::leak(
+            format!("$300000\r\n{}\r\n", "x".repeat(300_000))
+                .into_bytes()
+                .into_boxed_slice(),
+        );
         let other = answers(theirs, long);
         let mut applier = Applier::new(ours);
         for _ in 0..200 {
-            applier.put_command(&[b"GETDEL", &[b'k'; 2000]]).expect("the request is queued");
+            applier
+                .put_command(&[b"GETDEL", &[b'k'; 2000]])
+                .expect("the request is queued");
         }
-        applier.put_command(&[b"SET", b"k", &vec![b'v'; 1 << 20]]).expect("the request is queued");
+        applier
+            .put_command(&[b"SET", b"k", &vec![b'v'; 1 << 20]])
+            .expect("the request is queued");
         applier.drain().expect("all are answered");
         drop(applier);
         assert_eq!(other.join().expect("the mock server exits"), 201);
@@ -269,14 +337,21 @@ mod tests {
 
     #[test]
     fn oom_errors_are_fatal_and_type_errors_are_not() {
-        for (answer, is_fatal) in
-            [(&b"-OOM no\r\n"[..], true), (b"*1\r\n-OOM no\r\n", true), (b"-WRONGTYPE no\r\n", false), (b":1\r\n", false)]
-        {
+        for (answer, is_fatal) in [
+            (&b"-OOM no\r\n"[..], true),
+            (b"*1\r\n-OOM no\r\n", true),
+            (b"-WRONGTYPE no\r\n", false),
+            (b":1\r\n", false),
+        ] {
             let (ours, theirs) = UnixStream::pair().expect("sockets");
             let other = answers(theirs, answer);
             let mut applier = Applier::new(ours);
-            applier.put_command(&[b"APPEND", b"k", b"v"]).expect("the request is queued");
-            applier.put_command(&[b"APPEND", b"k", b"w"]).expect("the request is queued");
+            applier
+                .put_command(&[b"APPEND", b"k", b"v"])
+                .expect("the request is queued");
+            applier
+                .put_command(&[b"APPEND", b"k", b"w"])
+                .expect("the request is queued");
             assert_eq!(applier.drain().is_err(), is_fatal);
             assert_eq!(applier.finish(), !is_fatal);
             assert!(applier.pending.is_empty(), "no reply is outstanding");

@@ -1,4 +1,5 @@
-//! The thread that connects to the primary, synchronizes, applies the command stream and acknowledges its offset every second.
+//! The thread that connects to the primary, synchronizes, applies the command stream and
+//! acknowledges its offset every second.
 //!
 //! After a disconnect it tries a partial resync and falls back to a full sync.
 
@@ -15,7 +16,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 use telemetry::logging::{UserData, hides_user_data};
-use upstream::{Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_restore, put_store, stream_database};
+use upstream::{
+    Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_restore,
+    put_store, stream_database,
+};
 
 /// The read timeout, after which the periodic checks run.
 const WAIT: Duration = Duration::from_millis(100);
@@ -45,7 +49,10 @@ pub(crate) fn start(server: &Arc<impl Server>, port: u16, dir: Option<PathBuf>) 
         sync_delay: Duration::ZERO,
         sync_failed: false,
     };
-    thread::Builder::new().name("follower".into()).spawn(move || link.run()).map(drop)
+    thread::Builder::new()
+        .name("follower".into())
+        .spawn(move || link.run())
+        .map(drop)
 }
 
 struct Link {
@@ -68,7 +75,8 @@ struct Link {
 
 impl Link {
     fn run(mut self) {
-        let (mut backoff, mut pause, mut last_logged) = (Backoff::default(), Duration::ZERO, String::new());
+        let (mut backoff, mut pause, mut last_logged) =
+            (Backoff::default(), Duration::ZERO, String::new());
         while !self.server.is_stopping() {
             let config = self.server.control().next(pause);
             pause = Duration::ZERO;
@@ -86,7 +94,9 @@ impl Link {
                 (backoff, last_logged) = (Backoff::default(), String::new());
             }
             if let Err(error) = followed {
-                self.server.control().update_report(|report| report.trouble.clone_from(&error.text));
+                self.server
+                    .control()
+                    .update_report(|report| report.trouble.clone_from(&error.text));
                 // Log each error once, not on every retry.
                 if last_logged != error.text {
                     tracing::warn!("replicating from {}: {error}", config.origin);
@@ -95,7 +105,8 @@ impl Link {
                 pause = if self.failed_permanently {
                     PERMANENT_FAILURE_PAUSE
                 } else if self.sync_failed {
-                    self.sync_delay = (self.sync_delay * 4).clamp(Duration::from_secs(1), SYNC_DELAY_MAX);
+                    self.sync_delay =
+                        (self.sync_delay * 4).clamp(Duration::from_secs(1), SYNC_DELAY_MAX);
                     self.sync_delay
                 } else {
                     backoff.next()
@@ -107,7 +118,8 @@ impl Link {
     /// Replicates until the connection breaks or the primary changes.
     fn follow(&mut self, config: &Config) -> Result<(), UpstreamError> {
         (self.failed_permanently, self.sync_failed) = (false, false);
-        if std::mem::replace(&mut self.primary_epoch, config.primary_epoch) != config.primary_epoch {
+        if std::mem::replace(&mut self.primary_epoch, config.primary_epoch) != config.primary_epoch
+        {
             self.position = None;
         }
         if self.saved_config != Some(config.number) {
@@ -120,19 +132,33 @@ impl Link {
         let mut master = self.connect(config)?;
         if !following.register_stream(
             config.number,
-            master.input.get_ref().socket().try_clone().map(Into::into).map_err(UpstreamError::step("replication socket"))?,
+            master
+                .input
+                .get_ref()
+                .socket()
+                .try_clone()
+                .map(Into::into)
+                .map_err(UpstreamError::step("replication socket"))?,
         ) {
             return Ok(());
         }
         // If the ACL denies `INFO`, an out-of-range database is detected during the sync instead.
         if let Ok(databases) = master.key_counts() {
-            databases.iter().try_for_each(|(db, _)| check_database(*db, config))?;
+            databases
+                .iter()
+                .try_for_each(|(db, _)| check_database(*db, config))?;
         }
         let begun = self.send_psync(&mut master)?;
-        let Some(mut applier) = self.applier(config)? else { return Ok(()) };
+        let Some(mut applier) = self.applier(config)? else {
+            return Ok(());
+        };
         let track = match begun {
             SyncStart::Partial(position) => {
-                tracing::info!("replicating from {}: partial resync at offset {}", config.origin, position.offset);
+                tracing::info!(
+                    "replicating from {}: partial resync at offset {}",
+                    config.origin,
+                    position.offset
+                );
                 applier.put_command(&[b"SELECT", position.db.to_string().as_bytes()])?;
                 OffsetTracker::new(position)
             }
@@ -155,12 +181,21 @@ impl Link {
             (report.id, report.offset) = (track.position.id.clone(), track.position.offset);
             report.trouble.clear();
         });
-        let mut stream =
-            Stream { requests: Requests::new(master.input, track.position.offset), track, applier, acknowledged: Instant::now() };
+        let mut stream = Stream {
+            requests: Requests::new(master.input, track.position.offset),
+            track,
+            applier,
+            acknowledged: Instant::now(),
+        };
         let result = self.apply_stream(config, &mut stream);
         // Unless every queued command was applied, the position is unknown.
-        self.position = stream.applier.finish().then(|| stream.track.position.clone());
-        following.update_report(|report| report.offset = self.position.as_ref().map_or(0, |position| position.offset));
+        self.position = stream
+            .applier
+            .finish()
+            .then(|| stream.track.position.clone());
+        following.update_report(|report| {
+            report.offset = self.position.as_ref().map_or(0, |position| position.offset)
+        });
         result
     }
 
@@ -172,7 +207,9 @@ impl Link {
             }
             thread::sleep(CORES_POLL_INTERVAL);
         }
-        let Some(mut applier) = self.applier(config)? else { return Ok(()) };
+        let Some(mut applier) = self.applier(config)? else {
+            return Ok(());
+        };
         // Chained replicas reconnect, and must wait until this server has synced.
         applier.put_command(&[b"CLIENT", b"KILL", b"TYPE", b"replica"])?;
         applier.drain()?;
@@ -184,34 +221,66 @@ impl Link {
     }
 
     fn save_state(&self, config: &Config, is_half: bool) -> Result<(), UpstreamError> {
-        let state_file = StateFile { origin: config.origin.clone(), is_half };
-        state_file.save(self.dir.as_deref()).map_err(UpstreamError::step("cannot write the replication state file"))
+        let state_file = StateFile {
+            origin: config.origin.clone(),
+            is_half,
+        };
+        state_file
+            .save(self.dir.as_deref())
+            .map_err(UpstreamError::step(
+                "cannot write the replication state file",
+            ))
     }
 
     fn applier(&self, config: &Config) -> Result<Option<Applier>, UpstreamError> {
-        let socket = self.server.control().engage(config.number).map_err(UpstreamError::step("cannot create a socket pair"))?;
+        let socket = self
+            .server
+            .control()
+            .engage(config.number)
+            .map_err(UpstreamError::step("cannot create a socket pair"))?;
         Ok(socket.map(Applier::new))
     }
 
     /// Connects and performs the handshake.
     fn connect(&self, config: &Config) -> Result<Peer, UpstreamError> {
         let mut master = if config.origin.is_before() {
-            let handoff = self.server.control().take_handoff().ok_or_else(|| UpstreamError::new("the previous process has exited"))?;
+            let handoff = self
+                .server
+                .control()
+                .take_handoff()
+                .ok_or_else(|| UpstreamError::new("the previous process has exited"))?;
             Peer::over(client::Stream::plain(handoff), "previous process")
         } else {
             let user = Some(config.user.clone()).filter(|user| !user.is_empty());
-            let address = Address { host: config.origin.host.clone(), port: config.origin.port, user };
-            let password = config.password.as_ref().map(|secret| Password(secret.bytes().to_vec()));
+            let address = Address {
+                host: config.origin.host.clone(),
+                port: config.origin.port,
+                user,
+            };
+            let password = config
+                .password
+                .as_ref()
+                .map(|secret| Password(secret.bytes().to_vec()));
             let tls = config.tls.clone().map_err(UpstreamError::new)?;
             let mut master = Peer::dial("master", &address, config.from, tls.as_ref())?;
             // The same text as in the Redis log, which operators search for.
-            master.log_in(&address, password.as_ref()).map_err(|error| UpstreamError::new(format!("Unable to AUTH to MASTER: {error}")))?;
+            master
+                .log_in(&address, password.as_ref())
+                .map_err(|error| {
+                    UpstreamError::new(format!("Unable to AUTH to MASTER: {error}"))
+                })?;
             master
         };
-        master.set_silence_max(config.timeout).map_err(UpstreamError::step("replication socket"))?;
+        master
+            .set_silence_max(config.timeout)
+            .map_err(UpstreamError::step("replication socket"))?;
         master.demand(&[b"PING"])?;
         // Old servers reject some of these options and work without them.
-        master.call(&[b"REPLCONF", b"listening-port", config.tls_port.unwrap_or(self.port).to_string().as_bytes()])?;
+        master.call(&[
+            b"REPLCONF",
+            b"listening-port",
+            config.tls_port.unwrap_or(self.port).to_string().as_bytes(),
+        ])?;
         announce_capabilities(&mut master)?;
         Ok(master)
     }
@@ -220,7 +289,14 @@ impl Link {
     fn send_psync(&self, master: &mut Peer) -> Result<SyncStart, UpstreamError> {
         let mut request = Vec::new();
         match &self.position {
-            Some(position) => put_request(&mut request, &[b"PSYNC", position.id.as_bytes(), (position.offset + 1).to_string().as_bytes()]),
+            Some(position) => put_request(
+                &mut request,
+                &[
+                    b"PSYNC",
+                    position.id.as_bytes(),
+                    (position.offset + 1).to_string().as_bytes(),
+                ],
+            ),
             None => put_request(&mut request, &[b"PSYNC", b"?", b"-1"]),
         }
         master.send(&request)?;
@@ -234,18 +310,27 @@ impl Link {
         loop {
             match reader.next() {
                 Ok(Item::End) => return Ok(()),
-                Ok(Item::Key(entry)) => check_database(entry.db, config).inspect_err(|_| self.failed_permanently = true)?,
+                Ok(Item::Key(entry)) => check_database(entry.db, config)
+                    .inspect_err(|_| self.failed_permanently = true)?,
                 Ok(_) => {}
                 Err(ReadError::Ended { at }) if at == READ_AHEAD_BYTES as u64 => return Ok(()),
                 Err(error) => return Err(unreadable(describe(&reader, &error))),
             }
             let synced_bytes = reader.position().at;
-            self.server.control().update_report(|report| (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms()));
+            self.server.control().update_report(|report| {
+                (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms())
+            });
         }
     }
 
     /// Replaces the dataset with the primary's snapshot. Returns false if the sync was cancelled.
-    fn load_rdb(&mut self, config: &Config, master: &mut Peer, applier: &mut Applier, start_db: &mut u32) -> Result<bool, UpstreamError> {
+    fn load_rdb(
+        &mut self,
+        config: &Config,
+        master: &mut Peer,
+        applier: &mut Applier,
+        start_db: &mut u32,
+    ) -> Result<bool, UpstreamError> {
         let server = self.server.clone();
         let following = server.control();
         let head = master.spoken_line()?;
@@ -257,7 +342,10 @@ impl Link {
             return Ok(false);
         }
         let mut reader = Reader::begin(input.rewind()).map_err(unreadable)?;
-        tracing::info!("replicating from {}: loading its snapshot in place of the current data", config.origin);
+        tracing::info!(
+            "replicating from {}: loading its snapshot in place of the current data",
+            config.origin
+        );
         let was_half = following.is_half();
         self.save_state(config, true)?;
         following.remember(true);
@@ -274,7 +362,9 @@ impl Link {
             processed += 1;
             if processed.is_multiple_of(CHECK_EVERY) {
                 let synced_bytes = reader.position().at;
-                following.update_report(|report| (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms()));
+                following.update_report(|report| {
+                    (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms())
+                });
                 if !following.is_current(config.number) {
                     return Ok(false);
                 }
@@ -284,23 +374,37 @@ impl Link {
                 Err(error) => return Err(unreadable(describe(&reader, &error))),
             };
             match item {
-                Item::About { name, value } => *start_db = stream_database(name, value).unwrap_or(*start_db),
+                Item::About { name, value } => {
+                    *start_db = stream_database(name, value).unwrap_or(*start_db)
+                }
                 Item::Sizes { .. } => {}
-                Item::Library(code) => applier.put_command(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?,
+                Item::Library(code) => {
+                    applier.put_command(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?
+                }
                 Item::ModuleData => applier.log_skipped("module data", "modules are not supported"),
-                Item::Key(Entry { db: of, key, value, expires_at_ms }) => {
+                Item::Key(Entry {
+                    db: of,
+                    key,
+                    value,
+                    expires_at_ms,
+                }) => {
                     let mut raw = Vec::new();
                     put_store(&mut raw, key, &value, expires_at_ms, true);
                     if let Value::Other(kind) = value {
                         let Some((key, payload)) = reader.extension_value() else {
-                            applier.report_skipped(reader.type_name(kind), kind.reason(), &UserData(reader.key_label()).to_string());
+                            applier.report_skipped(
+                                reader.type_name(kind),
+                                kind.reason(),
+                                &UserData(reader.key_label()).to_string(),
+                            );
                             continue;
                         };
                         put_restore(&mut raw, key, payload, expires_at_ms, true);
                     }
                     if of != db {
                         // Every retry would fail the same way, so avoid repeated full syncs.
-                        check_database(of, config).inspect_err(|_| self.failed_permanently = true)?;
+                        check_database(of, config)
+                            .inspect_err(|_| self.failed_permanently = true)?;
                         applier.put_command(&[b"SELECT", of.to_string().as_bytes()])?;
                         db = of;
                     }
@@ -327,7 +431,12 @@ impl Link {
     /// Applies the command stream until the connection breaks or is no longer needed.
     fn apply_stream(&self, config: &Config, stream: &mut Stream) -> Result<(), UpstreamError> {
         let following = self.server.control();
-        stream.requests.input().get_ref().set_read_timeout(Some(WAIT)).map_err(UpstreamError::step("replication socket"))?;
+        stream
+            .requests
+            .input()
+            .get_ref()
+            .set_read_timeout(Some(WAIT))
+            .map_err(UpstreamError::step("replication socket"))?;
         stream.acknowledge()?;
         let (mut last_received, mut processed) = (Instant::now(), 0u32);
         loop {
@@ -342,16 +451,22 @@ impl Link {
                     stream.take()?;
                     last_received = Instant::now();
                     processed += 1;
-                    if !processed.is_multiple_of(CHECK_EVERY) && stream.acknowledged.elapsed() < ACKNOWLEDGE_EVERY {
+                    if !processed.is_multiple_of(CHECK_EVERY)
+                        && stream.acknowledged.elapsed() < ACKNOWLEDGE_EVERY
+                    {
                         continue;
                     }
                 }
                 Next::Quiet => stream.applier.drain()?,
                 Next::End(_) if config.origin.is_before() => return Ok(()),
-                Next::End(_) => return Err(UpstreamError::new("the primary closed the connection")),
+                Next::End(_) => {
+                    return Err(UpstreamError::new("the primary closed the connection"));
+                }
             }
             if last_received.elapsed() > following.repl_timeout() {
-                return Err(UpstreamError::new("no data from the primary within repl-timeout"));
+                return Err(UpstreamError::new(
+                    "no data from the primary within repl-timeout",
+                ));
             }
             if !following.is_current(config.number) {
                 return Ok(());
@@ -359,7 +474,10 @@ impl Link {
             if stream.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
                 stream.acknowledge()?;
             }
-            let (offset, heard_ms) = (stream.track.position.offset, now_ms() - last_received.elapsed().as_millis() as u64);
+            let (offset, heard_ms) = (
+                stream.track.position.offset,
+                now_ms() - last_received.elapsed().as_millis() as u64,
+            );
             following.update_report(|report| (report.offset, report.heard_ms) = (offset, heard_ms));
         }
     }
@@ -367,7 +485,11 @@ impl Link {
 
 /// Formats a read error, with its key unless user data is hidden.
 fn describe(reader: &Reader<impl BufRead>, error: &ReadError) -> String {
-    if hides_user_data() { error.to_string() } else { reader.describe(error) }
+    if hides_user_data() {
+        error.to_string()
+    } else {
+        reader.describe(error)
+    }
 }
 
 fn unreadable(error: impl std::fmt::Display) -> UpstreamError {
@@ -380,7 +502,9 @@ fn check_database(db: u32, config: &Config) -> Result<(), UpstreamError> {
     if db < u32::from(count) {
         return Ok(());
     }
-    Err(UpstreamError::new(format!("the primary has keys in database {db}, but `databases` is {count} here")))
+    Err(UpstreamError::new(format!(
+        "the primary has keys in database {db}, but `databases` is {count} here"
+    )))
 }
 
 /// The command stream and the offset applied so far.
@@ -412,7 +536,18 @@ impl Stream {
         self.applier.drain()?;
         self.acknowledged = Instant::now();
         let mut request = Vec::new();
-        put_request(&mut request, &[b"REPLCONF", b"ACK", self.track.position.offset.to_string().as_bytes()]);
-        self.requests.input().get_mut().write_all(&request).map_err(UpstreamError::step("cannot send REPLCONF ACK"))
+        put_request(
+            &mut request,
+            &[
+                b"REPLCONF",
+                b"ACK",
+                self.track.position.offset.to_string().as_bytes(),
+            ],
+        );
+        self.requests
+            .input()
+            .get_mut()
+            .write_all(&request)
+            .map_err(UpstreamError::step("cannot send REPLCONF ACK"))
     }
 }

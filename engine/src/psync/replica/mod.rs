@@ -1,10 +1,11 @@
 //! The replica side of `REPLICAOF`: configuration and status shared by all cores.
 //!
-//! A background thread ([`link`]) reads from the primary and forwards commands to core 0 over a socket pair ([`applier`]), so they are
-//! routed, logged and propagated like client writes. A read-only replica rejects other writes and expires no key itself.
+//! A background thread ([`link`]) reads from the primary and forwards commands to core 0 over a
+//! socket pair ([`applier`]), so they are routed, logged and propagated like client writes. A
+//! read-only replica rejects other writes and expires no key itself.
 //!
-//! While a full sync is applied, the dataset is incomplete: clients get `LOADING`, the [`state_file`] records it across restarts, and a
-//! promotion discards the data.
+//! While a full sync is applied, the dataset is incomplete: clients get `LOADING`, the
+//! [`state_file`] records it across restarts, and a promotion discards the data.
 
 mod applier;
 mod link;
@@ -147,15 +148,21 @@ impl ReplicaControl {
     pub(crate) fn apply(&self, settings: &Settings, now_ms: u64) {
         let mut state = self.lock();
         state.changes += 1;
-        let is_same = state.config.as_ref().map(|config| &config.origin) == settings.origin.as_ref();
+        let is_same =
+            state.config.as_ref().map(|config| &config.origin) == settings.origin.as_ref();
         if !is_same {
             state.number += 1;
             state.is_released = false;
             state.cut();
-            state.report = Report { down_ms: now_ms, ..Report::default() };
+            state.report = Report {
+                down_ms: now_ms,
+                ..Report::default()
+            };
         }
         // An established link must not stay in plaintext once tls-replication is enabled.
-        let switches_tls = |config: &Config| !config.origin.is_before() && (config.tls != Ok(None)) != settings.tls.replication;
+        let switches_tls = |config: &Config| {
+            !config.origin.is_before() && (config.tls != Ok(None)) != settings.tls.replication
+        };
         if state.config.as_ref().is_some_and(switches_tls) {
             state.number += 1;
             state.cut();
@@ -201,7 +208,8 @@ impl ReplicaControl {
         self.lock().cut()
     }
 
-    /// Replicates from the previous process of a hot restart over this socket, which is the only connection to it.
+    /// Replicates from the previous process of a hot restart over this socket, which is the only
+    /// connection to it.
     pub(crate) fn replicate_from_socket(&self, socket: OwnedFd) {
         // `TcpStream` works for any stream socket, because only generic socket calls are made.
         self.lock().handoff = Some(TcpStream::from(socket));
@@ -223,7 +231,8 @@ impl ReplicaControl {
         self.lock().caller.take()
     }
 
-    /// Stops replication on a background thread: received commands are applied or dropped, and an incomplete dataset is deleted.
+    /// Stops replication on a background thread: received commands are applied or dropped, and an
+    /// incomplete dataset is deleted.
     pub(crate) fn release(server: &Arc<impl Server>) -> Release {
         let release = Release::default();
         let following = server.control();
@@ -243,7 +252,8 @@ impl ReplicaControl {
         release
     }
 
-    /// Resumes replication after a cancelled promotion. The state file has been removed and must be written again.
+    /// Resumes replication after a cancelled promotion. The state file has been removed and must be
+    /// written again.
     pub(crate) fn resume(&self) {
         let mut state = self.lock();
         state.is_released = false;
@@ -259,7 +269,10 @@ impl ReplicaControl {
     fn stop_link(&self) -> Result<(), String> {
         let mut state = self.lock();
         while state.is_engaged {
-            state = self.changed.wait(state).expect("the link state is not poisoned");
+            state = self
+                .changed
+                .wait(state)
+                .expect("the link state is not poisoned");
         }
         if !state.is_released {
             return Err("promotion was cancelled by another REPLICAOF".into());
@@ -270,8 +283,11 @@ impl ReplicaControl {
             let caller = state.engage().map_err(|error| error.to_string())?;
             drop(state);
             let mut applier = applier::Applier::new(caller);
-            // The deletion must be durable before the state file is removed, or partial data would look complete.
-            let emptied = applier.empty().and_then(|()| if logs { applier.make_durable() } else { Ok(()) });
+            // The deletion must be durable before the state file is removed, or partial data would
+            // look complete.
+            let emptied = applier
+                .empty()
+                .and_then(|()| if logs { applier.make_durable() } else { Ok(()) });
             if emptied.is_ok() {
                 tracing::warn!("promoted during a full sync; discarded the incomplete dataset");
                 self.remember(false);
@@ -282,7 +298,8 @@ impl ReplicaControl {
         } else {
             drop(state);
         }
-        StateFile::remove(state_dir.as_deref()).map_err(|error| format!("cannot remove the replication state file: {error}"))
+        StateFile::remove(state_dir.as_deref())
+            .map_err(|error| format!("cannot remove the replication state file: {error}"))
     }
 
     /// Registers the link thread. `state_dir` holds its state file.
@@ -295,20 +312,36 @@ impl ReplicaControl {
         self.is_half.store(is_half, Ordering::Release);
     }
 
-    /// Waits until a primary is configured, and for `pause` unless something has changed since the last attempt.
+    /// Waits until a primary is configured, and for `pause` unless something has changed since the
+    /// last attempt.
     fn next(&self, pause: Duration) -> Config {
         let mut state = self.lock();
         let until = Instant::now() + pause;
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let is_there = |config: &Config| !config.origin.is_before() || state.handoff.is_some();
-            match state.config.clone().filter(|config| !state.is_released && is_there(config)) {
+            match state
+                .config
+                .clone()
+                .filter(|config| !state.is_released && is_there(config))
+            {
                 Some(config) if left.is_zero() || state.changes != state.changes_seen => {
                     state.changes_seen = state.changes;
                     return config;
                 }
-                Some(_) => state = self.changed.wait_timeout(state, left).expect("the link state is not poisoned").0,
-                None => state = self.changed.wait(state).expect("the link state is not poisoned"),
+                Some(_) => {
+                    state = self
+                        .changed
+                        .wait_timeout(state, left)
+                        .expect("the link state is not poisoned")
+                        .0
+                }
+                None => {
+                    state = self
+                        .changed
+                        .wait(state)
+                        .expect("the link state is not poisoned")
+                }
             }
         }
     }
@@ -328,13 +361,21 @@ impl ReplicaControl {
 
     /// The current `repl-timeout`.
     fn repl_timeout(&self) -> Duration {
-        self.lock().config.as_ref().map_or(Duration::MAX, |config| config.timeout)
+        self.lock()
+            .config
+            .as_ref()
+            .map_or(Duration::MAX, |config| config.timeout)
     }
 
-    /// Opens the socket through which the link may change data. `None` if the configuration is no longer current.
+    /// Opens the socket through which the link may change data. `None` if the configuration is no
+    /// longer current.
     fn engage(&self, number: u64) -> std::io::Result<Option<UnixStream>> {
         let mut state = self.lock();
-        if state.is_current(number) { state.engage().map(Some) } else { Ok(None) }
+        if state.is_current(number) {
+            state.engage().map(Some)
+        } else {
+            Ok(None)
+        }
     }
 
     /// Records that the link no longer changes data, and closes its connection.
@@ -349,16 +390,22 @@ impl ReplicaControl {
     fn update_report(&self, change: impl FnOnce(&mut Report)) {
         let mut state = self.lock();
         change(&mut state.report);
-        self.is_up.store(state.report.stage == Stage::Connected, Ordering::Release);
+        self.is_up
+            .store(state.report.stage == Stage::Connected, Ordering::Release);
     }
 }
 
 impl LinkState {
     fn is_current(&self, number: u64) -> bool {
-        !self.is_released && self.config.as_ref().is_some_and(|config| config.number == number)
+        !self.is_released
+            && self
+                .config
+                .as_ref()
+                .is_some_and(|config| config.number == number)
     }
 
-    /// Applies `repl-timeout` to the socket. Once connected, the link thread checks the timeout itself.
+    /// Applies `repl-timeout` to the socket. Once connected, the link thread checks the timeout
+    /// itself.
     fn apply_timeout(&self) {
         if let (Some(stream), Some(config)) = (&self.stream, &self.config)
             && self.report.stage != Stage::Connected
@@ -369,7 +416,9 @@ impl LinkState {
     }
 
     fn cut(&mut self) -> bool {
-        self.stream.take().is_some_and(|stream| stream.shutdown(Shutdown::Both).is_ok())
+        self.stream
+            .take()
+            .is_some_and(|stream| stream.shutdown(Shutdown::Both).is_ok())
     }
 
     fn engage(&mut self) -> std::io::Result<UnixStream> {
@@ -390,7 +439,13 @@ mod tests {
     use super::*;
 
     fn settings(port: Option<u16>) -> Settings {
-        Settings { origin: port.map(|port| Origin { host: "leader".into(), port }), ..Settings::default() }
+        Settings {
+            origin: port.map(|port| Origin {
+                host: "leader".into(),
+                port,
+            }),
+            ..Settings::default()
+        }
     }
 
     #[test]
@@ -400,8 +455,17 @@ mod tests {
         let first = following.next(Duration::ZERO);
         assert!(following.engage(first.number).expect("sockets").is_some());
         following.disengage();
-        following.apply(&Settings { replica_timeout_s: 7, ..settings(Some(1)) }, 1);
-        assert!(following.is_current(first.number), "the primary is unchanged");
+        following.apply(
+            &Settings {
+                replica_timeout_s: 7,
+                ..settings(Some(1))
+            },
+            1,
+        );
+        assert!(
+            following.is_current(first.number),
+            "the primary is unchanged"
+        );
         following.apply(&settings(Some(2)), 1);
         assert!(following.engage(first.number).expect("sockets").is_none());
         let second = following.next(Duration::ZERO);
@@ -411,8 +475,15 @@ mod tests {
         following.resume();
         let third = following.next(Duration::ZERO);
         assert!(following.engage(third.number).expect("sockets").is_some());
-        assert_eq!((third.origin, third.primary_epoch), (second.origin, second.primary_epoch), "the link resumes from its offset");
-        assert_ne!(third.number, second.number, "the state file is written again");
+        assert_eq!(
+            (third.origin, third.primary_epoch),
+            (second.origin, second.primary_epoch),
+            "the link resumes from its offset"
+        );
+        assert_ne!(
+            third.number, second.number,
+            "the state file is written again"
+        );
     }
 
     #[test]
@@ -420,21 +491,49 @@ mod tests {
         let following = ReplicaControl::default();
         following.apply(&settings(Some(1)), 1);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let stream = TcpStream::connect(listener.local_addr().expect("an address")).expect("a connection");
+        let stream =
+            TcpStream::connect(listener.local_addr().expect("an address")).expect("a connection");
         let timeouts = |seconds| {
-            following.apply(&Settings { replica_timeout_s: seconds, ..settings(Some(1)) }, 1);
-            (following.repl_timeout().as_secs(), stream.read_timeout().expect("a socket").map(|time| time.as_secs()))
+            following.apply(
+                &Settings {
+                    replica_timeout_s: seconds,
+                    ..settings(Some(1))
+                },
+                1,
+            );
+            (
+                following.repl_timeout().as_secs(),
+                stream
+                    .read_timeout()
+                    .expect("a socket")
+                    .map(|time| time.as_secs()),
+            )
         };
-        following.register_stream(following.next(Duration::ZERO).number, stream.try_clone().expect("a socket"));
+        following.register_stream(
+            following.next(Duration::ZERO).number,
+            stream.try_clone().expect("a socket"),
+        );
         assert_eq!(timeouts(7), (7, Some(7)));
         following.update_report(|report| report.stage = Stage::Connected);
-        assert_eq!(timeouts(8), (8, Some(7)), "a connected link keeps its socket timeout and checks repl-timeout itself");
+        assert_eq!(
+            timeouts(8),
+            (8, Some(7)),
+            "a connected link keeps its socket timeout and checks repl-timeout itself"
+        );
     }
 
     #[test]
     fn settings_change_ends_the_retry_pause() {
         let following = ReplicaControl::default();
-        let config = |seconds| following.apply(&Settings { replica_timeout_s: seconds, ..settings(Some(1)) }, 1);
+        let config = |seconds| {
+            following.apply(
+                &Settings {
+                    replica_timeout_s: seconds,
+                    ..settings(Some(1))
+                },
+                1,
+            )
+        };
         let next = |pause| following.next(pause).timeout.as_secs();
         config(7);
         assert_eq!(next(Duration::ZERO), 7);

@@ -31,9 +31,16 @@ impl SyncStart {
         let words: Vec<&str> = answer.split(' ').collect();
         match (&words[..], position) {
             (["+CONTINUE"], Some(position)) => Ok(SyncStart::Partial(position.clone())),
-            (["+CONTINUE", id], Some(position)) => Ok(SyncStart::Partial(StreamPosition { id: (*id).to_owned(), ..position.clone() })),
+            (["+CONTINUE", id], Some(position)) => Ok(SyncStart::Partial(StreamPosition {
+                id: (*id).to_owned(),
+                ..position.clone()
+            })),
             (["+FULLRESYNC", id, offset], _) => match offset.parse() {
-                Ok(offset) => Ok(SyncStart::Full(StreamPosition { id: (*id).to_owned(), offset, db: 0 })),
+                Ok(offset) => Ok(SyncStart::Full(StreamPosition {
+                    id: (*id).to_owned(),
+                    offset,
+                    db: 0,
+                })),
                 Err(_) => Err(answer.to_owned()),
             },
             _ => Err(answer.trim_start_matches('-').to_owned()),
@@ -64,11 +71,19 @@ pub(super) struct OffsetTracker {
 
 impl OffsetTracker {
     pub(super) fn new(position: StreamPosition) -> OffsetTracker {
-        OffsetTracker { position, txn_db: None }
+        OffsetTracker {
+            position,
+            txn_db: None,
+        }
     }
 
     /// Processes the command encoded as `raw`, which ends at `offset`.
-    pub(super) fn take<'a>(&mut self, raw: &'a [u8], args: Args<'a>, offset: u64) -> Result<Action<'a>, UpstreamError> {
+    pub(super) fn take<'a>(
+        &mut self,
+        raw: &'a [u8],
+        args: Args<'a>,
+        offset: u64,
+    ) -> Result<Action<'a>, UpstreamError> {
         let verbatim = Action::Apply(Cow::Borrowed(raw));
         let mut db = self.txn_db.unwrap_or(self.position.db);
         let action = match CommandClass::of(args)? {
@@ -84,11 +99,13 @@ impl OffsetTracker {
                 self.txn_db = None;
                 verbatim
             }
-            CommandClass::Change | CommandClass::Tell => replay_arguments(args).map_or(verbatim, |args| {
-                let mut request = Vec::new();
-                put_request(&mut request, &args);
-                Action::Apply(Cow::Owned(request))
-            }),
+            CommandClass::Change | CommandClass::Tell => {
+                replay_arguments(args).map_or(verbatim, |args| {
+                    let mut request = Vec::new();
+                    put_request(&mut request, &args);
+                    Action::Apply(Cow::Owned(request))
+                })
+            }
             CommandClass::Remove(key) => {
                 let mut gone = Vec::new();
                 put_request(&mut gone, &[b"DEL", key]);
@@ -127,18 +144,34 @@ mod tests {
     use shards::wire::{Limits, Parsed, parse};
 
     fn position(id: &str, offset: u64, db: u32) -> StreamPosition {
-        StreamPosition { id: id.to_owned(), offset, db }
+        StreamPosition {
+            id: id.to_owned(),
+            offset,
+            db,
+        }
     }
 
     #[test]
     fn partial_resync_needs_a_known_position() {
         let known = position("a", 7, 3);
-        assert_eq!(SyncStart::of("+CONTINUE", Some(&known)), Ok(SyncStart::Partial(known.clone())));
-        assert_eq!(SyncStart::of("+CONTINUE b", Some(&known)), Ok(SyncStart::Partial(position("b", 7, 3))));
-        assert_eq!(SyncStart::of("+FULLRESYNC c 99", Some(&known)), Ok(SyncStart::Full(position("c", 99, 0))));
+        assert_eq!(
+            SyncStart::of("+CONTINUE", Some(&known)),
+            Ok(SyncStart::Partial(known.clone()))
+        );
+        assert_eq!(
+            SyncStart::of("+CONTINUE b", Some(&known)),
+            Ok(SyncStart::Partial(position("b", 7, 3)))
+        );
+        assert_eq!(
+            SyncStart::of("+FULLRESYNC c 99", Some(&known)),
+            Ok(SyncStart::Full(position("c", 99, 0)))
+        );
         assert!(SyncStart::of("+CONTINUE", None).is_err());
         assert!(SyncStart::of("+FULLRESYNC c many", None).is_err());
-        assert_eq!(SyncStart::of("-NOMASTERLINK not now", None), Err("NOMASTERLINK not now".into()));
+        assert_eq!(
+            SyncStart::of("-NOMASTERLINK not now", None),
+            Err("NOMASTERLINK not now".into())
+        );
     }
 
     /// Processes commands of ten stream bytes each, and describes the resulting actions.
@@ -146,13 +179,24 @@ mod tests {
         let mut actions = Vec::new();
         for command in commands {
             let (mut raw, mut spans) = (Vec::new(), Vec::new());
-            put_request(&mut raw, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-            assert!(matches!(parse(&raw, &Limits::OPEN, &mut spans), Parsed::Request { .. }));
+            put_request(
+                &mut raw,
+                &command.split(' ').map(str::as_bytes).collect::<Vec<_>>(),
+            );
+            assert!(matches!(
+                parse(&raw, &Limits::OPEN, &mut spans),
+                Parsed::Request { .. }
+            ));
             let offset = track.position.offset + 10;
-            actions.push(match track.take(&raw, Args::new(&raw, &spans), offset).expect("SELECT has a valid number") {
-                Action::Apply(bytes) if *bytes == raw[..] => "applied".to_owned(),
-                other => format!("{other:?}"),
-            });
+            actions.push(
+                match track
+                    .take(&raw, Args::new(&raw, &spans), offset)
+                    .expect("SELECT has a valid number")
+                {
+                    Action::Apply(bytes) if *bytes == raw[..] => "applied".to_owned(),
+                    other => format!("{other:?}"),
+                },
+            );
         }
         actions
     }
@@ -160,14 +204,27 @@ mod tests {
     #[test]
     fn position_never_advances_inside_a_transaction() {
         let mut track = OffsetTracker::new(position("a", 0, 0));
-        assert_eq!(take(&mut track, &["SELECT 2", "SET k v", "PING"]), ["applied", "applied", "Nothing"]);
+        assert_eq!(
+            take(&mut track, &["SELECT 2", "SET k v", "PING"]),
+            ["applied", "applied", "Nothing"]
+        );
         assert_eq!(track.position, position("a", 30, 2));
-        assert_eq!(take(&mut track, &["MULTI", "INCR a", "SELECT 5", "INCR b"]), ["applied"; 4]);
-        assert_eq!(track.position, position("a", 30, 2), "a resync from here replays the whole transaction");
+        assert_eq!(
+            take(&mut track, &["MULTI", "INCR a", "SELECT 5", "INCR b"]),
+            ["applied"; 4]
+        );
+        assert_eq!(
+            track.position,
+            position("a", 30, 2),
+            "a resync from here replays the whole transaction"
+        );
         assert_eq!(take(&mut track, &["EXEC"]), ["applied"]);
         assert_eq!(track.position, position("a", 40, 5));
         assert_eq!(take(&mut track, &["REPLCONF GETACK *"]), ["Acknowledge"]);
-        assert_eq!(take(&mut track, &["BF.ADD k"]), ["Skip(\"unsupported command\")"]);
+        assert_eq!(
+            take(&mut track, &["BF.ADD k"]),
+            ["Skip(\"unsupported command\")"]
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Buffers the start of a full sync, so that it can be validated before the replica discards its data.
+//! Buffers the start of a full sync, so that it can be validated before the replica discards its
+//! data.
 //!
 //! The buffer is in memory because the data directory may be encrypted or absent.
 
@@ -13,7 +14,11 @@ pub(super) struct ReadAhead<R> {
 
 impl<R: BufRead> ReadAhead<R> {
     pub(super) fn new(input: R, limit: usize) -> Self {
-        ReadAhead { input, limit, consumed: Vec::new() }
+        ReadAhead {
+            input,
+            limit,
+            consumed: Vec::new(),
+        }
     }
 
     /// The whole input again, from its first byte and without the limit.
@@ -38,7 +43,12 @@ impl<R: BufRead> BufRead for ReadAhead<R> {
 
     fn consume(&mut self, count: usize) {
         if count > 0 {
-            self.consumed.extend_from_slice(&self.input.fill_buf().expect("the bytes are already buffered")[..count]);
+            self.consumed.extend_from_slice(
+                &self
+                    .input
+                    .fill_buf()
+                    .expect("the bytes are already buffered")[..count],
+            );
             self.input.consume(count);
         }
     }

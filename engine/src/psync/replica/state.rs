@@ -21,9 +21,14 @@ pub(crate) enum ReadRestriction {
 }
 
 impl ReadRestriction {
-    /// Why client reads are restricted, if they are. `is_gated` means that a replica set member checks each read.
+    /// Why client reads are restricted, if they are. `is_gated` means that a replica set member
+    /// checks each read.
     #[inline]
-    pub(crate) fn of(settings: &Settings, link: &ReplicaControl, is_gated: bool) -> Option<ReadRestriction> {
+    pub(crate) fn of(
+        settings: &Settings,
+        link: &ReplicaControl,
+        is_gated: bool,
+    ) -> Option<ReadRestriction> {
         if settings.origin.is_none() {
             is_gated.then_some(ReadRestriction::Gated)
         } else if link.is_half() {
@@ -35,15 +40,23 @@ impl ReadRestriction {
 
     pub(crate) fn text(self) -> &'static str {
         match self {
-            ReadRestriction::Half | ReadRestriction::Gated => "LOADING Corewheel is loading the dataset in memory",
-            ReadRestriction::Stale => "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
+            ReadRestriction::Half | ReadRestriction::Gated => {
+                "LOADING Corewheel is loading the dataset in memory"
+            }
+            ReadRestriction::Stale => {
+                "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
+            }
         }
     }
 
-    /// Whether the restriction rejects a command. `REPLICAOF` stays available, so that the operator can lift it.
+    /// Whether the restriction rejects a command. `REPLICAOF` stays available, so that the operator
+    /// can lift it.
     pub(crate) fn hides(self, command: &Command) -> bool {
         match self {
-            ReadRestriction::Half => !command.flags.has(Flags::LOADING) && command.properties().action != Action::ReplicaOf,
+            ReadRestriction::Half => {
+                !command.flags.has(Flags::LOADING)
+                    && command.properties().action != Action::ReplicaOf
+            }
             ReadRestriction::Stale => !command.flags.has(Flags::STALE),
             ReadRestriction::Gated => false,
         }

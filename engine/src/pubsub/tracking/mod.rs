@@ -1,7 +1,8 @@
 //! Client-side caching (`CLIENT TRACKING`).
 //!
-//! A key's owner registers the reader when the read executes, so no change is missed. Invalidations use the push queue and
-//! follow the reply that they invalidate. They go straight to the core of the client, or of its `REDIRECT` target.
+//! A key's owner registers the reader when the read executes, so no change is missed. Invalidations
+//! use the push queue and follow the reply that they invalidate. They go straight to the core of
+//! the client, or of its `REDIRECT` target.
 //!
 //! Clients in broadcast mode are registered on every core.
 
@@ -89,14 +90,23 @@ impl Filter {
 
 impl TrackingOptions {
     fn filter(&self) -> Filter {
-        Filter { is_broadcast: self.is_broadcast, no_loop: self.no_loop }
+        Filter {
+            is_broadcast: self.is_broadcast,
+            no_loop: self.no_loop,
+        }
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<TrackingOptions>() + self.prefixes.iter().map(|prefix| size_of_val(prefix) + prefix.len()).sum::<usize>()
+        size_of::<TrackingOptions>()
+            + self
+                .prefixes
+                .iter()
+                .map(|prefix| size_of_val(prefix) + prefix.len())
+                .sum::<usize>()
     }
 
-    /// Call when a command starts. A `CLIENT CACHING` choice lasts for one command, or until `EXEC` in a transaction.
+    /// Call when a command starts. A `CLIENT CACHING` choice lasts for one command, or until `EXEC`
+    /// in a transaction.
     pub(crate) fn begin(&mut self, command: &Command, in_multi: bool) {
         if !in_multi && !command.properties().has(Attribute::KeepsCachingChoice) {
             self.now = self.next.take();
@@ -105,7 +115,12 @@ impl TrackingOptions {
 
     /// Whether the current reads are tracked.
     fn counts_reads(&self) -> bool {
-        !self.is_broadcast && if self.opts_in { self.now == Some(true) } else { !self.opts_out || self.now != Some(false) }
+        !self.is_broadcast
+            && if self.opts_in {
+                self.now == Some(true)
+            } else {
+                !self.opts_out || self.now != Some(false)
+            }
     }
 
     /// Whether this command's keys are tracked. A script's reads are known only after it has run.
@@ -118,24 +133,33 @@ fn is_tracked_read(command: &Command) -> bool {
     command.flags.has(Flags::READONLY) && matches!(command.handler, Handler::Shard(_))
 }
 
-/// Splits the keys of a transaction's tracked reads into those that a later request in it may change, and the rest.
+/// Splits the keys of a transaction's tracked reads into those that a later request in it may
+/// change, and the rest.
 fn split_read(requests: &[Request], counts: impl Fn(&Command) -> bool) -> [Vec<Box<[u8]>>; 2] {
     let (mut early, mut late) = (Vec::new(), Vec::new());
     // Iterate in reverse, so that later writes are known in a single pass.
     let (mut changed, mut is_all_changed) = (HashSet::new(), false);
     for request in requests.iter().rev() {
-        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        let (command, args) = (
+            COMMANDS_BY_NUMBER[usize::from(request.command)],
+            request.args(),
+        );
         let keys = || keys_of(command, args).map(|index| args.get(index));
         if counts(command) {
             let mut read: Vec<&[u8]> = keys().collect();
             read.reverse();
             for key in read {
-                let list = if is_all_changed || changed.contains(key) { &mut early } else { &mut late };
+                let list = if is_all_changed || changed.contains(key) {
+                    &mut early
+                } else {
+                    &mut late
+                };
                 list.push(key.into());
             }
         }
         let writes = command.flags.has(Flags::WRITE);
-        is_all_changed |= matches!(command.properties().action, Action::RunScript(_)) || writes && command.spread == Spread::Everywhere;
+        is_all_changed |= matches!(command.properties().action, Action::RunScript(_))
+            || writes && command.spread == Spread::Everywhere;
         if writes {
             changed.extend(keys());
         }
@@ -148,7 +172,9 @@ fn split_read(requests: &[Request], counts: impl Fn(&Command) -> bool) -> [Vec<B
 /// The keys of a request.
 pub(crate) fn keys_read(request: &Request) -> Vec<Box<[u8]>> {
     let args = request.args();
-    keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).map(|index| args.get(index).into()).collect()
+    keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args)
+        .map(|index| args.get(index).into())
+        .collect()
 }
 
 fn invalidate(keys: &Invalidation, reply: &mut Reply<'_>) {
@@ -169,7 +195,11 @@ fn names(keys: &Invalidation, reply: &mut Reply<'_>) {
 
 /// The client ID of the `REDIRECT` target: 0 for none, -1 if tracking is off.
 pub(crate) fn redirect_of(caching: Option<&TrackingOptions>) -> i64 {
-    caching.map_or(-1, |caching| caching.redirect.map_or(0, |(client_id, _)| client_id as i64))
+    caching.map_or(-1, |caching| {
+        caching
+            .redirect
+            .map_or(0, |(client_id, _)| client_id as i64)
+    })
 }
 
 #[cfg(test)]
@@ -181,14 +211,28 @@ mod tests {
 
     #[test]
     fn split_read_separates_keys_written_later() {
-        let lines = ["GET a", "MGET b c a", "SET b 1", "GET b", "DEL d a", "EXISTS c d"];
+        let lines = [
+            "GET a",
+            "MGET b c a",
+            "SET b 1",
+            "GET b",
+            "DEL d a",
+            "EXISTS c d",
+        ];
         let requests = lines.map(|line| {
             let words = || line.split(' ').map(str::as_bytes);
-            let (command, _) = find(words().next().expect("the line is not empty")).expect("the command exists");
+            let (command, _) =
+                find(words().next().expect("the line is not empty")).expect("the command exists");
             Request::of(command, Db(0), Proto::Resp2, words())
         });
-        let texts = |keys: Vec<Box<[u8]>>| keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect::<String>();
-        let split = |requests: &[Request]| split_read(requests, |command| command.flags.has(Flags::READONLY)).map(texts);
+        let texts = |keys: Vec<Box<[u8]>>| {
+            keys.iter()
+                .map(|key| String::from_utf8_lossy(key).into_owned())
+                .collect::<String>()
+        };
+        let split = |requests: &[Request]| {
+            split_read(requests, |command| command.flags.has(Flags::READONLY)).map(texts)
+        };
         assert_eq!(split(&requests), ["aba", "cbcd"]);
     }
 }

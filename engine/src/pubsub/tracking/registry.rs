@@ -37,16 +37,26 @@ impl TrackingRegistry {
     }
 
     pub(super) fn redirect_of(&self, client: TrackingClient) -> Option<Redirect> {
-        self.core(client.core).redirects.read().expect("a panic stops the server").get(&client.conn).copied()
+        self.core(client.core)
+            .redirects
+            .read()
+            .expect("a panic stops the server")
+            .get(&client.conn)
+            .copied()
     }
 
     pub(super) fn set_redirect(&self, client: TrackingClient, redirect: Option<Redirect>) {
-        let mut redirects = self.core(client.core).redirects.write().expect("a panic stops the server");
+        let mut redirects = self
+            .core(client.core)
+            .redirects
+            .write()
+            .expect("a panic stops the server");
         redirects.remove(&client.conn);
         redirects.extend(redirect.map(|redirect| (client.conn, redirect)));
     }
 
-    /// Publishes a table's size. If it changed and the server is over `keys_max`, returns the core with the largest table.
+    /// Publishes a table's size. If it changed and the server is over `keys_max`, returns the core
+    /// with the largest table.
     #[inline]
     pub(super) fn publish_len(&self, core: CoreId, len: usize, keys_max: usize) -> Option<CoreId> {
         if self.core(core).keys.load(Ordering::Relaxed) == len {
@@ -56,7 +66,9 @@ impl TrackingRegistry {
         if keys_max == 0 || self.keys.load(Ordering::Relaxed) <= keys_max {
             return None;
         }
-        (0..self.cores.len() as u16).map(CoreId).max_by_key(|core| self.core(*core).keys.load(Ordering::Relaxed))
+        (0..self.cores.len() as u16)
+            .map(CoreId)
+            .max_by_key(|core| self.core(*core).keys.load(Ordering::Relaxed))
     }
 
     fn core(&self, core: CoreId) -> &CoreTracking {

@@ -1,6 +1,7 @@
 //! The tracking table: which clients cache this core's keys.
 //!
-//! An invalidation removes the key until it is read again. When the table is full, the oldest key is evicted and invalidated.
+//! An invalidation removes the key until it is read again. When the table is full, the oldest key
+//! is evicted and invalidated.
 
 use crate::pubsub::Name;
 use base::request::ReplyHandle;
@@ -25,7 +26,8 @@ pub type KeysRead = (TrackingClient, Vec<Box<[u8]>>);
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
     keys: HashMap<Name, TrackedKey>,
-    /// Keys in insertion order, with their sequence numbers. Contains stale entries for removed or reinserted keys.
+    /// Keys in insertion order, with their sequence numbers. Contains stale entries for removed or
+    /// reinserted keys.
     order: VecDeque<(u64, Name)>,
     number_next: u64,
     /// The number of keys included in the server's total.
@@ -36,7 +38,8 @@ pub(crate) struct TrackingTable {
     broadcast_clients: Vec<BroadcastClient>,
     /// Pending requests whose keys are to be tracked when they run.
     marks: HashSet<(CoreId, ReplyHandle)>,
-    /// Broadcast invalidations to send at the end of this iteration. Bounded by one iteration's writes.
+    /// Broadcast invalidations to send at the end of this iteration. Bounded by one iteration's
+    /// writes.
     broadcasts: Broadcasts,
     /// A transaction's reads, to be tracked after the invalidations for its own writes.
     pub(super) late: Vec<KeysRead>,
@@ -83,8 +86,15 @@ impl Broadcasts {
 impl BroadcastClient {
     /// A client's prefixes do not overlap, so at most one matches.
     fn matches(&self, key: &[u8], author: Option<TrackingClient>) -> Option<PrefixMatch> {
-        let prefix = self.prefixes.iter().position(|prefix| key.starts_with(prefix))?;
-        Some(PrefixMatch { client: self.client, prefix, is_own: author == Some(self.client) })
+        let prefix = self
+            .prefixes
+            .iter()
+            .position(|prefix| key.starts_with(prefix))?;
+        Some(PrefixMatch {
+            client: self.client,
+            prefix,
+            is_own: author == Some(self.client),
+        })
     }
 }
 
@@ -101,12 +111,19 @@ impl TrackingTable {
 
     /// The broadcast clients of all cores.
     pub(super) fn broadcast_clients(&self) -> Vec<TrackingClient> {
-        self.broadcast_clients.iter().map(|entry| entry.client).collect()
+        self.broadcast_clients
+            .iter()
+            .map(|entry| entry.client)
+            .collect()
     }
 
     /// The number of distinct broadcast prefixes.
     pub(crate) fn prefix_count(&self) -> usize {
-        self.broadcast_clients.iter().flat_map(|client| &client.prefixes).collect::<HashSet<_>>().len()
+        self.broadcast_clients
+            .iter()
+            .flat_map(|client| &client.prefixes)
+            .collect::<HashSet<_>>()
+            .len()
     }
 
     /// Marks a pending request as a tracked read.
@@ -155,11 +172,20 @@ impl TrackingTable {
         let name = Name::from(key);
         self.number_next += 1;
         self.readers += 1;
-        self.keys.insert(name.clone(), TrackedKey { number: self.number_next, readers: vec![client] });
+        self.keys.insert(
+            name.clone(),
+            TrackedKey {
+                number: self.number_next,
+                readers: vec![client],
+            },
+        );
         self.order.push_back((self.number_next, name));
         if self.order.len() > 2 * self.keys.len() + 1024 {
             let keys = &self.keys;
-            self.order.retain(|(number, name)| keys.get(name).is_some_and(|tracked| tracked.number == *number));
+            self.order.retain(|(number, name)| {
+                keys.get(name)
+                    .is_some_and(|tracked| tracked.number == *number)
+            });
         }
     }
 
@@ -172,13 +198,23 @@ impl TrackingTable {
 
     /// The selected keys, oldest first. May include keys that are no longer tracked.
     pub(super) fn matching(&self, select: impl Fn(&[u8]) -> bool) -> Vec<Name> {
-        self.order.iter().filter(|(_, name)| select(name)).map(|(_, name)| name.clone()).collect()
+        self.order
+            .iter()
+            .filter(|(_, name)| select(name))
+            .map(|(_, name)| name.clone())
+            .collect()
     }
 
-    /// Updates this table's part of the server's `total`, and deducts and returns the number of keys that the caller must evict.
-    /// A table keeps half of an even share, so that a full server does not evict every new key of a core that has few.
+    /// Updates this table's part of the server's `total`, and deducts and returns the number of
+    /// keys that the caller must evict. A table keeps half of an even share, so that a full server
+    /// does not evict every new key of a core that has few.
     #[inline]
-    pub(super) fn claim_excess(&mut self, total: &AtomicUsize, keys_max: usize, cores: usize) -> usize {
+    pub(super) fn claim_excess(
+        &mut self,
+        total: &AtomicUsize,
+        keys_max: usize,
+        cores: usize,
+    ) -> usize {
         let len = self.keys.len();
         if len != self.counted {
             total.fetch_add(len.wrapping_sub(self.counted), Ordering::Relaxed);
@@ -192,7 +228,14 @@ impl TrackingTable {
                 if excess == 0 {
                     break;
                 }
-                let Err(current) = total.compare_exchange(seen, seen - excess, Ordering::Relaxed, Ordering::Relaxed) else { break };
+                let Err(current) = total.compare_exchange(
+                    seen,
+                    seen - excess,
+                    Ordering::Relaxed,
+                    Ordering::Relaxed,
+                ) else {
+                    break;
+                };
                 seen = current;
             }
         }
@@ -204,7 +247,11 @@ impl TrackingTable {
     pub(super) fn evict_oldest(&mut self) -> (Name, Vec<TrackingClient>) {
         loop {
             let (number, name) = self.order.pop_front().expect("every key is in the order");
-            if self.keys.get(&name).is_some_and(|tracked| tracked.number == number) {
+            if self
+                .keys
+                .get(&name)
+                .is_some_and(|tracked| tracked.number == number)
+            {
                 return self.forget(&name).expect("the key is tracked");
             }
         }
@@ -215,27 +262,45 @@ impl TrackingTable {
         (self.keys, self.order, self.readers) = (HashMap::new(), VecDeque::new(), 0);
     }
 
-    /// Adds to a client's broadcast prefixes. The earlier ones keep their positions, to which pending matches refer.
+    /// Adds to a client's broadcast prefixes. The earlier ones keep their positions, to which
+    /// pending matches refer.
     pub(super) fn listen(&mut self, client: TrackingClient, prefixes: &[Box<[u8]>]) {
-        match self.broadcast_clients.iter_mut().find(|entry| entry.client == client) {
+        match self
+            .broadcast_clients
+            .iter_mut()
+            .find(|entry| entry.client == client)
+        {
             Some(entry) => entry.prefixes.extend_from_slice(prefixes),
-            None => self.broadcast_clients.push(BroadcastClient { client, prefixes: prefixes.to_vec() }),
+            None => self.broadcast_clients.push(BroadcastClient {
+                client,
+                prefixes: prefixes.to_vec(),
+            }),
         }
     }
 
     /// Unregisters a broadcast client.
     pub(super) fn remove_broadcast_client(&mut self, client: TrackingClient) {
-        self.broadcast_clients.retain(|entry| entry.client != client);
+        self.broadcast_clients
+            .retain(|entry| entry.client != client);
     }
 
     /// Adds a key that `author` changed to the pending broadcast invalidations.
     pub(super) fn match_prefixes(&mut self, key: &[u8], author: Option<TrackingClient>) {
-        self.broadcast_clients.iter().filter_map(|client| client.matches(key, author)).for_each(|hit| self.broadcasts.add(hit, key));
+        self.broadcast_clients
+            .iter()
+            .filter_map(|client| client.matches(key, author))
+            .for_each(|hit| self.broadcasts.add(hit, key));
     }
 
     /// The broadcast invalidations that such a key belongs in.
-    pub(super) fn prefix_matches(&self, key: &[u8], author: Option<TrackingClient>) -> impl Iterator<Item = PrefixMatch> {
-        self.broadcast_clients.iter().filter_map(move |client| client.matches(key, author))
+    pub(super) fn prefix_matches(
+        &self,
+        key: &[u8],
+        author: Option<TrackingClient>,
+    ) -> impl Iterator<Item = PrefixMatch> {
+        self.broadcast_clients
+            .iter()
+            .filter_map(move |client| client.matches(key, author))
     }
 
     /// Whether broadcast invalidations are pending.
@@ -254,7 +319,13 @@ mod tests {
     use super::*;
 
     fn client(index: u32) -> TrackingClient {
-        TrackingClient { core: CoreId(0), conn: ConnId { index, generation: 0 } }
+        TrackingClient {
+            core: CoreId(0),
+            conn: ConnId {
+                index,
+                generation: 0,
+            },
+        }
     }
 
     #[test]
@@ -265,7 +336,10 @@ mod tests {
         }
         assert_eq!(table.counts(), (1, 3));
         let (name, readers) = table.forget(b"a").expect("the key is tracked");
-        assert_eq!((&*name, readers), (&b"a"[..], vec![client(1), client(2), client(3)]));
+        assert_eq!(
+            (&*name, readers),
+            (&b"a"[..], vec![client(1), client(2), client(3)])
+        );
         assert!(table.forget(b"a").is_none() && table.is_idle());
     }
 
@@ -297,9 +371,19 @@ mod tests {
             table.match_prefixes(key, None);
         }
         table.match_prefixes(b"a1", Some(client(1)));
-        let batches: Vec<(u32, bool, usize)> =
-            table.take_broadcasts().0.iter().map(|(hit, keys)| (hit.client.conn.index, hit.is_own, keys.len())).collect();
-        assert_eq!((batches, table.prefix_count()), (vec![(1, false, 2), (2, false, 4), (1, false, 1), (1, true, 1)], 3));
+        let batches: Vec<(u32, bool, usize)> = table
+            .take_broadcasts()
+            .0
+            .iter()
+            .map(|(hit, keys)| (hit.client.conn.index, hit.is_own, keys.len()))
+            .collect();
+        assert_eq!(
+            (batches, table.prefix_count()),
+            (
+                vec![(1, false, 2), (2, false, 4), (1, false, 1), (1, true, 1)],
+                3
+            )
+        );
         assert!(!table.has_pending_broadcasts());
         table.remove_broadcast_client(client(2));
         assert_eq!(table.prefix_count(), 2);

@@ -18,25 +18,41 @@ use shards::command::properties::{Attribute, properties_of};
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// Sends the replies to administrative commands, and makes clients follow a change of leader. Runs on every periodic tick and
-    /// change of the replica set's status.
+    /// Sends the replies to administrative commands, and makes clients follow a change of leader.
+    /// Runs on every periodic tick and change of the replica set's status.
     pub(crate) fn poll_cluster(&mut self) {
-        let Some(status) = self.shared.cluster_status() else { return };
-        member!(self).report_health(self.txn.running_script(u64::MAX).map(|(_, age_ms)| u64::MAX - age_ms));
+        let Some(status) = self.shared.cluster_status() else {
+            return;
+        };
+        member!(self).report_health(
+            self.txn
+                .running_script(u64::MAX)
+                .map(|(_, age_ms)| u64::MAX - age_ms),
+        );
         if self.id == CoreId(0) {
             self.report_profile();
         }
-        if self.shared.cluster.detect_isolation(self.id, &status, self.now.monotonic) {
+        if self
+            .shared
+            .cluster
+            .detect_isolation(self.id, &status, self.now.monotonic)
+        {
             disconnect(&mut self.clients, needs_majority);
         }
         let (replies, previous) = self.shared.cluster.poll(self.id, &status);
         for (handle, reply) in replies {
             self.commands.set_timeout_reply(handle, reply, true);
         }
-        let Some((previous, leader)) = previous.zip(status.leader()) else { return };
+        let Some((previous, leader)) = previous.zip(status.leader()) else {
+            return;
+        };
         let name = &self.executor.settings.sentinel_master_name;
         if self.id == CoreId(0) && !name.is_empty() {
-            let switch = Publication::new(false, b"+switch-master", switch_message(name, &previous, leader).as_bytes());
+            let switch = Publication::new(
+                false,
+                b"+switch-master",
+                switch_message(name, &previous, leader).as_bytes(),
+            );
             self.with_pubsub(|pubsub| pubsub.publish_on_node(switch, None));
         }
         if previous.id == status.id {
@@ -45,14 +61,17 @@ impl<K: Kernel> Core<K> {
     }
 }
 
-/// If this node is isolated, closes the connection after its error reply, so that a reconnected client looks for the leader again.
+/// If this node is isolated, closes the connection after its error reply, so that a reconnected
+/// client looks for the leader again.
 pub(super) fn disconnect_if_isolated(cluster: &ClusterState, core: CoreId, conn: &mut Connection) {
-    if cluster.is_isolated(core) && !conn.modes.has(Modes::DOOR) && !conn.modes.has(Modes::READONLY) {
+    if cluster.is_isolated(core) && !conn.modes.has(Modes::DOOR) && !conn.modes.has(Modes::READONLY)
+    {
         conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
     }
 }
 
-/// Many clients and proxies look for the leader only when they reconnect, which is why Sentinel also disconnects them.
+/// Many clients and proxies look for the leader only when they reconnect, which is why Sentinel
+/// also disconnects them.
 fn disconnect(clients: &mut Clients, is_affected: fn(&Connection) -> bool) {
     let mut closing = Vec::new();
     for conn in clients.iter_mut().filter(|conn| is_affected(conn)) {
@@ -70,7 +89,10 @@ fn expects_leader(conn: &Connection) -> bool {
 /// False for connections that are new, accept stale data, or administer the replica set.
 fn needs_majority(conn: &Connection) -> bool {
     let is_exempt = conn.modes.has(Modes::READONLY) || conn.modes.has(Modes::DOOR);
-    !is_exempt && conn.last_command.is_some_and(|command| !properties_of(command).has(Attribute::Leadership))
+    !is_exempt
+        && conn
+            .last_command
+            .is_some_and(|command| !properties_of(command).has(Attribute::Leadership))
 }
 
 impl Node for Arc<SharedState> {
@@ -91,7 +113,9 @@ impl Node for Arc<SharedState> {
     }
 
     fn sharding_summary(&self) -> Option<serde_json::Value> {
-        self.groups.view().map(|view| groups::report::summary(self, &view.map))
+        self.groups
+            .view()
+            .map(|view| groups::report::summary(self, &view.map))
     }
 
     fn sharding_info(&self, text: &mut Vec<u8>) {

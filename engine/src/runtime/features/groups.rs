@@ -54,13 +54,25 @@ impl<K: Kernel> Core<K> {
         if self.member.is_following() {
             self.groups.abandon();
         }
-        self.groups.release(&self.executor.journal, &self.shared, self.placement);
+        self.groups
+            .release(&self.executor.journal, &self.shared, self.placement);
         adopt_view(self);
-        if !self.member.is_leading() || !self.transfer.is_available() || self.is_loading() || self.wal.is_closing() {
+        if !self.member.is_leading()
+            || !self.transfer.is_available()
+            || self.is_loading()
+            || self.wal.is_closing()
+        {
             return;
         }
-        if self.groups.has_queued() && self.member.has_lease(&self.shared.replica_set, self.now.monotonic) {
-            self.groups.take_queued().into_iter().for_each(|request| self.on_group_request(request));
+        if self.groups.has_queued()
+            && self
+                .member
+                .has_lease(&self.shared.replica_set, self.now.monotonic)
+        {
+            self.groups
+                .take_queued()
+                .into_iter()
+                .for_each(|request| self.on_group_request(request));
             adopt_view(self);
         }
         if self.regions.has_readers() {
@@ -71,7 +83,14 @@ impl<K: Kernel> Core<K> {
             if self.groups.begin_term(term) {
                 let (shared, settings) = (self.shared.clone(), self.executor.settings.clone());
                 self.raft().spawn(move |network| async move {
-                    tasks::run(&network, &shared, settings, term, coordinator::run(&network, &shared.groups)).await;
+                    tasks::run(
+                        &network,
+                        &shared,
+                        settings,
+                        term,
+                        coordinator::run(&network, &shared.groups),
+                    )
+                    .await;
                 });
             }
             self.with_groups(|groups| groups.serve_copies());
@@ -89,27 +108,59 @@ impl<K: Kernel> Core<K> {
         if request.service == regions::SERVICE {
             return self.with_regions(|regions| regions.answer(request));
         }
-        let capacity =
-            self.shared.spill.add_to((self.shared.memory_accounts.charged_bytes() as u64, self.executor.settings.memory_bytes_max));
+        let capacity = self.shared.spill.add_to((
+            self.shared.memory_accounts.charged_bytes() as u64,
+            self.executor.settings.memory_bytes_max,
+        ));
         let next = self.placement.partitions_of(self.id).end;
-        let Some((action, responder)) = self.with_groups(|groups| groups.on_request(request, capacity)) else { return };
+        let Some((action, responder)) =
+            self.with_groups(|groups| groups.on_request(request, capacity))
+        else {
+            return;
+        };
         let outcome = match action {
             Action::Profile => {
-                let plain = || self.clients.iter().filter(|conn| may_ignore_redirects(conn));
-                let addresses = plain().filter_map(|conn| self.kernel.peer_addr(conn.id)).take(ADDRESSES_MAX).map(|at| at.to_string());
+                let plain = || {
+                    self.clients
+                        .iter()
+                        .filter(|conn| may_ignore_redirects(conn))
+                };
+                let addresses = plain()
+                    .filter_map(|conn| self.kernel.peer_addr(conn.id))
+                    .take(ADDRESSES_MAX)
+                    .map(|at| at.to_string());
                 let (loads, samples) = self.executor.heat.partition_loads();
                 let evicts = self.executor.shard.eviction() != Eviction::NoEviction;
-                let profile = Profile { evicts, loads, samples, plain_clients: plain().count() as u64, addresses: addresses.collect() };
+                let profile = Profile {
+                    evicts,
+                    loads,
+                    samples,
+                    plain_clients: plain().count() as u64,
+                    addresses: addresses.collect(),
+                };
                 return responder.send(Ok(CoreReply::encode(next, profile)));
             }
-            Action::Assign { epoch, owners } => self.with_moves(|moves| moves.assign(epoch, &owners)).map(|()| CoreReply::encode(next, ())),
-            Action::Holdings => self.with_moves(|moves| moves.holdings()).map(|holdings| CoreReply::encode(next, holdings)),
+            Action::Assign { epoch, owners } => self
+                .with_moves(|moves| moves.assign(epoch, &owners))
+                .map(|()| CoreReply::encode(next, ())),
+            Action::Holdings => self
+                .with_moves(|moves| moves.holdings())
+                .map(|holdings| CoreReply::encode(next, holdings)),
             Action::LogLevel(level) => {
-                let is_logged = self.owns_system_records() && self.with_system(|system| system.log_feature_level(level));
+                let is_logged = self.owns_system_records()
+                    && self.with_system(|system| system.log_feature_level(level));
                 self.with_groups(|groups| groups.finish_upgrade(level, is_logged))
             }
-            Action::PublishCopied { system_records, libraries } => {
-                self.publish_changes(Changed { system_records, cluster_map: true, libraries, ..Changed::default() });
+            Action::PublishCopied {
+                system_records,
+                libraries,
+            } => {
+                self.publish_changes(Changed {
+                    system_records,
+                    cluster_map: true,
+                    libraries,
+                    ..Changed::default()
+                });
                 encoded(Ok(()))
             }
         };
@@ -117,13 +168,24 @@ impl<K: Kernel> Core<K> {
     }
 }
 
-/// Whether a client has used the main port for something other than discovery, administration or an SDK's services. A cluster
-/// client sends its data commands to the per-core ports.
+/// Whether a client has used the main port for something other than discovery, administration or an
+/// SDK's services. A cluster client sends its data commands to the per-core ports.
 fn may_ignore_redirects(conn: &Connection) -> bool {
-    let is_exempt = [Modes::CLUSTER_PORT, Modes::DOOR, Modes::REPLICA, Modes::LISTENER].into_iter().any(|mode| conn.modes.has(mode));
+    let is_exempt = [
+        Modes::CLUSTER_PORT,
+        Modes::DOOR,
+        Modes::REPLICA,
+        Modes::LISTENER,
+    ]
+    .into_iter()
+    .any(|mode| conn.modes.has(mode));
     conn.last_command
         .map(|number| COMMANDS_BY_NUMBER[usize::from(number)])
-        .is_some_and(|command| !is_exempt && !command.properties().has(Attribute::Discovery) && ServiceCommand::of(command).is_none())
+        .is_some_and(|command| {
+            !is_exempt
+                && !command.properties().has(Attribute::Discovery)
+                && ServiceCommand::of(command).is_none()
+        })
 }
 
 impl Node for Arc<SharedState> {
@@ -150,7 +212,13 @@ impl Node for Arc<SharedState> {
 
 impl SharedState {
     /// The host and port at which the last known leader of `group` serves `slot`.
-    pub fn group_address(&self, group: GroupId, slot: Slot, per_core_port: bool, is_tls: bool) -> Option<(String, u16)> {
+    pub fn group_address(
+        &self,
+        group: GroupId,
+        slot: Slot,
+        per_core_port: bool,
+        is_tls: bool,
+    ) -> Option<(String, u16)> {
         groups::leader_address(&self.group_topology(group), slot, per_core_port, is_tls)
     }
 

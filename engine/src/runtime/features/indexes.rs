@@ -24,8 +24,20 @@ impl<K: Kernel> Core<K> {
             responses: Vec::new(),
         };
         let outcome = step(&mut context);
-        for Response { to, handle, result, busy_ns, until } in context.responses {
-            self.send_response(to, handle, Box::new(ShardResponse::Index { result, busy_ns }), until);
+        for Response {
+            to,
+            handle,
+            result,
+            busy_ns,
+            until,
+        } in context.responses
+        {
+            self.send_response(
+                to,
+                handle,
+                Box::new(ShardResponse::Index { result, busy_ns }),
+                until,
+            );
         }
         outcome
     }
@@ -44,36 +56,77 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Brings the indexes up to date with the catalog and the shard, runs `step`, and ends the query slice that it returns.
-    pub(crate) fn run_index_slice(&mut self, step: impl FnOnce(&mut Context<'_, K>) -> Option<Slice>) {
-        let (mut indexes, is_loading, now) = (std::mem::take(&mut self.indexes), self.is_loading(), self.now_ms());
+    /// Brings the indexes up to date with the catalog and the shard, runs `step`, and ends the
+    /// query slice that it returns.
+    pub(crate) fn run_index_slice(
+        &mut self,
+        step: impl FnOnce(&mut Context<'_, K>) -> Option<Slice>,
+    ) {
+        let (mut indexes, is_loading, now) = (
+            std::mem::take(&mut self.indexes),
+            self.is_loading(),
+            self.now_ms(),
+        );
         if !indexes.has_catalog(&self.shared.catalog) {
             let catalog = self.shared.catalog.get();
-            self.shared.cursors.close(|db, name| catalog.get(db, name.as_bytes()).is_none());
+            self.shared
+                .cursors
+                .close(|db, name| catalog.get(db, name.as_bytes()).is_none());
         }
-        let orphans = indexes.sync(&self.shared.catalog, is_loading, &mut self.executor.shard, self.shared.key_seed, now);
-        let Executor { shard, settings, quotas, .. } = &self.executor;
-        indexes.limit_backfills(settings, || self.publish_charged_memory(), |db| quotas.excess_bytes(shard, db, None));
+        let orphans = indexes.sync(
+            &self.shared.catalog,
+            is_loading,
+            &mut self.executor.shard,
+            self.shared.key_seed,
+            now,
+        );
+        let Executor {
+            shard,
+            settings,
+            quotas,
+            ..
+        } = &self.executor;
+        indexes.limit_backfills(
+            settings,
+            || self.publish_charged_memory(),
+            |db| quotas.excess_bytes(shard, db, None),
+        );
         self.indexes = indexes;
         for orphan in orphans {
             self.with_indexes(|indexes| indexes.fail_without_index(&orphan.context));
         }
         if let Some(slice) = self.with_indexes(step) {
-            let slice = slice.delete_documents(|db, is_json, keys| self.delete_documents(db, is_json, keys));
+            let slice = slice
+                .delete_documents(|db, is_json, keys| self.delete_documents(db, is_json, keys));
             self.with_indexes(|indexes| indexes.end_slice(slice));
         }
     }
 
-    /// Deletes hashes or JSON documents with logged commands. Those that must wait, for a key lock or the WAL, stay in `keys`.
-    fn delete_documents(&mut self, db: Db, is_json: bool, keys: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+    /// Deletes hashes or JSON documents with logged commands. Those that must wait, for a key lock
+    /// or the WAL, stay in `keys`.
+    fn delete_documents(
+        &mut self,
+        db: Db,
+        is_json: bool,
+        keys: &mut Vec<Vec<u8>>,
+    ) -> Result<(), Error> {
         if self.is_read_only() || self.executor.journal.refuses_all() {
-            return Err(Error::new("TRYAGAIN", "this node stopped accepting writes before all documents were deleted"));
+            return Err(Error::new(
+                "TRYAGAIN",
+                "this node stopped accepting writes before all documents were deleted",
+            ));
         }
         let now = self.now_ms();
         keys.retain(|key| {
             let must_wait = !self.may_write_stores() || self.executor.holds.is_held(db, key);
             let shard = &self.executor.shard;
-            if !must_wait && if is_json { shard.json_view(db, key, now).is_some() } else { shard.hash_view(db, key, now).is_some() } {
+            if !must_wait
+                && if is_json {
+                    shard.json_view(db, key, now).is_some()
+                } else {
+                    shard.hash_view(db, key, now).is_some()
+                }
+            {
                 self.executor.run_internal(db, &[b"DEL", key], now);
                 // The final response waits for the whole WAL.
                 self.executor.take_depends();
@@ -87,7 +140,9 @@ impl<K: Kernel> Core<K> {
     /// Whether [`Core::poll_indexes`] should run again without sleeping.
     #[inline]
     pub(crate) fn has_index_work(&self) -> bool {
-        self.shared.catalog.version() != 0 && self.transfer.is_available() && self.indexes.has_work(&self.executor.shard)
+        self.shared.catalog.version() != 0
+            && self.transfer.is_available()
+            && self.indexes.has_work(&self.executor.shard)
     }
 
     #[inline]

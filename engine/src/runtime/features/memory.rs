@@ -20,7 +20,9 @@ impl Server for SharedState {
     }
 
     fn cold_bytes(&self) -> u64 {
-        self.spill.report().map_or(0, |report| report.logs.live_bytes)
+        self.spill
+            .report()
+            .map_or(0, |report| report.logs.live_bytes)
     }
 
     fn is_running(&self) -> bool {
@@ -48,26 +50,48 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn share_memory(&mut self) {
         self.mesh.trim_spare();
         let usage = self.memory_usage();
-        let spill_table_bytes = self.spiller.as_ref().map_or(0, |spiller| spiller.log().table_bytes());
+        let spill_table_bytes = self
+            .spiller
+            .as_ref()
+            .map_or(0, |spiller| spiller.log().table_bytes());
         // Beyond its configured size, the backlog holds writes that are on their way to it.
-        let backlog_bytes = self.replication.backlog_bytes().min(self.executor.settings.backlog_bytes);
+        let backlog_bytes = self
+            .replication
+            .backlog_bytes()
+            .min(self.executor.settings.backlog_bytes);
         self.memory.update(&usage, spill_table_bytes, backlog_bytes);
-        self.shared.memory_accounts.publish_clients(self.id, usage.connections as usize);
+        self.shared
+            .memory_accounts
+            .publish_clients(self.id, usage.connections as usize);
         self.apply_memory_settings();
     }
 
     /// This core's memory use outside its shard.
     pub(crate) fn memory_usage(&self) -> MemoryUsage {
-        let Totals { client_bytes, replica_bytes, sending_bytes, .. } = self.clients.totals();
-        let (connections, replicas) = (self.clients.table_bytes() + client_bytes, self.replication.waiting_bytes() + replica_bytes);
-        let spill_bytes = self.spiller.as_ref().map_or(0, |spiller| spiller.log().memory_bytes());
+        let Totals {
+            client_bytes,
+            replica_bytes,
+            sending_bytes,
+            ..
+        } = self.clients.totals();
+        let (connections, replicas) = (
+            self.clients.table_bytes() + client_bytes,
+            self.replication.waiting_bytes() + replica_bytes,
+        );
+        let spill_bytes = self
+            .spiller
+            .as_ref()
+            .map_or(0, |spiller| spiller.log().memory_bytes());
         MemoryUsage {
             connections: (connections + self.pubsub.memory_bytes()) as u64,
             // Output that the I/O backend is still sending is counted with its client.
             kernel: self.kernel.memory_bytes().saturating_sub(sending_bytes) as u64,
             lanes: self.mesh.memory_bytes() as u64,
-            log: (self.wal.memory_bytes(&self.executor.journal) + self.commit_queue.memory_bytes() + spill_bytes) as u64,
-            backlog: (self.executor.effects.memory_bytes() + self.replication.backlog_bytes()) as u64,
+            log: (self.wal.memory_bytes(&self.executor.journal)
+                + self.commit_queue.memory_bytes()
+                + spill_bytes) as u64,
+            backlog: (self.executor.effects.memory_bytes() + self.replication.backlog_bytes())
+                as u64,
             replicas: replicas as u64,
         }
     }
@@ -83,7 +107,8 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks();
         }
         while let Some(debtor) = self.executor.shard.take_new_debtor() {
-            self.mesh.put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
+            self.mesh
+                .put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
         }
     }
 
@@ -93,27 +118,35 @@ impl<K: Kernel> Core<K> {
         if self.has_quota_work() {
             let now = self.now_ms();
             self.executor.sync_headroom();
-            self.executor.shard.pay_quota_debt(QUOTA_EVICTIONS_PER_STEP, now);
+            self.executor
+                .shard
+                .pay_quota_debt(QUOTA_EVICTIONS_PER_STEP, now);
             self.executor.tell_removed(now);
             self.run_key_hooks();
         }
         for debtor in self.shared.headroom.take_new_debtors() {
             if debtor != usize::from(self.id.0) {
-                self.mesh.put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
+                self.mesh
+                    .put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
             }
         }
     }
 
     #[inline]
     pub(crate) fn has_quota_work(&self) -> bool {
-        self.executor.quotas.rule_writes() && self.executor.shard.has_quota_debt() && self.may_reclaim_memory(Reclaim::Evict)
+        self.executor.quotas.rule_writes()
+            && self.executor.shard.has_quota_debt()
+            && self.may_reclaim_memory(Reclaim::Evict)
     }
 
     /// Whether background work may change the shard, and evictions can be logged.
     pub(crate) fn may_reclaim_memory(&self, how: Reclaim) -> bool {
         if self.is_loading() {
-            // Spilling leaves gaps between the records that stay, so it needs defragmentation during loading too.
-            return how == Reclaim::Defragment && self.spiller.is_some() && self.transfer.is_available();
+            // Spilling leaves gaps between the records that stay, so it needs defragmentation
+            // during loading too.
+            return how == Reclaim::Defragment
+                && self.spiller.is_some()
+                && self.transfer.is_available();
         }
         self.transfer.is_available()
             && !self.wal.is_closing()
@@ -128,18 +161,40 @@ impl<K: Kernel> Core<K> {
         }
         let (now, fixed_bytes) = (self.now_ms(), self.memory.fixed_bytes);
         // A replica keeps what its primary keeps, and never evicts.
-        let max = if self.member.is_replica(&self.executor.settings) { 0 } else { self.primary_bytes_max() };
+        let max = if self.member.is_replica(&self.executor.settings) {
+            0
+        } else {
+            self.primary_bytes_max()
+        };
         let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
-        shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), fixed_bytes, now);
+        shard.share_limit(
+            &self.shared.ledger,
+            usize::from(self.id.0),
+            (max > 0).then_some(max as usize),
+            fixed_bytes,
+            now,
+        );
         if !self.is_loading() || self.spiller.is_some() {
             let shard = &mut self.executor.shard;
-            self.memory.defrag.plan(shard, &self.executor.settings.defrag, &self.shared.defrag, total, self.now.monotonic);
+            self.memory.defrag.plan(
+                shard,
+                &self.executor.settings.defrag,
+                &self.shared.defrag,
+                total,
+                self.now.monotonic,
+            );
         }
     }
 
     pub(crate) fn update_memory_pressure(&mut self, is_urgent: bool) {
         if self.transfer.is_available() {
-            self.executor.update_memory_pressure(self.id, &self.shared, &self.memory, self.now.monotonic, is_urgent);
+            self.executor.update_memory_pressure(
+                self.id,
+                &self.shared,
+                &self.memory,
+                self.now.monotonic,
+                is_urgent,
+            );
             self.share_headroom();
         }
     }
@@ -147,15 +202,25 @@ impl<K: Kernel> Core<K> {
     fn share_headroom(&mut self) {
         let settings = &self.executor.settings;
         let is_replica = self.member.is_replica(settings);
-        let namespaces = settings.namespaces.iter().filter(|namespace| namespace.db.0 < settings.db_count);
-        let scopes = namespaces.map(|namespace| (Some(namespace.db), namespace.bytes_max)).chain([(None, settings.memory_bytes_max)]);
+        let namespaces = settings
+            .namespaces
+            .iter()
+            .filter(|namespace| namespace.db.0 < settings.db_count);
+        let scopes = namespaces
+            .map(|namespace| (Some(namespace.db), namespace.bytes_max))
+            .chain([(None, settings.memory_bytes_max)]);
         let limits = Limits {
             index: usize::from(self.id.0),
             partitions: self.placement.partitions_of(self.id),
             overhead_bytes: self.memory.fixed_bytes,
-            bytes_max: scopes.filter(|(_, bytes)| *bytes > 0 && !is_replica).map(|(scope, bytes)| (scope, bytes as usize)).collect(),
+            bytes_max: scopes
+                .filter(|(_, bytes)| *bytes > 0 && !is_replica)
+                .map(|(scope, bytes)| (scope, bytes as usize))
+                .collect(),
         };
-        self.executor.shard.share_headroom(&self.shared.headroom, limits);
+        self.executor
+            .shard
+            .share_headroom(&self.shared.headroom, limits);
     }
 
     /// Runs before and after the requests of an iteration.
@@ -164,7 +229,8 @@ impl<K: Kernel> Core<K> {
         if self.executor.quotas.rule_writes() {
             self.balance_quotas();
         }
-        let has_news = || !self.timers.is_quiet(self.now.monotonic) || self.executor.shard.needs_ledger_sync();
+        let has_news =
+            || !self.timers.is_quiet(self.now.monotonic) || self.executor.shard.needs_ledger_sync();
         if self.placement.core_count() > 1 && self.transfer.is_available() && has_news() {
             self.balance_memory();
         }
@@ -172,7 +238,9 @@ impl<K: Kernel> Core<K> {
 
     #[inline]
     pub(crate) fn defragment(&mut self) {
-        if self.memory.defrag.is_due(self.now.monotonic) && self.may_reclaim_memory(Reclaim::Defragment) {
+        if self.memory.defrag.is_due(self.now.monotonic)
+            && self.may_reclaim_memory(Reclaim::Defragment)
+        {
             self.memory.defrag.step(
                 &mut self.executor.shard,
                 &self.executor.settings.defrag,
@@ -185,8 +253,13 @@ impl<K: Kernel> Core<K> {
 
     /// Publishes this core's current usage, and returns the server's.
     pub(crate) fn publish_memory_usage(&self) -> u64 {
-        self.shared.memory_accounts.publish_charged(self.id, self.executor.shard.used_bytes(), self.memory.fixed_bytes);
-        self.shared.publish_memory(self.id, self.memory.used_bytes(&self.executor.shard))
+        self.shared.memory_accounts.publish_charged(
+            self.id,
+            self.executor.shard.used_bytes(),
+            self.memory.fixed_bytes,
+        );
+        self.shared
+            .publish_memory(self.id, self.memory.used_bytes(&self.executor.shard))
     }
 
     /// Like [`Core::publish_memory_usage`], but returns only what counts toward `maxmemory`.

@@ -1,4 +1,5 @@
-//! Connects each feature to the event loop: lends it a context, and carries out the actions that it returns.
+//! Connects each feature to the event loop: lends it a context, and carries out the actions that it
+//! returns.
 
 mod cluster;
 mod groups;

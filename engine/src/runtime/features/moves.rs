@@ -52,11 +52,16 @@ impl<K: Kernel> Core<K> {
                     self.with_pubsub(|pubsub| pubsub.invalidate_broadcast_clients());
                 }
                 moves::Action::Broadcast(message) => {
-                    self.placement.cores().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Move(message)));
+                    self.placement.cores().for_each(|core| {
+                        self.mesh
+                            .put(core, Channel::Ask, MeshMessage::Move(message))
+                    });
                 }
                 moves::Action::Spawn(sender) => {
                     let shared = self.shared.clone();
-                    self.raft().spawn(move |network| async move { sender.run(network, &shared.groups).await });
+                    self.raft().spawn(move |network| async move {
+                        sender.run(network, &shared.groups).await
+                    });
                 }
             }
         }
@@ -66,16 +71,24 @@ impl<K: Kernel> Core<K> {
     /// Runs on members in each iteration, before new requests are parsed.
     #[inline(never)]
     pub(crate) fn poll_moves(&mut self) {
-        // Sends the blocked clients that the gate would not admit through it again. Returns whether there were any.
+        // Sends the blocked clients that the gate would not admit through it again. Returns whether
+        // there were any.
         let retry_unserved_waits = |core: &mut Self| {
-            let unserved = core.blocked.clients_where(|request| !core.moves.admits(request));
-            unserved.iter().for_each(|id| core.with_waits(|waits| waits.retry(*id)));
+            let unserved = core
+                .blocked
+                .clients_where(|request| !core.moves.admits(request));
+            unserved
+                .iter()
+                .for_each(|id| core.with_waits(|waits| waits.retry(*id)));
             !unserved.is_empty()
         };
         if self.transfer.is_available() && self.moves.has_work(&self.executor.shard) {
             self.with_moves(|moves| moves.advance());
         }
-        if let Some(change) = self.moves.poll_gate(&self.shared.moves, &self.shared.groups, self.now.monotonic) {
+        if let Some(change) =
+            self.moves
+                .poll_gate(&self.shared.moves, &self.shared.groups, self.now.monotonic)
+        {
             if change.is_newly_fenced {
                 self.with_pubsub(|pubsub| pubsub.invalidate_all());
             }
@@ -83,15 +96,30 @@ impl<K: Kernel> Core<K> {
                 retry_unserved_waits(self);
                 // The PSYNC stream cannot express a move, so its replicas need a full sync.
                 self.replication.invalidate_backlog();
-                let replicas: Vec<ConnId> = self.clients.iter().filter(|conn| conn.modes.has(Modes::REPLICA)).map(|conn| conn.id).collect();
+                let replicas: Vec<ConnId> = self
+                    .clients
+                    .iter()
+                    .filter(|conn| conn.modes.has(Modes::REPLICA))
+                    .map(|conn| conn.id)
+                    .collect();
                 replicas.into_iter().for_each(|id| self.close(id));
             }
-            self.moves.take_held_clients().into_iter().for_each(|id| self.unstall(id, Stalls::PAUSE));
+            self.moves
+                .take_held_clients()
+                .into_iter()
+                .for_each(|id| self.unstall(id, Stalls::PAUSE));
         }
-        let admitted = || self.clients.iter().flat_map(pending_replies).chain(self.txn.operation_handles()).collect();
+        let admitted = || {
+            self.clients
+                .iter()
+                .flat_map(pending_replies)
+                .chain(self.txn.operation_handles())
+                .collect()
+        };
         let is_running = |handle: &ReplyHandle| {
-            self.clients.get(handle.conn).is_some_and(|conn| conn.owes(handle.sequence) && !is_idle_wait(conn, handle.sequence))
-                || self.txn.operation_handles().any(|other| other == *handle)
+            self.clients.get(handle.conn).is_some_and(|conn| {
+                conn.owes(handle.sequence) && !is_idle_wait(conn, handle.sequence)
+            }) || self.txn.operation_handles().any(|other| other == *handle)
         };
         if self.moves.is_drained(admitted, is_running)
             && !retry_unserved_waits(self)
@@ -101,11 +129,25 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Handles a call of the coordinator or a sender. Evicts keys if it brings data that does not fit.
-    pub(super) fn on_move_request(&mut self, GroupRequest { partition, body, responder, .. }: GroupRequest) {
-        let Some(import) = self.with_moves(|moves| moves.on_call(PartitionId(partition), &body, &responder)) else { return };
+    /// Handles a call of the coordinator or a sender. Evicts keys if it brings data that does not
+    /// fit.
+    pub(super) fn on_move_request(
+        &mut self,
+        GroupRequest {
+            partition,
+            body,
+            responder,
+            ..
+        }: GroupRequest,
+    ) {
+        let Some(import) =
+            self.with_moves(|moves| moves.on_call(PartitionId(partition), &body, &responder))
+        else {
+            return;
+        };
         let (max, now) = (self.executor.settings.memory_bytes_max, self.now_ms());
-        let mut can_evict = self.executor.shard.eviction() != Eviction::NoEviction && import.bytes <= max;
+        let mut can_evict =
+            self.executor.shard.eviction() != Eviction::NoEviction && import.bytes <= max;
         for _ in 0..EVICTION_SLICES_MAX {
             if can_evict && self.executor.shard.is_over_budget() {
                 can_evict = self.executor.has_room(now);
@@ -113,7 +155,11 @@ impl<K: Kernel> Core<K> {
             }
         }
         let memory = (self.publish_charged_memory(), max);
-        let (used, max) = if self.shared.spill.has_relief() { self.shared.spill.add_to(memory) } else { memory };
+        let (used, max) = if self.shared.spill.has_relief() {
+            self.shared.spill.add_to(memory)
+        } else {
+            memory
+        };
         let fits = import.check_memory(used, max, can_evict);
         if let Some(clock_ms) = import.clock_ms.filter(|_| fits.is_ok()) {
             self.raise_clock(clock_ms);
@@ -149,26 +195,43 @@ impl Sessions for Clients {
             is_gateway: conn.is_gateway(),
             uses_per_core_port: conn.modes.has(Modes::CLUSTER_PORT),
             is_tls: conn.tls.is_some(),
-            transaction: multi.map(|multi| (multi.queued(), multi.watched().iter().map(|watched| Slot::of(&watched.key.1)))),
+            transaction: multi.map(|multi| {
+                (
+                    multi.queued(),
+                    multi
+                        .watched()
+                        .iter()
+                        .map(|watched| Slot::of(&watched.key.1)),
+                )
+            }),
         })
     }
 }
 
 fn pending_replies(conn: &Connection) -> impl Iterator<Item = ReplyHandle> {
-    (0..conn.pending.len() as u32).map(|offset| ReplyHandle { conn: conn.id, sequence: conn.sequence_front.wrapping_add(offset) })
+    (0..conn.pending.len() as u32).map(|offset| ReplyHandle {
+        conn: conn.id,
+        sequence: conn.sequence_front.wrapping_add(offset),
+    })
 }
 
-/// Whether a reply may take indefinitely: that of a blocked client, or of a command without keys such as `WAIT`.
+/// Whether a reply may take indefinitely: that of a blocked client, or of a command without keys
+/// such as `WAIT`.
 fn is_idle_wait(conn: &Connection, sequence: u32) -> bool {
     let uses_no_keys = |number: u16| {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
-        let has_indirect_keys = matches!(properties_of(number).action, Action::Exec | Action::Namespace(NamespaceAction::Erase));
-        // A service command stalls like this only while it waits for other requests, which are drained themselves.
+        let has_indirect_keys = matches!(
+            properties_of(number).action,
+            Action::Exec | Action::Namespace(NamespaceAction::Erase)
+        );
+        // A service command stalls like this only while it waits for other requests, which are
+        // drained themselves.
         (!matches!(command.handler, Handler::Shard(_)) || command.flags.has(Flags::SERVICE))
             && command.keys == Keys::None
             && !has_indirect_keys
     };
     // Such a command stalls its connection, so no reply is reserved after it.
-    (conn.stalls.has(Stalls::WAIT) || (conn.stalls.has(Stalls::JOINT) && conn.last_command.is_some_and(uses_no_keys)))
+    (conn.stalls.has(Stalls::WAIT)
+        || (conn.stalls.has(Stalls::JOINT) && conn.last_command.is_some_and(uses_no_keys)))
         && !conn.is_owed_since(sequence.wrapping_add(1))
 }

@@ -7,7 +7,9 @@ use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::clients::Clients;
 use crate::net::connection::Modes;
-use crate::psync::primary::{Action, Connections, Context, PsyncMessage, Queues, SharedShutdown, Socket};
+use crate::psync::primary::{
+    Action, Connections, Context, PsyncMessage, Queues, SharedShutdown, Socket,
+};
 use crate::psync::replica::state::{READ_ONLY, ReadRestriction};
 use crate::psync::replica::{ReplicaControl, Server};
 use crate::runtime::core::Core;
@@ -50,8 +52,16 @@ impl<K: Kernel> Core<K> {
             match action {
                 Action::Close(conn) => self.close(conn),
                 Action::Defer(from, message) => self.transfer.defer_psync_message(from, message),
-                Action::ReportReplicas { handle, replicas, is_enough } => {
-                    self.commands.set_timeout_reply(handle, format!(":{replicas}\r\n").into_bytes(), is_enough);
+                Action::ReportReplicas {
+                    handle,
+                    replicas,
+                    is_enough,
+                } => {
+                    self.commands.set_timeout_reply(
+                        handle,
+                        format!(":{replicas}\r\n").into_bytes(),
+                        is_enough,
+                    );
                 }
             }
         }
@@ -59,11 +69,24 @@ impl<K: Kernel> Core<K> {
 
     /// The periodic replication tick, ten times per second.
     pub(crate) fn replica_tick(&mut self) {
-        if let Some(in_sync) = self.replication.tick(self.now.monotonic, &self.executor.settings) {
-            self.shared.publish_replicas(self.id, in_sync + self.shared.replica_set.responsive_members(&self.executor.settings));
+        if let Some(in_sync) = self
+            .replication
+            .tick(self.now.monotonic, &self.executor.settings)
+        {
+            self.shared.publish_replicas(
+                self.id,
+                in_sync
+                    + self
+                        .shared
+                        .replica_set
+                        .responsive_members(&self.executor.settings),
+            );
         }
         self.with_psync(|psync| psync.check_replicas());
-        for handle in self.replication.take_waits(|handle| !self.commands.is_gathering(handle)) {
+        for handle in self
+            .replication
+            .take_waits(|handle| !self.commands.is_gathering(handle))
+        {
             self.with_psync(|psync| psync.cancel_wait(handle));
         }
     }
@@ -76,30 +99,46 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The error for a request that this server rejects as a replica.
-    pub(crate) fn replica_error(&mut self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
+    pub(crate) fn replica_error(
+        &mut self,
+        id: ConnId,
+        request: &Request,
+    ) -> Option<Cow<'static, str>> {
         if self.member.is_member() {
             return self.member_error(id, request);
         }
         self.executor.settings.origin.as_ref()?;
-        let writes = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
-        if self.is_read_only() && (writes(request) || self.clients.queued_by(id, request).iter().any(writes)) {
+        let writes = |request: &Request| {
+            COMMANDS_BY_NUMBER[usize::from(request.command)]
+                .flags
+                .has(Flags::WRITE)
+        };
+        if self.is_read_only()
+            && (writes(request) || self.clients.queued_by(id, request).iter().any(writes))
+        {
             return Some(READ_ONLY.into());
         }
         let restriction = self.read_restriction()?;
-        let hides = |request: &Request| restriction.hides(COMMANDS_BY_NUMBER[usize::from(request.command)]);
-        (hides(request) || self.clients.queued_by(id, request).iter().any(hides)).then(|| restriction.text().into())
+        let hides =
+            |request: &Request| restriction.hides(COMMANDS_BY_NUMBER[usize::from(request.command)]);
+        (hides(request) || self.clients.queued_by(id, request).iter().any(hides))
+            .then(|| restriction.text().into())
     }
 
     /// Applies a change of primary. Call before `settings` take effect.
     pub(crate) fn follow(&mut self, settings: &Settings) {
         let begins = settings.origin.is_some() && self.executor.settings.origin.is_none();
-        // A read-only replica leaves expiry to its primary. A writable one must expire keys that the primary does not know.
-        self.executor.shard.keep_expired(settings.origin.is_some() && settings.replica_read_only);
+        // A read-only replica leaves expiry to its primary. A writable one must expire keys that
+        // the primary does not know.
+        self.executor
+            .shard
+            .keep_expired(settings.origin.is_some() && settings.replica_read_only);
         self.configure_member(settings);
         if begins {
             self.leave_all_waits(UnblockReason::Follows);
         }
-        self.shared.publish_follows(self.id, settings.origin.is_some());
+        self.shared
+            .publish_follows(self.id, settings.origin.is_some());
         if self.id == CoreId(0) {
             self.shared.following.apply(settings, self.now.wall.0);
         }
@@ -121,7 +160,8 @@ impl<K: Kernel> Core<K> {
                 self.complete_reply(handle, format!("-ERR {why}\r\n").as_bytes());
                 self.end_gather_stall(handle.conn);
             } else {
-                // Complete the reserved reply as empty; the scatter-gather sends the real one after it.
+                // Complete the reserved reply as empty; the scatter-gather sends the real one after
+                // it.
                 self.complete_reply(handle, b"");
                 tracing::info!(target: "engine::psync::replica::state", "promoted to primary");
                 self.set_primary(handle.conn, None);
@@ -131,15 +171,27 @@ impl<K: Kernel> Core<K> {
 
     /// Sets or clears the primary on every core, then replies.
     pub(crate) fn set_primary(&mut self, id: ConnId, origin: Option<Origin>) {
-        let change = |now: &Arc<Settings>| Ok::<_, Infallible>(Arc::new(Settings { origin, ..Settings::clone(now) }));
+        let change = |now: &Arc<Settings>| {
+            Ok::<_, Infallible>(Arc::new(Settings {
+                origin,
+                ..Settings::clone(now)
+            }))
+        };
         let Ok(settings) = self.shared.settings.change(&self.executor.settings, change);
-        self.scatter(id, ShardQuery::Settings(settings), Box::new(|_, _, _, reply| reply.ok()));
+        self.scatter(
+            id,
+            ShardQuery::Settings(settings),
+            Box::new(|_, _, _, reply| reply.ok()),
+        );
     }
 
     /// Runs the primary's replication work, once per event-loop iteration.
     #[inline]
     pub(crate) fn replicate(&mut self) {
-        if self.replication.needs_poll(&self.executor.effects, self.now.monotonic) {
+        if self
+            .replication
+            .needs_poll(&self.executor.effects, self.now.monotonic)
+        {
             self.with_psync(|psync| psync.poll());
         }
     }
@@ -147,12 +199,17 @@ impl<K: Kernel> Core<K> {
     /// Whether there are fewer replicas than `min-replicas-to-write` requires.
     #[inline]
     pub(crate) fn lacks_replicas(&self) -> bool {
-        self.executor.settings.replicas_min > 0 && self.shared.replicas_following() < u64::from(self.executor.settings.replicas_min)
+        self.executor.settings.replicas_min > 0
+            && self.shared.replicas_following() < u64::from(self.executor.settings.replicas_min)
     }
 
     #[inline]
     pub(crate) fn read_restriction(&self) -> Option<ReadRestriction> {
-        ReadRestriction::of(&self.executor.settings, &self.shared.following, self.member.is_gated())
+        ReadRestriction::of(
+            &self.executor.settings,
+            &self.shared.following,
+            self.member.is_gated(),
+        )
     }
 }
 
@@ -186,7 +243,8 @@ impl Connections for Clients {
     }
 
     fn peer_text(&self, conn: ConnId, kernel: &impl Kernel, settings: &Settings) -> String {
-        self.get(conn).map_or_else(String::new, |conn| conn.peer_text(kernel, settings))
+        self.get(conn)
+            .map_or_else(String::new, |conn| conn.peer_text(kernel, settings))
     }
 }
 

@@ -16,13 +16,17 @@ impl Envelope for MeshMessage {
     #[inline]
     fn wrap(message: PubsubMessage) -> MeshMessage {
         match message {
-            PubsubMessage::Publication(handle, publication) => MeshMessage::Publication(handle, publication),
+            PubsubMessage::Publication(handle, publication) => {
+                MeshMessage::Publication(handle, publication)
+            }
             PubsubMessage::Heard(handle, receivers) => MeshMessage::Heard(handle, receivers),
             PubsubMessage::Tracked(handle) => MeshMessage::Tracked(handle),
             PubsubMessage::Cached(client, keys) => MeshMessage::Cached(client, keys),
             PubsubMessage::Listen(client, prefixes) => MeshMessage::Listen(client, prefixes),
             PubsubMessage::Stale(conn, keys, concern) => MeshMessage::Stale(conn, keys, concern),
-            PubsubMessage::Redirected(conn, client, keys) => MeshMessage::Redirected(conn, client, keys),
+            PubsubMessage::Redirected(conn, client, keys) => {
+                MeshMessage::Redirected(conn, client, keys)
+            }
             PubsubMessage::RedirectLost(conn) => MeshMessage::RedirectLost(conn),
             PubsubMessage::TrimTracking => MeshMessage::TrimTracking,
         }
@@ -32,7 +36,10 @@ impl Envelope for MeshMessage {
 impl<K: Kernel> Core<K> {
     /// Runs one pub/sub or tracking step, then carries out its actions.
     #[inline(never)]
-    pub(crate) fn with_pubsub<R>(&mut self, step: impl FnOnce(&mut Context<'_, K, MeshMessage>) -> R) -> R {
+    pub(crate) fn with_pubsub<R>(
+        &mut self,
+        step: impl FnOnce(&mut Context<'_, K, MeshMessage>) -> R,
+    ) -> R {
         self.timers.end_quiet();
         let shared = &*self.shared;
         let mut context = Context {
@@ -53,7 +60,9 @@ impl<K: Kernel> Core<K> {
             peers: shared.replica_set.handle(),
             is_demoting: self.member.is_demoting(),
             is_in_other_group: &|slot| {
-                shared.groups.view().is_some_and(|view| shared.moves.owner(&view, PartitionId::of(slot)) != view.own)
+                shared.groups.view().is_some_and(|view| {
+                    shared.moves.owner(&view, PartitionId::of(slot)) != view.own
+                })
             },
             actions: Vec::new(),
         };
@@ -69,7 +78,8 @@ impl<K: Kernel> Core<K> {
         match action {
             Action::Close(id) => self.close(id),
             Action::CloseOverLimit(id) => {
-                self.executor.metrics.closed_output_over_limit += u64::from(self.clients.get(id).is_some());
+                self.executor.metrics.closed_output_over_limit +=
+                    u64::from(self.clients.get(id).is_some());
                 self.close(id);
             }
             Action::SendRest(id, rest) => self.send_rest(id, rest, 0),
@@ -78,18 +88,27 @@ impl<K: Kernel> Core<K> {
             Action::DeliverPushes => {
                 let mut bytes_left = self.mesh.push_bytes(self.id);
                 while let Some(push) = self.mesh.next_push(&mut bytes_left) {
-                    let outer = self.pubsub.replace_cause(push.cause.map(|handle| (self.id, handle)));
+                    let outer = self
+                        .pubsub
+                        .replace_cause(push.cause.map(|handle| (self.id, handle)));
                     self.on_message(push.from, push.message, None);
                     self.pubsub.replace_cause(outer);
                 }
             }
-            Action::SendKeyPushes(pushes) => self.with_pubsub(|pubsub| pubsub.send_key_pushes(pushes)),
-            Action::PublishAfter(until, publication) => self.after_commit(until, CommitWaiter::Publication(None, publication)),
-            Action::NotifyAfter(until, group, pushes) => self.after_commit(until, CommitWaiter::Notifications(group, pushes)),
+            Action::SendKeyPushes(pushes) => {
+                self.with_pubsub(|pubsub| pubsub.send_key_pushes(pushes))
+            }
+            Action::PublishAfter(until, publication) => {
+                self.after_commit(until, CommitWaiter::Publication(None, publication))
+            }
+            Action::NotifyAfter(until, group, pushes) => {
+                self.after_commit(until, CommitWaiter::Notifications(group, pushes))
+            }
         }
     }
 
-    /// Delivers the pushes that other cores have sent so far. Call it between receiving any input and acting on it.
+    /// Delivers the pushes that other cores have sent so far. Call it between receiving any input
+    /// and acting on it.
     #[inline]
     pub(crate) fn poll_pushes(&mut self) {
         if self.mesh.push_bytes(self.id) > 0 {
@@ -97,17 +116,27 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Sends another subsystem's message through a core's push queue, or handles it directly if that is this core.
+    /// Sends another subsystem's message through a core's push queue, or handles it directly if
+    /// that is this core.
     pub(crate) fn send_push(&mut self, to: CoreId, message: MeshMessage, bytes: usize) {
-        if to == self.id { self.on_message(to, message, None) } else { self.mesh.push(to, message, self.pubsub.cause_on(to), bytes) }
+        if to == self.id {
+            self.on_message(to, message, None)
+        } else {
+            self.mesh.push(to, message, self.pubsub.cause_on(to), bytes)
+        }
     }
 
     /// Flushes the queued messages of a limited number of subscribers.
     pub(crate) fn flush_subscribers(&mut self) {
         self.pubsub.renew_delivery_budget();
         for _ in 0..FLUSHES_PER_ITERATION {
-            let Some(id) = self.pubsub.next_subscriber() else { return };
-            let Some(subscriber) = self.connection(id).and_then(|conn| conn.ear.as_deref_mut()) else { continue };
+            let Some(id) = self.pubsub.next_subscriber() else {
+                return;
+            };
+            let Some(subscriber) = self.connection(id).and_then(|conn| conn.ear.as_deref_mut())
+            else {
+                continue;
+            };
             subscriber.is_queued = false;
             if subscriber.told_bytes() > 0 {
                 self.flush(id, &mut Vec::new());
@@ -116,14 +145,29 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn publish_keyspace_events(&mut self, events: Vec<KeyspaceEvent>) {
-        events.into_iter().for_each(|event| self.with_pubsub(|pubsub| pubsub.publish_event(event)))
+        events
+            .into_iter()
+            .for_each(|event| self.with_pubsub(|pubsub| pubsub.publish_event(event)))
     }
 
     /// Call after a request has run. Tracks its keys if it was marked.
     #[inline]
-    pub(crate) fn end_tracked(&mut self, from: CoreId, handle: ReplyHandle, keys: impl FnOnce() -> Vec<Box<[u8]>>) {
+    pub(crate) fn end_tracked(
+        &mut self,
+        from: CoreId,
+        handle: ReplyHandle,
+        keys: impl FnOnce() -> Vec<Box<[u8]>>,
+    ) {
         if self.tracking.take_mark(from, handle) {
-            self.with_pubsub(|pubsub| pubsub.remember_keys(TrackingClient { core: from, conn: handle.conn }, &keys()));
+            self.with_pubsub(|pubsub| {
+                pubsub.remember_keys(
+                    TrackingClient {
+                        core: from,
+                        conn: handle.conn,
+                    },
+                    &keys(),
+                )
+            });
         }
     }
 
@@ -148,11 +192,14 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Invalidates the keys that a connection's transaction wrote after one of its scripts had read them.
+    /// Invalidates the keys that a connection's transaction wrote after one of its scripts had read
+    /// them.
     pub(crate) fn invalidate_script_reads(&mut self, id: ConnId, outcome: &Outcome) {
         if let Outcome::Done(replies) = outcome {
             for keys in replies.script_reads.invalidations() {
-                self.with_pubsub(|pubsub| pubsub.on_invalidation(id, keys, Concern::Read { is_own: true }));
+                self.with_pubsub(|pubsub| {
+                    pubsub.on_invalidation(id, keys, Concern::Read { is_own: true })
+                });
             }
         }
     }

@@ -17,15 +17,24 @@ impl<K: Kernel> Core<K> {
     /// Lends the links their context, and sends their replies.
     #[inline(never)]
     pub(crate) fn with_regions<R>(&mut self, step: impl FnOnce(&mut Context<'_>) -> R) -> R {
-        let may_write = self.may_write_stores() && !self.groups.awaits_map() && !delays_maintenance(self.spiller.as_deref());
-        let (partitions, is_member) = (self.placement.partitions_of(self.id), self.member.is_member());
+        let may_write = self.may_write_stores()
+            && !self.groups.awaits_map()
+            && !delays_maintenance(self.spiller.as_deref());
+        let (partitions, is_member) = (
+            self.placement.partitions_of(self.id),
+            self.member.is_member(),
+        );
         let mut context = Context {
             worker: &mut self.regions,
             host: &mut self.executor,
             node: self.shared.clone(),
             core: self.id.0,
             partitions: partitions.clone(),
-            is_served: &|id: PartitionId| may_write && partitions.contains(&id.0) && (!is_member || self.moves.serves_partition(id)),
+            is_served: &|id: PartitionId| {
+                may_write
+                    && partitions.contains(&id.0)
+                    && (!is_member || self.moves.serves_partition(id))
+            },
             term: is_member.then(|| self.member.term()),
             now_ms: self.now.wall.0,
             now_ns: self.now.monotonic.0,
@@ -42,9 +51,15 @@ impl<K: Kernel> Core<K> {
 
 /// One core's part of `SINK READ`, whose only argument here is the cursor.
 pub(crate) fn read_sink(cx: &mut Context<'_>, request: &Request) -> ShardResponse {
-    let page = cx.host.shard().read_sink(request.db, request.args().get(0), cx.is_served, cx.now_ms);
+    let page =
+        cx.host
+            .shard()
+            .read_sink(request.db, request.args().get(0), cx.is_served, cx.now_ms);
     cx.host.log_changes(cx.now_ms);
-    ShardResponse::Reply { bytes: page.unwrap_or_default().encode(Vec::new()), keys: 0 }
+    ShardResponse::Reply {
+        bytes: page.unwrap_or_default().encode(Vec::new()),
+        keys: 0,
+    }
 }
 
 impl Node for SharedState {

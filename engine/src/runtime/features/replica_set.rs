@@ -21,9 +21,11 @@ use shards::command::COMMANDS_BY_NUMBER;
 use shards::wire::Reply;
 use std::borrow::Cow;
 
-const FOLLOWER: &str = "READONLY this node is a follower: use the leader, or send READONLY to accept stale reads";
+const FOLLOWER: &str =
+    "READONLY this node is a follower: use the leader, or send READONLY to accept stale reads";
 
-/// Borrows the member's context from a [`Core`]. This is a macro so that the kernel can be borrowed at the same time.
+/// Borrows the member's context from a [`Core`]. This is a macro so that the kernel can be borrowed
+/// at the same time.
 macro_rules! member {
     ($core:expr) => {
         $crate::replica_set::Context {
@@ -60,7 +62,9 @@ impl<K: Kernel> Core<K> {
                         self.complete_reply(handle, b"");
                     }
                 }
-                Event::Broadcast(message) => self.with_pubsub(|pubsub| pubsub.on_peer_publication(&message)),
+                Event::Broadcast(message) => {
+                    self.with_pubsub(|pubsub| pubsub.on_peer_publication(&message))
+                }
                 Event::GroupRequest(request) => self.groups.push(request),
                 Event::StatusChanged => self.poll_cluster(),
                 other => member!(self).receive(other),
@@ -70,31 +74,56 @@ impl<K: Kernel> Core<K> {
             member!(self).publish_index();
             self.release_committed();
         }
-        while member!(self).next_round().is_some_and(|steps| steps.iter().all(|step| self.run_role_step(*step))) {
+        while member!(self)
+            .next_round()
+            .is_some_and(|steps| steps.iter().all(|step| self.run_role_step(*step)))
+        {
             member!(self).finish_round();
         }
         if let Some(total) = member!(self).offer_batches() {
-            self.placement.cores().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Replay(total)));
+            self.placement.cores().for_each(|core| {
+                self.mesh
+                    .put(core, Channel::Ask, MeshMessage::Replay(total))
+            });
         }
         if self.member.is_passive() {
             self.poll_follower();
         }
         member!(self).step_digests();
         self.poll_groups();
-        if self.transfer.is_available() && self.knows_users() && self.member.adopts_definitions(&self.shared.replica_set) {
+        if self.transfer.is_available()
+            && self.knows_users()
+            && self.member.adopts_definitions(&self.shared.replica_set)
+        {
             self.apply_settings(self.shared.settings.get(&self.executor.settings));
         }
-        if self.member.update_gate(&self.shared.replica_set, self.now.monotonic, self.groups.awaits_map()) {
+        if self.member.update_gate(
+            &self.shared.replica_set,
+            self.now.monotonic,
+            self.groups.awaits_map(),
+        ) {
             // Those that wait for another reason stall again.
-            let held: Vec<ConnId> = self.clients.iter().filter(|conn| conn.stalls.has(Stalls::PAUSE)).map(|conn| conn.id).collect();
-            held.into_iter().for_each(|id| self.unstall(id, Stalls::PAUSE));
+            let held: Vec<ConnId> = self
+                .clients
+                .iter()
+                .filter(|conn| conn.stalls.has(Stalls::PAUSE))
+                .map(|conn| conn.id)
+                .collect();
+            held.into_iter()
+                .for_each(|id| self.unstall(id, Stalls::PAUSE));
         }
-        for (handle, reply, is_met) in self.member.poll_waits(self.shared.replica_set.raft(), |handle| self.commands.is_gathering(handle)) {
+        for (handle, reply, is_met) in self
+            .member
+            .poll_waits(self.shared.replica_set.raft(), |handle| {
+                self.commands.is_gathering(handle)
+            })
+        {
             self.commands.set_timeout_reply(handle, reply, is_met);
         }
     }
 
-    /// Keeps a wrong system clock out of the entry clock, and returns a follower to one that was corrected.
+    /// Keeps a wrong system clock out of the entry clock, and returns a follower to one that was
+    /// corrected.
     fn guard_clock(&mut self) {
         let ceiling_ms = self.raft().clock_ceiling_ms();
         self.entry_clock.set_ceiling(ceiling_ms);
@@ -126,15 +155,26 @@ impl<K: Kernel> Core<K> {
                     Clients::Watching => watches_keys(conn),
                     Clients::Waiting => conn.modes.has(Modes::REPLICA) || waits_for_data(conn),
                 };
-                for id in self.clients.iter().filter(is_affected).map(|conn| conn.id).collect::<Vec<_>>() {
+                for id in self
+                    .clients
+                    .iter()
+                    .filter(is_affected)
+                    .map(|conn| conn.id)
+                    .collect::<Vec<_>>()
+                {
                     self.flush(id, &mut Vec::new());
                     self.close(id);
                 }
             }
-            Step::ApplySettings => self.apply_settings(self.shared.settings.get(&self.executor.settings)),
+            Step::ApplySettings => {
+                self.apply_settings(self.shared.settings.get(&self.executor.settings))
+            }
             Step::PublishReplayed => {
                 let changed = self.member.take_changes();
-                self.publish_changes(Changed { system_records: true, ..changed });
+                self.publish_changes(Changed {
+                    system_records: true,
+                    ..changed
+                });
                 member!(self).publish_position();
             }
             Step::BeginTerm => {
@@ -147,10 +187,17 @@ impl<K: Kernel> Core<K> {
                 self.executor.shard.resume_stores();
                 self.with_moves(|moves| moves.reset(true));
                 self.replication.invalidate_backlog();
-                let (configured, group) = (self.member.startup_settings().clone(), self.shared.groups.view().map(|view| view.own));
+                let (configured, group) = (
+                    self.member.startup_settings().clone(),
+                    self.shared.groups.view().map(|view| view.own),
+                );
                 if self.with_system(|system| system.log_rescue_user(&configured, group)) {
-                    // The user takes effect before it commits, since this node's configuration vouches for it.
-                    self.publish_changes(Changed { system_records: true, ..Changed::default() });
+                    // The user takes effect before it commits, since this node's configuration
+                    // vouches for it.
+                    self.publish_changes(Changed {
+                        system_records: true,
+                        ..Changed::default()
+                    });
                 }
                 // Before any core leads, because what its stores log first depends on the level.
                 self.with_system(|system| system.choose_first_level());
@@ -167,12 +214,19 @@ impl<K: Kernel> Core<K> {
                 return member!(self).commit_all();
             }
             Step::ResetClock => {
-                if member!(self).accepts_clock_reset(&self.kernel, || self.shared.groups.view().is_some_and(|view| view.map.is_moving())) {
+                if member!(self).accepts_clock_reset(&self.kernel, || {
+                    self.shared
+                        .groups
+                        .view()
+                        .is_some_and(|view| view.map.is_moving())
+                }) {
                     let now_ms = self.now.wall.0;
                     for partition in self.placement.partitions_of(self.id).map(PartitionId) {
                         self.executor.shard.expire_partition(partition, now_ms);
                         self.executor.tell_removed(now_ms);
-                        self.executor.journal.log_partition_expiry(partition, now_ms);
+                        self.executor
+                            .journal
+                            .log_partition_expiry(partition, now_ms);
                     }
                     self.run_key_hooks();
                     self.rewind_clock();
@@ -184,11 +238,15 @@ impl<K: Kernel> Core<K> {
             Step::AbandonUncommitted => {
                 self.txn.abort_scripts();
                 self.commit_queue.retain(|waiter| match waiter {
-                    CommitWaiter::Publication(publisher, _) => publisher.is_some_and(|handle| self.clients.get(handle.conn).is_some()),
+                    CommitWaiter::Publication(publisher, _) => {
+                        publisher.is_some_and(|handle| self.clients.get(handle.conn).is_some())
+                    }
                     CommitWaiter::Notifications(..) | CommitWaiter::Users(_) => false,
                     _ => true,
                 });
-                self.wal.replicated_mut().discard(&mut self.executor.journal);
+                self.wal
+                    .replicated_mut()
+                    .discard(&mut self.executor.journal);
                 self.release_committed();
             }
             Step::EndTerm => {
@@ -231,11 +289,14 @@ impl<K: Kernel> Core<K> {
             return;
         }
         self.release_committed();
-        // A script on a follower blocks replay, which the winner of an election must finish before anyone can write.
+        // A script on a follower blocks replay, which the winner of an election must finish before
+        // anyone can write.
         if self.txn.has_suspended() && self.raft().is_elected() {
             self.txn.abort_scripts();
         }
-        let Some(replay) = member!(self).poll_replay() else { return };
+        let Some(replay) = member!(self).poll_replay() else {
+            return;
+        };
         if replay != Replay::Behind {
             let changed = self.member.take_changes();
             self.publish_changes(changed);
@@ -262,7 +323,11 @@ impl<K: Kernel> Core<K> {
         if changed.system_records && self.owns_system_records() {
             persistence::counter_floor::adopt(&self.executor.shard);
             let stored = self.executor.shard.system_records();
-            if let Err(error) = self.shared.definitions().follow(stored, self.member.startup_settings()) {
+            if let Err(error) = self
+                .shared
+                .definitions()
+                .follow(stored, self.member.startup_settings())
+            {
                 self.wal.fail(error.to_string());
             }
             if !stored.is_empty() {
@@ -283,7 +348,9 @@ impl<K: Kernel> Core<K> {
         member!(self).configure(settings);
         if self.member.is_following() {
             // Replay does not know which event a change stands for.
-            self.executor.notices.set_classes(shards::events::Classes::default());
+            self.executor
+                .notices
+                .set_classes(shards::events::Classes::default());
             self.update_key_hooks();
         }
     }
@@ -300,31 +367,61 @@ impl<K: Kernel> Core<K> {
     /// Publishes what the other members compare with their own configuration.
     pub(crate) fn report_profile(&self) {
         let shared = &self.shared;
-        let unspillable_bytes = (!shared.spill.has_relief()).then(|| shared.memory_accounts.charged_bytes() as u64);
+        let unspillable_bytes =
+            (!shared.spill.has_relief()).then(|| shared.memory_accounts.charged_bytes() as u64);
         let now_s = (self.now.wall.0 / 1000) as i64;
-        let has_expired_certificate = shared.certificates.get().iter().any(|(_, expiry_s)| *expiry_s <= now_s);
+        let has_expired_certificate = shared
+            .certificates
+            .get()
+            .iter()
+            .any(|(_, expiry_s)| *expiry_s <= now_s);
         shared.replica_set.inherit_fork(&shared.catalog);
         let forked_ms = shared.catalog.get().fork().local_ms();
-        shared.replica_set.report_profile(&self.executor.settings, unspillable_bytes, has_expired_certificate, forked_ms);
+        shared.replica_set.report_profile(
+            &self.executor.settings,
+            unspillable_bytes,
+            has_expired_certificate,
+            forked_ms,
+        );
     }
 
-    /// Whether a request must wait for the gate to change. If only its reply must wait, this arranges that.
+    /// Whether a request must wait for the gate to change. If only its reply must wait, this
+    /// arranges that.
     pub(crate) fn waits_for_leadership(&mut self, id: ConnId, request: &Request) -> bool {
         if !self.member.may_hold() {
             return false;
         }
         let queued = self.clients.queued_by(id, request);
-        let Some(conn) = self.clients.get_mut(id).filter(|conn| conn.authenticated) else { return false };
-        self.member.holds(&client(conn, queued), request, || conn.reserve_reply())
+        let Some(conn) = self.clients.get_mut(id).filter(|conn| conn.authenticated) else {
+            return false;
+        };
+        self.member
+            .holds(&client(conn, queued), request, || conn.reserve_reply())
     }
 
     /// The error for a request that this member may not run.
-    pub(crate) fn member_error(&mut self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
-        let sender = || Some(client(self.clients.get(id)?, self.clients.queued_by(id, request)));
-        match self.member.refusal(&self.shared.replica_set, request, sender)? {
+    pub(crate) fn member_error(
+        &mut self,
+        id: ConnId,
+        request: &Request,
+    ) -> Option<Cow<'static, str>> {
+        let sender = || {
+            Some(client(
+                self.clients.get(id)?,
+                self.clients.queued_by(id, request),
+            ))
+        };
+        match self
+            .member
+            .refusal(&self.shared.replica_set, request, sender)?
+        {
             Refusal::Error(error) => Some(error),
             Refusal::NoLeader(error) => {
-                super::cluster::disconnect_if_isolated(&self.shared.cluster, self.id, self.clients.get_mut(id)?);
+                super::cluster::disconnect_if_isolated(
+                    &self.shared.cluster,
+                    self.id,
+                    self.clients.get_mut(id)?,
+                );
                 Some(error.into())
             }
             Refusal::NotLeader { is_read } => self
@@ -334,9 +431,15 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Replies once `target` has every earlier write of any core, or at `until` with the copies that exist by then.
+    /// Replies once `target` has every earlier write of any core, or at `until` with the copies
+    /// that exist by then.
     pub(crate) fn wait_for_members(&mut self, id: ConnId, target: WaitTarget, until: MonotonicNs) {
-        let none = move || target.reply(Synced { local: false, replicas: 0 });
+        let none = move || {
+            target.reply(Synced {
+                local: false,
+                replicas: 0,
+            })
+        };
         if self.connection(id).is_none() {
             // A script cannot block, and its writes are not logged before it ends.
             return self.wait_for_timeout(id, NEVER, none());
@@ -362,18 +465,37 @@ impl<K: Kernel> Core<K> {
 }
 
 fn client(conn: &Connection, queued: Vec<Request>) -> Client {
-    let (is_read_only, uses_cluster_port) = (conn.modes.has(Modes::READONLY), conn.modes.has(Modes::CLUSTER_PORT));
-    Client { id: conn.id, is_read_only, is_gateway: conn.is_gateway(), uses_cluster_port, watches_keys: watches_keys(conn), queued }
+    let (is_read_only, uses_cluster_port) = (
+        conn.modes.has(Modes::READONLY),
+        conn.modes.has(Modes::CLUSTER_PORT),
+    );
+    Client {
+        id: conn.id,
+        is_read_only,
+        is_gateway: conn.is_gateway(),
+        uses_cluster_port,
+        watches_keys: watches_keys(conn),
+        queued,
+    }
 }
 
 fn watches_keys(conn: &Connection) -> bool {
-    conn.multi.as_ref().is_some_and(|multi| multi.watched_count() > 0)
+    conn.multi
+        .as_ref()
+        .is_some_and(|multi| multi.watched_count() > 0)
 }
 
-/// Whether an unsent reply may depend on replicated data. That of an administrative command, such as the transfer itself, does not.
+/// Whether an unsent reply may depend on replicated data. That of an administrative command, such
+/// as the transfer itself, does not.
 fn waits_for_data(conn: &Connection) -> bool {
-    let is_local = |number: u16| Access::at_most(COMMANDS_BY_NUMBER[usize::from(number)]) == Access::Local;
-    let runs_local_command = conn.stalls.has(Stalls::JOINT) && conn.last_command.is_some_and(is_local);
-    let unfinished = conn.pending.iter().filter(|reply| !matches!(reply, Pending::Ready(_) | Pending::OwedCount { .. })).count();
+    let is_local =
+        |number: u16| Access::at_most(COMMANDS_BY_NUMBER[usize::from(number)]) == Access::Local;
+    let runs_local_command =
+        conn.stalls.has(Stalls::JOINT) && conn.last_command.is_some_and(is_local);
+    let unfinished = conn
+        .pending
+        .iter()
+        .filter(|reply| !matches!(reply, Pending::Ready(_) | Pending::OwedCount { .. }))
+        .count();
     unfinished > usize::from(runs_local_command)
 }

@@ -47,17 +47,21 @@ impl<K: Kernel> Server for Core<K> {
 }
 
 impl<K: Kernel> Core<K> {
-    /// The responses to a query made on behalf of a script, or `None` if they must be gathered first.
-    pub(crate) fn responses_for_script(&mut self, query: &ShardQuery) -> Option<Vec<ShardResponse>> {
+    /// The responses to a query made on behalf of a script, or `None` if they must be gathered
+    /// first.
+    pub(crate) fn responses_for_script(
+        &mut self,
+        query: &ShardQuery,
+    ) -> Option<Vec<ShardResponse>> {
         let (cores, interest) = (self.placement.cores(), &self.shared.interest);
         Some(match (query, std::mem::take(&mut self.scripts.query)) {
             (_, ScriptQuery::Sent(responses)) => responses,
-            (ShardQuery::Listened { space, pattern }, _) => {
-                cores.map(|core| ShardResponse::Keys(interest.names(core, *space, pattern.as_deref()))).collect()
-            }
-            (ShardQuery::Listeners { space, names }, _) => {
-                cores.map(|core| ShardResponse::Counts(interest.counts(core, *space, names))).collect()
-            }
+            (ShardQuery::Listened { space, pattern }, _) => cores
+                .map(|core| ShardResponse::Keys(interest.names(core, *space, pattern.as_deref())))
+                .collect(),
+            (ShardQuery::Listeners { space, names }, _) => cores
+                .map(|core| ShardResponse::Counts(interest.counts(core, *space, names)))
+                .collect(),
             (ShardQuery::Stats | ShardQuery::Slowlog { .. } | ShardQuery::SlowlogLen, _)
                 if self.placement.core_count() > 1 || self.transfer.is_transferred() =>
             {
@@ -78,20 +82,47 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn change_libraries(&mut self, request: &Request) -> ShardResponse {
         assert_eq!(self.id, LIBRARY_CORE, "only the owner changes libraries");
         let (now, mut bytes) = (self.now_ms(), Vec::new());
-        if let Err(why) = self.executor.admit(Demand::part(std::slice::from_ref(request), None), now) {
-            return ShardResponse::Reply { bytes: why.to_vec(), keys: 0 };
+        if let Err(why) = self
+            .executor
+            .admit(Demand::part(std::slice::from_ref(request), None), now)
+        {
+            return ShardResponse::Reply {
+                bytes: why.to_vec(),
+                keys: 0,
+            };
         }
-        let Executor { shard, journal, effects, settings, .. } = &mut self.executor;
+        let Executor {
+            shard,
+            journal,
+            effects,
+            settings,
+            ..
+        } = &mut self.executor;
         let change = Change::of(request).expect("the sender validated the request");
-        if !self.functions.has_capacity(&change, self.placement.core_count(), settings.memory_bytes_max) {
-            return ShardResponse::Reply { bytes: OUT_OF_MEMORY.to_vec(), keys: 0 };
+        if !self.functions.has_capacity(
+            &change,
+            self.placement.core_count(),
+            settings.memory_bytes_max,
+        ) {
+            return ShardResponse::Reply {
+                bytes: OUT_OF_MEMORY.to_vec(),
+                keys: 0,
+            };
         }
-        let steps = self.functions.apply(&change, shard, || new_runtime(&self.shared, self.id), &mut Reply::new(&mut bytes, request.proto));
+        let steps = self.functions.apply(
+            &change,
+            shard,
+            || new_runtime(&self.shared, self.id),
+            &mut Reply::new(&mut bytes, request.proto),
+        );
         if !steps.is_empty() {
             let library_version = self.functions.store(&steps, shard, journal, now);
             effects.record_libraries(request.args(), || {
                 let mut payload = Vec::new();
-                encode_functions(shard.libraries().iter().map(|(_, code)| &code[..]), &mut payload);
+                encode_functions(
+                    shard.libraries().iter().map(|(_, code)| &code[..]),
+                    &mut payload,
+                );
                 payload
             });
             match self.functions.uncommitted_lsn(journal) {
@@ -110,6 +141,9 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn open_libraries(&mut self) {
-        self.functions.open(&self.executor.shard, &self.shared.scripts, || new_runtime(&self.shared, self.id));
+        self.functions
+            .open(&self.executor.shard, &self.shared.scripts, || {
+                new_runtime(&self.shared, self.id)
+            });
     }
 }

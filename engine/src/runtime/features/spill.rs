@@ -13,8 +13,9 @@ use persistence::spill::DamageResponse;
 use persistence::spill::policy::{Context, Spiller};
 use persistence::wal::Wal;
 
-const LOST_PROTECTED_KEYS: &str = "cannot read cold data: the WAL changes a damaged value that this server may not evict; check the disk, \
-    and run `corewheel check` on the data directory before a restart";
+const LOST_PROTECTED_KEYS: &str = "cannot read cold data: the WAL changes a damaged value that \
+    this server may not evict; check the disk, and run `corewheel check` on the data directory \
+    before a restart";
 
 /// The parts of a core that its spiller works with.
 pub(crate) struct SpillHost<'a, K: Kernel> {
@@ -29,23 +30,47 @@ pub(crate) struct SpillHost<'a, K: Kernel> {
 }
 
 impl<K: Kernel> SpillHost<'_, K> {
-    /// Runs at the end of an event-loop iteration. Returns whether the core must measure its overhead again.
+    /// Runs at the end of an event-loop iteration. Returns whether the core must measure its
+    /// overhead again.
     #[inline(never)]
     pub(crate) fn poll(self, spiller: &mut Spiller) -> bool {
-        let SpillHost { kernel, executor, transfer, timers, memory, wal, mesh, now } = self;
+        let SpillHost {
+            kernel,
+            executor,
+            transfer,
+            timers,
+            memory,
+            wal,
+            mesh,
+            now,
+        } = self;
         if timers.is_quiet(now.monotonic) && !spiller.has_work(&executor.shard) {
             return false;
         }
-        let limit_bytes = Some(executor.settings.memory_bytes_max as usize).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX / 2);
-        let (shard, has_waiters) = (transfer.is_available().then_some(&mut executor.shard), !executor.holds.is_empty());
+        let limit_bytes = Some(executor.settings.memory_bytes_max as usize)
+            .filter(|bytes| *bytes > 0)
+            .unwrap_or(usize::MAX / 2);
+        let (shard, has_waiters) = (
+            transfer.is_available().then_some(&mut executor.shard),
+            !executor.holds.is_empty(),
+        );
         let wal_backlog_bytes = wal.backlog_bytes(&executor.journal);
-        let cx = Context { kernel, shard, limit_bytes, overhead_bytes: memory.storage_bytes, wal_backlog_bytes, has_waiters, now };
+        let cx = Context {
+            kernel,
+            shard,
+            limit_bytes,
+            overhead_bytes: memory.storage_bytes,
+            wal_backlog_bytes,
+            has_waiters,
+            now,
+        };
         let actions = spiller.poll(cx);
         if actions.retries_waiters {
             executor.holds.request_retry();
         }
         if actions.wakes_other_cores {
-            mesh.others().for_each(|other| mesh.put(other, Channel::Ask, MeshMessage::Relieve));
+            mesh.others()
+                .for_each(|other| mesh.put(other, Channel::Ask, MeshMessage::Relieve));
         }
         if actions.retries_waiters || actions.wakes_other_cores || spiller.due().is_some() {
             timers.end_quiet();
@@ -63,9 +88,17 @@ impl<K: Kernel> Core<K> {
         if self.wal.exists() && self.has_lost_protected_keys() {
             return Err(FatalError::spill(LOST_PROTECTED_KEYS.to_owned()));
         }
-        let Some(spiller) = &mut self.spiller else { return Ok(()) };
+        let Some(spiller) = &mut self.spiller else {
+            return Ok(());
+        };
         let has_shard = self.transfer.is_available();
-        spiller.handle_damage(has_shard.then_some(&mut self.executor.shard), response, self.now).map_err(FatalError::spill)?;
+        spiller
+            .handle_damage(
+                has_shard.then_some(&mut self.executor.shard),
+                response,
+                self.now,
+            )
+            .map_err(FatalError::spill)?;
         if has_shard && response == DamageResponse::Evict {
             self.executor.tell_removed(self.now.wall.0);
             self.run_key_hooks();
@@ -73,19 +106,29 @@ impl<K: Kernel> Core<K> {
         Ok(())
     }
 
-    /// Whether WAL replay has lost keys that must not be evicted. Such a core never starts to serve.
+    /// Whether WAL replay has lost keys that must not be evicted. Such a core never starts to
+    /// serve.
     pub(crate) fn has_lost_protected_keys(&self) -> bool {
         let shard = &self.executor.shard;
-        shard.has_lost_keys() && (self.damage_response() == DamageResponse::Stop || !shard.may_evict_lost_keys())
+        shard.has_lost_keys()
+            && (self.damage_response() == DamageResponse::Stop || !shard.may_evict_lost_keys())
     }
 
-    /// Unlike other evictions, these continue while writes are paused, because a final snapshot may be waiting for the value.
+    /// Unlike other evictions, these continue while writes are paused, because a final snapshot may
+    /// be waiting for the value.
     fn damage_response(&self) -> DamageResponse {
-        if self.member.is_replica(&self.executor.settings) || !self.member.is_leading() || self.wal.is_closing() {
+        if self.member.is_replica(&self.executor.settings)
+            || !self.member.is_leading()
+            || self.wal.is_closing()
+        {
             DamageResponse::Stop
         } else if self.is_loading() {
             // A member replays a log that the others have applied in full.
-            if self.member.is_member() { DamageResponse::Stop } else { DamageResponse::Postpone }
+            if self.member.is_member() {
+                DamageResponse::Stop
+            } else {
+                DamageResponse::Postpone
+            }
         } else {
             DamageResponse::Evict
         }

@@ -26,7 +26,9 @@ impl<K: Kernel> Core<K> {
             id: self.id,
             now_ms: self.now.wall.0,
             has_shard: self.transfer.is_available(),
-            is_wal_ready: self.shared.loading.is_over() && self.wal.exists() && !self.wal.is_closing(),
+            is_wal_ready: self.shared.loading.is_over()
+                && self.wal.exists()
+                && !self.wal.is_closing(),
             is_follower: self.member.is_passive(),
             is_demoting: self.member.is_demoting(),
             actions: Vec::new(),
@@ -34,31 +36,56 @@ impl<K: Kernel> Core<K> {
         let result = step(&mut system);
         for action in system.actions {
             match action {
-                Action::CommitUsers(lsn, users) => self.after_commit(lsn, CommitWaiter::Users(users)),
-                Action::Respond(to, handle) => self.send_response(to, handle, Box::new(ShardResponse::Done), self.executor.journal.last()),
+                Action::CommitUsers(lsn, users) => {
+                    self.after_commit(lsn, CommitWaiter::Users(users))
+                }
+                Action::Respond(to, handle) => self.send_response(
+                    to,
+                    handle,
+                    Box::new(ShardResponse::Done),
+                    self.executor.journal.last(),
+                ),
             }
         }
         result
     }
 
-    /// Applies a query that announces new users or settings, and responds once the system records are durable.
-    pub(crate) fn apply_system_change(&mut self, from: CoreId, handle: ReplyHandle, query: &ShardQuery) {
+    /// Applies a query that announces new users or settings, and responds once the system records
+    /// are durable.
+    pub(crate) fn apply_system_change(
+        &mut self,
+        from: CoreId,
+        handle: ReplyHandle,
+        query: &ShardQuery,
+    ) {
         // Log first: new settings may open a gap in the WAL.
         let is_logged = self.with_system(|system| system.log_changes());
         let response = self.answer_query(query);
         let until = self.executor.take_depends();
         if is_logged {
-            self.send_response(from, handle, Box::new(response), until.max(self.shared.system.last_lsn()));
+            self.send_response(
+                from,
+                handle,
+                Box::new(response),
+                until.max(self.shared.system.last_lsn()),
+            );
         } else {
             self.shared.system.defer(from, handle);
         }
     }
 
-    /// Puts the restored definitions in force on this worker, and re-admits the clients that connected earlier under them.
+    /// Puts the restored definitions in force on this worker, and re-admits the clients that
+    /// connected earlier under them.
     pub(crate) fn adopt_system_records(&mut self) {
         self.apply_settings(self.shared.settings.get(&self.executor.settings));
-        let clients = self.clients.iter().filter(|conn| conn.user.is_some() && !conn.modes.has(Modes::DOOR));
-        let (clients, users): (Vec<ConnId>, _) = (clients.map(|conn| conn.id).collect(), self.auth.users().clone());
+        let clients = self
+            .clients
+            .iter()
+            .filter(|conn| conn.user.is_some() && !conn.modes.has(Modes::DOOR));
+        let (clients, users): (Vec<ConnId>, _) = (
+            clients.map(|conn| conn.id).collect(),
+            self.auth.users().clone(),
+        );
         for id in clients {
             if self.sessions().protected_mode_rejects(id) {
                 self.close(id);
@@ -81,11 +108,24 @@ impl<K: Kernel> Core<K> {
 impl SharedState {
     #[inline]
     pub(crate) fn definitions(&self) -> SharedDefinitions<'_> {
-        let SharedState { system: records, access, settings, catalog, .. } = self;
-        SharedDefinitions { records, access, settings, catalog, raft: self.replica_set.handle() }
+        let SharedState {
+            system: records,
+            access,
+            settings,
+            catalog,
+            ..
+        } = self;
+        SharedDefinitions {
+            records,
+            access,
+            settings,
+            catalog,
+            raft: self.replica_set.handle(),
+        }
     }
 
-    /// Puts the fork and the counter floor of this node's directory in force. They are logged when it leads.
+    /// Puts the fork and the counter floor of this node's directory in force. They are logged when
+    /// it leads.
     #[doc(hidden)]
     pub fn adopt_timeline(&self, timeline: Timeline) {
         self.catalog.set_local_fork(timeline.forked_ms);
@@ -98,7 +138,8 @@ impl SharedState {
         self.replica_set.wait_for_inherited_fork(&self.catalog)
     }
 
-    /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it overrides.
+    /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it
+    /// overrides.
     pub fn set_arguments(&self, arguments: ServerArgs) {
         self.system.set_arguments(arguments);
     }
@@ -110,7 +151,11 @@ impl SharedState {
 
     /// The running namespaces with the edits of the configuration `loaded`.
     #[doc(hidden)]
-    pub fn reloaded_namespaces(&self, running: &Settings, loaded: &Settings) -> Result<Namespaces, SystemRecordError> {
+    pub fn reloaded_namespaces(
+        &self,
+        running: &Settings,
+        loaded: &Settings,
+    ) -> Result<Namespaces, SystemRecordError> {
         self.system.reloaded_namespaces(running, loaded)
     }
 
@@ -124,11 +169,16 @@ impl SharedState {
         self.definitions().export()
     }
 
-    /// Restores the output of [`SharedState::export_system_records`]. Call it before clients are admitted.
+    /// Restores the output of [`SharedState::export_system_records`]. Call it before clients are
+    /// admitted.
     ///
     /// # Errors
     /// If the records are incomplete or invalid.
-    pub fn import_system_records(&self, bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+    pub fn import_system_records(
+        &self,
+        bytes: &[u8],
+        settings: &Arc<Settings>,
+    ) -> Result<(), SystemRecordError> {
         self.definitions().import(bytes, settings)
     }
 

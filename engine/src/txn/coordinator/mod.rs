@@ -1,8 +1,10 @@
-//! Cross-shard operations that need locks: a participant may reject them, or their parts depend on each other.
+//! Cross-shard operations that need locks: a participant may reject them, or their parts depend on
+//! each other.
 //!
-//! They take two round trips, during which the connection stalls. First every participant locks its keys and reports back. The lock
-//! requests share a position in the global order, so they cannot deadlock. Then each executes its work and unlocks at once; only its
-//! acknowledgement waits for the commit.
+//! They take two round trips, during which the connection stalls. First every participant locks its
+//! keys and reports back. The lock requests share a position in the global order, so they cannot
+//! deadlock. Then each executes its work and unlocks at once; only its acknowledgement waits for
+//! the commit.
 
 mod participant;
 
@@ -16,7 +18,9 @@ use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::{KeysRead, TrackingClient};
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
-use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind, Work};
+use crate::txn::locks::{
+    Commit, KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind, Work,
+};
 use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Outcome, Replies, Suspended, Transaction};
 use crate::txn::shard_transfer::{BUSY, CoreShard, TransferredShard};
 use crate::txn::split::SplitPlan;
@@ -66,12 +70,25 @@ enum Strategy {
 }
 
 impl CrossShardOp {
-    /// The keys that a tracking client has read on each participant: `late`, and those that its scripts read.
-    fn tracked_keys(&self, client: TrackingClient, late: Vec<Box<[u8]>>, slots: SlotMap) -> HashMap<CoreId, KeysRead> {
-        let script_reads = if let Some(Outcome::Done(replies)) = &self.outcome { replies.script_reads.keys() } else { Vec::new() };
+    /// The keys that a tracking client has read on each participant: `late`, and those that its
+    /// scripts read.
+    fn tracked_keys(
+        &self,
+        client: TrackingClient,
+        late: Vec<Box<[u8]>>,
+        slots: SlotMap,
+    ) -> HashMap<CoreId, KeysRead> {
+        let script_reads = if let Some(Outcome::Done(replies)) = &self.outcome {
+            replies.script_reads.keys()
+        } else {
+            Vec::new()
+        };
         let mut read = HashMap::new();
         for key in late.into_iter().chain(script_reads) {
-            read.entry(slots.core_of(Slot::of(&key))).or_insert((client, Vec::new())).1.push(key);
+            read.entry(slots.core_of(Slot::of(&key)))
+                .or_insert((client, Vec::new()))
+                .1
+                .push(key);
         }
         read
     }
@@ -83,27 +100,54 @@ impl<K: Kernel> Core<K> {
         if self.try_one_hop(id, slice::from_ref(&request), &[], false) {
             return;
         }
-        let Some(conn) = self.connection(id) else { return };
-        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
+        let handle = ReplyHandle {
+            conn: id,
+            sequence: conn.reserve_reply(),
+        };
         self.begin_cross_shard_for(handle, request);
     }
 
     /// Starts such a command under locks, for a reserved reply slot.
     pub(crate) fn begin_cross_shard_for(&mut self, handle: ReplyHandle, request: Request) {
-        let Some(conn) = self.connection(handle.conn) else { return };
+        let Some(conn) = self.connection(handle.conn) else {
+            return;
+        };
         let strategy = match COMMANDS_BY_NUMBER[usize::from(request.command)].spread {
-            // A cluster client treats each core as a node and sends the command to all of them itself.
-            Spread::Everywhere if conn.modes.has(Modes::CLUSTER_PORT) => Strategy::Broadcast(vec![self.id]),
+            // A cluster client treats each core as a node and sends the command to all of them
+            // itself.
+            Spread::Everywhere if conn.modes.has(Modes::CLUSTER_PORT) => {
+                Strategy::Broadcast(vec![self.id])
+            }
             Spread::Everywhere => Strategy::Broadcast(self.placement.cores().collect()),
-            _ => SplitPlan::of(slice::from_ref(&request), 0, self.placement, &self.executor.shard)
-                .map_or(Strategy::Dependent, Strategy::Split),
+            _ => SplitPlan::of(
+                slice::from_ref(&request),
+                0,
+                self.placement,
+                &self.executor.shard,
+            )
+            .map_or(Strategy::Dependent, Strategy::Split),
         };
         self.clients.stall(handle.conn, Stalls::JOINT);
-        self.request_locks(handle, Transaction { requests: [request].into(), ..Transaction::default() }, true, strategy);
+        self.request_locks(
+            handle,
+            Transaction {
+                requests: [request].into(),
+                ..Transaction::default()
+            },
+            true,
+            strategy,
+        );
     }
 
     /// Starts a transaction that may use several shards. Its connection is already stalled.
-    pub(super) fn begin_cross_shard_multi(&mut self, handle: ReplyHandle, transaction: Transaction) {
+    pub(super) fn begin_cross_shard_multi(
+        &mut self,
+        handle: ReplyHandle,
+        transaction: Transaction,
+    ) {
         let slots = self.placement;
         let strategy = match SplitPlan::of(&transaction.requests, 0, slots, &self.executor.shard) {
             Some(plan) => Strategy::Split(plan),
@@ -113,39 +157,109 @@ impl<K: Kernel> Core<K> {
         self.request_locks(handle, transaction, false, strategy);
     }
 
-    fn request_locks(&mut self, handle: ReplyHandle, transaction: Transaction, is_command: bool, strategy: Strategy) {
+    fn request_locks(
+        &mut self,
+        handle: ReplyHandle,
+        transaction: Transaction,
+        is_command: bool,
+        strategy: Strategy,
+    ) {
         self.executor.metrics.joints += 1;
         self.executor.metrics.joints_ordered += 1;
         self.track_reads(handle.conn, &transaction, is_command);
         let scopes: Vec<(CoreId, LockScope)> = match &strategy {
-            Strategy::Broadcast(cores) | Strategy::Transfer(cores) => cores.iter().map(|core| (*core, LockScope::Whole)).collect(),
+            Strategy::Broadcast(cores) | Strategy::Transfer(cores) => {
+                cores.iter().map(|core| (*core, LockScope::Whole)).collect()
+            }
             Strategy::Split(_) | Strategy::Dependent => {
-                let named = transaction.requests.iter().flat_map(|request| db_keys(request, self.executor.settings.db_count));
-                let keys = named.chain(transaction.watched.iter().map(|watched| watched.key.clone())).collect();
-                keys_by_core(keys, self.placement).into_iter().map(|(core, keys)| (core, LockScope::Keys(keys))).collect()
+                let named = transaction
+                    .requests
+                    .iter()
+                    .flat_map(|request| db_keys(request, self.executor.settings.db_count));
+                let keys = named
+                    .chain(
+                        transaction
+                            .watched
+                            .iter()
+                            .map(|watched| watched.key.clone()),
+                    )
+                    .collect();
+                keys_by_core(keys, self.placement)
+                    .into_iter()
+                    .map(|(core, keys)| (core, LockScope::Keys(keys)))
+                    .collect()
             }
         };
-        let (txn, now, pending) = (TxnId { core: self.id, number: self.txn.next_number() }, self.now_ms(), scopes.len());
-        let (room, write, patient) = (transaction.may_need_memory(), transaction.writes(), self.blocked.has_attempted(handle));
+        let (txn, now, pending) = (
+            TxnId {
+                core: self.id,
+                number: self.txn.next_number(),
+            },
+            self.now_ms(),
+            scopes.len(),
+        );
+        let (room, write, patient) = (
+            transaction.may_need_memory(),
+            transaction.writes(),
+            self.blocked.has_attempted(handle),
+        );
         for (core, extent) in scopes {
             let look = match strategy {
                 // Only a sink's backlog makes a shard examine a flush or swap.
-                Strategy::Broadcast(_) if self.regions.definitions().is_empty() => ReadKind::Nothing,
-                Strategy::Split(_) | Strategy::Broadcast(_) => ReadKind::Admission(handle.conn, transaction.clone()),
+                Strategy::Broadcast(_) if self.regions.definitions().is_empty() => {
+                    ReadKind::Nothing
+                }
+                Strategy::Split(_) | Strategy::Broadcast(_) => {
+                    ReadKind::Admission(handle.conn, transaction.clone())
+                }
                 Strategy::Dependent => ReadKind::Excerpts(handle.conn, transaction.clone()),
                 Strategy::Transfer(_) => ReadKind::Loan(transaction.clone()),
             };
-            let adds = |request: &Request| adds_to(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), extent.keys());
-            let adds = if matches!(strategy, Strategy::Dependent) { transaction.requests.iter().any(adds) } else { write };
-            let lock = LockRequest { joint: txn, extent, wait: true, room, adds, write, patient, look, now };
-            self.mesh.put(core, Channel::Ask, MeshMessage::Hold(Box::new(lock)));
+            let adds = |request: &Request| {
+                adds_to(
+                    COMMANDS_BY_NUMBER[usize::from(request.command)],
+                    request.args(),
+                    extent.keys(),
+                )
+            };
+            let adds = if matches!(strategy, Strategy::Dependent) {
+                transaction.requests.iter().any(adds)
+            } else {
+                write
+            };
+            let lock = LockRequest {
+                joint: txn,
+                extent,
+                wait: true,
+                room,
+                adds,
+                write,
+                patient,
+                look,
+                now,
+            };
+            self.mesh
+                .put(core, Channel::Ask, MeshMessage::Hold(Box::new(lock)));
         }
         let (locked, excerpts, decision, outcome, events) = Default::default();
-        let op = CrossShardOp { handle, transaction, is_command, strategy, now, pending, locked, excerpts, decision, outcome, events };
+        let op = CrossShardOp {
+            handle,
+            transaction,
+            is_command,
+            strategy,
+            now,
+            pending,
+            locked,
+            excerpts,
+            decision,
+            outcome,
+            events,
+        };
         self.txn.operations.insert(txn.number, op);
     }
 
-    /// Registers a tracking client's reads with the keys' owners. A transaction's reads that follow its writes wait for the second round.
+    /// Registers a tracking client's reads with the keys' owners. A transaction's reads that follow
+    /// its writes wait for the second round.
     fn track_reads(&mut self, id: ConnId, transaction: &Transaction, is_command: bool) {
         let [mut keys, late] = self.clients.tracked_reads(id, &transaction.requests);
         if is_command {
@@ -157,8 +271,16 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn on_lock_reply(&mut self, reply: LockReply) {
-        let LockReply { joint: TxnId { number, .. }, core, outcome } = reply;
-        let op = self.txn.operations.get_mut(&number).expect("an operation outlives its lock requests");
+        let LockReply {
+            joint: TxnId { number, .. },
+            core,
+            outcome,
+        } = reply;
+        let op = self
+            .txn
+            .operations
+            .get_mut(&number)
+            .expect("an operation outlives its lock requests");
         match outcome {
             LockOutcome::Granted(KeyView::Loan(shard)) => _ = op.locked.insert(core, Some(shard)),
             LockOutcome::Granted(view) => {
@@ -169,7 +291,9 @@ impl<K: Kernel> Core<K> {
             }
             LockOutcome::Changed => op.outcome = Some(Outcome::Changed),
             LockOutcome::NoRoom(error) => op.outcome = Some(Outcome::Refused(error)),
-            LockOutcome::NoDisk => op.outcome = Some(Outcome::Refused(self.executor.journal.write_error())),
+            LockOutcome::NoDisk => {
+                op.outcome = Some(Outcome::Refused(self.executor.journal.write_error()))
+            }
             LockOutcome::TooLong => op.outcome = Some(Outcome::Refused(TOO_LARGE)),
             LockOutcome::InScript | LockOutcome::Busy => op.outcome = Some(Outcome::Refused(BUSY)),
         }
@@ -183,8 +307,14 @@ impl<K: Kernel> Core<K> {
     /// All participants have answered the lock requests.
     fn execute_locked(&mut self, number: u64, mut op: CrossShardOp) {
         let (handle, requests) = (op.handle, op.transaction.requests.clone());
-        let may_block = op.is_command && COMMANDS_BY_NUMBER[usize::from(requests[0].command)].patience.is_some();
-        if op.outcome.is_some() || (may_block && (self.connection(handle.conn).is_none() || self.blocked.is_over(handle))) {
+        let may_block = op.is_command
+            && COMMANDS_BY_NUMBER[usize::from(requests[0].command)]
+                .patience
+                .is_some();
+        if op.outcome.is_some()
+            || (may_block
+                && (self.connection(handle.conn).is_none() || self.blocked.is_over(handle)))
+        {
             op.decision = Decision::reply(NOTHING.to_vec());
             self.unlock_all(number, &mut op);
             return self.finish(op);
@@ -194,25 +324,43 @@ impl<K: Kernel> Core<K> {
         op.decision = match op.strategy.clone() {
             Strategy::Transfer(_) => return self.execute_transferred(number, op),
             Strategy::Broadcast(cores) => Decision::run(cores, &requests[0]),
-            Strategy::Split(plan) => Decision::split(plan, !op.is_command, self.blocked.has_attempted(handle)),
-            Strategy::Dependent if op.excerpts.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard) => {
+            Strategy::Split(plan) => {
+                Decision::split(plan, !op.is_command, self.blocked.has_attempted(handle))
+            }
+            Strategy::Dependent
+                if op
+                    .excerpts
+                    .iter()
+                    .flat_map(|(_, excerpt)| excerpt)
+                    .any(Excerpt::needs_shard) =>
+            {
                 let cores = op.locked.keys().copied().collect();
                 self.unlock_all(number, &mut op);
                 return self.request_locks(handle, op.transaction, true, Strategy::Transfer(cores));
             }
             Strategy::Dependent => {
-                // An owner has left out the keys that had expired by its clock, so their peers must count as expired too. For a
-                // primary's write it has revived them instead, and none may expire here.
-                let is_replicated = self.executor.settings.origin.is_some() && op.transaction.writes();
-                let now = if is_replicated { op.now } else { op.now.max(self.mesh.latest_time_ms()) };
+                // An owner has left out the keys that had expired by its clock, so their peers must
+                // count as expired too. For a primary's write it has revived them instead, and none
+                // may expire here.
+                let is_replicated =
+                    self.executor.settings.origin.is_some() && op.transaction.writes();
+                let now = if is_replicated {
+                    op.now
+                } else {
+                    op.now.max(self.mesh.latest_time_ms())
+                };
                 // A script that is suspended on this core may have unpublished events.
                 let suspended = self.executor.notices.take();
                 let is_retry = self.blocked.has_attempted(handle);
                 self.executor.may_wait = may_block;
-                let decision = self.runner().decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, now);
+                let decision =
+                    self.runner()
+                        .decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, now);
                 self.executor.may_wait = false;
                 op.events = self.executor.notices.replace(suspended);
-                self.txn.scratch.flush_counts((!is_retry).then_some(&mut self.executor.shard));
+                self.txn
+                    .scratch
+                    .flush_counts((!is_retry).then_some(&mut self.executor.shard));
                 decision
             }
         };
@@ -221,79 +369,172 @@ impl<K: Kernel> Core<K> {
     }
 
     fn execute_transferred(&mut self, number: u64, mut op: CrossShardOp) {
-        let shards: Vec<_> = op.locked.iter_mut().map(|(core, shard)| (*core, shard.take().expect("granted with the lock"))).collect();
-        op.now = shards.iter().map(|(_, shard)| shard.clock_ms()).fold(op.now.max(self.now_ms()), u64::max);
+        let shards: Vec<_> = op
+            .locked
+            .iter_mut()
+            .map(|(core, shard)| (*core, shard.take().expect("granted with the lock")))
+            .collect();
+        op.now = shards
+            .iter()
+            .map(|(_, shard)| shard.clock_ms())
+            .fold(op.now.max(self.now_ms()), u64::max);
         let (conn, transaction, now) = (op.handle.conn, op.transaction.clone(), op.now);
         self.txn.operations.insert(number, op);
         if shards.iter().any(|(core, _)| *core == self.id) {
             self.merge_clock(now);
         }
         let is_tracked = self.clients.read_tracker(self.id, conn).is_some();
-        self.resume(Suspended::on_transferred(number, transaction, shards, now, is_tracked));
+        self.resume(Suspended::on_transferred(
+            number,
+            transaction,
+            shards,
+            now,
+            is_tracked,
+        ));
     }
 
-    /// Returns the shards after a transaction has run on them. `replies` is `None` if a shutdown aborted it.
-    pub(super) fn return_shards(&mut self, number: u64, shards: Vec<CoreShard>, replies: Option<Replies>) {
-        let mut op = self.txn.operations.remove(&number).expect("the operation is in progress");
-        let is_logged = self.executor.journal.is_on() && shards.iter().any(|(_, shard)| shard.was_changed());
+    /// Returns the shards after a transaction has run on them. `replies` is `None` if a shutdown
+    /// aborted it.
+    pub(super) fn return_shards(
+        &mut self,
+        number: u64,
+        shards: Vec<CoreShard>,
+        replies: Option<Replies>,
+    ) {
+        let mut op = self
+            .txn
+            .operations
+            .remove(&number)
+            .expect("the operation is in progress");
+        let is_logged =
+            self.executor.journal.is_on() && shards.iter().any(|(_, shard)| shard.was_changed());
         op.outcome = Some(replies.map_or(Outcome::Refused(ABORTED_BY_SHUTDOWN), Outcome::Done));
         op.events = self.executor.notices.take();
-        op.locked = shards.into_iter().map(|(core, shard)| (core, Some(shard))).collect();
+        op.locked = shards
+            .into_iter()
+            .map(|(core, shard)| (core, Some(shard)))
+            .collect();
         self.send_work(number, op, is_logged);
     }
 
     /// Releases the locks without executing anything.
     fn unlock_all(&mut self, number: u64, op: &mut CrossShardOp) {
-        let txn = TxnId { core: self.id, number };
+        let txn = TxnId {
+            core: self.id,
+            number,
+        };
         for (core, transferred_shard) in std::mem::take(&mut op.locked) {
-            let commit = Commit { joint: txn, work: Work::Nothing, cores: 0, part: None, now: op.now, loan: transferred_shard, read: None };
+            let commit = Commit {
+                joint: txn,
+                work: Work::Nothing,
+                cores: 0,
+                part: None,
+                now: op.now,
+                loan: transferred_shard,
+                read: None,
+            };
             self.send_message(core, Channel::Ask, MeshMessage::Settle(Box::new(commit)));
         }
     }
 
-    /// Starts the second round. If anything is logged, a participant that was only read logs an empty part, because the write may
-    /// depend on its uncommitted entries.
+    /// Starts the second round. If anything is logged, a participant that was only read logs an
+    /// empty part, because the write may depend on its uncommitted entries.
     fn send_work(&mut self, number: u64, mut op: CrossShardOp, is_logged: bool) {
-        if op.decision.work.is_empty() && matches!(op.strategy, Strategy::Dependent) && !self.executor.journal.ladder().parks_reads() {
+        if op.decision.work.is_empty()
+            && matches!(op.strategy, Strategy::Dependent)
+            && !self.executor.journal.ladder().parks_reads()
+        {
             self.unlock_all(number, &mut op);
             return self.finish(op);
         }
-        let (txn, now) = (TxnId { core: self.id, number }, op.now);
-        let (locked, mut works) = (std::mem::take(&mut op.locked), std::mem::take(&mut op.decision.work));
+        let (txn, now) = (
+            TxnId {
+                core: self.id,
+                number,
+            },
+            op.now,
+        );
+        let (locked, mut works) = (
+            std::mem::take(&mut op.locked),
+            std::mem::take(&mut op.decision.work),
+        );
         let cores: Vec<CoreId> = locked.keys().copied().collect();
-        let part = if is_logged { self.txn.barriers.part_tag(&self.executor.journal, txn, &cores) } else { None };
-        let client = TrackingClient { core: self.id, conn: op.handle.conn };
-        let [_, late] = self.clients.tracked_reads(client.conn, &op.transaction.requests);
+        let part = if is_logged {
+            self.txn
+                .barriers
+                .part_tag(&self.executor.journal, txn, &cores)
+        } else {
+            None
+        };
+        let client = TrackingClient {
+            core: self.id,
+            conn: op.handle.conn,
+        };
+        let [_, late] = self
+            .clients
+            .tracked_reads(client.conn, &op.transaction.requests);
         let mut read = op.tracked_keys(client, late, self.placement);
-        if self.connection(client.conn).is_some_and(|conn| conn.modes.has(Modes::CACHES)) {
+        if self
+            .connection(client.conn)
+            .is_some_and(|conn| conn.modes.has(Modes::CACHES))
+        {
             // `NOLOOP` needs the author of writes too.
-            cores.iter().for_each(|core| _ = read.entry(*core).or_insert((client, Vec::new())));
+            cores
+                .iter()
+                .for_each(|core| _ = read.entry(*core).or_insert((client, Vec::new())));
         }
         let is_grouped = cores.len() > 1
-            && self.shared.interest.may_cause_pushes(&self.executor.notices, || op.transaction.writes() || op.transaction.has_script());
-        let pushes = is_grouped.then(|| PushGroup::new(cores.len(), None, std::mem::take(&mut op.decision.write_order)));
+            && self
+                .shared
+                .interest
+                .may_cause_pushes(&self.executor.notices, || {
+                    op.transaction.writes() || op.transaction.has_script()
+                });
+        let pushes = is_grouped.then(|| {
+            PushGroup::new(
+                cores.len(),
+                None,
+                std::mem::take(&mut op.decision.write_order),
+            )
+        });
         let has_key_locks = matches!(op.strategy, Strategy::Split(_) | Strategy::Dependent);
         op.pending = cores.len();
         self.txn.operations.insert(number, op);
         for (core, transferred_shard) in locked {
             let work = works.remove(&core).unwrap_or(Work::Store(Vec::new()));
-            let commit =
-                Commit { joint: txn, work, cores: cores.len(), part: part.clone(), now, loan: transferred_shard, read: read.remove(&core) };
+            let commit = Commit {
+                joint: txn,
+                work,
+                cores: cores.len(),
+                part: part.clone(),
+                now,
+                loan: transferred_shard,
+                read: read.remove(&core),
+            };
             let message = MeshMessage::Apply(Box::new(commit), pushes.clone());
             // The work runs at the timestamp of its publication, on this shard too.
-            if has_key_locks { self.mesh.put(core, Channel::Ask, message) } else { self.send_message(core, Channel::Ask, message) }
+            if has_key_locks {
+                self.mesh.put(core, Channel::Ask, message)
+            } else {
+                self.send_message(core, Channel::Ask, message)
+            }
         }
     }
 
     /// A participant's work is committed.
     pub(crate) fn on_committed(&mut self, id: TxnId, from: CoreId, output: Vec<u8>) {
-        let op = self.txn.operations.get_mut(&id.number).expect("an operation outlives its parts");
+        let op = self
+            .txn
+            .operations
+            .get_mut(&id.number)
+            .expect("an operation outlives its parts");
         op.decision.add_output(from, &output);
         op.pending -= 1;
         if op.pending == 0 {
             let op = self.txn.operations.remove(&id.number).expect("found above");
             if matches!(&op.strategy, Strategy::Broadcast(cores) if cores.len() == 1) {
-                self.runner().invalidate_other_cores(&op.transaction.requests[0]);
+                self.runner()
+                    .invalidate_other_cores(&op.transaction.requests[0]);
             }
             self.finish(op);
         }
@@ -301,28 +542,49 @@ impl<K: Kernel> Core<K> {
 
     /// Replies to the client and resumes it.
     fn finish(&mut self, op: CrossShardOp) {
-        let CrossShardOp { handle, transaction, is_command, mut decision, outcome, events, now, .. } = op;
+        let CrossShardOp {
+            handle,
+            transaction,
+            is_command,
+            mut decision,
+            outcome,
+            events,
+            now,
+            ..
+        } = op;
         let outcome = outcome.unwrap_or_else(|| {
             let mut replies = Replies::default();
             for (index, request) in transaction.requests.iter().enumerate() {
                 replies.push(|out| decision.write_reply(index, out));
                 let blocks = is_command
                     && is_null_reply(replies.get(index))
-                    && may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+                    && may_wait(
+                        COMMANDS_BY_NUMBER[usize::from(request.command)],
+                        request.args(),
+                    );
                 if !blocks {
-                    self.executor.defer_if_slow(&mut replies.slow, request.command, request.args(), decision.duration_ns(index), now);
+                    self.executor.defer_if_slow(
+                        &mut replies.slow,
+                        request.command,
+                        request.args(),
+                        decision.duration_ns(index),
+                        now,
+                    );
                 }
             }
             Outcome::Done(replies)
         });
         if is_command {
             if let Outcome::Refused(error) = outcome {
-                self.executor.metrics.commands[usize::from(transaction.requests[0].command)].rejected += 1;
+                self.executor.metrics.commands[usize::from(transaction.requests[0].command)]
+                    .rejected += 1;
                 self.executor.metrics.count_error(error);
             }
-            self.executor.log_slow_commands(&self.kernel, &self.clients, handle.conn, &outcome);
+            self.executor
+                .log_slow_commands(&self.kernel, &self.clients, handle.conn, &outcome);
             self.unstall(handle.conn, Stalls::JOINT);
-            if !self.with_waits(|waits| waits.continue_waiting(handle, outcome.standalone_reply())) {
+            if !self.with_waits(|waits| waits.continue_waiting(handle, outcome.standalone_reply()))
+            {
                 self.complete_reply(handle, outcome.standalone_reply());
             }
         } else {

@@ -19,18 +19,33 @@ use shards::wal::Lsn;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// Answers a lock request that conflicts with nothing. The answer never waits for a commit, because a barrier may be waiting for
-    /// this operation.
+    /// Answers a lock request that conflicts with nothing. The answer never waits for a commit,
+    /// because a barrier may be waiting for this operation.
     pub(in crate::txn) fn grant(&mut self, lock: &LockRequest) {
         self.merge_clock(lock.now);
-        let outcome = if self.transfer.is_busy() { LockOutcome::InScript } else { self.lock_and_read(lock) };
-        let reply = LockReply { joint: lock.joint, core: self.id, outcome };
-        self.send_message(lock.joint.core, Channel::Answer, MeshMessage::Held(Box::new(reply)));
+        let outcome = if self.transfer.is_busy() {
+            LockOutcome::InScript
+        } else {
+            self.lock_and_read(lock)
+        };
+        let reply = LockReply {
+            joint: lock.joint,
+            core: self.id,
+            outcome,
+        };
+        self.send_message(
+            lock.joint.core,
+            Channel::Answer,
+            MeshMessage::Held(Box::new(reply)),
+        );
     }
 
     fn lock_and_read(&mut self, lock: &LockRequest) -> LockOutcome {
         let now = self.now_ms();
-        self.executor.holds.hold(lock.joint, &lock.extent).expect("the scheduler found no conflict");
+        self.executor
+            .holds
+            .hold(lock.joint, &lock.extent)
+            .expect("the scheduler found no conflict");
         if let Some(rejection) = self.rejection(lock, now) {
             self.wake_waiters(lock.joint);
             return rejection;
@@ -41,9 +56,18 @@ impl<K: Kernel> Core<K> {
         LockOutcome::Granted(match &lock.look {
             ReadKind::Loan(_) => {
                 let transcript = self.executor.journal.transcript();
-                KeyView::Loan(self.transfer.begin(&mut self.executor, transcript, self.shared.key_seed, self.now))
+                KeyView::Loan(self.transfer.begin(
+                    &mut self.executor,
+                    transcript,
+                    self.shared.key_seed,
+                    self.now,
+                ))
             }
-            ReadKind::Excerpts(_, command) => KeyView::Excerpts(self.executor.excerpts(&command.requests[0], lock.extent.keys(), now)),
+            ReadKind::Excerpts(_, command) => KeyView::Excerpts(self.executor.excerpts(
+                &command.requests[0],
+                lock.extent.keys(),
+                now,
+            )),
             _ => KeyView::Nothing,
         })
     }
@@ -51,30 +75,62 @@ impl<K: Kernel> Core<K> {
     /// Why this shard cannot execute the operation. After the grant, it must.
     fn rejection(&mut self, lock: &LockRequest, now: u64) -> Option<LockOutcome> {
         let transaction = match &lock.look {
-            ReadKind::Admission(_, transaction) | ReadKind::Excerpts(_, transaction) | ReadKind::Loan(transaction) => Some(transaction),
+            ReadKind::Admission(_, transaction)
+            | ReadKind::Excerpts(_, transaction)
+            | ReadKind::Loan(transaction) => Some(transaction),
             _ => None,
         };
-        if transaction.is_some_and(|transaction| transaction.has_released_keys(&self.executor.shard)) {
+        if transaction
+            .is_some_and(|transaction| transaction.has_released_keys(&self.executor.shard))
+        {
             return Some(LockOutcome::NoRoom(RELEASED));
         }
         let (slots, id) = (self.placement, self.id);
-        let requests = transaction.filter(|_| lock.adds).map_or(&[][..], |transaction| &transaction.requests);
-        let demand = Demand::Part { requests, owner: Some((slots, id)), writes: lock.write, needs_memory: lock.room };
-        let rejection = self.executor.admit(demand, now).err().map(LockOutcome::NoRoom);
-        let Some(transaction) = transaction else { return rejection };
+        let requests = transaction
+            .filter(|_| lock.adds)
+            .map_or(&[][..], |transaction| &transaction.requests);
+        let demand = Demand::Part {
+            requests,
+            owner: Some((slots, id)),
+            writes: lock.write,
+            needs_memory: lock.room,
+        };
+        let rejection = self
+            .executor
+            .admit(demand, now)
+            .err()
+            .map(LockOutcome::NoRoom);
+        let Some(transaction) = transaction else {
+            return rejection;
+        };
         // Eviction may have removed a watched key.
         self.run_key_hooks();
         let is_mine = |key: &[u8]| slots.core_of(Slot::of(key)) == id;
-        rejection.or_else(|| transaction.has_changed_watch(&self.executor, &self.watches, is_mine, now).then_some(LockOutcome::Changed))
+        rejection.or_else(|| {
+            transaction
+                .has_changed_watch(&self.executor, &self.watches, is_mine, now)
+                .then_some(LockOutcome::Changed)
+        })
     }
 
-    /// Executes this shard's work and unlocks. Acknowledges once everything that the operation wrote or read here is committed.
+    /// Executes this shard's work and unlocks. Acknowledges once everything that the operation
+    /// wrote or read here is committed.
     pub(crate) fn on_commit(&mut self, commit: Commit, pushes: Option<Arc<PushGroup>>) {
-        let Commit { joint: txn, work, cores, part, now, loan: transferred_shard, read } = commit;
+        let Commit {
+            joint: txn,
+            work,
+            cores,
+            part,
+            now,
+            loan: transferred_shard,
+            read,
+        } = commit;
         let (merged, was_transferred) = (self.merge_clock(now), transferred_shard.is_some());
         // Commands on a transferred shard have already run, at the coordinator's time.
         let now = if was_transferred { now } else { merged };
-        let is_tagged = part.map(|tag| begin_part(&mut self.executor.journal, tag, now)).is_some();
+        let is_tagged = part
+            .map(|tag| begin_part(&mut self.executor.journal, tag, now))
+            .is_some();
         if let Some(shard) = transferred_shard {
             self.reinstall_shard(*shard);
         }
@@ -84,10 +140,17 @@ impl<K: Kernel> Core<K> {
         }
         let keys = self.executor.holds.unlock(txn);
         let clock_ms = self.now_ms();
-        let until =
-            written.max(if was_transferred { self.executor.read_barrier_lsn(clock_ms) } else { self.executor.reply_lsn(&keys, clock_ms) });
-        if until > Lsn(0) && self.executor.notices.is_on() && matches!(work, Work::Store(_) | Work::Edit(_)) {
-            // The coordinator publishes these events, which must not overtake those of earlier transactions.
+        let until = written.max(if was_transferred {
+            self.executor.read_barrier_lsn(clock_ms)
+        } else {
+            self.executor.reply_lsn(&keys, clock_ms)
+        });
+        if until > Lsn(0)
+            && self.executor.notices.is_on()
+            && matches!(work, Work::Store(_) | Work::Edit(_))
+        {
+            // The coordinator publishes these events, which must not overtake those of earlier
+            // transactions.
             self.after_commit(until, CommitWaiter::HeldPushes(keys));
         }
         let author = read.as_ref().map(|(client, _)| *client);
@@ -107,21 +170,37 @@ impl<K: Kernel> Core<K> {
         self.resume_blocked();
         match (work, until) {
             (Work::Nothing, _) => {}
-            (_, Lsn(0)) => self.send_message(txn.core, Channel::Answer, MeshMessage::Settled { joint: txn, reply: output, late: false }),
+            (_, Lsn(0)) => self.send_message(
+                txn.core,
+                Channel::Answer,
+                MeshMessage::Settled {
+                    joint: txn,
+                    reply: output,
+                    late: false,
+                },
+            ),
             _ => self.after_commit(until, CommitWaiter::Settled(txn, output)),
         }
     }
 }
 
 impl<K: Kernel> Runner<'_, K> {
-    fn apply_granted(&mut self, txn: TxnId, core_count: usize, work: &Work, now: u64) -> (Vec<u8>, Lsn) {
+    fn apply_granted(
+        &mut self,
+        txn: TxnId,
+        core_count: usize,
+        work: &Work,
+        now: u64,
+    ) -> (Vec<u8>, Lsn) {
         self.executor.granted = true;
         let result = match work {
             Work::Run(request) if request.empties() => {
                 // Replicas and statistics see one command.
                 let mut output = Vec::new();
                 self.executor.effects.set_joint(Some((txn, core_count)));
-                framed(&mut output, |out| self.run_timed_part(request, self.id == txn.core, now, out));
+                framed(&mut output, |out| {
+                    self.run_timed_part(request, self.id == txn.core, now, out)
+                });
                 self.executor.effects.set_joint(None);
                 (output, self.executor.take_depends())
             }
@@ -136,8 +215,14 @@ impl Executor {
     /// The LSN that a reply must wait for if it reveals these keys.
     pub(crate) fn reply_lsn(&mut self, keys: &[DbKey], now: u64) -> Lsn {
         let Executor { shard, journal, .. } = self;
-        keys.iter().for_each(|(db, key)| journal.observe_key(shard, *db, &shard.key(key), now));
-        let fresh = |(db, key): &DbKey| journal.park_until(journal.ladder().level(*db), journal.fresh_of(&shard.key(key)));
+        keys.iter()
+            .for_each(|(db, key)| journal.observe_key(shard, *db, &shard.key(key), now));
+        let fresh = |(db, key): &DbKey| {
+            journal.park_until(
+                journal.ladder().level(*db),
+                journal.fresh_of(&shard.key(key)),
+            )
+        };
         keys.iter().map(fresh).max().unwrap_or_default()
     }
 
@@ -145,6 +230,10 @@ impl Executor {
     pub(crate) fn read_barrier_lsn(&mut self, now: u64) -> Lsn {
         let Executor { shard, journal, .. } = self;
         journal.observe_all(shard, now);
-        if journal.is_on() { journal.park_until(journal.ladder().strongest(), journal.last()) } else { Lsn(0) }
+        if journal.is_on() {
+            journal.park_until(journal.ladder().strongest(), journal.last())
+        } else {
+            Lsn(0)
+        }
     }
 }

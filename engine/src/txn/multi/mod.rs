@@ -1,10 +1,10 @@
 //! Atomic execution of `EXEC` and scripts.
 //!
-//! A single-shard transaction runs on the owning core, and is forwarded if necessary. One that spans shards goes through
-//! `one_hop` or, if it needs locks, `coordinator`.
+//! A single-shard transaction runs on the owning core, and is forwarded if necessary. One that
+//! spans shards goes through `one_hop` or, if it needs locks, `coordinator`.
 //!
-//! If a single-shard script accesses an undeclared key on another shard, it is rolled back ([`undo`]) and rerun with all shards.
-//! Long scripts yield to the event loop ([`progress`]).
+//! If a single-shard script accesses an undeclared key on another shard, it is rolled back
+//! ([`undo`]) and rerun with all shards. Long scripts yield to the event loop ([`progress`]).
 
 mod progress;
 mod routing;
@@ -82,7 +82,11 @@ impl Outcome {
 
     /// The total size of the replies.
     pub(crate) fn bytes(&self) -> usize {
-        if let Outcome::Done(replies) = self { replies.bytes.len() } else { 0 }
+        if let Outcome::Done(replies) = self {
+            replies.bytes.len()
+        } else {
+            0
+        }
     }
 
     /// The reply to a standalone command that ran as its own transaction.
@@ -90,7 +94,9 @@ impl Outcome {
         match self {
             Outcome::Done(replies) => replies.bytes(),
             Outcome::Refused(why) => why,
-            _ => unreachable!("a standalone command watches no keys, and is rerun until it completes"),
+            _ => unreachable!(
+                "a standalone command watches no keys, and is rerun until it completes"
+            ),
         }
     }
 }
@@ -155,7 +161,11 @@ impl Replies {
 
 impl Transaction {
     fn has(&self, flags: Flags) -> bool {
-        self.requests.iter().any(|request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(flags))
+        self.requests.iter().any(|request| {
+            COMMANDS_BY_NUMBER[usize::from(request.command)]
+                .flags
+                .has(flags)
+        })
     }
 
     /// Whether it may change anything.
@@ -187,7 +197,11 @@ impl Transaction {
         if let Start::On(core) = self.start {
             return vec![core];
         }
-        let mut cores: Vec<CoreId> = self.watched.iter().map(|watched| placement.core_of(Slot::of(&watched.key.1))).collect();
+        let mut cores: Vec<CoreId> = self
+            .watched
+            .iter()
+            .map(|watched| placement.core_of(Slot::of(&watched.key.1)))
+            .collect();
         for request in &*self.requests {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
             match self.node {
@@ -196,7 +210,10 @@ impl Transaction {
                 None if command.spread == Spread::Everywhere => return placement.cores().collect(),
                 _ => {}
             }
-            cores.extend(keys_of(command, request.args()).map(|index| placement.core_of(Slot::of(request.args().get(index)))));
+            cores.extend(
+                keys_of(command, request.args())
+                    .map(|index| placement.core_of(Slot::of(request.args().get(index)))),
+            );
         }
         cores.sort_unstable();
         cores.dedup();
@@ -204,15 +221,32 @@ impl Transaction {
     }
 
     /// Whether a watched key on this shard has changed.
-    pub(crate) fn has_changed_watch(&self, executor: &Executor, watches: &Watches, mine: impl Fn(&[u8]) -> bool, now: u64) -> bool {
-        self.watched.iter().any(|watched| mine(&watched.key.1) && watches.is_changed(&executor.shard, watched, now))
+    pub(crate) fn has_changed_watch(
+        &self,
+        executor: &Executor,
+        watches: &Watches,
+        mine: impl Fn(&[u8]) -> bool,
+        now: u64,
+    ) -> bool {
+        self.watched.iter().any(|watched| {
+            mine(&watched.key.1) && watches.is_changed(&executor.shard, watched, now)
+        })
     }
 }
 
-/// The shards that a request applies to. A whole-keyspace command from a per-core port sees only the shard of `node`.
-pub(crate) fn visible_shards<'l>(node: Option<CoreId>, request: &Request, shards: &'l mut [CoreShard]) -> &'l mut [CoreShard] {
-    let is_everywhere = COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere;
-    match node.filter(|_| is_everywhere).and_then(|node| shards.iter().position(|(core, _)| *core == node)) {
+/// The shards that a request applies to. A whole-keyspace command from a per-core port sees only
+/// the shard of `node`.
+pub(crate) fn visible_shards<'l>(
+    node: Option<CoreId>,
+    request: &Request,
+    shards: &'l mut [CoreShard],
+) -> &'l mut [CoreShard] {
+    let is_everywhere =
+        COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere;
+    match node
+        .filter(|_| is_everywhere)
+        .and_then(|node| shards.iter().position(|(core, _)| *core == node))
+    {
         Some(at) => &mut shards[at..=at],
         None => shards,
     }
@@ -220,7 +254,10 @@ pub(crate) fn visible_shards<'l>(node: Option<CoreId>, request: &Request, shards
 
 /// Writes the reply to an `EXEC` that was rejected with the RESP error `error`.
 pub(crate) fn exec_abort(error: &[u8], reply: &mut Reply<'_>) {
-    reply.error(&format!("EXECABORT Transaction discarded because of: {}", String::from_utf8_lossy(&error[1..]).trim_end()));
+    reply.error(&format!(
+        "EXECABORT Transaction discarded because of: {}",
+        String::from_utf8_lossy(&error[1..]).trim_end()
+    ));
 }
 
 /// Whether a request runs a script.
@@ -261,7 +298,15 @@ impl Executor {
         self.shard.limit_cold_copies();
         let args = request.args();
         let key = first_key_hashed(request.command, args, &self.shard);
-        let job = Job { command: request.command, args, key, db: request.db, proto: request.proto, now, no_touch: request.no_touch };
+        let job = Job {
+            command: request.command,
+            args,
+            key,
+            db: request.db,
+            proto: request.proto,
+            now,
+            no_touch: request.no_touch,
+        };
         self.run(&job, out, started_ns, clock)
     }
 }

@@ -1,7 +1,7 @@
 //! Runs transactions and suspends long scripts.
 //!
-//! A script that exceeds its time slice is suspended. It keeps ownership of its shards, including this core's, and resumes for
-//! one slice per event-loop iteration.
+//! A script that exceeds its time slice is suspended. It keeps ownership of its shards, including
+//! this core's, and resumes for one slice per event-loop iteration.
 
 use super::{Outcome, Ran, Replies, Transaction, Undo, counters, is_script, visible_shards};
 use crate::condition::Condition;
@@ -26,7 +26,8 @@ use shards::partitions::RELEASED;
 use shards::wal::Lsn;
 
 /// The error for a script aborted by shutdown.
-pub(crate) const ABORTED_BY_SHUTDOWN: &[u8] = b"-ERR the server is stopping: the script was aborted and its writes were discarded\r\n";
+pub(crate) const ABORTED_BY_SHUTDOWN: &[u8] =
+    b"-ERR the server is stopping: the script was aborted and its writes were discarded\r\n";
 
 /// The execution state of a transaction.
 #[derive(Debug)]
@@ -79,19 +80,39 @@ pub(crate) enum ReplyTarget {
 }
 
 impl Progress {
-    fn new(transaction: Transaction, now: u64, transferred_shards: Vec<CoreShard>, is_tracked: bool) -> Progress {
+    fn new(
+        transaction: Transaction,
+        now: u64,
+        transferred_shards: Vec<CoreShard>,
+        is_tracked: bool,
+    ) -> Progress {
         let mut scope = ScriptScope::default();
         scope.reads = is_tracked.then(ScriptReads::default);
-        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), transferred_shards, scope, run: None }
+        Progress {
+            transaction,
+            replies: Replies::default(),
+            now,
+            until: Lsn(0),
+            transferred_shards,
+            scope,
+            run: None,
+        }
     }
 }
 
 impl Suspended {
     fn new(progress: Progress, hold: Option<TxnId>, target: ReplyTarget) -> Suspended {
-        Suspended { progress, hold, target, yielded: None, busy: None }
+        Suspended {
+            progress,
+            hold,
+            target,
+            yielded: None,
+            busy: None,
+        }
     }
 
-    /// A transaction that has yet to start on transferred shards. Its result goes to the cross-shard operation `number`.
+    /// A transaction that has yet to start on transferred shards. Its result goes to the
+    /// cross-shard operation `number`.
     pub(crate) fn on_transferred(
         number: u64,
         transaction: Transaction,
@@ -100,27 +121,53 @@ impl Suspended {
         is_tracked: bool,
     ) -> Suspended {
         TransferredShard::begin_groups(&mut shards);
-        Suspended::new(Progress::new(transaction, now, shards, is_tracked), None, ReplyTarget::CrossShard(number))
+        Suspended::new(
+            Progress::new(transaction, now, shards, is_tracked),
+            None,
+            ReplyTarget::CrossShard(number),
+        )
     }
 }
 
 impl Transactions {
     /// Queues a suspended script to resume in the next iteration.
-    pub(super) fn keep_suspended(&mut self, mut suspended: Suspended, target: ReplyTarget, shared: &SharedState) {
+    pub(super) fn keep_suspended(
+        &mut self,
+        mut suspended: Suspended,
+        target: ReplyTarget,
+        shared: &SharedState,
+    ) {
         suspended.target = target;
-        suspended.yielded.get_or_insert_with(|| shared.suspended_scripts.clone());
+        suspended
+            .yielded
+            .get_or_insert_with(|| shared.suspended_scripts.clone());
         self.suspended.push(suspended);
     }
 }
 
 impl Executor {
     /// See [`Undo::prepare`]. Always true for a transaction that is never rolled back.
-    pub(crate) fn prepare_undo(&mut self, undo: &mut Option<Undo>, shards: &mut [CoreShard], request: &Request, now: u64) -> bool {
-        undo.as_mut().is_none_or(|undo| self.with_own_shard(shards, |executor| undo.prepare(&mut executor.shard, request, now)))
+    pub(crate) fn prepare_undo(
+        &mut self,
+        undo: &mut Option<Undo>,
+        shards: &mut [CoreShard],
+        request: &Request,
+        now: u64,
+    ) -> bool {
+        undo.as_mut().is_none_or(|undo| {
+            self.with_own_shard(shards, |executor| {
+                undo.prepare(&mut executor.shard, request, now)
+            })
+        })
     }
 
-    /// Accesses the shard of a single-shard transaction, which is in `transferred_shards` if the transaction was suspended.
-    fn with_own_shard<R>(&mut self, transferred_shards: &mut [CoreShard], access: impl FnOnce(&mut Executor) -> R) -> R {
+    /// Accesses the shard of a single-shard transaction, which is in `transferred_shards` if the
+    /// transaction was suspended.
+    fn with_own_shard<R>(
+        &mut self,
+        transferred_shards: &mut [CoreShard],
+        access: impl FnOnce(&mut Executor) -> R,
+    ) -> R {
         match transferred_shards.first_mut() {
             None => access(self),
             Some((_, transferred)) => transferred.with(self, access),
@@ -130,7 +177,11 @@ impl Executor {
 
 impl<K: Kernel> Core<K> {
     /// Runs a transaction on this core's shard. It must not conflict with a lock.
-    pub(super) fn run_transaction(&mut self, transaction: &Transaction, tracker: Option<TrackingClient>) -> Ran {
+    pub(super) fn run_transaction(
+        &mut self,
+        transaction: &Transaction,
+        tracker: Option<TrackingClient>,
+    ) -> Ran {
         let now = self.now_ms();
         if self.transfer.is_busy() {
             return Ran::Through(Outcome::Refused(BUSY), Lsn(0));
@@ -141,7 +192,10 @@ impl<K: Kernel> Core<K> {
         if transaction.has_changed_watch(&self.executor, &self.watches, |_| true, now) {
             return Ran::Through(Outcome::Changed, Lsn(0));
         }
-        if let Err(why) = self.executor.admit(Demand::part(&transaction.requests, None), now) {
+        if let Err(why) = self
+            .executor
+            .admit(Demand::part(&transaction.requests, None), now)
+        {
             return Ran::Through(Outcome::Refused(why), Lsn(0));
         }
         self.executor.begin_group();
@@ -153,23 +207,48 @@ impl<K: Kernel> Core<K> {
             Pause::Done => {
                 self.executor.end_group(now);
                 if let Some(tracker) = tracker {
-                    self.tracking.defer_reads(Some((tracker, progress.replies.script_reads.keys())));
+                    self.tracking
+                        .defer_reads(Some((tracker, progress.replies.script_reads.keys())));
                 }
                 Ran::Through(Outcome::Done(progress.replies), progress.until)
             }
             Pause::Roams => {
                 let transcript = self.executor.journal.detach_group();
                 let removed_keys = self.executor.effects.forget_group();
-                Ran::Through(self.roll_back(&progress.transaction, progress.scope, &transcript, &removed_keys, now), Lsn(0))
+                Ran::Through(
+                    self.roll_back(
+                        &progress.transaction,
+                        progress.scope,
+                        &transcript,
+                        &removed_keys,
+                        now,
+                    ),
+                    Lsn(0),
+                )
             }
             Pause::Suspended => {
-                let hold = TxnId { core: self.id, number: self.txn.next_number() };
-                self.executor.holds.hold(hold, &LockScope::Whole).expect("the caller checked for conflicting locks");
+                let hold = TxnId {
+                    core: self.id,
+                    number: self.txn.next_number(),
+                };
+                self.executor
+                    .holds
+                    .hold(hold, &LockScope::Whole)
+                    .expect("the caller checked for conflicting locks");
                 // The atomic group moves with the shard.
                 let transcript = self.executor.journal.detach_group();
-                let transferred = self.transfer.begin(&mut self.executor, transcript, self.shared.key_seed, self.now);
+                let transferred = self.transfer.begin(
+                    &mut self.executor,
+                    transcript,
+                    self.shared.key_seed,
+                    self.now,
+                );
                 progress.transferred_shards.push((self.id, transferred));
-                Ran::Partly(Box::new(Suspended::new(progress, Some(hold), ReplyTarget::CrossShard(0))))
+                Ran::Partly(Box::new(Suspended::new(
+                    progress,
+                    Some(hold),
+                    ReplyTarget::CrossShard(0),
+                )))
             }
         }
     }
@@ -181,7 +260,8 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Runs a transaction on transferred shards for one time slice, and delivers its result if it ends.
+    /// Runs a transaction on transferred shards for one time slice, and delivers its result if it
+    /// ends.
     pub(in crate::txn) fn resume(&mut self, mut suspended: Suspended) {
         // A script that is unfinished at shutdown is aborted, and its writes are discarded.
         let is_aborted = self.is_draining() && suspended.progress.run.is_some();
@@ -190,31 +270,62 @@ impl<K: Kernel> Core<K> {
             // The entries up to this LSN are discarded, so nothing may wait for them.
             suspended.progress.until = Lsn(0);
             // The commands after the script do not run.
-            let Progress { transaction, replies, .. } = &mut suspended.progress;
+            let Progress {
+                transaction,
+                replies,
+                ..
+            } = &mut suspended.progress;
             transaction.requests = transaction.requests[..=replies.count()].into();
         }
         let pause = self.advance(&mut suspended.progress);
         if pause == Pause::Suspended {
             if self.transfer.is_busy() {
-                suspended.busy.get_or_insert_with(|| self.shared.busy_scripts.clone());
+                suspended
+                    .busy
+                    .get_or_insert_with(|| self.shared.busy_scripts.clone());
             }
             let target = suspended.target;
             return self.txn.keep_suspended(suspended, target, &self.shared);
         }
-        let Suspended { progress, hold, target, .. } = suspended;
-        let Progress { transaction, replies, now, until, mut transferred_shards, scope, .. } = progress;
+        let Suspended {
+            progress,
+            hold,
+            target,
+            ..
+        } = suspended;
+        let Progress {
+            transaction,
+            replies,
+            now,
+            until,
+            mut transferred_shards,
+            scope,
+            ..
+        } = progress;
         if is_aborted {
-            transferred_shards.iter_mut().for_each(|(_, transferred)| transferred.forget_group());
+            transferred_shards
+                .iter_mut()
+                .for_each(|(_, transferred)| transferred.forget_group());
         }
         let Some(hold) = hold else {
-            let ReplyTarget::CrossShard(number) = target else { unreachable!("a cross-shard operation holds the locks") };
-            transferred_shards.iter_mut().for_each(|(_, transferred)| transferred.end_group(now));
-            return self.return_shards(number, transferred_shards, (!is_aborted).then_some(replies));
+            let ReplyTarget::CrossShard(number) = target else {
+                unreachable!("a cross-shard operation holds the locks")
+            };
+            transferred_shards
+                .iter_mut()
+                .for_each(|(_, transferred)| transferred.end_group(now));
+            return self.return_shards(
+                number,
+                transferred_shards,
+                (!is_aborted).then_some(replies),
+            );
         };
         let ReplyTarget::Connection(conn_core, handle) = target else {
             unreachable!("the reply target is set when the script is suspended")
         };
-        let (_, mut transferred) = transferred_shards.pop().expect("a suspended transaction holds the local shard");
+        let (_, mut transferred) = transferred_shards
+            .pop()
+            .expect("a suspended transaction holds the local shard");
         let (outcome, until) = if is_aborted {
             transferred.end_group(now);
             self.reinstall_shard(*transferred);
@@ -222,14 +333,26 @@ impl<K: Kernel> Core<K> {
         } else if pause == Pause::Done {
             transferred.end_group(now);
             self.reinstall_shard(*transferred);
-            (Outcome::Done(replies), until.max(self.executor.read_barrier_lsn(self.now.wall.0)))
+            (
+                Outcome::Done(replies),
+                until.max(self.executor.read_barrier_lsn(self.now.wall.0)),
+            )
         } else {
             let removed_keys = transferred.forget_effects();
             let transcript = self.swap_shard_in(*transferred);
-            (self.roll_back(&transaction, scope, &transcript, &removed_keys, now), Lsn(0))
+            (
+                self.roll_back(&transaction, scope, &transcript, &removed_keys, now),
+                Lsn(0),
+            )
         };
         if let Outcome::Done(replies) = &outcome {
-            self.tracking.defer_reads(Some((TrackingClient { core: conn_core, conn: handle.conn }, replies.script_reads.keys())));
+            self.tracking.defer_reads(Some((
+                TrackingClient {
+                    core: conn_core,
+                    conn: handle.conn,
+                },
+                replies.script_reads.keys(),
+            )));
             self.run_key_hooks_for(conn_core, handle.conn);
             self.track_deferred_reads();
         }
@@ -242,9 +365,13 @@ impl<K: Kernel> Core<K> {
 
     /// Runs the rest of a transaction until it finishes, is suspended or needs other shards.
     fn advance(&mut self, progress: &mut Progress) -> Pause {
-        self.executor.slowlog.begin_deferring(&mut progress.replies.slow);
+        self.executor
+            .slowlog
+            .begin_deferring(&mut progress.replies.slow);
         let pause = self.run_remaining(progress);
-        self.executor.slowlog.end_deferring(&mut progress.replies.slow);
+        self.executor
+            .slowlog
+            .end_deferring(&mut progress.replies.slow);
         pause
     }
 
@@ -254,9 +381,16 @@ impl<K: Kernel> Core<K> {
         while let Some(request) = requests.get(progress.replies.count()) {
             let bytes_max = match &mut progress.transferred_shards[..] {
                 [] => self.executor.shard.reply_bytes_max(request.db),
-                shards => shards.iter_mut().map(|(_, transferred)| transferred.shard().reply_bytes_max(request.db)).sum(),
+                shards => shards
+                    .iter_mut()
+                    .map(|(_, transferred)| transferred.shard().reply_bytes_max(request.db))
+                    .sum(),
             };
-            progress.replies.limit.get_or_insert_default().raise(bytes_max);
+            progress
+                .replies
+                .limit
+                .get_or_insert_default()
+                .raise(bytes_max);
             if let Some(reads) = &mut progress.scope.reads {
                 reads.record_write(request);
             }
@@ -267,53 +401,115 @@ impl<K: Kernel> Core<K> {
                 }
                 continue;
             }
-            if !self.executor.prepare_undo(&mut progress.scope.undo, &mut progress.transferred_shards, request, progress.now) {
+            if !self.executor.prepare_undo(
+                &mut progress.scope.undo,
+                &mut progress.transferred_shards,
+                request,
+                progress.now,
+            ) {
                 return Pause::Roams;
             }
-            let (before, index) = (counters(&self.executor.metrics, request.command), progress.replies.count());
+            let (before, index) = (
+                counters(&self.executor.metrics, request.command),
+                progress.replies.count(),
+            );
             if progress.transferred_shards.is_empty() {
-                let Core { executor, kernel, .. } = self;
+                let Core {
+                    executor, kernel, ..
+                } = self;
                 executor.granted = true;
-                stamp_ns = progress.replies.push(|out| executor.run_request(request, progress.now, out, stamp_ns, || kernel.stamp_ns()));
+                stamp_ns = progress.replies.push(|out| {
+                    executor.run_request(request, progress.now, out, stamp_ns, || kernel.stamp_ns())
+                });
                 executor.granted = false;
                 progress.until = progress.until.max(executor.take_depends());
-            } else if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::AMPLIFIES)
-                && let Err(why) =
-                    self.executor.admit_on_shards(self.placement, request, Demand::Reserve, &mut progress.transferred_shards, progress.now)
+            } else if COMMANDS_BY_NUMBER[usize::from(request.command)]
+                .flags
+                .has(Flags::AMPLIFIES)
+                && let Err(why) = self.executor.admit_on_shards(
+                    self.placement,
+                    request,
+                    Demand::Reserve,
+                    &mut progress.transferred_shards,
+                    progress.now,
+                )
             {
                 progress.replies.push(|out| out.extend_from_slice(why));
             } else {
-                let transferred_shards = visible_shards(progress.transaction.node, request, &mut progress.transferred_shards);
-                progress.replies.push(|out| self.runner().run_on_transferred(request, transferred_shards, progress.now, true, out));
+                let transferred_shards = visible_shards(
+                    progress.transaction.node,
+                    request,
+                    &mut progress.transferred_shards,
+                );
+                progress.replies.push(|out| {
+                    self.runner().run_on_transferred(
+                        request,
+                        transferred_shards,
+                        progress.now,
+                        true,
+                        out,
+                    )
+                });
             }
             if let Some(undo) = &mut progress.scope.undo {
-                undo.note_counted(&self.executor.metrics, request.command, before, progress.replies.get(index));
+                undo.note_counted(
+                    &self.executor.metrics,
+                    request.command,
+                    before,
+                    progress.replies.get(index),
+                );
             }
         }
         if let Some(undo) = progress.scope.undo.take() {
-            let commit = |executor: &mut Executor| executor.indexed(progress.now, |executor| undo.commit(&mut executor.shard));
-            let monitored = self.executor.with_own_shard(&mut progress.transferred_shards, commit);
-            monitored.iter().for_each(|request| self.monitors.record(self.now, "lua", request));
+            let commit = |executor: &mut Executor| {
+                executor.indexed(progress.now, |executor| undo.commit(&mut executor.shard))
+            };
+            let monitored = self
+                .executor
+                .with_own_shard(&mut progress.transferred_shards, commit);
+            monitored
+                .iter()
+                .for_each(|request| self.monitors.record(self.now, "lua", request));
         }
         for publication in std::mem::take(&mut progress.scope.publications) {
             self.with_pubsub(|pubsub| pubsub.publish_after(progress.until, publication));
         }
         if !progress.scope.metrics.is_empty() {
-            self.shared.custom_metrics.record(progress.scope.metrics.drain(..));
+            self.shared
+                .custom_metrics
+                .record(progress.scope.metrics.drain(..));
         }
         progress.replies.script_reads = progress.scope.reads.take().unwrap_or_default();
         Pause::Done
     }
 
-    fn roll_back(&mut self, transaction: &Transaction, scope: ScriptScope, transcript: &WalBuffer, removed: &[DbKey], now: u64) -> Outcome {
-        scope.undo.expect("a transaction with all shards never restarts").roll_back(&mut self.executor, transcript, removed, now);
+    fn roll_back(
+        &mut self,
+        transaction: &Transaction,
+        scope: ScriptScope,
+        transcript: &WalBuffer,
+        removed: &[DbKey],
+        now: u64,
+    ) -> Outcome {
+        scope
+            .undo
+            .expect("a transaction with all shards never restarts")
+            .roll_back(&mut self.executor, transcript, removed, now);
         self.run_key_hooks();
-        if let Some(owner) = scope.first_owner.filter(|owner| *owner != self.id && transaction.is_unplaced(self.placement)) {
+        if let Some(owner) = scope
+            .first_owner
+            .filter(|owner| *owner != self.id && transaction.is_unplaced(self.placement))
+        {
             return Outcome::RerunOn(owner);
         }
         self.executor.metrics.script_restarts += 1;
         if self.executor.metrics.script_restarts == 1 {
-            transaction.requests.iter().filter(|request| is_script(request)).take(1).for_each(log_restart);
+            transaction
+                .requests
+                .iter()
+                .filter(|request| is_script(request))
+                .take(1)
+                .for_each(log_restart);
         }
         Outcome::Roams
     }

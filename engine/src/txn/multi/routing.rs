@@ -14,7 +14,8 @@ use netio::Kernel;
 use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {
-    /// Sends a stalled connection's transaction to its shards. The result goes to [`Core::on_outcome`].
+    /// Sends a stalled connection's transaction to its shards. The result goes to
+    /// [`Core::on_outcome`].
     pub(super) fn send_transaction(&mut self, handle: ReplyHandle, transaction: Transaction) {
         let core = match transaction.cores(self.placement)[..] {
             [] => self.id,
@@ -25,43 +26,87 @@ impl<K: Kernel> Core<K> {
             self.with_pubsub(|pubsub| pubsub.mark_tracked(core, handle));
         }
         self.executor.metrics.hops += u64::from(core != self.id);
-        self.mesh.put(core, Channel::Ask, MeshMessage::Transaction(handle, Box::new(transaction)));
+        self.mesh.put(
+            core,
+            Channel::Ask,
+            MeshMessage::Transaction(handle, Box::new(transaction)),
+        );
     }
 
     /// Runs a transaction forwarded by `from`. This core owns all its keys.
-    pub(crate) fn on_transaction(&mut self, from: CoreId, handle: ReplyHandle, transaction: &Transaction) {
-        let tracker = self.tracking.take_mark(from, handle).then_some(TrackingClient { core: from, conn: handle.conn });
-        if self.txn.interrupted.must_return(from, handle.conn, transaction.start) {
+    pub(crate) fn on_transaction(
+        &mut self,
+        from: CoreId,
+        handle: ReplyHandle,
+        transaction: &Transaction,
+    ) {
+        let tracker = self
+            .tracking
+            .take_mark(from, handle)
+            .then_some(TrackingClient {
+                core: from,
+                conn: handle.conn,
+            });
+        if self
+            .txn
+            .interrupted
+            .must_return(from, handle.conn, transaction.start)
+        {
             return self.send_outcome(from, handle, Outcome::RerunOn(self.id), Lsn(0));
         }
-        let late = tracker.map(|tracker| self.with_pubsub(|pubsub| pubsub.track_forwarded_reads(tracker, &transaction.requests)));
+        let late = tracker.map(|tracker| {
+            self.with_pubsub(|pubsub| pubsub.track_forwarded_reads(tracker, &transaction.requests))
+        });
         let ran = self.run_transaction(transaction, tracker);
-        self.tracking.defer_reads(late.filter(|_| !matches!(&ran, Ran::Through(outcome, _) if outcome.needs_rerun())));
+        self.tracking.defer_reads(
+            late.filter(|_| !matches!(&ran, Ran::Through(outcome, _) if outcome.needs_rerun())),
+        );
         match ran {
             Ran::Through(outcome, until) => self.send_outcome(from, handle, outcome, until),
-            Ran::Partly(suspended) => self.txn.keep_suspended(*suspended, ReplyTarget::Connection(from, handle), &self.shared),
+            Ran::Partly(suspended) => self.txn.keep_suspended(
+                *suspended,
+                ReplyTarget::Connection(from, handle),
+                &self.shared,
+            ),
         }
         self.run_key_hooks_for(from, handle.conn);
         self.track_deferred_reads();
     }
 
     /// Sends a transaction's outcome to its connection's core once `until` is committed.
-    pub(super) fn send_outcome(&mut self, conn_core: CoreId, handle: ReplyHandle, outcome: Outcome, until: Lsn) {
+    pub(super) fn send_outcome(
+        &mut self,
+        conn_core: CoreId,
+        handle: ReplyHandle,
+        outcome: Outcome,
+        until: Lsn,
+    ) {
         self.txn.interrupted.note(conn_core, handle.conn, &outcome);
         if until > Lsn(0) {
-            return self.after_commit(until, CommitWaiter::Outcome(conn_core, handle, Box::new(outcome)));
+            return self.after_commit(
+                until,
+                CommitWaiter::Outcome(conn_core, handle, Box::new(outcome)),
+            );
         }
-        self.send_message(conn_core, Channel::Answer, MeshMessage::Outcome(handle, Box::new(outcome)));
+        self.send_message(
+            conn_core,
+            Channel::Answer,
+            MeshMessage::Outcome(handle, Box::new(outcome)),
+        );
     }
 }
 
 impl Transaction {
-    /// Whether it needs only the shard of `core`, and must wait for neither a lock nor the disk. Otherwise it must be sent.
+    /// Whether it needs only the shard of `core`, and must wait for neither a lock nor the disk.
+    /// Otherwise it must be sent.
     pub(super) fn is_local(&self, core: CoreId, placement: SlotMap, executor: &Executor) -> bool {
         let locks = &executor.holds;
-        let is_elsewhere = placement.core_count() > 1 && (self.cores(placement).iter().any(|other| *other != core) || self.empties_node());
-        let must_wait =
-            || (!locks.is_empty() && locks.conflicts(&self.footprint())) || (executor.shard.spills() && self.awaits_disk(executor));
+        let is_elsewhere = placement.core_count() > 1
+            && (self.cores(placement).iter().any(|other| *other != core) || self.empties_node());
+        let must_wait = || {
+            (!locks.is_empty() && locks.conflicts(&self.footprint()))
+                || (executor.shard.spills() && self.awaits_disk(executor))
+        };
         !is_elsewhere && !must_wait()
     }
 
@@ -70,6 +115,10 @@ impl Transaction {
         let cores = self.cores_declared(placement);
         // A script whose keys span several cores may access any key.
         let is_open = self.has_script() && cores.len() > 1;
-        if is_open { placement.cores().collect() } else { cores }
+        if is_open {
+            placement.cores().collect()
+        } else {
+            cores
+        }
     }
 }

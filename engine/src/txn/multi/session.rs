@@ -1,7 +1,8 @@
 //! A connection's `MULTI` state: its queued commands and watched keys.
 //!
-//! Commands on keys run atomically. Engine commands (`PING`, `CONFIG`, …) change nothing that a transaction protects: they run
-//! afterwards, one at a time, and their replies take their places in the array.
+//! Commands on keys run atomically. Engine commands (`PING`, `CONFIG`, …) change nothing that a
+//! transaction protects: they run afterwards, one at a time, and their replies take their places in
+//! the array.
 
 mod exec;
 mod pipeline;
@@ -81,14 +82,21 @@ struct Rest {
 }
 
 impl RunningExec {
-    /// A command whose keys are known only during execution. It runs as its own transaction on all shards.
+    /// A command whose keys are known only during execution. It runs as its own transaction on all
+    /// shards.
     pub(crate) fn with_undeclared_keys(request: Request) -> RunningExec {
-        RunningExec::standalone(Transaction { requests: [request].into(), ..Transaction::default() })
+        RunningExec::standalone(Transaction {
+            requests: [request].into(),
+            ..Transaction::default()
+        })
     }
 
     /// A standalone command that runs as its own transaction.
     pub(crate) fn standalone(transaction: Transaction) -> RunningExec {
-        RunningExec { transaction, steps: None }
+        RunningExec {
+            transaction,
+            steps: None,
+        }
     }
 }
 
@@ -147,13 +155,21 @@ impl Multi {
         size_of::<Multi>()
             + self.queued_bytes
             + self.queued.capacity() * size_of::<Request>()
-            + self.watched.iter().map(|watched| size_of::<Watched>() + watched.key.1.len()).sum::<usize>()
-            + self.rest.as_ref().map_or(0, |rest| rest.replies.bytes().len())
+            + self
+                .watched
+                .iter()
+                .map(|watched| size_of::<Watched>() + watched.key.1.len())
+                .sum::<usize>()
+            + self
+                .rest
+                .as_ref()
+                .map_or(0, |rest| rest.replies.bytes().len())
     }
 }
 
 impl Clients {
-    /// Queues a command and replies, if the connection is inside `MULTI`. Returns whether the command was queued or rejected.
+    /// Queues a command and replies, if the connection is inside `MULTI`. Returns whether the
+    /// command was queued or rejected.
     pub(crate) fn queue_in_multi(
         &mut self,
         id: ConnId,
@@ -164,14 +180,25 @@ impl Clients {
         reply: &mut Reply<'_>,
     ) -> bool {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        let is_queued = |conn: &&mut Connection| conn.modes.has(Modes::MULTI) && !command.properties().has(Attribute::NeverQueued);
-        let Some(conn) = self.get_mut(id).filter(is_queued) else { return false };
-        let (has_room, has_quotas) = (executor.admit(Demand::Memory, now).is_ok(), executor.quotas.rule_writes());
+        let is_queued = |conn: &&mut Connection| {
+            conn.modes.has(Modes::MULTI) && !command.properties().has(Attribute::NeverQueued)
+        };
+        let Some(conn) = self.get_mut(id).filter(is_queued) else {
+            return false;
+        };
+        let (has_room, has_quotas) = (
+            executor.admit(Demand::Memory, now).is_ok(),
+            executor.quotas.rule_writes(),
+        );
         let settings = &executor.settings;
         let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
-        // It would run after the transaction's data commands, and so delete documents that were written after it.
-        let drops_documents =
-            command.properties().has(Attribute::DropsIndex) && request.args().iter_from(2).any(|arg| arg.eq_ignore_ascii_case(b"DD"));
+        // It would run after the transaction's data commands, and so delete documents that were
+        // written after it.
+        let drops_documents = command.properties().has(Attribute::DropsIndex)
+            && request
+                .args()
+                .iter_from(2)
+                .any(|arg| arg.eq_ignore_ascii_case(b"DD"));
         if command.flags.has(Flags::NO_MULTI) || drops_documents {
             multi.is_aborted = true;
             reply.error("ERR Command not allowed inside a transaction");
@@ -180,15 +207,30 @@ impl Clients {
         if multi.queued.is_empty() {
             multi.queried = QueriedPrefixes::default();
         }
-        multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
+        multi.queued_bytes +=
+            request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
         let (bytes, adds_data) = (multi.queued_bytes, command.flags.has(Flags::DENYOOM));
-        let refusal = if !has_room && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize)) {
-            // Reads and deletions are still queued when memory is full, but the queue itself takes memory.
+        let refusal = if !has_room
+            && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize))
+        {
+            // Reads and deletions are still queued when memory is full, but the queue itself takes
+            // memory.
             Some(OUT_OF_MEMORY)
-        } else if bytes as u64 > executor.quotas.reserves().server_write_bytes_max(settings, executor.shard.spills()) {
+        } else if bytes as u64
+            > executor
+                .quotas
+                .reserves()
+                .server_write_bytes_max(settings, executor.shard.spills())
+        {
             // The queue does not count toward `maxmemory`, so this also bounds one that only reads.
             Some(OUT_OF_MEMORY)
-        } else if has_quotas && adds_data && settings.namespaces.get(multi.db).is_some_and(|of| bytes as u64 > write_bytes_max(of)) {
+        } else if has_quotas
+            && adds_data
+            && settings
+                .namespaces
+                .get(multi.db)
+                .is_some_and(|of| bytes as u64 > write_bytes_max(of))
+        {
             // Once it has started, a transaction adds all its data.
             Some(TOO_MUCH_MEMORY)
         } else if multi.queried.is_changed_by(request, multi.db) {
@@ -203,7 +245,10 @@ impl Clients {
         }
         if !multi.is_aborted {
             multi.queried.note(request, multi.db, catalog);
-            multi.queued.push(Request { db: multi.db, ..request.clone() });
+            multi.queued.push(Request {
+                db: multi.db,
+                ..request.clone()
+            });
         }
         if command.properties().action == Action::Select
             && let Some(db) = settings.db_meant(request.args().get(1))
@@ -217,11 +262,15 @@ impl Clients {
     /// The queued commands that `request` is about to run: all of them for `EXEC`, otherwise none.
     pub(crate) fn queued_by(&self, id: ConnId, request: &Request) -> Vec<Request> {
         let is_exec = properties_of(request.command).action == Action::Exec;
-        let multi = self.get(id).and_then(|conn| conn.multi.as_ref()).filter(|multi| is_exec && !multi.is_aborted);
+        let multi = self
+            .get(id)
+            .and_then(|conn| conn.multi.as_ref())
+            .filter(|multi| is_exec && !multi.is_aborted);
         multi.map(|multi| multi.queued.clone()).unwrap_or_default()
     }
 
-    /// Makes the connection's open transaction, if any, abort at `EXEC`. Call when a command is rejected.
+    /// Makes the connection's open transaction, if any, abort at `EXEC`. Call when a command is
+    /// rejected.
     pub(crate) fn mark_multi_aborted(&mut self, id: ConnId) {
         if let Some(multi) = self.get_mut(id).and_then(|conn| conn.multi.as_mut()) {
             multi.is_aborted |= multi.is_open;
@@ -236,7 +285,8 @@ impl Clients {
         conn.modes.set(Modes::MULTI, true);
     }
 
-    /// Releases the push messages held back during a reply, unless part of the reply is still to come.
+    /// Releases the push messages held back during a reply, unless part of the reply is still to
+    /// come.
     pub(crate) fn end_reply(&mut self, id: ConnId) {
         let Some(conn) = self.get_mut(id) else { return };
         if conn.multi.as_ref().is_none_or(|multi| !multi.is_running()) {
@@ -246,7 +296,8 @@ impl Clients {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Call when `EXEC` itself is rejected. Discards the transaction, and wraps the error in `reply` in an `EXECABORT`.
+    /// Call when `EXEC` itself is rejected. Discards the transaction, and wraps the error in
+    /// `reply` in an `EXECABORT`.
     pub(crate) fn abort_multi(&mut self, id: ConnId, reply: &mut Vec<u8>) {
         self.forget_multi(id);
         let why = std::mem::take(reply);
@@ -257,7 +308,9 @@ impl<K: Kernel> Core<K> {
 
     /// Discards the connection's queued commands and unwatches its keys.
     pub(crate) fn forget_multi(&mut self, id: ConnId) {
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.connection(id) else {
+            return;
+        };
         conn.modes.set(Modes::MULTI, false);
         if let Some(multi) = conn.multi.take() {
             self.drop_multi(*multi);
@@ -285,7 +338,9 @@ impl<K: Kernel> Core<K> {
 pub(crate) fn watched_of(responses: Vec<ShardResponse>) -> Vec<Watched> {
     let watched_in = |response: ShardResponse| match response {
         ShardResponse::Watched(watched) => watched,
-        ShardResponse::Packed(packed, _) => packed.into_iter().map(|packed| packed.watched).collect(),
+        ShardResponse::Packed(packed, _) => {
+            packed.into_iter().map(|packed| packed.watched).collect()
+        }
         _ => Vec::new(),
     };
     responses.into_iter().flat_map(watched_in).collect()

@@ -1,7 +1,8 @@
 //! Rolls back a script that started on one shard and then needs another.
 //!
-//! It cannot simply wait for that shard: two scripts that have each written their own shard and then read the other's have no
-//! serial order. The data is restored from a [`Savepoint`]; statistics and `MONITOR` output show only the final run.
+//! It cannot simply wait for that shard: two scripts that have each written their own shard and
+//! then read the other's have no serial order. The data is restored from a [`Savepoint`];
+//! statistics and `MONITOR` output show only the final run.
 
 use crate::exec::executor::{Executor, error_prefix};
 use base::request::{DbKey, Request};
@@ -11,7 +12,8 @@ use shards::command::COMMANDS_BY_NUMBER;
 use shards::savepoint::Savepoint;
 use telemetry::metrics::Metrics;
 
-/// The limit on a script's write commands and `MONITOR` lines. Beyond it, the script restarts on all shards and needs no undo log.
+/// The limit on a script's write commands and `MONITOR` lines. Beyond it, the script restarts on
+/// all shards and needs no undo log.
 const BYTES_MAX: usize = 256 << 20;
 /// What each argument counts toward that limit, besides its length.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
@@ -43,14 +45,23 @@ pub(crate) fn counters(metrics: &Metrics, command: u16) -> [u64; 3] {
 
 impl Undo {
     pub(crate) fn new(shard: &Shard) -> Undo {
-        Undo { savepoint: Savepoint::new(shard), bytes: 0, counted: Vec::new(), monitored: Vec::new() }
+        Undo {
+            savepoint: Savepoint::new(shard),
+            bytes: 0,
+            counted: Vec::new(),
+            monitored: Vec::new(),
+        }
     }
 
-    /// Call before a request runs. Returns `false` if it must not, because it could not be reverted.
+    /// Call before a request runs. Returns `false` if it must not, because it could not be
+    /// reverted.
     pub(crate) fn prepare(&mut self, shard: &mut Shard, request: &Request, now: u64) -> bool {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         !Savepoint::must_prepare(command)
-            || (self.charge(request) && self.savepoint.prepare(shard, command, request.args(), request.db, now))
+            || (self.charge(request)
+                && self
+                    .savepoint
+                    .prepare(shard, command, request.args(), request.db, now))
     }
 
     /// Holds back a `MONITOR` line. Returns `false` at the size limit.
@@ -65,9 +76,19 @@ impl Undo {
     }
 
     /// Records what a command has added to the statistics, given its [`counters`] from before.
-    pub(crate) fn note_counted(&mut self, metrics: &Metrics, command: u16, before: [u64; 3], reply: &[u8]) {
+    pub(crate) fn note_counted(
+        &mut self,
+        metrics: &Metrics,
+        command: u16,
+        before: [u64; 3],
+        reply: &[u8],
+    ) {
         let after = counters(metrics, command);
-        let new = Counted { command, added: std::array::from_fn(|index| after[index] - before[index]), error: error_prefix(reply) };
+        let new = Counted {
+            command,
+            added: std::array::from_fn(|index| after[index] - before[index]),
+            error: error_prefix(reply),
+        };
         match self.counted.iter_mut().find(|(known, _)| *known == new) {
             Some((_, times)) => *times += 1,
             None => self.counted.push((new, 1)),
@@ -80,21 +101,57 @@ impl Undo {
         self.monitored
     }
 
-    /// Reverts the changes. Of the discarded WAL entries (`transcript`) and removals for replicas (`removed`), those for keys that
-    /// stay evicted or expired are recorded again.
-    pub(crate) fn roll_back(self, executor: &mut Executor, transcript: &WalBuffer, removed: &[DbKey], now: u64) {
-        let Executor { shard, journal, effects, metrics, notices, .. } = executor;
+    /// Reverts the changes. Of the discarded WAL entries (`transcript`) and removals for replicas
+    /// (`removed`), those for keys that stay evicted or expired are recorded again.
+    pub(crate) fn roll_back(
+        self,
+        executor: &mut Executor,
+        transcript: &WalBuffer,
+        removed: &[DbKey],
+        now: u64,
+    ) {
+        let Executor {
+            shard,
+            journal,
+            effects,
+            metrics,
+            notices,
+            ..
+        } = executor;
         self.savepoint.roll_back(shard, now);
         notices.take();
         let is_gone = |(db, key): &&DbKey| shard.peek_metadata(*db, &shard.key(key), now).is_none();
-        transcript.evicted().iter().filter(is_gone).for_each(|(db, key)| journal.evict(*db, &shard.key(key), now));
-        removed.iter().filter(is_gone).for_each(|(db, key)| effects.record_removal(*db, key));
-        for (Counted { command, added, error }, times) in self.counted {
+        transcript
+            .evicted()
+            .iter()
+            .filter(is_gone)
+            .for_each(|(db, key)| journal.evict(*db, &shard.key(key), now));
+        removed
+            .iter()
+            .filter(is_gone)
+            .for_each(|(db, key)| effects.record_removal(*db, key));
+        for (
+            Counted {
+                command,
+                added,
+                error,
+            },
+            times,
+        ) in self.counted
+        {
             let count = &mut metrics.commands[usize::from(command)];
-            for (counter, added) in [&mut count.calls, &mut count.failed, &mut count.rejected].into_iter().zip(added) {
+            for (counter, added) in [&mut count.calls, &mut count.failed, &mut count.rejected]
+                .into_iter()
+                .zip(added)
+            {
                 *counter = counter.saturating_sub(added * times);
             }
-            if let Some((_, count)) = error.and_then(|error| metrics.errors.iter_mut().find(|(name, _)| name == error.as_bytes())) {
+            if let Some((_, count)) = error.and_then(|error| {
+                metrics
+                    .errors
+                    .iter_mut()
+                    .find(|(name, _)| name == error.as_bytes())
+            }) {
                 *count = count.saturating_sub(times);
                 metrics.errors_total = metrics.errors_total.saturating_sub(times);
             }

@@ -20,14 +20,20 @@ use shards::{Excerpt, PartitionId, Slot, number};
 use std::collections::BTreeSet;
 use std::slice;
 
-const TOO_LONG: &[u8] = b"-ERR a collection larger than 768 MiB cannot be copied between shards\r\n";
+const TOO_LONG: &[u8] =
+    b"-ERR a collection larger than 768 MiB cannot be copied between shards\r\n";
 
 fn shard_of(shards: &mut [CoreShard], owner: CoreId) -> &mut TransferredShard {
-    &mut shards.iter_mut().find(|(core, _)| *core == owner).expect("every participant has transferred its shard").1
+    &mut shards
+        .iter_mut()
+        .find(|(core, _)| *core == owner)
+        .expect("every participant has transferred its shard")
+        .1
 }
 
 impl Executor {
-    /// Asks the shards of a request's keys to admit it within a running transaction. Without transferred `shards`, that is this core's.
+    /// Asks the shards of a request's keys to admit it within a running transaction. Without
+    /// transferred `shards`, that is this core's.
     pub(crate) fn admit_on_shards<'r>(
         &mut self,
         slots: SlotMap,
@@ -39,9 +45,13 @@ impl Executor {
         let admitted = if shards.is_empty() {
             self.admit(demand(request, None), now)
         } else {
-            let owners: BTreeSet<_> = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key))).collect();
+            let owners: BTreeSet<_> = named_keys(request.command, request.args())
+                .map(|key| slots.core_of(Slot::of(key)))
+                .collect();
             owners.into_iter().try_for_each(|core| {
-                shard_of(shards, core).with(self, |executor| executor.admit(demand(request, Some((slots, core))), now))
+                shard_of(shards, core).with(self, |executor| {
+                    executor.admit(demand(request, Some((slots, core))), now)
+                })
             })
         };
         admitted.inspect_err(|error| self.count_rejection(request.command, error))
@@ -49,23 +59,42 @@ impl Executor {
 }
 
 impl<K: Kernel> Runner<'_, K> {
-    /// Runs one request on the transferred shards that own its keys. `granted` means that its writes have already been admitted.
-    pub(crate) fn run_on_transferred(&mut self, request: &Request, shards: &mut [CoreShard], now: u64, granted: bool, out: &mut Vec<u8>) {
+    /// Runs one request on the transferred shards that own its keys. `granted` means that its
+    /// writes have already been admitted.
+    pub(crate) fn run_on_transferred(
+        &mut self,
+        request: &Request,
+        shards: &mut [CoreShard],
+        now: u64,
+        granted: bool,
+        out: &mut Vec<u8>,
+    ) {
         let (started_ns, rank) = (self.kernel.stamp_ns(), self.txn.next_number());
         self.executor.granted = granted;
         self.run_on_shards(request, rank, shards, now, out);
         self.executor.granted = false;
         let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
         if self.executor.is_slow(ns) {
-            self.executor.note_slow(request.command, request.args(), ns, now);
+            self.executor
+                .note_slow(request.command, request.args(), ns, now);
         }
     }
 
-    fn run_on_shards(&mut self, request: &Request, rank: u64, shards: &mut [CoreShard], now: u64, out: &mut Vec<u8>) {
+    fn run_on_shards(
+        &mut self,
+        request: &Request,
+        rank: u64,
+        shards: &mut [CoreShard],
+        now: u64,
+        out: &mut Vec<u8>,
+    ) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if command.spread == Spread::Everywhere {
             // One shard's refusal must not come after another has been flushed.
-            let refusal = shards.iter_mut().find_map(|(_, each)| each.shard().backlog_refusal(command, request.args(), request.db, now));
+            let refusal = shards.iter_mut().find_map(|(_, each)| {
+                each.shard()
+                    .backlog_refusal(command, request.args(), request.db, now)
+            });
             if let Some(error) = refusal {
                 self.executor.count_rejection(request.command, error);
                 return out.extend_from_slice(error);
@@ -73,44 +102,67 @@ impl<K: Kernel> Runner<'_, K> {
             return self.run_on_all(request, shards, now, out);
         }
         let slots = self.placement;
-        let mut owners = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
+        let mut owners =
+            named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
         let first = owners.next().unwrap_or(shards[0].0);
-        if owners.all(|owner| owner == first) && (slots.core_count() == 1 || !request.may_read_undeclared_keys()) {
+        if owners.all(|owner| owner == first)
+            && (slots.core_count() == 1 || !request.may_read_undeclared_keys())
+        {
             let transferred = shard_of(shards, first);
             self.run_on_one(request, true, transferred, now, out);
             return transferred.shard().rank_touched(|_| (rank, 0));
         }
-        // A script's keys may be undeclared, and excerpts of released ones would look like missing keys.
+        // A script's keys may be undeclared, and excerpts of released ones would look like missing
+        // keys.
         let mut key_slots = named_keys(request.command, request.args()).map(Slot::of);
-        if key_slots.any(|slot| shard_of(shards, slots.core_of(slot)).shard().has_released(PartitionId::of(slot))) {
+        if key_slots.any(|slot| {
+            shard_of(shards, slots.core_of(slot))
+                .shard()
+                .has_released(PartitionId::of(slot))
+        }) {
             self.executor.count_rejection(request.command, RELEASED);
             return out.extend_from_slice(RELEASED);
         }
         if !self.executor.granted {
             let writes = command.flags.has(Flags::WRITE) && self.executor.logs(request.db);
             let needs_memory = command.flags.has(Flags::DENYOOM);
-            let part = |request, owner| Demand::Part { requests: slice::from_ref(request), owner, writes, needs_memory };
-            if let Err(error) = self.executor.admit_on_shards(slots, request, part, shards, now) {
+            let part = |request, owner| Demand::Part {
+                requests: slice::from_ref(request),
+                owner,
+                writes,
+                needs_memory,
+            };
+            if let Err(error) = self
+                .executor
+                .admit_on_shards(slots, request, part, shards, now)
+            {
                 return out.extend_from_slice(error);
             }
         }
         let mut keys = db_keys(request, self.executor.settings.db_count);
         if request.may_read_undeclared_keys() {
-            let named = sort::keys_by_pattern(shard_of(shards, first).shard(), request.args(), request.db, now);
+            let named = sort::keys_by_pattern(
+                shard_of(shards, first).shard(),
+                request.args(),
+                request.db,
+                now,
+            );
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }
         self.executor.granted = true;
-        let mut decision = match SplitPlan::of(slice::from_ref(request), rank, slots, &self.executor.shard) {
-            Some(plan) => Decision::split(plan, false, false),
-            None => self.decide_on_shards(request, rank, keys, shards, now),
-        };
+        let mut decision =
+            match SplitPlan::of(slice::from_ref(request), rank, slots, &self.executor.shard) {
+                Some(plan) => Decision::split(plan, false, false),
+                None => self.decide_on_shards(request, rank, keys, shards, now),
+            };
         let events_from = self.executor.notices.pending();
         for (core, work) in std::mem::take(&mut decision.work) {
             let transferred = shard_of(shards, core);
             transferred.has_moved |= matches!(work, Work::Store(_));
             transferred.swap(self.executor);
             decision.add_output(core, &self.apply_work(core, &work, now).0);
-            self.executor.rank_touched(|key| (rank, decision.write_order.get(key).copied().unwrap_or(0)));
+            self.executor
+                .rank_touched(|key| (rank, decision.write_order.get(key).copied().unwrap_or(0)));
             transferred.swap(self.executor);
         }
         self.executor.notices.sort_from(events_from);
@@ -118,32 +170,72 @@ impl<K: Kernel> Runner<'_, K> {
     }
 
     /// [`Runner::decide`], with access to the large values that excerpts leave out.
-    fn decide_on_shards(&mut self, request: &Request, rank: u64, keys: Vec<DbKey>, shards: &mut [CoreShard], now: u64) -> Decision {
+    fn decide_on_shards(
+        &mut self,
+        request: &Request,
+        rank: u64,
+        keys: Vec<DbKey>,
+        shards: &mut [CoreShard],
+        now: u64,
+    ) -> Decision {
         let (mut excerpts, mut foreign_cores) = (Vec::new(), Vec::new());
         for (core, keys) in keys_by_core(keys, self.placement) {
-            let found = shard_of(shards, core).with(self.executor, |executor| executor.excerpts(request, &keys, now));
-            foreign_cores.extend(found.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard).then_some(core));
+            let found = shard_of(shards, core).with(self.executor, |executor| {
+                executor.excerpts(request, &keys, now)
+            });
+            foreign_cores.extend(
+                found
+                    .iter()
+                    .flat_map(|(_, excerpt)| excerpt)
+                    .any(Excerpt::needs_shard)
+                    .then_some(core),
+            );
             excerpts.extend(found);
         }
-        if excerpts.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::is_deferred) {
+        if excerpts
+            .iter()
+            .flat_map(|(_, excerpt)| excerpt)
+            .any(Excerpt::is_deferred)
+        {
             return self.carry_large_value(request, &excerpts, shards, now);
         }
-        let guests = foreign_cores.iter().filter_map(|core| shard_of(shards, *core).shard.take());
-        self.txn.scratch.get(self.executor, self.shared.key_seed).guests_mut().extend(guests);
+        let guests = foreign_cores
+            .iter()
+            .filter_map(|core| shard_of(shards, *core).shard.take());
+        self.txn
+            .scratch
+            .get(self.executor, self.shared.key_seed)
+            .guests_mut()
+            .extend(guests);
         let decision = self.decide(request, &excerpts, rank, now);
-        for (core, shard) in foreign_cores.into_iter().zip(self.txn.scratch.get(self.executor, self.shared.key_seed).guests_mut().drain(..))
-        {
+        for (core, shard) in foreign_cores.into_iter().zip(
+            self.txn
+                .scratch
+                .get(self.executor, self.shared.key_seed)
+                .guests_mut()
+                .drain(..),
+        ) {
             shard_of(shards, core).shard = Some(shard);
         }
         self.txn.scratch.flush_counts(Some(shards[0].1.shard()));
         decision
     }
 
-    /// Runs `RENAME` or `COPY` on a placeholder and, if it succeeds, brings the value to its target.
-    fn carry_large_value(&mut self, request: &Request, excerpts: &Excerpts, shards: &mut [CoreShard], now: u64) -> Decision {
+    /// Runs `RENAME` or `COPY` on a placeholder and, if it succeeds, brings the value to its
+    /// target.
+    fn carry_large_value(
+        &mut self,
+        request: &Request,
+        excerpts: &Excerpts,
+        shards: &mut [CoreShard],
+        now: u64,
+    ) -> Decision {
         let [from, to] = [1, 2].map(|index| self.executor.shard.key(request.args().get(index)));
         let [source_core, target_core] = [from, to].map(|key| self.placement.core_of(key.slot));
-        if !shard_of(shards, source_core).shard().is_portable(request.db, &from, now) {
+        if !shard_of(shards, source_core)
+            .shard()
+            .is_portable(request.db, &from, now)
+        {
             self.executor.metrics.count_error(TOO_LONG);
             return Decision::reply(TOO_LONG.to_vec());
         }
@@ -153,24 +245,47 @@ impl<K: Kernel> Runner<'_, K> {
         if let Some(Work::Store(records)) = decision.work.get_mut(&target_core)
             && let Some(mut target) = records.pop()
         {
-            let mut source = shard_of(shards, source_core).shard.take().expect("no command is running");
+            let mut source = shard_of(shards, source_core)
+                .shard
+                .take()
+                .expect("no command is running");
             let source_bytes = source.large_bytes_of(request.db, from.bytes, now);
             shard_of(shards, target_core).with(self.executor, |executor| {
                 let placeholder = target.record.take().expect("the target was written");
                 let copied = executor.replace_key(target.db, to.bytes, now, |shard| {
-                    shard.carry_from(&mut source, [(request.db, from), (target.db, to)], &placeholder, is_move, now)
+                    shard.carry_from(
+                        &mut source,
+                        [(request.db, from), (target.db, to)],
+                        &placeholder,
+                        is_move,
+                        now,
+                    )
                 });
                 executor.metrics.cross_shard_bytes += copied as u64;
-                target.record = executor.logs(target.db).then(|| executor.shard.export(target.db, &to, now)).flatten();
+                target.record = executor
+                    .logs(target.db)
+                    .then(|| executor.shard.export(target.db, &to, now))
+                    .flatten();
                 executor.propagate_records(&[target], now);
             });
-            source.note_large_change(request.db, source_bytes, source.large_bytes_of(request.db, from.bytes, now));
+            source.note_large_change(
+                request.db,
+                source_bytes,
+                source.large_bytes_of(request.db, from.bytes, now),
+            );
             shard_of(shards, source_core).shard = Some(source);
         }
         decision
     }
 
-    fn run_on_one(&mut self, request: &Request, is_counted: bool, transferred: &mut TransferredShard, now: u64, out: &mut Vec<u8>) {
+    fn run_on_one(
+        &mut self,
+        request: &Request,
+        is_counted: bool,
+        transferred: &mut TransferredShard,
+        now: u64,
+        out: &mut Vec<u8>,
+    ) {
         transferred.swap(self.executor);
         self.run_timed_part(request, is_counted, now, out);
         // The owner determines the LSN that the reply waits for.
@@ -179,9 +294,21 @@ impl<K: Kernel> Runner<'_, K> {
     }
 
     /// Runs a whole-keyspace command on the transferred shards.
-    fn run_on_all(&mut self, request: &Request, shards: &mut [CoreShard], now: u64, out: &mut Vec<u8>) {
+    fn run_on_all(
+        &mut self,
+        request: &Request,
+        shards: &mut [CoreShard],
+        now: u64,
+        out: &mut Vec<u8>,
+    ) {
         let action = properties_of(request.command).action;
-        let (txn, count) = (TxnId { core: self.id, number: self.txn.next_number() }, shards.len());
+        let (txn, count) = (
+            TxnId {
+                core: self.id,
+                number: self.txn.next_number(),
+            },
+            shards.len(),
+        );
         let core_count = usize::from(self.placement.core_count());
         if let [(_, transferred)] = shards
             && core_count > 1
@@ -197,7 +324,12 @@ impl<K: Kernel> Runner<'_, K> {
             let owner = core_of_cursor(self.placement, cursor);
             let mut part = Vec::new();
             self.run_on_one(request, true, shard_of(shards, owner), now, &mut part);
-            return pass_cursor_on(self.placement, owner, &part, &mut Reply::new(out, request.proto));
+            return pass_cursor_on(
+                self.placement,
+                owner,
+                &part,
+                &mut Reply::new(out, request.proto),
+            );
         }
         // Replicas see one command, of which each core has a part if there are several.
         let part = (count > 1).then_some((txn, count));
@@ -210,6 +342,12 @@ impl<K: Kernel> Runner<'_, K> {
             parts.push((part, transferred.shard().len(request.db) as u64));
         }
         let random = self.kernel.entropy();
-        merge_core_replies(action, parts, request.proto, random, &mut Reply::new(out, request.proto));
+        merge_core_replies(
+            action,
+            parts,
+            request.proto,
+            random,
+            &mut Reply::new(out, request.proto),
+        );
     }
 }

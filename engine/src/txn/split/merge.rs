@@ -1,4 +1,5 @@
-//! Collects the replies of subcommands and merges them into the reply that a single shard would give.
+//! Collects the replies of subcommands and merges them into the reply that a single shard would
+//! give.
 
 use super::{PlannedCommand, SplitPlan};
 use base::slot_map::CoreId;
@@ -10,7 +11,8 @@ use std::ops::Range;
 /// A reply's length and execution time.
 const HEADER_BYTES: usize = size_of::<u128>();
 
-/// Appends a header and the reply that `write` produces. `write` returns its execution time in nanoseconds.
+/// Appends a header and the reply that `write` produces. `write` returns its execution time in
+/// nanoseconds.
 pub(crate) fn framed(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> u64) {
     out.extend_from_slice(&[0; HEADER_BYTES]);
     let from = out.len();
@@ -21,7 +23,10 @@ pub(crate) fn framed(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> u64)
 
 /// The reply's range and the execution time of the frame at offset `at`, if there is one.
 pub(crate) fn frame_at(bytes: &[u8], at: usize) -> Option<(Range<usize>, u64)> {
-    let (header, from) = (u128::from_ne_bytes(*bytes[at..].first_chunk()?), at + HEADER_BYTES);
+    let (header, from) = (
+        u128::from_ne_bytes(*bytes[at..].first_chunk()?),
+        at + HEADER_BYTES,
+    );
     Some((from..from + header as u64 as usize, (header >> 64) as u64))
 }
 
@@ -41,7 +46,12 @@ impl SplitReplies {
         let mut at = self.bytes.len();
         self.bytes.extend_from_slice(output);
         self.ranges.resize(plan.subcommands.len(), 0..0);
-        for (range, _) in self.ranges.iter_mut().zip(&plan.subcommands).filter(|(_, sub)| sub.core == core) {
+        for (range, _) in self
+            .ranges
+            .iter_mut()
+            .zip(&plan.subcommands)
+            .filter(|(_, sub)| sub.core == core)
+        {
             (*range, _) = frame_at(&self.bytes, at).expect("every subcommand has a reply");
             at = range.end;
         }
@@ -50,7 +60,11 @@ impl SplitReplies {
     /// The execution time of the plan's command at `index`, over all shards.
     pub(crate) fn duration_ns(&self, plan: &SplitPlan, index: usize) -> u64 {
         let ranges = &self.ranges[plan.commands[index].subcommands.clone()];
-        ranges.iter().filter_map(|range| frame_at(&self.bytes, range.start - HEADER_BYTES)).map(|(_, ns)| ns).sum()
+        ranges
+            .iter()
+            .filter_map(|range| frame_at(&self.bytes, range.start - HEADER_BYTES))
+            .map(|(_, ns)| ns)
+            .sum()
     }
 
     /// Discards the replies and returns their size.
@@ -61,14 +75,22 @@ impl SplitReplies {
     /// Appends the reply to the plan's command at `index`. All cores must have replied.
     pub(crate) fn merge(&mut self, plan: &SplitPlan, index: usize, out: &mut Vec<u8>) {
         let command = &plan.commands[index];
-        let replies = self.ranges[command.subcommands.clone()].iter().map(|range| &self.bytes[range.clone()]);
+        let replies = self.ranges[command.subcommands.clone()]
+            .iter()
+            .map(|range| &self.bytes[range.clone()]);
         // `XREAD` was truncated at its first invalid ID, so any type error precedes it.
-        if let Some(error) = replies.clone().filter(|reply| reply[0] == b'-').min_by_key(|reply| !reply.starts_with(b"-WRONGTYPE")) {
+        if let Some(error) = replies
+            .clone()
+            .filter(|reply| reply[0] == b'-')
+            .min_by_key(|reply| !reply.starts_with(b"-WRONGTYPE"))
+        {
             return out.extend_from_slice(error);
         }
         match (command.spec().spread, replies.len()) {
             (Spread::Sum, 2..) => {
-                let integer = |reply: &[u8]| number::parse_i64(&reply[1..reply.len() - 2]).expect("an integer reply");
+                let integer = |reply: &[u8]| {
+                    number::parse_i64(&reply[1..reply.len() - 2]).expect("an integer reply")
+                };
                 Reply::new(out, command.proto).integer(replies.map(integer).sum());
             }
             (Spread::Gather, 2..) => self.merge_values(plan, command, out),
@@ -80,14 +102,20 @@ impl SplitReplies {
     /// Puts the values of `MGET` back in key order.
     fn merge_values(&mut self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
         let subcommands = &plan.subcommands[command.subcommands.clone()];
-        self.elements.resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
+        self.elements
+            .resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
         let (bytes, elements) = (&self.bytes[..], &mut self.elements[..]);
-        for (sub, range) in subcommands.iter().zip(&self.ranges[command.subcommands.clone()]) {
+        for (sub, range) in subcommands
+            .iter()
+            .zip(&self.ranges[command.subcommands.clone()])
+        {
             let mut at = range.start + header(&bytes[range.start..]).0;
             for key in &plan.keys[sub.keys.clone()] {
                 let length = match bytes[at..].first_chunk() {
                     Some(&[b'$', ones @ b'0'..=b'9', b'\r', _]) => usize::from(ones & 0xf) + 6,
-                    Some(&[b'$', tens @ b'0'..=b'9', ones, b'\r']) => usize::from(tens & 0xf) * 10 + usize::from(ones & 0xf) + 7,
+                    Some(&[b'$', tens @ b'0'..=b'9', ones, b'\r']) => {
+                        usize::from(tens & 0xf) * 10 + usize::from(ones & 0xf) + 7
+                    }
                     _ => element_bytes(&bytes[at..]),
                 };
                 elements[key.position as usize] = at..at + length;
@@ -95,48 +123,73 @@ impl SplitReplies {
             }
         }
         Reply::new(out, command.proto).array(elements.len());
-        elements.iter().for_each(|element| out.extend_from_slice(&bytes[element.clone()]));
+        elements
+            .iter()
+            .for_each(|element| out.extend_from_slice(&bytes[element.clone()]));
     }
 
     /// Puts the streams of `XREAD` or `XREADGROUP` back in key order.
     fn merge_streams(&mut self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
         let subcommands = &plan.subcommands[command.subcommands.clone()];
         self.elements.clear();
-        self.elements.resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
-        for (sub, range) in subcommands.iter().zip(&self.ranges[command.subcommands.clone()]) {
+        self.elements
+            .resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
+        for (sub, range) in subcommands
+            .iter()
+            .zip(&self.ranges[command.subcommands.clone()])
+        {
             let (args, keys) = (plan.args(sub), &plan.keys[sub.keys.clone()]);
             let mut at = range.start + header(&self.bytes[range.clone()]).0;
             for (nth, key) in keys.iter().enumerate() {
                 let rest = &self.bytes[at..range.end];
-                let after = (command.spec().spread == Spread::Read).then(|| args.get(args.len() - keys.len() + nth));
+                let after = (command.spec().spread == Spread::Read)
+                    .then(|| args.get(args.len() - keys.len() + nth));
                 let length = stream_bytes(rest, plan.key_bytes(command, key), after, command.proto);
                 self.elements[key.position as usize] = at..at + length;
                 at += length;
             }
         }
         let mut reply = Reply::new(out, command.proto);
-        match self.elements.iter().filter(|element| !element.is_empty()).count() {
+        match self
+            .elements
+            .iter()
+            .filter(|element| !element.is_empty())
+            .count()
+        {
             0 => reply.null_array(),
             count if command.proto == Proto::Resp3 => reply.map(count),
             count => reply.array(count),
         }
-        self.elements.iter().for_each(|element| out.extend_from_slice(&self.bytes[element.clone()]));
+        self.elements
+            .iter()
+            .for_each(|element| out.extend_from_slice(&self.bytes[element.clone()]));
     }
 }
 
-/// The length of the first stream in the rest of an `XREAD` reply, or zero if it does not answer `key` and `after`. Streams without
-/// entries are omitted from the reply, and a key may be requested twice.
+/// The length of the first stream in the rest of an `XREAD` reply, or zero if it does not answer
+/// `key` and `after`. Streams without entries are omitted from the reply, and a key may be
+/// requested twice.
 fn stream_bytes(rest: &[u8], key: &[u8], after: Option<&[u8]>, proto: Proto) -> usize {
     if rest.is_empty() {
         return 0;
     }
-    let name_at = if proto == Proto::Resp3 { 0 } else { header(rest).0 };
+    let name_at = if proto == Proto::Resp3 {
+        0
+    } else {
+        header(rest).0
+    };
     let entries_at = name_at + element_bytes(&rest[name_at..]);
     let entries = &rest[entries_at..];
     let entry = &entries[header(entries).0..];
     let first = || EntryId::parse(bulk_of(&entry[header(entry).0..]), 0);
-    let is_old = after.is_some_and(|after| after == b"$" || EntryId::parse(after, 0).is_some_and(|after| Some(after) >= first()));
-    if is_old || bulk_of(&rest[name_at..]) != key { 0 } else { entries_at + element_bytes(entries) }
+    let is_old = after.is_some_and(|after| {
+        after == b"$" || EntryId::parse(after, 0).is_some_and(|after| Some(after) >= first())
+    });
+    if is_old || bulk_of(&rest[name_at..]) != key {
+        0
+    } else {
+        entries_at + element_bytes(entries)
+    }
 }
 
 /// The contents of the bulk string at the start of `reply`.
@@ -150,7 +203,9 @@ pub(crate) fn bulk_of(reply: &[u8]) -> &[u8] {
 fn header(reply: &[u8]) -> (usize, Option<usize>) {
     let (mut at, mut count) = (1, 0usize);
     while reply[at] != b'\r' {
-        count = count.wrapping_mul(10).wrapping_add(usize::from(reply[at] & 0xf));
+        count = count
+            .wrapping_mul(10)
+            .wrapping_add(usize::from(reply[at] & 0xf));
         at += 1;
     }
     (at + 2, reply[1].is_ascii_digit().then_some(count))
@@ -160,7 +215,9 @@ fn header(reply: &[u8]) -> (usize, Option<usize>) {
 fn element_bytes(reply: &[u8]) -> usize {
     match (reply[0], header(reply)) {
         (b'$', (line, Some(length))) => line + length + 2,
-        (b'*', (line, Some(count))) => (0..count).fold(line, |at, _| at + element_bytes(&reply[at..])),
+        (b'*', (line, Some(count))) => {
+            (0..count).fold(line, |at, _| at + element_bytes(&reply[at..]))
+        }
         (_, (line, _)) => line,
     }
 }

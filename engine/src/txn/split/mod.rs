@@ -1,7 +1,9 @@
-//! Splits commands into per-shard subcommands that do not depend on each other, and merges their replies.
+//! Splits commands into per-shard subcommands that do not depend on each other, and merges their
+//! replies.
 //!
-//! This covers `MGET`, `MSET`, `DEL` and the like, and any `MULTI` made of those and of single-shard commands. A subcommand is a list
-//! of spans into the original request, so keys and values are copied once, and a plan's buffers can be reused.
+//! This covers `MGET`, `MSET`, `DEL` and the like, and any `MULTI` made of those and of
+//! single-shard commands. A subcommand is a list of spans into the original request, so keys and
+//! values are copied once, and a plan's buffers can be reused.
 
 mod merge;
 
@@ -14,7 +16,9 @@ use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
 use shards::command::fused::Fused;
 use shards::command::streams::cut_at_refused;
-use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread, keys_of, validate};
+use shards::command::{
+    COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread, keys_of, validate,
+};
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Span};
@@ -36,12 +40,14 @@ pub struct SplitPlan {
     keys: Vec<PlannedKey>,
     /// Where to find each of `keys`.
     hashed: Vec<HashedKey>,
-    /// Scratch space: the current command's keys and spans in their order, and their cores and positions in the order of subcommands.
+    /// Scratch space: the current command's keys and spans in their order, and their cores and
+    /// positions in the order of subcommands.
     unsorted: (Vec<HashedKey>, Vec<Span>),
     order: Vec<u64>,
     /// The cores that have subcommands, ascending.
     cores: Vec<CoreId>,
-    /// The [`shards::modified_keys::Rank`] of the first command, if the plan is one step of a longer transaction.
+    /// The [`shards::modified_keys::Rank`] of the first command, if the plan is one step of a
+    /// longer transaction.
     first_rank: u64,
 }
 
@@ -81,24 +87,43 @@ impl PlannedCommand {
 
 /// Whether each shard can run the command on its own keys.
 fn is_splittable(command: &Command) -> bool {
-    matches!(command.spread, Spread::Sum | Spread::Gather | Spread::Read | Spread::Each)
+    matches!(
+        command.spread,
+        Spread::Sum | Spread::Gather | Spread::Read | Spread::Each
+    )
 }
 
 impl SplitPlan {
     /// An empty plan.
     fn ranked(first_rank: u64) -> SplitPlan {
-        SplitPlan { first_rank, ..SplitPlan::default() }
+        SplitPlan {
+            first_rank,
+            ..SplitPlan::default()
+        }
     }
 
     /// A new plan for `requests`; see [`SplitPlan::build`].
-    pub(super) fn of(requests: &[Request], first_rank: u64, slots: SlotMap, shard: &Shard) -> Option<Arc<SplitPlan>> {
+    pub(super) fn of(
+        requests: &[Request],
+        first_rank: u64,
+        slots: SlotMap,
+        shard: &Shard,
+    ) -> Option<Arc<SplitPlan>> {
         let mut plan = SplitPlan::ranked(first_rank);
-        plan.build(requests, &[], slots, shard).then(|| Arc::new(plan))
+        plan.build(requests, &[], slots, shard)
+            .then(|| Arc::new(plan))
     }
 
-    /// Plans `requests`, replacing the previous plan. Returns `false` if one of them needs several shards at once. `shard` only
-    /// hashes keys, unless there is one request and `hashed` has its keys.
-    pub(crate) fn build(&mut self, requests: &[Request], hashed: &[HashedKey], slots: SlotMap, shard: &Shard) -> bool {
+    /// Plans `requests`, replacing the previous plan. Returns `false` if one of them needs several
+    /// shards at once. `shard` only hashes keys, unless there is one request and `hashed` has its
+    /// keys.
+    pub(crate) fn build(
+        &mut self,
+        requests: &[Request],
+        hashed: &[HashedKey],
+        slots: SlotMap,
+        shard: &Shard,
+    ) -> bool {
         self.bytes.clear();
         self.spans.clear();
         self.commands.clear();
@@ -106,61 +131,133 @@ impl SplitPlan {
         self.keys.clear();
         self.hashed.clear();
         self.cores.clear();
-        requests.iter().all(|request| self.push(request, hashed, slots, shard, false))
+        requests
+            .iter()
+            .all(|request| self.push(request, hashed, slots, shard, false))
     }
 
     /// Plans an `XREADGROUP` that is known to fail on none of its streams.
-    pub(crate) fn of_validated(request: &Request, first_rank: u64, slots: SlotMap, shard: &Shard) -> SplitPlan {
+    pub(crate) fn of_validated(
+        request: &Request,
+        first_rank: u64,
+        slots: SlotMap,
+        shard: &Shard,
+    ) -> SplitPlan {
         let mut plan = SplitPlan::ranked(first_rank);
-        assert!(plan.push(request, &[], slots, shard, true), "the request names streams");
+        assert!(
+            plan.push(request, &[], slots, shard, true),
+            "the request names streams"
+        );
         plan
     }
 
-    fn push(&mut self, request: &Request, hashed: &[HashedKey], slots: SlotMap, shard: &Shard, is_validated: bool) -> bool {
+    fn push(
+        &mut self,
+        request: &Request,
+        hashed: &[HashedKey],
+        slots: SlotMap,
+        shard: &Shard,
+        is_validated: bool,
+    ) -> bool {
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        if !matches!(spec.handler, Handler::Shard(_)) || spec.spread == Spread::Everywhere || request.may_read_undeclared_keys() {
+        if !matches!(spec.handler, Handler::Shard(_))
+            || spec.spread == Spread::Everywhere
+            || request.may_read_undeclared_keys()
+        {
             return false;
         }
-        let truncated = if spec.spread == Spread::Read { cut_at_first_error(request) } else { None };
+        let truncated = if spec.spread == Spread::Read {
+            cut_at_first_error(request)
+        } else {
+            None
+        };
         let request = truncated.as_ref().unwrap_or(request);
-        let (args, keys_from, subcommands_from) = (request.args(), self.keys.len(), self.subcommands.len());
+        let (args, keys_from, subcommands_from) =
+            (request.args(), self.keys.len(), self.subcommands.len());
         let mut unsorted = (hashed, &request.spans[1..]);
         if hashed.is_empty() {
             // A malformed request is not split. The owner of its first key rejects it.
-            let keys_max = if validate::check(spec, args, shard.db_count()).is_ok() { usize::MAX } else { 1 };
+            let keys_max = if validate::check(spec, args, shard.db_count()).is_ok() {
+                usize::MAX
+            } else {
+                1
+            };
             self.unsorted.0.clear();
             self.unsorted.1.clear();
-            self.unsorted.extend(keys_of(spec, args).take(keys_max).map(|index| {
-                let Key { slot, hash, .. } = shard.key(args.get(index));
-                (HashedKey { hash, slot, db: request.db }, request.spans[index])
-            }));
+            self.unsorted
+                .extend(keys_of(spec, args).take(keys_max).map(|index| {
+                    let Key { slot, hash, .. } = shard.key(args.get(index));
+                    (
+                        HashedKey {
+                            hash,
+                            slot,
+                            db: request.db,
+                        },
+                        request.spans[index],
+                    )
+                }));
             unsorted = (&self.unsorted.0, &self.unsorted.1);
         }
         self.order.clear();
-        self.order
-            .extend(unsorted.0.iter().enumerate().map(|(position, key)| u64::from(slots.core_of(key.slot).0) << 32 | position as u64));
+        self.order.extend(
+            unsorted.0.iter().enumerate().map(|(position, key)| {
+                u64::from(slots.core_of(key.slot).0) << 32 | position as u64
+            }),
+        );
         self.order.sort_unstable();
-        self.hashed.extend(self.order.iter().map(|order| unsorted.0[*order as u32 as usize]));
-        self.keys.extend(self.order.iter().map(|order| PlannedKey { position: *order as u32, span: unsorted.1[*order as u32 as usize] }));
-        let Some(first_index) = keys_of(spec, args).next() else { return false };
+        self.hashed.extend(
+            self.order
+                .iter()
+                .map(|order| unsorted.0[*order as u32 as usize]),
+        );
+        self.keys.extend(self.order.iter().map(|order| PlannedKey {
+            position: *order as u32,
+            span: unsorted.1[*order as u32 as usize],
+        }));
+        let Some(first_index) = keys_of(spec, args).next() else {
+            return false;
+        };
         let (keys, mut next_key) = (&self.keys[keys_from..], keys_from);
         for orders in self.order.chunk_by(|a, b| a >> 32 == b >> 32) {
-            let (core, group, spans_from) = (CoreId((orders[0] >> 32) as u16), &self.keys[next_key..][..orders.len()], self.spans.len());
+            let (core, group, spans_from) = (
+                CoreId((orders[0] >> 32) as u16),
+                &self.keys[next_key..][..orders.len()],
+                self.spans.len(),
+            );
             if group.len() == keys.len() {
                 self.spans.extend_from_slice(&request.spans);
             } else if is_validated || is_splittable(spec) {
-                select_arguments(spec, request.spans.split_at(first_index), group, &mut self.spans);
+                select_arguments(
+                    spec,
+                    request.spans.split_at(first_index),
+                    group,
+                    &mut self.spans,
+                );
             } else {
                 return false;
             }
-            let (spans, keys) = (spans_from..self.spans.len(), next_key..next_key + group.len());
+            let (spans, keys) = (
+                spans_from..self.spans.len(),
+                next_key..next_key + group.len(),
+            );
             next_key = keys.end;
-            self.subcommands.push(Subcommand { core, command: self.commands.len(), spans, keys });
+            self.subcommands.push(Subcommand {
+                core,
+                command: self.commands.len(),
+                spans,
+                keys,
+            });
             if let Err(index) = self.cores.binary_search(&core) {
                 self.cores.insert(index, core);
             }
         }
-        let Request { command: number, db, proto, no_touch, .. } = *request;
+        let Request {
+            command: number,
+            db,
+            proto,
+            no_touch,
+            ..
+        } = *request;
         let bytes = self.bytes.len()..self.bytes.len() + request.bytes.len();
         self.bytes.extend_from_slice(&request.bytes);
         let subcommands = subcommands_from..self.subcommands.len();
@@ -169,7 +266,15 @@ impl SplitPlan {
             self.spans.extend_from_slice(&request.spans);
         }
         let spans = self.spans.len() - request.spans.len()..self.spans.len();
-        self.commands.push(PlannedCommand { number, db, proto, no_touch, bytes, spans, subcommands });
+        self.commands.push(PlannedCommand {
+            number,
+            db,
+            proto,
+            no_touch,
+            bytes,
+            spans,
+            subcommands,
+        });
         true
     }
 
@@ -190,34 +295,52 @@ impl SplitPlan {
 
     /// Whether any command has one of these flags.
     pub(crate) fn has(&self, flags: Flags) -> bool {
-        self.commands.iter().any(|command| command.spec().flags.has(flags))
+        self.commands
+            .iter()
+            .any(|command| command.spec().flags.has(flags))
     }
 
     /// Whether `core` runs a write command.
     pub(crate) fn writes_on(&self, core: CoreId) -> bool {
-        self.on(core).any(|(_, command)| command.spec().flags.has(Flags::WRITE))
+        self.on(core)
+            .any(|(_, command)| command.spec().flags.has(Flags::WRITE))
     }
 
     /// The keys that `core` owns, with repeats.
     pub(crate) fn keys_on(&self, core: CoreId) -> impl Iterator<Item = &[u8]> {
-        self.on(core).flat_map(move |(sub, command)| self.keys[sub.keys.clone()].iter().map(move |key| self.key_bytes(command, key)))
+        self.on(core).flat_map(move |(sub, command)| {
+            self.keys[sub.keys.clone()]
+                .iter()
+                .map(move |key| self.key_bytes(command, key))
+        })
     }
 
     /// The number, arguments and database of each subcommand of `core`.
     pub(crate) fn commands_on(&self, core: CoreId) -> impl Iterator<Item = (u16, Args<'_>, Db)> {
         self.on(core).map(|(sub, command)| {
-            (command.number, Args::new(&self.bytes[command.bytes.clone()], &self.spans[sub.spans.clone()]), command.db)
+            (
+                command.number,
+                Args::new(
+                    &self.bytes[command.bytes.clone()],
+                    &self.spans[sub.spans.clone()],
+                ),
+                command.db,
+            )
         })
     }
 
     /// Where to find the keys that `core` owns, by subcommand.
     #[inline]
     pub(crate) fn hashed_keys_on(&self, core: CoreId) -> impl Iterator<Item = &[HashedKey]> {
-        self.subcommands.iter().filter(move |sub| sub.core == core).map(|sub| &self.hashed[sub.keys.clone()])
+        self.subcommands
+            .iter()
+            .filter(move |sub| sub.core == core)
+            .map(|sub| &self.hashed[sub.keys.clone()])
     }
 
-    /// Runs the subcommands of `core` and appends their replies to `out`, for [`SplitReplies::add`]. Returns the LSN that they must
-    /// wait for. A command counts once: its further subcommands are counted in `discarded`.
+    /// Runs the subcommands of `core` and appends their replies to `out`, for
+    /// [`SplitReplies::add`]. Returns the LSN that they must wait for. A command counts once: its
+    /// further subcommands are counted in `discarded`.
     pub(crate) fn run(
         &self,
         core: CoreId,
@@ -229,16 +352,46 @@ impl SplitPlan {
     ) -> Lsn {
         let (mut until, mut stamp_ns, mut limit) = (Lsn(0), clock(), RepliesLimit::default());
         for (sub, command) in self.on(core) {
-            let PlannedCommand { number, db, proto, no_touch, .. } = *command;
+            let PlannedCommand {
+                number,
+                db,
+                proto,
+                no_touch,
+                ..
+            } = *command;
             let (first, hashed) = (&self.keys[sub.keys.start], &self.hashed[sub.keys.clone()]);
-            let key = Key { bytes: self.key_bytes(command, first), hash: hashed[0].hash, slot: hashed[0].slot };
-            let job = Job { command: number, args: self.args(sub), key, db, proto, now, no_touch };
+            let key = Key {
+                bytes: self.key_bytes(command, first),
+                hash: hashed[0].hash,
+                slot: hashed[0].slot,
+            };
+            let job = Job {
+                command: number,
+                args: self.args(sub),
+                key,
+                db,
+                proto,
+                now,
+                no_touch,
+            };
             limit.raise(executor.shard.reply_bytes_max(db));
             let run = |executor: &mut Executor| {
                 framed(out, |out| {
                     let (started_ns, start) = (stamp_ns, out.len());
-                    stamp_ns = match Fused::numbered(number).filter(|fused| fused.key_step != 0 && !no_touch && executor.may_fuse(fused)) {
-                        Some(fused) => executor.run_streak((fused, job), &mut Alone(hashed), out, false, (started_ns, &clock)).ended_ns,
+                    stamp_ns = match Fused::numbered(number).filter(|fused| {
+                        fused.key_step != 0 && !no_touch && executor.may_fuse(fused)
+                    }) {
+                        Some(fused) => {
+                            executor
+                                .run_streak(
+                                    (fused, job),
+                                    &mut Alone(hashed),
+                                    out,
+                                    false,
+                                    (started_ns, &clock),
+                                )
+                                .ended_ns
+                        }
                         None => executor.run(&job, out, started_ns, &clock),
                     };
                     limit.apply(out, start);
@@ -246,7 +399,9 @@ impl SplitPlan {
                 })
             };
             let events_from = executor.notices.pending();
-            executor.unlogged(|executor| executor.counted_if(first.position == 0, number, discarded, run));
+            executor.unlogged(|executor| {
+                executor.counted_if(first.position == 0, number, discarded, run)
+            });
             if executor.shard.has_touched() {
                 self.rank_changes(sub, executor, events_from);
             }
@@ -255,14 +410,28 @@ impl SplitPlan {
         until
     }
 
-    /// Ranks the key changes and events of a subcommand that has just run; see [`crate::pubsub::group`].
+    /// Ranks the key changes and events of a subcommand that has just run; see
+    /// [`crate::pubsub::group`].
     #[cold]
     fn rank_changes(&self, sub: &Subcommand, executor: &mut Executor, events_from: usize) {
         let command = &self.commands[sub.command];
         // A command that is not split may change its keys in any order, and keeps that order.
-        let keys = if command.subcommands.len() > 1 { &self.keys[sub.keys.clone()] } else { &[] };
-        let positions: HashMap<&[u8], u32> = keys.iter().rev().map(|key| (self.key_bytes(command, key), key.position)).collect();
-        let rank = |key: &[u8]| (self.first_rank + sub.command as u64, positions.get(key).copied().unwrap_or(0));
+        let keys = if command.subcommands.len() > 1 {
+            &self.keys[sub.keys.clone()]
+        } else {
+            &[]
+        };
+        let positions: HashMap<&[u8], u32> = keys
+            .iter()
+            .rev()
+            .map(|key| (self.key_bytes(command, key), key.position))
+            .collect();
+        let rank = |key: &[u8]| {
+            (
+                self.first_rank + sub.command as u64,
+                positions.get(key).copied().unwrap_or(0),
+            )
+        };
         executor.rank_touched(rank);
         executor.notices.rank_from(events_from, rank);
     }
@@ -270,15 +439,27 @@ impl SplitPlan {
     /// The number and arguments of the command at `index`.
     pub(crate) fn command(&self, index: usize) -> (u16, Args<'_>) {
         let command = &self.commands[index];
-        (command.number, Args::new(&self.bytes[command.bytes.clone()], &self.spans[command.spans.clone()]))
+        (
+            command.number,
+            Args::new(
+                &self.bytes[command.bytes.clone()],
+                &self.spans[command.spans.clone()],
+            ),
+        )
     }
 
     fn on(&self, core: CoreId) -> impl Iterator<Item = (&Subcommand, &PlannedCommand)> {
-        self.subcommands.iter().filter(move |sub| sub.core == core).map(|sub| (sub, &self.commands[sub.command]))
+        self.subcommands
+            .iter()
+            .filter(move |sub| sub.core == core)
+            .map(|sub| (sub, &self.commands[sub.command]))
     }
 
     fn args(&self, sub: &Subcommand) -> Args<'_> {
-        Args::new(&self.bytes[self.commands[sub.command].bytes.clone()], &self.spans[sub.spans.clone()])
+        Args::new(
+            &self.bytes[self.commands[sub.command].bytes.clone()],
+            &self.spans[sub.spans.clone()],
+        )
     }
 
     fn key_bytes(&self, command: &PlannedCommand, key: &PlannedKey) -> &[u8] {
@@ -287,7 +468,12 @@ impl SplitPlan {
 }
 
 /// Appends the arguments before the first key, then those that belong to `keys`.
-fn select_arguments(spec: &Command, (head, tail): (&[Span], &[Span]), keys: &[PlannedKey], out: &mut Vec<Span>) {
+fn select_arguments(
+    spec: &Command,
+    (head, tail): (&[Span], &[Span]),
+    keys: &[PlannedKey],
+    out: &mut Vec<Span>,
+) {
     out.extend_from_slice(head);
     if let Keys::Range { step: 1, last, .. } = spec.keys {
         out.extend(keys.iter().map(|key| key.span));
@@ -297,18 +483,27 @@ fn select_arguments(spec: &Command, (head, tail): (&[Span], &[Span]), keys: &[Pl
         }
     } else if let Keys::Range { step, .. } = spec.keys {
         for key in keys {
-            tail[key.position as usize * step as usize..][..step as usize].iter().for_each(|span| out.push(*span));
+            tail[key.position as usize * step as usize..][..step as usize]
+                .iter()
+                .for_each(|span| out.push(*span));
         }
     } else {
         // `XREAD`: all keys, then all IDs.
-        out.extend(tail.chunks(tail.len() / 2).flat_map(|half| keys.iter().map(|key| half[key.position as usize])));
+        out.extend(
+            tail.chunks(tail.len() / 2)
+                .flat_map(|half| keys.iter().map(|key| half[key.position as usize])),
+        );
     }
 }
 
-/// An `XREAD` without the streams after its first invalid ID, so that its parts report the same error as a single shard would.
+/// An `XREAD` without the streams after its first invalid ID, so that its parts report the same
+/// error as a single shard would.
 fn cut_at_first_error(request: &Request) -> Option<Request> {
     let args = cut_at_refused(request.args())?;
-    Some(Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, args.into_iter()) })
+    Some(Request {
+        no_touch: request.no_touch,
+        ..Request::of(request.command, request.db, request.proto, args.into_iter())
+    })
 }
 
 /// Keeps the first occurrence of each key.
@@ -321,7 +516,12 @@ pub(crate) fn drop_repeats<K: Copy + Eq + Hash>(keys: &mut Vec<K>) {
 
 impl Executor {
     /// With `as_group`, makes the writes of `run` atomic in the WAL and on replicas.
-    pub(super) fn grouped(&mut self, as_group: bool, now: u64, run: impl FnOnce(&mut Executor) -> Lsn) -> Lsn {
+    pub(super) fn grouped(
+        &mut self,
+        as_group: bool,
+        now: u64,
+        run: impl FnOnce(&mut Executor) -> Lsn,
+    ) -> Lsn {
         if as_group {
             self.begin_group();
         }

@@ -32,17 +32,39 @@ fn start(world: &mut World, login: &str, command: &str) -> Client {
 
 #[test]
 fn revoking_a_token_closes_only_its_connections() {
-    let revocations = ["ACL DELTOKEN app ci", "ACL ADDTOKEN app ci", "ACL SETUSER app resetpass >pw", "ACL SETUSER app reset on >pw +@all"];
+    let revocations = [
+        "ACL DELTOKEN app ci",
+        "ACL ADDTOKEN app ci",
+        "ACL SETUSER app resetpass >pw",
+        "ACL SETUSER app reset on >pw +@all",
+    ];
     for (seed, revocation) in (1..).zip(revocations) {
         let mut world = World::new(Recipe::new(seed, 3));
         let mut admin = run(&mut world, "ACL SETUSER app on >pw ~* &* +@all");
-        let (token, other) = (new_token(&mut world, &mut admin, "ci"), new_token(&mut world, &mut admin, "cron"));
-        let commands = ["PING", "SUBSCRIBE news", "BLPOP list 0", "KV.WATCH k BLOCK 0", "JOB.CLAIM q LEASE 1000 BLOCK 0", "MULTI"];
-        let mut holders = commands.map(|command| start(&mut world, &format!("AUTH {token}"), command));
+        let (token, other) = (
+            new_token(&mut world, &mut admin, "ci"),
+            new_token(&mut world, &mut admin, "cron"),
+        );
+        let commands = [
+            "PING",
+            "SUBSCRIBE news",
+            "BLPOP list 0",
+            "KV.WATCH k BLOCK 0",
+            "JOB.CLAIM q LEASE 1000 BLOCK 0",
+            "MULTI",
+        ];
+        let mut holders =
+            commands.map(|command| start(&mut world, &format!("AUTH {token}"), command));
         let mut switched = run(&mut world, &format!("AUTH {token}; AUTH app pw"));
         let mut of_other = run(&mut world, &format!("AUTH app {other}"));
 
-        assert!(!world.ask(&mut admin, revocation).to_string().starts_with('-'), "{revocation}");
+        assert!(
+            !world
+                .ask(&mut admin, revocation)
+                .to_string()
+                .starts_with('-'),
+            "{revocation}"
+        );
         for holder in &mut holders {
             world.run_until(revocation, |_| {
                 holder.pump();
@@ -63,8 +85,15 @@ fn revoked_connection_in_wait_receives_no_messages() {
     let mut world = World::new(Recipe::new(5, 2));
     let mut admin = run(&mut world, "ACL SETUSER app on ~* &* +@all");
     let token = new_token(&mut world, &mut admin, "ci");
-    let _holder = start(&mut world, &format!("AUTH {token}; HELLO 3 => {{; SUBSCRIBE news => >"), "WAIT 1 0");
-    run(&mut world, "PUBLISH news a => :1; ACL DELTOKEN app ci => :1; PUBLISH news b => :0");
+    let _holder = start(
+        &mut world,
+        &format!("AUTH {token}; HELLO 3 => {{; SUBSCRIBE news => >"),
+        "WAIT 1 0",
+    );
+    run(
+        &mut world,
+        "PUBLISH news a => :1; ACL DELTOKEN app ci => :1; PUBLISH news b => :0",
+    );
 }
 
 #[test]
@@ -74,17 +103,51 @@ fn revocation_ends_gateway_calls_and_sql_sessions() {
     let token = new_token(&mut world, &mut admin, "ci");
     let (mut blocked, mut shared) = (world.gateway(), world.gateway());
     for gateway in [&mut blocked, &mut shared] {
-        assert_eq!(world.ask(gateway, &format!("GATEWAY AS 0 127.0.0.1:1 app {token}")).to_string(), "+OK");
+        assert_eq!(
+            world
+                .ask(gateway, &format!("GATEWAY AS 0 127.0.0.1:1 app {token}"))
+                .to_string(),
+            "+OK"
+        );
     }
     blocked.send("JOB.CLAIM q LEASE 1000 BLOCK 0");
-    let mut sql = |world: &mut World, question: &str| world.ask(&mut shared, &format!("GATEWAY SQL {question}")).integer();
-    assert_eq!([format!("REVOKED app {token}").as_str(), "MAYDROP app", "MAYDROP default"].map(|line| sql(&mut world, line)), [0, 0, 1]);
+    let mut sql = |world: &mut World, question: &str| {
+        world
+            .ask(&mut shared, &format!("GATEWAY SQL {question}"))
+            .integer()
+    };
+    assert_eq!(
+        [
+            format!("REVOKED app {token}").as_str(),
+            "MAYDROP app",
+            "MAYDROP default"
+        ]
+        .map(|line| sql(&mut world, line)),
+        [0, 0, 1]
+    );
 
-    run(&mut world, "ACL DELTOKEN app ci => :1; JOB.ADD q payload => :1");
+    run(
+        &mut world,
+        "ACL DELTOKEN app ci => :1; JOB.ADD q payload => :1",
+    );
     world.closed(&mut blocked);
-    assert_eq!([format!("REVOKED app {token}").as_str(), "REVOKED app pw"].map(|line| sql(&mut world, line)), [1, 0]);
-    assert!(world.ask(&mut shared, "GET k").to_string().starts_with("-NOAUTH"));
-    assert!(world.ask(&mut admin, "JOB.GET q 1").to_string().contains("\"ready\""));
+    assert_eq!(
+        [format!("REVOKED app {token}").as_str(), "REVOKED app pw"]
+            .map(|line| sql(&mut world, line)),
+        [1, 0]
+    );
+    assert!(
+        world
+            .ask(&mut shared, "GET k")
+            .to_string()
+            .starts_with("-NOAUTH")
+    );
+    assert!(
+        world
+            .ask(&mut admin, "JOB.GET q 1")
+            .to_string()
+            .contains("\"ready\"")
+    );
 }
 
 /// A JWK Set on the real file system. Each key's secret is its ID, repeated.
@@ -92,9 +155,27 @@ struct KeyFile(PathBuf);
 
 impl KeyFile {
     fn trust(&self, world: &mut World, ids: &[&str]) {
-        let key = |id: &&str| format!(r#"{{"kty": "oct", "kid": "{id}", "k": "{}"}}"#, BASE64_URL_SAFE_NO_PAD.encode(id.repeat(32)));
-        std::fs::write(&self.0, format!(r#"{{"keys": [{}]}}"#, ids.iter().map(key).collect::<Vec<_>>().join(","))).unwrap();
-        run(world, &format!("CONFIG SET jwt-audience here jwt-keys-file {}", self.0.display()));
+        let key = |id: &&str| {
+            format!(
+                r#"{{"kty": "oct", "kid": "{id}", "k": "{}"}}"#,
+                BASE64_URL_SAFE_NO_PAD.encode(id.repeat(32))
+            )
+        };
+        std::fs::write(
+            &self.0,
+            format!(
+                r#"{{"keys": [{}]}}"#,
+                ids.iter().map(key).collect::<Vec<_>>().join(",")
+            ),
+        )
+        .unwrap();
+        run(
+            world,
+            &format!(
+                "CONFIG SET jwt-audience here jwt-keys-file {}",
+                self.0.display()
+            ),
+        );
     }
 }
 
@@ -105,14 +186,26 @@ impl Drop for KeyFile {
 }
 
 fn jwt(id: &str) -> String {
-    let parts = [&format!(r#"{{"alg":"HS256","kid":"{id}"}}"#), r#"{"sub":"app","aud":"here","exp":4000000000}"#];
-    let message = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
-    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, id.repeat(32).as_bytes()), message.as_bytes());
+    let parts = [
+        &format!(r#"{{"alg":"HS256","kid":"{id}"}}"#),
+        r#"{"sub":"app","aud":"here","exp":4000000000}"#,
+    ];
+    let message = parts
+        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part))
+        .join(".");
+    let signature = hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, id.repeat(32).as_bytes()),
+        message.as_bytes(),
+    );
     format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
 }
 
 /// Runs the server until the verifier thread, which works in real time, has made `is_done` true.
-fn await_verifier(world: &mut World, client: &mut Client, mut is_done: impl FnMut(&mut Client) -> bool) {
+fn await_verifier(
+    world: &mut World,
+    client: &mut Client,
+    mut is_done: impl FnMut(&mut Client) -> bool,
+) {
     for _ in 0..60_000 {
         world.pass(Duration::from_millis(1));
         client.pump();
@@ -127,14 +220,19 @@ fn await_verifier(world: &mut World, client: &mut Client, mut is_done: impl FnMu
 #[test]
 fn removing_a_signing_key_closes_its_connections() {
     let mut world = with_gateway(Recipe::new(7, 1));
-    let keys = KeyFile(std::env::temp_dir().join(format!("corewheel-revocation-{}.jwks", std::process::id())));
+    let keys = KeyFile(
+        std::env::temp_dir().join(format!("corewheel-revocation-{}.jwks", std::process::id())),
+    );
     keys.trust(&mut world, &["new", "old"]);
     run(&mut world, "ACL SETUSER app on +@all");
     let [mut new, mut old] = ["new", "old"].map(|id| {
         let mut client = world.client();
         client.send(&format!("AUTH {}", jwt(id)));
         await_verifier(&mut world, &mut client, |client| {
-            client.take_reply().inspect(|reply| assert_eq!(reply.to_string(), "+OK")).is_some()
+            client
+                .take_reply()
+                .inspect(|reply| assert_eq!(reply.to_string(), "+OK"))
+                .is_some()
         });
         client
     });
@@ -142,7 +240,15 @@ fn removing_a_signing_key_closes_its_connections() {
     await_verifier(&mut world, &mut old, |client| client.is_closed());
     assert_eq!(world.ask(&mut new, "ACL WHOAMI").to_string(), "\"app\"");
     let mut gateway = world.gateway();
-    assert_eq!(["new", "old"].map(|id| world.ask(&mut gateway, &format!("GATEWAY SQL REVOKED app {}", jwt(id))).integer()), [0, 1]);
+    assert_eq!(
+        ["new", "old"].map(|id| world
+            .ask(
+                &mut gateway,
+                &format!("GATEWAY SQL REVOKED app {}", jwt(id))
+            )
+            .integer()),
+        [0, 1]
+    );
 }
 
 #[test]
@@ -151,14 +257,36 @@ fn tokens_are_redacted_in_every_field() {
     let mut admin = run(&mut world, "ACL SETUSER app on nopass ~a +get +set +client");
     let mut monitor = run(&mut world, "MONITOR");
     for token in [new_token(&mut world, &mut admin, "ci"), jwt("unknown")] {
-        let (mut client, long) = (run(&mut world, "AUTH app x"), format!("{}:{token}", "x".repeat(100)));
+        let (mut client, long) = (
+            run(&mut world, "AUTH app x"),
+            format!("{}:{token}", "x".repeat(100)),
+        );
         let mut shown = String::new();
-        for command in ["AUTH $ x", "HELLO 3 $", "$ $", "CLIENT SETNAME $", "GET $", "SET a $", &format!("SET a {long}"), "PING"] {
-            shown += &world.ask(&mut client, &command.replace('$', &token)).to_string();
+        for command in [
+            "AUTH $ x",
+            "HELLO 3 $",
+            "$ $",
+            "CLIENT SETNAME $",
+            "GET $",
+            "SET a $",
+            &format!("SET a {long}"),
+            "PING",
+        ] {
+            shown += &world
+                .ask(&mut client, &command.replace('$', &token))
+                .to_string();
         }
-        for command in [&format!("ACL SETUSER app {token}"), "ACL LOG", "SLOWLOG GET -1", "INFO errorstats"] {
+        for command in [
+            &format!("ACL SETUSER app {token}"),
+            "ACL LOG",
+            "SLOWLOG GET -1",
+            "INFO errorstats",
+        ] {
             let reply = world.ask(&mut admin, command).to_string();
-            assert!(reply.contains("(redacted)") || command.starts_with("INFO"), "{command}: {reply}");
+            assert!(
+                reply.contains("(redacted)") || command.starts_with("INFO"),
+                "{command}: {reply}"
+            );
             shown += &reply;
         }
         world.pass(Duration::from_millis(5));
@@ -216,36 +344,87 @@ fn a_dropped_namespaces_clients_never_see_its_successor() {
     ];
     for (seed, removal) in (10..).zip(removals) {
         let mut world = World::new(Recipe::new(seed, 3).set("notify-keyspace-events", "KA"));
-        run(&mut world, "NAMESPACE CREATE shop => :1; NAMESPACE CREATE other => :2; ACL SETROLE tenant db=shop ~* &* +@all");
-        for user in [format!("own {TENANT} db=1,2"), "member on nopass role=tenant".into(), "limited on nopass db=shop role=admin".into()] {
+        run(
+            &mut world,
+            "NAMESPACE CREATE shop => :1; NAMESPACE CREATE other => :2; ACL SETROLE tenant db=shop \
+             ~* &* +@all",
+        );
+        for user in [
+            format!("own {TENANT} db=1,2"),
+            "member on nopass role=tenant".into(),
+            "limited on nopass db=shop role=admin".into(),
+        ] {
             run(&mut world, &format!("ACL SETUSER {user}"));
         }
         let mut inside = Vec::new();
         for user in ["own", "member", "limited", "default"] {
-            for command in ["PING", "BLPOP list 0", "JOB.CLAIM q LEASE 1000 BLOCK 0", "SM.WATCH BLOCK 0", "MULTI"] {
-                inside.push(start(&mut world, &format!("AUTH {user} x; SELECT shop"), command));
+            for command in [
+                "PING",
+                "BLPOP list 0",
+                "JOB.CLAIM q LEASE 1000 BLOCK 0",
+                "SM.WATCH BLOCK 0",
+                "MULTI",
+            ] {
+                inside.push(start(
+                    &mut world,
+                    &format!("AUTH {user} x; SELECT shop"),
+                    command,
+                ));
             }
         }
-        let mut queued = run(&mut world, "MULTI; SELECT shop => +QUEUED; GET balance => +QUEUED");
+        let mut queued = run(
+            &mut world,
+            "MULTI; SELECT shop => +QUEUED; GET balance => +QUEUED",
+        );
         let mut subscriber = run(&mut world, "AUTH member x; PSUBSCRIBE __keyspace@* => [");
         let mut neighbor = run(&mut world, "SELECT 3");
 
-        run(&mut world, &format!("SELECT shop; {removal}; SET balance 100; RPUSH list a => :1; JOB.ADD q payload => :1; LLEN list => :1"));
+        run(
+            &mut world,
+            &format!(
+                "SELECT shop; {removal}; SET balance 100; RPUSH list a => :1; JOB.ADD q payload => \
+                 :1; LLEN list => :1"
+            ),
+        );
         for client in &mut inside {
             world.run_until(removal, |_| {
                 client.pump();
                 client.is_closed()
             });
         }
-        assert!(world.ask(&mut queued, "EXEC").to_string().starts_with("-EXECABORT"));
-        assert_eq!(world.ask(&mut subscriber, "PING").to_string(), r#"["pong" ""]"#);
+        assert!(
+            world
+                .ask(&mut queued, "EXEC")
+                .to_string()
+                .starts_with("-EXECABORT")
+        );
+        assert_eq!(
+            world.ask(&mut subscriber, "PING").to_string(),
+            r#"["pong" ""]"#
+        );
         assert_eq!(world.ask(&mut neighbor, "PING").to_string(), "+PONG");
         for user in ["own", "member", "limited"] {
-            run(&mut world, &format!("AUTH {user} x; SELECT bank => -NOPERM; SELECT 1 => -NOPERM; GET balance => -NOPERM"));
+            run(
+                &mut world,
+                &format!(
+                    "AUTH {user} x; SELECT bank => -NOPERM; SELECT 1 => -NOPERM; GET balance => \
+                     -NOPERM"
+                ),
+            );
         }
         run(&mut world, "SELECT bank; JOB.CLAIM q LEASE 1000 => [");
-        let kept = if removal.starts_with("NAMESPACE") { "+OK" } else { DENIED };
-        run(&mut world, &format!("ACL SETUSER limited db=bank; AUTH limited x; SELECT bank; AUTH own x; SELECT 2 => {kept}"));
+        let kept = if removal.starts_with("NAMESPACE") {
+            "+OK"
+        } else {
+            DENIED
+        };
+        run(
+            &mut world,
+            &format!(
+                "ACL SETUSER limited db=bank; AUTH limited x; SELECT bank; AUTH own x; SELECT 2 => \
+                 {kept}"
+            ),
+        );
     }
 }
 
@@ -253,7 +432,10 @@ fn a_dropped_namespaces_clients_never_see_its_successor() {
 fn a_drop_outlasts_restarts_and_an_unedited_acl_file() {
     let mut world = durable_world(20, 2, "batch");
     let file = AclFile::new("dropped");
-    let lines = format!("user named {TENANT} db=shop\nuser numbered {TENANT} db=1\nrole r +@all db=shop\nuser member on nopass role=r\n");
+    let lines = format!(
+        "user named {TENANT} db=shop\nuser numbered {TENANT} db=1\nrole r +@all db=shop\n\
+         user member on nopass role=r\n"
+    );
     let all = |world: &mut World, expected: &str| {
         for user in ["named", "numbered", "member"] {
             run(world, &format!("AUTH {user} x; SELECT 1 => {expected}"));
@@ -271,7 +453,10 @@ fn a_drop_outlasts_restarts_and_an_unedited_acl_file() {
     assert_eq!(world.ask(&mut connected, "PING").to_string(), "+PONG");
     all(&mut world, "+OK");
 
-    run(&mut world, "NAMESPACE DROP shop; ACL LOAD; NAMESPACE CREATE shop => :1");
+    run(
+        &mut world,
+        "NAMESPACE DROP shop; ACL LOAD; NAMESPACE CREATE shop => :1",
+    );
     all(&mut world, "-NOPERM");
     restart(&mut world);
     all(&mut world, "-NOPERM");
@@ -290,12 +475,21 @@ fn replacing_a_namespace_in_the_configuration_revokes_it() {
     let old = format!("user old {TENANT} db=1\nuser stays {TENANT} db=log\n");
     world.settings_mut().namespaces = "1 name=shop; 2 name=log".parse().unwrap();
     file.restart_with(&mut world, &old);
-    run(&mut world, &format!("ACL SETUSER stored {TENANT} db=shop; AUTH old x; SELECT shop"));
+    run(
+        &mut world,
+        &format!("ACL SETUSER stored {TENANT} db=shop; AUTH old x; SELECT shop"),
+    );
 
     world.settings_mut().namespaces = "1 name=bank; 2 name=log max-keys=5".parse().unwrap();
     for _ in 0..2 {
         file.restart_with(&mut world, &format!("{old}user new {TENANT} db=1\n"));
-        run(&mut world, &format!("AUTH old x; SELECT bank => {DENIED}; AUTH stored x; SELECT bank => {DENIED}"));
-        run(&mut world, "AUTH new x; SELECT bank; AUTH stays x; SELECT log");
+        run(
+            &mut world,
+            &format!("AUTH old x; SELECT bank => {DENIED}; AUTH stored x; SELECT bank => {DENIED}"),
+        );
+        run(
+            &mut world,
+            "AUTH new x; SELECT bank; AUTH stays x; SELECT log",
+        );
     }
 }

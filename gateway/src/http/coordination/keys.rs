@@ -1,6 +1,9 @@
 //! Versioned keys, bounded counters, compaction and the store's status.
 
-use super::{Deletion, LeaseId, Revision, Selection, VersionedEntry, encode_cursor, page_size, resume, signed};
+use super::{
+    Deletion, LeaseId, Revision, Selection, VersionedEntry, encode_cursor, page_size, resume,
+    signed,
+};
 use crate::http::error::{ApiError, Reply};
 use crate::http::input::{Body, JsonBody, Name, QueryParams, Scope};
 use crate::store::pb::compare::TargetUnion;
@@ -54,11 +57,24 @@ pub(super) async fn list(
     QueryParams(at): QueryParams<At>,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Reply<EntryPage> {
-    let request = resume(keys.or_all()?, signed("revision", at.revision)?, paging.cursor)?;
-    let page =
-        store.page(&pb::RangeRequest { limit: page_size(paging.limit)?, keys_only: paging.keys_only == Some(true), ..request }).await?;
+    let request = resume(
+        keys.or_all()?,
+        signed("revision", at.revision)?,
+        paging.cursor,
+    )?;
+    let page = store
+        .page(&pb::RangeRequest {
+            limit: page_size(paging.limit)?,
+            keys_only: paging.keys_only == Some(true),
+            ..request
+        })
+        .await?;
     let cursor = page.next.map(|key| encode_cursor(page.revision, &key));
-    Ok(Json(EntryPage { revision: page.revision, entries: page.entries.into_iter().map(Into::into).collect(), cursor }))
+    Ok(Json(EntryPage {
+        revision: page.revision,
+        entries: page.entries.into_iter().map(Into::into).collect(),
+        cursor,
+    }))
 }
 
 /// Delete a range of versioned keys in one revision.
@@ -68,19 +84,42 @@ pub(super) async fn list(
 )]
 pub(super) async fn remove_range(store: Store, keys: Selection) -> Reply<Deletion> {
     let KeyRange { key, end } = keys.required()?;
-    let response = store.delete(pb::DeleteRangeRequest { key, range_end: end, prev_kv: false }).await?;
-    Ok(Json(Deletion { revision: pb::revision(response.header), deleted: response.deleted }))
+    let response = store
+        .delete(pb::DeleteRangeRequest {
+            key,
+            range_end: end,
+            prev_kv: false,
+        })
+        .await?;
+    Ok(Json(Deletion {
+        revision: pb::revision(response.header),
+        deleted: response.deleted,
+    }))
 }
 
 /// Get a versioned key.
 #[utoipa::path(
-    get, path = "/v1/kv/{*key}", tag = "coordination", params(("key" = String, Path, description = "The key."), At, Scope),
+    get,
+    path = "/v1/kv/{*key}",
+    tag = "coordination",
+    params(("key" = String, Path, description = "The key."), At, Scope),
     responses((status = 200, description = "The value and its revisions.", body = VersionedEntry))
 )]
-pub(super) async fn read(store: Store, Name(key): Name, QueryParams(at): QueryParams<At>) -> Reply<VersionedEntry> {
-    let entry: Option<pb::KeyValue> =
-        store.call_idempotent(Command::new("KV.GET").arg(key).positive("REV", signed("revision", at.revision)?)).await?;
-    Ok(Json(entry.ok_or_else(|| ApiError::not_found("key"))?.into()))
+pub(super) async fn read(
+    store: Store,
+    Name(key): Name,
+    QueryParams(at): QueryParams<At>,
+) -> Reply<VersionedEntry> {
+    let entry: Option<pb::KeyValue> = store
+        .call_idempotent(
+            Command::new("KV.GET")
+                .arg(key)
+                .positive("REV", signed("revision", at.revision)?),
+        )
+        .await?;
+    Ok(Json(
+        entry.ok_or_else(|| ApiError::not_found("key"))?.into(),
+    ))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -91,11 +130,30 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    async fn run(&self, store: &Store, key: Bytes, request: Request) -> Result<pb::TxnResponse, ApiError> {
+    async fn run(
+        &self,
+        store: &Store,
+        key: Bytes,
+        request: Request,
+    ) -> Result<pb::TxnResponse, ApiError> {
         let expected = signed("if_revision", self.if_revision)?;
-        let condition = self.if_revision.map(|_| pb::Compare::equals(key, TargetUnion::ModRevision(expected)));
-        let unmet = || ApiError::new(StatusCode::PRECONDITION_FAILED, "unmet", "the key is at another revision; nothing was changed");
-        Some(store.txn(pb::TxnRequest::guarded(condition, request)).await?).filter(|response| response.succeeded).ok_or_else(unmet)
+        let condition = self
+            .if_revision
+            .map(|_| pb::Compare::equals(key, TargetUnion::ModRevision(expected)));
+        let unmet = || {
+            ApiError::new(
+                StatusCode::PRECONDITION_FAILED,
+                "unmet",
+                "the key is at another revision; nothing was changed",
+            )
+        };
+        Some(
+            store
+                .txn(pb::TxnRequest::guarded(condition, request))
+                .await?,
+        )
+        .filter(|response| response.succeeded)
+        .ok_or_else(unmet)
     }
 }
 
@@ -108,7 +166,10 @@ pub(super) struct Attachment {
 
 /// Set a versioned key to the request body.
 #[utoipa::path(
-    put, path = "/v1/kv/{*key}", tag = "coordination", params(("key" = String, Path, description = "The key."), Guard, Attachment, Scope),
+    put,
+    path = "/v1/kv/{*key}",
+    tag = "coordination",
+    params(("key" = String, Path, description = "The key."), Guard, Attachment, Scope),
     request_body(content = String, content_type = "application/octet-stream"),
     responses((status = 200, description = "The value was stored.", body = Revision))
 )]
@@ -119,20 +180,52 @@ pub(super) async fn write(
     QueryParams(Attachment { lease }): QueryParams<Attachment>,
     Body(value): Body,
 ) -> Reply<Revision> {
-    let put = pb::PutRequest { key: key.into(), value, lease: lease.map_or(0, |id| id.0), ..Default::default() };
-    Ok(Json(Revision { revision: pb::revision(guard.run(&store, put.key.clone(), Request::RequestPut(put)).await?.header) }))
+    let put = pb::PutRequest {
+        key: key.into(),
+        value,
+        lease: lease.map_or(0, |id| id.0),
+        ..Default::default()
+    };
+    Ok(Json(Revision {
+        revision: pb::revision(
+            guard
+                .run(&store, put.key.clone(), Request::RequestPut(put))
+                .await?
+                .header,
+        ),
+    }))
 }
 
 /// Delete a versioned key.
 #[utoipa::path(
-    delete, path = "/v1/kv/{*key}", tag = "coordination", params(("key" = String, Path, description = "The key."), Guard, Scope),
+    delete,
+    path = "/v1/kv/{*key}",
+    tag = "coordination",
+    params(("key" = String, Path, description = "The key."), Guard, Scope),
     responses((status = 200, description = "The key was deleted.", body = Revision))
 )]
-pub(super) async fn remove(store: Store, Name(key): Name, QueryParams(guard): QueryParams<Guard>) -> Reply<Revision> {
-    let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
-    let mut txn = guard.run(&store, delete.key.clone(), Request::RequestDeleteRange(delete)).await?;
+pub(super) async fn remove(
+    store: Store,
+    Name(key): Name,
+    QueryParams(guard): QueryParams<Guard>,
+) -> Reply<Revision> {
+    let delete = pb::DeleteRangeRequest {
+        key: key.into(),
+        ..Default::default()
+    };
+    let mut txn = guard
+        .run(
+            &store,
+            delete.key.clone(),
+            Request::RequestDeleteRange(delete),
+        )
+        .await?;
     match txn.responses.pop().and_then(|operation| operation.response) {
-        Some(Response::ResponseDeleteRange(response)) if response.deleted > 0 => Ok(Json(Revision { revision: pb::revision(txn.header) })),
+        Some(Response::ResponseDeleteRange(response)) if response.deleted > 0 => {
+            Ok(Json(Revision {
+                revision: pb::revision(txn.header),
+            }))
+        }
         _ => Err(ApiError::not_found("key")),
     }
 }
@@ -160,12 +253,25 @@ pub(super) struct VersionedCount {
 
 /// Increment a versioned key within bounds. A missing key starts at zero.
 #[utoipa::path(
-    post, path = "/v1/increments/{*key}", tag = "coordination", params(("key" = String, Path, description = "The key."), Increment, Scope),
+    post,
+    path = "/v1/increments/{*key}",
+    tag = "coordination",
+    params(("key" = String, Path, description = "The key."), Increment, Scope),
     responses((status = 200, description = "The new value.", body = VersionedCount))
 )]
-pub(super) async fn add(store: Store, Name(key): Name, QueryParams(step): QueryParams<Increment>) -> Reply<VersionedCount> {
-    let command = Command::new("KV.INCR").arg(key).option("BY", step.by).option("MIN", step.min).option("MAX", step.max);
-    let (revision, value) = store.call(command.positive("TTL", signed("ttl_ms", step.ttl_ms)?)).await?;
+pub(super) async fn add(
+    store: Store,
+    Name(key): Name,
+    QueryParams(step): QueryParams<Increment>,
+) -> Reply<VersionedCount> {
+    let command = Command::new("KV.INCR")
+        .arg(key)
+        .option("BY", step.by)
+        .option("MIN", step.min)
+        .option("MAX", step.max);
+    let (revision, value) = store
+        .call(command.positive("TTL", signed("ttl_ms", step.ttl_ms)?))
+        .await?;
     Ok(Json(VersionedCount { revision, value }))
 }
 
@@ -189,8 +295,25 @@ pub(super) struct Compaction {
 /// Discard the history before a revision.
 #[utoipa::path(
     post, path = "/v1/compactions", tag = "coordination", params(Scope), request_body = Compaction,
-    responses((status = 200, description = "Older revisions can no longer be read.", body = Revision))
+    responses((
+        status = 200,
+        description = "Older revisions can no longer be read.",
+        body = Revision,
+    ))
 )]
-pub(super) async fn compact(store: Store, JsonBody(Compaction { revision }): JsonBody<Compaction>) -> Reply<Revision> {
-    Ok(Json(Revision { revision: pb::revision(store.compact(pb::CompactionRequest { revision, physical: false }).await?.header) }))
+pub(super) async fn compact(
+    store: Store,
+    JsonBody(Compaction { revision }): JsonBody<Compaction>,
+) -> Reply<Revision> {
+    Ok(Json(Revision {
+        revision: pb::revision(
+            store
+                .compact(pb::CompactionRequest {
+                    revision,
+                    physical: false,
+                })
+                .await?
+                .header,
+        ),
+    }))
 }

@@ -30,7 +30,12 @@ pub(super) struct Claim {
 
 impl From<pb::KeyValue> for Claim {
     fn from(entry: pb::KeyValue) -> Claim {
-        Claim { key: entry.key.into(), lease: LeaseId(entry.lease), token: entry.create_revision, value: entry.value.into() }
+        Claim {
+            key: entry.key.into(),
+            lease: LeaseId(entry.lease),
+            token: entry.create_revision,
+            value: entry.value.into(),
+        }
     }
 }
 
@@ -46,7 +51,8 @@ struct LockQueue {
 #[derive(Serialize, ToSchema)]
 pub(super) struct LockPage {
     locks: Vec<LockQueue>,
-    /// Cursor for the next page; absent on the last page. An empty page is not necessarily the last.
+    /// Cursor for the next page; absent on the last page. An empty page is not necessarily the
+    /// last.
     #[serde(skip_serializing_if = "Option::is_none")]
     cursor: Option<String>,
 }
@@ -63,27 +69,63 @@ pub(super) struct Paging {
     get, path = "/v1/locks", tag = "coordination", params(Selection, Paging, Scope),
     responses((status = 200, description = "A page of locks.", body = LockPage))
 )]
-pub(super) async fn list(store: Store, keys: Selection, QueryParams(paging): QueryParams<Paging>) -> Reply<LockPage> {
-    let mut page = store.page(&resume(keys.or_all()?, 0, paging.cursor)?).await?;
+pub(super) async fn list(
+    store: Store,
+    keys: Selection,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Reply<LockPage> {
+    let mut page = store
+        .page(&resume(keys.or_all()?, 0, paging.cursor)?)
+        .await?;
     // Leave a queue that may continue to the next page.
-    if let Some(name) = page.entries.last().filter(|_| page.next.is_some()).and_then(lock_name)
-        && let Some(first @ 1..) = page.entries.iter().position(|entry| lock_name(entry).as_ref() == Some(&name))
+    if let Some(name) = page
+        .entries
+        .last()
+        .filter(|_| page.next.is_some())
+        .and_then(lock_name)
+        && let Some(first @ 1..) = page
+            .entries
+            .iter()
+            .position(|entry| lock_name(entry).as_ref() == Some(&name))
     {
         page.next = page.entries.drain(first..).next().map(|entry| entry.key);
     }
     page.entries.sort_by_key(|entry| entry.create_revision);
     let mut queues = BTreeMap::<Bytes, Vec<Claim>>::new();
-    for (name, entry) in page.entries.into_iter().filter_map(|entry| Some((lock_name(&entry)?, entry))) {
+    for (name, entry) in page
+        .entries
+        .into_iter()
+        .filter_map(|entry| Some((lock_name(&entry)?, entry)))
+    {
         queues.entry(name).or_default().push(entry.into());
     }
-    let locks = queues.into_iter().map(|(name, claims)| LockQueue { name: name.into(), claims }).collect();
-    Ok(Json(LockPage { locks, cursor: page.next.map(|key| encode_cursor(page.revision, &key)) }))
+    let locks = queues
+        .into_iter()
+        .map(|(name, claims)| LockQueue {
+            name: name.into(),
+            claims,
+        })
+        .collect();
+    Ok(Json(LockPage {
+        locks,
+        cursor: page.next.map(|key| encode_cursor(page.revision, &key)),
+    }))
 }
 
 /// A claim's key is the lock's name, a slash, and the key's own lease ID in hexadecimal.
 fn lock_name(entry: &pb::KeyValue) -> Option<Bytes> {
-    let suffix = (entry.lease != 0).then(|| format!("/{}{:x}", if entry.lease < 0 { "-" } else { "" }, entry.lease.unsigned_abs()))?;
-    Some(entry.key.slice_ref(entry.key.strip_suffix(suffix.as_bytes())?))
+    let suffix = (entry.lease != 0).then(|| {
+        format!(
+            "/{}{:x}",
+            if entry.lease < 0 { "-" } else { "" },
+            entry.lease.unsigned_abs()
+        )
+    })?;
+    Some(
+        entry
+            .key
+            .slice_ref(entry.key.strip_suffix(suffix.as_bytes())?),
+    )
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -107,48 +149,102 @@ pub(super) struct Attempt {
 impl Attempt {
     async fn run(self, store: Store, name: Vec<u8>, value: Option<Bytes>) -> Reply<Claim> {
         if self.wait_ms > WAIT_MS_MAX {
-            return Err(ApiError::malformed(format!("wait_ms: expected at most {WAIT_MS_MAX}")));
+            return Err(ApiError::malformed(format!(
+                "wait_ms: expected at most {WAIT_MS_MAX}"
+            )));
         }
-        let owned = store.acquire(name.into(), self.lease.0, value.clone(), Duration::from_millis(self.wait_ms)).await?;
-        let owned = owned.ok_or_else(|| ApiError::new(StatusCode::CONFLICT, "held", "another lease is the owner"))?;
-        Ok(Json(Claim { key: owned.key.into(), lease: self.lease, token: owned.token, value: value.unwrap_or_default().into() }))
+        let owned = store
+            .acquire(
+                name.into(),
+                self.lease.0,
+                value.clone(),
+                Duration::from_millis(self.wait_ms),
+            )
+            .await?;
+        let owned = owned.ok_or_else(|| {
+            ApiError::new(StatusCode::CONFLICT, "held", "another lease is the owner")
+        })?;
+        Ok(Json(Claim {
+            key: owned.key.into(),
+            lease: self.lease,
+            token: owned.token,
+            value: value.unwrap_or_default().into(),
+        }))
     }
 }
 
 /// Get the holder of a lock.
 #[utoipa::path(
-    get, path = "/v1/locks/{*name}", tag = "coordination", params(("name" = String, Path, description = "The lock."), Scope),
+    get,
+    path = "/v1/locks/{*name}",
+    tag = "coordination",
+    params(("name" = String, Path, description = "The lock."), Scope),
     responses((status = 200, description = "The holder.", body = Claim))
 )]
 pub(super) async fn holder(store: Store, Name(name): Name) -> Reply<Claim> {
-    Ok(Json(store.leader(name.into()).await?.1.ok_or_else(|| ApiError::not_found("lock"))?.into()))
+    Ok(Json(
+        store
+            .leader(name.into())
+            .await?
+            .1
+            .ok_or_else(|| ApiError::not_found("lock"))?
+            .into(),
+    ))
 }
 
 /// Acquire a lock. Safe to repeat with the same lease.
 #[utoipa::path(
-    post, path = "/v1/locks/{*name}", tag = "coordination", params(("name" = String, Path, description = "The lock."), Attempt, Scope),
+    post,
+    path = "/v1/locks/{*name}",
+    tag = "coordination",
+    params(("name" = String, Path, description = "The lock."), Attempt, Scope),
     responses((status = 200, description = "The lease holds the lock.", body = Claim))
 )]
-pub(super) async fn acquire(store: Store, Name(name): Name, QueryParams(attempt): QueryParams<Attempt>) -> Reply<Claim> {
+pub(super) async fn acquire(
+    store: Store,
+    Name(name): Name,
+    QueryParams(attempt): QueryParams<Attempt>,
+) -> Reply<Claim> {
     attempt.run(store, name, None).await
 }
 
 /// Release a lock.
 #[utoipa::path(
-    delete, path = "/v1/locks/{*name}", tag = "coordination", params(("name" = String, Path, description = "The lock."), Owner, Scope),
+    delete,
+    path = "/v1/locks/{*name}",
+    tag = "coordination",
+    params(("name" = String, Path, description = "The lock."), Owner, Scope),
     responses((status = 200, description = "The lock was released.", body = Revision))
 )]
-pub(super) async fn release(store: Store, Name(name): Name, QueryParams(owner): QueryParams<Owner>) -> Reply<Revision> {
-    withdraw(store, Command::new("LOCK.RELEASE").arg(name).number(owner.lease.0)).await
+pub(super) async fn release(
+    store: Store,
+    Name(name): Name,
+    QueryParams(owner): QueryParams<Owner>,
+) -> Reply<Revision> {
+    withdraw(
+        store,
+        Command::new("LOCK.RELEASE").arg(name).number(owner.lease.0),
+    )
+    .await
 }
 
 /// Get the leader of an election.
 #[utoipa::path(
-    get, path = "/v1/elections/{*name}", tag = "coordination", params(("name" = String, Path, description = "The election."), Scope),
+    get,
+    path = "/v1/elections/{*name}",
+    tag = "coordination",
+    params(("name" = String, Path, description = "The election."), Scope),
     responses((status = 200, description = "The leader.", body = Claim))
 )]
 pub(super) async fn leader(store: Store, Name(name): Name) -> Reply<Claim> {
-    Ok(Json(store.leader(name.into()).await?.1.ok_or_else(|| ApiError::not_found("election"))?.into()))
+    Ok(Json(
+        store
+            .leader(name.into())
+            .await?
+            .1
+            .ok_or_else(|| ApiError::not_found("election"))?
+            .into(),
+    ))
 }
 
 /// What a leader publishes, such as its address.
@@ -170,7 +266,10 @@ pub(super) async fn campaign(
     attempt: Result<QueryParams<Attempt>, ApiError>,
     JsonBody(body): JsonBody<Proclamation>,
 ) -> Reply<Claim> {
-    attempt?.0.run(store, name, Some(body.value.into_bytes()?.into())).await
+    attempt?
+        .0
+        .run(store, name, Some(body.value.into_bytes()?.into()))
+        .await
 }
 
 /// Change the leader's value.
@@ -185,8 +284,13 @@ pub(super) async fn proclaim(
     owner: Result<QueryParams<Owner>, ApiError>,
     JsonBody(body): JsonBody<Proclamation>,
 ) -> Reply<Revision> {
-    let command = Command::new("ELECTION.PROCLAIM").arg(name).number(owner?.0.lease.0).arg(body.value.into_bytes()?);
-    Ok(Json(Revision { revision: store.call(command).await? }))
+    let command = Command::new("ELECTION.PROCLAIM")
+        .arg(name)
+        .number(owner?.0.lease.0)
+        .arg(body.value.into_bytes()?);
+    Ok(Json(Revision {
+        revision: store.call(command).await?,
+    }))
 }
 
 /// Resign from an election.
@@ -195,8 +299,18 @@ pub(super) async fn proclaim(
     params(("name" = String, Path, description = "The election."), Owner, Scope),
     responses((status = 200, description = "The lease left the election.", body = Revision))
 )]
-pub(super) async fn resign(store: Store, Name(name): Name, QueryParams(owner): QueryParams<Owner>) -> Reply<Revision> {
-    withdraw(store, Command::new("ELECTION.RESIGN").arg(name).number(owner.lease.0)).await
+pub(super) async fn resign(
+    store: Store,
+    Name(name): Name,
+    QueryParams(owner): QueryParams<Owner>,
+) -> Reply<Revision> {
+    withdraw(
+        store,
+        Command::new("ELECTION.RESIGN")
+            .arg(name)
+            .number(owner.lease.0),
+    )
+    .await
 }
 
 async fn withdraw(store: Store, command: Command) -> Reply<Revision> {

@@ -54,13 +54,26 @@ enum Relation {
     Greater,
 }
 
-/// An operation. `get` and `delete` take either `prefix`, or `key` with an optional exclusive `end`.
+/// An operation. `get` and `delete` take either `prefix`, or `key` with an optional exclusive
+/// `end`.
 #[derive(Deserialize, ToSchema)]
 #[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
 enum TransactionOp {
-    Get { key: Option<Datum>, end: Option<Datum>, prefix: Option<Datum> },
-    Put { key: Datum, value: Datum, lease: Option<LeaseId> },
-    Delete { key: Option<Datum>, end: Option<Datum>, prefix: Option<Datum> },
+    Get {
+        key: Option<Datum>,
+        end: Option<Datum>,
+        prefix: Option<Datum>,
+    },
+    Put {
+        key: Datum,
+        value: Datum,
+        lease: Option<LeaseId>,
+    },
+    Delete {
+        key: Option<Datum>,
+        end: Option<Datum>,
+        prefix: Option<Datum>,
+    },
 }
 
 /// The outcome of a transaction.
@@ -84,19 +97,52 @@ enum TransactionOpResult {
 
 /// Run a transaction on versioned keys.
 #[utoipa::path(
-    post, path = "/v1/transactions", tag = "coordination", params(Scope), request_body = Transaction,
+    post,
+    path = "/v1/transactions",
+    tag = "coordination",
+    params(Scope),
+    request_body = Transaction,
     responses((status = 200, description = "One of the branches ran.", body = TransactionResult))
 )]
-pub(super) async fn run(store: Store, JsonBody(txn): JsonBody<Transaction>) -> Reply<TransactionResult> {
-    let branch = |operations: Vec<_>| operations.into_iter().map(operation).collect::<Result<_, _>>();
-    let compare = txn.r#if.into_iter().map(comparison).collect::<Result<_, _>>()?;
-    let response = store.txn(pb::TxnRequest { compare, success: branch(txn.then)?, failure: branch(txn.r#else)? }).await?;
-    let results = response.responses.into_iter().map(|operation| match operation.response {
-        Some(Response::ResponseRange(range)) => TransactionOpResult::Get { entries: range.kvs.into_iter().map(Into::into).collect() },
-        Some(Response::ResponseDeleteRange(delete)) => TransactionOpResult::Delete { deleted: delete.deleted },
-        _ => TransactionOpResult::Put,
-    });
-    Ok(Json(TransactionResult { revision: pb::revision(response.header), succeeded: response.succeeded, results: results.collect() }))
+pub(super) async fn run(
+    store: Store,
+    JsonBody(txn): JsonBody<Transaction>,
+) -> Reply<TransactionResult> {
+    let branch = |operations: Vec<_>| {
+        operations
+            .into_iter()
+            .map(operation)
+            .collect::<Result<_, _>>()
+    };
+    let compare = txn
+        .r#if
+        .into_iter()
+        .map(comparison)
+        .collect::<Result<_, _>>()?;
+    let response = store
+        .txn(pb::TxnRequest {
+            compare,
+            success: branch(txn.then)?,
+            failure: branch(txn.r#else)?,
+        })
+        .await?;
+    let results = response
+        .responses
+        .into_iter()
+        .map(|operation| match operation.response {
+            Some(Response::ResponseRange(range)) => TransactionOpResult::Get {
+                entries: range.kvs.into_iter().map(Into::into).collect(),
+            },
+            Some(Response::ResponseDeleteRange(delete)) => TransactionOpResult::Delete {
+                deleted: delete.deleted,
+            },
+            _ => TransactionOpResult::Put,
+        });
+    Ok(Json(TransactionResult {
+        revision: pb::revision(response.header),
+        succeeded: response.succeeded,
+        results: results.collect(),
+    }))
 }
 
 fn comparison(comparison: Comparison) -> Result<pb::Compare, ApiError> {
@@ -109,7 +155,10 @@ fn comparison(comparison: Comparison) -> Result<pb::Compare, ApiError> {
     ];
     let mut operands = operands.into_iter().flatten();
     let (Some(operand), None) = (operands.next(), operands.next()) else {
-        return Err(ApiError::malformed("a comparison needs exactly one of value, version, create_revision, mod_revision and lease"));
+        return Err(ApiError::malformed(
+            "a comparison needs exactly one of value, version, create_revision, mod_revision and \
+             lease",
+        ));
     };
     let result = match comparison.is {
         None | Some(Relation::Equal) => CompareResult::Equal,
@@ -117,26 +166,51 @@ fn comparison(comparison: Comparison) -> Result<pb::Compare, ApiError> {
         Some(Relation::Less) => CompareResult::Less,
         Some(Relation::Greater) => CompareResult::Greater,
     };
-    Ok(pb::Compare { result: result.into(), ..pb::Compare::equals(comparison.key.into_bytes()?.into(), operand) })
+    Ok(pb::Compare {
+        result: result.into(),
+        ..pb::Compare::equals(comparison.key.into_bytes()?.into(), operand)
+    })
 }
 
 fn operation(operation: TransactionOp) -> Result<pb::RequestOp, ApiError> {
-    let range = |key, end, prefix| Selection { key: bytes(key)?, end: bytes(end)?, prefix: bytes(prefix)? }.required();
+    let range = |key, end, prefix| {
+        Selection {
+            key: bytes(key)?,
+            end: bytes(end)?,
+            prefix: bytes(prefix)?,
+        }
+        .required()
+    };
     let request = match operation {
         TransactionOp::Get { key, end, prefix } => {
             let KeyRange { key, end } = range(key, end, prefix)?;
-            Request::RequestRange(pb::RangeRequest { key, range_end: end, ..Default::default() })
+            Request::RequestRange(pb::RangeRequest {
+                key,
+                range_end: end,
+                ..Default::default()
+            })
         }
         TransactionOp::Put { key, value, lease } => {
             let (key, value) = (key.into_bytes()?.into(), value.into_bytes()?.into());
-            Request::RequestPut(pb::PutRequest { key, value, lease: lease.map_or(0, |id| id.0), ..Default::default() })
+            Request::RequestPut(pb::PutRequest {
+                key,
+                value,
+                lease: lease.map_or(0, |id| id.0),
+                ..Default::default()
+            })
         }
         TransactionOp::Delete { key, end, prefix } => {
             let KeyRange { key, end } = range(key, end, prefix)?;
-            Request::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end: end, prev_kv: false })
+            Request::RequestDeleteRange(pb::DeleteRangeRequest {
+                key,
+                range_end: end,
+                prev_kv: false,
+            })
         }
     };
-    Ok(pb::RequestOp { request: Some(request) })
+    Ok(pb::RequestOp {
+        request: Some(request),
+    })
 }
 
 fn bytes(datum: Option<Datum>) -> Result<Option<Vec<u8>>, ApiError> {

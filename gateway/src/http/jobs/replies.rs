@@ -9,9 +9,16 @@ use shards::wire::Value;
 use std::collections::HashMap;
 use utoipa::ToSchema;
 
-/// Declares bodies with their conversion: from a `map` reply with the same field names, or from a `single` value.
+/// Declares bodies with their conversion: from a `map` reply with the same field names, or from a
+/// `single` value.
 macro_rules! replies {
-    ($($(#[$doc:meta])* $shape:ident $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })+) => {$(
+    (
+        $(
+            $(#[$doc:meta])* $shape:ident $name:ident {
+                $($(#[$field_doc:meta])* $field:ident: $type:ty,)+
+            }
+        )+
+    ) => {$(
         $(#[$doc])*
         #[derive(Serialize, ToSchema)]
         pub(super) struct $name {
@@ -29,7 +36,13 @@ macro_rules! replies {
     };
     (@map $reply:ident $($field:ident)+) => {{
         let mut fields: HashMap<_, _> = answer::pairs($reply)?.into_iter().collect();
-        Self { $($field: FromReply::from_reply(fields.remove(stringify!($field)).ok_or(PoolError::Odd)?)?,)+ }
+        Self {
+            $(
+                $field: FromReply::from_reply(
+                    fields.remove(stringify!($field)).ok_or(PoolError::Odd)?
+                )?,
+            )+
+        }
     }};
 }
 
@@ -126,6 +139,11 @@ pub(super) struct JobAttempt {
 impl FromReply for JobAttempt {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
         let (id, token, payload, attempt) = FromReply::from_reply(reply)?;
-        Ok(Self { id, token, payload, attempt })
+        Ok(Self {
+            id,
+            token,
+            payload,
+            attempt,
+        })
     }
 }

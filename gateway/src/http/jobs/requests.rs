@@ -1,11 +1,13 @@
-//! Request bodies and query parameters of the job routes. The server checks the ranges of their values.
+//! Request bodies and query parameters of the job routes. The server checks the ranges of their
+//! values.
 
 use crate::http::datum::Datum;
 use crate::store::Command;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
-/// Adds the options that jobs and schedules share. With `#[serde(flatten)]`, a missing field would hide a misspelled one.
+/// Adds the options that jobs and schedules share. With `#[serde(flatten)]`, a missing field would
+/// hide a misspelled one.
 macro_rules! with_policy {
     ($(#[$doc:meta])* $name:ident { $($fields:tt)+ }) => {
         $(#[$doc])*
@@ -167,7 +169,9 @@ pub(super) struct Paging {
 
 impl Paging {
     pub(super) fn append(self, command: Command) -> Command {
-        command.option("LIMIT", self.limit).named("CURSOR", self.cursor)
+        command
+            .option("LIMIT", self.limit)
+            .named("CURSOR", self.cursor)
     }
 }
 

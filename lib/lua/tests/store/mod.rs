@@ -1,4 +1,5 @@
-//! A small in-memory host for tests. It supports a few string, list and hash commands and `DEBUG PROTOCOL`, and replies like Redis.
+//! A small in-memory host for tests. It supports a few string, list and hash commands and
+//! `DEBUG PROTOCOL`, and replies like Redis.
 
 use std::collections::BTreeMap;
 
@@ -42,12 +43,19 @@ impl Store {
             ("get", [key]) if self.lists.contains_key(*key) => {
                 b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n".to_vec()
             }
-            ("get", [key]) => self.strings.get(*key).map_or(null.to_vec(), |value| bulk(value)),
+            ("get", [key]) => self
+                .strings
+                .get(*key)
+                .map_or(null.to_vec(), |value| bulk(value)),
             ("incr", [key]) => {
-                let value = self.strings.get(*key).map_or(Ok(0), |value| String::from_utf8_lossy(value).parse::<i64>());
+                let value = self
+                    .strings
+                    .get(*key)
+                    .map_or(Ok(0), |value| String::from_utf8_lossy(value).parse::<i64>());
                 match value {
                     Ok(value) => {
-                        self.strings.insert(key.to_vec(), (value + 1).to_string().into_bytes());
+                        self.strings
+                            .insert(key.to_vec(), (value + 1).to_string().into_bytes());
                         format!(":{}\r\n", value + 1).into_bytes()
                     }
                     Err(_) => b"-ERR value is not an integer or out of range\r\n".to_vec(),
@@ -66,21 +74,36 @@ impl Store {
             }
             ("hset", [key, field, value]) => {
                 let hash = self.hashes.entry(key.to_vec()).or_default();
-                format!(":{}\r\n", u8::from(hash.insert(field.to_vec(), value.to_vec()).is_none())).into_bytes()
+                format!(
+                    ":{}\r\n",
+                    u8::from(hash.insert(field.to_vec(), value.to_vec()).is_none())
+                )
+                .into_bytes()
             }
             ("hgetall", [key]) => {
                 let hash = self.hashes.get(*key).cloned().unwrap_or_default();
-                let mut reply = if resp3 { format!("%{}\r\n", hash.len()) } else { format!("*{}\r\n", hash.len() * 2) }.into_bytes();
-                hash.iter().for_each(|(field, value)| reply.extend([bulk(field), bulk(value)].concat()));
+                let mut reply = if resp3 {
+                    format!("%{}\r\n", hash.len())
+                } else {
+                    format!("*{}\r\n", hash.len() * 2)
+                }
+                .into_bytes();
+                hash.iter()
+                    .for_each(|(field, value)| reply.extend([bulk(field), bulk(value)].concat()));
                 reply
             }
             ("debug", [_, what]) => protocol(&String::from_utf8_lossy(what), resp3).to_vec(),
             ("flushall", _) => {
-                *self = Store { logged: std::mem::take(&mut self.logged), ..Store::default() };
+                *self = Store {
+                    logged: std::mem::take(&mut self.logged),
+                    ..Store::default()
+                };
                 b"+OK\r\n".to_vec()
             }
             ("subscribe", _) => b"-ERR This Redis command is not allowed from script\r\n".to_vec(),
-            ("get" | "set" | "incr" | "echo", _) => b"-ERR Wrong number of args calling Redis command from script\r\n".to_vec(),
+            ("get" | "set" | "incr" | "echo", _) => {
+                b"-ERR Wrong number of args calling Redis command from script\r\n".to_vec()
+            }
             _ => b"-ERR Unknown Redis command called from script\r\n".to_vec(),
         }
     }
@@ -97,14 +120,20 @@ fn protocol(what: &str, resp3: bool) -> &'static [u8] {
         ("null", false) => b"$-1\r\n",
         ("set", true) => b"~3\r\n:0\r\n:1\r\n:2\r\n",
         ("map", true) => b"%3\r\n:0\r\n#f\r\n:1\r\n#t\r\n:2\r\n#f\r\n",
-        ("attrib", true) => b"|1\r\n$14\r\nkey-popularity\r\n*2\r\n$7\r\nkey:123\r\n:90\r\n$39\r\nSome real reply following the attribute\r\n",
+        ("attrib", true) => {
+            b"|1\r\n$14\r\nkey-popularity\r\n*2\r\n$7\r\nkey:123\r\n:90\r\n$39\r\n\
+              Some real reply following the attribute\r\n"
+        }
         ("verbatim", true) => b"=29\r\ntxt:This is a verbatim\nstring\r\n",
         ("verbatim", false) => b"$25\r\nThis is a verbatim\nstring\r\n",
         ("true", true) => b"#t\r\n",
         ("true", false) => b":1\r\n",
         ("false", true) => b"#f\r\n",
         ("false", false) => b":0\r\n",
-        _ => b"-ERR Wrong protocol type name. Please use one of the following: string|integer|double|null|array|set|map|attrib|push|verbatim|true|false\r\n",
+        _ => {
+            b"-ERR Wrong protocol type name. Please use one of the following: \
+              string|integer|double|null|array|set|map|attrib|push|verbatim|true|false\r\n"
+        }
     }
 }
 
@@ -131,7 +160,8 @@ impl Host for Store {
     }
 
     fn log(&mut self, level: Level, text: &[u8]) {
-        self.logged.push((level, String::from_utf8_lossy(text).into_owned()));
+        self.logged
+            .push((level, String::from_utf8_lossy(text).into_owned()));
     }
 
     fn clock_seconds(&mut self) -> f64 {
@@ -143,12 +173,23 @@ impl Host for Store {
             return Pulse::Suspend;
         }
         self.pulses += 1;
-        if self.pulses_max.is_some_and(|max| self.pulses >= max) { Pulse::Kill } else { Pulse::Go }
+        if self.pulses_max.is_some_and(|max| self.pulses >= max) {
+            Pulse::Kill
+        } else {
+            Pulse::Go
+        }
     }
 }
 
 /// Runs a script to completion and returns its reply.
-pub(crate) fn eval(runtime: &mut Runtime, store: &mut Store, text: &[u8], keys: &[&[u8]], args: &[&[u8]], resp3: bool) -> Vec<u8> {
+pub(crate) fn eval(
+    runtime: &mut Runtime,
+    store: &mut Store,
+    text: &[u8],
+    keys: &[&[u8]],
+    args: &[&[u8]],
+    resp3: bool,
+) -> Vec<u8> {
     let mut reply = Vec::new();
     let script = match runtime.script(text) {
         Ok(script) => script,
@@ -156,7 +197,10 @@ pub(crate) fn eval(runtime: &mut Runtime, store: &mut Store, text: &[u8], keys: 
     };
     let mut step = runtime.run(&script, Call { keys, args, resp3 }, store, &mut reply);
     while let Step::Suspended(run) = step {
-        assert!(reply.is_empty(), "no reply is written while the script is suspended");
+        assert!(
+            reply.is_empty(),
+            "no reply is written while the script is suspended"
+        );
         step = run.resume(store, &mut reply);
     }
     reply
@@ -167,9 +211,20 @@ pub(crate) fn check(cases: &[(&str, &str)]) {
     let mut runtime = Runtime::new(&Settings::default(), 1);
     let mut store = Store::default();
     for (text, expected) in cases {
-        let reply = eval(&mut runtime, &mut store, text.as_bytes(), &[b"key"], &[b"one", b"2"], false);
+        let reply = eval(
+            &mut runtime,
+            &mut store,
+            text.as_bytes(),
+            &[b"key"],
+            &[b"one", b"2"],
+            false,
+        );
         let reply = String::from_utf8_lossy(&reply).replace("\r\n", " ");
         let digest = String::from_utf8_lossy(&scripts::digest_of(text.as_bytes())).into_owned();
-        assert_eq!(reply.trim_end().replace(&digest, "SHA"), *expected, "for {text}");
+        assert_eq!(
+            reply.trim_end().replace(&digest, "SHA"),
+            *expected,
+            "for {text}"
+        );
     }
 }

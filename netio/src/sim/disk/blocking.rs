@@ -1,7 +1,7 @@
 //! Blocking reads of simulated files, which take no simulated time.
 //!
-//! A [`BlockingFile`] must be `Send`, and a simulated disk is not. All workers of a simulation run on one thread, so the handle is a key
-//! into a table of that thread.
+//! A [`BlockingFile`] must be `Send`, and a simulated disk is not. All workers of a simulation run
+//! on one thread, so the handle is a key into a table of that thread.
 
 use super::{Handle, SimDisk};
 use crate::file::{Aligned, BlockingFile, FileFailure};
@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 thread_local! {
-    static FILES: RefCell<BTreeMap<u64, (SimDisk, Handle)>> = const { RefCell::new(BTreeMap::new()) };
+    static FILES: RefCell<BTreeMap<u64, (SimDisk, Handle)>> =
+        const { RefCell::new(BTreeMap::new()) };
 }
 
 struct SimFile(u64);
@@ -28,7 +29,12 @@ impl SimDisk {
 impl BlockingFile for SimFile {
     fn read(&self, at: u64, mut buffer: Aligned) -> Result<Aligned, FileFailure> {
         let (disk, handle) = FILES.with_borrow(|files| files[&self.0].clone());
-        let seen = disk.0.borrow_mut().tree.file_mut(&handle).read(at as usize, buffer.len());
+        let seen = disk
+            .0
+            .borrow_mut()
+            .tree
+            .file_mut(&handle)
+            .read(at as usize, buffer.len());
         buffer.clear();
         buffer.extend_from_slice(&seen);
         Ok(buffer)

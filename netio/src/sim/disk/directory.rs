@@ -31,20 +31,47 @@ impl Directory {
 
     /// Every node that an entry refers to, now or possibly after a power loss.
     pub(super) fn nodes(&self) -> impl Iterator<Item = u64> + '_ {
-        let pending = self.pending.iter().filter_map(|(_, change)| if let Change::Put { node, .. } = change { Some(*node) } else { None });
-        self.names.values().chain(self.durable.values()).copied().chain(pending)
+        let pending = self.pending.iter().filter_map(|(_, change)| {
+            if let Change::Put { node, .. } = change {
+                Some(*node)
+            } else {
+                None
+            }
+        });
+        self.names
+            .values()
+            .chain(self.durable.values())
+            .copied()
+            .chain(pending)
     }
 
     pub(super) fn put(&mut self, name: &str, node: u64, done_at: u64) {
-        self.change(done_at, Change::Put { name: name.to_owned(), node });
+        self.change(
+            done_at,
+            Change::Put {
+                name: name.to_owned(),
+                node,
+            },
+        );
     }
 
     pub(super) fn remove(&mut self, name: &str, done_at: u64) {
-        self.change(done_at, Change::Remove { name: name.to_owned() });
+        self.change(
+            done_at,
+            Change::Remove {
+                name: name.to_owned(),
+            },
+        );
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str, done_at: u64) {
-        self.change(done_at, Change::Rename { from: from.to_owned(), to: to.to_owned() });
+        self.change(
+            done_at,
+            Change::Rename {
+                from: from.to_owned(),
+                to: to.to_owned(),
+            },
+        );
     }
 
     fn change(&mut self, done_at: u64, change: Change) {
@@ -54,7 +81,9 @@ impl Directory {
 
     /// Makes changes before logical time `submitted_at` durable.
     pub(super) fn sync(&mut self, submitted_at: u64) {
-        let count = self.pending.partition_point(|(done_at, _)| *done_at < submitted_at);
+        let count = self
+            .pending
+            .partition_point(|(done_at, _)| *done_at < submitted_at);
         self.persist(count);
     }
 
@@ -112,13 +141,30 @@ mod tests {
             let outcomes = (0..100).map(|seed| {
                 let mut lost = directory.clone();
                 lost.lose_power(&mut Rng::new(seed));
-                lost.names().iter().map(|(name, node)| format!("{name}={node} ")).collect()
+                lost.names()
+                    .iter()
+                    .map(|(name, node)| format!("{name}={node} "))
+                    .collect()
             });
             outcomes.collect()
         };
-        let of = |found: &[&str]| found.iter().map(|one| (*one).to_owned()).collect::<BTreeSet<String>>();
-        assert_eq!(after(&directory), of(&["a.tmp=2 kept=1 ", "a=2 kept=1 ", "a=2 ", "a=2 b=3 "]));
-        assert_eq!(after(&synced_early), of(&["a=2 kept=1 ", "a=2 ", "a=2 b=3 "]));
-        assert_eq!(directory.nodes().collect::<BTreeSet<_>>(), BTreeSet::from([1, 2, 3]));
+        let of = |found: &[&str]| {
+            found
+                .iter()
+                .map(|one| (*one).to_owned())
+                .collect::<BTreeSet<String>>()
+        };
+        assert_eq!(
+            after(&directory),
+            of(&["a.tmp=2 kept=1 ", "a=2 kept=1 ", "a=2 ", "a=2 b=3 "])
+        );
+        assert_eq!(
+            after(&synced_early),
+            of(&["a=2 kept=1 ", "a=2 ", "a=2 b=3 "])
+        );
+        assert_eq!(
+            directory.nodes().collect::<BTreeSet<_>>(),
+            BTreeSet::from([1, 2, 3])
+        );
     }
 }

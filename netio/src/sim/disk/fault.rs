@@ -52,21 +52,37 @@ impl Disk {
     /// Picks the latency of a request.
     pub(super) fn delay_ns(&mut self) -> u64 {
         let slow = self.rng.one_in(self.options.slow_one_in);
-        self.rng.within(if slow { &self.options.slow_ns } else { &self.options.latency_ns })
+        self.rng.within(if slow {
+            &self.options.slow_ns
+        } else {
+            &self.options.latency_ns
+        })
     }
 
     /// Checks that `bytes` more bytes fit.
     pub(super) fn check_space(&mut self, bytes: usize) -> io::Result<()> {
         let injected = bytes > 0 && self.rng.one_in(self.options.full_one_in);
-        let fits = bytes as u64 <= self.options.capacity_bytes.saturating_sub(self.tree.used_bytes());
-        if injected || !fits { Err(io::Error::from_raw_os_error(libc::ENOSPC)) } else { Ok(()) }
+        let fits = bytes as u64
+            <= self
+                .options
+                .capacity_bytes
+                .saturating_sub(self.tree.used_bytes());
+        if injected || !fits {
+            Err(io::Error::from_raw_os_error(libc::ENOSPC))
+        } else {
+            Ok(())
+        }
     }
 
     /// The actual offset of a write, which may be misdirected.
     pub(super) fn write_offset(&mut self, at: usize, bytes: usize, file_bytes: usize) -> usize {
         let align = super::ALIGN_BYTES as usize;
         let offsets = file_bytes.saturating_sub(bytes) / align;
-        if offsets > 0 && self.rng.one_in(self.options.misdirect_one_in) { self.rng.below(offsets as u64) as usize * align } else { at }
+        if offsets > 0 && self.rng.one_in(self.options.misdirect_one_in) {
+            self.rng.below(offsets as u64) as usize * align
+        } else {
+            at
+        }
     }
 
     /// Occasionally flips a random bit.
@@ -74,18 +90,28 @@ impl Disk {
         if !self.rng.one_in(self.options.rot_one_in) {
             return;
         }
-        let mut files: Vec<_> = self.tree.files_mut().filter(|file| file.bytes() > 0).collect();
+        let mut files: Vec<_> = self
+            .tree
+            .files_mut()
+            .filter(|file| file.bytes() > 0)
+            .collect();
         if !files.is_empty() {
             let chosen = self.rng.below(files.len() as u64) as usize;
             let file = &mut files[chosen];
-            file.flip(self.rng.below(file.bytes() as u64) as usize, self.rng.below(8) as u32);
+            file.flip(
+                self.rng.below(file.bytes() as u64) as usize,
+                self.rng.below(8) as u32,
+            );
         }
     }
 
-    /// Resolves a request interrupted by a process kill or power loss: it may or may not take effect, and a write may be torn.
+    /// Resolves a request interrupted by a process kill or power loss: it may or may not take
+    /// effect, and a write may be torn.
     pub(super) fn abandon(&mut self, job: Job) {
         match (&job.request, &job.handle) {
-            (FileRequest::Write { at, buffer, .. }, Some(handle)) => self.tear(handle, *at as usize, buffer),
+            (FileRequest::Write { at, buffer, .. }, Some(handle)) => {
+                self.tear(handle, *at as usize, buffer)
+            }
             _ => {
                 if self.rng.one_in(2) {
                     // The requester is gone, so the result is discarded.
@@ -99,7 +125,10 @@ impl Disk {
     pub(super) fn tear(&mut self, handle: &Handle, at: usize, bytes: &[u8]) {
         let sector_bytes = super::ALIGN_BYTES as usize;
         let sectors = bytes.len() / sector_bytes;
-        let (kind, first) = (self.rng.below(4), self.rng.below(sectors as u64 + 1) as usize);
+        let (kind, first) = (
+            self.rng.below(4),
+            self.rng.below(sectors as u64 + 1) as usize,
+        );
         let now = self.clock;
         for (number, chunk) in bytes.chunks_exact(sector_bytes).enumerate() {
             let arrives = match kind {
@@ -109,7 +138,9 @@ impl Disk {
                 _ => self.rng.one_in(2),
             };
             if arrives && handle.writable && self.check_space(sector_bytes).is_ok() {
-                self.tree.file_mut(handle).write(at + number * sector_bytes, chunk, now, true);
+                self.tree
+                    .file_mut(handle)
+                    .write(at + number * sector_bytes, chunk, now, true);
             }
         }
     }
@@ -133,7 +164,11 @@ impl Disk {
 
     pub(super) fn lose_power(&mut self) {
         self.resolve_crash();
-        let Disk { tree: Tree { nodes, .. }, rng, .. } = self;
+        let Disk {
+            tree: Tree { nodes, .. },
+            rng,
+            ..
+        } = self;
         for node in nodes.values_mut() {
             match node {
                 Node::Directory(directory) => directory.lose_power(rng),

@@ -4,7 +4,8 @@ use crate::sim::rng::Rng;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The device's atomic write unit. A power loss leaves each sector old or new, unless that sector was being written.
+/// The device's atomic write unit. A power loss leaves each sector old or new, unless that sector
+/// was being written.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 /// A file's durable contents and unsynced writes.
@@ -12,7 +13,8 @@ pub(super) const SECTOR_BYTES: usize = 512;
 pub(super) struct File {
     /// The contents that survive any crash.
     durable: Vec<u8>,
-    /// Length of the visible prefix of `durable`. A file that is truncated and then extended reads as zeros beyond it.
+    /// Length of the visible prefix of `durable`. A file that is truncated and then extended reads
+    /// as zeros beyond it.
     visible_bytes: usize,
     /// Unsynced writes, by sector.
     volatile: BTreeMap<u64, Sector>,
@@ -26,7 +28,8 @@ struct Sector {
     bytes: [u8; SECTOR_BYTES],
     /// Logical time of the write (the disk's request count).
     written: u64,
-    /// The write was in flight when its process died. A power loss at that point may leave garbage in the sector.
+    /// The write was in flight when its process died. A power loss at that point may leave garbage
+    /// in the sector.
     in_flight: bool,
     /// A failed sync dropped it, so no later sync makes it durable.
     dropped: bool,
@@ -35,7 +38,13 @@ struct Sector {
 impl File {
     /// A zero-filled file whose size is not yet durable.
     pub(super) fn new(bytes: usize) -> File {
-        File { durable: Vec::new(), visible_bytes: 0, volatile: BTreeMap::new(), bytes, open: Rc::new(()) }
+        File {
+            durable: Vec::new(),
+            visible_bytes: 0,
+            volatile: BTreeMap::new(),
+            bytes,
+            open: Rc::new(()),
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -53,7 +62,10 @@ impl File {
 
     /// A copy with no open handles.
     pub(super) fn copy(&self) -> File {
-        File { open: Rc::new(()), ..self.clone() }
+        File {
+            open: Rc::new(()),
+            ..self.clone()
+        }
     }
 
     /// Reads `count` bytes at `at`, or up to the end of the file.
@@ -71,32 +83,44 @@ impl File {
                 break;
             }
             let (first, last) = (starts.max(from), (starts + SECTOR_BYTES).min(end));
-            seen[first - from..last - from].copy_from_slice(&sector.bytes[first - starts..last - starts]);
+            seen[first - from..last - from]
+                .copy_from_slice(&sector.bytes[first - starts..last - starts]);
         }
         seen
     }
 
-    /// Writes whole sectors at logical time `written`. `in_flight` is true if the process died during the write.
+    /// Writes whole sectors at logical time `written`. `in_flight` is true if the process died
+    /// during the write.
     pub(super) fn write(&mut self, at: usize, bytes: &[u8], written: u64, in_flight: bool) {
         assert!(at.is_multiple_of(SECTOR_BYTES) && bytes.len().is_multiple_of(SECTOR_BYTES));
         for (index, chunk) in bytes.chunks_exact(SECTOR_BYTES).enumerate() {
             let bytes = chunk.try_into().expect("a chunk is a sector");
             let number = (at / SECTOR_BYTES + index) as u64;
-            self.volatile.insert(number, Sector { bytes, written, in_flight, dropped: false });
+            self.volatile.insert(
+                number,
+                Sector {
+                    bytes,
+                    written,
+                    in_flight,
+                    dropped: false,
+                },
+            );
         }
         self.bytes = self.bytes.max(at + bytes.len());
     }
 
     pub(super) fn truncate(&mut self, bytes: usize) {
         self.visible_bytes = self.visible_bytes.min(bytes);
-        self.volatile.split_off(&(bytes.div_ceil(SECTOR_BYTES) as u64));
+        self.volatile
+            .split_off(&(bytes.div_ceil(SECTOR_BYTES) as u64));
         if let Some(sector) = self.volatile.get_mut(&((bytes / SECTOR_BYTES) as u64)) {
             sector.bytes[bytes % SECTOR_BYTES..].fill(0);
         }
         self.bytes = bytes;
     }
 
-    /// Makes the size durable, along with every sector written before `submitted_at`. Later writes stay volatile.
+    /// Makes the size durable, along with every sector written before `submitted_at`. Later writes
+    /// stay volatile.
     pub(super) fn sync(&mut self, submitted_at: u64) {
         self.persist_size();
         let volatile = std::mem::take(&mut self.volatile);
@@ -117,20 +141,29 @@ impl File {
             if rng.one_in(2) {
                 self.persist(number, &sector.bytes);
             } else {
-                self.volatile.insert(number, Sector { dropped: true, ..sector });
+                self.volatile.insert(
+                    number,
+                    Sector {
+                        dropped: true,
+                        ..sector
+                    },
+                );
             }
         }
     }
 
-    /// Simulates a process kill: written data stays readable, except that sectors dropped by a failed sync may revert.
+    /// Simulates a process kill: written data stays readable, except that sectors dropped by a
+    /// failed sync may revert.
     pub(super) fn kill(&mut self, rng: &mut Rng) {
-        self.volatile.retain(|_, sector| !sector.dropped || rng.one_in(2));
+        self.volatile
+            .retain(|_, sector| !sector.dropped || rng.one_in(2));
         for sector in self.volatile.values_mut() {
             (sector.in_flight, sector.dropped) = (false, false);
         }
     }
 
-    /// Keeps the durable data and a random part of the rest: often all or nothing, otherwise sector by sector.
+    /// Keeps the durable data and a random part of the rest: often all or nothing, otherwise sector
+    /// by sector.
     pub(super) fn lose_power(&mut self, rng: &mut Rng) {
         if self.visible_bytes < self.durable.len() && rng.one_in(2) {
             self.durable.truncate(self.visible_bytes);
@@ -159,7 +192,11 @@ impl File {
 
     /// Flips one bit, whether durable or volatile.
     pub(super) fn flip(&mut self, at: usize, bit: u32) {
-        assert!(at < self.bytes, "byte {at} is not in a file of {} bytes", self.bytes);
+        assert!(
+            at < self.bytes,
+            "byte {at} is not in a file of {} bytes",
+            self.bytes
+        );
         let flipped = 1u8.rotate_left(bit);
         match self.volatile.get_mut(&((at / SECTOR_BYTES) as u64)) {
             Some(sector) => sector.bytes[at % SECTOR_BYTES] ^= flipped,
@@ -170,7 +207,12 @@ impl File {
                 let seen = self.read(starts, SECTOR_BYTES);
                 bytes[..seen.len()].copy_from_slice(&seen);
                 bytes[at - starts] ^= flipped;
-                let sector = Sector { bytes, written: 0, in_flight: false, dropped: false };
+                let sector = Sector {
+                    bytes,
+                    written: 0,
+                    in_flight: false,
+                    dropped: false,
+                };
                 self.volatile.insert((at / SECTOR_BYTES) as u64, sector);
             }
         }
@@ -236,7 +278,10 @@ mod tests {
             assert_eq!(lost.read(1024, 512), sector(3));
             outcomes[usize::from(lost.read(512, 512) == sector(8))] = true;
         }
-        assert_eq!(outcomes, [true; 2], "unsynced data survives in some runs and not in others");
+        assert_eq!(
+            outcomes, [true; 2],
+            "unsynced data survives in some runs and not in others"
+        );
     }
 
     #[test]
@@ -248,7 +293,10 @@ mod tests {
             file.write(512, &sector(8), 6, true);
             file.lose_power(&mut Rng::new(seed));
             assert!(file.read(0, 512) == sector(1) || file.read(0, 512) == sector(7));
-            seen |= ![sector(2), sector(8)].concat().chunks(512).any(|legal| legal == file.read(512, 512));
+            seen |= ![sector(2), sector(8)]
+                .concat()
+                .chunks(512)
+                .any(|legal| legal == file.read(512, 512));
         }
         assert!(seen, "no write was ever torn inside a sector");
     }
@@ -258,13 +306,20 @@ mod tests {
         let mut file = synced();
         file.write(1536, &sector(4), 5, true);
         file.kill(&mut Rng::new(1));
-        assert_eq!(file.read(0, 9999), [sector(1), sector(2), sector(3), sector(4)].concat());
-        // The write is no longer in flight, so a later power loss keeps or reverts the whole sector.
+        assert_eq!(
+            file.read(0, 9999),
+            [sector(1), sector(2), sector(3), sector(4)].concat()
+        );
+        // The write is no longer in flight, so a later power loss keeps or reverts the whole
+        // sector.
         for seed in 0..100 {
             let mut lost = file.clone();
             lost.lose_power(&mut Rng::new(seed));
             let tail = lost.read(1536, 512);
-            assert!(tail.is_empty() || tail == sector(4) || tail == sector(0), "{tail:?}");
+            assert!(
+                tail.is_empty() || tail == sector(4) || tail == sector(0),
+                "{tail:?}"
+            );
         }
     }
 
@@ -292,7 +347,9 @@ mod tests {
         for at in [3, 600, 1999] {
             file.flip(at, 9);
             let after = file.read(0, 9999);
-            let differing: Vec<usize> = (0..before.len()).filter(|at| before[*at] != after[*at]).collect();
+            let differing: Vec<usize> = (0..before.len())
+                .filter(|at| before[*at] != after[*at])
+                .collect();
             assert_eq!(differing, [at]);
             assert_eq!(before[at] ^ after[at], 2);
             file.flip(at, 9);

@@ -1,13 +1,16 @@
 //! A simulated disk: in-memory directories and files that outlive the backends that wrote them.
 //!
 //! Behavior, all determined by one seed:
-//! - A write is immediately visible to all current and future backends, but is *durable* only after a sync: of the file for its data and
-//!   size, and of the directory for its entries. [`SimDisk::lose_power`] keeps the durable state and a random part of the rest: a prefix of
-//!   the directory changes, the old or new size, and any subset of the written sectors.
+//! - A write is immediately visible to all current and future backends, but is *durable* only after
+//!   a sync: of the file for its data and size, and of the directory for its entries.
+//!   [`SimDisk::lose_power`] keeps the durable state and a random part of the rest: a prefix of the
+//!   directory changes, the old or new size, and any subset of the written sectors.
 //! - A sync is only guaranteed to cover operations that completed before it was submitted.
-//! - [`SimDisk::kill`] simulates a process kill: in-flight requests take effect fully, partly or not at all, and earlier writes remain.
+//! - [`SimDisk::kill`] simulates a process kill: in-flight requests take effect fully, partly or
+//!   not at all, and earlier writes remain.
 //! - [`SimDisk::crash_at`] halts the disk at a chosen request, after which nothing completes.
-//! - [`DiskOptions`] sets the fault rates. A disk without faults gives exactly the guarantees of a real one.
+//! - [`DiskOptions`] sets the fault rates. A disk without faults gives exactly the guarantees of a
+//!   real one.
 
 mod blocking;
 mod directory;
@@ -87,7 +90,11 @@ pub(super) enum Completion {
 
 impl Handle {
     pub(super) fn traits(&self) -> FileTraits {
-        FileTraits { bytes: self.bytes, direct: true, align_bytes: ALIGN_BYTES }
+        FileTraits {
+            bytes: self.bytes,
+            direct: true,
+            align_bytes: ALIGN_BYTES,
+        }
     }
 }
 
@@ -130,8 +137,9 @@ impl SimDisk {
         self.0.borrow().clock
     }
 
-    /// Halts the disk at the `count`-th request from now, which takes effect fully, partly or not at all. Neither it nor any later request
-    /// completes until the test drops the backends and calls [`SimDisk::kill`] or [`SimDisk::lose_power`].
+    /// Halts the disk at the `count`-th request from now, which takes effect fully, partly or not
+    /// at all. Neither it nor any later request completes until the test drops the backends and
+    /// calls [`SimDisk::kill`] or [`SimDisk::lose_power`].
     pub fn crash_at(&self, count: u64) {
         assert!(count > 0, "requests are counted from one");
         let disk = &mut *self.0.borrow_mut();
@@ -143,7 +151,8 @@ impl SimDisk {
         self.0.borrow().crashed
     }
 
-    /// Simulates a process kill, with the machine still running. Drop all of the process's backends first.
+    /// Simulates a process kill, with the machine still running. Drop all of the process's backends
+    /// first.
     pub fn kill(&self) {
         self.0.borrow_mut().kill();
     }
@@ -160,7 +169,11 @@ impl SimDisk {
 
     /// The file's visible contents.
     pub fn contents(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.0.borrow_mut().tree.file_at(path).map(|(_, file)| file.read(0, usize::MAX))
+        self.0
+            .borrow_mut()
+            .tree
+            .file_at(path)
+            .map(|(_, file)| file.read(0, usize::MAX))
     }
 
     /// Corrupts a file by flipping one bit.
@@ -168,12 +181,20 @@ impl SimDisk {
     /// # Panics
     /// If `at` is beyond the end of the file.
     pub fn flip_bit(&self, path: &Path, at: u64, bit: u32) -> io::Result<()> {
-        self.0.borrow_mut().tree.file_at(path).map(|(_, file)| file.flip(at as usize, bit))
+        self.0
+            .borrow_mut()
+            .tree
+            .file_at(path)
+            .map(|(_, file)| file.flip(at as usize, bit))
     }
 
     /// Corrupts a file by truncating it or extending it with zeros.
     pub fn resize(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        self.0.borrow_mut().tree.file_at(path).map(|(_, file)| file.truncate(bytes as usize))
+        self.0
+            .borrow_mut()
+            .tree
+            .file_at(path)
+            .map(|(_, file)| file.truncate(bytes as usize))
     }
 
     /// Records a request's submission time and returns its latency.
@@ -204,23 +225,56 @@ impl SimDisk {
 
     /// Releases the locks of a worker that died.
     pub(super) fn unlock(&self, core: usize) {
-        self.0.borrow_mut().locks.retain(|_, holder| *holder != core);
+        self.0
+            .borrow_mut()
+            .locks
+            .retain(|_, holder| *holder != core);
     }
 }
 
 impl Disk {
-    fn perform(&mut self, Job { core, begun, request, handle, is_link, .. }: Job) -> Result<Completion, FileFailure> {
+    fn perform(
+        &mut self,
+        Job {
+            core,
+            begun,
+            request,
+            handle,
+            is_link,
+            ..
+        }: Job,
+    ) -> Result<Completion, FileFailure> {
         self.clock += 1;
         let now = self.clock;
         let failed = |step, path: &Path| {
             let path = path.to_owned();
-            move |cause| FileFailure { step, path: Some(path), cause, buffer: None }
+            move |cause| FileFailure {
+                step,
+                path: Some(path),
+                cause,
+                buffer: None,
+            }
         };
-        let target = || handle.as_ref().expect("the backend resolved the file handle");
+        let target = || {
+            handle
+                .as_ref()
+                .expect("the backend resolved the file handle")
+        };
         let done = match request {
-            FileRequest::OpenRead { path, .. } => return self.open(&path).map(Completion::Opened).map_err(failed("open", &path)),
-            FileRequest::Create { path, bytes } => return self.create(&path, bytes as usize, now).map(Completion::Opened),
-            FileRequest::Write { at, buffer, sync, .. } => match self.write(target(), at as usize, &buffer, sync) {
+            FileRequest::OpenRead { path, .. } => {
+                return self
+                    .open(&path)
+                    .map(Completion::Opened)
+                    .map_err(failed("open", &path));
+            }
+            FileRequest::Create { path, bytes } => {
+                return self
+                    .create(&path, bytes as usize, now)
+                    .map(Completion::Opened);
+            }
+            FileRequest::Write {
+                at, buffer, sync, ..
+            } => match self.write(target(), at as usize, &buffer, sync) {
                 Ok(()) => FileDone::Wrote { buffer },
                 Err(failure) => return Err(failure.with_buffer(buffer)),
             },
@@ -237,36 +291,52 @@ impl Disk {
             FileRequest::Truncate { bytes, .. } => {
                 let handle = target();
                 if !handle.writable {
-                    return Err(failed("truncate", &handle.path)(io::Error::from_raw_os_error(libc::EINVAL)));
+                    return Err(failed("truncate", &handle.path)(
+                        io::Error::from_raw_os_error(libc::EINVAL),
+                    ));
                 }
                 self.tree.file_mut(handle).truncate(bytes as usize);
                 FileDone::Truncated
             }
             FileRequest::Close { .. } => FileDone::Closed,
             FileRequest::Rename { from, to } if is_link => {
-                self.check_space(1).and_then(|()| self.tree.link(&from, &to, now)).map_err(failed("link", &from))?;
+                self.check_space(1)
+                    .and_then(|()| self.tree.link(&from, &to, now))
+                    .map_err(failed("link", &from))?;
                 FileDone::Renamed
             }
             FileRequest::Rename { from, to } => {
-                self.tree.rename(&from, &to, now).map_err(failed("rename", &from))?;
+                self.tree
+                    .rename(&from, &to, now)
+                    .map_err(failed("rename", &from))?;
                 FileDone::Renamed
             }
             FileRequest::Unlink { path } => {
-                self.tree.unlink(&path, now).map_err(failed("remove", &path))?;
+                self.tree
+                    .unlink(&path, now)
+                    .map_err(failed("remove", &path))?;
                 FileDone::Unlinked
             }
             FileRequest::MakeDirectory { path } => {
-                self.tree.make_directory(&path, now).map_err(failed("create the directory", &path))?;
+                self.tree
+                    .make_directory(&path, now)
+                    .map_err(failed("create the directory", &path))?;
                 FileDone::Made
             }
             FileRequest::SyncDirectory { path } => {
-                self.sync_directory(&path, begun).map_err(failed("sync the directory", &path))?;
+                self.sync_directory(&path, begun)
+                    .map_err(failed("sync the directory", &path))?;
                 FileDone::DirectorySynced
             }
-            FileRequest::List { path } => FileDone::Listed(self.tree.list(&path).map_err(failed("list", &path))?),
+            FileRequest::List { path } => {
+                FileDone::Listed(self.tree.list(&path).map_err(failed("list", &path))?)
+            }
             FileRequest::Space { .. } => {
                 let total_bytes = self.options.capacity_bytes;
-                FileDone::Space(Space { free_bytes: total_bytes.saturating_sub(self.tree.used_bytes()), total_bytes })
+                FileDone::Space(Space {
+                    free_bytes: total_bytes.saturating_sub(self.tree.used_bytes()),
+                    total_bytes,
+                })
             }
             FileRequest::Lock { path } => {
                 self.lock(core, &path, now).map_err(failed("lock", &path))?;
@@ -278,22 +348,46 @@ impl Disk {
 
     fn open(&mut self, path: &Path) -> io::Result<Handle> {
         let (node, file) = self.tree.file_at(path)?;
-        Ok(Handle { node, path: path.to_owned(), bytes: file.bytes() as u64, writable: false, _open: file.open_ref() })
+        Ok(Handle {
+            node,
+            path: path.to_owned(),
+            bytes: file.bytes() as u64,
+            writable: false,
+            _open: file.open_ref(),
+        })
     }
 
     fn create(&mut self, path: &Path, bytes: usize, now: u64) -> Result<Handle, FileFailure> {
-        self.check_space(bytes).map_err(|cause| FileFailure::new("allocate space for", path, cause))?;
-        let made = self.tree.create(path, bytes, now).and_then(|_| self.open(path));
-        made.map(|handle| Handle { writable: true, ..handle }).map_err(|cause| FileFailure::new("create", path, cause))
+        self.check_space(bytes)
+            .map_err(|cause| FileFailure::new("allocate space for", path, cause))?;
+        let made = self
+            .tree
+            .create(path, bytes, now)
+            .and_then(|_| self.open(path));
+        made.map(|handle| Handle {
+            writable: true,
+            ..handle
+        })
+        .map_err(|cause| FileFailure::new("create", path, cause))
     }
 
-    fn write(&mut self, handle: &Handle, at: usize, bytes: &[u8], sync: bool) -> Result<(), FileFailure> {
-        let failed = |errno| FileFailure::new("write", &handle.path, io::Error::from_raw_os_error(errno));
+    fn write(
+        &mut self,
+        handle: &Handle,
+        at: usize,
+        bytes: &[u8],
+        sync: bool,
+    ) -> Result<(), FileFailure> {
+        let failed =
+            |errno| FileFailure::new("write", &handle.path, io::Error::from_raw_os_error(errno));
         if !handle.writable {
             return Err(failed(libc::EBADF));
         }
         let file_bytes = self.tree.file_mut(handle).bytes();
-        if self.check_space((at + bytes.len()).saturating_sub(file_bytes)).is_err() {
+        if self
+            .check_space((at + bytes.len()).saturating_sub(file_bytes))
+            .is_err()
+        {
             return Err(failed(libc::ENOSPC));
         }
         if self.rng.one_in(self.options.write_error_one_in) {
@@ -301,16 +395,26 @@ impl Disk {
             return Err(failed(libc::EIO));
         }
         let at = self.write_offset(at, bytes.len(), file_bytes);
-        self.tree.file_mut(handle).write(at, bytes, self.clock, false);
+        self.tree
+            .file_mut(handle)
+            .write(at, bytes, self.clock, false);
         // A write's sync is submitted after the write completes.
-        if sync { self.sync(handle, self.clock + 1) } else { Ok(()) }
+        if sync {
+            self.sync(handle, self.clock + 1)
+        } else {
+            Ok(())
+        }
     }
 
     fn sync(&mut self, handle: &Handle, submitted_at: u64) -> Result<(), FileFailure> {
         let file = self.tree.file_mut(handle);
         if self.rng.one_in(self.options.sync_error_one_in) {
             file.fail_sync(&mut self.rng);
-            return Err(FileFailure::new("sync", &handle.path, io::Error::from_raw_os_error(libc::EIO)));
+            return Err(FileFailure::new(
+                "sync",
+                &handle.path,
+                io::Error::from_raw_os_error(libc::EIO),
+            ));
         }
         if !self.options.lies {
             file.sync(submitted_at);
@@ -332,7 +436,9 @@ impl Disk {
 
     fn lock(&mut self, core: usize, path: &Path, now: u64) -> io::Result<()> {
         let node = match self.tree.find(path) {
-            Err(cause) if cause.kind() == io::ErrorKind::NotFound => self.tree.create(path, 0, now)?,
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => {
+                self.tree.create(path, 0, now)?
+            }
             found => found?,
         };
         match self.locks.get(&node) {

@@ -26,7 +26,10 @@ const ROOT: u64 = 0;
 
 impl Tree {
     pub(super) fn new() -> Tree {
-        Tree { nodes: BTreeMap::from([(ROOT, Node::Directory(Directory::default()))]), next: ROOT + 1 }
+        Tree {
+            nodes: BTreeMap::from([(ROOT, Node::Directory(Directory::default()))]),
+            next: ROOT + 1,
+        }
     }
 
     /// A copy in which no file is open.
@@ -35,7 +38,14 @@ impl Tree {
             Node::Directory(directory) => Node::Directory(directory.clone()),
             Node::File(file) => Node::File(file.copy()),
         };
-        Tree { nodes: self.nodes.iter().map(|(number, node)| (*number, copied(node))).collect(), next: self.next }
+        Tree {
+            nodes: self
+                .nodes
+                .iter()
+                .map(|(number, node)| (*number, copied(node)))
+                .collect(),
+            next: self.next,
+        }
     }
 
     pub(super) fn file_mut(&mut self, handle: &Handle) -> &mut File {
@@ -46,12 +56,27 @@ impl Tree {
     }
 
     pub(super) fn files_mut(&mut self) -> impl Iterator<Item = &mut File> {
-        self.nodes.values_mut().filter_map(|node| if let Node::File(file) = node { Some(file) } else { None })
+        self.nodes.values_mut().filter_map(|node| {
+            if let Node::File(file) = node {
+                Some(file)
+            } else {
+                None
+            }
+        })
     }
 
     /// Total size of all files.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.nodes.values().map(|node| if let Node::File(file) = node { file.bytes() as u64 } else { 0 }).sum()
+        self.nodes
+            .values()
+            .map(|node| {
+                if let Node::File(file) = node {
+                    file.bytes() as u64
+                } else {
+                    0
+                }
+            })
+            .sum()
     }
 
     /// Every file that has a directory entry.
@@ -60,7 +85,12 @@ impl Tree {
         let mut stack = vec![(PathBuf::from("/"), ROOT)];
         while let Some((path, node)) = stack.pop() {
             match &self.nodes[&node] {
-                Node::Directory(directory) => stack.extend(directory.names().iter().map(|(name, node)| (path.join(name), *node))),
+                Node::Directory(directory) => stack.extend(
+                    directory
+                        .names()
+                        .iter()
+                        .map(|(name, node)| (path.join(name), *node)),
+                ),
                 Node::File(file) => found.push((path, file.bytes() as u64)),
             }
         }
@@ -71,10 +101,14 @@ impl Tree {
     pub(super) fn find(&self, path: &Path) -> io::Result<u64> {
         let mut node = ROOT;
         for component in path.components() {
-            let Component::Normal(name) = component else { continue };
+            let Component::Normal(name) = component else {
+                continue;
+            };
             let name = name.to_str().ok_or(io::ErrorKind::InvalidInput)?;
             node = match &self.nodes[&node] {
-                Node::Directory(directory) => *directory.names().get(name).ok_or(io::ErrorKind::NotFound)?,
+                Node::Directory(directory) => {
+                    *directory.names().get(name).ok_or(io::ErrorKind::NotFound)?
+                }
                 Node::File(_) => return Err(io::ErrorKind::NotADirectory.into()),
             };
         }
@@ -100,8 +134,14 @@ impl Tree {
 
     /// Splits a path into its parent directory and file name.
     fn parent_and_name<'p>(&mut self, path: &'p Path) -> io::Result<(&mut Directory, &'p str)> {
-        let name = path.file_name().and_then(|name| name.to_str()).ok_or(io::ErrorKind::InvalidInput)?;
-        Ok((self.directory_at(path.parent().unwrap_or(Path::new("")))?, name))
+        let name = path
+            .file_name()
+            .and_then(|name| name.to_str())
+            .ok_or(io::ErrorKind::InvalidInput)?;
+        Ok((
+            self.directory_at(path.parent().unwrap_or(Path::new("")))?,
+            name,
+        ))
     }
 
     pub(super) fn create(&mut self, path: &Path, bytes: usize, now: u64) -> io::Result<u64> {
@@ -121,11 +161,16 @@ impl Tree {
         let (directory, name) = self.parent_and_name(path)?;
         if let Some(existing) = directory.names().get(name) {
             let existing = *existing;
-            return if matches!(self.nodes[&existing], Node::Directory(_)) { Ok(()) } else { Err(io::ErrorKind::AlreadyExists.into()) };
+            return if matches!(self.nodes[&existing], Node::Directory(_)) {
+                Ok(())
+            } else {
+                Err(io::ErrorKind::AlreadyExists.into())
+            };
         }
         directory.put(name, number, now);
         self.next += 1;
-        self.nodes.insert(number, Node::Directory(Directory::default()));
+        self.nodes
+            .insert(number, Node::Directory(Directory::default()));
         Ok(())
     }
 
@@ -133,7 +178,10 @@ impl Tree {
     pub(super) fn rename(&mut self, from: &Path, to: &Path, now: u64) -> io::Result<()> {
         self.find(from)?;
         let (directory, from) = self.parent_and_name(from)?;
-        let to = to.file_name().and_then(|name| name.to_str()).ok_or(io::ErrorKind::InvalidInput)?;
+        let to = to
+            .file_name()
+            .and_then(|name| name.to_str())
+            .ok_or(io::ErrorKind::InvalidInput)?;
         directory.rename(from, to, now);
         Ok(())
     }
@@ -150,7 +198,8 @@ impl Tree {
 
     pub(super) fn unlink(&mut self, path: &Path, now: u64) -> io::Result<()> {
         let node = self.find(path)?;
-        if matches!(&self.nodes[&node], Node::Directory(directory) if !directory.names().is_empty()) {
+        if matches!(&self.nodes[&node], Node::Directory(directory) if !directory.names().is_empty())
+        {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
         let (directory, name) = self.parent_and_name(path)?;
@@ -160,10 +209,20 @@ impl Tree {
 
     pub(super) fn list(&mut self, path: &Path) -> io::Result<Vec<Listed>> {
         let names = self.directory_at(path)?.names().clone();
-        let listed = names.into_iter().map(|(name, node)| match &self.nodes[&node] {
-            Node::File(file) => Listed { name, bytes: file.bytes() as u64, is_directory: false },
-            Node::Directory(_) => Listed { name, bytes: 0, is_directory: true },
-        });
+        let listed = names
+            .into_iter()
+            .map(|(name, node)| match &self.nodes[&node] {
+                Node::File(file) => Listed {
+                    name,
+                    bytes: file.bytes() as u64,
+                    is_directory: false,
+                },
+                Node::Directory(_) => Listed {
+                    name,
+                    bytes: 0,
+                    is_directory: true,
+                },
+            });
         Ok(listed.collect())
     }
 
@@ -173,9 +232,15 @@ impl Tree {
         let mut stack = vec![ROOT];
         while let Some(number) = stack.pop() {
             if let Node::Directory(directory) = &self.nodes[&number] {
-                stack.extend(directory.nodes().filter(|node| self.nodes.contains_key(node) && reached.insert(*node)));
+                stack.extend(
+                    directory
+                        .nodes()
+                        .filter(|node| self.nodes.contains_key(node) && reached.insert(*node)),
+                );
             }
         }
-        self.nodes.retain(|number, node| reached.contains(number) || matches!(node, Node::File(file) if file.is_open()));
+        self.nodes.retain(|number, node| {
+            reached.contains(number) || matches!(node, Node::File(file) if file.is_open())
+        });
     }
 }

@@ -19,7 +19,10 @@ fn configured() -> (Cluster, State) {
             "volumes": [{ "name": "backups", "emptyDir": {} }],
         },
         "container": {
-            "env": [{ "name": "KEY", "valueFrom": { "secretKeyRef": { "name": "cloud", "key": "key" } } }],
+            "env": [{
+                "name": "KEY",
+                "valueFrom": { "secretKeyRef": { "name": "cloud", "key": "key" } }
+            }],
             "resources": { "limits": { "cpu": 2 } },
             "volumeMounts": [{ "name": "backups", "mountPath": "/backups", "misspelled": true }],
         },
@@ -29,10 +32,28 @@ fn configured() -> (Cluster, State) {
     cluster.namespace = "shop".to_owned();
     cluster.spec = serde_json::from_value(spec).unwrap();
 
-    let group = |index| Group { index, stateful_set: Some(StatefulSet::default()), members: vec![Member::default()], ..Group::default() };
-    let secrets = [("certificate", "tls.crt"), ("db-peers", "peer-secret"), ("cloud", "key")];
-    let secrets = secrets.map(|(name, key)| (name.to_owned(), [(key.to_owned(), "value".to_owned())].into()));
-    let state = State { groups: vec![group(0), group(1)], secrets: secrets.into(), ..State::default() };
+    let group = |index| Group {
+        index,
+        stateful_set: Some(StatefulSet::default()),
+        members: vec![Member::default()],
+        ..Group::default()
+    };
+    let secrets = [
+        ("certificate", "tls.crt"),
+        ("db-peers", "peer-secret"),
+        ("cloud", "key"),
+    ];
+    let secrets = secrets.map(|(name, key)| {
+        (
+            name.to_owned(),
+            [(key.to_owned(), "value".to_owned())].into(),
+        )
+    });
+    let state = State {
+        groups: vec![group(0), group(1)],
+        secrets: secrets.into(),
+        ..State::default()
+    };
     (cluster, state)
 }
 
@@ -40,11 +61,20 @@ fn configured() -> (Cluster, State) {
 #[test]
 fn member_templates_keep_their_digests() {
     let (mut cluster, state) = configured();
-    assert_eq!(pod::member_digest(&cluster, &state, 0), "a8d2195ca135bc04a3355929f243c89c");
-    assert_eq!(pod::member_digest(&cluster, &state, 1), "1af6cccbf3a3074fbbfed6d6e9ab372a");
+    assert_eq!(
+        pod::member_digest(&cluster, &state, 0),
+        "a8d2195ca135bc04a3355929f243c89c"
+    );
+    assert_eq!(
+        pod::member_digest(&cluster, &state, 1),
+        "1af6cccbf3a3074fbbfed6d6e9ab372a"
+    );
 
     cluster.spec.container.remove("resources");
-    assert_ne!(pod::member_digest(&cluster, &state, 0), "a8d2195ca135bc04a3355929f243c89c");
+    assert_ne!(
+        pod::member_digest(&cluster, &state, 0),
+        "a8d2195ca135bc04a3355929f243c89c"
+    );
 }
 
 #[test]
@@ -64,13 +94,20 @@ fn a_job_takes_neither_the_size_nor_the_pod_affinity_of_members() {
     let (cluster, state) = configured();
     let pod = &check_pod(&cluster, &state).json["spec"];
     assert_eq!(pod["affinity"], json!({ "nodeAffinity": { "unknown": 1 } }));
-    assert_eq!(pod["containers"][0]["resources"], json!({ "limits": { "cpu": "200m", "memory": "256Mi" } }));
+    assert_eq!(
+        pod["containers"][0]["resources"],
+        json!({ "limits": { "cpu": "200m", "memory": "256Mi" } })
+    );
 }
 
 #[test]
 fn a_new_secret_value_needs_a_new_check() {
     let (cluster, mut state) = configured();
     let before = check_pod(&cluster, &state).digest;
-    state.secrets.get_mut("cloud").unwrap().insert("key".to_owned(), "rotated".to_owned());
+    state
+        .secrets
+        .get_mut("cloud")
+        .unwrap()
+        .insert("key".to_owned(), "rotated".to_owned());
     assert_ne!(check_pod(&cluster, &state).digest, before);
 }

@@ -21,16 +21,53 @@ fn healthy() -> (Cluster, State) {
         let member = |ordinal| Member {
             name: name(ordinal),
             peer_address: address(ordinal),
-            pod: Some(Pod { is_running: true, is_ready: true, ..Pod::default() }),
-            report: Some(Report { id: name(ordinal), serving: ordinal == 0, members: (0..3).map(peer).collect(), ..Report::default() }),
+            pod: Some(Pod {
+                is_running: true,
+                is_ready: true,
+                ..Pod::default()
+            }),
+            report: Some(Report {
+                id: name(ordinal),
+                serving: ordinal == 0,
+                members: (0..3).map(peer).collect(),
+                ..Report::default()
+            }),
             ..Member::default()
         };
-        let claims = (0..3).map(|ordinal| (ordinal, Claim { name: name(ordinal), ..Claim::default() })).collect();
-        Group { index, stateful_set: Some(StatefulSet::default()), members: (0..3).map(member).collect(), claims }
+        let claims = (0..3)
+            .map(|ordinal| {
+                (
+                    ordinal,
+                    Claim {
+                        name: name(ordinal),
+                        ..Claim::default()
+                    },
+                )
+            })
+            .collect();
+        Group {
+            index,
+            stateful_set: Some(StatefulSet::default()),
+            members: (0..3).map(member).collect(),
+            claims,
+        }
     };
-    let entry = |index| MapEntry { id: index as u64, name: group_name(index), state: "serving".to_owned(), partitions: 128 };
-    let map = Some(PartitionMap { groups: (0..2).map(entry).collect(), ..PartitionMap::default() });
-    let state = State { groups: (0..2).map(group).collect(), map, is_founded: true, ..State::default() };
+    let entry = |index| MapEntry {
+        id: index as u64,
+        name: group_name(index),
+        state: "serving".to_owned(),
+        partitions: 128,
+    };
+    let map = Some(PartitionMap {
+        groups: (0..2).map(entry).collect(),
+        ..PartitionMap::default()
+    });
+    let state = State {
+        groups: (0..2).map(group).collect(),
+        map,
+        is_founded: true,
+        ..State::default()
+    };
     assert_eq!(decide(&cluster, &state), Decision::Ready);
     (cluster, state)
 }
@@ -105,7 +142,10 @@ fn failed_member_gets_the_new_spec_first() {
 fn failed_only_member_bypasses_the_disruption_budget() {
     let (mut cluster, mut state) = healthy();
     cluster.spec.replicas = 1;
-    state.groups.iter_mut().for_each(|group| group.members.truncate(1));
+    state
+        .groups
+        .iter_mut()
+        .for_each(|group| group.members.truncate(1));
     pod(&mut state, 0).is_outdated = true;
     state.groups[0].members[0].report = None;
     assert_eq!(next(&cluster, &state), "replacing db-main-0");
@@ -125,7 +165,10 @@ fn shrinking_keeps_a_majority() {
     let (mut cluster, mut state) = healthy();
     cluster.spec.replicas = 1;
     assert_eq!(next(&cluster, &state), "retired claim db-main-2");
-    state.groups.iter_mut().for_each(|group| group.members[1].report = None);
+    state
+        .groups
+        .iter_mut()
+        .for_each(|group| group.members[1].report = None);
     assert_eq!(next(&cluster, &state), "wait");
 }
 
@@ -133,7 +176,10 @@ fn shrinking_keeps_a_majority() {
 fn retired_member_leaves_after_the_spec_is_reverted() {
     let (cluster, mut state) = healthy();
     state.groups[0].claims.get_mut(&2).unwrap().is_retired = true;
-    assert_eq!(next(&cluster, &state), "removed member db-main-2 from group main");
+    assert_eq!(
+        next(&cluster, &state),
+        "removed member db-main-2 from group main"
+    );
     report(&mut state, 0).members.pop();
     assert_eq!(next(&cluster, &state), "scaled group main to 2");
     state.groups[0].members.pop();
@@ -157,7 +203,10 @@ fn joining_group_is_not_mistaken_for_a_drained_one() {
     let (cluster, mut state) = healthy();
     state.map.as_mut().unwrap().groups.pop();
     assert_eq!(next(&cluster, &state), "wait");
-    state.groups[1].members[0].report.as_mut().unwrap().sharding = Some(PartitionMap { own: Some(1), ..PartitionMap::default() });
+    state.groups[1].members[0].report.as_mut().unwrap().sharding = Some(PartitionMap {
+        own: Some(1),
+        ..PartitionMap::default()
+    });
     assert_eq!(next(&cluster, &state), "retired claim db-g1-0");
 }
 

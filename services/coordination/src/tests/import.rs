@@ -30,13 +30,24 @@ fn keys_keep_their_revisions_and_later_ones_continue_above() {
 
 #[test]
 fn a_watch_cannot_start_at_a_revision_whose_changes_are_unknown() {
-    check(&mut host(LOADED), "KV.IMPORT END => [51 1]\nKV.WATCH b FROM 50 => COMPACTED 51\nKV.PUT b 1 => [52 nil]");
+    check(
+        &mut host(LOADED),
+        "KV.IMPORT END => [51 1]\nKV.WATCH b FROM 50 => COMPACTED 51\nKV.PUT b 1 => [52 nil]",
+    );
 }
 
 #[test]
 fn the_store_makes_no_revision_of_its_own_until_the_end() {
     let mut host = host(LOADED);
-    for write in ["KV.PUT a 1", "KV.DEL a", "KV.TXN THEN PUT a 1", "KV.INCR n", "LEASE.GRANT 5", "LEASE.REVOKE 7", "LOCK.ACQUIRE l 7"] {
+    for write in [
+        "KV.PUT a 1",
+        "KV.DEL a",
+        "KV.TXN THEN PUT a 1",
+        "KV.INCR n",
+        "LEASE.GRANT 5",
+        "LEASE.REVOKE 7",
+        "LOCK.ACQUIRE l 7",
+    ] {
         check(&mut host, &format!("{write} => IMPORTING"));
     }
     host.advance(9000);

@@ -1,6 +1,7 @@
 //! The document table: dense IDs for keys, and a copy of each document's indexed values.
 //!
-//! The copy tells an update which postings to remove, and lets queries filter, sort and group without reading the hash.
+//! The copy tells an update which postings to remove, and lets queries filter, sort and group
+//! without reading the hash.
 
 use super::slots::Slots;
 use super::{DocId, allocation_bytes};
@@ -16,7 +17,8 @@ const MISSING: u32 = u32::MAX;
 const TABLE_ENTRY_BYTES: usize = 14;
 
 pub(crate) struct Document {
-    /// The key, then each field's value, as written by [`push_cell`]. See [`super::extract`] for their forms.
+    /// The key, then each field's value, as written by [`push_cell`]. See [`super::extract`] for
+    /// their forms.
     cells: Box<[u8]>,
     /// When the key or an indexed field expires; `u64::MAX` if never.
     pub(super) expires_at: u64,
@@ -26,7 +28,11 @@ pub(crate) struct Document {
 }
 
 pub(crate) fn push_cell(cells: &mut Vec<u8>, value: Option<&[u8]>) {
-    cells.extend_from_slice(&value.map_or(MISSING, |value| value.len() as u32).to_le_bytes());
+    cells.extend_from_slice(
+        &value
+            .map_or(MISSING, |value| value.len() as u32)
+            .to_le_bytes(),
+    );
     cells.extend_from_slice(value.unwrap_or_default());
 }
 
@@ -92,7 +98,17 @@ impl Documents {
         let (live, free) = Default::default();
         let (tables, hasher) = (vec![HashTable::new(); 256], FixedState::with_seed(seed));
         let by_partition = vec![RoaringBitmap::new(); 256];
-        Documents { slots: Slots::new(), tables, hasher, live, by_partition, free, len: 0, cell_bytes: 0, total_length: 0 }
+        Documents {
+            slots: Slots::new(),
+            tables,
+            hasher,
+            live,
+            by_partition,
+            free,
+            len: 0,
+            cell_bytes: 0,
+            total_length: 0,
+        }
     }
 
     /// The sum of every [`Document::length`].
@@ -118,7 +134,11 @@ impl Documents {
 
     pub(crate) fn find(&self, key: &[u8]) -> Option<DocId> {
         let (table, hash) = self.locate(key);
-        self.tables[table].find(spread(hash), |entry| entry.0 == hash && self[entry.1].key() == key).map(|entry| entry.1)
+        self.tables[table]
+            .find(spread(hash), |entry| {
+                entry.0 == hash && self[entry.1].key() == key
+            })
+            .map(|entry| entry.1)
     }
 
     fn locate(&self, key: &[u8]) -> (usize, u32) {
@@ -135,7 +155,15 @@ impl Documents {
         self.len += 1;
         let (table, hash) = self.locate(key);
         self.tables[table].insert_unique(spread(hash), (hash, id), |entry| spread(entry.0));
-        self.slots.insert(id, Document { cells: Box::default(), expires_at: u64::MAX, length: 0, partition });
+        self.slots.insert(
+            id,
+            Document {
+                cells: Box::default(),
+                expires_at: u64::MAX,
+                length: 0,
+                partition,
+            },
+        );
         id
     }
 
@@ -146,7 +174,8 @@ impl Documents {
         if document.cells.len() == cells.len() {
             document.cells.copy_from_slice(cells);
         } else {
-            self.cell_bytes = self.cell_bytes + allocation_bytes(cells.len()) - allocation_bytes(document.cells.len());
+            self.cell_bytes = self.cell_bytes + allocation_bytes(cells.len())
+                - allocation_bytes(document.cells.len());
             document.cells = cells.into();
         }
     }
@@ -155,7 +184,10 @@ impl Documents {
         let document = self.slots.remove(id).expect("the ID is in use");
         let (table, hash) = self.locate(document.key());
         let table = &mut self.tables[table];
-        table.find_entry(spread(hash), |entry| entry.1 == id).expect("every document is in a table").remove();
+        table
+            .find_entry(spread(hash), |entry| entry.1 == id)
+            .expect("every document is in a table")
+            .remove();
         if table.len() < table.capacity() / 4 {
             table.shrink_to_fit(|entry| spread(entry.0));
         }
@@ -169,7 +201,11 @@ impl Documents {
 
     pub(super) fn bytes(&self) -> usize {
         let partition_bytes = size_of_val(&*self.by_partition) + self.len * size_of::<u16>();
-        self.slots.bytes() + self.cell_bytes + partition_bytes + size_of_val(&*self.tables) + self.len * TABLE_ENTRY_BYTES
+        self.slots.bytes()
+            + self.cell_bytes
+            + partition_bytes
+            + size_of_val(&*self.tables)
+            + self.len * TABLE_ENTRY_BYTES
     }
 
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> {

@@ -1,4 +1,5 @@
-//! Validates a hash or a JSON document, and encodes its indexed values as cells. A field of a JSON document may have several values.
+//! Validates a hash or a JSON document, and encodes its indexed values as cells. A field of a JSON
+//! document may have several values.
 //!
 //! | Field | Cell |
 //! | --- | --- |
@@ -54,7 +55,12 @@ pub(super) fn read(
         Stored::Hash(hash) => (hash.partition(), hash.expires_at()),
         Stored::Json(json) => (json.partition(), json.expires_at()),
     };
-    let mut extracted = Extracted { partition, vectors: Vec::new(), expires_at: expires_at.unwrap_or(u64::MAX), length: 0 };
+    let mut extracted = Extracted {
+        partition,
+        vectors: Vec::new(),
+        expires_at: expires_at.unwrap_or(u64::MAX),
+        length: 0,
+    };
     let (mut bytes, mut components_left, mut digests) = (0, COMPONENTS_MAX, Vec::new());
     charge(&mut bytes, key.len())?;
     push_cell(cells, Some(key));
@@ -62,18 +68,54 @@ pub(super) fn read(
         let start = cells.len();
         push_cell(cells, None);
         charge(&mut bytes, HEADER_BYTES)?;
-        let mut writer = CellWriter { field, cells, bytes: &mut bytes, values: 0, components: Vec::new(), components_left, scale: None };
-        let written = match stored {
-            Stored::Hash(hash) => hash.field(field.identifier.as_bytes()).map_or(Ok(()), |(value, expires_at)| {
-                extracted.expires_at = extracted.expires_at.min(expires_at.unwrap_or(u64::MAX));
-                writer.push_text(value)
-            }),
-            Stored::Json(json) => json.select(&field.identifier, &mut |value| writer.push_json(value, true)),
+        let mut writer = CellWriter {
+            field,
+            cells,
+            bytes: &mut bytes,
+            values: 0,
+            components: Vec::new(),
+            components_left,
+            scale: None,
         };
-        written.map_err(|error| Error::syntax(format!("field {}: {}", quoted(&field.identifier), error.message)))?;
-        let CellWriter { values: 1.., components, scale, .. } = writer else { continue };
+        let written = match stored {
+            Stored::Hash(hash) => {
+                hash.field(field.identifier.as_bytes())
+                    .map_or(Ok(()), |(value, expires_at)| {
+                        extracted.expires_at =
+                            extracted.expires_at.min(expires_at.unwrap_or(u64::MAX));
+                        writer.push_text(value)
+                    })
+            }
+            Stored::Json(json) => json.select(&field.identifier, &mut |value| {
+                writer.push_json(value, true)
+            }),
+        };
+        written.map_err(|error| {
+            Error::syntax(format!(
+                "field {}: {}",
+                quoted(&field.identifier),
+                error.message
+            ))
+        })?;
+        let CellWriter {
+            values: 1..,
+            components,
+            scale,
+            ..
+        } = writer
+        else {
+            continue;
+        };
         match field.kind {
-            Kind::Text => extracted.length += analyze(schema, position, old, (cells, start + HEADER_BYTES), &mut digests),
+            Kind::Text => {
+                extracted.length += analyze(
+                    schema,
+                    position,
+                    old,
+                    (cells, start + HEADER_BYTES),
+                    &mut digests,
+                )
+            }
             Kind::Vector(_) => {
                 components_left = components_left.saturating_sub(components.len());
                 extracted.vectors.push(NewVector { components, scale });
@@ -84,26 +126,70 @@ pub(super) fn read(
         header.copy_from_slice(&(cell.len() as u32).to_le_bytes());
     }
     if let Stored::Hash(hash) = stored {
-        let others = schema.identifiers().skip(schema.fields.len()).filter_map(|name| hash.field(name.as_bytes())?.1);
+        let others = schema
+            .identifiers()
+            .skip(schema.fields.len())
+            .filter_map(|name| hash.field(name.as_bytes())?.1);
         extracted.expires_at = others.fold(extracted.expires_at, u64::min);
     }
-    let value = |field: &Option<String>| field.as_ref().map_or(Ok(Cell::Missing), |field| stored.value(field, JsonFormat::First));
-    let (score, payload) = (value(&schema.score_field)?.number().map(f64::to_le_bytes), value(&schema.payload_field)?);
+    let value = |field: &Option<String>| {
+        field.as_ref().map_or(Ok(Cell::Missing), |field| {
+            stored.value(field, JsonFormat::First)
+        })
+    };
+    let (score, payload) = (
+        value(&schema.score_field)?.number().map(f64::to_le_bytes),
+        value(&schema.payload_field)?,
+    );
     let payload = payload.text();
-    charge(&mut bytes, payload.as_ref().map_or(0, |payload| payload.len()))?;
-    let optional = [score.as_ref().map(|score| &score[..]), payload.as_deref(), Some(&*digests).filter(|digests| !digests.is_empty())];
-    let count = optional.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
-    optional[..count].iter().for_each(|cell| push_cell(cells, *cell));
+    charge(
+        &mut bytes,
+        payload.as_ref().map_or(0, |payload| payload.len()),
+    )?;
+    let optional = [
+        score.as_ref().map(|score| &score[..]),
+        payload.as_deref(),
+        Some(&*digests).filter(|digests| !digests.is_empty()),
+    ];
+    let count = optional
+        .iter()
+        .rposition(Option::is_some)
+        .map_or(0, |last| last + 1);
+    optional[..count]
+        .iter()
+        .for_each(|cell| push_cell(cells, *cell));
     Ok(extracted)
 }
 
-/// Replaces the values of a TEXT field, from `start` on, with their analyzed form. Returns how many terms count for the document's length.
-fn analyze(schema: &Schema, position: usize, old: Option<&Document>, (cells, start): (&mut Vec<u8>, usize), digests: &mut Vec<u8>) -> u32 {
+/// Replaces the values of a TEXT field, from `start` on, with their analyzed form. Returns how many
+/// terms count for the document's length.
+fn analyze(
+    schema: &Schema,
+    position: usize,
+    old: Option<&Document>,
+    (cells, start): (&mut Vec<u8>, usize),
+    digests: &mut Vec<u8>,
+) -> u32 {
     let (field, values) = (&schema.fields[position], cells.split_off(start));
-    let label = (values.len() >= DIGESTED_BYTES_MIN).then(|| [&[position as u8][..], &XxHash3_64::oneshot(&values).to_le_bytes()].concat());
+    let label = (values.len() >= DIGESTED_BYTES_MIN).then(|| {
+        [
+            &[position as u8][..],
+            &XxHash3_64::oneshot(&values).to_le_bytes(),
+        ]
+        .concat()
+    });
     let unchanged = old.zip(label.as_ref()).and_then(|(old, label)| {
-        let mut entries = old.value(schema.fields.len() + DIGESTS_CELL)?.chunks(DIGEST_ENTRY_BYTES);
-        Some((old.value(position)?, u32::from_le_bytes(*entries.find(|entry| entry.starts_with(label))?.last_chunk()?)))
+        let mut entries = old
+            .value(schema.fields.len() + DIGESTS_CELL)?
+            .chunks(DIGEST_ENTRY_BYTES);
+        Some((
+            old.value(position)?,
+            u32::from_le_bytes(
+                *entries
+                    .find(|entry| entry.starts_with(label))?
+                    .last_chunk()?,
+            ),
+        ))
     });
     let length = if let Some((analyzed, length)) = unchanged {
         cells.extend_from_slice(analyzed);
@@ -116,9 +202,17 @@ fn analyze(schema: &Schema, position: usize, old: Option<&Document>, (cells, sta
             }
             schema.analyzer.analyze(value, false, cells);
         }
-        if field.has("NOINDEX") { 0 } else { text::terms(&cells[start..]).count() as u32 }
+        if field.has("NOINDEX") {
+            0
+        } else {
+            text::terms(&cells[start..]).count() as u32
+        }
     };
-    digests.extend(label.into_iter().flat_map(|label| label.into_iter().chain(length.to_le_bytes())));
+    digests.extend(
+        label
+            .into_iter()
+            .flat_map(|label| label.into_iter().chain(length.to_le_bytes())),
+    );
     length
 }
 
@@ -130,7 +224,9 @@ fn charge(total: &mut usize, bytes: usize) -> Result<()> {
 /// Visits the terms in the cell of a TAG or TEXT field.
 pub(crate) fn each_term(kind: Kind, cell: &[u8], mut visit: impl FnMut(&[u8])) {
     match kind {
-        Kind::Tag(options) => items(cell).flat_map(|value| options.split(value)).for_each(|tag| visit(&tag)),
+        Kind::Tag(options) => items(cell)
+            .flat_map(|value| options.split(value))
+            .for_each(|tag| visit(&tag)),
         _ => text::terms(cell).for_each(visit),
     }
 }
@@ -154,15 +250,23 @@ impl CellWriter<'_> {
                 self.count(value.len())?;
                 push_cell(self.cells, Some(value));
             }
-            Kind::Shape { .. } if self.values > 0 => return Err(Error::syntax("more than one shape")),
+            Kind::Shape { .. } if self.values > 0 => {
+                return Err(Error::syntax("more than one shape"));
+            }
             Kind::Shape { is_spherical } => {
                 self.count(value.len())?;
                 Shape::parse(value, is_spherical)?.encode(self.cells);
             }
-            Kind::Numeric => self.push_number(parse_number(value).ok_or_else(|| Error::syntax("not a number"))?)?,
+            Kind::Numeric => {
+                self.push_number(parse_number(value).ok_or_else(|| Error::syntax("not a number"))?)?
+            }
             Kind::Geo => {
                 self.count(size_of::<Point>())?;
-                self.cells.extend(Point::parse(value).ok_or_else(|| Error::syntax("not a valid 'longitude,latitude'"))?.encode());
+                self.cells.extend(
+                    Point::parse(value)
+                        .ok_or_else(|| Error::syntax("not a valid 'longitude,latitude'"))?
+                        .encode(),
+                );
             }
             Kind::Vector(options) => {
                 self.count(0)?;
@@ -174,7 +278,8 @@ impl CellWriter<'_> {
     }
 
     fn push_number(&mut self, number: f64) -> Result<()> {
-        self.count(size_of::<f64>()).map(|()| self.cells.extend(number.to_le_bytes()))
+        self.count(size_of::<f64>())
+            .map(|()| self.cells.extend(number.to_le_bytes()))
     }
 
     /// `is_match` is false for an element of a matched array.
@@ -182,9 +287,16 @@ impl CellWriter<'_> {
         match (self.field.kind, value.kind()) {
             (_, JsonKind::Null) => Ok(()),
             (Kind::Vector(options), JsonKind::Array) => self.push_json_vector(value, options),
-            (_, JsonKind::Array) if is_match => value.each(&mut |element| self.push_json(element, false)),
-            (Kind::Tag(_) | Kind::Text | Kind::Geo | Kind::Shape { .. }, JsonKind::String(text)) => self.push_text(text),
-            (Kind::Tag(_), JsonKind::Bool(flag)) => self.push_text(if flag { b"true" } else { b"false" }),
+            (_, JsonKind::Array) if is_match => {
+                value.each(&mut |element| self.push_json(element, false))
+            }
+            (
+                Kind::Tag(_) | Kind::Text | Kind::Geo | Kind::Shape { .. },
+                JsonKind::String(text),
+            ) => self.push_text(text),
+            (Kind::Tag(_), JsonKind::Bool(flag)) => {
+                self.push_text(if flag { b"true" } else { b"false" })
+            }
             (Kind::Numeric, JsonKind::Number(number)) => self.push_number(number),
             (Kind::Tag(_), _) => Err(Error::syntax("not a string or a boolean")),
             (Kind::Text | Kind::Geo | Kind::Shape { .. }, _) => Err(Error::syntax("not a string")),
@@ -198,7 +310,10 @@ impl CellWriter<'_> {
         let invalid = || Error::syntax(format!("not an array of {} numbers", options.dimensions));
         self.components.reserve(options.dimensions);
         array.each(&mut |element| {
-            let (JsonKind::Number(number), true) = (element.kind(), self.components.len() < end) else { return Err(invalid()) };
+            let (JsonKind::Number(number), true) = (element.kind(), self.components.len() < end)
+            else {
+                return Err(invalid());
+            };
             self.components.push(number as f32);
             Ok(())
         })?;
@@ -208,13 +323,27 @@ impl CellWriter<'_> {
         }
         self.count(0)?;
         at_most(self.values, VECTORS_MAX, "vectors")?;
-        at_most(COMPONENTS_MAX - self.components_left + end, COMPONENTS_MAX, "components in the vectors of one document")?;
-        options.normalize(self.components.get_mut(end - options.dimensions..end).ok_or_else(invalid)?).map(drop)
+        at_most(
+            COMPONENTS_MAX - self.components_left + end,
+            COMPONENTS_MAX,
+            "components in the vectors of one document",
+        )?;
+        options
+            .normalize(
+                self.components
+                    .get_mut(end - options.dimensions..end)
+                    .ok_or_else(invalid)?,
+            )
+            .map(drop)
     }
 
-    /// Counts a value. Each after the first also pays for its header, so that empty ones are limited too.
+    /// Counts a value. Each after the first also pays for its header, so that empty ones are
+    /// limited too.
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.values += 1;
-        charge(self.bytes, bytes + if self.values > 1 { size_of::<u32>() } else { 0 })
+        charge(
+            self.bytes,
+            bytes + if self.values > 1 { size_of::<u32>() } else { 0 },
+        )
     }
 }

@@ -1,8 +1,9 @@
 //! The vectors of a field, and their HNSW graph (Malkov and Yashunin).
 //!
-//! A write only stores its vector and marks it pending. Queries scan pending vectors exactly, and background slices link them.
-//! A deletion frees the vector at once and leaves no tombstone; a node that has lost too many neighbors becomes pending again.
-//! Links to deleted nodes may remain. They are skipped, or act as random edges once the ID is reused.
+//! A write only stores its vector and marks it pending. Queries scan pending vectors exactly, and
+//! background slices link them. A deletion frees the vector at once and leaves no tombstone; a node
+//! that has lost too many neighbors becomes pending again. Links to deleted nodes may remain. They
+//! are skipped, or act as random edges once the ID is reused.
 
 mod saved;
 
@@ -24,9 +25,11 @@ const LAYERS_MAX: usize = 16;
 const NO_LINK: DocId = DocId::MAX;
 /// The beam width in upper layers. A purely greedy descent often ends in the wrong cluster.
 const DESCENT_EF: usize = 6;
-/// More copies of a vector would fill each other's links, and a search could neither find them all nor leave them.
+/// More copies of a vector would fill each other's links, and a search could neither find them all
+/// nor leave them.
 const LINKED_COPIES_MAX: usize = 4;
-/// Links always join Euclidean neighbors. By inner product they would all lead to a few long vectors, and strand the others.
+/// Links always join Euclidean neighbors. By inner product they would all lead to a few long
+/// vectors, and strand the others.
 const LINK_METRIC: Metric = Metric::L2;
 const CACHE_LINE_BYTES: usize = 64;
 
@@ -41,7 +44,8 @@ pub(crate) struct Vectors {
     /// The linked nodes, by their top layer.
     by_top_layer: Vec<RoaringBitmap>,
     pending: RoaringBitmap,
-    /// Copies of a vector beyond [`LINKED_COPIES_MAX`], and documents with several vectors. Queries scan them.
+    /// Copies of a vector beyond [`LINKED_COPIES_MAX`], and documents with several vectors. Queries
+    /// scan them.
     unlinked: RoaringBitmap,
     node_bytes: usize,
     /// Nodes linked or removed since the graph was last saved.
@@ -71,7 +75,9 @@ impl Eq for Neighbor {}
 
 impl Ord for Neighbor {
     fn cmp(&self, other: &Neighbor) -> Ordering {
-        self.distance.total_cmp(&other.distance).then(self.id.cmp(&other.id))
+        self.distance
+            .total_cmp(&other.distance)
+            .then(self.id.cmp(&other.id))
     }
 }
 
@@ -83,7 +89,12 @@ impl PartialOrd for Neighbor {
 
 impl Node {
     fn has_lost_too_many(&self, base: Range<usize>) -> bool {
-        self.lost > 0 && usize::from(self.lost) * 2 >= self.links[base].iter().filter(|link| **link != NO_LINK).count()
+        self.lost > 0
+            && usize::from(self.lost) * 2
+                >= self.links[base]
+                    .iter()
+                    .filter(|link| **link != NO_LINK)
+                    .count()
     }
 }
 
@@ -107,10 +118,18 @@ impl Vectors {
     /// The distance of a document's nearest vector.
     pub(crate) fn distance(&self, lookup: Lookup<'_>, id: DocId, query: &[f32]) -> Option<f32> {
         let storage = &self.nodes.get(id)?.vector;
-        debug_assert!(storage.is_consistent(lookup, id, &self.field), "a vector moved without notice");
+        debug_assert!(
+            storage.is_consistent(lookup, id, &self.field),
+            "a vector moved without notice"
+        );
         let all = self.vector(lookup, id)?;
-        let each = all.bytes.chunks(if matches!(storage, Storage::Copy(_)) { size_of_val(query) } else { all.bytes.len() });
-        each.map(|bytes| Encoded { bytes, ..all }.distance(self.options.metric, query)).reduce(f32::min)
+        let each = all.bytes.chunks(if matches!(storage, Storage::Copy(_)) {
+            size_of_val(query)
+        } else {
+            all.bytes.len()
+        });
+        each.map(|bytes| Encoded { bytes, ..all }.distance(self.options.metric, query))
+            .reduce(f32::min)
     }
 
     /// The work units of [`Vectors::distance`].
@@ -127,8 +146,16 @@ impl Vectors {
         &self.pending | &self.unlinked
     }
 
-    pub(super) fn replace(&mut self, lookup: Lookup<'_>, id: DocId, key: &[u8], new: Option<NewVector>) {
-        let Some(new) = new else { return self.remove(id) };
+    pub(super) fn replace(
+        &mut self,
+        lookup: Lookup<'_>,
+        id: DocId,
+        key: &[u8],
+        new: Option<NewVector>,
+    ) {
+        let Some(new) = new else {
+            return self.remove(id);
+        };
         let (vector, digest) = Storage::new(lookup, key, &self.field, &new);
         if let Some(node) = self.nodes.get_mut(id).filter(|node| node.digest == digest) {
             self.node_bytes = self.node_bytes + vector.bytes() - node.vector.bytes();
@@ -136,33 +163,67 @@ impl Vectors {
             return;
         }
         self.remove(id);
-        self.width = self.width.max(new.components.len() / self.options.dimensions);
+        self.width = self
+            .width
+            .max(new.components.len() / self.options.dimensions);
         let top = self.draw_top_layer(id);
         self.node_bytes += vector.bytes() + self.link_bytes(top);
         if self.options.is_hnsw {
-            if new.components.len() == self.options.dimensions { &mut self.pending } else { &mut self.unlinked }.insert(id);
+            if new.components.len() == self.options.dimensions {
+                &mut self.pending
+            } else {
+                &mut self.unlinked
+            }
+            .insert(id);
             self.len += 1;
         }
-        self.restore.iter_mut().for_each(|restore| restore.insert(digest, id));
-        self.nodes.insert(id, Node { vector, digest, links: Box::default(), lost: 0, top_layer: top as u8 });
+        self.restore
+            .iter_mut()
+            .for_each(|restore| restore.insert(digest, id));
+        self.nodes.insert(
+            id,
+            Node {
+                vector,
+                digest,
+                links: Box::default(),
+                lost: 0,
+                top_layer: top as u8,
+            },
+        );
     }
 
     fn remove(&mut self, id: DocId) {
-        let Some(node) = self.nodes.remove(id) else { return };
+        let Some(node) = self.nodes.remove(id) else {
+            return;
+        };
         let (top, base) = (usize::from(node.top_layer), self.span(0));
         self.node_bytes -= node.vector.bytes() + self.link_bytes(top);
         self.len -= u64::from(self.options.is_hnsw);
         self.unsaved += u64::from(self.by_top_layer[top].remove(id) | self.unlinked.remove(id));
         self.pending.remove(id);
-        self.restore.iter_mut().for_each(|restore| restore.forget(id));
+        self.restore
+            .iter_mut()
+            .for_each(|restore| restore.forget(id));
         for (position, &other) in node.links.iter().enumerate() {
-            let Some(neighbor) = self.nodes.get_mut(other).filter(|neighbor| !neighbor.links.is_empty()) else { continue };
-            neighbor.links.iter_mut().filter(|link| **link == id).for_each(|link| *link = NO_LINK);
+            let Some(neighbor) = self
+                .nodes
+                .get_mut(other)
+                .filter(|neighbor| !neighbor.links.is_empty())
+            else {
+                continue;
+            };
+            neighbor
+                .links
+                .iter_mut()
+                .filter(|link| **link == id)
+                .for_each(|link| *link = NO_LINK);
             neighbor.lost = neighbor.lost.saturating_add(1);
             // Upper-layer links are few and connect the clusters, so every loss there is repaired.
             if position >= base.end || neighbor.has_lost_too_many(base.clone()) {
                 self.pending.insert(other);
-                self.restore.iter_mut().for_each(|restore| restore.forget(other));
+                self.restore
+                    .iter_mut()
+                    .for_each(|restore| restore.forget(other));
             }
         }
     }
@@ -174,15 +235,29 @@ impl Vectors {
         self.pending.remove(id);
         self.by_top_layer[top].remove(id);
         self.unsaved += 1;
-        let (vector, mut nearest, mut distances) = (self.decoded(lookup, id), vec![Vec::new(); LAYERS_MAX + 1], 1);
+        let (vector, mut nearest, mut distances) = (
+            self.decoded(lookup, id),
+            vec![Vec::new(); LAYERS_MAX + 1],
+            1,
+        );
         for layer in (0..self.entry().map_or(0, |(highest, _)| highest + 1)).rev() {
-            let ef = if layer > top { DESCENT_EF } else { self.options.ef_construction.max(self.options.m) };
-            let mut beam = Beam { metric: LINK_METRIC, ..Beam::new(self, &nearest[layer + 1], layer, ef, f32::NEG_INFINITY) };
+            let ef = if layer > top {
+                DESCENT_EF
+            } else {
+                self.options.ef_construction.max(self.options.m)
+            };
+            let mut beam = Beam {
+                metric: LINK_METRIC,
+                ..Beam::new(self, &nearest[layer + 1], layer, ef, f32::NEG_INFINITY)
+            };
             while beam.step(self, lookup, &vector, |other| other != id) {}
             distances += beam.visited();
             nearest[layer] = beam.found.into_vec();
         }
-        let copies = nearest[0].iter().filter(|other| other.distance == 0.0).count();
+        let copies = nearest[0]
+            .iter()
+            .filter(|other| other.distance == 0.0)
+            .count();
         let links = vec![NO_LINK; self.span(top).end].into();
         let node = self.nodes.get_mut(id)?;
         node.lost = 0;
@@ -193,7 +268,10 @@ impl Vectors {
             if node.links.is_empty() {
                 node.links = links;
             }
-            nearest.into_iter().zip(0..=top).for_each(|(nearest, layer)| self.connect(lookup, id, layer, nearest));
+            nearest
+                .into_iter()
+                .zip(0..=top)
+                .for_each(|(nearest, layer)| self.connect(lookup, id, layer, nearest));
             self.by_top_layer[top].insert(id);
         }
         Some(2 * distances * self.options.cost())
@@ -203,14 +281,28 @@ impl Vectors {
     fn connect(&mut self, lookup: Lookup<'_>, id: DocId, layer: usize, mut nearest: Vec<Neighbor>) {
         let capacity = self.span(layer).len();
         // A node that is linked again may have long links, which a search would not find.
-        nearest.extend(self.measure(lookup, id, self.links(id, layer).filter(|link| *link != id && self.is_in(layer, *link))));
+        nearest.extend(
+            self.measure(
+                lookup,
+                id,
+                self.links(id, layer)
+                    .filter(|link| *link != id && self.is_in(layer, *link)),
+            ),
+        );
         let chosen = self.select(lookup, nearest, capacity);
         self.set_links(id, layer, &chosen);
         for other in chosen {
-            let mut links: Vec<DocId> = self.links(other, layer).filter(|link| *link != id && self.is_in(layer, *link)).collect();
+            let mut links: Vec<DocId> = self
+                .links(other, layer)
+                .filter(|link| *link != id && self.is_in(layer, *link))
+                .collect();
             links.push(id);
             if links.len() > capacity {
-                links = self.select(lookup, self.measure(lookup, other, links.into_iter()), capacity);
+                links = self.select(
+                    lookup,
+                    self.measure(lookup, other, links.into_iter()),
+                    capacity,
+                );
             }
             self.set_links(other, layer, &links);
             if let Some(node) = self.nodes.get_mut(other) {
@@ -220,20 +312,39 @@ impl Vectors {
     }
 
     /// The distances of `ids` from `base`.
-    fn measure(&self, lookup: Lookup<'_>, base: DocId, ids: impl Iterator<Item = DocId>) -> Vec<Neighbor> {
+    fn measure(
+        &self,
+        lookup: Lookup<'_>,
+        base: DocId,
+        ids: impl Iterator<Item = DocId>,
+    ) -> Vec<Neighbor> {
         let base = self.decoded(lookup, base);
-        ids.filter_map(|id| Some(Neighbor { distance: self.vector(lookup, id)?.distance(LINK_METRIC, &base), id })).collect()
+        ids.filter_map(|id| {
+            Some(Neighbor {
+                distance: self.vector(lookup, id)?.distance(LINK_METRIC, &base),
+                id,
+            })
+        })
+        .collect()
     }
 
-    /// The paper's heuristic: nearest first, skipping a candidate that is closer to a chosen one than to the base.
-    fn select(&self, lookup: Lookup<'_>, mut candidates: Vec<Neighbor>, capacity: usize) -> Vec<DocId> {
+    /// The paper's heuristic: nearest first, skipping a candidate that is closer to a chosen one
+    /// than to the base.
+    fn select(
+        &self,
+        lookup: Lookup<'_>,
+        mut candidates: Vec<Neighbor>,
+        capacity: usize,
+    ) -> Vec<DocId> {
         candidates.sort_unstable();
         candidates.dedup();
         let mut chosen: Vec<(DocId, Box<[f32]>)> = Vec::with_capacity(capacity);
         for Neighbor { distance, id } in candidates {
             if chosen.len() < capacity
                 && let Some(vector) = self.vector(lookup, id)
-                && chosen.iter().all(|(_, other)| vector.distance(LINK_METRIC, other) >= distance)
+                && chosen
+                    .iter()
+                    .all(|(_, other)| vector.distance(LINK_METRIC, other) >= distance)
             {
                 chosen.push((id, vector.decode()));
             }
@@ -241,7 +352,8 @@ impl Vectors {
         chosen.into_iter().map(|(id, _)| id).collect()
     }
 
-    /// Descends to the base layer, and starts a search for the `ef` nearest nodes and all within `radius`.
+    /// Descends to the base layer, and starts a search for the `ef` nearest nodes and all within
+    /// `radius`.
     pub(crate) fn search(&self, lookup: Lookup<'_>, query: &[f32], ef: usize, radius: f32) -> Beam {
         let mut nearest = Vec::new();
         for layer in (1..=self.entry().map_or(0, |(highest, _)| highest)).rev() {
@@ -254,7 +366,11 @@ impl Vectors {
 
     /// The highest layer and a node in it.
     fn entry(&self) -> Option<(usize, DocId)> {
-        self.by_top_layer.iter().enumerate().rev().find_map(|(layer, ids)| Some((layer, ids.min()?)))
+        self.by_top_layer
+            .iter()
+            .enumerate()
+            .rev()
+            .find_map(|(layer, ids)| Some((layer, ids.min()?)))
     }
 
     /// Each layer has one in `m` nodes of the layer below.
@@ -271,21 +387,35 @@ impl Vectors {
 
     /// Whether a node is linked and reaches up to `layer`.
     fn is_in(&self, layer: usize, id: DocId) -> bool {
-        self.nodes.get(id).is_some_and(|node| node.links.len() >= self.span(layer).end)
+        self.nodes
+            .get(id)
+            .is_some_and(|node| node.links.len() >= self.span(layer).end)
     }
 
     #[inline]
     fn vector<'a>(&'a self, lookup: Lookup<'a>, id: DocId) -> Option<Encoded<'a>> {
-        self.nodes.get(id)?.vector.read(lookup, id, &self.field, &self.options)
+        self.nodes
+            .get(id)?
+            .vector
+            .read(lookup, id, &self.field, &self.options)
     }
 
     fn decoded(&self, lookup: Lookup<'_>, id: DocId) -> Box<[f32]> {
-        self.vector(lookup, id).map(Encoded::decode).unwrap_or_default()
+        self.vector(lookup, id)
+            .map(Encoded::decode)
+            .unwrap_or_default()
     }
 
     fn links(&self, id: DocId, layer: usize) -> impl Iterator<Item = DocId> {
-        let links = self.nodes.get(id).and_then(|node| node.links.get(self.span(layer)));
-        links.unwrap_or_default().iter().copied().filter(|link| *link != NO_LINK)
+        let links = self
+            .nodes
+            .get(id)
+            .and_then(|node| node.links.get(self.span(layer)));
+        links
+            .unwrap_or_default()
+            .iter()
+            .copied()
+            .filter(|link| *link != NO_LINK)
     }
 
     fn set_links(&mut self, id: DocId, layer: usize, links: &[DocId]) {
@@ -297,7 +427,11 @@ impl Vectors {
 
     /// Links are charged from the start, so that background linking cannot exceed the memory limit.
     fn link_bytes(&self, top_layer: usize) -> usize {
-        if self.options.is_hnsw { allocation_bytes(self.span(top_layer).end * size_of::<DocId>()) } else { 0 }
+        if self.options.is_hnsw {
+            allocation_bytes(self.span(top_layer).end * size_of::<DocId>())
+        } else {
+            0
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -325,33 +459,73 @@ pub(crate) struct Beam {
 impl Beam {
     fn new(graph: &Vectors, seeds: &[Neighbor], layer: usize, ef: usize, radius: f32) -> Beam {
         // The entry point is always a seed, because deletions may have isolated the others.
-        let next = seeds.iter().map(|seed| seed.id).chain(graph.entry().map(|(_, id)| id)).collect();
-        let visited = HashSet::with_capacity_and_hasher(ef.min(256) * 16, fast::FixedState::default());
-        Beam { metric: graph.options.metric, layer, ef, radius, visited, next, frontier: BinaryHeap::new(), found: BinaryHeap::new() }
+        let next = seeds
+            .iter()
+            .map(|seed| seed.id)
+            .chain(graph.entry().map(|(_, id)| id))
+            .collect();
+        let visited =
+            HashSet::with_capacity_and_hasher(ef.min(256) * 16, fast::FixedState::default());
+        Beam {
+            metric: graph.options.metric,
+            layer,
+            ef,
+            radius,
+            visited,
+            next,
+            frontier: BinaryHeap::new(),
+            found: BinaryHeap::new(),
+        }
     }
 
-    /// Measures one node's neighbors. Those that `accept` rejects are traversed but not returned. Returns false at the end.
-    pub(crate) fn step(&mut self, graph: &Vectors, lookup: Lookup<'_>, query: &[f32], mut accept: impl FnMut(DocId) -> bool) -> bool {
-        let fresh = self.next.drain(..).filter(|id| self.visited.insert(*id) && graph.is_in(self.layer, *id));
+    /// Measures one node's neighbors. Those that `accept` rejects are traversed but not returned.
+    /// Returns false at the end.
+    pub(crate) fn step(
+        &mut self,
+        graph: &Vectors,
+        lookup: Lookup<'_>,
+        query: &[f32],
+        mut accept: impl FnMut(DocId) -> bool,
+    ) -> bool {
+        let fresh = self
+            .next
+            .drain(..)
+            .filter(|id| self.visited.insert(*id) && graph.is_in(self.layer, *id));
         let mut vectors = Vec::with_capacity(graph.span(0).len());
         vectors.extend(fresh.filter_map(|id| Some((id, graph.vector(lookup, id)?))));
         // Reading the start of every vector first lets their cache misses overlap.
-        let heads = vectors.iter().flat_map(|(_, vector)| vector.bytes.iter().step_by(CACHE_LINE_BYTES).take(4));
+        let heads = vectors
+            .iter()
+            .flat_map(|(_, vector)| vector.bytes.iter().step_by(CACHE_LINE_BYTES).take(4));
         std::hint::black_box(heads.fold(0, |bits, byte| bits ^ byte));
         for (id, vector) in vectors {
-            let neighbor = Neighbor { distance: vector.distance(self.metric, query), id };
+            let neighbor = Neighbor {
+                distance: vector.distance(self.metric, query),
+                id,
+            };
             if !self.is_promising(neighbor) {
                 continue;
             }
             self.frontier.push(Reverse(neighbor));
             if accept(id) {
                 self.found.push(neighbor);
-                if self.found.len() > self.ef && self.found.peek().is_some_and(|worst| worst.distance > self.radius) {
+                if self.found.len() > self.ef
+                    && self
+                        .found
+                        .peek()
+                        .is_some_and(|worst| worst.distance > self.radius)
+                {
                     self.found.pop();
                 }
             }
         }
-        let Some(Reverse(closest)) = self.frontier.pop().filter(|closest| self.is_promising(closest.0)) else { return false };
+        let Some(Reverse(closest)) = self
+            .frontier
+            .pop()
+            .filter(|closest| self.is_promising(closest.0))
+        else {
+            return false;
+        };
         self.next.extend(graph.links(closest.id, self.layer));
         true
     }

@@ -1,4 +1,5 @@
-//! Keys to read again: rejected hashes that may become valid when one of their fields expires, and postponed keys, at time zero.
+//! Keys to read again: rejected hashes that may become valid when one of their fields expires, and
+//! postponed keys, at time zero.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +33,10 @@ impl Retries {
     }
 
     pub(super) fn first_due(&self, now: u64) -> Option<Arc<[u8]>> {
-        self.queue.first().filter(|(time, _)| *time <= now).map(|(_, key)| key.clone())
+        self.queue
+            .first()
+            .filter(|(time, _)| *time <= now)
+            .map(|(_, key)| key.clone())
     }
 
     pub(super) fn bytes(&self) -> usize {

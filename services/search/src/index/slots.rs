@@ -1,4 +1,5 @@
-//! A sparse array indexed by document ID. It grows and shrinks one page at a time, so no insert copies it.
+//! A sparse array indexed by document ID. It grows and shrinks one page at a time, so no insert
+//! copies it.
 
 use super::DocId;
 
@@ -17,28 +18,46 @@ struct Page<T> {
 
 impl<T> Slots<T> {
     pub(crate) fn new() -> Slots<T> {
-        Slots { pages: Vec::new(), allocated: 0 }
+        Slots {
+            pages: Vec::new(),
+            allocated: 0,
+        }
     }
 
     pub(crate) fn get(&self, id: DocId) -> Option<&T> {
-        self.pages.get(id as usize / PAGE_LEN)?.slots.get(id as usize % PAGE_LEN)?.as_ref()
+        self.pages
+            .get(id as usize / PAGE_LEN)?
+            .slots
+            .get(id as usize % PAGE_LEN)?
+            .as_ref()
     }
 
     pub(crate) fn get_mut(&mut self, id: DocId) -> Option<&mut T> {
-        self.pages.get_mut(id as usize / PAGE_LEN)?.slots.get_mut(id as usize % PAGE_LEN)?.as_mut()
+        self.pages
+            .get_mut(id as usize / PAGE_LEN)?
+            .slots
+            .get_mut(id as usize % PAGE_LEN)?
+            .as_mut()
     }
 
     /// Fills an empty slot.
     pub(crate) fn insert(&mut self, id: DocId, value: T) {
         let number = id as usize / PAGE_LEN;
-        self.pages.resize_with(self.pages.len().max(number + 1), || Page { slots: Box::default(), used: 0 });
+        self.pages
+            .resize_with(self.pages.len().max(number + 1), || Page {
+                slots: Box::default(),
+                used: 0,
+            });
         let page = &mut self.pages[number];
         if page.used == 0 {
             page.slots = std::iter::repeat_with(|| None).take(PAGE_LEN).collect();
             self.allocated += 1;
         }
         page.used += 1;
-        assert!(page.slots[id as usize % PAGE_LEN].replace(value).is_none(), "slot {id} is in use");
+        assert!(
+            page.slots[id as usize % PAGE_LEN].replace(value).is_none(),
+            "slot {id} is in use"
+        );
     }
 
     pub(crate) fn remove(&mut self, id: DocId) -> Option<T> {

@@ -1,6 +1,7 @@
 //! The inverted index of a TAG or TEXT field: an ordered dictionary of posting lists.
 //!
-//! Terms are indexed as written. Each is stemmed once, when it enters the dictionary, and a query looks up all terms with its stem.
+//! Terms are indexed as written. Each is stemmed once, when it enters the dictionary, and a query
+//! looks up all terms with its stem.
 
 use super::{DocId, allocation_bytes};
 use crate::text::language::{Language, sound};
@@ -37,13 +38,23 @@ impl Posting {
 
     /// An estimate, because measuring a bitmap visits all its containers.
     fn bytes(&self) -> usize {
-        if self.len() == 1 { 0 } else { 128 + 32 * self.len().min(8) + 3 * self.len() }
+        if self.len() == 1 {
+            0
+        } else {
+            128 + 32 * self.len().min(8) + 3 * self.len()
+        }
     }
 }
 
 impl Terms {
     pub(super) fn new(language: Language, is_phonetic: bool) -> Terms {
-        Terms { language, is_phonetic, postings: BTreeMap::new(), stems: BTreeSet::new(), bytes: 0 }
+        Terms {
+            language,
+            is_phonetic,
+            postings: BTreeMap::new(),
+            stems: BTreeSet::new(),
+            bytes: 0,
+        }
     }
 
     pub(crate) fn get(&self, term: &[u8]) -> Option<&Posting> {
@@ -54,7 +65,9 @@ impl Terms {
     pub(crate) fn select(&self, term: &[u8], ids: &RoaringBitmap) -> RoaringBitmap {
         match self.get(term) {
             // An intersection reads both sides, which is wasteful for a few IDs.
-            Some(Posting::Many { ids: members, .. }) if ids.len() < 64 => ids.iter().filter(|id| members.contains(*id)).collect(),
+            Some(Posting::Many { ids: members, .. }) if ids.len() < 64 => {
+                ids.iter().filter(|id| members.contains(*id)).collect()
+            }
             Some(Posting::Many { ids: members, .. }) => ids & &**members,
             Some(Posting::One(id)) if ids.contains(*id) => [*id].into(),
             _ => RoaringBitmap::new(),
@@ -62,16 +75,26 @@ impl Terms {
     }
 
     /// The terms from `start` on that begin with `prefix`.
-    pub(crate) fn with_prefix<'a>(&'a self, prefix: &'a [u8], start: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Posting)> + use<'a> {
-        let rest = self.postings.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
-        rest.map(|(term, posting)| (&**term, posting)).take_while(move |(term, _)| term.starts_with(prefix))
+    pub(crate) fn with_prefix<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        start: &[u8],
+    ) -> impl Iterator<Item = (&'a [u8], &'a Posting)> + use<'a> {
+        let rest = self
+            .postings
+            .range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        rest.map(|(term, posting)| (&**term, posting))
+            .take_while(move |(term, _)| term.starts_with(prefix))
     }
 
     /// `stem` and the terms that have it. There are none in a field without stemming.
     pub(crate) fn with_stem<'a>(&'a self, stem: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         let start = [stem, b" "].concat();
-        let rest = self.stems.range::<[u8], _>((Bound::Included(&*start), Bound::Unbounded));
-        rest.map_while(move |entry| entry.strip_prefix(&*start)).chain((self.language != Language::NONE).then_some(stem))
+        let rest = self
+            .stems
+            .range::<[u8], _>((Bound::Included(&*start), Bound::Unbounded));
+        rest.map_while(move |entry| entry.strip_prefix(&*start))
+            .chain((self.language != Language::NONE).then_some(stem))
     }
 
     fn stem_entries<'a>(&self, term: &'a [u8]) -> impl Iterator<Item = Box<[u8]>> + use<'a> {
@@ -95,14 +118,21 @@ impl Terms {
         self.bytes -= posting.bytes();
         match posting {
             Posting::One(only) if *only == id => {}
-            Posting::One(only) => *posting = Posting::Many { len: 2, ids: Box::new([*only, id].into()) },
+            Posting::One(only) => {
+                *posting = Posting::Many {
+                    len: 2,
+                    ids: Box::new([*only, id].into()),
+                }
+            }
             Posting::Many { len, ids } => *len += u32::from(ids.insert(id)),
         }
         self.bytes += posting.bytes();
     }
 
     pub(super) fn remove(&mut self, id: DocId, term: &[u8]) {
-        let Some(posting) = self.postings.get_mut(term) else { return };
+        let Some(posting) = self.postings.get_mut(term) else {
+            return;
+        };
         self.bytes -= posting.bytes();
         match posting {
             Posting::One(only) if *only == id => {
@@ -129,6 +159,9 @@ impl Terms {
     }
 
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> {
-        self.postings.into_iter().map(drop).chain(self.stems.into_iter().map(drop))
+        self.postings
+            .into_iter()
+            .map(drop)
+            .chain(self.stems.into_iter().map(drop))
     }
 }

@@ -33,14 +33,26 @@ impl Condition {
             let input = match schema.position(name) {
                 Some(field) => Some(schema.fields[field].identifier.clone()),
                 None if name == b"__key" => None,
-                None if schema.is_json => return Err(Error::syntax(format!("Property {} not loaded nor in schema", ticked(name)))),
+                None if schema.is_json => {
+                    return Err(Error::syntax(format!(
+                        "Property {} not loaded nor in schema",
+                        ticked(name)
+                    )));
+                }
                 None => Some(String::from_utf8_lossy(name).into_owned()),
             };
-            let column = inputs.iter().position(|known| *known == input).unwrap_or(inputs.len());
+            let column = inputs
+                .iter()
+                .position(|known| *known == input)
+                .unwrap_or(inputs.len());
             inputs.extend((column == inputs.len()).then_some(input));
             at_most(inputs.len(), FIELDS_MAX, "fields in a FILTER").map(|()| column)
         })?;
-        Ok(Condition { text: text.to_owned(), expression, inputs })
+        Ok(Condition {
+            text: text.to_owned(),
+            expression,
+            inputs,
+        })
     }
 
     pub(crate) fn identifiers(&self) -> impl Iterator<Item = &String> {
@@ -48,14 +60,31 @@ impl Condition {
     }
 
     /// Adds its work to `units`.
-    pub(crate) fn accepts(&self, key: &[u8], stored: &Stored<'_, impl Hash>, units: &mut usize) -> Result<bool> {
-        let (mut budget, mut cells) = (Budget { spent: UNSLICED_UNITS_MAX - UNITS_MAX }, Vec::new());
+    pub(crate) fn accepts(
+        &self,
+        key: &[u8],
+        stored: &Stored<'_, impl Hash>,
+        units: &mut usize,
+    ) -> Result<bool> {
+        let (mut budget, mut cells) = (
+            Budget {
+                spent: UNSLICED_UNITS_MAX - UNITS_MAX,
+            },
+            Vec::new(),
+        );
         for input in &self.inputs {
-            let cell = input.as_ref().map_or(Ok(Cell::Bytes(key.into())), |identifier| stored.value(identifier, JsonFormat::FirstTyped))?;
+            let cell = input
+                .as_ref()
+                .map_or(Ok(Cell::Bytes(key.into())), |identifier| {
+                    stored.value(identifier, JsonFormat::FirstTyped)
+                })?;
             budget.spend_on(cell.bytes())?;
             cells.push(cell.map(Vec::from));
         }
-        let is_true = self.expression.evaluate(&cells, &mut budget).map(|value| value.is_true());
+        let is_true = self
+            .expression
+            .evaluate(&cells, &mut budget)
+            .map(|value| value.is_true());
         *units += budget.spent - (UNSLICED_UNITS_MAX - UNITS_MAX);
         is_true
     }

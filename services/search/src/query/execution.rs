@@ -1,8 +1,9 @@
 //! Runs a plan on one shard, in slices between which the index may change.
 //!
-//! The first phase collects candidates. Documents that are updated meanwhile become candidates too, because they may have moved
-//! behind a scan's cursor. The second phase tests each candidate once, and reads its row in the same slice. So a document that
-//! matches throughout is returned exactly once, and every returned row matched the filter as it is returned.
+//! The first phase collects candidates. Documents that are updated meanwhile become candidates too,
+//! because they may have moved behind a scan's cursor. The second phase tests each candidate once,
+//! and reads its row in the same slice. So a document that matches throughout is returned exactly
+//! once, and every returned row matched the filter as it is returned.
 
 use super::candidates::Candidates;
 use super::corpus::CorpusCount;
@@ -43,12 +44,30 @@ pub struct Execution<T> {
 
 impl<T> Execution<T> {
     /// A query of the documents in `partitions` that `readable` allows.
-    pub fn new(plan: Arc<Plan>, partitions: Partitions, readable: Option<KeyFilter>, context: T) -> Execution<T> {
-        let result = Partial { partitions, ..Partial::default() };
-        Execution { context, plan, readable, candidates: None, counting: None, result, identity: None, second: None }
+    pub fn new(
+        plan: Arc<Plan>,
+        partitions: Partitions,
+        readable: Option<KeyFilter>,
+        context: T,
+    ) -> Execution<T> {
+        let result = Partial {
+            partitions,
+            ..Partial::default()
+        };
+        Execution {
+            context,
+            plan,
+            readable,
+            candidates: None,
+            counting: None,
+            result,
+            identity: None,
+            second: None,
+        }
     }
 
-    /// Lets the index remember which documents `readable` allows. While `readable` lives, no other filter may have this identity.
+    /// Lets the index remember which documents `readable` allows. While `readable` lives, no other
+    /// filter may have this identity.
     #[doc(hidden)]
     pub fn identify_reader(&mut self, identity: (usize, u16)) {
         self.identity = Some(identity);
@@ -62,10 +81,14 @@ impl<T> Execution<T> {
     /// Discards all progress. Required when the index is replaced by a new one.
     pub fn restart(&mut self) {
         (self.candidates, self.counting, self.second) = (None, None, None);
-        self.result = Partial { partitions: self.result.partitions, ..Partial::default() };
+        self.result = Partial {
+            partitions: self.result.partitions,
+            ..Partial::default()
+        };
     }
 
-    /// Gives up the partitions outside `owned`. If there are any, the query starts over without them.
+    /// Gives up the partitions outside `owned`. If there are any, the query starts over without
+    /// them.
     pub fn restrict(&mut self, owned: Partitions) {
         if !(self.result.partitions & !owned).is_empty() {
             self.result.partitions = self.result.partitions & owned;
@@ -74,8 +97,13 @@ impl<T> Execution<T> {
     }
 
     pub(crate) fn note_change(&mut self, id: DocId, is_new: bool) {
-        self.second.iter_mut().for_each(|second| second.note_change(id, is_new));
-        self.counting.iter_mut().filter(|_| is_new).for_each(|counting| counting.forget(id));
+        self.second
+            .iter_mut()
+            .for_each(|second| second.note_change(id, is_new));
+        self.counting
+            .iter_mut()
+            .filter(|_| is_new)
+            .for_each(|counting| counting.forget(id));
         match &mut self.candidates {
             Some(candidates) if !candidates.is_complete() => _ = candidates.ids.insert(id),
             // The key may have been counted under its previous ID.
@@ -87,7 +115,10 @@ impl<T> Execution<T> {
     /// Removes the rows collected so far, and returns their keys.
     pub fn take_keys(&mut self) -> Vec<Vec<u8>> {
         self.result.bytes = 0;
-        std::mem::take(&mut self.result.rows).into_values().map(|row| row.key).collect()
+        std::mem::take(&mut self.result.rows)
+            .into_values()
+            .map(|row| row.key)
+            .collect()
     }
 
     /// The result, once [`Execution::step`] has returned true.
@@ -95,13 +126,28 @@ impl<T> Execution<T> {
         std::mem::take(&mut self.result)
     }
 
-    /// Does one slice, and returns whether it was the last. [`Index::catch_up`] must have returned true for the same `source`.
+    /// Does one slice, and returns whether it was the last. [`Index::catch_up`] must have returned
+    /// true for the same `source`.
     pub fn step(&mut self, index: &Index, source: &impl Source) -> Result<bool> {
         if self.second.is_none() && !self.step_own(index, source)? {
             return Ok(false);
         }
-        let Some(hybrid) = self.plan.hybrid.as_ref().filter(|_| !matches!(self.plan.collector, Collector::Corpus)) else { return Ok(true) };
-        let start = || Box::new(Execution::new(hybrid.vector.clone(), self.result.partitions, self.readable.clone(), ()));
+        let Some(hybrid) = self
+            .plan
+            .hybrid
+            .as_ref()
+            .filter(|_| !matches!(self.plan.collector, Collector::Corpus))
+        else {
+            return Ok(true);
+        };
+        let start = || {
+            Box::new(Execution::new(
+                hybrid.vector.clone(),
+                self.result.partitions,
+                self.readable.clone(),
+                (),
+            ))
+        };
         let second = self.second.get_or_insert_with(start);
         let is_done = second.step_own(index, source)?;
         self.result.second = is_done.then(|| Box::new(second.take_result()));
@@ -109,20 +155,49 @@ impl<T> Execution<T> {
     }
 
     fn step_own(&mut self, index: &Index, source: &impl Source) -> Result<bool> {
-        let Execution { plan, readable, candidates, counting, result, identity, .. } = self;
+        let Execution {
+            plan,
+            readable,
+            candidates,
+            counting,
+            result,
+            identity,
+            ..
+        } = self;
         let index = &View::new(index, source);
         let (filter, partitions) = (&plan.query.filter, result.partitions);
         let knn_field = plan.query.knn.as_ref().map(|(_, center)| center.field);
         let is_visible = |id: DocId| {
             let document = &index.documents[id];
-            partitions.contains(document.partition) && readable.as_ref().is_none_or(|readable| readable(document.key()))
+            partitions.contains(document.partition)
+                && readable
+                    .as_ref()
+                    .is_none_or(|readable| readable(document.key()))
         };
         if matches!(plan.collector, Collector::Corpus) {
-            let counting = counting.get_or_insert_with(|| Box::new(CorpusCount::new(index, partitions, readable.as_ref(), *identity)));
+            let counting = counting.get_or_insert_with(|| {
+                Box::new(CorpusCount::new(
+                    index,
+                    partitions,
+                    readable.as_ref(),
+                    *identity,
+                ))
+            });
             let is_done = counting.step(index, &plan.query.words, partitions, readable.as_ref());
             if is_done {
-                let accumulators = counting.corpus.counts().map(Accumulator::counting).collect();
-                result.insert(Vec::new(), Row { accumulators, ..Row::default() }, 1)?;
+                let accumulators = counting
+                    .corpus
+                    .counts()
+                    .map(Accumulator::counting)
+                    .collect();
+                result.insert(
+                    Vec::new(),
+                    Row {
+                        accumulators,
+                        ..Row::default()
+                    },
+                    1,
+                )?;
             }
             return Ok(is_done);
         }
@@ -130,27 +205,42 @@ impl<T> Execution<T> {
         let (mut units, cost) = (0, 1 + filter.cost(index));
         let scoring = plan.needed_scoring();
         let words_cost = scoring.map_or(0, |scoring| scoring.cost(&plan.query.words));
-        let markup_cost = if plan.markup.is_empty() { 0 } else { plan.query.words.iter().map(|word| word.cost()).sum() };
+        let markup_cost = if plan.markup.is_empty() {
+            0
+        } else {
+            plan.query.words.iter().map(|word| word.cost()).sum()
+        };
         // One document cannot be split into slices.
-        let document_cost_max = UNSLICED_UNITS_MAX / (filter.scan_cost(index) + words_cost + markup_cost).max(1);
+        let document_cost_max =
+            UNSLICED_UNITS_MAX / (filter.scan_cost(index) + words_cost + markup_cost).max(1);
         candidates.collect(index, &mut units, &|id, units| {
             is_visible(id)
-                && (matches!(filter, Filter::All) || index.documents[id].cost() > document_cost_max || {
-                    *units += cost * index.documents[id].cost();
-                    !filter.select(index, &[id].into()).is_empty()
-                })
+                && (matches!(filter, Filter::All)
+                    || index.documents[id].cost() > document_cost_max
+                    || {
+                        *units += cost * index.documents[id].cost();
+                        !filter.select(index, &[id].into()).is_empty()
+                    })
         });
         if !candidates.is_complete() {
             return Ok(false);
         }
-        let (row_cost, cost) = (row_cost(plan, index, result), cost + words_cost + markup_cost);
+        let (row_cost, cost) = (
+            row_cost(plan, index, result),
+            cost + words_cost + markup_cost,
+        );
         let (mut batch, mut taken) = (RoaringBitmap::new(), 0);
         for id in &candidates.ids {
             let document = index.documents.get(id);
-            if document.is_some_and(|document| knn_field.is_none_or(|field| document.value(field).is_some())) && is_visible(id) {
+            if document.is_some_and(|document| {
+                knn_field.is_none_or(|field| document.value(field).is_some())
+            }) && is_visible(id)
+            {
                 if index.documents[id].cost() > document_cost_max {
                     let key = index.documents[id].key().escape_ascii();
-                    return Err(Error::too_large(format!("the query has too many patterns, words or vertices for the size of '{key}'")));
+                    return Err(Error::too_large(format!(
+                        "the query has too many patterns, words or vertices for the size of '{key}'"
+                    )));
                 }
                 batch.insert(id);
             }
@@ -162,17 +252,41 @@ impl<T> Execution<T> {
         }
         candidates.ids.remove_smallest(taken);
         let matches = filter.select(index, &batch);
-        let scores = scoring.map(|scoring| scoring.score(index, filter, &matches)).unwrap_or_default();
-        candidates.ids |= Reader { plan, index, source, scores }.collect(&matches, result)?;
+        let scores = scoring
+            .map(|scoring| scoring.score(index, filter, &matches))
+            .unwrap_or_default();
+        candidates.ids |= Reader {
+            plan,
+            index,
+            source,
+            scores,
+        }
+        .collect(&matches, result)?;
         Ok(candidates.ids.is_empty())
     }
 }
 
 /// The work units of collecting one match.
 fn row_cost(plan: &Plan, index: &Index, result: &Partial) -> usize {
-    let is_filling = matches!(plan.collector, Collector::Top(_, count) if count - result.rows.len() > SLICE_UNITS / ROW_UNITS);
-    let distances = plan.query.vectors.iter().map(|query| index.vectors(query.field).cost()).sum::<usize>();
-    let is_stored = |(column, _): &(usize, bool)| matches!(plan.inputs[*column], Input::Field(_) | Input::Folded(_));
-    let sorts_by_stored = matches!(&plan.collector, Collector::Top(order, _) if order.iter().any(is_stored));
-    distances + if is_filling || sorts_by_stored || plan.verb != Verb::Search { ROW_UNITS } else { 0 }
+    let is_filling = matches!(
+        plan.collector,
+        Collector::Top(_, count) if count - result.rows.len() > SLICE_UNITS / ROW_UNITS
+    );
+    let distances = plan
+        .query
+        .vectors
+        .iter()
+        .map(|query| index.vectors(query.field).cost())
+        .sum::<usize>();
+    let is_stored = |(column, _): &(usize, bool)| {
+        matches!(plan.inputs[*column], Input::Field(_) | Input::Folded(_))
+    };
+    let sorts_by_stored =
+        matches!(&plan.collector, Collector::Top(order, _) if order.iter().any(is_stored));
+    distances
+        + if is_filling || sorts_by_stored || plan.verb != Verb::Search {
+            ROW_UNITS
+        } else {
+            0
+        }
 }

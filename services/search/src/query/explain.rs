@@ -14,7 +14,11 @@ impl Plan {
     /// One line per clause, indented by its depth.
     #[doc(hidden)]
     pub fn explain(&self) -> Result<String> {
-        let mut printer = Printer { schema: &self.schema, text: String::new(), depth: 0 };
+        let mut printer = Printer {
+            schema: &self.schema,
+            text: String::new(),
+            depth: 0,
+        };
         match &self.query.knn {
             Some((count, center)) => {
                 let head = format!(
@@ -50,18 +54,34 @@ impl Printer<'_> {
             Filter::Keys(keys) => format!("IDS {{{} keys}}", keys.len()),
             Filter::Tag(field, tag) => format!("TAG:@{} {{{}}}", name(field), shown(tag)),
             Filter::Phrase(_, phrase) => format!("EXACT {{{}}}", shown(phrase.trim_ascii())),
-            Filter::Near(near) => format!("NEAR {{slop: {}, inorder: {}}}", near.slop as i64, near.is_in_order),
+            Filter::Near(near) => format!(
+                "NEAR {{slop: {}, inorder: {}}}",
+                near.slop as i64, near.is_in_order
+            ),
             Filter::Range(field, range) => {
-                format!("NUMERIC {{{:.6} <= @{} <= {:.6}}}", from_ordinal(*range.start()), name(field), from_ordinal(*range.end()))
+                format!(
+                    "NUMERIC {{{:.6} <= @{} <= {:.6}}}",
+                    from_ordinal(*range.start()),
+                    name(field),
+                    from_ordinal(*range.end())
+                )
             }
             Filter::Circle(field, circle) => format!("GEO {}:{{{circle}}}", name(field)),
-            Filter::Shape(field, relation, _) => format!("GEOSHAPE {{@{} {}}}", name(field), format!("{relation:?}").to_uppercase()),
+            Filter::Shape(field, relation, _) => format!(
+                "GEOSHAPE {{@{} {}}}",
+                name(field),
+                format!("{relation:?}").to_uppercase()
+            ),
             Filter::Missing(field) => format!("ISMISSING{{{}}}", name(field)),
-            Filter::Within(center, radius) => format!("VECTOR {{@{} within {radius}}}", name(&center.field)),
+            Filter::Within(center, radius) => {
+                format!("VECTOR {{@{} within {radius}}}", name(&center.field))
+            }
             Filter::Word(word) => return self.word(word),
             Filter::Not(inner) => return self.group("NOT", [&**inner]),
             Filter::Optional(inner) => return self.group("OPTIONAL", [&**inner]),
-            Filter::Weighted(weight, inner) => return self.group(&format!("WEIGHT {weight}"), [&**inner]),
+            Filter::Weighted(weight, inner) => {
+                return self.group(&format!("WEIGHT {weight}"), [&**inner]);
+            }
             Filter::And(parts) => return self.group("INTERSECT", parts),
             Filter::Or(parts) => return self.group("UNION", parts),
         };
@@ -69,15 +89,41 @@ impl Printer<'_> {
     }
 
     fn word(&mut self, word: &Word) -> Result<()> {
-        let is_everywhere = !word.is_tag && word.fields.len() == self.schema.fields.iter().filter(|field| field.kind == Kind::Text).count();
-        let names = Vec::from_iter(word.fields.iter().map(|field| &*self.schema.fields[*field].name));
-        let scope = if is_everywhere { String::new() } else { format!("@{}:", names.join("|")) };
-        let line = match &word.spelling {
-            Spelling::Exact { term, stems, synonyms } if stems.is_empty() && synonyms.is_empty() => shown(term),
-            Spelling::Exact { term, stems, synonyms } => {
-                let stems = stems
+        let is_everywhere = !word.is_tag
+            && word.fields.len()
+                == self
+                    .schema
+                    .fields
                     .iter()
-                    .map(|stem| stem.strip_prefix(b"\x01").map_or_else(|| format!("+{}", shown(stem)), |code| format!("<{}", shown(code))));
+                    .filter(|field| field.kind == Kind::Text)
+                    .count();
+        let names = Vec::from_iter(
+            word.fields
+                .iter()
+                .map(|field| &*self.schema.fields[*field].name),
+        );
+        let scope = if is_everywhere {
+            String::new()
+        } else {
+            format!("@{}:", names.join("|"))
+        };
+        let line = match &word.spelling {
+            Spelling::Exact {
+                term,
+                stems,
+                synonyms,
+            } if stems.is_empty() && synonyms.is_empty() => shown(term),
+            Spelling::Exact {
+                term,
+                stems,
+                synonyms,
+            } => {
+                let stems = stems.iter().map(|stem| {
+                    stem.strip_prefix(b"\x01").map_or_else(
+                        || format!("+{}", shown(stem)),
+                        |code| format!("<{}", shown(code)),
+                    )
+                });
                 self.line(&format!("{scope}UNION {{"))?;
                 self.line(&format!("  {}", shown(term)))?;
                 stems
@@ -88,8 +134,12 @@ impl Printer<'_> {
             Spelling::Pattern(Pattern::Prefix(text)) => format!("PREFIX{{{}*}}", shown(text)),
             Spelling::Pattern(Pattern::Suffix(text)) => format!("SUFFIX{{*{}}}", shown(text)),
             Spelling::Pattern(Pattern::Infix(text)) => format!("INFIX{{*{}*}}", shown(text)),
-            Spelling::Pattern(Pattern::Wildcard(wildcard)) => format!("WILDCARD{{{}}}", shown(&wildcard.text)),
-            Spelling::Pattern(Pattern::Fuzzy(text, _)) => format!("FUZZY{{{}}}", shown(String::from_iter(text).as_bytes())),
+            Spelling::Pattern(Pattern::Wildcard(wildcard)) => {
+                format!("WILDCARD{{{}}}", shown(&wildcard.text))
+            }
+            Spelling::Pattern(Pattern::Fuzzy(text, _)) => {
+                format!("FUZZY{{{}}}", shown(String::from_iter(text).as_bytes()))
+            }
         };
         self.line(&format!("{scope}{line}"))
     }
@@ -103,7 +153,8 @@ impl Printer<'_> {
     }
 
     fn line(&mut self, line: &str) -> Result<()> {
-        self.text.extend(std::iter::repeat_n("  ", self.depth).chain([line, "\n"]));
+        self.text
+            .extend(std::iter::repeat_n("  ", self.depth).chain([line, "\n"]));
         check_size(self.text.len())
     }
 }

@@ -1,4 +1,5 @@
-//! The expressions of `APPLY` and `FILTER`. An operand of the wrong type makes the result a missing value.
+//! The expressions of `APPLY` and `FILTER`. An operand of the wrong type makes the result a missing
+//! value.
 
 use super::functions::Function;
 use super::lexer::{Lexer, Params};
@@ -11,7 +12,13 @@ use store::{Error, Result};
 /// The bytes that end a name or a number.
 const DELIMITERS: &[u8] = b" \t\r\n\x0c(),+-*/%^=<>!&|'\"@$";
 /// The left-associative operators, by rising precedence.
-const OPERATORS: [&[&str]; 5] = [&["||"], &["&&"], &["==", "!=", "<=", ">=", "<", ">"], &["+", "-"], &["*", "/", "%"]];
+const OPERATORS: [&[&str]; 5] = [
+    &["||"],
+    &["&&"],
+    &["==", "!=", "<=", ">=", "<", ">"],
+    &["+", "-"],
+    &["*", "/", "%"],
+];
 const COMPARISON_LEVEL: usize = 2;
 
 #[derive(Clone, Debug)]
@@ -19,7 +26,8 @@ pub(super) enum Expression {
     Constant(Cell<Vec<u8>>),
     Column(usize),
     Not(Box<Expression>),
-    /// An operand, then operators with their right operands. A long chain thus needs no deep recursion.
+    /// An operand, then operators with their right operands. A long chain thus needs no deep
+    /// recursion.
     Chain(Box<Expression>, Vec<(&'static str, Expression)>),
     Call(Function, Vec<Expression>),
 }
@@ -34,13 +42,29 @@ struct Parser<'a, 'p> {
 }
 
 impl Expression {
-    pub(super) fn parse<'a, 'p>(text: &'a [u8], params: &'p mut Params<'a>, column: Resolver<'p>) -> Result<Expression> {
-        let mut parser = Parser { lexer: Lexer::new(text, params)?, column, operands: 0 };
+    pub(super) fn parse<'a, 'p>(
+        text: &'a [u8],
+        params: &'p mut Params<'a>,
+        column: Resolver<'p>,
+    ) -> Result<Expression> {
+        let mut parser = Parser {
+            lexer: Lexer::new(text, params)?,
+            column,
+            operands: 0,
+        };
         let expression = parser.chain(0, 0)?;
-        if parser.lexer.peek().is_some() { Err(parser.lexer.expected("an operator")) } else { Ok(expression) }
+        if parser.lexer.peek().is_some() {
+            Err(parser.lexer.expected("an operator"))
+        } else {
+            Ok(expression)
+        }
     }
 
-    pub(super) fn evaluate<'a>(&'a self, cells: &'a [Cell<Vec<u8>>], budget: &mut Budget) -> Result<Value<'a>> {
+    pub(super) fn evaluate<'a>(
+        &'a self,
+        cells: &'a [Cell<Vec<u8>>],
+        budget: &mut Budget,
+    ) -> Result<Value<'a>> {
         let value = match self {
             Expression::Constant(cell) => cell.map(Into::into),
             Expression::Column(column) => cells[*column].map(Into::into),
@@ -56,17 +80,24 @@ impl Expression {
                 }
                 left
             }
-            Expression::Call(function, arguments) => {
-                function.call(arguments.iter().map(|argument| argument.evaluate(cells, budget)).collect::<Result<_>>()?, budget)?
-            }
+            Expression::Call(function, arguments) => function.call(
+                arguments
+                    .iter()
+                    .map(|argument| argument.evaluate(cells, budget))
+                    .collect::<Result<_>>()?,
+                budget,
+            )?,
         };
         budget.spend(1 + value.bytes() / UNIT_BYTES).map(|()| value)
     }
 }
 
 fn operate(operator: &str, left: &Value<'_>, right: &Value<'_>) -> Value<'static> {
-    let arithmetic = |apply: fn(f64, f64) -> f64| Cell::computed(left.number().zip(right.number()).map(|(a, b)| apply(a, b)));
-    let comparison = |holds: fn(Ordering) -> bool| Cell::flag(compare(left, right).is_some_and(holds));
+    let arithmetic = |apply: fn(f64, f64) -> f64| {
+        Cell::computed(left.number().zip(right.number()).map(|(a, b)| apply(a, b)))
+    };
+    let comparison =
+        |holds: fn(Ordering) -> bool| Cell::flag(compare(left, right).is_some_and(holds));
     match operator {
         "+" => arithmetic(|a, b| a + b),
         "-" => arithmetic(|a, b| a - b),
@@ -89,19 +120,27 @@ fn operate(operator: &str, left: &Value<'_>, right: &Value<'_>) -> Value<'static
 fn compare(left: &Value<'_>, right: &Value<'_>) -> Option<Ordering> {
     match (left, right) {
         (Cell::Missing, Cell::Missing) => Some(Ordering::Equal),
-        (Cell::Bytes(left), Cell::Bytes(right)) | (Cell::List(left), Cell::List(right)) => Some(left.cmp(right)),
+        (Cell::Bytes(left), Cell::Bytes(right)) | (Cell::List(left), Cell::List(right)) => {
+            Some(left.cmp(right))
+        }
         _ => left.number()?.partial_cmp(&right.number()?),
     }
 }
 
 impl Parser<'_, '_> {
     fn chain(&mut self, level: usize, depth: usize) -> Result<Expression> {
-        let Some(operators) = OPERATORS.get(level) else { return self.unary(depth) };
+        let Some(operators) = OPERATORS.get(level) else {
+            return self.unary(depth);
+        };
         let (first, mut rest) = (self.chain(level + 1, depth)?, Vec::new());
         while let Some(operator) = self.lexer.one_of(operators) {
             rest.push((operator, self.chain(level + 1, depth)?));
         }
-        Ok(if rest.is_empty() { first } else { Expression::Chain(Box::new(first), rest) })
+        Ok(if rest.is_empty() {
+            first
+        } else {
+            Expression::Chain(Box::new(first), rest)
+        })
     }
 
     fn unary(&mut self, depth: usize) -> Result<Expression> {
@@ -109,14 +148,18 @@ impl Parser<'_, '_> {
         at_most(self.operands, CLAUSES_MAX, "operands in an expression")?;
         at_most(depth, DEPTH_MAX, "levels of nesting in an expression")?;
         if self.lexer.eat("!") {
-            return Ok(Expression::Not(Box::new(self.chain(COMPARISON_LEVEL, depth + 1)?)));
+            return Ok(Expression::Not(Box::new(
+                self.chain(COMPARISON_LEVEL, depth + 1)?,
+            )));
         }
         let (first, operator) = match self.lexer.one_of(&["-", "+"]) {
             Some(sign) => (Expression::Constant(Cell::Computed(0.0)), Some(sign)),
             None => (self.operand(depth)?, self.lexer.one_of(&["^"])),
         };
         Ok(match operator {
-            Some(operator) => Expression::Chain(Box::new(first), vec![(operator, self.unary(depth + 1)?)]),
+            Some(operator) => {
+                Expression::Chain(Box::new(first), vec![(operator, self.unary(depth + 1)?)])
+            }
             None => first,
         })
     }
@@ -128,7 +171,9 @@ impl Parser<'_, '_> {
         } else if self.lexer.eat("@") {
             return (self.column)(&self.lexer.literal(DELIMITERS)).map(Expression::Column);
         } else if self.lexer.eat("$") {
-            return Ok(Expression::Constant(Cell::Bytes(self.lexer.parameter(DELIMITERS)?)));
+            return Ok(Expression::Constant(Cell::Bytes(
+                self.lexer.parameter(DELIMITERS)?,
+            )));
         } else if let Some(text) = self.lexer.string()? {
             return Ok(Expression::Constant(Cell::Bytes(text)));
         }
@@ -143,12 +188,16 @@ impl Parser<'_, '_> {
             None if name.eq_ignore_ascii_case(b"NULL") => Ok(Expression::Constant(Cell::Missing)),
             None if name.is_empty() => Err(self.lexer.expected("an operand")),
             None if self.lexer.eat("(") => self.call(&name, depth),
-            None => Err(Error::syntax(format!("unknown symbol {}; write a field as @name", quoted(name)))),
+            None => Err(Error::syntax(format!(
+                "unknown symbol {}; write a field as @name",
+                quoted(name)
+            ))),
         }
     }
 
     fn call(&mut self, name: &[u8], depth: usize) -> Result<Expression> {
-        let function = Function::named(name).ok_or_else(|| Error::syntax(format!("Unknown function name {}", quoted(name))))?;
+        let function = Function::named(name)
+            .ok_or_else(|| Error::syntax(format!("Unknown function name {}", quoted(name))))?;
         let mut arguments = Vec::new();
         while !self.lexer.eat(")") {
             if !arguments.is_empty() {
@@ -156,6 +205,8 @@ impl Parser<'_, '_> {
             }
             arguments.push(self.chain(0, depth + 1)?);
         }
-        function.check_arity(arguments.len()).map(|()| Expression::Call(function, arguments))
+        function
+            .check_arity(arguments.len())
+            .map(|()| Expression::Call(function, arguments))
     }
 }

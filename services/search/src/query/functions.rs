@@ -17,11 +17,20 @@ const TIME_FORMAT_BYTES_MAX: usize = 256;
 
 /// A name, the least and the most arguments, and the implementation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Function(&'static str, usize, usize, fn(&Arguments<'_>) -> Option<Value<'static>>);
+pub(super) struct Function(
+    &'static str,
+    usize,
+    usize,
+    fn(&Arguments<'_>) -> Option<Value<'static>>,
+);
 
 const FUNCTIONS: &[Function] = &[
-    Function("exists", 1, 1, |args| Some(Cell::flag(!matches!(args.0[0], Cell::Missing)))),
-    Function("case", 3, 3, |args| Some(args.0[if args.0[0].is_true() { 1 } else { 2 }].map(|bytes| bytes.to_vec().into()))),
+    Function("exists", 1, 1, |args| {
+        Some(Cell::flag(!matches!(args.0[0], Cell::Missing)))
+    }),
+    Function("case", 3, 3, |args| {
+        Some(args.0[if args.0[0].is_true() { 1 } else { 2 }].map(|bytes| bytes.to_vec().into()))
+    }),
     Function("to_number", 1, 1, |args| number(args.number(0)?)),
     Function("to_str", 1, 1, |args| text(args.text(0)?)),
     Function("abs", 1, 1, |args| number(args.number(0)?.abs())),
@@ -31,44 +40,88 @@ const FUNCTIONS: &[Function] = &[
     Function("log", 1, 1, |args| number(args.number(0)?.ln())),
     Function("log2", 1, 1, |args| number(args.number(0)?.log2())),
     Function("sqrt", 1, 1, |args| number(args.number(0)?.sqrt())),
-    Function("upper", 1, 1, |args| text(String::from_utf8_lossy(&args.text(0)?).to_uppercase())),
-    Function("lower", 1, 1, |args| text(String::from_utf8_lossy(&args.text(0)?).to_lowercase())),
+    Function("upper", 1, 1, |args| {
+        text(String::from_utf8_lossy(&args.text(0)?).to_uppercase())
+    }),
+    Function("lower", 1, 1, |args| {
+        text(String::from_utf8_lossy(&args.text(0)?).to_lowercase())
+    }),
     Function("strlen", 1, 1, |args| number(args.text(0)?.len() as f64)),
-    Function("startswith", 2, 2, |args| Some(Cell::flag(args.text(0)?.starts_with(&args.text(1)?)))),
-    Function("contains", 2, 2, |args| number(memchr::memmem::find_iter(&args.text(0)?, &args.text(1)?).count() as f64)),
+    Function("startswith", 2, 2, |args| {
+        Some(Cell::flag(args.text(0)?.starts_with(&args.text(1)?)))
+    }),
+    Function("contains", 2, 2, |args| {
+        number(memchr::memmem::find_iter(&args.text(0)?, &args.text(1)?).count() as f64)
+    }),
     Function("substr", 3, 3, substring),
     Function("format", 1, FIELDS_MAX, format),
     Function("split", 1, 3, split),
-    Function("timefmt", 1, 2, |args| text(strtime::format(args.time_format()?, &args.timestamp()?.to_zoned_datetime(TimeZone::UTC)).ok()?)),
+    Function("timefmt", 1, 2, |args| {
+        text(
+            strtime::format(
+                args.time_format()?,
+                &args.timestamp()?.to_zoned_datetime(TimeZone::UTC),
+            )
+            .ok()?,
+        )
+    }),
     Function("parsetime", 1, 2, parse_time),
     Function("minute", 1, 1, |args| args.round_down(60.0)),
     Function("hour", 1, 1, |args| args.round_down(3600.0)),
     Function("day", 1, 1, |args| args.round_down(86_400.0)),
-    Function("month", 1, 1, |args| seconds(args.time()?.first_of_month().start_of_day())),
+    Function("month", 1, 1, |args| {
+        seconds(args.time()?.first_of_month().start_of_day())
+    }),
     Function("year", 1, 1, |args| number(args.time()?.year())),
     Function("monthofyear", 1, 1, |args| number(args.time()?.month() - 1)),
-    Function("dayofyear", 1, 1, |args| number(args.time()?.day_of_year() - 1)),
+    Function("dayofyear", 1, 1, |args| {
+        number(args.time()?.day_of_year() - 1)
+    }),
     Function("dayofmonth", 1, 1, |args| number(args.time()?.day())),
-    Function("dayofweek", 1, 1, |args| number(args.time()?.weekday().to_sunday_zero_offset())),
+    Function("dayofweek", 1, 1, |args| {
+        number(args.time()?.weekday().to_sunday_zero_offset())
+    }),
     Function("geodistance", 2, 4, geodistance),
 ];
 
 impl Function {
     pub(super) fn named(name: &[u8]) -> Option<Function> {
-        FUNCTIONS.iter().copied().find(|function| function.0.as_bytes().eq_ignore_ascii_case(name))
+        FUNCTIONS
+            .iter()
+            .copied()
+            .find(|function| function.0.as_bytes().eq_ignore_ascii_case(name))
     }
 
     pub(super) fn check_arity(self, count: usize) -> Result<()> {
         let Function(name, min, max, _) = self;
-        let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
-        if (min..=max).contains(&count) { Ok(()) } else { Err(Error::syntax(format!("{name} takes {range} arguments, not {count}"))) }
+        let range = if min == max {
+            min.to_string()
+        } else {
+            format!("{min} to {max}")
+        };
+        if (min..=max).contains(&count) {
+            Ok(())
+        } else {
+            Err(Error::syntax(format!(
+                "{name} takes {range} arguments, not {count}"
+            )))
+        }
     }
 
-    pub(super) fn call(self, arguments: Vec<Value<'_>>, budget: &mut Budget) -> Result<Value<'static>> {
+    pub(super) fn call(
+        self,
+        arguments: Vec<Value<'_>>,
+        budget: &mut Budget,
+    ) -> Result<Value<'static>> {
         let bytes = arguments.iter().map(Cell::bytes).sum();
-        // Any function can test for a large value, but computing with one would take too long between two pauses.
+        // Any function can test for a large value, but computing with one would take too long
+        // between two pauses.
         if !["exists", "strlen"].contains(&self.0) {
-            at_most(bytes, 2 * DOCUMENT_BYTES_MAX, "bytes in the arguments of a function")?;
+            at_most(
+                bytes,
+                2 * DOCUMENT_BYTES_MAX,
+                "bytes in the arguments of a function",
+            )?;
             budget.spend(PROCESSING_FACTOR * (bytes / (2 * UNIT_BYTES)))?;
         }
         let value = self.3(&Arguments(arguments)).unwrap_or(Cell::Missing);
@@ -92,11 +145,13 @@ impl Arguments<'_> {
     }
 
     fn time(&self) -> Option<DateTime> {
-        self.timestamp().map(|timestamp| TimeZone::UTC.to_datetime(timestamp))
+        self.timestamp()
+            .map(|timestamp| TimeZone::UTC.to_datetime(timestamp))
     }
 
     fn time_format(&self) -> Option<Cow<'_, [u8]>> {
-        Some(self.text(1).unwrap_or(TIME_FORMAT_DEFAULT.into())).filter(|format| format.len() <= TIME_FORMAT_BYTES_MAX)
+        Some(self.text(1).unwrap_or(TIME_FORMAT_DEFAULT.into()))
+            .filter(|format| format.len() <= TIME_FORMAT_BYTES_MAX)
     }
 
     fn round_down(&self, seconds: f64) -> Option<Value<'static>> {
@@ -118,9 +173,25 @@ fn seconds(time: DateTime) -> Option<Value<'static>> {
 
 /// Counts bytes. A negative offset is from the end, and a count of -1 reaches the end.
 fn substring(args: &Arguments<'_>) -> Option<Value<'static>> {
-    let (whole, offset, count) = (args.text(0)?, args.number(1)?.trunc(), args.number(2)?.trunc());
-    let rest = &whole[(if offset < 0.0 { whole.len() as f64 + offset } else { offset } as usize).min(whole.len())..];
-    text(&rest[..(if count < 0.0 { rest.len() as f64 + count + 1.0 } else { count } as usize).min(rest.len())])
+    let (whole, offset, count) = (
+        args.text(0)?,
+        args.number(1)?.trunc(),
+        args.number(2)?.trunc(),
+    );
+    let rest = &whole[(if offset < 0.0 {
+        whole.len() as f64 + offset
+    } else {
+        offset
+    } as usize)
+        .min(whole.len())..];
+    text(
+        &rest[..(if count < 0.0 {
+            rest.len() as f64 + count + 1.0
+        } else {
+            count
+        } as usize)
+            .min(rest.len())],
+    )
 }
 
 fn format(args: &Arguments<'_>) -> Option<Value<'static>> {
@@ -129,7 +200,9 @@ fn format(args: &Arguments<'_>) -> Option<Value<'static>> {
     while let Some(byte) = bytes.next() {
         match (byte == b'%').then(|| bytes.next()) {
             None | Some(Some(b'%')) => out.push(byte),
-            Some(Some(b's')) => out.extend_from_slice(&values.next()?.text().unwrap_or(b"(null)".into())),
+            Some(Some(b's')) => {
+                out.extend_from_slice(&values.next()?.text().unwrap_or(b"(null)".into()))
+            }
             Some(_) => return None,
         }
     }
@@ -139,7 +212,10 @@ fn format(args: &Arguments<'_>) -> Option<Value<'static>> {
 fn split(args: &Arguments<'_>) -> Option<Value<'static>> {
     let [is_separator, is_stripped] = [(1, b","), (2, b" ")].map(|(at, default)| {
         let mut set = [false; 256];
-        args.text(at).unwrap_or(default.into()).iter().for_each(|byte| set[usize::from(*byte)] = true);
+        args.text(at)
+            .unwrap_or(default.into())
+            .iter()
+            .for_each(|byte| set[usize::from(*byte)] = true);
         move |byte: &u8| set[usize::from(*byte)]
     });
     let whole = args.text(0)?;
@@ -152,10 +228,14 @@ fn split(args: &Arguments<'_>) -> Option<Value<'static>> {
 
 fn parse_time(args: &Arguments<'_>) -> Option<Value<'static>> {
     let parsed = BrokenDownTime::parse(args.time_format()?, args.text(0)?).ok()?;
-    parsed.to_timestamp().map_or_else(|_| seconds(parsed.to_datetime().ok()?), |timestamp| number(timestamp.as_second() as f64))
+    parsed.to_timestamp().map_or_else(
+        |_| seconds(parsed.to_datetime().ok()?),
+        |timestamp| number(timestamp.as_second() as f64),
+    )
 }
 
-/// Each point is `longitude,latitude` or two numbers. The meters are rounded to two decimals, as in Redis.
+/// Each point is `longitude,latitude` or two numbers. The meters are rounded to two decimals, as in
+/// Redis.
 fn geodistance(args: &Arguments<'_>) -> Option<Value<'static>> {
     let mut values = args.0.iter();
     let mut point = || match values.next()? {

@@ -1,7 +1,8 @@
 //! `GROUPBY` and its reducers.
 //!
-//! Shards merge [`Accumulator`]s, which suffice for counts, sums and extremes. The other reducers need the values themselves. Their
-//! inputs become *detail columns*, by which the shards group as well, so that each distinct value travels once, with its count.
+//! Shards merge [`Accumulator`]s, which suffice for counts, sums and extremes. The other reducers
+//! need the values themselves. Their inputs become *detail columns*, by which the shards group as
+//! well, so that each distinct value travels once, with its count.
 
 use super::partial::check_size;
 use super::row::{Budget, Cell, Row};
@@ -45,7 +46,8 @@ pub(super) struct Grouping {
     /// The group's keys, then the detail columns.
     pub(super) columns: Vec<usize>,
     keys: usize,
-    /// Each with its inputs: the row's columns if an accumulator suffices, and otherwise positions in `columns`.
+    /// Each with its inputs: the row's columns if an accumulator suffices, and otherwise positions
+    /// in `columns`.
     pub(super) reducers: Vec<(Reducer, Vec<usize>)>,
 }
 
@@ -62,11 +64,21 @@ impl Accumulator {
     const EMPTY: Accumulator = Accumulator::counting(0);
 
     pub(super) const fn counting(count: u64) -> Accumulator {
-        Accumulator { count, sum: 0.0, min: f64::INFINITY, max: f64::NEG_INFINITY }
+        Accumulator {
+            count,
+            sum: 0.0,
+            min: f64::INFINITY,
+            max: f64::NEG_INFINITY,
+        }
     }
 
     fn of(number: f64) -> Accumulator {
-        Accumulator { count: 1, sum: number, min: number, max: number }
+        Accumulator {
+            count: 1,
+            sum: number,
+            min: number,
+            max: number,
+        }
     }
 
     pub(super) fn merge(&mut self, other: &Accumulator) {
@@ -91,16 +103,27 @@ impl<'a> ReduceClause<'a> {
             ("TOLIST", Reducer::List),
             ("STDDEV", Reducer::Deviation),
             ("QUANTILE", Reducer::Quantile(0.0)),
-            ("FIRST_VALUE", Reducer::First { is_descending: false }),
+            (
+                "FIRST_VALUE",
+                Reducer::First {
+                    is_descending: false,
+                },
+            ),
             ("RANDOM_SAMPLE", Reducer::Sample(0)),
         ];
-        let Some((function, mut reducer)) = REDUCERS.into_iter().find(|(name, _)| args.keyword(name)) else {
-            return Err(Error::syntax(format!("No such reducer: {}", quoted(args.bytes("the reducer")?))));
+        let Some((function, mut reducer)) =
+            REDUCERS.into_iter().find(|(name, _)| args.keyword(name))
+        else {
+            return Err(Error::syntax(format!(
+                "No such reducer: {}",
+                quoted(args.bytes("the reducer")?)
+            )));
         };
         let arguments = counted(args, function, 4)?;
         let (mut inputs, rest) = (Vec::new(), &mut Args::new(&arguments));
         if reducer != Reducer::Count {
-            rest.bytes("a field").map_err(|_| Error::syntax(format!("{function} needs a field")))?;
+            rest.bytes("a field")
+                .map_err(|_| Error::syntax(format!("{function} needs a field")))?;
             inputs.push(arguments[0]);
         }
         match &mut reducer {
@@ -116,21 +139,40 @@ impl<'a> ReduceClause<'a> {
             return Err(Error::syntax("the quantile must be from 0 to 1"));
         }
         rest.finish()?;
-        let listed = Vec::from_iter(arguments.iter().map(|argument| String::from_utf8_lossy(argument).trim_start_matches('@').to_owned()));
+        let listed = Vec::from_iter(arguments.iter().map(|argument| {
+            String::from_utf8_lossy(argument)
+                .trim_start_matches('@')
+                .to_owned()
+        }));
         let generated = format!("__generated_alias{function}{}", listed.join(",")).to_lowercase();
-        Ok(ReduceClause { reducer, inputs, name: if args.keyword("AS") { name(args, "an alias")? } else { generated } })
+        Ok(ReduceClause {
+            reducer,
+            inputs,
+            name: if args.keyword("AS") {
+                name(args, "an alias")?
+            } else {
+                generated
+            },
+        })
     }
 }
 
 impl Reducer {
     pub(super) fn needs_values(self) -> bool {
-        !matches!(self, Reducer::Count | Reducer::Sum | Reducer::Min | Reducer::Max | Reducer::Average)
+        !matches!(
+            self,
+            Reducer::Count | Reducer::Sum | Reducer::Min | Reducer::Max | Reducer::Average
+        )
     }
 }
 
 impl Grouping {
     pub(super) fn new(keys: Vec<usize>) -> Grouping {
-        Grouping { keys: keys.len(), columns: keys, reducers: Vec::new() }
+        Grouping {
+            keys: keys.len(),
+            columns: keys,
+            reducers: Vec::new(),
+        }
     }
 
     pub(super) fn add_reducer(&mut self, reducer: Reducer, mut inputs: Vec<usize>) {
@@ -142,7 +184,8 @@ impl Grouping {
         self.reducers.push((reducer, inputs));
     }
 
-    /// Adds a row to its group, or to several if a key is a list. `position` orders the rows for `FIRST_VALUE`. Returns the bytes read.
+    /// Adds a row to its group, or to several if a key is a list. `position` orders the rows for
+    /// `FIRST_VALUE`. Returns the bytes read.
     pub(super) fn accumulate<B: AsRef<[u8]>>(
         &self,
         groups: &mut Partial,
@@ -151,31 +194,67 @@ impl Grouping {
         budget: &mut Budget,
     ) -> Result<usize> {
         let mut bytes = 0;
-        let mut read =
-            |column: &usize| cell(*column).inspect(|cell| bytes += cell.bytes()).and_then(|cell| check_size(bytes).map(|()| cell));
+        let mut read = |column: &usize| {
+            cell(*column)
+                .inspect(|cell| bytes += cell.bytes())
+                .and_then(|cell| check_size(bytes).map(|()| cell))
+        };
         let cells: Vec<Cell<B>> = self.columns.iter().map(&mut read).collect::<Result<_>>()?;
-        let summarize = |(reducer, inputs): &(Reducer, Vec<usize>)| match inputs.first().filter(|_| !reducer.needs_values()) {
-            Some(column) => Ok(cell(*column)?.number().map_or(Accumulator::EMPTY, Accumulator::of)),
+        let summarize = |(reducer, inputs): &(Reducer, Vec<usize>)| match inputs
+            .first()
+            .filter(|_| !reducer.needs_values())
+        {
+            Some(column) => Ok(cell(*column)?
+                .number()
+                .map_or(Accumulator::EMPTY, Accumulator::of)),
             None => Ok(Accumulator::of(position as f64)),
         };
-        let accumulators: Vec<Accumulator> = self.reducers.iter().map(summarize).collect::<Result<_>>()?;
-        let lists = cells[..self.keys].iter().enumerate().filter_map(|(at, cell)| match cell {
-            Cell::List(list) => Some((at, Vec::from_iter(items(list.as_ref())))),
-            _ => None,
-        });
+        let accumulators: Vec<Accumulator> =
+            self.reducers.iter().map(summarize).collect::<Result<_>>()?;
+        let lists = cells[..self.keys]
+            .iter()
+            .enumerate()
+            .filter_map(|(at, cell)| match cell {
+                Cell::List(list) => Some((at, Vec::from_iter(items(list.as_ref())))),
+                _ => None,
+            });
         let lists: Vec<(usize, Vec<&[u8]>)> = lists.collect();
-        let (mut chosen, mut key) = (Vec::from_iter(cells.iter().map(|cell| cell.map(|bytes| bytes))), Vec::new());
-        for mut combination in 0..lists.iter().fold(1_usize, |product, (_, items)| product.saturating_mul(items.len().max(1))) {
+        let (mut chosen, mut key) = (
+            Vec::from_iter(cells.iter().map(|cell| cell.map(|bytes| bytes))),
+            Vec::new(),
+        );
+        for mut combination in 0..lists.iter().fold(1_usize, |product, (_, items)| {
+            product.saturating_mul(items.len().max(1))
+        }) {
             for (at, items) in &lists {
-                chosen[*at] = items.get(combination % items.len().max(1)).map_or(Cell::Missing, |item| Cell::Bytes(*item));
+                chosen[*at] = items
+                    .get(combination % items.len().max(1))
+                    .map_or(Cell::Missing, |item| Cell::Bytes(*item));
                 combination /= items.len().max(1);
             }
             key.clear();
-            chosen.iter().for_each(|cell| cell.push_sort_key(false, &mut key));
-            budget.spend(key.len() / UNIT_BYTES + if lists.is_empty() { 0 } else { 4 + accumulators.len() })?;
+            chosen
+                .iter()
+                .for_each(|cell| cell.push_sort_key(false, &mut key));
+            budget.spend(
+                key.len() / UNIT_BYTES
+                    + if lists.is_empty() {
+                        0
+                    } else {
+                        4 + accumulators.len()
+                    },
+            )?;
             if !groups.merge_into_group(&key, &accumulators) {
                 let cells = chosen.iter().map(|cell| cell.map(Vec::from)).collect();
-                groups.insert(key.clone(), Row { cells, accumulators: accumulators.clone(), ..Row::default() }, usize::MAX)?;
+                groups.insert(
+                    key.clone(),
+                    Row {
+                        cells,
+                        accumulators: accumulators.clone(),
+                        ..Row::default()
+                    },
+                    usize::MAX,
+                )?;
             }
         }
         Ok(bytes)
@@ -184,23 +263,47 @@ impl Grouping {
     /// Turns the merged partial groups into rows of keys and results.
     pub(super) fn reduce(&self, groups: Partial, budget: &mut Budget) -> Result<Vec<Row>> {
         let parts: Vec<Row> = groups.rows.into_values().collect();
-        let key_of =
-            |row: &Row| row.cells[..self.keys].iter().fold(Vec::new(), |mut key, cell| (cell.push_sort_key(false, &mut key), key).1);
+        let key_of = |row: &Row| {
+            row.cells[..self.keys]
+                .iter()
+                .fold(Vec::new(), |mut key, cell| {
+                    (cell.push_sort_key(false, &mut key), key).1
+                })
+        };
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        for group in parts.chunk_by(|a, b| self.columns.len() > self.keys && key_of(a) == key_of(b)) {
+        for group in parts.chunk_by(|a, b| self.columns.len() > self.keys && key_of(a) == key_of(b))
+        {
             let mut cells = group[0].cells[..self.keys].to_vec();
             for (at, (reducer, inputs)) in self.reducers.iter().enumerate() {
-                let parts = group.iter().map(|part| (&*part.cells, part.accumulators[at]));
+                let parts = group
+                    .iter()
+                    .map(|part| (&*part.cells, part.accumulators[at]));
                 let cell = if reducer.needs_values() {
-                    budget.spend(group.iter().flat_map(|part| inputs.iter().map(|at| 2 + part.cells[*at].bytes() / UNIT_BYTES)).sum())?;
+                    budget.spend(
+                        group
+                            .iter()
+                            .flat_map(|part| {
+                                inputs
+                                    .iter()
+                                    .map(|at| 2 + part.cells[*at].bytes() / UNIT_BYTES)
+                            })
+                            .sum(),
+                    )?;
                     reduce_values(*reducer, inputs, parts, budget)?
                 } else {
                     reduce_numbers(*reducer, parts.map(|(_, accumulator)| accumulator))
                 };
-                bytes += if matches!(cell, Cell::Bytes(_) | Cell::List(_)) { cell.bytes() } else { 0 };
+                bytes += if matches!(cell, Cell::Bytes(_) | Cell::List(_)) {
+                    cell.bytes()
+                } else {
+                    0
+                };
                 cells.push(check_size(bytes).map(|()| cell)?);
             }
-            rows.push(Row { cells, ..Row::default() });
+            rows.push(Row {
+                cells,
+                ..Row::default()
+            });
         }
         Ok(rows)
     }
@@ -226,8 +329,14 @@ fn reduce_values<'a>(
     parts: impl Iterator<Item = (&'a [Cell<Vec<u8>>], Accumulator)>,
     budget: &mut Budget,
 ) -> Result<Cell<Vec<u8>>> {
-    let parts: Vec<_> = parts.filter(|(cells, _)| !matches!(cells[inputs[0]], Cell::Missing)).collect();
-    let values = || parts.iter().map(|(cells, rows)| (&cells[inputs[0]], rows.count));
+    let parts: Vec<_> = parts
+        .filter(|(cells, _)| !matches!(cells[inputs[0]], Cell::Missing))
+        .collect();
+    let values = || {
+        parts
+            .iter()
+            .map(|(cells, rows)| (&cells[inputs[0]], rows.count))
+    };
     let numbers = || values().filter_map(|(value, count)| Some((value.number()?, count as f64)));
     let distinct = || {
         let mut distinct = BTreeSet::new();
@@ -242,25 +351,43 @@ fn reduce_values<'a>(
         Reducer::Deviation => {
             let count: f64 = numbers().map(|(_, count)| count).sum();
             let mean = numbers().map(|(number, count)| number * count).sum::<f64>() / count;
-            let squares: f64 = numbers().map(|(number, count)| (number - mean).powi(2) * count).sum();
-            Cell::computed(Some(if count > 1.0 { (squares / (count - 1.0)).sqrt() } else { 0.0 }))
+            let squares: f64 = numbers()
+                .map(|(number, count)| (number - mean).powi(2) * count)
+                .sum();
+            Cell::computed(Some(if count > 1.0 {
+                (squares / (count - 1.0)).sqrt()
+            } else {
+                0.0
+            }))
         }
         Reducer::Quantile(fraction) => {
             let mut sorted: Vec<(f64, f64)> = numbers().collect();
             sorted.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
             let mut rank = (fraction * sorted.iter().map(|(_, count)| count).sum::<f64>()).ceil();
-            sorted.into_iter().find(|(_, count)| (rank -= count, rank <= 0.0).1).map_or(Cell::Missing, |(number, _)| Cell::Number(number))
+            sorted
+                .into_iter()
+                .find(|(_, count)| (rank -= count, rank <= 0.0).1)
+                .map_or(Cell::Missing, |(number, _)| Cell::Number(number))
         }
         Reducer::First { is_descending } => {
             let order = |(cells, rows): &&(&[Cell<Vec<u8>>], Accumulator)| {
                 let mut key = Vec::new();
-                inputs[1..].iter().for_each(|by| cells[*by].push_sort_key(is_descending, &mut key));
+                inputs[1..]
+                    .iter()
+                    .for_each(|by| cells[*by].push_sort_key(is_descending, &mut key));
                 (key, rows.min as u64)
             };
-            parts.iter().min_by_key(order).map_or(Cell::Missing, |(cells, _)| cells[inputs[0]].clone())
+            parts
+                .iter()
+                .min_by_key(order)
+                .map_or(Cell::Missing, |(cells, _)| cells[inputs[0]].clone())
         }
         Reducer::Sample(size) => {
-            let (mut ranks, mut end, mut sample) = (sample_ranks(size as u64, values().map(|(_, count)| count).sum()), 0, Vec::new());
+            let (mut ranks, mut end, mut sample) = (
+                sample_ranks(size as u64, values().map(|(_, count)| count).sum()),
+                0,
+                Vec::new(),
+            );
             for (value, count) in values() {
                 end += count;
                 while ranks.first().is_some_and(|rank| *rank < end) {
@@ -275,7 +402,8 @@ fn reduce_values<'a>(
     })
 }
 
-/// Floyd's algorithm for `size` distinct numbers below `total`. The choice is pseudorandom, and the same for the same arguments.
+/// Floyd's algorithm for `size` distinct numbers below `total`. The choice is pseudorandom, and the
+/// same for the same arguments.
 fn sample_ranks(size: u64, total: u64) -> BTreeSet<u64> {
     let mut ranks = BTreeSet::new();
     for limit in total.saturating_sub(size)..total {

@@ -1,6 +1,7 @@
 //! `FT.HYBRID`: a text query and a vector query, whose best results are fused into one ranking.
 //!
-//! The plan is that of the text query, and holds the other. Both read the same columns, so a row of either can enter the remaining steps.
+//! The plan is that of the text query, and holds the other. Both read the same columns, so a row of
+//! either can enter the remaining steps.
 
 use super::filter::{Filter, VectorQuery};
 use super::options::{Clause, HYBRID, Options};
@@ -62,7 +63,11 @@ struct Combination {
 impl Plan {
     /// Parses the arguments of `FT.HYBRID` after the index name.
     #[doc(hidden)]
-    pub fn parse_hybrid(schema: Arc<Schema>, synonyms: Option<Arc<Lexicon>>, arguments: &[&[u8]]) -> Result<Plan> {
+    pub fn parse_hybrid(
+        schema: Arc<Schema>,
+        synonyms: Option<Arc<Lexicon>>,
+        arguments: &[&[u8]],
+    ) -> Result<Plan> {
         let args = &mut Args::new(arguments);
         // The number of queries is optional.
         args.keyword("2");
@@ -78,9 +83,20 @@ impl Plan {
                 None => return unknown(args),
             }
         }
-        let (section, Combination { fusion, window, alias }) = (VectorSection::parse(args)?, Combination::parse(args)?);
+        let (
+            section,
+            Combination {
+                fusion,
+                window,
+                alias,
+            },
+        ) = (VectorSection::parse(args)?, Combination::parse(args)?);
         let mut options = Options::parse_allowed(&schema, Verb::Aggregate, &[[&[], HYBRID]], args)?;
-        (options.scorer, options.syntax.synonyms, options.syntax.groups_single_quotes) = (scorer, synonyms, false);
+        (
+            options.scorer,
+            options.syntax.synonyms,
+            options.syntax.groups_single_quotes,
+        ) = (scorer, synonyms, false);
         let mut plan = Plan::without_columns(schema, Verb::Aggregate, text, &mut options)?;
         let (query, center, metric) = section.to_query(&plan.schema, &mut options, window)?;
         if !plan.query.vectors.is_empty() {
@@ -89,26 +105,67 @@ impl Plan {
         (plan.form, plan.query.level_4_feature) = (Form::Hybrid, Some("FT.HYBRID"));
         let mut scoring = options.scoring()?;
         // Without words, these scorers give zero, and need no statistics for that.
-        scoring.scorer = if plan.query.words.is_empty() && scoring.scorer.needs_corpus() { Scorer::DisMax } else { scoring.scorer };
-        let loads = plan.loads_all || options.clauses.iter().any(|clause| matches!(clause, Clause::Load(_)));
-        let defaults = [(Input::Key, (!loads).then(|| "__key".into())), (Input::Fused, alias.or((!loads).then(|| "__score".into())))];
-        let first = [(Input::Unset, None), (Input::Score, text_alias), (Input::KeyLength, None), (Input::Similarity, section.alias)];
+        scoring.scorer = if plan.query.words.is_empty() && scoring.scorer.needs_corpus() {
+            Scorer::DisMax
+        } else {
+            scoring.scorer
+        };
+        let loads = plan.loads_all
+            || options
+                .clauses
+                .iter()
+                .any(|clause| matches!(clause, Clause::Load(_)));
+        let defaults = [
+            (Input::Key, (!loads).then(|| "__key".into())),
+            (Input::Fused, alias.or((!loads).then(|| "__score".into()))),
+        ];
+        let first = [
+            (Input::Unset, None),
+            (Input::Score, text_alias),
+            (Input::KeyLength, None),
+            (Input::Similarity, section.alias),
+        ];
         for (input, name) in first.into_iter().chain(defaults) {
             if let Some(name) = name.as_ref().filter(|_| plan.names.contains(&name)) {
-                return Err(Error::syntax(format!("Property {} specified more than once", ticked(name))));
+                return Err(Error::syntax(format!(
+                    "Property {} specified more than once",
+                    ticked(name)
+                )));
             }
             plan.add_column(input, name)?;
         }
-        if options.clauses.iter().any(|clause| matches!(clause, Clause::Limit(1.., 0))) {
-            return Err(Error::syntax("The `offset` of the LIMIT must be 0 when `num` is 0"));
-        } else if !options.clauses.iter().any(|clause| matches!(clause, Clause::Limit(..))) {
+        if options
+            .clauses
+            .iter()
+            .any(|clause| matches!(clause, Clause::Limit(1.., 0)))
+        {
+            return Err(Error::syntax(
+                "The `offset` of the LIMIT must be 0 when `num` is 0",
+            ));
+        } else if !options
+            .clauses
+            .iter()
+            .any(|clause| matches!(clause, Clause::Limit(..)))
+        {
             options.clauses.push(Clause::Limit(0, 10));
         }
         plan.add_steps(options.clauses, options.params)?;
         let count = query.knn.as_ref().map_or(window, |(count, _)| *count);
-        let mut vector = Plan { query, collector: Collector::Top(vec![(DISTANCE, false), (KEY_LENGTH, false)], count), ..plan.clone() };
-        (vector.inputs[DISTANCE], vector.inputs[TEXT_SCORE]) = (Input::Distance(center), Input::Unset);
-        (plan.scoring, plan.hybrid) = (Some(scoring), Some(Arc::new(Hybrid { vector: Arc::new(vector), metric, fusion })));
+        let mut vector = Plan {
+            query,
+            collector: Collector::Top(vec![(DISTANCE, false), (KEY_LENGTH, false)], count),
+            ..plan.clone()
+        };
+        (vector.inputs[DISTANCE], vector.inputs[TEXT_SCORE]) =
+            (Input::Distance(center), Input::Unset);
+        (plan.scoring, plan.hybrid) = (
+            Some(scoring),
+            Some(Arc::new(Hybrid {
+                vector: Arc::new(vector),
+                metric,
+                fusion,
+            })),
+        );
         if !options.counts_terms {
             plan.collector = Collector::Top(vec![(TEXT_SCORE, true), (KEY_LENGTH, false)], window);
         }
@@ -118,34 +175,70 @@ impl Plan {
 
 impl<'a> VectorSection<'a> {
     fn parse(args: &mut Args<'a>) -> Result<VectorSection<'a>> {
-        let field = args.bytes("the vector field")?.strip_prefix(b"@").ok_or(Error::syntax("Missing @ prefix for vector field name"))?;
-        let mut section = VectorSection { field, vector: args.bytes("the vector")?, ..VectorSection::default() };
+        let field = args
+            .bytes("the vector field")?
+            .strip_prefix(b"@")
+            .ok_or(Error::syntax("Missing @ prefix for vector field name"))?;
+        let mut section = VectorSection {
+            field,
+            vector: args.bytes("the vector")?,
+            ..VectorSection::default()
+        };
         if let Some(method) = args.one_of(&["KNN", "RANGE"]) {
             let (pairs, is_knn) = (counted(args, method, 16)?, method == "KNN");
             for pair in pairs.chunks(2) {
                 let inner = &mut Args::new(pair);
-                let own = if is_knn { &["K", "EF_RUNTIME", "SHARD_K_RATIO"][..] } else { &["RADIUS", "EPSILON"] };
-                match inner.one_of(own).or_else(|| inner.one_of(&["YIELD_SCORE_AS"])) {
-                    Some("K") => section.count = Some(worded(integer(inner, "K", 1..=ROWS_MAX), "Invalid K value")?),
-                    Some("RADIUS") => section.radius = Some(worded(number(inner, "RADIUS"), "Invalid RADIUS value")?),
+                let own = if is_knn {
+                    &["K", "EF_RUNTIME", "SHARD_K_RATIO"][..]
+                } else {
+                    &["RADIUS", "EPSILON"]
+                };
+                match inner
+                    .one_of(own)
+                    .or_else(|| inner.one_of(&["YIELD_SCORE_AS"]))
+                {
+                    Some("K") => {
+                        section.count = Some(worded(
+                            integer(inner, "K", 1..=ROWS_MAX),
+                            "Invalid K value",
+                        )?)
+                    }
+                    Some("RADIUS") => {
+                        section.radius =
+                            Some(worded(number(inner, "RADIUS"), "Invalid RADIUS value")?)
+                    }
                     Some("YIELD_SCORE_AS") => section.alias = Some(name(inner, "an alias")?),
                     Some(_) => section.options.extend(pair),
                     None => return unknown(inner),
                 }
             }
             if section.count.is_none() && section.radius.is_none() {
-                return Err(Error::syntax(format!("Missing required argument {}", if is_knn { "K" } else { "RADIUS" })));
+                return Err(Error::syntax(format!(
+                    "Missing required argument {}",
+                    if is_knn { "K" } else { "RADIUS" }
+                )));
             }
         }
         // A second FILTER is a step.
         loop {
             if section.filter.is_none() && args.keyword("FILTER") {
                 let has_count = { *args }.unsigned("the count").is_ok();
-                let mut parts = if has_count { counted(args, "FILTER", 5)? } else { vec![args.bytes("the filter")?] }.into_iter();
-                section.filter = Some(parts.next().ok_or(Error::syntax("Missing filter-expression for FILTER"))?);
+                let mut parts = if has_count {
+                    counted(args, "FILTER", 5)?
+                } else {
+                    vec![args.bytes("the filter")?]
+                }
+                .into_iter();
+                section.filter = Some(
+                    parts
+                        .next()
+                        .ok_or(Error::syntax("Missing filter-expression for FILTER"))?,
+                );
                 section.options.extend(parts);
             } else if let Some(option) = args.one_of(&["POLICY", "BATCH_SIZE"]) {
-                section.options.extend([option.as_bytes(), args.bytes(option)?]);
+                section
+                    .options
+                    .extend([option.as_bytes(), args.bytes(option)?]);
             } else if args.keyword("YIELD_SCORE_AS") {
                 section.alias = Some(name(args, "an alias")?);
             } else {
@@ -155,28 +248,54 @@ impl<'a> VectorSection<'a> {
     }
 
     /// Also returns the query's center and metric.
-    fn to_query(&self, schema: &Schema, options: &mut Options<'a>, window: usize) -> Result<(Query, Arc<VectorQuery>, Metric)> {
+    fn to_query(
+        &self,
+        schema: &Schema,
+        options: &mut Options<'a>,
+        window: usize,
+    ) -> Result<(Query, Arc<VectorQuery>, Metric)> {
         let field = schema.require(self.field, Some("VECTOR"))?;
-        let Kind::Vector(field_options) = schema.fields[field].kind else { unreachable!("the type was required") };
-        let vector = match self.vector.strip_prefix(b"$").map(|name| (name, options.params.values.get(name))) {
+        let Kind::Vector(field_options) = schema.fields[field].kind else {
+            unreachable!("the type was required")
+        };
+        let vector = match self
+            .vector
+            .strip_prefix(b"$")
+            .map(|name| (name, options.params.values.get(name)))
+        {
             Some((_, Some(value))) => value,
             Some((name, None)) if self.vector.len() != field_options.bytes() => {
                 return Err(Error::syntax(format!("No such parameter {}", ticked(name))));
             }
             _ => self.vector,
         };
-        let (mut center, args) = (VectorQuery::new(field, field_options, vector, None)?, &mut Args::new(&self.options));
+        let (mut center, args) = (
+            VectorQuery::new(field, field_options, vector, None)?,
+            &mut Args::new(&self.options),
+        );
         while !args.is_empty() {
             center.parse_option(args)?;
         }
-        let (center, mut query) =
-            (Arc::new(center), Query::parse(schema, &options.syntax, self.filter.unwrap_or(b"*"), &mut options.params)?);
+        let (center, mut query) = (
+            Arc::new(center),
+            Query::parse(
+                schema,
+                &options.syntax,
+                self.filter.unwrap_or(b"*"),
+                &mut options.params,
+            )?,
+        );
         if !query.vectors.is_empty() {
             return Err(unsupported("a vector clause in the FILTER of VSIM"));
         }
         query.vectors.push(center.clone());
         match self.radius {
-            Some(radius) => query.filter = Filter::And(vec![query.filter, Filter::Within(center.clone(), radius as f32)]),
+            Some(radius) => {
+                query.filter = Filter::And(vec![
+                    query.filter,
+                    Filter::Within(center.clone(), radius as f32),
+                ])
+            }
             None => query.knn = Some((self.count.unwrap_or(10).min(window), center.clone())),
         }
         Ok((query, center, field_options.metric))
@@ -185,19 +304,45 @@ impl<'a> VectorSection<'a> {
 
 impl Combination {
     fn parse(args: &mut Args<'_>) -> Result<Combination> {
-        let mut combination = Combination { fusion: Fusion::Ranks(60.0), window: 20, alias: None };
+        let mut combination = Combination {
+            fusion: Fusion::Ranks(60.0),
+            window: 20,
+            alias: None,
+        };
         if !args.keyword("COMBINE") {
             return Ok(combination);
         }
-        let Some(method) = args.one_of(&["RRF", "LINEAR"]) else { return unknown(args) };
+        let Some(method) = args.one_of(&["RRF", "LINEAR"]) else {
+            return unknown(args);
+        };
         let has_count = { *args }.unsigned("the count").is_ok();
-        let (pairs, mut alpha, mut beta) = (if has_count { counted(args, method, 8)? } else { Vec::new() }, None, None);
-        let (inner, own) = (&mut Args::new(&pairs), if method == "RRF" { &["CONSTANT"][..] } else { &["ALPHA", "BETA"] });
+        let (pairs, mut alpha, mut beta) = (
+            if has_count {
+                counted(args, method, 8)?
+            } else {
+                Vec::new()
+            },
+            None,
+            None,
+        );
+        let (inner, own) = (
+            &mut Args::new(&pairs),
+            if method == "RRF" {
+                &["CONSTANT"][..]
+            } else {
+                &["ALPHA", "BETA"]
+            },
+        );
         let weight = |args: &mut Args<'_>, what| {
-            Some(number(args, what)?).filter(|number| number.is_finite()).ok_or(Error::syntax(format!("{what} is infinite")))
+            Some(number(args, what)?)
+                .filter(|number| number.is_finite())
+                .ok_or(Error::syntax(format!("{what} is infinite")))
         };
         while !inner.is_empty() {
-            match inner.one_of(&["WINDOW", "YIELD_SCORE_AS"]).or_else(|| inner.one_of(own)) {
+            match inner
+                .one_of(&["WINDOW", "YIELD_SCORE_AS"])
+                .or_else(|| inner.one_of(own))
+            {
                 Some("WINDOW") => combination.window = integer(inner, "WINDOW", 1..=ROWS_MAX / 2)?,
                 Some("CONSTANT") => match weight(inner, "CONSTANT")? {
                     ..0.0 => return Err(Error::syntax("CONSTANT must not be negative")),
@@ -213,7 +358,12 @@ impl Combination {
             (None, None) if method == "RRF" => {}
             (None, None) => combination.fusion = Fusion::Linear(0.3, 0.7),
             (Some(alpha), Some(beta)) => combination.fusion = Fusion::Linear(alpha, beta),
-            (alpha, _) => return Err(Error::syntax(format!("Missing value for {}", alpha.map_or("ALPHA", |_| "BETA")))),
+            (alpha, _) => {
+                return Err(Error::syntax(format!(
+                    "Missing value for {}",
+                    alpha.map_or("ALPHA", |_| "BETA")
+                )));
+            }
         }
         if args.keyword("YIELD_SCORE_AS") {
             combination.alias = Some(name(args, "an alias")?);
@@ -227,15 +377,22 @@ impl Hybrid {
     pub(super) fn fuse(&self, plan: &Plan, merged: Partial) -> Vec<Row> {
         let mut fused: BTreeMap<Vec<u8>, (Row, f64, Option<f64>)> = BTreeMap::new();
         let nearest = merged.second.map(|second| second.rows).unwrap_or_default();
-        for (rank, row) in (1..).zip(merged.rows.into_values()).chain((1..).zip(nearest.into_values())) {
-            let similarity = row.cells[DISTANCE].number().map(|distance| match self.metric {
-                Metric::L2 => 1.0 / (1.0 + distance),
-                Metric::Cosine | Metric::InnerProduct => 1.0 - distance / 2.0,
-            });
+        for (rank, row) in (1..)
+            .zip(merged.rows.into_values())
+            .chain((1..).zip(nearest.into_values()))
+        {
+            let similarity = row.cells[DISTANCE]
+                .number()
+                .map(|distance| match self.metric {
+                    Metric::L2 => 1.0 / (1.0 + distance),
+                    Metric::Cosine | Metric::InnerProduct => 1.0 - distance / 2.0,
+                });
             let score = match (self.fusion, similarity) {
                 (Fusion::Ranks(constant), _) => 1.0 / (constant + f64::from(rank)),
                 (Fusion::Linear(_, beta), Some(similarity)) => beta * similarity,
-                (Fusion::Linear(alpha, _), None) => alpha * row.cells[TEXT_SCORE].number().unwrap_or(0.0),
+                (Fusion::Linear(alpha, _), None) => {
+                    alpha * row.cells[TEXT_SCORE].number().unwrap_or(0.0)
+                }
             };
             let entry = fused.entry(row.key.clone()).or_insert((row, 0.0, None));
             (entry.1, entry.2) = (entry.1 + score, similarity);

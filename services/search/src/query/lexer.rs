@@ -25,7 +25,11 @@ pub(super) struct Lexer<'a, 'p> {
 impl<'a, 'p> Lexer<'a, 'p> {
     pub(super) fn new(text: &'a [u8], params: &'p mut Params<'a>) -> Result<Lexer<'a, 'p>> {
         params.expanded_bytes += text.len();
-        at_most(params.expanded_bytes, QUERY_BYTES_MAX, "bytes in a query").map(|()| Lexer { params, text, at: 0 })
+        at_most(params.expanded_bytes, QUERY_BYTES_MAX, "bytes in a query").map(|()| Lexer {
+            params,
+            text,
+            at: 0,
+        })
     }
 
     /// Reads a parameter, a quoted string or a literal.
@@ -35,26 +39,39 @@ impl<'a, 'p> Lexer<'a, 'p> {
         } else if let Some(text) = self.string()? {
             Ok(text)
         } else {
-            Some(self.literal(delimiters)).filter(|text| !text.is_empty()).ok_or_else(|| self.expected(what))
+            Some(self.literal(delimiters))
+                .filter(|text| !text.is_empty())
+                .ok_or_else(|| self.expected(what))
         }
     }
 
     /// Reads a quoted string, if one is next.
     pub(super) fn string(&mut self) -> Result<Option<Vec<u8>>> {
-        let Some(quote) = self.one_of(&["\"", "'"]) else { return Ok(None) };
+        let Some(quote) = self.one_of(&["\"", "'"]) else {
+            return Ok(None);
+        };
         let text = self.literal(quote.as_bytes());
         self.expect(quote).map(|()| Some(text))
     }
 
-    /// If plain words in single quotes are next, hides all that follows them. Returns the text for [`Lexer::leave_quotes`].
+    /// If plain words in single quotes are next, hides all that follows them. Returns the text for
+    /// [`Lexer::leave_quotes`].
     pub(super) fn enter_quotes(&mut self) -> Option<&'a [u8]> {
         if self.peek() != Some(b'\'') {
             return None;
         }
         let (text, start) = (self.text, self.at + 1);
         self.at = start;
-        let is_plain = !self.literal(b"'$()[]{}|@:;,\"~%=<>!").trim_ascii().is_empty() && self.rest().starts_with(b"'");
-        (self.text, self.at) = if is_plain { (&text[..self.at], start) } else { (text, start - 1) };
+        let is_plain = !self
+            .literal(b"'$()[]{}|@:;,\"~%=<>!")
+            .trim_ascii()
+            .is_empty()
+            && self.rest().starts_with(b"'");
+        (self.text, self.at) = if is_plain {
+            (&text[..self.at], start)
+        } else {
+            (text, start - 1)
+        };
         is_plain.then_some(text)
     }
 
@@ -81,15 +98,28 @@ impl<'a, 'p> Lexer<'a, 'p> {
     /// Reads the name after a `$`, and returns its value.
     pub(super) fn parameter(&mut self, delimiters: &[u8]) -> Result<Vec<u8>> {
         let name = self.literal(delimiters);
-        let value = *self.params.values.get(&*name).ok_or_else(|| Error::syntax(format!("No such parameter {}", ticked(&name))))?;
+        let value = *self
+            .params
+            .values
+            .get(&*name)
+            .ok_or_else(|| Error::syntax(format!("No such parameter {}", ticked(&name))))?;
         self.params.expanded_bytes += value.len();
-        at_most(self.params.expanded_bytes, QUERY_BYTES_MAX, "bytes in a query and its parameters").map(|()| value.to_vec())
+        at_most(
+            self.params.expanded_bytes,
+            QUERY_BYTES_MAX,
+            "bytes in a query and its parameters",
+        )
+        .map(|()| value.to_vec())
     }
 
     /// Reads up to a delimiter. A backslash escapes the next byte.
     pub(super) fn literal(&mut self, delimiters: &[u8]) -> Vec<u8> {
         let mut literal = Vec::new();
-        while let Some(byte) = self.text.get(self.at).filter(|byte| !delimiters.contains(byte)) {
+        while let Some(byte) = self
+            .text
+            .get(self.at)
+            .filter(|byte| !delimiters.contains(byte))
+        {
             self.at += usize::from(*byte == b'\\' && self.at + 1 < self.text.len());
             literal.push(self.text[self.at]);
             self.at += 1;
@@ -111,7 +141,10 @@ impl<'a, 'p> Lexer<'a, 'p> {
     /// Reads `token`, in any case, if it is next.
     pub(super) fn eat(&mut self, token: &str) -> bool {
         self.peek();
-        let matches = self.rest().get(..token.len()).is_some_and(|next| next.eq_ignore_ascii_case(token.as_bytes()));
+        let matches = self
+            .rest()
+            .get(..token.len())
+            .is_some_and(|next| next.eq_ignore_ascii_case(token.as_bytes()));
         self.at += if matches { token.len() } else { 0 };
         matches
     }
@@ -129,7 +162,11 @@ impl<'a, 'p> Lexer<'a, 'p> {
     }
 
     pub(super) fn expect(&mut self, token: &str) -> Result<()> {
-        if self.eat(token) { Ok(()) } else { Err(self.expected(&format!("'{token}'"))) }
+        if self.eat(token) {
+            Ok(())
+        } else {
+            Err(self.expected(&format!("'{token}'")))
+        }
     }
 
     pub(super) fn offset(&self) -> usize {
@@ -137,6 +174,10 @@ impl<'a, 'p> Lexer<'a, 'p> {
     }
 
     pub(super) fn expected(&self, what: &str) -> Error {
-        Error::syntax(format!("Syntax error at offset {} near {}: expected {what}", self.at, quoted(self.rest())))
+        Error::syntax(format!(
+            "Syntax error at offset {} near {}: expected {what}",
+            self.at,
+            quoted(self.rest())
+        ))
     }
 }

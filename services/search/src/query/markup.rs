@@ -1,4 +1,5 @@
-//! `HIGHLIGHT` and `SUMMARIZE`: marks the query's words in returned text, and cuts that text down to the passages around them.
+//! `HIGHLIGHT` and `SUMMARIZE`: marks the query's words in returned text, and cuts that text down
+//! to the passages around them.
 
 use super::partial::check_size;
 use super::word::{Matcher, Word};
@@ -38,14 +39,23 @@ impl Markup {
     /// Parses the arguments after `HIGHLIGHT`.
     pub(super) fn parse_highlight(&mut self, schema: &Schema, args: &mut Args<'_>) -> Result<()> {
         let fields = parse_fields(schema, args)?;
-        let tags = if args.keyword("TAGS") { [short(args, "a tag")?, short(args, "a tag")?] } else { [b"<b>".into(), b"</b>".into()] };
+        let tags = if args.keyword("TAGS") {
+            [short(args, "a tag")?, short(args, "a tag")?]
+        } else {
+            [b"<b>".into(), b"</b>".into()]
+        };
         self.highlight = Some(Highlight { fields, tags });
         Ok(())
     }
 
     /// Parses the arguments after `SUMMARIZE`.
     pub(super) fn parse_summary(&mut self, schema: &Schema, args: &mut Args<'_>) -> Result<()> {
-        let mut summary = Summary { fields: parse_fields(schema, args)?, fragments: 3, words: 20, separator: b"... ".into() };
+        let mut summary = Summary {
+            fields: parse_fields(schema, args)?,
+            fragments: 3,
+            words: 20,
+            separator: b"... ".into(),
+        };
         while let Some(option) = args.one_of(&["FRAGS", "LEN", "SEPARATOR"]) {
             match option {
                 "FRAGS" => summary.fragments = integer(args, option, 1..=u16::MAX.into())?,
@@ -62,22 +72,48 @@ impl Markup {
     }
 
     /// Rewrites the value of a TEXT field.
-    pub(super) fn apply(&self, index: &Index, words: &[Arc<Word>], field: usize, text: &mut Vec<u8>) -> Result<()> {
-        let tags = self.highlight.as_ref().filter(|highlight| highlight.fields.contains(&field)).map(|highlight| &highlight.tags);
-        let summary = self.summary.as_ref().filter(|summary| summary.fields.contains(&field));
+    pub(super) fn apply(
+        &self,
+        index: &Index,
+        words: &[Arc<Word>],
+        field: usize,
+        text: &mut Vec<u8>,
+    ) -> Result<()> {
+        let tags = self
+            .highlight
+            .as_ref()
+            .filter(|highlight| highlight.fields.contains(&field))
+            .map(|highlight| &highlight.tags);
+        let summary = self
+            .summary
+            .as_ref()
+            .filter(|summary| summary.fields.contains(&field));
         if tags.is_none() && summary.is_none() {
             return Ok(());
         }
         let (mut matcher, mut tokens, mut out) = (Matcher::default(), Vec::new(), Vec::new());
         matcher.extend(words.iter().map(|word| &**word), index, field);
         let analyzer = &index.schema().analyzer;
-        analyzer.each_word(text, |span, word| tokens.push((span, matcher.matches(&word) && !analyzer.is_stop_word(&word))));
+        analyzer.each_word(text, |span, word| {
+            tokens.push((
+                span,
+                matcher.matches(&word) && !analyzer.is_stop_word(&word),
+            ))
+        });
         match summary {
             None => write(text, 0..text.len(), &tokens, tags, &mut out)?,
             Some(summary) => {
-                text.iter_mut().filter(|byte| matches!(byte, b'\r' | b'\n')).for_each(|byte| *byte = b' ');
+                text.iter_mut()
+                    .filter(|byte| matches!(byte, b'\r' | b'\n'))
+                    .for_each(|byte| *byte = b' ');
                 for fragment in summary.choose(&tokens) {
-                    write(text, fragment[0].0.start..fragment[fragment.len() - 1].0.end, fragment, tags, &mut out)?;
+                    write(
+                        text,
+                        fragment[0].0.start..fragment[fragment.len() - 1].0.end,
+                        fragment,
+                        tags,
+                        &mut out,
+                    )?;
                     out.extend_from_slice(&summary.separator);
                 }
             }
@@ -88,7 +124,8 @@ impl Markup {
 }
 
 impl Summary {
-    /// The passages with the most matches, in the order of the text. Without matches, its beginning.
+    /// The passages with the most matches, in the order of the text. Without matches, its
+    /// beginning.
     fn choose<'a>(&self, tokens: &'a [Token]) -> Vec<&'a [Token]> {
         let (mut fragments, mut rest) = (Vec::new(), tokens);
         while let Some(first) = rest.iter().position(|(_, is_match)| *is_match) {
@@ -98,7 +135,9 @@ impl Summary {
         if fragments.is_empty() {
             return tokens.chunks(self.words).take(1).collect();
         }
-        fragments.sort_by_cached_key(|fragment| Reverse(fragment.iter().filter(|(_, is_match)| *is_match).count()));
+        fragments.sort_by_cached_key(|fragment| {
+            Reverse(fragment.iter().filter(|(_, is_match)| *is_match).count())
+        });
         fragments.truncate(self.fragments);
         fragments.sort_unstable_by_key(|fragment| fragment[0].0.start);
         fragments
@@ -106,10 +145,22 @@ impl Summary {
 }
 
 /// Appends a span of `text`, with tags around the matches among its `tokens`.
-fn write(text: &[u8], span: Range<usize>, tokens: &[Token], tags: Option<&[Vec<u8>; 2]>, out: &mut Vec<u8>) -> Result<()> {
+fn write(
+    text: &[u8],
+    span: Range<usize>,
+    tokens: &[Token],
+    tags: Option<&[Vec<u8>; 2]>,
+    out: &mut Vec<u8>,
+) -> Result<()> {
     let mut written = span.start;
-    for ((word, _), [open, close]) in tokens.iter().filter(|(_, is_match)| *is_match).zip(tags.into_iter().cycle()) {
-        [&text[written..word.start], open, &text[word.clone()], close].into_iter().for_each(|part| out.extend_from_slice(part));
+    for ((word, _), [open, close]) in tokens
+        .iter()
+        .filter(|(_, is_match)| *is_match)
+        .zip(tags.into_iter().cycle())
+    {
+        [&text[written..word.start], open, &text[word.clone()], close]
+            .into_iter()
+            .for_each(|part| out.extend_from_slice(part));
         written = word.end;
         check_size(out.len())?;
     }
@@ -119,11 +170,20 @@ fn write(text: &[u8], span: Range<usize>, tokens: &[Token], tags: Option<&[Vec<u
 
 /// The TEXT fields among those after `FIELDS`, or all of them.
 fn parse_fields(schema: &Schema, args: &mut Args<'_>) -> Result<Vec<usize>> {
-    if let Some(flag) = schema.flags.iter().find(|flag| ["NOHL", "NOOFFSETS"].contains(flag)) {
-        return Err(Error::syntax(format!("Cannot use highlight/summarize because the index was created with {flag}")));
+    if let Some(flag) = schema
+        .flags
+        .iter()
+        .find(|flag| ["NOHL", "NOOFFSETS"].contains(flag))
+    {
+        return Err(Error::syntax(format!(
+            "Cannot use highlight/summarize because the index was created with {flag}"
+        )));
     }
     let mut fields: Vec<usize> = if args.keyword("FIELDS") {
-        counted(args, "FIELDS", FIELDS_MAX)?.into_iter().map(|name| schema.require(name, None)).collect::<Result<_>>()?
+        counted(args, "FIELDS", FIELDS_MAX)?
+            .into_iter()
+            .map(|name| schema.require(name, None))
+            .collect::<Result<_>>()?
     } else {
         (0..schema.fields.len()).collect()
     };

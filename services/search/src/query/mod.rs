@@ -8,7 +8,8 @@
 //! | Read their rows | `reader`, `score`, `markup`, `functions`, `group`, `row` |
 //! | Merge, and run the remaining steps | `partial`, `output` |
 //!
-//! `hybrid`, `spelling` and `explain` build other commands on these. `condition` applies an expression during indexing.
+//! `hybrid`, `spelling` and `explain` build other commands on these. `condition` applies an
+//! expression during indexing.
 
 mod candidates;
 pub(crate) mod condition;

@@ -1,4 +1,5 @@
-//! Parses the options of a request. Those that name columns are resolved later, because the query string may define some.
+//! Parses the options of a request. Those that name columns are resolved later, because the query
+//! string may define some.
 
 use super::filter::Filter;
 use super::group::ReduceClause;
@@ -20,16 +21,47 @@ pub(super) const COUNT_TERMS: &str = "_COUNT_TERMS";
 /// Gives another group the merged statistics, as little-endian `u64`s.
 pub(super) const CORPUS: &str = "_CORPUS";
 
-/// The options of both query commands, of `FT.SEARCH` and of `FT.AGGREGATE`, at feature level 3 and beyond it.
+/// The options of both query commands, of `FT.SEARCH` and of `FT.AGGREGATE`, at feature level 3 and
+/// beyond it.
 const SHARED: [&[&str]; 2] = [
-    &["PARAMS", "LIMIT", "SORTBY", "TIMEOUT", "DIALECT", "VERBATIM", "WITHCOUNT"],
-    &["WITHOUTCOUNT", "LANGUAGE", "SLOP", "INORDER", "BM25STD_TANH_FACTOR", "PAYLOAD", COUNT_TERMS, CORPUS],
+    &[
+        "PARAMS",
+        "LIMIT",
+        "SORTBY",
+        "TIMEOUT",
+        "DIALECT",
+        "VERBATIM",
+        "WITHCOUNT",
+    ],
+    &[
+        "WITHOUTCOUNT",
+        "LANGUAGE",
+        "SLOP",
+        "INORDER",
+        "BM25STD_TANH_FACTOR",
+        "PAYLOAD",
+        COUNT_TERMS,
+        CORPUS,
+    ],
 ];
 const SEARCH: [&[&str]; 2] = [
     &["NOCONTENT", "RETURN", "FILTER", "NOSTOPWORDS"],
-    &["WITHSCORES", "SCORER", "GEOFILTER", "INKEYS", "INFIELDS", "HIGHLIGHT", "SUMMARIZE", "WITHPAYLOADS", "WITHSORTKEYS"],
+    &[
+        "WITHSCORES",
+        "SCORER",
+        "GEOFILTER",
+        "INKEYS",
+        "INFIELDS",
+        "HIGHLIGHT",
+        "SUMMARIZE",
+        "WITHPAYLOADS",
+        "WITHSORTKEYS",
+    ],
 ];
-const AGGREGATE: [&[&str]; 2] = [&["LOAD", "GROUPBY", "SCORER"], &["APPLY", "FILTER", "ADDSCORES", "WITHCURSOR"]];
+const AGGREGATE: [&[&str]; 2] = [
+    &["LOAD", "GROUPBY", "SCORER"],
+    &["APPLY", "FILTER", "ADDSCORES", "WITHCURSOR"],
+];
 
 /// What may follow the two queries of `FT.HYBRID`.
 pub(super) const HYBRID: &[&str] = &[
@@ -98,45 +130,91 @@ impl<'a> Options<'a> {
     }
 
     /// Each of `allowed` has options of feature level 3, and newer ones.
-    pub(super) fn parse_allowed(schema: &Schema, verb: Verb, allowed: &[[&[&'static str]; 2]], args: &mut Args<'a>) -> Result<Options<'a>> {
+    pub(super) fn parse_allowed(
+        schema: &Schema,
+        verb: Verb,
+        allowed: &[[&[&'static str]; 2]],
+        args: &mut Args<'a>,
+    ) -> Result<Options<'a>> {
         let mut options = Options::default();
         options.syntax.groups_single_quotes = schema.rules > FeatureLevel::V3;
         while !args.is_empty() {
             let newer = allowed.iter().find_map(|[_, newer]| args.one_of(newer));
             options.level_4_feature = options.level_4_feature.or(newer);
-            match newer.or_else(|| allowed.iter().find_map(|[older, _]| args.one_of(older))).or_else(|| args.one_of(&[Plan::PARTIAL])) {
+            match newer
+                .or_else(|| allowed.iter().find_map(|[older, _]| args.one_of(older)))
+                .or_else(|| args.one_of(&[Plan::PARTIAL]))
+            {
                 Some(option) => options.parse_one(schema, verb, option, args)?,
                 None => return unknown(args),
             }
-            at_most(options.clauses.len() + options.filters.len(), FIELDS_MAX, "steps in a query")?;
+            at_most(
+                options.clauses.len() + options.filters.len(),
+                FIELDS_MAX,
+                "steps in a query",
+            )?;
         }
         match options.partial {
-            Some(_) if verb == Verb::Drop && !options.deletes_documents => Err(Error::syntax("_PARTIAL needs DD")),
+            Some(_) if verb == Verb::Drop && !options.deletes_documents => {
+                Err(Error::syntax("_PARTIAL needs DD"))
+            }
             None if options.counts_terms => Err(Error::syntax("_COUNT_TERMS needs _PARTIAL")),
             _ => Ok(options),
         }
     }
 
     pub(super) fn scoring(&mut self) -> Result<Scoring> {
-        let scorer = self.scorer.map_or(Ok(Scorer::Bm25), |name| Scorer::parse(name, self.tanh_factor))?;
-        Ok(Scoring { scorer, corpus: self.corpus.take(), payload: self.payload.into() })
+        let scorer = self.scorer.map_or(Ok(Scorer::Bm25), |name| {
+            Scorer::parse(name, self.tanh_factor)
+        })?;
+        Ok(Scoring {
+            scorer,
+            corpus: self.corpus.take(),
+            payload: self.payload.into(),
+        })
     }
 
-    fn parse_one(&mut self, schema: &Schema, verb: Verb, option: &str, args: &mut Args<'a>) -> Result<()> {
-        let Options { params, syntax, filters, clauses, .. } = self;
+    fn parse_one(
+        &mut self,
+        schema: &Schema,
+        verb: Verb,
+        option: &str,
+        args: &mut Args<'a>,
+    ) -> Result<()> {
+        let Options {
+            params,
+            syntax,
+            filters,
+            clauses,
+            ..
+        } = self;
         match option {
             "PARAMS" => match counted(args, option, 2 * CLAUSES_MAX)?.as_chunks() {
-                (pairs, []) if params.values.is_empty() => params.values.extend(pairs.iter().map(|[name, value]| (*name, *value))),
-                (_, []) => return Err(Error::syntax("Multiple PARAMS are not allowed. Parameters can be defined only once")),
-                _ => return Err(Error::syntax("Parameters must be specified in PARAM VALUE pairs")),
+                (pairs, []) if params.values.is_empty() => params
+                    .values
+                    .extend(pairs.iter().map(|[name, value]| (*name, *value))),
+                (_, []) => {
+                    return Err(Error::syntax(
+                        "Multiple PARAMS are not allowed. Parameters can be defined only once",
+                    ));
+                }
+                _ => {
+                    return Err(Error::syntax(
+                        "Parameters must be specified in PARAM VALUE pairs",
+                    ));
+                }
             },
             "DIALECT" => {
                 let Some(dialect) = args.one_of(&["1", "2", "3", "4"]) else {
-                    return Err(Error::syntax("DIALECT requires a non negative integer >=1 and <= 4"));
+                    return Err(Error::syntax(
+                        "DIALECT requires a non negative integer >=1 and <= 4",
+                    ));
                 };
                 (syntax.is_dialect_1, self.returns_all_matches) = (dialect == "1", dialect >= "3");
                 syntax.groups_single_quotes = syntax.is_dialect_1;
-                self.level_4_feature = self.level_4_feature.or(syntax.is_dialect_1.then_some("DIALECT 1"));
+                self.level_4_feature = self
+                    .level_4_feature
+                    .or(syntax.is_dialect_1.then_some("DIALECT 1"));
             }
             "VERBATIM" => syntax.is_verbatim = true,
             "NOSTOPWORDS" => syntax.keeps_stop_words = true,
@@ -144,23 +222,45 @@ impl<'a> Options<'a> {
             "SLOP" => syntax.slop = usize::try_from(args.integer(option)?).ok(),
             "INORDER" => syntax.is_in_order = true,
             "INFIELDS" => {
-                let fields = counted(args, option, FIELDS_MAX)?.into_iter().map(|name| schema.require(name, Some("TEXT")));
-                syntax.fields = Some(fields.collect::<Result<Vec<_>>>()?).filter(|fields| !fields.is_empty());
+                let fields = counted(args, option, FIELDS_MAX)?
+                    .into_iter()
+                    .map(|name| schema.require(name, Some("TEXT")));
+                syntax.fields =
+                    Some(fields.collect::<Result<Vec<_>>>()?).filter(|fields| !fields.is_empty());
             }
-            "INKEYS" => {
-                filters.push(Filter::Keys(counted(args, option, CLAUSES_MAX)?.into_iter().map(Vec::from).collect::<BTreeSet<_>>().into()))
+            "INKEYS" => filters.push(Filter::Keys(
+                counted(args, option, CLAUSES_MAX)?
+                    .into_iter()
+                    .map(Vec::from)
+                    .collect::<BTreeSet<_>>()
+                    .into(),
+            )),
+            "FILTER" if verb == Verb::Aggregate => {
+                clauses.push(Clause::Filter(args.bytes("the expression")?))
             }
-            "FILTER" if verb == Verb::Aggregate => clauses.push(Clause::Filter(args.bytes("the expression")?)),
             "FILTER" | "GEOFILTER" => {
                 let is_geo = option == "GEOFILTER";
-                let field = schema.require(args.bytes("the filter's field")?, Some(if is_geo { "GEO" } else { "NUMERIC" }))?;
-                let filter =
-                    if is_geo { Filter::Circle(field, Circle::parse(args)?) } else { parser::range(field, bound(args)?, bound(args)?) };
-                filters.push(if schema.fields[field].has("NOINDEX") { Filter::NONE } else { filter });
+                let field = schema.require(
+                    args.bytes("the filter's field")?,
+                    Some(if is_geo { "GEO" } else { "NUMERIC" }),
+                )?;
+                let filter = if is_geo {
+                    Filter::Circle(field, Circle::parse(args)?)
+                } else {
+                    parser::range(field, bound(args)?, bound(args)?)
+                };
+                filters.push(if schema.fields[field].has("NOINDEX") {
+                    Filter::NONE
+                } else {
+                    filter
+                });
             }
             "LIMIT" => clauses.push(Clause::Limit(limit_argument(args)?, limit_argument(args)?)),
             "SORTBY" if verb == Verb::Search => {
-                clauses.push(Clause::Sort(vec![args.bytes("the sort field")?, args.one_of(&["ASC", "DESC"]).unwrap_or("ASC").as_bytes()]));
+                clauses.push(Clause::Sort(vec![
+                    args.bytes("the sort field")?,
+                    args.one_of(&["ASC", "DESC"]).unwrap_or("ASC").as_bytes(),
+                ]));
             }
             "SORTBY" => {
                 clauses.push(Clause::Sort(counted(args, option, FIELDS_MAX)?));
@@ -174,8 +274,10 @@ impl<'a> Options<'a> {
                     reducers.push(ReduceClause::parse(args)?);
                     at_most(reducers.len(), FIELDS_MAX, "reducers")?;
                 }
-                self.level_4_feature =
-                    self.level_4_feature.or(reducers.iter().any(|each| each.reducer.needs_values()).then_some("this reducer"));
+                self.level_4_feature = self.level_4_feature.or(reducers
+                    .iter()
+                    .any(|each| each.reducer.needs_values())
+                    .then_some("this reducer"));
                 clauses.push(Clause::Group(keys, reducers));
             }
             "APPLY" => {
@@ -183,7 +285,11 @@ impl<'a> Options<'a> {
                 let (mut unaliased, expression) = (*args, args.bytes("the expression")?);
                 clauses.push(Clause::Apply(
                     expression,
-                    if args.keyword("AS") { name(args, "an alias") } else { name(&mut unaliased, "an alias") }?,
+                    if args.keyword("AS") {
+                        name(args, "an alias")
+                    } else {
+                        name(&mut unaliased, "an alias")
+                    }?,
                 ));
             }
             "NOCONTENT" => self.omits_content = true,
@@ -196,7 +302,9 @@ impl<'a> Options<'a> {
             "HIGHLIGHT" => self.markup.parse_highlight(schema, args)?,
             "SUMMARIZE" => self.markup.parse_summary(schema, args)?,
             "SCORER" => self.scorer = Some(args.bytes("the scorer")?),
-            "BM25STD_TANH_FACTOR" => self.tanh_factor = Some(integer(args, option, 1..=10_000)? as f64),
+            "BM25STD_TANH_FACTOR" => {
+                self.tanh_factor = Some(integer(args, option, 1..=10_000)? as f64)
+            }
             "PAYLOAD" => self.payload = args.bytes("the payload")?,
             "WITHPAYLOADS" => self.returns_payloads = true,
             "WITHSORTKEYS" => self.returns_sort_keys = true,
@@ -204,17 +312,27 @@ impl<'a> Options<'a> {
             "WITHCURSOR" => self.paging = Some(Paging::DEFAULT.parse(args)?),
             "TIMEOUT" if args.keyword("0") => self.timeout_ms = Some(TIMEOUT_MS_MAX),
             "TIMEOUT" => {
-                self.timeout_ms =
-                    Some(worded(integer(args, option, 0..=TIMEOUT_MS_MAX), "TIMEOUT requires a non negative integer of at most 600000")?)
+                self.timeout_ms = Some(worded(
+                    integer(args, option, 0..=TIMEOUT_MS_MAX),
+                    "TIMEOUT requires a non negative integer of at most 600000",
+                )?)
             }
             "DD" => self.deletes_documents = true,
             Plan::PARTIAL => {
-                let set = args.bytes("the partition set")?.try_into().map_err(|_| Error::syntax("invalid partition set"))?;
+                let set = args
+                    .bytes("the partition set")?
+                    .try_into()
+                    .map_err(|_| Error::syntax("invalid partition set"))?;
                 self.partial = Some(Partitions(set));
             }
             COUNT_TERMS => self.counts_terms = true,
             CORPUS => {
-                let counts = args.bytes("the statistics")?.as_chunks().0.iter().take(2 + CLAUSES_MAX);
+                let counts = args
+                    .bytes("the statistics")?
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .take(2 + CLAUSES_MAX);
                 self.corpus = Some(Corpus::from_counts(counts.copied().map(u64::from_le_bytes)));
             }
             _ => {}
@@ -224,18 +342,25 @@ impl<'a> Options<'a> {
 }
 
 fn limit_argument(args: &mut Args<'_>) -> Result<usize> {
-    worded(args.unsigned("LIMIT"), "LIMIT needs two numeric arguments").map(|number| number as usize)
+    worded(args.unsigned("LIMIT"), "LIMIT needs two numeric arguments")
+        .map(|number| number as usize)
 }
 
 fn bound(args: &mut Args<'_>) -> Result<(f64, bool)> {
     let text = args.bytes("a FILTER bound")?;
     let exclusive = text.strip_prefix(b"(");
-    Ok((number(&mut Args::new(&[exclusive.unwrap_or(text)]), "the bound")?, exclusive.is_some()))
+    Ok((
+        number(&mut Args::new(&[exclusive.unwrap_or(text)]), "the bound")?,
+        exclusive.is_some(),
+    ))
 }
 
 impl Paging {
     /// Redis's defaults. The idle time is also the maximum.
-    const DEFAULT: Paging = Paging { count: 1000, idle_ms: 300_000 };
+    const DEFAULT: Paging = Paging {
+        count: 1000,
+        idle_ms: 300_000,
+    };
 
     /// Applies the `COUNT` and `MAXIDLE` options that are next. Zero keeps a value.
     pub fn parse(mut self, args: &mut Args<'_>) -> Result<Paging> {

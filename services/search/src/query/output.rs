@@ -51,8 +51,14 @@ impl Partial {
     /// Runs the rest of the pipeline on the merged result.
     pub fn finish(self, plan: &Plan) -> Result<Output> {
         let (total, rows) = self.run_steps(plan)?;
-        let hit = |mut row: Row| Hit { key: std::mem::take(&mut row.key), fields: fields(plan, row, |cell| cell.text().map(Vec::from)) };
-        Ok(Output { total, hits: rows.into_iter().map(hit).collect() })
+        let hit = |mut row: Row| Hit {
+            key: std::mem::take(&mut row.key),
+            fields: fields(plan, row, |cell| cell.text().map(Vec::from)),
+        };
+        Ok(Output {
+            total,
+            hits: rows.into_iter().map(hit).collect(),
+        })
     }
 
     /// Like [`Partial::finish`].
@@ -60,8 +66,19 @@ impl Partial {
     pub fn into_page(self, plan: &Plan) -> Result<Page> {
         let (total, rows) = self.run_steps(plan)?;
         // The items of a list take more memory once they are split.
-        let lists = rows.iter().flat_map(|row| &row.cells).filter_map(|cell| if let Cell::List(list) = cell { Some(list) } else { None });
-        check_size(lists.flat_map(|list| items(list)).map(|item| size_of::<Value>() + item.len()).sum())?;
+        let lists = rows.iter().flat_map(|row| &row.cells).filter_map(|cell| {
+            if let Cell::List(list) = cell {
+                Some(list)
+            } else {
+                None
+            }
+        });
+        check_size(
+            lists
+                .flat_map(|list| items(list))
+                .map(|item| size_of::<Value>() + item.len())
+                .sum(),
+        )?;
         let value = |cell: Cell<Vec<u8>>| match cell {
             Cell::Bytes(bytes) => Value::Bytes(bytes),
             Cell::List(list) => items(&list).map(Vec::from).collect(),
@@ -69,11 +86,16 @@ impl Partial {
         };
         let record = |mut row: Row| Record {
             key: std::mem::take(&mut row.key),
-            score: plan.score_column.and_then(|column| row.cells[column].number()),
+            score: plan
+                .score_column
+                .and_then(|column| row.cells[column].number()),
             extras: extras(plan, &row),
             fields: fields(plan, row, value),
         };
-        Ok(Page { total, records: rows.into_iter().map(record).collect() })
+        Ok(Page {
+            total,
+            records: rows.into_iter().map(record).collect(),
+        })
     }
 
     fn run_steps(self, plan: &Plan) -> Result<(u64, Vec<Row>)> {
@@ -86,21 +108,35 @@ impl Partial {
             },
             Collector::Corpus => Vec::new(),
         };
-        if plan.query.knn.is_some() || plan.hybrid.is_some() || matches!(plan.collector, Collector::Groups(_)) {
+        if plan.query.knn.is_some()
+            || plan.hybrid.is_some()
+            || matches!(plan.collector, Collector::Groups(_))
+        {
             total = rows.len() as u64;
         }
-        // The steps run without a pause, so together they get the budget of a few passes over the largest result.
+        // The steps run without a pause, so together they get the budget of a few passes over the
+        // largest result.
         let (mut visited, mut added_bytes) = (0, 0);
         for step in &plan.steps {
-            visited += if matches!(step, Step::Row(_)) { 0 } else { rows.len() };
+            visited += if matches!(step, Step::Row(_)) {
+                0
+            } else {
+                rows.len()
+            };
             at_most(visited, 4 * ROWS_MAX, "rows in all steps of a pipeline")?;
             match step {
-                Step::Limit { offset, count } => rows = rows.into_iter().skip(*offset).take(*count).collect(),
+                Step::Limit { offset, count } => {
+                    rows = rows.into_iter().skip(*offset).take(*count).collect()
+                }
                 Step::Sort(order) => {
                     let mut keyed = Vec::with_capacity(rows.len());
                     for row in rows {
                         let mut key = Vec::new();
-                        push_sort_key(order, |column| Ok(row.cells[column].map(|bytes| bytes)), &mut key)?;
+                        push_sort_key(
+                            order,
+                            |column| Ok(row.cells[column].map(|bytes| bytes)),
+                            &mut key,
+                        )?;
                         added_bytes += key.len();
                         check_size(added_bytes)?;
                         keyed.push((key, row));
@@ -111,7 +147,12 @@ impl Partial {
                 Step::Group(by) => {
                     let mut groups = Partial::default();
                     for (position, row) in rows.iter().enumerate() {
-                        by.accumulate(&mut groups, |column| Ok(row.cells[column].map(|bytes| bytes)), position, budget)?;
+                        by.accumulate(
+                            &mut groups,
+                            |column| Ok(row.cells[column].map(|bytes| bytes)),
+                            position,
+                            budget,
+                        )?;
                     }
                     rows = by.reduce(groups, budget)?;
                     total = rows.len() as u64;
@@ -133,20 +174,58 @@ impl Partial {
 }
 
 fn extras(plan: &Plan, row: &Row) -> Vec<(&'static str, Value)> {
-    let payload = plan.payload_column.map(|column| ("payload", row.cells[column].text().map(Vec::from).into()));
-    let sort_key = |cell: &Cell<Vec<u8>>| Some([if matches!(cell, Cell::Bytes(_)) { b"$" } else { b"#" }, &*cell.text()?].concat());
-    let sort_key = plan.returns_sort_keys.then(|| ("sortkey", plan.sort_column.and_then(|column| sort_key(&row.cells[column])).into()));
+    let payload = plan
+        .payload_column
+        .map(|column| ("payload", row.cells[column].text().map(Vec::from).into()));
+    let sort_key = |cell: &Cell<Vec<u8>>| {
+        Some(
+            [
+                if matches!(cell, Cell::Bytes(_)) {
+                    b"$"
+                } else {
+                    b"#"
+                },
+                &*cell.text()?,
+            ]
+            .concat(),
+        )
+    };
+    let sort_key = plan.returns_sort_keys.then(|| {
+        (
+            "sortkey",
+            plan.sort_column
+                .and_then(|column| sort_key(&row.cells[column]))
+                .into(),
+        )
+    });
     payload.into_iter().chain(sort_key).collect()
 }
 
 /// The returned columns of a row, then the rest of its content.
 fn fields<T>(plan: &Plan, row: Row, convert: impl Fn(Cell<Vec<u8>>) -> T) -> Vec<(Vec<u8>, T)> {
     let shows_missing = plan.verb == Verb::Aggregate && plan.hybrid.is_none();
-    let columns = plan.names.iter().zip(row.cells).filter(|(_, cell)| shows_missing || !matches!(cell, Cell::Missing));
+    let columns = plan
+        .names
+        .iter()
+        .zip(row.cells)
+        .filter(|(_, cell)| shows_missing || !matches!(cell, Cell::Missing));
     let columns = columns.filter_map(|(name, cell)| Some((name.clone()?.into_bytes(), cell)));
-    let is_shadowed = |field: &[u8]| plan.names.iter().flatten().chain(&plan.schema.payload_field).any(|name| name.as_bytes() == field);
-    let content = row.content.into_iter().filter(|(name, _)| !is_shadowed(name)).map(|(name, value)| (name, Cell::Bytes(value)));
-    columns.chain(content).map(|(name, cell)| (name, convert(cell))).collect()
+    let is_shadowed = |field: &[u8]| {
+        plan.names
+            .iter()
+            .flatten()
+            .chain(&plan.schema.payload_field)
+            .any(|name| name.as_bytes() == field)
+    };
+    let content = row
+        .content
+        .into_iter()
+        .filter(|(name, _)| !is_shadowed(name))
+        .map(|(name, value)| (name, Cell::Bytes(value)));
+    columns
+        .chain(content)
+        .map(|(name, cell)| (name, convert(cell)))
+        .collect()
 }
 
 impl Record {
@@ -155,11 +234,20 @@ impl Record {
         fn bytes_of(value: &Value) -> usize {
             match value {
                 Value::Bytes(bytes) => bytes.capacity(),
-                Value::Array(items) => items.iter().map(|item| size_of::<Value>() + bytes_of(item)).sum(),
+                Value::Array(items) => items
+                    .iter()
+                    .map(|item| size_of::<Value>() + bytes_of(item))
+                    .sum(),
                 _ => 0,
             }
         }
-        let fields = self.fields.iter().map(|(name, value)| name.len() + bytes_of(value));
-        size_of::<Record>() + self.key.len() + self.fields.capacity() * size_of::<(Vec<u8>, Value)>() + fields.sum::<usize>()
+        let fields = self
+            .fields
+            .iter()
+            .map(|(name, value)| name.len() + bytes_of(value));
+        size_of::<Record>()
+            + self.key.len()
+            + self.fields.capacity() * size_of::<(Vec<u8>, Value)>()
+            + fields.sum::<usize>()
     }
 }

@@ -1,4 +1,5 @@
-//! One form for `FT.SEARCH` and `FT.AGGREGATE`: a filter, the columns to read, and a pipeline of steps.
+//! One form for `FT.SEARCH` and `FT.AGGREGATE`: a filter, the columns to read, and a pipeline of
+//! steps.
 //!
 //! Shards run the leading steps, so that each returns only its best rows or its partial groups.
 
@@ -129,7 +130,8 @@ pub(super) enum Input {
     KeyLength,
     /// The distinct terms that the words of `FT.SPELLCHECK` match.
     SimilarTerms,
-    /// Filled in when a hybrid query fuses its results: the combined score, and the vector's similarity.
+    /// Filled in when a hybrid query fuses its results: the combined score, and the vector's
+    /// similarity.
     Fused,
     Similarity,
     /// Missing until an `APPLY` step fills it.
@@ -164,17 +166,26 @@ pub(super) enum Collector {
 }
 
 impl RowStep {
-    /// Returns whether the row remains. Adds the size of a new value to `bytes`, which is limited like a result.
-    pub(super) fn run(&self, row: &mut Row, bytes: &mut usize, budget: &mut Budget) -> Result<bool> {
+    /// Returns whether the row remains. Adds the size of a new value to `bytes`, which is limited
+    /// like a result.
+    pub(super) fn run(
+        &self,
+        row: &mut Row,
+        bytes: &mut usize,
+        budget: &mut Budget,
+    ) -> Result<bool> {
         match self {
             RowStep::Filter(condition) => Ok(condition.evaluate(&row.cells, budget)?.is_true()),
             RowStep::Apply(expression, column) => {
                 let cell = match expression.evaluate(&row.cells, budget)? {
-                    number @ (Cell::Number(_) | Cell::Distance(_)) => Cell::computed(number.number()),
+                    number @ (Cell::Number(_) | Cell::Distance(_)) => {
+                        Cell::computed(number.number())
+                    }
                     other => other.map(Vec::from),
                 };
                 *bytes += cell.bytes();
-                row.cells.resize(row.cells.len().max(column + 1), Cell::Missing);
+                row.cells
+                    .resize(row.cells.len().max(column + 1), Cell::Missing);
                 row.cells[*column] = cell;
                 check_size(*bytes).map(|()| true)
             }
@@ -183,7 +194,8 @@ impl RowStep {
 }
 
 impl Plan {
-    /// The option with which a group asks another for a partial result. Its value is the bytes of a [`Partitions`].
+    /// The option with which a group asks another for a partial result. Its value is the bytes of a
+    /// [`Partitions`].
     pub const PARTIAL: &str = "_PARTIAL";
 
     /// Parses the arguments after the index name.
@@ -193,14 +205,25 @@ impl Plan {
 
     /// Like [`Plan::parse`], for an index that may have synonyms.
     #[doc(hidden)]
-    pub fn parse_with(schema: Arc<Schema>, synonyms: Option<Arc<Lexicon>>, verb: Verb, arguments: &[&[u8]]) -> Result<Plan> {
+    pub fn parse_with(
+        schema: Arc<Schema>,
+        synonyms: Option<Arc<Lexicon>>,
+        verb: Verb,
+        arguments: &[&[u8]],
+    ) -> Result<Plan> {
         let args = &mut Args::new(arguments);
-        let text = if matches!(verb, Verb::Search | Verb::Aggregate) { args.bytes("the query")? } else { b"*" };
+        let text = if matches!(verb, Verb::Search | Verb::Aggregate) {
+            args.bytes("the query")?
+        } else {
+            b"*"
+        };
         let mut options = Options::parse(&schema, verb, args)?;
         options.syntax.synonyms = synonyms;
         let mut plan = Plan::without_columns(schema, verb, text, &mut options)?;
         if plan.schema.is_json && plan.loads_all && !plan.markup.is_empty() {
-            return Err(unsupported("HIGHLIGHT or SUMMARIZE of a whole JSON document, without RETURN,"));
+            return Err(unsupported(
+                "HIGHLIGHT or SUMMARIZE of a whole JSON document, without RETURN,",
+            ));
         }
         let counts_terms = options.counts_terms;
         plan.resolve(options)?;
@@ -211,7 +234,12 @@ impl Plan {
     }
 
     /// Parses the query string. The result has no columns or steps yet.
-    pub(super) fn without_columns<'a>(schema: Arc<Schema>, verb: Verb, text: &'a [u8], options: &mut Options<'a>) -> Result<Plan> {
+    pub(super) fn without_columns<'a>(
+        schema: Arc<Schema>,
+        verb: Verb,
+        text: &'a [u8],
+        options: &mut Options<'a>,
+    ) -> Result<Plan> {
         let mut query = Query::parse(&schema, &options.syntax, text, &mut options.params)?;
         query.level_4_feature = query.level_4_feature.or(options.level_4_feature);
         if !options.filters.is_empty() {
@@ -220,7 +248,11 @@ impl Plan {
         Ok(Plan {
             schema,
             verb,
-            timeout_ms: options.timeout_ms.unwrap_or(if verb == Verb::Drop { TIMEOUT_MS_MAX } else { TIMEOUT_MS_DEFAULT }) as u64,
+            timeout_ms: options.timeout_ms.unwrap_or(if verb == Verb::Drop {
+                TIMEOUT_MS_MAX
+            } else {
+                TIMEOUT_MS_DEFAULT
+            }) as u64,
             partial: options.partial,
             omits_content: options.omits_content,
             deletes_documents: options.deletes_documents,
@@ -254,11 +286,12 @@ impl Plan {
     #[doc(hidden)]
     pub fn parse_tag_values(schema: Arc<Schema>, arguments: &[&[u8]]) -> Result<Plan> {
         let name = Args::new(arguments).bytes("the field")?;
-        let field =
-            worded(schema.require(name, None), "No such field").and(worded(schema.require(name, Some("TAG")), "Not a tag field"))?;
+        let field = worded(schema.require(name, None), "No such field")
+            .and(worded(schema.require(name, Some("TAG")), "Not a tag field"))?;
         // Like FT.INFO, it has no options but `_PARTIAL`.
         let mut plan = Plan::parse(schema, Verb::Info, &arguments[1..])?;
-        (plan.verb, plan.form, plan.query.level_4_feature) = (Verb::Aggregate, Form::Tags, Some("FT.TAGVALS"));
+        (plan.verb, plan.form, plan.query.level_4_feature) =
+            (Verb::Aggregate, Form::Tags, Some("FT.TAGVALS"));
         plan.add_column(Input::TagList(field), Some(String::new()))?;
         plan.collector = Collector::Groups(Grouping::new(vec![0]));
         Ok(plan)
@@ -267,29 +300,54 @@ impl Plan {
     /// Fails unless the members of a cluster at `level` understand the request.
     #[doc(hidden)]
     pub fn require_level(&self, level: FeatureLevel) -> Result<()> {
-        self.query.level_4_feature.map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))
+        self.query
+            .level_4_feature
+            .map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))
     }
 
-    /// The plan that must run first, if the scores depend on statistics. Its merged result goes to [`Plan::with_corpus`].
+    /// The plan that must run first, if the scores depend on statistics. Its merged result goes to
+    /// [`Plan::with_corpus`].
     #[doc(hidden)]
     pub fn corpus_plan(&self) -> Option<Plan> {
         let scoring = self.needed_scoring()?;
-        (scoring.scorer.needs_corpus() && scoring.corpus.is_none()).then(|| Plan { collector: Collector::Corpus, ..self.clone() })
+        (scoring.scorer.needs_corpus() && scoring.corpus.is_none()).then(|| Plan {
+            collector: Collector::Corpus,
+            ..self.clone()
+        })
     }
 
     /// This plan, with the result of its [`Plan::corpus_plan`].
     #[doc(hidden)]
     pub fn with_corpus(&self, merged: &Partial) -> Plan {
-        let corpus = Corpus::from_counts(merged.rows.values().flat_map(|row| &row.accumulators).map(|accumulator| accumulator.count));
-        Plan { scoring: self.scoring.as_ref().map(|scoring| Scoring { corpus: Some(corpus), ..scoring.clone() }), ..self.clone() }
+        let corpus = Corpus::from_counts(
+            merged
+                .rows
+                .values()
+                .flat_map(|row| &row.accumulators)
+                .map(|accumulator| accumulator.count),
+        );
+        Plan {
+            scoring: self.scoring.as_ref().map(|scoring| Scoring {
+                corpus: Some(corpus),
+                ..scoring.clone()
+            }),
+            ..self.clone()
+        }
     }
 
     /// What to append to the client's request, so that another group parses it into this plan.
     #[doc(hidden)]
     pub fn internal_arguments(&self) -> Vec<Vec<u8>> {
-        match self.scoring.as_ref().and_then(|scoring| scoring.corpus.as_ref()) {
+        match self
+            .scoring
+            .as_ref()
+            .and_then(|scoring| scoring.corpus.as_ref())
+        {
             _ if matches!(self.collector, Collector::Corpus) => vec![COUNT_TERMS.into()],
-            Some(corpus) => vec![CORPUS.into(), corpus.counts().flat_map(u64::to_le_bytes).collect()],
+            Some(corpus) => vec![
+                CORPUS.into(),
+                corpus.counts().flat_map(u64::to_le_bytes).collect(),
+            ],
             None => Vec::new(),
         }
     }
@@ -305,22 +363,45 @@ impl Plan {
 
     /// Turns clauses into inputs and steps. A KNN query's distance becomes column 0.
     fn resolve(&mut self, mut options: Options<'_>) -> Result<()> {
-        for vector in self.query.vectors.clone().into_iter().rev().filter(|vector| vector.alias.is_some()) {
-            let name = vector.alias.clone().filter(|_| self.loads_all || self.verb == Verb::Aggregate);
+        for vector in self
+            .query
+            .vectors
+            .clone()
+            .into_iter()
+            .rev()
+            .filter(|vector| vector.alias.is_some())
+        {
+            let name = vector
+                .alias
+                .clone()
+                .filter(|_| self.loads_all || self.verb == Verb::Aggregate);
             self.add_column(Input::Distance(vector), name)?;
         }
         self.resolve_scores(&mut options)?;
-        self.payload_column = options.returns_payloads.then(|| self.add_column(Input::Payload, None)).transpose()?;
-        let Options { mut clauses, params, .. } = options;
+        self.payload_column = options
+            .returns_payloads
+            .then(|| self.add_column(Input::Payload, None))
+            .transpose()?;
+        let Options {
+            mut clauses,
+            params,
+            ..
+        } = options;
         if self.verb == Verb::Search {
             // Its options are not a pipeline: the limit applies last.
-            let limit = clauses.extract_if(.., |clause| matches!(clause, Clause::Limit(..))).last();
+            let limit = clauses
+                .extract_if(.., |clause| matches!(clause, Clause::Limit(..)))
+                .last();
             clauses.push(limit.unwrap_or(Clause::Limit(0, 10)));
         }
         self.add_steps(clauses, params)
     }
 
-    pub(super) fn add_steps<'a>(&mut self, clauses: Vec<Clause<'a>>, mut params: Params<'a>) -> Result<()> {
+    pub(super) fn add_steps<'a>(
+        &mut self,
+        clauses: Vec<Clause<'a>>,
+        mut params: Params<'a>,
+    ) -> Result<()> {
         for clause in clauses {
             let step = match clause {
                 Clause::Load(fields) => {
@@ -330,15 +411,22 @@ impl Plan {
                 Clause::Sort(keys) => Step::Sort(self.order(&mut Args::new(&keys))?),
                 Clause::Limit(offset, count) => Step::Limit { offset, count },
                 Clause::Group(keys, reducers) => Step::Group(self.grouping(&keys, reducers)?),
-                Clause::Filter(text) => Step::Row(RowStep::Filter(self.expression(text, &mut params)?)),
+                Clause::Filter(text) => {
+                    Step::Row(RowStep::Filter(self.expression(text, &mut params)?))
+                }
                 Clause::Apply(text, name) => {
                     let (expression, name) = (self.expression(text, &mut params)?, Some(name));
                     let known = self.names.iter().position(|known| *known == name);
-                    if let Some(input @ Input::AllMatches(_)) = known.filter(|_| !self.is_grouped()).map(|column| &mut self.inputs[column])
+                    if let Some(input @ Input::AllMatches(_)) = known
+                        .filter(|_| !self.is_grouped())
+                        .map(|column| &mut self.inputs[column])
                     {
                         *input = Input::Unset;
                     }
-                    Step::Row(RowStep::Apply(expression, known.map_or_else(|| self.add_column(Input::Unset, name), Ok)?))
+                    Step::Row(RowStep::Apply(
+                        expression,
+                        known.map_or_else(|| self.add_column(Input::Unset, name), Ok)?,
+                    ))
                 }
             };
             self.steps.push(step);
@@ -346,11 +434,18 @@ impl Plan {
         Ok(())
     }
 
-    /// Adds the score column if it is returned or orders the result. An index with the rules of level 3 ranks only on request.
+    /// Adds the score column if it is returned or orders the result. An index with the rules of
+    /// level 3 ranks only on request.
     fn resolve_scores(&mut self, options: &mut Options<'_>) -> Result<()> {
         let (is_search, has_words) = (self.verb == Verb::Search, !self.query.words.is_empty());
-        let is_ordered = self.query.knn.is_some() || options.clauses.iter().any(|clause| matches!(clause, Clause::Sort(_)));
-        let may_rank = self.schema.rules > FeatureLevel::V3 || options.returns_scores || options.scorer.is_some();
+        let is_ordered = self.query.knn.is_some()
+            || options
+                .clauses
+                .iter()
+                .any(|clause| matches!(clause, Clause::Sort(_)));
+        let may_rank = self.schema.rules > FeatureLevel::V3
+            || options.returns_scores
+            || options.scorer.is_some();
         let has_own_scores = self.schema.score_field.is_some() || !options.payload.is_empty();
         let is_ranked = is_search && (has_words || has_own_scores) && may_rank && !is_ordered;
         if is_ranked || options.returns_scores {
@@ -358,31 +453,48 @@ impl Plan {
             self.scoring = Some(if has_words || scoring.scorer == Scorer::Hamming {
                 scoring
             } else {
-                Scoring { scorer: Scorer::DocScore, ..scoring }
+                Scoring {
+                    scorer: Scorer::DocScore,
+                    ..scoring
+                }
             });
             let column = self.add_column(Input::Score, (!is_search).then(|| "__score".into()))?;
             self.score_column = (is_search && options.returns_scores).then_some(column);
-            self.steps.extend(is_ranked.then(|| Step::Sort(vec![(column, true)])));
+            self.steps
+                .extend(is_ranked.then(|| Step::Sort(vec![(column, true)])));
         }
         Ok(())
     }
 
     fn load(&mut self, args: &mut Args<'_>) -> Result<()> {
         if self.is_grouped() {
-            return Err(Error::syntax("LOAD cannot be applied after projectors or reducers"));
+            return Err(Error::syntax(
+                "LOAD cannot be applied after projectors or reducers",
+            ));
         }
         while !args.is_empty() && !self.omits_content {
             let field = name(args, "a field name")?;
             let field = field.strip_prefix('@').unwrap_or(&field);
-            let alias = Some(if args.keyword("AS") { name(args, "an alias")? } else { field.to_owned() });
+            let alias = Some(if args.keyword("AS") {
+                name(args, "an alias")?
+            } else {
+                field.to_owned()
+            });
             let input = match self.input(field) {
                 // FT.SEARCH returns numbers as they were written.
                 Some(Input::Number(at)) if self.verb == Verb::Search => Input::Field(at),
                 input => input.unwrap_or_else(|| self.stored(field)),
             };
             let input = match input {
-                _ if !(self.schema.is_json && self.verb == Verb::Aggregate && self.json_format == JsonFormat::All) => input,
-                Input::Field(at) | Input::Number(at) => Input::AllMatches(self.schema.fields[at].identifier.clone()),
+                _ if !(self.schema.is_json
+                    && self.verb == Verb::Aggregate
+                    && self.json_format == JsonFormat::All) =>
+                {
+                    input
+                }
+                Input::Field(at) | Input::Number(at) => {
+                    Input::AllMatches(self.schema.fields[at].identifier.clone())
+                }
                 Input::Stored(path) => Input::AllMatches(path),
                 _ => input,
             };
@@ -397,7 +509,8 @@ impl Plan {
         let mut order = Vec::new();
         while !args.is_empty() {
             let column = self.column(args.bytes("the sort field")?)?;
-            if let (Verb::Search, Some(&(Input::Tag(at) | Input::Field(at)))) = (self.verb, self.inputs.get(column))
+            if let (Verb::Search, Some(&(Input::Tag(at) | Input::Field(at)))) =
+                (self.verb, self.inputs.get(column))
                 && let field = &self.schema.fields[at]
                 && (self.schema.rules > FeatureLevel::V3 && !self.schema.is_json)
                 && (field.has("SORTABLE") && !field.has("UNF") && !field.has("CASESENSITIVE"))
@@ -411,15 +524,33 @@ impl Plan {
     }
 
     fn grouping(&mut self, keys: &[&[u8]], reducers: Vec<ReduceClause<'_>>) -> Result<Grouping> {
-        let columns = keys.iter().map(|key| self.column(key)).collect::<Result<Vec<_>>>()?;
-        let mut names =
-            Vec::from_iter(keys.iter().map(|key| Some(String::from_utf8_lossy(key.strip_prefix(b"@").unwrap_or(key)).into_owned())));
+        let columns = keys
+            .iter()
+            .map(|key| self.column(key))
+            .collect::<Result<Vec<_>>>()?;
+        let mut names = Vec::from_iter(keys.iter().map(|key| {
+            Some(String::from_utf8_lossy(key.strip_prefix(b"@").unwrap_or(key)).into_owned())
+        }));
         let mut grouping = Grouping::new(columns);
-        for ReduceClause { reducer, inputs, name } in reducers {
+        for ReduceClause {
+            reducer,
+            inputs,
+            name,
+        } in reducers
+        {
             if names.iter().flatten().any(|other| *other == name) {
-                return Err(Error::syntax(format!("Property {} specified more than once", ticked(&name))));
+                return Err(Error::syntax(format!(
+                    "Property {} specified more than once",
+                    ticked(&name)
+                )));
             }
-            grouping.add_reducer(reducer, inputs.into_iter().map(|name| self.column(name)).collect::<Result<_>>()?);
+            grouping.add_reducer(
+                reducer,
+                inputs
+                    .into_iter()
+                    .map(|name| self.column(name))
+                    .collect::<Result<_>>()?,
+            );
             names.push(Some(name));
         }
         (self.names, self.loads_all) = (names, false);
@@ -434,21 +565,40 @@ impl Plan {
     fn column(&mut self, name: &[u8]) -> Result<usize> {
         let name = String::from_utf8_lossy(name.strip_prefix(b"@").unwrap_or(name));
         let is_named = self.verb == Verb::Aggregate;
-        if let Some(column) = self.names.iter().position(|known| is_named && known.as_deref() == Some(&name)) {
+        if let Some(column) = self
+            .names
+            .iter()
+            .position(|known| is_named && known.as_deref() == Some(&name))
+        {
             return match self.inputs.get(column).filter(|_| !self.is_grouped()) {
                 Some(Input::AllMatches(path)) => {
                     let first = Input::Stored(path.clone());
-                    let known = self.inputs.iter().position(|input| matches!(input, Input::Stored(other) if other == path));
-                    known.filter(|known| self.names[*known].is_none()).map_or_else(|| self.add_column(first, None), Ok)
+                    let known = self
+                        .inputs
+                        .iter()
+                        .position(|input| matches!(input, Input::Stored(other) if other == path));
+                    known
+                        .filter(|known| self.names[*known].is_none())
+                        .map_or_else(|| self.add_column(first, None), Ok)
                 }
                 _ => Ok(column),
             };
         }
         if self.is_grouped() {
-            return Err(Error::syntax(format!("Property {} not loaded nor in pipeline", ticked(&*name))));
+            return Err(Error::syntax(format!(
+                "Property {} not loaded nor in pipeline",
+                ticked(&*name)
+            )));
         }
-        let input = self.input(&name).or_else(|| (is_named && self.loads_all).then(|| self.stored(&name)));
-        let input = input.ok_or_else(|| Error::syntax(format!("Property {} not loaded nor in schema", ticked(&*name))))?;
+        let input = self
+            .input(&name)
+            .or_else(|| (is_named && self.loads_all).then(|| self.stored(&name)));
+        let input = input.ok_or_else(|| {
+            Error::syntax(format!(
+                "Property {} not loaded nor in schema",
+                ticked(&*name)
+            ))
+        })?;
         self.add_column(input, is_named.then(|| name.into_owned()))
     }
 
@@ -457,17 +607,25 @@ impl Plan {
             self.inputs.push(input);
         }
         self.names.push(name);
-        at_most(self.names.len(), 2 * FIELDS_MAX, "columns in a query").map(|()| self.names.len() - 1)
+        at_most(self.names.len(), 2 * FIELDS_MAX, "columns in a query")
+            .map(|()| self.names.len() - 1)
     }
 
     fn input(&self, name: &str) -> Option<Input> {
-        if let Some(vector) = self.query.vectors.iter().rfind(|vector| vector.alias.as_deref() == Some(name)) {
+        if let Some(vector) = self
+            .query
+            .vectors
+            .iter()
+            .rfind(|vector| vector.alias.as_deref() == Some(name))
+        {
             return Some(Input::Distance(vector.clone()));
         }
         if self.form == Form::Hybrid && ["__score", "__combined_score"].contains(&name) {
             return Some(Input::Fused);
         }
-        let Some(position) = self.schema.position(name.as_bytes()) else { return (name == "__key").then_some(Input::Key) };
+        let Some(position) = self.schema.position(name.as_bytes()) else {
+            return (name == "__key").then_some(Input::Key);
+        };
         Some(match self.schema.fields[position].kind {
             Kind::Tag(_) if !self.schema.is_json => Input::Tag(position),
             Kind::Numeric => Input::Number(position),
@@ -477,7 +635,11 @@ impl Plan {
 
     /// A name outside the schema. In a JSON document, it must be a path.
     fn stored(&self, name: &str) -> Input {
-        if self.schema.is_json && !name.starts_with('$') { Input::Unset } else { Input::Stored(name.to_owned()) }
+        if self.schema.is_json && !name.starts_with('$') {
+            Input::Unset
+        } else {
+            Input::Stored(name.to_owned())
+        }
     }
 
     fn is_grouped(&self) -> bool {
@@ -494,7 +656,11 @@ impl Plan {
             self.row_steps.push(step.clone());
             self.steps.remove(0);
         }
-        let first = self.steps.first().is_some_and(|step| !matches!(step, Step::Limit { .. })).then(|| self.steps.remove(0));
+        let first = self
+            .steps
+            .first()
+            .is_some_and(|step| !matches!(step, Step::Limit { .. }))
+            .then(|| self.steps.remove(0));
         let rows = match self.steps.first() {
             Some(Step::Limit { count: 0, .. }) => 0,
             Some(Step::Limit { offset, count }) => offset.saturating_add(*count),

@@ -28,10 +28,19 @@ pub(super) struct Reader<'a, S> {
 }
 
 impl<S: Source> Reader<'_, S> {
-    /// Adds matches to the result and its total. Returns those left for the next slice because the others were large.
-    pub(super) fn collect(&self, matches: &RoaringBitmap, result: &mut Partial) -> Result<RoaringBitmap> {
+    /// Adds matches to the result and its total. Returns those left for the next slice because the
+    /// others were large.
+    pub(super) fn collect(
+        &self,
+        matches: &RoaringBitmap,
+        result: &mut Partial,
+    ) -> Result<RoaringBitmap> {
         let (mut key, mut bytes, mut best, mut rest) = (Vec::new(), 0, Vec::new(), matches.iter());
-        let factor = if self.plan.schema.is_json || !self.plan.markup.is_empty() { PROCESSING_FACTOR } else { 1 };
+        let factor = if self.plan.schema.is_json || !self.plan.markup.is_empty() {
+            PROCESSING_FACTOR
+        } else {
+            1
+        };
         let (mut rejected, units_before) = (0, self.source.path_units());
         let is_spent = |units_before: usize| self.source.path_units() - units_before >= SLICE_UNITS;
         while bytes < SLICE_BYTES
@@ -53,7 +62,12 @@ impl<S: Source> Reader<'_, S> {
                 }
                 Collector::Groups(by) => {
                     let stored = LazyCell::new(|| self.load(id));
-                    bytes += by.accumulate(result, |column| self.cell(id, column, || stored.as_ref()), 0, budget)?;
+                    bytes += by.accumulate(
+                        result,
+                        |column| self.cell(id, column, || stored.as_ref()),
+                        0,
+                        budget,
+                    )?;
                 }
             }
             bytes += budget.spent * SLICE_BYTES / SLICE_UNITS;
@@ -81,8 +95,14 @@ impl<S: Source> Reader<'_, S> {
         Ok(postponed)
     }
 
-    /// Runs the shard's `APPLY` and `FILTER` steps on a row, and collects it if it passes. Returns whether it did.
-    fn collect_computed(&self, mut row: Row, result: &mut Partial, budget: &mut Budget) -> Result<bool> {
+    /// Runs the shard's `APPLY` and `FILTER` steps on a row, and collects it if it passes. Returns
+    /// whether it did.
+    fn collect_computed(
+        &self,
+        mut row: Row,
+        result: &mut Partial,
+        budget: &mut Budget,
+    ) -> Result<bool> {
         let mut bytes = 0;
         for step in &self.plan.row_steps {
             if !step.run(&mut row, &mut bytes, budget)? {
@@ -106,20 +126,34 @@ impl<S: Source> Reader<'_, S> {
     }
 
     fn load(&self, id: DocId) -> Option<Stored<'_, impl Hash>> {
-        source::load(self.source, &self.plan.schema, self.index.documents[id].key())
+        source::load(
+            self.source,
+            &self.plan.schema,
+            self.index.documents[id].key(),
+        )
     }
 
     fn sort_key(&self, id: DocId, order: &Order, sort_key: &mut Vec<u8>) -> Result<()> {
         let stored = LazyCell::new(|| self.load(id));
         sort_key.clear();
-        push_sort_key(order, |column| self.cell(id, column, || stored.as_ref()), sort_key)?;
+        push_sort_key(
+            order,
+            |column| self.cell(id, column, || stored.as_ref()),
+            sort_key,
+        )?;
         sort_key.extend_from_slice(self.index.documents[id].key());
         Ok(())
     }
 
     fn row(&self, id: DocId) -> Result<Row> {
         let stored = LazyCell::new(|| self.load(id));
-        let (mut row, mut bytes) = (Row { key: self.index.documents[id].key().to_vec(), ..Row::default() }, 0);
+        let (mut row, mut bytes) = (
+            Row {
+                key: self.index.documents[id].key().to_vec(),
+                ..Row::default()
+            },
+            0,
+        );
         for column in 0..self.plan.inputs.len() {
             let cell = self.cell(id, column, || stored.as_ref())?;
             bytes += cell.bytes();
@@ -129,12 +163,21 @@ impl<S: Source> Reader<'_, S> {
         let mut add = |name: &[u8], value: &[u8]| {
             bytes += Row::field_bytes(name, value);
             let fits = check_size(bytes).is_ok();
-            row.content.extend(fits.then(|| (name.to_vec(), value.to_vec())));
+            row.content
+                .extend(fits.then(|| (name.to_vec(), value.to_vec())));
             fits
         };
         match self.plan.loads_all.then(|| stored.as_ref()).flatten() {
             Some(Stored::Hash(hash)) => hash.each(&mut add),
-            Some(json) => _ = add(b"$", &json.value("$", self.plan.json_format)?.text().unwrap_or(b"null".into())),
+            Some(json) => {
+                _ = add(
+                    b"$",
+                    &json
+                        .value("$", self.plan.json_format)?
+                        .text()
+                        .unwrap_or(b"null".into()),
+                )
+            }
             None => {}
         }
         check_size(bytes).map(|()| row)
@@ -142,16 +185,33 @@ impl<S: Source> Reader<'_, S> {
 
     /// Highlights and summarizes the returned TEXT fields.
     fn mark_up(&self, row: &mut Row) -> Result<()> {
-        let Plan { markup, schema, inputs, names, query, .. } = self.plan;
+        let Plan {
+            markup,
+            schema,
+            inputs,
+            names,
+            query,
+            ..
+        } = self.plan;
         if markup.is_empty() {
             return Ok(());
         }
-        let columns = inputs.iter().zip(names).zip(&mut row.cells).filter_map(|((input, name), cell)| match (input, name, cell) {
-            (Input::Field(field), Some(_), Cell::Bytes(text)) => Some((*field, text)),
-            _ => None,
-        });
-        let field_of = |name: &[u8]| schema.fields.iter().position(|field| field.kind == Kind::Text && field.identifier.as_bytes() == name);
-        let content = row.content.iter_mut().filter_map(|(name, text)| Some((field_of(name)?, text)));
+        let columns = inputs.iter().zip(names).zip(&mut row.cells).filter_map(
+            |((input, name), cell)| match (input, name, cell) {
+                (Input::Field(field), Some(_), Cell::Bytes(text)) => Some((*field, text)),
+                _ => None,
+            },
+        );
+        let field_of = |name: &[u8]| {
+            schema
+                .fields
+                .iter()
+                .position(|field| field.kind == Kind::Text && field.identifier.as_bytes() == name)
+        };
+        let content = row
+            .content
+            .iter_mut()
+            .filter_map(|(name, text)| Some((field_of(name)?, text)));
         // A field may be returned under many names.
         let (mut bytes, mut done) = (0, BTreeMap::<usize, &Vec<u8>>::new());
         columns.chain(content).try_for_each(|(field, text)| {
@@ -165,36 +225,56 @@ impl<S: Source> Reader<'_, S> {
         })
     }
 
-    fn cell<'a, H: Hash + 'a>(&'a self, id: DocId, column: usize, stored: impl FnOnce() -> Option<&'a Stored<'a, H>>) -> Result<Value<'a>> {
+    fn cell<'a, H: Hash + 'a>(
+        &'a self,
+        id: DocId,
+        column: usize,
+        stored: impl FnOnce() -> Option<&'a Stored<'a, H>>,
+    ) -> Result<Value<'a>> {
         let (document, fields) = (&self.index.documents[id], &self.plan.schema.fields);
         let format = match self.plan.inputs[column] {
             Input::AllMatches(_) => JsonFormat::All,
             _ if self.plan.verb == Verb::Aggregate => JsonFormat::FirstTyped,
             _ => self.plan.json_format,
         };
-        let read = |identifier: &str| stored().map_or(Ok(Cell::Missing), |stored| stored.value(identifier, format));
+        let read = |identifier: &str| {
+            stored().map_or(Ok(Cell::Missing), |stored| stored.value(identifier, format))
+        };
         let cell = match &self.plan.inputs[column] {
             Input::Key => Some(Cell::Bytes(document.key().into())),
-            Input::Tag(field) => document.value(*field).and_then(|cell| items(cell).next()).map(|value| Cell::Bytes(value.into())),
+            Input::Tag(field) => document
+                .value(*field)
+                .and_then(|cell| items(cell).next())
+                .map(|value| Cell::Bytes(value.into())),
             Input::TagList(field) => document.value(*field).map(|cell| {
                 let mut tags = Vec::new();
                 each_term(fields[*field].kind, cell, |tag| tags.push(tag.to_vec()));
                 Cell::list(tags)
             }),
-            Input::Number(field) => document.value(*field).and_then(|cell| numbers(cell).next()).map(Cell::Number),
+            Input::Number(field) => document
+                .value(*field)
+                .and_then(|cell| numbers(cell).next())
+                .map(Cell::Number),
             Input::Field(field) => return read(&fields[*field].identifier),
-            Input::Folded(field) => read(&fields[*field].identifier)?.text().map(|text| Cell::Bytes(fold_case(&text).into_owned().into())),
+            Input::Folded(field) => read(&fields[*field].identifier)?
+                .text()
+                .map(|text| Cell::Bytes(fold_case(&text).into_owned().into())),
             Input::Stored(identifier) | Input::AllMatches(identifier) => return read(identifier),
             Input::Distance(query) => query.distance(self.index, id).map(Cell::Distance),
             Input::Score => Some(Cell::Number(self.scores.get(id))),
-            Input::Payload => document.value(fields.len() + PAYLOAD_CELL).map(|payload| Cell::Bytes(payload.into())),
+            Input::Payload => document
+                .value(fields.len() + PAYLOAD_CELL)
+                .map(|payload| Cell::Bytes(payload.into())),
             Input::KeyLength => Some(Cell::Number(document.key().len() as f64)),
             Input::SimilarTerms => {
                 let mut terms = BTreeSet::new();
                 for (_, word) in self.plan.spelling.iter().flat_map(|check| &check.words) {
                     for &field in &word.fields {
                         let matcher = word.matcher(self.index, field);
-                        terms.extend(text::terms(document.value(field).unwrap_or_default()).filter(|term| matcher.matches(term)));
+                        terms.extend(
+                            text::terms(document.value(field).unwrap_or_default())
+                                .filter(|term| matcher.matches(term)),
+                        );
                     }
                 }
                 Some(Cell::list(terms))

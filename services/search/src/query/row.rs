@@ -1,6 +1,7 @@
 //! Result rows, their values and their sort keys.
 //!
-//! Groups of feature level 3 exchange these types, so their archived layout is fixed. Only variants may be added, at the end.
+//! Groups of feature level 3 exchange these types, so their archived layout is fixed. Only variants
+//! may be added, at the end.
 
 use super::group::Accumulator;
 use crate::args::{at_most, parse_number};
@@ -18,7 +19,8 @@ pub(crate) enum Cell<B> {
     Number(f64),
     Distance(f32),
     Bytes(B),
-    /// A number from an expression. As in Redis, it is shown with 12 significant digits unless it is an integer.
+    /// A number from an expression. As in Redis, it is shown with 12 significant digits unless it
+    /// is an integer.
     Computed(f64),
     /// Strings, as [`items`] reads them.
     List(B),
@@ -33,7 +35,9 @@ pub(crate) type Value<'a> = Cell<Cow<'a, [u8]>>;
 
 impl<B: From<Vec<u8>>> Cell<B> {
     pub(crate) fn computed(number: Option<f64>) -> Cell<B> {
-        number.filter(|number| !number.is_nan()).map_or(Cell::Missing, Cell::Computed)
+        number
+            .filter(|number| !number.is_nan())
+            .map_or(Cell::Missing, Cell::Computed)
     }
 
     pub(crate) fn flag(flag: bool) -> Cell<B> {
@@ -42,7 +46,9 @@ impl<B: From<Vec<u8>>> Cell<B> {
 
     pub(crate) fn list(items: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Cell<B> {
         let mut list = Vec::new();
-        items.into_iter().for_each(|item| push_cell(&mut list, Some(item.as_ref())));
+        items
+            .into_iter()
+            .for_each(|item| push_cell(&mut list, Some(item.as_ref())));
         Cell::List(list.into())
     }
 }
@@ -62,7 +68,11 @@ impl<B: AsRef<[u8]>> Cell<B> {
 
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Cell<Vec<u8>>>()
-            + if let Cell::Bytes(bytes) | Cell::List(bytes) | Cell::Digits(bytes) = self { bytes.as_ref().len() } else { 0 }
+            + if let Cell::Bytes(bytes) | Cell::List(bytes) | Cell::Digits(bytes) = self {
+                bytes.as_ref().len()
+            } else {
+                0
+            }
     }
 
     pub(crate) fn number(&self) -> Option<f64> {
@@ -86,16 +96,23 @@ impl<B: AsRef<[u8]>> Cell<B> {
         let number = match *self {
             Cell::Missing => return None,
             Cell::Bytes(ref bytes) | Cell::Digits(ref bytes) => return Some(bytes.as_ref().into()),
-            Cell::List(ref list) => return Some(Vec::from_iter(items(list.as_ref())).join(&b',').into()),
+            Cell::List(ref list) => {
+                return Some(Vec::from_iter(items(list.as_ref())).join(&b',').into());
+            }
             Cell::Distance(distance) => distance.to_string(),
-            Cell::Computed(number) if number.fract() == 0.0 && number.abs() < i64::MAX as f64 => (number as i64).to_string(),
-            Cell::Computed(number) => format_number(format!("{number:.11e}").parse().unwrap_or(number)),
+            Cell::Computed(number) if number.fract() == 0.0 && number.abs() < i64::MAX as f64 => {
+                (number as i64).to_string()
+            }
+            Cell::Computed(number) => {
+                format_number(format!("{number:.11e}").parse().unwrap_or(number))
+            }
             Cell::Number(number) => format_number(number),
         };
         Some(number.into_bytes().into())
     }
 
-    /// Appends a prefix-free encoding whose byte order is the sort order. Missing values sort last in both directions.
+    /// Appends a prefix-free encoding whose byte order is the sort order. Missing values sort last
+    /// in both directions.
     pub(crate) fn push_sort_key(&self, is_descending: bool, key: &mut Vec<u8>) {
         key.push(u8::from(matches!(self, Cell::Missing)));
         let start = key.len();
@@ -114,9 +131,15 @@ impl<B: AsRef<[u8]>> Cell<B> {
         } else if let Some(number) = self.number() {
             key.extend(ordinal(number).to_be_bytes());
             // Integers that round to the same `f64` must remain different groups.
-            if matches!(self, Cell::Computed(_) | Cell::Digits(_)) && number.abs() >= EXACT_INTEGER_MAX {
+            if matches!(self, Cell::Computed(_) | Cell::Digits(_))
+                && number.abs() >= EXACT_INTEGER_MAX
+            {
                 key.extend(
-                    self.text().iter().flat_map(|digits| digits.iter()).chain(&[0]).map(|byte| if number < 0.0 { !byte } else { *byte }),
+                    self.text()
+                        .iter()
+                        .flat_map(|digits| digits.iter())
+                        .chain(&[0])
+                        .map(|byte| if number < 0.0 { !byte } else { *byte }),
                 );
             }
         }
@@ -127,7 +150,11 @@ impl<B: AsRef<[u8]>> Cell<B> {
 }
 
 pub(crate) fn format_number(number: f64) -> String {
-    if number != 0.0 && !(1e-7..1e21).contains(&number.abs()) { format!("{number:e}") } else { (number + 0.0).to_string() }
+    if number != 0.0 && !(1e-7..1e21).contains(&number.abs()) {
+        format!("{number:e}")
+    } else {
+        (number + 0.0).to_string()
+    }
 }
 
 /// A document or a group.
@@ -148,8 +175,16 @@ impl Row {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        let content: usize = self.content.iter().map(|(name, value)| Row::field_bytes(name, value)).sum();
-        size_of::<Row>() + self.key.len() + self.cells.iter().map(Cell::bytes).sum::<usize>() + content + size_of_val(&*self.accumulators)
+        let content: usize = self
+            .content
+            .iter()
+            .map(|(name, value)| Row::field_bytes(name, value))
+            .sum();
+        size_of::<Row>()
+            + self.key.len()
+            + self.cells.iter().map(Cell::bytes).sum::<usize>()
+            + content
+            + size_of_val(&*self.accumulators)
     }
 }
 
@@ -166,6 +201,10 @@ impl Budget {
 
     pub(crate) fn spend(&mut self, units: usize) -> Result<()> {
         self.spent = self.spent.saturating_add(units);
-        at_most(self.spent, UNSLICED_UNITS_MAX, "operations in the steps of a query; simplify them or use fewer rows")
+        at_most(
+            self.spent,
+            UNSLICED_UNITS_MAX,
+            "operations in the steps of a query; simplify them or use fewer rows",
+        )
     }
 }

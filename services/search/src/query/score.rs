@@ -1,4 +1,5 @@
-//! Relevance scores. They depend only on the document and on the statistics of the whole index, never on the shard.
+//! Relevance scores. They depend only on the document and on the statistics of the whole index,
+//! never on the shard.
 
 use super::filter::Filter;
 use super::word::{Word, cell};
@@ -44,7 +45,16 @@ impl Scorer {
     pub(super) fn parse(name: &[u8], tanh_factor: Option<f64>) -> Result<Scorer> {
         let name = [name];
         let args = &mut Args::new(&name);
-        match args.one_of(&["BM25STD", "BM25", "BM25STD.TANH", "TFIDF", "TFIDF.DOCNORM", "DISMAX", "HAMMING", "DOCSCORE"]) {
+        match args.one_of(&[
+            "BM25STD",
+            "BM25",
+            "BM25STD.TANH",
+            "TFIDF",
+            "TFIDF.DOCNORM",
+            "DISMAX",
+            "HAMMING",
+            "DOCSCORE",
+        ]) {
             Some("BM25STD") => Ok(Scorer::Bm25),
             Some("BM25") => Ok(Scorer::LegacyBm25),
             Some("DISMAX") => Ok(Scorer::DisMax),
@@ -75,11 +85,17 @@ pub(super) struct Corpus {
 
 impl Corpus {
     pub(super) fn from_counts(mut counts: impl Iterator<Item = u64>) -> Corpus {
-        Corpus { documents: counts.next().unwrap_or(0), length: counts.next().unwrap_or(0), frequencies: counts.collect() }
+        Corpus {
+            documents: counts.next().unwrap_or(0),
+            length: counts.next().unwrap_or(0),
+            frequencies: counts.collect(),
+        }
     }
 
     pub(super) fn counts(&self) -> impl Iterator<Item = u64> {
-        [self.documents, self.length].into_iter().chain(self.frequencies.iter().copied())
+        [self.documents, self.length]
+            .into_iter()
+            .chain(self.frequencies.iter().copied())
     }
 }
 
@@ -101,7 +117,9 @@ impl Scores {
     }
 
     fn position(&self, id: DocId) -> usize {
-        self.0.binary_search_by_key(&id, |(id, _)| *id).expect("the document is in the batch")
+        self.0
+            .binary_search_by_key(&id, |(id, _)| *id)
+            .expect("the document is in the batch")
     }
 }
 
@@ -110,7 +128,12 @@ type Terms = Vec<(DocId, f64)>;
 
 impl Scoring {
     /// Scores documents that match `filter`.
-    pub(super) fn score(&self, index: &View<'_>, filter: &Filter, matches: &RoaringBitmap) -> Scores {
+    pub(super) fn score(
+        &self,
+        index: &View<'_>,
+        filter: &Filter,
+        matches: &RoaringBitmap,
+    ) -> Scores {
         let mut scores = Scores(matches.iter().map(|id| (id, 0.0)).collect());
         if !matches!(self.scorer, Scorer::DocScore | Scorer::Hamming) {
             for (id, term) in self.clause(index, filter, (matches, true), 1.0).1 {
@@ -121,7 +144,10 @@ impl Scoring {
         let schema = index.schema();
         for (id, score) in &mut scores.0 {
             let document = &index.documents[*id];
-            let own = schema.score_field.as_ref().and_then(|_| numbers(document.value(schema.fields.len() + SCORE_CELL)?).next());
+            let own = schema
+                .score_field
+                .as_ref()
+                .and_then(|_| numbers(document.value(schema.fields.len() + SCORE_CELL)?).next());
             let factor = clamp(own.unwrap_or(schema.score));
             *score = match self.scorer {
                 Scorer::Bm25 | Scorer::LegacyBm25 => factor * *score,
@@ -132,7 +158,13 @@ impl Scoring {
                 Scorer::DocScore => factor,
                 Scorer::Hamming => match document.value(schema.fields.len() + PAYLOAD_CELL) {
                     Some(own) if own.len() == self.payload.len() && !own.is_empty() => {
-                        1.0 / (1.0 + f64::from(own.iter().zip(&self.payload).map(|(a, b)| (a ^ b).count_ones()).sum::<u32>()))
+                        1.0 / (1.0
+                            + f64::from(
+                                own.iter()
+                                    .zip(&self.payload)
+                                    .map(|(a, b)| (a ^ b).count_ones())
+                                    .sum::<u32>(),
+                            ))
                     }
                     _ => 0.0,
                 },
@@ -141,13 +173,32 @@ impl Scoring {
         scores
     }
 
-    /// The matches of a clause among `ids`, and their terms. Every clause is tested at most once, and not at all if `all_match`.
-    fn clause(&self, index: &View<'_>, filter: &Filter, (ids, all_match): (&RoaringBitmap, bool), weight: f64) -> (RoaringBitmap, Terms) {
+    /// The matches of a clause among `ids`, and their terms. Every clause is tested at most once,
+    /// and not at all if `all_match`.
+    fn clause(
+        &self,
+        index: &View<'_>,
+        filter: &Filter,
+        (ids, all_match): (&RoaringBitmap, bool),
+        weight: f64,
+    ) -> (RoaringBitmap, Terms) {
         let (mut matches, mut terms) = (RoaringBitmap::new(), Terms::new());
         match filter {
             _ if ids.is_empty() => {}
-            Filter::Weighted(factor, part) => return self.clause(index, part, (ids, all_match), clamp(weight * clamp(*factor))),
-            Filter::Optional(part) => return (ids.clone(), self.clause(index, part, (ids, false), weight).1),
+            Filter::Weighted(factor, part) => {
+                return self.clause(
+                    index,
+                    part,
+                    (ids, all_match),
+                    clamp(weight * clamp(*factor)),
+                );
+            }
+            Filter::Optional(part) => {
+                return (
+                    ids.clone(),
+                    self.clause(index, part, (ids, false), weight).1,
+                );
+            }
             Filter::And(parts) => {
                 matches = ids.clone();
                 for part in parts {
@@ -158,10 +209,17 @@ impl Scoring {
                 terms.retain(|(id, _)| all_match || matches.contains(*id));
             }
             Filter::Or(parts) => {
-                for part in parts.iter().filter(|part| !all_match || !matches!(part, Filter::Tag(..))) {
+                for part in parts
+                    .iter()
+                    .filter(|part| !all_match || !matches!(part, Filter::Tag(..)))
+                {
                     let (found, more) = self.clause(index, part, (ids, false), weight);
                     matches |= found;
-                    terms.extend(if self.scorer == Scorer::DisMax { combine(more, |a, b| a + b) } else { more });
+                    terms.extend(if self.scorer == Scorer::DisMax {
+                        combine(more, |a, b| a + b)
+                    } else {
+                        more
+                    });
                 }
                 if self.scorer == Scorer::DisMax {
                     terms = combine(terms, f64::max);
@@ -169,7 +227,11 @@ impl Scoring {
                 matches = if all_match { ids.clone() } else { matches };
             }
             _ => {
-                matches = if all_match { ids.clone() } else { filter.select(index, ids) };
+                matches = if all_match {
+                    ids.clone()
+                } else {
+                    filter.select(index, ids)
+                };
                 if let Filter::Word(word) = filter {
                     self.add_word(index, word, &matches, weight, &mut terms);
                 }
@@ -178,27 +240,55 @@ impl Scoring {
         (matches, terms)
     }
 
-    fn add_word(&self, index: &Index, word: &Word, ids: &RoaringBitmap, weight: f64, terms: &mut Terms) {
-        let Some(slot) = word.slot.filter(|_| !ids.is_empty()) else { return };
+    fn add_word(
+        &self,
+        index: &Index,
+        word: &Word,
+        ids: &RoaringBitmap,
+        weight: f64,
+        terms: &mut Terms,
+    ) {
+        let Some(slot) = word.slot.filter(|_| !ids.is_empty()) else {
+            return;
+        };
         let corpus = self.corpus.as_ref();
-        let [documents, length] = corpus.map_or([0, 0], |corpus| [corpus.documents, corpus.length]).map(|count| count.max(1) as f64);
+        let [documents, length] = corpus
+            .map_or([0, 0], |corpus| [corpus.documents, corpus.length])
+            .map(|count| count.max(1) as f64);
         // Documents may have changed since they were counted.
-        let with_word = (corpus.and_then(|corpus| corpus.frequencies.get(slot)).map_or(0.0, |count| *count as f64)).clamp(1.0, documents);
+        let with_word = (corpus
+            .and_then(|corpus| corpus.frequencies.get(slot))
+            .map_or(0.0, |count| *count as f64))
+        .clamp(1.0, documents);
         let idf = match self.scorer {
-            Scorer::Bm25 | Scorer::Bm25Tanh(_) => ((documents - with_word + 0.5) / (with_word + 0.5)).ln_1p(),
+            Scorer::Bm25 | Scorer::Bm25Tanh(_) => {
+                ((documents - with_word + 0.5) / (with_word + 0.5)).ln_1p()
+            }
             Scorer::DisMax => 1.0,
             _ => (1.0 + documents / with_word).log2(),
         };
-        let matchers: Vec<_> = word.fields.iter().map(|field| (*field, word.matcher(index, *field))).collect();
-        let counters: Vec<_> = matchers.iter().map(|(field, matcher)| (*field, matcher.counter())).collect();
+        let matchers: Vec<_> = word
+            .fields
+            .iter()
+            .map(|field| (*field, word.matcher(index, *field)))
+            .collect();
+        let counters: Vec<_> = matchers
+            .iter()
+            .map(|(field, matcher)| (*field, matcher.counter()))
+            .collect();
         for id in ids {
-            let weighted =
-                counters.iter().map(|(field, count)| clamp(index.schema().fields[*field].weight) * count(cell(index, id, *field)) as f64);
+            let weighted = counters.iter().map(|(field, count)| {
+                clamp(index.schema().fields[*field].weight) * count(cell(index, id, *field)) as f64
+            });
             let frequency: f64 = weighted.sum();
             let relative_length = f64::from(index.documents[id].length) * documents / length;
             let term = match self.scorer {
-                Scorer::Bm25 | Scorer::Bm25Tanh(_) => frequency * (K1 + 1.0) / (frequency + K1 * (1.0 - B + B * relative_length)),
-                Scorer::LegacyBm25 => frequency / (frequency + LEGACY_K1 / 2.0 * (1.0 + length / documents)),
+                Scorer::Bm25 | Scorer::Bm25Tanh(_) => {
+                    frequency * (K1 + 1.0) / (frequency + K1 * (1.0 - B + B * relative_length))
+                }
+                Scorer::LegacyBm25 => {
+                    frequency / (frequency + LEGACY_K1 / 2.0 * (1.0 + length / documents))
+                }
                 _ => frequency,
             };
             terms.push((id, weight * idf * term));
@@ -215,7 +305,15 @@ impl Scoring {
 /// Leaves one term per document.
 fn combine(mut terms: Terms, operator: fn(f64, f64) -> f64) -> Terms {
     terms.sort_by_key(|(id, _)| *id);
-    terms.chunk_by(|a, b| a.0 == b.0).map(|same| (same[0].0, same.iter().map(|(_, term)| *term).fold(0.0, operator))).collect()
+    terms
+        .chunk_by(|a, b| a.0 == b.0)
+        .map(|same| {
+            (
+                same[0].0,
+                same.iter().map(|(_, term)| *term).fold(0.0, operator),
+            )
+        })
+        .collect()
 }
 
 fn clamp(weight: f64) -> f64 {
@@ -223,8 +321,19 @@ fn clamp(weight: f64) -> f64 {
 }
 
 fn highest_frequency(index: &Index, id: DocId) -> usize {
-    let fields = index.schema().fields.iter().enumerate().filter(|(_, field)| field.kind == Kind::Text && !field.has("NOINDEX"));
-    let mut terms: Vec<&[u8]> = fields.flat_map(|(field, _)| text::terms(cell(index, id, field))).collect();
+    let fields = index
+        .schema()
+        .fields
+        .iter()
+        .enumerate()
+        .filter(|(_, field)| field.kind == Kind::Text && !field.has("NOINDEX"));
+    let mut terms: Vec<&[u8]> = fields
+        .flat_map(|(field, _)| text::terms(cell(index, id, field)))
+        .collect();
     terms.sort_unstable();
-    terms.chunk_by(|a, b| a == b).map(<[_]>::len).max().unwrap_or(0)
+    terms
+        .chunk_by(|a, b| a == b)
+        .map(<[_]>::len)
+        .max()
+        .unwrap_or(0)
 }

@@ -2,11 +2,24 @@
 
 use super::*;
 
-const FIELD: &str = "v VECTOR HNSW 10 M 4 EF_CONSTRUCTION 40 TYPE FLOAT32 DIM 12 DISTANCE_METRIC L2";
+const FIELD: &str =
+    "v VECTOR HNSW 10 M 4 EF_CONSTRUCTION 40 TYPE FLOAT32 DIM 12 DISTANCE_METRIC L2";
 
 fn built(count: usize, rng: &mut Rng) -> Fixture {
     let (mut fixture, common) = (Fixture::new(FIELD), rng.vector());
-    (0..count).for_each(|key| fixture.put(&key.to_string(), &[("v", &blob(&if key % 50 == 0 { common.clone() } else { rng.vector() }))]));
+    (0..count).for_each(|key| {
+        fixture.put(
+            &key.to_string(),
+            &[(
+                "v",
+                &blob(&if key % 50 == 0 {
+                    common.clone()
+                } else {
+                    rng.vector()
+                }),
+            )],
+        )
+    });
     fixture.settle();
     fixture
 }
@@ -24,8 +37,13 @@ fn save(index: &Index) -> Vec<Vec<u8>> {
 fn restart(fixture: &mut Fixture, blocks: &[Vec<u8>]) -> u64 {
     fixture.index = Index::new(fixture.index.schema().clone(), 2);
     fixture.index.begin_restore();
-    while !fixture.index.catch_up(&fixture.hashes, &mut fixture.running) {}
-    let is_whole = blocks.iter().all(|block| fixture.index.restore_block(block));
+    while !fixture
+        .index
+        .catch_up(&fixture.hashes, &mut fixture.running)
+    {}
+    let is_whole = blocks
+        .iter()
+        .all(|block| fixture.index.restore_block(block));
     fixture.index.end_restore(is_whole);
     fixture.index.stats(None).stats.pending_vectors
 }
@@ -36,7 +54,10 @@ fn only_what_changed_is_linked_again() {
     let mut fixture = built(1000, &mut rng);
     let blocks = save(&fixture.index);
     assert_eq!(restart(&mut fixture, &blocks), 0);
-    assert_eq!(save(&fixture.index).concat().len() / 1000, blocks.concat().len() / 1000);
+    assert_eq!(
+        save(&fixture.index).concat().len() / 1000,
+        blocks.concat().len() / 1000
+    );
     (0..30).for_each(|key| fixture.put(&key.to_string(), &[]));
     (985..1015).for_each(|key| fixture.put(&key.to_string(), &[("v", &blob(&rng.vector()))]));
     assert!((30..150).contains(&restart(&mut fixture, &blocks)));
@@ -63,7 +84,12 @@ fn damaged_blocks_never_panic() {
         restart(&mut fixture, &damaged);
         fixture.put("0", &[("v", &blob(&rng.vector()))]);
         fixture.settle();
-        assert_eq!(fixture.keys("*=>[KNN 3 @v $v EF_RUNTIME 1]", &rng.vector()).len(), 3);
+        assert_eq!(
+            fixture
+                .keys("*=>[KNN 3 @v $v EF_RUNTIME 1]", &rng.vector())
+                .len(),
+            3
+        );
     }
 }
 

@@ -2,15 +2,52 @@
 
 use super::*;
 
-const FIELDS: &str = "title TEXT WEIGHT 5 body TEXT code TEXT NOSTEM INDEXEMPTY tag TAG INDEXEMPTY hidden TEXT NOINDEX SORTABLE";
+const FIELDS: &str = "title TEXT WEIGHT 5 body TEXT code TEXT NOSTEM INDEXEMPTY tag TAG INDEXEMPTY \
+    hidden TEXT NOINDEX SORTABLE";
 
 fn library(level: FeatureLevel) -> Fixture {
-    let fields = if level == FeatureLevel::V3 { "title TEXT WEIGHT 5 body TEXT code TEXT tag TAG" } else { FIELDS };
-    let mut library = Fixture::of(Schema::parse_at(level, &words(&format!("i SCHEMA {fields}"))).unwrap());
-    library.put("a", &[("title", b"Wool socks"), ("body", b"Warm socks that fit inside most shoes"), ("tag", b"Winter"), ("hidden", b"b")]);
-    library.put("b", &[("title", b"Running shoes"), ("body", b"Light shoes for the road"), ("code", b"runs"), ("hidden", b"C")]);
-    library.put("c", &[("title", b"A road map"), ("body", b"Run the light test, e-mail results"), ("code", b""), ("tag", b"")]);
-    library.put("d", &[("body", "東京タワー café".as_bytes()), ("tag", b"summer,late winter"), ("hidden", b"a")]);
+    let fields = if level == FeatureLevel::V3 {
+        "title TEXT WEIGHT 5 body TEXT code TEXT tag TAG"
+    } else {
+        FIELDS
+    };
+    let mut library =
+        Fixture::of(Schema::parse_at(level, &words(&format!("i SCHEMA {fields}"))).unwrap());
+    library.put(
+        "a",
+        &[
+            ("title", b"Wool socks"),
+            ("body", b"Warm socks that fit inside most shoes"),
+            ("tag", b"Winter"),
+            ("hidden", b"b"),
+        ],
+    );
+    library.put(
+        "b",
+        &[
+            ("title", b"Running shoes"),
+            ("body", b"Light shoes for the road"),
+            ("code", b"runs"),
+            ("hidden", b"C"),
+        ],
+    );
+    library.put(
+        "c",
+        &[
+            ("title", b"A road map"),
+            ("body", b"Run the light test, e-mail results"),
+            ("code", b""),
+            ("tag", b""),
+        ],
+    );
+    library.put(
+        "d",
+        &[
+            ("body", "東京タワー café".as_bytes()),
+            ("tag", b"summer,late winter"),
+            ("hidden", b"a"),
+        ],
+    );
     library
 }
 
@@ -34,7 +71,11 @@ const QUERIES: &[(&str, &str, &str)] = &[
     ("shoes", "INKEYS 2 a z", "1 a"),
     ("%wol%", "", "1 a"),
     ("%%Cafés%%", "", "1 d"),
-    ("%cafés!%", "", "ERR Syntax error at offset 7 near '!%': expected '%'"),
+    (
+        "%cafés!%",
+        "",
+        "ERR Syntax error at offset 7 near '!%': expected '%'",
+    ),
     ("*ocks", "", "1 a"),
     ("*nni*", "", "1 b"),
     ("*e-mai*", "", "1 c"),
@@ -57,7 +98,11 @@ const QUERIES: &[(&str, &str, &str)] = &[
     ("@body:(road light)=>{$slop: 1}", "", "1 b"),
     ("@body:(road (light | dark))=>{$inorder: true}", "", "0"),
     ("socks socks", "SLOP 1", "1 a"),
-    ("@body:(light road) @tag:{\"\"} | @body:(light road) @title:run*", "SLOP 0", "0"),
+    (
+        "@body:(light road) @tag:{\"\"} | @body:(light road) @title:run*",
+        "SLOP 0",
+        "0",
+    ),
     ("(road light) -@tag:{x}", "INORDER", "1 c"),
     ("map map", "SLOP 9", "0"),
     ("@title:road light", "", "1 c"),
@@ -68,28 +113,62 @@ const QUERIES: &[(&str, &str, &str)] = &[
 ];
 
 const MARKUP: &[(&str, &str, &str)] = &[
-    ("sock -x", "RETURN 2 title tag HIGHLIGHT", "1 a title=Wool <b>socks</b> tag=Winter"),
-    ("run @code:runs", "HIGHLIGHT FIELDS 1 title TAGS [ ]", "1 b body=Light shoes for the road code=runs hidden=C title=[Running] shoes"),
-    ("@body:(warm | sho*) wool", "RETURN 1 body SUMMARIZE LEN 2 HIGHLIGHT", "1 a body=<b>Warm</b> socks... most <b>shoes</b>... "),
-    ("warm most shoes", "RETURN 2 title body SUMMARIZE FRAGS 1 LEN 3 SEPARATOR |", "1 a title=Wool socks| body=inside most shoes|"),
+    (
+        "sock -x",
+        "RETURN 2 title tag HIGHLIGHT",
+        "1 a title=Wool <b>socks</b> tag=Winter",
+    ),
+    (
+        "run @code:runs",
+        "HIGHLIGHT FIELDS 1 title TAGS [ ]",
+        "1 b body=Light shoes for the road code=runs hidden=C title=[Running] shoes",
+    ),
+    (
+        "@body:(warm | sho*) wool",
+        "RETURN 1 body SUMMARIZE LEN 2 HIGHLIGHT",
+        "1 a body=<b>Warm</b> socks... most <b>shoes</b>... ",
+    ),
+    (
+        "warm most shoes",
+        "RETURN 2 title body SUMMARIZE FRAGS 1 LEN 3 SEPARATOR |",
+        "1 a title=Wool socks| body=inside most shoes|",
+    ),
 ];
 
 #[test]
 fn queries_match_and_rank() {
     let library = library(FeatureLevel::V4);
     for (query, options, expected) in QUERIES {
-        assert_eq!(library.show(Verb::Search, query, &format!("NOCONTENT {options}")), *expected, "{query} {options}");
+        assert_eq!(
+            library.show(Verb::Search, query, &format!("NOCONTENT {options}")),
+            *expected,
+            "{query} {options}"
+        );
     }
     for (query, options, expected) in MARKUP {
-        assert_eq!(library.show(Verb::Search, query, options), *expected, "{query} {options}");
+        assert_eq!(
+            library.show(Verb::Search, query, options),
+            *expected,
+            "{query} {options}"
+        );
     }
 }
 
 #[test]
 fn a_stop_word_in_a_parameter_does_not_widen_the_query() {
     let library = library(FeatureLevel::V4);
-    let plan = Plan::parse(library.index.schema().clone(), Verb::Search, &[b"shoes $word", b"PARAMS", b"2", b"word", b"the"]);
-    assert_eq!(library.run(&Arc::new(plan.unwrap()), &[&[0, 1]]).unwrap().total, 0);
+    let plan = Plan::parse(
+        library.index.schema().clone(),
+        Verb::Search,
+        &[b"shoes $word", b"PARAMS", b"2", b"word", b"the"],
+    );
+    assert_eq!(
+        library
+            .run(&Arc::new(plan.unwrap()), &[&[0, 1]])
+            .unwrap()
+            .total,
+        0
+    );
 }
 
 #[test]
@@ -106,23 +185,46 @@ fn level_3_indexes_keep_their_rules_and_order() {
         ("\"shoes road\"", "", "0"),
         ("東京", "", "0"),
     ] {
-        assert_eq!(library.show(Verb::Search, query, &format!("NOCONTENT {options}")), expected, "{query}");
+        assert_eq!(
+            library.show(Verb::Search, query, &format!("NOCONTENT {options}")),
+            expected,
+            "{query}"
+        );
     }
 }
 
 fn scores(fixture: &Fixture, query: &str, options: &str, groups: &[&[u8]]) -> Vec<(Vec<u8>, f64)> {
-    let plan = fixture.plan(Verb::Search, query, &format!("WITHSCORES LIMIT 0 1000 {options}"), &[]).unwrap();
-    let records = fixture.merge(&plan, groups).unwrap().into_page(&plan).unwrap().records;
-    records.into_iter().map(|record| (record.key, record.score.unwrap())).collect()
+    let plan = fixture
+        .plan(
+            Verb::Search,
+            query,
+            &format!("WITHSCORES LIMIT 0 1000 {options}"),
+            &[],
+        )
+        .unwrap();
+    let records = fixture
+        .merge(&plan, groups)
+        .unwrap()
+        .into_page(&plan)
+        .unwrap()
+        .records;
+    records
+        .into_iter()
+        .map(|record| (record.key, record.score.unwrap()))
+        .collect()
 }
 
 #[test]
 fn scores_follow_their_formulas() {
-    let mut fixture = Fixture::of(Schema::parse(&words("i SCORE 0.5 SCHEMA t TEXT WEIGHT 3 u TEXT")).unwrap());
+    let mut fixture =
+        Fixture::of(Schema::parse(&words("i SCORE 0.5 SCHEMA t TEXT WEIGHT 3 u TEXT")).unwrap());
     fixture.put("a", &[("t", b"cat"), ("u", b"cats cats cats dog")]);
     fixture.put("b", &[("u", b"the dog")]);
     fixture.put("c", &[("u", b"bird dog bee")]);
-    let (bm25, tf_idf) = ((1.0_f64 + 2.5 / 1.5).ln() * 6.0 * 2.2 / (6.0 + 1.2 * (0.25 + 0.75 * 5.0 / 3.0)), 6.0 * 4_f64.log2());
+    let (bm25, tf_idf) = (
+        (1.0_f64 + 2.5 / 1.5).ln() * 6.0 * 2.2 / (6.0 + 1.2 * (0.25 + 0.75 * 5.0 / 3.0)),
+        6.0 * 4_f64.log2(),
+    );
     for (scorer, expected) in [
         ("BM25STD", bm25 / 2.0),
         ("BM25STD.TANH", (bm25 / 8.0).tanh()),
@@ -130,32 +232,55 @@ fn scores_follow_their_formulas() {
         ("TFIDF.DOCNORM", tf_idf / 5.0 / 2.0),
         ("DOCSCORE", 0.5),
     ] {
-        let score = scores(&fixture, "cat -bird", &format!("SCORER {scorer}"), &[&[0], &[1]])[0].1;
-        assert!((score - expected).abs() < 1e-12, "{scorer}: {score} instead of {expected}");
+        let score = scores(
+            &fixture,
+            "cat -bird",
+            &format!("SCORER {scorer}"),
+            &[&[0], &[1]],
+        )[0]
+        .1;
+        assert!(
+            (score - expected).abs() < 1e-12,
+            "{scorer}: {score} instead of {expected}"
+        );
     }
 }
 
 #[test]
 fn scores_depend_on_neither_shards_nor_unreadable_documents() {
-    const WORDS: [&str; 8] = ["run", "runs", "running", "red", "reed", "green", "the", "blue"];
+    const WORDS: [&str; 8] = [
+        "run", "runs", "running", "red", "reed", "green", "the", "blue",
+    ];
     let (mut all, mut readable, mut rng) = (Fixture::new(FIELDS), Fixture::new(FIELDS), Rng(8));
     let empty_bytes = all.index.bytes();
     for key in (0..400).map(|number| (number % 300).to_string()) {
-        let [title, body] = [3, 12].map(|most| Vec::from_iter((0..rng.below(most)).map(|_| WORDS[rng.below(WORDS.len())])).join(" "));
+        let [title, body] = [3, 12].map(|most| {
+            Vec::from_iter((0..rng.below(most)).map(|_| WORDS[rng.below(WORDS.len())])).join(" ")
+        });
         let fields = [("title", title.as_bytes()), ("body", body.as_bytes())];
         all.put(&key, &fields);
         readable.put(&key, &fields[..if key.starts_with('1') { 2 } else { 0 }]);
     }
     for query in ["run", "@title:red | (gre* ~blue)", "%red% | \"green blue\""] {
         all.readable = None;
-        assert_eq!(scores(&all, query, "", &[&[0, 1]]), scores(&all, query, "", &[&[1], &[0]]), "{query}");
+        assert_eq!(
+            scores(&all, query, "", &[&[0, 1]]),
+            scores(&all, query, "", &[&[1], &[0]]),
+            "{query}"
+        );
         all.readable = Some(Arc::new(|key| key.starts_with(b"1")));
         let expected = scores(&readable, query, "", &[&[0, 1]]);
-        assert!(expected.len() > 5 && expected.is_sorted_by(|a, b| a.1 >= b.1), "{query}");
+        assert!(
+            expected.len() > 5 && expected.is_sorted_by(|a, b| a.1 >= b.1),
+            "{query}"
+        );
         assert_eq!(scores(&all, query, "", &[&[0, 1]]), expected, "{query}");
     }
     (0..300).for_each(|key| all.put(&key.to_string(), &[]));
-    assert_eq!((all.index.bytes(), all.index.documents.total_length()), (empty_bytes, 0));
+    assert_eq!(
+        (all.index.bytes(), all.index.documents.total_length()),
+        (empty_bytes, 0)
+    );
 }
 
 #[test]
@@ -164,8 +289,15 @@ fn mutated_text_queries_never_panic() {
     let requests = [QUERIES, MARKUP].concat();
     for _ in 0..5000 {
         let [a, b, c, d] = [(); 4].map(|()| requests[rng.below(requests.len())]);
-        let (query, options) = (splice(&mut rng, a.0.as_bytes(), b.0.as_bytes()), splice(&mut rng, &words(c.1), &words(d.1)).join(&b' '));
-        let reply = library.show(Verb::Search, &String::from_utf8_lossy(&query), &String::from_utf8_lossy(&options));
+        let (query, options) = (
+            splice(&mut rng, a.0.as_bytes(), b.0.as_bytes()),
+            splice(&mut rng, &words(c.1), &words(d.1)).join(&b' '),
+        );
+        let reply = library.show(
+            Verb::Search,
+            &String::from_utf8_lossy(&query),
+            &String::from_utf8_lossy(&options),
+        );
         answered += usize::from(!reply.starts_with("ERR"));
     }
     assert!(answered > 1000, "{answered}");
@@ -174,29 +306,63 @@ fn mutated_text_queries_never_panic() {
 #[test]
 fn unordered_proximity_agrees_with_brute_force() {
     fn fits(window: &[&str], used: u32, positions: &[[&str; 2]]) -> bool {
-        let [first, rest @ ..] = positions else { return true };
-        (0..window.len()).any(|at| used >> at & 1 == 0 && first.contains(&window[at]) && fits(window, used | 1 << at, rest))
+        let [first, rest @ ..] = positions else {
+            return true;
+        };
+        (0..window.len()).any(|at| {
+            used >> at & 1 == 0 && first.contains(&window[at]) && fits(window, used | 1 << at, rest)
+        })
     }
     let (mut fixture, mut rng) = (Fixture::new("t TEXT"), Rng(14));
     for _ in 0..1500 {
         let mut word = || ["w", "x", "y", "z"][rng.below(4)];
         let (text, positions) = ([(); 7].map(|()| word()), [(); 4].map(|()| [word(), word()]));
-        let (slop, query) = (rng.below(2), positions.map(|[a, b]| format!("({a}|{b})")).join(" "));
+        let (slop, query) = (
+            rng.below(2),
+            positions.map(|[a, b]| format!("({a}|{b})")).join(" "),
+        );
         fixture.put("a", &[("t", text.join(" ").as_bytes())]);
-        let expected = usize::from(text.windows(4 + slop).any(|window| fits(window, 0, &positions)));
-        assert_eq!(fixture.show(Verb::Search, &query, &format!("LIMIT 0 0 SLOP {slop}")), expected.to_string(), "{text:?} {query} {slop}");
+        let expected = usize::from(
+            text.windows(4 + slop)
+                .any(|window| fits(window, 0, &positions)),
+        );
+        assert_eq!(
+            fixture.show(Verb::Search, &query, &format!("LIMIT 0 0 SLOP {slop}")),
+            expected.to_string(),
+            "{text:?} {query} {slop}"
+        );
     }
 }
 
 #[test]
 fn long_text_follows_changes_and_limits_patterns() {
-    let (mut fixture, long) = (Fixture::new("t TEXT n NUMERIC"), "some words ".repeat(20_000));
+    let (mut fixture, long) = (
+        Fixture::new("t TEXT n NUMERIC"),
+        "some words ".repeat(20_000),
+    );
     for (last, n) in [("red", "1"), ("red", "2"), ("tan", "2")] {
-        fixture.put("a", &[("t", format!("{long}{last}").as_bytes()), ("n", n.as_bytes())]);
-        assert_eq!(fixture.show(Verb::Search, &format!("\"words {last}\" @n=={n}"), "NOCONTENT"), "1 a");
+        fixture.put(
+            "a",
+            &[
+                ("t", format!("{long}{last}").as_bytes()),
+                ("n", n.as_bytes()),
+            ],
+        );
+        assert_eq!(
+            fixture.show(
+                Verb::Search,
+                &format!("\"words {last}\" @n=={n}"),
+                "NOCONTENT"
+            ),
+            "1 a"
+        );
         assert_eq!(fixture.index.documents.total_length(), 40_001);
     }
     assert_eq!(fixture.show(Verb::Search, "red", "NOCONTENT"), "0");
     let fuzzy = vec![format!("%{}%", "x".repeat(100)); 32].join("|");
-    assert!(fixture.show(Verb::Search, &format!("tan ~({fuzzy})"), "").starts_with("TOOLARGE"));
+    assert!(
+        fixture
+            .show(Verb::Search, &format!("tan ~({fuzzy})"), "")
+            .starts_with("TOOLARGE")
+    );
 }

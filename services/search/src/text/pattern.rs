@@ -1,4 +1,5 @@
-//! Patterns that select terms: prefixes, suffixes, infixes, wildcards and edit distances. Matching is linear in the term's length.
+//! Patterns that select terms: prefixes, suffixes, infixes, wildcards and edit distances. Matching
+//! is linear in the term's length.
 
 use crate::args::at_most;
 use crate::limits::PATTERN_BYTES_MAX;
@@ -26,21 +27,35 @@ impl Pattern {
 
     pub(crate) fn fuzzy(word: &[u8], distance: usize) -> Result<Pattern> {
         at_most(word.len(), PATTERN_BYTES_MAX, "bytes in a fuzzy word")?;
-        Ok(Pattern::Fuzzy(String::from_utf8_lossy(word).chars().collect(), distance))
+        Ok(Pattern::Fuzzy(
+            String::from_utf8_lossy(word).chars().collect(),
+            distance,
+        ))
     }
 
     /// `*` matches any characters, `?` matches one, and a backslash escapes the next.
     pub(crate) fn wildcard(text: &[u8]) -> Result<Pattern> {
         at_most(text.len(), PATTERN_BYTES_MAX, "bytes in a wildcard pattern")?;
-        let mut automaton = Box::new(Wildcard { text: text.into(), advances: [0; 256], stays: [0; 256], accepting: 1 });
+        let mut automaton = Box::new(Wildcard {
+            text: text.into(),
+            advances: [0; 256],
+            stays: [0; 256],
+            accepting: 1,
+        });
         let mut bytes = text.iter().copied();
         while let Some(byte) = bytes.next() {
             let state = automaton.accepting;
             match byte {
-                b'*' => automaton.stays.iter_mut().for_each(|states| *states |= state),
+                b'*' => automaton
+                    .stays
+                    .iter_mut()
+                    .for_each(|states| *states |= state),
                 b'?' => {
-                    (0..0x80).chain(0xc0..0x100).for_each(|leading| automaton.advances[leading] |= state);
-                    (0x80..0xc0).for_each(|continuation| automaton.stays[continuation] |= state << 1);
+                    (0..0x80)
+                        .chain(0xc0..0x100)
+                        .for_each(|leading| automaton.advances[leading] |= state);
+                    (0x80..0xc0)
+                        .for_each(|continuation| automaton.stays[continuation] |= state << 1);
                 }
                 b'\\' => automaton.advances[usize::from(bytes.next().unwrap_or(byte))] |= state,
                 _ => automaton.advances[usize::from(byte)] |= state,
@@ -52,7 +67,11 @@ impl Pattern {
 
     /// What every matching term starts with.
     pub(crate) fn prefix(&self) -> &[u8] {
-        if let Pattern::Prefix(prefix) = self { prefix } else { &[] }
+        if let Pattern::Prefix(prefix) = self {
+            prefix
+        } else {
+            &[]
+        }
     }
 
     pub(crate) fn matches(&self, term: &[u8]) -> bool {
@@ -67,13 +86,21 @@ impl Pattern {
 
     /// The work units of testing a short term.
     pub(crate) fn cost(&self) -> usize {
-        if let Pattern::Fuzzy(word, _) = self { 2 + word.len().min(24) / 4 } else { 1 }
+        if let Pattern::Fuzzy(word, _) = self {
+            2 + word.len().min(24) / 4
+        } else {
+            1
+        }
     }
 }
 
-/// Whether the Levenshtein distance is at most `max`. Only the cells within `max` of the diagonal can be that low.
+/// Whether the Levenshtein distance is at most `max`. Only the cells within `max` of the diagonal
+/// can be that low.
 fn is_within_edits(word: &[char], term: &[u8], max: usize) -> bool {
-    let Some(term) = Some(term).filter(|term| term.len() <= 4 * (word.len() + max)).and_then(|term| str::from_utf8(term).ok()) else {
+    let Some(term) = Some(term)
+        .filter(|term| term.len() <= 4 * (word.len() + max))
+        .and_then(|term| str::from_utf8(term).ok())
+    else {
         return false;
     };
     if term.chars().count().abs_diff(word.len()) > max {
@@ -89,14 +116,18 @@ fn is_within_edits(word: &[char], term: &[u8], max: usize) -> bool {
             diagonal = row[column];
             row[column] = substituted.min(diagonal + 1).min(row[column - 1] + 1);
         }
-        if row[first..=last].iter().all(|edits| usize::from(*edits) > max) {
+        if row[first..=last]
+            .iter()
+            .all(|edits| usize::from(*edits) > max)
+        {
             return false;
         }
     }
     usize::from(row[word.len()]) <= max
 }
 
-/// A bit-parallel automaton. Bit `n` is the state in which `n` positions of the pattern have matched.
+/// A bit-parallel automaton. Bit `n` is the state in which `n` positions of the pattern have
+/// matched.
 #[derive(Clone, Debug)]
 pub(crate) struct Wildcard {
     pub(crate) text: Vec<u8>,
@@ -111,7 +142,9 @@ const _: () = assert!(PATTERN_BYTES_MAX < u128::BITS as usize);
 
 impl Wildcard {
     fn matches(&self, term: &[u8]) -> bool {
-        let step = |states: u128, byte: usize| ((states & self.advances[byte]) << 1) | (states & self.stays[byte]);
+        let step = |states: u128, byte: usize| {
+            ((states & self.advances[byte]) << 1) | (states & self.stays[byte])
+        };
         term.iter().map(|byte| usize::from(*byte)).fold(1, step) & self.accepting != 0
     }
 }
@@ -123,22 +156,34 @@ mod tests {
 
     fn matches_slowly(pattern: &[char], term: &[char]) -> bool {
         match (pattern, term) {
-            (['*', rest @ ..], _) => (0..=term.len()).any(|skipped| matches_slowly(rest, &term[skipped..])),
-            ([expected, pattern @ ..], [actual, term @ ..]) => [*actual, '?'].contains(expected) && matches_slowly(pattern, term),
+            (['*', rest @ ..], _) => {
+                (0..=term.len()).any(|skipped| matches_slowly(rest, &term[skipped..]))
+            }
+            ([expected, pattern @ ..], [actual, term @ ..]) => {
+                [*actual, '?'].contains(expected) && matches_slowly(pattern, term)
+            }
             _ => pattern.is_empty() && term.is_empty(),
         }
     }
 
     fn edits(a: &[char], b: &[char]) -> usize {
-        let ([x, xs @ ..], [y, ys @ ..]) = (a, b) else { return a.len() + b.len() };
-        if x == y { edits(xs, ys) } else { 1 + edits(xs, ys).min(edits(a, ys)).min(edits(xs, b)) }
+        let ([x, xs @ ..], [y, ys @ ..]) = (a, b) else {
+            return a.len() + b.len();
+        };
+        if x == y {
+            edits(xs, ys)
+        } else {
+            1 + edits(xs, ys).min(edits(a, ys)).min(edits(xs, b))
+        }
     }
 
     #[test]
     fn the_band_agrees_with_recursion() {
         let mut rng = Rng(10);
         for _ in 0..5000 {
-            let [word, term] = [(); 2].map(|()| Vec::from_iter((0..rng.below(9)).map(|_| ['a', 'é', '東'][rng.below(3)])));
+            let [word, term] = [(); 2].map(|()| {
+                Vec::from_iter((0..rng.below(9)).map(|_| ['a', 'é', '東'][rng.below(3)]))
+            });
             let max = rng.below(5);
             assert_eq!(
                 is_within_edits(&word, String::from_iter(&term).as_bytes(), max),
@@ -152,10 +197,17 @@ mod tests {
     fn wildcards_agree_with_backtracking() {
         let mut rng = Rng(6);
         for _ in 0..3000 {
-            let [pattern, term] =
-                [5, 3].map(|kinds| Vec::from_iter((0..rng.below(6)).map(|_| ['a', 'é', '東', '*', '?'][rng.below(kinds)])));
+            let [pattern, term] = [5, 3].map(|kinds| {
+                Vec::from_iter(
+                    (0..rng.below(6)).map(|_| ['a', 'é', '東', '*', '?'][rng.below(kinds)]),
+                )
+            });
             let compiled = Pattern::wildcard(String::from_iter(&pattern).as_bytes()).unwrap();
-            assert_eq!(compiled.matches(String::from_iter(&term).as_bytes()), matches_slowly(&pattern, &term), "{pattern:?} {term:?}");
+            assert_eq!(
+                compiled.matches(String::from_iter(&term).as_bytes()),
+                matches_slowly(&pattern, &term),
+                "{pattern:?} {term:?}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Writes that fill a store with the state of another system. They make no history, and need [`FeatureLevel::V4`].
+//! Writes that fill a store with the state of another system. They make no history, and need
+//! [`FeatureLevel::V4`].
 //!
 //! A transaction that uses them must make no other versioned write.
 
@@ -10,13 +11,18 @@ use crate::{Context, Entry, FeatureLevel, Result, Revision};
 impl Context<'_> {
     /// Raises the store's revision to `revision`, and makes all earlier ones unreadable.
     pub fn start_at(&mut self, revision: Revision) {
-        assert!(self.feature_level() >= FeatureLevel::V4, "older releases cannot replay an import");
+        assert!(
+            self.feature_level() >= FeatureLevel::V4,
+            "older releases cannot replay an import"
+        );
         self.apply(Op::StartAt(revision));
     }
 
-    /// Sets the current version of a key, after [`Context::start_at`]. The entry's revisions must not exceed the store's.
+    /// Sets the current version of a key, after [`Context::start_at`]. The entry's revisions must
+    /// not exceed the store's.
     pub fn load(&mut self, entry: Entry<'_>) -> Result<()> {
-        self.check_size(entry.key, KEY_BYTES_MAX, entry.value).map(|()| self.apply(Op::Load(entry)))
+        self.check_size(entry.key, KEY_BYTES_MAX, entry.value)
+            .map(|()| self.apply(Op::Load(entry)))
     }
 
     /// Removes a key, after [`Context::start_at`].

@@ -1,4 +1,5 @@
-//! When a store's leases were last renewed. Only the leader knows this, so a renewal writes no log and needs no sync.
+//! When a store's leases were last renewed. Only the leader knows this, so a renewal writes no log
+//! and needs no sync.
 
 use crate::Context;
 use std::collections::BTreeMap;
@@ -12,17 +13,23 @@ pub(crate) struct Renewals {
 
 impl Renewals {
     pub(crate) fn end_transaction(&mut self, commits: bool) {
-        self.ended.drain(..).filter(|_| commits).for_each(|id| _ = self.times.remove(&id));
+        self.ended
+            .drain(..)
+            .filter(|_| commits)
+            .for_each(|id| _ = self.times.remove(&id));
     }
 }
 
 impl Context<'_> {
-    /// Notes the current time for `id`, without logging it. Unlike the [`Context::cache`], it survives rollbacks. It is lost only where
-    /// the service's resume hook runs, which must make up for that.
+    /// Notes the current time for `id`, without logging it. Unlike the [`Context::cache`], it
+    /// survives rollbacks. It is lost only where the service's resume hook runs, which must make up
+    /// for that.
     #[doc(hidden)]
     pub fn renew(&mut self, id: u64) {
         assert!(self.is_writable, "only the leader can renew");
-        self.renewals.times.insert(id, self.now.max(self.renewed_at(id)));
+        self.renewals
+            .times
+            .insert(id, self.now.max(self.renewed_at(id)));
     }
 
     /// The time of the last [`Context::renew`], or zero.
@@ -31,7 +38,8 @@ impl Context<'_> {
         self.renewals.times.get(&id).copied().unwrap_or(0)
     }
 
-    /// Forgets `id` when the transaction commits. The service must call it for every ID that it no longer needs.
+    /// Forgets `id` when the transaction commits. The service must call it for every ID that it no
+    /// longer needs.
     #[doc(hidden)]
     pub fn end_renewals(&mut self, id: u64) {
         self.renewals.ended.push(id);

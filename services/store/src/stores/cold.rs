@@ -1,4 +1,5 @@
-//! Moves the leaves of a shard's stores to the spill log, and prefetches those that requests will need.
+//! Moves the leaves of a shard's stores to the spill log, and prefetches those that requests will
+//! need.
 
 use super::{StoreId, Stores};
 use crate::mvcc::Table;
@@ -41,32 +42,54 @@ impl Stores {
         Arc::strong_count(&self.cold.snapshots) > 1
     }
 
-    /// Sets whether cold leaves return to memory when they are read. Those that are changed always do.
+    /// Sets whether cold leaves return to memory when they are read. Those that are changed always
+    /// do.
     pub fn keep_loaded_leaves(&mut self, keeps: bool) {
         self.cold.keeps_loaded = keeps;
     }
 
     /// Like [`Stores::load`], for a chunk that stands for a cold leaf.
-    pub fn load_cold(&mut self, id: &StoreId, chunk: &[u8], contents: Contents<'_>, log: Option<Arc<dyn Spill>>) -> Result<(), Corrupt> {
+    pub fn load_cold(
+        &mut self,
+        id: &StoreId,
+        chunk: &[u8],
+        contents: Contents<'_>,
+        log: Option<Arc<dyn Spill>>,
+    ) -> Result<(), Corrupt> {
         self.cold.is_used |= log.is_some();
-        self.restore(id, |store| snapshot::load_cold(store, chunk, contents, log).map(|()| false).ok_or(Corrupt::Malformed))
+        self.restore(id, |store| {
+            snapshot::load_cold(store, chunk, contents, log)
+                .map(|()| false)
+                .ok_or(Corrupt::Malformed)
+        })
     }
 
-    /// Spills the leaves that were not used since the hand's last lap. Returns whether it has finished a lap.
+    /// Spills the leaves that were not used since the hand's last lap. Returns whether it has
+    /// finished a lap.
     pub fn sweep(&mut self, sweep: &mut Sweep<'_>) -> bool {
         self.cold.is_used = true;
-        let (mut id, mut table, mut row) = self.cold.hand.take().unwrap_or((StoreId { db: 0, name: Default::default() }, 0, 0));
+        let (mut id, mut table, mut row) = self.cold.hand.take().unwrap_or((
+            StoreId {
+                db: 0,
+                name: Default::default(),
+            },
+            0,
+            0,
+        ));
         while let Some(next) = self.slots.range(&id..).next().map(|(next, _)| next.clone()) {
             (table, row) = if next == id { (table, row) } else { (0, 0) };
             self.settle(&next);
             let store = &mut self.slots.get_mut(&next).expect("it was just found").store;
-            // Deadlines are read in every iteration, and a history with a retention limit has a small share of memory.
+            // Deadlines are read in every iteration, and a history with a retention limit has a
+            // small share of memory.
             let tables: &[Table] = match store.retention() == Retention::default() {
                 true => &[Table::Current, Table::Rows, Table::Changes, Table::History],
                 false => &[Table::Current, Table::Rows],
             };
             while let Some(current) = tables.get(table).filter(|_| !sweep.is_over()) {
-                (table, row) = store.tables[*current as usize].sweep(row, sweep).map_or((table + 1, 0), |row| (table, row));
+                (table, row) = store.tables[*current as usize]
+                    .sweep(row, sweep)
+                    .map_or((table + 1, 0), |row| (table, row));
             }
             self.settle(&next);
             if table < tables.len() {
@@ -74,15 +97,28 @@ impl Stores {
                 return false;
             }
             sweep.visits = sweep.visits.saturating_sub(1);
-            (id, table, row) = (StoreId { db: next.db, name: [&next.name[..], &[0]].concat().into() }, 0, 0);
+            (id, table, row) = (
+                StoreId {
+                    db: next.db,
+                    name: [&next.name[..], &[0]].concat().into(),
+                },
+                0,
+                0,
+            );
         }
         true
     }
 
-    /// Starts to read the cold leaves that a command [declares](Command::prefetch). Returns whether there is nothing to wait for.
+    /// Starts to read the cold leaves that a command [declares](Command::prefetch). Returns whether
+    /// there is nothing to wait for.
     pub fn prefetch(&self, service: &Service, command: &Command, db: u16, args: &[&[u8]]) -> bool {
-        let id = StoreId { db, name: service.store_name(command, args.first().copied()).into() };
-        let Some(store) = self.get(&id).filter(|_| command.scope != Scope::Each) else { return true };
+        let id = StoreId {
+            db,
+            name: service.store_name(command, args.first().copied()).into(),
+        };
+        let Some(store) = self.get(&id).filter(|_| command.scope != Scope::Each) else {
+            return true;
+        };
         let mut prefetch = Prefetch::new(store, Reader::Request);
         // The handler rejects a malformed request.
         _ = command.declare_reads(&mut Args::new(args), &mut prefetch);
@@ -91,7 +127,9 @@ impl Stores {
 
     /// Like [`Stores::prefetch`], for [`Stores::replay`].
     pub fn prefetch_replay(&self, id: &StoreId, effects: &[u8]) -> bool {
-        let Some(store) = self.get(id) else { return true };
+        let Some(store) = self.get(id) else {
+            return true;
+        };
         let mut prefetch = Prefetch::new(store, Reader::Background);
         transaction::prefetch(effects, &mut prefetch);
         prefetch.is_ready()
@@ -101,13 +139,19 @@ impl Stores {
 impl Stores {
     /// Ends the reads of a store's cold leaves, and accounts for those that have moved.
     pub(super) fn settle(&mut self, id: &StoreId) {
-        let Some(slot) = self.slots.get_mut(id) else { return };
-        slot.store.tables.iter_mut().for_each(|table| table.settle(self.cold.keeps_loaded));
+        let Some(slot) = self.slots.get_mut(id) else {
+            return;
+        };
+        slot.store
+            .tables
+            .iter_mut()
+            .for_each(|table| table.settle(self.cold.keeps_loaded));
         let saved_bytes = slot.store.tables.iter().map(Tree::saved_bytes).sum();
         // Transient memory is uncharged only while it is resident.
         if slot.trim_limit.is_some() {
             self.accounts.measure(id, slot);
         }
-        self.cold.saved_bytes = self.cold.saved_bytes + saved_bytes - std::mem::replace(&mut slot.saved_bytes, saved_bytes);
+        self.cold.saved_bytes = self.cold.saved_bytes + saved_bytes
+            - std::mem::replace(&mut slot.saved_bytes, saved_bytes);
     }
 }

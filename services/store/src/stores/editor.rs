@@ -1,4 +1,5 @@
-//! Direct access to a store's unversioned rows, for a caller that changes other data at the same time and never rolls back.
+//! Direct access to a store's unversioned rows, for a caller that changes other data at the same
+//! time and never rolls back.
 
 use super::{Slot, StoreId, Stores};
 use crate::codec::put_numbers;
@@ -39,7 +40,9 @@ impl Deref for Editor {
 impl Editor {
     /// Writes or deletes a row. The caller keeps it within the [limits](crate::limits).
     pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
-        value.map_or(Op::DeleteRow(key), |value| Op::PutRow(key, value)).encode(&mut self.ops);
+        value
+            .map_or(Op::DeleteRow(key), |value| Op::PutRow(key, value))
+            .encode(&mut self.ops);
         self.slot.store.tables[Table::Rows as usize].set(key, value);
     }
 
@@ -82,12 +85,30 @@ impl Stores {
     /// Opens a store, which need not exist. No other method may be called until it is closed.
     pub fn open(&mut self, id: &StoreId) -> Editor {
         let empty = self.spare.slot.take().unwrap_or_default();
-        let slot = if let Some(slot) = self.slots.get_mut(id) { replace(slot, empty) } else { empty };
-        Editor { slot, ops: std::mem::take(&mut self.spare.ops), destroys: false }
+        let slot = if let Some(slot) = self.slots.get_mut(id) {
+            replace(slot, empty)
+        } else {
+            empty
+        };
+        Editor {
+            slot,
+            ops: std::mem::take(&mut self.spare.ops),
+            destroys: false,
+        }
     }
 
     /// Returns a store, and appends its changes to `effects` for [`Stores::replay`].
-    pub fn close(&mut self, id: &StoreId, Editor { mut slot, mut ops, destroys }: Editor, now: u64, effects: &mut Vec<u8>) {
+    pub fn close(
+        &mut self,
+        id: &StoreId,
+        Editor {
+            mut slot,
+            mut ops,
+            destroys,
+        }: Editor,
+        now: u64,
+        effects: &mut Vec<u8>,
+    ) {
         if !ops.is_empty() {
             put_numbers(effects, [slot.store.revision(), now]);
             effects.append(&mut ops);

@@ -1,4 +1,5 @@
-//! Erasure by name prefix, in slices. Each service's hook deletes its own items, and then their history.
+//! Erasure by name prefix, in slices. Each service's hook deletes its own items, and then their
+//! history.
 
 use super::{PURGE_SLICE_BYTES, StoreId, Stores};
 use crate::codec::{put_bytes, take_bytes};
@@ -40,7 +41,16 @@ pub enum Tally {
 
 impl Tally {
     /// The names in a report, by discriminant.
-    pub const NAMES: &[&str] = &["versioned-keys", "queues", "jobs", "instances", "machines", "compactions", "left", "skipped-stores"];
+    pub const NAMES: &[&str] = &[
+        "versioned-keys",
+        "queues",
+        "jobs",
+        "instances",
+        "machines",
+        "compactions",
+        "left",
+        "skipped-stores",
+    ];
 }
 
 /// One slice of an erasure.
@@ -57,7 +67,14 @@ pub struct Erasure<'a> {
 impl<'a> Erasure<'a> {
     /// A slice for a caller that may write all names with `prefix`.
     pub fn new(prefix: &'a [u8], may_write_all_keys: bool) -> Erasure<'a> {
-        Erasure { prefix, may_write_all_keys, phase: 0, cursor: Vec::new(), spent_bytes: 0, counts: vec![0; Tally::NAMES.len()] }
+        Erasure {
+            prefix,
+            may_write_all_keys,
+            phase: 0,
+            cursor: Vec::new(),
+            spent_bytes: 0,
+            counts: vec![0; Tally::NAMES.len()],
+        }
     }
 
     /// How the names to erase begin.
@@ -90,7 +107,8 @@ impl<'a> Erasure<'a> {
         self.spent_bytes += ITEM_BYTES + bytes;
     }
 
-    /// Runs a phase that visits a range in order. `first` returns the first key of a range, and the size of what `visit` will read.
+    /// Runs a phase that visits a range in order. `first` returns the first key of a range, and the
+    /// size of what `visit` will read.
     fn scan(
         &mut self,
         ctx: &mut Context<'_>,
@@ -99,7 +117,11 @@ impl<'a> Erasure<'a> {
         mut visit: impl FnMut(&mut Context<'_>, &mut Erasure<'a>, &[u8]) -> Result<()>,
     ) -> Result<()> {
         while self.spent_bytes < SLICE_BYTES {
-            let rest = if self.cursor.is_empty() { range.clone() } else { range.clone().after(&self.cursor) };
+            let rest = if self.cursor.is_empty() {
+                range.clone()
+            } else {
+                range.clone().after(&self.cursor)
+            };
             let Some((key, bytes)) = first(ctx, &rest) else {
                 self.end_phase();
                 break;
@@ -121,7 +143,11 @@ impl<'a> Erasure<'a> {
         self.scan(
             ctx,
             &KeyRange::prefix(prefix),
-            |ctx, rest| ctx.range(rest).next().map(|entry| (entry.key.to_vec(), entry.value.len())),
+            |ctx, rest| {
+                ctx.range(rest)
+                    .next()
+                    .map(|entry| (entry.key.to_vec(), entry.value.len()))
+            },
             visit,
         )
     }
@@ -133,11 +159,25 @@ impl<'a> Erasure<'a> {
         prefix: &[u8],
         visit: impl FnMut(&mut Context<'_>, &mut Erasure<'a>, &[u8]) -> Result<()>,
     ) -> Result<()> {
-        self.scan(ctx, &KeyRange::prefix(prefix), |ctx, rest| ctx.rows(rest).next().map(|(key, value)| (key.to_vec(), value.len())), visit)
+        self.scan(
+            ctx,
+            &KeyRange::prefix(prefix),
+            |ctx, rest| {
+                ctx.rows(rest)
+                    .next()
+                    .map(|(key, value)| (key.to_vec(), value.len()))
+            },
+            visit,
+        )
     }
 
-    /// Runs a phase that removes the history of the selected keys, and no other. Watchers are not told that they have missed it.
-    pub fn forget_history(&mut self, ctx: &mut Context<'_>, select: impl Fn(&Context<'_>, &[u8]) -> bool) {
+    /// Runs a phase that removes the history of the selected keys, and no other. Watchers are not
+    /// told that they have missed it.
+    pub fn forget_history(
+        &mut self,
+        ctx: &mut Context<'_>,
+        select: impl Fn(&Context<'_>, &[u8]) -> bool,
+    ) {
         while let Some((position, _)) = self.newest_change(ctx, &select) {
             if ctx.feature_level() < FeatureLevel::V4 {
                 return self.give_up();
@@ -148,16 +188,20 @@ impl<'a> Erasure<'a> {
         }
     }
 
-    /// Runs a phase that compacts the store until it holds no history of keys with the prefix. Watchers that lag get `COMPACTED`.
+    /// Runs a phase that compacts the store until it holds no history of keys with the prefix.
+    /// Watchers that lag get `COMPACTED`.
     pub fn compact_history(&mut self, ctx: &mut Context<'_>) -> Result<()> {
         let prefix = self.prefix;
-        let Some((_, revision)) = self.newest_change(ctx, |_, key| key.starts_with(prefix)) else { return Ok(()) };
+        let Some((_, revision)) = self.newest_change(ctx, |_, key| key.starts_with(prefix)) else {
+            return Ok(());
+        };
         if revision < ctx.compacted() {
             ctx.apply(Op::Purge(PURGE_SLICE_BYTES));
         } else if !self.may_write_all_keys {
             self.give_up();
         } else if revision == ctx.revision() {
-            // Compaction keeps the changes of its own revision, so an empty one must follow. No store that compacts has an empty key.
+            // Compaction keeps the changes of its own revision, so an empty one must follow. No
+            // store that compacts has an empty key.
             ctx.apply(Op::Delete(b""));
         } else {
             ctx.compact(revision + 1)?;
@@ -166,9 +210,17 @@ impl<'a> Erasure<'a> {
         Ok(())
     }
 
-    /// Scans backwards to the position and revision of the next selected change, without passing it. Ends the phase if there is none.
-    fn newest_change(&mut self, ctx: &Context<'_>, select: impl Fn(&Context<'_>, &[u8]) -> bool) -> Option<(Vec<u8>, u64)> {
-        let older = KeyRange { start: Vec::new(), end: Some(self.cursor.clone()).filter(|cursor| !cursor.is_empty()) };
+    /// Scans backwards to the position and revision of the next selected change, without passing
+    /// it. Ends the phase if there is none.
+    fn newest_change(
+        &mut self,
+        ctx: &Context<'_>,
+        select: impl Fn(&Context<'_>, &[u8]) -> bool,
+    ) -> Option<(Vec<u8>, u64)> {
+        let older = KeyRange {
+            start: Vec::new(),
+            end: Some(self.cursor.clone()).filter(|cursor| !cursor.is_empty()),
+        };
         for row in ctx.table(Table::Changes).range(&older).rev() {
             if self.spent_bytes >= SLICE_BYTES {
                 return None;
@@ -196,15 +248,35 @@ impl<'a> Erasure<'a> {
 }
 
 impl Stores {
-    /// Erases a slice of a namespace's stores, from `position` or, if that is empty, from the start. Returns the next position, which is
-    /// empty at the end. Only a leader may call it, and must then log [`Stores::effects`].
+    /// Erases a slice of a namespace's stores, from `position` or, if that is empty, from the
+    /// start. Returns the next position, which is empty at the end. Only a leader may call it, and
+    /// must then log [`Stores::effects`].
     #[doc(hidden)]
-    pub fn erase(&mut self, db: u16, erasure: &mut Erasure<'_>, mut position: &[u8], now: u64) -> Vec<u8> {
+    pub fn erase(
+        &mut self,
+        db: u16,
+        erasure: &mut Erasure<'_>,
+        mut position: &[u8],
+        now: u64,
+    ) -> Vec<u8> {
         self.effects.clear();
-        let start = StoreId { db, name: take_bytes(&mut position, usize::MAX).unwrap_or_default().into() };
-        let ids = self.slots.range(&start..).map(|(id, _)| id).take_while(|id| id.db == db).take(SLICE_BYTES / ITEM_BYTES + 1);
+        let start = StoreId {
+            db,
+            name: take_bytes(&mut position, usize::MAX)
+                .unwrap_or_default()
+                .into(),
+        };
+        let ids = self
+            .slots
+            .range(&start..)
+            .map(|(id, _)| id)
+            .take_while(|id| id.db == db)
+            .take(SLICE_BYTES / ITEM_BYTES + 1);
         for id in ids.cloned().collect::<Vec<_>>() {
-            let (phase, cursor) = position.split_first().filter(|_| id == start).unwrap_or((&0, &[][..]));
+            let (phase, cursor) = position
+                .split_first()
+                .filter(|_| id == start)
+                .unwrap_or((&0, &[][..]));
             (erasure.phase, erasure.cursor) = (*phase, cursor.to_vec());
             if erasure.spent_bytes >= SLICE_BYTES || !self.erase_in(&id, erasure, now) {
                 let mut next = Vec::new();
@@ -220,15 +292,19 @@ impl Stores {
     fn erase_in(&mut self, id: &StoreId, erasure: &mut Erasure<'_>, now: u64) -> bool {
         let Some(hook) = self.service(id).on_erase else {
             // The change index holds an erased key only until its deletion is acknowledged.
-            erasure.count(Tally::Skipped, usize::from(!id.name.starts_with(crate::CHANGE_INDEX_PREFIX.as_bytes())));
+            erasure.count(
+                Tally::Skipped,
+                usize::from(!id.name.starts_with(crate::CHANGE_INDEX_PREFIX.as_bytes())),
+            );
             return true;
         };
         self.resume_if_needed(id, now);
         let counts = erasure.counts.clone();
-        self.transact(id, now, true, &Attempt::default(), |ctx| hook(ctx, erasure)).unwrap_or_else(|_| {
-            erasure.counts = counts;
-            erasure.count(Tally::Left, 1);
-            true
-        })
+        self.transact(id, now, true, &Attempt::default(), |ctx| hook(ctx, erasure))
+            .unwrap_or_else(|_| {
+                erasure.counts = counts;
+                erasure.count(Tally::Left, 1);
+                true
+            })
     }
 }

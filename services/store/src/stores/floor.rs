@@ -1,4 +1,5 @@
-//! The counter floor: a number above every revision and ID that was issued before the data was restored from a backup.
+//! The counter floor: a number above every revision and ID that was issued before the data was
+//! restored from a backup.
 
 use super::{StoreId, Stores};
 use crate::mvcc::Gap;
@@ -23,23 +24,41 @@ impl Stores {
 
     /// The revision of a store, which need not exist yet.
     pub(crate) fn revision_of(&self, id: &StoreId) -> Revision {
-        self.get(id).map_or_else(|| self.revision_floor(id).unwrap_or(1), Store::revision)
+        self.get(id)
+            .map_or_else(|| self.revision_floor(id).unwrap_or(1), Store::revision)
     }
 
     pub(super) fn revision_floor(&self, id: &StoreId) -> Option<Revision> {
-        Some(self.counter_floor.load(SeqCst)).filter(|floor| *floor > 0 && self.service(id).raises_revision)
+        Some(self.counter_floor.load(SeqCst))
+            .filter(|floor| *floor > 0 && self.service(id).raises_revision)
     }
 
     /// Replay takes the new revision from the entry's base revision.
     pub(super) fn raise_if_needed(&mut self, id: &StoreId, now: u64) {
-        let Some(floor) = self.revision_floor(id) else { return };
-        let Some(slot) = self.slots.get_mut(id).filter(|slot| slot.store.revision() < floor) else { return };
+        let Some(floor) = self.revision_floor(id) else {
+            return;
+        };
+        let Some(slot) = self
+            .slots
+            .get_mut(id)
+            .filter(|slot| slot.store.revision() < floor)
+        else {
+            return;
+        };
         let last = std::mem::replace(&mut slot.store.header.revision, floor);
         let complete = slot.store.skipped_after.take().unwrap_or(last);
         self.write(id, now, |ctx| {
             // Older releases can only refuse the lost revisions together with all earlier ones.
             let keeps_history = ctx.feature_level() >= FeatureLevel::V6;
-            ctx.apply(if keeps_history { Op::Gap(Gap { complete, last, floor }) } else { Op::Compact(floor) });
+            ctx.apply(if keeps_history {
+                Op::Gap(Gap {
+                    complete,
+                    last,
+                    floor,
+                })
+            } else {
+                Op::Compact(floor)
+            });
             Ok(())
         });
     }

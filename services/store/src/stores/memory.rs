@@ -2,11 +2,14 @@
 //!
 //! Three kinds of memory are *uncharged*: they cause no eviction and no `OOM` error.
 //!
-//! - History that automatic compaction may discard. It is compacted instead, once it exceeds its [`Allowance`].
-//! - The *overdraft*: what timers have added beyond free memory. A timer that would exceed its allowance is deferred.
+//! - History that automatic compaction may discard. It is compacted instead, once it exceeds its
+//!   [`Allowance`].
+//! - The *overdraft*: what timers have added beyond free memory. A timer that would exceed its
+//!   allowance is deferred.
 //! - The [transient](super::transient) memory of transactions.
 //!
-//! None of this state is logged. Only a leader acts on it, through the ordinary `Compact` and `Purge` operations.
+//! None of this state is logged. Only a leader acts on it, through the ordinary `Compact` and
+//! `Purge` operations.
 
 use super::transient::{Headroom, TransientBudget, TransientUsage};
 use super::{PURGE_SLICE_BYTES, Slot, StoreId, Stores};
@@ -15,10 +18,12 @@ use crate::service::TrimLimit;
 use crate::{Revision, Store};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A compaction frees this fraction of the allowance beyond the excess, so that the work is batched.
+/// A compaction frees this fraction of the allowance beyond the excess, so that the work is
+/// batched.
 const HISTORY_SLACK_DIVISOR: usize = 16;
 
-/// What the stores of a shard, or those of one namespace on it, may use until the next [`Stores::set_allowances`].
+/// What the stores of a shard, or those of one namespace on it, may use until the next
+/// [`Stores::set_allowances`].
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -41,7 +46,13 @@ impl Allowance {
 
     /// The first three fields, in order. Caches are not limited.
     pub const fn new(history_bytes: usize, timer_bytes: usize, free_bytes: usize) -> Allowance {
-        Allowance { history_bytes, timer_bytes, free_bytes, cache_bytes: usize::MAX, headroom: Headroom::UNLIMITED }
+        Allowance {
+            history_bytes,
+            timer_bytes,
+            free_bytes,
+            cache_bytes: usize::MAX,
+            headroom: Headroom::UNLIMITED,
+        }
     }
 }
 
@@ -123,41 +134,71 @@ impl Accounts {
 
     fn headroom(&self, db: u16) -> Headroom {
         let of_server = Headroom::UNLIMITED.within(&self.server_budget, self.total.transient);
-        self.budget_of(db).map_or(of_server, |(budget, usage)| of_server.within(budget, usage))
+        self.budget_of(db)
+            .map_or(of_server, |(budget, usage)| of_server.within(budget, usage))
     }
 
     fn budget_of(&self, db: u16) -> Option<(&TransientBudget, TransientUsage)> {
-        let (_, budget) = self.namespace_budget.as_ref().filter(|(own, _)| *own == db)?;
+        let (_, budget) = self
+            .namespace_budget
+            .as_ref()
+            .filter(|(own, _)| *own == db)?;
         Some((budget, self.by_db.get(&db)?.transient))
     }
 
     fn update_uncharged_bytes(&mut self) {
-        let history_bytes = self.total.history_bytes.min(self.uncharged_history_bytes_max);
-        self.uncharged_bytes = history_bytes + self.total.overdraft_bytes + self.server_budget.uncharged_by_server(self.total.transient);
+        let history_bytes = self
+            .total
+            .history_bytes
+            .min(self.uncharged_history_bytes_max);
+        self.uncharged_bytes = history_bytes
+            + self.total.overdraft_bytes
+            + self.server_budget.uncharged_by_server(self.total.transient);
     }
 
     fn spend(&mut self, db: u16, bytes: usize, field: fn(&mut Allowance) -> &mut usize) {
-        for allowance in self.namespaces.get_mut(&db).into_iter().chain([&mut self.shard]) {
+        for allowance in self
+            .namespaces
+            .get_mut(&db)
+            .into_iter()
+            .chain([&mut self.shard])
+        {
             *field(allowance) = field(allowance).saturating_sub(bytes);
         }
     }
 
     /// Measures a store that has changed. Whatever it has freed repays its overdraft first.
     pub(super) fn measure(&mut self, id: &StoreId, slot: &mut Slot) {
-        let transient = if slot.trim_limit.is_some() { TransientUsage::of(&slot.store) } else { TransientUsage::default() };
-        let mut usage =
-            StoreUsage { bytes: slot.store.stats().bytes, history_bytes: slot.store.compactable_bytes(), overdraft_bytes: 0, transient };
-        usage.overdraft_bytes = slot.usage.overdraft_bytes.saturating_sub(slot.usage.live_bytes().saturating_sub(usage.live_bytes()));
-        slot.deferred_before.take_if(|position| slot.store.table(Table::Schedule).rank(position) == 0);
+        let transient = if slot.trim_limit.is_some() {
+            TransientUsage::of(&slot.store)
+        } else {
+            TransientUsage::default()
+        };
+        let mut usage = StoreUsage {
+            bytes: slot.store.stats().bytes,
+            history_bytes: slot.store.compactable_bytes(),
+            overdraft_bytes: 0,
+            transient,
+        };
+        usage.overdraft_bytes = slot
+            .usage
+            .overdraft_bytes
+            .saturating_sub(slot.usage.live_bytes().saturating_sub(usage.live_bytes()));
+        slot.deferred_before
+            .take_if(|position| slot.store.table(Table::Schedule).rank(position) == 0);
         self.record(id, slot, usage);
     }
 
     pub(super) fn record(&mut self, id: &StoreId, slot: &mut Slot, usage: StoreUsage) {
         let old = std::mem::replace(&mut slot.usage, usage);
         self.total.replace_part(old, usage);
-        self.by_db.entry(id.db).or_default().replace_part(old, usage);
+        self.by_db
+            .entry(id.db)
+            .or_default()
+            .replace_part(old, usage);
         self.update_uncharged_bytes();
-        let has_uncharged = usage.history_bytes + usage.overdraft_bytes > 0 || usage.transient != TransientUsage::default();
+        let has_uncharged = usage.history_bytes + usage.overdraft_bytes > 0
+            || usage.transient != TransientUsage::default();
         let is_tracked = has_uncharged || (usage.bytes > 0 && slot.deferred_before.is_some());
         if std::mem::replace(&mut slot.is_tracked, is_tracked) != is_tracked {
             if is_tracked {
@@ -170,9 +211,15 @@ impl Accounts {
 }
 
 impl Slot {
-    /// The time and ID of the next deadline to consider. Deferred ones come first again as soon as timers may allocate.
+    /// The time and ID of the next deadline to consider. Deferred ones come first again as soon as
+    /// timers may allocate.
     pub(super) fn next_deadline(&self, allowance: Allowance) -> Option<(u64, &[u8])> {
-        self.store.first_deadline_from(self.deferred_before.as_deref().filter(|_| allowance.timer_bytes == 0).unwrap_or_default())
+        self.store.first_deadline_from(
+            self.deferred_before
+                .as_deref()
+                .filter(|_| allowance.timer_bytes == 0)
+                .unwrap_or_default(),
+        )
     }
 
     /// When the store next has background work.
@@ -180,11 +227,17 @@ impl Slot {
         if self.needs_resume || self.has_excess_history(allowance) {
             return Some(0);
         }
-        self.next_deadline(allowance).map(|(at, _)| at).into_iter().chain(self.store.compaction_due()).min()
+        self.next_deadline(allowance)
+            .map(|(at, _)| at)
+            .into_iter()
+            .chain(self.store.compaction_due())
+            .min()
     }
 
     pub(super) fn has_excess_history(&self, allowance: Allowance) -> bool {
-        self.store.excess_history(allowance, self.trim_limit).is_some()
+        self.store
+            .excess_history(allowance, self.trim_limit)
+            .is_some()
     }
 }
 
@@ -195,7 +248,11 @@ struct Excess {
 }
 
 impl Store {
-    fn excess_history(&self, allowance: Allowance, trim_limit: Option<TrimLimit>) -> Option<Excess> {
+    fn excess_history(
+        &self,
+        allowance: Allowance,
+        trim_limit: Option<TrimLimit>,
+    ) -> Option<Excess> {
         let (bytes, bytes_max) = match trim_limit {
             Some(_) => (self.history_bytes(), allowance.headroom.history_bytes_max),
             None => (self.compactable_bytes(), allowance.history_bytes),
@@ -206,13 +263,24 @@ impl Store {
         // The changes of the newest revision cannot be discarded.
         let revision_max = trim_limit.map_or(self.revision(), |limit| limit(self));
         let bytes_to_free = bytes - bytes_max + bytes_max / HISTORY_SLACK_DIVISOR;
-        (self.compacted() < revision_max).then_some(Excess { bytes_to_free, revision_max })
+        (self.compacted() < revision_max).then_some(Excess {
+            bytes_to_free,
+            revision_max,
+        })
     }
 
-    /// The revision to compact to next, if the history exceeds its allowance and no earlier compaction is still being purged.
-    pub(super) fn revision_to_trim(&self, allowance: Allowance, trim_limit: Option<TrimLimit>) -> Option<Revision> {
-        let excess = self.excess_history(allowance, trim_limit).filter(|_| !self.has_garbage())?;
-        let revision = self.revision_that_frees(excess.bytes_to_free.min(PURGE_SLICE_BYTES as usize));
+    /// The revision to compact to next, if the history exceeds its allowance and no earlier
+    /// compaction is still being purged.
+    pub(super) fn revision_to_trim(
+        &self,
+        allowance: Allowance,
+        trim_limit: Option<TrimLimit>,
+    ) -> Option<Revision> {
+        let excess = self
+            .excess_history(allowance, trim_limit)
+            .filter(|_| !self.has_garbage())?;
+        let revision =
+            self.revision_that_frees(excess.bytes_to_free.min(PURGE_SLICE_BYTES as usize));
         Some(revision.min(excess.revision_max))
     }
 }
@@ -220,40 +288,82 @@ impl Store {
 impl Stores {
     /// Replaces the allowances: one for the whole shard, and further ones for some namespaces.
     #[doc(hidden)]
-    pub fn set_allowances(&mut self, shard: Allowance, namespaces: BTreeMap<u16, Allowance>, uncharged_history_bytes_max: usize) {
+    pub fn set_allowances(
+        &mut self,
+        shard: Allowance,
+        namespaces: BTreeMap<u16, Allowance>,
+        uncharged_history_bytes_max: usize,
+    ) {
         let accounts = &mut self.accounts;
-        (accounts.shard, accounts.namespaces, accounts.uncharged_history_bytes_max) = (shard, namespaces, uncharged_history_bytes_max);
+        (
+            accounts.shard,
+            accounts.namespaces,
+            accounts.uncharged_history_bytes_max,
+        ) = (shard, namespaces, uncharged_history_bytes_max);
         accounts.update_uncharged_bytes();
         for id in accounts.tracked.clone() {
-            let slot = self.slots.get_mut(&id).expect("removed stores are not tracked");
-            let charged = slot.usage.overdraft_bytes.min(self.accounts.allowance(id.db).free_bytes);
-            self.accounts.spend(id.db, charged, |allowance| &mut allowance.free_bytes);
-            self.accounts.record(&id, slot, StoreUsage { overdraft_bytes: slot.usage.overdraft_bytes - charged, ..slot.usage });
+            let slot = self
+                .slots
+                .get_mut(&id)
+                .expect("removed stores are not tracked");
+            let charged = slot
+                .usage
+                .overdraft_bytes
+                .min(self.accounts.allowance(id.db).free_bytes);
+            self.accounts
+                .spend(id.db, charged, |allowance| &mut allowance.free_bytes);
+            self.accounts.record(
+                &id,
+                slot,
+                StoreUsage {
+                    overdraft_bytes: slot.usage.overdraft_bytes - charged,
+                    ..slot.usage
+                },
+            );
             self.reschedule(&id, false);
         }
     }
 
-    /// Replaces the budgets of the services that serve snapshots: the server's, and that of one namespace.
+    /// Replaces the budgets of the services that serve snapshots: the server's, and that of one
+    /// namespace.
     #[doc(hidden)]
-    pub fn set_transient_budgets(&mut self, server: TransientBudget, namespace: Option<(u16, TransientBudget)>) {
+    pub fn set_transient_budgets(
+        &mut self,
+        server: TransientBudget,
+        namespace: Option<(u16, TransientBudget)>,
+    ) {
         self.accounts.server_budget = server;
         self.accounts.namespace_budget = namespace;
         self.accounts.update_uncharged_bytes();
-        let affected: Vec<_> = self.accounts.tracked.iter().filter(|id| self.slots[*id].trim_limit.is_some()).cloned().collect();
+        let affected: Vec<_> = self
+            .accounts
+            .tracked
+            .iter()
+            .filter(|id| self.slots[*id].trim_limit.is_some())
+            .cloned()
+            .collect();
         affected.iter().for_each(|id| self.reschedule(id, false));
     }
 
     /// The database and usage of each store of those services.
     #[doc(hidden)]
     pub fn transient_usage(&self) -> impl Iterator<Item = (u16, TransientUsage)> {
-        let slots = self.accounts.tracked.iter().map(|id| (id.db, &self.slots[id]));
-        slots.filter(|(_, slot)| slot.trim_limit.is_some()).map(|(db, slot)| (db, slot.usage.transient))
+        let slots = self
+            .accounts
+            .tracked
+            .iter()
+            .map(|id| (id.db, &self.slots[id]));
+        slots
+            .filter(|(_, slot)| slot.trim_limit.is_some())
+            .map(|(db, slot)| (db, slot.usage.transient))
     }
 
     /// Their part of [`Stores::uncharged_bytes`].
     #[doc(hidden)]
     pub fn uncharged_transient_bytes(&self) -> usize {
-        self.accounts.server_budget.uncharged_by_server(self.accounts.total.transient)
+        self.accounts
+            .server_budget
+            .uncharged_by_server(self.accounts.total.transient)
     }
 
     /// The part of [`Stores::bytes`] that does not count toward the server's limit.
@@ -265,17 +375,29 @@ impl Stores {
     /// The part of [`Stores::bytes_of`] that counts toward the namespace's quota.
     #[doc(hidden)]
     pub fn charged_bytes_of(&self, db: u16) -> usize {
-        let Some(usage) = self.accounts.by_db.get(&db) else { return 0 };
-        let transient_bytes = self.accounts.budget_of(db).map_or(0, |(budget, usage)| budget.uncharged_by_quota(usage));
+        let Some(usage) = self.accounts.by_db.get(&db) else {
+            return 0;
+        };
+        let transient_bytes = self
+            .accounts
+            .budget_of(db)
+            .map_or(0, |(budget, usage)| budget.uncharged_by_quota(usage));
         usage.live_bytes() - usage.overdraft_bytes - transient_bytes
     }
 
-    /// The database, usage and number of deferred timers of each store that has uncharged memory or deferred timers.
+    /// The database, usage and number of deferred timers of each store that has uncharged memory or
+    /// deferred timers.
     #[doc(hidden)]
     pub fn uncharged_usage(&self) -> impl Iterator<Item = (u16, StoreUsage, usize)> {
         self.accounts.tracked.iter().map(|id| {
             let slot = &self.slots[id];
-            (id.db, slot.usage, slot.deferred_before.as_ref().map_or(0, |position| slot.store.table(Table::Schedule).rank(position)))
+            (
+                id.db,
+                slot.usage,
+                slot.deferred_before.as_ref().map_or(0, |position| {
+                    slot.store.table(Table::Schedule).rank(position)
+                }),
+            )
         })
     }
 
@@ -285,11 +407,19 @@ impl Stores {
         std::mem::take(&mut self.accounts.trimmed)
     }
 
-    /// Runs the hook of a due deadline. If it would allocate and may not, the deadline stays as it is and nothing is logged.
-    /// Returns whether the hook ran.
-    pub(super) fn fire_or_defer(&mut self, id: &StoreId, at: u64, deadline: &[u8], now: u64) -> bool {
+    /// Runs the hook of a due deadline. If it would allocate and may not, the deadline stays as it
+    /// is and nothing is logged. Returns whether the hook ran.
+    pub(super) fn fire_or_defer(
+        &mut self,
+        id: &StoreId,
+        at: u64,
+        deadline: &[u8],
+        now: u64,
+    ) -> bool {
         let allocates = self.service(id).deadline_allocates;
-        let allocates = self.transact(id, now, false, &Default::default(), |ctx| allocates(ctx, deadline)) == Ok(true);
+        let allocates = self.transact(id, now, false, &Default::default(), |ctx| {
+            allocates(ctx, deadline)
+        }) == Ok(true);
         let slot = self.slots.get_mut(id).expect("the store has a deadline");
         let live_bytes = slot.usage.live_bytes();
         if allocates && self.accounts.allowance(id.db).timer_bytes == 0 {
@@ -300,8 +430,16 @@ impl Stores {
         self.fire(id, deadline, now);
         if let Some(slot) = self.slots.get_mut(id).filter(|_| allocates) {
             let growth = slot.usage.live_bytes().saturating_sub(live_bytes);
-            self.accounts.spend(id.db, growth, |allowance| &mut allowance.timer_bytes);
-            self.accounts.record(id, slot, StoreUsage { overdraft_bytes: slot.usage.overdraft_bytes + growth, ..slot.usage });
+            self.accounts
+                .spend(id.db, growth, |allowance| &mut allowance.timer_bytes);
+            self.accounts.record(
+                id,
+                slot,
+                StoreUsage {
+                    overdraft_bytes: slot.usage.overdraft_bytes + growth,
+                    ..slot.usage
+                },
+            );
         }
         true
     }

@@ -1,7 +1,9 @@
-//! Accounts for the memory of transactions in a service that [serves snapshots](crate::Service::serves_snapshots).
+//! Accounts for the memory of transactions in a service that [serves
+//! snapshots](crate::Service::serves_snapshots).
 //!
-//! Its history is kept only for open snapshots, and its unversioned rows are mostly staged writes. Neither is stored data, so neither may
-//! evict a key. Each has a budget instead, which the engine renews periodically.
+//! Its history is kept only for open snapshots, and its unversioned rows are mostly staged writes.
+//! Neither is stored data, so neither may evict a key. Each has a budget instead, which the engine
+//! renews periodically.
 
 use crate::Store;
 use crate::mvcc::Table;
@@ -30,7 +32,8 @@ pub struct TransientBudget {
     pub uncharged_staged_bytes_max: usize,
     /// The [`TransientUsage::content_bytes`] beyond which staged writes could never be applied.
     pub content_bytes_max: usize,
-    /// The same figure, beyond which staging waits for the next budget, because other shards may be taking the rest.
+    /// The same figure, beyond which staging waits for the next budget, because other shards may be
+    /// taking the rest.
     pub content_bytes_share: usize,
 }
 
@@ -47,7 +50,12 @@ pub struct Headroom {
 
 impl TransientUsage {
     pub(super) fn of(store: &Store) -> TransientUsage {
-        let resident_bytes = |table| store.table(table).bytes().saturating_sub(store.table(table).saved_bytes());
+        let resident_bytes = |table| {
+            store
+                .table(table)
+                .bytes()
+                .saturating_sub(store.table(table).saved_bytes())
+        };
         let staged_bytes = store.table(Table::Rows).bytes();
         TransientUsage {
             content_bytes: store.table(Table::Current).bytes() + staged_bytes,
@@ -58,13 +66,23 @@ impl TransientUsage {
         }
     }
 
-    fn combine(self, other: TransientUsage, operation: fn(usize, usize) -> usize) -> TransientUsage {
+    fn combine(
+        self,
+        other: TransientUsage,
+        operation: fn(usize, usize) -> usize,
+    ) -> TransientUsage {
         TransientUsage {
             content_bytes: operation(self.content_bytes, other.content_bytes),
             history_bytes: operation(self.history_bytes, other.history_bytes),
             staged_bytes: operation(self.staged_bytes, other.staged_bytes),
-            resident_history_bytes: operation(self.resident_history_bytes, other.resident_history_bytes),
-            resident_staged_bytes: operation(self.resident_staged_bytes, other.resident_staged_bytes),
+            resident_history_bytes: operation(
+                self.resident_history_bytes,
+                other.resident_history_bytes,
+            ),
+            resident_staged_bytes: operation(
+                self.resident_staged_bytes,
+                other.resident_staged_bytes,
+            ),
         }
     }
 }
@@ -95,7 +113,10 @@ impl TransientBudget {
 
     /// The server's limit counts only what is in memory.
     pub(super) fn uncharged_by_server(&self, usage: TransientUsage) -> usize {
-        usage.resident_history_bytes + usage.resident_staged_bytes.min(self.uncharged_staged_bytes_max)
+        usage.resident_history_bytes
+            + usage
+                .resident_staged_bytes
+                .min(self.uncharged_staged_bytes_max)
     }
 
     /// A quota also counts what is on disk.
@@ -105,14 +126,21 @@ impl TransientBudget {
 }
 
 impl Headroom {
-    pub(super) const UNLIMITED: Headroom = Headroom { history_bytes_max: usize::MAX, staging_bytes: usize::MAX, is_staging_paused: false };
+    pub(super) const UNLIMITED: Headroom = Headroom {
+        history_bytes_max: usize::MAX,
+        staging_bytes: usize::MAX,
+        is_staging_paused: false,
+    };
 
     /// Applies a further budget.
     pub(super) fn within(self, budget: &TransientBudget, usage: TransientUsage) -> Headroom {
         Headroom {
             history_bytes_max: self.history_bytes_max.min(budget.history_bytes_max),
-            staging_bytes: self.staging_bytes.min(budget.content_bytes_max.saturating_sub(usage.content_bytes)),
-            is_staging_paused: self.is_staging_paused || usage.content_bytes > budget.content_bytes_share,
+            staging_bytes: self
+                .staging_bytes
+                .min(budget.content_bytes_max.saturating_sub(usage.content_bytes)),
+            is_staging_paused: self.is_staging_paused
+                || usage.content_bytes > budget.content_bytes_share,
         }
     }
 

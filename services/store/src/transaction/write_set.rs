@@ -26,7 +26,11 @@ impl WriteSet {
 
     /// Whether the keys so far ascend, and are all below `key`.
     pub(super) fn precedes(&self, key: &[u8]) -> bool {
-        self.unsorted.is_empty() && self.writes.last().is_none_or(|last| self.keys[last.key.clone()] < *key)
+        self.unsorted.is_empty()
+            && self
+                .writes
+                .last()
+                .is_none_or(|last| self.keys[last.key.clone()] < *key)
     }
 
     pub(super) fn get(&mut self, key: &[u8]) -> Option<&mut Write> {
@@ -34,8 +38,12 @@ impl WriteSet {
             return None;
         }
         let sorted = &self.writes[..self.writes.len() - self.unsorted.len()];
-        let position = sorted.binary_search_by(|write| self.keys[write.key.clone()].cmp(key)).ok();
-        position.or_else(|| self.unsorted.get(key).copied()).map(|position| &mut self.writes[position])
+        let position = sorted
+            .binary_search_by(|write| self.keys[write.key.clone()].cmp(key))
+            .ok();
+        position
+            .or_else(|| self.unsorted.get(key).copied())
+            .map(|position| &mut self.writes[position])
     }
 
     /// Adds a key that is not in the set.
@@ -43,7 +51,11 @@ impl WriteSet {
         if !self.precedes(key) {
             self.unsorted.insert(key.to_vec(), self.writes.len());
         }
-        self.writes.push(Write { key: self.keys.len()..self.keys.len() + key.len(), existed, exists });
+        self.writes.push(Write {
+            key: self.keys.len()..self.keys.len() + key.len(),
+            existed,
+            exists,
+        });
         self.keys.extend_from_slice(key);
     }
 

@@ -13,8 +13,12 @@ impl RemovedRows {
 }
 
 impl Tree {
-    /// Inserts or replaces rows, whose values are given in two parts. It is fastest for new keys in ascending order.
-    pub(crate) fn extend<'a, K: AsRef<[u8]> + Copy>(&mut self, rows: impl Iterator<Item = (K, [&'a [u8]; 2])>) {
+    /// Inserts or replaces rows, whose values are given in two parts. It is fastest for new keys in
+    /// ascending order.
+    pub(crate) fn extend<'a, K: AsRef<[u8]> + Copy>(
+        &mut self,
+        rows: impl Iterator<Item = (K, [&'a [u8]; 2])>,
+    ) {
         let mut rows = rows.peekable();
         while let Some(&(key, value)) = rows.peek() {
             if self.insert_adjacent(&mut rows) == 0 {
@@ -24,17 +28,30 @@ impl Tree {
         }
     }
 
-    /// Inserts up to a leaf of leading rows that ascend and fall between the same two keys. Returns zero only if the first key exists.
+    /// Inserts up to a leaf of leading rows that ascend and fall between the same two keys. Returns
+    /// zero only if the first key exists.
     pub(crate) fn insert_adjacent<'a, K: AsRef<[u8]> + Copy>(
         &mut self,
         rows: &mut Peekable<impl Iterator<Item = (K, [&'a [u8]; 2])>>,
     ) -> usize {
-        let Some(&(first, _)) = rows.peek() else { return 0 };
+        let Some(&(first, _)) = rows.peek() else {
+            return 0;
+        };
         let mut totals = self.totals;
         let count = self.edit(first.as_ref(), |leaf, bound| {
-            let Err(index) = leaf.search(first.as_ref()) else { return (0, Vec::new()) };
-            let run = Leaf::take_run(rows, if index < leaf.offsets.len() { Some(leaf.row(index).0) } else { bound });
-            run.rows().for_each(|row| totals.add(seahash::hash(row.0), row));
+            let Err(index) = leaf.search(first.as_ref()) else {
+                return (0, Vec::new());
+            };
+            let run = Leaf::take_run(
+                rows,
+                if index < leaf.offsets.len() {
+                    Some(leaf.row(index).0)
+                } else {
+                    bound
+                },
+            );
+            run.rows()
+                .for_each(|row| totals.add(seahash::hash(row.0), row));
             (run.offsets.len(), leaf.insert_run(index, run))
         });
         self.totals = totals;
@@ -45,14 +62,20 @@ impl Tree {
     pub(crate) fn put_last(&mut self, key: &[u8], value: &[u8]) {
         let is_appended = self.edit(key, |leaf, _| {
             let len = leaf.offsets.len();
-            let fits = len > 0 && leaf.row(len - 1).0 < key && leaf.bytes.len() + 2 + key.len() + value.len() <= LEAF_BYTES_MAX;
+            let fits = len > 0
+                && leaf.row(len - 1).0 < key
+                && leaf.bytes.len() + 2 + key.len() + value.len() <= LEAF_BYTES_MAX;
             if fits {
                 leaf.offsets.push(leaf.bytes.len() as u32);
                 leaf.write_row(len, key, value);
             }
             (fits, Vec::new())
         });
-        if is_appended { self.totals.add(seahash::hash(key), (key, value)) } else { drop(self.set(key, Some(value))) }
+        if is_appended {
+            self.totals.add(seahash::hash(key), (key, value))
+        } else {
+            drop(self.set(key, Some(value)))
+        }
     }
 
     /// Removes the rows with the lowest keys. There must be that many.
@@ -70,18 +93,29 @@ impl Tree {
             count -= front.offsets.len();
             removed.0.push(front);
         }
-        removed.iter().for_each(|row| self.totals.remove(seahash::hash(row.0), row));
+        removed
+            .iter()
+            .for_each(|row| self.totals.remove(seahash::hash(row.0), row));
         removed
     }
 
     /// Removes the rows from `first` through `last`.
     pub(crate) fn remove_range(&mut self, first: &[u8], last: &[u8]) {
-        while let Some(next) = self.iter_from(first).next().filter(|(key, _)| *key <= last).map(|(key, _)| key.to_vec()) {
+        while let Some(next) = self
+            .iter_from(first)
+            .next()
+            .filter(|(key, _)| *key <= last)
+            .map(|(key, _)| key.to_vec())
+        {
             let mut totals = self.totals;
             self.edit(&next, |leaf, _| {
                 let start = leaf.search(&next).expect("it was just found");
-                let end = leaf.search(last).map_or_else(|index| index, |index| index + 1);
-                (start..end).map(|index| leaf.row(index)).for_each(|row| totals.remove(seahash::hash(row.0), row));
+                let end = leaf
+                    .search(last)
+                    .map_or_else(|index| index, |index| index + 1);
+                (start..end)
+                    .map(|index| leaf.row(index))
+                    .for_each(|row| totals.remove(seahash::hash(row.0), row));
                 leaf.offsets.drain(start + 1..end);
                 leaf.resize_row(start, 0);
                 leaf.offsets.remove(start);
@@ -98,12 +132,17 @@ impl Leaf {
         rows: &mut Peekable<impl Iterator<Item = (K, [&'a [u8]; 2])>>,
         bound: Option<&[u8]>,
     ) -> Leaf {
-        let (mut run, mut last) = (Leaf::new(Vec::with_capacity(LEAF_BYTES_MAX), Vec::new()), None::<K>);
+        let (mut run, mut last) = (
+            Leaf::new(Vec::with_capacity(LEAF_BYTES_MAX), Vec::new()),
+            None::<K>,
+        );
         while let Some(&(next, [head, tail])) = rows.peek() {
             let key = next.as_ref();
             let size = 2 + key.len() + head.len() + tail.len();
             match last.replace(next) {
-                Some(last) if key <= last.as_ref() || bound.is_some_and(|bound| bound <= key) => break,
+                Some(last) if key <= last.as_ref() || bound.is_some_and(|bound| bound <= key) => {
+                    break;
+                }
                 Some(_) if run.bytes.len() + size > LEAF_BYTES_MAX => break,
                 Some(_) => {}
                 None => {
@@ -112,8 +151,14 @@ impl Leaf {
                 }
             }
             run.offsets.push(run.bytes.len() as u32);
-            run.bytes.extend_from_slice(&u16::try_from(key.len()).expect("callers limit key lengths").to_le_bytes());
-            [key, head, tail].iter().for_each(|part| run.bytes.extend_from_slice(part));
+            run.bytes.extend_from_slice(
+                &u16::try_from(key.len())
+                    .expect("callers limit key lengths")
+                    .to_le_bytes(),
+            );
+            [key, head, tail]
+                .iter()
+                .for_each(|part| run.bytes.extend_from_slice(part));
             rows.next();
         }
         run
@@ -123,18 +168,36 @@ impl Leaf {
     fn insert_run(&mut self, index: usize, run: Leaf) -> Vec<Child> {
         let (len, mut siblings) = (self.offsets.len(), Vec::new());
         // Halving would leave half-empty leaves behind ascending keys, and would copy a large row.
-        let can_halve = index < len && run.bytes.len() < LEAF_BYTES_MAX / 2 && self.bytes.len() <= LEAF_BYTES_MAX;
+        let can_halve = index < len
+            && run.bytes.len() < LEAF_BYTES_MAX / 2
+            && self.bytes.len() <= LEAF_BYTES_MAX;
         if len == 0 || can_halve || self.bytes.len() + run.bytes.len() <= LEAF_BYTES_MAX {
             let start = self.offset(index) as u32;
             self.offsets.insert(index, start);
-            self.resize_row(index, run.bytes.len()).copy_from_slice(&run.bytes);
-            self.offsets.splice(index + 1..index + 1, run.offsets[1..].iter().map(|offset| start + offset));
+            self.resize_row(index, run.bytes.len())
+                .copy_from_slice(&run.bytes);
+            self.offsets.splice(
+                index + 1..index + 1,
+                run.offsets[1..].iter().map(|offset| start + offset),
+            );
             self.split(&mut siblings);
             return siblings;
         }
-        let is_compact = run.bytes.capacity() <= run.bytes.len() + LEAF_SLACK_BYTES && run.offsets.capacity() <= 2 * run.offsets.len();
-        let run = if is_compact { run } else { run.copy(0..run.offsets.len()) };
-        siblings.push(Node::Leaf(if index == 0 { std::mem::replace(self, run) } else { run }).into_child());
+        let is_compact = run.bytes.capacity() <= run.bytes.len() + LEAF_SLACK_BYTES
+            && run.offsets.capacity() <= 2 * run.offsets.len();
+        let run = if is_compact {
+            run
+        } else {
+            run.copy(0..run.offsets.len())
+        };
+        siblings.push(
+            Node::Leaf(if index == 0 {
+                std::mem::replace(self, run)
+            } else {
+                run
+            })
+            .into_child(),
+        );
         if (1..len).contains(&index) {
             siblings.push(Node::Leaf(self.copy(index..len)).into_child());
             *self = self.copy(0..index);

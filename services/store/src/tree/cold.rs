@@ -1,7 +1,8 @@
 //! Leaves that are in the spill log.
 //!
-//! A read has only a shared reference, so it puts a cold leaf into the tree's [`Loaded`] set. [`Tree::settle`] later moves it into the
-//! tree or drops it. It must not be cached in its node, which a snapshot may share and would then keep in memory.
+//! A read has only a shared reference, so it puts a cold leaf into the tree's [`Loaded`] set.
+//! [`Tree::settle`] later moves it into the tree or drops it. It must not be cached in its node,
+//! which a snapshot may share and would then keep in memory.
 //!
 //! A leaf that has returned keeps its entry until it changes, so spilling it again writes nothing.
 
@@ -80,7 +81,8 @@ impl Residency {
     }
 }
 
-/// The cold leaves that were read since the last [`Tree::settle`]: a trie on the bits of their IDs, which grows through `&self`.
+/// The cold leaves that were read since the last [`Tree::settle`]: a trie on the bits of their IDs,
+/// which grows through `&self`.
 #[derive(Default)]
 pub(super) struct Loaded(OnceLock<Box<LoadedLeaf>>);
 
@@ -109,18 +111,33 @@ impl Loaded {
     #[cold]
     pub(super) fn get_or_read(&self, cold: &ColdLeaf) -> &Leaf {
         let id = cold.entry.id;
-        &self.place_of(id).0.get_or_init(|| Box::new(LoadedLeaf { id, leaf: cold.read(), children: Default::default() })).leaf
+        &self
+            .place_of(id)
+            .0
+            .get_or_init(|| {
+                Box::new(LoadedLeaf {
+                    id,
+                    leaf: cold.read(),
+                    children: Default::default(),
+                })
+            })
+            .leaf
     }
 
     fn prefetch(&self, node: &Node, reader: Reader) -> bool {
-        let Node::Cold(ColdLeaf { entry, .. }) = node else { return true };
+        let Node::Cold(ColdLeaf { entry, .. }) = node else {
+            return true;
+        };
         self.place_of(entry.id).0.get().is_some() || entry.log.prefetch(entry.id, reader)
     }
 
     fn drain(self, visit: &mut impl FnMut(SpillId, Leaf)) {
         if let Some(loaded) = self.0.into_inner() {
             visit(loaded.id, loaded.leaf);
-            loaded.children.into_iter().for_each(|child| child.drain(visit));
+            loaded
+                .children
+                .into_iter()
+                .for_each(|child| child.drain(visit));
         }
     }
 }
@@ -132,7 +149,12 @@ fn saved_bytes(stored_bytes: usize) -> usize {
 
 impl ColdLeaf {
     pub(super) fn new(entry: Entry, totals: Totals) -> ColdLeaf {
-        ColdLeaf { entry, len: totals.len as u32, saved_bytes: saved_bytes(totals.row_bytes) as u32, digest: totals.digest }
+        ColdLeaf {
+            entry,
+            len: totals.len as u32,
+            saved_bytes: saved_bytes(totals.row_bytes) as u32,
+            digest: totals.digest,
+        }
     }
 
     pub(super) fn linked_location(&self) -> Option<Location> {
@@ -142,7 +164,15 @@ impl ColdLeaf {
     pub(super) fn read(&self) -> Leaf {
         let stored = self.entry.log.read(self.entry.id);
         let (offsets, bytes) = stored.split_at(self.len as usize * size_of::<u32>());
-        Leaf::new(bytes.to_vec(), offsets.as_chunks().0.iter().map(|offset| u32::from_le_bytes(*offset)).collect())
+        Leaf::new(
+            bytes.to_vec(),
+            offsets
+                .as_chunks()
+                .0
+                .iter()
+                .map(|offset| u32::from_le_bytes(*offset))
+                .collect(),
+        )
     }
 }
 
@@ -153,7 +183,8 @@ impl Leaf {
 
     pub(super) fn totals(&self) -> Totals {
         let mut totals = Totals::default();
-        self.rows().for_each(|row| totals.add(seahash::hash(row.0), row));
+        self.rows()
+            .for_each(|row| totals.add(seahash::hash(row.0), row));
         totals
     }
 }
@@ -171,7 +202,9 @@ impl Thaw<'_> {
         if let Node::Cold(cold) = &**node {
             *self.saved_bytes -= cold.saved_bytes as usize;
             let loaded = self.loaded.place_of(cold.entry.id).0.get();
-            *node = Arc::new(Node::Leaf(loaded.map_or_else(|| cold.read(), |loaded| loaded.leaf.clone())));
+            *node = Arc::new(Node::Leaf(
+                loaded.map_or_else(|| cold.read(), |loaded| loaded.leaf.clone()),
+            ));
         }
         Arc::make_mut(node)
     }
@@ -197,19 +230,40 @@ impl Sweep<'_> {
         self.bytes == 0 || self.visits == 0 || self.is_refused
     }
 
-    /// Visits the leaves of `node` from the row `from` on. Returns the row at which to continue, which is `len` at the end.
-    fn visit(&mut self, node: &mut Arc<Node>, separator: &mut Separator, len: usize, from: usize, saved_bytes: &mut usize) -> usize {
+    /// Visits the leaves of `node` from the row `from` on. Returns the row at which to continue,
+    /// which is `len` at the end.
+    fn visit(
+        &mut self,
+        node: &mut Arc<Node>,
+        separator: &mut Separator,
+        len: usize,
+        from: usize,
+        saved_bytes: &mut usize,
+    ) -> usize {
         self.visits = self.visits.saturating_sub(1);
         match **node {
             Node::Inner(_) => {
-                let Node::Inner(children) = Arc::make_mut(node) else { unreachable!("it was just matched") };
+                let Node::Inner(children) = Arc::make_mut(node) else {
+                    unreachable!("it was just matched")
+                };
                 let mut first = 0;
-                for Child { len, node, separator } in children {
+                for Child {
+                    len,
+                    node,
+                    separator,
+                } in children
+                {
                     if from < first + *len {
                         let next = if self.is_over() {
                             from.saturating_sub(first)
                         } else {
-                            self.visit(node, separator, *len, from.saturating_sub(first), saved_bytes)
+                            self.visit(
+                                node,
+                                separator,
+                                *len,
+                                from.saturating_sub(first),
+                                saved_bytes,
+                            )
                         };
                         if next < *len {
                             return first + next;
@@ -224,10 +278,13 @@ impl Sweep<'_> {
         if self.is_refused { from } else { len }
     }
 
-    /// Spills a leaf unless it was used lately. Returns the memory freed. A snapshot that shares the leaf frees it when it gets there.
+    /// Spills a leaf unless it was used lately. Returns the memory freed. A snapshot that shares
+    /// the leaf frees it when it gets there.
     fn spill(&mut self, node: &mut Arc<Node>, separator: &mut Separator) -> usize {
         let Node::Leaf(leaf) = &**node else { return 0 };
-        if !(if self.spills_all { 1 } else { LEAF_BYTES_MIN }..=self.log.entry_bytes_max()).contains(&leaf.stored_bytes()) {
+        if !(if self.spills_all { 1 } else { LEAF_BYTES_MIN }..=self.log.entry_bytes_max())
+            .contains(&leaf.stored_bytes())
+        {
             return 0;
         }
         let saved_bytes = saved_bytes(leaf.stored_bytes());
@@ -236,13 +293,22 @@ impl Sweep<'_> {
             return 0;
         }
         let (totals, first_key) = (leaf.totals(), Separator::new(leaf.row(0).0));
-        let kept = if let Some(Node::Leaf(leaf)) = Arc::get_mut(node) { leaf.residency.entry.take() } else { None };
+        let kept = if let Some(Node::Leaf(leaf)) = Arc::get_mut(node) {
+            leaf.residency.entry.take()
+        } else {
+            None
+        };
         let append = || {
-            let Node::Leaf(leaf) = &**node else { unreachable!("it was matched above") };
+            let Node::Leaf(leaf) = &**node else {
+                unreachable!("it was matched above")
+            };
             let mut stored = Vec::with_capacity(leaf.stored_bytes());
             stored.extend(leaf.offsets.iter().flat_map(|offset| offset.to_le_bytes()));
             stored.extend_from_slice(&leaf.bytes);
-            self.log.append(&stored).map(|id| Entry { log: self.log.clone(), id })
+            self.log.append(&stored).map(|id| Entry {
+                log: self.log.clone(),
+                id,
+            })
         };
         let Some(entry) = kept.map(|entry| *entry).or_else(append) else {
             self.is_refused = true;
@@ -261,27 +327,43 @@ impl Tree {
         self.saved_bytes
     }
 
-    /// Continues a sweep from the row `from`. Returns the row at which to continue, or `None` at the end. The tree must be settled.
+    /// Continues a sweep from the row `from`. Returns the row at which to continue, or `None` at
+    /// the end. The tree must be settled.
     pub(crate) fn sweep(&mut self, from: usize, sweep: &mut Sweep<'_>) -> Option<usize> {
-        assert!(self.loaded.0.get().is_none(), "a new entry may get the ID of a loaded leaf");
+        assert!(
+            self.loaded.0.get().is_none(),
+            "a new entry may get the ID of a loaded leaf"
+        );
         let len = self.len();
         (from < len)
-            .then(|| sweep.visit(&mut self.root, &mut Separator::new(&[]), len, from, &mut self.saved_bytes))
+            .then(|| {
+                sweep.visit(
+                    &mut self.root,
+                    &mut Separator::new(&[]),
+                    len,
+                    from,
+                    &mut self.saved_bytes,
+                )
+            })
             .filter(|next| *next < len)
     }
 
-    /// Ends the reads since the last call. The cold leaves that they loaded return to the tree if `keeps`, and are dropped otherwise.
+    /// Ends the reads since the last call. The cold leaves that they loaded return to the tree if
+    /// `keeps`, and are dropped otherwise.
     #[inline]
     pub(crate) fn settle(&mut self, keeps: bool) {
         if self.loaded.0.get().is_some() {
-            std::mem::take(&mut self.loaded).drain(&mut |id, leaf| _ = keeps.then(|| self.install(id, leaf)));
+            std::mem::take(&mut self.loaded)
+                .drain(&mut |id, leaf| _ = keeps.then(|| self.install(id, leaf)));
         }
     }
 
     fn install(&mut self, id: SpillId, mut leaf: Leaf) {
         let mut node = &mut self.root;
         while matches!(**node, Node::Inner(_)) {
-            let Node::Inner(children) = Arc::make_mut(node) else { unreachable!("it was just matched") };
+            let Node::Inner(children) = Arc::make_mut(node) else {
+                unreachable!("it was just matched")
+            };
             let index = child_for(children, leaf.row(0).0);
             node = &mut children[index].node;
         }
@@ -289,19 +371,29 @@ impl Tree {
         if matches!(&**node, Node::Cold(cold) if cold.entry.id == id) {
             self.saved_bytes -= saved_bytes(leaf.stored_bytes());
             let old = std::mem::take(node);
-            let entry = if let Some(Node::Cold(cold)) = Arc::into_inner(old) { Some(Box::new(cold.entry)) } else { None };
-            // It has to prove itself before the hand comes by, so that a scan does not displace the hot leaves.
-            leaf.residency = Residency { is_used: AtomicBool::new(false), entry };
+            let entry = if let Some(Node::Cold(cold)) = Arc::into_inner(old) {
+                Some(Box::new(cold.entry))
+            } else {
+                None
+            };
+            // It has to prove itself before the hand comes by, so that a scan does not displace the
+            // hot leaves.
+            leaf.residency = Residency {
+                is_used: AtomicBool::new(false),
+                entry,
+            };
             *Arc::make_mut(node) = Node::Leaf(leaf);
         }
     }
 
-    /// Call when a scan of `rows` reaches a cold leaf. If that was not prefetched, this starts to read the following ones, for the
-    /// next slices of background work.
+    /// Call when a scan of `rows` reaches a cold leaf. If that was not prefetched, this starts to
+    /// read the following ones, for the next slices of background work.
     #[cold]
     pub(super) fn read_ahead(&self, mut rows: Range<usize>) {
         for count in 0..LEAVES_AHEAD {
-            let Some((node, first)) = rows.next().map(|rank| self.node_at(rank)) else { return };
+            let Some((node, first)) = rows.next().map(|rank| self.node_at(rank)) else {
+                return;
+            };
             if self.loaded.prefetch(node, Reader::Background) && count == 0 {
                 return;
             }
@@ -309,7 +401,8 @@ impl Tree {
         }
     }
 
-    /// Starts to read the leaves of a span that starts at `key`. Returns whether there is nothing to wait for.
+    /// Starts to read the leaves of a span that starts at `key`. Returns whether there is nothing
+    /// to wait for.
     pub(crate) fn prefetch(&self, key: &[u8], span: Span<'_>, reader: Reader) -> bool {
         let (mut is_ready, mut rows, mut leaves) = (true, None, 0);
         self.root.visit_leaves(Some(key), span, &mut |node| {
@@ -333,20 +426,48 @@ pub(crate) struct Span<'a> {
 }
 
 impl Span<'_> {
-    pub(crate) const ROW: Span<'static> = Span { rows: 1, is_reverse: false, bound: None };
+    pub(crate) const ROW: Span<'static> = Span {
+        rows: 1,
+        is_reverse: false,
+        bound: None,
+    };
 }
 
 impl Node {
-    /// Visits leaves from the one for `key`, or from the outermost, until `visit` returns `false`. Returns whether it may continue.
-    fn visit_leaves(&self, mut key: Option<&[u8]>, span: Span<'_>, visit: &mut impl FnMut(&Node) -> bool) -> bool {
-        let Node::Inner(children) = self else { return visit(self) };
-        let mut index = key.map_or(if span.is_reverse { children.len() - 1 } else { 0 }, |key| child_for(children, key));
+    /// Visits leaves from the one for `key`, or from the outermost, until `visit` returns `false`.
+    /// Returns whether it may continue.
+    fn visit_leaves(
+        &self,
+        mut key: Option<&[u8]>,
+        span: Span<'_>,
+        visit: &mut impl FnMut(&Node) -> bool,
+    ) -> bool {
+        let Node::Inner(children) = self else {
+            return visit(self);
+        };
+        let mut index = key.map_or(
+            if span.is_reverse {
+                children.len() - 1
+            } else {
+                0
+            },
+            |key| child_for(children, key),
+        );
         while children[index].node.visit_leaves(key.take(), span, visit) {
-            let Some(next) = index.checked_add_signed(if span.is_reverse { -1 } else { 1 }).filter(|next| *next < children.len()) else {
+            let Some(next) = index
+                .checked_add_signed(if span.is_reverse { -1 } else { 1 })
+                .filter(|next| *next < children.len())
+            else {
                 return true;
             };
             let separator = &*children[index.max(next)].separator.key;
-            if span.bound.is_some_and(|bound| if span.is_reverse { separator <= bound } else { separator >= bound }) {
+            if span.bound.is_some_and(|bound| {
+                if span.is_reverse {
+                    separator <= bound
+                } else {
+                    separator >= bound
+                }
+            }) {
                 break;
             }
             index = next;
@@ -361,12 +482,17 @@ impl Leaves {
         self.0.iter().all(|(node, _)| node.len() == 0)
     }
 
-    /// Starts to read the next cold leaves, except the linked ones if `skips_linked`. Returns whether the first needs no waiting.
+    /// Starts to read the next cold leaves, except the linked ones if `skips_linked`. Returns
+    /// whether the first needs no waiting.
     pub(crate) fn prefetch(&mut self, skips_linked: bool) -> bool {
         self.descend();
-        let is_skipped = |node: &Node| skips_linked && matches!(node, Node::Cold(cold) if cold.linked_location().is_some());
+        let is_skipped = |node: &Node| {
+            skips_linked && matches!(node, Node::Cold(cold) if cold.linked_location().is_some())
+        };
         let next = self.0.iter().rev().take(LEAVES_AHEAD);
-        let mut prefetches = next.map(|(node, _)| is_skipped(node) || Loaded::default().prefetch(node, Reader::Background));
+        let mut prefetches = next.map(|(node, _)| {
+            is_skipped(node) || Loaded::default().prefetch(node, Reader::Background)
+        });
         let is_ready = prefetches.next().unwrap_or(true);
         if !is_ready {
             prefetches.for_each(drop);

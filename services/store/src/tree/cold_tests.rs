@@ -10,7 +10,17 @@ use std::sync::Arc;
 fn sweep(tree: &mut Tree, log: &Arc<MemorySpill>, spills_all: bool) {
     let (log, mut from): (Arc<dyn Spill>, _) = (log.clone(), Some(0));
     while let Some(row) = from {
-        from = tree.sweep(row, &mut Sweep { log: &log, spills_all, bytes: usize::MAX, visits: 12, candidate_bytes: 0, is_refused: false });
+        from = tree.sweep(
+            row,
+            &mut Sweep {
+                log: &log,
+                spills_all,
+                bytes: usize::MAX,
+                visits: 12,
+                candidate_bytes: 0,
+                is_refused: false,
+            },
+        );
     }
 }
 
@@ -31,17 +41,31 @@ fn rows_of(tree: Tree) -> BTreeMap<Vec<u8>, Vec<u8>> {
 fn cold_leaves_match_a_model_and_keep_snapshots_intact() {
     let (log, mut state) = (Arc::new(MemorySpill::default()), 1_u64);
     let mut below = |bound: u64| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
         (state >> 33) % bound
     };
-    let (mut tree, mut model, mut snapshot) = (Tree::default(), BTreeMap::<Vec<u8>, Vec<u8>>::new(), None);
+    let (mut tree, mut model, mut snapshot) =
+        (Tree::default(), BTreeMap::<Vec<u8>, Vec<u8>>::new(), None);
     for step in 0..20_000 {
-        let (key, value) = ((below(300) as u16).to_be_bytes().to_vec(), vec![step as u8; below(40) as usize]);
+        let (key, value) = (
+            (below(300) as u16).to_be_bytes().to_vec(),
+            vec![step as u8; below(40) as usize],
+        );
         match below(12) {
             0..=2 => assert_eq!(tree.set(&key, Some(&value)), model.insert(key, value)),
             3 | 4 => assert_eq!(tree.set(&key, None), model.remove(&key)),
-            5 | 6 => assert_eq!(tree.get(&key).map(|row| row.1), model.get(&key).map(Vec::as_slice)),
-            7 => assert!(tree.iter_from(&key).take(20).eq(model.range(key..).take(20).map(|(key, value)| (&key[..], &value[..])))),
+            5 | 6 => assert_eq!(
+                tree.get(&key).map(|row| row.1),
+                model.get(&key).map(Vec::as_slice)
+            ),
+            7 => assert!(
+                tree.iter_from(&key).take(20).eq(model
+                    .range(key..)
+                    .take(20)
+                    .map(|(key, value)| (&key[..], &value[..])))
+            ),
             8 => tree.settle(below(2) == 0),
             9 if step % 16 == 0 => match snapshot.take() {
                 Some((copy, rows)) => assert_eq!(rows_of(copy), rows),
@@ -55,7 +79,11 @@ fn cold_leaves_match_a_model_and_keep_snapshots_intact() {
         assert!(tree.saved_bytes() <= tree.bytes());
     }
     assert!(log.reads() > 5000);
-    assert!(tree.iter().map(|row| row.0).eq(model.keys().map(Vec::as_slice)));
+    assert!(
+        tree.iter()
+            .map(|row| row.0)
+            .eq(model.keys().map(Vec::as_slice))
+    );
     tree.settle(true);
     assert_eq!(tree.saved_bytes(), 0);
     drop((tree, snapshot));
@@ -64,14 +92,40 @@ fn cold_leaves_match_a_model_and_keep_snapshots_intact() {
 
 #[test]
 fn a_prefetch_covers_the_rows_of_its_span() {
-    for (start, is_reverse) in (0..440_u16).step_by(7).flat_map(|start| [(start, false), (start, true)]) {
+    for (start, is_reverse) in (0..440_u16)
+        .step_by(7)
+        .flat_map(|start| [(start, false), (start, true)])
+    {
         let log = Arc::new(MemorySpill::default());
         let (tree, [start, end]) = (cold_tree(&log), [start, start + 60].map(u16::to_be_bytes));
-        let (from, bound) = if is_reverse { (end, start) } else { (start, end) };
-        assert!(!tree.prefetch(&from, Span { rows: 30, is_reverse, bound: Some(&bound) }, Reader::Request));
+        let (from, bound) = if is_reverse {
+            (end, start)
+        } else {
+            (start, end)
+        };
+        assert!(!tree.prefetch(
+            &from,
+            Span {
+                rows: 30,
+                is_reverse,
+                bound: Some(&bound)
+            },
+            Reader::Request
+        ));
         tree.prefetch(&bound, Span::ROW, Reader::Request);
-        let rows = tree.range(&KeyRange { start: start.to_vec(), end: Some(end.to_vec()) });
-        assert_eq!(if is_reverse { rows.rev().take(29).collect::<Vec<_>>() } else { rows.take(29).collect() }.len(), 29);
+        let rows = tree.range(&KeyRange {
+            start: start.to_vec(),
+            end: Some(end.to_vec()),
+        });
+        assert_eq!(
+            if is_reverse {
+                rows.rev().take(29).collect::<Vec<_>>()
+            } else {
+                rows.take(29).collect()
+            }
+            .len(),
+            29
+        );
         assert_eq!(log.blocking_reads(), 0);
     }
 }

@@ -1,7 +1,10 @@
-//! Saves and loads cold leaves without reading them, for incremental snapshots. A tree is loaded in key order.
+//! Saves and loads cold leaves without reading them, for incremental snapshots. A tree is loaded in
+//! key order.
 
 use super::cold::{ColdLeaf, Entry};
-use super::{CHILDREN_MAX, Child, Leaf, Leaves, Node, ROW_OVERHEAD_BYTES, Row, Separator, Totals, Tree};
+use super::{
+    CHILDREN_MAX, Child, Leaf, Leaves, Node, ROW_OVERHEAD_BYTES, Row, Separator, Totals, Tree,
+};
 use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
 use crate::spill::Location;
 use std::sync::Arc;
@@ -20,20 +23,35 @@ impl<'a> LeafSummary<'a> {
     }
 
     pub(crate) fn decode(mut bytes: &'a [u8]) -> Option<LeafSummary<'a>> {
-        let (len, digest) = (take_number(&mut bytes)?.try_into().ok()?, take_number(&mut bytes)?);
+        let (len, digest) = (
+            take_number(&mut bytes)?.try_into().ok()?,
+            take_number(&mut bytes)?,
+        );
         let separator = take_bytes(&mut bytes, u16::MAX.into())?;
-        (len > 0 && bytes.is_empty()).then_some(LeafSummary { len, digest, separator })
+        (len > 0 && bytes.is_empty()).then_some(LeafSummary {
+            len,
+            digest,
+            separator,
+        })
     }
 
     /// The rows in the leaf's entry, or `None` if it is malformed.
     pub(crate) fn rows<'s>(&self, stored: &'s [u8]) -> Option<Vec<Row<'s>>> {
         let (offsets, bytes) = stored.split_at_checked(self.len as usize * size_of::<u32>())?;
-        let starts = offsets.as_chunks().0.iter().map(|offset| u32::from_le_bytes(*offset) as usize);
+        let starts = offsets
+            .as_chunks()
+            .0
+            .iter()
+            .map(|offset| u32::from_le_bytes(*offset) as usize);
         let row = |(start, end): (usize, usize)| {
             let (key_len, row) = bytes.get(start..end)?.split_first_chunk()?;
             row.split_at_checked(u16::from_le_bytes(*key_len).into())
         };
-        starts.clone().zip(starts.skip(1).chain([bytes.len()])).map(row).collect()
+        starts
+            .clone()
+            .zip(starts.skip(1).chain([bytes.len()]))
+            .map(row)
+            .collect()
     }
 }
 
@@ -42,31 +60,57 @@ impl Leaves {
     pub(crate) fn peek_linked(&mut self) -> Option<(Location, LeafSummary<'_>)> {
         self.descend();
         let (node, separator) = self.0.last()?;
-        let Node::Cold(cold) = &**node else { return None };
-        Some((cold.linked_location()?, LeafSummary { len: cold.len, digest: cold.digest, separator }))
+        let Node::Cold(cold) = &**node else {
+            return None;
+        };
+        Some((
+            cold.linked_location()?,
+            LeafSummary {
+                len: cold.len,
+                digest: cold.digest,
+                separator,
+            },
+        ))
     }
 }
 
 impl Tree {
     /// Appends a cold leaf. `None` if it is out of order, or its entry is too short.
     pub(crate) fn load_cold(&mut self, summary: &LeafSummary<'_>, entry: Entry) -> Option<()> {
-        let totals = Totals { len: summary.len as usize, row_bytes: entry.bytes(), digest: summary.digest };
+        let totals = Totals {
+            len: summary.len as usize,
+            row_bytes: entry.bytes(),
+            digest: summary.digest,
+        };
         let is_ordered = self.len() == 0 || self.last_leaf().1 < summary.separator;
         (is_ordered && totals.len * ROW_OVERHEAD_BYTES <= totals.row_bytes).then(|| {
             let cold = ColdLeaf::new(entry, totals);
             self.saved_bytes += cold.saved_bytes as usize;
-            self.push(Child { separator: Separator::new(summary.separator), len: totals.len, node: Arc::new(Node::Cold(cold)) }, totals);
+            self.push(
+                Child {
+                    separator: Separator::new(summary.separator),
+                    len: totals.len,
+                    node: Arc::new(Node::Cold(cold)),
+                },
+                totals,
+            );
         })
     }
 
     /// Appends rows. After a cold leaf they start a new one, so that it is not read.
     pub(crate) fn load_rows(&mut self, rows: &[Row<'_>]) {
-        let mut rows = rows.iter().map(|&(key, value)| (key, [value, &[]])).peekable();
+        let mut rows = rows
+            .iter()
+            .map(|&(key, value)| (key, [value, &[]]))
+            .peekable();
         if let (Node::Cold(_), separator) = self.last_leaf()
             && rows.peek().is_some_and(|(key, _)| separator < *key)
         {
             let run = Leaf::take_run(&mut rows, None);
-            self.push(Node::Leaf(run.copy(0..run.offsets.len())).into_child(), run.totals());
+            self.push(
+                Node::Leaf(run.copy(0..run.offsets.len())).into_child(),
+                run.totals(),
+            );
         }
         self.extend(rows);
     }
@@ -78,9 +122,13 @@ impl Tree {
             match node {
                 Node::Inner(children) => {
                     node = &children[children.len() - 1].node;
-                    separator = children[1..].last().map_or(separator, |last| &last.separator.key);
+                    separator = children[1..]
+                        .last()
+                        .map_or(separator, |last| &last.separator.key);
                 }
-                Node::Leaf(leaf) if !leaf.offsets.is_empty() => return (node, leaf.row(leaf.offsets.len() - 1).0),
+                Node::Leaf(leaf) if !leaf.offsets.is_empty() => {
+                    return (node, leaf.row(leaf.offsets.len() - 1).0);
+                }
                 _ => return (node, separator),
             }
         }
@@ -90,7 +138,11 @@ impl Tree {
         if self.len() == 0 {
             self.root = leaf.node;
         } else if let Some(sibling) = push_below(&mut self.root, leaf) {
-            let first = Child { separator: Separator::new(&[]), len: self.len(), node: self.root.clone() };
+            let first = Child {
+                separator: Separator::new(&[]),
+                len: self.len(),
+                node: self.root.clone(),
+            };
             self.root = Arc::new(Node::Inner(vec![first, sibling]));
         }
         self.totals.len += totals.len;
@@ -99,12 +151,15 @@ impl Tree {
     }
 }
 
-/// Makes `leaf` the last leaf of `node`. If that is full, returns a new right sibling with only the leaf.
+/// Makes `leaf` the last leaf of `node`. If that is full, returns a new right sibling with only the
+/// leaf.
 fn push_below(node: &mut Arc<Node>, leaf: Child) -> Option<Child> {
     if !matches!(**node, Node::Inner(_)) {
         return Some(leaf);
     }
-    let Node::Inner(children) = Arc::make_mut(node) else { unreachable!("it was just matched") };
+    let Node::Inner(children) = Arc::make_mut(node) else {
+        unreachable!("it was just matched")
+    };
     let (last, len) = (children.len() - 1, leaf.len);
     match push_below(&mut children[last].node, leaf) {
         None => children[last].len += len,

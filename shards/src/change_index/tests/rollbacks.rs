@@ -48,7 +48,11 @@ fn rolled_back_pair() -> World {
 
 #[test]
 fn a_rolled_back_region_sends_nothing_however_often_it_writes_and_restarts() {
-    for (level, restarts) in [(FeatureLevel::V5, 0), (FeatureLevel::V6, 0), (FeatureLevel::V6, 3)] {
+    for (level, restarts) in [
+        (FeatureLevel::V5, 0),
+        (FeatureLevel::V6, 0),
+        (FeatureLevel::V6, 3),
+    ] {
         let mut world = rolled_back_pair();
         set_level(&world.regions[0], level);
         world.regions[0].run("incr n{t}");
@@ -118,9 +122,18 @@ fn a_leader_that_returns_accepts_what_another_has_sent() {
 #[test]
 fn ceilings_are_stored_from_level_6_and_leave_with_their_consumer() {
     let ceilings = |region: &mut Region| {
-        region.shard.with_index(DB, PartitionId::of(Slot::of(b"t")), region.now, |partition| {
-            partition.rows.rows_from(&[]).filter(|(key, _)| key[0] == partition::CEILING).count()
-        })
+        region.shard.with_index(
+            DB,
+            PartitionId::of(Slot::of(b"t")),
+            region.now,
+            |partition| {
+                partition
+                    .rows
+                    .rows_from(&[])
+                    .filter(|(key, _)| key[0] == partition::CEILING)
+                    .count()
+            },
+        )
     };
     let region = &mut pair().regions[0];
     region.restart();
@@ -150,7 +163,10 @@ fn a_rolled_back_server_gives_a_sink_no_older_value() {
     for _ in 0..3 {
         restored.restart();
         restored.now += 1000;
-        let page = restored.shard.read_sink(DB, &reader.cursor.encode(), &is_served, restored.now).unwrap();
+        let page = restored
+            .shard
+            .read_sink(DB, &reader.cursor.encode(), &is_served, restored.now)
+            .unwrap();
         assert!(page.is_rolled_back && page.entries.is_empty());
         restored.run("append {t}k !");
     }

@@ -38,7 +38,9 @@ impl ValueType for HashType {
     }
 
     fn pack(members: &Members, heap: &Heap) -> Vec<u8> {
-        Packer::build(|packer| members.visit(heap, &mut |field, value| packer.push_pair(field, value)))
+        Packer::build(|packer| {
+            members.visit(heap, &mut |field, value| packer.push_pair(field, value))
+        })
     }
 
     fn encoding(value: Stored<'_>) -> &'static str {
@@ -47,12 +49,18 @@ impl ValueType for HashType {
 
     fn digest(value: Stored<'_>, name: &[u8]) -> RecordDigest {
         let (view, mut fields) = (value.view(), 0);
-        view.visit_fields(&mut |field| fields ^= RecordDigest::of_element(&[field.name, field.value], field.deadline));
+        view.visit_fields(&mut |field| {
+            fields ^= RecordDigest::of_element(&[field.name, field.value], field.deadline)
+        });
         RecordDigest::of_unordered(name, view.len(), fields)
     }
 
     fn rewrite(value: Stored<'_>, emit: &mut Emit<'_>) {
-        rewrite::in_batches(value, b"HSET", emit, |batch| value.view().visit_fields(&mut |field| batch.add(&[field.name, field.value])));
+        rewrite::in_batches(value, b"HSET", emit, |batch| {
+            value
+                .view()
+                .visit_fields(&mut |field| batch.add(&[field.name, field.value]))
+        });
     }
 
     fn begin_snapshot(members: &mut Members) -> Option<usize> {
@@ -61,14 +69,17 @@ impl ValueType for HashType {
     }
 
     fn append_part(members: &mut Members, packed: &[u8], heap: &mut Heap, _: &PackLimits) -> bool {
-        Pack::trusted(packed).pairs().all(|(field, value)| members.set(heap, field, value))
+        Pack::trusted(packed)
+            .pairs()
+            .all(|(field, value)| members.set(heap, field, value))
     }
 
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {
         out.collection::<Self>(packed);
     }
 
-    /// Includes the encodings with field expiry, because they yield a plain hash if no field expires.
+    /// Includes the encodings with field expiry, because they yield a plain hash if no field
+    /// expires.
     fn rdb_form(number: u8, family: Family) -> Option<Form> {
         Some(match (number, family) {
             (Self::RDB_TYPE, _) => Form::Plain,
@@ -103,11 +114,17 @@ impl ValueType for TimedHashType {
 
     fn fits(packed: &[u8], limits: &PackLimits) -> bool {
         let (pack, (count_max, bytes_max)) = (Pack::trusted(packed), limits.hash);
-        pack.len() <= count_max && field_ttl::fields(&pack).all(|field| field.name.len().max(field.value.len()) <= bytes_max)
+        pack.len() <= count_max
+            && field_ttl::fields(&pack)
+                .all(|field| field.name.len().max(field.value.len()) <= bytes_max)
     }
 
     fn unpack(packed: &[u8], shard: &mut Shard) -> TimedMembers {
-        TimedMembers::of_fields(field_ttl::fields(&Pack::trusted(packed)), &shard.config.key_seed, &mut shard.heap)
+        TimedMembers::of_fields(
+            field_ttl::fields(&Pack::trusted(packed)),
+            &shard.config.key_seed,
+            &mut shard.heap,
+        )
     }
 
     fn pack(timed: &TimedMembers, heap: &Heap) -> Vec<u8> {
@@ -132,8 +149,14 @@ impl ValueType for TimedHashType {
         Some(timed.len())
     }
 
-    fn append_part(timed: &mut TimedMembers, packed: &[u8], heap: &mut Heap, _: &PackLimits) -> bool {
-        field_ttl::fields(&Pack::trusted(packed)).all(|field| timed.set(heap, field.name, field.value, field.deadline))
+    fn append_part(
+        timed: &mut TimedMembers,
+        packed: &[u8],
+        heap: &mut Heap,
+        _: &PackLimits,
+    ) -> bool {
+        field_ttl::fields(&Pack::trusted(packed))
+            .all(|field| timed.set(heap, field.name, field.value, field.deadline))
     }
 
     fn dump(value: Stored<'_>, out: &mut Vec<u8>) {
@@ -146,7 +169,11 @@ impl ValueType for TimedHashType {
     }
 
     fn rdb_format(dialect: Dialect) -> (u8, u16) {
-        if dialect.is_valkey() { (RDB_TYPE_TIMED_VALKEY, rdb::VERSION_VALKEY) } else { (Self::RDB_TYPE, RDB_VERSION_TIMED) }
+        if dialect.is_valkey() {
+            (RDB_TYPE_TIMED_VALKEY, rdb::VERSION_VALKEY)
+        } else {
+            (Self::RDB_TYPE, RDB_VERSION_TIMED)
+        }
     }
 
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {
@@ -156,10 +183,16 @@ impl ValueType for TimedHashType {
             return field_ttl::fields(&pack).for_each(|field| {
                 out.string(field.name);
                 out.string(field.value);
-                out.raw(&field.deadline.map_or(-1, |deadline| deadline.0 as i64).to_le_bytes());
+                out.raw(
+                    &field
+                        .deadline
+                        .map_or(-1, |deadline| deadline.0 as i64)
+                        .to_le_bytes(),
+                );
             });
         }
-        // Expiry times are stored relative to the earliest one to keep them short. Zero means no expiry.
+        // Expiry times are stored relative to the earliest one to keep them short. Zero means no
+        // expiry.
         let first = field_ttl::ends_of(&pack).first.map_or(0, |first| first.0);
         out.raw(&first.to_le_bytes());
         out.length(pack.len());
@@ -167,19 +200,27 @@ impl ValueType for TimedHashType {
     }
 
     fn encode_rdb_elements(pack: &Pack<'_>, out: &mut Encoder<'_>) {
-        debug_assert!(!out.dialect.is_valkey(), "only the Redis form is written in parts");
+        debug_assert!(
+            !out.dialect.is_valkey(),
+            "only the Redis form is written in parts"
+        );
         encode_timed_fields(pack, Self::RDB_PARTS_BASE_MS, out);
     }
 }
 
 impl TimedHashType {
-    /// The base of the expiry times in a hash that is encoded in parts, whose earliest one is not known in advance.
+    /// The base of the expiry times in a hash that is encoded in parts, whose earliest one is not
+    /// known in advance.
     pub(crate) const RDB_PARTS_BASE_MS: u64 = 0;
 }
 
 fn encode_timed_fields(pack: &Pack<'_>, base_ms: u64, out: &mut Encoder<'_>) {
     for field in field_ttl::fields(pack) {
-        out.length(field.deadline.map_or(0, |deadline| (deadline.0 - base_ms + 1) as usize));
+        out.length(
+            field
+                .deadline
+                .map_or(0, |deadline| (deadline.0 - base_ms + 1) as usize),
+        );
         out.string(field.name);
         out.string(field.value);
     }
@@ -201,7 +242,9 @@ impl Large {
 
     /// Reverts the conversion by [`Large::timed_mut`], if there was one. No field may have a TTL.
     pub(crate) fn revert_timed(&mut self, heap: &mut Heap) {
-        let Large::TimedHash(timed) = self else { return };
+        let Large::TimedHash(timed) = self else {
+            return;
+        };
         heap.note_directory(timed.directory_bytes(), timed.members().directory_bytes());
         let empty = Members::new(&timed.members().seed());
         *self = Large::Hash(std::mem::replace(timed.members_mut(), empty));

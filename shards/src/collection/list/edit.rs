@@ -9,7 +9,8 @@ use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{Kind, Tag};
 use std::ops::Range;
 
-/// An open edit from [`Shard::edit_list`]. Call [`EditedList::close`] if and only if something changed.
+/// An open edit from [`Shard::edit_list`]. Call [`EditedList::close`] if and only if something
+/// changed.
 pub(crate) struct EditedList<'s, 'k> {
     shard: &'s mut Shard,
     db: Db,
@@ -42,7 +43,13 @@ impl Shard {
             Open::Packed(bytes) => Form::Packed(PackedList::of(bytes)),
             Open::Large(open) => Form::Large(open),
         };
-        Ok(EditedList { shard: self, db, key, now, form })
+        Ok(EditedList {
+            shard: self,
+            db,
+            key,
+            now,
+            form,
+        })
     }
 }
 
@@ -57,10 +64,19 @@ impl Shard {
         now: u64,
         change: impl FnOnce(&mut List, &mut Heap) -> R,
     ) -> Option<R> {
-        self.change_large(db, key, found, Tag::large(Kind::List), now, |large, heap| {
-            let Large::List(list) = large else { unreachable!("the record is tagged as a list") };
-            (change(list, heap), true)
-        })
+        self.change_large(
+            db,
+            key,
+            found,
+            Tag::large(Kind::List),
+            now,
+            |large, heap| {
+                let Large::List(list) = large else {
+                    unreachable!("the record is tagged as a list")
+                };
+                (change(list, heap), true)
+            },
+        )
     }
 }
 
@@ -80,7 +96,9 @@ impl EditedList<'_, '_> {
     pub(crate) fn push<'e>(&mut self, end: End, elements: impl Iterator<Item = &'e [u8]> + Clone) {
         let (count, bytes) = match &self.form {
             // Only a packed list can outgrow its encoding.
-            Form::Packed(_) => elements.clone().fold((0, 0), |(count, bytes), element| (count + 1, bytes + packed_bytes(element.len()))),
+            Form::Packed(_) => elements.clone().fold((0, 0), |(count, bytes), element| {
+                (count + 1, bytes + packed_bytes(element.len()))
+            }),
             _ => (0, 0),
         };
         self.convert_if_needed(count, bytes);
@@ -143,7 +161,8 @@ impl EditedList<'_, '_> {
         }
     }
 
-    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number removed.
+    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number
+    /// removed.
     pub(crate) fn remove_equal(&mut self, element: &[u8], limit: usize, from: End) -> usize {
         match &mut self.form {
             Form::Packed(packed) => packed.remove_equal(element, limit, from),
@@ -170,10 +189,18 @@ impl EditedList<'_, '_> {
     /// Stores the changes, deleting the key if it is now empty.
     #[inline]
     pub(crate) fn close(self) {
-        let EditedList { shard, db, key, now, form } = self;
+        let EditedList {
+            shard,
+            db,
+            key,
+            now,
+            form,
+        } = self;
         match form {
             Form::Packed(packed) => shard.close(db, &key, Kind::List, packed.bytes(), now),
-            Form::Grown(list) => shard.close_as_large(db, &key, Kind::List, Large::List(*list), now),
+            Form::Grown(list) => {
+                shard.close_as_large(db, &key, Kind::List, Large::List(*list), now)
+            }
             Form::Large(open) => shard.close_large(db, &key, open, now),
         }
     }
@@ -189,12 +216,19 @@ impl EditedList<'_, '_> {
         }
     }
 
-    /// Converts a packed list to a large one if adding this many elements and bytes would exceed the limits.
+    /// Converts a packed list to a large one if adding this many elements and bytes would exceed
+    /// the limits.
     fn convert_if_needed(&mut self, elements: usize, bytes: usize) {
         if let Form::Packed(packed) = &self.form
-            && !self.shard.pack_limits.fits_list(packed.len() + elements, packed.bytes().len() + bytes)
+            && !self
+                .shard
+                .pack_limits
+                .fits_list(packed.len() + elements, packed.bytes().len() + bytes)
         {
-            self.form = Form::Grown(Box::new(List::of(packed.pack().iter(), &mut self.shard.heap)));
+            self.form = Form::Grown(Box::new(List::of(
+                packed.pack().iter(),
+                &mut self.shard.heap,
+            )));
         }
     }
 }

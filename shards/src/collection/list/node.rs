@@ -1,7 +1,8 @@
 //! A node of a large list: consecutive elements that can be read from either end.
 //!
-//! Each element is `length (varint) | bytes | the length's bytes backwards`. The elements can start anywhere in the buffer, so a pop moves
-//! nothing, and neither does a push while that side has space.
+//! Each element is `length (varint) | bytes | the length's bytes backwards`. The elements can start
+//! anywhere in the buffer, so a pop moves nothing, and neither does a push while that side has
+//! space.
 
 use super::End;
 use crate::storage::heap::Relocation;
@@ -13,8 +14,8 @@ pub(super) const NODE_BYTES: usize = 4096;
 /// Minimum buffer size.
 const BUFFER_BYTES_MIN: usize = 512;
 
-/// A larger element does not grow a buffer. If it does not fit, it gets its own buffer of the exact size, because a full buffer can waste
-/// as many bytes as the element that did not fit.
+/// A larger element does not grow a buffer. If it does not fit, it gets its own buffer of the exact
+/// size, because a full buffer can waste as many bytes as the element that did not fit.
 const ALONE_BYTES_MIN: usize = BUFFER_BYTES_MIN;
 
 /// Consecutive list elements in one buffer.
@@ -38,7 +39,13 @@ impl Node {
             End::Head => buffer.len(),
             End::Tail => 0,
         };
-        let mut node = Node { buffer, start: at, end: at, len: 0, mark: 0 };
+        let mut node = Node {
+            buffer,
+            start: at,
+            end: at,
+            len: 0,
+            mark: 0,
+        };
         let is_pushed = node.push(end, element);
         debug_assert!(is_pushed, "the buffer was sized for the element");
         node
@@ -47,7 +54,13 @@ impl Node {
     /// A node made of already encoded pieces, with no free space.
     fn of_pieces(pieces: &[&[u8]], len: usize) -> Node {
         let buffer = pieces.concat().into_boxed_slice();
-        Node { start: 0, end: buffer.len(), buffer, len, mark: 0 }
+        Node {
+            start: 0,
+            end: buffer.len(),
+            buffer,
+            len,
+            mark: 0,
+        }
     }
 
     pub(super) fn reallocate(&mut self, pass: &mut Relocation) {
@@ -108,16 +121,25 @@ impl Node {
         true
     }
 
-    /// Makes space at one end for an element of `element_bytes`, unless it belongs in a new node. The buffer gets at least as much free
-    /// space as is copied, which amortizes the copy.
+    /// Makes space at one end for an element of `element_bytes`, unless it belongs in a new node.
+    /// The buffer gets at least as much free space as is copied, which amortizes the copy.
     pub(super) fn grow(&mut self, end: End, element_bytes: usize) -> bool {
         let more = encoded_bytes(element_bytes);
         let wanted = self.used_bytes() + more;
-        let is_full = if self.buffer.len() >= NODE_BYTES { wanted > NODE_BYTES / 2 } else { wanted > NODE_BYTES };
+        let is_full = if self.buffer.len() >= NODE_BYTES {
+            wanted > NODE_BYTES / 2
+        } else {
+            wanted > NODE_BYTES
+        };
         if more > ALONE_BYTES_MIN || is_full {
             return false;
         }
-        self.move_to(end, (2 * wanted).next_power_of_two().clamp(BUFFER_BYTES_MIN, NODE_BYTES));
+        self.move_to(
+            end,
+            (2 * wanted)
+                .next_power_of_two()
+                .clamp(BUFFER_BYTES_MIN, NODE_BYTES),
+        );
         true
     }
 
@@ -152,7 +174,8 @@ impl Node {
         self.len -= taken;
     }
 
-    /// The byte offset of element `within` in the content, or the content's length if `within` is the element count.
+    /// The byte offset of element `within` in the content, or the content's length if `within` is
+    /// the element count.
     pub(super) fn offset(&self, within: usize) -> usize {
         let mut rest = self.content();
         if within <= self.len / 2 {
@@ -176,7 +199,9 @@ impl Node {
 
     /// Counts the occurrences of `element`.
     pub(super) fn count_equal(&self, element: &[u8]) -> usize {
-        Run(self.content()).filter(|other| *other == element).count()
+        Run(self.content())
+            .filter(|other| *other == element)
+            .count()
     }
 
     /// Removes up to `limit` occurrences of `element`, skipping the first `skip`.
@@ -209,17 +234,25 @@ impl Node {
     pub(super) fn overwrite(&mut self, within: usize, element: &[u8]) -> bool {
         let from = self.start + self.offset(within);
         let mut rest = &self.buffer[from..self.end];
-        let is_same_length = take(&mut rest, End::Head).is_some_and(|old| old.len() == element.len());
+        let is_same_length =
+            take(&mut rest, End::Head).is_some_and(|old| old.len() == element.len());
         if is_same_length {
-            encode(&mut self.buffer[from..from + encoded_bytes(element.len())], element);
+            encode(
+                &mut self.buffer[from..from + encoded_bytes(element.len())],
+                element,
+            );
         }
         is_same_length
     }
 
-    /// The up to three nodes that result from replacing `cut` elements at `within`, each filled as far as allowed.
+    /// The up to three nodes that result from replacing `cut` elements at `within`, each filled as
+    /// far as allowed.
     pub(super) fn replaced(&self, within: usize, cut: usize, with: Option<&[u8]>) -> Vec<Node> {
         let content = self.content();
-        let (head, tail) = (&content[..self.offset(within)], &content[self.offset(within + cut)..]);
+        let (head, tail) = (
+            &content[..self.offset(within)],
+            &content[self.offset(within + cut)..],
+        );
         let (head_len, tail_len) = (within, self.len - within - cut);
         let mut new = vec![0; with.map_or(0, |element| encoded_bytes(element.len()))];
         if let Some(element) = with {
@@ -227,13 +260,26 @@ impl Node {
         }
         let new_len = usize::from(with.is_some());
         let nodes = if head.len() + new.len() + tail.len() <= NODE_BYTES {
-            vec![Node::of_pieces(&[head, &new, tail], head_len + new_len + tail_len)]
+            vec![Node::of_pieces(
+                &[head, &new, tail],
+                head_len + new_len + tail_len,
+            )]
         } else if new.len() > ALONE_BYTES_MIN {
-            vec![Node::of_pieces(&[head], head_len), Node::of_pieces(&[&new], new_len), Node::of_pieces(&[tail], tail_len)]
+            vec![
+                Node::of_pieces(&[head], head_len),
+                Node::of_pieces(&[&new], new_len),
+                Node::of_pieces(&[tail], tail_len),
+            ]
         } else if head.len() <= tail.len() {
-            vec![Node::of_pieces(&[head, &new], head_len + new_len), Node::of_pieces(&[tail], tail_len)]
+            vec![
+                Node::of_pieces(&[head, &new], head_len + new_len),
+                Node::of_pieces(&[tail], tail_len),
+            ]
         } else {
-            vec![Node::of_pieces(&[head], head_len), Node::of_pieces(&[&new, tail], new_len + tail_len)]
+            vec![
+                Node::of_pieces(&[head], head_len),
+                Node::of_pieces(&[&new, tail], new_len + tail_len),
+            ]
         };
         nodes.into_iter().filter(|node| node.len > 0).collect()
     }
@@ -260,7 +306,10 @@ impl Node {
     /// If it does not.
     pub(super) fn check(&self) {
         assert!(self.start <= self.end && self.end <= self.buffer.len());
-        assert!(self.buffer.len() <= NODE_BYTES || self.len == 1, "an oversized node holds exactly one element");
+        assert!(
+            self.buffer.len() <= NODE_BYTES || self.len == 1,
+            "an oversized node holds exactly one element"
+        );
         let forwards: Vec<&[u8]> = Run(self.content()).collect();
         let mut rest = self.content();
         let mut backwards: Vec<&[u8]> = std::iter::from_fn(|| take(&mut rest, End::Tail)).collect();
@@ -315,7 +364,11 @@ pub(super) fn take<'a>(rest: &mut &'a [u8], end: End) -> Option<&'a [u8]> {
         End::Head => *bytes.first()?,
         End::Tail => *bytes.last()?,
     };
-    let (length, frame) = if edge < 0x80 { (usize::from(edge), 1) } else { long_length(bytes, end) };
+    let (length, frame) = if edge < 0x80 {
+        (usize::from(edge), 1)
+    } else {
+        long_length(bytes, end)
+    };
     let taken = length + 2 * frame;
     match end {
         End::Head => {

@@ -18,7 +18,11 @@ impl PackedList {
     pub(super) fn of(bytes: Option<Vec<u8>>) -> PackedList {
         let bytes = bytes.unwrap_or_else(|| vec![0]);
         let len = Pack::trusted(&bytes).len();
-        PackedList { head_bytes: varint::len(len as u64), bytes, len }
+        PackedList {
+            head_bytes: varint::len(len as u64),
+            bytes,
+            len,
+        }
     }
 
     #[inline]
@@ -40,8 +44,18 @@ impl PackedList {
 
     /// Pushes each element in turn at one end.
     pub(super) fn push<'e>(&mut self, end: End, elements: impl Iterator<Item = &'e [u8]> + Clone) {
-        let (count, more) = elements.clone().fold((0, 0), |(count, bytes), element| (count + 1, bytes + packed_bytes(element.len())));
-        let at = self.splice(if end == End::Head { 0..0 } else { self.len..self.len }, count, more);
+        let (count, more) = elements.clone().fold((0, 0), |(count, bytes), element| {
+            (count + 1, bytes + packed_bytes(element.len()))
+        });
+        let at = self.splice(
+            if end == End::Head {
+                0..0
+            } else {
+                self.len..self.len
+            },
+            count,
+            more,
+        );
         let mut rest = &mut self.bytes[at..at + more];
         for element in elements {
             let bytes = packed_bytes(element.len());
@@ -74,20 +88,29 @@ impl PackedList {
         };
         let elements = self.pack().iter().skip(popped.start).take(count);
         match end {
-            End::Tail if count > 1 => elements.collect::<Vec<_>>().into_iter().rev().for_each(visit),
+            End::Tail if count > 1 => elements
+                .collect::<Vec<_>>()
+                .into_iter()
+                .rev()
+                .for_each(visit),
             _ => elements.for_each(visit),
         }
         self.splice(popped, 0, 0);
     }
 
-    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number removed.
+    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number
+    /// removed.
     pub(super) fn remove_equal(&mut self, element: &[u8], limit: usize, from: End) -> usize {
         let matches = self.pack().iter().filter(|other| *other == element).count();
         let to_remove = matches.min(limit);
         if to_remove == 0 {
             return 0;
         }
-        let skip = if from == End::Head { 0 } else { matches - to_remove };
+        let skip = if from == End::Head {
+            0
+        } else {
+            matches - to_remove
+        };
         let (mut kept, mut seen) = (Vec::with_capacity(self.bytes.len()), 0);
         varint::put((self.len - to_remove) as u64, &mut kept);
         self.head_bytes = kept.len();
@@ -110,10 +133,15 @@ impl PackedList {
         self.splice(0..keep.start, 0, 0);
     }
 
-    /// Replaces the elements in `cut` with a gap of `gap_bytes` for `count` elements. Returns the gap's byte offset.
+    /// Replaces the elements in `cut` with a gap of `gap_bytes` for `count` elements. Returns the
+    /// gap's byte offset.
     fn splice(&mut self, cut: Range<usize>, count: usize, gap_bytes: usize) -> usize {
         let at = self.offset(cut.start);
-        let end = if cut.is_empty() { at } else { self.offset(cut.end) };
+        let end = if cut.is_empty() {
+            at
+        } else {
+            self.offset(cut.end)
+        };
         self.len = self.len - cut.len() + count;
         let head_bytes = varint::len(self.len as u64);
         // Layout: count, prefix, gap, suffix. Each piece shifts by the growth of those before it.

@@ -1,8 +1,8 @@
 //! Incremental point-in-time serialization of a large list, node by node.
 //!
-//! Elements must be emitted in order, so none can be emitted early. Instead, a node is copied before it changes, and the copy is
-//! attached to the live node at that position ([`Saved`]) until the cursor arrives. Copies with no live node after them are emitted
-//! last.
+//! Elements must be emitted in order, so none can be emitted early. Instead, a node is copied
+//! before it changes, and the copy is attached to the live node at that position ([`Saved`]) until
+//! the cursor arrives. Copies with no live node after them are emitted last.
 
 use super::{End, List, Node};
 use crate::collection::pack::Packer;
@@ -26,7 +26,8 @@ pub(super) struct SnapshotCursor {
 struct Saved {
     /// Saved nodes to emit first.
     before: VecDeque<Node>,
-    /// Whether the live node is unchanged since the snapshot began, and so is emitted after `before`.
+    /// Whether the live node is unchanged since the snapshot began, and so is emitted after
+    /// `before`.
     is_same: bool,
 }
 
@@ -37,12 +38,18 @@ impl SnapshotCursor {
             *last_mark += 1;
             node.mark = *last_mark;
         }
-        self.changed.entry(node.mark).or_insert(Saved { before: VecDeque::new(), is_same: true })
+        self.changed.entry(node.mark).or_insert(Saved {
+            before: VecDeque::new(),
+            is_same: true,
+        })
     }
 
     /// Takes the saved state of a node that was removed.
     fn take_saved(&mut self, node: &Node) -> Saved {
-        self.changed.remove(&node.mark).unwrap_or(Saved { before: VecDeque::new(), is_same: true })
+        self.changed.remove(&node.mark).unwrap_or(Saved {
+            before: VecDeque::new(),
+            is_same: true,
+        })
     }
 
     fn emit(&mut self, node: &Node, out: &mut Packer) {
@@ -64,13 +71,17 @@ impl List {
 
     /// Emits the next elements, a whole node at a time. Returns whether the snapshot is complete.
     pub(crate) fn emit_next(&mut self, budget: Budget, out: &mut Packer) -> bool {
-        let Some(snapshot) = &mut self.snapshot else { return true };
+        let Some(snapshot) = &mut self.snapshot else {
+            return true;
+        };
         for _ in 0..budget.len.max(1) {
             if budget.is_spent(out) {
                 return false;
             }
             let Some(node) = self.nodes.get(snapshot.at) else {
-                let Some(old) = snapshot.rest.pop_front() else { return true };
+                let Some(old) = snapshot.rest.pop_front() else {
+                    return true;
+                };
                 snapshot.emit(&old, out);
                 continue;
             };
@@ -94,7 +105,9 @@ impl List {
     /// Call before the node at `at` changes.
     #[inline]
     pub(super) fn preserve_node(&mut self, at: usize) {
-        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| at >= snapshot.at) else { return };
+        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| at >= snapshot.at) else {
+            return;
+        };
         let node = &mut self.nodes[at];
         let saved = snapshot.saved_at(node, &mut self.mark);
         if std::mem::take(&mut saved.is_same) {
@@ -116,23 +129,32 @@ impl List {
     /// Call after inserting a node at `at`. The snapshot skips it.
     #[inline]
     pub(super) fn note_new(&mut self, at: usize) {
-        let Some(snapshot) = &mut self.snapshot else { return };
+        let Some(snapshot) = &mut self.snapshot else {
+            return;
+        };
         if at <= snapshot.at {
             snapshot.at += 1;
         } else {
-            snapshot.saved_at(&mut self.nodes[at], &mut self.mark).is_same = false;
+            snapshot
+                .saved_at(&mut self.nodes[at], &mut self.mark)
+                .is_same = false;
         }
     }
 
     /// Call after removing `node` from index `at`.
     #[inline]
     pub(super) fn preserve_removed(&mut self, at: usize, node: &Node) {
-        let Some(snapshot) = &mut self.snapshot else { return };
+        let Some(snapshot) = &mut self.snapshot else {
+            return;
+        };
         if at < snapshot.at {
             snapshot.at -= 1;
             return;
         }
-        let Saved { mut before, is_same } = snapshot.take_saved(node);
+        let Saved {
+            mut before,
+            is_same,
+        } = snapshot.take_saved(node);
         if is_same {
             let old = node.copy();
             snapshot.saved_bytes += old.buffer_bytes();
@@ -141,14 +163,24 @@ impl List {
         self.attach_before(at, before);
     }
 
-    /// Call after trimming the nodes `cut`, which started at index `from`. Takes those that the snapshot still needs out of `cut`.
+    /// Call after trimming the nodes `cut`, which started at index `from`. Takes those that the
+    /// snapshot still needs out of `cut`.
     pub(super) fn preserve_trimmed(&mut self, cut: &mut VecDeque<Node>, from: usize) {
-        let Some(snapshot) = &mut self.snapshot else { return };
+        let Some(snapshot) = &mut self.snapshot else {
+            return;
+        };
         let ahead = cut.split_off(snapshot.at.saturating_sub(from).min(cut.len()));
-        snapshot.at = if from == 0 { snapshot.at.saturating_sub(cut.len() + ahead.len()) } else { snapshot.at.min(from) };
+        snapshot.at = if from == 0 {
+            snapshot.at.saturating_sub(cut.len() + ahead.len())
+        } else {
+            snapshot.at.min(from)
+        };
         let mut preserved = VecDeque::new();
         for node in ahead {
-            let Saved { mut before, is_same } = snapshot.take_saved(&node);
+            let Saved {
+                mut before,
+                is_same,
+            } = snapshot.take_saved(&node);
             preserved.append(&mut before);
             if is_same {
                 snapshot.saved_bytes += node.buffer_bytes();
@@ -162,7 +194,9 @@ impl List {
 
     /// Drops empty nodes without merging others, which the snapshot relies on being unchanged.
     pub(super) fn drop_empty(&mut self) {
-        let Some(mut snapshot) = self.snapshot.take() else { return };
+        let Some(mut snapshot) = self.snapshot.take() else {
+            return;
+        };
         let (mut preserved, mut emitted) = (VecDeque::new(), 0);
         for (index, mut node) in std::mem::take(&mut self.nodes).into_iter().enumerate() {
             let is_ahead = index >= snapshot.at;
@@ -175,7 +209,10 @@ impl List {
             }
             emitted += usize::from(!is_ahead);
             if !preserved.is_empty() {
-                put_before(std::mem::take(&mut preserved), &mut snapshot.saved_at(&mut node, &mut self.mark).before);
+                put_before(
+                    std::mem::take(&mut preserved),
+                    &mut snapshot.saved_at(&mut node, &mut self.mark).before,
+                );
             }
             self.nodes.push_back(node);
         }
@@ -186,9 +223,14 @@ impl List {
 
     /// Attaches saved nodes before the live node at `at`, or after all live nodes.
     fn attach_before(&mut self, at: usize, preserved: VecDeque<Node>) {
-        let Some(snapshot) = self.snapshot.as_mut().filter(|_| !preserved.is_empty()) else { return };
+        let Some(snapshot) = self.snapshot.as_mut().filter(|_| !preserved.is_empty()) else {
+            return;
+        };
         match self.nodes.get_mut(at) {
-            Some(node) => put_before(preserved, &mut snapshot.saved_at(node, &mut self.mark).before),
+            Some(node) => put_before(
+                preserved,
+                &mut snapshot.saved_at(node, &mut self.mark).before,
+            ),
             None => put_before(preserved, &mut snapshot.rest),
         }
     }
@@ -200,6 +242,9 @@ fn put_before(mut first: VecDeque<Node>, others: &mut VecDeque<Node>) {
         first.append(others);
         *others = first;
     } else {
-        first.into_iter().rev().for_each(|node| others.push_front(node));
+        first
+            .into_iter()
+            .rev()
+            .for_each(|node| others.push_front(node));
     }
 }

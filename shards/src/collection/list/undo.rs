@@ -19,11 +19,18 @@ impl List {
     pub(super) fn undo(&mut self, heap: &mut Heap) {
         for entry in self.undo.take() {
             match entry {
-                Undo::Pop(end) => assert!(self.pop(heap, end, |_| {}), "the pushed element is there"),
-                Undo::Push(end, elements) => elements.pack().iter().for_each(|element| self.push(heap, end, element)),
+                Undo::Pop(end) => {
+                    assert!(self.pop(heap, end, |_| {}), "the pushed element is there")
+                }
+                Undo::Push(end, elements) => elements
+                    .pack()
+                    .iter()
+                    .for_each(|element| self.push(heap, end, element)),
                 Undo::Set(index, element) => self.set(heap, index, &element),
                 Undo::Remove(index) => self.splice(heap, index, 1, None),
-                Undo::Insert(indexes, element) => indexes.into_iter().for_each(|index| self.insert(heap, index, &element)),
+                Undo::Insert(indexes, element) => indexes
+                    .into_iter()
+                    .for_each(|index| self.insert(heap, index, &element)),
             }
         }
     }
@@ -41,15 +48,30 @@ impl List {
     #[cold]
     pub(super) fn inverse_of_pop(&self, end: End, count: usize) -> Undo {
         let mut elements = Packer::default();
-        let innermost = if end == End::Head { count.saturating_sub(1) } else { self.len.saturating_sub(count) };
-        self.walk(innermost, end).take(count).for_each(|element| elements.push(element));
+        let innermost = if end == End::Head {
+            count.saturating_sub(1)
+        } else {
+            self.len.saturating_sub(count)
+        };
+        self.walk(innermost, end)
+            .take(count)
+            .for_each(|element| elements.push(element));
         Undo::Push(end, elements)
     }
 
     #[cold]
     pub(super) fn inverse_of_remove_equal(&self, element: &[u8], limit: usize, from: End) -> Undo {
-        let index = |steps: usize| if from == End::Head { steps } else { self.len.saturating_sub(steps + 1) };
-        let equal = self.walk(index(0), from.other()).enumerate().filter(|(_, other)| *other == element);
+        let index = |steps: usize| {
+            if from == End::Head {
+                steps
+            } else {
+                self.len.saturating_sub(steps + 1)
+            }
+        };
+        let equal = self
+            .walk(index(0), from.other())
+            .enumerate()
+            .filter(|(_, other)| *other == element);
         let mut indexes: Vec<usize> = equal.take(limit).map(|(steps, _)| index(steps)).collect();
         indexes.sort_unstable();
         Undo::Insert(indexes, element.into())

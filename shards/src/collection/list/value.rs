@@ -34,7 +34,10 @@ impl ValueType for ListType {
     }
 
     fn pack(list: &List, _: &Heap) -> Vec<u8> {
-        Packer::build(|packer| list.walk(0, End::Tail).for_each(|element| packer.push(element)))
+        Packer::build(|packer| {
+            list.walk(0, End::Tail)
+                .for_each(|element| packer.push(element))
+        })
     }
 
     fn encoding(value: Stored<'_>) -> &'static str {
@@ -44,14 +47,18 @@ impl ValueType for ListType {
     fn digest(value: Stored<'_>, name: &[u8]) -> RecordDigest {
         let view = value.view();
         let mut digest = RecordDigest::new(name, view.len());
-        view.visit(&mut |element| digest.value(&RecordDigest::of_element(&[element], None).to_le_bytes()));
+        view.visit(&mut |element| {
+            digest.value(&RecordDigest::of_element(&[element], None).to_le_bytes())
+        });
         // Every collection's digest ends with that of its unordered elements, and a list has none.
         digest.value(&0u64.to_le_bytes());
         digest
     }
 
     fn rewrite(value: Stored<'_>, emit: &mut Emit<'_>) {
-        rewrite::in_batches(value, b"RPUSH", emit, |batch| value.view().visit(&mut |element| batch.add(&[element])));
+        rewrite::in_batches(value, b"RPUSH", emit, |batch| {
+            value.view().visit(&mut |element| batch.add(&[element]))
+        });
     }
 
     fn begin_snapshot(list: &mut List) -> Option<usize> {
@@ -60,7 +67,9 @@ impl ValueType for ListType {
     }
 
     fn append_part(list: &mut List, packed: &[u8], heap: &mut Heap, _: &PackLimits) -> bool {
-        Pack::trusted(packed).iter().for_each(|element| list.push(heap, End::Tail, element));
+        Pack::trusted(packed)
+            .iter()
+            .for_each(|element| list.push(heap, End::Tail, element));
         true
     }
 
@@ -91,9 +100,15 @@ impl LargeValue for List {
 
     fn check(&self, _: &Heap) {
         self.nodes.iter().for_each(Node::check);
-        assert!(self.nodes.iter().all(|node| node.len() > 0), "an empty node");
+        assert!(
+            self.nodes.iter().all(|node| node.len() > 0),
+            "an empty node"
+        );
         assert_eq!(self.nodes.iter().map(Node::len).sum::<usize>(), self.len);
-        assert_eq!(self.nodes.iter().map(Node::buffer_bytes).sum::<usize>(), self.buffer_bytes);
+        assert_eq!(
+            self.nodes.iter().map(Node::buffer_bytes).sum::<usize>(),
+            self.buffer_bytes
+        );
     }
 
     fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {

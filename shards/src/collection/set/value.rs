@@ -25,11 +25,17 @@ impl ValueType for SetType {
 
     fn fits(packed: &[u8], limits: &PackLimits) -> bool {
         let (pack, (count_max, bytes_max)) = (Pack::trusted(packed), limits.set);
-        (pack.len() <= count_max && pack.iter().all(|member| member.len() <= bytes_max)) || limits.fits_int_set(&pack)
+        (pack.len() <= count_max && pack.iter().all(|member| member.len() <= bytes_max))
+            || limits.fits_int_set(&pack)
     }
 
     fn unpack(packed: &[u8], shard: &mut Shard) -> Members {
-        Members::of(Pack::trusted(packed).iter().map(|member| (member, &b""[..])), shard)
+        Members::of(
+            Pack::trusted(packed)
+                .iter()
+                .map(|member| (member, &b""[..])),
+            shard,
+        )
     }
 
     fn pack(members: &Members, heap: &Heap) -> Vec<u8> {
@@ -39,7 +45,13 @@ impl ValueType for SetType {
     fn encoding(value: Stored<'_>) -> &'static str {
         match value.large() {
             Some(_) => "hashtable",
-            None if value.shard.pack_limits.fits_int_set(&value.record.elements()) => "intset",
+            None if value
+                .shard
+                .pack_limits
+                .fits_int_set(&value.record.elements()) =>
+            {
+                "intset"
+            }
             None => "listpack",
         }
     }
@@ -51,7 +63,9 @@ impl ValueType for SetType {
     }
 
     fn rewrite(value: Stored<'_>, emit: &mut Emit<'_>) {
-        rewrite::in_batches(value, b"SADD", emit, |batch| value.view().visit(&mut |member| batch.add(&[member])));
+        rewrite::in_batches(value, b"SADD", emit, |batch| {
+            value.view().visit(&mut |member| batch.add(&[member]))
+        });
     }
 
     fn begin_snapshot(members: &mut Members) -> Option<usize> {
@@ -60,7 +74,9 @@ impl ValueType for SetType {
     }
 
     fn append_part(members: &mut Members, packed: &[u8], heap: &mut Heap, _: &PackLimits) -> bool {
-        Pack::trusted(packed).iter().all(|member| members.set(heap, member, b""))
+        Pack::trusted(packed)
+            .iter()
+            .all(|member| members.set(heap, member, b""))
     }
 
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {

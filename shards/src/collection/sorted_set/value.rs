@@ -25,7 +25,9 @@ impl ValueType for SortedSetType {
         let mut last = None;
         Pack::check_unique(packed, |member, rest| {
             let next = (take_score(rest).filter(|score| !score.is_nan())?, member);
-            last.replace(next).is_none_or(|before| before < next).then_some(())
+            last.replace(next)
+                .is_none_or(|before| before < next)
+                .then_some(())
         })
     }
 
@@ -39,7 +41,14 @@ impl ValueType for SortedSetType {
     }
 
     fn pack(ranked: &Ranked, heap: &Heap) -> Vec<u8> {
-        Packer::build(|packer| ranked.visit(heap, 0..ranked.len(), Direction::Up, &mut |member, score| packer.push_scored(member, score)))
+        Packer::build(|packer| {
+            ranked.visit(
+                heap,
+                0..ranked.len(),
+                Direction::Up,
+                &mut |member, score| packer.push_scored(member, score),
+            )
+        })
     }
 
     fn encoding(value: Stored<'_>) -> &'static str {
@@ -48,7 +57,9 @@ impl ValueType for SortedSetType {
 
     fn digest(value: Stored<'_>, name: &[u8]) -> RecordDigest {
         let (view, mut members) = (value.view(), 0);
-        view.visit_scored(&mut |member, score| members ^= RecordDigest::of_element(&[member, &score.to_le_bytes()], None));
+        view.visit_scored(&mut |member, score| {
+            members ^= RecordDigest::of_element(&[member, &score.to_le_bytes()], None)
+        });
         RecordDigest::of_unordered(name, view.len(), members)
     }
 
@@ -69,7 +80,9 @@ impl ValueType for SortedSetType {
     }
 
     fn append_part(ranked: &mut Ranked, packed: &[u8], heap: &mut Heap, _: &PackLimits) -> bool {
-        Pack::trusted(packed).scored().all(|(member, score)| ranked.append(heap, member, score))
+        Pack::trusted(packed)
+            .scored()
+            .all(|(member, score)| ranked.append(heap, member, score))
     }
 
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {

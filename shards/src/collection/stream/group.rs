@@ -1,7 +1,7 @@
 //! A consumer group: its read position, and the entries that were delivered but not acknowledged.
 //!
-//! A delivered entry is pending for one consumer. The pending lists of the group and of each consumer are ordered by ID. Consumers are
-//! ordered by the bytes of their names.
+//! A delivered entry is pending for one consumer. The pending lists of the group and of each
+//! consumer are ordered by ID. Consumers are ordered by the bytes of their names.
 
 mod snapshot_cursor;
 mod undo;
@@ -79,12 +79,17 @@ pub(crate) struct Group {
     undo: UndoLog<GroupUndo>,
 }
 
-/// The size of a pending entry in the two B-trees, whose nodes are just over half full when entries are appended.
+/// The size of a pending entry in the two B-trees, whose nodes are just over half full when entries
+/// are appended.
 const PENDING_BYTES: usize = 96;
 
 impl Group {
     pub(crate) fn new(last: EntryId, read: Option<u64>) -> Group {
-        Group { last, read, ..Group::default() }
+        Group {
+            last,
+            read,
+            ..Group::default()
+        }
     }
 
     /// Approximate memory used.
@@ -100,7 +105,9 @@ impl Group {
     /// An existing consumer.
     #[inline]
     pub(crate) fn consumer(&self, id: ConsumerId) -> &Consumer {
-        self.consumers[id.0 as usize].as_ref().expect("the consumer ID is valid")
+        self.consumers[id.0 as usize]
+            .as_ref()
+            .expect("the consumer ID is valid")
     }
 
     /// An existing consumer, for modification.
@@ -109,8 +116,14 @@ impl Group {
         if self.saved.is_some() {
             self.preserve_consumer(id);
         }
-        let consumer = self.consumers[id.0 as usize].as_mut().expect("the consumer ID is valid");
-        self.undo.record(|| GroupUndo::Times { consumer: id, seen_ms: consumer.seen_ms, active_ms: consumer.active_ms });
+        let consumer = self.consumers[id.0 as usize]
+            .as_mut()
+            .expect("the consumer ID is valid");
+        self.undo.record(|| GroupUndo::Times {
+            consumer: id,
+            seen_ms: consumer.seen_ms,
+            active_ms: consumer.active_ms,
+        });
         consumer
     }
 
@@ -121,7 +134,12 @@ impl Group {
 
     /// Adds a consumer. The name must be unused.
     pub(crate) fn add(&mut self, name: &[u8], now: u64) -> ConsumerId {
-        let consumer = Consumer { name: name.into(), seen_ms: now, active_ms: None, pending: BTreeSet::new() };
+        let consumer = Consumer {
+            name: name.into(),
+            seen_ms: now,
+            active_ms: None,
+            pending: BTreeSet::new(),
+        };
         let free = self.free.pop().unwrap_or_else(|| {
             self.consumers.push(None);
             u32::try_from(self.consumers.len() - 1).expect("the number of consumers fits in a u32")
@@ -141,10 +159,14 @@ impl Group {
     pub(crate) fn remove(&mut self, id: ConsumerId) -> usize {
         if self.saved.is_some() {
             let pending: Vec<EntryId> = self.consumer(id).pending_from(EntryId::MIN).collect();
-            pending.into_iter().for_each(|entry| self.preserve_pending(id, entry, self.pending(entry)));
+            pending
+                .into_iter()
+                .for_each(|entry| self.preserve_pending(id, entry, self.pending(entry)));
             self.preserve_consumer(id);
         }
-        let Some(consumer) = self.consumers[id.0 as usize].take() else { return 0 };
+        let Some(consumer) = self.consumers[id.0 as usize].take() else {
+            return 0;
+        };
         self.free.push(id.0);
         self.consumer_bytes -= bytes_of(&consumer);
         self.names.remove(&consumer.name);
@@ -152,8 +174,13 @@ impl Group {
             let pending = self.pending.remove(entry);
             self.undo.record(|| GroupUndo::Pending(*entry, pending));
         }
-        self.undo.record(|| GroupUndo::Times { consumer: id, seen_ms: consumer.seen_ms, active_ms: consumer.active_ms });
-        self.undo.record(|| GroupUndo::AddConsumer(id, consumer.name));
+        self.undo.record(|| GroupUndo::Times {
+            consumer: id,
+            seen_ms: consumer.seen_ms,
+            active_ms: consumer.active_ms,
+        });
+        self.undo
+            .record(|| GroupUndo::AddConsumer(id, consumer.name));
         consumer.pending.len()
     }
 
@@ -170,7 +197,9 @@ impl Group {
 
     /// Pending entries in order, starting at `from`.
     pub(crate) fn pending_from(&self, from: EntryId) -> impl Iterator<Item = (EntryId, Pending)> {
-        self.pending.range(from..).map(|(entry, pending)| (*entry, *pending))
+        self.pending
+            .range(from..)
+            .map(|(entry, pending)| (*entry, *pending))
     }
 
     /// The last pending entry.
@@ -199,17 +228,24 @@ impl Group {
 
     /// Removes a pending entry. Returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, entry: EntryId) -> bool {
-        let Some(pending) = self.pending.remove(&entry) else { return false };
-        self.undo.record(|| GroupUndo::Pending(entry, Some(pending)));
+        let Some(pending) = self.pending.remove(&entry) else {
+            return false;
+        };
+        self.undo
+            .record(|| GroupUndo::Pending(entry, Some(pending)));
         if self.saved.is_some() {
             self.preserve_pending(pending.consumer, entry, Some(pending));
         }
         self.consumer_mut(pending.consumer).pending.remove(&entry)
     }
 
-    /// Frees about `budget` pending entries. Returns the number freed, or zero when nothing is left.
+    /// Frees about `budget` pending entries. Returns the number freed, or zero when nothing is
+    /// left.
     pub(super) fn free_some(&mut self, budget: usize) -> usize {
-        let mut freed = self.saved.as_mut().map_or(0, |saved| saved.free_some(budget));
+        let mut freed = self
+            .saved
+            .as_mut()
+            .map_or(0, |saved| saved.free_some(budget));
         while freed < budget
             && let Some((entry, pending)) = self.pending.pop_last()
         {
@@ -225,11 +261,28 @@ impl Group {
     /// If they do not.
     pub(super) fn check(&self) {
         for (entry, pending) in &self.pending {
-            assert!(self.consumer(pending.consumer).pending.contains(entry), "a pending entry is missing from its consumer's list");
+            assert!(
+                self.consumer(pending.consumer).pending.contains(entry),
+                "a pending entry is missing from its consumer's list"
+            );
         }
-        assert_eq!(self.consumers().map(|(_, consumer)| consumer.pending_len()).sum::<usize>(), self.pending.len());
-        assert_eq!(self.consumers().map(|(_, consumer)| bytes_of(consumer)).sum::<usize>(), self.consumer_bytes);
-        assert!(self.names.iter().all(|(name, id)| self.consumer(*id).name == *name));
+        assert_eq!(
+            self.consumers()
+                .map(|(_, consumer)| consumer.pending_len())
+                .sum::<usize>(),
+            self.pending.len()
+        );
+        assert_eq!(
+            self.consumers()
+                .map(|(_, consumer)| bytes_of(consumer))
+                .sum::<usize>(),
+            self.consumer_bytes
+        );
+        assert!(
+            self.names
+                .iter()
+                .all(|(name, id)| self.consumer(*id).name == *name)
+        );
         assert_eq!(self.consumers.iter().flatten().count(), self.names.len());
         assert_eq!(self.consumers.len(), self.names.len() + self.free.len());
     }

@@ -21,7 +21,10 @@ impl EntryId {
     /// Less than every entry's ID.
     pub const MIN: EntryId = EntryId { ms: 0, seq: 0 };
     /// The highest possible ID.
-    pub const MAX: EntryId = EntryId { ms: u64::MAX, seq: u64::MAX };
+    pub const MAX: EntryId = EntryId {
+        ms: u64::MAX,
+        seq: u64::MAX,
+    };
 
     /// The next ID, or `None` after the highest.
     #[inline]
@@ -45,7 +48,10 @@ impl EntryId {
     /// Parses `ms` or `ms-seq`. A missing sequence number defaults to `seq_missing`.
     pub fn parse(text: &[u8], seq_missing: u64) -> Option<EntryId> {
         let (ms, seq) = split(text)?;
-        Some(EntryId { ms: parse_number(ms)?, seq: seq.map_or(Some(seq_missing), parse_number)? })
+        Some(EntryId {
+            ms: parse_number(ms)?,
+            seq: seq.map_or(Some(seq_missing), parse_number)?,
+        })
     }
 
     /// Parses the `ms` of `ms-*`.
@@ -59,7 +65,10 @@ impl EntryId {
     /// Formats the ID as `ms-seq`.
     #[inline]
     pub fn text(self) -> IdText {
-        let mut text = IdText { bytes: [0; TEXT_BYTES_MAX], len: 0 };
+        let mut text = IdText {
+            bytes: [0; TEXT_BYTES_MAX],
+            len: 0,
+        };
         text.put(Digits::of_u64(self.ms).as_bytes());
         text.put(b"-");
         text.put(Digits::of_u64(self.seq).as_bytes());
@@ -103,13 +112,16 @@ fn split(text: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     })
 }
 
-/// Parses an ID component as Redis does. Non-canonical input follows C's `strtoull`: leading whitespace, a sign and leading zeros are
-/// allowed, and a negative number wraps around 2^64.
+/// Parses an ID component as Redis does. Non-canonical input follows C's `strtoull`: leading
+/// whitespace, a sign and leading zeros are allowed, and a negative number wraps around 2^64.
 fn parse_number(text: &[u8]) -> Option<u64> {
     if let Some(number) = number::parse_i64(text) {
         return u64::try_from(number).ok();
     }
-    let blanks = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
+    let blanks = text
+        .iter()
+        .take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r'))
+        .count();
     let (is_negative, digits) = match &text[blanks..] {
         [b'-', digits @ ..] => (true, digits),
         [b'+', digits @ ..] => (false, digits),
@@ -122,7 +134,11 @@ fn parse_number(text: &[u8]) -> Option<u64> {
         let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
         number.checked_mul(10)?.checked_add(digit)
     })?;
-    Some(if is_negative { number.wrapping_neg() } else { number })
+    Some(if is_negative {
+        number.wrapping_neg()
+    } else {
+        number
+    })
 }
 
 #[cfg(test)]
@@ -137,7 +153,10 @@ mod tests {
             ("5", id(5, 9)),
             ("5-7", id(5, 7)),
             ("0-0", id(0, 0)),
-            ("18446744073709551615-18446744073709551615", Some(EntryId::MAX)),
+            (
+                "18446744073709551615-18446744073709551615",
+                Some(EntryId::MAX),
+            ),
             ("18446744073709551616", None),
             ("", None),
             ("5-", None),
@@ -166,10 +185,26 @@ mod tests {
     proptest! {
         #[test]
         fn text_and_neighbours(ms: u64, seq: u64, edge in 0..3u64) {
-            for id in [EntryId { ms, seq }, EntryId { ms: ms.min(edge), seq: edge }, EntryId { ms, seq: u64::MAX - edge }] {
+            for id in [
+                EntryId { ms, seq },
+                EntryId {
+                    ms: ms.min(edge),
+                    seq: edge,
+                },
+                EntryId {
+                    ms,
+                    seq: u64::MAX - edge,
+                },
+            ] {
                 prop_assert_eq!(EntryId::parse(id.text().as_bytes(), 0), Some(id));
-                prop_assert!(id.next().is_none_or(|next| next > id && next.previous() == Some(id)));
-                prop_assert!(id.previous().is_none_or(|previous| previous < id && previous.next() == Some(id)));
+                prop_assert!(
+                    id.next()
+                        .is_none_or(|next| next > id && next.previous() == Some(id))
+                );
+                prop_assert!(
+                    id.previous()
+                        .is_none_or(|previous| previous < id && previous.next() == Some(id))
+                );
             }
             prop_assert_eq!((EntryId::MAX.next(), EntryId::MIN.previous()), (None, None));
         }

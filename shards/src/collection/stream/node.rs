@@ -1,8 +1,10 @@
 //! A node of a stream: consecutive entries in one buffer.
 //!
-//! `names of the first entry's fields | entry | entry ...`, where each entry is `length | ms | seq | names | values`. `ms` is relative to
-//! the node's first ID, and so is `seq` within that same millisecond. Most entries have the same fields as the first, and store a zero for
-//! `names`; others store the count and the names. Names and values are `length | bytes`, and all numbers are varints.
+//! `names of the first entry's fields | entry | entry ...`, where each entry is
+//! `length | ms | seq | names | values`. `ms` is relative to the node's first ID, and so is `seq`
+//! within that same millisecond. Most entries have the same fields as the first, and store a zero
+//! for `names`; others store the count and the names. Names and values are `length | bytes`, and
+//! all numbers are varints.
 
 use super::id::EntryId;
 use crate::collection::pack::take_element;
@@ -51,7 +53,11 @@ pub(crate) struct Fields<'a> {
 impl<'a> Fields<'a> {
     /// Wraps `count` encoded names and values.
     pub(super) fn new(count: usize, names: &'a [u8], values: &'a [u8]) -> Fields<'a> {
-        Fields { count, names, values }
+        Fields {
+            count,
+            names,
+            values,
+        }
     }
 
     /// The encoded names.
@@ -71,7 +77,10 @@ impl<'a> Iterator for Fields<'a> {
     #[inline]
     fn next(&mut self) -> Option<(&'a [u8], &'a [u8])> {
         self.count = self.count.checked_sub(1)?;
-        Some((take_element(&mut self.names)?, take_element(&mut self.values)?))
+        Some((
+            take_element(&mut self.names)?,
+            take_element(&mut self.values)?,
+        ))
     }
 
     #[inline]
@@ -93,9 +102,22 @@ impl Node {
             names_count += 1;
         }
         // Redis stores the live, deleted and field counts before the names, and a zero after them.
-        let redis_bytes = (EMPTY_BYTES + redis_bytes + 3 * number_bytes(0) + number_bytes(i64::from(names_count))) as u32;
+        let redis_bytes = (EMPTY_BYTES
+            + redis_bytes
+            + 3 * number_bytes(0)
+            + number_bytes(i64::from(names_count))) as u32;
         let end = bytes.len() as u32;
-        Node { base: id, bytes, names_bytes: end, names_count, first_at: end, last_at: end, len: 0, removed: 0, redis_bytes }
+        Node {
+            base: id,
+            bytes,
+            names_bytes: end,
+            names_count,
+            first_at: end,
+            last_at: end,
+            len: 0,
+            removed: 0,
+            redis_bytes,
+        }
     }
 
     /// A lower bound on every ID ever stored in this node.
@@ -115,8 +137,8 @@ impl Node {
         (self.len + self.removed) as usize
     }
 
-    /// The size that Redis' encoding of all entries ever added would have. Nodes split by this size, as in Redis, so that an approximate
-    /// trim keeps the same number of entries.
+    /// The size that Redis' encoding of all entries ever added would have. Nodes split by this
+    /// size, as in Redis, so that an approximate trim keeps the same number of entries.
     #[inline]
     pub(super) fn redis_bytes(&self) -> usize {
         self.redis_bytes as usize
@@ -136,17 +158,30 @@ impl Node {
 
     /// Appends an entry.
     #[inline]
-    pub(super) fn push<'f>(&mut self, id: EntryId, fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])> + Clone) {
+    pub(super) fn push<'f>(
+        &mut self,
+        id: EntryId,
+        fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])> + Clone,
+    ) {
         let start = self.bytes.len();
         let has_same_names = self.has_names(fields.clone());
         let bytes = &mut self.bytes;
         bytes.push(0);
         let ms = id.ms - self.base.ms;
         varint::put(ms, bytes);
-        varint::put(if ms == 0 { id.seq - self.base.seq } else { id.seq }, bytes);
+        varint::put(
+            if ms == 0 {
+                id.seq - self.base.seq
+            } else {
+                id.seq
+            },
+            bytes,
+        );
         let count = fields.len() as i64;
         // Redis stores the flags, the ID and a trailing element count.
-        let mut redis_bytes = number_bytes(0) + number_bytes(ms as i64) + number_bytes(id.seq.wrapping_sub(self.base.seq) as i64);
+        let mut redis_bytes = number_bytes(0)
+            + number_bytes(ms as i64)
+            + number_bytes(id.seq.wrapping_sub(self.base.seq) as i64);
         if has_same_names {
             bytes.push(0);
             redis_bytes += number_bytes(count + 3);
@@ -174,15 +209,22 @@ impl Node {
     }
 
     #[inline]
-    fn has_names<'f>(&self, mut fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])>) -> bool {
+    fn has_names<'f>(
+        &self,
+        mut fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])>,
+    ) -> bool {
         let mut names = &self.bytes[..self.names_bytes as usize];
-        fields.len() == self.names_count as usize && fields.all(|(name, _)| take_element(&mut names) == Some(name))
+        fields.len() == self.names_count as usize
+            && fields.all(|(name, _)| take_element(&mut names) == Some(name))
     }
 
     /// The entries, in order.
     #[inline]
     pub(super) fn entries(&self) -> Entries<'_> {
-        Entries { node: self, at: self.first_at as usize }
+        Entries {
+            node: self,
+            at: self.first_at as usize,
+        }
     }
 
     /// Removes an entry. Returns whether it existed.
@@ -208,7 +250,11 @@ impl Node {
             self.first_at = after as u32;
         } else {
             self.bytes.drain(at..after);
-            self.last_at = if at == self.last_at as usize { before as u32 } else { self.last_at - (after - at) as u32 };
+            self.last_at = if at == self.last_at as usize {
+                before as u32
+            } else {
+                self.last_at - (after - at) as u32
+            };
         }
         self.len -= 1;
         self.removed += 1;
@@ -246,9 +292,20 @@ impl Node {
             }
         }
         // Omit the dead bytes before the first entry.
-        let bytes = [&self.bytes[..self.names_bytes as usize], &self.bytes[first_at..at]].concat();
+        let bytes = [
+            &self.bytes[..self.names_bytes as usize],
+            &self.bytes[first_at..at],
+        ]
+        .concat();
         let last_at = (last_at - first_at) as u32 + self.names_bytes;
-        Node { bytes, first_at: self.names_bytes, last_at, len, removed: 0, ..*self }
+        Node {
+            bytes,
+            first_at: self.names_bytes,
+            last_at,
+            len,
+            removed: 0,
+            ..*self
+        }
     }
 
     /// Releases spare capacity once no more entries will be added.
@@ -264,9 +321,16 @@ impl Node {
         let after = self.bytes.len() - rest.len() + length;
         let mut rest = &rest[..length];
         let (ms, seq) = (take_number(&mut rest), take_number(&mut rest));
-        let id = EntryId { ms: self.base.ms + ms, seq: if ms == 0 { self.base.seq + seq } else { seq } };
+        let id = EntryId {
+            ms: self.base.ms + ms,
+            seq: if ms == 0 { self.base.seq + seq } else { seq },
+        };
         let fields = match take_number(&mut rest) as usize {
-            0 => Fields::new(self.names_count as usize, &self.bytes[..self.names_bytes as usize], rest),
+            0 => Fields::new(
+                self.names_count as usize,
+                &self.bytes[..self.names_bytes as usize],
+                rest,
+            ),
             count => {
                 let names = rest;
                 (0..count).for_each(|_| {
@@ -286,11 +350,20 @@ impl Node {
         assert!(self.len > 0, "an empty node");
         let mut last = None;
         for entry in self.entries() {
-            assert!(last.is_none_or(|last| last < entry.id) && entry.id >= self.base, "entries in order");
-            assert!(entry.fields.len() > 0 && entry.fields.count() == entry.fields.len(), "complete fields");
+            assert!(
+                last.is_none_or(|last| last < entry.id) && entry.id >= self.base,
+                "entries in order"
+            );
+            assert!(
+                entry.fields.len() > 0 && entry.fields.count() == entry.fields.len(),
+                "complete fields"
+            );
             last = Some(entry.id);
         }
-        assert_eq!((self.entries().count(), last), (self.len(), Some(self.last_id())));
+        assert_eq!(
+            (self.entries().count(), last),
+            (self.len(), Some(self.last_id()))
+        );
     }
 
     pub(super) fn reallocate(&mut self, pass: &mut Relocation) {

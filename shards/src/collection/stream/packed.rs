@@ -1,8 +1,9 @@
 //! The packed encoding of a stream, used in the WAL, in snapshots and between cores.
 //!
-//! `entries | last | added | last removed`, then each entry, the number of groups, and each group. IDs are `ms | seq`, and an entry's ID is
-//! relative to the previous one. Field names are omitted if they equal the previous entry's. All numbers are varints, and names and values
-//! are `length | bytes`. The encoding is canonical, and any other form is rejected.
+//! `entries | last | added | last removed`, then each entry, the number of groups, and each group.
+//! IDs are `ms | seq`, and an entry's ID is relative to the previous one. Field names are omitted
+//! if they equal the previous entry's. All numbers are varints, and names and values are
+//! `length | bytes`. The encoding is canonical, and any other form is rejected.
 //!
 //! | item | after its ID or name |
 //! | --- | --- |
@@ -20,7 +21,8 @@ use crate::collection::pack::take_element;
 use crate::wal::varint;
 use std::ops::ControlFlow;
 
-/// Whether to include consumers' seen and active times, which change without counting as a modification.
+/// Whether to include consumers' seen and active times, which change without counting as a
+/// modification.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConsumerTimes {
     Included,
@@ -36,18 +38,23 @@ impl Stream {
         varint::put(self.added, &mut out);
         put_id(self.last_removed, &mut out);
         let (mut before, mut names): (EntryId, &[u8]) = (EntryId::MIN, &[]);
-        self.entries.visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |Entry { id, fields }| {
-            put_delta(before, id, &mut out);
-            if fields.names() == names {
-                out.push(0);
-            } else {
-                varint::put(fields.len() as u64, &mut out);
-                out.extend_from_slice(fields.names());
-            }
-            out.extend_from_slice(fields.values());
-            (before, names) = (id, fields.names());
-            ControlFlow::Continue(())
-        });
+        self.entries.visit(
+            EntryId::MIN,
+            EntryId::MAX,
+            Toward::Newer,
+            &mut |Entry { id, fields }| {
+                put_delta(before, id, &mut out);
+                if fields.names() == names {
+                    out.push(0);
+                } else {
+                    varint::put(fields.len() as u64, &mut out);
+                    out.extend_from_slice(fields.names());
+                }
+                out.extend_from_slice(fields.values());
+                (before, names) = (id, fields.names());
+                ControlFlow::Continue(())
+            },
+        );
         varint::put(self.groups.len() as u64, &mut out);
         for (name, group) in &self.groups {
             put_element(name, &mut out);
@@ -63,15 +70,17 @@ impl Stream {
         Some(stream)
     }
 
-    /// Appends the next part from [`Stream::emit_next`]. Returns `None` if it is invalid, which leaves the stream unusable. O(n) in the
-    /// part.
+    /// Appends the next part from [`Stream::emit_next`]. Returns `None` if it is invalid, which
+    /// leaves the stream unusable. O(n) in the part.
     pub(crate) fn append_part(&mut self, bytes: &[u8], limits: NodeLimits) -> Option<()> {
         let mut rest = bytes;
         let rest = &mut rest;
         let count = take_count(rest)?;
-        (self.last, self.added, self.last_removed) = (take_id(rest)?, varint::take(rest)?, take_id(rest)?);
+        (self.last, self.added, self.last_removed) =
+            (take_id(rest)?, varint::take(rest)?, take_id(rest)?);
         let top = self.entries.last_id().unwrap_or_default();
-        let (mut before, mut names, mut names_count): (EntryId, &[u8], usize) = (EntryId::MIN, &[], 0);
+        let (mut before, mut names, mut names_count): (EntryId, &[u8], usize) =
+            (EntryId::MIN, &[], 0);
         for _ in 0..count {
             let id = take_delta(before, rest)?;
             let field_count = take_count(rest)?;
@@ -86,7 +95,8 @@ impl Stream {
             if names_count == 0 || id > self.last || id <= top {
                 return None;
             }
-            self.entries.push(limits, id, Fields::new(names_count, names, values));
+            self.entries
+                .push(limits, id, Fields::new(names_count, names, values));
             before = id;
         }
         let mut group_before: Option<&[u8]> = None;
@@ -111,7 +121,11 @@ fn put_group(group: &Group, times: ConsumerTimes, out: &mut Vec<u8>) {
     varint::put(group.consumers().len() as u64, out);
     let mut numbers = Vec::new();
     for (number, (id, consumer)) in group.consumers().enumerate() {
-        let (seen_ms, active_ms) = if times == ConsumerTimes::Included { (consumer.seen_ms, consumer.active_ms) } else { (0, None) };
+        let (seen_ms, active_ms) = if times == ConsumerTimes::Included {
+            (consumer.seen_ms, consumer.active_ms)
+        } else {
+            (0, None)
+        };
         put_element(consumer.name(), out);
         varint::put(seen_ms, out);
         varint::put(active_ms.map_or(0, |at| at + 1), out);
@@ -122,7 +136,9 @@ fn put_group(group: &Group, times: ConsumerTimes, out: &mut Vec<u8>) {
     let mut before = EntryId::MIN;
     for (entry, pending) in group.pending_from(EntryId::MIN) {
         put_delta(before, entry, out);
-        let at = numbers.binary_search_by_key(&pending.consumer.index(), |(id, _)| id.index()).expect("a consumer of this group");
+        let at = numbers
+            .binary_search_by_key(&pending.consumer.index(), |(id, _)| id.index())
+            .expect("a consumer of this group");
         varint::put(numbers[at].1, out);
         varint::put(pending.at_ms, out);
         varint::put(u64::from(pending.count), out);
@@ -151,8 +167,18 @@ fn take_group(group: &mut Group, rest: &mut &[u8]) -> Option<()> {
     for _ in 0..count {
         let entry = take_delta(before, rest)?;
         let consumer = *consumers.get(usize::try_from(varint::take(rest)?).ok()?)?;
-        let (at_ms, count) = (varint::take(rest)?, u32::try_from(varint::take(rest)?).ok()?);
-        group.give(entry, Pending { consumer, count, at_ms });
+        let (at_ms, count) = (
+            varint::take(rest)?,
+            u32::try_from(varint::take(rest)?).ok()?,
+        );
+        group.give(
+            entry,
+            Pending {
+                consumer,
+                count,
+                at_ms,
+            },
+        );
         before = entry;
     }
     (group.pending_len() == len + count).then_some(())
@@ -164,7 +190,10 @@ fn put_id(id: EntryId, out: &mut Vec<u8>) {
 }
 
 fn take_id(rest: &mut &[u8]) -> Option<EntryId> {
-    Some(EntryId { ms: varint::take(rest)?, seq: varint::take(rest)? })
+    Some(EntryId {
+        ms: varint::take(rest)?,
+        seq: varint::take(rest)?,
+    })
 }
 
 /// Encodes an ID relative to a smaller one.
@@ -174,19 +203,29 @@ fn put_delta(before: EntryId, id: EntryId, out: &mut Vec<u8>) {
     varint::put(if ms == 0 { id.seq - before.seq } else { id.seq }, out);
 }
 
-/// Decodes a relative ID, or `None` unless it is greater than `before`. The smallest possible result follows [`EntryId::MIN`].
+/// Decodes a relative ID, or `None` unless it is greater than `before`. The smallest possible
+/// result follows [`EntryId::MIN`].
 fn take_delta(before: EntryId, rest: &mut &[u8]) -> Option<EntryId> {
     let (ms, seq) = (varint::take(rest)?, varint::take(rest)?);
     match (ms, seq) {
         (0, 0) => None,
-        (0, seq) => Some(EntryId { ms: before.ms, seq: before.seq.checked_add(seq)? }),
-        (ms, seq) => Some(EntryId { ms: before.ms.checked_add(ms)?, seq }),
+        (0, seq) => Some(EntryId {
+            ms: before.ms,
+            seq: before.seq.checked_add(seq)?,
+        }),
+        (ms, seq) => Some(EntryId {
+            ms: before.ms.checked_add(ms)?,
+            seq,
+        }),
     }
 }
 
-/// Takes a count of items that each need at least one byte, so a bogus count cannot cause a large allocation.
+/// Takes a count of items that each need at least one byte, so a bogus count cannot cause a large
+/// allocation.
 fn take_count(rest: &mut &[u8]) -> Option<usize> {
-    usize::try_from(varint::take(rest)?).ok().filter(|count| *count <= rest.len())
+    usize::try_from(varint::take(rest)?)
+        .ok()
+        .filter(|count| *count <= rest.len())
 }
 
 /// Takes `count` elements without decoding them.

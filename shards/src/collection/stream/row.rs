@@ -1,7 +1,7 @@
 //! The entries of a stream: a sequence of nodes ([`Node`]) ordered by their first IDs.
 //!
-//! Entries are appended to the last node. A lookup is a binary search over nodes, then a scan of one node. Trimming drops whole nodes at
-//! once.
+//! Entries are appended to the last node. A lookup is a binary search over nodes, then a scan of
+//! one node. Trimming drops whole nodes at once.
 
 mod snapshot_cursor;
 mod undo;
@@ -13,7 +13,8 @@ use snapshot_cursor::SnapshotCursor;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-/// The limits at which a new stream node starts, matching Redis' settings of the same meaning. Zero means no limit.
+/// The limits at which a new stream node starts, matching Redis' settings of the same meaning. Zero
+/// means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLimits {
     /// Maximum size of the entries in Redis' encoding.
@@ -24,7 +25,10 @@ pub struct NodeLimits {
 
 impl NodeLimits {
     /// Redis' defaults.
-    pub const USUAL: NodeLimits = NodeLimits { bytes: 4096, entries: 100 };
+    pub const USUAL: NodeLimits = NodeLimits {
+        bytes: 4096,
+        entries: 100,
+    };
 }
 
 impl Default for NodeLimits {
@@ -33,7 +37,8 @@ impl Default for NodeLimits {
     }
 }
 
-/// The size limit of a node whatever the settings, unless a single entry exceeds it. Nodes are emitted and copied in one step.
+/// The size limit of a node whatever the settings, unless a single entry exceeds it. Nodes are
+/// emitted and copied in one step.
 const NODE_BYTES_MAX: usize = 256 * 1024;
 
 /// What a trim keeps.
@@ -80,8 +85,16 @@ const FREED_AT_ONCE_MAX: usize = 64;
 impl Row {
     /// Wraps nodes, in any order, to be emitted or freed.
     fn of(nodes: VecDeque<Node>) -> Row {
-        let (len, buffer_bytes) = nodes.iter().fold((0, 0), |(len, bytes), node| (len + node.len(), bytes + node.buffer_bytes()));
-        Row { nodes, len, buffer_bytes, snapshot: None, undo: None }
+        let (len, buffer_bytes) = nodes.iter().fold((0, 0), |(len, bytes), node| {
+            (len + node.len(), bytes + node.buffer_bytes())
+        });
+        Row {
+            nodes,
+            len,
+            buffer_bytes,
+            snapshot: None,
+            undo: None,
+        }
     }
 
     #[inline]
@@ -113,12 +126,21 @@ impl Row {
         id: EntryId,
         fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])> + Clone,
     ) {
-        let bytes: usize = fields.clone().map(|(name, value)| name.len() + value.len()).sum();
-        if self.nodes.back().is_none_or(|last| is_full(last, limits, bytes)) {
+        let bytes: usize = fields
+            .clone()
+            .map(|(name, value)| name.len() + value.len())
+            .sum();
+        if self
+            .nodes
+            .back()
+            .is_none_or(|last| is_full(last, limits, bytes))
+        {
             self.begin_node(id, fields.clone());
         }
         self.save_node(self.nodes.len() - 1);
-        let Some(last) = self.nodes.back_mut() else { unreachable!("a node exists or was just added") };
+        let Some(last) = self.nodes.back_mut() else {
+            unreachable!("a node exists or was just added")
+        };
         let before = last.buffer_bytes();
         last.push(id, fields);
         self.buffer_bytes = self.buffer_bytes + last.buffer_bytes() - before;
@@ -150,24 +172,41 @@ impl Row {
 
     /// Looks up an entry.
     pub(crate) fn get(&self, id: EntryId) -> Option<Entry<'_>> {
-        self.nodes.get(self.find(id)?)?.entries().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
+        self.nodes
+            .get(self.find(id)?)?
+            .entries()
+            .find(|entry| entry.id >= id)
+            .filter(|entry| entry.id == id)
     }
 
     /// The index of the node that would hold an ID.
     #[inline]
     fn find(&self, id: EntryId) -> Option<usize> {
-        self.nodes.partition_point(|node| node.base() <= id).checked_sub(1)
+        self.nodes
+            .partition_point(|node| node.base() <= id)
+            .checked_sub(1)
     }
 
     /// Visits the entries in `from..=to` until `visit` breaks.
-    pub(crate) fn visit<'s>(&'s self, from: EntryId, to: EntryId, toward: Toward, visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) {
+    pub(crate) fn visit<'s>(
+        &'s self,
+        from: EntryId,
+        to: EntryId,
+        toward: Toward,
+        visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>,
+    ) {
         let _ = match toward {
             Toward::Newer => self.visit_newer(from, to, visit),
             Toward::Older => self.visit_older(from, to, visit),
         };
     }
 
-    fn visit_newer<'s>(&'s self, from: EntryId, to: EntryId, visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) -> ControlFlow<()> {
+    fn visit_newer<'s>(
+        &'s self,
+        from: EntryId,
+        to: EntryId,
+        visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
         for node in self.nodes.range(self.find(from).unwrap_or(0)..) {
             for entry in node.entries() {
                 if entry.id > to {
@@ -181,11 +220,17 @@ impl Row {
         ControlFlow::Continue(())
     }
 
-    fn visit_older<'s>(&'s self, from: EntryId, to: EntryId, visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) -> ControlFlow<()> {
+    fn visit_older<'s>(
+        &'s self,
+        from: EntryId,
+        to: EntryId,
+        visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
         let end = self.find(to).map_or(0, |last| last + 1);
         for node in self.nodes.range(..end).rev() {
             // A node can only be read forwards, but it is small.
-            let entries: Vec<Entry<'_>> = node.entries().take_while(|entry| entry.id <= to).collect();
+            let entries: Vec<Entry<'_>> =
+                node.entries().take_while(|entry| entry.id <= to).collect();
             for entry in entries.into_iter().rev() {
                 if entry.id < from {
                     return ControlFlow::Break(());
@@ -198,7 +243,9 @@ impl Row {
 
     /// Removes an entry. Returns whether it existed.
     pub(super) fn remove(&mut self, id: EntryId) -> bool {
-        let Some(at) = self.find(id) else { return false };
+        let Some(at) = self.find(id) else {
+            return false;
+        };
         self.preserve_node(at);
         if !self.nodes[at].remove(id) {
             return false;
@@ -212,13 +259,15 @@ impl Row {
         true
     }
 
-    /// Removes the oldest entries. Returns their number and, if there are many, the entries themselves to be freed later.
+    /// Removes the oldest entries. Returns their number and, if there are many, the entries
+    /// themselves to be freed later.
     #[must_use]
     pub(super) fn trim(&mut self, trim: &Trim) -> (usize, Option<Row>) {
         let (mut whole_nodes, mut removed, mut is_done) = (0, 0, false);
         for node in &self.nodes {
             let left = self.len - removed;
-            is_done = matches!(trim.keep, Keep::Last(count) if left <= count) || removed + node.len() > trim.most;
+            is_done = matches!(trim.keep, Keep::Last(count) if left <= count)
+                || removed + node.len() > trim.most;
             let is_trimmed = match trim.keep {
                 Keep::Last(count) => left - node.len() >= count,
                 Keep::From(first) => node.last_id() < first,
@@ -234,7 +283,12 @@ impl Row {
             Keep::Last(count) => left > count,
             Keep::From(first) => id < first,
         };
-        if !is_done && !trim.is_rough && self.first().is_some_and(|first| is_trimmed(first.id, self.len)) {
+        if !is_done
+            && !trim.is_rough
+            && self
+                .first()
+                .is_some_and(|first| is_trimmed(first.id, self.len))
+        {
             self.preserve_node(0);
             let mut left = self.len;
             let rest = self.nodes[0].cut_front(|id| {
@@ -248,9 +302,15 @@ impl Row {
         (removed, cut)
     }
 
-    /// The entries up to `last` that a trim removes when it must skip protected ones, and how many of them precede the first skipped entry.
-    /// As in Redis, the search ends with the first node that the threshold does not cover completely.
-    pub(crate) fn trim_candidates(&self, trim: &Trim, last: EntryId, is_protected: impl Fn(EntryId) -> bool) -> (Vec<EntryId>, usize) {
+    /// The entries up to `last` that a trim removes when it must skip protected ones, and how many
+    /// of them precede the first skipped entry. As in Redis, the search ends with the first node
+    /// that the threshold does not cover completely.
+    pub(crate) fn trim_candidates(
+        &self,
+        trim: &Trim,
+        last: EntryId,
+        is_protected: impl Fn(EntryId) -> bool,
+    ) -> (Vec<EntryId>, usize) {
         let (mut ids, mut leading) = (Vec::new(), None);
         let is_excess = |id: EntryId, removed_before: usize| match trim.keep {
             Keep::Last(count) => self.len - removed_before > count,
@@ -260,7 +320,8 @@ impl Row {
             if ids.len() + node.len() > trim.most {
                 break;
             }
-            let is_covered = node.last_id() <= last && is_excess(node.last_id(), ids.len() + node.len() - 1);
+            let is_covered =
+                node.last_id() <= last && is_excess(node.last_id(), ids.len() + node.len() - 1);
             for Entry { id, .. } in node.entries() {
                 if id > last || !is_excess(id, ids.len()) {
                     break;
@@ -294,7 +355,8 @@ impl Row {
         (nodes.len() > FREED_AT_ONCE_MAX).then(|| Row::of(nodes))
     }
 
-    /// Frees nodes holding about `budget` entries. Returns the number of entries freed, or zero when nothing is left.
+    /// Frees nodes holding about `budget` entries. Returns the number of entries freed, or zero
+    /// when nothing is left.
     pub(super) fn free_some(&mut self, budget: usize) -> usize {
         let mut freed = 0;
         while freed < budget.max(1)
@@ -325,9 +387,18 @@ impl Row {
     /// If an invariant is violated.
     pub(super) fn check(&self) {
         self.nodes.iter().for_each(Node::check);
-        assert!(self.nodes.iter().zip(self.nodes.iter().skip(1)).all(|(node, next)| node.last_id() < next.base()), "nodes in order");
+        assert!(
+            self.nodes
+                .iter()
+                .zip(self.nodes.iter().skip(1))
+                .all(|(node, next)| node.last_id() < next.base()),
+            "nodes in order"
+        );
         assert_eq!(self.nodes.iter().map(Node::len).sum::<usize>(), self.len);
-        assert_eq!(self.nodes.iter().map(Node::buffer_bytes).sum::<usize>(), self.buffer_bytes);
+        assert_eq!(
+            self.nodes.iter().map(Node::buffer_bytes).sum::<usize>(),
+            self.buffer_bytes
+        );
     }
 
     /// See [`LargeValue::defrag`](crate::value::LargeValue::defrag).
@@ -339,6 +410,11 @@ impl Row {
 /// Whether an entry of `more_bytes` must start a new node.
 #[inline]
 fn is_full(node: &Node, limits: NodeLimits, more_bytes: usize) -> bool {
-    let bytes_max = if limits.bytes == 0 { NODE_BYTES_MAX } else { limits.bytes.min(NODE_BYTES_MAX) };
-    node.redis_bytes() + more_bytes >= bytes_max || (limits.entries > 0 && node.added_len() >= limits.entries)
+    let bytes_max = if limits.bytes == 0 {
+        NODE_BYTES_MAX
+    } else {
+        limits.bytes.min(NODE_BYTES_MAX)
+    };
+    node.redis_bytes() + more_bytes >= bytes_max
+        || (limits.entries > 0 && node.added_len() >= limits.entries)
 }

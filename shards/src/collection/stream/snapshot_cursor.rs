@@ -1,6 +1,8 @@
-//! Incremental point-in-time serialization of a stream: entries node by node, then consumer groups in name order.
+//! Incremental point-in-time serialization of a stream: entries node by node, then consumer groups
+//! in name order.
 //!
-//! Each part is a self-contained packed stream, which the reader merges with [`Stream::append_part`].
+//! Each part is a self-contained packed stream, which the reader merges with
+//! [`Stream::append_part`].
 
 use super::group::{Remaining, SavedGroup};
 use super::{ConsumerTimes, EntryId, Group, Stream};
@@ -8,7 +10,8 @@ use crate::collection::snapshot_cursor::Budget;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// What remains of a stream after a part. It decreases with each part, compared by nodes, then groups, then the group's contents.
+/// What remains of a stream after a part. It decreases with each part, compared by nodes, then
+/// groups, then the group's contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamRest {
     /// Remaining nodes. Each is one part.
@@ -173,33 +176,68 @@ impl Stream {
 
     /// Memory saved for the snapshot, or `None` if there is none in progress.
     pub(crate) fn snapshot_saved_bytes(&self) -> Option<usize> {
-        self.snapshot.as_ref().map(|snapshot| self.entries.saved_bytes() + snapshot.saved_bytes)
+        self.snapshot
+            .as_ref()
+            .map(|snapshot| self.entries.saved_bytes() + snapshot.saved_bytes)
     }
 
-    /// Emits the next part: a node of entries, or part of a group. `None` does not imply that the snapshot is complete.
+    /// Emits the next part: a node of entries, or part of a group. `None` does not imply that the
+    /// snapshot is complete.
     pub(crate) fn emit_next(&mut self, budget: Budget) -> Option<Part> {
         let snapshot = self.snapshot.as_mut()?;
         let (last, last_removed, added) = (snapshot.last, snapshot.last_removed, snapshot.added);
-        let mut part = Stream { last, last_removed, added, ..Stream::default() };
-        let mut rest = StreamRest { groups: snapshot.groups as u64, ..StreamRest::default() };
+        let mut part = Stream {
+            last,
+            last_removed,
+            added,
+            ..Stream::default()
+        };
+        let mut rest = StreamRest {
+            groups: snapshot.groups as u64,
+            ..StreamRest::default()
+        };
         if self.entries.unemitted_nodes() > 0 {
             part.entries = self.entries.emit_next();
             rest.nodes = self.entries.unemitted_nodes() as u64;
         } else {
             let (name, group, remaining) = self.emit_group(budget)?;
             part.groups.insert(name, group);
-            rest = StreamRest { groups: rest.groups - 1, consumers: remaining.consumers as u64, pending: remaining.pending as u64, ..rest };
+            rest = StreamRest {
+                groups: rest.groups - 1,
+                consumers: remaining.consumers as u64,
+                pending: remaining.pending as u64,
+                ..rest
+            };
         }
-        let len = part.weight() + part.groups.values().map(|group| group.consumers().len()).sum::<usize>();
-        Some(Part { packed: part.pack(ConsumerTimes::Included), len, rest })
+        let len = part.weight()
+            + part
+                .groups
+                .values()
+                .map(|group| group.consumers().len())
+                .sum::<usize>();
+        Some(Part {
+            packed: part.pack(ConsumerTimes::Included),
+            len,
+            rest,
+        })
     }
 
     /// Emits part of the next group, with the counts of what remains of it.
     fn emit_group(&mut self, budget: Budget) -> Option<(Box<[u8]>, Group, Remaining)> {
         let snapshot = self.snapshot.as_mut()?;
-        let live = self.groups.range_mut::<[u8], _>((Bound::Included(&*snapshot.from), Bound::Unbounded)).next();
-        let name = live.iter().map(|(name, _)| *name).chain(snapshot.changed.keys().next()).min()?.clone();
-        let live = live.filter(|(other, _)| **other == name).map(|(_, group)| group);
+        let live = self
+            .groups
+            .range_mut::<[u8], _>((Bound::Included(&*snapshot.from), Bound::Unbounded))
+            .next();
+        let name = live
+            .iter()
+            .map(|(name, _)| *name)
+            .chain(snapshot.changed.keys().next())
+            .min()?
+            .clone();
+        let live = live
+            .filter(|(other, _)| **other == name)
+            .map(|(_, group)| group);
         let mut removed = None;
         let saved = snapshot.remove_change(&name);
         let is_removed = matches!(saved, Some(GroupChange::Removed(_)));
@@ -228,7 +266,10 @@ impl Stream {
             snapshot.groups -= 1;
             snapshot.from = successor(name.clone());
             let garbage = removed.unwrap_or_else(|| Group::from_saved(saved));
-            snapshot.garbage.get_or_insert_default().add_group(&name, garbage);
+            snapshot
+                .garbage
+                .get_or_insert_default()
+                .add_group(&name, garbage);
         } else if let Some(group) = removed {
             snapshot.insert_change(&name, GroupChange::Removed(Box::new(group)));
         } else {

@@ -1,4 +1,5 @@
-//! The undo log of a stream's metadata and consumer groups. Its entries have their own, in [`super::row`].
+//! The undo log of a stream's metadata and consumer groups. Its entries have their own, in
+//! [`super::row`].
 
 use super::group::GroupUndo;
 use super::{EntryId, Group, Stream};
@@ -20,17 +21,25 @@ impl Stream {
     pub(super) fn set_undo_active(&mut self, is_active: bool) {
         self.entries.set_undo_active(is_active);
         self.undo.set_active(is_active);
-        self.undo.record(|| Undo::Metadata { last: self.last, last_removed: self.last_removed, added: self.added });
+        self.undo.record(|| Undo::Metadata {
+            last: self.last,
+            last_removed: self.last_removed,
+            added: self.added,
+        });
     }
 
     pub(super) fn undo(&mut self) {
         self.entries.undo();
         for entry in self.undo.take() {
             match entry {
-                Undo::Metadata { last, last_removed, added } => (self.last, self.last_removed, self.added) = (last, last_removed, added),
-                Undo::EditGroup(name, entries) => {
-                    self.edit_group(&name, |group, _| entries.into_iter().for_each(|entry| group.undo(entry)))
-                }
+                Undo::Metadata {
+                    last,
+                    last_removed,
+                    added,
+                } => (self.last, self.last_removed, self.added) = (last, last_removed, added),
+                Undo::EditGroup(name, entries) => self.edit_group(&name, |group, _| {
+                    entries.into_iter().for_each(|entry| group.undo(entry))
+                }),
                 Undo::RemoveGroup(name) => drop(self.remove_group(&name)),
                 Undo::AddGroup(name, group) => self.add_group(&name, *group),
             }

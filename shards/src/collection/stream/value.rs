@@ -28,7 +28,8 @@ impl ValueType for StreamType {
     }
 
     fn unpack(packed: &[u8], shard: &mut Shard) -> Box<Stream> {
-        let stream = Stream::unpack(packed, shard.pack_limits.stream).expect("the caller validated the bytes");
+        let stream = Stream::unpack(packed, shard.pack_limits.stream)
+            .expect("the caller validated the bytes");
         shard.heap.note_directory(0, stream.bytes());
         Box::new(stream)
     }
@@ -50,7 +51,12 @@ impl ValueType for StreamType {
             return rewrite::as_restore(value, emit);
         }
         let at = value.expires_at();
-        rdb::stream::rebuild_with_commands(stream_in(value), value.record.key(), at.as_ref().map_or(b"0", |at| at.as_bytes()), emit);
+        rdb::stream::rebuild_with_commands(
+            stream_in(value),
+            value.record.key(),
+            at.as_ref().map_or(b"0", |at| at.as_bytes()),
+            emit,
+        );
     }
 
     fn begin_snapshot(stream: &mut Box<Stream>) -> Option<usize> {
@@ -58,8 +64,15 @@ impl ValueType for StreamType {
         Some(stream.entries.len())
     }
 
-    fn append_part(stream: &mut Box<Stream>, packed: &[u8], heap: &mut Heap, limits: &PackLimits) -> bool {
-        stream.account(heap, |stream| stream.append_part(packed, limits.stream)).is_some()
+    fn append_part(
+        stream: &mut Box<Stream>,
+        packed: &[u8],
+        heap: &mut Heap,
+        limits: &PackLimits,
+    ) -> bool {
+        stream
+            .account(heap, |stream| stream.append_part(packed, limits.stream))
+            .is_some()
     }
 
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {
@@ -67,12 +80,20 @@ impl ValueType for StreamType {
     }
 
     fn rdb_form(number: u8, family: Family) -> Option<Form> {
-        matches!((number, family), (15 | 19 | 21, _) | (26 | 27, Family::Redis)).then_some(Form::Stream(number))
+        matches!(
+            (number, family),
+            (15 | 19 | 21, _) | (26 | 27, Family::Redis)
+        )
+        .then_some(Form::Stream(number))
     }
 }
 
 fn stream_in(value: Stored<'_>) -> &Stream {
-    stream_of(value.large().expect("a stream is never packed in its record"))
+    stream_of(
+        value
+            .large()
+            .expect("a stream is never packed in its record"),
+    )
 }
 
 impl LargeValue for Box<Stream> {
@@ -126,9 +147,17 @@ impl LargeValue for Box<Stream> {
 }
 
 impl Larges {
-    /// Emits the next part of a stream, which is not a pack of elements. `None` does not imply that the snapshot is complete.
-    pub(crate) fn emit_stream_part(&mut self, heap: &mut Heap, id: LargeId, budget: Budget) -> Option<Part> {
-        let Large::Stream(stream) = self.get_mut(id) else { unreachable!("the record is tagged as a stream") };
+    /// Emits the next part of a stream, which is not a pack of elements. `None` does not imply that
+    /// the snapshot is complete.
+    pub(crate) fn emit_stream_part(
+        &mut self,
+        heap: &mut Heap,
+        id: LargeId,
+        budget: Budget,
+    ) -> Option<Part> {
+        let Large::Stream(stream) = self.get_mut(id) else {
+            unreachable!("the record is tagged as a stream")
+        };
         let (part, garbage) = (Stream::emit_next(stream, budget), stream.take_garbage());
         self.adopt_and_free_later(heap, garbage.map(Large::Stream));
         part

@@ -1,8 +1,9 @@
 //! Geohash encoding, which maps nearby positions to nearby numbers, and distance calculation.
 //!
-//! A cell at step `n` is the intersection of one of `2^n` longitude strips and one of `2^n` latitude strips, with the bits of the two
-//! indexes interleaved. A position is stored as a cell at the finest step: 52 bits, which a score represents exactly. The arithmetic
-//! matches Redis bit for bit, because clients see the scores, distances and ordering.
+//! A cell at step `n` is the intersection of one of `2^n` longitude strips and one of `2^n`
+//! latitude strips, with the bits of the two indexes interleaved. A position is stored as a cell at
+//! the finest step: 52 bits, which a score represents exactly. The arithmetic matches Redis bit for
+//! bit, because clients see the scores, distances and ordering.
 
 /// The value that Redis uses.
 const EARTH_RADIUS_M: f64 = 6_372_797.560856;
@@ -62,9 +63,13 @@ fn spread(number: u32) -> u64 {
 /// The inverse of [`spread`].
 fn gather(word: u64) -> u32 {
     let mut word = word & LATITUDE_BITS;
-    for (shift, mask) in
-        [(1, 0x3333_3333_3333_3333), (2, 0x0F0F_0F0F_0F0F_0F0F), (4, 0x00FF_00FF_00FF_00FF), (8, 0x0000_FFFF_0000_FFFF), (16, 0xFFFF_FFFF)]
-    {
+    for (shift, mask) in [
+        (1, 0x3333_3333_3333_3333),
+        (2, 0x0F0F_0F0F_0F0F_0F0F),
+        (4, 0x00FF_00FF_00FF_00FF),
+        (8, 0x0000_FFFF_0000_FFFF),
+        (16, 0xFFFF_FFFF),
+    ] {
         word = (word | word >> shift) & mask;
     }
     // The last mask leaves 32 bits.
@@ -78,12 +83,18 @@ impl Cell {
         let latitude = (position.latitude + latitude_max) / (latitude_max * 2.0) * strips;
         let longitude = (position.longitude + LONGITUDE_MAX) / (LONGITUDE_MAX * 2.0) * strips;
         // Truncation gives the northern and eastern limits a strip of their own.
-        Cell { bits: spread(latitude as u32) | spread(longitude as u32) << 1, step }
+        Cell {
+            bits: spread(latitude as u32) | spread(longitude as u32) << 1,
+            step,
+        }
     }
 
     /// Decodes a score. A score that is not a valid cell yields an arbitrary position.
     pub(super) fn of_score(score: f64) -> Cell {
-        Cell { bits: score as u64, step: STEP_MAX }
+        Cell {
+            bits: score as u64,
+            step: STEP_MAX,
+        }
     }
 
     /// The interleaved bits.
@@ -95,13 +106,19 @@ impl Cell {
     pub(super) fn scores(self) -> (f64, f64) {
         let shift = 2 * (STEP_MAX - self.step);
         // 52 bits fit a score exactly.
-        ((self.bits << shift) as f64, ((self.bits + 1) << shift) as f64)
+        (
+            (self.bits << shift) as f64,
+            ((self.bits + 1) << shift) as f64,
+        )
     }
 
     fn area(self) -> Area {
         let strips = (1u64 << self.step) as f64;
         let edge = |strip: f64, max: f64| -max + strip / strips * (max * 2.0);
-        let (latitude, longitude) = (f64::from(gather(self.bits)), f64::from(gather(self.bits >> 1)));
+        let (latitude, longitude) = (
+            f64::from(gather(self.bits)),
+            f64::from(gather(self.bits >> 1)),
+        );
         Area {
             west: edge(longitude, LONGITUDE_MAX),
             east: edge(longitude + 1.0, LONGITUDE_MAX),
@@ -131,7 +148,10 @@ impl Cell {
                 _ => bits,
             }
         };
-        Cell { bits: along(self.bits, LONGITUDE_BITS, east) | along(self.bits, LATITUDE_BITS, north), ..self }
+        Cell {
+            bits: along(self.bits, LONGITUDE_BITS, east) | along(self.bits, LATITUDE_BITS, north),
+            ..self
+        }
     }
 }
 
@@ -146,11 +166,16 @@ impl Shape {
     /// The distance from `center` to `position`, or `None` if `position` is outside the shape.
     pub(super) fn distance(self, center: Position, position: Position) -> Option<f64> {
         match self {
-            Shape::Circle { radius } => Some(distance(center, position)).filter(|distance| *distance <= radius),
+            Shape::Circle { radius } => {
+                Some(distance(center, position)).filter(|distance| *distance <= radius)
+            }
             Shape::Box { width, height } => {
-                let beside = Position { longitude: center.longitude, ..position };
-                let inside =
-                    latitude_distance(position.latitude, center.latitude) <= height / 2.0 && distance(position, beside) <= width / 2.0;
+                let beside = Position {
+                    longitude: center.longitude,
+                    ..position
+                };
+                let inside = latitude_distance(position.latitude, center.latitude) <= height / 2.0
+                    && distance(position, beside) <= width / 2.0;
                 inside.then(|| distance(center, position))
             }
         }
@@ -164,7 +189,11 @@ impl Shape {
         };
         let north = degrees(height / EARTH_RADIUS_M);
         let at = |latitude: f64| degrees(width / EARTH_RADIUS_M / radians(latitude).cos());
-        let east = if center.latitude < 0.0 { at(center.latitude - north) } else { at(center.latitude + north) };
+        let east = if center.latitude < 0.0 {
+            at(center.latitude - north)
+        } else {
+            at(center.latitude + north)
+        };
         Area {
             west: center.longitude - east,
             east: center.longitude + east,
@@ -178,7 +207,9 @@ impl Shape {
         let bounds = self.bounds(center);
         let reach = match self {
             Shape::Circle { radius } => radius,
-            Shape::Box { width, height } => ((width / 2.0) * (width / 2.0) + (height / 2.0) * (height / 2.0)).sqrt(),
+            Shape::Box { width, height } => {
+                ((width / 2.0) * (width / 2.0) + (height / 2.0) * (height / 2.0)).sqrt()
+            }
         };
         let mut step = step_for(reach, center.latitude);
         let mut cell = Cell::of(center, step, LATITUDE_MAX);
@@ -199,8 +230,20 @@ impl Shape {
                     || (area.west < bounds.west && east < 0)
                     || (area.east > bounds.east && east > 0))
         };
-        const AROUND: [(i64, i64); 8] = [(0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
-        let neighbours = AROUND.into_iter().filter(|(east, north)| needed(*east, *north)).map(|(east, north)| cell.neighbour(east, north));
+        const AROUND: [(i64, i64); 8] = [
+            (0, 1),
+            (0, -1),
+            (1, 0),
+            (-1, 0),
+            (1, 1),
+            (-1, 1),
+            (1, -1),
+            (-1, -1),
+        ];
+        let neighbours = AROUND
+            .into_iter()
+            .filter(|(east, north)| needed(*east, *north))
+            .map(|(east, north)| cell.neighbour(east, north));
         std::iter::once(cell).chain(neighbours).collect()
     }
 }
@@ -240,7 +283,10 @@ pub(super) fn distance(from: Position, to: Position) -> f64 {
     }
     let (latitude, other) = (radians(from.latitude), radians(to.latitude));
     let along = ((other - latitude) / 2.0).sin();
-    2.0 * EARTH_RADIUS_M * (along * along + latitude.cos() * other.cos() * across * across).sqrt().asin()
+    2.0 * EARTH_RADIUS_M
+        * (along * along + latitude.cos() * other.cos() * across * across)
+            .sqrt()
+            .asin()
 }
 
 #[cfg(test)]
@@ -250,11 +296,23 @@ mod tests {
 
     proptest! {
         #[test]
-        fn position_lies_in_its_cell(longitude in -180.0..180.0f64, latitude in -85.05..85.05f64, step in 1..=STEP_MAX) {
-            let position = Position { longitude, latitude };
+        fn position_lies_in_its_cell(
+            longitude in -180.0..180.0f64,
+            latitude in -85.05..85.05f64,
+            step in 1..=STEP_MAX
+        ) {
+            let position = Position {
+                longitude,
+                latitude,
+            };
             let cell = Cell::of(position, step, LATITUDE_MAX);
             let area = cell.area();
-            prop_assert!(area.west <= longitude && longitude <= area.east && area.south <= latitude && latitude <= area.north);
+            prop_assert!(
+                area.west <= longitude
+                    && longitude <= area.east
+                    && area.south <= latitude
+                    && latitude <= area.north
+            );
             let finest = Cell::of(position, STEP_MAX, LATITUDE_MAX);
             let (low, high) = cell.scores();
             prop_assert!((low..high).contains(&(finest.bits() as f64)));
@@ -266,10 +324,23 @@ mod tests {
 
         #[test]
         fn search_cells_cover_the_shape(
-            longitude in -150.0..150.0f64, latitude in -70.0..70.0f64, reach in 1.0..200_000.0f64, east in -1.0..1.0f64, north in -1.0..1.0f64
+            longitude in -150.0..150.0f64,
+            latitude in -70.0..70.0f64,
+            reach in 1.0..200_000.0f64,
+            east in -1.0..1.0f64,
+            north in -1.0..1.0f64
         ) {
-            let center = Position { longitude, latitude };
-            for shape in [Shape::Circle { radius: reach }, Shape::Box { width: reach, height: reach / 2.0 }] {
+            let center = Position {
+                longitude,
+                latitude,
+            };
+            for shape in [
+                Shape::Circle { radius: reach },
+                Shape::Box {
+                    width: reach,
+                    height: reach / 2.0,
+                },
+            ] {
                 let bounds = shape.bounds(center);
                 let position = Position {
                     longitude: longitude + (bounds.east - longitude) * east,
@@ -277,7 +348,12 @@ mod tests {
                 };
                 if shape.distance(center, position).is_some() {
                     let score = Cell::of(position, STEP_MAX, LATITUDE_MAX).bits() as f64;
-                    prop_assert!(shape.cells(center).iter().any(|cell| (cell.scores().0..cell.scores().1).contains(&score)));
+                    prop_assert!(
+                        shape
+                            .cells(center)
+                            .iter()
+                            .any(|cell| (cell.scores().0..cell.scores().1).contains(&score))
+                    );
                 }
             }
         }

@@ -30,7 +30,10 @@ impl Form {
     }
 
     fn may_store(self) -> bool {
-        matches!(self, Form::Radius { may_store: true } | Form::RadiusByMember { may_store: true })
+        matches!(
+            self,
+            Form::Radius { may_store: true } | Form::RadiusByMember { may_store: true }
+        )
     }
 }
 
@@ -59,7 +62,10 @@ struct Query {
 impl Query {
     /// Replies with an error and returns `None` if the request is invalid.
     fn parse(call: &mut Call<'_, '_>, form: Form, set: Option<SortedSet<'_>>) -> Option<Query> {
-        let mut query = Query { unit: 1.0, ..Query::default() };
+        let mut query = Query {
+            unit: 1.0,
+            ..Query::default()
+        };
         let mut index = query.parse_positional(call, form, set)?;
         while index < call.args.len() {
             let left = call.args.len() - index - 1;
@@ -96,7 +102,12 @@ impl Query {
     }
 
     /// Parses the positional arguments and returns the index of the first option.
-    fn parse_positional(&mut self, call: &mut Call<'_, '_>, form: Form, set: Option<SortedSet<'_>>) -> Option<usize> {
+    fn parse_positional(
+        &mut self,
+        call: &mut Call<'_, '_>,
+        form: Form,
+        set: Option<SortedSet<'_>>,
+    ) -> Option<usize> {
         match form {
             Form::Search => Some(2),
             Form::SearchStore => {
@@ -120,7 +131,13 @@ impl Query {
     }
 
     /// Parses the `FROM...` or `BY...` option at `index` and returns the number of values it takes.
-    fn parse_shape(&mut self, call: &mut Call<'_, '_>, index: usize, left: usize, set: Option<SortedSet<'_>>) -> Option<usize> {
+    fn parse_shape(
+        &mut self,
+        call: &mut Call<'_, '_>,
+        index: usize,
+        left: usize,
+        set: Option<SortedSet<'_>>,
+    ) -> Option<usize> {
         let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
         let is_box = matches!(self.shape, Some(Shape::Box { .. }));
         if call.arg_is(index, "FROMMEMBER") && left >= 1 && !self.from_lonlat {
@@ -144,7 +161,10 @@ impl Query {
                 return None;
             }
             self.unit = call.unit_at(index + 3)?;
-            self.shape = Some(Shape::Box { width: width * self.unit, height: height * self.unit });
+            self.shape = Some(Shape::Box {
+                width: width * self.unit,
+                height: height * self.unit,
+            });
             Some(3)
         } else {
             call.reply.error(errors::SYNTAX);
@@ -159,20 +179,34 @@ impl Query {
             return None;
         }
         self.unit = call.unit_at(index + 1)?;
-        self.shape = Some(Shape::Circle { radius: radius * self.unit });
+        self.shape = Some(Shape::Circle {
+            radius: radius * self.unit,
+        });
         Some(())
     }
 
     /// Rejects invalid combinations of options.
     fn check(&self, call: &mut Call<'_, '_>, form: Form) -> Option<()> {
         let name = || String::from_utf8_lossy(call.args.get(0)).into_owned();
-        let error = if self.destination.is_some() && (self.with_distance || self.with_hash || self.with_coord) {
-            let what = if form == Form::SearchStore { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
+        let error = if self.destination.is_some()
+            && (self.with_distance || self.with_hash || self.with_coord)
+        {
+            let what = if form == Form::SearchStore {
+                "GEOSEARCHSTORE"
+            } else {
+                "STORE option in GEORADIUS"
+            };
             format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
         } else if form.is_search() && !self.from_member && !self.from_lonlat {
-            format!("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {}", name())
+            format!(
+                "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {}",
+                name()
+            )
         } else if form.is_search() && self.shape.is_none() {
-            format!("ERR exactly one of BYRADIUS and BYBOX can be specified for {}", name())
+            format!(
+                "ERR exactly one of BYRADIUS and BYBOX can be specified for {}",
+                name()
+            )
         } else if self.any && self.count == 0 {
             "ERR the ANY argument requires COUNT argument".to_string()
         } else {
@@ -184,12 +218,15 @@ impl Query {
 
     /// The members inside the shape, in the requested order.
     fn find<'s>(&self, set: &SortedSet<'s>) -> Vec<Hit<'s>> {
-        let (Some(center), Some(shape)) = (self.center, self.shape) else { return Vec::new() };
+        let (Some(center), Some(shape)) = (self.center, self.shape) else {
+            return Vec::new();
+        };
         let limit = if self.any { self.count } else { usize::MAX };
         let mut hits: Vec<Hit<'s>> = Vec::new();
         let mut last = None;
         for (index, cell) in shape.cells(center).into_iter().enumerate() {
-            // On a coarse grid, consecutive neighbours can be the same cell. As in Redis, the first cell is not compared.
+            // On a coarse grid, consecutive neighbours can be the same cell. As in Redis, the first
+            // cell is not compared.
             if last == Some(cell) || hits.len() >= limit {
                 continue;
             }
@@ -204,14 +241,28 @@ impl Query {
                     if hits.len() < limit
                         && let Some(distance) = shape.distance(center, position)
                     {
-                        hits.push(Hit { member, score, position, distance });
+                        hits.push(Hit {
+                            member,
+                            score,
+                            position,
+                            distance,
+                        });
                     }
                 });
             }
         }
         // `COUNT` without `ANY` implies nearest first.
-        if let Some(nearest_first) = self.nearest_first.or((self.count > 0 && !self.any).then_some(true)) {
-            hits.sort_by(|left, right| if nearest_first { left.cmp_distance(right) } else { right.cmp_distance(left) });
+        if let Some(nearest_first) = self
+            .nearest_first
+            .or((self.count > 0 && !self.any).then_some(true))
+        {
+            hits.sort_by(|left, right| {
+                if nearest_first {
+                    left.cmp_distance(right)
+                } else {
+                    right.cmp_distance(left)
+                }
+            });
         }
         if self.count > 0 {
             hits.truncate(self.count);
@@ -230,15 +281,22 @@ struct Hit<'s> {
 
 impl Hit<'_> {
     fn cmp_distance(&self, other: &Hit<'_>) -> Ordering {
-        self.distance.partial_cmp(&other.distance).unwrap_or(Ordering::Equal)
+        self.distance
+            .partial_cmp(&other.distance)
+            .unwrap_or(Ordering::Equal)
     }
 }
 
 /// The position of the member named at `index`.
-fn member_at(call: &mut Call<'_, '_>, index: usize, set: Option<SortedSet<'_>>) -> Option<Position> {
+fn member_at(
+    call: &mut Call<'_, '_>,
+    index: usize,
+    set: Option<SortedSet<'_>>,
+) -> Option<Position> {
     let score = set.and_then(|set| set.score(call.args.get(index)));
     if score.is_none() {
-        call.reply.error("ERR could not decode requested zset member");
+        call.reply
+            .error("ERR could not decode requested zset member");
     }
     score.map(|score| Cell::of_score(score).position())
 }
@@ -252,8 +310,8 @@ fn count_at(call: &mut Call<'_, '_>, index: usize) -> Option<usize> {
     Some(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-/// `GEOSEARCH key FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | BYBOX width height unit [ASC | DESC]
-/// [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`
+/// `GEOSEARCH key FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | BYBOX
+/// width height unit [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`
 pub fn geosearch(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::Search);
 }
@@ -264,8 +322,8 @@ pub fn geosearchstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::SearchStore);
 }
 
-/// `GEORADIUS key longitude latitude radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE key |
-/// STOREDIST key]`
+/// `GEORADIUS key longitude latitude radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count
+/// [ANY]] [ASC | DESC] [STORE key | STOREDIST key]`
 pub fn georadius(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::Radius { may_store: true });
 }
@@ -289,18 +347,36 @@ fn search(shard: &mut Shard, call: &mut Call<'_, '_>, form: Form) {
     if call.sorted_set(shard).is_err() {
         return;
     }
-    let set = shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now).ok().flatten().map(SortedSet::of);
-    let Some(query) = Query::parse(call, form, set) else { return };
+    let set = shard
+        .peek_view(call.db, &call.key, Kind::SortedSet, call.now)
+        .ok()
+        .flatten()
+        .map(SortedSet::of);
+    let Some(query) = Query::parse(call, form, set) else {
+        return;
+    };
     let hits = set.map(|set| query.find(&set)).unwrap_or_default();
     match query.destination {
         None => reply_hits(call, &query, &hits),
         Some(index) => {
-            let score_of = |hit: &Hit<'_>| if query.store_distances { hit.distance / query.unit } else { hit.score };
-            let mut results: Vec<(f64, Vec<u8>)> = hits.iter().map(|hit| (score_of(hit), hit.member.to_vec())).collect();
+            let score_of = |hit: &Hit<'_>| {
+                if query.store_distances {
+                    hit.distance / query.unit
+                } else {
+                    hit.score
+                }
+            };
+            let mut results: Vec<(f64, Vec<u8>)> = hits
+                .iter()
+                .map(|hit| (score_of(hit), hit.member.to_vec()))
+                .collect();
             results.sort_by(|left, right| left.partial_cmp(right).unwrap_or(Ordering::Equal));
             // A cell that was searched twice yields duplicates.
             results.dedup_by(|later, earlier| later.1 == earlier.1);
-            let scored: Vec<(&[u8], f64)> = results.iter().map(|(score, member)| (&member[..], *score)).collect();
+            let scored: Vec<(&[u8], f64)> = results
+                .iter()
+                .map(|(score, member)| (&member[..], *score))
+                .collect();
             let target = call.key_at(shard, index);
             if !call.may_store_scored(shard, &target, &scored) {
                 return;
@@ -312,7 +388,10 @@ fn search(shard: &mut Shard, call: &mut Call<'_, '_>, form: Form) {
 }
 
 fn reply_hits(call: &mut Call<'_, '_>, query: &Query, hits: &[Hit<'_>]) {
-    let extras = [query.with_distance, query.with_hash, query.with_coord].into_iter().filter(|with| *with).count();
+    let extras = [query.with_distance, query.with_hash, query.with_coord]
+        .into_iter()
+        .filter(|with| *with)
+        .count();
     call.reply.array(hits.len());
     for hit in hits {
         if extras > 0 {

@@ -1,4 +1,5 @@
-//! Estimates how much a write copies when its path has many matches, so that admission can refuse one that will never fit.
+//! Estimates how much a write copies when its path has many matches, so that admission can refuse
+//! one that will never fit.
 //!
 //! A request that the handler would reject counts as zero.
 
@@ -15,7 +16,10 @@ pub(in crate::command) fn of_set(shard: &Shard, args: Args<'_>, db: Db, now: u64
 
 /// For `JSON.MSET`. Documents of other shards count as zero.
 pub(in crate::command) fn of_mset(shard: &Shard, args: Args<'_>, db: Db, now: u64) -> u64 {
-    let of_write = |at: usize| count_matches(shard, db, args.get(at), args.get(at + 1), None, now) * args.get(at + 2).len() as u64;
+    let of_write = |at: usize| {
+        count_matches(shard, db, args.get(at), args.get(at + 1), None, now)
+            * args.get(at + 2).len() as u64
+    };
     (1..args.len() - 2).step_by(3).map(of_write).sum()
 }
 
@@ -36,17 +40,36 @@ pub(in crate::command) fn of_strappend(shard: &Shard, args: Args<'_>, db: Db, no
     matches * args.get(3).len() as u64
 }
 
-/// The matches of `kind`, or of any kind. Zero for a path that can have only one, which the size of the request covers.
-fn count_matches(shard: &Shard, db: Db, key: &[u8], path: &[u8], kind: Option<Kind>, now: u64) -> u64 {
+/// The matches of `kind`, or of any kind. Zero for a path that can have only one, which the size of
+/// the request covers.
+fn count_matches(
+    shard: &Shard,
+    db: Db,
+    key: &[u8],
+    path: &[u8],
+    kind: Option<Kind>,
+    now: u64,
+) -> u64 {
     if super::set::is_root(path) {
         return 0;
     }
-    let Some(handle) = shard.locate_readable(db, &shard.key(key), now) else { return 0 };
-    let Ok(root) = shard.json_at(handle) else { return 0 };
+    let Some(handle) = shard.locate_readable(db, &shard.key(key), now) else {
+        return 0;
+    };
+    let Ok(root) = shard.json_at(handle) else {
+        return 0;
+    };
     if find_simple(path, root).is_some() {
         return 0;
     }
-    let Ok(path) = Path::parse(path) else { return 0 };
-    let matches = path.select_distinct(root, &mut Budget::default()).unwrap_or_default();
-    matches.iter().filter(|value| kind.is_none_or(|kind| value.kind() == kind)).count() as u64
+    let Ok(path) = Path::parse(path) else {
+        return 0;
+    };
+    let matches = path
+        .select_distinct(root, &mut Budget::default())
+        .unwrap_or_default();
+    matches
+        .iter()
+        .filter(|value| kind.is_none_or(|kind| value.kind() == kind))
+        .count() as u64
 }

@@ -1,7 +1,8 @@
 //! Commands on JSON documents.
 //!
-//! With a JSONPath, a command replies with an array that has an element per match, null where the match has the wrong type. With a legacy
-//! path it replies with one result: a read with that of the first match, and a write, which changes all matches, with that of the last.
+//! With a JSONPath, a command replies with an array that has an element per match, null where the
+//! match has the wrong type. With a legacy path it replies with one result: a read with that of the
+//! first match, and a write, which changes all matches, with that of the last.
 
 pub(super) mod copies;
 pub(super) mod read;
@@ -18,13 +19,18 @@ use crate::wire::Reply;
 /// A handler that fails writes no reply and changes nothing.
 type Outcome = Result<(), Error>;
 
-const NO_KEY: Error = Error::new("ERR could not perform this operation on a key that doesn't exist");
+const NO_KEY: Error =
+    Error::new("ERR could not perform this operation on a key that doesn't exist");
 const NO_PATH: Error = Error::new("ERR Path does not exist");
 const SYNTAX: Error = Error::new(errors::SYNTAX);
 
 /// Runs a handler, and replies with its error if it fails.
 #[inline(always)]
-pub(super) fn run(shard: &mut Shard, call: &mut Call<'_, '_>, handler: fn(&mut Shard, &mut Call<'_, '_>) -> Outcome) {
+pub(super) fn run(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    handler: fn(&mut Shard, &mut Call<'_, '_>) -> Outcome,
+) {
     if let Err(error) = handler(shard, call) {
         call.reply.error(&error.to_string());
     }
@@ -38,17 +44,32 @@ impl From<WrongKind> for Error {
 
 /// The document at the call's key and its record, for a write.
 #[inline]
-fn open<'s>(shard: &'s Shard, call: &Call<'_, '_>) -> Result<Option<(Handle, Value<'s>)>, WrongKind> {
-    shard.locate_live(call.db, &call.key, call.now).map(|(_, handle)| Ok((handle, shard.json_at(handle)?))).transpose()
+fn open<'s>(
+    shard: &'s Shard,
+    call: &Call<'_, '_>,
+) -> Result<Option<(Handle, Value<'s>)>, WrongKind> {
+    shard
+        .locate_live(call.db, &call.key, call.now)
+        .map(|(_, handle)| Ok((handle, shard.json_at(handle)?)))
+        .transpose()
 }
 
-/// The path at argument `index`, or the legacy root if the arguments end before it. At most `args_max` arguments are allowed.
+/// The path at argument `index`, or the legacy root if the arguments end before it. At most
+/// `args_max` arguments are allowed.
 fn path_at(call: &Call<'_, '_>, index: usize, args_max: usize) -> Result<Path, Error> {
     if call.args.len() > args_max {
         let name = call.args.get(0).to_ascii_lowercase();
-        return Err(format!("ERR wrong number of arguments for '{}' command", name.escape_ascii()).into());
+        return Err(format!(
+            "ERR wrong number of arguments for '{}' command",
+            name.escape_ascii()
+        )
+        .into());
     }
-    Path::parse(if index < call.args.len() { call.args.get(index) } else { b"." })
+    Path::parse(if index < call.args.len() {
+        call.args.get(index)
+    } else {
+        b"."
+    })
 }
 
 /// The integer at argument `index`, or `default` if the arguments end before it.
@@ -77,11 +98,19 @@ fn no_path_of(kind: Kind) -> Error {
 }
 
 fn wrong_type(expected: Kind) -> Error {
-    format!("WRONGTYPE wrong type of path value - expected {}", kind_name(expected)).into()
+    format!(
+        "WRONGTYPE wrong type of path value - expected {}",
+        kind_name(expected)
+    )
+    .into()
 }
 
 fn type_name(value: Value<'_>) -> &'static str {
-    if value.as_number().is_some_and(Number::is_integer) { "integer" } else { kind_name(value.kind()) }
+    if value.as_number().is_some_and(Number::is_integer) {
+        "integer"
+    } else {
+        kind_name(value.kind())
+    }
 }
 
 fn kind_name(kind: Kind) -> &'static str {
@@ -96,7 +125,12 @@ fn kind_name(kind: Kind) -> &'static str {
 }
 
 /// Replies with an array of the results, or for a legacy path with the last that is not null.
-fn reply_results<T>(reply: &mut Reply<'_>, path: &Path, mut results: Vec<Option<T>>, mut write: impl FnMut(&mut Reply<'_>, T)) {
+fn reply_results<T>(
+    reply: &mut Reply<'_>,
+    path: &Path,
+    mut results: Vec<Option<T>>,
+    mut write: impl FnMut(&mut Reply<'_>, T),
+) {
     if path.is_legacy() {
         results = vec![results.into_iter().flatten().next_back()];
     } else {
@@ -118,7 +152,9 @@ fn reply_count(reply: &mut Reply<'_>, count: usize) {
 fn reply_number(reply: &mut Reply<'_>, value: Value<'_>) {
     match value.as_number().map(|number| (number, number.to_i64())) {
         Some((_, Some(integer))) => reply.integer(integer),
-        Some((number, None)) if number.is_integer() => reply.big_number(&String::from_utf8_lossy(value.text())),
+        Some((number, None)) if number.is_integer() => {
+            reply.big_number(&String::from_utf8_lossy(value.text()))
+        }
         Some((number, None)) => reply.double(number.to_f64()),
         None => reply.null(),
     }

@@ -1,21 +1,26 @@
 //! The JSON commands that only read.
 
 use super::{
-    NO_KEY, NO_PATH, Outcome, SYNTAX, clamp_index, integer_at, no_path_of, path_at, reply_count, reply_number, reply_results, type_name,
-    wrong_type,
+    NO_KEY, NO_PATH, Outcome, SYNTAX, clamp_index, integer_at, no_path_of, path_at, reply_count,
+    reply_number, reply_results, type_name, wrong_type,
 };
 use crate::collection::WrongKind;
 use crate::command::Call;
 use crate::command::reply_limit::{ReplyLimit, TOO_LARGE};
 use crate::shard::Shard;
-use crate::value::json::{Budget, Document, Error, Format, Kind, Path, Printer, Value, find_simple};
+use crate::value::json::{
+    Budget, Document, Error, Format, Kind, Path, Printer, Value, find_simple,
+};
 use crate::wire::{Proto, Reply};
 use std::collections::BTreeSet;
 
 /// Looks up the document at the call's key, and counts the access.
 #[inline]
 fn read<'s>(shard: &'s mut Shard, call: &Call<'_, '_>) -> Result<Option<Value<'s>>, WrongKind> {
-    shard.read_handle(call.db, &call.key, call.now).map(|handle| shard.json_at(handle)).transpose()
+    shard
+        .read_handle(call.db, &call.key, call.now)
+        .map(|handle| shard.json_at(handle))
+        .transpose()
 }
 
 /// `JSON.GET key [INDENT indent] [NEWLINE newline] [SPACE space] [path ...]`
@@ -63,8 +68,12 @@ fn get_options<'a>(call: &Call<'a, '_>) -> Result<(Format<'a>, Paths<'a>), Error
     let (mut format, mut texts, mut args) = (Format::default(), Vec::new(), call.args.iter_from(2));
     while let Some(arg) = args.next() {
         match arg {
-            _ if arg.eq_ignore_ascii_case(b"indent") => format.indent = args.next().ok_or(SYNTAX)?,
-            _ if arg.eq_ignore_ascii_case(b"newline") => format.newline = args.next().ok_or(SYNTAX)?,
+            _ if arg.eq_ignore_ascii_case(b"indent") => {
+                format.indent = args.next().ok_or(SYNTAX)?
+            }
+            _ if arg.eq_ignore_ascii_case(b"newline") => {
+                format.newline = args.next().ok_or(SYNTAX)?
+            }
             _ if arg.eq_ignore_ascii_case(b"space") => format.space = args.next().ok_or(SYNTAX)?,
             // Older clients send this option, which has no effect.
             _ if arg.eq_ignore_ascii_case(b"noescape") => {}
@@ -72,10 +81,18 @@ fn get_options<'a>(call: &Call<'a, '_>) -> Result<(Format<'a>, Paths<'a>), Error
         }
     }
     if texts.len() > 1 && texts.iter().map(|text| text.len()).sum::<usize>() > PATHS_BYTES_MAX {
-        return Err(Error::new("ERR the JSON paths are longer than 64 KiB together"));
+        return Err(Error::new(
+            "ERR the JSON paths are longer than 64 KiB together",
+        ));
     }
     texts.extend(texts.is_empty().then_some(&b"."[..]));
-    Ok((format, texts.into_iter().map(|text| Ok((text, Path::parse(text)?))).collect::<Result<_, Error>>()?))
+    Ok((
+        format,
+        texts
+            .into_iter()
+            .map(|text| Ok((text, Path::parse(text)?)))
+            .collect::<Result<_, Error>>()?,
+    ))
 }
 
 #[inline(never)]
@@ -83,7 +100,10 @@ fn get_any(root: Value<'_>, bytes_max: usize, call: &mut Call<'_, '_>) -> Outcom
     let (format, paths) = get_options(call)?;
     let is_legacy = paths.iter().all(|(_, path)| path.is_legacy());
     let (mut budget, mut selections, mut seen) = (Budget::default(), Vec::new(), BTreeSet::new());
-    for (text, path) in paths.iter().filter(|(text, _)| paths.len() == 1 || seen.insert(*text)) {
+    for (text, path) in paths
+        .iter()
+        .filter(|(text, _)| paths.len() == 1 || seen.insert(*text))
+    {
         let matches = path.select(root, &mut budget)?;
         if is_legacy && matches.is_empty() {
             return Err(NO_PATH);
@@ -94,7 +114,9 @@ fn get_any(root: Value<'_>, bytes_max: usize, call: &mut Call<'_, '_>) -> Outcom
     let mut printer = Printer::new(&mut text, format, bytes_max);
     match &selections[..] {
         [(_, matches)] if paths.len() == 1 => print_matches(&mut printer, matches, is_legacy),
-        _ => printer.object(selections.into_iter(), |printer, matches| print_matches(printer, &matches, is_legacy)),
+        _ => printer.object(selections.into_iter(), |printer, matches| {
+            print_matches(printer, &matches, is_legacy)
+        }),
     }
     if printer.is_full() {
         return Err(Error::new(TOO_LARGE));
@@ -104,7 +126,11 @@ fn get_any(root: Value<'_>, bytes_max: usize, call: &mut Call<'_, '_>) -> Outcom
 }
 
 fn print_matches(printer: &mut Printer<'_>, matches: &[Value<'_>], is_legacy: bool) {
-    if is_legacy { printer.value(matches[0]) } else { printer.array(matches.iter().copied(), Printer::value) }
+    if is_legacy {
+        printer.value(matches[0])
+    } else {
+        printer.array(matches.iter().copied(), Printer::value)
+    }
 }
 
 /// `JSON.MGET key [key ...] path`
@@ -117,7 +143,11 @@ pub(in crate::command) fn mget(shard: &mut Shard, call: &mut Call<'_, '_>) -> Ou
         if let Some(root) = handle.and_then(|handle| shard.json_at(handle).ok()) {
             let matches = path.select(root, &mut budget)?;
             if !path.is_legacy() || !matches.is_empty() {
-                print_matches(&mut Printer::new(&mut text, Format::default(), bytes_max), &matches, path.is_legacy());
+                print_matches(
+                    &mut Printer::new(&mut text, Format::default(), bytes_max),
+                    &matches,
+                    path.is_legacy(),
+                );
             }
         }
         if text.len() > bytes_max {
@@ -127,7 +157,11 @@ pub(in crate::command) fn mget(shard: &mut Shard, call: &mut Call<'_, '_>) -> Ou
     }
     call.reply.array(ends.len());
     for (start, end) in [0].iter().chain(&ends).zip(&ends) {
-        if start == end { call.reply.null() } else { call.reply.bulk(&text[*start..*end]) }
+        if start == end {
+            call.reply.null()
+        } else {
+            call.reply.bulk(&text[*start..*end])
+        }
     }
     Ok(())
 }
@@ -139,8 +173,8 @@ fn select<'s>(root: Value<'s>, path: &Path, budget: &mut Budget) -> Result<Vec<V
     Ok(matches)
 }
 
-/// The matches of the path in argument 2, with `None` for those of another type. A legacy path whose match has another type is an error,
-/// and so is a JSONPath with a missing key.
+/// The matches of the path in argument 2, with `None` for those of another type. A legacy path
+/// whose match has another type is an error, and so is a JSONPath with a missing key.
 fn select_kind<'s>(
     shard: &'s mut Shard,
     call: &Call<'_, '_>,
@@ -148,28 +182,57 @@ fn select_kind<'s>(
     kind: Kind,
     mismatch: fn(Kind) -> Error,
 ) -> Result<Option<Vec<Option<Value<'s>>>>, Error> {
-    let Some(root) = read(shard, call)? else { return if path.is_legacy() { Ok(None) } else { Err(NO_KEY) } };
+    let Some(root) = read(shard, call)? else {
+        return if path.is_legacy() {
+            Ok(None)
+        } else {
+            Err(NO_KEY)
+        };
+    };
     match &select(root, path, &mut Budget::default())?[..] {
         [value] if path.is_legacy() && value.kind() != kind => Err(mismatch(kind)),
-        matches => Ok(Some(matches.iter().map(|value| (value.kind() == kind).then_some(*value)).collect())),
+        matches => Ok(Some(
+            matches
+                .iter()
+                .map(|value| (value.kind() == kind).then_some(*value))
+                .collect(),
+        )),
     }
 }
 
 /// `JSON.STRLEN`, `JSON.ARRLEN` and `JSON.OBJLEN`, with the arguments `key [path]`.
 pub(in crate::command) fn len(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) -> Outcome {
     let path = path_at(call, 2, 3)?;
-    let matches = select_kind(shard, call, &path, kind, if kind == Kind::Array { no_path_of } else { wrong_type })?;
+    let matches = select_kind(
+        shard,
+        call,
+        &path,
+        kind,
+        if kind == Kind::Array {
+            no_path_of
+        } else {
+            wrong_type
+        },
+    )?;
     if path.is_legacy() && kind != Kind::Object && matches.as_ref().is_some_and(Vec::is_empty) {
         return Err(NO_PATH);
     }
-    let write = |reply: &mut Reply<'_>, value: Value<'_>| reply_count(reply, value.as_string().map_or_else(|| value.count(), <[u8]>::len));
+    let write = |reply: &mut Reply<'_>, value: Value<'_>| {
+        reply_count(
+            reply,
+            value.as_string().map_or_else(|| value.count(), <[u8]>::len),
+        )
+    };
     reply_results(&mut call.reply, &path, matches.unwrap_or_default(), write);
     Ok(())
 }
 
 /// `JSON.OBJKEYS key [path]`
 pub(in crate::command) fn objkeys(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, limit) = (path_at(call, 2, 3)?, ReplyLimit::new(shard, call.db, &call.reply));
+    let (path, limit) = (
+        path_at(call, 2, 3)?,
+        ReplyLimit::new(shard, call.db, &call.reply),
+    );
     let matches = select_kind(shard, call, &path, Kind::Object, no_path_of)?.unwrap_or_default();
     reply_limited(&mut call.reply, limit, &path, matches, |reply, object| {
         reply.array(object.count());
@@ -186,7 +249,9 @@ fn reply_limited(
     values: Vec<Option<Value<'_>>>,
     write: fn(&mut Reply<'_>, Value<'_>),
 ) {
-    reply_results(reply, path, values, |reply, value| limit.write(reply, |reply| write(reply, value)));
+    reply_results(reply, path, values, |reply, value| {
+        limit.write(reply, |reply| write(reply, value))
+    });
     limit.refuses(reply);
 }
 
@@ -201,7 +266,14 @@ pub(in crate::command) fn arrindex(shard: &mut Shard, call: &mut Call<'_, '_>) -
     let mut budget = Budget::default();
     let mut search = |array: Value<'_>| {
         let len = array.count();
-        let (start, stop) = (clamp_index(start, len, len.saturating_sub(1)), if stop == 0 { len } else { clamp_index(stop, len, len) });
+        let (start, stop) = (
+            clamp_index(start, len, len.saturating_sub(1)),
+            if stop == 0 {
+                len
+            } else {
+                clamp_index(stop, len, len)
+            },
+        );
         for (index, element) in (start..stop).zip(array.elements_from(start)) {
             if wanted.root().equals(element, true, &mut budget)? {
                 return Ok(index as i64);
@@ -209,22 +281,34 @@ pub(in crate::command) fn arrindex(shard: &mut Shard, call: &mut Call<'_, '_>) -
         }
         Ok(-1)
     };
-    let results = arrays.into_iter().map(|array| array.map(&mut search).transpose()).collect::<Result<_, Error>>()?;
-    reply_results(&mut call.reply, &path, results, |reply, index| reply.integer(index));
+    let results = arrays
+        .into_iter()
+        .map(|array| array.map(&mut search).transpose())
+        .collect::<Result<_, Error>>()?;
+    reply_results(&mut call.reply, &path, results, |reply, index| {
+        reply.integer(index)
+    });
     Ok(())
 }
 
 /// `JSON.TYPE key [path]`
 pub(in crate::command) fn type_of(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let path = path_at(call, 2, 3)?;
-    let matches = read(shard, call)?.map(|root| select(root, &path, &mut Budget::default())).transpose()?;
+    let matches = read(shard, call)?
+        .map(|root| select(root, &path, &mut Budget::default()))
+        .transpose()?;
     if call.reply.proto() == Proto::Resp3 {
         call.reply.array(1);
     }
     match matches {
         Some(matches) => {
-            let names = matches.into_iter().map(|value| Some(type_name(value))).collect();
-            reply_results(&mut call.reply, &path, names, |reply, name| reply.bulk(name.as_bytes()));
+            let names = matches
+                .into_iter()
+                .map(|value| Some(type_name(value)))
+                .collect();
+            reply_results(&mut call.reply, &path, names, |reply, name| {
+                reply.bulk(name.as_bytes())
+            });
         }
         None => call.reply.null(),
     }
@@ -233,10 +317,22 @@ pub(in crate::command) fn type_of(shard: &mut Shard, call: &mut Call<'_, '_>) ->
 
 /// `JSON.RESP key [path]`
 pub(in crate::command) fn resp(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, limit) = (path_at(call, 2, 3)?, ReplyLimit::new(shard, call.db, &call.reply));
-    match read(shard, call)?.map(|root| select(root, &path, &mut Budget::default())).transpose()? {
+    let (path, limit) = (
+        path_at(call, 2, 3)?,
+        ReplyLimit::new(shard, call.db, &call.reply),
+    );
+    match read(shard, call)?
+        .map(|root| select(root, &path, &mut Budget::default()))
+        .transpose()?
+    {
         Some(matches) if path.is_legacy() && matches.is_empty() => return Err(NO_PATH),
-        Some(matches) => reply_limited(&mut call.reply, limit, &path, matches.into_iter().map(Some).collect(), reply_value),
+        Some(matches) => reply_limited(
+            &mut call.reply,
+            limit,
+            &path,
+            matches.into_iter().map(Some).collect(),
+            reply_value,
+        ),
         None => call.reply.null(),
     }
     Ok(())
@@ -245,13 +341,19 @@ pub(in crate::command) fn resp(shard: &mut Shard, call: &mut Call<'_, '_>) -> Ou
 fn reply_value(reply: &mut Reply<'_>, value: Value<'_>) {
     match value.kind() {
         Kind::Null => reply.null(),
-        Kind::Bool => reply.status(if value.as_bool() == Some(true) { "true" } else { "false" }),
+        Kind::Bool => reply.status(if value.as_bool() == Some(true) {
+            "true"
+        } else {
+            "false"
+        }),
         Kind::Number => reply_number(reply, value),
         Kind::String => reply.bulk(value.text()),
         Kind::Array => {
             reply.array(1 + value.count());
             reply.status("[");
-            value.children().for_each(|element| reply_value(reply, element));
+            value
+                .children()
+                .for_each(|element| reply_value(reply, element));
         }
         Kind::Object => {
             reply.array(1 + 2 * value.count());
@@ -266,7 +368,11 @@ fn reply_value(reply: &mut Reply<'_>, value: Value<'_>) {
 
 /// `JSON.DEBUG MEMORY key [path]`: the memory of a whole document, or the size of a part's data.
 pub(in crate::command) fn memory(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, whole, mut budget) = (path_at(call, 3, 4)?, shard.value_bytes(call.db, &call.key, call.now), Budget::default());
+    let (path, whole, mut budget) = (
+        path_at(call, 3, 4)?,
+        shard.value_bytes(call.db, &call.key, call.now),
+        Budget::default(),
+    );
     let Some(root) = read(shard, call)? else {
         if path.is_legacy() {
             call.reply.integer(0)
@@ -277,7 +383,11 @@ pub(in crate::command) fn memory(shard: &mut Shard, call: &mut Call<'_, '_>) -> 
     };
     let mut sizes = Vec::new();
     for value in select(root, &path, &mut budget)? {
-        let size = if path.is_root() { whole } else { value.size_up_to(usize::MAX) };
+        let size = if path.is_root() {
+            whole
+        } else {
+            value.size_up_to(usize::MAX)
+        };
         budget.spend_on(size)?;
         sizes.push(Some(size));
     }

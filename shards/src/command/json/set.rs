@@ -8,7 +8,8 @@ use crate::value::json::{Budget, Document, Error, Kind, Path, Plan, Trial, Value
 use std::borrow::Cow;
 
 const NOT_ROOT: Error = Error::new("ERR new objects must be created at the root");
-const NO_PARENT: Error = Error::new("ERR a path of JSON.MSET leads to no value and to no object that could get one");
+const NO_PARENT: Error =
+    Error::new("ERR a path of JSON.MSET leads to no value and to no object that could get one");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
@@ -19,14 +20,27 @@ enum Condition {
 
 /// `JSON.SET key path value [NX | XX] [FPHA type]`
 pub(in crate::command) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let condition = if call.args.len() == 4 { Condition::Always } else { set_options(call)? };
+    let condition = if call.args.len() == 4 {
+        Condition::Always
+    } else {
+        set_options(call)?
+    };
     let (path, value) = (call.args.get(2), Document::parse(call.args.get(3))?);
     let is_set = match open(shard, call)? {
         Some((handle, root)) if !is_root(path) => {
             let mut plan = Plan::new(root);
             match find_simple(path, root) {
-                Some((old, _)) if condition != Condition::IfMissing => plan.replace(old, Cow::Borrowed(&value))?,
-                _ => plan_set(&mut plan, root, &Path::parse(path)?, &value, condition, &mut Budget::default())?,
+                Some((old, _)) if condition != Condition::IfMissing => {
+                    plan.replace(old, Cow::Borrowed(&value))?
+                }
+                _ => plan_set(
+                    &mut plan,
+                    root,
+                    &Path::parse(path)?,
+                    &value,
+                    condition,
+                    &mut Budget::default(),
+                )?,
             }
             shard.edit_json(call.db, &call.key, handle, &mut plan, call.now) > 0
         }
@@ -49,7 +63,12 @@ pub(in crate::command) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) -> Out
 fn set_options(call: &Call<'_, '_>) -> Result<Condition, Error> {
     let (mut condition, mut at) = (Condition::Always, 4);
     while at < call.args.len() {
-        let names_float_type = || at + 1 < call.args.len() && ["fp16", "bf16", "fp32", "fp64"].iter().any(|name| call.arg_is(at + 1, name));
+        let names_float_type = || {
+            at + 1 < call.args.len()
+                && ["fp16", "bf16", "fp32", "fp64"]
+                    .iter()
+                    .any(|name| call.arg_is(at + 1, name))
+        };
         match condition {
             Condition::Always if call.arg_is(at, "nx") => condition = Condition::IfMissing,
             Condition::Always if call.arg_is(at, "xx") => condition = Condition::IfExists,
@@ -78,11 +97,18 @@ fn plan_set<'v>(
     let matches = path.select_distinct(root, budget)?;
     match (matches.is_empty(), condition) {
         (true, Condition::IfExists) | (false, Condition::IfMissing) => Ok(()),
-        (true, _) => path.select_parent(root, budget)?.map_or(Ok(()), |(object, name)| plan.add_member(object, name, value)),
+        (true, _) => path
+            .select_parent(root, budget)?
+            .map_or(Ok(()), |(object, name)| {
+                plan.add_member(object, name, value)
+            }),
         (false, _) => {
-            // A match inside another is written too before it is dropped, so the size of the result does not limit the copies.
+            // A match inside another is written too before it is dropped, so the size of the result
+            // does not limit the copies.
             budget.spend_on_copy((matches.len() - 1) * value.packed_bytes())?;
-            matches.into_iter().try_for_each(|old| plan.replace(old, Cow::Borrowed(value)))
+            matches
+                .into_iter()
+                .try_for_each(|old| plan.replace(old, Cow::Borrowed(value)))
         }
     }
 }
@@ -97,8 +123,19 @@ struct Write<'a> {
 impl Write<'_> {
     fn plan(&self, root: Value<'_>, budget: &mut Budget) -> Result<Plan<'_>, Error> {
         let mut plan = Plan::new(root);
-        plan_set(&mut plan, root, &Path::parse(self.path)?, &self.value, Condition::Always, budget)?;
-        if plan.is_empty() { Err(NO_PARENT) } else { Ok(plan) }
+        plan_set(
+            &mut plan,
+            root,
+            &Path::parse(self.path)?,
+            &self.value,
+            Condition::Always,
+            budget,
+        )?;
+        if plan.is_empty() {
+            Err(NO_PARENT)
+        } else {
+            Ok(plan)
+        }
     }
 }
 
@@ -106,67 +143,133 @@ impl Write<'_> {
 pub(in crate::command) fn mset(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let args = call.args;
     if args.len() % 3 != 1 {
-        return Err(Error::new("ERR wrong number of arguments for 'json.mset' command"));
+        return Err(Error::new(
+            "ERR wrong number of arguments for 'json.mset' command",
+        ));
     }
     let starts = (1..args.len()).step_by(3);
-    let parse = |at: usize| Ok(Write { key: call.key_at(shard, at), path: args.get(at + 1), value: Document::parse(args.get(at + 2))? });
-    let writes = starts.clone().map(parse).collect::<Result<Vec<_>, Error>>()?;
+    let parse = |at: usize| {
+        Ok(Write {
+            key: call.key_at(shard, at),
+            path: args.get(at + 1),
+            value: Document::parse(args.get(at + 2))?,
+        })
+    };
+    let writes = starts
+        .clone()
+        .map(parse)
+        .collect::<Result<Vec<_>, Error>>()?;
     let mut by_key: Vec<&Write<'_>> = writes.iter().collect();
     by_key.sort_by_key(|write| write.key.bytes);
     let mut budget = Budget::default();
     for writes in by_key.chunk_by(|left, right| left.key.bytes == right.key.bytes) {
-        let root = shard.locate_live(call.db, &writes[0].key, call.now).map(|(_, handle)| shard.json_at(handle)).transpose()?;
+        let root = shard
+            .locate_live(call.db, &writes[0].key, call.now)
+            .map(|(_, handle)| shard.json_at(handle))
+            .transpose()?;
         check_writes(shard, root, writes, &mut budget)?;
     }
     for write in &writes {
         match shard.locate_live(call.db, &write.key, call.now) {
             Some((_, handle)) if !is_root(write.path) => {
-                let plan = shard.json_at(handle).map_err(Error::from).and_then(|root| write.plan(root, &mut Budget::default()));
-                shard.edit_json(call.db, &write.key, handle, &mut plan.expect("the writes were checked"), call.now);
+                let plan = shard
+                    .json_at(handle)
+                    .map_err(Error::from)
+                    .and_then(|root| write.plan(root, &mut Budget::default()));
+                shard.edit_json(
+                    call.db,
+                    &write.key,
+                    handle,
+                    &mut plan.expect("the writes were checked"),
+                    call.now,
+                );
             }
             _ => shard.put_json(call.db, &write.key, &write.value, call.now),
         }
     }
     // Otherwise the WAL and replicas would get whole documents.
-    let commands: Vec<[&[u8]; 4]> = starts.map(|at| [b"JSON.SET", args.get(at), args.get(at + 1), args.get(at + 2)]).collect();
-    shard.retell(&commands.iter().map(|command| &command[..]).collect::<Vec<_>>());
+    let commands: Vec<[&[u8]; 4]> = starts
+        .map(|at| {
+            [
+                b"JSON.SET",
+                args.get(at),
+                args.get(at + 1),
+                args.get(at + 2),
+            ]
+        })
+        .collect();
+    shard.retell(
+        &commands
+            .iter()
+            .map(|command| &command[..])
+            .collect::<Vec<_>>(),
+    );
     call.reply.ok();
     Ok(())
 }
 
 /// Checks that a series of writes to one key would succeed.
-fn check_writes(shard: &Shard, root: Option<Value<'_>>, writes: &[&Write<'_>], budget: &mut Budget) -> Outcome {
+fn check_writes(
+    shard: &Shard,
+    root: Option<Value<'_>>,
+    writes: &[&Write<'_>],
+    budget: &mut Budget,
+) -> Outcome {
     let root = match writes {
         [only] if is_root(only.path) => return Ok(()),
-        [first, later @ ..] if is_root(first.path) => return try_writes(shard, first.value.root(), later, budget),
+        [first, later @ ..] if is_root(first.path) => {
+            return try_writes(shard, first.value.root(), later, budget);
+        }
         _ => root.ok_or(NOT_ROOT)?,
     };
     // Replacing one scalar cannot affect the path to another.
     let replaces_scalar = |write: &&Write<'_>| {
-        !is_root(write.path) && find_simple(write.path, root).is_some_and(|(old, _)| !matches!(old.kind(), Kind::Array | Kind::Object))
+        !is_root(write.path)
+            && find_simple(write.path, root)
+                .is_some_and(|(old, _)| !matches!(old.kind(), Kind::Array | Kind::Object))
     };
     if writes.len() == 1
-        || (writes.iter().all(replaces_scalar) && Plan::new(root).has_capacity_for(writes.iter().map(|write| &write.value)))
+        || (writes.iter().all(replaces_scalar)
+            && Plan::new(root).has_capacity_for(writes.iter().map(|write| &write.value)))
     {
-        return writes.iter().try_for_each(|write| write.plan(root, budget).map(drop));
+        return writes
+            .iter()
+            .try_for_each(|write| write.plan(root, budget).map(drop));
     }
     try_writes(shard, root, writes, budget)
 }
 
 /// Makes the writes to a copy of the document.
-fn try_writes(shard: &Shard, root: Value<'_>, writes: &[&Write<'_>], budget: &mut Budget) -> Outcome {
+fn try_writes(
+    shard: &Shard,
+    root: Value<'_>,
+    writes: &[&Write<'_>],
+    budget: &mut Budget,
+) -> Outcome {
     let mut trial = Trial::new(root, shard.config.key_seed);
-    writes.iter().try_for_each(|write| write.plan(trial.root(), budget).map(|plan| trial.apply(plan)))
+    writes.iter().try_for_each(|write| {
+        write
+            .plan(trial.root(), budget)
+            .map(|plan| trial.apply(plan))
+    })
 }
 
 /// `JSON.MERGE key path patch`
 pub(in crate::command) fn merge(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, patch) = (Path::parse(call.args.get(2))?, Document::parse(call.args.get(3))?);
+    let (path, patch) = (
+        Path::parse(call.args.get(2))?,
+        Document::parse(call.args.get(3))?,
+    );
     let Some((handle, root)) = open(shard, call)? else {
         if !path.is_root() {
             return Err(NOT_ROOT);
         }
-        shard.put_json(call.db, &call.key, &Document::of_patch(patch.root()), call.now);
+        shard.put_json(
+            call.db,
+            &call.key,
+            &Document::of_patch(patch.root()),
+            call.now,
+        );
         call.reply.ok();
         return Ok(());
     };
@@ -179,9 +282,14 @@ pub(in crate::command) fn merge(shard: &mut Shard, call: &mut Call<'_, '_>) -> O
         };
         plan.add_member(object, name, &Document::of_patch(patch.root()))?;
     }
-    matches.into_iter().try_for_each(|target| plan.merge(target, patch.root(), &mut budget))?;
+    matches
+        .into_iter()
+        .try_for_each(|target| plan.merge(target, patch.root(), &mut budget))?;
     if plan.has_conflict() {
-        return Err(Error::new("ERR the patch gives conflicting changes, because one match of the path is inside another"));
+        return Err(Error::new(
+            "ERR the patch gives conflicting changes, because one match of the path is inside \
+             another",
+        ));
     }
     shard.edit_json(call.db, &call.key, handle, &mut plan, call.now);
     call.reply.ok();

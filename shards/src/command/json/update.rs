@@ -1,14 +1,17 @@
 //! The JSON commands that change or remove existing values.
 
-use super::{NO_KEY, Outcome, clamp_index, integer_at, no_path_of, open, path_at, reply_count, reply_number, reply_results, wrong_type};
+use super::{
+    NO_KEY, Outcome, clamp_index, integer_at, no_path_of, open, path_at, reply_count, reply_number,
+    reply_results, wrong_type,
+};
 use crate::command::Call;
 use crate::shard::Shard;
 use crate::value::json::{Budget, Document, Error, Kind, Operation, Path, Plan, Value};
 use crate::wire::Proto;
 use std::borrow::Cow;
 
-/// Plans a change of each match of this type, and then makes all of them. Returns a result per match, `None` for those of another type.
-/// A legacy path must have a match of this type.
+/// Plans a change of each match of this type, and then makes all of them. Returns a result per
+/// match, `None` for those of another type. A legacy path must have a match of this type.
 fn update<'v, T>(
     shard: &mut Shard,
     call: &Call<'_, '_>,
@@ -16,11 +19,18 @@ fn update<'v, T>(
     mut change: impl FnMut(&mut Plan<'v>, Value<'_>) -> Result<T, Error>,
 ) -> Result<Vec<Option<T>>, Error> {
     let (handle, root) = open(shard, call)?.ok_or(NO_KEY)?;
-    let (matches, mut plan) = (path.select_distinct(root, &mut Budget::default())?, Plan::new(root));
+    let (matches, mut plan) = (
+        path.select_distinct(root, &mut Budget::default())?,
+        Plan::new(root),
+    );
     if path.is_legacy() && matches.iter().all(|value| value.kind() != kind) {
         return Err(no_path_of(kind));
     }
-    let results = matches.into_iter().map(|value| (value.kind() == kind).then(|| change(&mut plan, value)).transpose());
+    let results = matches.into_iter().map(|value| {
+        (value.kind() == kind)
+            .then(|| change(&mut plan, value))
+            .transpose()
+    });
     let results = results.collect::<Result<_, _>>()?;
     shard.edit_json(call.db, &call.key, handle, &mut plan, call.now);
     Ok(results)
@@ -34,7 +44,9 @@ pub(in crate::command) fn del(shard: &mut Shard, call: &mut Call<'_, '_>) -> Out
         None => 0,
         Some((handle, root)) => {
             let mut plan = Plan::new(root);
-            path.select(root, &mut Budget::default())?.into_iter().for_each(|value| plan.remove(value));
+            path.select(root, &mut Budget::default())?
+                .into_iter()
+                .for_each(|value| plan.remove(value));
             shard.edit_json(call.db, &call.key, handle, &mut plan, call.now)
         }
     };
@@ -47,7 +59,9 @@ pub(in crate::command) fn clear(shard: &mut Shard, call: &mut Call<'_, '_>) -> O
     let path = path_at(call, 2, 3)?;
     let (handle, root) = open(shard, call)?.ok_or(NO_KEY)?;
     let mut plan = Plan::new(root);
-    path.select_distinct(root, &mut Budget::default())?.into_iter().try_for_each(|value| plan.clear(value))?;
+    path.select_distinct(root, &mut Budget::default())?
+        .into_iter()
+        .try_for_each(|value| plan.clear(value))?;
     let cleared = shard.edit_json(call.db, &call.key, handle, &mut plan, call.now);
     reply_count(&mut call.reply, cleared);
     Ok(())
@@ -61,31 +75,62 @@ pub(in crate::command) fn toggle(shard: &mut Shard, call: &mut Call<'_, '_>) -> 
         plan.set_bool(value, new).map(|()| new)
     })?;
     reply_results(&mut call.reply, &path, results, |reply, new| {
-        if path.is_legacy() { reply.bulk(if new { b"true" } else { b"false" }) } else { reply.integer(new.into()) }
+        if path.is_legacy() {
+            reply.bulk(if new { b"true" } else { b"false" })
+        } else {
+            reply.integer(new.into())
+        }
     });
     Ok(())
 }
 
 /// `JSON.NUMINCRBY` and `JSON.NUMMULTBY`, with the arguments `key path number`.
-pub(in crate::command) fn calculate(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) -> Outcome {
+pub(in crate::command) fn calculate(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    operation: Operation,
+) -> Outcome {
     let (path, operand) = (path_at(call, 2, 4)?, Document::parse(call.args.get(3))?);
-    let (operand, mut budget) = (operand.root().as_number().ok_or(Error::new("ERR bad input number"))?.to_operand(), Budget::default());
+    let (operand, mut budget) = (
+        operand
+            .root()
+            .as_number()
+            .ok_or(Error::new("ERR bad input number"))?
+            .to_operand(),
+        Budget::default(),
+    );
     let mut results = update(shard, call, (&path, Kind::Number), |plan, value| {
         let number = value.as_number().expect("the match is a number");
         budget.spend(number.parse_steps())?;
         let result = number.apply(operation, &operand)?;
-        plan.replace(value, Cow::Owned(result.clone())).map(|()| result)
+        plan.replace(value, Cow::Owned(result.clone()))
+            .map(|()| result)
     })?;
     if path.is_legacy() {
         results = vec![results.into_iter().flatten().next_back()];
     }
-    let numbers = results.iter().map(|result| result.as_ref().map(Document::root));
+    let numbers = results
+        .iter()
+        .map(|result| result.as_ref().map(Document::root));
     if call.reply.proto() == Proto::Resp3 {
         call.reply.array(results.len());
-        numbers.for_each(|number| if let Some(number) = number { reply_number(&mut call.reply, number) } else { call.reply.null() });
+        numbers.for_each(|number| {
+            if let Some(number) = number {
+                reply_number(&mut call.reply, number)
+            } else {
+                call.reply.null()
+            }
+        });
     } else {
-        let text = numbers.map(|number| number.map_or(&b"null"[..], Value::text)).collect::<Vec<_>>().join(&b',');
-        call.reply.bulk(&if path.is_legacy() { text } else { [b"[", &text[..], b"]"].concat() });
+        let text = numbers
+            .map(|number| number.map_or(&b"null"[..], Value::text))
+            .collect::<Vec<_>>()
+            .join(&b',');
+        call.reply.bulk(&if path.is_legacy() {
+            text
+        } else {
+            [b"[", &text[..], b"]"].concat()
+        });
     }
     Ok(())
 }
@@ -93,10 +138,16 @@ pub(in crate::command) fn calculate(shard: &mut Shard, call: &mut Call<'_, '_>, 
 /// `JSON.STRAPPEND key [path] string`
 pub(in crate::command) fn strappend(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let last = call.args.len() - 1;
-    let (path, suffix) = (path_at(call, if last == 2 { 3 } else { 2 }, 4)?, Document::parse(call.args.get(last))?);
-    let Some(suffix) = suffix.root().as_string() else { return Err(wrong_type(Kind::String)) };
+    let (path, suffix) = (
+        path_at(call, if last == 2 { 3 } else { 2 }, 4)?,
+        Document::parse(call.args.get(last))?,
+    );
+    let Some(suffix) = suffix.root().as_string() else {
+        return Err(wrong_type(Kind::String));
+    };
     let lengths = update(shard, call, (&path, Kind::String), |plan, string| {
-        plan.append(string, suffix).map(|()| string.text().len() + suffix.len())
+        plan.append(string, suffix)
+            .map(|()| string.text().len() + suffix.len())
     })?;
     reply_results(&mut call.reply, &path, lengths, reply_count);
     Ok(())
@@ -112,15 +163,29 @@ pub(in crate::command) fn arrinsert(shard: &mut Shard, call: &mut Call<'_, '_>) 
     insert(shard, call, Some(integer_at(call, 3, 0)?), 4)
 }
 
-fn insert(shard: &mut Shard, call: &mut Call<'_, '_>, index: Option<i64>, first_value: usize) -> Outcome {
+fn insert(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    index: Option<i64>,
+    first_value: usize,
+) -> Outcome {
     let path = Path::parse(call.args.get(2))?;
-    let values = call.args.iter_from(first_value).map(Document::parse).collect::<Result<Vec<_>, _>>()?;
+    let values = call
+        .args
+        .iter_from(first_value)
+        .map(Document::parse)
+        .collect::<Result<Vec<_>, _>>()?;
     let lengths = update(shard, call, (&path, Kind::Array), |plan, array| {
         let len = array.count();
         if index.is_some_and(|index| index.unsigned_abs() > len as u64) {
             return Err(Error::new("ERR index out of bounds"));
         }
-        plan.insert(array, index.map_or(len, |index| clamp_index(index, len, len)), &values).map(|()| len + values.len())
+        plan.insert(
+            array,
+            index.map_or(len, |index| clamp_index(index, len, len)),
+            &values,
+        )
+        .map(|()| len + values.len())
     })?;
     reply_results(&mut call.reply, &path, lengths, reply_count);
     Ok(())
@@ -128,22 +193,37 @@ fn insert(shard: &mut Shard, call: &mut Call<'_, '_>, index: Option<i64>, first_
 
 /// `JSON.ARRPOP key [path [index]]`
 pub(in crate::command) fn arrpop(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, index, mut budget) = (path_at(call, 2, 4)?, integer_at(call, 3, -1)?, Budget::default());
+    let (path, index, mut budget) = (
+        path_at(call, 2, 4)?,
+        integer_at(call, 3, -1)?,
+        Budget::default(),
+    );
     let popped = update(shard, call, (&path, Kind::Array), |plan, array| {
         let len = array.count();
-        let Some(element) = array.at(clamp_index(index, len, len.saturating_sub(1)) as i64) else { return Ok(None) };
+        let Some(element) = array.at(clamp_index(index, len, len.saturating_sub(1)) as i64) else {
+            return Ok(None);
+        };
         let mut text = Vec::new();
         element.write(&mut text);
         plan.remove(element);
         budget.spend_on(text.len()).map(|()| Some(text))
     })?;
-    reply_results(&mut call.reply, &path, popped.into_iter().map(Option::flatten).collect(), |reply, text| reply.bulk(&text));
+    reply_results(
+        &mut call.reply,
+        &path,
+        popped.into_iter().map(Option::flatten).collect(),
+        |reply, text| reply.bulk(&text),
+    );
     Ok(())
 }
 
 /// `JSON.ARRTRIM key path start stop`
 pub(in crate::command) fn arrtrim(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, start, stop) = (path_at(call, 2, 5)?, integer_at(call, 3, 0)?, integer_at(call, 4, 0)?);
+    let (path, start, stop) = (
+        path_at(call, 2, 5)?,
+        integer_at(call, 3, 0)?,
+        integer_at(call, 4, 0)?,
+    );
     let lengths = update(shard, call, (&path, Kind::Array), |plan, array| {
         let len = array.count();
         let start = clamp_index(start, len, len);

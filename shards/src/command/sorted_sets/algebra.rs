@@ -60,7 +60,9 @@ impl Source<'_> {
             Source::Nothing => false,
             Source::Scored(set) => return set.score(member),
             Source::Plain(View::Packed(pack)) => pack.iter().any(|other| other == member),
-            Source::Plain(View::Large(Large::Set(members), heap)) => members.get(heap, member).is_some(),
+            Source::Plain(View::Large(Large::Set(members), heap)) => {
+                members.get(heap, member).is_some()
+            }
             Source::Plain(_) => unreachable!("the record's type is set"),
         };
         has.then_some(1.0)
@@ -93,7 +95,8 @@ impl ScoredMembers {
     /// Merges duplicate members, aggregating their scores in insertion order.
     fn merge_duplicates(&mut self, aggregate: Aggregate) {
         let bytes = &self.bytes;
-        self.scored.sort_by(|left, right| bytes[left.0..left.1].cmp(&bytes[right.0..right.1]));
+        self.scored
+            .sort_by(|left, right| bytes[left.0..left.1].cmp(&bytes[right.0..right.1]));
         self.scored.dedup_by(|later, earlier| {
             let same = bytes[later.0..later.1] == bytes[earlier.0..earlier.1];
             if same {
@@ -105,7 +108,11 @@ impl ScoredMembers {
 
     /// The members sorted by score, then lexicographically.
     fn sorted(&self) -> Vec<(&[u8], f64)> {
-        let mut scored: Vec<(&[u8], f64)> = self.scored.iter().map(|(start, end, score)| (&self.bytes[*start..*end], *score)).collect();
+        let mut scored: Vec<(&[u8], f64)> = self
+            .scored
+            .iter()
+            .map(|(start, end, score)| (&self.bytes[*start..*end], *score))
+            .collect();
         sort_by_score(&mut scored);
         scored
     }
@@ -132,20 +139,38 @@ struct Options {
 
 impl Options {
     /// Replies with an error and returns `None` if an option is invalid.
-    fn parse(call: &mut Call<'_, '_>, operation: Operation, output: Output, keys: usize, mut index: usize) -> Option<Options> {
-        let mut options = Options { weights: vec![1.0; keys], aggregate: Aggregate::Sum, with_scores: false, limit: 0 };
+    fn parse(
+        call: &mut Call<'_, '_>,
+        operation: Operation,
+        output: Output,
+        keys: usize,
+        mut index: usize,
+    ) -> Option<Options> {
+        let mut options = Options {
+            weights: vec![1.0; keys],
+            aggregate: Aggregate::Sum,
+            with_scores: false,
+            limit: 0,
+        };
         let combines = operation != Operation::Difference && output != Output::Count;
         while index < call.args.len() {
             let left = call.args.len() - index;
             if combines && left > keys && call.arg_is(index, "WEIGHTS") {
                 for at in 0..keys {
-                    options.weights[at] = call.fraction_at(index + 1 + at, "ERR weight value is not a float")?;
+                    options.weights[at] =
+                        call.fraction_at(index + 1 + at, "ERR weight value is not a float")?;
                 }
                 index += keys;
             } else if combines && left >= 2 && call.arg_is(index, "AGGREGATE") {
                 index += 1;
-                let all = [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
-                let Some((_, aggregate)) = all.into_iter().find(|(name, _)| call.arg_is(index, name)) else {
+                let all = [
+                    ("SUM", Aggregate::Sum),
+                    ("MIN", Aggregate::Min),
+                    ("MAX", Aggregate::Max),
+                ];
+                let Some((_, aggregate)) =
+                    all.into_iter().find(|(name, _)| call.arg_is(index, name))
+                else {
                     call.reply.error(errors::SYNTAX);
                     return None;
                 };
@@ -166,8 +191,13 @@ impl Options {
     }
 }
 
-/// The type of an input key, if it exists. Replies with an error unless it is a set or a sorted set.
-fn input_kind(shard: &mut Shard, call: &mut Call<'_, '_>, index: usize) -> Result<Option<Kind>, ()> {
+/// The type of an input key, if it exists. Replies with an error unless it is a set or a sorted
+/// set.
+fn input_kind(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    index: usize,
+) -> Result<Option<Kind>, ()> {
     let key = call.key_at(shard, index);
     match shard.read(call.db, &key, call.now).map(|found| found.kind) {
         Some(Kind::SortedSet | Kind::Set) | None => {}
@@ -179,9 +209,19 @@ fn input_kind(shard: &mut Shard, call: &mut Call<'_, '_>, index: usize) -> Resul
     Ok(shard.peek(call.db, &key, call.now).map(|found| found.kind))
 }
 
-fn source<'s>(shard: &'s Shard, call: &Call<'_, '_>, index: usize, kind: Option<Kind>) -> Source<'s> {
+fn source<'s>(
+    shard: &'s Shard,
+    call: &Call<'_, '_>,
+    index: usize,
+    kind: Option<Kind>,
+) -> Source<'s> {
     let key = call.key_at(shard, index);
-    let view = kind.and_then(|kind| shard.peek_view(call.db, &key, kind, call.now).ok().flatten());
+    let view = kind.and_then(|kind| {
+        shard
+            .peek_view(call.db, &key, kind, call.now)
+            .ok()
+            .flatten()
+    });
     match (kind, view) {
         (Some(Kind::SortedSet), Some(view)) => Source::Scored(SortedSet::of(view)),
         (_, Some(view)) => Source::Plain(view),
@@ -189,7 +229,8 @@ fn source<'s>(shard: &'s Shard, call: &Call<'_, '_>, index: usize, kind: Option<
     }
 }
 
-/// Parses the request, with `numkeys` at index `count`, and combines its inputs. Replies with an error and returns `None` on failure.
+/// Parses the request, with `numkeys` at index `count`, and combines its inputs. Replies with an
+/// error and returns `None` on failure.
 fn combine(
     shard: &mut Shard,
     call: &mut Call<'_, '_>,
@@ -200,7 +241,9 @@ fn combine(
     let keys = call.integer_at(count)?;
     let Some(keys) = usize::try_from(keys).ok().filter(|keys| *keys > 0) else {
         let name = String::from_utf8_lossy(call.args.get(0)).to_ascii_lowercase();
-        call.reply.error(&format!("ERR at least 1 input key is needed for '{name}' command"));
+        call.reply.error(&format!(
+            "ERR at least 1 input key is needed for '{name}' command"
+        ));
         return None;
     };
     if keys > call.args.len() - count - 1 {
@@ -213,7 +256,10 @@ fn combine(
         kinds.push(input_kind(shard, call, index).ok()?);
     }
     let options = Options::parse(call, operation, output, keys, first + keys)?;
-    let sources = kinds.into_iter().enumerate().map(|(at, kind)| (source(shard, call, first + at, kind), options.weights[at]));
+    let sources = kinds
+        .into_iter()
+        .enumerate()
+        .map(|(at, kind)| (source(shard, call, first + at, kind), options.weights[at]));
     let mut sources: Vec<(Source<'_>, f64)> = sources.collect();
     if operation != Operation::Difference {
         // Smallest first, because the first input determines the amount of work.
@@ -236,15 +282,23 @@ fn union(sources: &[(Source<'_>, f64)], aggregate: Aggregate) -> ScoredMembers {
     members
 }
 
-fn intersection(sources: &[(Source<'_>, f64)], aggregate: Aggregate, limit: usize) -> ScoredMembers {
+fn intersection(
+    sources: &[(Source<'_>, f64)],
+    aggregate: Aggregate,
+    limit: usize,
+) -> ScoredMembers {
     let mut members = ScoredMembers::default();
-    let Some(((smallest, weight), others)) = sources.split_first() else { return members };
+    let Some(((smallest, weight), others)) = sources.split_first() else {
+        return members;
+    };
     smallest.visit(&mut |member, score| {
         if limit > 0 && members.scored.len() >= limit {
             return;
         }
         let start = number_or_zero(score * weight);
-        let score = others.iter().try_fold(start, |sum, (other, weight)| Some(aggregate.of(sum, other.score(member)? * weight)));
+        let score = others.iter().try_fold(start, |sum, (other, weight)| {
+            Some(aggregate.of(sum, other.score(member)? * weight))
+        });
         if let Some(score) = score {
             members.push(member, score);
         }
@@ -254,9 +308,14 @@ fn intersection(sources: &[(Source<'_>, f64)], aggregate: Aggregate, limit: usiz
 
 fn difference(sources: &[(Source<'_>, f64)]) -> ScoredMembers {
     let mut members = ScoredMembers::default();
-    let Some(((first, _), others)) = sources.split_first() else { return members };
+    let Some(((first, _), others)) = sources.split_first() else {
+        return members;
+    };
     first.visit(&mut |member, score| {
-        if others.iter().all(|(other, _)| other.score(member).is_none()) {
+        if others
+            .iter()
+            .all(|(other, _)| other.score(member).is_none())
+        {
             members.push(member, score);
         }
     });
@@ -264,7 +323,9 @@ fn difference(sources: &[(Source<'_>, f64)]) -> ScoredMembers {
 }
 
 fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
-    let Some((members, options)) = combine(shard, call, 1, operation, Output::Reply) else { return };
+    let Some((members, options)) = combine(shard, call, 1, operation, Output::Reply) else {
+        return;
+    };
     let scored = members.sorted();
     call.begin_members(scored.len(), options.with_scores);
     for (member, score) in scored {
@@ -273,7 +334,9 @@ fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operati
 }
 
 fn store(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
-    let Some((members, _)) = combine(shard, call, 2, operation, Output::Store) else { return };
+    let Some((members, _)) = combine(shard, call, 2, operation, Output::Store) else {
+        return;
+    };
     let scored = members.sorted();
     let target = call.key_at(shard, 1);
     if !call.may_store_scored(shard, &target, &scored) {
@@ -283,12 +346,14 @@ fn store(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
     call.reply.integer(scored.len() as i64);
 }
 
-/// `ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
+/// `ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]
+/// [WITHSCORES]`
 pub fn zunion(shard: &mut Shard, call: &mut Call<'_, '_>) {
     reply_combined(shard, call, Operation::Union);
 }
 
-/// `ZINTER numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
+/// `ZINTER numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]
+/// [WITHSCORES]`
 pub fn zinter(shard: &mut Shard, call: &mut Call<'_, '_>) {
     reply_combined(shard, call, Operation::Intersection);
 }
@@ -298,12 +363,14 @@ pub fn zdiff(shard: &mut Shard, call: &mut Call<'_, '_>) {
     reply_combined(shard, call, Operation::Difference);
 }
 
-/// `ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]`
+/// `ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM |
+/// MIN | MAX]`
 pub fn zunionstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     store(shard, call, Operation::Union);
 }
 
-/// `ZINTERSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]`
+/// `ZINTERSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM |
+/// MIN | MAX]`
 pub fn zinterstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     store(shard, call, Operation::Intersection);
 }
@@ -315,6 +382,8 @@ pub fn zdiffstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `ZINTERCARD numkeys key [key ...] [LIMIT limit]`
 pub fn zintercard(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some((members, _)) = combine(shard, call, 1, Operation::Intersection, Output::Count) else { return };
+    let Some((members, _)) = combine(shard, call, 1, Operation::Intersection, Output::Count) else {
+        return;
+    };
     call.reply.integer(members.scored.len() as i64);
 }

@@ -34,24 +34,40 @@ fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, direction: Direction) {
         return call.reply.error(errors::SYNTAX);
     }
     let counted = call.args.len() == 3;
-    let Some(count) = (if counted { call.integer_from_at(2, 0, errors::NOT_POSITIVE) } else { Some(1) }) else { return };
-    let Some(set) = call.open_sorted_set(shard) else { return };
+    let Some(count) = (if counted {
+        call.integer_from_at(2, 0, errors::NOT_POSITIVE)
+    } else {
+        Some(1)
+    }) else {
+        return;
+    };
+    let Some(set) = call.open_sorted_set(shard) else {
+        return;
+    };
     let ranks = end(set.view().len(), direction, count);
     // Without a count, the single pair is never nested.
     let nested = counted && call.reply.proto() == Proto::Resp3;
-    call.reply.array(if nested { ranks.len() } else { ranks.len() * 2 });
+    call.reply
+        .array(if nested { ranks.len() } else { ranks.len() * 2 });
     take(call, set, ranks, direction, nested);
 }
 
 /// Replies with the members at `ranks` and removes them.
-fn take(call: &mut Call<'_, '_>, mut set: SortedSetEdit<'_, '_>, ranks: Range<usize>, direction: Direction, nested: bool) {
-    set.view().visit(ranks.clone(), direction, &mut |member, score| {
-        if nested {
-            call.reply.array(2);
-        }
-        call.reply.bulk(member);
-        call.reply.double(score);
-    });
+fn take(
+    call: &mut Call<'_, '_>,
+    mut set: SortedSetEdit<'_, '_>,
+    ranks: Range<usize>,
+    direction: Direction,
+    nested: bool,
+) {
+    set.view()
+        .visit(ranks.clone(), direction, &mut |member, score| {
+            if nested {
+                call.reply.array(2);
+            }
+            call.reply.bulk(member);
+            call.reply.double(score);
+        });
     set.remove_places(ranks);
     set.close();
 }
@@ -72,7 +88,9 @@ fn pop_any(shard: &mut Shard, call: &mut Call<'_, '_>, direction: Direction) {
     if !call.check_timeout_at(keys.end) {
         return;
     }
-    let Some((key, set)) = first_set(shard, call, keys) else { return };
+    let Some((key, set)) = first_set(shard, call, keys) else {
+        return;
+    };
     let ranks = end(set.view().len(), direction, 1);
     call.reply.array(3);
     call.reply.bulk(key.bytes);
@@ -82,7 +100,11 @@ fn pop_any(shard: &mut Shard, call: &mut Call<'_, '_>, direction: Direction) {
 
 /// The name of the single-key command that pops from this end.
 fn pop_name(direction: Direction) -> &'static [u8] {
-    if direction == Direction::Up { b"ZPOPMIN" } else { b"ZPOPMAX" }
+    if direction == Direction::Up {
+        b"ZPOPMIN"
+    } else {
+        b"ZPOPMAX"
+    }
 }
 
 /// `BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count]`
@@ -95,14 +117,25 @@ pub fn zmpop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     pop_some(shard, call, 1);
 }
 
-/// Pops members from the first non-empty sorted set. `numkeys` is at index `at`, after the timeout if there is one.
+/// Pops members from the first non-empty sorted set. `numkeys` is at index `at`, after the timeout
+/// if there is one.
 fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
-    let Some(keys) = call.integer_from_at(at, 1, "ERR numkeys should be greater than 0") else { return };
+    let Some(keys) = call.integer_from_at(at, 1, "ERR numkeys should be greater than 0") else {
+        return;
+    };
     let keys = usize::try_from(keys).unwrap_or(usize::MAX);
-    let Some((direction, mut index)) = keys.checked_add(at + 1).filter(|index| *index < call.args.len()).and_then(|index| {
-        let direction = if call.arg_is(index, "MIN") { Some(Direction::Up) } else { call.arg_is(index, "MAX").then_some(Direction::Down) };
-        Some((direction?, index + 1))
-    }) else {
+    let Some((direction, mut index)) = keys
+        .checked_add(at + 1)
+        .filter(|index| *index < call.args.len())
+        .and_then(|index| {
+            let direction = if call.arg_is(index, "MIN") {
+                Some(Direction::Up)
+            } else {
+                call.arg_is(index, "MAX").then_some(Direction::Down)
+            };
+            Some((direction?, index + 1))
+        })
+    else {
         return call.reply.error(errors::SYNTAX);
     };
     let mut count = None;
@@ -119,7 +152,9 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
     if at > 1 && !call.check_timeout_at(1) {
         return;
     }
-    let Some((key, set)) = first_set(shard, call, at + 1..at + 1 + keys) else { return };
+    let Some((key, set)) = first_set(shard, call, at + 1..at + 1 + keys) else {
+        return;
+    };
     let ranks = end(set.view().len(), direction, count.unwrap_or(1));
     call.reply.array(2);
     call.reply.bulk(key.bytes);
@@ -129,8 +164,13 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
     shard.retell(&[&[pop_name(direction), key.bytes, count.as_bytes()]]);
 }
 
-/// Opens the first existing key among the arguments at `keys`. Replies and returns `None` if all are missing or that key has another type.
-fn first_set<'s, 'a>(shard: &'s mut Shard, call: &mut Call<'a, '_>, keys: Range<usize>) -> Option<(Key<'a>, SortedSetEdit<'s, 'a>)> {
+/// Opens the first existing key among the arguments at `keys`. Replies and returns `None` if all
+/// are missing or that key has another type.
+fn first_set<'s, 'a>(
+    shard: &'s mut Shard,
+    call: &mut Call<'a, '_>,
+    keys: Range<usize>,
+) -> Option<(Key<'a>, SortedSetEdit<'s, 'a>)> {
     for index in keys {
         let key = call.key_at(shard, index);
         match shard.peek_view(call.db, &key, Kind::SortedSet, call.now) {

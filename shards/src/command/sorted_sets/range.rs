@@ -27,17 +27,29 @@ enum Bounds<'a> {
 }
 
 impl<'a> Bounds<'a> {
-    /// Parses the bounds at arguments `low` and `high`. Replies with an error and returns `None` if they are invalid.
+    /// Parses the bounds at arguments `low` and `high`. Replies with an error and returns `None` if
+    /// they are invalid.
     fn parse(call: &mut Call<'a, '_>, by: By, low: usize, high: usize) -> Option<Bounds<'a>> {
         let (min, max) = (call.args.get(low), call.args.get(high));
         match by {
             By::Rank => Some(Bounds::Ranks(call.integer_at(low)?, call.integer_at(high)?)),
             By::Score => {
-                let points = score_bound(min).zip(score_bound(max)).map(|((min, above), (max, below))| {
-                    let low = if above { Point::AfterScore(min) } else { Point::BeforeScore(min) };
-                    let high = if below { Point::BeforeScore(max) } else { Point::AfterScore(max) };
-                    Bounds::Points([low, high])
-                });
+                let points =
+                    score_bound(min)
+                        .zip(score_bound(max))
+                        .map(|((min, above), (max, below))| {
+                            let low = if above {
+                                Point::AfterScore(min)
+                            } else {
+                                Point::BeforeScore(min)
+                            };
+                            let high = if below {
+                                Point::BeforeScore(max)
+                            } else {
+                                Point::AfterScore(max)
+                            };
+                            Bounds::Points([low, high])
+                        });
                 if points.is_none() {
                     call.reply.error(SCORE_BOUND);
                 }
@@ -53,7 +65,8 @@ impl<'a> Bounds<'a> {
         }
     }
 
-    /// The ranks of the members in range. For `Down`, the requested ranks count from the highest member.
+    /// The ranks of the members in range. For `Down`, the requested ranks count from the highest
+    /// member.
     fn ranks(&self, set: &SortedSet<'_>, direction: Direction) -> Range<usize> {
         let (start, end) = match self {
             Bounds::Points(points) => return set.places(points),
@@ -80,7 +93,8 @@ enum End {
     High,
 }
 
-/// Parses a score and whether it is exclusive. Like Redis's `strtod`, accepts leading whitespace and the empty string.
+/// Parses a score and whether it is exclusive. Like Redis's `strtod`, accepts leading whitespace
+/// and the empty string.
 fn score_bound(text: &[u8]) -> Option<(f64, bool)> {
     let (text, open) = match text {
         [b'(', rest @ ..] => (rest, true),
@@ -89,8 +103,14 @@ fn score_bound(text: &[u8]) -> Option<(f64, bool)> {
     if text.is_empty() {
         return Some((0.0, open));
     }
-    let number = std::str::from_utf8(text).ok()?.trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']);
-    number.parse().ok().filter(|score: &f64| !score.is_nan()).map(|score| (score, open))
+    let number = std::str::from_utf8(text)
+        .ok()?
+        .trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']);
+    number
+        .parse()
+        .ok()
+        .filter(|score: &f64| !score.is_nan())
+        .map(|score| (score, open))
 }
 
 /// Parses `-`, `+`, `[member` or `(member`.
@@ -98,8 +118,12 @@ fn lex_bound(text: &[u8], end: End) -> Option<Point<'_>> {
     match (text, end) {
         ([b'-'], _) => Some(Point::Start),
         ([b'+'], _) => Some(Point::End),
-        ([b'[', member @ ..], End::Low) | ([b'(', member @ ..], End::High) => Some(Point::BeforeMember(member)),
-        ([b'(', member @ ..], End::Low) | ([b'[', member @ ..], End::High) => Some(Point::AfterMember(member)),
+        ([b'[', member @ ..], End::Low) | ([b'(', member @ ..], End::High) => {
+            Some(Point::BeforeMember(member))
+        }
+        ([b'(', member @ ..], End::Low) | ([b'[', member @ ..], End::High) => {
+            Some(Point::AfterMember(member))
+        }
         _ => None,
     }
 }
@@ -127,7 +151,12 @@ struct Selection<'a> {
 impl<'a> Selection<'a> {
     /// Replies with an error and returns `None` if the request is invalid.
     fn parse(call: &mut Call<'a, '_>, form: Form) -> Option<Selection<'a>> {
-        let Form { mut by, mut direction, first, stores } = form;
+        let Form {
+            mut by,
+            mut direction,
+            first,
+            stores,
+        } = form;
         let (mut offset, mut limit, mut with_scores) = (0, -1, false);
         let mut index = first + 2;
         while index < call.args.len() {
@@ -150,18 +179,33 @@ impl<'a> Selection<'a> {
         }
         let (by, direction) = (by.unwrap_or(By::Rank), direction.unwrap_or(Direction::Up));
         if limit != -1 && by == By::Rank {
-            call.reply.error("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
+            call.reply.error(
+                "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or \
+                 BYLEX",
+            );
             return None;
         }
         if with_scores && by == By::Lex {
-            call.reply.error("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
+            call.reply
+                .error("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
             return None;
         }
-        // In reverse order the upper bound comes first, except for ranks, which count from the other end instead.
+        // In reverse order the upper bound comes first, except for ranks, which count from the
+        // other end instead.
         let swapped = direction == Direction::Down && by != By::Rank;
-        let (low, high) = if swapped { (first + 1, first) } else { (first, first + 1) };
+        let (low, high) = if swapped {
+            (first + 1, first)
+        } else {
+            (first, first + 1)
+        };
         let bounds = Bounds::parse(call, by, low, high)?;
-        Some(Selection { bounds, direction, offset, limit, with_scores })
+        Some(Selection {
+            bounds,
+            direction,
+            offset,
+            limit,
+            with_scores,
+        })
     }
 
     /// The ranks of the selected members.
@@ -171,8 +215,12 @@ impl<'a> Selection<'a> {
             return ranks;
         }
         // A negative offset skips everything.
-        let skipped = usize::try_from(self.offset).unwrap_or(usize::MAX).min(ranks.len());
-        let taken = usize::try_from(self.limit).unwrap_or(usize::MAX).min(ranks.len() - skipped);
+        let skipped = usize::try_from(self.offset)
+            .unwrap_or(usize::MAX)
+            .min(ranks.len());
+        let taken = usize::try_from(self.limit)
+            .unwrap_or(usize::MAX)
+            .min(ranks.len() - skipped);
         match self.direction {
             Direction::Up => {
                 ranks.start += skipped;
@@ -217,27 +265,67 @@ pub fn zrevrangebylex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     reply_range(shard, call, Some(By::Lex), Some(Direction::Down));
 }
 
-fn reply_range(shard: &mut Shard, call: &mut Call<'_, '_>, by: Option<By>, direction: Option<Direction>) {
-    let Some(selection) = Selection::parse(call, Form { by, direction, first: 2, stores: false }) else { return };
-    let Ok(set) = call.sorted_set(shard) else { return };
-    let Some(set) = set else { return call.reply.array(0) };
+fn reply_range(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    by: Option<By>,
+    direction: Option<Direction>,
+) {
+    let Some(selection) = Selection::parse(
+        call,
+        Form {
+            by,
+            direction,
+            first: 2,
+            stores: false,
+        },
+    ) else {
+        return;
+    };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
+    let Some(set) = set else {
+        return call.reply.array(0);
+    };
     let ranks = selection.ranks(&set);
     call.begin_members(ranks.len(), selection.with_scores);
-    set.visit(ranks, selection.direction, &mut |member, score| call.member(member, score, selection.with_scores));
+    set.visit(ranks, selection.direction, &mut |member, score| {
+        call.member(member, score, selection.with_scores)
+    });
 }
 
 /// `ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`
 pub fn zrangestore(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(selection) = Selection::parse(call, Form { by: None, direction: None, first: 3, stores: true }) else { return };
+    let Some(selection) = Selection::parse(
+        call,
+        Form {
+            by: None,
+            direction: None,
+            first: 3,
+            stores: true,
+        },
+    ) else {
+        return;
+    };
     let (target, source) = (call.key_at(shard, 1), call.key_at(shard, 2));
     call.key = source;
-    let Ok(set) = call.sorted_set(shard) else { return };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
     // Copy the members, because the destination may be the source.
     let mut members: Vec<(Vec<u8>, f64)> = Vec::new();
     if let Some(set) = set {
-        set.visit(selection.ranks(&set), Direction::Up, &mut |member, score| members.push((member.to_vec(), score)));
+        set.visit(
+            selection.ranks(&set),
+            Direction::Up,
+            &mut |member, score| members.push((member.to_vec(), score)),
+        );
     }
-    let scored: Vec<(&[u8], f64)> = members.iter().map(|(member, score)| (&member[..], *score)).collect();
+    let scored: Vec<(&[u8], f64)> = members
+        .iter()
+        .map(|(member, score)| (&member[..], *score))
+        .collect();
     if !call.may_store_scored(shard, &target, &scored) {
         return;
     }
@@ -256,9 +344,14 @@ pub fn zlexcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn count(shard: &mut Shard, call: &mut Call<'_, '_>, by: By) {
-    let Some(bounds) = Bounds::parse(call, by, 2, 3) else { return };
-    let Ok(set) = call.sorted_set(shard) else { return };
-    call.reply.integer(set.map_or(0, |set| bounds.ranks(&set, Direction::Up).len() as i64));
+    let Some(bounds) = Bounds::parse(call, by, 2, 3) else {
+        return;
+    };
+    let Ok(set) = call.sorted_set(shard) else {
+        return;
+    };
+    call.reply
+        .integer(set.map_or(0, |set| bounds.ranks(&set, Direction::Up).len() as i64));
 }
 
 /// `ZREMRANGEBYRANK key start stop`
@@ -277,8 +370,12 @@ pub fn zremrangebylex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn remove(shard: &mut Shard, call: &mut Call<'_, '_>, by: By) {
-    let Some(bounds) = Bounds::parse(call, by, 2, 3) else { return };
-    let Some(mut set) = call.open_sorted_set(shard) else { return };
+    let Some(bounds) = Bounds::parse(call, by, 2, 3) else {
+        return;
+    };
+    let Some(mut set) = call.open_sorted_set(shard) else {
+        return;
+    };
     let ranks = bounds.ranks(&set.view(), Direction::Up);
     let removed = ranks.len();
     set.remove_places(ranks);

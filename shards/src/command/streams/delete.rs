@@ -1,7 +1,9 @@
-//! Deletion that takes consumer groups into account: `XDELEX`, `XACKDEL`, and trimming with `DELREF` or `ACKED`.
+//! Deletion that takes consumer groups into account: `XDELEX`, `XACKDEL`, and trimming with
+//! `DELREF` or `ACKED`.
 //!
-//! These commands are rewritten to `XACK`, `XTRIM` and `XDEL` for the WAL and for replicas. Redis before 8.2 can apply the result, and
-//! replay does not depend on how entries are divided into nodes.
+//! These commands are rewritten to `XACK`, `XTRIM` and `XDEL` for the WAL and for replicas. Redis
+//! before 8.2 can apply the result, and replay does not depend on how entries are divided into
+//! nodes.
 
 use super::INVALID_ID;
 use crate::collection::WrongKind;
@@ -32,8 +34,15 @@ pub(super) enum RefPolicy {
 
 impl RefPolicy {
     pub(super) fn parse(arg: &[u8]) -> Option<RefPolicy> {
-        let names = [("KEEPREF", RefPolicy::KeepRef), ("DELREF", RefPolicy::DelRef), ("ACKED", RefPolicy::Acked)];
-        names.into_iter().find(|(name, _)| arg.eq_ignore_ascii_case(name.as_bytes())).map(|(_, policy)| policy)
+        let names = [
+            ("KEEPREF", RefPolicy::KeepRef),
+            ("DELREF", RefPolicy::DelRef),
+            ("ACKED", RefPolicy::Acked),
+        ];
+        names
+            .into_iter()
+            .find(|(name, _)| arg.eq_ignore_ascii_case(name.as_bytes()))
+            .map(|(_, policy)| policy)
     }
 }
 
@@ -63,8 +72,11 @@ impl Deletion {
     }
 
     fn drop_references(&mut self, stream: &mut Stream, id: EntryId) {
-        let groups: Vec<Box<[u8]>> =
-            stream.groups().filter(|(_, group)| group.pending(id).is_some()).map(|(name, _)| name.into()).collect();
+        let groups: Vec<Box<[u8]>> = stream
+            .groups()
+            .filter(|(_, group)| group.pending(id).is_some())
+            .map(|(name, _)| name.into())
+            .collect();
         for group in groups {
             self.acknowledge(stream, &group, id);
         }
@@ -89,45 +101,87 @@ impl Deletion {
         let mut scattered = Vec::new();
         if policy != RefPolicy::KeepRef {
             let is_acked = policy == RefPolicy::Acked;
-            let read_by_all = stream.groups().map(|(_, group)| group.last).min().filter(|_| is_acked).unwrap_or(EntryId::MAX);
-            let (mut ids, leading) = stream.entries().trim_candidates(&trim, read_by_all, |id| is_acked && is_referenced(stream, id));
+            let read_by_all = stream
+                .groups()
+                .map(|(_, group)| group.last)
+                .min()
+                .filter(|_| is_acked)
+                .unwrap_or(EntryId::MAX);
+            let (mut ids, leading) = stream.entries().trim_candidates(&trim, read_by_all, |id| {
+                is_acked && is_referenced(stream, id)
+            });
             ids.iter().for_each(|id| self.drop_references(stream, *id));
             scattered = ids.split_off(leading);
-            trim = Trim { keep: Keep::Last(stream.entries().len() - leading), is_rough: false, most: usize::MAX };
+            trim = Trim {
+                keep: Keep::Last(stream.entries().len() - leading),
+                is_rough: false,
+                most: usize::MAX,
+            };
         }
         let (count, cut) = stream.trim(&trim);
         self.trimmed = (count > 0).then(|| (count, stream.entries().len()));
-        self.deleted.extend(scattered.into_iter().filter(|id| stream.remove(*id)));
+        self.deleted
+            .extend(scattered.into_iter().filter(|id| stream.remove(*id)));
         cut
     }
 
-    /// Records the rewritten commands, preceded by `first`. Call this after the last change to the shard.
+    /// Records the rewritten commands, preceded by `first`. Call this after the last change to the
+    /// shard.
     pub(super) fn propagate(&self, shard: &mut Shard, key: &[u8], first: Option<&[&[u8]]>) {
         let mut owned: Vec<Vec<Vec<u8>>> = Vec::new();
         if let Some((_, len)) = self.trimmed {
-            owned.push([b"XTRIM", key, b"MAXLEN", b"=", len.to_string().as_bytes()].map(<[u8]>::to_vec).into());
+            owned.push(
+                [b"XTRIM", key, b"MAXLEN", b"=", len.to_string().as_bytes()]
+                    .map(<[u8]>::to_vec)
+                    .into(),
+            );
         }
         let mut push = |head: &[&[u8]], ids: &[EntryId]| {
             for chunk in ids.chunks(IDS_PER_COMMAND_MAX) {
-                owned.push(head.iter().map(|arg| arg.to_vec()).chain(chunk.iter().map(|id| id.text().as_bytes().to_vec())).collect());
+                owned.push(
+                    head.iter()
+                        .map(|arg| arg.to_vec())
+                        .chain(chunk.iter().map(|id| id.text().as_bytes().to_vec()))
+                        .collect(),
+                );
             }
         };
-        self.acknowledged.iter().for_each(|(group, ids)| push(&[b"XACK", key, group], ids));
+        self.acknowledged
+            .iter()
+            .for_each(|(group, ids)| push(&[b"XACK", key, group], ids));
         push(&[b"XDEL", key], &self.deleted);
-        let commands: Vec<Vec<&[u8]>> = owned.iter().map(|args| args.iter().map(Vec::as_slice).collect()).collect();
-        shard.retell(&first.into_iter().chain(commands.iter().map(Vec::as_slice)).collect::<Vec<_>>());
+        let commands: Vec<Vec<&[u8]>> = owned
+            .iter()
+            .map(|args| args.iter().map(Vec::as_slice).collect())
+            .collect();
+        shard.retell(
+            &first
+                .into_iter()
+                .chain(commands.iter().map(Vec::as_slice))
+                .collect::<Vec<_>>(),
+        );
     }
 }
 
 /// Whether some group has yet to read or acknowledge the entry.
 fn is_referenced(stream: &Stream, id: EntryId) -> bool {
-    stream.groups().any(|(_, group)| group.last < id || group.pending(id).is_some())
+    stream
+        .groups()
+        .any(|(_, group)| group.last < id || group.pending(id).is_some())
 }
 
 /// Applies the trim of an `XADD` or `XTRIM`.
-pub(super) fn trim(shard: &mut Shard, call: &Call<'_, '_>, found: FoundStream, trim: Trim, policy: Option<RefPolicy>) -> Deletion {
+pub(super) fn trim(
+    shard: &mut Shard,
+    call: &Call<'_, '_>,
+    found: FoundStream,
+    trim: Trim,
+    policy: Option<RefPolicy>,
+) -> Deletion {
     let (mut deletion, policy) = (Deletion::default(), policy.unwrap_or(RefPolicy::KeepRef));
-    if let Some(cut) = shard.edit_stream(call.db, &call.key, found, |stream| deletion.trim(stream, trim, policy)) {
+    if let Some(cut) = shard.edit_stream(call.db, &call.key, found, |stream| {
+        deletion.trim(stream, trim, policy)
+    }) {
         shard.doom_stream_part(cut);
     }
     deletion
@@ -144,15 +198,26 @@ pub fn xackdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     delete_ids(shard, call, Some(group)).unwrap_or_else(|error| call.reply.error(error));
 }
 
-fn delete_ids(shard: &mut Shard, call: &mut Call<'_, '_>, group: Option<&[u8]>) -> Result<(), &'static str> {
-    let found = shard.find_stream(call.db, &call.key, call.now).map_err(|WrongKind| errors::WRONG_TYPE)?;
+fn delete_ids(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    group: Option<&[u8]>,
+) -> Result<(), &'static str> {
+    let found = shard
+        .find_stream(call.db, &call.key, call.now)
+        .map_err(|WrongKind| errors::WRONG_TYPE)?;
     let (policy, id_args) = parse_options(call, 2 + usize::from(group.is_some()))?;
-    let Some(found) = found.filter(|found| group.is_none_or(|name| shard.stream(*found).group(name).is_some())) else {
+    let Some(found) =
+        found.filter(|found| group.is_none_or(|name| shard.stream(*found).group(name).is_some()))
+    else {
         call.reply.array(id_args.len());
         id_args.for_each(|_| call.reply.integer(NOT_FOUND));
         return Ok(());
     };
-    let ids = id_args.map(|index| EntryId::parse(call.args.get(index), 0)).collect::<Option<Vec<_>>>().ok_or(INVALID_ID)?;
+    let ids = id_args
+        .map(|index| EntryId::parse(call.args.get(index), 0))
+        .collect::<Option<Vec<_>>>()
+        .ok_or(INVALID_ID)?;
     let mut deletion = Deletion::default();
     call.reply.array(ids.len());
     shard.edit_stream(call.db, &call.key, found, |stream| {
@@ -160,7 +225,9 @@ fn delete_ids(shard: &mut Shard, call: &mut Call<'_, '_>, group: Option<&[u8]>) 
             call.reply.integer(match group {
                 None => deletion.delete(stream, id, policy),
                 // A pending entry that was deleted earlier counts as deleted.
-                Some(group) if deletion.acknowledge(stream, group, id) => deletion.delete(stream, id, policy).max(DELETED),
+                Some(group) if deletion.acknowledge(stream, group, id) => {
+                    deletion.delete(stream, id, policy).max(DELETED)
+                }
                 Some(_) => NOT_FOUND,
             });
         }
@@ -177,20 +244,31 @@ fn delete_ids(shard: &mut Shard, call: &mut Call<'_, '_>, group: Option<&[u8]>) 
 }
 
 /// Parses the options from `index` on. Returns the policy and the positions of the IDs.
-fn parse_options(call: &Call<'_, '_>, mut index: usize) -> Result<(RefPolicy, Range<usize>), &'static str> {
+fn parse_options(
+    call: &Call<'_, '_>,
+    mut index: usize,
+) -> Result<(RefPolicy, Range<usize>), &'static str> {
     let (mut policy, mut ids, len) = (None, None, call.args.len());
     while index < len {
         if call.arg_is(index, "IDS") && index + 1 < len {
             let count = number::parse_i64(call.args.get(index + 1)).filter(|count| *count > 0);
-            let end = index + 2 + count.ok_or("ERR Number of IDs must be a positive integer")? as usize;
+            let end =
+                index + 2 + count.ok_or("ERR Number of IDs must be a positive integer")? as usize;
             if end > len {
                 return Err("ERR The `numids` parameter must match the number of arguments");
             }
             (ids, index) = (Some(index + 2..end), end);
         } else {
-            policy = Some(RefPolicy::parse(call.args.get(index)).filter(|_| policy.is_none()).ok_or(errors::SYNTAX)?);
+            policy = Some(
+                RefPolicy::parse(call.args.get(index))
+                    .filter(|_| policy.is_none())
+                    .ok_or(errors::SYNTAX)?,
+            );
             index += 1;
         }
     }
-    Ok((policy.unwrap_or(RefPolicy::KeepRef), ids.ok_or(errors::SYNTAX)?))
+    Ok((
+        policy.unwrap_or(RefPolicy::KeepRef),
+        ids.ok_or(errors::SYNTAX)?,
+    ))
 }

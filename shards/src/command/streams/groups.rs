@@ -9,7 +9,9 @@ use crate::wire::Reply;
 
 /// `XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD entries-read]`
 pub fn xgroup_create(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some((mkstream, read)) = group_options(call, true) else { return };
+    let Some((mkstream, read)) = group_options(call, true) else {
+        return;
+    };
     let key = call.key_at(shard, 2);
     let found = match shard.find_stream(call.db, &key, call.now) {
         Ok(None) if !mkstream => return reply_key_required(call),
@@ -26,15 +28,20 @@ pub fn xgroup_create(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     let name = call.args.get(3);
     if found.is_some_and(|found| shard.stream(found).group(name).is_some()) {
-        return call.reply.error("BUSYGROUP Consumer Group name already exists");
+        return call
+            .reply
+            .error("BUSYGROUP Consumer Group name already exists");
     }
     let found = found.unwrap_or_else(|| shard.start_stream(call.db, &key, call.now));
-    shard.edit_stream(call.db, &key, found, |stream| stream.add_group(name, Group::new(last, read)));
+    shard.edit_stream(call.db, &key, found, |stream| {
+        stream.add_group(name, Group::new(last, read))
+    });
     shard.note_stream_kept(call.db, &key, found, call.now);
     call.reply.ok();
 }
 
-/// Parses `MKSTREAM` and `ENTRIESREAD`. Replies with an error and returns `None` if an option is invalid.
+/// Parses `MKSTREAM` and `ENTRIESREAD`. Replies with an error and returns `None` if an option is
+/// invalid.
 fn group_options(call: &mut Call<'_, '_>, creates: bool) -> Option<(bool, Option<u64>)> {
     let (mut mkstream, mut read) = (false, None);
     let mut index = 5;
@@ -45,7 +52,8 @@ fn group_options(call: &mut Call<'_, '_>, creates: bool) -> Option<(bool, Option
         } else if index + 1 < call.args.len() && call.arg_is(index, "ENTRIESREAD") {
             let number = call.integer_at(index + 1)?;
             if number < -1 {
-                call.reply.error("ERR value for ENTRIESREAD must be positive or -1");
+                call.reply
+                    .error("ERR value for ENTRIESREAD must be positive or -1");
                 return None;
             }
             read = u64::try_from(number).ok();
@@ -64,18 +72,29 @@ fn group_options(call: &mut Call<'_, '_>, creates: bool) -> Option<(bool, Option
 
 fn reply_key_required(call: &mut Call<'_, '_>) {
     call.reply.error(
-        "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an \
-         empty stream automatically.",
+        "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to \
+         use the MKSTREAM option to create an empty stream automatically.",
     );
 }
 
-/// Finds the stream at argument 2. If `must_exist`, it must have the group at argument 3. Replies with an error and returns `None` on
-/// failure.
+/// Finds the stream at argument 2. If `must_exist`, it must have the group at argument 3. Replies
+/// with an error and returns `None` on failure.
 fn find_group(shard: &Shard, call: &mut Call<'_, '_>, must_exist: bool) -> Option<FoundStream> {
     let (key, name) = (call.key_at(shard, 2), call.args.get(3));
     match shard.find_stream(call.db, &key, call.now) {
-        Ok(Some(found)) if !must_exist || shard.stream(found).group(name).is_some() => return Some(found),
-        Ok(Some(_)) => reply_no_group(&mut call.reply, &[b"consumer group '", name, b"' for key name '", key.bytes, b"'"]),
+        Ok(Some(found)) if !must_exist || shard.stream(found).group(name).is_some() => {
+            return Some(found);
+        }
+        Ok(Some(_)) => reply_no_group(
+            &mut call.reply,
+            &[
+                b"consumer group '",
+                name,
+                b"' for key name '",
+                key.bytes,
+                b"'",
+            ],
+        ),
         Ok(None) => reply_key_required(call),
         Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
@@ -84,8 +103,12 @@ fn find_group(shard: &Shard, call: &mut Call<'_, '_>, must_exist: bool) -> Optio
 
 /// `XGROUP SETID key group id | $ [ENTRIESREAD entries-read]`
 pub fn xgroup_setid(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some((_, read)) = group_options(call, false) else { return };
-    let Some(found) = find_group(shard, call, true) else { return };
+    let Some((_, read)) = group_options(call, false) else {
+        return;
+    };
+    let Some(found) = find_group(shard, call, true) else {
+        return;
+    };
     let last = match call.args.get(4) {
         b"$" => shard.stream(found).last(),
         b"-" => EntryId::MIN,
@@ -96,14 +119,18 @@ pub fn xgroup_setid(shard: &mut Shard, call: &mut Call<'_, '_>) {
         },
     };
     let (key, name) = (call.key_at(shard, 2), call.args.get(3));
-    shard.edit_stream(call.db, &key, found, |stream| stream.edit_group(name, |group, _| (group.last, group.read) = (last, read)));
+    shard.edit_stream(call.db, &key, found, |stream| {
+        stream.edit_group(name, |group, _| (group.last, group.read) = (last, read))
+    });
     shard.note_stream_kept(call.db, &key, found, call.now);
     call.reply.ok();
 }
 
 /// `XGROUP DESTROY key group`
 pub fn xgroup_destroy(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = find_group(shard, call, false) else { return };
+    let Some(found) = find_group(shard, call, false) else {
+        return;
+    };
     let (key, name) = (call.key_at(shard, 2), call.args.get(3));
     let removed = shard.edit_stream(call.db, &key, found, |stream| stream.remove_group(name));
     call.reply.integer(i64::from(removed.is_some()));
@@ -115,8 +142,15 @@ pub fn xgroup_destroy(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `XGROUP CREATECONSUMER key group consumer`
 pub fn xgroup_createconsumer(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = find_group(shard, call, true) else { return };
-    let (key, name, consumer, now) = (call.key_at(shard, 2), call.args.get(3), call.args.get(4), call.now);
+    let Some(found) = find_group(shard, call, true) else {
+        return;
+    };
+    let (key, name, consumer, now) = (
+        call.key_at(shard, 2),
+        call.args.get(3),
+        call.args.get(4),
+        call.now,
+    );
     let is_new = shard.edit_stream(call.db, &key, found, |stream| {
         stream.edit_group(name, |group, _| {
             group.find(consumer).is_none() && {
@@ -133,10 +167,14 @@ pub fn xgroup_createconsumer(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `XGROUP DELCONSUMER key group consumer`
 pub fn xgroup_delconsumer(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = find_group(shard, call, true) else { return };
+    let Some(found) = find_group(shard, call, true) else {
+        return;
+    };
     let (key, name, consumer) = (call.key_at(shard, 2), call.args.get(3), call.args.get(4));
     let removed = shard.edit_stream(call.db, &key, found, |stream| {
-        stream.edit_group(name, |group, _| group.find(consumer).map(|consumer| group.remove(consumer)))
+        stream.edit_group(name, |group, _| {
+            group.find(consumer).map(|consumer| group.remove(consumer))
+        })
     });
     if removed.is_some() {
         shard.note_stream_kept(call.db, &key, found, call.now);
@@ -151,10 +189,14 @@ pub fn xack(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Ok(found) => found.filter(|found| shard.stream(*found).group(name).is_some()),
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
-    let Some(found) = found else { return call.reply.integer(0) };
+    let Some(found) = found else {
+        return call.reply.integer(0);
+    };
     let Some(ids) = ids_from(call, 3) else { return };
     let acknowledged = shard.edit_stream(call.db, &call.key, found, |stream| {
-        stream.edit_group(name, |group, _| ids.into_iter().filter(|id| group.acknowledge(*id)).count())
+        stream.edit_group(name, |group, _| {
+            ids.into_iter().filter(|id| group.acknowledge(*id)).count()
+        })
     });
     if acknowledged > 0 {
         shard.note_stream_kept(call.db, &call.key, found, call.now);
@@ -182,7 +224,10 @@ pub fn xpending(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let Some(group) = group else {
-        return reply_no_group(&mut call.reply, &[b"key '", key.bytes, b"' or consumer group '", name, b"'"]);
+        return reply_no_group(
+            &mut call.reply,
+            &[b"key '", key.bytes, b"' or consumer group '", name, b"'"],
+        );
     };
     match filter {
         None => write_summary(call, group),
@@ -213,16 +258,26 @@ impl PendingFilter {
         }
         let count = usize::try_from(call.integer_at(start + 2)?).unwrap_or(0);
         let (from, to) = (start_at(call, start)?, end_at(call, start + 1)?);
-        Some(PendingFilter { idle_ms_min, from, to, count, consumer: Some(start + 3).filter(|index| *index < call.args.len()) })
+        Some(PendingFilter {
+            idle_ms_min,
+            from,
+            to,
+            count,
+            consumer: Some(start + 3).filter(|index| *index < call.args.len()),
+        })
     }
 }
 
-/// Replies with the number of pending entries, their lowest and highest IDs, and the count per consumer.
+/// Replies with the number of pending entries, their lowest and highest IDs, and the count per
+/// consumer.
 fn write_summary(call: &mut Call<'_, '_>, group: &Group) {
     let reply = &mut call.reply;
     reply.array(4);
     reply.integer(group.pending_len() as i64);
-    let first = group.pending_from(EntryId::MIN).next().map(|(entry, _)| entry);
+    let first = group
+        .pending_from(EntryId::MIN)
+        .next()
+        .map(|(entry, _)| entry);
     let (Some(first), Some(last)) = (first, group.pending_last()) else {
         reply.null();
         reply.null();
@@ -230,7 +285,12 @@ fn write_summary(call: &mut Call<'_, '_>, group: &Group) {
     };
     reply.bulk(first.text().as_bytes());
     reply.bulk(last.text().as_bytes());
-    let busy = || group.consumers().map(|(_, consumer)| consumer).filter(|consumer| consumer.pending_len() > 0);
+    let busy = || {
+        group
+            .consumers()
+            .map(|(_, consumer)| consumer)
+            .filter(|consumer| consumer.pending_len() > 0)
+    };
     reply.array(busy().count());
     for consumer in busy() {
         reply.array(2);

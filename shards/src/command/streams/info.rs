@@ -8,7 +8,8 @@ use crate::command::{Call, errors};
 use crate::shard::Shard;
 use crate::wire::Reply;
 
-/// Looks up the stream at argument 2. Replies with an error and returns `None` if it is missing or has another type.
+/// Looks up the stream at argument 2. Replies with an error and returns `None` if it is missing or
+/// has another type.
 fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<&'s Stream> {
     let key = call.key_at(shard, 2);
     match shard.read_stream(call.db, &key, call.now) {
@@ -25,7 +26,9 @@ const DEFAULT_COUNT: usize = 10;
 /// `XINFO STREAM key [FULL [COUNT count]]`
 pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let limit = ReplyLimit::new(shard, call.db, &call.reply);
-    let Some(stream) = read(shard, call) else { return };
+    let Some(stream) = read(shard, call) else {
+        return;
+    };
     let mut full_count = None;
     if call.args.len() > 3 {
         let has_count = call.args.len() == 6 && call.arg_is(4, "COUNT");
@@ -34,8 +37,13 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
         full_count = Some(DEFAULT_COUNT);
         if has_count {
-            let Some(count) = call.integer_at(5) else { return };
-            full_count = usize::try_from(count).map(|count| if count == 0 { usize::MAX } else { count }).ok().or(full_count);
+            let Some(count) = call.integer_at(5) else {
+                return;
+            };
+            full_count = usize::try_from(count)
+                .map(|count| if count == 0 { usize::MAX } else { count })
+                .ok()
+                .or(full_count);
         }
     }
     let (reply, entries) = (&mut call.reply, stream.entries());
@@ -51,19 +59,38 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
     write_id(reply, "max-deleted-entry-id", stream.last_removed());
     reply.bulk(b"entries-added");
     reply.integer(stream.added() as i64);
-    write_id(reply, "recorded-first-entry-id", entries.first().map_or(EntryId::MIN, |entry| entry.id));
+    write_id(
+        reply,
+        "recorded-first-entry-id",
+        entries.first().map_or(EntryId::MIN, |entry| entry.id),
+    );
     if let Some(count) = full_count {
         reply.bulk(b"entries");
-        if !write_range(reply, entries, (EntryId::MIN, EntryId::MAX), Toward::Newer, count, limit) {
+        if !write_range(
+            reply,
+            entries,
+            (EntryId::MIN, EntryId::MAX),
+            Toward::Newer,
+            count,
+            limit,
+        ) {
             return;
         }
         reply.bulk(b"groups");
         reply.array(stream.groups().len());
-        return stream.groups().for_each(|(name, group)| write_full_group(reply, stream, name, group, count));
+        return stream
+            .groups()
+            .for_each(|(name, group)| write_full_group(reply, stream, name, group, count));
     }
     reply.bulk(b"groups");
     reply.integer(stream.groups().len() as i64);
-    for (label, entry) in [("first-entry", entries.first()), ("last-entry", entries.last_id().and_then(|id| entries.get(id)))] {
+    for (label, entry) in [
+        ("first-entry", entries.first()),
+        (
+            "last-entry",
+            entries.last_id().and_then(|id| entries.get(id)),
+        ),
+    ] {
         reply.bulk(label.as_bytes());
         match entry {
             Some(entry) => write_entry(reply, &entry),
@@ -90,7 +117,13 @@ fn write_number(reply: &mut Reply<'_>, label: &str, number: i64) {
     write_optional(reply, label, Some(number));
 }
 
-fn write_full_group(reply: &mut Reply<'_>, stream: &Stream, name: &[u8], group: &Group, count: usize) {
+fn write_full_group(
+    reply: &mut Reply<'_>,
+    stream: &Stream,
+    name: &[u8],
+    group: &Group,
+    count: usize,
+) {
     reply.map(7);
     reply.bulk(b"name");
     reply.bulk(name);
@@ -114,11 +147,19 @@ fn write_full_group(reply: &mut Reply<'_>, stream: &Stream, name: &[u8], group: 
         reply.bulk(b"name");
         reply.bulk(consumer.name());
         write_number(reply, "seen-time", consumer.seen_ms as i64);
-        write_number(reply, "active-time", consumer.active_ms.map_or(-1, |at_ms| at_ms as i64));
+        write_number(
+            reply,
+            "active-time",
+            consumer.active_ms.map_or(-1, |at_ms| at_ms as i64),
+        );
         write_number(reply, "pel-count", consumer.pending_len() as i64);
         reply.bulk(b"pending");
         reply.array(consumer.pending_len().min(count));
-        for (id, pending) in consumer.pending_from(EntryId::MIN).take(count).filter_map(|id| Some((id, group.pending(id)?))) {
+        for (id, pending) in consumer
+            .pending_from(EntryId::MIN)
+            .take(count)
+            .filter_map(|id| Some((id, group.pending(id)?)))
+        {
             reply.array(3);
             reply.bulk(id.text().as_bytes());
             reply.integer(pending.at_ms as i64);
@@ -129,7 +170,9 @@ fn write_full_group(reply: &mut Reply<'_>, stream: &Stream, name: &[u8], group: 
 
 /// `XINFO GROUPS key`
 pub fn xinfo_groups(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(stream) = read(shard, call) else { return };
+    let Some(stream) = read(shard, call) else {
+        return;
+    };
     let reply = &mut call.reply;
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
@@ -147,9 +190,14 @@ pub fn xinfo_groups(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// `XINFO CONSUMERS key group`
 pub fn xinfo_consumers(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (key, name, now) = (call.args.get(2), call.args.get(3), call.now as i64);
-    let Some(stream) = read(shard, call) else { return };
+    let Some(stream) = read(shard, call) else {
+        return;
+    };
     let Some(group) = stream.group(name) else {
-        return reply_no_group(&mut call.reply, &[b"consumer group '", name, b"' for key name '", key, b"'"]);
+        return reply_no_group(
+            &mut call.reply,
+            &[b"consumer group '", name, b"' for key name '", key, b"'"],
+        );
     };
     let reply = &mut call.reply;
     reply.array(group.consumers().len());
@@ -159,6 +207,10 @@ pub fn xinfo_consumers(shard: &mut Shard, call: &mut Call<'_, '_>) {
         reply.bulk(consumer.name());
         write_number(reply, "pending", consumer.pending_len() as i64);
         write_number(reply, "idle", (now - consumer.seen_ms as i64).max(0));
-        write_number(reply, "inactive", consumer.active_ms.map_or(-1, |at_ms| now - at_ms as i64));
+        write_number(
+            reply,
+            "inactive",
+            consumer.active_ms.map_or(-1, |at_ms| now - at_ms as i64),
+        );
     }
 }

@@ -33,7 +33,10 @@ impl IdSpec {
         let id = match self {
             IdSpec::Any if now > last.ms => EntryId { ms: now, seq: 0 },
             IdSpec::Any => last.next()?,
-            IdSpec::Of(ms) if ms == last.ms => EntryId { ms, seq: last.seq.checked_add(1)? },
+            IdSpec::Of(ms) if ms == last.ms => EntryId {
+                ms,
+                seq: last.seq.checked_add(1)?,
+            },
             IdSpec::Of(ms) => EntryId { ms, seq: 0 },
             IdSpec::Given(id) => id,
         };
@@ -43,22 +46,40 @@ impl IdSpec {
 
 /// Without `LIMIT`, an approximate trim removes at most this many full nodes.
 const NODES_MAX: usize = 100;
-/// The cap on that default, in entries. The next constant is the default if nodes have no entry limit. Both match Redis.
+/// The cap on that default, in entries. The next constant is the default if nodes have no entry
+/// limit. Both match Redis.
 const REMOVED_MAX: usize = 1_000_000;
 const REMOVED_MAX_DEFAULT: usize = 10_000;
 
 impl AddOptions {
-    /// Replies with an error and returns `None` if an option is invalid. `adds` is set for `XADD`; otherwise a trim option is required.
+    /// Replies with an error and returns `None` if an option is invalid. `adds` is set for `XADD`;
+    /// otherwise a trim option is required.
     #[inline]
-    pub(super) fn parse(call: &mut Call<'_, '_>, adds: bool, nodes: NodeLimits) -> Option<AddOptions> {
+    pub(super) fn parse(
+        call: &mut Call<'_, '_>,
+        adds: bool,
+        nodes: NodeLimits,
+    ) -> Option<AddOptions> {
         if adds && call.args.get(2) == b"*" {
-            return Some(AddOptions { must_exist: false, trim: None, policy: None, id: IdSpec::Any, end: 2 });
+            return Some(AddOptions {
+                must_exist: false,
+                trim: None,
+                policy: None,
+                id: IdSpec::Any,
+                end: 2,
+            });
         }
         AddOptions::parse_all(call, adds, nodes)
     }
 
     fn parse_all(call: &mut Call<'_, '_>, adds: bool, nodes: NodeLimits) -> Option<AddOptions> {
-        let mut options = AddOptions { must_exist: false, trim: None, policy: None, id: IdSpec::Any, end: call.args.len() };
+        let mut options = AddOptions {
+            must_exist: false,
+            trim: None,
+            policy: None,
+            id: IdSpec::Any,
+            end: call.args.len(),
+        };
         let mut limit = None;
         let mut index = 2;
         while index < call.args.len() {
@@ -69,13 +90,24 @@ impl AddOptions {
                 break;
             } else if more > 0 && (is_len || call.arg_is(index, "MINID")) {
                 if options.trim.is_some() {
-                    call.reply.error("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+                    call.reply.error(
+                        "ERR syntax error, MAXLEN and MINID options at the same time are not \
+                         compatible",
+                    );
                     return None;
                 }
-                let word = if more > 1 { call.args.get(index + 1) } else { b"" };
+                let word = if more > 1 {
+                    call.args.get(index + 1)
+                } else {
+                    b""
+                };
                 let is_rough = word == b"~";
                 index += 1 + usize::from(is_rough || word == b"=");
-                options.trim = Some(Trim { keep: Keep::parse(call, index, is_len)?, is_rough, most: usize::MAX });
+                options.trim = Some(Trim {
+                    keep: Keep::parse(call, index, is_len)?,
+                    is_rough,
+                    most: usize::MAX,
+                });
             } else if more > 0 && call.arg_is(index, "LIMIT") {
                 index += 1;
                 let count = call.integer_at(index)?;
@@ -104,12 +136,27 @@ impl AddOptions {
     }
 
     /// Validates `LIMIT` and sets the maximum number of entries that the trim may remove.
-    fn limit(mut self, call: &mut Call<'_, '_>, adds: bool, limit: Option<usize>, nodes: NodeLimits) -> Option<AddOptions> {
+    fn limit(
+        mut self,
+        call: &mut Call<'_, '_>,
+        adds: bool,
+        limit: Option<usize>,
+        nodes: NodeLimits,
+    ) -> Option<AddOptions> {
         let error = match (&mut self.trim, limit) {
-            (None, Some(1..)) => "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
+            (None, Some(1..)) => {
+                "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
+            }
             (None, _) if !adds => "ERR syntax error, XTRIM must be called with a trimming strategy",
-            (None, Some(0)) => "ERR syntax error, LIMIT cannot be used without the special ~ option",
-            (Some(Trim { is_rough: false, .. }), Some(_)) => "ERR syntax error, LIMIT cannot be used without the special ~ option",
+            (None, Some(0)) => {
+                "ERR syntax error, LIMIT cannot be used without the special ~ option"
+            }
+            (
+                Some(Trim {
+                    is_rough: false, ..
+                }),
+                Some(_),
+            ) => "ERR syntax error, LIMIT cannot be used without the special ~ option",
             (Some(trim), limit) if trim.is_rough => {
                 trim.most = match limit {
                     Some(0) => usize::MAX,
@@ -129,7 +176,9 @@ impl AddOptions {
 /// Parses an explicit ID or `<ms>-*`.
 fn id_spec_at(call: &mut Call<'_, '_>, index: usize) -> Option<IdSpec> {
     let arg = call.args.get(index);
-    let spec = EntryId::parse(arg, 0).map(IdSpec::Given).or_else(|| EntryId::parse_open(arg).map(IdSpec::Of));
+    let spec = EntryId::parse(arg, 0)
+        .map(IdSpec::Given)
+        .or_else(|| EntryId::parse_open(arg).map(IdSpec::Of));
     if spec.is_none() {
         call.reply.error(INVALID_ID);
     }

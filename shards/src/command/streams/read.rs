@@ -1,7 +1,8 @@
-//! `XREAD` and `XREADGROUP`, which read the entries after a given ID or after a group's last delivered ID.
+//! `XREAD` and `XREADGROUP`, which read the entries after a given ID or after a group's last
+//! delivered ID.
 //!
-//! Both return immediately, with null where they would block. The caller blocks the client and reruns the command when entries arrive, with
-//! the arguments from [`pinned`].
+//! Both return immediately, with null where they would block. The caller blocks the client and
+//! reruns the command when entries arrive, with the arguments from [`pinned`].
 
 use super::{INVALID_ID, reply_no_group, write_entry, write_id_and_fields, write_range};
 use crate::collection::WrongKind;
@@ -16,7 +17,8 @@ use crate::wire::{Args, Proto, Reply};
 use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 
-/// The argument range of the keys of an `XREAD` or `XREADGROUP`. Empty unless the keys are followed by the same number of IDs.
+/// The argument range of the keys of an `XREAD` or `XREADGROUP`. Empty unless the keys are followed
+/// by the same number of IDs.
 pub(crate) fn keys_at(args: Args<'_>) -> Range<usize> {
     let mut index = 1;
     while index < args.len() {
@@ -25,7 +27,11 @@ pub(crate) fn keys_at(args: Args<'_>) -> Range<usize> {
             () if is("STREAMS") => {
                 let from = index + 1;
                 let arg_count = args.len() - from;
-                return if arg_count.is_multiple_of(2) { from..from + arg_count / 2 } else { 0..0 };
+                return if arg_count.is_multiple_of(2) {
+                    from..from + arg_count / 2
+                } else {
+                    0..0
+                };
             }
             () if is("GROUP") => 3,
             () if is("COUNT") || is("BLOCK") || is("CLAIM") => 2,
@@ -35,7 +41,8 @@ pub(crate) fn keys_at(args: Args<'_>) -> Range<usize> {
     0..0
 }
 
-/// Whether the request is an `XREADGROUP` with `CLAIM`, which can unblock without any write as pending entries become idle.
+/// Whether the request is an `XREADGROUP` with `CLAIM`, which can unblock without any write as
+/// pending entries become idle.
 pub fn claims(args: Args<'_>) -> bool {
     let mut index = 1;
     while index < args.len() {
@@ -54,10 +61,12 @@ pub fn claims(args: Args<'_>) -> bool {
 /// Whether the request is an `XREAD` with the ID `$`. It must be [`pinned`] before it is rerun.
 pub fn floats(args: Args<'_>) -> bool {
     let keys = keys_at(args);
-    args.get(0).eq_ignore_ascii_case(b"XREAD") && (keys.end..keys.end + keys.len()).any(|index| args.get(index) == b"$")
+    args.get(0).eq_ignore_ascii_case(b"XREAD")
+        && (keys.end..keys.end + keys.len()).any(|index| args.get(index) == b"$")
 }
 
-/// Truncates an `XREAD` after the first stream with an invalid ID, so that no shard looks up a later stream. `None` if all IDs are valid.
+/// Truncates an `XREAD` after the first stream with an invalid ID, so that no shard looks up a
+/// later stream. `None` if all IDs are valid.
 pub fn cut_at_refused(args: Args<'_>) -> Option<Vec<&[u8]>> {
     if !args.get(0).eq_ignore_ascii_case(b"XREAD") {
         return None;
@@ -68,18 +77,26 @@ pub fn cut_at_refused(args: Args<'_>) -> Option<Vec<&[u8]>> {
         !matches!(id, b"$" | b"+") && EntryId::parse(id, 0).is_none()
     };
     let last = keys.clone().find(is_invalid)?;
-    Some((0..=last).chain(keys.end..=last + keys.len()).map(|index| args.get(index)).collect())
+    Some(
+        (0..=last)
+            .chain(keys.end..=last + keys.len())
+            .map(|index| args.get(index))
+            .collect(),
+    )
 }
 
-/// The arguments of an `XREAD` with each `$` replaced by the stream's current last ID, so that a rerun after blocking sees the new entries.
-/// The keys must belong to this shard.
+/// The arguments of an `XREAD` with each `$` replaced by the stream's current last ID, so that a
+/// rerun after blocking sees the new entries. The keys must belong to this shard.
 pub fn pinned<'a>(shard: &Shard, db: Db, args: Args<'a>, now: u64) -> Vec<Cow<'a, [u8]>> {
     let keys = keys_at(args);
     let mut pinned_args: Vec<Cow<'_, [u8]>> = args.iter_from(0).map(Cow::Borrowed).collect();
     for index in keys.clone() {
         let id = index + keys.len();
         if args.get(id) == b"$" {
-            let found = shard.find_stream(db, &shard.key(args.get(index)), now).ok().flatten();
+            let found = shard
+                .find_stream(db, &shard.key(args.get(index)), now)
+                .ok()
+                .flatten();
             let last = found.map_or(EntryId::MIN, |found| shard.stream(found).last());
             pinned_args[id] = Cow::Owned(last.text().as_bytes().to_vec());
         }
@@ -100,13 +117,25 @@ pub(crate) fn group_name(args: Args<'_>) -> Option<&[u8]> {
     name
 }
 
-/// The first stream that makes an `XREADGROUP` fail, and the arguments for that stream alone. `has_group` tells whether a key is a
-/// stream with the consumer group.
-pub fn first_rejected(args: Args<'_>, has_group: impl Fn(&[u8]) -> bool) -> Option<(&[u8], Vec<&[u8]>)> {
+/// The first stream that makes an `XREADGROUP` fail, and the arguments for that stream alone.
+/// `has_group` tells whether a key is a stream with the consumer group.
+pub fn first_rejected(
+    args: Args<'_>,
+    has_group: impl Fn(&[u8]) -> bool,
+) -> Option<(&[u8], Vec<&[u8]>)> {
     let keys = keys_at(args);
-    let mut streams = keys.clone().map(|index| (args.get(index), args.get(index + keys.len())));
-    let (key, id) = streams.find(|(key, id)| !has_group(key) || (*id != b">" && EntryId::parse(id, 0).is_none()))?;
-    Some((key, args.iter_from(0).take(keys.start).chain([key, id]).collect()))
+    let mut streams = keys
+        .clone()
+        .map(|index| (args.get(index), args.get(index + keys.len())));
+    let (key, id) = streams
+        .find(|(key, id)| !has_group(key) || (*id != b">" && EntryId::parse(id, 0).is_none()))?;
+    Some((
+        key,
+        args.iter_from(0)
+            .take(keys.start)
+            .chain([key, id])
+            .collect(),
+    ))
 }
 
 /// The parsed options of `XREAD` or `XREADGROUP`.
@@ -136,7 +165,13 @@ enum After {
 impl ReadOptions {
     /// Replies with an error and returns `None` if the request is invalid.
     fn parse(call: &mut Call<'_, '_>, by_group: bool) -> Option<ReadOptions> {
-        let mut options = ReadOptions { count: usize::MAX, group: None, no_ack: false, claims_after_ms: None, keys: 0..0 };
+        let mut options = ReadOptions {
+            count: usize::MAX,
+            group: None,
+            no_ack: false,
+            claims_after_ms: None,
+            keys: 0..0,
+        };
         let mut index = 1;
         while index < call.args.len() && options.keys.start == 0 {
             let more = call.args.len() - 1 - index;
@@ -145,16 +180,26 @@ impl ReadOptions {
                 index += 1;
             } else if more > 0 && call.arg_is(index, "COUNT") {
                 let count = call.integer_at(index + 1)?;
-                options.count = usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX);
+                options.count = usize::try_from(count)
+                    .ok()
+                    .filter(|count| *count > 0)
+                    .unwrap_or(usize::MAX);
                 index += 1;
             } else if more > 0 && call.arg_is(index, "CLAIM") {
                 if !by_group {
-                    call.reply.error("ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.");
+                    call.reply.error(
+                        "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD \
+                         instead.",
+                    );
                     return None;
                 }
-                let ms = call.integer_at_or(index + 1, "ERR min-idle-time is not an integer or out of range")?;
+                let ms = call.integer_at_or(
+                    index + 1,
+                    "ERR min-idle-time is not an integer or out of range",
+                )?;
                 let Ok(ms) = u64::try_from(ms) else {
-                    call.reply.error("ERR min-idle-time must be a positive integer");
+                    call.reply
+                        .error("ERR min-idle-time must be a positive integer");
                     return None;
                 };
                 options.claims_after_ms = Some(ms);
@@ -167,14 +212,20 @@ impl ReadOptions {
                 options.keys = index + 1..index + 1 + more / 2;
             } else if more > 1 && call.arg_is(index, "GROUP") {
                 if !by_group {
-                    call.reply.error("ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.");
+                    call.reply.error(
+                        "ERR The GROUP option is only supported by XREADGROUP. You called XREAD \
+                         instead.",
+                    );
                     return None;
                 }
                 options.group = Some(index + 1);
                 index += 2;
             } else if call.arg_is(index, "NOACK") {
                 if !by_group {
-                    call.reply.error("ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.");
+                    call.reply.error(
+                        "ERR The NOACK option is only supported by XREADGROUP. You called XREAD \
+                         instead.",
+                    );
                     return None;
                 }
                 options.no_ack = true;
@@ -195,7 +246,8 @@ impl ReadOptions {
         Some(options)
     }
 
-    /// Parses the ID of the stream whose key is at argument `index`. Replies with an error and returns `None` if it is invalid.
+    /// Parses the ID of the stream whose key is at argument `index`. Replies with an error and
+    /// returns `None` if it is invalid.
     fn after(&self, call: &mut Call<'_, '_>, index: usize) -> Option<After> {
         let id = call.args.get(index + self.keys.len());
         let error = match (id, self.group) {
@@ -203,14 +255,19 @@ impl ReadOptions {
             (b"+", None) => return Some(After::AllButLast),
             (b">", Some(_)) => return Some(After::LastDelivered),
             (b"$", Some(_)) => {
-                "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a \
-                 proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set."
+                "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the \
+                 history of this consumer by specifying a proper ID, or use the > ID to get new \
+                 messages. The $ ID would just return an empty result set."
             }
             (b"+", Some(_)) => {
-                "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a \
-                 proper ID, or use the > ID to get new messages. The + ID would just return an empty result set."
+                "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the \
+                 history of this consumer by specifying a proper ID, or use the > ID to get new \
+                 messages. The + ID would just return an empty result set."
             }
-            (b">", None) => "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+            (b">", None) => {
+                "ERR The > ID can be specified only when calling XREADGROUP using the GROUP \
+                 <group> <consumer> option."
+            }
             _ => match EntryId::parse(id, 0) {
                 // Redis represents `>` as the maximum ID, so the two are equivalent.
                 Some(EntryId::MAX) if self.group.is_some() => return Some(After::LastDelivered),
@@ -238,20 +295,31 @@ fn check_timeout(call: &mut Call<'_, '_>, index: usize) -> Option<()> {
 }
 
 fn reply_unbalanced(call: &mut Call<'_, '_>, by_group: bool) {
-    let (name, sign) = if by_group { ("xreadgroup", '>') } else { ("xread", '$') };
-    call.reply.error(&format!("ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."));
+    let (name, sign) = if by_group {
+        ("xreadgroup", '>')
+    } else {
+        ("xread", '$')
+    };
+    call.reply.error(&format!(
+        "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be \
+         specified."
+    ));
 }
 
 /// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`
 pub fn xread(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = ReadOptions::parse(call, false) else { return };
+    let Some(options) = ReadOptions::parse(call, false) else {
+        return;
+    };
     let mut starts = Vec::with_capacity(options.keys.len());
     for index in options.keys.clone() {
         let found = match shard.look_up_stream(call.db, &call.key_at(shard, index), call.now) {
             Ok(found) => found,
             Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
         };
-        let Some(after) = options.after(call, index) else { return };
+        let Some(after) = options.after(call, index) else {
+            return;
+        };
         let top = found.and_then(|found| shard.stream(found).entries().last_id());
         starts.push(match after {
             After::Entry(id) => id.next().filter(|from| top.is_some_and(|top| *from <= top)),
@@ -269,7 +337,14 @@ pub fn xread(shard: &mut Shard, call: &mut Call<'_, '_>) {
         let stream = shard.read_stream(call.db, &key, call.now).ok().flatten();
         if let (Some(stream), Some(from)) = (stream, from) {
             write_key(&mut call.reply, key.bytes);
-            if !write_range(&mut call.reply, stream.entries(), (from, EntryId::MAX), Toward::Newer, options.count, limit) {
+            if !write_range(
+                &mut call.reply,
+                stream.entries(),
+                (from, EntryId::MAX),
+                Toward::Newer,
+                options.count,
+                limit,
+            ) {
                 return;
             }
         }
@@ -292,41 +367,63 @@ fn write_key(reply: &mut Reply<'_>, key: &[u8]) {
     reply.bulk(key);
 }
 
-/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]`
+/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time]
+/// [NOACK] STREAMS key [key ...] id [id ...]`
 pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = ReadOptions::parse(call, true) else { return };
-    let Some(names_at) = options.group else { return };
+    let Some(options) = ReadOptions::parse(call, true) else {
+        return;
+    };
+    let Some(names_at) = options.group else {
+        return;
+    };
     let name = call.args.get(names_at);
     let mut found = Vec::new();
     for index in options.keys.clone() {
         let key = call.key_at(shard, index);
         match shard.look_up_stream(call.db, &key, call.now) {
             Ok(Some(stream)) if shard.stream(stream).group(name).is_some() => {
-                let Some(after) = options.after(call, index) else { return };
+                let Some(after) = options.after(call, index) else {
+                    return;
+                };
                 found.push((index, stream, after));
             }
             Ok(_) => {
-                let parts = [&b"key '"[..], key.bytes, b"' or consumer group '", name, b"' in XREADGROUP with GROUP option"];
+                let parts = [
+                    &b"key '"[..],
+                    key.bytes,
+                    b"' or consumer group '",
+                    name,
+                    b"' in XREADGROUP with GROUP option",
+                ];
                 return reply_no_group(&mut call.reply, &parts);
             }
             Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
         }
     }
-    let mut rewrite = Rewrite { call: (call.args, names_at), now: call.now, commands: Vec::new() };
+    let mut rewrite = Rewrite {
+        call: (call.args, names_at),
+        now: call.now,
+        commands: Vec::new(),
+    };
     let (args, db, now) = (call.args, call.db, call.now);
-    let keys: Vec<_> = found.iter().map(|(index, ..)| call.key_at(shard, *index)).collect();
+    let keys: Vec<_> = found
+        .iter()
+        .map(|(index, ..)| call.key_at(shard, *index))
+        .collect();
     let limit = ReplyLimit::new(shard, db, &call.reply);
     call.reply.counted(write_head_or_null, |reply| {
         let mut served = 0;
         for ((_, stream, after), key) in found.into_iter().zip(keys) {
-            // An error would hide the entries that are already delivered, so the other streams are left for the next call.
+            // An error would hide the entries that are already delivered, so the other streams are
+            // left for the next call.
             if limit.is_reached(reply) {
                 break;
             }
             let stream_limit = ReplyLimit::new(shard, db, reply);
             let outcome = shard.edit_stream(db, &key, stream, |stream| {
                 stream.edit_group(name, |group, entries| {
-                    let consumer = ConsumerRead::begin(group, args.get(names_at + 1), now, stream_limit);
+                    let consumer =
+                        ConsumerRead::begin(group, args.get(names_at + 1), now, stream_limit);
                     consumer.serve(group, entries, after, &options, reply, key.bytes)
                 })
             });
@@ -345,7 +442,11 @@ pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn write_head_or_null(reply: &mut Reply<'_>, streams: usize) {
-    if streams == 0 { reply.null_array() } else { write_head(reply, streams) }
+    if streams == 0 {
+        reply.null_array()
+    } else {
+        write_head(reply, streams)
+    }
 }
 
 /// One consumer's read of one stream.
@@ -371,7 +472,12 @@ impl ConsumerRead {
         let found = group.find(name);
         let consumer = found.unwrap_or_else(|| group.add(name, now));
         group.consumer_mut(consumer).seen_ms = now;
-        ConsumerRead { consumer, is_new: found.is_none(), now, limit }
+        ConsumerRead {
+            consumer,
+            is_new: found.is_none(),
+            now,
+            limit,
+        }
     }
 
     fn serve(
@@ -385,34 +491,70 @@ impl ConsumerRead {
     ) -> Outcome {
         if let After::Entry(id) = after {
             write_key(reply, key);
-            let changed = self.redeliver(group, entries, id.next().unwrap_or_default(), options.count, reply);
-            return Outcome { is_new: self.is_new, is_served: true, changed, claimed: Vec::new() };
+            let changed = self.redeliver(
+                group,
+                entries,
+                id.next().unwrap_or_default(),
+                options.count,
+                reply,
+            );
+            return Outcome {
+                is_new: self.is_new,
+                is_served: true,
+                changed,
+                claimed: Vec::new(),
+            };
         }
-        let idle = options.claims_after_ms.map_or_else(Vec::new, |ms| self.idle_since(group, ms, options.count));
-        let (existing, deleted): (Vec<_>, Vec<_>) = idle.into_iter().partition(|(id, _)| entries.entries.get(*id).is_some());
+        let idle = options
+            .claims_after_ms
+            .map_or_else(Vec::new, |ms| self.idle_since(group, ms, options.count));
+        let (existing, deleted): (Vec<_>, Vec<_>) = idle
+            .into_iter()
+            .partition(|(id, _)| entries.entries.get(*id).is_some());
         for (id, _) in &deleted {
             group.acknowledge(*id);
         }
         let claimed = deleted.iter().chain(&existing).map(|(id, _)| *id).collect();
-        let has_new_entries = existing.len() < options.count && entries.entries.last_id().is_some_and(|top| top > group.last);
+        let has_new_entries = existing.len() < options.count
+            && entries
+                .entries
+                .last_id()
+                .is_some_and(|top| top > group.last);
         let is_served = has_new_entries || !existing.is_empty();
         let mut changed = 0;
         if is_served {
             write_key(reply, key);
             reply.counted(Reply::array, |reply| {
-                existing.iter().for_each(|(id, pending)| self.claim(group, entries, *id, *pending, reply));
+                existing
+                    .iter()
+                    .for_each(|(id, pending)| self.claim(group, entries, *id, *pending, reply));
                 if has_new_entries {
-                    changed = self.deliver_new(group, entries, options, options.count - existing.len(), reply);
+                    changed = self.deliver_new(
+                        group,
+                        entries,
+                        options,
+                        options.count - existing.len(),
+                        reply,
+                    );
                 }
                 existing.len() + changed
             });
         }
-        Outcome { is_new: self.is_new, is_served, changed, claimed }
+        Outcome {
+            is_new: self.is_new,
+            is_served,
+            changed,
+            claimed,
+        }
     }
 
-    /// Up to `count` pending entries that have been idle for at least `ms`, longest idle first. Scans the whole pending list.
+    /// Up to `count` pending entries that have been idle for at least `ms`, longest idle first.
+    /// Scans the whole pending list.
     fn idle_since(&self, group: &Group, ms: u64, count: usize) -> Vec<(EntryId, Pending)> {
-        let mut idle: Vec<_> = group.pending_from(EntryId::MIN).filter(|(_, pending)| self.idle_ms(pending) >= ms).collect();
+        let mut idle: Vec<_> = group
+            .pending_from(EntryId::MIN)
+            .filter(|(_, pending)| self.idle_ms(pending) >= ms)
+            .collect();
         idle.sort_by_key(|(id, pending)| (pending.at_ms, *id));
         idle.truncate(count);
         idle
@@ -423,36 +565,87 @@ impl ConsumerRead {
     }
 
     /// Claims a pending entry for this consumer and writes it to the reply.
-    fn claim(&self, group: &mut Group, reading: Reading<'_>, id: EntryId, before: Pending, reply: &mut Reply<'_>) {
-        let entry = reading.entries.get(id).expect("the caller checked that the entry exists");
-        self.limit.write(reply, |reply| write_entry_with_delivery_info(reply, &entry, self.idle_ms(&before), before.count));
-        group.give(id, Pending { consumer: self.consumer, count: before.count.saturating_add(1), at_ms: self.now });
+    fn claim(
+        &self,
+        group: &mut Group,
+        reading: Reading<'_>,
+        id: EntryId,
+        before: Pending,
+        reply: &mut Reply<'_>,
+    ) {
+        let entry = reading
+            .entries
+            .get(id)
+            .expect("the caller checked that the entry exists");
+        self.limit.write(reply, |reply| {
+            write_entry_with_delivery_info(reply, &entry, self.idle_ms(&before), before.count)
+        });
+        group.give(
+            id,
+            Pending {
+                consumer: self.consumer,
+                count: before.count.saturating_add(1),
+                at_ms: self.now,
+            },
+        );
         group.consumer_mut(self.consumer).active_ms = Some(self.now);
     }
 
     /// Delivers up to `count` entries that are new to the group. Returns the number delivered.
-    fn deliver_new(&self, group: &mut Group, reading: Reading<'_>, options: &ReadOptions, count: usize, reply: &mut Reply<'_>) -> usize {
+    fn deliver_new(
+        &self,
+        group: &mut Group,
+        reading: Reading<'_>,
+        options: &ReadOptions,
+        count: usize,
+        reply: &mut Reply<'_>,
+    ) -> usize {
         let mut delivered = 0;
         let from = group.last.next().unwrap_or(EntryId::MAX);
-        reading.entries.visit(from, EntryId::MAX, Toward::Newer, &mut |entry| {
-            reading.advance(group, entry.id);
-            self.limit.write(reply, |reply| match options.claims_after_ms {
-                None => write_entry(reply, &entry),
-                Some(_) => write_entry_with_delivery_info(reply, &entry, 0, 0),
+        reading
+            .entries
+            .visit(from, EntryId::MAX, Toward::Newer, &mut |entry| {
+                reading.advance(group, entry.id);
+                self.limit
+                    .write(reply, |reply| match options.claims_after_ms {
+                        None => write_entry(reply, &entry),
+                        Some(_) => write_entry_with_delivery_info(reply, &entry, 0, 0),
+                    });
+                if !options.no_ack {
+                    group.give(
+                        entry.id,
+                        Pending {
+                            consumer: self.consumer,
+                            count: 1,
+                            at_ms: self.now,
+                        },
+                    );
+                    group.consumer_mut(self.consumer).active_ms = Some(self.now);
+                }
+                delivered += 1;
+                if delivered < count {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
             });
-            if !options.no_ack {
-                group.give(entry.id, Pending { consumer: self.consumer, count: 1, at_ms: self.now });
-                group.consumer_mut(self.consumer).active_ms = Some(self.now);
-            }
-            delivered += 1;
-            if delivered < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        });
         delivered
     }
 
     /// Redelivers the consumer's pending entries. Returns how many of them still exist.
-    fn redeliver(&self, group: &mut Group, reading: Reading<'_>, from: EntryId, count: usize, reply: &mut Reply<'_>) -> usize {
-        let pending: Vec<EntryId> = group.consumer(self.consumer).pending_from(from).take(count).collect();
+    fn redeliver(
+        &self,
+        group: &mut Group,
+        reading: Reading<'_>,
+        from: EntryId,
+        count: usize,
+        reply: &mut Reply<'_>,
+    ) -> usize {
+        let pending: Vec<EntryId> = group
+            .consumer(self.consumer)
+            .pending_from(from)
+            .take(count)
+            .collect();
         reply.array(pending.len());
         let mut redelivered = 0;
         for id in pending {
@@ -464,7 +657,14 @@ impl ConsumerRead {
             };
             self.limit.write(reply, |reply| write_entry(reply, &entry));
             let before = group.pending(id).map_or(0, |pending| pending.count);
-            group.give(id, Pending { consumer: self.consumer, count: before.saturating_add(1), at_ms: self.now });
+            group.give(
+                id,
+                Pending {
+                    consumer: self.consumer,
+                    count: before.saturating_add(1),
+                    at_ms: self.now,
+                },
+            );
             redelivered += 1;
         }
         redelivered
@@ -472,14 +672,20 @@ impl ConsumerRead {
 }
 
 /// Writes an entry in the `CLAIM` reply format, with its idle time and previous delivery count.
-fn write_entry_with_delivery_info(reply: &mut Reply<'_>, entry: &Entry<'_>, idle_ms: u64, count: u32) {
+fn write_entry_with_delivery_info(
+    reply: &mut Reply<'_>,
+    entry: &Entry<'_>,
+    idle_ms: u64,
+    count: u32,
+) {
     reply.array(4);
     write_id_and_fields(reply, entry);
     reply.integer(idle_ms as i64);
     reply.integer(i64::from(count));
 }
 
-/// The commands that propagate an `XREADGROUP`: for each stream, non-blocking commands with the same effect.
+/// The commands that propagate an `XREADGROUP`: for each stream, non-blocking commands with the
+/// same effect.
 struct Rewrite<'a> {
     /// The arguments, and the index of the group name, which the consumer name follows.
     call: (Args<'a>, usize),
@@ -491,8 +697,11 @@ impl Rewrite<'_> {
     fn record(&mut self, options: &ReadOptions, key: &[u8], after: After, outcome: &Outcome) {
         let (args, names_at) = self.call;
         let (group, consumer) = (args.get(names_at), args.get(names_at + 1));
-        let count =
-            Digits::of_u64(if after == After::LastDelivered { outcome.changed } else { options.count.min(i64::MAX as usize) } as u64);
+        let count = Digits::of_u64(if after == After::LastDelivered {
+            outcome.changed
+        } else {
+            options.count.min(i64::MAX as usize)
+        } as u64);
         let id = match after {
             After::Entry(id) => id.text().as_bytes().to_vec(),
             After::LastDelivered | After::AllButLast => b">".to_vec(),
@@ -501,7 +710,12 @@ impl Rewrite<'_> {
             let ids: Vec<_> = outcome.claimed.iter().map(|id| id.text()).collect();
             let head = [&b"XCLAIM"[..], key, group, consumer, b"0"];
             let command = head.into_iter().chain(ids.iter().map(|id| id.as_bytes()));
-            self.commands.push(command.chain([&b"TIME"[..], Digits::of_u64(self.now).as_bytes()]).map(<[u8]>::to_vec).collect());
+            self.commands.push(
+                command
+                    .chain([&b"TIME"[..], Digits::of_u64(self.now).as_bytes()])
+                    .map(<[u8]>::to_vec)
+                    .collect(),
+            );
             if outcome.changed == 0 {
                 return;
             }
@@ -509,18 +723,39 @@ impl Rewrite<'_> {
         let command: Vec<&[u8]> = if outcome.changed == 0 {
             vec![b"XGROUP", b"CREATECONSUMER", key, group, consumer]
         } else {
-            let head = [&b"XREADGROUP"[..], b"GROUP", group, consumer, b"COUNT", count.as_bytes()];
+            let head = [
+                &b"XREADGROUP"[..],
+                b"GROUP",
+                group,
+                consumer,
+                b"COUNT",
+                count.as_bytes(),
+            ];
             let ack: &[&[u8]] = if options.no_ack { &[b"NOACK"] } else { &[] };
-            head.iter().chain(ack).chain(&[&b"STREAMS"[..], key, &id]).copied().collect()
+            head.iter()
+                .chain(ack)
+                .chain(&[&b"STREAMS"[..], key, &id])
+                .copied()
+                .collect()
         };
-        self.commands.push(command.into_iter().map(<[u8]>::to_vec).collect());
+        self.commands
+            .push(command.into_iter().map(<[u8]>::to_vec).collect());
     }
 
     fn propagate(self, shard: &mut Shard) {
         if self.commands.is_empty() {
             return;
         }
-        let commands: Vec<Vec<&[u8]>> = self.commands.iter().map(|command| command.iter().map(|arg| &**arg).collect()).collect();
-        shard.retell(&commands.iter().map(|command| &**command).collect::<Vec<_>>());
+        let commands: Vec<Vec<&[u8]>> = self
+            .commands
+            .iter()
+            .map(|command| command.iter().map(|arg| &**arg).collect())
+            .collect();
+        shard.retell(
+            &commands
+                .iter()
+                .map(|command| &**command)
+                .collect::<Vec<_>>(),
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Argument tests for the properties in table rows. They run before the handler has validated the request, so they accept anything.
+//! Argument tests for the properties in table rows. They run before the handler has validated the
+//! request, so they accept anything.
 
 use crate::number;
 use crate::wire::Args;
@@ -8,7 +9,9 @@ pub(super) const EXPIRY_OPTIONS: &[&str] = &["ex", "px", "exat", "pxat"];
 
 /// Whether `arg` is one of `words`, ignoring case.
 pub(super) fn is_any(arg: &[u8], words: &[&str]) -> bool {
-    words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
+    words
+        .iter()
+        .any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// Whether there is an argument at `index` and it is `word`, ignoring case.
@@ -31,7 +34,13 @@ pub(super) fn unsigned(arg: &[u8]) -> u64 {
     number::parse_u64(arg).unwrap_or(0)
 }
 
-/// Whether the argument at `index` is the value of a credential setting. Names and values alternate from argument `first` on.
+/// Whether the argument at `index` is the value of a credential setting. Names and values alternate
+/// from argument `first` on.
 pub(super) fn is_secret_setting(args: Args<'_>, first: usize, index: usize) -> bool {
-    index > first && (index - first) % 2 == 1 && is_any(args.get(index - 1), &["requirepass", "masterauth", "masteruser"])
+    index > first
+        && (index - first) % 2 == 1
+        && is_any(
+            args.get(index - 1),
+            &["requirepass", "masterauth", "masteruser"],
+        )
 }

@@ -11,7 +11,11 @@ use crate::events::{Classes, Events};
 use crate::wire::Args;
 use std::ops::Range;
 
-pub(super) const GROUP: Group = Group { name: "bitmap", categories: &[Category::Bitmap], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "bitmap",
+    categories: &[Category::Bitmap],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -19,25 +23,39 @@ const COMMANDS: &[Row] = &[
         .about("2.6.0", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key [start end [BYTE | BIT]]", "Counts the set bits in a string or a range of it."),
+        .says(
+            "key [start end [BYTE | BIT]]",
+            "Counts the set bits in a string or a range of it.",
+        ),
     Row::new("bitfield", -2, Shard(bits::bitfield))
         .about("3.2.0", "O(1) for each operation")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update, KeyAccess::Access, KeyAccess::VariableFlags])
+        .key(
+            1,
+            &[
+                KeyAccess::RW,
+                KeyAccess::Update,
+                KeyAccess::Access,
+                KeyAccess::VariableFlags,
+            ],
+        )
         .writes(Form::Change, Events::Write(Classes::STRING, "setbit"))
         .key_access(bitfield_access)
         .overwritten_ranges(bitfield_ranges)
         .padded_bytes(bitfield_end)
         .says(
-            "key [GET encoding offset | [OVERFLOW (WRAP | SAT | FAIL)] (SET encoding offset value:integer \
-             | INCRBY encoding offset increment)]...",
+            "key [GET encoding offset | [OVERFLOW (WRAP | SAT | FAIL)] (SET encoding offset \
+             value:integer | INCRBY encoding offset increment)]...",
             "Reads and writes integers of a given bit width inside a string.",
         ),
     Row::new("bitfield_ro", -2, Shard(bits::bitfield_ro))
         .about("6.0.0", "O(1) for each operation")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key [GET encoding offset]...", "Reads integers of a given bit width from a string."),
+        .says(
+            "key [GET encoding offset]...",
+            "Reads integers of a given bit width from a string.",
+        ),
     Row::new("bitop", -4, Shard(bits::bitop))
         .about("2.6.0", "O(n) in the longest string")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
@@ -54,7 +72,10 @@ const COMMANDS: &[Row] = &[
         .about("2.8.7", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key bit [start [end [BYTE | BIT]]]", "Returns the position of the first 1 or 0 bit in a string."),
+        .says(
+            "key bit [start [end [BYTE | BIT]]]",
+            "Returns the position of the first 1 or 0 bit in a string.",
+        ),
     Row::new("getbit", 3, Shard(bits::getbit))
         .about("2.2.0", "O(1)")
         .flags(FAST_READ)
@@ -67,7 +88,10 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Change, Events::Write(Classes::STRING, "setbit"))
         .overwritten_ranges(|args| Some(vec![field_at(offset_of(args.get(2))?)]))
         .padded_bytes(|args| unsigned(args.get(2)) / 8 + 1)
-        .says("key offset value:integer", "Writes one bit of a string and returns its previous value."),
+        .says(
+            "key offset value:integer",
+            "Writes one bit of a string and returns its previous value.",
+        ),
 ];
 
 /// The bytes that one `SETBIT` or `BITFIELD` operation can span.
@@ -76,7 +100,8 @@ fn field_at(bit: usize) -> Range<usize> {
     bit / 8..bit / 8 + FIELD_BYTES_MAX
 }
 
-/// A `BITFIELD` only reads if every operation is a complete `GET`. Anything unrecognized counts as a write.
+/// A `BITFIELD` only reads if every operation is a complete `GET`. Anything unrecognized counts as
+/// a write.
 fn bitfield_access(args: Args<'_>) -> KeyAccesses {
     let mut index = 2;
     while index < args.len() {
@@ -91,8 +116,14 @@ fn bitfield_access(args: Args<'_>) -> KeyAccesses {
 
 /// The width and the offset of each field that a `BITFIELD` writes, unparsed.
 fn written_fields(args: Args<'_>) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let operations = (2..args.len().saturating_sub(2)).filter(move |index| is_any(args.get(*index), &["set", "incrby"]));
-    operations.map(move |index| (args.get(index + 1).get(1..).unwrap_or_default(), args.get(index + 2)))
+    let operations = (2..args.len().saturating_sub(2))
+        .filter(move |index| is_any(args.get(*index), &["set", "incrby"]));
+    operations.map(move |index| {
+        (
+            args.get(index + 1).get(1..).unwrap_or_default(),
+            args.get(index + 2),
+        )
+    })
 }
 
 fn bitfield_ranges(args: Args<'_>) -> Option<ByteRanges> {
@@ -100,13 +131,19 @@ fn bitfield_ranges(args: Args<'_>) -> Option<ByteRanges> {
         [b'#', nth @ ..] => offset_of(nth)?.checked_mul(offset_of(bits)?),
         _ => offset_of(offset),
     };
-    written_fields(args).map(|field| first_bit(field).map(field_at)).collect()
+    written_fields(args)
+        .map(|field| first_bit(field).map(field_at))
+        .collect()
 }
 
 fn bitfield_end(args: Args<'_>) -> u64 {
     let end = |(bits, offset): (&[u8], &[u8])| {
         let bits = unsigned(bits);
-        offset.strip_prefix(b"#").map_or(unsigned(offset), |nth| unsigned(nth).saturating_mul(bits)).saturating_add(bits).div_ceil(8)
+        offset
+            .strip_prefix(b"#")
+            .map_or(unsigned(offset), |nth| unsigned(nth).saturating_mul(bits))
+            .saturating_add(bits)
+            .div_ceil(8)
     };
     written_fields(args).map(end).max().unwrap_or(0)
 }

@@ -6,7 +6,11 @@ use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
 
-pub(super) const GROUP: Group = Group { name: "cluster", categories: &[], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "cluster",
+    categories: &[],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -16,7 +20,10 @@ const COMMANDS: &[Row] = &[
         .categories(&[Category::Connection])
         .attributes(&[Attribute::Pipelined])
         .action(Action::Asking)
-        .says("", "Allows the next command on a slot that is being imported."),
+        .says(
+            "",
+            "Allows the next command on a slot that is being imported.",
+        ),
     Row::container("cluster", "3.0.0", CLUSTER)
         .attributes(&[Attribute::ClusterOnly, Attribute::Discovery])
         .says("", "Inspects the cluster topology and slot assignment."),
@@ -40,7 +47,10 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|addslotsrange", -4, Engine)
         .about("7.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("(start-slot end-slot)...", "Not supported: slot assignment is fixed."),
+        .says(
+            "(start-slot end-slot)...",
+            "Not supported: slot assignment is fixed.",
+        ),
     Row::new("cluster|bumpepoch", 2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
@@ -63,12 +73,18 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|delslotsrange", -4, Engine)
         .about("7.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("(start-slot end-slot)...", "Not supported: slot assignment is fixed."),
+        .says(
+            "(start-slot end-slot)...",
+            "Not supported: slot assignment is fixed.",
+        ),
     Row::new("cluster|failover", -2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says("[FORCE | TAKEOVER]", "Makes this node the leader of its replica set. The options are not supported."),
+        .says(
+            "[FORCE | TAKEOVER]",
+            "Makes this node the leader of its replica set. The options are not supported.",
+        ),
     Row::new("cluster|flushslots", 2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
@@ -82,7 +98,10 @@ const CLUSTER: &[Row] = &[
         .flags(&[Flags::STALE])
         .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
-        .says("slot count", "Lists up to a given number of keys in a slot."),
+        .says(
+            "slot count",
+            "Lists up to a given number of keys in a slot.",
+        ),
     Row::help("cluster|help", "5.0.0"),
     Row::new("cluster|info", 2, Engine)
         .about("3.0.0", "O(1)")
@@ -102,8 +121,14 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|meet", -4, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("ip port [cluster-bus-port]", "Not supported: the topology is fixed."),
-    Row::new("cluster|myid", 2, Engine).about("3.0.0", "O(1)").flags(&[Flags::STALE]).says("", "Returns this node's ID."),
+        .says(
+            "ip port [cluster-bus-port]",
+            "Not supported: the topology is fixed.",
+        ),
+    Row::new("cluster|myid", 2, Engine)
+        .about("3.0.0", "O(1)")
+        .flags(&[Flags::STALE])
+        .says("", "Returns this node's ID."),
     Row::new("cluster|myshardid", 2, Engine)
         .about("7.2.0", "O(1)")
         .flags(&[Flags::STALE])
@@ -138,7 +163,10 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|setslot", -4, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("slot (IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE)", "Not supported: slot assignment is fixed."),
+        .says(
+            "slot (IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE)",
+            "Not supported: slot assignment is fixed.",
+        ),
     Row::new("cluster|shards", 2, Engine)
         .about("7.0.0", "O(n) in the nodes")
         .flags(&[Flags::LOADING, Flags::STALE])

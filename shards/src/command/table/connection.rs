@@ -1,20 +1,33 @@
 //! Command table: connection management.
 
 use super::arguments::{has_option, is_secret_setting, is_word};
-use super::presets::{ADMIN_ANY_STATE, NONDETERMINISTIC, NOSCRIPT_ANY_STATE, ON_ALL_NODES, ON_ALL_SHARDS};
+use super::presets::{
+    ADMIN_ANY_STATE, NONDETERMINISTIC, NOSCRIPT_ANY_STATE, ON_ALL_NODES, ON_ALL_SHARDS,
+};
 use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
 
-pub(super) const GROUP: Group = Group { name: "connection", categories: &[Category::Connection], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "connection",
+    categories: &[Category::Connection],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
     Row::new("auth", -2, Engine)
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::FAST,
+            Flags::NO_AUTH,
+            Flags::ALLOW_BUSY,
+        ])
         .is_secret(|_, index| index > 0)
         .says("[username] password", "Logs in with a password or token."),
     Row::container("client", "2.4.0", CLIENT)
@@ -27,12 +40,24 @@ const COMMANDS: &[Row] = &[
         .says("message", "Returns its argument."),
     Row::container("gateway", "7.4.0", GATEWAY)
         .attributes(&[Attribute::Pipelined, Attribute::Gateway])
-        .says("", "Internal commands, reserved for this server's HTTP and gRPC gateway."),
+        .says(
+            "",
+            "Internal commands, reserved for this server's HTTP and gRPC gateway.",
+        ),
     Row::new("hello", -1, Engine)
         .about("6.0.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::FAST,
+            Flags::NO_AUTH,
+            Flags::ALLOW_BUSY,
+        ])
         // The two arguments after `AUTH`.
-        .is_secret(|args, index| (1..=2).any(|back| index >= 2 + back && is_word(args, index - back, "auth")))
+        .is_secret(|args, index| {
+            (1..=2).any(|back| index >= 2 + back && is_word(args, index - back, "auth"))
+        })
         .says(
             "[protover [AUTH username password] [SETNAME clientname]]",
             "Selects the protocol version, optionally authenticates, and returns server details.",
@@ -41,17 +66,35 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(1)")
         .flags(&[Flags::FAST])
         .tips(ON_ALL_SHARDS)
-        .attributes(&[Attribute::Pipelined, Attribute::ForSubscribers, Attribute::Immediate])
+        .attributes(&[
+            Attribute::Pipelined,
+            Attribute::ForSubscribers,
+            Attribute::Immediate,
+        ])
         .action(Action::Ping)
         .says("[message]", "Checks that the server responds."),
     Row::new("quit", -1, Engine)
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::FAST,
+            Flags::NO_AUTH,
+            Flags::ALLOW_BUSY,
+        ])
         .attributes(&[Attribute::ForSubscribers, Attribute::NeverQueued])
         .says("", "Closes the connection after the reply."),
     Row::new("reset", 1, Engine)
         .about("6.2.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::FAST,
+            Flags::NO_AUTH,
+            Flags::ALLOW_BUSY,
+        ])
         .attributes(&[Attribute::ForSubscribers, Attribute::NeverQueued])
         .says("", "Restores the connection to its initial state."),
     Row::new("select", 2, Engine)
@@ -63,7 +106,8 @@ const COMMANDS: &[Row] = &[
         .says("index", "Switches to another database or namespace."),
 ];
 
-/// Gateway subcommands are allowed before authentication, because the gateway sends them. Some contain secrets.
+/// Gateway subcommands are allowed before authentication, because the gateway sends them. Some
+/// contain secrets.
 const FOR_GATEWAY: &[Flags] = &[
     Flags::NOSCRIPT,
     Flags::LOADING,
@@ -81,11 +125,17 @@ const GATEWAY: &[Row] = &[
         .flags(FOR_GATEWAY)
         .action(Action::GatewayIdentity)
         .is_secret(|_, index| index > 4)
-        .says("db origin [username [password]]", "Sets the client identity for the gateway's next requests."),
+        .says(
+            "db origin [username [password]]",
+            "Sets the client identity for the gateway's next requests.",
+        ),
     Row::new("gateway|backup", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says("what", "Checks whether the gateway's client may perform a backup operation."),
+        .says(
+            "what",
+            "Checks whether the gateway's client may perform a backup operation.",
+        ),
     Row::new("gateway|config", -4, Engine)
         .about("7.4.0", "O(n) in the settings named")
         .flags(FOR_GATEWAY)
@@ -99,53 +149,92 @@ const GATEWAY: &[Row] = &[
     Row::new("gateway|full", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says("namespace", "Reports whether writes to a namespace are refused for lack of memory."),
+        .says(
+            "namespace",
+            "Reports whether writes to a namespace are refused for lack of memory.",
+        ),
     Row::help("gateway|help", "7.4.0"),
     Row::new("gateway|metrics", -2, Engine)
         .about("7.4.0", "O(n) in the commands that were called")
         .flags(FOR_GATEWAY)
-        .says("[OPENMETRICS]", "Returns all metrics in the Prometheus text format."),
+        .says(
+            "[OPENMETRICS]",
+            "Returns all metrics in the Prometheus text format.",
+        ),
     Row::new("gateway|open", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
         .action(Action::GatewayLogin)
         .is_secret(|_, index| index > 1)
-        .says("secret", "Authenticates the connection as this server's gateway."),
+        .says(
+            "secret",
+            "Authenticates the connection as this server's gateway.",
+        ),
     Row::new("gateway|replicaset", 2, Engine)
         .about("7.4.0", "O(n) in the members")
         .flags(FOR_GATEWAY)
-        .says("", "Returns the status of the replica set, if there is one."),
+        .says(
+            "",
+            "Returns the status of the replica set, if there is one.",
+        ),
     Row::new("gateway|reserve", 2, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says("", "Charges the connection to the share of the gateway's client."),
+        .says(
+            "",
+            "Charges the connection to the share of the gateway's client.",
+        ),
     Row::new("gateway|sql", -3, Engine)
         .about("7.4.0", "O(n) in the users")
         .flags(FOR_GATEWAY)
         .is_secret(|args, index| index > 3 && is_word(args, 2, "revoked"))
-        .says("action [argument...]", "Serves logins, auditing and metrics to the SQL process."),
+        .says(
+            "action [argument...]",
+            "Serves logins, auditing and metrics to the SQL process.",
+        ),
     Row::new("gateway|state", 2, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says("", "Reports whether the server is ready, and the reason if it is not."),
+        .says(
+            "",
+            "Reports whether the server is ready, and the reason if it is not.",
+        ),
     Row::new("gateway|stores", 3, Engine)
         .about("7.4.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::NO_AUTH, Flags::NO_MULTI, Flags::SKIP_MONITOR, Flags::SKIP_SLOWLOG])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::NO_AUTH,
+            Flags::NO_MULTI,
+            Flags::SKIP_MONITOR,
+            Flags::SKIP_SLOWLOG,
+        ])
         .attributes(&[Attribute::ChangesDefinitions])
         .level(store::FeatureLevel::V4)
-        .says("count", "Records the number of state machine stores that a namespace has claimed."),
+        .says(
+            "count",
+            "Records the number of state machine stores that a namespace has claimed.",
+        ),
     Row::new("gateway|tls", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says("reading", "Returns the TLS settings if certificates were reloaded since the given version."),
+        .says(
+            "reading",
+            "Returns the TLS settings if certificates were reloaded since the given version.",
+        ),
     Row::new("gateway|tokenkey", 2, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says("", "Returns this process's key for etcd authentication tokens."),
+        .says(
+            "",
+            "Returns this process's key for etcd authentication tokens.",
+        ),
     Row::new("gateway|trace", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says("traceparent", "Enables tracing for the requests that follow."),
+        .says(
+            "traceparent",
+            "Enables tracing for the requests that follow.",
+        ),
     Row::new("gateway|traces", 2, Engine)
         .about("7.4.0", "O(n) in the traces")
         .flags(FOR_GATEWAY)
@@ -157,14 +246,26 @@ const CLIENT: &[Row] = &[
         .about("6.0.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
         .attributes(&[Attribute::Pipelined])
-        .says("(YES | NO)", "Opts the next command in to or out of key tracking."),
-    Row::new("client|getname", 2, Engine).about("2.6.9", "O(1)").flags(NOSCRIPT_ANY_STATE).says("", "Returns the name of this connection."),
+        .says(
+            "(YES | NO)",
+            "Opts the next command in to or out of key tracking.",
+        ),
+    Row::new("client|getname", 2, Engine)
+        .about("2.6.9", "O(1)")
+        .flags(NOSCRIPT_ANY_STATE)
+        .says("", "Returns the name of this connection."),
     Row::new("client|getredir", 2, Engine)
         .about("6.0.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("", "Returns the ID of the client that receives this connection's invalidations."),
+        .says(
+            "",
+            "Returns the ID of the client that receives this connection's invalidations.",
+        ),
     Row::help("client|help", "5.0.0"),
-    Row::new("client|id", 2, Engine).about("5.0.0", "O(1)").flags(NOSCRIPT_ANY_STATE).says("", "Returns the ID of this connection."),
+    Row::new("client|id", 2, Engine)
+        .about("5.0.0", "O(1)")
+        .flags(NOSCRIPT_ANY_STATE)
+        .says("", "Returns the ID of this connection."),
     Row::new("client|info", 2, Engine)
         .about("6.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
@@ -175,47 +276,73 @@ const CLIENT: &[Row] = &[
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .says(
-            "(ip:port | ([ID client-id] | [TYPE (NORMAL | MASTER | SLAVE | REPLICA | PUBSUB)] | [USER username] | \
-             [ADDR ip:port] | [LADDR ip:port] | [SKIPME (YES | NO)] | [MAXAGE maxage])...)",
+            "(ip:port | ([ID client-id] | [TYPE (NORMAL | MASTER | SLAVE | REPLICA | PUBSUB)] | \
+             [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME (YES | NO)] | [MAXAGE \
+             maxage])...)",
             "Closes the connections that match a filter.",
         ),
     Row::new("client|list", -2, Engine)
         .about("2.4.0", "O(n) in the connections")
         .flags(ADMIN_ANY_STATE)
         .tips(NONDETERMINISTIC)
-        .says("[TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID client-id...]", "Describes all connections, one per line."),
+        .says(
+            "[TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID client-id...]",
+            "Describes all connections, one per line.",
+        ),
     Row::new("client|maint_notifications", -3, Engine)
         .about("8.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("(ON | OFF) [parameter value]...", "Accepted for compatibility; no maintenance notifications are sent."),
+        .says(
+            "(ON | OFF) [parameter value]...",
+            "Accepted for compatibility; no maintenance notifications are sent.",
+        ),
     Row::new("client|no-evict", 3, Engine)
         .about("7.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .says("(ON | OFF)", "Controls whether this connection is exempt from client eviction."),
+        .says(
+            "(ON | OFF)",
+            "Controls whether this connection is exempt from client eviction.",
+        ),
     Row::new("client|no-touch", 3, Engine)
         .about("7.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("(ON | OFF)", "Controls whether this connection's commands update LRU and LFU data."),
+        .says(
+            "(ON | OFF)",
+            "Controls whether this connection's commands update LRU and LFU data.",
+        ),
     Row::new("client|pause", -3, Engine)
         .about("3.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .action(Action::Pause)
-        .says("timeout [WRITE | ALL]", "Delays all commands, or only writes, for a number of milliseconds."),
+        .says(
+            "timeout [WRITE | ALL]",
+            "Delays all commands, or only writes, for a number of milliseconds.",
+        ),
     Row::new("client|reply", 3, Engine)
         .about("3.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
         .attributes(&[Attribute::Pipelined])
-        .says("(ON | OFF | SKIP)", "Turns replies on or off for this connection."),
+        .says(
+            "(ON | OFF | SKIP)",
+            "Turns replies on or off for this connection.",
+        ),
     Row::new("client|restore-expiry", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .says("(ON | OFF)", "Controls whether closing this connection restores the expiry times that an import has suspended."),
+        .says(
+            "(ON | OFF)",
+            "Controls whether closing this connection restores the expiry times that an import has \
+             suspended.",
+        ),
     Row::new("client|setinfo", 4, Engine)
         .about("7.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
         .tips(ON_ALL_NODES)
-        .says("(LIB-NAME libname | LIB-VER libver)", "Records the client library's name or version."),
+        .says(
+            "(LIB-NAME libname | LIB-VER libver)",
+            "Records the client library's name or version.",
+        ),
     Row::new("client|setname", 3, Engine)
         .about("2.6.9", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
@@ -237,7 +364,10 @@ const CLIENT: &[Row] = &[
     Row::new("client|unblock", -3, Engine)
         .about("5.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .says("client-id [TIMEOUT | ERROR]", "Wakes a client that is waiting in a blocking command."),
+        .says(
+            "client-id [TIMEOUT | ERROR]",
+            "Wakes a client that is waiting in a blocking command.",
+        ),
     Row::new("client|unpause", 2, Engine)
         .about("6.2.0", "O(n) in the waiting connections")
         .flags(ADMIN_ANY_STATE)

@@ -8,7 +8,11 @@ use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, Spread};
 use crate::events::{Classes, Events};
 
-pub(super) const GROUP: Group = Group { name: "geo", categories: &[Category::Geo], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "geo",
+    categories: &[Category::Geo],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -25,7 +29,10 @@ const COMMANDS: &[Row] = &[
         .about("3.2.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key member1 member2 [M | KM | FT | MI]", "Computes the distance between two members."),
+        .says(
+            "key member1 member2 [M | KM | FT | MI]",
+            "Computes the distance between two members.",
+        ),
     Row::new("geohash", -2, Shard(geo::geohash))
         .about("3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
@@ -37,70 +44,117 @@ const COMMANDS: &[Row] = &[
         .key(1, READ)
         .says("key [member...]", "Returns the coordinates of members."),
     Row::new("georadius", -6, Shard(geo::search::georadius))
-        .about("3.2.0", "O(n + log m) in the members near the circle and in the index")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
+        .about(
+            "3.2.0",
+            "O(n + log m) in the members near the circle and in the index",
+        )
+        .flags(&[
+            Flags::WRITE,
+            Flags::DENYOOM,
+            Flags::MOVABLE_KEYS,
+            Flags::AMPLIFIES,
+        ])
         .key(1, READ)
         .announced(&["STORE", "STOREDIST"], &[], 6, OVERWRITE)
         .spread(Spread::Borrow)
-        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "georadiusstore"))
+        .writes(
+            Form::Change,
+            Events::Write(Classes::SORTED_SET, "georadiusstore"),
+        )
         .inputs(Inputs::First)
         .says(
-            "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
-             count [ANY]] [ASC | DESC] [STORE storekey:key | STOREDIST storedistkey:key]",
+            "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] \
+             [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE storekey:key | \
+             STOREDIST storedistkey:key]",
             "Returns or stores the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
     Row::new("georadius_ro", -6, Shard(geo::search::georadius_ro))
-        .about("3.2.10", "O(n + log m) in the members near the circle and in the index")
+        .about(
+            "3.2.10",
+            "O(n + log m) in the members near the circle and in the index",
+        )
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .says(
-            "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
-             count [ANY]] [ASC | DESC]",
+            "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] \
+             [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
             "Returns the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
-    Row::new("georadiusbymember", -5, Shard(geo::search::georadiusbymember))
-        .about("3.2.0", "O(n + log m) in the members near the circle and in the index")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, READ)
-        .announced(&["STORE", "STOREDIST"], &[], 5, OVERWRITE)
-        .spread(Spread::Borrow)
-        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "georadiusstore"))
-        .inputs(Inputs::First)
-        .says(
-            "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] \
-             [STORE storekey:key | STOREDIST storedistkey:key]",
-            "Returns or stores the members within a radius of another member. Superseded by GEOSEARCH.",
-        ),
-    Row::new("georadiusbymember_ro", -5, Shard(geo::search::georadiusbymember_ro))
-        .about("3.2.10", "O(n + log m) in the members near the circle and in the index")
-        .flags(&[Flags::READONLY])
-        .key(1, READ)
-        .says(
-            "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-            "Returns the members within a radius of another member. Superseded by GEOSEARCH.",
-        ),
+    Row::new(
+        "georadiusbymember",
+        -5,
+        Shard(geo::search::georadiusbymember),
+    )
+    .about(
+        "3.2.0",
+        "O(n + log m) in the members near the circle and in the index",
+    )
+    .flags(&[
+        Flags::WRITE,
+        Flags::DENYOOM,
+        Flags::MOVABLE_KEYS,
+        Flags::AMPLIFIES,
+    ])
+    .key(1, READ)
+    .announced(&["STORE", "STOREDIST"], &[], 5, OVERWRITE)
+    .spread(Spread::Borrow)
+    .writes(
+        Form::Change,
+        Events::Write(Classes::SORTED_SET, "georadiusstore"),
+    )
+    .inputs(Inputs::First)
+    .says(
+        "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
+         count [ANY]] [ASC | DESC] [STORE storekey:key | STOREDIST storedistkey:key]",
+        "Returns or stores the members within a radius of another member. Superseded by GEOSEARCH.",
+    ),
+    Row::new(
+        "georadiusbymember_ro",
+        -5,
+        Shard(geo::search::georadiusbymember_ro),
+    )
+    .about(
+        "3.2.10",
+        "O(n + log m) in the members near the circle and in the index",
+    )
+    .flags(&[Flags::READONLY])
+    .key(1, READ)
+    .says(
+        "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
+         count [ANY]] [ASC | DESC]",
+        "Returns the members within a radius of another member. Superseded by GEOSEARCH.",
+    ),
     Row::new("geosearch", -7, Shard(geo::search::geosearch))
-        .about("6.2.0", "O(n + log m) in the members near the shape and in the index")
+        .about(
+            "6.2.0",
+            "O(n + log m) in the members near the shape and in the index",
+        )
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .says(
-            "key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS radius:double (M | KM | FT | \
-             MI) | BYBOX width:double height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] \
-             [WITHDIST] [WITHHASH]",
+            "key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS \
+             radius:double (M | KM | FT | MI) | BYBOX width:double height:double (M | KM | FT | \
+             MI)) [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
             "Returns the members in a circle or box around a point or member.",
         ),
     Row::new("geosearchstore", -8, Shard(geo::search::geosearchstore))
-        .about("6.2.0", "O(n + log m) in the members near the shape and in the index")
+        .about(
+            "6.2.0",
+            "O(n + log m) in the members near the shape and in the index",
+        )
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .key(1, OVERWRITE)
         .key(2, READ)
         .spread(Spread::Borrow)
-        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "geosearchstore"))
+        .writes(
+            Form::Change,
+            Events::Write(Classes::SORTED_SET, "geosearchstore"),
+        )
         .inputs(Inputs::AfterFirst)
         .says(
-            "destination:key source:key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS \
-             radius:double (M | KM | FT | MI) | BYBOX width:double height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT \
-             count [ANY]] [STOREDIST]",
+            "destination:key source:key (FROMMEMBER member | FROMLONLAT longitude:double \
+             latitude:double) (BYRADIUS radius:double (M | KM | FT | MI) | BYBOX width:double \
+             height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
             "Stores the result of a GEOSEARCH in another key.",
         ),
 ];

@@ -2,7 +2,8 @@
 
 use super::arguments::{EXPIRY_OPTIONS, is_any, is_word};
 use super::presets::{
-    DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, NONDETERMINISTIC, READ, READ_DELETE, READ_METADATA, READ_UPDATE, UNORDERED, UPDATE,
+    DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, NONDETERMINISTIC, READ, READ_DELETE,
+    READ_METADATA, READ_UPDATE, UNORDERED, UPDATE,
 };
 use super::row::{Group, Row};
 use crate::command::properties::{Attribute, Form};
@@ -11,7 +12,11 @@ use crate::command::spec::{Category, Flags, Handler};
 use crate::command::{hash_expire, hashes, scan};
 use crate::events::{Classes, Events, KeyChange};
 
-pub(super) const GROUP: Group = Group { name: "hash", categories: &[Category::Hash], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "hash",
+    categories: &[Category::Hash],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -23,7 +28,10 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::OverwritesFields])
         .writes(Form::Change, Events::Shrink(Classes::HASH, "hdel"))
         .ignores_old_value(|_| true)
-        .says("key field...", "Deletes hash fields, and the key if none remain."),
+        .says(
+            "key field...",
+            "Deletes hash fields, and the key if none remain.",
+        ),
     Row::new("hexists", 3, Shard(hashes::hexists))
         .about("2.0.0", "O(1)")
         .flags(FAST_READ)
@@ -32,15 +40,24 @@ const COMMANDS: &[Row] = &[
         .says("key field", "Checks whether a hash has a field."),
     expire_fields("hexpire", -6, Shard(hash_expire::hexpire))
         .about("7.4.0", "O(n) in the fields")
-        .says("key seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the TTL of hash fields, in seconds."),
+        .says(
+            "key seconds [NX | XX | GT | LT] FIELDS numfields:integer field...",
+            "Sets the TTL of hash fields, in seconds.",
+        ),
     expire_fields("hexpireat", -6, Shard(hash_expire::hexpireat))
         .about("7.4.0", "O(n) in the fields")
-        .says("key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix seconds."),
+        .says(
+            "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields:integer field...",
+            "Sets the expiry time of hash fields, in Unix seconds.",
+        ),
     Row::new("hexpiretime", -5, Shard(hash_expire::hexpiretime))
         .about("7.4.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key FIELDS numfields:integer field...", "Returns the expiry time of hash fields, in Unix seconds."),
+        .says(
+            "key FIELDS numfields:integer field...",
+            "Returns the expiry time of hash fields, in Unix seconds.",
+        ),
     Row::new("hget", 3, Shard(hashes::hget))
         .about("2.0.0", "O(1)")
         .flags(FAST_READ)
@@ -59,27 +76,40 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_DELETE)
         .attributes(&[Attribute::OverwritesFields])
         .writes(Form::Change, Events::Shrink(Classes::HASH, "hdel"))
-        .says("key FIELDS numfields:integer field...", "Reads fields of a hash and removes them."),
+        .says(
+            "key FIELDS numfields:integer field...",
+            "Reads fields of a hash and removes them.",
+        ),
     Row::new("hgetex", -5, Shard(hash_expire::hgetex))
         .about("8.0.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, READ_UPDATE)
         .writes(Form::Change, Events::Custom(hgetex_events))
-        .says("key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields:integer field...", "Reads hash fields and optionally changes their TTL."),
+        .says(
+            "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
+             unix-time-milliseconds | PERSIST] FIELDS numfields:integer field...",
+            "Reads hash fields and optionally changes their TTL.",
+        ),
     Row::new("hincrby", 4, Shard(hashes::hincrby))
         .about("2.0.0", "O(1)")
         .flags(FAST_WRITE_DENYOOM)
         .key(1, READ_UPDATE)
         .element(2)
         .writes(Form::Change, Events::Write(Classes::HASH, "hincrby"))
-        .says("key field increment", "Adds an integer to a hash field; a missing field counts as 0."),
+        .says(
+            "key field increment",
+            "Adds an integer to a hash field; a missing field counts as 0.",
+        ),
     Row::new("hincrbyfloat", 4, Shard(hashes::hincrbyfloat))
         .about("2.6.0", "O(1)")
         .flags(FAST_WRITE_DENYOOM)
         .key(1, READ_UPDATE)
         .element(2)
         .writes(Form::Change, Events::Write(Classes::HASH, "hincrbyfloat"))
-        .says("key field increment:double", "Adds a floating-point number to a hash field; a missing field counts as 0."),
+        .says(
+            "key field increment:double",
+            "Adds a floating-point number to a hash field; a missing field counts as 0.",
+        ),
     Row::new("hkeys", 2, Shard(hashes::hkeys))
         .about("2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])
@@ -96,7 +126,10 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says("key field...", "Reads several hash fields; missing fields are nil."),
+        .says(
+            "key field...",
+            "Reads several hash fields; missing fields are nil.",
+        ),
     Row::new("hmset", -4, Shard(hashes::hmset))
         .about("2.0.0", "O(n) in the pairs")
         .flags(FAST_WRITE_DENYOOM)
@@ -104,43 +137,67 @@ const COMMANDS: &[Row] = &[
         .element(2)
         .attributes(&[Attribute::OverwritesFields])
         .writes(Form::Change, Events::Write(Classes::HASH, "hset"))
-        .says("key (field value)...", "Legacy form of HSET that replies OK."),
+        .says(
+            "key (field value)...",
+            "Legacy form of HSET that replies OK.",
+        ),
     Row::new("hpersist", -5, Shard(hash_expire::hpersist))
         .about("7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, UPDATE)
         .attributes(&[Attribute::SetsFieldExpiry])
         .writes(Form::Fields, Events::Write(Classes::HASH, "hpersist"))
-        .says("key FIELDS numfields:integer field...", "Clears the TTL of hash fields."),
+        .says(
+            "key FIELDS numfields:integer field...",
+            "Clears the TTL of hash fields.",
+        ),
     expire_fields("hpexpire", -6, Shard(hash_expire::hpexpire))
         .about("7.4.0", "O(n) in the fields")
-        .says("key milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the TTL of hash fields, in milliseconds."),
+        .says(
+            "key milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...",
+            "Sets the TTL of hash fields, in milliseconds.",
+        ),
     expire_fields("hpexpireat", -6, Shard(hash_expire::hpexpireat))
         .about("7.4.0", "O(n) in the fields")
         .attributes(&[Attribute::SetsFieldExpiry])
-        .says("key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix milliseconds."),
+        .says(
+            "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...",
+            "Sets the expiry time of hash fields, in Unix milliseconds.",
+        ),
     Row::new("hpexpiretime", -5, Shard(hash_expire::hpexpiretime))
         .about("7.4.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key FIELDS numfields:integer field...", "Returns the expiry time of hash fields, in Unix milliseconds."),
+        .says(
+            "key FIELDS numfields:integer field...",
+            "Returns the expiry time of hash fields, in Unix milliseconds.",
+        ),
     Row::new("hpttl", -5, Shard(hash_expire::hpttl))
         .about("7.4.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key FIELDS numfields:integer field...", "Returns the remaining TTL of hash fields, in milliseconds."),
+        .says(
+            "key FIELDS numfields:integer field...",
+            "Returns the remaining TTL of hash fields, in milliseconds.",
+        ),
     Row::new("hrandfield", -2, Shard(hashes::hrandfield))
         .about("6.2.0", "O(n) in the fields returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says("key [count [WITHVALUES]]", "Returns random fields of a hash."),
+        .says(
+            "key [count [WITHVALUES]]",
+            "Returns random fields of a hash.",
+        ),
     Row::new("hscan", -3, Shard(scan::hscan))
         .about("2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says("key cursor [MATCH pattern] [COUNT count] [NOVALUES]", "Scans the fields of a hash with a cursor."),
+        .says(
+            "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
+            "Scans the fields of a hash with a cursor.",
+        ),
     Row::new("hset", -4, Shard(hashes::hset))
         .about("2.0.0", "O(n) in the pairs")
         .flags(FAST_WRITE_DENYOOM)
@@ -148,13 +205,20 @@ const COMMANDS: &[Row] = &[
         .element(2)
         .attributes(&[Attribute::OverwritesFields])
         .writes(Form::Change, Events::Write(Classes::HASH, "hset"))
-        .says("key (field value)...", "Sets hash fields, creating the hash if needed."),
+        .says(
+            "key (field value)...",
+            "Sets hash fields, creating the hash if needed.",
+        ),
     Row::new("hsetex", -6, Shard(hash_expire::hsetex))
         .about("8.0.0", "O(n) in the pairs")
         .flags(FAST_WRITE_DENYOOM)
         .key(1, UPDATE)
         .writes(Form::Change, Events::Custom(hsetex_events))
-        .says("key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields:integer (field value)...", "Sets hash fields together with their TTL."),
+        .says(
+            "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
+             unix-time-milliseconds | KEEPTTL] FIELDS numfields:integer (field value)...",
+            "Sets hash fields together with their TTL.",
+        ),
     Row::new("hsetnx", 4, Shard(hashes::hsetnx))
         .about("2.0.0", "O(1)")
         .flags(FAST_WRITE_DENYOOM)
@@ -167,12 +231,18 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .element(2)
-        .says("key field", "Returns the length of a hash field's value, in bytes."),
+        .says(
+            "key field",
+            "Returns the length of a hash field's value, in bytes.",
+        ),
     Row::new("httl", -5, Shard(hash_expire::httl))
         .about("7.4.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key FIELDS numfields:integer field...", "Returns the remaining TTL of hash fields, in seconds."),
+        .says(
+            "key FIELDS numfields:integer field...",
+            "Returns the remaining TTL of hash fields, in seconds.",
+        ),
     Row::new("hvals", 2, Shard(hashes::hvals))
         .about("2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])
@@ -183,11 +253,21 @@ const COMMANDS: &[Row] = &[
 
 /// Sets the expiry time of hash fields.
 const fn expire_fields(name: &'static str, arity: i16, handler: Handler) -> Row {
-    Row::new(name, arity, handler).flags(FAST_WRITE_DENYOOM).key(1, UPDATE).writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
+    Row::new(name, arity, handler)
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, UPDATE)
+        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
 }
 
 fn hgetex_events(change: &mut KeyChange<'_>) {
-    change.emit_if_written(Classes::HASH, if is_word(change.args, 2, "persist") { "hpersist" } else { "hexpire" });
+    change.emit_if_written(
+        Classes::HASH,
+        if is_word(change.args, 2, "persist") {
+            "hpersist"
+        } else {
+            "hexpire"
+        },
+    );
 }
 
 fn hsetex_events(change: &mut KeyChange<'_>) {
@@ -197,7 +277,11 @@ fn hsetex_events(change: &mut KeyChange<'_>) {
     change.emit_if_written(Classes::HASH, "hset");
     // Fields and values follow the options and may look like one.
     let args = change.args;
-    if args.iter_from(2).take_while(|arg| !is_any(arg, &["fields"])).any(|arg| is_any(arg, EXPIRY_OPTIONS)) {
+    if args
+        .iter_from(2)
+        .take_while(|arg| !is_any(arg, &["fields"]))
+        .any(|arg| is_any(arg, EXPIRY_OPTIONS))
+    {
         change.emit_if_written(Classes::HASH, "hexpire");
     }
 }

@@ -8,7 +8,11 @@ use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::events::{Classes, Events};
 
-pub(super) const GROUP: Group = Group { name: "hyperloglog", categories: &[Category::Hyperloglog], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "hyperloglog",
+    categories: &[Category::Hyperloglog],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -17,20 +21,32 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
-        .says("key [element...]", "Adds elements to a HyperLogLog and reports whether it changed."),
+        .says(
+            "key [element...]",
+            "Adds elements to a HyperLogLog and reports whether it changed.",
+        ),
     Row::new("pfcount", -2, Shard(hyperloglog::pfcount))
-        .about("2.8.9", "O(1) for one key, O(n) in the keys for more, with a large constant")
+        .about(
+            "2.8.9",
+            "O(1) for one key, O(n) in the keys for more, with a large constant",
+        )
         .flags(&[Flags::READONLY, Flags::MAY_REPLICATE])
         .keys(1, -1, 1, &[KeyAccess::RW, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::None)
-        .says("key...", "Estimates the number of distinct elements in the union of HyperLogLogs."),
+        .says(
+            "key...",
+            "Estimates the number of distinct elements in the union of HyperLogLogs.",
+        ),
     Row::new("pfdebug", 3, Shard(hyperloglog::pfdebug))
         .about("2.8.9", "O(1), with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ADMIN])
         .key(2, &[KeyAccess::RW, KeyAccess::Access])
         .writes(Form::Change, Events::None)
-        .says("(GETREG | DECODE | ENCODING | TODENSE) key", "Shows the internal representation of a HyperLogLog, for testing."),
+        .says(
+            "(GETREG | DECODE | ENCODING | TODENSE) key",
+            "Shows the internal representation of a HyperLogLog, for testing.",
+        ),
     Row::new("pfmerge", -2, Shard(hyperloglog::pfmerge))
         .about("2.8.9", "O(n) in the keys, with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
@@ -38,7 +54,10 @@ const COMMANDS: &[Row] = &[
         .keys(2, -1, 1, READ)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
-        .says("destkey:key [sourcekey:key...]", "Stores the union of HyperLogLogs in a destination key."),
+        .says(
+            "destkey:key [sourcekey:key...]",
+            "Stores the union of HyperLogLogs in a destination key.",
+        ),
     Row::new("pfselftest", 1, Engine)
         .about("2.8.9", "Tens of milliseconds")
         .flags(&[Flags::ADMIN])

@@ -1,7 +1,9 @@
 //! Command table: generic key commands.
 
 use super::arguments::{is_word, offset_of};
-use super::presets::{FAST_READ, NONDETERMINISTIC, OVERWRITE, READ, READ_DELETE, READ_METADATA, READ_UPDATE, UPDATE};
+use super::presets::{
+    FAST_READ, NONDETERMINISTIC, OVERWRITE, READ, READ_DELETE, READ_METADATA, READ_UPDATE, UPDATE,
+};
 use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, Inputs, KeyspaceAction, Transfer};
@@ -12,7 +14,11 @@ use crate::events::{Classes, Events};
 use crate::key::Db;
 use crate::wire::Args;
 
-pub(super) const GROUP: Group = Group { name: "generic", categories: &[Category::Keyspace], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "generic",
+    categories: &[Category::Keyspace],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -26,14 +32,23 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "copy_to"))
         .databases(copy_databases)
         .inputs(Inputs::First)
-        .says("source:key destination:key [DB destination-db] [REPLACE]", "Copies a value and its TTL to another key."),
-    delete_keys("del", -2, Shard(keys::del)).about("1.0.0", "O(n) in the keys").flags(&[Flags::WRITE]).says("key...", "Removes keys."),
+        .says(
+            "source:key destination:key [DB destination-db] [REPLACE]",
+            "Copies a value and its TTL to another key.",
+        ),
+    delete_keys("del", -2, Shard(keys::del))
+        .about("1.0.0", "O(n) in the keys")
+        .flags(&[Flags::WRITE])
+        .says("key...", "Removes keys."),
     Row::new("dump", 2, Shard(dump::dump))
         .about("2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says("key", "Serializes a value in the Redis format that RESTORE accepts."),
+        .says(
+            "key",
+            "Serializes a value in the Redis format that RESTORE accepts.",
+        ),
     Row::new("exists", -2, Shard(keys::exists))
         .uses_value(|_| false)
         .about("1.0.0", "O(n) in the keys")
@@ -41,14 +56,23 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 1, READ_METADATA)
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .says("key...", "Counts how many of the given keys exist, including repeats."),
+        .says(
+            "key...",
+            "Counts how many of the given keys exist, including repeats.",
+        ),
     expire_key("expire", -3, Shard(expire::expire))
         .about("1.0.0", "O(1)")
         .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
-        .says("key seconds [NX | XX | GT | LT]", "Sets a key's TTL, in seconds."),
+        .says(
+            "key seconds [NX | XX | GT | LT]",
+            "Sets a key's TTL, in seconds.",
+        ),
     expire_key("expireat", -3, Shard(expire::expireat))
         .about("1.2.0", "O(1)")
-        .says("key unix-time-seconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix seconds."),
+        .says(
+            "key unix-time-seconds [NX | XX | GT | LT]",
+            "Sets a key's expiry time, in Unix seconds.",
+        ),
     Row::new("expiretime", 2, Shard(expire::expiretime))
         .uses_value(|_| false)
         .about("7.0.0", "O(1)")
@@ -62,19 +86,35 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .action(Action::Keyspace(KeyspaceAction::List))
-        .says("pattern", "Lists every key that matches a pattern, in a single reply."),
+        .says(
+            "pattern",
+            "Lists every key that matches a pattern, in a single reply.",
+        ),
     Row::new("migrate", -6, Engine)
-        .about("2.6.0", "O(n) in the size of the values, most of it in the network")
+        .about(
+            "2.6.0",
+            "O(n) in the size of the values, most of it in the network",
+        )
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::NO_MULTI])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(3, READ_DELETE)
-        .listed("KEYS", &[("AUTH", 1), ("AUTH2", 2)], 6, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete, KeyAccess::Incomplete])
+        .listed(
+            "KEYS",
+            &[("AUTH", 1), ("AUTH2", 2)],
+            6,
+            &[
+                KeyAccess::RW,
+                KeyAccess::Access,
+                KeyAccess::Delete,
+                KeyAccess::Incomplete,
+            ],
+        )
         .tips(NONDETERMINISTIC)
         .attributes(&[Attribute::Audited])
         .is_secret(is_migrate_secret)
         .says(
-            "host port key destination-db:integer timeout:integer [COPY] [REPLACE] [AUTH password | AUTH2 username password] \
-             [KEYS key...]",
+            "host port key destination-db:integer timeout:integer [COPY] [REPLACE] [AUTH password \
+             | AUTH2 username password] [KEYS key...]",
             "Moves keys to another server, or copies them.",
         ),
     Row::new("move", 3, Shard(keys::r#move))
@@ -82,10 +122,17 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, READ_UPDATE)
         .transfer(Transfer::ToDatabase)
-        .writes(Form::Outcome, Events::Move { from: "move_from", to: "move_to" })
+        .writes(
+            Form::Outcome,
+            Events::Move {
+                from: "move_from",
+                to: "move_to",
+            },
+        )
         .databases(|_, db| vec![Reach::Current(db), Reach::Named(2)])
         .says("key db", "Moves a key to another database."),
-    Row::container("object", "2.2.3", OBJECT).says("", "Inspects a key's encoding and access statistics."),
+    Row::container("object", "2.2.3", OBJECT)
+        .says("", "Inspects a key's encoding and access statistics."),
     Row::new("persist", 2, Shard(expire::persist))
         .uses_value(|_| false)
         .about("2.2.0", "O(1)")
@@ -98,10 +145,16 @@ const COMMANDS: &[Row] = &[
     expire_key("pexpire", -3, Shard(expire::pexpire))
         .about("2.6.0", "O(1)")
         .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
-        .says("key milliseconds [NX | XX | GT | LT]", "Sets a key's TTL, in milliseconds."),
+        .says(
+            "key milliseconds [NX | XX | GT | LT]",
+            "Sets a key's TTL, in milliseconds.",
+        ),
     expire_key("pexpireat", -3, Shard(expire::pexpireat))
         .about("2.6.0", "O(1)")
-        .says("key unix-time-milliseconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix milliseconds."),
+        .says(
+            "key unix-time-milliseconds [NX | XX | GT | LT]",
+            "Sets a key's expiry time, in Unix milliseconds.",
+        ),
     Row::new("pexpiretime", 2, Shard(expire::pexpiretime))
         .uses_value(|_| false)
         .about("7.0.0", "O(1)")
@@ -119,29 +172,57 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::TOUCHES_ARBITRARY_KEYS])
         .spread(Spread::Everywhere)
-        .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"])
+        .tips(&[
+            "request_policy:all_shards",
+            "response_policy:special",
+            "nondeterministic_output",
+        ])
         .action(Action::Keyspace(KeyspaceAction::Sample))
         .says("", "Returns a random key."),
     Row::new("rename", 3, Shard(keys::rename))
-        .about("1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
+        .about(
+            "1.0.0",
+            "O(1) on one core, O(n) in the size of the value between cores",
+        )
         .flags(&[Flags::WRITE, Flags::MAY_GROW])
         .key(1, READ_DELETE)
         .key(2, OVERWRITE)
         .spread(Spread::Borrow)
         .transfer(Transfer::Rename)
-        .writes(Form::Outcome, Events::Move { from: "rename_from", to: "rename_to" })
+        .writes(
+            Form::Outcome,
+            Events::Move {
+                from: "rename_from",
+                to: "rename_to",
+            },
+        )
         .inputs(Inputs::First)
-        .says("key newkey:key", "Renames a key, replacing any key with the new name."),
+        .says(
+            "key newkey:key",
+            "Renames a key, replacing any key with the new name.",
+        ),
     Row::new("renamenx", 3, Shard(keys::renamenx))
-        .about("1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
+        .about(
+            "1.0.0",
+            "O(1) on one core, O(n) in the size of the value between cores",
+        )
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, READ_DELETE)
         .key(2, &[KeyAccess::OW, KeyAccess::Insert])
         .spread(Spread::Borrow)
         .transfer(Transfer::Rename)
-        .writes(Form::Outcome, Events::Move { from: "rename_from", to: "rename_to" })
+        .writes(
+            Form::Outcome,
+            Events::Move {
+                from: "rename_from",
+                to: "rename_to",
+            },
+        )
         .inputs(Inputs::First)
-        .says("key newkey:key", "Renames a key unless the new name exists."),
+        .says(
+            "key newkey:key",
+            "Renames a key unless the new name exists.",
+        ),
     Row::new("restore", -4, Shard(dump::restore))
         .about("2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
@@ -150,36 +231,73 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::OverwritesKeys])
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
         .ignores_old_value(|_| true)
-        .says("key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]", "Creates a key from a DUMP payload."),
+        .says(
+            "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
+            "Creates a key from a DUMP payload.",
+        ),
     Row::new("scan", -2, Shard(scan::scan))
         .about("2.8.0", "O(1) per call, O(n) for a whole scan")
         .flags(&[Flags::READONLY, Flags::TOUCHES_ARBITRARY_KEYS])
         .spread(Spread::Everywhere)
-        .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:special",
+            "response_policy:special",
+        ])
         .action(Action::Keyspace(KeyspaceAction::Scan))
-        .says("cursor [MATCH pattern] [COUNT count] [TYPE type]", "Scans the keys of the database with a cursor."),
+        .says(
+            "cursor [MATCH pattern] [COUNT count] [TYPE type]",
+            "Scans the keys of the database with a cursor.",
+        ),
     Row::new("sort", -2, Shard(sort::sort))
-        .about("1.0.0", "O(n + m log m) in all elements and those that are returned")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS, Flags::AMPLIFIES])
-        .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
+        .about(
+            "1.0.0",
+            "O(n + m log m) in all elements and those that are returned",
+        )
+        .flags(&[
+            Flags::WRITE,
+            Flags::DENYOOM,
+            Flags::MOVABLE_KEYS,
+            Flags::TOUCHES_ARBITRARY_KEYS,
+            Flags::AMPLIFIES,
+        ])
+        .categories(&[
+            Category::Set,
+            Category::Sortedset,
+            Category::List,
+            Category::Dangerous,
+        ])
         .key(1, READ)
         .announced(&["STORE"], SORT_SKIPPED_OPTIONS, 2, OVERWRITE)
         .spread(Spread::Borrow)
         .writes(Form::Outcome, Events::Write(Classes::LIST, "sortstore"))
         .inputs(Inputs::FirstAndPatterns)
         .says(
-            "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | DESC] [ALPHA] [STORE \
-             destination:key]",
+            "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | \
+             DESC] [ALPHA] [STORE destination:key]",
             "Sorts a list, set or sorted set and returns or stores the result.",
         ),
     Row::new("sort_ro", -2, Shard(sort::sort_ro))
-        .about("7.0.0", "O(n + m log m) in all elements and those that are returned")
-        .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS])
-        .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
+        .about(
+            "7.0.0",
+            "O(n + m log m) in all elements and those that are returned",
+        )
+        .flags(&[
+            Flags::READONLY,
+            Flags::MOVABLE_KEYS,
+            Flags::TOUCHES_ARBITRARY_KEYS,
+        ])
+        .categories(&[
+            Category::Set,
+            Category::Sortedset,
+            Category::List,
+            Category::Dangerous,
+        ])
         .key(1, READ)
         .inputs(Inputs::FirstAndPatterns)
         .says(
-            "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | DESC] [ALPHA]",
+            "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | \
+             DESC] [ALPHA]",
             "Sorts a list, set or sorted set and returns the result.",
         ),
     Row::new("touch", -2, Shard(keys::touch))
@@ -189,7 +307,10 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 1, READ_METADATA)
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .says("key...", "Updates the access time of keys and counts those that exist."),
+        .says(
+            "key...",
+            "Updates the access time of keys and counts those that exist.",
+        ),
     Row::new("ttl", 2, Shard(expire::ttl))
         .uses_value(|_| false)
         .about("1.0.0", "O(1)")
@@ -206,7 +327,10 @@ const COMMANDS: &[Row] = &[
     delete_keys("unlink", -2, Shard(keys::del))
         .about("4.0.0", "O(n) in the keys, memory is freed later")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .says("key...", "Removes keys at once and frees their memory in the background."),
+        .says(
+            "key...",
+            "Removes keys at once and frees their memory in the background.",
+        ),
     Row::new("wait", 3, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::BLOCKING])
@@ -214,7 +338,10 @@ const COMMANDS: &[Row] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .attributes(&[Attribute::NeedsLeader, Attribute::Immediate])
         .action(Action::Wait)
-        .says("numreplicas timeout", "Waits until a given number of replicas have acknowledged this client's writes."),
+        .says(
+            "numreplicas timeout",
+            "Waits until a given number of replicas have acknowledged this client's writes.",
+        ),
     Row::new("waitaof", 4, Engine)
         .about("7.2.0", "O(1)")
         .flags(&[Flags::BLOCKING])
@@ -222,7 +349,10 @@ const COMMANDS: &[Row] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .attributes(&[Attribute::NeedsLeader, Attribute::Immediate])
         .action(Action::Wait)
-        .says("numlocal numreplicas timeout", "Waits until this client's writes are synced to disk."),
+        .says(
+            "numlocal numreplicas timeout",
+            "Waits until this client's writes are synced to disk.",
+        ),
 ];
 
 /// The `SORT` options whose values may look like keywords, with the number of values each takes.
@@ -234,14 +364,20 @@ const OBJECT: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
         .tips(NONDETERMINISTIC)
-        .says("key", "Returns the encoding that Redis would use for the value."),
+        .says(
+            "key",
+            "Returns the encoding that Redis would use for the value.",
+        ),
     Row::new("object|freq", 3, Shard(object::freq))
         .uses_value(|_| false)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
         .tips(NONDETERMINISTIC)
-        .says("key", "Returns a key's LFU counter, which grows logarithmically."),
+        .says(
+            "key",
+            "Returns a key's LFU counter, which grows logarithmically.",
+        ),
     Row::help("object|help", "6.2.0"),
     Row::new("object|idletime", 3, Shard(object::idletime))
         .uses_value(|_| false)
@@ -256,7 +392,10 @@ const OBJECT: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
         .tips(NONDETERMINISTIC)
-        .says("key", "Returns a value's reference count, which is always 1."),
+        .says(
+            "key",
+            "Returns a value's reference count, which is always 1.",
+        ),
 ];
 
 /// Sets a key's expiry time.
@@ -282,7 +421,9 @@ const fn delete_keys(name: &'static str, arity: i16, handler: Handler) -> Row {
 }
 
 fn copy_databases(args: Args<'_>, db: Db) -> Vec<Reach> {
-    let named = (4..args.len()).filter(|index| is_word(args, index - 1, "db")).map(Reach::Named);
+    let named = (4..args.len())
+        .filter(|index| is_word(args, index - 1, "db"))
+        .map(Reach::Named);
     std::iter::once(Reach::Current(db)).chain(named).collect()
 }
 
@@ -290,7 +431,9 @@ fn copy_databases(args: Args<'_>, db: Db) -> Vec<Reach> {
 fn is_migrate_secret(args: Args<'_>, index: usize) -> bool {
     let mut option = 6;
     while option < index && !is_word(args, option, "keys") {
-        option += 1 + usize::from(is_word(args, option, "auth")) + 2 * usize::from(is_word(args, option, "auth2"));
+        option += 1
+            + usize::from(is_word(args, option, "auth"))
+            + 2 * usize::from(is_word(args, option, "auth2"));
     }
     index >= 6 && option > index
 }

@@ -1,4 +1,5 @@
-//! The combinations of flags, key access and tips that many rows share. A row spells out any other combination.
+//! The combinations of flags, key access and tips that many rows share. A row spells out any other
+//! combination.
 
 use crate::command::spec::{Flags, KeyAccess};
 
@@ -11,7 +12,8 @@ pub(super) const FAST_WRITE_DENYOOM: &[Flags] = &[Flags::WRITE, Flags::DENYOOM, 
 /// Not allowed in scripts, but allowed while loading and on a stale replica.
 pub(super) const NOSCRIPT_ANY_STATE: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
 /// Like [`NOSCRIPT_ANY_STATE`], for an administrative command.
-pub(super) const ADMIN_ANY_STATE: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
+pub(super) const ADMIN_ANY_STATE: &[Flags] =
+    &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
 
 // Key access.
 
@@ -39,6 +41,8 @@ pub(super) const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 /// The order of the reply may differ for the same data.
 pub(super) const UNORDERED: &[&str] = &["nondeterministic_output_order"];
 /// A cluster client sends the command to every node, and all must succeed.
-pub(super) const ON_ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
+pub(super) const ON_ALL_NODES: &[&str] =
+    &["request_policy:all_nodes", "response_policy:all_succeeded"];
 /// A cluster client sends the command to every primary, and all must succeed.
-pub(super) const ON_ALL_SHARDS: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
+pub(super) const ON_ALL_SHARDS: &[&str] =
+    &["request_policy:all_shards", "response_policy:all_succeeded"];

@@ -6,10 +6,20 @@ use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Flags, KeyAccess};
 
 const SUBSCRIBE_FLAGS: &[Flags] = &[Flags::PUBSUB, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
-const PUBLISH_FLAGS: &[Flags] = &[Flags::PUBSUB, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::MAY_REPLICATE];
+const PUBLISH_FLAGS: &[Flags] = &[
+    Flags::PUBSUB,
+    Flags::LOADING,
+    Flags::STALE,
+    Flags::FAST,
+    Flags::MAY_REPLICATE,
+];
 const INSPECT_FLAGS: &[Flags] = &[Flags::PUBSUB, Flags::LOADING, Flags::STALE];
 
-pub(super) const GROUP: Group = Group { name: "pubsub", categories: &[], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "pubsub",
+    categories: &[],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -23,26 +33,40 @@ const COMMANDS: &[Row] = &[
         .about("2.0.0", "O(n) in the subscribers and in all patterns")
         .flags(PUBLISH_FLAGS)
         .action(Action::Publish { is_sharded: false })
-        .says("channel message", "Sends a message to the subscribers of a channel."),
-    Row::container("pubsub", "2.8.0", PUBSUB).attributes(&[Attribute::Report]).says("", "Inspects channels and subscriptions."),
+        .says(
+            "channel message",
+            "Sends a message to the subscribers of a channel.",
+        ),
+    Row::container("pubsub", "2.8.0", PUBSUB)
+        .attributes(&[Attribute::Report])
+        .says("", "Inspects channels and subscriptions."),
     Row::new("punsubscribe", -1, Engine)
         .about("2.0.0", "O(n) in the patterns")
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
-        .says("[pattern...]", "Unsubscribes from the given patterns, or from all."),
+        .says(
+            "[pattern...]",
+            "Unsubscribes from the given patterns, or from all.",
+        ),
     Row::new("spublish", 3, Engine)
         .about("7.0.0", "O(n) in the subscribers")
         .flags(PUBLISH_FLAGS)
         .key(1, &[KeyAccess::NotKey])
         .action(Action::Publish { is_sharded: true })
-        .says("shardchannel message", "Sends a message to the subscribers of a shard channel."),
+        .says(
+            "shardchannel message",
+            "Sends a message to the subscribers of a shard channel.",
+        ),
     Row::new("ssubscribe", -2, Engine)
         .about("7.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
         .keys(1, -1, 1, &[KeyAccess::NotKey])
         .attributes(&[Attribute::ForSubscribers])
         .action(Action::Subscribe { to_patterns: false })
-        .says("shardchannel...", "Subscribes to shard channels, which hash to slots like keys."),
+        .says(
+            "shardchannel...",
+            "Subscribes to shard channels, which hash to slots like keys.",
+        ),
     Row::new("subscribe", -2, Engine)
         .about("2.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
@@ -54,12 +78,18 @@ const COMMANDS: &[Row] = &[
         .flags(SUBSCRIBE_FLAGS)
         .keys(1, -1, 1, &[KeyAccess::NotKey])
         .attributes(&[Attribute::ForSubscribers])
-        .says("[shardchannel...]", "Unsubscribes from the given shard channels, or from all."),
+        .says(
+            "[shardchannel...]",
+            "Unsubscribes from the given shard channels, or from all.",
+        ),
     Row::new("unsubscribe", -1, Engine)
         .about("2.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
-        .says("[channel...]", "Unsubscribes from the given channels, or from all."),
+        .says(
+            "[channel...]",
+            "Unsubscribes from the given channels, or from all.",
+        ),
 ];
 
 const PUBSUB: &[Row] = &[
@@ -75,13 +105,22 @@ const PUBSUB: &[Row] = &[
     Row::new("pubsub|numsub", -2, Engine)
         .about("2.8.0", "O(n) in the channels requested")
         .flags(INSPECT_FLAGS)
-        .says("[channel...]", "Counts the subscribers of each given channel."),
+        .says(
+            "[channel...]",
+            "Counts the subscribers of each given channel.",
+        ),
     Row::new("pubsub|shardchannels", -2, Engine)
         .about("7.0.0", "O(n) in the channels")
         .flags(INSPECT_FLAGS)
-        .says("[pattern]", "Lists the shard channels that have subscribers."),
+        .says(
+            "[pattern]",
+            "Lists the shard channels that have subscribers.",
+        ),
     Row::new("pubsub|shardnumsub", -2, Engine)
         .about("7.0.0", "O(n) in the channels requested")
         .flags(INSPECT_FLAGS)
-        .says("[shardchannel...]", "Counts the subscribers of each given shard channel."),
+        .says(
+            "[shardchannel...]",
+            "Counts the subscribers of each given shard channel.",
+        ),
 ];

@@ -2,8 +2,13 @@
 
 use crate::acl::Reach;
 use crate::command::blocking::Limit;
-use crate::command::properties::{Action, Attribute, ByteRanges, Condition, CopiedBytes, Databases, Form, Inputs, Properties, Transfer};
-use crate::command::spec::{Category, Command, Flags, Handler, KeyAccess, KeyAccesses, Keys, Spread};
+use crate::command::properties::{
+    Action, Attribute, ByteRanges, Condition, CopiedBytes, Databases, Form, Inputs, Properties,
+    Transfer,
+};
+use crate::command::spec::{
+    Category, Command, Flags, Handler, KeyAccess, KeyAccesses, Keys, Spread,
+};
 use crate::events::Events;
 use crate::shard::Kind;
 use crate::wire::Args;
@@ -15,7 +20,8 @@ pub(super) struct Row {
     pub(super) command: Command,
     pub(super) properties: Properties,
     pub(super) subcommands: &'static [Row],
-    /// Empty until declared or inherited. A container passes them to its subcommands but does not have them itself.
+    /// Empty until declared or inherited. A container passes them to its subcommands but does not
+    /// have them itself.
     categories: &'static [Category],
     declares_writes: bool,
 }
@@ -62,12 +68,24 @@ impl Row {
     /// See [`Command::new`].
     pub(super) const fn new(full_name: &'static str, arity: i16, handler: Handler) -> Row {
         let command = Command::new(full_name, arity, handler);
-        Row { command, properties: Properties::DEFAULT, subcommands: &[], categories: &[], declares_writes: false }
+        Row {
+            command,
+            properties: Properties::DEFAULT,
+            subcommands: &[],
+            categories: &[],
+            declares_writes: false,
+        }
     }
 
     /// A command that only contains subcommands.
-    pub(super) const fn container(name: &'static str, since: &'static str, subcommands: &'static [Row]) -> Row {
-        Row::new(name, -2, Handler::Container).about(since, "Depends on the subcommand").subcommands(subcommands)
+    pub(super) const fn container(
+        name: &'static str,
+        since: &'static str,
+        subcommands: &'static [Row],
+    ) -> Row {
+        Row::new(name, -2, Handler::Container)
+            .about(since, "Depends on the subcommand")
+            .subcommands(subcommands)
     }
 
     /// The `HELP` subcommand of a container.
@@ -87,8 +105,18 @@ impl Row {
         counted(count: i8, access: &[KeyAccess]);
         counted_pairs(count: i8, access: &[KeyAccess]);
         streams(from: i8, access: &[KeyAccess]);
-        announced(words: &'static [&'static str], passed: &'static [(&'static str, u8)], from: i8, access: &[KeyAccess]);
-        listed(word: &'static str, passed: &'static [(&'static str, u8)], from: i8, access: &[KeyAccess]);
+        announced(
+            words: &'static [&'static str],
+            passed: &'static [(&'static str, u8)],
+            from: i8,
+            access: &[KeyAccess]
+        );
+        listed(
+            word: &'static str,
+            passed: &'static [(&'static str, u8)],
+            from: i8,
+            access: &[KeyAccess]
+        );
         waits(kind: Kind, limit: Limit);
         minds_removal();
         spread(spread: Spread);
@@ -112,7 +140,10 @@ impl Row {
 
     /// Sets the version that introduced the command, and its complexity.
     pub(super) const fn about(self, since: &'static str, complexity: &'static str) -> Row {
-        Row { command: self.command.about(self.command.group, since, complexity), ..self }
+        Row {
+            command: self.command.about(self.command.group, since, complexity),
+            ..self
+        }
     }
 
     /// Replaces the inherited group name.
@@ -127,7 +158,10 @@ impl Row {
     }
 
     pub(super) const fn subcommands(self, subcommands: &'static [Row]) -> Row {
-        Row { subcommands, ..self }
+        Row {
+            subcommands,
+            ..self
+        }
     }
 
     pub(super) const fn attributes(mut self, attributes: &[Attribute]) -> Row {
@@ -145,9 +179,14 @@ impl Row {
         self
     }
 
-    /// Declares how replicas and subscribers learn of the command's changes. Every data command that writes a key must do so.
+    /// Declares how replicas and subscribers learn of the command's changes. Every data command
+    /// that writes a key must do so.
     pub(super) const fn writes(mut self, form: Form, events: Events) -> Row {
-        (self.properties.form, self.properties.events, self.declares_writes) = (form, events, true);
+        (
+            self.properties.form,
+            self.properties.events,
+            self.declares_writes,
+        ) = (form, events, true);
         self
     }
 
@@ -161,7 +200,8 @@ impl Row {
         self
     }
 
-    /// The subcommand at `index`, with the group, the categories and the attributes that it inherits.
+    /// The subcommand at `index`, with the group, the categories and the attributes that it
+    /// inherits.
     pub(super) const fn subcommand(&self, index: usize) -> Row {
         let mut row = self.subcommands[index].with_defaults(self.command.group, self.categories);
         row.properties.attributes |= self.properties.attributes;
@@ -183,8 +223,18 @@ impl Row {
 
     /// Fails the build if the row is incomplete.
     pub(super) const fn check(&self) {
-        let Command { handler, keys, flags, .. } = self.command;
-        let writes_keys = matches!(handler, Handler::Shard(_)) && !matches!(keys, Keys::None) && flags.has(Flags::WRITE);
-        assert!(self.declares_writes || !writes_keys, "the row of a command that writes keys must call `writes`");
+        let Command {
+            handler,
+            keys,
+            flags,
+            ..
+        } = self.command;
+        let writes_keys = matches!(handler, Handler::Shard(_))
+            && !matches!(keys, Keys::None)
+            && flags.has(Flags::WRITE);
+        assert!(
+            self.declares_writes || !writes_keys,
+            "the row of a command that writes keys must call `writes`"
+        );
     }
 }

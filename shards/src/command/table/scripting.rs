@@ -7,11 +7,27 @@ use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
 
 /// The flags of commands that run a script, whose effects are not known in advance.
-const RUN_FLAGS: &[Flags] = &[Flags::NOSCRIPT, Flags::SKIP_MONITOR, Flags::MAY_REPLICATE, Flags::NO_MANDATORY_KEYS, Flags::STALE];
-const RUN_RO_FLAGS: &[Flags] = &[Flags::NOSCRIPT, Flags::SKIP_MONITOR, Flags::NO_MANDATORY_KEYS, Flags::STALE, Flags::READONLY];
+const RUN_FLAGS: &[Flags] = &[
+    Flags::NOSCRIPT,
+    Flags::SKIP_MONITOR,
+    Flags::MAY_REPLICATE,
+    Flags::NO_MANDATORY_KEYS,
+    Flags::STALE,
+];
+const RUN_RO_FLAGS: &[Flags] = &[
+    Flags::NOSCRIPT,
+    Flags::SKIP_MONITOR,
+    Flags::NO_MANDATORY_KEYS,
+    Flags::STALE,
+    Flags::READONLY,
+];
 const MANAGE_FLAGS: &[Flags] = &[Flags::NOSCRIPT];
 
-pub(super) const GROUP: Group = Group { name: "scripting", categories: &[Category::Scripting], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "scripting",
+    categories: &[Category::Scripting],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -20,37 +36,55 @@ const COMMANDS: &[Row] = &[
         .flags(RUN_FLAGS)
         .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Text))
-        .says("script numkeys:integer [key...] [arg...]", "Runs a Lua script atomically."),
+        .says(
+            "script numkeys:integer [key...] [arg...]",
+            "Runs a Lua script atomically.",
+        ),
     Row::new("eval_ro", -3, Engine)
         .about("7.0.0", "Depends on the script")
         .flags(RUN_RO_FLAGS)
         .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Text))
-        .says("script numkeys:integer [key...] [arg...]", "Runs a read-only Lua script."),
+        .says(
+            "script numkeys:integer [key...] [arg...]",
+            "Runs a read-only Lua script.",
+        ),
     Row::new("evalsha", -3, Engine)
         .about("2.6.0", "Depends on the script")
         .flags(RUN_FLAGS)
         .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Digest))
-        .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached Lua script, identified by its SHA-1."),
+        .says(
+            "sha1 numkeys:integer [key...] [arg...]",
+            "Runs a cached Lua script, identified by its SHA-1.",
+        ),
     Row::new("evalsha_ro", -3, Engine)
         .about("7.0.0", "Depends on the script")
         .flags(RUN_RO_FLAGS)
         .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Digest))
-        .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached read-only Lua script, identified by its SHA-1."),
+        .says(
+            "sha1 numkeys:integer [key...] [arg...]",
+            "Runs a cached read-only Lua script, identified by its SHA-1.",
+        ),
     Row::new("fcall", -3, Engine)
         .about("7.0.0", "Depends on the function")
         .flags(RUN_FLAGS)
         .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Function))
-        .says("function numkeys:integer [key...] [arg...]", "Calls a library function atomically."),
+        .says(
+            "function numkeys:integer [key...] [arg...]",
+            "Calls a library function atomically.",
+        ),
     Row::new("fcall_ro", -3, Engine)
         .about("7.0.0", "Depends on the function")
         .flags(RUN_RO_FLAGS)
         .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Function))
-        .says("function numkeys:integer [key...] [arg...]", "Calls a read-only library function."),
+        .says(
+            "function numkeys:integer [key...] [arg...]",
+            "Calls a read-only library function.",
+        ),
     Row::container("function", "7.0.0", FUNCTION).says("", "Manages function libraries."),
     Row::container("script", "2.6.0", SCRIPT).says("", "Manages cached and running scripts."),
 ];
@@ -81,31 +115,47 @@ const FUNCTION: &[Row] = &[
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .attributes(&[Attribute::Audited])
-        .says("", "Aborts a long-running function that has not written anything."),
+        .says(
+            "",
+            "Aborts a long-running function that has not written anything.",
+        ),
     Row::new("function|list", -2, Engine)
         .about("7.0.0", "O(n) in the functions")
         .flags(MANAGE_FLAGS)
         .tips(UNORDERED)
         .attributes(&[Attribute::ReadsReplicatedState])
-        .says("[LIBRARYNAME library-name-pattern] [WITHCODE]", "Shows libraries and their functions."),
+        .says(
+            "[LIBRARYNAME library-name-pattern] [WITHCODE]",
+            "Shows libraries and their functions.",
+        ),
     Row::new("function|load", -3, Engine)
         .about("7.0.0", "O(n) in the bytes of the library")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::DENYOOM])
         .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Load))
-        .says("[REPLACE] function-code", "Compiles a library and registers its functions."),
+        .says(
+            "[REPLACE] function-code",
+            "Compiles a library and registers its functions.",
+        ),
     Row::new("function|restore", -3, Engine)
         .about("7.0.0", "O(n) in the bytes of the libraries")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::DENYOOM])
         .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Restore))
-        .says("serialized-value [FLUSH | APPEND | REPLACE]", "Loads libraries from a FUNCTION DUMP payload."),
+        .says(
+            "serialized-value [FLUSH | APPEND | REPLACE]",
+            "Loads libraries from a FUNCTION DUMP payload.",
+        ),
     Row::new("function|stats", 2, Engine)
         .about("7.0.0", "O(n) in the libraries")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
-        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ])
         // Exposes the arguments of the running function.
         .databases(ALL_DATABASES)
         .says("", "Counts libraries and functions."),
@@ -115,12 +165,21 @@ const SCRIPT: &[Row] = &[
     Row::new("script|debug", 3, Engine)
         .about("3.2.0", "O(1)")
         .flags(MANAGE_FLAGS)
-        .says("(YES | SYNC | NO)", "Accepts only NO: the script debugger is not supported."),
+        .says(
+            "(YES | SYNC | NO)",
+            "Accepts only NO: the script debugger is not supported.",
+        ),
     Row::new("script|exists", -3, Engine)
         .about("2.6.0", "O(n) in the scripts requested")
         .flags(MANAGE_FLAGS)
-        .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
-        .says("sha1...", "Checks which of the given SHA-1 digests are in the script cache."),
+        .tips(&[
+            "request_policy:all_shards",
+            "response_policy:agg_logical_and",
+        ])
+        .says(
+            "sha1...",
+            "Checks which of the given SHA-1 digests are in the script cache.",
+        ),
     Row::new("script|flush", -2, Engine)
         .about("2.6.0", "O(n) in the cached scripts")
         .flags(MANAGE_FLAGS)
@@ -133,11 +192,17 @@ const SCRIPT: &[Row] = &[
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .attributes(&[Attribute::Audited])
-        .says("", "Aborts a long-running script that has not written anything."),
+        .says(
+            "",
+            "Aborts a long-running script that has not written anything.",
+        ),
     Row::new("script|load", 3, Engine)
         .about("2.6.0", "O(n) in the length of the script")
         .flags(&[Flags::NOSCRIPT, Flags::STALE])
         .tips(ON_ALL_NODES)
         .action(Action::LoadScript)
-        .says("script", "Compiles and caches a script, and returns its SHA-1."),
+        .says(
+            "script",
+            "Compiles and caches a script, and returns its SHA-1.",
+        ),
 ];

@@ -1,4 +1,5 @@
-//! Rows for the `FT.*` commands. Those for indexes name no keys; their handlers apply ACL key patterns.
+//! Rows for the `FT.*` commands. Those for indexes name no keys; their handlers apply ACL key
+//! patterns.
 
 use super::presets::{DELETE, READ, UPDATE};
 use super::row::{Group, Row};
@@ -14,7 +15,11 @@ const READS: &[Flags] = &[Flags::READONLY, Flags::NOSCRIPT];
 const DEFINES: &[Flags] = &[Flags::WRITE, Flags::DENYOOM, Flags::NOSCRIPT];
 const SELECTED_DATABASE: Databases = |_, db| vec![Reach::Current(db)];
 
-pub(super) const GROUP: Group = Group { name: "search", categories: &[], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "search",
+    categories: &[],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -29,9 +34,10 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
         .says(
-            "name query [ADDSCORES] [LOAD count field...] [APPLY expression AS alias] [FILTER expression] [GROUPBY count field...] \
-         [REDUCE function count [field] [AS alias]] [SORTBY count field...] [LIMIT offset count] [WITHCURSOR [COUNT count]] \
-         [PARAMS count parameter...] [TIMEOUT milliseconds] [DIALECT dialect]",
+            "name query [ADDSCORES] [LOAD count field...] [APPLY expression AS alias] [FILTER \
+             expression] [GROUPBY count field...] [REDUCE function count [field] [AS alias]] \
+             [SORTBY count field...] [LIMIT offset count] [WITHCURSOR [COUNT count]] [PARAMS count \
+             parameter...] [TIMEOUT milliseconds] [DIALECT dialect]",
             "Transforms, groups and sorts the documents that match a query.",
         ),
     Row::new("ft.aliasadd", 3, Engine)
@@ -51,13 +57,19 @@ const COMMANDS: &[Row] = &[
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says("alias name", "Points a new or existing alias at a search index."),
+        .says(
+            "alias name",
+            "Points a new or existing alias at a search index.",
+        ),
     Row::new("ft.alter", -6, Engine)
         .about("7.4.0", "O(1); the index is rebuilt in the background")
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says("name SCHEMA ADD field (TAG | TEXT | NUMERIC | GEO | VECTOR) [argument...]", "Adds fields to a search index."),
+        .says(
+            "name SCHEMA ADD field (TAG | TEXT | NUMERIC | GEO | VECTOR) [argument...]",
+            "Adds fields to a search index.",
+        ),
     Row::container("ft.config", "7.4.0", CONFIG).says("", "Reports the fixed settings of search."),
     Row::new("ft.create", -5, Engine)
         .about("7.4.0", "O(1); existing keys are indexed in the background")
@@ -65,11 +77,12 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
         .says(
-            "name [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [STOPWORDS count word...] \
-         SCHEMA field (TAG | TEXT | NUMERIC | GEO | VECTOR) [argument...]",
+            "name [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [STOPWORDS count \
+             word...] SCHEMA field (TAG | TEXT | NUMERIC | GEO | VECTOR) [argument...]",
             "Creates a search index over hashes or JSON documents.",
         ),
-    Row::container("ft.cursor", "7.4.0", CURSOR).says("", "Reads and deletes the cursors of aggregations."),
+    Row::container("ft.cursor", "7.4.0", CURSOR)
+        .says("", "Reads and deletes the cursors of aggregations."),
     Row::new("ft.dictadd", -3, Engine)
         .about("7.4.0", "O(n) in the words of all dictionaries")
         .flags(DEFINES)
@@ -81,7 +94,10 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::NOSCRIPT])
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says("dictionary word...", "Removes words from a spelling dictionary."),
+        .says(
+            "dictionary word...",
+            "Removes words from a spelling dictionary.",
+        ),
     Row::new("ft.dictdump", 2, Engine)
         .about("7.4.0", "O(n) in the words")
         .flags(READS)
@@ -91,9 +107,16 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(1), or O(n) in the documents with DD")
         .flags(&[Flags::WRITE, Flags::NOSCRIPT])
         .categories(&[Category::Dangerous])
-        .attributes(&[Attribute::Audited, Attribute::ReadsIndex, Attribute::DropsIndex])
+        .attributes(&[
+            Attribute::Audited,
+            Attribute::ReadsIndex,
+            Attribute::DropsIndex,
+        ])
         .databases(SELECTED_DATABASE)
-        .says("name [DD]", "Deletes a search index, and with DD also its documents."),
+        .says(
+            "name [DD]",
+            "Deletes a search index, and with DD also its documents.",
+        ),
     Row::new("ft.explain", -3, Engine)
         .about("7.4.0", "O(n) in the clauses")
         .flags(READS)
@@ -103,18 +126,27 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the clauses")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says("name query [argument...]", "Shows how a query is parsed, as an array of lines."),
+        .says(
+            "name query [argument...]",
+            "Shows how a query is parsed, as an array of lines.",
+        ),
     Row::new("ft.hybrid", -7, Engine)
         .about("7.4.0", "O(n) in the candidate documents, in slices")
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says("name SEARCH query VSIM field vector [argument...]", "Fuses the best results of a text query and a vector query."),
+        .says(
+            "name SEARCH query VSIM field vector [argument...]",
+            "Fuses the best results of a text query and a vector query.",
+        ),
     Row::new("ft.info", -2, Engine)
         .about("7.4.0", "O(n) in the fields")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says("name [_PARTIAL partitions]", "Returns the definition, size and progress of a search index. The option is internal."),
+        .says(
+            "name [_PARTIAL partitions]",
+            "Returns the definition, size and progress of a search index. The option is internal.",
+        ),
     Row::new("ft.profile", -5, Engine)
         .about("7.4.0", "That of the query")
         .flags(READS)
@@ -130,8 +162,9 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
         .says(
-            "name query [NOCONTENT] [VERBATIM] [WITHSCORES] [RETURN count field...] [HIGHLIGHT] [SUMMARIZE] [SORTBY field [ASC | DESC]] \
-         [LIMIT offset count] [PARAMS count parameter...] [TIMEOUT milliseconds] [DIALECT dialect]",
+            "name query [NOCONTENT] [VERBATIM] [WITHSCORES] [RETURN count field...] [HIGHLIGHT] \
+             [SUMMARIZE] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count \
+             parameter...] [TIMEOUT milliseconds] [DIALECT dialect]",
             "Returns the documents that match a query or are nearest to a vector.",
         ),
     Row::new("ft.spellcheck", -3, Engine)
@@ -140,7 +173,8 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
         .says(
-            "name query [DISTANCE distance] [TERMS (INCLUDE | EXCLUDE) dictionary] [DIALECT dialect]",
+            "name query [DISTANCE distance] [TERMS (INCLUDE | EXCLUDE) dictionary] [DIALECT \
+             dialect]",
             "Suggests corrections for the words of a query that no document has.",
         ),
     Row::new("ft.sugadd", -4, Shard(suggestions::add))
@@ -149,7 +183,10 @@ const COMMANDS: &[Row] = &[
         .key(1, UPDATE)
         .level(FeatureLevel::V4)
         .writes(Form::Outcome, Events::Write(Classes::SORTED_SET, "zadd"))
-        .says("key text score:double [INCR] [PAYLOAD payload]", "Adds or updates an auto-completion suggestion."),
+        .says(
+            "key text score:double [INCR] [PAYLOAD payload]",
+            "Adds or updates an auto-completion suggestion.",
+        ),
     Row::new("ft.sugdel", 3, Shard(suggestions::delete))
         .about("7.4.0", "O(log n)")
         .flags(&[Flags::WRITE])
@@ -161,7 +198,10 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the suggestions with the prefix")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX count]", "Returns the best suggestions for a prefix."),
+        .says(
+            "key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX count]",
+            "Returns the best suggestions for a prefix.",
+        ),
     Row::new("ft.suglen", 2, Shard(sorted_sets::zcard))
         .about("7.4.0", "O(1)")
         .flags(&[Flags::READONLY])
@@ -171,28 +211,43 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the synonyms")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says("name", "Lists the synonyms of a search index, with their groups."),
+        .says(
+            "name",
+            "Lists the synonyms of a search index, with their groups.",
+        ),
     Row::new("ft.synupdate", -4, Engine)
         .about("7.4.0", "O(n) in the synonyms")
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says("name group [SKIPINITIALSCAN] word...", "Adds words to a group of synonyms."),
+        .says(
+            "name group [SKIPINITIALSCAN] word...",
+            "Adds words to a group of synonyms.",
+        ),
     Row::new("ft.tagvals", -3, Engine)
         .about("7.4.0", "O(n) in the documents, in slices")
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says("name field [_PARTIAL partitions]", "Lists the distinct tags of a field. The option is internal."),
+        .says(
+            "name field [_PARTIAL partitions]",
+            "Lists the distinct tags of a field. The option is internal.",
+        ),
 ];
 
 const CONFIG: &[Row] = &[
-    Row::new("ft.config|get", 3, Engine).about("7.4.0", "O(1)").flags(READS).says("name", "Returns a setting of search, or with * all."),
+    Row::new("ft.config|get", 3, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(READS)
+        .says("name", "Returns a setting of search, or with * all."),
     Row::help("ft.config|help", "7.4.0"),
     Row::new("ft.config|set", 4, Engine)
         .about("7.4.0", "O(1)")
         .flags(READS)
-        .says("name value", "Succeeds if a setting of search has this value. None can be changed."),
+        .says(
+            "name value",
+            "Succeeds if a setting of search has this value. None can be changed.",
+        ),
 ];
 
 const CURSOR: &[Row] = &[
@@ -207,5 +262,8 @@ const CURSOR: &[Row] = &[
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says("name cursor [COUNT count]", "Returns the next rows of a cursor."),
+        .says(
+            "name cursor [COUNT count]",
+            "Returns the next rows of a cursor.",
+        ),
 ];

@@ -2,7 +2,8 @@
 
 use super::arguments::{is_secret_setting, is_word};
 use super::presets::{
-    ADMIN_ANY_STATE, FAST_READ, NONDETERMINISTIC, NOSCRIPT_ANY_STATE, ON_ALL_NODES, ON_ALL_SHARDS, OVERWRITE, READ_METADATA, UNORDERED,
+    ADMIN_ANY_STATE, FAST_READ, NONDETERMINISTIC, NOSCRIPT_ANY_STATE, ON_ALL_NODES, ON_ALL_SHARDS,
+    OVERWRITE, READ_METADATA, UNORDERED,
 };
 use super::row::{ALL_DATABASES, Group, Row};
 use crate::acl::Reach;
@@ -14,7 +15,11 @@ use crate::events::{Classes, Events};
 use crate::key::Db;
 use crate::wire::Args;
 
-pub(super) const GROUP: Group = Group { name: "server", categories: &[], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "server",
+    categories: &[],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -34,7 +39,10 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
-        .says("[COUNT count]", "Lists the largest keys without a full scan."),
+        .says(
+            "[COUNT count]",
+            "Lists the largest keys without a full scan.",
+        ),
     Row::new("command", -1, Engine)
         .about("2.8.13", "O(n) in the commands")
         .flags(&[Flags::LOADING, Flags::STALE])
@@ -58,12 +66,18 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Debug)
         .databases(ALL_DATABASES)
-        .says("subcommand [arg...]", "Provides inspection and control operations for testing."),
+        .says(
+            "subcommand [arg...]",
+            "Provides inspection and control operations for testing.",
+        ),
     Row::new("failover", -1, Engine)
         .about("6.2.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE])
         .attributes(&[Attribute::Leadership, Attribute::Audited])
-        .says("[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "Transfers the leadership of a replica set."),
+        .says(
+            "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
+            "Transfers the leadership of a replica set.",
+        ),
     flush("flushall", -1, Shard(keys::flushall))
         .about("1.0.0", "O(1), memory is freed later")
         .action(Action::Keyspace(KeyspaceAction::FlushAll))
@@ -78,13 +92,24 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
-        .says("[COUNT count]", "Lists the most frequently accessed keys, based on sampled requests."),
+        .says(
+            "[COUNT count]",
+            "Lists the most frequently accessed keys, based on sampled requests.",
+        ),
     Row::new("info", -1, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Dangerous])
-        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-        .attributes(&[Attribute::PauseExempt, Attribute::Discovery, Attribute::Report])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ])
+        .attributes(&[
+            Attribute::PauseExempt,
+            Attribute::Discovery,
+            Attribute::Report,
+        ])
         .says("[section...]", "Reports server status and statistics."),
     Row::new("lastsave", 1, Engine)
         .about("1.0.0", "O(1)")
@@ -92,15 +117,20 @@ const COMMANDS: &[Row] = &[
         .categories(&[Category::Admin, Category::Dangerous])
         .tips(NONDETERMINISTIC)
         .attributes(&[Attribute::Report])
-        .says("", "Returns the time of the last snapshot, in Unix seconds."),
-    Row::container("latency", "2.8.13", LATENCY).says("", "Inspects latency spikes and histograms."),
+        .says(
+            "",
+            "Returns the time of the last snapshot, in Unix seconds.",
+        ),
+    Row::container("latency", "2.8.13", LATENCY)
+        .says("", "Inspects latency spikes and histograms."),
     Row::new("lolwut", -1, Engine)
         .about("5.0.0", "O(1)")
         .flags(FAST_READ)
         .attributes(&[Attribute::Report])
         .says("[VERSION version]", "Draws the server's cores as text art."),
     Row::container("memory", "4.0.0", MEMORY).says("", "Reports memory usage."),
-    Row::container("module", "4.0.0", MODULE).says("", "Accepted for compatibility; modules are not supported."),
+    Row::container("module", "4.0.0", MODULE)
+        .says("", "Accepted for compatibility; modules are not supported."),
     Row::new("monitor", 1, Engine)
         .about("1.0.0", "O(1) for each command seen")
         .flags(ADMIN_ANY_STATE)
@@ -109,26 +139,56 @@ const COMMANDS: &[Row] = &[
         .says("", "Shows every command as it arrives."),
     Row::new("psync", -3, Engine)
         .about("2.8.0", "O(n) in all keys, or in the backlog sent")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI, Flags::NO_ASYNC_LOADING])
+        .flags(&[
+            Flags::ADMIN,
+            Flags::NOSCRIPT,
+            Flags::NO_MULTI,
+            Flags::NO_ASYNC_LOADING,
+        ])
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Sync)
         .databases(ALL_DATABASES)
-        .says("replicationid offset:integer", "Starts replication to the caller with a partial or full resynchronization."),
+        .says(
+            "replicationid offset:integer",
+            "Starts replication to the caller with a partial or full resynchronization.",
+        ),
     Row::new("replconf", -1, Engine)
         .about("3.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::ADMIN,
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::ALLOW_BUSY,
+        ])
         .action(Action::ReplicaConfig)
-        .says("[option value]...", "Reports a replica's capabilities and offset to its primary."),
+        .says(
+            "[option value]...",
+            "Reports a replica's capabilities and offset to its primary.",
+        ),
     Row::new("replicaof", 3, Engine)
         .about("5.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE, Flags::NO_ASYNC_LOADING])
+        .flags(&[
+            Flags::ADMIN,
+            Flags::NOSCRIPT,
+            Flags::STALE,
+            Flags::NO_ASYNC_LOADING,
+        ])
         .attributes(&[Attribute::Audited])
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
-        .says("(host port | NO ONE)", "Replicates from another server, or stops replicating with NO ONE."),
+        .says(
+            "(host port | NO ONE)",
+            "Replicates from another server, or stops replicating with NO ONE.",
+        ),
     Row::new("restore-asking", -4, Shard(dump::restore))
         .about("3.0.0", "O(n) in the size of the value")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ASKING, Flags::AMPLIFIES])
+        .flags(&[
+            Flags::WRITE,
+            Flags::DENYOOM,
+            Flags::ASKING,
+            Flags::AMPLIFIES,
+        ])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
@@ -140,21 +200,44 @@ const COMMANDS: &[Row] = &[
         .about("2.8.12", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Admin, Category::Dangerous])
-        .says("", "Reports whether this server is a primary or a replica, with its replication state."),
+        .says(
+            "",
+            "Reports whether this server is a primary or a replica, with its replication state.",
+        ),
     Row::new("save", 1, Engine)
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING, Flags::NO_MULTI])
+        .flags(&[
+            Flags::ADMIN,
+            Flags::NOSCRIPT,
+            Flags::NO_ASYNC_LOADING,
+            Flags::NO_MULTI,
+        ])
         .attributes(&[Attribute::Audited])
         .says("", "Takes a snapshot and replies when it is complete."),
     Row::new("shutdown", -1, Engine)
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::ALLOW_BUSY, Flags::NO_MULTI])
+        .flags(&[
+            Flags::ADMIN,
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::ALLOW_BUSY,
+            Flags::NO_MULTI,
+        ])
         .attributes(&[Attribute::Audited])
         .action(Action::Shutdown)
-        .says("[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]", "Stops the server gracefully."),
+        .says(
+            "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
+            "Stops the server gracefully.",
+        ),
     Row::new("slaveof", 3, Engine)
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE, Flags::NO_ASYNC_LOADING])
+        .flags(&[
+            Flags::ADMIN,
+            Flags::NOSCRIPT,
+            Flags::STALE,
+            Flags::NO_ASYNC_LOADING,
+        ])
         .attributes(&[Attribute::Audited])
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
@@ -171,11 +254,19 @@ const COMMANDS: &[Row] = &[
         .says("index1 index2", "Exchanges two databases."),
     Row::new("sync", 1, Engine)
         .about("1.0.0", "O(n) in all keys")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI, Flags::NO_ASYNC_LOADING])
+        .flags(&[
+            Flags::ADMIN,
+            Flags::NOSCRIPT,
+            Flags::NO_MULTI,
+            Flags::NO_ASYNC_LOADING,
+        ])
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Sync)
         .databases(ALL_DATABASES)
-        .says("", "Sends an RDB snapshot, followed by the replication stream."),
+        .says(
+            "",
+            "Sends an RDB snapshot, followed by the replication stream.",
+        ),
     Row::new("time", 1, Engine)
         .about("2.6.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
@@ -187,21 +278,43 @@ const COMMANDS: &[Row] = &[
 const ACL: &[Row] = &[
     change_acl("acl|addtoken", -4)
         .about("7.4.0", "O(n) in the users")
-        .says("username name [EX seconds]", "Creates an API token for a user; the token is shown only once."),
+        .says(
+            "username name [EX seconds]",
+            "Creates an API token for a user; the token is shown only once.",
+        ),
     Row::new("acl|cat", -2, Engine)
         .about("6.0.0", "O(n) in the commands")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("[category]", "Lists the categories of commands, or the commands of one."),
-    change_acl("acl|delrole", -3).about("7.4.0", "O(n) in the users").says("role...", "Deletes roles that are not assigned to any user."),
-    change_acl("acl|deltoken", 4).about("7.4.0", "O(n) in the users").says("username name", "Revokes an API token."),
+        .says(
+            "[category]",
+            "Lists the categories of commands, or the commands of one.",
+        ),
+    change_acl("acl|delrole", -3)
+        .about("7.4.0", "O(n) in the users")
+        .says(
+            "role...",
+            "Deletes roles that are not assigned to any user.",
+        ),
+    change_acl("acl|deltoken", 4)
+        .about("7.4.0", "O(n) in the users")
+        .says("username name", "Revokes an API token."),
     change_acl("acl|deluser", -3)
         .about("6.0.0", "O(n) in the connections")
-        .says("username...", "Removes users, and closes their connections."),
+        .says(
+            "username...",
+            "Removes users, and closes their connections.",
+        ),
     Row::new("acl|dryrun", -4, Engine)
         .about("7.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .says("username command [arg...]", "Checks whether a user may run a command, without running it."),
-    Row::new("acl|genpass", -2, Engine).about("6.0.0", "O(1)").flags(NOSCRIPT_ANY_STATE).says("[bits]", "Generates a random password."),
+        .says(
+            "username command [arg...]",
+            "Checks whether a user may run a command, without running it.",
+        ),
+    Row::new("acl|genpass", -2, Engine)
+        .about("6.0.0", "O(1)")
+        .flags(NOSCRIPT_ANY_STATE)
+        .says("[bits]", "Generates a random password."),
     Row::new("acl|getrole", 3, Engine)
         .about("7.4.0", "O(n) in the users")
         .flags(ADMIN_ANY_STATE)
@@ -226,8 +339,14 @@ const ACL: &[Row] = &[
         .about("6.0.0", "O(n) in the entries")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
-        .says("[count | RESET]", "Lists recent denied commands and failed logins."),
-    Row::new("acl|roles", 2, Engine).about("7.4.0", "O(n) in the roles").flags(ADMIN_ANY_STATE).says("", "Lists the roles."),
+        .says(
+            "[count | RESET]",
+            "Lists recent denied commands and failed logins.",
+        ),
+    Row::new("acl|roles", 2, Engine)
+        .about("7.4.0", "O(n) in the roles")
+        .flags(ADMIN_ANY_STATE)
+        .says("", "Lists the roles."),
     Row::new("acl|save", 2, Engine)
         .about("6.0.0", "O(n) in the users")
         .flags(ADMIN_ANY_STATE)
@@ -238,14 +357,26 @@ const ACL: &[Row] = &[
         .about("7.4.0", "O(n) in the rules and the users")
         .attributes(&[Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
-        .says("role [rule...]", "Creates a role or changes its permissions."),
+        .says(
+            "role [rule...]",
+            "Creates a role or changes its permissions.",
+        ),
     change_acl("acl|setuser", -3)
         .about("6.0.0", "O(n) in the rules")
         .attributes(&[Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
-        .says("username [rule...]", "Creates a user or changes its credentials and permissions."),
-    Row::new("acl|users", 2, Engine).about("6.0.0", "O(n) in the users").flags(ADMIN_ANY_STATE).says("", "Lists the users."),
-    Row::new("acl|whoami", 2, Engine).about("6.0.0", "O(1)").flags(NOSCRIPT_ANY_STATE).says("", "Returns this connection's username."),
+        .says(
+            "username [rule...]",
+            "Creates a user or changes its credentials and permissions.",
+        ),
+    Row::new("acl|users", 2, Engine)
+        .about("6.0.0", "O(n) in the users")
+        .flags(ADMIN_ANY_STATE)
+        .says("", "Lists the users."),
+    Row::new("acl|whoami", 2, Engine)
+        .about("6.0.0", "O(1)")
+        .flags(NOSCRIPT_ANY_STATE)
+        .says("", "Returns this connection's username."),
 ];
 
 const COMMAND: &[Row] = &[
@@ -257,7 +388,10 @@ const COMMAND: &[Row] = &[
         .about("7.0.0", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(UNORDERED)
-        .says("[command-name...]", "Returns the summary and syntax of commands."),
+        .says(
+            "[command-name...]",
+            "Returns the summary and syntax of commands.",
+        ),
     Row::new("command|getkeys", -3, Engine)
         .about("2.8.13", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
@@ -265,18 +399,27 @@ const COMMAND: &[Row] = &[
     Row::new("command|getkeysandflags", -3, Engine)
         .about("7.0.0", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("command [arg...]", "Lists the keys in a command line, with their access flags."),
+        .says(
+            "command [arg...]",
+            "Lists the keys in a command line, with their access flags.",
+        ),
     Row::help("command|help", "5.0.0"),
     Row::new("command|info", -2, Engine)
         .about("2.8.13", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(UNORDERED)
-        .says("[command-name...]", "Describes commands: arguments, flags, keys, categories."),
+        .says(
+            "[command-name...]",
+            "Describes commands: arguments, flags, keys, categories.",
+        ),
     Row::new("command|list", -2, Engine)
         .about("7.0.0", "O(n) in the commands")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(UNORDERED)
-        .says("[FILTERBY (MODULE module-name | ACLCAT category | PATTERN pattern)]", "Lists the names of commands."),
+        .says(
+            "[FILTERBY (MODULE module-name | ACLCAT category | PATTERN pattern)]",
+            "Lists the names of commands.",
+        ),
 ];
 
 const CONFIG: &[Row] = &[
@@ -305,35 +448,61 @@ const CONFIG: &[Row] = &[
         .action(Action::SetConfig)
         .databases(config_set_databases)
         .is_secret(|args, index| is_secret_setting(args, 2, index))
-        .says("(parameter value)...", "Changes one or more settings atomically."),
+        .says(
+            "(parameter value)...",
+            "Changes one or more settings atomically.",
+        ),
 ];
 
 const LATENCY: &[Row] = &[
     Row::new("latency|doctor", 2, Engine)
         .about("2.8.13", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_nodes",
+            "response_policy:special",
+        ])
         .says("", "Explains recent latency spikes and suggests remedies."),
     Row::new("latency|graph", 3, Engine)
         .about("2.8.13", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_nodes",
+            "response_policy:special",
+        ])
         .says("event", "Plots the recent latency spikes of an event."),
     Row::help("latency|help", "2.8.13"),
     Row::new("latency|histogram", -2, Engine)
         .about("7.0.0", "O(n) in the commands named")
         .flags(ADMIN_ANY_STATE)
-        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .says("[command...]", "Returns cumulative latency histograms by command."),
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_nodes",
+            "response_policy:special",
+        ])
+        .says(
+            "[command...]",
+            "Returns cumulative latency histograms by command.",
+        ),
     Row::new("latency|history", 3, Engine)
         .about("2.8.13", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_nodes",
+            "response_policy:special",
+        ])
         .says("event", "Lists the recent latency spikes of an event."),
     Row::new("latency|latest", 2, Engine)
         .about("2.8.13", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_nodes",
+            "response_policy:special",
+        ])
         .says("", "Lists the latest latency spike of each event."),
     Row::new("latency|reset", -2, Engine)
         .about("2.8.13", "O(1)")
@@ -346,13 +515,21 @@ const LATENCY: &[Row] = &[
 const MEMORY: &[Row] = &[
     Row::new("memory|doctor", 2, Engine)
         .about("4.0.0", "O(1)")
-        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ])
         .attributes(&[Attribute::Report])
         .says("", "Explains unusual memory usage."),
     Row::help("memory|help", "4.0.0"),
     Row::new("memory|malloc-stats", 2, Engine)
         .about("4.0.0", "O(1)")
-        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ])
         .attributes(&[Attribute::Report])
         .says("", "Prints allocator statistics."),
     Row::new("memory|purge", 2, Engine)
@@ -361,7 +538,11 @@ const MEMORY: &[Row] = &[
         .says("", "Asks the allocator to give pages back to the system."),
     Row::new("memory|stats", 2, Engine)
         .about("4.0.0", "O(1)")
-        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ])
         .attributes(&[Attribute::Report])
         .says("", "Reports memory usage by component."),
     Row::new("memory|usage", -3, Shard(object::memory_usage))
@@ -369,7 +550,10 @@ const MEMORY: &[Row] = &[
         .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
-        .says("key [SAMPLES count]", "Returns a key's memory usage in bytes, including overhead."),
+        .says(
+            "key [SAMPLES count]",
+            "Returns a key's memory usage in bytes, including overhead.",
+        ),
 ];
 
 const MODULE: &[Row] = &[
@@ -383,12 +567,18 @@ const MODULE: &[Row] = &[
         .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says("path [arg...]", "Not supported: this server loads no modules."),
+        .says(
+            "path [arg...]",
+            "Not supported: this server loads no modules.",
+        ),
     Row::new("module|loadex", -3, Engine)
         .about("7.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says("path [CONFIG name value]... [ARGS arg...]", "Not supported: this server loads no modules."),
+        .says(
+            "path [CONFIG name value]... [ARGS arg...]",
+            "Not supported: this server loads no modules.",
+        ),
     Row::new("module|unload", 3, Engine)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
@@ -408,7 +598,11 @@ const SLOWLOG: &[Row] = &[
     Row::new("slowlog|len", 2, Engine)
         .about("2.2.12", "O(1)")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
+        .tips(&[
+            "request_policy:all_nodes",
+            "response_policy:agg_sum",
+            "nondeterministic_output",
+        ])
         .attributes(&[Attribute::Report])
         .says("", "Counts the slow commands on record."),
     Row::new("slowlog|reset", 2, Engine)
@@ -422,12 +616,18 @@ const SLOWLOG: &[Row] = &[
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .databases(ALL_DATABASES)
-        .says("[count]", "Lists the newest slow commands with their time per stage."),
+        .says(
+            "[count]",
+            "Lists the newest slow commands with their time per stage.",
+        ),
 ];
 
 /// Changes users, roles or tokens.
 const fn change_acl(name: &'static str, arity: i16) -> Row {
-    Row::new(name, arity, Engine).flags(ADMIN_ANY_STATE).tips(ON_ALL_NODES).attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
+    Row::new(name, arity, Engine)
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
+        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
 }
 
 /// Empties one or all databases.
@@ -442,5 +642,10 @@ const fn flush(name: &'static str, arity: i16, handler: Handler) -> Row {
 
 /// Setting `namespaces` is equivalent to `NAMESPACE CONFIG` on any database.
 fn config_set_databases(args: Args<'_>, _: Db) -> Vec<Reach> {
-    Vec::from_iter((2..args.len()).step_by(2).any(|index| is_word(args, index, "namespaces")).then_some(Reach::All))
+    Vec::from_iter(
+        (2..args.len())
+            .step_by(2)
+            .any(|index| is_word(args, index, "namespaces"))
+            .then_some(Reach::All),
+    )
 }

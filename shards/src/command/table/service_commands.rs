@@ -1,6 +1,7 @@
 //! Rows for the commands of the registered services.
 //!
-//! They have no key specifications, because their keys are not in the keyspace. [`crate::stores`] routes and authorizes them.
+//! They have no key specifications, because their keys are not in the keyspace. [`crate::stores`]
+//! routes and authorizes them.
 
 use super::row::{Group, Row};
 use crate::command::properties::Attribute;
@@ -8,7 +9,8 @@ use crate::command::spec::{Category, Flags, Handler, Spread};
 use services::SERVICES;
 use store::{FeatureLevel, Scope};
 
-/// The `@dangerous` commands: they destroy a whole queue or database, or history, or change how long history is kept.
+/// The `@dangerous` commands: they destroy a whole queue or database, or history, or change how
+/// long history is kept.
 const DANGEROUS: &[&str] = &[
     "job.drop",
     "job.purge",
@@ -23,11 +25,29 @@ const DANGEROUS: &[&str] = &[
 ];
 
 /// The commands that the audit log records.
-const AUDITED: &[&str] =
-    &["job.drop", "job.purge", "kv.compact", "kv.import", "kv.retention", "sm.compact", "sm.config", "sm.define", "sm.flush"];
+const AUDITED: &[&str] = &[
+    "job.drop",
+    "job.purge",
+    "kv.compact",
+    "kv.import",
+    "kv.retention",
+    "sm.compact",
+    "sm.config",
+    "sm.define",
+    "sm.flush",
+];
 
 /// The writes that the release of level 3 does not have.
-const LEVEL_4: &[&str] = &["kv.import", "kv.ingest", "sql.clock", "sql.finish", "sql.prepare", "sql.resolve", "sql.stores", "sql.sweep"];
+const LEVEL_4: &[&str] = &[
+    "kv.import",
+    "kv.ingest",
+    "sql.clock",
+    "sql.finish",
+    "sql.prepare",
+    "sql.resolve",
+    "sql.stores",
+    "sql.sweep",
+];
 
 const COUNT: usize = {
     let (mut count, mut service) = (0, 0);
@@ -39,7 +59,11 @@ const COUNT: usize = {
 };
 
 /// The group has no name, because each row takes that of its service.
-pub(super) const GROUP: Group = Group { name: "", categories: &[], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "",
+    categories: &[],
+    rows: COMMANDS,
+};
 
 const COMMANDS: &[Row] = &{
     let mut rows = [Row::new("", 0, Handler::Container); COUNT];
@@ -62,22 +86,61 @@ const fn row(group: &'static str, command: &store::Command) -> Row {
         (true, true) => Flags::WRITE,
         (false, _) => Flags::READONLY,
     };
-    let blocking = if command.blocks { Flags::BLOCKING } else { Flags(0) };
-    let hidden = if command.is_internal { Flags::SKIP_MONITOR.and(Flags::SKIP_SLOWLOG) } else { Flags(0) };
-    Row::new(command.name, command.arity, Handler::Shard(crate::stores::execute))
-        .flags(&[Flags::SERVICE, Flags::NOSCRIPT, Flags::NO_MULTI, access, blocking, hidden])
-        .categories(if contains(DANGEROUS, command.name) { &[Category::Dangerous] } else { &[] })
-        .spread(if matches!(command.scope, Scope::Each) { Spread::Everywhere } else { Spread::Single })
-        .attributes(if contains(AUDITED, command.name) { &[Attribute::Audited] } else { &[] })
-        .level(if contains(LEVEL_4, command.name) { FeatureLevel::V4 } else { FeatureLevel::OLDEST })
-        .group(group)
-        .about("7.4.0", command.complexity)
-        .says(command.syntax, command.summary)
+    let blocking = if command.blocks {
+        Flags::BLOCKING
+    } else {
+        Flags(0)
+    };
+    let hidden = if command.is_internal {
+        Flags::SKIP_MONITOR.and(Flags::SKIP_SLOWLOG)
+    } else {
+        Flags(0)
+    };
+    Row::new(
+        command.name,
+        command.arity,
+        Handler::Shard(crate::stores::execute),
+    )
+    .flags(&[
+        Flags::SERVICE,
+        Flags::NOSCRIPT,
+        Flags::NO_MULTI,
+        access,
+        blocking,
+        hidden,
+    ])
+    .categories(if contains(DANGEROUS, command.name) {
+        &[Category::Dangerous]
+    } else {
+        &[]
+    })
+    .spread(if matches!(command.scope, Scope::Each) {
+        Spread::Everywhere
+    } else {
+        Spread::Single
+    })
+    .attributes(if contains(AUDITED, command.name) {
+        &[Attribute::Audited]
+    } else {
+        &[]
+    })
+    .level(if contains(LEVEL_4, command.name) {
+        FeatureLevel::V4
+    } else {
+        FeatureLevel::OLDEST
+    })
+    .group(group)
+    .about("7.4.0", command.complexity)
+    .says(command.syntax, command.summary)
 }
 
 const fn contains(names: &[&str], name: &str) -> bool {
     let mut index = 0;
-    while index < names.len() && !names[index].as_bytes().eq_ignore_ascii_case(name.as_bytes()) {
+    while index < names.len()
+        && !names[index]
+            .as_bytes()
+            .eq_ignore_ascii_case(name.as_bytes())
+    {
         index += 1;
     }
     index < names.len()

@@ -1,7 +1,8 @@
 //! Command table: sets.
 
 use super::presets::{
-    DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, NONDETERMINISTIC, OVERWRITE, READ, READ_DELETE, READ_METADATA, UNORDERED,
+    DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, NONDETERMINISTIC, OVERWRITE, READ, READ_DELETE,
+    READ_METADATA, UNORDERED,
 };
 use super::row::{Group, Row};
 use crate::command::properties::{Form, Inputs, Transfer};
@@ -10,7 +11,11 @@ use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::command::{scan, sets};
 use crate::events::{Classes, Events, KeyChange};
 
-pub(super) const GROUP: Group = Group { name: "set", categories: &[Category::Set], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "set",
+    categories: &[Category::Set],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -20,7 +25,10 @@ const COMMANDS: &[Row] = &[
         .key(1, INSERT)
         .element(2)
         .writes(Form::Change, Events::Write(Classes::SET, "sadd"))
-        .says("key member...", "Adds members to a set, creating it if needed."),
+        .says(
+            "key member...",
+            "Adds members to a set, creating it if needed.",
+        ),
     Row::new("scard", 2, Shard(sets::scard))
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
@@ -28,24 +36,45 @@ const COMMANDS: &[Row] = &[
         .says("key", "Counts the members of a set."),
     combine("sdiff", -2, Shard(sets::sdiff))
         .about("1.0.0", "O(n) in the members of all sets")
-        .says("key...", "Returns the members of the first set that are in none of the others."),
+        .says(
+            "key...",
+            "Returns the members of the first set that are in none of the others.",
+        ),
     combine_and_store("sdiffstore", -3, Shard(sets::sdiffstore))
         .about("1.0.0", "O(n) in the members of all sets")
         .writes(Form::Change, Events::Write(Classes::SET, "sdiffstore"))
-        .says("destination:key key...", "Stores the result of an SDIFF in another key."),
+        .says(
+            "destination:key key...",
+            "Stores the result of an SDIFF in another key.",
+        ),
     combine("sinter", -2, Shard(sets::sinter))
-        .about("1.0.0", "O(n*m) in the members of the smallest set and the sets")
+        .about(
+            "1.0.0",
+            "O(n*m) in the members of the smallest set and the sets",
+        )
         .says("key...", "Returns the members common to all given sets."),
     Row::new("sintercard", -3, Shard(sets::sintercard))
-        .about("7.0.0", "O(n*m) in the members of the smallest set and the sets")
+        .about(
+            "7.0.0",
+            "O(n*m) in the members of the smallest set and the sets",
+        )
         .flags(&[Flags::READONLY])
         .counted(1, READ)
         .spread(Spread::Borrow)
-        .says("numkeys:integer key... [LIMIT limit:integer]", "Counts the members common to all given sets, up to an optional limit."),
+        .says(
+            "numkeys:integer key... [LIMIT limit:integer]",
+            "Counts the members common to all given sets, up to an optional limit.",
+        ),
     combine_and_store("sinterstore", -3, Shard(sets::sinterstore))
-        .about("1.0.0", "O(n*m) in the members of the smallest set and the sets")
+        .about(
+            "1.0.0",
+            "O(n*m) in the members of the smallest set and the sets",
+        )
         .writes(Form::Change, Events::Write(Classes::SET, "sinterstore"))
-        .says("destination:key key...", "Stores the result of an SINTER in another key."),
+        .says(
+            "destination:key key...",
+            "Stores the result of an SINTER in another key.",
+        ),
     Row::new("sismember", 3, Shard(sets::sismember))
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
@@ -63,7 +92,10 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says("key member...", "Checks several values for membership in a set."),
+        .says(
+            "key member...",
+            "Checks several values for membership in a set.",
+        ),
     Row::new("smove", 4, Shard(sets::smove))
         .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
@@ -72,14 +104,20 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .transfer(Transfer::Member)
         .writes(Form::Change, Events::Custom(smove_events))
-        .says("source:key destination:key member", "Moves a member from one set to another."),
+        .says(
+            "source:key destination:key member",
+            "Moves a member from one set to another.",
+        ),
     Row::new("spop", -2, Shard(sets::spop))
         .about("1.0.0", "O(n) in the members returned")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, READ_DELETE)
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::Shrink(Classes::SET, "spop"))
-        .says("key [count]", "Removes and returns random members of a set."),
+        .says(
+            "key [count]",
+            "Removes and returns random members of a set.",
+        ),
     Row::new("srandmember", -2, Shard(sets::srandmember))
         .about("1.0.0", "O(n) in the members returned")
         .flags(&[Flags::READONLY])
@@ -92,26 +130,42 @@ const COMMANDS: &[Row] = &[
         .key(1, DELETE)
         .element(2)
         .writes(Form::Change, Events::Shrink(Classes::SET, "srem"))
-        .says("key member...", "Removes members from a set, and the key if none remain."),
+        .says(
+            "key member...",
+            "Removes members from a set, and the key if none remain.",
+        ),
     Row::new("sscan", -3, Shard(scan::sscan))
         .about("2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says("key cursor [MATCH pattern] [COUNT count]", "Scans the members of a set with a cursor."),
+        .says(
+            "key cursor [MATCH pattern] [COUNT count]",
+            "Scans the members of a set with a cursor.",
+        ),
     combine("sunion", -2, Shard(sets::sunion))
         .about("1.0.0", "O(n) in the members of all sets")
-        .says("key...", "Returns the members that are in any of the given sets."),
+        .says(
+            "key...",
+            "Returns the members that are in any of the given sets.",
+        ),
     combine_and_store("sunionstore", -3, Shard(sets::sunionstore))
         .about("1.0.0", "O(n) in the members of all sets")
         .transfer(Transfer::Union)
         .writes(Form::Change, Events::Write(Classes::SET, "sunionstore"))
-        .says("destination:key key...", "Stores the result of an SUNION in another key."),
+        .says(
+            "destination:key key...",
+            "Stores the result of an SUNION in another key.",
+        ),
 ];
 
 /// Returns a combination of sets.
 const fn combine(name: &'static str, arity: i16, handler: Handler) -> Row {
-    Row::new(name, arity, handler).flags(&[Flags::READONLY]).keys(1, -1, 1, READ).spread(Spread::Borrow).tips(UNORDERED)
+    Row::new(name, arity, handler)
+        .flags(&[Flags::READONLY])
+        .keys(1, -1, 1, READ)
+        .spread(Spread::Borrow)
+        .tips(UNORDERED)
 }
 
 /// Stores a combination of sets in the first key.
@@ -125,5 +179,12 @@ const fn combine_and_store(name: &'static str, arity: i16, handler: Handler) -> 
 }
 
 fn smove_events(change: &mut KeyChange<'_>) {
-    change.emit(Classes::SET, if change.key == change.args.get(1) { "srem" } else { "sadd" });
+    change.emit(
+        Classes::SET,
+        if change.key == change.args.get(1) {
+            "srem"
+        } else {
+            "sadd"
+        },
+    );
 }

@@ -1,6 +1,8 @@
 //! Command table: streams.
 
-use super::presets::{DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, NONDETERMINISTIC, READ, READ_METADATA, UPDATE};
+use super::presets::{
+    DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, NONDETERMINISTIC, READ, READ_METADATA, UPDATE,
+};
 use super::row::{Group, Row};
 use crate::command::blocking::Limit;
 use crate::command::properties::{Form, Inputs};
@@ -11,7 +13,11 @@ use crate::events::{Classes, Events, KeyChange};
 use crate::modified_keys::Fate;
 use crate::storage::record::Kind;
 
-pub(super) const GROUP: Group = Group { name: "stream", categories: &[Category::Stream], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "stream",
+    categories: &[Category::Stream],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -20,7 +26,10 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, UPDATE)
         .writes(Form::Change, Events::None)
-        .says("key group id...", "Acknowledges entries in a consumer group and counts those that were pending."),
+        .says(
+            "key group id...",
+            "Acknowledges entries in a consumer group and counts those that were pending.",
+        ),
     Row::new("xackdel", -6, Shard(streams::xackdel))
         .about("8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -37,11 +46,15 @@ const COMMANDS: &[Row] = &[
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xadd"))
         .says(
-            "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value)...",
+            "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold \
+             [LIMIT count]] (* | id) (field value)...",
             "Appends an entry to a stream, creating it if needed, and optionally trims it.",
         ),
     Row::new("xautoclaim", -6, Shard(streams::xautoclaim))
-        .about("6.2.0", "O(log n) for each entry examined, of which there are ten times COUNT at most")
+        .about(
+            "6.2.0",
+            "O(log n) for each entry examined, of which there are ten times COUNT at most",
+        )
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, DELETE)
         .tips(NONDETERMINISTIC)
@@ -57,8 +70,8 @@ const COMMANDS: &[Row] = &[
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::None)
         .says(
-            "key group consumer min-idle-time id... [IDLE ms:integer] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] \
-             [LASTID lastid]",
+            "key group consumer min-idle-time id... [IDLE ms:integer] [TIME \
+             unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
             "Transfers the given pending entries to a consumer.",
         ),
     Row::new("xdel", -3, Shard(streams::xdel))
@@ -66,7 +79,10 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, DELETE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xdel"))
-        .says("key id...", "Deletes stream entries and counts those that existed."),
+        .says(
+            "key id...",
+            "Deletes stream entries and counts those that existed.",
+        ),
     Row::new("xdelex", -5, Shard(streams::xdelex))
         .about("8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -74,17 +90,22 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Change, Events::Custom(xdelex_events))
         .says(
             "key [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
-            "Deletes stream entries, with a policy for entries that consumer groups still reference.",
+            "Deletes stream entries, with a policy for entries that consumer groups still \
+             reference.",
         ),
     Row::container("xgroup", "5.0.0", XGROUP).says("", "Manages consumer groups."),
-    Row::container("xinfo", "5.0.0", XINFO).says("", "Describes streams, consumer groups and consumers."),
+    Row::container("xinfo", "5.0.0", XINFO)
+        .says("", "Describes streams, consumer groups and consumers."),
     Row::new("xlen", 2, Shard(streams::xlen))
         .about("5.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .says("key", "Counts the entries of a stream."),
     Row::new("xpending", -3, Shard(streams::xpending))
-        .about("5.0.0", "O(n) in the entries returned, or in the consumers without a range")
+        .about(
+            "5.0.0",
+            "O(n) in the entries returned, or in the consumers without a range",
+        )
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
@@ -93,17 +114,29 @@ const COMMANDS: &[Row] = &[
             "Lists or summarizes a group's delivered but unacknowledged entries.",
         ),
     Row::new("xrange", -4, Shard(streams::xrange))
-        .about("5.0.0", "O(log n) to find the first, O(n) in the entries returned")
+        .about(
+            "5.0.0",
+            "O(log n) to find the first, O(n) in the entries returned",
+        )
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key start:string end:string [COUNT count]", "Reads the stream entries in an ID range."),
+        .says(
+            "key start:string end:string [COUNT count]",
+            "Reads the stream entries in an ID range.",
+        ),
     Row::new("xread", -4, Shard(streams::xread))
-        .about("5.0.0", "O(log n) for each stream, O(n) in the entries returned")
+        .about(
+            "5.0.0",
+            "O(log n) for each stream, O(n) in the entries returned",
+        )
         .flags(&[Flags::READONLY])
         .waits(Kind::Stream, Limit::Block)
         .streams(1, READ)
         .spread(Spread::Read)
-        .says("[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "Reads stream entries after the given IDs, optionally blocking."),
+        .says(
+            "[COUNT count] [BLOCK milliseconds] STREAMS key... id...",
+            "Reads stream entries after the given IDs, optionally blocking.",
+        ),
     Row::new("xreadgroup", -7, Shard(streams::xreadgroup))
         .about("5.0.0", "O(log n) for each stream and each entry returned")
         .flags(&[Flags::WRITE, Flags::MAY_GROW])
@@ -114,14 +147,22 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Change, Events::None)
         .inputs(Inputs::None)
         .says(
-            "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time:integer] [NOACK] STREAMS key... id...",
-            "Delivers new entries to a group's consumer, optionally blocking, or rereads its pending entries.",
+            "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time:integer] \
+             [NOACK] STREAMS key... id...",
+            "Delivers new entries to a group's consumer, optionally blocking, or rereads its \
+             pending entries.",
         ),
     Row::new("xrevrange", -4, Shard(streams::xrevrange))
-        .about("5.0.0", "O(log n) to find the last, O(n) in the entries returned")
+        .about(
+            "5.0.0",
+            "O(log n) to find the last, O(n) in the entries returned",
+        )
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key end:string start:string [COUNT count]", "Reads the stream entries in an ID range, newest first."),
+        .says(
+            "key end:string start:string [COUNT count]",
+            "Reads the stream entries in an ID range, newest first.",
+        ),
     Row::new("xsetid", -3, Shard(streams::xsetid))
         .about("5.0.0", "O(1)")
         .flags(FAST_WRITE_DENYOOM)
@@ -148,25 +189,47 @@ const XGROUP: &[Row] = &[
         .about("5.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(2, INSERT)
-        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-create"))
-        .says("key group (id | $) [MKSTREAM] [ENTRIESREAD entries-read:integer]", "Creates a consumer group that starts after a given ID."),
-    Row::new("xgroup|createconsumer", 5, Shard(streams::xgroup_createconsumer))
-        .about("6.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(2, INSERT)
-        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-createconsumer"))
-        .says("key group consumer", "Adds a consumer to a group."),
+        .writes(
+            Form::Change,
+            Events::Write(Classes::STREAM, "xgroup-create"),
+        )
+        .says(
+            "key group (id | $) [MKSTREAM] [ENTRIESREAD entries-read:integer]",
+            "Creates a consumer group that starts after a given ID.",
+        ),
+    Row::new(
+        "xgroup|createconsumer",
+        5,
+        Shard(streams::xgroup_createconsumer),
+    )
+    .about("6.2.0", "O(1)")
+    .flags(&[Flags::WRITE, Flags::DENYOOM])
+    .key(2, INSERT)
+    .writes(
+        Form::Change,
+        Events::Write(Classes::STREAM, "xgroup-createconsumer"),
+    )
+    .says("key group consumer", "Adds a consumer to a group."),
     Row::new("xgroup|delconsumer", 5, Shard(streams::xgroup_delconsumer))
         .about("5.0.0", "O(n) in the consumer's pending entries")
         .flags(&[Flags::WRITE])
         .key(2, DELETE)
-        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-delconsumer"))
-        .says("key group consumer", "Deletes a consumer and its pending entries, and counts those entries."),
+        .writes(
+            Form::Change,
+            Events::Write(Classes::STREAM, "xgroup-delconsumer"),
+        )
+        .says(
+            "key group consumer",
+            "Deletes a consumer and its pending entries, and counts those entries.",
+        ),
     Row::new("xgroup|destroy", 4, Shard(streams::xgroup_destroy))
         .about("5.0.0", "O(1); its pending entries are freed later")
         .flags(&[Flags::WRITE])
         .key(2, DELETE)
-        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-destroy"))
+        .writes(
+            Form::Change,
+            Events::Write(Classes::STREAM, "xgroup-destroy"),
+        )
         .says("key group", "Deletes a consumer group."),
     Row::help("xgroup|help", "5.0.0"),
     Row::new("xgroup|setid", -5, Shard(streams::xgroup_setid))
@@ -174,7 +237,10 @@ const XGROUP: &[Row] = &[
         .flags(&[Flags::WRITE])
         .key(2, UPDATE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-setid"))
-        .says("key group (id | $) [ENTRIESREAD entries-read:integer]", "Moves a consumer group's read position."),
+        .says(
+            "key group (id | $) [ENTRIESREAD entries-read:integer]",
+            "Moves a consumer group's read position.",
+        ),
 ];
 
 const XINFO: &[Row] = &[
@@ -194,7 +260,10 @@ const XINFO: &[Row] = &[
         .about("5.0.0", "O(1); O(n) in what FULL shows")
         .flags(&[Flags::READONLY])
         .key(2, READ)
-        .says("key [FULL [COUNT count]]", "Describes a stream; FULL adds its entries, groups and consumers."),
+        .says(
+            "key [FULL [COUNT count]]",
+            "Describes a stream; FULL adds its entries, groups and consumers.",
+        ),
 ];
 
 /// There is no event if only pending lists changed.

@@ -1,7 +1,10 @@
 //! Command table: strings.
 
 use super::arguments::{EXPIRY_OPTIONS, has_option, offset_of, unsigned};
-use super::presets::{DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, OVERWRITE, READ, READ_DELETE, READ_METADATA, READ_UPDATE, UPDATE};
+use super::presets::{
+    DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, OVERWRITE, READ, READ_DELETE, READ_METADATA,
+    READ_UPDATE, UPDATE,
+};
 use super::row::{Group, Row};
 use crate::command::properties::{Attribute, Form, Inputs};
 use crate::command::spec::Handler::Shard;
@@ -10,7 +13,11 @@ use crate::command::{counters, lcs, strings};
 use crate::events::{Classes, Events, KeyChange};
 use crate::wire::Args;
 
-pub(super) const GROUP: Group = Group { name: "string", categories: &[Category::String], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "string",
+    categories: &[Category::String],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
@@ -21,13 +28,22 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Appends])
         .writes(Form::Change, Events::Write(Classes::STRING, "append"))
         .overwritten_ranges(|_| Some(Vec::new()))
-        .says("key value", "Appends bytes to a string, creating it if needed."),
+        .says(
+            "key value",
+            "Appends bytes to a string, creating it if needed.",
+        ),
     increment("decr", 2, Shard(counters::decr))
         .about("1.0.0", "O(1)")
-        .says("key", "Subtracts 1 from an integer; a missing key counts as 0."),
+        .says(
+            "key",
+            "Subtracts 1 from an integer; a missing key counts as 0.",
+        ),
     increment("decrby", 3, Shard(counters::decrby))
         .about("1.0.0", "O(1)")
-        .says("key decrement", "Subtracts an amount from an integer; a missing key counts as 0."),
+        .says(
+            "key decrement",
+            "Subtracts an amount from an integer; a missing key counts as 0.",
+        ),
     Row::new("delex", -2, Shard(strings::delex))
         .about("8.4.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -42,13 +58,23 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, DELETE)
         .writes(Form::Outcome, Events::None)
-        .says("key value", "Deletes a key only if it holds the given string, for example to release a lock."),
+        .says(
+            "key value",
+            "Deletes a key only if it holds the given string, for example to release a lock.",
+        ),
     Row::new("digest", 2, Shard(strings::digest))
         .about("8.4.0", "O(n) in the length of the string")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key", "Returns the XXH3 digest of a string, for conditions of SET and DELEX."),
-    Row::new("get", 2, Shard(strings::get)).about("1.0.0", "O(1)").flags(FAST_READ).key(1, READ).says("key", "Reads a string."),
+        .says(
+            "key",
+            "Returns the XXH3 digest of a string, for conditions of SET and DELEX.",
+        ),
+    Row::new("get", 2, Shard(strings::get))
+        .about("1.0.0", "O(1)")
+        .flags(FAST_READ)
+        .key(1, READ)
+        .says("key", "Reads a string."),
     Row::new("getdel", 2, Shard(strings::getdel))
         .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -62,14 +88,18 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_UPDATE)
         .writes(Form::Deadline, Events::Custom(getex_events))
         .says(
-            "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
+            "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
+             unix-time-milliseconds | PERSIST]",
             "Reads a string and optionally changes its TTL.",
         ),
     Row::new("getrange", 4, Shard(strings::getrange))
         .about("2.4.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key start end", "Reads an inclusive byte range of a string."),
+        .says(
+            "key start end",
+            "Reads an inclusive byte range of a string.",
+        ),
     Row::new("getset", 3, Shard(strings::getset))
         .replaces_value(|_| true)
         .about("1.0.0", "O(1)")
@@ -77,17 +107,28 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
-        .says("key value", "Sets a string and returns the old value. Superseded by SET with GET."),
-    increment("incr", 2, Shard(counters::incr)).about("1.0.0", "O(1)").says("key", "Adds 1 to an integer; a missing key counts as 0."),
+        .says(
+            "key value",
+            "Sets a string and returns the old value. Superseded by SET with GET.",
+        ),
+    increment("incr", 2, Shard(counters::incr))
+        .about("1.0.0", "O(1)")
+        .says("key", "Adds 1 to an integer; a missing key counts as 0."),
     increment("incrby", 3, Shard(counters::incrby))
         .about("1.0.0", "O(1)")
-        .says("key increment", "Adds an amount to an integer; a missing key counts as 0."),
+        .says(
+            "key increment",
+            "Adds an amount to an integer; a missing key counts as 0.",
+        ),
     Row::new("incrbyfloat", 3, Shard(counters::incrbyfloat))
         .about("2.6.0", "O(1)")
         .flags(FAST_WRITE_DENYOOM)
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "incrbyfloat"))
-        .says("key increment:double", "Adds a floating-point amount to a number; a missing key counts as 0."),
+        .says(
+            "key increment:double",
+            "Adds a floating-point amount to a number; a missing key counts as 0.",
+        ),
     Row::new("lcs", -3, Shard(lcs::lcs))
         .about("7.0.0", "O(n*m) in the lengths of both strings")
         .flags(&[Flags::READONLY])
@@ -103,14 +144,20 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 1, READ)
         .spread(Spread::Gather)
         .tips(&["request_policy:multi_shard"])
-        .says("key...", "Reads several strings atomically; missing keys and other types are nil."),
+        .says(
+            "key...",
+            "Reads several strings atomically; missing keys and other types are nil.",
+        ),
     Row::new("mset", -3, Shard(strings::mset))
         .uses_value(|_| false)
         .about("1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .keys(1, -1, 2, OVERWRITE)
         .spread(Spread::Each)
-        .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+        .tips(&[
+            "request_policy:multi_shard",
+            "response_policy:all_succeeded",
+        ])
         .attributes(&[Attribute::OverwritesKeys])
         .writes(Form::Verbatim, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
@@ -121,12 +168,15 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .counted_pairs(1, OVERWRITE)
         .spread(Spread::Borrow)
-        .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+        .tips(&[
+            "request_policy:multi_shard",
+            "response_policy:all_succeeded",
+        ])
         .writes(Form::Outcome, Events::Custom(msetex_events))
         .inputs(Inputs::None)
         .says(
-            "numkeys:integer (key value)... [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
-             unix-time-milliseconds | KEEPTTL]",
+            "numkeys:integer (key value)... [NX | XX] [EX seconds | PX milliseconds | EXAT \
+             unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
             "Sets several strings with a shared TTL, with an optional condition on all keys.",
         ),
     Row::new("msetnx", -3, Shard(strings::msetnx))
@@ -138,7 +188,10 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
         .inputs(Inputs::None)
-        .says("(key value)...", "Sets several strings, or none if any of the keys exists."),
+        .says(
+            "(key value)...",
+            "Sets several strings, or none if any of the keys exists.",
+        ),
     Row::new("psetex", 4, Shard(strings::psetex))
         .uses_value(|_| false)
         .about("2.6.0", "O(1)")
@@ -146,20 +199,32 @@ const COMMANDS: &[Row] = &[
         .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Custom(setex_events))
         .ignores_old_value(|_| true)
-        .says("key milliseconds value", "Sets a string with a TTL in milliseconds."),
+        .says(
+            "key milliseconds value",
+            "Sets a string with a TTL in milliseconds.",
+        ),
     Row::new("set", -3, Shard(strings::set))
         .replaces_value(|_| true)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update, KeyAccess::VariableFlags])
+        .key(
+            1,
+            &[
+                KeyAccess::RW,
+                KeyAccess::Access,
+                KeyAccess::Update,
+                KeyAccess::VariableFlags,
+            ],
+        )
         .writes(Form::Outcome, Events::Custom(set_events))
         .ignores_old_value(|args| !has_option(args, 3, &["xx", "keepttl", "ifeq"]))
         .requires_absence(|args| has_option(args, 3, &["nx"]))
         .uses_value(|args| has_option(args, 3, &["get", "ifeq", "ifne", "ifdeq", "ifdne"]))
         .key_access(set_access)
         .says(
-            "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] \
-             [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
+            "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE \
+             ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
+             unix-time-milliseconds | KEEPTTL]",
             "Sets a key to a string, with an optional condition and TTL.",
         ),
     Row::new("setex", 4, Shard(strings::setex))
@@ -184,9 +249,16 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::STRING, "setrange"))
-        .overwritten_ranges(|args| Some(vec![offset_of(args.get(2)).map(|start| start..start + args.get(3).len())?]))
+        .overwritten_ranges(|args| {
+            Some(vec![
+                offset_of(args.get(2)).map(|start| start..start + args.get(3).len())?,
+            ])
+        })
         .padded_bytes(|args| unsigned(args.get(2)).saturating_add(args.get(3).len() as u64))
-        .says("key offset value", "Overwrites a string from an offset, padding with zeros if needed."),
+        .says(
+            "key offset value",
+            "Overwrites a string from an offset, padding with zeros if needed.",
+        ),
     Row::new("strlen", 2, Shard(strings::strlen))
         .about("2.2.0", "O(1)")
         .flags(FAST_READ)
@@ -211,7 +283,11 @@ const fn increment(name: &'static str, arity: i16, handler: Handler) -> Row {
 /// `SET` reads its key only with `GET`.
 fn set_access(args: Args<'_>) -> KeyAccesses {
     use KeyAccess::{Access, OW, RW, Update};
-    KeyAccesses::of(if has_option(args, 3, &["get"]) { &[RW, Access, Update] } else { &[OW, Update] })
+    KeyAccesses::of(if has_option(args, 3, &["get"]) {
+        &[RW, Access, Update]
+    } else {
+        &[OW, Update]
+    })
 }
 
 fn set_events(change: &mut KeyChange<'_>) {
@@ -234,5 +310,12 @@ fn msetex_events(change: &mut KeyChange<'_>) {
 }
 
 fn getex_events(change: &mut KeyChange<'_>) {
-    change.emit_if_written(Classes::GENERIC, if has_option(change.args, 2, &["persist"]) { "persist" } else { "expire" });
+    change.emit_if_written(
+        Classes::GENERIC,
+        if has_option(change.args, 2, &["persist"]) {
+            "persist"
+        } else {
+            "expire"
+        },
+    );
 }

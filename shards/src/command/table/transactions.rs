@@ -6,35 +6,80 @@ use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
 
-pub(super) const GROUP: Group = Group { name: "transactions", categories: &[Category::Transaction], rows: COMMANDS };
+pub(super) const GROUP: Group = Group {
+    name: "transactions",
+    categories: &[Category::Transaction],
+    rows: COMMANDS,
+};
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
     Row::new("discard", 1, Engine)
         .about("2.0.0", "O(n) in the commands queued")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::FAST,
+            Flags::ALLOW_BUSY,
+        ])
         .attributes(&[Attribute::NeverQueued])
-        .says("", "Drops the commands queued since MULTI and unwatches all keys."),
+        .says(
+            "",
+            "Drops the commands queued since MULTI and unwatches all keys.",
+        ),
     Row::new("exec", 1, Engine)
         .about("1.2.0", "Depends on the commands queued")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::SKIP_SLOWLOG])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::SKIP_SLOWLOG,
+        ])
         .attributes(&[Attribute::NeverQueued, Attribute::NeedsLeader])
         .action(Action::Exec)
-        .says("", "Runs the commands queued since MULTI atomically, unless a watched key changed."),
+        .says(
+            "",
+            "Runs the commands queued since MULTI atomically, unless a watched key changed.",
+        ),
     Row::new("multi", 1, Engine)
         .about("1.2.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::FAST,
+            Flags::ALLOW_BUSY,
+        ])
         .attributes(&[Attribute::Pipelined, Attribute::NeverQueued])
         .action(Action::Multi)
-        .says("", "Begins a transaction; later commands are queued until EXEC."),
+        .says(
+            "",
+            "Begins a transaction; later commands are queued until EXEC.",
+        ),
     Row::new("unwatch", 1, Engine)
         .about("2.2.0", "O(n) in the keys watched")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::FAST,
+            Flags::ALLOW_BUSY,
+        ])
         .says("", "Stops watching all keys."),
     Row::new("watch", -2, Engine)
         .about("2.2.0", "O(1) for each key")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
+        .flags(&[
+            Flags::NOSCRIPT,
+            Flags::LOADING,
+            Flags::STALE,
+            Flags::FAST,
+            Flags::ALLOW_BUSY,
+        ])
         .keys(1, -1, 1, READ_METADATA)
         .attributes(&[Attribute::NeverQueued, Attribute::ReadsReplicatedState])
-        .says("key...", "Aborts the next EXEC if any of these keys changes first."),
+        .says(
+            "key...",
+            "Aborts the next EXEC if any of these keys changes first.",
+        ),
 ];

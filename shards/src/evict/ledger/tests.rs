@@ -18,10 +18,21 @@ struct Cache {
 
 impl Cache {
     fn new(count: usize, policy: Eviction) -> Cache {
-        let config = |chance_seed| ShardConfig { key_seed: KeySeed::new(1), chance_seed, db_count: 1 };
+        let config = |chance_seed| ShardConfig {
+            key_seed: KeySeed::new(1),
+            chance_seed,
+            db_count: 1,
+        };
         let mut shards: Vec<Shard> = (0..count as u64).map(config).map(Shard::new).collect();
-        shards.iter_mut().for_each(|shard| shard.set_eviction(policy, Lfu::default()));
-        let mut cache = Cache { ledger: Arc::new(MemoryLedger::new(count)), shards, now: 1_700_000_000_000, stalled: None };
+        shards
+            .iter_mut()
+            .for_each(|shard| shard.set_eviction(policy, Lfu::default()));
+        let mut cache = Cache {
+            ledger: Arc::new(MemoryLedger::new(count)),
+            shards,
+            now: 1_700_000_000_000,
+            stalled: None,
+        };
         cache.advance(0);
         cache
     }
@@ -54,7 +65,14 @@ impl Cache {
             shard.sync_ledger(self.now);
             let has_room = shard.make_room(self.now);
             if has_room {
-                shard.put(Db(0), &shard.key(name.as_bytes()), Kind::String, &value, expiry, self.now);
+                shard.put(
+                    Db(0),
+                    &shard.key(name.as_bytes()),
+                    Kind::String,
+                    &value,
+                    expiry,
+                    self.now,
+                );
             }
             self.run(index);
             has_room
@@ -64,7 +82,15 @@ impl Cache {
 
     fn kept_percent(&self, group: usize, count: usize) -> usize {
         let shard = &self.shards[group % self.shards.len()];
-        let exists = |number: &usize| shard.peek(Db(0), &shard.key(format!("{group}:{number}").as_bytes()), self.now).is_some();
+        let exists = |number: &usize| {
+            shard
+                .peek(
+                    Db(0),
+                    &shard.key(format!("{group}:{number}").as_bytes()),
+                    self.now,
+                )
+                .is_some()
+        };
         (0..count).filter(exists).count() * 100 / count
     }
 
@@ -81,21 +107,36 @@ fn every_policy_keeps_the_same_keys_as_one_shard() {
             let mut cache = Cache::new(shard_count, policy);
             for (group, (count, bytes)) in GROUPS.into_iter().enumerate() {
                 let accepted = cache.fill(group, count, bytes, Some(HOUR_MS << group));
-                assert!(accepted == count || policy == Eviction::NoEviction, "{policy:?} on {shard_count}: {accepted} of {count}");
+                assert!(
+                    accepted == count || policy == Eviction::NoEviction,
+                    "{policy:?} on {shard_count}: {accepted} of {count}"
+                );
                 cache.advance(120_000);
             }
-            assert!((LIMIT * 9 / 10..LIMIT * 101 / 100).contains(&cache.used_bytes()), "{policy:?}: {}", cache.used_bytes());
+            assert!(
+                (LIMIT * 9 / 10..LIMIT * 101 / 100).contains(&cache.used_bytes()),
+                "{policy:?}: {}",
+                cache.used_bytes()
+            );
             [0, 1, 2].map(|group| cache.kept_percent(group, GROUPS[group].0))
         });
         for several in [two, eight] {
-            assert!(one.iter().zip(several).all(|(one, several)| one.abs_diff(several) <= 15), "{policy:?}: {one:?} and {several:?}");
+            assert!(
+                one.iter()
+                    .zip(several)
+                    .all(|(one, several)| one.abs_diff(several) <= 15),
+                "{policy:?}: {one:?} and {several:?}"
+            );
         }
     }
 }
 
 #[test]
 fn persistent_keys_displace_volatile_keys_of_another_shard() {
-    for policy in Eviction::ALL.into_iter().filter(|policy| policy.spares_lasting()) {
+    for policy in Eviction::ALL
+        .into_iter()
+        .filter(|policy| policy.spares_lasting())
+    {
         let mut cache = Cache::new(4, policy);
         cache.fill(0, 2000, 1900, Some(HOUR_MS));
         let accepted = cache.fill(1, 3000, 1900, None);
@@ -129,12 +170,18 @@ fn all_shards_see_exhaustion_and_freed_memory_at_once() {
 
 #[test]
 fn a_stalled_debtor_cannot_cause_unbounded_growth() {
-    for (policy, lag_max) in [(Eviction::AllKeysLru, LAG_BYTES_MIN), (Eviction::VolatileLru, LAG_BYTES_MIN * LAG_REJECT_FACTOR)] {
+    for (policy, lag_max) in [
+        (Eviction::AllKeysLru, LAG_BYTES_MIN),
+        (Eviction::VolatileLru, LAG_BYTES_MIN * LAG_REJECT_FACTOR),
+    ] {
         let mut cache = Cache::new(2, policy);
         cache.fill(0, 100, 30_000, Some(HOUR_MS));
         cache.advance(5000);
         cache.stalled = Some(0);
-        assert_eq!(cache.fill(1, 100, 1 << 20, None) == 100, policy == Eviction::AllKeysLru);
+        assert_eq!(
+            cache.fill(1, 100, 1 << 20, None) == 100,
+            policy == Eviction::AllKeysLru
+        );
         assert!(cache.used_bytes() < 2 * LIMIT + lag_max);
     }
 }

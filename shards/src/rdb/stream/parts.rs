@@ -1,6 +1,7 @@
 //! Incremental RDB encoding of a large stream.
 //!
-//! The format lists a group's pending entries before its consumers, so consumers are buffered, at 16 bytes per pending entry.
+//! The format lists a group's pending entries before its consumers, so consumers are buffered, at
+//! 16 bytes per pending entry.
 
 use super::{BackLength, Nodes, encode_id, raw};
 use crate::collection::stream::{EntryId, Group, NodeLimits, Stream, StreamRest, Toward};
@@ -39,7 +40,8 @@ struct Consumer {
 }
 
 impl Parts {
-    /// Appends one packed part. `rest` describes the parts still to come, and `text` encodes strings.
+    /// Appends one packed part. `rest` describes the parts still to come, and `text` encodes
+    /// strings.
     pub(in crate::rdb) fn add(
         &mut self,
         packed: &[u8],
@@ -48,26 +50,39 @@ impl Parts {
         text: fn(&[u8], &mut Vec<u8>),
         out: &mut Chunks,
     ) {
-        let part = Stream::unpack(packed, NodeLimits::default()).expect("the part was validated earlier");
+        let part =
+            Stream::unpack(packed, NodeLimits::default()).expect("the part was validated earlier");
         let has_entries = part.entries().len() > 0;
         if !std::mem::replace(&mut self.has_begun, true) {
             encode_length(rest.nodes as usize + usize::from(has_entries), out.end());
-            self.first = part.entries().first().map_or(EntryId::MIN, |entry| entry.id);
+            self.first = part
+                .entries()
+                .first()
+                .map_or(EntryId::MIN, |entry| entry.id);
         }
         if has_entries {
             self.len += part.entries().len();
-            let mut node = Nodes { text, back, count: 0, written: Vec::new(), open: None };
-            part.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
-                node.add_to_open(&entry);
-                ControlFlow::Continue(())
-            });
+            let mut node = Nodes {
+                text,
+                back,
+                count: 0,
+                written: Vec::new(),
+                open: None,
+            };
+            part.entries()
+                .visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+                    node.add_to_open(&entry);
+                    ControlFlow::Continue(())
+                });
             node.close();
             out.end().extend_from_slice(&node.written);
         }
         if rest.nodes == 0 && !std::mem::replace(&mut self.has_entries, true) {
             let out = out.end();
             encode_length(self.len, out);
-            [part.last(), self.first, part.last_removed()].iter().for_each(|id| encode_id(*id, out));
+            [part.last(), self.first, part.last_removed()]
+                .iter()
+                .for_each(|id| encode_id(*id, out));
             encode_length(part.added() as usize, out);
             encode_length(rest.groups as usize + part.groups().len(), out);
         }
@@ -76,7 +91,14 @@ impl Parts {
         }
     }
 
-    fn add_group(&mut self, name: &[u8], group: &Group, rest: StreamRest, text: fn(&[u8], &mut Vec<u8>), out: &mut Chunks) {
+    fn add_group(
+        &mut self,
+        name: &[u8],
+        group: &Group,
+        rest: StreamRest,
+        text: fn(&[u8], &mut Vec<u8>),
+        out: &mut Chunks,
+    ) {
         let open = self.group.get_or_insert_with(|| {
             let out = out.end();
             super::encode_group_head(name, group, text, out);
@@ -84,10 +106,18 @@ impl Parts {
             Open::default()
         });
         for (id, consumer) in group.consumers() {
-            let has_begun = open.last.as_ref().is_some_and(|last| *last.name == *consumer.name());
+            let has_begun = open
+                .last
+                .as_ref()
+                .is_some_and(|last| *last.name == *consumer.name());
             if !has_begun {
                 open.close_consumer(text);
-                let last = Consumer { name: consumer.name().into(), seen_ms: consumer.seen_ms, len: 0, pending: Chunks::default() };
+                let last = Consumer {
+                    name: consumer.name().into(),
+                    seen_ms: consumer.seen_ms,
+                    len: 0,
+                    pending: Chunks::default(),
+                };
                 open.last = Some(last);
             }
             let last = open.last.as_mut().expect("the consumer was just set");
@@ -112,8 +142,16 @@ impl Parts {
 
 impl Open {
     fn close_consumer(&mut self, text: fn(&[u8], &mut Vec<u8>)) {
-        let Some(consumer) = self.last.take() else { return };
-        super::encode_consumer_head(&consumer.name, &[consumer.seen_ms], consumer.len, text, self.consumers.end());
+        let Some(consumer) = self.last.take() else {
+            return;
+        };
+        super::encode_consumer_head(
+            &consumer.name,
+            &[consumer.seen_ms],
+            consumer.len,
+            text,
+            self.consumers.end(),
+        );
         self.consumers.append(consumer.pending);
         self.consumers_len += 1;
     }

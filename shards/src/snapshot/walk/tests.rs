@@ -13,7 +13,11 @@ const START: u64 = 1_700_000_000_000;
 const DBS: u16 = 3;
 
 fn shard() -> Shard {
-    Shard::new(ShardConfig { key_seed: KeySeed::new(11), chance_seed: 12, db_count: DBS })
+    Shard::new(ShardConfig {
+        key_seed: KeySeed::new(11),
+        chance_seed: 12,
+        db_count: DBS,
+    })
 }
 
 /// Maps database and key to value and expiry time.
@@ -26,7 +30,10 @@ fn frozen(shard: &Shard, partition: PartitionId, now: u64) -> Frozen {
         loop {
             cursor = shard.scan(Db(db), cursor, 1000, now, &mut |found| {
                 if PartitionId::of(Slot::of(found.key)) == partition {
-                    all.insert((db, found.key.to_vec()), (found.value.to_vec(), found.deadline.map(|at| at.0)));
+                    all.insert(
+                        (db, found.key.to_vec()),
+                        (found.value.to_vec(), found.deadline.map(|at| at.0)),
+                    );
                 }
             });
             if cursor == Cursor::default() {
@@ -39,11 +46,16 @@ fn frozen(shard: &Shard, partition: PartitionId, now: u64) -> Frozen {
 
 /// Decodes a scan's output, asserting that no record repeats.
 fn decode(items: &[u8]) -> Frozen {
-    let (mut left, mut all, mut assembly) = (items, Frozen::new(), super::super::Assembly::default());
+    let (mut left, mut all, mut assembly) =
+        (items, Frozen::new(), super::super::Assembly::default());
     while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
         if let Some((db, record, _)) = assembly.add(&item).unwrap() {
             let value = (record.value().to_vec(), record.deadline().map(|at| at.0));
-            assert!(all.insert((db.0, record.key().to_vec()), value).is_none(), "{:?} was emitted twice", record.key());
+            assert!(
+                all.insert((db.0, record.key().to_vec()), value).is_none(),
+                "{:?} was emitted twice",
+                record.key()
+            );
         }
     }
     all
@@ -51,23 +63,55 @@ fn decode(items: &[u8]) -> Frozen {
 
 #[derive(Clone, Debug)]
 enum Change {
-    Put { key: u16, bytes: usize, ttl: Option<u64> },
-    Resize { key: u16, bytes: usize },
-    Delete { key: u16 },
-    Deadline { key: u16, ttl: Option<u64> },
-    Read { key: u16 },
-    Copy { from: u16, to: u16 },
-    Pass { ms: u64 },
-    Tick { budget: usize },
+    Put {
+        key: u16,
+        bytes: usize,
+        ttl: Option<u64>,
+    },
+    Resize {
+        key: u16,
+        bytes: usize,
+    },
+    Delete {
+        key: u16,
+    },
+    Deadline {
+        key: u16,
+        ttl: Option<u64>,
+    },
+    Read {
+        key: u16,
+    },
+    Copy {
+        from: u16,
+        to: u16,
+    },
+    Pass {
+        ms: u64,
+    },
+    Tick {
+        budget: usize,
+    },
     Evict,
     Clear,
-    Swap { other: u16 },
-    Step { records: usize, bytes: usize },
+    Swap {
+        other: u16,
+    },
+    Step {
+        records: usize,
+        bytes: usize,
+    },
 }
 
 fn change() -> impl Strategy<Value = (u16, Change)> {
     let key = || prop_oneof![0..30u16, 0..400u16];
-    let bytes = || prop_oneof![80 => 0..40usize, 40 => 0..3000usize, 1 => RECORD_BYTES_WHOLE_MAX - 40..RECORD_BYTES_WHOLE_MAX + 600_000];
+    let bytes = || {
+        prop_oneof![
+            80 => 0..40usize,
+            40 => 0..3000usize,
+            1 => RECORD_BYTES_WHOLE_MAX - 40..RECORD_BYTES_WHOLE_MAX + 600_000
+        ]
+    };
     let ttl = || prop::option::of(prop_oneof![1..300u64, 1..100_000u64]);
     let change = prop_oneof![
         30 => (key(), bytes(), ttl()).prop_map(|(key, bytes, ttl)| Change::Put { key, bytes, ttl }),
@@ -81,14 +125,19 @@ fn change() -> impl Strategy<Value = (u16, Change)> {
         3 => Just(Change::Evict),
         1 => Just(Change::Clear),
         1 => (0..DBS).prop_map(|other| Change::Swap { other }),
-        25 => (1..40usize, prop_oneof![1..1000usize, 1..1_000_000usize]).prop_map(|(records, bytes)| Change::Step { records, bytes }),
+        25 => (1..40usize, prop_oneof![1..1000usize, 1..1_000_000usize])
+            .prop_map(|(records, bytes)| Change::Step { records, bytes }),
     ];
     (0..DBS, change)
 }
 
 /// Most keys are in the scanned partition, some are not.
 fn key_bytes(key: u16) -> Vec<u8> {
-    if key % 11 == 10 { format!("other:{key}").into_bytes() } else { format!("{{w}}{key}").into_bytes() }
+    if key % 11 == 10 {
+        format!("other:{key}").into_bytes()
+    } else {
+        format!("{{w}}{key}").into_bytes()
+    }
 }
 
 fn apply(shard: &mut Shard, db: Db, change: &Change, salt: usize, now: &mut u64) {
@@ -98,12 +147,22 @@ fn apply(shard: &mut Shard, db: Db, change: &Change, salt: usize, now: &mut u64)
             let key_bytes = key_bytes(key);
             let key = shard.key(&key_bytes);
             let value: Vec<u8> = (0..bytes).map(|index| (index * 3 + salt) as u8).collect();
-            shard.put(db, &key, Kind::String, &value, expiry(ttl, *now).map_or(Expiry::Never, Expiry::At), *now);
+            shard.put(
+                db,
+                &key,
+                Kind::String,
+                &value,
+                expiry(ttl, *now).map_or(Expiry::Never, Expiry::At),
+                *now,
+            );
         }
         Change::Resize { key, bytes } => {
             let key = key_bytes(key);
             let value = shard.resize(db, &shard.key(&key), bytes, *now);
-            value.iter_mut().step_by(7).for_each(|byte| *byte = byte.wrapping_add(1));
+            value
+                .iter_mut()
+                .step_by(7)
+                .for_each(|byte| *byte = byte.wrapping_add(1));
         }
         Change::Delete { key } => {
             let key = key_bytes(key);
@@ -148,7 +207,11 @@ struct CheckedScan {
 impl CheckedScan {
     fn begin(shard: &mut Shard, partition: PartitionId, now: u64) -> CheckedScan {
         shard.snapshot_begin(partition, now);
-        CheckedScan { expected: frozen(shard, partition, now), clock_ms: now, out: Vec::new() }
+        CheckedScan {
+            expected: frozen(shard, partition, now),
+            clock_ms: now,
+            out: Vec::new(),
+        }
     }
 
     fn check(self, partition: PartitionId, count: u64, digest: u64) {
@@ -162,9 +225,27 @@ impl CheckedScan {
             }
         }
         loaded.loaded(partition);
-        tally.clone().add(&SnapshotItem::SectionEnd { partition: partition.0, count, digest }).unwrap();
-        assert!(tally.add(&SnapshotItem::SectionEnd { partition: partition.0, count, digest: digest ^ 1 }).is_err());
-        assert_eq!((0..DBS).fold(0, |all, db| all ^ loaded.digest(Db(db), self.clock_ms)), digest);
+        tally
+            .clone()
+            .add(&SnapshotItem::SectionEnd {
+                partition: partition.0,
+                count,
+                digest,
+            })
+            .unwrap();
+        assert!(
+            tally
+                .add(&SnapshotItem::SectionEnd {
+                    partition: partition.0,
+                    count,
+                    digest: digest ^ 1
+                })
+                .is_err()
+        );
+        assert_eq!(
+            (0..DBS).fold(0, |all, db| all ^ loaded.digest(Db(db), self.clock_ms)),
+            digest
+        );
         assert_eq!(frozen(&loaded, partition, self.clock_ms), self.expected);
         loaded.check();
     }
@@ -175,7 +256,8 @@ proptest! {
 
     #[test]
     fn snapshot_is_isolated_from_concurrent_changes(
-        before in prop::collection::vec(change(), 0..150), during in prop::collection::vec(change(), 0..300)
+        before in prop::collection::vec(change(), 0..150),
+        during in prop::collection::vec(change(), 0..300)
     ) {
         let (mut shard, mut now) = (shard(), START);
         shard.set_eviction(Eviction::AllKeysRandom, Lfu::default());
@@ -186,8 +268,18 @@ proptest! {
             }
         }
         let mut scan = CheckedScan::begin(&mut shard, partition, now);
-        let last = [(0, Change::Step { records: usize::MAX, bytes: usize::MAX })];
-        for (salt, (db, change)) in during.iter().chain(last.iter().cycle().take(20)).enumerate() {
+        let last = [(
+            0,
+            Change::Step {
+                records: usize::MAX,
+                bytes: usize::MAX,
+            },
+        )];
+        for (salt, (db, change)) in during
+            .iter()
+            .chain(last.iter().cycle().take(20))
+            .enumerate()
+        {
             let Change::Step { records, bytes } = *change else {
                 apply(&mut shard, Db(*db), change, salt + 1000, &mut now);
                 continue;
@@ -214,7 +306,14 @@ fn a_step_keeps_to_its_budget() {
     for index in 0..3000 {
         let bytes = format!("{{w}}{index}");
         let key = shard.key(bytes.as_bytes());
-        shard.put(Db(0), &key, Kind::String, &[b'v'; 100], Expiry::Never, START);
+        shard.put(
+            Db(0),
+            &key,
+            Kind::String,
+            &[b'v'; 100],
+            Expiry::Never,
+            START,
+        );
     }
     let partition = PartitionId::of(Slot::of(b"w"));
     for (records, bytes, steps) in [(64, 1 << 20, 30..60), (1_000_000, 4096, 60..90)] {
@@ -224,16 +323,24 @@ fn a_step_keeps_to_its_budget() {
             let before = out.len();
             let step = shard.snapshot_step(records, bytes, &mut out);
             taken += 1;
-            assert!(out.len() - before <= (2 * records * 130).min(bytes + 32 * 130), "{} bytes", out.len() - before);
+            assert!(
+                out.len() - before <= (2 * records * 130).min(bytes + 32 * 130),
+                "{} bytes",
+                out.len() - before
+            );
             if step != Step::More {
                 break step;
             }
         };
-        assert!(matches!(ended, Step::Done { count: 3000, .. }) && steps.contains(&taken), "{taken} steps: {ended:?}");
+        assert!(
+            matches!(ended, Step::Done { count: 3000, .. }) && steps.contains(&taken),
+            "{taken} steps: {ended:?}"
+        );
     }
 }
 
-/// A long record is emitted in slices. A write emits the rest of it at once, or all of it if it has not been started.
+/// A long record is emitted in slices. A write emits the rest of it at once, or all of it if it has
+/// not been started.
 #[test]
 fn long_records_are_emitted_in_slices() {
     let mut shard = shard();
@@ -242,20 +349,39 @@ fn long_records_are_emitted_in_slices() {
     for index in 0..4u8 {
         let bytes = format!("{{w}}{index}");
         let key = shard.key(bytes.as_bytes());
-        shard.put(Db(0), &key, Kind::String, &value(index), Expiry::At(Deadline(START + 1000)), START);
+        shard.put(
+            Db(0),
+            &key,
+            Kind::String,
+            &value(index),
+            Expiry::At(Deadline(START + 1000)),
+            START,
+        );
     }
     let mut scan = CheckedScan::begin(&mut shard, partition, START);
-    assert_eq!(shard.snapshot_step(100, SLICE_BYTES / 2, &mut scan.out), Step::More);
+    assert_eq!(
+        shard.snapshot_step(100, SLICE_BYTES / 2, &mut scan.out),
+        Step::More
+    );
     while scan.out.is_empty() {
-        assert_eq!(shard.snapshot_step(100, SLICE_BYTES / 2, &mut scan.out), Step::More);
+        assert_eq!(
+            shard.snapshot_step(100, SLICE_BYTES / 2, &mut scan.out),
+            Step::More
+        );
     }
     assert!(scan.out.len() < SLICE_BYTES + 100);
     for index in 0..4u8 {
         let bytes = format!("{{w}}{index}");
         let key = shard.key(bytes.as_bytes());
-        if index % 2 == 0 { shard.resize(Db(0), &key, 5, START).fill(9) } else { assert!(shard.delete(Db(0), &key, START)) }
+        if index % 2 == 0 {
+            shard.resize(Db(0), &key, 5, START).fill(9)
+        } else {
+            assert!(shard.delete(Db(0), &key, START))
+        }
     }
-    let Step::Done { count, digest } = shard.snapshot_step(100, usize::MAX, &mut scan.out) else { panic!("the scan should be done") };
+    let Step::Done { count, digest } = shard.snapshot_step(100, usize::MAX, &mut scan.out) else {
+        panic!("the scan should be done")
+    };
     scan.check(partition, count, digest);
 }
 
@@ -272,7 +398,9 @@ fn only_unscanned_databases_force_a_restart() {
     assert_eq!(shard.snapshot_step(1, 1, &mut scan.out), Step::More);
     shard.clear(Db(0));
     shard.clear(Db(1));
-    let Step::Done { count: 2, digest } = shard.snapshot_step(9, 1 << 20, &mut scan.out) else { panic!("expected both records") };
+    let Step::Done { count: 2, digest } = shard.snapshot_step(9, 1 << 20, &mut scan.out) else {
+        panic!("expected both records")
+    };
     scan.check(partition, 2, digest);
 
     // Swapping a scanned database with an unscanned one would emit its records twice.

@@ -1,10 +1,13 @@
-//! A reserved address range, allocated in 64 KiB pages. A shard has one arena for records and tables, and one for its timer wheel.
+//! A reserved address range, allocated in 64 KiB pages. A shard has one arena for records and
+//! tables, and one for its timer wheel.
 //!
-//! The range never moves, so a page's address is computed from its number. A limited number of freed pages stay resident; the rest are
-//! returned to the operating system immediately. Page 0 is never allocated, so that zero can mean "no handle".
+//! The range never moves, so a page's address is computed from its number. A limited number of
+//! freed pages stay resident; the rest are returned to the operating system immediately. Page 0 is
+//! never allocated, so that zero can mean "no handle".
 //!
-//! Releasing part of a huge page splits it into small pages, which would persist for the life of the process. When a huge-page-sized
-//! region (a `Step`) becomes empty, it is therefore released again as a whole, so that its next use gets a huge page.
+//! Releasing part of a huge page splits it into small pages, which would persist for the life of
+//! the process. When a huge-page-sized region (a `Step`) becomes empty, it is therefore released
+//! again as a whole, so that its next use gets a huge page.
 
 mod prefault;
 mod slab;
@@ -16,10 +19,12 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ptr::NonNull;
 
-/// The page size: large enough that little is wasted after the last slot, small enough that pages regularly become empty.
+/// The page size: large enough that little is wasted after the last slot, small enough that pages
+/// regularly become empty.
 pub(crate) const PAGE_BYTES: usize = 1 << 16;
 
-/// The minimum number of free pages kept resident, so that oscillating usage does not fault repeatedly.
+/// The minimum number of free pages kept resident, so that oscillating usage does not fault
+/// repeatedly.
 const WARM_PAGES_MIN: usize = 32;
 
 /// The kernel page size that backs an arena.
@@ -27,7 +32,8 @@ const WARM_PAGES_MIN: usize = 32;
 pub(crate) enum PageSize {
     /// 4 KiB, for sequential access or small arenas.
     Small,
-    /// 2 MiB, where available. Records are accessed randomly, and with small pages the page-table walk takes half of a lookup.
+    /// 2 MiB, where available. Records are accessed randomly, and with small pages the page-table
+    /// walk takes half of a lookup.
     Huge,
 }
 
@@ -36,11 +42,13 @@ pub(crate) struct Arena {
     base: NonNull<u8>,
     /// Capacity in pages.
     reserved: u32,
-    /// Number of accessible pages. Covers the whole range if the kernel allows it, and otherwise grows by one huge page at a time.
+    /// Number of accessible pages. Covers the whole range if the kernel allows it, and otherwise
+    /// grows by one huge page at a time.
     open: u32,
     /// First page that has never been allocated.
     fresh: u32,
-    /// Free, resident pages. Both free lists yield the lowest page first, which concentrates data in few huge pages.
+    /// Free, resident pages. Both free lists yield the lowest page first, which concentrates data
+    /// in few huge pages.
     warm: BinaryHeap<Reverse<u32>>,
     /// Free pages that were returned to the operating system.
     cold: BinaryHeap<Reverse<u32>>,
@@ -58,7 +66,8 @@ struct Step {
     is_split: bool,
 }
 
-// SAFETY: this value owns the range exclusively, and the range is not tied to the thread that reserved it.
+// SAFETY: this value owns the range exclusively, and the range is not tied to the thread that
+// reserved it.
 unsafe impl Send for Arena {}
 
 impl Arena {
@@ -69,16 +78,29 @@ impl Arena {
     pub(crate) fn reserve(pages_max: u32, size: PageSize) -> Arena {
         let mut pages = pages_max;
         loop {
-            // Making the range accessible step by step costs 0.25 ms per step on some machines, so it is the fallback.
+            // Making the range accessible step by step costs 0.25 ms per step on some machines, so
+            // it is the fallback.
             for opened in [true, false] {
                 if let Some(base) = sys::reserve(pages as usize * PAGE_BYTES, opened, size) {
                     let open = if opened { pages } else { 0 };
                     let prefaulter = Prefaulter::new(base.as_ptr(), pages);
                     let (warm, cold) = (BinaryHeap::new(), BinaryHeap::new());
-                    return Arena { base, reserved: pages, open, fresh: 1, warm, cold, steps: Vec::new(), prefaulter };
+                    return Arena {
+                        base,
+                        reserved: pages,
+                        open,
+                        fresh: 1,
+                        warm,
+                        cold,
+                        steps: Vec::new(),
+                        prefaulter,
+                    };
                 }
             }
-            assert!(pages > 1024, "cannot reserve 64 MiB of addresses for a shard; see `ulimit -v`");
+            assert!(
+                pages > 1024,
+                "cannot reserve 64 MiB of addresses for a shard; see `ulimit -v`"
+            );
             pages /= 2;
         }
     }
@@ -101,7 +123,11 @@ impl Arena {
 
     /// Allocates a page with arbitrary contents, or returns `None` if the range is exhausted.
     pub(crate) fn take(&mut self) -> Option<u32> {
-        let reused = self.warm.pop().or_else(|| self.cold.pop()).map(|Reverse(page)| page);
+        let reused = self
+            .warm
+            .pop()
+            .or_else(|| self.cold.pop())
+            .map(|Reverse(page)| page);
         let page = reused.or_else(|| self.take_fresh())?;
         let step = (page / STEP_PAGES) as usize;
         if step == self.steps.len() {
@@ -118,8 +144,14 @@ impl Arena {
         }
         if self.fresh >= self.open {
             let pages = STEP_PAGES.min(self.reserved - self.open);
-            // SAFETY: `open..open + pages` lies within the reserved range, because `open < reserved`.
-            let opened = unsafe { sys::open(self.base().add(self.open as usize * PAGE_BYTES), pages as usize * PAGE_BYTES) };
+            // SAFETY: `open..open + pages` lies within the reserved range, because
+            // `open < reserved`.
+            let opened = unsafe {
+                sys::open(
+                    self.base().add(self.open as usize * PAGE_BYTES),
+                    pages as usize * PAGE_BYTES,
+                )
+            };
             if !opened {
                 return None;
             }
@@ -146,18 +178,21 @@ impl Arena {
         self.release_region_if_empty(step);
     }
 
-    /// Returns a bounded number of warm pages to the operating system. Returns the free page that [`Arena::take`] yields next, which
-    /// is the lowest once no warm page is left.
+    /// Returns a bounded number of warm pages to the operating system. Returns the free page that
+    /// [`Arena::take`] yields next, which is the lowest once no warm page is left.
     pub(crate) fn release_warm(&mut self) -> Option<u32> {
         for _ in 0..WARM_PAGES_MIN {
-            let Some(Reverse(page)) = self.warm.pop() else { break };
+            let Some(Reverse(page)) = self.warm.pop() else {
+                break;
+            };
             self.discard(page);
             self.release_region_if_empty(page / STEP_PAGES);
         }
         self.warm.peek().or(self.cold.peek()).map(|page| page.0)
     }
 
-    /// A page number below which all pages in use would fit, if they now span an eighth more huge pages than that.
+    /// A page number below which all pages in use would fit, if they now span an eighth more huge
+    /// pages than that.
     pub(crate) fn compaction_frontier(&self) -> Option<u32> {
         let needed = self.pages_used().div_ceil(STEP_PAGES as usize) + 1;
         let spanned = self.steps.iter().filter(|step| step.used > 0).count();
@@ -178,11 +213,13 @@ impl Arena {
         }
     }
 
-    /// Releases a fully empty huge-page region as a whole. Since Linux 6.14 this also frees its small-page table, which would otherwise
-    /// prevent a huge page. Takes about 2 us per 32 emptied pages.
+    /// Releases a fully empty huge-page region as a whole. Since Linux 6.14 this also frees its
+    /// small-page table, which would otherwise prevent a huge page. Takes about 2 us per 32 emptied
+    /// pages.
     fn release_region(&mut self, step: u32) {
         let start = (step * STEP_PAGES) as usize * PAGE_BYTES;
-        // SAFETY: every page of the region has been allocated before and is now free, so nothing refers to its bytes or prefaults them.
+        // SAFETY: every page of the region has been allocated before and is now free, so nothing
+        // refers to its bytes or prefaults them.
         unsafe { sys::discard(self.base().add(start), STEP_PAGES as usize * PAGE_BYTES) };
         let cold = &mut self.cold;
         self.warm.retain(|page| {
@@ -200,8 +237,9 @@ impl Arena {
         self.fresh as usize - 1 - self.warm.len() - self.cold.len()
     }
 
-    /// Whether less than a sixteenth of the range, or 64 MiB, is free. Nothing may grow then, regardless of the budget. The remainder is
-    /// reserved for the running command, table splits and slots of other sizes.
+    /// Whether less than a sixteenth of the range, or 64 MiB, is free. Nothing may grow then,
+    /// regardless of the budget. The remainder is reserved for the running command, table splits
+    /// and slots of other sizes.
     #[inline]
     pub(crate) fn is_almost_full(&self) -> bool {
         const PAGES_SPARE: usize = 1024;
@@ -218,13 +256,15 @@ impl Arena {
 impl Drop for Arena {
     fn drop(&mut self) {
         self.prefaulter.end();
-        // SAFETY: the range was reserved with this length, and nothing borrowed from it can outlive its owner.
+        // SAFETY: the range was reserved with this length, and nothing borrowed from it can outlive
+        // its owner.
         unsafe { sys::release(self.base, self.reserved as usize * PAGE_BYTES) }
     }
 }
 
-/// Prefaults part of a range without changing its bytes, so other threads may use it meanwhile. Returns whether the kernel supports this
-/// (Linux 5.14). Running out of memory is not reported; it surfaces on the first write.
+/// Prefaults part of a range without changing its bytes, so other threads may use it meanwhile.
+/// Returns whether the kernel supports this (Linux 5.14). Running out of memory is not reported; it
+/// surfaces on the first write.
 pub(super) fn populate(start: *mut u8, bytes: usize) -> bool {
     sys::populate(start, bytes)
 }
@@ -237,11 +277,15 @@ mod sys {
 
     const ALIGN_BYTES: usize = 2 << 20;
 
-    /// Reserves addresses aligned to a huge page. Memory is allocated on first touch. Under strict overcommit accounting, only a range that
-    /// is not `opened` can be reserved.
+    /// Reserves addresses aligned to a huge page. Memory is allocated on first touch. Under strict
+    /// overcommit accounting, only a range that is not `opened` can be reserved.
     pub(super) fn reserve(bytes: usize, opened: bool, size: PageSize) -> Option<NonNull<u8>> {
         let whole = bytes + ALIGN_BYTES;
-        let protection = if opened { libc::PROT_READ | libc::PROT_WRITE } else { libc::PROT_NONE };
+        let protection = if opened {
+            libc::PROT_READ | libc::PROT_WRITE
+        } else {
+            libc::PROT_NONE
+        };
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
         // SAFETY: a new anonymous mapping at a kernel-chosen address overlaps no existing memory.
         let start = unsafe { libc::mmap(std::ptr::null_mut(), whole, protection, flags, -1, 0) };
@@ -251,10 +295,15 @@ mod sys {
         let start = start.cast::<u8>();
         let before = start.align_offset(ALIGN_BYTES);
         let after = ALIGN_BYTES - before;
-        // SAFETY: both unmapped pieces lie in the new mapping, outside the aligned part, and nothing refers to them. The advice covers only
-        // the aligned part and changes no byte; if it fails, small pages are used.
+        // SAFETY: both unmapped pieces lie in the new mapping, outside the aligned part, and
+        // nothing refers to them. The advice covers only the aligned part and changes no byte; if
+        // it fails, small pages are used.
         unsafe {
-            let advice = if size == PageSize::Huge { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
+            let advice = if size == PageSize::Huge {
+                libc::MADV_HUGEPAGE
+            } else {
+                libc::MADV_NOHUGEPAGE
+            };
             libc::madvise(start.add(before).cast(), bytes, advice);
             if before > 0 {
                 libc::munmap(start.cast(), before);
@@ -271,13 +320,15 @@ mod sys {
     /// # Safety
     /// The part lies within one reserved range.
     pub(super) unsafe fn open(start: *mut u8, bytes: usize) -> bool {
-        // SAFETY: guaranteed by the caller; changing the protection of an unused part affects nothing else.
+        // SAFETY: guaranteed by the caller; changing the protection of an unused part affects
+        // nothing else.
         unsafe { libc::mprotect(start.cast(), bytes, libc::PROT_READ | libc::PROT_WRITE) == 0 }
     }
 
     /// See [`super::populate`].
     pub(super) fn populate(start: *mut u8, bytes: usize) -> bool {
-        // SAFETY: this advice changes no readable byte, and fails if the part is unmapped or inaccessible.
+        // SAFETY: this advice changes no readable byte, and fails if the part is unmapped or
+        // inaccessible.
         let result = unsafe { libc::madvise(start.cast(), bytes, libc::MADV_POPULATE_WRITE) };
         result == 0 || std::io::Error::last_os_error().raw_os_error() != Some(libc::EINVAL)
     }
@@ -345,9 +396,15 @@ mod tests {
     fn used_pages_survive_release_of_neighbours() {
         let (mut arena, mut rng) = (Arena::reserve(1 << 10, PageSize::Huge), Rng::new(1));
         let mut taken: Vec<u32> = Vec::new();
-        let word = |arena: &Arena, page: u32| arena.base().wrapping_add(page as usize * PAGE_BYTES).cast::<u32>();
+        let word = |arena: &Arena, page: u32| {
+            arena
+                .base()
+                .wrapping_add(page as usize * PAGE_BYTES)
+                .cast::<u32>()
+        };
         for round in 0..40 {
-            // Alternate between full and almost empty, so that whole regions are released repeatedly.
+            // Alternate between full and almost empty, so that whole regions are released
+            // repeatedly.
             let wanted = if round % 2 == 0 { 300 } else { rng.below(5) };
             while taken.len() < wanted {
                 let page = arena.take().expect("the arena is not full");
@@ -359,12 +416,27 @@ mod tests {
                 arena.free(taken.swap_remove(rng.below(taken.len())));
             }
             // SAFETY: as above.
-            assert!(taken.iter().all(|page| unsafe { word(&arena, *page).read() } == *page), "a page in use was released or reallocated");
+            assert!(
+                taken
+                    .iter()
+                    .all(|page| unsafe { word(&arena, *page).read() } == *page),
+                "a page in use was released or reallocated"
+            );
             assert_eq!(arena.pages_used(), taken.len());
-            assert_eq!(arena.steps.iter().map(|step| step.used as usize).sum::<usize>(), taken.len());
+            assert_eq!(
+                arena
+                    .steps
+                    .iter()
+                    .map(|step| step.used as usize)
+                    .sum::<usize>(),
+                taken.len()
+            );
         }
         taken.drain(..).for_each(|page| arena.free(page));
-        assert!(arena.steps.iter().rev().skip(1).all(|step| !step.is_split), "an empty region is not split");
+        assert!(
+            arena.steps.iter().rev().skip(1).all(|step| !step.is_split),
+            "an empty region is not split"
+        );
     }
 
     #[test]
@@ -375,7 +447,10 @@ mod tests {
             taken.push(arena.take().expect("not full yet"));
         }
         assert!(taken.len() > 1800, "{}", taken.len());
-        assert!((0..100).all(|_| arena.take().is_some()), "the reserve serves the running command");
+        assert!(
+            (0..100).all(|_| arena.take().is_some()),
+            "the reserve serves the running command"
+        );
         taken.drain(..200).for_each(|page| arena.free(page));
         assert!(!arena.is_almost_full(), "freed pages count as available");
     }

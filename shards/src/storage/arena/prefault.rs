@@ -1,9 +1,11 @@
 //! Prefaults arena memory so that inserts do not wait for page faults.
 //!
-//! The first touch of a huge page takes 0.1 ms on bare metal, and 10 ms or more on a virtual machine whose host must allocate it.
-//! Another thread therefore faults in the next huge pages while the shard fills the current one.
+//! The first touch of a huge page takes 0.1 ms on bare metal, and 10 ms or more on a virtual
+//! machine whose host must allocate it. Another thread therefore faults in the next huge pages
+//! while the shard fills the current one.
 //!
-//! The shard never waits for that thread. Memory that is not ready is faulted in by the first write.
+//! The shard never waits for that thread. Memory that is not ready is faulted in by the first
+//! write.
 
 use super::PAGE_BYTES;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -15,8 +17,9 @@ const STEP_BYTES: usize = 2 << 20;
 /// Arena pages per step.
 pub(super) const STEP_PAGES: u32 = (STEP_BYTES / PAGE_BYTES) as u32;
 
-/// Steps kept prefaulted, which is 4 MiB of unused resident memory per shard. A million 100-byte inserts per second use a step in 20 ms, so
-/// one step covers a host that needs 20 ms per page, and the second is a margin.
+/// Steps kept prefaulted, which is 4 MiB of unused resident memory per shard. A million 100-byte
+/// inserts per second use a step in 20 ms, so one step covers a host that needs 20 ms per page, and
+/// the second is a margin.
 const STEPS_AHEAD: u32 = 2;
 
 /// A handle for prefaulting the unused part of one arena. Clones share the same state.
@@ -24,7 +27,8 @@ const STEPS_AHEAD: u32 = 2;
 pub struct Prefaulter(Arc<Shared>);
 
 struct Shared {
-    /// Base address, or zero once unmapped. Locked during prefaulting so that the range is not unmapped meanwhile.
+    /// Base address, or zero once unmapped. Locked during prefaulting so that the range is not
+    /// unmapped meanwhile.
     base: Mutex<usize>,
     /// Size of the range in huge pages.
     steps: u32,
@@ -50,14 +54,15 @@ impl Prefaulter {
         }))
     }
 
-    /// Sets the callback that the shard invokes each time it starts another 2 MiB, and when it is dropped. Only the first call has an
-    /// effect.
+    /// Sets the callback that the shard invokes each time it starts another 2 MiB, and when it is
+    /// dropped. Only the first call has an effect.
     pub fn on_need(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.wake.set(Box::new(wake));
     }
 
-    /// Prefaults one huge page if needed, and returns whether it did. Two are kept ready, or none for a shard that has never held a record.
-    /// May block while the kernel allocates and zeroes 2 MiB. Call it from one thread at a time.
+    /// Prefaults one huge page if needed, and returns whether it did. Two are kept ready, or none
+    /// for a shard that has never held a record. May block while the kernel allocates and zeroes 2
+    /// MiB. Call it from one thread at a time.
     pub fn prepare_next(&self) -> bool {
         let shared = &self.0;
         let begun = shared.begun.load(Ordering::Acquire);
@@ -70,7 +75,8 @@ impl Prefaulter {
         if *base == 0 {
             return false;
         }
-        let start = std::ptr::with_exposed_provenance_mut::<u8>(*base + ready as usize * STEP_BYTES);
+        let start =
+            std::ptr::with_exposed_provenance_mut::<u8>(*base + ready as usize * STEP_BYTES);
         if !super::populate(start, STEP_BYTES) {
             shared.over.store(true, Ordering::Release);
         }
@@ -78,7 +84,8 @@ impl Prefaulter {
         true
     }
 
-    /// Whether prefaulting has ended for good, because the shard was dropped or the kernel does not support it.
+    /// Whether prefaulting has ended for good, because the shard was dropped or the kernel does not
+    /// support it.
     pub fn is_over(&self) -> bool {
         self.0.over.load(Ordering::Acquire)
     }
@@ -120,7 +127,9 @@ mod tests {
         assert_eq!(ready(), 0, "a shard without records gets nothing");
         arena.take().expect("an empty range");
         assert_eq!(ready(), 1 + STEPS_AHEAD);
-        let pages: Vec<u32> = (0..STEP_PAGES * 2).map(|_| arena.take().expect("not full")).collect();
+        let pages: Vec<u32> = (0..STEP_PAGES * 2)
+            .map(|_| arena.take().expect("not full"))
+            .collect();
         assert_eq!(ready(), 3 + STEPS_AHEAD);
         for page in pages {
             // SAFETY: the page was just allocated, and this test is its only owner.
@@ -128,7 +137,10 @@ mod tests {
             assert_eq!(first, 0);
         }
         while arena.take().is_some() {}
-        assert!(!prefaulter.prepare_next(), "nothing is prefaulted past the end of the range");
+        assert!(
+            !prefaulter.prepare_next(),
+            "nothing is prefaulted past the end of the range"
+        );
     }
 
     #[test]

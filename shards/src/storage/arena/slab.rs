@@ -40,7 +40,12 @@ struct Page {
 const NONE: u32 = u32::MAX;
 
 /// The metadata of an empty or unowned page.
-const VACANT: Page = Page { free: NONE, fresh: 0, used: 0, open_at: NONE };
+const VACANT: Page = Page {
+    free: NONE,
+    fresh: 0,
+    used: 0,
+    open_at: NONE,
+};
 
 impl<T: Unit> Slab<T> {
     /// Units in one page.
@@ -49,10 +54,18 @@ impl<T: Unit> Slab<T> {
         (PAGE_BYTES / size_of::<T>()) as u32
     };
 
-    /// An empty slab with address space for `pages_max` pages. Uses no memory until the first allocation.
+    /// An empty slab with address space for `pages_max` pages. Uses no memory until the first
+    /// allocation.
     pub(crate) fn new(pages_max: u32, size: PageSize) -> Slab<T> {
         let arena = Arena::reserve(pages_max, size);
-        Slab { arena, pages: Vec::new(), open: Vec::new(), pages_used: 0, units_used: 0, units: std::marker::PhantomData }
+        Slab {
+            arena,
+            pages: Vec::new(),
+            open: Vec::new(),
+            pages_used: 0,
+            units_used: 0,
+            units: std::marker::PhantomData,
+        }
     }
 
     /// Allocates a blank unit.
@@ -65,19 +78,33 @@ impl<T: Unit> Slab<T> {
             None => self.open_page(),
         };
         let page = self.pages[number as usize];
-        let index = number * Self::PAGE_UNITS + if page.free == NONE { page.fresh } else { page.free };
+        let index = number * Self::PAGE_UNITS
+            + if page.free == NONE {
+                page.fresh
+            } else {
+                page.free
+            };
         let page = if page.free == NONE {
-            Page { fresh: page.fresh + 1, used: page.used + 1, ..page }
+            Page {
+                fresh: page.fresh + 1,
+                used: page.used + 1,
+                ..page
+            }
         } else {
-            Page { free: self.get(index).link(), used: page.used + 1, ..page }
+            Page {
+                free: self.get(index).link(),
+                used: page.used + 1,
+                ..page
+            }
         };
         self.pages[number as usize] = page;
         self.units_used += 1;
         if page.free == NONE && page.fresh == Self::PAGE_UNITS {
             self.leave_open(number);
         }
-        // SAFETY: the page came from the arena and is writable. The unit lies within it and is aligned, because pages are more strictly
-        // aligned than units and hold a whole number of them. `&mut self` rules out readers.
+        // SAFETY: the page came from the arena and is writable. The unit lies within it and is
+        // aligned, because pages are more strictly aligned than units and hold a whole number of
+        // them. `&mut self` rules out readers.
         unsafe { self.address(index).write(T::BLANK) };
         index
     }
@@ -85,7 +112,12 @@ impl<T: Unit> Slab<T> {
     /// Frees a unit from [`Slab::take`].
     pub(crate) fn free(&mut self, index: u32) {
         let (number, within) = (index / Self::PAGE_UNITS, index % Self::PAGE_UNITS);
-        let Page { free, used, open_at, .. } = self.pages[number as usize];
+        let Page {
+            free,
+            used,
+            open_at,
+            ..
+        } = self.pages[number as usize];
         let unit = self.get_mut(index);
         *unit = T::BLANK;
         unit.set_link(free);
@@ -95,7 +127,8 @@ impl<T: Unit> Slab<T> {
         if open_at == NONE {
             self.enter_open(number);
         }
-        // Keep the last open page, so that oscillating usage does not free and allocate it repeatedly.
+        // Keep the last open page, so that oscillating usage does not free and allocate it
+        // repeatedly.
         if used == 1 && self.open.len() > 1 {
             self.leave_open(number);
             self.pages[number as usize] = VACANT;
@@ -123,7 +156,9 @@ impl<T: Unit> Slab<T> {
 
     /// Whether [`Slab::get`] accepts this index.
     pub(crate) fn has(&self, index: u32) -> bool {
-        self.pages.get((index / Self::PAGE_UNITS) as usize).is_some_and(|page| index % Self::PAGE_UNITS < page.fresh)
+        self.pages
+            .get((index / Self::PAGE_UNITS) as usize)
+            .is_some_and(|page| index % Self::PAGE_UNITS < page.fresh)
     }
 
     /// An exclusive upper bound on unit indexes.
@@ -143,7 +178,10 @@ impl<T: Unit> Slab<T> {
 
     #[inline]
     fn unit(&self, index: u32) -> *mut T {
-        assert!(index % Self::PAGE_UNITS < self.pages[(index / Self::PAGE_UNITS) as usize].fresh, "the unit was never allocated");
+        assert!(
+            index % Self::PAGE_UNITS < self.pages[(index / Self::PAGE_UNITS) as usize].fresh,
+            "the unit was never allocated"
+        );
         self.address(index)
     }
 
@@ -154,7 +192,10 @@ impl<T: Unit> Slab<T> {
     }
 
     fn open_page(&mut self) -> u32 {
-        let number = self.arena.take().expect("the slab's range of addresses is used up");
+        let number = self
+            .arena
+            .take()
+            .expect("the slab's range of addresses is used up");
         if self.pages.len() <= number as usize {
             self.pages.resize(number as usize + 1, VACANT);
         }
@@ -190,7 +231,11 @@ mod tests {
     }
 
     impl Unit for Numbered {
-        const BLANK: Numbered = Numbered { link: 0, number: 0, filling: [0; 1022] };
+        const BLANK: Numbered = Numbered {
+            link: 0,
+            number: 0,
+            filling: [0; 1022],
+        };
 
         fn link(&self) -> u32 {
             self.link
@@ -221,7 +266,10 @@ mod tests {
             assert_eq!(slab.bytes_used(), held.len() * size_of::<Numbered>());
             assert!(slab.pages_used >= pages_min && slab.arena.pages_used() == slab.pages_used);
         }
-        assert!(held.iter().all(|(index, number)| slab.has(*index) && slab.get(*index).number == *number));
+        assert!(
+            held.iter()
+                .all(|(index, number)| slab.has(*index) && slab.get(*index).number == *number)
+        );
         held.into_iter().for_each(|(index, _)| slab.free(index));
         assert_eq!(slab.pages_used, 1, "the last page stays");
         assert_eq!(slab.open.len(), 1);

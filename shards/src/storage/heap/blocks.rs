@@ -1,7 +1,8 @@
 //! A best-fit allocator of cache-line-aligned blocks for hash table segments.
 //!
-//! All block sizes share pages. Each page has a bitmap of allocated lines, and pages are listed by their longest free run. Space freed
-//! by one segment can thus be reused for another size; separate size classes would waste a quarter of the memory.
+//! All block sizes share pages. Each page has a bitmap of allocated lines, and pages are listed by
+//! their longest free run. Space freed by one segment can thus be reused for another size; separate
+//! size classes would waste a quarter of the memory.
 
 use crate::storage::arena::{Arena, PAGE_BYTES};
 
@@ -55,8 +56,8 @@ impl Blocks {
         }
     }
 
-    /// Allocates `lines` cache lines, at most [`BLOCK_LINES_MAX`]. Returns the arena page and the first line in it, or `None` if the arena
-    /// is exhausted.
+    /// Allocates `lines` cache lines, at most [`BLOCK_LINES_MAX`]. Returns the arena page and the
+    /// first line in it, or `None` if the arena is exhausted.
     pub(super) fn take(&mut self, arena: &mut Arena, lines: usize) -> Option<(u32, usize)> {
         debug_assert!((1..=BLOCK_LINES_MAX).contains(&lines));
         let index = match self.by_run[lines..].iter().find(|first| **first != NONE) {
@@ -66,14 +67,29 @@ impl Blocks {
         Some(self.take_in(index, lines))
     }
 
-    /// Like [`Blocks::take`], for a block of page `source` that should move: beyond the frontier or, without one, in a sparse page.
-    pub(super) fn take_replacement(&mut self, arena: &mut Arena, source: u32, lines: usize, frontier: Option<u32>) -> Option<(u32, usize)> {
+    /// Like [`Blocks::take`], for a block of page `source` that should move: beyond the frontier
+    /// or, without one, in a sparse page.
+    pub(super) fn take_replacement(
+        &mut self,
+        arena: &mut Arena,
+        source: u32,
+        lines: usize,
+        frontier: Option<u32>,
+    ) -> Option<(u32, usize)> {
         let index = self.index_of[source as usize];
-        let taken: u32 = self.pages[index as usize].taken.iter().map(|word| word.count_ones()).sum();
-        if frontier.map_or(taken >= DENSE_LINES || index == self.target, |frontier| source < frontier) {
+        let taken: u32 = self.pages[index as usize]
+            .taken
+            .iter()
+            .map(|word| word.count_ones())
+            .sum();
+        if frontier.map_or(taken >= DENSE_LINES || index == self.target, |frontier| {
+            source < frontier
+        }) {
             return None;
         }
-        let is_usable = |target: &BlockPage| target.longest as usize >= lines && target.page < frontier.unwrap_or(NONE);
+        let is_usable = |target: &BlockPage| {
+            target.longest as usize >= lines && target.page < frontier.unwrap_or(NONE)
+        };
         if !self.pages.get(self.target as usize).is_some_and(is_usable) {
             if let Some(frontier) = frontier {
                 arena.release_warm().filter(|lowest| *lowest < frontier)?;
@@ -117,17 +133,28 @@ impl Blocks {
 
     /// The size of the page metadata.
     pub(super) fn bytes(&self) -> usize {
-        self.pages.capacity() * size_of::<BlockPage>() + (self.vacant.capacity() + self.index_of.capacity()) * size_of::<u32>()
+        self.pages.capacity() * size_of::<BlockPage>()
+            + (self.vacant.capacity() + self.index_of.capacity()) * size_of::<u32>()
     }
 
     /// The number of allocated lines.
     pub(super) fn lines_taken(&self) -> usize {
-        self.pages.iter().flat_map(|page| page.taken).map(|word| word.count_ones() as usize).sum()
+        self.pages
+            .iter()
+            .flat_map(|page| page.taken)
+            .map(|word| word.count_ones() as usize)
+            .sum()
     }
 
     fn open_page(&mut self, arena: &mut Arena) -> Option<u32> {
         let page = arena.take()?;
-        let blank = BlockPage { taken: [0; WORDS], page, longest: 0, previous: NONE, next: NONE };
+        let blank = BlockPage {
+            taken: [0; WORDS],
+            page,
+            longest: 0,
+            previous: NONE,
+            next: NONE,
+        };
         let index = match self.vacant.pop() {
             Some(index) => {
                 self.pages[index as usize] = blank;
@@ -159,7 +186,12 @@ impl Blocks {
     }
 
     fn unlink(&mut self, index: u32) {
-        let BlockPage { longest, previous, next, .. } = self.pages[index as usize];
+        let BlockPage {
+            longest,
+            previous,
+            next,
+            ..
+        } = self.pages[index as usize];
         if next != NONE {
             self.pages[next as usize].previous = previous;
         }
@@ -185,11 +217,16 @@ fn runs(taken: &[u64; WORDS], mut visit: impl FnMut(usize, usize)) {
     }
 }
 
-/// The distance from line `from` to the next allocated line, or free line if `to_taken` is false, or else to the end of the page.
+/// The distance from line `from` to the next allocated line, or free line if `to_taken` is false,
+/// or else to the end of the page.
 fn distance(taken: &[u64; WORDS], from: usize, to_taken: bool) -> usize {
     let mut at = from;
     while at < PAGE_LINES {
-        let word = if to_taken { taken[at / 64] } else { !taken[at / 64] };
+        let word = if to_taken {
+            taken[at / 64]
+        } else {
+            !taken[at / 64]
+        };
         let ahead = (word >> (at % 64)).trailing_zeros() as usize;
         if ahead < 64 {
             return at + ahead - from;
@@ -233,7 +270,11 @@ mod tests {
 
     #[test]
     fn blocks_never_overlap_and_pages_are_freed() {
-        let (mut arena, mut blocks, mut rng) = (Arena::reserve(1 << 14, PageSize::Huge), Blocks::new(), Rng::new(3));
+        let (mut arena, mut blocks, mut rng) = (
+            Arena::reserve(1 << 14, PageSize::Huge),
+            Blocks::new(),
+            Rng::new(3),
+        );
         let mut live: BTreeMap<(u32, usize), usize> = BTreeMap::new();
         let (mut lines_live, mut holes_worst) = (0, 0.0f64);
         for step in 0..40_000 {
@@ -242,9 +283,15 @@ mod tests {
                 let place = blocks.take(&mut arena, lines).unwrap();
                 let end = place.1 + lines;
                 assert!(end <= PAGE_LINES);
-                let before = live.range(..=place).next_back().filter(|((page, _), _)| *page == place.0);
+                let before = live
+                    .range(..=place)
+                    .next_back()
+                    .filter(|((page, _), _)| *page == place.0);
                 assert!(before.is_none_or(|((_, start), lines)| start + lines <= place.1));
-                let after = live.range(place..).next().filter(|((page, _), _)| *page == place.0);
+                let after = live
+                    .range(place..)
+                    .next()
+                    .filter(|((page, _), _)| *page == place.0);
                 assert!(after.is_none_or(|((_, start), _)| *start >= end));
                 live.insert(place, lines);
                 lines_live += lines;
@@ -255,7 +302,8 @@ mod tests {
                 lines_live -= lines;
             }
             if step > 10_000 {
-                holes_worst = holes_worst.max(1.0 - lines_live as f64 / (blocks.page_count() * PAGE_LINES) as f64);
+                holes_worst = holes_worst
+                    .max(1.0 - lines_live as f64 / (blocks.page_count() * PAGE_LINES) as f64);
             }
         }
         assert_eq!(blocks.lines_taken(), lines_live);

@@ -1,14 +1,15 @@
 //! Size classes: the slot sizes (strides) of record pages.
 //!
-//! Records need no alignment, so a stride can be any size. Classes are exact up to 192 bytes, then grow by at most 1/16, with sizes
-//! chosen to fill a page.
+//! Records need no alignment, so a stride can be any size. Classes are exact up to 192 bytes, then
+//! grow by at most 1/16, with sizes chosen to fill a page.
 
 use crate::storage::arena::PAGE_BYTES;
 
 /// The longest record that is stored in a page. Longer ones are allocated separately.
 pub(crate) const RECORD_BYTES_MAX: usize = 2048;
 
-/// A free slot must hold the next one's index. 16 bytes also keeps the slots per page within what a handle can address.
+/// A free slot must hold the next one's index. 16 bytes also keeps the slots per page within what a
+/// handle can address.
 pub(crate) const RECORD_BYTES_MIN: usize = 16;
 
 /// Up to this length, every length has its own stride.
@@ -44,7 +45,11 @@ pub(crate) fn record_class(bytes: usize) -> u8 {
         return bytes.saturating_sub(RECORD_BYTES_MIN) as u8;
     }
     let class = STEPS[(bytes - EXACT_BYTES_MAX - 1) / 8];
-    if usize::from(STRIDES[usize::from(class)]) >= bytes { class } else { class + 1 }
+    if usize::from(STRIDES[usize::from(class)]) >= bytes {
+        class
+    } else {
+        class + 1
+    }
 }
 
 /// Slots in a page of this class.
@@ -67,7 +72,11 @@ const fn stride_after(stride: usize) -> usize {
     let limit = stride + stride / 16;
     let slots = PAGE_BYTES.div_ceil(limit);
     let next = PAGE_BYTES / slots;
-    if next > RECORD_BYTES_MAX { RECORD_BYTES_MAX } else { next }
+    if next > RECORD_BYTES_MAX {
+        RECORD_BYTES_MAX
+    } else {
+        next
+    }
 }
 
 const fn count_steps() -> usize {
@@ -101,7 +110,8 @@ const fn steps() -> [u8; (RECORD_BYTES_MAX - EXACT_BYTES_MAX) / 8] {
     let mut steps = [0; (RECORD_BYTES_MAX - EXACT_BYTES_MAX) / 8];
     let (mut index, mut class) = (0, EXACT_COUNT);
     while index < steps.len() {
-        // Use the shortest length for this index. Strides are at least 8 apart, so the longest needs at most the next class.
+        // Use the shortest length for this index. Strides are at least 8 apart, so the longest
+        // needs at most the next class.
         while (strides[class] as usize) < EXACT_BYTES_MAX + 1 + index * 8 {
             class += 1;
         }
@@ -120,10 +130,22 @@ mod tests {
         for bytes in 0..=RECORD_BYTES_MAX {
             let class = usize::from(record_class(bytes));
             let stride = usize::from(STRIDES[class]);
-            assert!(class < RECORD_COUNT && stride >= bytes, "{bytes} in {stride}");
-            assert!(class == 0 || usize::from(STRIDES[class - 1]) < bytes, "{bytes} in {stride}: a smaller one would do");
-            assert!(bytes < RECORD_BYTES_MIN || stride - bytes <= bytes / 16, "{bytes} in {stride} wastes more than a sixteenth");
-            assert!(PAGE_BYTES % stride < PAGE_BYTES / 50, "{stride} leaves a tail");
+            assert!(
+                class < RECORD_COUNT && stride >= bytes,
+                "{bytes} in {stride}"
+            );
+            assert!(
+                class == 0 || usize::from(STRIDES[class - 1]) < bytes,
+                "{bytes} in {stride}: a smaller one would do"
+            );
+            assert!(
+                bytes < RECORD_BYTES_MIN || stride - bytes <= bytes / 16,
+                "{bytes} in {stride} wastes more than a sixteenth"
+            );
+            assert!(
+                PAGE_BYTES % stride < PAGE_BYTES / 50,
+                "{stride} leaves a tail"
+            );
         }
     }
 }

@@ -1,11 +1,12 @@
 //! The allocator for records and buckets: pages of equal-sized slots, addressed by 32-bit handles.
 //!
-//! A handle encodes a page and a slot. It is half the size of a pointer, and records carry no allocator header. A record too large for
-//! a slot gets a separate allocation, referenced by a small descriptor. The heap never interprets records and moves them only in
-//! [`Heap::relocate`], but it reuses the bytes of free slots.
+//! A handle encodes a page and a slot. It is half the size of a pointer, and records carry no
+//! allocator header. A record too large for a slot gets a separate allocation, referenced by a
+//! small descriptor. The heap never interprets records and moves them only in [`Heap::relocate`],
+//! but it reuses the bytes of free slots.
 //!
-//! A handle is valid from [`Heap::take`] until [`Heap::free`]. Buckets and the timer wheel must drop their copies by then. Only debug
-//! builds check this.
+//! A handle is valid from [`Heap::take`] until [`Heap::free`]. Buckets and the timer wheel must
+//! drop their copies by then. Only debug builds check this.
 
 mod blocks;
 mod class;
@@ -117,10 +118,12 @@ struct Page {
 const NONE: u32 = u32::MAX;
 const SLOT_NONE: u16 = u16::MAX;
 
-const RANGE_USED_UP: &str = "the shard's range of addresses is used up: 32 GiB of small records and tables";
+const RANGE_USED_UP: &str =
+    "the shard's range of addresses is used up: 32 GiB of small records and tables";
 
 impl Heap {
-    /// An empty heap with address space for 32 GiB of small records. Uses no memory until the first allocation.
+    /// An empty heap with address space for 32 GiB of small records. Uses no memory until the first
+    /// allocation.
     pub(crate) fn new() -> Heap {
         Heap {
             arena: Arena::reserve(PAGES_MAX, PageSize::Huge),
@@ -146,7 +149,8 @@ impl Heap {
     /// Allocates space for a record of `bytes`, with arbitrary contents.
     ///
     /// # Panics
-    /// If the address range is exhausted. Aborts if the machine is out of memory. Limits are enforced before this call.
+    /// If the address range is exhausted. Aborts if the machine is out of memory. Limits are
+    /// enforced before this call.
     pub(crate) fn take(&mut self, bytes: usize) -> Handle {
         if bytes <= RECORD_BYTES_MAX {
             let class = record_class(bytes);
@@ -156,12 +160,19 @@ impl Heap {
         self.take_large(large_capacity(bytes))
     }
 
-    /// Like [`Heap::take`], but [`Heap::bytes_of`] returns `memory` if a record of `bytes` can have that much.
+    /// Like [`Heap::take`], but [`Heap::bytes_of`] returns `memory` if a record of `bytes` can have
+    /// that much.
     pub(crate) fn take_sized(&mut self, bytes: usize, memory: usize) -> Handle {
         if bytes > RECORD_BYTES_MAX && memory >= bytes + DESCRIPTOR_BYTES {
             return self.take_large(memory - DESCRIPTOR_BYTES);
         }
-        self.take(if (bytes..=RECORD_BYTES_MAX).contains(&memory) && Heap::bytes_for(memory) == memory { memory } else { bytes })
+        self.take(
+            if (bytes..=RECORD_BYTES_MAX).contains(&memory) && Heap::bytes_for(memory) == memory {
+                memory
+            } else {
+                bytes
+            },
+        )
     }
 
     #[inline]
@@ -169,7 +180,14 @@ impl Heap {
         let body = allocate_body(capacity);
         let slot = self.take_slot(CLASS_DESCRIPTOR);
         let handle = Handle(slot.0 | LARGE);
-        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32, is_shared: false });
+        self.set_descriptor(
+            handle,
+            Descriptor {
+                body,
+                capacity: capacity as u32,
+                is_shared: false,
+            },
+        );
         self.bytes_large += capacity + DESCRIPTOR_BYTES;
         handle
     }
@@ -178,9 +196,12 @@ impl Heap {
     #[inline]
     pub(crate) fn fits_exactly(&self, handle: Handle, bytes: usize) -> bool {
         if handle.is_large() {
-            return bytes > RECORD_BYTES_MAX && large_capacity(bytes) == self.capacity(handle) && !self.descriptor(handle).is_shared;
+            return bytes > RECORD_BYTES_MAX
+                && large_capacity(bytes) == self.capacity(handle)
+                && !self.descriptor(handle).is_shared;
         }
-        bytes <= RECORD_BYTES_MAX && STRIDES[usize::from(record_class(bytes))] == self.strides[handle.page()]
+        bytes <= RECORD_BYTES_MAX
+            && STRIDES[usize::from(record_class(bytes))] == self.strides[handle.page()]
     }
 
     /// The size class of a small record's slot.
@@ -198,36 +219,57 @@ impl Heap {
     /// The writable size of a handle's allocation.
     #[inline]
     pub(crate) fn capacity(&self, handle: Handle) -> usize {
-        if handle.is_large() { self.descriptor(handle).capacity as usize } else { usize::from(self.strides[handle.page()]) }
+        if handle.is_large() {
+            self.descriptor(handle).capacity as usize
+        } else {
+            usize::from(self.strides[handle.page()])
+        }
     }
 
     /// The total memory of a handle's allocation.
     #[inline]
     pub(crate) fn bytes_of(&self, handle: Handle) -> usize {
-        self.capacity(handle) + if handle.is_large() { DESCRIPTOR_BYTES } else { 0 }
+        self.capacity(handle)
+            + if handle.is_large() {
+                DESCRIPTOR_BYTES
+            } else {
+                0
+            }
     }
 
     /// What [`Heap::bytes_of`] returns for a new record of this length.
     pub(crate) fn bytes_for(bytes: usize) -> usize {
-        if bytes <= RECORD_BYTES_MAX { STRIDES[usize::from(record_class(bytes))].into() } else { large_capacity(bytes) + DESCRIPTOR_BYTES }
+        if bytes <= RECORD_BYTES_MAX {
+            STRIDES[usize::from(record_class(bytes))].into()
+        } else {
+            large_capacity(bytes) + DESCRIPTOR_BYTES
+        }
     }
 
-    /// A handle's bytes, up to its capacity. Empty if the body has been freed and only the handle is reserved.
+    /// A handle's bytes, up to its capacity. Empty if the body has been freed and only the handle
+    /// is reserved.
     #[inline]
     pub(crate) fn bytes(&self, handle: Handle) -> &[u8] {
         let (start, len) = self.extent(handle);
-        // SAFETY: `extent` returns memory that this heap owns for as long as the handle is valid. It came from `take_slot` or `alloc`, is
-        // accessible, and is only written through `&mut self`. Any bit pattern is a valid `u8`; the kernel zeroes pages, and bodies are
+        // SAFETY: `extent` returns memory that this heap owns for as long as the handle is valid.
+        // It came from `take_slot` or `alloc`, is accessible, and is only written through
+        // `&mut self`. Any bit pattern is a valid `u8`; the kernel zeroes pages, and bodies are
         // written before they are read.
         unsafe { std::slice::from_raw_parts(start, len) }
     }
 
-    /// Like [`Heap::bytes`], for a handle that may no longer be valid. The result is then `None` or unrelated bytes.
+    /// Like [`Heap::bytes`], for a handle that may no longer be valid. The result is then `None` or
+    /// unrelated bytes.
     #[inline]
     pub(crate) fn bytes_if_allocated(&self, handle: Handle) -> Option<&[u8]> {
-        let (page, stride) = (self.pages.get(handle.page())?, *self.strides.get(handle.page())?);
+        let (page, stride) = (
+            self.pages.get(handle.page())?,
+            *self.strides.get(handle.page())?,
+        );
         // A freed descriptor has no capacity.
-        (stride != 0 && (handle.slot() as u16) < page.fresh && handle.is_large() == (page.class == CLASS_DESCRIPTOR))
+        (stride != 0
+            && (handle.slot() as u16) < page.fresh
+            && handle.is_large() == (page.class == CLASS_DESCRIPTOR))
             .then(|| self.bytes(handle))
     }
 
@@ -256,22 +298,33 @@ impl Heap {
         unsafe { std::slice::from_raw_parts_mut(start, len.min(4)) }
     }
 
-    /// The bytes of two different handles: the first for reading, the second, which is new, for writing.
+    /// The bytes of two different handles: the first for reading, the second, which is new, for
+    /// writing.
     pub(crate) fn bytes_pair(&mut self, source: Handle, target: Handle) -> (&[u8], &mut [u8]) {
         assert!(source != target);
         let (from, from_len) = self.extent(source);
         let (to, to_len) = self.extent(target);
         // SAFETY: as in `bytes`; different live handles never share memory.
-        unsafe { (std::slice::from_raw_parts(from, from_len), std::slice::from_raw_parts_mut(to, to_len)) }
+        unsafe {
+            (
+                std::slice::from_raw_parts(from, from_len),
+                std::slice::from_raw_parts_mut(to, to_len),
+            )
+        }
     }
 
     /// Prefetches a record's cache lines. Reads no memory except the stride table.
     #[inline(always)]
     pub(crate) fn prefetch(&self, handle: Handle) {
-        let Some(&stride) = self.strides.get(handle.page()) else { return };
-        let start = self.slot_address(handle.page(), handle.slot(), stride).cast_const();
+        let Some(&stride) = self.strides.get(handle.page()) else {
+            return;
+        };
+        let start = self
+            .slot_address(handle.page(), handle.slot(), stride)
+            .cast_const();
         prefetch(start);
-        // Covers the header, the key and a short value. The hardware prefetcher streams a longer one.
+        // Covers the header, the key and a short value. The hardware prefetcher streams a longer
+        // one.
         prefetch(start.wrapping_add(usize::from(stride).min(LINE_BYTES + 1) - 1));
     }
 
@@ -289,11 +342,19 @@ impl Heap {
         // SAFETY: both allocations are at least this long, and the new one overlaps nothing.
         unsafe { body.copy_from_nonoverlapping(old.body, capacity.min(old.capacity as usize)) };
         self.free_body(handle);
-        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32, is_shared: false });
+        self.set_descriptor(
+            handle,
+            Descriptor {
+                body,
+                capacity: capacity as u32,
+                is_shared: false,
+            },
+        );
         self.bytes_large += capacity;
     }
 
-    /// Resizes a large record's allocation to at least `bytes`, keeping the contents that fit. The handle does not change.
+    /// Resizes a large record's allocation to at least `bytes`, keeping the contents that fit. The
+    /// handle does not change.
     pub(crate) fn resize_large(&mut self, handle: Handle, bytes: usize) {
         assert!(handle.is_large() && bytes > RECORD_BYTES_MAX);
         let old = self.descriptor(handle);
@@ -301,12 +362,20 @@ impl Heap {
         if old.is_shared {
             return self.copy_body(handle, capacity);
         }
-        // SAFETY: the body was allocated with this layout, and the new size is neither zero nor overflows.
+        // SAFETY: the body was allocated with this layout, and the new size is neither zero nor
+        // overflows.
         let body = unsafe { realloc(old.body, large_layout(old_capacity), capacity) };
         if body.is_null() {
             handle_alloc_error(large_layout(capacity));
         }
-        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32, is_shared: false });
+        self.set_descriptor(
+            handle,
+            Descriptor {
+                body,
+                capacity: capacity as u32,
+                is_shared: false,
+            },
+        );
         self.bytes_large = self.bytes_large - old_capacity + capacity;
     }
 
@@ -321,7 +390,11 @@ impl Heap {
         if !handle.is_large() {
             return;
         }
-        let Descriptor { body, capacity, is_shared } = self.descriptor(handle);
+        let Descriptor {
+            body,
+            capacity,
+            is_shared,
+        } = self.descriptor(handle);
         if is_shared {
             self.shared.remove(&body.addr());
         } else if !body.is_null() {
@@ -329,10 +402,18 @@ impl Heap {
             unsafe { dealloc(body, large_layout(capacity as usize)) };
         }
         self.bytes_large -= capacity as usize;
-        self.set_descriptor(handle, Descriptor { body: std::ptr::null_mut(), capacity: 0, is_shared: false });
+        self.set_descriptor(
+            handle,
+            Descriptor {
+                body: std::ptr::null_mut(),
+                capacity: 0,
+                is_shared: false,
+            },
+        );
     }
 
-    /// Whether the address space for small records and tables is nearly exhausted; see [`Arena::is_almost_full`].
+    /// Whether the address space for small records and tables is nearly exhausted; see
+    /// [`Arena::is_almost_full`].
     #[inline]
     pub(crate) fn is_almost_full(&self) -> bool {
         self.arena.is_almost_full()
@@ -353,15 +434,23 @@ impl Heap {
     pub(crate) fn take_block(&mut self, lines: usize, is_detached: bool) -> NonNull<u8> {
         self.bytes_block += lines * LINE_BYTES;
         let start = if lines <= BLOCK_LINES_MAX && !is_detached {
-            let (page, start) = self.blocks.take(&mut self.arena, lines).expect(RANGE_USED_UP);
-            self.arena.base().wrapping_add(page as usize * PAGE_BYTES + start * LINE_BYTES)
+            let (page, start) = self
+                .blocks
+                .take(&mut self.arena, lines)
+                .expect(RANGE_USED_UP);
+            self.arena
+                .base()
+                .wrapping_add(page as usize * PAGE_BYTES + start * LINE_BYTES)
         } else {
             self.bytes_block_large += lines * LINE_BYTES;
             // SAFETY: the layout is not empty.
             unsafe { alloc(block_layout(lines)) }
         };
-        let Some(start) = NonNull::new(start) else { handle_alloc_error(block_layout(lines)) };
-        // SAFETY: the slot or allocation has exactly this many bytes, and nothing else refers to it.
+        let Some(start) = NonNull::new(start) else {
+            handle_alloc_error(block_layout(lines))
+        };
+        // SAFETY: the slot or allocation has exactly this many bytes, and nothing else refers to
+        // it.
         unsafe { start.write_bytes(0, lines * LINE_BYTES) };
         start
     }
@@ -369,12 +458,18 @@ impl Heap {
     /// Frees a block.
     ///
     /// # Safety
-    /// `start` came from [`Heap::take_block`] with the same `lines`, it counts toward this heap, and nothing refers to it.
+    /// `start` came from [`Heap::take_block`] with the same `lines`, it counts toward this heap,
+    /// and nothing refers to it.
     pub(crate) unsafe fn free_block(&mut self, start: NonNull<u8>, lines: usize) {
         self.bytes_block -= lines * LINE_BYTES;
         if self.arena.contains(start.as_ptr()) {
             let offset = start.as_ptr() as usize - self.arena.base() as usize;
-            self.blocks.free(&mut self.arena, (offset / PAGE_BYTES) as u32, offset % PAGE_BYTES / LINE_BYTES, lines);
+            self.blocks.free(
+                &mut self.arena,
+                (offset / PAGE_BYTES) as u32,
+                offset % PAGE_BYTES / LINE_BYTES,
+                lines,
+            );
         } else {
             self.bytes_block_large -= lines * LINE_BYTES;
             // SAFETY: guaranteed by the caller.
@@ -408,7 +503,9 @@ impl Heap {
 
     /// Resident memory: allocated and warm pages, separate allocations, and page metadata.
     pub(crate) fn bytes_resident(&self) -> usize {
-        let metadata_bytes = self.pages.capacity() * size_of::<Page>() + self.strides.capacity() * size_of::<u16>() + self.blocks.bytes();
+        let metadata_bytes = self.pages.capacity() * size_of::<Page>()
+            + self.strides.capacity() * size_of::<u16>()
+            + self.blocks.bytes();
         self.arena.bytes_resident()
             + self.bytes_large
             + self.bytes_block_large
@@ -423,7 +520,12 @@ impl Heap {
     /// If they do not.
     pub(crate) fn check(&self) {
         let (mut bytes, mut pages_used) = (0, self.blocks.page_count());
-        for (index, page) in self.pages.iter().enumerate().filter(|(index, _)| self.strides[*index] != 0) {
+        for (index, page) in self
+            .pages
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| self.strides[*index] != 0)
+        {
             assert_eq!(self.strides[index], STRIDES[usize::from(page.class)]);
             assert_eq!(self.slots_used(index).len(), usize::from(page.used));
             bytes += usize::from(page.used) * usize::from(self.strides[index]);
@@ -433,30 +535,56 @@ impl Heap {
             let (mut index, mut previous) = (first, NONE);
             while index != NONE {
                 let page = self.pages[index as usize];
-                assert!(usize::from(page.class) == class && page.previous == previous && page.used < slots_per_page(page.class));
+                assert!(
+                    usize::from(page.class) == class
+                        && page.previous == previous
+                        && page.used < slots_per_page(page.class)
+                );
                 (previous, index) = (index, page.next);
             }
         }
         assert_eq!(pages_used, self.arena.pages_used());
-        assert!(bytes <= self.bytes_record + self.bytes_large, "{bytes} bytes of slots are in use");
-        assert_eq!(self.blocks.lines_taken() * LINE_BYTES, self.bytes_block - self.bytes_block_large);
+        assert!(
+            bytes <= self.bytes_record + self.bytes_large,
+            "{bytes} bytes of slots are in use"
+        );
+        assert_eq!(
+            self.blocks.lines_taken() * LINE_BYTES,
+            self.bytes_block - self.bytes_block_large
+        );
     }
 
     #[inline]
     fn slot_address(&self, page: usize, slot: usize, stride: u16) -> *mut u8 {
-        // Within the reserved range for every handle of this heap. The address is only computed here, not dereferenced.
-        self.arena.base().wrapping_add(page * PAGE_BYTES + slot * usize::from(stride))
+        // Within the reserved range for every handle of this heap. The address is only computed
+        // here, not dereferenced.
+        self.arena
+            .base()
+            .wrapping_add(page * PAGE_BYTES + slot * usize::from(stride))
     }
 
     #[inline(always)]
     fn extent(&self, handle: Handle) -> (*mut u8, usize) {
         if handle.is_large() {
             let Descriptor { body, capacity, .. } = self.descriptor(handle);
-            return (if body.is_null() { NonNull::dangling().as_ptr() } else { body }, capacity as usize);
+            return (
+                if body.is_null() {
+                    NonNull::dangling().as_ptr()
+                } else {
+                    body
+                },
+                capacity as usize,
+            );
         }
-        debug_assert!((handle.slot() as u16) < self.pages[handle.page()].fresh, "the handle was never allocated");
+        debug_assert!(
+            (handle.slot() as u16) < self.pages[handle.page()].fresh,
+            "the handle was never allocated"
+        );
         let stride = self.strides[handle.page()];
-        (self.slot_address(handle.page(), handle.slot(), stride), usize::from(stride))
+        (
+            self.slot_address(handle.page(), handle.slot(), stride),
+            usize::from(stride),
+        )
     }
 
     #[inline]
@@ -491,8 +619,11 @@ impl Heap {
             page.fresh - 1
         } else {
             let slot = page.free;
-            let start = self.arena.base().wrapping_add(index as usize * PAGE_BYTES + usize::from(slot) * usize::from(stride));
-            // SAFETY: a slot in the free list holds the next one's index in its first two bytes; see `free_slot`.
+            let start = self.arena.base().wrapping_add(
+                index as usize * PAGE_BYTES + usize::from(slot) * usize::from(stride),
+            );
+            // SAFETY: a slot in the free list holds the next one's index in its first two bytes;
+            // see `free_slot`.
             page.free = unsafe { start.cast::<u16>().read_unaligned() };
             slot
         };
@@ -509,7 +640,8 @@ impl Heap {
         let page = &mut self.pages[index];
         debug_assert!(page.used > 0 && (slot as u16) < page.fresh);
         let was_full = page.free == SLOT_NONE && page.fresh == slots_per_page(page.class);
-        // SAFETY: the slot is in this page, is at least 16 bytes long, and has just been released by its owner.
+        // SAFETY: the slot is in this page, is at least 16 bytes long, and has just been released
+        // by its owner.
         unsafe { start.cast::<u16>().write_unaligned(page.free) };
         page.free = slot as u16;
         page.used -= 1;
@@ -526,19 +658,34 @@ impl Heap {
 
     /// The allocated slots of a page.
     fn slots_used(&self, index: usize) -> Vec<u16> {
-        let Page { mut free, fresh, .. } = self.pages[index];
+        let Page {
+            mut free, fresh, ..
+        } = self.pages[index];
         let mut is_free = vec![false; usize::from(fresh)];
         while free != SLOT_NONE {
             is_free[usize::from(free)] = true;
             // SAFETY: as in `take_slot`.
-            free = unsafe { self.slot_address(index, usize::from(free), self.strides[index]).cast::<u16>().read_unaligned() };
+            free = unsafe {
+                self.slot_address(index, usize::from(free), self.strides[index])
+                    .cast::<u16>()
+                    .read_unaligned()
+            };
         }
-        (0..fresh).filter(|&slot| !is_free[usize::from(slot)]).collect()
+        (0..fresh)
+            .filter(|&slot| !is_free[usize::from(slot)])
+            .collect()
     }
 
     fn open_page(&mut self, class: u8) -> u32 {
         let index = self.arena.take().expect(RANGE_USED_UP);
-        let blank = Page { previous: NONE, next: NONE, free: SLOT_NONE, fresh: 0, used: 0, class };
+        let blank = Page {
+            previous: NONE,
+            next: NONE,
+            free: SLOT_NONE,
+            fresh: 0,
+            used: 0,
+            class,
+        };
         if self.pages.len() <= index as usize {
             self.pages.resize(index as usize + 1, blank);
             self.strides.resize(index as usize + 1, 0);
@@ -561,7 +708,12 @@ impl Heap {
     }
 
     fn unlink(&mut self, index: u32) {
-        let Page { previous, next, class, .. } = self.pages[index as usize];
+        let Page {
+            previous,
+            next,
+            class,
+            ..
+        } = self.pages[index as usize];
         if next != NONE {
             self.pages[next as usize].previous = previous;
         }
@@ -575,7 +727,8 @@ impl Heap {
 
 impl Drop for Heap {
     fn drop(&mut self) {
-        // Bodies of large records are the only memory outside the arena, and the descriptor pages list them all.
+        // Bodies of large records are the only memory outside the arena, and the descriptor pages
+        // list them all.
         for index in 0..self.pages.len() {
             if self.pages[index].class == CLASS_DESCRIPTOR && self.strides[index] != 0 {
                 for slot in self.slots_used(index) {
@@ -599,9 +752,14 @@ pub(crate) fn prefetch(address: *const u8) {
     let _ = address;
 }
 
-/// Rounds up in steps of a quarter of a power of two, as the global allocator does anyway, and to whole OS pages above 128 KiB.
+/// Rounds up in steps of a quarter of a power of two, as the global allocator does anyway, and to
+/// whole OS pages above 128 KiB.
 fn large_capacity(bytes: usize) -> usize {
-    let step = if bytes > 128 << 10 { 4096 } else { (bytes.next_power_of_two() / 8).max(16) };
+    let step = if bytes > 128 << 10 {
+        4096
+    } else {
+        (bytes.next_power_of_two() / 8).max(16)
+    };
     bytes.div_ceil(step) * step
 }
 
@@ -620,7 +778,8 @@ fn large_layout(capacity: usize) -> Layout {
 }
 
 pub(super) fn block_layout(lines: usize) -> Layout {
-    Layout::from_size_align(lines * LINE_BYTES, LINE_BYTES).expect("a block is shorter than the address space")
+    Layout::from_size_align(lines * LINE_BYTES, LINE_BYTES)
+        .expect("a block is shorter than the address space")
 }
 
 #[cfg(test)]
@@ -638,24 +797,41 @@ mod tests {
         #[test]
         fn records_keep_their_bytes(
             steps in prop::collection::vec(
-                (0..10u8, prop_oneof![4 => 0..200usize, 1 => 0..5000usize, 1 => 0..200_000usize], any::<u16>()), 1..400
+                (
+                    0..10u8,
+                    prop_oneof![4 => 0..200usize, 1 => 0..5000usize, 1 => 0..200_000usize],
+                    any::<u16>(),
+                ),
+                1..400,
             )
         ) {
             let mut heap = Heap::new();
             let mut live: BTreeMap<u32, u8> = BTreeMap::new();
             for (index, (dice, bytes, pick)) in steps.into_iter().enumerate() {
-                let picked = live.keys().nth(usize::from(pick) % live.len().max(1)).and_then(|bits| Handle::from_bits(*bits));
+                let picked = live
+                    .keys()
+                    .nth(usize::from(pick) % live.len().max(1))
+                    .and_then(|bits| Handle::from_bits(*bits));
                 match (dice, picked) {
                     (0..=5, _) | (_, None) => {
                         let handle = heap.take(bytes);
-                        prop_assert!(heap.capacity(handle) >= bytes && heap.fits_exactly(handle, bytes));
+                        prop_assert!(
+                            heap.capacity(handle) >= bytes && heap.fits_exactly(handle, bytes)
+                        );
                         fill(&mut heap, handle, index as u8);
-                        prop_assert!(live.insert(handle.bits(), index as u8).is_none(), "allocated twice");
+                        prop_assert!(
+                            live.insert(handle.bits(), index as u8).is_none(),
+                            "allocated twice"
+                        );
                     }
                     (6, Some(handle)) if heap.is_large(handle) => {
                         let kept = heap.capacity(handle).min(bytes);
                         heap.resize_large(handle, bytes.max(RECORD_BYTES_MAX + 1));
-                        prop_assert!(heap.bytes(handle)[..kept].iter().all(|byte| *byte == live[&handle.bits()]));
+                        prop_assert!(
+                            heap.bytes(handle)[..kept]
+                                .iter()
+                                .all(|byte| *byte == live[&handle.bits()])
+                        );
                         let tag = live[&handle.bits()];
                         fill(&mut heap, handle, tag);
                     }
@@ -667,7 +843,11 @@ mod tests {
             }
             heap.check();
             for (&bits, &tag) in &live {
-                prop_assert!(heap.bytes(Handle::from_bits(bits).unwrap()).iter().all(|byte| *byte == tag));
+                prop_assert!(
+                    heap.bytes(Handle::from_bits(bits).unwrap())
+                        .iter()
+                        .all(|byte| *byte == tag)
+                );
             }
             for &bits in live.keys() {
                 heap.free(Handle::from_bits(bits).unwrap());
@@ -684,7 +864,11 @@ mod tests {
         let full = heap.bytes_resident();
         assert!(full < 500_000 * 39, "{full}");
         handles.into_iter().for_each(|handle| heap.free(handle));
-        assert!(heap.bytes_resident() < full / 8, "{} of {full}", heap.bytes_resident());
+        assert!(
+            heap.bytes_resident() < full / 8,
+            "{} of {full}",
+            heap.bytes_resident()
+        );
         heap.check();
     }
 }

@@ -1,4 +1,5 @@
-//! Decides which slots and blocks defragmentation moves, and allocates their copies. See [`crate::defrag`].
+//! Decides which slots and blocks defragmentation moves, and allocates their copies. See
+//! [`crate::defrag`].
 
 use super::class::{CLASS_COUNT, slots_per_page};
 use super::{Handle, Heap, LARGE, LINE_BYTES, NONE, PAGE_BYTES};
@@ -16,7 +17,8 @@ const WORK_UNIT_BYTES: usize = 256;
 
 /// The state of one pass over all allocations.
 pub(crate) struct Relocation {
-    /// Pages from this one on are emptied into lower ones. If `None`, sparse pages are emptied into each other.
+    /// Pages from this one on are emptied into lower ones. If `None`, sparse pages are emptied into
+    /// each other.
     frontier: Option<u32>,
     /// The page below the frontier that each size class is filling.
     targets: [u32; CLASS_COUNT],
@@ -29,13 +31,23 @@ pub(crate) struct Relocation {
 
 impl Relocation {
     pub(crate) fn new(frontier: Option<u32>) -> Relocation {
-        Relocation { frontier, targets: [NONE; CLASS_COUNT], work: 0, hits: 0, misses: 0 }
+        Relocation {
+            frontier,
+            targets: [NONE; CLASS_COUNT],
+            work: 0,
+            hits: 0,
+            misses: 0,
+        }
     }
 
-    /// Whether the caller should copy an allocation of the global allocator. That allocator does not report page utilization, but it
-    /// fills one page at a time, so copying everything once compacts it.
+    /// Whether the caller should copy an allocation of the global allocator. That allocator does
+    /// not report page utilization, but it fills one page at a time, so copying everything once
+    /// compacts it.
     pub(crate) fn reallocates(&mut self, bytes: usize) -> bool {
-        self.count(self.frontier.is_none() && (1..=REALLOCATED_BYTES_MAX).contains(&bytes), bytes)
+        self.count(
+            self.frontier.is_none() && (1..=REALLOCATED_BYTES_MAX).contains(&bytes),
+            bytes,
+        )
     }
 
     /// Reallocates a vector. The capacity stays, because memory accounting depends on it.
@@ -47,8 +59,14 @@ impl Relocation {
         }
     }
 
-    /// Reallocates the node at `cursor`, and the deque along with its first node. Returns the next cursor.
-    pub(crate) fn reallocate_node<T>(&mut self, nodes: &mut VecDeque<T>, cursor: u64, node: fn(&mut T, &mut Relocation)) -> Option<u64> {
+    /// Reallocates the node at `cursor`, and the deque along with its first node. Returns the next
+    /// cursor.
+    pub(crate) fn reallocate_node<T>(
+        &mut self,
+        nodes: &mut VecDeque<T>,
+        cursor: u64,
+        node: fn(&mut T, &mut Relocation),
+    ) -> Option<u64> {
         if cursor == 0 && self.reallocates(nodes.capacity() * size_of::<T>()) {
             let mut new = VecDeque::with_capacity(nodes.capacity());
             new.append(nodes);
@@ -67,21 +85,39 @@ impl Relocation {
 }
 
 impl Heap {
-    /// Moves a record if that helps to empty its page, and returns the new handle. `moved` runs while both handles are readable.
-    pub(crate) fn relocate(&mut self, pass: &mut Relocation, old: Handle, moved: impl FnOnce(&mut Heap, Handle)) -> Option<Handle> {
+    /// Moves a record if that helps to empty its page, and returns the new handle. `moved` runs
+    /// while both handles are readable.
+    pub(crate) fn relocate(
+        &mut self,
+        pass: &mut Relocation,
+        old: Handle,
+        moved: impl FnOnce(&mut Heap, Handle),
+    ) -> Option<Handle> {
         if old.is_large() && pass.reallocates(self.capacity(old)) {
             self.copy_body(old, self.capacity(old));
         }
         let (target, stride) = (self.target_page(pass, old.page()), self.strides[old.page()]);
         pass.count(target.is_some(), usize::from(stride));
-        let new = Handle(self.take_slot_in(target?, self.pages[old.page()].class).0 | (old.bits() & LARGE));
-        let (from, to) = (self.slot_address(old.page(), old.slot(), stride), self.slot_address(new.page(), new.slot(), stride));
+        let new = Handle(
+            self.take_slot_in(target?, self.pages[old.page()].class).0 | (old.bits() & LARGE),
+        );
+        let (from, to) = (
+            self.slot_address(old.page(), old.slot(), stride),
+            self.slot_address(new.page(), new.slot(), stride),
+        );
         // SAFETY: both are allocated slots of the same stride, in different pages.
         unsafe { to.copy_from_nonoverlapping(from, usize::from(stride)) };
         moved(self, new);
         if old.is_large() {
             // For `bytes_if_allocated`.
-            self.set_descriptor(old, super::Descriptor { body: std::ptr::null_mut(), capacity: 0, is_shared: false });
+            self.set_descriptor(
+                old,
+                super::Descriptor {
+                    body: std::ptr::null_mut(),
+                    capacity: 0,
+                    is_shared: false,
+                },
+            );
         }
         self.free_slot(old.page(), old.slot());
         Some(new)
@@ -99,30 +135,49 @@ impl Heap {
             return None;
         }
         let target = self.pages.get(pass.targets[class] as usize);
-        if !target.is_some_and(|target| target.class == page.class && (1..slots).contains(&target.used)) {
-            self.arena.release_warm().filter(|lowest| *lowest < frontier)?;
+        if !target
+            .is_some_and(|target| target.class == page.class && (1..slots).contains(&target.used))
+        {
+            self.arena
+                .release_warm()
+                .filter(|lowest| *lowest < frontier)?;
             pass.targets[class] = self.open_page(page.class);
         }
         Some(pass.targets[class])
     }
 
-    /// Allocates a replacement for the block at `start`, if it should move. The caller copies the contents and frees the old block.
-    pub(crate) fn take_replacement_block(&mut self, pass: &mut Relocation, start: *const u8, lines: usize) -> Option<NonNull<u8>> {
+    /// Allocates a replacement for the block at `start`, if it should move. The caller copies the
+    /// contents and frees the old block.
+    pub(crate) fn take_replacement_block(
+        &mut self,
+        pass: &mut Relocation,
+        start: *const u8,
+        lines: usize,
+    ) -> Option<NonNull<u8>> {
         if !self.arena.contains(start) {
-            return pass.reallocates(lines * LINE_BYTES).then(|| self.take_block(lines, true));
+            return pass
+                .reallocates(lines * LINE_BYTES)
+                .then(|| self.take_block(lines, true));
         }
         if self.is_almost_full() {
             return None;
         }
         let source = ((start.addr() - self.arena.base().addr()) / PAGE_BYTES) as u32;
-        let place = self.blocks.take_replacement(&mut self.arena, source, lines, pass.frontier);
+        let place = self
+            .blocks
+            .take_replacement(&mut self.arena, source, lines, pass.frontier);
         pass.count(place.is_some(), lines * LINE_BYTES);
         let (page, line) = place?;
         self.bytes_block += lines * LINE_BYTES;
-        NonNull::new(self.arena.base().wrapping_add(page as usize * PAGE_BYTES + line * LINE_BYTES))
+        NonNull::new(
+            self.arena
+                .base()
+                .wrapping_add(page as usize * PAGE_BYTES + line * LINE_BYTES),
+        )
     }
 
-    /// Returns cached free pages to the operating system. If the pages in use are scattered, returns a frontier that all fit below.
+    /// Returns cached free pages to the operating system. If the pages in use are scattered,
+    /// returns a frontier that all fit below.
     pub(crate) fn trim(&mut self) -> Option<u32> {
         self.arena.release_warm();
         self.arena.compaction_frontier()

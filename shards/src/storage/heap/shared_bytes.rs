@@ -1,7 +1,9 @@
-//! Large records whose allocation is shared with the I/O layer, so that their value is not copied on its way in or out.
+//! Large records whose allocation is shared with the I/O layer, so that their value is not copied
+//! on its way in or out.
 //!
-//! A [`SharedBytes`] never covers a record's header, which the heap keeps writing. Before the heap changes any other byte, it moves the
-//! record to a private copy, unless nothing else refers to the allocation any more.
+//! A [`SharedBytes`] never covers a record's header, which the heap keeps writing. Before the heap
+//! changes any other byte, it moves the record to a private copy, unless nothing else refers to the
+//! allocation any more.
 
 use super::{CLASS_DESCRIPTOR, DESCRIPTOR_BYTES, Descriptor, Handle, Heap, LARGE};
 use crate::storage::record::HEADER_BYTES_MAX;
@@ -13,7 +15,8 @@ use std::sync::Arc;
 /// Values of this size are shared instead of copied.
 pub const SHARED_BYTES_MIN: usize = 32 << 10;
 
-/// The most that an adopted buffer may have besides the key before its value. No one is charged for it.
+/// The most that an adopted buffer may have besides the key before its value. No one is charged for
+/// it.
 const FRONT_BYTES_MAX: usize = 128;
 
 /// An allocation of the global allocator, with the layout of a `Vec<u8>`.
@@ -23,7 +26,8 @@ pub(super) struct Allocation {
     capacity: usize,
 }
 
-// SAFETY: it owns plain bytes. The module's rule keeps writes away from the ranges that other threads can read.
+// SAFETY: it owns plain bytes. The module's rule keeps writes away from the ranges that other
+// threads can read.
 unsafe impl Send for Allocation {}
 // SAFETY: as above.
 unsafe impl Sync for Allocation {}
@@ -47,28 +51,45 @@ impl Deref for SharedBytes {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        // SAFETY: the range is initialized and within the allocation, and nothing writes to it while this reference count is held.
-        unsafe { std::slice::from_raw_parts(self.allocation.start.add(self.range.start), self.range.len()) }
+        // SAFETY: the range is initialized and within the allocation, and nothing writes to it
+        // while this reference count is held.
+        unsafe {
+            std::slice::from_raw_parts(
+                self.allocation.start.add(self.range.start),
+                self.range.len(),
+            )
+        }
     }
 }
 
-/// The permission to turn a request's buffer into the record that the request stores; see [`crate::Shard::offer_buffer`].
+/// The permission to turn a request's buffer into the record that the request stores; see
+/// [`crate::Shard::offer_buffer`].
 #[derive(Debug)]
 pub struct BufferOffer {
-    /// The key, directly followed by the value. The allocation has unused space for a header before them.
+    /// The key, directly followed by the value. The allocation has unused space for a header before
+    /// them.
     key_and_value: SharedBytes,
     key_bytes: usize,
 }
 
 impl BufferOffer {
-    /// Rearranges a request, whose first argument is its key, so that argument `value_index` need not move again. `spans` refer to
-    /// `buffer`, and afterwards to the bytes returned. There is no offer if the record would waste much of the buffer.
-    pub fn prepare(mut buffer: Vec<u8>, spans: &mut [Span], value_index: usize) -> (SharedBytes, Option<BufferOffer>) {
+    /// Rearranges a request, whose first argument is its key, so that argument `value_index` need
+    /// not move again. `spans` refer to `buffer`, and afterwards to the bytes returned. There is no
+    /// offer if the record would waste much of the buffer.
+    pub fn prepare(
+        mut buffer: Vec<u8>,
+        spans: &mut [Span],
+        value_index: usize,
+    ) -> (SharedBytes, Option<BufferOffer>) {
         let range = |span: Span| span.start as usize..span.start as usize + span.len as usize;
         let (key, value) = (range(spans[1]), range(spans[value_index]));
-        let is_usable =
-            (HEADER_BYTES_MAX..=FRONT_BYTES_MAX).contains(&(value.start - key.len())) && buffer.capacity() - value.end <= value.len() / 8;
-        let from = if is_usable { value.start - key.len() } else { 0 };
+        let is_usable = (HEADER_BYTES_MAX..=FRONT_BYTES_MAX).contains(&(value.start - key.len()))
+            && buffer.capacity() - value.end <= value.len() / 8;
+        let from = if is_usable {
+            value.start - key.len()
+        } else {
+            0
+        };
         if is_usable {
             // The other arguments before the value make way for the header.
             for index in (0..value_index).filter(|index| *index != 1) {
@@ -81,10 +102,25 @@ impl BufferOffer {
             spans.iter_mut().for_each(|span| span.start -= from as u32);
         }
         let mut buffer = ManuallyDrop::new(buffer);
-        let allocation = Arc::new(Allocation { start: buffer.as_mut_ptr(), capacity: buffer.capacity() });
-        let key_and_value = is_usable.then(|| SharedBytes { allocation: allocation.clone(), range: from..value.end });
-        let offer = key_and_value.map(|key_and_value| BufferOffer { key_and_value, key_bytes: key.len() });
-        (SharedBytes { allocation, range: from..buffer.len() }, offer)
+        let allocation = Arc::new(Allocation {
+            start: buffer.as_mut_ptr(),
+            capacity: buffer.capacity(),
+        });
+        let key_and_value = is_usable.then(|| SharedBytes {
+            allocation: allocation.clone(),
+            range: from..value.end,
+        });
+        let offer = key_and_value.map(|key_and_value| BufferOffer {
+            key_and_value,
+            key_bytes: key.len(),
+        });
+        (
+            SharedBytes {
+                allocation,
+                range: from..buffer.len(),
+            },
+            offer,
+        )
     }
 
     /// Whether the buffer holds this key, and is where `value` lies.
@@ -99,12 +135,22 @@ impl Heap {
     pub(crate) fn adopt(&mut self, offer: BufferOffer, header: &[u8]) -> Handle {
         assert!(header.len() <= HEADER_BYTES_MAX);
         let SharedBytes { allocation, range } = offer.key_and_value;
-        let (body, capacity) =
-            (allocation.start.wrapping_add(range.start - header.len()), allocation.capacity - range.start + header.len());
-        // SAFETY: `prepare` left this space before every shared range, and made only this offer for it.
+        let (body, capacity) = (
+            allocation.start.wrapping_add(range.start - header.len()),
+            allocation.capacity - range.start + header.len(),
+        );
+        // SAFETY: `prepare` left this space before every shared range, and made only this offer for
+        // it.
         unsafe { body.copy_from_nonoverlapping(header.as_ptr(), header.len()) };
         let handle = Handle(self.take_slot(CLASS_DESCRIPTOR).0 | LARGE);
-        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32, is_shared: true });
+        self.set_descriptor(
+            handle,
+            Descriptor {
+                body,
+                capacity: capacity as u32,
+                is_shared: true,
+            },
+        );
         self.shared.insert(body.addr(), allocation);
         self.bytes_large += capacity + DESCRIPTOR_BYTES;
         handle
@@ -114,18 +160,38 @@ impl Heap {
     pub(crate) fn share(&mut self, handle: Handle, range: Range<usize>) -> SharedBytes {
         let Descriptor { body, capacity, .. } = self.descriptor(handle);
         assert!(handle.is_large() && range.end <= capacity as usize);
-        self.set_descriptor(handle, Descriptor { body, capacity, is_shared: true });
-        let new = || Arc::new(Allocation { start: body, capacity: capacity as usize });
+        self.set_descriptor(
+            handle,
+            Descriptor {
+                body,
+                capacity,
+                is_shared: true,
+            },
+        );
+        let new = || {
+            Arc::new(Allocation {
+                start: body,
+                capacity: capacity as usize,
+            })
+        };
         let allocation = self.shared.entry(body.addr()).or_insert_with(new).clone();
         let offset = body.addr() - allocation.start.addr();
-        SharedBytes { allocation, range: offset + range.start..offset + range.end }
+        SharedBytes {
+            allocation,
+            range: offset + range.start..offset + range.end,
+        }
     }
 
     /// Makes a shared record safe to write to.
     #[cold]
     pub(super) fn unshare(&mut self, handle: Handle) {
         let Descriptor { body, capacity, .. } = self.descriptor(handle);
-        if self.shared.get_mut(&body.addr()).and_then(Arc::get_mut).is_none() {
+        if self
+            .shared
+            .get_mut(&body.addr())
+            .and_then(Arc::get_mut)
+            .is_none()
+        {
             self.copy_body(handle, capacity as usize);
         }
     }

@@ -1,7 +1,7 @@
 //! A hash table bucket: eight hashes and eight handles in one cache line.
 //!
-//! Entries are packed at the front, so the last handle shows whether the bucket is full. Storing the hash lets a table grow and split
-//! without reading records.
+//! Entries are packed at the front, so the last handle shows whether the bucket is full. Storing
+//! the hash lets a table grow and split without reading records.
 
 use crate::storage::heap::Handle;
 
@@ -34,12 +34,23 @@ impl Bucket {
     #[inline]
     pub(super) fn matches(&self, hash: u32) -> u32 {
         #[cfg(target_arch = "x86_64")]
-        // SAFETY: a bucket is 64-byte aligned and starts with eight hashes; SSE2 is part of every x86-64. The loop below compiles to five
-        // times as many instructions.
+        // SAFETY: a bucket is 64-byte aligned and starts with eight hashes; SSE2 is part of every
+        // x86-64. The loop below compiles to five times as many instructions.
         unsafe {
-            use std::arch::x86_64::{__m128i, _mm_castsi128_ps, _mm_cmpeq_epi32, _mm_load_si128, _mm_movemask_ps, _mm_set1_epi32};
-            let (halves, wanted) = (self.hashes.as_ptr().cast::<__m128i>(), _mm_set1_epi32(hash as i32));
-            let equal = |half| _mm_movemask_ps(_mm_castsi128_ps(_mm_cmpeq_epi32(_mm_load_si128(half), wanted))) as u32;
+            use std::arch::x86_64::{
+                __m128i, _mm_castsi128_ps, _mm_cmpeq_epi32, _mm_load_si128, _mm_movemask_ps,
+                _mm_set1_epi32,
+            };
+            let (halves, wanted) = (
+                self.hashes.as_ptr().cast::<__m128i>(),
+                _mm_set1_epi32(hash as i32),
+            );
+            let equal = |half| {
+                _mm_movemask_ps(_mm_castsi128_ps(_mm_cmpeq_epi32(
+                    _mm_load_si128(half),
+                    wanted,
+                ))) as u32
+            };
             equal(halves) | equal(halves.add(1)) << 4
         }
         #[cfg(not(target_arch = "x86_64"))]
@@ -55,7 +66,11 @@ impl Bucket {
     /// The handle of the first entry with this hash.
     #[inline(always)]
     pub(super) fn first_match(&self, hash: u32) -> Option<Handle> {
-        Handle::from_bits(*self.handles.get(self.matches(hash).trailing_zeros() as usize)?)
+        Handle::from_bits(
+            *self
+                .handles
+                .get(self.matches(hash).trailing_zeros() as usize)?,
+        )
     }
 
     #[inline]
@@ -81,7 +96,10 @@ impl Bucket {
 
     #[inline]
     pub(super) fn get(&self, index: usize) -> Option<Entry> {
-        Some(Entry { hash: self.hashes[index], handle: self.handle(index)? })
+        Some(Entry {
+            hash: self.hashes[index],
+            handle: self.handle(index)?,
+        })
     }
 
     #[inline]
@@ -89,11 +107,19 @@ impl Bucket {
         (0..BUCKET_ENTRIES).map_while(|index| self.get(index))
     }
 
-    /// The first entry whose hash, shifted left, is not among the `count` values that start at `from` and may wrap around.
+    /// The first entry whose hash, shifted left, is not among the `count` values that start at
+    /// `from` and may wrap around.
     #[inline]
-    pub(super) fn first_outside(&self, shift: u32, from: u32, count: u32) -> Option<(usize, Entry)> {
+    pub(super) fn first_outside(
+        &self,
+        shift: u32,
+        from: u32,
+        count: u32,
+    ) -> Option<(usize, Entry)> {
         // One byte per entry compiles to vector instructions.
-        let is_outside = self.hashes.map(|hash| u8::from((hash << shift).wrapping_sub(from) >= count));
+        let is_outside = self
+            .hashes
+            .map(|hash| u8::from((hash << shift).wrapping_sub(from) >= count));
         let index = u64::from_le_bytes(is_outside).trailing_zeros() as usize / 8;
         (index < BUCKET_ENTRIES).then(|| Some((index, self.get(index)?)))?
     }

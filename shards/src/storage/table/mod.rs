@@ -1,13 +1,15 @@
 //! An extendible hash table from key hashes to record handles, which grows one segment at a time.
 //!
-//! A directory indexed by the hash's top bits points to segments, each an array of cache-line buckets. The remaining bits are scaled
-//! to the segment's length to select a home bucket, so home buckets stay in hash order at any length. Collisions use linear probing
-//! that wraps within the segment. A lookup stops at the first non-full bucket, and deletion shifts displaced entries back, so there
-//! are no tombstones.
+//! A directory indexed by the hash's top bits points to segments, each an array of cache-line
+//! buckets. The remaining bits are scaled to the segment's length to select a home bucket, so home
+//! buckets stay in hash order at any length. Collisions use linear probing that wraps within the
+//! segment. A lookup stops at the first non-full bucket, and deletion shifts displaced entries
+//! back, so there are no tombstones.
 //!
-//! A segment grows by about 1/16 (1/4 for [`Table::of_elements`]) and splits at its maximum size. This takes a few microseconds and
-//! reads no records; shrinking and merging work the same way. The maximum differs between partitions, which staggers their splits and
-//! lets one reuse the memory that another frees.
+//! A segment grows by about 1/16 (1/4 for [`Table::of_elements`]) and splits at its maximum size.
+//! This takes a few microseconds and reads no records; shrinking and merging work the same way. The
+//! maximum differs between partitions, which staggers their splits and lets one reuse the memory
+//! that another frees.
 
 mod bucket;
 mod segment;
@@ -18,18 +20,22 @@ use segment::Segment;
 
 use crate::storage::heap::{Handle, Heap, Relocation, prefetch};
 
-/// The size in buckets at which a segment splits ranges from this to twice this, depending on the partition.
+/// The size in buckets at which a segment splits ranges from this to twice this, depending on the
+/// partition.
 const SPLIT_BUCKETS_MIN: usize = 32;
 
 /// The mean entries per bucket above which a segment grows: 7 of 8.
 const FILL_MAX: usize = 7;
-const _: () = assert!(FILL_MAX < BUCKET_ENTRIES, "some bucket is not full, or lookups would not end");
+const _: () = assert!(
+    FILL_MAX < BUCKET_ENTRIES,
+    "some bucket is not full, or lookups would not end"
+);
 
 /// Entries per bucket below which a segment shrinks.
 const FILL_MIN: usize = 3;
 
-/// The directory doubles only if it has at least this many entries per pointer, so that skewed hashes cannot inflate it. Segments then grow
-/// past their maximum instead.
+/// The directory doubles only if it has at least this many entries per pointer, so that skewed
+/// hashes cannot inflate it. Segments then grow past their maximum instead.
 const ENTRIES_PER_POINTER_MIN: usize = 32;
 
 /// The maximum depth. Beyond it, hashes have too few bits left to distinguish entries.
@@ -37,7 +43,8 @@ const DEPTH_MAX: u32 = 24;
 
 /// The hash table of one partition or large collection.
 pub(crate) struct Table {
-    /// `2^depth` pointers, or none for an empty table. A segment with a smaller local depth occupies several consecutive slots.
+    /// `2^depth` pointers, or none for an empty table. A segment with a smaller local depth
+    /// occupies several consecutive slots.
     directory: Vec<Segment>,
     /// Entry count of each segment, at the index of its first directory slot.
     lens: Vec<u32>,
@@ -89,7 +96,9 @@ impl Sample<'_> {
     pub(crate) fn visit(self, mut visit: impl FnMut(Entry)) {
         for bucket in self.buckets().map(|at| self.segment.bucket(at)) {
             for index in 0..BUCKET_ENTRIES {
-                let Some(entry) = bucket.get(index) else { break };
+                let Some(entry) = bucket.get(index) else {
+                    break;
+                };
                 visit(entry);
             }
         }
@@ -101,7 +110,8 @@ impl Sample<'_> {
 pub(crate) struct Home<'a>(&'a Bucket);
 
 impl Home<'_> {
-    /// Prefetches the record that a lookup of `hash` will compare first or, if the entry has overflowed, the next bucket.
+    /// Prefetches the record that a lookup of `hash` will compare first or, if the entry has
+    /// overflowed, the next bucket.
     #[inline(always)]
     pub(crate) fn prefetch_record(self, hash: u32, heap: &Heap) {
         match self.0.first_match(hash) {
@@ -140,22 +150,30 @@ impl Table {
         }
     }
 
-    /// An empty table whose segments grow in steps four times as large. Inserts move a quarter as many entries, and each entry costs about
-    /// one more byte. For collection elements, which can arrive by the hundred thousand in one table.
+    /// An empty table whose segments grow in steps four times as large. Inserts move a quarter as
+    /// many entries, and each entry costs about one more byte. For collection elements, which can
+    /// arrive by the hundred thousand in one table.
     pub(crate) fn of_elements() -> Table {
         let mut table = Table::new(0);
         table.growth_parts = 4;
         table
     }
 
-    /// Moves the segments out of the arena or back, and replaces every handle. The order of entries stays the same.
-    pub(crate) fn set_detached(&mut self, heap: &mut Heap, is_detached: bool, mut replace: impl FnMut(&mut Heap, Handle) -> Handle) {
+    /// Moves the segments out of the arena or back, and replaces every handle. The order of entries
+    /// stays the same.
+    pub(crate) fn set_detached(
+        &mut self,
+        heap: &mut Heap,
+        is_detached: bool,
+        mut replace: impl FnMut(&mut Heap, Handle) -> Handle,
+    ) {
         let mut first = 0;
         while let Some(&segment) = self.directory.get(first) {
             let (mut copy, pointers) = (segment.copied(heap, is_detached), self.pointers(segment));
             for at in 0..segment.bucket_count() {
                 for (index, entry) in segment.bucket(at).entries().enumerate() {
-                    copy.bucket_mut(at).set_handle(index, replace(heap, entry.handle));
+                    copy.bucket_mut(at)
+                        .set_handle(index, replace(heap, entry.handle));
                 }
             }
             self.point(first, pointers, copy, self.lens[first] as usize);
@@ -169,9 +187,16 @@ impl Table {
     pub(crate) fn duplicate(&self, heap: &mut Heap) -> Table {
         let mut directory = Vec::with_capacity(self.directory.len());
         while let Some(&segment) = self.directory.get(directory.len()) {
-            directory.resize(directory.len() + self.pointers(segment), segment.copied(heap, true));
+            directory.resize(
+                directory.len() + self.pointers(segment),
+                segment.copied(heap, true),
+            );
         }
-        Table { directory, lens: self.lens.clone(), ..*self }
+        Table {
+            directory,
+            lens: self.lens.clone(),
+            ..*self
+        }
     }
 
     #[inline]
@@ -205,7 +230,9 @@ impl Table {
     /// Prefetches the first record that a lookup of `hash` will compare.
     #[inline]
     pub(crate) fn prefetch_records(&self, hash: u32, heap: &Heap) {
-        self.first_match(hash).into_iter().for_each(|handle| heap.prefetch(handle));
+        self.first_match(hash)
+            .into_iter()
+            .for_each(|handle| heap.prefetch(handle));
     }
 
     /// Visits the handles that a lookup of `hash` will compare.
@@ -232,7 +259,11 @@ impl Table {
 
     /// The entry with this hash for which `is_match` holds.
     #[inline(always)]
-    pub(crate) fn find(&self, hash: u32, mut is_match: impl FnMut(Handle) -> bool) -> Option<(Place, Handle)> {
+    pub(crate) fn find(
+        &self,
+        hash: u32,
+        mut is_match: impl FnMut(Handle) -> bool,
+    ) -> Option<(Place, Handle)> {
         let segment = self.directory.get(self.index(hash))?;
         let mut at = segment.home(hash);
         loop {
@@ -243,7 +274,14 @@ impl Table {
                 if let Some(handle) = bucket.handle(index)
                     && is_match(handle)
                 {
-                    return Some((Place { hash, bucket: at as u32, index: index as u8 }, handle));
+                    return Some((
+                        Place {
+                            hash,
+                            bucket: at as u32,
+                            index: index as u8,
+                        },
+                        handle,
+                    ));
                 }
                 bits &= bits - 1;
             }
@@ -258,10 +296,13 @@ impl Table {
     #[inline]
     pub(crate) fn replace(&mut self, place: Place, handle: Handle) {
         let index = self.index(place.hash);
-        self.directory[index].bucket_mut(place.bucket as usize).set_handle(usize::from(place.index), handle);
+        self.directory[index]
+            .bucket_mut(place.bucket as usize)
+            .set_handle(usize::from(place.index), handle);
     }
 
-    /// Sizes an empty table as if about `entries` had been inserted one by one. Does nothing to a table that is not empty.
+    /// Sizes an empty table as if about `entries` had been inserted one by one. Does nothing to a
+    /// table that is not empty.
     pub(crate) fn reserve(&mut self, heap: &mut Heap, entries: usize) {
         if !self.directory.is_empty() || entries == 0 {
             return;
@@ -269,21 +310,26 @@ impl Table {
         let share = |depth: u32| entries.div_ceil(1 << depth);
         let fits = |depth: &u32| buckets_for(share(*depth)) <= self.buckets_max as usize;
         let depth = (0..DEPTH_MAX).find(fits).unwrap_or(DEPTH_MAX);
-        self.directory = (0..1 << depth).map(|_| Segment::new(heap, buckets_for(share(depth)), depth, self.is_detached)).collect();
+        self.directory = (0..1 << depth)
+            .map(|_| Segment::new(heap, buckets_for(share(depth)), depth, self.is_detached))
+            .collect();
         self.lens = vec![0; 1 << depth];
         (self.shift, self.deepest) = (32 - depth, 1 << depth);
     }
 
-    /// Releases unused capacity from [`Table::reserve`]: all of it if the table is empty, and otherwise down to the most that its entries
-    /// would normally get.
+    /// Releases unused capacity from [`Table::reserve`]: all of it if the table is empty, and
+    /// otherwise down to the most that its entries would normally get.
     pub(crate) fn fit(&mut self, heap: &mut Heap) {
         if self.len == 0 {
             return self.clear(heap);
         }
         let mut first = 0;
         while let Some(segment) = self.directory.get(first) {
-            let (segment, pointers, len) = (*segment, self.pointers(*segment), self.lens[first] as usize);
-            if len < segment.bucket_count() * FILL_MIN.midpoint(FILL_MAX) && buckets_for(len) < segment.bucket_count() {
+            let (segment, pointers, len) =
+                (*segment, self.pointers(*segment), self.lens[first] as usize);
+            if len < segment.bucket_count() * FILL_MIN.midpoint(FILL_MAX)
+                && buckets_for(len) < segment.bucket_count()
+            {
                 let shorter = segment.moved(heap, buckets_for(len), self.is_detached);
                 self.point(first, pointers, shorter, len);
                 segment.free(heap);
@@ -295,7 +341,8 @@ impl Table {
     /// Adds an entry. The caller must have checked that its key is absent.
     pub(crate) fn insert(&mut self, heap: &mut Heap, hash: u32, handle: Handle) {
         if self.directory.is_empty() {
-            self.directory.push(Segment::new(heap, 1, 0, self.is_detached));
+            self.directory
+                .push(Segment::new(heap, 1, 0, self.is_detached));
             self.lens.push(0);
             self.deepest = 1;
         }
@@ -317,15 +364,19 @@ impl Table {
         self.lens[first] -= 1;
         self.len -= 1;
         let buckets = self.directory[first].bucket_count();
-        if (self.lens[first] as usize) < buckets * FILL_MIN && (buckets > 1 || self.len == 0 || self.shift < 32) {
+        if (self.lens[first] as usize) < buckets * FILL_MIN
+            && (buckets > 1 || self.len == 0 || self.shift < 32)
+        {
             self.shrink_or_merge(heap, first);
         }
     }
 
-    /// Removes one segment and appends its handles to `handles`. Returns `false` if none was left. Afterwards the table supports only
-    /// further calls of this method.
+    /// Removes one segment and appends its handles to `handles`. Returns `false` if none was left.
+    /// Afterwards the table supports only further calls of this method.
     pub(crate) fn take_segment(&mut self, heap: &mut Heap, handles: &mut Vec<Handle>) -> bool {
-        let Some(index) = self.directory.len().checked_sub(1) else { return false };
+        let Some(index) = self.directory.len().checked_sub(1) else {
+            return false;
+        };
         let first = self.first(index);
         let segment = self.directory[first];
         handles.extend(segment.entries().map(|entry| entry.handle));
@@ -336,11 +387,12 @@ impl Table {
         true
     }
 
-    /// Visits, in no particular order, every entry whose hash lies between `from` and the end of `from`'s home bucket, including entries
-    /// displaced by overflow. Returns the start of the next range, or `None` at the end of the table.
+    /// Visits, in no particular order, every entry whose hash lies between `from` and the end of
+    /// `from`'s home bucket, including entries displaced by overflow. Returns the start of the next
+    /// range, or `None` at the end of the table.
     ///
-    /// Ranges are defined by hash, so an entry that exists throughout a scan is in exactly one of them, however the table changes between
-    /// calls.
+    /// Ranges are defined by hash, so an entry that exists throughout a scan is in exactly one of
+    /// them, however the table changes between calls.
     pub(crate) fn visit_range(&self, from: u32, visit: &mut dyn FnMut(Entry)) -> Option<u32> {
         let segment = self.directory.get(self.index(from))?;
         let home = segment.home(from);
@@ -361,8 +413,8 @@ impl Table {
         }
     }
 
-    /// Defragments one range of [`Table::visit_range`], and the segment if the range is its first. `relocate` returns a record's new
-    /// handle if it moved.
+    /// Defragments one range of [`Table::visit_range`], and the segment if the range is its first.
+    /// `relocate` returns a record's new handle if it moved.
     pub(crate) fn defrag(
         &mut self,
         heap: &mut Heap,
@@ -379,7 +431,12 @@ impl Table {
         if from << segment.depth() == 0
             && let Some(copy) = segment.relocated(heap, pass)
         {
-            self.point(index, self.pointers(segment), copy, self.lens[index] as usize);
+            self.point(
+                index,
+                self.pointers(segment),
+                copy,
+                self.lens[index] as usize,
+            );
             segment.free(heap);
         }
         let mut entries = Vec::with_capacity(2 * BUCKET_ENTRIES);
@@ -391,7 +448,9 @@ impl Table {
         });
         for Entry { hash, handle } in entries {
             if let Some(new) = relocate(heap, pass, handle) {
-                let (place, _) = self.find(hash, |other| other == handle).expect("the entry was just visited");
+                let (place, _) = self
+                    .find(hash, |other| other == handle)
+                    .expect("the entry was just visited");
                 self.replace(place, new);
             }
         }
@@ -403,8 +462,14 @@ impl Table {
     pub(crate) fn sample(&self, random: u64, buckets: usize) -> Option<Sample<'_>> {
         let segment = self.directory.get(self.index(random as u32))?;
         let first = (((random >> 32) * segment.bucket_count() as u64) >> 32) as usize;
-        let sample = Sample { segment, first, count: buckets.min(segment.bucket_count()) };
-        sample.buckets().for_each(|at| prefetch(segment.address(at)));
+        let sample = Sample {
+            segment,
+            first,
+            count: buckets.min(segment.bucket_count()),
+        };
+        sample
+            .buckets()
+            .for_each(|at| prefetch(segment.address(at)));
         Some(sample)
     }
 
@@ -417,16 +482,23 @@ impl Table {
         }
     }
 
-    /// The entry in the slot chosen by `random`, uniformly within the chosen segment. `None` if that slot is empty.
+    /// The entry in the slot chosen by `random`, uniformly within the chosen segment. `None` if
+    /// that slot is empty.
     pub(crate) fn pick(&self, random: u64) -> Option<Entry> {
         let segment = self.directory.get(self.index(random as u32))?;
         let bucket = (((random >> 35) * segment.bucket_count() as u64) >> 29) as usize;
-        segment.bucket(bucket).get((random >> 32) as usize % BUCKET_ENTRIES)
+        segment
+            .bucket(bucket)
+            .get((random >> 32) as usize % BUCKET_ENTRIES)
     }
 
     /// The table's statistics.
     pub(crate) fn stats(&self) -> TableStats {
-        let mut stats = TableStats { entries: self.len, directory_bytes: self.directory_bytes(), ..TableStats::default() };
+        let mut stats = TableStats {
+            entries: self.len,
+            directory_bytes: self.directory_bytes(),
+            ..TableStats::default()
+        };
         let mut index = 0;
         while let Some(segment) = self.directory.get(index) {
             stats.segments += 1;
@@ -481,7 +553,11 @@ impl Table {
                 }
             }
         }
-        let longer = segment.moved(heap, self.longer_than(segment.bucket_count()), self.is_detached);
+        let longer = segment.moved(
+            heap,
+            self.longer_than(segment.bucket_count()),
+            self.is_detached,
+        );
         let (pointers, len) = (self.pointers(segment), self.lens[first] as usize);
         self.point(first, pointers, longer, len);
         segment.free(heap);
@@ -502,7 +578,11 @@ impl Table {
         let mut lower = Segment::new(heap, buckets_for(lower_len), depth, self.is_detached);
         let mut upper = Segment::new(heap, buckets_for(upper_len), depth, self.is_detached);
         for entry in segment.entries() {
-            if entry.hash << (depth - 1) >> 31 == 0 { lower.insert(entry) } else { upper.insert(entry) }
+            if entry.hash << (depth - 1) >> 31 == 0 {
+                lower.insert(entry)
+            } else {
+                upper.insert(entry)
+            }
         }
         let pointers = self.pointers(lower);
         if depth == self.depth() {
@@ -536,8 +616,10 @@ impl Table {
             let other_first = first ^ pointers;
             let other = self.directory[other_first];
             let together = len + self.lens[other_first] as usize;
-            // Merge well below the split size, so that oscillating usage does not alternate between the two.
-            if other.depth() == segment.depth() && together <= self.buckets_max as usize * FILL_MIN {
+            // Merge well below the split size, so that oscillating usage does not alternate between
+            // the two.
+            if other.depth() == segment.depth() && together <= self.buckets_max as usize * FILL_MIN
+            {
                 return self.merge(heap, first.min(other_first), pointers * 2, together);
             }
         }
@@ -552,7 +634,10 @@ impl Table {
     fn merge(&mut self, heap: &mut Heap, first: usize, pointers: usize, len: usize) {
         let (lower, upper) = (self.directory[first], self.directory[first + pointers / 2]);
         let mut joined = Segment::new(heap, buckets_for(len), lower.depth() - 1, self.is_detached);
-        lower.entries().chain(upper.entries()).for_each(|entry| joined.insert(entry));
+        lower
+            .entries()
+            .chain(upper.entries())
+            .for_each(|entry| joined.insert(entry));
         if lower.depth() == self.depth() {
             self.deepest -= 2;
         }
@@ -569,7 +654,11 @@ impl Table {
         self.lens = self.lens.iter().copied().step_by(2).collect();
         self.shift += 1;
         let depth = self.depth();
-        self.deepest = self.directory.iter().filter(|segment| segment.depth() == depth).count() as u32;
+        self.deepest = self
+            .directory
+            .iter()
+            .filter(|segment| segment.depth() == depth)
+            .count() as u32;
     }
 
     fn clear(&mut self, heap: &mut Heap) {
@@ -584,15 +673,32 @@ impl Table {
     /// If an invariant is violated.
     pub(crate) fn check(&self) {
         let (mut index, mut len, mut deepest) = (0, 0, 0);
-        assert_eq!(self.directory.len(), if self.directory.is_empty() { 0 } else { 1 << self.depth() });
+        assert_eq!(
+            self.directory.len(),
+            if self.directory.is_empty() {
+                0
+            } else {
+                1 << self.depth()
+            }
+        );
         while index < self.directory.len() {
             let segment = self.directory[index];
             let pointers = self.pointers(segment);
-            assert!(index % pointers == 0 && self.directory[index..index + pointers].iter().all(|other| *other == segment));
+            assert!(
+                index % pointers == 0
+                    && self.directory[index..index + pointers]
+                        .iter()
+                        .all(|other| *other == segment)
+            );
             let low = (index as u64) << self.shift;
             let high = ((index + pointers) as u64) << self.shift;
             let entries = segment.check();
-            assert!(segment.entries().all(|entry| (low..high).contains(&u64::from(entry.hash))), "an entry is in the wrong segment");
+            assert!(
+                segment
+                    .entries()
+                    .all(|entry| (low..high).contains(&u64::from(entry.hash))),
+                "an entry is in the wrong segment"
+            );
             assert_eq!(entries, self.lens[index] as usize);
             assert!(entries <= segment.bucket_count() * FILL_MAX);
             len += entries;
@@ -601,7 +707,10 @@ impl Table {
         }
         assert_eq!(len, self.len);
         assert_eq!(deepest, self.deepest, "segments as deep as the directory");
-        assert!(self.directory.is_empty() || deepest > 0, "the directory is deeper than needed");
+        assert!(
+            self.directory.is_empty() || deepest > 0,
+            "the directory is deeper than needed"
+        );
     }
 }
 

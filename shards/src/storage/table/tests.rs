@@ -14,18 +14,26 @@ struct Twin {
 
 impl Twin {
     fn new(partition: u16) -> Twin {
-        Twin { heap: Heap::new(), table: Table::new(partition), model: BTreeMap::new() }
+        Twin {
+            heap: Heap::new(),
+            table: Table::new(partition),
+            model: BTreeMap::new(),
+        }
     }
 
     /// A table never dereferences handles, so any number works.
     fn insert(&mut self, hash: u32, handle: u32) {
-        self.table.insert(&mut self.heap, hash, Handle::from_bits(handle).unwrap());
+        self.table
+            .insert(&mut self.heap, hash, Handle::from_bits(handle).unwrap());
         assert!(self.model.insert(handle, hash).is_none());
     }
 
     fn remove(&mut self, handle: u32) {
         let hash = self.model.remove(&handle).unwrap();
-        let (place, _) = self.table.find(hash, |other| other.bits() == handle).unwrap();
+        let (place, _) = self
+            .table
+            .find(hash, |other| other.bits() == handle)
+            .unwrap();
         self.table.remove(&mut self.heap, place);
     }
 
@@ -33,14 +41,20 @@ impl Twin {
         self.table.check();
         assert_eq!(self.table.len(), self.model.len());
         for (&handle, &hash) in &self.model {
-            assert!(self.table.find(hash, |other| other.bits() == handle).is_some());
+            assert!(
+                self.table
+                    .find(hash, |other| other.bits() == handle)
+                    .is_some()
+            );
         }
     }
 
     fn scan(&self) -> Vec<u32> {
         let (mut seen, mut from) = (Vec::new(), Some(0));
         while let Some(hash) = from {
-            from = self.table.visit_range(hash, &mut |entry| seen.push(entry.handle.bits()));
+            from = self
+                .table
+                .visit_range(hash, &mut |entry| seen.push(entry.handle.bits()));
         }
         seen.sort_unstable();
         seen
@@ -65,7 +79,11 @@ fn grows_splits_shrinks_and_merges_back_to_nothing() {
                 twin.check();
             }
         }
-        assert_eq!((twin.table.directory_bytes(), twin.heap.bytes_blocks()), (0, 0), "an empty table costs nothing");
+        assert_eq!(
+            (twin.table.directory_bytes(), twin.heap.bytes_blocks()),
+            (0, 0),
+            "an empty table costs nothing"
+        );
     }
 }
 
@@ -75,7 +93,10 @@ fn identical_hashes_only_slow_the_table() {
     (1..=3000).for_each(|handle| twin.insert(0xDEAD_BEEF, handle));
     (3001..=3100).for_each(|handle| twin.insert(handle, handle));
     twin.check();
-    assert!(twin.table.directory_bytes() < 4096, "a directory cannot help, so it does not grow");
+    assert!(
+        twin.table.directory_bytes() < 4096,
+        "a directory cannot help, so it does not grow"
+    );
     assert_eq!(twin.scan().len(), 3100);
     (1..=3100).for_each(|handle| twin.remove(handle));
     twin.check();
@@ -104,7 +125,9 @@ fn hash() -> impl Strategy<Value = u32> {
 proptest! {
     #[test]
     fn matches_map_model(
-        partition in 0..256u16, steps in prop::collection::vec((hash(), 0..10u8, any::<u16>()), 1..2000), removals in 0..9u8
+        partition in 0..256u16,
+        steps in prop::collection::vec((hash(), 0..10u8, any::<u16>()), 1..2000),
+        removals in 0..9u8
     ) {
         let mut twin = Twin::new(partition);
         let mut next = 0;
@@ -113,7 +136,11 @@ proptest! {
                 next += 1;
                 twin.insert(hash, next);
             } else {
-                let handle = *twin.model.keys().nth(usize::from(pick) % twin.model.len()).unwrap();
+                let handle = *twin
+                    .model
+                    .keys()
+                    .nth(usize::from(pick) % twin.model.len())
+                    .unwrap();
                 twin.remove(handle);
             }
             if index % 100 == 0 {
@@ -132,7 +159,9 @@ proptest! {
         let (mut seen, mut from, mut next) = (Vec::new(), Some(0), stay);
         let mut transient = Vec::new();
         while let Some(hash) = from {
-            from = twin.table.visit_range(hash, &mut |entry| seen.push(entry.handle.bits()));
+            from = twin
+                .table
+                .visit_range(hash, &mut |entry| seen.push(entry.handle.bits()));
             for _ in 0..rng.below(churn as usize + 1) {
                 if rng.below(2) == 0 {
                     next += 1;
@@ -157,7 +186,8 @@ proptest! {
 #[test]
 fn reserve_matches_growth_and_fit_releases_excess() {
     for (partition, entries) in [(0, 1), (7, 200), (100, 4_000), (255, 20_000)] {
-        let (mut grown, mut presized, mut rng) = (Twin::new(partition), Twin::new(partition), Rng::new(3));
+        let (mut grown, mut presized, mut rng) =
+            (Twin::new(partition), Twin::new(partition), Rng::new(3));
         presized.table.reserve(&mut presized.heap, entries);
         presized.table.check();
         let reserved = presized.table.stats();
@@ -168,10 +198,20 @@ fn reserve_matches_growth_and_fit_releases_excess() {
         }
         presized.check();
         let (grown, filled) = (grown.table.stats(), presized.table.stats());
-        assert!(filled.buckets <= grown.buckets + grown.buckets / 8 + 1, "{filled:?}, versus {grown:?} when grown incrementally");
-        assert!(filled.buckets <= reserved.buckets + reserved.buckets / 8, "{reserved:?} was nearly enough for {filled:?}");
+        assert!(
+            filled.buckets <= grown.buckets + grown.buckets / 8 + 1,
+            "{filled:?}, versus {grown:?} when grown incrementally"
+        );
+        assert!(
+            filled.buckets <= reserved.buckets + reserved.buckets / 8,
+            "{reserved:?} was nearly enough for {filled:?}"
+        );
         presized.table.reserve(&mut presized.heap, 1_000_000);
-        assert_eq!(presized.table.stats(), filled, "reserve affects only an empty table");
+        assert_eq!(
+            presized.table.stats(),
+            filled,
+            "reserve affects only an empty table"
+        );
         // Reserve ten times too much, then reserve for entries that never arrive.
         let mut spare = Twin::new(partition);
         spare.table.reserve(&mut spare.heap, entries * 10);

@@ -1,5 +1,6 @@
-//! Converts CBOR (RFC 8949) to JSON text. From version 8.8 on, Redis stores documents in this form, with arrays of numbers as the
-//! little-endian typed arrays of RFC 8746. It writes no indefinite lengths.
+//! Converts CBOR (RFC 8949) to JSON text. From version 8.8 on, Redis stores documents in this form,
+//! with arrays of numbers as the little-endian typed arrays of RFC 8746. It writes no indefinite
+//! lengths.
 
 use super::encoding::Tag;
 use super::{DEPTH_MAX, Document, SIZE_MAX};
@@ -22,7 +23,10 @@ fn head(data: &mut &[u8]) -> Option<(u8, u8, u64)> {
     let first = *data.split_off_first()?;
     let argument = match first & 31 {
         small @ ..24 => small.into(),
-        size @ 24..28 => data.split_off(..1 << (size - 24))?.iter().fold(0, |high, low| high << 8 | u64::from(*low)),
+        size @ 24..28 => data
+            .split_off(..1 << (size - 24))?
+            .iter()
+            .fold(0, |high, low| high << 8 | u64::from(*low)),
         _ => return None,
     };
     Some((first >> 5, first & 31, argument))
@@ -53,7 +57,9 @@ fn item(data: &mut &[u8], depth: usize, out: &mut Vec<u8>) -> Option<()> {
             out.push(if major == 4 { b']' } else { b'}' });
         }
         (6, _, tag) => {
-            let (2, _, len) = head(data)? else { return None };
+            let (2, _, len) = head(data)? else {
+                return None;
+            };
             typed_array(tag, data.split_off(..usize::try_from(len).ok()?)?, out)?;
         }
         (7, 20, _) => out.extend(b"false"),
@@ -79,7 +85,12 @@ fn typed_array(tag: u64, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
             return None;
         }
         out.extend((index > 0).then_some(b','));
-        let (bits, unused) = (element.iter().rfold(0, |high, low| high << 8 | u64::from(*low)), 64 - 8 * width);
+        let (bits, unused) = (
+            element
+                .iter()
+                .rfold(0, |high, low| high << 8 | u64::from(*low)),
+            64 - 8 * width,
+        );
         match tag {
             ..72 => write!(out, "{bits}").ok()?,
             72..80 => write!(out, "{}", (bits << unused) as i64 >> unused).ok()?,
@@ -95,11 +106,17 @@ fn typed_array(tag: u64, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
 fn float(width: usize, bits: u64, out: &mut Vec<u8>) -> Option<()> {
     let number = match width {
         2 if bits & 0x7c00 == 0x7c00 => f64::NAN,
-        2 => f64::from(f32::from_bits(((bits & 0x8000) << 16 | (bits & 0x7fff) << 13) as u32)) * 2_f64.powi(112),
+        2 => {
+            f64::from(f32::from_bits(
+                ((bits & 0x8000) << 16 | (bits & 0x7fff) << 13) as u32,
+            )) * 2_f64.powi(112)
+        }
         4 => f32::from_bits(bits as u32).into(),
         _ => f64::from_bits(bits),
     };
-    write!(out, "{number:?}").ok().filter(|()| number.is_finite())
+    write!(out, "{number:?}")
+        .ok()
+        .filter(|()| number.is_finite())
 }
 
 #[cfg(test)]
@@ -109,15 +126,24 @@ mod tests {
     #[test]
     fn converts_every_item_and_survives_damage() {
         let data = [
-            &b"\xa2\x62a\"\x89\xf4\xf5\xf6\x18\x64\x3b\xff\xff\xff\xff\xff\xff\xff\xff\xf9\xbe\x00\xfa\x47\xc3\x50\x00"[..],
-            b"\xfb\x3f\xf1\x99\x99\x99\x99\x99\x9a\xa0\x61t\x84\xd8\x45\x44\x01\x01\xff\xff\xd8\x48\x42\xfe\x03",
+            &b"\xa2\x62a\"\x89\xf4\xf5\xf6\x18\x64\x3b\xff\xff\xff\xff\xff\xff\xff\xff\xf9\xbe\x00\
+                \xfa\x47\xc3\x50\x00"[..],
+            b"\xfb\x3f\xf1\x99\x99\x99\x99\x99\x9a\xa0\x61t\x84\xd8\x45\x44\x01\x01\xff\xff\xd8\x48\
+              \x42\xfe\x03",
             b"\xd8\x55\x44\x00\x00\x00\x3f\xda\x00\x01\x00\x00\x42\x40\x40",
         ]
         .concat();
         let expected = r#"{"a\"":[false,true,null,100,-18446744073709551616,-1.5,100000.0,1.1,{}],"t":[[257,65535],[-2,3],[0.5],[3.0]]}"#;
         assert_eq!(to_text(&data).as_deref(), Some(expected.as_bytes()));
         assert!((0..data.len()).all(|len| to_text(&data[..len]).is_none()));
-        assert_eq!([to_text(&[0x81; 1000]), to_text(b"\xf9\x7c\x00"), to_text(b"\x00\x00")], [None, None, None]);
+        assert_eq!(
+            [
+                to_text(&[0x81; 1000]),
+                to_text(b"\xf9\x7c\x00"),
+                to_text(b"\x00\x00")
+            ],
+            [None, None, None]
+        );
         for (at, byte) in (0..data.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
             let mut damaged = data.clone();
             damaged[at] = byte;

@@ -1,7 +1,8 @@
 //! The packed form of a JSON value, which is stored in files.
 //!
-//! An *entry* is a header and a payload. The header's first byte has the [`Tag`] in its low three bits and the payload's length in the high
-//! five. Lengths 30 and 31 mean that the length follows in two or four little-endian bytes; the shortest form is required.
+//! An *entry* is a header and a payload. The header's first byte has the [`Tag`] in its low three
+//! bits and the payload's length in the high five. Lengths 30 and 31 mean that the length follows
+//! in two or four little-endian bytes; the shortest form is required.
 
 use super::{DEPTH_MAX, SIZE_MAX, parse};
 
@@ -39,7 +40,14 @@ impl Tag {
     }
 
     pub(super) fn of_string(text: &[u8]) -> Tag {
-        if text.iter().fold(false, |any, byte| any | needs_escape(*byte)) { Tag::Escaped } else { Tag::String }
+        if text
+            .iter()
+            .fold(false, |any, byte| any | needs_escape(*byte))
+        {
+            Tag::Escaped
+        } else {
+            Tag::String
+        }
     }
 
     #[inline]
@@ -70,9 +78,16 @@ pub(super) fn header(bytes: &[u8]) -> Header {
     let (start, len) = match usize::from(bytes[0] >> 3) {
         len @ ..LEN_U16 => (1, len),
         LEN_U16 => (3, usize::from(u16::from_le_bytes([bytes[1], bytes[2]]))),
-        _ => (5, u32::from_le_bytes([bytes[1], bytes[2], bytes[3], bytes[4]]) as usize),
+        _ => (
+            5,
+            u32::from_le_bytes([bytes[1], bytes[2], bytes[3], bytes[4]]) as usize,
+        ),
     };
-    Header { tag: Tag::of(bytes[0]), start, end: start + len }
+    Header {
+        tag: Tag::of(bytes[0]),
+        start,
+        end: start + len,
+    }
 }
 
 #[inline(always)]
@@ -84,7 +99,13 @@ pub(super) fn payload(entry: &[u8]) -> &[u8] {
 /// Splits a sequence into its entries.
 #[inline]
 pub(super) fn entries(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || if bytes.is_empty() { None } else { bytes.split_off(..header(bytes).end) })
+    std::iter::from_fn(move || {
+        if bytes.is_empty() {
+            None
+        } else {
+            bytes.split_off(..header(bytes).end)
+        }
+    })
 }
 
 /// A header, padded, and its length.
@@ -109,7 +130,8 @@ pub(super) fn put(tag: Tag, payload: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(payload);
 }
 
-/// Completes the entry at `out[at..]`, whose payload follows `reserved` bytes. Moves the payload if the header has another length.
+/// Completes the entry at `out[at..]`, whose payload follows `reserved` bytes. Moves the payload if
+/// the header has another length.
 pub(super) fn finish(tag: Tag, at: usize, reserved: usize, out: &mut Vec<u8>) {
     let (header, bytes) = encode_header(tag, out.len() - at - reserved);
     if bytes == reserved {
@@ -132,7 +154,10 @@ impl Link {
     #[inline(always)]
     pub(super) fn of(entry: &[u8]) -> Link {
         let [_, tag, id @ ..] = *entry.first_chunk::<6>().expect("a link has six bytes");
-        Link { tag: Tag::of(tag), id: u32::from_le_bytes(id) }
+        Link {
+            tag: Tag::of(tag),
+            id: u32::from_le_bytes(id),
+        }
     }
 
     pub(super) fn put(self, out: &mut Vec<u8>) {
@@ -141,8 +166,9 @@ impl Link {
     }
 }
 
-/// The size of a sequence of entries, without what their links lead to: two for each container, and for each name or scalar its payload
-/// plus one. That is a little less than their compact text. Unlike the encoded length, it does not depend on where blocks are cut.
+/// The size of a sequence of entries, without what their links lead to: two for each container, and
+/// for each name or scalar its payload plus one. That is a little less than their compact text.
+/// Unlike the encoded length, it does not depend on where blocks are cut.
 #[inline]
 pub(super) fn size(mut bytes: &[u8], mut on_link: impl FnMut(Link)) -> usize {
     let mut size = 0;
@@ -164,23 +190,34 @@ pub(super) fn size(mut bytes: &[u8], mut on_link: impl FnMut(Link)) -> usize {
 /// Whether untrusted bytes are one canonical entry within the limits.
 pub(super) fn is_valid(mut bytes: &[u8]) -> bool {
     let whole = bytes;
-    take_valid(&mut bytes, 0, &mut Vec::new()).is_some() && bytes.is_empty() && size(whole, |_| {}) <= SIZE_MAX
+    take_valid(&mut bytes, 0, &mut Vec::new()).is_some()
+        && bytes.is_empty()
+        && size(whole, |_| {}) <= SIZE_MAX
 }
 
 /// `names` is a stack that holds the names of the open objects.
-fn take_valid<'a>(bytes: &mut &'a [u8], depth: usize, names: &mut Vec<&'a [u8]>) -> Option<(Tag, &'a [u8])> {
+fn take_valid<'a>(
+    bytes: &mut &'a [u8],
+    depth: usize,
+    names: &mut Vec<&'a [u8]>,
+) -> Option<(Tag, &'a [u8])> {
     let padded: [u8; 5] = std::array::from_fn(|index| bytes.get(index).copied().unwrap_or(0));
     let Header { tag, start, end } = header(&padded);
-    let payload = &bytes.split_off(..end).filter(|_| encode_header(tag, end - start).1 == start)?[start..];
+    let payload = &bytes
+        .split_off(..end)
+        .filter(|_| encode_header(tag, end - start).1 == start)?[start..];
     let is_valid = match tag {
         Tag::Literal => matches!(payload, b"null" | b"true" | b"false"),
         Tag::Number => parse::is_number(payload),
-        Tag::String | Tag::Escaped => tag == Tag::of_string(payload) && str::from_utf8(payload).is_ok(),
+        Tag::String | Tag::Escaped => {
+            tag == Tag::of_string(payload) && str::from_utf8(payload).is_ok()
+        }
         Tag::Array | Tag::Object if depth < DEPTH_MAX => {
             let (mut rest, outer) = (payload, names.len());
             while !rest.is_empty() {
                 if tag == Tag::Object {
-                    let (_, name) = take_valid(&mut rest, DEPTH_MAX, names).filter(|(tag, _)| matches!(tag, Tag::String | Tag::Escaped))?;
+                    let (_, name) = take_valid(&mut rest, DEPTH_MAX, names)
+                        .filter(|(tag, _)| matches!(tag, Tag::String | Tag::Escaped))?;
                     names.push(name);
                 }
                 take_valid(&mut rest, depth + 1, names)?;

@@ -1,11 +1,17 @@
-//! JSON Merge Patch (RFC 7396), planned as edits so that its cost depends on the patch and not on the document.
+//! JSON Merge Patch (RFC 7396), planned as edits so that its cost depends on the patch and not on
+//! the document.
 
 use super::encoding::{self, Tag};
 use super::{Budget, Document, Error, Kind, Plan, Value};
 use std::borrow::Cow;
 
 impl Plan<'_> {
-    pub(crate) fn merge(&mut self, target: Value<'_>, patch: Value<'_>, budget: &mut Budget) -> Result<(), Error> {
+    pub(crate) fn merge(
+        &mut self,
+        target: Value<'_>,
+        patch: Value<'_>,
+        budget: &mut Budget,
+    ) -> Result<(), Error> {
         if patch.kind() != Kind::Object || target.kind() != Kind::Object {
             budget.spend(1 + patch.entry.len() / 16)?;
             return self.replace(target, Cow::Owned(Document::of_patch(patch)));
@@ -24,7 +30,11 @@ impl Plan<'_> {
                 }
             }
         }
-        if added.is_empty() { Ok(()) } else { self.insert_entries(target, usize::MAX, added, added_depth) }
+        if added.is_empty() {
+            Ok(())
+        } else {
+            self.insert_entries(target, usize::MAX, added, added_depth)
+        }
     }
 }
 
@@ -37,7 +47,8 @@ impl Document {
     }
 }
 
-/// Appends a patch without its null members, and returns its nesting. Arrays are copied as they are.
+/// Appends a patch without its null members, and returns its nesting. Arrays are copied as they
+/// are.
 fn put_patched(patch: Value<'_>, out: &mut Vec<u8>) -> usize {
     if patch.kind() != Kind::Object {
         patch.pack(out);
@@ -45,7 +56,10 @@ fn put_patched(patch: Value<'_>, out: &mut Vec<u8>) -> usize {
     }
     let (start, mut depth) = (out.len(), 0);
     out.push(0);
-    for (name, value) in patch.members().filter(|(_, value)| value.kind() != Kind::Null) {
+    for (name, value) in patch
+        .members()
+        .filter(|(_, value)| value.kind() != Kind::Null)
+    {
         encoding::put(Tag::of_string(name), name, out);
         depth = depth.max(put_patched(value, out));
     }

@@ -1,10 +1,12 @@
 //! JSON documents. Unstable: this module may change in any release.
 //!
-//! A small document is one encoded value (`encoding`) in its record. A larger one is cut into blocks (`tree`), so that a command reads and
-//! rewrites only the blocks on its path. [`Value`] reads both forms in place. A write collects its edits in a `Plan`, which checks the
-//! limits, and then applies all of them.
+//! A small document is one encoded value (`encoding`) in its record. A larger one is cut into
+//! blocks (`tree`), so that a command reads and rewrites only the blocks on its path. [`Value`]
+//! reads both forms in place. A write collects its edits in a `Plan`, which checks the limits, and
+//! then applies all of them.
 //!
-//! No reply or limit depends on the form or on the block boundaries, because those differ between replicas and after a restart.
+//! No reply or limit depends on the form or on the block boundaries, because those differ between
+//! replicas and after a restart.
 
 mod cbor;
 mod edit;
@@ -40,13 +42,15 @@ pub(crate) const SIZE_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 /// The maximum nesting of arrays and objects.
 const DEPTH_MAX: usize = 128;
 
-/// Why a document, a path or a change was refused. It displays as the text of an error reply, starting with the error code.
+/// Why a document, a path or a change was refused. It displays as the text of an error reply,
+/// starting with the error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error(Cow<'static, str>);
 
 impl Error {
     const TOO_LARGE: Error = Error::new("ERR the JSON document would be larger than 64 MiB");
-    const TOO_DEEP: Error = Error::new("ERR the JSON document would be nested more than 128 levels deep");
+    const TOO_DEEP: Error =
+        Error::new("ERR the JSON document would be nested more than 128 levels deep");
 
     pub(crate) const fn new(text: &'static str) -> Error {
         Error(Cow::Borrowed(text))

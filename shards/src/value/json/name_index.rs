@@ -1,7 +1,8 @@
 //! Finds the block that holds a member of a large object, in four bytes per slot.
 //!
-//! The table uses linear probing and never deletes. A lookup searches each candidate block for the name, so stale slots cost only time.
-//! The owner rebuilds the table when it is full or mostly empty.
+//! The table uses linear probing and never deletes. A lookup searches each candidate block for the
+//! name, so stale slots cost only time. The owner rebuilds the table when it is full or mostly
+//! empty.
 
 /// Block IDs must be below this.
 pub(super) const BLOCKS_MAX: usize = 1 << 24;
@@ -18,7 +19,10 @@ pub(super) struct NameIndex {
 
 impl NameIndex {
     pub(super) fn with_capacity(names: usize) -> NameIndex {
-        NameIndex { slots: vec![EMPTY; names * 13 / 8 + 8].into(), used: 0 }
+        NameIndex {
+            slots: vec![EMPTY; names * 13 / 8 + 8].into(),
+            used: 0,
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -68,6 +72,10 @@ impl NameIndex {
 
     #[inline(always)]
     fn next_slot(&self, at: usize) -> usize {
-        if at + 1 == self.slots.len() { 0 } else { at + 1 }
+        if at + 1 == self.slots.len() {
+            0
+        } else {
+            at + 1
+        }
     }
 }

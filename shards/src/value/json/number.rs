@@ -1,4 +1,5 @@
-//! Arithmetic on JSON numbers, which are stored as text. It is exact for integers, and uses doubles otherwise.
+//! Arithmetic on JSON numbers, which are stored as text. It is exact for integers, and uses doubles
+//! otherwise.
 
 use super::encoding::Tag;
 use super::{Document, Error};
@@ -45,20 +46,33 @@ impl Number<'_> {
     }
 
     pub(crate) fn to_operand(self) -> Operand {
-        Operand { is_integer: self.is_integer(), exact: parse(self.0), nearest: self.to_f64() }
+        Operand {
+            is_integer: self.is_integer(),
+            exact: parse(self.0),
+            nearest: self.to_f64(),
+        }
     }
 
     /// The cost of [`Number::to_f64`], which is slow for long numbers.
     pub(crate) fn parse_steps(self) -> usize {
-        if self.0.len() > 40 { self.0.len() } else { self.0.len() / 16 }
+        if self.0.len() > 40 {
+            self.0.len()
+        } else {
+            self.0.len() / 16
+        }
     }
 
     pub(super) fn compare(self, other: Number<'_>) -> Ordering {
         if !self.is_integer() || !other.is_integer() {
-            return self.to_f64().partial_cmp(&other.to_f64()).expect("a JSON number is never NaN");
+            return self
+                .to_f64()
+                .partial_cmp(&other.to_f64())
+                .expect("a JSON number is never NaN");
         }
         match [self.0, other.0].map(|text| if text == b"-0" { &text[1..] } else { text }) {
-            [[b'-', left @ ..], [b'-', right @ ..]] => (right.len(), right).cmp(&(left.len(), left)),
+            [[b'-', left @ ..], [b'-', right @ ..]] => {
+                (right.len(), right).cmp(&(left.len(), left))
+            }
             [[b'-', ..], _] => Ordering::Less,
             [_, [b'-', ..]] => Ordering::Greater,
             [left, right] => (left.len(), left).cmp(&(right.len(), right)),
@@ -69,11 +83,15 @@ impl Number<'_> {
     /// If an integer needs more than 128 bits, or a double would be infinite.
     pub(crate) fn apply(self, operation: Operation, operand: &Operand) -> Result<Document, Error> {
         let text = if self.is_integer() && operand.is_integer {
-            let result = parse::<i128>(self.0).zip(operand.exact).and_then(|(left, right)| match operation {
-                Operation::Add => left.checked_add(right),
-                Operation::Multiply => left.checked_mul(right),
-            });
-            result.ok_or(Error::new("ERR numeric overflow"))?.to_string()
+            let result = parse::<i128>(self.0)
+                .zip(operand.exact)
+                .and_then(|(left, right)| match operation {
+                    Operation::Add => left.checked_add(right),
+                    Operation::Multiply => left.checked_mul(right),
+                });
+            result
+                .ok_or(Error::new("ERR numeric overflow"))?
+                .to_string()
         } else {
             let result = match operation {
                 Operation::Add => self.to_f64() + operand.nearest,

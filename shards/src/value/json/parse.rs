@@ -16,14 +16,19 @@ pub struct Document {
 }
 
 impl Document {
-    /// Parses a complete JSON text. Of an object's members with one name, the first gives the position and the last the value.
+    /// Parses a complete JSON text. Of an object's members with one name, the first gives the
+    /// position and the last the value.
     ///
     /// # Errors
-    /// If the text is invalid or exceeds a limit. The message has the line and the column, in bytes.
+    /// If the text is invalid or exceeds a limit. The message has the line and the column, in
+    /// bytes.
     pub fn parse(text: &[u8]) -> Result<Document, Error> {
         let mut parser = Parser::new(text, 0, text.len().min(SIZE_MAX) + 4);
         match parser.value(0).and_then(|()| parser.end()) {
-            Ok(()) => Ok(Document { packed: parser.out, depth: parser.depth }),
+            Ok(()) => Ok(Document {
+                packed: parser.out,
+                depth: parser.depth,
+            }),
             Err(problem) => Err(describe(problem, &text[..parser.at])),
         }
     }
@@ -33,7 +38,10 @@ impl Document {
         let mut parser = Parser::new(text, *at, 0);
         let result = parser.value(0);
         *at = parser.at;
-        result.map(|()| Document { packed: parser.out, depth: parser.depth })
+        result.map(|()| Document {
+            packed: parser.out,
+            depth: parser.depth,
+        })
     }
 
     /// The whole value.
@@ -48,7 +56,10 @@ impl Document {
     pub(super) fn of(tag: Tag, payload: &[u8]) -> Document {
         let mut packed = Vec::with_capacity(payload.len() + 5);
         encoding::put(tag, payload, &mut packed);
-        Document { packed, depth: usize::from(tag.is_container()) }
+        Document {
+            packed,
+            depth: usize::from(tag.is_container()),
+        }
     }
 }
 
@@ -76,7 +87,14 @@ struct Parser<'t> {
 impl<'t> Parser<'t> {
     #[inline]
     fn new(text: &'t [u8], at: usize, capacity: usize) -> Parser<'t> {
-        Parser { text, at, out: Vec::with_capacity(capacity), depth: 0, size: 0, names: Vec::new() }
+        Parser {
+            text,
+            at,
+            out: Vec::with_capacity(capacity),
+            depth: 0,
+            size: 0,
+            names: Vec::new(),
+        }
     }
 
     /// Skips whitespace and returns the next byte.
@@ -103,7 +121,11 @@ impl<'t> Parser<'t> {
     #[inline]
     fn grow(&mut self, size: usize) -> Result<(), Problem> {
         self.size += size;
-        if self.size > SIZE_MAX { Err("the document is larger than 64 MiB") } else { Ok(()) }
+        if self.size > SIZE_MAX {
+            Err("the document is larger than 64 MiB")
+        } else {
+            Ok(())
+        }
     }
 
     fn value(&mut self, depth: usize) -> Result<(), Problem> {
@@ -140,10 +162,16 @@ impl<'t> Parser<'t> {
             self.value(depth)?;
             is_closed = self.take(closer);
             if !is_closed && !self.take(b',') {
-                return Err(if tag == Tag::Object { "expected `,` or `}`" } else { "expected `,` or `]`" });
+                return Err(if tag == Tag::Object {
+                    "expected `,` or `}`"
+                } else {
+                    "expected `,` or `]`"
+                });
             }
         }
-        if !encoding::are_distinct(&mut self.names[outer_names..], |at| encoding::payload(&self.out[at..])) {
+        if !encoding::are_distinct(&mut self.names[outer_names..], |at| {
+            encoding::payload(&self.out[at..])
+        }) {
             self.drop_repeated_names(start + 1);
         }
         self.names.truncate(outer_names);
@@ -157,7 +185,11 @@ impl<'t> Parser<'t> {
         }
         self.names.push(self.out.len());
         self.string()?;
-        if self.take(b':') { Ok(()) } else { Err("expected `:`") }
+        if self.take(b':') {
+            Ok(())
+        } else {
+            Err("expected `:`")
+        }
     }
 
     #[cold]
@@ -167,7 +199,9 @@ impl<'t> Parser<'t> {
         let mut last = BTreeMap::new();
         last.extend(encoding::entries(&members).step_by(2).zip(values));
         for name in encoding::entries(&members).step_by(2) {
-            last.remove(name).into_iter().for_each(|value| self.out.extend(name.iter().chain(value)));
+            last.remove(name)
+                .into_iter()
+                .for_each(|value| self.out.extend(name.iter().chain(value)));
         }
     }
 
@@ -193,7 +227,8 @@ impl<'t> Parser<'t> {
                 Some(b'\\') => {
                     let character = unescape(self.text, &mut self.at)?;
                     self.grow(character.len_utf8())?;
-                    self.out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+                    self.out
+                        .extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                 }
                 Some(_) => return Err("control character in a string"),
                 None => return Err("unterminated string"),
@@ -202,7 +237,12 @@ impl<'t> Parser<'t> {
             self.out.extend_from_slice(plain);
         }
         self.at += 1;
-        encoding::finish(Tag::of_string(&self.out[start + 1..]), start, 1, &mut self.out);
+        encoding::finish(
+            Tag::of_string(&self.out[start + 1..]),
+            start,
+            1,
+            &mut self.out,
+        );
         self.grow(1)
     }
 
@@ -210,8 +250,16 @@ impl<'t> Parser<'t> {
     #[inline(always)]
     fn plain_text(&mut self) -> Result<&'t [u8], Problem> {
         let rest = &self.text[self.at..];
-        let skipped = 8 * rest.as_chunks().0.iter().position(|word| !is_plain_ascii(*word)).unwrap_or(rest.len() / 8);
-        let plain = &rest[..rest[skipped..].iter().position(|byte| needs_escape(*byte)).map_or(rest.len(), |len| skipped + len)];
+        let skipped = 8 * rest
+            .as_chunks()
+            .0
+            .iter()
+            .position(|word| !is_plain_ascii(*word))
+            .unwrap_or(rest.len() / 8);
+        let plain = &rest[..rest[skipped..]
+            .iter()
+            .position(|byte| needs_escape(*byte))
+            .map_or(rest.len(), |len| skipped + len)];
         self.grow(plain.len())?;
         if !plain[skipped..].is_ascii()
             && let Err(error) = str::from_utf8(plain)
@@ -227,7 +275,9 @@ impl<'t> Parser<'t> {
 /// Whether eight bytes are all ASCII that needs no escape.
 #[inline(always)]
 fn is_plain_ascii(bytes: [u8; 8]) -> bool {
-    let (word, each) = (u64::from_le_bytes(bytes), |byte: u8| u64::from_ne_bytes([byte; 8]));
+    let (word, each) = (u64::from_le_bytes(bytes), |byte: u8| {
+        u64::from_ne_bytes([byte; 8])
+    });
     // Subtraction sets the high bit of the first ASCII byte that is below the subtrahend.
     let is_equal = |byte: u8| (word ^ each(byte)).wrapping_sub(each(1));
     (word | word.wrapping_sub(each(b' ')) | is_equal(b'"') | is_equal(b'\\')) & each(0x80) == 0
@@ -236,9 +286,9 @@ fn is_plain_ascii(bytes: [u8; 8]) -> bool {
 /// Decodes the escape at `text[*at..]`, and advances `at` past it.
 pub(super) fn unescape(text: &[u8], at: &mut usize) -> Result<char, Problem> {
     let unit = |at: usize| match text.get(at..at + 6) {
-        Some([b'\\', b'u', digits @ ..]) => {
-            digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | char::from(*digit).to_digit(16)? as u16))
-        }
+        Some([b'\\', b'u', digits @ ..]) => digits.iter().try_fold(0, |unit, digit| {
+            Some(unit << 4 | char::from(*digit).to_digit(16)? as u16)
+        }),
         _ => None,
     };
     let (character, len) = match text.get(*at + 1) {
@@ -250,7 +300,10 @@ pub(super) fn unescape(text: &[u8], at: &mut usize) -> Result<char, Problem> {
         Some(b't') => ('\t', 2),
         _ => {
             let units = std::iter::once(unit(*at).ok_or("invalid escape")?).chain(unit(*at + 6));
-            let character = char::decode_utf16(units).next().and_then(Result::ok).ok_or("unpaired surrogate in an escape")?;
+            let character = char::decode_utf16(units)
+                .next()
+                .and_then(Result::ok)
+                .ok_or("unpaired surrogate in an escape")?;
             (character, 6 * character.len_utf16())
         }
     };
@@ -264,7 +317,11 @@ pub(super) fn is_number(text: &[u8]) -> bool {
 
 /// The length of the number with which `text` starts. It must be within the range of a double.
 fn number_len(text: &[u8]) -> Result<usize, Problem> {
-    let skip_digits = |at: usize| match text[at..].iter().take_while(|byte| byte.is_ascii_digit()).count() {
+    let skip_digits = |at: usize| match text[at..]
+        .iter()
+        .take_while(|byte| byte.is_ascii_digit())
+        .count()
+    {
         0 => Err("invalid number"),
         count => Ok(at + count),
     };
@@ -284,5 +341,9 @@ fn number_len(text: &[u8]) -> Result<usize, Problem> {
         return Err("number of more than 1000 characters");
     }
     let may_overflow = has_exponent || len > f64::MAX_10_EXP as usize;
-    if may_overflow && !super::number::to_f64(&text[..len]).is_finite() { Err("number out of range") } else { Ok(len) }
+    if may_overflow && !super::number::to_f64(&text[..len]).is_finite() {
+        Err("number out of range")
+    } else {
+        Ok(len)
+    }
 }

@@ -13,7 +13,8 @@ pub(crate) struct Format<'f> {
     pub(crate) space: &'f [u8],
 }
 
-/// Appends JSON text to a buffer. Once the buffer exceeds a limit, it adds little more, and the text is incomplete.
+/// Appends JSON text to a buffer. Once the buffer exceeds a limit, it adds little more, and the
+/// text is incomplete.
 pub(crate) struct Printer<'p> {
     out: &'p mut Vec<u8>,
     format: Format<'p>,
@@ -37,13 +38,19 @@ impl<'a> Value<'a> {
     /// For a scalar that needs no escapes, whether it needs quotes, and its text.
     #[inline]
     pub(crate) fn as_plain(self) -> Option<(bool, &'a [u8])> {
-        matches!(self.tag(), Tag::Literal | Tag::Number | Tag::String).then(|| (self.tag() == Tag::String, self.text()))
+        matches!(self.tag(), Tag::Literal | Tag::Number | Tag::String)
+            .then(|| (self.tag() == Tag::String, self.text()))
     }
 }
 
 impl<'p> Printer<'p> {
     pub(crate) fn new(out: &'p mut Vec<u8>, format: Format<'p>, bytes_max: usize) -> Printer<'p> {
-        Printer { out, format, bytes_max, level: 0 }
+        Printer {
+            out,
+            format,
+            bytes_max,
+            level: 0,
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -64,11 +71,19 @@ impl<'p> Printer<'p> {
         }
     }
 
-    pub(crate) fn array<T>(&mut self, elements: impl Iterator<Item = T>, write: impl FnMut(&mut Self, T)) {
+    pub(crate) fn array<T>(
+        &mut self,
+        elements: impl Iterator<Item = T>,
+        write: impl FnMut(&mut Self, T),
+    ) {
         self.sequence(*b"[]", elements, write);
     }
 
-    pub(crate) fn object<'n, T>(&mut self, members: impl Iterator<Item = (&'n [u8], T)>, mut write: impl FnMut(&mut Self, T)) {
+    pub(crate) fn object<'n, T>(
+        &mut self,
+        members: impl Iterator<Item = (&'n [u8], T)>,
+        mut write: impl FnMut(&mut Self, T),
+    ) {
         self.sequence(*b"{}", members, |printer, (name, value)| {
             printer.string(name);
             printer.out.push(b':');
@@ -77,7 +92,12 @@ impl<'p> Printer<'p> {
         });
     }
 
-    fn sequence<T>(&mut self, [opener, closer]: [u8; 2], items: impl Iterator<Item = T>, mut write: impl FnMut(&mut Self, T)) {
+    fn sequence<T>(
+        &mut self,
+        [opener, closer]: [u8; 2],
+        items: impl Iterator<Item = T>,
+        mut write: impl FnMut(&mut Self, T),
+    ) {
         self.out.push(opener);
         self.level += 1;
         let mut is_empty = true;
@@ -100,10 +120,13 @@ impl<'p> Printer<'p> {
 
     #[inline]
     fn break_line(&mut self) {
-        let Format { indent, newline, .. } = self.format;
+        let Format {
+            indent, newline, ..
+        } = self.format;
         if indent.len() + newline.len() > 0 {
             for part in std::iter::once(newline).chain(std::iter::repeat_n(indent, self.level)) {
-                self.out.extend_from_slice(if self.is_full() { &[] } else { part });
+                self.out
+                    .extend_from_slice(if self.is_full() { &[] } else { part });
             }
         }
     }
@@ -120,7 +143,9 @@ impl<'p> Printer<'p> {
                 b'\n' => self.out.extend(b"\\n"),
                 b'\r' => self.out.extend(b"\\r"),
                 b'\t' => self.out.extend(b"\\t"),
-                byte => self.out.extend([b'\\', b'u', b'0', b'0', hex(byte >> 4), hex(byte & 15)]),
+                byte => self
+                    .out
+                    .extend([b'\\', b'u', b'0', b'0', hex(byte >> 4), hex(byte & 15)]),
             }
             text = &text[at + 1..];
         }

@@ -69,8 +69,13 @@ impl ValueType for JsonType {
 impl Document {
     /// Decodes a `DUMP` payload. `None` if it is corrupt or holds another type.
     pub fn from_dump(payload: &[u8]) -> Option<Document> {
-        let (_, packed) = rdb::is_module_value(payload).then(|| rdb::decode_packed(payload).ok())?.filter(|value| value.0 == Type::Json)?;
-        Some(Document { depth: Value::root(&packed, None).nesting(), packed: packed.into_owned() })
+        let (_, packed) = rdb::is_module_value(payload)
+            .then(|| rdb::decode_packed(payload).ok())?
+            .filter(|value| value.0 == Type::Json)?;
+        Some(Document {
+            depth: Value::root(&packed, None).nesting(),
+            packed: packed.into_owned(),
+        })
     }
 
     /// The `DUMP` payload.
@@ -81,7 +86,12 @@ impl Document {
     }
 
     /// Writes it to an RDB file, with an optional expiry time in Unix milliseconds.
-    pub fn write_rdb(&self, writer: &mut rdb::Writer<impl Write>, key: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
+    pub fn write_rdb(
+        &self,
+        writer: &mut rdb::Writer<impl Write>,
+        key: &[u8],
+        expires_at_ms: Option<u64>,
+    ) -> io::Result<()> {
         writer.key(Type::Json, key, &self.packed, expires_at_ms)
     }
 }
@@ -99,12 +109,17 @@ pub struct JsonView<'a> {
 
 #[doc(hidden)]
 impl Shard {
-    /// Looks up a document without counting an access. `None` if the key is missing or has another type.
+    /// Looks up a document without counting an access. `None` if the key is missing or has another
+    /// type.
     pub fn json_view(&self, db: Db, key: &[u8], now: u64) -> Option<JsonView<'_>> {
         let key = self.key(key);
         let handle = self.locate_readable(db, &key, now)?;
         let expires_at = self.record(handle).deadline().map(|at| at.0);
-        Some(JsonView { root: self.json_at(handle).ok()?, partition: key.partition(), expires_at })
+        Some(JsonView {
+            root: self.json_at(handle).ok()?,
+            partition: key.partition(),
+            expires_at,
+        })
     }
 
     /// The document in a record.
@@ -113,34 +128,61 @@ impl Shard {
         let record = self.record(handle);
         match (record.tag(), record.value()) {
             (tag, [CODE, packed @ ..]) if tag == Tag::EXTENSION => Ok(Value::root(packed, None)),
-            (tag, value @ [CODE, ..]) if tag.is_extension() => match self.larges.get(LargeId::of_value(value)) {
-                Large::Json(tree) => Ok(tree.root()),
-                _ => unreachable!("the record has the code of a document"),
-            },
+            (tag, value @ [CODE, ..]) if tag.is_extension() => {
+                match self.larges.get(LargeId::of_value(value)) {
+                    Large::Json(tree) => Ok(tree.root()),
+                    _ => unreachable!("the record has the code of a document"),
+                }
+            }
             _ => Err(WrongKind),
         }
     }
 
     /// Stores a whole document. Keeps the key's TTL.
     pub(crate) fn put_json(&mut self, db: Db, key: &Key<'_>, document: &Document, now: u64) {
-        self.put_value(db, key, (Type::Json, (&document.packed).into()), Expiry::Keep, now);
+        self.put_value(
+            db,
+            key,
+            (Type::Json, (&document.packed).into()),
+            Expiry::Keep,
+            now,
+        );
     }
 
-    /// Applies a plan to the document for which it was made. Returns the number of edits that were not inside another.
-    pub(crate) fn edit_json(&mut self, db: Db, key: &Key<'_>, handle: Handle, plan: &mut Plan<'_>, now: u64) -> usize {
+    /// Applies a plan to the document for which it was made. Returns the number of edits that were
+    /// not inside another.
+    pub(crate) fn edit_json(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        handle: Handle,
+        plan: &mut Plan<'_>,
+        now: u64,
+    ) -> usize {
         let edits = plan.sorted_edits();
         if edits.is_empty() {
             return 0;
         }
-        let applied = self.change_large(db, key, Some(handle), Tag::EXTENSION.with_large(true), now, |large, heap| {
-            let Large::Json(tree) = large else { unreachable!("the plan was made for a document") };
-            let (before, applied) = (tree.element_bytes(), tree.apply(edits));
-            heap.note_directory(before, tree.element_bytes());
-            (applied, true)
-        });
+        let applied = self.change_large(
+            db,
+            key,
+            Some(handle),
+            Tag::EXTENSION.with_large(true),
+            now,
+            |large, heap| {
+                let Large::Json(tree) = large else {
+                    unreachable!("the plan was made for a document")
+                };
+                let (before, applied) = (tree.element_bytes(), tree.apply(edits));
+                heap.note_directory(before, tree.element_bytes());
+                (applied, true)
+            },
+        );
         applied.unwrap_or_else(|| match edits {
             [edit] if edit.is_overwrite => {
-                let found = self.locate(db, key).expect("the plan was made for this key");
+                let found = self
+                    .locate(db, key)
+                    .expect("the plan was made for this key");
                 let handle = self.make_resident(db, key.partition(), found);
                 self.before_change(db, key);
                 edit.overwrite(&mut self.value_mut(handle)[1..]);
@@ -148,7 +190,12 @@ impl Shard {
                 1
             }
             _ => {
-                let Rewriter { out, applied, .. } = Rewriter::run(&[CODE], &self.record(handle).value()[1..], edits, &mut Vec::new());
+                let Rewriter { out, applied, .. } = Rewriter::run(
+                    &[CODE],
+                    &self.record(handle).value()[1..],
+                    edits,
+                    &mut Vec::new(),
+                );
                 self.put_packed_as(db, key, Tag::EXTENSION, &out, Expiry::Keep, now);
                 applied
             }

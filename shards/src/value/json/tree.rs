@@ -1,8 +1,9 @@
 //! The large form of a document.
 //!
-//! A value of up to [`INLINE_BYTES_MAX`] stays encoded inside its parent. A longer one is replaced there by a link: a string to a block of
-//! its own, and a container to a *node*, which lists the blocks that hold its children. A block has few children, so finding one
-//! takes a hash lookup or a binary search, and then a short scan.
+//! A value of up to [`INLINE_BYTES_MAX`] stays encoded inside its parent. A longer one is replaced
+//! there by a link: a string to a block of its own, and a container to a *node*, which lists the
+//! blocks that hold its children. A block has few children, so finding one takes a hash lookup or a
+//! binary search, and then a short scan.
 //!
 //! A node has at least one block, and only a node's sole block can be empty.
 
@@ -26,7 +27,8 @@ const NO_NODE: u32 = u32::MAX;
 /// The owner of an unused block.
 const FREE: u32 = u32::MAX - 1;
 
-/// Whether these children may share a block. Fewer are quicker to search and to copy, but a block needs enough bytes to outweigh its own.
+/// Whether these children may share a block. Fewer are quicker to search and to copy, but a block
+/// needs enough bytes to outweigh its own.
 fn fits_block(count: u32, bytes: usize) -> bool {
     match count {
         0..=1 => true,
@@ -66,7 +68,8 @@ pub(super) struct Node {
 
 impl Node {
     fn bytes(&self) -> usize {
-        allocated(size_of::<u32>() * self.blocks.capacity()) + allocated(self.names.as_ref().map_or(0, NameIndex::bytes))
+        allocated(size_of::<u32>() * self.blocks.capacity())
+            + allocated(self.names.as_ref().map_or(0, NameIndex::bytes))
     }
 }
 
@@ -94,11 +97,23 @@ struct Undo {
 
 impl Tree {
     fn empty(seed: KeySeed) -> Tree {
-        Tree { blocks: vec![], nodes: vec![], free_blocks: vec![], free_nodes: vec![], size: 0, owned_bytes: 0, seed, undo: None }
+        Tree {
+            blocks: vec![],
+            nodes: vec![],
+            free_blocks: vec![],
+            free_nodes: vec![],
+            size: 0,
+            owned_bytes: 0,
+            seed,
+            undo: None,
+        }
     }
 
     pub(super) fn build(packed: &[u8], seed: KeySeed) -> Tree {
-        let mut tree = Tree { size: encoding::size(packed, |_| {}), ..Tree::empty(seed) };
+        let mut tree = Tree {
+            size: encoding::size(packed, |_| {}),
+            ..Tree::empty(seed)
+        };
         tree.new_block(Box::default(), NO_NODE, 0);
         let root = tree.link_long_values(packed, false);
         tree.set_block(ROOT_BLOCK, root.into());
@@ -135,7 +150,10 @@ impl Tree {
                 Tag::Link if Link::of(entry).tag.is_container() => {
                     tag = Link::of(entry).tag;
                     out.extend_from_slice(&entry[..reserved]);
-                    self.node(Link::of(entry).id).blocks.iter().for_each(|block| self.pack_entries(&self.block(*block).bytes, out));
+                    self.node(Link::of(entry).id)
+                        .blocks
+                        .iter()
+                        .for_each(|block| self.pack_entries(&self.block(*block).bytes, out));
                 }
                 Tag::Link => out.extend_from_slice(&self.block(Link::of(entry).id).bytes),
                 _ => out.extend_from_slice(entry),
@@ -158,7 +176,9 @@ impl Tree {
 
     /// The number of a node's children.
     pub(super) fn count(&self, node: &Node) -> usize {
-        node.blocks.last().map_or(0, |last| (self.block(*last).first + self.block(*last).count) as usize)
+        node.blocks.last().map_or(0, |last| {
+            (self.block(*last).first + self.block(*last).count) as usize
+        })
     }
 
     /// The block with the child at `index`, or the last if there is none, and the blocks after it.
@@ -166,23 +186,44 @@ impl Tree {
     pub(super) fn blocks_from<'n>(&self, node: &'n Node, index: usize) -> (u32, &'n [u32]) {
         // Elements tend to be alike, and then all blocks but the last have as many.
         let guess = index as u32 / self.block(node.blocks[0]).count.max(1);
-        let holds = |id: &u32| index.wrapping_sub(self.block(*id).first as usize) < self.block(*id).count as usize;
-        let position = if node.blocks.get(guess as usize).is_some_and(holds) { guess as usize } else { self.position(node, index) };
+        let holds = |id: &u32| {
+            index.wrapping_sub(self.block(*id).first as usize) < self.block(*id).count as usize
+        };
+        let position = if node.blocks.get(guess as usize).is_some_and(holds) {
+            guess as usize
+        } else {
+            self.position(node, index)
+        };
         (node.blocks[position], &node.blocks[position + 1..])
     }
 
     #[inline]
     fn position(&self, node: &Node, index: usize) -> usize {
-        node.blocks.partition_point(|block| self.block(*block).first as usize <= index) - 1
+        node.blocks
+            .partition_point(|block| self.block(*block).first as usize <= index)
+            - 1
     }
 
     /// Calls `search` with each block of an object that may hold the name, until it succeeds.
     #[inline(always)]
-    pub(super) fn find_member<T>(&self, id: u32, node: &Node, name: &[u8], search: impl Fn(u32) -> Option<T>) -> Option<T> {
-        node.names.as_ref()?.find(self.seed.hash(name), |block| if self.block(block).node == id { search(block) } else { None })
+    pub(super) fn find_member<T>(
+        &self,
+        id: u32,
+        node: &Node,
+        name: &[u8],
+        search: impl Fn(u32) -> Option<T>,
+    ) -> Option<T> {
+        node.names.as_ref()?.find(self.seed.hash(name), |block| {
+            if self.block(block).node == id {
+                search(block)
+            } else {
+                None
+            }
+        })
     }
 
-    /// Moves the long values in a sequence of children to blocks and nodes of their own, and returns what remains.
+    /// Moves the long values in a sequence of children to blocks and nodes of their own, and
+    /// returns what remains.
     fn link_long_values(&mut self, bytes: &[u8], is_object: bool) -> Vec<u8> {
         let mut out = Vec::new();
         for (index, entry) in encoding::entries(bytes).enumerate() {
@@ -190,14 +231,22 @@ impl Tree {
             if entry.len() <= INLINE_BYTES_MAX || (is_object && index % 2 == 0) {
                 out.extend_from_slice(entry);
             } else if !tag.is_container() {
-                Link { tag, id: self.new_block(entry.into(), NO_NODE, 0) }.put(&mut out);
+                Link {
+                    tag,
+                    id: self.new_block(entry.into(), NO_NODE, 0),
+                }
+                .put(&mut out);
             } else {
                 let children = self.link_long_values(&entry[start..], tag == Tag::Object);
                 // The header takes up to three bytes.
                 if children.len() + 3 <= INLINE_BYTES_MAX {
                     encoding::put(tag, &children, &mut out);
                 } else {
-                    Link { tag, id: self.new_node(&children, tag == Tag::Object) }.put(&mut out);
+                    Link {
+                        tag,
+                        id: self.new_node(&children, tag == Tag::Object),
+                    }
+                    .put(&mut out);
                 }
             }
         }
@@ -210,9 +259,16 @@ impl Tree {
             self.nodes.push(Node::default());
             self.nodes.len() as u32 - 1
         });
-        let mut blocks: Vec<u32> = cut(children, is_object).map(|(bytes, count)| self.new_block(bytes.into(), id, count)).collect();
+        let mut blocks: Vec<u32> = cut(children, is_object)
+            .map(|(bytes, count)| self.new_block(bytes.into(), id, count))
+            .collect();
         blocks.shrink_to_fit();
-        self.change_node(id, |node| *node = Node { blocks, names: is_object.then(NameIndex::default) });
+        self.change_node(id, |node| {
+            *node = Node {
+                blocks,
+                names: is_object.then(NameIndex::default),
+            }
+        });
         self.number_blocks(id, 0, usize::MAX);
         self.refresh_names(id);
         id
@@ -220,13 +276,24 @@ impl Tree {
 
     fn new_block(&mut self, bytes: Box<[u8]>, node: u32, count: u32) -> u32 {
         let id = self.free_blocks.pop().unwrap_or_else(|| {
-            assert!(self.blocks.len() < BLOCKS_MAX, "a sparse tree is rebuilt long before it runs out of block IDs");
+            assert!(
+                self.blocks.len() < BLOCKS_MAX,
+                "a sparse tree is rebuilt long before it runs out of block IDs"
+            );
             reserve(&mut self.blocks, 1);
-            self.blocks.push(Block { bytes: Box::default(), node: FREE, first: 0, count: 0 });
+            self.blocks.push(Block {
+                bytes: Box::default(),
+                node: FREE,
+                first: 0,
+                count: 0,
+            });
             self.blocks.len() as u32 - 1
         });
         self.set_block(id, bytes);
-        (self.blocks[id as usize].node, self.blocks[id as usize].count) = (node, count);
+        (
+            self.blocks[id as usize].node,
+            self.blocks[id as usize].count,
+        ) = (node, count);
         id
     }
 
@@ -251,10 +318,13 @@ impl Tree {
         self.owned_bytes += node.bytes();
     }
 
-    /// Recomputes [`Block::first`] from position `from` on. Those from `unchanged` on must be consistent with each other.
+    /// Recomputes [`Block::first`] from position `from` on. Those from `unchanged` on must be
+    /// consistent with each other.
     fn number_blocks(&mut self, id: u32, from: usize, unchanged: usize) {
         let order = &self.nodes[id as usize].blocks;
-        let mut first = order[..from].last().map_or(0, |block| self.block(*block).first + self.block(*block).count);
+        let mut first = order[..from].last().map_or(0, |block| {
+            self.block(*block).first + self.block(*block).count
+        });
         for (position, block) in order.iter().enumerate().skip(from) {
             let block = &mut self.blocks[*block as usize];
             if position >= unchanged && block.first == first {
@@ -268,18 +338,33 @@ impl Tree {
     /// Rebuilds an object's index if necessary.
     fn refresh_names(&mut self, id: u32) {
         let (node, count) = (self.node(id), self.count(self.node(id)));
-        if node.names.as_ref().is_some_and(|names| names.needs_rebuild(count)) {
+        if node
+            .names
+            .as_ref()
+            .is_some_and(|names| names.needs_rebuild(count))
+        {
             let mut names = NameIndex::with_capacity(count);
-            node.blocks.iter().for_each(|block| index_names(&mut names, &self.block(*block).bytes, *block, self.seed));
+            node.blocks.iter().for_each(|block| {
+                index_names(&mut names, &self.block(*block).bytes, *block, self.seed)
+            });
             self.change_node(id, |node| node.names = Some(names));
         }
     }
 
-    /// Ends the undo log, and packs the document as it was when the log began. The tree is unusable afterwards.
+    /// Ends the undo log, and packs the document as it was when the log began. The tree is unusable
+    /// afterwards.
     fn take_original(&mut self) -> Option<Vec<u8>> {
-        let Undo { blocks, nodes, original } = *self.undo.take()?;
-        blocks.into_iter().for_each(|(id, bytes)| self.blocks[id as usize].bytes = bytes);
-        nodes.into_iter().for_each(|(id, blocks)| self.nodes[id as usize].blocks = blocks);
+        let Undo {
+            blocks,
+            nodes,
+            original,
+        } = *self.undo.take()?;
+        blocks
+            .into_iter()
+            .for_each(|(id, bytes)| self.blocks[id as usize].bytes = bytes);
+        nodes
+            .into_iter()
+            .for_each(|(id, blocks)| self.nodes[id as usize].blocks = blocks);
         Some(original.unwrap_or_else(|| self.pack()))
     }
 }
@@ -289,7 +374,12 @@ fn cut(mut bytes: &[u8], is_object: bool) -> impl Iterator<Item = (&[u8], u32)> 
     std::iter::from_fn(move || {
         let (mut len, mut count) = (0, 0);
         while len < bytes.len() {
-            let value = len + if is_object { header(&bytes[len..]).end } else { 0 };
+            let value = len
+                + if is_object {
+                    header(&bytes[len..]).end
+                } else {
+                    0
+                };
             let end = value + header(&bytes[value..]).end;
             if !fits_block(count + 1, end) {
                 break;
@@ -301,7 +391,9 @@ fn cut(mut bytes: &[u8], is_object: bool) -> impl Iterator<Item = (&[u8], u32)> 
 }
 
 fn index_names(names: &mut NameIndex, members: &[u8], block: u32, seed: KeySeed) {
-    encoding::entries(members).step_by(2).for_each(|name| names.insert(seed.hash(encoding::payload(name)), block));
+    encoding::entries(members)
+        .step_by(2)
+        .for_each(|name| names.insert(seed.hash(encoding::payload(name)), block));
 }
 
 impl LargeValue for Box<Tree> {
@@ -311,45 +403,92 @@ impl LargeValue for Box<Tree> {
 
     #[inline]
     fn element_bytes(&self) -> usize {
-        let slabs = size_of::<Block>() * self.blocks.capacity() + size_of::<Node>() * self.nodes.capacity();
-        size_of::<Tree>() + slabs + size_of::<u32>() * (self.free_blocks.capacity() + self.free_nodes.capacity()) + self.owned_bytes
+        let slabs =
+            size_of::<Block>() * self.blocks.capacity() + size_of::<Node>() * self.nodes.capacity();
+        size_of::<Tree>()
+            + slabs
+            + size_of::<u32>() * (self.free_blocks.capacity() + self.free_nodes.capacity())
+            + self.owned_bytes
     }
 
     fn check(&self, _: &Heap) {
         let packed = self.pack();
-        assert!(encoding::is_valid(&packed) && self.size == encoding::size(&packed, |_| {}) && self.size <= SIZE_MAX);
-        let block_bytes: usize = self.blocks.iter().map(|block| allocated(block.bytes.len())).sum();
-        assert_eq!(self.owned_bytes, block_bytes + self.nodes.iter().map(Node::bytes).sum::<usize>());
+        assert!(
+            encoding::is_valid(&packed)
+                && self.size == encoding::size(&packed, |_| {})
+                && self.size <= SIZE_MAX
+        );
+        let block_bytes: usize = self
+            .blocks
+            .iter()
+            .map(|block| allocated(block.bytes.len()))
+            .sum();
+        assert_eq!(
+            self.owned_bytes,
+            block_bytes + self.nodes.iter().map(Node::bytes).sum::<usize>()
+        );
         let (mut used_blocks, mut used_nodes) = (1, 0);
         for block in &self.blocks {
             encoding::size(&block.bytes, |link| {
                 used_nodes += usize::from(link.tag.is_container());
-                used_blocks += if link.tag.is_container() { self.node(link.id).blocks.len() } else { 1 };
+                used_blocks += if link.tag.is_container() {
+                    self.node(link.id).blocks.len()
+                } else {
+                    1
+                };
             });
         }
-        assert_eq!((used_blocks + self.free_blocks.len(), used_nodes + self.free_nodes.len()), (self.blocks.len(), self.nodes.len()));
+        assert_eq!(
+            (
+                used_blocks + self.free_blocks.len(),
+                used_nodes + self.free_nodes.len()
+            ),
+            (self.blocks.len(), self.nodes.len())
+        );
         for (id, node) in (0..).zip(&self.nodes) {
             let mut first = 0;
             for (block_id, block) in node.blocks.iter().map(|id| (*id, self.block(*id))) {
-                let counts: Vec<u32> = cut(&block.bytes, node.names.is_some()).map(|(_, count)| count).collect();
+                let counts: Vec<u32> = cut(&block.bytes, node.names.is_some())
+                    .map(|(_, count)| count)
+                    .collect();
                 assert!(
-                    counts == [block.count] || (counts.is_empty() && block.count == 0 && node.blocks.len() == 1),
+                    counts == [block.count]
+                        || (counts.is_empty() && block.count == 0 && node.blocks.len() == 1),
                     "children of a block"
                 );
                 assert_eq!((block.node, block.first), (id, first));
                 first += block.count;
-                for name in encoding::entries(&block.bytes).step_by(2).filter(|_| node.names.is_some()) {
-                    assert!(self.find_member(id, node, encoding::payload(name), |found| (found == block_id).then_some(())).is_some());
+                for name in encoding::entries(&block.bytes)
+                    .step_by(2)
+                    .filter(|_| node.names.is_some())
+                {
+                    assert!(
+                        self.find_member(id, node, encoding::payload(name), |found| (found
+                            == block_id)
+                            .then_some(()))
+                            .is_some()
+                    );
                 }
             }
         }
     }
 
     fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let (before, kept_blocks) = (self.element_bytes(), self.blocks.len().saturating_sub(budget));
+        let (before, kept_blocks) = (
+            self.element_bytes(),
+            self.blocks.len().saturating_sub(budget),
+        );
         let freed = self.blocks.len() - kept_blocks;
-        self.owned_bytes -= self.blocks.drain(kept_blocks..).map(|block| allocated(block.bytes.len())).sum::<usize>();
-        self.owned_bytes -= self.nodes.drain(self.nodes.len().saturating_sub(freed)..).map(|node| node.bytes()).sum::<usize>();
+        self.owned_bytes -= self
+            .blocks
+            .drain(kept_blocks..)
+            .map(|block| allocated(block.bytes.len()))
+            .sum::<usize>();
+        self.owned_bytes -= self
+            .nodes
+            .drain(self.nodes.len().saturating_sub(freed)..)
+            .map(|node| node.bytes())
+            .sum::<usize>();
         heap.note_directory(before, self.element_bytes());
         freed
     }
@@ -366,7 +505,10 @@ impl LargeValue for Box<Tree> {
         }
         if let Some(node) = self.nodes.get_mut(cursor as usize) {
             pass.reallocate_vec(&mut node.blocks);
-            node.names.iter_mut().filter(|names| pass.reallocates(names.bytes())).for_each(|names| *names = names.clone());
+            node.names
+                .iter_mut()
+                .filter(|names| pass.reallocates(names.bytes()))
+                .for_each(|names| *names = names.clone());
         }
         // Every node has a block.
         let block = self.blocks.get_mut(cursor as usize)?;
@@ -387,7 +529,8 @@ impl LargeValue for Box<Tree> {
     /// O(n) if anything has changed.
     fn undo(&mut self, heap: &mut Heap) {
         let before = self.element_bytes();
-        self.undo.take_if(|undo| undo.blocks.is_empty() && undo.original.is_none());
+        self.undo
+            .take_if(|undo| undo.blocks.is_empty() && undo.original.is_none());
         if let Some(original) = self.take_original() {
             **self = Tree::build(&original, self.seed);
         }

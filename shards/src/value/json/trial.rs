@@ -1,4 +1,5 @@
-//! Tries several writes to one document before any of them is made, so that a command can make all or none.
+//! Tries several writes to one document before any of them is made, so that a command can make all
+//! or none.
 
 use super::tree::Tree;
 use super::{Document, Plan, Value};
@@ -28,6 +29,9 @@ impl Trial {
 impl Plan<'_> {
     /// Whether the document could grow by all of these values.
     pub(crate) fn has_capacity_for<'d>(&self, values: impl Iterator<Item = &'d Document>) -> bool {
-        values.map(|value| value.root().size_up_to(usize::MAX)).sum::<usize>() <= self.spare_size
+        values
+            .map(|value| value.root().size_up_to(usize::MAX))
+            .sum::<usize>()
+            <= self.spare_size
     }
 }

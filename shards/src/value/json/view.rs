@@ -41,7 +41,17 @@ pub(super) struct Place {
 impl<'a> Value<'a> {
     #[inline]
     pub(super) fn root(entry: &'a [u8], tree: Option<&'a Tree>) -> Value<'a> {
-        Value { entry, tree, place: Place { block: ROOT_BLOCK, offset: 0, depth: 0, level: 0 }, name_bytes: 0 }
+        Value {
+            entry,
+            tree,
+            place: Place {
+                block: ROOT_BLOCK,
+                offset: 0,
+                depth: 0,
+                level: 0,
+            },
+            name_bytes: 0,
+        }
     }
 
     /// Its type.
@@ -82,14 +92,17 @@ impl<'a> Value<'a> {
     pub fn text(self) -> &'a [u8] {
         match (header(self.entry), self.tree) {
             _ if self.tag().is_container() => &[],
-            (Header { tag: Tag::Link, .. }, Some(tree)) => encoding::payload(&tree.block(Link::of(self.entry).id).bytes),
+            (Header { tag: Tag::Link, .. }, Some(tree)) => {
+                encoding::payload(&tree.block(Link::of(self.entry).id).bytes)
+            }
             (Header { start, .. }, _) => &self.entry[start..],
         }
     }
 
     /// The number of elements or members; zero for a scalar.
     pub fn count(self) -> usize {
-        self.node().map_or_else(|| self.children().count(), |(tree, node)| tree.count(node))
+        self.node()
+            .map_or_else(|| self.children().count(), |(tree, node)| tree.count(node))
     }
 
     /// The elements of an array, or the values of an object's members. Nothing for a scalar.
@@ -108,15 +121,28 @@ impl<'a> Value<'a> {
         if self.tag() != Tag::Object {
             return None;
         }
-        let Some((tree, node)) = self.node() else { return self.inline_run().find(name) };
-        tree.find_member(Link::of(self.entry).id, node, name, |block| self.block_run(tree, block).find(name))
+        let Some((tree, node)) = self.node() else {
+            return self.inline_run().find(name);
+        };
+        tree.find_member(Link::of(self.entry).id, node, name, |block| {
+            self.block_run(tree, block).find(name)
+        })
     }
 
     /// The element of an array at `index`, which counts from the end if it is negative. O(log n).
     #[inline]
     pub fn at(self, index: i64) -> Option<Value<'a>> {
-        let index = usize::try_from(if index < 0 { index + self.count() as i64 } else { index }).ok()?;
-        if self.tag() == Tag::Array { self.seek(index).next().map(|(_, value)| value) } else { None }
+        let index = usize::try_from(if index < 0 {
+            index + self.count() as i64
+        } else {
+            index
+        })
+        .ok()?;
+        if self.tag() == Tag::Array {
+            self.seek(index).next().map(|(_, value)| value)
+        } else {
+            None
+        }
     }
 
     /// The elements of an array from `index` on.
@@ -131,21 +157,36 @@ impl<'a> Value<'a> {
         let (mut run, later_blocks, skipped) = match self.node() {
             Some((tree, node)) => {
                 let (block, later_blocks) = tree.blocks_from(node, index);
-                (self.block_run(tree, block), later_blocks, index - tree.block(block).first as usize)
+                (
+                    self.block_run(tree, block),
+                    later_blocks,
+                    index - tree.block(block).first as usize,
+                )
             }
             None => (self.inline_run(), &[][..], index),
         };
         run.skip(skipped.saturating_mul(1 + usize::from(is_object)));
-        Cursor { run, later_blocks, is_object }
+        Cursor {
+            run,
+            later_blocks,
+            is_object,
+        }
     }
 
-    /// Whether two values are the same, apart from the order of members. With `is_strict`, an integer equals no other number.
-    /// Only `self` may be a long [`Document`](super::Document), in which finding a member takes linear time.
-    pub(crate) fn equals(self, other: Value<'_>, is_strict: bool, budget: &mut Budget) -> Result<bool, Error> {
+    /// Whether two values are the same, apart from the order of members. With `is_strict`, an
+    /// integer equals no other number. Only `self` may be a long [`Document`](super::Document), in
+    /// which finding a member takes linear time.
+    pub(crate) fn equals(
+        self,
+        other: Value<'_>,
+        is_strict: bool,
+        budget: &mut Budget,
+    ) -> Result<bool, Error> {
         budget.spend_on(self.text().len().min(other.text().len()))?;
         if let Some((left, right)) = self.as_number().zip(other.as_number()) {
             budget.spend(1 + left.parse_steps() + right.parse_steps())?;
-            return Ok((!is_strict || left.is_integer() == right.is_integer()) && left.compare(right).is_eq());
+            return Ok((!is_strict || left.is_integer() == right.is_integer())
+                && left.compare(right).is_eq());
         }
         if self.kind() != other.kind() || self.text() != other.text() {
             return Ok(false);
@@ -153,7 +194,13 @@ impl<'a> Value<'a> {
         let mut others = other.children();
         for (name, child) in self.members() {
             budget.spend_on(name.len())?;
-            match others.next().and_then(|element| if self.tag() == Tag::Object { other.get(name) } else { Some(element) }) {
+            match others.next().and_then(|element| {
+                if self.tag() == Tag::Object {
+                    other.get(name)
+                } else {
+                    Some(element)
+                }
+            }) {
                 Some(counterpart) if child.equals(counterpart, is_strict, budget)? => {}
                 _ => return Ok(false),
             }
@@ -164,7 +211,11 @@ impl<'a> Value<'a> {
     /// The smaller of `max` and the value's size; see [`encoding::size`]. O(`max`).
     #[inline]
     pub(crate) fn size_up_to(self, max: usize) -> usize {
-        if self.tag().is_container() { self.container_size_up_to(max) } else { max.min(self.text().len() + 1) }
+        if self.tag().is_container() {
+            self.container_size_up_to(max)
+        } else {
+            max.min(self.text().len() + 1)
+        }
     }
 
     fn container_size_up_to(self, max: usize) -> usize {
@@ -180,7 +231,8 @@ impl<'a> Value<'a> {
 
     /// The number of levels of containers in it. O(n).
     pub(super) fn nesting(self) -> usize {
-        usize::from(self.tag().is_container()) + self.children().map(Value::nesting).max().unwrap_or(0)
+        usize::from(self.tag().is_container())
+            + self.children().map(Value::nesting).max().unwrap_or(0)
     }
 
     /// Appends the packed form.
@@ -207,7 +259,9 @@ impl<'a> Value<'a> {
 
     #[inline(always)]
     fn node(self) -> Option<(&'a Tree, &'a Node)> {
-        let tree = self.tree.filter(|_| Tag::of(self.entry[0]) == Tag::Link && self.tag().is_container())?;
+        let tree = self
+            .tree
+            .filter(|_| Tag::of(self.entry[0]) == Tag::Link && self.tag().is_container())?;
         Some((tree, tree.node(Link::of(self.entry).id)))
     }
 
@@ -215,14 +269,40 @@ impl<'a> Value<'a> {
     #[inline(always)]
     fn inline_run(self) -> Run<'a> {
         let Header { tag, start, end } = header(self.entry);
-        let (start, Place { block, offset, depth, level }) = (if tag.is_container() { start } else { end }, self.place);
-        let place = Place { block, offset: offset + start as u32, depth: depth + 1, level: level + 1 };
-        Run { rest: &self.entry[start..], tree: self.tree, place }
+        let (
+            start,
+            Place {
+                block,
+                offset,
+                depth,
+                level,
+            },
+        ) = (if tag.is_container() { start } else { end }, self.place);
+        let place = Place {
+            block,
+            offset: offset + start as u32,
+            depth: depth + 1,
+            level: level + 1,
+        };
+        Run {
+            rest: &self.entry[start..],
+            tree: self.tree,
+            place,
+        }
     }
 
     #[inline(always)]
     fn block_run(self, tree: &'a Tree, block: u32) -> Run<'a> {
-        Run { rest: &tree.block(block).bytes, tree: self.tree, place: Place { block, offset: 0, depth: self.place.depth + 1, level: 0 } }
+        Run {
+            rest: &tree.block(block).bytes,
+            tree: self.tree,
+            place: Place {
+                block,
+                offset: 0,
+                depth: self.place.depth + 1,
+                level: 0,
+            },
+        }
     }
 }
 
@@ -256,7 +336,12 @@ impl<'a> Run<'a> {
     #[inline(always)]
     fn take_value(&mut self, name_bytes: usize) -> Value<'a> {
         let place = self.place;
-        Value { entry: self.take(header(self.rest).end), tree: self.tree, place, name_bytes: name_bytes as u32 }
+        Value {
+            entry: self.take(header(self.rest).end),
+            tree: self.tree,
+            place,
+            name_bytes: name_bytes as u32,
+        }
     }
 
     #[inline(always)]
@@ -265,7 +350,10 @@ impl<'a> Run<'a> {
         while !rest.is_empty() {
             let Header { start, end, .. } = header(rest);
             // Similar names mostly differ at the end.
-            if end - start == name.len() && name.last().is_none_or(|last| *last == rest[end - 1]) && rest[start..end] == *name {
+            if end - start == name.len()
+                && name.last().is_none_or(|last| *last == rest[end - 1])
+                && rest[start..end] == *name
+            {
                 self.take(self.rest.len() - rest.len() + end);
                 return Some(self.take_value(end));
             }
@@ -287,7 +375,14 @@ impl Cursor<'_> {
     /// Moves to the start of the container's next block.
     pub(super) fn next_block(&mut self) -> Option<()> {
         let block = *self.later_blocks.split_off_first()?;
-        (self.run.rest, self.run.place) = (&self.run.tree?.block(block).bytes, Place { block, offset: 0, ..self.run.place });
+        (self.run.rest, self.run.place) = (
+            &self.run.tree?.block(block).bytes,
+            Place {
+                block,
+                offset: 0,
+                ..self.run.place
+            },
+        );
         Some(())
     }
 }
@@ -300,7 +395,18 @@ impl<'a> Iterator for Cursor<'a> {
         while self.run.rest.is_empty() {
             self.next_block()?;
         }
-        let name = if self.is_object { self.run.take(header(self.run.rest).end) } else { &[] };
-        Some((if self.is_object { encoding::payload(name) } else { name }, self.run.take_value(name.len())))
+        let name = if self.is_object {
+            self.run.take(header(self.run.rest).end)
+        } else {
+            &[]
+        };
+        Some((
+            if self.is_object {
+                encoding::payload(name)
+            } else {
+                name
+            },
+            self.run.take_value(name.len()),
+        ))
     }
 }

@@ -1,4 +1,5 @@
-//! A minimal extension type for tests: an append-only series of one-byte samples. Outside this folder, only the list of types names it.
+//! A minimal extension type for tests: an append-only series of one-byte samples. Outside this
+//! folder, only the list of types names it.
 
 mod tests;
 
@@ -33,7 +34,10 @@ impl ValueType for SamplesType {
 
     fn unpack(packed: &[u8], shard: &mut Shard) -> Samples {
         shard.heap.note_directory(0, packed.len());
-        Samples { values: packed.to_vec(), undo: UndoLog::default() }
+        Samples {
+            values: packed.to_vec(),
+            undo: UndoLog::default(),
+        }
     }
 
     fn pack(samples: &Samples, _: &Heap) -> Vec<u8> {
@@ -91,20 +95,38 @@ impl LargeValue for Samples {
 }
 
 /// Appends samples, as a command handler would.
-fn append(shard: &mut Shard, db: Db, key: &Key<'_>, values: &[u8], now: u64) -> Result<(), WrongKind> {
+fn append(
+    shard: &mut Shard,
+    db: Db,
+    key: &Key<'_>,
+    values: &[u8],
+    now: u64,
+) -> Result<(), WrongKind> {
     let found = shard.locate_live(db, key, now).map(|(_, handle)| handle);
     if found.is_some_and(|handle| Type::of(shard.record(handle)) != Type::Samples) {
         return Err(WrongKind);
     }
-    let in_place = shard.change_large(db, key, found, Tag::EXTENSION.with_large(true), now, |large, heap| {
-        let Large::Samples(samples) = large else { unreachable!("the type was checked") };
-        samples.undo.record(|| samples.values.len());
-        samples.values.extend(values);
-        heap.note_directory(0, values.len());
-        ((), true)
-    });
+    let in_place = shard.change_large(
+        db,
+        key,
+        found,
+        Tag::EXTENSION.with_large(true),
+        now,
+        |large, heap| {
+            let Large::Samples(samples) = large else {
+                unreachable!("the type was checked")
+            };
+            samples.undo.record(|| samples.values.len());
+            samples.values.extend(values);
+            heap.note_directory(0, values.len());
+            ((), true)
+        },
+    );
     if in_place.is_none() {
-        let old = shard.stored(db, key, now).map(Stored::packed).unwrap_or_default();
+        let old = shard
+            .stored(db, key, now)
+            .map(Stored::packed)
+            .unwrap_or_default();
         let packed = [&old, values].concat();
         shard.put_value(db, key, (Type::Samples, packed.into()), Expiry::Keep, now);
     }

@@ -15,7 +15,11 @@ const NOW: u64 = 1_000;
 const VALUES: [&[u8]; 2] = [b"abc", &[b'x'; 1_000]];
 
 fn new_shard() -> Shard {
-    Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 2 })
+    Shard::new(ShardConfig {
+        key_seed: KeySeed::new(1),
+        chance_seed: 2,
+        db_count: 2,
+    })
 }
 
 /// A shard with these samples under the key `k`.
@@ -39,21 +43,47 @@ fn read(shard: &Shard, key: &[u8]) -> Option<Vec<u8>> {
 fn with_request<T>(words: &[impl AsRef<[u8]>], work: impl FnOnce(&Command, Args<'_>) -> T) -> T {
     let (mut bytes, mut spans) = (Vec::new(), Vec::new());
     for word in words {
-        spans.push(Span { start: bytes.len() as u32, len: word.as_ref().len() as u32 });
+        spans.push(Span {
+            start: bytes.len() as u32,
+            len: word.as_ref().len() as u32,
+        });
         bytes.extend_from_slice(word.as_ref());
     }
     let args = Args::new(&bytes, &spans);
-    let Resolved::Command(number) = resolve(args) else { panic!("not a valid request") };
+    let Resolved::Command(number) = resolve(args) else {
+        panic!("not a valid request")
+    };
     work(COMMANDS_BY_NUMBER[usize::from(number)], args)
 }
 
 fn send(shard: &mut Shard, words: &[impl AsRef<[u8]>]) -> String {
     with_request(words, |command, args| {
-        let Handler::Shard(handler) = command.handler else { panic!("not a shard command") };
-        let (key, mut reply) = (shard.key(keys_of(command, args).next().map_or(b"", |index| args.get(index))), Vec::new());
-        handler(shard, &mut Call { args, key, db: DB, now: NOW, reply: Reply::new(&mut reply, Proto::Resp2) });
+        let Handler::Shard(handler) = command.handler else {
+            panic!("not a shard command")
+        };
+        let (key, mut reply) = (
+            shard.key(
+                keys_of(command, args)
+                    .next()
+                    .map_or(b"", |index| args.get(index)),
+            ),
+            Vec::new(),
+        );
+        handler(
+            shard,
+            &mut Call {
+                args,
+                key,
+                db: DB,
+                now: NOW,
+                reply: Reply::new(&mut reply, Proto::Resp2),
+            },
+        );
         shard.check();
-        String::from_utf8_lossy(&reply).replace("\r\n", " ").trim_end().to_string()
+        String::from_utf8_lossy(&reply)
+            .replace("\r\n", " ")
+            .trim_end()
+            .to_string()
     })
 }
 
@@ -68,7 +98,12 @@ fn snapshot(shard: &mut Shard, meanwhile: impl FnOnce(&mut Shard)) -> Vec<u8> {
     meanwhile(shard);
     loop {
         if let Step::Done { count, digest } = shard.snapshot_step(1, 1, &mut items) {
-            SnapshotItem::SectionEnd { partition: partition.0, count, digest }.encode(&mut items);
+            SnapshotItem::SectionEnd {
+                partition: partition.0,
+                count,
+                digest,
+            }
+            .encode(&mut items);
             return items;
         }
     }
@@ -80,9 +115,24 @@ fn every_type_has_its_own_codes() {
     for value_type in Type::ALL {
         let (tag, code) = (value_type.tag(), value_type.extension_code());
         assert_eq!(Type::with_code(tag, code), Some(*value_type));
-        assert_eq!((code.is_some(), module(value_type).is_some()), (tag.is_extension(), tag.is_extension()), "{value_type:?}");
-        assert!(code.is_none() || value_type.level() > FeatureLevel::OLDEST, "older members do not know {value_type:?}");
-        assert!(code.is_none() || Type::ALL.iter().filter(|other| module(other) == module(value_type)).count() == 1, "{value_type:?}");
+        assert_eq!(
+            (code.is_some(), module(value_type).is_some()),
+            (tag.is_extension(), tag.is_extension()),
+            "{value_type:?}"
+        );
+        assert!(
+            code.is_none() || value_type.level() > FeatureLevel::OLDEST,
+            "older members do not know {value_type:?}"
+        );
+        assert!(
+            code.is_none()
+                || Type::ALL
+                    .iter()
+                    .filter(|other| module(other) == module(value_type))
+                    .count()
+                    == 1,
+            "{value_type:?}"
+        );
     }
 }
 
@@ -91,7 +141,10 @@ fn record_layout_is_stable_and_validated() {
     let mut shard = shard_with(b"abc");
     let key = shard.key(b"k");
     shard.set_access(DB, &key, 0);
-    assert_eq!(shard.export(DB, &key, NOW).unwrap(), b"\x06\0\0\0\x01\x05k\xAC\x02abc");
+    assert_eq!(
+        shard.export(DB, &key, NOW).unwrap(),
+        b"\x06\0\0\0\x01\x05k\xAC\x02abc"
+    );
     for (record, why) in [
         (&b"\x06\0\0\0\x01\x05k\xAD\x02abc"[..], "unknown code"),
         (b"\x06\0\0\0\x01\x05k\xAC\x82\0ab", "overlong code"),
@@ -109,19 +162,35 @@ fn type_encoding_and_size_are_reported() {
     for (values, encoding) in VALUES.into_iter().zip(["$6 packed", "$6 vector"]) {
         let mut shard = shard_with(values);
         run(&mut shard, "xadd s 1 f v");
-        assert_eq!(["type k", "type s"].map(|line| run(&mut shard, line)), ["+samples", "+stream"]);
-        assert_eq!(run(&mut shard, "scan 0 count 1000 type SAMPLES"), "*2 $1 0 *1 $1 k");
-        assert_eq!(run(&mut shard, "scan 0 count 1000 type stream"), "*2 $1 0 *1 $1 s");
+        assert_eq!(
+            ["type k", "type s"].map(|line| run(&mut shard, line)),
+            ["+samples", "+stream"]
+        );
+        assert_eq!(
+            run(&mut shard, "scan 0 count 1000 type SAMPLES"),
+            "*2 $1 0 *1 $1 k"
+        );
+        assert_eq!(
+            run(&mut shard, "scan 0 count 1000 type stream"),
+            "*2 $1 0 *1 $1 s"
+        );
         assert_eq!(run(&mut shard, "object encoding k"), encoding);
-        let bytes = shard.inspect(DB, &shard.key(b"k"), NOW).unwrap().memory_bytes;
-        assert!((values.len()..values.len() + 64).contains(&bytes), "{bytes}");
+        let bytes = shard
+            .inspect(DB, &shard.key(b"k"), NOW)
+            .unwrap()
+            .memory_bytes;
+        assert!(
+            (values.len()..values.len() + 64).contains(&bytes),
+            "{bytes}"
+        );
     }
 }
 
 #[test]
 fn commands_of_other_types_reject_it() {
-    let lines = "get k,append k x,setbit k 0 1,pfadd k a,llen k,rpush k a,sadd k a,sinter k,hset k f v,hexpire k 1 fields 1 f,zadd k 1 a,\
-        zunion 1 k,geopos k a,sort k,xlen k,xadd k * f v,xread streams k 0,xinfo stream k,xgroup create k g 0 mkstream,xsetid k 1";
+    let lines = "get k,append k x,setbit k 0 1,pfadd k a,llen k,rpush k a,sadd k a,sinter k,hset k \
+        f v,hexpire k 1 fields 1 f,zadd k 1 a,zunion 1 k,geopos k a,sort k,xlen k,xadd k * f \
+        v,xread streams k 0,xinfo stream k,xgroup create k g 0 mkstream,xsetid k 1";
     for values in VALUES {
         let mut shard = shard_with(values);
         for line in lines.split(',') {
@@ -138,16 +207,25 @@ fn commands_of_other_types_reject_it() {
 fn copies_and_renames_keep_the_value() {
     for values in VALUES {
         let (mut shard, mut other) = (shard_with(values), new_shard());
-        assert_eq!(["copy k a", "rename a b", "pexpire b 5"].map(|line| run(&mut shard, line)), [":1", "+OK", ":1"]);
+        assert_eq!(
+            ["copy k a", "rename a b", "pexpire b 5"].map(|line| run(&mut shard, line)),
+            [":1", "+OK", ":1"]
+        );
         assert_eq!(read(&shard, b"b").unwrap(), values);
 
         // Across shards, a command gets an excerpt, and a large value follows it.
         let key = shard.key(b"k");
-        let excerpt = with_request(&["rename", "k", "z"], |command, args| shard.excerpt(command, args, DB, &key, NOW)).unwrap();
+        let excerpt = with_request(&["rename", "k", "z"], |command, args| {
+            shard.excerpt(command, args, DB, &key, NOW)
+        })
+        .unwrap();
         other.put_excerpt(DB, &key, &excerpt, NOW);
         if excerpt.is_deferred() {
             let placeholder = other.export(DB, &key, NOW).unwrap();
-            assert_eq!(other.carry_from(&mut shard, [(DB, key); 2], &placeholder, true, NOW), 0);
+            assert_eq!(
+                other.carry_from(&mut shard, [(DB, key); 2], &placeholder, true, NOW),
+                0
+            );
         }
         shard.delete(DB, &key, NOW);
         assert_eq!(read(&other, b"k").unwrap(), values);
@@ -157,8 +235,12 @@ fn copies_and_renames_keep_the_value() {
 
 #[test]
 fn snapshot_holds_the_value_at_its_start() {
-    for (values, is_changed) in VALUES.into_iter().flat_map(|values| [(values, false), (values, true)]) {
-        let (mut shard, mut loaded, mut tally) = (shard_with(values), new_shard(), Tally::default());
+    for (values, is_changed) in VALUES
+        .into_iter()
+        .flat_map(|values| [(values, false), (values, true)])
+    {
+        let (mut shard, mut loaded, mut tally) =
+            (shard_with(values), new_shard(), Tally::default());
         let digest = shard.digest(DB, NOW);
         let items = snapshot(&mut shard, |shard| {
             if is_changed {
@@ -167,10 +249,17 @@ fn snapshot_holds_the_value_at_its_start() {
         });
         let mut rest = &items[..];
         while let Some(item) = SnapshotItem::take(&mut rest).unwrap() {
-            tally.add(&item).unwrap().iter().for_each(|record| loaded.load(record, None, NOW).unwrap());
+            tally
+                .add(&item)
+                .unwrap()
+                .iter()
+                .for_each(|record| loaded.load(record, None, NOW).unwrap());
         }
         loaded.check();
-        assert_eq!((read(&loaded, b"k").unwrap(), loaded.digest(DB, NOW)), (values.to_vec(), digest));
+        assert_eq!(
+            (read(&loaded, b"k").unwrap(), loaded.digest(DB, NOW)),
+            (values.to_vec(), digest)
+        );
         assert_eq!(shard.digest(DB, NOW) != digest, is_changed);
     }
 }
@@ -181,9 +270,14 @@ fn rewritten_commands_restore_it() {
         let (mut shard, mut replica) = (shard_with(values), new_shard());
         let key = shard.key(b"k");
         shard.set_deadline(DB, &key, Some(Deadline(5_000)), NOW);
-        shard.remake(DB, &key, NOW, &mut |words| assert_eq!(send(&mut replica, words), "+OK"));
+        shard.remake(DB, &key, NOW, &mut |words| {
+            assert_eq!(send(&mut replica, words), "+OK")
+        });
         replica.reload(NOW).unwrap();
-        assert_eq!((read(&replica, b"k").unwrap(), replica.digest(DB, NOW)), (values.to_vec(), shard.digest(DB, NOW)));
+        assert_eq!(
+            (read(&replica, b"k").unwrap(), replica.digest(DB, NOW)),
+            (values.to_vec(), shard.digest(DB, NOW))
+        );
     }
 }
 
@@ -199,15 +293,28 @@ fn rdb_encoding_is_a_module_value() {
         rdb::decode_packed(&[&payload[..], &rdb::crc64(&payload).to_le_bytes()].concat()).is_ok()
     };
     assert!(is_accepted(body) && (0..body.len()).all(|len| !is_accepted(&body[..len])));
-    assert!(!is_accepted(&[&body[..11], b"\0\0"].concat()), "an invalid value");
-    assert!(!is_accepted(&[&body[..9], b"\x01", &body[10..]].concat()), "another module");
+    assert!(
+        !is_accepted(&[&body[..11], b"\0\0"].concat()),
+        "an invalid value"
+    );
+    assert!(
+        !is_accepted(&[&body[..9], b"\x01", &body[10..]].concat()),
+        "another module"
+    );
 
     leaf.add(&snapshot(&mut shard, |_| {})).unwrap();
     let mut binding = Binding::begin(&[], &mut file);
     binding.add(&leaf.take(), &mut file);
     binding.end(&mut file);
     let mut reader = Reader::begin(&file[..]).unwrap();
-    assert!(matches!(reader.next(), Ok(Item::Key(Entry { key: b"k", value: Value::Other(OtherKind::Module), .. }))));
+    assert!(matches!(
+        reader.next(),
+        Ok(Item::Key(Entry {
+            key: b"k",
+            value: Value::Other(OtherKind::Module),
+            ..
+        }))
+    ));
     assert_eq!(reader.extension_value(), Some((&b"k"[..], &payload[..])));
     assert!(matches!(reader.next(), Ok(Item::End)));
     assert_eq!(reader.extension_value(), None);
@@ -216,10 +323,25 @@ fn rdb_encoding_is_a_module_value() {
 #[test]
 fn reader_skips_module_values_that_it_cannot_restore() {
     let id = b"\x81\xB1\xA9\xA9\x95\xEB\x3E\xB4\x00";
-    for data in [&b"\0"[..], b"\x05\0\0", b"\x02\x01\0", b"\x05\x01a\x05\x01b\0", b"\x02\x01\x05\x01a\0"] {
+    for data in [
+        &b"\0"[..],
+        b"\x05\0\0",
+        b"\x02\x01\0",
+        b"\x05\x01a\x05\x01b\0",
+        b"\x02\x01\x05\x01a\0",
+    ] {
         let file = [&b"REDIS0009\x07\x01k"[..], id, data, b"\xFF", &[0; 8]].concat();
         let mut reader = Reader::begin(&file[..]).unwrap();
-        assert!(matches!(reader.next(), Ok(Item::Key(Entry { value: Value::Other(OtherKind::Module), .. }))), "{data:?}");
+        assert!(
+            matches!(
+                reader.next(),
+                Ok(Item::Key(Entry {
+                    value: Value::Other(OtherKind::Module),
+                    ..
+                }))
+            ),
+            "{data:?}"
+        );
         assert_eq!(reader.extension_value(), None, "{data:?}");
         assert!(matches!(reader.next(), Ok(Item::End)), "{data:?}");
     }
@@ -238,10 +360,15 @@ fn restore_obeys_the_feature_level() {
 
 #[test]
 fn savepoint_reverts_changes() {
-    for (values, is_deleted) in VALUES.into_iter().flat_map(|values| [(values, false), (values, true)]) {
+    for (values, is_deleted) in VALUES
+        .into_iter()
+        .flat_map(|values| [(values, false), (values, true)])
+    {
         let mut shard = shard_with(values);
         let mut savepoint = Savepoint::new(&shard);
-        with_request(&["del", "k"], |command, args| savepoint.prepare(&mut shard, command, args, DB, NOW));
+        with_request(&["del", "k"], |command, args| {
+            savepoint.prepare(&mut shard, command, args, DB, NOW)
+        });
         add(&mut shard, b"more than fits in a record");
         add(&mut shard, b"and more");
         if is_deleted {
@@ -261,11 +388,18 @@ fn large_value_is_freed_incrementally() {
         while shard.defrag_step(10) {}
         run(&mut shard, line);
         let mut ticks = 0;
-        while shard.tick(NOW + 10_000, 100) > 0 || shard.backlog() > 0 || shard.next_deadline() == Some(Deadline(0)) {
+        while shard.tick(NOW + 10_000, 100) > 0
+            || shard.backlog() > 0
+            || shard.next_deadline() == Some(Deadline(0))
+        {
             shard.check();
             ticks += 1;
         }
         assert!(ticks >= 10, "{line}: {ticks}");
-        assert_eq!((shard.removed_large_now(), shard.larges.directory_bytes()), (0, 0), "{line}");
+        assert_eq!(
+            (shard.removed_large_now(), shard.larges.directory_bytes()),
+            (0, 0),
+            "{line}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Tests on corrupted WALs: accepted entries match what was written, and the intact frames determine how the tail is classified.
+//! Tests on corrupted WALs: accepted entries match what was written, and the intact frames
+//! determine how the tail is classified.
 
 use super::*;
 use crate::wal::{FrameFlags, FrameSpec, Generation, NodeId, StreamId, frame_at, frame_header};
@@ -26,7 +27,10 @@ fn header(seq: u64) -> SegmentHeader {
     SegmentHeader {
         kind: SegmentKind::Log,
         node: NodeId([7; 16]),
-        stream: StreamId { generation: Generation(1), core: 0 },
+        stream: StreamId {
+            generation: Generation(1),
+            core: 0,
+        },
         core_count: 1,
         partitions: 0..256,
         seq,
@@ -40,13 +44,19 @@ fn header(seq: u64) -> SegmentHeader {
 
 /// A deterministic payload for the frame at this LSN, so that accepted frames can be verified.
 fn payload(first: u64, bytes: usize) -> Vec<u8> {
-    (0..bytes).map(|index| (first as usize * 31 + index * 7) as u8).collect()
+    (0..bytes)
+        .map(|index| (first as usize * 31 + index * 7) as u8)
+        .collect()
 }
 
-/// `shape` gives each frame's entry count (0 for a mark), its payload length, whether everything before it was durable, and whether it
-/// starts a segment. Each file ends with `spare` blocks of zeros.
+/// `shape` gives each frame's entry count (0 for a mark), its payload length, whether everything
+/// before it was durable, and whether it starts a segment. Each file ends with `spare` blocks of
+/// zeros.
 fn stream(shape: &[(u32, usize, bool, bool)], spare: usize) -> Stream {
-    let mut stream = Stream { files: vec![header(0).to_bytes().to_vec()], ..Stream::default() };
+    let mut stream = Stream {
+        files: vec![header(0).to_bytes().to_vec()],
+        ..Stream::default()
+    };
     let (mut next, mut synced) = (1, 0);
     for (count, bytes, is_synced, begins_segment) in shape {
         if *begins_segment {
@@ -59,7 +69,11 @@ fn stream(shape: &[(u32, usize, bool, bool)], spare: usize) -> Stream {
         if *is_synced {
             synced = next - 1;
         }
-        let payload = if *count == 0 { Vec::new() } else { payload(next, *bytes) };
+        let payload = if *count == 0 {
+            Vec::new()
+        } else {
+            payload(next, *bytes)
+        };
         let spec = FrameSpec {
             at: at as u64,
             first_lsn: Lsn(next),
@@ -67,14 +81,25 @@ fn stream(shape: &[(u32, usize, bool, bool)], spare: usize) -> Stream {
             clock_ms: 9,
             entry_count: *count,
             raw_bytes: payload.len() as u32,
-            flags: if *count == 0 { FrameFlags::MARK } else { FrameFlags::ENTRIES },
+            flags: if *count == 0 {
+                FrameFlags::MARK
+            } else {
+                FrameFlags::ENTRIES
+            },
             key_number: 0,
         };
         let file = &mut stream.files[segment];
         file.extend(frame_header(&spec, &payload, header(segment as u64).seed()));
         file.extend(&payload);
         file.resize(file.len().next_multiple_of(512), 0);
-        stream.frames.push(Written { segment, at, bytes: FRAME_HEADER_BYTES_ALL + payload.len(), first: next, count: *count, synced });
+        stream.frames.push(Written {
+            segment,
+            at,
+            bytes: FRAME_HEADER_BYTES_ALL + payload.len(),
+            first: next,
+            count: *count,
+            synced,
+        });
         next += u64::from(*count);
     }
     stream.files.last_mut().unwrap().resize_with_zeros(spare);
@@ -93,13 +118,20 @@ impl Spare for Vec<u8> {
     }
 }
 
-/// Scans the files in chunks of `chunk_blocks`. Returns the accepted frames as (first LSN, payload), and the tail.
-fn scan(files: &[Vec<u8>], chunk_blocks: usize, expected: Lsn, durable: Lsn) -> (Vec<(u64, Vec<u8>)>, Tail) {
+/// Scans the files in chunks of `chunk_blocks`. Returns the accepted frames as (first LSN,
+/// payload), and the tail.
+fn scan(
+    files: &[Vec<u8>],
+    chunk_blocks: usize,
+    expected: Lsn,
+    durable: Lsn,
+) -> (Vec<(u64, Vec<u8>)>, Tail) {
     let (first, seed) = SegmentHeader::read(&files[0]).unwrap();
     let mut scan = Scan::begin(&first, seed, expected);
     scan.note_durable(durable);
     let mut taken = Vec::new();
-    let mut take = |header: &FrameHeader, payload: &[u8]| taken.push((header.first_lsn.0, payload.to_vec()));
+    let mut take =
+        |header: &FrameHeader, payload: &[u8]| taken.push((header.first_lsn.0, payload.to_vec()));
     for (index, file) in files.iter().enumerate() {
         if index > 0 {
             let (header, seed) = SegmentHeader::read(file).unwrap();
@@ -124,22 +156,50 @@ fn check(before: &Stream, files: &[Vec<u8>], chunk_blocks: usize, witness: u64) 
         known = known.max(frame.synced);
         if frame.first == next {
             next += u64::from(frame.count);
-            expected.push((frame.first, if frame.count == 0 { 0 } else { frame.bytes - FRAME_HEADER_BYTES_ALL }));
+            expected.push((
+                frame.first,
+                if frame.count == 0 {
+                    0
+                } else {
+                    frame.bytes - FRAME_HEADER_BYTES_ALL
+                },
+            ));
         }
     }
     let (taken, tail) = scan(files, chunk_blocks, Lsn(1), Lsn(0));
-    assert_eq!(taken.iter().map(|(first, payload)| (*first, payload.len())).collect::<Vec<_>>(), expected);
-    assert!(taken.iter().all(|(first, bytes)| *bytes == payload(*first, bytes.len())));
+    assert_eq!(
+        taken
+            .iter()
+            .map(|(first, payload)| (*first, payload.len()))
+            .collect::<Vec<_>>(),
+        expected
+    );
+    assert!(
+        taken
+            .iter()
+            .all(|(first, bytes)| *bytes == payload(*first, bytes.len()))
+    );
     assert_eq!(tail.end(), Lsn(next));
-    assert_eq!(matches!(tail, Tail::Damaged { .. }), known >= next, "{tail:?}, known {known}");
-    if let Tail::Damaged { known: reported, .. } = tail {
+    assert_eq!(
+        matches!(tail, Tail::Damaged { .. }),
+        known >= next,
+        "{tail:?}, known {known}"
+    );
+    if let Tail::Damaged {
+        known: reported, ..
+    } = tail
+    {
         assert_eq!(reported, Lsn(known));
     }
 }
 
 fn shape() -> impl Strategy<Value = Vec<(u32, usize, bool, bool)>> {
-    let frame =
-        (prop_oneof![1 => Just(0u32), 5 => 1..5u32], prop_oneof![1..200usize, 400..3000usize], any::<bool>(), prop::bool::weighted(0.2));
+    let frame = (
+        prop_oneof![1 => Just(0u32), 5 => 1..5u32],
+        prop_oneof![1..200usize, 400..3000usize],
+        any::<bool>(),
+        prop::bool::weighted(0.2),
+    );
     prop::collection::vec(frame, 0..12)
 }
 
@@ -163,9 +223,13 @@ fn fault() -> impl Strategy<Value = Fault> {
     ]
 }
 
-/// Injects a fault into the files. Returns the durable LSN that a misdirected frame still attests, or zero.
+/// Injects a fault into the files. Returns the durable LSN that a misdirected frame still attests,
+/// or zero.
 fn inject(stream: &Stream, files: &mut [Vec<u8>], fault: &Fault) -> u64 {
-    let total: usize = files.iter().map(|file| file.len() - SEGMENT_HEADER_BYTES).sum();
+    let total: usize = files
+        .iter()
+        .map(|file| file.len() - SEGMENT_HEADER_BYTES)
+        .sum();
     let place = |at: usize| {
         let mut at = at % total.max(1);
         for (segment, file) in stream.files.iter().enumerate() {
@@ -177,10 +241,15 @@ fn inject(stream: &Stream, files: &mut [Vec<u8>], fault: &Fault) -> u64 {
         None
     };
     let fill = |files: &mut [Vec<u8>], at: usize, blocks: usize, byte: &dyn Fn(usize) -> u8| {
-        let Some((segment, at)) = place(at) else { return };
+        let Some((segment, at)) = place(at) else {
+            return;
+        };
         let at = at / 512 * 512;
         let len = files[segment].len();
-        for (index, target) in files[segment][at..len.min(at + 512 * blocks)].iter_mut().enumerate() {
+        for (index, target) in files[segment][at..len.min(at + 512 * blocks)]
+            .iter_mut()
+            .enumerate()
+        {
             *target = byte(index);
         }
     };
@@ -191,24 +260,38 @@ fn inject(stream: &Stream, files: &mut [Vec<u8>], fault: &Fault) -> u64 {
             }
         }
         Fault::Zero { at, blocks } => fill(files, at, blocks, &|_| 0),
-        Fault::Garbage { at, blocks } => fill(files, at, blocks, &|index| (index * 37 + at) as u8 | 1),
+        Fault::Garbage { at, blocks } => {
+            fill(files, at, blocks, &|index| (index * 37 + at) as u8 | 1)
+        }
         Fault::Cut { at } => {
             if let Some((segment, at)) = place(at) {
                 files[segment].truncate(at / 512 * 512);
             }
         }
         Fault::Misdirect { frame, to } => {
-            let Some(frame) = stream.frames.get(frame % stream.frames.len().max(1)) else { return 0 };
-            let Some((segment, to)) = place(to) else { return 0 };
-            let source = stream.files[frame.segment][frame.at..(frame.at + frame.bytes).next_multiple_of(512)].to_vec();
+            let Some(frame) = stream.frames.get(frame % stream.frames.len().max(1)) else {
+                return 0;
+            };
+            let Some((segment, to)) = place(to) else {
+                return 0;
+            };
+            let source = stream.files[frame.segment]
+                [frame.at..(frame.at + frame.bytes).next_multiple_of(512)]
+                .to_vec();
             let to = to / 512 * 512;
-            if (segment, to) == (frame.segment, frame.at) || to + source.len() > files[segment].len() {
+            if (segment, to) == (frame.segment, frame.at)
+                || to + source.len() > files[segment].len()
+            {
                 return 0;
             }
             files[frame.segment][frame.at..frame.at + source.len()].fill(0);
             files[segment][to..to + source.len()].copy_from_slice(&source);
             // In another file its checksum is invalid, so it attests nothing.
-            return if segment == frame.segment { frame.synced } else { 0 };
+            return if segment == frame.segment {
+                frame.synced
+            } else {
+                0
+            };
         }
     }
     0
@@ -219,11 +302,16 @@ proptest! {
 
     #[test]
     fn faults_never_yield_wrong_entries_or_tails(
-        shape in shape(), spare in 0..4usize, chunk_blocks in 1..20usize, fault in prop::option::weighted(0.9, fault())
+        shape in shape(),
+        spare in 0..4usize,
+        chunk_blocks in 1..20usize,
+        fault in prop::option::weighted(0.9, fault())
     ) {
         let stream = stream(&shape, spare);
         let mut files = stream.files.clone();
-        let witness = fault.as_ref().map_or(0, |fault| inject(&stream, &mut files, fault));
+        let witness = fault
+            .as_ref()
+            .map_or(0, |fault| inject(&stream, &mut files, fault));
         check(&stream, &files, chunk_blocks, witness);
         if fault.is_none() {
             let (taken, tail) = scan(&files, chunk_blocks, Lsn(1), Lsn(0));
@@ -237,7 +325,16 @@ proptest! {
 /// Flips every byte of a small WAL, and truncates it at many lengths.
 #[test]
 fn every_flip_and_every_cut() {
-    let before = stream(&[(2, 100, true, false), (1, 600, true, false), (0, 0, true, false), (3, 10, false, true), (1, 5, true, false)], 2);
+    let before = stream(
+        &[
+            (2, 100, true, false),
+            (1, 600, true, false),
+            (0, 0, true, false),
+            (3, 10, false, true),
+            (1, 5, true, false),
+        ],
+        2,
+    );
     for segment in 0..before.files.len() {
         for at in SEGMENT_HEADER_BYTES..before.files[segment].len() {
             let mut files = before.files.clone();
@@ -255,60 +352,175 @@ fn every_flip_and_every_cut() {
 #[test]
 fn tails_report_their_position() {
     let at = SEGMENT_HEADER_BYTES;
-    let before = stream(&[(2, 100, true, false), (1, 100, true, false), (1, 100, true, true), (1, 100, true, false)], 4);
+    let before = stream(
+        &[
+            (2, 100, true, false),
+            (1, 100, true, false),
+            (1, 100, true, true),
+            (1, 100, true, false),
+        ],
+        4,
+    );
     let (_, tail) = scan(&before.files, 2, Lsn(1), Lsn(0));
-    assert_eq!(tail, Tail::Clean { end: Lsn(6), segment: 1, at: at as u64 + 1024 });
-    assert_eq!(tail.decided(Lsn(4)), Tail::Clean { end: Lsn(4), segment: 1, at: at as u64 + 1024 });
-    assert_eq!(tail.decided(Lsn(8)), Tail::Damaged { end: Lsn(6), segment: 1, at: at as u64 + 1024, known: Lsn(7) });
+    assert_eq!(
+        tail,
+        Tail::Clean {
+            end: Lsn(6),
+            segment: 1,
+            at: at as u64 + 1024
+        }
+    );
+    assert_eq!(
+        tail.decided(Lsn(4)),
+        Tail::Clean {
+            end: Lsn(4),
+            segment: 1,
+            at: at as u64 + 1024
+        }
+    );
+    assert_eq!(
+        tail.decided(Lsn(8)),
+        Tail::Damaged {
+            end: Lsn(6),
+            segment: 1,
+            at: at as u64 + 1024,
+            known: Lsn(7)
+        }
+    );
 
     let mut torn = before.files.clone();
     torn[1][at + 512 + 70] ^= 1;
-    assert_eq!(scan(&torn, 2, Lsn(1), Lsn(0)).1, Tail::Torn { end: Lsn(5), segment: 1, at: at as u64 + 512, bytes: 512 });
-    assert_eq!(scan(&torn, 2, Lsn(1), Lsn(5)).1, Tail::Damaged { end: Lsn(5), segment: 1, at: at as u64 + 512, known: Lsn(5) });
+    assert_eq!(
+        scan(&torn, 2, Lsn(1), Lsn(0)).1,
+        Tail::Torn {
+            end: Lsn(5),
+            segment: 1,
+            at: at as u64 + 512,
+            bytes: 512
+        }
+    );
+    assert_eq!(
+        scan(&torn, 2, Lsn(1), Lsn(5)).1,
+        Tail::Damaged {
+            end: Lsn(5),
+            segment: 1,
+            at: at as u64 + 512,
+            known: Lsn(5)
+        }
+    );
 
     let mut damaged = before.files.clone();
     damaged[0][at + 512] ^= 1;
-    assert_eq!(scan(&damaged, 2, Lsn(1), Lsn(0)).1, Tail::Damaged { end: Lsn(3), segment: 0, at: at as u64 + 512, known: Lsn(4) });
+    assert_eq!(
+        scan(&damaged, 2, Lsn(1), Lsn(0)).1,
+        Tail::Damaged {
+            end: Lsn(3),
+            segment: 0,
+            at: at as u64 + 512,
+            known: Lsn(4)
+        }
+    );
 }
 
 #[test]
 fn loss_at_segment_end_is_located_there() {
     // Four frames, two per segment. The first segment loses exactly its last frame.
-    let before = stream(&[(2, 100, true, false), (2, 100, true, false), (2, 100, true, true), (2, 100, true, false)], 0);
+    let before = stream(
+        &[
+            (2, 100, true, false),
+            (2, 100, true, false),
+            (2, 100, true, true),
+            (2, 100, true, false),
+        ],
+        0,
+    );
     let mut files = before.files.clone();
     let cut = before.frames[1].at;
     files[0].truncate(cut);
     let (taken, tail) = scan(&files, 8, Lsn(1), Lsn(0));
     assert_eq!(taken.len(), 1);
-    assert_eq!(tail, Tail::Damaged { end: Lsn(3), segment: 0, at: cut as u64, known: Lsn(6) });
+    assert_eq!(
+        tail,
+        Tail::Damaged {
+            end: Lsn(3),
+            segment: 0,
+            at: cut as u64,
+            known: Lsn(6)
+        }
+    );
 }
 
 #[test]
 fn entries_covered_by_a_snapshot_are_optional() {
-    let before = stream(&[(2, 100, true, false), (1, 100, true, false), (1, 100, true, true), (1, 100, true, false)], 4);
-    // If entries are needed from LSN 4, the second segment alone suffices, as does a first one with a hole.
+    let before = stream(
+        &[
+            (2, 100, true, false),
+            (1, 100, true, false),
+            (1, 100, true, true),
+            (1, 100, true, false),
+        ],
+        4,
+    );
+    // If entries are needed from LSN 4, the second segment alone suffices, as does a first one with
+    // a hole.
     let (taken, tail) = scan(&before.files[1..], 2, Lsn(4), Lsn(0));
     assert_eq!((taken[0].0, tail.end()), (4, Lsn(6)));
     assert!(matches!(tail, Tail::Clean { .. }));
     let mut holed = before.files.clone();
     holed[0][SEGMENT_HEADER_BYTES + 70] ^= 1;
-    assert!(matches!(scan(&holed, 2, Lsn(3), Lsn(0)).1, Tail::Clean { end: Lsn(6), .. }));
+    assert!(matches!(
+        scan(&holed, 2, Lsn(3), Lsn(0)).1,
+        Tail::Clean { end: Lsn(6), .. }
+    ));
     // If they are needed from LSN 2, neither does.
-    assert!(matches!(scan(&holed, 2, Lsn(2), Lsn(0)).1, Tail::Damaged { end: Lsn(2), known: Lsn(4), .. }));
-    assert!(matches!(scan(&before.files[1..], 2, Lsn(3), Lsn(0)).1, Tail::Damaged { end: Lsn(3), known: Lsn(4), .. }));
+    assert!(matches!(
+        scan(&holed, 2, Lsn(2), Lsn(0)).1,
+        Tail::Damaged {
+            end: Lsn(2),
+            known: Lsn(4),
+            ..
+        }
+    ));
+    assert!(matches!(
+        scan(&before.files[1..], 2, Lsn(3), Lsn(0)).1,
+        Tail::Damaged {
+            end: Lsn(3),
+            known: Lsn(4),
+            ..
+        }
+    ));
     // An empty segment ends where it is expected to begin.
     let empty = [header(3).to_bytes().to_vec()];
-    assert!(matches!(scan(&empty, 2, Lsn(7), Lsn(6)).1, Tail::Clean { end: Lsn(7), .. }));
-    assert!(matches!(scan(&empty, 2, Lsn(7), Lsn(7)).1, Tail::Damaged { end: Lsn(7), known: Lsn(7), .. }));
+    assert!(matches!(
+        scan(&empty, 2, Lsn(7), Lsn(6)).1,
+        Tail::Clean { end: Lsn(7), .. }
+    ));
+    assert!(matches!(
+        scan(&empty, 2, Lsn(7), Lsn(7)).1,
+        Tail::Damaged {
+            end: Lsn(7),
+            known: Lsn(7),
+            ..
+        }
+    ));
 }
 
 #[test]
 fn missing_segment_and_newer_frame_are_errors() {
-    let before = stream(&[(2, 100, true, false), (1, 100, true, true), (1, 100, true, true)], 0);
+    let before = stream(
+        &[
+            (2, 100, true, false),
+            (1, 100, true, true),
+            (1, 100, true, true),
+        ],
+        0,
+    );
     let (first, seed) = SegmentHeader::read(&before.files[0]).unwrap();
     let (third, third_seed) = SegmentHeader::read(&before.files[2]).unwrap();
     let mut scan = Scan::begin(&first, seed, Lsn(1));
-    let refused = scan.next_segment(&third, third_seed, &mut |_, _| {}).unwrap_err();
+    let refused = scan
+        .next_segment(&third, third_seed, &mut |_, _| {})
+        .unwrap_err();
     assert_eq!(refused.why, "WAL segment 1 is missing: found 2 instead");
 
     let mut file = before.files[0].clone();
@@ -317,14 +529,24 @@ fn missing_segment_and_newer_frame_are_errors() {
     let crc = crc32c::crc32c_append(seed, &file[place + 8..place + 164]).to_le_bytes();
     file[place + 4..place + 8].copy_from_slice(&crc);
     let mut scan = Scan::begin(&first, seed, Lsn(1));
-    assert_eq!(scan.feed(&file[place..], &mut |_, _| {}).unwrap_err().place, place as u64);
+    assert_eq!(
+        scan.feed(&file[place..], &mut |_, _| {}).unwrap_err().place,
+        place as u64
+    );
 }
 
 #[test]
 fn a_lost_mark_loses_nothing_but_is_noticed() {
     // The second case corrupts the length, so the frame appears to extend past the end of the file.
     for (at, bit) in [(9, 4), (11, 64)] {
-        let mut before = stream(&[(2, 100, true, false), (0, 0, true, false), (1, 100, true, false)], 1);
+        let mut before = stream(
+            &[
+                (2, 100, true, false),
+                (0, 0, true, false),
+                (1, 100, true, false),
+            ],
+            1,
+        );
         before.files[0][SEGMENT_HEADER_BYTES + 512 + at] ^= bit;
         let (first, seed) = SegmentHeader::read(&before.files[0]).unwrap();
         let mut scan = Scan::begin(&first, seed, Lsn(1));
@@ -335,25 +557,45 @@ fn a_lost_mark_loses_nothing_but_is_noticed() {
         }
         scan.end_segment(&mut take).unwrap();
         assert_eq!((scan.stray_bytes(), scan.is_closed()), (512, false));
-        assert!(matches!(scan.finish(&mut take), Ok(Tail::Clean { end: Lsn(4), .. })));
+        assert!(matches!(
+            scan.finish(&mut take),
+            Ok(Tail::Clean { end: Lsn(4), .. })
+        ));
         assert_eq!(count, 2);
     }
-    let before = stream(&[(2, 100, true, false), (0, 0, true, false), (1, 100, true, false), (0, 0, true, false)], 1);
+    let before = stream(
+        &[
+            (2, 100, true, false),
+            (0, 0, true, false),
+            (1, 100, true, false),
+            (0, 0, true, false),
+        ],
+        1,
+    );
     let mut long = before.files.clone();
     long[0][SEGMENT_HEADER_BYTES + 512 + 11] ^= 64;
     check(&before, &long, 2, 0);
 }
 
-/// A WAL with preallocated segments. Retired segments are truncated to their contents, and the last one is not.
+/// A WAL with preallocated segments. Retired segments are truncated to their contents, and the last
+/// one is not.
 fn preallocated(shape: &[(u32, usize, bool, bool)], room_bytes: usize) -> Stream {
     let mut stream = Stream::default();
     let mut place = (0, 0);
     let plain = self::stream(shape, 0);
     for (seq, file) in plain.files.iter().enumerate() {
-        let header = SegmentHeader { room_bytes: room_bytes as u64, ..header(seq as u64) };
+        let header = SegmentHeader {
+            room_bytes: room_bytes as u64,
+            ..header(seq as u64)
+        };
         let mut bytes = header.to_bytes().to_vec();
         for frame in plain.frames.iter().filter(|frame| frame.segment == seq) {
-            let (found, stored) = frame_at(&file[frame.at..], frame.at as u64, self::header(seq as u64).seed()).unwrap();
+            let (found, stored) = frame_at(
+                &file[frame.at..],
+                frame.at as u64,
+                self::header(seq as u64).seed(),
+            )
+            .unwrap();
             let spec = FrameSpec {
                 at: bytes.len() as u64,
                 first_lsn: found.first_lsn,
@@ -368,7 +610,10 @@ fn preallocated(shape: &[(u32, usize, bool, bool)], room_bytes: usize) -> Stream
             bytes.extend(stored);
             bytes.resize(bytes.len().next_multiple_of(512), 0);
             place = (seq, bytes.len());
-            stream.frames.push(Written { segment: seq, ..frame.clone() });
+            stream.frames.push(Written {
+                segment: seq,
+                ..frame.clone()
+            });
         }
         stream.files.push(bytes);
     }
@@ -381,62 +626,157 @@ fn preallocated(shape: &[(u32, usize, bool, bool)], room_bytes: usize) -> Stream
 #[test]
 fn short_final_segment_is_reported_as_cut() {
     let prealloc_bytes = SEGMENT_HEADER_BYTES + 8 * 512;
-    let before = preallocated(&[(1, 100, true, false), (1, 100, true, false), (1, 100, true, true), (1, 100, true, false)], prealloc_bytes);
+    let before = preallocated(
+        &[
+            (1, 100, true, false),
+            (1, 100, true, false),
+            (1, 100, true, true),
+            (1, 100, true, false),
+        ],
+        prealloc_bytes,
+    );
     let clean = |files: &[Vec<u8>]| matches!(scan(files, 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. });
-    assert!(before.files[0].len() < prealloc_bytes && clean(&before.files), "the first segment is retired");
+    assert!(
+        before.files[0].len() < prealloc_bytes && clean(&before.files),
+        "the first segment is retired"
+    );
     // Truncate between two frames, where nothing else shows the loss, and in the trailing zeros.
     for blocks in 0..8 {
         let mut files = before.files.clone();
         files[1].truncate(SEGMENT_HEADER_BYTES + blocks * 512);
         let at = (SEGMENT_HEADER_BYTES + blocks * 512) as u64;
         let end = Lsn(3 + blocks.min(2) as u64);
-        assert_eq!(scan(&files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { end, segment: 1, at, room_bytes: prealloc_bytes as u64 });
-        assert!(matches!(scan(&files, 2, Lsn(1), Lsn(0)).1.decided(end), Tail::Clean { .. }), "an operator's decision overrides the scan");
+        assert_eq!(
+            scan(&files, 2, Lsn(1), Lsn(0)).1,
+            Tail::Cut {
+                end,
+                segment: 1,
+                at,
+                room_bytes: prealloc_bytes as u64
+            }
+        );
+        assert!(
+            matches!(
+                scan(&files, 2, Lsn(1), Lsn(0)).1.decided(end),
+                Tail::Clean { .. }
+            ),
+            "an operator's decision overrides the scan"
+        );
     }
     // The second segment is missing or empty.
     let (_, tail) = scan(&before.files[..1], 2, Lsn(1), Lsn(0));
-    assert_eq!(tail, Tail::Cut { end: Lsn(3), segment: 0, at: before.files[0].len() as u64, room_bytes: prealloc_bytes as u64 });
+    assert_eq!(
+        tail,
+        Tail::Cut {
+            end: Lsn(3),
+            segment: 0,
+            at: before.files[0].len() as u64,
+            room_bytes: prealloc_bytes as u64
+        }
+    );
     let mut files = before.files.clone();
     files[1][SEGMENT_HEADER_BYTES..].fill(0);
-    assert!(matches!(scan(&files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { segment: 0, .. }));
-    // A segment that was not yet full when the next was preallocated keeps its length, as does the next.
+    assert!(matches!(
+        scan(&files, 2, Lsn(1), Lsn(0)).1,
+        Tail::Cut { segment: 0, .. }
+    ));
+    // A segment that was not yet full when the next was preallocated keeps its length, as does the
+    // next.
     files[0].resize(prealloc_bytes, 0);
     assert!(clean(&files) && clean(&files[..1]));
     files[1].truncate(SEGMENT_HEADER_BYTES);
-    assert!(matches!(scan(&files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { segment: 1, .. }));
+    assert!(matches!(
+        scan(&files, 2, Lsn(1), Lsn(0)).1,
+        Tail::Cut { segment: 1, .. }
+    ));
 }
 
 #[test]
 fn full_retired_segment_requires_a_successor() {
     let prealloc_bytes = SEGMENT_HEADER_BYTES + 2 * 512;
-    let mut before = preallocated(&[(1, 100, true, false), (1, 100, true, false), (1, 100, true, true)], prealloc_bytes);
+    let mut before = preallocated(
+        &[
+            (1, 100, true, false),
+            (1, 100, true, false),
+            (1, 100, true, true),
+        ],
+        prealloc_bytes,
+    );
     let at = retired_bytes(before.files[0].len() as u64, prealloc_bytes as u64, 512);
-    assert_eq!((before.files[0].len(), at), (prealloc_bytes, prealloc_bytes as u64 + 512));
-    assert!(matches!(scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }), "the segment was not retired yet");
+    assert_eq!(
+        (before.files[0].len(), at),
+        (prealloc_bytes, prealloc_bytes as u64 + 512)
+    );
+    assert!(
+        matches!(
+            scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1,
+            Tail::Clean { .. }
+        ),
+        "the segment was not retired yet"
+    );
     before.files[0].resize(at as usize, 0);
-    assert!(matches!(scan(&before.files, 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }));
+    assert!(matches!(
+        scan(&before.files, 2, Lsn(1), Lsn(0)).1,
+        Tail::Clean { .. }
+    ));
     let (_, tail) = scan(&before.files[..1], 2, Lsn(1), Lsn(0));
-    assert_eq!(tail, Tail::Cut { end: Lsn(3), segment: 0, at, room_bytes: prealloc_bytes as u64 });
+    assert_eq!(
+        tail,
+        Tail::Cut {
+            end: Lsn(3),
+            segment: 0,
+            at,
+            room_bytes: prealloc_bytes as u64
+        }
+    );
     // A loss is also detected after a frame that exceeds the preallocation.
     let large = 4 * 512;
-    let mut before = preallocated(&[(1, large, true, false), (1, 100, true, true)], prealloc_bytes);
+    let mut before = preallocated(
+        &[(1, large, true, false), (1, 100, true, true)],
+        prealloc_bytes,
+    );
     let used = before.files[0].len();
     assert!(used > prealloc_bytes);
-    assert!(matches!(scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }), "the segment was not retired yet");
-    before.files[0].resize(retired_bytes(used as u64, prealloc_bytes as u64, 512) as usize, 0);
-    assert!(matches!(scan(&before.files, 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }));
-    assert!(matches!(scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1, Tail::Cut { end: Lsn(2), segment: 0, .. }));
+    assert!(
+        matches!(
+            scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1,
+            Tail::Clean { .. }
+        ),
+        "the segment was not retired yet"
+    );
+    before.files[0].resize(
+        retired_bytes(used as u64, prealloc_bytes as u64, 512) as usize,
+        0,
+    );
+    assert!(matches!(
+        scan(&before.files, 2, Lsn(1), Lsn(0)).1,
+        Tail::Clean { .. }
+    ));
+    assert!(matches!(
+        scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1,
+        Tail::Cut {
+            end: Lsn(2),
+            segment: 0,
+            ..
+        }
+    ));
     // An oversized frame torn by a crash does not indicate a loss.
     let mut torn = before.files[0][..SEGMENT_HEADER_BYTES].to_vec();
     torn.resize(at as usize, 0);
-    assert!(matches!(scan(&[torn], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }));
+    assert!(matches!(
+        scan(&[torn], 2, Lsn(1), Lsn(0)).1,
+        Tail::Clean { .. }
+    ));
 }
 
 #[test]
 fn cleanly_closed_wal_may_be_short() {
     let prealloc_bytes = SEGMENT_HEADER_BYTES + 8 * 512;
     let mut before = preallocated(&[(1, 100, true, false)], prealloc_bytes);
-    let header = SegmentHeader { room_bytes: prealloc_bytes as u64, ..header(0) };
+    let header = SegmentHeader {
+        room_bytes: prealloc_bytes as u64,
+        ..header(0)
+    };
     before.files[0].truncate(SEGMENT_HEADER_BYTES + 512);
     let cut = |files: &[Vec<u8>]| matches!(scan(files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { .. });
     assert!(cut(&before.files));

@@ -1,8 +1,12 @@
-//! Converts between values and Arrow arrays. A type without a native array is carried in the row encoding.
+//! Converts between values and Arrow arrays. A type without a native array is carried in the row
+//! encoding.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BinaryViewBuilder, BooleanBuilder, Float64Builder, Int64Builder, StringViewBuilder};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryViewBuilder, BooleanBuilder, Float64Builder, Int64Builder,
+    StringViewBuilder,
+};
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use sql_types::encoding::{Borrowed, decode_value, encode_value, take_borrowed};
 use sql_types::{Datum, Numeric, Type};
@@ -14,10 +18,18 @@ pub(crate) fn data_type(ty: Type) -> DataType {
     let ty = ty.base();
     match ty {
         Type::Bool => DataType::Boolean,
-        Type::Int2 | Type::Int4 | Type::Int8 | Type::Date | Type::Time | Type::Timestamp | Type::TimestampTz => DataType::Int64,
+        Type::Int2
+        | Type::Int4
+        | Type::Int8
+        | Type::Date
+        | Type::Time
+        | Type::Timestamp
+        | Type::TimestampTz => DataType::Int64,
         _ if ty.is_oid() => DataType::Int64,
         Type::Float4 | Type::Float8 => DataType::Float64,
-        Type::Text | Type::Varchar | Type::Bpchar | Type::Name | Type::Char | Type::Json => DataType::Utf8View,
+        Type::Text | Type::Varchar | Type::Bpchar | Type::Name | Type::Char | Type::Json => {
+            DataType::Utf8View
+        }
         _ => DataType::BinaryView,
     }
 }
@@ -51,21 +63,33 @@ impl Builder {
             DataType::Utf8View => Values::Text(StringViewBuilder::with_capacity(rows)),
             _ => Values::Binary(BinaryViewBuilder::with_capacity(rows)),
         };
-        Self { ty: ty.base(), values, bytes: Vec::new(), text: String::new() }
+        Self {
+            ty: ty.base(),
+            values,
+            bytes: Vec::new(),
+            text: String::new(),
+        }
     }
 
     pub(crate) fn push(&mut self, value: &Datum) {
         match (&mut self.values, value) {
             (Values::Bool(values), _) => values.append_option(value.as_bool()),
-            (Values::Int(values), Datum::Int(number) | Datum::Time(number) | Datum::Timestamp(number)) => values.append_value(*number),
+            (
+                Values::Int(values),
+                Datum::Int(number) | Datum::Time(number) | Datum::Timestamp(number),
+            ) => values.append_value(*number),
             (Values::Int(values), Datum::Date(days)) => values.append_value(i64::from(*days)),
             (Values::Int(values), _) => values.append_null(),
             (Values::Float(values), Datum::Float(number)) => values.append_value(*number),
             (Values::Float(values), _) => values.append_null(),
             (Values::Text(values), _) => values.append_option(value.as_str()),
             (Values::Binary(values), Datum::Null) => values.append_null(),
-            (Values::Binary(values), Datum::Bytea(bytes)) if self.ty == Type::Bytea => values.append_value(bytes),
-            (Values::Binary(values), Datum::Numeric(number)) if let (Type::Numeric, Some(scaled)) = (self.ty, number.as_scaled()) => {
+            (Values::Binary(values), Datum::Bytea(bytes)) if self.ty == Type::Bytea => {
+                values.append_value(bytes)
+            }
+            (Values::Binary(values), Datum::Numeric(number))
+                if let (Type::Numeric, Some(scaled)) = (self.ty, number.as_scaled()) =>
+            {
                 push_scaled(values, scaled);
             }
             (Values::Binary(values), _) => {
@@ -76,7 +100,8 @@ impl Builder {
         }
     }
 
-    /// Adds the first value of a stored row and advances past it. The column must not have a user-defined type.
+    /// Adds the first value of a stored row and advances past it. The column must not have a
+    /// user-defined type.
     #[inline]
     pub(crate) fn push_stored(&mut self, row: &mut &[u8]) -> Result<()> {
         let start = *row;
@@ -84,17 +109,29 @@ impl Builder {
             (Values::Bool(values), Some(Borrowed::Bool(flag))) => values.append_value(flag),
             (Values::Int(values), Some(Borrowed::Int(number))) => values.append_value(number),
             (Values::Float(values), Some(Borrowed::Float(number))) => values.append_value(number),
-            (Values::Text(values), Some(Borrowed::Bytes(bytes, 0))) if let Ok(text) = str::from_utf8(bytes) => values.append_value(text),
-            (Values::Text(values), Some(Borrowed::Bytes(bytes, padding))) if let Ok(text) = str::from_utf8(bytes) => {
+            (Values::Text(values), Some(Borrowed::Bytes(bytes, 0)))
+                if let Ok(text) = str::from_utf8(bytes) =>
+            {
+                values.append_value(text)
+            }
+            (Values::Text(values), Some(Borrowed::Bytes(bytes, padding)))
+                if let Ok(text) = str::from_utf8(bytes) =>
+            {
                 text.clone_into(&mut self.text);
                 self.text.extend(std::iter::repeat_n(' ', padding.into()));
                 values.append_value(&self.text);
             }
-            (Values::Binary(values), Some(Borrowed::Scaled(digits, scale))) if self.ty == Type::Numeric => {
+            (Values::Binary(values), Some(Borrowed::Scaled(digits, scale)))
+                if self.ty == Type::Numeric =>
+            {
                 push_scaled(values, (digits, scale))
             }
-            (Values::Binary(values), Some(Borrowed::Bytes(bytes, _))) if self.ty == Type::Bytea => values.append_value(bytes),
-            (Values::Binary(values), Some(Borrowed::Other)) => values.append_value(&start[..start.len() - row.len()]),
+            (Values::Binary(values), Some(Borrowed::Bytes(bytes, _))) if self.ty == Type::Bytea => {
+                values.append_value(bytes)
+            }
+            (Values::Binary(values), Some(Borrowed::Other)) => {
+                values.append_value(&start[..start.len() - row.len()])
+            }
             _ => {
                 *row = start;
                 self.push(&decode_value(row)?);
@@ -131,7 +168,9 @@ pub(crate) fn value(array: &ArrayRef, ty: Type, row: usize) -> Result<Datum> {
         (_, Type::Timestamp | Type::TimestampTz) => Datum::Timestamp(integer()),
         (_, Type::Bytea) => array.as_binary_view().value(row).into(),
         (_, Type::Bpchar) => Datum::Bpchar(array.as_string_view().value(row).into()),
-        (_, Type::Numeric) if let Some((digits, scale)) = decimal::unpack(array.as_binary_view().views()[row]) => {
+        (_, Type::Numeric)
+            if let Some((digits, scale)) = decimal::unpack(array.as_binary_view().views()[row]) =>
+        {
             Numeric::from_scaled(digits.into(), scale).into()
         }
         (DataType::Int64, _) => Datum::Int(integer()),
@@ -149,11 +188,18 @@ mod tests {
 
     #[test]
     fn values_survive_an_array_whether_they_come_from_memory_or_from_storage() {
-        let samples = "bytea=\\x00;inet=::1;regconfig=simple;date=2020-01-01;numeric=-1.50;numeric=1e30;numeric=NaN;citext=A;_int4={{1}};\
-            bit=01;bpchar=a  ;float8=-0;bool=t;text=a rather long value";
-        for (name, text) in samples.split(';').map(|sample| sample.split_once('=').unwrap()) {
+        let samples = "bytea=\\x00;inet=::1;regconfig=simple;date=2020-01-01;numeric=-1.50;\
+            numeric=1e30;numeric=NaN;citext=A;_int4={{1}};bit=01;bpchar=a  \
+            ;float8=-0;bool=t;text=a rather long value";
+        for (name, text) in samples
+            .split(';')
+            .map(|sample| sample.split_once('=').unwrap())
+        {
             let ty = Type::from_name(name).unwrap();
-            for original in [Datum::from_text(text, ty, &DefaultEnv).unwrap(), Datum::Null] {
+            for original in [
+                Datum::from_text(text, ty, &DefaultEnv).unwrap(),
+                Datum::Null,
+            ] {
                 let (mut builder, mut stored) = (Builder::new(ty, 2), Vec::new());
                 encode_value(&original, &mut stored);
                 builder.push(&original);

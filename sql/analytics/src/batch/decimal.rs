@@ -1,7 +1,8 @@
 //! The columnar form of `numeric`.
 //!
-//! A column is a binary view array. A value whose digits fit in 64 bits is stored in its view, as a marker, its scale and those digits.
-//! Any other is in the row encoding, which never starts with the marker.
+//! A column is a binary view array. A value whose digits fit in 64 bits is stored in its view, as a
+//! marker, its scale and those digits. Any other is in the row encoding, which never starts with
+//! the marker.
 
 use std::sync::Arc;
 
@@ -28,11 +29,18 @@ pub(crate) fn unpack(view: u128) -> Option<Scaled> {
 }
 
 /// A column of small values, unless one is missing.
-pub(crate) fn array(values: impl Iterator<Item = Option<Scaled>>, nulls: Option<NullBuffer>) -> Option<ArrayRef> {
+pub(crate) fn array(
+    values: impl Iterator<Item = Option<Scaled>>,
+    nulls: Option<NullBuffer>,
+) -> Option<ArrayRef> {
     let mut is_complete = true;
     let views = Vec::from_iter(values.map(|value| {
         is_complete &= value.is_some();
         pack(value.unwrap_or_default())
     }));
-    Some(Arc::new(is_complete.then(|| BinaryViewArray::try_new(views.into(), Vec::new(), nulls))?.ok()?))
+    Some(Arc::new(
+        is_complete
+            .then(|| BinaryViewArray::try_new(views.into(), Vec::new(), nulls))?
+            .ok()?,
+    ))
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BinaryViewBuilder, ByteView, StringViewArray, make_view};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryViewBuilder, ByteView, StringViewArray, make_view,
+};
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use sql_types::Type;
 use sql_types::encoding::{encode_key, encode_scaled_key};
@@ -21,12 +23,17 @@ pub(crate) fn is_copied_into_keys(ty: Type) -> bool {
     data_type(ty) == DataType::BinaryView && !matches!(ty.base(), Type::Bytea | Type::Uuid)
 }
 
-/// Most types are their own keys. The others lose what comparisons ignore: padding, the sign of zero, the scale of a numeric.
+/// Most types are their own keys. The others lose what comparisons ignore: padding, the sign of
+/// zero, the scale of a numeric.
 pub(crate) fn key_array(array: &ArrayRef, ty: Type) -> Result<ArrayRef> {
     let ty = ty.base();
     Ok(match (array.data_type(), ty) {
         (_, Type::Bpchar) => trimmed(array),
-        (DataType::Float64, _) => Arc::new(array.as_primitive::<Float64Type>().unary::<_, Int64Type>(rank)),
+        (DataType::Float64, _) => Arc::new(
+            array
+                .as_primitive::<Float64Type>()
+                .unary::<_, Int64Type>(rank),
+        ),
         _ if is_copied_into_keys(ty) => {
             let (mut keys, mut key) = (BinaryViewBuilder::with_capacity(array.len()), Vec::new());
             for (row, view) in array.as_binary_view().views().iter().enumerate() {
@@ -58,9 +65,27 @@ pub(crate) fn trimmed(array: &ArrayRef) -> ArrayRef {
     if !strings.bytes_iter().any(|bytes| bytes.ends_with(b" ")) {
         return array.clone();
     }
-    let views = strings.bytes_iter().zip(strings.views().iter()).map(|(bytes, view)| {
-        let ByteView { buffer_index, offset, .. } = ByteView::from(*view);
-        make_view(&bytes[..bytes.iter().rposition(|byte| *byte != b' ').map_or(0, |last| last + 1)], buffer_index, offset)
-    });
-    Arc::new(StringViewArray::new(views.collect(), strings.data_buffers().to_vec(), strings.nulls().cloned()))
+    let views = strings
+        .bytes_iter()
+        .zip(strings.views().iter())
+        .map(|(bytes, view)| {
+            let ByteView {
+                buffer_index,
+                offset,
+                ..
+            } = ByteView::from(*view);
+            make_view(
+                &bytes[..bytes
+                    .iter()
+                    .rposition(|byte| *byte != b' ')
+                    .map_or(0, |last| last + 1)],
+                buffer_index,
+                offset,
+            )
+        });
+    Arc::new(StringViewArray::new(
+        views.collect(),
+        strings.data_buffers().to_vec(),
+        strings.nulls().cloned(),
+    ))
 }

@@ -8,7 +8,9 @@ mod stream;
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array,
+};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{FilterBuilder, concat, take};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
@@ -27,7 +29,8 @@ use crate::error::Result;
 pub(crate) const MAX_ROWS: usize = 1024;
 /// Such a batch is also closed once it reaches this size.
 pub(crate) const MAX_BYTES: usize = 4 << 20;
-/// Taking rows from an array copies its list of string buffers, so a long list makes every probe of a join slow.
+/// Taking rows from an array copies its list of string buffers, so a long list makes every probe of
+/// a join slow.
 const MAX_STRING_BUFFERS: usize = 16;
 
 /// The identifier and type of a batch column.
@@ -42,8 +45,14 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(crate) fn from_rows(rows: &[Row], types: &[Type]) -> Self {
-        let arrays = types.iter().enumerate().map(|(position, ty)| to_array(&mut rows.iter().map(|row| &row[position]), *ty));
-        Self { arrays: arrays.collect(), rows: rows.len() }
+        let arrays = types
+            .iter()
+            .enumerate()
+            .map(|(position, ty)| to_array(&mut rows.iter().map(|row| &row[position]), *ty));
+        Self {
+            arrays: arrays.collect(),
+            rows: rows.len(),
+        }
     }
 
     pub(crate) fn row(&self, types: &[Type], row: usize) -> Result<Row> {
@@ -59,40 +68,88 @@ impl Batch {
     }
 
     pub(crate) fn project(&self, positions: impl IntoIterator<Item = usize>) -> Self {
-        Self { arrays: positions.into_iter().map(|position| self.arrays[position].clone()).collect(), rows: self.rows }
+        Self {
+            arrays: positions
+                .into_iter()
+                .map(|position| self.arrays[position].clone())
+                .collect(),
+            rows: self.rows,
+        }
     }
 
     pub(crate) fn slice(&self, start: usize, rows: usize) -> Self {
         if rows == self.rows {
             return self.clone();
         }
-        Self { arrays: self.arrays.iter().map(|array| array.slice(start, rows)).collect(), rows }
+        Self {
+            arrays: self
+                .arrays
+                .iter()
+                .map(|array| array.slice(start, rows))
+                .collect(),
+            rows,
+        }
     }
 
     /// Slices of at most `rows` rows and, on average, `bytes` bytes.
     pub(crate) fn split(self, rows: usize, bytes: usize) -> impl Iterator<Item = Self> {
         let step = (self.rows / self.size().div_ceil(bytes).max(1)).clamp(1, rows);
-        (0..self.rows).step_by(step).map(move |start| self.slice(start, step.min(self.rows - start)))
+        (0..self.rows)
+            .step_by(step)
+            .map(move |start| self.slice(start, step.min(self.rows - start)))
     }
 
     pub(crate) fn take(&self, rows: &UInt32Array) -> Result<Self> {
-        Ok(Self { arrays: self.arrays.iter().map(|array| take(array, rows, None)).collect::<Result<_, _>>()?, rows: rows.len() })
+        Ok(Self {
+            arrays: self
+                .arrays
+                .iter()
+                .map(|array| take(array, rows, None))
+                .collect::<Result<_, _>>()?,
+            rows: rows.len(),
+        })
     }
 
     pub(crate) fn filter(&self, mask: BooleanBuffer) -> Result<Self> {
         let filter = FilterBuilder::new(&BooleanArray::new(mask, None));
-        let filter = if self.arrays.len() > 1 { filter.optimize() } else { filter }.build();
-        Ok(Self { arrays: self.arrays.iter().map(|array| filter.filter(array)).collect::<Result<_, _>>()?, rows: filter.count() })
+        let filter = if self.arrays.len() > 1 {
+            filter.optimize()
+        } else {
+            filter
+        }
+        .build();
+        Ok(Self {
+            arrays: self
+                .arrays
+                .iter()
+                .map(|array| filter.filter(array))
+                .collect::<Result<_, _>>()?,
+            rows: filter.count(),
+        })
     }
 
     /// Joins batches of the same types. The result has no arrays if there are no batches.
     pub(crate) fn concat(batches: &[Self]) -> Result<Self> {
         let column = |position: usize| {
-            let array = concat(&batches.iter().map(|batch| &*batch.arrays[position]).collect::<Vec<_>>())?;
-            if string_buffers(&array) > MAX_STRING_BUFFERS { copy(&array) } else { Ok(array) }
+            let array = concat(
+                &batches
+                    .iter()
+                    .map(|batch| &*batch.arrays[position])
+                    .collect::<Vec<_>>(),
+            )?;
+            if string_buffers(&array) > MAX_STRING_BUFFERS {
+                copy(&array)
+            } else {
+                Ok(array)
+            }
         };
-        let arrays = (0..batches.first().map_or(0, |batch| batch.arrays.len())).map(column).collect::<Result<_, _>>()?;
-        Ok(Self { arrays, rows: batches.iter().map(|batch| batch.rows).sum() })
+        let arrays = (0..batches.first().map_or(0, |batch| batch.arrays.len()))
+            .map(column)
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            arrays,
+            rows: batches.iter().map(|batch| batch.rows).sum(),
+        })
     }
 
     /// The size of the values, counting a shared value each time it appears.
@@ -100,19 +157,39 @@ impl Batch {
         self.arrays.iter().map(content_size).sum()
     }
 
-    /// Copies the arrays that use little of their buffers, so that holding the batch takes about [`Self::size`].
+    /// Copies the arrays that use little of their buffers, so that holding the batch takes about
+    /// [`Self::size`].
     pub(crate) fn compact(&self) -> Result<Self> {
-        let is_dense = |array: &ArrayRef| array.get_buffer_memory_size() <= 2 * content_size(array) + 256;
-        let arrays = self.arrays.iter().map(|array| if is_dense(array) { Ok(array.clone()) } else { copy(array) });
-        Ok(Self { arrays: arrays.collect::<Result<_>>()?, rows: self.rows })
+        let is_dense =
+            |array: &ArrayRef| array.get_buffer_memory_size() <= 2 * content_size(array) + 256;
+        let arrays = self.arrays.iter().map(|array| {
+            if is_dense(array) {
+                Ok(array.clone())
+            } else {
+                copy(array)
+            }
+        });
+        Ok(Self {
+            arrays: arrays.collect::<Result<_>>()?,
+            rows: self.rows,
+        })
     }
 
     pub(crate) fn schema(&self) -> SchemaRef {
-        Arc::new(Schema::new(self.arrays.iter().map(|array| Field::new("", array.data_type().clone(), true)).collect::<Vec<_>>()))
+        Arc::new(Schema::new(
+            self.arrays
+                .iter()
+                .map(|array| Field::new("", array.data_type().clone(), true))
+                .collect::<Vec<_>>(),
+        ))
     }
 
     pub(crate) fn into_record_batch(self, schema: &SchemaRef) -> Result<RecordBatch> {
-        Ok(RecordBatch::try_new_with_options(schema.clone(), self.arrays, &RecordBatchOptions::new().with_row_count(Some(self.rows)))?)
+        Ok(RecordBatch::try_new_with_options(
+            schema.clone(),
+            self.arrays,
+            &RecordBatchOptions::new().with_row_count(Some(self.rows)),
+        )?)
     }
 }
 
@@ -129,17 +206,26 @@ pub(crate) fn types(columns: &[Column]) -> Vec<Type> {
 
 /// Splits batches that exceed [`MAX_BYTES`].
 pub(crate) fn limit_size(batches: Batches) -> Batches {
-    batches.map_ok(|batch| futures::stream::iter(batch.split(usize::MAX, MAX_BYTES).map(Ok))).try_flatten().boxed()
+    batches
+        .map_ok(|batch| futures::stream::iter(batch.split(usize::MAX, MAX_BYTES).map(Ok)))
+        .try_flatten()
+        .boxed()
 }
 
-/// Makes each row a batch. An operator that reads these evaluates nothing for a row until its consumer has dealt with the one before.
+/// Makes each row a batch. An operator that reads these evaluates nothing for a row until its
+/// consumer has dealt with the one before.
 pub(crate) fn row_by_row(batches: Batches) -> Batches {
-    batches.map_ok(|batch| futures::stream::iter(batch.split(1, usize::MAX).map(Ok))).try_flatten().boxed()
+    batches
+        .map_ok(|batch| futures::stream::iter(batch.split(1, usize::MAX).map(Ok)))
+        .try_flatten()
+        .boxed()
 }
 
 pub(crate) fn content_size(array: &ArrayRef) -> usize {
     match array.data_type() {
-        DataType::BinaryView if array.as_binary_view().data_buffers().is_empty() => 16 * array.len(),
+        DataType::BinaryView if array.as_binary_view().data_buffers().is_empty() => {
+            16 * array.len()
+        }
         DataType::Utf8View => 16 * array.len() + array.as_string_view().total_buffer_bytes_used(),
         DataType::BinaryView => 16 * array.len() + array.as_binary_view().total_buffer_bytes_used(),
         _ => 8 * array.len(),
@@ -157,19 +243,39 @@ fn string_buffers(array: &ArrayRef) -> usize {
 /// An array whose buffers hold nothing else.
 pub(crate) fn copy(array: &ArrayRef) -> Result<ArrayRef> {
     Ok(match array.data_type() {
-        DataType::Utf8View if array.as_string_view().total_buffer_bytes_used() > 0 => Arc::new(array.as_string_view().gc()),
-        DataType::BinaryView if array.as_binary_view().total_buffer_bytes_used() > 0 => Arc::new(array.as_binary_view().gc()),
+        DataType::Utf8View if array.as_string_view().total_buffer_bytes_used() > 0 => {
+            Arc::new(array.as_string_view().gc())
+        }
+        DataType::BinaryView if array.as_binary_view().total_buffer_bytes_used() > 0 => {
+            Arc::new(array.as_binary_view().gc())
+        }
         // Without long values, `gc` keeps the views of the whole parent array.
-        DataType::Utf8View => Arc::new(array.as_string_view().iter().collect::<arrow::array::StringViewArray>()),
-        DataType::BinaryView => Arc::new(array.as_binary_view().iter().collect::<arrow::array::BinaryViewArray>()),
-        _ => take(array, &UInt32Array::from_iter_values(0..array.len() as u32), None)?,
+        DataType::Utf8View => Arc::new(
+            array
+                .as_string_view()
+                .iter()
+                .collect::<arrow::array::StringViewArray>(),
+        ),
+        DataType::BinaryView => Arc::new(
+            array
+                .as_binary_view()
+                .iter()
+                .collect::<arrow::array::BinaryViewArray>(),
+        ),
+        _ => take(
+            array,
+            &UInt32Array::from_iter_values(0..array.len() as u32),
+            None,
+        )?,
     })
 }
 
 /// The rows in which a boolean array is true, rather than false or NULL.
 pub(crate) fn true_rows(array: &ArrayRef) -> BooleanBuffer {
     let values = array.as_boolean().values();
-    array.nulls().map_or_else(|| values.clone(), |nulls| values & nulls.inner())
+    array
+        .nulls()
+        .map_or_else(|| values.clone(), |nulls| values & nulls.inner())
 }
 
 #[cfg(test)]
@@ -180,10 +286,22 @@ mod tests {
 
     #[test]
     fn concatenation_limits_the_string_buffers() {
-        let texts: Vec<String> = (0..100).map(|number| format!("too long to be inline: {number}")).collect();
-        let batch = |text| Batch { arrays: vec![Arc::new(StringViewArray::from_iter_values([text]))], rows: 1 };
+        let texts: Vec<String> = (0..100)
+            .map(|number| format!("too long to be inline: {number}"))
+            .collect();
+        let batch = |text| Batch {
+            arrays: vec![Arc::new(StringViewArray::from_iter_values([text]))],
+            rows: 1,
+        };
         let joined = Batch::concat(&texts.iter().map(batch).collect::<Vec<_>>()).unwrap();
         assert!(string_buffers(&joined.arrays[0]) <= MAX_STRING_BUFFERS);
-        assert_eq!(joined.arrays[0].as_string_view().iter().flatten().collect::<Vec<_>>(), texts);
+        assert_eq!(
+            joined.arrays[0]
+                .as_string_view()
+                .iter()
+                .flatten()
+                .collect::<Vec<_>>(),
+            texts
+        );
     }
 }

@@ -17,7 +17,8 @@ pub(crate) type Batches = BoxStream<'static, Result<Batch>>;
 pub(crate) struct Sink(Arc<Mutex<Option<Batch>>>);
 
 impl Sink {
-    /// Returns when the next batch is requested, so nothing is computed ahead. An empty batch is dropped.
+    /// Returns when the next batch is requested, so nothing is computed ahead. An empty batch is
+    /// dropped.
     pub(crate) async fn send(&self, batch: Batch) {
         let mut batch = Some(batch).filter(|batch| batch.rows > 0);
         poll_fn(|_| match batch.take() {
@@ -39,15 +40,21 @@ impl Sink {
 }
 
 /// The batches that a future sends. It must await each send directly.
-pub(crate) fn produce<F: Future<Output = Result<()>> + Send + 'static>(producer: impl FnOnce(Sink) -> F) -> Batches {
+pub(crate) fn produce<F: Future<Output = Result<()>> + Send + 'static>(
+    producer: impl FnOnce(Sink) -> F,
+) -> Batches {
     let slot = Arc::default();
     let mut running = Some(Box::pin(producer(Sink(Arc::clone(&slot)))));
-    let batches = stream::poll_fn(move |context| match running.as_mut().map(|future| future.as_mut().poll(context)) {
-        None => Poll::Ready(None),
-        Some(Poll::Pending) => lock(&slot).take().map_or(Poll::Pending, |batch| Poll::Ready(Some(Ok(batch)))),
-        Some(Poll::Ready(result)) => {
-            running = None;
-            Poll::Ready(result.err().map(Err))
+    let batches = stream::poll_fn(move |context| {
+        match running.as_mut().map(|future| future.as_mut().poll(context)) {
+            None => Poll::Ready(None),
+            Some(Poll::Pending) => lock(&slot)
+                .take()
+                .map_or(Poll::Pending, |batch| Poll::Ready(Some(Ok(batch)))),
+            Some(Poll::Ready(result)) => {
+                running = None;
+                Poll::Ready(result.err().map(Err))
+            }
         }
     });
     batches.boxed()

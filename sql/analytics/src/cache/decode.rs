@@ -33,14 +33,33 @@ impl Decoder {
     /// `positions` are ascending.
     pub(super) fn new(context: &Context, table: &Table, positions: &[usize]) -> Self {
         let (mut columns, mut next) = (Vec::new(), 0);
-        for &position in positions.iter().filter(|position| **position != table.key_position()) {
-            let (ty, missing) = (column_type(table, position), context.missing_value(table, position));
+        for &position in positions
+            .iter()
+            .filter(|position| **position != table.key_position())
+        {
+            let (ty, missing) = (
+                column_type(table, position),
+                context.missing_value(table, position),
+            );
             let values = Builder::new(ty.base(), 0);
-            columns.push(ColumnDecoder { skipped: position - next, ty, is_user_type: ty.user_type().is_some(), missing, values });
+            columns.push(ColumnDecoder {
+                skipped: position - next,
+                ty,
+                is_user_type: ty.user_type().is_some(),
+                missing,
+                values,
+            });
             next = position + 1;
         }
-        let keys = positions.contains(&table.key_position()).then(|| Builder::new(Type::Bytea, 0));
-        Self { columns, keys, rows: 0, bytes: 0 }
+        let keys = positions
+            .contains(&table.key_position())
+            .then(|| Builder::new(Type::Bytea, 0));
+        Self {
+            columns,
+            keys,
+            rows: 0,
+            bytes: 0,
+        }
     }
 
     pub(super) fn push(&mut self, key: &[u8], mut row: &[u8]) -> Result<()> {
@@ -54,7 +73,9 @@ impl Decoder {
             if row.is_empty() {
                 column.values.push(&column.missing);
             } else if column.is_user_type {
-                column.values.push(&column.ty.restore(&decode_value(&mut row)?));
+                column
+                    .values
+                    .push(&column.ty.restore(&decode_value(&mut row)?));
             } else {
                 column.values.push_stored(&mut row)?;
             }
@@ -64,10 +85,20 @@ impl Decoder {
     }
 
     pub(super) fn finish(&mut self) -> Batch {
-        let mut arrays: Vec<_> =
-            self.columns.iter_mut().map(|column| &mut column.values).chain(&mut self.keys).map(Builder::finish).collect();
-        arrays.iter_mut().for_each(arrow::array::Array::shrink_to_fit);
+        let mut arrays: Vec<_> = self
+            .columns
+            .iter_mut()
+            .map(|column| &mut column.values)
+            .chain(&mut self.keys)
+            .map(Builder::finish)
+            .collect();
+        arrays
+            .iter_mut()
+            .for_each(arrow::array::Array::shrink_to_fit);
         self.bytes = 0;
-        Batch { arrays, rows: std::mem::take(&mut self.rows) }
+        Batch {
+            arrays,
+            rows: std::mem::take(&mut self.rows),
+        }
     }
 }

@@ -18,20 +18,41 @@ const SMALL_PAGE_ROWS: usize = 256;
 
 impl ColumnCache {
     /// The columns at these ascending positions, for all rows of a table in key order.
-    pub(crate) fn scan(self: &Arc<Self>, context: &Arc<Context>, table: &Arc<Table>, positions: Vec<usize>, is_enabled: bool) -> Batches {
+    pub(crate) fn scan(
+        self: &Arc<Self>,
+        context: &Arc<Context>,
+        table: &Arc<Table>,
+        positions: Vec<usize>,
+        is_enabled: bool,
+    ) -> Batches {
         let (cache, context, table) = (self.clone(), context.clone(), table.clone());
         produce(move |sink| async move {
             let stored = context.stored_rows(&table);
-            let key = (is_enabled && stored.is_committed && stored.store.is_level_4()).then(|| key(&context, &table));
+            let key = (is_enabled && stored.is_committed && stored.store.is_level_4())
+                .then(|| key(&context, &table));
             let mut entry = cache.entry_for(key, &stored, &table, &positions);
             if key.is_some() {
-                let (version, changed) = stored.transaction.changed_keys(&stored.range, entry.version).await?;
+                let (version, changed) = stored
+                    .transaction
+                    .changed_keys(&stored.range, entry.version)
+                    .await?;
                 entry.advance(version, changed);
             }
             let layout: Vec<_> = entry.columns.keys().copied().collect();
-            let projection = positions.iter().map(|position| layout.partition_point(|cached| cached < position)).collect();
+            let projection = positions
+                .iter()
+                .map(|position| layout.partition_point(|cached| cached < position))
+                .collect();
             let decoder = Decoder::new(&context, &table, &layout);
-            let mut scan = Scan { cache: key.map(|key| (&*cache, key)), context: &context, stored, sink, entry, decoder, projection };
+            let mut scan = Scan {
+                cache: key.map(|key| (&*cache, key)),
+                context: &context,
+                stored,
+                sink,
+                entry,
+                decoder,
+                projection,
+            };
             scan.run().await?;
             if let Some(key) = key {
                 cache.publish(key, scan.entry);
@@ -57,18 +78,28 @@ impl Scan<'_> {
     async fn run(&mut self) -> Result<()> {
         let mut start = self.stored.range.start.clone();
         for chunk in std::mem::take(&mut self.entry.chunks) {
-            self.read(KeyRange { start, end: chunk.range.start.clone() }).await?;
+            self.read(KeyRange {
+                start,
+                end: chunk.range.start.clone(),
+            })
+            .await?;
             self.stored.transaction.count_reads(chunk.batch.rows);
             self.send(&chunk.batch).await;
             start = chunk.range.end.clone();
             self.entry.chunks.push(chunk);
         }
-        self.read(KeyRange { start, end: self.stored.range.end.clone() }).await
+        self.read(KeyRange {
+            start,
+            end: self.stored.range.end.clone(),
+        })
+        .await
     }
 
     async fn send(&mut self, batch: &Batch) {
         self.entry.rows += batch.rows;
-        self.sink.send(batch.project(self.projection.iter().copied())).await;
+        self.sink
+            .send(batch.project(self.projection.iter().copied()))
+            .await;
     }
 
     /// Reads a gap from the engine.
@@ -76,15 +107,25 @@ impl Scan<'_> {
         if range.start >= range.end {
             return Ok(());
         }
-        let mut pages = self.stored.transaction.scan(range.clone(), ScanOptions::default());
+        let mut pages = self
+            .stored
+            .transaction
+            .scan(range.clone(), ScanOptions::default());
         while let Some(page) = pages.next_packed_page().await? {
             self.context.check_interrupt()?;
             let page: Vec<_> = page.rows().collect();
-            if (self.decoder.rows >= CHUNK_ROWS && page.len() >= SMALL_PAGE_ROWS) || self.decoder.bytes >= batch::MAX_BYTES {
+            if (self.decoder.rows >= CHUNK_ROWS && page.len() >= SMALL_PAGE_ROWS)
+                || self.decoder.bytes >= batch::MAX_BYTES
+            {
                 let end = Bytes::copy_from_slice(page[0].0);
-                self.finish_chunk(KeyRange { start: std::mem::replace(&mut range.start, end.clone()), end }).await;
+                self.finish_chunk(KeyRange {
+                    start: std::mem::replace(&mut range.start, end.clone()),
+                    end,
+                })
+                .await;
             }
-            page.iter().try_for_each(|(key, value)| self.decoder.push(key, value))?;
+            page.iter()
+                .try_for_each(|(key, value)| self.decoder.push(key, value))?;
         }
         self.finish_chunk(range).await;
         Ok(())
@@ -93,10 +134,22 @@ impl Scan<'_> {
     async fn finish_chunk(&mut self, range: KeyRange) {
         let batch = self.decoder.finish();
         self.send(&batch).await;
-        let Some((cache, key)) = self.cache else { return };
-        let bytes = size_of::<Chunk>() + range.end.len() + batch.arrays.iter().map(|array| array.get_array_memory_size()).sum::<usize>();
+        let Some((cache, key)) = self.cache else {
+            return;
+        };
+        let bytes = size_of::<Chunk>()
+            + range.end.len()
+            + batch
+                .arrays
+                .iter()
+                .map(|array| array.get_array_memory_size())
+                .sum::<usize>();
         match cache.reserve(key, &self.entry.owner, bytes, self.context) {
-            Some(budget) => self.entry.chunks.push(Arc::new(Chunk { range, batch, budget })),
+            Some(budget) => self.entry.chunks.push(Arc::new(Chunk {
+                range,
+                batch,
+                budget,
+            })),
             None => self.cache = None,
         }
     }

@@ -1,58 +1,135 @@
-//! Catalogs of objects that cannot be created here. They are empty, but clients join them when they describe or dump a database.
+//! Catalogs of objects that cannot be created here. They are empty, but clients join them when they
+//! describe or dump a database.
 
 use sql_planner::schema::Oid;
 
 /// The OID, name and columns of each.
 pub(super) const TABLES: &[(Oid, &str, &str)] = &[
-    (2602, "pg_amop", "oid oid, amopfamily oid, amoplefttype oid, amoprighttype oid, amopstrategy int2, amopopr oid, amopmethod oid"),
-    (2603, "pg_amproc", "oid oid, amprocfamily oid, amproclefttype oid, amprocrighttype oid, amprocnum int2, amproc regproc"),
-    (2607, "pg_conversion", "oid oid, conname name, connamespace oid, conowner oid"),
-    (2964, "pg_db_role_setting", "setdatabase oid, setrole oid, setconfig _text"),
-    (3466, "pg_event_trigger", "oid oid, evtname name, evtevent name, evtowner oid, evtfoid oid, evtenabled char, evttags _text"),
+    (
+        2602,
+        "pg_amop",
+        "oid oid, amopfamily oid, amoplefttype oid, amoprighttype oid, amopstrategy int2, amopopr \
+         oid, amopmethod oid",
+    ),
+    (
+        2603,
+        "pg_amproc",
+        "oid oid, amprocfamily oid, amproclefttype oid, amprocrighttype oid, amprocnum int2, \
+         amproc regproc",
+    ),
+    (
+        2607,
+        "pg_conversion",
+        "oid oid, conname name, connamespace oid, conowner oid",
+    ),
+    (
+        2964,
+        "pg_db_role_setting",
+        "setdatabase oid, setrole oid, setconfig _text",
+    ),
+    (
+        3466,
+        "pg_event_trigger",
+        "oid oid, evtname name, evtevent name, evtowner oid, evtfoid oid, evtenabled char, evttags \
+         _text",
+    ),
     (
         2328,
         "pg_foreign_data_wrapper",
-        "oid oid, fdwname name, fdwowner oid, fdwhandler oid, fdwvalidator oid, fdwacl _text, fdwoptions _text",
+        "oid oid, fdwname name, fdwowner oid, fdwhandler oid, fdwvalidator oid, fdwacl _text, \
+         fdwoptions _text",
     ),
     (
         1417,
         "pg_foreign_server",
-        "oid oid, srvname name, srvowner oid, srvfdw oid, srvtype text, srvversion text, srvacl _text, srvoptions _text",
+        "oid oid, srvname name, srvowner oid, srvfdw oid, srvtype text, srvversion text, srvacl \
+         _text, srvoptions _text",
     ),
-    (3118, "pg_foreign_table", "ftrelid oid, ftserver oid, ftoptions _text"),
-    (3394, "pg_init_privs", "objoid oid, classoid oid, objsubid int4, privtype char, initprivs _text"),
-    (2995, "pg_largeobject_metadata", "oid oid, lomowner oid, lomacl _text"),
-    (2753, "pg_opfamily", "oid oid, opfmethod oid, opfname name, opfnamespace oid, opfowner oid"),
+    (
+        3118,
+        "pg_foreign_table",
+        "ftrelid oid, ftserver oid, ftoptions _text",
+    ),
+    (
+        3394,
+        "pg_init_privs",
+        "objoid oid, classoid oid, objsubid int4, privtype char, initprivs _text",
+    ),
+    (
+        2995,
+        "pg_largeobject_metadata",
+        "oid oid, lomowner oid, lomacl _text",
+    ),
+    (
+        2753,
+        "pg_opfamily",
+        "oid oid, opfmethod oid, opfname name, opfnamespace oid, opfowner oid",
+    ),
     (
         6104,
         "pg_publication",
-        "oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, pubdelete bool, pubtruncate bool, pubviaroot bool",
+        "oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, \
+         pubdelete bool, pubtruncate bool, pubviaroot bool",
     ),
-    (6237, "pg_publication_namespace", "oid oid, pnpubid oid, pnnspid oid"),
-    (6106, "pg_publication_rel", "oid oid, prpubid oid, prrelid oid, prqual text, prattrs int2vector"),
+    (
+        6237,
+        "pg_publication_namespace",
+        "oid oid, pnpubid oid, pnnspid oid",
+    ),
+    (
+        6106,
+        "pg_publication_rel",
+        "oid oid, prpubid oid, prrelid oid, prqual text, prattrs int2vector",
+    ),
     (
         12030,
         "pg_seclabels",
-        "objoid oid, classoid oid, objsubid int4, objtype text, objnamespace oid, objname text, provider text, label text",
+        "objoid oid, classoid oid, objsubid int4, objtype text, objnamespace oid, objname text, \
+         provider text, label text",
     ),
-    (3592, "pg_shseclabel", "objoid oid, classoid oid, provider text, label text"),
+    (
+        3592,
+        "pg_shseclabel",
+        "objoid oid, classoid oid, provider text, label text",
+    ),
     (
         3381,
         "pg_statistic_ext",
-        "oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys int2vector, stxkind _char",
+        "oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, \
+         stxkeys int2vector, stxkind _char",
     ),
     (
         6100,
         "pg_subscription",
-        "oid oid, subdbid oid, subname name, subowner oid, subenabled bool, subbinary bool, substream bool, subtwophasestate char, subdisableonerr bool, subconninfo text, subslotname name, subsynccommit text, subpublications _text",
+        "oid oid, subdbid oid, subname name, subowner oid, subenabled bool, subbinary bool, \
+         substream bool, subtwophasestate char, subdisableonerr bool, subconninfo text, \
+         subslotname name, subsynccommit text, subpublications _text",
     ),
-    (3576, "pg_transform", "oid oid, trftype oid, trflang oid, trffromsql regproc, trftosql regproc"),
-    (3602, "pg_ts_config", "oid oid, cfgname name, cfgnamespace oid, cfgowner oid, cfgparser oid"),
-    (3600, "pg_ts_dict", "oid oid, dictname name, dictnamespace oid, dictowner oid, dicttemplate oid, dictinitoption text"),
+    (
+        3576,
+        "pg_transform",
+        "oid oid, trftype oid, trflang oid, trffromsql regproc, trftosql regproc",
+    ),
+    (
+        3602,
+        "pg_ts_config",
+        "oid oid, cfgname name, cfgnamespace oid, cfgowner oid, cfgparser oid",
+    ),
+    (
+        3600,
+        "pg_ts_dict",
+        "oid oid, dictname name, dictnamespace oid, dictowner oid, dicttemplate oid, \
+         dictinitoption text",
+    ),
     (
         3601,
         "pg_ts_parser",
-        "oid oid, prsname name, prsnamespace oid, prsstart regproc, prstoken regproc, prsend regproc, prsheadline regproc, prslextype regproc",
+        "oid oid, prsname name, prsnamespace oid, prsstart regproc, prstoken regproc, prsend \
+         regproc, prsheadline regproc, prslextype regproc",
     ),
-    (3764, "pg_ts_template", "oid oid, tmplname name, tmplnamespace oid, tmplinit regproc, tmpllexize regproc"),
+    (
+        3764,
+        "pg_ts_template",
+        "oid oid, tmplname name, tmplnamespace oid, tmplinit regproc, tmpllexize regproc",
+    ),
 ];

@@ -10,18 +10,29 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 12_020,
         name: "pg_stat_activity",
-        columns: "datid oid, datname name, pid int4, leader_pid int4=null, usesysid oid, usename name, application_name text,
-                  client_addr inet, client_hostname text=null, client_port int4, backend_start timestamptz, xact_start timestamptz,
-                  query_start timestamptz, state_change timestamptz, wait_event_type text, wait_event text, state text,
-                  backend_xid int8=null, backend_xmin int8=null, query_id int8=null, query text, backend_type text",
-        source: Source::Catalog(|context| context.activity().into_iter().map(|session| describe(context, session)).collect()),
+        columns: "datid oid, datname name, pid int4, leader_pid int4=null, usesysid oid, usename \
+            name, application_name text,
+                  client_addr inet, client_hostname text=null, client_port int4, backend_start \
+            timestamptz, xact_start timestamptz,
+                  query_start timestamptz, state_change timestamptz, wait_event_type text, \
+            wait_event text, state text,
+                  backend_xid int8=null, backend_xmin int8=null, query_id int8=null, query text, \
+            backend_type text",
+        source: Source::Catalog(|context| {
+            context
+                .activity()
+                .into_iter()
+                .map(|session| describe(context, session))
+                .collect()
+        }),
     },
     Declaration {
         oid: 12_021,
         name: "pg_locks",
-        columns:
-            "locktype text, database oid, relation oid, page int4=null, tuple int2=null, virtualxid text=null, transactionid int8=null,
-                  classid oid, objid oid, objsubid int2, virtualtransaction text=null, pid int4, mode text, granted bool, fastpath bool=f,
+        columns: "locktype text, database oid, relation oid, page int4=null, tuple int2=null, \
+            virtualxid text=null, transactionid int8=null,
+                  classid oid, objid oid, objsubid int2, virtualtransaction text=null, pid int4, \
+            mode text, granted bool, fastpath bool=f,
                   waitstart timestamptz=null",
         source: Source::Catalog(|context| context.activity().iter().flat_map(locks).collect()),
     },
@@ -34,14 +45,31 @@ fn describe(context: &Context, session: Activity) -> Row {
         Some(Status::InTransaction) => "idle in transaction",
         Some(Status::Failed) => "idle in transaction (aborted)",
     };
-    let is_advisory = session.locks.iter().any(|lock| matches!(lock, HeldLock::Advisory(.., false)));
+    let is_advisory = session
+        .locks
+        .iter()
+        .any(|lock| matches!(lock, HeldLock::Advisory(.., false)));
     let (wait_type, wait) = match session.idle {
         Some(_) => Some(("Client", "ClientRead")),
-        None => session.is_waiting_for_lock.then_some(("Lock", if is_advisory { "advisory" } else { "transactionid" })),
+        None => session.is_waiting_for_lock.then_some((
+            "Lock",
+            if is_advisory {
+                "advisory"
+            } else {
+                "transactionid"
+            },
+        )),
     }
     .unzip();
-    let address = session.client.and_then(|client| Datum::from_text(&client.ip().to_string(), Type::Inet, context).ok());
-    let times = [Some(session.backend_start), session.transaction_start, session.query_start, Some(session.state_change)];
+    let address = session
+        .client
+        .and_then(|client| Datum::from_text(&client.ip().to_string(), Type::Inet, context).ok());
+    let times = [
+        Some(session.backend_start),
+        session.transaction_start,
+        session.query_start,
+        Some(session.state_change),
+    ];
     let [started, transaction, query, changed] = times.map(|time| time.map(Datum::Timestamp));
     row![
         session.database.0,
@@ -67,7 +95,17 @@ fn describe(context: &Context, session: Activity) -> Row {
 fn locks(session: &Activity) -> impl Iterator<Item = Row> {
     let (database, process, none) = (session.database.0, session.process_id, None::<u32>);
     session.locks.iter().map(move |lock| match *lock {
-        HeldLock::Relation(oid) => row!["relation", database, oid, none, none, none, process, "RowExclusiveLock", true],
+        HeldLock::Relation(oid) => row![
+            "relation",
+            database,
+            oid,
+            none,
+            none,
+            none,
+            process,
+            "RowExclusiveLock",
+            true
+        ],
         HeldLock::Advisory([class, object, part], is_exclusive, is_granted) => {
             row![
                 "advisory",
@@ -77,7 +115,11 @@ fn locks(session: &Activity) -> impl Iterator<Item = Row> {
                 object,
                 part,
                 process,
-                if is_exclusive { "ExclusiveLock" } else { "ShareLock" },
+                if is_exclusive {
+                    "ExclusiveLock"
+                } else {
+                    "ShareLock"
+                },
                 is_granted
             ]
         }

@@ -1,4 +1,5 @@
-//! Catalogs of built-in objects. Their rows are derived from the types and functions of `sql_types`, once in a process.
+//! Catalogs of built-in objects. Their rows are derived from the types and functions of
+//! `sql_types`, once in a process.
 //! A column that is declared with a value has it in every built-in row.
 
 mod functions;
@@ -30,55 +31,70 @@ const C_COLLATION: Oid = 950;
 pub(super) const CSTRING: Oid = 2275;
 pub(super) const INTERNAL: Oid = 2281;
 
-/// For functions, operators, casts and operator classes. Clients take an OID below 16384 as the sign of a built-in object.
+/// For functions, operators, casts and operator classes. Clients take an OID below 16384 as the
+/// sign of a built-in object.
 const DERIVED_OIDS: Range<Oid> = 6400..12_000;
 
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: PG_TYPE,
         name: "pg_type",
-        columns: "oid oid, typname name, typnamespace oid=11, typowner oid=10, typlen int2, typbyval bool, typtype char, typcategory char,
-            typispreferred bool, typisdefined bool=t, typdelim char, typrelid oid=0, typelem oid, typarray oid, typinput regproc,
-            typoutput regproc, typreceive regproc, typsend regproc, typalign char, typstorage char, typnotnull bool=f,
-            typbasetype oid=0, typtypmod int4=-1, typndims int4=0, typcollation oid, typdefault text=null, typacl _text=null,
-            typdefaultbin text=null, typsubscript regproc=0, typmodin regproc=0, typmodout regproc=0, typanalyze regproc=0",
+        columns: "oid oid, typname name, typnamespace oid=11, typowner oid=10, typlen int2, \
+            typbyval bool, typtype char, typcategory char,
+            typispreferred bool, typisdefined bool=t, typdelim char, typrelid oid=0, typelem oid, \
+            typarray oid, typinput regproc,
+            typoutput regproc, typreceive regproc, typsend regproc, typalign char, typstorage \
+            char, typnotnull bool=f,
+            typbasetype oid=0, typtypmod int4=-1, typndims int4=0, typcollation oid, typdefault \
+            text=null, typacl _text=null,
+            typdefaultbin text=null, typsubscript regproc=0, typmodin regproc=0, typmodout \
+            regproc=0, typanalyze regproc=0",
         source: Source::Builtin(types::rows, Some(super::types::rows)),
     },
     Declaration {
         oid: PG_PROC,
         name: "pg_proc",
-        columns: "oid oid, proname name, pronamespace oid=11, proowner oid=10, prokind char, proisstrict bool, proretset bool,
-            provolatile char, pronargs int2, prorettype oid, proargtypes oidvector, prolang oid=12, procost float4=1,
-            prorows float4, provariadic oid, prosupport regproc=0, prosecdef bool=f, proleakproof bool=f, proparallel char=s,
-            pronargdefaults int2=0, proallargtypes _oid=null, proargmodes _char=null, proargnames _text=null,
-            proargdefaults text=null, protrftypes _oid=null, prosrc text, probin text=null, prosqlbody text=null,
+        columns: "oid oid, proname name, pronamespace oid=11, proowner oid=10, prokind char, \
+            proisstrict bool, proretset bool,
+            provolatile char, pronargs int2, prorettype oid, proargtypes oidvector, prolang \
+            oid=12, procost float4=1,
+            prorows float4, provariadic oid, prosupport regproc=0, prosecdef bool=f, proleakproof \
+            bool=f, proparallel char=s,
+            pronargdefaults int2=0, proallargtypes _oid=null, proargmodes _char=null, proargnames \
+            _text=null,
+            proargdefaults text=null, protrftypes _oid=null, prosrc text, probin text=null, \
+            prosqlbody text=null,
             proconfig _text=null, proacl _text=null",
         source: Source::Builtin(functions::rows, Some(routines::rows)),
     },
     Declaration {
         oid: 2617,
         name: "pg_operator",
-        columns: "oid oid, oprname name, oprnamespace oid=11, oprowner oid=10, oprkind char, oprleft oid, oprright oid, oprresult oid,
+        columns: "oid oid, oprname name, oprnamespace oid=11, oprowner oid=10, oprkind char, \
+            oprleft oid, oprright oid, oprresult oid,
             oprcode regproc=0",
         source: Source::Builtin(functions::operators, None),
     },
     Declaration {
         oid: 2605,
         name: "pg_cast",
-        columns: "oid oid, castsource oid, casttarget oid, castfunc oid=0, castcontext char, castmethod char",
+        columns: "oid oid, castsource oid, casttarget oid, castfunc oid=0, castcontext char, \
+            castmethod char",
         source: Source::Builtin(types::casts, None),
     },
     Declaration {
         oid: PG_COLLATION,
         name: "pg_collation",
-        columns: "oid oid, collname name, collnamespace oid=11, collowner oid=10, collprovider char, collisdeterministic bool=t,
+        columns: "oid oid, collname name, collnamespace oid=11, collowner oid=10, collprovider \
+            char, collisdeterministic bool=t,
             collencoding int4=-1, collcollate text, collctype text, collversion text=null",
         source: Source::Builtin(collations, None),
     },
     Declaration {
         oid: PG_OPCLASS,
         name: "pg_opclass",
-        columns: "oid oid, opcmethod oid, opcname name, opcnamespace oid=11, opcowner oid=10, opcfamily oid=0, opcintype oid,
+        columns: "oid oid, opcmethod oid, opcname name, opcnamespace oid=11, opcowner oid=10, \
+            opcfamily oid=0, opcintype oid,
             opcdefault bool, opckeytype oid=0",
         source: Source::Builtin(methods::classes, None),
     },
@@ -97,23 +113,46 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 3541,
         name: "pg_range",
-        columns: "rngtypid oid, rngsubtype oid, rngmultitypid oid=0, rngcollation oid=0, rngsubopc oid",
+        columns: "rngtypid oid, rngsubtype oid, rngmultitypid oid=0, rngcollation oid=0, rngsubopc \
+            oid",
         source: Source::Builtin(types::ranges, None),
     },
 ];
 
 fn collations() -> Vec<Row> {
-    let named = [(C_COLLATION, "C"), (951, "POSIX")].map(|(oid, name)| row![oid, name, "c", name, name]);
-    named.into_iter().chain([row![DEFAULT_COLLATION, "default", "d", Datum::Null, Datum::Null]]).collect()
+    let named =
+        [(C_COLLATION, "C"), (951, "POSIX")].map(|(oid, name)| row![oid, name, "c", name, name]);
+    named
+        .into_iter()
+        .chain([row![
+            DEFAULT_COLLATION,
+            "default",
+            "d",
+            Datum::Null,
+            Datum::Null
+        ]])
+        .collect()
 }
 
-/// Puts an OID before each row. It comes from a fixed hash of the row's key, because `regproc` columns store it.
+/// Puts an OID before each row. It comes from a fixed hash of the row's key, because `regproc`
+/// columns store it.
 fn numbered(rows: impl Iterator<Item = (String, Row)>) -> Vec<Row> {
     let mut taken = HashSet::new();
     let number = |(key, row): (String, Row)| {
-        let start = hash_term([&key.into()]).iter().fold(0, |hash, byte| (hash << 8 | usize::from(*byte)) % DERIVED_OIDS.len());
-        let mut candidates = (DERIVED_OIDS.start + start as Oid..DERIVED_OIDS.end).chain(DERIVED_OIDS);
-        [row![candidates.find(|oid| taken.insert(*oid)).expect("the range has an OID for every built-in object")], row].concat()
+        let start = hash_term([&key.into()]).iter().fold(0, |hash, byte| {
+            (hash << 8 | usize::from(*byte)) % DERIVED_OIDS.len()
+        });
+        let mut candidates =
+            (DERIVED_OIDS.start + start as Oid..DERIVED_OIDS.end).chain(DERIVED_OIDS);
+        [
+            row![
+                candidates
+                    .find(|oid| taken.insert(*oid))
+                    .expect("the range has an OID for every built-in object")
+            ],
+            row,
+        ]
+        .concat()
     };
     BTreeMap::from_iter(rows).into_iter().map(number).collect()
 }
@@ -133,28 +172,58 @@ pub(super) static KEYWORDS: LazyLock<Datum> = LazyLock::new(|| {
 
 /// In the order of their OIDs.
 pub(super) fn rows(table: Oid) -> &'static [Row] {
-    let Some(system @ &SystemTable { source: Source::Builtin(rows, _), .. }) = super::TABLES.get(&table) else { return &[] };
+    let Some(
+        system @ &SystemTable {
+            source: Source::Builtin(rows, _),
+            ..
+        },
+    ) = super::TABLES.get(&table)
+    else {
+        return &[];
+    };
     system.builtin.get_or_init(|| {
-        let mut rows: Vec<_> = rows().into_iter().map(|row| system.complete(row).expect("built-in rows have the declared width")).collect();
+        let mut rows: Vec<_> = rows()
+            .into_iter()
+            .map(|row| {
+                system
+                    .complete(row)
+                    .expect("built-in rows have the declared width")
+            })
+            .collect();
         rows.sort();
         rows
     })
 }
 
 fn find(table: Oid, oid: Oid) -> Option<&'static Row> {
-    rows(table).binary_search_by(|row| row[0].cmp(&oid.into())).ok().map(|position| &rows(table)[position])
+    rows(table)
+        .binary_search_by(|row| row[0].cmp(&oid.into()))
+        .ok()
+        .map(|position| &rows(table)[position])
 }
 
 /// One column of the row with this OID, or NULL.
 pub(super) fn field(table: Oid, oid: Oid, column: &str) -> Datum {
-    find(table, oid).zip(super::TABLES[&table].table.column(column)).map(|(row, column)| row[column].clone()).into()
+    find(table, oid)
+        .zip(super::TABLES[&table].table.column(column))
+        .map(|(row, column)| row[column].clone())
+        .into()
 }
 
 /// A copy of the built-in row `template` with other values in some columns.
-pub(super) fn derive(table: Oid, template: Oid, values: impl IntoIterator<Item = (&'static str, Datum)>) -> Row {
-    let mut row = find(table, template).expect("the template is built in").clone();
+pub(super) fn derive(
+    table: Oid,
+    template: Oid,
+    values: impl IntoIterator<Item = (&'static str, Datum)>,
+) -> Row {
+    let mut row = find(table, template)
+        .expect("the template is built in")
+        .clone();
     for (name, value) in values {
-        row[super::TABLES[&table].table.column(name).expect("the column is declared")] = value;
+        row[super::TABLES[&table]
+            .table
+            .column(name)
+            .expect("the column is declared")] = value;
     }
     row
 }
@@ -167,7 +236,9 @@ pub(super) fn is_visible(table: Oid, oid: Oid) -> Option<bool> {
 /// The OID of the first function with this name and, if they are given, these argument types.
 pub(super) fn function(name: &str, types: Option<&[Oid]>) -> Option<Oid> {
     let types = types.map(|types| array(types.iter().copied()));
-    find_oid(PG_PROC, |row| row[1].as_str() == Some(name) && types.as_ref().is_none_or(|types| row[10] == *types))
+    find_oid(PG_PROC, |row| {
+        row[1].as_str() == Some(name) && types.as_ref().is_none_or(|types| row[10] == *types)
+    })
 }
 
 fn find_oid(table: Oid, matches: impl Fn(&Row) -> bool) -> Option<Oid> {
@@ -178,9 +249,18 @@ pub(super) fn access_method(name: &str) -> Oid {
     find_oid(PG_AM, |row| row[1].as_str() == Some(name)).unwrap_or(BTREE)
 }
 
-/// The OID of the declared operator class, or else of the type's default one. Zero if there is none.
+/// The OID of the declared operator class, or else of the type's default one. Zero if there is
+/// none.
 pub(super) fn operator_class(method: Oid, declared: Option<&str>, ty: Type) -> Oid {
-    let (method, ty) = (Datum::from(method), Datum::from(methods::indexed_type(ty).oid()));
-    let fits = |row: &Row| declared.map_or_else(|| row[6] == ty && row[7] == true.into(), |name| row[2].as_str() == Some(name));
+    let (method, ty) = (
+        Datum::from(method),
+        Datum::from(methods::indexed_type(ty).oid()),
+    );
+    let fits = |row: &Row| {
+        declared.map_or_else(
+            || row[6] == ty && row[7] == true.into(),
+            |name| row[2].as_str() == Some(name),
+        )
+    };
     find_oid(PG_OPCLASS, |row| row[1] == method && fits(row)).unwrap_or(0)
 }

@@ -12,32 +12,75 @@ pub(super) const PG_CONSTRAINT: Oid = 2606;
 pub(super) const TABLES: &[Declaration] = &[Declaration {
     oid: PG_CONSTRAINT,
     name: "pg_constraint",
-    columns: "oid oid, conname name, connamespace oid, contype char, condeferrable bool, condeferred bool, convalidated bool, conrelid oid,
-              contypid oid, conindid oid, conparentid oid, confrelid oid, confupdtype char, confdeltype char, confmatchtype char,
-              conislocal bool, coninhcount int4, connoinherit bool, conkey _int2, confkey _int2, confdelsetcols _int2=null,
+    columns: "oid oid, conname name, connamespace oid, contype char, condeferrable bool, \
+        condeferred bool, convalidated bool, conrelid oid,
+              contypid oid, conindid oid, conparentid oid, confrelid oid, confupdtype char, \
+        confdeltype char, confmatchtype char,
+              conislocal bool, coninhcount int4, connoinherit bool, conkey _int2, confkey _int2, \
+        confdelsetcols _int2=null,
               conexclop _oid=null, conbin text",
     source: Source::Selected(|selection| {
-        all(selection).map(|(domain, table, constraint)| describe(selection.context, domain, table, constraint)).collect()
+        all(selection)
+            .map(|(domain, table, constraint)| {
+                describe(selection.context, domain, table, constraint)
+            })
+            .collect()
     }),
 }];
 
 /// Every selected constraint with its domain, if any, and its table.
-pub(super) fn all<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Option<&'a Object>, &'a Table, &'a Constraint)> + use<'a> {
-    let domains = selection.objects().filter_map(|object| Some((Some(object), object.domain()?)));
+pub(super) fn all<'a>(
+    selection: &Selection<'a>,
+) -> impl Iterator<Item = (Option<&'a Object>, &'a Table, &'a Constraint)> + use<'a> {
+    let domains = selection
+        .objects()
+        .filter_map(|object| Some((Some(object), object.domain()?)));
     let tables = selection.tables().map(|table| (None, table)).chain(domains);
-    tables.flat_map(|(domain, table)| table.constraints.iter().map(move |constraint| (domain, table, constraint)))
+    tables.flat_map(|(domain, table)| {
+        table
+            .constraints
+            .iter()
+            .map(move |constraint| (domain, table, constraint))
+    })
 }
 
-fn describe(context: &Context, domain: Option<&Object>, table: &Table, constraint: &Constraint) -> Row {
+fn describe(
+    context: &Context,
+    domain: Option<&Object>,
+    table: &Table,
+    constraint: &Constraint,
+) -> Row {
     let (kind, _, key) = definitions::constraint_kind(constraint);
-    let kind = if definitions::is_exclusion(context, table, constraint) { "x" } else { kind };
-    let check = if let ConstraintKind::Check(text) = &constraint.kind { Some(&**text) } else { None };
-    let numbers = |columns: &[usize]| optional_array(columns.iter().copied().map(ordinal).filter(|_| domain.is_none()));
-    let (deferral, parent) = (definitions::deferral(context, table, constraint), partitions::parent_constraint(context, table, constraint));
+    let kind = if definitions::is_exclusion(context, table, constraint) {
+        "x"
+    } else {
+        kind
+    };
+    let check = if let ConstraintKind::Check(text) = &constraint.kind {
+        Some(&**text)
+    } else {
+        None
+    };
+    let numbers = |columns: &[usize]| {
+        optional_array(
+            columns
+                .iter()
+                .copied()
+                .map(ordinal)
+                .filter(|_| domain.is_none()),
+        )
+    };
+    let (deferral, parent) = (
+        definitions::deferral(context, table, constraint),
+        partitions::parent_constraint(context, table, constraint),
+    );
     row![
         constraint.oid,
         &*constraint.name,
-        schema_oid(context, domain.map_or(&table.schema, |domain| &domain.schema)),
+        schema_oid(
+            context,
+            domain.map_or(&table.schema, |domain| &domain.schema)
+        ),
         kind,
         deferral.deferrable,
         deferral.initially_deferred,

@@ -1,4 +1,5 @@
-//! The catalogs that refer to objects of every kind: dependencies and comments. `pg_dump` orders its output by the dependencies.
+//! The catalogs that refer to objects of every kind: dependencies and comments. `pg_dump` orders
+//! its output by the dependencies.
 
 use sql_executor::{Context, Row, object_references};
 use sql_planner::binder::grouped_tables;
@@ -23,27 +24,45 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 2608,
         name: "pg_depend",
-        columns: "classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, refobjsubid int4, deptype char",
-        source: Source::Selected(|selection| Dependencies { context: selection.context, rows: Vec::new() }.collect(selection)),
+        columns: "classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, refobjsubid \
+            int4, deptype char",
+        source: Source::Selected(|selection| {
+            Dependencies {
+                context: selection.context,
+                rows: Vec::new(),
+            }
+            .collect(selection)
+        }),
     },
     // The rule that stands for the query of a view has the OID of the view.
     Declaration {
         oid: PG_REWRITE,
         name: "pg_rewrite",
-        columns: "oid oid, rulename name=_RETURN, ev_class oid, ev_type char=1, ev_enabled char=O, is_instead bool=t",
-        source: Source::PerRelation(|_, table| Vec::from_iter(table.view().map(|_| row![table.oid, table.oid]))),
+        columns: "oid oid, rulename name=_RETURN, ev_class oid, ev_type char=1, ev_enabled char=O, \
+            is_instead bool=t",
+        source: Source::PerRelation(|_, table| {
+            Vec::from_iter(table.view().map(|_| row![table.oid, table.oid]))
+        }),
     },
     Declaration {
         oid: 2609,
         name: "pg_description",
         columns: "objoid oid, classoid oid, objsubid int4, description text",
-        source: Source::Selected(|selection| comments(selection).map(|((class, oid, part), text)| row![oid, class, part, text]).collect()),
+        source: Source::Selected(|selection| {
+            comments(selection)
+                .map(|((class, oid, part), text)| row![oid, class, part, text])
+                .collect()
+        }),
     },
     Declaration {
         oid: 2396,
         name: "pg_shdescription",
         columns: "objoid oid, classoid oid, description text",
-        source: Source::Catalog(|context| shared_comments(context).map(|(oid, class, text)| row![oid, class, text]).collect()),
+        source: Source::Catalog(|context| {
+            shared_comments(context)
+                .map(|(oid, class, text)| row![oid, class, text])
+                .collect()
+        }),
     },
 ];
 
@@ -57,7 +76,10 @@ fn address(object: &Object) -> Option<Address> {
         Definition::Trigger(_) => PG_TRIGGER,
         Definition::Policy(_) => PG_POLICY,
         Definition::Extension => PG_EXTENSION,
-        Definition::Options(_) | Definition::Role(_) | Definition::Database | Definition::DefaultGrants(..) => return None,
+        Definition::Options(_)
+        | Definition::Role(_)
+        | Definition::Database
+        | Definition::DefaultGrants(..) => return None,
     };
     Some((class, object.oid, 0))
 }
@@ -68,31 +90,56 @@ struct Dependencies<'a> {
 }
 
 impl Dependencies<'_> {
-    /// The kinds are `n` (normal), `a` (dropped with it), `i` (a part of it) and `e` (a member of the extension).
+    /// The kinds are `n` (normal), `a` (dropped with it), `i` (a part of it) and `e` (a member of
+    /// the extension).
     fn add(&mut self, from: Address, to: Address, kind: &str) {
-        self.rows.push(row![from.0, from.1, from.2, to.0, to.1, to.2, kind]);
+        self.rows
+            .push(row![from.0, from.1, from.2, to.0, to.1, to.2, kind]);
     }
 
     fn needs(&mut self, from: Address, oid: Oid, part: i64) {
-        let member = Type::from_oid(oid).is_some_and(Type::is_extension).then_some((PG_TYPE, oid, 0));
-        let relation = self.context.catalog().table(oid).map(|_| (PG_CLASS, oid, part));
-        if let Some(to) = member.or(relation).or_else(|| address(object(self.context, oid)?)) {
+        let member = Type::from_oid(oid)
+            .is_some_and(Type::is_extension)
+            .then_some((PG_TYPE, oid, 0));
+        let relation = self
+            .context
+            .catalog()
+            .table(oid)
+            .map(|_| (PG_CLASS, oid, part));
+        if let Some(to) = member
+            .or(relation)
+            .or_else(|| address(object(self.context, oid)?))
+        {
             self.add(from, to, "n");
         }
     }
 
     fn needs_all_in(&mut self, from: Address, stored: &str) {
         for (oid, columns) in definition::references(stored) {
-            columns.iter().copied().map(ordinal).chain(columns.is_empty().then_some(0)).for_each(|part| self.needs(from, oid, part));
+            columns
+                .iter()
+                .copied()
+                .map(ordinal)
+                .chain(columns.is_empty().then_some(0))
+                .for_each(|part| self.needs(from, oid, part));
         }
     }
 
     /// Makes a dump define a view only after the primary keys that its `GROUP BY` relies on.
     fn needs_primary_keys(&mut self, view: Oid) {
         let context = self.context;
-        let Some(view) = context.catalog().table(view) else { return };
-        for table in grouped_tables(view, context).into_iter().filter_map(|oid| context.catalog().table(oid)) {
-            for key in table.constraints.iter().filter(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(_))) {
+        let Some(view) = context.catalog().table(view) else {
+            return;
+        };
+        for table in grouped_tables(view, context)
+            .into_iter()
+            .filter_map(|oid| context.catalog().table(oid))
+        {
+            for key in table
+                .constraints
+                .iter()
+                .filter(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(_)))
+            {
                 self.add((PG_REWRITE, view.oid, 0), (PG_CONSTRAINT, key.oid, 0), "n");
             }
         }
@@ -106,35 +153,65 @@ impl Dependencies<'_> {
 
     fn collect(mut self, selection: &Selection) -> Vec<Row> {
         let context = self.context;
-        self.add((PG_LANGUAGE, PLPGSQL, 0), (PG_EXTENSION, PLPGSQL_EXTENSION, 0), "e");
+        self.add(
+            (PG_LANGUAGE, PLPGSQL, 0),
+            (PG_EXTENSION, PLPGSQL_EXTENSION, 0),
+            "e",
+        );
         selection.tables().for_each(|table| self.of_relation(table));
         for (oid, table, position, stored) in relations::defaults(selection) {
-            self.add((PG_ATTRDEF, oid, 0), (PG_CLASS, table.oid, ordinal(position)), "a");
+            self.add(
+                (PG_ATTRDEF, oid, 0),
+                (PG_CLASS, table.oid, ordinal(position)),
+                "a",
+            );
             self.needs_all_in((PG_ATTRDEF, oid, 0), stored);
         }
         for (domain, table, constraint) in constraints::all(selection) {
             let own = (PG_CONSTRAINT, constraint.oid, 0);
-            self.add(own, domain.and_then(address).unwrap_or((PG_CLASS, table.oid, 0)), "a");
+            self.add(
+                own,
+                domain.and_then(address).unwrap_or((PG_CLASS, table.oid, 0)),
+                "a",
+            );
             match &constraint.kind {
                 ConstraintKind::Check(stored) => self.needs_all_in(own, stored),
-                ConstraintKind::ForeignKey(key) => {
-                    [key.table, key.index].into_iter().for_each(|oid| self.add(own, (PG_CLASS, oid, 0), "n"))
+                ConstraintKind::ForeignKey(key) => [key.table, key.index]
+                    .into_iter()
+                    .for_each(|oid| self.add(own, (PG_CLASS, oid, 0), "n")),
+                ConstraintKind::PrimaryKey(index) | ConstraintKind::Unique(index) => {
+                    self.add((PG_CLASS, *index, 0), own, "i")
                 }
-                ConstraintKind::PrimaryKey(index) | ConstraintKind::Unique(index) => self.add((PG_CLASS, *index, 0), own, "i"),
             }
         }
         for object in selection.objects() {
-            let Some(own) = address(object).or(object.relation.map(|oid| (PG_CLASS, oid, 0))) else { continue };
+            let Some(own) = address(object).or(object.relation.map(|oid| (PG_CLASS, oid, 0)))
+            else {
+                continue;
+            };
             self.in_schema(own, &object.schema);
-            object.relation.filter(|oid| *oid != own.1).into_iter().for_each(|oid| self.add(own, (PG_CLASS, oid, 0), "a"));
-            object_references(object).into_iter().for_each(|oid| self.needs(own, oid, 0));
+            object
+                .relation
+                .filter(|oid| *oid != own.1)
+                .into_iter()
+                .for_each(|oid| self.add(own, (PG_CLASS, oid, 0), "a"));
+            object_references(object)
+                .into_iter()
+                .for_each(|oid| self.needs(own, oid, 0));
         }
         for (ty, ..) in types::defined(selection) {
             let own = (PG_TYPE, ty.oid(), 0);
-            ty.array().into_iter().for_each(|array| self.add((PG_TYPE, array.oid(), 0), own, "i"));
+            ty.array()
+                .into_iter()
+                .for_each(|array| self.add((PG_TYPE, array.oid(), 0), own, "i"));
             if context.catalog().table(ty.oid()).is_some() {
                 self.add(own, (PG_CLASS, ty.oid(), 0), "i");
-            } else if let Some(extension) = context.catalog().objects().extension(ty.name()).filter(|_| ty.is_extension()) {
+            } else if let Some(extension) = context
+                .catalog()
+                .objects()
+                .extension(ty.name())
+                .filter(|_| ty.is_extension())
+            {
                 self.add(own, (PG_EXTENSION, extension.oid, 0), "e");
             }
         }
@@ -144,15 +221,25 @@ impl Dependencies<'_> {
     fn of_relation(&mut self, table: &Table) {
         let own = (PG_CLASS, table.oid, 0);
         self.in_schema(own, &table.schema);
-        partitions::parent(self.context, table).into_iter().for_each(|parent| self.add(own, (PG_CLASS, parent.oid, 0), "a"));
+        partitions::parent(self.context, table)
+            .into_iter()
+            .for_each(|parent| self.add(own, (PG_CLASS, parent.oid, 0), "a"));
         for (position, column) in table.visible_columns() {
-            self.needs((PG_CLASS, table.oid, ordinal(position)), column.ty.element().unwrap_or(column.ty).oid(), 0);
+            self.needs(
+                (PG_CLASS, table.oid, ordinal(position)),
+                column.ty.element().unwrap_or(column.ty).oid(),
+                0,
+            );
         }
         if let Some((owner, position)) = table.sequence().and_then(|sequence| sequence.owned_by) {
             self.add(
                 own,
                 (PG_CLASS, owner, ordinal(position)),
-                if relations::is_identity_sequence(self.context, table) { "i" } else { "a" },
+                if relations::is_identity_sequence(self.context, table) {
+                    "i"
+                } else {
+                    "a"
+                },
             );
         }
         if let Some(view) = table.view() {
@@ -160,50 +247,100 @@ impl Dependencies<'_> {
             self.needs_all_in((PG_REWRITE, table.oid, 0), &view.query);
             self.needs_primary_keys(table.oid);
         }
-        for index in table.indexes.iter().filter(|index| table.constraints.iter().all(|key| key.index() != Some(index.oid))) {
+        for index in table.indexes.iter().filter(|index| {
+            table
+                .constraints
+                .iter()
+                .all(|key| key.index() != Some(index.oid))
+        }) {
             self.add((PG_CLASS, index.oid, 0), own, "a");
-            let keys =
-                index.keys.iter().filter_map(|key| if let IndexValue::Expression(stored) = &key.value { Some(stored) } else { None });
-            keys.chain(&index.predicate).for_each(|stored| self.needs_all_in((PG_CLASS, index.oid, 0), stored));
+            let keys = index.keys.iter().filter_map(|key| {
+                if let IndexValue::Expression(stored) = &key.value {
+                    Some(stored)
+                } else {
+                    None
+                }
+            });
+            keys.chain(&index.predicate)
+                .for_each(|stored| self.needs_all_in((PG_CLASS, index.oid, 0), stored));
         }
     }
 }
 
 fn comments<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Address, &'a str)> + use<'a> {
-    let schemas = selection.schemas().map(|schema| ((PG_NAMESPACE, schema.oid, 0), &schema.comment));
-    let tables = selection.tables().map(|table| ((PG_CLASS, table.oid, 0), &table.comment));
-    let indexes = selection.tables().flat_map(|table| &table.indexes).map(|index| ((PG_CLASS, index.oid, 0), &index.comment));
-    let others = selection.objects().filter_map(|object| Some((address(object)?, &object.comment)));
-    let with_columns =
-        selection.tables().map(|table| (table.oid, table)).chain(selection.objects().filter_map(|own| Some((own.oid, own.composite()?))));
+    let schemas = selection
+        .schemas()
+        .map(|schema| ((PG_NAMESPACE, schema.oid, 0), &schema.comment));
+    let tables = selection
+        .tables()
+        .map(|table| ((PG_CLASS, table.oid, 0), &table.comment));
+    let indexes = selection
+        .tables()
+        .flat_map(|table| &table.indexes)
+        .map(|index| ((PG_CLASS, index.oid, 0), &index.comment));
+    let others = selection
+        .objects()
+        .filter_map(|object| Some((address(object)?, &object.comment)));
+    let with_columns = selection.tables().map(|table| (table.oid, table)).chain(
+        selection
+            .objects()
+            .filter_map(|own| Some((own.oid, own.composite()?))),
+    );
     let columns = with_columns.flat_map(|(oid, table)| {
-        table.visible_columns().filter_map(move |(position, column)| Some(((PG_CLASS, oid, ordinal(position)), column.description()?)))
+        table
+            .visible_columns()
+            .filter_map(move |(position, column)| {
+                Some(((PG_CLASS, oid, ordinal(position)), column.description()?))
+            })
     });
-    let constraints = selection.objects().filter_map(|object| match &object.definition {
-        Definition::Domain(_, comments) => Some(comments),
-        _ => object.options().map(|options| &options.constraint_comments),
-    });
+    let constraints = selection
+        .objects()
+        .filter_map(|object| match &object.definition {
+            Definition::Domain(_, comments) => Some(comments),
+            _ => object.options().map(|options| &options.constraint_comments),
+        });
     let optional = schemas.chain(tables).chain(indexes).chain(others);
     optional
         .filter_map(|(address, text)| Some((address, text.as_deref()?)))
         .chain(columns)
-        .chain(constraints.flatten().map(|(oid, text)| ((PG_CONSTRAINT, *oid, 0), &**text)))
+        .chain(
+            constraints
+                .flatten()
+                .map(|(oid, text)| ((PG_CONSTRAINT, *oid, 0), &**text)),
+        )
 }
 
 /// A table and its row type have the same OID, so the name of the catalog matters.
-pub(super) fn comment<'a>(context: &'a Context, oid: Oid, catalog: Option<&str>) -> Option<&'a str> {
+pub(super) fn comment<'a>(
+    context: &'a Context,
+    oid: Oid,
+    catalog: Option<&str>,
+) -> Option<&'a str> {
     match context.catalog().table(oid) {
-        Some(table) => table.comment.as_deref().filter(|_| matches!(catalog, None | Some("pg_class"))),
-        None => comments(&Selection::of(context, oid)).find(|((_, own, part), _)| (*own, *part) == (oid, 0)).map(|(_, text)| text),
+        Some(table) => table
+            .comment
+            .as_deref()
+            .filter(|_| matches!(catalog, None | Some("pg_class"))),
+        None => comments(&Selection::of(context, oid))
+            .find(|((_, own, part), _)| (*own, *part) == (oid, 0))
+            .map(|(_, text)| text),
     }
 }
 
 /// The comments on this database and its roles, each with the OID and the catalog.
 pub(super) fn shared_comments(context: &Context) -> impl Iterator<Item = (Oid, Oid, &str)> {
     let objects = context.catalog().objects();
-    objects.database().into_iter().chain(objects.roles()).filter_map(|object| match (&object.definition, object.comment.as_deref()?) {
-        (Definition::Database, text) => Some((context.catalog().database().oid, PG_DATABASE, text)),
-        (Definition::Role(_), text) => Some((user_oid(&object.name), PG_AUTHID, text)),
-        _ => None,
-    })
+    objects
+        .database()
+        .into_iter()
+        .chain(objects.roles())
+        .filter_map(
+            |object| match (&object.definition, object.comment.as_deref()?) {
+                (Definition::Database, text) => {
+                    Some((context.catalog().database().oid, PG_DATABASE, text))
+                }
+                (Definition::Role(_), text) => Some((user_oid(&object.name), PG_AUTHID, text)),
+                _ => None,
+            },
+        )
 }

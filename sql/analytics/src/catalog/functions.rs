@@ -1,4 +1,5 @@
-//! Functions that read the catalog. `sql_types` declares their signatures. Most return NULL for an unknown OID.
+//! Functions that read the catalog. `sql_types` declares their signatures. Most return NULL for an
+//! unknown OID.
 
 use std::sync::Arc;
 
@@ -9,47 +10,70 @@ use sql_types::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstat
 
 use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_PROC, PG_TYPE};
 use super::{
-    Selection, array, constraints, definitions, dependencies, names, object, partitions, privileges, relation, routines, triggers, types,
-    usage,
+    Selection, array, constraints, definitions, dependencies, names, object, partitions,
+    privileges, relation, routines, triggers, types, usage,
 };
 
 /// Evaluates a catalog function. No argument is NULL.
 pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datum> {
     Ok(match (name, args) {
-        (_, [Datum::Text(text)]) if let Some(ty) = name.strip_suffix("in") => parse(context, ty, text)?.into(),
-        (_, [Datum::Text(text)]) if let Some(ty) = name.strip_prefix("to_") => match parse(context, ty, text) {
-            Err(error)
-                if matches!(
-                    error.code,
-                    sqlstate::UNDEFINED_TABLE | sqlstate::UNDEFINED_OBJECT | sqlstate::UNDEFINED_FUNCTION | sqlstate::INVALID_SCHEMA_NAME
-                ) =>
-            {
-                Datum::Null
+        (_, [Datum::Text(text)]) if let Some(ty) = name.strip_suffix("in") => {
+            parse(context, ty, text)?.into()
+        }
+        (_, [Datum::Text(text)]) if let Some(ty) = name.strip_prefix("to_") => {
+            match parse(context, ty, text) {
+                Err(error)
+                    if matches!(
+                        error.code,
+                        sqlstate::UNDEFINED_TABLE
+                            | sqlstate::UNDEFINED_OBJECT
+                            | sqlstate::UNDEFINED_FUNCTION
+                            | sqlstate::INVALID_SCHEMA_NAME
+                    ) =>
+                {
+                    Datum::Null
+                }
+                found => found?.into(),
             }
-            found => found?.into(),
-        },
+        }
         ("pg_get_expr", [Datum::Text(stored), table, pretty @ ..]) => {
-            let table = relation_argument(context, table)?.cloned().unwrap_or_default();
+            let table = relation_argument(context, table)?
+                .cloned()
+                .unwrap_or_default();
             definitions::sql(context, &table, stored, pretty == [true.into()]).into()
         }
-        ("pg_get_viewdef", [view, pretty @ ..]) => {
-            relation_argument(context, view)?.and_then(|view| definitions::view(context, view, pretty == [true.into()])).into()
+        ("pg_get_viewdef", [view, pretty @ ..]) => relation_argument(context, view)?
+            .and_then(|view| definitions::view(context, view, pretty == [true.into()]))
+            .into(),
+        ("pg_get_serial_sequence", [table, Datum::Text(column)]) => {
+            serial_sequence(context, table, column)?.into()
         }
-        ("pg_get_serial_sequence", [table, Datum::Text(column)]) => serial_sequence(context, table, column)?.into(),
-        ("pg_stat_statements_reset", _) => usage::reset_statements(context, args).map(|()| "")?.into(),
+        ("pg_stat_statements_reset", _) => {
+            usage::reset_statements(context, args).map(|()| "")?.into()
+        }
         ("pg_index_advice_reset", []) => context.reset_index_advice().map(|()| "")?.into(),
         ("pg_stat_get_catalog_visits", []) => (entries_visited() as i64).into(),
         ("pg_get_keywords", []) => builtin::KEYWORDS.clone(),
-        ("aclexplode", [items]) => privileges::explode(context, items.as_array().unwrap_or_default())?,
+        ("aclexplode", [items]) => {
+            privileges::explode(context, items.as_array().unwrap_or_default())?
+        }
         ("pg_database_size", [database]) => {
             let own = context.catalog().database();
-            let sizes = context.catalog().tables().filter_map(|table| Some(table.statistics.as_ref()?.bytes as i64));
-            (*database == own.oid.into() || database.as_str() == Some(&own.name)).then(|| sizes.sum::<i64>()).into()
+            let sizes = context
+                .catalog()
+                .tables()
+                .filter_map(|table| Some(table.statistics.as_ref()?.bytes as i64));
+            (*database == own.oid.into() || database.as_str() == Some(&own.name))
+                .then(|| sizes.sum::<i64>())
+                .into()
         }
-        ("acldefault", [Datum::Text(kind), Datum::Int(owner)]) => {
-            privileges::default_list(kind, &names::user_name(*owner as Oid).unwrap_or_else(|| owner.to_string()))?
+        ("acldefault", [Datum::Text(kind), Datum::Int(owner)]) => privileges::default_list(
+            kind,
+            &names::user_name(*owner as Oid).unwrap_or_else(|| owner.to_string()),
+        )?,
+        _ if name.ends_with("_privilege") || name == "pg_has_role" => {
+            privileges::inquire(context, name, args)?.into()
         }
-        _ if name.ends_with("_privilege") || name == "pg_has_role" => privileges::inquire(context, name, args)?.into(),
         (_, [Datum::Int(oid), options @ ..]) => describe(context, name, *oid as Oid, options)?,
         _ => return Err(unsupported(name)),
     })
@@ -67,17 +91,31 @@ fn parse(context: &Context, ty: &str, text: &str) -> Result<Oid> {
         "regtype" => names::parse_type(context, text),
         "regproc" | "regprocedure" => names::parse_routine(context, text, ty == "regprocedure"),
         "regrole" => names::parse_role(context, &parse_qualified_name(text)?.join(".")),
-        _ => Err(Error::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("invalid input syntax for type {ty}: \"{text}\""))),
+        _ => Err(Error::new(
+            sqlstate::INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type {ty}: \"{text}\""),
+        )),
     }
 }
 
 /// Evaluates a function whose first argument is an OID.
 fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Result<Datum> {
     let pretty = options.last().and_then(Datum::as_bool).unwrap_or(false);
-    let position = options.first().and_then(Datum::as_int).and_then(|number| (number as usize).checked_sub(1));
-    let (table, object, objects) = (relation(context, oid), object(context, oid), context.catalog().objects());
+    let position = options
+        .first()
+        .and_then(Datum::as_int)
+        .and_then(|number| (number as usize).checked_sub(1));
+    let (table, object, objects) = (
+        relation(context, oid),
+        object(context, oid),
+        context.catalog().objects(),
+    );
     let routine = object.and_then(Object::routine);
-    let is_visible = |catalog| builtin::is_visible(catalog, oid).or_else(|| names::is_visible(context, oid)).into();
+    let is_visible = |catalog| {
+        builtin::is_visible(catalog, oid)
+            .or_else(|| names::is_visible(context, oid))
+            .into()
+    };
     let is_in_tree = objects.is_partitioned(oid) || objects.options(oid).partition_of.is_some();
     Ok(match name {
         "regclassout" => names::format_object(context, oid).into(),
@@ -87,7 +125,9 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "regprocout" if routine.is_some() => names::format_object(context, oid).into(),
         "regprocout" => builtin::field(PG_PROC, oid, "proname"),
         "regprocedureout" => routines::signature(context, oid).into(),
-        "pg_get_userbyid" => names::user_name(oid).unwrap_or_else(|| format!("unknown (OID={oid})")).into(),
+        "pg_get_userbyid" => names::user_name(oid)
+            .unwrap_or_else(|| format!("unknown (OID={oid})"))
+            .into(),
         "pg_table_is_visible" => names::is_visible(context, oid).into(),
         "pg_type_is_visible" => is_visible(PG_TYPE),
         "pg_function_is_visible" => is_visible(PG_PROC),
@@ -95,65 +135,131 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_opclass_is_visible" => builtin::is_visible(PG_OPCLASS, oid).into(),
         "pg_get_indexdef" => index_definition(context, oid, position, pretty).into(),
         "pg_get_constraintdef" => {
-            let found = constraints::all(&Selection::of(context, oid)).find(|(_, _, constraint)| constraint.oid == oid);
-            found.and_then(|(_, table, constraint)| definitions::constraint(context, table, constraint, pretty)).into()
+            let found = constraints::all(&Selection::of(context, oid))
+                .find(|(_, _, constraint)| constraint.oid == oid);
+            found
+                .and_then(|(_, table, constraint)| {
+                    definitions::constraint(context, table, constraint, pretty)
+                })
+                .into()
         }
-        "pg_get_triggerdef" => object.and_then(|trigger| triggers::definition(context, trigger, pretty)).into(),
-        "pg_get_partkeydef" => table.and_then(|table| partitions::key_definition(context, table)).into(),
-        "pg_get_partition_constraintdef" => table.map(|table| partitions::constraint(context, table)).transpose()?.flatten().into(),
+        "pg_get_triggerdef" => object
+            .and_then(|trigger| triggers::definition(context, trigger, pretty))
+            .into(),
+        "pg_get_partkeydef" => table
+            .and_then(|table| partitions::key_definition(context, table))
+            .into(),
+        "pg_get_partition_constraintdef" => table
+            .map(|table| partitions::constraint(context, table))
+            .transpose()?
+            .flatten()
+            .into(),
         "pg_partition_root" => objects.ancestors(oid).last().filter(|_| is_in_tree).into(),
         "pg_partition_ancestors" => array(objects.ancestors(oid).filter(|_| is_in_tree)),
-        "pg_get_functiondef" if routine.is_some_and(|routine| matches!(routine.kind, RoutineKind::Aggregate(_))) => {
-            return Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, "an aggregate function has no definition to print"));
+        "pg_get_functiondef"
+            if routine.is_some_and(|routine| matches!(routine.kind, RoutineKind::Aggregate(_))) =>
+        {
+            return Err(Error::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                "an aggregate function has no definition to print",
+            ));
         }
-        "pg_get_functiondef" => object.zip(routine).map(|(object, routine)| routines::definition(context, object, routine)).into(),
-        "pg_get_function_result" => routine.and_then(|routine| routines::result(context, routine)).into(),
-        "pg_get_function_arguments" => routine.map(|routine| routines::arguments(context, routine, true)).into(),
-        "pg_get_function_identity_arguments" => routine.map(|routine| routines::arguments(context, routine, false)).into(),
+        "pg_get_functiondef" => object
+            .zip(routine)
+            .map(|(object, routine)| routines::definition(context, object, routine))
+            .into(),
+        "pg_get_function_result" => routine
+            .and_then(|routine| routines::result(context, routine))
+            .into(),
+        "pg_get_function_arguments" => routine
+            .map(|routine| routines::arguments(context, routine, true))
+            .into(),
+        "pg_get_function_identity_arguments" => routine
+            .map(|routine| routines::arguments(context, routine, false))
+            .into(),
         "pg_get_function_arg_default" => {
-            let default = routine.and_then(|routine| routine.parameters.get(position?)?.default.as_ref());
-            default.map(|stored| definitions::sql(context, &Table::default(), stored, false)).into()
+            let default =
+                routine.and_then(|routine| routine.parameters.get(position?)?.default.as_ref());
+            default
+                .map(|stored| definitions::sql(context, &Table::default(), stored, false))
+                .into()
         }
-        "pg_relation_is_updatable" => table.map_or(0, |table| writable_events(context, table, pretty)).into(),
-        "pg_index_column_has_property" => {
-            context.catalog().index(oid).and_then(|(_, index)| key_property(index.keys.get(position?)?, options[1].as_str()?)).into()
+        "pg_relation_is_updatable" => table
+            .map_or(0, |table| writable_events(context, table, pretty))
+            .into(),
+        "pg_index_column_has_property" => context
+            .catalog()
+            .index(oid)
+            .and_then(|(_, index)| key_property(index.keys.get(position?)?, options[1].as_str()?))
+            .into(),
+        "obj_description" => {
+            dependencies::comment(context, oid, options.first().and_then(Datum::as_str)).into()
         }
-        "obj_description" => dependencies::comment(context, oid, options.first().and_then(Datum::as_str)).into(),
-        "shobj_description" => dependencies::shared_comments(context).find(|(own, ..)| *own == oid).map(|(.., comment)| comment).into(),
+        "shobj_description" => dependencies::shared_comments(context)
+            .find(|(own, ..)| *own == oid)
+            .map(|(.., comment)| comment)
+            .into(),
         "col_description" => table
             .map(|table| &**table)
             .or(object.and_then(Object::composite))
             .and_then(|table| table.columns.get(position?)?.description())
             .into(),
-        "pg_relation_is_publishable" => table.map(|table| matches!(table.kind, TableKind::Table)).into(),
-        "pg_table_size" | "pg_relation_size" | "pg_total_relation_size" => {
-            table.and_then(|table| Some(table.statistics.as_ref()?.bytes as i64)).into()
-        }
+        "pg_relation_is_publishable" => table
+            .map(|table| matches!(table.kind, TableKind::Table))
+            .into(),
+        "pg_table_size" | "pg_relation_size" | "pg_total_relation_size" => table
+            .and_then(|table| Some(table.statistics.as_ref()?.bytes as i64))
+            .into(),
         // Sizes come from `ANALYZE`, which does not measure indexes.
         "pg_indexes_size" => Datum::Null,
         // These describe objects that cannot be created, so every OID is unknown.
-        "pg_get_ruledef" | "pg_get_statisticsobjdef" | "pg_get_statisticsobjdef_columns" | "pg_get_function_sqlbody" => Datum::Null,
+        "pg_get_ruledef"
+        | "pg_get_statisticsobjdef"
+        | "pg_get_statisticsobjdef_columns"
+        | "pg_get_function_sqlbody" => Datum::Null,
         _ => return Err(unsupported(name)),
     })
 }
 
 /// A relation given by OID or by name.
 fn relation_argument<'a>(context: &'a Context, argument: &Datum) -> Result<Option<&'a Arc<Table>>> {
-    let named = argument.as_str().map(|name| names::parse_class(context, name)).transpose()?;
-    Ok(named.or(argument.as_int().map(|oid| oid as Oid)).and_then(|oid| relation(context, oid)))
+    let named = argument
+        .as_str()
+        .map(|name| names::parse_class(context, name))
+        .transpose()?;
+    Ok(named
+        .or(argument.as_int().map(|oid| oid as Oid))
+        .and_then(|oid| relation(context, oid)))
 }
 
-fn index_definition(context: &Context, oid: Oid, key: Option<usize>, pretty: bool) -> Option<String> {
+fn index_definition(
+    context: &Context,
+    oid: Oid,
+    key: Option<usize>,
+    pretty: bool,
+) -> Option<String> {
     let (table, index) = context.catalog().index(oid)?;
-    let Some(position) = key else { return Some(definitions::index(context, table, index, pretty)) };
+    let Some(position) = key else {
+        return Some(definitions::index(context, table, index, pretty));
+    };
     let keys = super::relations::keys_and_included(context, table, index);
-    Some(keys.get(position).map(|key| definitions::key_value(context, table, key, pretty)).unwrap_or_default())
+    Some(
+        keys.get(position)
+            .map(|key| definitions::key_value(context, table, key, pretty))
+            .unwrap_or_default(),
+    )
 }
 
 /// A bit for each of `UPDATE` (4), `INSERT` (8) and `DELETE` (16).
 fn writable_events(context: &Context, table: &Arc<Table>, counts_triggers: bool) -> i64 {
-    let triggers = context.catalog().objects().of_relation(table.oid).filter_map(|object| object.trigger());
-    let events = triggers.filter(|trigger| counts_triggers && trigger.timing == Timing::InsteadOf).flat_map(|trigger| &trigger.events);
+    let triggers = context
+        .catalog()
+        .objects()
+        .of_relation(table.oid)
+        .filter_map(|object| object.trigger());
+    let events = triggers
+        .filter(|trigger| counts_triggers && trigger.timing == Timing::InsteadOf)
+        .flat_map(|trigger| &trigger.events);
     match table.kind {
         TableKind::Table => 28,
         TableKind::View(_) if sql_planner::binder::is_updatable(table, context) => 28,
@@ -176,9 +282,15 @@ fn key_property(key: &IndexKey, name: &str) -> Option<bool> {
 }
 
 fn serial_sequence(context: &Context, table: &Datum, column: &str) -> Result<Option<String>> {
-    let Some(table) = relation_argument(context, table)? else { return Ok(None) };
+    let Some(table) = relation_argument(context, table)? else {
+        return Ok(None);
+    };
     let owner = Some((table.oid, names::require_column(table, column)?));
     let mut users = context.catalog().tables_with(&Property::Uses(table.oid));
-    let sequence = users.find(|table| table.sequence().is_some_and(|sequence| sequence.owned_by == owner));
+    let sequence = users.find(|table| {
+        table
+            .sequence()
+            .is_some_and(|sequence| sequence.owned_by == owner)
+    });
     Ok(sequence.map(|sequence| names::qualified(&sequence.schema, &sequence.name)))
 }

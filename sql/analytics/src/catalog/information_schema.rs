@@ -3,15 +3,20 @@
 use sql_executor::{Context, Property, Row};
 use sql_planner::binder::is_updatable;
 use sql_planner::objects::{Event, Language, Object, RoutineKind};
-use sql_planner::schema::{Column, Constraint, ConstraintKind, Identity, Privilege, Table, TableKind};
+use sql_planner::schema::{
+    Column, Constraint, ConstraintKind, Identity, Privilege, Table, TableKind,
+};
 use sql_types::{Datum, NO_TYPMOD, Type};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS};
 use super::privileges::{AccessList, PUBLIC, TABLE_PRIVILEGES};
 use super::relations::{is_identity_sequence, is_temporary};
-use super::{Declaration, PG_CATALOG, Selection, Source, definitions, names, ordinal, relation, triggers};
+use super::{
+    Declaration, PG_CATALOG, Selection, Source, definitions, names, ordinal, relation, triggers,
+};
 
-const GRANT_COLUMNS: &str = "grantor name, grantee name, table_catalog name, table_schema name, table_name name, privilege_type varchar,
+const GRANT_COLUMNS: &str = "grantor name, grantee name, table_catalog name, table_schema name, \
+    table_name name, privilege_type varchar,
     is_grantable varchar, with_hierarchy varchar";
 
 pub(super) const TABLES: &[Declaration] = &[
@@ -24,79 +29,101 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 13_002,
         name: "tables",
-        columns: "table_catalog name, table_schema name, table_name name, table_type varchar, is_insertable_into varchar,
+        columns: "table_catalog name, table_schema name, table_name name, table_type varchar, \
+            is_insertable_into varchar,
             is_typed varchar=NO",
         source: Source::Selected(tables),
     },
     Declaration {
         oid: 13_003,
         name: "views",
-        columns: "table_catalog name, table_schema name, table_name name, view_definition varchar, check_option varchar,
+        columns:
+            "table_catalog name, table_schema name, table_name name, view_definition varchar, \
+             check_option varchar,
                   is_updatable varchar, is_insertable_into varchar",
         source: Source::Selected(views),
     },
     Declaration {
         oid: 13_004,
         name: "columns",
-        columns: "table_catalog name, table_schema name, table_name name, column_name name, ordinal_position int4,
-            column_default varchar, is_nullable varchar, data_type varchar, character_maximum_length int4, numeric_precision int4,
-            numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, character_set_name name=null,
+        columns: "table_catalog name, table_schema name, table_name name, column_name name, \
+            ordinal_position int4,
+            column_default varchar, is_nullable varchar, data_type varchar, \
+            character_maximum_length int4, numeric_precision int4,
+            numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, \
+            character_set_name name=null,
             collation_name name=null, domain_schema name, domain_name name, udt_catalog name,
-            udt_schema name, udt_name name, is_identity varchar, identity_generation varchar, is_generated varchar,
+            udt_schema name, udt_name name, is_identity varchar, identity_generation varchar, \
+            is_generated varchar,
             generation_expression varchar, character_octet_length int4,
-                  interval_type varchar=null, interval_precision int4=null, collation_schema name=null, identity_start varchar,
-                  identity_increment varchar, identity_maximum varchar, identity_minimum varchar, identity_cycle varchar,
+                  interval_type varchar=null, interval_precision int4=null, collation_schema \
+            name=null, identity_start varchar,
+                  identity_increment varchar, identity_maximum varchar, identity_minimum varchar, \
+            identity_cycle varchar,
                   is_updatable varchar",
         source: Source::PerColumn(columns),
     },
     Declaration {
         oid: 13_005,
         name: "sequences",
-        columns: "sequence_catalog name, sequence_schema name, sequence_name name, data_type varchar, numeric_precision int4,
-            numeric_precision_radix int4, numeric_scale int4, start_value varchar, minimum_value varchar, maximum_value varchar,
+        columns: "sequence_catalog name, sequence_schema name, sequence_name name, data_type \
+            varchar, numeric_precision int4,
+            numeric_precision_radix int4, numeric_scale int4, start_value varchar, minimum_value \
+            varchar, maximum_value varchar,
             increment varchar, cycle_option varchar",
         source: Source::Selected(sequences),
     },
     Declaration {
         oid: 13_006,
         name: "table_constraints",
-        columns: "constraint_catalog name, constraint_schema name, constraint_name name, table_catalog name, table_schema name,
-            table_name name, constraint_type varchar, is_deferrable varchar, initially_deferred varchar, enforced varchar=YES",
+        columns: "constraint_catalog name, constraint_schema name, constraint_name name, \
+            table_catalog name, table_schema name,
+            table_name name, constraint_type varchar, is_deferrable varchar, initially_deferred \
+            varchar, enforced varchar=YES",
         source: Source::Selected(table_constraints),
     },
     Declaration {
         oid: 13_007,
         name: "check_constraints",
-        columns: "constraint_catalog name, constraint_schema name, constraint_name name, check_clause varchar",
+        columns: "constraint_catalog name, constraint_schema name, constraint_name name, \
+            check_clause varchar",
         source: Source::Selected(check_constraints),
     },
     Declaration {
         oid: 13_008,
         name: "referential_constraints",
-        columns: "constraint_catalog name, constraint_schema name, constraint_name name, unique_constraint_catalog name,
-            unique_constraint_schema name, unique_constraint_name name, match_option varchar, update_rule varchar,
+        columns: "constraint_catalog name, constraint_schema name, constraint_name name, \
+            unique_constraint_catalog name,
+            unique_constraint_schema name, unique_constraint_name name, match_option varchar, \
+            update_rule varchar,
             delete_rule varchar",
         source: Source::Selected(referential_constraints),
     },
     Declaration {
         oid: 13_009,
         name: "key_column_usage",
-        columns: "constraint_catalog name, constraint_schema name, constraint_name name, table_catalog name, table_schema name,
-            table_name name, column_name name, ordinal_position int4, position_in_unique_constraint int4",
+        columns: "constraint_catalog name, constraint_schema name, constraint_name name, \
+            table_catalog name, table_schema name,
+            table_name name, column_name name, ordinal_position int4, \
+            position_in_unique_constraint int4",
         source: Source::Selected(key_column_usage),
     },
     Declaration {
         oid: 13_010,
         name: "constraint_column_usage",
-        columns: "table_catalog name, table_schema name, table_name name, column_name name, constraint_catalog name,
+        columns: "table_catalog name, table_schema name, table_name name, column_name name, \
+            constraint_catalog name,
             constraint_schema name, constraint_name name",
         source: Source::Selected(constraint_column_usage),
     },
     Declaration {
         oid: 13_011,
         name: "routines",
-        columns: "specific_catalog name, specific_schema name, specific_name name, routine_catalog name, routine_schema name,
-                  routine_name name, routine_type varchar, data_type varchar, routine_body varchar, routine_definition varchar,
+        columns:
+            "specific_catalog name, specific_schema name, specific_name name, routine_catalog \
+             name, routine_schema name,
+                  routine_name name, routine_type varchar, data_type varchar, routine_body \
+             varchar, routine_definition varchar,
                   external_language varchar, is_deterministic varchar, security_type varchar",
         source: Source::PerObject(routine),
     },
@@ -115,18 +142,31 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 13_015,
         name: "parameters",
-        columns: "specific_catalog name, specific_schema name, specific_name name, ordinal_position int4, parameter_mode varchar,
+        columns: "specific_catalog name, specific_schema name, specific_name name, \
+            ordinal_position int4, parameter_mode varchar,
                   parameter_name name, data_type varchar, udt_name name, parameter_default varchar",
-        source: Source::Selected(|selection| selection.objects().flat_map(|object| parameters(selection.context, object)).collect()),
+        source: Source::Selected(|selection| {
+            selection
+                .objects()
+                .flat_map(|object| parameters(selection.context, object))
+                .collect()
+        }),
     },
     Declaration {
         oid: 13_012,
         name: "triggers",
-        columns: "trigger_catalog name, trigger_schema name, trigger_name name, event_manipulation varchar, event_object_catalog name,
-                  event_object_schema name, event_object_table name, action_condition varchar, action_statement varchar,
+        columns:
+            "trigger_catalog name, trigger_schema name, trigger_name name, event_manipulation \
+             varchar, event_object_catalog name,
+                  event_object_schema name, event_object_table name, action_condition varchar, \
+             action_statement varchar,
                   action_orientation varchar, action_timing varchar",
         source: Source::Selected(|selection| {
-            selection.objects().filter_map(|object| trigger_events(selection.context, object)).flatten().collect()
+            selection
+                .objects()
+                .filter_map(|object| trigger_events(selection.context, object))
+                .flatten()
+                .collect()
         }),
     },
 ];
@@ -134,19 +174,30 @@ pub(super) const TABLES: &[Declaration] = &[
 fn accessible<'a>(selection: &Selection<'a>) -> impl Iterator<Item = &'a Table> + use<'a> {
     let context = selection.context;
     let privileges = || TABLE_PRIVILEGES.iter().chain(&[Privilege::Usage]);
-    let is_own = |table: &&Table| !is_temporary(table) || context.search_path().contains(&table.schema);
-    selection
-        .relations()
-        .filter(is_own)
-        .filter(move |table| privileges().any(|&privilege| context.has_privilege(context.user(), table, privilege)))
+    let is_own =
+        |table: &&Table| !is_temporary(table) || context.search_path().contains(&table.schema);
+    selection.relations().filter(is_own).filter(move |table| {
+        privileges().any(|&privilege| context.has_privilege(context.user(), table, privilege))
+    })
 }
 
 fn tables_and_views<'a>(selection: &Selection<'a>) -> impl Iterator<Item = &'a Table> + use<'a> {
-    accessible(selection).filter(|table| matches!(table.kind, TableKind::Table | TableKind::View(_) | TableKind::System))
+    accessible(selection).filter(|table| {
+        matches!(
+            table.kind,
+            TableKind::Table | TableKind::View(_) | TableKind::System
+        )
+    })
 }
 
-fn constraints<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (&'a Table, &'a Constraint)> + use<'a> {
-    let (context, all) = (selection.context, accessible(selection).flat_map(|table| table.constraints.iter().map(move |own| (table, own))));
+fn constraints<'a>(
+    selection: &Selection<'a>,
+) -> impl Iterator<Item = (&'a Table, &'a Constraint)> + use<'a> {
+    let (context, all) = (
+        selection.context,
+        accessible(selection)
+            .flat_map(|table| table.constraints.iter().map(move |own| (table, own))),
+    );
     all.filter(move |(table, constraint)| !definitions::is_exclusion(context, table, constraint))
 }
 
@@ -166,30 +217,62 @@ fn yes_or_no(flag: bool) -> &'static str {
 fn schemata(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let system = SYSTEM_SCHEMAS.map(|(_, name)| (name, BOOTSTRAP_USER));
-    let schemas = selection.schemas().map(|schema| (&*schema.name, &*schema.owner)).chain(system);
-    schemas.map(|(name, owner)| row![&*context.catalog().database().name, name, owner]).collect()
+    let schemas = selection
+        .schemas()
+        .map(|schema| (&*schema.name, &*schema.owner))
+        .chain(system);
+    schemas
+        .map(|(name, owner)| row![&*context.catalog().database().name, name, owner])
+        .collect()
 }
 
 fn tables(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let kind = |table: &Table| match table.kind {
-        TableKind::Table => row![if is_temporary(table) { "LOCAL TEMPORARY" } else { "BASE TABLE" }, "YES"],
+        TableKind::Table => row![
+            if is_temporary(table) {
+                "LOCAL TEMPORARY"
+            } else {
+                "BASE TABLE"
+            },
+            "YES"
+        ],
         _ => row!["VIEW", is_writable(context, table)],
     };
-    tables_and_views(selection).map(|table| named(context, table, kind(table))).collect()
+    tables_and_views(selection)
+        .map(|table| named(context, table, kind(table)))
+        .collect()
 }
 
 fn is_writable(context: &Context, table: &Table) -> &'static str {
-    let is_simple = || table.view().and(relation(context, table.oid)).is_some_and(|view| is_updatable(view, context));
+    let is_simple = || {
+        table
+            .view()
+            .and(relation(context, table.oid))
+            .is_some_and(|view| is_updatable(view, context))
+    };
     yes_or_no(matches!(table.kind, TableKind::Table) || is_simple())
 }
 
 fn views(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let describe = |table: &Table| {
-        let (query, is_writable) = (definitions::view(context, table, false)?, is_writable(context, table));
-        let check = context.catalog().objects().options(table.oid).view.get("check_option").map_or("none", String::as_str);
-        Some(named(context, table, row![query, check.to_uppercase(), is_writable, is_writable]))
+        let (query, is_writable) = (
+            definitions::view(context, table, false)?,
+            is_writable(context, table),
+        );
+        let check = context
+            .catalog()
+            .objects()
+            .options(table.oid)
+            .view
+            .get("check_option")
+            .map_or("none", String::as_str);
+        Some(named(
+            context,
+            table,
+            row![query, check.to_uppercase(), is_writable, is_writable],
+        ))
     };
     tables_and_views(selection).filter_map(describe).collect()
 }
@@ -203,14 +286,28 @@ fn data_type(ty: Type) -> String {
 }
 
 fn routine(context: &Context, object: &Object) -> Option<Row> {
-    let routine =
-        object.routine().filter(|_| context.holds(context.user(), object.oid, &object.owner, &object.grants, Privilege::Usage))?;
+    let routine = object.routine().filter(|_| {
+        context.holds(
+            context.user(),
+            object.oid,
+            &object.owner,
+            &object.grants,
+            Privilege::Usage,
+        )
+    })?;
     let kind = match routine.kind {
         RoutineKind::Function => Some("FUNCTION"),
         RoutineKind::Procedure => Some("PROCEDURE"),
         RoutineKind::Aggregate(_) => None,
     };
-    let (body, language) = (if routine.language == Language::Sql { "SQL" } else { "EXTERNAL" }, routine.language.name().to_uppercase());
+    let (body, language) = (
+        if routine.language == Language::Sql {
+            "SQL"
+        } else {
+            "EXTERNAL"
+        },
+        routine.language.name().to_uppercase(),
+    );
     let (database, schema) = (&*context.catalog().database().name, &*object.schema);
     Some(row![
         database,
@@ -225,18 +322,44 @@ fn routine(context: &Context, object: &Object) -> Option<Row> {
         &*routine.body,
         language,
         yes_or_no(routine.volatility == 'i'),
-        if routine.is_security_definer { "DEFINER" } else { "INVOKER" }
+        if routine.is_security_definer {
+            "DEFINER"
+        } else {
+            "INVOKER"
+        }
     ])
 }
 
 fn parameters(context: &Context, object: &Object) -> Vec<Row> {
-    let all = object.routine().iter().flat_map(|routine| &routine.parameters).collect::<Vec<_>>();
+    let all = object
+        .routine()
+        .iter()
+        .flat_map(|routine| &routine.parameters)
+        .collect::<Vec<_>>();
     let rows = all.into_iter().enumerate().map(|(position, parameter)| {
-        let (name, mode) =
-            (Some(&*parameter.name).filter(|name| !name.is_empty()), super::routines::mode(parameter).1.replace("VARIADIC", "IN"));
-        let default = parameter.default.as_ref().map(|stored| definitions::sql(context, &Table::default(), stored, false));
-        let (database, routine) = (&*context.catalog().database().name, format!("{}_{}", object.name, object.oid));
-        row![database, &*object.schema, routine, ordinal(position), mode, name, data_type(parameter.ty), parameter.ty.name(), default]
+        let (name, mode) = (
+            Some(&*parameter.name).filter(|name| !name.is_empty()),
+            super::routines::mode(parameter).1.replace("VARIADIC", "IN"),
+        );
+        let default = parameter
+            .default
+            .as_ref()
+            .map(|stored| definitions::sql(context, &Table::default(), stored, false));
+        let (database, routine) = (
+            &*context.catalog().database().name,
+            format!("{}_{}", object.name, object.oid),
+        );
+        row![
+            database,
+            &*object.schema,
+            routine,
+            ordinal(position),
+            mode,
+            name,
+            data_type(parameter.ty),
+            parameter.ty.name(),
+            default
+        ]
     });
     rows.collect()
 }
@@ -244,15 +367,32 @@ fn parameters(context: &Context, object: &Object) -> Vec<Row> {
 /// The privileges that the user's roles have given or received.
 fn grants(selection: &Selection, includes_public: bool) -> Vec<Row> {
     let context = selection.context;
-    let is_own = |role: &str| context.is_superuser() || (context.inherits(context.user(), role) && (includes_public || role != PUBLIC));
+    let is_own = |role: &str| {
+        context.is_superuser()
+            || (context.inherits(context.user(), role) && (includes_public || role != PUBLIC))
+    };
     let mut rows = Vec::new();
-    for table in tables_and_views(selection).filter(|table| !matches!(table.kind, TableKind::System)) {
-        let holders = AccessList::new(context, table.oid, &table.owner, &table.grants).holders(TABLE_PRIVILEGES);
-        let all = holders.iter().flat_map(|(role, held)| held.iter().map(move |privilege| (*role, privilege)));
+    for table in
+        tables_and_views(selection).filter(|table| !matches!(table.kind, TableKind::System))
+    {
+        let holders = AccessList::new(context, table.oid, &table.owner, &table.grants)
+            .holders(TABLE_PRIVILEGES);
+        let all = holders
+            .iter()
+            .flat_map(|(role, held)| held.iter().map(move |privilege| (*role, privilege)));
         for (role, privilege) in all.filter(|(role, _)| is_own(role) || is_own(&table.owner)) {
-            let rest =
-                row![format!("{privilege:?}").to_uppercase(), yes_or_no(role == table.owner), yes_or_no(*privilege == Privilege::Select)];
-            rows.push([row![&*table.owner, if role == PUBLIC { "PUBLIC" } else { role }], named(context, table, rest)].concat());
+            let rest = row![
+                format!("{privilege:?}").to_uppercase(),
+                yes_or_no(role == table.owner),
+                yes_or_no(*privilege == Privilege::Select)
+            ];
+            rows.push(
+                [
+                    row![&*table.owner, if role == PUBLIC { "PUBLIC" } else { role }],
+                    named(context, table, rest),
+                ]
+                .concat(),
+            );
         }
     }
     rows
@@ -260,11 +400,41 @@ fn grants(selection: &Selection, includes_public: bool) -> Vec<Row> {
 
 fn trigger_events(context: &Context, object: &Object) -> Option<Vec<Row>> {
     let (trigger, table) = (object.trigger()?, triggers::table_of(context, object)?);
-    let condition = trigger.condition.as_ref().map(|text| definitions::sql(context, table, text, false));
-    let level = if trigger.is_per_row { "ROW" } else { "STATEMENT" };
-    let action = named(context, table, row![condition, triggers::action(context, object), level, triggers::timing(trigger.timing)]);
-    let events = trigger.events.iter().filter(|event| **event != Event::Truncate);
-    Some(events.map(|event| [path(context, table, &object.name), row![triggers::event(*event)], action.clone()].concat()).collect())
+    let condition = trigger
+        .condition
+        .as_ref()
+        .map(|text| definitions::sql(context, table, text, false));
+    let level = if trigger.is_per_row {
+        "ROW"
+    } else {
+        "STATEMENT"
+    };
+    let action = named(
+        context,
+        table,
+        row![
+            condition,
+            triggers::action(context, object),
+            level,
+            triggers::timing(trigger.timing)
+        ],
+    );
+    let events = trigger
+        .events
+        .iter()
+        .filter(|event| **event != Event::Truncate);
+    Some(
+        events
+            .map(|event| {
+                [
+                    path(context, table, &object.name),
+                    row![triggers::event(*event)],
+                    action.clone(),
+                ]
+                .concat()
+            })
+            .collect(),
+    )
 }
 
 fn columns(selection: &Selection) -> Vec<Row> {
@@ -273,14 +443,30 @@ fn columns(selection: &Selection) -> Vec<Row> {
     for table in tables_and_views(selection) {
         let is_writable = is_writable(context, table);
         for (position, column) in table.visible_columns() {
-            let users = column.identity.iter().flat_map(|_| context.catalog().tables_with(&Property::Uses(table.oid)));
-            let sequence = users.filter_map(|user| user.sequence()).find(|sequence| sequence.owned_by == Some((table.oid, position)));
-            let numbers = sequence.map(|own| [own.start, own.increment, own.max, own.min].map(|number| Datum::from(number.to_string())));
-            let last = row![yes_or_no(sequence.is_some_and(|sequence| sequence.cycle)), is_writable];
+            let users = column
+                .identity
+                .iter()
+                .flat_map(|_| context.catalog().tables_with(&Property::Uses(table.oid)));
+            let sequence = users
+                .filter_map(|user| user.sequence())
+                .find(|sequence| sequence.owned_by == Some((table.oid, position)));
+            let numbers = sequence.map(|own| {
+                [own.start, own.increment, own.max, own.min]
+                    .map(|number| Datum::from(number.to_string()))
+            });
+            let last = row![
+                yes_or_no(sequence.is_some_and(|sequence| sequence.cycle)),
+                is_writable
+            ];
             rows.push(named(
                 context,
                 table,
-                [describe_column(context, table, position, column), numbers.unwrap_or_default().into(), last].concat(),
+                [
+                    describe_column(context, table, position, column),
+                    numbers.unwrap_or_default().into(),
+                    last,
+                ]
+                .concat(),
             ));
         }
     }
@@ -288,8 +474,14 @@ fn columns(selection: &Selection) -> Vec<Row> {
 }
 
 fn describe_column(context: &Context, table: &Table, position: usize, column: &Column) -> Row {
-    let (ty, typmod) = if column.ty.element().is_some() { (column.ty, NO_TYPMOD) } else { column.ty.base_with(column.typmod) };
-    let (domain_schema, domain) = names::location(context, column.ty.oid()).filter(|_| ty != column.ty).unzip();
+    let (ty, typmod) = if column.ty.element().is_some() {
+        (column.ty, NO_TYPMOD)
+    } else {
+        column.ty.base_with(column.typmod)
+    };
+    let (domain_schema, domain) = names::location(context, column.ty.oid())
+        .filter(|_| ty != column.ty)
+        .unzip();
     let declared = ty.decode_typmod(typmod).map(|(size, _)| size);
     let [precision, radix, scale] = numeric_format(ty, typmod);
     let fraction_digits = match ty {
@@ -311,13 +503,28 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
         domain_schema,
         domain,
         &*context.catalog().database().name,
-        names::location(context, ty.element().unwrap_or(ty).oid()).map_or(PG_CATALOG, |(schema, _)| schema),
+        names::location(context, ty.element().unwrap_or(ty).oid())
+            .map_or(PG_CATALOG, |(schema, _)| schema),
         ty.name(),
         yes_or_no(column.identity.is_some()),
-        column.identity.map(|identity| if identity == Identity::Always { "ALWAYS" } else { "BY DEFAULT" }),
-        if column.generated.is_some() { "ALWAYS" } else { "NEVER" },
-        column.generated.as_ref().map(|text| definitions::sql(context, table, text, false)),
-        (ty.is_string() && ty != Type::Name).then(|| declared.map_or(1 << 30, |characters| 4 * characters)),
+        column
+            .identity
+            .map(|identity| if identity == Identity::Always {
+                "ALWAYS"
+            } else {
+                "BY DEFAULT"
+            }),
+        if column.generated.is_some() {
+            "ALWAYS"
+        } else {
+            "NEVER"
+        },
+        column
+            .generated
+            .as_ref()
+            .map(|text| definitions::sql(context, table, text, false)),
+        (ty.is_string() && ty != Type::Name)
+            .then(|| declared.map_or(1 << 30, |characters| 4 * characters)),
     ]
 }
 
@@ -336,13 +543,31 @@ fn numeric_format(ty: Type, typmod: i32) -> [Option<i32>; 3] {
 fn sequences(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let describe = |table: &Table| {
-        let sequence = table.sequence().filter(|_| !is_identity_sequence(context, table))?;
+        let sequence = table
+            .sequence()
+            .filter(|_| !is_identity_sequence(context, table))?;
         let [precision, radix, scale] = numeric_format(sequence.ty, NO_TYPMOD);
-        let [start, min, max, step] = [sequence.start, sequence.min, sequence.max, sequence.increment].map(|number| number.to_string());
+        let [start, min, max, step] = [
+            sequence.start,
+            sequence.min,
+            sequence.max,
+            sequence.increment,
+        ]
+        .map(|number| number.to_string());
         Some(named(
             context,
             table,
-            row![sequence.ty.to_string(), precision, radix, scale, start, min, max, step, yes_or_no(sequence.cycle)],
+            row![
+                sequence.ty.to_string(),
+                precision,
+                radix,
+                scale,
+                start,
+                min,
+                max,
+                step,
+                yes_or_no(sequence.cycle)
+            ],
         ))
     };
     accessible(selection).filter_map(describe).collect()
@@ -351,9 +576,17 @@ fn sequences(selection: &Selection) -> Vec<Row> {
 fn table_constraints(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let rows = constraints(selection).map(|(table, constraint)| {
-        let ((_, kind, _), deferral) = (definitions::constraint_kind(constraint), definitions::deferral(context, table, constraint));
-        let [deferrable, deferred] = [deferral.deferrable, deferral.initially_deferred].map(yes_or_no);
-        [path(context, table, &constraint.name), named(context, table, row![kind, deferrable, deferred])].concat()
+        let ((_, kind, _), deferral) = (
+            definitions::constraint_kind(constraint),
+            definitions::deferral(context, table, constraint),
+        );
+        let [deferrable, deferred] =
+            [deferral.deferrable, deferral.initially_deferred].map(yes_or_no);
+        [
+            path(context, table, &constraint.name),
+            named(context, table, row![kind, deferrable, deferred]),
+        ]
+        .concat()
     });
     rows.collect()
 }
@@ -361,8 +594,19 @@ fn table_constraints(selection: &Selection) -> Vec<Row> {
 fn check_constraints(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let rows = constraints(selection).filter_map(|(table, constraint)| {
-        let ConstraintKind::Check(text) = &constraint.kind else { return None };
-        Some([path(context, table, &constraint.name), row![format!("({})", definitions::sql(context, table, text, false))]].concat())
+        let ConstraintKind::Check(text) = &constraint.kind else {
+            return None;
+        };
+        Some(
+            [
+                path(context, table, &constraint.name),
+                row![format!(
+                    "({})",
+                    definitions::sql(context, table, text, false)
+                )],
+            ]
+            .concat(),
+        )
     });
     rows.collect()
 }
@@ -370,11 +614,23 @@ fn check_constraints(selection: &Selection) -> Vec<Row> {
 fn referential_constraints(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let rows = constraints(selection).filter_map(|(table, constraint)| {
-        let ConstraintKind::ForeignKey(key) = &constraint.kind else { return None };
+        let ConstraintKind::ForeignKey(key) = &constraint.kind else {
+            return None;
+        };
         let (target, index) = context.catalog().index(key.index)?;
-        let rules =
-            row![if key.match_full { "FULL" } else { "NONE" }, definitions::action(key.on_update).1, definitions::action(key.on_delete).1];
-        Some([path(context, table, &constraint.name), path(context, target, &index.name), rules].concat())
+        let rules = row![
+            if key.match_full { "FULL" } else { "NONE" },
+            definitions::action(key.on_update).1,
+            definitions::action(key.on_delete).1
+        ];
+        Some(
+            [
+                path(context, table, &constraint.name),
+                path(context, target, &index.name),
+                rules,
+            ]
+            .concat(),
+        )
     });
     rows.collect()
 }
@@ -382,15 +638,30 @@ fn referential_constraints(selection: &Selection) -> Vec<Row> {
 fn key_column_usage(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let mut rows = Vec::new();
-    for (table, constraint) in constraints(selection).filter(|(_, constraint)| !matches!(constraint.kind, ConstraintKind::Check(_))) {
+    for (table, constraint) in constraints(selection)
+        .filter(|(_, constraint)| !matches!(constraint.kind, ConstraintKind::Check(_)))
+    {
         let (.., key) = definitions::constraint_kind(constraint);
         for (part, &position) in constraint.columns.iter().enumerate() {
             let referenced_part = key.and_then(|key| {
                 let (_, index) = context.catalog().index(key.index)?;
-                index.keys.iter().position(|indexed| indexed.column() == Some(key.columns[part]))
+                index
+                    .keys
+                    .iter()
+                    .position(|indexed| indexed.column() == Some(key.columns[part]))
             });
-            let column = row![&*table.columns[position].name, ordinal(part), referenced_part.map(ordinal)];
-            rows.push([path(context, table, &constraint.name), named(context, table, column)].concat());
+            let column = row![
+                &*table.columns[position].name,
+                ordinal(part),
+                referenced_part.map(ordinal)
+            ];
+            rows.push(
+                [
+                    path(context, table, &constraint.name),
+                    named(context, table, column),
+                ]
+                .concat(),
+            );
         }
     }
     rows
@@ -402,10 +673,17 @@ fn constraint_column_usage(selection: &Selection) -> Vec<Row> {
     let mut rows = Vec::new();
     for (table, constraint) in constraints(selection) {
         let (.., key) = definitions::constraint_kind(constraint);
-        let referenced = key.and_then(|key| Some((&**context.catalog().table(key.table)?, &key.columns)));
+        let referenced =
+            key.and_then(|key| Some((&**context.catalog().table(key.table)?, &key.columns)));
         let (target, columns) = referenced.unwrap_or((table, &constraint.columns));
         for &position in columns {
-            rows.push([named(context, target, row![&*target.columns[position].name]), path(context, table, &constraint.name)].concat());
+            rows.push(
+                [
+                    named(context, target, row![&*target.columns[position].name]),
+                    path(context, table, &constraint.name),
+                ]
+                .concat(),
+            );
         }
     }
     rows

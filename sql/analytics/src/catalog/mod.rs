@@ -1,6 +1,8 @@
-//! `pg_catalog` and `information_schema`, as virtual tables that are computed from the statement's catalog snapshot.
+//! `pg_catalog` and `information_schema`, as virtual tables that are computed from the statement's
+//! catalog snapshot.
 //!
-//! Clients' introspection queries run like any other query. The tables have the names, types and OIDs of PostgreSQL 15.
+//! Clients' introspection queries run like any other query. The tables have the names, types and
+//! OIDs of PostgreSQL 15.
 
 /// Builds a row from values that convert to [`Datum`].
 macro_rules! row {
@@ -9,7 +11,9 @@ macro_rules! row {
 
 /// Builds pairs of a column name and a value, for [`builtin::derive`].
 macro_rules! fields {
-    ($($name:ident: $value:expr),* $(,)?) => { [$((stringify!($name), sql_types::Datum::from($value))),*] };
+    ($($name:ident: $value:expr),* $(,)?) => {
+        [$((stringify!($name), sql_types::Datum::from($value))),*]
+    };
 }
 
 mod absent;
@@ -54,7 +58,8 @@ const INFORMATION_SCHEMA: &str = "information_schema";
 struct Declaration {
     oid: Oid,
     name: &'static str,
-    /// A list of `name type`, or `name type=value` for a column that is the same in every row. Sources leave those out.
+    /// A list of `name type`, or `name type=value` for a column that is the same in every row.
+    /// Sources leave those out.
     columns: &'static str,
     source: Source,
 }
@@ -74,7 +79,8 @@ enum Source {
     PerObject(fn(&Context, &Object) -> Option<Row>),
     /// Needs a request to the engine.
     Engine(for<'a> fn(&'a Selection<'a>) -> BoxFuture<'a, Result<Vec<Row>>>),
-    /// The rows of built-in objects, and those of the users' objects, which are made with [`builtin::derive`].
+    /// The rows of built-in objects, and those of the users' objects, which are made with
+    /// [`builtin::derive`].
     Builtin(fn() -> Vec<Row>, Option<fn(&Selection) -> Vec<Row>>),
 }
 
@@ -103,9 +109,18 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
         usage::TABLES,
         views::TABLES,
     ];
-    let empty =
-        absent::TABLES.iter().map(|&(oid, name, columns)| Declaration { oid, name, columns, source: Source::Empty }.build(PG_CATALOG));
-    let standard = information_schema::TABLES.iter().map(|table| table.build(INFORMATION_SCHEMA));
+    let empty = absent::TABLES.iter().map(|&(oid, name, columns)| {
+        Declaration {
+            oid,
+            name,
+            columns,
+            source: Source::Empty,
+        }
+        .build(PG_CATALOG)
+    });
+    let standard = information_schema::TABLES
+        .iter()
+        .map(|table| table.build(INFORMATION_SCHEMA));
     catalogs
         .into_iter()
         .flatten()
@@ -118,10 +133,32 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
 
 impl Declaration {
     fn build(&self, schema: &str) -> SystemTable {
-        let (columns, constants) = self.columns.split(',').map(|column| parse_column(column).expect("a valid column declaration")).unzip();
-        let (schema, name, owner) = (schema.into(), self.name.into(), names::BOOTSTRAP_USER.into());
-        let table = Table { oid: self.oid, schema, name, owner, kind: TableKind::System, columns, ..Table::default() };
-        SystemTable { keys: search::keys(&table), table: Arc::new(table), constants, source: self.source, builtin: OnceLock::new() }
+        let (columns, constants) = self
+            .columns
+            .split(',')
+            .map(|column| parse_column(column).expect("a valid column declaration"))
+            .unzip();
+        let (schema, name, owner) = (
+            schema.into(),
+            self.name.into(),
+            names::BOOTSTRAP_USER.into(),
+        );
+        let table = Table {
+            oid: self.oid,
+            schema,
+            name,
+            owner,
+            kind: TableKind::System,
+            columns,
+            ..Table::default()
+        };
+        SystemTable {
+            keys: search::keys(&table),
+            table: Arc::new(table),
+            constants,
+            source: self.source,
+            builtin: OnceLock::new(),
+        }
     }
 }
 
@@ -129,9 +166,19 @@ impl SystemTable {
     /// Adds the constant columns to a row of the source.
     fn complete(&self, row: Row) -> Result<Row> {
         let mut values = row.into_iter();
-        let row: Option<Row> = self.constants.iter().map(|constant| constant.clone().or_else(|| values.next())).collect();
-        let wrong_width = || Error::internal(format_args!("a row of {} has the wrong width", self.table.name));
-        row.filter(|_| values.next().is_none()).ok_or_else(wrong_width)
+        let row: Option<Row> = self
+            .constants
+            .iter()
+            .map(|constant| constant.clone().or_else(|| values.next()))
+            .collect();
+        let wrong_width = || {
+            Error::internal(format_args!(
+                "a row of {} has the wrong width",
+                self.table.name
+            ))
+        };
+        row.filter(|_| values.next().is_none())
+            .ok_or_else(wrong_width)
     }
 }
 
@@ -148,26 +195,46 @@ fn parse_column(declaration: &str) -> Option<(Column, Option<Datum>)> {
 
 /// Looks up a system table.
 pub(crate) fn table(schema: &str, name: &str) -> Option<Arc<Table>> {
-    TABLES.values().map(|system| &system.table).find(|table| table.name == name && table.schema == schema).cloned()
+    TABLES
+        .values()
+        .map(|system| &system.table)
+        .find(|table| table.name == name && table.schema == schema)
+        .cloned()
 }
 
-/// Stored views refer to system tables by OID and to their columns by position, so neither may change.
+/// Stored views refer to system tables by OID and to their columns by position, so neither may
+/// change.
 pub(crate) fn table_by_oid(oid: Oid) -> Option<Arc<Table>> {
     TABLES.get(&oid).map(|system| system.table.clone())
 }
 
-/// Whether [`rows`] finds the rows that have given values in this column without computing the others.
+/// Whether [`rows`] finds the rows that have given values in this column without computing the
+/// others.
 pub(crate) fn can_search(table: &Table, position: usize) -> bool {
-    let Some(system) = TABLES.get(&table.oid) else { return false };
+    let Some(system) = TABLES.get(&table.oid) else {
+        return false;
+    };
     // One schema can hold every definition.
-    matches!(system.source, Source::Empty) || system.keys.get(position).copied().flatten().is_some_and(|(key, _)| key != Key::Schema)
+    matches!(system.source, Source::Empty)
+        || system
+            .keys
+            .get(position)
+            .copied()
+            .flatten()
+            .is_some_and(|(key, _)| key != Key::Schema)
 }
 
 /// About how many rows a system table has.
 pub(crate) fn estimated_rows(table: &Table, context: &Context) -> f64 {
     let catalog = context.catalog();
-    let (relations, objects) = (TABLES.len() + catalog.table_count(), catalog.objects().count());
-    let defined = match (&*table.name, TABLES.get(&table.oid).map(|system| system.source)) {
+    let (relations, objects) = (
+        TABLES.len() + catalog.table_count(),
+        catalog.objects().count(),
+    );
+    let defined = match (
+        &*table.name,
+        TABLES.get(&table.oid).map(|system| system.source),
+    ) {
         (_, None | Some(Source::Empty | Source::Builtin(_, None))) => 0,
         ("pg_namespace" | "schemata", _) => names::SYSTEM_SCHEMAS.len() + catalog.schema_count(),
         ("pg_depend", _) | (_, Some(Source::PerColumn(_))) => 10 * relations,
@@ -180,17 +247,31 @@ pub(crate) fn estimated_rows(table: &Table, context: &Context) -> f64 {
 }
 
 /// The rows of a system table that pass `filter`, which reads the table's row, and possibly others.
-pub(crate) async fn rows(table: &Table, filter: Option<&Expr>, context: &Context) -> Result<Arc<[Row]>> {
-    let system = TABLES.get(&table.oid).ok_or_else(|| Error::internal(format_args!("{} is not a system table", table.name)))?;
+pub(crate) async fn rows(
+    table: &Table,
+    filter: Option<&Expr>,
+    context: &Context,
+) -> Result<Arc<[Row]>> {
+    let system = TABLES
+        .get(&table.oid)
+        .ok_or_else(|| Error::internal(format_args!("{} is not a system table", table.name)))?;
     match filter.and_then(|filter| search::terms(filter, &system.keys, context)) {
-        Some(terms) => compute_rows(system, &Selection::new(context, terms)).await.map(Arc::from),
-        None => context.system_rows(table.oid, compute_rows(system, &Selection::all(context))).await,
+        Some(terms) => compute_rows(system, &Selection::new(context, terms))
+            .await
+            .map(Arc::from),
+        None => {
+            context
+                .system_rows(table.oid, compute_rows(system, &Selection::all(context)))
+                .await
+        }
     }
 }
 
 /// Whether [`rows`] computes only a part of the table for this condition.
 pub(crate) fn narrows(table: &Table, test: &Expr, context: &Context) -> bool {
-    TABLES.get(&table.oid).is_some_and(|system| search::terms(test, &system.keys, context).is_some())
+    TABLES
+        .get(&table.oid)
+        .is_some_and(|system| search::terms(test, &system.keys, context).is_some())
 }
 
 async fn compute_rows(system: &SystemTable, selection: &Selection<'_>) -> Result<Vec<Row>> {
@@ -200,14 +281,25 @@ async fn compute_rows(system: &SystemTable, selection: &Selection<'_>) -> Result
         Source::Catalog(rows) => rows(context),
         Source::Selected(rows) => rows(selection),
         Source::PerColumn(rows) => {
-            let count: usize = selection.relations().map(|relation| relation.columns.len()).sum();
+            let count: usize = selection
+                .relations()
+                .map(|relation| relation.columns.len())
+                .sum();
             // About half of a row's memory is its strings.
-            context.memory().check(2 * count * system.table.columns.len() * size_of::<Datum>())?;
+            context
+                .memory()
+                .check(2 * count * system.table.columns.len() * size_of::<Datum>())?;
             rows(selection)
         }
-        Source::PerRelation(rows) => selection.tables().flat_map(|relation| rows(context, relation)).collect(),
+        Source::PerRelation(rows) => selection
+            .tables()
+            .flat_map(|relation| rows(context, relation))
+            .collect(),
         Source::Engine(rows) => rows(selection).await?,
-        Source::PerObject(row) => selection.objects().filter_map(|object| row(context, object)).collect(),
+        Source::PerObject(row) => selection
+            .objects()
+            .filter_map(|object| row(context, object))
+            .collect(),
         Source::Builtin(_, added) => {
             let mut rows = selection.matching(builtin::rows(system.table.oid));
             rows.extend(added.into_iter().flat_map(|added| added(selection)));
@@ -224,11 +316,18 @@ fn object(context: &Context, oid: Oid) -> Option<&Object> {
 /// NULL if there are no items.
 fn optional_array(items: impl IntoIterator<Item: Into<Datum>>) -> Datum {
     let mut items = items.into_iter().peekable();
-    if items.peek().is_some() { array(items) } else { Datum::Null }
+    if items.peek().is_some() {
+        array(items)
+    } else {
+        Datum::Null
+    }
 }
 
 fn relation(context: &Context, oid: Oid) -> Option<&Arc<Table>> {
-    context.catalog().table(oid).or_else(|| TABLES.get(&oid).map(|system| &system.table))
+    context
+        .catalog()
+        .table(oid)
+        .or_else(|| TABLES.get(&oid).map(|system| &system.table))
 }
 
 fn array(items: impl IntoIterator<Item: Into<Datum>>) -> Datum {
@@ -246,25 +345,44 @@ mod tests {
 
     #[test]
     fn every_built_in_type_is_listed() {
-        let is_listed = |ty: &Type| builtin::field(builtin::PG_TYPE, ty.oid(), "typname") == ty.name().into();
-        assert_eq!(Vec::from_iter(Type::all().filter(|ty| !ty.is_extension() && !is_listed(ty))), []);
+        let is_listed =
+            |ty: &Type| builtin::field(builtin::PG_TYPE, ty.oid(), "typname") == ty.name().into();
+        assert_eq!(
+            Vec::from_iter(Type::all().filter(|ty| !ty.is_extension() && !is_listed(ty))),
+            []
+        );
     }
 
     #[test]
     fn built_in_rows_have_distinct_oids() {
         for table in builtin::TABLES {
-            assert!(builtin::rows(table.oid).windows(2).all(|pair| pair[0][0] < pair[1][0]), "{}", table.name);
+            assert!(
+                builtin::rows(table.oid)
+                    .windows(2)
+                    .all(|pair| pair[0][0] < pair[1][0]),
+                "{}",
+                table.name
+            );
         }
     }
 
     #[test]
     fn function_oids_do_not_depend_on_the_build() {
-        assert_eq!(["now", "md5"].map(|name| builtin::function(name, None)), [Some(11139), Some(9767)]);
+        assert_eq!(
+            ["now", "md5"].map(|name| builtin::function(name, None)),
+            [Some(11139), Some(9767)]
+        );
     }
 
     #[test]
     fn system_tables_have_distinct_names() {
-        assert!(TABLES.values().all(|system| table(&system.table.schema, &system.table.name).unwrap().oid == system.table.oid));
-        assert!(absent::TABLES.iter().all(|(oid, name, _)| table_by_oid(*oid).unwrap().name == *name));
+        assert!(TABLES.values().all(|system| {
+            table(&system.table.schema, &system.table.name).unwrap().oid == system.table.oid
+        }));
+        assert!(
+            absent::TABLES
+                .iter()
+                .all(|(oid, name, _)| table_by_oid(*oid).unwrap().name == *name)
+        );
     }
 }

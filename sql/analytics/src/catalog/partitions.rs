@@ -16,33 +16,61 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_inherits",
         columns: "inhrelid oid, inhparent oid, inhseqno int4=1, inhdetachpending bool=f",
         source: Source::PerRelation(|context, table| {
-            let indexes = table.indexes.iter().filter_map(|index| Some(row![index.oid, parent_index(context, table, index)?]));
-            parent(context, table).map(|parent| row![table.oid, parent.oid]).into_iter().chain(indexes).collect()
+            let indexes = table
+                .indexes
+                .iter()
+                .filter_map(|index| Some(row![index.oid, parent_index(context, table, index)?]));
+            parent(context, table)
+                .map(|parent| row![table.oid, parent.oid])
+                .into_iter()
+                .chain(indexes)
+                .collect()
         }),
     },
     Declaration {
         oid: 3350,
         name: "pg_partitioned_table",
-        columns: "partrelid oid, partstrat char, partnatts int2, partdefid oid, partattrs int2vector, partclass oidvector,
+        columns: "partrelid oid, partstrat char, partnatts int2, partdefid oid, partattrs \
+            int2vector, partclass oidvector,
                   partcollation oidvector, partexprs text",
         source: Source::PerRelation(|context, table| Vec::from_iter(describe(context, table))),
     },
 ];
 
 pub(super) fn parent<'a>(context: &'a Context, table: &Table) -> Option<&'a Table> {
-    context.catalog().table(context.catalog().objects().options(table.oid).partition_of.as_ref()?.0).map(|parent| &**parent)
+    context
+        .catalog()
+        .table(
+            context
+                .catalog()
+                .objects()
+                .options(table.oid)
+                .partition_of
+                .as_ref()?
+                .0,
+        )
+        .map(|parent| &**parent)
 }
 
 pub(super) fn parent_index(context: &Context, table: &Table, index: &Index) -> Option<Oid> {
     let parent = parent(context, table)?;
-    let is_source = |own: &&Index| inherited_index(context.catalog(), parent, own, table).is_some_and(|copy| copy.oid == index.oid);
+    let is_source = |own: &&Index| {
+        inherited_index(context.catalog(), parent, own, table)
+            .is_some_and(|copy| copy.oid == index.oid)
+    };
     parent.indexes.iter().find(is_source).map(|own| own.oid)
 }
 
-pub(super) fn parent_constraint(context: &Context, table: &Table, constraint: &Constraint) -> Option<Oid> {
+pub(super) fn parent_constraint(
+    context: &Context,
+    table: &Table,
+    constraint: &Constraint,
+) -> Option<Oid> {
     let parent = parent(context, table)?;
-    let is_source =
-        |own: &&Constraint| inherited_constraint(context.catalog(), parent, own, table).is_some_and(|copy| copy.oid == constraint.oid);
+    let is_source = |own: &&Constraint| {
+        inherited_constraint(context.catalog(), parent, own, table)
+            .is_some_and(|copy| copy.oid == constraint.oid)
+    };
     parent.constraints.iter().find(is_source).map(|own| own.oid)
 }
 
@@ -53,9 +81,17 @@ fn strategy_name(strategy: Strategy) -> String {
 fn describe(context: &Context, table: &Table) -> Option<Row> {
     let objects = context.catalog().objects();
     let (strategy, keys) = objects.options(table.oid).partitioning.as_ref()?;
-    let default =
-        objects.partitions(table.oid).find(|oid| matches!(objects.options(*oid).partition_of, Some((_, PartitionBound::Default))));
-    let method = if *strategy == Strategy::Hash { builtin::access_method("hash") } else { BTREE };
+    let default = objects.partitions(table.oid).find(|oid| {
+        matches!(
+            objects.options(*oid).partition_of,
+            Some((_, PartitionBound::Default))
+        )
+    });
+    let method = if *strategy == Strategy::Hash {
+        builtin::access_method("hash")
+    } else {
+        BTREE
+    };
     let key_types = || keys.iter().map(|key| key_column(context, table, key).ty);
     Some(row![
         table.oid,
@@ -70,9 +106,21 @@ fn describe(context: &Context, table: &Table) -> Option<Row> {
 }
 
 pub(super) fn key_definition(context: &Context, table: &Table) -> Option<String> {
-    let (strategy, keys) = context.catalog().objects().options(table.oid).partitioning.as_ref()?;
-    let keys: Vec<_> = keys.iter().map(|key| definitions::key_value(context, table, key, false)).collect();
-    Some(format!("{} ({})", strategy_name(*strategy), keys.join(", ")))
+    let (strategy, keys) = context
+        .catalog()
+        .objects()
+        .options(table.oid)
+        .partitioning
+        .as_ref()?;
+    let keys: Vec<_> = keys
+        .iter()
+        .map(|key| definitions::key_value(context, table, key, false))
+        .collect();
+    Some(format!(
+        "{} ({})",
+        strategy_name(*strategy),
+        keys.join(", ")
+    ))
 }
 
 /// The condition that the rows of a partition meet.
@@ -85,7 +133,13 @@ pub(super) fn constraint(context: &Context, table: &Table) -> Result<Option<Stri
 pub(super) fn bound(context: &Context, table: &Table) -> Option<String> {
     let (objects, parent) = (context.catalog().objects(), parent(context, table)?);
     let (_, keys) = objects.options(parent.oid).partitioning.as_ref()?;
-    let value = |Constant(value): &Constant, part: usize| literal(context, value, key_column(context, parent, &keys[part]).ty.base());
+    let value = |Constant(value): &Constant, part: usize| {
+        literal(
+            context,
+            value,
+            key_column(context, parent, &keys[part]).ty.base(),
+        )
+    };
     let limit = |(part, limit): (usize, &RangeLimit)| match limit {
         RangeLimit::Min => "MINVALUE".to_owned(),
         RangeLimit::Value(constant) => value(constant, part),
@@ -94,13 +148,28 @@ pub(super) fn bound(context: &Context, table: &Table) -> Option<String> {
     Some(match &objects.options(table.oid).partition_of.as_ref()?.1 {
         PartitionBound::Default => "DEFAULT".to_owned(),
         PartitionBound::List(values) => {
-            format!("FOR VALUES IN ({})", values.iter().map(|own| value(own, 0)).collect::<Vec<_>>().join(", "))
+            format!(
+                "FOR VALUES IN ({})",
+                values
+                    .iter()
+                    .map(|own| value(own, 0))
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            )
         }
         PartitionBound::Range(ends) => {
-            let [lower, upper] = ends.each_ref().map(|end| end.iter().enumerate().map(limit).collect::<Vec<_>>().join(", "));
+            let [lower, upper] = ends.each_ref().map(|end| {
+                end.iter()
+                    .enumerate()
+                    .map(limit)
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            });
             format!("FOR VALUES FROM ({lower}) TO ({upper})")
         }
-        PartitionBound::Hash { modulus, remainder } => format!("FOR VALUES WITH (modulus {modulus}, remainder {remainder})"),
+        PartitionBound::Hash { modulus, remainder } => {
+            format!("FOR VALUES WITH (modulus {modulus}, remainder {remainder})")
+        }
     })
 }
 

@@ -7,7 +7,9 @@ use sql_types::{Datum, Type, quote_ident, quote_literal};
 
 use super::builtin::{self, PG_PROC};
 use super::names::{qualified, schema_oid, user_oid};
-use super::{Declaration, Selection, Source, array, definitions, optional_array, privileges, types};
+use super::{
+    Declaration, Selection, Source, array, definitions, optional_array, privileges, types,
+};
 
 pub(super) const PG_LANGUAGE: Oid = 2612;
 pub(super) const PLPGSQL: Oid = 13_600;
@@ -19,7 +21,8 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: PG_LANGUAGE,
         name: "pg_language",
-        columns: "oid oid, lanname name, lanowner oid=10, lanispl bool, lanpltrusted bool, lanplcallfoid oid=0, laninline oid=0,
+        columns: "oid oid, lanname name, lanowner oid=10, lanispl bool, lanpltrusted bool, \
+            lanplcallfoid oid=0, laninline oid=0,
                   lanvalidator oid=0, lanacl _text=null",
         source: Source::Catalog(|_| {
             vec![
@@ -33,16 +36,27 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 2600,
         name: "pg_aggregate",
-        columns:
-            "aggfnoid regproc, aggkind char=n, aggnumdirectargs int2=0, aggtransfn regproc, aggfinalfn regproc, aggcombinefn regproc=0,
-                  aggserialfn regproc=0, aggdeserialfn regproc=0, aggmtransfn regproc=0, aggminvtransfn regproc=0, aggmfinalfn regproc=0,
-                  aggfinalextra bool=f, aggmfinalextra bool=f, aggfinalmodify char=r, aggmfinalmodify char=r, aggsortop oid=0,
-                  aggtranstype oid, aggtransspace int4=0, aggmtranstype oid=0, aggmtransspace int4=0, agginitval text,
+        columns: "aggfnoid regproc, aggkind char=n, aggnumdirectargs int2=0, aggtransfn regproc, \
+            aggfinalfn regproc, aggcombinefn regproc=0,
+                  aggserialfn regproc=0, aggdeserialfn regproc=0, aggmtransfn regproc=0, \
+            aggminvtransfn regproc=0, aggmfinalfn regproc=0,
+                  aggfinalextra bool=f, aggmfinalextra bool=f, aggfinalmodify char=r, \
+            aggmfinalmodify char=r, aggsortop oid=0,
+                  aggtranstype oid, aggtransspace int4=0, aggmtranstype oid=0, aggmtransspace \
+            int4=0, agginitval text,
                   aggminitval text=null",
         source: Source::PerObject(|_, object| {
-            let RoutineKind::Aggregate(aggregate) = &object.routine()?.kind else { return None };
+            let RoutineKind::Aggregate(aggregate) = &object.routine()?.kind else {
+                return None;
+            };
             let finish = aggregate.finish.as_ref().map_or(0, callee_oid);
-            Some(row![object.oid, callee_oid(&aggregate.step), finish, aggregate.state.oid(), aggregate.initial.as_deref()])
+            Some(row![
+                object.oid,
+                callee_oid(&aggregate.step),
+                finish,
+                aggregate.state.oid(),
+                aggregate.initial.as_deref()
+            ])
         }),
     },
 ];
@@ -56,7 +70,10 @@ pub(super) fn callee_oid(callee: &Callee) -> Oid {
 
 pub(super) fn rows(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
-    selection.objects().filter_map(|object| Some(describe(context, object, object.routine()?))).collect()
+    selection
+        .objects()
+        .filter_map(|object| Some(describe(context, object, object.routine()?)))
+        .collect()
 }
 
 fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {
@@ -68,32 +85,70 @@ fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {
                 Language::PlPgSql => PLPGSQL,
                 Language::Wasm => WASM,
             };
-            (if *kind == RoutineKind::Procedure { "p" } else { "f" }, language)
+            (
+                if *kind == RoutineKind::Procedure {
+                    "p"
+                } else {
+                    "f"
+                },
+                language,
+            )
         }
     };
     // Like a C function in PostgreSQL, so that pg_dump writes both.
-    let (module, source) = if language == WASM { (Some(&*routine.body), &*routine.export) } else { (None, &*routine.body) };
+    let (module, source) = if language == WASM {
+        (Some(&*routine.body), &*routine.export)
+    } else {
+        (None, &*routine.body)
+    };
     let parameters = || routine.parameters.iter();
-    let variadic = parameters().find(|parameter| parameter.mode == Mode::Variadic).and_then(|parameter| parameter.ty.element());
+    let variadic = parameters()
+        .find(|parameter| parameter.mode == Mode::Variadic)
+        .and_then(|parameter| parameter.ty.element());
     let has_modes = parameters().any(|parameter| parameter.mode != Mode::In);
     let has_names = parameters().any(|parameter| !parameter.name.is_empty());
-    let defaults: Vec<_> = parameters().filter_map(|parameter| parameter.default.as_deref()).collect();
+    let defaults: Vec<_> = parameters()
+        .filter_map(|parameter| parameter.default.as_deref())
+        .collect();
     let values = fields![
-        oid: object.oid, proname: &*object.name, pronamespace: schema_oid(context, &object.schema), proowner: user_oid(&object.owner),
-        prokind: kind, proisstrict: routine.is_strict, proretset: routine.returns_set, provolatile: routine.volatility.to_string(),
-        pronargs: routine.inputs().count() as i64, prorettype: routine.result.oid(), prolang: language, procost: 100.0,
-        proargtypes: array(routine.signature().into_iter().map(Type::oid)), prorows: if routine.returns_set { 1000.0 } else { 0.0 },
-        provariadic: variadic.map_or(0, Type::oid), prosecdef: routine.is_security_definer, proparallel: routine.parallel.to_string(),
+        oid: object.oid,
+        proname: &*object.name,
+        pronamespace: schema_oid(context, &object.schema),
+        proowner: user_oid(&object.owner),
+        prokind: kind,
+        proisstrict: routine.is_strict,
+        proretset: routine.returns_set,
+        provolatile: routine.volatility.to_string(),
+        pronargs: routine.inputs().count() as i64,
+        prorettype: routine.result.oid(),
+        prolang: language,
+        procost: 100.0,
+        proargtypes: array(routine.signature().into_iter().map(Type::oid)),
+        prorows: if routine.returns_set { 1000.0 } else { 0.0 },
+        provariadic: variadic.map_or(0, Type::oid),
+        prosecdef: routine.is_security_definer,
+        proparallel: routine.parallel.to_string(),
         pronargdefaults: defaults.len() as i64,
         proallargtypes: has_modes.then(|| array(parameters().map(|parameter| parameter.ty.oid()))),
         proargmodes: has_modes.then(|| array(parameters().map(|parameter| mode(parameter).0))),
         proargnames: has_names.then(|| array(parameters().map(|parameter| &*parameter.name))),
-        proconfig: optional_array(routine.settings.iter().map(|(name, value)| format!("{name}={value}"))),
-        proargdefaults: (!defaults.is_empty()).then(|| sql_planner::definition::join(&defaults)), prosrc: source, probin: module,
+        proconfig: optional_array(
+            routine
+                .settings
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        ),
+        proargdefaults: (!defaults.is_empty()).then(|| sql_planner::definition::join(&defaults)),
+        prosrc: source,
+        probin: module,
         proacl: privileges::routine_access_list(object),
     ];
     // Every column that differs between built-in rows is replaced.
-    builtin::derive(PG_PROC, builtin::rows(PG_PROC)[0][0].as_int().unwrap_or_default() as Oid, values)
+    builtin::derive(
+        PG_PROC,
+        builtin::rows(PG_PROC)[0][0].as_int().unwrap_or_default() as Oid,
+        values,
+    )
 }
 
 /// The code in `pg_proc`, and the SQL spelling.
@@ -108,33 +163,66 @@ pub(super) fn mode(parameter: &Parameter) -> (&'static str, &'static str) {
 }
 
 fn declaration(context: &Context, parameter: &Parameter) -> String {
-    let name = if parameter.name.is_empty() { String::new() } else { quote_ident(&parameter.name) + " " };
+    let name = if parameter.name.is_empty() {
+        String::new()
+    } else {
+        quote_ident(&parameter.name) + " "
+    };
     name + &types::format(context, parameter.ty)
 }
 
 pub(super) fn arguments(context: &Context, routine: &Routine, has_defaults: bool) -> String {
     let print = |parameter: &Parameter| {
         let has_mode = parameter.mode != Mode::In || routine.kind == RoutineKind::Procedure;
-        let mode = if has_mode { format!("{} ", mode(parameter).1) } else { String::new() };
+        let mode = if has_mode {
+            format!("{} ", mode(parameter).1)
+        } else {
+            String::new()
+        };
         let default = parameter.default.as_ref().filter(|_| has_defaults);
-        let default = default.map(|text| format!(" DEFAULT {}", definitions::sql(context, &Table::default(), text, false)));
+        let default = default.map(|text| {
+            format!(
+                " DEFAULT {}",
+                definitions::sql(context, &Table::default(), text, false)
+            )
+        });
         mode + &declaration(context, parameter) + &default.unwrap_or_default()
     };
-    routine.parameters.iter().filter(|parameter| parameter.mode != Mode::Table).map(print).collect::<Vec<_>>().join(", ")
+    routine
+        .parameters
+        .iter()
+        .filter(|parameter| parameter.mode != Mode::Table)
+        .map(print)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 pub(super) fn result(context: &Context, routine: &Routine) -> Option<String> {
-    let columns = routine.parameters.iter().filter(|parameter| parameter.mode == Mode::Table);
+    let columns = routine
+        .parameters
+        .iter()
+        .filter(|parameter| parameter.mode == Mode::Table);
     let columns: Vec<_> = columns.map(|column| declaration(context, column)).collect();
     (routine.kind != RoutineKind::Procedure).then(|| match &columns[..] {
-        [] => format!("{}{}", if routine.returns_set { "SETOF " } else { "" }, types::format(context, routine.result)),
+        [] => format!(
+            "{}{}",
+            if routine.returns_set { "SETOF " } else { "" },
+            types::format(context, routine.result)
+        ),
         _ => format!("TABLE({})", columns.join(", ")),
     })
 }
 
 pub(super) fn definition(context: &Context, object: &Object, routine: &Routine) -> String {
-    let kind = if routine.kind == RoutineKind::Procedure { "PROCEDURE" } else { "FUNCTION" };
-    let (name, arguments) = (qualified(&object.schema, &object.name), arguments(context, routine, true));
+    let kind = if routine.kind == RoutineKind::Procedure {
+        "PROCEDURE"
+    } else {
+        "FUNCTION"
+    };
+    let (name, arguments) = (
+        qualified(&object.schema, &object.name),
+        arguments(context, routine, true),
+    );
     let mut lines = vec![format!("CREATE OR REPLACE {kind} {name}({arguments})")];
     lines.extend(result(context, routine).map(|result| format!(" RETURNS {result}")));
     lines.push(format!(" LANGUAGE {}", routine.language.name()));
@@ -147,15 +235,40 @@ pub(super) fn definition(context: &Context, object: &Object, routine: &Routine) 
         (routine.is_security_definer, " SECURITY DEFINER"),
     ];
     lines.extend(
-        Some(attributes.iter().filter(|(is_set, _)| *is_set).map(|(_, text)| *text).collect::<String>()).filter(|line| !line.is_empty()),
+        Some(
+            attributes
+                .iter()
+                .filter(|(is_set, _)| *is_set)
+                .map(|(_, text)| *text)
+                .collect::<String>(),
+        )
+        .filter(|line| !line.is_empty()),
     );
     for (name, value) in &routine.settings {
-        let items =
-            if name == "search_path" { value.split(", ").map(|item| item.trim_matches('"')).collect() } else { vec![value.as_str()] };
-        lines.push(format!(" SET {name} TO {}", items.into_iter().map(quote_literal).collect::<Vec<_>>().join(", ")));
+        let items = if name == "search_path" {
+            value
+                .split(", ")
+                .map(|item| item.trim_matches('"'))
+                .collect()
+        } else {
+            vec![value.as_str()]
+        };
+        lines.push(format!(
+            " SET {name} TO {}",
+            items
+                .into_iter()
+                .map(quote_literal)
+                .collect::<Vec<_>>()
+                .join(", ")
+        ));
     }
     if routine.language == Language::Wasm {
-        return format!("{}\nAS {}, {}\n", lines.join("\n"), quote_literal(&routine.body), quote_literal(&routine.export));
+        return format!(
+            "{}\nAS {}, {}\n",
+            lines.join("\n"),
+            quote_literal(&routine.body),
+            quote_literal(&routine.export)
+        );
     }
     let mut tag = format!("${}", kind.to_lowercase());
     while routine.body.contains(&tag) {
@@ -167,9 +280,19 @@ pub(super) fn definition(context: &Context, object: &Object, routine: &Routine) 
 /// The text form of a `regprocedure`.
 pub(super) fn signature(context: &Context, oid: Oid) -> Option<String> {
     let (name, arguments) = match super::object(context, oid).and_then(Object::routine) {
-        Some(routine) => (super::names::format_object(context, oid)?, array(routine.signature().into_iter().map(Type::oid))),
-        None => (quote_ident(builtin::field(PG_PROC, oid, "proname").as_str()?), builtin::field(PG_PROC, oid, "proargtypes")),
+        Some(routine) => (
+            super::names::format_object(context, oid)?,
+            array(routine.signature().into_iter().map(Type::oid)),
+        ),
+        None => (
+            quote_ident(builtin::field(PG_PROC, oid, "proname").as_str()?),
+            builtin::field(PG_PROC, oid, "proargtypes"),
+        ),
     };
-    let types = arguments.as_array()?.iter().filter_map(Datum::as_int).filter_map(|oid| types::format_oid(context, oid as Oid));
+    let types = arguments
+        .as_array()?
+        .iter()
+        .filter_map(Datum::as_int)
+        .filter_map(|oid| types::format_oid(context, oid as Oid));
     Some(format!("{name}({})", types.collect::<Vec<_>>().join(",")))
 }

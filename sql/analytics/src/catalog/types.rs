@@ -18,14 +18,20 @@ pub(super) const TABLES: &[Declaration] = &[Declaration {
 }];
 
 /// Every selected type that is not built in, with its schema and owner.
-pub(super) fn defined<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Type, &'a str, &'a str)> + use<'a> {
+pub(super) fn defined<'a>(
+    selection: &Selection<'a>,
+) -> impl Iterator<Item = (Type, &'a str, &'a str)> + use<'a> {
     let context = selection.context;
-    let declared = selection.objects().filter_map(|object| match object.definition {
-        Definition::Extension => Some((Type::from_name(&object.name)?, object)),
-        _ if object.is_type() => Some((type_by_oid(context, object.oid)?, object)),
-        _ => None,
-    });
-    let tables = selection.relations().filter(|table| table.sequence().is_none());
+    let declared = selection
+        .objects()
+        .filter_map(|object| match object.definition {
+            Definition::Extension => Some((Type::from_name(&object.name)?, object)),
+            _ if object.is_type() => Some((type_by_oid(context, object.oid)?, object)),
+            _ => None,
+        });
+    let tables = selection
+        .relations()
+        .filter(|table| table.sequence().is_none());
     let declared = declared.map(|(ty, object)| (ty, &*object.schema, &*object.owner));
     declared.chain(tables.map(|table| (row_type(table), &*table.schema, &*table.owner)))
 }
@@ -33,7 +39,9 @@ pub(super) fn defined<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Ty
 /// A column of `pg_type` that follows from how values are stored.
 pub(super) fn property(ty: Type, column: &str) -> Datum {
     match template(ty) {
-        Type::Array(_) if column == "typcollation" => property(ty.base().element().unwrap_or(Type::Int4), column),
+        Type::Array(_) if column == "typcollation" => {
+            property(ty.base().element().unwrap_or(Type::Int4), column)
+        }
         template => builtin::field(PG_TYPE, template.oid(), column),
     }
 }
@@ -58,59 +66,121 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
         for ty in [element].into_iter().chain(array) {
             let is_array = ty != element;
             let common = fields![
-                oid: ty.oid(), typname: ty.name(), typnamespace: schema_oid(context, schema), typowner: user_oid(owner),
-                typispreferred: false, typcollation: property(ty, "typcollation"), typelem: if is_array { element.oid() } else { 0 },
+                oid: ty.oid(),
+                typname: ty.name(),
+                typnamespace: schema_oid(context, schema),
+                typowner: user_oid(owner),
+                typispreferred: false,
+                typcollation: property(ty, "typcollation"),
+                typelem: if is_array { element.oid() } else { 0 },
                 typarray: array.filter(|_| !is_array).map_or(0, Type::oid),
             ];
-            let template = if is_array { Type::Array(&Type::Text) } else { template(ty) };
-            rows.push(builtin::derive(PG_TYPE, template.oid(), common.into_iter().chain(particulars(context, ty))));
+            let template = if is_array {
+                Type::Array(&Type::Text)
+            } else {
+                template(ty)
+            };
+            rows.push(builtin::derive(
+                PG_TYPE,
+                template.oid(),
+                common.into_iter().chain(particulars(context, ty)),
+            ));
         }
     }
     rows
 }
 
 fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
-    let (Type::User(user), function) = (ty, |name| builtin::function(name, None)) else { return Vec::new() };
-    let mut own = match (&user.kind, object(context, user.oid).and_then(|object| object.domain())) {
+    let (Type::User(user), function) = (ty, |name| builtin::function(name, None)) else {
+        return Vec::new();
+    };
+    let mut own = match (
+        &user.kind,
+        object(context, user.oid).and_then(|object| object.domain()),
+    ) {
         (UserKind::Domain(inner, typmod), Some(table)) => {
             let column = &table.columns[0];
             Vec::from(fields![
                 typtype: "d", typinput: function("domain_in"), typreceive: function("domain_recv"),
                 typbasetype: inner.oid(), typtypmod: *typmod, typnotnull: column.not_null,
-                typndims: i64::from(matches!(inner, Type::Array(_))), typdefaultbin: column.default.as_deref(),
-                typdefault: column.default.as_ref().map(|text| definitions::sql(context, table, text, false)),
+                typndims: i64::from(matches!(inner, Type::Array(_))),
+                typdefaultbin: column.default.as_deref(),
+                typdefault: column
+                    .default
+                    .as_ref()
+                    .map(|text| definitions::sql(context, table, text, false)),
             ])
         }
-        (UserKind::Enum(_), _) => fields![typtype: "e", typinput: function("enum_in"), typreceive: function("enum_recv")].into(),
+        (UserKind::Enum(_), _) => {
+            fields![typtype: "e", typinput: function("enum_in"), typreceive: function("enum_recv")]
+                .into()
+        }
         _ => fields![typtype: "c", typcategory: "C", typrelid: user.oid].into(),
     };
     if ty.base().labels().is_some() {
-        own.extend(fields![typcategory: "E", typoutput: function("enum_out"), typsend: function("enum_send")]);
+        own.extend(fields![
+            typcategory: "E",
+            typoutput: function("enum_out"),
+            typsend: function("enum_send")
+        ]);
     }
     own
 }
 
 /// The catalogs list a composite type as a relation too.
-pub(super) fn composite_relations<'a>(selection: &Selection<'a>) -> impl Iterator<Item = Table> + use<'a> {
+pub(super) fn composite_relations<'a>(
+    selection: &Selection<'a>,
+) -> impl Iterator<Item = Table> + use<'a> {
     selection.objects().filter_map(|object| {
-        let (oid, schema, name, owner) = (object.oid, object.schema.clone(), object.name.clone(), object.owner.clone());
-        Some(Table { oid, schema, name, owner, ..object.composite()?.clone() })
+        let (oid, schema, name, owner) = (
+            object.oid,
+            object.schema.clone(),
+            object.name.clone(),
+            object.owner.clone(),
+        );
+        Some(Table {
+            oid,
+            schema,
+            name,
+            owner,
+            ..object.composite()?.clone()
+        })
     })
 }
 
 /// A label has no stored OID, so they are numbered.
 fn labels(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
-    let enums = selection.objects().filter_map(|object| Some((object.oid, type_by_oid(context, object.oid)?.labels()?)));
-    let labels = enums.flat_map(|(oid, labels)| labels.iter().zip(1_u32..).map(move |((label, _), order)| (oid, order, label)));
-    labels.map(|(ty, order, label)| row![context.catalog().number(ty, order as usize), ty, f64::from(order), label.as_str()]).collect()
+    let enums = selection
+        .objects()
+        .filter_map(|object| Some((object.oid, type_by_oid(context, object.oid)?.labels()?)));
+    let labels = enums.flat_map(|(oid, labels)| {
+        labels
+            .iter()
+            .zip(1_u32..)
+            .map(move |((label, _), order)| (oid, order, label))
+    });
+    labels
+        .map(|(ty, order, label)| {
+            row![
+                context.catalog().number(ty, order as usize),
+                ty,
+                f64::from(order),
+                label.as_str()
+            ]
+        })
+        .collect()
 }
 
 /// The SQL spelling of a type, which is qualified only if necessary.
 pub(super) fn format(context: &Context, ty: Type) -> String {
     match ty {
         Type::Array(element) => format(context, *element) + "[]",
-        Type::User(_) | Type::Citext | Type::Hstore if let Some(name) = super::names::format_object(context, ty.oid()) => name,
+        Type::User(_) | Type::Citext | Type::Hstore
+            if let Some(name) = super::names::format_object(context, ty.oid()) =>
+        {
+            name
+        }
         Type::Bpchar => ty.to_string(),
         _ => ty.format(NO_TYPMOD),
     }

@@ -16,7 +16,8 @@ use crate::lock;
 pub(super) struct Buffers(Mutex<Option<Budget>>);
 
 impl Buffers {
-    /// Charges further batches to `memory`, until the result is dropped. The library frees its plans later than that.
+    /// Charges further batches to `memory`, until the result is dropped. The library frees its
+    /// plans later than that.
     pub(super) fn charge_to(self: &Arc<Self>, memory: &Memory) -> Charge {
         *lock(&self.0) = Some(memory.budget());
         Charge(self.clone())
@@ -25,7 +26,10 @@ impl Buffers {
     /// It has no temporary files, because DataFusion does not encrypt them.
     pub(super) fn runtime(self: &Arc<Self>) -> Result<Arc<RuntimeEnv>> {
         let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
-        RuntimeEnvBuilder::new().with_memory_pool(self.clone()).with_disk_manager_builder(disk).build_arc()
+        RuntimeEnvBuilder::new()
+            .with_memory_pool(self.clone())
+            .with_disk_manager_builder(disk)
+            .build_arc()
     }
 }
 
@@ -43,15 +47,22 @@ impl MemoryPool for Buffers {
     }
 
     fn grow(&self, _: &MemoryReservation, bytes: usize) {
-        lock(&self.0).iter_mut().for_each(|budget| budget.resize(budget.bytes() + bytes));
+        lock(&self.0)
+            .iter_mut()
+            .for_each(|budget| budget.resize(budget.bytes() + bytes));
     }
 
     fn shrink(&self, _: &MemoryReservation, bytes: usize) {
-        lock(&self.0).iter_mut().for_each(|budget| budget.resize(budget.bytes().saturating_sub(bytes)));
+        lock(&self.0)
+            .iter_mut()
+            .for_each(|budget| budget.resize(budget.bytes().saturating_sub(bytes)));
     }
 
     fn try_grow(&self, _: &MemoryReservation, bytes: usize) -> Result<()> {
-        lock(&self.0).iter_mut().try_for_each(|budget| budget.charge_bytes(bytes)).map_err(|error| encode_error(unavailable(error)))
+        lock(&self.0)
+            .iter_mut()
+            .try_for_each(|budget| budget.charge_bytes(bytes))
+            .map_err(|error| encode_error(unavailable(error)))
     }
 
     fn reserved(&self) -> usize {

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use datafusion_common::{DataFusionError, Result};
 use datafusion_distributed::grpc::{BoxCloneSyncChannel, create_worker_client};
 use datafusion_distributed::{
-    ChannelResolver, CoordinatorToWorkerMsg, ExecuteTaskRequest, GetWorkerInfoRequest, GetWorkerInfoResponse, SetPlanRequest,
-    WorkerChannel, WorkerToCoordinatorMsg,
+    ChannelResolver, CoordinatorToWorkerMsg, ExecuteTaskRequest, GetWorkerInfoRequest,
+    GetWorkerInfoResponse, SetPlanRequest, WorkerChannel, WorkerToCoordinatorMsg,
 };
 use datafusion_execution::TaskContext;
 use datafusion_physical_plan::metrics::{ExecutionPlanMetricsSet, MetricsSet};
@@ -24,7 +24,8 @@ use url::Url;
 use super::{VERSION, blame};
 use crate::lock;
 
-/// What one stream may send ahead of its reader. The connection has no such limit, or a slow query would stop the others.
+/// What one stream may send ahead of its reader. The connection has no such limit, or a slow query
+/// would stop the others.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 /// A silent peer is pinged after this time, and given up after as long again.
@@ -53,7 +54,12 @@ pub(super) fn url_of(worker: &Worker) -> String {
 fn channel(storage: Storage, address: String) -> Channel {
     let connector = tower::service_fn(move |_| {
         let (storage, address) = (storage.clone(), address.clone());
-        async move { storage.connect_worker(&address, VERSION).await.map(TokioIo::new) }
+        async move {
+            storage
+                .connect_worker(&address, VERSION)
+                .await
+                .map(TokioIo::new)
+        }
     });
     Endpoint::from_static("http://worker")
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -68,14 +74,21 @@ impl ChannelResolver for Resolver {
     async fn get_worker_client_for_url(&self, url: &Url) -> Result<Box<dyn WorkerChannel>> {
         let (mut channels, now) = (lock(&self.channels.0), Instant::now());
         channels.retain(|_, (_, used)| now - *used < IDLE_TIMEOUT);
-        let (channel, used) = channels.entry(url.path().into()).or_insert_with_key(|to| (channel(self.storage.clone(), to.clone()), now));
+        let (channel, used) = channels
+            .entry(url.path().into())
+            .or_insert_with_key(|to| (channel(self.storage.clone(), to.clone()), now));
         *used = now;
         let inner = create_worker_client(BoxCloneSyncChannel::new(channel.clone()));
-        Ok(Box::new(Client { inner, group: url.query().unwrap_or_default().into(), reports: self.reports.clone() }))
+        Ok(Box::new(Client {
+            inner,
+            group: url.query().unwrap_or_default().into(),
+            reports: self.reports.clone(),
+        }))
     }
 }
 
-/// Keeps the metrics that arrive. The library's own collection waits forever for those of a task that never ran.
+/// Keeps the metrics that arrive. The library's own collection waits forever for those of a task
+/// that never ran.
 struct Client {
     inner: Box<dyn WorkerChannel>,
     group: Arc<str>,
@@ -105,7 +118,11 @@ impl WorkerChannel for Client {
                 lock(&reports).extend_from_slice(&metrics.pre_order_plan_metrics);
             }
         };
-        let replies = self.inner.coordinator_channel(headers, request, messages, metrics, context).await.map_err(self.blame())?;
+        let replies = self
+            .inner
+            .coordinator_channel(headers, request, messages, metrics, context)
+            .await
+            .map_err(self.blame())?;
         Ok(replies.inspect_ok(keep).map_err(self.blame()).boxed())
     }
 
@@ -116,11 +133,21 @@ impl WorkerChannel for Client {
         metrics: ExecutionPlanMetricsSet,
         context: &Arc<TaskContext>,
     ) -> Result<Vec<BoxStream<'static, Result<arrow::array::RecordBatch>>>> {
-        let streams = self.inner.execute_task(headers, request, metrics, context).await.map_err(self.blame())?;
-        Ok(streams.into_iter().map(|rows| rows.map_err(self.blame()).boxed()).collect())
+        let streams = self
+            .inner
+            .execute_task(headers, request, metrics, context)
+            .await
+            .map_err(self.blame())?;
+        Ok(streams
+            .into_iter()
+            .map(|rows| rows.map_err(self.blame()).boxed())
+            .collect())
     }
 
-    async fn get_worker_info(&mut self, request: GetWorkerInfoRequest) -> Result<GetWorkerInfoResponse> {
+    async fn get_worker_info(
+        &mut self,
+        request: GetWorkerInfoRequest,
+    ) -> Result<GetWorkerInfoResponse> {
         self.inner.get_worker_info(request).await
     }
 }

@@ -1,4 +1,5 @@
-//! The operators of one stage, as a node of a DataFusion plan. Its children are the exchanges that it reads.
+//! The operators of one stage, as a node of a DataFusion plan. Its children are the exchanges that
+//! it reads.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,10 +56,26 @@ pub(super) struct Fragment {
 
 impl Fragment {
     pub(super) fn node(header: Header, plan: &[u8], inputs: Vec<Node>) -> Result<Node> {
-        let fields = header.types.iter().enumerate().map(|(number, ty)| Ok(Field::new(number.to_string(), ty.parse()?, true)));
-        let schema = EquivalenceProperties::new(Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?)));
-        let properties = PlanProperties::new(schema, Partitioning::UnknownPartitioning(1), EmissionType::Incremental, Boundedness::Bounded);
-        Ok(Arc::new(Self { header: header.into(), plan: plan.into(), inputs, properties: properties.into(), metrics: Default::default() }))
+        let fields = header
+            .types
+            .iter()
+            .enumerate()
+            .map(|(number, ty)| Ok(Field::new(number.to_string(), ty.parse()?, true)));
+        let schema =
+            EquivalenceProperties::new(Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?)));
+        let properties = PlanProperties::new(
+            schema,
+            Partitioning::UnknownPartitioning(1),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        Ok(Arc::new(Self {
+            header: header.into(),
+            plan: plan.into(),
+            inputs,
+            properties: properties.into(),
+            metrics: Default::default(),
+        }))
     }
 
     /// It travels as the name of a metric.
@@ -69,7 +86,9 @@ impl Fragment {
 
 impl Report {
     pub(super) fn find(metrics: &MetricsSet) -> Option<Self> {
-        metrics.iter().find_map(|metric| serde_json::from_str(metric.value().name()).ok())
+        metrics
+            .iter()
+            .find_map(|metric| serde_json::from_str(metric.value().name()).ok())
     }
 }
 
@@ -86,18 +105,31 @@ impl ExecutionPlan for Fragment {
         self.inputs.iter().collect()
     }
 
-    fn apply_expressions(&self, _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>) -> Result<TreeNodeRecursion> {
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
         Ok(TreeNodeRecursion::Continue)
     }
 
     fn with_new_children(self: Arc<Self>, inputs: Vec<Node>) -> Result<Node> {
-        Ok(Arc::new(Self { inputs, ..Self::clone(&self) }))
+        Ok(Arc::new(Self {
+            inputs,
+            ..Self::clone(&self)
+        }))
     }
 
     fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let (schema, batches) = (self.schema(), worker::start(self.clone(), context)?);
-        let batches = batches.map(move |batch| batch.and_then(|batch| batch.into_record_batch(&schema)).map_err(encode_error));
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
+        let batches = batches.map(move |batch| {
+            batch
+                .and_then(|batch| batch.into_record_batch(&schema))
+                .map_err(encode_error)
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(
+            self.schema(),
+            batches,
+        )))
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
@@ -122,14 +154,30 @@ impl DisplayAs for Fragment {
 pub(super) struct Codec;
 
 impl PhysicalExtensionCodec for Codec {
-    fn try_decode(&self, bytes: &[u8], inputs: &[Node], _: &TaskContext, _: &dyn PhysicalProtoConverterExtension) -> Result<Node> {
+    fn try_decode(
+        &self,
+        bytes: &[u8],
+        inputs: &[Node],
+        _: &TaskContext,
+        _: &dyn PhysicalProtoConverterExtension,
+    ) -> Result<Node> {
         let mut values = serde_json::Deserializer::from_slice(bytes).into_iter();
-        let header = values.next().and_then(Result::ok).ok_or_else(|| internal_datafusion_err!("a stage is malformed"))?;
+        let header = values
+            .next()
+            .and_then(Result::ok)
+            .ok_or_else(|| internal_datafusion_err!("a stage is malformed"))?;
         Fragment::node(header, &bytes[values.byte_offset()..], inputs.to_vec())
     }
 
-    fn try_encode(&self, node: Node, out: &mut Vec<u8>, _: &dyn PhysicalProtoConverterExtension) -> Result<()> {
-        let fragment = node.downcast_ref::<Fragment>().ok_or_else(|| internal_datafusion_err!("{} is not a stage", node.name()))?;
+    fn try_encode(
+        &self,
+        node: Node,
+        out: &mut Vec<u8>,
+        _: &dyn PhysicalProtoConverterExtension,
+    ) -> Result<()> {
+        let fragment = node
+            .downcast_ref::<Fragment>()
+            .ok_or_else(|| internal_datafusion_err!("{} is not a stage", node.name()))?;
         serde_json::to_writer(&mut *out, &*fragment.header).map_err(std::io::Error::from)?;
         out.extend_from_slice(&fragment.plan);
         Ok(())

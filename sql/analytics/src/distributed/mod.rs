@@ -1,4 +1,5 @@
-//! Runs the stages of a query on several nodes, with datafusion-distributed. See `docs/internals/distributed-sql.md`.
+//! Runs the stages of a query on several nodes, with datafusion-distributed. See
+//! `docs/internals/distributed-sql.md`.
 
 mod buffers;
 mod channels;
@@ -19,7 +20,8 @@ pub use self::worker::QUERY_TASKS_MAX;
 pub(crate) use self::worker::serve;
 use crate::error::Failure;
 
-/// Plans name functions by their position in a table, so all nodes of a query must have the same release.
+/// Plans name functions by their position in a table, so all nodes of a query must have the same
+/// release.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// What the distributed queries of a process share.
@@ -39,18 +41,27 @@ impl Network {
 
 /// A failure that the query would not have had in one process.
 fn unavailable(cause: impl Display) -> Failure {
-    let error = Error::new(sqlstate::SERIALIZATION_FAILURE, format!("a part of the query could not run on another node: {cause}"));
-    error.with_hint("Retry it, or set enable_distributed_queries to off.").into()
+    let error = Error::new(
+        sqlstate::SERIALIZATION_FAILURE,
+        format!("a part of the query could not run on another node: {cause}"),
+    );
+    error
+        .with_hint("Retry it, or set enable_distributed_queries to off.")
+        .into()
 }
 
 /// Only text crosses the network.
 fn encode_error(Failure(error): Failure) -> DataFusionError {
-    DataFusionError::Execution(serde_json::json!([error.code, error.message, error.detail, error.hint]).to_string())
+    DataFusionError::Execution(
+        serde_json::json!([error.code, error.message, error.detail, error.hint]).to_string(),
+    )
 }
 
 /// `None` for an error of the library or its transport.
 fn sql_error(error: &DataFusionError) -> Option<Failure> {
-    let DataFusionError::Execution(text) = error.find_root() else { return None };
+    let DataFusionError::Execution(text) = error.find_root() else {
+        return None;
+    };
     let (code, message, detail, hint): (String, String, _, _) = serde_json::from_str(text).ok()?;
     let mut error = Error::new(sqlstate::lookup(&code)?, message);
     (error.detail, error.hint) = (detail, hint);
@@ -63,11 +74,18 @@ fn decode_error(error: DataFusionError) -> Failure {
 
 /// Names the group in an error of the transport, whose own text is meant for developers.
 fn blame(group: &str, error: DataFusionError) -> DataFusionError {
-    encode_error(sql_error(&error).unwrap_or_else(|| match error.find_root() {
-        DataFusionError::ResourcesExhausted(_) => unavailable(format_args!("group {group} has no memory for the rows in transit")),
-        _ => {
-            tracing::debug!(%error, group, "a query worker failed");
-            unavailable(format_args!("the leader of group {group} has changed, or its SQL process is down or of another release"))
-        }
-    }))
+    encode_error(
+        sql_error(&error).unwrap_or_else(|| match error.find_root() {
+            DataFusionError::ResourcesExhausted(_) => unavailable(format_args!(
+                "group {group} has no memory for the rows in transit"
+            )),
+            _ => {
+                tracing::debug!(%error, group, "a query worker failed");
+                unavailable(format_args!(
+                    "the leader of group {group} has changed, or its SQL process is down or of \
+                     another release"
+                ))
+            }
+        }),
+    )
 }

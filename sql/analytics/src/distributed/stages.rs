@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
-use datafusion_distributed::{BroadcastExec, NetworkBoundary, NetworkBroadcastExec, NetworkCoalesceExec, NetworkShuffleExec, Stage};
+use datafusion_distributed::{
+    BroadcastExec, NetworkBoundary, NetworkBroadcastExec, NetworkCoalesceExec, NetworkShuffleExec,
+    Stage,
+};
 use datafusion_physical_expr::{Partitioning, expressions};
 use datafusion_physical_plan::repartition::RepartitionExec;
 use sql_executor::Delegation;
@@ -27,7 +30,8 @@ pub(super) struct Stages<'a> {
     is_measured: bool,
     query: Uuid,
     count: usize,
-    /// Whether a stage returns row values, which name the types of their fields in a way that only one process knows.
+    /// Whether a stage returns row values, which name the types of their fields in a way that only
+    /// one process knows.
     pub(super) sends_records: bool,
 }
 
@@ -35,14 +39,26 @@ pub(super) struct Stages<'a> {
 fn needs(plan: &Operator, input: usize, wanted: &Columns) -> Columns {
     let (mut passed, is_wanted) = (wanted.clone(), |id| wanted.contains_key(id));
     let read = match &plan.kind {
-        Kind::Map(columns) => columns.iter().filter(|(id, _)| passed.remove(id).is_some()).map(|(_, value)| value).collect(),
+        Kind::Map(columns) => columns
+            .iter()
+            .filter(|(id, _)| passed.remove(id).is_some())
+            .map(|(_, value)| value)
+            .collect(),
         Kind::Append(columns, sides) => {
             passed.clear();
-            columns.iter().zip(&sides[input]).filter(|((id, _), _)| is_wanted(id)).map(|(_, value)| value).collect()
+            columns
+                .iter()
+                .zip(&sides[input])
+                .filter(|((id, _), _)| is_wanted(id))
+                .map(|(_, value)| value)
+                .collect()
         }
         Kind::Aggregate(Aggregate { keys, calls, .. }) => {
             passed.clear();
-            let used = calls.iter().filter(|(id, _)| is_wanted(id)).flat_map(|(_, call)| operands(call));
+            let used = calls
+                .iter()
+                .filter(|(id, _)| is_wanted(id))
+                .flat_map(|(_, call)| operands(call));
             keys.iter().map(|(_, key)| key).chain(used).collect()
         }
         Kind::Expand(calls, columns, _) => {
@@ -68,20 +84,38 @@ fn has_records(ty: Type) -> bool {
 
 impl<'a> Stages<'a> {
     pub(super) fn new(statement: Delegation, workers: &'a [Worker], is_measured: bool) -> Self {
-        Self { statement, workers, is_measured, query: Uuid::new_v4(), count: 0, sends_records: false }
+        Self {
+            statement,
+            workers,
+            is_measured,
+            query: Uuid::new_v4(),
+            count: 0,
+            sends_records: false,
+        }
     }
 
     /// The receiving end of an exchange. Its batches begin with `outputs`.
     pub(super) fn boundary(&mut self, plan: &Operator, outputs: &[Column]) -> Result<Node> {
-        let Kind::Exchange(exchange, senders) = &plan.kind else { return Err(Failure::internal("not an exchange")) };
+        let Kind::Exchange(exchange, senders) = &plan.kind else {
+            return Err(Failure::internal("not an exchange"));
+        };
         let (fragment, tasks) = (self.fragment(plan, senders, outputs)?, senders.len());
         let boundary: Box<dyn NetworkBoundary> = match exchange {
             Exchange::Collect(_) => Box::new(NetworkCoalesceExec::try_new(fragment, tasks, 1)?),
-            Exchange::Broadcast => Box::new(NetworkBroadcastExec::try_new(Arc::new(BroadcastExec::new(fragment, 1)), tasks)?),
+            Exchange::Broadcast => Box::new(NetworkBroadcastExec::try_new(
+                Arc::new(BroadcastExec::new(fragment, 1)),
+                tasks,
+            )?),
             Exchange::Shuffle(_) => {
                 let last = fragment.schema().fields.len() - 1;
-                let by_hash = Partitioning::Hash(vec![Arc::new(expressions::Column::new(&last.to_string(), last))], 1);
-                Box::new(NetworkShuffleExec::try_new(Arc::new(RepartitionExec::try_new(fragment, by_hash)?), tasks)?)
+                let by_hash = Partitioning::Hash(
+                    vec![Arc::new(expressions::Column::new(&last.to_string(), last))],
+                    1,
+                );
+                Box::new(NetworkShuffleExec::try_new(
+                    Arc::new(RepartitionExec::try_new(fragment, by_hash)?),
+                    tasks,
+                )?)
             }
         };
         let mut stage = boundary.input_stage().clone();
@@ -92,36 +126,68 @@ impl<'a> Stages<'a> {
         Ok(boundary.with_input_stage(stage)?)
     }
 
-    fn fragment(&mut self, exchange: &Operator, senders: &[usize], outputs: &[Column]) -> Result<Node> {
+    fn fragment(
+        &mut self,
+        exchange: &Operator,
+        senders: &[usize],
+        outputs: &[Column],
+    ) -> Result<Node> {
         let (keys, mut inputs) = (exchange.kind.expressions(), Vec::new());
         self.sends_records |= outputs.iter().any(|(_, ty)| has_records(*ty));
         // A batch without columns might lose its length.
-        let mut values = if outputs.is_empty() { vec![Expr::literal(true, Type::Bool)] } else { references(outputs) };
+        let mut values = if outputs.is_empty() {
+            vec![Expr::literal(true, Type::Bool)]
+        } else {
+            references(outputs)
+        };
         let hashed = (!keys.is_empty()).then_some((keys.len(), self.query.as_u64_pair().0));
-        let types = values.iter().map(|value| data_type(value.ty)).chain(hashed.map(|_| DataType::UInt64));
+        let types = values
+            .iter()
+            .map(|value| data_type(value.ty))
+            .chain(hashed.map(|_| DataType::UInt64));
         let header = Header {
             statement: self.statement.clone(),
-            workers: senders.iter().map(|number| (*number, url_of(&self.workers[*number]))).collect(),
+            workers: senders
+                .iter()
+                .map(|number| (*number, url_of(&self.workers[*number])))
+                .collect(),
             types: types.map(|ty| ty.to_string()).collect(),
             hashed,
             is_measured: self.is_measured,
         };
         values.extend(keys.into_iter().cloned());
-        let own = self.cut(&exchange.inputs[0], &values.iter().flat_map(Expr::typed_columns).collect(), &mut inputs)?;
-        let root = Operator { kind: Kind::Append(Vec::new(), vec![values]), inputs: vec![own], ..*exchange };
+        let own = self.cut(
+            &exchange.inputs[0],
+            &values.iter().flat_map(Expr::typed_columns).collect(),
+            &mut inputs,
+        )?;
+        let root = Operator {
+            kind: Kind::Append(Vec::new(), vec![values]),
+            inputs: vec![own],
+            ..*exchange
+        };
         Ok(Fragment::node(header, &codec::encode(&root)?, inputs)?)
     }
 
-    /// Replaces exchanges with references to `boundaries`. Each operator's signature becomes the address of its original.
+    /// Replaces exchanges with references to `boundaries`. Each operator's signature becomes the
+    /// address of its original.
     fn cut(&mut self, plan: &Tree, wanted: &Columns, boundaries: &mut Vec<Node>) -> Result<Tree> {
         let (kind, inputs) = if let Kind::Exchange(..) = plan.kind {
             let columns = Vec::from_iter(wanted.clone());
             boundaries.push(self.boundary(plan, &columns)?);
             (Kind::Receive(boundaries.len() - 1, columns), Vec::new())
         } else {
-            let inputs = plan.inputs.iter().enumerate().map(|(number, input)| self.cut(input, &needs(plan, number, wanted), boundaries));
+            let inputs =
+                plan.inputs.iter().enumerate().map(|(number, input)| {
+                    self.cut(input, &needs(plan, number, wanted), boundaries)
+                });
             (plan.kind.clone(), inputs.collect::<Result<_>>()?)
         };
-        Ok(Arc::new(Operator { kind, inputs, estimate: plan.estimate, signature: Some(Arc::as_ptr(plan).addr() as u64) }))
+        Ok(Arc::new(Operator {
+            kind,
+            inputs,
+            estimate: plan.estimate,
+            signature: Some(Arc::as_ptr(plan).addr() as u64),
+        }))
     }
 }

@@ -1,4 +1,5 @@
-//! The cost model. A unit is about a microsecond of an optimized build. The costs of reading rows are in the executor.
+//! The cost model. A unit is about a microsecond of an optimized build. The costs of reading rows
+//! are in the executor.
 
 use sql_planner::{Expr, ExprKind};
 
@@ -22,7 +23,8 @@ pub(super) const UNKNOWN_QUERY: f64 = 100.0;
 /// Starting the workers of a `Gather`.
 pub(super) const GATHER: f64 = 100.0;
 
-/// As in PostgreSQL, a method that is switched off is only very expensive, because there may be no other.
+/// As in PostgreSQL, a method that is switched off is only very expensive, because there may be no
+/// other.
 pub(super) fn penalty(is_disabled: bool) -> f64 {
     if is_disabled { 1e10 } else { 0.0 }
 }

@@ -1,4 +1,5 @@
-//! Remembers the row counts that estimates have missed, for later plans with the same scans and joins.
+//! Remembers the row counts that estimates have missed, for later plans with the same scans and
+//! joins.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -32,7 +33,10 @@ impl Feedback {
     }
 
     pub(super) fn rows(&self, signature: u64) -> Option<f64> {
-        lock(&self.0).get(&signature).filter(|(_, recorded)| recorded.elapsed() < LIFETIME).map(|(rows, _)| *rows)
+        lock(&self.0)
+            .get(&signature)
+            .filter(|(_, recorded)| recorded.elapsed() < LIFETIME)
+            .map(|(rows, _)| *rows)
     }
 }
 
@@ -46,7 +50,10 @@ mod tests {
         feedback.record(0, 100.0, 150.0);
         assert_eq!(feedback.rows(0), None);
         (0..=ENTRIES_MAX as u64).for_each(|signature| feedback.record(signature, 100.0, 0.0));
-        assert_eq!([0, ENTRIES_MAX as u64].map(|signature| feedback.rows(signature)), [None, Some(1.0)]);
+        assert_eq!(
+            [0, ENTRIES_MAX as u64].map(|signature| feedback.rows(signature)),
+            [None, Some(1.0)]
+        );
         assert!(lock(&feedback.0).len() <= ENTRIES_MAX / 2);
     }
 }

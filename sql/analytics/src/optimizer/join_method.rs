@@ -31,7 +31,12 @@ pub(super) struct Step<'a> {
 
 impl Step<'_> {
     fn operator(&self, kind: Kind, right: Option<&Tree>, estimate: Estimate) -> Tree {
-        Arc::new(Operator { kind, inputs: [self.left].into_iter().chain(right).cloned().collect(), estimate, signature: self.signature })
+        Arc::new(Operator {
+            kind,
+            inputs: [self.left].into_iter().chain(right).cloned().collect(),
+            estimate,
+            signature: self.signature,
+        })
     }
 
     fn returns_pairs(&self) -> bool {
@@ -40,26 +45,42 @@ impl Step<'_> {
 
     /// Runs the right input, with the condition, for each left row.
     fn lateral(&self, rows: f64, cost: f64) -> Tree {
-        let mut plan = self.input.plan.clone().filter(self.on.iter().map(|test| (*test).clone()));
+        let mut plan = self
+            .input
+            .plan
+            .clone()
+            .filter(self.on.iter().map(|test| (*test).clone()));
         if !self.returns_pairs() {
             plan = plan.then(Node::Limit(Some(Expr::literal(1, Type::Int8)), None));
         }
         let left = self.left.estimate;
-        let estimate = Estimate { rows, startup: left.startup + cost, total: left.total + cost * left.rows };
-        self.operator(Kind::Lateral(self.input.kind, Arc::new(plan)), None, estimate)
+        let estimate = Estimate {
+            rows,
+            startup: left.startup + cost,
+            total: left.total + cost * left.rows,
+        };
+        self.operator(
+            Kind::Lateral(self.input.kind, Arc::new(plan)),
+            None,
+            estimate,
+        )
     }
 }
 
 impl Optimizer<'_> {
     pub(super) fn join(&self, step: &Step, goal: &Goal) -> Option<Tree> {
         let (left, kind) = (step.left.estimate, step.input.kind);
-        let Some(right) = &step.right else { return Some(step.lateral(left.rows, cost::UNKNOWN_QUERY)) };
+        let Some(right) = &step.right else {
+            return Some(step.lateral(left.rows, cost::UNKNOWN_QUERY));
+        };
         let (keys, residual) = split_keys(step.on.iter().copied(), &step.input.columns);
         let sizes = [left.rows, right.estimate.rows];
         let selectivity = self.estimates.key_selectivity(&keys, sizes);
         let candidates = left.rows * right.estimate.rows * selectivity;
         let pairs = candidates * self.estimates.selectivity(&Vec::from_iter(&residual));
-        let matched = (pairs / left.rows).min(self.estimates.groups(&keys[1], sizes[1]) * selectivity).min(1.0);
+        let matched = (pairs / left.rows)
+            .min(self.estimates.groups(&keys[1], sizes[1]) * selectivity)
+            .min(1.0);
         let rows = self.estimates.corrected(
             step.signature,
             match kind {
@@ -70,32 +91,77 @@ impl Optimizer<'_> {
                 JoinKind::Anti => left.rows * (1.0 - matched).max(UNMATCHED_MIN),
             },
         );
-        let checked =
-            if step.returns_pairs() || !residual.is_empty() { candidates.max(rows) } else { candidates.min(sizes[0].max(sizes[1])) };
+        let checked = if step.returns_pairs() || !residual.is_empty() {
+            candidates.max(rows)
+        } else {
+            candidates.min(sizes[0].max(sizes[1]))
+        };
         let matching = checked * (cost::PAIR + cost::of_all(&residual));
-        let join = Join { kind, method: JoinMethod::BuildRight, keys, residual, right_columns: step.input.columns.clone() };
+        let join = Join {
+            kind,
+            method: JoinMethod::BuildRight,
+            keys,
+            residual,
+            right_columns: step.input.columns.clone(),
+        };
         let mut plans = vec![self.hash_join(step, right, &join, rows, matching, goal)];
-        if kind != JoinKind::Full && !step.input.plan.is_volatile() && !reads_work_table(step.input.plan) {
+        if kind != JoinKind::Full
+            && !step.input.plan.is_volatile()
+            && !reads_work_table(step.input.plan)
+        {
             plans.push(self.index_join(step, &join, rows, matching, goal));
-            if (join.keys[0].is_empty() || !step.returns_pairs()) && step.on.iter().all(|test| !test.is_volatile()) {
-                let search = self.correlated_search(step.input.plan, &step.on, !step.returns_pairs());
-                plans.push(search.map(|search| step.lateral(rows, search + cost::penalty(!self.tuning.nested_loop))));
+            if (join.keys[0].is_empty() || !step.returns_pairs())
+                && step.on.iter().all(|test| !test.is_volatile())
+            {
+                let search =
+                    self.correlated_search(step.input.plan, &step.on, !step.returns_pairs());
+                plans.push(search.map(|search| {
+                    step.lateral(rows, search + cost::penalty(!self.tuning.nested_loop))
+                }));
             }
         }
         goal.cheapest(plans)
     }
 
     fn fits_in_memory(&self, step: &Step, rows: f64) -> bool {
-        rows * self.estimates.row_bytes(step.input.plan).max(ROW_BYTES) <= self.tuning.work_bytes as f64
+        rows * self.estimates.row_bytes(step.input.plan).max(ROW_BYTES)
+            <= self.tuning.work_bytes as f64
     }
 
-    fn hash_join(&self, step: &Step, right: &Tree, join: &Join, rows: f64, matching: f64, goal: &Goal) -> Option<Tree> {
-        let penalty = cost::penalty(!if join.keys[0].is_empty() { self.tuning.nested_loop } else { self.tuning.hash_join });
+    fn hash_join(
+        &self,
+        step: &Step,
+        right: &Tree,
+        join: &Join,
+        rows: f64,
+        matching: f64,
+        goal: &Goal,
+    ) -> Option<Tree> {
+        let penalty = cost::penalty(!if join.keys[0].is_empty() {
+            self.tuning.nested_loop
+        } else {
+            self.tuning.hash_join
+        });
         let plan = |method, [held, probe]: [Estimate; 2], streams: bool, penalty: f64| {
             let built = penalty + held.total + held.rows * cost::BUILD;
             let total = built + probe.total + probe.rows * cost::PROBE + matching;
-            let estimate = Estimate { rows, startup: if streams { built + probe.startup } else { total }, total };
-            Some(step.operator(Kind::Join(Join { method, ..join.clone() }), Some(right), estimate))
+            let estimate = Estimate {
+                rows,
+                startup: if streams {
+                    built + probe.startup
+                } else {
+                    total
+                },
+                total,
+            };
+            Some(step.operator(
+                Kind::Join(Join {
+                    method,
+                    ..join.clone()
+                }),
+                Some(right),
+                estimate,
+            ))
         };
         let sides = [right.estimate, step.left.estimate];
         if step.in_order {
@@ -106,26 +172,74 @@ impl Optimizer<'_> {
                 penalty + cost::penalty(!self.fits_in_memory(step, right.estimate.rows)),
             );
         }
-        let build_left = plan(JoinMethod::BuildLeft, [sides[1], sides[0]], step.returns_pairs(), penalty);
-        goal.cheapest([plan(JoinMethod::BuildRight, sides, true, penalty), build_left])
+        let build_left = plan(
+            JoinMethod::BuildLeft,
+            [sides[1], sides[0]],
+            step.returns_pairs(),
+            penalty,
+        );
+        goal.cheapest([
+            plan(JoinMethod::BuildRight, sides, true, penalty),
+            build_left,
+        ])
     }
 
-    fn index_join(&self, step: &Step, join: &Join, rows: f64, matching: f64, goal: &Goal) -> Option<Tree> {
+    fn index_join(
+        &self,
+        step: &Step,
+        join: &Join,
+        rows: f64,
+        matching: f64,
+        goal: &Goal,
+    ) -> Option<Tree> {
         let left = step.left.estimate;
-        let lookup: Vec<_> = join.keys[1].iter().cloned().enumerate().filter(|(_, key)| !key.needs_io()).collect();
+        let lookup: Vec<_> = join.keys[1]
+            .iter()
+            .cloned()
+            .enumerate()
+            .filter(|(_, key)| !key.needs_io())
+            .collect();
         lookup.first()?;
         // Powers of two, so that similar joins share their searches.
-        let keys = (left.rows * goal.fraction).clamp(1.0, batch::MAX_ROWS as f64).log2().ceil().exp2();
-        let right = self.search(step.input.plan, &Goal { lookup, keys, ..ALL })?;
-        let per_batch = right.estimate.total + right.estimate.rows * cost::BUILD + keys * cost::ROW_BY_ROW;
+        let keys = (left.rows * goal.fraction)
+            .clamp(1.0, batch::MAX_ROWS as f64)
+            .log2()
+            .ceil()
+            .exp2();
+        let right = self.search(
+            step.input.plan,
+            &Goal {
+                lookup,
+                keys,
+                ..ALL
+            },
+        )?;
+        let per_batch =
+            right.estimate.total + right.estimate.rows * cost::BUILD + keys * cost::ROW_BY_ROW;
         let fits = self.fits_in_memory(step, right.estimate.rows);
-        let first = cost::penalty(!self.tuning.nested_loop) + cost::penalty(step.in_order && !fits) + right.estimate.startup;
-        let total = left.total + first + (per_batch * left.rows / keys - right.estimate.startup).max(0.0) + matching;
-        let method = if step.in_order || fits { JoinMethod::LookupInOrder } else { JoinMethod::Lookup };
+        let first = cost::penalty(!self.tuning.nested_loop)
+            + cost::penalty(step.in_order && !fits)
+            + right.estimate.startup;
+        let total = left.total
+            + first
+            + (per_batch * left.rows / keys - right.estimate.startup).max(0.0)
+            + matching;
+        let method = if step.in_order || fits {
+            JoinMethod::LookupInOrder
+        } else {
+            JoinMethod::Lookup
+        };
         Some(step.operator(
-            Kind::Join(Join { method, ..join.clone() }),
+            Kind::Join(Join {
+                method,
+                ..join.clone()
+            }),
             Some(&right),
-            Estimate { rows, startup: left.startup + first, total },
+            Estimate {
+                rows,
+                startup: left.startup + first,
+                total,
+            },
         ))
     }
 }

@@ -1,4 +1,5 @@
-//! The state of one aggregate call for all groups. Counts, sums and simple extremes work on whole columns.
+//! The state of one aggregate call for all groups. Counts, sums and simple extremes work on whole
+//! columns.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap};
@@ -10,7 +11,10 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use sql_executor::{Context, Row};
 use sql_planner::{AggregateCall, SortKey};
-use sql_types::{Accumulator, Datum, DefaultEnv, Error, Numeric, Type, cast, resolve_operator, row_size, sort_interruptibly, sqlstate};
+use sql_types::{
+    Accumulator, Datum, DefaultEnv, Error, Numeric, Type, cast, resolve_operator, row_size,
+    sort_interruptibly, sqlstate,
+};
 
 use crate::batch::{self, Batch, Builder, data_type, decimal, true_rows};
 use crate::error::Result;
@@ -26,31 +30,76 @@ pub(super) trait Accumulators: Send {
     fn size(&self) -> usize;
 }
 
-pub(super) fn accumulators(call: &AggregateCall, context: &Arc<Context>, vectorization: bool) -> Box<dyn Accumulators> {
+pub(super) fn accumulators(
+    call: &AggregateCall,
+    context: &Arc<Context>,
+    vectorization: bool,
+) -> Box<dyn Accumulators> {
     let (function, has_filter) = (&call.function, call.filter.is_some());
-    let is_plain = vectorization && function.routine().is_none() && !call.distinct && call.order.is_empty();
-    let (is_average, ty) = (function.name == "avg", call.args.first().map_or(Type::Int8, |arg| arg.ty));
+    let is_plain =
+        vectorization && function.routine().is_none() && !call.distinct && call.order.is_empty();
+    let (is_average, ty) = (
+        function.name == "avg",
+        call.args.first().map_or(Type::Int8, |arg| arg.ty),
+    );
     match (function.name, ty) {
-        ("count", _) if is_plain => Box::new(Counts { has_filter, counts: Vec::new() }),
+        ("count", _) if is_plain => Box::new(Counts {
+            has_filter,
+            counts: Vec::new(),
+        }),
         ("sum" | "avg", Type::Int2 | Type::Int4 | Type::Int8 | Type::Numeric) if is_plain => {
-            Box::new(ExactSums { has_filter, is_average, result: function.ret, sums: Vec::new(), large: HashMap::new() })
+            Box::new(ExactSums {
+                has_filter,
+                is_average,
+                result: function.ret,
+                sums: Vec::new(),
+                large: HashMap::new(),
+            })
         }
-        ("sum" | "avg", Type::Float8) if is_plain => Box::new(FloatSums { has_filter, is_average, sums: Vec::new() }),
-        ("min" | "max", _) if is_plain && data_type(ty) == DataType::Int64 => {
-            Box::new(Extremes { has_filter, is_max: function.name == "max", values: Vec::new() })
-        }
-        _ => Box::new(General { call: call.clone(), context: context.clone(), states: Vec::new(), bytes: 0 }),
+        ("sum" | "avg", Type::Float8) if is_plain => Box::new(FloatSums {
+            has_filter,
+            is_average,
+            sums: Vec::new(),
+        }),
+        ("min" | "max", _) if is_plain && data_type(ty) == DataType::Int64 => Box::new(Extremes {
+            has_filter,
+            is_max: function.name == "max",
+            values: Vec::new(),
+        }),
+        _ => Box::new(General {
+            call: call.clone(),
+            context: context.clone(),
+            states: Vec::new(),
+            bytes: 0,
+        }),
     }
 }
 
-/// Visits the rows whose first operand is not NULL and that pass the filter, which is the last operand.
+/// Visits the rows whose first operand is not NULL and that pass the filter, which is the last
+/// operand.
 #[inline]
-fn for_each_row(operands: &Batch, has_filter: bool, groups: &[usize], mut visit: impl FnMut(usize, usize)) {
-    let present: Option<BooleanBuffer> = operands.arrays.first().and_then(|values| values.nulls()).map(|nulls| nulls.inner().clone());
+fn for_each_row(
+    operands: &Batch,
+    has_filter: bool,
+    groups: &[usize],
+    mut visit: impl FnMut(usize, usize),
+) {
+    let present: Option<BooleanBuffer> = operands
+        .arrays
+        .first()
+        .and_then(|values| values.nulls())
+        .map(|nulls| nulls.inner().clone());
     let passing = operands.arrays.last().filter(|_| has_filter).map(true_rows);
-    match [present, passing].into_iter().flatten().reduce(|a, b| &a & &b) {
+    match [present, passing]
+        .into_iter()
+        .flatten()
+        .reduce(|a, b| &a & &b)
+    {
         Some(rows) => rows.set_indices().for_each(|row| visit(row, groups[row])),
-        None => groups.iter().enumerate().for_each(|(row, group)| visit(row, *group)),
+        None => groups
+            .iter()
+            .enumerate()
+            .for_each(|(row, group)| visit(row, *group)),
     }
 }
 
@@ -62,12 +111,16 @@ struct Counts {
 impl Accumulators for Counts {
     fn update(&mut self, operands: &Batch, groups: &[usize], count: usize) -> Result<()> {
         self.counts.resize(count, 0);
-        for_each_row(operands, self.has_filter, groups, |_, group| self.counts[group] += 1);
+        for_each_row(operands, self.has_filter, groups, |_, group| {
+            self.counts[group] += 1
+        });
         Ok(())
     }
 
     fn finish(&mut self, groups: Range<usize>) -> Result<ArrayRef> {
-        Ok(Arc::new(Int64Array::from_iter_values(groups.map(|group| self.counts.get(group).copied().unwrap_or(0)))))
+        Ok(Arc::new(Int64Array::from_iter_values(groups.map(
+            |group| self.counts.get(group).copied().unwrap_or(0),
+        ))))
     }
 
     fn size(&self) -> usize {
@@ -87,13 +140,19 @@ impl Accumulators for Extremes {
         let values = operands.arrays[0].as_primitive::<Int64Type>().values();
         for_each_row(operands, self.has_filter, groups, |row, group| {
             let best = self.values[group].get_or_insert(values[row]);
-            *best = if self.is_max { values[row].max(*best) } else { values[row].min(*best) };
+            *best = if self.is_max {
+                values[row].max(*best)
+            } else {
+                values[row].min(*best)
+            };
         });
         Ok(())
     }
 
     fn finish(&mut self, groups: Range<usize>) -> Result<ArrayRef> {
-        Ok(Arc::new(Int64Array::from_iter(groups.map(|group| *self.values.get(group)?))))
+        Ok(Arc::new(Int64Array::from_iter(
+            groups.map(|group| *self.values.get(group)?),
+        )))
     }
 
     fn size(&self) -> usize {
@@ -111,18 +170,40 @@ impl Accumulators for FloatSums {
     fn update(&mut self, operands: &Batch, groups: &[usize], count: usize) -> Result<()> {
         // Adding to a negative zero keeps every value as it is.
         self.sums.resize(count, (-0.0, 0));
-        let (values, mut has_overflowed) = (operands.arrays[0].as_primitive::<Float64Type>().values(), false);
+        let (values, mut has_overflowed) = (
+            operands.arrays[0].as_primitive::<Float64Type>().values(),
+            false,
+        );
         for_each_row(operands, self.has_filter, groups, |row, group| {
             let (sum, count) = self.sums[group];
             self.sums[group] = (sum + values[row], count + 1);
-            has_overflowed |= self.sums[group].0.is_infinite() && sum.is_finite() && values[row].is_finite();
+            has_overflowed |=
+                self.sums[group].0.is_infinite() && sum.is_finite() && values[row].is_finite();
         });
-        if has_overflowed { Err(Error::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow").into()) } else { Ok(()) }
+        if has_overflowed {
+            Err(Error::new(
+                sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+                "value out of range: overflow",
+            )
+            .into())
+        } else {
+            Ok(())
+        }
     }
 
     fn finish(&mut self, groups: Range<usize>) -> Result<ArrayRef> {
-        let result = |(sum, count): &(f64, i64)| (*count > 0).then(|| if self.is_average { (sum + 0.0) / *count as f64 } else { *sum });
-        Ok(Arc::new(Float64Array::from_iter(groups.map(|group| self.sums.get(group).and_then(result)))))
+        let result = |(sum, count): &(f64, i64)| {
+            (*count > 0).then(|| {
+                if self.is_average {
+                    (sum + 0.0) / *count as f64
+                } else {
+                    *sum
+                }
+            })
+        };
+        Ok(Arc::new(Float64Array::from_iter(
+            groups.map(|group| self.sums.get(group).and_then(result)),
+        )))
     }
 
     fn size(&self) -> usize {
@@ -151,11 +232,19 @@ impl ExactSum {
     /// Leaves the sum as it is on overflow.
     #[inline]
     fn add(&mut self, (digits, scale): decimal::Scaled) -> Option<()> {
-        let shifted = |digits: i128, places: u8| digits.checked_mul(10_i128.checked_pow(places.into())?);
+        let shifted =
+            |digits: i128, places: u8| digits.checked_mul(10_i128.checked_pow(places.into())?);
         (self.digits, self.scale) = match scale.cmp(&self.scale) {
             Ordering::Equal => (self.digits.checked_add(digits.into())?, scale),
-            Ordering::Less => (self.digits.checked_add(shifted(digits.into(), self.scale - scale)?)?, self.scale),
-            Ordering::Greater => (shifted(self.digits, scale - self.scale)?.checked_add(digits.into())?, scale),
+            Ordering::Less => (
+                self.digits
+                    .checked_add(shifted(digits.into(), self.scale - scale)?)?,
+                self.scale,
+            ),
+            Ordering::Greater => (
+                shifted(self.digits, scale - self.scale)?.checked_add(digits.into())?,
+                scale,
+            ),
         };
         Some(())
     }
@@ -165,7 +254,10 @@ impl Accumulators for ExactSums {
     fn update(&mut self, operands: &Batch, groups: &[usize], count: usize) -> Result<()> {
         self.sums.resize(count, ExactSum::default());
         let (array, sums) = (&operands.arrays[0], &mut self.sums[..]);
-        if let Some(integers) = array.as_primitive_opt::<Int64Type>().map(Int64Array::values) {
+        if let Some(integers) = array
+            .as_primitive_opt::<Int64Type>()
+            .map(Int64Array::values)
+        {
             for_each_row(operands, self.has_filter, groups, |row, group| {
                 sums[group].digits += i128::from(integers[row]);
                 sums[group].count += 1;
@@ -175,24 +267,43 @@ impl Accumulators for ExactSums {
         let (views, mut left_out) = (&array.as_binary_view().views()[..], Vec::new());
         for_each_row(operands, self.has_filter, groups, |row, group| {
             sums[group].count += 1;
-            if decimal::unpack(views[row]).and_then(|value| sums[group].add(value)).is_none() {
+            if decimal::unpack(views[row])
+                .and_then(|value| sums[group].add(value))
+                .is_none()
+            {
                 left_out.push(row);
             }
         });
-        let Some(plus) = (!left_out.is_empty()).then(|| resolve_operator("+", &[Type::Numeric; 2])).transpose()? else { return Ok(()) };
+        let Some(plus) = (!left_out.is_empty())
+            .then(|| resolve_operator("+", &[Type::Numeric; 2]))
+            .transpose()?
+        else {
+            return Ok(());
+        };
         for row in left_out {
-            let sum = self.large.entry(groups[row]).or_insert_with(|| Numeric::from(0).into());
-            *sum = plus.call(&[sum.clone(), batch::value(array, Type::Numeric, row)?], &DefaultEnv)?;
+            let sum = self
+                .large
+                .entry(groups[row])
+                .or_insert_with(|| Numeric::from(0).into());
+            *sum = plus.call(
+                &[sum.clone(), batch::value(array, Type::Numeric, row)?],
+                &DefaultEnv,
+            )?;
         }
         Ok(())
     }
 
     fn finish(&mut self, groups: Range<usize>) -> Result<ArrayRef> {
-        self.sums.resize(self.sums.len().max(groups.end), ExactSum::default());
+        self.sums
+            .resize(self.sums.len().max(groups.end), ExactSum::default());
         let sums = &self.sums[groups.clone()];
         if self.large.is_empty() && !self.is_average && self.result == Type::Numeric {
             let nulls = Some(sums.iter().map(|sum| sum.count > 0).collect());
-            if let Some(array) = decimal::array(sums.iter().map(|sum| Some((sum.digits.try_into().ok()?, sum.scale))), nulls) {
+            if let Some(array) = decimal::array(
+                sums.iter()
+                    .map(|sum| Some((sum.digits.try_into().ok()?, sum.scale))),
+                nulls,
+            ) {
                 return Ok(array);
             }
         }
@@ -206,7 +317,11 @@ impl Accumulators for ExactSums {
                 (_, Some(large)) => plus.call(&[total(), large], &DefaultEnv)?,
                 _ => cast(total(), Type::Numeric, self.result, &DefaultEnv)?,
             };
-            results.push(&if self.is_average { divide.call(&[total, Numeric::from(sum.count).into()], &DefaultEnv)? } else { total });
+            results.push(&if self.is_average {
+                divide.call(&[total, Numeric::from(sum.count).into()], &DefaultEnv)?
+            } else {
+                total
+            });
         }
         Ok(results.finish())
     }
@@ -233,21 +348,35 @@ enum State {
 }
 
 fn compare(order: &[SortKey], left: &[Datum], right: &[Datum]) -> Ordering {
-    let mut orders = order.iter().zip(left.iter().zip(right)).map(|(key, (left, right))| {
-        let reversed = if left.is_null() || right.is_null() { key.nulls_first } else { key.descending };
-        if reversed { right.cmp(left) } else { left.cmp(right) }
-    });
-    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+    let mut orders = order
+        .iter()
+        .zip(left.iter().zip(right))
+        .map(|(key, (left, right))| {
+            let reversed = if left.is_null() || right.is_null() {
+                key.nulls_first
+            } else {
+                key.descending
+            };
+            if reversed {
+                right.cmp(left)
+            } else {
+                left.cmp(right)
+            }
+        });
+    orders
+        .find(|order| order.is_ne())
+        .unwrap_or(Ordering::Equal)
 }
 
 impl General {
     fn extend(&mut self, count: usize) {
         let call = &self.call;
-        self.states.resize_with(count.max(self.states.len()), || match () {
-            () if call.distinct => State::Distinct(BTreeSet::new()),
-            () if !call.order.is_empty() => State::Buffered(Vec::new()),
-            () => State::Running(call.function.accumulator()),
-        });
+        self.states
+            .resize_with(count.max(self.states.len()), || match () {
+                () if call.distinct => State::Distinct(BTreeSet::new()),
+                () if !call.order.is_empty() => State::Buffered(Vec::new()),
+                () => State::Running(call.function.accumulator()),
+            });
     }
 
     fn result(&self, state: State) -> sql_types::Result<Datum> {
@@ -258,8 +387,11 @@ impl General {
             State::Distinct(rows) => rows.into_iter().collect(),
         };
         let (mut accumulator, width) = (call.function.accumulator(), call.args.len());
-        sort_interruptibly(&mut rows, context, |left, right| compare(&call.order, &left[width..], &right[width..]))?;
-        rows.iter().try_for_each(|row| accumulator.update(&row[..width], context))?;
+        sort_interruptibly(&mut rows, context, |left, right| {
+            compare(&call.order, &left[width..], &right[width..])
+        })?;
+        rows.iter()
+            .try_for_each(|row| accumulator.update(&row[..width], context))?;
         accumulator.finish(context)
     }
 }
@@ -267,10 +399,21 @@ impl General {
 impl Accumulators for General {
     fn update(&mut self, batch: &Batch, groups: &[usize], count: usize) -> Result<()> {
         self.extend(count);
-        let types: Vec<_> = operands(&self.call).map(|operand| operand.ty).take(self.call.args.len() + self.call.order.len()).collect();
-        let passing = batch.arrays.last().filter(|_| self.call.filter.is_some()).map(true_rows);
+        let types: Vec<_> = operands(&self.call)
+            .map(|operand| operand.ty)
+            .take(self.call.args.len() + self.call.order.len())
+            .collect();
+        let passing = batch
+            .arrays
+            .last()
+            .filter(|_| self.call.filter.is_some())
+            .map(true_rows);
         let counted = self.bytes;
-        for (position, group) in groups.iter().enumerate().filter(|(row, _)| passing.as_ref().is_none_or(|passing| passing.value(*row))) {
+        for (position, group) in groups
+            .iter()
+            .enumerate()
+            .filter(|(row, _)| passing.as_ref().is_none_or(|passing| passing.value(*row)))
+        {
             let row = batch.row(&types, position)?;
             let bytes = row_size(&row);
             match &mut self.states[*group] {

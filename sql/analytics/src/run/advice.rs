@@ -1,4 +1,5 @@
-//! Reports the columnar scans and hash joins that read many rows of a table to use few, for index advice.
+//! Reports the columnar scans and hash joins that read many rows of a table to use few, for index
+//! advice.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -36,34 +37,58 @@ impl Tally {
         Some(Self::new(context, read, read.filter.clone()?))
     }
 
-    /// For an input of a hash join that is a scan, and whose unmatched rows the join does not return.
-    pub(super) fn of_join(context: &Arc<Context>, join: &Join, inputs: &[Tree], side: usize) -> Option<Arc<Self>> {
-        let Kind::Scan(read) = &inputs[side].kind else { return None };
-        let needs_all = join.kind == JoinKind::Full || (side == 0 && matches!(join.kind, JoinKind::Left | JoinKind::Anti));
+    /// For an input of a hash join that is a scan, and whose unmatched rows the join does not
+    /// return.
+    pub(super) fn of_join(
+        context: &Arc<Context>,
+        join: &Join,
+        inputs: &[Tree],
+        side: usize,
+    ) -> Option<Arc<Self>> {
+        let Kind::Scan(read) = &inputs[side].kind else {
+            return None;
+        };
+        let needs_all = join.kind == JoinKind::Full
+            || (side == 0 && matches!(join.kind, JoinKind::Left | JoinKind::Anti));
         let condition = |key: &Expr| {
             let mut key = key.clone();
             key.substitute(&|id, ty| Some(Expr::column(id.checked_sub(read.scan.first)?, ty)));
             is_listed(&key, ExprKind::Literal(Datum::Null))
         };
         let keys = Some(&join.keys[side]).filter(|keys| !needs_all && !keys.is_empty())?;
-        Some(Self::new(context, read, Expr::and(keys.iter().map(condition).collect())))
+        Some(Self::new(
+            context,
+            read,
+            Expr::and(keys.iter().map(condition).collect()),
+        ))
     }
 
     fn new(context: &Arc<Context>, read: &TableRead, filter: Expr) -> Arc<Self> {
-        Arc::new(Self { context: context.clone(), table: read.scan.table.clone(), filter, counts: Default::default() })
+        Arc::new(Self {
+            context: context.clone(),
+            table: read.scan.table.clone(),
+            filter,
+            counts: Default::default(),
+        })
     }
 }
 
 impl Drop for Tally {
     fn drop(&mut self) {
-        let [read, returned, sought] = self.counts.each_ref().map(|count| count.load(Relaxed) as u64);
-        self.context.record_scan(&self.table, Some(&self.filter), read, returned.max(sought));
+        let [read, returned, sought] = self
+            .counts
+            .each_ref()
+            .map(|count| count.load(Relaxed) as u64);
+        self.context
+            .record_scan(&self.table, Some(&self.filter), read, returned.max(sought));
     }
 }
 
 pub(super) fn count(batches: Batches, tally: &Option<Arc<Tally>>, kind: Count) -> Batches {
     match tally.clone() {
-        Some(tally) => batches.inspect_ok(move |batch| _ = tally.counts[kind as usize].fetch_add(batch.rows, Relaxed)).boxed(),
+        Some(tally) => batches
+            .inspect_ok(move |batch| _ = tally.counts[kind as usize].fetch_add(batch.rows, Relaxed))
+            .boxed(),
         None => batches,
     }
 }

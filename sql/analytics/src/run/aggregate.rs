@@ -37,12 +37,18 @@ struct State {
 
 impl Spec {
     fn state(&self) -> Result<State> {
-        let Execution { context, tuning, .. } = &*self.execution;
+        let Execution {
+            context, tuning, ..
+        } = &*self.execution;
         Ok(State {
             groups: Groups::new(self.keys.clone(), self.presorted > 0, context.memory())?,
             keys: Vec::new(),
             key_bytes: 0,
-            accumulators: self.calls.iter().map(|call| accumulators(call, context, tuning.vectorization)).collect(),
+            accumulators: self
+                .calls
+                .iter()
+                .map(|call| accumulators(call, context, tuning.vectorization))
+                .collect(),
             budget: context.memory().budget(),
         })
     }
@@ -57,16 +63,40 @@ impl Spec {
         }
         for (accumulators, operands) in state.accumulators.iter_mut().zip(&self.operands) {
             self.execution.context.check_interrupt()?;
-            accumulators.update(&batch.project(operands.iter().copied()), &state.groups.ids, state.groups.count)?;
+            accumulators.update(
+                &batch.project(operands.iter().copied()),
+                &state.groups.ids,
+                state.groups.count,
+            )?;
         }
-        let bytes = state.key_bytes + state.accumulators.iter().map(|accumulators| accumulators.size()).sum::<usize>();
-        Ok(state.budget.charge_bytes(bytes.saturating_sub(state.budget.bytes()))?)
+        let bytes = state.key_bytes
+            + state
+                .accumulators
+                .iter()
+                .map(|accumulators| accumulators.size())
+                .sum::<usize>();
+        Ok(state
+            .budget
+            .charge_bytes(bytes.saturating_sub(state.budget.bytes()))?)
     }
 
     async fn finish(&self, state: State, sink: &Sink) -> Result<()> {
-        let State { groups, keys, mut accumulators, budget, .. } = state;
+        let State {
+            groups,
+            keys,
+            mut accumulators,
+            budget,
+            ..
+        } = state;
         // Without keys, there is a result even if there are no rows.
-        let keys = if self.keys.is_empty() { vec![Batch { arrays: Vec::new(), rows: 1 }] } else { keys };
+        let keys = if self.keys.is_empty() {
+            vec![Batch {
+                arrays: Vec::new(),
+                rows: 1,
+            }]
+        } else {
+            keys
+        };
         drop(groups);
         let mut next = 0;
         for parts in keys.chunks(OUTPUT_ROWS / 64) {
@@ -84,12 +114,16 @@ impl Spec {
     }
 
     async fn run(self: Arc<Self>, mut input: Batches, sink: Sink) -> Result<()> {
-        let (mut state, mut runs) = (self.state()?, Runs::new(self.keys[..self.presorted].iter().copied().enumerate()));
+        let (mut state, mut runs) = (
+            self.state()?,
+            Runs::new(self.keys[..self.presorted].iter().copied().enumerate()),
+        );
         while let Some(batch) = input.try_next().await? {
             let (complete, rest) = runs.split(batch)?;
             if let Some(complete) = complete {
                 self.add(&mut state, &complete)?;
-                self.finish(std::mem::replace(&mut state, self.state()?), &sink).await?;
+                self.finish(std::mem::replace(&mut state, self.state()?), &sink)
+                    .await?;
             }
             self.add(&mut state, &rest)?;
         }
@@ -98,8 +132,18 @@ impl Spec {
 }
 
 impl Frame {
-    pub(super) fn aggregate(&self, aggregate: &Aggregate, input: &Tree, outputs: &[Column]) -> Result<Vec<Batches>> {
-        let Aggregate { keys, calls, presorted, is_partial } = aggregate;
+    pub(super) fn aggregate(
+        &self,
+        aggregate: &Aggregate,
+        input: &Tree,
+        outputs: &[Column],
+    ) -> Result<Vec<Batches>> {
+        let Aggregate {
+            keys,
+            calls,
+            presorted,
+            is_partial,
+        } = aggregate;
         let mut columns: Vec<_> = keys.iter().map(|(id, key)| (*id, key.ty)).collect();
         let mut exprs: Vec<_> = keys.iter().map(|(_, key)| key.clone()).collect();
         let mut spec = Spec {
@@ -109,11 +153,14 @@ impl Frame {
             calls: Vec::new(),
             operands: Vec::new(),
         };
-        for (id, call) in
-            calls.iter().filter(|(id, call)| outputs.iter().any(|(wanted, _)| wanted == id) || operands(call).any(Expr::is_volatile))
-        {
+        for (id, call) in calls.iter().filter(|(id, call)| {
+            outputs.iter().any(|(wanted, _)| wanted == id) || operands(call).any(Expr::is_volatile)
+        }) {
             let place = |operand: &Expr| {
-                let position = exprs.iter().position(|known| known == operand && !operand.is_volatile()).unwrap_or(exprs.len());
+                let position = exprs
+                    .iter()
+                    .position(|known| known == operand && !operand.is_volatile())
+                    .unwrap_or(exprs.len());
                 exprs.extend((position == exprs.len()).then(|| operand.clone()));
                 position
             };
@@ -125,10 +172,22 @@ impl Frame {
         let inputs = if columns.is_empty() {
             vec![Box::pin(futures::stream::empty()) as Batches]
         } else {
-            self.with_streams(if *is_partial { self.streams } else { 1 }).values(input, &exprs)?
+            self.with_streams(if *is_partial { self.streams } else { 1 })
+                .values(input, &exprs)?
         };
-        let mut streams: Vec<_> =
-            inputs.into_iter().map(|input| project(produce(|sink| spec.clone().run(input, sink)), places.clone())).collect();
-        Ok(if streams.len() == self.streams { streams } else { super::parallel::share(streams.remove(0), self.streams) })
+        let mut streams: Vec<_> = inputs
+            .into_iter()
+            .map(|input| {
+                project(
+                    produce(|sink| spec.clone().run(input, sink)),
+                    places.clone(),
+                )
+            })
+            .collect();
+        Ok(if streams.len() == self.streams {
+            streams
+        } else {
+            super::parallel::share(streams.remove(0), self.streams)
+        })
     }
 }

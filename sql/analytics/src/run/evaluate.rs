@@ -15,7 +15,8 @@ use crate::batch::{self, Batch, Batches, Builder, Column, produce, true_rows};
 use crate::error::Result;
 use crate::vector;
 
-/// Once fewer than one in this many rows remain, they are copied before the next condition is evaluated.
+/// Once fewer than one in this many rows remain, they are copied before the next condition is
+/// evaluated.
 const SPARSE: usize = 8;
 
 /// Decodes the columns that some expressions read. The others stay NULL.
@@ -27,7 +28,10 @@ pub(super) struct RowReader {
 impl RowReader {
     pub(super) fn new<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Self {
         let columns = super::columns_of(exprs);
-        Self { row: vec![Datum::Null; columns.last().map_or(0, |(last, _)| last + 1)], columns }
+        Self {
+            row: vec![Datum::Null; columns.last().map_or(0, |(last, _)| last + 1)],
+            columns,
+        }
     }
 
     pub(super) fn read(&mut self, batch: &Batch, row: usize) -> Result<&[Datum]> {
@@ -40,13 +44,18 @@ impl RowReader {
 
 impl Execution {
     fn kernel(&self, expr: &Expr, batch: &Batch) -> Option<ArrayRef> {
-        (self.tuning.vectorization || expr.as_column().is_some()).then(|| vector::evaluate(expr, batch))?
+        (self.tuning.vectorization || expr.as_column().is_some())
+            .then(|| vector::evaluate(expr, batch))?
     }
 
     pub(super) async fn value(&self, expr: &Expr, needs_io: bool, row: &[Datum]) -> Result<Datum> {
         let context = &*self.context;
         context.check_interrupt()?;
-        Ok(if needs_io { expr.eval_io(row, &context.eval(), context).await? } else { expr.eval(row, &context.eval())? })
+        Ok(if needs_io {
+            expr.eval_io(row, &context.eval(), context).await?
+        } else {
+            expr.eval(row, &context.eval())?
+        })
     }
 
     /// Counts a value toward the size of the batch that is being computed.
@@ -59,7 +68,12 @@ impl Execution {
     }
 
     /// Replaces batches that have the columns of `layout` with the values of expressions.
-    pub(super) fn compute(self: &Arc<Self>, mut input: Batches, layout: &[Column], exprs: &[Expr]) -> Batches {
+    pub(super) fn compute(
+        self: &Arc<Self>,
+        mut input: Batches,
+        layout: &[Column],
+        exprs: &[Expr],
+    ) -> Batches {
         let (execution, exprs) = (self.clone(), positional(exprs, layout));
         if let Some(positions) = exprs.iter().map(Expr::as_column).collect() {
             return project(input, positions);
@@ -69,7 +83,10 @@ impl Execution {
         }
         produce(|sink| async move {
             while let Some(batch) = input.try_next().await? {
-                let arrays: Vec<_> = exprs.iter().map(|expr| execution.kernel(expr, &batch)).collect();
+                let arrays: Vec<_> = exprs
+                    .iter()
+                    .map(|expr| execution.kernel(expr, &batch))
+                    .collect();
                 let mut start = 0;
                 while start < batch.rows {
                     let part = execution.complete(&exprs, &arrays, &batch, start).await?;
@@ -82,11 +99,36 @@ impl Execution {
     }
 
     /// Computes the missing arrays row by row, from `start` until the batch ends or they are large.
-    async fn complete(&self, exprs: &[Expr], arrays: &[Option<ArrayRef>], batch: &Batch, start: usize) -> Result<Batch> {
-        let missing = exprs.iter().zip(arrays).filter(|(_, array)| array.is_none()).map(|(expr, _)| expr);
+    async fn complete(
+        &self,
+        exprs: &[Expr],
+        arrays: &[Option<ArrayRef>],
+        batch: &Batch,
+        start: usize,
+    ) -> Result<Batch> {
+        let missing = exprs
+            .iter()
+            .zip(arrays)
+            .filter(|(_, array)| array.is_none())
+            .map(|(expr, _)| expr);
         let mut reader = RowReader::new(missing.clone());
-        let mut columns: Vec<_> = missing.map(|expr| (expr, expr.needs_io(), Builder::new(expr.ty, batch.rows - start))).collect();
-        let (mut end, mut bytes) = (if columns.is_empty() { batch.rows } else { start }, 0);
+        let mut columns: Vec<_> = missing
+            .map(|expr| {
+                (
+                    expr,
+                    expr.needs_io(),
+                    Builder::new(expr.ty, batch.rows - start),
+                )
+            })
+            .collect();
+        let (mut end, mut bytes) = (
+            if columns.is_empty() {
+                batch.rows
+            } else {
+                start
+            },
+            0,
+        );
         while end < batch.rows && bytes < batch::MAX_BYTES {
             let row = reader.read(batch, end)?;
             for (expr, needs_io, values) in &mut columns {
@@ -97,13 +139,25 @@ impl Execution {
             end += 1;
         }
         let mut computed = columns.iter_mut().map(|(.., values)| values.finish());
-        let arrays =
-            arrays.iter().filter_map(|array| array.as_ref().map(|array| array.slice(start, end - start)).or_else(|| computed.next()));
-        Ok(Batch { arrays: arrays.collect(), rows: end - start })
+        let arrays = arrays.iter().filter_map(|array| {
+            array
+                .as_ref()
+                .map(|array| array.slice(start, end - start))
+                .or_else(|| computed.next())
+        });
+        Ok(Batch {
+            arrays: arrays.collect(),
+            rows: end - start,
+        })
     }
 
-    /// The rows that meet all conditions. None is evaluated, except by a kernel, for a row that an earlier one rejects.
-    pub(super) async fn select(&self, conditions: &mut [Expr], batch: &Batch) -> Result<BooleanBuffer> {
+    /// The rows that meet all conditions. None is evaluated, except by a kernel, for a row that an
+    /// earlier one rejects.
+    pub(super) async fn select(
+        &self,
+        conditions: &mut [Expr],
+        batch: &Batch,
+    ) -> Result<BooleanBuffer> {
         let mut selected = BooleanBuffer::new_set(batch.rows);
         for condition in conditions {
             let count = selected.count_set_bits();
@@ -114,16 +168,28 @@ impl Execution {
             }
             selected = match (count * SPARSE >= batch.rows).then(|| self.kernel(condition, batch)) {
                 Some(Some(values)) => &selected & &true_rows(&values),
-                tried => self.select_among(condition, batch, &selected, tried.is_none()).await?,
+                tried => {
+                    self.select_among(condition, batch, &selected, tried.is_none())
+                        .await?
+                }
             };
         }
         Ok(selected)
     }
 
-    async fn select_among(&self, condition: &Expr, batch: &Batch, candidates: &BooleanBuffer, tries_kernel: bool) -> Result<BooleanBuffer> {
+    async fn select_among(
+        &self,
+        condition: &Expr,
+        batch: &Batch,
+        candidates: &BooleanBuffer,
+        tries_kernel: bool,
+    ) -> Result<BooleanBuffer> {
         let rows = UInt32Array::from_iter_values(candidates.set_indices_u32());
-        let (mut reader, mut selected, needs_io) =
-            (RowReader::new([condition]), BooleanBufferBuilder::new(batch.rows), condition.needs_io());
+        let (mut reader, mut selected, needs_io) = (
+            RowReader::new([condition]),
+            BooleanBufferBuilder::new(batch.rows),
+            condition.needs_io(),
+        );
         selected.append_n(batch.rows, false);
         if tries_kernel {
             let unread: ArrayRef = Arc::new(NullArray::new(rows.len()));
@@ -131,26 +197,46 @@ impl Execution {
             for (position, _) in &reader.columns {
                 arrays[*position] = take(&batch.arrays[*position], &rows, None)?;
             }
-            if let Some(values) = self.kernel(condition, &Batch { arrays, rows: rows.len() }) {
-                true_rows(&values).set_indices().for_each(|position| selected.set_bit(rows.value(position) as usize, true));
+            if let Some(values) = self.kernel(
+                condition,
+                &Batch {
+                    arrays,
+                    rows: rows.len(),
+                },
+            ) {
+                true_rows(&values)
+                    .set_indices()
+                    .for_each(|position| selected.set_bit(rows.value(position) as usize, true));
                 return Ok(selected.finish());
             }
         }
         for row in rows.values().iter().map(|row| *row as usize) {
-            selected.set_bit(row, self.value(condition, needs_io, reader.read(batch, row)?).await?.as_bool() == Some(true));
+            selected.set_bit(
+                row,
+                self.value(condition, needs_io, reader.read(batch, row)?)
+                    .await?
+                    .as_bool()
+                    == Some(true),
+            );
         }
         Ok(selected.finish())
     }
 
-    /// Puts in the values of the uncorrelated scalar subqueries that any row would evaluate, so that kernels apply.
+    /// Puts in the values of the uncorrelated scalar subqueries that any row would evaluate, so
+    /// that kernels apply.
     async fn resolve_subqueries(&self, condition: &mut Expr) -> Result<()> {
         let mut pending = vec![condition];
         while let Some(expr) = pending.pop() {
             match &expr.kind {
-                ExprKind::Subquery(subquery) if subquery.kind == SubqueryKind::Scalar && expr.args.is_empty() => {
+                ExprKind::Subquery(subquery)
+                    if subquery.kind == SubqueryKind::Scalar && expr.args.is_empty() =>
+                {
                     *expr = Expr::literal(self.value(expr, true, &[]).await?, expr.ty);
                 }
-                ExprKind::Compare(_) | ExprKind::Call(_) | ExprKind::Cast { .. } | ExprKind::Not => pending.extend(&mut expr.args),
+                ExprKind::Compare(_)
+                | ExprKind::Call(_)
+                | ExprKind::Cast { .. }
+                | ExprKind::Not => pending.extend(&mut expr.args),
                 _ => {}
             }
         }
@@ -167,9 +253,13 @@ impl Frame {
         condition: Option<&Expr>,
         outputs: &[Column],
     ) -> Result<Vec<Batches>> {
-        let (conditions, kept) = (positional(condition.into_iter().flat_map(Expr::conjuncts), layout), positions(outputs, layout)?);
+        let (conditions, kept) = (
+            positional(condition.into_iter().flat_map(Expr::conjuncts), layout),
+            positions(outputs, layout)?,
+        );
         let filter = |mut input: Batches| {
-            let (execution, mut conditions, kept) = (self.execution.clone(), conditions.clone(), kept.clone());
+            let (execution, mut conditions, kept) =
+                (self.execution.clone(), conditions.clone(), kept.clone());
             if conditions.is_empty() {
                 return project(input, kept);
             }
@@ -180,7 +270,8 @@ impl Frame {
                 while let Some(batch) = input.try_next().await? {
                     execution.pause().await?;
                     let selected = execution.select(&mut conditions, &batch).await?;
-                    sink.send(batch.project(kept.iter().copied()).filter(selected)?).await;
+                    sink.send(batch.project(kept.iter().copied()).filter(selected)?)
+                        .await;
                 }
                 Ok(())
             })

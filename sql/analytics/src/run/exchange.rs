@@ -26,21 +26,41 @@ impl Execution {
         worker: usize,
         inputs: Vec<Batches>,
     ) -> Arc<Self> {
-        let task = Task { worker, inputs: Mutex::new(inputs.into_iter().map(Some).collect()) };
-        Arc::new(Self { task: Some(task), ..Self::new(context, resources, is_measured) })
+        let task = Task {
+            worker,
+            inputs: Mutex::new(inputs.into_iter().map(Some).collect()),
+        };
+        Arc::new(Self {
+            task: Some(task),
+            ..Self::new(context, resources, is_measured)
+        })
     }
 }
 
 impl Frame {
-    pub(super) fn on_worker(&self, worker: usize, input: &Tree, outputs: &[Column]) -> Result<Vec<Batches>> {
-        if self.execution.task.as_ref().is_some_and(|task| task.worker != worker) {
+    pub(super) fn on_worker(
+        &self,
+        worker: usize,
+        input: &Tree,
+        outputs: &[Column],
+    ) -> Result<Vec<Batches>> {
+        if self
+            .execution
+            .task
+            .as_ref()
+            .is_some_and(|task| task.worker != worker)
+        {
             return Ok((0..self.streams).map(|_| stream::empty().boxed()).collect());
         }
         self.start(input, outputs)
     }
 
     pub(super) fn receive(&self, input: usize) -> Result<Batches> {
-        let rows = self.execution.task.as_ref().and_then(|task| lock(&task.inputs).get_mut(input)?.take());
+        let rows = self
+            .execution
+            .task
+            .as_ref()
+            .and_then(|task| lock(&task.inputs).get_mut(input)?.take());
         rows.ok_or_else(|| Failure::internal("an exchange is read twice"))
     }
 
@@ -48,7 +68,11 @@ impl Frame {
         let (frame, operator, outputs) = (self.clone(), operator.clone(), outputs.to_vec());
         produce(|sink| async move {
             let collected = distributed::collect(&frame.execution, &operator, &outputs).await?;
-            sink.send_all(collected.map_or_else(|| frame.stream(&operator.inputs[0], &references(&outputs)), Ok)?).await
+            sink.send_all(collected.map_or_else(
+                || frame.stream(&operator.inputs[0], &references(&outputs)),
+                Ok,
+            )?)
+            .await
         })
     }
 }

@@ -26,27 +26,51 @@ pub(super) struct Groups {
 impl Groups {
     /// With `in_order`, groups are numbered in the order of their first rows, which is slower.
     pub(super) fn new(types: Vec<Type>, in_order: bool, memory: &Memory) -> Result<Self> {
-        let schema = Arc::new(Schema::new(Vec::from_iter(types.iter().map(|ty| Field::new("", key_type(*ty), true)))));
-        let ordering = if in_order { GroupOrdering::Full(GroupOrderingFull::new()) } else { GroupOrdering::None };
-        let table = (!types.is_empty()).then(|| new_group_values(schema, &ordering)).transpose()?;
-        Ok(Self { table, types, ids: Vec::new(), count: 0, budget: memory.budget() })
+        let schema = Arc::new(Schema::new(Vec::from_iter(
+            types.iter().map(|ty| Field::new("", key_type(*ty), true)),
+        )));
+        let ordering = if in_order {
+            GroupOrdering::Full(GroupOrderingFull::new())
+        } else {
+            GroupOrdering::None
+        };
+        let table = (!types.is_empty())
+            .then(|| new_group_values(schema, &ordering))
+            .transpose()?;
+        Ok(Self {
+            table,
+            types,
+            ids: Vec::new(),
+            count: 0,
+            budget: memory.budget(),
+        })
     }
 
     /// Sets the group of each row, and returns the first row of each new group.
     pub(super) fn assign(&mut self, values: &[ArrayRef], rows: usize) -> Result<UInt32Array> {
         let known = self.count;
         if let Some(table) = &mut self.table {
-            let keys = values.iter().zip(&self.types).map(|(array, ty)| key_array(array, *ty)).collect::<Result<Vec<_>>>()?;
+            let keys = values
+                .iter()
+                .zip(&self.types)
+                .map(|(array, ty)| key_array(array, *ty))
+                .collect::<Result<Vec<_>>>()?;
             table.intern(&keys, &mut self.ids)?;
             self.count = table.len();
-            self.budget.charge_bytes(table.size().saturating_sub(self.budget.bytes()))?;
+            self.budget
+                .charge_bytes(table.size().saturating_sub(self.budget.bytes()))?;
         } else {
             self.ids.resize(rows, 0);
             self.count = known.max(rows.min(1));
         }
         let mut first_rows = vec![0; self.count - known];
         if !first_rows.is_empty() {
-            self.ids.iter().enumerate().rev().filter(|(_, id)| **id >= known).for_each(|(row, id)| first_rows[id - known] = row as u32);
+            self.ids
+                .iter()
+                .enumerate()
+                .rev()
+                .filter(|(_, id)| **id >= known)
+                .for_each(|(row, id)| first_rows[id - known] = row as u32);
         }
         Ok(first_rows.into())
     }
@@ -60,22 +84,38 @@ pub(super) struct Runs {
 
 impl Runs {
     pub(super) fn new(keys: impl IntoIterator<Item = (usize, Type)>) -> Self {
-        Self { keys: keys.into_iter().collect(), last: None }
+        Self {
+            keys: keys.into_iter().collect(),
+            last: None,
+        }
     }
 
-    /// Splits the next batch where its last run starts. The first part, if there is one, ends all the runs so far.
+    /// Splits the next batch where its last run starts. The first part, if there is one, ends all
+    /// the runs so far.
     pub(super) fn split(&mut self, batch: Batch) -> Result<(Option<Batch>, Batch)> {
-        let key = |row| self.keys.iter().map(|(position, ty)| batch::value(&batch.arrays[*position], *ty, row)).collect::<Result<Row>>();
+        let key = |row| {
+            self.keys
+                .iter()
+                .map(|(position, ty)| batch::value(&batch.arrays[*position], *ty, row))
+                .collect::<Result<Row>>()
+        };
         if self.keys.is_empty() || batch.rows == 0 {
             return Ok((None, batch));
         }
         let (last, mut start, mut end) = (key(batch.rows - 1)?, 0, batch.rows - 1);
         while start < end {
             let middle = start.midpoint(end);
-            if key(middle)? == last { end = middle } else { start = middle + 1 }
+            if key(middle)? == last {
+                end = middle
+            } else {
+                start = middle + 1
+            }
         }
         let is_new = start > 0 || self.last.as_ref().is_some_and(|previous| *previous != last);
         self.last = Some(last);
-        Ok((is_new.then(|| batch.slice(0, start)), batch.slice(start, batch.rows - start)))
+        Ok((
+            is_new.then(|| batch.slice(0, start)),
+            batch.slice(start, batch.rows - start),
+        ))
     }
 }

@@ -34,10 +34,19 @@ impl Hasher {
             (product ^ product >> 32).wrapping_mul(ODD_MULTIPLIER)
         };
         if is_integer(keys) {
-            return Ok(keys[0].as_primitive::<Int64Type>().values().iter().map(|value| mix(*value as u64)).collect());
+            return Ok(keys[0]
+                .as_primitive::<Int64Type>()
+                .values()
+                .iter()
+                .map(|value| mix(*value as u64))
+                .collect());
         }
         let mut hashes = vec![0; rows];
-        hash_utils::create_hashes(keys, &hash_utils::RandomState::with_seed(self.0), &mut hashes)?;
+        hash_utils::create_hashes(
+            keys,
+            &hash_utils::RandomState::with_seed(self.0),
+            &mut hashes,
+        )?;
         hashes.iter_mut().for_each(|hash| *hash = mix(*hash));
         Ok(hashes)
     }
@@ -49,7 +58,9 @@ fn is_integer(keys: &[ArrayRef]) -> bool {
 
 /// The rows that have no NULL key. No other row equals any.
 fn complete_rows(keys: &[ArrayRef]) -> Option<NullBuffer> {
-    keys.iter().fold(None, |all, key| NullBuffer::union(all.as_ref(), key.nulls()))
+    keys.iter().fold(None, |all, key| {
+        NullBuffer::union(all.as_ref(), key.nulls())
+    })
 }
 
 /// Chains the rows of each bucket in ascending order. Without keys, all rows are in one.
@@ -89,36 +100,73 @@ pub(super) struct Search<'a> {
 
 impl HashTable {
     pub(super) fn new(keys: Vec<ArrayRef>, rows: usize, tracks_matches: bool) -> Result<Self> {
-        let (hasher, buckets, complete) = (Hasher::new(), (2 * rows).next_power_of_two().max(2), complete_rows(&keys));
+        let (hasher, buckets, complete) = (
+            Hasher::new(),
+            (2 * rows).next_power_of_two().max(2),
+            complete_rows(&keys),
+        );
         let (hashes, shift) = (hasher.hash(&keys, rows)?, 64 - buckets.ilog2());
         let (mut heads, mut next) = (vec![NONE; buckets], vec![NONE; rows]);
-        for row in (0..rows).rev().filter(|row| complete.as_ref().is_none_or(|complete| complete.is_valid(*row))) {
+        for row in (0..rows).rev().filter(|row| {
+            complete
+                .as_ref()
+                .is_none_or(|complete| complete.is_valid(*row))
+        }) {
             next[row] = std::mem::replace(&mut heads[(hashes[row] >> shift) as usize], row as u32);
         }
-        let matched = std::iter::repeat_with(AtomicBool::default).take(if tracks_matches { rows } else { 0 }).collect();
-        Ok(Self { hasher, keys, hashes, heads, next, shift, matched })
+        let matched = std::iter::repeat_with(AtomicBool::default)
+            .take(if tracks_matches { rows } else { 0 })
+            .collect();
+        Ok(Self {
+            hasher,
+            keys,
+            hashes,
+            heads,
+            next,
+            shift,
+            matched,
+        })
     }
 
     pub(super) fn search(&self, keys: &[ArrayRef], rows: usize) -> Result<Search<'_>> {
         let hashes = self.hasher.hash(keys, rows)?;
-        let mut positions: Vec<_> = hashes.iter().map(|hash| self.heads[(hash >> self.shift) as usize]).collect();
+        let mut positions: Vec<_> = hashes
+            .iter()
+            .map(|hash| self.heads[(hash >> self.shift) as usize])
+            .collect();
         if let Some(complete) = complete_rows(keys) {
-            (!complete.inner()).set_indices().for_each(|row| positions[row] = NONE);
+            (!complete.inner())
+                .set_indices()
+                .for_each(|row| positions[row] = NONE);
         }
         let compared = keys.iter().zip(&self.keys).filter(|_| !is_integer(keys));
-        let compared = compared.map(|(probe, own)| [probe, own].map(Keys::new)).collect();
-        Ok(Search { table: self, hashes, positions, compared, row: 0 })
+        let compared = compared
+            .map(|(probe, own)| [probe, own].map(Keys::new))
+            .collect();
+        Ok(Search {
+            table: self,
+            hashes,
+            positions,
+            compared,
+            row: 0,
+        })
     }
 
     pub(super) fn mark(&self, rows: &[u32]) {
         if !self.matched.is_empty() {
-            rows.iter().for_each(|row| self.matched[*row as usize].store(true, Relaxed));
+            rows.iter()
+                .for_each(|row| self.matched[*row as usize].store(true, Relaxed));
         }
     }
 
     /// The rows that have been marked, or those that have not.
     pub(super) fn rows_with(&self, is_matched: bool) -> UInt32Array {
-        UInt32Array::from_iter_values((0..).zip(&self.matched).filter(|(_, own)| own.load(Relaxed) == is_matched).map(|(row, _)| row))
+        UInt32Array::from_iter_values(
+            (0..)
+                .zip(&self.matched)
+                .filter(|(_, own)| own.load(Relaxed) == is_matched)
+                .map(|(row, _)| row),
+        )
     }
 }
 
@@ -134,10 +182,15 @@ impl Search<'_> {
                 }
                 let position = other as usize;
                 if table.hashes[position] == self.hashes[self.row]
-                    && self.compared.iter().all(|[probe, own]| probe.are_equal(self.row, own, position))
+                    && self
+                        .compared
+                        .iter()
+                        .all(|[probe, own]| probe.are_equal(self.row, own, position))
                 {
                     // Whichever search took this row goes on to the other rows with its key.
-                    if wanted == Pairs::OnePerTableRow && table.matched[position].swap(true, Relaxed) {
+                    if wanted == Pairs::OnePerTableRow
+                        && table.matched[position].swap(true, Relaxed)
+                    {
                         break;
                     }
                     own.push(self.row as u32);

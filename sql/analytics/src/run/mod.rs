@@ -1,7 +1,7 @@
 //! Runs operators as streams of batches.
 //!
-//! A caller names the columns that it wants, and gets exactly those. Below a `Gather` it gets several streams, which together hold the
-//! result and can be read on different threads.
+//! A caller names the columns that it wants, and gets exactly those. Below a `Gather` it gets
+//! several streams, which together hold the result and can be read on different threads.
 
 mod accumulators;
 mod advice;
@@ -38,7 +38,8 @@ use crate::{Resources, lock};
 
 /// How many batches are computed between chances for the runtime to drop the task.
 const YIELD_INTERVAL: usize = 256;
-/// A query's temporary file may be this many times its memory limit, and those of the process four times that.
+/// A query's temporary file may be this many times its memory limit, and those of the process four
+/// times that.
 const SPILL_FACTOR: usize = 16;
 
 /// What the operators of one query share.
@@ -68,12 +69,20 @@ pub(crate) struct Frame {
 }
 
 pub(crate) fn references(columns: &[Column]) -> Vec<Expr> {
-    columns.iter().map(|(id, ty)| Expr::column(*id, *ty)).collect()
+    columns
+        .iter()
+        .map(|(id, ty)| Expr::column(*id, *ty))
+        .collect()
 }
 
 /// The columns that expressions read, in ascending order.
 fn columns_of<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Column> {
-    exprs.into_iter().flat_map(Expr::typed_columns).collect::<Columns>().into_iter().collect()
+    exprs
+        .into_iter()
+        .flat_map(Expr::typed_columns)
+        .collect::<Columns>()
+        .into_iter()
+        .collect()
 }
 
 /// Rewrites expressions to read a batch with the given columns.
@@ -87,27 +96,54 @@ fn positional<'a>(exprs: impl IntoIterator<Item = &'a Expr>, layout: &[Column]) 
 /// Where each wanted column is among the available ones.
 fn positions(wanted: &[Column], available: &[Column]) -> Result<Vec<usize>> {
     let find = |id: &ColumnId| available.iter().position(|(own, _)| own == id);
-    wanted.iter().map(|(id, _)| find(id).ok_or_else(|| Failure::internal(format_args!("column {id} is not available")))).collect()
+    wanted
+        .iter()
+        .map(|(id, _)| {
+            find(id).ok_or_else(|| Failure::internal(format_args!("column {id} is not available")))
+        })
+        .collect()
 }
 
 fn project(input: Batches, positions: Vec<usize>) -> Batches {
-    input.map_ok(move |batch| batch.project(positions.iter().copied())).boxed()
+    input
+        .map_ok(move |batch| batch.project(positions.iter().copied()))
+        .boxed()
 }
 
 impl Execution {
     pub(crate) fn new(context: Arc<Context>, resources: Arc<Resources>, is_measured: bool) -> Self {
         let (tuning, measurements) = (Tuning::new(&context), is_measured.then(Mutex::default));
         let (notes, spill_file, steps) = Default::default();
-        Self { context, tuning, resources, measurements, notes, task: None, spill_file, steps }
+        Self {
+            context,
+            tuning,
+            resources,
+            measurements,
+            notes,
+            task: None,
+            spill_file,
+            steps,
+        }
     }
 
     /// The values of expressions for each row of a plan.
     pub(crate) fn run(self: &Arc<Self>, plan: &Tree, exprs: &[Expr]) -> Result<Batches> {
-        Frame { execution: self.clone(), streams: 1, keys: None, work_tables: Vec::new() }.stream(plan, exprs)
+        Frame {
+            execution: self.clone(),
+            streams: 1,
+            keys: None,
+            work_tables: Vec::new(),
+        }
+        .stream(plan, exprs)
     }
 
     pub(crate) fn measurement(&self, operator: &Operator) -> Option<Measurement> {
-        Some(lock(self.measurements.as_ref()?).get(&std::ptr::from_ref(operator).addr()).copied().unwrap_or_default())
+        Some(
+            lock(self.measurements.as_ref()?)
+                .get(&std::ptr::from_ref(operator).addr())
+                .copied()
+                .unwrap_or_default(),
+        )
     }
 
     pub(crate) fn is_measured(&self) -> bool {
@@ -116,24 +152,46 @@ impl Execution {
 
     /// Adds what a worker has measured, by the operator's address.
     pub(crate) fn add_measurements(&self, measured: &[(usize, Measurement)]) {
-        let Some(mut all) = self.measurements.as_ref().map(lock) else { return };
-        for (address, Measurement { loops, rows, startup, total }) in measured.iter().copied() {
+        let Some(mut all) = self.measurements.as_ref().map(lock) else {
+            return;
+        };
+        for (
+            address,
+            Measurement {
+                loops,
+                rows,
+                startup,
+                total,
+            },
+        ) in measured.iter().copied()
+        {
             let sum = all.entry(address).or_default();
-            *sum =
-                Measurement { loops: sum.loops + loops, rows: sum.rows + rows, startup: sum.startup + startup, total: sum.total + total };
+            *sum = Measurement {
+                loops: sum.loops + loops,
+                rows: sum.rows + rows,
+                startup: sum.startup + startup,
+                total: sum.total + total,
+            };
         }
     }
 
     pub(crate) fn annotate(&self, operator: &Tree, label: &'static str, value: serde_json::Value) {
-        lock(&self.notes).extend(self.is_measured().then_some((Arc::as_ptr(operator).addr(), (label, value))));
+        lock(&self.notes).extend(
+            self.is_measured()
+                .then_some((Arc::as_ptr(operator).addr(), (label, value))),
+        );
     }
 
     pub(crate) fn note(&self, operator: &Operator) -> Option<(&'static str, serde_json::Value)> {
-        lock(&self.notes).get(&std::ptr::from_ref(operator).addr()).cloned()
+        lock(&self.notes)
+            .get(&std::ptr::from_ref(operator).addr())
+            .cloned()
     }
 
     pub(crate) fn spilled_bytes(&self) -> usize {
-        lock(&self.spill_file).as_ref().map_or(0, |file| file.bytes())
+        lock(&self.spill_file)
+            .as_ref()
+            .map_or(0, |file| file.bytes())
     }
 
     /// Every loop over batches calls this. It fails if the statement was interrupted.
@@ -152,19 +210,35 @@ impl Execution {
             return Ok(file.clone());
         }
         let limit = self.context.memory().limit().saturating_mul(SPILL_FACTOR);
-        let disk = self.resources.disk.get_or_init(|| sql_types::MemoryPool::new(limit.saturating_mul(4)));
-        let space = disk.memory(self.context.login(), self.tuning.spill_bytes.map_or(limit, |own| own.min(limit)));
+        let disk = self
+            .resources
+            .disk
+            .get_or_init(|| sql_types::MemoryPool::new(limit.saturating_mul(4)));
+        let space = disk.memory(
+            self.context.login(),
+            self.tuning.spill_bytes.map_or(limit, |own| own.min(limit)),
+        );
         Ok(file.insert(Arc::new(SpillFile::new(&space)?)).clone())
     }
 
     fn measure(&self, operator: &Tree, update: impl FnOnce(&mut Measurement)) {
         if let Some(measurements) = &self.measurements {
-            update(lock(measurements).entry(Arc::as_ptr(operator).addr()).or_default());
+            update(
+                lock(measurements)
+                    .entry(Arc::as_ptr(operator).addr())
+                    .or_default(),
+            );
         }
     }
 
-    /// Counts an operator's rows. `progress` holds their number and that of the operator's unfinished streams.
-    fn watch(self: &Arc<Self>, operator: &Tree, mut input: Batches, progress: Arc<[AtomicUsize; 2]>) -> Batches {
+    /// Counts an operator's rows. `progress` holds their number and that of the operator's
+    /// unfinished streams.
+    fn watch(
+        self: &Arc<Self>,
+        operator: &Tree,
+        mut input: Batches,
+        progress: Arc<[AtomicUsize; 2]>,
+    ) -> Batches {
         let (execution, operator) = (self.clone(), operator.clone());
         produce(|sink| async move {
             let [rows, unfinished] = &*progress;
@@ -185,8 +259,15 @@ impl Execution {
             }
             // A task sees only some of the rows.
             let signature = operator.signature.filter(|_| execution.task.is_none());
-            if let (1, Some(signature)) = (unfinished.fetch_sub(1, std::sync::atomic::Ordering::AcqRel), signature) {
-                execution.resources.feedback.record(signature, operator.estimate.rows, rows.load(Relaxed) as f64);
+            if let (1, Some(signature)) = (
+                unfinished.fetch_sub(1, std::sync::atomic::Ordering::AcqRel),
+                signature,
+            ) {
+                execution.resources.feedback.record(
+                    signature,
+                    operator.estimate.rows,
+                    rows.load(Relaxed) as f64,
+                );
             }
             Ok(())
         })
@@ -200,56 +281,107 @@ impl Frame {
             Kind::Scan(read) => self.scan(read, outputs)?,
             Kind::Filter(condition) => {
                 let layout = columns_of(references(outputs).iter().chain([condition]));
-                self.filter(self.start(input, &layout)?, &layout, Some(condition), outputs)?
+                self.filter(
+                    self.start(input, &layout)?,
+                    &layout,
+                    Some(condition),
+                    outputs,
+                )?
             }
             Kind::Map(columns) => self.map(input, columns, outputs)?,
             Kind::Join(join) => self.join(join, &operator.inputs, outputs)?,
             Kind::Aggregate(aggregate) => self.aggregate(aggregate, input, outputs)?,
-            Kind::Append(columns, sides) => self.append(&operator.inputs, sides, positions(outputs, columns)?)?,
+            Kind::Append(columns, sides) => {
+                self.append(&operator.inputs, sides, positions(outputs, columns)?)?
+            }
             Kind::OnWorker(worker) => return self.on_worker(*worker, input, outputs),
-            _ => parallel::share(self.with_streams(1).start_serial(operator, outputs)?, self.streams),
+            _ => parallel::share(
+                self.with_streams(1).start_serial(operator, outputs)?,
+                self.streams,
+            ),
         };
         let progress = Arc::new([0, streams.len()].map(AtomicUsize::new));
-        Ok(streams.into_iter().map(|stream| self.execution.watch(operator, stream, progress.clone())).collect())
+        Ok(streams
+            .into_iter()
+            .map(|stream| self.execution.watch(operator, stream, progress.clone()))
+            .collect())
     }
 
     /// Starts an operator that works on one stream.
     fn start_serial(&self, operator: &Tree, outputs: &[Column]) -> Result<Batches> {
         let input = operator.inputs.first().unwrap_or(operator);
         match &operator.kind {
-            Kind::Values(columns, _) => Ok(project(self.values_list(operator), positions(outputs, columns)?)),
-            Kind::Shared(columns, subquery) => self.shared(subquery, positions(outputs, columns)?, outputs),
-            Kind::WorkTable(id, columns) => Ok(project(self.work_table(*id)?, positions(outputs, columns)?)),
-            Kind::Expand(calls, columns, is_numbered) => self.expand(input, calls, columns, *is_numbered, outputs),
+            Kind::Values(columns, _) => Ok(project(
+                self.values_list(operator),
+                positions(outputs, columns)?,
+            )),
+            Kind::Shared(columns, subquery) => {
+                self.shared(subquery, positions(outputs, columns)?, outputs)
+            }
+            Kind::WorkTable(id, columns) => {
+                Ok(project(self.work_table(*id)?, positions(outputs, columns)?))
+            }
+            Kind::Expand(calls, columns, is_numbered) => {
+                self.expand(input, calls, columns, *is_numbered, outputs)
+            }
             Kind::Lateral(kind, plan) => self.lateral(input, *kind, plan, outputs),
             Kind::Distinct(keys) => self.distinct(input, keys, outputs),
             Kind::Window(windows) => self.window(input, windows, outputs),
             Kind::Sort(sort) => self.sort(sort, input, outputs),
-            Kind::Limit(limit, offset) => self.limit(input, [limit.clone(), offset.clone()], outputs),
+            Kind::Limit(limit, offset) => {
+                self.limit(input, [limit.clone(), offset.clone()], outputs)
+            }
             Kind::Lock(locks) => self.lock(input, locks, outputs),
-            Kind::Merge(columns, sides, order) => self.merge(&operator.inputs, columns, sides, order, outputs),
+            Kind::Merge(columns, sides, order) => {
+                self.merge(&operator.inputs, columns, sides, order, outputs)
+            }
             Kind::Repeat(kind, all, counts) => self.repeat(input, *kind, *all, counts, outputs),
-            Kind::Recursion(_, _, columns, _) => Ok(project(self.recursion(operator), positions(outputs, columns)?)),
+            Kind::Recursion(_, _, columns, _) => Ok(project(
+                self.recursion(operator),
+                positions(outputs, columns)?,
+            )),
             Kind::Gather(workers) => Ok(self.gather(input, *workers, outputs)),
             Kind::Exchange(..) => Ok(self.exchange(operator, outputs)),
-            Kind::Receive(input, columns) => Ok(project(self.receive(*input)?, positions(outputs, columns)?)),
-            Kind::Scan(_) | Kind::Filter(_) | Kind::Map(_) | Kind::Join(_) | Kind::Aggregate(_) | Kind::Append(..) | Kind::OnWorker(_) => {
-                self.stream(operator, &references(outputs))
+            Kind::Receive(input, columns) => {
+                Ok(project(self.receive(*input)?, positions(outputs, columns)?))
             }
+            Kind::Scan(_)
+            | Kind::Filter(_)
+            | Kind::Map(_)
+            | Kind::Join(_)
+            | Kind::Aggregate(_)
+            | Kind::Append(..)
+            | Kind::OnWorker(_) => self.stream(operator, &references(outputs)),
         }
     }
 
     fn with_streams(&self, streams: usize) -> Self {
-        Self { streams, ..self.clone() }
+        Self {
+            streams,
+            ..self.clone()
+        }
     }
 
     /// The values of expressions for each row of an operator.
     fn values(&self, operator: &Tree, exprs: &[Expr]) -> Result<Vec<Batches>> {
         let layout = columns_of(exprs);
-        let streams = self.start(operator, &layout)?.into_iter().map(|stream| self.execution.compute(stream, &layout, exprs));
+        let streams = self
+            .start(operator, &layout)?
+            .into_iter()
+            .map(|stream| self.execution.compute(stream, &layout, exprs));
         // The rows of a join can share a large value, which is copied into each row's key.
-        let may_copy = exprs.iter().any(|expr| crate::batch::is_copied_into_keys(expr.ty));
-        Ok(streams.map(|stream| if may_copy { crate::batch::limit_size(stream) } else { stream }).collect())
+        let may_copy = exprs
+            .iter()
+            .any(|expr| crate::batch::is_copied_into_keys(expr.ty));
+        Ok(streams
+            .map(|stream| {
+                if may_copy {
+                    crate::batch::limit_size(stream)
+                } else {
+                    stream
+                }
+            })
+            .collect())
     }
 
     /// Like [`Self::values`], as one stream.
@@ -257,24 +389,54 @@ impl Frame {
         Ok(self.with_streams(1).values(operator, exprs)?.remove(0))
     }
 
-    fn map(&self, input: &Tree, columns: &[(ColumnId, Expr)], outputs: &[Column]) -> Result<Vec<Batches>> {
+    fn map(
+        &self,
+        input: &Tree,
+        columns: &[(ColumnId, Expr)],
+        outputs: &[Column],
+    ) -> Result<Vec<Batches>> {
         // The side effects of a volatile value are part of the query, even if the value is not.
-        let is_computed = |(id, expr): &&(ColumnId, Expr)| outputs.iter().any(|(wanted, _)| wanted == id) || expr.is_volatile();
-        let (mut layout, mut exprs): (Vec<_>, Vec<_>) =
-            columns.iter().filter(is_computed).map(|(id, expr)| ((*id, expr.ty), expr.clone())).unzip();
-        let kept: Vec<_> = outputs.iter().copied().filter(|(id, _)| columns.iter().all(|(own, _)| own != id)).collect();
+        let is_computed = |(id, expr): &&(ColumnId, Expr)| {
+            outputs.iter().any(|(wanted, _)| wanted == id) || expr.is_volatile()
+        };
+        let (mut layout, mut exprs): (Vec<_>, Vec<_>) = columns
+            .iter()
+            .filter(is_computed)
+            .map(|(id, expr)| ((*id, expr.ty), expr.clone()))
+            .unzip();
+        let kept: Vec<_> = outputs
+            .iter()
+            .copied()
+            .filter(|(id, _)| columns.iter().all(|(own, _)| own != id))
+            .collect();
         exprs.extend(references(&kept));
         layout.extend(kept);
         let places = positions(outputs, &layout)?;
-        Ok(self.values(input, &exprs)?.into_iter().map(|stream| project(stream, places.clone())).collect())
+        Ok(self
+            .values(input, &exprs)?
+            .into_iter()
+            .map(|stream| project(stream, places.clone()))
+            .collect())
     }
 
     /// Reads no batch beyond the last row, because reading may lock rows.
-    fn limit(&self, input: &Tree, [limit, offset]: [Option<Expr>; 2], outputs: &[Column]) -> Result<Batches> {
-        let (mut input, context) = (self.stream(input, &references(outputs))?, self.execution.context.clone());
+    fn limit(
+        &self,
+        input: &Tree,
+        [limit, offset]: [Option<Expr>; 2],
+        outputs: &[Column],
+    ) -> Result<Batches> {
+        let (mut input, context) = (
+            self.stream(input, &references(outputs))?,
+            self.execution.context.clone(),
+        );
         Ok(produce(|sink| async move {
-            let mut skip = evaluate_count(offset, &context, "OFFSET").await?.unwrap_or(0);
-            let mut take = evaluate_count(limit, &context, "LIMIT").await?.unwrap_or(usize::MAX);
+            let mut skip = evaluate_count(offset, &context, "OFFSET")
+                .await?
+                .unwrap_or(0);
+            let mut take = evaluate_count(limit, &context, "LIMIT")
+                .await?
+                .unwrap_or(usize::MAX);
             while take > 0
                 && let Some(batch) = input.try_next().await?
             {
@@ -287,23 +449,76 @@ impl Frame {
         }))
     }
 
-    fn window(&self, input: &Tree, windows: &[(ColumnId, WindowCall)], outputs: &[Column]) -> Result<Batches> {
-        let kept: Vec<_> = outputs.iter().copied().filter(|(id, _)| windows.iter().all(|(own, _)| own != id)).collect();
-        let (mut exprs, mut calls) = (references(&kept), Vec::from_iter(windows.iter().map(|(_, window)| window.clone())));
-        for WindowCall { call, partition, order, .. } in &mut calls {
-            for expr in call.args.iter_mut().chain(&mut call.filter).chain(partition).chain(order.iter_mut().map(|key| &mut key.expr)) {
-                let position = exprs.iter().position(|known| known == expr && !expr.is_volatile()).unwrap_or(exprs.len());
+    fn window(
+        &self,
+        input: &Tree,
+        windows: &[(ColumnId, WindowCall)],
+        outputs: &[Column],
+    ) -> Result<Batches> {
+        let kept: Vec<_> = outputs
+            .iter()
+            .copied()
+            .filter(|(id, _)| windows.iter().all(|(own, _)| own != id))
+            .collect();
+        let (mut exprs, mut calls) = (
+            references(&kept),
+            Vec::from_iter(windows.iter().map(|(_, window)| window.clone())),
+        );
+        for WindowCall {
+            call,
+            partition,
+            order,
+            ..
+        } in &mut calls
+        {
+            for expr in call
+                .args
+                .iter_mut()
+                .chain(&mut call.filter)
+                .chain(partition)
+                .chain(order.iter_mut().map(|key| &mut key.expr))
+            {
+                let position = exprs
+                    .iter()
+                    .position(|known| known == expr && !expr.is_volatile())
+                    .unwrap_or(exprs.len());
                 let value = std::mem::replace(expr, Expr::column(position, expr.ty));
                 exprs.extend((position == exprs.len()).then_some(value));
             }
         }
-        let result = |id: &ColumnId| windows.iter().position(|(own, _)| own == id).map(|call| exprs.len() + call);
-        let places = outputs.iter().filter_map(|(id, _)| result(id).or_else(|| kept.iter().position(|(own, _)| own == id))).collect();
-        Ok(project(crate::window::run(calls, self.stream(input, &exprs)?, self.execution.context.clone()), places))
+        let result = |id: &ColumnId| {
+            windows
+                .iter()
+                .position(|(own, _)| own == id)
+                .map(|call| exprs.len() + call)
+        };
+        let places = outputs
+            .iter()
+            .filter_map(|(id, _)| result(id).or_else(|| kept.iter().position(|(own, _)| own == id)))
+            .collect();
+        Ok(project(
+            crate::window::run(
+                calls,
+                self.stream(input, &exprs)?,
+                self.execution.context.clone(),
+            ),
+            places,
+        ))
     }
 }
 
-async fn evaluate_count(count: Option<Expr>, context: &Context, clause: &str) -> Result<Option<usize>> {
+async fn evaluate_count(
+    count: Option<Expr>,
+    context: &Context,
+    clause: &str,
+) -> Result<Option<usize>> {
     let Some(count) = count else { return Ok(None) };
-    Ok(row_count(&Expr::literal(count.eval_io(&[], &context.eval(), context).await?, count.ty), &context.eval(), clause)?)
+    Ok(row_count(
+        &Expr::literal(
+            count.eval_io(&[], &context.eval(), context).await?,
+            count.ty,
+        ),
+        &context.eval(),
+        clause,
+    )?)
 }

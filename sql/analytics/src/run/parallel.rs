@@ -28,14 +28,22 @@ pub(super) fn share(input: Batches, count: usize) -> Vec<Batches> {
     std::iter::repeat_with(reader).take(count).collect()
 }
 
-/// The streams that a future returns. The first to be read runs it. Any beyond its result are empty.
-pub(super) fn deferred(count: usize, open: impl Future<Output = Result<Vec<Batches>>> + Send + 'static) -> Vec<Batches> {
-    let opened = open.map(|streams| streams.map(|streams| Arc::new(std::sync::Mutex::new(streams)))).boxed().shared();
+/// The streams that a future returns. The first to be read runs it. Any beyond its result are
+/// empty.
+pub(super) fn deferred(
+    count: usize,
+    open: impl Future<Output = Result<Vec<Batches>>> + Send + 'static,
+) -> Vec<Batches> {
+    let opened = open
+        .map(|streams| streams.map(|streams| Arc::new(std::sync::Mutex::new(streams))))
+        .boxed()
+        .shared();
     let reader = |opened| {
         produce(|sink| async move {
             let streams: Result<Arc<std::sync::Mutex<Vec<Batches>>>> = opened.await;
             let own = lock(&*streams?).pop();
-            sink.send_all(own.unwrap_or_else(|| stream::empty().boxed())).await
+            sink.send_all(own.unwrap_or_else(|| stream::empty().boxed()))
+                .await
         })
     };
     std::iter::repeat_n(opened, count).map(reader).collect()
@@ -46,12 +54,27 @@ impl Frame {
     pub(super) fn gather(&self, input: &Tree, workers: usize, outputs: &[Column]) -> Batches {
         let (frame, input, outputs) = (self.clone(), input.clone(), outputs.to_vec());
         produce(move |sink| async move {
-            let free = std::iter::from_fn(|| frame.execution.resources.workers.clone().try_acquire_owned().ok());
+            let free = std::iter::from_fn(|| {
+                frame
+                    .execution
+                    .resources
+                    .workers
+                    .clone()
+                    .try_acquire_owned()
+                    .ok()
+            });
             let permits: Vec<_> = free.take(workers).collect();
-            let mut streams = frame.with_streams(permits.len() + 1).start(&input, &outputs)?;
+            let mut streams = frame
+                .with_streams(permits.len() + 1)
+                .start(&input, &outputs)?;
             // Dropping the set stops the workers.
-            let (own, (sender, results), mut tasks) = (streams.remove(0), mpsc::channel(1), JoinSet::new());
-            for ((stream, mut sender), permit) in streams.into_iter().zip(std::iter::repeat(sender)).zip(permits) {
+            let (own, (sender, results), mut tasks) =
+                (streams.remove(0), mpsc::channel(1), JoinSet::new());
+            for ((stream, mut sender), permit) in streams
+                .into_iter()
+                .zip(std::iter::repeat(sender))
+                .zip(permits)
+            {
                 tasks.spawn(sql_executor::with_offloading(async move {
                     sql_executor::leave_io_thread().await;
                     _ = sender.send_all(&mut stream.map(Ok)).await;

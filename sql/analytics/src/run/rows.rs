@@ -1,4 +1,5 @@
-//! Operators that turn each row into any number of rows: set-returning functions, lateral joins, row locks and `INTERSECT`.
+//! Operators that turn each row into any number of rows: set-returning functions, lateral joins,
+//! row locks and `INTERSECT`.
 
 use std::sync::Arc;
 
@@ -6,7 +7,9 @@ use arrow::array::UInt32Array;
 use futures::{StreamExt, TryStreamExt, stream};
 use sql_executor::{Context, Fate, Row, RowStream};
 use sql_planner::locking::{Recheck, TableLock};
-use sql_planner::{ColumnId, Expr, JoinKind, OutputColumn, Plan, Query, SetKind, Subquery, SubqueryKind};
+use sql_planner::{
+    ColumnId, Expr, JoinKind, OutputColumn, Plan, Query, SetKind, Subquery, SubqueryKind,
+};
 use sql_types::{Datum, Error, Function, Rows, Volatility, row_size};
 
 use super::evaluate::RowReader;
@@ -19,11 +22,13 @@ use crate::operator::{Locks, Tree};
 enum Action {
     /// As many rows as the two counts call for, with or without `ALL`.
     Repeat(SetKind, bool),
-    /// The results of functions, side by side and optionally numbered. `None` takes one value as it is.
+    /// The results of functions, side by side and optionally numbered. `None` takes one value as it
+    /// is.
     Expand(Vec<Option<Function>>, bool),
     /// The rows of a subquery for these outer values.
     Lateral(Arc<Subquery>, JoinKind),
-    /// The values, as they are once their table rows are locked. No row is locked before it is requested.
+    /// The values, as they are once their table rows are locked. No row is locked before it is
+    /// requested.
     Lock(RowLocker),
 }
 
@@ -45,15 +50,24 @@ impl RowLocker {
         }
     }
 
-    /// Returns whether the row stays in the result. If a locked row has changed, the result row is derived again from its newest version.
+    /// Returns whether the row stays in the result. If a locked row has changed, the result row is
+    /// derived again from its newest version.
     async fn lock(&self, row: &mut Row, context: &Context) -> Result<bool> {
         let mut has_changed = false;
         for lock in &self.locks {
-            match context.lock_row(&row[self.layout.partition_point(|id| *id < key_column(lock))], lock).await? {
+            match context
+                .lock_row(
+                    &row[self.layout.partition_point(|id| *id < key_column(lock))],
+                    lock,
+                )
+                .await?
+            {
                 Fate::Absent => return Ok(false),
                 Fate::Unchanged => {}
                 Fate::Changed(values) => {
-                    (lock.scan.first..).zip(values).for_each(|(id, value)| self.store(row, id, value));
+                    (lock.scan.first..)
+                        .zip(values)
+                        .for_each(|(id, value)| self.store(row, id, value));
                     has_changed = true;
                 }
             }
@@ -76,44 +90,77 @@ impl Action {
     fn is_row_wise(&self) -> bool {
         match self {
             Self::Repeat(..) => false,
-            Self::Expand(functions, _) => functions.iter().flatten().any(|function| function.volatility == Volatility::Volatile),
+            Self::Expand(functions, _) => functions
+                .iter()
+                .flatten()
+                .any(|function| function.volatility == Volatility::Volatile),
             Self::Lateral(subquery, _) => subquery.side_effects().any(),
             Self::Lock(_) => true,
         }
     }
 
-    /// Like [`Self::act`], for a lateral subquery whose rows must not be computed before they are read.
+    /// Like [`Self::act`], for a lateral subquery whose rows must not be computed before they are
+    /// read.
     fn act_on_demand(&self, values: &[Datum], context: &Context) -> Option<RowStream> {
-        let Self::Lateral(subquery, kind @ (JoinKind::Inner | JoinKind::Left)) = self else { return None };
+        let Self::Lateral(subquery, kind @ (JoinKind::Inner | JoinKind::Left)) = self else {
+            return None;
+        };
         let batches = context.rows_on_demand(subquery, values)?;
-        let padding = (*kind == JoinKind::Left).then(|| vec![Datum::Null; subquery.query.columns.len()]);
-        let padded = stream::try_unfold((Some(batches), padding), |(batches, padding)| async move {
-            let Some(mut batches) = batches else { return Ok(None) };
-            Ok(match batches.try_next().await? {
-                Some(rows) => {
-                    let padding = padding.filter(|_| rows.is_empty());
-                    Some((rows, (Some(batches), padding)))
-                }
-                None => padding.map(|row| (vec![row], (None, None))),
-            })
-        });
+        let padding =
+            (*kind == JoinKind::Left).then(|| vec![Datum::Null; subquery.query.columns.len()]);
+        let padded =
+            stream::try_unfold((Some(batches), padding), |(batches, padding)| async move {
+                let Some(mut batches) = batches else {
+                    return Ok(None);
+                };
+                Ok(match batches.try_next().await? {
+                    Some(rows) => {
+                        let padding = padding.filter(|_| rows.is_empty());
+                        Some((rows, (Some(batches), padding)))
+                    }
+                    None => padding.map(|row| (vec![row], (None, None))),
+                })
+            });
         Some(padded.boxed())
     }
 
     async fn act(&self, mut values: Row, context: &Context) -> Result<Rows> {
-        let repeat = |row: Row, count: usize| Ok(Box::new(std::iter::repeat_n(Ok(row), count)) as Rows);
+        let repeat =
+            |row: Row, count: usize| Ok(Box::new(std::iter::repeat_n(Ok(row), count)) as Rows);
         match self {
             Self::Repeat(kind, all) => {
-                let [left, right] = [0, 1].map(|side| (values[side].as_int().unwrap_or(0) as usize).min(if *all { usize::MAX } else { 1 }));
-                repeat(Row::new(), if *kind == SetKind::Intersect { left.min(right) } else { left.saturating_sub(right) })
+                let [left, right] = [0, 1].map(|side| {
+                    (values[side].as_int().unwrap_or(0) as usize).min(if *all {
+                        usize::MAX
+                    } else {
+                        1
+                    })
+                });
+                repeat(
+                    Row::new(),
+                    if *kind == SetKind::Intersect {
+                        left.min(right)
+                    } else {
+                        left.saturating_sub(right)
+                    },
+                )
             }
-            Self::Expand(functions, is_numbered) => Ok(expand(functions, *is_numbered, &values, context)?),
+            Self::Expand(functions, is_numbered) => {
+                Ok(expand(functions, *is_numbered, &values, context)?)
+            }
             Self::Lateral(subquery, kind) => {
                 let rows = subquery.rows(&values, context).await?;
                 match kind {
-                    JoinKind::Semi | JoinKind::Anti => repeat(Row::new(), usize::from(rows.is_empty() == (*kind == JoinKind::Anti))),
-                    JoinKind::Left if rows.is_empty() => repeat(vec![Datum::Null; subquery.query.columns.len()], 1),
-                    _ => Ok(Box::new((0..rows.len()).map(move |position| Ok(rows[position].clone())))),
+                    JoinKind::Semi | JoinKind::Anti => repeat(
+                        Row::new(),
+                        usize::from(rows.is_empty() == (*kind == JoinKind::Anti)),
+                    ),
+                    JoinKind::Left if rows.is_empty() => {
+                        repeat(vec![Datum::Null; subquery.query.columns.len()], 1)
+                    }
+                    _ => Ok(Box::new(
+                        (0..rows.len()).map(move |position| Ok(rows[position].clone())),
+                    )),
                 }
             }
             Self::Lock(locker) => {
@@ -125,13 +172,21 @@ impl Action {
 }
 
 /// Runs functions in lockstep until all have ended, with NULLs for those that end early.
-fn expand(functions: &[Option<Function>], is_numbered: bool, mut args: &[Datum], context: &Context) -> Result<Rows, Error> {
+fn expand(
+    functions: &[Option<Function>],
+    is_numbered: bool,
+    mut args: &[Datum],
+    context: &Context,
+) -> Result<Rows, Error> {
     let mut sets = Vec::new();
     for function in functions {
         let own;
         (own, args) = args.split_at(function.as_ref().map_or(1, |function| function.args.len()));
         let (rows, width): (Rows, _) = match function {
-            Some(function) => (context.rows_of_call(function, own)?, function.columns().len()),
+            Some(function) => (
+                context.rows_of_call(function, own)?,
+                function.columns().len(),
+            ),
             None => (Box::new(std::iter::once(Ok(own.to_vec()))), 1),
         };
         sets.push((rows.fuse(), width));
@@ -162,38 +217,74 @@ impl Pending {
     fn take(&mut self, kept: &Batch, added: &[Column]) -> Result<Batch> {
         let Self { sources, rows, .. } = std::mem::take(self);
         let mut batch = kept.take(&UInt32Array::from(sources))?;
-        batch.arrays.extend(Batch::from_rows(&rows, &batch::types(added)).arrays);
+        batch
+            .arrays
+            .extend(Batch::from_rows(&rows, &batch::types(added)).arrays);
         Ok(batch)
     }
 }
 
 impl Frame {
     /// Evaluates `exprs` on each row and acts on their values, which gives the `added` columns.
-    fn per_row(&self, input: &Tree, exprs: &[Expr], action: Action, added: Vec<Column>, outputs: &[Column]) -> Result<Batches> {
-        let kept: Vec<_> = outputs.iter().copied().filter(|(id, _)| added.iter().all(|(own, _)| own != id)).collect();
+    fn per_row(
+        &self,
+        input: &Tree,
+        exprs: &[Expr],
+        action: Action,
+        added: Vec<Column>,
+        outputs: &[Column],
+    ) -> Result<Batches> {
+        let kept: Vec<_> = outputs
+            .iter()
+            .copied()
+            .filter(|(id, _)| added.iter().all(|(own, _)| own != id))
+            .collect();
         let layout = columns_of(references(&kept).iter().chain(exprs));
         let places = positions(outputs, &[&kept[..], &added].concat())?;
-        let (mut input, kept, exprs) = (self.start(input, &layout)?.remove(0), positions(&kept, &layout)?, positional(exprs, &layout));
+        let (mut input, kept, exprs) = (
+            self.start(input, &layout)?.remove(0),
+            positions(&kept, &layout)?,
+            positional(exprs, &layout),
+        );
         let execution = self.execution.clone();
         if action.is_row_wise() || exprs.iter().any(Expr::is_row_wise) {
             input = batch::row_by_row(input);
         }
         // Small batches at first, because a `LIMIT` may need few rows and each may take a query.
-        let mut max_rows = if matches!(action, Action::Lateral(..)) { 1 } else { batch::MAX_ROWS };
-        let is_lazy = matches!(&action, Action::Expand(functions, _) if functions.iter().flatten().any(Function::is_lazy));
+        let mut max_rows = if matches!(action, Action::Lateral(..)) {
+            1
+        } else {
+            batch::MAX_ROWS
+        };
+        let is_lazy = matches!(
+            &action,
+            Action::Expand(functions, _) if functions.iter().flatten().any(Function::is_lazy)
+        );
         let output = produce(|sink| async move {
-            let (mut reader, mut pending, needs_io) = (RowReader::new(&exprs), Pending::default(), exprs.iter().any(Expr::needs_io));
+            let (mut reader, mut pending, needs_io) = (
+                RowReader::new(&exprs),
+                Pending::default(),
+                exprs.iter().any(Expr::needs_io),
+            );
             while let Some(batch) = input.try_next().await? {
                 let kept = batch.project(kept.iter().copied());
                 for source in 0..batch.rows {
-                    let (row, mut values, mut bytes) = (reader.read(&batch, source)?, Vec::with_capacity(exprs.len()), 0);
+                    let (row, mut values, mut bytes) = (
+                        reader.read(&batch, source)?,
+                        Vec::with_capacity(exprs.len()),
+                        0,
+                    );
                     for expr in &exprs {
                         values.push(execution.value(expr, needs_io, row).await?);
                         execution.count(&values[values.len() - 1], &mut bytes)?;
                     }
                     if let Some(mut batches) = action.act_on_demand(&values, &execution.context) {
                         while let Some(rows) = batches.try_next().await? {
-                            let mut piece = Pending { sources: vec![source as u32; rows.len()], rows, bytes: 0 };
+                            let mut piece = Pending {
+                                sources: vec![source as u32; rows.len()],
+                                rows,
+                                bytes: 0,
+                            };
                             sink.send(piece.take(&kept, &added)?).await;
                         }
                         continue;
@@ -202,7 +293,10 @@ impl Frame {
                         pending.bytes += row.as_deref().map_or(0, row_size);
                         pending.rows.push(row?);
                         pending.sources.push(source as u32);
-                        if is_lazy || pending.rows.len() >= max_rows || pending.bytes >= batch::MAX_BYTES {
+                        if is_lazy
+                            || pending.rows.len() >= max_rows
+                            || pending.bytes >= batch::MAX_BYTES
+                        {
                             sink.send(pending.take(&kept, &added)?).await;
                             max_rows = batch::MAX_ROWS.min(2 * max_rows);
                         }
@@ -215,38 +309,119 @@ impl Frame {
         Ok(project(output, places))
     }
 
-    pub(super) fn expand(&self, input: &Tree, calls: &[Expr], added: &[Column], is_numbered: bool, outputs: &[Column]) -> Result<Batches> {
-        let functions = calls.iter().map(|call| call.as_set_function().cloned()).collect();
-        let args = calls.iter().flat_map(|call| if call.as_set_function().is_some() { call.args.clone() } else { vec![call.clone()] });
-        self.per_row(input, &Vec::from_iter(args), Action::Expand(functions, is_numbered), added.to_vec(), outputs)
+    pub(super) fn expand(
+        &self,
+        input: &Tree,
+        calls: &[Expr],
+        added: &[Column],
+        is_numbered: bool,
+        outputs: &[Column],
+    ) -> Result<Batches> {
+        let functions = calls
+            .iter()
+            .map(|call| call.as_set_function().cloned())
+            .collect();
+        let args = calls.iter().flat_map(|call| {
+            if call.as_set_function().is_some() {
+                call.args.clone()
+            } else {
+                vec![call.clone()]
+            }
+        });
+        self.per_row(
+            input,
+            &Vec::from_iter(args),
+            Action::Expand(functions, is_numbered),
+            added.to_vec(),
+            outputs,
+        )
     }
 
-    pub(super) fn lateral(&self, input: &Tree, kind: JoinKind, plan: &Plan, outputs: &[Column]) -> Result<Batches> {
+    pub(super) fn lateral(
+        &self,
+        input: &Tree,
+        kind: JoinKind,
+        plan: &Plan,
+        outputs: &[Column],
+    ) -> Result<Batches> {
         if kind == JoinKind::Full {
             return Err(Error::unsupported("a LATERAL reference in a FULL JOIN").into());
         } else if crate::rewrite::reads_work_table(plan) {
-            return Err(Error::unsupported("a recursive reference inside a LATERAL subquery").into());
+            return Err(
+                Error::unsupported("a recursive reference inside a LATERAL subquery").into(),
+            );
         }
-        let added: Vec<_> = plan.columns().into_iter().filter(|(id, _)| outputs.iter().any(|(wanted, _)| wanted == id)).collect();
-        let columns = added.iter().map(|(id, ty)| OutputColumn::new(*id, "", *ty)).collect();
-        let (subquery, outer) = Subquery::new(SubqueryKind::Rows, Query { plan: plan.clone(), columns });
-        self.per_row(input, &outer, Action::Lateral(subquery, kind), added, outputs)
+        let added: Vec<_> = plan
+            .columns()
+            .into_iter()
+            .filter(|(id, _)| outputs.iter().any(|(wanted, _)| wanted == id))
+            .collect();
+        let columns = added
+            .iter()
+            .map(|(id, ty)| OutputColumn::new(*id, "", *ty))
+            .collect();
+        let (subquery, outer) = Subquery::new(
+            SubqueryKind::Rows,
+            Query {
+                plan: plan.clone(),
+                columns,
+            },
+        );
+        self.per_row(
+            input,
+            &outer,
+            Action::Lateral(subquery, kind),
+            added,
+            outputs,
+        )
     }
 
-    pub(super) fn repeat(&self, input: &Tree, kind: SetKind, all: bool, counts: &[Expr], outputs: &[Column]) -> Result<Batches> {
-        self.per_row(input, counts, Action::Repeat(kind, all), Vec::new(), outputs)
+    pub(super) fn repeat(
+        &self,
+        input: &Tree,
+        kind: SetKind,
+        all: bool,
+        counts: &[Expr],
+        outputs: &[Column],
+    ) -> Result<Batches> {
+        self.per_row(
+            input,
+            counts,
+            Action::Repeat(kind, all),
+            Vec::new(),
+            outputs,
+        )
     }
 
     pub(super) fn lock(&self, input: &Tree, locks: &Locks, outputs: &[Column]) -> Result<Batches> {
-        let checked = locks.steps.iter().map(|(Recheck::Require(expr) | Recheck::Assign(_, expr))| expr);
-        let keys: Vec<_> = locks.tables.iter().map(|lock| Expr::column(key_column(lock), sql_types::Type::Bytea)).collect();
+        let checked = locks
+            .steps
+            .iter()
+            .map(|(Recheck::Require(expr) | Recheck::Assign(_, expr))| expr);
+        let keys: Vec<_> = locks
+            .tables
+            .iter()
+            .map(|lock| Expr::column(key_column(lock), sql_types::Type::Bytea))
+            .collect();
         let mut columns = columns_of(references(outputs).iter().chain(&keys).chain(checked));
         columns.retain(|(id, _)| locks.columns.contains_key(id));
         let steps = locks.steps.iter().map(|step| match step {
             Recheck::Require(expr) => Recheck::Require(positional([expr], &columns).remove(0)),
-            Recheck::Assign(id, expr) => Recheck::Assign(*id, positional([expr], &columns).remove(0)),
+            Recheck::Assign(id, expr) => {
+                Recheck::Assign(*id, positional([expr], &columns).remove(0))
+            }
         });
-        let locker = RowLocker { locks: locks.tables.clone(), steps: steps.collect(), layout: columns.iter().map(|(id, _)| *id).collect() };
-        self.per_row(input, &references(&columns), Action::Lock(locker), columns, outputs)
+        let locker = RowLocker {
+            locks: locks.tables.clone(),
+            steps: steps.collect(),
+            layout: columns.iter().map(|(id, _)| *id).collect(),
+        };
+        self.per_row(
+            input,
+            &references(&columns),
+            Action::Lock(locker),
+            columns,
+            outputs,
+        )
     }
 }

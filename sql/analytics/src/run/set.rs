@@ -10,21 +10,52 @@ use crate::error::{Failure, Result};
 use crate::operator::{Kind, Tree};
 
 impl Frame {
-    pub(super) fn append(&self, inputs: &[Tree], sides: &[Vec<Expr>], positions: Vec<usize>) -> Result<Vec<Batches>> {
+    pub(super) fn append(
+        &self,
+        inputs: &[Tree],
+        sides: &[Vec<Expr>],
+        positions: Vec<usize>,
+    ) -> Result<Vec<Batches>> {
         let mut outputs = Vec::from_iter((0..self.streams).map(|_| Vec::new()));
         for (input, side) in inputs.iter().zip(sides) {
-            let is_needed = |position: &usize| positions.contains(position) || side[*position].is_volatile();
+            let is_needed =
+                |position: &usize| positions.contains(position) || side[*position].is_volatile();
             let computed: Vec<_> = (0..side.len()).filter(is_needed).collect();
-            let streams = self.values(input, &Vec::from_iter(computed.iter().map(|position| side[*position].clone())))?;
-            let places = Vec::from_iter(positions.iter().map(|position| computed.partition_point(|own| own < position)));
-            outputs.iter_mut().zip(streams).for_each(|(output, values)| output.push(project(values, places.clone())));
+            let streams = self.values(
+                input,
+                &Vec::from_iter(computed.iter().map(|position| side[*position].clone())),
+            )?;
+            let places = Vec::from_iter(
+                positions
+                    .iter()
+                    .map(|position| computed.partition_point(|own| own < position)),
+            );
+            outputs
+                .iter_mut()
+                .zip(streams)
+                .for_each(|(output, values)| output.push(project(values, places.clone())));
         }
-        Ok(outputs.into_iter().map(|parts| stream::iter(parts).flatten().boxed()).collect())
+        Ok(outputs
+            .into_iter()
+            .map(|parts| stream::iter(parts).flatten().boxed())
+            .collect())
     }
 
-    pub(super) fn distinct(&self, input: &Tree, keys: &[Expr], outputs: &[Column]) -> Result<Batches> {
-        let (mut input, width) = (self.stream(input, &[&references(outputs)[..], keys].concat())?, outputs.len());
-        let mut seen = Groups::new(keys.iter().map(|key| key.ty).collect(), true, self.execution.context.memory())?;
+    pub(super) fn distinct(
+        &self,
+        input: &Tree,
+        keys: &[Expr],
+        outputs: &[Column],
+    ) -> Result<Batches> {
+        let (mut input, width) = (
+            self.stream(input, &[&references(outputs)[..], keys].concat())?,
+            outputs.len(),
+        );
+        let mut seen = Groups::new(
+            keys.iter().map(|key| key.ty).collect(),
+            true,
+            self.execution.context.memory(),
+        )?;
         Ok(produce(move |sink| async move {
             while let Some(batch) = input.try_next().await? {
                 let new_rows = seen.assign(&batch.arrays[width..], batch.rows)?;
@@ -37,10 +68,19 @@ impl Frame {
     pub(super) fn recursion(&self, operator: &Tree) -> Batches {
         let (frame, operator) = (self.clone(), operator.clone());
         produce(|sink| async move {
-            let Kind::Recursion(id, all, columns, sides) = &operator.kind else { return Err(Failure::internal("not a recursion")) };
+            let Kind::Recursion(id, all, columns, sides) = &operator.kind else {
+                return Err(Failure::internal("not a recursion"));
+            };
             let memory = frame.execution.context.memory();
-            let mut seen = if *all { None } else { Some(Groups::new(batch::types(columns), true, memory)?) };
-            let (mut input, mut _previous) = (frame.stream(&operator.inputs[0], &sides[0])?, memory.budget());
+            let mut seen = if *all {
+                None
+            } else {
+                Some(Groups::new(batch::types(columns), true, memory)?)
+            };
+            let (mut input, mut _previous) = (
+                frame.stream(&operator.inputs[0], &sides[0])?,
+                memory.budget(),
+            );
             loop {
                 let (mut found, mut budget) = (Vec::new(), memory.budget());
                 while let Some(mut batch) = input.try_next().await? {

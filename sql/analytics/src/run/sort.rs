@@ -1,4 +1,5 @@
-//! A stable sort. Runs are sorted as rows arrive, written to the temporary file if they exceed `work_mem`, and merged by DataFusion.
+//! A stable sort. Runs are sorted as rows arrive, written to the temporary file if they exceed
+//! `work_mem`, and merged by DataFusion.
 
 use std::sync::Arc;
 
@@ -29,7 +30,10 @@ const FAN_IN: usize = 32;
 const MERGED_ROWS: usize = 64;
 
 fn options(order: &[SortKey]) -> Vec<SortOptions> {
-    order.iter().map(|key| SortOptions::new(key.descending, key.nulls_first)).collect()
+    order
+        .iter()
+        .map(|key| SortOptions::new(key.descending, key.nulls_first))
+        .collect()
 }
 
 /// Replaces the values of keys with their comparable form.
@@ -40,17 +44,28 @@ fn keyed(mut batch: Batch, keys: &[(usize, Type)]) -> Result<Batch> {
     Ok(batch)
 }
 
-/// Merges sorted streams whose batches end with the keys. Of equal rows, that of the earlier stream comes first.
-fn merge(mut runs: Vec<Batches>, schema: SchemaRef, options: &[SortOptions], batch_rows: usize) -> Result<Batches> {
+/// Merges sorted streams whose batches end with the keys. Of equal rows, that of the earlier stream
+/// comes first.
+fn merge(
+    mut runs: Vec<Batches>,
+    schema: SchemaRef,
+    options: &[SortOptions],
+    batch_rows: usize,
+) -> Result<Batches> {
     if runs.len() <= 1 {
         return Ok(runs.pop().unwrap_or_else(|| stream::empty().boxed()));
     }
     let keys = (schema.fields.len() - options.len()..).zip(options);
-    let order = LexOrdering::new(keys.map(|(key, options)| PhysicalSortExpr::new(Arc::new(expressions::Column::new("", key)), *options)));
+    let order = LexOrdering::new(keys.map(|(key, options)| {
+        PhysicalSortExpr::new(Arc::new(expressions::Column::new("", key)), *options)
+    }));
     let order = order.ok_or_else(|| Failure::internal("a sort has no keys"))?;
     let streams = runs.into_iter().map(|run| {
         let own = schema.clone();
-        Box::pin(RecordBatchStreamAdapter::new(schema.clone(), run.map(move |batch| Ok(batch?.into_record_batch(&own)?)))) as _
+        Box::pin(RecordBatchStreamAdapter::new(
+            schema.clone(),
+            run.map(move |batch| Ok(batch?.into_record_batch(&own)?)),
+        )) as _
     });
     // The runs are charged to the statement already.
     let pool: Arc<dyn MemoryPool> = Arc::new(UnboundedMemoryPool::default());
@@ -84,65 +99,105 @@ struct Sorter {
 
 impl Sorter {
     async fn push(&mut self, batch: Batch) -> Result<()> {
-        let Some(row_bytes) = batch.size().checked_div(batch.rows) else { return Ok(()) };
+        let Some(row_bytes) = batch.size().checked_div(batch.rows) else {
+            return Ok(());
+        };
         self.budget.charge_bytes(row_bytes * batch.rows)?;
         (self.row_bytes, self.sample) = (self.row_bytes.max(row_bytes), batch.slice(0, 0));
         self.unsorted_rows += batch.rows;
         self.unsorted.push(batch.compact()?);
         let is_full = |sorter: &Self| sorter.budget.bytes() > sorter.execution.tuning.work_bytes;
-        if self.unsorted_rows >= self.fetch.map_or(RUN_ROWS, |fetch| fetch.saturating_mul(2).clamp(batch::MAX_ROWS, RUN_ROWS))
+        if self.unsorted_rows
+            >= self.fetch.map_or(RUN_ROWS, |fetch| {
+                fetch.saturating_mul(2).clamp(batch::MAX_ROWS, RUN_ROWS)
+            })
             || is_full(self)
         {
             self.sort_run()?;
         }
-        if is_full(self) { self.spill().await } else { Ok(()) }
+        if is_full(self) {
+            self.spill().await
+        } else {
+            Ok(())
+        }
     }
 
     fn sort_run(&mut self) -> Result<()> {
         // A few leading rows are cheaper to sort again than to merge later.
-        let leading = self.sorted.pop_if(|_| self.fetch.is_some_and(|fetch| fetch <= RUN_ROWS));
-        let rows = Batch::concat(&Vec::from_iter(leading.into_iter().chain(self.unsorted.drain(..))))?;
+        let leading = self
+            .sorted
+            .pop_if(|_| self.fetch.is_some_and(|fetch| fetch <= RUN_ROWS));
+        let rows = Batch::concat(&Vec::from_iter(
+            leading.into_iter().chain(self.unsorted.drain(..)),
+        ))?;
         self.unsorted_rows = 0;
         if rows.rows == 0 {
             return Ok(());
         }
-        let order = sorted_positions(&rows.arrays[rows.arrays.len() - self.options.len()..], &self.options, rows.rows, self.fetch);
+        let order = sorted_positions(
+            &rows.arrays[rows.arrays.len() - self.options.len()..],
+            &self.options,
+            rows.rows,
+            self.fetch,
+        );
         let mut run = rows.take(&order)?;
         if run.rows < rows.rows {
             run = run.compact()?;
-            self.budget.resize(self.budget.bytes().saturating_sub(rows.size() - run.size()));
+            self.budget
+                .resize(self.budget.bytes().saturating_sub(rows.size() - run.size()));
         }
         self.sorted.push(run);
         Ok(())
     }
 
     fn take_sorted(&mut self) -> Vec<Batches> {
-        let pieces = |run: Batch| stream::iter(run.split(4 * batch::MAX_ROWS, batch::MAX_BYTES).map(Ok)).boxed();
+        let pieces = |run: Batch| {
+            stream::iter(run.split(4 * batch::MAX_ROWS, batch::MAX_BYTES).map(Ok)).boxed()
+        };
         self.sorted.drain(..).map(pieces).collect()
     }
 
     async fn spill(&mut self) -> Result<()> {
         let (mut runs, mut level) = (self.take_sorted(), 0);
         loop {
-            let (mut merged, mut run) = (self.merge(runs)?, Run::new(&self.execution.spill_file()?));
+            let (mut merged, mut run) =
+                (self.merge(runs)?, Run::new(&self.execution.spill_file()?));
             while let Some(batch) = merged.try_next().await? {
                 self.execution.pause().await?;
                 run.push(batch)?;
             }
             self.spilled.push((level, run));
             self.budget.clear();
-            let Some(first) = self.spilled.len().checked_sub(FAN_IN).filter(|first| self.spilled[*first].0 == level) else { return Ok(()) };
+            let Some(first) = self
+                .spilled
+                .len()
+                .checked_sub(FAN_IN)
+                .filter(|first| self.spilled[*first].0 == level)
+            else {
+                return Ok(());
+            };
             (runs, level) = (self.read_spilled(first)?, level + 1);
         }
     }
 
     fn read_spilled(&mut self, first: usize) -> Result<Vec<Batches>> {
-        self.budget.charge_bytes((self.spilled.len() - first) * 2 * spill::BLOCK_BYTES.max(self.row_bytes))?;
-        Ok(self.spilled.drain(first..).map(|(_, run)| run.read()).collect())
+        self.budget.charge_bytes(
+            (self.spilled.len() - first) * 2 * spill::BLOCK_BYTES.max(self.row_bytes),
+        )?;
+        Ok(self
+            .spilled
+            .drain(first..)
+            .map(|(_, run)| run.read())
+            .collect())
     }
 
     fn merge(&self, runs: Vec<Batches>) -> Result<Batches> {
-        merge(runs, self.sample.schema(), &self.options, (batch::MAX_BYTES / 4 / self.row_bytes.max(1)).clamp(1, batch::MAX_ROWS))
+        merge(
+            runs,
+            self.sample.schema(),
+            &self.options,
+            (batch::MAX_BYTES / 4 / self.row_bytes.max(1)).clamp(1, batch::MAX_ROWS),
+        )
     }
 
     /// Sends the rows so far, and starts again.
@@ -168,26 +223,73 @@ impl Frame {
         order: &[SortKey],
         outputs: &[Column],
     ) -> Result<Batches> {
-        let exprs: Vec<_> = references(outputs).into_iter().chain(order.iter().map(|key| key.expr.clone())).collect();
-        let keys: Vec<_> = (outputs.len()..).zip(order.iter().map(|key| key.expr.ty)).collect();
+        let exprs: Vec<_> = references(outputs)
+            .into_iter()
+            .chain(order.iter().map(|key| key.expr.clone()))
+            .collect();
+        let keys: Vec<_> = (outputs.len()..)
+            .zip(order.iter().map(|key| key.expr.ty))
+            .collect();
         let streams = inputs.iter().zip(sides).map(|(input, side)| {
             let (mut exprs, keys) = (exprs.clone(), keys.clone());
-            let definitions: Vec<_> = columns.iter().map(|(id, _)| *id).zip(side.iter().cloned()).collect();
+            let definitions: Vec<_> = columns
+                .iter()
+                .map(|(id, _)| *id)
+                .zip(side.iter().cloned())
+                .collect();
             exprs.iter_mut().for_each(|expr| expr.inline(&definitions));
-            Ok(self.stream(input, &exprs)?.map(move |batch| keyed(batch?, &keys)).boxed())
+            Ok(self
+                .stream(input, &exprs)?
+                .map(move |batch| keyed(batch?, &keys))
+                .boxed())
         });
-        let schema = keyed(Batch::from_rows(&[], &Vec::from_iter(exprs.iter().map(|expr| expr.ty))), &keys)?.schema();
-        Ok(project(merge(streams.collect::<Result<_>>()?, schema, &options(order), MERGED_ROWS)?, (0..outputs.len()).collect()))
+        let schema = keyed(
+            Batch::from_rows(&[], &Vec::from_iter(exprs.iter().map(|expr| expr.ty))),
+            &keys,
+        )?
+        .schema();
+        Ok(project(
+            merge(
+                streams.collect::<Result<_>>()?,
+                schema,
+                &options(order),
+                MERGED_ROWS,
+            )?,
+            (0..outputs.len()).collect(),
+        ))
     }
 
     pub(super) fn sort(&self, sort: &Sort, input: &Tree, outputs: &[Column]) -> Result<Batches> {
-        let exprs: Vec<_> = references(outputs).into_iter().chain(sort.order.iter().map(|key| key.expr.clone())).collect();
-        let keys: Vec<_> = (outputs.len()..).zip(sort.order.iter().map(|key| key.expr.ty)).collect();
-        let (mut input, mut runs) = (self.stream(input, &exprs)?, Runs::new(keys[..sort.presorted].iter().copied()));
+        let exprs: Vec<_> = references(outputs)
+            .into_iter()
+            .chain(sort.order.iter().map(|key| key.expr.clone()))
+            .collect();
+        let keys: Vec<_> = (outputs.len()..)
+            .zip(sort.order.iter().map(|key| key.expr.ty))
+            .collect();
+        let (mut input, mut runs) = (
+            self.stream(input, &exprs)?,
+            Runs::new(keys[..sort.presorted].iter().copied()),
+        );
         let (unsorted, unsorted_rows, sorted, spilled, sample, row_bytes) = Default::default();
         let options = options(&sort.order);
-        let (execution, fetch, budget) = (self.execution.clone(), sort.fetch, self.execution.context.memory().budget());
-        let mut sorter = Sorter { execution, options, fetch, unsorted, unsorted_rows, sorted, spilled, sample, row_bytes, budget };
+        let (execution, fetch, budget) = (
+            self.execution.clone(),
+            sort.fetch,
+            self.execution.context.memory().budget(),
+        );
+        let mut sorter = Sorter {
+            execution,
+            options,
+            fetch,
+            unsorted,
+            unsorted_rows,
+            sorted,
+            spilled,
+            sample,
+            row_bytes,
+            budget,
+        };
         let output = produce(|sink| async move {
             while let Some(batch) = input.try_next().await? {
                 let (complete, rest) = runs.split(batch)?;

@@ -33,20 +33,37 @@ fn combine<T: ArrowPrimitiveType>(
     [left, right]: &[ArrayRef; 2],
     operation: impl Fn(T::Native, T::Native) -> Option<T::Native>,
 ) -> Option<ArrayRef> {
-    let (left, right) = (left.as_primitive_opt::<T>()?, right.as_primitive_opt::<T>()?);
-    let result: PrimitiveArray<T> = try_binary(left, right, |a, b| or_give_up(operation(a, b))).ok()?;
+    let (left, right) = (
+        left.as_primitive_opt::<T>()?,
+        right.as_primitive_opt::<T>()?,
+    );
+    let result: PrimitiveArray<T> =
+        try_binary(left, right, |a, b| or_give_up(operation(a, b))).ok()?;
     Some(Arc::new(result))
 }
 
-fn combine_decimals([left, right]: &[ArrayRef; 2], operation: impl Fn(Scaled, Scaled) -> Option<Scaled>) -> Option<ArrayRef> {
-    let pairs = left.as_binary_view_opt()?.views().iter().zip(right.as_binary_view_opt()?.views().iter());
+fn combine_decimals(
+    [left, right]: &[ArrayRef; 2],
+    operation: impl Fn(Scaled, Scaled) -> Option<Scaled>,
+) -> Option<ArrayRef> {
+    let pairs = left
+        .as_binary_view_opt()?
+        .views()
+        .iter()
+        .zip(right.as_binary_view_opt()?.views().iter());
     decimal::array(
         pairs.map(|(a, b)| operation(decimal::unpack(*a)?, decimal::unpack(*b)?)),
         NullBuffer::union(left.nulls(), right.nulls()),
     )
 }
 
-pub(super) fn apply(symbol: &str, left: &Expr, right: &Expr, ty: Type, batch: &Batch) -> Option<ArrayRef> {
+pub(super) fn apply(
+    symbol: &str,
+    left: &Expr,
+    right: &Expr,
+    ty: Type,
+    batch: &Batch,
+) -> Option<ArrayRef> {
     let operands = || Some([evaluate(left, batch)?, evaluate(right, batch)?]);
     if [left.ty, right.ty, ty].into_iter().all(Type::is_integer) {
         let fits = fits(ty);
@@ -60,17 +77,29 @@ pub(super) fn apply(symbol: &str, left: &Expr, right: &Expr, ty: Type, batch: &B
         };
     }
     // A result of zero is an underflow unless it is exact.
-    let checked = |result: f64, may_be_zero: bool| (result.is_finite() && (may_be_zero || result != 0.0)).then_some(result);
+    let checked = |result: f64, may_be_zero: bool| {
+        (result.is_finite() && (may_be_zero || result != 0.0)).then_some(result)
+    };
     let narrow = |digits: i128, scale| Some((digits.try_into().ok()?, scale));
     match (symbol, ty) {
         _ if left.ty != ty || right.ty != ty => None,
         ("+", Type::Float8) => combine::<Float64Type>(&operands()?, |a, b| checked(a + b, true)),
         ("-", Type::Float8) => combine::<Float64Type>(&operands()?, |a, b| checked(a - b, true)),
-        ("*", Type::Float8) => combine::<Float64Type>(&operands()?, |a, b| checked(a * b, a == 0.0 || b == 0.0)),
-        ("/", Type::Float8) => combine::<Float64Type>(&operands()?, |a, b| checked(a / b, a == 0.0)),
-        ("+", Type::Numeric) => combine_decimals(&operands()?, |a, b| Numeric::align(a, b).and_then(|(a, b, scale)| narrow(a + b, scale))),
-        ("-", Type::Numeric) => combine_decimals(&operands()?, |a, b| Numeric::align(a, b).and_then(|(a, b, scale)| narrow(a - b, scale))),
-        ("*", Type::Numeric) => combine_decimals(&operands()?, |a, b| a.0.checked_mul(b.0).zip(a.1.checked_add(b.1))),
+        ("*", Type::Float8) => {
+            combine::<Float64Type>(&operands()?, |a, b| checked(a * b, a == 0.0 || b == 0.0))
+        }
+        ("/", Type::Float8) => {
+            combine::<Float64Type>(&operands()?, |a, b| checked(a / b, a == 0.0))
+        }
+        ("+", Type::Numeric) => combine_decimals(&operands()?, |a, b| {
+            Numeric::align(a, b).and_then(|(a, b, scale)| narrow(a + b, scale))
+        }),
+        ("-", Type::Numeric) => combine_decimals(&operands()?, |a, b| {
+            Numeric::align(a, b).and_then(|(a, b, scale)| narrow(a - b, scale))
+        }),
+        ("*", Type::Numeric) => combine_decimals(&operands()?, |a, b| {
+            a.0.checked_mul(b.0).zip(a.1.checked_add(b.1))
+        }),
         _ => None,
     }
 }
@@ -78,14 +107,27 @@ pub(super) fn apply(symbol: &str, left: &Expr, right: &Expr, ty: Type, batch: &B
 pub(super) fn cast(inner: &Expr, to: Type, batch: &Batch) -> Option<ArrayRef> {
     let is_supported = match inner.ty {
         Type::Date => to == Type::Timestamp,
-        from => from.is_integer() && (to.is_integer() || matches!(to, Type::Float8 | Type::Numeric)),
+        from => {
+            from.is_integer() && (to.is_integer() || matches!(to, Type::Float8 | Type::Numeric))
+        }
     };
     let array = is_supported.then(|| evaluate(inner, batch))??;
     let integers = array.as_primitive::<Int64Type>();
     let converted: Result<PrimitiveArray<Int64Type>, _> = match to {
-        Type::Float8 => return Some(Arc::new(integers.unary::<_, Float64Type>(|value| value as f64))),
-        Type::Numeric => return decimal::array(integers.values().iter().map(|value| Some((*value, 0))), integers.nulls().cloned()),
-        Type::Timestamp => try_unary(integers, |days| or_give_up((days.abs() <= DAYS_MAX).then(|| days * MICROS_PER_DAY))),
+        Type::Float8 => {
+            return Some(Arc::new(
+                integers.unary::<_, Float64Type>(|value| value as f64),
+            ));
+        }
+        Type::Numeric => {
+            return decimal::array(
+                integers.values().iter().map(|value| Some((*value, 0))),
+                integers.nulls().cloned(),
+            );
+        }
+        Type::Timestamp => try_unary(integers, |days| {
+            or_give_up((days.abs() <= DAYS_MAX).then(|| days * MICROS_PER_DAY))
+        }),
         _ => try_unary(integers, |value| or_give_up(Some(value).filter(fits(to)))),
     };
     Some(Arc::new(converted.ok()?))

@@ -37,7 +37,11 @@ pub(super) struct Call {
 
 impl Call {
     /// Adds the columns that it reads to `operands`.
-    pub(super) async fn new(window: &WindowCall, operands: &mut Vec<Source>, context: &Context) -> Result<Self> {
+    pub(super) async fn new(
+        window: &WindowCall,
+        operands: &mut Vec<Source>,
+        context: &Context,
+    ) -> Result<Self> {
         let (call, first) = (&window.call, operands.len());
         for expr in call.args.iter().chain(&call.filter) {
             operands.push(source(expr)?);
@@ -58,48 +62,81 @@ impl Call {
             "lead" => Kind::Shift(1),
             "first_value" | "nth_value" => Kind::Nth(frames),
             "last_value" => Kind::Last(frames),
-            other => return Err(Error::unsupported(format_args!("the window function {other}"))),
+            other => {
+                return Err(Error::unsupported(format_args!(
+                    "the window function {other}"
+                )));
+            }
         };
-        Ok(Self { kind, arguments: first..first + call.args.len(), result_type: call.function.ret })
+        Ok(Self {
+            kind,
+            arguments: first..first + call.args.len(),
+            result_type: call.function.ret,
+        })
     }
 
     pub(super) fn result_type(&self) -> Type {
         self.result_type
     }
 
-    /// The result for a row, or `None` if that takes more rows to decide. Rows must be given in order.
-    pub(super) fn value(&mut self, partition: &Partition, row: usize, env: &dyn Env) -> Result<Option<Datum>> {
+    /// The result for a row, or `None` if that takes more rows to decide. Rows must be given in
+    /// order.
+    pub(super) fn value(
+        &mut self,
+        partition: &Partition,
+        row: usize,
+        env: &dyn Env,
+    ) -> Result<Option<Datum>> {
         let arguments = |row| &partition.operands(row)[self.arguments.clone()];
-        let value_at = |source: Option<usize>| source.map_or(Datum::Null, |source| arguments(source)[0].clone());
+        let value_at = |source: Option<usize>| {
+            source.map_or(Datum::Null, |source| arguments(source)[0].clone())
+        };
         let count = || arguments(row).get(1).map_or(Some(1), Datum::as_int);
         let (number, rows) = (|index: usize| Datum::Int(index as i64 + 1), partition.len());
         Ok(match &mut self.kind {
-            Kind::PercentRank(_) | Kind::CumeDist(_) | Kind::Ntile if !partition.is_complete => None,
+            Kind::PercentRank(_) | Kind::CumeDist(_) | Kind::Ntile if !partition.is_complete => {
+                None
+            }
             Kind::RowNumber => Some(number(row)),
             Kind::DenseRank => Some(number(partition.group(row))),
             Kind::Rank(start) => start.locate(partition, row, env)?.map(number),
-            Kind::PercentRank(start) => start.locate(partition, row, env)?.map(|start| (start as f64 / (rows - 1).max(1) as f64).into()),
-            Kind::CumeDist(end) => end.locate(partition, row, env)?.map(|end| (end as f64 / rows as f64).into()),
-            Kind::Ntile => Some(arguments(0)[0].as_int().map(|buckets| ntile(buckets, row as i64, rows as i64)).transpose()?.into()),
-            Kind::Shift(direction) => match count().map(|count| row.checked_add_signed(*direction * count as isize)) {
-                None => Some(Datum::Null),
-                Some(Some(source)) if source < rows => Some(value_at(Some(source))),
-                Some(Some(_)) if !partition.is_complete => None,
-                Some(_) => Some(arguments(row).get(2).cloned().unwrap_or_default()),
-            },
+            Kind::PercentRank(start) => start
+                .locate(partition, row, env)?
+                .map(|start| (start as f64 / (rows - 1).max(1) as f64).into()),
+            Kind::CumeDist(end) => end
+                .locate(partition, row, env)?
+                .map(|end| (end as f64 / rows as f64).into()),
+            Kind::Ntile => Some(
+                arguments(0)[0]
+                    .as_int()
+                    .map(|buckets| ntile(buckets, row as i64, rows as i64))
+                    .transpose()?
+                    .into(),
+            ),
+            Kind::Shift(direction) => {
+                match count().map(|count| row.checked_add_signed(*direction * count as isize)) {
+                    None => Some(Datum::Null),
+                    Some(Some(source)) if source < rows => Some(value_at(Some(source))),
+                    Some(Some(_)) if !partition.is_complete => None,
+                    Some(_) => Some(arguments(row).get(2).cloned().unwrap_or_default()),
+                }
+            }
             Kind::Nth(_) if count().is_some_and(|count| count < 1) => {
                 return Err(Error::new(
                     sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
                     "argument of nth_value must be greater than zero",
                 ));
             }
-            Kind::Nth(frames) => {
-                frames.locate(partition, row, env)?.map(|frame| value_at(count().and_then(|count| frame.rows().nth(count as usize - 1))))
-            }
-            Kind::Last(frames) => frames.locate(partition, row, env)?.map(|frame| value_at(frame.rows().next_back())),
-            Kind::Aggregate(frames, aggregate) => {
-                frames.locate(partition, row, env)?.map(|frame| aggregate.value(partition, frame, env)).transpose()?
-            }
+            Kind::Nth(frames) => frames.locate(partition, row, env)?.map(|frame| {
+                value_at(count().and_then(|count| frame.rows().nth(count as usize - 1)))
+            }),
+            Kind::Last(frames) => frames
+                .locate(partition, row, env)?
+                .map(|frame| value_at(frame.rows().next_back())),
+            Kind::Aggregate(frames, aggregate) => frames
+                .locate(partition, row, env)?
+                .map(|frame| aggregate.value(partition, frame, env))
+                .transpose()?,
         })
     }
 
@@ -107,12 +144,16 @@ impl Call {
     pub(super) fn first_needed(&self, row: usize) -> usize {
         match &self.kind {
             Kind::RowNumber | Kind::DenseRank => row,
-            Kind::Rank(edge) | Kind::PercentRank(edge) | Kind::CumeDist(edge) => edge.first_needed(),
+            Kind::Rank(edge) | Kind::PercentRank(edge) | Kind::CumeDist(edge) => {
+                edge.first_needed()
+            }
             Kind::Shift(_) if self.arguments.len() == 1 => row.saturating_sub(1),
             // The distance can differ from row to row.
             Kind::Shift(_) | Kind::Ntile => 0,
             Kind::Nth(frames) | Kind::Last(frames) => frames.first_needed().min(frames.start),
-            Kind::Aggregate(frames, aggregate) => frames.first_needed().min(aggregate.first_needed(frames.start)),
+            Kind::Aggregate(frames, aggregate) => frames
+                .first_needed()
+                .min(aggregate.first_needed(frames.start)),
         }
     }
 
@@ -133,8 +174,15 @@ impl Call {
 /// The bucket of a row. The first `rows % buckets` buckets have one row more than the others.
 fn ntile(buckets: i64, row: i64, rows: i64) -> Result<i64> {
     if buckets < 1 {
-        return Err(Error::new(sqlstate::INVALID_ARGUMENT_FOR_NTILE_FUNCTION, "argument of ntile must be greater than zero"));
+        return Err(Error::new(
+            sqlstate::INVALID_ARGUMENT_FOR_NTILE_FUNCTION,
+            "argument of ntile must be greater than zero",
+        ));
     }
     let (size, larger) = (rows / buckets, rows % buckets);
-    Ok(1 + if row < larger * (size + 1) { row / (size + 1) } else { (row - larger) / size })
+    Ok(1 + if row < larger * (size + 1) {
+        row / (size + 1)
+    } else {
+        (row - larger) / size
+    })
 }

@@ -1,7 +1,8 @@
-//! The window operator. It reads sorted rows, and returns each as soon as the frames of all its calls are complete.
+//! The window operator. It reads sorted rows, and returns each as soon as the frames of all its
+//! calls are complete.
 //!
-//! Input batches are retained until their rows are returned. The operands of the calls are decoded once into a [`Partition`], which
-//! drops the rows that no call can read again.
+//! Input batches are retained until their rows are returned. The operands of the calls are decoded
+//! once into a [`Partition`], which drops the rows that no call can read again.
 
 mod aggregate;
 mod call;
@@ -24,18 +25,25 @@ use crate::error::{Failure, Result};
 
 /// Appends one column per call to the input's columns.
 ///
-/// The calls have the same `PARTITION BY` and `ORDER BY`, by which the input is sorted. Their expressions are positions in the input,
-/// except for frame offsets, which read no column.
+/// The calls have the same `PARTITION BY` and `ORDER BY`, by which the input is sorted. Their
+/// expressions are positions in the input, except for frame offsets, which read no column.
 pub(crate) fn run(calls: Vec<WindowCall>, input: Batches, context: Arc<Context>) -> Batches {
     let start = async move { Window::new(calls, input, context).await.map_err(Failure) };
-    stream::once(start).map_ok(|window| stream::try_unfold(window, Window::next_batch)).try_flatten().boxed()
+    stream::once(start)
+        .map_ok(|window| stream::try_unfold(window, Window::next_batch))
+        .try_flatten()
+        .boxed()
 }
 
 /// The position and type of an input column.
 type Source = (usize, Type);
 
 fn source(expr: &Expr) -> sql_types::Result<Source> {
-    Ok((expr.as_column().ok_or_else(|| Error::internal("a window operand is not a column"))?, expr.ty))
+    Ok((
+        expr.as_column()
+            .ok_or_else(|| Error::internal("a window operand is not a column"))?,
+        expr.ty,
+    ))
 }
 
 struct Window {
@@ -58,16 +66,28 @@ struct Window {
     partition: Partition,
     /// The partition row whose results are computed next.
     row: usize,
-    /// The results of each call for the first pending rows. The first calls may be one row ahead of the others.
+    /// The results of each call for the first pending rows. The first calls may be one row ahead of
+    /// the others.
     results: Vec<Vec<Datum>>,
     finished_rows: usize,
     result_bytes: usize,
 }
 
 impl Window {
-    async fn new(windows: Vec<WindowCall>, input: Batches, context: Arc<Context>) -> sql_types::Result<Self> {
-        let first = windows.first().ok_or_else(|| Error::internal("a window operator has no calls"))?;
-        let keys = first.partition.iter().chain(first.order.iter().map(|key| &key.expr)).map(source).collect::<sql_types::Result<_>>()?;
+    async fn new(
+        windows: Vec<WindowCall>,
+        input: Batches,
+        context: Arc<Context>,
+    ) -> sql_types::Result<Self> {
+        let first = windows
+            .first()
+            .ok_or_else(|| Error::internal("a window operator has no calls"))?;
+        let keys = first
+            .partition
+            .iter()
+            .chain(first.order.iter().map(|key| &key.expr))
+            .map(source)
+            .collect::<sql_types::Result<_>>()?;
         let (mut operands, mut calls) = (Vec::new(), Vec::new());
         for window in &windows {
             calls.push(Call::new(window, &mut operands, &context).await?);
@@ -95,7 +115,10 @@ impl Window {
     async fn next_batch(mut self) -> Result<Option<(Batch, Self)>> {
         loop {
             let has_ended = self.input.is_none() && self.pending.is_empty();
-            let is_full = self.pending.front().is_some_and(|(batch, _)| batch.rows == self.finished_rows);
+            let is_full = self
+                .pending
+                .front()
+                .is_some_and(|(batch, _)| batch.rows == self.finished_rows);
             if has_ended {
                 return Ok(None);
             } else if is_full || (self.finished_rows > 0 && self.result_bytes >= batch::MAX_BYTES) {
@@ -115,14 +138,22 @@ impl Window {
         }
     }
 
-    /// Computes the results of the next row. Returns false if the partition has none, or if a call needs later rows.
+    /// Computes the results of the next row. Returns false if the partition has none, or if a call
+    /// needs later rows.
     fn finish_row(&mut self) -> sql_types::Result<bool> {
         if self.row == self.partition.len() {
             return Ok(false);
         }
         self.context.check_interrupt()?;
-        for (call, results) in self.calls.iter_mut().zip(&mut self.results).filter(|(_, results)| results.len() == self.finished_rows) {
-            let Some(value) = call.value(&self.partition, self.row, &*self.context)? else { return Ok(false) };
+        for (call, results) in self
+            .calls
+            .iter_mut()
+            .zip(&mut self.results)
+            .filter(|(_, results)| results.len() == self.finished_rows)
+        {
+            let Some(value) = call.value(&self.partition, self.row, &*self.context)? else {
+                return Ok(false);
+            };
             self.result_bytes += value.memory_size();
             if self.result_bytes > batch::MAX_BYTES {
                 self.context.memory().check(self.result_bytes)?;
@@ -160,7 +191,12 @@ impl Window {
 
     /// Adds the unread rows of a batch to the partition, up to the first row of the next partition.
     fn read(&mut self, batch: Batch) -> Result<()> {
-        self.partition.drop_before(self.calls.iter().map(|call| call.first_needed(self.row)).fold(self.row, usize::min));
+        self.partition.drop_before(
+            self.calls
+                .iter()
+                .map(|call| call.first_needed(self.row))
+                .fold(self.row, usize::min),
+        );
         let mut keys = Row::new();
         for position in self.unread_start..batch.rows {
             let value = |(column, ty): &Source| batch::value(&batch.arrays[*column], *ty, position);
@@ -168,7 +204,11 @@ impl Window {
             for key in &self.keys {
                 keys.push(value(key)?);
             }
-            let difference = keys.iter().zip(&self.last_keys).position(|(key, last)| key != last).filter(|_| self.partition.len() > 0);
+            let difference = keys
+                .iter()
+                .zip(&self.last_keys)
+                .position(|(key, last)| key != last)
+                .filter(|_| self.partition.len() > 0);
             if difference.is_some_and(|key| key < self.partition_keys) {
                 self.partition.is_complete = true;
                 (self.unread, self.unread_start) = (Some(batch), position);
@@ -190,12 +230,17 @@ impl Window {
         let (first, bytes) = self.pending.pop_front().expect("a finished row is pending");
         let mut arrays = first.slice(0, rows).arrays;
         if rows < first.rows {
-            self.pending.push_front((first.slice(rows, first.rows - rows), bytes));
+            self.pending
+                .push_front((first.slice(rows, first.rows - rows), bytes));
         } else {
-            self.pending_memory.resize(self.pending_memory.bytes() - bytes);
+            self.pending_memory
+                .resize(self.pending_memory.bytes() - bytes);
         }
         for (call, results) in self.calls.iter().zip(&mut self.results) {
-            arrays.push(batch::to_array(&mut results[..rows].iter(), call.result_type()));
+            arrays.push(batch::to_array(
+                &mut results[..rows].iter(),
+                call.result_type(),
+            ));
             results.drain(..rows);
         }
         self.result_bytes = 0;

@@ -1,4 +1,5 @@
-//! The rows of the current partition that window calls may still read. Positions count from the partition's first row.
+//! The rows of the current partition that window calls may still read. Positions count from the
+//! partition's first row.
 
 use std::collections::VecDeque;
 
@@ -22,7 +23,13 @@ fn charge(operands: &[Datum]) -> usize {
 
 impl Partition {
     pub(super) fn new(memory: Budget) -> Self {
-        Self { rows: VecDeque::new(), dropped: 0, last_group: 0, is_complete: false, memory }
+        Self {
+            rows: VecDeque::new(),
+            dropped: 0,
+            last_group: 0,
+            is_complete: false,
+            memory,
+        }
     }
 
     /// The number of rows so far, including dropped ones.
@@ -38,7 +45,8 @@ impl Partition {
         self.rows[row - self.dropped].1
     }
 
-    /// Limits a position to the end of the partition. Returns `None` if that takes more rows to decide.
+    /// Limits a position to the end of the partition. Returns `None` if that takes more rows to
+    /// decide.
     pub(super) fn clamp(&self, position: usize) -> Option<usize> {
         (position <= self.len() || self.is_complete).then(|| position.min(self.len()))
     }
@@ -52,7 +60,11 @@ impl Partition {
 
     pub(super) fn drop_before(&mut self, row: usize) {
         let count = row.saturating_sub(self.dropped);
-        let bytes: usize = self.rows.drain(..count).map(|(operands, _)| charge(&operands)).sum();
+        let bytes: usize = self
+            .rows
+            .drain(..count)
+            .map(|(operands, _)| charge(&operands))
+            .sum();
         self.memory.resize(self.memory.bytes() - bytes);
         self.dropped += count;
     }

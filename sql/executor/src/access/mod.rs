@@ -1,6 +1,7 @@
 //! Index selection.
 //!
-//! An access path is chosen once per plan, without parameter values. Each execution evaluates its operands to keys or key ranges.
+//! An access path is chosen once per plan, without parameter values. Each execution evaluates its
+//! operands to keys or key ranges.
 
 mod btree;
 mod choice;
@@ -52,7 +53,8 @@ pub(crate) enum Needs {
     Row,
 }
 
-/// The keys that one execution reads, in scan order. Each belongs to the table or to one of its indexes.
+/// The keys that one execution reads, in scan order. Each belongs to the table or to one of its
+/// indexes.
 pub(crate) enum Keys {
     Points(Vec<Bytes>),
     /// `exact` is false if the ranges do not imply all the index conditions.
@@ -67,28 +69,62 @@ impl Keys {
 }
 
 impl AccessPath {
-    pub(crate) fn new(rules: Arc<Rules>, filter: Option<Expr>, columns: impl IntoIterator<Item = usize>) -> Self {
+    pub(crate) fn new(
+        rules: Arc<Rules>,
+        filter: Option<Expr>,
+        columns: impl IntoIterator<Item = usize>,
+    ) -> Self {
         Self::ordered(rules, filter, columns.into_iter().collect(), &[], false)
     }
 
     /// Prefers an index that yields `order`, strongly so if only the first rows are needed.
-    pub(crate) fn ordered(rules: Arc<Rules>, filter: Option<Expr>, columns: BTreeSet<usize>, order: &[SortKey], limited: bool) -> Self {
+    pub(crate) fn ordered(
+        rules: Arc<Rules>,
+        filter: Option<Expr>,
+        columns: BTreeSet<usize>,
+        order: &[SortKey],
+        limited: bool,
+    ) -> Self {
         let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
-        let choice = Demand { rules: &rules, order, limited }.choose(&conjuncts);
+        let choice = Demand {
+            rules: &rules,
+            order,
+            limited,
+        }
+        .choose(&conjuncts);
         Self::with_choice(rules, filter, columns, choice)
     }
 
     /// Finds the keys of the rows with one index, or else with a scan.
     pub(crate) fn through(rules: Arc<Rules>, index: usize, filter: Expr) -> Self {
-        let choice = Demand { rules: &rules, order: &[], limited: false }.choose_index(index, &filter.conjuncts());
-        Self::with_choice(rules.clone(), Some(filter), [rules.table.key_position()].into(), choice)
+        let choice = Demand {
+            rules: &rules,
+            order: &[],
+            limited: false,
+        }
+        .choose_index(index, &filter.conjuncts());
+        Self::with_choice(
+            rules.clone(),
+            Some(filter),
+            [rules.table.key_position()].into(),
+            choice,
+        )
     }
 
-    fn with_choice(rules: Arc<Rules>, filter: Option<Expr>, mut columns: BTreeSet<usize>, choice: Choice) -> Self {
+    fn with_choice(
+        rules: Arc<Rules>,
+        filter: Option<Expr>,
+        mut columns: BTreeSet<usize>,
+        choice: Choice,
+    ) -> Self {
         let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
         let rest = (0..conjuncts.len()).filter(|position| choice.used.get(position) != Some(&true));
         let rest: Vec<_> = rest.map(|position| conjuncts[position].clone()).collect();
-        let mut read: BTreeSet<_> = rest.iter().flat_map(Expr::columns).chain(columns.iter().copied()).collect();
+        let mut read: BTreeSet<_> = rest
+            .iter()
+            .flat_map(Expr::columns)
+            .chain(columns.iter().copied())
+            .collect();
         read.remove(&rules.table.key_position());
         let needs = match &choice.searches[..] {
             _ if read.is_empty() => Needs::Key,
@@ -96,8 +132,18 @@ impl AccessPath {
             _ => Needs::Row,
         };
         columns.extend(filter.iter().flat_map(Expr::columns));
-        let wanted = (0..=rules.table.key_position()).map(|position| columns.contains(&position)).collect();
-        Self { residual: (!rest.is_empty()).then(|| Expr::and(rest)), rules, filter, wanted, needs, choice, partitions: Mutex::default() }
+        let wanted = (0..=rules.table.key_position())
+            .map(|position| columns.contains(&position))
+            .collect();
+        Self {
+            residual: (!rest.is_empty()).then(|| Expr::and(rest)),
+            rules,
+            filter,
+            wanted,
+            needs,
+            choice,
+            partitions: Mutex::default(),
+        }
     }
 
     pub(crate) fn table(&self) -> &Table {
@@ -105,11 +151,17 @@ impl AccessPath {
     }
 
     fn conjuncts(&self) -> Vec<&Expr> {
-        self.filter.as_ref().map(Expr::conjuncts).unwrap_or_default()
+        self.filter
+            .as_ref()
+            .map(Expr::conjuncts)
+            .unwrap_or_default()
     }
 
     fn indexes(&self) -> impl Iterator<Item = &BoundIndex> {
-        self.choice.searches.iter().map(|search| &self.rules.indexes[search.index])
+        self.choice
+            .searches
+            .iter()
+            .map(|search| &self.rules.indexes[search.index])
     }
 
     /// Whether it reads any index, which may be the primary key.
@@ -117,11 +169,15 @@ impl AccessPath {
         !self.choice.searches.is_empty()
     }
 
-    /// The conjuncts that narrow the keys. Those that the keys do not imply are in the residual filter too.
+    /// The conjuncts that narrow the keys. Those that the keys do not imply are in the residual
+    /// filter too.
     pub(crate) fn index_conditions(&self) -> Vec<Expr> {
         let conjuncts = self.conjuncts();
         let used = self.choice.used.keys().map(|position| conjuncts[*position]);
-        used.map(|conjunct| RowComparison::new(conjunct).map_or_else(|| conjunct.clone(), |row| row.to_expr())).collect()
+        used.map(|conjunct| {
+            RowComparison::new(conjunct).map_or_else(|| conjunct.clone(), |row| row.to_expr())
+        })
+        .collect()
     }
 
     pub(crate) fn is_secondary(&self) -> bool {
@@ -143,29 +199,51 @@ impl AccessPath {
 
     /// Whether the filter only names the row's primary key.
     pub(crate) fn is_primary_key_lookup(&self) -> bool {
-        let [search] = &self.choice.searches[..] else { return false };
+        let [search] = &self.choice.searches[..] else {
+            return false;
+        };
         let index = &self.rules.indexes[search.index];
-        index.definition.primary && self.residual.is_none() && matches!(&search.method, Method::Btree(own) if own.reads_one_point(index))
+        index.definition.primary
+            && self.residual.is_none()
+            && matches!(&search.method, Method::Btree(own) if own.reads_one_point(index))
     }
 
     /// Whether every index is searched by equality on one of these columns.
     pub(crate) fn searches_any(&self, columns: &[usize]) -> bool {
         self.uses_index()
-            && self.choice.searches.iter().zip(self.indexes()).all(|(search, index)| {
-                search
-                    .equal_parts()
-                    .into_iter()
-                    .any(|part| index.definition.keys[part].column().is_some_and(|column| columns.contains(&column)))
-            })
+            && self
+                .choice
+                .searches
+                .iter()
+                .zip(self.indexes())
+                .all(|(search, index)| {
+                    search.equal_parts().into_iter().any(|part| {
+                        index.definition.keys[part]
+                            .column()
+                            .is_some_and(|column| columns.contains(&column))
+                    })
+                })
     }
 
     pub(crate) fn describe(&self) -> String {
-        let names = Vec::from_iter(BTreeSet::from_iter(self.indexes().map(|index| index.definition.name.as_str()))).join(", ");
-        let (table, only) = (&self.table().name, if self.needs == Needs::Entry { " Only" } else { "" });
+        let names = Vec::from_iter(BTreeSet::from_iter(
+            self.indexes().map(|index| index.definition.name.as_str()),
+        ))
+        .join(", ");
+        let (table, only) = (
+            &self.table().name,
+            if self.needs == Needs::Entry {
+                " Only"
+            } else {
+                ""
+            },
+        );
         let direction = if self.is_backward() { " Backward" } else { "" };
         match () {
             () if self.may_repeat() => format!("Bitmap Index Scan using {names} on {table}"),
-            () if self.uses_index() => format!("Index{only} Scan{direction} using {names} on {table}"),
+            () if self.uses_index() => {
+                format!("Index{only} Scan{direction} using {names} on {table}")
+            }
             () if self.rules.partitions.is_some() => format!("Append on {table}"),
             () => format!("Seq Scan on {table}"),
         }
@@ -173,14 +251,26 @@ impl AccessPath {
 
     /// The paths through the partitions that may have matching rows.
     pub(crate) async fn partitions(&self, context: &Context) -> Result<Vec<Arc<Self>>> {
-        let Some(partitions) = &self.rules.partitions else { return Ok(Vec::new()) };
+        let Some(partitions) = &self.rules.partitions else {
+            return Ok(Vec::new());
+        };
         let found: Vec<_> = Condition::all(&partitions.key[0], &self.conjuncts())
             .filter(|found| !matches!(found.form, Form::Null | Form::Pattern))
             .collect();
         let mut conditions = Vec::new();
-        for condition @ Condition { comparison, form, .. } in found {
+        for condition @ Condition {
+            comparison, form, ..
+        } in found
+        {
             let value = condition.value(context).await?;
-            conditions.push((comparison, if form == Form::List { value.as_array().unwrap_or_default().to_vec() } else { vec![value] }));
+            conditions.push((
+                comparison,
+                if form == Form::List {
+                    value.as_array().unwrap_or_default().to_vec()
+                } else {
+                    vec![value]
+                },
+            ));
         }
         let candidates = partitions.candidates(&conditions);
         if let [only] = candidates[..]
@@ -192,7 +282,10 @@ impl AccessPath {
         let catalog = context.planning_catalog();
         let paths = candidates.into_iter().map(|oid| {
             let rules = catalog.rules(oid)?;
-            let filter = self.filter.clone().map(|filter| translate(filter, self.table(), &rules.table));
+            let filter = self
+                .filter
+                .clone()
+                .map(|filter| translate(filter, self.table(), &rules.table));
             let columns: Vec<_> = (0..self.wanted.len())
                 .filter(|position| self.wanted[*position])
                 .map(|position| position_in(&rules.table, self.table(), position))
@@ -206,17 +299,24 @@ impl AccessPath {
         Ok(paths)
     }
 
-    /// This path, or that through the only partition that it reads, if it is a lookup by primary key.
-    pub(crate) async fn point_lookup(self: &Arc<Self>, context: &Context) -> Result<Option<Arc<Self>>> {
+    /// This path, or that through the only partition that it reads, if it is a lookup by primary
+    /// key.
+    pub(crate) async fn point_lookup(
+        self: &Arc<Self>,
+        context: &Context,
+    ) -> Result<Option<Arc<Self>>> {
         let mut path = self.clone();
         while path.rules.partitions.is_some() {
-            let Ok([only]) = <[_; 1]>::try_from(Box::pin(path.partitions(context)).await?) else { return Ok(None) };
+            let Ok([only]) = <[_; 1]>::try_from(Box::pin(path.partitions(context)).await?) else {
+                return Ok(None);
+            };
             path = only;
         }
         Ok(path.is_primary_key_lookup().then_some(path))
     }
 
-    /// Evaluates the operands. One may be a volatile subquery, which then runs, once for the whole statement.
+    /// Evaluates the operands. One may be a volatile subquery, which then runs, once for the whole
+    /// statement.
     pub(crate) async fn keys(&self, context: &Context) -> Result<Keys> {
         self.keys_in(context, View::Statement).await
     }
@@ -224,7 +324,10 @@ impl AccessPath {
     /// The keys may leave out ranges that are empty in `view`.
     pub(crate) async fn keys_in(&self, context: &Context, view: View) -> Result<Keys> {
         let mut keys = match &self.choice.searches[..] {
-            [] => Keys::Ranges { ranges: vec![layout::range(self.table().storage)], exact: true },
+            [] => Keys::Ranges {
+                ranges: vec![layout::range(self.table().storage)],
+                exact: true,
+            },
             [search] => search.keys(context, &self.rules, view).await?,
             _ => Box::pin(self.union_keys(context, view)).await?,
         };
@@ -248,20 +351,34 @@ impl AccessPath {
                 }
             }
             if points.len() + ranges.len() > UNION_KEYS_MAX {
-                return Ok(Keys::Ranges { ranges: vec![layout::range(self.table().storage)], exact: false });
+                return Ok(Keys::Ranges {
+                    ranges: vec![layout::range(self.table().storage)],
+                    exact: false,
+                });
             }
         }
         if ranges.is_empty() {
             return Ok(Keys::Points(points.into_iter().collect()));
         }
         ranges.extend(points.iter().map(|point| KeyRange::prefix(point)));
-        Ok(Keys::Ranges { ranges: ranges.into_iter().collect(), exact: is_exact })
+        Ok(Keys::Ranges {
+            ranges: ranges.into_iter().collect(),
+            exact: is_exact,
+        })
     }
 }
 
 /// The condition `column = ANY (values)`.
 pub(crate) fn column_in(table: &Table, position: usize, values: Vec<Datum>) -> Expr {
     let ty = table.columns[position].ty.base();
-    let list = Expr::new(ExprKind::Literal(values.into()), Vec::new(), ty.array().unwrap_or(ty));
-    Expr::new(ExprKind::CompareAny(Comparison::Eq), vec![Expr::column(position, ty), list], Type::Bool)
+    let list = Expr::new(
+        ExprKind::Literal(values.into()),
+        Vec::new(),
+        ty.array().unwrap_or(ty),
+    );
+    Expr::new(
+        ExprKind::CompareAny(Comparison::Eq),
+        vec![Expr::column(position, ty), list],
+        Type::Bool,
+    )
 }

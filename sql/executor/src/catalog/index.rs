@@ -1,4 +1,5 @@
-//! Finds schemas, relations and other objects by their properties, so that no statement has to look at all of them.
+//! Finds schemas, relations and other objects by their properties, so that no statement has to look
+//! at all of them.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -21,7 +22,8 @@ pub enum Property {
     Part(Oid),
     /// Its rows have this key prefix.
     Storage(u32),
-    /// It names this object in a type, expression, query or foreign key, or it is a sequence that this table owns.
+    /// It names this object in a type, expression, query or foreign key, or it is a sequence that
+    /// this table owns.
     Uses(Oid),
     /// It is declared with this type.
     Type(Oid),
@@ -37,45 +39,103 @@ pub(super) struct Properties {
 
 impl Properties {
     pub(super) fn set(&mut self, oid: Oid, properties: HashSet<Property>) {
-        let old: HashSet<_> = self.by_holder.get(&oid).into_iter().flatten().cloned().collect();
-        old.difference(&properties).for_each(|property| self.holders.remove(property, oid));
-        properties.difference(&old).for_each(|property| self.holders.insert(property.clone(), oid));
+        let old: HashSet<_> = self
+            .by_holder
+            .get(&oid)
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect();
+        old.difference(&properties)
+            .for_each(|property| self.holders.remove(property, oid));
+        properties
+            .difference(&old)
+            .for_each(|property| self.holders.insert(property.clone(), oid));
         if properties.is_empty() {
             self.by_holder.remove_mut(&oid);
         } else {
-            self.by_holder.insert_mut(oid, properties.into_iter().collect());
+            self.by_holder
+                .insert_mut(oid, properties.into_iter().collect());
         }
     }
 }
 
 pub(super) fn of_schema(schema: &Schema) -> HashSet<Property> {
-    schema.grants.keys().chain([&schema.owner]).cloned().map(Property::Role).chain([Property::Name(schema.name.clone())]).collect()
+    schema
+        .grants
+        .keys()
+        .chain([&schema.owner])
+        .cloned()
+        .map(Property::Role)
+        .chain([Property::Name(schema.name.clone())])
+        .collect()
 }
 
 pub(super) fn of_table(table: &Table) -> HashSet<Property> {
-    let sources = table.view().into_iter().flat_map(|view| &view.sources).map(|source| source.oid);
-    let owner = table.sequence().and_then(|sequence| sequence.owned_by).map(|(owner, _)| owner);
-    let used = references(table).into_iter().chain(table.foreign_keys().map(|(_, key)| key.table)).chain(sources).chain(owner);
-    let types = table.visible_columns().filter_map(|(_, column)| type_reference(column.ty));
+    let sources = table
+        .view()
+        .into_iter()
+        .flat_map(|view| &view.sources)
+        .map(|source| source.oid);
+    let owner = table
+        .sequence()
+        .and_then(|sequence| sequence.owned_by)
+        .map(|(owner, _)| owner);
+    let used = references(table)
+        .into_iter()
+        .chain(table.foreign_keys().map(|(_, key)| key.table))
+        .chain(sources)
+        .chain(owner);
+    let types = table
+        .visible_columns()
+        .filter_map(|(_, column)| type_reference(column.ty));
     let roles = table.grants.keys().chain([&table.owner]).cloned();
-    let own = [Property::Name(table.name.clone()), Property::Schema(table.schema.clone()), Property::Storage(table.storage)];
-    parts(table).chain(used.map(Property::Uses)).chain(types.map(Property::Type)).chain(roles.map(Property::Role)).chain(own).collect()
+    let own = [
+        Property::Name(table.name.clone()),
+        Property::Schema(table.schema.clone()),
+        Property::Storage(table.storage),
+    ];
+    parts(table)
+        .chain(used.map(Property::Uses))
+        .chain(types.map(Property::Type))
+        .chain(roles.map(Property::Role))
+        .chain(own)
+        .collect()
 }
 
 pub(super) fn of_object(object: &Object) -> HashSet<Property> {
     let members = object.role().into_iter().flat_map(|role| &role.members);
-    let roles = object.grants.keys().chain([&object.owner]).chain(members).chain(object.policy().into_iter().flat_map(|own| &own.roles));
-    let mut properties = HashSet::from([Property::Name(object.name.clone()), Property::Schema(object.schema.clone())]);
+    let roles = object
+        .grants
+        .keys()
+        .chain([&object.owner])
+        .chain(members)
+        .chain(object.policy().into_iter().flat_map(|own| &own.roles));
+    let mut properties = HashSet::from([
+        Property::Name(object.name.clone()),
+        Property::Schema(object.schema.clone()),
+    ]);
     properties.extend(roles.cloned().map(Property::Role));
     properties.extend(object.domain().into_iter().flat_map(parts));
     properties.extend(object_references(object).into_iter().map(Property::Uses));
-    properties.extend(object.types().into_iter().filter_map(type_reference).map(Property::Type));
+    properties.extend(
+        object
+            .types()
+            .into_iter()
+            .filter_map(type_reference)
+            .map(Property::Type),
+    );
     properties
 }
 
 fn parts(table: &Table) -> impl Iterator<Item = Property> {
     let indexes = table.indexes.iter().map(|index| (index.oid, &index.name));
-    let all = indexes.chain(table.constraints.iter().map(|constraint| (constraint.oid, &constraint.name)));
+    let all = indexes.chain(
+        table
+            .constraints
+            .iter()
+            .map(|constraint| (constraint.oid, &constraint.name)),
+    );
     all.flat_map(|(oid, name)| [Property::Part(oid), Property::Name(name.clone())])
 }
 
@@ -94,13 +154,21 @@ impl Catalog {
 
     /// The types, routines and so on with a property, in order of creation.
     #[doc(hidden)]
-    pub fn objects_with(&self, property: &Property) -> impl Iterator<Item = &Arc<Object>> + use<'_> {
+    pub fn objects_with(
+        &self,
+        property: &Property,
+    ) -> impl Iterator<Item = &Arc<Object>> + use<'_> {
         self.find(property).filter_map(|oid| self.objects.get(oid))
     }
 
     /// The table that stores the row with this key.
     pub(crate) fn table_of_row(&self, key: &[u8]) -> Option<&Arc<Table>> {
-        self.table(self.properties.holders.get(&Property::Storage(u32::from_be_bytes(*key.first_chunk()?))).next()?)
+        self.table(
+            self.properties
+                .holders
+                .get(&Property::Storage(u32::from_be_bytes(*key.first_chunk()?)))
+                .next()?,
+        )
     }
 
     /// These objects, and those that are declared with a type that contains one of them.

@@ -20,15 +20,28 @@ type Records = BTreeMap<RecordId, Option<Bytes>>;
 
 impl Catalog {
     /// Reads the committed catalog in the snapshot of `transaction`, where it has `version`.
-    pub(crate) async fn reload(&self, transaction: &Transaction, version: u64, engine: &dyn QueryEngine) -> Result<Self> {
+    pub(crate) async fn reload(
+        &self,
+        transaction: &Transaction,
+        version: u64,
+        engine: &dyn QueryEngine,
+    ) -> Result<Self> {
         if version == 0 {
-            return Ok(Self { version: Some(version), ..Self::new(self.database.clone()) });
+            return Ok(Self {
+                version: Some(version),
+                ..Self::new(self.database.clone())
+            });
         }
         let log = self.log.read(transaction).await?;
         let records = match log.changes(&self.log) {
             Some(ids) => {
-                let keys: Vec<_> = ids.iter().map(|(kind, oid)| layout::catalog_key(*kind, *oid)).collect();
-                ids.into_iter().zip(transaction.get_committed(&keys, View::Statement).await?).collect()
+                let keys: Vec<_> = ids
+                    .iter()
+                    .map(|(kind, oid)| layout::catalog_key(*kind, *oid))
+                    .collect();
+                ids.into_iter()
+                    .zip(transaction.get_committed(&keys, View::Statement).await?)
+                    .collect()
             }
             None => self.read_all(transaction).await?,
         };
@@ -37,10 +50,16 @@ impl Catalog {
             catalog.remove_schema(PUBLIC_SCHEMA);
         }
         catalog.apply(records, engine)?;
-        Ok(Self { version: Some(version), log, changed: Default::default(), ..catalog })
+        Ok(Self {
+            version: Some(version),
+            log,
+            changed: Default::default(),
+            ..catalog
+        })
     }
 
-    /// Whether this committed version, which has just been loaded, should replace the cached one. After a forced recovery it may be lower.
+    /// Whether this committed version, which has just been loaded, should replace the cached one.
+    /// After a forced recovery it may be lower.
     pub(crate) fn is_newer_than(&self, cached: &Self) -> bool {
         self.version > cached.version || self.log.epoch != cached.log.epoch
     }
@@ -50,7 +69,8 @@ impl Catalog {
         let mut scan = transaction.scan_committed(layout::range(layout::CATALOG));
         while let Some(page) = scan.next_page().await? {
             for (key, value) in page {
-                let id = layout::split_catalog_key(&key).ok_or_else(|| error!(DATA_CORRUPTED, "invalid catalog key {key:?}"))?;
+                let id = layout::split_catalog_key(&key)
+                    .ok_or_else(|| error!(DATA_CORRUPTED, "invalid catalog key {key:?}"))?;
                 records.insert(id, Some(value));
             }
         }
@@ -73,7 +93,12 @@ impl Catalog {
         }
         self.link();
         for oid in decoded {
-            if let Some(table) = (Relations { catalog: self, engine }).upgrade(&self.tables[&oid]) {
+            if let Some(table) = (Relations {
+                catalog: self,
+                engine,
+            })
+            .upgrade(&self.tables[&oid])
+            {
                 self.put_table(Arc::new(table));
             }
         }
@@ -88,31 +113,55 @@ impl Catalog {
             (record::FORMAT, Some(value)) => {
                 let format: u32 = layout::decode_record(value)?;
                 let is_known = (layout::FIRST_FORMAT..=layout::FOURTH_FORMAT).contains(&format);
-                ensure!(is_known, FEATURE_NOT_SUPPORTED, "SQL storage format {format} needs a newer corewheel-sql");
+                ensure!(
+                    is_known,
+                    FEATURE_NOT_SUPPORTED,
+                    "SQL storage format {format} needs a newer corewheel-sql"
+                );
             }
             (record::SCHEMA, None) => self.remove_schema(oid),
             (record::SCHEMA, Some(value)) => self.put_schema(layout::decode_record(value)?),
             (record::TABLE, None) => self.remove_table(oid),
             (record::TABLE, Some(value)) => {
                 let statistics = self.table(oid).and_then(|old| old.statistics.clone());
-                self.put_table(Arc::new(Table { statistics, ..stored::decode(value)? }));
+                self.put_table(Arc::new(Table {
+                    statistics,
+                    ..stored::decode(value)?
+                }));
             }
             (record::STATISTICS, _) => {
                 if let Some(table) = self.tables.get_mut(&oid) {
-                    Arc::make_mut(table).statistics = value.map(layout::decode_record).transpose()?;
+                    Arc::make_mut(table).statistics =
+                        value.map(layout::decode_record).transpose()?;
                 }
             }
             (record::OBJECT, None) => self.remove_object(oid),
-            (record::OBJECT, Some(value)) => self.put_object(Arc::new(layout::decode_record(value)?)),
-            _ => bail!(DATA_CORRUPTED, "invalid kind {kind} of catalog record {oid}"),
+            (record::OBJECT, Some(value)) => {
+                self.put_object(Arc::new(layout::decode_record(value)?))
+            }
+            _ => bail!(
+                DATA_CORRUPTED,
+                "invalid kind {kind} of catalog record {oid}"
+            ),
         }
         Ok(())
     }
 
-    /// The schemas, relations and other objects whose records differ between two committed versions.
+    /// The schemas, relations and other objects whose records differ between two committed
+    /// versions.
     pub(crate) fn differences(&self, other: &Self) -> BTreeSet<Oid> {
-        let ids = self.log.changes(&other.log).unwrap_or_else(|| self.records.keys().chain(other.records.keys()).copied().collect());
-        let definitions = counted(ids.into_iter()).filter(|(kind, _)| matches!(*kind, record::SCHEMA | record::TABLE | record::OBJECT));
-        definitions.filter(|id| self.records.get(id) != other.records.get(id)).map(|(_, oid)| oid).collect()
+        let ids = self.log.changes(&other.log).unwrap_or_else(|| {
+            self.records
+                .keys()
+                .chain(other.records.keys())
+                .copied()
+                .collect()
+        });
+        let definitions = counted(ids.into_iter())
+            .filter(|(kind, _)| matches!(*kind, record::SCHEMA | record::TABLE | record::OBJECT));
+        definitions
+            .filter(|id| self.records.get(id) != other.records.get(id))
+            .map(|(_, oid)| oid)
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! `ANALYZE`. `VACUUM` only checks its arguments, because the store reclaims old versions by itself.
+//! `ANALYZE`. `VACUUM` only checks its arguments, because the store reclaims old versions by
+//! itself.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -17,44 +18,86 @@ const SKETCH_HASHES: usize = 1024;
 
 impl Editor {
     pub(super) async fn maintain(&mut self, names: &[Name], analyze: bool) -> Result<()> {
-        let mut tables = names.iter().map(|name| self.context.require_relation(name)).collect::<Result<Vec<_>>>()?;
+        let mut tables = names
+            .iter()
+            .map(|name| self.context.require_relation(name))
+            .collect::<Result<Vec<_>>>()?;
         if names.is_empty() {
             tables.extend(self.catalog().tables().cloned());
         }
-        tables.retain(|table| analyze && matches!(ObjectKind::of(table), ObjectKind::Table | ObjectKind::MaterializedView));
+        tables.retain(|table| {
+            analyze
+                && matches!(
+                    ObjectKind::of(table),
+                    ObjectKind::Table | ObjectKind::MaterializedView
+                )
+        });
         for table in tables {
             if !self.context.acts_as(&table.owner) {
-                self.context.session().notify("WARNING", error!(WARNING, "skipping \"{}\": only its owner can analyze it", table.name));
+                self.context.session().notify(
+                    "WARNING",
+                    error!(
+                        WARNING,
+                        "skipping \"{}\": only its owner can analyze it", table.name
+                    ),
+                );
                 continue;
             }
             self.depend_on(table.oid).await?;
-            self.lock_keys(&[layout::catalog_key(record::STATISTICS, table.oid)], LockMode::Update).await?;
+            self.lock_keys(
+                &[layout::catalog_key(record::STATISTICS, table.oid)],
+                LockMode::Update,
+            )
+            .await?;
             let statistics = self.measure(&table).await?;
-            self.transaction().put(layout::catalog_key(record::STATISTICS, table.oid), layout::encode_record(&statistics)?)?;
-            self.change_catalog(|catalog| catalog.put_table(Arc::new(Table { statistics: Some(statistics), ..Table::clone(&table) })));
+            self.transaction().put(
+                layout::catalog_key(record::STATISTICS, table.oid),
+                layout::encode_record(&statistics)?,
+            )?;
+            self.change_catalog(|catalog| {
+                catalog.put_table(Arc::new(Table {
+                    statistics: Some(statistics),
+                    ..Table::clone(&table)
+                }))
+            });
         }
         Ok(())
     }
 
     async fn measure(&self, table: &Table) -> Result<Statistics> {
-        let (mut rows, mut bytes, mut sketches) = (0, 0, vec![Sketch::default(); table.columns.len()]);
-        let mut scan = self.transaction().scan(layout::range(table.storage), ScanOptions::default());
+        let (mut rows, mut bytes, mut sketches) =
+            (0, 0, vec![Sketch::default(); table.columns.len()]);
+        let mut scan = self
+            .transaction()
+            .scan(layout::range(table.storage), ScanOptions::default());
         while let Some(page) = scan.next_page().await? {
             self.context.check_interrupt()?;
             for (key, value) in page {
                 rows += 1;
                 bytes += (key.len() + value.len()) as u64;
-                let row = layout::decode_row(table, &key, &value, |position| position != table.key_position())?;
-                sketches.iter_mut().zip(&row).for_each(|(sketch, value)| sketch.add(value));
+                let row = layout::decode_row(table, &key, &value, |position| {
+                    position != table.key_position()
+                })?;
+                sketches
+                    .iter_mut()
+                    .zip(&row)
+                    .for_each(|(sketch, value)| sketch.add(value));
             }
         }
-        let columns =
-            sketches.iter().map(|sketch| ColumnStatistics { nulls: sketch.nulls, distinct: sketch.distinct().min(rows - sketch.nulls) });
-        Ok(Statistics { rows, bytes, columns: columns.collect() })
+        let columns = sketches.iter().map(|sketch| ColumnStatistics {
+            nulls: sketch.nulls,
+            distinct: sketch.distinct().min(rows - sketch.nulls),
+        });
+        Ok(Statistics {
+            rows,
+            bytes,
+            columns: columns.collect(),
+        })
     }
 }
 
-/// A k-minimum-values sketch: the density of the smallest hashes estimates the number of distinct values.
+/// A k-minimum-values sketch: the density of the smallest hashes estimates the number of distinct
+/// values.
 #[derive(Clone, Default)]
 struct Sketch {
     nulls: u64,
@@ -70,13 +113,17 @@ impl Sketch {
             return;
         }
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(value);
-        if self.threshold.is_none_or(|threshold| hash < threshold) && self.smallest.insert(hash) && self.smallest.len() > SKETCH_HASHES {
+        if self.threshold.is_none_or(|threshold| hash < threshold)
+            && self.smallest.insert(hash)
+            && self.smallest.len() > SKETCH_HASHES
+        {
             self.threshold = self.smallest.pop_last();
         }
     }
 
     fn distinct(&self) -> u64 {
-        (self.smallest.len() as f64 * u64::MAX as f64 / self.threshold.unwrap_or(u64::MAX) as f64) as u64
+        (self.smallest.len() as f64 * u64::MAX as f64 / self.threshold.unwrap_or(u64::MAX) as f64)
+            as u64
     }
 }
 

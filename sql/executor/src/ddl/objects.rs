@@ -1,4 +1,5 @@
-//! What all objects other than schemas and relations have in common: lookup, renaming, ownership, comments and `DROP`. Also extensions.
+//! What all objects other than schemas and relations have in common: lookup, renaming, ownership,
+//! comments and `DROP`. Also extensions.
 
 use sql_planner::objects::{Definition, Object, RoutineKind};
 use sql_syntax::ast::{self, DropBehavior, Node};
@@ -31,11 +32,21 @@ pub(super) fn noun(object: &Object) -> &'static str {
 
 /// The name, with the signature of a routine.
 pub(super) fn label(object: &Object) -> String {
-    object.routine().map_or_else(|| object.name.clone(), |routine| call_label(&object.name, &routine.signature()))
+    object.routine().map_or_else(
+        || object.name.clone(),
+        |routine| call_label(&object.name, &routine.signature()),
+    )
 }
 
 pub(super) fn call_label(name: &str, types: &[Type]) -> String {
-    format!("{name}({})", types.iter().map(Type::to_string).collect::<Vec<_>>().join(", "))
+    format!(
+        "{name}({})",
+        types
+            .iter()
+            .map(Type::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
+    )
 }
 
 impl Editor {
@@ -64,57 +75,88 @@ impl Editor {
             Node::RenameStmt(rename) => self.rename_object(rename).await,
             Node::DropStmt(drop) => self.drop_named(drop).await,
             Node::AlterOwnerStmt(change) => {
-                let mut object = self.owned_of_kind(&change.object_type, &change.object).await?;
-                transfer(&mut object.owner, &mut object.grants, &self.context.new_owner(&Role::from(&change.newowner)).await?);
+                let mut object = self
+                    .owned_of_kind(&change.object_type, &change.object)
+                    .await?;
+                transfer(
+                    &mut object.owner,
+                    &mut object.grants,
+                    &self
+                        .context
+                        .new_owner(&Role::from(&change.newowner))
+                        .await?,
+                );
                 self.save_object(object).await
             }
             Node::AlterObjectSchemaStmt(change) => {
-                let object = self.owned_of_kind(&change.object_type, &change.object).await?;
+                let object = self
+                    .owned_of_kind(&change.object_type, &change.object)
+                    .await?;
                 self.require_movable(&object.schema, &change.newschema)?;
                 if object.schema == change.newschema {
                     Ok(())
                 } else {
-                    self.save_under_new_name(Object { schema: change.newschema.clone(), ..object }).await
+                    self.save_under_new_name(Object {
+                        schema: change.newschema.clone(),
+                        ..object
+                    })
+                    .await
                 }
             }
             _ => Err(tree.unsupported()),
         }
     }
 
-    /// Finds the object that a statement names, which the user must own. `kind` is PostgreSQL's `ObjectType`.
+    /// Finds the object that a statement names, which the user must own. `kind` is PostgreSQL's
+    /// `ObjectType`.
     pub(super) async fn owned_of_kind(&self, kind: &str, object: &Node) -> Result<Object> {
         let catalog = self.catalog();
         match (kind.trim_start_matches("OBJECT_"), object) {
             (kind, Node::ObjectWithArgs(routine)) => self.owned_routine(kind, routine),
             (kind @ ("TYPE" | "DOMAIN"), _) => {
-                let found =
-                    self.owned_type(&if let Node::TypeName(name) = object { Name::from_parts(&name.names) } else { Name::of(object) }?)?;
-                ensure!(kind == "TYPE" || found.domain().is_some(), WRONG_OBJECT_TYPE, "\"{}\" is not a domain", found.name);
+                let found = self.owned_type(&if let Node::TypeName(name) = object {
+                    Name::from_parts(&name.names)
+                } else {
+                    Name::of(object)
+                }?)?;
+                ensure!(
+                    kind == "TYPE" || found.domain().is_some(),
+                    WRONG_OBJECT_TYPE,
+                    "\"{}\" is not a domain",
+                    found.name
+                );
                 Ok(found)
             }
-            (kind @ ("TRIGGER" | "POLICY"), _) => {
-                Name::with_member(object).and_then(|(table, name)| self.owned_member(&kind.to_lowercase(), &table, &name))
-            }
+            (kind @ ("TRIGGER" | "POLICY"), _) => Name::with_member(object)
+                .and_then(|(table, name)| self.owned_member(&kind.to_lowercase(), &table, &name)),
             ("ROLE", _) => self.role(&Role::Named(text(object)?)).await,
             ("EXTENSION", _) => {
                 let name = text(object)?;
-                self.require_owner(
-                    catalog.objects().extension(&name).ok_or_else(|| error!(UNDEFINED_OBJECT, "extension \"{name}\" does not exist"))?,
-                )
+                self.require_owner(catalog.objects().extension(&name).ok_or_else(|| {
+                    error!(UNDEFINED_OBJECT, "extension \"{name}\" does not exist")
+                })?)
             }
             _ => {
                 let database = catalog.database();
                 if text(object)? != database.name {
-                    return Err(Error::unsupported("changing a database other than the current one"));
+                    return Err(Error::unsupported(
+                        "changing a database other than the current one",
+                    ));
                 }
                 let is_owner = self.context.acts_as(catalog.database_owner());
-                ensure!(is_owner, INSUFFICIENT_PRIVILEGE, "must be owner of database {}", database.name);
+                ensure!(
+                    is_owner,
+                    INSUFFICIENT_PRIVILEGE,
+                    "must be owner of database {}",
+                    database.name
+                );
                 self.database_object().await
             }
         }
     }
 
-    /// The object that holds the database's privileges. If there is none, it is a new one that has yet to be saved.
+    /// The object that holds the database's privileges. If there is none, it is a new one that has
+    /// yet to be saved.
     pub(super) async fn database_object(&self) -> Result<Object> {
         let catalog = self.catalog();
         if let Some(known) = catalog.objects().database() {
@@ -122,21 +164,39 @@ impl Editor {
         }
         let owner = catalog.database_owner().to_owned();
         let grants = catalog.objects().database_grants().clone();
-        Ok(Object { owner, grants, ..self.new_object("", "", None, Definition::Database).await? })
+        Ok(Object {
+            owner,
+            grants,
+            ..self.new_object("", "", None, Definition::Database).await?
+        })
     }
 
     pub(super) fn require_owner(&self, object: &Object) -> Result<Object> {
-        ensure!(self.context.acts_as(&object.owner), INSUFFICIENT_PRIVILEGE, "must be owner of {} {}", noun(object), object.name);
+        ensure!(
+            self.context.acts_as(&object.owner),
+            INSUFFICIENT_PRIVILEGE,
+            "must be owner of {} {}",
+            noun(object),
+            object.name
+        );
         Ok(object.clone())
     }
 
     /// A trigger or policy.
     pub(super) fn owned_member(&self, kind: &str, table: &Name, name: &str) -> Result<Object> {
         let (table, _) = self.owned(table, &[ObjectKind::Table, ObjectKind::View])?;
-        let found = self.context.catalog().objects().of_relation(table.oid).find(|object| noun(object) == kind && object.name == name);
-        found
-            .map(|object| Object::clone(object))
-            .ok_or_else(|| error!(UNDEFINED_OBJECT, "{kind} \"{name}\" for table \"{}\" does not exist", table.name))
+        let found = self
+            .context
+            .catalog()
+            .objects()
+            .of_relation(table.oid)
+            .find(|object| noun(object) == kind && object.name == name);
+        found.map(|object| Object::clone(object)).ok_or_else(|| {
+            error!(
+                UNDEFINED_OBJECT,
+                "{kind} \"{name}\" for table \"{}\" does not exist", table.name
+            )
+        })
     }
 
     /// Saves an object that is new or has been renamed or moved.
@@ -146,10 +206,21 @@ impl Editor {
             Some(relation) => catalog.objects().of_relation(relation).collect(),
             None => catalog.objects().named(&object.name).collect(),
         };
-        let mut namesakes = siblings.into_iter().filter(|other| other.name == object.name && other.schema == object.schema);
+        let mut namesakes = siblings
+            .into_iter()
+            .filter(|other| other.name == object.name && other.schema == object.schema);
         if let Some(routine) = object.routine() {
-            let is_taken = namesakes.any(|other| other.routine().is_some_and(|other| other.signature() == routine.signature()));
-            ensure!(!is_taken, DUPLICATE_FUNCTION, "function \"{}\" already exists with same argument types", object.name);
+            let is_taken = namesakes.any(|other| {
+                other
+                    .routine()
+                    .is_some_and(|other| other.signature() == routine.signature())
+            });
+            ensure!(
+                !is_taken,
+                DUPLICATE_FUNCTION,
+                "function \"{}\" already exists with same argument types",
+                object.name
+            );
         } else if object.is_type() {
             self.require_unused_type_name(&object.schema, &object.name)?;
             ensure!(
@@ -168,21 +239,44 @@ impl Editor {
             );
         }
         if let Definition::Composite(table) = &mut object.definition {
-            (table.oid, table.schema, table.name) = (object.oid, object.schema.clone(), object.name.clone());
+            (table.oid, table.schema, table.name) =
+                (object.oid, object.schema.clone(), object.name.clone());
         }
         self.save_object(object).await
     }
 
     async fn rename_object(&mut self, rename: &ast::RenameStmt) -> Result<()> {
-        let ast::RenameStmt { rename_type, relation, object, subname, newname, .. } = rename;
-        let found = match (rename_type.trim_start_matches("OBJECT_"), relation.as_ref().map(Name::from)) {
-            ("ATTRIBUTE", Some(name)) => return self.rename_attribute(&name, subname, newname).await,
-            ("DOMCONSTRAINT", _) => return self.rename_domain_constraint(object, subname, newname).await,
+        let ast::RenameStmt {
+            rename_type,
+            relation,
+            object,
+            subname,
+            newname,
+            ..
+        } = rename;
+        let found = match (
+            rename_type.trim_start_matches("OBJECT_"),
+            relation.as_ref().map(Name::from),
+        ) {
+            ("ATTRIBUTE", Some(name)) => {
+                return self.rename_attribute(&name, subname, newname).await;
+            }
+            ("DOMCONSTRAINT", _) => {
+                return self
+                    .rename_domain_constraint(object, subname, newname)
+                    .await;
+            }
             (kind, Some(table)) => self.owned_member(&kind.to_lowercase(), &table, subname),
             (kind, None) => self.owned_of_kind(kind, object).await,
         };
         match self.skip_if(rename.missing_ok, found)? {
-            Some(object) => self.save_under_new_name(Object { name: newname.clone(), ..object }).await,
+            Some(object) => {
+                self.save_under_new_name(Object {
+                    name: newname.clone(),
+                    ..object
+                })
+                .await
+            }
             None => Ok(()),
         }
     }
@@ -191,18 +285,28 @@ impl Editor {
         let mut going = Vec::new();
         for object in &drop.objects {
             if is_plpgsql(&drop.remove_type, object) {
-                return Err(Error::unsupported(format_args!("dropping the extension {PLPGSQL}")));
+                return Err(Error::unsupported(format_args!(
+                    "dropping the extension {PLPGSQL}"
+                )));
             }
             let found = self.owned_of_kind(&drop.remove_type, object).await;
-            going.extend(self.skip_if(drop.missing_ok, found)?.map(|object| object.oid));
+            going.extend(
+                self.skip_if(drop.missing_ok, found)?
+                    .map(|object| object.oid),
+            );
         }
-        self.drop_all(going, drop.behavior == DropBehavior::Cascade).await
+        self.drop_all(going, drop.behavior == DropBehavior::Cascade)
+            .await
     }
 
     async fn comment_on_object(&mut self, statement: &ast::CommentStmt) -> Result<()> {
         let comment = Some(statement.comment.clone()).filter(|text| !text.is_empty());
         let set = |comments: &mut std::collections::BTreeMap<_, _>, oid| {
-            _ = if let Some(text) = &comment { comments.insert(oid, text.clone()) } else { comments.remove(&oid) }
+            _ = if let Some(text) = &comment {
+                comments.insert(oid, text.clone())
+            } else {
+                comments.remove(&oid)
+            }
         };
         match (statement.objtype.as_str(), statement.object.items()) {
             (kind, _) if is_plpgsql(kind, &statement.object) => Ok(()),
@@ -210,7 +314,10 @@ impl Editor {
                 let (table, name) = Name::with_member(&statement.object)?;
                 let (table, _) = self.owned(&table, &[ObjectKind::Table])?;
                 let oid = find_constraint(&table, &name)?.oid;
-                self.update_options(table.oid, |options| set(&mut options.constraint_comments, oid)).await
+                self.update_options(table.oid, |options| {
+                    set(&mut options.constraint_comments, oid)
+                })
+                .await
             }
             ("OBJECT_DOMCONSTRAINT", [domain, name]) => {
                 let mut object = self.owned_of_kind("DOMAIN", domain).await?;
@@ -219,7 +326,13 @@ impl Editor {
                 }
                 self.save_object(object).await
             }
-            (kind, _) => self.save_object(Object { comment, ..self.owned_of_kind(kind, &statement.object).await? }).await,
+            (kind, _) => {
+                self.save_object(Object {
+                    comment,
+                    ..self.owned_of_kind(kind, &statement.object).await?
+                })
+                .await
+            }
         }
     }
 
@@ -229,7 +342,9 @@ impl Editor {
         if self
             .skip_if(
                 create.if_not_exists,
-                is_new.then_some(()).ok_or_else(|| error!(DUPLICATE_OBJECT, "extension \"{name}\" already exists")),
+                is_new
+                    .then_some(())
+                    .ok_or_else(|| error!(DUPLICATE_OBJECT, "extension \"{name}\" already exists")),
             )?
             .is_none()
         {
@@ -237,23 +352,38 @@ impl Editor {
         }
         let Some((_, version)) = EXTENSIONS.iter().find(|(known, _)| *known == name) else {
             let available = Vec::from_iter(EXTENSIONS.iter().map(|(name, _)| *name)).join(", ");
-            return Err(error!(FEATURE_NOT_SUPPORTED, "extension \"{name}\" is not available")
-                .with_hint(format!("The available extensions are {available}.")));
+            return Err(error!(
+                FEATURE_NOT_SUPPORTED,
+                "extension \"{name}\" is not available"
+            )
+            .with_hint(format!("The available extensions are {available}.")));
         };
-        self.context.require_database_privilege(sql_planner::schema::Privilege::Create)?;
+        self.context
+            .require_database_privilege(sql_planner::schema::Privilege::Create)?;
         let mut schema = None;
         for option in &create.options {
             match option.defname.as_str() {
                 "schema" => schema = Some(text(&option.arg)?),
                 "new_version" if text(&option.arg)? != *version => {
-                    return Err(Error::unsupported(format!("a version of {name} other than {version}")));
+                    return Err(Error::unsupported(format!(
+                        "a version of {name} other than {version}"
+                    )));
                 }
                 _ => {}
             }
         }
-        let schema = self.creation_schema(&Name { schema, name: name.to_owned() }).await?;
+        let schema = self
+            .creation_schema(&Name {
+                schema,
+                name: name.to_owned(),
+            })
+            .await?;
         self.require_movable("", &schema)?;
-        self.save_object(self.new_object(&schema, name, None, Definition::Extension).await?).await
+        self.save_object(
+            self.new_object(&schema, name, None, Definition::Extension)
+                .await?,
+        )
+        .await
     }
 }
 

@@ -1,8 +1,10 @@
-//! Keeps a new user from getting the privileges and objects of a deleted one with the same name, its *predecessor*.
+//! Keeps a new user from getting the privileges and objects of a deleted one with the same name,
+//! its *predecessor*.
 //!
-//! The catalog names roles, and `ACL DELUSER` can neither fail nor change it. The server instead gives the name a new generation, and the
-//! role's record has the one that the catalog means. Before the name is used again, everything under it passes to a new role that
-//! cannot log in. Nothing is lost, and the views and functions of the deleted user keep their privileges.
+//! The catalog names roles, and `ACL DELUSER` can neither fail nor change it. The server instead
+//! gives the name a new generation, and the role's record has the one that the catalog means.
+//! Before the name is used again, everything under it passes to a new role that cannot log in.
+//! Nothing is lost, and the views and functions of the deleted user keep their privileges.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +21,8 @@ impl Editor {
         if !self.context.has_predecessor(name) {
             return Ok(());
         }
-        // Created first, so that its generation is not newer than the one for which the name is cleared.
+        // Created first, so that its generation is not newer than the one for which the name is
+        // cleared.
         let successor = self.new_role(name, true).await?;
         self.clear_name(name).await?;
         self.save_object(successor).await
@@ -33,7 +36,13 @@ impl Editor {
         let owns_database = catalog.database_owner() == name;
         if owns_database {
             // A database that was created for the present user is younger than every deleted one.
-            if self.context.session().instance.has_present_owner(catalog.database()).await? {
+            if self
+                .context
+                .session()
+                .instance
+                .has_present_owner(catalog.database())
+                .await?
+            {
                 return Ok(());
             }
             let database = self.database_object().await?;
@@ -41,13 +50,19 @@ impl Editor {
         }
         let role = catalog.objects().role(name);
         if owns_database || self.has_dependents(name) {
-            let heir = self.create_heir(name, role.and_then(|object| object.role())).await?;
+            let heir = self
+                .create_heir(name, role.and_then(|object| object.role()))
+                .await?;
             self.rename_everywhere(name, &heir).await?;
-            self.notice(format!("the objects and privileges of the deleted user \"{name}\" now belong to role \"{heir}\""));
+            self.notice(format!(
+                "the objects and privileges of the deleted user \"{name}\" now belong to role \
+                 \"{heir}\""
+            ));
         } else {
             self.revoke_memberships(name).await?;
         }
-        self.drop_all(Vec::from_iter(role.map(|role| role.oid)), false).await
+        self.drop_all(Vec::from_iter(role.map(|role| role.oid)), false)
+            .await
     }
 
     async fn create_heir(&mut self, name: &str, predecessor: Option<&Role>) -> Result<String> {
@@ -58,7 +73,11 @@ impl Editor {
         let heir = heir_name(name, number);
         let mut object = self.new_role(&heir, false).await?;
         if let Some(predecessor) = predecessor {
-            object.definition = Definition::Role(Role { can_login: false, generation: 0, ..predecessor.clone() });
+            object.definition = Definition::Role(Role {
+                can_login: false,
+                generation: 0,
+                ..predecessor.clone()
+            });
         }
         self.save_object(object).await.map(|()| heir)
     }
@@ -83,7 +102,11 @@ impl Editor {
                 let mut object = Object::clone(object);
                 rename(&mut object.owner, &mut object.grants);
                 match &mut object.definition {
-                    Definition::Policy(policy) => policy.roles.iter_mut().filter(|role| *role == old).for_each(|role| new.clone_into(role)),
+                    Definition::Policy(policy) => policy
+                        .roles
+                        .iter_mut()
+                        .filter(|role| *role == old)
+                        .for_each(|role| new.clone_into(role)),
                     Definition::Role(role) => {
                         let was_member = role.members.remove(old);
                         role.members.extend(was_member.then(|| new.to_owned()));
@@ -92,7 +115,8 @@ impl Editor {
                 }
                 self.save_object(object).await?;
             } else {
-                self.update(oid, |table| rename(&mut table.owner, &mut table.grants)).await?;
+                self.update(oid, |table| rename(&mut table.owner, &mut table.grants))
+                    .await?;
             }
         }
         Ok(())
@@ -101,6 +125,13 @@ impl Editor {
 
 /// No user of the server can have this name, because it contains a space.
 pub(crate) fn heir_name(name: &str, number: usize) -> String {
-    let suffix = if number == 1 { " (deleted)".to_owned() } else { format!(" (deleted {number})") };
-    format!("{}{suffix}", &name[..name.floor_char_boundary(NAME_BYTES_MAX - suffix.len())])
+    let suffix = if number == 1 {
+        " (deleted)".to_owned()
+    } else {
+        format!(" (deleted {number})")
+    };
+    format!(
+        "{}{suffix}",
+        &name[..name.floor_char_boundary(NAME_BYTES_MAX - suffix.len())]
+    )
 }

@@ -13,7 +13,11 @@ const ACL_HINT: &str = "A superuser is a user of the server whom ACL SETUSER all
 
 impl Editor {
     fn require_superuser(&self) -> Result<()> {
-        ensure!(self.context.is_superuser(), INSUFFICIENT_PRIVILEGE, "permission denied: only a superuser can manage roles");
+        ensure!(
+            self.context.is_superuser(),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied: only a superuser can manage roles"
+        );
         Ok(())
     }
 
@@ -23,51 +27,124 @@ impl Editor {
         let name = self.context.role_name(role).await?;
         match self.catalog().objects().role(&name) {
             Some(known) => Ok(Object::clone(known)),
-            None => self.new_role(&name, name != crate::privileges::MONITOR).await,
+            None => {
+                self.new_role(&name, name != crate::privileges::MONITOR)
+                    .await
+            }
         }
     }
 
     pub(super) async fn new_role(&self, name: &str, can_login: bool) -> Result<Object> {
         let generation = self.context.session().instance.storage.generation(name);
-        let role = objects::Role { inherits: true, can_login, generation, ..Default::default() };
-        Ok(Object { owner: String::new(), ..self.new_object("", name, None, Definition::Role(role)).await? })
+        let role = objects::Role {
+            inherits: true,
+            can_login,
+            generation,
+            ..Default::default()
+        };
+        Ok(Object {
+            owner: String::new(),
+            ..self
+                .new_object("", name, None, Definition::Role(role))
+                .await?
+        })
     }
 
     pub(super) async fn create_role(&mut self, create: &ast::CreateRoleStmt) -> Result<()> {
         let name = &create.role;
         self.require_superuser()?;
-        ensure!(!name.starts_with("pg_") && name != PUBLIC, RESERVED_NAME, "role name \"{name}\" is reserved");
-        let is_user = self.context.users().await?.iter().any(|user| user.name == *name);
-        self.context.session().instance.storage.read_generation(name).await?;
+        ensure!(
+            !name.starts_with("pg_") && name != PUBLIC,
+            RESERVED_NAME,
+            "role name \"{name}\" is reserved"
+        );
+        let is_user = self
+            .context
+            .users()
+            .await?
+            .iter()
+            .any(|user| user.name == *name);
+        self.context
+            .session()
+            .instance
+            .storage
+            .read_generation(name)
+            .await?;
         if !is_user && self.context.has_predecessor(name) {
             Box::pin(self.clear_name(name)).await?;
         }
-        ensure!(!self.context.role_exists(name), DUPLICATE_OBJECT, "role \"{name}\" already exists");
-        self.configure_role(self.new_role(name, create.stmt_type == "ROLESTMT_USER").await?, &create.options, true).await
+        ensure!(
+            !self.context.role_exists(name),
+            DUPLICATE_OBJECT,
+            "role \"{name}\" already exists"
+        );
+        self.configure_role(
+            self.new_role(name, create.stmt_type == "ROLESTMT_USER")
+                .await?,
+            &create.options,
+            true,
+        )
+        .await
     }
 
     pub(super) async fn alter_role(&mut self, change: &ast::AlterRoleStmt) -> Result<()> {
-        self.configure_role(self.role(&Role::from(&change.role)).await?, &change.options, change.action >= 0).await
+        self.configure_role(
+            self.role(&Role::from(&change.role)).await?,
+            &change.options,
+            change.action >= 0,
+        )
+        .await
     }
 
-    async fn configure_role(&mut self, mut object: Object, options: &[ast::DefElem], adds_members: bool) -> Result<()> {
+    async fn configure_role(
+        &mut self,
+        mut object: Object,
+        options: &[ast::DefElem],
+        adds_members: bool,
+    ) -> Result<()> {
         let (own, mut memberships) = (|| Role::Named(object.name.clone()), Vec::new());
         let mut password = None;
-        let Definition::Role(role) = &mut object.definition else { return Err(Error::internal("the object is not a role")) };
+        let Definition::Role(role) = &mut object.definition else {
+            return Err(Error::internal("the object is not a role"));
+        };
         for option in options {
-            let listed =
-                option.arg.items().iter().filter_map(|node| if let Node::RoleSpec(spec) = node { Some(Role::from(&**spec)) } else { None });
+            let listed = option.arg.items().iter().filter_map(|node| {
+                if let Node::RoleSpec(spec) = node {
+                    Some(Role::from(&**spec))
+                } else {
+                    None
+                }
+            });
             match (option.defname.as_str(), &option.arg) {
                 ("inherit", Node::Boolean(flag)) => role.inherits = *flag,
                 ("canlogin", Node::Boolean(flag)) => role.can_login = *flag,
                 ("bypassrls", Node::Boolean(flag)) => role.bypasses_row_security = *flag,
-                ("superuser" | "createdb" | "createrole" | "isreplication", Node::Boolean(false)) => {}
+                (
+                    "superuser" | "createdb" | "createrole" | "isreplication",
+                    Node::Boolean(false),
+                ) => {}
                 ("password", Node::String(text)) if !text.is_empty() => password = Some(text),
-                ("password", _) if self.context.session().instance.storage.known_user(&object.name).is_none() => {}
-                ("password", _) => return Err(Error::unsupported("removing a password").with_hint("Use ACL SETUSER with resetpass.")),
+                ("password", _)
+                    if self
+                        .context
+                        .session()
+                        .instance
+                        .storage
+                        .known_user(&object.name)
+                        .is_none() => {}
+                ("password", _) => {
+                    return Err(Error::unsupported("removing a password")
+                        .with_hint("Use ACL SETUSER with resetpass."));
+                }
                 ("addroleto", _) => memberships.extend(listed.map(|group| (group, own()))),
                 ("rolemembers", _) => memberships.extend(listed.map(|member| (own(), member))),
-                (name, _) => return Err(Error::unsupported(format!("the role option {}", name.to_uppercase())).with_hint(ACL_HINT)),
+                (name, _) => {
+                    return Err(Error::unsupported(format!(
+                        "the role option {}",
+                        name.to_uppercase()
+                    ))
+                    .with_hint(ACL_HINT));
+                }
             }
         }
         if password.is_some() && !role.can_login {
@@ -78,26 +155,47 @@ impl Editor {
         for (group, member) in memberships {
             self.set_membership(&group, &member, adds_members).await?;
         }
-        if let Some(password) = password { self.set_password(&name, password).await } else { Ok(()) }
+        if let Some(password) = password {
+            self.set_password(&name, password).await
+        } else {
+            Ok(())
+        }
     }
 
     /// This changes a user of the server at once, whether or not the transaction commits.
     async fn set_password(&self, name: &str, password: &str) -> Result<()> {
-        let (session, is_md5) = (self.context.session(), password.len() == 35 && password.starts_with("md5"));
+        let (session, is_md5) = (
+            self.context.session(),
+            password.len() == 35 && password.starts_with("md5"),
+        );
         if is_md5 {
             return Err(Error::unsupported("an MD5 password"));
         }
-        let origin = crate::lock(&session.activity).client.unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());
+        let origin = crate::lock(&session.activity)
+            .client
+            .unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());
         self.transaction().finish_statement().await?;
-        session.instance.storage.set_password((&session.user.name, origin), name, password).await?;
-        session.variables().lasting_changes.insert("the change of a password");
+        session
+            .instance
+            .storage
+            .set_password((&session.user.name, origin), name, password)
+            .await?;
+        session
+            .variables()
+            .lasting_changes
+            .insert("the change of a password");
         Ok(())
     }
 
     pub(super) async fn grant_roles(&mut self, grant: &ast::GrantRoleStmt) -> Result<()> {
         for group in &grant.granted_roles {
             for member in &grant.grantee_roles {
-                self.set_membership(&Role::Named(group.priv_name.clone()), &Role::from(member), grant.is_grant).await?;
+                self.set_membership(
+                    &Role::Named(group.priv_name.clone()),
+                    &Role::from(member),
+                    grant.is_grant,
+                )
+                .await?;
             }
         }
         Ok(())
@@ -107,7 +205,14 @@ impl Editor {
         let mut object = self.role(group).await?;
         let member = match member {
             // A deleted user of the server can still be listed.
-            Role::Named(name) if !is_member && object.role().is_some_and(|role| role.members.contains(name)) => name.clone(),
+            Role::Named(name)
+                if !is_member
+                    && object
+                        .role()
+                        .is_some_and(|role| role.members.contains(name)) =>
+            {
+                name.clone()
+            }
             member => self.context.role_name(member).await?,
         };
         ensure!(
@@ -117,7 +222,11 @@ impl Editor {
             object.name
         );
         if let Definition::Role(role) = &mut object.definition {
-            _ = if is_member { role.members.insert(member) } else { role.members.remove(&member) };
+            _ = if is_member {
+                role.members.insert(member)
+            } else {
+                role.members.remove(&member)
+            };
         }
         self.save_object(object).await
     }
@@ -125,7 +234,9 @@ impl Editor {
     pub(super) async fn drop_roles(&mut self, drop: &ast::DropRoleStmt) -> Result<()> {
         for role in &drop.roles {
             let found = self.role(&Role::from(role)).await;
-            let Some(Object { oid, name, .. }) = self.skip_if(drop.missing_ok, found)? else { continue };
+            let Some(Object { oid, name, .. }) = self.skip_if(drop.missing_ok, found)? else {
+                continue;
+            };
             let users = self.context.users().await?;
             ensure!(
                 users.iter().all(|user| user.name != name),
@@ -147,17 +258,31 @@ impl Editor {
     pub(super) fn has_dependents(&self, name: &str) -> bool {
         let catalog = self.context.catalog();
         let naming = Property::Role(name.to_owned());
-        let is_named =
-            |object: &Object| object.owner == name || object.policy().is_some_and(|own| own.roles.iter().any(|role| role == name));
+        let is_named = |object: &Object| {
+            object.owner == name
+                || object
+                    .policy()
+                    .is_some_and(|own| own.roles.iter().any(|role| role == name))
+        };
         self.is_grantee(name)
-            || catalog.tables_with(&naming).any(|table| table.owner == name)
-            || catalog.find(&naming).filter_map(|oid| catalog.schema_by_oid(oid)).any(|schema| schema.owner == name)
+            || catalog
+                .tables_with(&naming)
+                .any(|table| table.owner == name)
+            || catalog
+                .find(&naming)
+                .filter_map(|oid| catalog.schema_by_oid(oid))
+                .any(|schema| schema.owner == name)
             || catalog.objects_with(&naming).any(|object| is_named(object))
     }
 
     /// Removes a role from all that it is a member of.
     pub(super) async fn revoke_memberships(&mut self, name: &str) -> Result<()> {
-        let holders: Vec<_> = self.context.catalog().objects_with(&Property::Role(name.to_owned())).map(|own| Object::clone(own)).collect();
+        let holders: Vec<_> = self
+            .context
+            .catalog()
+            .objects_with(&Property::Role(name.to_owned()))
+            .map(|own| Object::clone(own))
+            .collect();
         for mut object in holders {
             if let Definition::Role(role) = &mut object.definition
                 && role.members.remove(name)

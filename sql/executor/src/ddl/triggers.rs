@@ -19,13 +19,22 @@ const INSTEAD: i32 = 1 << 6;
 
 impl Editor {
     pub(super) async fn create_trigger(&mut self, create: &ast::CreateTrigStmt) -> Result<()> {
-        let table = self.context.require_relation(&Name::from(&create.relation))?;
-        self.context.require_privilege(&table, &[Privilege::Trigger])?;
+        let table = self
+            .context
+            .require_relation(&Name::from(&create.relation))?;
+        self.context
+            .require_privilege(&table, &[Privilege::Trigger])?;
         self.require_no_pending_checks(&table)?;
         let events = [Event::Insert, Event::Delete, Event::Update, Event::Truncate]
             .into_iter()
             .filter(|event| create.events & FIRST_EVENT << *event as u8 != 0);
-        let transition = |is_new| create.transition_rels.iter().find(|own| own.is_new == is_new).map(|own| own.name.clone());
+        let transition = |is_new| {
+            create
+                .transition_rels
+                .iter()
+                .find(|own| own.is_new == is_new)
+                .map(|own| own.name.clone())
+        };
         let mut trigger = Trigger {
             timing: match create.timing {
                 BEFORE => Timing::Before,
@@ -39,13 +48,21 @@ impl Editor {
             function: self.trigger_function(&create.funcname)?,
             arguments: create.args.to_vec(),
             transition_tables: [transition(false), transition(true)],
-            constraint: create.isconstraint.then_some(Deferral { deferrable: create.deferrable, initially_deferred: create.initdeferred }),
+            constraint: create.isconstraint.then_some(Deferral {
+                deferrable: create.deferrable,
+                initially_deferred: create.initdeferred,
+            }),
             enabled: 'O',
         };
         if let Some(condition) = create.when_clause.given() {
-            let (text, bound) = define_scalar(condition, &table, CONDITION, Place::Trigger, &*self.context)?;
+            let (text, bound) =
+                define_scalar(condition, &table, CONDITION, Place::Trigger, &*self.context)?;
             for position in bound.columns() {
-                let (row, lacking) = if position <= table.key_position() { ("OLD", Event::Insert) } else { ("NEW", Event::Delete) };
+                let (row, lacking) = if position <= table.key_position() {
+                    ("OLD", Event::Insert)
+                } else {
+                    ("NEW", Event::Delete)
+                };
                 ensure!(
                     create.row && !trigger.events.contains(&lacking),
                     INVALID_OBJECT_DEFINITION,
@@ -54,7 +71,11 @@ impl Editor {
             }
             trigger.condition = Some(text);
         }
-        check(&table, &trigger, create.transition_rels.iter().all(|own| own.is_table))?;
+        check(
+            &table,
+            &trigger,
+            create.transition_rels.iter().all(|own| own.is_table),
+        )?;
         let (definition, name) = (Definition::Trigger(trigger), &create.trigname);
         let known = self
             .catalog()
@@ -63,35 +84,81 @@ impl Editor {
             .find(|object| create.replace && object.trigger().is_some() && object.name == *name)
             .cloned();
         match known {
-            Some(known) => self.save_object(Object { definition, ..Object::clone(&known) }).await,
-            None => self.save_under_new_name(self.new_object("", name, Some(table.oid), definition).await?).await,
+            Some(known) => {
+                self.save_object(Object {
+                    definition,
+                    ..Object::clone(&known)
+                })
+                .await
+            }
+            None => {
+                self.save_under_new_name(
+                    self.new_object("", name, Some(table.oid), definition)
+                        .await?,
+                )
+                .await
+            }
         }
     }
 
     fn trigger_function(&self, names: &ast::Names) -> Result<Callee> {
         let name = names.name();
-        match self.routines_named(names)?.into_iter().find(|(_, routine)| routine.signature().is_empty()) {
+        match self
+            .routines_named(names)?
+            .into_iter()
+            .find(|(_, routine)| routine.signature().is_empty())
+        {
             Some((object, routine)) => {
-                ensure!(routine.result == Type::Trigger, INVALID_OBJECT_DEFINITION, "function {name} must return type trigger");
-                let may_call = self.context.holds(self.context.user(), object.oid, &object.owner, &object.grants, Privilege::Usage);
-                ensure!(may_call, INSUFFICIENT_PRIVILEGE, "permission denied for function {name}");
+                ensure!(
+                    routine.result == Type::Trigger,
+                    INVALID_OBJECT_DEFINITION,
+                    "function {name} must return type trigger"
+                );
+                let may_call = self.context.holds(
+                    self.context.user(),
+                    object.oid,
+                    &object.owner,
+                    &object.grants,
+                    Privilege::Usage,
+                );
+                ensure!(
+                    may_call,
+                    INSUFFICIENT_PRIVILEGE,
+                    "permission denied for function {name}"
+                );
                 Ok(Callee::Routine(object.oid))
             }
             None if name == "tsvector_update_trigger" => Ok(Callee::Builtin(name.to_owned())),
-            None => bail!(UNDEFINED_FUNCTION, "function {}() does not exist", names.join(".")),
+            None => bail!(
+                UNDEFINED_FUNCTION,
+                "function {}() does not exist",
+                names.join(".")
+            ),
         }
     }
 
     /// Sets the state of one trigger, or of all. `with_keys` includes the checks of foreign keys.
-    pub(super) async fn enable_triggers(&mut self, table: &Table, name: Option<&str>, with_keys: bool, state: char) -> Result<()> {
+    pub(super) async fn enable_triggers(
+        &mut self,
+        table: &Table,
+        name: Option<&str>,
+        with_keys: bool,
+        state: char,
+    ) -> Result<()> {
         let catalog = self.catalog();
         let selected: Vec<_> = catalog
             .objects()
             .of_relation(table.oid)
-            .filter(|object| object.trigger().is_some() && name.is_none_or(|name| name == object.name))
+            .filter(|object| {
+                object.trigger().is_some() && name.is_none_or(|name| name == object.name)
+            })
             .collect();
         if let (Some(name), []) = (name, &selected[..]) {
-            bail!(UNDEFINED_OBJECT, "trigger \"{name}\" for table \"{}\" does not exist", table.name);
+            bail!(
+                UNDEFINED_OBJECT,
+                "trigger \"{name}\" for table \"{}\" does not exist",
+                table.name
+            );
         }
         for mut object in selected.into_iter().map(|object| Object::clone(object)) {
             if let Definition::Trigger(trigger) = &mut object.definition {
@@ -99,14 +166,19 @@ impl Editor {
             }
             self.save_object(object).await?;
         }
-        if with_keys && (state != 'D' || table.foreign_keys().next().is_some() || !catalog.references_into(table.oid).is_empty()) {
+        if with_keys
+            && (state != 'D'
+                || table.foreign_keys().next().is_some()
+                || !catalog.references_into(table.oid).is_empty())
+        {
             ensure!(
                 state != 'D' || self.context.is_superuser(),
                 INSUFFICIENT_PRIVILEGE,
                 "permission denied: only a superuser can disable the checks of foreign keys"
             );
             for member in catalog.family(table.oid) {
-                self.update_options(member, |options| options.skips_foreign_keys = state == 'D').await?;
+                self.update_options(member, |options| options.skips_foreign_keys = state == 'D')
+                    .await?;
             }
         }
         Ok(())
@@ -114,14 +186,31 @@ impl Editor {
 }
 
 fn check(table: &Table, trigger: &Trigger, names_tables: bool) -> Result<()> {
-    let (kind, is_instead, has) = (ObjectKind::of(table), trigger.timing == Timing::InsteadOf, |event| trigger.events.contains(&event));
+    let (kind, is_instead, has) = (
+        ObjectKind::of(table),
+        trigger.timing == Timing::InsteadOf,
+        |event| trigger.events.contains(&event),
+    );
     let fits = match kind {
         ObjectKind::Table => !is_instead,
-        ObjectKind::View => (is_instead || !trigger.is_per_row) && !has(Event::Truncate) && trigger.transition_tables == [None, None],
+        ObjectKind::View => {
+            (is_instead || !trigger.is_per_row)
+                && !has(Event::Truncate)
+                && trigger.transition_tables == [None, None]
+        }
         _ => false,
     };
-    ensure!(fits, WRONG_OBJECT_TYPE, "{kind} \"{}\" cannot have this kind of trigger", table.name);
-    ensure!(!(trigger.is_per_row && has(Event::Truncate)), FEATURE_NOT_SUPPORTED, "TRUNCATE FOR EACH ROW triggers are not supported");
+    ensure!(
+        fits,
+        WRONG_OBJECT_TYPE,
+        "{kind} \"{}\" cannot have this kind of trigger",
+        table.name
+    );
+    ensure!(
+        !(trigger.is_per_row && has(Event::Truncate)),
+        FEATURE_NOT_SUPPORTED,
+        "TRUNCATE FOR EACH ROW triggers are not supported"
+    );
     let is_plain = trigger.is_per_row && trigger.condition.is_none() && trigger.columns.is_empty();
     ensure!(
         !is_instead || is_plain,
@@ -131,17 +220,25 @@ fn check(table: &Table, trigger: &Trigger, names_tables: bool) -> Result<()> {
     if let [old, new] = &trigger.transition_tables
         && (old.is_some() || new.is_some())
     {
-        let is_single = names_tables && trigger.events.len() == 1 && trigger.columns.is_empty() && !has(Event::Truncate);
+        let is_single = names_tables
+            && trigger.events.len() == 1
+            && trigger.columns.is_empty()
+            && !has(Event::Truncate);
         ensure!(
             is_single,
             FEATURE_NOT_SUPPORTED,
-            "transition tables need a trigger for one event that changes rows, without a column list"
+            "transition tables need a trigger for one event that changes rows, without a column \
+             list"
         );
         let exist = trigger.timing == Timing::After
             && old != new
             && !(old.is_some() && has(Event::Insert))
             && !(new.is_some() && has(Event::Delete));
-        ensure!(exist, INVALID_OBJECT_DEFINITION, "these transition tables do not exist for this timing and event");
+        ensure!(
+            exist,
+            INVALID_OBJECT_DEFINITION,
+            "these transition tables do not exist for this timing and event"
+        );
     }
     Ok(())
 }

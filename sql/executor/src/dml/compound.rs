@@ -1,6 +1,7 @@
 //! State shared by the parts of a statement with data-modifying `WITH` queries.
 //!
-//! All parts read one snapshot. A row that one part has changed is skipped by the others, and foreign keys are checked after the last.
+//! All parts read one snapshot. A row that one part has changed is skipped by the others, and
+//! foreign keys are checked after the last.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
@@ -19,7 +20,8 @@ use crate::{Context, lock};
 pub(crate) struct Compound {
     pub(super) written: Mutex<HashSet<Bytes>>,
     pub(super) key_changes: Mutex<Vec<KeyChanges>>,
-    /// The kinds of change that have begun in each table. Its statement triggers fire once for all parts, with all their rows.
+    /// The kinds of change that have begun in each table. Its statement triggers fire once for all
+    /// parts, with all their rows.
     pub(super) begun: Mutex<BTreeMap<(Oid, Event), Option<Transitions>>>,
 }
 
@@ -34,11 +36,15 @@ impl Compound {
 impl Context {
     /// The compound statement, unless it is a foreign key's action that is changing rows.
     pub(super) fn running_parts(&self) -> Option<&Compound> {
-        self.compound.get().filter(|_| !self.is_cascading.load(Ordering::Relaxed))
+        self.compound
+            .get()
+            .filter(|_| !self.is_cascading.load(Ordering::Relaxed))
     }
 
     /// Whether a part of a compound statement has changed the row with this key.
     pub(crate) fn has_written(&self, key: &[u8]) -> bool {
-        self.compound.get().is_some_and(|compound| lock(&compound.written).contains(key))
+        self.compound
+            .get()
+            .is_some_and(|compound| lock(&compound.written).contains(key))
     }
 }

@@ -56,7 +56,10 @@ pub(crate) struct DeferredMark {
 
 impl DeferredChecks {
     pub(crate) fn mark(&self) -> DeferredMark {
-        DeferredMark { pending: self.first_pending..self.checks.len(), timing: self.timing.clone() }
+        DeferredMark {
+            pending: self.first_pending..self.checks.len(),
+            timing: self.timing.clone(),
+        }
     }
 
     pub(crate) fn restore(&mut self, mark: DeferredMark) {
@@ -67,8 +70,16 @@ impl DeferredChecks {
     /// Sets the timing of some constraints, or of all.
     pub(crate) fn set_timing(&mut self, constraints: Option<Vec<Oid>>, deferred: bool) {
         match constraints {
-            Some(constraints) => self.timing.named.extend(constraints.into_iter().map(|oid| (oid, deferred))),
-            None => self.timing = Timing { all: Some(deferred), named: BTreeMap::new() },
+            Some(constraints) => self
+                .timing
+                .named
+                .extend(constraints.into_iter().map(|oid| (oid, deferred))),
+            None => {
+                self.timing = Timing {
+                    all: Some(deferred),
+                    named: BTreeMap::new(),
+                }
+            }
         }
     }
 
@@ -77,11 +88,27 @@ impl DeferredChecks {
     }
 
     pub(crate) fn is_pending_for(&self, table: Oid) -> bool {
-        self.checks[self.first_pending..].iter().any(|check| check.source == table)
+        self.checks[self.first_pending..]
+            .iter()
+            .any(|check| check.source == table)
     }
 
-    fn defers(&self, Pending { constraint, deferral, .. }: &Pending) -> bool {
-        deferral.deferrable && self.timing.named.get(constraint).copied().or(self.timing.all).unwrap_or(deferral.initially_deferred)
+    fn defers(
+        &self,
+        Pending {
+            constraint,
+            deferral,
+            ..
+        }: &Pending,
+    ) -> bool {
+        deferral.deferrable
+            && self
+                .timing
+                .named
+                .get(constraint)
+                .copied()
+                .or(self.timing.all)
+                .unwrap_or(deferral.initially_deferred)
     }
 
     /// Returns the work if it is due now.
@@ -94,7 +121,10 @@ impl DeferredChecks {
     }
 
     fn take_due(&mut self) -> Vec<Arc<Pending>> {
-        let (later, due): (Vec<_>, _) = self.checks[self.first_pending..].iter().cloned().partition(|pending| self.defers(pending));
+        let (later, due): (Vec<_>, _) = self.checks[self.first_pending..]
+            .iter()
+            .cloned()
+            .partition(|pending| self.defers(pending));
         self.first_pending = self.checks.len();
         self.checks.extend(later);
         due
@@ -104,28 +134,50 @@ impl DeferredChecks {
 /// Does the pending work that is no longer deferred, and then what its triggers cause.
 pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
     loop {
-        let (due, mut keys) = (context.session().variables().deferred.take_due(), BTreeMap::new());
+        let (due, mut keys) = (
+            context.session().variables().deferred.take_due(),
+            BTreeMap::new(),
+        );
         if due.is_empty() {
             return Ok(());
         }
         // A table or constraint may have been dropped since.
-        let rules = |oid| context.catalog().table(oid).map(|_| context.catalog().rules(oid)).transpose();
+        let rules = |oid| {
+            context
+                .catalog()
+                .table(oid)
+                .map(|_| context.catalog().rules(oid))
+                .transpose()
+        };
         for pending in &due {
             match &pending.work {
-                Work::ForeignKey(child, event, values) => {
-                    keys.entry((*child, pending.constraint, *event)).or_insert_with(BTreeSet::new).extend(values.iter().cloned())
-                }
+                Work::ForeignKey(child, event, values) => keys
+                    .entry((*child, pending.constraint, *event))
+                    .or_insert_with(BTreeSet::new)
+                    .extend(values.iter().cloned()),
                 Work::Index(index, keys) if let Some(rules) = rules(pending.source)? => {
                     verify_written(context, &rules, *index, keys).await?
                 }
-                Work::Trigger(call) if context.catalog().objects().get(pending.constraint).is_some() => {
+                Work::Trigger(call)
+                    if context
+                        .catalog()
+                        .objects()
+                        .get(pending.constraint)
+                        .is_some() =>
+                {
                     _ = crate::routines::fire(context, call)?
                 }
                 _ => {}
             }
         }
         for ((child, constraint, event), values) in keys {
-            if let Some(link) = rules(child)?.and_then(|rules| rules.outgoing.iter().find(|link| link.oid == constraint).cloned()) {
+            if let Some(link) = rules(child)?.and_then(|rules| {
+                rules
+                    .outgoing
+                    .iter()
+                    .find(|link| link.oid == constraint)
+                    .cloned()
+            }) {
                 link.verify(context, event, values).await?;
             }
         }
@@ -133,13 +185,22 @@ pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
 }
 
 /// Checks the rows that the transaction has written under these keys, as they are now.
-pub(super) async fn verify_written(context: &Context, rules: &Arc<Rules>, index: Oid, keys: &[Bytes]) -> Result<()> {
+pub(super) async fn verify_written(
+    context: &Context,
+    rules: &Arc<Rules>,
+    index: Oid,
+    keys: &[Bytes],
+) -> Result<()> {
     let (mut rows, mut budget) = (Vec::new(), context.budget());
-    let Some(bound) = rules.indexes.iter().find(|own| own.definition.oid == index) else { return Ok(()) };
+    let Some(bound) = rules.indexes.iter().find(|own| own.definition.oid == index) else {
+        return Ok(());
+    };
     let wanted = bound.wanted_columns(&rules.table);
     for key in keys {
         if let Some(value) = context.transaction().own_write(key).flatten() {
-            let row = layout::decode_row(&rules.table, key, &value, |position| wanted[position] || position == rules.table.key_position())?;
+            let row = layout::decode_row(&rules.table, key, &value, |position| {
+                wanted[position] || position == rules.table.key_position()
+            })?;
             budget.charge(&row)?;
             rows.push(row);
         }
@@ -148,29 +209,75 @@ pub(super) async fn verify_written(context: &Context, rules: &Arc<Rules>, index:
 }
 
 /// Checks stored rows, with their keys, against a deferrable key or an exclusion constraint.
-pub(crate) async fn verify_rows(context: &Context, rules: &Arc<Rules>, index: Oid, rows: &[Row]) -> Result<()> {
-    let Some(position) = rules.indexes.iter().position(|own| own.definition.oid == index) else { return Ok(()) };
+pub(crate) async fn verify_rows(
+    context: &Context,
+    rules: &Arc<Rules>,
+    index: Oid,
+    rows: &[Row],
+) -> Result<()> {
+    let Some(position) = rules
+        .indexes
+        .iter()
+        .position(|own| own.definition.oid == index)
+    else {
+        return Ok(());
+    };
     if !rules.indexes[position].is_exclusion() {
         return verify_unique(context, rules, &rules.indexes[position], rows).await;
     }
-    let (exclusion, mut probes) = (Exclusion { context, rules, position }, Vec::new());
+    let (exclusion, mut probes) = (
+        Exclusion {
+            context,
+            rules,
+            position,
+        },
+        Vec::new(),
+    );
     for row in rows {
         probes.extend(exclusion.probe(row, Some(layout::row_key(&rules.table, row)?))?);
     }
-    Box::pin(exclusion.find_conflict(&probes)).await?.map_or(Ok(()), |conflict| Err(conflict.error))
+    Box::pin(exclusion.find_conflict(&probes))
+        .await?
+        .map_or(Ok(()), |conflict| Err(conflict.error))
 }
 
-/// The index of a deferrable key has an entry for each row. Locking their common prefix makes concurrent checks of a value take turns.
-async fn verify_unique(context: &Context, rules: &Rules, index: &BoundIndex, rows: &[Row]) -> Result<()> {
+/// The index of a deferrable key has an entry for each row. Locking their common prefix makes
+/// concurrent checks of a value take turns.
+async fn verify_unique(
+    context: &Context,
+    rules: &Rules,
+    index: &BoundIndex,
+    rows: &[Row],
+) -> Result<()> {
     let mut prefixes = BTreeMap::new();
     for row in rows {
         let values = index.values(context, row)?;
-        prefixes.extend(index.can_conflict(&values).then(|| (Bytes::from(index.prefix(&values)), row)));
+        prefixes.extend(
+            index
+                .can_conflict(&values)
+                .then(|| (Bytes::from(index.prefix(&values)), row)),
+        );
     }
-    context.transaction().lock_keys(&Vec::from_iter(prefixes.keys().cloned()), LockMode::Update, LockWait::Block).await?;
+    context
+        .transaction()
+        .lock_keys(
+            &Vec::from_iter(prefixes.keys().cloned()),
+            LockMode::Update,
+            LockWait::Block,
+        )
+        .await?;
     for (prefix, row) in prefixes {
-        let (mut scan, mut count) =
-            (context.transaction().scan(KeyRange::prefix(&prefix), ScanOptions { view: View::Latest, reverse: false, first_page: 2 }), 0);
+        let (mut scan, mut count) = (
+            context.transaction().scan(
+                KeyRange::prefix(&prefix),
+                ScanOptions {
+                    view: View::Latest,
+                    reverse: false,
+                    first_page: 2,
+                },
+            ),
+            0,
+        );
         while count < 2
             && let Some(page) = scan.next_page().await?
         {

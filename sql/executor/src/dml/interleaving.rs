@@ -1,6 +1,8 @@
-//! Decides whether DML in `WITH` must change each row only when a later part reads it, as it always does in PostgreSQL.
+//! Decides whether DML in `WITH` must change each row only when a later part reads it, as it always
+//! does in PostgreSQL.
 //!
-//! Running it first, in batches, is faster, and gives the same result unless something can observe the order of the changes.
+//! Running it first, in batches, is faster, and gives the same result unless something can observe
+//! the order of the changes.
 
 use std::collections::HashSet;
 
@@ -22,7 +24,8 @@ enum Resource {
     AfterTriggerQueue,
 }
 
-/// `effects` are those of the whole statement. For `MERGE`, `main` is the query that supplies its rows.
+/// `effects` are those of the whole statement. For `MERGE`, `main` is the query that supplies its
+/// rows.
 pub(crate) fn must_interleave(
     catalog: &Catalog,
     ctes: &[ModifyingCte],
@@ -45,7 +48,9 @@ pub(crate) fn must_interleave(
     }
     let mut used = HashSet::new();
     for target in targets {
-        let Some(resources) = resources_of(catalog, target)? else { return Ok(true) };
+        let Some(resources) = resources_of(catalog, target)? else {
+            return Ok(true);
+        };
         if !used.is_disjoint(&resources) {
             return Ok(true);
         }
@@ -69,7 +74,10 @@ fn resources_of(catalog: &Catalog, table: Oid) -> Result<Option<HashSet<Resource
     let root = objects.ancestors(table).last().unwrap_or(table);
     let mut resources = HashSet::from([Resource::Table(root)]);
     let related = objects.ancestors(table).chain(catalog.family(table));
-    for trigger in related.flat_map(|oid| objects.of_relation(oid)).filter_map(|object| object.trigger()) {
+    for trigger in related
+        .flat_map(|oid| objects.of_relation(oid))
+        .filter_map(|object| object.trigger())
+    {
         if trigger.timing != Timing::After {
             return Ok(None);
         }

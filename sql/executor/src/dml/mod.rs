@@ -1,7 +1,7 @@
 //! Statements that change rows.
 //!
-//! A [`Target`] fires triggers and routes rows to partitions. Every change then goes through a [`Writer`], which maintains indexes and
-//! enforces constraints.
+//! A [`Target`] fires triggers and routes rows to partitions. Every change then goes through a
+//! [`Writer`], which maintains indexes and enforces constraints.
 
 mod compound;
 pub(crate) mod continuous;
@@ -50,7 +50,13 @@ struct Returning<'a> {
 
 impl<'a> Returning<'a> {
     fn new(context: &Context, exprs: &'a [Expr]) -> Self {
-        Self { exprs, count: 0, rows: Vec::new(), budget: context.budget(), handoff: None }
+        Self {
+            exprs,
+            count: 0,
+            rows: Vec::new(),
+            budget: context.budget(),
+            handoff: None,
+        }
     }
 
     async fn add(&mut self, context: &Context, row: &[Datum]) -> Result<()> {
@@ -69,21 +75,34 @@ impl<'a> Returning<'a> {
 }
 
 /// Applies a `SET` list. All of its expressions read the old row.
-async fn assign(context: &Context, rules: &Rules, assignments: &[Assignment], old: &[Datum]) -> Result<Row> {
+async fn assign(
+    context: &Context,
+    rules: &Rules,
+    assignments: &[Assignment],
+    old: &[Datum],
+) -> Result<Row> {
     let mut new = old.to_vec();
     for Assignment { column, value } in assignments {
         new[*column] = match value {
             Some(expr) => context.value(expr, old).await?,
-            None => Box::pin(default_values(context, rules, *column, 1)).await?.remove(0),
+            None => Box::pin(default_values(context, rules, *column, 1))
+                .await?
+                .remove(0),
         };
     }
     Ok(new)
 }
 
 fn assigned_columns(assignments: &[Assignment]) -> Vec<usize> {
-    assignments.iter().map(|assignment| assignment.column).collect()
+    assignments
+        .iter()
+        .map(|assignment| assignment.column)
+        .collect()
 }
 
 fn concurrent_update() -> Error {
-    error!(SERIALIZATION_FAILURE, "could not serialize access due to concurrent update")
+    error!(
+        SERIALIZATION_FAILURE,
+        "could not serialize access due to concurrent update"
+    )
 }

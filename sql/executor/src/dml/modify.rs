@@ -43,32 +43,70 @@ impl Modify {
         checks: Vec<RowCheck>,
         is_row_wise: bool,
     ) -> Result<Self> {
-        let sql_planner::Target { table, filter, join } = target;
+        let sql_planner::Target {
+            table,
+            filter,
+            join,
+        } = target;
 
         let rules = catalog.rules(table.oid)?;
         let source = match join {
             Some(query) => Source::Join(QueryPlan::new(catalog, &query)?),
-            None => Source::Table(Arc::new(AccessPath::new(rules.clone(), filter.clone(), [table.key_position()]))),
+            None => Source::Table(Arc::new(AccessPath::new(
+                rules.clone(),
+                filter.clone(),
+                [table.key_position()],
+            ))),
         };
-        let mut defaulted = assignments.iter().flatten().filter(|assignment| assignment.value.is_none());
-        let is_row_wise = is_row_wise || rules.is_row_wise || defaulted.any(|assignment| rules.default_sees_rows(assignment.column));
-        Ok(Self { rules, source, filter, assignments, returning, checks: checks.into(), is_row_wise })
+        let mut defaulted = assignments
+            .iter()
+            .flatten()
+            .filter(|assignment| assignment.value.is_none());
+        let is_row_wise = is_row_wise
+            || rules.is_row_wise
+            || defaulted.any(|assignment| rules.default_sees_rows(assignment.column));
+        Ok(Self {
+            rules,
+            source,
+            filter,
+            assignments,
+            returning,
+            checks: checks.into(),
+            is_row_wise,
+        })
     }
 
     pub(crate) fn command(&self) -> &'static str {
-        if self.assignments.is_some() { "UPDATE" } else { "DELETE" }
+        if self.assignments.is_some() {
+            "UPDATE"
+        } else {
+            "DELETE"
+        }
     }
 
     pub(crate) fn is_short(&self) -> bool {
-        let values = self.assignments.iter().flatten().flat_map(|assignment| &assignment.value);
+        let values = self
+            .assignments
+            .iter()
+            .flatten()
+            .flat_map(|assignment| &assignment.value);
         matches!(self.source, Source::Table(_))
             && self.rules.has_simple_writes()
             && self.checks.is_empty()
-            && are_short(values.chain(&self.filter).chain(&self.returning).chain(self.rules.expressions()))
+            && are_short(
+                values
+                    .chain(&self.filter)
+                    .chain(&self.returning)
+                    .chain(self.rules.expressions()),
+            )
     }
 
     pub(crate) fn path(&self) -> Option<&Arc<AccessPath>> {
-        if let Source::Table(path) = &self.source { Some(path) } else { None }
+        if let Source::Table(path) = &self.source {
+            Some(path)
+        } else {
+            None
+        }
     }
 
     /// For `EXPLAIN`: the table, and how its rows are found.
@@ -80,18 +118,39 @@ impl Modify {
         (&self.rules.table.name, input)
     }
 
-    /// Returns the number of affected rows and the result of `RETURNING`, unless `handoff` has taken that.
-    pub(crate) async fn run(&self, context: &Context, handoff: Option<Handoff>) -> Result<(u64, Vec<Row>)> {
-        let (event, assigned) =
-            self.assignments.as_ref().map_or((Event::Delete, Vec::new()), |assignments| (Event::Update, assigned_columns(assignments)));
-        let mut target = Target::new(context, self.rules.clone(), self.checks.clone(), &[event], assigned)?;
-        let mut returning = Returning { handoff, ..Returning::new(context, &self.returning) };
+    /// Returns the number of affected rows and the result of `RETURNING`, unless `handoff` has
+    /// taken that.
+    pub(crate) async fn run(
+        &self,
+        context: &Context,
+        handoff: Option<Handoff>,
+    ) -> Result<(u64, Vec<Row>)> {
+        let (event, assigned) = self
+            .assignments
+            .as_ref()
+            .map_or((Event::Delete, Vec::new()), |assignments| {
+                (Event::Update, assigned_columns(assignments))
+            });
+        let mut target = Target::new(
+            context,
+            self.rules.clone(),
+            self.checks.clone(),
+            &[event],
+            assigned,
+        )?;
+        let mut returning = Returning {
+            handoff,
+            ..Returning::new(context, &self.returning)
+        };
         if let Source::Table(path) = &self.source
             && self.rules.triggers.is_empty()
             && !self.rules.is_row_wise
-            && let Some(rows) = path.lock_directly(context, (self.lock_mode(), LockWait::Block)).await?
+            && let Some(rows) = path
+                .lock_directly(context, (self.lock_mode(), LockWait::Block))
+                .await?
         {
-            self.change(context, rows, &mut target, &mut returning).await?;
+            self.change(context, rows, &mut target, &mut returning)
+                .await?;
         } else {
             Box::pin(self.search_and_change(context, &mut target, &mut returning)).await?;
         }
@@ -99,13 +158,19 @@ impl Modify {
         Ok((returning.count, returning.rows))
     }
 
-    async fn search_and_change(&self, context: &Context, target: &mut Target, returning: &mut Returning<'_>) -> Result<()> {
+    async fn search_and_change(
+        &self,
+        context: &Context,
+        target: &mut Target,
+        returning: &mut Returning<'_>,
+    ) -> Result<()> {
         let table = &self.rules.table;
         match &self.source {
             Source::Table(path) => {
                 let mut cursor = Cursor::new(path.clone(), View::Statement, None);
                 while let Some(rows) = cursor.next(context).await? {
-                    self.lock_and_change(context, rows, target, returning).await?;
+                    self.lock_and_change(context, rows, target, returning)
+                        .await?;
                 }
             }
             Source::Join(query) => {
@@ -116,7 +181,8 @@ impl Modify {
                         continue;
                     }
                     rows.retain(|row| seen.insert(row[table.key_position()].clone()));
-                    self.lock_and_change(context, rows, target, returning).await?;
+                    self.lock_and_change(context, rows, target, returning)
+                        .await?;
                 }
             }
         }
@@ -132,19 +198,38 @@ impl Modify {
     ) -> Result<()> {
         let table = &self.rules.table;
         for batch in rows.chunks_mut(if self.is_row_wise { 1 } else { usize::MAX }) {
-            batch.iter().try_for_each(|row| target.require_unwritten(row))?;
+            batch
+                .iter()
+                .try_for_each(|row| target.require_unwritten(row))?;
             let batch = batch.iter_mut().map(std::mem::take).collect();
-            let locked = lock_and_recheck(context, table, self.filter.as_ref(), batch, (self.lock_mode(), LockWait::Block)).await?;
+            let locked = lock_and_recheck(
+                context,
+                table,
+                self.filter.as_ref(),
+                batch,
+                (self.lock_mode(), LockWait::Block),
+            )
+            .await?;
             self.change(context, locked, target, returning).await?;
         }
         Ok(())
     }
 
     fn lock_mode(&self) -> LockMode {
-        if self.assignments.is_some() { LockMode::NoKeyUpdate } else { LockMode::Update }
+        if self.assignments.is_some() {
+            LockMode::NoKeyUpdate
+        } else {
+            LockMode::Update
+        }
     }
 
-    async fn change(&self, context: &Context, rows: Vec<Row>, target: &mut Target, returning: &mut Returning<'_>) -> Result<()> {
+    async fn change(
+        &self,
+        context: &Context,
+        rows: Vec<Row>,
+        target: &mut Target,
+        returning: &mut Returning<'_>,
+    ) -> Result<()> {
         let (mut edits, mut budget) = (Vec::with_capacity(rows.len()), context.budget());
         for old in rows {
             let new = match &self.assignments {

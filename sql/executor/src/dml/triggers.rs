@@ -51,21 +51,42 @@ pub(crate) struct Occasion<'a> {
 }
 
 fn triggers_of(catalog: &Catalog, table: Oid) -> impl Iterator<Item = (&Arc<Object>, &Trigger)> {
-    catalog.objects().of_relation(table).filter_map(|object| Some((object, object.trigger()?)))
+    catalog
+        .objects()
+        .of_relation(table)
+        .filter_map(|object| Some((object, object.trigger()?)))
 }
 
 impl BoundTrigger {
     pub(crate) fn compile_all(catalog: &Catalog, table: &Table) -> Result<Vec<Self>> {
         let mut all = Vec::new();
-        for owner in catalog.objects().ancestors(table.oid).filter_map(|oid| catalog.table(oid)) {
-            for (object, trigger) in triggers_of(catalog, owner.oid).filter(|(_, trigger)| trigger.is_per_row || owner.oid == table.oid) {
+        for owner in catalog
+            .objects()
+            .ancestors(table.oid)
+            .filter_map(|oid| catalog.table(oid))
+        {
+            for (object, trigger) in triggers_of(catalog, owner.oid)
+                .filter(|(_, trigger)| trigger.is_per_row || owner.oid == table.oid)
+            {
                 let moved = |position| position_in(table, owner, position);
-                let condition = trigger
-                    .condition
-                    .as_ref()
-                    .map(|text| bind_stored_in(&move_columns(text, moved), table, CONDITION, Place::Trigger, catalog));
-                let definition = Trigger { columns: trigger.columns.iter().copied().map(moved).collect(), ..trigger.clone() };
-                all.push(Self { object: object.clone(), definition, condition: condition.transpose()? });
+                let condition = trigger.condition.as_ref().map(|text| {
+                    bind_stored_in(
+                        &move_columns(text, moved),
+                        table,
+                        CONDITION,
+                        Place::Trigger,
+                        catalog,
+                    )
+                });
+                let definition = Trigger {
+                    columns: trigger.columns.iter().copied().map(moved).collect(),
+                    ..trigger.clone()
+                };
+                all.push(Self {
+                    object: object.clone(),
+                    definition,
+                    condition: condition.transpose()?,
+                });
             }
         }
         all.sort_by(|a, b| a.object.name.cmp(&b.object.name));
@@ -73,27 +94,72 @@ impl BoundTrigger {
     }
 
     pub(crate) fn any_before_row(catalog: &Catalog, table: Oid) -> bool {
-        let mut tables = catalog.objects().ancestors(table).chain(catalog.family(table));
-        tables.any(|oid| triggers_of(catalog, oid).any(|(_, trigger)| trigger.is_per_row && trigger.timing != Timing::After))
+        let mut tables = catalog
+            .objects()
+            .ancestors(table)
+            .chain(catalog.family(table));
+        tables.any(|oid| {
+            triggers_of(catalog, oid)
+                .any(|(_, trigger)| trigger.is_per_row && trigger.timing != Timing::After)
+        })
     }
 
     pub(super) fn needs_transitions(&self) -> bool {
-        self.definition.transition_tables.iter().any(Option::is_some)
+        self.definition
+            .transition_tables
+            .iter()
+            .any(Option::is_some)
     }
 
-    fn call(&self, context: &Context, table: &Arc<Table>, occasion: Occasion, new: Option<&Row>) -> Result<Option<TriggerCall>> {
-        let (Trigger { events, columns, enabled, is_per_row, .. }, Occasion { event, assigned, old, transitions }) =
-            (&self.definition, occasion);
-        let is_enabled = *enabled == 'A' || *enabled == if context.settings.is_replica { 'R' } else { 'O' };
+    fn call(
+        &self,
+        context: &Context,
+        table: &Arc<Table>,
+        occasion: Occasion,
+        new: Option<&Row>,
+    ) -> Result<Option<TriggerCall>> {
+        let (
+            Trigger {
+                events,
+                columns,
+                enabled,
+                is_per_row,
+                ..
+            },
+            Occasion {
+                event,
+                assigned,
+                old,
+                transitions,
+            },
+        ) = (&self.definition, occasion);
+        let is_enabled = *enabled == 'A'
+            || *enabled
+                == if context.settings.is_replica {
+                    'R'
+                } else {
+                    'O'
+                };
         let is_assigned = event != Event::Update
             || columns.is_empty()
-            || columns.iter().any(|position| assigned.contains(&table.columns[*position].name));
-        if !(is_enabled && is_assigned && events.contains(&event) && *is_per_row == old.or(new).is_some()) {
+            || columns
+                .iter()
+                .any(|position| assigned.contains(&table.columns[*position].name));
+        if !(is_enabled
+            && is_assigned
+            && events.contains(&event)
+            && *is_per_row == old.or(new).is_some())
+        {
             return Ok(None);
         }
         if let Some(condition) = &self.condition {
             let padded = |row: Option<&Row>| {
-                row.into_iter().flatten().cloned().chain(std::iter::repeat(Datum::Null)).take(table.key_position() + 1).collect::<Vec<_>>()
+                row.into_iter()
+                    .flatten()
+                    .cloned()
+                    .chain(std::iter::repeat(Datum::Null))
+                    .take(table.key_position() + 1)
+                    .collect::<Vec<_>>()
             };
             if !condition.is_true(&[padded(old), padded(new)].concat(), &context.eval())? {
                 return Ok(None);
@@ -111,10 +177,22 @@ impl BoundTrigger {
 }
 
 impl Context {
-    /// Fires the `BEFORE` and `INSTEAD OF` triggers, which may change `new`. Returns false if the row is to be skipped.
-    pub(crate) fn fire_before(&self, rules: &Rules, occasion: Occasion, mut new: Option<&mut Row>) -> Result<bool> {
-        for trigger in rules.triggers.iter().filter(|trigger| trigger.definition.timing != Timing::After) {
-            let Some(call) = trigger.call(self, &rules.table, occasion, new.as_deref())? else { continue };
+    /// Fires the `BEFORE` and `INSTEAD OF` triggers, which may change `new`. Returns false if the
+    /// row is to be skipped.
+    pub(crate) fn fire_before(
+        &self,
+        rules: &Rules,
+        occasion: Occasion,
+        mut new: Option<&mut Row>,
+    ) -> Result<bool> {
+        for trigger in rules
+            .triggers
+            .iter()
+            .filter(|trigger| trigger.definition.timing != Timing::After)
+        {
+            let Some(call) = trigger.call(self, &rules.table, occasion, new.as_deref())? else {
+                continue;
+            };
             match (routines::fire(self, &call)?, &mut new) {
                 (Datum::Null, _) if trigger.definition.is_per_row => return Ok(false),
                 (result, Some(new)) => rules
@@ -128,29 +206,58 @@ impl Context {
         Ok(true)
     }
 
-    pub(crate) fn queue_after(&self, rules: &Rules, occasion: Occasion, new: Option<&Row>) -> Result<()> {
-        for trigger in rules.triggers.iter().filter(|trigger| trigger.definition.timing == Timing::After) {
+    pub(crate) fn queue_after(
+        &self,
+        rules: &Rules,
+        occasion: Occasion,
+        new: Option<&Row>,
+    ) -> Result<()> {
+        for trigger in rules
+            .triggers
+            .iter()
+            .filter(|trigger| trigger.definition.timing == Timing::After)
+        {
             if let Some(call) = trigger.call(self, &rules.table, occasion, new)? {
                 let after = &mut *lock(&self.after);
-                call.old.iter().chain(&call.new).try_for_each(|row| after.budget.get_or_insert_with(|| self.budget()).charge(row))?;
+                call.old.iter().chain(&call.new).try_for_each(|row| {
+                    after
+                        .budget
+                        .get_or_insert_with(|| self.budget())
+                        .charge(row)
+                })?;
                 after.calls.push(call);
             }
         }
         Ok(())
     }
 
-    /// Forgets the `AFTER` statement triggers that an earlier part of the statement has queued, so that they fire after the last.
+    /// Forgets the `AFTER` statement triggers that an earlier part of the statement has queued, so
+    /// that they fire after the last.
     pub(super) fn cancel_statement_triggers(&self, table: Oid, event: Event) {
         let is_per_row = |call: &TriggerCall| call.old.is_some() || call.new.is_some();
-        lock(&self.after).calls.retain(|call| is_per_row(call) || call.table.oid != table || call.event != event);
+        lock(&self.after)
+            .calls
+            .retain(|call| is_per_row(call) || call.table.oid != table || call.event != event);
     }
 
     /// Fires or postpones the statement's `AFTER` triggers.
     pub(crate) fn fire_after(&self) -> Result<()> {
-        let AfterEvents { calls, budget: _reserved } = std::mem::take(&mut *lock(&self.after));
+        let AfterEvents {
+            calls,
+            budget: _reserved,
+        } = std::mem::take(&mut *lock(&self.after));
         for call in calls {
-            let deferral = call.trigger.trigger().and_then(|trigger| trigger.constraint).unwrap_or_default();
-            let pending = Pending { constraint: call.trigger.oid, deferral, source: call.table.oid, work: Work::Trigger(call) };
+            let deferral = call
+                .trigger
+                .trigger()
+                .and_then(|trigger| trigger.constraint)
+                .unwrap_or_default();
+            let pending = Pending {
+                constraint: call.trigger.oid,
+                deferral,
+                source: call.table.oid,
+                work: Work::Trigger(call),
+            };
             let due = self.session().variables().deferred.postpone(pending);
             if let Some(Work::Trigger(call)) = due {
                 routines::fire(self, &call)?;

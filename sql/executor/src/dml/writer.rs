@@ -1,6 +1,7 @@
 //! Writes rows and their index entries.
 //!
-//! Uniqueness and foreign keys rest on locks on the keys of unique indexes, whether or not the key exists:
+//! Uniqueness and foreign keys rest on locks on the keys of unique indexes, whether or not the key
+//! exists:
 //!
 //! | Operation | Lock |
 //! | --- | --- |
@@ -10,8 +11,9 @@
 //!
 //! Entries of other indexes are covered by their row's lock.
 //!
-//! While a unique index is built concurrently, some rows lack their entry and may have duplicates. An entry is then removed only if it
-//! belongs to the row, and one that is written again is checked like a new one.
+//! While a unique index is built concurrently, some rows lack their entry and may have duplicates.
+//! An entry is then removed only if it belongs to the row, and one that is written again is checked
+//! like a new one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -72,16 +74,31 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) fn new(context: &Context, rules: Arc<Rules>) -> Self {
         let key_changes = KeyChanges::new(context, rules.clone());
-        Self { context: context.shared(), rules, claimed: HashMap::new(), key_changes, last_key: None, buffer: Vec::new() }
+        Self {
+            context: context.shared(),
+            rules,
+            claimed: HashMap::new(),
+            key_changes,
+            last_key: None,
+            buffer: Vec::new(),
+        }
     }
 
-    /// Fills new storage with rows during DDL, as they are. It evaluates and enforces only the indexes.
+    /// Fills new storage with rows during DDL, as they are. It evaluates and enforces only the
+    /// indexes.
     pub(crate) async fn load(context: &Context, rules: &Arc<Rules>, rows: Vec<Row>) -> Result<()> {
         let mut writer = Self::new(context, rules.clone());
         let changes = writer.with_new_keys(rows, |_| Ok(())).await?;
         writer.write(&changes).await?;
-        let keys: Vec<_> = changes.into_iter().filter_map(|change| Some(change.new?.key)).collect();
-        for index in rules.indexes.iter().filter(|index| index.is_checked_later()) {
+        let keys: Vec<_> = changes
+            .into_iter()
+            .filter_map(|change| Some(change.new?.key))
+            .collect();
+        for index in rules
+            .indexes
+            .iter()
+            .filter(|index| index.is_checked_later())
+        {
             verify_written(context, rules, index.definition.oid, &keys).await?;
         }
         Ok(())
@@ -92,16 +109,30 @@ impl Writer {
         self.with_new_keys(rows, |row| self.complete(row)).await
     }
 
-    async fn with_new_keys(&self, rows: Vec<Row>, prepare: impl Fn(&mut [Datum]) -> Result<()>) -> Result<Vec<Change>> {
+    async fn with_new_keys(
+        &self,
+        rows: Vec<Row>,
+        prepare: impl Fn(&mut [Datum]) -> Result<()>,
+    ) -> Result<Vec<Change>> {
         self.context.check_interrupt()?;
         tokio::task::consume_budget().await;
         let table = &self.rules.table;
         let needs_numbers = table.primary_key().is_none() && !rows.is_empty();
-        let first = if needs_numbers { self.context.transaction().unique_ids(rows.len() as u64).await? } else { 0 };
+        let first = if needs_numbers {
+            self.context
+                .transaction()
+                .unique_ids(rows.len() as u64)
+                .await?
+        } else {
+            0
+        };
         let changes = rows.into_iter().zip(first..).map(|(mut row, number)| {
             prepare(&mut row)?;
             let numbered = || layout::key(table.storage, [&Datum::Int(number as i64)]).into();
-            Ok(Change { old: None, new: Some(self.new_version(row, numbered)?) })
+            Ok(Change {
+                old: None,
+                new: Some(self.new_version(row, numbered)?),
+            })
         });
         changes.collect()
     }
@@ -109,8 +140,16 @@ impl Writer {
     /// Validates the replacement or removal of a row that the caller has locked.
     pub(super) fn replacement(&self, old: Row, new: Option<Row>) -> Result<Change> {
         let key = layout::row_key(&self.rules.table, &old)?;
-        let new = new.map(|mut row| self.complete(&mut row).and_then(|()| self.new_version(row, || key.clone()))).transpose()?;
-        Ok(Change { old: Some(self.version(old, key)?), new })
+        let new = new
+            .map(|mut row| {
+                self.complete(&mut row)
+                    .and_then(|()| self.new_version(row, || key.clone()))
+            })
+            .transpose()?;
+        Ok(Change {
+            old: Some(self.version(old, key)?),
+            new,
+        })
     }
 
     /// Computes the generated columns of a row, and validates it.
@@ -120,14 +159,30 @@ impl Writer {
     }
 
     fn new_version(&self, row: Row, numbered: impl FnOnce() -> Bytes) -> Result<Version> {
-        let key = self.rules.table.primary_key().map_or_else(numbered, |index| {
-            layout::key(index.storage, index.keys.iter().filter_map(|key| Some(&row[key.column()?]))).into()
-        });
+        let key = self
+            .rules
+            .table
+            .primary_key()
+            .map_or_else(numbered, |index| {
+                layout::key(
+                    index.storage,
+                    index
+                        .keys
+                        .iter()
+                        .filter_map(|key| Some(&row[key.column()?])),
+                )
+                .into()
+            });
         self.version(row, key)
     }
 
     fn version(&self, row: Row, key: Bytes) -> Result<Version> {
-        let entries = self.rules.indexes.iter().map(|index| index.entry(&self.context, &row, &key)).collect::<Result<_>>()?;
+        let entries = self
+            .rules
+            .indexes
+            .iter()
+            .map(|index| index.entry(&self.context, &row, &key))
+            .collect::<Result<_>>()?;
         Ok(Version { row, key, entries })
     }
 
@@ -135,7 +190,11 @@ impl Writer {
     pub(super) async fn claim(&mut self, mut keys: Vec<Bytes>) -> Result<()> {
         keys.retain(|key| !self.claimed.contains_key(key));
         if !keys.is_empty() {
-            let locked = self.context.transaction().lock_keys(&keys, LockMode::NoKeyUpdate, LockWait::Block).await?;
+            let locked = self
+                .context
+                .transaction()
+                .lock_keys(&keys, LockMode::NoKeyUpdate, LockWait::Block)
+                .await?;
             self.claimed.extend(keys.into_iter().zip(locked));
         }
         Ok(())
@@ -145,7 +204,12 @@ impl Writer {
     pub(super) async fn claim_new(&mut self, mut keys: Vec<Bytes>) -> Result<()> {
         keys.retain(|key| !self.claimed.contains_key(key));
         if !keys.is_empty() {
-            let locked = Box::pin(self.context.transaction().lock_new_keys(&keys, LockMode::NoKeyUpdate)).await?;
+            let locked = Box::pin(
+                self.context
+                    .transaction()
+                    .lock_new_keys(&keys, LockMode::NoKeyUpdate),
+            )
+            .await?;
             self.claimed.extend(keys.into_iter().zip(locked));
         }
         Ok(())
@@ -157,19 +221,47 @@ impl Writer {
         for change in changes {
             for (position, bound) in self.rules.indexes.iter().enumerate() {
                 let (index, [old, new]) = (&bound.definition, change.entries(position));
-                if index.unique && change.replaces_entry(position, bound) && !(index.primary && new.is_none()) {
-                    // FOR KEY SHARE locks only the row, and protects every key that a foreign key could reference.
-                    let is_referable =
-                        !index.primary && !bound.options.is_invalid && index.predicate.is_none() && index.columns().is_some();
-                    removed.extend(change.old.iter().filter(|_| is_referable && new.is_some()).map(|version| version.key.clone()));
-                    removed.extend(old.filter(|entry| entry.unique).map(|entry| entry.key.clone()));
-                    added.extend(new.filter(|entry| entry.unique).map(|entry| entry.key.clone()));
+                if index.unique
+                    && change.replaces_entry(position, bound)
+                    && !(index.primary && new.is_none())
+                {
+                    // FOR KEY SHARE locks only the row, and protects every key that a foreign key
+                    // could reference.
+                    let is_referable = !index.primary
+                        && !bound.options.is_invalid
+                        && index.predicate.is_none()
+                        && index.columns().is_some();
+                    removed.extend(
+                        change
+                            .old
+                            .iter()
+                            .filter(|_| is_referable && new.is_some())
+                            .map(|version| version.key.clone()),
+                    );
+                    removed.extend(
+                        old.filter(|entry| entry.unique)
+                            .map(|entry| entry.key.clone()),
+                    );
+                    added.extend(
+                        new.filter(|entry| entry.unique)
+                            .map(|entry| entry.key.clone()),
+                    );
                 }
             }
         }
         if !removed.is_empty() {
-            let locked = Box::pin(self.context.transaction().lock_keys(&removed, LockMode::Update, LockWait::Block)).await?;
-            if self.rules.indexes.iter().any(|index| index.options.is_invalid) {
+            let locked = Box::pin(self.context.transaction().lock_keys(
+                &removed,
+                LockMode::Update,
+                LockWait::Block,
+            ))
+            .await?;
+            if self
+                .rules
+                .indexes
+                .iter()
+                .any(|index| index.options.is_invalid)
+            {
                 self.claimed.extend(removed.into_iter().zip(locked));
             }
         }
@@ -180,26 +272,67 @@ impl Writer {
         changes.iter().try_for_each(|change| self.apply(change))
     }
 
-    fn apply_entry(&mut self, change: &Change, position: usize, index: &BoundIndex, table: &Table) -> Result<()> {
-        let ([old, new], is_replaced) = (change.entries(position), change.replaces_entry(position, index));
+    fn apply_entry(
+        &mut self,
+        change: &Change,
+        position: usize,
+        index: &BoundIndex,
+        table: &Table,
+    ) -> Result<()> {
+        let ([old, new], is_replaced) = (
+            change.entries(position),
+            change.replaces_entry(position, index),
+        );
         if index.has_terms() {
-            return if is_replaced { index.write_terms(&self.context, old, new).map(drop) } else { Ok(()) };
+            return if is_replaced {
+                index.write_terms(&self.context, old, new).map(drop)
+            } else {
+                Ok(())
+            };
         }
-        if let (Some(entry), Some(version), true) = (old, &change.old, is_replaced && !index.definition.primary) {
-            let holder = || Some(layout::referenced_key(table, self.claimed.get(&entry.key)?.value.as_ref()?));
-            if !(index.options.is_invalid && entry.unique) || holder().as_ref() == Some(&version.key) {
+        if let (Some(entry), Some(version), true) =
+            (old, &change.old, is_replaced && !index.definition.primary)
+        {
+            let holder = || {
+                Some(layout::referenced_key(
+                    table,
+                    self.claimed.get(&entry.key)?.value.as_ref()?,
+                ))
+            };
+            if !(index.options.is_invalid && entry.unique)
+                || holder().as_ref() == Some(&version.key)
+            {
                 self.store(&entry.key, None)?;
             }
         }
-        let (Some(entry), Some(version)) = (new, &change.new) else { return Ok(()) };
-        if is_replaced && let Some(Locked { value: Some(_), changed, .. }) = self.claimed.get(&entry.key) {
+        let (Some(entry), Some(version)) = (new, &change.new) else {
+            return Ok(());
+        };
+        if is_replaced
+            && let Some(Locked {
+                value: Some(_),
+                changed,
+                ..
+            }) = self.claimed.get(&entry.key)
+        {
             // A serializable transaction has seen that the key was free.
             let is_invisible = *changed && self.context.transaction().has_read(&entry.key);
-            return Err(if is_invisible { concurrent_update() } else { index.duplicate_error(&self.context, table, &version.row) });
+            return Err(if is_invisible {
+                concurrent_update()
+            } else {
+                index.duplicate_error(&self.context, table, &version.row)
+            });
         }
         let covered = |version: &Version| index.covering_value(table, &version.row, &version.key);
-        if !index.definition.primary && (is_replaced || change.has_moved() || change.old.as_ref().and_then(covered) != covered(version)) {
-            self.store(&entry.key, Some(index.entry_value(table, &version.row, &version.key)))?;
+        if !index.definition.primary
+            && (is_replaced
+                || change.has_moved()
+                || change.old.as_ref().and_then(covered) != covered(version))
+        {
+            self.store(
+                &entry.key,
+                Some(index.entry_value(table, &version.row, &version.key)),
+            )?;
         }
         Ok(())
     }
@@ -214,14 +347,22 @@ impl Writer {
         }
         if let Some(new) = &change.new {
             if has_moved {
-                self.context.transaction().place_row(change.old.as_ref().map(|old| &old.key), &new.key);
+                self.context
+                    .transaction()
+                    .place_row(change.old.as_ref().map(|old| &old.key), &new.key);
             }
             let value = layout::encode_row(&rules.table, &new.row, &mut self.buffer);
             self.store(&new.key, Some(value))?;
             self.last_key = Some(new.key.clone());
         }
         if let Some(compound) = self.context.compound.get() {
-            lock(&compound.written).extend(change.old.iter().chain(&change.new).map(|version| version.key.clone()));
+            lock(&compound.written).extend(
+                change
+                    .old
+                    .iter()
+                    .chain(&change.new)
+                    .map(|version| version.key.clone()),
+            );
         }
         self.key_changes.record(change)
     }
@@ -238,7 +379,12 @@ impl Writer {
 }
 
 /// Evaluates a column's default `count` times.
-pub(crate) async fn default_values(context: &Context, rules: &Rules, position: usize, count: usize) -> Result<Vec<Datum>> {
+pub(crate) async fn default_values(
+    context: &Context,
+    rules: &Rules,
+    position: usize,
+    count: usize,
+) -> Result<Vec<Datum>> {
     let column = &rules.table.columns[position];
     match &rules.defaults[position] {
         Some(ColumnDefault::Sequence(sequence)) if count > 0 => {
@@ -246,7 +392,10 @@ pub(crate) async fn default_values(context: &Context, rules: &Rules, position: u
                 context.require_privilege(sequence, &[Privilege::Usage, Privilege::Update])?;
             }
             let values = context.next_values(sequence, count).await?;
-            values.into_iter().map(|value| sql_types::cast(value.into(), Type::Int8, column.ty, context)).collect()
+            values
+                .into_iter()
+                .map(|value| sql_types::cast(value.into(), Type::Int8, column.ty, context))
+                .collect()
         }
         Some(ColumnDefault::Expression(expr)) => {
             let (mut values, mut budget) = (Vec::with_capacity(count), context.budget());

@@ -1,4 +1,5 @@
-//! Measures a statement for `EXPLAIN ANALYZE`. The parts of a cached plan run as one loop, so their times count from the statement's start.
+//! Measures a statement for `EXPLAIN ANALYZE`. The parts of a cached plan run as one loop, so their
+//! times count from the statement's start.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -47,7 +48,12 @@ impl Meter {
     #[cold]
     fn count(&self, key: (usize, Stage), rows: usize) {
         let (now, mut measurements) = (self.started.elapsed(), lock(&self.measurements));
-        let measured = measurements.entry(key).or_insert(Measurement { loops: 1, rows: 0, startup: now, total: now });
+        let measured = measurements.entry(key).or_insert(Measurement {
+            loops: 1,
+            rows: 0,
+            startup: now,
+            total: now,
+        });
         (measured.rows, measured.total) = (measured.rows + rows as u64, now);
     }
 }
@@ -63,7 +69,11 @@ impl Drop for Measuring<'_> {
 
 impl Context {
     pub(crate) fn start_measuring(&self) -> Measuring<'_> {
-        Measuring(self.meter.get_or_init(|| Meter { started: Instant::now(), measurements: Mutex::default(), reports: Mutex::default() }))
+        Measuring(self.meter.get_or_init(|| Meter {
+            started: Instant::now(),
+            measurements: Mutex::default(),
+            reports: Mutex::default(),
+        }))
     }
 
     /// Counts rows if the statement is measured.
@@ -75,7 +85,15 @@ impl Context {
 
     /// Adds what was counted to a node, if the statement is measured.
     pub(crate) fn measured<T>(&self, part: &T, stage: Stage, node: PlanNode) -> PlanNode {
-        let find = |meter: &Meter| lock(&meter.measurements).get(&(address(part), stage)).copied().unwrap_or_default();
-        PlanNode { actual: self.meter.get().map(find), ..node }
+        let find = |meter: &Meter| {
+            lock(&meter.measurements)
+                .get(&(address(part), stage))
+                .copied()
+                .unwrap_or_default()
+        };
+        PlanNode {
+            actual: self.meter.get().map(find),
+            ..node
+        }
     }
 }

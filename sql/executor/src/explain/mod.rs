@@ -26,7 +26,8 @@ pub struct ExplainOptions {
     pub json: bool,
 }
 
-/// The expected size and cost of an operator's result, its inputs included. A unit of cost is about a microsecond.
+/// The expected size and cost of an operator's result, its inputs included. A unit of cost is about
+/// a microsecond.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Estimate {
     /// The number of rows.
@@ -80,7 +81,13 @@ fn rounded(cost: f64) -> Value {
 impl ExplainOptions {
     /// The defaults, with or without `ANALYZE`.
     pub fn new(analyze: bool) -> Self {
-        Self { analyze, costs: true, timing: true, summary: analyze, json: false }
+        Self {
+            analyze,
+            costs: true,
+            timing: true,
+            summary: analyze,
+            json: false,
+        }
     }
 }
 
@@ -88,7 +95,11 @@ impl Measurement {
     /// The startup time, total time and rows of an average loop.
     fn per_loop(&self) -> (f64, f64, u64) {
         let loops = self.loops.clamp(1, u32::MAX.into()) as u32;
-        (milliseconds(self.startup / loops), milliseconds(self.total / loops), (self.rows as f64 / f64::from(loops)).round() as u64)
+        (
+            milliseconds(self.startup / loops),
+            milliseconds(self.total / loops),
+            (self.rows as f64 / f64::from(loops)).round() as u64,
+        )
     }
 }
 
@@ -96,7 +107,14 @@ impl PlanNode {
     /// An operator whose title is its type.
     pub fn new(node_type: &str, estimate: Estimate, inputs: Vec<Self>) -> Self {
         let width = inputs.first().map_or(0, |input| input.width);
-        Self { title: node_type.to_owned(), identity: vec![("Node Type", node_type.into())], estimate, width, inputs, ..Self::default() }
+        Self {
+            title: node_type.to_owned(),
+            identity: vec![("Node Type", node_type.into())],
+            estimate,
+            width,
+            inputs,
+            ..Self::default()
+        }
     }
 
     /// Names the relation that the operator reads or writes.
@@ -107,13 +125,28 @@ impl PlanNode {
     }
 
     /// The rows of the result of `EXPLAIN`.
-    pub fn render(&self, options: ExplainOptions, planning: Option<Duration>, execution: Option<Duration>) -> Vec<String> {
-        let times = [("Planning Time", planning), ("Execution Time", execution)].into_iter().filter(|_| options.summary);
-        let (mut lines, times) = (Vec::new(), times.filter_map(|(name, time)| Some((name, milliseconds(time?)))));
+    pub fn render(
+        &self,
+        options: ExplainOptions,
+        planning: Option<Duration>,
+        execution: Option<Duration>,
+    ) -> Vec<String> {
+        let times = [("Planning Time", planning), ("Execution Time", execution)]
+            .into_iter()
+            .filter(|_| options.summary);
+        let (mut lines, times) = (
+            Vec::new(),
+            times.filter_map(|(name, time)| Some((name, milliseconds(time?)))),
+        );
         if options.json {
             self.write_json(6, options, &mut lines);
-            let time: String = times.map(|(name, time)| format!(",\n    \"{name}\": {time:.3}")).collect();
-            return vec![format!("[\n  {{\n    \"Plan\": {{\n{}\n    }}{time}\n  }}\n]", lines.join("\n"))];
+            let time: String = times
+                .map(|(name, time)| format!(",\n    \"{name}\": {time:.3}"))
+                .collect();
+            return vec![format!(
+                "[\n  {{\n    \"Plan\": {{\n{}\n    }}{time}\n  }}\n]",
+                lines.join("\n")
+            )];
         }
         self.write_text(0, options, &mut lines);
         lines.extend(times.map(|(name, time)| format!("{name}: {time:.3} ms")));
@@ -121,10 +154,22 @@ impl PlanNode {
     }
 
     fn write_text(&self, depth: usize, options: ExplainOptions, lines: &mut Vec<String>) {
-        let mut line = format!("{:>1$}{2}", if depth == 0 { "" } else { "->  " }, 6 * depth, self.title);
+        let mut line = format!(
+            "{:>1$}{2}",
+            if depth == 0 { "" } else { "->  " },
+            6 * depth,
+            self.title
+        );
         if options.costs {
-            let Estimate { rows, startup, total } = self.estimate;
-            line += &format!("  (cost={startup:.2}..{total:.2} rows={rows:.0} width={})", self.width);
+            let Estimate {
+                rows,
+                startup,
+                total,
+            } = self.estimate;
+            line += &format!(
+                "  (cost={startup:.2}..{total:.2} rows={rows:.0} width={})",
+                self.width
+            );
         }
         line += &match self.actual.map(|actual| (actual.per_loop(), actual.loops)) {
             None => String::new(),
@@ -135,41 +180,72 @@ impl PlanNode {
             Some(((.., rows), loops)) => format!(" (actual rows={rows} loops={loops})"),
         };
         lines.push(line);
-        let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let plain = |value: &Value| {
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        };
         for (name, value) in &self.details {
-            let text = value.as_array().map_or_else(|| plain(value), |items| items.iter().map(plain).collect::<Vec<_>>().join(", "));
+            let text = value.as_array().map_or_else(
+                || plain(value),
+                |items| items.iter().map(plain).collect::<Vec<_>>().join(", "),
+            );
             lines.push(format!("{:1$}{name}: {text}", "", 6 * depth + 2));
         }
-        self.inputs.iter().for_each(|input| input.write_text(depth + 1, options, lines));
+        self.inputs
+            .iter()
+            .for_each(|input| input.write_text(depth + 1, options, lines));
     }
 
     /// Writes the members of the node's object in a fixed order, which a JSON map would not keep.
     fn write_json(&self, indent: usize, options: ExplainOptions, lines: &mut Vec<String>) {
         let mut members = self.identity.clone();
         if options.costs {
-            let Estimate { rows, startup, total } = self.estimate;
-            members.extend([("Startup Cost", rounded(startup)), ("Total Cost", rounded(total))]);
-            members.extend([("Plan Rows", (rows.round() as u64).into()), ("Plan Width", self.width.into())]);
+            let Estimate {
+                rows,
+                startup,
+                total,
+            } = self.estimate;
+            members.extend([
+                ("Startup Cost", rounded(startup)),
+                ("Total Cost", rounded(total)),
+            ]);
+            members.extend([
+                ("Plan Rows", (rows.round() as u64).into()),
+                ("Plan Width", self.width.into()),
+            ]);
         }
         if let Some(actual) = self.actual {
             let (startup, total, rows) = actual.per_loop();
             if options.timing {
-                members.extend([("Actual Startup Time", startup.into()), ("Actual Total Time", total.into())]);
+                members.extend([
+                    ("Actual Startup Time", startup.into()),
+                    ("Actual Total Time", total.into()),
+                ]);
             }
-            members.extend([("Actual Rows", rows.into()), ("Actual Loops", actual.loops.into())]);
+            members.extend([
+                ("Actual Rows", rows.into()),
+                ("Actual Loops", actual.loops.into()),
+            ]);
         }
         members.extend(self.details.iter().cloned());
         let (margin, count) = (" ".repeat(indent), members.len() + self.inputs.len());
         let comma = |position: usize, count: usize| if position + 1 < count { "," } else { "" };
         for (position, (name, value)) in members.iter().enumerate() {
-            lines.push(format!("{margin}\"{name}\": {value}{}", comma(position, count)));
+            lines.push(format!(
+                "{margin}\"{name}\": {value}{}",
+                comma(position, count)
+            ));
         }
         if !self.inputs.is_empty() {
             lines.push(format!("{margin}\"Plans\": ["));
             for (position, input) in self.inputs.iter().enumerate() {
                 lines.push(format!("{margin}  {{"));
                 input.write_json(indent + 4, options, lines);
-                lines.push(format!("{margin}  }}{}", comma(position, self.inputs.len())));
+                lines.push(format!(
+                    "{margin}  }}{}",
+                    comma(position, self.inputs.len())
+                ));
             }
             lines.push(format!("{margin}]"));
         }
@@ -182,20 +258,38 @@ mod tests {
 
     #[test]
     fn both_forms_show_the_same_tree() {
-        let estimate = Estimate { rows: 2.0, startup: 0.5, total: 1.234 };
-        let scan =
-            || PlanNode { details: vec![("Filter", "(a = '\"')".into())], ..PlanNode::new("Seq Scan", estimate, Vec::new()).on("t") };
+        let estimate = Estimate {
+            rows: 2.0,
+            startup: 0.5,
+            total: 1.234,
+        };
+        let scan = || PlanNode {
+            details: vec![("Filter", "(a = '\"')".into())],
+            ..PlanNode::new("Seq Scan", estimate, Vec::new()).on("t")
+        };
         let plan = PlanNode::new("Append", estimate, vec![scan(), scan()]);
         let text = plan.render(ExplainOptions::new(false), None, None);
-        assert_eq!(text[1..3], ["  ->  Seq Scan on t  (cost=0.50..1.23 rows=2 width=0)", "        Filter: (a = '\"')"]);
+        assert_eq!(
+            text[1..3],
+            [
+                "  ->  Seq Scan on t  (cost=0.50..1.23 rows=2 width=0)",
+                "        Filter: (a = '\"')"
+            ]
+        );
         let json = plan.render(
-            ExplainOptions { json: true, ..ExplainOptions::new(true) },
+            ExplainOptions {
+                json: true,
+                ..ExplainOptions::new(true)
+            },
             Some(Duration::from_millis(1)),
             Some(Duration::from_millis(2)),
         );
         let json: Value = serde_json::from_str(&json[0]).unwrap();
         assert_eq!(json[0]["Plan"]["Plans"][1]["Filter"], "(a = '\"')");
-        assert_eq!((&json[0]["Plan"]["Total Cost"], &json[0]["Execution Time"]), (&1.23.into(), &2.0.into()));
+        assert_eq!(
+            (&json[0]["Plan"]["Total Cost"], &json[0]["Execution Time"]),
+            (&1.23.into(), &2.0.into())
+        );
         assert_eq!(json[0]["Planning Time"], 1.0);
     }
 }

@@ -1,4 +1,5 @@
-//! The variables of one call. Blocks push and pop them, so a variable has the same position whenever a statement runs.
+//! The variables of one call. Blocks push and pop them, so a variable has the same position
+//! whenever a statement runs.
 
 use std::sync::Mutex;
 
@@ -53,18 +54,43 @@ impl Frame {
             outputs: Vec::new(),
             hides_columns: (language == Language::Sql).then_some(false),
         };
-        frame.declare(if language == Language::Sql { "" } else { "found" }, Type::Bool, false.into());
+        frame.declare(
+            if language == Language::Sql {
+                ""
+            } else {
+                "found"
+            },
+            Type::Bool,
+            false.into(),
+        );
         frame
     }
 
     /// Missing arguments are NULL.
-    pub(super) fn of_call(context: &Context, object: &Object, routine: &Routine, element: Option<Type>, args: &[Datum]) -> Result<Self> {
+    pub(super) fn of_call(
+        context: &Context,
+        object: &Object,
+        routine: &Routine,
+        element: Option<Type>,
+        args: &[Datum],
+    ) -> Result<Self> {
         let (mut frame, mut args) = (Self::new(&object.name, routine.language), args.iter());
-        let visible = routine.parameters.iter().filter(|parameter| routine.language == Language::PlPgSql || parameter.is_input());
+        let visible = routine
+            .parameters
+            .iter()
+            .filter(|parameter| routine.language == Language::PlPgSql || parameter.is_input());
         for (parameter, number) in visible.zip(1..) {
-            let (ty, value) = (parameter.ty.instantiate(element)?, parameter.is_input().then(|| args.next()).flatten());
-            value.iter().try_for_each(|value| context.check_domains(ty, value))?;
-            frame.outputs.extend((parameter.is_output() && routine.language == Language::PlPgSql).then_some(frame.variables.len()));
+            let (ty, value) = (
+                parameter.ty.instantiate(element)?,
+                parameter.is_input().then(|| args.next()).flatten(),
+            );
+            value
+                .iter()
+                .try_for_each(|value| context.check_domains(ty, value))?;
+            frame.outputs.extend(
+                (parameter.is_output() && routine.language == Language::PlPgSql)
+                    .then_some(frame.variables.len()),
+            );
             let position = frame.declare(&format!("${number}"), ty, value.cloned().into());
             frame.declare_alias(&parameter.name, position);
         }
@@ -103,29 +129,68 @@ impl Frame {
     /// The innermost variable that the first one or two names mean, and how many of them it takes.
     pub(super) fn find(&self, names: &[impl AsRef<str>]) -> Option<(usize, usize)> {
         let [first, second] = [0, 1].map(|index| names.get(index).map(AsRef::as_ref));
-        self.variables.iter().enumerate().rev().filter(|(_, own)| own.label != TABLE_LABEL).find_map(|(position, own)| {
-            let position = own.alias.unwrap_or(position);
-            let is_bare = first == Some(&own.name) && (second.is_none() || self.variables[position].ty.is_row());
-            if is_bare { Some((position, 1)) } else { (first == Some(&own.label) && second == Some(&own.name)).then_some((position, 2)) }
-        })
+        self.variables
+            .iter()
+            .enumerate()
+            .rev()
+            .filter(|(_, own)| own.label != TABLE_LABEL)
+            .find_map(|(position, own)| {
+                let position = own.alias.unwrap_or(position);
+                let is_bare = first == Some(&own.name)
+                    && (second.is_none() || self.variables[position].ty.is_row());
+                if is_bare {
+                    Some((position, 1))
+                } else {
+                    (first == Some(&own.label) && second == Some(&own.name))
+                        .then_some((position, 2))
+                }
+            })
     }
 
     pub(super) fn require(&self, names: &[String]) -> Result<(usize, usize)> {
-        self.find(names).ok_or_else(|| error!(SYNTAX_ERROR, "\"{}\" is not a known variable", names.join(".")))
+        self.find(names).ok_or_else(|| {
+            error!(
+                SYNTAX_ERROR,
+                "\"{}\" is not a known variable",
+                names.join(".")
+            )
+        })
     }
 
     /// Assigns to a variable or to one of its fields.
-    pub(super) fn assign(&mut self, context: &Context, names: &[String], value: Datum, ty: Type) -> Result<()> {
+    pub(super) fn assign(
+        &mut self,
+        context: &Context,
+        names: &[String],
+        value: Datum,
+        ty: Type,
+    ) -> Result<()> {
         let (position, taken) = self.require(names)?;
-        ensure!(!self.variables[position].is_constant, ERROR_IN_ASSIGNMENT, "variable \"{}\" is declared CONSTANT", names[taken - 1]);
+        ensure!(
+            !self.variables[position].is_constant,
+            ERROR_IN_ASSIGNMENT,
+            "variable \"{}\" is declared CONSTANT",
+            names[taken - 1]
+        );
         let variable = &self.variables[position];
         match &names[taken..] {
             [] => self.store(context, position, value, ty),
-            path => self.store(context, position, with_field(context, &variable.value, variable.ty, path, value, ty)?, variable.ty),
+            path => self.store(
+                context,
+                position,
+                with_field(context, &variable.value, variable.ty, path, value, ty)?,
+                variable.ty,
+            ),
         }
     }
 
-    pub(super) fn store(&mut self, context: &Context, position: usize, value: Datum, ty: Type) -> Result<()> {
+    pub(super) fn store(
+        &mut self,
+        context: &Context,
+        position: usize,
+        value: Datum,
+        ty: Type,
+    ) -> Result<()> {
         let variable = &mut self.variables[position];
         let value = convert(context, value, ty, variable.declared)?;
         ensure!(
@@ -145,32 +210,71 @@ impl Frame {
 /// Gives an anonymous row a type with its fields.
 fn shape(ty: Type, value: &Datum) -> Type {
     let is_anonymous = ty == Type::Record && !value.is_null() && Type::check_capacity().is_ok();
-    if is_anonymous { Type::record_of(value.fields().iter().map(|field| (field.name.to_string(), field.ty))) } else { ty }
+    if is_anonymous {
+        Type::record_of(
+            value
+                .fields()
+                .iter()
+                .map(|field| (field.name.to_string(), field.ty)),
+        )
+    } else {
+        ty
+    }
 }
 
-fn with_field(context: &Context, row: &Datum, ty: Type, path: &[String], value: Datum, value_type: Type) -> Result<Datum> {
-    ensure!(ty != Type::Record, OBJECT_NOT_IN_PREREQUISITE_STATE, "record is not assigned yet");
-    let found = ty.attributes().and_then(|attributes| attributes.enumerate().find(|(_, attribute)| attribute.name == path[0]));
-    let (position, attribute) = found.ok_or_else(|| error!(UNDEFINED_COLUMN, "record has no field \"{}\"", path[0]))?;
-    let mut values: Vec<_> = row.fields().iter().map(|field| field.value.clone()).collect();
+fn with_field(
+    context: &Context,
+    row: &Datum,
+    ty: Type,
+    path: &[String],
+    value: Datum,
+    value_type: Type,
+) -> Result<Datum> {
+    ensure!(
+        ty != Type::Record,
+        OBJECT_NOT_IN_PREREQUISITE_STATE,
+        "record is not assigned yet"
+    );
+    let found = ty.attributes().and_then(|attributes| {
+        attributes
+            .enumerate()
+            .find(|(_, attribute)| attribute.name == path[0])
+    });
+    let (position, attribute) =
+        found.ok_or_else(|| error!(UNDEFINED_COLUMN, "record has no field \"{}\"", path[0]))?;
+    let mut values: Vec<_> = row
+        .fields()
+        .iter()
+        .map(|field| field.value.clone())
+        .collect();
     values.resize(values.len().max(position + 1), Datum::Null);
     values[position] = match &path[1..] {
         [] => convert(context, value, value_type, (attribute.ty, attribute.typmod))?,
-        rest => with_field(context, &values[position], attribute.ty.base(), rest, value, value_type)?,
+        rest => with_field(
+            context,
+            &values[position],
+            attribute.ty.base(),
+            rest,
+            value,
+            value_type,
+        )?,
     };
     Ok(ty.compose(values))
 }
 
 /// Applies an assignment cast, or else converts through text. Rows are converted field by field.
-pub(super) fn convert(context: &Context, value: Datum, from: Type, (to, typmod): (Type, i32)) -> Result<Datum> {
+pub(super) fn convert(
+    context: &Context,
+    value: Datum,
+    from: Type,
+    (to, typmod): (Type, i32),
+) -> Result<Datum> {
     let value = match to.base().attributes() {
         _ if value.is_null() || from == to.base() => value,
         Some(attributes) if from.is_row() => {
-            let values = value
-                .fields()
-                .iter()
-                .zip(attributes)
-                .map(|(field, own)| convert(context, field.value.clone(), field.ty, (own.ty, own.typmod)));
+            let values = value.fields().iter().zip(attributes).map(|(field, own)| {
+                convert(context, field.value.clone(), field.ty, (own.ty, own.typmod))
+            });
             to.base().compose(values.collect::<Result<Vec<_>>>()?)
         }
         _ if can_cast(from, to, CastContext::Assignment) => cast(value, from, to, context)?,
@@ -183,25 +287,42 @@ pub(super) fn convert(context: &Context, value: Datum, from: Type, (to, typmod):
 impl Bindings {
     fn reference(&self, position: usize) -> Expr {
         let variable = &self.frame.variables[position];
-        let Some(mut used) = self.used.as_ref().map(lock) else { return Expr::literal(variable.value.clone(), variable.ty) };
-        let number = used.iter().position(|own| *own == position).unwrap_or_else(|| {
-            used.push(position);
-            used.len() - 1
-        });
+        let Some(mut used) = self.used.as_ref().map(lock) else {
+            return Expr::literal(variable.value.clone(), variable.ty);
+        };
+        let number = used
+            .iter()
+            .position(|own| *own == position)
+            .unwrap_or_else(|| {
+                used.push(position);
+                used.len() - 1
+            });
         Expr::new(ExprKind::Parameter(number), Vec::new(), variable.ty)
     }
 }
 
 impl Variables for Bindings {
     fn variable(&self, names: &[&str]) -> Result<Option<(Expr, usize)>> {
-        let Some((position, taken)) = self.frame.find(names) else { return Ok(None) };
-        let is_unassigned = taken < names.len() && self.frame.variables[position].ty == Type::Record;
-        ensure!(!is_unassigned, OBJECT_NOT_IN_PREREQUISITE_STATE, "record \"{}\" is not assigned yet", names[taken - 1]);
+        let Some((position, taken)) = self.frame.find(names) else {
+            return Ok(None);
+        };
+        let is_unassigned =
+            taken < names.len() && self.frame.variables[position].ty == Type::Record;
+        ensure!(
+            !is_unassigned,
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "record \"{}\" is not assigned yet",
+            names[taken - 1]
+        );
         Ok(Some((self.reference(position), taken)))
     }
 
     fn table(&self, name: &str) -> Option<Expr> {
-        self.frame.variables.iter().position(|own| own.label == TABLE_LABEL && own.name == name).map(|position| self.reference(position))
+        self.frame
+            .variables
+            .iter()
+            .position(|own| own.label == TABLE_LABEL && own.name == name)
+            .map(|position| self.reference(position))
     }
 
     fn hides_columns(&self) -> Option<bool> {

@@ -16,9 +16,13 @@ impl Interpreter<'_> {
     }
 
     fn format(&mut self, format: &str, values: &[Sql]) -> Result<String> {
-        let (mut message, mut values, mut characters) = (String::new(), values.iter(), format.chars().peekable());
+        let (mut message, mut values, mut characters) =
+            (String::new(), values.iter(), format.chars().peekable());
         while let Some(character) = characters.next() {
-            match (character == '%' && characters.next_if_eq(&'%').is_none()).then(|| values.next()).flatten() {
+            match (character == '%' && characters.next_if_eq(&'%').is_none())
+                .then(|| values.next())
+                .flatten()
+            {
                 Some(value) => message += self.text(value)?.as_deref().unwrap_or("<NULL>"),
                 None => message.push(character),
             }
@@ -27,18 +31,41 @@ impl Interpreter<'_> {
         Ok(message)
     }
 
-    pub(super) fn raise(&mut self, Raise { severity, condition, format, options }: &Raise) -> Result<()> {
+    pub(super) fn raise(
+        &mut self,
+        Raise {
+            severity,
+            condition,
+            format,
+            options,
+        }: &Raise,
+    ) -> Result<()> {
         if condition.is_none() && format.is_none() && options.is_empty() {
-            return Err(self.exception.clone().unwrap_or_else(|| outside_handler("RAISE without parameters")));
+            return Err(self
+                .exception
+                .clone()
+                .unwrap_or_else(|| outside_handler("RAISE without parameters")));
         }
         let (mut error, mut condition) = (Error::new("", ""), condition.clone());
-        let mut message = format.as_ref().map(|(format, values)| self.format(format, values)).transpose()?;
+        let mut message = format
+            .as_ref()
+            .map(|(format, values)| self.format(format, values))
+            .transpose()?;
         for (name, expr) in options {
-            let value = self.text(expr)?.ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "RAISE statement option cannot be null"))?;
+            let value = self.text(expr)?.ok_or_else(|| {
+                error!(
+                    NULL_VALUE_NOT_ALLOWED,
+                    "RAISE statement option cannot be null"
+                )
+            })?;
             let was_set = match name.as_str() {
                 "errcode" => {
-                    let code =
-                        sqlstate::lookup(&value).ok_or_else(|| error!(UNDEFINED_OBJECT, "unrecognized exception condition \"{value}\""))?;
+                    let code = sqlstate::lookup(&value).ok_or_else(|| {
+                        error!(
+                            UNDEFINED_OBJECT,
+                            "unrecognized exception condition \"{value}\""
+                        )
+                    })?;
                     condition.replace((value, code)).is_some()
                 }
                 "message" => message.replace(value).is_some(),
@@ -48,9 +75,17 @@ impl Interpreter<'_> {
                 "table" => error.table.replace(value).is_some(),
                 "column" => error.column.replace(value).is_some(),
                 "constraint" => error.constraint.replace(value).is_some(),
-                _ => bail!(FEATURE_NOT_SUPPORTED, "the RAISE option {name} is not supported"),
+                _ => bail!(
+                    FEATURE_NOT_SUPPORTED,
+                    "the RAISE option {name} is not supported"
+                ),
             };
-            ensure!(!was_set, SYNTAX_ERROR, "RAISE option already specified: {}", name.to_uppercase());
+            ensure!(
+                !was_set,
+                SYNTAX_ERROR,
+                "RAISE option already specified: {}",
+                name.to_uppercase()
+            );
         }
         let default = match severity {
             None => sqlstate::RAISE_EXCEPTION,
@@ -70,14 +105,25 @@ impl Interpreter<'_> {
         if self.is_true(condition)? {
             return Ok(());
         }
-        let message = message.map(|message| self.text(message)).transpose()?.flatten();
-        Err(Error::new(sqlstate::ASSERT_FAILURE, message.unwrap_or_else(|| "assertion failed".to_owned())))
+        let message = message
+            .map(|message| self.text(message))
+            .transpose()?
+            .flatten();
+        Err(Error::new(
+            sqlstate::ASSERT_FAILURE,
+            message.unwrap_or_else(|| "assertion failed".to_owned()),
+        ))
     }
 
     pub(super) fn diagnostics(&mut self, is_stacked: bool, items: &[(Path, String)]) -> Result<()> {
         let exception = self.exception.clone().filter(|_| is_stacked);
         for (target, item) in items {
-            let text = |value: &Option<String>| (Datum::from(value.as_deref().unwrap_or_default()), Type::Text);
+            let text = |value: &Option<String>| {
+                (
+                    Datum::from(value.as_deref().unwrap_or_default()),
+                    Type::Text,
+                )
+            };
             let (value, ty) = match (item.as_str(), &exception) {
                 (_, None) if is_stacked => return Err(outside_handler("GET STACKED DIAGNOSTICS")),
                 ("row_count", None) => (Datum::Int(self.row_count as i64), Type::Int8),
@@ -90,7 +136,11 @@ impl Interpreter<'_> {
                 ("table_name", Some(error)) => text(&error.table),
                 ("column_name", Some(error)) => text(&error.column),
                 ("constraint_name", Some(error)) => text(&error.constraint),
-                _ => bail!(FEATURE_NOT_SUPPORTED, "the diagnostics item {} is not supported here", item.to_uppercase()),
+                _ => bail!(
+                    FEATURE_NOT_SUPPORTED,
+                    "the diagnostics item {} is not supported here",
+                    item.to_uppercase()
+                ),
             };
             self.frame.assign(&self.context, target, value, ty)?;
         }
@@ -99,5 +149,8 @@ impl Interpreter<'_> {
 }
 
 fn outside_handler(command: &str) -> Error {
-    error!(STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER, "{command} cannot be used outside an exception handler")
+    error!(
+        STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
+        "{command} cannot be used outside an exception handler"
+    )
 }

@@ -1,7 +1,8 @@
 //! Runs functions, procedures, triggers and `DO` blocks.
 //!
-//! A routine runs synchronously on the thread of the statement that calls it, which serves no other session meanwhile. That statement
-//! therefore never touches the transaction while the routine's own statements run.
+//! A routine runs synchronously on the thread of the statement that calls it, which serves no other
+//! session meanwhile. That statement therefore never touches the transaction while the routine's
+//! own statements run.
 
 mod aggregate;
 mod frame;
@@ -50,42 +51,85 @@ pub(crate) struct RoutineCache(Mutex<HashMap<Oid, Cached>>);
 type Cached = (Arc<Object>, Arc<Program>);
 
 fn definition(context: &Context, oid: Oid) -> Result<(&Arc<Object>, &Routine)> {
-    let found = context.catalog().objects().get(oid).and_then(|object| Some((object, object.routine()?)));
+    let found = context
+        .catalog()
+        .objects()
+        .get(oid)
+        .and_then(|object| Some((object, object.routine()?)));
     found.ok_or_else(|| error!(UNDEFINED_FUNCTION, "function with OID {oid} does not exist"))
 }
 
 fn program(context: &Context, object: &Arc<Object>, routine: &Routine) -> Result<Arc<Program>> {
     let cache = &mut *lock(&context.session().routines.0);
-    if let Some((_, program)) = cache.get(&object.oid).filter(|(known, _)| Arc::ptr_eq(known, object)) {
+    if let Some((_, program)) = cache
+        .get(&object.oid)
+        .filter(|(known, _)| Arc::ptr_eq(known, object))
+    {
         return Ok(program.clone());
     } else if cache.len() == CACHED_PROGRAMS_MAX {
         cache.clear();
     }
-    let program = Arc::new(parser::parse(&routine.body, routine.language, &context.session().memory)?);
+    let program = Arc::new(parser::parse(
+        &routine.body,
+        routine.language,
+        &context.session().memory,
+    )?);
     cache.insert(object.oid, (object.clone(), program.clone()));
     Ok(program)
 }
 
 /// The type that the polymorphic parameters stand for.
 fn element_type(routine: &Routine, args: &[Type]) -> Option<Type> {
-    let signature = Some(routine.signature()).filter(|types| types.iter().any(|ty| ty.is_polymorphic()))?;
-    if let Ok(Resolution::Routine(_, element)) = resolve_call("", args, &|_| false, &[signature]) { element } else { None }
+    let signature =
+        Some(routine.signature()).filter(|types| types.iter().any(|ty| ty.is_polymorphic()))?;
+    if let Ok(Resolution::Routine(_, element)) = resolve_call("", args, &|_| false, &[signature]) {
+        element
+    } else {
+        None
+    }
 }
 
 /// The definition of a function that the user may call.
-fn callable<'a>(context: &'a Context, function: &Function) -> Result<(&'a Arc<Object>, &'a Routine)> {
+fn callable<'a>(
+    context: &'a Context,
+    function: &Function,
+) -> Result<(&'a Arc<Object>, &'a Routine)> {
     let (object, routine) = definition(context, function.routine().unwrap_or(0))?;
-    let may_call = context.holds(context.user(), object.oid, &object.owner, &object.grants, Privilege::Usage);
-    ensure!(may_call, INSUFFICIENT_PRIVILEGE, "permission denied for function {}", object.name);
-    ensure!(routine.result != Type::Trigger, FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
+    let may_call = context.holds(
+        context.user(),
+        object.oid,
+        &object.owner,
+        &object.grants,
+        Privilege::Usage,
+    );
+    ensure!(
+        may_call,
+        INSUFFICIENT_PRIVILEGE,
+        "permission denied for function {}",
+        object.name
+    );
+    ensure!(
+        routine.result != Type::Trigger,
+        FEATURE_NOT_SUPPORTED,
+        "trigger functions can only be called as triggers"
+    );
     Ok((object, routine))
 }
 
 fn result_type(routine: &Routine, function: &Function) -> Type {
-    if routine.result.has_domain() { routine.result } else { function.ret }
+    if routine.result.has_domain() {
+        routine.result
+    } else {
+        function.ret
+    }
 }
 
-pub(crate) fn call(context: &Context, function: &Function, args: &[Datum], control: Option<&mut dyn Control>) -> Result<Datum> {
+pub(crate) fn call(
+    context: &Context,
+    function: &Function,
+    args: &[Datum],
+    control: Option<&mut dyn Control>,
+) -> Result<Datum> {
     let (object, routine) = callable(context, function)?;
     let element = element_type(routine, &function.args);
     if let RoutineKind::Aggregate(aggregate) = &routine.kind {
@@ -95,7 +139,14 @@ pub(crate) fn call(context: &Context, function: &Function, args: &[Datum], contr
     if routine.language == Language::Wasm {
         return wasm::call(context, object, routine, args, result);
     }
-    run(context, object, routine, Frame::of_call(context, object, routine, element, args)?, result, control)
+    run(
+        context,
+        object,
+        routine,
+        Frame::of_call(context, object, routine, element, args)?,
+        result,
+        control,
+    )
 }
 
 fn run(
@@ -106,13 +157,20 @@ fn run(
     result: Type,
     control: Option<&mut dyn Control>,
 ) -> Result<Datum> {
-    interpret(context, object, routine, frame, control, |interpreter, program| {
-        if routine.language == Language::Sql {
-            interpreter.run_sql(program, result, routine.returns_set)
-        } else {
-            interpreter.run(program, result, routine.returns_set)
-        }
-    })
+    interpret(
+        context,
+        object,
+        routine,
+        frame,
+        control,
+        |interpreter, program| {
+            if routine.language == Language::Sql {
+                interpreter.run_sql(program, result, routine.returns_set)
+            } else {
+                interpreter.run(program, result, routine.returns_set)
+            }
+        },
+    )
 }
 
 /// Does `work` under the routine's role and settings.
@@ -131,15 +189,25 @@ fn interpret<T>(
     if can_write {
         context.has_nested.store(true, Ordering::Relaxed);
     }
-    let (before, is_configured) = (session.settings(), routine.is_security_definer || !routine.settings.is_empty());
+    let (before, is_configured) = (
+        session.settings(),
+        routine.is_security_definer || !routine.settings.is_empty(),
+    );
     let configure = || {
         if routine.is_security_definer {
-            session.variables().settings.set_identity(context.borrowed_identity(&object.owner), true)?;
+            session
+                .variables()
+                .settings
+                .set_identity(context.borrowed_identity(&object.owner), true)?;
         }
-        routine.settings.iter().try_for_each(|(name, value)| scope.set(name, Some(value), true))
+        routine
+            .settings
+            .iter()
+            .try_for_each(|(name, value)| scope.set(name, Some(value), true))
     };
     let outcome = configure().and_then(|()| {
-        let mut interpreter = Interpreter::new(scope, frame, can_write, control.filter(|_| !is_configured));
+        let mut interpreter =
+            Interpreter::new(scope, frame, can_write, control.filter(|_| !is_configured));
         let outcome = work(&mut interpreter, &program);
         outcome.map_err(|error| interpreter.locate(error, &format!("function {}", object.name)))
     });
@@ -157,30 +225,68 @@ fn interpret<T>(
 
 fn enter(context: &Context) -> Result<Scope> {
     let scope = &context.scope;
-    ensure!(scope.depth.0 < DEPTH_MAX, STATEMENT_TOO_COMPLEX, "stack depth limit exceeded: routines are nested more than {DEPTH_MAX} deep");
+    ensure!(
+        scope.depth.0 < DEPTH_MAX,
+        STATEMENT_TOO_COMPLEX,
+        "stack depth limit exceeded: routines are nested more than {DEPTH_MAX} deep"
+    );
     let has_room = stacker::remaining_stack().is_none_or(|bytes| bytes > STACK_RESERVE);
-    ensure!(has_room, STATEMENT_TOO_COMPLEX, "stack depth limit exceeded: the nested routines are too complex");
-    Ok(Scope { depth: (scope.depth.0 + 1, scope.depth.1), bindings: None, ..scope.clone() })
+    ensure!(
+        has_room,
+        STATEMENT_TOO_COMPLEX,
+        "stack depth limit exceeded: the nested routines are too complex"
+    );
+    Ok(Scope {
+        depth: (scope.depth.0 + 1, scope.depth.1),
+        bindings: None,
+        ..scope.clone()
+    })
 }
 
 /// Runs `DO`.
-pub(crate) fn run_block(context: &Context, body: &str, control: Option<&mut dyn Control>) -> Result<()> {
+pub(crate) fn run_block(
+    context: &Context,
+    body: &str,
+    control: Option<&mut dyn Control>,
+) -> Result<()> {
     let program = parser::parse(body, Language::PlPgSql, &context.session().memory)?;
-    let mut interpreter = Interpreter::new(enter(context)?, Frame::new("inline_code_block", Language::PlPgSql), true, control);
-    interpreter.run(&program, Type::Void, false).map(drop).map_err(|error| interpreter.locate(error, "inline code block"))
+    let mut interpreter = Interpreter::new(
+        enter(context)?,
+        Frame::new("inline_code_block", Language::PlPgSql),
+        true,
+        control,
+    );
+    interpreter
+        .run(&program, Type::Void, false)
+        .map(drop)
+        .map_err(|error| interpreter.locate(error, "inline code block"))
 }
 
 /// Checks the body of a new routine, as far as that is possible without running it.
 pub(crate) fn validate(context: &Context, object: &Arc<Object>) -> Result<()> {
     let (_, routine) = definition(context, object.oid)?;
     let program = parser::parse(&routine.body, routine.language, &context.session().memory)?;
-    if routine.parameters.iter().any(|parameter| parameter.ty.is_polymorphic()) {
+    if routine
+        .parameters
+        .iter()
+        .any(|parameter| parameter.ty.is_polymorphic())
+    {
         return Ok(());
     }
-    let mut interpreter = Interpreter::new(enter(context)?, Frame::of_call(context, object, routine, None, &[])?, false, None);
-    interpreter.validate(&program, routine).map_err(|error| interpreter.locate(error, &format!("function {}", object.name)))
+    let mut interpreter = Interpreter::new(
+        enter(context)?,
+        Frame::of_call(context, object, routine, None, &[])?,
+        false,
+        None,
+    );
+    interpreter
+        .validate(&program, routine)
+        .map_err(|error| interpreter.locate(error, &format!("function {}", object.name)))
 }
 
 fn mismatch(result: Type) -> Error {
-    error!(INVALID_FUNCTION_DEFINITION, "return type mismatch in function declared to return {result}")
+    error!(
+        INVALID_FUNCTION_DEFINITION,
+        "return type mismatch in function declared to return {result}"
+    )
 }

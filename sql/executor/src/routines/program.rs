@@ -21,7 +21,8 @@ pub(super) struct Program {
 pub(super) struct Sql {
     pub(super) text: String,
     pub(super) statement: Statement,
-    /// One for each combination of the types of its variables, which differ between the tables of a trigger.
+    /// One for each combination of the types of its variables, which differ between the tables of a
+    /// trigger.
     pub(super) plans: Mutex<Vec<CachedPlan>>,
 }
 
@@ -45,9 +46,17 @@ pub(super) struct Block {
     pub(super) handlers: Vec<(Vec<&'static str>, Steps)>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "the largest variant is the usual one")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the largest variant is the usual one"
+)]
 pub(super) enum Declaration {
-    Variable { ty: DeclaredType, is_constant: bool, not_null: bool, initial: Option<Sql> },
+    Variable {
+        ty: DeclaredType,
+        is_constant: bool,
+        not_null: bool,
+        initial: Option<Sql>,
+    },
     Alias(Path),
     Cursor,
 }
@@ -75,7 +84,10 @@ pub(super) enum Source {
     Cursor(Arc<Cursor>, Vec<Sql>),
 }
 
-#[expect(clippy::large_enum_variant, reason = "steps are parsed once and never moved")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "steps are parsed once and never moved"
+)]
 pub(super) enum Step {
     Block(Block),
     Assign(Path, Sql),
@@ -127,12 +139,24 @@ pub(super) enum Step {
 
 pub(super) const CASE_OPERAND: &str = "case operand";
 
-#[expect(clippy::large_enum_variant, reason = "steps are parsed once and never moved")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "steps are parsed once and never moved"
+)]
 pub(super) enum Loop {
     While(Option<Sql>),
-    Integers { name: String, is_reverse: bool, bounds: [Sql; 2], step: Option<Sql> },
+    Integers {
+        name: String,
+        is_reverse: bool,
+        bounds: [Sql; 2],
+        step: Option<Sql>,
+    },
     Rows(Vec<Path>, Source),
-    Elements { targets: Vec<Path>, slice: usize, array: Sql },
+    Elements {
+        targets: Vec<Path>,
+        slice: usize,
+        array: Sql,
+    },
 }
 
 #[derive(Default)]

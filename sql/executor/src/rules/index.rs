@@ -27,7 +27,9 @@ pub(crate) struct BoundIndex {
 
 pub(crate) fn bind_key(catalog: &Catalog, table: &Table, key: &IndexKey) -> Result<Expr> {
     match &key.value {
-        IndexValue::Column(position) => Ok(Expr::column(*position, table.columns[*position].ty.base())),
+        IndexValue::Column(position) => {
+            Ok(Expr::column(*position, table.columns[*position].ty.base()))
+        }
         IndexValue::Expression(text) => bind_stored(text, table, None, catalog),
     }
 }
@@ -44,19 +46,60 @@ pub(crate) struct IndexEntry {
 }
 
 impl BoundIndex {
-    pub(crate) fn new(catalog: &Catalog, table: &Table, index: &Index, options: IndexOptions) -> Result<Self> {
-        let keys: Vec<_> = index.keys.iter().map(|key| bind_key(catalog, table, key)).collect::<Result<_>>()?;
-        let class = |method, part: usize| OperatorClass::resolve(method, index.keys[part].operator_class.as_deref(), keys[part].ty);
-        let classes = options.method.iter().flat_map(|method| (0..keys.len()).map(|part| Ok(class(method.as_str(), part)?.0)));
+    pub(crate) fn new(
+        catalog: &Catalog,
+        table: &Table,
+        index: &Index,
+        options: IndexOptions,
+    ) -> Result<Self> {
+        let keys: Vec<_> = index
+            .keys
+            .iter()
+            .map(|key| bind_key(catalog, table, key))
+            .collect::<Result<_>>()?;
+        let class = |method, part: usize| {
+            OperatorClass::resolve(
+                method,
+                index.keys[part].operator_class.as_deref(),
+                keys[part].ty,
+            )
+        };
+        let classes = options
+            .method
+            .iter()
+            .flat_map(|method| (0..keys.len()).map(|part| Ok(class(method.as_str(), part)?.0)));
         let classes: Vec<_> = classes.collect::<Result<_>>()?;
         let is_covering = classes.is_empty() && !index.primary && !options.included.is_empty();
-        let covered =
-            options.included.iter().copied().chain(index.keys.iter().filter_map(IndexKey::column)).filter(|_| is_covering).collect();
-        if let Some(key) = keys.iter().find(|key| classes.is_empty() && !key.ty.is_ordered()) {
-            bail!(UNDEFINED_OBJECT, "data type {} has no default operator class for access method \"btree\"", key.ty);
+        let covered = options
+            .included
+            .iter()
+            .copied()
+            .chain(index.keys.iter().filter_map(IndexKey::column))
+            .filter(|_| is_covering)
+            .collect();
+        if let Some(key) = keys
+            .iter()
+            .find(|key| classes.is_empty() && !key.ty.is_ordered())
+        {
+            bail!(
+                UNDEFINED_OBJECT,
+                "data type {} has no default operator class for access method \"btree\"",
+                key.ty
+            );
         }
-        let predicate = index.predicate.as_ref().map(|text| bind_stored(text, table, CONDITION, catalog)).transpose()?;
-        Ok(Self { definition: index.clone(), keys, predicate, options, classes, covered })
+        let predicate = index
+            .predicate
+            .as_ref()
+            .map(|text| bind_stored(text, table, CONDITION, catalog))
+            .transpose()?;
+        Ok(Self {
+            definition: index.clone(),
+            keys,
+            predicate,
+            options,
+            classes,
+            covered,
+        })
     }
 
     /// Whether its entries take a short time to compute and check.
@@ -81,13 +124,20 @@ impl BoundIndex {
     /// By position, the columns from which its entries are made.
     pub(crate) fn wanted_columns(&self, table: &Table) -> Vec<bool> {
         let read: BTreeSet<_> = self.expressions().flat_map(Expr::columns).collect();
-        (0..=table.key_position()).map(|position| read.contains(&position) || self.covered.contains(&position)).collect()
+        (0..=table.key_position())
+            .map(|position| read.contains(&position) || self.covered.contains(&position))
+            .collect()
     }
 
     /// Whether every row that meets the conditions has an entry.
     pub(crate) fn covers(&self, conjuncts: &[&Expr]) -> bool {
         let is_implied = |required| conjuncts.iter().any(|conjunct| implies(conjunct, required));
-        !self.options.is_invalid && self.predicate.iter().flat_map(Expr::conjuncts).all(is_implied)
+        !self.options.is_invalid
+            && self
+                .predicate
+                .iter()
+                .flat_map(Expr::conjuncts)
+                .all(is_implied)
     }
 
     /// Whether a key part is stored in descending order, and whether its NULLs come first.
@@ -101,9 +151,15 @@ impl BoundIndex {
     }
 
     /// Encodes the key parts from `first` on.
-    pub(crate) fn encode<'a>(&self, first: usize, values: impl IntoIterator<Item = &'a Datum>) -> Vec<u8> {
+    pub(crate) fn encode<'a>(
+        &self,
+        first: usize,
+        values: impl IntoIterator<Item = &'a Datum>,
+    ) -> Vec<u8> {
         let mut key = Vec::new();
-        (first..).zip(values).for_each(|(part, value)| self.push_key(&mut key, part, value));
+        (first..)
+            .zip(values)
+            .for_each(|(part, value)| self.push_key(&mut key, part, value));
         key
     }
 
@@ -117,41 +173,92 @@ impl BoundIndex {
     }
 
     /// The entry for a row stored at `row_key`, unless the predicate excludes it.
-    pub(crate) fn entry(&self, context: &Context, row: &[Datum], row_key: &Bytes) -> Result<Option<IndexEntry>> {
+    pub(crate) fn entry(
+        &self,
+        context: &Context,
+        row: &[Datum],
+        row_key: &Bytes,
+    ) -> Result<Option<IndexEntry>> {
         if self.definition.primary {
-            return Ok(Some(IndexEntry { key: row_key.clone(), unique: true, values: Vec::new() }));
+            return Ok(Some(IndexEntry {
+                key: row_key.clone(),
+                unique: true,
+                values: Vec::new(),
+            }));
         }
-        let Some(values) = self.values_if_included(context, row)? else { return Ok(None) };
+        let Some(values) = self.values_if_included(context, row)? else {
+            return Ok(None);
+        };
         if self.has_terms() {
-            return Ok(Some(IndexEntry { key: row_key.clone(), unique: false, values }));
+            return Ok(Some(IndexEntry {
+                key: row_key.clone(),
+                unique: false,
+                values,
+            }));
         }
         let unique = self.definition.unique && self.can_conflict(&values);
         let mut key = self.prefix(&values);
         if !unique {
             key.extend_from_slice(&row_key[layout::PREFIX_BYTES..]);
         }
-        Ok(Some(IndexEntry { key: key.into(), unique, values: Vec::new() }))
+        Ok(Some(IndexEntry {
+            key: key.into(),
+            unique,
+            values: Vec::new(),
+        }))
     }
 
     /// The value of a row's entry in a B-tree.
     pub(crate) fn entry_value(&self, table: &Table, row: &[Datum], row_key: &Bytes) -> Bytes {
-        self.covering_value(table, row, row_key).unwrap_or_else(|| row_key.slice(layout::PREFIX_BYTES..))
+        self.covering_value(table, row, row_key)
+            .unwrap_or_else(|| row_key.slice(layout::PREFIX_BYTES..))
     }
 
     /// The same, if it has more than the row's key.
-    pub(crate) fn covering_value(&self, table: &Table, row: &[Datum], row_key: &[u8]) -> Option<Bytes> {
-        let kept = |position| if self.covered.contains(&position) { row[position].clone() } else { Datum::Null };
-        layout::covering_entry(table, row_key, &Vec::from_iter((0..=*self.covered.last()?).map(kept)))
+    pub(crate) fn covering_value(
+        &self,
+        table: &Table,
+        row: &[Datum],
+        row_key: &[u8],
+    ) -> Option<Bytes> {
+        let kept = |position| {
+            if self.covered.contains(&position) {
+                row[position].clone()
+            } else {
+                Datum::Null
+            }
+        };
+        layout::covering_entry(
+            table,
+            row_key,
+            &Vec::from_iter((0..=*self.covered.last()?).map(kept)),
+        )
     }
 
     pub(crate) fn duplicate_error(&self, context: &Context, table: &Table, row: &[Datum]) -> Error {
-        let (name, key) = (&self.definition.name, self.describe_key(context, table, &self.values(context, row).unwrap_or_default()));
-        let error = error!(UNIQUE_VIOLATION, "duplicate key value violates unique constraint \"{name}\"").with_constraint(name);
+        let (name, key) = (
+            &self.definition.name,
+            self.describe_key(
+                context,
+                table,
+                &self.values(context, row).unwrap_or_default(),
+            ),
+        );
+        let error = error!(
+            UNIQUE_VIOLATION,
+            "duplicate key value violates unique constraint \"{name}\""
+        )
+        .with_constraint(name);
         context.violation(error, table, format!("Key {key} already exists."))
     }
 
     /// `(a, b)=(1, 2)`
-    pub(crate) fn describe_key(&self, context: &Context, table: &Table, values: &[Datum]) -> String {
+    pub(crate) fn describe_key(
+        &self,
+        context: &Context,
+        table: &Table,
+        values: &[Datum],
+    ) -> String {
         let labels = self.definition.keys.iter().map(|key| match &key.value {
             IndexValue::Column(position) => sql_types::quote_ident(&table.columns[*position].name),
             IndexValue::Expression(text) => definition::to_sql(
@@ -159,22 +266,37 @@ impl BoundIndex {
                 table,
                 &Style {
                     catalog: context,
-                    class_name: &|oid| Some(sql_types::quote_ident(&context.catalog().objects().get(oid)?.name)),
+                    class_name: &|oid| {
+                        Some(sql_types::quote_ident(
+                            &context.catalog().objects().get(oid)?.name,
+                        ))
+                    },
                     is_pretty: true,
                 },
             ),
         });
-        let values = format_values(context, values.iter().zip(self.keys.iter().map(|key| key.ty)));
+        let values = format_values(
+            context,
+            values.iter().zip(self.keys.iter().map(|key| key.ty)),
+        );
         format!("({})=({values})", labels.collect::<Vec<_>>().join(", "))
     }
 
     /// `None` if the predicate excludes the row.
-    pub(crate) fn values_if_included(&self, context: &Context, row: &[Datum]) -> Result<Option<Vec<Datum>>> {
-        self.includes(context, row)?.then(|| self.values(context, row)).transpose()
+    pub(crate) fn values_if_included(
+        &self,
+        context: &Context,
+        row: &[Datum],
+    ) -> Result<Option<Vec<Datum>>> {
+        self.includes(context, row)?
+            .then(|| self.values(context, row))
+            .transpose()
     }
 
     pub(crate) fn includes(&self, context: &Context, row: &[Datum]) -> Result<bool> {
-        self.predicate.as_ref().map_or(Ok(true), |predicate| predicate.is_true(row, &context.eval()))
+        self.predicate.as_ref().map_or(Ok(true), |predicate| {
+            predicate.is_true(row, &context.eval())
+        })
     }
 
     pub(crate) fn can_conflict(&self, values: &[Datum]) -> bool {
@@ -182,16 +304,27 @@ impl BoundIndex {
     }
 
     pub(crate) fn values(&self, context: &Context, row: &[Datum]) -> Result<Vec<Datum>> {
-        self.keys.iter().map(|key| key.eval(row, &context.eval())).collect()
+        self.keys
+            .iter()
+            .map(|key| key.eval(row, &context.eval()))
+            .collect()
     }
 }
 
 fn stored_order(index: &Index, options: &IndexOptions, part: usize) -> (bool, bool) {
-    if options.is_directed { (index.keys[part].descending, index.keys[part].nulls_first) } else { (false, false) }
+    if options.is_directed {
+        (index.keys[part].descending, index.keys[part].nulls_first)
+    } else {
+        (false, false)
+    }
 }
 
 /// The key of a unique B-tree's entry for these values.
-pub(crate) fn index_key<'a>(index: &Index, options: &IndexOptions, values: impl IntoIterator<Item = &'a Datum>) -> Vec<u8> {
+pub(crate) fn index_key<'a>(
+    index: &Index,
+    options: &IndexOptions,
+    values: impl IntoIterator<Item = &'a Datum>,
+) -> Vec<u8> {
     let mut key = layout::key(index.storage, []);
     for (part, value) in values.into_iter().enumerate() {
         let (descending, nulls_first) = stored_order(index, options, part);
@@ -209,5 +342,6 @@ fn implies(condition: &Expr, required: &Expr) -> bool {
     };
     condition == required
         || matches!((&required.kind, &required.args[..]), (ExprKind::Not, [test])
-            if test.kind == ExprKind::IsNull && operands.iter().any(|operand| operand.uncast() == test.args[0].uncast()))
+            if test.kind == ExprKind::IsNull
+                && operands.iter().any(|operand| operand.uncast() == test.args[0].uncast()))
 }

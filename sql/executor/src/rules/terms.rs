@@ -1,7 +1,9 @@
-//! The entries of an index other than a B-tree. Each key part has its own, so a search can use any of the parts.
+//! The entries of an index other than a B-tree. Each key part has its own, so a search can use any
+//! of the parts.
 //!
-//! An index with scalar parts and a range, network or geometric part, as in a typical exclusion constraint, has that part's term a second
-//! time under the hash of the scalars. A search for both then reads only the entries of that group.
+//! An index with scalar parts and a range, network or geometric part, as in a typical exclusion
+//! constraint, has that part's term a second time under the hash of the scalars. A search for both
+//! then reads only the entries of that group.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +28,9 @@ impl BoundIndex {
     }
 
     pub(crate) fn grouped_part(&self) -> Option<usize> {
-        self.scalar_parts().next().and(self.classes.iter().position(|class| class.is_sparse()))
+        self.scalar_parts()
+            .next()
+            .and(self.classes.iter().position(|class| class.is_sparse()))
     }
 
     pub(crate) fn part_prefix(&self, part: usize) -> Vec<u8> {
@@ -49,16 +53,41 @@ impl BoundIndex {
         key
     }
 
-    /// Replaces the entries of one version of a row with those of another. Returns how many the new one has.
-    pub(crate) fn write_terms(&self, context: &Context, old: Option<&IndexEntry>, new: Option<&IndexEntry>) -> Result<usize> {
-        let [before, after] = [old, new].map(|entry| entry.map_or(Ok(BTreeSet::new()), |entry| self.terms(&entry.values)));
-        let (before, after, has_moved) = (before?, after?, old.map(|old| &old.key) != new.map(|new| &new.key));
-        let [old, new] = [old, new].map(|entry| entry.map(|entry| entry.key.slice(layout::PREFIX_BYTES..)).unwrap_or_default());
-        for term in before.iter().filter(|term| has_moved || !after.contains(*term)) {
-            context.transaction().delete([term, &old[..]].concat().into())?;
+    /// Replaces the entries of one version of a row with those of another. Returns how many the new
+    /// one has.
+    pub(crate) fn write_terms(
+        &self,
+        context: &Context,
+        old: Option<&IndexEntry>,
+        new: Option<&IndexEntry>,
+    ) -> Result<usize> {
+        let [before, after] = [old, new]
+            .map(|entry| entry.map_or(Ok(BTreeSet::new()), |entry| self.terms(&entry.values)));
+        let (before, after, has_moved) = (
+            before?,
+            after?,
+            old.map(|old| &old.key) != new.map(|new| &new.key),
+        );
+        let [old, new] = [old, new].map(|entry| {
+            entry
+                .map(|entry| entry.key.slice(layout::PREFIX_BYTES..))
+                .unwrap_or_default()
+        });
+        for term in before
+            .iter()
+            .filter(|term| has_moved || !after.contains(*term))
+        {
+            context
+                .transaction()
+                .delete([term, &old[..]].concat().into())?;
         }
-        for term in after.iter().filter(|term| has_moved || !before.contains(*term)) {
-            context.transaction().put([term, &new[..]].concat().into(), new.clone())?;
+        for term in after
+            .iter()
+            .filter(|term| has_moved || !before.contains(*term))
+        {
+            context
+                .transaction()
+                .put([term, &new[..]].concat().into(), new.clone())?;
         }
         Ok(after.len())
     }
@@ -68,7 +97,8 @@ impl BoundIndex {
         let mut all = Vec::new();
         for (part, value) in values.iter().enumerate() {
             let terms = self.classes[part].terms(value, self.keys[part].ty.base())?;
-            let group = (self.grouped_part() == Some(part)).then(|| self.group_prefix(self.scalar_parts().map(|part| &values[part])));
+            let group = (self.grouped_part() == Some(part))
+                .then(|| self.group_prefix(self.scalar_parts().map(|part| &values[part])));
             for prefix in [self.part_prefix(part)].into_iter().chain(group) {
                 all.extend(terms.iter().map(|term| [&prefix[..], term].concat()));
             }

@@ -1,6 +1,7 @@
 //! A client's session: the entry points that the protocol layer calls.
 //!
-//! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement early.
+//! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement
+//! early.
 
 mod cursors;
 mod modes;
@@ -84,7 +85,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Fails if the database does not exist or an option is invalid. The caller must have listed the server's users since the login.
+    /// Fails if the database does not exist or an option is invalid. The caller must have listed
+    /// the server's users since the login.
     pub async fn connect(instance: &Arc<Instance>, login: Login) -> Result<Self> {
         let database = instance.open(&login.database).await?;
         let database_lock = DatabaseLock::share(instance, &database).await?;
@@ -93,8 +95,13 @@ impl Session {
         session.require_connect_privilege().await.map(|()| session)
     }
 
-    /// A session for work that the server does in the name of an object's owner. It does not keep the database from being dropped.
-    pub(crate) async fn connect_in_background(instance: &Arc<Instance>, database: Database, login: Login) -> Result<Self> {
+    /// A session for work that the server does in the name of an object's owner. It does not keep
+    /// the database from being dropped.
+    pub(crate) async fn connect_in_background(
+        instance: &Arc<Instance>,
+        database: Database,
+        login: Login,
+    ) -> Result<Self> {
         let session = Self::start(instance, instance.open_known(database), login, None).await?;
         session.require_connect_privilege().await.map(|()| session)
     }
@@ -103,7 +110,11 @@ impl Session {
         if self.scope.session.user.is_superuser {
             return Ok(());
         }
-        self.scope.with_latest_catalog().await?.context().require_database_privilege(sql_planner::objects::CONNECT)
+        self.scope
+            .with_latest_catalog()
+            .await?
+            .context()
+            .require_database_privilege(sql_planner::objects::CONNECT)
     }
 
     async fn start(
@@ -112,12 +123,23 @@ impl Session {
         login: Login,
         database_lock: Option<Arc<DatabaseLock>>,
     ) -> Result<Self> {
-        let Login { user, process_id, options, .. } = login;
+        let Login {
+            user,
+            process_id,
+            options,
+            ..
+        } = login;
         let settings = Settings::new(&user, instance.limits.statement_timeout_ms, &options)?;
         instance.storage.check_feature_level().await?;
         let transaction = database.store.begin(Isolation::ReadCommitted);
         transaction.rollback().await;
-        let scope = Scope::of_new_session(instance, database, (user, process_id), settings, transaction);
+        let scope = Scope::of_new_session(
+            instance,
+            database,
+            (user, process_id),
+            settings,
+            transaction,
+        );
         lock(&instance.sessions).retain(|_, session| session.strong_count() > 0);
         lock(&instance.sessions).insert(process_id, Arc::downgrade(&scope.session));
         Ok(Self {
@@ -174,15 +196,22 @@ impl Session {
     pub async fn type_by_oid(&self, oid: u32) -> Result<Type> {
         let found = match Type::from_oid(oid) {
             Some(ty) => Some(ty),
-            None => sql_planner::binder::type_by_oid(&*self.scope.with_latest_catalog().await?.context(), oid),
+            None => sql_planner::binder::type_by_oid(
+                &*self.scope.with_latest_catalog().await?.context(),
+                oid,
+            ),
         };
-        found.map(Type::base).ok_or_else(|| sql_types::Error::unsupported(format!("the type with OID {oid}")))
+        found
+            .map(Type::base)
+            .ok_or_else(|| sql_types::Error::unsupported(format!("the type with OID {oid}")))
     }
 
     /// Runs one statement of a simple query.
     pub async fn run(&mut self, parsed: &Parsed) -> Result<Outcome> {
         self.in_batch = parsed.in_batch;
-        let result = self.run_statement(&parsed.source, &parsed.arguments, parsed.original()).await;
+        let result = self
+            .run_statement(&parsed.source, &parsed.arguments, parsed.original())
+            .await;
         self.in_batch = false;
         self.fail_on_error(result).await
     }
@@ -197,15 +226,26 @@ impl Session {
     }
 
     /// Runs a prepared statement with values of its parameters' types.
-    pub async fn execute(&mut self, prepared: &Arc<Prepared>, parameters: Vec<Datum>) -> Result<Outcome> {
+    pub async fn execute(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        parameters: Vec<Datum>,
+    ) -> Result<Outcome> {
         let arguments = Arguments::Bound(prepared.clone(), parameters);
-        let result = self.run_statement(&prepared.source, &arguments, &prepared.source.text.sql).await;
+        let result = self
+            .run_statement(&prepared.source, &arguments, &prepared.source.text.sql)
+            .await;
         self.fail_on_error(result).await
     }
 
-    /// Like [`Self::execute`], but the rows may be read after later statements of the transaction, following [`Self::resume`].
+    /// Like [`Self::execute`], but the rows may be read after later statements of the transaction,
+    /// following [`Self::resume`].
     #[doc(hidden)]
-    pub async fn execute_suspendable(&mut self, prepared: &Arc<Prepared>, parameters: Vec<Datum>) -> Result<Outcome> {
+    pub async fn execute_suspendable(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        parameters: Vec<Datum>,
+    ) -> Result<Outcome> {
         self.in_portal = true;
         let result = self.execute(prepared, parameters).await;
         self.in_portal = false;
@@ -215,14 +255,24 @@ impl Session {
     /// Restarts the statement timeout, and forgets a cancellation of the idle session.
     #[doc(hidden)]
     pub fn resume(&mut self) {
-        self.scope.interrupt = self.scope.session.canceller.start_statement(self.scope.session.settings().statement_timeout);
+        self.scope.interrupt = self
+            .scope
+            .session
+            .canceller
+            .start_statement(self.scope.session.settings().statement_timeout);
     }
 
     /// Computes the next rows of a result of [`Self::execute_suspendable`].
     #[doc(hidden)]
-    pub async fn next_suspended_batch(&mut self, rows: &mut crate::Rows) -> Result<Option<Vec<Row>>> {
+    pub async fn next_suspended_batch(
+        &mut self,
+        rows: &mut crate::Rows,
+    ) -> Result<Option<Vec<Row>>> {
         let _fetching = self.scope.begin_fetch();
-        let batch = rows.next_batch().await.map_err(crate::context::without_restart);
+        let batch = rows
+            .next_batch()
+            .await
+            .map_err(crate::context::without_restart);
         self.adopt_changes();
         batch
     }
@@ -239,7 +289,11 @@ impl Session {
         if let (Some(execution), Ok(rows)) = (self.copying.take(), &result) {
             execution.finish(*rows);
         }
-        self.fail_on_error(result.map(|rows| Tag { command: "COPY", rows: Some(rows) })).await
+        self.fail_on_error(result.map(|rows| Tag {
+            command: "COPY",
+            rows: Some(rows),
+        }))
+        .await
     }
 
     async fn fail_on_error<T>(&mut self, result: Result<T>) -> Result<T> {
@@ -253,7 +307,9 @@ impl Session {
     /// Takes over the DDL that routines ran during the statement.
     fn adopt_changes(&mut self) {
         let changed = self.scope.session.variables().changed_catalog.take();
-        changed.into_iter().for_each(|catalog| self.scope.catalog = catalog);
+        changed
+            .into_iter()
+            .for_each(|catalog| self.scope.catalog = catalog);
     }
 
     /// Counts what the session holds between statements.
@@ -276,11 +332,22 @@ impl Session {
     pub fn take_parameter_changes(&mut self) -> Vec<(&'static str, String)> {
         let current = self.scope.session.settings();
         let known = self.reported.replace(current.clone());
-        if known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &current)) {
+        if known
+            .as_ref()
+            .is_some_and(|known| Arc::ptr_eq(known, &current))
+        {
             return Vec::new();
         }
-        let values = REPORTED.iter().filter_map(|name| Some((*name, current.get(name).ok()?.to_owned())));
-        values.filter(|(name, value)| known.as_ref().is_none_or(|known| known.get(name).ok() != Some(value))).collect()
+        let values = REPORTED
+            .iter()
+            .filter_map(|name| Some((*name, current.get(name).ok()?.to_owned())));
+        values
+            .filter(|(name, value)| {
+                known
+                    .as_ref()
+                    .is_none_or(|known| known.get(name).ok() != Some(value))
+            })
+            .collect()
     }
 
     /// The environment for converting values to and from text.
@@ -290,12 +357,19 @@ impl Session {
 
     /// The value of a run-time parameter.
     pub fn setting(&self, name: &str) -> Option<String> {
-        self.scope.session.settings().get(name).ok().map(str::to_owned)
+        self.scope
+            .session
+            .settings()
+            .get(name)
+            .ok()
+            .map(str::to_owned)
     }
 
     /// How long the client may now stay idle before the caller must end the session.
     pub fn idle_timeout(&self) -> Option<Duration> {
-        self.open.as_ref().and_then(|_| self.scope.session.settings().idle_timeout)
+        self.open
+            .as_ref()
+            .and_then(|_| self.scope.session.settings().idle_timeout)
     }
 
     /// The columns of a cursor, which clients describe as a portal.

@@ -17,7 +17,9 @@ impl ModeLimits {
     pub(crate) fn note_statement(&mut self, statement: &Statement) {
         self.has_queried |= match statement {
             Statement::Empty => false,
-            Statement::Transaction(control) => matches!(control, TransactionControl::Concurrently(..)),
+            Statement::Transaction(control) => {
+                matches!(control, TransactionControl::Concurrently(..))
+            }
             Statement::Utility(utility) => !matches!(
                 utility,
                 Utility::Set { .. }
@@ -37,14 +39,26 @@ impl ModeLimits {
     /// Fails if the parameter, named in lower case, is a mode that can no longer take this value.
     pub(crate) fn check(&self, name: &str, value: &str, current: &Values) -> Result<()> {
         let clause = match name {
-            "transaction_read_only" if current.read_only && normalize(name, value)? == "off" => "READ WRITE",
-            "transaction_isolation" if normalize(name, value)? != current.get(name)? => "ISOLATION LEVEL",
+            "transaction_read_only" if current.read_only && normalize(name, value)? == "off" => {
+                "READ WRITE"
+            }
+            "transaction_isolation" if normalize(name, value)? != current.get(name)? => {
+                "ISOLATION LEVEL"
+            }
             // PostgreSQL refuses even the value that is in force.
             "transaction_deferrable" => "[NOT] DEFERRABLE",
             _ => return Ok(()),
         };
-        ensure!(!self.has_queried, ACTIVE_SQL_TRANSACTION, "SET TRANSACTION {clause} must be called before any query");
-        ensure!(!self.has_savepoint, ACTIVE_SQL_TRANSACTION, "SET TRANSACTION {clause} must not be called in a subtransaction");
+        ensure!(
+            !self.has_queried,
+            ACTIVE_SQL_TRANSACTION,
+            "SET TRANSACTION {clause} must be called before any query"
+        );
+        ensure!(
+            !self.has_savepoint,
+            ACTIVE_SQL_TRANSACTION,
+            "SET TRANSACTION {clause} must not be called in a subtransaction"
+        );
         Ok(())
     }
 }

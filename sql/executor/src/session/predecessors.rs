@@ -1,4 +1,5 @@
-//! When a session retires the [predecessor](crate::Context::has_predecessor) of a user outside of DDL.
+//! When a session retires the [predecessor](crate::Context::has_predecessor) of a user outside of
+//! DDL.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::syntax::{Ddl, Utility};
 
 /// How long a new user's first connection waits for each table of its predecessor.
 const OWN_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
-/// The same for other users' connections. They only help to keep the system catalogs current, and writers queue behind them.
+/// The same for other users' connections. They only help to keep the system catalogs current, and
+/// writers queue behind them.
 const HELPER_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 /// The tables are locked in the order of their creation, which can deadlock with their writers.
 const DEADLOCKS_MAX: usize = 10;
@@ -44,9 +46,16 @@ impl Session {
         loop {
             match self.retire_and_commit(name, OWN_LOCK_TIMEOUT).await {
                 Ok(()) => return Ok(()),
-                Err(error) if error.code == sqlstate::DEADLOCK_DETECTED && deadlocks < DEADLOCKS_MAX => deadlocks += 1,
+                Err(error)
+                    if error.code == sqlstate::DEADLOCK_DETECTED && deadlocks < DEADLOCKS_MAX =>
+                {
+                    deadlocks += 1
+                }
                 Err(mut error) => {
-                    error.message = format!("cannot remove the privileges of the deleted user \"{name}\": {}", error.message);
+                    error.message = format!(
+                        "cannot remove the privileges of the deleted user \"{name}\": {}",
+                        error.message
+                    );
                     return Err(error);
                 }
             }
@@ -55,9 +64,13 @@ impl Session {
 
     async fn retire_and_commit(&mut self, name: &str, lock_timeout: Duration) -> Result<()> {
         self.open();
-        self.scope.transaction.set_isolation(Isolation::ReadCommitted)?;
+        self.scope
+            .transaction
+            .set_isolation(Isolation::ReadCommitted)?;
         self.scope.transaction.set_lock_timeout(Some(lock_timeout));
-        let result = self.run_internal(Ddl::RetirePredecessor(name.to_owned())).await;
+        let result = self
+            .run_internal(Ddl::RetirePredecessor(name.to_owned()))
+            .await;
         if result.is_err() {
             self.close().await;
             return result;
@@ -65,10 +78,13 @@ impl Session {
         self.sync().await
     }
 
-    /// Runs `SET`. If it names a role that has a predecessor, the current transaction retires that first.
+    /// Runs `SET`. If it names a role that has a predecessor, the current transaction retires that
+    /// first.
     pub(super) async fn run_set(&mut self, statement: &Utility) -> Result<Outcome> {
         let result = self.scope.run_utility(statement).await;
-        let Some(name) = self.scope.session.variables().predecessors.pop_first() else { return result };
+        let Some(name) = self.scope.session.variables().predecessors.pop_first() else {
+            return result;
+        };
         Box::pin(self.run_internal(Ddl::RetirePredecessor(name))).await?;
         self.scope.run_utility(statement).await
     }

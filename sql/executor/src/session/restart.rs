@@ -1,7 +1,8 @@
 //! The session state that a statement must find again when it is restarted.
 //!
-//! A rollback keeps `currval`, notices and the session's advisory locks, because the client may have seen them. It has not seen an
-//! attempt that is restarted, so it must leave none of them behind.
+//! A rollback keeps `currval`, notices and the session's advisory locks, because the client may
+//! have seen them. It has not seen an attempt that is restarted, so it must leave none of them
+//! behind.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ impl RestartPoint {
         }
     }
 
-    /// False if the attempt has done something that cannot be undone, and that a second one would do with another result.
+    /// False if the attempt has done something that cannot be undone, and that a second one would
+    /// do with another result.
     pub(crate) fn is_reachable(&self, variables: &Variables) -> bool {
         variables.signalled_sessions == self.signalled_sessions
             && !variables.cursors.has_moved_since(self.cursors)

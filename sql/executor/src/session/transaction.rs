@@ -52,14 +52,20 @@ impl Session {
         if self.status() != Status::Idle {
             self.scope.transaction.release_snapshot();
         }
-        let result = if self.open.is_some() && self.status() == Status::Idle { self.commit().await } else { Ok(()) };
+        let result = if self.open.is_some() && self.status() == Status::Idle {
+            self.commit().await
+        } else {
+            Ok(())
+        };
         // Drivers drop a warning that arrives while they connect.
         if has_run_statement && self.scope.session.database.store.is_distributed() {
             self.warn_of_splits().await;
         }
         let session = &self.scope.session;
         if session.variables().locks.are_lost() {
-            session.events.end("its advisory locks were lost in a failover or restart");
+            session
+                .events
+                .end("its advisory locks were lost in a failover or restart");
         }
         let mut activity = lock(&session.activity);
         if activity.idle.replace(self.status()).is_none() {
@@ -76,8 +82,14 @@ impl Session {
             Status::Failed => {}
             Status::InTransaction => {
                 self.open().status = Status::Failed;
-                // Locks are released now, so that the other side of a deadlock does not wait for this client.
-                if let Some(savepoint) = self.open().savepoints.last().map(|savepoint| savepoint.storage) {
+                // Locks are released now, so that the other side of a deadlock does not wait for
+                // this client.
+                if let Some(savepoint) = self
+                    .open()
+                    .savepoints
+                    .last()
+                    .map(|savepoint| savepoint.storage)
+                {
                     // ROLLBACK TO repeats the request and reports its failure.
                     _ = self.scope.transaction.rollback_to(&savepoint).await;
                 } else {
@@ -95,21 +107,35 @@ impl Session {
             }
             self.scope.transaction.rollback().await;
             self.restore(open.start);
-            let lasting_changes = std::mem::take(&mut self.scope.session.variables().lasting_changes);
+            let lasting_changes =
+                std::mem::take(&mut self.scope.session.variables().lasting_changes);
             for change in lasting_changes {
-                self.scope.session.notify("WARNING", error!(FEATURE_NOT_SUPPORTED, "the rollback did not undo {change}"));
+                self.scope.session.notify(
+                    "WARNING",
+                    error!(FEATURE_NOT_SUPPORTED, "the rollback did not undo {change}"),
+                );
             }
             self.end_transaction().await;
         }
     }
 
-    /// The context of work that the server does in the user's name, in a transaction that the caller ends.
-    pub(crate) async fn background_context(&self, transaction: sql_storage::Transaction) -> Result<Arc<crate::Context>> {
+    /// The context of work that the server does in the user's name, in a transaction that the
+    /// caller ends.
+    pub(crate) async fn background_context(
+        &self,
+        transaction: sql_storage::Transaction,
+    ) -> Result<Arc<crate::Context>> {
         let session = &self.scope.session;
         let identity = self.environment().borrowed_identity(&session.user.name);
         session.variables().settings.set_identity(identity, false)?;
-        let interrupt = session.canceller.start_statement(session.settings().statement_timeout);
-        let mut scope = Scope { transaction, interrupt, ..self.scope.clone() };
+        let interrupt = session
+            .canceller
+            .start_statement(session.settings().statement_timeout);
+        let mut scope = Scope {
+            transaction,
+            interrupt,
+            ..self.scope.clone()
+        };
         scope.transaction.limit_writes(&scope.memory);
         scope.refresh_catalog().await.map(|()| scope.context())
     }
@@ -119,10 +145,19 @@ impl Session {
         let Self { open, scope, .. } = self;
         open.get_or_insert_with(|| {
             let start = Checkpoint::new(scope);
-            scope.transaction = scope.session.database.store.begin(start.variables.settings.current.isolation);
+            scope.transaction = scope
+                .session
+                .database
+                .store
+                .begin(start.variables.settings.current.isolation);
             lock(&scope.session.activity).transaction = Some(scope.transaction.clone());
             scope.transaction_time = scope.statement_time;
-            OpenTransaction { status: Status::Idle, guarded: BTreeSet::new(), start, savepoints: Vec::new() }
+            OpenTransaction {
+                status: Status::Idle,
+                guarded: BTreeSet::new(),
+                start,
+                savepoints: Vec::new(),
+            }
         })
     }
 
@@ -130,32 +165,65 @@ impl Session {
         let (settings, memory) = (self.scope.session.settings(), &self.scope.session.memory);
         self.scope.memory = memory.sibling(memory.limit(), source.text.budget.bytes());
         self.scope.statement_time = sql_types::now();
-        self.scope.interrupt = self.scope.session.canceller.start_statement(settings.statement_timeout);
+        self.scope.interrupt = self
+            .scope
+            .session
+            .canceller
+            .start_statement(settings.statement_timeout);
         self.scope.session.variables().start_statement();
         self.open();
-        lock(&self.scope.session.activity).start(&source.text.sql, self.scope.statement_time, self.scope.transaction_time);
+        lock(&self.scope.session.activity).start(
+            &source.text.sql,
+            self.scope.statement_time,
+            self.scope.transaction_time,
+        );
         if self.open().status == Status::Failed {
             let recovers = matches!(
                 source.statement,
-                Statement::Empty | Statement::Transaction(TransactionControl::End { .. } | TransactionControl::RollbackTo(_))
+                Statement::Empty
+                    | Statement::Transaction(
+                        TransactionControl::End { .. } | TransactionControl::RollbackTo(_)
+                    )
             );
-            ensure!(recovers, IN_FAILED_SQL_TRANSACTION, "current transaction is aborted, commands ignored until end of transaction block");
+            ensure!(
+                recovers,
+                IN_FAILED_SQL_TRANSACTION,
+                "current transaction is aborted, commands ignored until end of transaction block"
+            );
             return Ok(());
         }
-        self.scope.session.variables().mode_limits.note_statement(&source.statement);
-        self.scope.transaction.set_lock_timeout(settings.lock_timeout);
+        self.scope
+            .session
+            .variables()
+            .mode_limits
+            .note_statement(&source.statement);
+        self.scope
+            .transaction
+            .set_lock_timeout(settings.lock_timeout);
         self.scope.transaction.start_statement();
         self.scope.transaction.limit_writes(&self.scope.memory);
         Ok(())
     }
 
-    pub(super) async fn control_transaction(&mut self, control: &TransactionControl) -> Result<Outcome> {
+    pub(super) async fn control_transaction(
+        &mut self,
+        control: &TransactionControl,
+    ) -> Result<Outcome> {
         Ok(Outcome::done(match control {
             TransactionControl::Begin(modes, tag) => {
-                if std::mem::replace(&mut self.open().status, Status::InTransaction) != Status::Idle {
-                    self.scope.session.notify("WARNING", error!(ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress"));
+                if std::mem::replace(&mut self.open().status, Status::InTransaction) != Status::Idle
+                {
+                    self.scope.session.notify(
+                        "WARNING",
+                        error!(
+                            ACTIVE_SQL_TRANSACTION,
+                            "there is already a transaction in progress"
+                        ),
+                    );
                 }
-                modes.iter().try_for_each(|(name, value)| self.scope.set(name, value.as_deref(), true))?;
+                modes
+                    .iter()
+                    .try_for_each(|(name, value)| self.scope.set(name, value.as_deref(), true))?;
                 tag
             }
             TransactionControl::End { commit, chain } => self.end_block(*commit, *chain).await?,
@@ -163,10 +231,12 @@ impl Session {
                 self.require_no_block(&format!("{tag} CONCURRENTLY"))?;
                 leave_io_thread().await;
                 // A position would have to be converted with the statement's text.
-                Box::pin(crate::ddl::run_concurrently(&self.scope, statement, tag)).await.map_err(|mut error| {
-                    error.position = None;
-                    error
-                })?;
+                Box::pin(crate::ddl::run_concurrently(&self.scope, statement, tag))
+                    .await
+                    .map_err(|mut error| {
+                        error.position = None;
+                        error
+                    })?;
                 tag
             }
             TransactionControl::Savepoint(name) => {
@@ -176,17 +246,34 @@ impl Session {
                     PROGRAM_LIMIT_EXCEEDED,
                     "at most {SAVEPOINTS_MAX} savepoints can be open"
                 );
-                let (storage, session) = (self.scope.transaction.savepoint(), Checkpoint::new(&self.scope));
+                let (storage, session) = (
+                    self.scope.transaction.savepoint(),
+                    Checkpoint::new(&self.scope),
+                );
                 let open = self.open();
-                open.savepoints.push(Savepoint { name: name.clone(), storage, session, guarded: open.guarded.clone() });
+                open.savepoints.push(Savepoint {
+                    name: name.clone(),
+                    storage,
+                    session,
+                    guarded: open.guarded.clone(),
+                });
                 self.scope.session.variables().mode_limits.has_savepoint = true;
                 "SAVEPOINT"
             }
             TransactionControl::Release(name) => {
                 let position = self.find_savepoint(name, "RELEASE SAVEPOINT")?;
                 // The access mode belongs to the savepoint, unlike other settings.
-                let before = self.open().savepoints[position].session.variables.settings.current.clone();
-                self.scope.session.variables().settings.copy_transaction_modes(&before)?;
+                let before = self.open().savepoints[position]
+                    .session
+                    .variables
+                    .settings
+                    .current
+                    .clone();
+                self.scope
+                    .session
+                    .variables()
+                    .settings
+                    .copy_transaction_modes(&before)?;
                 self.open().savepoints.truncate(position);
                 self.scope.session.variables().mode_limits.has_savepoint = position > 0;
                 "RELEASE"
@@ -195,11 +282,17 @@ impl Session {
                 let position = self.find_savepoint(name, "ROLLBACK TO SAVEPOINT")?;
                 self.open().savepoints.truncate(position + 1);
                 let savepoint = self.open().savepoints[position].clone();
-                self.scope.transaction.rollback_to(&savepoint.storage).await?;
+                self.scope
+                    .transaction
+                    .rollback_to(&savepoint.storage)
+                    .await?;
                 self.restore(savepoint.session);
 
-                (self.open().guarded, self.open().status) = (savepoint.guarded, Status::InTransaction);
-                self.scope.transaction.set_isolation(self.scope.session.settings().isolation)?;
+                (self.open().guarded, self.open().status) =
+                    (savepoint.guarded, Status::InTransaction);
+                self.scope
+                    .transaction
+                    .set_isolation(self.scope.session.settings().isolation)?;
                 "ROLLBACK"
             }
         }))
@@ -209,16 +302,29 @@ impl Session {
         if chain {
             self.require_block("AND CHAIN")?;
         } else if self.status() == Status::Idle {
-            self.scope.session.notify("WARNING", error!(NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress"));
+            self.scope.session.notify(
+                "WARNING",
+                error!(
+                    NO_ACTIVE_SQL_TRANSACTION,
+                    "there is no transaction in progress"
+                ),
+            );
         }
-        let (modes, commit) = (self.scope.session.settings(), commit && self.status() != Status::Failed);
+        let (modes, commit) = (
+            self.scope.session.settings(),
+            commit && self.status() != Status::Failed,
+        );
         if commit {
             self.commit().await?
         } else {
             self.close().await
         }
         if chain {
-            self.scope.session.variables().settings.copy_transaction_modes(&modes)?;
+            self.scope
+                .session
+                .variables()
+                .settings
+                .copy_transaction_modes(&modes)?;
             self.open().status = Status::InTransaction;
         }
         Ok(if commit { "COMMIT" } else { "ROLLBACK" })
@@ -245,37 +351,59 @@ impl Session {
         let channels = if signals.is_empty() {
             None
         } else {
-            Some(self.scope.interrupt.run(Box::pin(self.environment().write_signals(&signals))).await?)
+            Some(
+                self.scope
+                    .interrupt
+                    .run(Box::pin(self.environment().write_signals(&signals)))
+                    .await?,
+            )
         };
         if self.scope.session.settings().allows_non_atomic_commits {
             self.scope.transaction.allow_non_atomic_commit();
         }
-        self.scope.transaction.commit_unless(&|| self.scope.interrupt.check_cancelled()).await?;
+        self.scope
+            .transaction
+            .commit_unless(&|| self.scope.interrupt.check_cancelled())
+            .await?;
         if let Some(channels) = channels {
             Box::pin(self.scope.session.listen_on(channels)).await;
         }
         Ok(())
     }
 
-    /// Runs the deferred checks and completes the cursors `WITH HOLD`, whose side effects can defer further checks.
+    /// Runs the deferred checks and completes the cursors `WITH HOLD`, whose side effects can defer
+    /// further checks.
     async fn finish_deferred_work(&mut self) -> Result<()> {
         loop {
             let has_checks = !self.scope.session.variables().deferred.is_empty();
             if has_checks {
                 leave_io_thread().await;
                 self.scope.transaction.start_statement();
-                self.scope.session.variables().deferred.set_timing(None, false);
-                self.scope.interrupt.run(Box::pin(verify_deferred(&self.environment()))).await?;
+                self.scope
+                    .session
+                    .variables()
+                    .deferred
+                    .set_timing(None, false);
+                self.scope
+                    .interrupt
+                    .run(Box::pin(verify_deferred(&self.environment())))
+                    .await?;
             }
             self.adopt_changes();
-            let Some(cursor) = self.scope.session.variables().cursors.next_incomplete() else { return Ok(()) };
+            let Some(cursor) = self.scope.session.variables().cursors.next_incomplete() else {
+                return Ok(());
+            };
             leave_io_thread().await;
             self.scope.transaction.start_statement();
-            self.scope.interrupt.run(Box::pin(self.scope.complete_cursor(&cursor))).await?;
+            self.scope
+                .interrupt
+                .run(Box::pin(self.scope.complete_cursor(&cursor)))
+                .await?;
         }
     }
 
-    /// Lets a procedure or `DO` block end the transaction, unless that belongs to a block or to several statements.
+    /// Lets a procedure or `DO` block end the transaction, unless that belongs to a block or to
+    /// several statements.
     pub(super) fn control(&mut self) -> Option<&mut dyn Control> {
         (self.status() == Status::Idle && !self.in_batch).then_some(self)
     }
@@ -309,17 +437,34 @@ impl Session {
 
     fn find_savepoint(&mut self, name: &str, command: &str) -> Result<usize> {
         self.require_block(command)?;
-        let position = self.open().savepoints.iter().rposition(|savepoint| savepoint.name == name);
-        position.ok_or_else(|| error!(INVALID_SAVEPOINT_SPECIFICATION, "savepoint \"{name}\" does not exist"))
+        let position = self
+            .open()
+            .savepoints
+            .iter()
+            .rposition(|savepoint| savepoint.name == name);
+        position.ok_or_else(|| {
+            error!(
+                INVALID_SAVEPOINT_SPECIFICATION,
+                "savepoint \"{name}\" does not exist"
+            )
+        })
     }
 
     pub(super) fn require_block(&self, command: &str) -> Result<()> {
-        ensure!(self.status() != Status::Idle, NO_ACTIVE_SQL_TRANSACTION, "{command} can only be used in transaction blocks");
+        ensure!(
+            self.status() != Status::Idle,
+            NO_ACTIVE_SQL_TRANSACTION,
+            "{command} can only be used in transaction blocks"
+        );
         Ok(())
     }
 
     pub(super) fn require_no_block(&self, command: &str) -> Result<()> {
-        ensure!(self.status() == Status::Idle && !self.in_batch, ACTIVE_SQL_TRANSACTION, "{command} cannot run inside a transaction block");
+        ensure!(
+            self.status() == Status::Idle && !self.in_batch,
+            ACTIVE_SQL_TRANSACTION,
+            "{command} cannot run inside a transaction block"
+        );
         Ok(())
     }
 }
@@ -337,7 +482,11 @@ impl Control for Session {
             })
         };
         if chain {
-            self.scope.session.variables().settings.copy_transaction_modes(&modes)?;
+            self.scope
+                .session
+                .variables()
+                .settings
+                .copy_transaction_modes(&modes)?;
         }
         self.open();
         self.scope.transaction_time = sql_types::now();
@@ -349,6 +498,9 @@ impl Control for Session {
 
 impl Checkpoint {
     fn new(scope: &Scope) -> Self {
-        Self { variables: scope.session.variables().mark(), catalog: scope.catalog.clone() }
+        Self {
+            variables: scope.session.variables().mark(),
+            catalog: scope.catalog.clone(),
+        }
     }
 }

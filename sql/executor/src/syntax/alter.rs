@@ -10,10 +10,28 @@ use super::{Alteration, ColumnChange, Name, Role, create};
 
 /// `None` for an action that has no effect here.
 pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> {
-    let ast::AlterTableCmd { subtype, name, newowner, def, behavior, missing_ok: if_exists } = command;
-    let (subtype, cascade) = (subtype.trim_start_matches("AT_"), behavior == DropBehavior::Cascade);
+    let ast::AlterTableCmd {
+        subtype,
+        name,
+        newowner,
+        def,
+        behavior,
+        missing_ok: if_exists,
+    } = command;
+    let (subtype, cascade) = (
+        subtype.trim_start_matches("AT_"),
+        behavior == DropBehavior::Cascade,
+    );
     let options = |list: &[Node]| -> Vec<_> {
-        list.iter().filter_map(|option| if let Node::DefElem(option) = option { Some((**option).clone()) } else { None }).collect()
+        list.iter()
+            .filter_map(|option| {
+                if let Node::DefElem(option) = option {
+                    Some((**option).clone())
+                } else {
+                    None
+                }
+            })
+            .collect()
     };
     let given = |expr: Node| Some(expr).filter(|expr| expr.given().is_some());
     let change = match (subtype, def) {
@@ -26,26 +44,56 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
             }));
         }
         ("AddConstraint", Node::Constraint(constraint)) => {
-            return Ok(Some(Alteration::AddConstraint(create::constraint(*constraint, None)?)));
+            return Ok(Some(Alteration::AddConstraint(create::constraint(
+                *constraint,
+                None,
+            )?)));
         }
-        ("DropColumn", _) => return Ok(Some(Alteration::DropColumn { name, if_exists, cascade })),
-        ("DropConstraint", _) => return Ok(Some(Alteration::DropConstraint { name, if_exists, cascade })),
+        ("DropColumn", _) => {
+            return Ok(Some(Alteration::DropColumn {
+                name,
+                if_exists,
+                cascade,
+            }));
+        }
+        ("DropConstraint", _) => {
+            return Ok(Some(Alteration::DropConstraint {
+                name,
+                if_exists,
+                cascade,
+            }));
+        }
         ("ValidateConstraint", _) => return Ok(Some(Alteration::ValidateConstraint(name))),
         ("ChangeOwner", _) => return Ok(Some(Alteration::SetOwner(Role::from(&newowner)))),
         ("AlterConstraint", Node::AtAlterConstraint(change)) => {
             return Ok(Some(Alteration::ConstraintTiming(
                 change.conname,
-                Deferral { deferrable: change.deferrable, initially_deferred: change.initdeferred },
+                Deferral {
+                    deferrable: change.deferrable,
+                    initially_deferred: change.initdeferred,
+                },
             )));
         }
-        ("AttachPartition", Node::PartitionCmd(command)) => return Ok(Some(Alteration::Attach(Name::from(&command.name), command.bound))),
+        ("AttachPartition", Node::PartitionCmd(command)) => {
+            return Ok(Some(Alteration::Attach(
+                Name::from(&command.name),
+                command.bound,
+            )));
+        }
         ("DetachPartition", Node::PartitionCmd(command)) => {
-            return Ok(Some(Alteration::Detach { name: Name::from(&command.name), is_concurrent: command.concurrent }));
+            return Ok(Some(Alteration::Detach {
+                name: Name::from(&command.name),
+                is_concurrent: command.concurrent,
+            }));
         }
         _ if subtype.contains("Trig") => {
-            let state = [("Disable", 'D'), ("EnableAlways", 'A'), ("EnableReplica", 'R')]
-                .into_iter()
-                .find(|(prefix, _)| subtype.starts_with(prefix));
+            let state = [
+                ("Disable", 'D'),
+                ("EnableAlways", 'A'),
+                ("EnableReplica", 'R'),
+            ]
+            .into_iter()
+            .find(|(prefix, _)| subtype.starts_with(prefix));
             return Ok(Some(Alteration::EnableTriggers(
                 Some(name).filter(|name| !name.is_empty()),
                 subtype.ends_with("All"),
@@ -59,32 +107,62 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
             }));
         }
         ("SetRelOptions" | "ResetRelOptions", list)
-            if let Ok(changes) = view_options(&options(list.items()), subtype == "ResetRelOptions") =>
+            if let Ok(changes) =
+                view_options(&options(list.items()), subtype == "ResetRelOptions") =>
         {
             return Ok(Some(Alteration::ViewOptions(changes)));
         }
-        ("SetRelOptions" | "ResetRelOptions", list) => return check_storage(&options(list.items()), "", "").map(|()| None),
-        ("SetLogged" | "SetUnLogged" | "DropOids" | "SetStatistics" | "SetStorage" | "SetCompression", _) => return Ok(None),
-        ("SetOptions" | "ResetOptions" | "ClusterOn" | "DropCluster" | "ReplicaIdentity", _) => return Ok(None),
+        ("SetRelOptions" | "ResetRelOptions", list) => {
+            return check_storage(&options(list.items()), "", "").map(|()| None);
+        }
+        (
+            "SetLogged" | "SetUnLogged" | "DropOids" | "SetStatistics" | "SetStorage"
+            | "SetCompression",
+            _,
+        ) => return Ok(None),
+        ("SetOptions" | "ResetOptions" | "ClusterOn" | "DropCluster" | "ReplicaIdentity", _) => {
+            return Ok(None);
+        }
         ("ColumnDefault", default) => ColumnChange::Default(given(default)),
         ("SetNotNull" | "DropNotNull", _) => ColumnChange::NotNull(subtype == "SetNotNull"),
-        ("AlterColumnType", Node::ColumnDef(column)) => {
-            ColumnChange::Type(Box::new(create::column_type(&column)?), given(column.raw_default))
-        }
-        ("AddIdentity", Node::Constraint(identity)) => {
-            ColumnChange::AddIdentity(create::identity(&identity), sequence_options(&identity.options)?)
-        }
+        ("AlterColumnType", Node::ColumnDef(column)) => ColumnChange::Type(
+            Box::new(create::column_type(&column)?),
+            given(column.raw_default),
+        ),
+        ("AddIdentity", Node::Constraint(identity)) => ColumnChange::AddIdentity(
+            create::identity(&identity),
+            sequence_options(&identity.options)?,
+        ),
         ("DropExpression", _) => ColumnChange::DropExpression,
         ("DropIdentity", _) => ColumnChange::DropIdentity { if_exists },
         ("SetIdentity", list) => {
-            let (generated, sequence): (Vec<_>, _) = options(list.items()).into_iter().partition(|option| option.defname == "generated");
+            let (generated, sequence): (Vec<_>, _) = options(list.items())
+                .into_iter()
+                .partition(|option| option.defname == "generated");
             // The value is the code of the letter in `pg_attribute.attidentity`.
-            let is_always = generated.last().map(|option| text(&option.arg).map(|code| code == b'a'.to_string())).transpose()?;
-            let identity = is_always.map(|is_always| if is_always { Identity::Always } else { Identity::ByDefault });
+            let is_always = generated
+                .last()
+                .map(|option| text(&option.arg).map(|code| code == b'a'.to_string()))
+                .transpose()?;
+            let identity = is_always.map(|is_always| {
+                if is_always {
+                    Identity::Always
+                } else {
+                    Identity::ByDefault
+                }
+            });
             ColumnChange::SetIdentity(identity, sequence_options(&sequence)?)
         }
         _ => {
-            let words: String = subtype.chars().flat_map(|c| c.is_uppercase().then_some(' ').into_iter().chain(c.to_uppercase())).collect();
+            let words: String = subtype
+                .chars()
+                .flat_map(|c| {
+                    c.is_uppercase()
+                        .then_some(' ')
+                        .into_iter()
+                        .chain(c.to_uppercase())
+                })
+                .collect();
             return Err(Error::unsupported(format!("ALTER ...{words}")));
         }
     };

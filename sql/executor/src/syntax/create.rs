@@ -8,12 +8,17 @@ use sql_types::{Error, Result, Type};
 
 use super::options::{check_storage, is_enabled, sequence_options, view_options};
 use super::{
-    ColumnDefinition, ConstraintDefinition, Ddl, ExclusionDefinition, Name, ObjectKind, QueryDefinition, Reference, RelationDefinition,
-    Rule, TableDefinition, TableElement, UniqueKey, ValueSource, indexes, reject,
+    ColumnDefinition, ConstraintDefinition, Ddl, ExclusionDefinition, Name, ObjectKind,
+    QueryDefinition, Reference, RelationDefinition, Rule, TableDefinition, TableElement, UniqueKey,
+    ValueSource, indexes, reject,
 };
 use crate::context::{TEMPORARY_SCHEMA, is_temporary_schema};
 
-pub(super) fn relation(name: &ast::RangeVar, if_not_exists: bool, definition: RelationDefinition) -> Result<Ddl> {
+pub(super) fn relation(
+    name: &ast::RangeVar,
+    if_not_exists: bool,
+    definition: RelationDefinition,
+) -> Result<Ddl> {
     let mut own = Name::from(name);
     if name.relpersistence == "t" {
         ensure!(
@@ -22,12 +27,22 @@ pub(super) fn relation(name: &ast::RangeVar, if_not_exists: bool, definition: Re
             "cannot create temporary relation in non-temporary schema"
         );
     }
-    Ok(Ddl::CreateRelation { name: own, if_not_exists, definition })
+    Ok(Ddl::CreateRelation {
+        name: own,
+        if_not_exists,
+        definition,
+    })
 }
 
 fn on_commit(name: &ast::RangeVar, action: &str) -> Result<Option<OnCommit>> {
-    let is_allowed = action == "ONCOMMIT_NOOP" || name.relpersistence == "t" || is_temporary_schema(&name.schemaname);
-    ensure!(is_allowed, INVALID_TABLE_DEFINITION, "ON COMMIT can only be used on temporary tables");
+    let is_allowed = action == "ONCOMMIT_NOOP"
+        || name.relpersistence == "t"
+        || is_temporary_schema(&name.schemaname);
+    ensure!(
+        is_allowed,
+        INVALID_TABLE_DEFINITION,
+        "ON COMMIT can only be used on temporary tables"
+    );
     Ok(match action {
         "ONCOMMIT_DELETE_ROWS" => Some(OnCommit::DeleteRows),
         "ONCOMMIT_DROP" => Some(OnCommit::Drop),
@@ -36,19 +51,39 @@ fn on_commit(name: &ast::RangeVar, action: &str) -> Result<Option<OnCommit>> {
 }
 
 pub(super) fn table(mut table: ast::CreateStmt) -> Result<Ddl> {
-    let split = table.options.extract_if(.., |option| option.defname == "split").last();
+    let split = table
+        .options
+        .extract_if(.., |option| option.defname == "split")
+        .last();
     let splits = split.map_or(Ok(false), |option| super::options::is_enabled(&option))?;
-    ensure!(!splits || table.partbound.is_some(), INVALID_TABLE_DEFINITION, "only a partition can be created with split");
+    ensure!(
+        !splits || table.partbound.is_some(),
+        INVALID_TABLE_DEFINITION,
+        "only a partition can be created with split"
+    );
     check_storage(&table.options, &table.access_method, &table.tablespacename)?;
-    reject(&[(!table.inh_relations.is_empty() && table.partbound.is_none(), "INHERITS")])?;
-    let (on_commit, partition_of) =
-        (on_commit(&table.relation, &table.oncommit)?, table.inh_relations.first().map(Name::from).zip(table.partbound));
+    reject(&[(
+        !table.inh_relations.is_empty() && table.partbound.is_none(),
+        "INHERITS",
+    )])?;
+    let (on_commit, partition_of) = (
+        on_commit(&table.relation, &table.oncommit)?,
+        table
+            .inh_relations
+            .first()
+            .map(Name::from)
+            .zip(table.partbound),
+    );
     let (mut elements, mut constraints) = (Vec::new(), Vec::new());
     for element in table.table_elts {
         match element {
-            Node::ColumnDef(definition) => elements.push(TableElement::Column(column(*definition, &mut constraints)?)),
+            Node::ColumnDef(definition) => {
+                elements.push(TableElement::Column(column(*definition, &mut constraints)?))
+            }
             Node::Constraint(definition) => constraints.push(constraint(*definition, None)?),
-            Node::TableLikeClause(like) => elements.push(TableElement::Like(Name::from(&like.relation), like.options)),
+            Node::TableLikeClause(like) => {
+                elements.push(TableElement::Like(Name::from(&like.relation), like.options))
+            }
             other => return Err(other.unsupported()),
         }
     }
@@ -67,34 +102,79 @@ pub(super) fn table(mut table: ast::CreateStmt) -> Result<Ddl> {
 }
 
 /// `CREATE TABLE AS`, `SELECT INTO` or `CREATE MATERIALIZED VIEW`.
-pub(super) fn table_as(mut into: ast::IntoClause, query: Box<ast::SelectStmt>, is_view: bool, if_not_exists: bool) -> Result<Ddl> {
-    let continuous = into.options.extract_if(.., |option| is_view && option.defname == crate::dml::continuous::OPTION);
-    let view_options =
-        continuous.map(|option| Ok((option.defname.clone(), Some(is_enabled(&option)?.to_string())))).collect::<Result<_>>()?;
+pub(super) fn table_as(
+    mut into: ast::IntoClause,
+    query: Box<ast::SelectStmt>,
+    is_view: bool,
+    if_not_exists: bool,
+) -> Result<Ddl> {
+    let continuous = into.options.extract_if(.., |option| {
+        is_view && option.defname == crate::dml::continuous::OPTION
+    });
+    let view_options = continuous
+        .map(|option| {
+            Ok((
+                option.defname.clone(),
+                Some(is_enabled(&option)?.to_string()),
+            ))
+        })
+        .collect::<Result<_>>()?;
     check_storage(&into.options, &into.access_method, &into.table_space_name)?;
     let on_commit = on_commit(&into.rel, &into.on_commit)?;
-    let kind = if is_view { ObjectKind::MaterializedView } else { ObjectKind::Table };
-    let definition =
-        QueryDefinition { kind, columns: into.col_names.0, query, replace: false, with_data: !into.skip_data, on_commit, view_options };
-    relation(&into.rel, if_not_exists, RelationDefinition::Query(definition))
+    let kind = if is_view {
+        ObjectKind::MaterializedView
+    } else {
+        ObjectKind::Table
+    };
+    let definition = QueryDefinition {
+        kind,
+        columns: into.col_names.0,
+        query,
+        replace: false,
+        with_data: !into.skip_data,
+        on_commit,
+        view_options,
+    };
+    relation(
+        &into.rel,
+        if_not_exists,
+        RelationDefinition::Query(definition),
+    )
 }
 
 pub(super) fn view(view: ast::ViewStmt) -> Result<Ddl> {
     let mut view_options = view_options(&view.options, false)?;
-    let checks = view.with_check_option.strip_suffix("_CHECK_OPTION").filter(|level| *level != "NO");
-    view_options.extend(checks.map(|level| ("check_option".to_owned(), Some(level.to_lowercase()))));
+    let checks = view
+        .with_check_option
+        .strip_suffix("_CHECK_OPTION")
+        .filter(|level| *level != "NO");
+    view_options
+        .extend(checks.map(|level| ("check_option".to_owned(), Some(level.to_lowercase()))));
     let (kind, query) = (ObjectKind::View, Box::new(view.query));
-    let definition =
-        QueryDefinition { kind, columns: view.aliases.0, query, replace: view.replace, with_data: false, on_commit: None, view_options };
+    let definition = QueryDefinition {
+        kind,
+        columns: view.aliases.0,
+        query,
+        replace: view.replace,
+        with_data: false,
+        on_commit: None,
+        view_options,
+    };
     relation(&view.view, false, RelationDefinition::Query(definition))
 }
 
 pub(crate) fn column_reference(name: &str) -> Node {
-    Node::ColumnRef(Box::new(ast::ColumnRef { fields: vec![Node::String(name.to_owned())], location: ast::Location::UNKNOWN }))
+    Node::ColumnRef(Box::new(ast::ColumnRef {
+        fields: vec![Node::String(name.to_owned())],
+        location: ast::Location::UNKNOWN,
+    }))
 }
 
 pub(super) fn column_type(definition: &ast::ColumnDef) -> Result<ast::TypeName> {
-    definition.coll_clause.iter().try_for_each(|collate| check_collation(&collate.collname))?;
+    definition
+        .coll_clause
+        .iter()
+        .try_for_each(|collate| check_collation(&collate.collname))?;
     Ok(definition.type_name.clone())
 }
 
@@ -108,14 +188,24 @@ fn serial_type(name: &ast::TypeName) -> Option<Type> {
 }
 
 pub(super) fn identity(definition: &ast::Constraint) -> Identity {
-    if definition.generated_when == "a" { Identity::Always } else { Identity::ByDefault }
+    if definition.generated_when == "a" {
+        Identity::Always
+    } else {
+        Identity::ByDefault
+    }
 }
 
 /// Adds the column's table constraints to `constraints`.
-pub(crate) fn column(definition: ast::ColumnDef, constraints: &mut Vec<ConstraintDefinition>) -> Result<ColumnDefinition> {
+pub(crate) fn column(
+    definition: ast::ColumnDef,
+    constraints: &mut Vec<ConstraintDefinition>,
+) -> Result<ColumnDefinition> {
     let (ty, mut sources) = match serial_type(&definition.type_name) {
         Some(ty) => (
-            ast::TypeName { names: ast::Names(vec![ty.name().to_owned()]), ..Default::default() },
+            ast::TypeName {
+                names: ast::Names(vec![ty.name().to_owned()]),
+                ..Default::default()
+            },
             vec![ValueSource::Sequence(None, Vec::new())],
         ),
         None => (column_type(&definition)?, Vec::new()),
@@ -126,19 +216,38 @@ pub(crate) fn column(definition: ast::ColumnDef, constraints: &mut Vec<Constrain
             "NOTNULL" => not_null = true,
             "NULL" => nullable = true,
             "DEFAULT" => sources.push(ValueSource::Default(item.raw_expr)),
-            "GENERATED" if item.generated_kind == "s" => sources.push(ValueSource::Generated(item.raw_expr)),
+            "GENERATED" if item.generated_kind == "s" => {
+                sources.push(ValueSource::Generated(item.raw_expr))
+            }
             "GENERATED" => return Err(Error::unsupported("a virtual generated column")),
-            "IDENTITY" => sources.push(ValueSource::Sequence(Some(identity(&item)), sequence_options(&item.options)?)),
+            "IDENTITY" => sources.push(ValueSource::Sequence(
+                Some(identity(&item)),
+                sequence_options(&item.options)?,
+            )),
             _ => constraints.push(constraint(item, Some(&name))?),
         }
     }
     not_null |= matches!(sources[..], [ValueSource::Sequence(..)]);
-    ensure!(!(nullable && not_null), SYNTAX_ERROR, "conflicting NULL/NOT NULL declarations for column \"{name}\"");
-    ensure!(sources.len() <= 1, SYNTAX_ERROR, "multiple default values specified for column \"{name}\"");
-    Ok(ColumnDefinition { name, ty, not_null, source: sources.pop() })
+    ensure!(
+        !(nullable && not_null),
+        SYNTAX_ERROR,
+        "conflicting NULL/NOT NULL declarations for column \"{name}\""
+    );
+    ensure!(
+        sources.len() <= 1,
+        SYNTAX_ERROR,
+        "multiple default values specified for column \"{name}\""
+    );
+    Ok(ColumnDefinition {
+        name,
+        ty,
+        not_null,
+        source: sources.pop(),
+    })
 }
 
-/// In a column's list, `DEFERRABLE` and similar words are items of their own. This applies them to the constraint before them.
+/// In a column's list, `DEFERRABLE` and similar words are items of their own. This applies them to
+/// the constraint before them.
 fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> {
     let (mut merged, mut is_immediate) = (Vec::<ast::Constraint>::new(), false);
     for item in items {
@@ -147,8 +256,13 @@ fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> 
             merged.push(item);
             continue;
         };
-        let target = merged.last_mut().filter(|last| matches!(&last.contype[7..], "PRIMARY" | "UNIQUE" | "FOREIGN"));
-        let target = target.ok_or_else(|| item.location.blame(Error::syntax("misplaced constraint attribute")))?;
+        let target = merged
+            .last_mut()
+            .filter(|last| matches!(&last.contype[7..], "PRIMARY" | "UNIQUE" | "FOREIGN"));
+        let target = target.ok_or_else(|| {
+            item.location
+                .blame(Error::syntax("misplaced constraint attribute"))
+        })?;
         match attribute {
             "DEFERRABLE" => target.deferrable = true,
             "NOT_DEFERRABLE" => is_immediate = true,
@@ -156,23 +270,50 @@ fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> 
             "IMMEDIATE" | "ENFORCED" => {}
             _ => return Err(Error::unsupported("NOT ENFORCED")),
         }
-        ensure!(!(is_immediate && target.deferrable), SYNTAX_ERROR, "conflicting constraint properties");
+        ensure!(
+            !(is_immediate && target.deferrable),
+            SYNTAX_ERROR,
+            "conflicting constraint properties"
+        );
     }
     Ok(merged)
 }
 
 /// A constraint of `column`, or of the table if there is none.
-pub(crate) fn constraint(definition: ast::Constraint, column: Option<&str>) -> Result<ConstraintDefinition> {
+pub(crate) fn constraint(
+    definition: ast::Constraint,
+    column: Option<&str>,
+) -> Result<ConstraintDefinition> {
     let kind = definition.contype.trim_start_matches("CONSTR_");
     check_storage(&[], "", &definition.indexspace)?;
-    reject(&[(!definition.is_enforced && matches!(kind, "CHECK" | "FOREIGN"), "NOT ENFORCED"), (definition.is_no_inherit, "NO INHERIT")])?;
-    let columns = |listed: &ast::Names| column.map_or_else(|| listed.to_vec(), |name| vec![name.to_owned()]);
-    let deferral = Deferral { deferrable: definition.deferrable, initially_deferred: definition.initdeferred };
-    let (name, validate) = (Some(definition.conname.clone()).filter(|name| !name.is_empty()), !definition.skip_validation);
+    reject(&[
+        (
+            !definition.is_enforced && matches!(kind, "CHECK" | "FOREIGN"),
+            "NOT ENFORCED",
+        ),
+        (definition.is_no_inherit, "NO INHERIT"),
+    ])?;
+    let columns =
+        |listed: &ast::Names| column.map_or_else(|| listed.to_vec(), |name| vec![name.to_owned()]);
+    let deferral = Deferral {
+        deferrable: definition.deferrable,
+        initially_deferred: definition.initdeferred,
+    };
+    let (name, validate) = (
+        Some(definition.conname.clone()).filter(|name| !name.is_empty()),
+        !definition.skip_validation,
+    );
     let (columns, rule) = match kind {
         "EXCLUSION" => {
             let (shape, operators) = indexes::exclusion(definition)?;
-            (Vec::new(), Rule::Exclusion(Box::new(ExclusionDefinition { shape, operators, deferral })))
+            (
+                Vec::new(),
+                Rule::Exclusion(Box::new(ExclusionDefinition {
+                    shape,
+                    operators,
+                    deferral,
+                })),
+            )
         }
         "CHECK" => (Vec::new(), Rule::Check(definition.raw_expr)),
         "PRIMARY" | "UNIQUE" => (
@@ -186,10 +327,18 @@ pub(crate) fn constraint(definition: ast::Constraint, column: Option<&str>) -> R
                 index: Some(definition.indexname).filter(|name| !name.is_empty()),
             }),
         ),
-        "FOREIGN" => (columns(&definition.fk_attrs), Rule::References(reference(&definition))),
+        "FOREIGN" => (
+            columns(&definition.fk_attrs),
+            Rule::References(reference(&definition)),
+        ),
         _ => return Err(Error::unsupported("NOT NULL as a table constraint")),
     };
-    Ok(ConstraintDefinition { name, columns, rule, validate })
+    Ok(ConstraintDefinition {
+        name,
+        columns,
+        rule,
+        validate,
+    })
 }
 
 fn reference(definition: &ast::Constraint) -> Reference {

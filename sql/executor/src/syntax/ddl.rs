@@ -5,7 +5,10 @@ use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::{Error, Result};
 
 use super::options::sequence_options;
-use super::{Alteration, ColumnChange, Ddl, Grant, Name, ObjectKind, RelationDefinition, Role, alter, create, indexes, reject};
+use super::{
+    Alteration, ColumnChange, Ddl, Grant, Name, ObjectKind, RelationDefinition, Role, alter,
+    create, indexes, reject,
+};
 
 /// A kind of object and the command tags of its statements.
 #[derive(Clone, Copy)]
@@ -16,13 +19,27 @@ struct Object {
 }
 
 macro_rules! tags {
-    ($($kind:literal $word:literal),*) => { &[$((concat!("OBJECT_", $kind), concat!("ALTER ", $word), concat!("DROP ", $word))),*] };
+    ($($kind:literal $word:literal),*) => {
+        &[$((concat!("OBJECT_", $kind), concat!("ALTER ", $word), concat!("DROP ", $word))),*]
+    };
 }
 
 /// The kinds of [`Ddl::Object`], with the command tags for altering and dropping them.
 const OTHER_OBJECTS: &[(&str, &str, &str)] = tags!(
-    "AGGREGATE" "AGGREGATE", "ATTRIBUTE" "TYPE", "DATABASE" "DATABASE", "DOMAIN" "DOMAIN", "DOMCONSTRAINT" "DOMAIN", "EXTENSION" "EXTENSION", "FUNCTION" "FUNCTION",
-    "POLICY" "POLICY", "PROCEDURE" "PROCEDURE", "ROLE" "ROLE", "ROUTINE" "ROUTINE", "TRIGGER" "TRIGGER", "TYPE" "TYPE"
+    "AGGREGATE" "AGGREGATE",
+    "ATTRIBUTE" "TYPE",
+    "DATABASE" "DATABASE",
+    "DOMAIN" "DOMAIN",
+    "DOMCONSTRAINT" "DOMAIN",
+    "EXTENSION" "EXTENSION",
+    "FUNCTION"
+        "FUNCTION",
+    "POLICY" "POLICY",
+    "PROCEDURE" "PROCEDURE",
+    "ROLE" "ROLE",
+    "ROUTINE" "ROUTINE",
+    "TRIGGER" "TRIGGER",
+    "TYPE" "TYPE"
 );
 
 /// The command tag of a [`Ddl::Object`], if the statement is one.
@@ -56,15 +73,25 @@ fn object_tag(tree: &Node) -> Option<&'static str> {
                 "REVOKE ROLE"
             }
         }
-        Node::GrantStmt(grant) => tags(&grant.objtype).map(|_| if grant.is_grant { "GRANT" } else { "REVOKE" })?,
-        Node::CommentStmt(comment) => {
-            (comment.objtype == "OBJECT_TABCONSTRAINT" || tags(&comment.objtype).is_some()).then_some("COMMENT")?
+        Node::GrantStmt(grant) => {
+            tags(&grant.objtype).map(|_| if grant.is_grant { "GRANT" } else { "REVOKE" })?
         }
+        Node::CommentStmt(comment) => (comment.objtype == "OBJECT_TABCONSTRAINT"
+            || tags(&comment.objtype).is_some())
+        .then_some("COMMENT")?,
         Node::AlterFunctionStmt(change) => tags(&change.objtype)?.1,
         Node::AlterTableStmt(change) => tags(&change.objtype)?.1,
         Node::AlterObjectSchemaStmt(change) => tags(&change.object_type)?.1,
-        Node::AlterOwnerStmt(change) => tags(&change.object_type).filter(|(kind, ..)| *kind != "OBJECT_DATABASE")?.1,
-        Node::RenameStmt(change) => tags(&change.rename_type).filter(|(kind, ..)| !matches!(*kind, "OBJECT_DATABASE" | "OBJECT_ROLE"))?.1,
+        Node::AlterOwnerStmt(change) => {
+            tags(&change.object_type)
+                .filter(|(kind, ..)| *kind != "OBJECT_DATABASE")?
+                .1
+        }
+        Node::RenameStmt(change) => {
+            tags(&change.rename_type)
+                .filter(|(kind, ..)| !matches!(*kind, "OBJECT_DATABASE" | "OBJECT_ROLE"))?
+                .1
+        }
         Node::DropStmt(drop) => tags(&drop.remove_type)?.2,
         _ => return None,
     })
@@ -75,7 +102,11 @@ fn object(name: &str) -> Option<Object> {
     let (kind, alter, drop) = match name.trim_start_matches("OBJECT_") {
         "TABLE" | "TABCONSTRAINT" => (ObjectKind::Table, "ALTER TABLE", "DROP TABLE"),
         "VIEW" => (ObjectKind::View, "ALTER VIEW", "DROP VIEW"),
-        "MATVIEW" => (ObjectKind::MaterializedView, "ALTER MATERIALIZED VIEW", "DROP MATERIALIZED VIEW"),
+        "MATVIEW" => (
+            ObjectKind::MaterializedView,
+            "ALTER MATERIALIZED VIEW",
+            "DROP MATERIALIZED VIEW",
+        ),
         "SEQUENCE" => (ObjectKind::Sequence, "ALTER SEQUENCE", "DROP SEQUENCE"),
         "INDEX" => (ObjectKind::Index, "ALTER INDEX", "DROP INDEX"),
         "SCHEMA" => (ObjectKind::Schema, "ALTER SCHEMA", "DROP SCHEMA"),
@@ -94,37 +125,87 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
         Node::ViewStmt(view) => (create::view(*view)?, "CREATE VIEW"),
         Node::IndexStmt(index) => (indexes::create(*index)?, "CREATE INDEX"),
         Node::CreateTableAsStmt(table) => {
-            let Node::SelectStmt(query) = table.query else { return Err(Error::unsupported("CREATE TABLE AS EXECUTE")) };
+            let Node::SelectStmt(query) = table.query else {
+                return Err(Error::unsupported("CREATE TABLE AS EXECUTE"));
+            };
             let is_view = table.objtype == "OBJECT_MATVIEW";
-            let tag = if is_view { "CREATE MATERIALIZED VIEW" } else { "CREATE TABLE AS" };
-            (create::table_as(table.into, query, is_view, table.if_not_exists)?, tag)
+            let tag = if is_view {
+                "CREATE MATERIALIZED VIEW"
+            } else {
+                "CREATE TABLE AS"
+            };
+            (
+                create::table_as(table.into, query, is_view, table.if_not_exists)?,
+                tag,
+            )
         }
         Node::CreateSeqStmt(sequence) => {
             let definition = RelationDefinition::Sequence(sequence_options(&sequence.options)?);
-            (create::relation(&sequence.sequence, sequence.if_not_exists, definition)?, "CREATE SEQUENCE")
+            (
+                create::relation(&sequence.sequence, sequence.if_not_exists, definition)?,
+                "CREATE SEQUENCE",
+            )
         }
         Node::CreateSchemaStmt(schema) => {
             let name = Some(schema.schemaname).filter(|name| !name.is_empty());
             let owner = schema.authrole.as_ref().map_or(Role::Current, Role::from);
-            (Ddl::CreateSchema { name, owner, if_not_exists: schema.if_not_exists }, "CREATE SCHEMA")
+            (
+                Ddl::CreateSchema {
+                    name,
+                    owner,
+                    if_not_exists: schema.if_not_exists,
+                },
+                "CREATE SCHEMA",
+            )
         }
         Node::DropStmt(drop) => {
-            let Some(Object { kind, drop: tag, .. }) = object(&drop.remove_type) else { return Ok(None) };
+            let Some(Object {
+                kind, drop: tag, ..
+            }) = object(&drop.remove_type)
+            else {
+                return Ok(None);
+            };
             let names = drop.objects.iter().map(Name::of).collect::<Result<_>>()?;
-            (Ddl::Drop { kind, names, if_exists: drop.missing_ok, cascade: drop.behavior == DropBehavior::Cascade }, tag)
+            (
+                Ddl::Drop {
+                    kind,
+                    names,
+                    if_exists: drop.missing_ok,
+                    cascade: drop.behavior == DropBehavior::Cascade,
+                },
+                tag,
+            )
         }
         Node::TruncateStmt(truncate) => {
             let (names, cascade) = (
-                truncate.relations.iter().map(|table| (Name::from(table), table.inh)).collect(),
+                truncate
+                    .relations
+                    .iter()
+                    .map(|table| (Name::from(table), table.inh))
+                    .collect(),
                 truncate.behavior == DropBehavior::Cascade,
             );
-            (Ddl::Truncate { names, restart_identity: truncate.restart_seqs, cascade }, "TRUNCATE TABLE")
+            (
+                Ddl::Truncate {
+                    names,
+                    restart_identity: truncate.restart_seqs,
+                    cascade,
+                },
+                "TRUNCATE TABLE",
+            )
         }
-        Node::RefreshMatViewStmt(refresh) => {
-            (Ddl::Refresh { name: Name::from(&refresh.relation), with_data: !refresh.skip_data }, "REFRESH MATERIALIZED VIEW")
-        }
+        Node::RefreshMatViewStmt(refresh) => (
+            Ddl::Refresh {
+                name: Name::from(&refresh.relation),
+                with_data: !refresh.skip_data,
+            },
+            "REFRESH MATERIALIZED VIEW",
+        ),
         Node::ReindexStmt(reindex) => (indexes::reindex(&reindex)?, "REINDEX"),
-        Node::GrantStmt(change) => (Ddl::Grant(grant(&change)?), if change.is_grant { "GRANT" } else { "REVOKE" }),
+        Node::GrantStmt(change) => (
+            Ddl::Grant(grant(&change)?),
+            if change.is_grant { "GRANT" } else { "REVOKE" },
+        ),
         Node::CommentStmt(text) => return comment(*text),
         _ => return alteration(tree),
     }))
@@ -137,40 +218,108 @@ fn alteration(tree: Node) -> Result<Tagged> {
                 && only.subtype == "AT_SetTableSpace"
             {
                 let group = Some(only.name.clone()).filter(|name| name != "pg_default");
-                return Ok(Some((Ddl::Pin(Name::from(&table.relation), group), "ALTER TABLE")));
+                return Ok(Some((
+                    Ddl::Pin(Name::from(&table.relation), group),
+                    "ALTER TABLE",
+                )));
             }
-            let actions = table.cmds.into_iter().filter_map(|command| alter::action(command).transpose()).collect::<Result<_>>()?;
-            (table.objtype, Some(table.relation), Node::None, table.missing_ok, actions)
+            let actions = table
+                .cmds
+                .into_iter()
+                .filter_map(|command| alter::action(command).transpose())
+                .collect::<Result<_>>()?;
+            (
+                table.objtype,
+                Some(table.relation),
+                Node::None,
+                table.missing_ok,
+                actions,
+            )
         }
         Node::AlterSeqStmt(sequence) => {
             let action = Alteration::Sequence(sequence_options(&sequence.options)?);
-            ("SEQUENCE".to_owned(), Some(sequence.sequence), Node::None, sequence.missing_ok, vec![action])
+            (
+                "SEQUENCE".to_owned(),
+                Some(sequence.sequence),
+                Node::None,
+                sequence.missing_ok,
+                vec![action],
+            )
         }
-        Node::AlterObjectSchemaStmt(set) => {
-            (set.object_type, set.relation, set.object, set.missing_ok, vec![Alteration::SetSchema(set.newschema)])
-        }
-        Node::AlterOwnerStmt(set) => {
-            (set.object_type, set.relation, set.object, false, vec![Alteration::SetOwner(Role::from(&set.newowner))])
-        }
+        Node::AlterObjectSchemaStmt(set) => (
+            set.object_type,
+            set.relation,
+            set.object,
+            set.missing_ok,
+            vec![Alteration::SetSchema(set.newschema)],
+        ),
+        Node::AlterOwnerStmt(set) => (
+            set.object_type,
+            set.relation,
+            set.object,
+            false,
+            vec![Alteration::SetOwner(Role::from(&set.newowner))],
+        ),
         Node::RenameStmt(rename) => {
-            let ast::RenameStmt { rename_type, relation_type, relation, subname, newname, missing_ok, .. } = *rename;
+            let ast::RenameStmt {
+                rename_type,
+                relation_type,
+                relation,
+                subname,
+                newname,
+                missing_ok,
+                ..
+            } = *rename;
             let (kind, action) = match rename_type.as_str() {
-                "OBJECT_COLUMN" => (relation_type, Alteration::Column(subname.clone(), ColumnChange::Rename(newname))),
-                "OBJECT_TABCONSTRAINT" => (rename_type, Alteration::RenameConstraint(subname.clone(), newname)),
+                "OBJECT_COLUMN" => (
+                    relation_type,
+                    Alteration::Column(subname.clone(), ColumnChange::Rename(newname)),
+                ),
+                "OBJECT_TABCONSTRAINT" => (
+                    rename_type,
+                    Alteration::RenameConstraint(subname.clone(), newname),
+                ),
                 _ => (rename_type, Alteration::Rename(newname)),
             };
-            (kind, relation, Node::String(subname), missing_ok, vec![action])
+            (
+                kind,
+                relation,
+                Node::String(subname),
+                missing_ok,
+                vec![action],
+            )
         }
         _ => return Ok(None),
     };
-    let Some(Object { kind, alter: tag, .. }) = object(&kind) else { return Ok(None) };
-    let name = relation.as_ref().map_or_else(|| Name::of(&other), |name| Ok(Name::from(name)))?;
-    Ok(Some((Ddl::Alter { kind, name, if_exists, recurses: relation.is_none_or(|name| name.inh), actions }, tag)))
+    let Some(Object {
+        kind, alter: tag, ..
+    }) = object(&kind)
+    else {
+        return Ok(None);
+    };
+    let name = relation
+        .as_ref()
+        .map_or_else(|| Name::of(&other), |name| Ok(Name::from(name)))?;
+    Ok(Some((
+        Ddl::Alter {
+            kind,
+            name,
+            if_exists,
+            recurses: relation.is_none_or(|name| name.inh),
+            actions,
+        },
+        tag,
+    )))
 }
 
 pub(crate) fn grant(grant: &ast::GrantStmt) -> Result<Grant> {
     let kind = object(&grant.objtype).map(|object| object.kind);
-    let kind = kind.ok_or_else(|| Error::unsupported(format!("a privilege on a {}", grant.objtype[7..].to_lowercase())))?;
+    let kind = kind.ok_or_else(|| {
+        Error::unsupported(format!(
+            "a privilege on a {}",
+            grant.objtype[7..].to_lowercase()
+        ))
+    })?;
     let privileges = grant.privileges.iter().map(|privilege| {
         reject(&[(!privilege.cols.is_empty(), "a column privilege")])?;
         Ok(match privilege.priv_name.as_str() {
@@ -184,14 +333,18 @@ pub(crate) fn grant(grant: &ast::GrantStmt) -> Result<Grant> {
             "usage" => Privilege::Usage,
             "create" => Privilege::Create,
             name @ ("connect" | "execute" | "temp" | "temporary") => {
-                bail!(INVALID_GRANT_OPERATION, "invalid privilege type {name} for {kind}")
+                bail!(
+                    INVALID_GRANT_OPERATION,
+                    "invalid privilege type {name} for {kind}"
+                )
             }
             name => bail!(SYNTAX_ERROR, "unrecognized privilege type \"{name}\""),
         })
     });
     Ok(Grant {
         revoke: !grant.is_grant,
-        privileges: Some(privileges.collect::<Result<Vec<_>>>()?).filter(|listed| !listed.is_empty()),
+        privileges: Some(privileges.collect::<Result<Vec<_>>>()?)
+            .filter(|listed| !listed.is_empty()),
         kind,
         all_in_schema: grant.targtype == "ACL_TARGET_ALL_IN_SCHEMA",
         names: grant.objects.iter().map(Name::of).collect::<Result<_>>()?,
@@ -201,9 +354,20 @@ pub(crate) fn grant(grant: &ast::GrantStmt) -> Result<Grant> {
 
 fn comment(comment: ast::CommentStmt) -> Result<Tagged> {
     let (kind, (name, column)) = match (comment.objtype.as_str(), object(&comment.objtype)) {
-        ("OBJECT_COLUMN", _) => (ObjectKind::Table, Name::with_member(&comment.object).map(|(table, name)| (table, Some(name)))?),
+        ("OBJECT_COLUMN", _) => (
+            ObjectKind::Table,
+            Name::with_member(&comment.object).map(|(table, name)| (table, Some(name)))?,
+        ),
         ("OBJECT_TABCONSTRAINT", _) | (_, None) => return Ok(None),
         (_, Some(object)) => (object.kind, (Name::of(&comment.object)?, None)),
     };
-    Ok(Some((Ddl::Comment { kind, name, column, text: Some(comment.comment).filter(|text| !text.is_empty()) }, "COMMENT")))
+    Ok(Some((
+        Ddl::Comment {
+            kind,
+            name,
+            column,
+            text: Some(comment.comment).filter(|text| !text.is_empty()),
+        },
+        "COMMENT",
+    )))
 }

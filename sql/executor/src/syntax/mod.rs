@@ -1,4 +1,5 @@
-//! Turns syntax trees into the statements that a session runs, and refuses the clauses that are not implemented.
+//! Turns syntax trees into the statements that a session runs, and refuses the clauses that are not
+//! implemented.
 
 mod alter;
 mod create;
@@ -24,8 +25,12 @@ pub(crate) use self::utility::setting;
 pub(crate) fn parse(sql: &str) -> Result<Vec<(Range<usize>, Statement)>> {
     let statements = sql_syntax::parse(sql)?.into_iter().map(|(range, tree)| {
         let is_concurrent = indexes::is_concurrent(&tree)?;
-        let statement = match utility::statement(tree, &sql[range.clone()]).map_err(|error| sql_syntax::locate(error, sql))? {
-            Statement::Ddl(ddl, tag) if is_concurrent => Statement::Transaction(TransactionControl::Concurrently(ddl, tag)),
+        let statement = match utility::statement(tree, &sql[range.clone()])
+            .map_err(|error| sql_syntax::locate(error, sql))?
+        {
+            Statement::Ddl(ddl, tag) if is_concurrent => {
+                Statement::Transaction(TransactionControl::Concurrently(ddl, tag))
+            }
             statement => statement,
         };
         Ok((range, statement))
@@ -35,17 +40,30 @@ pub(crate) fn parse(sql: &str) -> Result<Vec<(Range<usize>, Statement)>> {
 
 /// Fails with the name of the first feature that is present.
 pub(crate) fn reject(features: &[(bool, &str)]) -> Result<()> {
-    features.iter().find(|(present, _)| *present).map_or(Ok(()), |(_, name)| Err(Error::unsupported(name)))
+    features
+        .iter()
+        .find(|(present, _)| *present)
+        .map_or(Ok(()), |(_, name)| Err(Error::unsupported(name)))
 }
 
 /// Names a statement that is not implemented by its leading keywords.
 fn unsupported(text: &str) -> Error {
-    const CONTINUED: &str = "ALTER COMMENT CONSTRAINT CREATE DEFAULT DROP EVENT FOREIGN MATERIALIZED ON OR REPLACE SECURITY TEXT";
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with("--"));
+    const CONTINUED: &str = "ALTER COMMENT CONSTRAINT CREATE DEFAULT DROP EVENT FOREIGN \
+        MATERIALIZED ON OR REPLACE SECURITY TEXT";
+    let lines = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("--"));
     let mut phrase = Vec::new();
-    for word in lines.flat_map(|line| line.split(|c: char| !c.is_ascii_alphabetic())).filter(|word| !word.is_empty()).take(5) {
+    for word in lines
+        .flat_map(|line| line.split(|c: char| !c.is_ascii_alphabetic()))
+        .filter(|word| !word.is_empty())
+        .take(5)
+    {
         phrase.push(word.to_ascii_uppercase());
-        if !CONTINUED.split(' ').any(|known| known.eq_ignore_ascii_case(word)) {
+        if !CONTINUED
+            .split(' ')
+            .any(|known| known.eq_ignore_ascii_case(word))
+        {
             break;
         }
     }
@@ -58,27 +76,42 @@ fn unsupported(text: &str) -> Error {
 
 impl From<&ast::RangeVar> for Name {
     fn from(name: &ast::RangeVar) -> Self {
-        Self { schema: name.schema().map(str::to_owned), name: name.relname.clone() }
+        Self {
+            schema: name.schema().map(str::to_owned),
+            name: name.relname.clone(),
+        }
     }
 }
 
 impl Name {
     pub(crate) fn from_parts(parts: &[String]) -> Result<Self> {
-        ensure!(!parts.is_empty(), SYNTAX_ERROR, "column name must be qualified");
-        ast::Names(parts.to_vec()).split().map(|(schema, name)| Self { schema: schema.map(str::to_owned), name: name.to_owned() })
+        ensure!(
+            !parts.is_empty(),
+            SYNTAX_ERROR,
+            "column name must be qualified"
+        );
+        ast::Names(parts.to_vec())
+            .split()
+            .map(|(schema, name)| Self {
+                schema: schema.map(str::to_owned),
+                name: name.to_owned(),
+            })
     }
 
     /// The name of an object, in any of the forms that statements give it.
     pub(crate) fn of(object: &Node) -> Result<Self> {
         match object {
             Node::RangeVar(name) => Ok(Self::from(&**name)),
-            _ => Self::from_parts(&ast::Names::of(object.items()).ok_or_else(|| object.unsupported())?),
+            _ => Self::from_parts(
+                &ast::Names::of(object.items()).ok_or_else(|| object.unsupported())?,
+            ),
         }
     }
 
     /// Splits the name of a column or constraint into that of its table and its own.
     pub(crate) fn with_member(object: &Node) -> Result<(Self, String)> {
-        let ast::Names(mut parts) = ast::Names::of(object.items()).ok_or_else(|| object.unsupported())?;
+        let ast::Names(mut parts) =
+            ast::Names::of(object.items()).ok_or_else(|| object.unsupported())?;
         let member = parts.pop().unwrap_or_default();
         Ok((Self::from_parts(&parts)?, member))
     }
@@ -102,9 +135,12 @@ mod tests {
     use super::*;
 
     const STATEMENTS: &[&str] = &[
-        "create table if not exists s . t ( a serial primary key , b text default 'é' not null , check ( a > 0 ) ) with ( fillfactor = 9 )",
-        "create table t ( like u including all , c int generated by default as identity ( start 3 ) references u deferrable )",
-        "alter table only t add constraint c foreign key ( a ) references p on delete set null deferrable , alter b type int using 1",
+        "create table if not exists s . t ( a serial primary key , b text default 'é' not null , \
+         check ( a > 0 ) ) with ( fillfactor = 9 )",
+        "create table t ( like u including all , c int generated by default as identity ( start 3 \
+         ) references u deferrable )",
+        "alter table only t add constraint c foreign key ( a ) references p on delete set null \
+         deferrable , alter b type int using 1",
         "create unique index on t using btree ( lower ( b ) desc nulls last ) where a > 1",
         "alter sequence s increment by - 1 no minvalue restart with 5 owned by t . a",
         "copy t ( a ) to stdout with csv header force quote *",
@@ -119,7 +155,11 @@ mod tests {
 
     #[test]
     fn mutated_statements_parse_or_report_a_user_error() {
-        let vocabulary: Vec<&str> = STATEMENTS.iter().flat_map(|sql| sql.split(' ')).chain(["'", "\"", "$1", "--", ""]).collect();
+        let vocabulary: Vec<&str> = STATEMENTS
+            .iter()
+            .flat_map(|sql| sql.split(' '))
+            .chain(["'", "\"", "$1", "--", ""])
+            .collect();
         let mut rng = StdRng::seed_from_u64(1);
         for sql in STATEMENTS {
             assert_eq!(parse(sql).unwrap().len(), 1);
@@ -129,7 +169,10 @@ mod tests {
                 words.truncate(rng.random_range(1..2 * words.len()));
                 let sql = words.join(" ");
                 shape::Shape::of(&sql);
-                assert!(parse(&sql).err().is_none_or(|error| error.code != "XX000"), "{sql}");
+                assert!(
+                    parse(&sql).err().is_none_or(|error| error.code != "XX000"),
+                    "{sql}"
+                );
             }
         }
     }
@@ -137,12 +180,21 @@ mod tests {
     #[test]
     fn what_is_not_implemented_is_refused_by_name() {
         for (sql, feature) in [
-            ("-- a rule\ncreate or replace rule r as on insert to t do nothing", "CREATE OR REPLACE RULE"),
+            (
+                "-- a rule\ncreate or replace rule r as on insert to t do nothing",
+                "CREATE OR REPLACE RULE",
+            ),
             ("drop event trigger e", "DROP EVENT TRIGGER"),
             ("create table t (a int) inherits (u)", "INHERITS"),
-            ("alter table t set access method x", "ALTER ... SET ACCESS METHOD"),
+            (
+                "alter table t set access method x",
+                "ALTER ... SET ACCESS METHOD",
+            ),
         ] {
-            assert_eq!(parse(sql).err().unwrap().message, format!("{feature} is not supported"));
+            assert_eq!(
+                parse(sql).err().unwrap().message,
+                format!("{feature} is not supported")
+            );
         }
     }
 }

@@ -26,7 +26,9 @@ pub(crate) fn text(value: &Node) -> Result<String> {
 /// An option without a value is on.
 pub(super) fn is_enabled(option: &DefElem) -> Result<bool> {
     let value = option.arg.given().map(text).transpose()?;
-    value.map_or(Some(true), |value| parse_bool(&value)).ok_or_else(|| error!(SYNTAX_ERROR, "{} requires a Boolean value", option.defname))
+    value
+        .map_or(Some(true), |value| parse_bool(&value))
+        .ok_or_else(|| error!(SYNTAX_ERROR, "{} requires a Boolean value", option.defname))
 }
 
 /// Accepts what only tunes PostgreSQL's page layout and vacuuming.
@@ -52,15 +54,23 @@ pub(super) fn check_storage(parameters: &[DefElem], method: &str, tablespace: &s
     }
     reject(&[(!matches!(method, "" | "heap"), "a table access method")])?;
     let hint = "ALTER TABLE ... SET TABLESPACE pins an existing table to a group.";
-    reject(&[(!matches!(tablespace, "" | "pg_default"), "TABLESPACE")]).map_err(|error| error.with_hint(hint))
+    reject(&[(!matches!(tablespace, "" | "pg_default"), "TABLESPACE")])
+        .map_err(|error| error.with_hint(hint))
 }
 
-pub(super) fn sequence_options<'a>(options: impl IntoIterator<Item = &'a DefElem>) -> Result<Vec<SequenceOption>> {
+pub(super) fn sequence_options<'a>(
+    options: impl IntoIterator<Item = &'a DefElem>,
+) -> Result<Vec<SequenceOption>> {
     let mut parsed: Vec<SequenceOption> = Vec::new();
     for option in options {
         let number = || {
             let text = text(&option.arg)?;
-            text.parse().map_err(|_| error!(NUMERIC_VALUE_OUT_OF_RANGE, "value \"{text}\" is out of range for type bigint"))
+            text.parse().map_err(|_| {
+                error!(
+                    NUMERIC_VALUE_OUT_OF_RANGE,
+                    "value \"{text}\" is out of range for type bigint"
+                )
+            })
         };
         let optional_number = || option.arg.given().map(|_| number()).transpose();
         let new = match (option.defname.as_str(), &option.arg) {
@@ -72,21 +82,31 @@ pub(super) fn sequence_options<'a>(options: impl IntoIterator<Item = &'a DefElem
             ("minvalue", _) => SequenceOption::Min(optional_number()?),
             ("maxvalue", _) => SequenceOption::Max(optional_number()?),
             ("cycle", _) => SequenceOption::Cycle(is_enabled(option)?),
-            ("owned_by", owner) if owner.items() == [Node::String("none".to_owned())] => SequenceOption::OwnedBy(None),
+            ("owned_by", owner) if owner.items() == [Node::String("none".to_owned())] => {
+                SequenceOption::OwnedBy(None)
+            }
             ("owned_by", owner) => SequenceOption::OwnedBy(Some(Name::with_member(owner)?)),
             ("sequence_name", name) => SequenceOption::Name(Name::of(name)?),
             ("logged" | "unlogged", _) => continue,
             (name, _) => bail!(SYNTAX_ERROR, "invalid sequence option {name}"),
         };
-        if parsed.iter().any(|other| std::mem::discriminant(other) == std::mem::discriminant(&new)) {
-            return Err(option.location.blame(Error::syntax("conflicting or redundant options")));
+        if parsed
+            .iter()
+            .any(|other| std::mem::discriminant(other) == std::mem::discriminant(&new))
+        {
+            return Err(option
+                .location
+                .blame(Error::syntax("conflicting or redundant options")));
         }
         parsed.push(new);
     }
     Ok(parsed)
 }
 
-pub(super) fn view_options(options: &[DefElem], resets: bool) -> Result<Vec<(String, Option<String>)>> {
+pub(super) fn view_options(
+    options: &[DefElem],
+    resets: bool,
+) -> Result<Vec<(String, Option<String>)>> {
     let parsed = options.iter().map(|option| {
         let value = match option.defname.as_str() {
             "security_barrier" | "security_invoker" | "check_option" if resets => None,

@@ -1,7 +1,8 @@
-//! Replaces literals with parameters, so that statements that differ only in their values share a cached plan.
+//! Replaces literals with parameters, so that statements that differ only in their values share a
+//! cached plan.
 //!
-//! The scan is conservative. It replaces only operands of comparisons and arithmetic and the items of `VALUES` rows, and gives up on any
-//! lexical feature beyond plain words, numbers and strings.
+//! The scan is conservative. It replaces only operands of comparisons and arithmetic and the items
+//! of `VALUES` rows, and gives up on any lexical feature beyond plain words, numbers and strings.
 
 use std::fmt::Write;
 
@@ -26,8 +27,15 @@ impl Shape {
         if sql.len() > CACHED_TEXT_BYTES_MAX || start.is_empty() {
             return None;
         }
-        let mut shape = Self { text: String::with_capacity(sql.len() + 8), types: Vec::new(), values: Vec::new() };
-        let mut replacing = is_any(&start[..token_length(start.as_bytes())?], &["select", "insert", "update", "delete"]);
+        let mut shape = Self {
+            text: String::with_capacity(sql.len() + 8),
+            types: Vec::new(),
+            values: Vec::new(),
+        };
+        let mut replacing = is_any(
+            &start[..token_length(start.as_bytes())?],
+            &["select", "insert", "update", "delete"],
+        );
         let (mut rest, mut previous, mut depth, mut in_values) = (sql, "", 0, false);
         while !rest.is_empty() {
             let token;
@@ -35,9 +43,17 @@ impl Shape {
             match token.as_bytes()[0] {
                 b'(' => depth += 1,
                 b')' => depth -= 1,
-                b'0'..=b'9' | b'\'' if replacing && rest.bytes().next().is_none_or(|next| b" \n\t,)".contains(&next)) => {
+                b'0'..=b'9' | b'\''
+                    if replacing
+                        && rest
+                            .bytes()
+                            .next()
+                            .is_none_or(|next| b" \n\t,)".contains(&next)) =>
+                {
                     let is_item = in_values && depth == 1 && matches!(previous, "(" | ",");
-                    if (is_item || is_any(previous, &["=", "<", ">", "+", "-", "between", "and"])) && shape.push_literal(token).is_some() {
+                    if (is_item || is_any(previous, &["=", "<", ">", "+", "-", "between", "and"]))
+                        && shape.push_literal(token).is_some()
+                    {
                         previous = token;
                         continue;
                     }
@@ -60,11 +76,21 @@ impl Shape {
     fn push_literal(&mut self, token: &str) -> Option<()> {
         let (ty, value) = match token {
             // A minus sign would give these a narrower type.
-            _ if matches!(token.trim_start_matches('0'), "2147483648" | "9223372036854775808") => return None,
-            _ if token.starts_with('\'') => (None, token[1..token.len() - 1].replace("''", "'").into()),
+            _ if matches!(
+                token.trim_start_matches('0'),
+                "2147483648" | "9223372036854775808"
+            ) =>
+            {
+                return None;
+            }
+            _ if token.starts_with('\'') => {
+                (None, token[1..token.len() - 1].replace("''", "'").into())
+            }
             // A short exponent can stand for a number that takes long to compute.
             _ if token.contains(['e', 'E']) => return None,
-            _ => number_literal(token).ok().map(|(ty, value)| (Some(ty), value))?,
+            _ => number_literal(token)
+                .ok()
+                .map(|(ty, value)| (Some(ty), value))?,
         };
         self.types.push(ty);
         self.values.push(value);
@@ -90,7 +116,8 @@ fn token_length(text: &[u8]) -> Option<usize> {
         }
         _ => {
             let length = text.iter().take_while(|byte| is_word(byte)).count().max(1);
-            let has_signed_exponent = matches!(text[..length], [b'0'..=b'9' | b'.', .., b'e' | b'E']);
+            let has_signed_exponent =
+                matches!(text[..length], [b'0'..=b'9' | b'.', .., b'e' | b'E']);
             (!has_signed_exponent).then_some(length)
         }
     }
@@ -103,8 +130,14 @@ mod tests {
     #[test]
     fn only_operands_and_row_items_become_parameters() {
         for (sql, expected) in [
-            ("update t set a=a+-5 where b='it''s';", Some("update t set a=a+- $1 where b= $2")),
-            ("insert into t values (1,'x'::char(2),f(3))", Some("insert into t values ( $1,'x'::char(2),f(3))")),
+            (
+                "update t set a=a+-5 where b='it''s';",
+                Some("update t set a=a+- $1 where b= $2"),
+            ),
+            (
+                "insert into t values (1,'x'::char(2),f(3))",
+                Some("insert into t values ( $1,'x'::char(2),f(3))"),
+            ),
             (
                 "select 1, \"a=1 \" from t where d=date '2000-01-01' order by -1",
                 Some("select 1, \"a=1 \" from t where d=date '2000-01-01' order by -1"),

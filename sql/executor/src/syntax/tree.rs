@@ -47,7 +47,10 @@ impl Statement {
     }
 
     pub(crate) fn modifies(&self) -> bool {
-        matches!(self, Self::Planned(Planned::Tree(tree), _) if !matches!(tree, ast::Node::SelectStmt(_)))
+        matches!(
+            self,
+            Self::Planned(Planned::Tree(tree), _) if !matches!(tree, ast::Node::SelectStmt(_))
+        )
     }
 }
 
@@ -79,15 +82,22 @@ pub(crate) enum TransactionControl {
     Savepoint(String),
     Release(String),
     RollbackTo(String),
-    /// Creates, drops or rebuilds an index in several transactions of its own. It has its command tag.
+    /// Creates, drops or rebuilds an index in several transactions of its own. It has its command
+    /// tag.
     Concurrently(Box<Ddl>, &'static str),
 }
 
 pub(crate) enum Utility {
-    Set { assignments: Assignments, local: bool },
+    Set {
+        assignments: Assignments,
+        local: bool,
+    },
     Reset(Option<String>),
     Show(Option<String>),
-    SetConstraints { names: Option<Vec<Name>>, deferred: bool },
+    SetConstraints {
+        names: Option<Vec<Name>>,
+        deferred: bool,
+    },
     DiscardAll,
     DiscardPlans,
     DiscardSequences,
@@ -95,15 +105,41 @@ pub(crate) enum Utility {
     Do(String),
     Listen(String),
     Unlisten(Option<String>),
-    Notify { channel: String, payload: String },
-    Prepare { name: String, types: Vec<ast::TypeName>, statement: ast::Node },
+    Notify {
+        channel: String,
+        payload: String,
+    },
+    Prepare {
+        name: String,
+        types: Vec<ast::TypeName>,
+        statement: ast::Node,
+    },
     Deallocate(Option<String>),
-    Fetch { cursor: String, direction: Direction, returns_rows: bool },
+    Fetch {
+        cursor: String,
+        direction: Direction,
+        returns_rows: bool,
+    },
     Close(Option<String>),
-    Lock { tables: Vec<Name>, mode: LockMode, wait: LockWait },
-    CopyFrom { table: Name, columns: Vec<String>, options: CopyOptions },
-    CreateDatabase { name: String, owner: Option<Role> },
-    DropDatabase { name: String, if_exists: bool, force: bool },
+    Lock {
+        tables: Vec<Name>,
+        mode: LockMode,
+        wait: LockWait,
+    },
+    CopyFrom {
+        table: Name,
+        columns: Vec<String>,
+        options: CopyOptions,
+    },
+    CreateDatabase {
+        name: String,
+        owner: Option<Role>,
+    },
+    DropDatabase {
+        name: String,
+        if_exists: bool,
+        force: bool,
+    },
 }
 
 #[derive(Clone, Copy)]
@@ -396,7 +432,8 @@ pub(crate) enum Alteration {
         name: Name,
         is_concurrent: bool,
     },
-    /// The triggers with this name, or those of users, or with `true` the foreign keys too. The letter is that of `pg_trigger`.
+    /// The triggers with this name, or those of users, or with `true` the foreign keys too. The
+    /// letter is that of `pg_trigger`.
     EnableTriggers(Option<String>, bool, char),
     RowSecurity {
         is_forced: bool,

@@ -5,7 +5,10 @@ use sql_syntax::ast::{self, Node, Value};
 use sql_types::{Datum, DefaultEnv, Error, Result, Type, quote_ident};
 
 use super::options::{is_enabled, text};
-use super::{Assignments, Ddl, Destination, Direction, Name, Planned, Role, Statement, TransactionControl, Utility, ddl, reject};
+use super::{
+    Assignments, Ddl, Destination, Direction, Name, Planned, Role, Statement, TransactionControl,
+    Utility, ddl, reject,
+};
 use crate::outcome::CopyOptions;
 
 /// The bits of `DeclareCursorStmt::options`.
@@ -20,14 +23,23 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
     Ok(Statement::Utility(match tree {
         Node::SelectStmt(mut query) => {
             return Ok(match take_into(&mut query) {
-                Some(into) => Statement::Ddl(Box::new(super::create::table_as(*into, query, false, false)?), "SELECT INTO"),
+                Some(into) => Statement::Ddl(
+                    Box::new(super::create::table_as(*into, query, false, false)?),
+                    "SELECT INTO",
+                ),
                 None => planned(Node::SelectStmt(query), Destination::Client),
             });
         }
-        Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_) | Node::MergeStmt(_) | Node::CallStmt(_) => {
+        Node::InsertStmt(_)
+        | Node::UpdateStmt(_)
+        | Node::DeleteStmt(_)
+        | Node::MergeStmt(_)
+        | Node::CallStmt(_) => {
             return Ok(planned(tree, Destination::Client));
         }
-        Node::TransactionStmt(control) => return transaction_control(*control).map(Statement::Transaction),
+        Node::TransactionStmt(control) => {
+            return transaction_control(*control).map(Statement::Transaction);
+        }
         Node::ExecuteStmt(execute) => return Ok(Statement::Execute(execute.name, execute.params)),
         Node::ExplainStmt(options) => return explain(*options),
         Node::CopyStmt(options) => return copy(*options),
@@ -35,14 +47,34 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
         Node::DeclareCursorStmt(cursor) => {
             reject(&[(cursor.options & CURSOR_BINARY != 0, "DECLARE BINARY")])?;
             let has = |option| cursor.options & option != 0;
-            let (hold, scroll) = (has(CURSOR_HOLD), has(CURSOR_SCROLL | CURSOR_NO_SCROLL).then(|| has(CURSOR_SCROLL)));
-            return Ok(planned(cursor.query, Destination::Cursor { name: cursor.portalname, hold, scroll }));
+            let (hold, scroll) = (
+                has(CURSOR_HOLD),
+                has(CURSOR_SCROLL | CURSOR_NO_SCROLL).then(|| has(CURSOR_SCROLL)),
+            );
+            return Ok(planned(
+                cursor.query,
+                Destination::Cursor {
+                    name: cursor.portalname,
+                    hold,
+                    scroll,
+                },
+            ));
         }
         Node::VariableSetStmt(assignment) => set(&assignment)?,
         Node::VariableShowStmt(show) => Utility::Show(Some(show.name).filter(|name| name != "all")),
         Node::ConstraintsSetStmt(timing) => {
-            let names = Some(timing.constraints.iter().map(Name::from).collect::<Vec<_>>()).filter(|names| !names.is_empty());
-            Utility::SetConstraints { names, deferred: timing.deferred }
+            let names = Some(
+                timing
+                    .constraints
+                    .iter()
+                    .map(Name::from)
+                    .collect::<Vec<_>>(),
+            )
+            .filter(|names| !names.is_empty());
+            Utility::SetConstraints {
+                names,
+                deferred: timing.deferred,
+            }
         }
         Node::DiscardStmt(discard) => match discard.target.as_str() {
             "DISCARD_ALL" => Utility::DiscardAll,
@@ -51,16 +83,37 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
             _ => Utility::DiscardTemporary,
         },
         Node::DoStmt(block) => {
-            let option = |name| block.args.iter().find(|option| option.defname == name).map(|option| text(&option.arg)).transpose();
-            reject(&[(option("language")?.is_some_and(|language| language != "plpgsql"), "DO in a language other than plpgsql")])?;
+            let option = |name| {
+                block
+                    .args
+                    .iter()
+                    .find(|option| option.defname == name)
+                    .map(|option| text(&option.arg))
+                    .transpose()
+            };
+            reject(&[(
+                option("language")?.is_some_and(|language| language != "plpgsql"),
+                "DO in a language other than plpgsql",
+            )])?;
             Utility::Do(option("as")?.unwrap_or_default())
         }
         Node::ListenStmt(listen) => Utility::Listen(listen.conditionname),
         Node::UnlistenStmt(unlisten) => Utility::Unlisten(optional(unlisten.conditionname)),
-        Node::NotifyStmt(notify) => Utility::Notify { channel: notify.conditionname, payload: notify.payload },
-        Node::PrepareStmt(prepare) => Utility::Prepare { types: prepare.argtypes, name: prepare.name, statement: prepare.query },
+        Node::NotifyStmt(notify) => Utility::Notify {
+            channel: notify.conditionname,
+            payload: notify.payload,
+        },
+        Node::PrepareStmt(prepare) => Utility::Prepare {
+            types: prepare.argtypes,
+            name: prepare.name,
+            statement: prepare.query,
+        },
         Node::DeallocateStmt(deallocate) => Utility::Deallocate(optional(deallocate.name)),
-        Node::FetchStmt(fetch) => Utility::Fetch { direction: direction(&fetch), returns_rows: !fetch.ismove, cursor: fetch.portalname },
+        Node::FetchStmt(fetch) => Utility::Fetch {
+            direction: direction(&fetch),
+            returns_rows: !fetch.ismove,
+            cursor: fetch.portalname,
+        },
         Node::ClosePortalStmt(close) => Utility::Close(optional(close.portalname)),
         Node::LockStmt(lock) => {
             // Writers hold `KeyShare`, so every mode that excludes them maps to `Update`.
@@ -70,11 +123,27 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
                 _ => LockMode::Update,
             };
             let tables = lock.relations.iter().map(Name::from).collect();
-            Utility::Lock { tables, mode, wait: if lock.nowait { LockWait::NoWait } else { LockWait::Block } }
+            Utility::Lock {
+                tables,
+                mode,
+                wait: if lock.nowait {
+                    LockWait::NoWait
+                } else {
+                    LockWait::Block
+                },
+            }
         }
         Node::CreatedbStmt(create) => create_database(*create)?,
-        Node::DropdbStmt(drop) => Utility::DropDatabase { name: drop.dbname, if_exists: drop.missing_ok, force: !drop.options.is_empty() },
-        _ => return ddl::statement(tree)?.map(|(ddl, tag)| Statement::Ddl(Box::new(ddl), tag)).ok_or_else(|| super::unsupported(sql)),
+        Node::DropdbStmt(drop) => Utility::DropDatabase {
+            name: drop.dbname,
+            if_exists: drop.missing_ok,
+            force: !drop.options.is_empty(),
+        },
+        _ => {
+            return ddl::statement(tree)?
+                .map(|(ddl, tag)| Statement::Ddl(Box::new(ddl), tag))
+                .ok_or_else(|| super::unsupported(sql));
+        }
     }))
 }
 
@@ -84,14 +153,23 @@ fn planned(tree: Node, destination: Destination) -> Statement {
 
 /// `INTO` belongs to the first `SELECT` of a set operation.
 fn take_into(query: &mut ast::SelectStmt) -> Option<Box<ast::IntoClause>> {
-    query.into_clause.take().or_else(|| take_into(query.larg.as_mut()?))
+    query
+        .into_clause
+        .take()
+        .or_else(|| take_into(query.larg.as_mut()?))
 }
 
 fn transaction_control(control: ast::TransactionStmt) -> Result<TransactionControl> {
     Ok(match control.kind.trim_start_matches("TRANS_STMT_") {
         "BEGIN" => TransactionControl::Begin(transaction_modes(&control.options, "")?, "BEGIN"),
-        "START" => TransactionControl::Begin(transaction_modes(&control.options, "")?, "START TRANSACTION"),
-        kind @ ("COMMIT" | "ROLLBACK") => TransactionControl::End { commit: kind == "COMMIT", chain: control.chain },
+        "START" => TransactionControl::Begin(
+            transaction_modes(&control.options, "")?,
+            "START TRANSACTION",
+        ),
+        kind @ ("COMMIT" | "ROLLBACK") => TransactionControl::End {
+            commit: kind == "COMMIT",
+            chain: control.chain,
+        },
         "SAVEPOINT" => TransactionControl::Savepoint(control.savepoint_name),
         "RELEASE" => TransactionControl::Release(control.savepoint_name),
         "ROLLBACK_TO" => TransactionControl::RollbackTo(control.savepoint_name),
@@ -100,40 +178,81 @@ fn transaction_control(control: ast::TransactionStmt) -> Result<TransactionContr
 }
 
 /// Translates transaction modes to the settings that they stand for.
-fn transaction_modes<'a>(modes: impl IntoIterator<Item = &'a ast::DefElem>, prefix: &str) -> Result<Assignments> {
-    modes.into_iter().map(|mode| Ok((format!("{prefix}{}", mode.defname), Some(text(&mode.arg)?)))).collect()
+fn transaction_modes<'a>(
+    modes: impl IntoIterator<Item = &'a ast::DefElem>,
+    prefix: &str,
+) -> Result<Assignments> {
+    modes
+        .into_iter()
+        .map(|mode| Ok((format!("{prefix}{}", mode.defname), Some(text(&mode.arg)?))))
+        .collect()
 }
 
 fn set(set: &ast::VariableSetStmt) -> Result<Utility> {
     let (name, local) = (set.name.clone(), set.is_local);
 
-    let modes = set.args.iter().filter_map(|mode| if let Node::DefElem(mode) = mode { Some(&**mode) } else { None });
+    let modes = set.args.iter().filter_map(|mode| {
+        if let Node::DefElem(mode) = mode {
+            Some(&**mode)
+        } else {
+            None
+        }
+    });
     let value = match (set.kind.as_str(), name.as_str()) {
         ("VAR_RESET", _) => return Ok(Utility::Reset(Some(name))),
         ("VAR_RESET_ALL", _) => return Ok(Utility::Reset(None)),
-        ("VAR_SET_MULTI", "TRANSACTION") => return Ok(Utility::Set { assignments: transaction_modes(modes, "")?, local: true }),
+        ("VAR_SET_MULTI", "TRANSACTION") => {
+            return Ok(Utility::Set {
+                assignments: transaction_modes(modes, "")?,
+                local: true,
+            });
+        }
         ("VAR_SET_MULTI", "SESSION CHARACTERISTICS") => {
-            return Ok(Utility::Set { assignments: transaction_modes(modes, "default_")?, local });
+            return Ok(Utility::Set {
+                assignments: transaction_modes(modes, "default_")?,
+                local,
+            });
         }
         ("VAR_SET_DEFAULT", _) => None,
         ("VAR_SET_VALUE", _) => Some(setting(set)?),
-        _ => return Err(Error::unsupported("SET FROM CURRENT or SET TRANSACTION SNAPSHOT")),
+        _ => {
+            return Err(Error::unsupported(
+                "SET FROM CURRENT or SET TRANSACTION SNAPSHOT",
+            ));
+        }
     };
-    Ok(Utility::Set { assignments: vec![(name, value)], local })
+    Ok(Utility::Set {
+        assignments: vec![(name, value)],
+        local,
+    })
 }
 
 pub(crate) fn setting(set: &ast::VariableSetStmt) -> Result<String> {
-    Ok(set.args.iter().map(|value| setting_value(&set.name, value)).collect::<Result<Vec<_>>>()?.join(", "))
+    Ok(set
+        .args
+        .iter()
+        .map(|value| setting_value(&set.name, value))
+        .collect::<Result<Vec<_>>>()?
+        .join(", "))
 }
 
 fn setting_value(name: &str, value: &Node) -> Result<String> {
     match value {
         // `SET TIME ZONE INTERVAL` means the same as a number of hours.
-        Node::TypeCast(cast) => match Datum::from_text(&text(&cast.arg)?, Type::Interval, &DefaultEnv)? {
-            Datum::Interval(offset) if offset.months == 0 && offset.days == 0 => Ok((offset.micros as f64 / 3.6e9).to_string()),
-            _ => bail!(INVALID_PARAMETER_VALUE, "a time zone interval cannot include months or days"),
-        },
-        Node::Const(word, _) if let ("search_path", Value::String(schema)) = (name, &**word) => Ok(quote_ident(schema)),
+        Node::TypeCast(cast) => {
+            match Datum::from_text(&text(&cast.arg)?, Type::Interval, &DefaultEnv)? {
+                Datum::Interval(offset) if offset.months == 0 && offset.days == 0 => {
+                    Ok((offset.micros as f64 / 3.6e9).to_string())
+                }
+                _ => bail!(
+                    INVALID_PARAMETER_VALUE,
+                    "a time zone interval cannot include months or days"
+                ),
+            }
+        }
+        Node::Const(word, _) if let ("search_path", Value::String(schema)) = (name, &**word) => {
+            Ok(quote_ident(schema))
+        }
         _ => text(value),
     }
 }
@@ -149,7 +268,11 @@ fn direction(fetch: &ast::FetchStmt) -> Direction {
 
 fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
     let mut owner = None;
-    for option in create.options.iter().filter(|option| option.arg.given().is_some()) {
+    for option in create
+        .options
+        .iter()
+        .filter(|option| option.arg.given().is_some())
+    {
         let value = text(&option.arg)?;
         match (option.defname.as_str(), value.to_lowercase().as_str()) {
             ("owner", _) => owner = Some(Role::Named(value)),
@@ -157,10 +280,18 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
             | ("template", "template0" | "template1")
             | ("locale" | "lc_collate" | "lc_ctype", "c" | "posix")
             | ("locale_provider", "libc") => {}
-            (name, value) => return Err(Error::unsupported(format!("CREATE DATABASE with {} {value}", name.to_uppercase()))),
+            (name, value) => {
+                return Err(Error::unsupported(format!(
+                    "CREATE DATABASE with {} {value}",
+                    name.to_uppercase()
+                )));
+            }
         }
     }
-    Ok(Utility::CreateDatabase { name: create.dbname, owner })
+    Ok(Utility::CreateDatabase {
+        name: create.dbname,
+        owner,
+    })
 }
 
 fn explain(explain: ast::ExplainStmt) -> Result<Statement> {
@@ -179,10 +310,25 @@ fn explain(explain: ast::ExplainStmt) -> Result<Statement> {
             name => bail!(SYNTAX_ERROR, "unrecognized EXPLAIN option \"{name}\""),
         }
     }
-    let is_planned =
-        matches!(explain.query, Node::SelectStmt(_) | Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_) | Node::MergeStmt(_));
-    reject(&[(!is_planned, "EXPLAIN of a statement other than a query or DML")])?;
-    Ok(planned(explain.query, Destination::Explain(crate::ExplainOptions { summary: summary.unwrap_or(options.analyze), ..options })))
+    let is_planned = matches!(
+        explain.query,
+        Node::SelectStmt(_)
+            | Node::InsertStmt(_)
+            | Node::UpdateStmt(_)
+            | Node::DeleteStmt(_)
+            | Node::MergeStmt(_)
+    );
+    reject(&[(
+        !is_planned,
+        "EXPLAIN of a statement other than a query or DML",
+    )])?;
+    Ok(planned(
+        explain.query,
+        Destination::Explain(crate::ExplainOptions {
+            summary: summary.unwrap_or(options.analyze),
+            ..options
+        }),
+    ))
 }
 
 fn maintain(vacuum: &ast::VacuumStmt) -> Result<Statement> {
@@ -190,21 +336,43 @@ fn maintain(vacuum: &ast::VacuumStmt) -> Result<Statement> {
     for option in &vacuum.options {
         analyze |= option.defname == "analyze" && is_enabled(option)?;
     }
-    let names = vacuum.rels.iter().map(|table| Name::from(&table.relation)).collect();
-    Ok(Statement::Ddl(Box::new(Ddl::Maintain { names, analyze }), if vacuum.is_vacuumcmd { "VACUUM" } else { "ANALYZE" }))
+    let names = vacuum
+        .rels
+        .iter()
+        .map(|table| Name::from(&table.relation))
+        .collect();
+    Ok(Statement::Ddl(
+        Box::new(Ddl::Maintain { names, analyze }),
+        if vacuum.is_vacuumcmd {
+            "VACUUM"
+        } else {
+            "ANALYZE"
+        },
+    ))
 }
 
 fn copy(copy: ast::CopyStmt) -> Result<Statement> {
     if copy.is_program || !copy.filename.is_empty() {
-        return Err(Error::unsupported("COPY with a server file or program").with_hint("Use STDIN, STDOUT or psql's \\copy."));
+        return Err(Error::unsupported("COPY with a server file or program")
+            .with_hint("Use STDIN, STDOUT or psql's \\copy."));
     }
     reject(&[(copy.where_clause.given().is_some(), "COPY with WHERE")])?;
-    let options =
-        copy.options.iter().map(|option| Ok((option.defname.clone(), option.arg.items().iter().map(text).collect::<Result<_>>()?)));
+    let options = copy.options.iter().map(|option| {
+        Ok((
+            option.defname.clone(),
+            option.arg.items().iter().map(text).collect::<Result<_>>()?,
+        ))
+    });
     let (options, columns): (CopyOptions, _) = (options.collect::<Result<_>>()?, copy.attlist.0);
     Ok(match copy.relation.as_ref().map(Name::from) {
-        Some(table) if copy.is_from => Statement::Utility(Utility::CopyFrom { table, columns, options }),
-        Some(table) => Statement::Planned(Planned::Table(table, columns), Destination::Copy(options)),
+        Some(table) if copy.is_from => Statement::Utility(Utility::CopyFrom {
+            table,
+            columns,
+            options,
+        }),
+        Some(table) => {
+            Statement::Planned(Planned::Table(table, columns), Destination::Copy(options))
+        }
         None => planned(copy.query, Destination::Copy(options)),
     })
 }

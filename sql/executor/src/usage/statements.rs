@@ -1,6 +1,7 @@
 //! The totals behind `pg_stat_statements`.
 //!
-//! A parsed statement remembers its entry, so running it again takes neither the table's lock nor a look at its text.
+//! A parsed statement remembers its entry, so running it again takes neither the table's lock nor a
+//! look at its text.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -70,21 +71,47 @@ pub(crate) struct CachedEntry(Mutex<Weak<Entry>>);
 
 impl CachedEntry {
     fn get(&self, scope: &Scope, sql: &str) -> Arc<Entry> {
-        let role = scope.session.variables().settings.current.identity.role.clone();
-        if let Some(entry) = lock(&self.0).upgrade().filter(|entry| entry.key.role == role) {
+        let role = scope
+            .session
+            .variables()
+            .settings
+            .current
+            .identity
+            .role
+            .clone();
+        if let Some(entry) = lock(&self.0)
+            .upgrade()
+            .filter(|entry| entry.key.role == role)
+        {
             return entry;
         }
         let (query, text) = normalize(sql);
-        let key = StatementKey { role, database: scope.catalog.database().oid, query };
+        let key = StatementKey {
+            role,
+            database: scope.catalog.database().oid,
+            query,
+        };
         let statements = &mut *lock(&scope.session.instance.statements);
         if statements.entries.len() >= ENTRIES_MAX && !statements.entries.contains_key(&key) {
-            let use_of = |entry: &Arc<Entry>| Some(lock(&entry.totals)).map(|totals| (totals.calls, totals.last_end));
+            let use_of = |entry: &Arc<Entry>| {
+                Some(lock(&entry.totals)).map(|totals| (totals.calls, totals.last_end))
+            };
             evict(&mut statements.entries, |entry| &entry.login, use_of);
             statements.evictions += 1;
         }
-        let new =
-            || Arc::new(Entry { key: key.clone(), login: scope.session.user.name.clone(), text: text.into(), totals: Mutex::default() });
-        let entry = statements.entries.entry(key.clone()).or_insert_with(new).clone();
+        let new = || {
+            Arc::new(Entry {
+                key: key.clone(),
+                login: scope.session.user.name.clone(),
+                text: text.into(),
+                totals: Mutex::default(),
+            })
+        };
+        let entry = statements
+            .entries
+            .entry(key.clone())
+            .or_insert_with(new)
+            .clone();
         *lock(&self.0) = Arc::downgrade(&entry);
         entry
     }
@@ -101,12 +128,23 @@ pub(crate) struct Execution {
 
 impl Execution {
     /// `None` unless the database has the extension.
-    pub(crate) fn new(scope: &Scope, cached: &CachedEntry, sql: &str, keys: KeyCounts) -> Option<Self> {
+    pub(crate) fn new(
+        scope: &Scope,
+        cached: &CachedEntry,
+        sql: &str,
+        keys: KeyCounts,
+    ) -> Option<Self> {
         scope.catalog.objects().extension(EXTENSION)?;
-        Some(Self { entry: cached.get(scope, sql), start: scope.statement_time, transaction: scope.transaction.clone(), keys })
+        Some(Self {
+            entry: cached.get(scope, sql),
+            start: scope.statement_time,
+            transaction: scope.transaction.clone(),
+            keys,
+        })
     }
 
-    /// Counts the execution now, or when its rows have been read. That of `COPY FROM` is returned for the caller to finish.
+    /// Counts the execution now, or when its rows have been read. That of `COPY FROM` is returned
+    /// for the caller to finish.
     pub(crate) fn finish_with(self, outcome: &mut Outcome) -> Option<Self> {
         match outcome {
             Outcome::Empty => {}
@@ -122,16 +160,27 @@ impl Execution {
             Rows::Ready(rows) => return self.finish(rows.len() as u64),
             Rows::Stream(batches) => std::mem::replace(batches, stream::empty().boxed()),
         };
-        let mut counter = RowCounter { execution: Some(self), rows: 0 };
+        let mut counter = RowCounter {
+            execution: Some(self),
+            rows: 0,
+        };
         *rows = Rows::Stream(batches.inspect(move |batch| counter.add(batch)).boxed());
     }
 
     pub(crate) fn finish(self, rows: u64) {
-        let (now, keys, totals) = (sql_types::now(), self.transaction.key_counts(), &mut *lock(&self.entry.totals));
+        let (now, keys, totals) = (
+            sql_types::now(),
+            self.transaction.key_counts(),
+            &mut *lock(&self.entry.totals),
+        );
         let time = (now - self.start).max(0) as f64 / 1000.0;
         totals.calls += 1;
         totals.total_time += time;
-        totals.min_time = if totals.calls == 1 { time } else { totals.min_time.min(time) };
+        totals.min_time = if totals.calls == 1 {
+            time
+        } else {
+            totals.min_time.min(time)
+        };
         totals.max_time = totals.max_time.max(time);
         // Welford's method.
         let deviation = time - totals.mean_time;
@@ -145,7 +194,8 @@ impl Execution {
     }
 }
 
-/// Counts an execution when its stream is dropped, because a client need not read a portal to its end.
+/// Counts an execution when its stream is dropped, because a client need not read a portal to its
+/// end.
 struct RowCounter {
     execution: Option<Execution>,
     rows: u64,
@@ -162,34 +212,60 @@ impl RowCounter {
 
 impl Drop for RowCounter {
     fn drop(&mut self) {
-        self.execution.take().into_iter().for_each(|execution| execution.finish(self.rows));
+        self.execution
+            .take()
+            .into_iter()
+            .for_each(|execution| execution.finish(self.rows));
     }
 }
 
 #[doc(hidden)]
 impl Context {
-    /// The statements that this process has run. Those of other roles have no text, unless the user may monitor them.
+    /// The statements that this process has run. Those of other roles have no text, unless the user
+    /// may monitor them.
     pub fn statement_totals(&self) -> Vec<(StatementKey, Option<Arc<str>>, StatementTotals)> {
-        let entries: Vec<_> = lock(&self.session().instance.statements).entries.values().cloned().collect();
+        let entries: Vec<_> = lock(&self.session().instance.statements)
+            .entries
+            .values()
+            .cloned()
+            .collect();
         let is_monitor = self.is_monitor();
-        let text = |entry: &Entry| (is_monitor || *entry.key.role == *self.user()).then(|| entry.text.clone());
-        entries.iter().map(|entry| (entry.key.clone(), text(entry), *lock(&entry.totals))).filter(|(.., totals)| totals.calls > 0).collect()
+        let text = |entry: &Entry| {
+            (is_monitor || *entry.key.role == *self.user()).then(|| entry.text.clone())
+        };
+        entries
+            .iter()
+            .map(|entry| (entry.key.clone(), text(entry), *lock(&entry.totals)))
+            .filter(|(.., totals)| totals.calls > 0)
+            .collect()
     }
 
     /// How often statements have been evicted, and since when.
     pub fn statement_evictions(&self) -> (u64, i64) {
         let instance = &self.session().instance;
         let statements = lock(&instance.statements);
-        (statements.evictions, statements.reset_time.unwrap_or(instance.start_time))
+        (
+            statements.evictions,
+            statements.reset_time.unwrap_or(instance.start_time),
+        )
     }
 
     /// Forgets some statements, or all.
     pub fn reset_statements(&self, filter: Option<StatementFilter>) -> Result<()> {
-        ensure!(self.is_superuser(), INSUFFICIENT_PRIVILEGE, "permission denied for function pg_stat_statements_reset");
+        ensure!(
+            self.is_superuser(),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied for function pg_stat_statements_reset"
+        );
         let mut statements = lock(&self.session().instance.statements);
         match filter {
             Some(is_chosen) => statements.entries.retain(|key, _| !is_chosen(key)),
-            None => *statements = Statements { reset_time: Some(sql_types::now()), ..Statements::default() },
+            None => {
+                *statements = Statements {
+                    reset_time: Some(sql_types::now()),
+                    ..Statements::default()
+                }
+            }
         }
         Ok(())
     }

@@ -1,7 +1,10 @@
 //! Binds calls of scalar, aggregate, window and set-returning functions.
 
 use sql_syntax::ast::{self, Node as Ast, SortByDir, SortByNulls};
-use sql_types::{Error, Function, FunctionKind, NO_TYPMOD, Result, Type, function_kind, resolve_function, sqlstate};
+use sql_types::{
+    Error, Function, FunctionKind, NO_TYPMOD, Result, Type, function_kind, resolve_function,
+    sqlstate,
+};
 
 use super::coerce::types_of;
 use super::routines::Call;
@@ -27,12 +30,22 @@ impl Binder<'_> {
         let declared = match written {
             Ast::TypeCast(cast) => super::bind_type(&cast.type_name, self.catalog).ok()?.0,
             Ast::CoalesceExpr(list) => {
-                let mut domains = list.args.iter().zip(&value.args).map(|(written, value)| self.domain_of(written, value));
-                domains.next()?.filter(|first| domains.all(|other| other == Some(*first)))?
+                let mut domains = list
+                    .args
+                    .iter()
+                    .zip(&value.args)
+                    .map(|(written, value)| self.domain_of(written, value));
+                domains
+                    .next()?
+                    .filter(|first| domains.all(|other| other == Some(*first)))?
             }
             _ => {
                 let (table, number) = self.columns.get(value.as_column()?)?.origin?;
-                self.catalog.relation_by_oid(table)?.columns.get(usize::try_from(number - 1).ok()?)?.ty
+                self.catalog
+                    .relation_by_oid(table)?
+                    .columns
+                    .get(usize::try_from(number - 1).ok()?)?
+                    .ty
             }
         };
         (declared != declared.base() && declared.base() == value.ty).then_some(declared)
@@ -42,10 +55,28 @@ impl Binder<'_> {
         if function.agg_within_group {
             return self.ordered_set(function);
         }
-        let ast::FuncCall { funcname, args, agg_order: order, agg_filter: filter, over, agg_star: star, agg_distinct, .. } = function;
+        let ast::FuncCall {
+            funcname,
+            args,
+            agg_order: order,
+            agg_filter: filter,
+            over,
+            agg_star: star,
+            agg_distinct,
+            ..
+        } = function;
         let name = funcname.name();
-        let modified = *star || *agg_distinct || !order.is_empty() || filter.given().is_some() || over.is_some();
-        let wrong_kind = |problem: &str| Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, format!("function {name} {problem}")));
+        let modified = *star
+            || *agg_distinct
+            || !order.is_empty()
+            || filter.given().is_some()
+            || over.is_some();
+        let wrong_kind = |problem: &str| {
+            Err(Error::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("function {name} {problem}"),
+            ))
+        };
         let objects = self.catalog.objects();
         let by_oid = name.parse().ok().and_then(|oid| objects.get(oid));
         let is_aggregate = objects
@@ -55,30 +86,49 @@ impl Binder<'_> {
             .any(|routine| matches!(routine.kind, RoutineKind::Aggregate(_)));
         let clause = match (over, function_kind(name)) {
             (Some(_), _) => Clause::Grouped("window function arguments"),
-            (_, kind) if is_aggregate || kind == Some(FunctionKind::Aggregate) => Clause::Plain("aggregate arguments"),
+            (_, kind) if is_aggregate || kind == Some(FunctionKind::Aggregate) => {
+                Clause::Plain("aggregate arguments")
+            }
             _ => self.level.clause,
         };
-        let Call { function: mut resolved, args: bound, .. } =
-            match (self.in_clause(clause, |binder| binder.resolve(function, false)), &args[..]) {
-                // A type name used as a function is a cast.
-                (Err(_), [only]) if !modified && let Some(ty) = Type::from_name(name) => {
-                    return self.expr(only).and_then(|value| self.explicit_cast(value, (ty, NO_TYPMOD)));
-                }
-                (resolved, _) => resolved?,
-            };
+        let Call {
+            function: mut resolved,
+            args: bound,
+            ..
+        } = match (
+            self.in_clause(clause, |binder| binder.resolve(function, false)),
+            &args[..],
+        ) {
+            // A type name used as a function is a cast.
+            (Err(_), [only]) if !modified && let Some(ty) = Type::from_name(name) => {
+                return self
+                    .expr(only)
+                    .and_then(|value| self.explicit_cast(value, (ty, NO_TYPMOD)));
+            }
+            (resolved, _) => resolved?,
+        };
         if let ("pg_typeof", [written], [value]) = (resolved.name, &args[..], &bound[..]) {
             resolved.args[0] = self.domain_of(written, value).unwrap_or(value.ty);
         }
         match resolved.kind {
             _ if resolved.is_ordered_set() => return wrong_kind("requires WITHIN GROUP"),
             FunctionKind::Window if over.is_none() => return wrong_kind("requires an OVER clause"),
-            FunctionKind::Aggregate if args.is_empty() && !star => return wrong_kind(&format!("must be called as {name}(*)")),
+            FunctionKind::Aggregate if args.is_empty() && !star => {
+                return wrong_kind(&format!("must be called as {name}(*)"));
+            }
             FunctionKind::Aggregate | FunctionKind::Window => {}
             _ if modified => return wrong_kind("is not an aggregate or window function"),
-            kind => return self.check_allowed(kind).map(|()| Expr::new(ExprKind::Call(resolved.clone()), bound, resolved.ret)),
+            kind => {
+                return self
+                    .check_allowed(kind)
+                    .map(|()| Expr::new(ExprKind::Call(resolved.clone()), bound, resolved.ret));
+            }
         }
         let call = self.in_clause(clause, |binder| {
-            let filter = filter.given().map(|filter| binder.boolean(filter, "FILTER")).transpose()?;
+            let filter = filter
+                .given()
+                .map(|filter| binder.boolean(filter, "FILTER"))
+                .transpose()?;
             Ok::<_, Error>(AggregateCall {
                 function: resolved,
                 args: bound,
@@ -96,22 +146,52 @@ impl Binder<'_> {
     /// Returns the arguments in the order of the function's parameters.
     pub(super) fn builtin_arguments(&mut self, call: &ast::FuncCall) -> Result<Vec<Expr>> {
         let (function, args) = (call.funcname.name(), &call.args);
-        reject(&[(call.func_variadic, "VARIADIC in a call of a built-in function")])?;
-        let positional = args.iter().take_while(|arg| !matches!(arg, Ast::NamedArgExpr(_))).count();
-        let mut bound: Vec<_> = self.exprs(&args[..positional])?.into_iter().map(Some).collect();
-        let mismatch =
-            || Error::new(sqlstate::UNDEFINED_FUNCTION, format!("function {function} does not exist with these named arguments"));
+        reject(&[(
+            call.func_variadic,
+            "VARIADIC in a call of a built-in function",
+        )])?;
+        let positional = args
+            .iter()
+            .take_while(|arg| !matches!(arg, Ast::NamedArgExpr(_)))
+            .count();
+        let mut bound: Vec<_> = self
+            .exprs(&args[..positional])?
+            .into_iter()
+            .map(Some)
+            .collect();
+        let mismatch = || {
+            Error::new(
+                sqlstate::UNDEFINED_FUNCTION,
+                format!("function {function} does not exist with these named arguments"),
+            )
+        };
         for arg in &args[positional..] {
-            let Ast::NamedArgExpr(named) = arg else { return Err(Error::syntax("positional argument cannot follow named argument")) };
-            let (_, names) = PARAMETER_NAMES.iter().find(|(name, _)| *name == function).ok_or_else(mismatch)?;
-            let position = names.split(' ').position(|name| name == named.name).ok_or_else(mismatch)?;
+            let Ast::NamedArgExpr(named) = arg else {
+                return Err(Error::syntax(
+                    "positional argument cannot follow named argument",
+                ));
+            };
+            let (_, names) = PARAMETER_NAMES
+                .iter()
+                .find(|(name, _)| *name == function)
+                .ok_or_else(mismatch)?;
+            let position = names
+                .split(' ')
+                .position(|name| name == named.name)
+                .ok_or_else(mismatch)?;
             bound.resize(bound.len().max(position + 1), None);
             if bound[position].replace(self.expr(&named.arg)?).is_some() {
-                return Err(Error::syntax(format!("argument name \"{}\" used more than once", named.name)));
+                return Err(Error::syntax(format!(
+                    "argument name \"{}\" used more than once",
+                    named.name
+                )));
             }
         }
         let default = (function == "make_interval").then(|| Expr::literal(0, Type::Int4));
-        bound.into_iter().map(|arg| arg.or_else(|| default.clone()).ok_or_else(mismatch)).collect()
+        bound
+            .into_iter()
+            .map(|arg| arg.or_else(|| default.clone()).ok_or_else(mismatch))
+            .collect()
     }
 
     /// Calls a built-in scalar or set-returning function.
@@ -123,50 +203,95 @@ impl Binder<'_> {
 
     /// Casts the arguments to the types that the function takes.
     pub(super) fn apply(&mut self, function: Function, args: Vec<Expr>) -> Result<Expr> {
-        let args = args.into_iter().zip(&function.args).map(|(arg, ty)| self.coerce(arg, *ty)).collect::<Result<_>>()?;
+        let args = args
+            .into_iter()
+            .zip(&function.args)
+            .map(|(arg, ty)| self.coerce(arg, *ty))
+            .collect::<Result<_>>()?;
         let ty = function.ret;
         Ok(Expr::new(ExprKind::Call(function), args, ty))
     }
 
     pub(super) fn check_allowed(&self, kind: FunctionKind) -> Result<()> {
-        let (Clause::Grouped(clause) | Clause::Sets(clause) | Clause::Plain(clause)) = self.level.clause else { return Ok(()) };
+        let (Clause::Grouped(clause) | Clause::Sets(clause) | Clause::Plain(clause)) =
+            self.level.clause
+        else {
+            return Ok(());
+        };
         let (code, kind) = match (kind, self.level.clause) {
-            (FunctionKind::Scalar, _) | (FunctionKind::Aggregate, Clause::Grouped(_)) | (FunctionKind::Set, Clause::Sets(_)) => {
+            (FunctionKind::Scalar, _)
+            | (FunctionKind::Aggregate, Clause::Grouped(_))
+            | (FunctionKind::Set, Clause::Sets(_)) => {
                 return Ok(());
             }
             (FunctionKind::Aggregate, _) => (sqlstate::GROUPING_ERROR, "aggregate"),
             (FunctionKind::Window, _) => (sqlstate::WINDOWING_ERROR, "window"),
             (FunctionKind::Set, _) => (sqlstate::FEATURE_NOT_SUPPORTED, "set-returning"),
         };
-        Err(Error::new(code, format!("{kind} functions are not allowed in {clause}")))
+        Err(Error::new(
+            code,
+            format!("{kind} functions are not allowed in {clause}"),
+        ))
     }
 
     /// Fails if an aggregate or `GROUPING` with these operands would belong to an enclosing query.
-    pub(super) fn reject_outer<'e>(&self, operands: impl Iterator<Item = &'e Expr>, what: &str) -> Result<()> {
+    pub(super) fn reject_outer<'e>(
+        &self,
+        operands: impl Iterator<Item = &'e Expr>,
+        what: &str,
+    ) -> Result<()> {
         let columns: Vec<_> = operands.flat_map(Expr::columns).collect();
-        let is_own = |id: &ColumnId| self.level.provides(*id) || self.level.aggregates.iter().any(|(own, _)| own == id);
+        let is_own = |id: &ColumnId| {
+            self.level.provides(*id) || self.level.aggregates.iter().any(|(own, _)| own == id)
+        };
         if !columns.is_empty() && !columns.iter().any(is_own) {
-            return Err(Error::unsupported(format_args!("{what} over only the columns of an enclosing query")));
+            return Err(Error::unsupported(format_args!(
+                "{what} over only the columns of an enclosing query"
+            )));
         }
         Ok(())
     }
 
     /// Adds an aggregate to the current query and returns its result column.
     pub(super) fn aggregate(&mut self, call: AggregateCall) -> Result<Expr> {
-        self.reject_outer(call.args.iter().chain(&call.filter).chain(call.order.iter().map(|key| &key.expr)), "an aggregate")?;
+        self.reject_outer(
+            call.args
+                .iter()
+                .chain(&call.filter)
+                .chain(call.order.iter().map(|key| &key.expr)),
+            "an aggregate",
+        )?;
         self.check_allowed(FunctionKind::Aggregate)?;
         if call.distinct {
             for arg in &call.args {
                 self.comparable(arg.clone(), "equality")?;
             }
-            let is_cast_of = |arg: &Expr, key: &Expr| matches!(arg.kind, ExprKind::Cast { explicit: false, .. }) && arg.args[0] == *key;
-            if !call.order.iter().all(|key| call.args.iter().any(|arg| *arg == key.expr || is_cast_of(arg, &key.expr))) {
-                let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
+            let is_cast_of = |arg: &Expr, key: &Expr| {
+                matches!(
+                    arg.kind,
+                    ExprKind::Cast {
+                        explicit: false,
+                        ..
+                    }
+                ) && arg.args[0] == *key
+            };
+            if !call.order.iter().all(|key| {
+                call.args
+                    .iter()
+                    .any(|arg| *arg == key.expr || is_cast_of(arg, &key.expr))
+            }) {
+                let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in \
+                    argument list";
                 return Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, message));
             }
         }
         let ty = call.function.ret;
-        if let Some((id, _)) = self.level.aggregates.iter().find(|(_, other)| *other == call && !call.args.iter().any(Expr::is_volatile)) {
+        if let Some((id, _)) = self
+            .level
+            .aggregates
+            .iter()
+            .find(|(_, other)| *other == call && !call.args.iter().any(Expr::is_volatile))
+        {
             return Ok(Expr::column(*id, ty));
         }
         let id = self.new_column();
@@ -175,25 +300,43 @@ impl Binder<'_> {
     }
 
     pub(super) fn sort_keys(&mut self, order: &[ast::SortBy]) -> Result<Vec<SortKey>> {
-        order.iter().map(|item| self.expr(&item.node).and_then(|expr| self.sort_key(expr, item))).collect()
+        order
+            .iter()
+            .map(|item| {
+                self.expr(&item.node)
+                    .and_then(|expr| self.sort_key(expr, item))
+            })
+            .collect()
     }
 
     /// Combines the bound expression of an `ORDER BY` item with its options.
     pub(super) fn sort_key(&mut self, expr: Expr, item: &ast::SortBy) -> Result<SortKey> {
         let descending = match (item.sortby_dir, item.use_op.name()) {
             (SortByDir::Descending, _) | (SortByDir::Using, ">") => true,
-            (SortByDir::Using, symbol) if symbol != "<" => return Err(Error::unsupported(format_args!("ORDER BY ... USING {symbol}"))),
+            (SortByDir::Using, symbol) if symbol != "<" => {
+                return Err(Error::unsupported(format_args!(
+                    "ORDER BY ... USING {symbol}"
+                )));
+            }
             _ => false,
         };
-        let nulls_first = item.sortby_nulls == SortByNulls::First || (item.sortby_nulls == SortByNulls::Default && descending);
-        Ok(SortKey { expr: self.comparable(expr, "ordering")?, descending, nulls_first })
+        let nulls_first = item.sortby_nulls == SortByNulls::First
+            || (item.sortby_nulls == SortByNulls::Default && descending);
+        Ok(SortKey {
+            expr: self.comparable(expr, "ordering")?,
+            descending,
+            nulls_first,
+        })
     }
 
     /// Binds a value that may not read the columns of the current query.
     pub(super) fn row_independent(&mut self, expr: &Ast, clause: &'static str) -> Result<Expr> {
         let expr = self.expr_in(Clause::Plain(clause), expr)?;
         if expr.columns().into_iter().any(|id| self.level.provides(id)) {
-            return Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, format!("argument of {clause} must not contain variables")));
+            return Err(Error::new(
+                sqlstate::INVALID_COLUMN_REFERENCE,
+                format!("argument of {clause} must not contain variables"),
+            ));
         }
         Ok(expr)
     }

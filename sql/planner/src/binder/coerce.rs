@@ -1,7 +1,8 @@
 //! Inserts casts and infers parameter types.
 
 use sql_types::{
-    CastContext, Datum, DefaultEnv, Error, NO_TYPMOD, Result, Type, Volatility, can_cast, cast_is_noop, common_type, sqlstate,
+    CastContext, Datum, DefaultEnv, Error, NO_TYPMOD, Result, Type, Volatility, can_cast,
+    cast_is_noop, common_type, sqlstate,
 };
 
 use super::Binder;
@@ -14,28 +15,51 @@ impl Binder<'_> {
         if !explicit {
             self.note_cast(source, expr.ty, ty);
         }
-        self.build_cast(expr, ty, typmod, explicit && typmod != NO_TYPMOD).map_err(|error| source.blame(error))
+        self.build_cast(expr, ty, typmod, explicit && typmod != NO_TYPMOD)
+            .map_err(|error| source.blame(error))
     }
 
-    fn build_cast(&mut self, mut expr: Expr, ty: Type, typmod: i32, explicit: bool) -> Result<Expr> {
+    fn build_cast(
+        &mut self,
+        mut expr: Expr,
+        ty: Type,
+        typmod: i32,
+        explicit: bool,
+    ) -> Result<Expr> {
         if let (ExprKind::Parameter(index), Type::Unknown) = (&expr.kind, expr.ty) {
             expr.ty = if ty == Type::Unknown { Type::Text } else { ty };
             let inferred = &mut self.parameters[*index];
             if *inferred == Type::Unknown {
                 *inferred = expr.ty;
             } else if !cast_is_noop(*inferred, expr.ty) {
-                return Err(Error::new(sqlstate::AMBIGUOUS_PARAMETER, format!("inconsistent types deduced for parameter ${}", index + 1)));
+                return Err(Error::new(
+                    sqlstate::AMBIGUOUS_PARAMETER,
+                    format!("inconsistent types deduced for parameter ${}", index + 1),
+                ));
             }
         }
         if ty == Type::Unknown || (expr.ty == ty && typmod == NO_TYPMOD) {
             return Ok(expr);
         }
         let (from, literal_is_null) = (expr.ty, expr.as_literal().map(|value| value.is_null()));
-        let is_fixed = from == Type::Unknown && expr.as_literal().and_then(Datum::as_str).is_some_and(|text| is_fixed_literal(text, ty));
+        let is_fixed = from == Type::Unknown
+            && expr
+                .as_literal()
+                .and_then(Datum::as_str)
+                .is_some_and(|text| is_fixed_literal(text, ty));
         let cast = Expr::new(ExprKind::Cast { explicit, typmod }, vec![expr], ty);
         // An explicit modifier stays in the tree, because it is part of the result's description.
-        if literal_is_null.is_some_and(|null| null || is_fixed || cast.volatility() == Volatility::Immutable) && !explicit {
-            match cast.eval(&[], &Context { env: &DefaultEnv, parameters: &[] }) {
+        if literal_is_null
+            .is_some_and(|null| null || is_fixed || cast.volatility() == Volatility::Immutable)
+            && !explicit
+        {
+            match cast.eval(
+                &[],
+                &Context {
+                    env: &DefaultEnv,
+                    parameters: &[],
+                },
+            ) {
                 Ok(value) => return Ok(Expr::literal(value, ty)),
                 Err(error) if from == Type::Unknown => return Err(error),
                 Err(_) => {}
@@ -55,13 +79,18 @@ impl Binder<'_> {
         self.convert(expr, ty, NO_TYPMOD, false)
     }
 
-    /// Like [`Self::coerce`], but omits a cast that keeps the value, so that an indexed column stays recognizable.
+    /// Like [`Self::coerce`], but omits a cast that keeps the value, so that an indexed column
+    /// stays recognizable.
     pub(super) fn coerce_operand(&mut self, expr: Expr, ty: Type) -> Result<Expr> {
         if expr.ty == Type::Unknown || !cast_is_noop(expr.ty, ty) {
             return self.coerce(expr, ty);
         }
         self.note_cast(expr.source(), expr.ty, ty);
-        Ok(if expr.as_literal().is_some() { Expr { ty, ..expr } } else { expr })
+        Ok(if expr.as_literal().is_some() {
+            Expr { ty, ..expr }
+        } else {
+            expr
+        })
     }
 
     /// Gives an untyped literal or parameter the type `text`.
@@ -69,30 +98,63 @@ impl Binder<'_> {
         if let (ExprKind::Parameter(index), Type::Unknown) = (&expr.kind, expr.ty) {
             expr.ty = self.parameters[*index];
         }
-        if expr.ty == Type::Unknown { self.coerce(expr, Type::Text) } else { Ok(expr) }
+        if expr.ty == Type::Unknown {
+            self.coerce(expr, Type::Text)
+        } else {
+            Ok(expr)
+        }
     }
 
-    pub(super) fn explicit_cast(&mut self, mut expr: Expr, (ty, typmod): (Type, i32)) -> Result<Expr> {
+    pub(super) fn explicit_cast(
+        &mut self,
+        mut expr: Expr,
+        (ty, typmod): (Type, i32),
+    ) -> Result<Expr> {
         if let (Type::Int4 | Type::Int8, (Type::Bit, length)) = (expr.ty, ty.base_with(typmod)) {
-            expr = self.call("bits_of_integer", vec![expr, Expr::literal(length, Type::Int4)])?;
+            expr = self.call(
+                "bits_of_integer",
+                vec![expr, Expr::literal(length, Type::Int4)],
+            )?;
         }
         if !can_cast(expr.ty, ty, CastContext::Explicit) {
-            return Err(Error::new(sqlstate::CANNOT_COERCE, format!("cannot cast type {} to {ty}", expr.ty)));
+            return Err(Error::new(
+                sqlstate::CANNOT_COERCE,
+                format!("cannot cast type {} to {ty}", expr.ty),
+            ));
         }
         let value = self.convert(expr, ty, typmod, true)?;
         if ty.has_domain() {
-            super::fields::typed_call("domain_check", vec![value, Expr::literal(ty.oid(), Type::Oid)], ty.base())
+            super::fields::typed_call(
+                "domain_check",
+                vec![value, Expr::literal(ty.oid(), Type::Oid)],
+                ty.base(),
+            )
         } else {
             Ok(value)
         }
     }
 
     /// Converts a value for storage in a column, which checks the constraints of its domain itself.
-    pub(super) fn assign(&mut self, expr: Expr, ty: Type, typmod: i32, column: Option<&str>) -> Result<Expr> {
+    pub(super) fn assign(
+        &mut self,
+        expr: Expr,
+        ty: Type,
+        typmod: i32,
+        column: Option<&str>,
+    ) -> Result<Expr> {
         if !can_cast(expr.ty, ty, CastContext::Assignment) {
-            let target = column.map_or("the target".to_owned(), |name| format!("column \"{name}\""));
-            let error = Error::new(sqlstate::DATATYPE_MISMATCH, format!("{target} is of type {ty} but expression is of type {}", expr.ty));
-            return Err(expr.source().blame(error.with_hint("You will need to rewrite or cast the expression.")));
+            let target =
+                column.map_or("the target".to_owned(), |name| format!("column \"{name}\""));
+            let error = Error::new(
+                sqlstate::DATATYPE_MISMATCH,
+                format!(
+                    "{target} is of type {ty} but expression is of type {}",
+                    expr.ty
+                ),
+            );
+            return Err(expr
+                .source()
+                .blame(error.with_hint("You will need to rewrite or cast the expression.")));
         }
         self.convert(expr, ty, typmod, false)
     }
@@ -102,16 +164,29 @@ impl Binder<'_> {
         if !can_cast(expr.ty, ty, CastContext::Assignment) {
             return Err(Error::new(
                 sqlstate::DATATYPE_MISMATCH,
-                format!("argument of {construct} must be type {ty}, not type {}", expr.ty),
+                format!(
+                    "argument of {construct} must be type {ty}, not type {}",
+                    expr.ty
+                ),
             ));
         }
         self.coerce(expr, ty)
     }
 
     /// Converts values to their common type.
-    pub(super) fn unify(&mut self, construct: &str, values: Vec<Expr>) -> Result<(Vec<Expr>, Type)> {
+    pub(super) fn unify(
+        &mut self,
+        construct: &str,
+        values: Vec<Expr>,
+    ) -> Result<(Vec<Expr>, Type)> {
         let ty = common_type(construct, &types_of(&values))?;
-        Ok((values.into_iter().map(|value| self.coerce(value, ty)).collect::<Result<_>>()?, ty))
+        Ok((
+            values
+                .into_iter()
+                .map(|value| self.coerce(value, ty))
+                .collect::<Result<_>>()?,
+            ty,
+        ))
     }
 
     /// Prepares a value for sorting or grouping. `operator` is "ordering" or "equality".
@@ -120,14 +195,18 @@ impl Binder<'_> {
         if !expr.ty.is_ordered() {
             return Err(Error::new(
                 sqlstate::UNDEFINED_FUNCTION,
-                format!("could not identify an {operator} operator for type {}", expr.ty),
+                format!(
+                    "could not identify an {operator} operator for type {}",
+                    expr.ty
+                ),
             ));
         }
         Ok(expr)
     }
 }
 
-/// Whether a literal means the same in every session and at any time, although others of its type do not.
+/// Whether a literal means the same in every session and at any time, although others of its type
+/// do not.
 fn is_fixed_literal(text: &str, ty: Type) -> bool {
     match ty {
         Type::Date | Type::Time | Type::Timestamp => !text.contains(char::is_alphabetic),

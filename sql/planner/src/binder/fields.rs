@@ -18,39 +18,83 @@ pub(super) fn typed_call(name: &str, args: Vec<Expr>, ty: Type) -> Result<Expr> 
 pub(super) fn fields_of(row: &Expr) -> Result<Vec<Item>> {
     match (&row.kind, row.ty.attributes()) {
         (ExprKind::Row(names), _) => {
-            let names = names.iter().map(ToString::to_string).chain((1..).map(|number| format!("f{number}")));
-            Ok(names.zip(&row.args).map(|(name, value)| Item::new(name, value.clone())).collect())
+            let names = names
+                .iter()
+                .map(ToString::to_string)
+                .chain((1..).map(|number| format!("f{number}")));
+            Ok(names
+                .zip(&row.args)
+                .map(|(name, value)| Item::new(name, value.clone()))
+                .collect())
         }
         (_, Some(attributes)) => {
             let field = |(position, attribute): (i32, &sql_types::Attribute)| {
                 Ok(Item::new(
                     &attribute.name,
-                    typed_call("record_field", vec![row.clone(), Expr::literal(position, Type::Int4)], attribute.ty.base())?,
+                    typed_call(
+                        "record_field",
+                        vec![row.clone(), Expr::literal(position, Type::Int4)],
+                        attribute.ty.base(),
+                    )?,
                 ))
             };
             (0..).zip(attributes).map(field).collect()
         }
-        _ if row.ty == Type::Record => Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, "record type has not been registered")),
-        _ => Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, format!("type {} is not composite", row.ty))),
+        _ if row.ty == Type::Record => Err(Error::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            "record type has not been registered",
+        )),
+        _ => Err(Error::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("type {} is not composite", row.ty),
+        )),
     }
 }
 
 pub(super) fn field(row: &Expr, name: &str) -> Result<Expr> {
-    let missing = || Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" not found in data type {}", row.ty));
-    match row.ty.attributes().filter(|_| !matches!(row.kind, ExprKind::Row(_))) {
+    let missing = || {
+        Error::new(
+            sqlstate::UNDEFINED_COLUMN,
+            format!("column \"{name}\" not found in data type {}", row.ty),
+        )
+    };
+    match row
+        .ty
+        .attributes()
+        .filter(|_| !matches!(row.kind, ExprKind::Row(_)))
+    {
         Some(attributes) => {
-            let (position, attribute) = (0..).zip(attributes).find(|(_, attribute)| attribute.name == name).ok_or_else(missing)?;
-            typed_call("record_field", vec![row.clone(), Expr::literal(position, Type::Int4)], attribute.ty.base())
+            let (position, attribute) = (0..)
+                .zip(attributes)
+                .find(|(_, attribute)| attribute.name == name)
+                .ok_or_else(missing)?;
+            typed_call(
+                "record_field",
+                vec![row.clone(), Expr::literal(position, Type::Int4)],
+                attribute.ty.base(),
+            )
         }
         None if row.ty == Type::Record && !matches!(row.kind, ExprKind::Row(_)) => Err(missing()),
-        None => fields_of(row)?.into_iter().find(|item| item.name == name).map(|item| item.expr).ok_or_else(missing),
+        None => fields_of(row)?
+            .into_iter()
+            .find(|item| item.name == name)
+            .map(|item| item.expr)
+            .ok_or_else(missing),
     }
 }
 
 /// The subscripts at the start of a chain, and the rest.
 fn leading_subscripts(chain: &[Ast]) -> (Vec<&ast::AIndices>, &[Ast]) {
-    let subscripts: Vec<_> =
-        chain.iter().map_while(|step| if let Ast::AIndices(subscript) = step { Some(&**subscript) } else { None }).collect();
+    let subscripts: Vec<_> = chain
+        .iter()
+        .map_while(|step| {
+            if let Ast::AIndices(subscript) = step {
+                Some(&**subscript)
+            } else {
+                None
+            }
+        })
+        .collect();
     let rest = &chain[subscripts.len()..];
     (subscripts, rest)
 }
@@ -60,53 +104,115 @@ impl Binder<'_> {
         let (value, rest) = match (leading_subscripts(chain), chain) {
             (_, []) => return Ok(value),
             (_, [Ast::String(name), rest @ ..]) => (field(&value, name)?, rest),
-            ((subscripts, _), [_, rest @ ..]) if value.ty == Type::Hstore && !subscripts.is_empty() => {
+            ((subscripts, _), [_, rest @ ..])
+                if value.ty == Type::Hstore && !subscripts.is_empty() =>
+            {
                 let key = self.json_subscript(subscripts[0])?;
                 (self.binary("->", value, key)?, rest)
             }
-            ((subscripts, _), [_, rest @ ..]) if value.ty == Type::Jsonb && !subscripts.is_empty() => {
+            ((subscripts, _), [_, rest @ ..])
+                if value.ty == Type::Jsonb && !subscripts.is_empty() =>
+            {
                 let args = vec![value, self.json_subscript(subscripts[0])?];
                 (self.call("array_subscript", args)?, rest)
             }
-            ((subscripts, rest), _) if value.ty == Type::Name && subscripts.len() == 1 && !subscripts[0].is_slice => {
+            ((subscripts, rest), _)
+                if value.ty == Type::Name && subscripts.len() == 1 && !subscripts[0].is_slice =>
+            {
                 let (bounds, _) = self.array_subscripts(Type::Int2Vector, &subscripts)?;
-                (self.call("name_subscript", [vec![value], bounds].concat())?, rest)
+                (
+                    self.call("name_subscript", [vec![value], bounds].concat())?,
+                    rest,
+                )
             }
-            ((subscripts, rest), _) if matches!(value.ty, Type::Point | Type::Box) && subscripts.len() == 1 && !subscripts[0].is_slice => {
+            ((subscripts, rest), _)
+                if matches!(value.ty, Type::Point | Type::Box)
+                    && subscripts.len() == 1
+                    && !subscripts[0].is_slice =>
+            {
                 let (bounds, _) = self.array_subscripts(Type::Int2Vector, &subscripts)?;
-                (self.call("array_subscript", [vec![value], bounds].concat())?, rest)
+                (
+                    self.call("array_subscript", [vec![value], bounds].concat())?,
+                    rest,
+                )
             }
             ((subscripts, rest), _) if !subscripts.is_empty() => {
                 let (bounds, is_slice) = self.array_subscripts(value.ty, &subscripts)?;
-                (self.call(if is_slice { "array_slice" } else { "array_subscript" }, [vec![value], bounds].concat())?, rest)
+                (
+                    self.call(
+                        if is_slice {
+                            "array_slice"
+                        } else {
+                            "array_subscript"
+                        },
+                        [vec![value], bounds].concat(),
+                    )?,
+                    rest,
+                )
             }
-            _ => return Err(Error::unsupported("row expansion via \"*\" in this position")),
+            _ => {
+                return Err(Error::unsupported(
+                    "row expansion via \"*\" in this position",
+                ));
+            }
         };
         self.nested(|binder| binder.follow(value, rest))
     }
 
     fn json_subscript(&mut self, subscript: &ast::AIndices) -> Result<Expr> {
-        let key = subscript.uidx.given().filter(|_| !subscript.is_slice).map(|key| self.expr(key)).transpose()?;
-        let key = key.filter(|key| key.ty == Type::Unknown || key.ty.is_string() || matches!(key.ty, Type::Int2 | Type::Int4));
-        key.ok_or_else(|| Error::new(sqlstate::DATATYPE_MISMATCH, "a jsonb subscript must be one text or integer"))
+        let key = subscript
+            .uidx
+            .given()
+            .filter(|_| !subscript.is_slice)
+            .map(|key| self.expr(key))
+            .transpose()?;
+        let key = key.filter(|key| {
+            key.ty == Type::Unknown
+                || key.ty.is_string()
+                || matches!(key.ty, Type::Int2 | Type::Int4)
+        });
+        key.ok_or_else(|| {
+            Error::new(
+                sqlstate::DATATYPE_MISMATCH,
+                "a jsonb subscript must be one text or integer",
+            )
+        })
     }
 
     /// One value for each dimension, or two if any of them is a slice.
-    fn array_subscripts(&mut self, ty: Type, subscripts: &[&ast::AIndices]) -> Result<(Vec<Expr>, bool)> {
+    fn array_subscripts(
+        &mut self,
+        ty: Type,
+        subscripts: &[&ast::AIndices],
+    ) -> Result<(Vec<Expr>, bool)> {
         if ty.element().is_none() {
             return Err(Error::new(
                 sqlstate::DATATYPE_MISMATCH,
                 format!("cannot subscript type {ty} because it does not support subscripting"),
             ));
         } else if subscripts.len() > 6 {
-            return Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "number of array dimensions exceeds the maximum allowed (6)"));
+            return Err(Error::new(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                "number of array dimensions exceeds the maximum allowed (6)",
+            ));
         }
-        let (mut bounds, is_slice) = (Vec::new(), subscripts.iter().any(|subscript| subscript.is_slice));
+        let (mut bounds, is_slice) = (
+            Vec::new(),
+            subscripts.iter().any(|subscript| subscript.is_slice),
+        );
         for subscript in subscripts {
-            let ends = [(&subscript.lidx, if subscript.is_slice { i32::MIN } else { 1 }), (&subscript.uidx, i32::MAX)];
+            let ends = [
+                (
+                    &subscript.lidx,
+                    if subscript.is_slice { i32::MIN } else { 1 },
+                ),
+                (&subscript.uidx, i32::MAX),
+            ];
             for (bound, default) in ends.into_iter().skip(usize::from(!is_slice)) {
                 bounds.push(match bound.given() {
-                    Some(bound) => self.expr(bound).and_then(|bound| self.require(bound, Type::Int4, "an array subscript"))?,
+                    Some(bound) => self
+                        .expr(bound)
+                        .and_then(|bound| self.require(bound, Type::Int4, "an array subscript"))?,
                     None => Expr::literal(default, Type::Int4),
                 });
             }
@@ -114,25 +220,53 @@ impl Binder<'_> {
         Ok((bounds, is_slice))
     }
 
-    /// The value of `old`, which is declared with this type, after `value` is assigned to the part that `chain` names.
-    pub(super) fn assign_part(&mut self, old: Expr, (ty, typmod): (Type, i32), chain: &[Ast], value: Expr, name: &str) -> Result<Expr> {
+    /// The value of `old`, which is declared with this type, after `value` is assigned to the part
+    /// that `chain` names.
+    pub(super) fn assign_part(
+        &mut self,
+        old: Expr,
+        (ty, typmod): (Type, i32),
+        chain: &[Ast],
+        value: Expr,
+        name: &str,
+    ) -> Result<Expr> {
         let (base, typmod) = ty.base_with(typmod);
         match (leading_subscripts(chain), chain) {
             (_, []) => self.assign(value, ty, typmod, Some(name)),
             (_, [Ast::String(name), rest @ ..]) => {
-                let not_composite = || Error::new(sqlstate::DATATYPE_MISMATCH, format!("cannot assign to field \"{name}\" of type {ty}"));
-                let (attributes, part) = (base.attributes().ok_or_else(not_composite)?, field(&old, name)?);
+                let not_composite = || {
+                    Error::new(
+                        sqlstate::DATATYPE_MISMATCH,
+                        format!("cannot assign to field \"{name}\" of type {ty}"),
+                    )
+                };
+                let (attributes, part) = (
+                    base.attributes().ok_or_else(not_composite)?,
+                    field(&old, name)?,
+                );
                 let (mut values, mut new) = (Vec::new(), Some((part, value)));
                 for (item, attribute) in fields_of(&old)?.into_iter().zip(attributes) {
                     values.push(match new.take_if(|_| attribute.name == *name) {
-                        Some((part, value)) => {
-                            self.nested(|binder| binder.assign_part(part, (attribute.ty, attribute.typmod), rest, value, name))?
-                        }
+                        Some((part, value)) => self.nested(|binder| {
+                            binder.assign_part(
+                                part,
+                                (attribute.ty, attribute.typmod),
+                                rest,
+                                value,
+                                name,
+                            )
+                        })?,
                         None => self.copy(&item.expr)?,
                     });
                 }
                 Ok(Expr::new(
-                    ExprKind::Row(base.attributes().into_iter().flatten().map(|field| field.name.as_str().into()).collect()),
+                    ExprKind::Row(
+                        base.attributes()
+                            .into_iter()
+                            .flatten()
+                            .map(|field| field.name.as_str().into())
+                            .collect(),
+                    ),
                     values,
                     base,
                 ))
@@ -146,26 +280,57 @@ impl Binder<'_> {
             }
             ((subscripts, rest), _) if !subscripts.is_empty() => {
                 let (bounds, is_slice) = self.array_subscripts(base, &subscripts)?;
-                let part_type = if is_slice { base } else { base.element().unwrap_or(base) };
+                let part_type = if is_slice {
+                    base
+                } else {
+                    base.element().unwrap_or(base)
+                };
                 let part = match rest {
                     [] => Expr::literal(Datum::Null, part_type),
-                    _ => self.copy(&old).and_then(|old| self.follow(old, &chain[..subscripts.len()]))?,
+                    _ => self
+                        .copy(&old)
+                        .and_then(|old| self.follow(old, &chain[..subscripts.len()]))?,
                 };
-                let value = self.nested(|binder| binder.assign_part(part, (part_type, typmod), rest, value, name))?;
-                self.call(if is_slice { "array_assign_slice" } else { "array_assign" }, [vec![old, value], bounds].concat())
+                let value = self.nested(|binder| {
+                    binder.assign_part(part, (part_type, typmod), rest, value, name)
+                })?;
+                self.call(
+                    if is_slice {
+                        "array_assign_slice"
+                    } else {
+                        "array_assign"
+                    },
+                    [vec![old, value], bounds].concat(),
+                )
             }
-            _ => Err(Error::unsupported("row expansion via \"*\" in this position")),
+            _ => Err(Error::unsupported(
+                "row expansion via \"*\" in this position",
+            )),
         }
     }
 
     /// The items of `(row).*`, each with syntax that selects it. `None` for any other expression.
     pub(super) fn expanded_row(&mut self, expr: &Ast) -> Result<Option<Vec<(Ast, Item)>>> {
-        let Ast::AIndirection(access) = expr else { return Ok(None) };
-        let Some((Ast::Star, chain)) = access.indirection.split_last() else { return Ok(None) };
-        let row = self.expr(&access.arg).and_then(|value| self.follow(value, chain))?;
+        let Ast::AIndirection(access) = expr else {
+            return Ok(None);
+        };
+        let Some((Ast::Star, chain)) = access.indirection.split_last() else {
+            return Ok(None);
+        };
+        let row = self
+            .expr(&access.arg)
+            .and_then(|value| self.follow(value, chain))?;
         let items = fields_of(&row)?.into_iter().map(|item| {
             let indirection = [chain, &[Ast::String(item.name.clone())]].concat();
-            self.copy(&item.expr).map(|_| (Ast::AIndirection(Box::new(ast::AIndirection { arg: access.arg.clone(), indirection })), item))
+            self.copy(&item.expr).map(|_| {
+                (
+                    Ast::AIndirection(Box::new(ast::AIndirection {
+                        arg: access.arg.clone(),
+                        indirection,
+                    })),
+                    item,
+                )
+            })
         });
         items.collect::<Result<_>>().map(Some)
     }

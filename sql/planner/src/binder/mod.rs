@@ -42,7 +42,10 @@ use self::with::Cte;
 use crate::effects::{Program, RowCheck};
 use crate::objects::{Object, Objects};
 use crate::schema::{Oid, Table};
-use crate::{Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn, definition, too_complex};
+use crate::{
+    Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn,
+    definition, too_complex,
+};
 
 /// The deepest nesting of expressions, queries and views.
 const MAX_DEPTH: usize = 1000;
@@ -61,7 +64,12 @@ pub trait Catalog {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>>;
 
     /// Finds the relation that a name in a view's query meant when the view was created.
-    fn relation_in_view(&self, view: &Table, schema: Option<&str>, name: &str) -> Option<Arc<Table>>;
+    fn relation_in_view(
+        &self,
+        view: &Table,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<Arc<Table>>;
 
     /// Finds a relation that a stored definition refers to.
     #[doc(hidden)]
@@ -87,13 +95,19 @@ pub trait Catalog {
         Ok(Vec::from_iter(qualifier.map(str::to_owned)))
     }
 
-    /// The policies that restrict the user, or the owner of a view. `None` if they do not apply to that role.
+    /// The policies that restrict the user, or the owner of a view. `None` if they do not apply to
+    /// that role.
     #[doc(hidden)]
-    fn policies(&self, _table: &Table, _through_view: Option<&Table>) -> Result<Option<Vec<Arc<Object>>>> {
+    fn policies(
+        &self,
+        _table: &Table,
+        _through_view: Option<&Table>,
+    ) -> Result<Option<Vec<Arc<Object>>>> {
         Ok(None)
     }
 
-    /// Fails if some node of the cluster could not bind a stored definition that calls this built-in function.
+    /// Fails if some node of the cluster could not bind a stored definition that calls this
+    /// built-in function.
     #[doc(hidden)]
     fn check_storable(&self, _function: &sql_types::Function) -> Result<()> {
         Ok(())
@@ -114,7 +128,8 @@ pub trait Variables {
     /// A transition table of a trigger, as an array of rows.
     fn table(&self, name: &str) -> Option<Expr>;
 
-    /// Whether a variable hides a column of its name, or is hidden by it. `None` makes the name ambiguous.
+    /// Whether a variable hides a column of its name, or is hidden by it. `None` makes the name
+    /// ambiguous.
     fn hides_columns(&self) -> Option<bool>;
 }
 
@@ -144,8 +159,15 @@ pub enum Place {
 
 /// Binds a query, DML or `CALL`. The types of undeclared parameters are inferred.
 pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -> Result<Program> {
-    let parameters = declared.iter().map(|ty| ty.unwrap_or(Type::Unknown)).collect();
-    let mut binder = Binder { parameters, at_top_level: true, ..Binder::new(catalog) };
+    let parameters = declared
+        .iter()
+        .map(|ty| ty.unwrap_or(Type::Unknown))
+        .collect();
+    let mut binder = Binder {
+        parameters,
+        at_top_level: true,
+        ..Binder::new(catalog)
+    };
     let (mut merge, mut call) = (None, None);
     let (statement, columns) = match statement {
         Ast::MergeStmt(tree) => {
@@ -154,19 +176,34 @@ pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -
             (BoundStatement::Query(query), Vec::new())
         }
         Ast::CallStmt(tree) => {
-            let (query, procedure, outputs) = binder.procedure_call(&tree.funccall).map_err(|error| tree.funccall.location.blame(error))?;
-            let fields = procedure.ret.attributes().into_iter().flatten().map(|field| OutputColumn::new(0, &field.name, field.ty.base()));
+            let (query, procedure, outputs) = binder
+                .procedure_call(&tree.funccall)
+                .map_err(|error| tree.funccall.location.blame(error))?;
+            let fields = procedure
+                .ret
+                .attributes()
+                .into_iter()
+                .flatten()
+                .map(|field| OutputColumn::new(0, &field.name, field.ty.base()));
             call = Some((procedure, outputs));
             (BoundStatement::Query(query), fields.collect())
         }
         _ => binder.statement(statement)?,
     };
-    Ok(Program { checks: std::mem::take(&mut binder.checks), bound: binder.into_bound(statement, columns), merge, call })
+    Ok(Program {
+        checks: std::mem::take(&mut binder.checks),
+        bound: binder.into_bound(statement, columns),
+        merge,
+        call,
+    })
 }
 
 /// Binds the query of `CREATE TABLE AS`.
 pub fn bind_query(query: &ast::SelectStmt, catalog: &dyn Catalog) -> Result<Bound> {
-    let mut binder = Binder { literal_casts: Some(Vec::new()), ..Binder::new(catalog) };
+    let mut binder = Binder {
+        literal_casts: Some(Vec::new()),
+        ..Binder::new(catalog)
+    };
     let query = binder.query(query)?;
     Ok(binder.into_bound(BoundStatement::Query(query.clone()), query.columns))
 }
@@ -178,35 +215,71 @@ pub fn bind_view(view: &Arc<Table>, catalog: &dyn Catalog) -> Result<Bound> {
     Ok(binder.into_bound(BoundStatement::Query(query.clone()), query.columns))
 }
 
-/// The tables whose primary keys a view needs, because it groups by one and reads other columns of that table.
+/// The tables whose primary keys a view needs, because it groups by one and reads other columns of
+/// that table.
 pub fn grouped_tables(view: &Arc<Table>, catalog: &dyn Catalog) -> BTreeSet<Oid> {
     // Binding is costly, and few views group.
-    if view.view().is_none_or(|view| !view.query.to_ascii_uppercase().contains("GROUP")) {
+    if view
+        .view()
+        .is_none_or(|view| !view.query.to_ascii_uppercase().contains("GROUP"))
+    {
         return BTreeSet::new();
     }
     // With notes, the views that it reads are not expanded.
-    let mut binder = Binder { notes: Some(Box::default()), ..Binder::new(catalog) };
+    let mut binder = Binder {
+        notes: Some(Box::default()),
+        ..Binder::new(catalog)
+    };
     // A view that can no longer be bound must block neither a dump nor DDL.
     _ = binder.view_query(view);
-    binder.notes.map(|notes| notes.grouped_tables).unwrap_or_default()
+    binder
+        .notes
+        .map(|notes| notes.grouped_tables)
+        .unwrap_or_default()
 }
 
 /// Whether rows can be changed through a view without a trigger.
 pub fn is_updatable(view: &Arc<Table>, catalog: &dyn Catalog) -> bool {
-    Binder::new(catalog)
-        .simple_view(view)
-        .is_ok_and(|found| found.is_some_and(|simple| simple.columns.iter().any(|column| column.as_column().is_some())))
+    Binder::new(catalog).simple_view(view).is_ok_and(|found| {
+        found.is_some_and(|simple| {
+            simple
+                .columns
+                .iter()
+                .any(|column| column.as_column().is_some())
+        })
+    })
 }
 
 /// Checks the query of a new view, and returns its stored form and its columns.
-pub fn define_view(query: &ast::SelectStmt, catalog: &dyn Catalog, env: &dyn Env) -> Result<(String, Vec<OutputColumn>)> {
-    let mut binder = Binder { notes: Some(Box::default()), ..Binder::new(catalog) };
+pub fn define_view(
+    query: &ast::SelectStmt,
+    catalog: &dyn Catalog,
+    env: &dyn Env,
+) -> Result<(String, Vec<OutputColumn>)> {
+    let mut binder = Binder {
+        notes: Some(Box::default()),
+        ..Binder::new(catalog)
+    };
     let columns = binder.query(query)?.columns;
-    Ok((definition::of_query(query, &binder.notes.unwrap_or_default(), &binder.accesses, env)?, columns))
+    Ok((
+        definition::of_query(
+            query,
+            &binder.notes.unwrap_or_default(),
+            &binder.accesses,
+            env,
+        )?,
+        columns,
+    ))
 }
 
-/// Binds an expression over a table's row, with an assignment cast to the `target` type and modifier.
-pub fn bind_scalar(expr: &Ast, table: Option<&Table>, target: Option<(Type, i32)>, catalog: &dyn Catalog) -> Result<Expr> {
+/// Binds an expression over a table's row, with an assignment cast to the `target` type and
+/// modifier.
+pub fn bind_scalar(
+    expr: &Ast,
+    table: Option<&Table>,
+    target: Option<(Type, i32)>,
+    catalog: &dyn Catalog,
+) -> Result<Expr> {
     Binder::new(catalog).scalar(expr, table, target, Place::Row)
 }
 
@@ -218,22 +291,52 @@ pub fn define_scalar(
     place: Place,
     names: &(impl Catalog + Env),
 ) -> Result<(String, Expr)> {
-    let mut binder = Binder { notes: Some(Box::default()), ..Binder::new(names) };
+    let mut binder = Binder {
+        notes: Some(Box::default()),
+        ..Binder::new(names)
+    };
     let bound = binder.scalar(expr, Some(table), target, place)?;
-    binder.accesses.retain(|access| access.relation != table.oid);
-    Ok((definition::of_scalar(expr, &binder.notes.unwrap_or_default(), &binder.accesses, names)?, bound))
+    binder
+        .accesses
+        .retain(|access| access.relation != table.oid);
+    Ok((
+        definition::of_scalar(
+            expr,
+            &binder.notes.unwrap_or_default(),
+            &binder.accesses,
+            names,
+        )?,
+        bound,
+    ))
 }
 
 /// Binds the stored form of one of a table's expressions.
-pub fn bind_stored(stored: &str, table: &Table, target: Option<(Type, i32)>, catalog: &dyn Catalog) -> Result<Expr> {
+pub fn bind_stored(
+    stored: &str,
+    table: &Table,
+    target: Option<(Type, i32)>,
+    catalog: &dyn Catalog,
+) -> Result<Expr> {
     bind_stored_in(stored, table, target, Place::Row, catalog)
 }
 
 /// Like [`bind_stored`], for an expression that reads more than one row.
-pub fn bind_stored_in(stored: &str, table: &Table, target: Option<(Type, i32)>, place: Place, catalog: &dyn Catalog) -> Result<Expr> {
+pub fn bind_stored_in(
+    stored: &str,
+    table: &Table,
+    target: Option<(Type, i32)>,
+    place: Place,
+    catalog: &dyn Catalog,
+) -> Result<Expr> {
     let expr = sql_syntax::parse_expr(&definition::to_bind(stored, table, catalog));
-    expr.and_then(|expr| Binder { is_stored: true, ..Binder::new(catalog) }.scalar(&expr, Some(table), target, place))
-        .map_err(without_position)
+    expr.and_then(|expr| {
+        Binder {
+            is_stored: true,
+            ..Binder::new(catalog)
+        }
+        .scalar(&expr, Some(table), target, place)
+    })
+    .map_err(without_position)
 }
 
 /// For an error in stored text, which the client has not sent.
@@ -244,7 +347,10 @@ fn without_position(mut error: Error) -> Error {
 
 /// Fails with the name of the first feature that is present.
 fn reject(features: &[(bool, &str)]) -> Result<()> {
-    features.iter().find(|(present, _)| *present).map_or(Ok(()), |(_, name)| Err(Error::unsupported(name)))
+    features
+        .iter()
+        .find(|(present, _)| *present)
+        .map_or(Ok(()), |(_, name)| Err(Error::unsupported(name)))
 }
 
 /// What a result description says about a column besides its type.
@@ -261,7 +367,8 @@ struct Binder<'a> {
     is_scalar_only: bool,
     /// A stored definition is being bound, which sees neither the search path nor variables.
     is_stored: bool,
-    /// The next relation in `FROM` is what a view writes to, so it is neither expanded nor restricted by policies.
+    /// The next relation in `FROM` is what a view writes to, so it is neither expanded nor
+    /// restricted by policies.
     keeps_relation: bool,
     /// The tables whose policies are being bound.
     secured: Vec<Oid>,
@@ -281,7 +388,8 @@ struct Binder<'a> {
     modifying_ctes: Vec<ModifyingCte>,
     /// Present if [`Bound::literal_casts`] is wanted.
     literal_casts: Option<Vec<Expr>>,
-    /// Present while a definition is checked. Views are then not expanded, and the plan is not used.
+    /// Present while a definition is checked. Views are then not expanded, and the plan is not
+    /// used.
     notes: Option<Box<Notes>>,
     /// Set until the `WITH` clause of the outermost statement is bound. No other may modify data.
     at_top_level: bool,
@@ -299,32 +407,54 @@ impl Default for &dyn Catalog {
 
 impl<'a> Binder<'a> {
     fn new(catalog: &'a dyn Catalog) -> Self {
-        Self { catalog, ..Self::default() }
+        Self {
+            catalog,
+            ..Self::default()
+        }
     }
 
     fn variables(&self) -> Option<&'a dyn Variables> {
-        self.catalog.variables().filter(|_| !self.is_stored && self.notes.is_none())
+        self.catalog
+            .variables()
+            .filter(|_| !self.is_stored && self.notes.is_none())
     }
 
     /// Runs `bind` on stored text, in which no name of the statement is visible.
     fn isolated<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         use std::mem::{replace, take};
-        let saved = (replace(&mut self.is_stored, true), take(&mut self.level), take(&mut self.outer_levels), take(&mut self.ctes));
+        let saved = (
+            replace(&mut self.is_stored, true),
+            take(&mut self.level),
+            take(&mut self.outer_levels),
+            take(&mut self.ctes),
+        );
         let at_top_level = take(&mut self.at_top_level);
         let result = self.nested(bind).map_err(without_position);
-        ((self.is_stored, self.level, self.outer_levels, self.ctes), self.at_top_level) = (saved, at_top_level);
+        (
+            (self.is_stored, self.level, self.outer_levels, self.ctes),
+            self.at_top_level,
+        ) = (saved, at_top_level);
         result
     }
 
     /// The view with whose owner's privileges relations are accessed.
     fn definer(&self) -> Option<Arc<Table>> {
-        self.view
-            .clone()
-            .filter(|view| self.catalog.objects().options(view.oid).view.get("security_invoker").is_none_or(|value| value != "true"))
+        self.view.clone().filter(|view| {
+            self.catalog
+                .objects()
+                .options(view.oid)
+                .view
+                .get("security_invoker")
+                .is_none_or(|value| value != "true")
+        })
     }
 
     fn into_bound(self, statement: BoundStatement, columns: Vec<OutputColumn>) -> Bound {
-        let parameters = self.parameters.into_iter().map(|ty| if ty == Type::Unknown { Type::Text } else { ty }).collect();
+        let parameters = self
+            .parameters
+            .into_iter()
+            .map(|ty| if ty == Type::Unknown { Type::Text } else { ty })
+            .collect();
         Bound {
             statement,
             parameters,
@@ -335,12 +465,28 @@ impl<'a> Binder<'a> {
         }
     }
 
-    fn scalar(&mut self, expr: &Ast, table: Option<&Table>, target: Option<(Type, i32)>, place: Place) -> Result<Expr> {
+    fn scalar(
+        &mut self,
+        expr: &Ast,
+        table: Option<&Table>,
+        target: Option<(Type, i32)>,
+        place: Place,
+    ) -> Result<Expr> {
         self.is_scalar_only = place != Place::Policy;
-        let rows = if place == Place::Trigger { &[Some("old"), Some("new")][..] } else { &[None] };
-        for (table, row) in table.into_iter().flat_map(|table| rows.iter().map(move |row| (table, row))) {
+        let rows = if place == Place::Trigger {
+            &[Some("old"), Some("new")][..]
+        } else {
+            &[None]
+        };
+        for (table, row) in table
+            .into_iter()
+            .flat_map(|table| rows.iter().map(move |row| (table, row)))
+        {
             let (_, mut scope) = self.table_scope(table, row.unwrap_or(&table.name).to_owned());
-            self.spell(&mut scope, row.map_or(notes::Qualifier::Own, notes::Qualifier::Row));
+            self.spell(
+                &mut scope,
+                row.map_or(notes::Qualifier::Own, notes::Qualifier::Row),
+            );
             self.level.scopes.push(scope);
         }
         let expr = self.expr_in(Clause::Plain("this expression"), expr)?;
@@ -351,7 +497,10 @@ impl<'a> Binder<'a> {
     }
 
     fn new_column(&mut self) -> ColumnId {
-        self.new_column_with(ColumnInfo { typmod: NO_TYPMOD, origin: None })
+        self.new_column_with(ColumnInfo {
+            typmod: NO_TYPMOD,
+            origin: None,
+        })
     }
 
     fn new_column_with(&mut self, info: ColumnInfo) -> ColumnId {
@@ -361,14 +510,21 @@ impl<'a> Binder<'a> {
 
     /// Records a use of a relation and returns its position in `accesses`.
     fn access(&mut self, table: &Table, kind: AccessKind) -> usize {
-        self.accesses.push(Access { relation: table.oid, kind, through_view: self.definer().map(|view| view.oid), columns: Vec::new() });
+        self.accesses.push(Access {
+            relation: table.oid,
+            kind,
+            through_view: self.definer().map(|view| view.oid),
+            columns: Vec::new(),
+        });
         self.accesses.len() - 1
     }
 
     /// Runs a recursive step within the depth limit.
     fn nested<T>(&mut self, step: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.depth == MAX_DEPTH {
-            return Err(too_complex(format_args!("expressions and queries are nested more than {MAX_DEPTH} deep")));
+            return Err(too_complex(format_args!(
+                "expressions and queries are nested more than {MAX_DEPTH} deep"
+            )));
         }
         self.steps = self.steps.wrapping_add(1);
         if self.steps == 0 {
@@ -383,7 +539,9 @@ impl<'a> Binder<'a> {
     fn count_operator(&mut self) -> Result<()> {
         self.operators += 1;
         if self.operators > MAX_OPERATORS {
-            return Err(too_complex(format_args!("it has more than {MAX_OPERATORS} queries, FROM items and window functions")));
+            return Err(too_complex(format_args!(
+                "it has more than {MAX_OPERATORS} queries, FROM items and window functions"
+            )));
         }
         Ok(())
     }
@@ -392,7 +550,9 @@ impl<'a> Binder<'a> {
     fn copy(&mut self, expr: &Expr) -> Result<Expr> {
         self.copied_nodes += expr.descendants().count();
         if self.copied_nodes > MAX_COPIED_NODES {
-            return Err(too_complex(format_args!("it expands to more than {MAX_COPIED_NODES} operations")));
+            return Err(too_complex(format_args!(
+                "it expands to more than {MAX_COPIED_NODES} operations"
+            )));
         }
         Ok(expr.clone())
     }

@@ -18,11 +18,20 @@ pub fn column_name(expr: &Ast, bound: &Expr) -> Option<String> {
 
 /// A name that comes from a column or function, and so survives casts.
 fn inherited_name(expr: &Ast, bound: &Expr) -> Option<String> {
-    let last_name =
-        |parts: &[Ast]| parts.iter().rev().find_map(|part| if let Ast::String(name) = part { Some(name.clone()) } else { None });
+    let last_name = |parts: &[Ast]| {
+        parts.iter().rev().find_map(|part| {
+            if let Ast::String(name) = part {
+                Some(name.clone())
+            } else {
+                None
+            }
+        })
+    };
     let name = match expr {
         Ast::ColumnRef(reference) => return last_name(&reference.fields),
-        Ast::AIndirection(access) => return last_name(&access.indirection).or_else(|| inherited_name(&access.arg, bound)),
+        Ast::AIndirection(access) => {
+            return last_name(&access.indirection).or_else(|| inherited_name(&access.arg, bound));
+        }
         Ast::TypeCast(cast) => return inherited_name(&cast.arg, bound),
         Ast::CollateClause(collate) => return inherited_name(&collate.arg, bound),
         Ast::CaseExpr(case) => return inherited_name(&case.defresult, bound),
@@ -34,7 +43,11 @@ fn inherited_name(expr: &Ast, bound: &Expr) -> Option<String> {
             SubLinkType::Array => "array",
             SubLinkType::Any | SubLinkType::All => return None,
             SubLinkType::Expr => bound.descendants().find_map(|expr| match &expr.kind {
-                ExprKind::Subquery(subquery) => subquery.query.columns.first().map(|column| column.name.as_str()),
+                ExprKind::Subquery(subquery) => subquery
+                    .query
+                    .columns
+                    .first()
+                    .map(|column| column.name.as_str()),
                 _ => None,
             })?,
         },
@@ -51,7 +64,11 @@ fn inherited_name(expr: &Ast, bound: &Expr) -> Option<String> {
 
 /// The name of a function that is called without parentheses, such as `current_date`.
 pub(crate) fn value_function(function: &ast::SqlValueFunction) -> String {
-    function.op.trim_start_matches("SVFOP_").trim_end_matches("_N").to_ascii_lowercase()
+    function
+        .op
+        .trim_start_matches("SVFOP_")
+        .trim_end_matches("_N")
+        .to_ascii_lowercase()
 }
 
 /// Accepts the collations that order by code point, as all text does here.

@@ -1,4 +1,5 @@
-//! What the binder found out about the nodes of a definition, from which [`crate::definition`] builds its stored form.
+//! What the binder found out about the nodes of a definition, from which [`crate::definition`]
+//! builds its stored form.
 //!
 //! Nodes are identified by their location in the text.
 
@@ -26,7 +27,8 @@ pub(crate) struct Notes {
     pub(crate) shared: HashMap<usize, Vec<String>>,
     /// The implicit conversion of a value, from and to. `None` if it is converted in several ways.
     pub(crate) casts: HashMap<i32, Option<(Type, Type)>>,
-    /// For an `IN` list that became one array, the type of its items and the type in which they are compared.
+    /// For an `IN` list that became one array, the type of its items and the type in which they are
+    /// compared.
     pub(crate) lists: HashMap<i32, (Type, Type)>,
     /// The name of each item of a select list.
     pub(crate) labels: HashMap<i32, String>,
@@ -94,7 +96,14 @@ pub(crate) fn join_key(join: &JoinExpr) -> usize {
 
 impl Item {
     pub(super) fn spelling(&self) -> Spelling {
-        self.spelling.as_deref().cloned().unwrap_or_else(|| Spelling { qualifier: Qualifier::None, name: self.name.clone(), position: 0 })
+        self.spelling
+            .as_deref()
+            .cloned()
+            .unwrap_or_else(|| Spelling {
+                qualifier: Qualifier::None,
+                name: self.name.clone(),
+                position: 0,
+            })
     }
 }
 
@@ -106,17 +115,30 @@ impl Binder<'_> {
     /// Gives the columns of a new `FROM` item their spellings.
     pub(super) fn spell(&self, scope: &mut Scope, qualifier: Qualifier) {
         if self.notes.is_some() {
-            for item in scope.columns.iter_mut().chain(&mut scope.relations[0].columns) {
+            for item in scope
+                .columns
+                .iter_mut()
+                .chain(&mut scope.relations[0].columns)
+            {
                 let position = item.source.map_or(0, |(_, position)| position);
-                item.spelling = Some(Box::new(Spelling { qualifier: qualifier.clone(), name: item.name.clone(), position }));
+                item.spelling = Some(Box::new(Spelling {
+                    qualifier: qualifier.clone(),
+                    name: item.name.clone(),
+                    position,
+                }));
             }
             scope.relations[0].qualifier = qualifier;
         }
     }
 
     pub(super) fn freeze(&mut self, scope: &Scope) {
-        let tables =
-            scope.relations.iter().filter_map(|relation| if let Qualifier::Table(id) = relation.qualifier { Some(id) } else { None });
+        let tables = scope.relations.iter().filter_map(|relation| {
+            if let Qualifier::Table(id) = relation.qualifier {
+                Some(id)
+            } else {
+                None
+            }
+        });
         self.note(|notes| notes.frozen.extend(tables));
     }
 
@@ -128,7 +150,11 @@ impl Binder<'_> {
 
     pub(super) fn note_cast(&mut self, Location(location): Location, from: Type, to: Type) {
         if let Some(notes) = self.notes.as_mut().filter(|_| location >= 0) {
-            notes.casts.entry(location).or_insert(Some((from, to))).take_if(|known| *known != (from, to));
+            notes
+                .casts
+                .entry(location)
+                .or_insert(Some((from, to)))
+                .take_if(|known| *known != (from, to));
         }
     }
 }

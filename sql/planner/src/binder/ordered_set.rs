@@ -1,4 +1,5 @@
-//! Binds aggregates with `WITHIN GROUP`. The arguments of the bound call are the direct arguments followed by the sort keys.
+//! Binds aggregates with `WITHIN GROUP`. The arguments of the bound call are the direct arguments
+//! followed by the sort keys.
 
 use sql_syntax::ast;
 use sql_types::{Error, Result, Type, resolve_function, sqlstate};
@@ -24,20 +25,40 @@ fn is_hypothetical(name: &str) -> bool {
 
 impl Binder<'_> {
     pub(super) fn ordered_set(&mut self, call: &ast::FuncCall) -> Result<Expr> {
-        let bound = self.in_clause(Clause::Plain("aggregate arguments"), |binder| binder.ordered_set_call(call))?;
+        let bound = self.in_clause(Clause::Plain("aggregate arguments"), |binder| {
+            binder.ordered_set_call(call)
+        })?;
         if call.over.is_some() {
-            return Err(Error::unsupported(format_args!("OVER with the ordered-set aggregate {}", bound.function.name)));
+            return Err(Error::unsupported(format_args!(
+                "OVER with the ordered-set aggregate {}",
+                bound.function.name
+            )));
         }
         self.aggregate(bound)
     }
 
     fn ordered_set_call(&mut self, call: &ast::FuncCall) -> Result<AggregateCall> {
-        let ((schema, name), direct, keys) = (call.funcname.split()?, call.args.len(), call.agg_order.len());
-        let mut args = self.exprs(call.args.iter().chain(call.agg_order.iter().map(|item| &item.node)))?;
+        let ((schema, name), direct, keys) = (
+            call.funcname.split()?,
+            call.args.len(),
+            call.agg_order.len(),
+        );
+        let mut args = self.exprs(
+            call.args
+                .iter()
+                .chain(call.agg_order.iter().map(|item| &item.node)),
+        )?;
         let types = types_of(&args);
         let undefined = || {
             let types: Vec<_> = types.iter().map(Type::to_string).collect();
-            Error::new(sqlstate::UNDEFINED_FUNCTION, format!("function {}({}) does not exist", call.funcname.join("."), types.join(", ")))
+            Error::new(
+                sqlstate::UNDEFINED_FUNCTION,
+                format!(
+                    "function {}({}) does not exist",
+                    call.funcname.join("."),
+                    types.join(", ")
+                ),
+            )
         };
         let mut function = resolve_function(name, &types)?;
         if schema.is_some_and(|schema| schema != "pg_catalog") {
@@ -48,11 +69,16 @@ impl Binder<'_> {
                 format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"),
             ));
         } else if keys != if is_hypothetical(name) { direct } else { 1 } {
-            return Err(undefined().with_hint("The number of direct arguments does not fit the number of sort keys."));
+            return Err(undefined().with_hint(
+                "The number of direct arguments does not fit the number of sort keys.",
+            ));
         }
         if is_hypothetical(name) {
             for position in 0..keys {
-                let (pair, _) = self.unify("WITHIN GROUP", vec![args[position].clone(), args[direct + position].clone()])?;
+                let (pair, _) = self.unify(
+                    "WITHIN GROUP",
+                    vec![args[position].clone(), args[direct + position].clone()],
+                )?;
                 args[position] = pair[0].clone();
                 args[direct + position] = pair[1].clone();
             }
@@ -64,10 +90,25 @@ impl Binder<'_> {
             order.push(self.copy(key).and_then(|key| self.sort_key(key, item))?);
         }
         if is_hypothetical(name) {
-            args.extend(order.iter().flat_map(|key| [key.descending, key.nulls_first]).map(|flag| Expr::literal(flag, Type::Bool)));
+            args.extend(
+                order
+                    .iter()
+                    .flat_map(|key| [key.descending, key.nulls_first])
+                    .map(|flag| Expr::literal(flag, Type::Bool)),
+            );
             function = resolve_function(name, &types_of(&args))?;
         }
-        let filter = call.agg_filter.given().map(|filter| self.boolean(filter, "FILTER")).transpose()?;
-        Ok(AggregateCall { function, args, distinct: false, order, filter })
+        let filter = call
+            .agg_filter
+            .given()
+            .map(|filter| self.boolean(filter, "FILTER"))
+            .transpose()?;
+        Ok(AggregateCall {
+            function,
+            args,
+            distinct: false,
+            order,
+            filter,
+        })
     }
 }

@@ -9,7 +9,8 @@ use crate::schema::Table;
 use crate::{AccessKind, Expr, TableScan, definition};
 
 impl Binder<'_> {
-    /// The condition that the existing or the new rows of a scan must meet, unless the user or the owner of the view is exempt.
+    /// The condition that the existing or the new rows of a scan must meet, unless the user or the
+    /// owner of the view is exempt.
     pub(super) fn policy(
         &mut self,
         scan: &TableScan,
@@ -21,14 +22,30 @@ impl Binder<'_> {
         if self.notes.is_some() || !self.catalog.objects().options(table.oid).has_row_security {
             return Ok(None);
         }
-        let Some(policies) = self.catalog.policies(table, through_view.as_deref())? else { return Ok(None) };
+        let Some(policies) = self.catalog.policies(table, through_view.as_deref())? else {
+            return Ok(None);
+        };
         let (mut permissive, mut restrictive) = (Vec::new(), Vec::new());
-        for policy in policies.iter().filter_map(|object| object.policy()).filter(|policy| policy.applies_to(kind)) {
-            if let Some(stored) = policy.with_check.as_ref().filter(|_| is_new).or(policy.using.as_ref()) {
+        for policy in policies
+            .iter()
+            .filter_map(|object| object.policy())
+            .filter(|policy| policy.applies_to(kind))
+        {
+            if let Some(stored) = policy
+                .with_check
+                .as_ref()
+                .filter(|_| is_new)
+                .or(policy.using.as_ref())
+            {
                 let outer = std::mem::replace(&mut self.view, through_view.clone());
                 let condition = self.policy_condition(scan, stored);
                 self.view = outer;
-                if policy.is_permissive { &mut permissive } else { &mut restrictive }.push(condition?);
+                if policy.is_permissive {
+                    &mut permissive
+                } else {
+                    &mut restrictive
+                }
+                .push(condition?);
             }
         }
         restrictive.push(Expr::or(permissive));
@@ -37,11 +54,16 @@ impl Binder<'_> {
 
     fn policy_condition(&mut self, scan: &TableScan, stored: &str) -> Result<Expr> {
         let table = &scan.table;
-        let reads_others = definition::references(stored).keys().any(|oid| self.catalog.relation_by_oid(*oid).is_some());
+        let reads_others = definition::references(stored)
+            .keys()
+            .any(|oid| self.catalog.relation_by_oid(*oid).is_some());
         if reads_others && self.secured.contains(&table.oid) {
             return Err(Error::new(
                 sqlstate::INVALID_OBJECT_DEFINITION,
-                format!("infinite recursion detected in policy for relation \"{}\"", table.name),
+                format!(
+                    "infinite recursion detected in policy for relation \"{}\"",
+                    table.name
+                ),
             ));
         }
         self.secured.push(table.oid);
@@ -49,19 +71,34 @@ impl Binder<'_> {
             let (first, mut scope) = binder.table_scope(table, table.name.clone());
             // A policy needs no privilege on its own table.
             binder.accesses.pop();
-            for item in scope.columns.iter_mut().chain(&mut scope.relations[0].columns) {
+            for item in scope
+                .columns
+                .iter_mut()
+                .chain(&mut scope.relations[0].columns)
+            {
                 item.source = None;
-                item.expr = Expr::column(scan.first + item.expr.as_column().unwrap_or(first) - first, item.expr.ty);
+                item.expr = Expr::column(
+                    scan.first + item.expr.as_column().unwrap_or(first) - first,
+                    item.expr.ty,
+                );
             }
             binder.level.scopes.push(scope);
-            binder.condition(&sql_syntax::parse_expr(&definition::to_bind(stored, table, binder.catalog))?, "POLICY")
+            binder.condition(
+                &sql_syntax::parse_expr(&definition::to_bind(stored, table, binder.catalog))?,
+                "POLICY",
+            )
         });
         self.secured.pop();
         Ok(Expr::and(Vec::from_iter(condition?)))
     }
 }
 
-/// As a join, a subquery would be applied after the statement's own conditions, which could then reveal hidden rows.
+/// As a join, a subquery would be applied after the statement's own conditions, which could then
+/// reveal hidden rows.
 pub(super) fn without_join(condition: Expr) -> Expr {
-    if condition.tests_membership() { condition.or_else(Expr::literal(false, Type::Bool)) } else { condition }
+    if condition.tests_membership() {
+        condition.or_else(Expr::literal(false, Type::Bool))
+    } else {
+        condition
+    }
 }

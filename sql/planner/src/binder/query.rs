@@ -7,7 +7,8 @@ use super::scope::{Clause, Item, RelationKind, Scope};
 use super::{Binder, ColumnInfo, MAX_OUTPUT_COLUMNS, reject};
 use crate::{Expr, ExprKind, Node, OutputColumn, Plan, Query, SetKind, SetOperation};
 
-/// A query whose select list is not part of the plan yet, so that its context can still give types to untyped literals.
+/// A query whose select list is not part of the plan yet, so that its context can still give types
+/// to untyped literals.
 pub(super) struct Selection {
     pub(super) plan: Plan,
     pub(super) items: Vec<Item>,
@@ -15,7 +16,10 @@ pub(super) struct Selection {
 
 pub(super) fn check_width(columns: usize) -> Result<()> {
     if columns > MAX_OUTPUT_COLUMNS {
-        return Err(Error::new(sqlstate::TOO_MANY_COLUMNS, format!("target lists can have at most {MAX_OUTPUT_COLUMNS} entries")));
+        return Err(Error::new(
+            sqlstate::TOO_MANY_COLUMNS,
+            format!("target lists can have at most {MAX_OUTPUT_COLUMNS} entries"),
+        ));
     }
     Ok(())
 }
@@ -30,7 +34,13 @@ pub(super) fn row_width<T>(rows: &[Vec<T>]) -> Result<usize> {
 
 /// Whether a query has `ORDER BY`, a limit or a locking clause.
 pub(crate) fn has_tail(query: &ast::SelectStmt) -> bool {
-    !query.sort_clause.is_empty() || !query.locking_clause.is_empty() || query.limit_count.given().or(query.limit_offset.given()).is_some()
+    !query.sort_clause.is_empty()
+        || !query.locking_clause.is_empty()
+        || query
+            .limit_count
+            .given()
+            .or(query.limit_offset.given())
+            .is_some()
 }
 
 impl Binder<'_> {
@@ -61,23 +71,44 @@ impl Binder<'_> {
             }
             columns.push(column);
         }
-        Ok(Query { plan: plan.map(computed), columns })
+        Ok(Query {
+            plan: plan.map(computed),
+            columns,
+        })
     }
 
     /// Allocates a result column for a value.
     pub(super) fn describe(&mut self, name: String, expr: &Expr) -> OutputColumn {
         let info = match expr.kind {
             ExprKind::Column(id) => self.columns[id],
-            ExprKind::Cast { typmod, explicit: _ } => ColumnInfo { typmod, origin: None },
-            _ => ColumnInfo { typmod: NO_TYPMOD, origin: None },
+            ExprKind::Cast {
+                typmod,
+                explicit: _,
+            } => ColumnInfo {
+                typmod,
+                origin: None,
+            },
+            _ => ColumnInfo {
+                typmod: NO_TYPMOD,
+                origin: None,
+            },
         };
-        OutputColumn { id: self.new_column_with(info), name, ty: expr.ty, typmod: info.typmod, origin: info.origin }
+        OutputColumn {
+            id: self.new_column_with(info),
+            name,
+            ty: expr.ty,
+            typmod: info.typmod,
+            origin: info.origin,
+        }
     }
 
     fn body(&mut self, query: &ast::SelectStmt) -> Result<Selection> {
         self.count_operator()?;
         if let Some(into) = &query.into_clause {
-            return Err(into.rel.location.blame(Error::syntax("SELECT ... INTO is not allowed here")));
+            return Err(into
+                .rel
+                .location
+                .blame(Error::syntax("SELECT ... INTO is not allowed here")));
         }
         let selection = match (&query.larg, &query.rarg) {
             (Some(left), Some(right)) => {
@@ -95,46 +126,85 @@ impl Binder<'_> {
         if !has_tail(query) {
             return Ok(selection);
         }
-        reject(&[(!query.locking_clause.is_empty(), "row locking with VALUES, UNION, INTERSECT or EXCEPT")])?;
+        reject(&[(
+            !query.locking_clause.is_empty(),
+            "row locking with VALUES, UNION, INTERSECT or EXCEPT",
+        )])?;
         let Query { plan, columns } = self.project(selection)?;
         let items = Item::from_columns(&columns);
-        self.level.scopes.push(Scope::new(String::new(), items.clone(), RelationKind::Other));
+        self.level.scopes.push(Scope::new(
+            String::new(),
+            items.clone(),
+            RelationKind::Other,
+        ));
         self.level.clause = Clause::Plain("this ORDER BY");
         self.order_and_limit(Selection { plan, items }, query)
     }
 
     fn values(&mut self, lists: &[Ast]) -> Result<Selection> {
         self.level.clause = Clause::Plain("VALUES");
-        let mut rows = lists.iter().map(|row| self.expanded(row.items())).collect::<Result<Vec<_>>>()?;
+        let mut rows = lists
+            .iter()
+            .map(|row| self.expanded(row.items()))
+            .collect::<Result<Vec<_>>>()?;
         let (mut ids, mut items) = (Vec::new(), Vec::new());
         for position in 0..row_width(&rows)? {
-            let ty = common_type("VALUES", &rows.iter().map(|row| row[position].ty).collect::<Vec<_>>())?;
+            let ty = common_type(
+                "VALUES",
+                &rows.iter().map(|row| row[position].ty).collect::<Vec<_>>(),
+            )?;
             for row in &mut rows {
                 let value = std::mem::replace(&mut row[position], Expr::column(0, ty));
                 row[position] = self.coerce(value, ty)?;
             }
             ids.push(self.new_column());
-            items.push(Item::new(format!("column{}", position + 1), Expr::column(ids[position], ty)));
+            items.push(Item::new(
+                format!("column{}", position + 1),
+                Expr::column(ids[position], ty),
+            ));
         }
-        Ok(Selection { plan: Plan::leaf(Node::Values(ids, rows)), items })
+        Ok(Selection {
+            plan: Plan::leaf(Node::Values(ids, rows)),
+            items,
+        })
     }
 
-    pub(super) fn set_operation(&mut self, kind: SetKind, all: bool, left: Selection, right: Selection) -> Result<Selection> {
+    pub(super) fn set_operation(
+        &mut self,
+        kind: SetKind,
+        all: bool,
+        left: Selection,
+        right: Selection,
+    ) -> Result<Selection> {
         let name = match kind {
             SetKind::Union | SetKind::Recursive(_) => "UNION",
             SetKind::Intersect => "INTERSECT",
             SetKind::Except => "EXCEPT",
         };
         if left.items.len() != right.items.len() {
-            return Err(Error::syntax(format!("each {name} query must have the same number of columns")));
+            return Err(Error::syntax(format!(
+                "each {name} query must have the same number of columns"
+            )));
         }
         reject(&[(left.items.is_empty(), "a set operation without columns")])?;
-        let (mut operation, mut items) = (SetOperation { kind, all, columns: Vec::new(), sides: Default::default() }, Vec::new());
+        let (mut operation, mut items) = (
+            SetOperation {
+                kind,
+                all,
+                columns: Vec::new(),
+                sides: Default::default(),
+            },
+            Vec::new(),
+        );
         for (first, second) in left.items.into_iter().zip(right.items) {
-            let (id, ty) = (self.new_column(), common_type(name, &[first.expr.ty, second.expr.ty])?);
+            let (id, ty) = (
+                self.new_column(),
+                common_type(name, &[first.expr.ty, second.expr.ty])?,
+            );
             if matches!(kind, SetKind::Recursive(_)) && ty != first.expr.ty {
                 let message = format!(
-                    "recursive query column \"{}\" has type {} in non-recursive term but type {ty} overall",
+                    "recursive query column \"{}\" has type {} in non-recursive term but type {ty} \
+                     overall",
                     first.name, first.expr.ty
                 );
                 return Err(Error::new(sqlstate::DATATYPE_MISMATCH, message));
@@ -147,6 +217,12 @@ impl Binder<'_> {
             operation.sides[1].push(self.coerce(second.expr, ty)?);
             items.push(Item::new(first.name, Expr::column(id, ty)));
         }
-        Ok(Selection { plan: Plan { node: Node::SetOperation(operation), inputs: vec![left.plan, right.plan] }, items })
+        Ok(Selection {
+            plan: Plan {
+                node: Node::SetOperation(operation),
+                inputs: vec![left.plan, right.plan],
+            },
+            items,
+        })
     }
 }

@@ -1,9 +1,13 @@
-//! Chooses among built-in and user-defined functions, and matches the arguments of a call with the parameters.
+//! Chooses among built-in and user-defined functions, and matches the arguments of a call with the
+//! parameters.
 
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::{Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, Volatility, resolve_call, sqlstate};
+use sql_types::{
+    Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, Volatility, resolve_call,
+    sqlstate,
+};
 
 use super::coerce::types_of;
 use super::query::Selection;
@@ -35,16 +39,25 @@ pub(super) struct Call {
 impl<'a> Candidate<'a> {
     fn new(object: &'a Arc<Object>, call: &ast::FuncCall) -> Option<Self> {
         let routine = object.routine()?;
-        let is_passed = |(_, parameter): &(usize, &Parameter)| parameter.is_input() || routine.kind == RoutineKind::Procedure;
-        let passed: Vec<_> = routine.parameters.iter().enumerate().filter(is_passed).collect();
-        let spread =
-            passed.last().filter(|(_, last)| last.mode == Mode::Variadic && !call.func_variadic && call.args.len() >= passed.len());
+        let is_passed = |(_, parameter): &(usize, &Parameter)| {
+            parameter.is_input() || routine.kind == RoutineKind::Procedure
+        };
+        let passed: Vec<_> = routine
+            .parameters
+            .iter()
+            .enumerate()
+            .filter(is_passed)
+            .collect();
+        let spread = passed.last().filter(|(_, last)| {
+            last.mode == Mode::Variadic && !call.func_variadic && call.args.len() >= passed.len()
+        });
         let mut arguments: Vec<(usize, Type)> = Vec::new();
         for (number, arg) in call.args.iter().enumerate() {
             let next = match (arg, spread) {
-                (Ast::NamedArgExpr(named), None) => {
-                    passed.iter().find(|(_, own)| own.name == named.name).map(|(position, own)| (*position, own.ty))?
-                }
+                (Ast::NamedArgExpr(named), None) => passed
+                    .iter()
+                    .find(|(_, own)| own.name == named.name)
+                    .map(|(position, own)| (*position, own.ty))?,
                 (_, Some((position, last))) if number + 1 >= passed.len() => {
                     arguments.push((
                         *position,
@@ -56,13 +69,24 @@ impl<'a> Candidate<'a> {
                     ));
                     continue;
                 }
-                _ => passed.get(number).map(|(position, own)| (*position, own.ty))?,
+                _ => passed
+                    .get(number)
+                    .map(|(position, own)| (*position, own.ty))?,
             };
-            arguments.iter().all(|(position, _)| *position != next.0).then(|| arguments.push(next))?;
+            arguments
+                .iter()
+                .all(|(position, _)| *position != next.0)
+                .then(|| arguments.push(next))?;
         }
-        let is_complete =
-            passed.iter().all(|(position, own)| own.default.is_some() || arguments.iter().any(|(given, _)| given == position));
-        is_complete.then_some(Self { object, routine, arguments, is_spread: spread.is_some() })
+        let is_complete = passed.iter().all(|(position, own)| {
+            own.default.is_some() || arguments.iter().any(|(given, _)| given == position)
+        });
+        is_complete.then_some(Self {
+            object,
+            routine,
+            arguments,
+            is_spread: spread.is_some(),
+        })
     }
 
     fn types(&self) -> Vec<Type> {
@@ -71,20 +95,30 @@ impl<'a> Candidate<'a> {
 }
 
 impl<'a> Binder<'a> {
-    /// The routines that a call could mean. Of those that take the same types, only the first on the search path counts.
+    /// The routines that a call could mean. Of those that take the same types, only the first on
+    /// the search path counts.
     fn candidates(&self, call: &ast::FuncCall, schemas: &[String]) -> Result<Vec<Candidate<'a>>> {
         let ((qualifier, name), objects) = (call.funcname.split()?, self.catalog.objects());
         if qualifier == Some(OID_SCHEMA) {
-            return Ok(Vec::from_iter(name.parse().ok().and_then(|oid| Candidate::new(objects.get(oid)?, call))));
+            return Ok(Vec::from_iter(
+                name.parse()
+                    .ok()
+                    .and_then(|oid| Candidate::new(objects.get(oid)?, call)),
+            ));
         }
         let mut found: Vec<Candidate> = Vec::new();
         for schema in schemas {
-            let mut own: Vec<_> =
-                objects.named(name).filter(|object| object.schema == *schema).filter_map(|object| Candidate::new(object, call)).collect();
+            let mut own: Vec<_> = objects
+                .named(name)
+                .filter(|object| object.schema == *schema)
+                .filter_map(|object| Candidate::new(object, call))
+                .collect();
             own.sort_by_key(|candidate| candidate.is_spread);
             for candidate in own {
                 let hides = |other: &Candidate| {
-                    other.types() == candidate.types() && (other.object.schema != *schema || other.is_spread != candidate.is_spread)
+                    other.types() == candidate.types()
+                        && (other.object.schema != *schema
+                            || other.is_spread != candidate.is_spread)
                 };
                 if !found.iter().any(hides) {
                     found.push(candidate);
@@ -96,86 +130,168 @@ impl<'a> Binder<'a> {
 
     pub(super) fn resolve(&mut self, call: &ast::FuncCall, is_procedure: bool) -> Result<Call> {
         // JDBC passes a parameter of type `void` in place of each output parameter.
-        let is_void = |arg: &Ast| matches!(arg, Ast::ParamRef(own) if self.parameters.get((own.number as usize).wrapping_sub(1)) == Some(&Type::Void));
+        let is_void = |arg: &Ast| {
+            matches!(
+                arg,
+                Ast::ParamRef(own)
+                    if self.parameters.get(
+                        (own.number as usize).wrapping_sub(1)
+                    ) == Some(&Type::Void)
+            )
+        };
         if !is_procedure && call.args.iter().any(is_void) {
-            return self
-                .resolve(&ast::FuncCall { args: call.args.iter().filter(|arg| !is_void(arg)).cloned().collect(), ..call.clone() }, false);
+            return self.resolve(
+                &ast::FuncCall {
+                    args: call
+                        .args
+                        .iter()
+                        .filter(|arg| !is_void(arg))
+                        .cloned()
+                        .collect(),
+                    ..call.clone()
+                },
+                false,
+            );
         }
         let ((qualifier, name), objects) = (call.funcname.split()?, self.catalog.objects());
         let sees_builtins = matches!(qualifier, None | Some("pg_catalog" | "information_schema"));
-        let mut schemas =
-            if self.is_stored || objects.all().next().is_none() && sees_builtins { Vec::new() } else { self.catalog.schemas(qualifier)? };
+        let mut schemas = if self.is_stored || objects.all().next().is_none() && sees_builtins {
+            Vec::new()
+        } else {
+            self.catalog.schemas(qualifier)?
+        };
         // A temporary function must not replace the one that a privileged routine calls.
         schemas.retain(|schema| qualifier.is_some() || !schema.starts_with("pg_temp"));
         let is_visible = |extension: Option<&str>| match extension {
-            Some(name) => objects.extension(name).is_some_and(|found| qualifier == Some(OID_SCHEMA) || schemas.contains(&found.schema)),
+            Some(name) => objects.extension(name).is_some_and(|found| {
+                qualifier == Some(OID_SCHEMA) || schemas.contains(&found.schema)
+            }),
             None => sees_builtins,
         };
         let candidates = self.candidates(call, &schemas)?;
-        let args = if candidates.is_empty() { self.builtin_arguments(call)? } else { self.given_arguments(&call.args)? };
-        let signatures: Vec<_> = candidates.iter().map(Candidate::types).collect();
-        let (position, element) = match resolve_call(name, &types_of(&args), &is_visible, &signatures) {
-            Ok(Resolution::Routine(position, element)) if (candidates[position].routine.kind == RoutineKind::Procedure) == is_procedure => {
-                (position, element)
-            }
-            Ok(Resolution::Builtin(function)) if !is_procedure => {
-                if self.notes.is_some() {
-                    self.catalog.check_storable(&function)?;
-                }
-                let extension = function.extension().and_then(|name| objects.extension(name));
-                self.note(|notes| notes.callees.extend(extension.map(|extension| (call.location.0, (extension.oid, true)))));
-                let function = function.packed();
-                return Ok(Call { args: self.apply(function.clone(), args)?.args, function, outputs: Vec::new() });
-            }
-            Ok(_) => {
-                return Err(Error::new(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    format!("{name} is {} procedure", if is_procedure { "not a" } else { "a" }),
-                ));
-            }
-            Err(mut error) if is_procedure => {
-                error.message = error.message.replacen("function", "procedure", 1);
-                return Err(error);
-            }
-            Err(error) => return Err(error),
+        let args = if candidates.is_empty() {
+            self.builtin_arguments(call)?
+        } else {
+            self.given_arguments(&call.args)?
         };
-        self.note(|notes| _ = notes.callees.insert(call.location.0, (candidates[position].object.oid, false)));
+        let signatures: Vec<_> = candidates.iter().map(Candidate::types).collect();
+        let (position, element) =
+            match resolve_call(name, &types_of(&args), &is_visible, &signatures) {
+                Ok(Resolution::Routine(position, element))
+                    if (candidates[position].routine.kind == RoutineKind::Procedure)
+                        == is_procedure =>
+                {
+                    (position, element)
+                }
+                Ok(Resolution::Builtin(function)) if !is_procedure => {
+                    if self.notes.is_some() {
+                        self.catalog.check_storable(&function)?;
+                    }
+                    let extension = function
+                        .extension()
+                        .and_then(|name| objects.extension(name));
+                    self.note(|notes| {
+                        notes.callees.extend(
+                            extension.map(|extension| (call.location.0, (extension.oid, true))),
+                        )
+                    });
+                    let function = function.packed();
+                    return Ok(Call {
+                        args: self.apply(function.clone(), args)?.args,
+                        function,
+                        outputs: Vec::new(),
+                    });
+                }
+                Ok(_) => {
+                    return Err(Error::new(
+                        sqlstate::WRONG_OBJECT_TYPE,
+                        format!(
+                            "{name} is {} procedure",
+                            if is_procedure { "not a" } else { "a" }
+                        ),
+                    ));
+                }
+                Err(mut error) if is_procedure => {
+                    error.message = error.message.replacen("function", "procedure", 1);
+                    return Err(error);
+                }
+                Err(error) => return Err(error),
+            };
+        self.note(|notes| {
+            _ = notes
+                .callees
+                .insert(call.location.0, (candidates[position].object.oid, false))
+        });
         self.routine_call(&candidates[position], args, element)
     }
 
     pub(super) fn is_volatile_sql_routine(&self, function: &Function) -> bool {
-        let routine = function.routine().and_then(|oid| self.catalog.objects().get(oid)?.routine());
-        function.volatility == Volatility::Volatile && routine.is_some_and(|routine| routine.language == Language::Sql)
+        let routine = function
+            .routine()
+            .and_then(|oid| self.catalog.objects().get(oid)?.routine());
+        function.volatility == Volatility::Volatile
+            && routine.is_some_and(|routine| routine.language == Language::Sql)
     }
 
     fn given_arguments(&mut self, args: &[Ast]) -> Result<Vec<Expr>> {
-        if args.iter().skip_while(|arg| !matches!(arg, Ast::NamedArgExpr(_))).any(|arg| !matches!(arg, Ast::NamedArgExpr(_))) {
-            return Err(Error::syntax("positional argument cannot follow named argument"));
+        if args
+            .iter()
+            .skip_while(|arg| !matches!(arg, Ast::NamedArgExpr(_)))
+            .any(|arg| !matches!(arg, Ast::NamedArgExpr(_)))
+        {
+            return Err(Error::syntax(
+                "positional argument cannot follow named argument",
+            ));
         }
-        self.exprs(args.iter().map(|arg| if let Ast::NamedArgExpr(named) = arg { &named.arg } else { arg }))
+        self.exprs(args.iter().map(|arg| {
+            if let Ast::NamedArgExpr(named) = arg {
+                &named.arg
+            } else {
+                arg
+            }
+        }))
     }
 
-    fn routine_call(&mut self, candidate: &Candidate, given: Vec<Expr>, element: Option<Type>) -> Result<Call> {
+    fn routine_call(
+        &mut self,
+        candidate: &Candidate,
+        given: Vec<Expr>,
+        element: Option<Type>,
+    ) -> Result<Call> {
         let (routine, mut args, mut outputs) = (candidate.routine, Vec::new(), Vec::new());
         let mut given: Vec<_> = candidate.arguments.iter().zip(given).enumerate().collect();
         for (position, parameter) in routine.parameters.iter().enumerate() {
             let (ty, mut values) = (parameter.ty.instantiate(element)?, Vec::new());
-            for (number, ((_, target), value)) in given.extract_if(.., |(_, ((own, _), _))| *own == position) {
+            for (number, ((_, target), value)) in
+                given.extract_if(.., |(_, ((own, _), _))| *own == position)
+            {
                 outputs.extend(parameter.is_output().then_some(number));
                 values.push(self.coerce(value, target.instantiate(element)?.base())?);
             }
             args.extend(match &parameter.default {
                 _ if !parameter.is_input() => None,
-                _ if parameter.mode == Mode::Variadic && candidate.is_spread => {
-                    Some(super::scalar::array(values, ty.base().element().unwrap_or(ty))?)
-                }
-                Some(default) if values.is_empty() => Some(bind_stored(default, &Table::default(), Some((ty, NO_TYPMOD)), self.catalog)?),
+                _ if parameter.mode == Mode::Variadic && candidate.is_spread => Some(
+                    super::scalar::array(values, ty.base().element().unwrap_or(ty))?,
+                ),
+                Some(default) if values.is_empty() => Some(bind_stored(
+                    default,
+                    &Table::default(),
+                    Some((ty, NO_TYPMOD)),
+                    self.catalog,
+                )?),
                 _ => values.pop(),
             });
         }
         let (kind, is_strict) = match routine.kind {
             RoutineKind::Aggregate(_) => (FunctionKind::Aggregate, false),
-            _ => (if routine.returns_set { FunctionKind::Set } else { FunctionKind::Scalar }, routine.is_strict),
+            _ => (
+                if routine.returns_set {
+                    FunctionKind::Set
+                } else {
+                    FunctionKind::Scalar
+                },
+                routine.is_strict,
+            ),
         };
         let function = Function::of_routine(
             candidate.object.oid,
@@ -185,13 +301,34 @@ impl<'a> Binder<'a> {
             is_strict,
             routine.volatility(),
         );
-        Ok(Call { function, args, outputs })
+        Ok(Call {
+            function,
+            args,
+            outputs,
+        })
     }
 
-    /// Returns the query that computes the arguments, the procedure, and the positions of its output arguments.
-    pub(super) fn procedure_call(&mut self, call: &ast::FuncCall) -> Result<(Query, Function, Vec<usize>)> {
-        let Call { function, args, outputs } = self.in_clause(Clause::Plain("CALL arguments"), |binder| binder.resolve(call, true))?;
+    /// Returns the query that computes the arguments, the procedure, and the positions of its
+    /// output arguments.
+    pub(super) fn procedure_call(
+        &mut self,
+        call: &ast::FuncCall,
+    ) -> Result<(Query, Function, Vec<usize>)> {
+        let Call {
+            function,
+            args,
+            outputs,
+        } = self.in_clause(Clause::Plain("CALL arguments"), |binder| {
+            binder.resolve(call, true)
+        })?;
         let items = args.into_iter().map(|arg| Item::new("", arg)).collect();
-        Ok((self.project(Selection { plan: Plan::default(), items })?, function, outputs))
+        Ok((
+            self.project(Selection {
+                plan: Plan::default(),
+                items,
+            })?,
+            function,
+            outputs,
+        ))
     }
 }

@@ -16,7 +16,8 @@ pub(super) fn negate_if(negated: bool, expr: Expr) -> Expr {
 }
 
 pub(super) fn returns_set(expr: &Expr) -> bool {
-    expr.descendants().any(|expr| expr.as_set_function().is_some())
+    expr.descendants()
+        .any(|expr| expr.as_set_function().is_some())
 }
 
 fn constant(value: &Value) -> Result<Expr> {
@@ -26,16 +27,22 @@ fn constant(value: &Value) -> Result<Expr> {
         Value::Integer(value) => Expr::literal(*value, Type::Int4),
         Value::Number(text) => number_literal(text).map(|(ty, value)| Expr::literal(value, ty))?,
         Value::String(text) => Expr::literal(text.as_str(), Type::Unknown),
-        Value::Bits(text) => Expr::literal(Datum::from_text(text, Type::Bit, &sql_types::DefaultEnv)?, Type::Bit),
+        Value::Bits(text) => Expr::literal(
+            Datum::from_text(text, Type::Bit, &sql_types::DefaultEnv)?,
+            Type::Bit,
+        ),
     })
 }
 
-/// Adds the unit that an interval's smallest field gives to a final number, as in `INTERVAL '1 2' DAY TO HOUR`.
+/// Adds the unit that an interval's smallest field gives to a final number, as in
+/// `INTERVAL '1 2' DAY TO HOUR`.
 fn interval_with_unit(text: &str, typmod: i32) -> String {
     let last = text.split_ascii_whitespace().last().unwrap_or_default();
     match Type::interval_fields(typmod)[..] {
         [.., unit] if last.parse::<f64>().is_ok() => format!("{text} {unit}"),
-        ["minute", "second"] if last.matches(':').count() == 1 && !last.contains('.') => format!("{}.0", text.trim_end()),
+        ["minute", "second"] if last.matches(':').count() == 1 && !last.contains('.') => {
+            format!("{}.0", text.trim_end())
+        }
         _ => text.to_owned(),
     }
 }
@@ -43,10 +50,15 @@ fn interval_with_unit(text: &str, typmod: i32) -> String {
 impl Binder<'_> {
     pub(super) fn expr(&mut self, expr: &Ast) -> Result<Expr> {
         let location = expr.location();
-        self.nested(|binder| binder.primary(expr)).map(|bound| bound.with_source(location)).map_err(|error| location.blame(error))
+        self.nested(|binder| binder.primary(expr))
+            .map(|bound| bound.with_source(location))
+            .map_err(|error| location.blame(error))
     }
 
-    pub(super) fn exprs<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Ast>) -> Result<Vec<Expr>> {
+    pub(super) fn exprs<'e>(
+        &mut self,
+        exprs: impl IntoIterator<Item = &'e Ast>,
+    ) -> Result<Vec<Expr>> {
         exprs.into_iter().map(|expr| self.expr(expr)).collect()
     }
 
@@ -56,17 +68,22 @@ impl Binder<'_> {
 
     pub(super) fn boolean(&mut self, expr: &Ast, construct: &str) -> Result<Expr> {
         let bound = self.expr(expr)?;
-        self.require(bound, Type::Bool, construct).map_err(|error| expr.location().blame(error))
+        self.require(bound, Type::Bool, construct)
+            .map_err(|error| expr.location().blame(error))
     }
 
     /// Binds an optional clause that filters input rows.
     pub(super) fn condition(&mut self, expr: &Ast, clause: &'static str) -> Result<Option<Expr>> {
-        let Some(expr) = expr.given() else { return Ok(None) };
-        let condition = self.in_clause(Clause::Plain(clause), |binder| binder.boolean(expr, clause))?;
+        let Some(expr) = expr.given() else {
+            return Ok(None);
+        };
+        let condition =
+            self.in_clause(Clause::Plain(clause), |binder| binder.boolean(expr, clause))?;
         if condition.kind != ExprKind::And || !condition.side_effects().routines {
             return Ok(Some(condition));
         }
-        // PostgreSQL tests the cheap conditions first, so a routine does not run for the rows that those reject.
+        // PostgreSQL tests the cheap conditions first, so a routine does not run for the rows that
+        // those reject.
         let mut conjuncts: Vec<_> = condition.conjuncts().into_iter().cloned().collect();
         conjuncts.sort_by_key(|test| test.side_effects().routines);
         Ok(Some(Expr::and(conjuncts)))
@@ -77,36 +94,65 @@ impl Binder<'_> {
             Ast::Const(value, _) => constant(value),
             Ast::ColumnRef(reference) => self.column(reference),
             Ast::ParamRef(parameter) => self.parameter(parameter.number as usize),
-            Ast::TypeCast(cast) => self.declared_type(&cast.type_name).and_then(|ty| self.cast(&cast.arg, ty)),
+            Ast::TypeCast(cast) => self
+                .declared_type(&cast.type_name)
+                .and_then(|ty| self.cast(&cast.arg, ty)),
             Ast::CollateClause(collate) => self.collate(collate),
             Ast::FuncCall(function) => self.function(function),
             Ast::GroupingFunc(call) => self.grouping(call),
             Ast::SqlValueFunction(function) => {
-                let precision = (function.typmod >= 0).then(|| Expr::literal(function.typmod, Type::Int4));
+                let precision =
+                    (function.typmod >= 0).then(|| Expr::literal(function.typmod, Type::Int4));
                 self.call(&value_function(function), Vec::from_iter(precision))
             }
             Ast::CaseExpr(case) => self.case(case),
             Ast::CoalesceExpr(coalesce) => {
                 let args = self.exprs(&coalesce.args)?;
-                reject(&[(args.iter().any(returns_set), "a set-returning function in COALESCE")])?;
-                self.unify("COALESCE", args).map(|(args, ty)| Expr::new(ExprKind::Coalesce, args, ty))
+                reject(&[(
+                    args.iter().any(returns_set),
+                    "a set-returning function in COALESCE",
+                )])?;
+                self.unify("COALESCE", args)
+                    .map(|(args, ty)| Expr::new(ExprKind::Coalesce, args, ty))
             }
             Ast::MinMaxExpr(extreme) => {
                 let args = self.exprs(&extreme.args)?;
-                self.call(if extreme.op == MinMaxOp::Greatest { "greatest" } else { "least" }, args)
+                self.call(
+                    if extreme.op == MinMaxOp::Greatest {
+                        "greatest"
+                    } else {
+                        "least"
+                    },
+                    args,
+                )
             }
-            Ast::AArrayExpr(list) if list.elements.is_empty() => {
-                Err(Error::new(sqlstate::INDETERMINATE_DATATYPE, "cannot determine type of empty array"))
-            }
+            Ast::AArrayExpr(list) if list.elements.is_empty() => Err(Error::new(
+                sqlstate::INDETERMINATE_DATATYPE,
+                "cannot determine type of empty array",
+            )),
             Ast::AArrayExpr(list) => {
-                let (elements, ty) = self.exprs(&list.elements).and_then(|elements| self.unify("ARRAY", elements))?;
-                if matches!(ty, Type::Array(_)) { self.call("array_stack", elements) } else { array(elements, ty) }
+                let (elements, ty) = self
+                    .exprs(&list.elements)
+                    .and_then(|elements| self.unify("ARRAY", elements))?;
+                if matches!(ty, Type::Array(_)) {
+                    self.call("array_stack", elements)
+                } else {
+                    array(elements, ty)
+                }
             }
             Ast::RowExpr(list) => self.expanded(&list.args).map(row),
-            Ast::AIndirection(access) => self.expr(&access.arg).and_then(|value| self.follow(value, &access.indirection)),
+            Ast::AIndirection(access) => self
+                .expr(&access.arg)
+                .and_then(|value| self.follow(value, &access.indirection)),
             Ast::Store(store) => {
                 let (old, value) = (self.expr(&store.target)?, self.expr(&store.value)?);
-                self.assign_part(old.clone(), (old.ty, sql_types::NO_TYPMOD), &store.indirection, value, "the variable")
+                self.assign_part(
+                    old.clone(),
+                    (old.ty, sql_types::NO_TYPMOD),
+                    &store.indirection,
+                    value,
+                    "the variable",
+                )
             }
             Ast::SetToDefault(_) => Err(Error::syntax("DEFAULT is not allowed in this context")),
             _ => self.operation(expr),
@@ -119,8 +165,12 @@ impl Binder<'_> {
         for item in list {
             self.note_listed(item);
             match as_wildcard(item) {
-                Some(reference) => values.extend(self.wildcard(reference)?.into_iter().map(|item| item.expr)),
-                None if let Some(fields) = self.expanded_row(item)? => values.extend(fields.into_iter().map(|(_, field)| field.expr)),
+                Some(reference) => {
+                    values.extend(self.wildcard(reference)?.into_iter().map(|item| item.expr))
+                }
+                None if let Some(fields) = self.expanded_row(item)? => {
+                    values.extend(fields.into_iter().map(|(_, field)| field.expr))
+                }
                 None => values.push(self.expr(item)?),
             }
             check_width(values.len())?;
@@ -139,22 +189,42 @@ impl Binder<'_> {
             || self.notes.is_some()
             || self.variables().is_some()
         {
-            return Err(Error::new(sqlstate::UNDEFINED_PARAMETER, format!("there is no parameter ${number}")));
+            return Err(Error::new(
+                sqlstate::UNDEFINED_PARAMETER,
+                format!("there is no parameter ${number}"),
+            ));
         }
-        self.parameters.resize(number.max(self.parameters.len()), Type::Unknown);
-        Ok(Expr::new(ExprKind::Parameter(number - 1), Vec::new(), self.parameters[number - 1]))
+        self.parameters
+            .resize(number.max(self.parameters.len()), Type::Unknown);
+        Ok(Expr::new(
+            ExprKind::Parameter(number - 1),
+            Vec::new(),
+            self.parameters[number - 1],
+        ))
     }
 
     fn cast(&mut self, expr: &Ast, (ty, typmod): (Type, i32)) -> Result<Expr> {
         let value = match (expr, ty.base()) {
-            (Ast::AArrayExpr(list), Type::Array(_)) if list.elements.iter().any(|item| matches!(item, Ast::AArrayExpr(_))) => {
-                let inner =
-                    list.elements.iter().map(|item| self.nested(|binder| binder.cast(item, (ty.base(), typmod)))).collect::<Result<_>>()?;
+            (Ast::AArrayExpr(list), Type::Array(_))
+                if list
+                    .elements
+                    .iter()
+                    .any(|item| matches!(item, Ast::AArrayExpr(_))) =>
+            {
+                let inner = list
+                    .elements
+                    .iter()
+                    .map(|item| self.nested(|binder| binder.cast(item, (ty.base(), typmod))))
+                    .collect::<Result<_>>()?;
                 self.call("array_stack", inner)?
             }
             (Ast::AArrayExpr(list), Type::Array(element)) => {
                 let items = self.exprs(&list.elements)?;
-                let target = if items.iter().any(|item| matches!(item.ty, Type::Array(_))) { ty.base() } else { *element };
+                let target = if items.iter().any(|item| matches!(item.ty, Type::Array(_))) {
+                    ty.base()
+                } else {
+                    *element
+                };
                 let items = items.into_iter().map(|item| {
                     if item.ty == Type::Unknown {
                         self.note_cast(item.source(), item.ty, target);
@@ -162,10 +232,15 @@ impl Binder<'_> {
                     self.explicit_cast(item, (target, typmod))
                 });
                 let items = items.collect::<Result<_>>()?;
-                if target == *element { array(items, target)? } else { self.call("array_stack", items)? }
+                if target == *element {
+                    array(items, target)?
+                } else {
+                    self.call("array_stack", items)?
+                }
             }
             (Ast::Const(value, location), Type::Interval) if let Value::String(text) = &**value => {
-                Expr::literal(interval_with_unit(text, typmod), Type::Unknown).with_source(*location)
+                Expr::literal(interval_with_unit(text, typmod), Type::Unknown)
+                    .with_source(*location)
             }
             _ => self.expr(expr)?,
         };
@@ -178,8 +253,14 @@ impl Binder<'_> {
     fn collate(&mut self, collate: &ast::CollateClause) -> Result<Expr> {
         let expr = self.expr(&collate.arg)?;
         check_collation(&collate.collname)?;
-        if expr.ty != Type::Unknown && !Some(expr.ty.element().unwrap_or(expr.ty)).is_some_and(|ty| ty.is_string() || ty == Type::Citext) {
-            return Err(Error::new(sqlstate::DATATYPE_MISMATCH, format!("collations are not supported by type {}", expr.ty)));
+        if expr.ty != Type::Unknown
+            && !Some(expr.ty.element().unwrap_or(expr.ty))
+                .is_some_and(|ty| ty.is_string() || ty == Type::Citext)
+        {
+            return Err(Error::new(
+                sqlstate::DATATYPE_MISMATCH,
+                format!("collations are not supported by type {}", expr.ty),
+            ));
         }
         Ok(expr)
     }
@@ -187,27 +268,54 @@ impl Binder<'_> {
     fn case(&mut self, case: &ast::CaseExpr) -> Result<Expr> {
         let build = |binder: &mut Self, operand: &[Expr]| {
             let (mut tests, mut results) = (Vec::new(), Vec::new());
-            for ast::CaseWhen { expr: condition, result } in &case.args {
+            for ast::CaseWhen {
+                expr: condition,
+                result,
+            } in &case.args
+            {
                 let mut test = binder.expr(condition)?;
                 if let [operand] = operand {
-                    test = binder.copy(operand).and_then(|operand| binder.binary("=", operand, test))?;
+                    test = binder
+                        .copy(operand)
+                        .and_then(|operand| binder.binary("=", operand, test))?;
                 }
                 tests.push(binder.require(test, Type::Bool, "CASE/WHEN")?);
                 results.push(binder.expr(result)?);
             }
             // The ELSE result has priority in choosing the type.
-            results.insert(0, case.defresult.given().map_or_else(|| constant(&Value::Null), |expr| binder.expr(expr))?);
+            results.insert(
+                0,
+                case.defresult
+                    .given()
+                    .map_or_else(|| constant(&Value::Null), |expr| binder.expr(expr))?,
+            );
             let (mut results, ty) = binder.unify("CASE", results)?;
             let otherwise = results.remove(0);
-            let args: Vec<_> = tests.into_iter().zip(results).flat_map(<[Expr; 2]>::from).chain([otherwise]).collect();
-            reject(&[(args.iter().any(returns_set), "a set-returning function in CASE")])?;
+            let args: Vec<_> = tests
+                .into_iter()
+                .zip(results)
+                .flat_map(<[Expr; 2]>::from)
+                .chain([otherwise])
+                .collect();
+            reject(&[(
+                args.iter().any(returns_set),
+                "a set-returning function in CASE",
+            )])?;
             Ok(Expr::new(ExprKind::Case, args, ty))
         };
-        let operand = case.arg.given().map(|operand| self.expr(operand).and_then(|operand| self.resolve_unknown(operand))).transpose()?;
+        let operand = case
+            .arg
+            .given()
+            .map(|operand| {
+                self.expr(operand)
+                    .and_then(|operand| self.resolve_unknown(operand))
+            })
+            .transpose()?;
         self.evaluate_once(operand.into_iter().collect(), build)
     }
 
-    /// Builds an expression that may use its operands several times, without repeating their side effects.
+    /// Builds an expression that may use its operands several times, without repeating their side
+    /// effects.
     pub(super) fn evaluate_once(
         &mut self,
         mut operands: Vec<Expr>,
@@ -224,7 +332,13 @@ impl Binder<'_> {
         }
         let columns: std::collections::BTreeMap<_, _> = body.typed_columns().collect();
         body.reposition(&columns.keys().copied().collect::<Vec<_>>());
-        let (args, ty) = (columns.into_iter().map(|(id, ty)| Expr::column(id, ty)).collect(), body.ty);
+        let (args, ty) = (
+            columns
+                .into_iter()
+                .map(|(id, ty)| Expr::column(id, ty))
+                .collect(),
+            body.ty,
+        );
         let mut expr = Expr::new(ExprKind::Let(Box::new(body)), args, ty);
         expr.inline(&definitions);
         Ok(expr)
@@ -233,10 +347,16 @@ impl Binder<'_> {
 
 /// An array of values that already have the element type.
 pub(super) fn array(elements: Vec<Expr>, element: Type) -> Result<Expr> {
-    Ok(match elements.iter().map(|element| element.as_literal().cloned()).collect::<Option<Vec<_>>>() {
-        Some(values) => Expr::literal(values, element.array()?),
-        None => Expr::new(ExprKind::Array, elements, element.array()?),
-    })
+    Ok(
+        match elements
+            .iter()
+            .map(|element| element.as_literal().cloned())
+            .collect::<Option<Vec<_>>>()
+        {
+            Some(values) => Expr::literal(values, element.array()?),
+            None => Expr::new(ExprKind::Array, elements, element.array()?),
+        },
+    )
 }
 
 pub(super) fn row(fields: Vec<Expr>) -> Expr {
@@ -245,10 +365,15 @@ pub(super) fn row(fields: Vec<Expr>) -> Expr {
 
 /// The fields of a row constructor, or else the value alone.
 pub(super) fn fields(expr: Expr) -> Vec<Expr> {
-    if is_row_constructor(&expr) { expr.args } else { vec![expr] }
+    if is_row_constructor(&expr) {
+        expr.args
+    } else {
+        vec![expr]
+    }
 }
 
-/// Row constructors compare field by field with three-valued logic. Other records, such as whole rows, treat NULLs as equal.
+/// Row constructors compare field by field with three-valued logic. Other records, such as whole
+/// rows, treat NULLs as equal.
 pub(super) fn is_row_constructor(expr: &Expr) -> bool {
     matches!(&expr.kind, ExprKind::Row(names) if names.is_empty())
 }

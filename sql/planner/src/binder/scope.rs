@@ -11,7 +11,9 @@ use super::notes::{Qualifier, Spelling, column_key};
 use super::{Binder, ColumnInfo, reject};
 use crate::objects::row_type;
 use crate::schema::{Table, TableKind};
-use crate::{AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall, ctid};
+use crate::{
+    AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall, ctid,
+};
 
 const SYSTEM_COLUMNS: [&str; 4] = ["xmin", "xmax", "cmin", "cmax"];
 
@@ -28,11 +30,19 @@ pub(super) struct Item {
 
 impl Item {
     pub(super) fn new(name: impl Into<String>, expr: Expr) -> Self {
-        Self { name: name.into(), expr, source: None, spelling: None }
+        Self {
+            name: name.into(),
+            expr,
+            source: None,
+            spelling: None,
+        }
     }
 
     pub(super) fn from_columns(columns: &[OutputColumn]) -> Vec<Self> {
-        columns.iter().map(|column| Self::new(&column.name, column.expr())).collect()
+        columns
+            .iter()
+            .map(|column| Self::new(&column.name, column.expr()))
+            .collect()
     }
 }
 
@@ -74,13 +84,26 @@ pub(super) struct Scope {
 impl Scope {
     pub(super) fn new(name: String, columns: Vec<Item>, kind: RelationKind) -> Self {
         let (table, accesses, qualifier) = (None, 0..0, Qualifier::None);
-        let relation =
-            Relation { schema: None, name, columns: columns.clone(), kind, nullable: false, table, key: None, accesses, qualifier };
-        Self { relations: vec![relation], columns }
+        let relation = Relation {
+            schema: None,
+            name,
+            columns: columns.clone(),
+            kind,
+            nullable: false,
+            table,
+            key: None,
+            accesses,
+            qualifier,
+        };
+        Self {
+            relations: vec![relation],
+            columns,
+        }
     }
 }
 
-/// The part of a query being bound, which decides the kinds of function allowed. The text names it in errors.
+/// The part of a query being bound, which decides the kinds of function allowed. The text names it
+/// in errors.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum Clause {
     /// Every kind.
@@ -98,14 +121,16 @@ pub(super) enum Clause {
 #[derive(Default)]
 pub(super) struct Level {
     pub(super) scopes: Vec<Scope>,
-    /// How many leading scopes are invisible, as they are to a join condition or a subquery without `LATERAL`.
+    /// How many leading scopes are invisible, as they are to a join condition or a subquery without
+    /// `LATERAL`.
     pub(super) hidden: usize,
     pub(super) clause: Clause,
     pub(super) aggregates: Vec<(ColumnId, AggregateCall)>,
     /// The calls of `GROUPING`, with their arguments.
     pub(super) groupings: Vec<(ColumnId, Vec<Expr>)>,
     pub(super) windows: Vec<(ColumnId, WindowCall)>,
-    /// The subqueries of the select list. A repetition in `GROUP BY` or `ORDER BY` must be recognized as the same value.
+    /// The subqueries of the select list. A repetition in `GROUP BY` or `ORDER BY` must be
+    /// recognized as the same value.
     pub(super) subqueries: Vec<(ast::SubLink, Expr)>,
     pub(super) named_windows: Vec<ast::WindowDef>,
 }
@@ -119,20 +144,30 @@ impl Level {
     }
 
     pub(super) fn relations(&self) -> impl Iterator<Item = &Relation> {
-        self.scopes[self.hidden..].iter().flat_map(|scope| &scope.relations)
+        self.scopes[self.hidden..]
+            .iter()
+            .flat_map(|scope| &scope.relations)
     }
 
     pub(super) fn columns(&self) -> impl Iterator<Item = &Item> {
-        self.scopes[self.hidden..].iter().flat_map(|scope| &scope.columns)
+        self.scopes[self.hidden..]
+            .iter()
+            .flat_map(|scope| &scope.columns)
     }
 }
 
 /// The only item with a name.
-pub(super) fn find_item<'a>(items: impl IntoIterator<Item = &'a Item>, name: &str) -> Result<Option<Item>> {
+pub(super) fn find_item<'a>(
+    items: impl IntoIterator<Item = &'a Item>,
+    name: &str,
+) -> Result<Option<Item>> {
     let mut matches = items.into_iter().filter(|item| item.name == name);
     match (matches.next(), matches.next()) {
         (first, None) => Ok(first.cloned()),
-        _ => Err(Error::new(sqlstate::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))),
+        _ => Err(Error::new(
+            sqlstate::AMBIGUOUS_COLUMN,
+            format!("column reference \"{name}\" is ambiguous"),
+        )),
     }
 }
 
@@ -140,12 +175,19 @@ fn undefined_column(name: &str, shown: String) -> Error {
     if SYSTEM_COLUMNS.contains(&name) {
         return Error::unsupported(format_args!("the system column {name}"));
     }
-    Error::new(sqlstate::UNDEFINED_COLUMN, format!("column {shown} does not exist"))
+    Error::new(
+        sqlstate::UNDEFINED_COLUMN,
+        format!("column {shown} does not exist"),
+    )
 }
 
 /// The reference, if the expression is `*` or `relation.*`.
 pub(super) fn as_wildcard(expr: &Ast) -> Option<&ast::ColumnRef> {
-    if let Ast::ColumnRef(reference) = expr { (reference.fields.last() == Some(&Ast::Star)).then_some(reference) } else { None }
+    if let Ast::ColumnRef(reference) = expr {
+        (reference.fields.last() == Some(&Ast::Star)).then_some(reference)
+    } else {
+        None
+    }
 }
 
 /// The name, if the expression is nothing else.
@@ -158,7 +200,10 @@ pub(super) fn bare_name(expr: &Ast) -> Option<&str> {
 
 impl Binder<'_> {
     /// Runs `bind` in a new query level inside the current one.
-    pub(super) fn in_new_level<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    pub(super) fn in_new_level<T>(
+        &mut self,
+        bind: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
         self.outer_levels.push(std::mem::take(&mut self.level));
         let result = bind(self);
         self.level = self.outer_levels.pop().unwrap_or_default();
@@ -184,9 +229,11 @@ impl Binder<'_> {
     pub(super) fn table_scope(&mut self, table: &Table, name: String) -> (ColumnId, Scope) {
         let (first, access) = (self.columns.len(), self.access(table, AccessKind::Select));
         let numbered = table.columns.iter().zip(1..);
-        self.columns.extend(
-            numbered.map(|(column, number)| ColumnInfo { typmod: column.ty.base_with(column.typmod).1, origin: Some((table.oid, number)) }),
-        );
+        self.columns
+            .extend(numbered.map(|(column, number)| ColumnInfo {
+                typmod: column.ty.base_with(column.typmod).1,
+                origin: Some((table.oid, number)),
+            }));
         self.new_column();
         let items = table.visible_columns().map(|(position, column)| Item {
             name: column.name.clone(),
@@ -202,8 +249,11 @@ impl Binder<'_> {
                 .filter(|known| std::ptr::eq(&**known, table))
                 .unwrap_or_else(|| Arc::new(table.clone())),
         );
-        scope.relations[0].key =
-            matches!(table.kind, TableKind::Table | TableKind::MaterializedView(_)).then_some(first + table.key_position());
+        scope.relations[0].key = matches!(
+            table.kind,
+            TableKind::Table | TableKind::MaterializedView(_)
+        )
+        .then_some(first + table.key_position());
         (first, scope)
     }
 
@@ -213,15 +263,24 @@ impl Binder<'_> {
 
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<&Relation> {
         for level in self.levels() {
-            let mut matches =
-                level.relations().filter(|found| found.name == name && (schema.is_none() || found.schema.as_deref() == schema));
+            let mut matches = level.relations().filter(|found| {
+                found.name == name && (schema.is_none() || found.schema.as_deref() == schema)
+            });
             match (matches.next(), matches.next()) {
                 (None, _) => {}
                 (Some(relation), None) => return Ok(relation),
-                _ => return Err(Error::new(sqlstate::AMBIGUOUS_ALIAS, format!("table reference \"{name}\" is ambiguous"))),
+                _ => {
+                    return Err(Error::new(
+                        sqlstate::AMBIGUOUS_ALIAS,
+                        format!("table reference \"{name}\" is ambiguous"),
+                    ));
+                }
             }
         }
-        Err(Error::new(sqlstate::UNDEFINED_TABLE, format!("missing FROM-clause entry for table \"{name}\"")))
+        Err(Error::new(
+            sqlstate::UNDEFINED_TABLE,
+            format!("missing FROM-clause entry for table \"{name}\""),
+        ))
     }
 
     /// Records that a column is read.
@@ -231,44 +290,84 @@ impl Binder<'_> {
         {
             self.accesses[access].columns.push(position);
         }
-        Item { source: None, spelling: None, ..item }
+        Item {
+            source: None,
+            spelling: None,
+            ..item
+        }
     }
 
     pub(super) fn column(&mut self, reference: &ast::ColumnRef) -> Result<Expr> {
         let column = self.table_column(reference);
-        let Some((variable, hides_columns)) = self.variable(&reference.fields, column.is_ok())? else { return column };
+        let Some((variable, hides_columns)) = self.variable(&reference.fields, column.is_ok())?
+        else {
+            return column;
+        };
         match (column, hides_columns) {
             (Ok(_), None) => {
-                let name = ast::Names::of(&reference.fields).unwrap_or_default().join(".");
-                let error = Error::new(sqlstate::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"));
-                Err(error.with_detail("It could refer to either a PL/pgSQL variable or a table column."))
+                let name = ast::Names::of(&reference.fields)
+                    .unwrap_or_default()
+                    .join(".");
+                let error = Error::new(
+                    sqlstate::AMBIGUOUS_COLUMN,
+                    format!("column reference \"{name}\" is ambiguous"),
+                );
+                Err(error
+                    .with_detail("It could refer to either a PL/pgSQL variable or a table column."))
             }
-            (Err(error), None | Some(false)) if error.code == sqlstate::AMBIGUOUS_COLUMN => Err(error),
+            (Err(error), None | Some(false)) if error.code == sqlstate::AMBIGUOUS_COLUMN => {
+                Err(error)
+            }
             _ => Ok(variable),
         }
     }
 
     /// A variable of the enclosing routine or a field of one, and whether it hides a column.
     fn variable(&self, parts: &[Ast], is_column: bool) -> Result<Option<(Expr, Option<bool>)>> {
-        let Some(variables) = self.variables().filter(|variables| !is_column || variables.hides_columns() != Some(false)) else {
+        let Some(variables) = self
+            .variables()
+            .filter(|variables| !is_column || variables.hides_columns() != Some(false))
+        else {
             return Ok(None);
         };
-        let names: Vec<_> = parts.iter().filter_map(|part| if let Ast::String(name) = part { Some(name.as_str()) } else { None }).collect();
-        let found = variables
-            .variable(&names)
-            .and_then(|found| found.map(|(value, taken)| names[taken..].iter().try_fold(value, |row, name| field(&row, name))).transpose());
-        Ok(found.or_else(|error| if is_column { Ok(None) } else { Err(error) })?.map(|value| (value, variables.hides_columns())))
+        let names: Vec<_> = parts
+            .iter()
+            .filter_map(|part| {
+                if let Ast::String(name) = part {
+                    Some(name.as_str())
+                } else {
+                    None
+                }
+            })
+            .collect();
+        let found = variables.variable(&names).and_then(|found| {
+            found
+                .map(|(value, taken)| {
+                    names[taken..]
+                        .iter()
+                        .try_fold(value, |row, name| field(&row, name))
+                })
+                .transpose()
+        });
+        Ok(found
+            .or_else(|error| if is_column { Ok(None) } else { Err(error) })?
+            .map(|value| (value, variables.hides_columns())))
     }
 
     fn table_column(&mut self, reference: &ast::ColumnRef) -> Result<Expr> {
         let item = match &reference.fields[..] {
             [Ast::String(name)] => match self.find_column(name) {
-                Err(error) if error.code != sqlstate::AMBIGUOUS_COLUMN && self.relation(None, name).is_ok() => {
+                Err(error)
+                    if error.code != sqlstate::AMBIGUOUS_COLUMN
+                        && self.relation(None, name).is_ok() =>
+                {
                     return self.whole_row(reference, &reference.fields);
                 }
                 Err(error) => {
                     let mut relations = self.levels().flat_map(Level::relations);
-                    relations.find_map(|relation| self.system_column(relation, name)).unwrap_or(Err(error))?
+                    relations
+                        .find_map(|relation| self.system_column(relation, name))
+                        .unwrap_or(Err(error))?
                 }
                 found => found?,
             },
@@ -276,37 +375,58 @@ impl Binder<'_> {
                 let relation = self.qualified_relation(qualifier)?;
                 match find_item(&relation.columns, name)? {
                     Some(item) => item,
-                    None => self
-                        .system_column(relation, name)
-                        .unwrap_or_else(|| Err(undefined_column(name, format!("{}.{name}", relation.name))))?,
+                    None => self.system_column(relation, name).unwrap_or_else(|| {
+                        Err(undefined_column(name, format!("{}.{name}", relation.name)))
+                    })?,
                 }
             }
             parts => return self.whole_row(reference, &parts[..parts.len() - 1]),
         };
-        self.note(|notes| _ = notes.columns.insert(column_key(reference), vec![item.spelling()]));
+        self.note(|notes| {
+            _ = notes
+                .columns
+                .insert(column_key(reference), vec![item.spelling()])
+        });
         Ok(self.read(item).expr)
     }
 
     /// `tableoid` or `ctid`.
     fn system_column(&self, relation: &Relation, name: &str) -> Option<Result<Item>> {
-        let (table, key) = (relation.table.as_ref()?, relation.key.map(|id| Expr::column(id, Type::Bytea)));
+        let (table, key) = (
+            relation.table.as_ref()?,
+            relation.key.map(|id| Expr::column(id, Type::Bytea)),
+        );
         let mut source = None;
         let value = match (name, key) {
             ("ctid", Some(key)) => {
                 // It depends on the row's values, so it needs the privilege to read them.
                 source = relation.columns.first().and_then(|column| column.source);
-                ctid::of_row(key, relation.columns.iter().map(|column| column.expr.clone()))
+                ctid::of_row(
+                    key,
+                    relation.columns.iter().map(|column| column.expr.clone()),
+                )
             }
             ("tableoid", Some(key)) => typed_call("pg_row_table", vec![key], Type::Oid),
-            ("tableoid", None) if matches!(table.kind, TableKind::System) => Ok(Expr::literal(table.oid, Type::Oid)),
+            ("tableoid", None) if matches!(table.kind, TableKind::System) => {
+                Ok(Expr::literal(table.oid, Type::Oid))
+            }
             _ => return None,
         };
-        let value = reject(&[(self.notes.is_some(), "a system column in a stored definition")]).and(value);
-        Some(value.map(|expr| Item { source, ..Item::new(name, expr) }))
+        let value = reject(&[(
+            self.notes.is_some(),
+            "a system column in a stored definition",
+        )])
+        .and(value);
+        Some(value.map(|expr| Item {
+            source,
+            ..Item::new(name, expr)
+        }))
     }
 
     pub(super) fn find_column(&self, name: &str) -> Result<Item> {
-        let found = self.levels().find_map(|level| find_item(level.columns(), name).transpose());
+        let found = self
+            .levels()
+            .find_map(|level| find_item(level.columns(), name).transpose());
         found.unwrap_or_else(|| Err(undefined_column(name, format!("\"{name}\""))))
     }
 
@@ -326,37 +446,85 @@ impl Binder<'_> {
             return fields_of(&row);
         }
         let items: Vec<_> = match qualifier {
-            [] if self.level.scopes.is_empty() => Err(Error::syntax("SELECT * with no tables specified is not valid")),
+            [] if self.level.scopes.is_empty() => Err(Error::syntax(
+                "SELECT * with no tables specified is not valid",
+            )),
             [] => Ok(self.level.columns().cloned().collect()),
-            qualifier => self.qualified_relation(qualifier).map(|relation| relation.columns.clone()),
+            qualifier => self
+                .qualified_relation(qualifier)
+                .map(|relation| relation.columns.clone()),
         }
         .map_err(|error| reference.location.blame(error))?;
-        self.note(|notes| _ = notes.columns.insert(column_key(reference), items.iter().map(Item::spelling).collect()));
+        self.note(|notes| {
+            _ = notes.columns.insert(
+                column_key(reference),
+                items.iter().map(Item::spelling).collect(),
+            )
+        });
         Ok(items.into_iter().map(|item| self.read(item)).collect())
     }
 
-    /// A relation's row as one value. The fields of a table or view keep their names under column aliases.
+    /// A relation's row as one value. The fields of a table or view keep their names under column
+    /// aliases.
     fn whole_row(&mut self, reference: &ast::ColumnRef, qualifier: &[Ast]) -> Result<Expr> {
         let relation = self.qualified_relation(qualifier)?;
-        let key = relation.key.filter(|_| relation.nullable).map(|id| Expr::column(id, Type::Bytea));
-        let result = if let RelationKind::Function(result) = &relation.kind { Some(result.clone()) } else { None };
-        reject(&[(relation.nullable && key.is_none() && result.is_none(), "a whole-row reference to an outer-joined subquery or view")])?;
+        let key = relation
+            .key
+            .filter(|_| relation.nullable)
+            .map(|id| Expr::column(id, Type::Bytea));
+        let result = if let RelationKind::Function(result) = &relation.kind {
+            Some(result.clone())
+        } else {
+            None
+        };
+        reject(&[(
+            relation.nullable && key.is_none() && result.is_none(),
+            "a whole-row reference to an outer-joined subquery or view",
+        )])?;
         let (names, ty) = match &relation.table {
             Some(table) => {
-                let has_type = self.catalog.relation_by_oid(table.oid).is_some_and(|known| Arc::ptr_eq(&known, table))
+                let has_type = self
+                    .catalog
+                    .relation_by_oid(table.oid)
+                    .is_some_and(|known| Arc::ptr_eq(&known, table))
                     && Type::check_capacity().is_ok();
                 (
-                    table.visible_columns().map(|(_, column)| column.name.as_str().into()).collect(),
-                    if has_type { row_type(table) } else { Type::Record },
+                    table
+                        .visible_columns()
+                        .map(|(_, column)| column.name.as_str().into())
+                        .collect(),
+                    if has_type {
+                        row_type(table)
+                    } else {
+                        Type::Record
+                    },
                 )
             }
-            None => (relation.columns.iter().map(|item| item.name.as_str().into()).collect(), Type::Record),
+            None => (
+                relation
+                    .columns
+                    .iter()
+                    .map(|item| item.name.as_str().into())
+                    .collect(),
+                Type::Record,
+            ),
         };
         let (columns, qualifier) = (relation.columns.clone(), relation.qualifier.clone());
         self.note(|notes| _ = notes.rows.insert(column_key(reference), qualifier));
-        let row = Expr::new(ExprKind::Row(names), columns.into_iter().map(|item| self.read(item).expr).collect(), ty);
+        let row = Expr::new(
+            ExprKind::Row(names),
+            columns
+                .into_iter()
+                .map(|item| self.read(item).expr)
+                .collect(),
+            ty,
+        );
         Ok(match key {
-            Some(key) => Expr::new(ExprKind::Case, vec![key.null_test(), Expr::literal(Datum::Null, ty), row], ty),
+            Some(key) => Expr::new(
+                ExprKind::Case,
+                vec![key.null_test(), Expr::literal(Datum::Null, ty), row],
+                ty,
+            ),
             None => result.unwrap_or(row),
         })
     }

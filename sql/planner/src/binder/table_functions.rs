@@ -13,9 +13,18 @@ impl Binder<'_> {
     pub(super) fn table_functions(&mut self, from: &ast::RangeFunction) -> Result<(Plan, Scope)> {
         let mut calls = Vec::new();
         for function in &from.functions {
-            let [expr, definitions] = function.items() else { return Err(function.unsupported()) };
+            let [expr, definitions] = function.items() else {
+                return Err(function.unsupported());
+            };
             for call in self.table_function(expr)? {
-                let call = self.with_columns(call, if from.coldeflist.is_empty() { definitions.items() } else { &from.coldeflist })?;
+                let call = self.with_columns(
+                    call,
+                    if from.coldeflist.is_empty() {
+                        definitions.items()
+                    } else {
+                        &from.coldeflist
+                    },
+                )?;
                 calls.push((column_name(expr, &call).unwrap_or_default(), call));
             }
         }
@@ -37,11 +46,18 @@ impl Binder<'_> {
     fn table_function(&mut self, expr: &Ast) -> Result<Vec<Expr>> {
         let calls = self.in_clause(Clause::Sets("functions in FROM"), |binder| match expr {
             Ast::FuncCall(call) if call.funcname.name() == "unnest" && call.args.len() > 1 => {
-                binder.exprs(&call.args)?.into_iter().map(|array| binder.call("unnest", vec![array])).collect()
+                binder
+                    .exprs(&call.args)?
+                    .into_iter()
+                    .map(|array| binder.call("unnest", vec![array]))
+                    .collect()
             }
             _ => binder.exprs([expr]),
         })?;
-        reject(&[(calls.iter().flat_map(|call| &call.args).any(returns_set), "a set-returning function below the top level of FROM")])?;
+        reject(&[(
+            calls.iter().flat_map(|call| &call.args).any(returns_set),
+            "a set-returning function below the top level of FROM",
+        )])?;
         Ok(calls)
     }
 
@@ -49,24 +65,52 @@ impl Binder<'_> {
     fn with_columns(&mut self, mut call: Expr, definitions: &[Ast]) -> Result<Expr> {
         match (call.ty == Type::Record, definitions.is_empty()) {
             (false, true) => return Ok(call),
-            (true, true) => return Err(Error::syntax("a column definition list is required for functions returning \"record\"")),
-            (false, false) => return Err(Error::syntax("a column definition list is only allowed for functions returning \"record\"")),
+            (true, true) => {
+                return Err(Error::syntax(
+                    "a column definition list is required for functions returning \"record\"",
+                ));
+            }
+            (false, false) => {
+                return Err(Error::syntax(
+                    "a column definition list is only allowed for functions returning \"record\"",
+                ));
+            }
             (true, false) => Type::check_capacity()?,
         }
         let attributes = definitions.iter().map(|definition| {
-            let Ast::ColumnDef(column) = definition else { return Err(definition.unsupported()) };
-            self.declared_type(&column.type_name).map(|(ty, typmod)| Some(Attribute { name: column.colname.clone(), ty, typmod }))
+            let Ast::ColumnDef(column) = definition else {
+                return Err(definition.unsupported());
+            };
+            self.declared_type(&column.type_name).map(|(ty, typmod)| {
+                Some(Attribute {
+                    name: column.colname.clone(),
+                    ty,
+                    typmod,
+                })
+            })
         });
-        call.ty = Type::define(Type::Record.oid(), "record", UserKind::Composite(attributes.collect::<Result<_>>()?));
+        call.ty = Type::define(
+            Type::Record.oid(),
+            "record",
+            UserKind::Composite(attributes.collect::<Result<_>>()?),
+        );
         let ExprKind::Call(function) = &mut call.kind else {
-            return Err(Error::unsupported("a column definition list for this expression"));
+            return Err(Error::unsupported(
+                "a column definition list for this expression",
+            ));
         };
         function.ret = call.ty;
         Ok(call)
     }
 
-    fn expand(&mut self, named: Vec<(String, Expr)>, name: String, is_numbered: bool) -> Result<(Plan, Scope)> {
-        let (mut calls, mut items, mut fields) = (Vec::new(), Vec::new(), Vec::<(ColumnId, Expr)>::new());
+    fn expand(
+        &mut self,
+        named: Vec<(String, Expr)>,
+        name: String,
+        is_numbered: bool,
+    ) -> Result<(Plan, Scope)> {
+        let (mut calls, mut items, mut fields) =
+            (Vec::new(), Vec::new(), Vec::<(ColumnId, Expr)>::new());
         for (name, call) in named {
             let id = self.new_column();
             if call.ty.is_row() {
@@ -76,7 +120,10 @@ impl Binder<'_> {
                     fields.push((id, expr));
                 }
             } else {
-                items.push(Item::new(self.output_name(&call).unwrap_or(name), Expr::column(id, call.ty)));
+                items.push(Item::new(
+                    self.output_name(&call).unwrap_or(name),
+                    Expr::column(id, call.ty),
+                ));
             }
             calls.push((vec![id], call));
         }
@@ -86,15 +133,35 @@ impl Binder<'_> {
             [(ids, call)] if !is_numbered => RelationKind::Function(Expr::column(ids[0], call.ty)),
             _ => RelationKind::Other,
         };
-        Ok((Plan::default().then(Node::Expand(calls, ordinality)).map(fields), Scope::new(name, items, kind)))
+        Ok((
+            Plan::default()
+                .then(Node::Expand(calls, ordinality))
+                .map(fields),
+            Scope::new(name, items, kind),
+        ))
     }
 
     /// The name of the only output parameter.
     fn output_name(&self, call: &Expr) -> Option<String> {
-        let ExprKind::Call(function) = &call.kind else { return None };
+        let ExprKind::Call(function) = &call.kind else {
+            return None;
+        };
         let name = match function.routine() {
-            Some(oid) => &self.catalog.objects().get(oid)?.routine()?.outputs().next()?.name,
-            None => function.columns().into_iter().map(|(name, _)| name).find(|name| *name != function.name)?,
+            Some(oid) => {
+                &self
+                    .catalog
+                    .objects()
+                    .get(oid)?
+                    .routine()?
+                    .outputs()
+                    .next()?
+                    .name
+            }
+            None => function
+                .columns()
+                .into_iter()
+                .map(|(name, _)| name)
+                .find(|name| *name != function.name)?,
         };
         Some(name.to_owned()).filter(|name| !name.is_empty())
     }

@@ -1,7 +1,7 @@
 //! Finds the table that a statement changes, which may be behind views.
 //!
-//! The columns of that table are allocated before any others, so that their identifiers are their positions in its row. The proposed
-//! row of `ON CONFLICT` follows.
+//! The columns of that table are allocated before any others, so that their identifiers are their
+//! positions in its row. The proposed row of `ON CONFLICT` follows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,11 +49,21 @@ impl Destination {
     /// The position in the table of a column that a statement assigns to.
     pub(super) fn position(&self, target: &ast::ResTarget) -> Result<usize> {
         let (name, relation) = (&target.name, &self.named.name);
-        let missing = || Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{relation}\" does not exist"));
-        let position = self.named.column(name).ok_or_else(|| target.location.blame(missing()))?;
-        self.columns[position]
-            .as_column()
-            .ok_or_else(|| Error::unsupported(format_args!("assignment to the computed column \"{name}\" of view \"{relation}\"")))
+        let missing = || {
+            Error::new(
+                sqlstate::UNDEFINED_COLUMN,
+                format!("column \"{name}\" of relation \"{relation}\" does not exist"),
+            )
+        };
+        let position = self
+            .named
+            .column(name)
+            .ok_or_else(|| target.location.blame(missing()))?;
+        self.columns[position].as_column().ok_or_else(|| {
+            Error::unsupported(format_args!(
+                "assignment to the computed column \"{name}\" of view \"{relation}\""
+            ))
+        })
     }
 
     /// The names of the row whose first column is `first`.
@@ -61,53 +71,107 @@ impl Destination {
         let items = self.named.visible_columns().map(|(position, column)| {
             let mut expr = self.columns[position].clone();
             expr.substitute(&|id, ty| Some(Expr::column(first + id, ty)));
-            Item { source: (first == 0).then_some((0, position)), ..Item::new(&column.name, expr) }
+            Item {
+                source: (first == 0).then_some((0, position)),
+                ..Item::new(&column.name, expr)
+            }
         });
         let mut scope = Scope::new(name.to_owned(), items.collect(), RelationKind::Other);
         let relation = &mut scope.relations[0];
-        (relation.schema, relation.table) = (Some(self.named.schema.clone()), Some(self.named.clone()));
-        relation.key = matches!(self.named.kind, TableKind::Table).then_some(first + self.table.key_position());
+        (relation.schema, relation.table) =
+            (Some(self.named.schema.clone()), Some(self.named.clone()));
+        relation.key = matches!(self.named.kind, TableKind::Table)
+            .then_some(first + self.table.key_position());
         scope
     }
 
     pub(super) fn scan(&self) -> TableScan {
-        TableScan { table: self.table.clone(), first: 0 }
+        TableScan {
+            table: self.table.clone(),
+            first: 0,
+        }
     }
 }
 
 impl Binder<'_> {
     /// The first access is then the one that reads the target.
-    pub(super) fn destination(&mut self, name: &ast::RangeVar, kinds: &[AccessKind]) -> Result<(Destination, Scope)> {
+    pub(super) fn destination(
+        &mut self,
+        name: &ast::RangeVar,
+        kinds: &[AccessKind],
+    ) -> Result<(Destination, Scope)> {
         let named = self.lookup(name)?;
-        std::iter::once(&AccessKind::Select).chain(kinds).for_each(|kind| _ = self.access(&named, *kind));
-        let width = if matches!(named.kind, TableKind::View(_)) { RESERVED_COLUMNS } else { 2 * (named.columns.len() + 1) };
-        self.columns.resize(width, ColumnInfo { typmod: NO_TYPMOD, origin: None });
+        std::iter::once(&AccessKind::Select)
+            .chain(kinds)
+            .for_each(|kind| _ = self.access(&named, *kind));
+        let width = if matches!(named.kind, TableKind::View(_)) {
+            RESERVED_COLUMNS
+        } else {
+            2 * (named.columns.len() + 1)
+        };
+        self.columns.resize(
+            width,
+            ColumnInfo {
+                typmod: NO_TYPMOD,
+                origin: None,
+            },
+        );
         let mut destination = self.resolve_destination(named, kinds, false)?;
-        destination.filters.extend(self.only(name, &destination.named));
+        destination
+            .filters
+            .extend(self.only(name, &destination.named));
         for (position, column) in destination.table.columns.iter().enumerate() {
-            self.columns[position] =
-                ColumnInfo { typmod: column.ty.base_with(column.typmod).1, origin: Some((destination.table.oid, position as i16 + 1)) };
+            self.columns[position] = ColumnInfo {
+                typmod: column.ty.base_with(column.typmod).1,
+                origin: Some((destination.table.oid, position as i16 + 1)),
+            };
         }
-        let scope = destination.scope(name.alias.as_ref().map_or(&name.relname, |alias| &alias.aliasname), 0);
+        let scope = destination.scope(
+            name.alias
+                .as_ref()
+                .map_or(&name.relname, |alias| &alias.aliasname),
+            0,
+        );
         Ok((destination, scope))
     }
 
     /// `is_checked` means that an enclosing view has `WITH CASCADED CHECK OPTION`.
-    fn resolve_destination(&mut self, table: Arc<Table>, kinds: &[AccessKind], is_checked: bool) -> Result<Destination> {
-        let unchangeable = |kind| Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {kind} \"{}\"", table.name)));
+    fn resolve_destination(
+        &mut self,
+        table: Arc<Table>,
+        kinds: &[AccessKind],
+        is_checked: bool,
+    ) -> Result<Destination> {
+        let unchangeable = |kind| {
+            Err(Error::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("cannot change {kind} \"{}\"", table.name),
+            ))
+        };
         let view_rows = match table.kind {
             TableKind::Table => None,
             TableKind::View(_) if self.has_instead_trigger(&table, kinds[0]) => {
                 let query = self.view_query(&table)?;
-                let values = query.columns.iter().map(|column| column.expr()).chain([Expr::literal(Datum::Null, Type::Bytea)]);
+                let values = query
+                    .columns
+                    .iter()
+                    .map(|column| column.expr())
+                    .chain([Expr::literal(Datum::Null, Type::Bytea)]);
                 Some(query.plan.map(values.enumerate().collect()))
             }
-            TableKind::View(_) => return self.nested(|binder| binder.view_destination(table, kinds, is_checked)),
+            TableKind::View(_) => {
+                return self.nested(|binder| binder.view_destination(table, kinds, is_checked));
+            }
             TableKind::System => return Err(Error::unsupported("changing a system catalog")),
             TableKind::MaterializedView(_) => return unchangeable("materialized view"),
             TableKind::Sequence(_) => return unchangeable("sequence"),
         };
-        let columns = table.columns.iter().enumerate().map(|(position, column)| Expr::column(position, column.ty.base())).collect();
+        let columns = table
+            .columns
+            .iter()
+            .enumerate()
+            .map(|(position, column)| Expr::column(position, column.ty.base()))
+            .collect();
         Ok(Destination {
             named: table.clone(),
             table,
@@ -126,59 +190,134 @@ impl Binder<'_> {
             AccessKind::Delete => Event::Delete,
             _ => Event::Update,
         };
-        let mut triggers = self.catalog.objects().of_relation(view.oid).filter_map(|object| object.trigger());
-        triggers.any(|trigger| trigger.timing == Timing::InsteadOf && trigger.events.contains(&event))
+        let mut triggers = self
+            .catalog
+            .objects()
+            .of_relation(view.oid)
+            .filter_map(|object| object.trigger());
+        triggers
+            .any(|trigger| trigger.timing == Timing::InsteadOf && trigger.events.contains(&event))
     }
 
-    fn view_destination(&mut self, view: Arc<Table>, kinds: &[AccessKind], is_checked: bool) -> Result<Destination> {
+    fn view_destination(
+        &mut self,
+        view: Arc<Table>,
+        kinds: &[AccessKind],
+        is_checked: bool,
+    ) -> Result<Destination> {
         let first_access = self.accesses.len();
-        let Some(SimpleView { source, mut columns, mut filters }) = self.simple_view(&view)? else {
-            let error =
-                Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot change rows through view \"{}\"", view.name));
+        let Some(SimpleView {
+            source,
+            mut columns,
+            mut filters,
+        }) = self.simple_view(&view)?
+        else {
+            let error = Error::new(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("cannot change rows through view \"{}\"", view.name),
+            );
             return Err(error.with_detail(
-                "Only a view that selects from one table or view, without grouping or limits, is updatable without a trigger.",
+                "Only a view that selects from one table or view, without grouping or limits, is \
+                 updatable without a trigger.",
             ));
         };
         let access = self.accesses[first_access].clone();
-        self.accesses.extend(kinds.iter().map(|kind| Access { kind: *kind, columns: Vec::new(), ..access.clone() }));
-        let option = self.catalog.objects().options(view.oid).view.get("check_option");
-        let mut inner = self.resolve_destination(source.clone(), kinds, is_checked || option.is_some_and(|option| option == "cascaded"))?;
-        columns.iter_mut().chain(&mut filters).for_each(|expr| expr.substitute(&|position, _| inner.columns.get(position).cloned()));
+        self.accesses.extend(kinds.iter().map(|kind| Access {
+            kind: *kind,
+            columns: Vec::new(),
+            ..access.clone()
+        }));
+        let option = self
+            .catalog
+            .objects()
+            .options(view.oid)
+            .view
+            .get("check_option");
+        let mut inner = self.resolve_destination(
+            source.clone(),
+            kinds,
+            is_checked || option.is_some_and(|option| option == "cascaded"),
+        )?;
+        columns
+            .iter_mut()
+            .chain(&mut filters)
+            .for_each(|expr| expr.substitute(&|position, _| inner.columns.get(position).cloned()));
         if is_checked || option.is_some() {
-            let error =
-                Error::new(sqlstate::WITH_CHECK_OPTION_VIOLATION, format!("new row violates check option for view \"{}\"", view.name));
-            let check = |subject| RowCheck { subject, condition: Expr::and(filters.clone()), error: error.clone() };
-            inner.checks.extend([Subject::Inserted, Subject::Updated].map(check));
+            let error = Error::new(
+                sqlstate::WITH_CHECK_OPTION_VIOLATION,
+                format!("new row violates check option for view \"{}\"", view.name),
+            );
+            let check = |subject| RowCheck {
+                subject,
+                condition: Expr::and(filters.clone()),
+                error: error.clone(),
+            };
+            inner
+                .checks
+                .extend([Subject::Inserted, Subject::Updated].map(check));
         }
         let is_barrier = self.is_barrier(view.oid);
-        inner.filters.extend(filters.into_iter().map(|filter| if is_barrier { without_join(filter) } else { filter }));
+        inner.filters.extend(filters.into_iter().map(|filter| {
+            if is_barrier {
+                without_join(filter)
+            } else {
+                filter
+            }
+        }));
         for (position, column) in view.visible_columns() {
             if let (Some(stored), Some(target)) = (&column.default, columns[position].as_column()) {
-                inner.defaults.insert(target, super::bind_stored(stored, &view, Some((column.ty, column.typmod)), self.catalog)?);
+                inner.defaults.insert(
+                    target,
+                    super::bind_stored(
+                        stored,
+                        &view,
+                        Some((column.ty, column.typmod)),
+                        self.catalog,
+                    )?,
+                );
             }
         }
-        let through_view =
-            if source.oid == inner.table.oid { access.through_view.map(|_| view.clone()) } else { inner.through_view.clone() };
-        Ok(Destination { named: view, columns, through_view, ..inner })
+        let through_view = if source.oid == inner.table.oid {
+            access.through_view.map(|_| view.clone())
+        } else {
+            inner.through_view.clone()
+        };
+        Ok(Destination {
+            named: view,
+            columns,
+            through_view,
+            ..inner
+        })
     }
 
     pub(super) fn simple_view(&mut self, view: &Arc<Table>) -> Result<Option<SimpleView>> {
         self.keeps_relation = true;
         let query = self.view_query(view)?;
         self.keeps_relation = false;
-        let (mut columns, mut filters, mut plan) =
-            (Vec::from_iter(query.columns.iter().map(|column| column.expr())), Vec::new(), &query.plan);
+        let (mut columns, mut filters, mut plan) = (
+            Vec::from_iter(query.columns.iter().map(|column| column.expr())),
+            Vec::new(),
+            &query.plan,
+        );
         loop {
             match &plan.node {
-                Node::Map(computed) => columns.iter_mut().chain(&mut filters).for_each(|expr| expr.inline(computed)),
+                Node::Map(computed) => columns
+                    .iter_mut()
+                    .chain(&mut filters)
+                    .for_each(|expr| expr.inline(computed)),
                 Node::Filter(condition) => filters.insert(0, condition.clone()),
                 Node::Sort(_) => {}
-                Node::Scan(scan) if matches!(scan.table.kind, TableKind::Table | TableKind::View(_)) => {
-                    columns
-                        .iter_mut()
-                        .chain(&mut filters)
-                        .for_each(|expr| expr.substitute(&|id, ty| Some(Expr::column(id - scan.first, ty))));
-                    return Ok(Some(SimpleView { source: scan.table.clone(), columns, filters }));
+                Node::Scan(scan)
+                    if matches!(scan.table.kind, TableKind::Table | TableKind::View(_)) =>
+                {
+                    columns.iter_mut().chain(&mut filters).for_each(|expr| {
+                        expr.substitute(&|id, ty| Some(Expr::column(id - scan.first, ty)))
+                    });
+                    return Ok(Some(SimpleView {
+                        source: scan.table.clone(),
+                        columns,
+                        filters,
+                    }));
                 }
                 _ => return Ok(None),
             }
@@ -186,16 +325,39 @@ impl Binder<'_> {
         }
     }
 
-    /// The condition that policies put on the rows that a command finds or writes. Reading any column also takes those of `SELECT`.
-    pub(super) fn policies_for(&mut self, destination: &Destination, kind: AccessKind, is_new: bool) -> Result<Option<Expr>> {
-        let (scan, view, reads) = (destination.scan(), &destination.through_view, !self.accesses[0].columns.is_empty());
-        let Some(own) = self.policy(&scan, view.clone(), kind, is_new)? else { return Ok(None) };
-        let visible = if reads && kind != AccessKind::Select { self.policy(&scan, view.clone(), AccessKind::Select, false)? } else { None };
-        Ok(Some(Expr::and(std::iter::once(own).chain(visible).collect())))
+    /// The condition that policies put on the rows that a command finds or writes. Reading any
+    /// column also takes those of `SELECT`.
+    pub(super) fn policies_for(
+        &mut self,
+        destination: &Destination,
+        kind: AccessKind,
+        is_new: bool,
+    ) -> Result<Option<Expr>> {
+        let (scan, view, reads) = (
+            destination.scan(),
+            &destination.through_view,
+            !self.accesses[0].columns.is_empty(),
+        );
+        let Some(own) = self.policy(&scan, view.clone(), kind, is_new)? else {
+            return Ok(None);
+        };
+        let visible = if reads && kind != AccessKind::Select {
+            self.policy(&scan, view.clone(), AccessKind::Select, false)?
+        } else {
+            None
+        };
+        Ok(Some(Expr::and(
+            std::iter::once(own).chain(visible).collect(),
+        )))
     }
 
-    /// Records the checks of a statement that is otherwise bound, and drops the first access unless a column is read.
-    pub(super) fn finish_destination(&mut self, destination: &Destination, subjects: &[Subject]) -> Result<()> {
+    /// Records the checks of a statement that is otherwise bound, and drops the first access unless
+    /// a column is read.
+    pub(super) fn finish_destination(
+        &mut self,
+        destination: &Destination,
+        subjects: &[Subject],
+    ) -> Result<()> {
         let mut checks = Vec::new();
         for &subject in subjects {
             let (kind, is_new) = match subject {
@@ -210,9 +372,17 @@ impl Binder<'_> {
                 destination.table.name
             );
             let error = Error::new(sqlstate::INSUFFICIENT_PRIVILEGE, message);
-            checks.extend(self.policies_for(destination, kind, is_new)?.map(|condition| RowCheck { subject, condition, error }));
+            checks.extend(
+                self.policies_for(destination, kind, is_new)?
+                    .map(|condition| RowCheck {
+                        subject,
+                        condition,
+                        error,
+                    }),
+            );
         }
-        self.checks.push([checks, destination.checks.clone()].concat());
+        self.checks
+            .push([checks, destination.checks.clone()].concat());
         if self.accesses[0].columns.is_empty() {
             self.accesses.remove(0);
         }

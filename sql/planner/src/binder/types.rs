@@ -9,19 +9,36 @@ use crate::definition::OID_SCHEMA;
 use crate::schema::Oid;
 
 /// The domains of `information_schema`, without their constraints.
-const STANDARD_DOMAINS: [(&str, Type); 4] =
-    [("cardinal_number", Type::Int4), ("character_data", Type::Varchar), ("sql_identifier", Type::Name), ("yes_or_no", Type::Varchar)];
+const STANDARD_DOMAINS: [(&str, Type); 4] = [
+    ("cardinal_number", Type::Int4),
+    ("character_data", Type::Varchar),
+    ("sql_identifier", Type::Name),
+    ("yes_or_no", Type::Varchar),
+];
 
 /// The present definition of a built-in or user-defined type.
 pub fn type_by_oid(catalog: &dyn Catalog, oid: Oid) -> Option<Type> {
-    catalog.objects().type_of(oid, &|oid| catalog.relation_by_oid(oid))
+    catalog
+        .objects()
+        .type_of(oid, &|oid| catalog.relation_by_oid(oid))
 }
 
 /// Resolves a type name to the type and its modifier.
 pub fn bind_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i32)> {
     let resolve = || {
-        let (ty, typmod) = if name.pct_type { column_type(&name.names, catalog)? } else { element_type(name, catalog)? };
-        Ok((if name.array_bounds.is_empty() || matches!(ty, Type::Array(_)) { ty } else { ty.array()? }, typmod))
+        let (ty, typmod) = if name.pct_type {
+            column_type(&name.names, catalog)?
+        } else {
+            element_type(name, catalog)?
+        };
+        Ok((
+            if name.array_bounds.is_empty() || matches!(ty, Type::Array(_)) {
+                ty
+            } else {
+                ty.array()?
+            },
+            typmod,
+        ))
     };
     resolve().map_err(|error| name.location.blame(error))
 }
@@ -32,58 +49,108 @@ fn element_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i3
         _ => Err(Error::syntax("type modifiers must be integer constants")),
     };
     let (schema, bare) = name.names.split()?;
-    if let Some((_, ty)) = STANDARD_DOMAINS.iter().find(|(own, _)| schema == Some("information_schema") && *own == bare) {
+    if let Some((_, ty)) = STANDARD_DOMAINS
+        .iter()
+        .find(|(own, _)| schema == Some("information_schema") && *own == bare)
+    {
         return Ok((*ty, NO_TYPMOD));
     }
-    let mut error = Error::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.names.join(".")));
-    if matches!(schema, None | Some("pg_catalog")) && !Type::from_name(bare).is_some_and(Type::is_extension) {
-        match Type::with_modifiers(bare, &name.typmods.iter().map(modifier).collect::<Result<Vec<_>>>()?) {
+    let mut error = Error::new(
+        sqlstate::UNDEFINED_OBJECT,
+        format!("type \"{}\" does not exist", name.names.join(".")),
+    );
+    if matches!(schema, None | Some("pg_catalog"))
+        && !Type::from_name(bare).is_some_and(Type::is_extension)
+    {
+        match Type::with_modifiers(
+            bare,
+            &name
+                .typmods
+                .iter()
+                .map(modifier)
+                .collect::<Result<Vec<_>>>()?,
+        ) {
             Err(missing) if Type::from_name(bare).is_none() => error = missing,
             builtin => return builtin,
         }
     }
     let found = match schema {
         Some(OID_SCHEMA) => bare.parse().ok().and_then(|oid| type_by_oid(catalog, oid)),
-        _ => user_type(schema, bare, catalog)?.or_else(|| user_type(schema, bare.strip_prefix('_')?, catalog).ok()??.array().ok()),
+        _ => user_type(schema, bare, catalog)?.or_else(|| {
+            user_type(schema, bare.strip_prefix('_')?, catalog)
+                .ok()??
+                .array()
+                .ok()
+        }),
     };
     let ty = found.ok_or(error)?;
     if name.typmods.is_empty() {
         Ok((ty, NO_TYPMOD))
     } else {
-        Err(Error::syntax(format!("type modifier is not allowed for type \"{bare}\"")))
+        Err(Error::syntax(format!(
+            "type modifier is not allowed for type \"{bare}\""
+        )))
     }
 }
 
 fn user_type(qualifier: Option<&str>, name: &str, catalog: &dyn Catalog) -> Result<Option<Type>> {
-    let (objects, relation) = (catalog.objects(), catalog.relation(qualifier, name).filter(|table| table.sequence().is_none()));
+    let (objects, relation) = (
+        catalog.objects(),
+        catalog
+            .relation(qualifier, name)
+            .filter(|table| table.sequence().is_none()),
+    );
     for schema in catalog.schemas(qualifier)? {
-        if let Some(object) = objects.named(name).find(|object| object.is_type() && object.schema == schema) {
+        if let Some(object) = objects
+            .named(name)
+            .find(|object| object.is_type() && object.schema == schema)
+        {
             return Ok(type_by_oid(catalog, object.oid));
         } else if let Some(ty) = Type::from_name(name)
-            && objects.extension(name).is_some_and(|extension| extension.schema == schema)
+            && objects
+                .extension(name)
+                .is_some_and(|extension| extension.schema == schema)
         {
             return Ok(Some(ty));
-        } else if relation.as_ref().is_some_and(|table| table.schema == schema) {
+        } else if relation
+            .as_ref()
+            .is_some_and(|table| table.schema == schema)
+        {
             break;
         }
     }
-    relation.map(|table| Type::check_capacity().map(|()| crate::objects::row_type(&table))).transpose()
+    relation
+        .map(|table| Type::check_capacity().map(|()| crate::objects::row_type(&table)))
+        .transpose()
 }
 
 /// `table.column%TYPE`.
 fn column_type(names: &[String], catalog: &dyn Catalog) -> Result<(Type, i32)> {
-    let Some((column, table @ [_, ..])) = names.split_last() else { return Err(Error::syntax("improper %TYPE reference")) };
+    let Some((column, table @ [_, ..])) = names.split_last() else {
+        return Err(Error::syntax("improper %TYPE reference"));
+    };
     let table = ast::Names(table.to_vec());
     let (schema, name) = table.split()?;
-    let table = catalog
-        .relation(schema, name)
-        .ok_or_else(|| Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")))?;
-    let found = table.column(column).map(|position| (table.columns[position].ty, table.columns[position].typmod));
-    found.ok_or_else(|| Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{column}\" of relation \"{name}\" does not exist")))
+    let table = catalog.relation(schema, name).ok_or_else(|| {
+        Error::new(
+            sqlstate::UNDEFINED_TABLE,
+            format!("relation \"{name}\" does not exist"),
+        )
+    })?;
+    let found = table
+        .column(column)
+        .map(|position| (table.columns[position].ty, table.columns[position].typmod));
+    found.ok_or_else(|| {
+        Error::new(
+            sqlstate::UNDEFINED_COLUMN,
+            format!("column \"{column}\" of relation \"{name}\" does not exist"),
+        )
+    })
 }
 
 impl Binder<'_> {
     pub(super) fn declared_type(&mut self, name: &ast::TypeName) -> Result<(Type, i32)> {
-        bind_type(name, self.catalog).inspect(|found| self.note(|notes| _ = notes.types.insert(type_key(name), *found)))
+        bind_type(name, self.catalog)
+            .inspect(|found| self.note(|notes| _ = notes.types.insert(type_key(name), *found)))
     }
 }

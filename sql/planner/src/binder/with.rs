@@ -10,7 +10,9 @@ use super::from::rename;
 use super::query::{Selection, has_tail};
 use super::scope::Item;
 use super::{Binder, reject};
-use crate::{Expr, ExprKind, JoinKind, ModifyingCte, Node, Plan, Query, SetKind, Subquery, SubqueryKind};
+use crate::{
+    Expr, ExprKind, JoinKind, ModifyingCte, Node, Plan, Query, SetKind, Subquery, SubqueryKind,
+};
 
 /// A `WITH` query.
 pub(super) struct Cte {
@@ -32,21 +34,33 @@ enum CteSource {
 }
 
 fn invalid_recursion(name: &str, place: &str) -> Error {
-    Error::new(sqlstate::INVALID_RECURSION, format!("recursive reference to query \"{name}\" must not appear {place}"))
+    Error::new(
+        sqlstate::INVALID_RECURSION,
+        format!("recursive reference to query \"{name}\" must not appear {place}"),
+    )
 }
 
 fn work_table_reads(plan: &Plan, id: usize) -> usize {
-    plan.nodes().filter(|node| matches!(node, Node::WorkTable(found, _) if *found == id)).count()
+    plan.nodes()
+        .filter(|node| matches!(node, Node::WorkTable(found, _) if *found == id))
+        .count()
 }
 
 /// Checks that a recursive term reads the previous iteration only where the standard allows.
 fn check_recursive_term(plan: &Plan, id: usize, name: &str) -> Result<()> {
-    for (side, input) in plan.inputs.iter().enumerate().filter(|(_, input)| work_table_reads(input, id) > 0) {
+    for (side, input) in plan
+        .inputs
+        .iter()
+        .enumerate()
+        .filter(|(_, input)| work_table_reads(input, id) > 0)
+    {
         match (&plan.node, side) {
             (Node::Join(JoinKind::Full, _), _) | (Node::Join(JoinKind::Left, _), 1) => {
                 return Err(invalid_recursion(name, "within an outer join"));
             }
-            (Node::Aggregate(_, calls), _) if !calls.is_empty() => return Err(invalid_recursion(name, "under an aggregate function")),
+            (Node::Aggregate(_, calls), _) if !calls.is_empty() => {
+                return Err(invalid_recursion(name, "under an aggregate function"));
+            }
             (Node::SetOperation(operation), 1) if operation.kind == SetKind::Except => {
                 return Err(invalid_recursion(name, "within EXCEPT"));
             }
@@ -69,34 +83,59 @@ fn count_references(statement: &dyn Walk) -> HashMap<String, usize> {
     counts
 }
 
-/// Keeps only the name and type of a materialized column, so that statements with other column identifiers can refer to it.
+/// Keeps only the name and type of a materialized column, so that statements with other column
+/// identifiers can refer to it.
 fn detach(item: &mut Item) {
     item.expr = Expr::literal(sql_types::Datum::Null, item.expr.ty);
 }
 
 impl Binder<'_> {
     /// Binds the `WITH` clause of a statement and makes its names visible.
-    pub(super) fn define_ctes(&mut self, with: Option<&ast::WithClause>, statement: &dyn Walk) -> Result<()> {
+    pub(super) fn define_ctes(
+        &mut self,
+        with: Option<&ast::WithClause>,
+        statement: &dyn Walk,
+    ) -> Result<()> {
         let at_top_level = take(&mut self.at_top_level);
-        let Some(ast::WithClause { ctes, recursive }) = with else { return Ok(()) };
+        let Some(ast::WithClause { ctes, recursive }) = with else {
+            return Ok(());
+        };
         let references = count_references(statement);
-        let modifies = ctes.iter().any(|cte| !matches!(cte.ctequery, Ast::SelectStmt(_)));
-        reject(&[(modifies && !at_top_level, "a data-modifying statement outside the top-level WITH clause")])?;
+        let modifies = ctes
+            .iter()
+            .any(|cte| !matches!(cte.ctequery, Ast::SelectStmt(_)));
+        reject(&[(
+            modifies && !at_top_level,
+            "a data-modifying statement outside the top-level WITH clause",
+        )])?;
         if *recursive {
-            self.ctes.extend(ctes.iter().map(|cte| Cte { name: cte.ctename.clone(), items: Vec::new(), source: CteSource::Forward }));
+            self.ctes.extend(ctes.iter().map(|cte| Cte {
+                name: cte.ctename.clone(),
+                items: Vec::new(),
+                source: CteSource::Forward,
+            }));
         }
         let first = self.ctes.len();
         for cte in ctes {
             let name = &cte.ctename;
             if self.ctes[first..].iter().any(|cte| cte.name == *name) {
-                let error = Error::new(sqlstate::DUPLICATE_ALIAS, format!("WITH query name \"{name}\" specified more than once"));
+                let error = Error::new(
+                    sqlstate::DUPLICATE_ALIAS,
+                    format!("WITH query name \"{name}\" specified more than once"),
+                );
                 return Err(cte.location.blame(error));
             }
             let own_references = count_references(cte).get(name).copied().unwrap_or(0);
-            let uses = references.get(name).map_or(0, |count| count - own_references);
+            let uses = references
+                .get(name)
+                .map_or(0, |count| count - own_references);
             match &cte.ctequery {
                 Ast::SelectStmt(query) => {
-                    let query = if *recursive && own_references > 0 { self.recursive_query(cte, query)? } else { self.query(query)? };
+                    let query = if *recursive && own_references > 0 {
+                        self.recursive_query(cte, query)?
+                    } else {
+                        self.query(query)?
+                    };
                     self.reading_cte(cte, query, uses, modifies)?;
                 }
                 _ => self.modifying_cte(cte, uses > 0)?,
@@ -106,56 +145,121 @@ impl Binder<'_> {
     }
 
     /// `is_detached` says that statements with other column identifiers may read the query.
-    fn reading_cte(&mut self, cte: &ast::CommonTableExpr, query: Query, uses: usize, is_detached: bool) -> Result<()> {
+    fn reading_cte(
+        &mut self,
+        cte: &ast::CommonTableExpr,
+        query: Query,
+        uses: usize,
+        is_detached: bool,
+    ) -> Result<()> {
         let mut items = Item::from_columns(&query.columns);
         rename(&mut items, &cte.ctename, &cte.aliascolnames)?;
-        let (volatile, correlated) = (query.plan.is_volatile(), !query.plan.outer_columns().is_empty());
+        let (volatile, correlated) = (
+            query.plan.is_volatile(),
+            !query.plan.outer_columns().is_empty(),
+        );
         if is_detached {
             items.iter_mut().for_each(detach);
         }
-        let source = if is_detached || uses > 1 || volatile || cte.ctematerialized == CteMaterialize::Always {
-            reject(&[
-                (volatile && correlated && uses > 1, "several references to a correlated, volatile WITH query"),
-                (self.forbid_recursion(&query.plan, "").is_err(), "a recursive reference inside a materialized WITH query"),
-            ])?;
-            CteSource::Materialized(Expr::subquery(SubqueryKind::Rows, query, Vec::new(), Type::Void))
-        } else {
-            CteSource::Inline(query.plan)
-        };
-        self.ctes.push(Cte { name: cte.ctename.clone(), items, source });
+        let source =
+            if is_detached || uses > 1 || volatile || cte.ctematerialized == CteMaterialize::Always
+            {
+                reject(&[
+                    (
+                        volatile && correlated && uses > 1,
+                        "several references to a correlated, volatile WITH query",
+                    ),
+                    (
+                        self.forbid_recursion(&query.plan, "").is_err(),
+                        "a recursive reference inside a materialized WITH query",
+                    ),
+                ])?;
+                CteSource::Materialized(Expr::subquery(
+                    SubqueryKind::Rows,
+                    query,
+                    Vec::new(),
+                    Type::Void,
+                ))
+            } else {
+                CteSource::Inline(query.plan)
+            };
+        self.ctes.push(Cte {
+            name: cte.ctename.clone(),
+            items,
+            source,
+        });
         Ok(())
     }
 
-    /// Binds the statement with column identifiers of its own, because those of its target must start at zero.
+    /// Binds the statement with column identifiers of its own, because those of its target must
+    /// start at zero.
     fn modifying_cte(&mut self, cte: &ast::CommonTableExpr, is_used: bool) -> Result<()> {
         let (name, visible) = (cte.ctename.clone(), self.ctes.len());
-        let saved = (take(&mut self.columns), take(&mut self.level), take(&mut self.accesses));
+        let saved = (
+            take(&mut self.columns),
+            take(&mut self.level),
+            take(&mut self.accesses),
+        );
         let (statement, columns) = self.statement(&cte.ctequery)?;
         let accesses = take(&mut self.accesses);
         (self.columns, self.level, self.accesses) = saved;
         self.accesses.extend(accesses);
         self.ctes.truncate(visible);
-        reject(&[(is_used && columns.is_empty(), "a reference to a WITH query without RETURNING")])?;
+        reject(&[(
+            is_used && columns.is_empty(),
+            "a reference to a WITH query without RETURNING",
+        )])?;
         let mut items = Item::from_columns(&columns);
         rename(&mut items, &name, &cte.aliascolnames)?;
         items.iter_mut().for_each(detach);
-        let placeholder = self.project(Selection { plan: Plan::default(), items: items.clone() })?;
+        let placeholder = self.project(Selection {
+            plan: Plan::default(),
+            items: items.clone(),
+        })?;
         let (result, _) = Subquery::new(SubqueryKind::Rows, placeholder);
-        self.modifying_ctes.push(ModifyingCte { statement, result: is_used.then(|| result.clone()) });
-        self.ctes.push(Cte { name, items, source: CteSource::Materialized(Expr::new(ExprKind::Subquery(result), Vec::new(), Type::Void)) });
+        self.modifying_ctes.push(ModifyingCte {
+            statement,
+            result: is_used.then(|| result.clone()),
+        });
+        self.ctes.push(Cte {
+            name,
+            items,
+            source: CteSource::Materialized(Expr::new(
+                ExprKind::Subquery(result),
+                Vec::new(),
+                Type::Void,
+            )),
+        });
         Ok(())
     }
 
-    fn recursive_query(&mut self, cte: &ast::CommonTableExpr, query: &ast::SelectStmt) -> Result<Query> {
+    fn recursive_query(
+        &mut self,
+        cte: &ast::CommonTableExpr,
+        query: &ast::SelectStmt,
+    ) -> Result<Query> {
         let (name, position) = (&cte.ctename, self.ctes.len());
-        self.ctes.push(Cte { name: name.clone(), items: Vec::new(), source: CteSource::Pending });
-        let selection = if let (ast::SetOperation::Union, Some(left), Some(right)) = (query.op, &query.larg, &query.rarg) {
-            reject(&[(has_tail(query), "ORDER BY, LIMIT or FOR UPDATE in a recursive query")])?;
+        self.ctes.push(Cte {
+            name: name.clone(),
+            items: Vec::new(),
+            source: CteSource::Pending,
+        });
+        let selection = if let (ast::SetOperation::Union, Some(left), Some(right)) =
+            (query.op, &query.larg, &query.rarg)
+        {
+            reject(&[(
+                has_tail(query),
+                "ORDER BY, LIMIT or FOR UPDATE in a recursive query",
+            )])?;
             self.define_ctes(query.with_clause.as_ref(), query)?;
             let seed = self.query(left)?;
             let (id, mut items) = (self.new_column(), Item::from_columns(&seed.columns));
             rename(&mut items, name, &cte.aliascolnames)?;
-            self.ctes[position] = Cte { name: name.clone(), items: items.clone(), source: CteSource::WorkTable(id) };
+            self.ctes[position] = Cte {
+                name: name.clone(),
+                items: items.clone(),
+                source: CteSource::WorkTable(id),
+            };
             let step = self.selection(right)?;
             check_recursive_term(&step.plan, id, name)?;
             let kind = match work_table_reads(&step.plan, id) {
@@ -163,7 +267,15 @@ impl Binder<'_> {
                 1 => SetKind::Recursive(id),
                 _ => return Err(invalid_recursion(name, "more than once")),
             };
-            self.set_operation(kind, query.all, Selection { plan: seed.plan, items }, step)?
+            self.set_operation(
+                kind,
+                query.all,
+                Selection {
+                    plan: seed.plan,
+                    items,
+                },
+                step,
+            )?
         } else {
             self.selection(query)?
         };
@@ -173,23 +285,52 @@ impl Binder<'_> {
 
     /// Fails if the plan reads the previous iteration of an enclosing recursive query.
     pub(super) fn forbid_recursion(&self, plan: &Plan, place: &str) -> Result<()> {
-        let read = self.ctes.iter().find(|cte| matches!(cte.source, CteSource::WorkTable(id) if work_table_reads(plan, id) > 0));
-        read.map_or(Ok(()), |cte| Err(invalid_recursion(&cte.name, &format!("within {place}"))))
+        let read = self.ctes.iter().find(
+            |cte| matches!(cte.source, CteSource::WorkTable(id) if work_table_reads(plan, id) > 0),
+        );
+        read.map_or(Ok(()), |cte| {
+            Err(invalid_recursion(&cte.name, &format!("within {place}")))
+        })
     }
 
     /// Binds a reference to the `WITH` query of this name, if one is visible.
     pub(super) fn cte_reference(&mut self, name: &str) -> Result<Option<Selection>> {
-        let Some(position) = self.ctes.iter().rposition(|cte| cte.name == name) else { return Ok(None) };
+        let Some(position) = self.ctes.iter().rposition(|cte| cte.name == name) else {
+            return Ok(None);
+        };
         let definitions = self.ctes[position].items.clone();
-        let columns: Vec<_> = definitions.iter().map(|item| self.describe(item.name.clone(), &item.expr)).collect();
-        let typed = columns.iter().map(|column| (column.id, column.ty)).collect();
+        let columns: Vec<_> = definitions
+            .iter()
+            .map(|item| self.describe(item.name.clone(), &item.expr))
+            .collect();
+        let typed = columns
+            .iter()
+            .map(|column| (column.id, column.ty))
+            .collect();
         let plan = match &self.ctes[position].source {
-            CteSource::Inline(plan) => return Ok(Some(Selection { plan: plan.clone(), items: definitions })),
+            CteSource::Inline(plan) => {
+                return Ok(Some(Selection {
+                    plan: plan.clone(),
+                    items: definitions,
+                }));
+            }
             CteSource::Materialized(subquery) => Plan::leaf(Node::Shared(typed, subquery.clone())),
             CteSource::WorkTable(id) => Plan::leaf(Node::WorkTable(*id, typed)),
-            CteSource::Pending => return Err(invalid_recursion(name, "outside the second operand of UNION")),
-            CteSource::Forward => return Err(Error::unsupported("a reference to a later query of WITH RECURSIVE")),
+            CteSource::Pending => {
+                return Err(invalid_recursion(
+                    name,
+                    "outside the second operand of UNION",
+                ));
+            }
+            CteSource::Forward => {
+                return Err(Error::unsupported(
+                    "a reference to a later query of WITH RECURSIVE",
+                ));
+            }
         };
-        Ok(Some(Selection { plan, items: Item::from_columns(&columns) }))
+        Ok(Some(Selection {
+            plan,
+            items: Item::from_columns(&columns),
+        }))
     }
 }

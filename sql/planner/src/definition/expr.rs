@@ -1,6 +1,9 @@
 //! Prints expressions as `pg_get_expr` does.
 
-use sql_syntax::ast::{self, AExprKind, BoolExprType, BoolTestType, CoercionForm, MinMaxOp, Node as Ast, NullTestType, SubLinkType, Value};
+use sql_syntax::ast::{
+    self, AExprKind, BoolExprType, BoolTestType, CoercionForm, MinMaxOp, Node as Ast, NullTestType,
+    SubLinkType, Value,
+};
 use sql_types::{Datum, DefaultEnv, NO_TYPMOD, Result, Type, number_literal, quote_ident};
 
 use super::{Name, Piece, Printer, quote_string};
@@ -65,7 +68,11 @@ impl Printer<'_> {
 
     fn operand(&mut self, expr: &Ast, place: Place) -> Result<()> {
         match self.conversion(expr) {
-            Some((from, to)) if from != to && to != Type::Record && !(from == Type::Unknown && matches!(expr, Ast::Const(..))) => {
+            Some((from, to))
+                if from != to
+                    && to != Type::Record
+                    && !(from == Type::Unknown && matches!(expr, Ast::Const(..))) =>
+            {
                 self.cast(to, NO_TYPMOD, |printer| printer.bare(expr, TIGHT))
             }
             _ => self.bare(expr, place),
@@ -76,7 +83,12 @@ impl Printer<'_> {
         *self.notes.casts.get(&expr.location().0)?
     }
 
-    fn cast(&mut self, ty: Type, typmod: i32, print: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+    fn cast(
+        &mut self,
+        ty: Type,
+        typmod: i32,
+        print: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
         self.pieces.push(Piece::Optional('('));
         print(self)?;
         self.pieces.push(Piece::Optional(')'));
@@ -85,7 +97,11 @@ impl Printer<'_> {
     }
 
     pub(super) fn type_name(&mut self, before: &str, (ty, typmod): (Type, i32)) {
-        let element = if let Type::Array(element) = ty { *element } else { ty };
+        let element = if let Type::Array(element) = ty {
+            *element
+        } else {
+            ty
+        };
         self.text(before);
         if element.user_type().is_none() && !element.is_extension() {
             return self.text(ty.format(typmod));
@@ -95,11 +111,25 @@ impl Printer<'_> {
     }
 
     pub(super) fn declared(&self, name: &ast::TypeName) -> Result<(Type, i32)> {
-        self.notes.types.get(&type_key(name)).copied().map_or_else(|| crate::binder::bind_type(name, &crate::binder::NoCatalog), Ok)
+        self.notes.types.get(&type_key(name)).copied().map_or_else(
+            || crate::binder::bind_type(name, &crate::binder::NoCatalog),
+            Ok,
+        )
     }
 
-    fn enclosed(&mut self, shape: Shape, place: Place, print: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
-        let piece = |parenthesis| if is_unambiguous(shape, place) { Piece::Optional(parenthesis) } else { Piece::Text(parenthesis.into()) };
+    fn enclosed(
+        &mut self,
+        shape: Shape,
+        place: Place,
+        print: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
+        let piece = |parenthesis| {
+            if is_unambiguous(shape, place) {
+                Piece::Optional(parenthesis)
+            } else {
+                Piece::Text(parenthesis.into())
+            }
+        };
         self.pieces.push(piece('('));
         print(self).map(|()| self.pieces.push(piece(')')))
     }
@@ -108,50 +138,98 @@ impl Printer<'_> {
     fn fill(&mut self, template: &str, operands: &[&Ast], place: Place) -> Result<()> {
         for (position, text) in template.split("{}").enumerate() {
             self.text(text);
-            operands.get(position).map_or(Ok(()), |operand| self.operand(operand, place))?;
+            operands
+                .get(position)
+                .map_or(Ok(()), |operand| self.operand(operand, place))?;
         }
         Ok(())
     }
 
-    pub(super) fn items(&mut self, before: impl Into<String>, items: &[Ast], after: &str) -> Result<()> {
+    pub(super) fn items(
+        &mut self,
+        before: impl Into<String>,
+        items: &[Ast],
+        after: &str,
+    ) -> Result<()> {
         self.text(before);
-        self.list(items, ", ", Self::item).map(|()| self.text(after))
+        self.list(items, ", ", Self::item)
+            .map(|()| self.text(after))
     }
 
     fn bare(&mut self, expr: &Ast, place: Place) -> Result<()> {
         let postfix = |printer: &mut Self, operand, words: &str| {
-            printer.enclosed(Shape::Operator, place, |printer| printer.operand(operand, TIGHT).map(|()| printer.text(format!(" {words}"))))
+            printer.enclosed(Shape::Operator, place, |printer| {
+                printer
+                    .operand(operand, TIGHT)
+                    .map(|()| printer.text(format!(" {words}")))
+            })
         };
         match expr {
-            Ast::Const(value, _) => self.constant(value, self.conversion(expr).map_or(Type::Unknown, |(_, to)| to), NO_TYPMOD),
+            Ast::Const(value, _) => self.constant(
+                value,
+                self.conversion(expr).map_or(Type::Unknown, |(_, to)| to),
+                NO_TYPMOD,
+            ),
             Ast::ColumnRef(reference) => self.reference(reference),
             Ast::TypeCast(cast) => self.explicit_cast(&cast.arg, self.declared(&cast.type_name)?),
             Ast::AExpr(operation) => self.operation(operation, place),
-            Ast::BoolExpr(logical) => self.enclosed(Shape::Logical(logical.boolop), place, |printer| {
-                printer.text(if logical.boolop == BoolExprType::Not { "NOT " } else { "" });
-                let separator = if logical.boolop == BoolExprType::And { " AND " } else { " OR " };
-                printer.list(&logical.args, separator, |printer, arg| printer.operand(arg, Place::Left(Shape::Logical(logical.boolop))))
-            }),
-            Ast::NullTest(test) => {
-                postfix(self, &test.arg, if test.nulltesttype == NullTestType::Null { "IS NULL" } else { "IS NOT NULL" })
+            Ast::BoolExpr(logical) => {
+                self.enclosed(Shape::Logical(logical.boolop), place, |printer| {
+                    printer.text(if logical.boolop == BoolExprType::Not {
+                        "NOT "
+                    } else {
+                        ""
+                    });
+                    let separator = if logical.boolop == BoolExprType::And {
+                        " AND "
+                    } else {
+                        " OR "
+                    };
+                    printer.list(&logical.args, separator, |printer, arg| {
+                        printer.operand(arg, Place::Left(Shape::Logical(logical.boolop)))
+                    })
+                })
             }
+            Ast::NullTest(test) => postfix(
+                self,
+                &test.arg,
+                if test.nulltesttype == NullTestType::Null {
+                    "IS NULL"
+                } else {
+                    "IS NOT NULL"
+                },
+            ),
             Ast::BooleanTest(test) => postfix(self, &test.arg, truth_words(test.booltesttype)),
-            Ast::CollateClause(collate) => postfix(self, &collate.arg, &format!("COLLATE {}", quote_ident(collate.collname.name()))),
+            Ast::CollateClause(collate) => postfix(
+                self,
+                &collate.arg,
+                &format!("COLLATE {}", quote_ident(collate.collname.name())),
+            ),
             Ast::FuncCall(call) => self.call(call),
             Ast::NamedArgExpr(named) => {
                 self.text(format!("{} => ", quote_ident(&named.name)));
                 self.item(&named.arg)
             }
             Ast::SqlValueFunction(function) => {
-                let precision = if function.typmod < 0 { String::new() } else { format!("({})", function.typmod) };
+                let precision = if function.typmod < 0 {
+                    String::new()
+                } else {
+                    format!("({})", function.typmod)
+                };
                 self.items(value_function(function).to_uppercase(), &[], &precision)
             }
             Ast::CaseExpr(case) => self.case(case),
             Ast::GroupingFunc(call) => self.items("GROUPING(", &call.args, ")"),
             Ast::CoalesceExpr(coalesce) => self.items("COALESCE(", &coalesce.args, ")"),
-            Ast::MinMaxExpr(extreme) => {
-                self.items(if extreme.op == MinMaxOp::Greatest { "GREATEST(" } else { "LEAST(" }, &extreme.args, ")")
-            }
+            Ast::MinMaxExpr(extreme) => self.items(
+                if extreme.op == MinMaxOp::Greatest {
+                    "GREATEST("
+                } else {
+                    "LEAST("
+                },
+                &extreme.args,
+                ")",
+            ),
             Ast::AArrayExpr(array) => self.items("ARRAY[", &array.elements, "]"),
             Ast::RowExpr(row) => self.items("ROW(", &row.args, ")"),
             Ast::AIndirection(access) => self.subscripts(access),
@@ -160,13 +238,16 @@ impl Printer<'_> {
         }
     }
 
-    /// A string is stored as its value, so that `'now'` or a relation's name means what it meant when the definition was made.
+    /// A string is stored as its value, so that `'now'` or a relation's name means what it meant
+    /// when the definition was made.
     fn constant(&mut self, value: &Value, target: Type, typmod: i32) -> Result<()> {
         let (ty, value) = match value {
             Value::Boolean(flag) => (Type::Bool, (*flag).into()),
             Value::Integer(number) => (Type::Int4, (*number).into()),
             Value::Number(text) => number_literal(text)?,
-            Value::String(text) if is_kept_as_written(target, typmod) => (target, text.as_str().into()),
+            Value::String(text) if is_kept_as_written(target, typmod) => {
+                (target, text.as_str().into())
+            }
             Value::String(text) => (target, Datum::from_text(text, target, self.env)?),
             Value::Bits(text) => (Type::Bit, Datum::from_text(text, Type::Bit, self.env)?),
             Value::Null => (target, Datum::Null),
@@ -186,7 +267,9 @@ impl Printer<'_> {
             }
             Datum::Bool(flag) => (Piece::Text(flag.to_string()), false),
             Datum::Int(_) if ty == Type::Int4 && is_unsigned => (Piece::Text(text), false),
-            Datum::Numeric(_) if is_unsigned && text.contains('.') && typmod == NO_TYPMOD => (Piece::Text(text), false),
+            Datum::Numeric(_) if is_unsigned && text.contains('.') && typmod == NO_TYPMOD => {
+                (Piece::Text(text), false)
+            }
             _ => (Piece::Text(quote_string(&text)), true),
         };
         self.pieces.push(piece);
@@ -197,7 +280,9 @@ impl Printer<'_> {
 
     fn explicit_cast(&mut self, operand: &Ast, (ty, typmod): (Type, i32)) -> Result<()> {
         match operand {
-            Ast::Const(value, _) if matches!(**value, Value::String(_) | Value::Null) => self.constant(value, ty, typmod),
+            Ast::Const(value, _) if matches!(**value, Value::String(_) | Value::Null) => {
+                self.constant(value, ty, typmod)
+            }
             Ast::AArrayExpr(array) if array.elements.is_empty() => {
                 self.type_name("ARRAY[]::", (ty, typmod));
                 Ok(())
@@ -209,7 +294,9 @@ impl Printer<'_> {
     fn reference(&mut self, reference: &ast::ColumnRef) -> Result<()> {
         let key = column_key(reference);
         if let Some(spellings) = self.notes.columns.get(&key) {
-            return self.list(spellings, ", ", |printer, spelling| Ok(_ = printer.column(spelling)));
+            return self.list(spellings, ", ", |printer, spelling| {
+                Ok(_ = printer.column(spelling))
+            });
         }
         match self.notes.rows.get(&key) {
             Some(Qualifier::Own) => {
@@ -219,14 +306,22 @@ impl Printer<'_> {
             }
             Some(qualifier) => {
                 // A bare name would be captured by a new column of that name.
-                let (before, after) = if self.notes.listed.contains(&key) { ("COALESCE(", ".*)") } else { ("", ".*") };
+                let (before, after) = if self.notes.listed.contains(&key) {
+                    ("COALESCE(", ".*)")
+                } else {
+                    ("", ".*")
+                };
                 self.text(before);
                 self.qualifier(qualifier);
                 self.text(after);
                 Ok(())
             }
             None => self.list(&reference.fields, ".", |printer, field| {
-                printer.text(if let Ast::String(name) = field { quote_ident(name) } else { "*".to_owned() });
+                printer.text(if let Ast::String(name) = field {
+                    quote_ident(name)
+                } else {
+                    "*".to_owned()
+                });
                 Ok(())
             }),
         }
@@ -251,7 +346,9 @@ impl Printer<'_> {
         }
         let name = match spelling.qualifier {
             Qualifier::Own | Qualifier::Row(_) => Name::Own(spelling.position),
-            Qualifier::Table(id) if !self.has_fixed_names(id) => Name::Column(self.notes.tables[&id].oid, spelling.position),
+            Qualifier::Table(id) if !self.has_fixed_names(id) => {
+                Name::Column(self.notes.tables[&id].oid, spelling.position)
+            }
             _ => Name::Fixed(spelling.name.clone()),
         };
         self.pieces.push(match &name {
@@ -263,17 +360,28 @@ impl Printer<'_> {
     }
 
     pub(super) fn has_fixed_names(&self, table: i32) -> bool {
-        self.has_bare_names || self.notes.tables[&table].has_column_aliases || self.notes.frozen.contains(&table)
+        self.has_bare_names
+            || self.notes.tables[&table].has_column_aliases
+            || self.notes.frozen.contains(&table)
     }
 
     fn symbol(&mut self, operation: &ast::AExpr, symbol: &str) {
         let extension = self.notes.operators.get(&operation.location.0);
         self.text(" ");
-        self.pieces.push(extension.map_or_else(|| Piece::Text(symbol.to_owned()), |oid| Piece::Operator(*oid, symbol.to_owned())));
+        self.pieces.push(extension.map_or_else(
+            || Piece::Text(symbol.to_owned()),
+            |oid| Piece::Operator(*oid, symbol.to_owned()),
+        ));
         self.text(" ");
     }
 
-    fn infix(&mut self, operation: &ast::AExpr, symbol: &str, right: &Ast, place: Place) -> Result<()> {
+    fn infix(
+        &mut self,
+        operation: &ast::AExpr,
+        symbol: &str,
+        right: &Ast,
+        place: Place,
+    ) -> Result<()> {
         let shape = operator_shape(symbol);
         self.enclosed(shape, place, |printer| {
             printer.operand(&operation.lexpr, Place::Left(shape))?;
@@ -283,13 +391,28 @@ impl Printer<'_> {
     }
 
     /// Prints comparisons of one value, joined by `AND` or `OR`.
-    fn comparisons(&mut self, operation: &ast::AExpr, tests: &[(&str, &Ast)], join: BoolExprType, place: Place) -> Result<()> {
+    fn comparisons(
+        &mut self,
+        operation: &ast::AExpr,
+        tests: &[(&str, &Ast)],
+        join: BoolExprType,
+        place: Place,
+    ) -> Result<()> {
         if let [(symbol, other)] = tests {
             return self.infix(operation, symbol, other, place);
         }
-        let (shape, separator) = (Shape::Logical(join), if join == BoolExprType::And { " AND " } else { " OR " });
+        let (shape, separator) = (
+            Shape::Logical(join),
+            if join == BoolExprType::And {
+                " AND "
+            } else {
+                " OR "
+            },
+        );
         self.enclosed(shape, place, |printer| {
-            printer.list(tests, separator, |printer, (symbol, other)| printer.infix(operation, symbol, other, Place::Left(shape)))
+            printer.list(tests, separator, |printer, (symbol, other)| {
+                printer.infix(operation, symbol, other, Place::Left(shape))
+            })
         })
     }
 
@@ -297,16 +420,19 @@ impl Printer<'_> {
         use AExprKind::*;
         let (left, right, symbol) = (&operation.lexpr, &operation.rexpr, operation.name.name());
         let items = right.items();
-        let quantified = |printer: &mut Self, is_all: bool, array: &dyn Fn(&mut Self) -> Result<()>| {
-            printer.enclosed(Shape::Quantified, place, |printer| {
-                printer.operand(left, TIGHT)?;
-                printer.symbol(operation, symbol);
-                printer.text(if is_all { "ALL (" } else { "ANY (" });
-                array(printer).map(|()| printer.text(")"))
-            })
-        };
+        let quantified =
+            |printer: &mut Self, is_all: bool, array: &dyn Fn(&mut Self) -> Result<()>| {
+                printer.enclosed(Shape::Quantified, place, |printer| {
+                    printer.operand(left, TIGHT)?;
+                    printer.symbol(operation, symbol);
+                    printer.text(if is_all { "ALL (" } else { "ANY (" });
+                    array(printer).map(|()| printer.text(")"))
+                })
+            };
         let words = |printer: &mut Self, template: &str, operands: &[&Ast]| {
-            printer.enclosed(Shape::Operator, place, |printer| printer.fill(template, operands, TIGHT))
+            printer.enclosed(Shape::Operator, place, |printer| {
+                printer.fill(template, operands, TIGHT)
+            })
         };
         match operation.kind {
             Op if left.given().is_none() => words(self, &format!("{symbol} {{}}"), &[right]),
@@ -318,63 +444,154 @@ impl Printer<'_> {
             In => match self.notes.lists.get(&operation.location.0) {
                 Some(&(listed, compared)) => quantified(self, symbol == "<>", &|printer| {
                     let array = |printer: &mut Self| printer.items("ARRAY[", items, "]");
-                    if listed == compared { array(printer) } else { printer.cast(compared.array()?, NO_TYPMOD, array) }
+                    if listed == compared {
+                        array(printer)
+                    } else {
+                        printer.cast(compared.array()?, NO_TYPMOD, array)
+                    }
                 }),
                 None => {
                     let tests: Vec<_> = items.iter().map(|item| (symbol, item)).collect();
-                    self.comparisons(operation, &tests, if symbol == "=" { BoolExprType::Or } else { BoolExprType::And }, place)
+                    self.comparisons(
+                        operation,
+                        &tests,
+                        if symbol == "=" {
+                            BoolExprType::Or
+                        } else {
+                            BoolExprType::And
+                        },
+                        place,
+                    )
                 }
             },
-            Between => self.comparisons(operation, &[(">=", &items[0]), ("<=", &items[1])], BoolExprType::And, place),
-            NotBetween => self.comparisons(operation, &[("<", &items[0]), (">", &items[1])], BoolExprType::Or, place),
-            BetweenSymmetric | NotBetweenSymmetric => words(self, &format!("{{}} {symbol} {{}} AND {{}}"), &[left, &items[0], &items[1]]),
+            Between => self.comparisons(
+                operation,
+                &[(">=", &items[0]), ("<=", &items[1])],
+                BoolExprType::And,
+                place,
+            ),
+            NotBetween => self.comparisons(
+                operation,
+                &[("<", &items[0]), (">", &items[1])],
+                BoolExprType::Or,
+                place,
+            ),
+            BetweenSymmetric | NotBetweenSymmetric => words(
+                self,
+                &format!("{{}} {symbol} {{}} AND {{}}"),
+                &[left, &items[0], &items[1]],
+            ),
         }
     }
 
     fn call(&mut self, call: &ast::FuncCall) -> Result<()> {
         let name = call.funcname.name();
         if call.funcformat == CoercionForm::Syntax {
-            let side =
-                ["btrim BOTH", "ltrim LEADING", "rtrim TRAILING"].iter().find_map(|pair| pair.strip_prefix(name)).unwrap_or_default();
+            let side = ["btrim BOTH", "ltrim LEADING", "rtrim TRAILING"]
+                .iter()
+                .find_map(|pair| pair.strip_prefix(name))
+                .unwrap_or_default();
             match (name, &call.args[..]) {
-                ("extract", [Ast::Const(field, _), value]) if let Value::String(field) = &**field => {
+                ("extract", [Ast::Const(field, _), value])
+                    if let Value::String(field) = &**field =>
+                {
                     let is_word = field.bytes().all(|byte| byte.is_ascii_lowercase());
-                    self.text(format!("EXTRACT({} FROM ", if is_word { quote_ident(field) } else { quote_string(field) }));
+                    self.text(format!(
+                        "EXTRACT({} FROM ",
+                        if is_word {
+                            quote_ident(field)
+                        } else {
+                            quote_string(field)
+                        }
+                    ));
                     return self.fill("{})", &[value], Place::Free);
                 }
-                ("timezone", [zone, value]) => return self.fill("({} AT TIME ZONE {})", &[value, zone], TIGHT),
-                ("position", [text, part]) => return self.fill("POSITION(({}) IN ({}))", &[part, text], Place::Free),
-                ("substring", [text, from]) => return self.fill("SUBSTRING({} FROM {})", &[text, from], Place::Free),
-                ("substring", [text, from, count]) => return self.fill("SUBSTRING({} FROM {} FOR {})", &[text, from, count], Place::Free),
+                ("timezone", [zone, value]) => {
+                    return self.fill("({} AT TIME ZONE {})", &[value, zone], TIGHT);
+                }
+                ("position", [text, part]) => {
+                    return self.fill("POSITION(({}) IN ({}))", &[part, text], Place::Free);
+                }
+                ("substring", [text, from]) => {
+                    return self.fill("SUBSTRING({} FROM {})", &[text, from], Place::Free);
+                }
+                ("substring", [text, from, count]) => {
+                    return self.fill(
+                        "SUBSTRING({} FROM {} FOR {})",
+                        &[text, from, count],
+                        Place::Free,
+                    );
+                }
                 ("btrim" | "ltrim" | "rtrim", [text]) => {
-                    return self.fill(&format!("TRIM({} FROM {{}})", side.trim()), &[text], Place::Free);
+                    return self.fill(
+                        &format!("TRIM({} FROM {{}})", side.trim()),
+                        &[text],
+                        Place::Free,
+                    );
                 }
                 ("btrim" | "ltrim" | "rtrim", [text, characters]) => {
-                    return self.fill(&format!("TRIM({} {{}} FROM {{}})", side.trim()), &[characters, text], Place::Free);
+                    return self.fill(
+                        &format!("TRIM({} {{}} FROM {{}})", side.trim()),
+                        &[characters, text],
+                        Place::Free,
+                    );
                 }
                 _ => {}
             }
         }
-        let modifier = if call.agg_distinct { "DISTINCT " } else { ["", "*"][usize::from(call.agg_star)] };
-        self.pieces.push(match self.notes.callees.get(&call.location.0) {
-            Some(&(oid, true)) => Piece::Member(oid, name.to_owned()),
-            Some(&(oid, false)) => Piece::Object(oid),
-            None => Piece::Text(quote_ident(name)),
-        });
-        let (listed, array) = call.args.split_at(call.args.len() - usize::from(call.func_variadic));
-        self.items(format!("({modifier}"), listed, if listed.is_empty() || array.is_empty() { "" } else { ", " })?;
+        let modifier = if call.agg_distinct {
+            "DISTINCT "
+        } else {
+            ["", "*"][usize::from(call.agg_star)]
+        };
+        self.pieces
+            .push(match self.notes.callees.get(&call.location.0) {
+                Some(&(oid, true)) => Piece::Member(oid, name.to_owned()),
+                Some(&(oid, false)) => Piece::Object(oid),
+                None => Piece::Text(quote_ident(name)),
+            });
+        let (listed, array) = call
+            .args
+            .split_at(call.args.len() - usize::from(call.func_variadic));
+        self.items(
+            format!("({modifier}"),
+            listed,
+            if listed.is_empty() || array.is_empty() {
+                ""
+            } else {
+                ", "
+            },
+        )?;
         self.items(if array.is_empty() { "" } else { "VARIADIC " }, array, "")?;
-        self.sort_keys(if call.agg_within_group { ") WITHIN GROUP (ORDER BY " } else { " ORDER BY " }, &call.agg_order, &Self::value)?;
+        self.sort_keys(
+            if call.agg_within_group {
+                ") WITHIN GROUP (ORDER BY "
+            } else {
+                " ORDER BY "
+            },
+            &call.agg_order,
+            &Self::value,
+        )?;
         self.text(")");
-        call.agg_filter.given().map_or(Ok(()), |filter| self.fill(" FILTER (WHERE {})", &[filter], Place::Free))?;
-        let Some(window) = &call.over else { return Ok(()) };
+        call.agg_filter.given().map_or(Ok(()), |filter| {
+            self.fill(" FILTER (WHERE {})", &[filter], Place::Free)
+        })?;
+        let Some(window) = &call.over else {
+            return Ok(());
+        };
         self.text(" OVER ");
-        if window.name.is_empty() { self.window(window) } else { self.items(quote_ident(&window.name), &[], "") }
+        if window.name.is_empty() {
+            self.window(window)
+        } else {
+            self.items(quote_ident(&window.name), &[], "")
+        }
     }
 
     fn case(&mut self, case: &ast::CaseExpr) -> Result<()> {
         self.line("", "CASE");
-        case.arg.given().map_or(Ok(()), |operand| self.fill(" {}", &[operand], Place::Free))?;
+        case.arg
+            .given()
+            .map_or(Ok(()), |operand| self.fill(" {}", &[operand], Place::Free))?;
         for arm in &case.args {
             self.line("    ", "WHEN ");
             self.fill("{} THEN {}", &[&arm.expr, &arm.result], Place::Free)?;
@@ -388,7 +605,10 @@ impl Printer<'_> {
     }
 
     fn subscripts(&mut self, access: &ast::AIndirection) -> Result<()> {
-        let is_column = matches!((&access.arg, &access.indirection[0]), (Ast::ColumnRef(_), Ast::AIndices(_)));
+        let is_column = matches!(
+            (&access.arg, &access.indirection[0]),
+            (Ast::ColumnRef(_), Ast::AIndices(_))
+        );
         self.text(if is_column { "" } else { "(" });
         self.value(&access.arg)?;
         self.text(if is_column { "" } else { ")" });
@@ -397,16 +617,27 @@ impl Printer<'_> {
                 self.text(format!(".{}", quote_ident(field)));
                 continue;
             }
-            let Ast::AIndices(subscript) = subscript else { return Err(subscript.unsupported()) };
-            self.items("[", subscript.lidx.items(), if subscript.is_slice { ":" } else { "" })?;
+            let Ast::AIndices(subscript) = subscript else {
+                return Err(subscript.unsupported());
+            };
+            self.items(
+                "[",
+                subscript.lidx.items(),
+                if subscript.is_slice { ":" } else { "" },
+            )?;
             self.items("", subscript.uidx.items(), "]")?;
         }
         Ok(())
     }
 
     fn sublink(&mut self, link: &ast::SubLink) -> Result<()> {
-        // A repeated subquery must get the same aliases, or it would not be recognized as a group key.
-        let location = self.notes.repeats.get(&link.location.0).unwrap_or(&link.location.0);
+        // A repeated subquery must get the same aliases, or it would not be recognized as a group
+        // key.
+        let location = self
+            .notes
+            .repeats
+            .get(&link.location.0)
+            .unwrap_or(&link.location.0);
         if let Some(pieces) = self.subqueries.get(location) {
             self.pieces.extend_from_slice(pieces);
             return Ok(());
@@ -420,8 +651,14 @@ impl Printer<'_> {
                 (SubLinkType::Any, symbol) => (format!("({{}} {symbol} ANY "), ")"),
                 (SubLinkType::All, symbol) => (format!("({{}} {symbol} ALL "), ")"),
             };
-            printer.fill(&before, Vec::from_iter(link.testexpr.given()).as_slice(), TIGHT)?;
-            printer.subquery(&link.subselect).map(|()| printer.text(after))
+            printer.fill(
+                &before,
+                Vec::from_iter(link.testexpr.given()).as_slice(),
+                TIGHT,
+            )?;
+            printer
+                .subquery(&link.subselect)
+                .map(|()| printer.text(after))
         })?;
         self.pieces.extend_from_slice(&pieces);
         self.subqueries.insert(*location, pieces);
@@ -429,10 +666,13 @@ impl Printer<'_> {
     }
 }
 
-/// Whether the text of a constant says more than its value would: it has the name of an object, or takes its unit from the modifier.
+/// Whether the text of a constant says more than its value would: it has the name of an object, or
+/// takes its unit from the modifier.
 fn is_kept_as_written(ty: Type, typmod: i32) -> bool {
-    matches!(ty, Type::RegNamespace | Type::RegProc | Type::RegRole | Type::RegType | Type::RegProcedure)
-        || (ty == Type::Interval && typmod != NO_TYPMOD)
+    matches!(
+        ty,
+        Type::RegNamespace | Type::RegProc | Type::RegRole | Type::RegType | Type::RegProcedure
+    ) || (ty == Type::Interval && typmod != NO_TYPMOD)
 }
 
 fn truth_words(test: BoolTestType) -> &'static str {

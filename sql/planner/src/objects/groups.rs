@@ -1,4 +1,5 @@
-//! The persistent index from which catalogs are built, and the count of the entries that are read through them.
+//! The persistent index from which catalogs are built, and the count of the entries that are read
+//! through them.
 
 use std::borrow::Borrow;
 use std::hash::Hash;
@@ -24,12 +25,18 @@ impl<K: Eq + Hash + Clone> Groups<K> {
     pub fn insert(&mut self, key: K, oid: Oid) {
         match self.0.get_mut(&key) {
             Some(group) => group.insert_mut(oid),
-            None => self.0.insert_mut(key, RedBlackTreeSetSync::new_sync().insert(oid)),
+            None => self
+                .0
+                .insert_mut(key, RedBlackTreeSetSync::new_sync().insert(oid)),
         }
     }
 
     pub fn remove(&mut self, key: &K, oid: Oid) {
-        if self.0.get_mut(key).is_some_and(|group| group.remove_mut(&oid) && group.is_empty()) {
+        if self
+            .0
+            .get_mut(key)
+            .is_some_and(|group| group.remove_mut(&oid) && group.is_empty())
+        {
             self.0.remove_mut(key);
         }
     }
@@ -48,7 +55,8 @@ pub fn counted<I: Iterator>(entries: I) -> impl Iterator<Item = I::Item> {
     entries.inspect(|_| _ = VISITED.fetch_add(1, Ordering::Relaxed))
 }
 
-/// How many definitions this process has listed, searched or loaded. Lookups of one definition are not counted.
+/// How many definitions this process has listed, searched or loaded. Lookups of one definition are
+/// not counted.
 pub fn entries_visited() -> u64 {
     VISITED.load(Ordering::Relaxed)
 }

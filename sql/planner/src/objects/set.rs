@@ -36,7 +36,9 @@ impl Objects {
             Some(relation) => self.by_relation.insert(relation, object.oid),
             None => self.by_name.insert(object.name.clone(), object.oid),
         }
-        parent(&object).into_iter().for_each(|parent| self.by_parent.insert(parent, object.oid));
+        parent(&object)
+            .into_iter()
+            .for_each(|parent| self.by_parent.insert(parent, object.oid));
         if object.role().is_some() {
             self.roles.insert_mut(object.oid);
         }
@@ -44,12 +46,16 @@ impl Objects {
     }
 
     pub fn remove(&mut self, oid: Oid) {
-        let Some(object) = self.get(oid).cloned() else { return };
+        let Some(object) = self.get(oid).cloned() else {
+            return;
+        };
         match object.relation {
             Some(relation) => self.by_relation.remove(&relation, oid),
             None => self.by_name.remove(&object.name, oid),
         }
-        parent(&object).into_iter().for_each(|parent| self.by_parent.remove(&parent, oid));
+        parent(&object)
+            .into_iter()
+            .for_each(|parent| self.by_parent.remove(&parent, oid));
         self.roles.remove_mut(&oid);
         self.by_oid.remove_mut(&oid);
     }
@@ -73,23 +79,34 @@ impl Objects {
     }
 
     pub fn of_relation(&self, relation: Oid) -> impl Iterator<Item = &Arc<Object>> {
-        self.by_relation.get(&relation).map(|oid| &self.by_oid[&oid])
+        self.by_relation
+            .get(&relation)
+            .map(|oid| &self.by_oid[&oid])
     }
 
     pub fn options(&self, relation: Oid) -> &RelationOptions {
         static DEFAULT: LazyLock<RelationOptions> = LazyLock::new(RelationOptions::default);
-        self.of_relation(relation).find_map(|object| object.options()).unwrap_or(&DEFAULT)
+        self.of_relation(relation)
+            .find_map(|object| object.options())
+            .unwrap_or(&DEFAULT)
     }
 
     /// The privileges that the owner of a relation, schema or other object has given up.
     pub fn revoked_from_owner(&self, oid: Oid) -> &BTreeSet<Privilege> {
         static NONE: BTreeSet<Privilege> = BTreeSet::new();
-        let holder = self.get(oid).or_else(|| self.of_relation(oid).find(|object| object.options().is_some()));
+        let holder = self.get(oid).or_else(|| {
+            self.of_relation(oid)
+                .find(|object| object.options().is_some())
+        });
         holder.map_or(&NONE, |object| &object.revoked_from_owner)
     }
 
     pub fn index_options(&self, table: Oid, index: Oid) -> IndexOptions {
-        self.options(table).indexes.get(&index).cloned().unwrap_or_default()
+        self.options(table)
+            .indexes
+            .get(&index)
+            .cloned()
+            .unwrap_or_default()
     }
 
     pub fn is_partitioned(&self, table: Oid) -> bool {
@@ -98,24 +115,39 @@ impl Objects {
 
     /// The direct partitions of a table.
     pub fn partitions(&self, table: Oid) -> impl Iterator<Item = Oid> {
-        self.by_parent.get(&table).filter_map(|oid| self.by_oid[&oid].relation)
+        self.by_parent
+            .get(&table)
+            .filter_map(|oid| self.by_oid[&oid].relation)
     }
 
     /// A table, its parent and so on.
     pub fn ancestors(&self, table: Oid) -> impl Iterator<Item = Oid> {
-        std::iter::successors(Some(table), |child| self.options(*child).partition_of.as_ref().map(|(parent, _)| *parent))
+        std::iter::successors(Some(table), |child| {
+            self.options(*child)
+                .partition_of
+                .as_ref()
+                .map(|(parent, _)| *parent)
+        })
     }
 
     pub fn extension(&self, name: &str) -> Option<&Arc<Object>> {
-        self.named(name).find(|object| matches!(object.definition, Definition::Extension))
+        self.named(name)
+            .find(|object| matches!(object.definition, Definition::Extension))
     }
 
     pub fn database(&self) -> Option<&Arc<Object>> {
-        self.named("").find(|object| matches!(object.definition, Definition::Database))
+        self.named("")
+            .find(|object| matches!(object.definition, Definition::Database))
     }
 
     pub fn database_grants(&self) -> &Grants {
-        static DEFAULT: LazyLock<Grants> = LazyLock::new(|| [("public".to_owned(), [super::CONNECT, super::TEMPORARY].into())].into());
+        static DEFAULT: LazyLock<Grants> = LazyLock::new(|| {
+            [(
+                "public".to_owned(),
+                [super::CONNECT, super::TEMPORARY].into(),
+            )]
+            .into()
+        });
         self.database().map_or(&DEFAULT, |object| &object.grants)
     }
 
@@ -133,22 +165,39 @@ impl Objects {
             return self.type_of(oid - ARRAY_OID_OFFSET, tables)?.array().ok();
         }
         let Some(object) = self.get(oid) else {
-            return Type::from_oid(oid)
-                .or_else(|| tables(oid).map(|table| composite(oid, &table.name, &table.columns, |ty| self.current(ty, tables))));
+            return Type::from_oid(oid).or_else(|| {
+                tables(oid).map(|table| {
+                    composite(oid, &table.name, &table.columns, |ty| {
+                        self.current(ty, tables)
+                    })
+                })
+            });
         };
         Some(match &object.definition {
-            Definition::Enum(labels) => Type::define(oid, &object.name, UserKind::Enum(labels.clone())),
-            Definition::Composite(table) => composite(oid, &object.name, &table.columns, |ty| self.current(ty, tables)),
-            Definition::Domain(table, _) => {
-                Type::define(oid, &object.name, UserKind::Domain(self.current(table.columns[0].ty, tables), table.columns[0].typmod))
+            Definition::Enum(labels) => {
+                Type::define(oid, &object.name, UserKind::Enum(labels.clone()))
             }
+            Definition::Composite(table) => composite(oid, &object.name, &table.columns, |ty| {
+                self.current(ty, tables)
+            }),
+            Definition::Domain(table, _) => Type::define(
+                oid,
+                &object.name,
+                UserKind::Domain(
+                    self.current(table.columns[0].ty, tables),
+                    table.columns[0].typmod,
+                ),
+            ),
             _ => return None,
         })
     }
 
-    /// The present definition of a type that may have been altered, or only just read from a record.
+    /// The present definition of a type that may have been altered, or only just read from a
+    /// record.
     pub fn current(&self, ty: Type, tables: Tables) -> Type {
-        ty.user_type().and_then(|_| self.type_of(ty.oid(), tables)).unwrap_or(ty)
+        ty.user_type()
+            .and_then(|_| self.type_of(ty.oid(), tables))
+            .unwrap_or(ty)
     }
 }
 
@@ -157,9 +206,18 @@ fn parent(object: &Object) -> Option<Oid> {
 }
 
 fn composite(oid: Oid, name: &str, columns: &[Column], current: impl Fn(Type) -> Type) -> Type {
-    let attribute =
-        |column: &Column| (!column.dropped).then(|| Attribute { name: column.name.clone(), ty: current(column.ty), typmod: column.typmod });
-    Type::define(oid, name, UserKind::Composite(columns.iter().map(attribute).collect()))
+    let attribute = |column: &Column| {
+        (!column.dropped).then(|| Attribute {
+            name: column.name.clone(),
+            ty: current(column.ty),
+            typmod: column.typmod,
+        })
+    };
+    Type::define(
+        oid,
+        name,
+        UserKind::Composite(columns.iter().map(attribute).collect()),
+    )
 }
 
 /// The type of the rows of a relation.

@@ -4,7 +4,9 @@ use super::results::Formats;
 use super::{Connection, row_tag};
 use crate::wire::{Body, decode_value, environment, violation};
 use pgwire::messages::data::ParameterDescription;
-use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete, PortalSuspended};
+use pgwire::messages::extendedquery::{
+    BindComplete, CloseComplete, ParseComplete, PortalSuspended,
+};
 use sql_executor::{Outcome, Prepared, Row, Rows, Status, is_plain_parameter, leave_io_thread};
 use sql_types::{Budget, Datum, Error, Result, Type, sqlstate};
 use std::collections::{BTreeMap, VecDeque};
@@ -40,16 +42,36 @@ enum State {
 
 impl Connection {
     pub(super) async fn parse(&mut self, mut body: Body<'_>) -> Result<()> {
-        let (name, sql, oids) = (body.text()?, body.text()?, body.list(|body| body.i32().map(|oid| oid as u32))?);
+        let (name, sql, oids) = (
+            body.text()?,
+            body.text()?,
+            body.list(|body| body.i32().map(|oid| oid as u32))?,
+        );
         body.finish()?;
         let mut types = Vec::with_capacity(oids.len());
         for oid in oids {
             let is_given = oid != 0 && oid != Type::Unknown.oid();
-            types.push(if is_given { Some(self.client.session.type_by_oid(oid).await?) } else { None });
+            types.push(if is_given {
+                Some(self.client.session.type_by_oid(oid).await?)
+            } else {
+                None
+            });
         }
-        reserve_name(&mut self.statements, name, "prepared statement", sqlstate::DUPLICATE_PREPARED_STATEMENT, STATEMENTS_MAX)?;
+        reserve_name(
+            &mut self.statements,
+            name,
+            "prepared statement",
+            sqlstate::DUPLICATE_PREPARED_STATEMENT,
+            STATEMENTS_MAX,
+        )?;
         match self.client.session.prepare(sql, &types).await {
-            Ok(prepared) => self.statements.insert(name.to_owned(), Statement { sql: sql.trim_start().into(), prepared }),
+            Ok(prepared) => self.statements.insert(
+                name.to_owned(),
+                Statement {
+                    sql: sql.trim_start().into(),
+                    prepared,
+                },
+            ),
             Err(error) => return self.client.audit(sql, Err(error)).await.map(drop),
         };
         self.wire.send(&ParseComplete::new())
@@ -58,8 +80,14 @@ impl Connection {
     pub(super) async fn bind(&mut self, mut body: Body<'_>) -> Result<()> {
         let (name, statement) = (body.text()?, self.statement(body.text()?)?);
         let types = statement.prepared.parameters();
-        let (input, values) = (Formats::parse(&mut body, Some(types.len()))?, body.list(Body::value)?);
-        let formats = Formats::parse(&mut body, statement.prepared.columns().map(|columns| columns.len()))?;
+        let (input, values) = (
+            Formats::parse(&mut body, Some(types.len()))?,
+            body.list(Body::value)?,
+        );
+        let formats = Formats::parse(
+            &mut body,
+            statement.prepared.columns().map(|columns| columns.len()),
+        )?;
         body.finish()?;
         if values.len() != types.len() {
             return Err(violation(format!(
@@ -68,19 +96,40 @@ impl Connection {
                 types.len()
             )));
         }
-        reserve_name(&mut self.portals, name, "portal", sqlstate::DUPLICATE_CURSOR, PORTALS_MAX)?;
-        let is_plain = |index: usize| values[index].is_none_or(|value| is_plain_parameter(types[index], value, input.is_binary(index)));
+        reserve_name(
+            &mut self.portals,
+            name,
+            "portal",
+            sqlstate::DUPLICATE_CURSOR,
+            PORTALS_MAX,
+        )?;
+        let is_plain = |index: usize| {
+            values[index]
+                .is_none_or(|value| is_plain_parameter(types[index], value, input.is_binary(index)))
+        };
         if !(0..values.len()).all(is_plain) {
             leave_io_thread().await;
         }
-        let (env, mut budget) = (environment(&self.client.session, types.iter().copied()), self.client.session.memory().budget());
+        let (env, mut budget) = (
+            environment(&self.client.session, types.iter().copied()),
+            self.client.session.memory().budget(),
+        );
         let parameters = values.into_iter().enumerate().map(|(index, value)| {
             let datum = decode_value(value, types[index], input.is_binary(index), &*env);
-            let datum = datum.and_then(|datum| budget.charge_bytes(datum.memory_size()).map(|()| datum));
+            let datum =
+                datum.and_then(|datum| budget.charge_bytes(datum.memory_size()).map(|()| datum));
             datum.map_err(|error| error.with_context(format!("parameter ${}", index + 1)))
         });
         let state = State::Bound(parameters.collect::<Result<_>>()?);
-        self.portals.insert(name.to_owned(), Portal { statement, formats, state, budget });
+        self.portals.insert(
+            name.to_owned(),
+            Portal {
+                statement,
+                formats,
+                state,
+                budget,
+            },
+        );
         self.wire.send(&BindComplete::new())
     }
 
@@ -88,12 +137,18 @@ impl Connection {
         let (prepared, formats) = match (body.bytes(1)?, body.text()?) {
             (b"S", name) => {
                 let prepared = self.statement(name)?.prepared;
-                self.wire.send(&ParameterDescription::new(prepared.parameters().iter().map(|ty| ty.oid()).collect()))?;
+                self.wire.send(&ParameterDescription::new(
+                    prepared.parameters().iter().map(|ty| ty.oid()).collect(),
+                ))?;
                 (prepared, Formats::default())
             }
             (b"P", name) => {
                 let Some(portal) = self.portals.get(name) else {
-                    let columns = self.client.session.cursor_columns(name).ok_or_else(|| no_portal(name))?;
+                    let columns = self
+                        .client
+                        .session
+                        .cursor_columns(name)
+                        .ok_or_else(|| no_portal(name))?;
                     return self.describe_rows(Some(&columns), &Formats::default());
                 };
                 (portal.statement.prepared.clone(), portal.formats.clone())
@@ -104,9 +159,15 @@ impl Connection {
     }
 
     pub(super) async fn execute(&mut self, mut body: Body<'_>) -> Result<()> {
-        let (name, limit) = (body.text()?, usize::try_from(body.i32()?).ok().filter(|limit| *limit > 0));
+        let (name, limit) = (
+            body.text()?,
+            usize::try_from(body.i32()?).ok().filter(|limit| *limit > 0),
+        );
         body.finish()?;
-        let (name, mut portal) = self.portals.remove_entry(name).ok_or_else(|| no_portal(name))?;
+        let (name, mut portal) = self
+            .portals
+            .remove_entry(name)
+            .ok_or_else(|| no_portal(name))?;
         match &mut portal.state {
             State::Bound(parameters) => {
                 let parameters = std::mem::take(parameters);
@@ -132,11 +193,21 @@ impl Connection {
     }
 
     pub(super) fn statement(&self, name: &str) -> Result<Statement> {
-        let missing = || Error::new(sqlstate::INVALID_SQL_STATEMENT_NAME, format!("prepared statement \"{name}\" does not exist"));
+        let missing = || {
+            Error::new(
+                sqlstate::INVALID_SQL_STATEMENT_NAME,
+                format!("prepared statement \"{name}\" does not exist"),
+            )
+        };
         self.statements.get(name).cloned().ok_or_else(missing)
     }
 
-    async fn start_portal(&mut self, portal: &mut Portal, parameters: Vec<Datum>, limit: Option<usize>) -> Result<()> {
+    async fn start_portal(
+        &mut self,
+        portal: &mut Portal,
+        parameters: Vec<Datum>,
+        limit: Option<usize>,
+    ) -> Result<()> {
         let _timer = self.client.time_statement();
         let (session, prepared) = (&mut self.client.session, &portal.statement.prepared);
         let result = match limit {
@@ -146,10 +217,18 @@ impl Connection {
         let outcome = self.client.audit(&portal.statement.sql, result).await?;
         portal.state = match outcome {
             Outcome::Rows { rows, command, .. } if limit.is_some() => {
-                portal.state = State::Fetching { command, rows: VecDeque::new(), rest: Some(rows) };
+                portal.state = State::Fetching {
+                    command,
+                    rows: VecDeque::new(),
+                    rest: Some(rows),
+                };
                 return Box::pin(self.fetch(portal, limit)).await;
             }
-            Outcome::Rows { command, .. } => State::Fetching { command, rows: VecDeque::new(), rest: None },
+            Outcome::Rows { command, .. } => State::Fetching {
+                command,
+                rows: VecDeque::new(),
+                rest: None,
+            },
             _ => State::Finished,
         };
         let tag = self.send_outcome(outcome, &portal.formats).await?;
@@ -158,20 +237,40 @@ impl Connection {
 
     async fn fetch(&mut self, portal: &mut Portal, limit: Option<usize>) -> Result<()> {
         if matches!(self.client.session.status(), Status::Failed) {
-            let message = "current transaction is aborted, commands ignored until end of transaction block";
+            let message =
+                "current transaction is aborted, commands ignored until end of transaction block";
             return Err(Error::new(sqlstate::IN_FAILED_SQL_TRANSACTION, message));
         }
-        let (State::Fetching { command, rows, rest }, Some(columns)) = (&mut portal.state, portal.statement.prepared.columns()) else {
-            return Err(Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "portal cannot be run"));
+        let (
+            State::Fetching {
+                command,
+                rows,
+                rest,
+            },
+            Some(columns),
+        ) = (&mut portal.state, portal.statement.prepared.columns())
+        else {
+            return Err(Error::new(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "portal cannot be run",
+            ));
         };
         let mut count = 0;
         while Some(count) != limit {
             if !rows.is_empty() {
-                let batch: Vec<_> = rows.drain(..rows.len().min(limit.unwrap_or(usize::MAX) - count)).collect();
+                let batch: Vec<_> = rows
+                    .drain(..rows.len().min(limit.unwrap_or(usize::MAX) - count))
+                    .collect();
                 batch.iter().for_each(|row| portal.budget.release(row));
-                count += self.send_rows(Rows::Ready(batch), columns, &portal.formats).await?;
+                count += self
+                    .send_rows(Rows::Ready(batch), columns, &portal.formats)
+                    .await?;
             } else if let Some(mut source) = rest.take()
-                && let Some(batch) = self.client.session.next_suspended_batch(&mut source).await?
+                && let Some(batch) = self
+                    .client
+                    .session
+                    .next_suspended_batch(&mut source)
+                    .await?
             {
                 batch.iter().try_for_each(|row| portal.budget.charge(row))?;
                 (*rows, *rest) = (batch.into(), Some(source));
@@ -179,22 +278,41 @@ impl Connection {
                 break;
             }
         }
-        if Some(count) == limit { self.wire.send(&PortalSuspended::new()) } else { self.complete(Some(row_tag(command, count))) }
+        if Some(count) == limit {
+            self.wire.send(&PortalSuspended::new())
+        } else {
+            self.complete(Some(row_tag(command, count)))
+        }
     }
 }
 
 /// Checks that `name` can be added. The unnamed statement or portal is replaced.
-fn reserve_name<T>(names: &mut BTreeMap<String, T>, name: &str, what: &str, duplicate: &'static str, max: usize) -> Result<()> {
+fn reserve_name<T>(
+    names: &mut BTreeMap<String, T>,
+    name: &str,
+    what: &str,
+    duplicate: &'static str,
+    max: usize,
+) -> Result<()> {
     if name.is_empty() {
         names.remove(name);
     } else if names.contains_key(name) {
-        return Err(Error::new(duplicate, format!("{what} \"{name}\" already exists")));
+        return Err(Error::new(
+            duplicate,
+            format!("{what} \"{name}\" already exists"),
+        ));
     } else if names.len() >= max {
-        return Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("a session has at most {max} {what}s")));
+        return Err(Error::new(
+            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            format!("a session has at most {max} {what}s"),
+        ));
     }
     Ok(())
 }
 
 fn no_portal(name: &str) -> Error {
-    Error::new(sqlstate::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
+    Error::new(
+        sqlstate::INVALID_CURSOR_NAME,
+        format!("portal \"{name}\" does not exist"),
+    )
 }

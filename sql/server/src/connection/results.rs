@@ -3,13 +3,18 @@
 use super::Connection;
 use crate::copy::{Decoder, Direction, Encoder, Layout};
 use crate::wire::{Body, encode_row, environment, violation};
-use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA};
-use pgwire::messages::data::{FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, NoData, RowDescription};
+use pgwire::messages::copy::{
+    CopyDone, CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA,
+};
+use pgwire::messages::data::{
+    FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, NoData, RowDescription,
+};
 use sql_executor::{CopyIn, CopyOptions, Outcome, Rows};
 use sql_planner::OutputColumn;
 use sql_types::{Error, Result, row_size, sqlstate};
 
-/// COPY inserts a batch when it reaches either size. Larger batches of decoded rows do not fit in the CPU's cache.
+/// COPY inserts a batch when it reaches either size. Larger batches of decoded rows do not fit in
+/// the CPU's cache.
 const COPY_BATCH_ROWS: usize = 256;
 const COPY_BATCH_BYTES: usize = 2 << 20;
 
@@ -21,10 +26,16 @@ impl Formats {
     pub(super) fn parse(body: &mut Body<'_>, values: Option<usize>) -> Result<Formats> {
         let flags = body.list(|body| match body.u16()? {
             code @ (0 | 1) => Ok(code == 1),
-            code => Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("unsupported format code: {code}"))),
+            code => Err(Error::new(
+                sqlstate::INVALID_PARAMETER_VALUE,
+                format!("unsupported format code: {code}"),
+            )),
         })?;
         match values.filter(|values| flags.len() > 1 && flags.len() != *values) {
-            Some(values) => Err(violation(format!("bind message has {} formats for {values} values", flags.len()))),
+            Some(values) => Err(violation(format!(
+                "bind message has {} formats for {values} values",
+                flags.len()
+            ))),
             None => Ok(Formats(flags)),
         }
     }
@@ -36,21 +47,39 @@ impl Formats {
 
 /// The command tag of a statement that returned rows.
 pub(crate) fn row_tag(command: &str, rows: usize) -> String {
-    if matches!(command, "SHOW" | "EXPLAIN" | "CALL") { command.to_owned() } else { format!("{command} {rows}") }
+    if matches!(command, "SHOW" | "EXPLAIN" | "CALL") {
+        command.to_owned()
+    } else {
+        format!("{command} {rows}")
+    }
 }
 
 impl Connection {
     /// Returns the command tag, or `None` for an empty statement.
-    pub(super) async fn send_outcome(&mut self, outcome: Outcome, formats: &Formats) -> Result<Option<String>> {
+    pub(super) async fn send_outcome(
+        &mut self,
+        outcome: Outcome,
+        formats: &Formats,
+    ) -> Result<Option<String>> {
         Ok(Some(match outcome {
             Outcome::Empty => return Ok(None),
             Outcome::Done(tag) => tag.to_string(),
-            Outcome::Rows { columns, rows, command } => row_tag(command, self.send_rows(rows, &columns, formats).await?),
+            Outcome::Rows {
+                columns,
+                rows,
+                command,
+            } => row_tag(command, self.send_rows(rows, &columns, formats).await?),
             Outcome::CopyIn { target, options } => Box::pin(self.copy_in(target, &options)).await?,
-            Outcome::CopyOut { columns, rows, options } => Box::pin(self.copy_out(rows, &columns, &options)).await?,
+            Outcome::CopyOut {
+                columns,
+                rows,
+                options,
+            } => Box::pin(self.copy_out(rows, &columns, &options)).await?,
             Outcome::Deallocate(name, tag) => {
                 match name {
-                    Some(name) => self.statement(&name).map(|_| drop(self.statements.remove(&name)))?,
+                    Some(name) => self
+                        .statement(&name)
+                        .map(|_| drop(self.statements.remove(&name)))?,
                     None => self.statements.clear(),
                 }
                 tag.to_string()
@@ -58,23 +87,61 @@ impl Connection {
         }))
     }
 
-    pub(super) fn describe_rows(&mut self, columns: Option<&[OutputColumn]>, formats: &Formats) -> Result<()> {
-        let Some(columns) = columns else { return self.wire.send(&NoData::new()) };
-        let fields = columns.iter().enumerate().map(|(index, OutputColumn { name, ty, typmod, origin, .. })| {
-            let (table, column) = origin.unwrap_or_default();
-            FieldDescription::new(name.clone(), table as i32, column, ty.oid(), ty.size(), *typmod, formats.is_binary(index).into())
-        });
+    pub(super) fn describe_rows(
+        &mut self,
+        columns: Option<&[OutputColumn]>,
+        formats: &Formats,
+    ) -> Result<()> {
+        let Some(columns) = columns else {
+            return self.wire.send(&NoData::new());
+        };
+        let fields = columns.iter().enumerate().map(
+            |(
+                index,
+                OutputColumn {
+                    name,
+                    ty,
+                    typmod,
+                    origin,
+                    ..
+                },
+            )| {
+                let (table, column) = origin.unwrap_or_default();
+                FieldDescription::new(
+                    name.clone(),
+                    table as i32,
+                    column,
+                    ty.oid(),
+                    ty.size(),
+                    *typmod,
+                    formats.is_binary(index).into(),
+                )
+            },
+        );
         self.wire.send(&RowDescription::new(fields.collect()))
     }
 
-    pub(super) async fn send_rows(&mut self, mut rows: Rows, columns: &[OutputColumn], formats: &Formats) -> Result<usize> {
+    pub(super) async fn send_rows(
+        &mut self,
+        mut rows: Rows,
+        columns: &[OutputColumn],
+        formats: &Formats,
+    ) -> Result<usize> {
         let env = environment(&self.client.session, columns.iter().map(|column| column.ty));
         let (mut count, mut body) = (0, Vec::with_capacity(256));
         while let Some(batch) = rows.next_batch().await? {
             count += batch.len();
             for row in batch {
                 body.clear();
-                encode_row(&row, columns.iter().enumerate().map(|(index, column)| (column.ty, formats.is_binary(index))), &*env, &mut body);
+                encode_row(
+                    &row,
+                    columns
+                        .iter()
+                        .enumerate()
+                        .map(|(index, column)| (column.ty, formats.is_binary(index))),
+                    &*env,
+                    &mut body,
+                );
                 self.wire.send_raw(MESSAGE_TYPE_BYTE_DATA_ROW, &body)?;
                 self.wire.flush_if_full().await?;
             }
@@ -95,16 +162,26 @@ impl Connection {
                 (b'd', data) => decoder.push(&data)?,
                 (b'c', _) => is_done = true,
                 (b'f', cause) => {
-                    return Err(Error::new(sqlstate::QUERY_CANCELED, format!("COPY from stdin failed: {}", Body(&cause).text()?)));
+                    return Err(Error::new(
+                        sqlstate::QUERY_CANCELED,
+                        format!("COPY from stdin failed: {}", Body(&cause).text()?),
+                    ));
                 }
                 (b'H' | b'S', _) => continue,
-                (kind, _) => return Err(violation(format!("unexpected message type 0x{kind:02X} during COPY from stdin"))),
+                (kind, _) => {
+                    return Err(violation(format!(
+                        "unexpected message type 0x{kind:02X} during COPY from stdin"
+                    )));
+                }
             }
             while let Some(row) = decoder.next_row(is_done)? {
                 bytes += row_size(&row);
                 batch.push(row);
                 if batch.len() >= COPY_BATCH_ROWS || bytes >= COPY_BATCH_BYTES {
-                    self.client.session.copy_rows(&mut target, std::mem::take(&mut batch)).await?;
+                    self.client
+                        .session
+                        .copy_rows(&mut target, std::mem::take(&mut batch))
+                        .await?;
                     bytes = 0;
                 }
             }
@@ -113,12 +190,18 @@ impl Connection {
         Ok(self.client.session.finish_copy(target).await?.to_string())
     }
 
-    async fn copy_out(&mut self, mut rows: Rows, columns: &[OutputColumn], options: &CopyOptions) -> Result<String> {
+    async fn copy_out(
+        &mut self,
+        mut rows: Rows,
+        columns: &[OutputColumn],
+        options: &CopyOptions,
+    ) -> Result<String> {
         let layout = Layout::new(columns, options, Direction::To)?;
         let (env, mut count, mut data) = (self.client.session.environment(), 0, Vec::new());
         let mut encoder = Encoder::start(&layout, env.memory(), &mut data)?;
         self.wire.send(&layout.response(CopyOutResponse::new))?;
-        // Clients expect a message per line, but the binary header in the same message as the first row.
+        // Clients expect a message per line, but the binary header in the same message as the first
+        // row.
         if !layout.is_binary() {
             self.send_copy_data(&mut data).await?;
         }

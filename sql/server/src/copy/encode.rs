@@ -1,6 +1,8 @@
 //! Formats rows for COPY TO.
 
-use super::{BINARY_SIGNATURE, BINARY_TRAILER, END_MARKER, ESCAPES, Format, Header, Layout, jsonl, parquet};
+use super::{
+    BINARY_SIGNATURE, BINARY_TRAILER, END_MARKER, ESCAPES, Format, Header, Layout, jsonl, parquet,
+};
 use crate::wire::encode_row;
 use sql_types::{Datum, Env, Memory, Result};
 
@@ -16,10 +18,20 @@ impl<'a> Encoder<'a> {
     pub(crate) fn start(layout: &'a Layout, memory: &Memory, out: &mut Vec<u8>) -> Result<Self> {
         match layout.format {
             Format::JsonLines => return jsonl::Writer::new(layout).map(Self::JsonLines),
-            Format::Parquet => return parquet::Writer::new(layout, memory).map(Box::new).map(Self::Parquet),
+            Format::Parquet => {
+                return parquet::Writer::new(layout, memory)
+                    .map(Box::new)
+                    .map(Self::Parquet);
+            }
             Format::Binary => out.extend(BINARY_SIGNATURE.iter().chain(&[0; 8])),
             Format::Text | Format::Csv if layout.header == Header::Absent => {}
-            Format::Text | Format::Csv => layout.write_line(layout.columns.iter().map(|column| (Some(column.name.clone()), false)), out),
+            Format::Text | Format::Csv => layout.write_line(
+                layout
+                    .columns
+                    .iter()
+                    .map(|column| (Some(column.name.clone()), false)),
+                out,
+            ),
         }
         Ok(Self::Standard(layout))
     }
@@ -46,10 +58,23 @@ impl<'a> Encoder<'a> {
 impl Layout {
     fn encode(&self, row: &[Datum], env: &dyn Env, out: &mut Vec<u8>) {
         if self.is_binary() {
-            return encode_row(row, self.columns.iter().map(|column| (column.ty, true)), env, out);
+            return encode_row(
+                row,
+                self.columns.iter().map(|column| (column.ty, true)),
+                env,
+                out,
+            );
         }
         let fields = row.iter().zip(&self.columns);
-        self.write_line(fields.map(|(value, column)| ((!value.is_null()).then(|| value.to_text(column.ty, env)), column.force_quote)), out);
+        self.write_line(
+            fields.map(|(value, column)| {
+                (
+                    (!value.is_null()).then(|| value.to_text(column.ty, env)),
+                    column.force_quote,
+                )
+            }),
+            out,
+        );
     }
 
     fn write_line(&self, fields: impl Iterator<Item = (Option<String>, bool)>, out: &mut Vec<u8>) {
@@ -57,7 +82,9 @@ impl Layout {
             out.extend((index > 0).then_some(self.delimiter));
             match text {
                 None => out.extend_from_slice(&self.null),
-                Some(text) if self.format == Format::Csv => self.write_csv(text.as_bytes(), force_quote, out),
+                Some(text) if self.format == Format::Csv => {
+                    self.write_csv(text.as_bytes(), force_quote, out)
+                }
                 Some(text) => self.write_text(text.as_bytes(), out),
             }
         }
@@ -76,7 +103,12 @@ impl Layout {
 
     fn write_csv(&self, text: &[u8], force_quote: bool, out: &mut Vec<u8>) {
         let is_ambiguous = text == self.null || (self.columns.len() == 1 && text == END_MARKER);
-        if !(force_quote || is_ambiguous || text.iter().any(|byte| [self.delimiter, self.quote, b'\r', b'\n'].contains(byte))) {
+        if !(force_quote
+            || is_ambiguous
+            || text
+                .iter()
+                .any(|byte| [self.delimiter, self.quote, b'\r', b'\n'].contains(byte)))
+        {
             return out.extend_from_slice(text);
         }
         out.push(self.quote);

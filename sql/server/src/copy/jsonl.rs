@@ -1,4 +1,5 @@
-//! The JSON Lines format of COPY: an object per row, with a member per column. Values convert as in `to_json` and `json_populate_record`.
+//! The JSON Lines format of COPY: an object per row, with a member per column. Values convert as in
+//! `to_json` and `json_populate_record`.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -30,21 +31,49 @@ pub(super) struct Line<'a> {
 
 impl Members {
     pub(super) fn new(layout: &Layout) -> Self {
-        let exact: HashMap<_, _> = layout.columns.iter().enumerate().map(|(position, column)| (column.name.clone(), position)).collect();
-        let folded = exact.iter().map(|(name, position)| (name.to_lowercase(), *position)).collect();
-        Self { exact, folded, ignores_extra: layout.ignores_extra_columns }
+        let exact: HashMap<_, _> = layout
+            .columns
+            .iter()
+            .enumerate()
+            .map(|(position, column)| (column.name.clone(), position))
+            .collect();
+        let folded = exact
+            .iter()
+            .map(|(name, position)| (name.to_lowercase(), *position))
+            .collect();
+        Self {
+            exact,
+            folded,
+            ignores_extra: layout.ignores_extra_columns,
+        }
     }
 
     /// The JSON text of each column that a line has.
     pub(super) fn split<'a>(&self, line: &'a str) -> Result<Vec<Option<&'a str>>> {
         let mut parser = serde_json::Deserializer::from_str(line);
-        let members = parser.deserialize_map(self).and_then(|members| parser.end().map(|()| members));
+        let members = parser
+            .deserialize_map(self)
+            .and_then(|members| parser.end().map(|()| members));
         let invalid = |message: String| Error::new(sqlstate::BAD_COPY_FILE_FORMAT, message);
-        match members.map_err(|cause| invalid("the line is not a JSON object".into()).with_detail(cause.to_string()))? {
-            Line { misspelled: Some(name), .. } => Err(invalid(format!("member {name:?} differs from the name of a column only in case"))),
+        match members.map_err(|cause| {
+            invalid("the line is not a JSON object".into()).with_detail(cause.to_string())
+        })? {
+            Line {
+                misspelled: Some(name),
+                ..
+            } => Err(invalid(format!(
+                "member {name:?} differs from the name of a column only in case"
+            ))),
             Line { values, .. } if self.ignores_extra => Ok(values),
-            Line { extra: Some(name), .. } => Err(extra_data(format!("member {name:?} is not among the copied columns"))),
-            Line { repeated: Some(name), .. } => Err(extra_data(format!("member {name:?} has a second value"))),
+            Line {
+                extra: Some(name), ..
+            } => Err(extra_data(format!(
+                "member {name:?} is not among the copied columns"
+            ))),
+            Line {
+                repeated: Some(name),
+                ..
+            } => Err(extra_data(format!("member {name:?} has a second value"))),
             Line { values, .. } => Ok(values),
         }
     }
@@ -54,7 +83,9 @@ impl Members {
         if !self.ignores_extra
             && let Some(name) = Datum::dropped_json_member(json, ty)?
         {
-            return Err(extra_data(format!("member {name:?} is repeated, or is not a field of the composite type")));
+            return Err(extra_data(format!(
+                "member {name:?} is repeated, or is not a field of the composite type"
+            )));
         }
         Ok(value)
     }
@@ -68,24 +99,39 @@ impl<'de> Visitor<'de> for &Members {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut line = Line { values: vec![None; self.exact.len()], extra: None, misspelled: None, repeated: None };
+        let mut line = Line {
+            values: vec![None; self.exact.len()],
+            extra: None,
+            misspelled: None,
+            repeated: None,
+        };
         let mut similar = Vec::new();
         while let Some(name) = map.next_key::<String>()? {
             match self.exact.get(&name) {
                 Some(position) => {
                     let value = map.next_value::<&RawValue>()?.get();
-                    if line.values[*position].replace(value).is_some_and(|earlier| earlier != value) {
+                    if line.values[*position]
+                        .replace(value)
+                        .is_some_and(|earlier| earlier != value)
+                    {
                         line.repeated.get_or_insert(name);
                     }
                 }
                 None => {
                     map.next_value::<IgnoredAny>()?;
                     line.extra.get_or_insert_with(|| name.clone());
-                    similar.extend(self.folded.get(&name.to_lowercase()).map(|position| (*position, name)));
+                    similar.extend(
+                        self.folded
+                            .get(&name.to_lowercase())
+                            .map(|position| (*position, name)),
+                    );
                 }
             }
         }
-        line.misspelled = similar.into_iter().find(|(position, _)| line.values[*position].is_none()).map(|(_, name)| name);
+        line.misspelled = similar
+            .into_iter()
+            .find(|(position, _)| line.values[*position].is_none())
+            .map(|(_, name)| name);
         Ok(line)
     }
 }
@@ -110,7 +156,13 @@ impl Writer {
             out.extend_from_slice(name.as_bytes());
             out.push(b':');
             // A `json` value can have line breaks between its tokens.
-            out.extend(json.as_str().unwrap_or("null").bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
+            out.extend(json.as_str().unwrap_or("null").bytes().map(|byte| {
+                if matches!(byte, b'\n' | b'\r') {
+                    b' '
+                } else {
+                    byte
+                }
+            }));
         }
         out.extend_from_slice(b"}\n");
         Ok(())

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long the waiters of a process share one graph. A store that takes longer to reply is left out.
+/// How long the waiters of a process share one graph. A store that takes longer to reply is left
+/// out.
 const GRAPH_LIFETIME: Duration = Duration::from_millis(BLOCK_MS / 2);
 
 /// Each waiter with a transaction that it waits for.
@@ -27,11 +28,18 @@ impl Database {
     /// Fails if the transaction is the youngest member of a cycle.
     pub(super) async fn check_deadlock(&self, id: TransactionId) -> Result<()> {
         let mut graph = self.0.waits.lock().await;
-        if graph.collected.is_none_or(|collected| collected.elapsed() > GRAPH_LIFETIME) {
-            *graph = WaitGraph { edges: self.collect_waits().await, collected: Some(Instant::now()) };
+        if graph
+            .collected
+            .is_none_or(|collected| collected.elapsed() > GRAPH_LIFETIME)
+        {
+            *graph = WaitGraph {
+                edges: self.collect_waits().await,
+                collected: Some(Instant::now()),
+            };
         }
         if is_victim(&graph.edges, id) {
-            // The stores reply at different times. Edges that two passes have seen existed together.
+            // The stores reply at different times. Edges that two passes have seen existed
+            // together.
             graph.edges = &graph.edges & &self.collect_waits().await;
             if is_victim(&graph.edges, id) {
                 graph.edges.retain(|(waiter, _)| *waiter != id);
@@ -42,17 +50,33 @@ impl Database {
     }
 
     async fn collect_waits(&self) -> Edges {
-        let replies = join_all(self.known_places().into_iter().map(|place| timeout(GRAPH_LIFETIME, self.waits_in(place)))).await;
+        let replies = join_all(
+            self.known_places()
+                .into_iter()
+                .map(|place| timeout(GRAPH_LIFETIME, self.waits_in(place))),
+        )
+        .await;
         replies.into_iter().flatten().flatten().flatten().collect()
     }
 
     async fn waits_in(&self, place: Place) -> Result<Edges> {
         let (store, position, args) = (self.store(place), Position::default(), &Args::default());
-        let request = Request { command: "SQL.WAITS", client: self.0.client, position, args, delivery: Delivery::Exclusive };
-        let Some(response) = store.send(&store.link, request).await? else { return Ok(Edges::new()) };
+        let request = Request {
+            command: "SQL.WAITS",
+            client: self.0.client,
+            position,
+            args,
+            delivery: Delivery::Exclusive,
+        };
+        let Some(response) = store.send(&store.link, request).await? else {
+            return Ok(Edges::new());
+        };
         let edges = response.result.list()?.into_iter().map(|edge| {
             let [client, number, other_client, other_number] = edge.fields()?;
-            Ok((TransactionId::parse(client, number)?, TransactionId::parse(other_client, other_number)?))
+            Ok((
+                TransactionId::parse(client, number)?,
+                TransactionId::parse(other_client, other_number)?,
+            ))
         });
         edges.collect()
     }
@@ -61,8 +85,20 @@ impl Database {
 fn is_victim(edges: &Edges, id: TransactionId) -> bool {
     let (mut unvisited, mut reached) = (vec![id], BTreeSet::new());
     while let Some(waiter) = unvisited.pop() {
-        let older = edges.range((waiter, TransactionId { number: 0, client: 0 })..=(waiter, id));
-        unvisited.extend(older.map(|(_, other)| *other).filter(|other| reached.insert(*other)));
+        let older = edges.range(
+            (
+                waiter,
+                TransactionId {
+                    number: 0,
+                    client: 0,
+                },
+            )..=(waiter, id),
+        );
+        unvisited.extend(
+            older
+                .map(|(_, other)| *other)
+                .filter(|other| reached.insert(*other)),
+        );
     }
     reached.contains(&id)
 }

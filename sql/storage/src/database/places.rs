@@ -12,9 +12,14 @@ use std::sync::atomic::Ordering;
 
 #[doc(hidden)]
 impl Database {
-    /// Adds a store, whatever becomes of the caller's transaction. That must change the catalog. It needs feature level 4.
+    /// Adds a store, whatever becomes of the caller's transaction. That must change the catalog. It
+    /// needs feature level 4.
     pub async fn add_place(&self, place: Place) -> Result<()> {
-        if self.places().await?.contains(&place) { Ok(()) } else { self.add_place_at(Position::default(), place).await }
+        if self.places().await?.contains(&place) {
+            Ok(())
+        } else {
+            self.add_place_at(Position::default(), place).await
+        }
     }
 
     /// The partition of the cluster that has a store.
@@ -31,28 +36,59 @@ impl Database {
             &["GATEWAY", "SQL", "LOCATE", &format!("sql/{}", store.name)],
         ]
         .map(|args| Args::of(args).request());
-        let [group, core, number, token] = store.link.call(&requests, Delivery::Exclusive).await?.fields()?;
+        let [group, core, number, token] = store
+            .link
+            .call(&requests, Delivery::Exclusive)
+            .await?
+            .fields()?;
         let token = token.text()?;
-        let (address, is_local) = (format!("{}-{token}", number.unsigned()?), token == self.0.config.worker_token());
-        Ok((Worker { group: group.text()?, address, is_local }, core.unsigned()?))
+        let (address, is_local) = (
+            format!("{}-{token}", number.unsigned()?),
+            token == self.0.config.worker_token(),
+        );
+        Ok((
+            Worker {
+                group: group.text()?,
+                address,
+                is_local,
+            },
+            core.unsigned()?,
+        ))
     }
 
-    /// Whether it is known to have several stores, as it is after any snapshot that shows a table in one.
+    /// Whether it is known to have several stores, as it is after any snapshot that shows a table
+    /// in one.
     pub fn is_distributed(&self) -> bool {
         self.0.is_distributed.load(Ordering::Relaxed)
     }
 
-    /// Whether a crash finds each store as of another moment. A replica set logs at every durability level.
+    /// Whether a crash finds each store as of another moment. A replica set logs at every
+    /// durability level.
     pub(crate) async fn has_only_snapshots(&self) -> Result<bool> {
         if self.0.config.is_replica_set {
             return Ok(false);
         }
-        self.0.home.link.call(&[Args::of(&["GATEWAY", "SQL", "SNAPSHOTSONLY"]).request()], Delivery::Immediate).await?.flag()
+        self.0
+            .home
+            .link
+            .call(
+                &[Args::of(&["GATEWAY", "SQL", "SNAPSHOTSONLY"]).request()],
+                Delivery::Immediate,
+            )
+            .await?
+            .flag()
     }
 
     /// Also makes everything durable that the home store has logged in the position's epoch.
     pub(crate) async fn add_place_at(&self, position: Position, place: Place) -> Result<()> {
-        Box::pin(self.call(Place::HOME, "SQL.STORES", position, &Args::default().number(place.0), Delivery::Exclusive)).await?;
+        Box::pin(self.call(
+            Place::HOME,
+            "SQL.STORES",
+            position,
+            &Args::default().number(place.0),
+            Delivery::Exclusive,
+        ))
+        .await?;
         self.note_distributed();
         Ok(())
     }
@@ -62,9 +98,21 @@ impl Database {
         if !self.is_level_4() {
             return Ok(Vec::new());
         }
-        let listed =
-            self.call(Place::HOME, "SQL.STORES", Position::default(), &Args::default(), Delivery::Exclusive).await?.result.list()?;
-        let mut places = listed.into_iter().map(parse_place).collect::<Result<Vec<_>>>()?;
+        let listed = self
+            .call(
+                Place::HOME,
+                "SQL.STORES",
+                Position::default(),
+                &Args::default(),
+                Delivery::Exclusive,
+            )
+            .await?
+            .result
+            .list()?;
+        let mut places = listed
+            .into_iter()
+            .map(parse_place)
+            .collect::<Result<Vec<_>>>()?;
         places.retain(|place| *place != Place::HOME);
         if !places.is_empty() {
             self.note_distributed();
@@ -74,11 +122,19 @@ impl Database {
 
     /// The stores that this process has used or listed.
     pub(crate) fn known_places(&self) -> Vec<Place> {
-        lock(&self.0.others).keys().copied().chain([Place::HOME]).collect()
+        lock(&self.0.others)
+            .keys()
+            .copied()
+            .chain([Place::HOME])
+            .collect()
     }
 
     pub(crate) fn place_of(&self, key: &[u8]) -> Place {
-        if self.is_distributed() { Place::of(key) } else { Place::HOME }
+        if self.is_distributed() {
+            Place::of(key)
+        } else {
+            Place::HOME
+        }
     }
 
     pub(crate) fn note_distributed(&self) {
@@ -90,25 +146,62 @@ impl Database {
 
     pub(crate) fn store(&self, place: Place) -> Arc<Store> {
         let open = || {
-            self.0.renewals.spawn(leases::keep(Arc::downgrade(&self.0), place));
+            self.0
+                .renewals
+                .spawn(leases::keep(Arc::downgrade(&self.0), place));
             tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), place));
-            Arc::new(Store::new(&self.0.config, place.store_name(&self.0.home.name), &self.0.splits.has_new_epoch))
+            Arc::new(Store::new(
+                &self.0.config,
+                place.store_name(&self.0.home.name),
+                &self.0.splits.has_new_epoch,
+            ))
         };
-        if place == Place::HOME { self.0.home.clone() } else { lock(&self.0.others).entry(place).or_insert_with(open).clone() }
+        if place == Place::HOME {
+            self.0.home.clone()
+        } else {
+            lock(&self.0.others)
+                .entry(place)
+                .or_insert_with(open)
+                .clone()
+        }
     }
 
     /// A timestamp above all that were issued before the call.
     pub(crate) async fn timestamp(&self) -> Result<u64> {
-        self.call(Place::HOME, "SQL.CLOCK", Position::default(), &Args::of(&["NEXT"]), Delivery::Immediate).await?.result.unsigned()
+        self.call(
+            Place::HOME,
+            "SQL.CLOCK",
+            Position::default(),
+            &Args::of(&["NEXT"]),
+            Delivery::Immediate,
+        )
+        .await?
+        .result
+        .unsigned()
     }
 
     /// Does nothing if the leader changes in between, which the caller's next request shows.
     pub(super) async fn start_clock(&self) -> Result<()> {
         let (home, position, args) = (&self.0.home, Position::default(), &Args::of(&["RESERVE"]));
-        let request = Request { command: "SQL.CLOCK", client: self.0.client, position, args, delivery: Delivery::Exclusive };
+        let request = Request {
+            command: "SQL.CLOCK",
+            client: self.0.client,
+            position,
+            args,
+            delivery: Delivery::Exclusive,
+        };
         if let Some(reserved) = home.send(&home.link, request).await? {
             let args = &Args::of(&["START"]).number(reserved.result.unsigned()?);
-            _ = home.send(&home.link, Request { position: reserved.position, args, ..request }).await;
+            _ = home
+                .send(
+                    &home.link,
+                    Request {
+                        position: reserved.position,
+                        args,
+                        ..request
+                    },
+                )
+                .await;
         }
         Ok(())
     }

@@ -1,7 +1,9 @@
-//! Finds committed transactions of which one store has lost its part, as after its group was restored from an older backup.
+//! Finds committed transactions of which one store has lost its part, as after its group was
+//! restored from an older backup.
 //!
-//! It compares the counts in `services/sql/src/ledger.rs`. A store can only go back in time with a new epoch, so a check is due when a
-//! reply shows one. Commits in progress can hide a difference, so checks repeat until one finds all counts equal and at rest.
+//! It compares the counts in `services/sql/src/ledger.rs`. A store can only go back in time with a
+//! new epoch, so a check is due when a reply shows one. Commits in progress can hide a difference,
+//! so checks repeat until one finds all counts equal and at rest.
 
 use super::Database;
 use super::resolution::parse_place;
@@ -14,7 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How long a caller waits for a check. A group without a leader must not hold up statements that do not need it.
+/// How long a caller waits for a check. A group without a leader must not hold up statements that
+/// do not need it.
 const CHECK_WAIT: Duration = Duration::from_secs(1);
 const RECHECK_DELAY: Duration = Duration::from_secs(5);
 
@@ -73,15 +76,25 @@ impl Database {
         lock(&monitor.found).clone()
     }
 
-    /// Writes off the lost transactions, so that they are no longer reported. Returns the splits that it found.
+    /// Writes off the lost transactions, so that they are no longer reported. Returns the splits
+    /// that it found.
     pub async fn accept_splits(&self) -> Result<Vec<Split>> {
         let _checking = self.0.splits.checking.lock().await;
         let (splits, _) = self.find_splits().await?;
         for split in &splits {
-            let (decided, applied) = if split.is_lost_in_primary { (split.transactions, 0) } else { (0, split.transactions) };
-            // A request that is repeated after a lost reply adds too much, which the next check reports.
-            let args = Args::of(&["LEDGER"]).number(split.kept_in.0).number(decided).number(applied);
-            self.call_for(self.id(0), split.lost_in, "SQL.SWEEP", &args).await?;
+            let (decided, applied) = if split.is_lost_in_primary {
+                (split.transactions, 0)
+            } else {
+                (0, split.transactions)
+            };
+            // A request that is repeated after a lost reply adds too much, which the next check
+            // reports.
+            let args = Args::of(&["LEDGER"])
+                .number(split.kept_in.0)
+                .number(decided)
+                .number(applied);
+            self.call_for(self.id(0), split.lost_in, "SQL.SWEEP", &args)
+                .await?;
         }
         *lock(&self.0.splits.found) = None;
         self.0.splits.is_recheck_due.store(true, Ordering::Relaxed);
@@ -90,7 +103,8 @@ impl Database {
 
     async fn check_splits(self) {
         let monitor = &self.0.splits;
-        // A check in progress may have read a store before its epoch changed, so it does not replace this one.
+        // A check in progress may have read a store before its epoch changed, so it does not
+        // replace this one.
         if let Ok(_checking) = tokio::time::timeout(CHECK_WAIT, monitor.checking.lock()).await {
             match self.find_splits().await {
                 Ok((splits, is_settled)) => {
@@ -109,16 +123,22 @@ impl Database {
         }
     }
 
-    /// Commits in progress can hide some or all of a loss. So a finding is replaced only if further stores are affected, and withdrawn
-    /// only by a check at rest.
+    /// Commits in progress can hide some or all of a loss. So a finding is replaced only if further
+    /// stores are affected, and withdrawn only by a check at rest.
     fn publish(&self, splits: Vec<Split>, is_settled: bool) {
         let mut found = lock(&self.0.splits.found);
-        let pairs = |splits: &[Split]| BTreeSet::from_iter(splits.iter().map(|split| (split.lost_in, split.kept_in)));
+        let pairs = |splits: &[Split]| {
+            BTreeSet::from_iter(splits.iter().map(|split| (split.lost_in, split.kept_in)))
+        };
         let known = found.as_deref().map(pairs).unwrap_or_default();
         if is_settled {
             *found = None;
         } else if !pairs(&splits).is_subset(&known) {
-            tracing::error!(database = self.0.home.name, ?splits, "some stores have lost their part of committed SQL transactions");
+            tracing::error!(
+                database = self.0.home.name,
+                ?splits,
+                "some stores have lost their part of committed SQL transactions"
+            );
             *found = Some(splits.into());
         }
     }
@@ -137,13 +157,22 @@ impl Database {
 
     async fn read_ledgers(&self, places: &[Place]) -> Result<Ledgers> {
         let args = Args::of(&["LEDGER"]);
-        let replies = try_join_all(places.iter().map(|place| self.call_for(self.id(0), *place, "SQL.SWEEP", &args))).await?;
+        let replies = try_join_all(
+            places
+                .iter()
+                .map(|place| self.call_for(self.id(0), *place, "SQL.SWEEP", &args)),
+        )
+        .await?;
         let mut all = BTreeMap::new();
         for (place, reply) in places.iter().zip(replies) {
             for entry in Reply::list(reply)? {
                 let [other, decided, applied, in_doubt] = entry.fields()?;
                 let other = parse_place(other)?;
-                let counts = Counts { decided: decided.unsigned()?, applied: applied.unsigned()?, in_doubt: in_doubt.unsigned()? };
+                let counts = Counts {
+                    decided: decided.unsigned()?,
+                    applied: applied.unsigned()?,
+                    in_doubt: in_doubt.unsigned()?,
+                };
                 // A store that was added after the list was read has not been asked for its side.
                 if places.contains(&other) {
                     all.insert((*place, other), counts);
@@ -155,23 +184,41 @@ impl Database {
 }
 
 impl Ledgers {
-    /// A store logs its part before the primary decides, and applies it afterwards. So whatever one of them had counted in this
-    /// reading, the other must know in a later one, however many commits ran in between.
+    /// A store logs its part before the primary decides, and applies it afterwards. So whatever one
+    /// of them had counted in this reading, the other must know in a later one, however many
+    /// commits ran in between.
     fn missing_from(&self, later: &Ledgers) -> Vec<Split> {
         let mut splits = Vec::new();
         for (&(kept_in, lost_in), kept) in self.0.iter().filter(|((own, other), _)| own != other) {
-            let other = later.0.get(&(lost_in, kept_in)).copied().unwrap_or_default();
-            let lost_parts = kept.decided.saturating_sub(other.applied.saturating_add(other.in_doubt));
+            let other = later
+                .0
+                .get(&(lost_in, kept_in))
+                .copied()
+                .unwrap_or_default();
+            let lost_parts = kept
+                .decided
+                .saturating_sub(other.applied.saturating_add(other.in_doubt));
             let lost_decisions = kept.applied.saturating_sub(other.decided);
-            splits.push(Split { lost_in, kept_in, transactions: lost_parts, is_lost_in_primary: false });
-            splits.push(Split { lost_in, kept_in, transactions: lost_decisions, is_lost_in_primary: true });
+            splits.push(Split {
+                lost_in,
+                kept_in,
+                transactions: lost_parts,
+                is_lost_in_primary: false,
+            });
+            splits.push(Split {
+                lost_in,
+                kept_in,
+                transactions: lost_decisions,
+                is_lost_in_primary: true,
+            });
         }
         splits.retain(|split| split.transactions > 0);
         splits
     }
 }
 
-/// Clears a flag, and returns whether it was set. The load keeps sessions from contending for a flag that is clear.
+/// Clears a flag, and returns whether it was set. The load keeps sessions from contending for a
+/// flag that is clear.
 fn take_flag(flag: &AtomicBool) -> bool {
     flag.load(Ordering::Relaxed) && flag.swap(false, Ordering::Relaxed)
 }

@@ -1,4 +1,5 @@
-//! The engine's SQL service behind a faulty network. Each store has a log of which a leader change keeps only a prefix.
+//! The engine's SQL service behind a faulty network. Each store has a log of which a leader change
+//! keeps only a prefix.
 
 use crate::resp::{Decoder, Reply};
 use bytes::Bytes;
@@ -11,8 +12,23 @@ use store::testing::{Harness, Rng};
 use store::{Attempt, KeyRange, Outcome, StoreId, Stores, Value};
 use tokio::time::{Instant, sleep};
 
-pub(super) const STEPS: [&str; 8] = ["MARK", "LOG", "NEXT", "SQL.VALIDATE", "DECIDE", "SQL.FINISH", "SQL.RESOLVE", "SQL.COMMIT"];
-pub(super) const FAULTS: [Fault; 5] = [Fault::Failover, Fault::OtherFailover, Fault::Move, Fault::ProcessCrash, Fault::Disconnect];
+pub(super) const STEPS: [&str; 8] = [
+    "MARK",
+    "LOG",
+    "NEXT",
+    "SQL.VALIDATE",
+    "DECIDE",
+    "SQL.FINISH",
+    "SQL.RESOLVE",
+    "SQL.COMMIT",
+];
+pub(super) const FAULTS: [Fault; 5] = [
+    Fault::Failover,
+    Fault::OtherFailover,
+    Fault::Move,
+    Fault::ProcessCrash,
+    Fault::Disconnect,
+];
 /// The number of arguments that every command starts with, and the positions of two of them.
 const HEADER: usize = 7;
 const CLIENT: usize = 2;
@@ -91,23 +107,37 @@ pub(super) fn start(seed: u64, bug: Option<Bug>, is_periodic: bool) {
 }
 
 pub(super) async fn pause(choices_ms: &[u64]) {
-    sleep(Duration::from_millis(with(|cluster| cluster.rng.pick(choices_ms)))).await;
+    sleep(Duration::from_millis(with(|cluster| {
+        cluster.rng.pick(choices_ms)
+    })))
+    .await;
 }
 
 impl Group {
     fn new() -> Group {
-        Group { leader: Stores::new(&[SERVICE]), quorum: Stores::new(&[SERVICE]), unsynced: VecDeque::new(), synced: 0, term: 0 }
+        Group {
+            leader: Stores::new(&[SERVICE]),
+            quorum: Stores::new(&[SERVICE]),
+            unsynced: VecDeque::new(),
+            synced: 0,
+            term: 0,
+        }
     }
 
     fn sync(&mut self, count: usize) {
-        self.unsynced.drain(..count).for_each(|(id, effects)| self.quorum.replay(&id, &effects).unwrap());
+        self.unsynced
+            .drain(..count)
+            .for_each(|(id, effects)| self.quorum.replay(&id, &effects).unwrap());
         self.synced += count;
     }
 
     fn change_leader(&mut self, kept: usize, now: u64) {
         self.sync(kept);
-        (self.leader, self.unsynced, self.term) = (Stores::new(&[SERVICE]), VecDeque::new(), self.term + 1);
-        self.quorum.snapshot(|_| true).for_each(|(id, chunk)| self.leader.load(&id, &chunk).unwrap());
+        (self.leader, self.unsynced, self.term) =
+            (Stores::new(&[SERVICE]), VecDeque::new(), self.term + 1);
+        self.quorum
+            .snapshot(|_| true)
+            .for_each(|(id, chunk)| self.leader.load(&id, &chunk).unwrap());
         self.maintain(now);
     }
 
@@ -121,13 +151,20 @@ impl Cluster {
     /// The decisions, prepared transactions and staged parts in all stores.
     pub(super) fn unfinished_rows(&self) -> usize {
         let stores = self.groups.values().flat_map(|group| group.leader.iter());
-        stores.flat_map(|(_, store)| [b"o", b"p", b"s"].map(|prefix| store.rows(&KeyRange::prefix(prefix)).len())).sum()
+        stores
+            .flat_map(|(_, store)| {
+                [b"o", b"p", b"s"].map(|prefix| store.rows(&KeyRange::prefix(prefix)).len())
+            })
+            .sum()
     }
 
     /// A copy of what a store's quorum has.
     pub(super) fn back_up(&mut self, name: &Bytes) -> Stores {
         let mut copy = Stores::new(&[SERVICE]);
-        self.group(name).quorum.snapshot(|_| true).for_each(|(id, chunk)| copy.load(&id, &chunk).unwrap());
+        self.group(name)
+            .quorum
+            .snapshot(|_| true)
+            .for_each(|(id, chunk)| copy.load(&id, &chunk).unwrap());
         copy
     }
 
@@ -156,17 +193,33 @@ impl Cluster {
 
     /// Returns whether the client loses its connection.
     fn strike(&mut self, args: &[Bytes], is_after: bool) -> bool {
-        let step = STEPS.into_iter().find(|step| args.iter().take(HEADER + 3).any(|arg| arg == step));
+        let step = STEPS
+            .into_iter()
+            .find(|step| args.iter().take(HEADER + 3).any(|arg| arg == step));
         if !self.has_faults || self.rng.below(if step.is_some() { 25 } else { 600 }) > 0 {
             return false;
         }
-        let (fault, now, other) = (self.rng.pick(&FAULTS), self.now(), self.rng.below(self.groups.len()));
+        let (fault, now, other) = (
+            self.rng.pick(&FAULTS),
+            self.now(),
+            self.rng.below(self.groups.len()),
+        );
         self.struck.extend(step.map(|step| (step, is_after, fault)));
-        let name = if fault == Fault::OtherFailover { self.groups.keys().nth(other).unwrap().clone() } else { args[1].clone() };
+        let name = if fault == Fault::OtherFailover {
+            self.groups.keys().nth(other).unwrap().clone()
+        } else {
+            args[1].clone()
+        };
         let unsynced = self.group(&name).unsynced.len();
-        let kept = if fault == Fault::Move { unsynced } else { self.rng.below(unsynced + 1) };
+        let kept = if fault == Fault::Move {
+            unsynced
+        } else {
+            self.rng.below(unsynced + 1)
+        };
         match fault {
-            Fault::Failover | Fault::OtherFailover | Fault::Move => self.group(&name).change_leader(kept, now),
+            Fault::Failover | Fault::OtherFailover | Fault::Move => {
+                self.group(&name).change_leader(kept, now)
+            }
             Fault::ProcessCrash => _ = self.crashed.insert(args[CLIENT].clone()),
             Fault::Disconnect => return true,
         }
@@ -174,10 +227,30 @@ impl Cluster {
     }
 
     fn execute(&mut self, args: &[Bytes], can_wait: bool) -> store::Result<Outcome> {
-        let command = SERVICE.commands.iter().find(|command| args[0].eq_ignore_ascii_case(command.name.as_bytes())).unwrap();
-        let (now, group, rest) = (self.now(), self.group(&args[1]), Vec::from_iter(args[1..].iter().map(|arg| &arg[..])));
-        let outcome = group.leader.execute(&SERVICE, command, 0, &rest, now, &Attempt { can_wait, ..Attempt::default() });
-        group.unsynced.extend(group.leader.effects().iter().cloned());
+        let command = SERVICE
+            .commands
+            .iter()
+            .find(|command| args[0].eq_ignore_ascii_case(command.name.as_bytes()))
+            .unwrap();
+        let (now, group, rest) = (
+            self.now(),
+            self.group(&args[1]),
+            Vec::from_iter(args[1..].iter().map(|arg| &arg[..])),
+        );
+        let outcome = group.leader.execute(
+            &SERVICE,
+            command,
+            0,
+            &rest,
+            now,
+            &Attempt {
+                can_wait,
+                ..Attempt::default()
+            },
+        );
+        group
+            .unsynced
+            .extend(group.leader.effects().iter().cloned());
         outcome
     }
 
@@ -190,8 +263,16 @@ impl Cluster {
             Err(error) => Reply::Error(error.to_string()),
         };
         let (group, has_quorum) = (&self.groups[&args[1]], self.bug != Some(Bug::NoQuorum));
-        let waits = if self.is_periodic { has_quorum && group.leader.requires_wal_wait() } else { !group.leader.skips_wal_wait() };
-        let position = if waits { group.synced + group.unsynced.len() } else { 0 };
+        let waits = if self.is_periodic {
+            has_quorum && group.leader.requires_wal_wait()
+        } else {
+            !group.leader.skips_wal_wait()
+        };
+        let position = if waits {
+            group.synced + group.unsynced.len()
+        } else {
+            0
+        };
         if let Reply::Array(fields) = &mut reply {
             self.break_result(&args, &mut fields[4]);
         }
@@ -201,12 +282,26 @@ impl Cluster {
     fn break_request(&mut self, args: &mut Vec<Bytes>) {
         let find = |word| args.iter().position(|arg| arg == word);
         match (self.bug, find("MARK"), find("READ")) {
-            (Some(Bug::ReadsIgnoreThePrimary), Some(step), _) => _ = args.splice(step + 1.., ["0".into()]),
-            (Some(Bug::NoValidation), _, Some(first)) if args[0] == "SQL.VALIDATE" => args.truncate(first),
-            (Some(Bug::ResolvingDoesNotAbort), ..) if args[0] == "SQL.RESOLVE" => args[HEADER] = "0".into(),
+            (Some(Bug::ReadsIgnoreThePrimary), Some(step), _) => {
+                _ = args.splice(step + 1.., ["0".into()])
+            }
+            (Some(Bug::NoValidation), _, Some(first)) if args[0] == "SQL.VALIDATE" => {
+                args.truncate(first)
+            }
+            (Some(Bug::ResolvingDoesNotAbort), ..) if args[0] == "SQL.RESOLVE" => {
+                args[HEADER] = "0".into()
+            }
             (Some(Bug::PrepareRegisters), ..) if args[0] == "SQL.PREPARE" => {
                 args[EPOCH..EPOCH + 2].fill("0".into());
-                _ = self.execute(&[&["SQL.LOCK".into()], &args[1..HEADER], &["TRY", "0", "0"].map(Bytes::from)].concat(), false);
+                _ = self.execute(
+                    &[
+                        &["SQL.LOCK".into()],
+                        &args[1..HEADER],
+                        &["TRY", "0", "0"].map(Bytes::from),
+                    ]
+                    .concat(),
+                    false,
+                );
             }
             _ => {}
         }
@@ -214,10 +309,26 @@ impl Cluster {
 
     fn break_result(&mut self, args: &[Bytes], result: &mut Reply) {
         match (self.bug, result) {
-            (Some(Bug::TimestampBeforePrepare), Reply::Integer(timestamp)) if args.iter().any(|arg| arg == "NEXT") => *timestamp -= 6,
-            (Some(Bug::ResolvingDoesNotAbort), undecided @ Reply::Null) if args[0] == "SQL.RESOLVE" => *undecided = Reply::Integer(0),
+            (Some(Bug::TimestampBeforePrepare), Reply::Integer(timestamp))
+                if args.iter().any(|arg| arg == "NEXT") =>
+            {
+                *timestamp -= 6
+            }
+            (Some(Bug::ResolvingDoesNotAbort), undecided @ Reply::Null)
+                if args[0] == "SQL.RESOLVE" =>
+            {
+                *undecided = Reply::Integer(0)
+            }
             (Some(Bug::DecisionDeletedEarly), _) if args.iter().any(|arg| arg == "DECIDE") => {
-                _ = self.execute(&[&["SQL.SWEEP".into()], &args[1..HEADER], &args[CLIENT..EPOCH]].concat(), false);
+                _ = self.execute(
+                    &[
+                        &["SQL.SWEEP".into()],
+                        &args[1..HEADER],
+                        &args[CLIENT..EPOCH],
+                    ]
+                    .concat(),
+                    false,
+                );
             }
             _ => {}
         }
@@ -238,13 +349,25 @@ pub(crate) async fn send(process: &str, request: &Bytes, is_sent: &mut bool) -> 
     let is_alive = || with(|cluster| !cluster.crashed.contains(process.as_bytes()));
     let mut decoder = Decoder::default();
     decoder.input.extend_from_slice(request);
-    let args = Vec::from_iter(decoder.decode()?.unwrap().list().unwrap().into_iter().map(|arg| arg.bytes().unwrap()));
+    let args = Vec::from_iter(
+        decoder
+            .decode()?
+            .unwrap()
+            .list()
+            .unwrap()
+            .into_iter()
+            .map(|arg| arg.bytes().unwrap()),
+    );
     if is_alive() {
         *is_sent = true;
         with(|cluster| *cluster.requests.entry(args[1].clone()).or_default() += 1);
         let is_cut_off = with(|cluster| cluster.strike(&args, false));
         let served = tokio::spawn(serve(args, is_cut_off));
-        let reply = if is_cut_off { None } else { served.await.unwrap() };
+        let reply = if is_cut_off {
+            None
+        } else {
+            served.await.unwrap()
+        };
         if is_alive() {
             return reply.ok_or_else(|| io::ErrorKind::ConnectionReset.into());
         }
@@ -254,11 +377,17 @@ pub(crate) async fn send(process: &str, request: &Bytes, is_sent: &mut bool) -> 
 
 async fn serve(args: Vec<Bytes>, is_cut_off: bool) -> Option<Reply> {
     let is_slow = is_cut_off || with(|cluster| cluster.has_faults && cluster.rng.below(150) == 0);
-    pause(if is_slow { &[20, 100, 1500, 6000] } else { &[0, 0, 1, 3] }).await;
+    pause(if is_slow {
+        &[20, 100, 1500, 6000]
+    } else {
+        &[0, 0, 1, 3]
+    })
+    .await;
     let (arrived, term) = (Instant::now(), with(|cluster| cluster.group(&args[1]).term));
     let is_leading = || with(|cluster| cluster.group(&args[1]).term == term).then_some(());
     let (reply, position) = loop {
-        let can_wait = args.get(HEADER).is_some_and(|arg| arg == "BLOCK") && arrived.elapsed().as_millis() < 500;
+        let can_wait = args.get(HEADER).is_some_and(|arg| arg == "BLOCK")
+            && arrived.elapsed().as_millis() < 500;
         match is_leading().map(|()| with(|cluster| cluster.attempt(args.clone(), can_wait)))? {
             Some(done) => break done,
             None => sleep(Duration::from_millis(2) + arrived.elapsed() / 4).await,

@@ -1,4 +1,5 @@
-//! Runs this crate's transactions on the engine's SQL service in simulated time, with faults at each step of a commit.
+//! Runs this crate's transactions on the engine's SQL service in simulated time, with faults at
+//! each step of a commit.
 //!
 //! `COREWHEEL_SIM_SEEDS` sets the number of runs.
 
@@ -8,7 +9,10 @@ mod scaling;
 
 pub(crate) use cluster::send;
 
-use crate::{Config, Database, Isolation, KeyRange, LockMode, LockWait, Place, ScanOptions, Transaction, View, lock};
+use crate::{
+    Config, Database, Isolation, KeyRange, LockMode, LockWait, Place, ScanOptions, Transaction,
+    View, lock,
+};
 use bytes::Bytes;
 use checker::{End, Record};
 use cluster::{Bug, FAULTS, STEPS, pause, with};
@@ -39,44 +43,116 @@ fn key_of(key: usize) -> Bytes {
 }
 
 fn decode(value: Option<&Bytes>) -> Vec<usize> {
-    value.into_iter().flatten().map(|number| usize::from(*number)).collect()
+    value
+        .into_iter()
+        .flatten()
+        .map(|number| usize::from(*number))
+        .collect()
 }
 
 fn open(client: u64) -> Database {
-    let config = Arc::new(Config { socket: client.to_string(), secret: String::new(), is_replica_set: true });
-    Database::open(&config, "db", client, &Arc::new(crate::control::LATEST_LEVEL.into()), &Handle::current())
+    let config = Arc::new(Config {
+        socket: client.to_string(),
+        secret: String::new(),
+        is_replica_set: true,
+    });
+    Database::open(
+        &config,
+        "db",
+        client,
+        &Arc::new(crate::control::LATEST_LEVEL.into()),
+        &Handle::current(),
+    )
 }
 
-fn simulate<T>(seed: u64, bug: Option<Bug>, is_periodic: bool, run: impl AsyncFnOnce(Database) -> T) -> T {
-    Builder::new_current_thread().enable_time().start_paused(true).build().unwrap().block_on(async {
-        cluster::start(seed, bug, is_periodic);
-        let (database, places) = (open(1), (1..STORES as u16).map(Place));
-        let setup = database.begin(Isolation::ReadCommitted);
-        setup.lock_keys(&[key_of(0)], LockMode::Update, LockWait::Block).await.unwrap();
-        join_all(places.map(|place| database.add_place(place))).await.into_iter().for_each(Result::unwrap);
-        setup.change_catalog();
-        setup.commit().await.unwrap();
-        timeout(Duration::from_secs(3600), run(database)).await.expect("a transaction hangs")
-    })
+fn simulate<T>(
+    seed: u64,
+    bug: Option<Bug>,
+    is_periodic: bool,
+    run: impl AsyncFnOnce(Database) -> T,
+) -> T {
+    Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap()
+        .block_on(async {
+            cluster::start(seed, bug, is_periodic);
+            let (database, places) = (open(1), (1..STORES as u16).map(Place));
+            let setup = database.begin(Isolation::ReadCommitted);
+            setup
+                .lock_keys(&[key_of(0)], LockMode::Update, LockWait::Block)
+                .await
+                .unwrap();
+            join_all(places.map(|place| database.add_place(place)))
+                .await
+                .into_iter()
+                .for_each(Result::unwrap);
+            setup.change_catalog();
+            setup.commit().await.unwrap();
+            timeout(Duration::from_secs(3600), run(database))
+                .await
+                .expect("a transaction hangs")
+        })
 }
 
 /// Returns the keys that it read, with their lists.
-async fn read(transaction: &Transaction, key: usize, scans: bool) -> Result<Vec<(usize, Vec<usize>)>> {
+async fn read(
+    transaction: &Transaction,
+    key: usize,
+    scans: bool,
+) -> Result<Vec<(usize, Vec<usize>)>> {
     if !scans {
-        return Ok(vec![(key, decode(transaction.get(&[key_of(key)], View::Statement).await?[0].as_ref()))]);
+        return Ok(vec![(
+            key,
+            decode(transaction.get(&[key_of(key)], View::Statement).await?[0].as_ref()),
+        )]);
     }
-    let options = ScanOptions { reverse: below(2) == 0, ..ScanOptions::default() };
-    let page = transaction.scan(KeyRange::prefix(&table(key, 100)), options).next_page().await?.unwrap_or_default();
-    let value = |key| page.iter().find(|(own, _)| *own == key_of(key)).map(|(_, value)| value);
-    Ok((key % STORES..KEYS).step_by(STORES).map(|key| (key, decode(value(key)))).collect())
+    let options = ScanOptions {
+        reverse: below(2) == 0,
+        ..ScanOptions::default()
+    };
+    let page = transaction
+        .scan(KeyRange::prefix(&table(key, 100)), options)
+        .next_page()
+        .await?
+        .unwrap_or_default();
+    let value = |key| {
+        page.iter()
+            .find(|(own, _)| *own == key_of(key))
+            .map(|(_, value)| value)
+    };
+    Ok((key % STORES..KEYS)
+        .step_by(STORES)
+        .map(|key| (key, decode(value(key))))
+        .collect())
 }
 
-/// Below SERIALIZABLE, a transaction reads only what it locks, or only from one snapshot, so that it is serializable too.
-async fn transact(database: &Database, catalog: u64, history: &History, number: usize, is_periodic: bool) -> Result<()> {
-    let isolation = [Isolation::ReadCommitted, Isolation::RepeatableRead, Isolation::Serializable][below(3)];
+/// Below SERIALIZABLE, a transaction reads only what it locks, or only from one snapshot, so that
+/// it is serializable too.
+async fn transact(
+    database: &Database,
+    catalog: u64,
+    history: &History,
+    number: usize,
+    is_periodic: bool,
+) -> Result<()> {
+    let isolation = [
+        Isolation::ReadCommitted,
+        Isolation::RepeatableRead,
+        Isolation::Serializable,
+    ][below(3)];
     // A periodic log may lose a commit in one phase.
-    let (transaction, first, writes) = (database.begin(isolation), below(KEYS), [0, 0, 1 + usize::from(is_periodic), 2, 3][below(5)]);
-    let reads = if writes == 0 || isolation == Isolation::Serializable { 1 + below(4) } else { 0 };
+    let (transaction, first, writes) = (
+        database.begin(isolation),
+        below(KEYS),
+        [0, 0, 1 + usize::from(is_periodic), 2, 3][below(5)],
+    );
+    let reads = if writes == 0 || isolation == Isolation::Serializable {
+        1 + below(4)
+    } else {
+        0
+    };
     let is_point = isolation == Isolation::ReadCommitted && reads <= 1 && below(2) == 0;
     transaction.expect_catalog(catalog);
     if is_point {
@@ -88,13 +164,27 @@ async fn transact(database: &Database, catalog: u64, history: &History, number: 
         pause(&[0, 1, 30]).await;
     }
     for key in (first..first + writes).map(|key| key % KEYS) {
-        let old = transaction.lock_rows(&[key_of(key)], LockMode::Update, LockWait::Block).await?.remove(0).value;
-        transaction.put(key_of(key), [old.as_deref().unwrap_or_default(), &[number as u8]].concat().into())?;
+        let old = transaction
+            .lock_rows(&[key_of(key)], LockMode::Update, LockWait::Block)
+            .await?
+            .remove(0)
+            .value;
+        transaction.put(
+            key_of(key),
+            [old.as_deref().unwrap_or_default(), &[number as u8]]
+                .concat()
+                .into(),
+        )?;
         // Further rows make the list part of a staged commit.
         for row in 0..if below(12) == 0 { 2 } else { 0 } {
-            transaction.put([&table(key, 101)[..], &[key as u8, row]].concat().into(), vec![0; 66_000].into())?;
+            transaction.put(
+                [&table(key, 101)[..], &[key as u8, row]].concat().into(),
+                vec![0; 66_000].into(),
+            )?;
         }
-        lock(history)[number].reads.push((key, decode(old.as_ref())));
+        lock(history)[number]
+            .reads
+            .push((key, decode(old.as_ref())));
         lock(history)[number].appends.push(key);
     }
     transaction.commit().await
@@ -119,9 +209,13 @@ async fn session(database: &Database, catalog: u64, history: &History, is_period
 async fn node(node: u64, catalog: u64, history: &History, is_periodic: bool) {
     for client in node << 32.. {
         let database = open(client);
-        let mut sessions = join_all([(); 2].map(|()| session(&database, catalog, history, is_periodic)));
+        let mut sessions =
+            join_all([(); 2].map(|()| session(&database, catalog, history, is_periodic)));
         while !with(|cluster| cluster.crashed.contains(client.to_string().as_bytes())) {
-            if timeout(Duration::from_millis(200), &mut sessions).await.is_ok() {
+            if timeout(Duration::from_millis(200), &mut sessions)
+                .await
+                .is_ok()
+            {
                 return;
             }
         }
@@ -132,23 +226,46 @@ async fn node(node: u64, catalog: u64, history: &History, is_periodic: bool) {
 fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
     let is_periodic = seed.is_multiple_of(3);
     simulate(seed, bug, is_periodic, async |database| {
-        let (catalog, history) = (database.begin(Isolation::ReadCommitted).catalog_version().await.unwrap(), History::default());
+        let (catalog, history) = (
+            database
+                .begin(Isolation::ReadCommitted)
+                .catalog_version()
+                .await
+                .unwrap(),
+            History::default(),
+        );
         with(|cluster| cluster.has_faults = true);
         join_all((1..=3).map(|number| node(number, catalog, &history, is_periodic))).await;
         with(|cluster| cluster.has_faults = false);
         // A process that reads no table must be enough to finish every commit.
-        let (observer, keys) = (open(2).begin(Isolation::ReadCommitted), Vec::from_iter((0..KEYS).map(key_of)));
+        let (observer, keys) = (
+            open(2).begin(Isolation::ReadCommitted),
+            Vec::from_iter((0..KEYS).map(key_of)),
+        );
         observer.catalog_version().await.unwrap();
         sleep(Duration::from_secs(25)).await;
         observer.start_statement();
         let unfinished = with(|cluster| cluster.unfinished_rows());
-        let lists = Vec::from_iter(observer.get(&keys, View::Statement).await.unwrap().iter().map(|value| decode(value.as_ref())));
+        let lists = Vec::from_iter(
+            observer
+                .get(&keys, View::Statement)
+                .await
+                .unwrap()
+                .iter()
+                .map(|value| decode(value.as_ref())),
+        );
         let splits = open(3).find_splits().await.unwrap();
         let history = lock(&history);
         checker::check(&history, &lists)?;
         assert_eq!(unfinished, 0, "seed {seed}");
-        assert!(bug.is_some() || splits == (Vec::new(), true), "seed {seed}: {splits:?}");
-        Ok(history.iter().filter(|record| record.appends.len() > 1 && matches!(record.end, End::Committed(_))).count())
+        assert!(
+            bug.is_some() || splits == (Vec::new(), true),
+            "seed {seed}: {splits:?}"
+        );
+        Ok(history
+            .iter()
+            .filter(|record| record.appends.len() > 1 && matches!(record.end, End::Committed(_)))
+            .count())
     })
 }
 
@@ -180,8 +297,11 @@ fn breaking_any_rule_is_detected() {
         (Bug::NoValidation, not_serializable, 0),
     ];
     for (bug, symptom, first_seed) in bugs {
-        let has_symptom = |seed: &u64| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(symptom));
-        let seed = (first_seed..first_seed + 300).find(has_symptom).unwrap_or_else(|| panic!("no seed detects {bug:?}"));
+        let has_symptom =
+            |seed: &u64| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(symptom));
+        let seed = (first_seed..first_seed + 300)
+            .find(has_symptom)
+            .unwrap_or_else(|| panic!("no seed detects {bug:?}"));
         println!("{bug:?} is detected by seed {seed}");
         run(seed, None).expect("the seed passes without the bug");
     }
@@ -192,14 +312,20 @@ fn commits_in_progress_and_failovers_are_not_taken_for_splits() {
     for seed in 0..6 {
         let is_periodic = seed % 2 == 0;
         simulate(seed, None, is_periodic, async |database| {
-            let catalog = database.begin(Isolation::ReadCommitted).catalog_version().await.unwrap();
+            let catalog = database
+                .begin(Isolation::ReadCommitted)
+                .catalog_version()
+                .await
+                .unwrap();
             let history = History::default();
             with(|cluster| cluster.has_faults = true);
             let work = join_all((1..=3).map(|number| node(number, catalog, &history, is_periodic)));
             let watch = async {
                 // A fault can end the checking process, so each check is a new one.
                 for client in (9 << 32..).take_while(|_| lock(&history).len() < TRANSACTIONS) {
-                    if let Ok(Ok((splits, _))) = timeout(Duration::from_secs(1), open(client).find_splits()).await {
+                    if let Ok(Ok((splits, _))) =
+                        timeout(Duration::from_secs(1), open(client).find_splits()).await
+                    {
                         assert_eq!(splits, [], "seed {seed}");
                     }
                     pause(&[100, 500]).await;
@@ -217,7 +343,9 @@ fn a_store_that_loses_commits_is_reported_until_they_are_written_off() {
         simulate(1, None, false, async |database| {
             let commit_in_both = async || {
                 let writer = database.begin(Isolation::ReadCommitted);
-                [1, 2].into_iter().for_each(|key| writer.put(key_of(key), "v".into()).unwrap());
+                [1, 2]
+                    .into_iter()
+                    .for_each(|key| writer.put(key_of(key), "v".into()).unwrap());
                 writer.commit().await.unwrap();
                 pause(&[1000]).await;
             };
@@ -230,7 +358,11 @@ fn a_store_that_loses_commits_is_reported_until_they_are_written_off() {
             with(|cluster| cluster.restore(&store, backup));
             commit_in_both().await;
             let splits = database.known_splits().await.unwrap();
-            let found = Vec::from_iter(splits.iter().map(|split| (split.lost_in, split.kept_in, split.transactions)));
+            let found = Vec::from_iter(
+                splits
+                    .iter()
+                    .map(|split| (split.lost_in, split.kept_in, split.transactions)),
+            );
             assert_eq!(found, [(Place(lost), Place(3 - lost), 2)]);
             assert_eq!(database.accept_splits().await.unwrap(), *splits);
             assert_eq!(open(2).find_splits().await.unwrap(), (Vec::new(), true));
@@ -243,13 +375,22 @@ fn a_deadlock_across_stores_fails_only_the_younger_transaction() {
     simulate(1, None, false, async |database| {
         let cross = async |transaction: Transaction, keys: [usize; 2]| {
             for key in keys {
-                transaction.lock_keys(&[key_of(key)], LockMode::Update, LockWait::Block).await.map_err(|error| error.code)?;
+                transaction
+                    .lock_keys(&[key_of(key)], LockMode::Update, LockWait::Block)
+                    .await
+                    .map_err(|error| error.code)?;
                 pause(&[200]).await;
             }
             Ok(())
         };
-        let ([older, younger], started) = ([(); 2].map(|()| database.begin(Isolation::ReadCommitted)), Instant::now());
-        assert_eq!(join(cross(older, [1, 2]), cross(younger, [2, 1])).await, (Ok(()), Err(sqlstate::DEADLOCK_DETECTED)));
+        let ([older, younger], started) = (
+            [(); 2].map(|()| database.begin(Isolation::ReadCommitted)),
+            Instant::now(),
+        );
+        assert_eq!(
+            join(cross(older, [1, 2]), cross(younger, [2, 1])).await,
+            (Ok(()), Err(sqlstate::DEADLOCK_DETECTED))
+        );
         println!("{:?} of simulated time", started.elapsed());
     });
 }
@@ -265,6 +406,9 @@ fn an_old_snapshot_can_read_a_store_for_the_first_time() {
             writer.commit().await.unwrap();
             pause(&[1000]).await;
         }
-        assert_eq!(reader.get(&[key_of(1)], View::Statement).await.unwrap(), [None]);
+        assert_eq!(
+            reader.get(&[key_of(1)], View::Statement).await.unwrap(),
+            [None]
+        );
     });
 }

@@ -1,6 +1,8 @@
-//! What a cache of committed rows, or data that is derived from them, needs in order to follow a range.
+//! What a cache of committed rows, or data that is derived from them, needs in order to follow a
+//! range.
 //!
-//! A revision that is stored in the same database stays valid across a failover, because a log that has it also has everything before it.
+//! A revision that is stored in the same database stays valid across a failover, because a log that
+//! has it also has everything before it.
 
 use super::Transaction;
 use super::reads::unpack;
@@ -12,7 +14,8 @@ use bytes::Bytes;
 use sql_types::Result;
 use std::collections::BTreeSet;
 
-/// Beyond this size of the changed keys, about 100,000 short ones, reading the range again is as fast as listing them.
+/// Beyond this size of the changed keys, about 100,000 short ones, reading the range again is as
+/// fast as listing them.
 const CHANGED_BYTES_MAX: usize = 8 << 20;
 
 /// Identifies the committed contents of a range.
@@ -23,22 +26,39 @@ pub struct RangeVersion {
 }
 
 impl Transaction {
-    /// The version of one table's range in the snapshot and, if they are known, the keys in which it may differ from `other`.
-    /// It counts as a read of the whole range, and needs feature level 4.
+    /// The version of one table's range in the snapshot and, if they are known, the keys in which
+    /// it may differ from `other`. It counts as a read of the whole range, and needs feature
+    /// level 4.
     #[doc(hidden)]
-    pub async fn changed_keys(&self, range: &KeyRange, other: RangeVersion) -> Result<(RangeVersion, Option<Vec<Bytes>>)> {
+    pub async fn changed_keys(
+        &self,
+        range: &KeyRange,
+        other: RangeVersion,
+    ) -> Result<(RangeVersion, Option<Vec<Bytes>>)> {
         self.take_guards().await?;
-        let (revision, _, keys) = self.list_changes(range, other.revision, CHANGED_BYTES_MAX).await?;
+        let (revision, _, keys) = self
+            .list_changes(range, other.revision, CHANGED_BYTES_MAX)
+            .await?;
         self.state().note_read(View::Statement, || range.clone());
-        let version = RangeVersion { epoch: self.position_in(self.0.database.place_of(&range.start)).epoch, revision };
-        Ok((version, keys.filter(|_| version.epoch == other.epoch).map(Vec::from_iter)))
+        let version = RangeVersion {
+            epoch: self
+                .position_in(self.0.database.place_of(&range.start))
+                .epoch,
+            revision,
+        };
+        Ok((
+            version,
+            keys.filter(|_| version.epoch == other.epoch)
+                .map(Vec::from_iter),
+        ))
     }
 }
 
 /// About what a key takes in a set, besides its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
-/// Keeps the history after a revision from being compacted, for as long as it and the process's lease last.
+/// Keeps the history after a revision from being compacted, for as long as it and the process's
+/// lease last.
 struct HistoryPin(Database, u64);
 
 impl Drop for HistoryPin {
@@ -54,25 +74,55 @@ impl Transaction {
         self.take_snapshot().await.map(|()| self.state().snapshot)
     }
 
-    /// The revision at which the snapshot reads a table's range, and the keys in it that changed after revision `since`.
-    /// The keys are `None` if `since` is zero, if that history is gone, or if they take more than `bytes_max`.
-    /// The revision is zero if none has exactly the snapshot's contents, which happens while two-phase commits overtake each other.
-    pub async fn changes_since(&self, range: &KeyRange, since: u64, bytes_max: usize) -> Result<(u64, Option<BTreeSet<Bytes>>)> {
-        self.list_changes(range, since, bytes_max).await.map(|(revision, is_exact, keys)| (if is_exact { revision } else { 0 }, keys))
+    /// The revision at which the snapshot reads a table's range, and the keys in it that changed
+    /// after revision `since`.
+    /// The keys are `None` if `since` is zero, if that history is gone, or if they take more than
+    /// `bytes_max`.
+    /// The revision is zero if none has exactly the snapshot's contents, which happens while
+    /// two-phase commits overtake each other.
+    pub async fn changes_since(
+        &self,
+        range: &KeyRange,
+        since: u64,
+        bytes_max: usize,
+    ) -> Result<(u64, Option<BTreeSet<Bytes>>)> {
+        self.list_changes(range, since, bytes_max)
+            .await
+            .map(|(revision, is_exact, keys)| (if is_exact { revision } else { 0 }, keys))
     }
 
-    async fn list_changes(&self, range: &KeyRange, since: u64, bytes_max: usize) -> Result<(u64, bool, Option<BTreeSet<Bytes>>)> {
-        let (place, mut keys, mut bytes, mut examined) = (self.0.database.place_of(&range.start), BTreeSet::new(), 0, 0);
+    async fn list_changes(
+        &self,
+        range: &KeyRange,
+        since: u64,
+        bytes_max: usize,
+    ) -> Result<(u64, bool, Option<BTreeSet<Bytes>>)> {
+        let (place, mut keys, mut bytes, mut examined) = (
+            self.0.database.place_of(&range.start),
+            BTreeSet::new(),
+            0,
+            0,
+        );
         loop {
-            let args = Args::default().arg(&range.start).arg(&range.end).number(since).number(examined);
-            let mut fields = self.request(place, "SQL.CHANGES", &args, Delivery::Pipelined).await?.list()?;
+            let args = Args::default()
+                .arg(&range.start)
+                .arg(&range.end)
+                .number(since)
+                .number(examined);
+            let mut fields = self
+                .request(place, "SQL.CHANGES", &args, Delivery::Pipelined)
+                .await?
+                .list()?;
             let is_exact = fields.drain(fields.len().min(3)..).len() == 0;
             let [revision, packed, last] = Reply::Array(fields).fields()?;
             let revision = revision.unsigned()?;
-            let Some(mut packed) = packed.optional(Reply::bytes)? else { return Ok((revision, is_exact, None)) };
+            let Some(mut packed) = packed.optional(Reply::bytes)? else {
+                return Ok((revision, is_exact, None));
+            };
             while !packed.is_empty() {
                 let key = unpack(&mut packed)?;
-                bytes += usize::from(keys.insert(Bytes::copy_from_slice(&key))) * (key.len() + KEY_OVERHEAD_BYTES);
+                bytes += usize::from(keys.insert(Bytes::copy_from_slice(&key)))
+                    * (key.len() + KEY_OVERHEAD_BYTES);
             }
             match last.optional(Reply::unsigned)? {
                 Some(last) if bytes <= bytes_max => examined = last,
@@ -81,17 +131,38 @@ impl Transaction {
         }
     }
 
-    /// The committed values of as many leading keys as fit in a reply, at a revision that [`Self::changes_since`] has returned.
+    /// The committed values of as many leading keys as fit in a reply, at a revision that
+    /// [`Self::changes_since`] has returned.
     pub async fn get_at(&self, keys: &[Bytes], revision: u64) -> Result<Vec<Option<Bytes>>> {
         let (count, place) = self.next_batch(keys.iter());
-        let position = Position { transaction: 0, snapshot: revision, ..self.position_in(place) };
-        let args = keys.iter().take(count).fold(Args::default().flag(false), |args, key| args.arg(key));
-        let values = self.0.database.call(place, "SQL.GET", position, &args, Delivery::Pipelined).await?.result.list()?;
-        values.into_iter().map(|value| value.optional(Reply::bytes)).collect()
+        let position = Position {
+            transaction: 0,
+            snapshot: revision,
+            ..self.position_in(place)
+        };
+        let args = keys
+            .iter()
+            .take(count)
+            .fold(Args::default().flag(false), |args, key| args.arg(key));
+        let values = self
+            .0
+            .database
+            .call(place, "SQL.GET", position, &args, Delivery::Pipelined)
+            .await?
+            .result
+            .list()?;
+        values
+            .into_iter()
+            .map(|value| value.optional(Reply::bytes))
+            .collect()
     }
 
-    /// Keeps a table's history after a revision until the result is dropped, which can be after the transaction has ended.
+    /// Keeps a table's history after a revision until the result is dropped, which can be after the
+    /// transaction has ended.
     pub fn pin_history(&self, storage: u32, revision: u64) -> Box<dyn Send + Sync> {
-        Box::new(HistoryPin(self.0.database.clone(), self.0.database.pin(Place::of_storage(storage), revision)))
+        Box::new(HistoryPin(
+            self.0.database.clone(),
+            self.0.database.pin(Place::of_storage(storage), revision),
+        ))
     }
 }

@@ -30,7 +30,10 @@ impl Transaction {
     pub fn savepoint(&self) -> Savepoint {
         let mut state = self.state();
         state.savepoints += 1;
-        Savepoint { number: state.savepoints, writes: state.writes.savepoint() }
+        Savepoint {
+            number: state.savepoints,
+            writes: state.writes.savepoint(),
+        }
     }
 
     /// Discards the later writes and releases the later locks.
@@ -52,18 +55,26 @@ impl Transaction {
             positions
         };
         let released = self.0.database.release(positions, savepoint).await;
-        released.map_err(|error| if error.code == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN { locks_in_doubt() } else { error })?;
+        released.map_err(|error| {
+            if error.code == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN {
+                locks_in_doubt()
+            } else {
+                error
+            }
+        })?;
         self.state().unanswered_releases -= 1;
         Ok(())
     }
 
-    /// Commits atomically. The transaction ends even on failure, unless [`Transaction::finish_statement`] fails.
+    /// Commits atomically. The transaction ends even on failure, unless
+    /// [`Transaction::finish_statement`] fails.
     /// With SQLSTATE 08007 the outcome is unknown; any other error means that nothing was written.
     pub async fn commit(&self) -> Result<()> {
         self.commit_unless(&|| Ok(())).await
     }
 
-    /// Like [`Transaction::commit`], but rolls back if `check` fails while a large transaction is still being sent.
+    /// Like [`Transaction::commit`], but rolls back if `check` fails while a large transaction is
+    /// still being sent.
     #[doc(hidden)]
     pub async fn commit_unless(&self, check: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
         self.finish_statement().await?;
@@ -86,11 +97,14 @@ impl Transaction {
         result
     }
 
-    /// Like [`Transaction::change_catalog`]. The commit first runs `hook`, which may read, lock and write.
+    /// Like [`Transaction::change_catalog`]. The commit first runs `hook`, which may read, lock and
+    /// write.
     #[doc(hidden)]
     pub fn change_catalog_with(&self, hook: CommitHook) {
         self.change_catalog();
-        self.state().writes.change_schema(Operation::BeforeCommit(hook));
+        self.state()
+            .writes
+            .change_schema(Operation::BeforeCommit(hook));
     }
 
     async fn run_hook(&self, hook: CommitHook, check: Check<'_>) -> Result<()> {
@@ -109,16 +123,35 @@ impl Transaction {
             let mut state = self.state();
             state.writes = WriteBuffer::default();
             self.0.database.end(state.number);
-            if std::mem::replace(&mut state.is_finished, true) { Vec::new() } else { state.unreleased() }
+            if std::mem::replace(&mut state.is_finished, true) {
+                Vec::new()
+            } else {
+                state.unreleased()
+            }
         };
         if !positions.is_empty() {
-            _ = Box::pin(tokio::time::timeout(RELEASE_TIMEOUT, self.0.database.release(positions, 0))).await;
+            _ = Box::pin(tokio::time::timeout(
+                RELEASE_TIMEOUT,
+                self.0.database.release(positions, 0),
+            ))
+            .await;
         }
     }
 
     pub(super) async fn sync(&self, place: Place, position: Position) -> Result<()> {
-        let position = Position { snapshot: 0, ..position };
-        Box::pin(self.0.database.call(place, "SQL.SYNC", position, &Args::default(), Delivery::Exclusive)).await.map(drop)
+        let position = Position {
+            snapshot: 0,
+            ..position
+        };
+        Box::pin(self.0.database.call(
+            place,
+            "SQL.SYNC",
+            position,
+            &Args::default(),
+            Delivery::Exclusive,
+        ))
+        .await
+        .map(drop)
     }
 }
 

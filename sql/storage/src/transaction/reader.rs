@@ -8,40 +8,65 @@ use sql_types::Result;
 
 #[doc(hidden)]
 impl Transaction {
-    /// A transaction that keeps the statement's snapshot and a copy of the published writes, and cannot write.
+    /// A transaction that keeps the statement's snapshot and a copy of the published writes, and
+    /// cannot write.
     pub async fn reader(&self) -> Result<Transaction> {
         self.finish_statement().await?;
         self.take_snapshot().await?;
         let own = self.state();
-        let isolation = if own.isolation == Isolation::Serializable { own.isolation } else { Isolation::RepeatableRead };
-        let reader = Transaction::new(self.0.database.clone(), self.0.database.pin(Place::HOME, own.snapshot), isolation);
+        let isolation = if own.isolation == Isolation::Serializable {
+            own.isolation
+        } else {
+            Isolation::RepeatableRead
+        };
+        let reader = Transaction::new(
+            self.0.database.clone(),
+            self.0.database.pin(Place::HOME, own.snapshot),
+            isolation,
+        );
         let mut state = reader.state();
         (state.home.epoch, state.snapshot) = (own.home.epoch, own.snapshot);
         (state.catalog_version, state.is_reader) = (own.catalog_version, true);
-        (state.writes, state.empty_ranges) = (own.writes.copy_published(), own.empty_ranges.clone());
+        (state.writes, state.empty_ranges) =
+            (own.writes.copy_published(), own.empty_ranges.clone());
         drop(state);
         Ok(reader)
     }
 
-    /// About how much memory a [`Transaction::reader`] takes. It shares the keys and values themselves.
+    /// About how much memory a [`Transaction::reader`] takes. It shares the keys and values
+    /// themselves.
     pub fn reader_bytes(&self) -> usize {
-        let keys: usize = self.state().writes.layers(View::Statement).map(|writes| writes.len()).sum();
+        let keys: usize = self
+            .state()
+            .writes
+            .layers(View::Statement)
+            .map(|writes| writes.len())
+            .sum();
         keys * size_of::<(Bytes, Option<Bytes>)>()
     }
 
-    /// The statement's timestamp and catalog version for [`Database::reader_at`], if it has a timestamp. Counts as a read of `ranges`.
+    /// The statement's timestamp and catalog version for [`Database::reader_at`], if it has a
+    /// timestamp. Counts as a read of `ranges`.
     pub async fn share_snapshot(&self, ranges: &[KeyRange]) -> Result<Option<(u64, u64)>> {
         self.take_snapshot().await?;
         self.finish_statement().await?;
         let mut state = self.state();
-        ranges.iter().for_each(|range| state.note_read(View::Statement, || range.clone()));
-        Ok(Some(state.snapshot).filter(|snapshot| *snapshot >= TIMESTAMP_MIN).zip(state.catalog_version))
+        ranges
+            .iter()
+            .for_each(|range| state.note_read(View::Statement, || range.clone()));
+        Ok(Some(state.snapshot)
+            .filter(|snapshot| *snapshot >= TIMESTAMP_MIN)
+            .zip(state.catalog_version))
     }
 
     /// Makes the reads of a [`Transaction::reader`] count as this transaction's.
     pub fn adopt_reads(&self, reader: &Transaction) {
         let (mut own, mut other) = (self.state(), reader.state());
-        other.reads.take().iter().for_each(|range| own.reads.add(range));
+        other
+            .reads
+            .take()
+            .iter()
+            .for_each(|range| own.reads.add(range));
         own.keys.read += std::mem::take(&mut other.keys.read);
     }
 }
@@ -53,7 +78,8 @@ impl Database {
         self.note_distributed();
         let reader = self.begin(Isolation::RepeatableRead);
         let mut state = reader.state();
-        (state.snapshot, state.catalog_version, state.is_reader) = (timestamp, Some(catalog_version), true);
+        (state.snapshot, state.catalog_version, state.is_reader) =
+            (timestamp, Some(catalog_version), true);
         drop(state);
         reader
     }

@@ -16,9 +16,24 @@ type Page = Vec<(Bytes, Bytes)>;
 pub struct PackedPage(Bytes);
 
 impl PackedPage {
-    fn new<'a>(mut rows: impl DoubleEndedIterator<Item = (&'a [u8], &'a [u8])>, reverse: bool, limit: usize) -> Self {
-        let (rows, mut packed) = (std::iter::from_fn(|| if reverse { rows.next_back() } else { rows.next() }), Vec::new());
-        rows.take(limit).flat_map(<[_; 2]>::from).for_each(|bytes| pack(&mut packed, bytes));
+    fn new<'a>(
+        mut rows: impl DoubleEndedIterator<Item = (&'a [u8], &'a [u8])>,
+        reverse: bool,
+        limit: usize,
+    ) -> Self {
+        let (rows, mut packed) = (
+            std::iter::from_fn(|| {
+                if reverse {
+                    rows.next_back()
+                } else {
+                    rows.next()
+                }
+            }),
+            Vec::new(),
+        );
+        rows.take(limit)
+            .flat_map(<[_; 2]>::from)
+            .for_each(|bytes| pack(&mut packed, bytes));
         Self(packed.into())
     }
 
@@ -75,11 +90,21 @@ impl Transaction {
         self.count_reads(missing.len());
         let mut missing = missing.into_iter();
         while !missing.as_slice().is_empty() {
-            let (count, place) = self.next_batch(missing.as_slice().iter().map(|index| &keys[*index]));
+            let (count, place) =
+                self.next_batch(missing.as_slice().iter().map(|index| &keys[*index]));
             let batch = missing.as_slice().iter().take(count);
-            let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, index| args.arg(&keys[*index]));
-            for (value, index) in self.request(place, "SQL.GET", &args, Delivery::Immediate).await?.list()?.into_iter().zip(&mut missing) {
-                // Not before the reply, which may reveal that the statement was planned for a table that has been dropped.
+            let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, index| {
+                args.arg(&keys[*index])
+            });
+            for (value, index) in self
+                .request(place, "SQL.GET", &args, Delivery::Immediate)
+                .await?
+                .list()?
+                .into_iter()
+                .zip(&mut missing)
+            {
+                // Not before the reply, which may reveal that the statement was planned for a table
+                // that has been dropped.
                 self.state().note_read(view, || KeyRange::key(&keys[index]));
                 values[index] = value.optional(Reply::bytes)?;
             }
@@ -89,28 +114,44 @@ impl Transaction {
 
     /// Makes a serializable commit depend on a key whose value the caller has cached.
     pub fn note_read(&self, key: impl FnOnce() -> Bytes) {
-        self.state().note_read(View::Statement, || KeyRange::key(&key()));
+        self.state()
+            .note_read(View::Statement, || KeyRange::key(&key()));
     }
 
     /// Starts a scan without any I/O.
     pub fn scan(&self, mut range: KeyRange, options: ScanOptions) -> Scan {
         // The engine keeps the catalog version under the empty key.
         range.start = range.start.max(Bytes::from_static(&[0]));
-        let page_keys = if options.first_page == 0 { BATCH_KEYS_MAX } else { options.first_page.min(BATCH_KEYS_MAX) };
-        Scan { transaction: self.clone(), remaining: range, options, page_keys, sees_own_writes: true }
+        let page_keys = if options.first_page == 0 {
+            BATCH_KEYS_MAX
+        } else {
+            options.first_page.min(BATCH_KEYS_MAX)
+        };
+        Scan {
+            transaction: self.clone(),
+            remaining: range,
+            options,
+            page_keys,
+            sees_own_writes: true,
+        }
     }
 
     /// Scans the snapshot without the transaction's own writes.
     #[doc(hidden)]
     pub fn scan_committed(&self, range: KeyRange) -> Scan {
-        Scan { sees_own_writes: false, ..self.scan(range, ScanOptions::default()) }
+        Scan {
+            sees_own_writes: false,
+            ..self.scan(range, ScanOptions::default())
+        }
     }
 }
 
 impl Scan {
     /// The next keys and values. Never an empty page.
     pub async fn next_page(&mut self) -> Result<Option<Page>> {
-        let Some(PackedPage(mut packed)) = self.next_packed_page().await? else { return Ok(None) };
+        let Some(PackedPage(mut packed)) = self.next_packed_page().await? else {
+            return Ok(None);
+        };
         let mut page = Vec::new();
         while !packed.is_empty() {
             page.push((unpack(&mut packed)?, unpack(&mut packed)?));
@@ -125,7 +166,11 @@ impl Scan {
         while self.remaining.start < self.remaining.end {
             let mut window = self.window()?;
             let stored = self.fetch(&mut window).await?;
-            let page = if self.sees_own_writes { self.overlay(stored, &window) } else { stored };
+            let page = if self.sees_own_writes {
+                self.overlay(stored, &window)
+            } else {
+                stored
+            };
             if self.options.reverse {
                 self.remaining.end = window.start;
             } else {
@@ -142,9 +187,18 @@ impl Scan {
     /// The next part of the range, with a bounded number of own writes.
     fn window(&self) -> Result<KeyRange> {
         let mut window = self.remaining.clone();
-        for writes in self.transaction.open_state()?.writes.layers(self.options.view) {
+        for writes in self
+            .transaction
+            .open_state()?
+            .writes
+            .layers(self.options.view)
+        {
             let mut own = writes.range::<Bytes, _>(&window.start..&window.end);
-            if let Some((last, _)) = if self.options.reverse { own.nth_back(self.page_keys) } else { own.nth(self.page_keys) } {
+            if let Some((last, _)) = if self.options.reverse {
+                own.nth_back(self.page_keys)
+            } else {
+                own.nth(self.page_keys)
+            } {
                 self.end_at(&mut window, last);
             }
         }
@@ -152,20 +206,43 @@ impl Scan {
     }
 
     fn end_at(&self, window: &mut KeyRange, last: &Bytes) {
-        if self.options.reverse { window.start = last.clone() } else { window.end = successor(last) }
+        if self.options.reverse {
+            window.start = last.clone()
+        } else {
+            window.end = successor(last)
+        }
     }
 
     /// Reads a page, and narrows the window to the keys that it covers.
     async fn fetch(&self, window: &mut KeyRange) -> Result<PackedPage> {
         let ScanOptions { view, reverse, .. } = self.options;
-        if self.transaction.state().empty_ranges.iter().any(|empty| empty.start <= window.start && window.end <= empty.end) {
+        if self
+            .transaction
+            .state()
+            .empty_ranges
+            .iter()
+            .any(|empty| empty.start <= window.start && window.end <= empty.end)
+        {
             tokio::task::consume_budget().await;
             return Ok(self.read_loaded(window));
         }
-        let args = Args::of(&[]).flag(view == View::Latest).arg(&window.start).arg(&window.end).flag(reverse).number(self.page_keys);
-        let delivery = if self.page_keys <= PIPELINED_KEYS_MAX { Delivery::Immediate } else { Delivery::Exclusive };
+        let args = Args::of(&[])
+            .flag(view == View::Latest)
+            .arg(&window.start)
+            .arg(&window.end)
+            .flag(reverse)
+            .number(self.page_keys);
+        let delivery = if self.page_keys <= PIPELINED_KEYS_MAX {
+            Delivery::Immediate
+        } else {
+            Delivery::Exclusive
+        };
         let place = self.transaction.0.database.place_of(&window.start);
-        let [packed, last] = self.transaction.request(place, "SQL.SCAN", &args, delivery).await?.fields()?;
+        let [packed, last] = self
+            .transaction
+            .request(place, "SQL.SCAN", &args, delivery)
+            .await?
+            .fields()?;
         if let Some(last) = last.optional(Reply::bytes)? {
             self.end_at(window, &last);
         }
@@ -178,8 +255,16 @@ impl Scan {
     /// Like [`Scan::fetch`], in a range that only this transaction knows.
     fn read_loaded(&self, window: &mut KeyRange) -> PackedPage {
         let state = self.transaction.state();
-        let rows = state.writes.loaded(&window.start).filter(|_| self.sees_own_writes).map(|rows| rows.range(window));
-        let page = PackedPage::new(rows.into_iter().flatten(), self.options.reverse, self.page_keys);
+        let rows = state
+            .writes
+            .loaded(&window.start)
+            .filter(|_| self.sees_own_writes)
+            .map(|rows| rows.range(window));
+        let page = PackedPage::new(
+            rows.into_iter().flatten(),
+            self.options.reverse,
+            self.page_keys,
+        );
         if let Some((last, _)) = page.rows().nth(self.page_keys - 1) {
             self.end_at(window, &Bytes::copy_from_slice(last));
         }
@@ -189,7 +274,9 @@ impl Scan {
     fn overlay(&self, stored: PackedPage, window: &KeyRange) -> PackedPage {
         let state = self.transaction.state();
         let layers = state.writes.layers(self.options.view);
-        let mut own = layers.flat_map(|writes| writes.range::<Bytes, _>(&window.start..&window.end)).peekable();
+        let mut own = layers
+            .flat_map(|writes| writes.range::<Bytes, _>(&window.start..&window.end))
+            .peekable();
         if own.peek().is_none() {
             return stored;
         }
@@ -206,5 +293,9 @@ impl Scan {
 
 pub(crate) fn unpack(packed: &mut Bytes) -> Result<Bytes> {
     let len = packed.try_get_u32().map_err(|_| malformed())? as usize;
-    if len <= packed.len() { Ok(packed.split_to(len)) } else { Err(malformed()) }
+    if len <= packed.len() {
+        Ok(packed.split_to(len))
+    } else {
+        Err(malformed())
+    }
 }

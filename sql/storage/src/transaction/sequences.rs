@@ -1,4 +1,5 @@
-//! Sequences. Changes take effect at once, survive a rollback, and are durable when the transaction commits.
+//! Sequences. Changes take effect at once, survive a rollback, and are durable when the transaction
+//! commits.
 
 use super::Transaction;
 use crate::database::IdBlock;
@@ -26,10 +27,19 @@ pub struct SequenceOptions {
 }
 
 impl Transaction {
-    /// Takes 1 to `count` values, and returns the first and their number. `None` if the sequence is exhausted.
-    pub async fn next_values(&self, id: &[u8], options: &SequenceOptions, count: u64) -> Result<Option<(i64, u64)>> {
-        let args = [options.start, options.increment, options.min, options.max].into_iter().fold(Args::of(&["NEXT"]), Args::number);
-        self.call_sequence(id, args.flag(options.cycle).number(count)).await
+    /// Takes 1 to `count` values, and returns the first and their number. `None` if the sequence is
+    /// exhausted.
+    pub async fn next_values(
+        &self,
+        id: &[u8],
+        options: &SequenceOptions,
+        count: u64,
+    ) -> Result<Option<(i64, u64)>> {
+        let args = [options.start, options.increment, options.min, options.max]
+            .into_iter()
+            .fold(Args::of(&["NEXT"]), Args::number);
+        self.call_sequence(id, args.flag(options.cycle).number(count))
+            .await
     }
 
     /// The first of `count` consecutive numbers that no other committed transaction gets.
@@ -39,7 +49,8 @@ impl Transaction {
             return Box::pin(self.durable_ids(count)).await;
         }
         self.take_snapshot().await?;
-        // This ties the transaction to its epoch, in which its commit follows the reservation in the WAL.
+        // This ties the transaction to its epoch, in which its commit follows the reservation in
+        // the WAL.
         self.state().used_sequence = true;
         let mut block = self.0.database.id_block().await;
         if block.epoch != self.state().home.epoch || block.unused.end - block.unused.start < count {
@@ -53,42 +64,79 @@ impl Transaction {
     async fn durable_ids(&self, count: u64) -> Result<u64> {
         let database = &self.0.database;
         let mut block = database.id_block().await;
-        if !block.is_durable || block.epoch != database.epoch() || block.unused.end - block.unused.start < count {
+        if !block.is_durable
+            || block.epoch != database.epoch()
+            || block.unused.end - block.unused.start < count
+        {
             let reserver = database.begin(Isolation::ReadCommitted);
             let reserved = reserver.reserve_ids(count).await?;
-            database.add_place_at(reserver.position_in(Place::HOME), Place::HOME).await?;
-            *block = IdBlock { is_durable: true, ..reserved };
+            database
+                .add_place_at(reserver.position_in(Place::HOME), Place::HOME)
+                .await?;
+            *block = IdBlock {
+                is_durable: true,
+                ..reserved
+            };
         }
         block.unused.start += count;
         Ok(block.unused.start - count)
     }
 
     async fn reserve_ids(&self, count: u64) -> Result<IdBlock> {
-        let options = SequenceOptions { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
-        let (first, reserved) = self.next_values(b"", &options, count + ID_BLOCK).await?.ok_or_else(malformed)?;
-        Ok(IdBlock { epoch: self.state().home.epoch, is_durable: false, unused: first as u64..first as u64 + reserved })
+        let options = SequenceOptions {
+            start: 1,
+            increment: 1,
+            min: 1,
+            max: i64::MAX,
+            cycle: false,
+        };
+        let (first, reserved) = self
+            .next_values(b"", &options, count + ID_BLOCK)
+            .await?
+            .ok_or_else(malformed)?;
+        Ok(IdBlock {
+            epoch: self.state().home.epoch,
+            is_durable: false,
+            unused: first as u64..first as u64 + reserved,
+        })
     }
 
     /// As `setval`.
     pub async fn set_sequence(&self, id: &[u8], value: i64, is_called: bool) -> Result<()> {
-        self.call_sequence(id, Args::of(&["SET"]).number(value).flag(is_called)).await.map(drop)
+        self.call_sequence(id, Args::of(&["SET"]).number(value).flag(is_called))
+            .await
+            .map(drop)
     }
 
     /// The last value and whether it was handed out. `None` before the first use.
     pub async fn sequence(&self, id: &[u8]) -> Result<Option<(i64, bool)>> {
-        Ok(self.call_sequence(id, Args::of(&["GET"])).await?.map(|(value, is_called)| (value, is_called != 0)))
+        Ok(self
+            .call_sequence(id, Args::of(&["GET"]))
+            .await?
+            .map(|(value, is_called)| (value, is_called != 0)))
     }
 
     /// Removes a sequence at commit.
     pub fn drop_sequence(&self, id: &[u8]) {
-        self.state().writes.change_schema(Operation::DropSequence(id.to_vec()));
+        self.state()
+            .writes
+            .change_schema(Operation::DropSequence(id.to_vec()));
     }
 
     async fn call_sequence(&self, id: &[u8], action: Args) -> Result<Option<(i64, u64)>> {
         // A statement that has to be planned again must not have used up values.
         self.finish_statement().await?;
         self.state().used_sequence = true;
-        let reply = self.request_home("SQL.SEQUENCE", &Args::default().arg(id).append(&action), Delivery::Exclusive).await?;
-        reply.optional(Reply::fields)?.map(|[value, other]| Ok((value.integer()?, other.unsigned()?))).transpose()
+        let reply = self
+            .request_home(
+                "SQL.SEQUENCE",
+                &Args::default().arg(id).append(&action),
+                Delivery::Exclusive,
+            )
+            .await?;
+        reply
+            .optional(Reply::fields)?
+            .map(|[value, other]| Ok((value.integer()?, other.unsigned()?)))
+            .transpose()
     }
 }

@@ -3,7 +3,10 @@
 use std::fmt;
 
 use super::parse::{MAX_INPUT_BYTES, parse_clock, take_while};
-use super::{Civil, DAY, HOUR, MINUTE, SECOND, TimeZone, Unit, check_timestamp, days_from_civil, format_time, is_finite, split, timestamp};
+use super::{
+    Civil, DAY, HOUR, MINUTE, SECOND, TimeZone, Unit, check_timestamp, days_from_civil,
+    format_time, is_finite, split, timestamp,
+};
 use crate::cast::float_to_int;
 use crate::error::error;
 use crate::{Error, Result};
@@ -24,20 +27,32 @@ fn out_of_range() -> Error {
 }
 
 impl Interval {
-    pub(crate) fn new(months: impl TryInto<i32>, days: impl TryInto<i32>, micros: impl TryInto<i64>) -> Result<Self> {
+    pub(crate) fn new(
+        months: impl TryInto<i32>,
+        days: impl TryInto<i32>,
+        micros: impl TryInto<i64>,
+    ) -> Result<Self> {
         match (months.try_into(), days.try_into(), micros.try_into()) {
-            (Ok(months), Ok(days), Ok(micros)) => Ok(Self { months, days, micros }),
+            (Ok(months), Ok(days), Ok(micros)) => Ok(Self {
+                months,
+                days,
+                micros,
+            }),
             _ => Err(out_of_range()),
         }
     }
 
     pub(crate) fn from_micros(micros: i64) -> Self {
-        Self { micros, ..Self::default() }
+        Self {
+            micros,
+            ..Self::default()
+        }
     }
 
     /// The length in microseconds with 30-day months, by which intervals compare.
     pub fn span(self) -> i128 {
-        (i128::from(self.months) * 30 + i128::from(self.days)) * i128::from(DAY) + i128::from(self.micros)
+        (i128::from(self.months) * 30 + i128::from(self.days)) * i128::from(DAY)
+            + i128::from(self.micros)
     }
 
     fn combine(self, other: Self, op: fn(i128, i128) -> i128) -> Result<Self> {
@@ -60,7 +75,8 @@ impl Interval {
         Self::default().sub(self)
     }
 
-    /// Multiplies or divides each part. Fractions of months carry into days, and fractions of days into the time.
+    /// Multiplies or divides each part. Fractions of months carry into days, and fractions of days
+    /// into the time.
     pub(crate) fn scale(self, op: impl Fn(f64) -> f64) -> Result<Self> {
         let round = |value: f64| (value * 1e6).round_ties_even() / 1e6;
         let int = |value: f64| float_to_int(value).ok_or_else(out_of_range);
@@ -68,7 +84,11 @@ impl Interval {
         let carried_days = round(months.fract() * 30.0);
         let seconds = round((days.fract() + carried_days - carried_days.trunc()) * 86_400.0);
         let days = days.trunc() + carried_days.trunc() + (seconds / 86_400.0).trunc();
-        Self::new(int(months.trunc())?, int(days)?, int(op(self.micros as f64) + seconds % 86_400.0 * 1e6)?)
+        Self::new(
+            int(months.trunc())?,
+            int(days)?,
+            int(op(self.micros as f64) + seconds % 86_400.0 * 1e6)?,
+        )
     }
 
     /// Adds the months and days on the wall clock of `zone`, and then the elapsed time.
@@ -81,7 +101,9 @@ impl Interval {
             let date = Civil::from_days(days);
             let months = date.year * 12 + date.month - 1 + i64::from(self.months);
             // A day that the target month lacks becomes its last day.
-            let days = (1..=date.day).rev().find_map(|day| days_from_civil(months.div_euclid(12), months.rem_euclid(12) + 1, day));
+            let days = (1..=date.day).rev().find_map(|day| {
+                days_from_civil(months.div_euclid(12), months.rem_euclid(12) + 1, day)
+            });
             instant = zone.to_utc(timestamp(days.ok_or_else(out_of_range)?, time)?)?;
         }
         if self.days != 0 {
@@ -91,8 +113,16 @@ impl Interval {
     }
 
     pub(crate) fn to_iso_8601(self) -> String {
-        let part = |count: i64, unit| if count == 0 { String::new() } else { format!("{count}{unit}") };
-        let date = part((self.months / 12).into(), 'Y') + &part((self.months % 12).into(), 'M') + &part(self.days.into(), 'D');
+        let part = |count: i64, unit| {
+            if count == 0 {
+                String::new()
+            } else {
+                format!("{count}{unit}")
+            }
+        };
+        let date = part((self.months / 12).into(), 'Y')
+            + &part((self.months % 12).into(), 'M')
+            + &part(self.days.into(), 'D');
         let mut time = part(self.micros / HOUR, 'H') + &part(self.micros % HOUR / MINUTE, 'M');
         if self.micros % MINUTE != 0 || (date.is_empty() && time.is_empty()) {
             time += &format!("{}S", (self.micros % MINUTE) as f64 / 1e6);
@@ -108,12 +138,22 @@ impl Interval {
             None => parts.parse_units(&text.to_ascii_lowercase()),
         };
         if parts.overflowed || Self::new(parts.months, parts.days, parts.micros).is_err() {
-            return Err(error!(INTERVAL_FIELD_OVERFLOW, "interval field value out of range: \"{text}\""));
+            return Err(error!(
+                INTERVAL_FIELD_OVERFLOW,
+                "interval field value out of range: \"{text}\""
+            ));
         } else if parsed.is_none() || parts.units.is_empty() {
-            return Err(error!(INVALID_DATETIME_FORMAT, "invalid input syntax for type interval: \"{text}\""));
+            return Err(error!(
+                INVALID_DATETIME_FORMAT,
+                "invalid input syntax for type interval: \"{text}\""
+            ));
         }
         let interval = Self::new(parts.years * 12 + parts.months, parts.days, parts.micros)?;
-        if parts.ago { interval.neg() } else { Ok(interval) }
+        if parts.ago {
+            interval.neg()
+        } else {
+            Ok(interval)
+        }
     }
 }
 
@@ -137,7 +177,14 @@ impl Parts {
             for item in section.split_inclusive(|c| designators.contains(c)) {
                 let number = item.strip_suffix(|c| designators.contains(c))?;
                 let unit = Unit::parse(&item[number.len()..])?;
-                self.add(number, if unit == Unit::Minute && designators != "HMS" { Unit::Month } else { unit })?;
+                self.add(
+                    number,
+                    if unit == Unit::Minute && designators != "HMS" {
+                        Unit::Month
+                    } else {
+                        unit
+                    },
+                )?;
             }
         }
         Some(())
@@ -146,17 +193,22 @@ impl Parts {
     fn parse_units(&mut self, mut rest: &str) -> Option<()> {
         let mut tokens = Vec::new();
         loop {
-            take_while(&mut rest, |c| c.is_ascii_whitespace() || matches!(c, '@' | ','));
+            take_while(&mut rest, |c| {
+                c.is_ascii_whitespace() || matches!(c, '@' | ',')
+            });
             let sign = take_while(&mut rest, |c| matches!(c, '+' | '-' | ' ')).trim();
             let token = match rest.chars().next() {
                 None if sign.is_empty() => break,
                 Some('a'..='z') => take_while(&mut rest, |c| c.is_ascii_lowercase()),
-                Some('0'..='9' | '.') => take_while(&mut rest, |c| matches!(c, '0'..='9' | '.' | ':' | '-')),
+                Some('0'..='9' | '.') => {
+                    take_while(&mut rest, |c| matches!(c, '0'..='9' | '.' | ':' | '-'))
+                }
                 _ => return None,
             };
             tokens.push([sign, token].concat());
         }
-        // Units follow their numbers, so the tokens are read backwards. A bare number before a time counts days.
+        // Units follow their numbers, so the tokens are read backwards. A bare number before a time
+        // counts days.
         let mut unit = Unit::Second;
         for token in tokens.iter().rev() {
             let unsigned = token.strip_prefix(['+', '-']).unwrap_or(token);
@@ -167,12 +219,21 @@ impl Parts {
                 unit = named;
             } else if token.contains(':') {
                 let (hours, minutes, micros) = parse_clock(unsigned)?;
-                [Unit::Hour, Unit::Minute, Unit::Second, Unit::Millisecond, Unit::Microsecond]
-                    .into_iter()
-                    .try_for_each(|unit| self.mark(unit))?;
+                [
+                    Unit::Hour,
+                    Unit::Minute,
+                    Unit::Second,
+                    Unit::Millisecond,
+                    Unit::Microsecond,
+                ]
+                .into_iter()
+                .try_for_each(|unit| self.mark(unit))?;
                 self.overflowed |= minutes > 59 || micros > MINUTE + SECOND;
-                // As in PostgreSQL, this discards the fraction of a day that is written after the time.
-                self.micros = sign * (i128::from(hours) * i128::from(HOUR) + i128::from(minutes * MINUTE + micros));
+                // As in PostgreSQL, this discards the fraction of a day that is written after the
+                // time.
+                self.micros = sign
+                    * (i128::from(hours) * i128::from(HOUR)
+                        + i128::from(minutes * MINUTE + micros));
                 unit = Unit::Day;
             } else if let Some((years, months)) = unsigned.split_once('-') {
                 let (years, months) = (years.parse::<u64>().ok()?, months.parse::<u64>().ok()?);
@@ -194,19 +255,30 @@ impl Parts {
 
     fn add(&mut self, number: &str, unit: Unit) -> Option<()> {
         let unsigned = number.strip_prefix(['+', '-']).unwrap_or(number);
-        if unsigned.is_empty() || !unsigned.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.')) {
+        if unsigned.is_empty()
+            || !unsigned
+                .bytes()
+                .all(|byte| matches!(byte, b'0'..=b'9' | b'.'))
+        {
             return None;
         }
         let sign = &number[..number.len() - unsigned.len()];
         let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
         let fraction: f64 = format!("{sign}0.{fraction}").parse().ok()?;
-        let whole = i128::from(format!("{sign}0{whole}").parse::<i64>().inspect_err(|_| self.overflowed = true).ok()?);
+        let whole = i128::from(
+            format!("{sign}0{whole}")
+                .parse::<i64>()
+                .inspect_err(|_| self.overflowed = true)
+                .ok()?,
+        );
         if unit == Unit::Second && fraction != 0.0 {
             self.mark(Unit::Millisecond)?;
             self.mark(Unit::Microsecond)?;
         }
         match (unit, unit.micros()) {
-            (_, Some(length)) => self.add_micros(whole * i128::from(length), fraction * length as f64),
+            (_, Some(length)) => {
+                self.add_micros(whole * i128::from(length), fraction * length as f64)
+            }
             (Unit::Day, _) => self.add_days(whole, fraction),
             (Unit::Week, _) => self.add_days(whole * 7, fraction * 7.0),
             (Unit::Month, _) => {
@@ -237,14 +309,28 @@ impl fmt::Display for Interval {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // A positive part shows its sign after a negative one.
         let (mut separator, mut plus) = ("", "");
-        for (count, unit) in [(self.months / 12, "year"), (self.months % 12, "mon"), (self.days, "day")] {
+        for (count, unit) in [
+            (self.months / 12, "year"),
+            (self.months % 12, "mon"),
+            (self.days, "day"),
+        ] {
             if count != 0 {
-                write!(f, "{separator}{}{count} {unit}{}", if count > 0 { plus } else { "" }, if count == 1 { "" } else { "s" })?;
+                write!(
+                    f,
+                    "{separator}{}{count} {unit}{}",
+                    if count > 0 { plus } else { "" },
+                    if count == 1 { "" } else { "s" }
+                )?;
                 (separator, plus) = (" ", if count < 0 { "+" } else { "" });
             }
         }
         if self.micros != 0 || separator.is_empty() {
-            write!(f, "{separator}{}{}", if self.micros < 0 { "-" } else { plus }, format_time(self.micros.unsigned_abs()))?;
+            write!(
+                f,
+                "{separator}{}{}",
+                if self.micros < 0 { "-" } else { plus },
+                format_time(self.micros.unsigned_abs())
+            )?;
         }
         Ok(())
     }

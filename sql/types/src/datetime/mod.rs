@@ -33,9 +33,29 @@ const TIMESTAMP_END: i64 = 106_751_983 * DAY;
 const DAYS_PER_400_YEARS: i64 = 146_097;
 const EPOCH: NaiveDate = NaiveDate::from_ymd_opt(2000, 1, 1).unwrap();
 
-pub(crate) const MONTHS: [&str; 12] =
-    ["January", "February", "March", "April", "May", "June", "July", "August", "September", "October", "November", "December"];
-pub(crate) const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+pub(crate) const MONTHS: [&str; 12] = [
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+];
+pub(crate) const WEEKDAYS: [&str; 7] = [
+    "Sunday",
+    "Monday",
+    "Tuesday",
+    "Wednesday",
+    "Thursday",
+    "Friday",
+    "Saturday",
+];
 
 /// The current time as a timestamp.
 pub fn now() -> i64 {
@@ -47,7 +67,8 @@ pub(crate) struct Civil {
     pub(crate) year: i64,
     pub(crate) month: i64,
     pub(crate) day: i64,
-    /// The same day of the 400-year cycle that starts in 2000. SQL has more years than `chrono` does.
+    /// The same day of the 400-year cycle that starts in 2000. SQL has more years than `chrono`
+    /// does.
     pub(crate) in_cycle: NaiveDate,
 }
 
@@ -55,7 +76,12 @@ impl Civil {
     pub(crate) fn from_days(days: i64) -> Self {
         let in_cycle = EPOCH + TimeDelta::days(days.rem_euclid(DAYS_PER_400_YEARS));
         let year = i64::from(in_cycle.year()) + 400 * days.div_euclid(DAYS_PER_400_YEARS);
-        Self { year, month: in_cycle.month().into(), day: in_cycle.day().into(), in_cycle }
+        Self {
+            year,
+            month: in_cycle.month().into(),
+            day: in_cycle.day().into(),
+            in_cycle,
+        }
     }
 
     pub(crate) fn iso_year(&self) -> i64 {
@@ -63,7 +89,11 @@ impl Civil {
     }
 
     fn format(&self, time: &str) -> String {
-        let (year, era) = if self.year > 0 { (self.year, "") } else { (1 - self.year, " BC") };
+        let (year, era) = if self.year > 0 {
+            (self.year, "")
+        } else {
+            (1 - self.year, " BC")
+        };
         format!("{year:04}-{:02}-{:02}{time}{era}", self.month, self.day)
     }
 }
@@ -71,7 +101,11 @@ impl Civil {
 /// Days since 2000-01-01, if the date exists.
 pub(crate) fn days_from_civil(year: i64, month: i64, day: i64) -> Option<i64> {
     let year = i32::try_from(year).ok()?;
-    let in_cycle = NaiveDate::from_ymd_opt(2000 + year.rem_euclid(400), month.try_into().ok()?, day.try_into().ok()?)?;
+    let in_cycle = NaiveDate::from_ymd_opt(
+        2000 + year.rem_euclid(400),
+        month.try_into().ok()?,
+        day.try_into().ok()?,
+    )?;
     Some((in_cycle - EPOCH).num_days() + i64::from(year.div_euclid(400) - 5) * DAYS_PER_400_YEARS)
 }
 
@@ -87,12 +121,20 @@ pub(crate) fn is_finite(timestamp: i64) -> bool {
 }
 
 pub(crate) fn check_date(days: i64) -> Result<i32> {
-    ensure!((FIRST_DAY..DATE_END).contains(&days), DATETIME_FIELD_OVERFLOW, "date out of range");
+    ensure!(
+        (FIRST_DAY..DATE_END).contains(&days),
+        DATETIME_FIELD_OVERFLOW,
+        "date out of range"
+    );
     Ok(days as i32)
 }
 
 pub(crate) fn check_timestamp(micros: i128) -> Result<i64> {
-    ensure!((i128::from(FIRST_DAY * DAY)..TIMESTAMP_END.into()).contains(&micros), DATETIME_FIELD_OVERFLOW, "timestamp out of range");
+    ensure!(
+        (i128::from(FIRST_DAY * DAY)..TIMESTAMP_END.into()).contains(&micros),
+        DATETIME_FIELD_OVERFLOW,
+        "timestamp out of range"
+    );
     Ok(micros as i64)
 }
 
@@ -124,7 +166,12 @@ pub(crate) fn format_date(days: i32) -> String {
 
 pub(crate) fn format_time(micros: u64) -> String {
     let (seconds, fraction) = (micros / SECOND as u64, micros % SECOND as u64);
-    let text = format!("{:02}:{:02}:{:02}.{fraction:06}", seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let text = format!(
+        "{:02}:{:02}:{:02}.{fraction:06}",
+        seconds / 3600,
+        seconds / 60 % 60,
+        seconds % 60
+    );
     text.trim_end_matches('0').trim_end_matches('.').into()
 }
 
@@ -135,6 +182,12 @@ pub(crate) fn format_timestamp(micros: i64, zone: Option<TimeZone>, for_json: bo
     }
     let offset = zone.map(|zone| zone.offset_at(micros));
     let (days, time) = split(micros.saturating_add(offset.unwrap_or(0) * SECOND));
-    let offset = offset.map(|offset| format_offset(offset, for_json)).unwrap_or_default();
-    Civil::from_days(days).format(&format!("{}{}{offset}", if for_json { 'T' } else { ' ' }, format_time(time as u64)))
+    let offset = offset
+        .map(|offset| format_offset(offset, for_json))
+        .unwrap_or_default();
+    Civil::from_days(days).format(&format!(
+        "{}{}{offset}",
+        if for_json { 'T' } else { ' ' },
+        format_time(time as u64)
+    ))
 }

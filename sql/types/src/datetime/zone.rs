@@ -44,34 +44,65 @@ pub struct TimeZone {
 impl TimeZone {
     /// Whether its offset has depended on the date.
     pub(super) fn varies(self) -> bool {
-        self.rules.is_some_and(|rules| rules.name().contains('/') && !rules.name().starts_with("Etc/"))
+        self.rules
+            .is_some_and(|rules| rules.name().contains('/') && !rules.name().starts_with("Etc/"))
     }
 
-    /// Parses the `TimeZone` setting: a name, a number of hours east, or a POSIX offset, which counts west.
+    /// Parses the `TimeZone` setting: a name, a number of hours east, or a POSIX offset, which
+    /// counts west.
     pub fn parse(text: &str) -> Result<Self> {
-        let hours = text.parse::<f64>().ok().filter(|hours| hours.abs() <= MAX_OFFSET_HOURS as f64);
-        hours.map_or_else(|| Self::from_name(text), |hours| Ok(Self::fixed((hours * 3600.0) as i64)))
+        let hours = text
+            .parse::<f64>()
+            .ok()
+            .filter(|hours| hours.abs() <= MAX_OFFSET_HOURS as f64);
+        hours.map_or_else(
+            || Self::from_name(text),
+            |hours| Ok(Self::fixed((hours * 3600.0) as i64)),
+        )
     }
 
     /// Parses a zone in a value or in `AT TIME ZONE`, where abbreviations take precedence.
     pub(crate) fn lookup(text: &str) -> Result<Self> {
-        let found = ABBREVIATIONS.iter().find(|(_, names)| names.split(' ').any(|name| name.eq_ignore_ascii_case(text)));
-        found.map_or_else(|| Self::from_name(text), |(hours, _)| Ok(Self::fixed(hours * 3600)))
+        let found = ABBREVIATIONS
+            .iter()
+            .find(|(_, names)| names.split(' ').any(|name| name.eq_ignore_ascii_case(text)));
+        found.map_or_else(
+            || Self::from_name(text),
+            |(hours, _)| Ok(Self::fixed(hours * 3600)),
+        )
     }
 
     fn from_name(text: &str) -> Result<Self> {
-        let rules = text.parse().ok().or_else(|| TZ_VARIANTS.iter().copied().find(|zone| zone.name().eq_ignore_ascii_case(text)));
+        let rules = text.parse().ok().or_else(|| {
+            TZ_VARIANTS
+                .iter()
+                .copied()
+                .find(|zone| zone.name().eq_ignore_ascii_case(text))
+        });
         if rules.is_some() {
-            return Ok(Self { rules, fixed_offset: 0 });
+            return Ok(Self {
+                rules,
+                fixed_offset: 0,
+            });
         }
-        let offset = text.split_once('>').map_or(text.trim_start_matches(|c: char| c.is_ascii_alphabetic()), |(_, offset)| offset);
-        let west =
-            parse_offset(offset, MAX_OFFSET_HOURS).ok_or_else(|| error!(INVALID_PARAMETER_VALUE, "time zone \"{text}\" not recognized"))?;
+        let offset = text.split_once('>').map_or(
+            text.trim_start_matches(|c: char| c.is_ascii_alphabetic()),
+            |(_, offset)| offset,
+        );
+        let west = parse_offset(offset, MAX_OFFSET_HOURS).ok_or_else(|| {
+            error!(
+                INVALID_PARAMETER_VALUE,
+                "time zone \"{text}\" not recognized"
+            )
+        })?;
         Ok(Self::fixed(-west))
     }
 
     pub(crate) fn fixed(offset: i64) -> Self {
-        Self { rules: None, fixed_offset: offset }
+        Self {
+            rules: None,
+            fixed_offset: offset,
+        }
     }
 
     /// The session's zone, if values of `ty` are displayed in it.
@@ -85,8 +116,11 @@ impl TimeZone {
         let date = Civil::from_days(days);
         if date.year > LAST_LISTED_YEAR.into() {
             // Use the last listed year in which this date falls on the same weekday.
-            let mut candidates = (2000..=LAST_LISTED_YEAR).rev().filter_map(|year| date.in_cycle.with_year(year));
-            let equivalent: NaiveDate = candidates.find(|other| other.weekday() == date.in_cycle.weekday())?;
+            let mut candidates = (2000..=LAST_LISTED_YEAR)
+                .rev()
+                .filter_map(|year| date.in_cycle.with_year(year));
+            let equivalent: NaiveDate =
+                candidates.find(|other| other.weekday() == date.in_cycle.weekday())?;
             days = (equivalent - EPOCH).num_days();
         }
         let instant = DateTime::from_timestamp_micros(days.checked_mul(DAY)? + time - UNIX_EPOCH)?;
@@ -94,7 +128,9 @@ impl TimeZone {
     }
 
     pub(crate) fn offset_at(self, utc: i64) -> i64 {
-        self.rule_at(utc).map_or(self.fixed_offset, |rule| rule.fix().local_minus_utc().into())
+        self.rule_at(utc).map_or(self.fixed_offset, |rule| {
+            rule.fix().local_minus_utc().into()
+        })
     }
 
     pub(crate) fn abbreviation_at(self, utc: i64) -> String {
@@ -107,16 +143,25 @@ impl TimeZone {
 
     /// The wall-clock time, which may be slightly outside the range of timestamps.
     pub(crate) fn to_local(self, utc: i64) -> i64 {
-        if is_finite(utc) { utc.saturating_add(self.offset_at(utc) * SECOND) } else { utc }
+        if is_finite(utc) {
+            utc.saturating_add(self.offset_at(utc) * SECOND)
+        } else {
+            utc
+        }
     }
 
-    /// A repeated wall-clock time gets the offset after the transition, and a skipped one the offset before it.
+    /// A repeated wall-clock time gets the offset after the transition, and a skipped one the
+    /// offset before it.
     pub(crate) fn to_utc(self, local: i64) -> Result<i64> {
         if !is_finite(local) {
             return Ok(local);
         }
         let after = self.offset_at(local.saturating_add(DAY));
-        let offset = if self.offset_at(local.saturating_sub(after * SECOND)) == after { after } else { self.offset_at(local - DAY) };
+        let offset = if self.offset_at(local.saturating_sub(after * SECOND)) == after {
+            after
+        } else {
+            self.offset_at(local - DAY)
+        };
         check_timestamp(i128::from(local) - i128::from(offset * SECOND))
     }
 }
@@ -126,22 +171,42 @@ impl fmt::Display for TimeZone {
         match (self.rules, self.fixed_offset) {
             (Some(rules), _) => f.write_str(rules.name()),
             (None, 0) => f.write_str("UTC"),
-            (None, offset) => write!(f, "<{}>{}", format_offset(offset, false), format_offset(-offset, false)),
+            (None, offset) => write!(
+                f,
+                "<{}>{}",
+                format_offset(offset, false),
+                format_offset(-offset, false)
+            ),
         }
     }
 }
 
 /// Parses `[+-]hours[:minutes[:seconds]]`.
 pub(super) fn parse_offset(text: &str, max_hours: i64) -> Option<i64> {
-    let parts = text.strip_prefix(['+', '-']).unwrap_or(text).splitn(3, ':').zip([(3600, max_hours), (60, 59), (1, 59)]);
-    let seconds: Option<i64> =
-        parts.map(|(part, (unit, max))| Some(part.parse::<i64>().ok().filter(|n| (0..=max).contains(n))? * unit)).sum();
-    Some(if text.starts_with('-') { -seconds? } else { seconds? })
+    let parts = text
+        .strip_prefix(['+', '-'])
+        .unwrap_or(text)
+        .splitn(3, ':')
+        .zip([(3600, max_hours), (60, 59), (1, 59)]);
+    let seconds: Option<i64> = parts
+        .map(|(part, (unit, max))| {
+            Some(part.parse::<i64>().ok().filter(|n| (0..=max).contains(n))? * unit)
+        })
+        .sum();
+    Some(if text.starts_with('-') {
+        -seconds?
+    } else {
+        seconds?
+    })
 }
 
 pub(crate) fn format_offset(offset: i64, with_minutes: bool) -> String {
     let sign = if offset < 0 { '-' } else { '+' };
-    match (offset.abs() / 3600, offset.abs() / 60 % 60, offset.abs() % 60) {
+    match (
+        offset.abs() / 3600,
+        offset.abs() / 60 % 60,
+        offset.abs() % 60,
+    ) {
         (hours, 0, 0) if !with_minutes => format!("{sign}{hours:02}"),
         (hours, minutes, 0) => format!("{sign}{hours:02}:{minutes:02}"),
         (hours, minutes, seconds) => format!("{sign}{hours:02}:{minutes:02}:{seconds:02}"),

@@ -27,7 +27,9 @@ pub fn take_borrowed<'a>(input: &mut &'a [u8]) -> Option<Borrowed<'a>> {
         tag::NULL => Borrowed::Null,
         tag::FALSE => Borrowed::Bool(false),
         tag::TRUE => Borrowed::Bool(true),
-        tag::FLOAT => Borrowed::Float(f64::from_bits(take_varint::<i64>(input)?.swap_bytes() as u64)),
+        tag::FLOAT => Borrowed::Float(f64::from_bits(
+            take_varint::<i64>(input)?.swap_bytes() as u64
+        )),
         tag::INT..tag::TEXT => Borrowed::Int(take_varint(input)?),
         tag::TEXT | tag::BYTEA => Borrowed::Bytes(take_bytes(input)?, 0),
         tag::BPCHAR => {
@@ -38,9 +40,12 @@ pub fn take_borrowed<'a>(input: &mut &'a [u8]) -> Option<Borrowed<'a>> {
         tag::NUMERIC => {
             let mut digits = take_bytes(input)?;
             match (u8::try_from(take_varint::<u16>(&mut digits)?), digits) {
-                (Ok(scale), [rest @ .., high]) if rest.len() < 8 => {
-                    Borrowed::Scaled(rest.iter().rev().fold(i64::from(*high as i8), |sum, byte| sum << 8 | i64::from(*byte)), scale)
-                }
+                (Ok(scale), [rest @ .., high]) if rest.len() < 8 => Borrowed::Scaled(
+                    rest.iter().rev().fold(i64::from(*high as i8), |sum, byte| {
+                        sum << 8 | i64::from(*byte)
+                    }),
+                    scale,
+                ),
                 _ => Borrowed::Other,
             }
         }
@@ -61,7 +66,12 @@ pub fn encode_scaled_key(digits: i64, scale: u8, out: &mut Vec<u8>) {
         (*digit, rest) = (b'0' + (rest % 10) as u8, rest / 10);
     }
     int_key(text.len() as i64 - i64::from(scale), out);
-    out.extend_from_slice(&text[..text.iter().rposition(|digit| *digit != b'0').map_or(0, |last| last + 1)]);
+    out.extend_from_slice(
+        &text[..text
+            .iter()
+            .rposition(|digit| *digit != b'0')
+            .map_or(0, |last| last + 1)],
+    );
     out.push(KEY_END);
     if digits < 0 {
         invert(&mut out[start..]);
@@ -76,14 +86,32 @@ mod tests {
 
     #[test]
     fn scaled_numerics_agree_with_the_general_encodings() {
-        for (digits, scale) in [0, 1, -1, 127, 128, -128, -129, 1500, -1500, i64::MAX, i64::MIN].into_iter().zip([0, 2, 40].repeat(4)) {
+        for (digits, scale) in [
+            0,
+            1,
+            -1,
+            127,
+            128,
+            -128,
+            -129,
+            1500,
+            -1500,
+            i64::MAX,
+            i64::MIN,
+        ]
+        .into_iter()
+        .zip([0, 2, 40].repeat(4))
+        {
             let (number, mut row) = (Numeric::from_scaled(digits.into(), scale), Vec::new());
             let (mut expected, mut key) = (vec![tag::NUMERIC], Vec::new());
             numeric_key(&number, &mut expected);
             encode_scaled_key(digits, scale, &mut key);
             assert_eq!(key, expected, "{number}");
             encode_value(&number.into(), &mut row);
-            assert!(matches!(take_borrowed(&mut &row[..]), Some(Borrowed::Scaled(a, b)) if (a, b) == (digits, scale)));
+            assert!(matches!(
+                take_borrowed(&mut &row[..]),
+                Some(Borrowed::Scaled(a, b)) if (a, b) == (digits, scale)
+            ));
         }
     }
 }

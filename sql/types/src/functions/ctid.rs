@@ -1,6 +1,7 @@
 //! The values of the system column `ctid`, which name one version of a row.
 //!
-//! A row has no physical address here. Its `ctid` is a `bytea` of three parts: [`ADDRESS`], its storage key, and a digest of its values.
+//! A row has no physical address here. Its `ctid` is a `bytea` of three parts: [`ADDRESS`], its
+//! storage key, and a digest of its values.
 
 use sha2::{Digest, Sha256};
 
@@ -9,8 +10,9 @@ use super::registry::Registry;
 use crate::encoding::encode_row;
 use crate::{Datum, Result};
 
-/// Clients compare `ctid` with constants such as `'(0,0)'`, which are read as `bytea`. Every row then sorts just after PostgreSQL's first
-/// address, so ranges of addresses that cover a table there cover each row exactly once here.
+/// Clients compare `ctid` with constants such as `'(0,0)'`, which are read as `bytea`. Every row
+/// then sorts just after PostgreSQL's first address, so ranges of addresses that cover a table
+/// there cover each row exactly once here.
 const ADDRESS: &[u8] = b"(0,1)";
 const DIGEST_BYTES: usize = 8;
 
@@ -19,7 +21,8 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("ctid_key(bytea) bytea", ctid_key);
 }
 
-/// Takes the storage key, which is NULL for a row that an outer join has added, and then the columns.
+/// Takes the storage key, which is NULL for a row that an outer join has added, and then the
+/// columns.
 fn ctid_of_row(c: &Call) -> Result<Datum> {
     if c.args[0].is_null() {
         return Ok(Datum::Null);

@@ -10,34 +10,56 @@ use crate::json::Shallow;
 use crate::{Datum, Env, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
-    // The binder takes the result type of those that return `record` from the column definition list.
+    // The binder takes the result type of those that return `record` from the column definition
+    // list.
     r.scalar(
         "json_to_record(json) record stable; jsonb_to_record(jsonb) record stable;
-        json_populate_record(anyelement, json) anyelement nullable stable; jsonb_populate_record(anyelement, jsonb) anyelement nullable stable",
+        json_populate_record(anyelement, json) anyelement nullable stable; \
+         jsonb_populate_record(anyelement, jsonb) anyelement nullable stable",
         |c| input(c)?.map_or(Ok(base(c).clone()), |text| row(c, &text)),
     );
     r.set(
         "json_to_recordset(json) record stable; jsonb_to_recordset(jsonb) record stable;
-        json_populate_recordset(anyelement, json) anyelement nullable stable; jsonb_populate_recordset(anyelement, jsonb) anyelement nullable stable",
+        json_populate_recordset(anyelement, json) anyelement nullable stable; \
+         jsonb_populate_recordset(anyelement, jsonb) anyelement nullable stable",
         rows,
     );
 }
 
 fn input(c: &Call) -> Result<Option<String>> {
-    ensure!(c.ret() != Type::Record, FEATURE_NOT_SUPPORTED, "could not determine row type for result of {}", c.function.name);
-    ensure!(c.ret().is_row(), DATATYPE_MISMATCH, "first argument of {} must be a row type", c.function.name);
+    ensure!(
+        c.ret() != Type::Record,
+        FEATURE_NOT_SUPPORTED,
+        "could not determine row type for result of {}",
+        c.function.name
+    );
+    ensure!(
+        c.ret().is_row(),
+        DATATYPE_MISMATCH,
+        "first argument of {} must be a row type",
+        c.function.name
+    );
     Ok(c.output(c.args.len() - 1))
 }
 
 /// Supplies the fields that an object lacks.
 fn base<'a>(c: &Call<'a>) -> &'a Datum {
-    if c.args.len() > 1 { &c.args[0] } else { &Datum::Null }
+    if c.args.len() > 1 {
+        &c.args[0]
+    } else {
+        &Datum::Null
+    }
 }
 
 fn rows(c: &Call) -> Result<Rows> {
-    let Some(text) = input(c)? else { return Ok(single_column([])) };
+    let Some(text) = input(c)? else {
+        return Ok(single_column([]));
+    };
     let Shallow::Array(items) = Shallow::parse(&text)? else {
-        return Err(error!(INVALID_PARAMETER_VALUE, "cannot call {} on a non-array", c.function.name));
+        return Err(error!(
+            INVALID_PARAMETER_VALUE,
+            "cannot call {} on a non-array", c.function.name
+        ));
     };
     Datum::collect(items.iter().map(|item| row(c, item.get()))).map(super::array::unnest)
 }
@@ -50,7 +72,11 @@ fn row(c: &Call, text: &str) -> Result<Datum> {
         c.function.name
     );
     let row = convert(text, c.ret(), base(c), 0, c.env)?;
-    if c.ret().has_domain() { c.env.call("domain_check", &[row, c.ret().oid().into()]) } else { Ok(row) }
+    if c.ret().has_domain() {
+        c.env.call("domain_check", &[row, c.ret().oid().into()])
+    } else {
+        Ok(row)
+    }
 }
 
 impl Datum {
@@ -60,31 +86,53 @@ impl Datum {
         convert(json, ty.base(), &Datum::Null, 0, env)
     }
 
-    /// The name of a member that [`Self::from_json`] drops, because a composite value has no such field or gets it twice.
+    /// The name of a member that [`Self::from_json`] drops, because a composite value has no such
+    /// field or gets it twice.
     /// The conversion must have succeeded, which limits the depth of the JSON.
     #[doc(hidden)]
     pub fn dropped_json_member(json: &str, ty: Type) -> Result<Option<String>> {
         let ty = ty.base();
-        let element = if let Type::Array(element) = ty { element.base() } else { ty };
+        let element = if let Type::Array(element) = ty {
+            element.base()
+        } else {
+            ty
+        };
         if element.attributes().is_none() {
             return Ok(None);
         }
         let nested: Vec<_> = match (Shallow::parse(json)?, ty.attributes()) {
             (Shallow::Object(members), Some(attributes)) => {
-                let mut unused: HashMap<_, _> = attributes.map(|attribute| (attribute.name.as_str(), attribute.ty)).collect();
+                let mut unused: HashMap<_, _> = attributes
+                    .map(|attribute| (attribute.name.as_str(), attribute.ty))
+                    .collect();
                 let mut nested = Vec::new();
                 for (name, value) in members {
-                    let Some(field_type) = unused.remove(name.as_str()) else { return Ok(Some(name)) };
+                    let Some(field_type) = unused.remove(name.as_str()) else {
+                        return Ok(Some(name));
+                    };
                     nested.push((value, field_type));
                 }
                 nested
             }
-            (Shallow::Array(items), None) => {
-                items.into_iter().map(|item| (item, if item.get().starts_with('[') { ty } else { element })).collect()
-            }
+            (Shallow::Array(items), None) => items
+                .into_iter()
+                .map(|item| {
+                    (
+                        item,
+                        if item.get().starts_with('[') {
+                            ty
+                        } else {
+                            element
+                        },
+                    )
+                })
+                .collect(),
             _ => return Ok(None),
         };
-        nested.into_iter().find_map(|(value, ty)| Self::dropped_json_member(value.get(), ty).transpose()).transpose()
+        nested
+            .into_iter()
+            .find_map(|(value, ty)| Self::dropped_json_member(value.get(), ty).transpose())
+            .transpose()
     }
 }
 
@@ -100,25 +148,62 @@ fn convert(text: &str, ty: Type, base: &Datum, dimensions: usize, env: &dyn Env)
         _ if matches!(ty, Type::Json | Type::Jsonb) => Datum::from_text(text, ty, env),
         (Shallow::Object(members), _) if ty == Type::Hstore => {
             let pair = |(key, value): (String, &serde_json::value::RawValue)| {
-                Ok((key, convert(value.get(), Type::Text, &Datum::Null, 0, env)?.as_str().map(str::to_owned)))
+                Ok((
+                    key,
+                    convert(value.get(), Type::Text, &Datum::Null, 0, env)?
+                        .as_str()
+                        .map(str::to_owned),
+                ))
             };
-            members.into_iter().map(pair).collect::<Result<Vec<_>>>().map(crate::hstore::build)
+            members
+                .into_iter()
+                .map(pair)
+                .collect::<Result<Vec<_>>>()
+                .map(crate::hstore::build)
         }
         (Shallow::Object(members), Some(attributes)) => {
             let members = HashMap::<_, _>::from_iter(members);
             let values = attributes.enumerate().map(|(position, attribute)| {
-                let old = base.fields().get(position).map_or(&Datum::Null, |field| &field.value);
-                let Some(text) = members.get(&attribute.name) else { return Ok(old.clone()) };
-                convert(text.get(), attribute.ty.base(), old, 0, env)?.apply_typmod(attribute.ty, attribute.typmod, false)
+                let old = base
+                    .fields()
+                    .get(position)
+                    .map_or(&Datum::Null, |field| &field.value);
+                let Some(text) = members.get(&attribute.name) else {
+                    return Ok(old.clone());
+                };
+                convert(text.get(), attribute.ty.base(), old, 0, env)?.apply_typmod(
+                    attribute.ty,
+                    attribute.typmod,
+                    false,
+                )
             });
             Ok(ty.compose(values.collect::<Result<Vec<_>>>()?))
         }
         (Shallow::Array(items), _) if let Type::Array(element) = ty => {
-            let is_nested = !matches!(element, Type::Json | Type::Jsonb) && items.first().is_some_and(|first| first.get().starts_with('['));
-            let (ty, dimensions) = if is_nested { (ty, dimensions + 1) } else { (*element, 0) };
-            let values = Datum::collect(items.iter().map(|item| convert(item.get(), ty, &Datum::Null, dimensions, env)))?;
-            if is_nested { Datum::stack(values.as_array().unwrap_or_default()) } else { Ok(values) }
+            let is_nested = !matches!(element, Type::Json | Type::Jsonb)
+                && items
+                    .first()
+                    .is_some_and(|first| first.get().starts_with('['));
+            let (ty, dimensions) = if is_nested {
+                (ty, dimensions + 1)
+            } else {
+                (*element, 0)
+            };
+            let values = Datum::collect(
+                items
+                    .iter()
+                    .map(|item| convert(item.get(), ty, &Datum::Null, dimensions, env)),
+            )?;
+            if is_nested {
+                Datum::stack(values.as_array().unwrap_or_default())
+            } else {
+                Ok(values)
+            }
         }
-        _ => Datum::from_text(&serde_json::from_str::<String>(text).unwrap_or_else(|_| text.to_owned()), ty, env),
+        _ => Datum::from_text(
+            &serde_json::from_str::<String>(text).unwrap_or_else(|_| text.to_owned()),
+            ty,
+            env,
+        ),
     }
 }

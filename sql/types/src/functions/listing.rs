@@ -26,16 +26,21 @@ pub struct Signature {
     pub volatility: Volatility,
 }
 
-/// The functions and operators that need no extension, in no particular order. Each optional parameter adds a signature.
+/// The functions and operators that need no extension, in no particular order. Each optional
+/// parameter adds a signature.
 pub fn signatures() -> impl Iterator<Item = Signature> {
-    let listed = REGISTRY.all().filter(|overload| overload.extension.is_none() && !matches!(overload.body, Body::Unsupported));
+    let listed = REGISTRY.all().filter(|overload| {
+        overload.extension.is_none() && !matches!(overload.body, Body::Unsupported)
+    });
     listed.flat_map(|overload| overload.counts().map(|count| signature(overload, count)))
 }
 
 fn signature(overload: &Overload, count: usize) -> Signature {
     Signature {
         name: overload.name,
-        parameters: (0..count).map(|index| oid(overload.parameter(index))).collect(),
+        parameters: (0..count)
+            .map(|index| oid(overload.parameter(index)))
+            .collect(),
         is_variadic: overload.accepts_count(usize::MAX),
         result: oid(overload.result),
         kind: overload.kind(),
@@ -47,7 +52,9 @@ fn signature(overload: &Overload, count: usize) -> Signature {
 fn oid(parameter: Parameter) -> u32 {
     match parameter {
         Parameter::Exact(ty) => ty.oid(),
-        _ => Type::all().find(|ty| Parameter::from(*ty) == parameter).map_or(ANY, Type::oid),
+        _ => Type::all()
+            .find(|ty| Parameter::from(*ty) == parameter)
+            .map_or(ANY, Type::oid),
     }
 }
 

@@ -1,7 +1,9 @@
-//! Tests whether a regular expression with lookahead or lookbehind matches. `regex-automata` has neither.
+//! Tests whether a regular expression with lookahead or lookbehind matches. `regex-automata` has
+//! neither.
 //!
-//! Each constraint is compiled by itself, and is an empty group in the expression around it. The NFA of that expression is simulated
-//! here, and passes through such a group only where its constraint holds. A lookahead can make the search quadratic.
+//! Each constraint is compiled by itself, and is an empty group in the expression around it. The
+//! NFA of that expression is simulated here, and passes through such a group only where its
+//! constraint holds. A lookahead can make the search quadratic.
 
 use std::slice;
 
@@ -37,16 +39,34 @@ struct Constraint {
 
 impl Lookaround {
     pub(super) fn new(mode: &str, tokens: &[String]) -> Result<Self> {
-        if tokens.iter().filter(|token| OPENERS.contains(&token.as_str())).count() > CONSTRAINTS_MAX {
+        if tokens
+            .iter()
+            .filter(|token| OPENERS.contains(&token.as_str()))
+            .count()
+            > CONSTRAINTS_MAX
+        {
             return Err(too_complex());
         }
-        let mut compiler = Compiler { mode, tokens: tokens.iter(), constraints: Vec::new(), bytes: 0 };
+        let mut compiler = Compiler {
+            mode,
+            tokens: tokens.iter(),
+            constraints: Vec::new(),
+            bytes: 0,
+        };
         let whole = compiler.expression(false)?;
-        Ok(Self { whole, constraints: compiler.constraints })
+        Ok(Self {
+            whole,
+            constraints: compiler.constraints,
+        })
     }
 
     pub(super) fn is_match(&self, text: &str, env: &dyn Env) -> Result<bool> {
-        let mut search = Search { text, constraints: &self.constraints, ends: Vec::new(), progress: Progress::new(env) };
+        let mut search = Search {
+            text,
+            constraints: &self.constraints,
+            ends: Vec::new(),
+            progress: Progress::new(env),
+        };
         // A constraint comes after those inside it.
         for constraint in &self.constraints {
             let mut ends = Vec::new();
@@ -99,9 +119,16 @@ impl Compiler<'_> {
                 Some(token) => pattern.push_str(token),
             }
         }
-        let config = thompson::Config::new().nfa_size_limit(Some(MAX_AUTOMATON_BYTES.saturating_sub(self.bytes)));
+        let config = thompson::Config::new()
+            .nfa_size_limit(Some(MAX_AUTOMATON_BYTES.saturating_sub(self.bytes)));
         let nfa = NFA::compiler().configure(config).build(&pattern);
-        let nfa = nfa.map_err(|cause| if cause.size_limit().is_some() { too_complex() } else { invalid("invalid range or repetition") })?;
+        let nfa = nfa.map_err(|cause| {
+            if cause.size_limit().is_some() {
+                too_complex()
+            } else {
+                invalid("invalid range or repetition")
+            }
+        })?;
         self.bytes += nfa.memory_usage();
         Ok(Expression { nfa, groups })
     }
@@ -109,10 +136,19 @@ impl Compiler<'_> {
     /// Returns its position.
     fn constraint(&mut self, opener: &str) -> Result<usize> {
         let expression = self.expression(true)?;
-        if self.tokens.as_slice().first().is_some_and(|next| next.starts_with(['*', '+', '?', '{'])) {
+        if self
+            .tokens
+            .as_slice()
+            .first()
+            .is_some_and(|next| next.starts_with(['*', '+', '?', '{']))
+        {
             return Err(invalid("quantifier operand invalid"));
         }
-        self.constraints.push(Constraint { expression, looks_behind: opener.contains('<'), is_negated: opener.ends_with('!') });
+        self.constraints.push(Constraint {
+            expression,
+            looks_behind: opener.contains('<'),
+            is_negated: opener.ends_with('!'),
+        });
         Ok(self.constraints.len() - 1)
     }
 }
@@ -126,8 +162,14 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Passes the ends of the matches that begin at `anchor`, or else anywhere, to `accept`. Returns whether it accepted one.
-    fn run(&mut self, expression: &Expression, anchor: Option<usize>, accept: &mut dyn FnMut(usize) -> bool) -> Result<bool> {
+    /// Passes the ends of the matches that begin at `anchor`, or else anywhere, to `accept`.
+    /// Returns whether it accepted one.
+    fn run(
+        &mut self,
+        expression: &Expression,
+        anchor: Option<usize>,
+        accept: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<bool> {
         let (nfa, text) = (&expression.nfa, self.text);
         let mut visited_at = vec![None; nfa.states().len()];
         let mut current: Vec<StateID> = Vec::new();
@@ -145,18 +187,37 @@ impl Search<'_> {
                     continue;
                 }
                 match nfa.state(id) {
-                    State::ByteRange { trans } => following.extend(byte.filter(|byte| trans.matches_byte(*byte)).map(|_| trans.next)),
-                    State::Sparse(transitions) => following.extend(byte.and_then(|byte| transitions.matches_byte(byte))),
-                    State::Dense(transitions) => following.extend(byte.and_then(|byte| transitions.matches_byte(byte))),
-                    State::Look { look, next } => {
-                        current.extend(nfa.look_matcher().matches(*look, text.as_bytes(), position).then_some(*next))
+                    State::ByteRange { trans } => following.extend(
+                        byte.filter(|byte| trans.matches_byte(*byte))
+                            .map(|_| trans.next),
+                    ),
+                    State::Sparse(transitions) => {
+                        following.extend(byte.and_then(|byte| transitions.matches_byte(byte)))
                     }
+                    State::Dense(transitions) => {
+                        following.extend(byte.and_then(|byte| transitions.matches_byte(byte)))
+                    }
+                    State::Look { look, next } => current.extend(
+                        nfa.look_matcher()
+                            .matches(*look, text.as_bytes(), position)
+                            .then_some(*next),
+                    ),
                     State::Union { alternates } => current.extend_from_slice(alternates),
                     State::BinaryUnion { alt1, alt2 } => current.extend([*alt1, *alt2]),
-                    State::Capture { next, group_index, slot, .. } => {
+                    State::Capture {
+                        next,
+                        group_index,
+                        slot,
+                        ..
+                    } => {
                         // Group zero is the whole match. Each group opens with an even slot.
-                        let group = group_index.as_usize().checked_sub(1).filter(|_| slot.as_usize().is_multiple_of(2));
-                        if group.map_or(Ok(true), |group| self.holds(expression.groups[group], position))? {
+                        let group = group_index
+                            .as_usize()
+                            .checked_sub(1)
+                            .filter(|_| slot.as_usize().is_multiple_of(2));
+                        if group.map_or(Ok(true), |group| {
+                            self.holds(expression.groups[group], position)
+                        })? {
                             current.push(*next);
                         }
                     }

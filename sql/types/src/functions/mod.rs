@@ -1,7 +1,8 @@
 //! Built-in functions and operators.
 //!
-//! Each submodule registers the overloads of one area in the [`registry`]. [`resolve`] picks an overload for the argument types
-//! when a statement is bound, so a call only follows a function pointer.
+//! Each submodule registers the overloads of one area in the [`registry`]. [`resolve`] picks an
+//! overload for the argument types when a statement is bound, so a call only follows a function
+//! pointer.
 
 mod aggregate;
 mod array;
@@ -38,7 +39,9 @@ mod trigram;
 pub use aggregate::{Accumulator, FrameExclusion, Partial};
 pub use listing::{Signature, signatures, type_category};
 use registry::{Body, Overload};
-pub use resolve::{Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_symbol};
+pub use resolve::{
+    Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_symbol,
+};
 
 use crate::limits::check_size;
 use crate::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
@@ -110,8 +113,18 @@ pub struct Function {
 impl Function {
     /// A call of a user-defined function, which [`Env::call_routine`] evaluates.
     #[doc(hidden)]
-    pub fn of_routine(oid: u32, args: Vec<Type>, ret: Type, kind: FunctionKind, strict: bool, volatility: Volatility) -> Self {
-        let overload = registry::ROUTINES.iter().find(|overload| overload.kind() == kind).unwrap_or(&registry::ROUTINES[0]);
+    pub fn of_routine(
+        oid: u32,
+        args: Vec<Type>,
+        ret: Type,
+        kind: FunctionKind,
+        strict: bool,
+        volatility: Volatility,
+    ) -> Self {
+        let overload = registry::ROUTINES
+            .iter()
+            .find(|overload| overload.kind() == kind)
+            .unwrap_or(&registry::ROUTINES[0]);
         Self {
             name: overload.name,
             args,
@@ -135,15 +148,36 @@ impl Function {
     /// The position of a built-in function among those of its name.
     #[doc(hidden)]
     pub fn overload_number(&self) -> Option<usize> {
-        registry::REGISTRY.overloads(self.name).iter().position(|overload| overload == self.overload)
+        registry::REGISTRY
+            .overloads(self.name)
+            .iter()
+            .position(|overload| overload == self.overload)
     }
 
-    /// The built-in function with an [overload number](Self::overload_number). The caller must set its types.
+    /// The built-in function with an [overload number](Self::overload_number). The caller must set
+    /// its types.
     #[doc(hidden)]
     pub fn numbered(name: &str, number: usize) -> Option<Self> {
-        let overload @ &Overload { name, strict, volatility, .. } = registry::REGISTRY.overloads(name).get(number)?;
-        let unknown = Self::of_routine(0, Vec::new(), Type::Unknown, overload.kind(), strict, volatility);
-        Some(Self { name, overload, routine: None, ..unknown })
+        let overload @ &Overload {
+            name,
+            strict,
+            volatility,
+            ..
+        } = registry::REGISTRY.overloads(name).get(number)?;
+        let unknown = Self::of_routine(
+            0,
+            Vec::new(),
+            Type::Unknown,
+            overload.kind(),
+            strict,
+            volatility,
+        );
+        Some(Self {
+            name,
+            overload,
+            routine: None,
+            ..unknown
+        })
     }
 
     /// The extension to which a built-in function belongs.
@@ -177,12 +211,24 @@ impl Function {
     /// Makes a function with several columns return each row as one value.
     #[doc(hidden)]
     pub fn packed(self) -> Self {
-        let columns = self
-            .overload
-            .columns
-            .iter()
-            .map(|(name, ty)| ((*name).to_owned(), if *ty == Type::AnyElement { self.args[0].element().unwrap_or(*ty) } else { *ty }));
-        if self.overload.columns.len() > 1 { Self { ret: Type::record_of(columns), ..self } } else { self }
+        let columns = self.overload.columns.iter().map(|(name, ty)| {
+            (
+                (*name).to_owned(),
+                if *ty == Type::AnyElement {
+                    self.args[0].element().unwrap_or(*ty)
+                } else {
+                    *ty
+                },
+            )
+        });
+        if self.overload.columns.len() > 1 {
+            Self {
+                ret: Type::record_of(columns),
+                ..self
+            }
+        } else {
+            self
+        }
     }
 
     fn is_packed(&self) -> bool {
@@ -194,7 +240,10 @@ impl Function {
     }
 
     fn misused(&self) -> Error {
-        Error::internal(format_args!("{} was not called as it is declared", self.name))
+        Error::internal(format_args!(
+            "{} was not called as it is declared",
+            self.name
+        ))
     }
 
     /// Evaluates a scalar function.
@@ -203,7 +252,11 @@ impl Function {
             _ if self.skips(args) => Ok(Datum::Null),
             (Body::Comparison(test), [left, right]) => Ok(test(left.cmp(right)).into()),
             (Body::Scalar(body), _) => {
-                let result = body(&Call { function: self, args, env })?;
+                let result = body(&Call {
+                    function: self,
+                    args,
+                    env,
+                })?;
                 let bytes = result.memory_size();
                 if bytes > LARGE_VALUE_BYTES || args.iter().any(is_large) {
                     env.check_interrupt()?;
@@ -214,7 +267,8 @@ impl Function {
         }
     }
 
-    /// Whether this is a comparison operator that agrees with the order of [`Datum`], and so with indexes.
+    /// Whether this is a comparison operator that agrees with the order of [`Datum`], and so with
+    /// indexes.
     pub fn is_plain_comparison(&self) -> bool {
         matches!(self.overload.body, Body::Comparison(_))
     }
@@ -225,25 +279,43 @@ impl Function {
             _ if self.skips(args) => Ok(single_column([])),
             Body::Set(body) if self.is_packed() => {
                 let ty = self.ret;
-                Ok(single_column(body(&Call { function: self, args, env })?.map(move |row| Ok(ty.compose(row?)))))
+                Ok(single_column(
+                    body(&Call {
+                        function: self,
+                        args,
+                        env,
+                    })?
+                    .map(move |row| Ok(ty.compose(row?))),
+                ))
             }
-            Body::Set(body) => body(&Call { function: self, args, env }),
+            Body::Set(body) => body(&Call {
+                function: self,
+                args,
+                env,
+            }),
             _ => Err(self.misused()),
         }
     }
 
     /// The names and types of the columns of [`Function::rows`].
     pub fn columns(&self) -> Vec<(&'static str, Type)> {
-        if self.overload.columns.is_empty() || self.is_packed() { vec![(self.name, self.ret)] } else { self.overload.columns.clone() }
+        if self.overload.columns.is_empty() || self.is_packed() {
+            vec![(self.name, self.ret)]
+        } else {
+            self.overload.columns.clone()
+        }
     }
 }
 
 /// Measuring a container would take as long as the call, so each counts as large.
 fn is_large(value: &Datum) -> bool {
-    matches!(value, Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_)) || value.memory_size() > LARGE_VALUE_BYTES
+    matches!(value, Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_))
+        || value.memory_size() > LARGE_VALUE_BYTES
 }
 
-fn single_column(values: impl IntoIterator<Item = Result<Datum>, IntoIter: Send + 'static>) -> Rows {
+fn single_column(
+    values: impl IntoIterator<Item = Result<Datum>, IntoIter: Send + 'static>,
+) -> Rows {
     Box::new(values.into_iter().map(|value| Ok(vec![value?])))
 }
 
@@ -281,7 +353,10 @@ impl<'a> Call<'a> {
     }
 
     fn array(&self, index: usize) -> Result<&'a [Datum]> {
-        self.args.get(index).and_then(Datum::as_array).ok_or_else(|| self.function.misused())
+        self.args
+            .get(index)
+            .and_then(Datum::as_array)
+            .ok_or_else(|| self.function.misused())
     }
 
     /// An argument that may be omitted or NULL.

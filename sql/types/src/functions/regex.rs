@@ -1,7 +1,9 @@
-//! PostgreSQL's regular expressions, translated for `regex-automata`, which searches in linear time.
+//! PostgreSQL's regular expressions, translated for `regex-automata`, which searches in linear
+//! time.
 //!
-//! PostgreSQL picks the longest match, while the library picks the first alternative that matches. So the library only finds where a
-//! match starts, and `submatch` does the rest. A pattern with lookahead or lookbehind goes to `lookaround` instead.
+//! PostgreSQL picks the longest match, while the library picks the first alternative that matches.
+//! So the library only finds where a match starts, and `submatch` does the rest. A pattern with
+//! lookahead or lookbehind goes to `lookaround` instead.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -41,17 +43,28 @@ enum Matcher {
 
 impl Matcher {
     fn new(translation: &Translation) -> Result<Self> {
-        if translation.tokens.iter().any(|token| OPENERS.contains(&token.as_str())) {
+        if translation
+            .tokens
+            .iter()
+            .any(|token| OPENERS.contains(&token.as_str()))
+        {
             return Lookaround::new(translation.mode(), &translation.tokens).map(Self::Lookaround);
         }
         let regex = translation.compile()?;
-        ensure!(regex.captures_len() <= MAX_GROUPS + 1, PROGRAM_LIMIT_EXCEEDED, "regular expression has more than {MAX_GROUPS} groups");
+        ensure!(
+            regex.captures_len() <= MAX_GROUPS + 1,
+            PROGRAM_LIMIT_EXCEEDED,
+            "regular expression has more than {MAX_GROUPS} groups"
+        );
         Ok(Self::Library(regex))
     }
 }
 
 pub(super) fn invalid(reason: impl Display) -> Error {
-    error!(INVALID_REGULAR_EXPRESSION, "invalid regular expression: {reason}")
+    error!(
+        INVALID_REGULAR_EXPRESSION,
+        "invalid regular expression: {reason}"
+    )
 }
 
 pub(super) fn too_complex() -> Error {
@@ -65,7 +78,10 @@ pub(super) fn unsupported(feature: impl Display) -> Error {
 impl Regex {
     pub(super) fn cached(pattern: &str, flags: &str) -> Result<Rc<Regex>> {
         CACHE.with_borrow_mut(|cache| {
-            if let Some(regex) = cache.iter().find(|regex| regex.pattern == pattern && regex.flags == flags) {
+            if let Some(regex) = cache
+                .iter()
+                .find(|regex| regex.pattern == pattern && regex.flags == flags)
+            {
                 return Ok(regex.clone());
             }
             let translation = Translation::new(pattern, flags)?;
@@ -90,20 +106,32 @@ impl Regex {
     }
 
     /// The first match, or all of them with the `g` flag.
-    pub(super) fn matches(&self, text: &str, env: &dyn Env) -> impl Iterator<Item = Result<Captures>> {
+    pub(super) fn matches(
+        &self,
+        text: &str,
+        env: &dyn Env,
+    ) -> impl Iterator<Item = Result<Captures>> {
         let mut next = Some(0);
         std::iter::from_fn(move || {
             let from = next.take()?;
             let Matcher::Library(regex) = &self.matcher else {
-                return Some(Err(Error::unsupported("extracting, counting or replacing the matches of a pattern with lookaround")));
+                return Some(Err(Error::unsupported(
+                    "extracting, counting or replacing the matches of a pattern with lookaround",
+                )));
             };
             let start = regex.search(&Input::new(text).range(from..))?.start();
             let found = self.captures(text, start, env);
             if let Ok([Some(span), ..]) = found.as_deref()
                 && self.flags.contains('g')
             {
-                next =
-                    if span.is_empty() { text[start..].chars().next().map(|skipped| start + skipped.len_utf8()) } else { Some(span.end) };
+                next = if span.is_empty() {
+                    text[start..]
+                        .chars()
+                        .next()
+                        .map(|skipped| start + skipped.len_utf8())
+                } else {
+                    Some(span.end)
+                };
             }
             Some(found)
         })
@@ -111,8 +139,13 @@ impl Regex {
 
     fn captures(&self, text: &str, start: usize, env: &dyn Env) -> Result<Captures> {
         env.check_interrupt()?;
-        let submatcher = self.submatcher.get_or_init(|| Submatcher::new(self.translation.mode(), &self.translation.tokens));
-        submatcher.as_ref().map_err(Error::clone)?.captures(text, start, env)
+        let submatcher = self
+            .submatcher
+            .get_or_init(|| Submatcher::new(self.translation.mode(), &self.translation.tokens));
+        submatcher
+            .as_ref()
+            .map_err(Error::clone)?
+            .captures(text, start, env)
     }
 }
 
@@ -126,18 +159,32 @@ struct Translation {
 
 impl Translation {
     fn new(pattern: &str, flags: &str) -> Result<Self> {
-        ensure!(pattern.len() <= MAX_PATTERN_BYTES, PROGRAM_LIMIT_EXCEEDED, "regular expression is longer than {MAX_PATTERN_BYTES} bytes");
-        let embedded = pattern.strip_prefix("(?").and_then(|rest| rest.split_once(')'));
-        let (embedded, pattern) =
-            embedded.filter(|(flags, _)| flags.bytes().all(|byte| byte.is_ascii_lowercase())).unwrap_or(("", pattern));
+        ensure!(
+            pattern.len() <= MAX_PATTERN_BYTES,
+            PROGRAM_LIMIT_EXCEEDED,
+            "regular expression is longer than {MAX_PATTERN_BYTES} bytes"
+        );
+        let embedded = pattern
+            .strip_prefix("(?")
+            .and_then(|rest| rest.split_once(')'));
+        let (embedded, pattern) = embedded
+            .filter(|(flags, _)| flags.bytes().all(|byte| byte.is_ascii_lowercase()))
+            .unwrap_or(("", pattern));
         let mut this = Self::default();
         for flag in flags.chars().chain(embedded.chars()) {
             match flag {
                 'g' => {}
                 'i' | 'c' => this.ignore_case = flag == 'i',
                 'n' | 'm' | 's' => this.multiline = flag != 's',
-                'b' | 'e' | 'p' | 'q' | 't' | 'w' | 'x' => return Err(unsupported(format_args!("option {flag}"))),
-                _ => return Err(error!(INVALID_PARAMETER_VALUE, "invalid regular expression option: \"{flag}\"")),
+                'b' | 'e' | 'p' | 'q' | 't' | 'w' | 'x' => {
+                    return Err(unsupported(format_args!("option {flag}")));
+                }
+                _ => {
+                    return Err(error!(
+                        INVALID_PARAMETER_VALUE,
+                        "invalid regular expression option: \"{flag}\""
+                    ));
+                }
             }
         }
         let mut chars = pattern.chars();
@@ -154,13 +201,23 @@ impl Translation {
 
     fn compile(&self) -> Result<meta::Regex> {
         let config = meta::Config::new().nfa_size_limit(Some(MAX_AUTOMATON_BYTES));
-        meta::Builder::new().configure(config).build(&[self.mode(), &self.tokens.concat()].concat()).map_err(|cause| {
-            match cause.syntax_error() {
-                // The earlier lines quote the translation, which the user did not write.
-                Some(syntax) => invalid(syntax.to_string().lines().last().unwrap_or("").trim_start_matches("error: ")),
-                None => too_complex(),
-            }
-        })
+        meta::Builder::new()
+            .configure(config)
+            .build(&[self.mode(), &self.tokens.concat()].concat())
+            .map_err(|cause| {
+                match cause.syntax_error() {
+                    // The earlier lines quote the translation, which the user did not write.
+                    Some(syntax) => invalid(
+                        syntax
+                            .to_string()
+                            .lines()
+                            .last()
+                            .unwrap_or("")
+                            .trim_start_matches("error: "),
+                    ),
+                    None => too_complex(),
+                }
+            })
     }
 
     fn piece(&self, next: char, chars: &mut Chars) -> Result<String> {
@@ -168,11 +225,16 @@ impl Translation {
             '\\' => self.escape(chars)?,
             '[' => self.bracket(chars)?,
             '(' if eat(chars, "?:") => "(?:".into(),
-            '(' if let Some(opener) = OPENERS.iter().find(|opener| eat(chars, &opener[1..])) => (*opener).into(),
+            '(' if let Some(opener) = OPENERS.iter().find(|opener| eat(chars, &opener[1..])) => {
+                (*opener).into()
+            }
             '(' if eat(chars, "?") => return Err(unsupported("this use of (?")),
             '*' | '+' | '?' => self.quantifier(next.into(), chars)?,
             '{' if chars.as_str().starts_with(|c: char| c.is_ascii_digit()) => {
-                let (bounds, rest) = chars.as_str().split_once('}').ok_or_else(|| invalid("braces {} not balanced"))?;
+                let (bounds, rest) = chars
+                    .as_str()
+                    .split_once('}')
+                    .ok_or_else(|| invalid("braces {} not balanced"))?;
                 *chars = rest.chars();
                 self.quantifier(format!("{{{bounds}}}"), chars)?
             }
@@ -182,25 +244,47 @@ impl Translation {
     }
 
     fn quantifier(&self, text: String, chars: &mut Chars) -> Result<String> {
-        if self.tokens.last().is_none_or(|last| last.ends_with(['*', '+', '?', '}', '^', '$'])) {
+        if self
+            .tokens
+            .last()
+            .is_none_or(|last| last.ends_with(['*', '+', '?', '}', '^', '$']))
+        {
             return Err(invalid("quantifier operand invalid"));
         }
         Ok(text + if eat(chars, "?") { "?" } else { "" })
     }
 
-    /// A class of characters. Case is folded here, because the library would fold non-ASCII letters too.
+    /// A class of characters. Case is folded here, because the library would fold non-ASCII letters
+    /// too.
     fn range(&self, first: char, last: char) -> String {
-        let letters = (first..=last.min('z')).filter(|letter| self.ignore_case && letter.is_ascii_alphabetic());
-        let other_case: String = letters.flat_map(|letter| [letter.to_ascii_lowercase(), letter.to_ascii_uppercase()]).collect();
-        format!("[{}-{}{other_case}]", first.escape_unicode(), last.escape_unicode())
+        let letters = (first..=last.min('z'))
+            .filter(|letter| self.ignore_case && letter.is_ascii_alphabetic());
+        let other_case: String = letters
+            .flat_map(|letter| [letter.to_ascii_lowercase(), letter.to_ascii_uppercase()])
+            .collect();
+        format!(
+            "[{}-{}{other_case}]",
+            first.escape_unicode(),
+            last.escape_unicode()
+        )
     }
 
     fn escape(&self, chars: &mut Chars) -> Result<String> {
-        const CONSTRAINTS: [(&str, &str); 6] = [("A", r"\A"), ("Z", r"\z"), ("y", r"\b"), ("Y", r"\B"), ("m", r"\<"), ("M", r"\>")];
+        const CONSTRAINTS: [(&str, &str); 6] = [
+            ("A", r"\A"),
+            ("Z", r"\z"),
+            ("y", r"\b"),
+            ("Y", r"\B"),
+            ("m", r"\<"),
+            ("M", r"\>"),
+        ];
         if let Some((_, constraint)) = CONSTRAINTS.iter().find(|(letter, _)| eat(chars, letter)) {
             return Ok(format!("(?-u:{constraint})"));
         }
-        class_escape(chars).map_or_else(|| character_escape(chars).map(|literal| self.range(literal, literal)), Ok)
+        class_escape(chars).map_or_else(
+            || character_escape(chars).map(|literal| self.range(literal, literal)),
+            Ok,
+        )
     }
 
     fn bracket(&self, chars: &mut Chars) -> Result<String> {
@@ -217,12 +301,26 @@ impl Translation {
     }
 
     fn bracket_item(&self, chars: &mut Chars) -> Result<String> {
-        const CLASSES: &str = "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
-        let plain = |chars: &mut Chars| chars.next().ok_or_else(|| invalid("brackets [] not balanced"));
+        const CLASSES: &str =
+            "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
+        let plain = |chars: &mut Chars| {
+            chars
+                .next()
+                .ok_or_else(|| invalid("brackets [] not balanced"))
+        };
         if eat(chars, "[:") {
-            let name =
-                CLASSES.split(' ').find(|name| eat(chars, &format!("{name}:]"))).ok_or_else(|| invalid("invalid character class"))?;
-            return Ok(format!("[:{}:]", if self.ignore_case && matches!(name, "lower" | "upper") { "alpha" } else { name }));
+            let name = CLASSES
+                .split(' ')
+                .find(|name| eat(chars, &format!("{name}:]")))
+                .ok_or_else(|| invalid("invalid character class"))?;
+            return Ok(format!(
+                "[:{}:]",
+                if self.ignore_case && matches!(name, "lower" | "upper") {
+                    "alpha"
+                } else {
+                    name
+                }
+            ));
         } else if eat(chars, "[.") || eat(chars, "[=") {
             return Err(unsupported("a collating element"));
         }
@@ -230,21 +328,46 @@ impl Translation {
         if is_escaped && let Some(class) = class_escape(chars) {
             return Ok(class);
         }
-        let first = if is_escaped { character_escape(chars)? } else { plain(chars)? };
+        let first = if is_escaped {
+            character_escape(chars)?
+        } else {
+            plain(chars)?
+        };
         if chars.as_str().starts_with("-]") || !eat(chars, "-") {
             return Ok(self.range(first, first));
         }
-        Ok(self.range(first, if eat(chars, "\\") { character_escape(chars)? } else { plain(chars)? }))
+        Ok(self.range(
+            first,
+            if eat(chars, "\\") {
+                character_escape(chars)?
+            } else {
+                plain(chars)?
+            },
+        ))
     }
 }
 
 fn eat(chars: &mut Chars, prefix: &str) -> bool {
-    chars.as_str().strip_prefix(prefix).inspect(|rest| *chars = rest.chars()).is_some()
+    chars
+        .as_str()
+        .strip_prefix(prefix)
+        .inspect(|rest| *chars = rest.chars())
+        .is_some()
 }
 
 fn class_escape(chars: &mut Chars) -> Option<String> {
-    let classes = [("d", "digit"), ("s", "space"), ("w", "word"), ("D", "^digit"), ("S", "^space"), ("W", "^word")];
-    classes.iter().find(|(letter, _)| eat(chars, letter)).map(|(_, name)| format!("[[:{name}:]]"))
+    let classes = [
+        ("d", "digit"),
+        ("s", "space"),
+        ("w", "word"),
+        ("D", "^digit"),
+        ("S", "^space"),
+        ("W", "^word"),
+    ];
+    classes
+        .iter()
+        .find(|(letter, _)| eat(chars, letter))
+        .map(|(_, name)| format!("[[:{name}:]]"))
 }
 
 fn character_escape(chars: &mut Chars) -> Result<char> {
@@ -256,10 +379,18 @@ fn character_escape(chars: &mut Chars) -> Result<char> {
         Some('t') => Some('\t'),
         Some('v') => Some('\x0b'),
         Some(kind @ ('x' | 'u')) => {
-            let count = if kind == 'u' { 4 } else { chars.clone().take_while(char::is_ascii_hexdigit).count() };
-            u32::from_str_radix(&chars.take(count).collect::<String>(), 16).ok().and_then(char::from_u32)
+            let count = if kind == 'u' {
+                4
+            } else {
+                chars.clone().take_while(char::is_ascii_hexdigit).count()
+            };
+            u32::from_str_radix(&chars.take(count).collect::<String>(), 16)
+                .ok()
+                .and_then(char::from_u32)
         }
-        Some(other @ ('0'..='9' | 'a' | 'B' | 'c' | 'e' | 'U')) => return Err(unsupported(format_args!("\\{other}"))),
+        Some(other @ ('0'..='9' | 'a' | 'B' | 'c' | 'e' | 'U')) => {
+            return Err(unsupported(format_args!("\\{other}")));
+        }
         other => other.filter(|literal| !literal.is_ascii_alphabetic()),
     };
     character.ok_or_else(|| invalid("invalid escape \\ sequence"))

@@ -4,7 +4,8 @@
 //!
 //! - `substr substring(text, int4, int4?) text` has two names and an optional parameter.
 //! - `abs(T) T for int4 int8` is repeated for each listed type.
-//! - `concat(any...) text nullable stable` is variadic, is called with NULL arguments too, and is not immutable.
+//! - `concat(any...) text nullable stable` is variadic, is called with NULL arguments too, and is
+//!   not immutable.
 //! - `json_each(json) key:text,value:json` names its output columns.
 //! - `similarity(text, text) float4 in:pg_trgm` belongs to an extension.
 //!
@@ -131,9 +132,16 @@ pub(super) static ROUTINES: LazyLock<[Overload; 3]> = LazyLock::new(|| {
     fn call(c: &Call) -> Result<Datum> {
         c.env.call_routine(c.function, c.args)
     }
-    let aggregate = Aggregate::Collect { map: |c| Ok(c.args.to_vec().into()), finish: call };
-    [Body::Scalar(call), Body::Set(|c| call(c).map(super::array::unnest)), Body::Aggregate(aggregate)]
-        .map(|body| parse("routine", "() void", "", body))
+    let aggregate = Aggregate::Collect {
+        map: |c| Ok(c.args.to_vec().into()),
+        finish: call,
+    };
+    [
+        Body::Scalar(call),
+        Body::Set(|c| call(c).map(super::array::unnest)),
+        Body::Aggregate(aggregate),
+    ]
+    .map(|body| parse("routine", "() void", "", body))
 });
 
 #[derive(Default)]
@@ -187,32 +195,58 @@ impl Registry {
 
     pub(super) fn add(&mut self, declarations: &'static str, body: Body) {
         for declaration in declarations.split(';') {
-            let (names, signature) = declaration.split_at(declaration.find('(').expect("a declaration has a parameter list"));
-            names.split_whitespace().for_each(|name| self.add_named(name, signature, body));
+            let (names, signature) = declaration.split_at(
+                declaration
+                    .find('(')
+                    .expect("a declaration has a parameter list"),
+            );
+            names
+                .split_whitespace()
+                .for_each(|name| self.add_named(name, signature, body));
         }
     }
 
     pub(super) fn add_named(&mut self, name: &'static str, signature: &'static str, body: Body) {
         let (signature, types) = signature.split_once(" for ").unwrap_or((signature, "T"));
-        self.0.entry(name).or_default().extend(types.split_whitespace().map(|variable| parse(name, signature, variable, body)));
+        self.0.entry(name).or_default().extend(
+            types
+                .split_whitespace()
+                .map(|variable| parse(name, signature, variable, body)),
+        );
     }
 }
 
 fn parse(name: &'static str, signature: &'static str, variable: &str, body: Body) -> Overload {
-    let exact = |word: &str| Type::from_name(if word == "T" { variable } else { word }).expect("a declaration names known types");
+    let exact = |word: &str| {
+        Type::from_name(if word == "T" { variable } else { word })
+            .expect("a declaration names known types")
+    };
     let parameter = |word: &str| match word.trim_end_matches(['?', '.']) {
         "any" => Parameter::Any,
         word => exact(word).into(),
     };
-    let (list, tail) = signature[1..].split_once(") ").expect("a declaration has a result type");
+    let (list, tail) = signature[1..]
+        .split_once(") ")
+        .expect("a declaration has a result type");
     let (result, flags) = tail.split_once(' ').unwrap_or((tail, ""));
-    let columns: Vec<_> = result.split(',').filter_map(|column| column.split_once(':')).map(|(name, ty)| (name, exact(ty))).collect();
-    let volatility =
-        [("stable", Volatility::Stable), ("volatile", Volatility::Volatile)].into_iter().find(|(flag, _)| flags.contains(flag));
+    let columns: Vec<_> = result
+        .split(',')
+        .filter_map(|column| column.split_once(':'))
+        .map(|(name, ty)| (name, exact(ty)))
+        .collect();
+    let volatility = [
+        ("stable", Volatility::Stable),
+        ("volatile", Volatility::Volatile),
+    ]
+    .into_iter()
+    .find(|(flag, _)| flags.contains(flag));
     Overload {
         name,
         parameters: list.split_terminator(", ").map(parameter).collect(),
-        required: list.split_terminator(", ").filter(|word| !word.contains('?')).count(),
+        required: list
+            .split_terminator(", ")
+            .filter(|word| !word.contains('?'))
+            .count(),
         variadic: list.ends_with("..."),
         result: match columns[..] {
             [] => parameter(result),

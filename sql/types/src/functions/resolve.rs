@@ -15,11 +15,13 @@ pub fn function_kind(name: &str) -> Option<FunctionKind> {
 pub enum Resolution {
     /// One of this crate.
     Builtin(Function),
-    /// The user-defined one at this position, and the type that its polymorphic parameters stand for.
+    /// The user-defined one at this position, and the type that its polymorphic parameters stand
+    /// for.
     Routine(usize, Option<Type>),
 }
 
-/// Picks the overload of a function. Untyped literals and parameters are passed as [`Type::Unknown`].
+/// Picks the overload of a function. Untyped literals and parameters are passed as
+/// [`Type::Unknown`].
 pub fn resolve_function(name: &str, args: &[Type]) -> Result<Function> {
     match resolve_call(name, args, &|extension| extension.is_none(), &[])? {
         Resolution::Builtin(function) => Ok(function),
@@ -27,23 +29,59 @@ pub fn resolve_function(name: &str, args: &[Type]) -> Result<Function> {
     }
 }
 
-/// Picks among the built-in functions that are visible, going by their extensions, and routines with these parameter types.
-pub fn resolve_call(name: &str, args: &[Type], is_visible: &dyn Fn(Option<&str>) -> bool, routines: &[Vec<Type>]) -> Result<Resolution> {
-    let mut builtins: Vec<_> = REGISTRY.overloads(name).iter().filter(|overload| is_visible(overload.extension)).collect();
+/// Picks among the built-in functions that are visible, going by their extensions, and routines
+/// with these parameter types.
+pub fn resolve_call(
+    name: &str,
+    args: &[Type],
+    is_visible: &dyn Fn(Option<&str>) -> bool,
+    routines: &[Vec<Type>],
+) -> Result<Resolution> {
+    let mut builtins: Vec<_> = REGISTRY
+        .overloads(name)
+        .iter()
+        .filter(|overload| is_visible(overload.extension))
+        .collect();
     builtins.sort_by_key(|overload| overload.extension.is_some());
-    if builtins.is_empty() && routines.is_empty() && is_visible(None) && system::is_unsupported(name) {
+    if builtins.is_empty()
+        && routines.is_empty()
+        && is_visible(None)
+        && system::is_unsupported(name)
+    {
         return Err(Error::unsupported(format_args!("function {name}")));
     }
-    let routines: Vec<_> = routines.iter().map(|types| Overload::taking(types)).collect();
-    let call = || format!("function {name}({})", args.iter().map(Type::to_string).collect::<Vec<_>>().join(", "));
+    let routines: Vec<_> = routines
+        .iter()
+        .map(|types| Overload::taking(types))
+        .collect();
+    let call = || {
+        format!(
+            "function {name}({})",
+            args.iter()
+                .map(Type::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        )
+    };
     let chosen = match candidates(builtins.iter().copied().chain(&routines), args, args)[..] {
         [chosen] => chosen,
-        [] => return Err(error!(UNDEFINED_FUNCTION, "{} does not exist", call()).with_hint(CAST_HINT)),
-        _ => return Err(error!(AMBIGUOUS_FUNCTION, "{} is not unique", call()).with_hint(CAST_HINT)),
+        [] => {
+            return Err(
+                error!(UNDEFINED_FUNCTION, "{} does not exist", call()).with_hint(CAST_HINT)
+            );
+        }
+        _ => {
+            return Err(error!(AMBIGUOUS_FUNCTION, "{} is not unique", call()).with_hint(CAST_HINT));
+        }
     };
-    match (builtins.into_iter().find(|own| *own == chosen), routines.iter().position(|own| own == chosen)) {
+    match (
+        builtins.into_iter().find(|own| *own == chosen),
+        routines.iter().position(|own| own == chosen),
+    ) {
         (_, Some(position)) => Ok(Resolution::Routine(position, element_type(chosen, args)?)),
-        (Some(overload), _) if !matches!(overload.body, Body::Unsupported) => instantiate(overload, args).map(Resolution::Builtin),
+        (Some(overload), _) if !matches!(overload.body, Body::Unsupported) => {
+            instantiate(overload, args).map(Resolution::Builtin)
+        }
         _ => Err(Error::unsupported(call())),
     }
 }
@@ -54,36 +92,70 @@ pub fn resolve_operator(symbol: &str, args: &[Type]) -> Result<Function> {
 }
 
 /// Like [`resolve_operator`], with the operators of some extensions.
-pub fn resolve_symbol(symbol: &str, args: &[Type], is_visible: &dyn Fn(Option<&str>) -> bool) -> Result<Function> {
+pub fn resolve_symbol(
+    symbol: &str,
+    args: &[Type],
+    is_visible: &dyn Fn(Option<&str>) -> bool,
+) -> Result<Function> {
     let exact = match *args {
         [Type::Unknown, known] | [known, Type::Unknown] => &[known, known],
         _ => args,
     };
     let call = || match args {
         [left, right] => format!("{left} {symbol} {right}"),
-        _ => args.iter().fold(symbol.to_owned(), |text, ty| format!("{text} {ty}")),
+        _ => args
+            .iter()
+            .fold(symbol.to_owned(), |text, ty| format!("{text} {ty}")),
     };
-    match candidates(REGISTRY.overloads(symbol).iter().filter(|overload| is_visible(overload.extension)), args, exact)[..] {
-        [Overload { body: Body::Unsupported, .. }] => Err(Error::unsupported(format_args!("operator {}", call()))),
+    match candidates(
+        REGISTRY
+            .overloads(symbol)
+            .iter()
+            .filter(|overload| is_visible(overload.extension)),
+        args,
+        exact,
+    )[..]
+    {
+        [
+            Overload {
+                body: Body::Unsupported,
+                ..
+            },
+        ] => Err(Error::unsupported(format_args!("operator {}", call()))),
         [overload] => instantiate(overload, args),
-        [] => Err(error!(UNDEFINED_FUNCTION, "operator does not exist: {}", call()).with_hint(CAST_HINT)),
-        _ => Err(error!(AMBIGUOUS_FUNCTION, "operator is not unique: {}", call()).with_hint(CAST_HINT)),
+        [] => Err(
+            error!(UNDEFINED_FUNCTION, "operator does not exist: {}", call()).with_hint(CAST_HINT),
+        ),
+        _ => Err(
+            error!(AMBIGUOUS_FUNCTION, "operator is not unique: {}", call()).with_hint(CAST_HINT),
+        ),
     }
 }
 
 const CAST_HINT: &str = "You might need to add explicit type casts.";
 
 /// The best overloads. One that takes precisely the types in `exact` wins at once.
-fn candidates<'a>(overloads: impl Iterator<Item = &'a Overload> + Clone, args: &[Type], exact: &[Type]) -> Vec<&'a Overload> {
+fn candidates<'a>(
+    overloads: impl Iterator<Item = &'a Overload> + Clone,
+    args: &[Type],
+    exact: &[Type],
+) -> Vec<&'a Overload> {
     let overloads = overloads.filter(|overload| overload.accepts_count(args.len()));
     let is_exact = |parameter, ty| parameter == Parameter::Exact(ty);
-    if let Some(overload) = overloads.clone().find(|overload| count(overload, exact, is_exact) == args.len()) {
+    if let Some(overload) = overloads
+        .clone()
+        .find(|overload| count(overload, exact, is_exact) == args.len())
+    {
         return vec![overload];
     }
-    let mut candidates: Vec<_> = overloads.filter(|overload| accepts(overload, args)).collect();
+    let mut candidates: Vec<_> = overloads
+        .filter(|overload| accepts(overload, args))
+        .collect();
     keep_best(&mut candidates, |overload| count(overload, args, is_exact));
     keep_best(&mut candidates, |overload| {
-        count(overload, args, |parameter, ty| is_exact(parameter, ty) || class(parameter) == (ty.category(), true))
+        count(overload, args, |parameter, ty| {
+            is_exact(parameter, ty) || class(parameter) == (ty.category(), true)
+        })
     });
     if candidates.len() > 1 {
         resolve_unknowns(&mut candidates, args);
@@ -92,7 +164,10 @@ fn candidates<'a>(overloads: impl Iterator<Item = &'a Overload> + Clone, args: &
 }
 
 fn count(overload: &Overload, args: &[Type], test: impl Fn(Parameter, Type) -> bool) -> usize {
-    args.iter().enumerate().filter(|&(index, &ty)| test(overload.parameter(index), ty)).count()
+    args.iter()
+        .enumerate()
+        .filter(|&(index, &ty)| test(overload.parameter(index), ty))
+        .count()
 }
 
 fn keep_best<S: Ord>(candidates: &mut Vec<&Overload>, score: impl Fn(&Overload) -> S) {
@@ -102,25 +177,48 @@ fn keep_best<S: Ord>(candidates: &mut Vec<&Overload>, score: impl Fn(&Overload) 
 
 /// The category of a parameter, and whether its type is preferred there.
 fn class(parameter: Parameter) -> (Category, bool) {
-    if let Parameter::Exact(ty) = parameter { (ty.category(), ty.is_preferred()) } else { (Category::Pseudo, false) }
+    if let Parameter::Exact(ty) = parameter {
+        (ty.category(), ty.is_preferred())
+    } else {
+        (Category::Pseudo, false)
+    }
 }
 
-/// An untyped argument is a string if possible, or else of the only category on offer, or else of the other arguments' type.
+/// An untyped argument is a string if possible, or else of the only category on offer, or else of
+/// the other arguments' type.
 fn resolve_unknowns(candidates: &mut Vec<&Overload>, args: &[Type]) {
     let choose = |index| {
-        let classes: Vec<_> = candidates.iter().map(|overload| class(overload.parameter(index))).collect();
-        let category = classes.iter().find(|class| class.0 == Category::String).unwrap_or(&classes[0]).0;
-        let is_clear = category == Category::String || classes.iter().all(|class| class.0 == category);
+        let classes: Vec<_> = candidates
+            .iter()
+            .map(|overload| class(overload.parameter(index)))
+            .collect();
+        let category = classes
+            .iter()
+            .find(|class| class.0 == Category::String)
+            .unwrap_or(&classes[0])
+            .0;
+        let is_clear =
+            category == Category::String || classes.iter().all(|class| class.0 == category);
         is_clear.then(|| (index, (category, classes.contains(&(category, true)))))
     };
-    if let Some(choices) = (0..args.len()).filter(|&index| args[index] == Type::Unknown).map(choose).collect::<Option<Vec<_>>>() {
-        keep_best(candidates, |overload| choices.iter().all(|&(index, choice)| class(overload.parameter(index)) == choice));
+    if let Some(choices) = (0..args.len())
+        .filter(|&index| args[index] == Type::Unknown)
+        .map(choose)
+        .collect::<Option<Vec<_>>>()
+    {
+        keep_best(candidates, |overload| {
+            choices
+                .iter()
+                .all(|&(index, choice)| class(overload.parameter(index)) == choice)
+        });
     }
     let mut known = args.iter().filter(|&&ty| ty != Type::Unknown);
     if let Some(first) = known.next()
         && known.all(|ty| ty == first)
     {
-        keep_best(candidates, |overload| accepts(overload, &vec![*first; args.len()]));
+        keep_best(candidates, |overload| {
+            accepts(overload, &vec![*first; args.len()])
+        });
     }
 }
 
@@ -129,12 +227,16 @@ fn accepts(overload: &Overload, args: &[Type]) -> bool {
         Parameter::Exact(target) => can_cast(ty, target, CastContext::Implicit),
         Parameter::Enum => ty == Type::Unknown || ty.labels().is_some(),
         Parameter::Range => ty == Type::Unknown || ty.subtype().is_some(),
-        Parameter::Array | Parameter::CompatibleArray => ty == Type::Unknown || ty.element().is_some(),
+        Parameter::Array | Parameter::CompatibleArray => {
+            ty == Type::Unknown || ty.element().is_some()
+        }
         Parameter::NonArray => ty.element().is_none(),
         Parameter::Any | Parameter::Element | Parameter::Compatible => true,
     };
-    // GREATEST, LEAST and ARRAY are syntax: they report a type mismatch instead of a missing function.
-    count(overload, args, fits) == args.len() && (overload.accepts_count(usize::MAX) || element_type(overload, args).is_ok())
+    // GREATEST, LEAST and ARRAY are syntax: they report a type mismatch instead of a missing
+    // function.
+    count(overload, args, fits) == args.len()
+        && (overload.accepts_count(usize::MAX) || element_type(overload, args).is_ok())
 }
 
 /// The type that the polymorphic parameters stand for, if the arguments determine it.
@@ -142,7 +244,9 @@ fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
     let (mut identical, mut compatible) = (Vec::new(), Vec::new());
     for (index, &ty) in args.iter().enumerate() {
         match overload.parameter(index) {
-            Parameter::Element | Parameter::NonArray | Parameter::Enum if ty != Type::Unknown => identical.push(ty),
+            Parameter::Element | Parameter::NonArray | Parameter::Enum if ty != Type::Unknown => {
+                identical.push(ty)
+            }
             Parameter::Range => identical.extend(ty.subtype()),
             Parameter::Array => identical.extend(ty.element()),
             Parameter::Compatible => compatible.push(ty),
@@ -150,25 +254,48 @@ fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
             _ => {}
         }
     }
-    ensure!(identical.iter().all(|&ty| ty == identical[0]), DATATYPE_MISMATCH, "polymorphic arguments are not all alike");
-    let construct = overload.name.trim_end_matches("_construct").trim_end_matches("_stack");
-    if compatible.is_empty() { Ok(identical.pop()) } else { common_type(&construct.to_uppercase(), &compatible).map(Some) }
+    ensure!(
+        identical.iter().all(|&ty| ty == identical[0]),
+        DATATYPE_MISMATCH,
+        "polymorphic arguments are not all alike"
+    );
+    let construct = overload
+        .name
+        .trim_end_matches("_construct")
+        .trim_end_matches("_stack");
+    if compatible.is_empty() {
+        Ok(identical.pop())
+    } else {
+        common_type(&construct.to_uppercase(), &compatible).map(Some)
+    }
 }
 
 fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
     let element = element_type(overload, args)?;
     if let Some(ty) = element {
-        ensure!(!overload.ordered || ty.is_ordered(), UNDEFINED_FUNCTION, "could not identify a comparison function for type {ty}");
+        ensure!(
+            !overload.ordered || ty.is_ordered(),
+            UNDEFINED_FUNCTION,
+            "could not identify a comparison function for type {ty}"
+        );
     }
     let concrete = |parameter, actual| match parameter {
         Parameter::Exact(ty) => Ok(ty),
         Parameter::Any | Parameter::Array if actual != Type::Unknown => Ok(actual),
-        Parameter::Any => Ok(if overload.name == "pg_typeof" { actual } else { Type::Text }),
+        Parameter::Any => Ok(if overload.name == "pg_typeof" {
+            actual
+        } else {
+            Type::Text
+        }),
         _ => parameter.concrete(element),
     };
     Ok(Function {
         name: overload.name,
-        args: args.iter().enumerate().map(|(index, &ty)| concrete(overload.parameter(index), ty)).collect::<Result<_>>()?,
+        args: args
+            .iter()
+            .enumerate()
+            .map(|(index, &ty)| concrete(overload.parameter(index), ty))
+            .collect::<Result<_>>()?,
         ret: concrete(overload.result, Type::Unknown)?,
         kind: overload.kind(),
         strict: overload.strict,
@@ -182,11 +309,21 @@ fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
 
 impl Parameter {
     fn concrete(self, element: Option<Type>) -> Result<Type> {
-        let known = element.ok_or_else(|| error!(DATATYPE_MISMATCH, "could not determine polymorphic type because input has type unknown"));
+        let known = element.ok_or_else(|| {
+            error!(
+                DATATYPE_MISMATCH,
+                "could not determine polymorphic type because input has type unknown"
+            )
+        });
         match self {
             Self::Exact(ty) => Ok(ty),
             Self::Array | Self::CompatibleArray => known?.array(),
-            Self::Range => known?.range().ok_or_else(|| error!(DATATYPE_MISMATCH, "could not determine the polymorphic range type")),
+            Self::Range => known?.range().ok_or_else(|| {
+                error!(
+                    DATATYPE_MISMATCH,
+                    "could not determine the polymorphic range type"
+                )
+            }),
             _ => known,
         }
     }
@@ -196,6 +333,10 @@ impl Type {
     /// What this declared type means in a call whose polymorphic parameters stand for `element`.
     #[doc(hidden)]
     pub fn instantiate(self, element: Option<Type>) -> Result<Type> {
-        if self.is_polymorphic() { Parameter::from(self).concrete(element) } else { Ok(self) }
+        if self.is_polymorphic() {
+            Parameter::from(self).concrete(element)
+        } else {
+            Ok(self)
+        }
     }
 }

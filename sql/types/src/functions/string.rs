@@ -22,88 +22,199 @@ pub(super) fn register(r: &mut Registry) {
     register_inspection(r);
     register_editing(r);
     register_bytes(r);
-    r.scalar("||(text, text) text", |c| Ok([c.text(0)?, c.text(1)?].concat().into()));
-    r.scalar("||(text, anynonarray) text stable; ||(anynonarray, text) text stable", |c| Ok((as_text(c, 0)? + &as_text(c, 1)?).into()));
-    r.scalar("concat(any...) text nullable stable", |c| Ok(join((0..c.args.len()).filter_map(|index| c.output(index)), "")?.into()));
+    r.scalar("||(text, text) text", |c| {
+        Ok([c.text(0)?, c.text(1)?].concat().into())
+    });
+    r.scalar(
+        "||(text, anynonarray) text stable; ||(anynonarray, text) text stable",
+        |c| Ok((as_text(c, 0)? + &as_text(c, 1)?).into()),
+    );
+    r.scalar("concat(any...) text nullable stable", |c| {
+        Ok(join((0..c.args.len()).filter_map(|index| c.output(index)), "")?.into())
+    });
     r.scalar("concat_ws(text, any...) text nullable stable", |c| {
-        Ok(c.optional_text(0).map(|separator| join((1..c.args.len()).filter_map(|index| c.output(index)), separator)).transpose()?.into())
+        Ok(c.optional_text(0)
+            .map(|separator| {
+                join(
+                    (1..c.args.len()).filter_map(|index| c.output(index)),
+                    separator,
+                )
+            })
+            .transpose()?
+            .into())
     });
     r.scalar("format(text, any?...) text nullable stable", format);
-    r.scalar("quote_ident(text) text", |c| Ok(quote_ident(c.text(0)?).into()));
-    r.scalar("quote_literal(any) text stable; quote_nullable(any) text nullable stable", |c| {
-        Ok(quote_nullable(c.cast(0, Type::Text)?.as_str()).into())
+    r.scalar("quote_ident(text) text", |c| {
+        Ok(quote_ident(c.text(0)?).into())
     });
-    r.scalar("to_hex(int4) text", |c| Ok(format!("{:x}", c.int(0)? as i32).into()));
-    r.scalar("to_hex(int8) text", |c| Ok(format!("{:x}", c.int(0)?).into()));
+    r.scalar(
+        "quote_literal(any) text stable; quote_nullable(any) text nullable stable",
+        |c| Ok(quote_nullable(c.cast(0, Type::Text)?.as_str()).into()),
+    );
+    r.scalar("to_hex(int4) text", |c| {
+        Ok(format!("{:x}", c.int(0)? as i32).into())
+    });
+    r.scalar("to_hex(int8) text", |c| {
+        Ok(format!("{:x}", c.int(0)?).into())
+    });
     r.scalar("chr(int4) text", |c| {
-        let code = u32::try_from(c.int(0)?).map_err(|_| error!(INVALID_PARAMETER_VALUE, "character number must be positive"))?;
-        let character = char::from_u32(code)
-            .filter(|_| code != 0)
-            .ok_or_else(|| error!(PROGRAM_LIMIT_EXCEEDED, "requested character not valid for encoding: {code}"))?;
+        let code = u32::try_from(c.int(0)?)
+            .map_err(|_| error!(INVALID_PARAMETER_VALUE, "character number must be positive"))?;
+        let character = char::from_u32(code).filter(|_| code != 0).ok_or_else(|| {
+            error!(
+                PROGRAM_LIMIT_EXCEEDED,
+                "requested character not valid for encoding: {code}"
+            )
+        })?;
         Ok(character.to_string().into())
     });
 }
 
 fn register_inspection(r: &mut Registry) {
-    r.scalar("length char_length character_length(text) int4", |c| Ok(length(c.text(0)?).into()));
-    r.scalar("octet_length(T) int4 for text bpchar bytea; length(bytea) int4", |c| Ok((octets(c)?.len() as i64).into()));
-    r.scalar("bit_length(T) int4 for text bytea", |c| Ok((octets(c)?.len() as i64 * 8).into()));
-    r.scalar("ascii(text) int4", |c| Ok(c.text(0)?.chars().next().map_or(0, u32::from).into()));
-    r.scalar("^@ starts_with(text, text) bool", |c| Ok(c.text(0)?.starts_with(c.text(1)?).into()));
-    r.scalar("position strpos(text, text) int4", |c| {
-        Ok(c.text(0)?.split_once(c.text(1)?).map_or(0, |(before, _)| length(before) + 1).into())
+    r.scalar("length char_length character_length(text) int4", |c| {
+        Ok(length(c.text(0)?).into())
     });
-    r.scalar("substr substring(text, int4, int4?) text", |c| Ok(slice(c.text(0)?, range(c.int(1)?, c.optional_int(2))?).into()));
+    r.scalar(
+        "octet_length(T) int4 for text bpchar bytea; length(bytea) int4",
+        |c| Ok((octets(c)?.len() as i64).into()),
+    );
+    r.scalar("bit_length(T) int4 for text bytea", |c| {
+        Ok((octets(c)?.len() as i64 * 8).into())
+    });
+    r.scalar("ascii(text) int4", |c| {
+        Ok(c.text(0)?.chars().next().map_or(0, u32::from).into())
+    });
+    r.scalar("^@ starts_with(text, text) bool", |c| {
+        Ok(c.text(0)?.starts_with(c.text(1)?).into())
+    });
+    r.scalar("position strpos(text, text) int4", |c| {
+        Ok(c.text(0)?
+            .split_once(c.text(1)?)
+            .map_or(0, |(before, _)| length(before) + 1)
+            .into())
+    });
+    r.scalar("substr substring(text, int4, int4?) text", |c| {
+        Ok(slice(c.text(0)?, range(c.int(1)?, c.optional_int(2))?).into())
+    });
     r.scalar("left(text, int4) text", |c| {
         let (text, count) = (c.text(0)?, c.int(1)?);
-        Ok(slice(text, 0..if count < 0 { length(text) + count } else { count }).into())
+        Ok(slice(
+            text,
+            0..if count < 0 {
+                length(text) + count
+            } else {
+                count
+            },
+        )
+        .into())
     });
     r.scalar("right(text, int4) text", |c| {
         let (text, count) = (c.text(0)?, c.int(1)?);
-        Ok(slice(text, if count < 0 { -count } else { length(text) - count }..i64::MAX).into())
+        Ok(slice(
+            text,
+            if count < 0 {
+                -count
+            } else {
+                length(text) - count
+            }..i64::MAX,
+        )
+        .into())
     });
     r.scalar("split_part(text, text, int4) text", |c| {
         let (mut parts, position) = (split(c.text(0)?, c.text(1)?), c.int(2)?);
-        ensure!(position != 0, INVALID_PARAMETER_VALUE, "field position must not be zero");
-        let index = if position > 0 { position - 1 } else { parts.clone().count() as i64 + position };
-        Ok(usize::try_from(index).ok().and_then(|index| parts.nth(index)).unwrap_or("").into())
+        ensure!(
+            position != 0,
+            INVALID_PARAMETER_VALUE,
+            "field position must not be zero"
+        );
+        let index = if position > 0 {
+            position - 1
+        } else {
+            parts.clone().count() as i64 + position
+        };
+        Ok(usize::try_from(index)
+            .ok()
+            .and_then(|index| parts.nth(index))
+            .unwrap_or("")
+            .into())
     });
 }
 
 fn register_editing(r: &mut Registry) {
-    r.scalar("lower(text) text", |c| Ok(c.text(0)?.to_ascii_lowercase().into()));
-    r.scalar("upper(text) text", |c| Ok(c.text(0)?.to_ascii_uppercase().into()));
+    r.scalar("lower(text) text", |c| {
+        Ok(c.text(0)?.to_ascii_lowercase().into())
+    });
+    r.scalar("upper(text) text", |c| {
+        Ok(c.text(0)?.to_ascii_uppercase().into())
+    });
     r.scalar("initcap(text) text", |c| {
-        let pairs = " ".chars().chain(c.text(0)?.chars()).zip(c.text(0)?.chars());
-        let cased =
-            pairs.map(|(before, next)| if before.is_ascii_alphanumeric() { next.to_ascii_lowercase() } else { next.to_ascii_uppercase() });
+        let pairs = " "
+            .chars()
+            .chain(c.text(0)?.chars())
+            .zip(c.text(0)?.chars());
+        let cased = pairs.map(|(before, next)| {
+            if before.is_ascii_alphanumeric() {
+                next.to_ascii_lowercase()
+            } else {
+                next.to_ascii_uppercase()
+            }
+        });
         Ok(cased.collect::<String>().into())
     });
-    r.scalar("reverse(text) text", |c| Ok(c.text(0)?.chars().rev().collect::<String>().into()));
-    r.scalar("btrim(text, text?) text", |c| Ok(c.text(0)?.trim_matches(trimmed(c)).into()));
-    r.scalar("ltrim(text, text?) text", |c| Ok(c.text(0)?.trim_start_matches(trimmed(c)).into()));
-    r.scalar("rtrim(text, text?) text", |c| Ok(c.text(0)?.trim_end_matches(trimmed(c)).into()));
-    r.scalar("lpad(text, int4, text?) text", |c| Ok((padding(c)? + slice(c.text(0)?, 0..c.int(1)?)).into()));
-    r.scalar("rpad(text, int4, text?) text", |c| Ok([slice(c.text(0)?, 0..c.int(1)?), &padding(c)?].concat().into()));
-    r.scalar("repeat(text, int4) text", |c| Ok(repeat(c.text(0)?, c.int(1)?)?.into()));
-    r.scalar("replace(text, text, text) text", |c| Ok(join(split(c.text(0)?, c.text(1)?), c.text(2)?)?.into()));
+    r.scalar("reverse(text) text", |c| {
+        Ok(c.text(0)?.chars().rev().collect::<String>().into())
+    });
+    r.scalar("btrim(text, text?) text", |c| {
+        Ok(c.text(0)?.trim_matches(trimmed(c)).into())
+    });
+    r.scalar("ltrim(text, text?) text", |c| {
+        Ok(c.text(0)?.trim_start_matches(trimmed(c)).into())
+    });
+    r.scalar("rtrim(text, text?) text", |c| {
+        Ok(c.text(0)?.trim_end_matches(trimmed(c)).into())
+    });
+    r.scalar("lpad(text, int4, text?) text", |c| {
+        Ok((padding(c)? + slice(c.text(0)?, 0..c.int(1)?)).into())
+    });
+    r.scalar("rpad(text, int4, text?) text", |c| {
+        Ok([slice(c.text(0)?, 0..c.int(1)?), &padding(c)?]
+            .concat()
+            .into())
+    });
+    r.scalar("repeat(text, int4) text", |c| {
+        Ok(repeat(c.text(0)?, c.int(1)?)?.into())
+    });
+    r.scalar("replace(text, text, text) text", |c| {
+        Ok(join(split(c.text(0)?, c.text(1)?), c.text(2)?)?.into())
+    });
     r.scalar("translate(text, text, text) text", |c| {
         let (mut map, mut replacements) = (HashMap::new(), c.text(2)?.chars());
         for character in c.text(1)?.chars() {
             map.entry(character).or_insert(replacements.next());
         }
-        Ok(c.text(0)?.chars().filter_map(|character| map.get(&character).copied().unwrap_or(Some(character))).collect::<String>().into())
+        Ok(c.text(0)?
+            .chars()
+            .filter_map(|character| map.get(&character).copied().unwrap_or(Some(character)))
+            .collect::<String>()
+            .into())
     });
     r.scalar("overlay(text, text, int4, int4?) text", |c| {
         let (text, insert, start) = (c.text(0)?, c.text(1)?, c.int(2)?);
-        let (head, end) = (range(1, Some(start - 1))?, start + c.optional_int(3).unwrap_or(length(insert)));
+        let (head, end) = (
+            range(1, Some(start - 1))?,
+            start + c.optional_int(3).unwrap_or(length(insert)),
+        );
         fit_integer(Some(end), Type::Int4)?;
-        Ok([slice(text, head), insert, slice(text, range(end, None)?)].concat().into())
+        Ok([slice(text, head), insert, slice(text, range(end, None)?)]
+            .concat()
+            .into())
     });
 }
 
 fn register_bytes(r: &mut Registry) {
-    r.scalar("||(bytea, bytea) bytea", |c| Ok([c.bytes(0)?, c.bytes(1)?].concat()[..].into()));
+    r.scalar("||(bytea, bytea) bytea", |c| {
+        Ok([c.bytes(0)?, c.bytes(1)?].concat()[..].into())
+    });
     r.scalar("substr substring(bytea, int4, int4?) bytea", |c| {
         let (bytes, range) = (c.bytes(0)?, range(c.int(1)?, c.optional_int(2))?);
         let clamp = |index: i64| index.clamp(0, bytes.len() as i64) as usize;
@@ -111,23 +222,51 @@ fn register_bytes(r: &mut Registry) {
     });
     r.scalar("get_byte(bytea, int4) int4", |c| {
         let index = c.int(1)?;
-        Ok(i64::from(*c.bytes(0)?.get(index as usize).ok_or_else(|| error!(ARRAY_SUBSCRIPT_ERROR, "index {index} out of valid range"))?)
-            .into())
+        Ok(i64::from(
+            *c.bytes(0)?
+                .get(index as usize)
+                .ok_or_else(|| error!(ARRAY_SUBSCRIPT_ERROR, "index {index} out of valid range"))?,
+        )
+        .into())
     });
-    r.scalar("md5(T) text for text bytea", |c| Ok(hex::encode(md5::Md5::digest(octets(c)?)).into()));
-    r.scalar("sha256(bytea) bytea", |c| Ok(sha2::Sha256::digest(octets(c)?)[..].into()));
-    r.scalar("sha224(bytea) bytea", |c| Ok(sha2::Sha224::digest(octets(c)?)[..].into()));
-    r.scalar("sha384(bytea) bytea", |c| Ok(sha2::Sha384::digest(octets(c)?)[..].into()));
-    r.scalar("hashtext(text) int4; hashint4(int4) int4; hashint8(int8) int4", |c| Ok((crate::hash::hash(&c.args[0], 0) as i32).into()));
-    r.scalar("hashtextextended(text, int8) int8", |c| Ok((crate::hash::hash(&c.args[0], c.int(1)? as u64) as i64).into()));
-    r.scalar("sha512(bytea) bytea", |c| Ok(sha2::Sha512::digest(octets(c)?)[..].into()));
-    r.scalar("encode(bytea, text) text", |c| Ok(encode(c.bytes(0)?, c.text(1)?)?.into()));
-    r.scalar("decode(text, text) bytea", |c| Ok(decode(c.text(0)?, c.text(1)?)?[..].into()));
-    r.scalar("convert_to(text, name) bytea", |c| Ok(require_utf8(c.text(1)?).and(octets(c))?.into()));
-    r.scalar("convert_from(bytea, name) text", |c| Ok(require_utf8(c.text(1)?).and(utf8(c.bytes(0)?))?.into()));
+    r.scalar("md5(T) text for text bytea", |c| {
+        Ok(hex::encode(md5::Md5::digest(octets(c)?)).into())
+    });
+    r.scalar("sha256(bytea) bytea", |c| {
+        Ok(sha2::Sha256::digest(octets(c)?)[..].into())
+    });
+    r.scalar("sha224(bytea) bytea", |c| {
+        Ok(sha2::Sha224::digest(octets(c)?)[..].into())
+    });
+    r.scalar("sha384(bytea) bytea", |c| {
+        Ok(sha2::Sha384::digest(octets(c)?)[..].into())
+    });
+    r.scalar(
+        "hashtext(text) int4; hashint4(int4) int4; hashint8(int8) int4",
+        |c| Ok((crate::hash::hash(&c.args[0], 0) as i32).into()),
+    );
+    r.scalar("hashtextextended(text, int8) int8", |c| {
+        Ok((crate::hash::hash(&c.args[0], c.int(1)? as u64) as i64).into())
+    });
+    r.scalar("sha512(bytea) bytea", |c| {
+        Ok(sha2::Sha512::digest(octets(c)?)[..].into())
+    });
+    r.scalar("encode(bytea, text) text", |c| {
+        Ok(encode(c.bytes(0)?, c.text(1)?)?.into())
+    });
+    r.scalar("decode(text, text) bytea", |c| {
+        Ok(decode(c.text(0)?, c.text(1)?)?[..].into())
+    });
+    r.scalar("convert_to(text, name) bytea", |c| {
+        Ok(require_utf8(c.text(1)?).and(octets(c))?.into())
+    });
+    r.scalar("convert_from(bytea, name) text", |c| {
+        Ok(require_utf8(c.text(1)?).and(utf8(c.bytes(0)?))?.into())
+    });
     r.add("length(bytea, name) int4", Body::Unsupported);
     r.add(
-        "position(bytea, bytea) int4; btrim ltrim rtrim(bytea, bytea) bytea; overlay(bytea, bytea, int4, int4?) bytea",
+        "position(bytea, bytea) int4; btrim ltrim rtrim(bytea, bytea) bytea; overlay(bytea, bytea, \
+         int4, int4?) bytea",
         Body::Unsupported,
     );
 }
@@ -137,7 +276,8 @@ fn as_text(c: &Call, index: usize) -> Result<String> {
 }
 
 pub(super) fn octets<'a>(c: &Call<'a>) -> Result<&'a [u8]> {
-    c.optional_text(0).map_or_else(|| c.bytes(0), |text| Ok(text.as_bytes()))
+    c.optional_text(0)
+        .map_or_else(|| c.bytes(0), |text| Ok(text.as_bytes()))
 }
 
 fn length(text: &str) -> i64 {
@@ -146,18 +286,29 @@ fn length(text: &str) -> i64 {
 
 /// Converts a 1-based start and a length to a 0-based range.
 fn range(start: i64, length: Option<i64>) -> Result<Range<i64>> {
-    ensure!(length.is_none_or(|length| length >= 0), SUBSTRING_ERROR, "negative substring length not allowed");
+    ensure!(
+        length.is_none_or(|length| length >= 0),
+        SUBSTRING_ERROR,
+        "negative substring length not allowed"
+    );
     Ok(start - 1..length.map_or(i64::MAX, |length| start - 1 + length))
 }
 
 /// The characters in a range, which may extend beyond either end.
 fn slice(text: &str, range: Range<i64>) -> &str {
-    let offset = |index: i64| text.char_indices().nth(index.max(0) as usize).map_or(text.len(), |(offset, _)| offset);
+    let offset = |index: i64| {
+        text.char_indices()
+            .nth(index.max(0) as usize)
+            .map_or(text.len(), |(offset, _)| offset)
+    };
     &text[offset(range.start)..offset(range.end)]
 }
 
 /// An empty separator matches nowhere.
-pub(super) fn split<'a>(text: &'a str, separator: &'a str) -> impl Iterator<Item = &'a str> + Clone {
+pub(super) fn split<'a>(
+    text: &'a str,
+    separator: &'a str,
+) -> impl Iterator<Item = &'a str> + Clone {
     text.splitn(if separator.is_empty() { 1 } else { usize::MAX }, separator)
 }
 
@@ -183,7 +334,10 @@ fn trimmed(c: &Call) -> impl Fn(char) -> bool {
 }
 
 fn padding(c: &Call) -> Result<String> {
-    let (fill, count) = (c.optional_text(2).unwrap_or(" "), c.int(1)? - length(c.text(0)?));
+    let (fill, count) = (
+        c.optional_text(2).unwrap_or(" "),
+        c.int(1)? - length(c.text(0)?),
+    );
     let period = length(fill).max(1);
     Ok(repeat(fill, count / period)? + slice(fill, 0..count % period))
 }
@@ -194,12 +348,17 @@ fn quote_nullable(text: Option<&str>) -> String {
 
 /// Expands specifiers of the form `%[position$][-][width]type`.
 fn format(c: &Call) -> Result<Datum> {
-    let Some(mut rest) = c.optional_text(0) else { return Ok(Datum::Null) };
+    let Some(mut rest) = c.optional_text(0) else {
+        return Ok(Datum::Null);
+    };
     let invalid = || error!(INVALID_PARAMETER_VALUE, "invalid format() type specifier");
     let (mut out, mut index) = (String::new(), 0);
     while let Some((literal, tail)) = rest.split_once('%') {
         out.push_str(literal);
-        let (options, tail) = tail.split_at(tail.find(|c| !matches!(c, '0'..='9' | '$' | '-')).ok_or_else(invalid)?);
+        let (options, tail) = tail.split_at(
+            tail.find(|c| !matches!(c, '0'..='9' | '$' | '-'))
+                .ok_or_else(invalid)?,
+        );
         let (kind, tail) = tail.split_at_checked(1).ok_or_else(invalid)?;
         rest = tail;
         if (options, kind) == ("", "%") {
@@ -207,19 +366,38 @@ fn format(c: &Call) -> Result<Datum> {
             continue;
         }
         let (position, width) = options.split_once('$').unwrap_or(("", options));
-        index = if position.is_empty() { index + 1 } else { position.parse().map_err(|_| invalid())? };
-        ensure!((1..c.args.len()).contains(&index), INVALID_PARAMETER_VALUE, "too few arguments for format()");
+        index = if position.is_empty() {
+            index + 1
+        } else {
+            position.parse().map_err(|_| invalid())?
+        };
+        ensure!(
+            (1..c.args.len()).contains(&index),
+            INVALID_PARAMETER_VALUE,
+            "too few arguments for format()"
+        );
         let text = match (kind, c.output(index)) {
             ("s", value) => value.unwrap_or_default(),
             ("L", value) => quote_nullable(value.as_deref()),
             ("I", Some(name)) => quote_ident(&name),
-            ("I", None) => return Err(error!(NULL_VALUE_NOT_ALLOWED, "null values cannot be formatted as an SQL identifier")),
+            ("I", None) => {
+                return Err(error!(
+                    NULL_VALUE_NOT_ALLOWED,
+                    "null values cannot be formatted as an SQL identifier"
+                ));
+            }
             ("*", _) => return Err(Error::unsupported("a width argument in format()")),
             _ => return Err(invalid()),
         };
-        let columns: i64 = format!("0{}", width.trim_start_matches('-')).parse().map_err(|_| invalid())?;
+        let columns: i64 = format!("0{}", width.trim_start_matches('-'))
+            .parse()
+            .map_err(|_| invalid())?;
         let spaces = repeat(" ", columns - length(&text))?;
-        out.extend(if width.starts_with('-') { [text, spaces] } else { [spaces, text] });
+        out.extend(if width.starts_with('-') {
+            [text, spaces]
+        } else {
+            [spaces, text]
+        });
         check_size(out.len())?;
     }
     Ok((out + rest).into())
@@ -235,12 +413,25 @@ fn require_utf8(encoding: &str) -> Result<()> {
 fn encode(bytes: &[u8], format: &str) -> Result<String> {
     match format.to_ascii_lowercase().as_str() {
         "hex" => Ok(hex::encode(bytes)),
-        "escape" => Ok(bytes.iter().map(|byte| escape_byte(*byte, 1..0x80)).collect()),
+        "escape" => Ok(bytes
+            .iter()
+            .map(|byte| escape_byte(*byte, 1..0x80))
+            .collect()),
         "base64" => Ok(bytes
             .chunks(BASE64_LINE_BYTES)
-            .map(|line| STANDARD.encode(line) + if line.len() == BASE64_LINE_BYTES { "\n" } else { "" })
+            .map(|line| {
+                STANDARD.encode(line)
+                    + if line.len() == BASE64_LINE_BYTES {
+                        "\n"
+                    } else {
+                        ""
+                    }
+            })
             .collect()),
-        _ => Err(error!(INVALID_PARAMETER_VALUE, "unrecognized encoding: \"{format}\"")),
+        _ => Err(error!(
+            INVALID_PARAMETER_VALUE,
+            "unrecognized encoding: \"{format}\""
+        )),
     }
 }
 
@@ -251,6 +442,9 @@ fn decode(text: &str, format: &str) -> Result<Vec<u8>> {
         "base64" => STANDARD
             .decode(text.split_ascii_whitespace().collect::<String>())
             .map_err(|cause| error!(INVALID_PARAMETER_VALUE, "invalid base64 data: {cause}")),
-        _ => Err(error!(INVALID_PARAMETER_VALUE, "unrecognized encoding: \"{format}\"")),
+        _ => Err(error!(
+            INVALID_PARAMETER_VALUE,
+            "unrecognized encoding: \"{format}\""
+        )),
     }
 }

@@ -1,8 +1,10 @@
-//! Finds where a regular expression's match ends and what its groups capture, by PostgreSQL's rules.
+//! Finds where a regular expression's match ends and what its groups capture, by PostgreSQL's
+//! rules.
 //!
-//! Every subexpression prefers its longest or its shortest match, as its first quantifier does. The whole match is chosen first, and
-//! then divided from the top down: each part of a sequence takes the length it prefers among those that let the rest match. A forward
-//! DFA finds where the part can end, and a reverse DFA where the rest can start.
+//! Every subexpression prefers its longest or its shortest match, as its first quantifier does. The
+//! whole match is chosen first, and then divided from the top down: each part of a sequence takes
+//! the length it prefers among those that let the rest match. A forward DFA finds where the part
+//! can end, and a reverse DFA where the rest can start.
 
 use std::cell::RefCell;
 use std::iter::Peekable;
@@ -32,17 +34,33 @@ pub(super) struct Submatcher {
 }
 
 impl Submatcher {
-    /// `mode` followed by `tokens` must be a pattern that `regex-automata` has accepted, which bounds its nesting.
+    /// `mode` followed by `tokens` must be a pattern that `regex-automata` has accepted, which
+    /// bounds its nesting.
     pub(super) fn new(mode: &str, tokens: &[String]) -> Result<Self> {
-        let mut compiler = Compiler { mode, tokens: tokens.iter().peekable(), groups: 0, bytes: 0 };
+        let mut compiler = Compiler {
+            mode,
+            tokens: tokens.iter().peekable(),
+            groups: 0,
+            bytes: 0,
+        };
         let root = compiler.alternation()?;
-        Ok(Self { whole: compiler.automaton(&root.pattern, Direction::Forward)?, root, groups: compiler.groups })
+        Ok(Self {
+            whole: compiler.automaton(&root.pattern, Direction::Forward)?,
+            root,
+            groups: compiler.groups,
+        })
     }
 
     /// Completes a match that is known to begin at `start`.
     pub(super) fn captures(&self, text: &str, start: usize, env: &dyn Env) -> Result<Captures> {
-        let mut search = Search { text, progress: Progress::new(env), captures: vec![None; self.groups + 1] };
-        let end = search.end(&self.whole, self.root.preference, start..text.len(), |_| true)?;
+        let mut search = Search {
+            text,
+            progress: Progress::new(env),
+            captures: vec![None; self.groups + 1],
+        };
+        let end = search.end(&self.whole, self.root.preference, start..text.len(), |_| {
+            true
+        })?;
         search.captures[0] = Some(start..end);
         search.divide(&self.root.division, start..end)?;
         Ok(search.captures)
@@ -59,8 +77,14 @@ struct Preference {
 
 impl Preference {
     fn then(self, next: Self) -> Self {
-        let conflict = self.lazy.zip(next.lazy).is_some_and(|(first, second)| first != second);
-        Self { lazy: self.lazy.or(next.lazy), mixed: self.mixed || next.mixed || conflict }
+        let conflict = self
+            .lazy
+            .zip(next.lazy)
+            .is_some_and(|(first, second)| first != second);
+        Self {
+            lazy: self.lazy.or(next.lazy),
+            mixed: self.mixed || next.mixed || conflict,
+        }
     }
 
     fn is_lazy(self) -> bool {
@@ -123,22 +147,52 @@ struct Compiler<'a> {
 
 impl Compiler<'_> {
     fn automaton(&mut self, pattern: &str, direction: Direction) -> Result<Automaton> {
-        let config = thompson::Config::new().which_captures(WhichCaptures::None).nfa_size_limit(Some(MAX_AUTOMATON_BYTES));
+        let config = thompson::Config::new()
+            .which_captures(WhichCaptures::None)
+            .nfa_size_limit(Some(MAX_AUTOMATON_BYTES));
         let config = config.reverse(direction == Direction::Reverse);
-        let nfa = thompson::Compiler::new().configure(config).build(&[self.mode, pattern].concat()).map_err(|_| too_complex())?;
+        let nfa = thompson::Compiler::new()
+            .configure(config)
+            .build(&[self.mode, pattern].concat())
+            .map_err(|_| too_complex())?;
         let capacity = MIN_CACHE_BYTES + 4 * nfa.memory_usage();
         self.bytes += pattern.len() + nfa.memory_usage() + capacity;
         if self.bytes > MAX_TOTAL_BYTES {
             return Err(too_complex());
         }
-        let config = DFA::config().match_kind(MatchKind::All).cache_capacity(capacity).skip_cache_capacity_check(true);
-        let dfa = DFA::builder().configure(config).build_from_nfa(nfa).map_err(|_| too_complex())?;
-        Ok(Automaton { cache: dfa.create_cache().into(), dfa })
+        let config = DFA::config()
+            .match_kind(MatchKind::All)
+            .cache_capacity(capacity)
+            .skip_cache_capacity_check(true);
+        let dfa = DFA::builder()
+            .configure(config)
+            .build_from_nfa(nfa)
+            .map_err(|_| too_complex())?;
+        Ok(Automaton {
+            cache: dfa.create_cache().into(),
+            dfa,
+        })
     }
 
-    fn part(&mut self, Node { pattern, preference, division }: Node, rest: &str) -> Result<Part> {
-        let (automaton, rest) = (self.automaton(&pattern, Direction::Forward)?, self.automaton(rest, Direction::Reverse)?);
-        Ok(Part { automaton, rest, preference, division })
+    fn part(
+        &mut self,
+        Node {
+            pattern,
+            preference,
+            division,
+        }: Node,
+        rest: &str,
+    ) -> Result<Part> {
+        let (automaton, rest) = (
+            self.automaton(&pattern, Direction::Forward)?,
+            self.automaton(rest, Direction::Reverse)?,
+        );
+        Ok(Part {
+            automaton,
+            rest,
+            preference,
+            division,
+        })
     }
 
     fn alternation(&mut self) -> Result<Node> {
@@ -149,17 +203,45 @@ impl Compiler<'_> {
         if branches.len() == 1 {
             return Ok(branches.remove(0));
         }
-        let pattern = branches.iter().map(|branch| &*branch.pattern).collect::<Vec<_>>().join("|");
-        let preference = branches.iter().fold(Preference { lazy: Some(false), mixed: false }, |all, branch| all.then(branch.preference));
-        let Some(last) = branches.iter().rposition(Node::has_groups) else { return Ok(Node { pattern, preference, ..Node::default() }) };
-        let choices = branches.drain(..=last).map(|branch| Ok((self.automaton(&branch.pattern, Direction::Forward)?, branch.division)));
-        Ok(Node { pattern, preference, division: Division::Alternation(choices.collect::<Result<_>>()?) })
+        let pattern = branches
+            .iter()
+            .map(|branch| &*branch.pattern)
+            .collect::<Vec<_>>()
+            .join("|");
+        let preference = branches.iter().fold(
+            Preference {
+                lazy: Some(false),
+                mixed: false,
+            },
+            |all, branch| all.then(branch.preference),
+        );
+        let Some(last) = branches.iter().rposition(Node::has_groups) else {
+            return Ok(Node {
+                pattern,
+                preference,
+                ..Node::default()
+            });
+        };
+        let choices = branches.drain(..=last).map(|branch| {
+            Ok((
+                self.automaton(&branch.pattern, Direction::Forward)?,
+                branch.division,
+            ))
+        });
+        Ok(Node {
+            pattern,
+            preference,
+            division: Division::Alternation(choices.collect::<Result<_>>()?),
+        })
     }
 
     /// Adjacent atoms without groups count as one part, unless their preferences conflict.
     fn branch(&mut self) -> Result<Node> {
         let (mut nodes, mut run) = (Vec::new(), Node::default());
-        while let Some(token) = self.tokens.next_if(|token| !matches!(token.as_str(), "|" | ")")) {
+        while let Some(token) = self
+            .tokens
+            .next_if(|token| !matches!(token.as_str(), "|" | ")"))
+        {
             let atom = self.atom(token).and_then(|atom| self.quantified(atom))?;
             let preference = run.preference.then(atom.preference);
             if atom.has_groups() || preference.mixed {
@@ -172,31 +254,60 @@ impl Compiler<'_> {
         nodes.push(run);
         nodes.retain(|node| !node.pattern.is_empty());
         let pattern: String = nodes.iter().map(|node| &*node.pattern).collect();
-        let preference = nodes.iter().fold(Preference::default(), |all, node| all.then(node.preference));
+        let preference = nodes
+            .iter()
+            .fold(Preference::default(), |all, node| all.then(node.preference));
         let last = nodes.pop().unwrap_or_default();
-        while nodes.pop_if(|node| !last.has_groups() && !node.has_groups()).is_some() {}
+        while nodes
+            .pop_if(|node| !last.has_groups() && !node.has_groups())
+            .is_some()
+        {}
         let (mut parts, mut rest) = (Vec::new(), &*pattern);
         for node in nodes {
             rest = &rest[node.pattern.len()..];
             parts.push(self.part(node, rest)?);
         }
-        let division = if parts.is_empty() { last.division } else { Division::Sequence(parts, last.division.into()) };
-        Ok(Node { pattern, preference, division })
+        let division = if parts.is_empty() {
+            last.division
+        } else {
+            Division::Sequence(parts, last.division.into())
+        };
+        Ok(Node {
+            pattern,
+            preference,
+            division,
+        })
     }
 
     fn atom(&mut self, token: &str) -> Result<Node> {
         if !matches!(token, "(" | "(?:") {
-            return Ok(Node { pattern: token.into(), ..Node::default() });
+            return Ok(Node {
+                pattern: token.into(),
+                ..Node::default()
+            });
         }
         self.groups += usize::from(token == "(");
         let (group, inner) = (self.groups, self.alternation()?);
         self.tokens.next();
-        let division = if token == "(" { Division::Group(group, inner.division.into()) } else { inner.division };
-        Ok(Node { pattern: format!("(?:{})", inner.pattern), preference: inner.preference, division })
+        let division = if token == "(" {
+            Division::Group(group, inner.division.into())
+        } else {
+            inner.division
+        };
+        Ok(Node {
+            pattern: format!("(?:{})", inner.pattern),
+            preference: inner.preference,
+            division,
+        })
     }
 
     fn quantified(&mut self, atom: Node) -> Result<Node> {
-        let Some(token) = self.tokens.next_if(|token| token.starts_with(['*', '+', '?', '{'])) else { return Ok(atom) };
+        let Some(token) = self
+            .tokens
+            .next_if(|token| token.starts_with(['*', '+', '?', '{']))
+        else {
+            return Ok(atom);
+        };
         let bounds = match &token[..1] {
             "*" => "0,",
             "+" => "1,",
@@ -204,10 +315,19 @@ impl Compiler<'_> {
             _ => token.trim_matches(['{', '}', '?']),
         };
         let (min, max) = bounds.split_once(',').unwrap_or((bounds, bounds));
-        let count = |text: &str| text.parse::<usize>().map_err(|_| invalid("invalid repetition count(s)"));
-        let (min, max) = (count(min)?, (!max.is_empty()).then(|| count(max)).transpose()?);
+        let count = |text: &str| {
+            text.parse::<usize>()
+                .map_err(|_| invalid("invalid repetition count(s)"))
+        };
+        let (min, max) = (
+            count(min)?,
+            (!max.is_empty()).then(|| count(max)).transpose()?,
+        );
         let lazy = bounds.contains(',').then(|| token[1..].ends_with('?'));
-        let (pattern, preference) = (format!("{}{token}", atom.pattern), Preference { lazy, mixed: false }.then(atom.preference));
+        let (pattern, preference) = (
+            format!("{}{token}", atom.pattern),
+            Preference { lazy, mixed: false }.then(atom.preference),
+        );
         let division = match (min, max) {
             (_, Some(0)) => return Ok(Node::default()),
             _ if !atom.has_groups() => Division::None,
@@ -217,11 +337,30 @@ impl Compiler<'_> {
             }
             // `x{m,n}` is divided like `x{m-1,n-1}x`.
             _ => {
-                let pattern = format!("{}{{{},{}}}", atom.pattern, min - 1, max.map_or(String::new(), |max| (max - 1).to_string()));
-                Division::Sequence(vec![self.part(Node { pattern, preference, ..Node::default() }, &atom.pattern)?], atom.division.into())
+                let pattern = format!(
+                    "{}{{{},{}}}",
+                    atom.pattern,
+                    min - 1,
+                    max.map_or(String::new(), |max| (max - 1).to_string())
+                );
+                Division::Sequence(
+                    vec![self.part(
+                        Node {
+                            pattern,
+                            preference,
+                            ..Node::default()
+                        },
+                        &atom.pattern,
+                    )?],
+                    atom.division.into(),
+                )
             }
         };
-        Ok(Node { pattern, preference, division })
+        Ok(Node {
+            pattern,
+            preference,
+            division,
+        })
     }
 }
 
@@ -232,17 +371,36 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Reports the far end of each match that is anchored at the near end of `span`, until `found` returns false.
-    fn scan(&mut self, Automaton { dfa, cache }: &Automaton, span: Span, mut found: impl FnMut(usize) -> bool) -> Result<()> {
+    /// Reports the far end of each match that is anchored at the near end of `span`, until `found`
+    /// returns false.
+    fn scan(
+        &mut self,
+        Automaton { dfa, cache }: &Automaton,
+        span: Span,
+        mut found: impl FnMut(usize) -> bool,
+    ) -> Result<()> {
         let (cache, is_reverse) = (&mut *cache.borrow_mut(), dfa.get_nfa().is_reverse());
-        let input = Input::new(self.text).range(span.clone()).anchored(Anchored::Yes);
-        let start = if is_reverse { dfa.start_state_reverse(cache, &input) } else { dfa.start_state_forward(cache, &input) };
+        let input = Input::new(self.text)
+            .range(span.clone())
+            .anchored(Anchored::Yes);
+        let start = if is_reverse {
+            dfa.start_state_reverse(cache, &input)
+        } else {
+            dfa.start_state_forward(cache, &input)
+        };
         let mut state = start.map_err(|_| too_complex())?;
         for length in 0..=span.len() {
             self.progress.step()?;
-            let position = if is_reverse { span.end - length } else { span.start + length };
+            let position = if is_reverse {
+                span.end - length
+            } else {
+                span.start + length
+            };
             // The DFA shows a match only after it has read the next byte.
-            let next = match position.checked_sub(is_reverse.into()).and_then(|index| self.text.as_bytes().get(index)) {
+            let next = match position
+                .checked_sub(is_reverse.into())
+                .and_then(|index| self.text.as_bytes().get(index))
+            {
                 Some(byte) => dfa.next_state(cache, state, *byte),
                 None => dfa.next_eoi_state(cache, state),
             };
@@ -255,7 +413,11 @@ impl Search<'_> {
     }
 
     /// Tests whether a match spans from the near end of `span` to a position.
-    fn boundaries(&mut self, automaton: &Automaton, span: Span) -> Result<impl Fn(usize) -> bool + use<>> {
+    fn boundaries(
+        &mut self,
+        automaton: &Automaton,
+        span: Span,
+    ) -> Result<impl Fn(usize) -> bool + use<>> {
         let mut matches = vec![false; span.len() + 1];
         self.scan(automaton, span.clone(), |position| {
             matches[position - span.start] = true;
@@ -265,7 +427,13 @@ impl Search<'_> {
     }
 
     /// The preferred end of a match among those allowed, of which there must be one.
-    fn end(&mut self, automaton: &Automaton, preference: Preference, span: Span, allowed: impl Fn(usize) -> bool) -> Result<usize> {
+    fn end(
+        &mut self,
+        automaton: &Automaton,
+        preference: Preference,
+        span: Span,
+        allowed: impl Fn(usize) -> bool,
+    ) -> Result<usize> {
         let mut end = None;
         self.scan(automaton, span, |position| {
             end = allowed(position).then_some(position).or(end);
@@ -292,31 +460,43 @@ impl Search<'_> {
             Division::Sequence(parts, last) => {
                 for part in parts {
                     let rest_matches = self.boundaries(&part.rest, span.clone())?;
-                    let end = self.end(&part.automaton, part.preference, span.clone(), rest_matches)?;
+                    let end =
+                        self.end(&part.automaton, part.preference, span.clone(), rest_matches)?;
                     self.divide(&part.division, span.start..end)?;
                     span.start = end;
                 }
                 self.divide(last, span)
             }
-            Division::Repetition(part, max) => {
-                self.last_repetition(part, *max, span)?.map_or(Ok(()), |last| self.divide(&part.division, last))
-            }
+            Division::Repetition(part, max) => self
+                .last_repetition(part, *max, span)?
+                .map_or(Ok(()), |last| self.divide(&part.division, last)),
         }
     }
 
-    fn last_repetition(&mut self, part: &Part, max: Option<usize>, mut span: Span) -> Result<Option<Span>> {
+    fn last_repetition(
+        &mut self,
+        part: &Part,
+        max: Option<usize>,
+        mut span: Span,
+    ) -> Result<Option<Span>> {
         if span.is_empty() {
-            return Ok((!part.preference.is_lazy() && self.boundaries(&part.automaton, span.clone())?(span.end)).then_some(span));
+            return Ok((!part.preference.is_lazy()
+                && self.boundaries(&part.automaton, span.clone())?(span.end))
+            .then_some(span));
         } else if max == Some(1) {
             return Ok(Some(span));
         }
         let rest_matches = self.boundaries(&part.rest, span.clone())?;
         for _ in 0..max.unwrap_or(usize::MAX) {
-            match self.end(&part.automaton, part.preference, span.clone(), |end| end > span.start && rest_matches(end))? {
+            match self.end(&part.automaton, part.preference, span.clone(), |end| {
+                end > span.start && rest_matches(end)
+            })? {
                 end if end == span.end => return Ok(Some(span)),
                 end => span.start = end,
             }
         }
-        Err(unsupported("a group under {0,n} whose preferred lengths need more than n repetitions"))
+        Err(unsupported(
+            "a group under {0,n} whose preferred lengths need more than n repetitions",
+        ))
     }
 }

@@ -11,14 +11,35 @@ use crate::{Datum, Result};
 pub(super) fn register(r: &mut Registry) {
     r.scalar("show_trgm(text) _text in:pg_trgm", |c| {
         let all = BTreeSet::from_iter(words(c.text(0)?)?.concat());
-        Ok(Datum::Array(all.iter().map(|trigram| String::from_utf8_lossy(trigram).into_owned().into()).collect()))
+        Ok(Datum::Array(
+            all.iter()
+                .map(|trigram| String::from_utf8_lossy(trigram).into_owned().into())
+                .collect(),
+        ))
     });
-    r.scalar("show_limit() float4 stable in:pg_trgm", |c| threshold(c.env, "similarity").map(Datum::Float));
+    r.scalar("show_limit() float4 stable in:pg_trgm", |c| {
+        threshold(c.env, "similarity").map(Datum::Float)
+    });
     r.scalar("set_limit(float4) float4 volatile in:pg_trgm", |c| {
-        c.env.call("set_config", &["pg_trgm.similarity_threshold".into(), c.output(0).into(), false.into()]).map(|_| c.args[0].clone())
+        c.env
+            .call(
+                "set_config",
+                &[
+                    "pg_trgm.similarity_threshold".into(),
+                    c.output(0).into(),
+                    false.into(),
+                ],
+            )
+            .map(|_| c.args[0].clone())
     });
-    r.scalar("similarity word_similarity strict_word_similarity(text, text) float4 in:pg_trgm", |c| Ok(f64::from(score(c)?.1).into()));
-    r.scalar("<-> <<-> <->> <<<-> <->>>(text, text) float4 in:pg_trgm", |c| Ok(f64::from(1.0 - score(c)?.1).into()));
+    r.scalar(
+        "similarity word_similarity strict_word_similarity(text, text) float4 in:pg_trgm",
+        |c| Ok(f64::from(score(c)?.1).into()),
+    );
+    r.scalar(
+        "<-> <<-> <->> <<<-> <->>>(text, text) float4 in:pg_trgm",
+        |c| Ok(f64::from(1.0 - score(c)?.1).into()),
+    );
     r.scalar("% <% %> <<% %>>(text, text) bool stable in:pg_trgm", |c| {
         let (measure, score) = score(c)?;
         Ok((score >= threshold(c.env, measure)? as f32).into())
@@ -34,19 +55,31 @@ fn score(c: &Call) -> Result<(&'static str, f32)> {
         "%>>" | "<->>>" => ("strict_word_similarity", 1),
         _ => ("similarity", 0),
     };
-    let (wanted, text) = (HashSet::<Trigram>::from_iter(words(c.text(first)?)?.concat()), words(c.text(1 - first)?)?);
+    let (wanted, text) = (
+        HashSet::<Trigram>::from_iter(words(c.text(first)?)?.concat()),
+        words(c.text(1 - first)?)?,
+    );
     // The best stretch of these units counts.
     let units = match measure {
         "similarity" => vec![text.concat()],
-        "word_similarity" => text.concat().into_iter().map(|trigram| vec![trigram]).collect(),
+        "word_similarity" => text
+            .concat()
+            .into_iter()
+            .map(|trigram| vec![trigram])
+            .collect(),
         _ => text,
     };
     let (mut best, mut progress) = (0f32, Progress::new(c.env));
-    for start in (0..units.len()).filter(|start| units[*start].iter().any(|trigram| wanted.contains(trigram))) {
+    for start in (0..units.len())
+        .filter(|start| units[*start].iter().any(|trigram| wanted.contains(trigram)))
+    {
         let (mut seen, mut shared) = (HashSet::new(), 0);
         for unit in &units[start..] {
             progress.step()?;
-            shared += unit.iter().filter(|trigram| seen.insert(**trigram) && wanted.contains(*trigram)).count();
+            shared += unit
+                .iter()
+                .filter(|trigram| seen.insert(**trigram) && wanted.contains(*trigram))
+                .count();
             best = best.max(shared as f32 / (wanted.len() + seen.len() - shared) as f32);
             if best * seen.len() as f32 > wanted.len() as f32 {
                 break;

@@ -12,7 +12,10 @@ const EMPTY_ARRAY: [u8; 8] = [0; 8];
 pub(super) fn array_terms(array: &Datum) -> BTreeSet<Term> {
     match array.as_array() {
         Some([]) | None => [EMPTY_ARRAY.to_vec()].into(),
-        Some(elements) => elements.iter().map(|element| hash_term([element])).collect(),
+        Some(elements) => elements
+            .iter()
+            .map(|element| hash_term([element]))
+            .collect(),
     }
 }
 
@@ -26,9 +29,12 @@ pub(super) fn array_search(operator: &str, operand: &Datum) -> Search {
     }
 }
 
-/// For `?`, the strings of a top-level array count as keys, and so does a document that is a string.
+/// For `?`, the strings of a top-level array count as keys, and so does a document that is a
+/// string.
 pub(super) fn json_terms(document: &Datum, with_keys: bool) -> BTreeSet<Term> {
-    let (mut terms, Datum::Jsonb(json)) = (BTreeSet::new(), document) else { return BTreeSet::new() };
+    let (mut terms, Datum::Jsonb(json)) = (BTreeSet::new(), document) else {
+        return BTreeSet::new();
+    };
     add_paths(json, 0, &mut terms);
     if let (Json::Object(members), true) = (&**json, with_keys) {
         terms.extend(members.iter().map(|(key, _)| string_term(key)));
@@ -40,7 +46,11 @@ pub(super) fn json_terms(document: &Datum, with_keys: bool) -> BTreeSet<Term> {
 fn add_paths(json: &Json, path: u64, terms: &mut BTreeSet<Term>) {
     let scalar = match json {
         Json::Array(items) => return items.iter().for_each(|item| add_paths(item, path, terms)),
-        Json::Object(members) => return members.iter().for_each(|(key, value)| add_paths(value, hash_bytes(key.as_bytes(), path), terms)),
+        Json::Object(members) => {
+            return members.iter().for_each(|(key, value)| {
+                add_paths(value, hash_bytes(key.as_bytes(), path), terms)
+            });
+        }
         Json::Null => Datum::Null,
         Json::Bool(flag) => (*flag).into(),
         Json::Number(number) => number.clone().into(),
@@ -58,7 +68,15 @@ pub(super) fn json_search(operator: &str, operand: &Datum, has_keys: bool) -> Se
     if operator == "@>" {
         return Search::all(json_terms(operand, has_keys).into_iter().map(Search::term));
     }
-    let keys = operand.as_array().unwrap_or(std::slice::from_ref(operand)).iter().filter_map(Datum::as_str);
+    let keys = operand
+        .as_array()
+        .unwrap_or(std::slice::from_ref(operand))
+        .iter()
+        .filter_map(Datum::as_str);
     let terms = keys.map(|key| Search::term(string_term(key)));
-    if operator == "?&" { Search::all(terms) } else { Search::any(terms) }
+    if operator == "?&" {
+        Search::all(terms)
+    } else {
+        Search::any(terms)
+    }
 }

@@ -1,7 +1,8 @@
 //! The operator classes of the index methods other than B-tree.
 //!
-//! A class turns a value into *terms*, which are short byte strings, and a condition into a [`Search`] for terms. Every value that meets
-//! the condition is found, but so may others be. Terms are stored, so their encodings must never change. No term is a prefix of another.
+//! A class turns a value into *terms*, which are short byte strings, and a condition into a
+//! [`Search`] for terms. Every value that meets the condition is found, but so may others be. Terms
+//! are stored, so their encodings must never change. No term is a prefix of another.
 
 mod cells;
 mod documents;
@@ -24,7 +25,8 @@ const TERM_BYTES_MAX: usize = 128;
 pub enum Search {
     /// The index cannot narrow the search.
     Everything,
-    /// Those with a term between the two of any pair, or one that starts with the second. The pairs are sorted and disjoint.
+    /// Those with a term between the two of any pair, or one that starts with the second. The pairs
+    /// are sorted and disjoint.
     Spans(Vec<[Term; 2]>),
     /// Those that this many of the searches find.
     AtLeast(usize, Vec<Search>),
@@ -51,8 +53,19 @@ impl Search {
     pub fn under(self, prefix: &[u8]) -> Self {
         match self {
             Self::Everything => self,
-            Self::Spans(spans) => Self::Spans(spans.into_iter().map(|span| span.map(|term| [prefix, &term].concat())).collect()),
-            Self::AtLeast(count, searches) => Self::AtLeast(count, searches.into_iter().map(|search| search.under(prefix)).collect()),
+            Self::Spans(spans) => Self::Spans(
+                spans
+                    .into_iter()
+                    .map(|span| span.map(|term| [prefix, &term].concat()))
+                    .collect(),
+            ),
+            Self::AtLeast(count, searches) => Self::AtLeast(
+                count,
+                searches
+                    .into_iter()
+                    .map(|search| search.under(prefix))
+                    .collect(),
+            ),
         }
     }
 }
@@ -78,8 +91,13 @@ pub enum OperatorClass {
 }
 
 impl OperatorClass {
-    /// Returns the declared class, or else the type's default one, and the extension that provides it.
-    pub fn resolve(method: &str, declared: Option<&str>, ty: Type) -> Result<(Self, Option<&'static str>)> {
+    /// Returns the declared class, or else the type's default one, and the extension that provides
+    /// it.
+    pub fn resolve(
+        method: &str,
+        declared: Option<&str>,
+        ty: Type,
+    ) -> Result<(Self, Option<&'static str>)> {
         let (ty, is_spatial) = (ty.base(), matches!(method, "gist" | "spgist"));
         let default = match (method, ty) {
             ("hash", _) if ty.is_ordered() => Some((Self::Hash, None)),
@@ -87,12 +105,16 @@ impl OperatorClass {
             ("gin", Type::Jsonb) => Some((Self::Json, None)),
             ("gin" | "gist", Type::Hstore) => Some((Self::Json, Some("hstore"))),
             ("gin" | "gist", Type::TsVector) => Some((Self::Lexemes, None)),
-            ("gist", Type::Inet | Type::Cidr) if declared != Some("inet_ops") => Some((Self::Interval, Some("btree_gist"))),
+            ("gist", Type::Inet | Type::Cidr) if declared != Some("inet_ops") => {
+                Some((Self::Interval, Some("btree_gist")))
+            }
             (_, Type::Inet | Type::Cidr) if method != "gin" => Some((Self::Interval, None)),
             _ if ty.subtype().is_some() => (method != "gin").then_some((Self::Interval, None)),
             (_, Type::Point) if is_spatial => Some((Self::Plane, None)),
             (_, Type::Box) if is_spatial || method == "brin" => Some((Self::Plane, None)),
-            (_, Type::Array(_) | Type::Jsonb | Type::Hstore | Type::TsVector | Type::TsQuery) => None,
+            (_, Type::Array(_) | Type::Jsonb | Type::Hstore | Type::TsVector | Type::TsQuery) => {
+                None
+            }
             _ if !ty.is_ordered() || ty.is_row() => None,
             ("brin", _) | ("spgist", Type::Text | Type::Varchar) => Some((Self::Ordered, None)),
             ("gin", _) => Some((Self::Ordered, Some("btree_gin"))),
@@ -100,21 +122,34 @@ impl OperatorClass {
             _ => None,
         };
         let Some(name) = declared else {
-            return default
-                .ok_or_else(|| error!(UNDEFINED_OBJECT, "data type {ty} has no default operator class for access method \"{method}\""));
+            return default.ok_or_else(|| {
+                error!(
+                    UNDEFINED_OBJECT,
+                    "data type {ty} has no default operator class for access method \"{method}\""
+                )
+            });
         };
         let (found, fits) = match (method, name) {
-            ("gin", "gin_trgm_ops") | ("gist", "gist_trgm_ops") => {
-                (Some((Self::Trigrams, Some("pg_trgm"))), ty.is_string() || ty == Type::Citext)
-            }
+            ("gin", "gin_trgm_ops") | ("gist", "gist_trgm_ops") => (
+                Some((Self::Trigrams, Some("pg_trgm"))),
+                ty.is_string() || ty == Type::Citext,
+            ),
             ("gin", "jsonb_path_ops") => (Some((Self::JsonPath, None)), ty == Type::Jsonb),
             _ => (default, true),
         };
         let found = found.filter(|_| found != default || names_default_class(name, ty));
         let found = found.ok_or_else(|| {
-            error!(UNDEFINED_OBJECT, "operator class \"{name}\" does not exist for access method \"{method}\" and type {ty}")
+            error!(
+                UNDEFINED_OBJECT,
+                "operator class \"{name}\" does not exist for access method \"{method}\" and type \
+                 {ty}"
+            )
         })?;
-        ensure!(fits, DATATYPE_MISMATCH, "operator class \"{name}\" does not accept data type {ty}");
+        ensure!(
+            fits,
+            DATATYPE_MISMATCH,
+            "operator class \"{name}\" does not accept data type {ty}"
+        );
         Ok(found)
     }
 
@@ -160,8 +195,15 @@ impl OperatorClass {
         })
     }
 
-    /// `types` are those of the indexed value and of the operand. The operator must be [supported](Self::supports).
-    pub fn search(self, operator: &str, operand: &Datum, types: [Type; 2], env: &dyn Env) -> Result<Search> {
+    /// `types` are those of the indexed value and of the operand. The operator must be
+    /// [supported](Self::supports).
+    pub fn search(
+        self,
+        operator: &str,
+        operand: &Datum,
+        types: [Type; 2],
+        env: &dyn Env,
+    ) -> Result<Search> {
         Ok(match self {
             _ if operand.is_null() => Search::NOTHING,
             Self::Hash => Search::term(hash_term([operand])),
@@ -171,7 +213,9 @@ impl OperatorClass {
                 (_, term) => [term.clone(), term],
             }]),
             Self::Array => documents::array_search(operator, operand),
-            Self::Json | Self::JsonPath => documents::json_search(operator, operand, self == Self::Json),
+            Self::Json | Self::JsonPath => {
+                documents::json_search(operator, operand, self == Self::Json)
+            }
             Self::Lexemes => text::lexeme_search(operand)?,
             Self::Trigrams => text::trigram_search(operator, operand, env)?,
             Self::Interval => cells::interval_search(operator, operand, types)?,
@@ -180,12 +224,26 @@ impl OperatorClass {
     }
 }
 
-/// Whether a name is that of a class for the type, such as `int4_ops` or `gist_text_ops`, which works like its default class.
+/// Whether a name is that of a class for the type, such as `int4_ops` or `gist_text_ops`, which
+/// works like its default class.
 pub fn names_default_class(name: &str, ty: Type) -> bool {
     let family = name.strip_suffix("_ops").unwrap_or_default();
-    let family = ["gist_", "gin_", "quad_", "kd_"].iter().find_map(|prefix| family.strip_prefix(prefix)).unwrap_or(family);
-    let suffixes = ["_pattern", "_minmax", "_minmax_multi", "_bloom", "_inclusion"];
-    match suffixes.iter().find_map(|suffix| family.strip_suffix(suffix)).unwrap_or(family) {
+    let family = ["gist_", "gin_", "quad_", "kd_"]
+        .iter()
+        .find_map(|prefix| family.strip_prefix(prefix))
+        .unwrap_or(family);
+    let suffixes = [
+        "_pattern",
+        "_minmax",
+        "_minmax_multi",
+        "_bloom",
+        "_inclusion",
+    ];
+    match suffixes
+        .iter()
+        .find_map(|suffix| family.strip_suffix(suffix))
+        .unwrap_or(family)
+    {
         "text" | "varchar" => ty.is_string(),
         "array" => ty.element().is_some(),
         "inet" => matches!(ty, Type::Inet | Type::Cidr),
@@ -198,7 +256,9 @@ pub fn names_default_class(name: &str, ty: Type) -> bool {
 /// Equal values have equal hashes, on every platform and in every release.
 pub fn hash_term<'a>(values: impl IntoIterator<Item = &'a Datum>) -> Term {
     let mut key = Vec::new();
-    values.into_iter().for_each(|value| encode_key(value, false, false, &mut key));
+    values
+        .into_iter()
+        .for_each(|value| encode_key(value, false, false, &mut key));
     hash_bytes(&key, 0).to_be_bytes().to_vec()
 }
 

@@ -8,11 +8,18 @@ use crate::trigram::{threshold, words};
 use crate::{Datum, Env, Result};
 
 pub(super) fn lexeme_terms(vector: &Datum) -> Result<BTreeSet<Term>> {
-    Ok(Vector::parse(vector.as_str().unwrap_or_default())?.0.keys().map(|word| lexeme_term(word, false)).collect())
+    Ok(Vector::parse(vector.as_str().unwrap_or_default())?
+        .0
+        .keys()
+        .map(|word| lexeme_term(word, false))
+        .collect())
 }
 
 fn lexeme_term(word: &str, is_prefix: bool) -> Term {
-    word.bytes().take(TERM_BYTES_MAX).chain((!is_prefix).then_some(0)).collect()
+    word.bytes()
+        .take(TERM_BYTES_MAX)
+        .chain((!is_prefix).then_some(0))
+        .collect()
 }
 
 pub(super) fn lexeme_search(query: &Datum) -> Result<Search> {
@@ -29,34 +36,53 @@ pub(super) fn lexeme_search(query: &Datum) -> Result<Search> {
 }
 
 pub(super) fn trigram_terms(text: &Datum) -> Result<BTreeSet<Term>> {
-    Ok(words(characters(text))?.into_iter().flatten().map(Term::from).collect())
+    Ok(words(characters(text))?
+        .into_iter()
+        .flatten()
+        .map(Term::from)
+        .collect())
 }
 
 fn characters(text: &Datum) -> &str {
-    text.as_str().or_else(|| text.as_citext()).unwrap_or_default()
+    text.as_str()
+        .or_else(|| text.as_citext())
+        .unwrap_or_default()
 }
 
 pub(super) fn trigram_search(operator: &str, operand: &Datum, env: &dyn Env) -> Result<Search> {
     let is_pattern = operator.starts_with("~~");
-    let terms = if is_pattern { pattern_terms(characters(operand)) } else { trigram_terms(operand)? };
+    let terms = if is_pattern {
+        pattern_terms(characters(operand))
+    } else {
+        trigram_terms(operand)?
+    };
     let fraction = match operator {
         "%" => threshold(env, "similarity")?,
         "%>" => threshold(env, "word_similarity")?,
         "%>>" => threshold(env, "strict_word_similarity")?,
         _ => return Ok(Search::all(terms.into_iter().map(Search::term))),
     };
-    // No measure exceeds the share of the operand's trigrams that the text has. The factor allows for its rounding.
+    // No measure exceeds the share of the operand's trigrams that the text has. The factor allows
+    // for its rounding.
     let needed = (fraction * 0.9999 * terms.len().max(1) as f64).ceil() as usize;
-    Ok(Search::AtLeast(needed, terms.into_iter().map(Search::term).collect()))
+    Ok(Search::AtLeast(
+        needed,
+        terms.into_iter().map(Search::term).collect(),
+    ))
 }
 
-/// The trigrams of every text that matches a `LIKE` pattern. A word is padded only where the pattern shows that it starts or ends.
+/// The trigrams of every text that matches a `LIKE` pattern. A word is padded only where the
+/// pattern shows that it starts or ends.
 fn pattern_terms(pattern: &str) -> BTreeSet<Term> {
     let (mut terms, mut word, mut bytes) = (BTreeSet::new(), b"  ".to_vec(), pattern.bytes());
     loop {
         let next = bytes.next();
         let is_wildcard = matches!(next, Some(b'%' | b'_'));
-        let literal = if next == Some(b'\\') { bytes.next() } else { next };
+        let literal = if next == Some(b'\\') {
+            bytes.next()
+        } else {
+            next
+        };
         if let Some(letter) = literal.filter(u8::is_ascii_alphanumeric) {
             word.push(letter.to_ascii_lowercase());
             continue;
@@ -66,6 +92,10 @@ fn pattern_terms(pattern: &str) -> BTreeSet<Term> {
         if next.is_none() {
             return terms;
         }
-        word = if is_wildcard { Vec::new() } else { b"  ".to_vec() };
+        word = if is_wildcard {
+            Vec::new()
+        } else {
+            b"  ".to_vec()
+        };
     }
 }

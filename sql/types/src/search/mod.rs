@@ -12,7 +12,8 @@ pub(crate) use self::rank::{DEFAULT_WEIGHTS, rank, rank_by_cover};
 pub(crate) use self::vector::{Vector, parse_weight};
 pub(crate) use self::words::Configuration;
 
-/// Unescapes a word that is quoted, or else ends before one of `stops` or a space. Returns the text after it.
+/// Unescapes a word that is quoted, or else ends before one of `stops` or a space. Returns the text
+/// after it.
 fn split_word<'a>(text: &'a str, stops: &str) -> Option<(String, &'a str)> {
     let quoted = text.starts_with('\'');
     let (mut chars, mut word) = (text[usize::from(quoted)..].chars(), String::new());
@@ -22,7 +23,11 @@ fn split_word<'a>(text: &'a str, stops: &str) -> Option<(String, &'a str)> {
             Some('\\') => word.push(chars.next()?),
             Some('\'') if quoted && chars.as_str().starts_with('\'') => word.extend(chars.next()),
             Some('\'') if quoted => break chars.as_str(),
-            next if !quoted && next.is_none_or(|next| next.is_ascii_whitespace() || stops.contains(next)) => break rest,
+            next if !quoted
+                && next.is_none_or(|next| next.is_ascii_whitespace() || stops.contains(next)) =>
+            {
+                break rest;
+            }
             next => word.push(next?),
         }
     };

@@ -64,21 +64,57 @@ impl Operator {
 impl Query {
     /// With a configuration, each operand is normalized by it.
     pub(crate) fn parse(text: &str, configuration: Option<Configuration>) -> Result<Self> {
-        let mut parser = Parser { text, rest: text.trim_ascii(), configuration, nodes: 0 };
-        let query = if parser.rest.is_empty() { Self::Empty } else { parser.binary(1)? };
-        if parser.rest.is_empty() { query.cleaned() } else { Err(parser.invalid()) }
+        let mut parser = Parser {
+            text,
+            rest: text.trim_ascii(),
+            configuration,
+            nodes: 0,
+        };
+        let query = if parser.rest.is_empty() {
+            Self::Empty
+        } else {
+            parser.binary(1)?
+        };
+        if parser.rest.is_empty() {
+            query.cleaned()
+        } else {
+            Err(parser.invalid())
+        }
     }
 
-    /// The words of a text, all required, and optionally in their order. Stop words are still in it.
-    fn of_words(text: &str, configuration: Configuration, is_phrase: bool, template: &Term) -> Result<Self> {
+    /// The words of a text, all required, and optionally in their order. Stop words are still in
+    /// it.
+    fn of_words(
+        text: &str,
+        configuration: Configuration,
+        is_phrase: bool,
+        template: &Term,
+    ) -> Result<Self> {
         let terms: Vec<_> = configuration.lexemes(text).take(NODES_MAX).collect();
         check_nodes(2 * terms.len())?;
-        let terms = terms.into_iter().map(|lexeme| lexeme.map_or(Self::Empty, |word| Self::Term(Term { word, ..template.clone() })));
-        let operator = if is_phrase { Operator::Phrase(1) } else { Operator::And };
-        Ok(terms.reduce(|left, right| Self::Binary(operator, Box::new([left, right]))).unwrap_or(Self::Empty))
+        let terms = terms.into_iter().map(|lexeme| {
+            lexeme.map_or(Self::Empty, |word| {
+                Self::Term(Term {
+                    word,
+                    ..template.clone()
+                })
+            })
+        });
+        let operator = if is_phrase {
+            Operator::Phrase(1)
+        } else {
+            Operator::And
+        };
+        Ok(terms
+            .reduce(|left, right| Self::Binary(operator, Box::new([left, right])))
+            .unwrap_or(Self::Empty))
     }
 
-    pub(crate) fn of_text(text: &str, configuration: Configuration, is_phrase: bool) -> Result<Self> {
+    pub(crate) fn of_text(
+        text: &str,
+        configuration: Configuration,
+        is_phrase: bool,
+    ) -> Result<Self> {
         Self::of_words(text, configuration, is_phrase, &Term::default())?.cleaned()
     }
 
@@ -86,21 +122,31 @@ impl Query {
     pub(crate) fn of_web_search(text: &str, configuration: Configuration) -> Result<Self> {
         let (mut any, mut all, mut rest) = (Self::Empty, Self::Empty, text);
         loop {
-            rest = rest.trim_start_matches(|c: char| c.is_ascii_whitespace() || "!&|()<".contains(c));
+            rest =
+                rest.trim_start_matches(|c: char| c.is_ascii_whitespace() || "!&|()<".contains(c));
             let operand = rest.trim_start_matches(['-', ' ']);
             let negations = rest[..rest.len() - operand.len()].matches('-').count();
             let (words, tail) = match operand.strip_prefix('"') {
                 Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
                 None if operand.is_empty() => return any.join("||", all),
-                None => {
-                    operand.split_at(operand.find(|c: char| c.is_ascii_whitespace() || "\"!&|()<".contains(c)).unwrap_or(operand.len()))
-                }
+                None => operand.split_at(
+                    operand
+                        .find(|c: char| c.is_ascii_whitespace() || "\"!&|()<".contains(c))
+                        .unwrap_or(operand.len()),
+                ),
             };
-            if rest.len() - tail.len() == 2 && words.eq_ignore_ascii_case("or") && !matches!(all, Self::Empty) && !tail.trim().is_empty() {
+            if rest.len() - tail.len() == 2
+                && words.eq_ignore_ascii_case("or")
+                && !matches!(all, Self::Empty)
+                && !tail.trim().is_empty()
+            {
                 any = any.join("||", std::mem::replace(&mut all, Self::Empty))?;
             } else {
                 check_nodes(negations)?;
-                let phrase = (0..negations).fold(Self::of_text(words, configuration, true)?, |query, _| Self::Not(Box::new(query)));
+                let phrase = (0..negations)
+                    .fold(Self::of_text(words, configuration, true)?, |query, _| {
+                        Self::Not(Box::new(query))
+                    });
                 all = all.join("&&", phrase)?;
             }
             rest = tail;
@@ -109,11 +155,23 @@ impl Query {
 
     /// Applies the SQL operator `&&` or `||`.
     pub(crate) fn join(self, symbol: &str, right: Self) -> Result<Self> {
-        Self::Binary(if symbol == "&&" { Operator::And } else { Operator::Or }, Box::new([self, right])).cleaned()
+        Self::Binary(
+            if symbol == "&&" {
+                Operator::And
+            } else {
+                Operator::Or
+            },
+            Box::new([self, right]),
+        )
+        .cleaned()
     }
 
     pub(crate) fn followed_by(self, distance: i64, right: Self) -> Result<Self> {
-        Self::Binary(Operator::Phrase(check_distance(distance)?), Box::new([self, right])).cleaned()
+        Self::Binary(
+            Operator::Phrase(check_distance(distance)?),
+            Box::new([self, right]),
+        )
+        .cleaned()
     }
 
     pub(crate) fn cleaned(self) -> Result<Self> {
@@ -129,19 +187,44 @@ impl Query {
                 (operand, gaps) => (Self::Not(Box::new(operand)), gaps),
             },
             Self::Binary(operator, operands) => {
-                let [(left, [before, after_left]), (right, [before_right, after])] = operands.map(Self::without_stop_words);
-                let distance = if let Operator::Phrase(distance) = operator { Some(distance) } else { None };
+                let [(left, [before, after_left]), (right, [before_right, after])] =
+                    operands.map(Self::without_stop_words);
+                let distance = if let Operator::Phrase(distance) = operator {
+                    Some(distance)
+                } else {
+                    None
+                };
                 match (left, right, distance) {
-                    (Self::Empty, Self::Empty, _) => {
-                        (Self::Empty, [distance.map_or(before, |distance| before + distance + before_right); 2])
-                    }
-                    (Self::Empty, right, _) => (right, [distance.map_or(0, |distance| before + distance) + before_right, after]),
-                    (left, Self::Empty, _) => (left, [before, after_left + distance.map_or(0, |distance| distance + after)]),
+                    (Self::Empty, Self::Empty, _) => (
+                        Self::Empty,
+                        [distance.map_or(before, |distance| before + distance + before_right); 2],
+                    ),
+                    (Self::Empty, right, _) => (
+                        right,
+                        [
+                            distance.map_or(0, |distance| before + distance) + before_right,
+                            after,
+                        ],
+                    ),
+                    (left, Self::Empty, _) => (
+                        left,
+                        [
+                            before,
+                            after_left + distance.map_or(0, |distance| distance + after),
+                        ],
+                    ),
                     (left, right, Some(distance)) => {
-                        let operator = Operator::Phrase((distance + after_left + before_right).min(DISTANCE_MAX));
-                        (Self::Binary(operator, Box::new([left, right])), [before, after])
+                        let operator = Operator::Phrase(
+                            (distance + after_left + before_right).min(DISTANCE_MAX),
+                        );
+                        (
+                            Self::Binary(operator, Box::new([left, right])),
+                            [before, after],
+                        )
                     }
-                    (left, right, None) => (Self::Binary(operator, Box::new([left, right])), [0; 2]),
+                    (left, right, None) => {
+                        (Self::Binary(operator, Box::new([left, right])), [0; 2])
+                    }
                 }
             }
             leaf => (leaf, [0; 2]),
@@ -170,39 +253,93 @@ impl Query {
     pub(crate) fn matches(&self, document: &Vector, within: &dyn Fn(u32) -> bool) -> bool {
         match self {
             Self::Empty => false,
-            Self::Term(term) => {
-                document.find(term).any(|found| found.is_empty() || found.iter().any(|(at, weight)| term.accepts(*weight) && within(*at)))
-            }
+            Self::Term(term) => document.find(term).any(|found| {
+                found.is_empty()
+                    || found
+                        .iter()
+                        .any(|(at, weight)| term.accepts(*weight) && within(*at))
+            }),
             Self::Not(operand) => !operand.matches(document, within),
-            Self::Binary(Operator::And, operands) => operands.iter().all(|operand| operand.matches(document, within)),
-            Self::Binary(Operator::Or, operands) => operands.iter().any(|operand| operand.matches(document, within)),
-            Self::Binary(..) => Some(self.locate(document, within)).is_some_and(|found| found.is_negated || !found.positions.is_empty()),
+            Self::Binary(Operator::And, operands) => operands
+                .iter()
+                .all(|operand| operand.matches(document, within)),
+            Self::Binary(Operator::Or, operands) => operands
+                .iter()
+                .any(|operand| operand.matches(document, within)),
+            Self::Binary(..) => Some(self.locate(document, within))
+                .is_some_and(|found| found.is_negated || !found.positions.is_empty()),
         }
     }
 
     fn locate(&self, document: &Vector, within: &dyn Fn(u32) -> bool) -> Matches {
         match self {
-            Self::Empty => Matches { positions: BTreeSet::new(), is_negated: false, width: 0 },
+            Self::Empty => Matches {
+                positions: BTreeSet::new(),
+                is_negated: false,
+                width: 0,
+            },
             Self::Term(term) => {
-                let found = document.find(term).flatten().filter(|(at, weight)| term.accepts(**weight) && within(**at));
-                Matches { positions: found.map(|(at, _)| *at).collect(), is_negated: false, width: 0 }
+                let found = document
+                    .find(term)
+                    .flatten()
+                    .filter(|(at, weight)| term.accepts(**weight) && within(**at));
+                Matches {
+                    positions: found.map(|(at, _)| *at).collect(),
+                    is_negated: false,
+                    width: 0,
+                }
             }
             Self::Not(operand) => {
                 let inner = operand.locate(document, within);
-                Matches { is_negated: !inner.is_negated, ..inner }
+                Matches {
+                    is_negated: !inner.is_negated,
+                    ..inner
+                }
             }
             Self::Binary(operator, operands) => {
-                let [left, right] = operands.each_ref().map(|operand| operand.locate(document, within));
+                let [left, right] = operands
+                    .each_ref()
+                    .map(|operand| operand.locate(document, within));
                 let (width, right_shift) = match operator {
                     Operator::Phrase(distance) => (left.width + distance + right.width, 0),
-                    _ => (left.width.max(right.width), left.width.saturating_sub(right.width)),
+                    _ => (
+                        left.width.max(right.width),
+                        left.width.saturating_sub(right.width),
+                    ),
                 };
-                let shifted = |side: &Matches, shift| side.positions.iter().map(|at| at + shift).collect::<BTreeSet<_>>();
-                let (lefts, rights) = (shifted(&left, width - left.width), shifted(&right, right_shift));
-                let combine = |a: bool, b: bool| if *operator == Operator::Or { a || b } else { a && b };
+                let shifted = |side: &Matches, shift| {
+                    side.positions
+                        .iter()
+                        .map(|at| at + shift)
+                        .collect::<BTreeSet<_>>()
+                };
+                let (lefts, rights) = (
+                    shifted(&left, width - left.width),
+                    shifted(&right, right_shift),
+                );
+                let combine = |a: bool, b: bool| {
+                    if *operator == Operator::Or {
+                        a || b
+                    } else {
+                        a && b
+                    }
+                };
                 let is_negated = combine(left.is_negated, right.is_negated);
-                let holds = |at: &u32| combine(lefts.contains(at) != left.is_negated, rights.contains(at) != right.is_negated);
-                Matches { positions: lefts.union(&rights).copied().filter(|at| holds(at) != is_negated).collect(), is_negated, width }
+                let holds = |at: &u32| {
+                    combine(
+                        lefts.contains(at) != left.is_negated,
+                        rights.contains(at) != right.is_negated,
+                    )
+                };
+                Matches {
+                    positions: lefts
+                        .union(&rights)
+                        .copied()
+                        .filter(|at| holds(at) != is_negated)
+                        .collect(),
+                    is_negated,
+                    width,
+                }
             }
         }
     }
@@ -214,7 +351,12 @@ impl Query {
         while let Some(node) = pending.pop() {
             match node {
                 Self::Empty => {}
-                Self::Term(term) => out.extend([1, term.weights, term.is_prefix.into()].into_iter().chain(term.word.bytes()).chain([0])),
+                Self::Term(term) => out.extend(
+                    [1, term.weights, term.is_prefix.into()]
+                        .into_iter()
+                        .chain(term.word.bytes())
+                        .chain([0]),
+                ),
                 Self::Not(operand) => {
                     out.extend([2, 1]);
                     pending.push(operand);
@@ -223,7 +365,9 @@ impl Query {
                     match operator {
                         Operator::And => out.extend([2, 2]),
                         Operator::Or => out.extend([2, 3]),
-                        Operator::Phrase(distance) => out.extend([2, 4].into_iter().chain((*distance as u16).to_be_bytes())),
+                        Operator::Phrase(distance) => {
+                            out.extend([2, 4].into_iter().chain((*distance as u16).to_be_bytes()))
+                        }
                     }
                     pending.extend(operands.iter());
                 }
@@ -234,13 +378,31 @@ impl Query {
     fn write(&self, f: &mut fmt::Formatter<'_>, required_precedence: u8) -> fmt::Result {
         match self {
             Self::Empty => Ok(()),
-            Self::Term(Term { word, is_prefix, weights }) => {
-                let letters = (0..4).rev().filter(|weight| weights & 1 << weight != 0).map(|weight| WEIGHT_LETTERS[weight]);
-                let options: String = is_prefix.then_some('*').into_iter().chain(letters).collect();
-                write!(f, "{}{}{options}", quote_word(word), if options.is_empty() { "" } else { ":" })
+            Self::Term(Term {
+                word,
+                is_prefix,
+                weights,
+            }) => {
+                let letters = (0..4)
+                    .rev()
+                    .filter(|weight| weights & 1 << weight != 0)
+                    .map(|weight| WEIGHT_LETTERS[weight]);
+                let options: String = is_prefix
+                    .then_some('*')
+                    .into_iter()
+                    .chain(letters)
+                    .collect();
+                write!(
+                    f,
+                    "{}{}{options}",
+                    quote_word(word),
+                    if options.is_empty() { "" } else { ":" }
+                )
             }
             Self::Not(operand) => f.write_str("!").and_then(|()| operand.write(f, 4)),
-            Self::Binary(operator, _) if operator.precedence() < required_precedence => write!(f, "( {self} )"),
+            Self::Binary(operator, _) if operator.precedence() < required_precedence => {
+                write!(f, "( {self} )")
+            }
             Self::Binary(operator, operands) => {
                 operands[0].write(f, operator.precedence())?;
                 match operator {
@@ -249,7 +411,10 @@ impl Query {
                     Operator::Phrase(1) => f.write_str(" <-> "),
                     Operator::Phrase(distance) => write!(f, " <{distance}> "),
                 }?;
-                operands[1].write(f, operator.precedence() + u8::from(matches!(operator, Operator::Phrase(_))))
+                operands[1].write(
+                    f,
+                    operator.precedence() + u8::from(matches!(operator, Operator::Phrase(_))),
+                )
             }
         }
     }
@@ -262,13 +427,24 @@ impl fmt::Display for Query {
 }
 
 fn check_nodes(count: usize) -> Result<()> {
-    ensure!(count <= NODES_MAX, PROGRAM_LIMIT_EXCEEDED, "a tsquery can have at most {NODES_MAX} operators and operands");
+    ensure!(
+        count <= NODES_MAX,
+        PROGRAM_LIMIT_EXCEEDED,
+        "a tsquery can have at most {NODES_MAX} operators and operands"
+    );
     Ok(())
 }
 
 fn check_distance(distance: i64) -> Result<u32> {
-    let checked = u32::try_from(distance).ok().filter(|distance| *distance <= DISTANCE_MAX);
-    checked.ok_or_else(|| error!(INVALID_PARAMETER_VALUE, "distance in phrase operator must be between 0 and {DISTANCE_MAX}"))
+    let checked = u32::try_from(distance)
+        .ok()
+        .filter(|distance| *distance <= DISTANCE_MAX);
+    checked.ok_or_else(|| {
+        error!(
+            INVALID_PARAMETER_VALUE,
+            "distance in phrase operator must be between 0 and {DISTANCE_MAX}"
+        )
+    })
 }
 
 struct Parser<'a> {
@@ -284,11 +460,20 @@ impl Parser<'_> {
     }
 
     fn eat(&mut self, symbol: &str) -> bool {
-        self.rest.strip_prefix(symbol).map(|rest| self.rest = rest.trim_ascii_start()).is_some()
+        self.rest
+            .strip_prefix(symbol)
+            .map(|rest| self.rest = rest.trim_ascii_start())
+            .is_some()
     }
 
     fn binary(&mut self, precedence: u8) -> Result<Query> {
-        let operand = |parser: &mut Self| if precedence == 3 { parser.operand() } else { parser.binary(precedence + 1) };
+        let operand = |parser: &mut Self| {
+            if precedence == 3 {
+                parser.operand()
+            } else {
+                parser.binary(precedence + 1)
+            }
+        };
         let mut left = operand(self)?;
         loop {
             let operator = match precedence {
@@ -312,16 +497,34 @@ impl Parser<'_> {
         if self.eat("!") {
             return Ok(Query::Not(Box::new(self.operand()?)));
         } else if self.eat("(") {
-            return self.binary(1).and_then(|inner| if self.eat(")") { Ok(inner) } else { Err(self.invalid()) });
+            return self.binary(1).and_then(|inner| {
+                if self.eat(")") {
+                    Ok(inner)
+                } else {
+                    Err(self.invalid())
+                }
+            });
         }
         let (word, rest) = split_word(self.rest, ":&|!()<").ok_or_else(|| self.invalid())?;
-        let options = rest
-            .strip_prefix(':')
-            .map_or("", |options| &options[..options.find(|c| c != '*' && parse_weight(c).is_none()).unwrap_or(options.len())]);
+        let options = rest.strip_prefix(':').map_or("", |options| {
+            &options[..options
+                .find(|c| c != '*' && parse_weight(c).is_none())
+                .unwrap_or(options.len())]
+        });
         self.rest = rest[options.len() + usize::from(rest.starts_with(':'))..].trim_ascii_start();
-        let weights = options.chars().filter_map(parse_weight).fold(0, |all, weight| all | 1 << weight);
-        let term = Term { word, is_prefix: options.contains('*'), weights };
-        let Some(configuration) = self.configuration else { return Ok(Query::Term(term)) };
-        Query::of_words(&term.word, configuration, true, &term).inspect(|phrase| self.nodes += phrase.nodes())
+        let weights = options
+            .chars()
+            .filter_map(parse_weight)
+            .fold(0, |all, weight| all | 1 << weight);
+        let term = Term {
+            word,
+            is_prefix: options.contains('*'),
+            weights,
+        };
+        let Some(configuration) = self.configuration else {
+            return Ok(Query::Term(term));
+        };
+        Query::of_words(&term.word, configuration, true, &term)
+            .inspect(|phrase| self.nodes += phrase.nodes())
     }
 }

@@ -21,7 +21,10 @@ pub(crate) type Occurrences = BTreeMap<u32, u8>;
 pub(crate) struct Vector(pub(crate) BTreeMap<String, Occurrences>);
 
 pub(crate) fn parse_weight(letter: char) -> Option<u8> {
-    WEIGHT_LETTERS.iter().position(|known| known.eq_ignore_ascii_case(&letter)).map(|weight| weight as u8)
+    WEIGHT_LETTERS
+        .iter()
+        .position(|known| known.eq_ignore_ascii_case(&letter))
+        .map(|weight| weight as u8)
 }
 
 impl Vector {
@@ -30,12 +33,27 @@ impl Vector {
         let (mut vector, mut rest) = (Self::default(), text.trim_ascii_start());
         while !rest.is_empty() {
             let (word, tail) = split_word(rest, ":").ok_or_else(invalid)?;
-            let (list, tail) = tail.split_at(if tail.starts_with(':') { tail.find(char::is_whitespace).unwrap_or(tail.len()) } else { 0 });
+            let (list, tail) = tail.split_at(if tail.starts_with(':') {
+                tail.find(char::is_whitespace).unwrap_or(tail.len())
+            } else {
+                0
+            });
             vector.0.entry(word.clone()).or_default();
-            for item in list.strip_prefix(':').into_iter().flat_map(|list| list.split(',')) {
+            for item in list
+                .strip_prefix(':')
+                .into_iter()
+                .flat_map(|list| list.split(','))
+            {
                 let weight = item.chars().last().and_then(parse_weight);
-                let position = item[..item.len() - usize::from(weight.is_some())].parse().ok().filter(|position| *position > 0);
-                vector.add(word.clone(), position.ok_or_else(invalid)?, weight.unwrap_or(0));
+                let position = item[..item.len() - usize::from(weight.is_some())]
+                    .parse()
+                    .ok()
+                    .filter(|position| *position > 0);
+                vector.add(
+                    word.clone(),
+                    position.ok_or_else(invalid)?,
+                    weight.unwrap_or(0),
+                );
             }
             rest = tail.trim_ascii_start();
         }
@@ -43,13 +61,25 @@ impl Vector {
     }
 
     /// Adds the words of a text after `offset` others. Returns the position of the last.
-    pub(crate) fn add_text(&mut self, text: &str, configuration: Configuration, mut offset: u32, env: &dyn Env) -> Result<u32> {
+    pub(crate) fn add_text(
+        &mut self,
+        text: &str,
+        configuration: Configuration,
+        mut offset: u32,
+        env: &dyn Env,
+    ) -> Result<u32> {
         let mut progress = Progress::new(env);
         for lexeme in configuration.lexemes(text) {
             progress.step()?;
             offset += 1;
-            lexeme.into_iter().for_each(|lexeme| self.add(lexeme, offset, 0));
-            ensure!(self.0.len() <= TEXT_BYTES_MAX, PROGRAM_LIMIT_EXCEEDED, "string is too long for tsvector");
+            lexeme
+                .into_iter()
+                .for_each(|lexeme| self.add(lexeme, offset, 0));
+            ensure!(
+                self.0.len() <= TEXT_BYTES_MAX,
+                PROGRAM_LIMIT_EXCEEDED,
+                "string is too long for tsvector"
+            );
         }
         Ok(offset)
     }
@@ -57,14 +87,25 @@ impl Vector {
     fn add(&mut self, word: String, position: u32, weight: u8) {
         let occurrences = self.0.entry(word).or_default();
         if occurrences.len() < POSITIONS_PER_LEXEME_MAX {
-            occurrences.entry(position.min(POSITION_MAX)).and_modify(|own| *own = weight.max(*own)).or_insert(weight);
+            occurrences
+                .entry(position.min(POSITION_MAX))
+                .and_modify(|own| *own = weight.max(*own))
+                .or_insert(weight);
         }
     }
 
     pub(crate) fn append(&mut self, other: Self) {
-        let offset = self.0.values().flat_map(Occurrences::keys).copied().max().unwrap_or(0);
+        let offset = self
+            .0
+            .values()
+            .flat_map(Occurrences::keys)
+            .copied()
+            .max()
+            .unwrap_or(0);
         for (word, occurrences) in other.0 {
-            occurrences.iter().for_each(|(position, weight)| self.add(word.clone(), position + offset, *weight));
+            occurrences
+                .iter()
+                .for_each(|(position, weight)| self.add(word.clone(), position + offset, *weight));
             self.0.entry(word).or_default();
         }
     }
@@ -73,20 +114,36 @@ impl Vector {
     pub(super) fn find<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a Occurrences> {
         let candidates = self.0.range(term.word.clone()..);
         candidates
-            .take_while(|(word, _)| if term.is_prefix { word.starts_with(&term.word) } else { **word == term.word })
+            .take_while(|(word, _)| {
+                if term.is_prefix {
+                    word.starts_with(&term.word)
+                } else {
+                    **word == term.word
+                }
+            })
             .map(|(_, found)| found)
     }
 
     pub(crate) fn write_binary(&self, out: &mut Vec<u8>) {
         out.extend((self.0.len() as u32).to_be_bytes());
         for (word, occurrences) in &self.0 {
-            out.extend(word.bytes().chain([0]).chain((occurrences.len() as u16).to_be_bytes()));
-            out.extend(occurrences.iter().flat_map(|(position, weight)| (*position as u16 | u16::from(*weight) << 14).to_be_bytes()));
+            out.extend(
+                word.bytes()
+                    .chain([0])
+                    .chain((occurrences.len() as u16).to_be_bytes()),
+            );
+            out.extend(occurrences.iter().flat_map(|(position, weight)| {
+                (*position as u16 | u16::from(*weight) << 14).to_be_bytes()
+            }));
         }
     }
 
     pub(crate) fn into_datum(self) -> Result<Datum> {
-        let bytes: usize = self.0.iter().map(|(word, occurrences)| word.len() + 2 * occurrences.len()).sum();
+        let bytes: usize = self
+            .0
+            .iter()
+            .map(|(word, occurrences)| word.len() + 2 * occurrences.len())
+            .sum();
         ensure!(
             bytes < TEXT_BYTES_MAX,
             PROGRAM_LIMIT_EXCEEDED,
@@ -99,10 +156,18 @@ impl Vector {
 impl fmt::Display for Vector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (word, occurrences)) in self.0.iter().enumerate() {
-            write!(f, "{}{}", if index > 0 { " " } else { "" }, quote_word(word))?;
+            write!(
+                f,
+                "{}{}",
+                if index > 0 { " " } else { "" },
+                quote_word(word)
+            )?;
             for (index, (position, weight)) in occurrences.iter().enumerate() {
                 write!(f, "{}{position}", if index > 0 { ',' } else { ':' })?;
-                WEIGHT_LETTERS[usize::from(*weight)..].iter().take((*weight).min(1).into()).try_for_each(|letter| write!(f, "{letter}"))?;
+                WEIGHT_LETTERS[usize::from(*weight)..]
+                    .iter()
+                    .take((*weight).min(1).into())
+                    .try_for_each(|letter| write!(f, "{letter}"))?;
             }
         }
         Ok(())

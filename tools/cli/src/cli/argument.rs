@@ -1,4 +1,5 @@
-//! Command arguments from `COMMAND DOCS`: renders a synopsis and determines which arguments remain to be typed.
+//! Command arguments from `COMMAND DOCS`: renders a synopsis and determines which arguments remain
+//! to be typed.
 
 use crate::reply::{field, harmless, parts, text};
 use shards::wire::Value;
@@ -38,13 +39,24 @@ impl Argument {
     }
 
     fn read_nested(docs: &Value, depth: usize) -> Vec<Argument> {
-        let specs = field(docs, "arguments").filter(|_| depth > 0).map(parts).unwrap_or_default();
-        specs.iter().map(|spec| Argument::read(spec, depth - 1)).collect()
+        let specs = field(docs, "arguments")
+            .filter(|_| depth > 0)
+            .map(parts)
+            .unwrap_or_default();
+        specs
+            .iter()
+            .map(|spec| Argument::read(spec, depth - 1))
+            .collect()
     }
 
     fn read(spec: &Value, depth: usize) -> Argument {
         let get = |name: &str| field(spec, name).and_then(text).map(|text| harmless(&text));
-        let flags: Vec<String> = field(spec, "flags").map(parts).unwrap_or_default().iter().filter_map(text).collect();
+        let flags: Vec<String> = field(spec, "flags")
+            .map(parts)
+            .unwrap_or_default()
+            .iter()
+            .filter_map(text)
+            .collect();
         let has = |flag: &str| flags.iter().any(|each| each == flag);
         let children = Argument::read_nested(spec, depth);
         let kind = match get("type").as_deref() {
@@ -54,7 +66,9 @@ impl Argument {
             Some("block") => Kind::Block(children),
             _ => Kind::Value,
         };
-        let name = get("display_text").or_else(|| get("name")).unwrap_or_default();
+        let name = get("display_text")
+            .or_else(|| get("name"))
+            .unwrap_or_default();
         Argument {
             name,
             token: get("token").filter(|token| !token.is_empty()),
@@ -67,21 +81,37 @@ impl Argument {
 
     /// Renders the argument, such as `[EX seconds|PX milliseconds]`.
     fn show(&self) -> String {
-        let join = |parts: &[Argument], separator: &str| parts.iter().map(Argument::show).collect::<Vec<_>>().join(separator);
+        let join = |parts: &[Argument], separator: &str| {
+            parts
+                .iter()
+                .map(Argument::show)
+                .collect::<Vec<_>>()
+                .join(separator)
+        };
         let body = match &self.kind {
             Kind::Value | Kind::Key => self.name.clone(),
             Kind::Token => String::new(),
             Kind::OneOf(parts) => join(parts, "|"),
             Kind::Block(parts) => join(parts, " "),
         };
-        let mut shown = self.token.iter().cloned().chain(Some(body).filter(|body| !body.is_empty())).collect::<Vec<_>>().join(" ");
+        let mut shown = self
+            .token
+            .iter()
+            .cloned()
+            .chain(Some(body).filter(|body| !body.is_empty()))
+            .collect::<Vec<_>>()
+            .join(" ");
         if self.is_started {
             return format!("[{shown} ...]");
         }
         if self.is_multiple {
             shown = format!("{shown} [{shown} ...]");
         }
-        if self.is_optional { format!("[{shown}]") } else { shown }
+        if self.is_optional {
+            format!("[{shown}]")
+        } else {
+            shown
+        }
     }
 
     /// The keywords that can start this argument; empty if it starts with any value.
@@ -101,10 +131,22 @@ impl Argument {
             + match &self.kind {
                 Kind::Value | Kind::Key => 1,
                 Kind::Token => 0,
-                Kind::Block(parts) => parts.iter().filter(|part| !part.is_optional).map(|part| part.width(first)).sum(),
+                Kind::Block(parts) => parts
+                    .iter()
+                    .filter(|part| !part.is_optional)
+                    .map(|part| part.width(first))
+                    .sum(),
                 Kind::OneOf(parts) => {
-                    let begins = |part: &&Argument| part.tokens().iter().any(|token| token.eq_ignore_ascii_case(first));
-                    parts.iter().find(begins).or(parts.first()).map_or(1, |part| part.width(first))
+                    let begins = |part: &&Argument| {
+                        part.tokens()
+                            .iter()
+                            .any(|token| token.eq_ignore_ascii_case(first))
+                    };
+                    parts
+                        .iter()
+                        .find(begins)
+                        .or(parts.first())
+                        .map_or(1, |part| part.width(first))
                 }
             }
     }
@@ -112,7 +154,11 @@ impl Argument {
 
 /// Renders the synopsis of `arguments`.
 pub(super) fn synopsis(arguments: &[Argument]) -> String {
-    arguments.iter().map(Argument::show).collect::<Vec<_>>().join(" ")
+    arguments
+        .iter()
+        .map(Argument::show)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// The arguments that may still follow `words`, the input after the command name.
@@ -121,10 +167,20 @@ pub(super) fn remaining(arguments: &[Argument], words: &[String]) -> Vec<Argumen
     let mut at = 0;
     while at < words.len() {
         let word = &words[at];
-        let begins = |argument: &Argument| argument.tokens().iter().any(|token| token.eq_ignore_ascii_case(word));
+        let begins = |argument: &Argument| {
+            argument
+                .tokens()
+                .iter()
+                .any(|token| token.eq_ignore_ascii_case(word))
+        };
         // Match an option keyword, or else the next positional argument.
         let found = left.iter().position(begins);
-        let Some(index) = found.or_else(|| left.iter().position(|argument| argument.tokens().is_empty())) else { return Vec::new() };
+        let Some(index) = found.or_else(|| {
+            left.iter()
+                .position(|argument| argument.tokens().is_empty())
+        }) else {
+            return Vec::new();
+        };
         at += left[index].width(word).max(1);
         if left[index].is_multiple {
             (left[index].is_optional, left[index].is_started) = (true, true);
@@ -140,7 +196,10 @@ pub(super) fn remaining(arguments: &[Argument], words: &[String]) -> Vec<Argumen
 
 /// The keywords that may come next, given the result of [`remaining`].
 pub(super) fn tokens_next(left: &[Argument]) -> Vec<&str> {
-    let until = left.iter().position(|argument| !argument.is_optional).map_or(left.len(), |index| index + 1);
+    let until = left
+        .iter()
+        .position(|argument| !argument.is_optional)
+        .map_or(left.len(), |index| index + 1);
     left[..until].iter().flat_map(Argument::tokens).collect()
 }
 
@@ -149,33 +208,56 @@ mod tests {
     use super::*;
 
     fn argument(name: &str) -> Argument {
-        Argument { name: name.to_owned(), ..Argument::default() }
+        Argument {
+            name: name.to_owned(),
+            ..Argument::default()
+        }
     }
 
     fn token(token: &str, kind: Kind) -> Argument {
-        Argument { token: Some(token.to_owned()), kind, name: token.to_lowercase(), ..Argument::default() }
+        Argument {
+            token: Some(token.to_owned()),
+            kind,
+            name: token.to_lowercase(),
+            ..Argument::default()
+        }
     }
 
     fn optional(argument: Argument) -> Argument {
-        Argument { is_optional: true, ..argument }
+        Argument {
+            is_optional: true,
+            ..argument
+        }
     }
 
     /// `SET`, shortened.
     fn set() -> Vec<Argument> {
-        let either = |parts| optional(Argument { kind: Kind::OneOf(parts), ..argument("choice") });
+        let either = |parts| {
+            optional(Argument {
+                kind: Kind::OneOf(parts),
+                ..argument("choice")
+            })
+        };
         vec![
             argument("key"),
             argument("value"),
             either(vec![token("NX", Kind::Token), token("XX", Kind::Token)]),
             optional(token("GET", Kind::Token)),
-            either(vec![token("EX", Kind::Value), token("KEEPTTL", Kind::Token)]),
+            either(vec![
+                token("EX", Kind::Value),
+                token("KEEPTTL", Kind::Token),
+            ]),
         ]
     }
 
     #[track_caller]
     fn check(arguments: &[Argument], typed: &str, expected: &str) {
         let words: Vec<String> = typed.split_whitespace().map(str::to_owned).collect();
-        assert_eq!(synopsis(&remaining(arguments, &words)), expected, "after {typed:?}");
+        assert_eq!(
+            synopsis(&remaining(arguments, &words)),
+            expected,
+            "after {typed:?}"
+        );
     }
 
     #[test]
@@ -190,7 +272,11 @@ mod tests {
 
     #[test]
     fn repeatable_arguments_stay_in_hint() {
-        let field = Argument { kind: Kind::Block(vec![argument("field"), argument("value")]), is_multiple: true, ..argument("data") };
+        let field = Argument {
+            kind: Kind::Block(vec![argument("field"), argument("value")]),
+            is_multiple: true,
+            ..argument("data")
+        };
         let hset = [argument("key"), field];
         check(&hset, "k", "field value [field value ...]");
         check(&hset, "k a 1", "[field value ...]");
@@ -199,17 +285,37 @@ mod tests {
 
     #[test]
     fn offers_next_keywords() {
-        let words = |typed: &[&str]| typed.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-        assert_eq!(tokens_next(&remaining(&set(), &words(&["k"]))), Vec::<&str>::new());
-        assert_eq!(tokens_next(&remaining(&set(), &words(&["k", "v", "NX"]))), ["GET", "EX", "KEEPTTL"]);
+        let words = |typed: &[&str]| {
+            typed
+                .iter()
+                .map(|word| (*word).to_owned())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            tokens_next(&remaining(&set(), &words(&["k"]))),
+            Vec::<&str>::new()
+        );
+        assert_eq!(
+            tokens_next(&remaining(&set(), &words(&["k", "v", "NX"]))),
+            ["GET", "EX", "KEEPTTL"]
+        );
     }
 
     #[test]
     fn parses_docs_in_resp2_and_resp3() {
-        let spec = "*2\r\n+arguments\r\n*2\r\n*4\r\n+name\r\n+key\r\n+type\r\n+key\r\n*8\r\n+name\r\n+seconds\r\n+type\r\n+integer\r\n+token\r\n+EX\r\n+flags\r\n*1\r\n+optional\r\n";
+        let spec = "*2\r\n+arguments\r\n*2\r\n*4\r\n+name\r\n+key\r\n+type\r\n+key\r\n*8\r\n\
+            +name\r\n+seconds\r\n+type\r\n+integer\r\n+token\r\n+EX\r\n+flags\r\n*1\r\n\
+            +optional\r\n";
         let arguments = Argument::read_all(&Value::take(spec.as_bytes()).unwrap().unwrap().0);
         assert_eq!(synopsis(&arguments), "key [EX seconds]");
-        let resp3 = spec.replacen("*2", "%1", 1).replace("*4", "%2").replace("*8", "%4").replace("*1", "~1");
-        assert_eq!(Argument::read_all(&Value::take(resp3.as_bytes()).unwrap().unwrap().0), arguments);
+        let resp3 = spec
+            .replacen("*2", "%1", 1)
+            .replace("*4", "%2")
+            .replace("*8", "%4")
+            .replace("*1", "~1");
+        assert_eq!(
+            Argument::read_all(&Value::take(resp3.as_bytes()).unwrap().unwrap().0),
+            arguments
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! `--pipe`: bulk loading of RESP or inline commands from standard input.
 //!
-//! The input is parsed so that replies can be counted. After each read, the commands it completed are sent as one pipeline.
-//! Invalid input stops the load, after every command before it has been executed.
+//! The input is parsed so that replies can be counted. After each read, the commands it completed
+//! are sent as one pipeline. Invalid input stops the load, after every command before it has been
+//! executed.
 
 use super::confirm::{Danger, danger};
 use super::session::is_streaming;
@@ -10,22 +11,28 @@ use crate::{ToolError, reply};
 use shards::wire::{Args, Limits, Parsed, Partial, REQUEST_BYTES_MAX, Value, parse};
 use std::io::{self, BufRead, BufReader};
 
-/// Small enough for the socket buffers, even after inline commands are expanded to RESP; see [`Link::pipeline`].
+/// Small enough for the socket buffers, even after inline commands are expanded to RESP; see
+/// [`Link::pipeline`].
 const READ_BYTES: usize = 32 * 1024;
 
-/// Sends standard input to the server and prints a summary. Returns whether every command succeeded.
+/// Sends standard input to the server and prints a summary. Returns whether every command
+/// succeeded.
 pub(super) fn load(link: &mut Link, is_confirmed: bool) -> Result<bool, ToolError> {
     let (mut replies, mut errors) = (0u64, 0u64);
-    let result = for_each_batch(BufReader::with_capacity(READ_BYTES, io::stdin()), is_confirmed, |batch| {
-        for reply in link.pipeline(&batch.requests, batch.count)? {
-            replies += 1;
-            if let Value::Error(text) = reply {
-                errors += 1;
-                eprintln!("command {replies}: {}", reply::harmless(&text));
+    let result = for_each_batch(
+        BufReader::with_capacity(READ_BYTES, io::stdin()),
+        is_confirmed,
+        |batch| {
+            for reply in link.pipeline(&batch.requests, batch.count)? {
+                replies += 1;
+                if let Value::Error(text) = reply {
+                    errors += 1;
+                    eprintln!("command {replies}: {}", reply::harmless(&text));
+                }
             }
-        }
-        Ok(())
-    });
+            Ok(())
+        },
+    );
     println!("errors: {errors}, replies: {replies}");
     result.map(|()| errors == 0)
 }
@@ -44,9 +51,15 @@ fn for_each_batch(
 ) -> Result<(), ToolError> {
     let (mut pending, mut parser, mut sent) = (Vec::new(), Partial::default(), 0);
     loop {
-        let chunk = input.fill_buf().map_err(ToolError::step("cannot read standard input"))?;
+        let chunk = input
+            .fill_buf()
+            .map_err(ToolError::step("cannot read standard input"))?;
         let length = chunk.len();
-        pending.extend_from_slice(if sent == 0 && pending.is_empty() { client::without_bom(chunk) } else { chunk });
+        pending.extend_from_slice(if sent == 0 && pending.is_empty() {
+            client::without_bom(chunk)
+        } else {
+            chunk
+        });
         input.consume(length);
         if length == 0 && !pending.starts_with(b"*") {
             // The last inline command needs no line terminator.
@@ -62,22 +75,39 @@ fn for_each_batch(
             return Err(invalid("larger than 1 GiB"));
         }
         if length == 0 {
-            return if pending.is_empty() { Ok(()) } else { Err(invalid("unexpected end of input")) };
+            return if pending.is_empty() {
+                Ok(())
+            } else {
+                Err(invalid("unexpected end of input"))
+            };
         }
     }
 }
 
 impl Batch {
     /// Adds the complete commands at the start of `input` and returns their length.
-    fn fill(&mut self, input: &[u8], parser: &mut Partial, is_confirmed: bool) -> Result<usize, String> {
+    fn fill(
+        &mut self,
+        input: &[u8],
+        parser: &mut Partial,
+        is_confirmed: bool,
+    ) -> Result<usize, String> {
         let mut at = 0;
         loop {
             let length = match parser.advance(&input[at..], &Limits::OPEN) {
                 Parsed::Incomplete => return Ok(at),
-                Parsed::Malformed(error) => return Err(error.text().map_or_else(|| "protocol error".to_owned(), String::from)),
+                Parsed::Malformed(error) => {
+                    return Err(error
+                        .text()
+                        .map_or_else(|| "protocol error".to_owned(), String::from));
+                }
                 Parsed::Nothing { bytes } => bytes,
-                Parsed::Request { bytes } => self.push(&input[at..at + bytes], is_confirmed).map(|()| bytes)?,
-                Parsed::Inline { bytes, request } => self.push(&request, is_confirmed).map(|()| bytes)?,
+                Parsed::Request { bytes } => self
+                    .push(&input[at..at + bytes], is_confirmed)
+                    .map(|()| bytes)?,
+                Parsed::Inline { bytes, request } => {
+                    self.push(&request, is_confirmed).map(|()| bytes)?
+                }
             };
             at += length;
             parser.clear();
@@ -86,13 +116,30 @@ impl Batch {
 
     fn push(&mut self, request: &[u8], is_confirmed: bool) -> Result<(), String> {
         let mut spans = Vec::new();
-        let Parsed::Request { .. } = parse(request, &Limits::OPEN, &mut spans) else { return Err("protocol error".to_owned()) };
-        let head: Vec<Vec<u8>> = Args::new(request, &spans).iter_from(0).take(2).map(<[u8]>::to_ascii_uppercase).collect();
-        if is_streaming(&head) || head[0].ends_with(b"UNSUBSCRIBE") || head == [&b"CLIENT"[..], b"REPLY"] {
+        let Parsed::Request { .. } = parse(request, &Limits::OPEN, &mut spans) else {
+            return Err("protocol error".to_owned());
+        };
+        let head: Vec<Vec<u8>> = Args::new(request, &spans)
+            .iter_from(0)
+            .take(2)
+            .map(<[u8]>::to_ascii_uppercase)
+            .collect();
+        if is_streaming(&head)
+            || head[0].ends_with(b"UNSUBSCRIBE")
+            || head == [&b"CLIENT"[..], b"REPLY"]
+        {
             return Err("--pipe only supports commands with exactly one reply".to_owned());
         }
-        if !is_confirmed && matches!(danger(&head), Some(Danger::Everything | Danger::Database | Danger::Stop)) {
-            return Err(format!("{} cannot be undone and requires --yes", head[0].escape_ascii()));
+        if !is_confirmed
+            && matches!(
+                danger(&head),
+                Some(Danger::Everything | Danger::Database | Danger::Stop)
+            )
+        {
+            return Err(format!(
+                "{} cannot be undone and requires --yes",
+                head[0].escape_ascii()
+            ));
         }
         self.requests.extend_from_slice(request);
         self.count += 1;
@@ -111,13 +158,24 @@ mod tests {
     fn check(input: &str, error: Option<&str>) {
         for size in 3..=input.len() {
             let (mut sent, mut count) = (Vec::new(), 0);
-            let result = for_each_batch(BufReader::with_capacity(size, input.as_bytes()), false, |batch| {
-                sent.extend_from_slice(&batch.requests);
-                count += batch.count;
-                Ok(())
-            });
-            assert_eq!((sent, count), (PING.repeat(2).into_bytes(), 2), "read size {size}");
-            assert_eq!(result.err(), error.map(|reason| ToolError::Usage(format!("command 3: {reason}"))));
+            let result = for_each_batch(
+                BufReader::with_capacity(size, input.as_bytes()),
+                false,
+                |batch| {
+                    sent.extend_from_slice(&batch.requests);
+                    count += batch.count;
+                    Ok(())
+                },
+            );
+            assert_eq!(
+                (sent, count),
+                (PING.repeat(2).into_bytes(), 2),
+                "read size {size}"
+            );
+            assert_eq!(
+                result.err(),
+                error.map(|reason| ToolError::Usage(format!("command 3: {reason}")))
+            );
         }
     }
 
@@ -131,9 +189,18 @@ mod tests {
     fn stops_at_first_invalid_command() {
         for (rest, reason) in [
             ("*2\r\n$3\r\nGET\r\n", "unexpected end of input"),
-            ("*x\r\nPING\n", "ERR Protocol error: invalid multibulk length"),
-            ("flushall\nPING\n", "FLUSHALL cannot be undone and requires --yes"),
-            ("client reply off\nPING\n", "--pipe only supports commands with exactly one reply"),
+            (
+                "*x\r\nPING\n",
+                "ERR Protocol error: invalid multibulk length",
+            ),
+            (
+                "flushall\nPING\n",
+                "FLUSHALL cannot be undone and requires --yes",
+            ),
+            (
+                "client reply off\nPING\n",
+                "--pipe only supports commands with exactly one reply",
+            ),
         ] {
             check(&format!("PING\n{PING}{rest}"), Some(reason));
         }

@@ -53,30 +53,50 @@ impl Typed {
             }
         }
         let words = split_words(&line.as_bytes()[..start])?;
-        let mut before: Vec<String> = words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+        let mut before: Vec<String> = words
+            .iter()
+            .map(|word| String::from_utf8_lossy(word).into_owned())
+            .collect();
         if before.first().is_some_and(|first| first == "\\watch") {
             before.drain(..before.len().min(2));
         }
         if before.iter().any(|word| word == "|") {
             return None;
         }
-        Some(Typed { before, start, current: line[start..].trim_start_matches(['"', '\'']).to_owned() })
+        Some(Typed {
+            before,
+            start,
+            current: line[start..].trim_start_matches(['"', '\'']).to_owned(),
+        })
     }
 }
 
 impl CommandCompleter {
     fn candidates(&self, typed: &Typed) -> Vec<String> {
-        let Typed { before, current, .. } = typed;
+        let Typed {
+            before, current, ..
+        } = typed;
         let names = self.catalog.names(before, current);
         let Some((entry, count)) = self.catalog.find(before).filter(|_| names.is_empty()) else {
-            return names.into_iter().map(|name| match_case(current, name)).collect();
+            return names
+                .into_iter()
+                .map(|name| match_case(current, name))
+                .collect();
         };
         if entry.is_key_at(before.len()) {
             return self.keys(current);
         }
         let left = remaining(&entry.arguments, &before[count..]);
-        let begins = |token: &&str| token.get(..current.len()).is_some_and(|prefix| prefix.eq_ignore_ascii_case(current));
-        tokens_next(&left).into_iter().filter(begins).map(|token| match_case(current, token)).collect()
+        let begins = |token: &&str| {
+            token
+                .get(..current.len())
+                .is_some_and(|prefix| prefix.eq_ignore_ascii_case(current))
+        };
+        tokens_next(&left)
+            .into_iter()
+            .filter(begins)
+            .map(|token| match_case(current, token))
+            .collect()
     }
 
     /// Returns the keys with this prefix that are found within the time limit.
@@ -87,9 +107,19 @@ impl CommandCompleter {
         let mut keys = Vec::new();
         let mut cursor = "0".to_owned();
         while keys.len() < KEYS_MAX && began.elapsed() < SCAN_TIME_MAX {
-            let Some(reply) = session.query(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", SCAN_COUNT]) else { break };
+            let Some(reply) =
+                session.query(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", SCAN_COUNT])
+            else {
+                break;
+            };
             let [next, found] = parts(&reply) else { break };
-            keys.extend(parts(found).iter().filter_map(|key| if let Value::Bulk(key) = key { Some(quote_key(key)) } else { None }));
+            keys.extend(parts(found).iter().filter_map(|key| {
+                if let Value::Bulk(key) = key {
+                    Some(quote_key(key))
+                } else {
+                    None
+                }
+            }));
             match number(next) {
                 Some(0) | None => break,
                 Some(_) => cursor = text(next).unwrap_or_default(),
@@ -114,19 +144,32 @@ impl CommandCompleter {
 
 /// Uses upper case unless the user is typing in lower case.
 fn match_case(typed: &str, name: &str) -> String {
-    if typed.chars().any(|char| char.is_ascii_lowercase()) { name.to_lowercase() } else { name.to_uppercase() }
+    if typed.chars().any(|char| char.is_ascii_lowercase()) {
+        name.to_lowercase()
+    } else {
+        name.to_uppercase()
+    }
 }
 
 /// Builds a `SCAN` pattern, escaping glob characters in the prefix.
 fn prefix_pattern(prefix: &str) -> String {
-    let escaped = prefix.chars().flat_map(|char| matches!(char, '*' | '?' | '[' | ']' | '\\').then_some('\\').into_iter().chain([char]));
+    let escaped = prefix.chars().flat_map(|char| {
+        matches!(char, '*' | '?' | '[' | ']' | '\\')
+            .then_some('\\')
+            .into_iter()
+            .chain([char])
+    });
     escaped.chain(['*']).collect()
 }
 
 /// Quotes a key for the prompt.
 fn quote_key(key: &[u8]) -> String {
-    let is_plain =
-        |text: &&str| !text.is_empty() && !text.chars().any(|char| char.is_whitespace() || char.is_control() || "\"'|".contains(char));
+    let is_plain = |text: &&str| {
+        !text.is_empty()
+            && !text
+                .chars()
+                .any(|char| char.is_whitespace() || char.is_control() || "\"'|".contains(char))
+    };
     match std::str::from_utf8(key).ok().filter(is_plain) {
         Some(text) => text.to_owned(),
         None => format!("\"{}\"", key.escape_ascii()),
@@ -139,8 +182,15 @@ impl Validator for CommandCompleter {}
 impl Completer for CommandCompleter {
     type Candidate = String;
 
-    fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
-        let Some(typed) = Typed::read(&line[..pos]) else { return Ok((pos, Vec::new())) };
+    fn complete(
+        &self,
+        line: &str,
+        pos: usize,
+        _: &Context<'_>,
+    ) -> rustyline::Result<(usize, Vec<String>)> {
+        let Some(typed) = Typed::read(&line[..pos]) else {
+            return Ok((pos, Vec::new()));
+        };
         Ok((typed.start, self.candidates(&typed)))
     }
 }
@@ -162,7 +212,11 @@ impl Hinter for CommandCompleter {
     type Hint = ArgumentHint;
 
     fn hint(&self, line: &str, pos: usize, _: &Context<'_>) -> Option<ArgumentHint> {
-        if pos < line.len() { None } else { self.argument_hint(line).map(ArgumentHint) }
+        if pos < line.len() {
+            None
+        } else {
+            self.argument_hint(line).map(ArgumentHint)
+        }
     }
 }
 
@@ -180,7 +234,15 @@ mod tests {
     #[track_caller]
     fn check(line: &str, before: &[&str], start: usize, current: &str) {
         let before = before.iter().map(|word| (*word).to_owned()).collect();
-        assert_eq!(Typed::read(line), Some(Typed { before, start, current: current.to_owned() }), "{line}");
+        assert_eq!(
+            Typed::read(line),
+            Some(Typed {
+                before,
+                start,
+                current: current.to_owned()
+            }),
+            "{line}"
+        );
     }
 
     #[test]
@@ -195,9 +257,19 @@ mod tests {
 
     #[test]
     fn completed_keys_are_quoted_and_escaped() {
-        assert_eq!([quote_key(b"user:1"), quote_key(b"a b"), quote_key(b"\xff\"")], ["user:1", "\"a b\"", "\"\\xff\\\"\""]);
+        assert_eq!(
+            [
+                quote_key(b"user:1"),
+                quote_key(b"a b"),
+                quote_key(b"\xff\"")
+            ],
+            ["user:1", "\"a b\"", "\"\\xff\\\"\""]
+        );
         for key in [&b"a b"[..], b"\xff\"'\n", b""] {
-            assert_eq!(split_words(quote_key(key).as_bytes()), Some(vec![key.to_vec()]));
+            assert_eq!(
+                split_words(quote_key(key).as_bytes()),
+                Some(vec![key.to_vec()])
+            );
         }
         assert_eq!(prefix_pattern("a*[b"), "a\\*\\[b*");
     }

@@ -24,7 +24,11 @@ pub(super) enum Danger {
 
 /// Classifies a command. Returns `None` if it needs no confirmation.
 pub(super) fn danger(args: &[Vec<u8>]) -> Option<Danger> {
-    let arg = |index: usize| args.get(index).map(|arg| arg.to_ascii_uppercase()).unwrap_or_default();
+    let arg = |index: usize| {
+        args.get(index)
+            .map(|arg| arg.to_ascii_uppercase())
+            .unwrap_or_default()
+    };
     match arg(0).as_slice() {
         b"FLUSHALL" => Some(Danger::Everything),
         b"FLUSHDB" => Some(Danger::Database),
@@ -52,7 +56,10 @@ mod tests {
         check("SHUTDOWN NOSAVE", Some(Danger::Stop));
         check("SHUTDOWN abort", None);
         check("DEL a", Some(Danger::Keys));
-        check(&format!("UNLINK{}", " k".repeat(101)), Some(Danger::ManyKeys(101)));
+        check(
+            &format!("UNLINK{}", " k".repeat(101)),
+            Some(Danger::ManyKeys(101)),
+        );
         check("DEL", None);
         check("SET FLUSHALL 1", None);
     }

@@ -1,4 +1,5 @@
-//! Command history, in a file that only its owner can read. Without a home directory, history is not persisted.
+//! Command history, in a file that only its owner can read. Without a home directory, history is
+//! not persisted.
 
 use super::secret::may_hold_secret;
 use std::fs::{self, OpenOptions};
@@ -17,20 +18,30 @@ pub(super) struct History {
 impl History {
     /// Uses the XDG state directory: `$XDG_STATE_HOME`, or `~/.local/state`.
     pub(super) fn of_user() -> History {
-        let folder = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let folder = |name: &str| {
+            std::env::var_os(name)
+                .map(PathBuf::from)
+                .filter(|path| path.is_absolute())
+        };
         let state = folder("XDG_STATE_HOME").or_else(|| Some(folder("HOME")?.join(".local/state")));
-        History { path: state.map(|state| state.join("corewheel/history")) }
+        History {
+            path: state.map(|state| state.join("corewheel/history")),
+        }
     }
 
-    /// Returns the most recent lines, oldest first. Truncates the file to them once it has more than twice as many.
+    /// Returns the most recent lines, oldest first. Truncates the file to them once it has more
+    /// than twice as many.
     pub(super) fn load(&self) -> Vec<String> {
-        let Some(path) = &self.path else { return Vec::new() };
+        let Some(path) = &self.path else {
+            return Vec::new();
+        };
         let text = fs::read_to_string(path).unwrap_or_default();
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
         let recent = lines[lines.len().saturating_sub(LINES_MAX)..].to_vec();
         if lines.len() > 2 * LINES_MAX {
             let new = path.with_extension("new");
-            // Remove any leftover from an earlier attempt. If truncation fails, the file just stays longer.
+            // Remove any leftover from an earlier attempt. If truncation fails, the file just stays
+            // longer.
             let _ = fs::remove_file(&new);
             let _ = append(&new, &(recent.join("\n") + "\n")).and_then(|()| fs::rename(&new, path));
         }
@@ -52,5 +63,10 @@ impl History {
 }
 
 fn append(path: &Path, text: &str) -> io::Result<()> {
-    OpenOptions::new().append(true).create(true).mode(0o600).open(path)?.write_all(text.as_bytes())
+    OpenOptions::new()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path)?
+        .write_all(text.as_bytes())
 }

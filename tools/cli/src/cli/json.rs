@@ -1,4 +1,5 @@
-//! Formats replies as JSON. Non-UTF-8 bytes become `{"base64": "..."}`, and a nested error becomes `{"error": "..."}`.
+//! Formats replies as JSON. Non-UTF-8 bytes become `{"base64": "..."}`, and a nested error becomes
+//! `{"error": "..."}`.
 
 use crate::info::Info;
 use crate::reply;
@@ -19,7 +20,11 @@ pub(crate) fn show(value: &Value) -> String {
 
 /// Detects an `INFO` reply by its leading section header.
 fn is_info(text: &str) -> bool {
-    text.starts_with("# ") && text.split('\n').next().is_some_and(|line| line.ends_with('\r'))
+    text.starts_with("# ")
+        && text
+            .split('\n')
+            .next()
+            .is_some_and(|line| line.ends_with('\r'))
 }
 
 struct Json<'a>(&'a Value);
@@ -36,19 +41,28 @@ impl Serialize for Json<'_> {
             Value::Error(text) => single_entry(serializer, "error", text),
             Value::Integer(number) => serializer.serialize_i64(*number),
             // JSON cannot represent infinity.
-            Value::Double(text) => match text.parse::<f64>().ok().filter(|number| number.is_finite()) {
-                Some(number) => serializer.serialize_f64(number),
-                None => serializer.serialize_str(text),
-            },
+            Value::Double(text) => {
+                match text.parse::<f64>().ok().filter(|number| number.is_finite()) {
+                    Some(number) => serializer.serialize_f64(number),
+                    None => serializer.serialize_str(text),
+                }
+            }
             Value::Boolean(yes) => serializer.serialize_bool(*yes),
             Value::NullBulk | Value::NullArray | Value::Null => serializer.serialize_unit(),
             Value::Bulk(bytes) => match std::str::from_utf8(bytes) {
                 Ok(text) => serializer.serialize_str(text),
                 Err(_) => single_entry(serializer, "base64", &STANDARD.encode(bytes)),
             },
-            Value::Verbatim(bytes) => serializer.serialize_str(&String::from_utf8_lossy(bytes.get(4..).unwrap_or_default())),
-            Value::Array(parts) | Value::Set(parts) | Value::Push(parts) => serializer.collect_seq(parts.iter().map(Json)),
-            Value::Map(parts) => serializer.collect_map(parts.chunks_exact(2).map(|pair| (name(&pair[0]), Json(&pair[1])))),
+            Value::Verbatim(bytes) => serializer
+                .serialize_str(&String::from_utf8_lossy(bytes.get(4..).unwrap_or_default())),
+            Value::Array(parts) | Value::Set(parts) | Value::Push(parts) => {
+                serializer.collect_seq(parts.iter().map(Json))
+            }
+            Value::Map(parts) => serializer.collect_map(
+                parts
+                    .chunks_exact(2)
+                    .map(|pair| (name(&pair[0]), Json(&pair[1]))),
+            ),
         }
     }
 }
@@ -66,19 +80,34 @@ mod tests {
 
     #[track_caller]
     fn check(reply: &[u8], expected: &str) {
-        assert_eq!(show(&Value::take(reply).unwrap().unwrap().0), format!("{expected}\n"));
+        assert_eq!(
+            show(&Value::take(reply).unwrap().unwrap().0),
+            format!("{expected}\n")
+        );
     }
 
     #[test]
     fn serializes_every_reply_type() {
-        check(b"*6\r\n+OK\r\n:-1\r\n$-1\r\n,1.5\r\n,inf\r\n#t\r\n", r#"["OK",-1,null,1.5,"inf",true]"#);
-        check(b"%2\r\n$1\r\nb\r\n~1\r\n:1\r\n:7\r\n$2\r\n\"\n\r\n", r#"{"b":[1],"7":"\"\n"}"#);
-        check(b"*2\r\n$1\r\n\xff\r\n-ERR no\r\n", r#"[{"base64":"/w=="},{"error":"ERR no"}]"#);
+        check(
+            b"*6\r\n+OK\r\n:-1\r\n$-1\r\n,1.5\r\n,inf\r\n#t\r\n",
+            r#"["OK",-1,null,1.5,"inf",true]"#,
+        );
+        check(
+            b"%2\r\n$1\r\nb\r\n~1\r\n:1\r\n:7\r\n$2\r\n\"\n\r\n",
+            r#"{"b":[1],"7":"\"\n"}"#,
+        );
+        check(
+            b"*2\r\n$1\r\n\xff\r\n-ERR no\r\n",
+            r#"[{"base64":"/w=="},{"error":"ERR no"}]"#,
+        );
     }
 
     #[test]
     fn info_becomes_an_object() {
-        check(b"=25\r\ntxt:# Server\r\nport:6379\r\n\r\n", r#"{"server":{"port":6379}}"#);
+        check(
+            b"=25\r\ntxt:# Server\r\nport:6379\r\n\r\n",
+            r#"{"server":{"port":6379}}"#,
+        );
         check(b"$8\r\n# title\n\r\n", r##""# title\n""##);
     }
 }

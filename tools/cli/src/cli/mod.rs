@@ -1,6 +1,7 @@
 //! `corewheel cli`: an interactive and scriptable client.
 //!
-//! Commands come from the arguments, standard input or a prompt. They are never retried, and destructive ones need confirmation.
+//! Commands come from the arguments, standard input or a prompt. They are never retried, and
+//! destructive ones need confirmation.
 
 mod argument;
 mod bulk;
@@ -43,7 +44,13 @@ use std::time::Duration;
 /// Run commands from the command line, standard input or an interactive prompt.
 #[derive(Args)]
 #[command(disable_help_flag = true, after_help = EXAMPLES)]
-#[command(group(ArgGroup::new("scanning").args(["scan", "bigkeys", "memkeys"]).conflicts_with_all(["command", "pipe"])))]
+#[command(
+    group(
+        ArgGroup::new("scanning")
+            .args(["scan", "bigkeys", "memkeys"])
+            .conflicts_with_all(["command", "pipe"]),
+    )
+)]
 pub struct CliOptions {
     #[command(flatten)]
     target: TargetOptions,
@@ -66,7 +73,13 @@ pub struct CliOptions {
     #[arg(short = 'x', requires = "command")]
     stdin_argument: bool,
     /// Run the command this many times; -1 repeats until interrupted
-    #[arg(long, short, value_name = "COUNT", requires = "command", allow_negative_numbers = true)]
+    #[arg(
+        long,
+        short,
+        value_name = "COUNT",
+        requires = "command",
+        allow_negative_numbers = true
+    )]
     repeat: Option<i64>,
     /// Delay between repetitions or SCAN calls, such as 0.1
     #[arg(long, short, value_name = "SECONDS", default_value = "0", value_parser = seconds)]
@@ -75,7 +88,13 @@ pub struct CliOptions {
     #[arg(long, conflicts_with_all = ["command", "cluster"], help_heading = MODES)]
     pipe: bool,
     /// With --pipe: time to wait for a reply; 0 waits indefinitely
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds, help_heading = MODES)]
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value = "30",
+        value_parser = seconds,
+        help_heading = MODES
+    )]
     pipe_timeout: Duration,
     /// List keys with SCAN
     #[arg(long, help_heading = MODES)]
@@ -87,10 +106,21 @@ pub struct CliOptions {
     #[arg(long, help_heading = MODES)]
     memkeys: bool,
     /// Only scan keys that match this glob pattern
-    #[arg(long, default_value = "*", requires = "scanning", conflicts_with = "command", help_heading = MODES)]
+    #[arg(
+        long,
+        default_value = "*",
+        requires = "scanning",
+        conflicts_with = "command",
+        help_heading = MODES
+    )]
     pattern: OsString,
     /// Keys per SCAN call, at most 10000
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = MODES)]
+    #[arg(
+        long,
+        default_value_t = 1000,
+        value_parser = clap::value_parser!(u32).range(1..=10_000),
+        help_heading = MODES
+    )]
     count: u32,
     /// Command and arguments; omit for an interactive prompt
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
@@ -113,13 +143,23 @@ Exit status: 0 success, 1 error reply, 2 usage error, 6 connection failed.";
 /// Runs `corewheel cli`.
 pub fn run(options: CliOptions) -> ExitCode {
     ended(Client::open(&options).and_then(|client| {
-        let scan = Scan { pattern: options.pattern.as_encoded_bytes(), count: options.count, interval: options.interval };
+        let scan = Scan {
+            pattern: options.pattern.as_encoded_bytes(),
+            count: options.count,
+            interval: options.interval,
+        };
         if options.pipe {
             bulk::load(client.session.borrow_mut().link()?, options.yes).map(exit_code)
         } else if options.scan {
-            scan.list(client.session.borrow_mut().link()?, client.format).map(|()| 0)
+            scan.list(client.session.borrow_mut().link()?, client.format)
+                .map(|()| 0)
         } else if options.bigkeys || options.memkeys {
-            scan.biggest(client.session.borrow_mut().link()?, options.memkeys, client.format).map(|()| 0)
+            scan.biggest(
+                client.session.borrow_mut().link()?,
+                options.memkeys,
+                client.format,
+            )
+            .map(|()| 0)
         } else if !options.command.is_empty() {
             client.run_arguments(&options).map(exit_code)
         } else if io::stdin().is_terminal() {
@@ -131,7 +171,10 @@ pub fn run(options: CliOptions) -> ExitCode {
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {
-    text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).ok_or("expected a non-negative number of seconds")
+    text.parse()
+        .ok()
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+        .ok_or("expected a non-negative number of seconds")
 }
 
 fn exit_code(succeeded: bool) -> u8 {
@@ -155,8 +198,12 @@ impl Client {
             None => Format::Text,
         };
         let (endpoint, login) = options.target.resolve()?;
-        let timeout = Some(options.pipe_timeout).filter(|timeout| options.pipe && !timeout.is_zero());
-        let wait_policy = WaitPolicy { timeout, ..WaitPolicy::default() };
+        let timeout =
+            Some(options.pipe_timeout).filter(|timeout| options.pipe && !timeout.is_zero());
+        let wait_policy = WaitPolicy {
+            timeout,
+            ..WaitPolicy::default()
+        };
         let session = Session::open(endpoint, login, options.cluster, wait_policy.clone())?;
         Ok(Client {
             session: Rc::new(RefCell::new(session)),
@@ -167,14 +214,27 @@ impl Client {
         })
     }
 
-    /// Runs the command given as arguments, applying `-x`, `--repeat` and `--interval`. Stops at the first error reply.
+    /// Runs the command given as arguments, applying `-x`, `--repeat` and `--interval`. Stops at
+    /// the first error reply.
     fn run_arguments(&self, options: &CliOptions) -> Result<bool, ToolError> {
-        let mut request = Request { args: options.command.iter().map(|arg| arg.as_encoded_bytes().to_vec()).collect(), pipe: None };
+        let mut request = Request {
+            args: options
+                .command
+                .iter()
+                .map(|arg| arg.as_encoded_bytes().to_vec())
+                .collect(),
+            pipe: None,
+        };
         if options.stdin_argument {
             let mut argument = Vec::new();
-            io::stdin().take(REQUEST_BYTES_MAX as u64).read_to_end(&mut argument).map_err(ToolError::step("cannot read standard input"))?;
+            io::stdin()
+                .take(REQUEST_BYTES_MAX as u64)
+                .read_to_end(&mut argument)
+                .map_err(ToolError::step("cannot read standard input"))?;
             if argument.len() == REQUEST_BYTES_MAX {
-                return Err(ToolError::Usage("-x: standard input must be smaller than 1 GiB".to_owned()));
+                return Err(ToolError::Usage(
+                    "-x: standard input must be smaller than 1 GiB".to_owned(),
+                ));
             }
             request.args.push(argument);
         }
@@ -192,13 +252,18 @@ impl Client {
         Ok(true)
     }
 
-    /// Runs one command per line of standard input. An error reply is reported with its line number and does not stop the rest.
+    /// Runs one command per line of standard input. An error reply is reported with its line number
+    /// and does not stop the rest.
     fn read_commands(&self) -> Result<u8, ToolError> {
         let mut all_succeeded = true;
         for (index, line) in io::stdin().lock().split(b'\n').enumerate() {
             let line = line.map_err(ToolError::step("cannot read standard input"))?;
-            let args = split_words(if index == 0 { client::without_bom(&line) } else { &line })
-                .ok_or_else(|| ToolError::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
+            let args = split_words(if index == 0 {
+                client::without_bom(&line)
+            } else {
+                &line
+            })
+            .ok_or_else(|| ToolError::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
             if args.is_empty() {
                 continue;
             }
@@ -210,7 +275,8 @@ impl Client {
         Ok(exit_code(all_succeeded))
     }
 
-    /// Confirms the request if necessary, sends it and prints the reply. Returns whether it succeeded.
+    /// Confirms the request if necessary, sends it and prints the reply. Returns whether it
+    /// succeeded.
     fn run(&self, request: &Request) -> Result<bool, ToolError> {
         if !self.confirm(&request.args)? {
             return Ok(false);
@@ -218,7 +284,8 @@ impl Client {
         if is_streaming(&request.args) {
             if request.pipe.is_some() {
                 let what = format!(
-                    "{} streams its output and cannot be piped from the prompt; pipe `corewheel cli` in your shell instead",
+                    "{} streams its output and cannot be piped from the prompt; pipe `corewheel \
+                     cli` in your shell instead",
                     request.name().to_uppercase()
                 );
                 return Err(ToolError::Usage(what));
@@ -235,34 +302,47 @@ impl Client {
             Some(command) => pipe(&reply, self.format, command)?,
             None => print(&reply, self.format)?,
         }
-        let Value::Error(text) = &reply else { return Ok(true) };
+        let Value::Error(text) = &reply else {
+            return Ok(true);
+        };
         if redirection(text).is_some() && !self.follows_redirects {
             eprintln!("use `corewheel cli -c` to follow redirects");
         }
         Ok(false)
     }
 
-    /// Runs a streaming command and prints its messages. Text format shows each message's channel and payload.
+    /// Runs a streaming command and prints its messages. Text format shows each message's channel
+    /// and payload.
     fn stream(&self, args: &[Vec<u8>]) -> Result<(), ToolError> {
         let format = self.format;
-        self.session.borrow_mut().stream(args, |value| match (format, reply::parts(value)) {
-            (Format::Text, [kind, channel, payload]) if matches!(text_of(kind).as_str(), "message" | "smessage") => {
-                print(&Value::Map(vec![channel.clone(), payload.clone()]), format)
-            }
-            (Format::Text, [kind, _, channel, payload]) if text_of(kind) == "pmessage" => {
-                print(&Value::Map(vec![channel.clone(), payload.clone()]), format)
-            }
-            (Format::Text, [kind, channel, _]) if text_of(kind).ends_with("subscribe") => {
-                eprintln!("subscribed to {}; press Ctrl-C to stop", text_of(channel).escape_debug());
-                Ok(())
-            }
-            _ => print(value, format),
-        })
+        self.session
+            .borrow_mut()
+            .stream(args, |value| match (format, reply::parts(value)) {
+                (Format::Text, [kind, channel, payload])
+                    if matches!(text_of(kind).as_str(), "message" | "smessage") =>
+                {
+                    print(&Value::Map(vec![channel.clone(), payload.clone()]), format)
+                }
+                (Format::Text, [kind, _, channel, payload]) if text_of(kind) == "pmessage" => {
+                    print(&Value::Map(vec![channel.clone(), payload.clone()]), format)
+                }
+                (Format::Text, [kind, channel, _]) if text_of(kind).ends_with("subscribe") => {
+                    eprintln!(
+                        "subscribed to {}; press Ctrl-C to stop",
+                        text_of(channel).escape_debug()
+                    );
+                    Ok(())
+                }
+                _ => print(value, format),
+            })
     }
 
-    /// Asks for confirmation of a destructive request. Non-interactive use requires `--yes`, except for key deletions.
+    /// Asks for confirmation of a destructive request. Non-interactive use requires `--yes`, except
+    /// for key deletions.
     fn confirm(&self, args: &[Vec<u8>]) -> Result<bool, ToolError> {
-        let Some(danger) = danger(args).filter(|_| !self.skips_confirmation) else { return Ok(true) };
+        let Some(danger) = danger(args).filter(|_| !self.skips_confirmation) else {
+            return Ok(true);
+        };
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
             return match danger {
                 Danger::Keys | Danger::ManyKeys(_) => Ok(true),
@@ -272,9 +352,14 @@ impl Client {
                 ))),
             };
         }
-        let Some(confirmation_prompt) = self.session.borrow_mut().confirmation_prompt(danger, args) else { return Ok(true) };
+        let Some(confirmation_prompt) = self.session.borrow_mut().confirmation_prompt(danger, args)
+        else {
+            return Ok(true);
+        };
         eprintln!("{confirmation_prompt}");
-        let mut editor = Editor::<(), MemHistory>::with_history(Config::default(), MemHistory::new()).map_err(terminal_error)?;
+        let mut editor =
+            Editor::<(), MemHistory>::with_history(Config::default(), MemHistory::new())
+                .map_err(terminal_error)?;
         let answer = editor.readline("Continue? [y/N] ").unwrap_or_default();
         let is_confirmed = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
         if !is_confirmed {

@@ -14,13 +14,19 @@ use std::io::{self, IsTerminal};
 /// Asks for a password without showing it.
 pub(crate) fn ask_password() -> Result<Vec<u8>, ToolError> {
     if !io::stdin().is_terminal() {
-        return Err(ToolError::Usage("--askpass requires a terminal; use --password-file or COREWHEEL_PASSWORD".to_owned()));
+        return Err(ToolError::Usage(
+            "--askpass requires a terminal; use --password-file or COREWHEEL_PASSWORD".to_owned(),
+        ));
     }
     // The highlighter hides the input, so color must be enabled regardless of the environment.
     let config = Config::builder().color_mode(ColorMode::Forced).build();
-    let mut editor = Editor::<Hidden, MemHistory>::with_history(config, MemHistory::new()).map_err(terminal_error)?;
+    let mut editor = Editor::<Hidden, MemHistory>::with_history(config, MemHistory::new())
+        .map_err(terminal_error)?;
     editor.set_helper(Some(Hidden));
-    editor.readline("Password: ").map(String::into_bytes).map_err(terminal_error)
+    editor
+        .readline("Password: ")
+        .map(String::into_bytes)
+        .map_err(terminal_error)
 }
 
 /// Renders the input as spaces.

@@ -34,19 +34,38 @@ pub(super) struct Repl {
 
 impl Repl {
     pub(super) fn new(client: Client) -> Result<Repl, ToolError> {
-        signal_hook::flag::register(signal_hook::consts::SIGINT, client.wait_policy.interrupted.clone())
-            .map_err(ToolError::step("cannot install the SIGINT handler"))?;
+        signal_hook::flag::register(
+            signal_hook::consts::SIGINT,
+            client.wait_policy.interrupted.clone(),
+        )
+        .map_err(ToolError::step("cannot install the SIGINT handler"))?;
         let catalog = Rc::new(catalog(&client));
-        let config = Config::builder().completion_type(CompletionType::List).max_history_size(LINES_MAX).map_err(terminal_error)?.build();
+        let config = Config::builder()
+            .completion_type(CompletionType::List)
+            .max_history_size(LINES_MAX)
+            .map_err(terminal_error)?
+            .build();
         let memory = MemHistory::with_config(&config);
         let mut editor = Editor::with_history(config, memory).map_err(terminal_error)?;
-        editor.set_helper(Some(CommandCompleter { session: client.session.clone(), catalog: catalog.clone() }));
+        editor.set_helper(Some(CommandCompleter {
+            session: client.session.clone(),
+            catalog: catalog.clone(),
+        }));
         let history = History::of_user();
         for line in history.load() {
             editor.add_history_entry(line).map_err(terminal_error)?;
         }
-        eprintln!("connected to {}; type `help` for help", client.session.borrow().endpoint());
-        Ok(Repl { client, editor, history, catalog, shows_timing: false })
+        eprintln!(
+            "connected to {}; type `help` for help",
+            client.session.borrow().endpoint()
+        );
+        Ok(Repl {
+            client,
+            editor,
+            history,
+            catalog,
+            shows_timing: false,
+        })
     }
 
     /// Runs until Ctrl-D. A failed command does not end the session.
@@ -71,7 +90,10 @@ impl Repl {
     fn next_line(&mut self) -> Result<Option<String>, ToolError> {
         let typed = loop {
             let prompt = self.client.session.borrow().prompt();
-            self.client.wait_policy.interrupted.store(false, Ordering::SeqCst);
+            self.client
+                .wait_policy
+                .interrupted
+                .store(false, Ordering::SeqCst);
             match self.editor.readline(&prompt) {
                 Ok(typed) => break typed.trim().to_owned(),
                 Err(ReadlineError::Interrupted) => {}
@@ -80,7 +102,9 @@ impl Repl {
             }
         };
         if !typed.is_empty() && self.history.add(&typed) {
-            self.editor.add_history_entry(&typed).map_err(terminal_error)?;
+            self.editor
+                .add_history_entry(&typed)
+                .map_err(terminal_error)?;
         }
         Ok(Some(typed))
     }
@@ -101,7 +125,10 @@ impl Repl {
             Line::Request(request) => {
                 self.client.run(&request)?;
                 if self.shows_timing {
-                    eprintln!("{}", micros(self.client.session.borrow().took.as_micros() as f64));
+                    eprintln!(
+                        "{}",
+                        micros(self.client.session.borrow().took.as_micros() as f64)
+                    );
                 }
             }
         }
@@ -111,7 +138,10 @@ impl Repl {
     /// Repeats a request until Ctrl-C. A destructive command is confirmed once.
     fn watch(&self, every: Duration, request: &Request) -> Result<(), ToolError> {
         if is_streaming(&request.args) {
-            return Err(ToolError::Usage(format!("{} streams its output and cannot be repeated", request.name().to_uppercase())));
+            return Err(ToolError::Usage(format!(
+                "{} streams its output and cannot be repeated",
+                request.name().to_uppercase()
+            )));
         }
         if !self.client.confirm(&request.args)? {
             return Ok(());

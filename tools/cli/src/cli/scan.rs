@@ -30,33 +30,82 @@ struct TypeSizes {
 impl Scan<'_> {
     /// Prints each key.
     pub(super) fn list(&self, link: &mut Link, format: Format) -> Result<(), ToolError> {
-        self.for_each_page(link, |_, keys| keys.iter().try_for_each(|key| print(&Value::Bulk(key.to_vec()), format)))
+        self.for_each_page(link, |_, keys| {
+            keys.iter()
+                .try_for_each(|key| print(&Value::Bulk(key.to_vec()), format))
+        })
     }
 
     /// Prints the biggest key of each type, by length or by memory usage.
-    pub(super) fn biggest(&self, link: &mut Link, by_memory: bool, format: Format) -> Result<(), ToolError> {
+    pub(super) fn biggest(
+        &self,
+        link: &mut Link,
+        by_memory: bool,
+        format: Format,
+    ) -> Result<(), ToolError> {
         let mut types = BTreeMap::new();
-        self.for_each_page(link, |link, keys| measure(link, keys, by_memory, &mut types))?;
+        self.for_each_page(link, |link, keys| {
+            measure(link, keys, by_memory, &mut types)
+        })?;
         if format == Format::Json {
-            println!("{}", serde_json::to_string_pretty(&types).expect("plain fields"));
+            println!(
+                "{}",
+                serde_json::to_string_pretty(&types).expect("plain fields")
+            );
             return Ok(());
         }
-        println!("Sampled {} keys", types.values().map(|sizes| sizes.keys).sum::<u64>());
-        for (name, TypeSizes { keys, unit, total, biggest_size, biggest_key }) in &types {
+        println!(
+            "Sampled {} keys",
+            types.values().map(|sizes| sizes.keys).sum::<u64>()
+        );
+        for (
+            name,
+            TypeSizes {
+                keys,
+                unit,
+                total,
+                biggest_size,
+                biggest_key,
+            },
+        ) in &types
+        {
             let (name, mean) = (name.escape_debug(), *total as f64 / *keys as f64);
-            println!("Biggest {name} found \"{biggest_key}\" has {biggest_size} {unit} ({keys} keys, total {total}, average {mean:.2})");
+            println!(
+                "Biggest {name} found \"{biggest_key}\" has {biggest_size} {unit} ({keys} keys, \
+                 total {total}, average {mean:.2})"
+            );
         }
         Ok(())
     }
 
-    fn for_each_page(&self, link: &mut Link, mut visit: impl FnMut(&mut Link, &[&[u8]]) -> Result<(), ToolError>) -> Result<(), ToolError> {
+    fn for_each_page(
+        &self,
+        link: &mut Link,
+        mut visit: impl FnMut(&mut Link, &[&[u8]]) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
         let (mut cursor, count) = (b"0".to_vec(), self.count.to_string());
         loop {
-            let page = reply::checked(link.call(&[&b"SCAN"[..], &cursor, b"MATCH", self.pattern, b"COUNT", count.as_bytes()])?)?;
+            let page = reply::checked(link.call(&[
+                &b"SCAN"[..],
+                &cursor,
+                b"MATCH",
+                self.pattern,
+                b"COUNT",
+                count.as_bytes(),
+            ])?)?;
             let [Value::Bulk(next), Value::Array(keys)] = reply::parts(&page) else {
                 return Err(ToolError::Refused("unexpected reply to SCAN".to_owned()));
             };
-            let keys: Vec<&[u8]> = keys.iter().filter_map(|key| if let Value::Bulk(key) = key { Some(&key[..]) } else { None }).collect();
+            let keys: Vec<&[u8]> = keys
+                .iter()
+                .filter_map(|key| {
+                    if let Value::Bulk(key) = key {
+                        Some(&key[..])
+                    } else {
+                        None
+                    }
+                })
+                .collect();
             visit(link, &keys)?;
             if next == b"0" {
                 return Ok(());
@@ -67,9 +116,15 @@ impl Scan<'_> {
     }
 }
 
-fn measure(link: &mut Link, keys: &[&[u8]], by_memory: bool, types: &mut BTreeMap<String, TypeSizes>) -> Result<(), ToolError> {
+fn measure(
+    link: &mut Link,
+    keys: &[&[u8]],
+    by_memory: bool,
+    types: &mut BTreeMap<String, TypeSizes>,
+) -> Result<(), ToolError> {
     let mut requests = Vec::new();
-    keys.iter().for_each(|key| put_request(&mut requests, &[b"TYPE", key]));
+    keys.iter()
+        .for_each(|key| put_request(&mut requests, &[b"TYPE", key]));
     let replies = link.pipeline(&requests, keys.len())?;
     requests.clear();
     let mut typed = Vec::new();
@@ -88,13 +143,22 @@ fn measure(link: &mut Link, keys: &[&[u8]], by_memory: bool, types: &mut BTreeMa
         put_request(&mut requests, request);
         typed.push((key, name, unit));
     }
-    for (reply, (key, name, unit)) in link.pipeline(&requests, typed.len())?.into_iter().zip(typed) {
+    for (reply, (key, name, unit)) in link
+        .pipeline(&requests, typed.len())?
+        .into_iter()
+        .zip(typed)
+    {
         // The key may have been replaced or deleted since TYPE.
         if matches!(&reply, Value::Error(text) if text.starts_with("WRONGTYPE")) {
             continue;
         }
-        let Some(size) = reply::number(&reply::checked(reply)?).map(i64::unsigned_abs) else { continue };
-        let sizes = types.entry(name).or_insert_with(|| TypeSizes { unit, ..TypeSizes::default() });
+        let Some(size) = reply::number(&reply::checked(reply)?).map(i64::unsigned_abs) else {
+            continue;
+        };
+        let sizes = types.entry(name).or_insert_with(|| TypeSizes {
+            unit,
+            ..TypeSizes::default()
+        });
         if sizes.keys == 0 || size > sizes.biggest_size {
             (sizes.biggest_size, sizes.biggest_key) = (size, key.escape_ascii().to_string());
         }

@@ -3,18 +3,32 @@
 use shards::wire::split_words;
 
 /// Keywords that indicate a secret.
-const SECRET_KEYWORDS: [&str; 6] = ["auth", "auth2", "setuser", "requirepass", "masterauth", "masteruser"];
+const SECRET_KEYWORDS: [&str; 6] = [
+    "auth",
+    "auth2",
+    "setuser",
+    "requirepass",
+    "masterauth",
+    "masteruser",
+];
 
 /// Whether `line` may contain a secret. Errs on the side of excluding a line.
 pub(super) fn may_hold_secret(line: &str) -> bool {
     let is_keyword = |word: &str| {
         let word = word.to_ascii_lowercase();
-        SECRET_KEYWORDS.contains(&word.as_str()) || word.contains("password") || word.ends_with("-pass")
+        SECRET_KEYWORDS.contains(&word.as_str())
+            || word.contains("password")
+            || word.ends_with("-pass")
     };
     match split_words(line.as_bytes()) {
-        Some(words) => words.iter().any(|word| is_keyword(&String::from_utf8_lossy(word))),
+        Some(words) => words
+            .iter()
+            .any(|word| is_keyword(&String::from_utf8_lossy(word))),
         // An unbalanced quote prevents tokenizing, so search the whole line.
-        None => SECRET_KEYWORDS.iter().chain(&["password", "-pass"]).any(|keyword| line.to_ascii_lowercase().contains(keyword)),
+        None => SECRET_KEYWORDS
+            .iter()
+            .chain(&["password", "-pass"])
+            .any(|keyword| line.to_ascii_lowercase().contains(keyword)),
     }
 }
 

@@ -1,6 +1,8 @@
-//! A session that survives reconnects: it restores the login and database, and follows cluster redirects.
+//! A session that survives reconnects: it restores the login and database, and follows cluster
+//! redirects.
 //!
-//! A request that was in flight when the connection failed is never resent, because it may have been executed.
+//! A request that was in flight when the connection failed is never resent, because it may have
+//! been executed.
 
 use super::confirm::{BYTES_BIG, Danger, KEYS_MEASURED_MAX};
 use crate::format::{bytes, count};
@@ -35,7 +37,12 @@ pub(super) struct Session {
 
 impl Session {
     /// Connects immediately, so that a wrong address fails early.
-    pub(super) fn open(endpoint: Endpoint, login: Login, follows_redirects: bool, wait_policy: WaitPolicy) -> Result<Session, ToolError> {
+    pub(super) fn open(
+        endpoint: Endpoint,
+        login: Login,
+        follows_redirects: bool,
+        wait_policy: WaitPolicy,
+    ) -> Result<Session, ToolError> {
         let mut session = Session {
             endpoint,
             login,
@@ -52,9 +59,20 @@ impl Session {
 
     /// The prompt: endpoint, database and transaction state.
     pub(super) fn prompt(&self) -> String {
-        let endpoint = if self.is_disconnected { format!("{} (not connected)", self.endpoint) } else { self.endpoint.to_string() };
-        let db = if self.login.db > 0 { format!("[{}]", self.login.db) } else { String::new() };
-        format!("{endpoint}{db}{}> ", if self.is_in_transaction { "(tx)" } else { "" })
+        let endpoint = if self.is_disconnected {
+            format!("{} (not connected)", self.endpoint)
+        } else {
+            self.endpoint.to_string()
+        };
+        let db = if self.login.db > 0 {
+            format!("[{}]", self.login.db)
+        } else {
+            String::new()
+        };
+        format!(
+            "{endpoint}{db}{}> ",
+            if self.is_in_transaction { "(tx)" } else { "" }
+        )
     }
 
     pub(super) fn endpoint(&self) -> &Endpoint {
@@ -67,13 +85,19 @@ impl Session {
             self.link = None;
             if std::mem::take(&mut self.is_in_transaction) {
                 return Err(ToolError::Unreachable(
-                    "connection lost: the transaction was discarded and this command was not sent".to_owned(),
+                    "connection lost: the transaction was discarded and this command was not sent"
+                        .to_owned(),
                 ));
             }
         }
         if self.link.is_none() {
             self.is_disconnected = true;
-            self.link = Some(Link::connect(&self.endpoint, &self.login, NAME, self.wait_policy.clone())?);
+            self.link = Some(Link::connect(
+                &self.endpoint,
+                &self.login,
+                NAME,
+                self.wait_policy.clone(),
+            )?);
             self.is_disconnected = false;
         }
         Ok(self.link.as_mut().expect("connected above"))
@@ -85,11 +109,23 @@ impl Session {
         let mut value = self.call_current_node(args)?;
         for _ in 0..REDIRECTIONS_MAX {
             let Value::Error(text) = &value else { break };
-            let Some((is_ask, to)) = redirection(text).filter(|_| self.follows_redirects) else { break };
-            let Some(endpoint) = self.endpoint.redirected(to) else { break };
+            let Some((is_ask, to)) = redirection(text).filter(|_| self.follows_redirects) else {
+                break;
+            };
+            let Some(endpoint) = self.endpoint.redirected(to) else {
+                break;
+            };
             value = if is_ask {
                 // ASK applies to this request only: the slot has not moved yet.
-                let mut link = Link::connect(&endpoint, &Login { db: 0, ..self.login.clone() }, NAME, self.wait_policy.clone())?;
+                let mut link = Link::connect(
+                    &endpoint,
+                    &Login {
+                        db: 0,
+                        ..self.login.clone()
+                    },
+                    NAME,
+                    self.wait_policy.clone(),
+                )?;
                 link.ask("ASKING")?;
                 link.call(args)?
             } else {
@@ -111,7 +147,9 @@ impl Session {
             loop {
                 match link.next()? {
                     // Client-side caching invalidations can arrive between replies.
-                    Value::Push(parts) if !is_unsubscribing => eprint!("{}", super::text::show(&Value::Push(parts))),
+                    Value::Push(parts) if !is_unsubscribing => {
+                        eprint!("{}", super::text::show(&Value::Push(parts)))
+                    }
                     reply => return Ok(reply),
                 }
             }
@@ -125,9 +163,9 @@ impl Session {
                 self.link = None;
                 self.is_in_transaction = false;
                 Err(match error {
-                    ToolError::Unreachable(why) => {
-                        ToolError::Unreachable(format!("{why}; the command may have been executed and was not retried"))
-                    }
+                    ToolError::Unreachable(why) => ToolError::Unreachable(format!(
+                        "{why}; the command may have been executed and was not retried"
+                    )),
                     other => other,
                 })
             }
@@ -143,7 +181,10 @@ impl Session {
         }
         match (args[0].to_ascii_lowercase().as_slice(), &args[1..]) {
             (b"select", [db]) if !self.is_in_transaction => {
-                self.login.db = std::str::from_utf8(db).ok().and_then(|db| db.parse().ok()).unwrap_or(0);
+                self.login.db = std::str::from_utf8(db)
+                    .ok()
+                    .and_then(|db| db.parse().ok())
+                    .unwrap_or(0);
             }
             (b"auth", credentials) => {
                 if let [user, _] = credentials {
@@ -164,8 +205,8 @@ impl Session {
         }
     }
 
-    /// Sends a streaming command and passes on its messages until Ctrl-C. Once a message has arrived, a lost connection is reopened and the
-    /// command is resent.
+    /// Sends a streaming command and passes on its messages until Ctrl-C. Once a message has
+    /// arrived, a lost connection is reopened and the command is resent.
     pub(super) fn stream(
         &mut self,
         args: &[Vec<u8>],
@@ -189,7 +230,11 @@ impl Session {
         }
     }
 
-    fn stream_once(&mut self, args: &[Vec<u8>], on_message: &mut dyn FnMut(&Value) -> Result<(), ToolError>) -> Result<(), ToolError> {
+    fn stream_once(
+        &mut self,
+        args: &[Vec<u8>],
+        on_message: &mut dyn FnMut(&Value) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
         let link = self.link()?;
         link.send(args)?;
         loop {
@@ -201,29 +246,55 @@ impl Session {
         }
     }
 
-    /// Runs an internal query between the user's commands. Returns `None` inside a transaction or on any error.
+    /// Runs an internal query between the user's commands. Returns `None` inside a transaction or
+    /// on any error.
     pub(super) fn query(&mut self, args: &[&str]) -> Option<Value> {
         if self.is_in_transaction {
             return None;
         }
         let args: Vec<Vec<u8>> = args.iter().map(|word| word.as_bytes().to_vec()).collect();
-        self.call(&args).ok().filter(|reply| !matches!(reply, Value::Error(_)))
+        self.call(&args)
+            .ok()
+            .filter(|reply| !matches!(reply, Value::Error(_)))
     }
 
-    /// The confirmation prompt for a destructive request, stating what would be lost; `None` if no confirmation is needed.
-    pub(super) fn confirmation_prompt(&mut self, danger: Danger, args: &[Vec<u8>]) -> Option<String> {
+    /// The confirmation prompt for a destructive request, stating what would be lost; `None` if no
+    /// confirmation is needed.
+    pub(super) fn confirmation_prompt(
+        &mut self,
+        danger: Danger,
+        args: &[Vec<u8>],
+    ) -> Option<String> {
         let endpoint = self.endpoint.clone();
         Some(match danger {
             Danger::Everything => {
-                let info = self.query(&["INFO", "keyspace"]).and_then(|value| reply::text(&value)).unwrap_or_default();
+                let info = self
+                    .query(&["INFO", "keyspace"])
+                    .and_then(|value| reply::text(&value))
+                    .unwrap_or_default();
                 let info = Info::parse(&info);
-                let keys: Vec<f64> = info.numbered("db").filter_map(|(_, row)| row.number("keys")).collect();
-                format!("This deletes all {} keys in {} databases on {endpoint}.", count(keys.iter().sum()), keys.len())
+                let keys: Vec<f64> = info
+                    .numbered("db")
+                    .filter_map(|(_, row)| row.number("keys"))
+                    .collect();
+                format!(
+                    "This deletes all {} keys in {} databases on {endpoint}.",
+                    count(keys.iter().sum()),
+                    keys.len()
+                )
             }
             Danger::Database => {
-                let keys = self.query(&["DBSIZE"]).and_then(|value| reply::number(&value));
-                let keys = keys.map_or_else(|| "all keys".to_owned(), |keys| format!("all {} keys", count(keys as f64)));
-                format!("This deletes {keys} in database {} on {endpoint}.", self.login.db)
+                let keys = self
+                    .query(&["DBSIZE"])
+                    .and_then(|value| reply::number(&value));
+                let keys = keys.map_or_else(
+                    || "all keys".to_owned(),
+                    |keys| format!("all {} keys", count(keys as f64)),
+                );
+                format!(
+                    "This deletes {keys} in database {} on {endpoint}.",
+                    self.login.db
+                )
             }
             Danger::Stop => format!("This stops the server at {endpoint}."),
             Danger::ManyKeys(keys) => format!("This deletes {keys} keys on {endpoint}."),
@@ -233,9 +304,17 @@ impl Session {
                 }
                 let memory_usage = |key: &Vec<u8>| {
                     let args = [b"MEMORY".to_vec(), b"USAGE".to_vec(), key.clone()];
-                    self.call(&args).ok().as_ref().and_then(reply::number).unwrap_or(0) as u64
+                    self.call(&args)
+                        .ok()
+                        .as_ref()
+                        .and_then(reply::number)
+                        .unwrap_or(0) as u64
                 };
-                let total: u64 = args[1..].iter().take(KEYS_MEASURED_MAX).map(memory_usage).sum();
+                let total: u64 = args[1..]
+                    .iter()
+                    .take(KEYS_MEASURED_MAX)
+                    .map(memory_usage)
+                    .sum();
                 if total < BYTES_BIG {
                     return None;
                 }
@@ -247,7 +326,10 @@ impl Session {
 
 /// Whether a command streams messages indefinitely.
 pub(super) fn is_streaming(args: &[Vec<u8>]) -> bool {
-    matches!(args[0].to_ascii_lowercase().as_slice(), b"subscribe" | b"psubscribe" | b"ssubscribe" | b"monitor")
+    matches!(
+        args[0].to_ascii_lowercase().as_slice(),
+        b"subscribe" | b"psubscribe" | b"ssubscribe" | b"monitor"
+    )
 }
 
 /// Parses a `MOVED` or `ASK` error. Returns whether it is `ASK`, and the destination address.
@@ -267,7 +349,10 @@ mod tests {
 
     #[test]
     fn parses_redirections() {
-        assert_eq!(redirection("MOVED 866 127.0.0.1:6480"), Some((false, "127.0.0.1:6480")));
+        assert_eq!(
+            redirection("MOVED 866 127.0.0.1:6480"),
+            Some((false, "127.0.0.1:6480"))
+        );
         assert_eq!(redirection("ASK 866 :6480"), Some((true, ":6480")));
         assert_eq!(redirection("ERR MOVED 1 2"), None);
         assert_eq!(redirection("MOVED 1"), None);

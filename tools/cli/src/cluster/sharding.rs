@@ -1,4 +1,5 @@
-//! The subcommands for a sharded cluster. The cluster carries out a plan by itself; this tool starts it and shows its progress.
+//! The subcommands for a sharded cluster. The cluster carries out a plan by itself; this tool
+//! starts it and shows its progress.
 
 use super::{Common, cell, items, table};
 use crate::format::bytes;
@@ -36,7 +37,11 @@ impl PlanOptions {
     pub(super) fn run(&self, command: &[&str]) -> Result<u8, ToolError> {
         let server = self.common.server()?;
         let rate = self.rate.map(|rate| rate.to_string());
-        let command: Vec<&str> = command.iter().copied().chain(rate.iter().flat_map(|rate| ["RATE", rate])).collect();
+        let command: Vec<&str> = command
+            .iter()
+            .copied()
+            .chain(rate.iter().flat_map(|rate| ["RATE", rate]))
+            .collect();
         if self.dry_run || !self.yes {
             let preview = server.ask(&[&command[..], &["DRYRUN"]].concat())?;
             self.common.print(&preview, plan);
@@ -57,13 +62,18 @@ impl PlanOptions {
         if matches!(self.common.output, Output::Text) {
             self.common.print(&report, groups);
             if let ["DRAIN", name, ..] = command[..]
-                && items(&report["groups"]).iter().all(|group| group["name"] != name)
+                && items(&report["groups"])
+                    .iter()
+                    .all(|group| group["name"] != name)
             {
                 println!("Group {name} was removed. Its nodes can be stopped.");
             }
         }
         report["error"].as_str().map_or(Ok(0), |error| {
-            eprintln!("corewheel: the plan was not completed: {}", reply::harmless(error));
+            eprintln!(
+                "corewheel: the plan was not completed: {}",
+                reply::harmless(error)
+            );
             Ok(EXIT_WRONG)
         })
     }
@@ -71,11 +81,15 @@ impl PlanOptions {
 
 pub(super) fn confirm() -> Result<(), ToolError> {
     if !stdin().is_terminal() {
-        return Err(ToolError::Usage("nothing was changed; add --yes to proceed without a prompt".to_owned()));
+        return Err(ToolError::Usage(
+            "nothing was changed; add --yes to proceed without a prompt".to_owned(),
+        ));
     }
     eprint!("Proceed? [y/N] ");
     let mut answer = String::new();
-    stdin().read_line(&mut answer).map_err(ToolError::step("cannot read the answer"))?;
+    stdin()
+        .read_line(&mut answer)
+        .map_err(ToolError::step("cannot read the answer"))?;
     if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
         Ok(())
     } else {
@@ -91,14 +105,23 @@ fn follow(fetch: impl Fn() -> Result<Value, ToolError>) -> Result<Value, ToolErr
             Ok(report) => {
                 answered = Instant::now();
                 let groups = items(&report["groups"]);
-                if report["is_current"] == true && report["remaining"] == 0 && groups.iter().all(|group| group["state"] != "draining") {
+                if report["is_current"] == true
+                    && report["remaining"] == 0
+                    && groups.iter().all(|group| group["state"] != "draining")
+                {
                     return Ok(report);
                 }
                 let down = groups.iter().filter(|group| group["leader"].is_null());
-                down.fold(progress(&report), |line, group| format!("{line}; group {} has no leader", cell(&group["name"])))
+                down.fold(progress(&report), |line, group| {
+                    format!("{line}; group {} has no leader", cell(&group["name"]))
+                })
             }
             Err(error) if answered.elapsed() < OUTAGE_MAX => format!("Waiting: {error}"),
-            Err(error) => return Err(ToolError::Unreachable(format!("{error}; the moves continue, see `corewheel cluster groups`"))),
+            Err(error) => {
+                return Err(ToolError::Unreachable(format!(
+                    "{error}; the moves continue, see `corewheel cluster groups`"
+                )));
+            }
         };
         if line != shown {
             eprintln!("{}", reply::harmless(&line));
@@ -113,7 +136,10 @@ fn progress(report: &Value) -> String {
     if planned == 0 {
         return "Finishing".to_owned();
     }
-    format!("Moved {} of {planned} partitions", planned.saturating_sub(number(&report["remaining"])))
+    format!(
+        "Moved {} of {planned} partitions",
+        planned.saturating_sub(number(&report["remaining"]))
+    )
 }
 
 fn plan(report: &Value) -> (String, bool) {
@@ -123,42 +149,101 @@ fn plan(report: &Value) -> (String, bool) {
     }
     let mut totals = BTreeMap::<[String; 2], [u64; 3]>::new();
     for step in moves {
-        let total = totals.entry([cell(&step["from"]), cell(&step["to"])]).or_default();
-        *total = [total[0] + 1, total[1] + number(&step["keys"]), total[2] + number(&step["bytes"])];
+        let total = totals
+            .entry([cell(&step["from"]), cell(&step["to"])])
+            .or_default();
+        *total = [
+            total[0] + 1,
+            total[1] + number(&step["keys"]),
+            total[2] + number(&step["bytes"]),
+        ];
     }
-    let rows = totals.into_iter().map(|([from, to], [count, keys, size])| [from, to, count.to_string(), keys.to_string(), bytes(size)]);
+    let rows = totals.into_iter().map(|([from, to], [count, keys, size])| {
+        [from, to, count.to_string(), keys.to_string(), bytes(size)]
+    });
     let limit = match number(&report["bytes_per_second"]) {
         0 => String::new(),
         rate => format!(", at most {} per second", bytes(rate)),
     };
-    let mut text =
-        format!("Plan: move {} partitions{limit}.\n\n{}\n", moves.len(), table(["FROM", "TO", "PARTITIONS", "KEYS", "SIZE"], rows));
+    let mut text = format!(
+        "Plan: move {} partitions{limit}.\n\n{}\n",
+        moves.len(),
+        table(["FROM", "TO", "PARTITIONS", "KEYS", "SIZE"], rows)
+    );
     let weighed: Vec<String> = items(&report["weighed"]).iter().map(cell).collect();
-    text.extend((!weighed.is_empty()).then(|| format!("The partitions were weighed by {}.\n", weighed.join(" and "))));
-    text.extend(items(&report["warnings"]).iter().map(|warning| format!("Warning: {}\n", cell(warning))));
+    text.extend((!weighed.is_empty()).then(|| {
+        format!(
+            "The partitions were weighed by {}.\n",
+            weighed.join(" and ")
+        )
+    }));
+    text.extend(
+        items(&report["warnings"])
+            .iter()
+            .map(|warning| format!("Warning: {}\n", cell(warning))),
+    );
     (text, true)
 }
 
 pub(super) fn groups(report: &Value) -> (String, bool) {
     let groups = items(&report["groups"]);
     let row = |group: &Value| {
-        let [name, state, leader, partitions, keys] = ["name", "state", "leader", "partitions", "keys"].map(|field| cell(&group[field]));
+        let [name, state, leader, partitions, keys] =
+            ["name", "state", "leader", "partitions", "keys"].map(|field| cell(&group[field]));
         let members = items(&group["members"]);
-        let alive = format!("{}/{}", members.iter().filter(|member| member["health"] == "alive").count(), members.len());
-        [name, state, leader, alive, partitions, keys, group["memory_bytes"].as_u64().map_or("-".to_owned(), bytes)]
+        let alive = format!(
+            "{}/{}",
+            members
+                .iter()
+                .filter(|member| member["health"] == "alive")
+                .count(),
+            members.len()
+        );
+        [
+            name,
+            state,
+            leader,
+            alive,
+            partitions,
+            keys,
+            group["memory_bytes"].as_u64().map_or("-".to_owned(), bytes),
+        ]
     };
-    let mut text = table(["GROUP", "STATE", "LEADER", "ALIVE", "PARTITIONS", "KEYS", "MEMORY"], groups.iter().map(row));
+    let mut text = table(
+        [
+            "GROUP",
+            "STATE",
+            "LEADER",
+            "ALIVE",
+            "PARTITIONS",
+            "KEYS",
+            "MEMORY",
+        ],
+        groups.iter().map(row),
+    );
     let pins = report["pins"].as_object().into_iter().flatten();
-    text.extend(pins.map(|(partition, group)| format!("Partition {} is pinned to {}.\n", reply::harmless(partition), cell(group))));
+    text.extend(pins.map(|(partition, group)| {
+        format!(
+            "Partition {} is pinned to {}.\n",
+            reply::harmless(partition),
+            cell(group)
+        )
+    }));
     text.extend((report["remaining"] != 0).then(|| progress(report) + ".\n"));
-    text.extend(report["error"].as_str().map(|error| format!("The last plan stopped: {error}\n")));
+    text.extend(
+        report["error"]
+            .as_str()
+            .map(|error| format!("The last plan stopped: {error}\n")),
+    );
     text.extend(problems(report).map(|problem| format!("Problem: {problem}\n")));
     (text, problems(report).next().is_none())
 }
 
 /// The groups without a leader.
 pub(super) fn problems(report: &Value) -> impl Iterator<Item = String> {
-    let down = items(&report["groups"]).iter().filter(|group| group["leader"].is_null());
+    let down = items(&report["groups"])
+        .iter()
+        .filter(|group| group["leader"].is_null());
     down.map(|group| format!("group {} has no reachable leader", cell(&group["name"])))
 }
 
@@ -168,7 +253,12 @@ pub(super) fn membership(report: &Value) -> String {
     let names: Vec<String> = groups.iter().map(|group| cell(&group["name"])).collect();
     match groups.iter().find(|group| group["id"] == report["own"]) {
         Some(own) => {
-            format!("\nThis is group {}, with {} partitions. Groups: {}.\n", cell(&own["name"]), own["partitions"], names.join(", "))
+            format!(
+                "\nThis is group {}, with {} partitions. Groups: {}.\n",
+                cell(&own["name"]),
+                own["partitions"],
+                names.join(", ")
+            )
         }
         None if report.is_null() => String::new(),
         None => "\nThis group was removed from its cluster.\n".to_owned(),
@@ -176,15 +266,27 @@ pub(super) fn membership(report: &Value) -> String {
 }
 
 pub(super) fn cancelled(report: &Value) -> (String, bool) {
-    (format!("Cancelled {} moves; {} in progress will finish.\n", report["cancelled"], report["active"]), true)
+    (
+        format!(
+            "Cancelled {} moves; {} in progress will finish.\n",
+            report["cancelled"], report["active"]
+        ),
+        true,
+    )
 }
 
 pub(super) fn backup(report: &Value) -> (String, bool) {
-    let rows = items(&report["groups"]).iter().map(|group| [cell(&group["name"]), cell(&group["backup"])]);
-    let mut text = format!("{}\nCreated cluster backup {}.\n", table(["GROUP", "BACKUP"], rows), cell(&report["id"]));
+    let rows = items(&report["groups"])
+        .iter()
+        .map(|group| [cell(&group["name"]), cell(&group["backup"])]);
+    let mut text = format!(
+        "{}\nCreated cluster backup {}.\n",
+        table(["GROUP", "BACKUP"], rows),
+        cell(&report["id"])
+    );
     if report["restore_point_ms"].is_null() {
-        text +=
-            "Warning: each group is from a slightly different moment. Run `corewheel cluster finalize-upgrade` for consistent backups.\n";
+        text += "Warning: each group is from a slightly different moment. Run `corewheel cluster \
+            finalize-upgrade` for consistent backups.\n";
     }
     (text, true)
 }
@@ -195,7 +297,10 @@ fn number(value: &Value) -> u64 {
 
 /// Parses a size with the units of `redis.conf`.
 fn parse_bytes(text: &str) -> Result<u64, String> {
-    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let (digits, unit) = text.split_at(
+        text.find(|c: char| !c.is_ascii_digit())
+            .unwrap_or(text.len()),
+    );
     let factor = match unit.to_lowercase().trim().trim_end_matches("/s") {
         "" | "b" => Some(1),
         "k" => Some(1000),

@@ -31,7 +31,8 @@ impl UpgradeOptions {
             }
             confirm()?;
         }
-        self.common.print(&server.ask(&["FINALIZE-UPGRADE"])?, render);
+        self.common
+            .print(&server.ask(&["FINALIZE-UPGRADE"])?, render);
         Ok(0)
     }
 }
@@ -40,10 +41,16 @@ impl UpgradeOptions {
 pub(super) fn notice(status: &Value) -> String {
     let (level, highest) = (&status["feature_level"], &status["highest_feature_level"]);
     // A new cluster without `disk-limit` starts at level 4, and has no use for level 5.
-    if level.as_u64() >= highest.as_u64() || (*level == 4 && *highest == 5) || status["members"].as_array().is_some_and(Vec::is_empty) {
+    if level.as_u64() >= highest.as_u64()
+        || (*level == 4 && *highest == 5)
+        || status["members"].as_array().is_some_and(Vec::is_empty)
+    {
         return String::new();
     }
-    format!("\nFeature level {level}. This node supports {highest}; once all do, run `corewheel cluster finalize-upgrade`.\n")
+    format!(
+        "\nFeature level {level}. This node supports {highest}; once all do, run `corewheel \
+         cluster finalize-upgrade`.\n"
+    )
 }
 
 fn is_final(report: &Value) -> bool {
@@ -51,18 +58,43 @@ fn is_final(report: &Value) -> bool {
 }
 
 fn render(report: &Value) -> (String, bool) {
-    let (level, target, obstacles) = (&report["level"], &report["target"], items(&report["obstacles"]));
+    let (level, target, obstacles) = (
+        &report["level"],
+        &report["target"],
+        items(&report["obstacles"]),
+    );
     if report["raised"] == true {
-        return (format!("The cluster is now at feature level {level}.\n"), true);
+        return (
+            format!("The cluster is now at feature level {level}.\n"),
+            true,
+        );
     }
     if is_final(report) {
-        return (format!("The cluster is already at feature level {level}.\n"), true);
+        return (
+            format!("The cluster is already at feature level {level}.\n"),
+            true,
+        );
     }
-    let rows = items(&report["members"]).iter().map(|member| [cell(&member["peer_address"]), cell(&member["highest_level"])]);
-    let mut text = format!("{}\nThe cluster is at feature level {level}.\n", table(["PEER", "HIGHEST LEVEL"], rows));
-    text.extend(obstacles.iter().map(|obstacle| format!("Problem: {}\n", cell(obstacle))));
+    let rows = items(&report["members"]).iter().map(|member| {
+        [
+            cell(&member["peer_address"]),
+            cell(&member["highest_level"]),
+        ]
+    });
+    let mut text = format!(
+        "{}\nThe cluster is at feature level {level}.\n",
+        table(["PEER", "HIGHEST LEVEL"], rows)
+    );
+    text.extend(
+        obstacles
+            .iter()
+            .map(|obstacle| format!("Problem: {}\n", cell(obstacle))),
+    );
     if obstacles.is_empty() {
-        text += &format!("Raising it to {target} cannot be undone: older releases can then neither join nor open the data.\n");
+        text += &format!(
+            "Raising it to {target} cannot be undone: older releases can then neither join nor \
+             open the data.\n"
+        );
     }
     (text, obstacles.is_empty())
 }

@@ -1,4 +1,5 @@
-//! A connection that survives restarts, tracks the leader of a replica set and follows redirects to other groups.
+//! A connection that survives restarts, tracks the leader of a replica set and follows redirects to
+//! other groups.
 
 use crate::link::{Link, WaitPolicy};
 use crate::target::Login;
@@ -15,7 +16,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// Errors of a node that cannot serve now, although another may.
-const UNAVAILABLE: [&str; 6] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNBLOCKED"];
+const UNAVAILABLE: [&str; 6] = [
+    "READONLY",
+    "MOVED",
+    "CLUSTERDOWN",
+    "LOADING",
+    "TRYAGAIN",
+    "UNBLOCKED",
+];
 
 /// The errors that guarantee that the command did not run.
 const REJECTED: [&str; 4] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING"];
@@ -31,42 +39,77 @@ pub(crate) struct FailoverLink {
 
 impl FailoverLink {
     /// Fails at once if `endpoint` is unreachable.
-    pub(crate) fn open(endpoint: Endpoint, login: Login, wait_policy: WaitPolicy) -> Result<FailoverLink, ToolError> {
-        let mut this = FailoverLink { endpoints: [endpoint].into(), login, wait_policy, link: None };
+    pub(crate) fn open(
+        endpoint: Endpoint,
+        login: Login,
+        wait_policy: WaitPolicy,
+    ) -> Result<FailoverLink, ToolError> {
+        let mut this = FailoverLink {
+            endpoints: [endpoint].into(),
+            login,
+            wait_policy,
+            link: None,
+        };
         this.link = Some(this.connect()?);
         Ok(this)
     }
 
     /// Another connection to the same nodes.
     pub(super) fn fork(&self, wait_policy: WaitPolicy) -> FailoverLink {
-        FailoverLink { endpoints: self.endpoints.clone(), login: self.login.clone(), wait_policy, link: None }
+        FailoverLink {
+            endpoints: self.endpoints.clone(),
+            login: self.login.clone(),
+            wait_policy,
+            link: None,
+        }
     }
 
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> Result<Value, ToolError> {
         self.call_within(args, OUTAGE_MAX)
     }
 
-    /// Runs an idempotent command, retrying through an outage of up to `outage_max`. An error reply becomes [`ToolError::Refused`].
-    pub(crate) fn call_within(&mut self, args: &[&[u8]], outage_max: Duration) -> Result<Value, ToolError> {
+    /// Runs an idempotent command, retrying through an outage of up to `outage_max`. An error reply
+    /// becomes [`ToolError::Refused`].
+    pub(crate) fn call_within(
+        &mut self,
+        args: &[&[u8]],
+        outage_max: Duration,
+    ) -> Result<Value, ToolError> {
         self.retry(args, outage_max, true)
     }
 
-    /// Runs a command that is not safe to repeat. It is sent again only after a node has rejected it.
+    /// Runs a command that is not safe to repeat. It is sent again only after a node has rejected
+    /// it.
     pub(crate) fn call_once(&mut self, args: &[&[u8]]) -> Result<Value, ToolError> {
         self.retry(args, OUTAGE_MAX, false)
     }
 
-    fn retry(&mut self, args: &[&[u8]], outage_max: Duration, is_idempotent: bool) -> Result<Value, ToolError> {
-        let codes = if is_idempotent { &UNAVAILABLE[..] } else { &REJECTED };
+    fn retry(
+        &mut self,
+        args: &[&[u8]],
+        outage_max: Duration,
+        is_idempotent: bool,
+    ) -> Result<Value, ToolError> {
+        let codes = if is_idempotent {
+            &UNAVAILABLE[..]
+        } else {
+            &REJECTED
+        };
         let mut failed_at = None;
         loop {
             let link = self.link.take().map_or_else(|| self.connect(), Ok);
             let may_resend = is_idempotent || link.is_err();
-            let error = match link.and_then(|link| self.attempt(link, args)).and_then(reply::checked) {
+            let error = match link
+                .and_then(|link| self.attempt(link, args))
+                .and_then(reply::checked)
+            {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            let is_unavailable = matches!(&error, ToolError::Refused(text) if codes.iter().any(|code| text.starts_with(code)));
+            let is_unavailable = matches!(
+                &error,
+                ToolError::Refused(text) if codes.iter().any(|code| text.starts_with(code))
+            );
             if failed_at.get_or_insert_with(Instant::now).elapsed() >= outage_max
                 || !(is_unavailable || (may_resend && matches!(error, ToolError::Unreachable(_))))
             {
@@ -85,7 +128,9 @@ impl FailoverLink {
     }
 
     fn redirect(&self, error: &ToolError) -> Option<Endpoint> {
-        let ToolError::Refused(text) = error else { return None };
+        let ToolError::Refused(text) = error else {
+            return None;
+        };
         self.endpoints[0].redirected(text.strip_prefix("MOVED ")?.split_once(' ')?.1)
     }
 
@@ -97,13 +142,26 @@ impl FailoverLink {
 
     /// Connects to the current node, and learns the other members from its Sentinel interface.
     fn connect(&mut self) -> Result<Link, ToolError> {
-        let mut link = Link::connect(&self.endpoints[0], &self.login, CLIENT_NAME, self.wait_policy.clone())?;
+        let mut link = Link::connect(
+            &self.endpoints[0],
+            &self.login,
+            CLIENT_NAME,
+            self.wait_policy.clone(),
+        )?;
         let primaries = link.call(&["SENTINEL", "MASTERS"])?;
         let field = |node: &Value, name| reply::field(node, name).and_then(reply::text);
-        let Some(name) = reply::parts(&primaries).first().and_then(|primary| field(primary, "name")) else { return Ok(link) };
+        let Some(name) = reply::parts(&primaries)
+            .first()
+            .and_then(|primary| field(primary, "name"))
+        else {
+            return Ok(link);
+        };
         for node in reply::parts(&link.call(&["SENTINEL", "SENTINELS", &name])?) {
-            let address = field(node, "ip").zip(field(node, "port").and_then(|port| port.parse().ok()));
-            let endpoint = address.map(|(host, port)| Endpoint::Tcp { host, port }).filter(|endpoint| !self.endpoints.contains(endpoint));
+            let address =
+                field(node, "ip").zip(field(node, "port").and_then(|port| port.parse().ok()));
+            let endpoint = address
+                .map(|(host, port)| Endpoint::Tcp { host, port })
+                .filter(|endpoint| !self.endpoints.contains(endpoint));
             self.endpoints.extend(endpoint);
         }
         Ok(link)

@@ -1,7 +1,7 @@
 //! `corewheel lock`: runs a command while holding a lock.
 //!
-//! A thread renews the lease. The lease is known to last one TTL from when the last successful renewal was *sent*, and the command is
-//! stopped by then, before anyone else can acquire the lock.
+//! A thread renews the lease. The lease is known to last one TTL from when the last successful
+//! renewal was *sent*, and the command is stopped by then, before anyone else can acquire the lock.
 
 use super::failover::FailoverLink;
 use super::{BLOCK_MAX, bytes, integer};
@@ -26,7 +26,8 @@ const EXAMPLES: &str = "Examples:
   corewheel lock nightly --wait 0 -- make report    Give up at once if the lock is held
 
 The command gets the fencing token in COREWHEEL_LOCK_TOKEN and the lock's key in COREWHEEL_LOCK_KEY.
-If the lock is lost or cannot be renewed, the command gets SIGTERM, and SIGKILL a quarter of the TTL later.
+If the lock is lost or cannot be renewed, the command gets SIGTERM, and SIGKILL a quarter of the \
+    TTL later.
 Exit status: that of the command; 4 if the lock was lost; 7 if --wait ran out.";
 
 const EXIT_LOST: u8 = 4;
@@ -45,7 +46,12 @@ pub struct LockOptions {
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
     /// How long the lock outlives this process if it crashes
-    #[arg(long, default_value_t = 15, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        default_value_t = 15,
+        value_name = "SECONDS",
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     ttl: u32,
     /// How long to wait for the lock [default: forever]
     #[arg(long, value_name = "SECONDS")]
@@ -73,12 +79,16 @@ fn lock(options: &LockOptions) -> Result<u8, ToolError> {
     let (endpoint, login) = options.target.resolve()?;
     let policy = WaitPolicy::short();
     for signal in [SIGINT, SIGTERM, SIGHUP] {
-        signal_hook::flag::register(signal, policy.interrupted.clone()).map_err(ToolError::step("cannot install signal handlers"))?;
+        signal_hook::flag::register(signal, policy.interrupted.clone())
+            .map_err(ToolError::step("cannot install signal handlers"))?;
     }
     let mut link = FailoverLink::open(endpoint, login, policy.clone())?;
     let session = Session::start(&mut link, Duration::from_secs(options.ttl.into()))?;
     let status = session.run(options, &mut link, &policy);
-    match link.fork(WaitPolicy::short()).call_within(&[b"LEASE.REVOKE", session.lease.as_bytes()], session.ttl / 4) {
+    match link.fork(WaitPolicy::short()).call_within(
+        &[b"LEASE.REVOKE", session.lease.as_bytes()],
+        session.ttl / 4,
+    ) {
         Err(ToolError::Refused(text)) if text.starts_with("NOLEASE") => {}
         Err(error) => eprintln!("corewheel: cannot release the lock, so it will expire: {error}"),
         Ok(_) => {}
@@ -88,18 +98,33 @@ fn lock(options: &LockOptions) -> Result<u8, ToolError> {
 
 impl Session {
     fn start(link: &mut FailoverLink, ttl: Duration) -> Result<Session, ToolError> {
-        let lease = integer(&link.call(&[b"LEASE.GRANT", ttl.as_millis().to_string().as_bytes()])?, 1)?.to_string();
+        let lease = integer(
+            &link.call(&[b"LEASE.GRANT", ttl.as_millis().to_string().as_bytes()])?,
+            1,
+        )?
+        .to_string();
         let (renewed, renewals) = channel();
         let key = Arc::new(OnceLock::<Vec<u8>>::new());
-        let session = Session { lease: lease.clone(), ttl, renewals, key: key.clone() };
-        let mut link = link.fork(WaitPolicy { timeout: Some(ttl / 4), ..WaitPolicy::default() });
+        let session = Session {
+            lease: lease.clone(),
+            ttl,
+            renewals,
+            key: key.clone(),
+        };
+        let mut link = link.fork(WaitPolicy {
+            timeout: Some(ttl / 4),
+            ..WaitPolicy::default()
+        });
         thread::spawn(move || {
             loop {
                 let sent = Instant::now();
-                let is_held = link.call_within(&[b"LEASE.RENEW", lease.as_bytes()], Duration::MAX).is_ok()
-                    && key
-                        .get()
-                        .is_none_or(|key| link.call_within(&[b"KV.GET", key], ttl).is_ok_and(|entry| !reply::parts(&entry).is_empty()));
+                let is_held = link
+                    .call_within(&[b"LEASE.RENEW", lease.as_bytes()], Duration::MAX)
+                    .is_ok()
+                    && key.get().is_none_or(|key| {
+                        link.call_within(&[b"KV.GET", key], ttl)
+                            .is_ok_and(|entry| !reply::parts(&entry).is_empty())
+                    });
                 if !is_held || renewed.send(sent).is_err() {
                     return;
                 }
@@ -109,7 +134,12 @@ impl Session {
         Ok(session)
     }
 
-    fn run(&self, options: &LockOptions, link: &mut FailoverLink, policy: &WaitPolicy) -> Result<u8, ToolError> {
+    fn run(
+        &self,
+        options: &LockOptions,
+        link: &mut FailoverLink,
+        policy: &WaitPolicy,
+    ) -> Result<u8, ToolError> {
         let Some(ownership) = self.acquire(options, link)? else {
             eprintln!("corewheel: the lock is held by another client");
             return Ok(EXIT_TIMEOUT);
@@ -124,16 +154,44 @@ impl Session {
             .env("COREWHEEL_LOCK_KEY", OsStr::from_bytes(key))
             .env("COREWHEEL_LOCK_TOKEN", integer(&ownership, 2)?.to_string())
             .spawn();
-        self.supervise(child.map_err(ToolError::step(format_args!("cannot run {}", options.command[0].display())))?, renewed_at, policy)
+        self.supervise(
+            child.map_err(ToolError::step(format_args!(
+                "cannot run {}",
+                options.command[0].display()
+            )))?,
+            renewed_at,
+            policy,
+        )
     }
 
-    /// Returns `None` on timeout. The lease keeps its place in the queue between calls, until it is revoked.
-    fn acquire(&self, options: &LockOptions, link: &mut FailoverLink) -> Result<Option<Value>, ToolError> {
-        let (started, wait) = (Instant::now(), options.wait.map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into())));
+    /// Returns `None` on timeout. The lease keeps its place in the queue between calls, until it is
+    /// revoked.
+    fn acquire(
+        &self,
+        options: &LockOptions,
+        link: &mut FailoverLink,
+    ) -> Result<Option<Value>, ToolError> {
+        let (started, wait) = (
+            Instant::now(),
+            options
+                .wait
+                .map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into())),
+        );
         loop {
-            let block_ms = (wait.saturating_sub(started.elapsed()).min(BLOCK_MAX).as_millis() + 1).to_string();
-            let ownership =
-                link.call(&[b"LOCK.ACQUIRE", options.name.as_bytes(), self.lease.as_bytes(), b"BLOCK", block_ms.as_bytes(), b"STAY"])?;
+            let block_ms = (wait
+                .saturating_sub(started.elapsed())
+                .min(BLOCK_MAX)
+                .as_millis()
+                + 1)
+            .to_string();
+            let ownership = link.call(&[
+                b"LOCK.ACQUIRE",
+                options.name.as_bytes(),
+                self.lease.as_bytes(),
+                b"BLOCK",
+                block_ms.as_bytes(),
+                b"STAY",
+            ])?;
             let is_owner = !reply::parts(&ownership).is_empty();
             if is_owner || started.elapsed() >= wait {
                 return Ok(is_owner.then_some(ownership));
@@ -142,23 +200,47 @@ impl Session {
     }
 
     /// Waits for the command, and stops it on a signal or when the lock may be lost.
-    fn supervise(&self, mut child: Child, mut renewed_at: Instant, policy: &WaitPolicy) -> Result<u8, ToolError> {
+    fn supervise(
+        &self,
+        mut child: Child,
+        mut renewed_at: Instant,
+        policy: &WaitPolicy,
+    ) -> Result<u8, ToolError> {
         let (mut kill_at, mut is_terminating) = (None, false);
         loop {
             renewed_at = self.renewals.try_iter().fold(renewed_at, Instant::max);
-            let is_lost = self.renewals.try_recv().map(|sent| renewed_at = sent.max(renewed_at)) == Err(TryRecvError::Disconnected);
+            let is_lost = self
+                .renewals
+                .try_recv()
+                .map(|sent| renewed_at = sent.max(renewed_at))
+                == Err(TryRecvError::Disconnected);
             if kill_at.is_none() && (is_lost || renewed_at.elapsed() > self.ttl * 3 / 4) {
-                eprintln!("corewheel: the lock was lost or cannot be renewed; stopping the command");
-                kill_at = Some((Instant::now() + self.ttl / 4).min(renewed_at + self.ttl - 2 * POLL_INTERVAL));
+                eprintln!(
+                    "corewheel: the lock was lost or cannot be renewed; stopping the command"
+                );
+                kill_at = Some(
+                    (Instant::now() + self.ttl / 4).min(renewed_at + self.ttl - 2 * POLL_INTERVAL),
+                );
             }
-            if let Some(status) = child.try_wait().map_err(ToolError::step("cannot wait for the command"))? {
-                let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
-                return Ok(if kill_at.is_some() { EXIT_LOST } else { code as u8 });
+            if let Some(status) = child
+                .try_wait()
+                .map_err(ToolError::step("cannot wait for the command"))?
+            {
+                let code = status
+                    .code()
+                    .unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
+                return Ok(if kill_at.is_some() {
+                    EXIT_LOST
+                } else {
+                    code as u8
+                });
             }
             // The command may exit at any moment, so a failure to signal it is no error.
             if kill_at.is_some_and(|at| Instant::now() >= at) {
                 let _ = child.kill();
-            } else if (kill_at.is_some() || policy.is_interrupted()) && !std::mem::replace(&mut is_terminating, true) {
+            } else if (kill_at.is_some() || policy.is_interrupted())
+                && !std::mem::replace(&mut is_terminating, true)
+            {
                 let _ = kill_process(Pid::from_child(&child), Signal::TERM);
             }
             thread::sleep(POLL_INTERVAL);

@@ -8,7 +8,8 @@ use crate::{ToolError, reply};
 use shards::wire::Value;
 use std::time::Duration;
 
-/// How long one call blocks. It is shorter than the reply timeout, so that an unresponsive node is noticed.
+/// How long one call blocks. It is shorter than the reply timeout, so that an unresponsive node is
+/// noticed.
 pub(crate) const BLOCK_MAX: Duration = Duration::from_secs(2);
 
 /// An element of an array reply.
@@ -21,7 +22,11 @@ pub(crate) fn integer(array: &Value, index: usize) -> Result<i64, ToolError> {
 }
 
 pub(crate) fn bytes(array: &Value, index: usize) -> Result<&[u8], ToolError> {
-    if let Value::Bulk(bytes) = element(array, index)? { Ok(bytes) } else { Err(unexpected_reply()) }
+    if let Value::Bulk(bytes) = element(array, index)? {
+        Ok(bytes)
+    } else {
+        Err(unexpected_reply())
+    }
 }
 
 pub(crate) fn unexpected_reply() -> ToolError {

@@ -52,7 +52,15 @@ fn watch(options: &WatchOptions) -> Result<u8, ToolError> {
     };
     let block_ms = BLOCK_MAX.as_millis().to_string();
     loop {
-        from = match link.call(&[b"KV.WATCH", prefix, b"PREFIX", b"FROM", from.to_string().as_bytes(), b"BLOCK", block_ms.as_bytes()]) {
+        from = match link.call(&[
+            b"KV.WATCH",
+            prefix,
+            b"PREFIX",
+            b"FROM",
+            from.to_string().as_bytes(),
+            b"BLOCK",
+            block_ms.as_bytes(),
+        ]) {
             Ok(changes) => print_events(&changes, options.output)?,
             Err(error) => print_large_revision(&mut link, prefix, error, options.output)?,
         };
@@ -62,48 +70,122 @@ fn watch(options: &WatchOptions) -> Result<u8, ToolError> {
 /// Returns the next revision to ask for.
 fn print_events(changes: &Value, output: Output) -> Result<i64, ToolError> {
     for event in reply::parts(element(changes, 2)?) {
-        print(if bytes(event, 0)? == b"put" { "put" } else { "delete" }, element(event, 1)?, output)?;
+        print(
+            if bytes(event, 0)? == b"put" {
+                "put"
+            } else {
+                "delete"
+            },
+            element(event, 1)?,
+            output,
+        )?;
     }
     integer(changes, 1)
 }
 
-/// If `error` reports a revision that is too large for one reply, prints it in pages and returns the next one.
-fn print_large_revision(link: &mut FailoverLink, prefix: &[u8], error: ToolError, output: Output) -> Result<i64, ToolError> {
-    let ToolError::Refused(text) = &error else { return Err(error) };
-    let next = text.strip_prefix("COMPACTED ").filter(|rest| rest.ends_with("with AFTER")).and_then(|rest| rest.split(' ').next());
-    let Some(next) = next.and_then(|next| next.parse::<i64>().ok()) else { return Err(error) };
+/// If `error` reports a revision that is too large for one reply, prints it in pages and returns
+/// the next one.
+fn print_large_revision(
+    link: &mut FailoverLink,
+    prefix: &[u8],
+    error: ToolError,
+    output: Output,
+) -> Result<i64, ToolError> {
+    let ToolError::Refused(text) = &error else {
+        return Err(error);
+    };
+    let next = text
+        .strip_prefix("COMPACTED ")
+        .filter(|rest| rest.ends_with("with AFTER"))
+        .and_then(|rest| rest.split(' ').next());
+    let Some(next) = next.and_then(|next| next.parse::<i64>().ok()) else {
+        return Err(error);
+    };
     let mut cursor = Vec::new();
     loop {
-        let page = link.call(&[b"KV.WATCH", prefix, b"PREFIX", b"FROM", (next - 1).to_string().as_bytes(), b"AFTER", &cursor])?;
+        let page = link.call(&[
+            b"KV.WATCH",
+            prefix,
+            b"PREFIX",
+            b"FROM",
+            (next - 1).to_string().as_bytes(),
+            b"AFTER",
+            &cursor,
+        ])?;
         print_events(&page, output)?;
-        let Value::Bulk(last) = element(&page, 3)? else { return Ok(next) };
+        let Value::Bulk(last) = element(&page, 3)? else {
+            return Ok(next);
+        };
         cursor.clone_from(last);
     }
 }
 
 /// Prints the current keys and returns their revision.
-fn print_snapshot(link: &mut FailoverLink, prefix: &[u8], output: Output) -> Result<i64, ToolError> {
-    let end = prefix.iter().rposition(|byte| *byte != u8::MAX).map_or(vec![0], |last| [&prefix[..last], &[prefix[last] + 1]].concat());
+fn print_snapshot(
+    link: &mut FailoverLink,
+    prefix: &[u8],
+    output: Output,
+) -> Result<i64, ToolError> {
+    let end = prefix
+        .iter()
+        .rposition(|byte| *byte != u8::MAX)
+        .map_or(vec![0], |last| {
+            [&prefix[..last], &[prefix[last] + 1]].concat()
+        });
     let mut page = link.call(&[b"KV.RANGE", prefix, b"PREFIX"])?;
     let revision = integer(&page, 0)?;
     loop {
-        reply::parts(element(&page, 3)?).iter().try_for_each(|entry| print("current", entry, output))?;
-        let Value::Bulk(cursor) = element(&page, 4)? else { return Ok(revision) };
-        page = link.call(&[b"KV.RANGE", cursor, b"TO", &end, b"REV", revision.to_string().as_bytes()])?;
+        reply::parts(element(&page, 3)?)
+            .iter()
+            .try_for_each(|entry| print("current", entry, output))?;
+        let Value::Bulk(cursor) = element(&page, 4)? else {
+            return Ok(revision);
+        };
+        page = link.call(&[
+            b"KV.RANGE",
+            cursor,
+            b"TO",
+            &end,
+            b"REV",
+            revision.to_string().as_bytes(),
+        ])?;
     }
 }
 
 fn print(kind: &str, entry: &Value, output: Output) -> Result<(), ToolError> {
-    let (key, value, revision) = (bytes(entry, 0)?, Some(bytes(entry, 1)?).filter(|_| kind != "delete"), integer(entry, 3)?);
+    let (key, value, revision) = (
+        bytes(entry, 0)?,
+        Some(bytes(entry, 1)?).filter(|_| kind != "delete"),
+        integer(entry, 3)?,
+    );
     let line = match output {
         Output::Text => {
-            let quoted =
-                |data: &[u8]| str::from_utf8(data).map_or_else(|_| format!(" \"{}\"", data.escape_ascii()), |text| format!(" {text:?}"));
-            format!("{revision} {kind}{}{}", quoted(key), value.map(quoted).unwrap_or_default())
+            let quoted = |data: &[u8]| {
+                str::from_utf8(data).map_or_else(
+                    |_| format!(" \"{}\"", data.escape_ascii()),
+                    |text| format!(" {text:?}"),
+                )
+            };
+            format!(
+                "{revision} {kind}{}{}",
+                quoted(key),
+                value.map(quoted).unwrap_or_default()
+            )
         }
         Output::Json => {
-            let datum = |data: &[u8]| str::from_utf8(data).map_or_else(|_| json!({"base64": BASE64_STANDARD.encode(data)}), Into::into);
-            json!({"revision": revision, "type": kind, "key": datum(key), "value": value.map(datum)}).to_string()
+            let datum = |data: &[u8]| {
+                str::from_utf8(data).map_or_else(
+                    |_| json!({"base64": BASE64_STANDARD.encode(data)}),
+                    Into::into,
+                )
+            };
+            json!({
+                "revision": revision,
+                "type": kind,
+                "key": datum(key),
+                "value": value.map(datum)
+            })
+            .to_string()
         }
     };
     writeln!(io::stdout(), "{line}").map_err(ToolError::step("cannot write to standard output"))

@@ -1,4 +1,5 @@
-//! Writes the support bundle as a `.tar.gz` that only its owner can read. Never overwrites an existing file.
+//! Writes the support bundle as a `.tar.gz` that only its owner can read. Never overwrites an
+//! existing file.
 
 use crate::ToolError;
 use flate2::Compression;
@@ -13,9 +14,16 @@ const FOLDER: &str = "corewheel-support";
 /// Writes the files, given by name and text.
 pub(super) fn write(path: &Path, files: &[(&str, String)], now_s: u64) -> Result<(), ToolError> {
     let failed = || ToolError::step(format!("cannot write {}", path.display()));
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed())?;
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .map_err(failed())?;
     let mut out = GzEncoder::new(file, Compression::default());
-    put_all(&mut out, files, now_s).and_then(|()| out.finish()?.sync_all()).map_err(failed())
+    put_all(&mut out, files, now_s)
+        .and_then(|()| out.finish()?.sync_all())
+        .map_err(failed())
 }
 
 fn put_all(out: &mut impl Write, files: &[(&str, String)], now_s: u64) -> io::Result<()> {

@@ -1,6 +1,8 @@
-//! Collects facts about a server and its host. Collection is read-only, and anything unreadable is left unknown.
+//! Collects facts about a server and its host. Collection is read-only, and anything unreadable is
+//! left unknown.
 //!
-//! Only host details that affect the server are collected. A remote server is described only by its own replies.
+//! Only host details that affect the server are collected. A remote server is described only by its
+//! own replies.
 
 use crate::ToolError;
 use crate::host::Host;
@@ -63,15 +65,24 @@ pub(super) struct Disk {
 }
 
 impl Facts {
-    pub(super) fn gather(link: &mut Link, endpoint: &Endpoint, login: &Login) -> Result<Facts, ToolError> {
+    pub(super) fn gather(
+        link: &mut Link,
+        endpoint: &Endpoint,
+        login: &Login,
+    ) -> Result<Facts, ToolError> {
         let info = link.ask("INFO everything")?;
-        // The user may lack permission for these commands, or a hosting provider may have disabled them.
+        // The user may lack permission for these commands, or a hosting provider may have disabled
+        // them.
         let config = link.ask("CONFIG GET *").unwrap_or(Value::Null);
         let acl = link.ask("ACL LIST").unwrap_or(Value::Null);
         let facts = Facts::from_replies(&info, &config, &acl, endpoint.is_local());
         Ok(Facts {
             requires_password: requires_password(endpoint, login),
-            namespaces: facts.info.get("corewheel_version").and_then(|_| region_status(endpoint, login)).unwrap_or_default(),
+            namespaces: facts
+                .info
+                .get("corewheel_version")
+                .and_then(|_| region_status(endpoint, login))
+                .unwrap_or_default(),
             ..facts
         })
     }
@@ -85,9 +96,21 @@ impl Facts {
         });
         let config: BTreeMap<String, String> = config.collect();
         let machine = is_local.then(|| Machine::read(&info, config.get("dir").map(String::as_str)));
-        let open_users: Vec<String> = parts(acl).iter().filter_map(|line| open_user(&text(line)?)).collect();
-        let requires_password = (!parts(acl).is_empty()).then(|| open_users.iter().all(|name| name != "default"));
-        Facts { info, config, requires_password, open_users, is_local, machine, ..Facts::default() }
+        let open_users: Vec<String> = parts(acl)
+            .iter()
+            .filter_map(|line| open_user(&text(line)?))
+            .collect();
+        let requires_password =
+            (!parts(acl).is_empty()).then(|| open_users.iter().all(|name| name != "default"));
+        Facts {
+            info,
+            config,
+            requires_password,
+            open_users,
+            is_local,
+            machine,
+            ..Facts::default()
+        }
     }
 }
 
@@ -97,9 +120,15 @@ fn region_status(endpoint: &Endpoint, login: &Login) -> Option<serde_json::Value
     serde_json::from_str(&text(&link.ask("REGION STATUS ALL").ok()?)?).ok()
 }
 
-/// Tests with an unauthenticated connection, because ACL users, files and settings all affect the answer.
+/// Tests with an unauthenticated connection, because ACL users, files and settings all affect the
+/// answer.
 fn requires_password(endpoint: &Endpoint, login: &Login) -> Option<bool> {
-    let anonymous = Login { user: None, password: None, tls: login.tls.clone(), db: 0 };
+    let anonymous = Login {
+        user: None,
+        password: None,
+        tls: login.tls.clone(),
+        db: 0,
+    };
     let mut link = Link::connect(endpoint, &anonymous, NAME, WaitPolicy::short()).ok()?;
     match link.call(&["PING"]).ok()? {
         Value::Error(text) if text.starts_with("NOAUTH") => Some(true),
@@ -114,7 +143,9 @@ fn requires_password(endpoint: &Endpoint, login: &Login) -> Option<bool> {
 /// The name in an `ACL LIST` line, if that user can log in without a password.
 fn open_user(line: &str) -> Option<String> {
     let words: Vec<&str> = line.split(' ').collect();
-    let ["user", name, rules @ ..] = words.as_slice() else { return None };
+    let ["user", name, rules @ ..] = words.as_slice() else {
+        return None;
+    };
     (rules.contains(&"on") && rules.contains(&"nopass")).then(|| name.escape_debug().to_string())
 }
 
@@ -123,43 +154,74 @@ impl Machine {
         let number = |path: &str| fs::read_to_string(path).ok()?.trim().parse().ok();
         let line = |path: &str| Some(fs::read_to_string(path).ok()?.trim().to_owned());
         let process = process_folder(info);
-        let of_process = |name: &str| fs::read_to_string(format!("{}/{name}", process.as_ref()?)).ok();
+        let of_process =
+            |name: &str| fs::read_to_string(format!("{}/{name}", process.as_ref()?)).ok();
         let host = Host::local();
         Machine {
             kernel: line("/proc/sys/kernel/osrelease"),
             processors: std::thread::available_parallelism().map_or(0, usize::from),
-            files_max: of_process("limits").and_then(|limits| file_limits(&limits)).map(|(soft, _)| soft),
-            files_hard_max: of_process("limits").and_then(|limits| file_limits(&limits)).map(|(_, hard)| hard),
-            files_open: process.as_ref().and_then(|process| Some(fs::read_dir(format!("{process}/fd")).ok()?.count() as u64)),
-            memory_bytes_max: of_process("cgroup")
-                .and_then(|groups| cgroup_limit_paths(&groups).iter().filter_map(|path| number(path)).min()),
+            files_max: of_process("limits")
+                .and_then(|limits| file_limits(&limits))
+                .map(|(soft, _)| soft),
+            files_hard_max: of_process("limits")
+                .and_then(|limits| file_limits(&limits))
+                .map(|(_, hard)| hard),
+            files_open: process.as_ref().and_then(|process| {
+                Some(fs::read_dir(format!("{process}/fd")).ok()?.count() as u64)
+            }),
+            memory_bytes_max: of_process("cgroup").and_then(|groups| {
+                cgroup_limit_paths(&groups)
+                    .iter()
+                    .filter_map(|path| number(path))
+                    .min()
+            }),
             is_container: host.is_container(),
-            matters: tune::inspect_all(&host, ServerProfile { forks: info.get("corewheel_version").is_none() }),
+            matters: tune::inspect_all(
+                &host,
+                ServerProfile {
+                    forks: info.get("corewheel_version").is_none(),
+                },
+            ),
             // A containerized process has its own mount namespace.
-            disk: process.as_ref().and_then(|process| disk(&fs::read_to_string(format!("{process}/mountinfo")).ok()?, directory?)),
+            disk: process.as_ref().and_then(|process| {
+                disk(
+                    &fs::read_to_string(format!("{process}/mountinfo")).ok()?,
+                    directory?,
+                )
+            }),
         }
     }
 }
 
-/// Returns the server's `/proc/PID` if that process has the server's name. A containerized server reports a PID from another namespace.
+/// Returns the server's `/proc/PID` if that process has the server's name. A containerized server
+/// reports a PID from another namespace.
 fn process_folder(info: &Info) -> Option<String> {
     /// The kernel truncates longer names.
     const NAME_BYTES: usize = 15;
     let folder = format!("/proc/{}", info.count("process_id")?);
     let name = fs::read_to_string(format!("{folder}/comm")).ok()?;
     let program = info.get("executable")?.rsplit('/').next()?;
-    program.starts_with(name.trim().get(..name.trim().len().min(NAME_BYTES))?).then_some(folder)
+    program
+        .starts_with(name.trim().get(..name.trim().len().min(NAME_BYTES))?)
+        .then_some(folder)
 }
 
 /// Parses the soft and the hard open file limit from `/proc/PID/limits`.
 fn file_limits(limits: &str) -> Option<(u64, u64)> {
-    let mut words = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?.split_whitespace();
+    let mut words = limits
+        .lines()
+        .find_map(|line| line.strip_prefix("Max open files"))?
+        .split_whitespace();
     Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
 }
 
 /// Paths of the memory limits of the process's cgroup and its ancestors.
 fn cgroup_limit_paths(groups: &str) -> Vec<String> {
-    let Some(mut group) = groups.lines().find_map(|line| line.strip_prefix("0::")).map(|group| group.trim_end_matches('/')) else {
+    let Some(mut group) = groups
+        .lines()
+        .find_map(|line| line.strip_prefix("0::"))
+        .map(|group| group.trim_end_matches('/'))
+    else {
         return Vec::new();
     };
     let mut paths = Vec::new();
@@ -175,14 +237,27 @@ fn cgroup_limit_paths(groups: &str) -> Vec<String> {
 fn disk(mounts: &str, directory: &str) -> Option<Disk> {
     let (device, filesystem) = mount_of(mounts, directory)?;
     // A partition has no `queue` directory, so fall back to its parent device.
-    let queue = |path: &str| fs::read_to_string(format!("/sys/dev/block/{device}/{path}queue/rotational")).ok();
-    let is_rotational = queue("").or_else(|| queue("../")).map(|text| text.trim() == "1");
-    Some(Disk { filesystem: filesystem.to_owned(), is_rotational })
+    let queue = |path: &str| {
+        fs::read_to_string(format!("/sys/dev/block/{device}/{path}queue/rotational")).ok()
+    };
+    let is_rotational = queue("")
+        .or_else(|| queue("../"))
+        .map(|text| text.trim() == "1");
+    Some(Disk {
+        filesystem: filesystem.to_owned(),
+        is_rotational,
+    })
 }
 
 /// Device number and file system type of the innermost mount that contains `path`.
 fn mount_of<'a>(mounts: &'a str, path: &str) -> Option<(&'a str, &'a str)> {
-    let contains_path = |point: &str| point == "/" || path == point || path.strip_prefix(point).is_some_and(|rest| rest.starts_with('/'));
+    let contains_path = |point: &str| {
+        point == "/"
+            || path == point
+            || path
+                .strip_prefix(point)
+                .is_some_and(|rest| rest.starts_with('/'))
+    };
     mounts
         .lines()
         .filter_map(|line| {
@@ -203,12 +278,16 @@ mod tests {
     #[test]
     fn parses_proc_and_cgroup_limits() {
         let limits = "Limit                     Soft Limit           Hard Limit           Units\n\
-                      Max processes             1                    2                    processes\n\
-                      Max open files            1024                 524288               files\n";
+            Max processes             1                    2                    processes\n\
+            Max open files            1024                 524288               files\n";
         assert_eq!(file_limits(limits), Some((1024, 524_288)));
         assert_eq!(
             cgroup_limit_paths("0::/system.slice/a.service\n"),
-            ["/sys/fs/cgroup/system.slice/a.service/memory.max", "/sys/fs/cgroup/system.slice/memory.max", "/sys/fs/cgroup/memory.max"]
+            [
+                "/sys/fs/cgroup/system.slice/a.service/memory.max",
+                "/sys/fs/cgroup/system.slice/memory.max",
+                "/sys/fs/cgroup/memory.max"
+            ]
         );
         assert_eq!(cgroup_limit_paths("0::/\n"), ["/sys/fs/cgroup/memory.max"]);
         assert_eq!(cgroup_limit_paths("4:memory:/x\n"), Vec::<String>::new());
@@ -216,8 +295,13 @@ mod tests {
 
     #[test]
     fn selects_innermost_mount() {
-        let mounts = "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 0:5 / /var/lib rw,relatime shared:3 - tmpfs tmpfs rw\n3 1 8:2 / /var/lib/x rw - xfs /dev/b rw\n";
-        assert_eq!(mount_of(mounts, "/var/lib/corewheel"), Some(("0:5", "tmpfs")));
+        let mounts = "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n\
+            2 1 0:5 / /var/lib rw,relatime shared:3 - tmpfs tmpfs rw\n\
+            3 1 8:2 / /var/lib/x rw - xfs /dev/b rw\n";
+        assert_eq!(
+            mount_of(mounts, "/var/lib/corewheel"),
+            Some(("0:5", "tmpfs"))
+        );
         assert_eq!(mount_of(mounts, "/var/lib/x"), Some(("8:2", "xfs")));
         assert_eq!(mount_of(mounts, "/var/library"), Some(("8:1", "ext4")));
     }

@@ -1,4 +1,5 @@
-//! `corewheel doctor`: reports problems with a server, each with the measured value, the reason and a fix.
+//! `corewheel doctor`: reports problems with a server, each with the measured value, the reason and
+//! a fix.
 //!
 //! All checks are read-only. Host checks run only if the server is local.
 
@@ -29,7 +30,8 @@ pub struct DoctorOptions {
     /// Output format
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
-    /// Also write a support bundle with settings, INFO, slow log, latency and host details; excludes passwords, keys and values
+    /// Also write a support bundle with settings, INFO, slow log, latency and host details;
+    /// excludes passwords, keys and values
     #[arg(long, value_name = "FILE.tar.gz")]
     bundle: Option<PathBuf>,
 }
@@ -57,7 +59,8 @@ pub fn run(options: DoctorOptions) -> ExitCode {
     ended(execute(&options))
 }
 
-/// Checks a server on this host, given its replies to `INFO everything`, `CONFIG GET *` and `ACL LIST`. Returns the findings, worst first.
+/// Checks a server on this host, given its replies to `INFO everything`, `CONFIG GET *` and
+/// `ACL LIST`. Returns the findings, worst first.
 pub fn diagnose(info: &Value, config: &Value, users: &Value) -> serde_json::Value {
     let mut findings = examine(&Facts::from_replies(info, config, users, true));
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
@@ -69,40 +72,78 @@ fn execute(options: &DoctorOptions) -> Result<u8, ToolError> {
     let mut link = Link::connect(&endpoint, &login, "corewheel-doctor", WaitPolicy::short())?;
     let facts = Facts::gather(&mut link, &endpoint, &login)?;
     let (server, version) = facts.info.server();
-    let report =
-        Report { address: endpoint.to_string(), server, version, machine_examined: facts.machine.is_some(), findings: examine(&facts) };
+    let report = Report {
+        address: endpoint.to_string(),
+        server,
+        version,
+        machine_examined: facts.machine.is_some(),
+        findings: examine(&facts),
+    };
     let json = serde_json::to_string_pretty(&report).expect("plain fields") + "\n";
     if let Some(path) = &options.bundle {
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let now_s = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |since| since.as_secs());
         bundle::write(path, &files(&mut link, &facts, &report, &json)?, now_s)?;
         eprintln!("wrote {}; review it before sharing", path.display());
     }
-    let text = if options.output == Output::Json { json } else { report.text(use_color()) };
+    let text = if options.output == Output::Json {
+        json
+    } else {
+        report.text(use_color())
+    };
     print!("{text}");
-    let is_bad = report.findings.iter().any(|finding| finding.verdict == Verdict::Bad);
+    let is_bad = report
+        .findings
+        .iter()
+        .any(|finding| finding.verdict == Verdict::Bad);
     Ok(if is_bad { EXIT_WRONG } else { 0 })
 }
 
 /// Collects the files of a support bundle.
-fn files(link: &mut Link, facts: &Facts, report: &Report, json: &str) -> Result<Vec<(&'static str, String)>, ToolError> {
+fn files(
+    link: &mut Link,
+    facts: &Facts,
+    report: &Report,
+    json: &str,
+) -> Result<Vec<(&'static str, String)>, ToolError> {
     // If the server rejects a command, include the error instead.
     let mut ask = |line: &str| match link.ask(line) {
         Err(ToolError::Refused(why)) => Ok(Value::Error(why)),
         answer => answer,
     };
-    let latency = [ask("LATENCY LATEST")?, ask("LATENCY HISTOGRAM")?].map(|value| value.to_string()).join("\n");
+    let latency = [ask("LATENCY LATEST")?, ask("LATENCY HISTOGRAM")?]
+        .map(|value| value.to_string())
+        .join("\n");
     let advice = ask("LATENCY DOCTOR")?;
     let info = ask("INFO everything")?;
-    let machine =
-        facts.machine.as_ref().map_or_else(String::new, |machine| serde_json::to_string_pretty(machine).expect("plain fields") + "\n");
+    let machine = facts.machine.as_ref().map_or_else(String::new, |machine| {
+        serde_json::to_string_pretty(machine).expect("plain fields") + "\n"
+    });
     Ok(vec![
         ("findings.txt", report.text(false)),
         ("findings.json", json.to_owned()),
-        ("info.txt", reply::text(&info).unwrap_or_else(|| info.to_string())),
-        ("config.txt", facts.config.iter().map(|(name, value)| format!("{name} {value}\n")).collect()),
+        (
+            "info.txt",
+            reply::text(&info).unwrap_or_else(|| info.to_string()),
+        ),
+        (
+            "config.txt",
+            facts
+                .config
+                .iter()
+                .map(|(name, value)| format!("{name} {value}\n"))
+                .collect(),
+        ),
         ("slowlog.txt", redaction::slow_log(&ask("SLOWLOG GET 128")?)),
-        ("keys.txt", redaction::keys(&ask("HOTKEYS COUNT 64")?, &ask("BIGKEYS COUNT 64")?)),
-        ("latency.txt", format!("{latency}\n{}\n", reply::text(&advice).unwrap_or_default())),
+        (
+            "keys.txt",
+            redaction::keys(&ask("HOTKEYS COUNT 64")?, &ask("BIGKEYS COUNT 64")?),
+        ),
+        (
+            "latency.txt",
+            format!("{latency}\n{}\n", reply::text(&advice).unwrap_or_default()),
+        ),
         ("machine.json", machine),
     ])
 }
@@ -110,11 +151,24 @@ fn files(link: &mut Link, facts: &Facts, report: &Report, json: &str) -> Result<
 impl Report {
     /// Renders the findings, worst first.
     fn text(&self, colored: bool) -> String {
-        let paint = |code: &str, text: &str| if colored { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
+        let paint = |code: &str, text: &str| {
+            if colored {
+                format!("\x1b[{code}m{text}\x1b[0m")
+            } else {
+                text.to_owned()
+            }
+        };
         let mut text = format!("{} {} at {}\n\n", self.server, self.version, self.address);
         let mut findings: Vec<&Finding> = self.findings.iter().collect();
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
-        for Finding { check, verdict, measured, reason, fix } in findings {
+        for Finding {
+            check,
+            verdict,
+            measured,
+            reason,
+            fix,
+        } in findings
+        {
             let mark = match verdict {
                 Verdict::Good => paint("32", "good  "),
                 Verdict::Advice => paint("33", "advice"),
@@ -126,7 +180,8 @@ impl Report {
             }
         }
         if !self.machine_examined {
-            text += "\n  Host checks were skipped; run doctor on the server's host to include them.\n";
+            text +=
+                "\n  Host checks were skipped; run doctor on the server's host to include them.\n";
         }
         text
     }
@@ -139,7 +194,10 @@ mod tests {
 
     #[test]
     fn report_lists_worst_first_with_fixes() {
-        let facts = Facts { info: Info::parse("corewheel_version:1\nio_backend:io_uring\nlog_disk_low:1\n"), ..Facts::default() };
+        let facts = Facts {
+            info: Info::parse("corewheel_version:1\nio_backend:io_uring\nlog_disk_low:1\n"),
+            ..Facts::default()
+        };
         let report = Report {
             address: "h:1".to_owned(),
             server: "s".to_owned(),

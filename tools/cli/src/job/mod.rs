@@ -23,7 +23,8 @@ const EXAMPLES: &str = "Examples:
   corewheel job list mail dead
 
 Results are printed as one JSON value per line. Durations have a unit: 500ms, 30s, 2h, 7d.
-Exit status: 0 success, 1 refused or the awaited job did not complete, 2 usage error, 6 connection failed.";
+Exit status: 0 success, 1 refused or the awaited job did not complete, 2 usage error, 6 connection \
+    failed.";
 
 /// Add, schedule, inspect and run jobs.
 #[derive(Args)]
@@ -70,7 +71,9 @@ pub fn run(options: JobOptions) -> ExitCode {
         Action::Add(remote) => connect(remote, add),
         Action::Work(remote) => connect(remote, worker::run),
         Action::Get(remote) => connect(remote, get),
-        Action::List(remote) => connect(remote, |args, link| print_pages(&args.request("JOB.LIST"), "jobs", link)),
+        Action::List(remote) => connect(remote, |args, link| {
+            print_pages(&args.request("JOB.LIST"), "jobs", link)
+        }),
         Action::Queues(remote) => connect(remote, queues),
         Action::Cancel(remote) => write(remote, |args| args.request("JOB.CANCEL")),
         Action::Retry(remote) => write(remote, |args| args.request("JOB.RETRY")),
@@ -78,7 +81,9 @@ pub fn run(options: JobOptions) -> ExitCode {
         Action::Purge(remote) => connect(remote, purge),
         Action::Drop(remote) => write(remote, |args| args.request("JOB.DROP")),
         Action::Schedule(remote) => connect(remote, schedule),
-        Action::Schedules(remote) => connect(remote, |args, link| print_pages(&args.request("JOB.SCHEDULES"), "schedules", link)),
+        Action::Schedules(remote) => connect(remote, |args, link| {
+            print_pages(&args.request("JOB.SCHEDULES"), "schedules", link)
+        }),
         Action::Unschedule(remote) => write(remote, |args| args.request("JOB.UNSCHEDULE")),
     })
 }
@@ -86,31 +91,68 @@ pub fn run(options: JobOptions) -> ExitCode {
 /// An exit status.
 type Outcome = Result<u8, ToolError>;
 
-fn connect<T: Args>(remote: Remote<T>, action: impl FnOnce(&T, &mut FailoverLink) -> Outcome) -> Outcome {
+fn connect<T: Args>(
+    remote: Remote<T>,
+    action: impl FnOnce(&T, &mut FailoverLink) -> Outcome,
+) -> Outcome {
     let (endpoint, login) = remote.target.resolve()?;
-    action(&remote.args, &mut FailoverLink::open(endpoint, login, WaitPolicy::short())?)
+    action(
+        &remote.args,
+        &mut FailoverLink::open(endpoint, login, WaitPolicy::short())?,
+    )
 }
 
 fn write<T: Args>(remote: Remote<T>, request: impl FnOnce(&T) -> Request) -> Outcome {
-    connect(remote, |args, link| print(&request(args).call_once(link)?).map(|()| 0))
+    connect(remote, |args, link| {
+        print(&request(args).call_once(link)?).map(|()| 0)
+    })
 }
 
 fn add(args: &Add, link: &mut FailoverLink) -> Outcome {
-    let request = args.policy.append(args.queue.request("JOB.ADD").arg(read_payload(&args.payload)?));
-    let request = request.option("DELAY", args.delay).option("AT", args.at).option("KEY", args.dedup_key.as_ref());
-    print(&if args.dedup_key.is_some() { request.call(link)? } else { request.call_once(link)? }).map(|()| 0)
+    let request = args.policy.append(
+        args.queue
+            .request("JOB.ADD")
+            .arg(read_payload(&args.payload)?),
+    );
+    let request = request
+        .option("DELAY", args.delay)
+        .option("AT", args.at)
+        .option("KEY", args.dedup_key.as_ref());
+    print(&if args.dedup_key.is_some() {
+        request.call(link)?
+    } else {
+        request.call_once(link)?
+    })
+    .map(|()| 0)
 }
 
 fn schedule(args: &Schedule, link: &mut FailoverLink) -> Outcome {
-    let request = args.name.request("JOB.SCHEDULE").arg(&args.cron).arg(read_payload(&args.payload)?);
-    print(&args.policy.append(request).option("TZ", args.tz.as_ref()).option("MISSED", args.missed.as_ref()).call(link)?).map(|()| 0)
+    let request = args
+        .name
+        .request("JOB.SCHEDULE")
+        .arg(&args.cron)
+        .arg(read_payload(&args.payload)?);
+    print(
+        &args
+            .policy
+            .append(request)
+            .option("TZ", args.tz.as_ref())
+            .option("MISSED", args.missed.as_ref())
+            .call(link)?,
+    )
+    .map(|()| 0)
 }
 
 fn get(args: &Get, link: &mut FailoverLink) -> Outcome {
-    let request = args.job.request("JOB.GET").option("BLOCK", args.wait.then_some(BLOCK_MAX.as_millis()));
+    let request = args
+        .job
+        .request("JOB.GET")
+        .option("BLOCK", args.wait.then_some(BLOCK_MAX.as_millis()));
     loop {
         let job = request.call(link)?;
-        let state = reply::field(&job, "state").and_then(reply::text).ok_or_else(|| ToolError::Refused("no such job".to_owned()))?;
+        let state = reply::field(&job, "state")
+            .and_then(reply::text)
+            .ok_or_else(|| ToolError::Refused("no such job".to_owned()))?;
         match state.as_str() {
             "delayed" | "ready" | "active" if args.wait => {}
             "dead" | "cancelled" if args.wait => return print(&job).map(|()| EXIT_WRONG),
@@ -130,7 +172,9 @@ fn queues(args: &Queues, link: &mut FailoverLink) -> Outcome {
 
 fn purge(args: &InState, link: &mut FailoverLink) -> Outcome {
     let mut total = 0;
-    while let deleted @ 1.. = reply::number(&args.request("JOB.PURGE").call(link)?).ok_or_else(unexpected_reply)? {
+    while let deleted @ 1.. =
+        reply::number(&args.request("JOB.PURGE").call(link)?).ok_or_else(unexpected_reply)?
+    {
         total += deleted;
     }
     print(&shards::wire::Value::Integer(total)).map(|()| 0)
@@ -140,7 +184,9 @@ fn print_pages(request: &Request, items: &str, link: &mut FailoverLink) -> Outco
     let mut cursor = Some(String::new());
     while cursor.is_some() {
         let page = request.clone().option("CURSOR", cursor).call(link)?;
-        reply::parts(reply::field(&page, items).ok_or_else(unexpected_reply)?).iter().try_for_each(print)?;
+        reply::parts(reply::field(&page, items).ok_or_else(unexpected_reply)?)
+            .iter()
+            .try_for_each(print)?;
         cursor = reply::field(&page, "cursor").and_then(reply::text);
     }
     Ok(0)

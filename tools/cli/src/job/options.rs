@@ -146,5 +146,9 @@ fn milliseconds(text: &str) -> Result<u128, humantime::DurationError> {
 }
 
 fn unix_milliseconds(text: &str) -> Result<u128, humantime::TimestampError> {
-    humantime::parse_rfc3339(text).map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis())
+    humantime::parse_rfc3339(text).map(|time| {
+        time.duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_millis()
+    })
 }

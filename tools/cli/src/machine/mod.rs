@@ -95,7 +95,10 @@ pub(crate) struct Remote<T: Args> {
 }
 
 impl<T: Args> Remote<T> {
-    fn run(self, action: impl FnOnce(T, &mut Server) -> Result<(), ToolError>) -> Result<u8, ToolError> {
+    fn run(
+        self,
+        action: impl FnOnce(T, &mut Server) -> Result<(), ToolError>,
+    ) -> Result<u8, ToolError> {
         action(self.args, &mut Server::connect(&self.target)?).map(|()| 0)
     }
 
@@ -165,7 +168,10 @@ struct Change {
 impl Change {
     fn request(self, command: &str, rest: &[&str]) -> Request {
         let request = Request::new(&[&[command, &self.id], rest].concat());
-        request.option("IFSTATE", self.if_state).option("IFOFFSET", self.if_offset).option("KEY", self.idempotency_key)
+        request
+            .option("IFSTATE", self.if_state)
+            .option("IFOFFSET", self.if_offset)
+            .option("KEY", self.idempotency_key)
     }
 }
 
@@ -211,8 +217,12 @@ struct Get {
 }
 
 fn unix_ms(text: &str) -> Result<u64, humantime::TimestampError> {
-    text.parse()
-        .or_else(|_| Ok(humantime::parse_rfc3339(text)?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_millis() as u64))
+    text.parse().or_else(|_| {
+        Ok(humantime::parse_rfc3339(text)?
+            .duration_since(std::time::UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_millis() as u64)
+    })
 }
 
 #[derive(Args)]
@@ -243,39 +253,90 @@ pub fn run(options: MachineOptions) -> ExitCode {
             print!("{EXAMPLE}");
             Ok(0)
         }
-        Action::Validate { files, strict } => {
-            Ok(files.iter().map(|file| validate(file, strict).unwrap_or_else(|error| error.report())).fold(0, u8::max))
+        Action::Validate { files, strict } => Ok(files
+            .iter()
+            .map(|file| validate(file, strict).unwrap_or_else(|error| error.report()))
+            .fold(0, u8::max)),
+        Action::Graph { file, format } => {
+            Source::load(&file).map(|Source { definition, .. }| {
+                print!(
+                    "{}",
+                    if matches!(format, Format::Dot) {
+                        definition.dot()
+                    } else {
+                        definition.mermaid()
+                    }
+                );
+                0
+            })
         }
-        Action::Graph { file, format } => Source::load(&file).map(|Source { definition, .. }| {
-            print!("{}", if matches!(format, Format::Dot) { definition.dot() } else { definition.mermaid() });
-            0
+        Action::Define(remote) => Source::load(&remote.args.file).and_then(|source| {
+            remote.write(|args| {
+                Request::new(&[
+                    "SM.DEFINE",
+                    &args.machine,
+                    &args.number.to_string(),
+                    &source.text,
+                ])
+            })
         }),
-        Action::Define(remote) => Source::load(&remote.args.file)
-            .and_then(|source| remote.write(|args| Request::new(&["SM.DEFINE", &args.machine, &args.number.to_string(), &source.text]))),
-        Action::Show(remote) => remote.run(|args, server| match args.machine {
-            Some(machine) => print_json(&server.call(&Request::new(&["SM.MACHINE", &machine]).option("VERSION", args.number))?),
-            None => server.print_list(&Request::new(&["SM.MACHINES"]), "machine"),
-        }),
+        Action::Show(remote) => {
+            remote.run(|args, server| match args.machine {
+                Some(machine) => print_json(&server.call(
+                    &Request::new(&["SM.MACHINE", &machine]).option("VERSION", args.number),
+                )?),
+                None => server.print_list(&Request::new(&["SM.MACHINES"]), "machine"),
+            })
+        }
         Action::Create(remote) => remote.write(|args| {
-            let request = Request::new(&["SM.CREATE", &args.machine]).option("ID", args.id).option("VERSION", args.machine_version);
-            request.option("CTX", args.ctx).option("KEY", args.idempotency_key)
+            let request = Request::new(&["SM.CREATE", &args.machine])
+                .option("ID", args.id)
+                .option("VERSION", args.machine_version);
+            request
+                .option("CTX", args.ctx)
+                .option("KEY", args.idempotency_key)
         }),
-        Action::Apply(remote) => remote
-            .write(|args| args.change.request("SM.APPLY", &[&args.event]).option("PAYLOAD", args.payload).option("EVENTID", args.event_id)),
+        Action::Apply(remote) => remote.write(|args| {
+            args.change
+                .request("SM.APPLY", &[&args.event])
+                .option("PAYLOAD", args.payload)
+                .option("EVENTID", args.event_id)
+        }),
         Action::Migrate(remote) => remote.write(|args| {
-            args.change.request("SM.MIGRATE", &[&args.number.to_string()]).option("STATE", args.state).option("PAYLOAD", args.payload)
+            args.change
+                .request("SM.MIGRATE", &[&args.number.to_string()])
+                .option("STATE", args.state)
+                .option("PAYLOAD", args.payload)
         }),
         Action::Delete(remote) => remote.write(|change| change.request("SM.DELETE", &[])),
         Action::Get(remote) => remote.run(|args, server| {
-            print_json(&server.call(&Request::new(&["SM.GET", &args.id]).option("OFFSET", args.at_offset).option("TIME", args.at_time))?)
+            print_json(
+                &server.call(
+                    &Request::new(&["SM.GET", &args.id])
+                        .option("OFFSET", args.at_offset)
+                        .option("TIME", args.at_time),
+                )?,
+            )
         }),
         Action::List(remote) => remote.run(|args, server| {
-            server
-                .print_list(&Request::new(&["SM.LIST", "LIMIT", "1000"]).option("MACHINE", args.machine).option("STATE", args.state), "id")
+            server.print_list(
+                &Request::new(&["SM.LIST", "LIMIT", "1000"])
+                    .option("MACHINE", args.machine)
+                    .option("STATE", args.state),
+                "id",
+            )
         }),
-        Action::History(remote) => remote.run(|args, server| server.print_log(&Request::new(&["SM.HISTORY", &args.id]), "0".to_owned())),
-        Action::Watch(remote) => remote
-            .run(|args, server| server.watch(Request::new(&["SM.WATCH"]).option("ID", args.id).option("MACHINE", args.machine), args.from)),
+        Action::History(remote) => remote.run(|args, server| {
+            server.print_log(&Request::new(&["SM.HISTORY", &args.id]), "0".to_owned())
+        }),
+        Action::Watch(remote) => remote.run(|args, server| {
+            server.watch(
+                Request::new(&["SM.WATCH"])
+                    .option("ID", args.id)
+                    .option("MACHINE", args.machine),
+                args.from,
+            )
+        }),
         Action::Import(remote) => remote.run(import::run),
     })
 }

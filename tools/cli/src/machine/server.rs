@@ -24,7 +24,10 @@ struct Page {
 
 impl Page {
     fn next(&self) -> Option<String> {
-        self.next_offset.as_ref().map(|next| next.as_str().map_or_else(|| next.to_string(), str::to_owned))
+        self.next_offset.as_ref().map(|next| {
+            next.as_str()
+                .map_or_else(|| next.to_string(), str::to_owned)
+        })
     }
 }
 
@@ -48,7 +51,9 @@ impl Server {
 
     fn print_page(&mut self, request: &Request) -> Result<Page, ToolError> {
         let page: Page = parse(&self.call(request)?)?;
-        page.items.iter().try_for_each(|item| print_json(item.get()))?;
+        page.items
+            .iter()
+            .try_for_each(|item| print_json(item.get()))?;
         Ok(page)
     }
 
@@ -57,7 +62,9 @@ impl Server {
         let mut last = serde_json::Value::Null;
         loop {
             let page = self.print_page(&request.clone().option("AFTER", last[key].as_str()))?;
-            let Some(item) = page.items.last().filter(|_| page.has_more == Some(true)) else { return Ok(()) };
+            let Some(item) = page.items.last().filter(|_| page.has_more == Some(true)) else {
+                return Ok(());
+            };
             last = parse(item.get())?;
         }
     }
@@ -72,20 +79,37 @@ impl Server {
         Ok(())
     }
 
-    pub(super) fn watch(&mut self, request: Request, from: Option<String>) -> Result<(), ToolError> {
-        // The first call does not block, so that the offset is known before a failover can interrupt.
-        let next = self.print_page(&request.clone().option("FROM", from))?.next();
-        self.print_log(&request.option("BLOCK", Some(BLOCK_MS)), next.unwrap_or_default())
+    pub(super) fn watch(
+        &mut self,
+        request: Request,
+        from: Option<String>,
+    ) -> Result<(), ToolError> {
+        // The first call does not block, so that the offset is known before a failover can
+        // interrupt.
+        let next = self
+            .print_page(&request.clone().option("FROM", from))?
+            .next();
+        self.print_log(
+            &request.option("BLOCK", Some(BLOCK_MS)),
+            next.unwrap_or_default(),
+        )
     }
 }
 
 pub(super) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, ToolError> {
-    serde_json::from_str(json).map_err(|error| ToolError::Refused(format!("unexpected reply from the server: {error}")))
+    serde_json::from_str(json)
+        .map_err(|error| ToolError::Refused(format!("unexpected reply from the server: {error}")))
 }
 
 /// Escapes the control characters that JSON allows in strings but a terminal would obey.
 pub(crate) fn print_json(json: &str) -> Result<(), ToolError> {
     let mut line = String::with_capacity(json.len());
-    json.chars().for_each(|c| if c.is_control() { line += &format!("\\u{:04x}", u32::from(c)) } else { line.push(c) });
+    json.chars().for_each(|c| {
+        if c.is_control() {
+            line += &format!("\\u{:04x}", u32::from(c))
+        } else {
+            line.push(c)
+        }
+    });
     writeln!(io::stdout(), "{line}").map_err(ToolError::step("cannot write the output"))
 }

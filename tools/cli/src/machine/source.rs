@@ -19,31 +19,64 @@ impl Source {
     pub(super) fn load(path: &Path) -> Result<Source, ToolError> {
         let name = path.display();
         let text = read(path).map_err(ToolError::step(format_args!("cannot read {name}")))?;
-        let Report { definition, problems } = statemachine::validate(&text, Severity::Error);
+        let Report {
+            definition,
+            problems,
+        } = statemachine::validate(&text, Severity::Error);
         for problem in &problems {
-            let position = problem.line.zip(problem.column).map(|(line, column)| format!(":{line}:{column}")).unwrap_or_default();
-            let severity = if problem.severity == Severity::Error { "error" } else { "warning" };
-            eprintln!("{}", reply::harmless(&format!("{name}{position}: {severity}: {problem}")));
+            let position = problem
+                .line
+                .zip(problem.column)
+                .map(|(line, column)| format!(":{line}:{column}"))
+                .unwrap_or_default();
+            let severity = if problem.severity == Severity::Error {
+                "error"
+            } else {
+                "warning"
+            };
+            eprintln!(
+                "{}",
+                reply::harmless(&format!("{name}{position}: {severity}: {problem}"))
+            );
         }
-        let definition = definition.ok_or_else(|| ToolError::Refused(format!("{name} is not a valid definition")))?;
-        Ok(Source { text, definition, has_warnings: !problems.is_empty() })
+        let definition = definition
+            .ok_or_else(|| ToolError::Refused(format!("{name} is not a valid definition")))?;
+        Ok(Source {
+            text,
+            definition,
+            has_warnings: !problems.is_empty(),
+        })
     }
 }
 
 /// Reads UTF-8, or UTF-16 with a byte-order mark as PowerShell writes it.
 fn read(path: &Path) -> io::Result<String> {
-    let input: Box<dyn Read> = if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let input: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path)?)
+    };
     let mut bytes = Vec::new();
-    if input.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!("the file exceeds {FILE_BYTES_MAX} bytes")));
+    if input
+        .take(FILE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)?
+        > FILE_BYTES_MAX
+    {
+        return Err(io::Error::other(format!(
+            "the file exceeds {FILE_BYTES_MAX} bytes"
+        )));
     }
     let units: Vec<u16> = match bytes.as_chunks() {
         ([[0xff, 0xfe], pairs @ ..], []) => pairs.iter().copied().map(u16::from_le_bytes).collect(),
         ([[0xfe, 0xff], pairs @ ..], []) => pairs.iter().copied().map(u16::from_be_bytes).collect(),
         _ => {
             return str::from_utf8(&bytes).map(str::to_owned).map_err(|error| {
-                let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-                io::Error::other(format!("line {line} is not valid UTF-8; save the file as UTF-8"))
+                let line = bytes[..error.valid_up_to()]
+                    .split(|byte| *byte == b'\n')
+                    .count();
+                io::Error::other(format!(
+                    "line {line} is not valid UTF-8; save the file as UTF-8"
+                ))
             });
         }
     };

@@ -43,8 +43,10 @@ const EXAMPLES: &str = "Examples:
   corewheel top
   corewheel top -h cache-1.example --interval 5s
 
-Keys: t, r and l sort commands by time, rate and latency; k shows hot and big keys; space pauses and resumes; q, Esc and Ctrl-C quit.
-Each refresh runs INFO, LATENCY HISTOGRAM, SLOWLOG, HOTKEYS, BIGKEYS and CLIENT LIST; these appear in the statistics.";
+Keys: t, r and l sort commands by time, rate and latency; k shows hot and big keys; space pauses \
+    and resumes; q, Esc and Ctrl-C quit.
+Each refresh runs INFO, LATENCY HISTOGRAM, SLOWLOG, HOTKEYS, BIGKEYS and CLIENT LIST; these appear \
+    in the statistics.";
 
 /// Runs `corewheel top`.
 pub fn run(options: TopOptions) -> ExitCode {
@@ -53,7 +55,9 @@ pub fn run(options: TopOptions) -> ExitCode {
 
 fn show(options: &TopOptions) -> Result<u8, ToolError> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        return Err(ToolError::Usage("top requires a terminal; use `corewheel status -o json` in scripts".to_owned()));
+        return Err(ToolError::Usage(
+            "top requires a terminal; use `corewheel status -o json` in scripts".to_owned(),
+        ));
     }
     let (endpoint, login) = options.target.resolve()?;
     let link = Link::connect(&endpoint, &login, NAME, WaitPolicy::short())?;
@@ -61,7 +65,8 @@ fn show(options: &TopOptions) -> Result<u8, ToolError> {
     let samples = watch(link, endpoint, login, NAME, options.interval);
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
-        signal_hook::flag::register(signal, stop.clone()).map_err(ToolError::step("cannot install signal handlers"))?;
+        signal_hook::flag::register(signal, stop.clone())
+            .map_err(ToolError::step("cannot install signal handlers"))?;
     }
     start_exit_watchdog(stop.clone());
     let mut terminal = TerminalGuard::enter()?;
@@ -75,14 +80,19 @@ fn show(options: &TopOptions) -> Result<u8, ToolError> {
         use_color: use_color(),
     };
     while !stop.load(Ordering::SeqCst) {
-        terminal.0.draw(|frame| screen.draw(frame)).map_err(failed())?;
+        terminal
+            .0
+            .draw(|frame| screen.draw(frame))
+            .map_err(failed())?;
         if event::poll(POLL_INTERVAL).map_err(failed())?
             && let Event::Key(key) = event::read().map_err(failed())?
             && key.kind == KeyEventKind::Press
         {
             match key.code {
                 KeyCode::Char('q') | KeyCode::Esc => return Ok(0),
-                KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return Ok(0),
+                KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => {
+                    return Ok(0);
+                }
                 KeyCode::Char('t') => screen.order = Order::Load,
                 KeyCode::Char('r') => screen.order = Order::Rate,
                 KeyCode::Char('l') => screen.order = Order::Latency,
@@ -101,7 +111,8 @@ fn show(options: &TopOptions) -> Result<u8, ToolError> {
     Ok(EXIT_INTERRUPTED)
 }
 
-/// Starts a watchdog that exits the process if the main loop does not. Reading keys from a closed terminal never returns and spins a CPU.
+/// Starts a watchdog that exits the process if the main loop does not. Reading keys from a closed
+/// terminal never returns and spins a CPU.
 fn start_exit_watchdog(stop: Arc<AtomicBool>) {
     const GRACE: Duration = Duration::from_secs(1);
     thread::spawn(move || {
@@ -118,17 +129,21 @@ fn failed() -> impl FnOnce(io::Error) -> ToolError {
     ToolError::step("terminal error")
 }
 
-/// Restores the terminal when dropped. The inner terminal is never dropped: if the terminal has closed, its destructor would report the
-/// failure to show the cursor on standard error, which has also closed, and panic.
+/// Restores the terminal when dropped. The inner terminal is never dropped: if the terminal has
+/// closed, its destructor would report the failure to show the cursor on standard error, which has
+/// also closed, and panic.
 struct TerminalGuard(ManuallyDrop<DefaultTerminal>);
 
 impl TerminalGuard {
     /// Enters full-screen mode. A panic also restores the terminal before its message is printed.
     fn enter() -> Result<TerminalGuard, ToolError> {
-        ratatui::try_init().map(ManuallyDrop::new).map(TerminalGuard).map_err(|error| {
-            let _ = ratatui::try_restore();
-            failed()(error)
-        })
+        ratatui::try_init()
+            .map(ManuallyDrop::new)
+            .map(TerminalGuard)
+            .map_err(|error| {
+                let _ = ratatui::try_restore();
+                failed()(error)
+            })
     }
 }
 

@@ -36,7 +36,8 @@ pub(super) struct Snapshot {
 #[derive(Default)]
 pub(super) struct Sample {
     pub(super) info: Info,
-    /// Utilization of each core, from 0 to 1. For a server without per-core statistics, its total CPU usage as one entry.
+    /// Utilization of each core, from 0 to 1. For a server without per-core statistics, its total
+    /// CPU usage as one entry.
     pub(super) cores: Vec<f64>,
     pub(super) ops_per_second: f64,
     /// For reads since the last snapshot; `None` if there were none.
@@ -114,29 +115,61 @@ impl Snapshot {
         let latencies = Histogram::read_all(&ask("LATENCY HISTOGRAM")?);
         let timed = ask(SLOW[0])?;
         let slow = match &timed {
-            Value::Null => parts(&ask(SLOW[1])?).iter().filter_map(Slow::read).collect(),
+            Value::Null => parts(&ask(SLOW[1])?)
+                .iter()
+                .filter_map(Slow::read)
+                .collect(),
             timed => parts(timed).iter().filter_map(Slow::read_timed).collect(),
         };
         let hot = parts(&ask(HOT)?).iter().filter_map(HotKey::read).collect();
         let big = parts(&ask(BIG)?).iter().filter_map(BigKey::read).collect();
         let are_few = info.count("connected_clients").unwrap_or(0) <= CLIENTS_MAX;
-        let clients = if are_few { text(&ask("CLIENT LIST")?).unwrap_or_default().lines().map(Client::read).collect() } else { Vec::new() };
-        Ok(Snapshot { at: Instant::now(), info, latencies, slow, clients, hot, big })
+        let clients = if are_few {
+            text(&ask("CLIENT LIST")?)
+                .unwrap_or_default()
+                .lines()
+                .map(Client::read)
+                .collect()
+        } else {
+            Vec::new()
+        };
+        Ok(Snapshot {
+            at: Instant::now(),
+            info,
+            latencies,
+            slow,
+            clients,
+            hot,
+            big,
+        })
     }
 }
 
 impl Slow {
     fn read(entry: &Value) -> Option<Slow> {
-        let [_, at, us, args, ..] = parts(entry) else { return None };
+        let [_, at, us, args, ..] = parts(entry) else {
+            return None;
+        };
         let args: Vec<String> = parts(args).iter().filter_map(text).collect();
-        Some(Slow { at_s: number(at)? as u64, us: number(us)? as f64, request: args.join(" "), slowest_phase: String::new() })
+        Some(Slow {
+            at_s: number(at)? as u64,
+            us: number(us)? as f64,
+            request: args.join(" "),
+            slowest_phase: String::new(),
+        })
     }
 
     fn read_timed(entry: &Value) -> Option<Slow> {
         const PHASES: [&str; 6] = ["parse", "queue", "hop", "apply", "sync", "send"];
         let phase_us = |name: &str| field(entry, &format!("{name}-us")).and_then(number);
-        let args: Vec<String> = parts(field(entry, "command")?).iter().filter_map(text).collect();
-        let slowest_phase = PHASES.into_iter().max_by_key(|name| phase_us(name))?.to_owned();
+        let args: Vec<String> = parts(field(entry, "command")?)
+            .iter()
+            .filter_map(text)
+            .collect();
+        let slowest_phase = PHASES
+            .into_iter()
+            .max_by_key(|name| phase_us(name))?
+            .to_owned();
         Some(Slow {
             at_s: number(field(entry, "at-ms")?)? as u64 / 1000,
             us: phase_us("total")? as f64,
@@ -149,13 +182,21 @@ impl Slow {
 impl HotKey {
     fn read(entry: &Value) -> Option<HotKey> {
         let rate = |name: &str| Some(number(field(entry, name)?)? as f64);
-        Some(HotKey { name: name_of(entry)?, reads_per_second: rate("reads-per-second")?, writes_per_second: rate("writes-per-second")? })
+        Some(HotKey {
+            name: name_of(entry)?,
+            reads_per_second: rate("reads-per-second")?,
+            writes_per_second: rate("writes-per-second")?,
+        })
     }
 }
 
 impl BigKey {
     fn read(entry: &Value) -> Option<BigKey> {
-        Some(BigKey { name: name_of(entry)?, kind: text(field(entry, "type")?)?, bytes: number(field(entry, "bytes")?)? as u64 })
+        Some(BigKey {
+            name: name_of(entry)?,
+            kind: text(field(entry, "type")?)?,
+            bytes: number(field(entry, "bytes")?)? as u64,
+        })
     }
 }
 
@@ -167,9 +208,21 @@ fn name_of(entry: &Value) -> Option<String> {
 
 impl Client {
     fn read(line: &str) -> Client {
-        let get = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name)?.strip_prefix('=')).unwrap_or("");
-        let name = if get("name").is_empty() { get("addr") } else { get("name") };
-        Client { name: name.to_owned(), command: get("cmd").to_owned(), bytes: get("tot-mem").parse().unwrap_or(0) }
+        let get = |name: &str| {
+            line.split(' ')
+                .find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
+                .unwrap_or("")
+        };
+        let name = if get("name").is_empty() {
+            get("addr")
+        } else {
+            get("name")
+        };
+        Client {
+            name: name.to_owned(),
+            command: get("cmd").to_owned(),
+            bytes: get("tot-mem").parse().unwrap_or(0),
+        }
     }
 }
 
@@ -178,12 +231,17 @@ impl Sample {
     pub(super) fn between(before: &Snapshot, now: &Snapshot) -> Sample {
         let seconds = now.at.duration_since(before.at).as_secs_f64().max(1e-3);
         let delta = |name: &str| {
-            let [before, now] = [&before.info, &now.info].map(|info| info.number(name).unwrap_or(0.0));
+            let [before, now] =
+                [&before.info, &now.info].map(|info| info.number(name).unwrap_or(0.0));
             // Counters reset on CONFIG RESETSTAT and on restart.
             if now < before { now } else { now - before }
         };
         let (hits, misses) = (delta("keyspace_hits"), delta("keyspace_misses"));
-        let mut cores: Vec<f64> = now.info.numbered("core").filter_map(|(_, row)| row.number("utilisation")).collect();
+        let mut cores: Vec<f64> = now
+            .info
+            .numbered("core")
+            .filter_map(|(_, row)| row.number("utilisation"))
+            .collect();
         if cores.is_empty() {
             cores.push((delta("used_cpu_user") + delta("used_cpu_sys")) / seconds);
         }
@@ -209,14 +267,22 @@ fn commands(before: &Snapshot, now: &Snapshot, seconds: f64) -> Vec<Command> {
     for (name, row) in now.info.named("cmdstat_") {
         let delta = |field: &str| {
             let now = row.number(field).unwrap_or(0.0);
-            let before = earlier.get(name).and_then(|row| row.number(field)).unwrap_or(0.0);
+            let before = earlier
+                .get(name)
+                .and_then(|row| row.number(field))
+                .unwrap_or(0.0);
             if now < before { now } else { now - before }
         };
         let calls = delta("calls");
         if calls == 0.0 {
             continue;
         }
-        let latency = now.latencies.get(name).map(|now| before.latencies.get(name).map_or_else(|| now.clone(), |before| now.since(before)));
+        let latency = now.latencies.get(name).map(|now| {
+            before
+                .latencies
+                .get(name)
+                .map_or_else(|| now.clone(), |before| now.since(before))
+        });
         commands.push(Command {
             name: name.replace('|', " "),
             per_second: calls / seconds,
@@ -227,8 +293,8 @@ fn commands(before: &Snapshot, now: &Snapshot, seconds: f64) -> Vec<Command> {
     commands
 }
 
-/// Polls the server on a separate thread, so that a slow server does not block the screen. Each message is a sample or an error; after an
-/// error, the thread reconnects.
+/// Polls the server on a separate thread, so that a slow server does not block the screen. Each
+/// message is a sample or an error; after an error, the thread reconnects.
 pub(super) fn watch(
     mut link: Link,
     endpoint: Endpoint,
@@ -240,7 +306,9 @@ pub(super) fn watch(
     thread::spawn(move || {
         loop {
             // Exit when the receiver is dropped.
-            let Err(why) = poll_until_error(&mut link, every, &send) else { return };
+            let Err(why) = poll_until_error(&mut link, every, &send) else {
+                return;
+            };
             if send.send(Err(why)).is_err() {
                 return;
             }
@@ -257,7 +325,11 @@ pub(super) fn watch(
     samples
 }
 
-fn poll_until_error(link: &mut Link, every: Duration, send: &SyncSender<Result<Sample, String>>) -> Result<(), String> {
+fn poll_until_error(
+    link: &mut Link,
+    every: Duration,
+    send: &SyncSender<Result<Sample, String>>,
+) -> Result<(), String> {
     /// A short first interval shows data quickly; later, longer intervals are smoother.
     const FIRST: Duration = Duration::from_millis(250);
     let mut before = Snapshot::take(link).map_err(|error| error.to_string())?;
@@ -279,7 +351,15 @@ mod tests {
 
     fn snapshot(at: Instant, info: &str) -> Snapshot {
         let info = Info::parse(&info.replace(' ', "\n"));
-        Snapshot { at, info, latencies: BTreeMap::new(), slow: Vec::new(), clients: Vec::new(), hot: Vec::new(), big: Vec::new() }
+        Snapshot {
+            at,
+            info,
+            latencies: BTreeMap::new(),
+            slow: Vec::new(),
+            clients: Vec::new(),
+            hot: Vec::new(),
+            big: Vec::new(),
+        }
     }
 
     #[test]
@@ -287,41 +367,94 @@ mod tests {
         let at = Instant::now();
         let before = snapshot(
             at,
-            "total_commands_processed:100 keyspace_hits:10 keyspace_misses:10 cmdstat_get:calls=10,usec=100 cmdstat_set:calls=5,usec=5",
+            "total_commands_processed:100 keyspace_hits:10 keyspace_misses:10 \
+             cmdstat_get:calls=10,usec=100 cmdstat_set:calls=5,usec=5",
         );
         let now = snapshot(
             at + Duration::from_secs(2),
-            "total_commands_processed:300 keyspace_hits:13 keyspace_misses:11 cmdstat_get:calls=30,usec=140 cmdstat_set:calls=5,usec=5 \
-             core0:utilisation=0.5 core1:utilisation=0.25",
+            "total_commands_processed:300 keyspace_hits:13 keyspace_misses:11 \
+             cmdstat_get:calls=30,usec=140 cmdstat_set:calls=5,usec=5 core0:utilisation=0.5 \
+             core1:utilisation=0.25",
         );
         let sample = Sample::between(&before, &now);
-        assert_eq!((sample.ops_per_second, sample.hit_ratio, sample.cores), (100.0, Some(0.75), vec![0.5, 0.25]));
-        assert_eq!(sample.commands, [Command { name: "get".to_owned(), per_second: 10.0, mean_us: 2.0, p99_us: None }]);
+        assert_eq!(
+            (sample.ops_per_second, sample.hit_ratio, sample.cores),
+            (100.0, Some(0.75), vec![0.5, 0.25])
+        );
+        assert_eq!(
+            sample.commands,
+            [Command {
+                name: "get".to_owned(),
+                per_second: 10.0,
+                mean_us: 2.0,
+                p99_us: None
+            }]
+        );
     }
 
     #[test]
     fn counter_reset_does_not_give_negative_rate() {
         let at = Instant::now();
-        let [before, now] =
-            [(0, 100), (1, 7)].map(|(s, count)| snapshot(at + Duration::from_secs(s), &format!("total_commands_processed:{count}")));
+        let [before, now] = [(0, 100), (1, 7)].map(|(s, count)| {
+            snapshot(
+                at + Duration::from_secs(s),
+                &format!("total_commands_processed:{count}"),
+            )
+        });
         let sample = Sample::between(&before, &now);
         assert_eq!((sample.ops_per_second, sample.hit_ratio), (7.0, None));
     }
 
     #[test]
     fn parses_slow_log_keys_and_clients() {
-        let entry = Value::take(b"*4\r\n:9\r\n:1700000000\r\n:12000\r\n*2\r\n$4\r\nKEYS\r\n$1\r\n*\r\n").unwrap().unwrap().0;
+        let entry =
+            Value::take(b"*4\r\n:9\r\n:1700000000\r\n:12000\r\n*2\r\n$4\r\nKEYS\r\n$1\r\n*\r\n")
+                .unwrap()
+                .unwrap()
+                .0;
         assert_eq!(
             Slow::read(&entry),
-            Some(Slow { at_s: 1_700_000_000, us: 12_000.0, request: "KEYS *".to_owned(), slowest_phase: String::new() })
+            Some(Slow {
+                at_s: 1_700_000_000,
+                us: 12_000.0,
+                request: "KEYS *".to_owned(),
+                slowest_phase: String::new()
+            })
         );
-        let timed = b"%5\r\n$5\r\nat-ms\r\n:9000\r\n$8\r\ntotal-us\r\n:70\r\n$8\r\napply-us\r\n:20\r\n$7\r\nsync-us\r\n:50\r\n$7\r\ncommand\r\n*1\r\n$4\r\nPING\r\n";
+        let timed = b"%5\r\n$5\r\nat-ms\r\n:9000\r\n$8\r\ntotal-us\r\n:70\r\n$8\r\napply-us\r\n\
+            :20\r\n$7\r\nsync-us\r\n:50\r\n$7\r\ncommand\r\n*1\r\n$4\r\nPING\r\n";
         let timed = Slow::read_timed(&Value::take(timed).unwrap().unwrap().0);
-        assert_eq!(timed, Some(Slow { at_s: 9, us: 70.0, request: "PING".to_owned(), slowest_phase: "sync".to_owned() }));
-        let big = b"%4\r\n$3\r\nkey\r\n$1\r\na\r\n$2\r\ndb\r\n:3\r\n$4\r\ntype\r\n$4\r\nhash\r\n$5\r\nbytes\r\n:70\r\n";
+        assert_eq!(
+            timed,
+            Some(Slow {
+                at_s: 9,
+                us: 70.0,
+                request: "PING".to_owned(),
+                slowest_phase: "sync".to_owned()
+            })
+        );
+        let big = b"%4\r\n$3\r\nkey\r\n$1\r\na\r\n$2\r\ndb\r\n:3\r\n$4\r\ntype\r\n$4\r\nhash\r\n\
+            $5\r\nbytes\r\n:70\r\n";
         let big = BigKey::read(&Value::take(big).unwrap().unwrap().0);
-        assert_eq!(big, Some(BigKey { name: "3/a".to_owned(), kind: "hash".to_owned(), bytes: 70 }));
-        let client = Client::read("id=8 addr=127.0.0.1:4 laddr=127.0.0.1:2 name= tot-mem=400 cmd=client|list user=default");
-        assert_eq!(client, Client { name: "127.0.0.1:4".to_owned(), command: "client|list".to_owned(), bytes: 400 });
+        assert_eq!(
+            big,
+            Some(BigKey {
+                name: "3/a".to_owned(),
+                kind: "hash".to_owned(),
+                bytes: 70
+            })
+        );
+        let client = Client::read(
+            "id=8 addr=127.0.0.1:4 laddr=127.0.0.1:2 name= tot-mem=400 cmd=client|list \
+             user=default",
+        );
+        assert_eq!(
+            client,
+            Client {
+                name: "127.0.0.1:4".to_owned(),
+                command: "client|list".to_owned(),
+                bytes: 400
+            }
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The record of changed settings and their original values. It is written before any change, so that every change can be reverted.
+//! The record of changed settings and their original values. It is written before any change, so
+//! that every change can be reverted.
 
 use super::TunerResult;
 use super::tuners::Setting;
@@ -39,14 +40,24 @@ struct Saved {
 impl Record {
     pub(super) fn load(host: &Host) -> Result<Record, ToolError> {
         let path = host.path(RECORD);
-        let failed = |why: &dyn std::fmt::Display| ToolError::Machine(format!("{}: {why}", path.display()));
-        let boot = host.value("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let failed =
+            |why: &dyn std::fmt::Display| ToolError::Machine(format!("{}: {why}", path.display()));
+        let boot = host
+            .value("/proc/sys/kernel/random/boot_id")
+            .unwrap_or_default();
         let saved: Saved = match fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text).map_err(|error| failed(&error))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Saved::default(),
             Err(error) => return Err(failed(&error)),
         };
-        let saved = if saved.boot == boot { saved } else { Saved { boot, changes: Vec::new() } };
+        let saved = if saved.boot == boot {
+            saved
+        } else {
+            Saved {
+                boot,
+                changes: Vec::new(),
+            }
+        };
         Ok(Record { path, saved })
     }
 
@@ -56,14 +67,26 @@ impl Record {
 
     /// Records the pending changes. A setting that was changed before keeps its original value.
     pub(super) fn add(&mut self, results: &[TunerResult]) -> Result<(), ToolError> {
-        for (matter, Setting { path, now, wanted }) in
-            results.iter().flat_map(|result| result.changes.iter().map(|setting| (result.name, setting)))
+        for (matter, Setting { path, now, wanted }) in results
+            .iter()
+            .flat_map(|result| result.changes.iter().map(|setting| (result.name, setting)))
         {
-            match self.saved.changes.iter_mut().find(|change| change.path == *path) {
+            match self
+                .saved
+                .changes
+                .iter_mut()
+                .find(|change| change.path == *path)
+            {
                 Some(change) => change.after.clone_from(wanted),
                 None => {
-                    let (matter, path, before, after) = (matter.to_owned(), path.clone(), now.clone(), wanted.clone());
-                    self.saved.changes.push(Change { matter, path, before, after });
+                    let (matter, path, before, after) =
+                        (matter.to_owned(), path.clone(), now.clone(), wanted.clone());
+                    self.saved.changes.push(Change {
+                        matter,
+                        path,
+                        before,
+                        after,
+                    });
                 }
             }
         }
@@ -90,6 +113,9 @@ impl Record {
             fs::rename(&temporary, &self.path)?;
             File::open(folder)?.sync_all()
         });
-        written.map_err(ToolError::step(format!("cannot record the original values in {}", self.path.display())))
+        written.map_err(ToolError::step(format!(
+            "cannot record the original values in {}",
+            self.path.display()
+        )))
     }
 }

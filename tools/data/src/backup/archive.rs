@@ -1,11 +1,13 @@
 //! Continuous archiving: a background thread that periodically uploads the WAL to a backup store.
 //!
-//! The archive consists of ordinary backups, one per snapshot ([`ArchiveBackup`]). Each upload rewrites its catalog with the snapshot and
-//! every segment since, so `restore` can reach any time between the first and the last upload. A segment that has grown is uploaded again
-//! in full, and its previous object is deleted.
+//! The archive consists of ordinary backups, one per snapshot ([`ArchiveBackup`]). Each upload
+//! rewrites its catalog with the snapshot and every segment since, so `restore` can reach any time
+//! between the first and the last upload. A segment that has grown is uploaded again in full, and
+//! its previous object is deleted.
 //!
-//! While archiving is on, the server renames obsolete segments instead of deleting them, and this thread deletes them once they are
-//! stored. If the store is unavailable, they accumulate up to the limits in `retention`.
+//! While archiving is on, the server renames obsolete segments instead of deleting them, and this
+//! thread deletes them once they are stored. If the store is unavailable, they accumulate up to the
+//! limits in `retention`.
 
 mod gap;
 mod retention;
@@ -41,7 +43,8 @@ impl Archiver {
     /// Starts archiving the data directory of a server that is starting up.
     ///
     /// # Errors
-    /// If the store address is invalid or the thread cannot be started. An unreachable store is not an error.
+    /// If the store address is invalid or the thread cannot be started. An unreachable store is not
+    /// an error.
     pub fn begin(config: ArchiveConfig, server: Arc<dyn Server>) -> Result<Archiver, String> {
         check(&config.store)?;
         server.archive().begin();
@@ -50,11 +53,17 @@ impl Archiver {
         }
         let (stop, ended) = sync_channel(1);
         let worker = ArchiveWorker::new(config, server);
-        let thread = thread::Builder::new().name("archive".into()).spawn(move || worker.run(&ended));
-        Ok(Archiver { stop, thread: thread.map_err(|error| format!("cannot start the archive thread: {error}"))? })
+        let thread = thread::Builder::new()
+            .name("archive".into())
+            .spawn(move || worker.run(&ended));
+        Ok(Archiver {
+            stop,
+            thread: thread.map_err(|error| format!("cannot start the archive thread: {error}"))?,
+        })
     }
 
-    /// Stops the thread after the server has stopped. After a clean shutdown, it makes a final upload.
+    /// Stops the thread after the server has stopped. After a clean shutdown, it makes a final
+    /// upload.
     pub fn end(self, is_clean: bool) {
         let _ = self.stop.send(is_clean);
         let _ = self.thread.join();
@@ -89,19 +98,31 @@ struct ArchiveBackup {
 impl ArchiveWorker {
     fn new(config: ArchiveConfig, server: Arc<dyn Server>) -> ArchiveWorker {
         let retention = Arc::new(Retention::new(&config, server.clone()));
-        ArchiveWorker { config, server, retention, backup: None, last_error: None }
+        ArchiveWorker {
+            config,
+            server,
+            retention,
+            backup: None,
+            last_error: None,
+        }
     }
 
     fn run(mut self, ended: &Receiver<bool>) {
         while !self.server.recovery().is_over() {
-            if !matches!(ended.recv_timeout(POLL_INTERVAL), Err(RecvTimeoutError::Timeout)) {
+            if !matches!(
+                ended.recv_timeout(POLL_INTERVAL),
+                Err(RecvTimeoutError::Timeout)
+            ) {
                 return;
             }
         }
         let retention = self.retention.clone();
         // That thread ends with this one, after the final upload.
         let (_running, running) = sync_channel(0);
-        if let Err(error) = thread::Builder::new().name("archive-limit".into()).spawn(move || retention.run(&running)) {
+        if let Err(error) = thread::Builder::new()
+            .name("archive-limit".into())
+            .spawn(move || retention.run(&running))
+        {
             tracing::error!("cannot start the thread that limits unarchived WAL: {error}");
         }
         self.round();
@@ -124,7 +145,9 @@ impl ArchiveWorker {
         let done = self.upload();
         let archive = self.server.archive();
         match &done {
-            Ok(_) if self.last_error.take().is_some() => tracing::info!("the archive {} is up to date again", self.config.store),
+            Ok(_) if self.last_error.take().is_some() => {
+                tracing::info!("the archive {} is up to date again", self.config.store)
+            }
             Err(error) if self.last_error.as_ref() != Some(&error.to_string()) => {
                 tracing::warn!("archiving failed; keeping the WAL and retrying: {error}");
                 self.last_error = Some(error.to_string());
@@ -138,7 +161,8 @@ impl ArchiveWorker {
     fn upload(&mut self) -> Result<u64, ToolError> {
         let store = Store::make(&self.config.store)?;
         let lock = store.lock()?;
-        // A newer backup may share objects that this upload would replace, and a prune may have deleted the current catalog.
+        // A newer backup may share objects that this upload would replace, and a prune may have
+        // deleted the current catalog.
         if let Some(backup) = &self.backup
             && newest(&store, &backup.catalog.node)?.as_deref() != Some(&backup.catalog.object())
         {
@@ -148,7 +172,12 @@ impl ArchiveWorker {
             let (capture, has_gap) = self.retention.capture(&backup.scope())?;
             let is_over = has_gap || capture.snapshot != backup.snapshot;
             // The log after a gap or an installed snapshot does not continue the one before it.
-            if !has_gap && !capture.files.iter().any(|file| FileKind::of(&file.name) == Some(FileKind::InstalledSnapshot)) {
+            if !has_gap
+                && !capture
+                    .files
+                    .iter()
+                    .any(|file| FileKind::of(&file.name) == Some(FileKind::InstalledSnapshot))
+            {
                 backup.extend(&store, &lock, &capture)?;
             }
             self.retention.delete_archived(&backup.known)?;
@@ -169,28 +198,49 @@ impl ArchiveWorker {
 
 /// The object name of a node's newest catalog.
 fn newest(store: &Store, node: &str) -> Result<Option<String>, ToolError> {
-    Ok(catalog_names(store)?.into_iter().rfind(|name| name.split('/').next() == Some(node)))
+    Ok(catalog_names(store)?
+        .into_iter()
+        .rfind(|name| name.split('/').next() == Some(node)))
 }
 
 impl ArchiveBackup {
     /// Starts a new backup, uploading every file that no other backup holds.
-    fn begin(retention: &Retention, store: &Store, lock: &Lock) -> Result<ArchiveBackup, ToolError> {
+    fn begin(
+        retention: &Retention,
+        store: &Store,
+        lock: &Lock,
+    ) -> Result<ArchiveBackup, ToolError> {
         let known = catalogs(store)?;
         lock.confirm()?;
         remove(store, &unneeded(store, &known)?)?;
-        let (mut capture, _) = retention.capture(&Scope { kept: true, ..Scope::default() })?;
+        let (mut capture, _) = retention.capture(&Scope {
+            kept: true,
+            ..Scope::default()
+        })?;
         if let Some(warning) = watermark::separate_from_clones(&mut capture, &known)? {
             tracing::warn!("{warning}");
         }
         let node = node_text(capture.backup_id);
-        let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
+        let newest = known
+            .iter()
+            .filter(|catalog| catalog.node == node)
+            .map(|catalog| catalog.created_ms)
+            .max();
         let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
         let stored_files = stored_files(&known, &node);
-        let mut catalog = Catalog::new(capture.backup_id, created_ms, capture.clock_ms, stored_files.is_empty());
+        let mut catalog = Catalog::new(
+            capture.backup_id,
+            created_ms,
+            capture.clock_ms,
+            stored_files.is_empty(),
+        );
         for file in &capture.files {
             let crc32c = checksum_of(file)?;
             let kept = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c)) {
-                Some(kept) => Kept { name: file.name.clone(), ..(*kept).clone() },
+                Some(kept) => Kept {
+                    name: file.name.clone(),
+                    ..(*kept).clone()
+                },
                 None => store_file(store, &catalog, file, crc32c)?,
             };
             catalog.files.push(kept);
@@ -199,11 +249,20 @@ impl ArchiveBackup {
         lock.confirm()?;
         catalog.commit(store)?;
         let known = finished(&catalog.files);
-        Ok(ArchiveBackup { catalog, snapshot: capture.snapshot, known })
+        Ok(ArchiveBackup {
+            catalog,
+            snapshot: capture.snapshot,
+            known,
+        })
     }
 
     fn scope(&self) -> Scope {
-        Scope { kept: true, known: self.known.clone(), snapshot: self.snapshot, ..Scope::default() }
+        Scope {
+            kept: true,
+            known: self.known.clone(),
+            snapshot: self.snapshot,
+            ..Scope::default()
+        }
     }
 
     /// Uploads new and grown files, and deletes the objects that they replace.
@@ -211,7 +270,11 @@ impl ArchiveBackup {
         let mut catalog = self.catalog.clone();
         let mut replaced = Vec::new();
         // A new snapshot belongs to the next backup.
-        for file in capture.files.iter().filter(|file| !file.name.starts_with("snap/")) {
+        for file in capture
+            .files
+            .iter()
+            .filter(|file| !file.name.starts_with("snap/"))
+        {
             let before = catalog.files.iter().position(|kept| kept.name == file.name);
             if before.is_some_and(|index| catalog.files[index].bytes == file.bytes) {
                 continue;
@@ -227,7 +290,10 @@ impl ArchiveBackup {
         lock.confirm()?;
         catalog.commit(store)?;
         // Objects created by other backups are left to `unneeded`.
-        for kept in replaced.iter().filter(|kept| kept.object.starts_with(&catalog.id)) {
+        for kept in replaced
+            .iter()
+            .filter(|kept| kept.object.starts_with(&catalog.id))
+        {
             store.delete(&catalog.place(kept))?;
         }
         self.known = finished(&catalog.files);
@@ -236,13 +302,27 @@ impl ArchiveBackup {
     }
 }
 
-/// Uploads a file under a name that includes its length, so that an object named by a catalog is never overwritten.
-fn store_file(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32) -> Result<Kept, ToolError> {
+/// Uploads a file under a name that includes its length, so that an object named by a catalog is
+/// never overwritten.
+fn store_file(
+    store: &Store,
+    catalog: &Catalog,
+    file: &Source,
+    crc32c: u32,
+) -> Result<Kept, ToolError> {
     let object = format!("{}/{}-{}.zst", catalog.id, file.name, file.bytes);
-    put_as(store, catalog, file, crc32c, object, &mut Progress::hidden())
+    put_as(
+        store,
+        catalog,
+        file,
+        crc32c,
+        object,
+        &mut Progress::hidden(),
+    )
 }
 
-/// The files that can no longer change: all except the last non-empty segment of each active WAL and those after it.
+/// The files that can no longer change: all except the last non-empty segment of each active WAL
+/// and those after it.
 fn finished(files: &[Kept]) -> BTreeSet<String> {
     let mut open: BTreeMap<StreamId, u64> = BTreeMap::new();
     for file in files {
@@ -254,14 +334,26 @@ fn finished(files: &[Kept]) -> BTreeSet<String> {
         }
     }
     let newest = open.keys().map(|stream| stream.generation).max();
-    let raft_segment = |file: &Kept| if let Some(FileKind::RaftSegment(number)) = file.file_kind() { Some(number) } else { None };
+    let raft_segment = |file: &Kept| {
+        if let Some(FileKind::RaftSegment(number)) = file.file_kind() {
+            Some(number)
+        } else {
+            None
+        }
+    };
     let last_raft_segment = files.iter().filter_map(raft_segment).max();
     let is_open = |file: &&Kept| match file.file_kind() {
-        Some(FileKind::Segment(stream, seq)) => Some(stream.generation) == newest && seq >= open[&stream],
+        Some(FileKind::Segment(stream, seq)) => {
+            Some(stream.generation) == newest && seq >= open[&stream]
+        }
         Some(FileKind::RaftSegment(number)) => Some(number) == last_raft_segment,
         _ => false,
     };
-    files.iter().filter(|file| !is_open(file)).map(|file| file.name.clone()).collect()
+    files
+        .iter()
+        .filter(|file| !is_open(file))
+        .map(|file| file.name.clone())
+        .collect()
 }
 
 #[cfg(test)]
@@ -279,9 +371,19 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     fn worker(dir: &Path, store: &str, kept_bytes_max: u64) -> ArchiveWorker {
-        let shared = Arc::new(SharedState::new(SlotMap::new(2), WallMs(0), MonotonicNs(0), || 1));
+        let shared = Arc::new(SharedState::new(
+            SlotMap::new(2),
+            WallMs(0),
+            MonotonicNs(0),
+            || 1,
+        ));
         shared.archive.begin();
-        let config = ArchiveConfig { dir: dir.to_owned(), store: store.to_owned(), every: Duration::from_secs(1), kept_bytes_max };
+        let config = ArchiveConfig {
+            dir: dir.to_owned(),
+            store: store.to_owned(),
+            every: Duration::from_secs(1),
+            kept_bytes_max,
+        };
         ArchiveWorker::new(config, shared)
     }
 
@@ -293,7 +395,13 @@ mod tests {
     }
 
     fn objects(store: &str) -> Vec<String> {
-        Store::open(store).unwrap().objects().unwrap().into_iter().map(|object| object.name).collect()
+        Store::open(store)
+            .unwrap()
+            .objects()
+            .unwrap()
+            .into_iter()
+            .map(|object| object.name)
+            .collect()
     }
 
     #[test]
@@ -314,23 +422,64 @@ mod tests {
         let second = objects(&store);
         for file in &outdated.files {
             let (mut bytes, mut bar) = (Vec::new(), Progress::hidden());
-            super::super::object::unpack(&opened, &outdated.place(file), file, &mut bytes, &data, &mut bar).unwrap();
-            assert_eq!(bytes.len() as u64, file.bytes, "a restore that began earlier reads the longer copy");
+            super::super::object::unpack(
+                &opened,
+                &outdated.place(file),
+                file,
+                &mut bytes,
+                &data,
+                &mut bar,
+            )
+            .unwrap();
+            assert_eq!(
+                bytes.len() as u64,
+                file.bytes,
+                "a restore that began earlier reads the longer copy"
+            );
         }
-        let of_first_file = |names: &[String]| names.iter().filter(|name| name.contains(&segment_name(A, 0))).cloned().collect::<Vec<_>>();
-        assert_eq!((of_first_file(&first).len(), of_first_file(&second).len()), (1, 1));
+        let of_first_file = |names: &[String]| {
+            names
+                .iter()
+                .filter(|name| name.contains(&segment_name(A, 0)))
+                .cloned()
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            (of_first_file(&first).len(), of_first_file(&second).len()),
+            (1, 1)
+        );
         assert_ne!(of_first_file(&first), of_first_file(&second));
-        assert_eq!(second.iter().filter(|name| name.ends_with("catalog.json")).count(), 1);
-        // More entries arrive, a snapshot makes them obsolete, and the server retires both segments before the next pass.
+        assert_eq!(
+            second
+                .iter()
+                .filter(|name| name.ends_with("catalog.json"))
+                .count(),
+            1
+        );
+        // More entries arrive, a snapshot makes them obsolete, and the server retires both segments
+        // before the next pass.
         write_segment(&data, A, 1, 3, &[(30, false, None), (40, false, None)], &[]);
         write_segment(&data, A, 2, 5, &[(50, false, None)], &[]);
         let left = [retire(&case, A, 0), retire(&case, A, 1)];
         write_snapshot(&data, 4, (5, 3), 45);
         worker.upload().unwrap();
-        assert!(left.iter().all(|path| !path.exists()), "archived segments are deleted");
-        assert_eq!(objects(&store).iter().filter(|name| name.ends_with("catalog.json")).count(), 2, "the snapshot starts a new backup");
+        assert!(
+            left.iter().all(|path| !path.exists()),
+            "archived segments are deleted"
+        );
+        assert_eq!(
+            objects(&store)
+                .iter()
+                .filter(|name| name.ends_with("catalog.json"))
+                .count(),
+            2,
+            "the snapshot starts a new backup"
+        );
         let mut ends = |time| case.restore(Some(time), None).unwrap().plan.end(A).unwrap();
-        assert_eq!([10, 20, 30, 40, 50].map(&mut ends), [2, 3, 4, 5, 6].map(Lsn));
+        assert_eq!(
+            [10, 20, 30, 40, 50].map(&mut ends),
+            [2, 3, 4, 5, 6].map(Lsn)
+        );
     }
 
     #[test]
@@ -346,14 +495,39 @@ mod tests {
         worker.retention.enforce_limits().unwrap();
         let stats = |worker: &ArchiveWorker| worker.server.archive().stats().unwrap();
         let bytes = fs::metadata(&left).unwrap().len();
-        assert_eq!((stats(&worker).failures, stats(&worker).kept_bytes, stats(&worker).gaps), (1, bytes, 0));
+        assert_eq!(
+            (
+                stats(&worker).failures,
+                stats(&worker).kept_bytes,
+                stats(&worker).gaps
+            ),
+            (1, bytes, 0)
+        );
         worker.config.kept_bytes_max = bytes - 1;
         let mut worker = ArchiveWorker::new(worker.config, worker.server);
         worker.retention.enforce_limits().unwrap();
-        assert_eq!((stats(&worker).kept_bytes, stats(&worker).gaps, left.exists()), (0, 1, false));
-        assert!(stats(&worker).failure.unwrap().contains("cannot create the store"));
+        assert_eq!(
+            (
+                stats(&worker).kept_bytes,
+                stats(&worker).gaps,
+                left.exists()
+            ),
+            (0, 1, false)
+        );
+        assert!(
+            stats(&worker)
+                .failure
+                .unwrap()
+                .contains("cannot create the store")
+        );
         let gap = worker.server.archive().last_gap().unwrap();
-        let gap_after_restart = || self::worker(&data, away.to_str().unwrap(), 1 << 30).server.archive().last_gap().unwrap();
+        let gap_after_restart = || {
+            self::worker(&data, away.to_str().unwrap(), 1 << 30)
+                .server
+                .archive()
+                .last_gap()
+                .unwrap()
+        };
         assert!(gap.is_open);
         assert_eq!(gap_after_restart(), gap);
         // The store is available again, and the archive is complete from the newest snapshot on.
@@ -361,9 +535,18 @@ mod tests {
         fs::remove_file(&away).unwrap();
         worker.round();
         assert_eq!((stats(&worker).rounds, stats(&worker).failure), (1, None));
-        assert_eq!(gap_after_restart(), Gap { is_open: false, ..gap });
+        assert_eq!(
+            gap_after_restart(),
+            Gap {
+                is_open: false,
+                ..gap
+            }
+        );
         fs::write(data.join(gap::FILE_NAME), b"").unwrap();
-        assert!(gap_after_restart().is_open, "a full volume leaves an empty file");
+        assert!(
+            gap_after_restart().is_open,
+            "a full volume leaves an empty file"
+        );
     }
 
     #[test]
@@ -373,15 +556,34 @@ mod tests {
         write_segment(&case.data(), A, 0, 1, &[(10, false, None)], &[]);
         worker.upload().unwrap();
         crate::backup::create(&case.data(), &case.store(), false).unwrap();
-        write_segment(&case.data(), A, 0, 1, &[(10, false, None), (20, false, None)], &[]);
+        write_segment(
+            &case.data(),
+            A,
+            0,
+            1,
+            &[(10, false, None), (20, false, None)],
+            &[],
+        );
         worker.upload().unwrap();
-        let catalogs = |case: &Case| objects(&case.store()).into_iter().filter(|name| name.ends_with("catalog.json")).collect::<Vec<_>>();
+        let catalogs = |case: &Case| {
+            objects(&case.store())
+                .into_iter()
+                .filter(|name| name.ends_with("catalog.json"))
+                .collect::<Vec<_>>()
+        };
         assert_eq!(catalogs(&case).len(), 3);
         crate::backup::verify(&case.store(), None, None, false).unwrap();
         for name in catalogs(&case) {
             Store::open(&case.store()).unwrap().delete(&name).unwrap();
         }
-        write_segment(&case.data(), A, 0, 1, &[(10, false, None), (20, false, None), (30, false, None)], &[]);
+        write_segment(
+            &case.data(),
+            A,
+            0,
+            1,
+            &[(10, false, None), (20, false, None), (30, false, None)],
+            &[],
+        );
         worker.upload().unwrap();
         assert_eq!(catalogs(&case).len(), 1);
         crate::backup::verify(&case.store(), None, None, false).unwrap();

@@ -73,7 +73,9 @@ impl FileKind {
     /// The type of the file with this path in a data directory.
     pub(crate) fn of(path: &str) -> Option<FileKind> {
         let is_snapshot_file = |file| {
-            file == shards::wal::MANIFEST_NAME || shards::wal::snapshot_file_core(file).is_some() || LinkedSegment::of_name(file).is_some()
+            file == shards::wal::MANIFEST_NAME
+                || shards::wal::snapshot_file_core(file).is_some()
+                || LinkedSegment::of_name(file).is_some()
         };
         match path.split_once('/') {
             None => (path == "node").then_some(FileKind::Node),
@@ -82,11 +84,18 @@ impl FileKind {
                 .or_else(|| opening_generation(name).map(FileKind::Opening)),
             Some(("snap", name)) => {
                 let (id, file) = name.split_once('/')?;
-                shards::wal::snapshot_id(id).filter(|_| is_snapshot_file(file)).map(FileKind::Snapshot)
+                shards::wal::snapshot_id(id)
+                    .filter(|_| is_snapshot_file(file))
+                    .map(FileKind::Snapshot)
             }
             Some((replication::LOG_DIR, name)) => match name.split_once('/') {
-                Some((folder, file)) => (folder.starts_with("snap-") && is_snapshot_file(file)).then_some(FileKind::InstalledSnapshot),
-                None => name.strip_suffix(".log")?.parse().ok().map(FileKind::RaftSegment),
+                Some((folder, file)) => (folder.starts_with("snap-") && is_snapshot_file(file))
+                    .then_some(FileKind::InstalledSnapshot),
+                None => name
+                    .strip_suffix(".log")?
+                    .parse()
+                    .ok()
+                    .map(FileKind::RaftSegment),
             },
             Some(_) => None,
         }
@@ -95,7 +104,15 @@ impl FileKind {
 
 impl Catalog {
     pub(crate) fn new(node: NodeId, created_ms: u64, clock_ms: u64, full: bool) -> Catalog {
-        Catalog { version: VERSION, id: timestamp::name(created_ms), node: node_text(node), created_ms, clock_ms, full, files: Vec::new() }
+        Catalog {
+            version: VERSION,
+            id: timestamp::name(created_ms),
+            node: node_text(node),
+            created_ms,
+            clock_ms,
+            full,
+            files: Vec::new(),
+        }
     }
 
     /// The object name of this catalog.
@@ -110,18 +127,24 @@ impl Catalog {
 
     /// The total size of the files, and of their compressed objects.
     pub(crate) fn bytes(&self) -> (u64, u64) {
-        self.files.iter().fold((0, 0), |(raw, stored), file| (raw + file.bytes, stored + file.stored_bytes))
+        self.files.iter().fold((0, 0), |(raw, stored), file| {
+            (raw + file.bytes, stored + file.stored_bytes)
+        })
     }
 
     /// Whether this is a backup of a replica set member.
     pub(crate) fn is_of_member(&self) -> bool {
-        self.files.iter().any(|file| matches!(file.file_kind(), Some(FileKind::RaftSegment(_))))
+        self.files
+            .iter()
+            .any(|file| matches!(file.file_kind(), Some(FileKind::RaftSegment(_))))
     }
 
     /// The newest generation in the backup.
     pub(crate) fn generation(&self) -> Generation {
         let generation_manifests = self.files.iter().filter_map(|file| match file.file_kind() {
-            Some(FileKind::Opening(generation) | FileKind::Segment(StreamId { generation, .. }, _)) => Some(generation),
+            Some(
+                FileKind::Opening(generation) | FileKind::Segment(StreamId { generation, .. }, _),
+            ) => Some(generation),
             _ => None,
         });
         generation_manifests.max().unwrap_or_default()
@@ -129,21 +152,35 @@ impl Catalog {
 
     fn to_text(&self) -> String {
         let text = serde_json::to_string_pretty(self).expect("a catalog is serializable");
-        format!("{text}\n{CHECKSUM_PREFIX}{:08x}\n", crc32c::crc32c(text.as_bytes()))
+        format!(
+            "{text}\n{CHECKSUM_PREFIX}{:08x}\n",
+            crc32c::crc32c(text.as_bytes())
+        )
     }
 
     fn of_text(text: &str) -> Result<Catalog, String> {
-        let parts = text.trim_end().rsplit_once('\n').and_then(|(text, line)| Some((text, line.strip_prefix(CHECKSUM_PREFIX)?)));
+        let parts = text
+            .trim_end()
+            .rsplit_once('\n')
+            .and_then(|(text, line)| Some((text, line.strip_prefix(CHECKSUM_PREFIX)?)));
         let (text, checksum) = parts.ok_or("the checksum line is missing")?;
         if format!("{:08x}", crc32c::crc32c(text.as_bytes())) != checksum {
             return Err("checksum mismatch".into());
         }
-        let catalog: Catalog =
-            serde_json::from_str(text).map_err(|error| format!("the checksum is valid, but this version cannot parse it: {error}"))?;
+        let catalog: Catalog = serde_json::from_str(text).map_err(|error| {
+            format!("the checksum is valid, but this version cannot parse it: {error}")
+        })?;
         if catalog.version != VERSION {
-            return Err(format!("unsupported format version {} (supported: {VERSION})", catalog.version));
+            return Err(format!(
+                "unsupported format version {} (supported: {VERSION})",
+                catalog.version
+            ));
         }
-        match catalog.files.iter().find(|file| file.file_kind().is_none() || !is_inside(&file.object)) {
+        match catalog
+            .files
+            .iter()
+            .find(|file| file.file_kind().is_none() || !is_inside(&file.object))
+        {
             Some(file) => Err(format!("invalid backup file name {}", file.name)),
             None => Ok(catalog),
         }
@@ -152,18 +189,30 @@ impl Catalog {
     /// Writes the catalog, which completes the backup.
     pub(crate) fn commit(&self, store: &Store) -> Result<(), ToolError> {
         let name = self.object();
-        let (step, text) = (format!("cannot write {}", store.place(&name)), self.to_text());
-        store.write(&name, text.len() as u64, |into| into.write_all(text.as_bytes()).map_err(ToolError::step(step)))
+        let (step, text) = (
+            format!("cannot write {}", store.place(&name)),
+            self.to_text(),
+        );
+        store.write(&name, text.len() as u64, |into| {
+            into.write_all(text.as_bytes())
+                .map_err(ToolError::step(step))
+        })
     }
 
     /// Reads and validates the catalog in the object `name`.
     pub(crate) fn read(store: &Store, name: &str) -> Result<Catalog, ToolError> {
         let place = store.place(name);
         let mut text = String::new();
-        store.read(name)?.read_to_string(&mut text).map_err(ToolError::step(format!("cannot read {}", place)))?;
+        store
+            .read(name)?
+            .read_to_string(&mut text)
+            .map_err(ToolError::step(format!("cannot read {}", place)))?;
         match Catalog::of_text(&text) {
             Ok(catalog) if catalog.object() == name => Ok(catalog),
-            Ok(_) => Err(ToolError::new(format!("{} is the catalog of another backup", place))),
+            Ok(_) => Err(ToolError::new(format!(
+                "{} is the catalog of another backup",
+                place
+            ))),
             Err(why) => Err(ToolError::new(format!("{} is damaged: {why}", place))),
         }
     }
@@ -176,13 +225,20 @@ pub(crate) fn linked_segment(path: &str) -> Option<LinkedSegment> {
 
 /// Whether a relative path stays inside its base directory.
 fn is_inside(name: &str) -> bool {
-    name.split('/').all(|part| !part.is_empty() && part != "." && part != "..")
+    name.split('/')
+        .all(|part| !part.is_empty() && part != "." && part != "..")
 }
 
 /// The names of all catalogs in a store, by node and time.
 pub(crate) fn catalog_names(store: &Store) -> Result<Vec<String>, ToolError> {
-    let is_catalog = |name: &str| name.split('/').nth(2) == Some(CATALOG) && name.matches('/').count() == 2;
-    Ok(store.objects()?.into_iter().map(|object| object.name).filter(|name| is_catalog(name)).collect())
+    let is_catalog =
+        |name: &str| name.split('/').nth(2) == Some(CATALOG) && name.matches('/').count() == 2;
+    Ok(store
+        .objects()?
+        .into_iter()
+        .map(|object| object.name)
+        .filter(|name| is_catalog(name))
+        .collect())
 }
 
 /// A node ID as it appears in object names.
@@ -195,17 +251,31 @@ mod tests {
     use super::*;
 
     fn kept(name: &str) -> Kept {
-        Kept { name: name.into(), bytes: 4096, crc32c: 7, object: format!("id/{name}.zst"), stored_bytes: 99, stored_crc32c: 8 }
+        Kept {
+            name: name.into(),
+            bytes: 4096,
+            crc32c: 7,
+            object: format!("id/{name}.zst"),
+            stored_bytes: 99,
+            stored_crc32c: 8,
+        }
     }
 
     #[test]
     fn catalog_round_trips_and_detects_any_corruption() {
         let mut catalog = Catalog::new(NodeId([0xAB; 16]), 1_795_280_112_123, 17, true);
-        catalog.files =
-            vec![kept("node"), kept("log/g00000001.open"), kept("log/g00000001-c0002-00000003.log"), kept("snap/00000004/manifest")];
+        catalog.files = vec![
+            kept("node"),
+            kept("log/g00000001.open"),
+            kept("log/g00000001-c0002-00000003.log"),
+            kept("snap/00000004/manifest"),
+        ];
         let text = catalog.to_text();
         assert_eq!(Catalog::of_text(&text), Ok(catalog.clone()));
-        assert_eq!((catalog.generation(), catalog.bytes()), (Generation(1), (4 * 4096, 4 * 99)));
+        assert_eq!(
+            (catalog.generation(), catalog.bytes()),
+            (Generation(1), (4 * 4096, 4 * 99))
+        );
         for at in 0..text.trim_end().len() {
             let mut bytes = text.clone().into_bytes();
             bytes[at] ^= 1;
@@ -218,7 +288,15 @@ mod tests {
     #[test]
     fn catalog_rejects_unknown_and_escaping_paths() {
         let mut catalog = Catalog::new(NodeId([1; 16]), 1, 1, true);
-        for name in ["../etc/passwd", "log/../node", "lock", "/node", "log/x.log", "snap/00000001/other", "snap/1/manifest"] {
+        for name in [
+            "../etc/passwd",
+            "log/../node",
+            "lock",
+            "/node",
+            "log/x.log",
+            "snap/00000001/other",
+            "snap/1/manifest",
+        ] {
             catalog.files = vec![kept(name)];
             assert!(Catalog::of_text(&catalog.to_text()).is_err(), "{name}");
         }
@@ -226,7 +304,13 @@ mod tests {
         outside.object = "../../node".into();
         catalog.files = vec![outside];
         assert!(Catalog::of_text(&catalog.to_text()).is_err());
-        let stream = StreamId { generation: Generation(1), core: 2 };
-        assert_eq!(kept("log/g00000001-c0002-00000003.log").file_kind(), Some(FileKind::Segment(stream, 3)));
+        let stream = StreamId {
+            generation: Generation(1),
+            core: 2,
+        };
+        assert_eq!(
+            kept("log/g00000001-c0002-00000003.log").file_kind(),
+            Some(FileKind::Segment(stream, 3))
+        );
     }
 }

@@ -1,6 +1,8 @@
-//! `backup copy`: brings a second store up to date. The first is only read, and may be written to meanwhile.
+//! `backup copy`: brings a second store up to date. The first is only read, and may be written to
+//! meanwhile.
 //!
-//! A catalog is copied after its objects, and a cluster's manifest after its groups, so the second store never lists a partial backup.
+//! A catalog is copied after its objects, and a cluster's manifest after its groups, so the second
+//! store never lists a partial backup.
 
 use super::catalog::{Catalog, catalog_names};
 use super::cluster::{Manifest, group_names, group_store, ids};
@@ -33,35 +35,71 @@ pub(super) fn copy(from: &str, to: &str) -> Result<(), ToolError> {
     if groups.is_empty() && catalog_names(&source)?.is_empty() {
         return Err(ToolError::new(format!("there are no backups in {from}")));
     }
-    refuse_data_directory(to).map_err(|error| ToolError::usage(format!("{error}; to fill one, use `corewheel restore`")))?;
+    refuse_data_directory(to).map_err(|error| {
+        ToolError::usage(format!("{error}; to fill one, use `corewheel restore`"))
+    })?;
     let target = Store::make(to)?;
     copy_store(&source, &target, &mut totals)?;
     for group in groups {
-        copy_store(&Store::open(&group_store(from, &group))?, &Store::make(&group_store(to, &group))?, &mut totals)?;
+        copy_store(
+            &Store::open(&group_store(from, &group))?,
+            &Store::make(&group_store(to, &group))?,
+            &mut totals,
+        )?;
     }
     let copied = ids(&target)?;
     for id in manifests.iter().filter(|id| !copied.contains(id)) {
         let manifest = Manifest::read_listed(&source, id);
-        totals.errors.extend(manifest.and_then(|manifest| manifest.check(to).and_then(|()| manifest.put(&target, id))).err());
+        totals.errors.extend(
+            manifest
+                .and_then(|manifest| manifest.check(to).and_then(|()| manifest.put(&target, id)))
+                .err(),
+        );
     }
-    eprintln!("copied {} backups, {}", totals.backups, human_bytes(totals.bytes));
+    eprintln!(
+        "copied {} backups, {}",
+        totals.backups,
+        human_bytes(totals.bytes)
+    );
     totals.errors.iter().for_each(|error| eprintln!("{error}"));
-    if totals.errors.is_empty() { Ok(()) } else { Err(ToolError::new(format!("{} backups could not be copied", totals.errors.len()))) }
+    if totals.errors.is_empty() {
+        Ok(())
+    } else {
+        Err(ToolError::new(format!(
+            "{} backups could not be copied",
+            totals.errors.len()
+        )))
+    }
 }
 
 /// A backup that fails does not keep later ones from being copied.
 fn copy_store(source: &Store, target: &Store, totals: &mut Totals) -> Result<(), ToolError> {
     let lock = target.wait_for_lock()?;
-    let known: BTreeMap<String, u64> = catalogs(target)?.iter().map(|catalog| (catalog.object(), catalog.clock_ms)).collect();
-    let mut present: BTreeMap<String, u64> = target.objects()?.into_iter().map(|object| (object.name, object.bytes)).collect();
+    let known: BTreeMap<String, u64> = catalogs(target)?
+        .iter()
+        .map(|catalog| (catalog.object(), catalog.clock_ms))
+        .collect();
+    let mut present: BTreeMap<String, u64> = target
+        .objects()?
+        .into_iter()
+        .map(|object| (object.name, object.bytes))
+        .collect();
     let (mut bar, errors_before) = (Progress::new("copy", None, false), totals.errors.len());
     for name in catalog_names(source)? {
         for attempt in 1..=ATTEMPTS {
             let (catalog, copied) = match Catalog::read(source, &name) {
-                Ok(catalog) if known.get(&name).is_some_and(|clock_ms| *clock_ms >= catalog.clock_ms) => break,
-                Ok(catalog) => {
-                    (Some(catalog.clone()), copy_objects(source, target, &catalog, &mut present, &mut bar, totals).map(|()| catalog))
+                Ok(catalog)
+                    if known
+                        .get(&name)
+                        .is_some_and(|clock_ms| *clock_ms >= catalog.clock_ms) =>
+                {
+                    break;
                 }
+                Ok(catalog) => (
+                    Some(catalog.clone()),
+                    copy_objects(source, target, &catalog, &mut present, &mut bar, totals)
+                        .map(|()| catalog),
+                ),
                 Err(error) => (None, Err(error)),
             };
             match copied {
@@ -72,10 +110,13 @@ fn copy_store(source: &Store, target: &Store, totals: &mut Totals) -> Result<(),
                 }
                 // It has been pruned since.
                 Err(_) if !catalog_names(source)?.contains(&name) => {}
-                Err(_) if attempt < ATTEMPTS && Catalog::read(source, &name).ok() != catalog => continue,
-                Err(error) => {
-                    totals.errors.push(ToolError::new(format!("{}: {error}", catalog.map_or_else(|| name.clone(), |catalog| catalog.id))))
+                Err(_) if attempt < ATTEMPTS && Catalog::read(source, &name).ok() != catalog => {
+                    continue;
                 }
+                Err(error) => totals.errors.push(ToolError::new(format!(
+                    "{}: {error}",
+                    catalog.map_or_else(|| name.clone(), |catalog| catalog.id)
+                ))),
             }
             break;
         }

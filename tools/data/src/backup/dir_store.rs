@@ -23,21 +23,32 @@ impl DirStore {
     /// Opens an existing store.
     pub(crate) fn open(root: &str) -> Result<DirStore, ToolError> {
         match fs::metadata(root) {
-            Ok(data) if data.is_dir() => Ok(DirStore { root: PathBuf::from(root) }),
+            Ok(data) if data.is_dir() => Ok(DirStore {
+                root: PathBuf::from(root),
+            }),
             Ok(_) => Err(ToolError::new(format!("{root} is not a directory"))),
-            Err(error) => Err(ToolError::new(format!("cannot open the store {root}: {error}"))),
+            Err(error) => Err(ToolError::new(format!(
+                "cannot open the store {root}: {error}"
+            ))),
         }
     }
 
     /// Opens a store, creating its directory if necessary.
     pub(crate) fn make(root: &str) -> Result<DirStore, ToolError> {
-        create_private_dir(root).map_err(ToolError::step(format!("cannot create the store {root}")))?;
-        Ok(DirStore { root: PathBuf::from(root) })
+        create_private_dir(root)
+            .map_err(ToolError::step(format!("cannot create the store {root}")))?;
+        Ok(DirStore {
+            root: PathBuf::from(root),
+        })
     }
 
     /// Locks the store until the returned file is dropped.
     pub(crate) fn lock(&self, wait: Duration) -> Result<File, ToolError> {
-        lock(&self.root.join(LOCK), "another backup or prune is running in this store", wait)
+        lock(
+            &self.root.join(LOCK),
+            "another backup or prune is running in this store",
+            wait,
+        )
     }
 
     /// Lists all complete objects.
@@ -47,7 +58,8 @@ impl DirStore {
             for entry in self.list(&folder)? {
                 match entry {
                     Listed::Folder(name) => folders.push(format!("{name}/")),
-                    Listed::Object(object) if object.name == LOCK || object.name.ends_with(UNFINISHED) => {}
+                    Listed::Object(object)
+                        if object.name == LOCK || object.name.ends_with(UNFINISHED) => {}
                     Listed::Object(object) => objects.push(object),
                 }
             }
@@ -67,11 +79,20 @@ impl DirStore {
                 data => data.map_err(to_error)?,
             };
             // A name that is not UTF-8 cannot be one of our objects.
-            let Some(name) = entry.file_name().to_str().map(|name| format!("{folder}{name}")) else { continue };
+            let Some(name) = entry
+                .file_name()
+                .to_str()
+                .map(|name| format!("{folder}{name}"))
+            else {
+                continue;
+            };
             if data.is_dir() && name != LOST_AND_FOUND {
                 listed.push(Listed::Folder(name));
             } else if data.is_file() {
-                listed.push(Listed::Object(Object { name, bytes: data.len() }));
+                listed.push(Listed::Object(Object {
+                    name,
+                    bytes: data.len(),
+                }));
             }
         }
         Ok(listed)
@@ -84,12 +105,17 @@ impl DirStore {
     }
 
     /// Atomically creates an object from what `fill` writes. It is durable on return.
-    pub(crate) fn write<T>(&self, name: &str, fill: impl FnOnce(&mut dyn Write) -> Result<T, ToolError>) -> Result<T, ToolError> {
+    pub(crate) fn write<T>(
+        &self,
+        name: &str,
+        fill: impl FnOnce(&mut dyn Write) -> Result<T, ToolError>,
+    ) -> Result<T, ToolError> {
         let path = self.root.join(name);
         let folder = path.parent().expect("an object is in the store");
         self.make_folder(folder)?;
         let begun = self.root.join(format!("{name}{UNFINISHED}"));
-        let to_error = |what: &str, path: &Path| ToolError::step(format!("cannot {what} {}", path.display()));
+        let to_error =
+            |what: &str, path: &Path| ToolError::step(format!("cannot {what} {}", path.display()));
         let mut file = create_private(&begun).map_err(to_error("create", &begun))?;
         let made = fill(&mut file)?;
         file.sync_all().map_err(to_error("sync", &begun))?;
@@ -125,7 +151,10 @@ impl DirStore {
                 self.tidy_node(&format!("{name}/"))?;
             }
         }
-        sync_folder(&self.root).map_err(ToolError::step(format!("cannot sync {}", self.root.display())))
+        sync_folder(&self.root).map_err(ToolError::step(format!(
+            "cannot sync {}",
+            self.root.display()
+        )))
     }
 
     fn tidy_node(&self, node: &str) -> Result<(), ToolError> {
@@ -138,15 +167,22 @@ impl DirStore {
                 has_backups = true;
             }
         }
-        if has_backups { self.sync_or_remove_empty(node) } else { Ok(()) }
+        if has_backups {
+            self.sync_or_remove_empty(node)
+        } else {
+            Ok(())
+        }
     }
 
-    /// Removes incomplete objects and empty directories under `folder`, and makes deletions durable.
+    /// Removes incomplete objects and empty directories under `folder`, and makes deletions
+    /// durable.
     fn tidy(&self, folder: &str) -> Result<(), ToolError> {
         for entry in self.list(folder)? {
             match entry {
                 Listed::Folder(name) => self.tidy(&format!("{name}/"))?,
-                Listed::Object(object) if object.name.ends_with(UNFINISHED) => self.delete(&object.name)?,
+                Listed::Object(object) if object.name.ends_with(UNFINISHED) => {
+                    self.delete(&object.name)?
+                }
                 Listed::Object(_) => {}
             }
         }
@@ -173,7 +209,8 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Locks a file exclusively, creating it if necessary. `taken` is the error message if it is still locked after `wait`.
+/// Locks a file exclusively, creating it if necessary. `taken` is the error message if it is still
+/// locked after `wait`.
 pub(crate) fn lock(path: &Path, taken: &str, wait: Duration) -> Result<File, ToolError> {
     let to_error = || ToolError::step(format!("cannot lock {}", path.display()));
     let file = create_private(path).map_err(to_error())?;
@@ -181,8 +218,12 @@ pub(crate) fn lock(path: &Path, taken: &str, wait: Duration) -> Result<File, Too
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(20)),
-            Err(TryLockError::WouldBlock) => return Err(ToolError::new(format!("{}: {taken}", path.display()))),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                std::thread::sleep(Duration::from_millis(20))
+            }
+            Err(TryLockError::WouldBlock) => {
+                return Err(ToolError::new(format!("{}: {taken}", path.display())));
+            }
             Err(TryLockError::Error(error)) => return Err(to_error()(error)),
         }
     }
@@ -194,13 +235,22 @@ mod tests {
     use crate::tests::Folder as Scratch;
 
     fn names(store: &DirStore) -> Vec<String> {
-        let mut names: Vec<String> = store.objects().unwrap().into_iter().map(|object| object.name).collect();
+        let mut names: Vec<String> = store
+            .objects()
+            .unwrap()
+            .into_iter()
+            .map(|object| object.name)
+            .collect();
         names.sort_unstable();
         names
     }
 
     fn put(store: &DirStore, name: &str) {
-        store.write(name, |file| file.write_all(b"x").map_err(ToolError::step("write"))).unwrap();
+        store
+            .write(name, |file| {
+                file.write_all(b"x").map_err(ToolError::step("write"))
+            })
+            .unwrap();
     }
 
     #[test]
@@ -208,7 +258,12 @@ mod tests {
         let scratch = Scratch::new("waiting-lock");
         let path = scratch.path().join(LOCK);
         let held = lock(&path, "taken", Duration::ZERO).unwrap();
-        assert!(lock(&path, "taken", Duration::from_millis(1)).unwrap_err().to_string().ends_with("taken"));
+        assert!(
+            lock(&path, "taken", Duration::from_millis(1))
+                .unwrap_err()
+                .to_string()
+                .ends_with("taken")
+        );
         std::thread::spawn(move || {
             std::thread::sleep(Duration::from_millis(50));
             drop(held);
@@ -228,7 +283,10 @@ mod tests {
         assert!(failed.is_err());
         assert_eq!(names(&store), ["node/a/one"]);
         store.tidy("").unwrap();
-        assert!(!folder.path().join("node/b").exists(), "the incomplete object is removed");
+        assert!(
+            !folder.path().join("node/b").exists(),
+            "the incomplete object is removed"
+        );
         assert_eq!(names(&store), ["node/a/one"]);
         store.delete("node/a/one").unwrap();
         store.tidy("node/").unwrap();
@@ -240,7 +298,13 @@ mod tests {
         let folder = Scratch::new("lock");
         let store = DirStore::make(folder.text()).unwrap();
         let held = store.lock(Duration::ZERO).unwrap();
-        assert!(store.lock(Duration::ZERO).unwrap_err().to_string().contains("another backup"));
+        assert!(
+            store
+                .lock(Duration::ZERO)
+                .unwrap_err()
+                .to_string()
+                .contains("another backup")
+        );
         drop(held);
         assert!(store.lock(Duration::ZERO).is_ok());
         assert_eq!(names(&store), [""; 0]);

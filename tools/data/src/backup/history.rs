@@ -1,4 +1,5 @@
-//! Selects the backup for a restore point, combines it with earlier backups, and applies retention rules.
+//! Selects the backup for a restore point, combines it with earlier backups, and applies retention
+//! rules.
 
 use super::catalog::{Catalog, FileKind, Kept, catalog_names};
 use super::restore_point::Wanted;
@@ -11,10 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Every backup of a store, by node and time.
 pub(crate) fn catalogs(store: &Store) -> Result<Vec<Catalog>, ToolError> {
     let names = catalog_names(store)?;
-    names.iter().map(|name| Catalog::read(store, name)).collect()
+    names
+        .iter()
+        .map(|name| Catalog::read(store, name))
+        .collect()
 }
 
-/// Selects the base backup: the named one, else the first that covers the requested time, else the newest.
+/// Selects the base backup: the named one, else the first that covers the requested time, else the
+/// newest.
 pub(crate) fn choose<'a>(
     catalogs: &'a [Catalog],
     node: Option<&str>,
@@ -23,11 +28,21 @@ pub(crate) fn choose<'a>(
 ) -> Result<&'a Catalog, ToolError> {
     let candidates: Vec<&Catalog> = catalogs
         .iter()
-        .filter(|catalog| node.is_none_or(|node| catalog.node.starts_with(node)) && backup.is_none_or(|id| catalog.id == id))
+        .filter(|catalog| {
+            node.is_none_or(|node| catalog.node.starts_with(node))
+                && backup.is_none_or(|id| catalog.id == id)
+        })
         .collect();
-    let nodes: BTreeMap<&str, u64> = candidates.iter().map(|catalog| (catalog.node.as_str(), catalog.clock_ms)).collect();
+    let nodes: BTreeMap<&str, u64> = candidates
+        .iter()
+        .map(|catalog| (catalog.node.as_str(), catalog.clock_ms))
+        .collect();
     if nodes.len() > 1 {
-        let nodes = Vec::from_iter(nodes.into_iter().map(|(node, until_ms)| format!("{node} (until {})", timestamp::show(until_ms))));
+        let nodes = Vec::from_iter(
+            nodes
+                .into_iter()
+                .map(|(node, until_ms)| format!("{node} (until {})", timestamp::show(until_ms))),
+        );
         return Err(ToolError::usage(format!(
             "the store has backups of {} directories; choose with --node: {}",
             nodes.len(),
@@ -35,25 +50,40 @@ pub(crate) fn choose<'a>(
         )));
     }
     let Some(newest) = candidates.last() else {
-        return Err(ToolError::new("no such backup in the store; see `corewheel backup list`"));
+        return Err(ToolError::new(
+            "no such backup in the store; see `corewheel backup list`",
+        ));
     };
-    let Wanted::Time(time) = wanted else { return Ok(newest) };
-    candidates.iter().find(|catalog| catalog.clock_ms >= time).copied().ok_or_else(|| {
-        ToolError::new(format!(
-            "{} is later than the newest backup, which ends at {}",
-            timestamp::show(time),
-            timestamp::show(newest.clock_ms)
-        ))
-    })
+    let Wanted::Time(time) = wanted else {
+        return Ok(newest);
+    };
+    candidates
+        .iter()
+        .find(|catalog| catalog.clock_ms >= time)
+        .copied()
+        .ok_or_else(|| {
+            ToolError::new(format!(
+                "{} is later than the newest backup, which ends at {}",
+                timestamp::show(time),
+                timestamp::show(newest.clock_ms)
+            ))
+        })
 }
 
 /// The files of `base`, plus the files since compacted from earlier backups of the same history.
 pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Kept> {
-    let mut files: BTreeMap<String, Kept> = base.files.iter().map(|file| (file.name.clone(), file.clone())).collect();
+    let mut files: BTreeMap<String, Kept> = base
+        .files
+        .iter()
+        .map(|file| (file.name.clone(), file.clone()))
+        .collect();
     for earlier in catalogs.iter().filter(|catalog| is_before(catalog, base)) {
         for file in &earlier.files {
             let is_longer = files.get(&file.name).is_none_or(|known| {
-                matches!(file.file_kind(), Some(FileKind::Segment(..) | FileKind::RaftSegment(_))) && file.bytes > known.bytes
+                matches!(
+                    file.file_kind(),
+                    Some(FileKind::Segment(..) | FileKind::RaftSegment(_))
+                ) && file.bytes > known.bytes
             });
             if is_longer {
                 files.insert(file.name.clone(), file.clone());
@@ -63,8 +93,8 @@ pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Ke
     files
 }
 
-/// Whether `catalog` is an ancestor of `base`. A cloned volume, or a directory that 0.2.0 restored, shares its original's node ID, so
-/// histories are distinguished by their generation manifests.
+/// Whether `catalog` is an ancestor of `base`. A cloned volume, or a directory that 0.2.0 restored,
+/// shares its original's node ID, so histories are distinguished by their generation manifests.
 fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
     if (&catalog.node, catalog.is_of_member()) != (&base.node, base.is_of_member())
         || catalog.id >= base.id
@@ -80,7 +110,9 @@ fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
         catalog.files.iter().filter_map(manifest).collect()
     };
     let known = generation_manifests(base);
-    generation_manifests(catalog).iter().all(|(generation, crc)| known.get(generation).is_none_or(|other| other == crc))
+    generation_manifests(catalog)
+        .iter()
+        .all(|(generation, crc)| known.get(generation).is_none_or(|other| other == crc))
 }
 
 /// The segments of each WAL.
@@ -96,11 +128,21 @@ pub(crate) fn streams(files: &BTreeMap<String, Kept>) -> BTreeMap<StreamId, BTre
 
 /// Objects that no catalog references, left by incomplete or deleted backups.
 pub(crate) fn unneeded(store: &Store, catalogs: &[Catalog]) -> Result<Vec<String>, ToolError> {
-    let needed: BTreeSet<String> =
-        catalogs.iter().flat_map(|catalog| catalog.files.iter().map(|file| catalog.place(file)).chain([catalog.object()])).collect();
+    let needed: BTreeSet<String> = catalogs
+        .iter()
+        .flat_map(|catalog| {
+            catalog
+                .files
+                .iter()
+                .map(|file| catalog.place(file))
+                .chain([catalog.object()])
+        })
+        .collect();
     let is_ours = |name: &str| is_in_backup(name) && name.ends_with(".zst");
     let names = store.objects()?.into_iter().map(|object| object.name);
-    Ok(names.filter(|name| is_ours(name) && !needed.contains(name)).collect())
+    Ok(names
+        .filter(|name| is_ours(name) && !needed.contains(name))
+        .collect())
 }
 
 /// A retention rule, by count or by age. A node's newest backup is always kept.
@@ -112,10 +154,19 @@ pub(crate) enum Keep {
 
 impl Keep {
     pub(crate) fn parse(text: &str) -> Result<Keep, String> {
-        let count = text.parse().ok().filter(|count| *count > 0).map(Keep::Count);
+        let count = text
+            .parse()
+            .ok()
+            .filter(|count| *count > 0)
+            .map(Keep::Count);
         count
             .or_else(|| timestamp::parse_span(text).map(Keep::AgeMs))
-            .ok_or_else(|| format!("invalid retention `{text}`: expected a number of backups (at least 1) or an age such as 7d, 12h, 30m"))
+            .ok_or_else(|| {
+                format!(
+                    "invalid retention `{text}`: expected a number of backups (at least 1) or an \
+                     age such as 7d, 12h, 30m"
+                )
+            })
     }
 
     /// Whether to retain a backup that has `later` newer ones.
@@ -148,43 +199,101 @@ mod tests {
         catalog
     }
 
-    const OPEN: [&str; 3] = ["log/g00000001.open", "log/g00000002.open", "log/g00000003.open"];
-    const SEGMENT: [&str; 2] = ["log/g00000001-c0000-00000000.log", "log/g00000001-c0000-00000001.log"];
+    const OPEN: [&str; 3] = [
+        "log/g00000001.open",
+        "log/g00000002.open",
+        "log/g00000003.open",
+    ];
+    const SEGMENT: [&str; 2] = [
+        "log/g00000001-c0000-00000000.log",
+        "log/g00000001-c0000-00000001.log",
+    ];
 
     #[test]
     fn a_time_selects_the_first_backup_that_covers_it() {
         let all = [catalog(10, &[]), catalog(20, &[]), catalog(30, &[])];
-        let chosen = |wanted| choose(&all, None, None, wanted).map(|catalog| catalog.created_ms).map_err(|error| error.to_string());
+        let chosen = |wanted| {
+            choose(&all, None, None, wanted)
+                .map(|catalog| catalog.created_ms)
+                .map_err(|error| error.to_string())
+        };
         assert_eq!(chosen(Wanted::Everything), Ok(30));
-        assert_eq!([5, 10, 11, 30].map(|time| chosen(Wanted::Time(time))), [10, 10, 20, 30].map(Ok));
-        assert!(chosen(Wanted::Time(31)).unwrap_err().contains("ends at 1970-01-01T00:00:00.030Z"));
+        assert_eq!(
+            [5, 10, 11, 30].map(|time| chosen(Wanted::Time(time))),
+            [10, 10, 20, 30].map(Ok)
+        );
+        assert!(
+            chosen(Wanted::Time(31))
+                .unwrap_err()
+                .contains("ends at 1970-01-01T00:00:00.030Z")
+        );
         let named = choose(&all, None, Some(&all[1].id), Wanted::Everything).unwrap();
         assert_eq!(named.created_ms, 20);
         assert!(choose(&all, Some("08"), None, Wanted::Everything).is_err());
         let mut two = all.to_vec();
         two[0].node = "ff".into();
-        assert!(choose(&two, None, None, Wanted::Everything).unwrap_err().to_string().contains("choose with --node"));
-        assert_eq!(choose(&two, Some("f"), None, Wanted::Everything).unwrap().created_ms, 10);
+        assert!(
+            choose(&two, None, None, Wanted::Everything)
+                .unwrap_err()
+                .to_string()
+                .contains("choose with --node")
+        );
+        assert_eq!(
+            choose(&two, Some("f"), None, Wanted::Everything)
+                .unwrap()
+                .created_ms,
+            10
+        );
     }
 
     #[test]
     fn compacted_files_come_from_earlier_backups_and_the_longest_copy_wins() {
-        let first = catalog(10, &[(OPEN[0], 1, 1), (SEGMENT[0], 100, 5), (SEGMENT[1], 50, 6)]);
+        let first = catalog(
+            10,
+            &[(OPEN[0], 1, 1), (SEGMENT[0], 100, 5), (SEGMENT[1], 50, 6)],
+        );
         let second = catalog(20, &[(OPEN[0], 1, 1), (SEGMENT[1], 80, 7)]);
         let all = [first, second];
         let found = files(&all[1], &all);
         assert_eq!(
-            found.values().map(|file| (file.name.as_str(), file.bytes)).collect::<Vec<_>>(),
+            found
+                .values()
+                .map(|file| (file.name.as_str(), file.bytes))
+                .collect::<Vec<_>>(),
             [(SEGMENT[0], 100), (SEGMENT[1], 80), (OPEN[0], 1)]
         );
-        assert_eq!(files(&all[0], &all).values().map(|file| file.bytes).collect::<Vec<_>>(), [100, 50, 1], "later backups are ignored");
-        assert_eq!(streams(&found).into_values().map(|segments| segments.into_keys().collect::<Vec<_>>()).collect::<Vec<_>>(), [[0, 1]]);
+        assert_eq!(
+            files(&all[0], &all)
+                .values()
+                .map(|file| file.bytes)
+                .collect::<Vec<_>>(),
+            [100, 50, 1],
+            "later backups are ignored"
+        );
+        assert_eq!(
+            streams(&found)
+                .into_values()
+                .map(|segments| segments.into_keys().collect::<Vec<_>>())
+                .collect::<Vec<_>>(),
+            [[0, 1]]
+        );
     }
 
     #[test]
     fn a_history_that_diverged_after_a_restore_is_excluded() {
-        let other_manifest = catalog(10, &[(OPEN[0], 1, 1), (OPEN[1], 1, 2), (SEGMENT[0], 100, 5)]);
-        let further_on = catalog(11, &[(OPEN[0], 1, 1), (OPEN[1], 1, 9), (OPEN[2], 1, 3), (SEGMENT[0], 101, 5)]);
+        let other_manifest = catalog(
+            10,
+            &[(OPEN[0], 1, 1), (OPEN[1], 1, 2), (SEGMENT[0], 100, 5)],
+        );
+        let further_on = catalog(
+            11,
+            &[
+                (OPEN[0], 1, 1),
+                (OPEN[1], 1, 9),
+                (OPEN[2], 1, 3),
+                (SEGMENT[0], 101, 5),
+            ],
+        );
         let base = catalog(20, &[(OPEN[0], 1, 1), (OPEN[1], 1, 9), (SEGMENT[0], 50, 6)]);
         let all = [other_manifest, further_on, base];
         assert_eq!(files(&all[2], &all)[SEGMENT[0]].bytes, 50);
@@ -193,7 +302,9 @@ mod tests {
     #[test]
     fn the_newest_backup_is_always_kept() {
         let old = catalog(1000, &[]);
-        let keeps = |text: &str, now_ms| [0, 1, 2].map(|later| Keep::parse(text).unwrap().keeps(&old, later, now_ms));
+        let keeps = |text: &str, now_ms| {
+            [0, 1, 2].map(|later| Keep::parse(text).unwrap().keeps(&old, later, now_ms))
+        };
         assert_eq!(keeps("1", 5000), [true, false, false]);
         assert_eq!(keeps("2", 5000), [true, true, false]);
         assert_eq!(keeps("4s", 5000), [true, true, true]);

@@ -47,20 +47,42 @@ impl Summary {
         }
     }
 
-    pub(super) fn of_cluster(id: &str, manifest: &Manifest, known: &Parts) -> Result<Summary, ToolError> {
+    pub(super) fn of_cluster(
+        id: &str,
+        manifest: &Manifest,
+        known: &Parts,
+    ) -> Result<Summary, ToolError> {
         let mut parts = Vec::new();
         for key @ (group, part) in &manifest.groups {
-            let missing = || ToolError::new(format!("cluster backup {id}: backup {part} of group '{group}' is missing or unreadable"));
+            let missing = || {
+                ToolError::new(format!(
+                    "cluster backup {id}: backup {part} of group '{group}' is missing or unreadable"
+                ))
+            };
             parts.push(known.get(key).ok_or_else(missing)?);
         }
-        let earliest = |time_ms: fn(&Summary) -> u64| parts.iter().copied().map(time_ms).min().expect("a manifest has a group");
+        let earliest = |time_ms: fn(&Summary) -> u64| {
+            parts
+                .iter()
+                .copied()
+                .map(time_ms)
+                .min()
+                .expect("a manifest has a group")
+        };
         Ok(Summary {
             id: id.to_owned(),
             node: String::new(),
-            groups: manifest.groups.iter().map(|(group, _)| group.clone()).collect(),
+            groups: manifest
+                .groups
+                .iter()
+                .map(|(group, _)| group.clone())
+                .collect(),
             is_full: parts.iter().all(|part| part.is_full),
             created_ms: earliest(|part| part.created_ms),
-            until_ms: manifest.point.as_ref().map_or_else(|| earliest(|part| part.until_ms), |point| point.time_ms()),
+            until_ms: manifest
+                .point
+                .as_ref()
+                .map_or_else(|| earliest(|part| part.until_ms), |point| point.time_ms()),
             files: parts.iter().map(|part| part.files).sum(),
             bytes: parts.iter().map(|part| part.bytes).sum(),
             stored_bytes: parts.iter().map(|part| part.stored_bytes).sum(),
@@ -85,7 +107,10 @@ impl Summary {
         let data = human_bytes(self.bytes);
         let stored = human_bytes(self.stored_bytes);
         let until = timestamp::show(self.until_ms);
-        println!("{:<20}{kind:<13}{:>7}{data:>11}{stored:>11}  {until:<26}{source}", self.id, self.files);
+        println!(
+            "{:<20}{kind:<13}{:>7}{data:>11}{stored:>11}  {until:<26}{source}",
+            self.id, self.files
+        );
     }
 }
 
@@ -97,7 +122,10 @@ pub(super) fn list(from: &str, json: bool) -> Result<(), ToolError> {
         refuse_data_directory(from)?;
     }
     if !json {
-        println!("{:<20}{:<13}{:>7}{:>11}{:>11}  {:<26}node", "backup", "kind", "files", "data", "stored", "until");
+        println!(
+            "{:<20}{:<13}{:>7}{:>11}{:>11}  {:<26}node",
+            "backup", "kind", "files", "data", "stored", "until"
+        );
     }
     for backup in &backups {
         match backup {
@@ -106,17 +134,29 @@ pub(super) fn list(from: &str, json: bool) -> Result<(), ToolError> {
             Err(error) => eprintln!("{error}"),
         }
     }
-    let errors: Vec<_> = backups.iter().filter_map(|backup| backup.as_ref().err()).collect();
-    let Some(first) = errors.first() else { return Ok(()) };
+    let errors: Vec<_> = backups
+        .iter()
+        .filter_map(|backup| backup.as_ref().err())
+        .collect();
+    let Some(first) = errors.first() else {
+        return Ok(());
+    };
     // The gateway passes on only this last line.
-    Err(ToolError::new(format!("{} of {} backups cannot be read ({first})", errors.len(), backups.len())))
+    Err(ToolError::new(format!(
+        "{} of {} backups cannot be read ({first})",
+        errors.len(),
+        backups.len()
+    )))
 }
 
 /// One result for each backup, because an unreadable one must not hide the others.
 type Listed = Vec<Result<Summary, ToolError>>;
 
 fn node_backups(store: &Store) -> Result<Listed, ToolError> {
-    Ok(catalog_names(store)?.iter().map(|name| Ok(Summary::of(&Catalog::read(store, name)?))).collect())
+    Ok(catalog_names(store)?
+        .iter()
+        .map(|name| Ok(Summary::of(&Catalog::read(store, name)?)))
+        .collect())
 }
 
 fn cluster_backups(store: &Store, address: &str) -> Result<Listed, ToolError> {
@@ -126,8 +166,13 @@ fn cluster_backups(store: &Store, address: &str) -> Result<Listed, ToolError> {
     }
     let mut parts = Parts::new();
     for group in cluster::group_names(store)? {
-        let readable = node_backups(&Store::open(&cluster::group_store(address, &group))?)?.into_iter().flatten();
+        let readable = node_backups(&Store::open(&cluster::group_store(address, &group))?)?
+            .into_iter()
+            .flatten();
         parts.extend(readable.map(|part| ((group.clone(), part.id.clone()), part)));
     }
-    Ok(ids.iter().map(|id| Summary::of_cluster(id, &Manifest::read_listed(store, id)?, &parts)).collect())
+    Ok(ids
+        .iter()
+        .map(|id| Summary::of_cluster(id, &Manifest::read_listed(store, id)?, &parts))
+        .collect())
 }

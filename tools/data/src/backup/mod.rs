@@ -54,7 +54,8 @@ const EXAMPLES: &str = "Examples:
   corewheel backup copy --from s3://bucket/prefix --to gs://bucket/prefix
 
 A store is a directory, or one of these, configured by the environment:
-  s3://BUCKET/PREFIX     AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for other providers, AWS_ENDPOINT_URL
+  s3://BUCKET/PREFIX     AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for other \
+    providers, AWS_ENDPOINT_URL
   gs://BUCKET/PREFIX     GOOGLE_APPLICATION_CREDENTIALS
   az://CONTAINER/PREFIX  AZURE_STORAGE_ACCOUNT_NAME, AZURE_STORAGE_ACCOUNT_KEY
 
@@ -86,7 +87,8 @@ enum What {
         #[arg(long)]
         json: bool,
     },
-    /// Verify checksums, then restore each backup under $TMPDIR and replay it as a server start would.
+    /// Verify checksums, then restore each backup under $TMPDIR and replay it as a server start
+    /// would.
     Verify {
         /// Backup store: a directory, or an s3://, gs:// or az:// address.
         #[arg(long, value_name = "STORE")]
@@ -97,7 +99,8 @@ enum What {
         /// Verify checksums only, without the trial restore.
         #[arg(long)]
         checksums_only: bool,
-        /// Key file for replaying encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys instead.
+        /// Key file for replaying encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys
+        /// instead.
         #[arg(long, value_name = "FILE")]
         encryption_key_file: Option<PathBuf>,
         /// Print one line of JSON per backup.
@@ -127,13 +130,35 @@ enum What {
 /// Runs the command.
 pub fn run(options: BackupOptions) -> ExitCode {
     let done = match options.what {
-        What::Create { dir, to, full, json } => {
-            create(&dir, &to, full).map(|catalog| if json { Summary::of(&catalog).print_json() } else { println!("{}", catalog.id) })
-        }
+        What::Create {
+            dir,
+            to,
+            full,
+            json,
+        } => create(&dir, &to, full).map(|catalog| {
+            if json {
+                Summary::of(&catalog).print_json()
+            } else {
+                println!("{}", catalog.id)
+            }
+        }),
         What::List { from, json } => list(&from, json),
-        What::Verify { from, backup, checksums_only, encryption_key_file, json } => read_given_keys(encryption_key_file.as_deref())
+        What::Verify {
+            from,
+            backup,
+            checksums_only,
+            encryption_key_file,
+            json,
+        } => read_given_keys(encryption_key_file.as_deref())
             .map_err(|error| ToolError::usage(error.to_string()))
-            .and_then(|keys| verify(&from, backup.as_deref(), (!checksums_only).then_some(&keys), json)),
+            .and_then(|keys| {
+                verify(
+                    &from,
+                    backup.as_deref(),
+                    (!checksums_only).then_some(&keys),
+                    json,
+                )
+            }),
         What::Copy { from, to } => copy::copy(&from, &to),
         What::Prune { from, keep } => prune(&from, keep),
     };
@@ -144,33 +169,60 @@ pub fn run(options: BackupOptions) -> ExitCode {
 }
 
 pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolError> {
-    if StateFile::load(dir).ok().flatten().is_some_and(|note| note.is_half) {
-        return Err(ToolError::new("the server is in the middle of a full sync from its primary: try again when it has finished"));
+    if StateFile::load(dir)
+        .ok()
+        .flatten()
+        .is_some_and(|note| note.is_half)
+    {
+        return Err(ToolError::new(
+            "the server is in the middle of a full sync from its primary: try again when it has \
+             finished",
+        ));
     }
     let store = Store::make(to)?;
     let lock = store.wait_for_lock()?;
     let known = catalogs(&store)?;
     remove(&store, &unneeded(&store, &known)?)?;
-    let mut capture = Capture::of(dir, &Scope { lock_wait: store::LOCK_WAIT, ..Scope::default() })?;
+    let mut capture = Capture::of(
+        dir,
+        &Scope {
+            lock_wait: store::LOCK_WAIT,
+            ..Scope::default()
+        },
+    )?;
     if let Some(warning) = watermark::separate_from_clones(&mut capture, &known)? {
         eprintln!("warning: {warning}");
     }
     let node = node_text(capture.backup_id);
     // Creation times of a directory's backups must increase, even if the wall clock goes back.
-    let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
+    let newest = known
+        .iter()
+        .filter(|catalog| catalog.node == node)
+        .map(|catalog| catalog.created_ms)
+        .max();
     let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
     let mut catalog = Catalog::new(capture.backup_id, created_ms, capture.clock_ms, full);
-    let stored_files = if full { BTreeMap::new() } else { stored_files(&known, &node) };
+    let stored_files = if full {
+        BTreeMap::new()
+    } else {
+        stored_files(&known, &node)
+    };
     catalog.full = full || stored_files.is_empty();
     let (mut packed, mut packed_bytes) = (0, 0);
-    let mut bar = Progress::of_bytes("backup", capture.files.iter().map(|file| 2 * file.bytes).sum());
+    let mut bar = Progress::of_bytes(
+        "backup",
+        capture.files.iter().map(|file| 2 * file.bytes).sum(),
+    );
     for file in &capture.files {
         let crc32c = checksum_of(file)?;
         bar.add(file.bytes);
         let kept = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c)) {
             Some(kept) => {
                 bar.add(file.bytes);
-                Kept { name: file.name.clone(), ..(*kept).clone() }
+                Kept {
+                    name: file.name.clone(),
+                    ..(*kept).clone()
+                }
             }
             None => {
                 let kept = put(&store, &catalog, file, crc32c, &mut bar)?;
@@ -192,16 +244,29 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     );
     if let Some(unlogged) = &capture.unlogged {
         let missing = match capture.snapshot_ms {
-            Some(ms) => format!("unlogged writes after the snapshot of {} are", timestamp::show(ms)),
+            Some(ms) => format!(
+                "unlogged writes after the snapshot of {} are",
+                timestamp::show(ms)
+            ),
             None => "there is no snapshot, so unlogged writes are".to_owned(),
         };
-        eprintln!("warning: durability is `{}`: {missing} not in this backup; run SAVE first to include them", unlogged.policy);
+        eprintln!(
+            "warning: durability is `{}`: {missing} not in this backup; run SAVE first to include \
+             them",
+            unlogged.policy
+        );
     }
     Ok(catalog)
 }
 
 /// Copies a file into the backup in progress.
-fn put(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32, bar: &mut Progress) -> Result<Kept, ToolError> {
+fn put(
+    store: &Store,
+    catalog: &Catalog,
+    file: &Source,
+    crc32c: u32,
+    bar: &mut Progress,
+) -> Result<Kept, ToolError> {
     let object = format!("{}/{}.zst", catalog.id, file.name);
     put_as(store, catalog, file, crc32c, object, bar)
 }
@@ -215,25 +280,47 @@ pub(super) fn put_as(
     object: String,
     bar: &mut Progress,
 ) -> Result<Kept, ToolError> {
-    let mut kept = Kept { name: file.name.clone(), bytes: file.bytes, crc32c, object, stored_bytes: 0, stored_crc32c: 0 };
+    let mut kept = Kept {
+        name: file.name.clone(),
+        bytes: file.bytes,
+        crc32c,
+        object,
+        stored_bytes: 0,
+        stored_crc32c: 0,
+    };
     pack(&file.path, store, &catalog.node, &mut kept, bar)?;
     Ok(kept)
 }
 
 /// A spill segment is not read, because its name has the checksum. Copying it verifies that.
 fn checksum_of(file: &Source) -> Result<u32, ToolError> {
-    linked_segment(&file.name).map_or_else(|| checksum(&file.path, file.bytes), |segment| Ok(segment.crc32c))
+    linked_segment(&file.name).map_or_else(
+        || checksum(&file.path, file.bytes),
+        |segment| Ok(segment.crc32c),
+    )
 }
 
-/// The part of a file's path that is the same in every backup. A spill segment can be in the folders of many snapshots.
+/// The part of a file's path that is the same in every backup. A spill segment can be in the
+/// folders of many snapshots.
 fn shared_name(path: &str) -> &str {
-    path.rsplit('/').next().filter(|name| linked_segment(name).is_some()).unwrap_or(path)
+    path.rsplit('/')
+        .next()
+        .filter(|name| linked_segment(name).is_some())
+        .unwrap_or(path)
 }
 
 /// The files in a node's earlier backups, by [`shared_name`], length and checksum.
-pub(super) fn stored_files<'a>(known: &'a [Catalog], node: &str) -> BTreeMap<(&'a str, u64, u32), &'a Kept> {
-    let files = known.iter().filter(|catalog| catalog.node == node).flat_map(|catalog| &catalog.files);
-    files.map(|file| ((shared_name(&file.name), file.bytes, file.crc32c), file)).collect()
+pub(super) fn stored_files<'a>(
+    known: &'a [Catalog],
+    node: &str,
+) -> BTreeMap<(&'a str, u64, u32), &'a Kept> {
+    let files = known
+        .iter()
+        .filter(|catalog| catalog.node == node)
+        .flat_map(|catalog| &catalog.files);
+    files
+        .map(|file| ((shared_name(&file.name), file.bytes, file.crc32c), file))
+        .collect()
 }
 
 pub(super) fn remove(store: &Store, names: &[String]) -> Result<(), ToolError> {

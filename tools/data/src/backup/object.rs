@@ -25,8 +25,15 @@ pub(crate) fn checksum(path: &Path, bytes: u64) -> Result<u32, ToolError> {
     Ok(crc)
 }
 
-/// Compresses the first `kept.bytes` of a file into `kept.object` under `folder`, and records the stored size and checksum.
-pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, bar: &mut Progress) -> Result<(), ToolError> {
+/// Compresses the first `kept.bytes` of a file into `kept.object` under `folder`, and records the
+/// stored size and checksum.
+pub(crate) fn pack(
+    path: &Path,
+    store: &Store,
+    folder: &str,
+    kept: &mut Kept,
+    bar: &mut Progress,
+) -> Result<(), ToolError> {
     let name = format!("{folder}/{}", kept.object);
     let place = store.place(&name);
     let to_error = || ToolError::step(format!("cannot write {}", place));
@@ -40,19 +47,30 @@ pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, ba
             bar.add(chunk.len() as u64);
             encoder.write_all(chunk).map_err(to_error())
         })?;
-        let Measured { bytes, crc: stored_crc, .. } = encoder.finish().map_err(to_error())?;
+        let Measured {
+            bytes,
+            crc: stored_crc,
+            ..
+        } = encoder.finish().map_err(to_error())?;
         Ok((crc, (bytes, stored_crc)))
     })?;
     if crc != kept.crc32c && linked_segment(&kept.name).is_some() {
-        return Err(ToolError::new(format!("{} is damaged: checksum mismatch; stop the server and run `corewheel check`", kept.name)));
+        return Err(ToolError::new(format!(
+            "{} is damaged: checksum mismatch; stop the server and run `corewheel check`",
+            kept.name
+        )));
     } else if crc != kept.crc32c {
-        return Err(ToolError::new(format!("{} was modified by another program during the backup", path.display())));
+        return Err(ToolError::new(format!(
+            "{} was modified by another program during the backup",
+            path.display()
+        )));
     }
     (kept.stored_bytes, kept.stored_crc32c) = stored;
     Ok(())
 }
 
-/// Decompresses an object to `into` and verifies its sizes and checksums. `target` names the destination in errors.
+/// Decompresses an object to `into` and verifies its sizes and checksums. `target` names the
+/// destination in errors.
 pub(crate) fn unpack(
     store: &Store,
     name: &str,
@@ -71,7 +89,9 @@ pub(crate) fn unpack(
     let (mut crc, mut bytes) = (0, 0);
     let mut decode = || -> Result<(), ToolError> {
         let to_error = |error: io::Error| refused(&format!("it cannot be read ({error})"));
-        let mut decoder = zstd::Decoder::new(&mut stored).map_err(to_error)?.take(if has_grown { kept.bytes } else { u64::MAX });
+        let mut decoder = zstd::Decoder::new(&mut stored)
+            .map_err(to_error)?
+            .take(if has_grown { kept.bytes } else { u64::MAX });
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let count = read_full(&mut decoder, &mut chunk).map_err(to_error)?;
@@ -81,14 +101,19 @@ pub(crate) fn unpack(
             if bytes > kept.bytes {
                 return Err(refused("it is larger than the catalog says"));
             }
-            into.write_all(&chunk[..count]).map_err(ToolError::step(format!("cannot write {}", target.display())))?;
+            into.write_all(&chunk[..count])
+                .map_err(ToolError::step(format!(
+                    "cannot write {}",
+                    target.display()
+                )))?;
             if count < chunk.len() {
                 return Ok(());
             }
         }
     };
     decode()?;
-    io::copy(&mut stored, &mut io::sink()).map_err(ToolError::step(format!("cannot read {}", place)))?;
+    io::copy(&mut stored, &mut io::sink())
+        .map_err(ToolError::step(format!("cannot read {}", place)))?;
     if !has_grown && (stored.bytes, stored.crc) != (kept.stored_bytes, kept.stored_crc32c) {
         return Err(refused("checksum mismatch"));
     }
@@ -102,34 +127,70 @@ pub(crate) fn unpack(
 pub(crate) fn transfer(from: &Store, to: &Store, name: &str, kept: &Kept) -> Result<(), ToolError> {
     let mut stored = Measured::new(from.read(name)?.take(kept.stored_bytes.saturating_add(1)));
     to.write(name, kept.stored_bytes.saturating_add(1), |into| {
-        io::copy(&mut io::BufReader::with_capacity(CHUNK_BYTES, &mut stored), into)
-            .map_err(ToolError::step(format!("cannot copy {name}")))?;
+        io::copy(
+            &mut io::BufReader::with_capacity(CHUNK_BYTES, &mut stored),
+            into,
+        )
+        .map_err(ToolError::step(format!("cannot copy {name}")))?;
         let is_intact = (stored.bytes, stored.crc) == (kept.stored_bytes, kept.stored_crc32c);
-        if is_intact { Ok(()) } else { Err(ToolError::new(format!("{} is damaged: checksum mismatch", from.place(name)))) }
+        if is_intact {
+            Ok(())
+        } else {
+            Err(ToolError::new(format!(
+                "{} is damaged: checksum mismatch",
+                from.place(name)
+            )))
+        }
     })
 }
 
-/// Opens the longer copy, `FILE-BYTES.zst`, with which an archiving server has replaced an object since its catalog was read.
+/// Opens the longer copy, `FILE-BYTES.zst`, with which an archiving server has replaced an object
+/// since its catalog was read.
 fn read_grown(store: &Store, name: &str, kept: &Kept) -> Option<Box<dyn Read>> {
-    let file = name.strip_suffix(&format!("{}.zst", kept.bytes)).filter(|file| file.ends_with('-'))?;
-    let is_longer = |name: &str| Some(name.strip_prefix(file)?.strip_suffix(".zst")?.parse::<u64>().ok()? > kept.bytes);
+    let file = name
+        .strip_suffix(&format!("{}.zst", kept.bytes))
+        .filter(|file| file.ends_with('-'))?;
+    let is_longer = |name: &str| {
+        Some(
+            name.strip_prefix(file)?
+                .strip_suffix(".zst")?
+                .parse::<u64>()
+                .ok()?
+                > kept.bytes,
+        )
+    };
     let read = || {
-        store.objects().ok()?.iter().filter(|object| is_longer(&object.name) == Some(true)).find_map(|object| store.read(&object.name).ok())
+        store
+            .objects()
+            .ok()?
+            .iter()
+            .filter(|object| is_longer(&object.name) == Some(true))
+            .find_map(|object| store.read(&object.name).ok())
     };
     // That copy may be replaced in turn before it is opened.
     read().or_else(read)
 }
 
 /// Passes the first `bytes` of a file to `take` in chunks.
-fn each_chunk(path: &Path, bytes: u64, mut take: impl FnMut(&[u8]) -> Result<(), ToolError>) -> Result<(), ToolError> {
-    let mut file = File::open(path).map_err(ToolError::step(format!("cannot open {}", path.display())))?;
+fn each_chunk(
+    path: &Path,
+    bytes: u64,
+    mut take: impl FnMut(&[u8]) -> Result<(), ToolError>,
+) -> Result<(), ToolError> {
+    let mut file =
+        File::open(path).map_err(ToolError::step(format!("cannot open {}", path.display())))?;
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut left = bytes;
     while left > 0 {
         let wanted = chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        let count = read_full(&mut file, &mut chunk[..wanted]).map_err(ToolError::step(format!("cannot read {}", path.display())))?;
+        let count = read_full(&mut file, &mut chunk[..wanted])
+            .map_err(ToolError::step(format!("cannot read {}", path.display())))?;
         if count < wanted {
-            return Err(ToolError::new(format!("{} shrank by {} bytes during the backup", path.display(), left - count as u64)));
+            return Err(ToolError::new(format!(
+                "{} shrank by {} bytes during the backup",
+                path.display(),
+                left - count as u64
+            )));
         }
         take(&chunk[..count])?;
         left -= count as u64;
@@ -146,7 +207,11 @@ struct Measured<T> {
 
 impl<T> Measured<T> {
     fn new(inner: T) -> Measured<T> {
-        Measured { inner, bytes: 0, crc: 0 }
+        Measured {
+            inner,
+            bytes: 0,
+            crc: 0,
+        }
     }
 
     fn pass(&mut self, bytes: &[u8]) {
@@ -186,7 +251,9 @@ mod tests {
         let folder = Folder::new("object");
         let store = Store::make(folder.text()).unwrap();
         let source = folder.path().join("source");
-        let data: Vec<u8> = (0..40_000u32).flat_map(|number| (number / 3).to_le_bytes()).collect();
+        let data: Vec<u8> = (0..40_000u32)
+            .flat_map(|number| (number / 3).to_le_bytes())
+            .collect();
         fs::write(&source, &data).unwrap();
         let bytes = data.len() as u64 - 1000;
         let mut kept = Kept {
@@ -199,7 +266,16 @@ mod tests {
         };
         let mut bar = Progress::of_bytes("test", bytes);
         pack(&source, &store, "n", &mut kept, &mut bar).unwrap();
-        let mut unpacked = |into: &mut Vec<u8>| unpack(&store, "n/id/node.zst", &kept, into, Path::new("memory"), &mut bar);
+        let mut unpacked = |into: &mut Vec<u8>| {
+            unpack(
+                &store,
+                "n/id/node.zst",
+                &kept,
+                into,
+                Path::new("memory"),
+                &mut bar,
+            )
+        };
         let mut whole = Vec::new();
         unpacked(&mut whole).unwrap();
         assert_eq!(whole, data[..bytes as usize]);
@@ -210,11 +286,20 @@ mod tests {
             let mut changed = stored.clone();
             changed[at] ^= 0x10;
             fs::write(&place, &changed).unwrap();
-            assert!(unpacked(&mut Vec::new()).unwrap_err().to_string().contains("node.zst is damaged"), "byte {at}");
+            assert!(
+                unpacked(&mut Vec::new())
+                    .unwrap_err()
+                    .to_string()
+                    .contains("node.zst is damaged"),
+                "byte {at}"
+            );
             fs::write(&place, &stored[..at]).unwrap();
             assert!(unpacked(&mut Vec::new()).is_err(), "cut at {at}");
         }
         fs::write(&place, [&stored[..], b"x"].concat()).unwrap();
-        assert!(unpacked(&mut Vec::new()).is_err(), "trailing bytes are rejected");
+        assert!(
+            unpacked(&mut Vec::new()).is_err(),
+            "trailing bytes are rejected"
+        );
     }
 }

@@ -16,7 +16,11 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
         refuse_data_directory(from)?;
     }
     if groups.is_empty() || has_own_backups {
-        let parts = match from.trim_end_matches('/').rsplit_once("/groups/").filter(|(_, group)| !group.contains('/')) {
+        let parts = match from
+            .trim_end_matches('/')
+            .rsplit_once("/groups/")
+            .filter(|(_, group)| !group.contains('/'))
+        {
             Some((cluster, group)) => parts_in(group, &manifests(&Store::open(cluster)?)?),
             None => BTreeMap::new(),
         };
@@ -25,10 +29,20 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
     }
     let (manifests, mut kept) = (manifests(&store)?, BTreeSet::new());
     for group in groups {
-        let catalogs = prune_store(&Store::open(&group_store(from, &group))?, keep, &parts_in(&group, &manifests))?;
-        kept.extend(catalogs.into_iter().map(|catalog| (group.clone(), catalog.id)));
+        let catalogs = prune_store(
+            &Store::open(&group_store(from, &group))?,
+            keep,
+            &parts_in(&group, &manifests),
+        )?;
+        kept.extend(
+            catalogs
+                .into_iter()
+                .map(|catalog| (group.clone(), catalog.id)),
+        );
     }
-    let (whole, broken): (Vec<_>, Vec<_>) = manifests.iter().partition(|(_, each)| each.groups.iter().all(|part| kept.contains(part)));
+    let (whole, broken): (Vec<_>, Vec<_>) = manifests
+        .iter()
+        .partition(|(_, each)| each.groups.iter().all(|part| kept.contains(part)));
     for (id, _) in broken {
         store.delete(&format!("cluster/{id}.json"))?;
         println!("{id:<20}deleted");
@@ -38,18 +52,35 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
 }
 
 fn manifests(store: &Store) -> Result<Vec<(String, Manifest)>, ToolError> {
-    ids(store)?.into_iter().map(|id| Manifest::read_listed(store, &id).map(|manifest| (id, manifest))).collect()
+    ids(store)?
+        .into_iter()
+        .map(|id| Manifest::read_listed(store, &id).map(|manifest| (id, manifest)))
+        .collect()
 }
 
-/// The backups of `group` that belong to a cluster backup, each with the time at which that cluster forked.
+/// The backups of `group` that belong to a cluster backup, each with the time at which that cluster
+/// forked.
 fn parts_in(group: &str, manifests: &[(String, Manifest)]) -> BTreeMap<String, u64> {
-    let part =
-        |manifest: &Manifest| manifest.groups.iter().find(|(name, _)| name == group).map(|(_, id)| (id.clone(), manifest.forked_ms()));
-    manifests.iter().filter_map(|(_, manifest)| part(manifest)).collect()
+    let part = |manifest: &Manifest| {
+        manifest
+            .groups
+            .iter()
+            .find(|(name, _)| name == group)
+            .map(|(_, id)| (id.clone(), manifest.forked_ms()))
+    };
+    manifests
+        .iter()
+        .filter_map(|(_, manifest)| part(manifest))
+        .collect()
 }
 
-/// Returns the remaining backups. The rule applies to `parts` separately, so that an archive never displaces a cluster backup.
-fn prune_store(store: &Store, keep: Keep, parts: &BTreeMap<String, u64>) -> Result<Vec<Catalog>, ToolError> {
+/// Returns the remaining backups. The rule applies to `parts` separately, so that an archive never
+/// displaces a cluster backup.
+fn prune_store(
+    store: &Store,
+    keep: Keep,
+    parts: &BTreeMap<String, u64>,
+) -> Result<Vec<Catalog>, ToolError> {
     let lock = store.wait_for_lock()?;
     let (now, mut kept, mut old) = (now_ms(), Vec::new(), Vec::new());
     let mut later_by_node = BTreeMap::<String, usize>::new();
@@ -58,7 +89,9 @@ fn prune_store(store: &Store, keep: Keep, parts: &BTreeMap<String, u64>) -> Resu
     all.sort_by_key(|catalog| catalog.created_ms);
     for catalog in all.into_iter().rev() {
         let of_node = later_by_node.entry(catalog.node.clone()).or_default();
-        let of_cluster = parts.get(&catalog.id).map(|forked_ms| later_by_cluster.entry(*forked_ms).or_default());
+        let of_cluster = parts
+            .get(&catalog.id)
+            .map(|forked_ms| later_by_cluster.entry(*forked_ms).or_default());
         let mut is_kept = false;
         for later in [of_node].into_iter().chain(of_cluster) {
             is_kept |= keep.keeps(&catalog, *later, now);

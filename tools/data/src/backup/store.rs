@@ -1,4 +1,5 @@
-//! The backup store: a directory or a prefix of a bucket. Objects have names like `a/b/c` and are written atomically and durably.
+//! The backup store: a directory or a prefix of a bucket. Objects have names like `a/b/c` and are
+//! written atomically and durably.
 
 use super::dir_store::DirStore;
 use crate::ToolError;
@@ -15,7 +16,8 @@ pub(super) fn is_node_folder(name: &str) -> bool {
     name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Whether `path` is the folder of a backup, `NODE/ID`, or lies below one. A digest or a machine ID looks like a node ID too.
+/// Whether `path` is the folder of a backup, `NODE/ID`, or lies below one. A digest or a machine ID
+/// looks like a node ID too.
 pub(super) fn is_in_backup(path: &str) -> bool {
     let mut parts = path.split('/');
     parts.next().is_some_and(is_node_folder) && parts.next().is_some_and(timestamp::is_name)
@@ -24,7 +26,13 @@ pub(super) fn is_in_backup(path: &str) -> bool {
 /// A data directory is easily given in place of a store, and would pass for an empty one.
 pub(super) fn refuse_data_directory(address: &str) -> Result<(), ToolError> {
     let is_data_directory = DataDir::new(address).node().is_file();
-    if is_data_directory { Err(ToolError::usage(format!("{address} is a data directory, not a store"))) } else { Ok(()) }
+    if is_data_directory {
+        Err(ToolError::usage(format!(
+            "{address} is a data directory, not a store"
+        )))
+    } else {
+        Ok(())
+    }
 }
 
 /// The lock that any writer to the store must hold.
@@ -86,22 +94,34 @@ impl Store {
         Store::at(address, DirStore::make)
     }
 
-    fn at(address: &str, folder: fn(&str) -> Result<DirStore, ToolError>) -> Result<Store, ToolError> {
+    fn at(
+        address: &str,
+        folder: fn(&str) -> Result<DirStore, ToolError>,
+    ) -> Result<Store, ToolError> {
         let place = match address.split_once("://") {
             None => Place::Folder(folder(address)?),
             #[cfg(feature = "s3")]
-            Some(("s3" | "gs" | "az", _)) => {
-                Place::Bucket(objects::Bucket::open(address).map_err(|error| ToolError::usage(error.to_string()))?)
-            }
+            Some(("s3" | "gs" | "az", _)) => Place::Bucket(
+                objects::Bucket::open(address)
+                    .map_err(|error| ToolError::usage(error.to_string()))?,
+            ),
             #[cfg(not(feature = "s3"))]
             Some(("s3" | "gs" | "az", _)) => {
-                return Err(ToolError::usage("this build has no support for object stores: enable the `s3` feature or use a directory"));
+                return Err(ToolError::usage(
+                    "this build has no support for object stores: enable the `s3` feature or use a \
+                     directory",
+                ));
             }
             Some((scheme, _)) => {
-                return Err(ToolError::usage(format!("unsupported store {scheme}://: expected a directory, s3://, gs:// or az://")));
+                return Err(ToolError::usage(format!(
+                    "unsupported store {scheme}://: expected a directory, s3://, gs:// or az://"
+                )));
             }
         };
-        Ok(Store { address: address.trim_end_matches('/').to_owned(), place })
+        Ok(Store {
+            address: address.trim_end_matches('/').to_owned(),
+            place,
+        })
     }
 
     /// Locks the store until the returned value is dropped.
@@ -109,21 +129,31 @@ impl Store {
         self.lock_within(Duration::ZERO)
     }
 
-    /// Like [`Store::lock`], but outlasts an archiving server's upload. A bucket's lock always waits.
+    /// Like [`Store::lock`], but outlasts an archiving server's upload. A bucket's lock always
+    /// waits.
     pub(crate) fn wait_for_lock(&self) -> Result<Lock, ToolError> {
         self.lock_within(LOCK_WAIT)
     }
 
     fn lock_within(&self, wait: Duration) -> Result<Lock, ToolError> {
         match &self.place {
-            Place::Folder(folder) => Ok(Lock::Folder { _file: folder.lock(wait)? }),
+            Place::Folder(folder) => Ok(Lock::Folder {
+                _file: folder.lock(wait)?,
+            }),
             #[cfg(feature = "s3")]
             Place::Bucket(bucket) => {
-                let waits = || eprintln!("{}/{LOCK}: another backup or prune holds the lock; waiting in case it is stale", self.address);
+                let waits = || {
+                    eprintln!(
+                        "{}/{LOCK}: another backup or prune holds the lock; waiting in case it is \
+                         stale",
+                        self.address
+                    )
+                };
                 let lease = bucket.lock(LOCK, waits)?;
                 if !lease.is_exclusive() {
                     eprintln!(
-                        "{}: this store does not support conditional writes and cannot be locked: run one backup at a time",
+                        "{}: this store does not support conditional writes and cannot be locked: \
+                         run one backup at a time",
                         self.address
                     );
                 }
@@ -143,8 +173,13 @@ impl Store {
             Place::Folder(folder) => folder.objects()?,
             #[cfg(feature = "s3")]
             Place::Bucket(bucket) => {
-                let listed = bucket.list()?.into_iter().filter(|object| object.name != LOCK);
-                listed.map(|objects::Object { name, bytes }| Object { name, bytes }).collect()
+                let listed = bucket
+                    .list()?
+                    .into_iter()
+                    .filter(|object| object.name != LOCK);
+                listed
+                    .map(|objects::Object { name, bytes }| Object { name, bytes })
+                    .collect()
             }
         };
         objects.sort_by(|one, other| one.name.cmp(&other.name));
@@ -160,11 +195,16 @@ impl Store {
         }
     }
 
-    /// Atomically creates an object from what `fill` writes, at most `bytes_max`. It is durable on return.
+    /// Atomically creates an object from what `fill` writes, at most `bytes_max`. It is durable on
+    /// return.
     pub(crate) fn write<T>(
         &self,
         name: &str,
-        #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "only buckets need the size"))] bytes_max: u64,
+        #[cfg_attr(
+            not(feature = "s3"),
+            expect(unused_variables, reason = "only buckets need the size")
+        )]
+        bytes_max: u64,
         fill: impl FnOnce(&mut dyn Write) -> Result<T, ToolError>,
     ) -> Result<T, ToolError> {
         match &self.place {
@@ -183,7 +223,8 @@ impl Store {
         }
     }
 
-    /// For a directory store, makes deletions durable and removes incomplete objects and empty directories.
+    /// For a directory store, makes deletions durable and removes incomplete objects and empty
+    /// directories.
     pub(crate) fn tidy(&self) -> Result<(), ToolError> {
         match &self.place {
             Place::Folder(folder) => folder.tidy_nodes(),
@@ -200,7 +241,10 @@ mod tests {
     #[test]
     fn invalid_store_addresses_are_rejected() {
         let text = |address: &str| Store::make(address).map(|_| ()).unwrap_err().to_string();
-        assert!(text("ftp://bucket/path").contains("unsupported store ftp://: expected a directory, s3://, gs:// or az://"));
+        assert!(
+            text("ftp://bucket/path")
+                .contains("unsupported store ftp://: expected a directory, s3://, gs:// or az://")
+        );
         assert!(text("s3:///path").contains("s3://"));
         assert!(Store::open("/nonexistent/of/course").is_err());
     }

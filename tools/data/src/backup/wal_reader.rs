@@ -1,4 +1,5 @@
-//! Scans one shard's WAL to find the valid length of each segment and the position of a restore point.
+//! Scans one shard's WAL to find the valid length of each segment and the position of a restore
+//! point.
 
 use super::restore_point::Point;
 use crate::ToolError;
@@ -6,8 +7,9 @@ use config::keyring::Keyring;
 use persistence::codec::{DecodeError, Decoder};
 use persistence::wal::scanner::{Visitor, WalScanner, first_lsn_hint, frame_error, new_part};
 use shards::wal::{
-    Entry, FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind,
-    StreamId, Tail, frame_bytes, segment_name, segment_of,
+    Entry, FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, NodeId,
+    SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, Tail, frame_bytes, segment_name,
+    segment_of,
 };
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,7 +30,9 @@ pub(crate) fn streams(log: &Path) -> Result<Streams, ToolError> {
             streams.entry(stream).or_default().push(seq);
         }
     }
-    streams.values_mut().for_each(|segments| segments.sort_unstable());
+    streams
+        .values_mut()
+        .for_each(|segments| segments.sort_unstable());
     Ok(streams)
 }
 
@@ -83,14 +87,21 @@ pub(crate) struct Stream {
 impl Stream {
     /// The first LSN that is absent or after the restore point.
     pub(crate) fn end(&self) -> Lsn {
-        self.cut.map_or(self.tail.end(), |cut| cut.min(self.tail.end()))
+        self.cut
+            .map_or(self.tail.end(), |cut| cut.min(self.tail.end()))
     }
 
     /// Fails if the WAL is damaged.
     pub(crate) fn checked(self, log: &Path) -> Result<Stream, ToolError> {
         match self.tail {
-            Tail::Damaged { end, segment, at, known } => Err(ToolError::new(format!(
-                "{} is damaged at byte {at}: entries {} to {} of {} were durable but are unreadable; run `corewheel check` for details",
+            Tail::Damaged {
+                end,
+                segment,
+                at,
+                known,
+            } => Err(ToolError::new(format!(
+                "{} is damaged at byte {at}: entries {} to {} of {} were durable but are \
+                 unreadable; run `corewheel check` for details",
                 log.join(segment_name(self.id, segment)).display(),
                 end.0,
                 known.0,
@@ -109,23 +120,39 @@ impl WalScan<'_> {
             None => self.first_lsn(self.segments[0])?.unwrap_or(Lsn(1)),
         };
         let (mut scanner, mut found) = (WalScanner::new(from), ScanState::of(self));
-        let refused = |seq: u64, error: LogError| ToolError::new(format!("{} {error}", self.path(seq).display()));
+        let refused = |seq: u64, error: LogError| {
+            ToolError::new(format!("{} {error}", self.path(seq).display()))
+        };
         for &seq in self.segments {
             let path = self.path(seq);
             let (file, header, seed) = self.open(seq)?;
             let decoder = Decoder::of(&header, self.keys.unwrap_or(&Keyring::default()));
             let is_locked = decoder.is_none();
-            scanner.begin_segment(&header, seed, decoder, &mut found).map_err(|error| refused(seq, error))?;
+            scanner
+                .begin_segment(&header, seed, decoder, &mut found)
+                .map_err(|error| refused(seq, error))?;
             if is_locked && let Some(keys) = self.keys {
-                return Err(ToolError::new(format!("{} is encrypted with key {}, and {}", path.display(), header.key_number, keys.said())));
+                return Err(ToolError::new(format!(
+                    "{} is encrypted with key {}, and {}",
+                    path.display(),
+                    header.key_number,
+                    keys.said()
+                )));
             }
             found.segments.push((seq, SEGMENT_HEADER_BYTES as u64));
             (found.align_bytes, found.is_locked) = (header.align_bytes, is_locked);
             let fed = each_chunk(file, 0, &mut |bytes| scanner.feed(bytes, &mut found));
-            fed.map_err(ToolError::step(format!("cannot read {}", path.display())))?.map_err(|error| refused(seq, error))?;
+            fed.map_err(ToolError::step(format!("cannot read {}", path.display())))?
+                .map_err(|error| refused(seq, error))?;
         }
-        let last = *self.segments.last().expect("a WAL has at least one segment");
-        let tail = scanner.finish(Lsn(0), None, &mut found).tail.map_err(|error| refused(last, error))?;
+        let last = *self
+            .segments
+            .last()
+            .expect("a WAL has at least one segment");
+        let tail = scanner
+            .finish(Lsn(0), None, &mut found)
+            .tail
+            .map_err(|error| refused(last, error))?;
         match found.error.take() {
             Some(error) => Err(refused(last, error)),
             None => Ok(found.stream(tail)),
@@ -138,7 +165,13 @@ impl WalScan<'_> {
         while first > 0 && self.first_lsn(self.segments[first])?.is_none() {
             first -= 1;
         }
-        Ok(WalScan { segments: &self.segments[first..], from: None, ..*self }.read()?.clock_ms)
+        Ok(WalScan {
+            segments: &self.segments[first..],
+            from: None,
+            ..*self
+        }
+        .read()?
+        .clock_ms)
     }
 
     fn path(&self, seq: u64) -> PathBuf {
@@ -148,20 +181,30 @@ impl WalScan<'_> {
     /// Opens a segment, validates its header and leaves the file positioned after it.
     fn open(&self, seq: u64) -> Result<(File, SegmentHeader, u32), ToolError> {
         let path = self.path(seq);
-        let mut file = File::open(&path).map_err(ToolError::step(format!("cannot open {}", path.display())))?;
+        let mut file = File::open(&path)
+            .map_err(ToolError::step(format!("cannot open {}", path.display())))?;
         let mut block = [0; SEGMENT_HEADER_BYTES];
-        let count = read_full(&mut file, &mut block).map_err(ToolError::step(format!("cannot read {}", path.display())))?;
-        let (header, seed) = SegmentHeader::read(&block[..count]).map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
+        let count = read_full(&mut file, &mut block)
+            .map_err(ToolError::step(format!("cannot read {}", path.display())))?;
+        let (header, seed) = SegmentHeader::read(&block[..count])
+            .map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
         if header.node != self.node {
-            return Err(ToolError::new(format!("{} belongs to a different data directory", path.display())));
+            return Err(ToolError::new(format!(
+                "{} belongs to a different data directory",
+                path.display()
+            )));
         }
         if (header.kind, header.stream, header.seq) != (SegmentKind::Log, self.id, seq) {
-            return Err(ToolError::new(format!("{}: the header does not match the file name", path.display())));
+            return Err(ToolError::new(format!(
+                "{}: the header does not match the file name",
+                path.display()
+            )));
         }
         Ok((file, header, seed))
     }
 
-    /// The LSN in a segment's first frame header. Only a hint, because the checksum is not verified.
+    /// The LSN in a segment's first frame header. Only a hint, because the checksum is not
+    /// verified.
     fn first_lsn(&self, seq: u64) -> Result<Option<Lsn>, ToolError> {
         let (mut file, ..) = self.open(seq)?;
         let mut front = [0; FRAME_HEADER_BYTES];
@@ -185,8 +228,8 @@ pub(crate) fn read_full(from: &mut impl Read, buffer: &mut [u8]) -> std::io::Res
     Ok(count)
 }
 
-/// Passes the rest of a file to `take` in chunks, without its first `skip` bytes, until the end or an error. Every read but the last
-/// fills the buffer, so chunk boundaries stay aligned.
+/// Passes the rest of a file to `take` in chunks, without its first `skip` bytes, until the end or
+/// an error. Every read but the last fills the buffer, so chunk boundaries stay aligned.
 pub(crate) fn each_chunk<E>(
     mut file: File,
     mut skip: usize,
@@ -240,8 +283,26 @@ impl ScanState {
     }
 
     fn stream(self, tail: Tail) -> Stream {
-        let ScanState { stream, segments, cut, parts, clock_ms, count, last_clock_ms, .. } = self;
-        Stream { id: stream, segments, tail, cut, parts, clock_ms, count, last_clock_ms }
+        let ScanState {
+            stream,
+            segments,
+            cut,
+            parts,
+            clock_ms,
+            count,
+            last_clock_ms,
+            ..
+        } = self;
+        Stream {
+            id: stream,
+            segments,
+            tail,
+            cut,
+            parts,
+            clock_ms,
+            count,
+            last_clock_ms,
+        }
     }
 }
 
@@ -259,12 +320,22 @@ impl Visitor for ScanState {
     fn entry(&mut self, _: &FrameHeader, lsn: Lsn, entry: &Entry<'_>) -> Result<(), LogError> {
         let begins_group = !self.in_group;
         self.in_group = entry.in_group;
-        self.parts.extend(new_part(&self.parts, self.stream, lsn, entry));
-        if self.point.is_some_and(|point| point.last.is_some_and(|last| (last.stream, last.lsn) == (self.stream, lsn))) {
+        self.parts
+            .extend(new_part(&self.parts, self.stream, lsn, entry));
+        if self.point.is_some_and(|point| {
+            point
+                .last
+                .is_some_and(|last| (last.stream, last.lsn) == (self.stream, lsn))
+        }) {
             self.last_clock_ms = Some(entry.clock_ms);
         }
         // A command's entries are restored together or not at all.
-        if self.cut.is_none() && begins_group && self.point.is_some_and(|point| point.is_before(self.stream, lsn, entry.clock_ms)) {
+        if self.cut.is_none()
+            && begins_group
+            && self
+                .point
+                .is_some_and(|point| point.is_before(self.stream, lsn, entry.clock_ms))
+        {
             self.cut = Some(lsn);
         }
         if self.cut.is_none() {
@@ -285,43 +356,105 @@ mod tests {
     use crate::tests::{Folder, write_segment};
     use shards::wal::Generation;
 
-    const ID: StreamId = StreamId { generation: Generation(1), core: 0 };
+    const ID: StreamId = StreamId {
+        generation: Generation(1),
+        core: 0,
+    };
 
     fn read(folder: &Folder, point: Option<Point>) -> Stream {
         let log = folder.path().join("log");
         let found = streams(&log).unwrap();
-        WalScan { log: &log, node: NodeId(*b"0123456789abcdef"), id: ID, segments: &found[&ID], from: None, point, keys: None }
-            .read()
-            .unwrap()
+        WalScan {
+            log: &log,
+            node: NodeId(*b"0123456789abcdef"),
+            id: ID,
+            segments: &found[&ID],
+            from: None,
+            point,
+            keys: None,
+        }
+        .read()
+        .unwrap()
     }
 
     #[test]
     fn scan_finds_valid_lengths_and_the_restore_point() {
         let folder = Folder::new("stream");
-        let first = write_segment(folder.path(), ID, 0, 1, &[(10, false, None), (20, true, None), (21, false, None)], &[]);
-        let second = write_segment(folder.path(), ID, 1, 4, &[(30, false, Some(7))], &[0xEE; 700]);
+        let first = write_segment(
+            folder.path(),
+            ID,
+            0,
+            1,
+            &[(10, false, None), (20, true, None), (21, false, None)],
+            &[],
+        );
+        let second = write_segment(
+            folder.path(),
+            ID,
+            1,
+            4,
+            &[(30, false, Some(7))],
+            &[0xEE; 700],
+        );
         write_segment(folder.path(), ID, 2, 5, &[], &[0; 4096]);
         let whole = read(&folder, None);
         assert_eq!(whole.segments, [(0, first), (1, second), (2, 4096)]);
-        assert_eq!((whole.end(), whole.count, whole.clock_ms, whole.parts.len()), (Lsn(5), 4, 30, 1));
+        assert_eq!(
+            (whole.end(), whole.count, whole.clock_ms, whole.parts.len()),
+            (Lsn(5), 4, 30, 1)
+        );
         assert!(matches!(whole.tail, Tail::Torn { .. }));
-        let end = |clock_ms| read(&folder, Some(Point { clock_ms, last: None })).end().0;
+        let end = |clock_ms| {
+            read(
+                &folder,
+                Some(Point {
+                    clock_ms,
+                    last: None,
+                }),
+            )
+            .end()
+            .0
+        };
         // The second and third entries belong to one command.
         assert_eq!([9, 10, 19, 20, 29, 30].map(end), [1, 2, 2, 4, 4, 5]);
-        let last = crate::backup::restore_point::EntryName { stream: ID, lsn: Lsn(2) };
-        let cut = read(&folder, Some(Point { clock_ms: u64::MAX, last: Some(last) }));
+        let last = crate::backup::restore_point::EntryName {
+            stream: ID,
+            lsn: Lsn(2),
+        };
+        let cut = read(
+            &folder,
+            Some(Point {
+                clock_ms: u64::MAX,
+                last: Some(last),
+            }),
+        );
         assert_eq!((cut.end(), cut.last_clock_ms), (Lsn(4), Some(20)));
     }
 
     #[test]
     fn corrupt_durable_entries_are_reported_with_their_offset() {
         let folder = Folder::new("rotten");
-        write_segment(folder.path(), ID, 0, 1, &[(10, false, None), (20, false, None), (30, false, None)], &[]);
+        write_segment(
+            folder.path(),
+            ID,
+            0,
+            1,
+            &[(10, false, None), (20, false, None), (30, false, None)],
+            &[],
+        );
         let path = folder.path().join("log").join(segment_name(ID, 0));
         let mut bytes = fs::read(&path).unwrap();
         bytes[4096 + 512 + 66] ^= 1;
         fs::write(&path, bytes).unwrap();
-        let refused = read(&folder, None).checked(&folder.path().join("log")).unwrap_err().to_string();
-        assert!(refused.contains("00000000.log is damaged at byte 4608: entries 2 to 2 of generation 1 core 0"), "{refused}");
+        let refused = read(&folder, None)
+            .checked(&folder.path().join("log"))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refused.contains(
+                "00000000.log is damaged at byte 4608: entries 2 to 2 of generation 1 core 0"
+            ),
+            "{refused}"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Keeps a cloned or rolled-back volume from adding to the backups of its original.
 //!
-//! Such a volume has the same files as the original, so only a store can reveal it. A directory records the time of its latest catalog,
-//! the *watermark*, before it commits that catalog. A later catalog under its ID was therefore written by another directory.
+//! Such a volume has the same files as the original, so only a store can reveal it. A directory
+//! records the time of its latest catalog, the *watermark*, before it commits that catalog. A later
+//! catalog under its ID was therefore written by another directory.
 
 use super::catalog::{Catalog, node_text};
 use super::collect::{Capture, give_to_directory_owner};
@@ -15,11 +16,18 @@ use std::path::Path;
 const FILE_NAME: &str = "corewheel.backed-up";
 const FILE_BYTES_MAX: u64 = 32;
 
-/// Gives the captured directory a new backup ID if another directory has used its own. Returns a warning in that case.
-pub(super) fn separate_from_clones(capture: &mut Capture, known: &[Catalog]) -> Result<Option<String>, ToolError> {
-    let Some(watermark_ms) = read(&capture.root) else { return Ok(None) };
+/// Gives the captured directory a new backup ID if another directory has used its own. Returns a
+/// warning in that case.
+pub(super) fn separate_from_clones(
+    capture: &mut Capture,
+    known: &[Catalog],
+) -> Result<Option<String>, ToolError> {
+    let Some(watermark_ms) = read(&capture.root) else {
+        return Ok(None);
+    };
     let shared_id = node_text(capture.backup_id);
-    let is_foreign = |catalog: &Catalog| catalog.node == shared_id && time_ms(catalog) > watermark_ms;
+    let is_foreign =
+        |catalog: &Catalog| catalog.node == shared_id && time_ms(catalog) > watermark_ms;
     if !known.iter().any(is_foreign) {
         return Ok(None);
     }
@@ -33,8 +41,8 @@ pub(super) fn separate_from_clones(capture: &mut Capture, known: &[Catalog]) -> 
     let own_id = rename().map_err(|error| ToolError::new(format!("cannot update {error}")))?;
     capture.backup_id = own_id.expect("a renamed timeline has an ID");
     Ok(Some(format!(
-        "the store has a backup of node {shared_id} that {} did not make, so its volume was cloned or rolled back; its backups continue \
-         under node {}",
+        "the store has a backup of node {shared_id} that {} did not make, so its volume was cloned \
+         or rolled back; its backups continue under node {}",
         root.display(),
         node_text(capture.backup_id)
     )))
@@ -52,7 +60,8 @@ fn raise(dir: &Path, catalog_ms: u64) -> Result<(), ToolError> {
         give_to_directory_owner(&path);
         return Ok(());
     }
-    // A full volume must still be backed up, and an outdated watermark would make this catalog look foreign.
+    // A full volume must still be backed up, and an outdated watermark would make this catalog look
+    // foreign.
     remove(&path).map_err(ToolError::step(format!("cannot update {}", path.display())))
 }
 
@@ -64,7 +73,11 @@ fn time_ms(catalog: &Catalog) -> u64 {
 /// `None` if the file is missing or damaged, which is no evidence of a clone.
 fn read(dir: &Path) -> Option<u64> {
     let mut line = String::new();
-    File::open(dir.join(FILE_NAME)).ok()?.take(FILE_BYTES_MAX).read_to_string(&mut line).ok()?;
+    File::open(dir.join(FILE_NAME))
+        .ok()?
+        .take(FILE_BYTES_MAX)
+        .read_to_string(&mut line)
+        .ok()?;
     line.strip_suffix('\n')?.parse().ok()
 }
 

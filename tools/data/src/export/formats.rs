@@ -1,6 +1,7 @@
 //! Writers for RDB, JSON Lines and CSV, and a read-back check for each.
 //!
-//! A record is base64-encoded as a whole if any part is binary or, in CSV, could run as a spreadsheet formula.
+//! A record is base64-encoded as a whole if any part is binary or, in CSV, could run as a
+//! spreadsheet formula.
 
 use crate::ToolError;
 use crate::value::Value;
@@ -69,16 +70,24 @@ impl Encoding {
         let all = is_text(key)
             && match value {
                 Value::String(value) => is_text(value),
-                Value::Collection(value) if value.kind() == Kind::SortedSet => value.scored().all(|(member, _)| is_text(member)),
+                Value::Collection(value) if value.kind() == Kind::SortedSet => {
+                    value.scored().all(|(member, _)| is_text(member))
+                }
                 Value::Collection(value) if value.kind() == Kind::Stream => {
                     let mut all = true;
-                    value.visit_entries(&mut |_, fields| fields.for_each(|(name, value)| all &= is_text(name) && is_text(value)));
+                    value.visit_entries(&mut |_, fields| {
+                        fields.for_each(|(name, value)| all &= is_text(name) && is_text(value))
+                    });
                     all
                 }
                 Value::Collection(value) => value.elements().all(is_text),
                 Value::Json(_) | Value::Other(_) => true,
             };
-        if all { Encoding::Text } else { Encoding::Base64 }
+        if all {
+            Encoding::Text
+        } else {
+            Encoding::Base64
+        }
     }
 
     fn put<'a>(self, bytes: &'a [u8]) -> Cow<'a, str> {
@@ -96,8 +105,9 @@ impl Encoding {
     }
 }
 
-/// A value as JSON. Lists and sets are arrays, hashes are objects, sorted sets are `[member, score]` pairs (with `"inf"` and `"-inf"`
-/// as strings), and streams are `[id, [field, value, ...]]` pairs. A document is itself, or a string if it is base64-encoded.
+/// A value as JSON. Lists and sets are arrays, hashes are objects, sorted sets are
+/// `[member, score]` pairs (with `"inf"` and `"-inf"` as strings), and streams are
+/// `[id, [field, value, ...]]` pairs. A document is itself, or a string if it is base64-encoded.
 struct Shown<'a> {
     value: &'a Value<'a>,
     encoding: Encoding,
@@ -109,23 +119,43 @@ impl Serialize for Shown<'_> {
         match self.value {
             Value::String(value) => serializer.serialize_str(&encoding.put(value)),
             Value::Collection(value) => match value.kind() {
-                Kind::Hash => serializer.collect_map(value.pairs().map(|(field, value)| (encoding.put(field), encoding.put(value)))),
-                Kind::SortedSet => serializer.collect_seq(value.scored().map(|(member, score)| (encoding.put(member), Score(score)))),
+                Kind::Hash => serializer.collect_map(
+                    value
+                        .pairs()
+                        .map(|(field, value)| (encoding.put(field), encoding.put(value))),
+                ),
+                Kind::SortedSet => serializer.collect_seq(
+                    value
+                        .scored()
+                        .map(|(member, score)| (encoding.put(member), Score(score))),
+                ),
                 Kind::Stream => {
                     let mut entries = Vec::new();
                     value.visit_entries(&mut |id, fields| {
-                        let words = fields.flat_map(|(name, value)| [encoding.put(name).into_owned(), encoding.put(value).into_owned()]);
-                        entries.push((String::from_utf8_lossy(id.text().as_bytes()).into_owned(), words.collect::<Vec<_>>()));
+                        let words = fields.flat_map(|(name, value)| {
+                            [
+                                encoding.put(name).into_owned(),
+                                encoding.put(value).into_owned(),
+                            ]
+                        });
+                        entries.push((
+                            String::from_utf8_lossy(id.text().as_bytes()).into_owned(),
+                            words.collect::<Vec<_>>(),
+                        ));
                     });
                     serializer.collect_seq(entries)
                 }
-                Kind::List | Kind::Set | Kind::String => serializer.collect_seq(value.elements().map(|element| encoding.put(element))),
+                Kind::List | Kind::Set | Kind::String => {
+                    serializer.collect_seq(value.elements().map(|element| encoding.put(element)))
+                }
             },
             Value::Json(document) => match encoding {
-                Encoding::Text => {
-                    RawValue::from_string(document.root().to_json()).map_err(serde::ser::Error::custom)?.serialize(serializer)
+                Encoding::Text => RawValue::from_string(document.root().to_json())
+                    .map_err(serde::ser::Error::custom)?
+                    .serialize(serializer),
+                Encoding::Base64 => {
+                    serializer.serialize_str(&STANDARD.encode(document.root().to_json()))
                 }
-                Encoding::Base64 => serializer.serialize_str(&STANDARD.encode(document.root().to_json())),
             },
             Value::Other(_) => serializer.serialize_none(),
         }
@@ -168,54 +198,111 @@ impl<'a> Record<'a> {
             }
             _ => None,
         };
-        Record { dump, db, key: encoding.put(key), value: Shown { value, encoding }, expires_at_ms, encoding, kind }
+        Record {
+            dump,
+            db,
+            key: encoding.put(key),
+            value: Shown { value, encoding },
+            expires_at_ms,
+            encoding,
+            kind,
+        }
     }
 
     /// The key and value cells. A collection is one cell of JSON.
     fn cells(&self, key: &[u8]) -> io::Result<[String; 2]> {
         let value = match self.value.value {
             Value::String(value) => self.encoding.put(value).into_owned(),
-            Value::Json(document) if self.encoding == Encoding::Base64 => STANDARD.encode(document.root().to_json()),
+            Value::Json(document) if self.encoding == Encoding::Base64 => {
+                STANDARD.encode(document.root().to_json())
+            }
             _ => serde_json::to_string(&self.value)?,
         };
         Ok([self.encoding.put(key).into_owned(), value])
     }
 
-    fn put_csv(mut self, key: &[u8], dump_column: bool, out: &mut csv::Writer<impl Write>) -> io::Result<()> {
+    fn put_csv(
+        mut self,
+        key: &[u8],
+        dump_column: bool,
+        out: &mut csv::Writer<impl Write>,
+    ) -> io::Result<()> {
         let mut cells = self.cells(key)?;
         if cells.iter().any(|cell| is_formula(cell)) {
             (self.encoding, self.value.encoding) = (Encoding::Base64, Encoding::Base64);
             // Base64 itself starts with a plus sign when the first byte is 0xF8 to 0xFB.
-            cells = self.cells(key)?.map(|cell| if cell.starts_with('+') { format!("'{cell}") } else { cell });
+            cells = self.cells(key)?.map(|cell| {
+                if cell.starts_with('+') {
+                    format!("'{cell}")
+                } else {
+                    cell
+                }
+            });
         }
-        let (db, expiry) = (self.db.to_string(), self.expires_at_ms.map_or(String::new(), |at_ms| at_ms.to_string()));
-        let row = [&*db, &cells[0], &cells[1], &expiry, self.encoding.name(), self.kind];
-        Ok(out.write_record(row.into_iter().chain(dump_column.then(|| self.dump.as_deref().unwrap_or_default())))?)
+        let (db, expiry) = (
+            self.db.to_string(),
+            self.expires_at_ms
+                .map_or(String::new(), |at_ms| at_ms.to_string()),
+        );
+        let row = [
+            &*db,
+            &cells[0],
+            &cells[1],
+            &expiry,
+            self.encoding.name(),
+            self.kind,
+        ];
+        Ok(out.write_record(
+            row.into_iter()
+                .chain(dump_column.then(|| self.dump.as_deref().unwrap_or_default())),
+        )?)
     }
 }
 
-/// Whether a spreadsheet could evaluate the cell, even one that splits rows at semicolons or tabs. A negative number is no formula.
+/// Whether a spreadsheet could evaluate the cell, even one that splits rows at semicolons or tabs.
+/// A negative number is no formula.
 fn is_formula(cell: &str) -> bool {
-    let is_number = cell
-        .strip_prefix('-')
-        .is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') && rest.parse::<f64>().is_ok());
-    let starts_formula = |part: &str| part.trim_start().trim_start_matches('"').starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
-    !is_number && (cell.starts_with(['\t', '\r', '\n']) || cell.split([';', '\t', '\r', '\n']).any(starts_formula))
+    let is_number = cell.strip_prefix('-').is_some_and(|rest| {
+        rest.bytes()
+            .all(|byte| byte.is_ascii_digit() || byte == b'.')
+            && rest.parse::<f64>().is_ok()
+    });
+    let starts_formula = |part: &str| {
+        part.trim_start()
+            .trim_start_matches('"')
+            .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+    };
+    !is_number
+        && (cell.starts_with(['\t', '\r', '\n'])
+            || cell.split([';', '\t', '\r', '\n']).any(starts_formula))
 }
 
 fn csv_writer<W: Write>(output: W) -> csv::Writer<W> {
-    csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).buffer_capacity(BUFFER_BYTES).from_writer(output)
+    csv::WriterBuilder::new()
+        .terminator(csv::Terminator::CRLF)
+        .buffer_capacity(BUFFER_BYTES)
+        .from_writer(output)
 }
 
 /// Whether two values have the same JSON form.
 pub(crate) fn same_elements(a: &Value<'_>, b: &Value<'_>) -> bool {
-    let json = |value: &Value<'_>| serde_json::to_value(Shown { value, encoding: Encoding::Base64 }).ok();
+    let json = |value: &Value<'_>| {
+        serde_json::to_value(Shown {
+            value,
+            encoding: Encoding::Base64,
+        })
+        .ok()
+    };
     json(a) == json(b)
 }
 
 /// The bytes as UTF-8 text, unless they contain control characters other than CR, LF and tab.
 fn text(bytes: &[u8]) -> Option<&str> {
-    std::str::from_utf8(bytes).ok().filter(|text| !text.chars().any(|char| char.is_control() && !"\r\n\t".contains(char)))
+    std::str::from_utf8(bytes).ok().filter(|text| {
+        !text
+            .chars()
+            .any(|char| char.is_control() && !"\r\n\t".contains(char))
+    })
 }
 
 /// A file being written.
@@ -227,7 +314,12 @@ pub(crate) enum Sink {
 }
 
 impl Sink {
-    pub(crate) fn begin(format: Format, dialect: Dialect, dump_column: bool, output: File) -> io::Result<Sink> {
+    pub(crate) fn begin(
+        format: Format,
+        dialect: Dialect,
+        dump_column: bool,
+        output: File,
+    ) -> io::Result<Sink> {
         Ok(match format {
             Format::Rdb => {
                 let mut writer = Writer::begin_for(dialect, output);
@@ -243,7 +335,8 @@ impl Sink {
         })
     }
 
-    /// Writes a function library, which must precede all databases. JSON Lines and CSV omit libraries.
+    /// Writes a function library, which must precede all databases. JSON Lines and CSV omit
+    /// libraries.
     pub(crate) fn library(&mut self, code: &[u8]) -> io::Result<()> {
         match self {
             Sink::Rdb(writer) => writer.library(code),
@@ -259,7 +352,13 @@ impl Sink {
         }
     }
 
-    pub(crate) fn value(&mut self, db: u32, key: &[u8], value: &Value<'_>, expires_at_ms: Option<u64>) -> io::Result<()> {
+    pub(crate) fn value(
+        &mut self,
+        db: u32,
+        key: &[u8],
+        value: &Value<'_>,
+        expires_at_ms: Option<u64>,
+    ) -> io::Result<()> {
         match self {
             Sink::Rdb(writer) => match value {
                 Value::String(value) => writer.string(key, value, expires_at_ms),
@@ -271,7 +370,9 @@ impl Sink {
                 serde_json::to_writer(&mut *output, &Record::of(db, key, value, expires_at_ms))?;
                 output.write_all(b"\n")
             }
-            Sink::Csv(output, dump_column) => Record::of(db, key, value, expires_at_ms).put_csv(key, *dump_column, output),
+            Sink::Csv(output, dump_column) => {
+                Record::of(db, key, value, expires_at_ms).put_csv(key, *dump_column, output)
+            }
         }
     }
 
@@ -287,8 +388,13 @@ impl Sink {
 
 /// Reads a written file back and counts the keys in each database.
 pub(crate) fn count_again(format: Format, path: &Path) -> Result<BTreeMap<u32, u64>, ToolError> {
-    let failed = |error: &dyn std::fmt::Display| ToolError::new(format!("cannot read {} again: {error}", path.display()));
-    let input = BufReader::with_capacity(BUFFER_BYTES, File::open(path).map_err(|error| failed(&error))?);
+    let failed = |error: &dyn std::fmt::Display| {
+        ToolError::new(format!("cannot read {} again: {error}", path.display()))
+    };
+    let input = BufReader::with_capacity(
+        BUFFER_BYTES,
+        File::open(path).map_err(|error| failed(&error))?,
+    );
     let mut counts = BTreeMap::new();
     match format {
         Format::Rdb => {
@@ -304,7 +410,8 @@ pub(crate) fn count_again(format: Format, path: &Path) -> Result<BTreeMap<u32, u
         Format::Jsonl => {
             for line in input.lines() {
                 let line = line.map_err(|error| failed(&error))?;
-                let record: Counted = serde_json::from_str(&line).map_err(|error| failed(&error))?;
+                let record: Counted =
+                    serde_json::from_str(&line).map_err(|error| failed(&error))?;
                 *counts.entry(record.db).or_default() += 1;
             }
         }
@@ -326,28 +433,42 @@ mod tests {
 
     #[test]
     fn encodes_text_and_binary_records() {
-        let json = |key: &[u8], value: &[u8], at| serde_json::to_string(&Record::of(3, key, &Value::String(value), at)).unwrap();
+        let json = |key: &[u8], value: &[u8], at| {
+            serde_json::to_string(&Record::of(3, key, &Value::String(value), at)).unwrap()
+        };
         assert_eq!(
             json(b"k", "a\"\u{e9}\n".as_bytes(), None),
-            "{\"db\":3,\"key\":\"k\",\"value\":\"a\\\"\u{e9}\\n\",\"expires_at_ms\":null,\"encoding\":\"text\",\"type\":\"string\"}"
+            "{\"db\":3,\"key\":\"k\",\"value\":\"a\\\"\u{e9}\\n\",\"expires_at_ms\":null,\
+             \"encoding\":\"text\",\"type\":\"string\"}"
         );
         assert_eq!(
             json(b"k", b"\xff", Some(5)),
             r#"{"db":3,"key":"aw==","value":"/w==","expires_at_ms":5,"encoding":"base64","type":"string"}"#
         );
-        assert_eq!(json(b"k\0", b"", None), r#"{"db":3,"key":"awA=","value":"","expires_at_ms":null,"encoding":"base64","type":"string"}"#);
+        assert_eq!(
+            json(b"k\0", b"", None),
+            r#"{"db":3,"key":"awA=","value":"","expires_at_ms":null,"encoding":"base64","type":"string"}"#
+        );
         let csv = |key: &[u8], value: &[u8], at| csv_of(key, &Value::String(value), at);
-        assert_eq!(csv(b"k", b"=1+1", None), "3,aw==,PTErMQ==,,base64,string\r\n");
+        assert_eq!(
+            csv(b"k", b"=1+1", None),
+            "3,aw==,PTErMQ==,,base64,string\r\n"
+        );
         assert_eq!(csv(b"k", b"\xf8", None), "3,aw==,'+A==,,base64,string\r\n");
         assert_eq!(csv(b"k", b"-1.5", None), "3,k,-1.5,,text,string\r\n");
         assert_eq!(csv(b"k", b"v", None), "3,k,v,,text,string\r\n");
-        assert_eq!(csv(b"a,b", b"say \"hi\"\r\nyou", Some(7)), "3,\"a,b\",\"say \"\"hi\"\"\r\nyou\",7,text,string\r\n");
+        assert_eq!(
+            csv(b"a,b", b"say \"hi\"\r\nyou", Some(7)),
+            "3,\"a,b\",\"say \"\"hi\"\"\r\nyou\",7,text,string\r\n"
+        );
         assert_eq!(csv(b"\x01", b"v", None), "3,AQ==,dg==,,base64,string\r\n");
     }
 
     fn csv_of(key: &[u8], value: &Value<'_>, at: Option<u64>) -> String {
         let mut out = csv_writer(Vec::new());
-        Record::of(3, key, value, at).put_csv(key, false, &mut out).unwrap();
+        Record::of(3, key, value, at)
+            .put_csv(key, false, &mut out)
+            .unwrap();
         String::from_utf8(out.into_inner().unwrap()).unwrap()
     }
 
@@ -365,9 +486,21 @@ mod tests {
             (&stream, r#"[["5-1",["f","v"]]]"#, "text,stream"),
             (b"\x01\x02\x01a\xc0\x05", r#"["a","5"]"#, "text,list"),
             (b"\x02\x01\x01\xff", r#"["/w=="]"#, "base64,set"),
-            (b"\x03\x03\x01a\x031.5\x01b\xfe\x01c\xff", r#"[["c","-inf"],["a",1.5],["b","inf"]]"#, "text,zset"),
-            (b"\x04\x02\x01f\x01v\x01g\x00", r#"{"f":"v","g":""}"#, "text,hash"),
-            (b"\x04\x01\x01f\x01\x00", r#"{"Zg==":"AA=="}"#, "base64,hash"),
+            (
+                b"\x03\x03\x01a\x031.5\x01b\xfe\x01c\xff",
+                r#"[["c","-inf"],["a",1.5],["b","inf"]]"#,
+                "text,zset",
+            ),
+            (
+                b"\x04\x02\x01f\x01v\x01g\x00",
+                r#"{"f":"v","g":""}"#,
+                "text,hash",
+            ),
+            (
+                b"\x04\x01\x01f\x01\x00",
+                r#"{"Zg==":"AA=="}"#,
+                "base64,hash",
+            ),
         ];
         for (body, value, rest) in cases {
             let mut payload = [body, &9u16.to_le_bytes()].concat();
@@ -377,9 +510,14 @@ mod tests {
             let key = if encoding == "text" { "k" } else { "aw==" };
             assert_eq!(
                 serde_json::to_string(&Record::of(3, b"k", &decoded.value(), None)).unwrap(),
-                format!(r#"{{"db":3,"key":"{key}","value":{value},"expires_at_ms":null,"encoding":"{encoding}","type":"{kind}"}}"#)
+                format!(
+                    r#"{{"db":3,"key":"{key}","value":{value},"expires_at_ms":null,"encoding":"{encoding}","type":"{kind}"}}"#
+                )
             );
-            assert_eq!(csv_of(b"k", &decoded.value(), None), format!("3,{key},\"{}\",,{rest}\r\n", value.replace('"', "\"\"")));
+            assert_eq!(
+                csv_of(b"k", &decoded.value(), None),
+                format!("3,{key},\"{}\",,{rest}\r\n", value.replace('"', "\"\""))
+            );
         }
     }
 
@@ -387,7 +525,9 @@ mod tests {
     fn csv_count_handles_quotes_and_newlines() {
         let mut text = format!("{CSV_HEAD}\r\n").into_bytes();
         for (db, key) in [(0, "a"), (1, "a\nb"), (1, "\"\r\n\""), (1, ",")] {
-            Record::of(db, key.as_bytes(), &Value::String(b"v"), None).put_csv(key.as_bytes(), false, &mut csv_writer(&mut text)).unwrap();
+            Record::of(db, key.as_bytes(), &Value::String(b"v"), None)
+                .put_csv(key.as_bytes(), false, &mut csv_writer(&mut text))
+                .unwrap();
         }
         let mut counts = BTreeMap::new();
         count_csv(&text[..], &mut counts).unwrap();

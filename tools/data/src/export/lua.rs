@@ -1,6 +1,8 @@
-//! Finds a variable in the source of a Lua 5.1 library. It splits the source into tokens, and does not resolve scopes.
+//! Finds a variable in the source of a Lua 5.1 library. It splits the source into tokens, and does
+//! not resolve scopes.
 
-/// Whether `name` is read as a variable: not in a comment or string, and not as a field or the target of an assignment.
+/// Whether `name` is read as a variable: not in a comment or string, and not as a field or the
+/// target of an assignment.
 pub(super) fn uses_variable(library: &[u8], name: &[u8]) -> bool {
     // The first line is the library's header.
     let mut rest = &library[line_bytes(library)..];
@@ -13,31 +15,48 @@ pub(super) fn uses_variable(library: &[u8], name: &[u8]) -> bool {
         rest = after;
     }
     tokens.push(b"");
-    tokens.windows(3).any(|around| around[1] == name && !matches!(around[0], b"." | b":") && around[2] != b"=")
+    tokens
+        .windows(3)
+        .any(|around| around[1] == name && !matches!(around[0], b"." | b":") && around[2] != b"=")
 }
 
-/// The length of the token or comment at the start of `text`. Operators are split into characters, except where that would mislead.
+/// The length of the token or comment at the start of `text`. Operators are split into characters,
+/// except where that would mislead.
 fn token_bytes(text: &[u8]) -> usize {
     let is_name_byte = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     match text {
-        [b'-', b'-', comment @ ..] => 2 + long_string_bytes(comment).unwrap_or_else(|| line_bytes(comment)),
+        [b'-', b'-', comment @ ..] => {
+            2 + long_string_bytes(comment).unwrap_or_else(|| line_bytes(comment))
+        }
         [b'[', ..] => long_string_bytes(text).unwrap_or(1),
         [b'"' | b'\'', ..] => quoted_string_bytes(text),
         [b'.', b'.', ..] | [b'=', b'=', ..] => 2,
-        _ => text.iter().take_while(|byte| is_name_byte(byte)).count().max(1),
+        _ => text
+            .iter()
+            .take_while(|byte| is_name_byte(byte))
+            .count()
+            .max(1),
     }
 }
 
 fn line_bytes(text: &[u8]) -> usize {
-    text.iter().take_while(|byte| !matches!(byte, b'\n' | b'\r')).count()
+    text.iter()
+        .take_while(|byte| !matches!(byte, b'\n' | b'\r'))
+        .count()
 }
 
 /// `None` unless `text` starts with a long bracket, such as `[[` or `[==[`.
 fn long_string_bytes(text: &[u8]) -> Option<usize> {
-    let level = text.strip_prefix(b"[")?.iter().take_while(|byte| **byte == b'=').count();
+    let level = text
+        .strip_prefix(b"[")?
+        .iter()
+        .take_while(|byte| **byte == b'=')
+        .count();
     let body = text[1 + level..].strip_prefix(b"[")?;
     let closing = format!("]{}]", "=".repeat(level));
-    let body_bytes = body.windows(closing.len()).position(|window| window == closing.as_bytes());
+    let body_bytes = body
+        .windows(closing.len())
+        .position(|window| window == closing.as_bytes());
     Some(body_bytes.map_or(text.len(), |bytes| bytes + 2 * closing.len()))
 }
 

@@ -1,6 +1,7 @@
 //! `corewheel export`: writes a running server's keys to a file.
 //!
-//! Keys are read with `SCAN`, so the file is not a point-in-time snapshot. It is synced and read back before it is renamed into place.
+//! Keys are read with `SCAN`, so the file is not a point-in-time snapshot. It is synced and read
+//! back before it is renamed into place.
 
 pub(crate) mod formats;
 mod lua;
@@ -29,7 +30,8 @@ use upstream::{Address, Answer, Password, Peer};
 
 /// The environment variable for the source's password, as an alternative to a file.
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
-/// Limits on one pipelined batch. It must fit in the socket buffers, or both sides could block on writing.
+/// Limits on one pipelined batch. It must fit in the socket buffers, or both sides could block on
+/// writing.
 const GROUP_BYTES: usize = 16 * 1024;
 const GROUP_KEYS: usize = 128;
 /// An upper bound on a request's size without its key.
@@ -37,7 +39,8 @@ const REQUEST_OVERHEAD_BYTES: usize = 64;
 
 /// Export all databases of a running server to an RDB, JSON Lines or CSV file.
 ///
-/// The server keeps serving, so the file is not a point-in-time snapshot. Only its owner can read the file.
+/// The server keeps serving, so the file is not a point-in-time snapshot. Only its owner can read
+/// the file.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ExportOptions {
@@ -57,8 +60,8 @@ pub struct ExportOptions {
     #[arg(long, value_name = "FILE")]
     from_password_file: Option<PathBuf>,
 
-    /// Server that will load an RDB file, such as redis-8.8, valkey-9.1 or corewheel. What it cannot load is skipped
-    /// [default: everything, encoded for redis-7.4].
+    /// Server that will load an RDB file, such as redis-8.8, valkey-9.1 or corewheel. What it
+    /// cannot load is skipped [default: everything, encoded for redis-7.4].
     #[arg(long, value_name = "SERVER-VERSION", value_parser = Target::parse)]
     target: Option<Target>,
 
@@ -86,7 +89,8 @@ const EXAMPLES: &str = "Examples:
   corewheel export rdb dump.rdb --from 127.0.0.1:6379
   corewheel export jsonl keys.jsonl --from 127.0.0.1:6379
 
-Exit codes: 0 success; 1 failure; 2 usage error; 3 finished, but incomplete (see the report); 4 interrupted by a signal.
+Exit codes: 0 success; 1 failure; 2 usage error; 3 finished, but incomplete (see the report); 4 \
+    interrupted by a signal.
 The file is only created with code 0 or 3.";
 
 /// How much of a skipped library's first line, which has its name, is shown.
@@ -100,24 +104,46 @@ pub fn run(options: ExportOptions) -> ExitCode {
         let (address, tls) = Address::parse_with_tls("--from", &options.from, &options.tls)?;
         let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
         let is_special = fs::metadata(&options.file).is_ok_and(|file| !file.is_file());
-        if is_special || ["-", "/dev/stdout"].map(Path::new).contains(&options.file.as_path()) {
+        if is_special
+            || ["-", "/dev/stdout"]
+                .map(Path::new)
+                .contains(&options.file.as_path())
+        {
             let name = options.file.display();
-            return Err(ToolError::usage(format!("cannot export to {name}: name a regular file, which is read back for verification")));
+            return Err(ToolError::usage(format!(
+                "cannot export to {name}: name a regular file, which is read back for verification"
+            )));
         }
         if options.file.exists() && !options.force {
-            return Err(ToolError::usage(format!("{} exists; replace it with --force", options.file.display())));
+            return Err(ToolError::usage(format!(
+                "{} exists; replace it with --force",
+                options.file.display()
+            )));
         }
         let mut peer = Peer::open("source", &address, password.as_ref(), tls.as_ref())?;
         let is_partial = partial::detect(&mut peer)?;
-        let is_corewheel = peer.info("server")?.lines().any(|line| line.starts_with("corewheel_version:"));
-        let omitted = if is_corewheel { omitted::find(&mut peer, options.format)? } else { Vec::new() };
+        let is_corewheel = peer
+            .info("server")?
+            .lines()
+            .any(|line| line.starts_with("corewheel_version:"));
+        let omitted = if is_corewheel {
+            omitted::find(&mut peer, options.format)?
+        } else {
+            Vec::new()
+        };
         let draft = Draft::of(&options.file);
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);
         // Only Corewheel loads the text formats.
-        let target = if options.format == Format::Rdb { options.target.unwrap_or(Target::DEFAULT) } else { Target::COREWHEEL };
-        let sink = Sink::begin(options.format, target.dialect, options.dump_column, output)
-            .map_err(ToolError::step(format_args!("cannot write {}", options.file.display())))?;
+        let target = if options.format == Format::Rdb {
+            options.target.unwrap_or(Target::DEFAULT)
+        } else {
+            Target::COREWHEEL
+        };
+        let sink =
+            Sink::begin(options.format, target.dialect, options.dump_column, output).map_err(
+                ToolError::step(format_args!("cannot write {}", options.file.display())),
+            )?;
         let caveat = match options.format {
             Format::Rdb if options.target.is_none() => Some(Caveat::Dialect),
             Format::Csv if !options.dump_column => Some(Caveat::Metadata),
@@ -148,11 +174,20 @@ pub fn run(options: ExportOptions) -> ExitCode {
             return Ok(Outcome::Stopped);
         }
         let outcome = export.finish(draft, options.format)?;
-        omitted.iter().for_each(|kind| eprintln!("warning: not exported: {kind}"));
+        omitted
+            .iter()
+            .for_each(|kind| eprintln!("warning: not exported: {kind}"));
         if is_corewheel {
-            println!("an export holds no users or namespace definitions; `corewheel backup` saves all kinds of data");
+            println!(
+                "an export holds no users or namespace definitions; `corewheel backup` saves all \
+                 kinds of data"
+            );
         }
-        Ok(if is_partial && !options.partial { partial::incomplete(outcome) } else { outcome })
+        Ok(if is_partial && !options.partial {
+            partial::incomplete(outcome)
+        } else {
+            outcome
+        })
     })
 }
 
@@ -164,7 +199,10 @@ struct Draft {
 
 impl Draft {
     fn of(place: &Path) -> Draft {
-        Draft { place: place.to_owned(), draft: base::temporary::beside(place) }
+        Draft {
+            place: place.to_owned(),
+            draft: base::temporary::beside(place),
+        }
     }
 
     fn open(&self) -> Result<File, ToolError> {
@@ -175,14 +213,25 @@ impl Draft {
             .create_new(true)
             .mode(0o600)
             .open(&self.draft)
-            .map_err(ToolError::step(format_args!("cannot write {}", self.draft.display())))
+            .map_err(ToolError::step(format_args!(
+                "cannot write {}",
+                self.draft.display()
+            )))
     }
 
     /// Renames the file into place and syncs the directory.
     fn keep(self) -> Result<(), ToolError> {
-        let folder = self.place.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let moved = fs::rename(&self.draft, &self.place).and_then(|()| File::open(folder)?.sync_all());
-        moved.map_err(ToolError::step(format_args!("cannot write {}", self.place.display())))
+        let folder = self
+            .place
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty())
+            .unwrap_or(Path::new("."));
+        let moved =
+            fs::rename(&self.draft, &self.place).and_then(|()| File::open(folder)?.sync_all());
+        moved.map_err(ToolError::step(format_args!(
+            "cannot write {}",
+            self.place.display()
+        )))
     }
 }
 
@@ -213,7 +262,8 @@ impl Seen {
     /// Returns true if the key is new.
     fn insert(&mut self, key: &[u8]) -> bool {
         let [first, second] = &self.keyed;
-        self.keys.insert((first.hash_one(key), second.hash_one(key)))
+        self.keys
+            .insert((first.hash_one(key), second.hash_one(key)))
     }
 }
 
@@ -245,12 +295,14 @@ enum Caveat {
 impl Caveat {
     fn warning(self, value: &rdb::Collection<'_>) -> Option<&'static str> {
         match self {
-            Caveat::Dialect => value
-                .depends_on_dialect()
-                .then_some("is encoded for Redis 7.4 to 8.6; other servers may reject it or crash, so name yours with --target"),
-            Caveat::Metadata => {
-                value.has_metadata().then_some("has field expiry times or stream metadata, which CSV keeps only with --dump-column")
-            }
+            Caveat::Dialect => value.depends_on_dialect().then_some(
+                "is encoded for Redis 7.4 to 8.6; other servers may reject it or crash, so name \
+                 yours with --target",
+            ),
+            Caveat::Metadata => value.has_metadata().then_some(
+                "has field expiry times or stream metadata, which CSV keeps only with \
+                 --dump-column",
+            ),
         }
     }
 }
@@ -306,12 +358,22 @@ impl Export {
         };
         for code in rdb::decode_functions(&payload).map_err(|_| self.peer.nonsense())? {
             if let Some(reason) = self.admit(self.target.library(&code)) {
-                let header: Vec<u8> = code.iter().copied().take(LIBRARY_HEADER_BYTES_MAX).take_while(|byte| *byte != b'\n').collect();
+                let header: Vec<u8> = code
+                    .iter()
+                    .copied()
+                    .take(LIBRARY_HEADER_BYTES_MAX)
+                    .take_while(|byte| *byte != b'\n')
+                    .collect();
                 eprintln!("skipped library \"{}\": {reason}", header.escape_ascii());
                 self.has_skipped_library = true;
                 continue;
             }
-            self.sink.library(&code).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
+            self.sink
+                .library(&code)
+                .map_err(ToolError::step(format_args!(
+                    "cannot write {}",
+                    self.name.display()
+                )))?;
         }
         Ok(())
     }
@@ -319,11 +381,19 @@ impl Export {
     /// Writes every database. Returns false if a signal interrupted it.
     fn databases(&mut self, scans_once: bool) -> Result<bool, ToolError> {
         for (db, keys) in self.peer.key_counts()? {
-            self.seen = (!scans_once).then(|| Seen { keyed: Default::default(), keys: HashSet::new() });
+            self.seen = (!scans_once).then(|| Seen {
+                keyed: Default::default(),
+                keys: HashSet::new(),
+            });
             self.peer.demand(&[b"SELECT", db.to_string().as_bytes()])?;
             self.counts.insert(db, Counts::default());
             self.conditions.extend(self.target.database_condition(db));
-            self.sink.database(db, keys).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
+            self.sink
+                .database(db, keys)
+                .map_err(ToolError::step(format_args!(
+                    "cannot write {}",
+                    self.name.display()
+                )))?;
             let mut cursor = b"0".to_vec();
             loop {
                 let (next, keys) = self.scan(&cursor)?;
@@ -346,7 +416,8 @@ impl Export {
         Ok((next, keys))
     }
 
-    /// Exports keys in batches. Most are strings and are read with `GET`; the rest are read again with `DUMP`.
+    /// Exports keys in batches. Most are strings and are read with `GET`; the rest are read again
+    /// with `DUMP`.
     fn keys(&mut self, db: u32, keys: Vec<Vec<u8>>) -> Result<(), ToolError> {
         let mut rest = &keys[..];
         while !rest.is_empty() {
@@ -363,15 +434,27 @@ impl Export {
             let others = self.group(db, &group, Reading::Get)?;
             self.group(db, &others, Reading::Dump)?;
             for (key, reason) in self.unsupported.drain(..) {
-                let kind = if let Answer::Status(kind) = self.peer.call(&[b"TYPE", &key])? { kind } else { "value".into() };
-                eprintln!("skipped {kind}, key \"{}\" in database {db}: {reason}", key.escape_ascii());
+                let kind = if let Answer::Status(kind) = self.peer.call(&[b"TYPE", &key])? {
+                    kind
+                } else {
+                    "value".into()
+                };
+                eprintln!(
+                    "skipped {kind}, key \"{}\" in database {db}: {reason}",
+                    key.escape_ascii()
+                );
             }
         }
         Ok(())
     }
 
     /// Exports one batch of keys. Returns those that `GET` rejected as not being strings.
-    fn group<'k>(&mut self, db: u32, keys: &[&'k [u8]], reading: Reading) -> Result<Vec<&'k [u8]>, ToolError> {
+    fn group<'k>(
+        &mut self,
+        db: u32,
+        keys: &[&'k [u8]],
+        reading: Reading,
+    ) -> Result<Vec<&'k [u8]>, ToolError> {
         let mut requests = Vec::new();
         for key in keys {
             put_request(&mut requests, &[b"PEXPIRETIME", key]);
@@ -384,7 +467,10 @@ impl Export {
         let mut others = Vec::new();
         for key in keys {
             let (expiry, value) = if one_by_one {
-                (self.peer.call(&[b"PEXPIRETIME", key])?, self.peer.call(&[reading.name(), key])?)
+                (
+                    self.peer.call(&[b"PEXPIRETIME", key])?,
+                    self.peer.call(&[reading.name(), key])?,
+                )
             } else {
                 (self.peer.answer()?, self.peer.answer()?)
             };
@@ -397,7 +483,14 @@ impl Export {
         Ok(others)
     }
 
-    fn key(&mut self, db: u32, key: &[u8], expiry: &Answer, value: Answer, reading: Reading) -> Result<(), ToolError> {
+    fn key(
+        &mut self,
+        db: u32,
+        key: &[u8],
+        expiry: &Answer,
+        value: Answer,
+        reading: Reading,
+    ) -> Result<(), ToolError> {
         self.counts.entry(db).or_default().found += 1;
         let expires_at_ms = match expiry {
             Answer::Integer(-1) => None,
@@ -426,7 +519,13 @@ impl Export {
         Ok(())
     }
 
-    fn write(&mut self, db: u32, key: &[u8], value: &Value<'_>, expires_at_ms: Option<u64>) -> Result<(), ToolError> {
+    fn write(
+        &mut self,
+        db: u32,
+        key: &[u8],
+        value: &Value<'_>,
+        expires_at_ms: Option<u64>,
+    ) -> Result<(), ToolError> {
         if let Some(reason) = self.admit(self.target.value(value)) {
             self.skip(db, key, reason);
             return Ok(());
@@ -437,7 +536,12 @@ impl Export {
             eprintln!("warning: key \"{}\" {warning}", key.escape_ascii());
             self.caveat = None;
         }
-        self.sink.value(db, key, value, expires_at_ms).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
+        self.sink
+            .value(db, key, value, expires_at_ms)
+            .map_err(ToolError::step(format_args!(
+                "cannot write {}",
+                self.name.display()
+            )))?;
         self.counts.entry(db).or_default().written += 1;
         Ok(())
     }
@@ -457,25 +561,65 @@ impl Export {
         file.sync_all().map_err(failed())?;
         let bytes = file.metadata().map_err(failed())?.len();
         let again = count_again(format, &draft.draft)?;
-        let written: BTreeMap<u32, u64> =
-            self.counts.iter().filter(|(_, counts)| counts.written > 0).map(|(db, counts)| (*db, counts.written)).collect();
+        let written: BTreeMap<u32, u64> = self
+            .counts
+            .iter()
+            .filter(|(_, counts)| counts.written > 0)
+            .map(|(db, counts)| (*db, counts.written))
+            .collect();
         if again != written {
-            return Err(ToolError::new(format!("verification failed: key counts per database are {again:?}, expected {written:?}")));
+            return Err(ToolError::new(format!(
+                "verification failed: key counts per database are {again:?}, expected {written:?}"
+            )));
         }
         draft.keep()?;
         self.progress.end();
-        let mut rows = vec![["database", "keys found", "written", "deleted or expired", "unsupported"].map(str::to_owned)];
+        let mut rows = vec![
+            [
+                "database",
+                "keys found",
+                "written",
+                "deleted or expired",
+                "unsupported",
+            ]
+            .map(str::to_owned),
+        ];
         rows.extend(self.counts.iter().map(|(db, counts)| {
-            [u64::from(*db), counts.found, counts.written, counts.gone, counts.skipped].map(|count| count.to_string())
+            [
+                u64::from(*db),
+                counts.found,
+                counts.written,
+                counts.gone,
+                counts.skipped,
+            ]
+            .map(|count| count.to_string())
         }));
         print!("{}", columns(&rows, 5));
-        let state = if self.conditions.is_empty() { "verified" } else { "written" };
-        println!("{state}: {} keys in {}, {}", written.values().sum::<u64>(), self.name.display(), human_bytes(bytes));
-        let hint = if self.is_target_named { "" } else { "; see --target" };
+        let state = if self.conditions.is_empty() {
+            "verified"
+        } else {
+            "written"
+        };
+        println!(
+            "{state}: {} keys in {}, {}",
+            written.values().sum::<u64>(),
+            self.name.display(),
+            human_bytes(bytes)
+        );
+        let hint = if self.is_target_named {
+            ""
+        } else {
+            "; see --target"
+        };
         for condition in &self.conditions {
             eprintln!("warning: Redis or Valkey may refuse the whole file: {condition}{hint}");
         }
-        let has_skipped = self.has_skipped_library || self.counts.values().any(|counts| counts.skipped > 0);
-        Ok(if has_skipped { Outcome::Skipped } else { Outcome::Whole })
+        let has_skipped =
+            self.has_skipped_library || self.counts.values().any(|counts| counts.skipped > 0);
+        Ok(if has_skipped {
+            Outcome::Skipped
+        } else {
+            Outcome::Whole
+        })
     }
 }

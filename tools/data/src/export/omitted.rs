@@ -9,8 +9,12 @@ use upstream::{Answer, Peer};
 type Probe = (&'static str, &'static [u8], fn(&Answer) -> bool);
 
 const PROBES: [Probe; 5] = [
-    ("versioned keys", b"KV.STATUS", |reply| is_counted(reply, b"keys") || is_counted(reply, b"changes")),
-    ("leases and locks", b"KV.STATUS", |reply| is_counted(reply, b"leases")),
+    ("versioned keys", b"KV.STATUS", |reply| {
+        is_counted(reply, b"keys") || is_counted(reply, b"changes")
+    }),
+    ("leases and locks", b"KV.STATUS", |reply| {
+        is_counted(reply, b"leases")
+    }),
     ("state machines", b"SM.MACHINES", has_machines),
     ("job queues", b"JOB.QUEUES", is_nonempty),
     ("search indexes", b"FT._LIST", is_nonempty),
@@ -21,16 +25,21 @@ pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolE
     let mut databases = BTreeMap::<(&str, bool), Vec<String>>::new();
     for db in (0..=u16::MAX).map(|db| db.to_string()) {
         match peer.call(&[b"SELECT", db.as_bytes()])? {
-            Answer::Error(text) if text.starts_with("NOPERM") && text.contains("database") => continue,
+            Answer::Error(text) if text.starts_with("NOPERM") && text.contains("database") => {
+                continue;
+            }
             Answer::Error(_) => break,
             _ => {}
         }
         for (kind, command, shows_any) in PROBES {
             match peer.call(&[command])? {
                 // Another group holds it.
-                Answer::Error(text) if text.starts_with("MOVED") || text.starts_with("ERR unknown command") => {}
+                Answer::Error(text)
+                    if text.starts_with("MOVED") || text.starts_with("ERR unknown command") => {}
                 Answer::Error(_) => databases.entry((kind, false)).or_default().push(db.clone()),
-                reply if shows_any(&reply) => databases.entry((kind, true)).or_default().push(db.clone()),
+                reply if shows_any(&reply) => {
+                    databases.entry((kind, true)).or_default().push(db.clone())
+                }
                 _ => {}
             }
         }
@@ -44,7 +53,10 @@ pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolE
         lines.push("function libraries, which only the rdb format holds".to_owned());
     }
     let sql_port = peer.call(&[b"CONFIG", b"GET", b"sql-port"])?;
-    if matches!(field(&sql_port, b"sql-port"), Some(Answer::Bulk(port)) if port.first().is_some_and(u8::is_ascii_digit)) {
+    if matches!(
+        field(&sql_port, b"sql-port"),
+        Some(Answer::Bulk(port)) if port.first().is_some_and(u8::is_ascii_digit)
+    ) {
         lines.push("SQL databases".to_owned());
     }
     Ok(lines)
@@ -59,10 +71,21 @@ fn is_counted(reply: &Answer, name: &[u8]) -> bool {
 }
 
 fn has_machines(reply: &Answer) -> bool {
-    matches!(reply, Answer::Bulk(json) if serde_json::from_slice::<serde_json::Value>(json).is_ok_and(|page| page["items"][0].is_object()))
+    matches!(
+        reply,
+        Answer::Bulk(json)
+            if serde_json::from_slice::<serde_json::Value>(json).is_ok_and(
+                |page| page["items"][0].is_object()
+            )
+    )
 }
 
 fn field<'a>(reply: &'a Answer, name: &[u8]) -> Option<&'a Answer> {
-    let Answer::Array(items) = reply else { return None };
-    items.chunks_exact(2).find(|pair| matches!(&pair[0], Answer::Bulk(key) if key == name)).map(|pair| &pair[1])
+    let Answer::Array(items) = reply else {
+        return None;
+    };
+    items
+        .chunks_exact(2)
+        .find(|pair| matches!(&pair[0], Answer::Bulk(key) if key == name))
+        .map(|pair| &pair[1])
 }

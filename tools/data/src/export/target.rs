@@ -1,4 +1,5 @@
-//! The server that will load an RDB export. One item that it cannot read stops it from loading the whole file.
+//! The server that will load an RDB export. One item that it cannot read stops it from loading the
+//! whole file.
 
 use super::lua;
 use crate::value::Value;
@@ -35,8 +36,14 @@ pub(super) enum Support {
 }
 
 impl Target {
-    pub(super) const DEFAULT: Target = Target { server: Server::Redis((7, 4)), dialect: Dialect::Redis7 };
-    pub(super) const COREWHEEL: Target = Target { server: Server::Corewheel, dialect: Dialect::Redis7 };
+    pub(super) const DEFAULT: Target = Target {
+        server: Server::Redis((7, 4)),
+        dialect: Dialect::Redis7,
+    };
+    pub(super) const COREWHEEL: Target = Target {
+        server: Server::Corewheel,
+        dialect: Dialect::Redis7,
+    };
 
     pub(super) fn parse(text: &str) -> Result<Target, &'static str> {
         const EXPECTED: &str = "expected redis-MAJOR.MINOR, valkey-MAJOR.MINOR or corewheel";
@@ -44,14 +51,21 @@ impl Target {
             return Ok(Target::COREWHEEL);
         }
         let (name, version_text) = text.split_once('-').ok_or(EXPECTED)?;
-        let mut numbers = version_text.split('.').map_while(|number| number.parse().ok());
+        let mut numbers = version_text
+            .split('.')
+            .map_while(|number| number.parse().ok());
         let server = match (name, numbers.next().zip(numbers.next())) {
-            ("redis", Some(version)) if version < (5, 0) => return Err("Redis before 5.0 cannot load an export"),
+            ("redis", Some(version)) if version < (5, 0) => {
+                return Err("Redis before 5.0 cannot load an export");
+            }
             ("redis", Some(version)) => Server::Redis(version),
             ("valkey", Some(version)) => Server::Valkey(version),
             _ => return Err(EXPECTED),
         };
-        Ok(Target { server, dialect: Dialect::of(name, version_text).ok_or(EXPECTED)? })
+        Ok(Target {
+            server,
+            dialect: Dialect::of(name, version_text).ok_or(EXPECTED)?,
+        })
     }
 
     pub(super) fn database_condition(self, db: u32) -> Option<&'static str> {
@@ -60,15 +74,19 @@ impl Target {
     }
 
     pub(super) fn library(self, code: &[u8]) -> Support {
-        let is_lua = code.get(..5).is_some_and(|engine| engine.eq_ignore_ascii_case(b"#!lua"));
+        let is_lua = code
+            .get(..5)
+            .is_some_and(|engine| engine.eq_ignore_ascii_case(b"#!lua"));
         match self.server {
             Server::Corewheel => Support::Always,
             _ if !is_lua => Support::Never("WebAssembly libraries need Corewheel"),
-            Server::Redis(version) if version < (7, 0) => Support::Never("functions need Redis 7.0"),
-            // The library may define a variable of that name itself.
-            Server::Redis(_) if lua::uses_variable(code, b"server") => {
-                Support::Conditional("Redis does not define the Lua object `server`, which a library uses")
+            Server::Redis(version) if version < (7, 0) => {
+                Support::Never("functions need Redis 7.0")
             }
+            // The library may define a variable of that name itself.
+            Server::Redis(_) if lua::uses_variable(code, b"server") => Support::Conditional(
+                "Redis does not define the Lua object `server`, which a library uses",
+            ),
             _ => Support::Always,
         }
     }
@@ -81,8 +99,12 @@ impl Target {
         };
         match value {
             Value::Json(_) => Support::Conditional("JSON documents need a JSON module"),
-            Value::Collection(stream) if stream.kind() == Kind::Stream && !has_streams => Support::Never("streams need Redis 7.0"),
-            Value::Collection(hash) if hash.kind() == Kind::Hash && hash.has_metadata() && !has_field_ttls => {
+            Value::Collection(stream) if stream.kind() == Kind::Stream && !has_streams => {
+                Support::Never("streams need Redis 7.0")
+            }
+            Value::Collection(hash)
+                if hash.kind() == Kind::Hash && hash.has_metadata() && !has_field_ttls =>
+            {
                 Support::Never("hash field TTLs need Redis 7.4 or Valkey 9")
             }
             _ => Support::Always,

@@ -1,4 +1,5 @@
-//! The position file, from which an interrupted import resumes. It is replaced atomically and records only acknowledged writes.
+//! The position file, from which an interrupted import resumes. It is replaced atomically and
+//! records only acknowledged writes.
 
 use super::expiry::Suspension;
 use super::report::Tally;
@@ -16,7 +17,8 @@ const FORMAT: u32 = 2;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     format: u32,
-    /// Identifies the source: the files with their sizes and times, or the primary. Only the same source can be resumed.
+    /// Identifies the source: the files with their sizes and times, or the primary. Only the same
+    /// source can be resumed.
     pub(crate) source: String,
     /// The index of the current file.
     pub(crate) part: usize,
@@ -65,20 +67,32 @@ impl Position {
 
     /// The beginning of the same import, into the same target.
     pub(crate) fn rewind(self) -> Position {
-        Position { started_empty: self.started_empty, replaces_own_keys: self.replaces_own_keys, ..Position::start(self.source) }
+        Position {
+            started_empty: self.started_empty,
+            replaces_own_keys: self.replaces_own_keys,
+            ..Position::start(self.source)
+        }
     }
 
     /// Records a position between two items of an RDB file.
     pub(crate) fn set_keys(&mut self, position: rdb::Position) {
         (self.at, self.db) = (position.at, position.db);
-        self.keys = Some(Keys { crc: format!("{:016x}", position.crc), version: position.version });
+        self.keys = Some(Keys {
+            crc: format!("{:016x}", position.crc),
+            version: position.version,
+        });
     }
 
     /// Where to resume in an RDB file.
     pub(crate) fn keys(&self) -> Option<rdb::Position> {
         let keys = self.keys.as_ref()?;
         let crc = u64::from_str_radix(&keys.crc, 16).ok()?;
-        Some(rdb::Position { at: self.at, crc, db: self.db, version: keys.version })
+        Some(rdb::Position {
+            at: self.at,
+            crc,
+            db: self.db,
+            version: keys.version,
+        })
     }
 }
 
@@ -96,27 +110,42 @@ impl PositionFile {
         let text = match fs::read_to_string(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(ToolError::new(format!("cannot read {}: {error}", path.display()))),
+            Err(error) => {
+                return Err(ToolError::new(format!(
+                    "cannot read {}: {error}",
+                    path.display()
+                )));
+            }
         };
         match toml::from_str::<Position>(&text) {
-            Ok(position) if (1..=FORMAT).contains(&position.format) => Ok(Some(Position { format: FORMAT, ..position })),
-            _ => Err(ToolError::new(format!("{} is not a position file of this version; remove it to start over", path.display()))),
+            Ok(position) if (1..=FORMAT).contains(&position.format) => Ok(Some(Position {
+                format: FORMAT,
+                ..position
+            })),
+            _ => Err(ToolError::new(format!(
+                "{} is not a position file of this version; remove it to start over",
+                path.display()
+            ))),
         }
     }
 
     pub(crate) fn save(&self, position: &Position) -> Result<(), ToolError> {
         let Some(path) = &self.0 else { return Ok(()) };
-        let text = toml::to_string(position).map_err(|error| ToolError::new(format!("cannot encode the position: {error}")))?;
+        let text = toml::to_string(position)
+            .map_err(|error| ToolError::new(format!("cannot encode the position: {error}")))?;
         let written = data_dir::replace(path, text.as_bytes());
-        written.map_err(ToolError::step(format_args!("cannot write {}", path.display())))
+        written.map_err(ToolError::step(format_args!(
+            "cannot write {}",
+            path.display()
+        )))
     }
 
     /// Removes the file when there is nothing left to resume.
     pub(crate) fn remove(&self) -> Result<(), ToolError> {
         match self.0.as_ref().map(fs::remove_file) {
-            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
-                Err(ToolError::new(format!("cannot remove the position file: {error}")))
-            }
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(ToolError::new(
+                format!("cannot remove the position file: {error}"),
+            )),
             _ => Ok(()),
         }
     }
@@ -134,8 +163,19 @@ mod tests {
     fn format_1_still_loads() {
         let folder = crate::tests::Folder::new("position-1");
         let path = folder.path().join("position");
-        fs::write(&path, "format = 1\nsource = \"s\"\npart = 0\nat = 7\ndb = 3\nunsure = false\n[tally]\n").unwrap();
-        assert_eq!(PositionFile::new(Some(path)).load().unwrap(), Some(Position { at: 7, db: 3, ..Position::start("s".into()) }));
+        fs::write(
+            &path,
+            "format = 1\nsource = \"s\"\npart = 0\nat = 7\ndb = 3\nunsure = false\n[tally]\n",
+        )
+        .unwrap();
+        assert_eq!(
+            PositionFile::new(Some(path)).load().unwrap(),
+            Some(Position {
+                at: 7,
+                db: 3,
+                ..Position::start("s".into())
+            })
+        );
     }
 
     #[test]
@@ -143,7 +183,12 @@ mod tests {
         let mut position = Position::start("dump.rdb of 12 bytes".into());
         position.tally.db(3).stored = 7;
         position.tally.skip("list", "the target has no lists");
-        let place = rdb::Position { at: 1234, crc: u64::MAX - 5, db: 3, version: 80 };
+        let place = rdb::Position {
+            at: 1234,
+            crc: u64::MAX - 5,
+            db: 3,
+            version: 80,
+        };
         position.set_keys(place);
         let read: Position = toml::from_str(&toml::to_string(&position).unwrap()).unwrap();
         assert_eq!(read, position);

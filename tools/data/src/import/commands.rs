@@ -1,4 +1,5 @@
-//! Extracts the writes from a command stream: tracks `SELECT`, buffers transactions until `EXEC`, and reports what cannot be replayed.
+//! Extracts the writes from a command stream: tracks `SELECT`, buffers transactions until `EXEC`,
+//! and reports what cannot be replayed.
 
 use crate::ToolError;
 use shards::wire::{Args, Limits, Parsed, parse, put_request};
@@ -26,7 +27,11 @@ pub(super) struct Commands {
 
 impl Commands {
     pub(super) fn new(db: u32) -> Commands {
-        Commands { db, transaction: None, transaction_bytes: 0 }
+        Commands {
+            db,
+            transaction: None,
+            transaction_bytes: 0,
+        }
     }
 
     pub(super) fn in_transaction(&self) -> bool {
@@ -39,10 +44,17 @@ impl Commands {
     }
 
     /// Processes one command. Returns whether the primary asks for an acknowledgement.
-    pub(super) fn take(&mut self, raw: &[u8], args: Args<'_>, target: &mut impl Replay) -> Result<bool, ToolError> {
+    pub(super) fn take(
+        &mut self,
+        raw: &[u8],
+        args: Args<'_>,
+        target: &mut impl Replay,
+    ) -> Result<bool, ToolError> {
         match CommandClass::of(args)? {
             CommandClass::Select(db) => self.db = db,
-            CommandClass::Begin => (self.transaction, self.transaction_bytes) = (Some(Vec::new()), 0),
+            CommandClass::Begin => {
+                (self.transaction, self.transaction_bytes) = (Some(Vec::new()), 0)
+            }
             CommandClass::End => {
                 for (db, raw) in self.transaction.take().unwrap_or_default() {
                     with_args(&raw, |args| target.write(db, args))?;
@@ -56,15 +68,24 @@ impl Commands {
                 let raw = request(&[b"DEL", key]);
                 with_args(&raw, |args| self.write(&raw, args, target))?;
             }
-            CommandClass::Unusable(_) if is_script(args) || is_subcommand(args, b"LOAD") => self.write(raw, args, target)?,
+            CommandClass::Unusable(_) if is_script(args) || is_subcommand(args, b"LOAD") => {
+                self.write(raw, args, target)?
+            }
             CommandClass::Unusable(_) if is_subcommand(args, b"FLUSH") => {}
             CommandClass::Unusable(reason) => target.skip(self.db, args, reason),
         }
         Ok(false)
     }
 
-    fn write(&mut self, raw: &[u8], args: Args<'_>, target: &mut impl Replay) -> Result<(), ToolError> {
-        let Some(writes) = &mut self.transaction else { return target.write(self.db, args) };
+    fn write(
+        &mut self,
+        raw: &[u8],
+        args: Args<'_>,
+        target: &mut impl Replay,
+    ) -> Result<(), ToolError> {
+        let Some(writes) = &mut self.transaction else {
+            return target.write(self.db, args);
+        };
         self.transaction_bytes += raw.len();
         if self.transaction_bytes > TRANSACTION_BYTES_MAX {
             return Err(ToolError::new("a transaction exceeds 1 GiB"));
@@ -76,11 +97,16 @@ impl Commands {
 
 /// Redis 4 and older log a script itself instead of its effects, as later versions could until 7.0.
 pub(super) fn is_script(args: Args<'_>) -> bool {
-    args.len() > 2 && [&b"EVAL"[..], b"EVALSHA"].iter().any(|name| args.get(0).eq_ignore_ascii_case(name))
+    args.len() > 2
+        && [&b"EVAL"[..], b"EVALSHA"]
+            .iter()
+            .any(|name| args.get(0).eq_ignore_ascii_case(name))
 }
 
 fn is_subcommand(args: Args<'_>, of_script: &[u8]) -> bool {
-    args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"SCRIPT") && args.get(1).eq_ignore_ascii_case(of_script)
+    args.len() > 1
+        && args.get(0).eq_ignore_ascii_case(b"SCRIPT")
+        && args.get(1).eq_ignore_ascii_case(of_script)
 }
 
 pub(super) fn request(args: &[&[u8]]) -> Vec<u8> {
@@ -90,7 +116,10 @@ pub(super) fn request(args: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Calls `run` with the arguments of an encoded request.
-pub(super) fn with_args<T>(raw: &[u8], run: impl FnOnce(Args<'_>) -> Result<T, ToolError>) -> Result<T, ToolError> {
+pub(super) fn with_args<T>(
+    raw: &[u8],
+    run: impl FnOnce(Args<'_>) -> Result<T, ToolError>,
+) -> Result<T, ToolError> {
     let mut spans = Vec::new();
     match parse(raw, &Limits::OPEN, &mut spans) {
         Parsed::Request { .. } => run(Args::new(raw, &spans)),

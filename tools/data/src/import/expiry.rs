@@ -1,9 +1,10 @@
 //! Suspends expiry on the target while a command stream is replayed.
 //!
-//! Redis expires nothing while it loads an AOF or applies its primary's stream, because a later command may renew the key. The target
-//! is an ordinary running server, so the importer adds [`OFFSET_MS`] to the expiry times it sends and subtracts it in a final scan.
-//! The state lives in the keys themselves: it follows `RENAME`, `COPY` and `SWAPDB`, survives a restart, and needs no memory here.
-//! If the importer is killed, the target [runs that scan itself](super::guard).
+//! Redis expires nothing while it loads an AOF or applies its primary's stream, because a later
+//! command may renew the key. The target is an ordinary running server, so the importer adds
+//! [`OFFSET_MS`] to the expiry times it sends and subtracts it in a final scan. The state lives in
+//! the keys themselves: it follows `RENAME`, `COPY` and `SWAPDB`, survives a restart, and needs no
+//! memory here. If the importer is killed, the target [runs that scan itself](super::guard).
 
 use super::Import;
 use super::commands::is_script;
@@ -19,13 +20,18 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 use upstream::{Answer, replay_arguments};
 
-/// About 1,100 years. A whole number of seconds, so that it can be added to an argument in either unit.
+/// About 1,100 years. A whole number of seconds, so that it can be added to an argument in either
+/// unit.
 const OFFSET_MS: u64 = 35_000_000_000_000;
 /// Expiry times after 2096 are never suspended.
 pub(super) const HORIZON_MAX_MS: u64 = 4_000_000_000_000;
 const SUSPENDED: Range<u64> = OFFSET_MS..OFFSET_MS + HORIZON_MAX_MS;
-const _: () = assert!(SUSPENDED.end < 1 << 46, "HPEXPIREAT must accept a suspended time");
-/// With a live source, only expiry times this close are suspended. The horizon advances when half of it is left.
+const _: () = assert!(
+    SUSPENDED.end < 1 << 46,
+    "HPEXPIREAT must accept a suspended time"
+);
+/// With a live source, only expiry times this close are suspended. The horizon advances when half
+/// of it is left.
 const LIVE_WINDOW_MS: u64 = 60 * 60 * 1000;
 /// How long the scan that advances the horizon may delay the stream at a time.
 const SCAN_SLICE: Duration = Duration::from_millis(20);
@@ -52,7 +58,11 @@ pub(crate) struct Suspension {
 
 /// The real expiry time of a possibly suspended one.
 pub(super) fn real_time(at_ms: u64) -> u64 {
-    if SUSPENDED.contains(&at_ms) { at_ms - OFFSET_MS } else { at_ms }
+    if SUSPENDED.contains(&at_ms) {
+        at_ms - OFFSET_MS
+    } else {
+        at_ms
+    }
 }
 
 /// The argument of a command that sets an expiry time.
@@ -73,7 +83,9 @@ impl TimeArgument {
                 b"PX" => return Some((index + 1, 1, true)),
                 b"EXAT" => return Some((index + 1, 1000, false)),
                 b"PXAT" => return Some((index + 1, 1, false)),
-                b"FIELDS" => index += 2 + count_at(args, index + 1)? * if name == b"HSETEX" { 2 } else { 1 },
+                b"FIELDS" => {
+                    index += 2 + count_at(args, index + 1)? * if name == b"HSETEX" { 2 } else { 1 }
+                }
                 b"IFEQ" | b"IFNE" | b"IFDEQ" | b"IFDNE" => index += 2,
                 _ => index += 1,
             }
@@ -83,15 +95,25 @@ impl TimeArgument {
             b"PEXPIRE" | b"HPEXPIRE" | b"PSETEX" => (2, 1, true),
             b"EXPIREAT" | b"HEXPIREAT" => (2, 1000, false),
             b"PEXPIREAT" | b"HPEXPIREAT" => (2, 1, false),
-            b"RESTORE" | b"RESTORE-ASKING" if *args.get(2)? != b"0" => {
-                (2, 1, !args.iter().skip(4).any(|arg| arg.eq_ignore_ascii_case(b"ABSTTL")))
-            }
+            b"RESTORE" | b"RESTORE-ASKING" if *args.get(2)? != b"0" => (
+                2,
+                1,
+                !args
+                    .iter()
+                    .skip(4)
+                    .any(|arg| arg.eq_ignore_ascii_case(b"ABSTTL")),
+            ),
             b"SET" => option_from(3)?,
             b"GETEX" | b"HGETEX" | b"HSETEX" => option_from(2)?,
             b"MSETEX" => option_from(2 + 2 * count_at(args, 1)?)?,
             _ => return None,
         };
-        Some(TimeArgument { index, value: parse_i64(args.get(index)?)?, unit_ms, is_relative })
+        Some(TimeArgument {
+            index,
+            value: parse_i64(args.get(index)?)?,
+            unit_ms,
+            is_relative,
+        })
     }
 
     fn absolute_ms(&self) -> u64 {
@@ -101,7 +123,9 @@ impl TimeArgument {
 }
 
 fn count_at(args: &[&[u8]], index: usize) -> Option<usize> {
-    usize::try_from(parse_i64(args.get(index)?)?).ok().filter(|count| *count <= args.len())
+    usize::try_from(parse_i64(args.get(index)?)?)
+        .ok()
+        .filter(|count| *count <= args.len())
 }
 
 impl Import {
@@ -120,7 +144,10 @@ impl Import {
         if self.rules.denies_scan {
             // A suspended time could never be restored.
             if at_ms <= now_ms() {
-                tally.skip("overdue expiry time", "applied at once because the target denies SCAN or PEXPIRETIME");
+                tally.skip(
+                    "overdue expiry time",
+                    "applied at once because the target denies SCAN or PEXPIRETIME",
+                );
             }
             return at_ms;
         }
@@ -128,28 +155,49 @@ impl Import {
             self.guard.announce_suspension();
         }
         if SUSPENDED.contains(&at_ms) {
-            tally.skip("exact expiry time", "times in the years 3079 to 3205 are reserved and move to the end of that range");
+            tally.skip(
+                "exact expiry time",
+                "times in the years 3079 to 3205 are reserved and move to the end of that range",
+            );
             return SUSPENDED.end;
         }
         if self.rules.caps(db) {
             // A retention rule would cap the suspended time, and the real one would be lost.
             if at_ms <= now_ms() {
-                tally.skip("overdue expiry time", "applied at once because the namespace has a retention rule");
+                tally.skip(
+                    "overdue expiry time",
+                    "applied at once because the namespace has a retention rule",
+                );
             }
             return at_ms;
         }
-        if at_ms < state.horizon_ms { at_ms + OFFSET_MS } else { at_ms }
+        if at_ms < state.horizon_ms {
+            at_ms + OFFSET_MS
+        } else {
+            at_ms
+        }
     }
 
     fn suspend_fields(&mut self, db: u32, value: &Value<'_>) -> Option<rdb::Decoded<'static>> {
-        let Value::Collection(hash) = value else { return None };
+        let Value::Collection(hash) = value else {
+            return None;
+        };
         let suspended = hash.map_field_expiries(|at_ms| self.suspend(db, at_ms))?;
         self.position.suspension.has_fields = true;
         Some(suspended)
     }
 
     /// Sends a key of a snapshot.
-    pub(super) fn store(&mut self, Entry { db, key, value, expires_at_ms }: Entry<'_>, replace: bool) -> Result<(), ToolError> {
+    pub(super) fn store(
+        &mut self,
+        Entry {
+            db,
+            key,
+            value,
+            expires_at_ms,
+        }: Entry<'_>,
+        replace: bool,
+    ) -> Result<(), ToolError> {
         self.position.tally.db(db).read += 1;
         let expires_at_ms = expires_at_ms.map(|at_ms| self.suspend(db, at_ms));
         if expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms()) {
@@ -158,7 +206,14 @@ impl Import {
         }
         let suspended = self.suspend_fields(db, &value);
         let value = suspended.as_ref().map_or(value, |hash| hash.value().into());
-        self.pipeline.store(db, key, &value, expires_at_ms, replace, &mut self.position.tally)
+        self.pipeline.store(
+            db,
+            key,
+            &value,
+            expires_at_ms,
+            replace,
+            &mut self.position.tally,
+        )
     }
 
     /// Sends a write of the command stream.
@@ -169,8 +224,9 @@ impl Import {
         let name = original.get(0).to_ascii_uppercase();
         let (mut payload, time_text, count_text);
         // A file may not come from a server, so its GT and LT conditions are evaluated.
-        let mut args =
-            replay_arguments(original).filter(|_| self.live || name == b"XADD").unwrap_or_else(|| original.iter_from(0).collect());
+        let mut args = replay_arguments(original)
+            .filter(|_| self.live || name == b"XADD")
+            .unwrap_or_else(|| original.iter_from(0).collect());
         if name.starts_with(b"RESTORE")
             && let Ok(value) = rdb::decode(args[3])
             && let Some(hash) = self.suspend_fields(db, &value.value().into())
@@ -182,8 +238,11 @@ impl Import {
         if let Some(time) = TimeArgument::find(&name, &args) {
             let (at_ms, is_hash) = (time.absolute_ms(), name[0] == b'H');
             self.position.suspension.has_fields |= is_hash;
-            if !self.rules.denies_scan && (name.ends_with(b"EXPIRE") || name.ends_with(b"EXPIREAT")) {
-                count_text = self.resolve_comparison(db, &mut args, at_ms, is_hash)?.map(|count| count.to_string());
+            if !self.rules.denies_scan && (name.ends_with(b"EXPIRE") || name.ends_with(b"EXPIREAT"))
+            {
+                count_text = self
+                    .resolve_comparison(db, &mut args, at_ms, is_hash)?
+                    .map(|count| count.to_string());
                 match count_text.as_deref() {
                     Some("0") => return Ok(()),
                     Some(count) if is_hash => args[4] = count.as_bytes(),
@@ -201,23 +260,50 @@ impl Import {
     fn replay_script(&mut self, db: u32, script: Args<'_>) -> Result<(), ToolError> {
         let args: Vec<&[u8]> = script.iter_from(0).collect();
         self.pipeline.command(db, &args, &mut self.position.tally)?;
-        let (keys, soon_ms) = (count_at(&args, 2).and_then(|count| args.get(3..3 + count)).unwrap_or_default(), now_ms() + 60_000);
+        let (keys, soon_ms) = (
+            count_at(&args, 2)
+                .and_then(|count| args.get(3..3 + count))
+                .unwrap_or_default(),
+            now_ms() + 60_000,
+        );
         if keys.is_empty() || self.suspend(db, soon_ms) == soon_ms {
             return Ok(());
         }
-        let [horizon, offset] = [self.position.suspension.horizon_ms, OFFSET_MS].map(|ms| ms.to_string());
-        let request = [&[b"EVAL", SUSPEND_KEYS, args[2]], keys, &[horizon.as_bytes(), offset.as_bytes()]].concat();
-        self.pipeline.require(db, &request, &mut self.position.tally)
+        let [horizon, offset] =
+            [self.position.suspension.horizon_ms, OFFSET_MS].map(|ms| ms.to_string());
+        let request = [
+            &[b"EVAL", SUSPEND_KEYS, args[2]],
+            keys,
+            &[horizon.as_bytes(), offset.as_bytes()],
+        ]
+        .concat();
+        self.pipeline
+            .require(db, &request, &mut self.position.tally)
     }
 
-    /// Evaluates a GT or LT option on real times, which the target cannot do. Removes the option and the fields that fail it, and
-    /// returns how many keys or fields pass. `None` if there is no such option.
-    fn resolve_comparison(&mut self, db: u32, args: &mut Vec<&[u8]>, at_ms: u64, is_hash: bool) -> Result<Option<usize>, ToolError> {
+    /// Evaluates a GT or LT option on real times, which the target cannot do. Removes the option
+    /// and the fields that fail it, and returns how many keys or fields pass. `None` if there is no
+    /// such option.
+    fn resolve_comparison(
+        &mut self,
+        db: u32,
+        args: &mut Vec<&[u8]>,
+        at_ms: u64,
+        is_hash: bool,
+    ) -> Result<Option<usize>, ToolError> {
         let mut options = 3..if is_hash { 4 } else { args.len() };
-        let Some(index) = options.find(|index| matches!(&args[*index].to_ascii_uppercase()[..], b"GT" | b"LT")) else { return Ok(None) };
+        let Some(index) =
+            options.find(|index| matches!(&args[*index].to_ascii_uppercase()[..], b"GT" | b"LT"))
+        else {
+            return Ok(None);
+        };
         let peer = self.pipeline.peer(&mut self.position.tally)?;
         select(peer, db)?;
-        let request = if is_hash { [&[b"HPEXPIRETIME", args[1]], &args[4..]].concat() } else { vec![b"PEXPIRETIME", args[1]] };
+        let request = if is_hash {
+            [&[b"HPEXPIRETIME", args[1]], &args[4..]].concat()
+        } else {
+            vec![b"PEXPIRETIME", args[1]]
+        };
         let current = peer.demand(&request)?;
         let wants_later = args.remove(index).eq_ignore_ascii_case(b"GT");
         let passes = |current: &Answer| match *current {
@@ -225,13 +311,22 @@ impl Import {
             Answer::Integer(current @ 0..) => at_ms < real_time(current as u64),
             _ => !wants_later,
         };
-        let Answer::Array(times) = &current else { return Ok(Some(passes(&current).into())) };
+        let Answer::Array(times) = &current else {
+            return Ok(Some(passes(&current).into()));
+        };
         let fields = args.split_off(5);
-        args.extend(fields.into_iter().zip(times).filter(|(_, time)| passes(time)).map(|(field, _)| field));
+        args.extend(
+            fields
+                .into_iter()
+                .zip(times)
+                .filter(|(_, time)| passes(time))
+                .map(|(field, _)| field),
+        );
         Ok(Some(args.len() - 5))
     }
 
-    /// For a live source: advances the horizon when due, and suspends a slice of the expiry times that are now before it.
+    /// For a live source: advances the horizon when due, and suspends a slice of the expiry times
+    /// that are now before it.
     pub(super) fn advance_horizon(&mut self) -> Result<(), ToolError> {
         let state = &mut self.position.suspension;
         if self.horizon_scan.is_none() && state.horizon_ms < now_ms() + LIVE_WINDOW_MS / 2 {
@@ -244,13 +339,20 @@ impl Import {
         while started.elapsed() < SCAN_SLICE
             && let Some(mut scan) = self.horizon_scan.take()
         {
-            let has_more = self.map_page(&mut scan, |at_ms| if at_ms < horizon_ms { at_ms + OFFSET_MS } else { at_ms })?;
+            let has_more = self.map_page(&mut scan, |at_ms| {
+                if at_ms < horizon_ms {
+                    at_ms + OFFSET_MS
+                } else {
+                    at_ms
+                }
+            })?;
             self.horizon_scan = has_more.then_some(scan);
         }
         Ok(())
     }
 
-    /// Restores the real expiry times, which removes the keys and fields that are overdue. Idempotent.
+    /// Restores the real expiry times, which removes the keys and fields that are overdue.
+    /// Idempotent.
     pub(super) fn resume_expiry(&mut self) -> Result<(), ToolError> {
         if self.position.suspension.in_use {
             let mut scan = Scan::new(self.pipeline.peer(&mut self.position.tally)?)?;
@@ -271,12 +373,18 @@ impl Import {
         if let Err(error) = outcome {
             return self.guard.warn_not_restored(&error);
         }
-        eprintln!("the keys imported so far remain in the target; their expiry times have been restored");
-        // Keys that the rest of a file renews may now be gone. A resumed live import copies such keys again.
+        eprintln!(
+            "the keys imported so far remain in the target; their expiry times have been restored"
+        );
+        // Keys that the rest of a file renews may now be gone. A resumed live import copies such
+        // keys again.
         if !self.live {
             self.position.unsure = true;
             if let Err(error) = self.save() {
-                eprintln!("warning: do not resume this import; empty the target and use --restart: {error}");
+                eprintln!(
+                    "warning: do not resume this import; empty the target and use --restart: \
+                     {error}"
+                );
             }
         }
     }
@@ -285,31 +393,61 @@ impl Import {
     fn map_page(&mut self, scan: &mut Scan, map: impl Fn(u64) -> u64) -> Result<bool, ToolError> {
         let tally = &mut self.position.tally;
         let peer = self.pipeline.peer(tally)?;
-        let Some((db, keys)) = scan.next_page(peer)? else { return Ok(false) };
+        let Some((db, keys)) = scan.next_page(peer)? else {
+            return Ok(false);
+        };
         if self.rules.caps(db) {
             return Ok(true);
         }
         let changed = |at_ms: u64| (map(at_ms) != at_ms).then(|| map(at_ms).max(1).to_string());
         let times = query(peer, b"PEXPIRETIME", &keys, |reply| reply)?;
         if self.position.suspension.has_fields {
-            let is_hash = query(peer, b"TYPE", &keys, |reply| !matches!(reply, Answer::Status(name) if name != "hash"))?;
-            let hashes: Vec<_> = keys.iter().zip(is_hash).filter(|(_, is_hash)| *is_hash).map(|(key, _)| key.clone()).collect();
-            for (key, fields) in hashes.iter().zip(query(peer, b"DUMP", &hashes, expiring_fields)?) {
+            let is_hash = query(
+                peer,
+                b"TYPE",
+                &keys,
+                |reply| !matches!(reply, Answer::Status(name) if name != "hash"),
+            )?;
+            let hashes: Vec<_> = keys
+                .iter()
+                .zip(is_hash)
+                .filter(|(_, is_hash)| *is_hash)
+                .map(|(key, _)| key.clone())
+                .collect();
+            for (key, fields) in hashes
+                .iter()
+                .zip(query(peer, b"DUMP", &hashes, expiring_fields)?)
+            {
                 for (field, at_ms) in fields? {
                     if let Some(at) = changed(at_ms) {
-                        self.pipeline.require(db, &[b"HPEXPIREAT", key, at.as_bytes(), b"XX", b"FIELDS", b"1", &field], tally)?;
+                        self.pipeline.require(
+                            db,
+                            &[
+                                b"HPEXPIREAT",
+                                key,
+                                at.as_bytes(),
+                                b"XX",
+                                b"FIELDS",
+                                b"1",
+                                &field,
+                            ],
+                            tally,
+                        )?;
                     }
                 }
             }
         }
         for (key, time) in keys.iter().zip(times) {
             if let Answer::Error(error) = time {
-                return Err(ToolError::new(format!("cannot read expiry times from the target: {error}")));
+                return Err(ToolError::new(format!(
+                    "cannot read expiry times from the target: {error}"
+                )));
             }
             if let Answer::Integer(at_ms @ 0..) = time
                 && let Some(at) = changed(at_ms as u64)
             {
-                self.pipeline.require(db, &[b"PEXPIREAT", key, at.as_bytes(), b"XX"], tally)?;
+                self.pipeline
+                    .require(db, &[b"PEXPIREAT", key, at.as_bytes(), b"XX"], tally)?;
             }
         }
         Ok(true)
@@ -318,15 +456,26 @@ impl Import {
 
 /// The fields that have an expiry time, from the reply to `DUMP`.
 pub(super) fn expiring_fields(reply: Answer) -> Result<Vec<(Vec<u8>, u64)>, ToolError> {
-    let failed = |error: &str| ToolError::new(format!("cannot read field expiry times from the target: {error}"));
+    let failed = |error: &str| {
+        ToolError::new(format!(
+            "cannot read field expiry times from the target: {error}"
+        ))
+    };
     let payload = match reply {
         Answer::Bulk(payload) => payload,
         Answer::Error(error) => return Err(failed(&error)),
         _ => return Ok(Vec::new()),
     };
     let value = rdb::decode(&payload).map_err(|error| failed(error.text()))?;
-    let Some(hash) = value.collection() else { return Ok(Vec::new()) };
-    Ok(hash.field_expiries().into_iter().zip(hash.pairs()).filter_map(|(at_ms, (field, _))| Some((field.to_vec(), at_ms?))).collect())
+    let Some(hash) = value.collection() else {
+        return Ok(Vec::new());
+    };
+    Ok(hash
+        .field_expiries()
+        .into_iter()
+        .zip(hash.pairs())
+        .filter_map(|(at_ms, (field, _))| Some((field.to_vec(), at_ms?)))
+        .collect())
 }
 
 #[cfg(test)]
@@ -355,7 +504,11 @@ mod tests {
                 let number = |index| parse_i64(args.get(index)).unwrap_or(0);
                 let reply = match args.get(0) {
                     b"INFO" => "$21\r\ndb0:keys=3\ndb1:keys=3".to_owned(),
-                    b"SCAN" => format!("*2\r\n$1\r\n{}\r\n*1\r\n$1\r\n{}", (number(1) + 1) % 3, number(1)),
+                    b"SCAN" => format!(
+                        "*2\r\n$1\r\n{}\r\n*1\r\n$1\r\n{}",
+                        (number(1) + 1) % 3,
+                        number(1)
+                    ),
                     b"PEXPIRETIME" => format!(":{}", times[db][number(1) as usize]),
                     b"PEXPIREAT" => {
                         times[db][number(1) as usize] = number(2);
@@ -367,7 +520,10 @@ mod tests {
                     }
                     _ => "+OK".to_owned(),
                 };
-                requests.input().write_all(format!("{reply}\r\n").as_bytes()).unwrap();
+                requests
+                    .input()
+                    .write_all(format!("{reply}\r\n").as_bytes())
+                    .unwrap();
             }
         });
         let matches = ImportOptions::augment_args(clap::Command::new("import")).get_matches_from([
@@ -378,7 +534,14 @@ mod tests {
             address.as_str(),
         ]);
         let options = ImportOptions::from_arg_matches(&matches).unwrap();
-        Import::connect(&options, Stop(Arc::default()), PositionFile::new(None), Position::start(String::new()), None).unwrap()
+        Import::connect(
+            &options,
+            Stop(Arc::default()),
+            PositionFile::new(None),
+            Position::start(String::new()),
+            None,
+        )
+        .unwrap()
     }
 
     #[test]
@@ -390,16 +553,30 @@ mod tests {
         let times = Arc::new(Mutex::new(initial));
         let mut import = import_into(times.clone());
         let mut advance_from = |horizon: i64| {
-            import.position.suspension = Suspension { horizon_ms: horizon as u64, in_use: true, ..Suspension::default() };
+            import.position.suspension = Suspension {
+                horizon_ms: horizon as u64,
+                in_use: true,
+                ..Suspension::default()
+            };
             import.advance_horizon().unwrap();
             while import.horizon_scan.is_some() {
                 import.advance_horizon().unwrap();
             }
             *times.lock().unwrap()
         };
-        assert_eq!(advance_from(minutes(50)), initial, "more than half of the window is left");
+        assert_eq!(
+            advance_from(minutes(50)),
+            initial,
+            "more than half of the window is left"
+        );
         for _ in 0..2 {
-            assert_eq!(advance_from(minutes(29)), [[soon + offset, far, near + offset], [near + offset, -1, far]]);
+            assert_eq!(
+                advance_from(minutes(29)),
+                [
+                    [soon + offset, far, near + offset],
+                    [near + offset, -1, far]
+                ]
+            );
         }
         import.resume_expiry().unwrap();
         assert_eq!(*times.lock().unwrap(), [[soon, far, near], [near, -1, far]]);
@@ -418,7 +595,11 @@ mod tests {
             ("SET k v EX", None),
         ] {
             let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-            assert_eq!(TimeArgument::find(args[0], &args).map(|time| time.index), index, "{command}");
+            assert_eq!(
+                TimeArgument::find(args[0], &args).map(|time| time.index),
+                index,
+                "{command}"
+            );
         }
     }
 }

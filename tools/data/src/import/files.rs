@@ -28,15 +28,25 @@ impl Parts {
         let failed = |error| ToolError::new(format!("cannot read {}: {error}", path.display()));
         let files = if fs::metadata(path).map_err(failed)?.is_dir() {
             Parts::listed(&Parts::manifest_in(path)?)?
-        } else if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("manifest")) {
+        } else if path
+            .extension()
+            .is_some_and(|extension| extension.eq_ignore_ascii_case("manifest"))
+        {
             Parts::listed(path)?
         } else {
             vec![path.to_owned()]
         };
         let (mut bytes, mut identity) = (0, String::new());
         for file in &files {
-            let about = fs::metadata(file).map_err(ToolError::step(format_args!("cannot read {}", file.display())))?;
-            let changed = about.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |since| since.as_millis());
+            let about = fs::metadata(file).map_err(ToolError::step(format_args!(
+                "cannot read {}",
+                file.display()
+            )))?;
+            let changed = about
+                .modified()
+                .ok()
+                .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
+                .map_or(0, |since| since.as_millis());
             bytes += about.len();
             let name = file.file_name().unwrap_or_default().to_string_lossy();
             identity.push_str(&format!(
@@ -45,45 +55,77 @@ impl Parts {
                 about.len()
             ));
         }
-        Ok(Parts { files, bytes, identity })
+        Ok(Parts {
+            files,
+            bytes,
+            identity,
+        })
     }
 
     /// Whether this is one file that ends as an RDB file does, so that no commands follow the keys.
     pub(crate) fn is_snapshot(&self) -> bool {
-        self.files.len() == 1 && tail(&self.files[0]).is_some_and(|tail| tail[0] == 0xFF && !tail.ends_with(b"\r\n"))
+        self.files.len() == 1
+            && tail(&self.files[0]).is_some_and(|tail| tail[0] == 0xFF && !tail.ends_with(b"\r\n"))
     }
 
     /// Whether a file ends with a command. Misses a file whose last command is truncated.
     pub(super) fn ends_with_command(&self) -> bool {
-        self.files.iter().any(|path| tail(path).is_some_and(|tail| tail[0] != 0xFF && tail.ends_with(b"\r\n")))
+        self.files
+            .iter()
+            .any(|path| tail(path).is_some_and(|tail| tail[0] != 0xFF && tail.ends_with(b"\r\n")))
     }
 
     fn manifest_in(folder: &Path) -> Result<PathBuf, ToolError> {
-        let entries = fs::read_dir(folder).map_err(ToolError::step(format_args!("cannot read {}", folder.display())))?;
-        let mut found: Vec<PathBuf> = entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).collect();
-        found.retain(|path| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("manifest")));
+        let entries = fs::read_dir(folder).map_err(ToolError::step(format_args!(
+            "cannot read {}",
+            folder.display()
+        )))?;
+        let mut found: Vec<PathBuf> = entries
+            .filter_map(|entry| entry.ok().map(|entry| entry.path()))
+            .collect();
+        found.retain(|path| {
+            path.extension()
+                .is_some_and(|extension| extension.eq_ignore_ascii_case("manifest"))
+        });
         match found.len() {
             1 => Ok(found.remove(0)),
-            0 if DataDir::new(folder).node().is_file() => {
-                Err(ToolError::new(format!("{} is a Corewheel data directory; copy it with `backup` and `restore`", folder.display())))
-            }
-            count => Err(ToolError::new(format!("{} contains {count} *.manifest files; name the file to import", folder.display()))),
+            0 if DataDir::new(folder).node().is_file() => Err(ToolError::new(format!(
+                "{} is a Corewheel data directory; copy it with `backup` and `restore`",
+                folder.display()
+            ))),
+            count => Err(ToolError::new(format!(
+                "{} contains {count} *.manifest files; name the file to import",
+                folder.display()
+            ))),
         }
     }
 
     fn listed(manifest: &Path) -> Result<Vec<PathBuf>, ToolError> {
-        let length = fs::metadata(manifest).map_err(ToolError::step(format_args!("cannot read {}", manifest.display())))?.len();
+        let length = fs::metadata(manifest)
+            .map_err(ToolError::step(format_args!(
+                "cannot read {}",
+                manifest.display()
+            )))?
+            .len();
         if length > MANIFEST_BYTES_MAX {
-            return Err(ToolError::new(format!("{} is too long for a manifest", manifest.display())));
+            return Err(ToolError::new(format!(
+                "{} is too long for a manifest",
+                manifest.display()
+            )));
         }
-        let text = fs::read(manifest).map_err(ToolError::step(format_args!("cannot read {}", manifest.display())))?;
-        let names = manifest_names(&text).map_err(|what| ToolError::new(format!("{}: {what}", manifest.display())))?;
+        let text = fs::read(manifest).map_err(ToolError::step(format_args!(
+            "cannot read {}",
+            manifest.display()
+        )))?;
+        let names = manifest_names(&text)
+            .map_err(|what| ToolError::new(format!("{}: {what}", manifest.display())))?;
         let folder = manifest.parent().unwrap_or(Path::new(""));
         Ok(names.into_iter().map(|name| folder.join(name)).collect())
     }
 }
 
-/// A manifest's files in replay order: the base, then the incremental files by sequence number. History files are skipped.
+/// A manifest's files in replay order: the base, then the incremental files by sequence number.
+/// History files are skipped.
 fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
     let mut names: Vec<(bool, u64, String)> = Vec::new();
     for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
@@ -93,16 +135,29 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
         }
         let wrong = |what: &str| format!("line {}: {what}", index + 1);
         let words = shards::wire::split_words(line).ok_or_else(|| wrong("quotes do not match"))?;
-        let words: Vec<String> = words.into_iter().map(String::from_utf8).collect::<Result<_, _>>().map_err(|_| wrong("not text"))?;
-        let value = |name: &str| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].as_str());
+        let words: Vec<String> = words
+            .into_iter()
+            .map(String::from_utf8)
+            .collect::<Result<_, _>>()
+            .map_err(|_| wrong("not text"))?;
+        let value = |name: &str| {
+            words
+                .chunks_exact(2)
+                .find(|pair| pair[0] == name)
+                .map(|pair| pair[1].as_str())
+        };
         let name = value("file").ok_or_else(|| wrong("no file is named"))?;
         // As in Redis, only plain file names are allowed: a path could point outside the directory.
         if name.is_empty() || name.contains('/') {
             return Err(wrong("the file is not a plain name"));
         }
-        let number = value("seq").and_then(|text| text.parse().ok()).ok_or_else(|| wrong("seq is not a number"))?;
+        let number = value("seq")
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(|| wrong("seq is not a number"))?;
         match value("type") {
-            Some("b") if names.iter().any(|(increment, ..)| !increment) => return Err(wrong("more than one base file")),
+            Some("b") if names.iter().any(|(increment, ..)| !increment) => {
+                return Err(wrong("more than one base file"));
+            }
             Some("b") => names.push((false, number, name.to_owned())),
             Some("i") => names.push((true, number, name.to_owned())),
             Some("h") => {}
@@ -110,29 +165,43 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
         }
     }
     names.sort();
-    if names.is_empty() { Err("the manifest lists no files".into()) } else { Ok(names.into_iter().map(|(.., name)| name).collect()) }
+    if names.is_empty() {
+        Err("the manifest lists no files".into())
+    } else {
+        Ok(names.into_iter().map(|(.., name)| name).collect())
+    }
 }
 
 /// The last bytes of a file: in an RDB file, the EOF opcode and the checksum.
 fn tail(path: &Path) -> Option<[u8; 9]> {
     let (file, mut tail) = (File::open(path).ok()?, [0; 9]);
-    file.read_exact_at(&mut tail, file.metadata().ok()?.len().checked_sub(9)?).ok()?;
+    file.read_exact_at(&mut tail, file.metadata().ok()?.len().checked_sub(9)?)
+        .ok()?;
     Some(tail)
 }
 
 pub(super) fn open(path: &Path) -> Result<BufReader<File>, ToolError> {
-    let file = File::open(path).map_err(ToolError::step(format_args!("cannot read {}", path.display())))?;
+    let file = File::open(path).map_err(ToolError::step(format_args!(
+        "cannot read {}",
+        path.display()
+    )))?;
     Ok(BufReader::with_capacity(FILE_BUFFER_BYTES, file))
 }
 
 /// Whether `head` is the start of an RDB file or an AOF.
 pub(super) fn is_redis_data(head: &[u8]) -> bool {
-    head.starts_with(b"REDIS0") || head.starts_with(b"VALKEY0") || head.starts_with(b"#TS:") || matches!(head, [b'*', b'0'..=b'9', ..])
+    head.starts_with(b"REDIS0")
+        || head.starts_with(b"VALKEY0")
+        || head.starts_with(b"#TS:")
+        || matches!(head, [b'*', b'0'..=b'9', ..])
 }
 
-/// Refuses other kinds of file, which would pass for an AOF that is empty or ends in its first command.
+/// Refuses other kinds of file, which would pass for an AOF that is empty or ends in its first
+/// command.
 pub(super) fn require_redis_data(path: &Path, head: &[u8]) -> Result<(), ToolError> {
-    let has_aof_name = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("aof"));
+    let has_aof_name = path
+        .extension()
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("aof"));
     let problem = match head {
         _ if is_redis_data(head) => return Ok(()),
         // A server without writes has an empty AOF, and an annotation may come first.
@@ -154,18 +223,33 @@ mod tests {
 
     #[test]
     fn parses_redis_aof_manifests() {
-        let text = b"file appendonly.aof.2.base.rdb seq 2 type b\nfile appendonly.aof.1.incr.aof seq 1 type h\n\
-            file \"append only.aof.11.incr.aof\" seq 11 type i\r\nfile appendonly.aof.3.incr.aof seq 3 type i\n# note\n";
+        let text = b"file appendonly.aof.2.base.rdb seq 2 type b\n\
+            file appendonly.aof.1.incr.aof seq 1 type h\n\
+            file \"append only.aof.11.incr.aof\" seq 11 type i\r\n\
+            file appendonly.aof.3.incr.aof seq 3 type i\n# note\n";
         let names = manifest_names(text).unwrap();
-        assert_eq!(names, ["appendonly.aof.2.base.rdb", "appendonly.aof.3.incr.aof", "append only.aof.11.incr.aof"]);
+        assert_eq!(
+            names,
+            [
+                "appendonly.aof.2.base.rdb",
+                "appendonly.aof.3.incr.aof",
+                "append only.aof.11.incr.aof"
+            ]
+        );
         for (text, what) in [
             (&b""[..], "the manifest lists no files"),
             (b"file a seq 1 type h", "the manifest lists no files"),
-            (b"file ../a seq 1 type b", "line 1: the file is not a plain name"),
+            (
+                b"file ../a seq 1 type b",
+                "line 1: the file is not a plain name",
+            ),
             (b"\nseq 1 type b", "line 2: no file is named"),
             (b"file a seq x type b", "line 1: seq is not a number"),
             (b"file a seq 1 type z", "line 1: type must be b, i or h"),
-            (b"file a seq 1 type b\nfile b seq 2 type b", "line 2: more than one base file"),
+            (
+                b"file a seq 1 type b\nfile b seq 2 type b",
+                "line 2: more than one base file",
+            ),
             (b"file \"a seq 1 type b", "line 1: quotes do not match"),
         ] {
             assert_eq!(manifest_names(text).unwrap_err(), what);

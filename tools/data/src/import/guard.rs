@@ -1,4 +1,5 @@
-//! Ties the [suspension of expiry](super::expiry) to the importer's connection: if that closes, the target restores the expiry times.
+//! Ties the [suspension of expiry](super::expiry) to the importer's connection: if that closes, the
+//! target restores the expiry times.
 
 use super::Import;
 use crate::ToolError;
@@ -23,14 +24,16 @@ pub(super) enum Guard {
 impl Import {
     /// Must be called before any expiry time is suspended. Idempotent.
     pub(super) fn request_guard(&mut self) -> Result<(), ToolError> {
-        // A first start discards its target after any failure, and without `SCAN` nothing is suspended.
+        // A first start discards its target after any failure, and without `SCAN` nothing is
+        // suspended.
         if self.guard != Guard::NotRequested || self.is_startup || self.rules.denies_scan {
             return Ok(());
         }
         self.guard = self.ask_for_guard()?;
         self.position.suspension.is_guarded = self.guard == Guard::Held;
         if self.position.suspension.in_use {
-            // The times of the earlier run now depend on this connection too, and the next run must know that.
+            // The times of the earlier run now depend on this connection too, and the next run must
+            // know that.
             self.save()?;
             self.guard.announce_suspension();
         }
@@ -41,23 +44,32 @@ impl Import {
         let peer = self.pipeline.peer(&mut self.position.tally)?;
         let mut has_waited = false;
         loop {
-            let Answer::Error(error) = peer.call(&[b"CLIENT", b"RESTORE-EXPIRY", b"ON"])? else { return Ok(Guard::Held) };
+            let Answer::Error(error) = peer.call(&[b"CLIENT", b"RESTORE-EXPIRY", b"ON"])? else {
+                return Ok(Guard::Held);
+            };
             match error.split(' ').next() {
                 Some("ERR" | "NOPERM") => return Ok(Guard::Unavailable),
                 Some("TRYAGAIN") if !self.stop.is_wanted() => {}
                 _ => return Err(peer.refused(&error).into()),
             }
             if !std::mem::replace(&mut has_waited, true) {
-                eprintln!("waiting for the target to restore the expiry times of an earlier import");
+                eprintln!(
+                    "waiting for the target to restore the expiry times of an earlier import"
+                );
             }
             thread::sleep(RETRY_INTERVAL);
         }
     }
 
-    /// Lets the connection close without effect, because the times are restored or a resumed import needs them as they are.
+    /// Lets the connection close without effect, because the times are restored or a resumed import
+    /// needs them as they are.
     pub(super) fn release_guard(&mut self) -> Result<(), ToolError> {
         if self.guard == Guard::Held {
-            self.pipeline.peer(&mut self.position.tally)?.demand(&[b"CLIENT", b"RESTORE-EXPIRY", b"OFF"])?;
+            self.pipeline.peer(&mut self.position.tally)?.demand(&[
+                b"CLIENT",
+                b"RESTORE-EXPIRY",
+                b"OFF",
+            ])?;
             self.position.suspension.is_guarded = false;
         }
         self.guard = Guard::NotRequested;
@@ -68,14 +80,27 @@ impl Import {
 impl Guard {
     /// Printed in advance, because a killed process cannot report what it leaves behind.
     pub(super) fn announce_suspension(self) {
-        eprintln!("note: expiry is suspended in the target (TTLs show about 1,100 years) until this import completes");
+        eprintln!(
+            "note: expiry is suspended in the target (TTLs show about 1,100 years) until this \
+             import completes"
+        );
         if self == Guard::Unavailable {
-            eprintln!("warning: the target lacks or denies CLIENT RESTORE-EXPIRY, so expiry stays suspended if this import is killed");
+            eprintln!(
+                "warning: the target lacks or denies CLIENT RESTORE-EXPIRY, so expiry stays \
+                 suspended if this import is killed"
+            );
         }
     }
 
     pub(super) fn warn_not_restored(self, error: &ToolError) {
-        let by_target = if self == Guard::Held { "the target has restored their expiry times or " } else { "" };
-        eprintln!("warning: imported keys will not expire until {by_target}this import is run to completion: {error}");
+        let by_target = if self == Guard::Held {
+            "the target has restored their expiry times or "
+        } else {
+            ""
+        };
+        eprintln!(
+            "warning: imported keys will not expire until {by_target}this import is run to \
+             completion: {error}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! `corewheel import`: loads RDB, AOF, CSV or JSON Lines files, or a live server's data, into a running server.
+//! `corewheel import`: loads RDB, AOF, CSV or JSON Lines files, or a live server's data, into a
+//! running server.
 
 pub mod abandoned;
 pub(crate) mod checkpoint;
@@ -44,7 +45,8 @@ use verify::{KeyState, Verification};
 /// Environment variables for the passwords, as an alternative to files.
 const TO_PASSWORD: &str = "COREWHEEL_TO_PASSWORD";
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
-/// How often the position is saved. After an interruption, anything imported since then is imported again.
+/// How often the position is saved. After an interruption, anything imported since then is imported
+/// again.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// Items between progress checks.
 const ITEMS_PER_CHECK: u32 = 256;
@@ -54,12 +56,13 @@ const UNFINISHED_COMMAND: &str = "command of an unfinished transaction";
 
 /// Import data from a file or from a running Redis, Valkey or etcd server.
 ///
-/// Data is written through a client connection, so the target's durability setting applies. Run the same command again to resume an
-/// interrupted import.
+/// Data is written through a client connection, so the target's durability setting applies. Run the
+/// same command again to resume an interrupted import.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ImportOptions {
-    /// An RDB, AOF, CSV or JSON Lines file, an AOF directory or manifest, redis://HOST:PORT or etcd[s]://[USER@]HOST:PORT[,...].
+    /// An RDB, AOF, CSV or JSON Lines file, an AOF directory or manifest, redis://HOST:PORT or
+    /// etcd[s]://[USER@]HOST:PORT[,...].
     #[arg(value_name = "SOURCE")]
     source: OsString,
 
@@ -67,7 +70,8 @@ pub struct ImportOptions {
     #[arg(long, value_name = "HOST:PORT")]
     to: String,
 
-    /// How to treat keys that already exist. AOF files and live sources need an empty target or `replace`.
+    /// How to treat keys that already exist. AOF files and live sources need an empty target or
+    /// `replace`.
     #[arg(long, value_enum, default_value_t = Existing::Keep)]
     existing: Existing,
 
@@ -124,41 +128,74 @@ const EXAMPLES: &str = "Examples:
   corewheel import /var/lib/redis/dump.rdb --to 127.0.0.1:6380
   corewheel import /var/lib/redis/appendonlydir --to 127.0.0.1:6380 --existing replace
   corewheel import redis://10.0.0.5:6379 --to 127.0.0.1:6380 --follow
-  corewheel import etcd://10.0.0.5:2379 --to 127.0.0.1:6380 --follow    # to cut over, run it again without --follow
+  corewheel import etcd://10.0.0.5:2379 --to 127.0.0.1:6380 --follow    # to cut over, run it \
+    again without --follow
 
-Exit codes: 0 success; 1 import or verification failed; 2 usage error; 3 finished, but some items were skipped (see the report);
+Exit codes: 0 success; 1 import or verification failed; 2 usage error; 3 finished, but some items \
+    were skipped (see the report);
 4 interrupted by a signal (run the same command to resume).";
 
 /// Runs `corewheel import`.
 pub fn run(options: ImportOptions) -> ExitCode {
     conclude(|stop| {
-        if let Some(source) = options.source.to_str().filter(|source| source.starts_with("etcd://") || source.starts_with("etcds://")) {
+        if let Some(source) = options
+            .source
+            .to_str()
+            .filter(|source| source.starts_with("etcd://") || source.starts_with("etcds://"))
+        {
             return etcd::run(&options, source, &stop);
-        } else if options.source.to_str().is_some_and(|source| source.starts_with("http://") || source.starts_with("https://")) {
-            return Err(ToolError::usage("SOURCE cannot be an HTTP URL; for etcd, write etcd:// or etcds://"));
+        } else if options
+            .source
+            .to_str()
+            .is_some_and(|source| source.starts_with("http://") || source.starts_with("https://"))
+        {
+            return Err(ToolError::usage(
+                "SOURCE cannot be an HTTP URL; for etcd, write etcd:// or etcds://",
+            ));
         } else if options.namespace.is_some() {
-            return Err(ToolError::usage("--namespace needs an etcd:// source; other sources name their own databases"));
+            return Err(ToolError::usage(
+                "--namespace needs an etcd:// source; other sources name their own databases",
+            ));
         }
         if let Some(address) = options.live_source() {
             let (address, tls) = options.server("SOURCE", address)?;
             let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
-            return psync::run(&options, &address, password.as_ref(), tls.as_ref(), PositionFile::new(options.position.clone()), stop);
+            return psync::run(
+                &options,
+                &address,
+                password.as_ref(),
+                tls.as_ref(),
+                PositionFile::new(options.position.clone()),
+                stop,
+            );
         }
         if options.follow {
-            return Err(ToolError::usage("--follow needs a running server as the source: redis://host:port or etcd://host:port"));
+            return Err(ToolError::usage(
+                "--follow needs a running server as the source: redis://host:port or \
+                 etcd://host:port",
+            ));
         }
         let source = Path::new(&options.source);
         let parts = Parts::of(source)?;
-        let file = PositionFile::new(Some(options.position.clone().unwrap_or_else(|| position_beside(source))));
+        let file = PositionFile::new(Some(
+            options
+                .position
+                .clone()
+                .unwrap_or_else(|| position_beside(source)),
+        ));
         let position = begin(&file, &options, &parts)?;
         let mut import = Import::connect(&options, stop, file, position, Some(parts.bytes))?;
         let first = &parts.files[0];
-        let head = files::open(first)?.fill_buf().map_err(ToolError::step("cannot read the source"))?.to_vec();
+        let head = files::open(first)?
+            .fill_buf()
+            .map_err(ToolError::step("cannot read the source"))?
+            .to_vec();
         let whole = match text::detect(first, &head) {
             Some(format) => import.text_file(format, first, !options.no_verify)?,
             None => {
                 files::require_redis_data(first, &head)?;
-                import.replay_files(&parts)? && (options.no_verify || import.verify_files(&parts)?)
+                import.replay_files(&parts)?
+                    && (options.no_verify || import.verify_files(&parts)?)
             }
         };
         import.conclude(whole, !options.no_verify)
@@ -166,7 +203,8 @@ pub fn run(options: ImportOptions) -> ExitCode {
 }
 
 impl ImportOptions {
-    /// Parses the source or target address. If only the other one is a `rediss://` URL, the TLS options are meant for that one.
+    /// Parses the source or target address. If only the other one is a `rediss://` URL, the TLS
+    /// options are meant for that one.
     fn server(&self, flag: &str, address: &str) -> Result<(Address, Option<TlsConfig>), ToolError> {
         let is_tls = |address: &str| self.tls.tls || address.starts_with("rediss://");
         if !is_tls(address) && (is_tls(&self.to) || self.live_source().is_some_and(is_tls)) {
@@ -176,7 +214,9 @@ impl ImportOptions {
     }
 
     fn live_source(&self) -> Option<&str> {
-        self.source.to_str().filter(|source| source.starts_with("redis://") || source.starts_with("rediss://"))
+        self.source
+            .to_str()
+            .filter(|source| source.starts_with("redis://") || source.starts_with("rediss://"))
     }
 }
 
@@ -190,26 +230,39 @@ fn position_beside(source: &Path) -> PathBuf {
 }
 
 /// The starting position: the beginning, or where an interrupted import of the same files stopped.
-fn begin(file: &PositionFile, options: &ImportOptions, parts: &Parts) -> Result<Position, ToolError> {
+fn begin(
+    file: &PositionFile,
+    options: &ImportOptions,
+    parts: &Parts,
+) -> Result<Position, ToolError> {
     let shown = || file.path().unwrap_or(Path::new("")).display().to_string();
-    let Some(mut found) = file.load()?.filter(|_| !options.restart) else { return Ok(Position::start(parts.identity.clone())) };
+    let Some(mut found) = file.load()?.filter(|_| !options.restart) else {
+        return Ok(Position::start(parts.identity.clone()));
+    };
     if found.source != parts.identity {
-        return Err(ToolError::new(format!("{} does not match the source files; start over with --restart", shown())));
+        return Err(ToolError::new(format!(
+            "{} does not match the source files; start over with --restart",
+            shown()
+        )));
     }
-    // The target has restored the expiry times of a killed run, so keys that the rest of the files renew may be gone.
+    // The target has restored the expiry times of a killed run, so keys that the rest of the files
+    // renew may be gone.
     let is_cut_short = found.suspension.is_guarded && found.part < parts.files.len();
     let may_lack_keys = is_cut_short && found.suspension.in_use;
     let is_in_base = found.keys.is_some();
     if found.unsure || (may_lack_keys && !is_in_base) {
         return Err(ToolError::new(format!(
-            "the previous import ended during command replay and cannot be resumed; empty the target and use --restart ({})",
+            "the previous import ended during command replay and cannot be resumed; empty the \
+             target and use --restart ({})",
             shown()
         )));
     }
     // Keys that it sent after its last save must be suspended again, even if nothing was before.
     found.replaces_own_keys |= is_cut_short && found.started_empty;
     if may_lack_keys {
-        eprintln!("starting over, because the previous import was killed and its keys may have expired");
+        eprintln!(
+            "starting over, because the previous import was killed and its keys may have expired"
+        );
         return Ok(found.rewind());
     }
     eprintln!("resuming at offset {} of file {}", found.at, found.part + 1);
@@ -228,7 +281,8 @@ pub(crate) struct Import {
     pub(super) occupied: bool,
     /// The source is a server, so its snapshot cannot be resumed midway.
     live: bool,
-    /// It runs at a server's [first start](startup). No client sees the target, and the log must not name keys.
+    /// It runs at a server's [first start](startup). No client sees the target, and the log must
+    /// not name keys.
     is_startup: bool,
     rules: ExpiryRules,
     guard: Guard,
@@ -261,14 +315,31 @@ impl Import {
         let (address, tls) = options.server("--to", &options.to)?;
         let password = Password::find(options.to_password_file.as_deref(), TO_PASSWORD)?;
         let peer = Peer::open("target", &address, password.as_ref(), tls.as_ref())?;
-        let import = Import::over(peer, stop, file, position, Progress::new("import", bytes, options.quiet))?;
+        let import = Import::over(
+            peer,
+            stop,
+            file,
+            position,
+            Progress::new("import", bytes, options.quiet),
+        )?;
         let replace = options.existing == Existing::Replace || import.position.replaces_own_keys;
-        Ok(Import { replace, live: bytes.is_none(), ..import })
+        Ok(Import {
+            replace,
+            live: bytes.is_none(),
+            ..import
+        })
     }
 
     /// An import of files into the target `peer`, which keeps existing keys.
-    fn over(mut peer: Peer, stop: Stop, file: PositionFile, mut position: Position, progress: Progress) -> Result<Import, ToolError> {
-        let occupied = position.tally.total() == 0 && peer.key_counts()?.iter().any(|(_, keys)| *keys > 0);
+    fn over(
+        mut peer: Peer,
+        stop: Stop,
+        file: PositionFile,
+        mut position: Position,
+        progress: Progress,
+    ) -> Result<Import, ToolError> {
+        let occupied =
+            position.tally.total() == 0 && peer.key_counts()?.iter().any(|(_, keys)| *keys > 0);
         position.started_empty |= position.tally.total() == 0 && !occupied;
         Ok(Import {
             rules: ExpiryRules::fetch(&mut peer)?,
@@ -290,7 +361,8 @@ impl Import {
         })
     }
 
-    /// Imports a CSV or JSON Lines file. The position counts records. Returns false if a signal interrupted it.
+    /// Imports a CSV or JSON Lines file. The position counts records. Returns false if a signal
+    /// interrupted it.
     fn text_file(&mut self, format: Format, path: &Path, verify: bool) -> Result<bool, ToolError> {
         // Validate first, so that a mistake in the last row does not leave a partial import.
         let mut seen = HashSet::new();
@@ -298,7 +370,10 @@ impl Import {
             if seen.insert([0, 1].map(|half| verify::hash((half, db, key)))) {
                 return Ok(());
             }
-            Err(ToolError::new(format!("key \"{}\" appears twice in database {db}", key.escape_ascii())))
+            Err(ToolError::new(format!(
+                "key \"{}\" appears twice in database {db}",
+                key.escape_ascii()
+            )))
         })?;
         let whole = is_valid
             && self.records(format, path, |import, entry, number| {
@@ -313,7 +388,11 @@ impl Import {
             return Ok(whole);
         }
         let whole = self.records(format, path, |import, entry, _| {
-            import.expect(entry.db, entry.key, KeyState::of(&entry.value, entry.expires_at_ms))
+            import.expect(
+                entry.db,
+                entry.key,
+                KeyState::of(&entry.value, entry.expires_at_ms),
+            )
         })?;
         self.compare_queued().map(|()| whole)
     }
@@ -326,7 +405,10 @@ impl Import {
         mut visit: impl FnMut(&mut Import, Entry<'_>, u64) -> Result<(), ToolError>,
     ) -> Result<bool, ToolError> {
         let input = files::open(path)?;
-        let mut handle = input.get_ref().try_clone().map_err(ToolError::step("cannot read the source"))?;
+        let mut handle = input
+            .get_ref()
+            .try_clone()
+            .map_err(ToolError::step("cannot read the source"))?;
         let (mut number, mut at) = (0u64, 0);
         let read = text::read(format, input, &mut |entry| {
             number += 1;
@@ -339,7 +421,8 @@ impl Import {
         read.map_err(|error| ToolError::new(format!("{}: {error}", path.display())))
     }
 
-    /// Imports RDB and AOF files, with expiry suspended if commands may follow. Returns false if a signal interrupted it.
+    /// Imports RDB and AOF files, with expiry suspended if commands may follow. Returns false if a
+    /// signal interrupted it.
     fn replay_files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
         if parts.ends_with_command() {
             // Before the base is loaded: without the commands that follow, its keys are outdated.
@@ -349,16 +432,22 @@ impl Import {
             self.begin_suspension()?;
         }
         match self.files(parts) {
-            Ok(true) => self.pause().and_then(|()| self.resume_expiry()).map(|()| true).inspect_err(|error| {
-                if self.position.suspension.in_use {
-                    self.guard.warn_not_restored(error);
-                }
-            }),
+            Ok(true) => self
+                .pause()
+                .and_then(|()| self.resume_expiry())
+                .map(|()| true)
+                .inspect_err(|error| {
+                    if self.position.suspension.in_use {
+                        self.guard.warn_not_restored(error);
+                    }
+                }),
             Ok(false) => {
                 self.release_guard()?;
                 self.save()?;
                 if self.position.suspension.in_use {
-                    eprintln!("imported keys do not expire until the import is resumed and completes");
+                    eprintln!(
+                        "imported keys do not expire until the import is resumed and completes"
+                    );
                 }
                 Ok(false)
             }
@@ -380,10 +469,14 @@ impl Import {
             let mut input = files::open(path)?;
             let bytes = input.get_ref().metadata().map_err(failed)?.len();
             if index >= first {
-                input.seek(SeekFrom::Start(self.position.at)).map_err(failed)?;
+                input
+                    .seek(SeekFrom::Start(self.position.at))
+                    .map_err(failed)?;
                 let last = index + 1 == parts.files.len();
-                let read =
-                    self.one_file(input, last).map_err(|error| ToolError { text: format!("{}: {error}", path.display()), ..error })?;
+                let read = self.one_file(input, last).map_err(|error| ToolError {
+                    text: format!("{}: {error}", path.display()),
+                    ..error
+                })?;
                 if !read {
                     return Ok(false);
                 }
@@ -447,18 +540,42 @@ impl Import {
             Err(error) => return Err(ToolError::new(reader.describe(&error))),
         };
         match item {
-            Item::About { name, value } if self.live => self.position.db = stream_database(name, value).unwrap_or(self.position.db),
-            Item::About { name: b"aof-preamble" | b"aof-base", value: b"1" } => self.begin_suspension()?,
+            Item::About { name, value } if self.live => {
+                self.position.db = stream_database(name, value).unwrap_or(self.position.db)
+            }
+            Item::About {
+                name: b"aof-preamble" | b"aof-base",
+                value: b"1",
+            } => self.begin_suspension()?,
             // A later `EVALSHA` may name it.
-            Item::About { name: b"lua", value } if self.position.suspension.horizon_ms > 0 => {
-                self.pipeline.command(self.position.db, &[b"SCRIPT", b"LOAD", value], tally)?
+            Item::About {
+                name: b"lua",
+                value,
+            } if self.position.suspension.horizon_ms > 0 => {
+                self.pipeline
+                    .command(self.position.db, &[b"SCRIPT", b"LOAD", value], tally)?
             }
             Item::About { .. } | Item::Sizes { .. } => {}
             Item::Library(code) => self.pipeline.library(code, self.replace, tally)?,
             Item::ModuleData => tally.skip("module data", "modules are not supported"),
-            Item::Key(rdb::Entry { db, value: rdb::Value::Other(kind), expires_at_ms, .. }) => {
+            Item::Key(rdb::Entry {
+                db,
+                value: rdb::Value::Other(kind),
+                expires_at_ms,
+                ..
+            }) => {
                 if let Some((key, document)) = document_of(reader) {
-                    return self.store(Entry { db, key, value: Value::Json(&document), expires_at_ms }, self.replace).map(|()| true);
+                    return self
+                        .store(
+                            Entry {
+                                db,
+                                key,
+                                value: Value::Json(&document),
+                                expires_at_ms,
+                            },
+                            self.replace,
+                        )
+                        .map(|()| true);
                 }
                 let counts = tally.db(db);
                 (counts.read, counts.skipped) = (counts.read + 1, counts.skipped + 1);
@@ -497,7 +614,9 @@ impl Import {
                 Next::Quiet => {}
                 Next::End(left) => {
                     self.pipeline.drain(&mut self.position.tally)?;
-                    return self.end_of_commands(left, commands.abandon(), last).map(|()| true);
+                    return self
+                        .end_of_commands(left, commands.abandon(), last)
+                        .map(|()| true);
                 }
             }
         }
@@ -506,13 +625,15 @@ impl Import {
     fn check_may_overwrite(&self) -> Result<(), ToolError> {
         if self.occupied && !self.replace {
             return Err(ToolError::usage(
-                "the target is not empty and replayed commands may overwrite its keys; empty it or pass --existing replace",
+                "the target is not empty and replayed commands may overwrite its keys; empty it or \
+                 pass --existing replace",
             ));
         }
         Ok(())
     }
 
-    /// Marks the position as not resumable after a crash, because commands must not be applied twice.
+    /// Marks the position as not resumable after a crash, because commands must not be applied
+    /// twice.
     pub(super) fn begin_commands(&mut self) -> Result<(), ToolError> {
         self.check_may_overwrite()?;
         if !self.live {
@@ -528,10 +649,18 @@ impl Import {
         self.save()
     }
 
-    /// The last file may end inside a command or transaction if its server was killed. Redis tolerates that too.
-    fn end_of_commands(&mut self, left: usize, abandoned: usize, last: bool) -> Result<(), ToolError> {
+    /// The last file may end inside a command or transaction if its server was killed. Redis
+    /// tolerates that too.
+    fn end_of_commands(
+        &mut self,
+        left: usize,
+        abandoned: usize,
+        last: bool,
+    ) -> Result<(), ToolError> {
         if left > 0 && !last {
-            return Err(ToolError::new(format!("truncated {left} bytes into a command")));
+            return Err(ToolError::new(format!(
+                "truncated {left} bytes into a command"
+            )));
         }
         let tally = &mut self.position.tally;
         if left > 0 {
@@ -543,13 +672,15 @@ impl Import {
         Ok(())
     }
 
-    /// Periodically updates the progress display, and returns whether to continue, save the position or stop.
+    /// Periodically updates the progress display, and returns whether to continue, save the
+    /// position or stop.
     pub(super) fn check_progress(&mut self, at: u64) -> Go {
         self.items_seen += 1;
         if !self.items_seen.is_multiple_of(ITEMS_PER_CHECK) {
             return Go::On;
         }
-        self.progress.set(self.bytes_before + at, self.position.tally.total());
+        self.progress
+            .set(self.bytes_before + at, self.position.tally.total());
         if self.stop.is_wanted() {
             Go::Stop
         } else if self.saved.elapsed() >= SAVE_EVERY {
@@ -569,7 +700,12 @@ impl Import {
         self.progress.end();
         print!("{}", self.position.tally.text());
         if !whole {
-            let path = self.file.path().unwrap_or(Path::new("")).display().to_string();
+            let path = self
+                .file
+                .path()
+                .unwrap_or(Path::new(""))
+                .display()
+                .to_string();
             println!("interrupted; progress is saved in {path}");
             return Ok(Outcome::Stopped);
         }
@@ -579,25 +715,44 @@ impl Import {
     }
 
     pub(super) fn outcome(&self) -> Outcome {
-        if self.position.tally.skipped.is_empty() { Outcome::Whole } else { Outcome::Skipped }
+        if self.position.tally.skipped.is_empty() {
+            Outcome::Whole
+        } else {
+            Outcome::Skipped
+        }
     }
 
     fn print_verification(&self, verified: bool) -> Result<(), ToolError> {
-        println!("{}", if verified { self.verification.summary()? } else { "not verified".into() });
+        println!(
+            "{}",
+            if verified {
+                self.verification.summary()?
+            } else {
+                "not verified".into()
+            }
+        );
         Ok(())
     }
 }
 
 impl Replay for Import {
     fn write(&mut self, db: u32, args: shards::wire::Args<'_>) -> Result<(), ToolError> {
-        // Databases that are only named as a destination must appear in the report, which also sizes the verification.
-        if ["MOVE", "COPY", "SWAPDB"].iter().any(|name| args.get(0).eq_ignore_ascii_case(name.as_bytes())) {
+        // Databases that are only named as a destination must appear in the report, which also
+        // sizes the verification.
+        if ["MOVE", "COPY", "SWAPDB"]
+            .iter()
+            .any(|name| args.get(0).eq_ignore_ascii_case(name.as_bytes()))
+        {
             let first = match args.get(0)[0].to_ascii_uppercase() {
                 b'S' => 1,
                 b'M' => 2,
                 _ => 3,
             };
-            for other in args.iter_from(first).filter_map(shards::number::parse_u64).filter(|db| *db < u16::MAX.into()) {
+            for other in args
+                .iter_from(first)
+                .filter_map(shards::number::parse_u64)
+                .filter(|db| *db < u16::MAX.into())
+            {
                 self.position.tally.db(other as u32);
             }
         }
@@ -605,7 +760,14 @@ impl Replay for Import {
     }
 
     fn skip(&mut self, db: u32, args: shards::wire::Args<'_>, reason: &str) {
-        let what = format!("command {}", args.get(0).to_ascii_uppercase().escape_ascii());
-        self.position.tally.skip_named(&what, &format!("database {db}, offset {}", self.position.at), reason);
+        let what = format!(
+            "command {}",
+            args.get(0).to_ascii_uppercase().escape_ascii()
+        );
+        self.position.tally.skip_named(
+            &what,
+            &format!("database {db}, offset {}", self.position.at),
+            reason,
+        );
     }
 }

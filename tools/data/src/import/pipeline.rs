@@ -1,4 +1,5 @@
-//! Pipelines requests to the target and matches each reply to its request. Memory is bounded by a few batches plus the largest request.
+//! Pipelines requests to the target and matches each reply to its request. Memory is bounded by a
+//! few batches plus the largest request.
 
 use super::report::Tally;
 use crate::ToolError;
@@ -11,7 +12,8 @@ use upstream::{Answer, Peer};
 const BATCH_BYTES: usize = 128 * 1024;
 /// A batch is also sent when it has this many requests.
 const BATCH_REQUESTS: usize = 512;
-/// Maximum batches in flight. Their replies fit in the server's and the sockets' buffers, which prevents a deadlock.
+/// Maximum batches in flight. Their replies fit in the server's and the sockets' buffers, which
+/// prevents a deadlock.
 const BATCHES_MAX: usize = 4;
 /// The maximum length of an error message in the report.
 const REASON_CHARS_MAX: usize = 80;
@@ -44,7 +46,14 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     pub(crate) fn new(peer: Peer) -> Pipeline {
-        Pipeline { peer, buffer: Vec::new(), waiting: Vec::new(), in_flight: VecDeque::new(), db: None, confirmed: HashSet::new() }
+        Pipeline {
+            peer,
+            buffer: Vec::new(),
+            waiting: Vec::new(),
+            in_flight: VecDeque::new(),
+            db: None,
+            confirmed: HashSet::new(),
+        }
     }
 
     /// Stores a value. Overwrites an existing key only if `replace` is set.
@@ -66,24 +75,48 @@ impl Pipeline {
     }
 
     /// Loads a function library. Overwrites one of the same name only if `replace` is set.
-    pub(crate) fn library(&mut self, code: &[u8], replace: bool, tally: &mut Tally) -> Result<(), ToolError> {
-        let (anew, once): ([&[u8]; 4], [&[u8]; 3]) = ([b"FUNCTION", b"LOAD", b"REPLACE", code], [b"FUNCTION", b"LOAD", code]);
+    pub(crate) fn library(
+        &mut self,
+        code: &[u8],
+        replace: bool,
+        tally: &mut Tally,
+    ) -> Result<(), ToolError> {
+        let (anew, once): ([&[u8]; 4], [&[u8]; 3]) = (
+            [b"FUNCTION", b"LOAD", b"REPLACE", code],
+            [b"FUNCTION", b"LOAD", code],
+        );
         put_request(&mut self.buffer, if replace { &anew } else { &once });
         self.sent(Sent::Library, tally)
     }
 
     /// Sends a command whose failure ends the import.
-    pub(crate) fn require(&mut self, db: u32, args: &[&[u8]], tally: &mut Tally) -> Result<(), ToolError> {
+    pub(crate) fn require(
+        &mut self,
+        db: u32,
+        args: &[&[u8]],
+        tally: &mut Tally,
+    ) -> Result<(), ToolError> {
         self.select(db, tally)?;
         put_request(&mut self.buffer, args);
         self.sent(Sent::Required, tally)
     }
 
     /// Sends a command of the source.
-    pub(crate) fn command(&mut self, db: u32, args: &[&[u8]], tally: &mut Tally) -> Result<(), ToolError> {
+    pub(crate) fn command(
+        &mut self,
+        db: u32,
+        args: &[&[u8]],
+        tally: &mut Tally,
+    ) -> Result<(), ToolError> {
         self.select(db, tally)?;
         put_request(&mut self.buffer, args);
-        self.sent(Sent::Command { db, name: args[0].to_ascii_uppercase() }, tally)
+        self.sent(
+            Sent::Command {
+                db,
+                name: args[0].to_ascii_uppercase(),
+            },
+            tally,
+        )
     }
 
     /// Drains the pipeline and returns the connection for direct use.
@@ -140,7 +173,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Sends the buffered requests and reads all replies. Every request is then applied, and as durable as the target makes it.
+    /// Sends the buffered requests and reads all replies. Every request is then applied, and as
+    /// durable as the target makes it.
     pub(crate) fn drain(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
         self.flush(tally)?;
         while !self.in_flight.is_empty() {
@@ -151,7 +185,9 @@ impl Pipeline {
 
     /// Reads the replies of the oldest batch.
     fn read_batch(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
-        let Some(batch) = self.in_flight.pop_front() else { return Ok(()) };
+        let Some(batch) = self.in_flight.pop_front() else {
+            return Ok(());
+        };
         let mut result = Ok(());
         for sent in batch {
             let answer = self.peer.answer()?;
@@ -160,7 +196,12 @@ impl Pipeline {
         result
     }
 
-    fn handle_reply(&mut self, sent: Sent, answer: Answer, tally: &mut Tally) -> Result<(), ToolError> {
+    fn handle_reply(
+        &mut self,
+        sent: Sent,
+        answer: Answer,
+        tally: &mut Tally,
+    ) -> Result<(), ToolError> {
         match (sent, answer) {
             (Sent::Select(_), Answer::Status(_)) => {}
             (Sent::Select(db), Answer::Error(text)) if text.contains("out of range") => {
@@ -171,9 +212,13 @@ impl Pipeline {
             }
             (Sent::Key(db), Answer::Status(_)) => tally.db(db).stored += 1,
             (Sent::Key(db), Answer::Null) => tally.db(db).kept += 1,
-            (Sent::Key(db), Answer::Error(text)) if text.starts_with("BUSYKEY") => tally.db(db).kept += 1,
+            (Sent::Key(db), Answer::Error(text)) if text.starts_with("BUSYKEY") => {
+                tally.db(db).kept += 1
+            }
             (Sent::Library, Answer::Bulk(_)) => tally.libraries.stored += 1,
-            (Sent::Library, Answer::Error(text)) if text.starts_with("ERR Library '") && text.ends_with("already exists") => {
+            (Sent::Library, Answer::Error(text))
+                if text.starts_with("ERR Library '") && text.ends_with("already exists") =>
+            {
                 tally.libraries.kept += 1;
             }
             (sent, Answer::Error(text)) => return self.handle_error(&sent, &text, tally),
@@ -184,14 +229,31 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Handles an error reply. Some errors skip one request; others would affect all later ones, and end the import.
-    fn handle_error(&mut self, sent: &Sent, text: &str, tally: &mut Tally) -> Result<(), ToolError> {
-        const FATAL: [&str; 9] = ["OOM", "MISCONF", "NOAUTH", "NOPERM", "READONLY", "LOADING", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS"];
+    /// Handles an error reply. Some errors skip one request; others would affect all later ones,
+    /// and end the import.
+    fn handle_error(
+        &mut self,
+        sent: &Sent,
+        text: &str,
+        tally: &mut Tally,
+    ) -> Result<(), ToolError> {
+        const FATAL: [&str; 9] = [
+            "OOM",
+            "MISCONF",
+            "NOAUTH",
+            "NOPERM",
+            "READONLY",
+            "LOADING",
+            "CLUSTERDOWN",
+            "MASTERDOWN",
+            "NOREPLICAS",
+        ];
         let code = text.split(' ').next().unwrap_or_default();
         if matches!(code, "MOVED" | "ASK") {
             return Err(ToolError::new(format!(
-                "the import is incomplete: the target is part of a sharded cluster, and another server owns some keys ({text}); \
-                 import into a single group, and add the others afterwards"
+                "the import is incomplete: the target is part of a sharded cluster, and another \
+                 server owns some keys ({text}); import into a single group, and add the others \
+                 afterwards"
             )));
         }
         if FATAL.contains(&code) {
@@ -205,7 +267,11 @@ impl Pipeline {
             }
             Sent::Library => tally.skip("function library", &reason),
             Sent::Command { name, .. } => {
-                let reason = if reason.starts_with("ERR unknown command") { "the target has no such command" } else { &reason };
+                let reason = if reason.starts_with("ERR unknown command") {
+                    "the target has no such command"
+                } else {
+                    &reason
+                };
                 tally.skip(&format!("command {}", name.escape_ascii()), reason);
             }
             Sent::Select(_) | Sent::Required => return Err(self.peer.refused(text).into()),

@@ -4,7 +4,8 @@ use crate::ToolError;
 use shards::wire::put_request;
 use upstream::{Answer, Peer};
 
-/// Request bytes sent before replies are read. Small enough for the socket buffers, so neither side blocks the other.
+/// Request bytes sent before replies are read. Small enough for the socket buffers, so neither side
+/// blocks the other.
 const BATCH_BYTES: usize = 32 * 1024;
 
 /// A database and some of its keys.
@@ -16,11 +17,19 @@ pub(super) fn select(peer: &mut Peer, db: u32) -> Result<(), ToolError> {
 }
 
 /// Runs `command KEY` for each key in the selected database and maps the replies.
-pub(super) fn query<T>(peer: &mut Peer, command: &[u8], keys: &[Vec<u8>], mut map: impl FnMut(Answer) -> T) -> Result<Vec<T>, ToolError> {
+pub(super) fn query<T>(
+    peer: &mut Peer,
+    command: &[u8],
+    keys: &[Vec<u8>],
+    mut map: impl FnMut(Answer) -> T,
+) -> Result<Vec<T>, ToolError> {
     let (mut results, mut requests) = (Vec::with_capacity(keys.len()), Vec::new());
     for (index, key) in keys.iter().enumerate() {
         put_request(&mut requests, &[command, key]);
-        if keys.get(index + 1).is_none_or(|next| requests.len() + next.len() > BATCH_BYTES) {
+        if keys
+            .get(index + 1)
+            .is_none_or(|next| requests.len() + next.len() > BATCH_BYTES)
+        {
             peer.send(&requests)?;
             requests.clear();
             while results.len() <= index {
@@ -39,12 +48,17 @@ pub(super) struct Scan {
 
 impl Scan {
     pub(super) fn new(peer: &mut Peer) -> Result<Scan, ToolError> {
-        Ok(Scan { databases: peer.key_counts()?, cursor: b"0".to_vec() })
+        Ok(Scan {
+            databases: peer.key_counts()?,
+            cursor: b"0".to_vec(),
+        })
     }
 
     /// Returns the next page and leaves its database selected.
     pub(super) fn next_page(&mut self, peer: &mut Peer) -> Result<Option<Page>, ToolError> {
-        let Some(&(db, _)) = self.databases.last() else { return Ok(None) };
+        let Some(&(db, _)) = self.databases.last() else {
+            return Ok(None);
+        };
         select(peer, db)?;
         let keys;
         (self.cursor, keys) = scan_page(peer, &self.cursor)?;
@@ -56,10 +70,22 @@ impl Scan {
 }
 
 /// One `SCAN` call: the next cursor and the keys.
-pub(crate) fn scan_page(peer: &mut Peer, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), ToolError> {
+pub(crate) fn scan_page(
+    peer: &mut Peer,
+    cursor: &[u8],
+) -> Result<(Vec<u8>, Vec<Vec<u8>>), ToolError> {
     if let Answer::Array(reply) = peer.demand(&[b"SCAN", cursor, b"COUNT", b"1000"])?
         && let Ok([Answer::Bulk(next), Answer::Array(keys)]) = <[Answer; 2]>::try_from(reply)
-        && let Some(keys) = keys.into_iter().map(|key| if let Answer::Bulk(key) = key { Some(key) } else { None }).collect()
+        && let Some(keys) = keys
+            .into_iter()
+            .map(|key| {
+                if let Answer::Bulk(key) = key {
+                    Some(key)
+                } else {
+                    None
+                }
+            })
+            .collect()
     {
         return Ok((next, keys));
     }
@@ -81,16 +107,37 @@ impl ExpiryRules {
         let mut rules = ExpiryRules::default();
         for probe in [[&b"SCAN"[..], b"0"], [b"PEXPIRETIME", b""]] {
             // An error about the key only means that the user is limited to other keys.
-            rules.denies_scan |= matches!(peer.call(&probe)?, Answer::Error(error) if error.contains(" command"));
+            rules.denies_scan |=
+                matches!(peer.call(&probe)?, Answer::Error(error) if error.contains(" command"));
         }
-        let Answer::Array(namespaces) = peer.call(&[b"NAMESPACE", b"LIST"])? else { return Ok(rules) };
+        let Answer::Array(namespaces) = peer.call(&[b"NAMESPACE", b"LIST"])? else {
+            return Ok(rules);
+        };
         for namespace in namespaces {
-            let Answer::Array(fields) = namespace else { continue };
-            let get = |name: &str| fields.chunks_exact(2).find(|pair| pair[0] == Answer::Bulk(name.into())).map(|pair| &pair[1]);
-            let is_set = |name| matches!(get(name), Some(Answer::Bulk(value)) if !matches!(&value[..], b"" | b"0" | b"none"));
-            let Some(&Answer::Integer(db)) = get("number") else { continue };
-            rules.retention.extend(is_set("retention").then_some(db as u32));
-            rules.default_ttl.extend(is_set("default-ttl").then_some(db as u32));
+            let Answer::Array(fields) = namespace else {
+                continue;
+            };
+            let get = |name: &str| {
+                fields
+                    .chunks_exact(2)
+                    .find(|pair| pair[0] == Answer::Bulk(name.into()))
+                    .map(|pair| &pair[1])
+            };
+            let is_set = |name| {
+                matches!(
+                    get(name),
+                    Some(Answer::Bulk(value)) if !matches!(&value[..], b"" | b"0" | b"none")
+                )
+            };
+            let Some(&Answer::Integer(db)) = get("number") else {
+                continue;
+            };
+            rules
+                .retention
+                .extend(is_set("retention").then_some(db as u32));
+            rules
+                .default_ttl
+                .extend(is_set("default-ttl").then_some(db as u32));
         }
         Ok(rules)
     }

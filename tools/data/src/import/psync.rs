@@ -1,6 +1,7 @@
 //! Imports from a running server as its replica: a snapshot, then the command stream.
 //!
-//! The source disconnects an importer that falls behind by more than `client-output-buffer-limit replica`.
+//! The source disconnects an importer that falls behind by more than
+//! `client-output-buffer-limit replica`.
 
 use super::checkpoint::{Position, PositionFile};
 use super::commands::Commands;
@@ -37,11 +38,14 @@ pub(crate) fn run(
     let place = format!("redis://{address}");
     let resumed = match found {
         Some(found) if found.source.split(' ').next() != Some(&place) => {
-            return Err(ToolError::new("the position file belongs to another source; start over with --restart"));
+            return Err(ToolError::new(
+                "the position file belongs to another source; start over with --restart",
+            ));
         }
         Some(found) if found.unsure => {
             return Err(ToolError::new(
-                "the previous import ended during command replay and cannot be resumed; empty the target and use --restart",
+                "the previous import ended during command replay and cannot be resumed; empty the \
+                 target and use --restart",
             ));
         }
         found => found,
@@ -54,7 +58,8 @@ pub(crate) fn run(
     let mut import = Import::connect(options, stop, file, position, None)?;
     if import.occupied && !continues && !import.replace {
         return Err(ToolError::usage(
-            "the target is not empty and replicated commands may overwrite its keys; empty it or pass --existing replace",
+            "the target is not empty and replicated commands may overwrite its keys; empty it or \
+             pass --existing replace",
         ));
     }
     import.request_guard()?;
@@ -62,7 +67,9 @@ pub(crate) fn run(
     import.position.suspension.horizon_ms = 0;
     import.advance_horizon()?;
     let outcome = begin(&mut import, master, &place).and_then(|requests| {
-        let Some(requests) = requests else { return import.resume_expiry().map(|()| stopped(&import)) };
+        let Some(requests) = requests else {
+            return import.resume_expiry().map(|()| stopped(&import));
+        };
         let (commands, now) = (Commands::new(import.position.db), Instant::now());
         Live {
             import: &mut import,
@@ -77,7 +84,11 @@ pub(crate) fn run(
         .run(options)
     });
     let outcome = outcome.inspect_err(|_| import.abort_replay())?;
-    Ok(if is_partial && !options.partial { crate::partial::incomplete(outcome) } else { outcome })
+    Ok(if is_partial && !options.partial {
+        crate::partial::incomplete(outcome)
+    } else {
+        outcome
+    })
 }
 
 fn stopped(import: &Import) -> Outcome {
@@ -87,13 +98,29 @@ fn stopped(import: &Import) -> Outcome {
     Outcome::Stopped
 }
 
-/// Sends `PSYNC`, and either loads the snapshot or resumes an earlier import. Returns `None` if a signal interrupted it.
-fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Requests<BufReader<Stream>>>, ToolError> {
+/// Sends `PSYNC`, and either loads the snapshot or resumes an earlier import. Returns `None` if a
+/// signal interrupted it.
+fn begin(
+    import: &mut Import,
+    mut master: Peer,
+    place: &str,
+) -> Result<Option<Requests<BufReader<Stream>>>, ToolError> {
     announce_capabilities(&mut master)?;
-    let from = import.position.source.split_once(' ').map(|(_, id)| id.to_owned());
+    let from = import
+        .position
+        .source
+        .split_once(' ')
+        .map(|(_, id)| id.to_owned());
     let mut ask = Vec::new();
     match &from {
-        Some(id) => put_request(&mut ask, &[b"PSYNC", id.as_bytes(), (import.position.at + 1).to_string().as_bytes()]),
+        Some(id) => put_request(
+            &mut ask,
+            &[
+                b"PSYNC",
+                id.as_bytes(),
+                (import.position.at + 1).to_string().as_bytes(),
+            ],
+        ),
         None => put_request(&mut ask, &[b"PSYNC", b"?", b"-1"]),
     }
     master.send(&ask)?;
@@ -104,7 +131,10 @@ fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Re
         ["+CONTINUE", id] => import.position.source = format!("{place} {id}"),
         ["+FULLRESYNC", id, offset] => {
             if from.is_some() && !import.replace {
-                return Err(ToolError::new("the source's backlog no longer covers the saved position; start over with --restart"));
+                return Err(ToolError::new(
+                    "the source's backlog no longer covers the saved position; start over with \
+                     --restart",
+                ));
             }
             let offset = offset.parse().map_err(|_| master.nonsense())?;
             import.position.db = 0;
@@ -122,8 +152,8 @@ fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Re
 /// Imports the source's snapshot. Returns false if a signal interrupted it.
 fn read_keys(import: &mut Import, master: &mut Peer) -> Result<bool, ToolError> {
     let head = master.spoken_line()?;
-    let mut reader =
-        Reader::begin(&mut master.input).map_err(|error| ToolError::new(format!("cannot read the source's snapshot: {error}")))?;
+    let mut reader = Reader::begin(&mut master.input)
+        .map_err(|error| ToolError::new(format!("cannot read the source's snapshot: {error}")))?;
     if !import.keys(&mut reader)? {
         return Ok(false);
     }
@@ -144,7 +174,8 @@ struct Live<'a> {
     polled: Instant,
     /// The keys under comparison that no command has named since they were read from the source.
     unchanged: HashSet<Vec<u8>>,
-    /// An earlier run was stopped, so keys that the source renewed may have expired in the target since.
+    /// An earlier run was stopped, so keys that the source renewed may have expired in the target
+    /// since.
     resumed: bool,
 }
 
@@ -158,7 +189,10 @@ impl Live<'_> {
             whole = self.verify()?;
         }
         if whole && options.follow && self.import.verification.summary().is_ok() {
-            eprintln!("caught up at offset {}; following until interrupted", self.import.position.at);
+            eprintln!(
+                "caught up at offset {}; following until interrupted",
+                self.import.position.at
+            );
             self.reach(u64::MAX)?;
         }
         self.import.pause()?;
@@ -177,11 +211,16 @@ impl Live<'_> {
     /// The source's current replication offset.
     fn offset(&mut self) -> Result<u64, ToolError> {
         let text = self.control.info("replication")?;
-        let found = text.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
-        found.and_then(|text| text.trim().parse().ok()).ok_or_else(|| self.control.nonsense().into())
+        let found = text
+            .lines()
+            .find_map(|line| line.strip_prefix("master_repl_offset:"));
+        found
+            .and_then(|text| text.trim().parse().ok())
+            .ok_or_else(|| self.control.nonsense().into())
     }
 
-    /// Applies commands until the stream reaches offset `goal`. Returns false if a signal interrupted it.
+    /// Applies commands until the stream reaches offset `goal`. Returns false if a signal
+    /// interrupted it.
     fn reach(&mut self, goal: u64) -> Result<bool, ToolError> {
         self.wait_up_to(WAIT)?;
         while self.import.position.at < goal {
@@ -190,12 +229,18 @@ impl Live<'_> {
             }
             self.step()?;
         }
-        self.import.pipeline.drain(&mut self.import.position.tally)?;
+        self.import
+            .pipeline
+            .drain(&mut self.import.position.tally)?;
         Ok(true)
     }
 
     fn wait_up_to(&mut self, time: Duration) -> Result<(), ToolError> {
-        self.requests.input().get_ref().set_read_timeout(Some(time)).map_err(ToolError::step("cannot set a timeout"))
+        self.requests
+            .input()
+            .get_ref()
+            .set_read_timeout(Some(time))
+            .map_err(ToolError::step("cannot set a timeout"))
     }
 
     /// Applies the next command, waiting up to [`WAIT`] for one.
@@ -207,7 +252,10 @@ impl Live<'_> {
                 let args = self.requests.args();
                 let wants_ack = self.commands.take(self.requests.raw(), args, import)?;
                 if !self.unchanged.is_empty() {
-                    if matches!(&args.get(0).to_ascii_uppercase()[..], b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB") {
+                    if matches!(
+                        &args.get(0).to_ascii_uppercase()[..],
+                        b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB"
+                    ) {
                         self.unchanged.clear();
                     }
                     for arg in args.iter_from(1) {
@@ -215,7 +263,8 @@ impl Live<'_> {
                     }
                 }
                 if !self.commands.in_transaction() {
-                    (import.position.at, import.position.db) = (self.requests.at(), self.commands.db);
+                    (import.position.at, import.position.db) =
+                        (self.requests.at(), self.commands.db);
                 }
                 import.check_progress(import.position.at);
                 if wants_ack {
@@ -225,7 +274,10 @@ impl Live<'_> {
             // The stream is idle, so send the buffered requests now.
             Next::Quiet => import.pipeline.drain(&mut import.position.tally)?,
             Next::End(_) => {
-                return Err(ToolError::new("the source closed the connection; check its log and client-output-buffer-limit"));
+                return Err(ToolError::new(
+                    "the source closed the connection; check its log and \
+                     client-output-buffer-limit",
+                ));
             }
         }
         if self.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
@@ -241,13 +293,27 @@ impl Live<'_> {
     /// Acknowledges to the source only the offset that the target has applied.
     fn acknowledge(&mut self) -> Result<(), ToolError> {
         self.acknowledged = Instant::now();
-        self.import.pipeline.drain(&mut self.import.position.tally)?;
+        self.import
+            .pipeline
+            .drain(&mut self.import.position.tally)?;
         let mut request = Vec::new();
-        put_request(&mut request, &[b"REPLCONF", b"ACK", self.import.position.at.to_string().as_bytes()]);
-        self.requests.input().get_mut().write_all(&request).map_err(ToolError::step("the source"))
+        put_request(
+            &mut request,
+            &[
+                b"REPLCONF",
+                b"ACK",
+                self.import.position.at.to_string().as_bytes(),
+            ],
+        );
+        self.requests
+            .input()
+            .get_mut()
+            .write_all(&request)
+            .map_err(ToolError::step("the source"))
     }
 
-    /// Compares both servers while the source keeps changing. Returns false if a signal interrupted it.
+    /// Compares both servers while the source keeps changing. Returns false if a signal interrupted
+    /// it.
     fn verify(&mut self) -> Result<bool, ToolError> {
         let mut scan = Scan::new(&mut self.control)?;
         while let Some((db, keys)) = scan.next_page(&mut self.control)? {
@@ -262,8 +328,14 @@ impl Live<'_> {
         let mut scan = Scan::new(self.target()?)?;
         while let Some((db, keys)) = scan.next_page(self.target()?)? {
             select(&mut self.control, db)?;
-            let is_extra = query(&mut self.control, b"EXISTS", &keys, |reply| reply == Answer::Integer(0))?;
-            let extra = keys.into_iter().zip(is_extra).filter_map(|(key, is_extra)| is_extra.then_some(key)).collect();
+            let is_extra = query(&mut self.control, b"EXISTS", &keys, |reply| {
+                reply == Answer::Integer(0)
+            })?;
+            let extra = keys
+                .into_iter()
+                .zip(is_extra)
+                .filter_map(|(key, is_extra)| is_extra.then_some(key))
+                .collect();
             if !self.compare(db, extra, false)? {
                 return Ok(false);
             }
@@ -275,15 +347,22 @@ impl Live<'_> {
         self.import.pipeline.peer(&mut self.import.position.tally)
     }
 
-    /// Applies the stream up to the source's current offset. Afterwards, `unchanged` holds those of `keys` that it did not touch.
+    /// Applies the stream up to the source's current offset. Afterwards, `unchanged` holds those of
+    /// `keys` that it did not touch.
     fn catch_up(&mut self, keys: &[Vec<u8>]) -> Result<bool, ToolError> {
         self.unchanged = keys.iter().cloned().collect();
         let goal = self.offset()?;
         Ok(self.reach(goal)? && !self.import.stop.is_wanted())
     }
 
-    /// Reads keys from the source, catches up, and compares those that did not change meanwhile. Retries the others.
-    fn compare(&mut self, db: u32, mut keys: Vec<Vec<u8>>, repairs: bool) -> Result<bool, ToolError> {
+    /// Reads keys from the source, catches up, and compares those that did not change meanwhile.
+    /// Retries the others.
+    fn compare(
+        &mut self,
+        db: u32,
+        mut keys: Vec<Vec<u8>>,
+        repairs: bool,
+    ) -> Result<bool, ToolError> {
         for round in 1..=ROUNDS {
             let expected = KeyState::fetch(&mut self.control, db, &keys)?;
             if !self.catch_up(&keys)? {
@@ -291,9 +370,16 @@ impl Live<'_> {
             }
             let found = KeyState::fetch(self.target()?, db, &keys)?;
             let (unchanged, mut differs) = (std::mem::take(&mut self.unchanged), false);
-            for ((key, expected), found) in std::mem::take(&mut keys).into_iter().zip(expected).zip(found) {
-                let verdict =
-                    if unchanged.contains(&key) { expected.compare(found, !self.import.rules.affects(db)) } else { Verdict::Unchecked };
+            for ((key, expected), found) in std::mem::take(&mut keys)
+                .into_iter()
+                .zip(expected)
+                .zip(found)
+            {
+                let verdict = if unchanged.contains(&key) {
+                    expected.compare(found, !self.import.rules.affects(db))
+                } else {
+                    Verdict::Unchecked
+                };
                 match verdict {
                     Verdict::Differs(_) if round < ROUNDS => {
                         differs = true;
@@ -319,13 +405,24 @@ impl Live<'_> {
 
     /// Copies a key from the source, unless it changes meanwhile.
     fn copy_again(&mut self, db: u32, key: &[u8]) -> Result<(), ToolError> {
-        let replies = (self.control.call(&[b"DUMP", key])?, self.control.call(&[b"PEXPIRETIME", key])?);
+        let replies = (
+            self.control.call(&[b"DUMP", key])?,
+            self.control.call(&[b"PEXPIRETIME", key])?,
+        );
         if let (Answer::Bulk(payload), Answer::Integer(at_ms @ -1..)) = replies
             && let Some(value) = Decoded::of(&payload)
             && self.catch_up(&[key.to_vec()])?
             && self.unchanged.remove(key)
         {
-            self.import.store(Entry { db, key, value: value.value(), expires_at_ms: at_ms.try_into().ok() }, true)?;
+            self.import.store(
+                Entry {
+                    db,
+                    key,
+                    value: value.value(),
+                    expires_at_ms: at_ms.try_into().ok(),
+                },
+                true,
+            )?;
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Computes the state that an AOF should produce, for verification.
 //!
-//! The files are replayed into a shard in this process whose clock stands at zero, so nothing expires, as when Redis loads them. This is
-//! independent of how the importer suspends expiry. Large inputs are sampled by key hash to bound memory.
+//! The files are replayed into a shard in this process whose clock stands at zero, so nothing
+//! expires, as when Redis loads them. This is independent of how the importer suspends expiry.
+//! Large inputs are sampled by key hash to bound memory.
 
 use super::commands::{Replay, is_script, request, with_args};
 use super::expiry::TimeArgument;
@@ -31,8 +32,17 @@ pub(super) struct Reference {
 
 impl Reference {
     pub(super) fn new(input_bytes: u64, db_count: u16) -> Reference {
-        let shard = Shard::new(ShardConfig { key_seed: KeySeed::new(crate::now_ms()), chance_seed: 1, db_count });
-        Reference { shard, one_in: input_bytes / SAMPLE_BYTES + 1, unknown: HashSet::new(), skipped_script: false }
+        let shard = Shard::new(ShardConfig {
+            key_seed: KeySeed::new(crate::now_ms()),
+            chance_seed: 1,
+            db_count,
+        });
+        Reference {
+            shard,
+            one_in: input_bytes / SAMPLE_BYTES + 1,
+            unknown: HashSet::new(),
+            skipped_script: false,
+        }
     }
 
     pub(super) fn samples(&self, key: &[u8]) -> bool {
@@ -46,7 +56,9 @@ impl Reference {
     pub(super) fn store(&mut self, entry: &Entry<'_>) -> Result<(), ToolError> {
         if self.samples(entry.key) {
             let mut raw = Vec::new();
-            entry.value.put_store(&mut raw, entry.key, entry.expires_at_ms, true);
+            entry
+                .value
+                .put_store(&mut raw, entry.key, entry.expires_at_ms, true);
             self.call(entry.db, &raw)?;
         }
         Ok(())
@@ -56,7 +68,9 @@ impl Reference {
     pub(super) fn keys(&self, db: u32) -> Vec<Vec<u8>> {
         let (mut keys, mut cursor) = (Vec::new(), Cursor(0));
         while let Some(db) = self.db(db) {
-            cursor = self.shard.scan(db, cursor, 1000, 0, &mut |found| keys.push(found.key.to_vec()));
+            cursor = self.shard.scan(db, cursor, 1000, 0, &mut |found| {
+                keys.push(found.key.to_vec())
+            });
             if cursor == Cursor(0) {
                 break;
             }
@@ -65,7 +79,8 @@ impl Reference {
     }
 
     pub(super) fn contains(&self, db: u32, key: &[u8]) -> bool {
-        self.db(db).is_some_and(|db| self.shard.peek(db, &self.shard.key(key), 0).is_some())
+        self.db(db)
+            .is_some_and(|db| self.shard.peek(db, &self.shard.key(key), 0).is_some())
     }
 
     /// The expected state of a key, if it is known.
@@ -73,15 +88,23 @@ impl Reference {
         if !self.knows(key) {
             return None;
         }
-        let Some(found) = self.shard.peek(self.db(db)?, &self.shard.key(key), 0) else { return Some(KeyState::Absent) };
+        let Some(found) = self.shard.peek(self.db(db)?, &self.shard.key(key), 0) else {
+            return Some(KeyState::Absent);
+        };
         let expires_at_ms = found.deadline.map(|at| at.0);
         let reply = self.call(db, &request(&[b"DUMP", key])).ok()?;
-        let payload = reply.splitn(2, |byte| *byte == b'\n').nth(1)?.strip_suffix(b"\r\n")?;
+        let payload = reply
+            .splitn(2, |byte| *byte == b'\n')
+            .nth(1)?
+            .strip_suffix(b"\r\n")?;
         Some(KeyState::of(&Decoded::of(payload)?.value(), expires_at_ms))
     }
 
     fn db(&self, db: u32) -> Option<Db> {
-        u16::try_from(db).ok().filter(|db| *db < self.shard.db_count()).map(Db)
+        u16::try_from(db)
+            .ok()
+            .filter(|db| *db < self.shard.db_count())
+            .map(Db)
     }
 
     fn call(&mut self, db: u32, raw: &[u8]) -> Result<Vec<u8>, ToolError> {
@@ -93,29 +116,55 @@ impl Reference {
         if let (Some(command), Some(db)) = (command_of(args), self.db(db))
             && let Handler::Shard(handler) = command.handler
         {
-            let key = self.shard.key(keys_of(command, args).next().map_or(&b""[..], |index| args.get(index)));
-            handler(&mut self.shard, &mut Call { args, key, db, now: 0, reply: Reply::new(&mut reply, Proto::Resp2) });
+            let key = self.shard.key(
+                keys_of(command, args)
+                    .next()
+                    .map_or(&b""[..], |index| args.get(index)),
+            );
+            handler(
+                &mut self.shard,
+                &mut Call {
+                    args,
+                    key,
+                    db,
+                    now: 0,
+                    reply: Reply::new(&mut reply, Proto::Resp2),
+                },
+            );
         }
         reply
     }
 }
 
 fn command_of(args: Args<'_>) -> Option<&'static Command> {
-    if let Resolved::Command(number) = resolve(args) { Some(COMMANDS_BY_NUMBER[usize::from(number)]) } else { None }
+    if let Resolved::Command(number) = resolve(args) {
+        Some(COMMANDS_BY_NUMBER[usize::from(number)])
+    } else {
+        None
+    }
 }
 
 impl Replay for Reference {
     fn write(&mut self, db: u32, args: Args<'_>) -> Result<(), ToolError> {
-        let Some(command) = command_of(args) else { return Ok(()) };
+        let Some(command) = command_of(args) else {
+            return Ok(());
+        };
         self.skipped_script |= is_script(args);
-        let keys: Vec<&[u8]> = keys_of(command, args).map(|index| args.get(index)).collect();
-        let list = replay_arguments(args).filter(|_| command.name == "xadd").unwrap_or_else(|| args.iter_from(0).collect());
+        let keys: Vec<&[u8]> = keys_of(command, args)
+            .map(|index| args.get(index))
+            .collect();
+        let list = replay_arguments(args)
+            .filter(|_| command.name == "xadd")
+            .unwrap_or_else(|| args.iter_from(0).collect());
         let is_deterministic = match command.name {
             "eval" | "evalsha" | "spop" | "sort" | "xautoclaim" => false,
             "xadd" | "xtrim" => !list.iter().any(|arg| matches!(*arg, b"*" | b"~")),
-            _ => TimeArgument::find(&list[0].to_ascii_uppercase(), &list).is_none_or(|time| !time.is_relative),
+            _ => TimeArgument::find(&list[0].to_ascii_uppercase(), &list)
+                .is_none_or(|time| !time.is_relative),
         };
-        if matches!(command.name, "del" | "unlink") || (is_deterministic && keys.iter().all(|key| self.knows(key))) {
+        if matches!(command.name, "del" | "unlink")
+            || (is_deterministic && keys.iter().all(|key| self.knows(key)))
+        {
             return self.call(db, &request(&list)).map(drop);
         }
         for key in keys {
@@ -151,14 +200,22 @@ mod tests {
         let keys = sample.keys(0);
         assert!((150..350).contains(&keys.len()), "{}", keys.len());
         for key in keys {
-            assert!(matches!(sample.state(0, &key), Some(KeyState::Present { expires_at_ms: Some(5), .. })));
+            assert!(matches!(
+                sample.state(0, &key),
+                Some(KeyState::Present {
+                    expires_at_ms: Some(5),
+                    ..
+                })
+            ));
         }
     }
 
     #[test]
     fn a_sampled_key_matches_the_full_replay_or_is_unknown() {
         let empty = replayed(SAMPLE_BYTES, "");
-        let (sampled, other): (Vec<_>, Vec<_>) = (0..64).map(|n| format!("k{n}")).partition(|key| empty.samples(key.as_bytes()));
+        let (sampled, other): (Vec<_>, Vec<_>) = (0..64)
+            .map(|n| format!("k{n}"))
+            .partition(|key| empty.samples(key.as_bytes()));
         let (a, b, x) = (&sampled[0], &sampled[1], &other[0]);
         let start = format!("SET {a} 1; SET {b} 2; SET {x} 3;");
         let before = replayed(0, &start).state(0, a.as_bytes());
@@ -170,14 +227,21 @@ mod tests {
             ("FLUSHALL".to_owned(), true),
             (format!("RENAME {x} {a}"), false),
             (format!("RENAME {a} {x}"), false),
-            (format!("COPY {x} {b} REPLACE; RENAME {b} {a}; INCR {a}"), false),
+            (
+                format!("COPY {x} {b} REPLACE; RENAME {b} {a}; INCR {a}"),
+                false,
+            ),
         ] {
             let script = format!("{start}{commands}");
             let (mut full, mut sample) = (replayed(0, &script), replayed(SAMPLE_BYTES, &script));
             assert_ne!(full.state(0, a.as_bytes()), before, "{commands}");
             for db in 0..2 {
                 let expected = full.state(db, a.as_bytes()).unwrap();
-                assert_eq!(sample.state(db, a.as_bytes()), is_known.then_some(expected), "{commands}");
+                assert_eq!(
+                    sample.state(db, a.as_bytes()),
+                    is_known.then_some(expected),
+                    "{commands}"
+                );
                 assert_eq!(sample.state(db, x.as_bytes()), None);
             }
         }

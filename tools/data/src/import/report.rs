@@ -55,24 +55,45 @@ pub(crate) struct Tally {
 impl Tally {
     /// The counts of a database.
     pub(crate) fn db(&mut self, db: u32) -> &mut DbTally {
-        let index = self.databases.binary_search_by_key(&db, |tally| tally.db).unwrap_or_else(|index| {
-            self.databases.insert(index, DbTally { db, ..DbTally::default() });
-            index
-        });
+        let index = self
+            .databases
+            .binary_search_by_key(&db, |tally| tally.db)
+            .unwrap_or_else(|index| {
+                self.databases.insert(
+                    index,
+                    DbTally {
+                        db,
+                        ..DbTally::default()
+                    },
+                );
+                index
+            });
         &mut self.databases[index]
     }
 
     /// Counts a skipped item.
     pub(crate) fn skip(&mut self, what: &str, reason: &str) {
-        if let Some(found) = self.skipped.iter_mut().find(|found| found.what == what && found.reason == reason) {
+        if let Some(found) = self
+            .skipped
+            .iter_mut()
+            .find(|found| found.what == what && found.reason == reason)
+        {
             found.count += 1;
         } else if self.skipped.len() < REASONS_MAX {
-            self.skipped.push(Skipped { what: what.to_owned(), reason: reason.to_owned(), count: 1 });
+            self.skipped.push(Skipped {
+                what: what.to_owned(),
+                reason: reason.to_owned(),
+                count: 1,
+            });
         } else {
             let what = "others";
             match self.skipped.iter_mut().find(|found| found.what == what) {
                 Some(found) => found.count += 1,
-                None => self.skipped.push(Skipped { what: what.into(), reason: "too many different reasons to list".into(), count: 1 }),
+                None => self.skipped.push(Skipped {
+                    what: what.into(),
+                    reason: "too many different reasons to list".into(),
+                    count: 1,
+                }),
             }
         }
     }
@@ -88,12 +109,30 @@ impl Tally {
 
     /// Formats the per-database counts and the skipped items as tables.
     pub(crate) fn text(&self) -> String {
-        let mut rows = vec![["database", "keys read", "stored", "kept", "expired", "skipped", "commands"].map(str::to_owned)];
-        rows.extend(
-            self.databases.iter().map(|db| {
-                [u64::from(db.db), db.read, db.stored, db.kept, db.expired, db.skipped, db.commands].map(|count| count.to_string())
-            }),
-        );
+        let mut rows = vec![
+            [
+                "database",
+                "keys read",
+                "stored",
+                "kept",
+                "expired",
+                "skipped",
+                "commands",
+            ]
+            .map(str::to_owned),
+        ];
+        rows.extend(self.databases.iter().map(|db| {
+            [
+                u64::from(db.db),
+                db.read,
+                db.stored,
+                db.kept,
+                db.expired,
+                db.skipped,
+                db.commands,
+            ]
+            .map(|count| count.to_string())
+        }));
         let mut text = columns(&rows, 7);
         let LibraryTally { stored, kept } = self.libraries;
         if stored + kept > 0 {
@@ -101,7 +140,13 @@ impl Tally {
         }
         if !self.skipped.is_empty() {
             let mut rows = vec![["skipped", "count", "why"].map(str::to_owned)];
-            rows.extend(self.skipped.iter().map(|skipped| [skipped.what.clone(), skipped.count.to_string(), skipped.reason.clone()]));
+            rows.extend(self.skipped.iter().map(|skipped| {
+                [
+                    skipped.what.clone(),
+                    skipped.count.to_string(),
+                    skipped.reason.clone(),
+                ]
+            }));
             text.push('\n');
             text.push_str(&columns(&rows, 2));
         }
@@ -111,14 +156,23 @@ impl Tally {
 
 /// Formats rows as a table. Columns `1..right` are right-aligned.
 pub(crate) fn columns<const N: usize>(rows: &[[String; N]], right: usize) -> String {
-    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        rows.iter()
+            .map(|row| row[column].chars().count())
+            .max()
+            .unwrap_or(0)
+    });
     let mut text = String::new();
     for row in rows {
         let mut line = String::new();
         for (column, cell) in row.iter().enumerate() {
             let width = widths[column];
             let gap = if column == 0 { "" } else { "  " };
-            let _ = if column > 0 && column < right { write!(line, "{gap}{cell:>width$}") } else { write!(line, "{gap}{cell:<width$}") };
+            let _ = if column > 0 && column < right {
+                write!(line, "{gap}{cell:>width$}")
+            } else {
+                write!(line, "{gap}{cell:<width$}")
+            };
         }
         text.push_str(line.trim_end());
         text.push('\n');
@@ -132,7 +186,13 @@ const NAMED_MAX: u64 = 20;
 impl Tally {
     /// Counts a skipped item, and names the first few on standard error.
     pub(crate) fn skip_named(&mut self, what: &str, label: &str, reason: &str) {
-        if self.skipped.iter().map(|skipped| skipped.count).sum::<u64>() < NAMED_MAX {
+        if self
+            .skipped
+            .iter()
+            .map(|skipped| skipped.count)
+            .sum::<u64>()
+            < NAMED_MAX
+        {
             eprintln!("skipped {what}, {label}: {reason}");
         }
         self.skip(what, reason);
@@ -147,7 +207,15 @@ mod tests {
     fn formats_the_report_tables() {
         let mut tally = Tally::default();
         tally.db(3).read += 2;
-        *tally.db(0) = DbTally { db: 0, read: 1200, stored: 1000, kept: 100, expired: 50, skipped: 50, commands: 7 };
+        *tally.db(0) = DbTally {
+            db: 0,
+            read: 1200,
+            stored: 1000,
+            kept: 100,
+            expired: 50,
+            skipped: 50,
+            commands: 7,
+        };
         for _ in 0..50 {
             tally.skip("list", "the target has no lists");
         }
@@ -164,7 +232,13 @@ list        50  the target has no lists
         );
         assert_eq!((tally.total(), tally.commands()), (1209, 7));
         tally.libraries = LibraryTally { stored: 2, kept: 1 };
-        assert!(tally.text().contains("0         0\n\nfunction libraries: 2 stored, 1 kept\n\nskipped"), "{}", tally.text());
+        assert!(
+            tally
+                .text()
+                .contains("0         0\n\nfunction libraries: 2 stored, 1 kept\n\nskipped"),
+            "{}",
+            tally.text()
+        );
     }
 
     #[test]
@@ -174,6 +248,13 @@ list        50  the target has no lists
             tally.skip(&format!("command {index}"), "unknown");
         }
         assert_eq!(tally.skipped.len(), REASONS_MAX + 1);
-        assert_eq!(tally.skipped.iter().map(|skipped| skipped.count).sum::<u64>(), 1000);
+        assert_eq!(
+            tally
+                .skipped
+                .iter()
+                .map(|skipped| skipped.count)
+                .sum::<u64>(),
+            1000
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! Creates the contents of a new data directory aside, and installs them atomically.
 //!
-//! The directory holds the user's files, so it cannot be replaced by one rename. Instead, renaming the staging folder commits its
-//! contents, which are then moved into place, the `node` file last. After a crash, the next start deletes a folder that was not
-//! committed, and finishes moving one that was.
+//! The directory holds the user's files, so it cannot be replaced by one rename. Instead, renaming
+//! the staging folder commits its contents, which are then moved into place, the `node` file last.
+//! After a crash, the next start deletes a folder that was not committed, and finishes moving one
+//! that was.
 
 use persistence::data_dir::{DataDir, create_private_dir, unfinished};
 use std::fs::{self, File, TryLockError};
@@ -30,9 +31,16 @@ impl Staging {
         let committed = directory.root().join(COMMITTED);
         let folder = unfinished(&committed);
         if directory.is_used() || committed.exists() || folder.exists() {
-            return Err(format!("another process has just used {}; start again", directory.root().display()));
+            return Err(format!(
+                "another process has just used {}; start again",
+                directory.root().display()
+            ));
         }
-        Ok(Staging { directory, folder, _lock: lock })
+        Ok(Staging {
+            directory,
+            folder,
+            _lock: lock,
+        })
     }
 
     /// Where to create the new data directory.
@@ -47,7 +55,9 @@ impl Staging {
     pub fn commit(self) -> Result<(), String> {
         let root = self.directory.root();
         let renamed = fs::rename(&self.folder, root.join(COMMITTED));
-        renamed.and_then(|()| install(&self.directory)).map_err(|error| failed(root, &error))
+        renamed
+            .and_then(|()| install(&self.directory))
+            .map_err(|error| failed(root, &error))
     }
 }
 
@@ -69,20 +79,31 @@ pub fn recover(directory: &DataDir) -> Result<(), String> {
         return Ok(());
     }
     let _lock = lock(directory)?;
-    let result = if committed.exists() { install(directory) } else { fs::remove_dir_all(abandoned) };
+    let result = if committed.exists() {
+        install(directory)
+    } else {
+        fs::remove_dir_all(abandoned)
+    };
     result.map_err(|error| failed(directory.root(), &error))
 }
 
-/// Moves the committed folder's data into place, and deletes the rest. Continues an interrupted call.
+/// Moves the committed folder's data into place, and deletes the rest. Continues an interrupted
+/// call.
 fn install(directory: &DataDir) -> io::Result<()> {
     let staged = DataDir::new(directory.root().join(COMMITTED));
     // The commit must be durable before the first file moves.
     sync(directory.root())?;
     if staged.node().exists() {
         if directory.node().exists() {
-            return Err(io::Error::other(format!("the directory has other data by now; remove {}", staged.root().display())));
+            return Err(io::Error::other(format!(
+                "the directory has other data by now; remove {}",
+                staged.root().display()
+            )));
         }
-        for (from, to) in [(staged.log(), directory.log()), (staged.snapshots(), directory.snapshots())] {
+        for (from, to) in [
+            (staged.log(), directory.log()),
+            (staged.snapshots(), directory.snapshots()),
+        ] {
             // The user may have folders of the same names.
             create_private_dir(&to)?;
             sync(directory.root())?;
@@ -104,15 +125,25 @@ fn sync(folder: &Path) -> io::Result<()> {
 /// Takes the lock that a running server holds.
 fn lock(directory: &DataDir) -> Result<File, String> {
     let root = directory.root();
-    let opened = File::options().append(true).create(true).mode(0o600).open(directory.lock());
+    let opened = File::options()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(directory.lock());
     let file = opened.map_err(|error| failed(root, &error))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(format!("another process is using {}; stop it, or choose another --dir", root.display())),
+        Err(TryLockError::WouldBlock) => Err(format!(
+            "another process is using {}; stop it, or choose another --dir",
+            root.display()
+        )),
         Err(TryLockError::Error(error)) => Err(failed(root, &error)),
     }
 }
 
 fn failed(root: &Path, error: &io::Error) -> String {
-    format!("cannot store the imported data in {}: {error}", root.display())
+    format!(
+        "cannot store the imported data in {}: {error}",
+        root.display()
+    )
 }

@@ -1,6 +1,7 @@
 //! The import that a first start runs: Redis's files into a private server of the same process.
 //!
-//! It keeps no position, because the caller discards the target after any failure. Its output goes to the server's log, so it names no keys.
+//! It keeps no position, because the caller discards the target after any failure. Its output goes
+//! to the server's log, so it names no keys.
 
 use super::checkpoint::{Position, PositionFile};
 use super::files::{self, Parts};
@@ -25,27 +26,48 @@ pub struct Loaded {
     pub skipped: Vec<String>,
 }
 
-/// Imports an RDB file, an AOF or the files of an AOF manifest into the empty server behind `socket`. Only reads the files.
+/// Imports an RDB file, an AOF or the files of an AOF manifest into the empty server behind
+/// `socket`. Only reads the files.
 ///
 /// # Errors
-/// If the files are damaged or change meanwhile, or if they hold unsupported data and `may_skip` is not set.
+/// If the files are damaged or change meanwhile, or if they hold unsupported data and `may_skip` is
+/// not set.
 pub fn load(source: &Path, socket: &GatewaySocket, may_skip: bool) -> Result<Loaded, String> {
     let (keys, skipped) = import(source, socket).map_err(|error| error.text)?;
-    let describe = |Skipped { what, reason, count }: &Skipped| format!("{count} of {what}: {reason}");
+    let describe = |Skipped {
+                        what,
+                        reason,
+                        count,
+                    }: &Skipped| format!("{count} of {what}: {reason}");
     // Redis also drops the end of an AOF that a crash has cut off.
-    let is_unsupported = |skipped: &&Skipped| ![TRUNCATED_COMMAND, UNFINISHED_COMMAND].contains(&skipped.what.as_str());
-    let unsupported: Vec<String> = skipped.iter().filter(is_unsupported).map(describe).collect();
+    let is_unsupported = |skipped: &&Skipped| {
+        ![TRUNCATED_COMMAND, UNFINISHED_COMMAND].contains(&skipped.what.as_str())
+    };
+    let unsupported: Vec<String> = skipped
+        .iter()
+        .filter(is_unsupported)
+        .map(describe)
+        .collect();
     if !unsupported.is_empty() && !may_skip {
         let list = unsupported.join("\n    ");
-        return Err(format!("a part of it is not supported:\n    {list}\n  To load the rest, pass --load-redis-data partial."));
+        return Err(format!(
+            "a part of it is not supported:\n    {list}\n  To load the rest, pass \
+             --load-redis-data partial."
+        ));
     }
-    Ok(Loaded { keys, skipped: skipped.iter().map(describe).collect() })
+    Ok(Loaded {
+        keys,
+        skipped: skipped.iter().map(describe).collect(),
+    })
 }
 
 fn import(source: &Path, socket: &GatewaySocket) -> Result<(u64, Vec<Skipped>), ToolError> {
     let parts = Parts::of(source)?;
     let first = &parts.files[0];
-    let head = files::open(first)?.fill_buf().map_err(ToolError::step("cannot read it"))?.to_vec();
+    let head = files::open(first)?
+        .fill_buf()
+        .map_err(ToolError::step("cannot read it"))?
+        .to_vec();
     files::require_redis_data(first, &head)?;
     let mut position = Position::start(parts.identity.clone());
     if !parts.is_snapshot() {
@@ -54,22 +76,40 @@ fn import(source: &Path, socket: &GatewaySocket) -> Result<(u64, Vec<Skipped>), 
     let progress = Progress::of_bytes("loading", parts.bytes);
     // A signal ends the process instead, so the import never stops early.
     let stop = Stop(Arc::default());
-    let mut import = Import::over(connect(socket)?, stop, PositionFile::new(None), position, progress)?;
+    let mut import = Import::over(
+        connect(socket)?,
+        stop,
+        PositionFile::new(None),
+        position,
+        progress,
+    )?;
     import.is_startup = true;
     import.files(&parts)?;
     import.resume_expiry()?;
     import.progress.end();
     if Parts::of(source)?.identity != parts.identity {
-        return Err(ToolError::new("it changed meanwhile; stop the server that writes it"));
+        return Err(ToolError::new(
+            "it changed meanwhile; stop the server that writes it",
+        ));
     }
-    let counts = import.pipeline.peer(&mut import.position.tally)?.key_counts()?;
-    Ok((counts.iter().map(|(_, keys)| keys).sum(), import.position.tally.skipped))
+    let counts = import
+        .pipeline
+        .peer(&mut import.position.tally)?
+        .key_counts()?;
+    Ok((
+        counts.iter().map(|(_, keys)| keys).sum(),
+        import.position.tally.skipped,
+    ))
 }
 
 /// Connects as the default user. The socket's secret keeps other local processes out.
 fn connect(socket: &GatewaySocket) -> Result<Peer, ToolError> {
-    let stream = SocketAddr::from_abstract_name(socket.name()).and_then(|address| UnixStream::connect_addr(&address));
-    let mut peer = Peer::over(Stream::plain(stream.map_err(ToolError::step("cannot connect to the server"))?), "server");
+    let stream = SocketAddr::from_abstract_name(socket.name())
+        .and_then(|address| UnixStream::connect_addr(&address));
+    let mut peer = Peer::over(
+        Stream::plain(stream.map_err(ToolError::step("cannot connect to the server"))?),
+        "server",
+    );
     peer.demand(&[b"GATEWAY", b"OPEN", socket.secret().as_bytes()])?;
     peer.demand(&[b"GATEWAY", b"AS", b"0", b"startup"])?;
     Ok(peer)

@@ -1,4 +1,5 @@
-//! Reads CSV and JSON Lines: files from `corewheel export`, and tables with `key` and `value` columns from elsewhere.
+//! Reads CSV and JSON Lines: files from `corewheel export`, and tables with `key` and `value`
+//! columns from elsewhere.
 
 use crate::export::formats::Format;
 use crate::value::{Decoded, Entry};
@@ -16,9 +17,18 @@ use std::path::Path;
 /// The CSV header must be within this many bytes of the start.
 const HEAD_BYTES: usize = 64 * 1024;
 const RECORD_BYTES_MAX: u64 = 2 << 30;
-const COLUMNS: [&str; 7] = ["db", "key", "value", "expires_at_ms", "encoding", "type", "dump"];
+const COLUMNS: [&str; 7] = [
+    "db",
+    "key",
+    "value",
+    "expires_at_ms",
+    "encoding",
+    "type",
+    "dump",
+];
 const BOM: &[u8] = b"\xef\xbb\xbf";
-/// A row appended to CSV input. The parser accepts an unclosed quote, and then this row ends up inside the last field.
+/// A row appended to CSV input. The parser accepts an unclosed quote, and then this row ends up
+/// inside the last field.
 const END_ROW: &[u8] = b"\n\xff";
 
 /// The cells of a record in the order of [`COLUMNS`].
@@ -26,7 +36,11 @@ type Cells = [Option<String>; 7];
 
 /// Detects a text format from the first bytes of a file or its extension. `None` for RDB and AOF.
 pub(super) fn detect(path: &Path, head: &[u8]) -> Option<Format> {
-    let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    let extension = path
+        .extension()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .to_lowercase();
     let head = head.strip_prefix(BOM).unwrap_or(head);
     if super::files::is_redis_data(head) {
         None
@@ -44,11 +58,18 @@ pub(super) fn detect(path: &Path, head: &[u8]) -> Option<Format> {
 }
 
 fn csv_reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
-    csv::ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(input)
+    csv::ReaderBuilder::new()
+        .delimiter(delimiter)
+        .has_headers(false)
+        .flexible(true)
+        .from_reader(input)
 }
 
 fn column_index(name: &[u8]) -> Option<usize> {
-    let name = String::from_utf8_lossy(name).trim().to_lowercase().replace([' ', '-'], "_");
+    let name = String::from_utf8_lossy(name)
+        .trim()
+        .to_lowercase()
+        .replace([' ', '-'], "_");
     COLUMNS.iter().position(|column| *column == name)
 }
 
@@ -58,8 +79,14 @@ fn find_header(head: &[u8]) -> Option<(usize, u8)> {
     for line in head[..head.len().min(HEAD_BYTES)].split_inclusive(|byte| b"\r\n".contains(byte)) {
         for delimiter in *b",;\t|" {
             let has = |name: &[u8]| {
-                line.split(|byte| *byte == delimiter)
-                    .any(|cell| String::from_utf8_lossy(cell).trim().trim_matches('"').trim().as_bytes().eq_ignore_ascii_case(name))
+                line.split(|byte| *byte == delimiter).any(|cell| {
+                    String::from_utf8_lossy(cell)
+                        .trim()
+                        .trim_matches('"')
+                        .trim()
+                        .as_bytes()
+                        .eq_ignore_ascii_case(name)
+                })
             };
             if has(b"key") && has(b"value") {
                 return Some((offset, delimiter));
@@ -89,9 +116,15 @@ pub(super) enum TextError {
 type Visit<'v> = dyn FnMut(Entry<'_>) -> Result<bool, String> + 'v;
 
 /// Visits each record. Returns false if the visitor stopped early.
-pub(super) fn read(format: Format, mut input: impl BufRead, visit: &mut Visit<'_>) -> Result<bool, TextError> {
+pub(super) fn read(
+    format: Format,
+    mut input: impl BufRead,
+    visit: &mut Visit<'_>,
+) -> Result<bool, TextError> {
     match input.fill_buf()? {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..] => return Err(TextError::WideEncoding),
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..] => {
+            return Err(TextError::WideEncoding);
+        }
         head if head.starts_with(BOM) => input.consume(BOM.len()),
         _ => {}
     }
@@ -99,10 +132,17 @@ pub(super) fn read(format: Format, mut input: impl BufRead, visit: &mut Visit<'_
         return read_csv(input, visit);
     }
     let (mut line, mut number) = (Vec::new(), 0);
-    while input.by_ref().take(RECORD_BYTES_MAX).read_until(b'\n', &mut line)? > 0 {
+    while input
+        .by_ref()
+        .take(RECORD_BYTES_MAX)
+        .read_until(b'\n', &mut line)?
+        > 0
+    {
         number += 1;
         if !line.trim_ascii().is_empty()
-            && !json_cells(&line).and_then(|cells| decode(cells, visit)).map_err(|error| TextError::Record(number, error))?
+            && !json_cells(&line)
+                .and_then(|cells| decode(cells, visit))
+                .map_err(|error| TextError::Record(number, error))?
         {
             return Ok(false);
         }
@@ -126,47 +166,83 @@ fn read_csv(mut input: impl BufRead, visit: &mut Visit<'_>) -> Result<bool, Text
     if header.iter().skip(1).all(|name| name.starts_with(b" ")) {
         return Err(TextError::Record(
             title_lines + 1,
-            "spaces follow the delimiters and would become part of the keys and values; remove them".into(),
+            "spaces follow the delimiters and would become part of the keys and values; remove them"
+                .into(),
         ));
     }
     while reader.read_byte_record(&mut row)? {
-        let line = (title_lines + reader.position().line()).saturating_sub(newlines(row.as_slice()) + u64::from(is_lf));
+        let line = (title_lines + reader.position().line())
+            .saturating_sub(newlines(row.as_slice()) + u64::from(is_lf));
         let failed = |error| TextError::Record(line, error);
         if row.as_slice().ends_with(END_ROW) || reader.get_ref().limit() == 0 {
-            return Err(TextError::Record(line + u64::from(is_lf), "a quote is not closed, or the record exceeds 2 GiB".into()));
+            return Err(TextError::Record(
+                line + u64::from(is_lf),
+                "a quote is not closed, or the record exceeds 2 GiB".into(),
+            ));
         }
         reader.get_mut().set_limit(RECORD_BYTES_MAX);
         let is_data = !row.as_slice().trim_ascii().is_empty() && row.as_slice() != &END_ROW[1..];
-        if is_data && !csv_cells(&header, &columns, &row).and_then(|cells| decode(cells, visit)).map_err(failed)? {
+        if is_data
+            && !csv_cells(&header, &columns, &row)
+                .and_then(|cells| decode(cells, visit))
+                .map_err(failed)?
+        {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-fn csv_cells(header: &csv::ByteRecord, columns: &[Option<usize>], row: &csv::ByteRecord) -> Result<Cells, String> {
+fn csv_cells(
+    header: &csv::ByteRecord,
+    columns: &[Option<usize>],
+    row: &csv::ByteRecord,
+) -> Result<Cells, String> {
     if row == header {
         return Err("the header row is repeated".into());
     }
     let mut cells = Cells::default();
     for (index, cell) in row.iter().enumerate() {
-        let cell = std::str::from_utf8(cell).map_err(|_| "the text is not UTF-8; save the file as UTF-8")?;
+        let cell = std::str::from_utf8(cell)
+            .map_err(|_| "the text is not UTF-8; save the file as UTF-8")?;
         match columns.get(index) {
             None | Some(None) if cell.is_empty() => {}
-            None => return Err("more cells than the header has; quote values that contain the delimiter".into()),
+            None => {
+                return Err(
+                    "more cells than the header has; quote values that contain the delimiter"
+                        .into(),
+                );
+            }
             Some(column) => set_cell(&mut cells, *column, &header[index], cell.to_owned())?,
         }
     }
     // A lost `encoding` or `type` cell would change the meaning of the value.
-    if columns.iter().flatten().any(|column| matches!(COLUMNS[*column], "encoding" | "type") && cells[*column].is_none()) {
+    if columns
+        .iter()
+        .flatten()
+        .any(|column| matches!(COLUMNS[*column], "encoding" | "type") && cells[*column].is_none())
+    {
         return Err("fewer cells than the header has".into());
     }
     Ok(cells)
 }
 
-fn set_cell(cells: &mut Cells, column: Option<usize>, name: &[u8], text: String) -> Result<(), String> {
-    let column = column.ok_or_else(|| format!("unknown column \"{}\"; the columns are {}", name.escape_ascii(), COLUMNS.join(", ")))?;
-    cells[column].replace(text).map_or(Ok(()), |_| Err(format!("column \"{}\" appears twice", COLUMNS[column])))
+fn set_cell(
+    cells: &mut Cells,
+    column: Option<usize>,
+    name: &[u8],
+    text: String,
+) -> Result<(), String> {
+    let column = column.ok_or_else(|| {
+        format!(
+            "unknown column \"{}\"; the columns are {}",
+            name.escape_ascii(),
+            COLUMNS.join(", ")
+        )
+    })?;
+    cells[column].replace(text).map_or(Ok(()), |_| {
+        Err(format!("column \"{}\" appears twice", COLUMNS[column]))
+    })
 }
 
 /// The members of a JSON object, in order and with any duplicates.
@@ -196,16 +272,26 @@ impl<'de> Visitor<'de> for Members<'de> {
 /// The contents of a JSON string, or the exact text of any other value.
 fn json_text(value: &RawValue) -> Result<String, String> {
     match value.get() {
-        "null" => Err("a collection cannot hold null; remove that element, or replace it with a string".into()),
-        text if text.starts_with('"') => serde_json::from_str(text).map_err(|_| "invalid string escape".into()),
+        "null" => Err(
+            "a collection cannot hold null; remove that element, or replace it with a string"
+                .into(),
+        ),
+        text if text.starts_with('"') => {
+            serde_json::from_str(text).map_err(|_| "invalid string escape".into())
+        }
         text => Ok(text.to_owned()),
     }
 }
 
 fn json_cells(line: &[u8]) -> Result<Cells, String> {
-    let line = std::str::from_utf8(line).map_err(|_| "the text is not UTF-8; save the file as UTF-8")?;
-    let Members(members) =
-        serde_json::from_str(line).map_err(|error| format!("expected one JSON object per line (column {})", error.column()))?;
+    let line =
+        std::str::from_utf8(line).map_err(|_| "the text is not UTF-8; save the file as UTF-8")?;
+    let Members(members) = serde_json::from_str(line).map_err(|error| {
+        format!(
+            "expected one JSON object per line (column {})",
+            error.column()
+        )
+    })?;
     let (mut cells, mut is_nested) = (Cells::default(), false);
     let mut raw_value = None;
     for (name, value) in members {
@@ -221,7 +307,9 @@ fn json_cells(line: &[u8]) -> Result<Cells, String> {
     // A document may be null or a string, so it is taken as it was written.
     if let [_, _, value, _, encoding, Some(kind), _] = &mut cells
         && is_document_type(kind)
-        && encoding.as_ref().is_none_or(|encoding| !encoding.trim().eq_ignore_ascii_case("base64"))
+        && encoding
+            .as_ref()
+            .is_none_or(|encoding| !encoding.trim().eq_ignore_ascii_case("base64"))
     {
         *value = raw_value.map(|value| value.get().to_owned());
     }
@@ -233,79 +321,146 @@ fn json_cells(line: &[u8]) -> Result<Cells, String> {
 
 /// Accepts the name that `export` writes, and the one that `TYPE` reports.
 fn is_document_type(kind: &str) -> bool {
-    ["json", "ReJSON-RL"].iter().any(|name| kind.trim().eq_ignore_ascii_case(name))
+    ["json", "ReJSON-RL"]
+        .iter()
+        .any(|name| kind.trim().eq_ignore_ascii_case(name))
 }
 
 /// Builds the key that a record describes and visits it.
-fn decode([db, key, value, expiry, encoding, kind, dump]: Cells, visit: &mut Visit<'_>) -> Result<bool, String> {
-    let [db, expiry, encoding, kind] = [db, expiry, encoding, kind].map(|cell| cell.unwrap_or_default().trim().to_lowercase());
+fn decode(
+    [db, key, value, expiry, encoding, kind, dump]: Cells,
+    visit: &mut Visit<'_>,
+) -> Result<bool, String> {
+    let [db, expiry, encoding, kind] =
+        [db, expiry, encoding, kind].map(|cell| cell.unwrap_or_default().trim().to_lowercase());
     // Data frame libraries write an integer column with gaps as floats.
     let [db, expiry] = [&db, &expiry].map(|number| number.strip_suffix(".0").unwrap_or(number));
-    let db = if db.is_empty() { 0 } else { db.parse().map_err(|_| format!("db {db:?} is not a database number"))? };
+    let db = if db.is_empty() {
+        0
+    } else {
+        db.parse()
+            .map_err(|_| format!("db {db:?} is not a database number"))?
+    };
     let expires_at_ms = match expiry.parse::<i64>() {
         _ if expiry.is_empty() => None,
         // Smaller numbers are durations or seconds.
         Ok(at_ms @ 100_000_000_000..) => Some(at_ms as u64),
-        _ => return Err(format!("expires_at_ms {expiry:?} is not a Unix time in milliseconds, such as 1900000000000")),
+        _ => {
+            return Err(format!(
+                "expires_at_ms {expiry:?} is not a Unix time in milliseconds, such as 1900000000000"
+            ));
+        }
     };
     let bytes = |text: String| match &*encoding {
         "" | "text" => Ok(text.into_bytes()),
         "base64" => from_base64(&text),
         _ => Err(format!("encoding {encoding:?} is neither text nor base64")),
     };
-    let key = bytes(key.filter(|key| !key.is_empty() || !encoding.is_empty()).ok_or("the key is missing")?)?;
-    let payload = dump.filter(|dump| !dump.is_empty()).map(|dump| from_base64(&dump)).transpose()?;
+    let key = bytes(
+        key.filter(|key| !key.is_empty() || !encoding.is_empty())
+            .ok_or("the key is missing")?,
+    )?;
+    let payload = dump
+        .filter(|dump| !dump.is_empty())
+        .map(|dump| from_base64(&dump))
+        .transpose()?;
     let mut value = decode_value(&kind, value.ok_or("the value is missing")?, &bytes)?;
     if let Some(payload) = &payload {
         let full = Decoded::of(payload).ok_or("the dump column is corrupt")?;
         if !crate::export::formats::same_elements(&full.value(), &value.value()) {
-            return Err("the value differs from the dump column; clear the dump to import the edited value".into());
+            return Err(
+                "the value differs from the dump column; clear the dump to import the edited value"
+                    .into(),
+            );
         }
         value = full;
     }
-    visit(Entry { db, key: &key, value: value.value(), expires_at_ms })
+    visit(Entry {
+        db,
+        key: &key,
+        value: value.value(),
+        expires_at_ms,
+    })
 }
 
 fn from_base64(text: &str) -> Result<Vec<u8>, String> {
-    STANDARD.decode(text.trim().trim_start_matches('\'')).map_err(|_| "invalid base64".into())
+    STANDARD
+        .decode(text.trim().trim_start_matches('\''))
+        .map_err(|_| "invalid base64".into())
 }
 
-fn decode_value(kind: &str, text: String, bytes: &dyn Fn(String) -> Result<Vec<u8>, String>) -> Result<Decoded<'static>, String> {
+fn decode_value(
+    kind: &str,
+    text: String,
+    bytes: &dyn Fn(String) -> Result<Vec<u8>, String>,
+) -> Result<Decoded<'static>, String> {
     let malformed = |_| format!("the value is not the JSON form of a {kind}");
-    let all = |items: Vec<&RawValue>| items.into_iter().map(|item| bytes(json_text(item)?)).collect::<Result<Vec<_>, String>>();
+    let all = |items: Vec<&RawValue>| {
+        items
+            .into_iter()
+            .map(|item| bytes(json_text(item)?))
+            .collect::<Result<Vec<_>, String>>()
+    };
     let mut elements = Vec::new();
     let kind = match kind {
         "" | "string" => return Ok(Decoded::Basic(rdb::Decoded::String(bytes(text)?.into()))),
         _ if is_document_type(kind) => {
-            let describe = |error: shards::json::Error| format!("{} of the value", error.to_string().trim_start_matches("ERR "));
-            return Document::parse(&bytes(text)?).map(Decoded::Json).map_err(describe);
+            let describe = |error: shards::json::Error| {
+                format!(
+                    "{} of the value",
+                    error.to_string().trim_start_matches("ERR ")
+                )
+            };
+            return Document::parse(&bytes(text)?)
+                .map(Decoded::Json)
+                .map_err(describe);
         }
         "list" | "set" => {
             elements = all(serde_json::from_str(&text).map_err(malformed)?)?;
-            if kind == "list" { Kind::List } else { Kind::Set }
+            if kind == "list" {
+                Kind::List
+            } else {
+                Kind::Set
+            }
         }
         "hash" => {
-            for (field, value) in serde_json::from_str::<Members<'_>>(&text).map_err(malformed)?.0 {
+            for (field, value) in serde_json::from_str::<Members<'_>>(&text)
+                .map_err(malformed)?
+                .0
+            {
                 elements.extend([bytes(field)?, bytes(json_text(value)?)?]);
             }
             Kind::Hash
         }
         "zset" => {
-            for [member, score] in serde_json::from_str::<Vec<[&RawValue; 2]>>(&text).map_err(malformed)? {
+            for [member, score] in
+                serde_json::from_str::<Vec<[&RawValue; 2]>>(&text).map_err(malformed)?
+            {
                 elements.extend([bytes(json_text(member)?)?, json_text(score)?.into_bytes()]);
             }
             Kind::SortedSet
         }
         "stream" => {
             let mut entries = Vec::new();
-            for (id, fields) in serde_json::from_str::<Vec<(String, Vec<&RawValue>)>>(&text).map_err(malformed)? {
-                entries.push((EntryId::parse(id.as_bytes(), 0).ok_or("invalid stream ID")?, all(fields)?));
+            for (id, fields) in
+                serde_json::from_str::<Vec<(String, Vec<&RawValue>)>>(&text).map_err(malformed)?
+            {
+                entries.push((
+                    EntryId::parse(id.as_bytes(), 0).ok_or("invalid stream ID")?,
+                    all(fields)?,
+                ));
             }
             return Ok(Decoded::Basic(rdb::Decoded::stream(&entries)?));
         }
-        _ => return Err(format!("type {kind:?} is not string, list, set, zset, hash, stream or json")),
+        _ => {
+            return Err(format!(
+                "type {kind:?} is not string, list, set, zset, hash, stream or json"
+            ));
+        }
     };
-    Ok(Decoded::Basic(rdb::Decoded::from_elements(kind, &elements)?))
+    Ok(Decoded::Basic(rdb::Decoded::from_elements(
+        kind, &elements,
+    )?))
 }
 
 #[cfg(test)]
@@ -317,7 +472,11 @@ mod tests {
         let mut found = Vec::new();
         read(format, text, &mut |entry| {
             match entry.value {
-                Value::String(value) => found.push(format!("{}={}", entry.key.escape_ascii(), value.escape_ascii())),
+                Value::String(value) => found.push(format!(
+                    "{}={}",
+                    entry.key.escape_ascii(),
+                    value.escape_ascii()
+                )),
                 Value::Json(document) => found.push(document.root().to_json()),
                 _ => {}
             }
@@ -334,7 +493,11 @@ mod tests {
             "\u{feff}My keys;;\r\n\r\nKey;Value;\r\na;1,5;\r\n;;\r\nb;007;\r\n",
             "\"value\"\t\"key\"\r1,5\ta\r007\tb\r",
         ] {
-            assert_eq!(strings(Format::Csv, text.as_bytes()).unwrap(), ["a=1,5", "b=007"], "{text}");
+            assert_eq!(
+                strings(Format::Csv, text.as_bytes()).unwrap(),
+                ["a=1,5", "b=007"],
+                "{text}"
+            );
         }
     }
 
@@ -346,9 +509,14 @@ mod tests {
             ("key,value\r\na,1\r\nb\r\n", "line 3: the value is missing"),
             ("key,value\na,\"1\nb,2\n", "line 2: a quote"),
             ("key,value,ttl\na,1,5\n", "line 2: unknown column \"ttl\""),
-            ("key,value,expires_at_ms\na,1,1.9E+12\n", "line 2: expires_at_ms"),
+            (
+                "key,value,expires_at_ms\na,1,1.9E+12\n",
+                "line 2: expires_at_ms",
+            ),
         ] {
-            let error = strings(Format::Csv, text.as_bytes()).unwrap_err().to_string();
+            let error = strings(Format::Csv, text.as_bytes())
+                .unwrap_err()
+                .to_string();
             assert!(error.starts_with(message), "{text}: {error}");
         }
     }
@@ -363,29 +531,54 @@ mod tests {
             ("stream", r#"[["1-1",["f",null]]]"#),
         ] {
             let line = format!(r#"{{"key":"k","type":"{kind}","value":{value}}}"#);
-            let error = strings(Format::Jsonl, line.as_bytes()).unwrap_err().to_string();
-            assert!(error.starts_with("line 1: a collection cannot hold null"), "{error}");
+            let error = strings(Format::Jsonl, line.as_bytes())
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.starts_with("line 1: a collection cannot hold null"),
+                "{error}"
+            );
             assert!(strings(Format::Jsonl, line.replace("null", "\"null\"").as_bytes()).is_ok());
         }
     }
 
     #[test]
     fn documents_are_read_as_written() {
-        for document in ["null", r#""null""#, r#""{}""#, "1.10", r#"{"a":[null,12345678901234567890123]}"#] {
+        for document in [
+            "null",
+            r#""null""#,
+            r#""{}""#,
+            "1.10",
+            r#"{"a":[null,12345678901234567890123]}"#,
+        ] {
             let line = format!(r#"{{"value": {document} ,"key":"k","type":"json"}}"#);
             assert_eq!(strings(Format::Jsonl, line.as_bytes()).unwrap(), [document]);
-            let rows = format!("key,value,type\nk,\"{}\",ReJSON-RL", document.replace('"', "\"\""));
+            let rows = format!(
+                "key,value,type\nk,\"{}\",ReJSON-RL",
+                document.replace('"', "\"\"")
+            );
             assert_eq!(strings(Format::Csv, rows.as_bytes()).unwrap(), [document]);
         }
-        let error = strings(Format::Csv, b"key,value,type\nk,[1 2],json").unwrap_err().to_string();
-        assert_eq!(error, "line 2: invalid JSON: expected `,` or `]` at line 1 column 4 of the value");
+        let error = strings(Format::Csv, b"key,value,type\nk,[1 2],json")
+            .unwrap_err()
+            .to_string();
+        assert_eq!(
+            error,
+            "line 2: invalid JSON: expected `,` or `]` at line 1 column 4 of the value"
+        );
     }
 
     #[test]
     fn mutated_input_is_read_or_rejected() {
         for (format, sample) in [
-            (Format::Csv, "key,value,type\nz,\"[[\"\"a\"\",1]]\",zset\nk,v,\n"),
-            (Format::Jsonl, r#"{"key":"s","value":[["1-1",["f","v"]]],"type":"stream"}"#),
+            (
+                Format::Csv,
+                "key,value,type\nz,\"[[\"\"a\"\",1]]\",zset\nk,v,\n",
+            ),
+            (
+                Format::Jsonl,
+                r#"{"key":"s","value":[["1-1",["f","v"]]],"type":"stream"}"#,
+            ),
         ] {
             let accepted = (0..3000u64).filter(|seed| {
                 let mut text = sample.as_bytes().to_vec();

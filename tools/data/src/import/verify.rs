@@ -39,10 +39,17 @@ impl Digest {
             Value::Json(document) => digest.add(("json", document.root().to_json())),
             Value::Other(_) => {}
             Value::Collection(value) => match value.kind() {
-                Kind::List | Kind::String => value.elements().enumerate().for_each(|item| digest.add(("list", item))),
-                Kind::Set => value.elements().for_each(|member| digest.add(("set", member))),
+                Kind::List | Kind::String => value
+                    .elements()
+                    .enumerate()
+                    .for_each(|item| digest.add(("list", item))),
+                Kind::Set => value
+                    .elements()
+                    .for_each(|member| digest.add(("set", member))),
                 // Adding zero turns -0 into 0, as Redis' listpack encoding does.
-                Kind::SortedSet => value.scored().for_each(|(member, score)| digest.add(("zset", member, (score + 0.0).to_bits()))),
+                Kind::SortedSet => value.scored().for_each(|(member, score)| {
+                    digest.add(("zset", member, (score + 0.0).to_bits()))
+                }),
                 Kind::Hash => {
                     let mut expiries = value.field_expiries().into_iter();
                     for pair in value.pairs() {
@@ -55,11 +62,17 @@ impl Digest {
                 }
                 Kind::Stream => {
                     digest.add("stream");
-                    value.visit_entries(&mut |id, fields| fields.enumerate().for_each(|field| digest.add((id.ms, id.seq, field))));
+                    value.visit_entries(&mut |id, fields| {
+                        fields
+                            .enumerate()
+                            .for_each(|field| digest.add((id.ms, id.seq, field)))
+                    });
                     value.visit_groups(&mut |group, last, consumers| {
                         digest.add(("group", group, last.ms, last.seq));
                         for (_, pending) in consumers {
-                            pending.iter().for_each(|(id, _)| digest.add((group, id.ms, id.seq)));
+                            pending
+                                .iter()
+                                .for_each(|(id, _)| digest.add((group, id.ms, id.seq)));
                         }
                     });
                 }
@@ -90,20 +103,35 @@ pub(super) enum KeyState {
 
 impl KeyState {
     pub(super) fn of(value: &Value<'_>, expires_at_ms: Option<u64>) -> KeyState {
-        KeyState::Present { value: Some(Digest::of(value)), expires_at_ms: Some(expires_at_ms.map_or(u64::MAX, real_time)) }
+        KeyState::Present {
+            value: Some(Digest::of(value)),
+            expires_at_ms: Some(expires_at_ms.map_or(u64::MAX, real_time)),
+        }
     }
 
     /// Reads keys from a server. Falls back to `EXISTS` if it refuses `DUMP`.
-    pub(super) fn fetch(peer: &mut Peer, db: u32, keys: &[Vec<u8>]) -> Result<Vec<KeyState>, ToolError> {
-        const UNKNOWN: KeyState = KeyState::Present { value: None, expires_at_ms: None };
+    pub(super) fn fetch(
+        peer: &mut Peer,
+        db: u32,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<KeyState>, ToolError> {
+        const UNKNOWN: KeyState = KeyState::Present {
+            value: None,
+            expires_at_ms: None,
+        };
         select(peer, db)?;
         let mut states = query(peer, b"DUMP", keys, |reply| match reply {
-            Answer::Bulk(payload) => Decoded::of(&payload).map_or(KeyState::Unsupported, |value| KeyState::of(&value.value(), None)),
+            Answer::Bulk(payload) => Decoded::of(&payload).map_or(KeyState::Unsupported, |value| {
+                KeyState::of(&value.value(), None)
+            }),
             Answer::Null => KeyState::Absent,
             _ => UNKNOWN,
         })?;
         if states.contains(&UNKNOWN) {
-            for (state, reply) in states.iter_mut().zip(query(peer, b"EXISTS", keys, |reply| reply)?) {
+            for (state, reply) in states
+                .iter_mut()
+                .zip(query(peer, b"EXISTS", keys, |reply| reply)?)
+            {
                 match reply {
                     Answer::Integer(0) => *state = KeyState::Absent,
                     Answer::Error(error) => return Err(peer.refused(&error).into()),
@@ -111,7 +139,10 @@ impl KeyState {
                 }
             }
         }
-        for (state, reply) in states.iter_mut().zip(query(peer, b"PEXPIRETIME", keys, |reply| reply)?) {
+        for (state, reply) in states
+            .iter_mut()
+            .zip(query(peer, b"PEXPIRETIME", keys, |reply| reply)?)
+        {
             if let KeyState::Present { expires_at_ms, .. } = state {
                 *expires_at_ms = match reply {
                     Answer::Integer(-1) => Some(u64::MAX),
@@ -125,11 +156,17 @@ impl KeyState {
 
     /// The state once everything due by `time_ms` has expired.
     fn at(mut self, time_ms: u64) -> KeyState {
-        if let KeyState::Present { value, expires_at_ms } = &mut self {
+        if let KeyState::Present {
+            value,
+            expires_at_ms,
+        } = &mut self
+        {
             if let Some(value) = value {
                 value.fields.retain(|(at_ms, _)| *at_ms > time_ms);
             }
-            if expires_at_ms.is_some_and(|at_ms| at_ms <= time_ms) || *value == Some(Digest::default()) {
+            if expires_at_ms.is_some_and(|at_ms| at_ms <= time_ms)
+                || *value == Some(Digest::default())
+            {
                 return KeyState::Absent;
             }
         }
@@ -139,21 +176,39 @@ impl KeyState {
     /// Compares the target's state with this expected one.
     pub(super) fn compare(self, mut found: KeyState, compare_expiry: bool) -> Verdict {
         use KeyState::{Absent, Present, Unsupported};
-        if let (Present { expires_at_ms: None, .. }, Present { expires_at_ms, .. }) = (&self, &mut found) {
+        if let (
+            Present {
+                expires_at_ms: None,
+                ..
+            },
+            Present { expires_at_ms, .. },
+        ) = (&self, &mut found)
+        {
             *expires_at_ms = None;
         }
         let time_ms = now_ms() + CLOCK_SLACK_MS;
         // A target with data format 1 rounds times after the year 10889.
-        let capped = |at_ms: u64| if at_ms == u64::MAX { at_ms } else { at_ms.min(shards::Deadline::MAX.0) };
+        let capped = |at_ms: u64| {
+            if at_ms == u64::MAX {
+                at_ms
+            } else {
+                at_ms.min(shards::Deadline::MAX.0)
+            }
+        };
         match (self.at(time_ms), found.at(time_ms)) {
             (Unsupported, _) | (Absent, Absent) => Verdict::Ignored,
             (_, Absent) => Verdict::Differs("missing"),
             (Absent, _) => Verdict::Differs("should not exist"),
-            (Present { expires_at_ms: Some(a), .. }, Present { expires_at_ms: Some(b), .. })
-                if compare_expiry && capped(a) != capped(b) =>
-            {
-                Verdict::Differs("wrong expiry time")
-            }
+            (
+                Present {
+                    expires_at_ms: Some(a),
+                    ..
+                },
+                Present {
+                    expires_at_ms: Some(b),
+                    ..
+                },
+            ) if compare_expiry && capped(a) != capped(b) => Verdict::Differs("wrong expiry time"),
             (Present { value: Some(a), .. }, Present { value: Some(b), .. }) => {
                 if a == b {
                     Verdict::Equal
@@ -204,7 +259,8 @@ impl Verification {
             Verdict::Differs(how) => {
                 self.differing += 1;
                 if self.examples.len() < NAMED_MAX {
-                    self.examples.push(format!("\n  database {db}: {}: {how}", key.escape_ascii()));
+                    self.examples
+                        .push(format!("\n  database {db}: {}: {how}", key.escape_ascii()));
                 }
             }
         }
@@ -220,7 +276,10 @@ impl Verification {
             )));
         }
         let mut text = format!("verified: {} keys", self.equal + self.exists);
-        for (count, what) in [(self.exists, "by existence only"), (self.unchecked, "more could not be compared")] {
+        for (count, what) in [
+            (self.exists, "by existence only"),
+            (self.unchecked, "more could not be compared"),
+        ] {
             if count > 0 {
                 text += &format!("; {count} {what}");
             }
@@ -270,10 +329,26 @@ mod tests {
         for (expected, found, verdict) in [
             (state(b"a", None), state(b"a", None), Verdict::Equal),
             (state(b"a", Some(1)), KeyState::Absent, Verdict::Ignored),
-            (state(b"a", None), KeyState::Absent, Verdict::Differs("missing")),
-            (state(b"a", None), state(b"b", None), Verdict::Differs("wrong value")),
-            (state(b"a", Some(1 << 43)), state(b"a", None), Verdict::Differs("wrong expiry time")),
-            (state(b"6", Some(1)), state(b"1", None), Verdict::Differs("should not exist")),
+            (
+                state(b"a", None),
+                KeyState::Absent,
+                Verdict::Differs("missing"),
+            ),
+            (
+                state(b"a", None),
+                state(b"b", None),
+                Verdict::Differs("wrong value"),
+            ),
+            (
+                state(b"a", Some(1 << 43)),
+                state(b"a", None),
+                Verdict::Differs("wrong expiry time"),
+            ),
+            (
+                state(b"6", Some(1)),
+                state(b"1", None),
+                Verdict::Differs("should not exist"),
+            ),
         ] {
             assert_eq!(expected.compare(found, true), verdict);
         }

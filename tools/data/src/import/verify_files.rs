@@ -15,8 +15,14 @@ impl Import {
     /// Returns false if a signal interrupted it.
     pub(super) fn verify_files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
         let unreadable = |error: ReadError| ToolError::new(error.to_string());
-        let db_count = self.position.tally.databases.last().map_or(1, |last| last.db + 1);
-        let mut reference = (self.position.tally.commands() > 0).then(|| Reference::new(parts.bytes, db_count as u16));
+        let db_count = self
+            .position
+            .tally
+            .databases
+            .last()
+            .map_or(1, |last| last.db + 1);
+        let mut reference = (self.position.tally.commands() > 0)
+            .then(|| Reference::new(parts.bytes, db_count as u16));
         self.bytes_before = 0;
         for path in &parts.files {
             let mut input = open(path)?;
@@ -28,12 +34,26 @@ impl Import {
                     }
                     let mut expect = |entry: Entry<'_>| match &mut reference {
                         Some(reference) => reference.store(&entry),
-                        None => self.expect(entry.db, entry.key, KeyState::of(&entry.value, entry.expires_at_ms)),
+                        None => self.expect(
+                            entry.db,
+                            entry.key,
+                            KeyState::of(&entry.value, entry.expires_at_ms),
+                        ),
                     };
                     match reader.next().map_err(unreadable)? {
-                        Item::Key(rdb::Entry { db, value: rdb::Value::Other(_), expires_at_ms, .. }) => {
+                        Item::Key(rdb::Entry {
+                            db,
+                            value: rdb::Value::Other(_),
+                            expires_at_ms,
+                            ..
+                        }) => {
                             if let Some((key, document)) = document_of(&reader) {
-                                expect(Entry { db, key, value: Value::Json(&document), expires_at_ms })?;
+                                expect(Entry {
+                                    db,
+                                    key,
+                                    value: Value::Json(&document),
+                                    expires_at_ms,
+                                })?;
                             }
                         }
                         Item::Key(entry) => expect(entry.into())?,
@@ -41,7 +61,9 @@ impl Import {
                     }
                 }
             }
-            let Some(reference) = &mut reference else { continue };
+            let Some(reference) = &mut reference else {
+                continue;
+            };
             let (mut requests, mut commands) = (Requests::new(input, 0), Commands::new(0));
             while requests.read_next()? == Next::Command {
                 if self.check_progress(requests.at()) == Go::Stop {
@@ -68,7 +90,9 @@ impl Import {
         }
         if self.position.started_empty && !self.rules.denies_scan {
             let mut scan = Scan::new(self.pipeline.peer(&mut self.position.tally)?)?;
-            while let Some((db, keys)) = scan.next_page(self.pipeline.peer(&mut self.position.tally)?)? {
+            while let Some((db, keys)) =
+                scan.next_page(self.pipeline.peer(&mut self.position.tally)?)?
+            {
                 for key in keys {
                     if reference.samples(&key) && !reference.contains(db, &key) {
                         self.expect_from(reference, db, &key)?;
@@ -79,7 +103,12 @@ impl Import {
         Ok(())
     }
 
-    fn expect_from(&mut self, reference: &mut Reference, db: u32, key: &[u8]) -> Result<(), ToolError> {
+    fn expect_from(
+        &mut self,
+        reference: &mut Reference,
+        db: u32,
+        key: &[u8],
+    ) -> Result<(), ToolError> {
         match reference.state(db, key) {
             Some(state) => self.expect(db, key, state)?,
             None => self.verification.record(db, key, Verdict::Unchecked),

@@ -1,4 +1,5 @@
-//! Lists and validates a data directory's node file, generation manifests and snapshots, and finds the WALs that recovery needs.
+//! Lists and validates a data directory's node file, generation manifests and snapshots, and finds
+//! the WALs that recovery needs.
 
 use super::IntegrityError;
 use super::segments::Segments;
@@ -6,8 +7,8 @@ use config::keyring::Keyring;
 use persistence::data_dir::DataDir;
 use persistence::recovery::{History, Missing, RequiredStream};
 use shards::wal::{
-    Generation, GenerationManifest, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, opening_generation,
-    segment_of, snapshot_id,
+    Generation, GenerationManifest, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES,
+    SegmentHeader, SegmentKind, opening_generation, segment_of, snapshot_id,
 };
 use std::fmt;
 use std::fs::{self, File, TryLockError};
@@ -24,7 +25,11 @@ pub(super) struct Fault {
 
 impl Fault {
     pub(super) fn new(file: PathBuf, at: u64, why: impl Into<String>) -> Fault {
-        Fault { file, at, why: why.into() }
+        Fault {
+            file,
+            at,
+            why: why.into(),
+        }
     }
 }
 
@@ -33,7 +38,13 @@ impl fmt::Display for Fault {
         if self.file.is_dir() {
             return write!(f, "{}: {}", self.file.display(), self.why);
         }
-        write!(f, "{} is damaged at byte {}: {}", self.file.display(), self.at, self.why)
+        write!(
+            f,
+            "{} is damaged at byte {}: {}",
+            self.file.display(),
+            self.at,
+            self.why
+        )
     }
 }
 
@@ -77,35 +88,69 @@ impl Inventory {
             faults: Vec::new(),
             _lock: lock,
         };
-        let has_log = log.iter().any(|name| segment_of(name).is_some() || opening_generation(name).is_some());
+        let has_log = log
+            .iter()
+            .any(|name| segment_of(name).is_some() || opening_generation(name).is_some());
         let has_snapshot = snapshots.iter().any(|name| snapshot_id(name).is_some());
         match inventory.read_node() {
             Ok(node) => inventory.node = Some(node),
             Err(fault) if has_log || has_snapshot => inventory.faults.push(fault),
-            // Other programs have a `log` directory or a file named `node` too. Those are not damaged data.
+            // Other programs have a `log` directory or a file named `node` too. Those are not
+            // damaged data.
             Err(_) => {
                 let reason = "it has no valid node file, WAL or snapshot";
-                return Err(IntegrityError(format!("{} is not a data directory: {reason}", root.display())));
+                return Err(IntegrityError(format!(
+                    "{} is not a data directory: {reason}",
+                    root.display()
+                )));
             }
         }
         for name in &log {
             if let Some((stream, seq)) = segment_of(name) {
-                inventory.history.streams.entry(stream).or_default().push(seq);
+                inventory
+                    .history
+                    .streams
+                    .entry(stream)
+                    .or_default()
+                    .push(seq);
             } else if let Some(generation) = opening_generation(name) {
                 match inventory.read_generation_manifest(generation) {
-                    Ok(generation_manifest) => drop(inventory.history.openings.insert(generation, generation_manifest)),
+                    Ok(generation_manifest) => drop(
+                        inventory
+                            .history
+                            .openings
+                            .insert(generation, generation_manifest),
+                    ),
                     Err(fault) => inventory.faults.push(fault),
                 }
             }
         }
-        inventory.history.streams.values_mut().for_each(|segments| segments.sort_unstable());
-        let mut ids: Vec<u64> = snapshots.iter().filter_map(|name| snapshot_id(name)).collect();
+        inventory
+            .history
+            .streams
+            .values_mut()
+            .for_each(|segments| segments.sort_unstable());
+        let mut ids: Vec<u64> = snapshots
+            .iter()
+            .filter_map(|name| snapshot_id(name))
+            .collect();
         ids.sort_unstable_by(|a, b| b.cmp(a));
         for id in ids {
             // A snapshot without a manifest was never completed, and is ignored.
-            if list(&inventory.directory.snapshot(id))?.iter().any(|name| name == MANIFEST_NAME) {
-                let (read, folder) = (super::log_scan::read_snapshot(&inventory, id), inventory.directory.snapshot(id));
-                match read.and_then(|(manifest, links)| inventory.segments.verify(id, &folder, &links).map(|()| manifest)) {
+            if list(&inventory.directory.snapshot(id))?
+                .iter()
+                .any(|name| name == MANIFEST_NAME)
+            {
+                let (read, folder) = (
+                    super::log_scan::read_snapshot(&inventory, id),
+                    inventory.directory.snapshot(id),
+                );
+                match read.and_then(|(manifest, links)| {
+                    inventory
+                        .segments
+                        .verify(id, &folder, &links)
+                        .map(|()| manifest)
+                }) {
                     Ok(manifest) => inventory.snapshots.push(manifest),
                     Err(fault) => inventory.snapshot_faults.push(fault),
                 }
@@ -116,7 +161,8 @@ impl Inventory {
 
     fn read_node(&self) -> Result<NodeId, Fault> {
         let path = self.directory.node();
-        let bytes = read_front(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
+        let bytes =
+            read_front(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
         match SegmentHeader::read(&bytes) {
             Ok((header, _)) if header.kind == SegmentKind::Node => Ok(header.node),
             Ok(_) => Err(Fault::new(path, 10, "wrong file type")),
@@ -124,12 +170,22 @@ impl Inventory {
         }
     }
 
-    fn read_generation_manifest(&self, generation: Generation) -> Result<GenerationManifest, Fault> {
+    fn read_generation_manifest(
+        &self,
+        generation: Generation,
+    ) -> Result<GenerationManifest, Fault> {
         let path = self.directory.opening(generation);
-        let bytes = fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
+        let bytes =
+            fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
         match GenerationManifest::read(&bytes) {
-            Ok(manifest) if self.is_foreign(manifest.node) => Err(Fault::new(path, 24, "it belongs to a different data directory")),
-            Ok(manifest) if manifest.generation != generation => Err(Fault::new(path, 56, "it belongs to a different generation")),
+            Ok(manifest) if self.is_foreign(manifest.node) => Err(Fault::new(
+                path,
+                24,
+                "it belongs to a different data directory",
+            )),
+            Ok(manifest) if manifest.generation != generation => {
+                Err(Fault::new(path, 56, "it belongs to a different generation"))
+            }
             Ok(manifest) => Ok(manifest),
             Err(error) => Err(Fault::new(path, error.place, error.why)),
         }
@@ -151,7 +207,8 @@ impl Inventory {
         for needed in self.history.needed(base, self.generation_next()) {
             match needed {
                 Ok(needed) => all.push(needed),
-                Err(missing) => faults.extend(Some(self.fault_of(missing)).filter(|fault| !self.is_reported(fault))),
+                Err(missing) => faults
+                    .extend(Some(self.fault_of(missing)).filter(|fault| !self.is_reported(fault))),
             }
         }
         (all, faults)
@@ -161,19 +218,29 @@ impl Inventory {
     pub(super) fn fault_of(&self, missing: Missing) -> Fault {
         match missing {
             Missing::Opening(generation) => {
-                let why = format!("the file is missing, and generation {} cannot be recovered without it", generation.0);
+                let why = format!(
+                    "the file is missing, and generation {} cannot be recovered without it",
+                    generation.0
+                );
                 Fault::new(self.directory.opening(generation), 0, why)
             }
-            Missing::Segment { id, seq, all: true, .. } => {
-                Fault::new(self.directory.segment(id, seq), 0, "every segment of this WAL is missing")
-            }
-            Missing::Segment { id, seq, .. } => {
-                Fault::new(self.directory.segment(id, seq), 0, "the file is missing, and no snapshot covers it")
-            }
+            Missing::Segment {
+                id, seq, all: true, ..
+            } => Fault::new(
+                self.directory.segment(id, seq),
+                0,
+                "every segment of this WAL is missing",
+            ),
+            Missing::Segment { id, seq, .. } => Fault::new(
+                self.directory.segment(id, seq),
+                0,
+                "the file is missing, and no snapshot covers it",
+            ),
         }
     }
 
-    /// Whether this file already has a fault. An unreadable file would otherwise also be reported as missing.
+    /// Whether this file already has a fault. An unreadable file would otherwise also be reported
+    /// as missing.
     fn is_reported(&self, fault: &Fault) -> bool {
         self.faults.iter().any(|known| known.file == fault.file)
     }
@@ -184,18 +251,30 @@ pub(super) fn lock(directory: &DataDir) -> Result<Option<File>, IntegrityError> 
     let file = match File::open(directory.lock()) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(IntegrityError(format!("cannot open {}: {error}", directory.lock().display()))),
+        Err(error) => {
+            return Err(IntegrityError(format!(
+                "cannot open {}: {error}",
+                directory.lock().display()
+            )));
+        }
     };
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Err(IntegrityError(format!("a server is using {}; stop it first", directory.root().display()))),
-        Err(TryLockError::Error(error)) => Err(IntegrityError(format!("cannot lock {}: {error}", directory.lock().display()))),
+        Err(TryLockError::WouldBlock) => Err(IntegrityError(format!(
+            "a server is using {}; stop it first",
+            directory.root().display()
+        ))),
+        Err(TryLockError::Error(error)) => Err(IntegrityError(format!(
+            "cannot lock {}: {error}",
+            directory.lock().display()
+        ))),
     }
 }
 
 /// The sorted names in a directory; empty if it does not exist.
 pub(super) fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
-    let refused = |error: io::Error| IntegrityError(format!("cannot list {}: {error}", folder.display()));
+    let refused =
+        |error: io::Error| IntegrityError(format!("cannot list {}: {error}", folder.display()));
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -203,7 +282,13 @@ pub(super) fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
     };
     let mut names = Vec::new();
     for entry in entries {
-        names.push(entry.map_err(refused)?.file_name().to_string_lossy().into_owned());
+        names.push(
+            entry
+                .map_err(refused)?
+                .file_name()
+                .to_string_lossy()
+                .into_owned(),
+        );
     }
     names.sort_unstable();
     Ok(names)
@@ -212,6 +297,8 @@ pub(super) fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
 /// Reads a file's header block, or less if the file is shorter.
 pub(crate) fn read_front(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(SEGMENT_HEADER_BYTES as u64).read_to_end(&mut bytes)?;
+    File::open(path)?
+        .take(SEGMENT_HEADER_BYTES as u64)
+        .read_to_end(&mut bytes)?;
     Ok(bytes)
 }

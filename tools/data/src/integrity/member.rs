@@ -17,13 +17,18 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 /// A member is never repaired in place: it may have promised the lost entries to a leader.
-pub(super) const ADVICE: &str = "empty the directory and start the node again, or restore a backup if no other member has the data";
+pub(super) const ADVICE: &str = "empty the directory and start the node again, or restore a backup \
+    if no other member has the data";
 
 /// Verifies the Raft log and the snapshot, replays them, and prints the findings.
 pub(super) fn check(directory: &DataDir, keys: &Keyring) -> Result<Verdict, IntegrityError> {
     let _lock = lock(directory)?;
     let folder = directory.root().join(LOG_DIR);
-    let mut segments: Vec<_> = list(&folder)?.iter().filter(|name| name.ends_with(".log")).map(|name| folder.join(name)).collect();
+    let mut segments: Vec<_> = list(&folder)?
+        .iter()
+        .filter(|name| name.ends_with(".log"))
+        .map(|name| folder.join(name))
+        .collect();
     segments.sort_unstable();
     for path in &segments {
         match valid_bytes(path) {
@@ -31,12 +36,20 @@ pub(super) fn check(directory: &DataDir, keys: &Keyring) -> Result<Verdict, Inte
             Err(error) => return log_error(error),
         }
     }
-    let mut headers = segments.iter().filter_map(|path| SegmentHeader::read(&read_front(path).ok()?).ok());
+    let mut headers = segments
+        .iter()
+        .filter_map(|path| SegmentHeader::read(&read_front(path).ok()?).ok());
     if let Some((header, _)) = headers.find(|(header, _)| Decoder::of(header, keys).is_none()) {
-        let why = format!("the log's checksums are valid, but the rest needs key {}; use --encryption-key-file", header.key_number);
+        let why = format!(
+            "the log's checksums are valid, but the rest needs key {}; use --encryption-key-file",
+            header.key_number
+        );
         return Err(IntegrityError(why));
     }
-    let log = match Log::open(directory.root(), Arc::new(LogCodec::new(keys.clone(), Compression::None))) {
+    let log = match Log::open(
+        directory.root(),
+        Arc::new(LogCodec::new(keys.clone(), Compression::None)),
+    ) {
         Ok(log) => log,
         Err(error) => return log_error(error),
     };
@@ -47,18 +60,35 @@ pub(super) fn check(directory: &DataDir, keys: &Keyring) -> Result<Verdict, Inte
     );
     match dry_run_member(directory, keys, &log) {
         Ok(()) => {}
-        Err(RecoveryError::Damaged(damage)) => return Ok(damaged(&Fault::new(damage.file, damage.at, damage.why))),
+        Err(RecoveryError::Damaged(damage)) => {
+            return Ok(damaged(&Fault::new(damage.file, damage.at, damage.why)));
+        }
         Err(error) => return Err(IntegrityError(error.to_string())),
     }
     if let Some(snapshot) = &summary.snapshot {
         println!("{}: ok", directory.root().join(&snapshot.dir).display());
     }
-    println!("{}", if summary.torn { "torn: the next start will discard an incomplete last write" } else { "clean: no damage found" });
-    Ok(if summary.torn { Verdict::Torn } else { Verdict::Clean })
+    println!(
+        "{}",
+        if summary.torn {
+            "torn: the next start will discard an incomplete last write"
+        } else {
+            "clean: no damage found"
+        }
+    );
+    Ok(if summary.torn {
+        Verdict::Torn
+    } else {
+        Verdict::Clean
+    })
 }
 
 fn log_error(error: Error) -> Result<Verdict, IntegrityError> {
-    if matches!(error, Error::Unreadable { .. }) { Ok(damaged(&error)) } else { Err(IntegrityError(error.to_string())) }
+    if matches!(error, Error::Unreadable { .. }) {
+        Ok(damaged(&error))
+    } else {
+        Err(IntegrityError(error.to_string()))
+    }
 }
 
 fn damaged(why: &dyn Display) -> Verdict {

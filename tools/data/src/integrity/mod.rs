@@ -1,7 +1,9 @@
-//! `corewheel check` and `corewheel repair`, which work on a data directory that no server is using.
+//! `corewheel check` and `corewheel repair`, which work on a data directory that no server is
+//! using.
 //!
-//! Both scan every file and then run the server's recovery read-only. `check` changes nothing. `repair` discards damaged entries, which
-//! recovery never does on its own, and keeps every file that it replaces.
+//! Both scan every file and then run the server's recovery read-only. `check` changes nothing.
+//! `repair` discards damaged entries, which recovery never does on its own, and keeps every file
+//! that it replaces.
 
 mod check;
 mod inventory;
@@ -43,7 +45,8 @@ pub struct RepairOptions {
     /// Data directory (the server's --dir).
     directory: PathBuf,
 
-    /// Truncate each damaged WAL at the damage. Cross-shard commands that this cuts are discarded on all shards.
+    /// Truncate each damaged WAL at the damage. Cross-shard commands that this cuts are discarded
+    /// on all shards.
     #[arg(long, group = "way")]
     truncate: bool,
 
@@ -68,10 +71,12 @@ pub struct RepairOptions {
 #[derive(Debug)]
 pub(crate) struct IntegrityError(String);
 
-/// `corewheel check`: reports on every file, and whether a server can start. Exits with 0 if the directory is intact, 1 if a crash tore an
-/// unacknowledged write, 2 if the check cannot run, and 3 if it is damaged.
+/// `corewheel check`: reports on every file, and whether a server can start. Exits with 0 if the
+/// directory is intact, 1 if a crash tore an unacknowledged write, 2 if the check cannot run, and 3
+/// if it is damaged.
 pub fn check(options: CheckOptions) -> ExitCode {
-    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
+    let keys = read_given_keys(options.encryption_key_file.as_deref())
+        .map_err(|why| IntegrityError(why.to_string()));
     let verdict = keys.and_then(|keys| {
         if is_member(&options.directory) {
             return member::check(&DataDir::new(&options.directory), &keys);
@@ -92,11 +97,22 @@ pub fn check(options: CheckOptions) -> ExitCode {
 /// `corewheel repair`: exits with 0 if a server can now start, or 2 if nothing was changed.
 pub fn repair(options: RepairOptions) -> ExitCode {
     if is_member(&options.directory) {
-        return complain(EXIT_USAGE, &format!("a replica set member cannot be repaired in place; if it is damaged, {}", member::ADVICE));
+        return complain(
+            EXIT_USAGE,
+            &format!(
+                "a replica set member cannot be repaired in place; if it is damaged, {}",
+                member::ADVICE
+            ),
+        );
     }
     let counters = fork::counters(options.keep_counters);
-    let strategy = if options.skip { Strategy::Skip } else { Strategy::Truncate };
-    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
+    let strategy = if options.skip {
+        Strategy::Skip
+    } else {
+        Strategy::Truncate
+    };
+    let keys = read_given_keys(options.encryption_key_file.as_deref())
+        .map_err(|why| IntegrityError(why.to_string()));
     match keys
         .and_then(|keys| Inventory::read(&options.directory, keys))
         .and_then(|inventory| repair::repair(inventory, strategy, counters))

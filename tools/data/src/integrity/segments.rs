@@ -34,17 +34,36 @@ impl Segments {
     }
 
     /// Fails if the file is missing or truncated.
-    fn find_damage(&mut self, path: PathBuf, segment: &LinkedSegment) -> Result<Option<Fault>, Fault> {
+    fn find_damage(
+        &mut self,
+        path: PathBuf,
+        segment: &LinkedSegment,
+    ) -> Result<Option<Fault>, Fault> {
         let bytes = u64::from(segment.bytes);
-        let file = fs::metadata(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
+        let file =
+            fs::metadata(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
         if file.len() < bytes {
-            return Err(Fault::new(path, file.len(), format!("it has {} bytes instead of {bytes}", file.len())));
+            return Err(Fault::new(
+                path,
+                file.len(),
+                format!("it has {} bytes instead of {bytes}", file.len()),
+            ));
         }
-        Ok(match self.checksums.entry(file.ino()).or_insert_with(|| checksum(&path, bytes).map_err(|error| error.to_string())) {
-            Ok(crc32c) if *crc32c == segment.crc32c => None,
-            Ok(_) => Some(Fault::new(path, 0, "checksum mismatch; BGREWRITEAOF takes a snapshot without this file")),
-            Err(why) => Some(Fault::new(path, 0, why.clone())),
-        })
+        Ok(
+            match self
+                .checksums
+                .entry(file.ino())
+                .or_insert_with(|| checksum(&path, bytes).map_err(|error| error.to_string()))
+            {
+                Ok(crc32c) if *crc32c == segment.crc32c => None,
+                Ok(_) => Some(Fault::new(
+                    path,
+                    0,
+                    "checksum mismatch; BGREWRITEAOF takes a snapshot without this file",
+                )),
+                Err(why) => Some(Fault::new(path, 0, why.clone())),
+            },
+        )
     }
 
     pub(super) fn has_unlogged_data(&self, id: u64) -> bool {
@@ -53,6 +72,9 @@ impl Segments {
 
     /// The damaged segments of snapshot `id`.
     pub(super) fn faults(&self, id: u64) -> impl Iterator<Item = &Fault> {
-        self.damaged.iter().filter(move |(of, _)| *of == id).map(|(_, fault)| fault)
+        self.damaged
+            .iter()
+            .filter(move |(of, _)| *of == id)
+            .map(|(_, fault)| fault)
     }
 }

@@ -1,4 +1,5 @@
-//! Disks that are copied, rolled back, wiped or moved to other addresses. No acknowledged write may be lost or shadowed.
+//! Disks that are copied, rolled back, wiped or moved to other addresses. No acknowledged write may
+//! be lost or shadowed.
 
 use super::{Cluster, MS, Mix, Report, run_cluster};
 use crate::replica_set::platform::peer_address;
@@ -28,11 +29,13 @@ pub enum Mishap {
         /// Whether it has another address than the original.
         has_moved: bool,
     },
-    /// A follower is rolled back before any other member has stored how far it had come, and all restart.
+    /// A follower is rolled back before any other member has stored how far it had come, and all
+    /// restart.
     UnseenRollback,
     /// A follower moves with a copy of its disk, and the original returns later.
     OriginalReturns,
-    /// The same, but the original returns before the other members have all reached the new address.
+    /// The same, but the original returns before the other members have all reached the new
+    /// address.
     OriginalReturnsAtOnce,
     /// A copy of this group's only node starts beside it.
     CopiedGroup(u16),
@@ -53,16 +56,24 @@ pub enum Mishap {
 #[doc(hidden)]
 pub fn run_mishap(seed: u64, mishap: Mishap, report: &mut Report) -> Result<(), String> {
     run_cluster(seed, &format!("{mishap:?}"), report, |cluster| {
-        cluster.world.settings = cluster.world.settings.changed(&[("durability".into(), "batch".into())]).expect("a valid setting");
+        cluster.world.settings = cluster
+            .world
+            .settings
+            .changed(&[("durability".into(), "batch".into())])
+            .expect("a valid setting");
         match mishap {
-            Mishap::LiveCopy | Mishap::IsolatedCopy | Mishap::CopyWithSameAddress => cluster.copy_running_member(mishap),
+            Mishap::LiveCopy | Mishap::IsolatedCopy | Mishap::CopyWithSameAddress => {
+                cluster.copy_running_member(mishap)
+            }
             Mishap::StaleCopy { has_moved } => cluster.start_stale_copy(has_moved),
             Mishap::UnseenRollback => cluster.roll_back_unseen(),
             Mishap::OriginalReturns => cluster.return_original(),
             Mishap::OriginalReturnsAtOnce => cluster.return_original_at_once(),
             Mishap::CopiedGroup(group) => cluster.copy_group(group),
             Mishap::RolledBackGroup(group) => cluster.roll_back_group(group),
-            Mishap::WipedFirstGroup { size, is_watched } => cluster.wipe_first_group(size, is_watched),
+            Mishap::WipedFirstGroup { size, is_watched } => {
+                cluster.wipe_first_group(size, is_watched)
+            }
             Mishap::NewAddresses => cluster.change_all_addresses(),
         }
     })
@@ -75,7 +86,9 @@ impl Cluster {
         let copy = self.copy_node(original);
         match mishap {
             Mishap::IsolatedCopy => self.world.network.partition([(copy, original)].into()),
-            Mishap::CopyWithSameAddress => self.world.nodes[copy].config.node.peer_address = peer_address(original),
+            Mishap::CopyWithSameAddress => {
+                self.world.nodes[copy].config.node.peer_address = peer_address(original)
+            }
             _ => {}
         }
         self.power_on(&[copy]);
@@ -141,7 +154,11 @@ impl Cluster {
         let [_, original, other] = self.start_three()?;
         let moved = self.move_node(original)?;
         self.power_on(&[original]);
-        self.wait_for("one copy to be refused", |cluster| [original, moved].iter().any(|&node| cluster.has_problem(node, "is a copy of")))?;
+        self.wait_for("one copy to be refused", |cluster| {
+            [original, moved]
+                .iter()
+                .any(|&node| cluster.has_problem(node, "is a copy of"))
+        })?;
         self.check_value(0, "old")?;
         // The remaining copy may have met the other one, and must confirm its identity again.
         self.run_for(ELECTION_NS)?;
@@ -173,7 +190,10 @@ impl Cluster {
         self.run_for(WATERMARK_NS)?;
         self.power_off(&members);
         self.power_off(&others);
-        members.iter().zip(copies).for_each(|(&node, copy)| self.roll_back(node, copy));
+        members
+            .iter()
+            .zip(copies)
+            .for_each(|(&node, copy)| self.roll_back(node, copy));
         self.power_on(&others);
         self.check_value(1 - group, "old")?;
         self.power_on(&members);
@@ -188,7 +208,8 @@ impl Cluster {
         self.start_groups(&[size, 1])?;
         let wiped = self.lose(0);
         for &node in &wiped {
-            self.world.nodes[node].disk = SimDisk::new(self.world.rng.bits(), DiskOptions::default());
+            self.world.nodes[node].disk =
+                SimDisk::new(self.world.rng.bits(), DiskOptions::default());
         }
         self.power_on(&wiped);
         if !is_watched {
@@ -196,8 +217,14 @@ impl Cluster {
             self.write(0, "split")?;
             self.power_on(&others);
         }
-        let problem = if is_watched { "expects its first group here" } else { "another replica set" };
-        wiped.iter().try_for_each(|&node| self.wait_for_problem(node, problem))?;
+        let problem = if is_watched {
+            "expects its first group here"
+        } else {
+            "another replica set"
+        };
+        wiped
+            .iter()
+            .try_for_each(|&node| self.wait_for_problem(node, problem))?;
         self.check_refusals(&wiped, KEYS[1])?;
         self.power_off(&wiped);
         self.replace(0, "main")?;
@@ -208,18 +235,32 @@ impl Cluster {
         let first_size = if self.world.rng.one_in(2) { 1 } else { 3 };
         self.start_groups(&[first_size, 3, 1])?;
         let old = [0, 1, 2].map(|group| self.lose(group));
-        let new = old.map(|nodes| nodes.into_iter().map(|node| self.copy_node(node)).collect::<Vec<_>>());
+        let new = old.map(|nodes| {
+            nodes
+                .into_iter()
+                .map(|node| self.copy_node(node))
+                .collect::<Vec<_>>()
+        });
         // The last group knows only the second one.
         for (nodes, seeds) in new.iter().zip([&new[0], &new[0], &new[1]]) {
             for &node in nodes {
-                self.world.nodes[node].config.discovery.sources =
-                    seeds.iter().copied().map(peer_address).map(PeerSource::Address).collect();
+                self.world.nodes[node].config.discovery.sources = seeds
+                    .iter()
+                    .copied()
+                    .map(peer_address)
+                    .map(PeerSource::Address)
+                    .collect();
             }
             self.power_on(nodes);
         }
         let addresses: Vec<String> = new.concat().into_iter().map(peer_address).collect();
         self.wait_for("the map to have the new addresses", |cluster| {
-            cluster.map().is_some_and(|map| map.groups.iter().flat_map(|group| &group.peers).all(|peer| addresses.contains(peer)))
+            cluster.map().is_some_and(|map| {
+                map.groups
+                    .iter()
+                    .flat_map(|group| &group.peers)
+                    .all(|peer| addresses.contains(peer))
+            })
         })?;
         (0..3).try_for_each(|group| self.check_value(group, "old"))?;
         self.complete_move(2, &[partition_of(KEYS[1])])
@@ -249,7 +290,8 @@ impl Cluster {
         Ok([0, 1, 2].map(|offset| (leader + offset) % 3))
     }
 
-    /// Adds a stopped node at a new address, with a snapshot of the original's disk and its other settings.
+    /// Adds a stopped node at a new address, with a snapshot of the original's disk and its other
+    /// settings.
     fn copy_node(&mut self, original: usize) -> usize {
         let copy = self.add_node(self.groups[original], 0, Mix::Idle);
         let mut config = self.world.nodes[original].config.clone();
@@ -278,12 +320,20 @@ impl Cluster {
     }
 
     fn write(&mut self, group: u16, value: &str) -> Result<(), String> {
-        self.retry_on_leader(group, &format!("SET {} {value}", KEYS[usize::from(group)]), "+OK")
+        self.retry_on_leader(
+            group,
+            &format!("SET {} {value}", KEYS[usize::from(group)]),
+            "+OK",
+        )
     }
 
     /// All members of the group must have the value.
     fn check_value(&mut self, group: u16, value: &str) -> Result<(), String> {
-        self.retry_on_leader(group, &format!("GET {}", KEYS[usize::from(group)]), &format!("\"{value}\""))?;
+        self.retry_on_leader(
+            group,
+            &format!("GET {}", KEYS[usize::from(group)]),
+            &format!("\"{value}\""),
+        )?;
         self.verify(group)
     }
 
@@ -291,7 +341,11 @@ impl Cluster {
         let until_ns = self.now_ns() + ELECTION_NS;
         while self.now_ns() < until_ns {
             for &node in nodes {
-                if self.world.ask(node, &format!("SET {key} stale")).is_ok_and(|reply| reply == "+OK") {
+                if self
+                    .world
+                    .ask(node, &format!("SET {key} stale"))
+                    .is_ok_and(|reply| reply == "+OK")
+                {
                     return Err(format!("node {node} accepted a write"));
                 }
             }
@@ -301,12 +355,17 @@ impl Cluster {
     }
 
     fn wait_for_problem(&mut self, node: usize, text: &str) -> Result<(), String> {
-        self.wait_for(&format!("node {node} to report {text:?}"), |cluster| cluster.has_problem(node, text))
+        self.wait_for(&format!("node {node} to report {text:?}"), |cluster| {
+            cluster.has_problem(node, text)
+        })
     }
 
     fn has_problem(&self, node: usize, text: &str) -> bool {
         let status = self.world.statuses().nth(node).unwrap_or_default();
-        status.problem.as_ref().is_some_and(|problem| problem.contains(text))
+        status
+            .problem
+            .as_ref()
+            .is_some_and(|problem| problem.contains(text))
     }
 }
 

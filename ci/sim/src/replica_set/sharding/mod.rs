@@ -1,7 +1,8 @@
 //! Simulates a sharded cluster whose partitions move between three groups while their leaders fail.
 //!
-//! After every scheduler step, at most one group may serve a partition. When the faults end, every move must complete, the members of
-//! each group must have equal digests, no copy may be left behind, and the clients' history must be linearizable.
+//! After every scheduler step, at most one group may serve a partition. When the faults end, every
+//! move must complete, the members of each group must have equal digests, no copy may be left
+//! behind, and the clients' history must be linearizable.
 
 mod identity;
 mod recovery;
@@ -29,8 +30,18 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Every step of a move.
-pub const STEPS: [Step; 10] =
-    [Step::Start, Step::Begin, Step::Read, Step::Append, Step::Drain, Step::Freeze, Step::Adopt, Step::Release, Step::Resolve, Step::Abort];
+pub const STEPS: [Step; 10] = [
+    Step::Start,
+    Step::Begin,
+    Step::Read,
+    Step::Append,
+    Step::Drain,
+    Step::Freeze,
+    Step::Adopt,
+    Step::Release,
+    Step::Resolve,
+    Step::Abort,
+];
 
 /// Clients do not pause for this long after any step.
 const BUSY_NS: u64 = 6 * MS;
@@ -61,7 +72,8 @@ struct Cluster {
     groups: Vec<u16>,
     /// The partitions whose owners are checked.
     partitions: Vec<PartitionId>,
-    /// How often each node had taken each step when it was last looked at, and the totals over all processes.
+    /// How often each node had taken each step when it was last looked at, and the totals over all
+    /// processes.
     seen: Vec<[u64; STEPS.len()]>,
     totals: [u64; STEPS.len()],
     busy_until_ns: u64,
@@ -69,7 +81,9 @@ struct Cluster {
 
 /// Runs one seed and adds to `report`. An error describes the violation and the faults before it.
 pub fn run(seed: u64, faults: Faults, report: &mut Report) -> Result<(), String> {
-    run_cluster(seed, &format!("{faults:?}"), report, |cluster| cluster.run(faults))
+    run_cluster(seed, &format!("{faults:?}"), report, |cluster| {
+        cluster.run(faults)
+    })
 }
 
 fn run_cluster(
@@ -79,35 +93,61 @@ fn run_cluster(
     scenario: impl FnOnce(&mut Cluster) -> Result<(), String>,
 ) -> Result<(), String> {
     let mut cluster = Cluster::new(seed, *report);
-    let result = catch_unwind(AssertUnwindSafe(|| scenario(&mut cluster))).unwrap_or_else(|_| Err("panicked".into()));
+    let result = catch_unwind(AssertUnwindSafe(|| scenario(&mut cluster)))
+        .unwrap_or_else(|_| Err("panicked".into()));
     *report = cluster.world.report;
-    result.map_err(|why| format!("COREWHEEL_SIM_SEED={seed}, {name}: {why}\n  groups {:?}\n{}", cluster.groups, cluster.world.describe()))
+    result.map_err(|why| {
+        format!(
+            "COREWHEEL_SIM_SEED={seed}, {name}: {why}\n  groups {:?}\n{}",
+            cluster.groups,
+            cluster.world.describe()
+        )
+    })
 }
 
 impl Cluster {
     fn new(seed: u64, report: Report) -> Cluster {
         let mut world = World::new(seed, None, report);
         world.nodes.clear();
-        Cluster { world, groups: Vec::new(), partitions: Vec::new(), seen: Vec::new(), totals: Default::default(), busy_until_ns: 0 }
+        Cluster {
+            world,
+            groups: Vec::new(),
+            partitions: Vec::new(),
+            seen: Vec::new(),
+            totals: Default::default(),
+            busy_until_ns: 0,
+        }
     }
 
     fn run(&mut self, faults: Faults) -> Result<(), String> {
         for group in 0..3 {
             let is_spared = matches!(faults, Faults::Crash(victim, _) if victim as u16 != group);
-            let size = if is_spared || self.world.rng.one_in(3) { 1 } else { 3 };
+            let size = if is_spared || self.world.rng.one_in(3) {
+                1
+            } else {
+                3
+            };
             self.add_group(size, Mix::Sharded)?;
         }
-        self.partitions = workload::TAGS.map(|tag| PartitionId::of(Slot::of(tag.as_bytes()))).into();
+        self.partitions = workload::TAGS
+            .map(|tag| PartitionId::of(Slot::of(tag.as_bytes())))
+            .into();
         match faults {
             Faults::Crash(victim, step) => self.crash_during_move(victim, step)?,
-            Faults::Random => [1, 2, 0, 2].into_iter().try_for_each(|to| self.move_under_faults(to))?,
+            Faults::Random => [1, 2, 0, 2]
+                .into_iter()
+                .try_for_each(|to| self.move_under_faults(to))?,
         }
         self.check_final_state(2)?;
         let world = &mut self.world;
         (0..world.nodes.len()).for_each(|node| world.stop(node));
         world.report.replies += world.history.replies().count() as u64;
         world.history.check_atomicity()?;
-        if world.is_strict { world.history.check_linearizability() } else { Ok(()) }
+        if world.is_strict {
+            world.history.check_linearizability()
+        } else {
+            Ok(())
+        }
     }
 
     /// Adds a node of a group of `size`, and returns its index.
@@ -116,15 +156,30 @@ impl Cluster {
         let mut config = node_config(node, size, 0, &mut world.rng);
         if group > 0 {
             let first = self.groups.iter().take_while(|group| **group == 0).count();
-            config.discovery.sources = (0..first).map(peer_address).map(PeerSource::Address).collect();
-            (config.discovery.join_only, config.discovery.group) = (true, Some(format!("g{group}")));
+            config.discovery.sources = (0..first)
+                .map(peer_address)
+                .map(PeerSource::Address)
+                .collect();
+            (config.discovery.join_only, config.discovery.group) =
+                (true, Some(format!("g{group}")));
         }
         if world.is_uniform {
-            (config.timeouts, config.limits, config.node.priority) = (Default::default(), Default::default(), 1);
+            (config.timeouts, config.limits, config.node.priority) =
+                (Default::default(), Default::default(), 1);
         }
         config.node.client_address = format!("node{node}:6379");
-        let (disk, sessions) = (SimDisk::new(world.rng.bits(), DiskOptions::default()), [mix; 3].map(Session::new));
-        world.nodes.push(Node { config, disk, process: None, start_ns: 0, sessions, may_fail: false });
+        let (disk, sessions) = (
+            SimDisk::new(world.rng.bits(), DiskOptions::default()),
+            [mix; 3].map(Session::new),
+        );
+        world.nodes.push(Node {
+            config,
+            disk,
+            process: None,
+            start_ns: 0,
+            sessions,
+            may_fail: false,
+        });
         self.groups.push(group);
         self.seen.push(Default::default());
         node
@@ -135,10 +190,21 @@ impl Cluster {
         let group = self.groups.last().map_or(0, |last| last + 1);
         (0..size).for_each(|_| _ = self.add_node(group, size, mix));
         self.wait_for("a new group", |cluster| {
-            let voters = |(_, leader): (_, &Process)| leader.handle.status().members.iter().filter(|m| m.role != Role::Learner).count();
-            let is_listed =
-                |map: ClusterMap| map.group(GroupId(group)).is_some_and(|g| g.state == GroupState::Serving && g.peers.len() == size);
-            cluster.leader(group).map(voters) == Some(size) && (group == 0 || cluster.map().is_some_and(is_listed))
+            let voters = |(_, leader): (_, &Process)| {
+                leader
+                    .handle
+                    .status()
+                    .members
+                    .iter()
+                    .filter(|m| m.role != Role::Learner)
+                    .count()
+            };
+            let is_listed = |map: ClusterMap| {
+                map.group(GroupId(group))
+                    .is_some_and(|g| g.state == GroupState::Serving && g.peers.len() == size)
+            };
+            cluster.leader(group).map(voters) == Some(size)
+                && (group == 0 || cluster.map().is_some_and(is_listed))
         })
     }
 
@@ -146,7 +212,8 @@ impl Cluster {
         self.complete_move(1, &self.partitions.clone())?;
         self.plan(2, &self.partitions.clone());
         if matches!(step, Step::Resolve | Step::Abort) {
-            // These steps need a failure: the target loses its copy just as the source freezes the partition.
+            // These steps need a failure: the target loses its copy just as the source freezes the
+            // partition.
             self.wait_for_step(Step::Freeze)?;
             self.crash_leader(Victim::Target);
         }
@@ -163,9 +230,15 @@ impl Cluster {
         for _ in 0..2 {
             let steps = self.totals.iter().sum::<u64>() + 1 + self.world.rng.below(12);
             let until_ns = self.now_ns() + 600 * MS;
-            self.wait_for("some steps", |cluster| cluster.totals.iter().sum::<u64>() >= steps || cluster.now_ns() >= until_ns)?;
-            let (group, any) = (self.world.rng.below(4) as u16, self.world.rng.below(self.groups.len() as u64) as usize);
-            self.world.inject_any_fault(self.leader(group).map_or(any, |(node, _)| node));
+            self.wait_for("some steps", |cluster| {
+                cluster.totals.iter().sum::<u64>() >= steps || cluster.now_ns() >= until_ns
+            })?;
+            let (group, any) = (
+                self.world.rng.below(4) as u16,
+                self.world.rng.below(self.groups.len() as u64) as usize,
+            );
+            self.world
+                .inject_any_fault(self.leader(group).map_or(any, |(node, _)| node));
         }
         let duration_ns = self.world.rng.below(900 * MS);
         self.run_for(duration_ns)?;
@@ -184,12 +257,25 @@ impl Cluster {
     /// Asks the first group to plan moves. The request is lost if its leader fails.
     fn plan(&mut self, to: u16, partitions: &[PartitionId]) {
         self.world.note(format!("move to group {to}"));
-        let (Some((_, leader)), Some(ClusterMap { epoch, .. })) = (self.leader(0), self.map()) else { return };
-        let moves: Vec<Planned> = partitions.iter().map(|partition| Planned { partition: partition.0, to: GroupId(to) }).collect();
+        let (Some((_, leader)), Some(ClusterMap { epoch, .. })) = (self.leader(0), self.map())
+        else {
+            return;
+        };
+        let moves: Vec<Planned> = partitions
+            .iter()
+            .map(|partition| Planned {
+                partition: partition.0,
+                to: GroupId(to),
+            })
+            .collect();
         leader.handle.spawn(move |network| async move {
             let planned = update_map(&network, |map| {
                 (map.planned, map.pending, map.error) = (moves.len() as u32, moves.clone(), None);
-                if map.epoch == epoch + 1 { Ok(()) } else { Err("the plan is outdated".into()) }
+                if map.epoch == epoch + 1 {
+                    Ok(())
+                } else {
+                    Err("the plan is outdated".into())
+                }
             });
             drop(planned.await);
         });
@@ -198,31 +284,62 @@ impl Cluster {
     fn complete_move(&mut self, to: u16, partitions: &[PartitionId]) -> Result<(), String> {
         for _ in 0..RECOVERY_NS_MAX / (20 * MS) {
             match self.map().filter(|map| !map.is_moving()) {
-                Some(ClusterMap { error: Some(error), .. }) => return Err(error),
-                Some(map) if partitions.iter().all(|partition| map.owners[usize::from(partition.0)] == GroupId(to)) => return Ok(()),
+                Some(ClusterMap {
+                    error: Some(error), ..
+                }) => return Err(error),
+                Some(map)
+                    if partitions
+                        .iter()
+                        .all(|partition| map.owners[usize::from(partition.0)] == GroupId(to)) =>
+                {
+                    return Ok(());
+                }
                 Some(_) => self.plan(to, partitions),
                 None => {}
             }
             self.run_for(20 * MS)?;
         }
-        Err(format!("the move did not complete: {:?}", self.map().map(|map| (map.active, map.pending))))
+        Err(format!(
+            "the move did not complete: {:?}",
+            self.map().map(|map| (map.active, map.pending))
+        ))
     }
 
     fn check_final_state(&mut self, owner: u16) -> Result<(), String> {
         let start_ms = self.now_ns() / MS;
         self.world.history.is_ending = true;
         self.wait_for("the copies to be deleted", |cluster| {
-            let mut shards = cluster.processes().flat_map(|(node, process)| process.cores().map(move |core| (node, core.shard())));
+            let mut shards = cluster
+                .processes()
+                .flat_map(|(node, process)| process.cores().map(move |core| (node, core.shard())));
             shards.all(|(node, shard)| {
-                let is_empty = || cluster.partitions.iter().all(|partition| shard.partition_usage(*partition).bytes == 0);
-                shard.partitions().importing().next().is_none() && (cluster.groups[node] == owner || is_empty())
+                let is_empty = || {
+                    cluster
+                        .partitions
+                        .iter()
+                        .all(|partition| shard.partition_usage(*partition).bytes == 0)
+                };
+                shard.partitions().importing().next().is_none()
+                    && (cluster.groups[node] == owner || is_empty())
             })
         })?;
         self.wait_for("the clients to read the final state", |cluster| {
-            let mut waiting = cluster.world.nodes.iter().flat_map(|node| &node.sessions).filter_map(Session::waiting_since_ms);
-            waiting.all(|since_ms| since_ms > start_ms) && cluster.world.history.replies().any(|(op, _)| op.time_ms > start_ms)
+            let mut waiting = cluster
+                .world
+                .nodes
+                .iter()
+                .flat_map(|node| &node.sessions)
+                .filter_map(Session::waiting_since_ms);
+            waiting.all(|since_ms| since_ms > start_ms)
+                && cluster
+                    .world
+                    .history
+                    .replies()
+                    .any(|(op, _)| op.time_ms > start_ms)
         })?;
-        self.processes().flat_map(|(_, process)| process.cores()).for_each(|core| core.shard().check());
+        self.processes()
+            .flat_map(|(_, process)| process.cores())
+            .for_each(|core| core.shard().check());
         (0..3).try_for_each(|group| self.verify(group))
     }
 
@@ -230,12 +347,20 @@ impl Cluster {
         self.world.check_digests()?;
         self.world.verifications = std::sync::mpsc::channel();
         for _ in 0..RECOVERY_NS_MAX / (50 * MS) {
-            self.leader(group).into_iter().for_each(|(node, _)| self.world.verify(node));
+            self.leader(group)
+                .into_iter()
+                .for_each(|(node, _)| self.world.verify(node));
             self.run_for(50 * MS)?;
-            while let Ok(AdminReply::Digests { members, .. }) = self.world.verifications.1.try_recv() {
+            while let Ok(AdminReply::Digests { members, .. }) =
+                self.world.verifications.1.try_recv()
+            {
                 if members.iter().all(|member| member.1.is_some()) {
                     let are_equal = members.iter().all(|member| member.1 == members[0].1);
-                    return if are_equal { Ok(()) } else { Err(format!("digests differ in group {group}: {members:x?}")) };
+                    return if are_equal {
+                        Ok(())
+                    } else {
+                        Err(format!("digests differ in group {group}: {members:x?}"))
+                    };
                 }
             }
         }
@@ -244,7 +369,9 @@ impl Cluster {
 
     fn wait_for_step(&mut self, step: Step) -> Result<(), String> {
         let before = self.totals[step as usize];
-        self.wait_for(&format!("{step:?}"), |cluster| cluster.totals[step as usize] > before)
+        self.wait_for(&format!("{step:?}"), |cluster| {
+            cluster.totals[step as usize] > before
+        })
     }
 
     fn run_for(&mut self, duration_ns: u64) -> Result<(), String> {
@@ -275,20 +402,39 @@ impl Cluster {
         let (now_ns, before) = (self.now_ns(), self.totals);
         for (node, seen) in self.world.nodes.iter().zip(&mut self.seen) {
             for step in STEPS {
-                let count = node.process.as_ref().map_or(0, |process| process.shared.moves.count(step));
-                self.totals[step as usize] += count.saturating_sub(std::mem::replace(&mut seen[step as usize], count));
+                let count = node
+                    .process
+                    .as_ref()
+                    .map_or(0, |process| process.shared.moves.count(step));
+                self.totals[step as usize] +=
+                    count.saturating_sub(std::mem::replace(&mut seen[step as usize], count));
             }
         }
         if self.totals != before {
             self.busy_until_ns = now_ns + BUSY_NS;
-            let leads = |node: &&mut Node| node.process.as_ref().is_some_and(|process| process.shared.replica_set.is_leading());
-            self.world.nodes.iter_mut().filter(leads).flat_map(|node| &mut node.sessions).for_each(|each| each.resume_by(now_ns + STEP_NS));
+            let leads = |node: &&mut Node| {
+                node.process
+                    .as_ref()
+                    .is_some_and(|process| process.shared.replica_set.is_leading())
+            };
+            self.world
+                .nodes
+                .iter_mut()
+                .filter(leads)
+                .flat_map(|node| &mut node.sessions)
+                .for_each(|each| each.resume_by(now_ns + STEP_NS));
         }
         self.world.history.is_busy = now_ns < self.busy_until_ns;
         for &partition in &self.partitions {
-            let serves = |process: &Process| process.has_lease(now_ns) && process.cores().any(|core| core.serves_partition(partition));
-            let owners: BTreeSet<u16> =
-                self.processes().filter(|(_, process)| serves(process)).map(|(node, _)| self.groups[node]).collect();
+            let serves = |process: &Process| {
+                process.has_lease(now_ns)
+                    && process.cores().any(|core| core.serves_partition(partition))
+            };
+            let owners: BTreeSet<u16> = self
+                .processes()
+                .filter(|(_, process)| serves(process))
+                .map(|(node, _)| self.groups[node])
+                .collect();
             if owners.len() > 1 {
                 return Err(format!("{partition:?} has two owners: {owners:?}"));
             }
@@ -301,11 +447,17 @@ impl Cluster {
     }
 
     fn processes(&self) -> impl Iterator<Item = (usize, &Process)> {
-        self.world.nodes.iter().enumerate().filter_map(|(index, node)| Some((index, node.process.as_ref()?)))
+        self.world
+            .nodes
+            .iter()
+            .enumerate()
+            .filter_map(|(index, node)| Some((index, node.process.as_ref()?)))
     }
 
     fn leader(&self, group: u16) -> Option<(usize, &Process)> {
-        let leaders = self.processes().filter(|(node, process)| self.groups[*node] == group && process.shared.replica_set.is_leading());
+        let leaders = self.processes().filter(|(node, process)| {
+            self.groups[*node] == group && process.shared.replica_set.is_leading()
+        });
         leaders.max_by_key(|(_, process)| process.handle.status().term)
     }
 

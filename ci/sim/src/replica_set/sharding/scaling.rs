@@ -1,6 +1,7 @@
 //! Measures what a request costs one group as the cluster grows.
 //!
-//! Groups share no work on the request path, so only the first is loaded. It also stores the map, and so has the most background work.
+//! Groups share no work on the request path, so only the first is loaded. It also stores the map,
+//! and so has the most background work.
 
 use super::{Cluster, MS, Mix, Report};
 use crate::{Client, MAIN};
@@ -26,15 +27,24 @@ pub struct Cost {
 }
 
 /// Builds a cluster of three-node groups, calls `on_start`, and runs the load.
-pub fn measure_cost(groups: u16, requests_per_second: u64, on_start: impl FnOnce()) -> Result<Cost, String> {
+pub fn measure_cost(
+    groups: u16,
+    requests_per_second: u64,
+    on_start: impl FnOnce(),
+) -> Result<Cost, String> {
     let mut cluster = Cluster::new(1, Report::default());
     cluster.world.is_uniform = true;
     (0..groups).try_for_each(|_| cluster.add_group(GROUP_SIZE, Mix::Idle))?;
     (1..groups).try_for_each(|group| cluster.complete_move(group, &[PartitionId(group)]))?;
-    let keys = (0..).map(|n| format!("key:{n:012}")).filter(|key| PartitionId::of(Slot::of(key.as_bytes())).0 >= 64);
+    let keys = (0..)
+        .map(|n| format!("key:{n:012}"))
+        .filter(|key| PartitionId::of(Slot::of(key.as_bytes())).0 >= 64);
     let mut keys = keys.take(999).cycle();
     let (leader, process) = cluster.leader(0).ok_or("no leader")?;
-    let (mut client, mut requests) = (Client::connect(&process.machine, MAIN.parse().expect("an address")), 0);
+    let (mut client, mut requests) = (
+        Client::connect(&process.machine, MAIN.parse().expect("an address")),
+        0,
+    );
 
     on_start();
     cluster.world.measured_nodes = GROUP_SIZE;
@@ -42,16 +52,37 @@ pub fn measure_cost(groups: u16, requests_per_second: u64, on_start: impl FnOnce
     let (start_ns, pipelines_per_second) = (cluster.now_ns(), requests_per_second / PIPELINE_DEPTH);
     for sent in 1..=SECONDS * pipelines_per_second {
         for (index, key) in (0..PIPELINE_DEPTH).zip(&mut keys) {
-            client.send(&if index % 10 == 0 { format!("SET {key} {key}") } else { format!("GET {key}") });
+            client.send(&if index % 10 == 0 {
+                format!("SET {key} {key}")
+            } else {
+                format!("GET {key}")
+            });
         }
         client.pump();
-        cluster.world.nodes[leader].process.as_mut().ok_or("the leader stopped")?.schedule();
-        cluster.run_for((start_ns + sent * 1000 * MS / pipelines_per_second).saturating_sub(cluster.now_ns()))?;
-        requests += std::iter::from_fn(|| client.take_reply()).filter(|reply| !reply.to_string().starts_with('-')).count() as u64;
+        cluster.world.nodes[leader]
+            .process
+            .as_mut()
+            .ok_or("the leader stopped")?
+            .schedule();
+        cluster.run_for(
+            (start_ns + sent * 1000 * MS / pipelines_per_second).saturating_sub(cluster.now_ns()),
+        )?;
+        requests += std::iter::from_fn(|| client.take_reply())
+            .filter(|reply| !reply.to_string().starts_with('-'))
+            .count() as u64;
     }
     let writes = cluster.world.network.writes.take();
     let sum = |is_within| {
-        writes.iter().filter(|((from, to), _)| *from < GROUP_SIZE && (*to < GROUP_SIZE) == is_within).map(|(_, n)| n).sum::<u64>()
+        writes
+            .iter()
+            .filter(|((from, to), _)| *from < GROUP_SIZE && (*to < GROUP_SIZE) == is_within)
+            .map(|(_, n)| n)
+            .sum::<u64>()
     };
-    Ok(Cost { seconds: SECONDS, requests, messages_within: sum(true), messages_across: sum(false) })
+    Ok(Cost {
+        seconds: SECONDS,
+        requests,
+        messages_within: sum(true),
+        messages_across: sum(false),
+    })
 }

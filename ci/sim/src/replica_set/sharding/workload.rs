@@ -1,4 +1,5 @@
-//! Operations on two moving partitions. Those that use both are refused while different groups own them.
+//! Operations on two moving partitions. Those that use both are refused while different groups own
+//! them.
 
 use crate::replica_set::clients::{EXPIRY_DB, History, OPAQUE_DB, split};
 use netio::sim::Rng;
@@ -8,13 +9,30 @@ pub(super) const TAGS: [&str; 2] = ["kv", "a"];
 /// `INCR` of this key is sent as `KV.INCR`.
 pub(in crate::replica_set) const STORE_COUNTER: &str = "versioned";
 
-pub(in crate::replica_set) fn choose(history: &mut History, n: u64, rng: &mut Rng) -> (u16, Vec<String>) {
+pub(in crate::replica_set) fn choose(
+    history: &mut History,
+    n: u64,
+    rng: &mut Rng,
+) -> (u16, Vec<String>) {
     let mut tags = TAGS;
     rng.shuffle(&mut tags);
-    let [x, y, z] = [(tags[0], n % 2), (tags[0], 1 - n % 2), (tags[1], n % 2)].map(|(tag, index)| format!("{{{tag}}}{index}"));
-    let ([list, other_list], db) = (tags.map(|tag| format!("{{{tag}}}list")), u16::from(rng.one_in(8)));
-    let atomic =
-        |kind: &str, last: &str| (db, vec![kind.into(), format!("APPEND {x} ,{n}"), format!("GET {y}"), format!("SET {last} {n}")]);
+    let [x, y, z] = [(tags[0], n % 2), (tags[0], 1 - n % 2), (tags[1], n % 2)]
+        .map(|(tag, index)| format!("{{{tag}}}{index}"));
+    let ([list, other_list], db) = (
+        tags.map(|tag| format!("{{{tag}}}list")),
+        u16::from(rng.one_in(8)),
+    );
+    let atomic = |kind: &str, last: &str| {
+        (
+            db,
+            vec![
+                kind.into(),
+                format!("APPEND {x} ,{n}"),
+                format!("GET {y}"),
+                format!("SET {last} {n}"),
+            ],
+        )
+    };
     let (db, line) = match rng.below(32) {
         _ if history.is_ending => (0, format!("MGET {x} {y} {z} {{{}}}{}", tags[1], 1 - n % 2)),
         0..4 => (db, format!("MGET {x} {y}")),
@@ -33,10 +51,26 @@ pub(in crate::replica_set) fn choose(history: &mut History, n: u64, rng: &mut Rn
         25 => (0, format!("LMOVE {list} {other_list} LEFT RIGHT")),
         26 => {
             history.expiring_keys += 1;
-            (EXPIRY_DB, format!("SET {{a}}{} value PX {}", history.expiring_keys, 1 + rng.below(20)))
+            (
+                EXPIRY_DB,
+                format!(
+                    "SET {{a}}{} value PX {}",
+                    history.expiring_keys,
+                    1 + rng.below(20)
+                ),
+            )
         }
-        27..30 => (EXPIRY_DB, format!("GET {{a}}{}", history.expiring_keys.saturating_sub(rng.below(2)))),
-        30 => (OPAQUE_DB, format!("SETRANGE {x} {} {n}", 1 << rng.below(17))),
+        27..30 => (
+            EXPIRY_DB,
+            format!(
+                "GET {{a}}{}",
+                history.expiring_keys.saturating_sub(rng.below(2))
+            ),
+        ),
+        30 => (
+            OPAQUE_DB,
+            format!("SETRANGE {x} {} {n}", 1 << rng.below(17)),
+        ),
         _ => (OPAQUE_DB, format!("XADD {list} MAXLEN ~ 3 * field {n}")),
     };
     (db, split(&line))

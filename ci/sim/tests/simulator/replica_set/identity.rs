@@ -7,20 +7,43 @@ use simulation::replica_set::sharding::{Mishap, run_mishap};
 /// By default, each mishap runs with one seed of its own.
 fn check(mishaps: &[Mishap]) {
     let first = number("COREWHEEL_SIM_SEED", 1);
-    let count = number("COREWHEEL_SIM_SEEDS", 1).div_ceil(10).max(mishaps.len() as u64);
-    let run = |seed| run_mishap(seed, mishaps[seed as usize % mishaps.len()], &mut Report::default()).err();
+    let count = number("COREWHEEL_SIM_SEEDS", 1)
+        .div_ceil(10)
+        .max(mishaps.len() as u64);
+    let run = |seed| {
+        run_mishap(
+            seed,
+            mishaps[seed as usize % mishaps.len()],
+            &mut Report::default(),
+        )
+        .err()
+    };
     let failures = (first..first + count).filter_map(run);
-    assert_eq!(failures.take(FAILURES_MAX).inspect(|failure| println!("{failure}")).count(), 0);
+    assert_eq!(
+        failures
+            .take(FAILURES_MAX)
+            .inspect(|failure| println!("{failure}"))
+            .count(),
+        0
+    );
 }
 
 #[test]
 fn a_copy_of_a_running_member_is_refused() {
-    check(&[Mishap::LiveCopy, Mishap::IsolatedCopy, Mishap::CopyWithSameAddress]);
+    check(&[
+        Mishap::LiveCopy,
+        Mishap::IsolatedCopy,
+        Mishap::CopyWithSameAddress,
+    ]);
 }
 
 #[test]
 fn an_older_copy_votes_no_write_away() {
-    check(&[Mishap::StaleCopy { has_moved: true }, Mishap::StaleCopy { has_moved: false }, Mishap::UnseenRollback]);
+    check(&[
+        Mishap::StaleCopy { has_moved: true },
+        Mishap::StaleCopy { has_moved: false },
+        Mishap::UnseenRollback,
+    ]);
 }
 
 #[test]
@@ -30,23 +53,38 @@ fn a_member_moves_and_its_old_disk_is_refused() {
 
 #[test]
 fn a_copy_of_a_group_does_not_serve() {
-    check(&[Mishap::CopiedGroup(0), Mishap::CopiedGroup(1), Mishap::RolledBackGroup(0), Mishap::RolledBackGroup(1)]);
+    check(&[
+        Mishap::CopiedGroup(0),
+        Mishap::CopiedGroup(1),
+        Mishap::RolledBackGroup(0),
+        Mishap::RolledBackGroup(1),
+    ]);
 }
 
-/// With this seed, the first group connects to the second one before that has founded its replica set.
+/// With this seed, the first group connects to the second one before that has founded its replica
+/// set.
 #[test]
 fn a_rollback_of_a_new_group_is_recognized() {
-    assert_eq!(run_mishap(87, Mishap::RolledBackGroup(1), &mut Report::default()), Ok(()));
+    assert_eq!(
+        run_mishap(87, Mishap::RolledBackGroup(1), &mut Report::default()),
+        Ok(())
+    );
 }
 
 #[test]
 fn a_wiped_first_group_waits_to_be_replaced() {
-    check(&[1, 3].map(|size| Mishap::WipedFirstGroup { size, is_watched: true }));
+    check(&[1, 3].map(|size| Mishap::WipedFirstGroup {
+        size,
+        is_watched: true,
+    }));
 }
 
 #[test]
 fn a_second_cluster_stops_when_the_first_reaches_it() {
-    check(&[1, 3].map(|size| Mishap::WipedFirstGroup { size, is_watched: false }));
+    check(&[1, 3].map(|size| Mishap::WipedFirstGroup {
+        size,
+        is_watched: false,
+    }));
 }
 
 #[test]

@@ -2,15 +2,28 @@
 
 use super::{FAILURES_MAX, number};
 use simulation::replica_set::Report;
-use simulation::replica_set::liveness::Sickness::{ClockAhead, ClockBehind, StalledDisk, StuckCore};
+use simulation::replica_set::liveness::Sickness::{
+    ClockAhead, ClockBehind, StalledDisk, StuckCore,
+};
 use simulation::replica_set::liveness::{Case, run};
 
 /// By default, each case runs with one seed of its own.
 fn check(cases: &[Case]) {
-    let (first, count, mut report) = (number("COREWHEEL_SIM_SEED", 1), number("COREWHEEL_SIM_SEEDS", 1), Report::default());
+    let (first, count, mut report) = (
+        number("COREWHEEL_SIM_SEED", 1),
+        number("COREWHEEL_SIM_SEEDS", 1),
+        Report::default(),
+    );
     let seeds = first..first + count.max(cases.len() as u64);
-    let failures = seeds.filter_map(|seed| run(seed, cases[seed as usize % cases.len()], &mut report).err());
-    assert_eq!(failures.take(FAILURES_MAX).inspect(|failure| println!("{failure}")).count(), 0);
+    let failures =
+        seeds.filter_map(|seed| run(seed, cases[seed as usize % cases.len()], &mut report).err());
+    assert_eq!(
+        failures
+            .take(FAILURES_MAX)
+            .inspect(|failure| println!("{failure}"))
+            .count(),
+        0
+    );
 }
 
 #[test]
@@ -25,7 +38,11 @@ fn a_sick_follower_does_not_become_leader() {
 
 #[test]
 fn no_election_follows_if_it_would_not_help() {
-    check(&[Case::Everyone(StalledDisk), Case::Everyone(StuckCore), Case::SlowDisks]);
+    check(&[
+        Case::Everyone(StalledDisk),
+        Case::Everyone(StuckCore),
+        Case::SlowDisks,
+    ]);
 }
 
 #[test]

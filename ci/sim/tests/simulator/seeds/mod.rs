@@ -1,4 +1,5 @@
-//! Random histories of a whole server. `COREWHEEL_SIM_SEED` is the first seed, and `COREWHEEL_SIM_SEEDS` the number of seeds.
+//! Random histories of a whole server. `COREWHEEL_SIM_SEED` is the first seed, and
+//! `COREWHEEL_SIM_SEEDS` the number of seeds.
 
 mod collections;
 mod pipelines;
@@ -18,7 +19,10 @@ const OPERATIONS: usize = 60;
 
 fn seeds() -> std::ops::Range<u64> {
     let number = |name, default| {
-        std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
+        std::env::var(name).map_or(default, |text| {
+            text.parse()
+                .unwrap_or_else(|_| panic!("{name}={text} is not a number"))
+        })
     };
     let first: u64 = number("COREWHEEL_SIM_SEED", 1);
     first..first + number("COREWHEEL_SIM_SEEDS", 8)
@@ -30,7 +34,11 @@ fn key(rng: &mut Rng) -> String {
 
 /// A random command that the model supports. Many of them span several cores.
 fn command(rng: &mut Rng, number: usize) -> Vec<String> {
-    let pairs = |rng: &mut Rng| -> Vec<String> { (0..1 + rng.below(3)).flat_map(|_| [key(rng), format!("v{number}")]).collect() };
+    let pairs = |rng: &mut Rng| -> Vec<String> {
+        (0..1 + rng.below(3))
+            .flat_map(|_| [key(rng), format!("v{number}")])
+            .collect()
+    };
     let keys = |rng: &mut Rng| -> Vec<String> { (0..1 + rng.below(4)).map(|_| key(rng)).collect() };
     let (name, words) = match rng.below(13) {
         0 | 1 => ("GET", vec![key(rng)]),
@@ -49,16 +57,23 @@ fn command(rng: &mut Rng, number: usize) -> Vec<String> {
     std::iter::once(name.to_owned()).chain(words).collect()
 }
 
-/// Commands that span all cores or the whole keyspace, mixed with narrower ones that reveal their order.
+/// Commands that span all cores or the whole keyspace, mixed with narrower ones that reveal their
+/// order.
 fn wide_command(rng: &mut Rng, number: usize) -> Vec<String> {
     let all = || (0..KEYS).map(|number| format!("k{number}"));
     let (name, words): (&str, Vec<String>) = match rng.below(16) {
-        0..4 => ("MSET", all().flat_map(|key| [key, format!("v{number}")]).collect()),
+        0..4 => (
+            "MSET",
+            all().flat_map(|key| [key, format!("v{number}")]).collect(),
+        ),
         4..8 => ("MGET", all().collect()),
         8 => ("FLUSHALL", vec![]),
         9 => ("FLUSHDB", vec![]),
         10 | 11 => ("SWAPDB", vec!["0".to_owned(), "1".to_owned()]),
-        12 => ("MSETNX", all().flat_map(|key| [key, format!("v{number}")]).collect()),
+        12 => (
+            "MSETNX",
+            all().flat_map(|key| [key, format!("v{number}")]).collect(),
+        ),
         13 => ("COPY", vec![key(rng), "k9".to_owned()]),
         14 => ("RENAME", vec![key(rng), key(rng)]),
         _ => ("SET", vec![key(rng), format!("v{number}")]),
@@ -82,7 +97,9 @@ fn mixed_command(rng: &mut Rng, number: usize) -> Vec<String> {
     match kind {
         0..4 => {
             let name = ["MULTI", "EVAL", "EVAL UNDECLARED", "MULTI"][kind as usize];
-            std::iter::once(name.to_owned()).chain((0..1 + rng.below(3)).map(|_| line(rng))).collect()
+            std::iter::once(name.to_owned())
+                .chain((0..1 + rng.below(3)).map(|_| line(rng)))
+                .collect()
         }
         4 => vec!["BLPOP".to_owned(), list(rng), list(rng), "0.001".to_owned()],
         5 => vec!["BLPOP".to_owned(), list(rng), "0.001".to_owned()],
@@ -110,12 +127,24 @@ fn send(client: &mut Client, words: &[String]) -> usize {
         }
         name @ ("EVAL" | "EVAL UNDECLARED") => {
             // Any two-character argument that ends in a digit is treated as a key.
-            let is_key = |word: &&str| word.len() == 2 && word.ends_with(|last: char| last.is_ascii_digit());
-            let keys: Vec<&str> = words[1..].iter().flat_map(|line| line.split(' ')).filter(is_key).collect();
-            let keys = if name == "EVAL" { keys } else { keys[..keys.len().min(1)].to_vec() };
+            let is_key =
+                |word: &&str| word.len() == 2 && word.ends_with(|last: char| last.is_ascii_digit());
+            let keys: Vec<&str> = words[1..]
+                .iter()
+                .flat_map(|line| line.split(' '))
+                .filter(is_key)
+                .collect();
+            let keys = if name == "EVAL" {
+                keys
+            } else {
+                keys[..keys.len().min(1)].to_vec()
+            };
             let count = keys.len().to_string();
             let front = ["EVAL", SCRIPT, &count].into_iter().chain(keys);
-            let parts: Vec<&[u8]> = front.chain(words[1..].iter().map(String::as_str)).map(str::as_bytes).collect();
+            let parts: Vec<&[u8]> = front
+                .chain(words[1..].iter().map(String::as_str))
+                .map(str::as_bytes)
+                .collect();
             client.send_words(&parts);
             0
         }
@@ -135,28 +164,46 @@ fn histories_of_several_clients_are_linearizable() {
 /// Covers commands that lock keys on all cores, or lock every shard entirely.
 #[test]
 fn histories_of_wide_commands_are_linearizable() {
-    // With low latency, requests arrive close together, so the steps of different commands interleave.
-    let low_latency = SimOptions { delay_ns: 1_000..=5_000, ..SimOptions::default() };
+    // With low latency, requests arrive close together, so the steps of different commands
+    // interleave.
+    let low_latency = SimOptions {
+        delay_ns: 1_000..=5_000,
+        ..SimOptions::default()
+    };
     histories_are_linearizable(&low_latency, wide_command);
 }
 
 /// Covers transactions, scripts and blocking commands.
 #[test]
 fn histories_of_transactions_and_scripts_are_linearizable() {
-    let low_latency = SimOptions { delay_ns: 1_000..=50_000, ..SimOptions::default() };
+    let low_latency = SimOptions {
+        delay_ns: 1_000..=50_000,
+        ..SimOptions::default()
+    };
     histories_are_linearizable(&low_latency, mixed_command);
 }
 
-fn histories_are_linearizable(network: &SimOptions, command: impl Fn(&mut Rng, usize) -> Vec<String>) {
+fn histories_are_linearizable(
+    network: &SimOptions,
+    command: impl Fn(&mut Rng, usize) -> Vec<String>,
+) {
     for seed in seeds() {
         let mut rng = Rng::new(seed);
         let cores = 1 + rng.below(4) as u16;
-        let mut world = World::new(Recipe { network: network.clone(), ..Recipe::new(seed, cores) });
-        let mut clients: Vec<(Client, u16, Option<InFlight>)> = (0..CLIENTS).map(|_| (world.client(), 0, None)).collect();
+        let mut world = World::new(Recipe {
+            network: network.clone(),
+            ..Recipe::new(seed, cores)
+        });
+        let mut clients: Vec<(Client, u16, Option<InFlight>)> =
+            (0..CLIENTS).map(|_| (world.client(), 0, None)).collect();
         for (index, (client, db, _)) in clients.iter_mut().enumerate() {
-            // Databases 0 and 1 are swapped occasionally. Most clients share one of them, so that they conflict.
+            // Databases 0 and 1 are swapped occasionally. Most clients share one of them, so that
+            // they conflict.
             *db = u16::from(index == 0);
-            assert_eq!(world.ask(client, &format!("SELECT {db}")).to_string(), "+OK");
+            assert_eq!(
+                world.ask(client, &format!("SELECT {db}")).to_string(),
+                "+OK"
+            );
         }
         let mut history = Vec::new();
         let (mut step, mut sent) = (0, 0);
@@ -170,7 +217,13 @@ fn histories_are_linearizable(network: &SimOptions, command: impl Fn(&mut Rng, u
                         *in_flight = Some((called, words, before - 1));
                         continue;
                     }
-                    history.push(Operation { called, returned: step, db: *db, words, reply: reply.to_string() });
+                    history.push(Operation {
+                        called,
+                        returned: step,
+                        db: *db,
+                        words,
+                        reply: reply.to_string(),
+                    });
                 } else if in_flight.is_none() && sent < OPERATIONS && rng.one_in(3) {
                     let words = command(&mut rng, sent);
                     let before = send(client, &words);
@@ -182,9 +235,16 @@ fn histories_are_linearizable(network: &SimOptions, command: impl Fn(&mut Rng, u
             if !world.net.busy() {
                 world.net.advance_to_next_event();
             }
-            assert!(step < 4_000_000, "stuck after {} operations; seed {seed}, {cores} cores", history.len());
+            assert!(
+                step < 4_000_000,
+                "stuck after {} operations; seed {seed}, {cores} cores",
+                history.len()
+            );
         }
-        assert!(explain(&history).is_some(), "not linearizable; seed {seed}, {cores} cores:\n{history:#?}");
+        assert!(
+            explain(&history).is_some(),
+            "not linearizable; seed {seed}, {cores} cores:\n{history:#?}"
+        );
     }
 }
 
@@ -206,7 +266,10 @@ fn a_pipeline_sees_its_own_effects_in_order() {
         }
         for (position, (expected_reply, words)) in expected.iter().enumerate() {
             let got = world.reply(&mut client).to_string();
-            assert_eq!(&got, expected_reply, "reply {position} to {words:?}; seed {seed}, {cores} cores");
+            assert_eq!(
+                &got, expected_reply,
+                "reply {position} to {words:?}; seed {seed}, {cores} cores"
+            );
         }
     }
 }

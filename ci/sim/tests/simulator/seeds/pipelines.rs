@@ -1,7 +1,9 @@
-//! Pipelined multi-key work on shared keys, with cores scheduled at random and a power loss in every history.
+//! Pipelined multi-key work on shared keys, with cores scheduled at random and a power loss in
+//! every history.
 //!
-//! One serial order must explain all replies and the recovered data. It has to respect real time and each connection's request order.
-//! A request that the crash left unanswered may or may not be part of it.
+//! One serial order must explain all replies and the recovered data. It has to respect real time
+//! and each connection's request order. A request that the crash left unanswered may or may not be
+//! part of it.
 
 use super::{command, key, mixed_command, seeds, send};
 use crate::detection::detecting_seed;
@@ -43,11 +45,29 @@ struct Call {
 }
 
 impl Call {
-    fn send(client: &mut Client, mut words: Vec<String>, watched: Option<String>, sent: u64) -> Call {
-        watched.iter().for_each(|key| ["WATCH", "GET"].into_iter().for_each(|name| client.send(&format!("{name} {key}"))));
+    fn send(
+        client: &mut Client,
+        mut words: Vec<String>,
+        watched: Option<String>,
+        sent: u64,
+    ) -> Call {
+        watched.iter().for_each(|key| {
+            ["WATCH", "GET"]
+                .into_iter()
+                .for_each(|name| client.send(&format!("{name} {key}")))
+        });
         let reply_count = send(client, &words) + if watched.is_some() { 3 } else { 1 };
-        watched.iter().for_each(|key| words.insert(1, format!("GET {key}")));
-        Call { words, is_watched: watched.is_some(), sent, answered: u64::MAX, replies: Vec::new(), reply_count }
+        watched
+            .iter()
+            .for_each(|key| words.insert(1, format!("GET {key}")));
+        Call {
+            words,
+            is_watched: watched.is_some(),
+            sent,
+            answered: u64::MAX,
+            replies: Vec::new(),
+            reply_count,
+        }
     }
 
     /// The states that can follow `state` if this call comes next.
@@ -57,30 +77,44 @@ impl Call {
         let matches = match self.replies.get(self.reply_count - 1) {
             None => return vec![after, state.clone()],
             Some(reply) if self.is_watched && reply == "nil[]" => return vec![state.clone()],
-            Some(reply) if self.is_watched => expected == format!("[{} {}", self.replies[1], &reply[1..]),
+            Some(reply) if self.is_watched => {
+                expected == format!("[{} {}", self.replies[1], &reply[1..])
+            }
             Some(reply) => expected == *reply,
         };
         if matches { vec![after] } else { Vec::new() }
     }
 }
 
-/// Searches for a serial order of the connections' calls whose final state satisfies `is_recovered`.
+/// Searches for a serial order of the connections' calls whose final state satisfies
+/// `is_recovered`.
 fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -> bool {
     let (mut stack, mut visited) = (vec![([0; CLIENTS], State::new())], HashSet::new());
     while let Some((done, state)) = stack.pop() {
-        assert!(visited.len() < STATES_MAX, "the history is too ambiguous to check: {calls:?}");
-        let heads = || (0..CLIENTS).filter_map(|client| Some((client, calls[client].get(done[client])?)));
+        assert!(
+            visited.len() < STATES_MAX,
+            "the history is too ambiguous to check: {calls:?}"
+        );
+        let heads =
+            || (0..CLIENTS).filter_map(|client| Some((client, calls[client].get(done[client])?)));
         let first_answer = heads().map(|(_, call)| call.answered).min();
         if first_answer.is_none() && is_recovered(&state) {
             return true;
         }
         // The likeliest call is pushed last, and so tried first.
-        let mut candidates: Vec<_> = heads().filter(|(_, call)| Some(call.sent) <= first_answer).collect();
+        let mut candidates: Vec<_> = heads()
+            .filter(|(_, call)| Some(call.sent) <= first_answer)
+            .collect();
         candidates.sort_by_key(|(_, call)| Reverse((call.answered == u64::MAX, call.sent)));
         for (client, call) in candidates {
             let mut done = done;
             done[client] += 1;
-            stack.extend(call.successors(&state).into_iter().map(|next| (done, next)).filter(|node| visited.insert(node.clone())));
+            stack.extend(
+                call.successors(&state)
+                    .into_iter()
+                    .map(|next| (done, next))
+                    .filter(|node| visited.insert(node.clone())),
+            );
         }
     }
     false
@@ -91,7 +125,8 @@ fn next_command(rng: &mut Rng, number: usize, mix: Mix) -> Vec<String> {
         let words = match (mix, rng.below(4)) {
             (Mix::Contended, 0) => vec!["RENAME".to_owned(), key(rng), key(rng)],
             (Mix::Contended, _) => {
-                let appends = (0..2 + rng.below(2)).map(|_| format!("APPEND {} +{number}", key(rng)));
+                let appends =
+                    (0..2 + rng.below(2)).map(|_| format!("APPEND {} +{number}", key(rng)));
                 std::iter::once("MULTI".to_owned()).chain(appends).collect()
             }
             (_, 0 | 1) => command(rng, number),
@@ -104,20 +139,38 @@ fn next_command(rng: &mut Rng, number: usize, mix: Mix) -> Vec<String> {
     }
 }
 
-/// Sends requests until the crash. With `is_relaxed`, a read outside a transaction is sent only after all earlier replies.
+/// Sends requests until the crash. With `is_relaxed`, a read outside a transaction is sent only
+/// after all earlier replies.
 fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Vec<Call>> {
-    let mut clients: Vec<(Client, Vec<Call>)> = (0..CLIENTS).map(|_| (world.client(), Vec::new())).collect();
-    let (requests, mut steps_left, mut sent) = (10 + rng.below(REQUESTS_MAX - 10), rng.below(30), 0);
+    let mut clients: Vec<(Client, Vec<Call>)> =
+        (0..CLIENTS).map(|_| (world.client(), Vec::new())).collect();
+    let (requests, mut steps_left, mut sent) =
+        (10 + rng.below(REQUESTS_MAX - 10), rng.below(30), 0);
     for step in 0..50_000 {
         for (client, calls) in &mut clients {
             client.pump();
             while let Some(reply) = client.take_reply() {
-                let call = calls.iter_mut().find(|call| call.answered == u64::MAX).expect("a request is open");
+                let call = calls
+                    .iter_mut()
+                    .find(|call| call.answered == u64::MAX)
+                    .expect("a request is open");
                 call.replies.push(reply.to_string());
-                call.answered = if call.replies.len() == call.reply_count { 2 * step } else { u64::MAX };
+                call.answered = if call.replies.len() == call.reply_count {
+                    2 * step
+                } else {
+                    u64::MAX
+                };
             }
-            let open = calls.iter().rev().take_while(|call| call.answered == u64::MAX).count() as u64;
-            for position in open..if sent < requests && rng.one_in(4) { 1 + rng.below(DEPTH_MAX) } else { 0 } {
+            let open = calls
+                .iter()
+                .rev()
+                .take_while(|call| call.answered == u64::MAX)
+                .count() as u64;
+            for position in open..if sent < requests && rng.one_in(4) {
+                1 + rng.below(DEPTH_MAX)
+            } else {
+                0
+            } {
                 let words = next_command(rng, sent as usize, mix);
                 if is_relaxed && position > 0 && ["GET", "MGET", "EXISTS"].contains(&&*words[0]) {
                     break;
@@ -127,7 +180,13 @@ fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Ve
                 sent += 1;
             }
         }
-        let unanswered = || clients.iter().flat_map(|(_, calls)| calls).filter(|call| call.answered == u64::MAX).count();
+        let unanswered = || {
+            clients
+                .iter()
+                .flat_map(|(_, calls)| calls)
+                .filter(|call| call.answered == u64::MAX)
+                .count()
+        };
         if sent >= requests && steps_left == 0 && unanswered() <= UNANSWERED_MAX {
             return clients.into_iter().map(|(_, calls)| calls).collect();
         }
@@ -147,12 +206,25 @@ fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Ve
 fn run(seed: u64, mix: Mix) -> Result<(), String> {
     let mut rng = Rng::new(seed ^ 0x91BE);
     let (cores, is_relaxed, is_logged) = (2 + rng.below(3) as u16, rng.one_in(4), !rng.one_in(5));
-    let network = SimOptions { delay_ns: 1_000..=20_000, ..SimOptions::default() };
-    let recipe = Recipe { network, ..Recipe::new(seed, cores) }.with_directory("/data");
-    let recipe = recipe.set("pipeline-order", if is_relaxed { "relaxed" } else { "strict" });
+    let network = SimOptions {
+        delay_ns: 1_000..=20_000,
+        ..SimOptions::default()
+    };
+    let recipe = Recipe {
+        network,
+        ..Recipe::new(seed, cores)
+    }
+    .with_directory("/data");
+    let recipe = recipe.set(
+        "pipeline-order",
+        if is_relaxed { "relaxed" } else { "strict" },
+    );
     // Without the wait for commits, replies race with the other shards' parts.
     let mut world = World::new(recipe.set("durability", if is_logged { "batch" } else { "none" }));
-    world.net.disk(0).set_options(DiskOptions { latency_ns: 5_000..=100_000, ..DiskOptions::default() });
+    world.net.disk(0).set_options(DiskOptions {
+        latency_ns: 5_000..=100_000,
+        ..DiskOptions::default()
+    });
     world.recover();
     let calls = serve(&mut world, &mut rng, mix, is_relaxed);
 
@@ -166,19 +238,36 @@ fn run(seed: u64, mix: Mix) -> Result<(), String> {
             while has_more {
                 let reply = world.ask(&mut reader, line).to_string();
                 has_more = reply.starts_with('"');
-                recovered.push((db, line.split(' ').map(str::to_owned).collect::<Vec<_>>(), reply));
+                recovered.push((
+                    db,
+                    line.split(' ').map(str::to_owned).collect::<Vec<_>>(),
+                    reply,
+                ));
             }
         }
     }
     let is_recovered = |state: &State| {
-        let mut state = if is_logged { state.clone() } else { State::new() };
-        recovered.iter().all(|(db, words, reply)| apply(&mut state, *db, words) == *reply)
+        let mut state = if is_logged {
+            state.clone()
+        } else {
+            State::new()
+        };
+        recovered
+            .iter()
+            .all(|(db, words, reply)| apply(&mut state, *db, words) == *reply)
     };
     if is_linearizable(&calls, is_recovered) {
         return Ok(());
     }
-    let lines = calls.iter().enumerate().flat_map(|(client, calls)| calls.iter().map(move |call| format!("client {client}: {call:?}")));
-    Err(format!("COREWHEEL_SIM_SEED={seed}: not linearizable on {cores} cores\n{}\n{recovered:?}", lines.collect::<Vec<_>>().join("\n")))
+    let lines = calls.iter().enumerate().flat_map(|(client, calls)| {
+        calls
+            .iter()
+            .map(move |call| format!("client {client}: {call:?}"))
+    });
+    Err(format!(
+        "COREWHEEL_SIM_SEED={seed}: not linearizable on {cores} cores\n{}\n{recovered:?}",
+        lines.collect::<Vec<_>>().join("\n")
+    ))
 }
 
 #[test]
@@ -200,12 +289,18 @@ fn injected_ordering_bugs_are_found() {
     let bugs = [
         (Bug::BatchesUnordered, "a barrier splits a transaction", 2),
         (Bug::WaitersOvertaken, "not linearizable", 15),
-        (Bug::BarrierOvertakesWrites, "a barrier splits a transaction", 2),
+        (
+            Bug::BarrierOvertakesWrites,
+            "a barrier splits a transaction",
+            2,
+        ),
         (Bug::HoldsReleasedEarly, "not linearizable", 114),
     ];
     let check = |seed| run(seed, Mix::Contended).unwrap_or_else(|history| panic!("{history}"));
     for (bug, symptom, first_seed) in bugs {
-        let seed = fault_injection::with(Some(bug), || detecting_seed(bug, symptom, first_seed..first_seed + 200, check));
+        let seed = fault_injection::with(Some(bug), || {
+            detecting_seed(bug, symptom, first_seed..first_seed + 200, check)
+        });
         // Without the bug, the same seed passes.
         check(seed);
     }

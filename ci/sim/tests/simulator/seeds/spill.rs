@@ -1,4 +1,5 @@
-//! A server with several times its memory in data, on a disk that is slow, full, failing or corrupting, and that loses power.
+//! A server with several times its memory in data, on a disk that is slow, full, failing or
+//! corrupting, and that loses power.
 
 mod snapshots;
 
@@ -11,14 +12,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const DATA_BYTES: u64 = 2 << 20;
-/// Further memory for a server with a WAL. On two cores, its buffers alone can take more than [`DATA_BYTES`].
+/// Further memory for a server with a WAL. On two cores, its buffers alone can take more than
+/// [`DATA_BYTES`].
 const WAL_BYTES: u64 = 1 << 20;
 const DISK_BYTES: u64 = 16 << 20;
 const CLIENTS: usize = 4;
 /// With values of 6 KiB on average, the data takes half of the disk limit.
 const KEYS: u64 = 1400;
 
-/// A server, and the values that its clients must see. Client `n` uses the keys whose remainder is `n`.
+/// A server, and the values that its clients must see. Client `n` uses the keys whose remainder is
+/// `n`.
 struct Run {
     world: World,
     rng: Rng,
@@ -40,22 +43,45 @@ enum Request {
 
 impl Run {
     fn new(seed: u64, durability: &str) -> Run {
-        let network = SimOptions { delay_ns: 1_000..=20_000, ..SimOptions::default() };
-        let mut recipe = Recipe { network, ..Recipe::new(seed, 1 + seed as u16 % 2) }.with_directory("/data").set("durability", durability);
+        let network = SimOptions {
+            delay_ns: 1_000..=20_000,
+            ..SimOptions::default()
+        };
+        let mut recipe = Recipe {
+            network,
+            ..Recipe::new(seed, 1 + seed as u16 % 2)
+        }
+        .with_directory("/data")
+        .set("durability", durability);
         set_disk_limit(&mut recipe.settings, DISK_BYTES);
         let mut world = World::new(recipe);
         world.recover();
         let clients = (0..CLIENTS).map(|_| world.client()).collect();
-        let (cores, room_bytes) = (world.cores.len() as u16, DATA_BYTES + if durability == "none" { 0 } else { WAL_BYTES });
-        let mut run = Run { world, rng: Rng::new(seed), clients, values: BTreeMap::new(), idle_core_bytes: 0, room_bytes, refused: 0 };
+        let (cores, room_bytes) = (
+            world.cores.len() as u16,
+            DATA_BYTES + if durability == "none" { 0 } else { WAL_BYTES },
+        );
+        let mut run = Run {
+            world,
+            rng: Rng::new(seed),
+            clients,
+            values: BTreeMap::new(),
+            idle_core_bytes: 0,
+            room_bytes,
+            refused: 0,
+        };
         run.world.pass(Duration::from_millis(200));
         run.idle_core_bytes = run.count("used_memory") / u64::from(cores);
         let bytes_max = run.limit_memory(cores);
-        run.world.ask(&mut run.clients[0], &format!("CONFIG SET maxmemory {bytes_max}"));
+        run.world.ask(
+            &mut run.clients[0],
+            &format!("CONFIG SET maxmemory {bytes_max}"),
+        );
         run
     }
 
-    /// Sets and returns the `maxmemory` of the next start, which leaves the same room on any number of cores.
+    /// Sets and returns the `maxmemory` of the next start, which leaves the same room on any number
+    /// of cores.
     fn limit_memory(&mut self, cores: u16) -> u64 {
         let bytes_max = u64::from(cores) * self.idle_core_bytes + self.room_bytes;
         self.world.settings_mut().memory_bytes_max = bytes_max;
@@ -63,8 +89,13 @@ impl Run {
     }
 
     fn count(&mut self, field: &str) -> u64 {
-        let Value::Bulk(text) = self.world.ask(&mut self.clients[0], "INFO") else { panic!("INFO failed") };
-        String::from_utf8_lossy(&text).lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok()).expect(field)
+        let Value::Bulk(text) = self.world.ask(&mut self.clients[0], "INFO") else {
+            panic!("INFO failed")
+        };
+        String::from_utf8_lossy(&text)
+            .lines()
+            .find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok())
+            .expect(field)
     }
 
     fn set_disk(&self, options: DiskOptions) {
@@ -72,7 +103,11 @@ impl Run {
     }
 
     fn shard_bytes(&self) -> u64 {
-        self.world.cores.iter().map(|core| core.shard().used_bytes() as u64).sum()
+        self.world
+            .cores
+            .iter()
+            .map(|core| core.shard().used_bytes() as u64)
+            .sum()
     }
 
     /// Has every client send a pipeline of random requests, `count` times.
@@ -80,7 +115,11 @@ impl Run {
         for _ in 0..count {
             let mut requests = Vec::new();
             for _ in 0..8 * CLIENTS {
-                let (key, mark, len) = (self.rng.below(KEYS), self.rng.bits().to_le_bytes(), 32 + self.rng.below(1500) as usize);
+                let (key, mark, len) = (
+                    self.rng.below(KEYS),
+                    self.rng.bits().to_le_bytes(),
+                    32 + self.rng.below(1500) as usize,
+                );
                 requests.push(match self.rng.below(16) {
                     0..=7 => (key, Request::Set(mark.repeat(len))),
                     8 => (key, Request::Append(mark.to_vec())),
@@ -93,12 +132,21 @@ impl Run {
     }
 
     fn read_all(&mut self) {
-        (0..KEYS).step_by(100).for_each(|first| self.exchange((first..first + 100).map(|key| (key, Request::Get)).collect()));
+        (0..KEYS).step_by(100).for_each(|first| {
+            self.exchange(
+                (first..first + 100)
+                    .map(|key| (key, Request::Get))
+                    .collect(),
+            )
+        });
     }
 
     fn exchange(&mut self, requests: Vec<(u64, Request)>) {
         for (key, request) in &requests {
-            let (client, name) = (&mut self.clients[*key as usize % CLIENTS], key.to_string().into_bytes());
+            let (client, name) = (
+                &mut self.clients[*key as usize % CLIENTS],
+                key.to_string().into_bytes(),
+            );
             match request {
                 Request::Get => client.send_words(&[b"GET", &name]),
                 Request::Set(value) => client.send_words(&[b"SET", &name, value]),
@@ -107,12 +155,28 @@ impl Run {
             }
         }
         for (key, request) in requests {
-            match (request, self.world.reply(&mut self.clients[key as usize % CLIENTS])) {
-                (Request::Set(_) | Request::Append(_), Value::Error(error)) if error.starts_with("OOM") => self.refused += 1,
+            match (
+                request,
+                self.world.reply(&mut self.clients[key as usize % CLIENTS]),
+            ) {
+                (Request::Set(_) | Request::Append(_), Value::Error(error))
+                    if error.starts_with("OOM") =>
+                {
+                    self.refused += 1
+                }
                 (_, Value::Error(error)) => panic!("{error}"),
                 (Request::Get, reply) => {
-                    let is_right = reply == self.values.get(&key).cloned().map_or(Value::NullBulk, Value::Bulk);
-                    assert!(is_right, "wrong value of key {key}; seed {}", self.world.seed);
+                    let is_right = reply
+                        == self
+                            .values
+                            .get(&key)
+                            .cloned()
+                            .map_or(Value::NullBulk, Value::Bulk);
+                    assert!(
+                        is_right,
+                        "wrong value of key {key}; seed {}",
+                        self.world.seed
+                    );
                 }
                 (Request::Set(value), _) => _ = self.values.insert(key, value),
                 (Request::Append(value), _) => self.values.entry(key).or_default().extend(value),
@@ -122,7 +186,13 @@ impl Run {
     }
 
     fn spill_files(&self) -> Vec<(std::path::PathBuf, u64)> {
-        self.world.net.disk(0).files().into_iter().filter(|(path, _)| path.starts_with("/data/spill")).collect()
+        self.world
+            .net
+            .disk(0)
+            .files()
+            .into_iter()
+            .filter(|(path, _)| path.starts_with("/data/spill"))
+            .collect()
     }
 }
 
@@ -139,18 +209,39 @@ fn assert_detects(bug: SpillBug, scenario: fn(u64), symptom: &str) {
 
 fn slow_disk(seed: u64) {
     let mut run = Run::new(seed, "none");
-    run.set_disk(DiskOptions { slow_one_in: 20, slow_ns: 1_000_000..=80_000_000, ..DiskOptions::default() });
+    run.set_disk(DiskOptions {
+        slow_one_in: 20,
+        slow_ns: 1_000_000..=80_000_000,
+        ..DiskOptions::default()
+    });
     for _ in 0..400 {
         run.work(1);
         if run.rng.one_in(50) {
             run.world.ask(&mut run.clients[0], "BGSAVE");
         }
-        assert!(run.shard_bytes() < DATA_BYTES + DATA_BYTES / 4, "memory is over its limit; seed {seed}");
-        assert!(run.spill_files().iter().map(|(_, bytes)| bytes).sum::<u64>() <= DISK_BYTES);
+        assert!(
+            run.shard_bytes() < DATA_BYTES + DATA_BYTES / 4,
+            "memory is over its limit; seed {seed}"
+        );
+        assert!(
+            run.spill_files()
+                .iter()
+                .map(|(_, bytes)| bytes)
+                .sum::<u64>()
+                <= DISK_BYTES
+        );
     }
     run.read_all();
-    assert_eq!((run.refused, run.count("evicted_keys")), (0, 0), "seed {seed}");
-    assert!(run.count("spill_compactions") > 0 && run.count("spill_blocking_reads") < run.count("spill_reads") / 20, "seed {seed}");
+    assert_eq!(
+        (run.refused, run.count("evicted_keys")),
+        (0, 0),
+        "seed {seed}"
+    );
+    assert!(
+        run.count("spill_compactions") > 0
+            && run.count("spill_blocking_reads") < run.count("spill_reads") / 20,
+        "seed {seed}"
+    );
 }
 
 #[test]
@@ -164,7 +255,10 @@ fn failing_disk(seed: u64, faults: DiskOptions) {
     run.set_disk(faults);
     run.work(120);
     run.read_all();
-    assert!(run.count("spill_write_errors") > 0 && run.refused > 0, "seed {seed}");
+    assert!(
+        run.count("spill_write_errors") > 0 && run.refused > 0,
+        "seed {seed}"
+    );
     run.set_disk(DiskOptions::default());
     run.world.pass(Duration::from_secs(3));
     run.refused = 0;
@@ -174,14 +268,26 @@ fn failing_disk(seed: u64, faults: DiskOptions) {
 }
 
 fn torn_writes(seed: u64) {
-    failing_disk(seed, DiskOptions { write_error_one_in: 4, ..DiskOptions::default() });
+    failing_disk(
+        seed,
+        DiskOptions {
+            write_error_one_in: 4,
+            ..DiskOptions::default()
+        },
+    );
 }
 
 #[test]
 fn a_failing_or_full_disk_acts_like_maxmemory_until_it_recovers() {
     for seed in seeds() {
         torn_writes(seed);
-        failing_disk(seed, DiskOptions { capacity_bytes: 1 << 20, ..DiskOptions::default() });
+        failing_disk(
+            seed,
+            DiskOptions {
+                capacity_bytes: 1 << 20,
+                ..DiskOptions::default()
+            },
+        );
     }
 }
 
@@ -189,10 +295,19 @@ fn flipped_bits(seed: u64) {
     let mut run = Run::new(seed, "none");
     run.work(60);
     for (path, bytes) in run.spill_files() {
-        run.world.net.disk(0).flip_bit(&path, run.rng.below(bytes), 3).expect("the file exists");
+        run.world
+            .net
+            .disk(0)
+            .flip_bit(&path, run.rng.below(bytes), 3)
+            .expect("the file exists");
     }
     let failure = failure_of(|| run.read_all());
-    assert!(failure.as_ref().is_some_and(|why| why.contains("cannot read cold data")), "{failure:?}; seed {seed}");
+    assert!(
+        failure
+            .as_ref()
+            .is_some_and(|why| why.contains("cannot read cold data")),
+        "{failure:?}; seed {seed}"
+    );
 }
 
 #[test]
@@ -200,17 +315,29 @@ fn a_flipped_bit_stops_the_server() {
     seeds().for_each(flipped_bits);
 }
 
-/// Odd seeds take a snapshot first, so that its scan and the compaction that it causes meet the damage before a client does.
+/// Odd seeds take a snapshot first, so that its scan and the compaction that it causes meet the
+/// damage before a client does.
 fn flipped_bits_in_a_cache(seed: u64, durability: &str) {
     let mut run = Run::new(seed, durability);
     run.work(120);
-    run.world.ask(&mut run.clients[0], "CONFIG SET maxmemory-policy allkeys-lru");
+    run.world.ask(
+        &mut run.clients[0],
+        "CONFIG SET maxmemory-policy allkeys-lru",
+    );
     run.world.pass(Duration::from_millis(200));
     for (path, bytes) in run.spill_files() {
-        run.world.net.disk(0).flip_bit(&path, run.rng.below(bytes), 3).expect("the file exists");
+        run.world
+            .net
+            .disk(0)
+            .flip_bit(&path, run.rng.below(bytes), 3)
+            .expect("the file exists");
     }
     if seed % 2 == 1 {
-        assert_eq!(run.world.ask(&mut run.clients[0], "SAVE").to_string(), "+OK", "seed {seed}");
+        assert_eq!(
+            run.world.ask(&mut run.clients[0], "SAVE").to_string(),
+            "+OK",
+            "seed {seed}"
+        );
     }
     let mut misses = 0;
     for (key, value) in run.values.clone() {
@@ -219,12 +346,19 @@ fn flipped_bits_in_a_cache(seed: u64, durability: &str) {
             run.values.remove(&key);
             misses += 1;
         } else {
-            assert!(reply == Value::Bulk(value), "wrong value of key {key}; seed {seed}");
+            assert!(
+                reply == Value::Bulk(value),
+                "wrong value of key {key}; seed {seed}"
+            );
         }
     }
     run.world.pass(Duration::from_secs(1));
     assert!(misses > 0, "seed {seed}");
-    assert_eq!([run.count("spill_damaged_keys"), run.count("evicted_keys")], [misses; 2], "seed {seed}");
+    assert_eq!(
+        [run.count("spill_damaged_keys"), run.count("evicted_keys")],
+        [misses; 2],
+        "seed {seed}"
+    );
     assert_eq!(run.count("spill_unerased_segments"), 0, "seed {seed}");
     run.work(20);
     if durability != "none" {
@@ -243,19 +377,34 @@ fn a_flipped_bit_costs_a_cache_one_key() {
     }
 }
 
-/// A script's undeclared keys are not prefetched. On two cores, it is also rolled back and runs cross-shard commands.
+/// A script's undeclared keys are not prefetched. On two cores, it is also rolled back and runs
+/// cross-shard commands.
 #[test]
 fn a_script_writes_to_damaged_values_as_to_missing_keys() {
-    for (seed, command) in [(1, "'APPEND', key, '!'"), (2, "'APPEND', key, '!'"), (3, "'BITOP', 'OR', 'copy', key")] {
+    for (seed, command) in [
+        (1, "'APPEND', key, '!'"),
+        (2, "'APPEND', key, '!'"),
+        (3, "'BITOP', 'OR', 'copy', key"),
+    ] {
         let mut run = Run::new(seed, "batch");
         run.work(120);
-        run.world.ask(&mut run.clients[0], "CONFIG SET maxmemory-policy allkeys-lru maxmemory 1gb");
+        run.world.ask(
+            &mut run.clients[0],
+            "CONFIG SET maxmemory-policy allkeys-lru maxmemory 1gb",
+        );
         run.world.pass(Duration::from_millis(200));
         for (path, bytes) in run.spill_files() {
-            run.world.net.disk(0).flip_bit(&path, run.rng.below(bytes), 3).expect("the file exists");
+            run.world
+                .net
+                .disk(0)
+                .flip_bit(&path, run.rng.below(bytes), 3)
+                .expect("the file exists");
         }
         let keys: Vec<String> = run.values.keys().map(u64::to_string).collect();
-        let script = format!("for _, key in ipairs({{{}}}) do redis.call({command}) end return 1", keys.join(","));
+        let script = format!(
+            "for _, key in ipairs({{{}}}) do redis.call({command}) end return 1",
+            keys.join(",")
+        );
         run.clients[0].send_words(&[b"EVAL", script.as_bytes(), b"0"]);
         assert_eq!(run.world.reply(&mut run.clients[0]).integer(), 1);
         run.world.pass(Duration::from_millis(200));
@@ -264,7 +413,10 @@ fn a_script_writes_to_damaged_values_as_to_missing_keys() {
         let read = format!("MGET {}", keys.join(" "));
         let values = run.world.ask(&mut run.clients[0], &read);
         run.world.power_cycle(run.world.cores.len() as u16);
-        assert!(run.world.ask(&mut run.world.client(), &read) == values, "replay differs; seed {seed}");
+        assert!(
+            run.world.ask(&mut run.world.client(), &read) == values,
+            "replay differs; seed {seed}"
+        );
     }
 }
 
@@ -272,9 +424,17 @@ fn a_script_writes_to_damaged_values_as_to_missing_keys() {
 fn a_misdirected_write_gives_no_wrong_value() {
     for seed in seeds() {
         let mut run = Run::new(seed, "none");
-        run.set_disk(DiskOptions { misdirect_one_in: 3, ..DiskOptions::default() });
+        run.set_disk(DiskOptions {
+            misdirect_one_in: 3,
+            ..DiskOptions::default()
+        });
         let failure = failure_of(|| run.work(300));
-        assert!(failure.as_ref().is_some_and(|why| why.contains("cannot read cold data")), "{failure:?}; seed {seed}");
+        assert!(
+            failure
+                .as_ref()
+                .is_some_and(|why| why.contains("cannot read cold data")),
+            "{failure:?}; seed {seed}"
+        );
     }
 }
 
@@ -286,8 +446,10 @@ fn a_power_loss_during_compaction_loses_nothing() {
         run.world.ask(&mut run.clients[0], "SAVE");
         run.work(40);
         // This has all segments with deleted entries compacted.
-        run.world.ask(&mut run.clients[0], "NAMESPACE ERASE 0 absent");
-        run.world.pass(Duration::from_micros(500 + run.rng.below(2000)));
+        run.world
+            .ask(&mut run.clients[0], "NAMESPACE ERASE 0 absent");
+        run.world
+            .pass(Duration::from_micros(500 + run.rng.below(2000)));
         assert!(run.count("spill_unerased_segments") > 0, "seed {seed}");
 
         run.world.cores.clear();
@@ -297,30 +459,54 @@ fn a_power_loss_during_compaction_loses_nothing() {
         run.world.restart(cores);
         while !run.world.cores.iter().all(|core| core.is_serving()) {
             run.world.pass(Duration::from_micros(100));
-            assert!(run.shard_bytes() < run.room_bytes + DATA_BYTES / 2, "loading is over the memory limit; seed {seed}");
+            assert!(
+                run.shard_bytes() < run.room_bytes + DATA_BYTES / 2,
+                "loading is over the memory limit; seed {seed}"
+            );
         }
         run.clients = (0..CLIENTS).map(|_| run.world.client()).collect();
         run.read_all();
         // Recovery resumes the erasure.
         run.world.pass(Duration::from_secs(2));
-        // The entry that extends a segment is counted before it is written. A leftover file would take at least 128 KiB.
-        let file_bytes = run.spill_files().iter().map(|(_, bytes)| bytes).sum::<u64>();
-        assert!(file_bytes.abs_diff(run.count("spill_file_bytes")) < 32 << 10, "seed {seed}");
+        // The entry that extends a segment is counted before it is written. A leftover file would
+        // take at least 128 KiB.
+        let file_bytes = run
+            .spill_files()
+            .iter()
+            .map(|(_, bytes)| bytes)
+            .sum::<u64>();
+        assert!(
+            file_bytes.abs_diff(run.count("spill_file_bytes")) < 32 << 10,
+            "seed {seed}"
+        );
     }
 }
 
 /// A key expires while its value is being read, and another value gets its entry's ID.
 fn expiry_during_a_read(seed: u64) {
-    let mut world = with_all_cold(|| World::new(Recipe::new(seed, 1).with_directory("/data").set("durability", "none")));
+    let mut world = with_all_cold(|| {
+        World::new(
+            Recipe::new(seed, 1)
+                .with_directory("/data")
+                .set("durability", "none"),
+        )
+    });
     world.recover();
     let (mut reader, mut writer) = (world.client(), world.client());
     world.ask(&mut writer, "SET a old PX 300");
     world.pass(Duration::from_millis(150));
-    world.net.disk(0).set_options(DiskOptions { latency_ns: 900_000_000..=900_000_000, ..DiskOptions::default() });
+    world.net.disk(0).set_options(DiskOptions {
+        latency_ns: 900_000_000..=900_000_000,
+        ..DiskOptions::default()
+    });
     reader.send("GET a");
     world.pass(Duration::from_millis(300));
     world.ask(&mut writer, "SET b new");
-    assert_eq!(world.ask(&mut writer, "GET b"), Value::Bulk(b"new".to_vec()), "another key's value; seed {seed}");
+    assert_eq!(
+        world.ask(&mut writer, "GET b"),
+        Value::Bulk(b"new".to_vec()),
+        "another key's value; seed {seed}"
+    );
     assert_eq!(world.reply(&mut reader), Value::NullBulk, "seed {seed}");
 }
 
@@ -331,9 +517,25 @@ fn a_read_of_a_deleted_value_is_discarded() {
 
 #[test]
 fn injected_spill_bugs_are_found() {
-    assert_detects(SpillBug::ReadOutlivesEntry, expiry_during_a_read, "another key's value");
-    assert_detects(SpillBug::CompactionRevivesEntry, slow_disk, "wrong value of key");
+    assert_detects(
+        SpillBug::ReadOutlivesEntry,
+        expiry_during_a_read,
+        "another key's value",
+    );
+    assert_detects(
+        SpillBug::CompactionRevivesEntry,
+        slow_disk,
+        "wrong value of key",
+    );
     assert_detects(SpillBug::DamageIgnored, flipped_bits, "wrong value of key");
-    assert_detects(SpillBug::FailedWriteForgotten, torn_writes, "checksum mismatch");
-    assert_detects(SpillBug::WritesOutrunSpilling, slow_disk, "memory is over its limit");
+    assert_detects(
+        SpillBug::FailedWriteForgotten,
+        torn_writes,
+        "checksum mismatch",
+    );
+    assert_detects(
+        SpillBug::WritesOutrunSpilling,
+        slow_disk,
+        "memory is over its limit",
+    );
 }

@@ -14,7 +14,8 @@ pub(super) fn is_hidden(attrs: &[Attribute]) -> bool {
 /// Whether the item has `#[cfg(test)]` or `#[cfg(all(test, ..))]`.
 pub(super) fn is_test(attrs: &[Attribute]) -> bool {
     fn needs_test(meta: Meta) -> bool {
-        meta.path().is_ident("test") || meta.path().is_ident("all") && arguments(&meta).any(needs_test)
+        meta.path().is_ident("test")
+            || meta.path().is_ident("all") && arguments(&meta).any(needs_test)
     }
     lists(attrs, "cfg").any(needs_test)
 }
@@ -25,10 +26,17 @@ pub(super) fn derives(attrs: &[Attribute]) -> impl Iterator<Item = String> {
 }
 
 fn lists(attrs: &[Attribute], name: &str) -> impl Iterator<Item = Meta> {
-    attrs.iter().filter(move |attr| attr.path().is_ident(name)).flat_map(|attr| arguments(&attr.meta))
+    attrs
+        .iter()
+        .filter(move |attr| attr.path().is_ident(name))
+        .flat_map(|attr| arguments(&attr.meta))
 }
 
 fn arguments(meta: &Meta) -> impl Iterator<Item = Meta> + use<> {
-    let Meta::List(list) = meta else { return Punctuated::<Meta, Token![,]>::new().into_iter() };
-    list.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated).unwrap_or_default().into_iter()
+    let Meta::List(list) = meta else {
+        return Punctuated::<Meta, Token![,]>::new().into_iter();
+    };
+    list.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated)
+        .unwrap_or_default()
+        .into_iter()
 }

@@ -1,4 +1,5 @@
-//! Replaces the macro invocations in modules, impl blocks and traits with the items that they generate.
+//! Replaces the macro invocations in modules, impl blocks and traits with the items that they
+//! generate.
 //!
 //! An invocation that cannot be expanded is an error, because its items would go unchecked.
 
@@ -24,7 +25,12 @@ const DEPTH_MAX: usize = 128;
 pub(super) fn expand_all(tree: &mut Tree, sources: &Sources) -> Result<(), String> {
     let mut depth = 0;
     while !tree.invocations.is_empty() {
-        for Invocation { module, folder, call } in mem::take(&mut tree.invocations) {
+        for Invocation {
+            module,
+            folder,
+            call,
+        } in mem::take(&mut tree.invocations)
+        {
             for item in expand(tree, module, &call, depth)? {
                 tree.add_item(sources, module, &folder, item)?;
             }
@@ -47,7 +53,12 @@ pub(super) fn expand_all(tree: &mut Tree, sources: &Sources) -> Result<(), Strin
     Ok(())
 }
 
-fn expand_associated<T: AssociatedItem>(tree: &Tree, module: Id, items: Vec<T>, depth: usize) -> Result<Vec<T>, String> {
+fn expand_associated<T: AssociatedItem>(
+    tree: &Tree,
+    module: Id,
+    items: Vec<T>,
+    depth: usize,
+) -> Result<Vec<T>, String> {
     let mut expanded = Vec::new();
     for item in items {
         match item.invocation() {
@@ -67,7 +78,12 @@ fn expand<T: Parse>(tree: &Tree, module: Id, call: &Macro, depth: usize) -> Resu
     let location = tree.defs[module].location.at(span);
     let path = segments(&call.path);
     let name = path.join("::");
-    let error = |cause: &str| format!("{}:{}: cannot expand `{name}!`: {cause}", location.file, location.line);
+    let error = |cause: &str| {
+        format!(
+            "{}:{}: cannot expand `{name}!`: {cause}",
+            location.file, location.line
+        )
+    };
     if depth >= DEPTH_MAX {
         return Err(error("the recursion is too deep"));
     }
@@ -76,21 +92,33 @@ fn expand<T: Parse>(tree: &Tree, module: Id, call: &Macro, depth: usize) -> Resu
     if candidates.len() > 1 {
         return Err(error("several macros in scope have this name; rename one"));
     }
-    let mut site = CallSite { span, defining_crate: quote!(crate) };
+    let mut site = CallSite {
+        span,
+        defining_crate: quote!(crate),
+    };
     let rules = if let Some(&id) = candidates.first()
         && let Some(Item::Macro(definition)) = &tree.defs[id].item
     {
-        site.defining_crate = crate_path(tree, module, tree.root(id)).ok_or_else(|| error("its crate is not a direct dependency"))?;
+        site.defining_crate = crate_path(tree, module, tree.root(id))
+            .ok_or_else(|| error("its crate is not a direct dependency"))?;
         definition.mac.tokens.clone()
     } else {
-        foreign_macros::definition(&name, &location.file)
-            .ok_or_else(|| error("no definition found; import it with `use`, or describe it in tidy/api/foreign_macros.rs"))?
+        foreign_macros::definition(&name, &location.file).ok_or_else(|| {
+            error(
+                "no definition found; import it with `use`, or describe it in \
+                 tidy/api/foreign_macros.rs",
+            )
+        })?
     };
-    let output = macro_rules::expand(&rules, &call.tokens, &site).map_err(|cause| error(&cause.to_string()))?;
-    parse_items.parse2(output).map_err(|cause| error(&cause.to_string()))
+    let output = macro_rules::expand(&rules, &call.tokens, &site)
+        .map_err(|cause| error(&cause.to_string()))?;
+    parse_items
+        .parse2(output)
+        .map_err(|cause| error(&cause.to_string()))
 }
 
-/// The macro that `path` resolves to, and those of that name in the enclosing modules, which need no import.
+/// The macro that `path` resolves to, and those of that name in the enclosing modules, which need
+/// no import.
 fn definitions_in_scope(tree: &Tree, module: Id, path: &[String]) -> BTreeSet<Id> {
     let mut found = BTreeSet::new();
     if let Some(Target::Def(id)) = resolve(tree, module, path, Namespace::Macro) {
@@ -99,7 +127,12 @@ fn definitions_in_scope(tree: &Tree, module: Id, path: &[String]) -> BTreeSet<Id
     let [name] = path else { return found };
     for (id, def) in tree.defs.iter().enumerate() {
         let is_macro = matches!(def.item, Some(Item::Macro(_)));
-        if is_macro && def.name == *name && tree.ancestors(module).any(|ancestor| def.parent == Some(ancestor)) {
+        if is_macro
+            && def.name == *name
+            && tree
+                .ancestors(module)
+                .any(|ancestor| def.parent == Some(ancestor))
+        {
             found.insert(id);
         }
     }
@@ -112,7 +145,9 @@ fn crate_path(tree: &Tree, module: Id, root: Id) -> Option<TokenStream> {
     if root == own_root {
         return Some(quote!(crate));
     }
-    let (name, _) = tree.crates[&own_root].iter().find(|(_, dependency)| **dependency == root)?;
+    let (name, _) = tree.crates[&own_root]
+        .iter()
+        .find(|(_, dependency)| **dependency == root)?;
     let name = format_ident!("{name}");
     Some(quote!(::#name))
 }
@@ -131,14 +166,18 @@ trait AssociatedItem: Parse {
 
 impl AssociatedItem for ImplItem {
     fn invocation(&self) -> Option<(&[Attribute], &Macro)> {
-        let ImplItem::Macro(item) = self else { return None };
+        let ImplItem::Macro(item) = self else {
+            return None;
+        };
         Some((&item.attrs, &item.mac))
     }
 }
 
 impl AssociatedItem for TraitItem {
     fn invocation(&self) -> Option<(&[Attribute], &Macro)> {
-        let TraitItem::Macro(item) = self else { return None };
+        let TraitItem::Macro(item) = self else {
+            return None;
+        };
         Some((&item.attrs, &item.mac))
     }
 }

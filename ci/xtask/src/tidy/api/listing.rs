@@ -9,7 +9,8 @@
 //! ?Cursor: struct                       a type without a stable path, which a signature exposes
 //! ```
 //!
-//! `exhaustive` means that users can match the item exhaustively or build it with a literal, and `unit` that it also has no braces.
+//! `exhaustive` means that users can match the item exhaustively or build it with a literal, and
+//! `unit` that it also has no braces.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +19,8 @@ use proc_macro2::Span;
 
 /// Starts the signature of a further path to a type.
 pub(super) const SAME_AS: &str = "= ";
-/// Ends the signature of a type alias that does less than a `pub use`: it can neither import variants nor call a constructor.
+/// Ends the signature of a type alias that does less than a `pub use`: it can neither import
+/// variants nor call a constructor.
 pub(super) const BY_ALIAS: &str = " (type alias)";
 /// Starts the name of a type without a stable path.
 pub(super) const UNNAMEABLE: &str = "?";
@@ -38,7 +40,8 @@ pub(super) struct Entry {
 
 #[derive(Default)]
 pub(super) struct Member {
-    /// What follows the type's path: `.field`, `::method()`, `::Variant`, `::Variant.field` or ` impl Trait`.
+    /// What follows the type's path: `.field`, `::method()`, `::Variant`, `::Variant.field` or
+    /// ` impl Trait`.
     pub(super) name: String,
     pub(super) signature: String,
     pub(super) location: Location,
@@ -54,7 +57,10 @@ pub(super) struct Location {
 impl Location {
     /// The location of `span` in the same file.
     pub(super) fn at(&self, span: Span) -> Location {
-        Location { file: self.file.clone(), line: span.start().line }
+        Location {
+            file: self.file.clone(),
+            line: span.start().line,
+        }
     }
 }
 
@@ -65,7 +71,11 @@ impl Entry {
 
     /// The path under which the type's members are listed, if it is not this entry's.
     pub(super) fn same_as(&self) -> Option<&str> {
-        Some(self.signature.strip_prefix(SAME_AS)?.trim_end_matches(BY_ALIAS))
+        Some(
+            self.signature
+                .strip_prefix(SAME_AS)?
+                .trim_end_matches(BY_ALIAS),
+        )
     }
 }
 
@@ -74,19 +84,36 @@ impl Listing {
         let mut entries: Vec<(String, Entry)> = Vec::new();
         for line in text.lines() {
             let malformed = || format!("malformed line in the API listing: {line}");
-            let split =
-                || line.trim_start().split_once(": ").map(|(name, rest)| (name.to_string(), rest.to_string())).ok_or_else(malformed);
+            let split = || {
+                line.trim_start()
+                    .split_once(": ")
+                    .map(|(name, rest)| (name.to_string(), rest.to_string()))
+                    .ok_or_else(malformed)
+            };
             if !line.starts_with(' ') {
                 let (path, signature) = split()?;
-                entries.push((path, Entry { signature, ..Entry::default() }));
+                entries.push((
+                    path,
+                    Entry {
+                        signature,
+                        ..Entry::default()
+                    },
+                ));
                 continue;
             }
             let members = &mut entries.last_mut().ok_or_else(malformed)?.1.members;
             if let Some(traits) = line[1..].strip_prefix(IMPL) {
-                members.extend(traits.split(" | ").map(|name| Member { name: format!("{IMPL}{name}"), ..Member::default() }));
+                members.extend(traits.split(" | ").map(|name| Member {
+                    name: format!("{IMPL}{name}"),
+                    ..Member::default()
+                }));
             } else {
                 let (name, signature) = split()?;
-                members.push(Member { name, signature, ..Member::default() });
+                members.push(Member {
+                    name,
+                    signature,
+                    ..Member::default()
+                });
             }
         }
         Ok(Listing(entries.into_iter().collect()))

@@ -14,17 +14,23 @@ use super::tree::Id;
 /// Impl blocks with their modules, by the definition under which they are listed.
 pub(super) type Impls<'a> = HashMap<Id, Vec<&'a (Id, ItemImpl)>>;
 
-/// Assigns each impl block to its self type or, if that is not a workspace type, to the first definition in its header.
+/// Assigns each impl block to its self type or, if that is not a workspace type, to the first
+/// definition in its header.
 pub(super) fn index_impls<'a>(printer: &Printer<'a>) -> Impls<'a> {
     let mut impls = Impls::new();
     for entry @ (module, block) in &printer.tree.impls {
-        let scope = printer.scope(*module).bind(&block.generics, &placeholders(&block.generics, 'I'));
-        let owner = scope.instance(&block.self_ty).map(|instance| instance.id).or_else(|| {
-            printer.mentioned.take();
-            scope.ty(&block.self_ty);
-            block.trait_.as_ref().map(|(_, path, _)| scope.path(path));
-            printer.mentioned.take().first().map(|(id, _)| *id)
-        });
+        let scope = printer
+            .scope(*module)
+            .bind(&block.generics, &placeholders(&block.generics, 'I'));
+        let owner = scope
+            .instance(&block.self_ty)
+            .map(|instance| instance.id)
+            .or_else(|| {
+                printer.mentioned.take();
+                scope.ty(&block.self_ty);
+                block.trait_.as_ref().map(|(_, path, _)| scope.path(path));
+                printer.mentioned.take().first().map(|(id, _)| *id)
+            });
         if let Some(owner) = owner {
             impls.entry(owner).or_default().push(entry);
         }
@@ -33,7 +39,8 @@ pub(super) fn index_impls<'a>(printer: &Printer<'a>) -> Impls<'a> {
     impls
 }
 
-/// `generics` is the printed parameter list. `keep_unstable` selects, by name, the unstable members to list.
+/// `generics` is the printed parameter list. `keep_unstable` selects, by name, the unstable members
+/// to list.
 pub(super) fn describe(
     printer: &Printer,
     impls: &Impls,
@@ -44,20 +51,38 @@ pub(super) fn describe(
     let def = &printer.tree.defs[instance.id];
     let mut scope = printer.enter(instance.id, &instance.args);
     if !matches!(def.item, Some(Item::Trait(_))) {
-        scope.params.insert("Self".to_string(), printer.name(instance, &[]));
+        scope
+            .params
+            .insert("Self".to_string(), printer.name(instance, &[]));
     }
     let hidden = printer.tree.is_inside_hidden(instance.id);
-    let mut list = Members { printer, members: Vec::new(), keep_unstable, file: &def.location, hidden };
-    let mut predicates = def.generics().map(|generics| scope.predicates(generics)).unwrap_or_default();
+    let mut list = Members {
+        printer,
+        members: Vec::new(),
+        keep_unstable,
+        file: &def.location,
+        hidden,
+    };
+    let mut predicates = def
+        .generics()
+        .map(|generics| scope.predicates(generics))
+        .unwrap_or_default();
     let kind = match &def.item {
         Some(Item::Struct(item)) => {
             list.add_derives(&item.attrs);
-            format!("{}struct", list.add_fields(&scope, "", &item.attrs, &item.fields))
+            format!(
+                "{}struct",
+                list.add_fields(&scope, "", &item.attrs, &item.fields)
+            )
         }
         Some(Item::Enum(item)) => {
             list.add_derives(&item.attrs);
             let is_exhaustive = !has(&item.attrs, "non_exhaustive");
-            for variant in item.variants.iter().filter(|variant| !is_test(&variant.attrs)) {
+            for variant in item
+                .variants
+                .iter()
+                .filter(|variant| !is_test(&variant.attrs))
+            {
                 let name = format!("::{}", variant.ident);
                 // Users of an exhaustive enum must match even its hidden variants.
                 if !is_exhaustive && is_hidden(&variant.attrs) && !keep_unstable(&name) {
@@ -69,8 +94,15 @@ pub(super) fn describe(
             format!("{}enum", if is_exhaustive { "exhaustive " } else { "" })
         }
         Some(Item::Trait(item)) => {
-            predicates.extend(scope.bounds(&item.supertraits).iter().map(|bound| format!("Self: {bound}")));
-            item.items.iter().for_each(|item| list.add_trait_item(&scope, item));
+            predicates.extend(
+                scope
+                    .bounds(&item.supertraits)
+                    .iter()
+                    .map(|bound| format!("Self: {bound}")),
+            );
+            item.items
+                .iter()
+                .for_each(|item| list.add_trait_item(&scope, item));
             format!("{}trait", item.unsafety.map_or("", |_| "unsafe "))
         }
         _ => "union".to_string(),
@@ -83,26 +115,45 @@ pub(super) fn describe(
     let mut members = list.members;
     members.sort_by(|a, b| (&a.name, &a.signature).cmp(&(&b.name, &b.signature)));
     members.dedup_by(|a, b| (&a.name, &a.signature) == (&b.name, &b.signature));
-    Entry { signature: format!("{kind}{generics}{}", where_clause(&predicates)), members, location: def.location.clone() }
+    Entry {
+        signature: format!("{kind}{generics}{}", where_clause(&predicates)),
+        members,
+        location: def.location.clone(),
+    }
 }
 
 struct Members<'a> {
     printer: &'a Printer<'a>,
     members: Vec<Member>,
     keep_unstable: &'a dyn Fn(&str) -> bool,
-    /// The file of the definition or impl block being read, and whether all its members are unstable.
+    /// The file of the definition or impl block being read, and whether all its members are
+    /// unstable.
     file: &'a Location,
     hidden: bool,
 }
 
 impl Members<'_> {
-    /// Adds the public fields of a struct, or of the variant `owner`. Returns the qualifier of its signature.
-    fn add_fields(&mut self, scope: &Scope, owner: &str, attrs: &[Attribute], fields: &Fields) -> &'static str {
-        let is_public = |field: &Field| !owner.is_empty() || matches!(field.vis, Visibility::Public(_));
+    /// Adds the public fields of a struct, or of the variant `owner`. Returns the qualifier of its
+    /// signature.
+    fn add_fields(
+        &mut self,
+        scope: &Scope,
+        owner: &str,
+        attrs: &[Attribute],
+        fields: &Fields,
+    ) -> &'static str {
+        let is_public =
+            |field: &Field| !owner.is_empty() || matches!(field.vis, Visibility::Public(_));
         let compiled = || fields.iter().filter(|field| !is_test(&field.attrs));
         let exhaustive = !has(attrs, "non_exhaustive") && compiled().all(is_public);
         for (index, field) in compiled().enumerate() {
-            let name = format!("{owner}.{}", field.ident.as_ref().map_or(index.to_string(), ToString::to_string));
+            let name = format!(
+                "{owner}.{}",
+                field
+                    .ident
+                    .as_ref()
+                    .map_or(index.to_string(), ToString::to_string)
+            );
             let span = field.ty.span();
             if is_public(field) && (exhaustive || self.is_listed(&name, &field.attrs)) {
                 self.add(name, span, scope.ty(&field.ty));
@@ -125,7 +176,11 @@ impl Members<'_> {
         for name in derives(attrs) {
             let implied = (name == "Error").then(|| "Display".to_string());
             for name in implied.into_iter().chain([name]) {
-                self.members.push(Member { name: format!("{IMPL}{name}"), signature: String::new(), location: self.file.clone() });
+                self.members.push(Member {
+                    name: format!("{IMPL}{name}"),
+                    signature: String::new(),
+                    location: self.file.clone(),
+                });
             }
         }
     }
@@ -144,33 +199,57 @@ impl Members<'_> {
         let signature = match item {
             TraitItem::Fn(item) => scope.function(&item.sig, &BTreeSet::new()),
             TraitItem::Const(item) => format!("const {}", scope.ty(&item.ty)),
-            TraitItem::Type(item) => format!("type {}", scope.bounds(&item.bounds).join(" + ")).trim_end().to_string(),
+            TraitItem::Type(item) => format!("type {}", scope.bounds(&item.bounds).join(" + "))
+                .trim_end()
+                .to_string(),
             _ => return,
         };
-        self.add(name, ident.span(), format!("{}{signature}", if provided { "provided " } else { "" }));
+        self.add(
+            name,
+            ident.span(),
+            format!("{}{signature}", if provided { "provided " } else { "" }),
+        );
     }
 
     fn add_impl(&mut self, instance: &Instance, module: Id, block: &ItemImpl) {
         let params = placeholders(&block.generics, 'I');
         let mut scope = self.printer.scope(module).bind(&block.generics, &params);
         let own = scope.instance(&block.self_ty);
-        let values = own.as_ref().and_then(|own| unify(&own.args, &instance.args, 'I'));
+        let values = own
+            .as_ref()
+            .and_then(|own| unify(&own.args, &instance.args, 'I'));
         if let Some(values) = &values {
             scope = scope.bind(&block.generics, &[values, &params[values.len()..]].concat());
         } else if own.is_some() && !instance.args.iter().any(|arg| is_generic(arg)) {
             return;
         }
-        let self_type =
-            || if values.is_some() { Some(String::new()) } else { self.if_nameable(|| format!(" for {}", scope.ty(&block.self_ty))) };
+        let self_type = || {
+            if values.is_some() {
+                Some(String::new())
+            } else {
+                self.if_nameable(|| format!(" for {}", scope.ty(&block.self_ty)))
+            }
+        };
         let Some(suffix) = self_type() else { return };
-        scope.params.insert("Self".to_string(), scope.ty(&block.self_ty));
+        scope
+            .params
+            .insert("Self".to_string(), scope.ty(&block.self_ty));
         if let Some((_, path, _)) = &block.trait_ {
-            let Some(header) = self.if_nameable(|| scope.path(path)).filter(|header| header != "Drop") else { return };
+            let Some(header) = self
+                .if_nameable(|| scope.path(path))
+                .filter(|header| header != "Drop")
+            else {
+                return;
+            };
             let types = block.items.iter().filter_map(|item| match item {
                 ImplItem::Type(item) => Some(format!("{} = {}", item.ident, scope.ty(&item.ty))),
                 _ => None,
             });
-            return self.add(format!("{IMPL}{header}{suffix}{}", where_clause(&types.collect())), block.impl_token.span, String::new());
+            return self.add(
+                format!("{IMPL}{header}{suffix}{}", where_clause(&types.collect())),
+                block.impl_token.span,
+                String::new(),
+            );
         }
         for item in &block.items {
             let (attrs, vis, ident, call) = match item {
@@ -179,9 +258,14 @@ impl Members<'_> {
                 _ => continue,
             };
             let name = format!("::{ident}{call}");
-            if matches!(vis, Visibility::Public(_)) && !is_test(attrs) && self.is_listed(&name, attrs) {
+            if matches!(vis, Visibility::Public(_))
+                && !is_test(attrs)
+                && self.is_listed(&name, attrs)
+            {
                 let signature = match item {
-                    ImplItem::Fn(item) => scope.function(&item.sig, &scope.predicates(&block.generics)),
+                    ImplItem::Fn(item) => {
+                        scope.function(&item.sig, &scope.predicates(&block.generics))
+                    }
                     ImplItem::Const(item) => format!("const {}", scope.ty(&item.ty)),
                     _ => continue,
                 };
@@ -194,7 +278,13 @@ impl Members<'_> {
     fn if_nameable(&self, print: impl FnOnce() -> String) -> Option<String> {
         let start = self.printer.mentioned.borrow().len();
         let text = print();
-        self.printer.mentioned.borrow_mut().split_off(start).iter().all(|(_, named)| *named).then_some(text)
+        self.printer
+            .mentioned
+            .borrow_mut()
+            .split_off(start)
+            .iter()
+            .all(|(_, named)| *named)
+            .then_some(text)
     }
 
     fn is_listed(&self, name: &str, attrs: &[Attribute]) -> bool {
@@ -202,6 +292,10 @@ impl Members<'_> {
     }
 
     fn add(&mut self, name: String, span: Span, signature: String) {
-        self.members.push(Member { name, signature, location: self.file.at(span) });
+        self.members.push(Member {
+            name,
+            signature,
+            location: self.file.at(span),
+        });
     }
 }

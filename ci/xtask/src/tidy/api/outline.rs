@@ -1,4 +1,5 @@
-//! Parses a source file without its function bodies, which are no part of the API but would take most of the time.
+//! Parses a source file without its function bodies, which are no part of the API but would take
+//! most of the time.
 
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 
@@ -13,12 +14,23 @@ fn without_bodies(items: TokenStream) -> TokenStream {
     while let Some(mut token) = tokens.next() {
         match &token {
             // Without a name, `fn` starts a pointer type.
-            TokenTree::Ident(word) if word == "fn" => is_in_signature |= matches!(tokens.peek(), Some(TokenTree::Ident(_))),
+            TokenTree::Ident(word) if word == "fn" => {
+                is_in_signature |= matches!(tokens.peek(), Some(TokenTree::Ident(_)))
+            }
             TokenTree::Punct(punct) if punct.as_char() == ';' => is_in_signature = false,
-            TokenTree::Group(group) if group.delimiter() == Delimiter::Brace && !precedes_macro_tokens(&output) => {
-                let is_const_argument = matches!(tokens.peek(), Some(TokenTree::Punct(next)) if matches!(next.as_char(), ',' | '>'));
+            TokenTree::Group(group)
+                if group.delimiter() == Delimiter::Brace && !precedes_macro_tokens(&output) =>
+            {
+                let is_const_argument = matches!(
+                    tokens.peek(),
+                    Some(TokenTree::Punct(next)) if matches!(next.as_char(), ',' | '>')
+                );
                 if !is_const_argument {
-                    let contents = if is_in_signature { TokenStream::new() } else { without_bodies(group.stream()) };
+                    let contents = if is_in_signature {
+                        TokenStream::new()
+                    } else {
+                        without_bodies(group.stream())
+                    };
                     let mut replacement = Group::new(Delimiter::Brace, contents);
                     replacement.set_span(group.span());
                     token = replacement.into();
@@ -32,10 +44,12 @@ fn without_bodies(items: TokenStream) -> TokenStream {
     output.into_iter().collect()
 }
 
-/// Whether `tokens` end in `name!` or `macro_rules! name`. What follows need not be Rust syntax, so it must stay whole.
+/// Whether `tokens` end in `name!` or `macro_rules! name`. What follows need not be Rust syntax, so
+/// it must stay whole.
 fn precedes_macro_tokens(tokens: &[TokenTree]) -> bool {
     match tokens {
-        [.., TokenTree::Ident(_), TokenTree::Punct(bang)] | [.., TokenTree::Punct(bang), TokenTree::Ident(_)] => bang.as_char() == '!',
+        [.., TokenTree::Ident(_), TokenTree::Punct(bang)]
+        | [.., TokenTree::Punct(bang), TokenTree::Ident(_)] => bang.as_char() == '!',
         _ => false,
     }
 }
@@ -53,6 +67,9 @@ mod tests {
             macro_rules! m { (fn f { $x:tt }) => {} }
             m! { fn f { 1 } }";
         let expected: TokenStream = source.replace("BODY", "").parse().unwrap();
-        assert_eq!(without_bodies(source.parse().unwrap()).to_string(), expected.to_string());
+        assert_eq!(
+            without_bodies(source.parse().unwrap()).to_string(),
+            expected.to_string()
+        );
     }
 }

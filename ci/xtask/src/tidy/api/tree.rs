@@ -80,15 +80,40 @@ impl Tree {
         let crates = crates::libraries(sources)?;
         let mut tree = Tree::default();
         for library in &crates {
-            tree.define(library.name.clone(), None, false, Location { file: library.root_file.clone(), line: 1 }, None);
+            tree.define(
+                library.name.clone(),
+                None,
+                false,
+                Location {
+                    file: library.root_file.clone(),
+                    line: 1,
+                },
+                None,
+            );
         }
         for (root, library) in crates.iter().enumerate() {
             let dependencies = library.dependencies.iter().filter_map(|dependency| {
-                let id = crates.iter().position(|other| other.package == dependency.package)?;
-                Some((dependency.rename.as_ref().unwrap_or(&crates[id].name).clone(), id))
+                let id = crates
+                    .iter()
+                    .position(|other| other.package == dependency.package)?;
+                Some((
+                    dependency
+                        .rename
+                        .as_ref()
+                        .unwrap_or(&crates[id].name)
+                        .clone(),
+                    id,
+                ))
             });
             tree.crates.insert(root, dependencies.collect());
-            tree.add_file(sources, root, library.root_file.rsplit_once('/').map_or("", |(folder, _)| folder))?;
+            tree.add_file(
+                sources,
+                root,
+                library
+                    .root_file
+                    .rsplit_once('/')
+                    .map_or("", |(folder, _)| folder),
+            )?;
         }
         expansion::expand_all(&mut tree, sources)?;
         Ok(tree)
@@ -110,15 +135,26 @@ impl Tree {
     /// `folder` holds the files of the module's children.
     fn add_file(&mut self, sources: &Sources, module: Id, folder: &str) -> Result<(), String> {
         let path = &self.defs[module].location.file;
-        let file = outline::parse(sources[path.as_str()]).map_err(|cause| format!("{path}:{}: {cause}", cause.span().start().line))?;
+        let file = outline::parse(sources[path.as_str()])
+            .map_err(|cause| format!("{path}:{}: {cause}", cause.span().start().line))?;
         self.defs[module].hidden |= is_hidden(&file.attrs);
-        file.items.into_iter().try_for_each(|item| self.add_item(sources, module, folder, item))
+        file.items
+            .into_iter()
+            .try_for_each(|item| self.add_item(sources, module, folder, item))
     }
 
-    pub(super) fn add_item(&mut self, sources: &Sources, module: Id, folder: &str, item: Item) -> Result<(), String> {
+    pub(super) fn add_item(
+        &mut self,
+        sources: &Sources,
+        module: Id,
+        folder: &str,
+        item: Item,
+    ) -> Result<(), String> {
         let private = syn::Visibility::Inherited;
         let (attrs, vis, ident, namespace) = match item {
-            Item::Mod(item) if !is_test(&item.attrs) => return self.add_module(sources, module, folder, item),
+            Item::Mod(item) if !is_test(&item.attrs) => {
+                return self.add_module(sources, module, folder, item);
+            }
             Item::Impl(item) if !is_test(&item.attrs) => {
                 self.impls.push((module, item));
                 return Ok(());
@@ -135,7 +171,11 @@ impl Tree {
                 return Ok(());
             }
             Item::Macro(item) if item.ident.is_none() && !is_test(&item.attrs) => {
-                self.invocations.push(Invocation { module, folder: folder.to_string(), call: item.mac });
+                self.invocations.push(Invocation {
+                    module,
+                    folder: folder.to_string(),
+                    call: item.mac,
+                });
                 return Ok(());
             }
             Item::Struct(ref item) => (&item.attrs, &item.vis, &item.ident, Namespace::Type),
@@ -146,47 +186,111 @@ impl Tree {
             Item::Fn(ref item) => (&item.attrs, &item.vis, &item.sig.ident, Namespace::Value),
             Item::Const(ref item) => (&item.attrs, &item.vis, &item.ident, Namespace::Value),
             Item::Static(ref item) => (&item.attrs, &item.vis, &item.ident, Namespace::Value),
-            Item::Macro(syn::ItemMacro { ref attrs, ident: Some(ref ident), .. }) => (attrs, &private, ident, Namespace::Macro),
+            Item::Macro(syn::ItemMacro {
+                ref attrs,
+                ident: Some(ref ident),
+                ..
+            }) => (attrs, &private, ident, Namespace::Macro),
             _ => return Ok(()),
         };
         if !is_test(attrs) {
-            let (scope, visibility) =
-                if has(attrs, "macro_export") { (self.root(module), Visibility::Public) } else { (module, vis.into()) };
-            self.bind(scope, ident, attrs, visibility, Source::Declared(self.defs.len(), namespace));
-            self.define(ident.to_string(), Some(module), is_hidden(attrs), self.locate(module, ident), Some(item));
+            let (scope, visibility) = if has(attrs, "macro_export") {
+                (self.root(module), Visibility::Public)
+            } else {
+                (module, vis.into())
+            };
+            self.bind(
+                scope,
+                ident,
+                attrs,
+                visibility,
+                Source::Declared(self.defs.len(), namespace),
+            );
+            self.define(
+                ident.to_string(),
+                Some(module),
+                is_hidden(attrs),
+                self.locate(module, ident),
+                Some(item),
+            );
         }
         Ok(())
     }
 
-    fn add_module(&mut self, sources: &Sources, parent: Id, folder: &str, item: ItemMod) -> Result<(), String> {
+    fn add_module(
+        &mut self,
+        sources: &Sources,
+        parent: Id,
+        folder: &str,
+        item: ItemMod,
+    ) -> Result<(), String> {
         let folder = format!("{folder}/{}", item.ident);
         let mut location = self.locate(parent, &item.ident);
         if item.content.is_none() {
-            let file = [format!("{folder}.rs"), format!("{folder}/mod.rs")].into_iter().find(|file| sources.contains_key(file.as_str()));
-            let file =
-                file.ok_or(format!("{}:{}: {folder}.rs does not exist, and `#[path]` is not supported", location.file, location.line))?;
+            let file = [format!("{folder}.rs"), format!("{folder}/mod.rs")]
+                .into_iter()
+                .find(|file| sources.contains_key(file.as_str()));
+            let file = file.ok_or(format!(
+                "{}:{}: {folder}.rs does not exist, and `#[path]` is not supported",
+                location.file, location.line
+            ))?;
             location = Location { file, line: 1 };
         }
         let module = self.defs.len();
-        self.bind(parent, &item.ident, &item.attrs, (&item.vis).into(), Source::Declared(module, Namespace::Type));
-        self.define(item.ident.to_string(), Some(parent), is_hidden(&item.attrs), location, None);
+        self.bind(
+            parent,
+            &item.ident,
+            &item.attrs,
+            (&item.vis).into(),
+            Source::Declared(module, Namespace::Type),
+        );
+        self.define(
+            item.ident.to_string(),
+            Some(parent),
+            is_hidden(&item.attrs),
+            location,
+            None,
+        );
         match item.content {
-            Some((_, items)) => items.into_iter().try_for_each(|item| self.add_item(sources, module, &folder, item)),
+            Some((_, items)) => items
+                .into_iter()
+                .try_for_each(|item| self.add_item(sources, module, &folder, item)),
             None => self.add_file(sources, module, &folder),
         }
     }
 
-    fn add_imports(&mut self, module: Id, attrs: &[Attribute], vis: &syn::Visibility, mut path: Vec<String>, tree: &UseTree) {
+    fn add_imports(
+        &mut self,
+        module: Id,
+        attrs: &[Attribute],
+        vis: &syn::Visibility,
+        mut path: Vec<String>,
+        tree: &UseTree,
+    ) {
         let (ident, rename) = match tree {
             UseTree::Path(next) => {
                 path.push(next.ident.to_string());
                 return self.add_imports(module, attrs, vis, path, &next.tree);
             }
-            UseTree::Group(group) => return group.items.iter().for_each(|tree| self.add_imports(module, attrs, vis, path.clone(), tree)),
+            UseTree::Group(group) => {
+                return group
+                    .items
+                    .iter()
+                    .for_each(|tree| self.add_imports(module, attrs, vis, path.clone(), tree));
+            }
             UseTree::Glob(glob) => {
                 let location = self.defs[module].location.at(glob.star_token.span);
-                let binding = Binding { source: Source::Imported(path), visibility: vis.into(), hidden: is_hidden(attrs), location };
-                return self.defs[module].bindings.entry(GLOB.to_string()).or_default().push(binding);
+                let binding = Binding {
+                    source: Source::Imported(path),
+                    visibility: vis.into(),
+                    hidden: is_hidden(attrs),
+                    location,
+                };
+                return self.defs[module]
+                    .bindings
+                    .entry(GLOB.to_string())
+                    .or_default()
+                    .push(binding);
             }
             UseTree::Name(name) => (&name.ident, None),
             UseTree::Rename(rename) => (&rename.ident, Some(rename.rename.clone())),
@@ -198,15 +302,45 @@ impl Tree {
         self.bind(module, &name, attrs, vis.into(), Source::Imported(path));
     }
 
-    fn bind(&mut self, module: Id, name: &Ident, attrs: &[Attribute], visibility: Visibility, source: Source) {
-        let binding = Binding { source, visibility, hidden: is_hidden(attrs), location: self.locate(module, name) };
+    fn bind(
+        &mut self,
+        module: Id,
+        name: &Ident,
+        attrs: &[Attribute],
+        visibility: Visibility,
+        source: Source,
+    ) {
+        let binding = Binding {
+            source,
+            visibility,
+            hidden: is_hidden(attrs),
+            location: self.locate(module, name),
+        };
         if name != "_" {
-            self.defs[module].bindings.entry(name.to_string()).or_default().push(binding);
+            self.defs[module]
+                .bindings
+                .entry(name.to_string())
+                .or_default()
+                .push(binding);
         }
     }
 
-    fn define(&mut self, name: String, parent: Option<Id>, hidden: bool, location: Location, item: Option<Item>) {
-        self.defs.push(Def { name, parent, hidden, location, item, bindings: BTreeMap::new() });
+    fn define(
+        &mut self,
+        name: String,
+        parent: Option<Id>,
+        hidden: bool,
+        location: Location,
+        item: Option<Item>,
+    ) {
+        self.defs.push(Def {
+            name,
+            parent,
+            hidden,
+            location,
+            item,
+            bindings: BTreeMap::new(),
+        });
     }
 
     fn locate(&self, module: Id, name: &Ident) -> Location {

@@ -1,9 +1,10 @@
 //! Durability of observed expiry.
 //!
-//! Expiry writes no WAL entry of its own. A key stays expired after a crash because the clock restarts no earlier than the latest
-//! timestamp in the WAL. Where reads wait for durability, a reply that shows a key as expired must therefore wait for an entry with a
-//! late enough timestamp. Any write provides one. A `Tick` entry is appended only when such a reply finds none, so reads of other keys
-//! never wait for expiry.
+//! Expiry writes no WAL entry of its own. A key stays expired after a crash because the clock
+//! restarts no earlier than the latest timestamp in the WAL. Where reads wait for durability, a
+//! reply that shows a key as expired must therefore wait for an entry with a late enough timestamp.
+//! Any write provides one. A `Tick` entry is appended only when such a reply finds none, so reads
+//! of other keys never wait for expiry.
 
 use super::{LAST_WRITE_SLOTS, WalBuffer};
 use base::request::Job;
@@ -16,7 +17,8 @@ use shards::{Db, Key, PartitionId, Shard};
 pub(super) struct Expiry {
     /// When a key or field was last found expired.
     latest_ms: u64,
-    /// Commands up to this time need no check: everything due has been removed, and the WAL has a timestamp that covers it.
+    /// Commands up to this time need no check: everything due has been removed, and the WAL has a
+    /// timestamp that covers it.
     pub(super) settled_ms: u64,
 }
 
@@ -38,20 +40,27 @@ impl WalBuffer {
 
     /// Returns the LSN that makes expiry at `now` durable. It may be the next one to be assigned.
     fn note_expiry_at(&mut self, now: u64) -> Lsn {
-        self.expiry = Expiry { latest_ms: self.expiry.latest_ms.max(now), settled_ms: 0 };
+        self.expiry = Expiry {
+            latest_ms: self.expiry.latest_ms.max(now),
+            settled_ms: 0,
+        };
         Lsn(self.last.0 + u64::from(now > self.clock_ms))
     }
 
     /// Makes the reply to a command depend on any expiry that it may show.
     #[cold]
     pub(super) fn observe_command(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
-        if !self.parks_reads || (self.expiry.latest_ms <= self.clock_ms && !has_due_keys(shard, job.now)) {
+        if !self.parks_reads
+            || (self.expiry.latest_ms <= self.clock_ms && !has_due_keys(shard, job.now))
+        {
             self.expiry.settled_ms = job.now;
         } else if command.keys == Keys::None || command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) {
             self.observe_all(shard, job.now);
             self.note_key(&job.key);
         } else {
-            keys_of(command, job.args).for_each(|index| self.observe_key(shard, job.db, &shard.key(job.args.get(index)), job.now));
+            keys_of(command, job.args).for_each(|index| {
+                self.observe_key(shard, job.db, &shard.key(job.args.get(index)), job.now)
+            });
         }
     }
 
@@ -98,7 +107,8 @@ impl WalBuffer {
         (self.clock_ms, self.expiry) = (0, Expiry::default());
     }
 
-    /// Appends a `Tick` unless the WAL's clock has reached `now`. It belongs to no cross-shard command and is not a write.
+    /// Appends a `Tick` unless the WAL's clock has reached `now`. It belongs to no cross-shard
+    /// command and is not a write.
     pub fn log_clock(&mut self, now: u64) {
         if self.on && now > self.clock_ms {
             let (part, appended) = (self.part.take(), self.appended);

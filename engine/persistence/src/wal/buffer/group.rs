@@ -1,7 +1,9 @@
-//! Atomic groups of WAL entries: a single-shard transaction, or one shard's part of a cross-shard one.
+//! Atomic groups of WAL entries: a single-shard transaction, or one shard's part of a cross-shard
+//! one.
 //!
-//! A group lies within one frame, and all its entries but the last have a continuation flag. Changes to a transferred shard are
-//! recorded in a [`WalBuffer::transcript`], which the owner appends when the shard returns.
+//! A group lies within one frame, and all its entries but the last have a continuation flag.
+//! Changes to a transferred shard are recorded in a [`WalBuffer::transcript`], which the owner
+//! appends when the shard returns.
 
 use super::{Payload, WalBuffer};
 use base::request::DbKey;
@@ -33,7 +35,11 @@ impl WalBuffer {
     pub fn begin_group(&mut self) {
         assert!(self.group.is_none(), "groups do not nest");
         let Payload { bytes, count, .. } = &self.filling;
-        self.group = Some(Group { last_at: None, from: (bytes.len(), *count), clock_ms: self.clock_ms });
+        self.group = Some(Group {
+            last_at: None,
+            from: (bytes.len(), *count),
+            clock_ms: self.clock_ms,
+        });
     }
 
     /// Starts a group unless one is open. Returns whether the caller must end it.
@@ -42,9 +48,19 @@ impl WalBuffer {
         self.group.is_none().then(|| self.begin_group()).is_some()
     }
 
-    /// Appends a system record, or its deletion, to the open group. It is logged at every durability level.
+    /// Appends a system record, or its deletion, to the open group. It is logged at every
+    /// durability level.
     pub fn store_system_record(&mut self, name: &[u8], value: Option<&[u8]>, now: u64) {
-        self.append(SYSTEM_PARTITION.0, SYSTEM_DB, now, Body::Store { key: name, record: value }, false);
+        self.append(
+            SYSTEM_PARTITION.0,
+            SYSTEM_DB,
+            now,
+            Body::Store {
+                key: name,
+                record: value,
+            },
+            false,
+        );
     }
 
     /// Ends the open group.
@@ -56,25 +72,38 @@ impl WalBuffer {
         }
     }
 
-    /// A buffer for changes to this core's keys made on another core. It has the same policy and one group, and never waits for I/O.
+    /// A buffer for changes to this core's keys made on another core. It has the same policy and
+    /// one group, and never waits for I/O.
     pub fn transcript(&self) -> WalBuffer {
-        let mut transcript = WalBuffer { refuses: self.refuses, group: Some(Group::default()), ..WalBuffer::default() };
+        let mut transcript = WalBuffer {
+            refuses: self.refuses,
+            group: Some(Group::default()),
+            ..WalBuffer::default()
+        };
         transcript.policy = self.policy.clone();
         transcript.mixed = self.mixed;
         transcript.is_replicated = self.is_replicated;
         transcript.command_bytes_max = self.command_bytes_max;
         transcript.open = self.open;
-        // The other core must not use a timestamp earlier than the last one logged, or replay could give a different result.
+        // The other core must not use a timestamp earlier than the last one logged, or replay could
+        // give a different result.
         transcript.clock_ms = self.clock_ms;
         transcript.decide();
         transcript
     }
 
-    /// Makes all transcripts of one transaction refuse writes if one does. Cores learn of a full disk at different times, and a script
-    /// must not be refused on one shard after it has written to another.
+    /// Makes all transcripts of one transaction refuse writes if one does. Cores learn of a full
+    /// disk at different times, and a script must not be refused on one shard after it has written
+    /// to another.
     pub fn share_refusal(mut transcripts: Vec<&mut WalBuffer>) {
-        if let Some(is_replicated) = transcripts.iter().find(|transcript| transcript.refuses).map(|transcript| transcript.is_replicated) {
-            transcripts.iter_mut().for_each(|transcript| (transcript.refuses, transcript.is_replicated) = (true, is_replicated));
+        if let Some(is_replicated) = transcripts
+            .iter()
+            .find(|transcript| transcript.refuses)
+            .map(|transcript| transcript.is_replicated)
+        {
+            transcripts.iter_mut().for_each(|transcript| {
+                (transcript.refuses, transcript.is_replicated) = (true, is_replicated)
+            });
         }
     }
 
@@ -87,10 +116,16 @@ impl WalBuffer {
         if filling.count == count_before {
             return transcript;
         }
-        transcript.filling = Payload { count: filling.count - count_before, ..std::mem::take(filling) };
+        transcript.filling = Payload {
+            count: filling.count - count_before,
+            ..std::mem::take(filling)
+        };
         filling.bytes = transcript.filling.bytes[..bytes_before].to_vec();
         transcript.filling.bytes.drain(..bytes_before);
-        transcript.group = Some(Group { last_at: group.last_at.map(|at| at - bytes_before), ..Group::default() });
+        transcript.group = Some(Group {
+            last_at: group.last_at.map(|at| at - bytes_before),
+            ..Group::default()
+        });
         transcript.last = self.last;
         transcript.clock_ms = self.clock_ms;
         self.last.0 -= u64::from(transcript.filling.count);
@@ -99,18 +134,48 @@ impl WalBuffer {
         if count_before == 0 {
             self.ages.pop_back();
         } else {
-            let Payload { first, clock_ms, since, .. } = transcript.filling;
-            (filling.count, filling.first, filling.clock_ms, filling.since) = (count_before, first, clock_ms, since);
+            let Payload {
+                first,
+                clock_ms,
+                since,
+                ..
+            } = transcript.filling;
+            (
+                filling.count,
+                filling.first,
+                filling.clock_ms,
+                filling.since,
+            ) = (count_before, first, clock_ms, since);
         }
         transcript
     }
 
     /// The keys that this transcript records as evicted.
     pub fn evicted(&self) -> Vec<DbKey> {
-        let Payload { bytes, count, clock_ms, .. } = &self.filling;
-        let entries = appended(bytes, *count, *clock_ms).map(|entry| entry.expect("this process encoded the entry"));
+        let Payload {
+            bytes,
+            count,
+            clock_ms,
+            ..
+        } = &self.filling;
+        let entries = appended(bytes, *count, *clock_ms)
+            .map(|entry| entry.expect("this process encoded the entry"));
         entries
-            .filter_map(|entry| if let (_, Entry { db, body: Body::Evict { key }, .. }) = entry { Some((db, key.into())) } else { None })
+            .filter_map(|entry| {
+                if let (
+                    _,
+                    Entry {
+                        db,
+                        body: Body::Evict { key },
+                        ..
+                    },
+                ) = entry
+                {
+                    Some((db, key.into()))
+                } else {
+                    None
+                }
+            })
             .collect()
     }
 
@@ -122,16 +187,29 @@ impl WalBuffer {
     /// Appends a transcript's entries to this core's WAL.
     pub fn append_transcript(&mut self, shard: &Shard, transcript: WalBuffer) {
         self.adopt_expiry(&transcript);
-        let Payload { bytes, count, clock_ms, .. } = transcript.filling;
+        let Payload {
+            bytes,
+            count,
+            clock_ms,
+            ..
+        } = transcript.filling;
         let (mut keys, mut is_everything) = (Vec::<DbKey>::new(), false);
         let mut spans = Vec::new();
         for (nth, entry) in (1..).zip(appended(&bytes, count, clock_ms)) {
             let (_, entry) = entry.expect("this process encoded the entry");
-            self.append(entry.partition, entry.db, entry.clock_ms, entry.body, nth < count);
+            self.append(
+                entry.partition,
+                entry.db,
+                entry.clock_ms,
+                entry.body,
+                nth < count,
+            );
             match entry.body {
                 Body::Command(words) => {
                     let args = words.spans(&mut spans);
-                    let Resolved::Command(number) = resolve(args) else { unreachable!("only commands are logged") };
+                    let Resolved::Command(number) = resolve(args) else {
+                        unreachable!("only commands are logged")
+                    };
                     let before = keys.len();
                     let named = keys_of(COMMANDS_BY_NUMBER[usize::from(number)], args);
                     keys.extend(named.map(|index| (entry.db, Box::from(args.get(index)))));
@@ -144,7 +222,8 @@ impl WalBuffer {
         if is_everything {
             self.fresh_all = self.last;
         }
-        keys.iter().for_each(|(_, key)| self.note_key(&shard.key(key)));
+        keys.iter()
+            .for_each(|(_, key)| self.note_key(&shard.key(key)));
         self.close_if_large();
     }
 }

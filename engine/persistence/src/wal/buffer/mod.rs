@@ -1,7 +1,9 @@
-//! One core's in-memory WAL buffer: entries in execution order, and the LSNs that replies depend on.
+//! One core's in-memory WAL buffer: entries in execution order, and the LSNs that replies depend
+//! on.
 //!
-//! The buffer does no I/O. The executor appends entries, and the writer (see [`crate::wal`]) takes them and reports
-//! syncs. An entry affects one partition or all of them. A command on several partitions becomes a group of entries in one frame.
+//! The buffer does no I/O. The executor appends entries, and the writer (see [`crate::wal`]) takes
+//! them and reports syncs. An entry affects one partition or all of them. A command on several
+//! partitions becomes a group of entries in one frame.
 
 mod expiry;
 mod group;
@@ -23,7 +25,10 @@ use shards::command::changes::{ChangeRecord, Effect, other_db};
 use shards::command::properties::{Action, KeyspaceAction, Transfer};
 use shards::command::{Command, Flags, Keys, Spread, keys_of};
 use shards::propagation::key_of;
-use shards::wal::{Body, Cores, Entry, Lsn, PARTITION_ALL, Part, Words, encode, encode_command, gap, gap_filled, gap_of};
+use shards::wal::{
+    Body, Cores, Entry, Lsn, PARTITION_ALL, Part, Words, encode, encode_command, gap, gap_filled,
+    gap_of,
+};
 use shards::wire::{Args, Span};
 use shards::{Db, Key, LIBRARIES, LIBRARIES_AT, PartitionId, Shard};
 use std::collections::VecDeque;
@@ -31,7 +36,8 @@ use std::collections::VecDeque;
 /// Bytes of entries after which a frame is closed. A single group may be larger.
 pub const FRAME_BYTES_TARGET: usize = 256 * 1024;
 
-/// The buffers of all cores may hold this fraction of `maxmemory`, but at least the total minimum, within these bounds per core.
+/// The buffers of all cores may hold this fraction of `maxmemory`, but at least the total minimum,
+/// within these bounds per core.
 const WAITING_DIVISOR: usize = 16;
 const WAITING_TOTAL_BYTES_MIN: usize = 16 << 20;
 const WAITING_BYTES_MIN: usize = 2 << 20;
@@ -264,7 +270,11 @@ impl WalBuffer {
 
     /// The last LSN handed to the writer.
     pub fn taken(&self) -> Lsn {
-        let next = self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0);
+        let next = self
+            .closed
+            .front()
+            .or(Some(&self.filling))
+            .filter(|next| next.count > 0);
         next.map_or(self.last, |next| Lsn(next.first.0 - 1))
     }
 
@@ -283,41 +293,65 @@ impl WalBuffer {
         (self.refuses, self.is_replicated) = (is_follower, true);
     }
 
-    /// Refuses a leader's writes, with the error of a standalone server, while its Raft log has no space.
+    /// Refuses a leader's writes, with the error of a standalone server, while its Raft log has no
+    /// space.
     pub fn set_raft_log_full(&mut self, is_full: bool) {
         (self.refuses, self.is_replicated) = (is_full, !is_full);
     }
 
     /// The error reply while [`WalBuffer::refuses_all`].
     pub fn write_error(&self) -> &'static [u8] {
-        if self.is_replicated { b"-READONLY You can't write against a read only replica.\r\n" } else { DISK_FULL }
+        if self.is_replicated {
+            b"-READONLY You can't write against a read only replica.\r\n"
+        } else {
+            DISK_FULL
+        }
     }
 
-    /// The size of the existing values that a command adds to the WAL by copying them unchanged to another partition or namespace. O(keys).
+    /// The size of the existing values that a command adds to the WAL by copying them unchanged to
+    /// another partition or namespace. O(keys).
     pub fn carried_bytes(&self, shard: &Shard, job: &Job<'_>, command: &Command) -> usize {
-        let carries = matches!(command.properties().transfer, Transfer::Copy | Transfer::Rename | Transfer::ToDatabase | Transfer::Union);
+        let carries = matches!(
+            command.properties().transfer,
+            Transfer::Copy | Transfer::Rename | Transfer::ToDatabase | Transfer::Union
+        );
         if !carries || self.is_admitted() {
             return 0;
         }
         let keys = || keys_of(command, job.args).map(|index| shard.key(job.args.get(index)));
-        if other_db(command, job.args).is_none() && keys().all(|key| key.partition() == job.key.partition()) {
+        if other_db(command, job.args).is_none()
+            && keys().all(|key| key.partition() == job.key.partition())
+        {
             return 0;
         }
-        keys().map(|key| shard.value_bytes(job.db, &key, job.now)).sum()
+        keys()
+            .map(|key| shard.value_bytes(job.db, &key, job.now))
+            .sum()
     }
 
-    /// Whether the command is part of a cross-shard one, which was checked as a whole and must now succeed on every shard.
+    /// Whether the command is part of a cross-shard one, which was checked as a whole and must now
+    /// succeed on every shard.
     fn is_admitted(&self) -> bool {
         self.part.is_some() && self.group.is_none()
     }
 
-    /// The error reply if a write command must be rejected. `carried_bytes` is the result of [`WalBuffer::carried_bytes`].
-    pub fn refusal(&self, command: &Command, args: Args<'_>, db: Db, carried_bytes: usize) -> Option<&'static [u8]> {
+    /// The error reply if a write command must be rejected. `carried_bytes` is the result of
+    /// [`WalBuffer::carried_bytes`].
+    pub fn refusal(
+        &self,
+        command: &Command,
+        args: Args<'_>,
+        db: Db,
+        carried_bytes: usize,
+    ) -> Option<&'static [u8]> {
         if self.is_admitted() {
             return None;
         }
         let logs = self.policy.level(db) != Level::None;
-        if self.refuses && self.part.is_none() && (logs || (self.mixed && other_db(command, args).is_some())) {
+        if self.refuses
+            && self.part.is_none()
+            && (logs || (self.mixed && other_db(command, args).is_some()))
+        {
             return Some(self.write_error());
         }
         if self.mixed && command.properties().action == Action::Keyspace(KeyspaceAction::Swap) {
@@ -337,16 +371,23 @@ impl WalBuffer {
     /// Backpressure: whether so much is buffered that no more commands should run.
     #[inline]
     pub fn is_full(&self) -> bool {
-        // A WAL that refuses writes may never drain. Reads then wait only if evictions keep adding to it.
-        self.closed_bytes > self.closed_bytes_max && (!self.refuses || self.closed_bytes > WAITING_BYTES_MAX)
+        // A WAL that refuses writes may never drain. Reads then wait only if evictions keep adding
+        // to it.
+        self.closed_bytes > self.closed_bytes_max
+            && (!self.refuses || self.closed_bytes > WAITING_BYTES_MAX)
     }
 
     /// Gives this buffer its share of `maxmemory`, which is zero without a limit.
     #[doc(hidden)]
     pub fn set_budget(&mut self, memory_bytes_max: u64, core_count: u16) {
-        let memory_bytes = if memory_bytes_max == 0 { usize::MAX } else { memory_bytes_max as usize };
+        let memory_bytes = if memory_bytes_max == 0 {
+            usize::MAX
+        } else {
+            memory_bytes_max as usize
+        };
         let total_bytes = (memory_bytes / WAITING_DIVISOR).max(WAITING_TOTAL_BYTES_MIN);
-        self.closed_bytes_max = (total_bytes / usize::from(core_count)).clamp(WAITING_BYTES_MIN, WAITING_BYTES_MAX);
+        self.closed_bytes_max =
+            (total_bytes / usize::from(core_count)).clamp(WAITING_BYTES_MIN, WAITING_BYTES_MAX);
     }
 
     /// The size of the frames that wait for the writer.
@@ -356,12 +397,18 @@ impl WalBuffer {
 
     /// The memory held by this buffer.
     pub fn memory_bytes(&self) -> usize {
-        self.closed_bytes + self.filling.bytes.capacity() + self.spare.capacity() + size_of_val(&*self.fresh)
+        self.closed_bytes
+            + self.filling.bytes.capacity()
+            + self.spare.capacity()
+            + size_of_val(&*self.fresh)
     }
 
     /// Logs a command that has just changed data.
     pub fn record(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
-        self.record_change(shard, &ChangeRecord::new(shard, command, job.args, job.key, job.db, job.now, true));
+        self.record_change(
+            shard,
+            &ChangeRecord::new(shard, command, job.args, job.key, job.db, job.now, true),
+        );
     }
 
     /// Logs what a command has just changed.
@@ -381,16 +428,25 @@ impl WalBuffer {
     #[inline(never)]
     fn record_keys(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
         let (command, args, first) = (change.command, change.args, change.key.partition());
-        if !self.mixed && self.part.is_none() && self.group.is_none() && command.spread == Spread::Single {
+        if !self.mixed
+            && self.part.is_none()
+            && self.group.is_none()
+            && command.spread == Spread::Single
+        {
             return self.append_command(change, first);
         }
         let together = command.spread == Spread::Single
-            || keys_of(command, args).all(|index| PartitionId::of(shards::Slot::of(args.get(index))) == first);
+            || keys_of(command, args)
+                .all(|index| PartitionId::of(shards::Slot::of(args.get(index))) == first);
         match command.spread {
-            _ if self.mixed && other_db(command, args).is_some() => self.record_effects(shard, change),
+            _ if self.mixed && other_db(command, args).is_some() => {
+                self.record_effects(shard, change)
+            }
             _ if self.policy.level(change.db) == Level::None => {}
             // It may have read keys of other partitions, which are replayed independently.
-            _ if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) => self.record_effects(shard, change),
+            _ if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) => {
+                self.record_effects(shard, change)
+            }
             _ if together => self.append_whole(shard, change, first),
             Spread::Sum | Spread::Each | Spread::Gather => self.record_split(shard, change),
             _ => self.record_effects(shard, change),
@@ -399,7 +455,13 @@ impl WalBuffer {
     }
 
     fn record_databases(&mut self, change: &ChangeRecord<'_>) {
-        self.append(PARTITION_ALL, change.db, change.now, Body::Command(Words::write(change.args, &mut Vec::new())), false);
+        self.append(
+            PARTITION_ALL,
+            change.db,
+            change.now,
+            Body::Command(Words::write(change.args, &mut Vec::new())),
+            false,
+        );
         self.fresh_all = self.last;
         self.close_if_large();
     }
@@ -407,14 +469,27 @@ impl WalBuffer {
     /// The fast path: one key, and no cross-shard write.
     fn append_command(&mut self, change: &ChangeRecord<'_>, partition: PartitionId) {
         let clock_ms = self.next_entry(change.now);
-        encode_command(partition.0, change.db, clock_ms, self.filling.clock_ms, change.args, &mut self.filling.bytes);
+        encode_command(
+            partition.0,
+            change.db,
+            clock_ms,
+            self.filling.clock_ms,
+            change.args,
+            &mut self.filling.bytes,
+        );
         self.note_key(&change.key);
         self.close_if_large();
     }
 
     fn append_whole(&mut self, shard: &Shard, change: &ChangeRecord<'_>, partition: PartitionId) {
         let mut words = std::mem::take(&mut self.words);
-        self.append(partition.0, change.db, change.now, Body::Command(Words::write(change.args, &mut words)), false);
+        self.append(
+            partition.0,
+            change.db,
+            change.now,
+            Body::Command(Words::write(change.args, &mut words)),
+            false,
+        );
         self.words = words;
         self.note_keys(shard, change.args, change.command);
     }
@@ -429,7 +504,13 @@ impl WalBuffer {
         let count = commands.len();
         for (nth, args) in commands.enumerate() {
             let key = shard.key(key_of(args));
-            self.append(key.partition().0, change.db, change.now, Body::Command(Words::write(args, &mut words)), nth + 1 < count);
+            self.append(
+                key.partition().0,
+                change.db,
+                change.now,
+                Body::Command(Words::write(args, &mut words)),
+                nth + 1 < count,
+            );
             self.note_key(&key);
         }
         self.words = words;
@@ -438,54 +519,99 @@ impl WalBuffer {
 
     /// Logs one command per partition, with that partition's keys, as one group.
     fn record_split(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
-        let mut keys: Vec<(PartitionId, usize)> =
-            keys_of(change.command, change.args).map(|index| (PartitionId::of(shards::Slot::of(change.args.get(index))), index)).collect();
+        let mut keys: Vec<(PartitionId, usize)> = keys_of(change.command, change.args)
+            .map(|index| {
+                (
+                    PartitionId::of(shards::Slot::of(change.args.get(index))),
+                    index,
+                )
+            })
+            .collect();
         let step = keys[1].1 - keys[0].1;
         // The sort is stable, so each partition's keys keep their order.
         keys.sort_by_key(|(partition, _)| *partition);
         let mut words = std::mem::take(&mut self.words);
-        let mut groups = keys.chunk_by(|(one, _), (other, _)| one == other).peekable();
+        let mut groups = keys
+            .chunk_by(|(one, _), (other, _)| one == other)
+            .peekable();
         while let Some(own) = groups.next() {
             let (mut bytes, mut spans) = (Vec::new(), Vec::new());
-            for arg in std::iter::once(0).chain(own.iter().flat_map(|(_, index)| *index..index + step)) {
+            for arg in
+                std::iter::once(0).chain(own.iter().flat_map(|(_, index)| *index..index + step))
+            {
                 let arg = change.args.get(arg);
-                spans.push(Span { start: bytes.len() as u32, len: arg.len() as u32 });
+                spans.push(Span {
+                    start: bytes.len() as u32,
+                    len: arg.len() as u32,
+                });
                 bytes.extend_from_slice(arg);
             }
             let body = Body::Command(Words::write(Args::new(&bytes, &spans), &mut words));
-            self.append(own[0].0.0, change.db, change.now, body, groups.peek().is_some());
+            self.append(
+                own[0].0.0,
+                change.db,
+                change.now,
+                body,
+                groups.peek().is_some(),
+            );
         }
         self.words = words;
         self.note_keys(shard, change.args, change.command);
     }
 
-    /// Logs the current values of the keys that a command may have written, as one group. Used for commands that cannot be replayed within
-    /// one partition or namespace.
+    /// Logs the current values of the keys that a command may have written, as one group. Used for
+    /// commands that cannot be replayed within one partition or namespace.
     fn record_effects(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
-        let mut effects: Vec<(Db, Key<'_>)> = change.written_keys().into_iter().map(|(db, key)| (db, shard.key(key))).collect();
+        let mut effects: Vec<(Db, Key<'_>)> = change
+            .written_keys()
+            .into_iter()
+            .map(|(db, key)| (db, shard.key(key)))
+            .collect();
         effects.retain(|(db, _)| self.policy.level(*db) != Level::None);
         let count = effects.len();
         for (nth, (db, key)) in effects.into_iter().enumerate() {
             let record = shard.export(db, &key, change.now);
-            let body = Body::Store { key: key.bytes, record: record.as_deref() };
+            let body = Body::Store {
+                key: key.bytes,
+                record: record.as_deref(),
+            };
             self.append(key.partition().0, db, change.now, body, nth + 1 < count);
             self.note_key(&key);
         }
     }
 
-    /// Logs a record stored, or deleted, by another core's command. `more` is set if the next entry belongs to the same command.
+    /// Logs a record stored, or deleted, by another core's command. `more` is set if the next entry
+    /// belongs to the same command.
     pub fn store(&mut self, db: Db, key: &Key<'_>, record: Option<&[u8]>, now: u64, more: bool) {
-        self.append(key.partition().0, db, now, Body::Store { key: key.bytes, record }, more);
+        self.append(
+            key.partition().0,
+            db,
+            now,
+            Body::Store {
+                key: key.bytes,
+                record,
+            },
+            more,
+        );
         self.note_key(key);
         if !more {
             self.close_if_large();
         }
     }
 
-    /// Logs a function library, or its deletion if `code` is `None`. The reply must wait for the LSN that [`WalBuffer::park_until`] returns
-    /// for the newest entry.
+    /// Logs a function library, or its deletion if `code` is `None`. The reply must wait for the
+    /// LSN that [`WalBuffer::park_until`] returns for the newest entry.
     pub fn store_library(&mut self, name: &[u8], code: Option<&[u8]>, now: u64) {
-        self.append(LIBRARIES_AT.0, LIBRARIES, now, Body::Store { key: name, record: code }, false);
+        self.append(
+            LIBRARIES_AT.0,
+            LIBRARIES,
+            now,
+            Body::Store {
+                key: name,
+                record: code,
+            },
+            false,
+        );
     }
 
     /// Logs an eviction.
@@ -493,14 +619,20 @@ impl WalBuffer {
         if self.policy.level(db) != Level::None {
             // Recovery truncates at the first entry of a part, which must not be inside a group.
             let part = self.part.take_if(|_| self.group.is_none());
-            self.append(key.partition().0, db, now, Body::Evict { key: key.bytes }, false);
+            self.append(
+                key.partition().0,
+                db,
+                now,
+                Body::Evict { key: key.bytes },
+                false,
+            );
             self.part = self.part.take().or(part);
             self.note_key(key);
         }
     }
 
-    /// Logs the clock after an expiry, at most ten times a second, unless an entry has already reached `now`. Returns whether the WAL's
-    /// clock covers `now`.
+    /// Logs the clock after an expiry, at most ten times a second, unless an entry has already
+    /// reached `now`. Returns whether the WAL's clock covers `now`.
     pub fn tick(&mut self, now: u64) -> bool {
         if now > self.clock_ms && self.now.since(self.ticked) >= TICK_NS {
             self.append(PARTITION_ALL, Db(0), now, Body::Tick, false);
@@ -542,7 +674,14 @@ impl WalBuffer {
         let clock_ms = self.next_entry(now);
         let mut cores = std::mem::take(&mut self.cores);
         let part = part_at(self.last, &mut cores);
-        let entry = Entry { partition: PARTITION_ALL, db: Db(0), clock_ms, in_group: false, part: Some(part), body: Body::Tick };
+        let entry = Entry {
+            partition: PARTITION_ALL,
+            db: Db(0),
+            clock_ms,
+            in_group: false,
+            part: Some(part),
+            body: Body::Tick,
+        };
         encode(&entry, self.filling.clock_ms, &mut self.filling.bytes);
         self.cores = cores;
     }
@@ -560,12 +699,20 @@ impl WalBuffer {
         if let Some(group) = &mut self.group {
             group.note(self.filling.bytes.len());
         }
-        let entry = Entry { partition, db, clock_ms, in_group: in_group || self.group.is_some(), part, body };
+        let entry = Entry {
+            partition,
+            db,
+            clock_ms,
+            in_group: in_group || self.group.is_some(),
+            part,
+            body,
+        };
         encode(&entry, self.filling.clock_ms, &mut self.filling.bytes);
         self.cores = cores;
     }
 
-    /// Assigns the next LSN and returns the timestamp to log, which is the one the entry was executed with.
+    /// Assigns the next LSN and returns the timestamp to log, which is the one the entry was
+    /// executed with.
     #[inline]
     fn next_entry(&mut self, now: u64) -> u64 {
         self.clock_ms = self.clock_ms.max(now);
@@ -578,7 +725,11 @@ impl WalBuffer {
             self.ages.push_back((self.last, self.now));
         }
         filling.count += 1;
-        if planted(Bug::ClocksNotMerged) { self.clock_ms } else { now }
+        if planted(Bug::ClocksNotMerged) {
+            self.clock_ms
+        } else {
+            now
+        }
     }
 
     fn close_if_large(&mut self) {
@@ -588,7 +739,10 @@ impl WalBuffer {
     }
 
     fn close_frame(&mut self) {
-        let next = Payload { bytes: std::mem::take(&mut self.spare), ..Payload::default() };
+        let next = Payload {
+            bytes: std::mem::take(&mut self.spare),
+            ..Payload::default()
+        };
         let closed = std::mem::replace(&mut self.filling, next);
         self.closed_bytes += closed.bytes.len();
         self.closed.push_back(closed);
@@ -612,16 +766,28 @@ impl WalBuffer {
         self.parks_reads || self.appended
     }
 
-    /// The LSN that must commit before the command that has just run may reply; zero if it need not wait.
+    /// The LSN that must commit before the command that has just run may reply; zero if it need not
+    /// wait.
     #[inline(never)]
     pub fn depends(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) -> Lsn {
         let wrote = std::mem::take(&mut self.appended);
-        if wrote && (self.is_full() || (command.flags.has(Flags::SERVICE) && shard.stores().requires_wal_wait())) {
-            // Backpressure, or a step of a two-phase commit: the reply waits until the disk has caught up.
+        if wrote
+            && (self.is_full()
+                || (command.flags.has(Flags::SERVICE) && shard.stores().requires_wal_wait()))
+        {
+            // Backpressure, or a step of a two-phase commit: the reply waits until the disk has
+            // caught up.
             return self.last;
         }
-        let level = if wrote && self.mixed { self.policy.strongest() } else { self.policy.level(job.db) };
-        if matches!(level, Level::None) || (!wrote && !self.parks_reads) || (!wrote && planted(Bug::ReadNotParked)) {
+        let level = if wrote && self.mixed {
+            self.policy.strongest()
+        } else {
+            self.policy.level(job.db)
+        };
+        if matches!(level, Level::None)
+            || (!wrote && !self.parks_reads)
+            || (!wrote && planted(Bug::ReadNotParked))
+        {
             return Lsn(0);
         }
         if job.now > self.expiry.settled_ms {
@@ -629,10 +795,15 @@ impl WalBuffer {
         }
         let observed = match command.keys {
             _ if !self.parks_reads => self.last,
-            Keys::None if command.flags.has(Flags::SERVICE) && shard.stores().skips_wal_wait() => Lsn(0),
+            Keys::None if command.flags.has(Flags::SERVICE) && shard.stores().skips_wal_wait() => {
+                Lsn(0)
+            }
             Keys::None => self.last,
             _ if command.spread == Spread::Single => self.fresh_of(&job.key),
-            _ => keys_of(command, job.args).map(|index| self.fresh_of(&shard.key(job.args.get(index)))).max().unwrap_or_default(),
+            _ => keys_of(command, job.args)
+                .map(|index| self.fresh_of(&shard.key(job.args.get(index))))
+                .max()
+                .unwrap_or_default(),
         };
         self.park_until(level, observed)
     }
@@ -641,10 +812,14 @@ impl WalBuffer {
     pub fn fresh_of(&self, key: &Key<'_>) -> Lsn {
         let place = self.fresh.get(key.hash as usize % LAST_WRITE_SLOTS);
         // A slot may still hold the LSN of an entry that was moved to a transcript.
-        place.map_or(Lsn(0), |fresh| *fresh).max(self.fresh_all).min(self.last)
+        place
+            .map_or(Lsn(0), |fresh| *fresh)
+            .max(self.fresh_all)
+            .min(self.last)
     }
 
-    /// The LSN that must commit before a reply may reveal the entry `observed`; zero if it need not wait.
+    /// The LSN that must commit before a reply may reveal the entry `observed`; zero if it need not
+    /// wait.
     pub fn park_until(&self, level: Level, observed: Lsn) -> Lsn {
         let until = match level {
             Level::Batch => observed,
@@ -655,7 +830,8 @@ impl WalBuffer {
         if until > self.safe() { until } else { Lsn(0) }
     }
 
-    /// Whether an entry older than `ms` is unsynced, or belongs to an uncommitted cross-shard write.
+    /// Whether an entry older than `ms` is unsynced, or belongs to an uncommitted cross-shard
+    /// write.
     fn is_late(&self, ms: u32) -> bool {
         let mut oldest = self.ages.front().into_iter().chain(self.cuts.first());
         oldest.any(|(_, since)| self.now.since(*since) >= u64::from(ms) * 1_000_000)
@@ -666,7 +842,8 @@ impl WalBuffer {
         self.ages.front().map(|(_, since)| *since)
     }
 
-    /// When the policy requires the next sync, given the age and number of unsynced entries. `None` if there are none.
+    /// When the policy requires the next sync, given the age and number of unsynced entries. `None`
+    /// if there are none.
     pub fn sync_due(&self) -> Option<MonotonicNs> {
         let (_, oldest) = self.ages.front()?;
         let unsynced = self.last.0 - self.synced.0;
@@ -678,12 +855,18 @@ impl WalBuffer {
             Level::Periodic { ms } => Some(u64::from(ms) * 500_000),
         });
         // Entries appended before the level was changed to `none` are still synced.
-        Some(MonotonicNs(oldest.0 + within.min().unwrap_or(EVERY_SYNC_NS)))
+        Some(MonotonicNs(
+            oldest.0 + within.min().unwrap_or(EVERY_SYNC_NS),
+        ))
     }
 
     /// Bytes of the next frame's entries; `None` if there are none.
     pub fn next_bytes(&self) -> Option<usize> {
-        self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0).map(|next| next.bytes.len())
+        self.closed
+            .front()
+            .or(Some(&self.filling))
+            .filter(|next| next.count > 0)
+            .map(|next| next.bytes.len())
     }
 
     /// The size of all entries not yet handed to the writer.
@@ -693,7 +876,11 @@ impl WalBuffer {
 
     /// When the oldest entry not yet handed to the writer was appended.
     pub fn waiting_since(&self) -> Option<MonotonicNs> {
-        self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0).map(|next| next.since)
+        self.closed
+            .front()
+            .or(Some(&self.filling))
+            .filter(|next| next.count > 0)
+            .map(|next| next.since)
     }
 
     /// Takes the next frame's entries. A group is never split.
@@ -717,16 +904,24 @@ impl WalBuffer {
     /// Records that everything up to `lsn` is durable.
     pub fn note_synced(&mut self, lsn: Lsn) {
         self.synced = self.synced.max(lsn);
-        // A frame's entries become durable together, so the frame left at the front is entirely unsynced.
-        while self.ages.front().is_some_and(|(first, _)| *first <= self.synced) {
+        // A frame's entries become durable together, so the frame left at the front is entirely
+        // unsynced.
+        while self
+            .ages
+            .front()
+            .is_some_and(|(first, _)| *first <= self.synced)
+        {
             self.ages.pop_front();
         }
     }
 }
 
 /// The error for a write when the WAL's disk is full.
-pub const DISK_FULL: &[u8] = b"-MISCONF the WAL disk is full: writes are rejected until space is freed; reads still work\r\n";
+pub const DISK_FULL: &[u8] = b"-MISCONF the WAL disk is full: writes are rejected until space is \
+    freed; reads still work\r\n";
 const SWAP_BETWEEN_LEVELS: &[u8] =
-    b"-ERR namespaces cannot be swapped while only some of them are logged, or while a base snapshot is pending; see CONFIG GET durability\r\n";
-const TRANSACTION_TOO_LARGE: &[u8] = b"-ERR a transaction that writes more than 768 MiB cannot be logged\r\n";
+    b"-ERR namespaces cannot be swapped while only some of them are logged, or while a base \
+      snapshot is pending; see CONFIG GET durability\r\n";
+const TRANSACTION_TOO_LARGE: &[u8] =
+    b"-ERR a transaction that writes more than 768 MiB cannot be logged\r\n";
 pub const TOO_LARGE: &[u8] = b"-ERR a command that writes more than 768 MiB cannot be logged\r\n";

@@ -1,4 +1,5 @@
-//! Parts of cross-shard writes, and the durability barriers that commit them. See [`crate::wal::barrier`].
+//! Parts of cross-shard writes, and the durability barriers that commit them. See
+//! [`crate::wal::barrier`].
 
 use super::WalBuffer;
 use crate::wal::barrier::barrier_delay_ns;
@@ -24,7 +25,8 @@ pub struct PartTag {
     pub line: u64,
 }
 
-/// The points at which recovery could truncate this WAL, because another core's part may be missing.
+/// The points at which recovery could truncate this WAL, because another core's part may be
+/// missing.
 #[derive(Debug, Default)]
 pub(super) struct Cuts {
     /// The LSN and append time of the first part that the barrier in progress will commit.
@@ -62,7 +64,8 @@ impl WalBuffer {
         self.part_appended = false;
     }
 
-    /// Ends the part and returns its last LSN. An empty part is logged as a `Tick`, so that recovery finds it.
+    /// Ends the part and returns its last LSN. An empty part is logged as a `Tick`, so that
+    /// recovery finds it.
     pub fn end_part(&mut self, now: u64) -> Lsn {
         if !self.part_appended {
             self.append(PARTITION_ALL, Db(0), now, Body::Tick, false);
@@ -75,7 +78,9 @@ impl WalBuffer {
     #[inline]
     pub fn safe(&self) -> Lsn {
         match self.cuts.first() {
-            Some((first, _)) if *first <= self.synced && !planted(Bug::CutTakenForSafe) => Lsn(first.0 - 1),
+            Some((first, _)) if *first <= self.synced && !planted(Bug::CutTakenForSafe) => {
+                Lsn(first.0 - 1)
+            }
             _ => self.synced,
         }
     }
@@ -107,11 +112,16 @@ impl WalBuffer {
     /// When the durability policy requires the next barrier; `None` if no part needs one.
     pub fn line_due(&self) -> Option<MonotonicNs> {
         let (_, since) = self.cuts.uncovered?;
-        let delay_ns = if self.cuts.framing.is_some() { 0 } else { barrier_delay_ns(self.policy.levels()) };
+        let delay_ns = if self.cuts.framing.is_some() {
+            0
+        } else {
+            barrier_delay_ns(self.policy.levels())
+        };
         Some(MonotonicNs(since.0 + delay_ns))
     }
 
-    /// Places the next barrier. Returns the LSN that must be synced for it; `None` if it covers no part in this WAL.
+    /// Places the next barrier. Returns the LSN that must be synced for it; `None` if it covers no
+    /// part in this WAL.
     pub fn draw_line(&mut self) -> Option<Lsn> {
         self.align_frame();
         let (number, taken) = (self.cuts.last_barrier.0 + 1, self.taken());
@@ -120,7 +130,9 @@ impl WalBuffer {
         if let Some(framing) = &mut cuts.framing {
             framing.unreported.push(cuts.last_barrier);
             framing.spans.retain(|(_, span)| *span.end() > taken);
-            framing.spans.extend(cuts.uncovered.map(|(first, _)| (number, first..=self.last)));
+            framing
+                .spans
+                .extend(cuts.uncovered.map(|(first, _)| (number, first..=self.last)));
         }
         cuts.covered = cuts.covered.or(cuts.uncovered.take());
         cuts.covered.map(|_| self.last)
@@ -131,7 +143,8 @@ impl WalBuffer {
         self.cuts.covered = None;
     }
 
-    /// For a replicated log: starts barriers without delay, and ends frames at each barrier and before the first part after it.
+    /// For a replicated log: starts barriers without delay, and ends frames at each barrier and
+    /// before the first part after it.
     pub fn set_barrier_framing(&mut self, on: bool) {
         self.cuts.framing = on.then(|| self.cuts.framing.take().unwrap_or_default());
     }
@@ -139,20 +152,34 @@ impl WalBuffer {
     /// Whether [`WalBuffer::take_barriers`] would return any.
     #[inline]
     pub fn has_new_barriers(&self) -> bool {
-        self.cuts.framing.as_ref().is_some_and(|framing| !framing.unreported.is_empty())
+        self.cuts
+            .framing
+            .as_ref()
+            .is_some_and(|framing| !framing.unreported.is_empty())
     }
 
     /// With barrier framing, the barriers placed since the last call.
     pub fn take_barriers(&mut self) -> Vec<(u64, Lsn)> {
-        self.cuts.framing.as_mut().map(|framing| std::mem::take(&mut framing.unreported)).unwrap_or_default()
+        self.cuts
+            .framing
+            .as_mut()
+            .map(|framing| std::mem::take(&mut framing.unreported))
+            .unwrap_or_default()
     }
 
-    /// With barrier framing, the barrier that the payload just taken depends on. `first` is its first LSN.
+    /// With barrier framing, the barrier that the payload just taken depends on. `first` is its
+    /// first LSN.
     pub fn barrier_for(&self, first: Lsn) -> Option<u64> {
         if self.needs_barrier_from().is_some_and(|from| from <= first) {
             return Some(self.cuts.last_barrier.0 + 1);
         }
-        self.cuts.framing.as_ref()?.spans.iter().find(|(_, span)| span.contains(&first)).map(|(number, _)| *number)
+        self.cuts
+            .framing
+            .as_ref()?
+            .spans
+            .iter()
+            .find(|(_, span)| span.contains(&first))
+            .map(|(number, _)| *number)
     }
 
     fn align_frame(&mut self) {

@@ -9,7 +9,12 @@ use shards::{Db, PartitionId, Shard};
 
 impl WalBuffer {
     /// Appends a step of a partition's move.
-    pub fn record_partition_change(&mut self, partition: PartitionId, change: Change<'_>, now: u64) {
+    pub fn record_partition_change(
+        &mut self,
+        partition: PartitionId,
+        change: Change<'_>,
+        now: u64,
+    ) {
         change.encode(|body| self.append(partition.0, PARTITIONS_DB, now, body, false));
         self.close_if_large();
     }
@@ -23,14 +28,27 @@ impl WalBuffer {
 
     /// Appends one entry for each transaction of the shard's last store operation.
     pub fn record_stores(&mut self, shard: &Shard, now: u64) {
-        shard.stores().effects().iter().for_each(|(id, effects)| self.record_store(id, partition_of(id), effects, now));
+        shard
+            .stores()
+            .effects()
+            .iter()
+            .for_each(|(id, effects)| self.record_store(id, partition_of(id), effects, now));
     }
 
     /// Appends one transaction of a store.
     #[doc(hidden)]
     pub fn record_store(&mut self, id: &StoreId, partition: PartitionId, effects: &[u8], now: u64) {
         if self.is_on() && self.policy.level(Db(id.db)) != Level::None {
-            self.append(partition.0, Db(id.db), now, Body::StoreChange { name: &id.name, effects }, false);
+            self.append(
+                partition.0,
+                Db(id.db),
+                now,
+                Body::StoreChange {
+                    name: &id.name,
+                    effects,
+                },
+                false,
+            );
             self.close_if_large();
         }
     }

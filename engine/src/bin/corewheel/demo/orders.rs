@@ -17,13 +17,38 @@ const SCENARIOS: [(usize, &[&str]); 6] = [
 impl Client {
     pub(super) fn place_orders(&mut self) -> Result<(), Error> {
         let (mut batch, mut count) = (Vec::new(), 1);
-        request(&mut batch, &["SM.DEFINE", "order", "1", terminal::machine::EXAMPLE]);
+        request(
+            &mut batch,
+            &["SM.DEFINE", "order", "1", terminal::machine::EXAMPLE],
+        );
         for number in 1..=ORDERS {
-            let (id, (total, events)) = (format!("order-{number}"), SCENARIOS[number % SCENARIOS.len()]);
-            request(&mut batch, &["SM.CREATE", "order", "ID", &id, "CTX", &format!(r#"{{"customer":"user:{number}","total":{total}}}"#)]);
+            let (id, (total, events)) = (
+                format!("order-{number}"),
+                SCENARIOS[number % SCENARIOS.len()],
+            );
+            request(
+                &mut batch,
+                &[
+                    "SM.CREATE",
+                    "order",
+                    "ID",
+                    &id,
+                    "CTX",
+                    &format!(r#"{{"customer":"user:{number}","total":{total}}}"#),
+                ],
+            );
             let payment = format!(r#"{{"amount":{total}}}"#);
             for event in events {
-                request(&mut batch, &["SM.APPLY", &id, event, "PAYLOAD", if *event == "PAY" { &payment } else { "null" }]);
+                request(
+                    &mut batch,
+                    &[
+                        "SM.APPLY",
+                        &id,
+                        event,
+                        "PAYLOAD",
+                        if *event == "PAY" { &payment } else { "null" },
+                    ],
+                );
             }
             count += 1 + events.len();
         }

@@ -1,4 +1,5 @@
-//! `corewheel demo --nodes N --groups N`: replica sets of child processes in a temporary directory. A node that exits is restarted.
+//! `corewheel demo --nodes N --groups N`: replica sets of child processes in a temporary directory.
+//! A node that exits is restarted.
 
 use super::{BEAT_INTERVAL, Client, DemoOptions};
 use gateway::config::Protocol;
@@ -36,15 +37,25 @@ struct Node {
 }
 
 pub(super) fn run(options: &DemoOptions, signals: Signals) -> Result<(), Box<dyn Error>> {
-    let stop = thread::spawn(move || while !matches!(signals.wait(), Ok(Signal::Stop(_)) | Err(_)) {});
+    let stop =
+        thread::spawn(move || while !matches!(signals.wait(), Ok(Signal::Stop(_)) | Err(_)) {});
     let mut demo = Demo::start(options)?;
     let first = |demo: &Demo| demo.leader(0).map(|(_, client)| client);
     demo.wait_until(|demo| {
-        stop.is_finished() || first(demo).is_some_and(|mut client| client.has_groups(options.groups) && client.fill(options.keys).is_ok())
+        stop.is_finished()
+            || first(demo).is_some_and(|mut client| {
+                client.has_groups(options.groups) && client.fill(options.keys).is_ok()
+            })
     })?;
     if options.groups > 1 {
-        println!("Spreading the sample data over {} groups...", options.groups);
-        demo.wait_until(|demo| stop.is_finished() || first(demo).is_some_and(|mut client| client.balance().unwrap_or(false)))?;
+        println!(
+            "Spreading the sample data over {} groups...",
+            options.groups
+        );
+        demo.wait_until(|demo| {
+            stop.is_finished()
+                || first(demo).is_some_and(|mut client| client.balance().unwrap_or(false))
+        })?;
     }
     super::samples::load_tables(demo.nodes[0].http_port);
     demo.print_hints(options.keys);
@@ -52,8 +63,10 @@ pub(super) fn run(options: &DemoOptions, signals: Signals) -> Result<(), Box<dyn
     while !stop.is_finished() {
         demo.restart_nodes()?;
         for (group, (leader, announced)) in (0..).zip(&mut leaders) {
-            if !leader.as_mut().is_some_and(|client| is_leader(client) && (options.rate == 0 || client.beat_in_group(options.rate).is_ok()))
-                && let Some((port, client)) = demo.leader(group)
+            if !leader.as_mut().is_some_and(|client| {
+                is_leader(client)
+                    && (options.rate == 0 || client.beat_in_group(options.rate).is_ok())
+            }) && let Some((port, client)) = demo.leader(group)
             {
                 *leader = Some(client);
                 if std::mem::replace(announced, port) != port {
@@ -68,37 +81,91 @@ pub(super) fn run(options: &DemoOptions, signals: Signals) -> Result<(), Box<dyn
 
 impl Demo {
     fn start(options: &DemoOptions) -> io::Result<Demo> {
-        let dir = std::env::temp_dir().join(format!("corewheel-demo-{:016x}", RandomState::new().hash_one(0)));
+        let dir = std::env::temp_dir().join(format!(
+            "corewheel-demo-{:016x}",
+            RandomState::new().hash_one(0)
+        ));
         create_private_dir(&dir)?;
-        let mut demo = Demo { dir, groups: options.groups, nodes: Vec::new() };
-        let log = File::options().create(true).append(true).open(demo.dir.join("log"))?;
+        let mut demo = Demo {
+            dir,
+            groups: options.groups,
+            nodes: Vec::new(),
+        };
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(demo.dir.join("log"))?;
         let mut reserved = Vec::new();
         let mut reserve = |port: u16| {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-            reserved.push(listener.map_err(|error| io::Error::other(format!("cannot listen on port {port}: {error}")))?);
-            reserved[reserved.len() - 1].local_addr().map(|address| address.port())
+            reserved.push(listener.map_err(|error| {
+                io::Error::other(format!("cannot listen on port {port}: {error}"))
+            })?);
+            reserved[reserved.len() - 1]
+                .local_addr()
+                .map(|address| address.port())
         };
-        let peers =
-            (0..options.nodes * options.groups).map(|_| Ok(format!("127.0.0.1:{}", reserve(0)?))).collect::<io::Result<Vec<_>>>()?;
+        let peers = (0..options.nodes * options.groups)
+            .map(|_| Ok(format!("127.0.0.1:{}", reserve(0)?)))
+            .collect::<io::Result<Vec<_>>>()?;
         let first_group = peers[..options.nodes.into()].join(",");
-        for ((index, peer), cpu) in (0..).zip(&peers).zip(netio::placement::allowed_cpus()?.iter().cycle()) {
-            let (port, http_port) = (reserve(if options.port == 0 { 0 } else { options.port.saturating_add(index) })?, reserve(0)?);
+        for ((index, peer), cpu) in (0..)
+            .zip(&peers)
+            .zip(netio::placement::allowed_cpus()?.iter().cycle())
+        {
+            let (port, http_port) = (
+                reserve(if options.port == 0 {
+                    0
+                } else {
+                    options.port.saturating_add(index)
+                })?,
+                reserve(0)?,
+            );
             let group = index / options.nodes;
-            let discovery = if group == 0 { "--peers".to_owned() } else { format!("--group {} --join", group_name(group)) };
-            let mut flags = format!("server --exit-with-parent --bind 127.0.0.1 --cores {cpu} --port {port} --http-port {http_port}");
-            flags += &format!(" --cluster-port-first {} --peer-listen {peer} {discovery} {first_group}", reserve(0)?);
+            let discovery = if group == 0 {
+                "--peers".to_owned()
+            } else {
+                format!("--group {} --join", group_name(group))
+            };
+            let mut flags = format!(
+                "server --exit-with-parent --bind 127.0.0.1 --cores {cpu} --port {port} \
+                 --http-port {http_port}"
+            );
+            flags += &format!(
+                " --cluster-port-first {} --peer-listen {peer} {discovery} {first_group}",
+                reserve(0)?
+            );
             let mut listeners = String::new();
             let sql = crate::sql_process::path().is_file().then_some("sql");
-            for name in ["grpc"].into_iter().chain(sql).chain(Protocol::ALL.iter().map(|protocol| protocol.name())) {
+            for name in ["grpc"]
+                .into_iter()
+                .chain(sql)
+                .chain(Protocol::ALL.iter().map(|protocol| protocol.name()))
+            {
                 let port = reserve(0)?;
                 flags += &format!(" --{name}-port {port}");
                 listeners += &format!("  {name} {port}");
             }
             let mut command = Command::new(std::env::current_exe()?);
-            command.args(flags.split(' ')).arg("--dir").arg(demo.dir.join(port.to_string()));
+            command
+                .args(flags.split(' '))
+                .arg("--dir")
+                .arg(demo.dir.join(port.to_string()));
             command.arg("--backup-to").arg(demo.dir.join("backups"));
-            command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.try_clone()?);
-            demo.nodes.push(Node { group, port, http_port, listeners, command, process: None, last_running: Instant::now() });
+            command
+                .process_group(0)
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(log.try_clone()?);
+            demo.nodes.push(Node {
+                group,
+                port,
+                http_port,
+                listeners,
+                command,
+                process: None,
+                last_running: Instant::now(),
+            });
         }
         drop(reserved);
         for node in &mut demo.nodes {
@@ -110,8 +177,14 @@ impl Demo {
     fn wait_until(&mut self, is_done: impl Fn(&Demo) -> bool) -> Result<(), Box<dyn Error>> {
         let started = Instant::now();
         while !is_done(self) {
-            if self.nodes.iter_mut().any(|node| !node.is_running()) || started.elapsed() > super::TIMEOUT * self.groups.into() {
-                return Err(format!("the replica set did not start:\n{}", fs::read_to_string(self.dir.join("log"))?).into());
+            if self.nodes.iter_mut().any(|node| !node.is_running())
+                || started.elapsed() > super::TIMEOUT * self.groups.into()
+            {
+                return Err(format!(
+                    "the replica set did not start:\n{}",
+                    fs::read_to_string(self.dir.join("log"))?
+                )
+                .into());
             }
             thread::sleep(POLL_INTERVAL);
         }
@@ -120,14 +193,21 @@ impl Demo {
 
     /// Names a group if there are several.
     fn label(&self, prefix: &str, group: u16) -> String {
-        if self.groups > 1 { format!("{prefix} group {}", group_name(group)) } else { String::new() }
+        if self.groups > 1 {
+            format!("{prefix} group {}", group_name(group))
+        } else {
+            String::new()
+        }
     }
 
     fn leader(&self, group: u16) -> Option<(u16, Client)> {
-        self.nodes.iter().filter(|node| node.group == group).find_map(|node| {
-            let mut client = Client::connect(node.port).ok()?;
-            is_leader(&mut client).then_some((node.port, client))
-        })
+        self.nodes
+            .iter()
+            .filter(|node| node.group == group)
+            .find_map(|node| {
+                let mut client = Client::connect(node.port).ok()?;
+                is_leader(&mut client).then_some((node.port, client))
+            })
     }
 
     fn restart_nodes(&mut self) -> io::Result<()> {
@@ -145,18 +225,52 @@ impl Demo {
     }
 
     fn print_hints(&self, keys: u64) {
-        let kind = if self.groups > 1 { "sharded cluster" } else { "replica set" };
-        println!("A {kind} of {} nodes is running in {}:\n", self.nodes.len(), self.dir.display());
-        for Node { group, port, http_port, listeners, process, .. } in &self.nodes {
-            let (group, pid) = (self.label(" ", *group), process.as_ref().map_or(0, Child::id));
+        let kind = if self.groups > 1 {
+            "sharded cluster"
+        } else {
+            "replica set"
+        };
+        println!(
+            "A {kind} of {} nodes is running in {}:\n",
+            self.nodes.len(),
+            self.dir.display()
+        );
+        for Node {
+            group,
+            port,
+            http_port,
+            listeners,
+            process,
+            ..
+        } in &self.nodes
+        {
+            let (group, pid) = (
+                self.label(" ", *group),
+                process.as_ref().map_or(0, Child::id),
+            );
             println!("  port {port}  http://127.0.0.1:{http_port}{listeners}{group}  pid {pid}");
         }
-        let Node { port, http_port, .. } = &self.nodes[0];
+        let Node {
+            port, http_port, ..
+        } = &self.nodes[0];
         let commands: &[&str] = match self.groups {
-            1 => &["cluster status", "cluster transfer-leader", "cluster verify"],
-            _ => &["cluster groups", "cluster drain g1 --dry-run", "cluster backup", "cli -c"],
+            1 => &[
+                "cluster status",
+                "cluster transfer-leader",
+                "cluster verify",
+            ],
+            _ => &[
+                "cluster groups",
+                "cluster drain g1 --dry-run",
+                "cluster backup",
+                "cli -c",
+            ],
         };
-        let commands = commands.iter().map(|command| format!("  corewheel {command} -p {port}")).collect::<Vec<_>>().join("\n");
+        let commands = commands
+            .iter()
+            .map(|command| format!("  corewheel {command} -p {port}"))
+            .collect::<Vec<_>>()
+            .join("\n");
         println!(
             "
 Console: http://127.0.0.1:{http_port}/console/
@@ -175,7 +289,11 @@ Press Ctrl-C to stop. No data is saved.
 
 impl Drop for Demo {
     fn drop(&mut self) {
-        for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
+        for process in self
+            .nodes
+            .iter_mut()
+            .filter_map(|node| node.process.as_mut())
+        {
             let _ = process.kill().and_then(|()| process.wait());
         }
         if let Err(error) = fs::remove_dir_all(&self.dir) {
@@ -186,14 +304,24 @@ impl Drop for Demo {
 
 impl Node {
     fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
+        self.process
+            .as_mut()
+            .is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 }
 
 fn group_name(group: u16) -> String {
-    if group == 0 { "main".to_owned() } else { format!("g{group}") }
+    if group == 0 {
+        "main".to_owned()
+    } else {
+        format!("g{group}")
+    }
 }
 
 fn is_leader(client: &mut Client) -> bool {
-    client.connection.call(&["ROLE"]).is_ok_and(|role| role.parts().first().is_some_and(|name| name.text() == "master"))
+    client.connection.call(&["ROLE"]).is_ok_and(|role| {
+        role.parts()
+            .first()
+            .is_some_and(|name| name.text() == "master")
+    })
 }

@@ -10,16 +10,20 @@ use std::time::Instant;
 const COMMANDS: &str = include_str!("samples.txt");
 
 /// Slow enough to appear in the slow log.
-const LEADERBOARD: &str = "for i = 1, 5000 do redis.call('ZADD', KEYS[1], i * 7919 % 10007, 'player:' .. i) end";
+const LEADERBOARD: &str =
+    "for i = 1, 5000 do redis.call('ZADD', KEYS[1], i * 7919 % 10007, 'player:' .. i) end";
 
 pub(super) fn load(client: &mut Client) -> Result<(), Error> {
     let mut batch = Vec::new();
-    COMMANDS.lines().for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
+    COMMANDS
+        .lines()
+        .for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
     request(&mut batch, &["EVAL", LEADERBOARD, "1", "leaderboard"]);
     client.exchange(&batch, COMMANDS.lines().count() + 1)
 }
 
-/// Creates the sample tables if SQL is installed. The demo is useful without them, so a failure is only reported.
+/// Creates the sample tables if SQL is installed. The demo is useful without them, so a failure is
+/// only reported.
 pub(super) fn load_tables(http_port: u16) {
     let started = Instant::now();
     while crate::sql_process::path().is_file() {
@@ -32,18 +36,25 @@ pub(super) fn load_tables(http_port: u16) {
         };
         if !is_starting || started.elapsed() > TIMEOUT {
             let cause = response.unwrap_or_else(|error| error.to_string());
-            return eprintln!("Cannot create the sample tables: {}", cause.lines().last().unwrap_or_default());
+            return eprintln!(
+                "Cannot create the sample tables: {}",
+                cause.lines().last().unwrap_or_default()
+            );
         }
         std::thread::sleep(BEAT_INTERVAL);
     }
 }
 
 fn post_tables(http_port: u16) -> io::Result<String> {
-    let (body, mut response) = (serde_json::json!({ "query": include_str!("samples.sql") }).to_string(), String::new());
+    let (body, mut response) = (
+        serde_json::json!({ "query": include_str!("samples.sql") }).to_string(),
+        String::new(),
+    );
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, http_port))?;
     write!(
         stream,
-        "POST /v1/sql HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        "POST /v1/sql HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n\r\n{body}",
         body.len()
     )?;
     stream.read_to_string(&mut response).map(|_| response)

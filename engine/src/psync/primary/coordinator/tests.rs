@@ -3,14 +3,26 @@
 use super::*;
 use netio::ConnId;
 
-const LIMITS: Limits = Limits { backlog_bytes: 1000, backlog_ttl_s: 60, ping_s: 10, waiting_bytes_max: 500 };
+const LIMITS: Limits = Limits {
+    backlog_bytes: 1000,
+    backlog_ttl_s: 60,
+    ping_s: 10,
+    waiting_bytes_max: 500,
+};
 
 fn coordinator(cores: u16) -> Coordinator {
     Coordinator::new(cores, "off".to_owned(), MonotonicNs(0), LIMITS)
 }
 
 fn replica(index: u32) -> ReplicaId {
-    ReplicaId { rdb: crate::psync::primary::RdbContents::WithoutFieldTtls, home: CoreId(0), conn: ConnId { index, generation: 0 } }
+    ReplicaId {
+        rdb: crate::psync::primary::RdbContents::WithoutFieldTtls,
+        home: CoreId(0),
+        conn: ConnId {
+            index,
+            generation: 0,
+        },
+    }
 }
 
 fn sync_request(index: u32, known: Option<(&str, u64)>) -> SyncRequest {
@@ -26,7 +38,11 @@ fn sync_request(index: u32, known: Option<(&str, u64)>) -> SyncRequest {
 }
 
 fn chunk(db: u16, bytes: &str) -> Chunk {
-    Chunk { first: Db(db), last: Db(db), bytes: bytes.as_bytes().to_vec() }
+    Chunk {
+        first: Db(db),
+        last: Db(db),
+        bytes: bytes.as_bytes().to_vec(),
+    }
 }
 
 fn writes(db: u16, bytes: &str) -> Vec<Piece> {
@@ -34,7 +50,14 @@ fn writes(db: u16, bytes: &str) -> Vec<Piece> {
 }
 
 fn everywhere(number: u64, swaps: bool) -> Vec<Piece> {
-    vec![Piece::Everywhere { joint: Some(TxnId { core: CoreId(0), number }), swaps, chunk: chunk(0, "ALL ") }]
+    vec![Piece::Everywhere {
+        joint: Some(TxnId {
+            core: CoreId(0),
+            number,
+        }),
+        swaps,
+        chunk: chunk(0, "ALL "),
+    }]
 }
 
 /// Returns a summary of the control messages, and replica 1's stream.
@@ -47,21 +70,37 @@ fn drain(coordinator: &mut Coordinator) -> (String, String) {
                 PsyncMessage::Go { number, .. } => words.push(format!("{core}:go{number}")),
                 PsyncMessage::Cancel(number) => words.push(format!("{core}:cancel{number}")),
                 PsyncMessage::Off => words.push(format!("{core}:off")),
-                PsyncMessage::Begin { conn, id, offset } => words.push(format!("begin{}:{id}@{offset}", conn.index)),
-                PsyncMessage::Continue { conn, chunks, .. } => {
-                    words.push(format!("continue{}:{}", conn.index, String::from_utf8_lossy(&chunks.concat())));
+                PsyncMessage::Begin { conn, id, offset } => {
+                    words.push(format!("begin{}:{id}@{offset}", conn.index))
                 }
-                PsyncMessage::Stream { conn, bytes } if conn.index == 1 => stream.extend_from_slice(&bytes),
+                PsyncMessage::Continue { conn, chunks, .. } => {
+                    words.push(format!(
+                        "continue{}:{}",
+                        conn.index,
+                        String::from_utf8_lossy(&chunks.concat())
+                    ));
+                }
+                PsyncMessage::Stream { conn, bytes } if conn.index == 1 => {
+                    stream.extend_from_slice(&bytes)
+                }
                 PsyncMessage::Stream { .. } => {}
                 PsyncMessage::Drop { conn, .. } => words.push(format!("drop{}", conn.index)),
-                PsyncMessage::Reached { replicas, is_enough, .. } => {
-                    words.push(format!("{core}:reached{replicas}{}", if is_enough { "!" } else { "" }))
-                }
+                PsyncMessage::Reached {
+                    replicas,
+                    is_enough,
+                    ..
+                } => words.push(format!(
+                    "{core}:reached{replicas}{}",
+                    if is_enough { "!" } else { "" }
+                )),
                 other => panic!("unexpected message from the coordinator: {other:?}"),
             }
         }
     }
-    let stream = String::from_utf8(stream).expect("text").replace("*2\r\n$6\r\nSELECT\r\n$1\r\n", "@").replace("\r\n", " ");
+    let stream = String::from_utf8(stream)
+        .expect("text")
+        .replace("*2\r\n$6\r\nSELECT\r\n$1\r\n", "@")
+        .replace("\r\n", " ");
     (words.join(" "), stream)
 }
 
@@ -86,31 +125,59 @@ fn stream_starts_once_every_core_has_prepared() {
     coordinator.on_pieces(CoreId(0), writes(0, "nobody "));
     coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
     assert_eq!(drain(&mut coordinator).0, "0:prepare1 1:prepare1");
-    coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))]);
+    coordinator.on_pieces(
+        CoreId(0),
+        vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))],
+    );
     coordinator.poll(MonotonicNs(1));
     assert_eq!(drain(&mut coordinator), (String::new(), String::new()));
-    coordinator.on_pieces(CoreId(1), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))]);
+    coordinator.on_pieces(
+        CoreId(1),
+        vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))],
+    );
     coordinator.on_pieces(CoreId(0), writes(3, "db3 "));
     coordinator.poll(MonotonicNs(2));
     // `SELECT 0` and five bytes precede the replica's start offset.
-    assert_eq!(drain(&mut coordinator), ("begin1:id1@28 0:go1 1:go1".to_owned(), "@0 late @3 db3 ".to_owned()));
+    assert_eq!(
+        drain(&mut coordinator),
+        (
+            "begin1:id1@28 0:go1 1:go1".to_owned(),
+            "@0 late @3 db3 ".to_owned()
+        )
+    );
     // The next replica waits until every core has finished its scan.
     coordinator.on_sync_request(sync_request(2, None), "id2".to_owned());
     coordinator.on_pieces(CoreId(0), vec![Piece::Walked(1)]);
     assert_eq!(drain(&mut coordinator).0, "");
     coordinator.on_pieces(CoreId(1), vec![Piece::Walked(1)]);
     assert_eq!(drain(&mut coordinator).0, "0:prepare2 1:prepare2");
-    assert_eq!(coordinator.status().id, "id1", "the second replica joins the existing stream");
+    assert_eq!(
+        coordinator.status().id,
+        "id1",
+        "the second replica joins the existing stream"
+    );
 }
 
 #[test]
 fn unflushed_writes_precede_the_full_sync_offset() {
     let mut coordinator = coordinator(2);
     coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
-    coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))]);
-    coordinator.on_pieces(CoreId(1), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))]);
+    coordinator.on_pieces(
+        CoreId(0),
+        vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))],
+    );
+    coordinator.on_pieces(
+        CoreId(1),
+        vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))],
+    );
     coordinator.poll(MonotonicNs(1));
-    assert_eq!(drain(&mut coordinator), ("0:prepare1 begin1:id1@28 0:go1 1:prepare1 1:go1".to_owned(), "@0 late ".to_owned()));
+    assert_eq!(
+        drain(&mut coordinator),
+        (
+            "0:prepare1 begin1:id1@28 0:go1 1:prepare1 1:go1".to_owned(),
+            "@0 late ".to_owned()
+        )
+    );
 }
 
 #[test]
@@ -128,7 +195,10 @@ fn keyspace_wide_command_is_a_barrier_across_cores() {
     coordinator.on_pieces(CoreId(0), writes(0, "0between "));
     coordinator.on_pieces(CoreId(0), everywhere(2, false));
     coordinator.poll(MonotonicNs(1));
-    assert_eq!(drain(&mut coordinator).1, "@0 1before 0before 2before ALL 1after 0between ALL ");
+    assert_eq!(
+        drain(&mut coordinator).1,
+        "@0 1before 0before 2before ALL 1after 0between ALL "
+    );
 }
 
 #[test]
@@ -142,14 +212,23 @@ fn partial_resync_succeeds_only_within_the_backlog() {
     let end = coordinator.status().offset;
     coordinator.on_disconnect(replica(1));
     coordinator.on_sync_request(sync_request(1, Some(("id1", end - 12))), "id2".to_owned());
-    assert_eq!(drain(&mut coordinator).0, format!("continue1:{}", &stream[stream.len() - 12..]));
+    assert_eq!(
+        drain(&mut coordinator).0,
+        format!("continue1:{}", &stream[stream.len() - 12..])
+    );
     coordinator.on_sync_request(sync_request(2, Some(("id1", end))), "id2".to_owned());
     assert_eq!(drain(&mut coordinator).0, "continue2:");
     // A different replication ID or a future offset forces a full sync.
     coordinator.on_sync_request(sync_request(3, Some(("other", end))), "id2".to_owned());
     assert_eq!(drain(&mut coordinator).0, "0:prepare2");
     coordinator.on_sync_request(sync_request(5, Some(("id1", end + 1))), "id2".to_owned());
-    assert_eq!((drain(&mut coordinator).0.as_str(), coordinator.status().counts.partial_refused), ("", 2));
+    assert_eq!(
+        (
+            drain(&mut coordinator).0.as_str(),
+            coordinator.status().counts.partial_refused
+        ),
+        ("", 2)
+    );
     for _ in 0..100 {
         coordinator.on_pieces(CoreId(0), writes(0, "more than is kept "));
         coordinator.poll(MonotonicNs(1));
@@ -163,15 +242,34 @@ fn partial_resync_succeeds_only_within_the_backlog() {
 #[test]
 fn wait_completes_when_replicas_acknowledge_earlier_writes() {
     let mut coordinator = with_online_replica(2);
-    let handle = ReplyHandle { conn: ConnId { index: 9, generation: 0 }, sequence: 0 };
-    coordinator.on_pieces(CoreId(0), vec![Piece::Commands(chunk(0, "written ")), Piece::Mark(CoreId(1), handle)]);
+    let handle = ReplyHandle {
+        conn: ConnId {
+            index: 9,
+            generation: 0,
+        },
+        sequence: 0,
+    };
+    coordinator.on_pieces(
+        CoreId(0),
+        vec![
+            Piece::Commands(chunk(0, "written ")),
+            Piece::Mark(CoreId(1), handle),
+        ],
+    );
     coordinator.on_wait(CoreId(1), handle, 1);
     coordinator.on_ack(replica(1), 1000);
-    assert_eq!(drain(&mut coordinator).0, "", "the other core's mark has not arrived");
+    assert_eq!(
+        drain(&mut coordinator).0,
+        "",
+        "the other core's mark has not arrived"
+    );
     coordinator.on_pieces(CoreId(1), vec![Piece::Mark(CoreId(1), handle)]);
     coordinator.poll(MonotonicNs(1));
     let (words, stream) = drain(&mut coordinator);
-    assert_eq!(words, "1:reached1!", "an acknowledged offset is capped at the stream's end: {stream}");
+    assert_eq!(
+        words, "1:reached1!",
+        "an acknowledged offset is capped at the stream's end: {stream}"
+    );
     coordinator.on_wait(CoreId(1), handle, 2);
     coordinator.on_pieces(CoreId(0), writes(0, "more "));
     for core in 0..2 {
@@ -179,7 +277,10 @@ fn wait_completes_when_replicas_acknowledge_earlier_writes() {
     }
     coordinator.poll(MonotonicNs(1));
     let (words, stream) = drain(&mut coordinator);
-    assert!(words.is_empty() && stream.ends_with("GETACK $1 * "), "{words} {stream}");
+    assert!(
+        words.is_empty() && stream.ends_with("GETACK $1 * "),
+        "{words} {stream}"
+    );
     coordinator.on_ack(replica(1), coordinator.status().offset);
     assert_eq!(drain(&mut coordinator).0, "1:reached1");
     coordinator.on_unwait(CoreId(1), handle);
@@ -206,7 +307,10 @@ fn swapdb_aborts_a_full_sync_but_keeps_online_replicas() {
     coordinator.on_pieces(CoreId(0), everywhere(1, true));
     coordinator.poll(MonotonicNs(1));
     let (words, stream) = drain(&mut coordinator);
-    assert_eq!((words.as_str(), stream.as_str()), ("drop2 0:cancel2", "@0 ALL "));
+    assert_eq!(
+        (words.as_str(), stream.as_str()),
+        ("drop2 0:cancel2", "@0 ALL ")
+    );
 }
 
 #[test]

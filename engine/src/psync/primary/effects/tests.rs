@@ -21,7 +21,11 @@ const NOW: u64 = 1_700_000_000_000;
 /// A single-core executor with propagation enabled and no full sync in progress.
 fn executor() -> Executor {
     let mut executor = Executor {
-        shard: Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 4 }),
+        shard: Shard::new(ShardConfig {
+            key_seed: KeySeed::new(1),
+            chance_seed: 1,
+            db_count: 4,
+        }),
         journal: WalBuffer::default(),
         effects: Effects::default(),
         turnstile: ScanLock::default(),
@@ -54,14 +58,29 @@ fn executor() -> Executor {
 fn run(executor: &mut Executor, db: u16, line: &str, after_ms: u64) {
     let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
     for word in split_words(line.as_bytes()).expect("balanced quotes") {
-        spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+        spans.push(Span {
+            start: bytes.len() as u32,
+            len: word.len() as u32,
+        });
         bytes.extend_from_slice(&word);
     }
     let args = Args::new(&bytes, &spans);
-    let Resolved::Command(command) = resolve(args) else { panic!("{line} is a command") };
+    let Resolved::Command(command) = resolve(args) else {
+        panic!("{line} is a command")
+    };
     let index = keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next();
-    let key = executor.shard.key(index.map_or(b"", |index| args.get(index)));
-    let job = Job { command, args, key, db: Db(db), proto: Proto::Resp2, now: NOW + after_ms, no_touch: false };
+    let key = executor
+        .shard
+        .key(index.map_or(b"", |index| args.get(index)));
+    let job = Job {
+        command,
+        args,
+        key,
+        db: Db(db),
+        proto: Proto::Resp2,
+        now: NOW + after_ms,
+        no_touch: false,
+    };
     executor.run(&job, &mut out, 0, || 0);
 }
 
@@ -77,7 +96,9 @@ fn propagated(executor: &mut Executor) -> String {
         let bytes = String::from_utf8(chunk.bytes).expect("text");
         let mut lines = bytes.split("\r\n");
         while let Some(count) = lines.next().and_then(|head| head.strip_prefix('*')) {
-            let words: Vec<&str> = (0..count.parse().expect("a number")).filter_map(|_| lines.nth(1)).collect();
+            let words: Vec<&str> = (0..count.parse().expect("a number"))
+                .filter_map(|_| lines.nth(1))
+                .collect();
             text += &(words.join(" ") + "; ");
         }
     }
@@ -87,7 +108,9 @@ fn propagated(executor: &mut Executor) -> String {
 #[track_caller]
 fn check(executor: &mut Executor, db: u16, line: &str, expected: &str) {
     run(executor, db, line, 0);
-    let got = propagated(executor).replace(&(NOW + 50).to_string(), "<soon>").replace(&(NOW + 60_000).to_string(), "<later>");
+    let got = propagated(executor)
+        .replace(&(NOW + 50).to_string(), "<soon>")
+        .replace(&(NOW + 60_000).to_string(), "<later>");
     assert_eq!(got.trim_end_matches("; "), expected, "{line}");
 }
 
@@ -135,30 +158,58 @@ fn field_expiry_is_propagated_outside_transactions() {
     let mut executor = executor();
     for (line, expected) in [
         ("HSET h a 1 b 2 c 3", "[0] HSET h a 1 b 2 c 3"),
-        ("HEXPIRE h 60 FIELDS 3 a b x", "[0] HPEXPIREAT h <later> FIELDS 2 a b"),
-        ("HPEXPIRE h 50 NX FIELDS 2 a c", "[0] HPEXPIREAT h <soon> FIELDS 1 c"),
+        (
+            "HEXPIRE h 60 FIELDS 3 a b x",
+            "[0] HPEXPIREAT h <later> FIELDS 2 a b",
+        ),
+        (
+            "HPEXPIRE h 50 NX FIELDS 2 a c",
+            "[0] HPEXPIREAT h <soon> FIELDS 1 c",
+        ),
         ("HEXPIRE h 60 NX FIELDS 1 a", ""),
         ("HPERSIST h FIELDS 1 b", "[0] HPERSIST h FIELDS 1 b"),
         ("HINCRBY h a 1", "[0] HINCRBY h a 1"),
-        ("HINCRBYFLOAT h a 0.5", "[0] HSET h a 2.5; HPEXPIREAT h <later> FIELDS 1 a"),
-        ("HSETEX h EX 60 FIELDS 2 d 4 e 5", "[0] HSET h d 4 e 5; HPEXPIREAT h <later> FIELDS 2 d e"),
-        ("HSETEX h KEEPTTL FIELDS 2 d 4 b 5", "[0] HSET h d 4 b 5; HPEXPIREAT h <later> FIELDS 1 d"),
+        (
+            "HINCRBYFLOAT h a 0.5",
+            "[0] HSET h a 2.5; HPEXPIREAT h <later> FIELDS 1 a",
+        ),
+        (
+            "HSETEX h EX 60 FIELDS 2 d 4 e 5",
+            "[0] HSET h d 4 e 5; HPEXPIREAT h <later> FIELDS 2 d e",
+        ),
+        (
+            "HSETEX h KEEPTTL FIELDS 2 d 4 b 5",
+            "[0] HSET h d 4 b 5; HPEXPIREAT h <later> FIELDS 1 d",
+        ),
         ("HGETEX h FIELDS 1 a", ""),
         ("HGETEX h PERSIST FIELDS 2 a b", "[0] HPERSIST h FIELDS 1 a"),
         ("HGETDEL h FIELDS 3 a b x", "[0] HDEL h a b"),
         ("HEXPIRE h 0 FIELDS 1 e", "[0] HDEL h e"),
-        ("RENAME h i", "[0] MULTI; DEL h; DEL i; HSET i c 3 d 4; EXEC; HPEXPIREAT i <soon> FIELDS 1 c; HPEXPIREAT i <later> FIELDS 1 d"),
+        (
+            "RENAME h i",
+            "[0] MULTI; DEL h; DEL i; HSET i c 3 d 4; EXEC; HPEXPIREAT i <soon> FIELDS 1 c; \
+             HPEXPIREAT i <later> FIELDS 1 d",
+        ),
     ] {
         check(&mut executor, 0, line, expected);
     }
     // In a transaction, the resulting expiry times follow `EXEC`.
     executor.effects.begin_group();
-    for line in ["HPEXPIRE i 50 FIELDS 1 d", "HSET i d 5 e 6 f 7", "HEXPIRE i 60 FIELDS 3 d e f", "HPERSIST i FIELDS 1 e", "HDEL i f"] {
+    for line in [
+        "HPEXPIRE i 50 FIELDS 1 d",
+        "HSET i d 5 e 6 f 7",
+        "HEXPIRE i 60 FIELDS 3 d e f",
+        "HPERSIST i FIELDS 1 e",
+        "HDEL i f",
+    ] {
         run(&mut executor, 0, line, 0);
     }
     executor.effects.end_group(&executor.shard, NOW);
     let later = NOW + 60_000;
-    let expected = format!("[0] MULTI; HSET i d 5 e 6 f 7; HDEL i f; EXEC; HPEXPIREAT i {later} FIELDS 1 d; HPERSIST i FIELDS 1 e; ");
+    let expected = format!(
+        "[0] MULTI; HSET i d 5 e 6 f 7; HDEL i f; EXEC; HPEXPIREAT i {later} FIELDS 1 d; HPERSIST \
+         i FIELDS 1 e; "
+    );
     assert_eq!(propagated(&mut executor), expected);
     // An expired field is propagated as `HDEL`, for both lazy and active expiry.
     run(&mut executor, 0, "HINCRBY i c 1", 50);
@@ -179,7 +230,10 @@ fn expiry_is_propagated_before_the_next_write_to_the_key() {
     run(&mut executor, 1, "GET b", 20);
     executor.shard.tick(NOW + 20, 100);
     executor.tell_removed(NOW + 20);
-    assert_eq!(propagated(&mut executor), "[1] DEL a; APPEND a x; DEL b; DEL c; ");
+    assert_eq!(
+        propagated(&mut executor),
+        "[1] DEL a; APPEND a x; DEL b; DEL c; "
+    );
 }
 
 #[test]
@@ -191,13 +245,33 @@ fn writes_to_unscanned_partitions_propagate_the_resulting_value() {
     executor.effects.prepare(2, 0);
     check(&mut executor, 0, "INCR n", "Prepared(2); [0] SET n 1");
     // Until the replica's stream starts, no propagated value counts as known to it.
-    check(&mut executor, 0, "APPEND long x", &format!("[0] SET long {long}x"));
-    check(&mut executor, 0, "APPEND long x", &format!("[0] SET long {long}xx"));
+    check(
+        &mut executor,
+        0,
+        "APPEND long x",
+        &format!("[0] SET long {long}x"),
+    );
+    check(
+        &mut executor,
+        0,
+        "APPEND long x",
+        &format!("[0] SET long {long}xx"),
+    );
     executor.effects.note_stream_started();
     check(&mut executor, 0, "INCR n", "[0] SET n 2");
-    check(&mut executor, 0, "APPEND long x", &format!("[0] SET long {long}xxx"));
+    check(
+        &mut executor,
+        0,
+        "APPEND long x",
+        &format!("[0] SET long {long}xxx"),
+    );
     check(&mut executor, 0, "APPEND long y", "[0] APPEND long y");
-    check(&mut executor, 0, "EXPIRE long 60", "[0] PEXPIREAT long <later>");
+    check(
+        &mut executor,
+        0,
+        "EXPIRE long 60",
+        "[0] PEXPIREAT long <later>",
+    );
     let PartitionId(partition) = PartitionId::of(Slot::of(b"n"));
     executor.effects.note_scanned(partition - 1);
     check(&mut executor, 0, "INCR n", "[0] SET n 3");
@@ -211,7 +285,12 @@ fn writes_to_unscanned_partitions_propagate_the_resulting_value() {
 fn field_expiry_in_an_unscanned_partition_rewrites_the_hash() {
     let mut executor = executor();
     let fields: String = (0..5000).map(|number| format!(" f{number} v")).collect();
-    for line in ["HSET small a 1 b 2", "HPEXPIRE small 50 FIELDS 1 a", &format!("HSET large{fields}"), "HPEXPIRE large 90 FIELDS 2 f7 f8"] {
+    for line in [
+        "HSET small a 1 b 2",
+        "HPEXPIRE small 50 FIELDS 1 a",
+        &format!("HSET large{fields}"),
+        "HPEXPIRE large 90 FIELDS 2 f7 f8",
+    ] {
         run(&mut executor, 0, line, 0);
     }
     executor.effects.prepare(2, 0);
@@ -222,18 +301,36 @@ fn field_expiry_in_an_unscanned_partition_rewrites_the_hash() {
         propagated(&mut executor)
     };
     // The snapshot may hold a string for a key that is still a hash here.
-    assert_eq!(propagated_at(50), "[0] MULTI; DEL small; HSET small b 2; EXEC; ");
+    assert_eq!(
+        propagated_at(50),
+        "[0] MULTI; DEL small; HSET small b 2; EXEC; "
+    );
     // The same applies to a large hash. It is rewritten once, however many fields expired.
     let sent = propagated_at(90);
-    assert!(sent.starts_with("[0] MULTI; DEL large; HSET large ") && sent.ends_with("; EXEC; ") && !sent.contains("HDEL"), "{sent}");
-    assert_eq!((sent.matches("DEL").count(), sent.matches(" f7 ").count(), sent.matches(" f9 ").count()), (1, 0, 1));
+    assert!(
+        sent.starts_with("[0] MULTI; DEL large; HSET large ")
+            && sent.ends_with("; EXEC; ")
+            && !sent.contains("HDEL"),
+        "{sent}"
+    );
+    assert_eq!(
+        (
+            sent.matches("DEL").count(),
+            sent.matches(" f7 ").count(),
+            sent.matches(" f9 ").count()
+        ),
+        (1, 0, 1)
+    );
 }
 
 #[test]
 fn write_to_an_expired_field_is_not_propagated_twice() {
     let mut executor = executor();
     let long = "l".repeat(VALUE_BYTES_LONG);
-    for line in [&format!("HSET h a {long} n 1 m 1"), "HPEXPIRE h 50 FIELDS 2 n m"] {
+    for line in [
+        &format!("HSET h a {long} n 1 m 1"),
+        "HPEXPIRE h 50 FIELDS 2 n m",
+    ] {
         run(&mut executor, 0, line, 0);
     }
     executor.effects.prepare(2, 0);
@@ -241,7 +338,10 @@ fn write_to_an_expired_field_is_not_propagated_twice() {
     propagated(&mut executor);
     run(&mut executor, 0, "HINCRBY h n 5", 60);
     let sent = propagated(&mut executor);
-    assert!(!sent.contains("HINCRBY") && sent.trim_end_matches("; EXEC; ").ends_with("n 5"), "{sent}");
+    assert!(
+        !sent.contains("HINCRBY") && sent.trim_end_matches("; EXEC; ").ends_with("n 5"),
+        "{sent}"
+    );
     run(&mut executor, 0, "HINCRBY h n 5", 60);
     assert_eq!(propagated(&mut executor), "[0] HINCRBY h n 5; ");
 }
@@ -257,6 +357,9 @@ fn buffer_overflow_stops_propagation() {
     executor.effects.push(Piece::Walked(7));
     executor.effects.record_removal(Db(0), &value);
     executor.effects.record_removal(Db(0), &value);
-    assert_eq!(propagated(&mut executor), "Walked(7); Broken(\"the propagation buffer overflowed\"); ");
+    assert_eq!(
+        propagated(&mut executor),
+        "Walked(7); Broken(\"the propagation buffer overflowed\"); "
+    );
     check(&mut executor, 0, "SET a 1", "");
 }

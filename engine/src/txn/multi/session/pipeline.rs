@@ -1,7 +1,8 @@
 //! Forwards a connection's consecutive scripts for one shard without waiting for each result.
 //!
-//! Any script may turn out to need other shards, so all other requests wait until the scripts have finished. If one must be
-//! rerun, the shard returns those behind it unexecuted, and the connection's core resends them one at a time.
+//! Any script may turn out to need other shards, so all other requests wait until the scripts have
+//! finished. If one must be rerun, the shard returns those behind it unexecuted, and the
+//! connection's core resends them one at a time.
 
 use super::RunningExec;
 use crate::net::clients::Clients;
@@ -26,8 +27,15 @@ pub(super) struct ScriptPipeline {
 impl ScriptPipeline {
     /// Adds a script behind the connection's running one. Returns the transaction to send.
     pub(super) fn push(&mut self, handle: ReplyHandle, transaction: Transaction) -> Transaction {
-        let sent = Transaction { start: Start::Pipelined, ..transaction.clone() };
-        self.followers.push_back(Follower { handle, transaction, outcome: None });
+        let sent = Transaction {
+            start: Start::Pipelined,
+            ..transaction.clone()
+        };
+        self.followers.push_back(Follower {
+            handle,
+            transaction,
+            outcome: None,
+        });
         sent
     }
 }
@@ -58,34 +66,53 @@ impl InterruptedPipelines {
     }
 }
 
-/// The core that owns all of a script's declared keys. `None` if there is no such core or this is no script.
+/// The core that owns all of a script's declared keys. `None` if there is no such core or this is
+/// no script.
 pub(crate) fn script_owner(request: &Request, placement: SlotMap) -> Option<CoreId> {
     let args = is_script(request).then(|| request.args())?;
     let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args);
     let mut owners = keys.map(|index| placement.core_of(Slot::of(args.get(index))));
-    owners.next().filter(|first| owners.all(|owner| owner == *first))
+    owners
+        .next()
+        .filter(|first| owners.all(|owner| owner == *first))
 }
 
 impl Clients {
-    /// If the connection waits only for forwarded scripts and may send another, the core that runs them.
+    /// If the connection waits only for forwarded scripts and may send another, the core that runs
+    /// them.
     pub(crate) fn script_pipeline(&self, id: ConnId) -> Option<CoreId> {
         let conn = self.get(id)?;
         let owner = conn.multi.as_ref()?.scripts.owner?;
-        // Pushes are held back until the last reply, so clients that receive them send one script at a time.
-        let is_plain = ![Modes::PER_REQUEST, Modes::LISTENS, Modes::CLOSE_AFTER_REPLY].into_iter().any(|modes| conn.modes.has(modes));
-        let is_open = is_plain && conn.stalls == Stalls::JOINT && conn.window_is_open() && self.pause().is_none();
+        // Pushes are held back until the last reply, so clients that receive them send one script
+        // at a time.
+        let is_plain = ![Modes::PER_REQUEST, Modes::LISTENS, Modes::CLOSE_AFTER_REPLY]
+            .into_iter()
+            .any(|modes| conn.modes.has(modes));
+        let is_open = is_plain
+            && conn.stalls == Stalls::JOINT
+            && conn.window_is_open()
+            && self.pause().is_none();
         is_open.then_some(owner)
     }
 }
 
 impl<K: Kernel> Core<K> {
-    /// Handles the result of a transaction that did not finish immediately. Results take effect in request order.
+    /// Handles the result of a transaction that did not finish immediately. Results take effect in
+    /// request order.
     pub(crate) fn on_outcome(&mut self, handle: ReplyHandle, outcome: Outcome) {
-        self.executor.log_slow_commands(&self.kernel, &self.clients, handle.conn, &outcome);
-        let Some(multi) = self.connection(handle.conn).and_then(|conn| conn.multi.as_mut()) else { return };
+        self.executor
+            .log_slow_commands(&self.kernel, &self.clients, handle.conn, &outcome);
+        let Some(multi) = self
+            .connection(handle.conn)
+            .and_then(|conn| conn.multi.as_mut())
+        else {
+            return;
+        };
         multi.scripts.owner = None;
         let followers = &mut multi.scripts.followers;
-        if let Ok(index) = followers.binary_search_by_key(&0, |follower| follower.handle.sequence.wrapping_sub(handle.sequence) as i32) {
+        if let Ok(index) = followers.binary_search_by_key(&0, |follower| {
+            follower.handle.sequence.wrapping_sub(handle.sequence) as i32
+        }) {
             followers[index].outcome = Some(outcome);
             return;
         }
@@ -95,10 +122,16 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Call when a standalone transaction has been answered. Returns the next script's result, if it has already arrived.
+    /// Call when a standalone transaction has been answered. Returns the next script's result, if
+    /// it has already arrived.
     pub(super) fn advance_script_pipeline(&mut self, id: ConnId) -> Option<(ReplyHandle, Outcome)> {
         let multi = self.connection(id)?.multi.as_mut()?;
-        let Some(Follower { handle, transaction, outcome }) = multi.scripts.followers.pop_front() else {
+        let Some(Follower {
+            handle,
+            transaction,
+            outcome,
+        }) = multi.scripts.followers.pop_front()
+        else {
             multi.scripts = ScriptPipeline::default();
             self.clients.end_reply(id);
             self.unstall(id, Stalls::JOINT);

@@ -1,10 +1,12 @@
 //! Saves the links of a graph, and restores them into an index that was rebuilt from the keys.
 //!
-//! A node is named by its digest, so a record applies only if its key still has the same vector. Links to other nodes count as lost, and
-//! vectors without a record are linked as usual. Wrong records could therefore lower recall, but never return a wrong document or distance.
+//! A node is named by its digest, so a record applies only if its key still has the same vector.
+//! Links to other nodes count as lost, and vectors without a record are linked as usual. Wrong
+//! records could therefore lower recall, but never return a wrong document or distance.
 //!
-//! A block is a field's position (one byte) and records. A record is a digest, a [state](COMPLETE), the number of layers, and for each
-//! layer a count (two bytes) and the neighbors' digests. Numbers are little-endian.
+//! A block is a field's position (one byte) and records. A record is a digest, a [state](COMPLETE),
+//! the number of layers, and for each layer a count (two bytes) and the neighbors' digests. Numbers
+//! are little-endian.
 
 use super::{LAYERS_MAX, NO_LINK, Vectors};
 use crate::Index;
@@ -31,7 +33,8 @@ pub struct GraphCursor {
 }
 
 pub(super) struct Restore {
-    /// IDs by digest, split by its top byte so that growth rehashes few at a time. Entries may be outdated.
+    /// IDs by digest, split by its top byte so that growth rehashes few at a time. Entries may be
+    /// outdated.
     ids: Vec<HashMap<u64, DocId, FixedState>>,
     /// The nodes that need no linking. They stay pending until the whole graph is there.
     complete: RoaringBitmap,
@@ -56,8 +59,16 @@ impl Index {
 
     /// The vectors of all HNSW fields, and the number of changes since saving last began.
     pub fn graph_counts(&self) -> (u64, u64) {
-        let graphs = self.fields.iter().filter_map(|field| if let FieldIndex::Vectors(graph) = field { Some(graph) } else { None });
-        graphs.fold((0, 0), |(len, unsaved), graph| (len + graph.len, unsaved + graph.unsaved))
+        let graphs = self.fields.iter().filter_map(|field| {
+            if let FieldIndex::Vectors(graph) = field {
+                Some(graph)
+            } else {
+                None
+            }
+        });
+        graphs.fold((0, 0), |(len, unsaved), graph| {
+            (len + graph.len, unsaved + graph.unsaved)
+        })
     }
 
     /// Resets the count of unsaved changes.
@@ -82,7 +93,10 @@ impl Index {
                 }
                 return true;
             }
-            *cursor = GraphCursor { field: cursor.field + 1, id: 0 };
+            *cursor = GraphCursor {
+                field: cursor.field + 1,
+                id: 0,
+            };
         }
         false
     }
@@ -90,14 +104,21 @@ impl Index {
     /// Makes a new index wait for saved graphs instead of linking, until [`Index::end_restore`].
     pub fn begin_restore(&mut self) {
         for graph in self.graphs() {
-            graph.restore = Some(Box::new(Restore { ids: vec![HashMap::default(); 256], complete: RoaringBitmap::new() }));
+            graph.restore = Some(Box::new(Restore {
+                ids: vec![HashMap::default(); 256],
+                complete: RoaringBitmap::new(),
+            }));
         }
     }
 
     /// Applies a block, after the backfill. Returns false if it is malformed.
     pub fn restore_block(&mut self, mut block: &[u8]) -> bool {
-        let field = block.split_off_first().and_then(|field| self.fields.get_mut(usize::from(*field)));
-        let Some(FieldIndex::Vectors(graph)) = field else { return false };
+        let field = block
+            .split_off_first()
+            .and_then(|field| self.fields.get_mut(usize::from(*field)));
+        let Some(FieldIndex::Vectors(graph)) = field else {
+            return false;
+        };
         while !block.is_empty() {
             if graph.restore_node(&mut block).is_none() {
                 return false;
@@ -112,7 +133,10 @@ impl Index {
             match graph.restore.take() {
                 Some(restore) if is_whole => {
                     graph.pending -= &restore.complete;
-                    graph.unlinked |= graph.by_top_layer.iter().fold(restore.complete, |rest, linked| rest - linked);
+                    graph.unlinked |= graph
+                        .by_top_layer
+                        .iter()
+                        .fold(restore.complete, |rest, linked| rest - linked);
                 }
                 Some(_) => {
                     for id in graph.by_top_layer.iter_mut().flat_map(std::mem::take) {
@@ -134,13 +158,35 @@ impl Index {
 
 impl Vectors {
     fn save_node(&self, id: DocId, out: &mut Vec<u8>) {
-        let Some(node) = self.nodes.get(id).filter(|node| !node.links.is_empty() || self.unlinked.contains(id)) else { return };
-        let layers = if node.links.is_empty() { 0 } else { node.top_layer + 1 };
+        let Some(node) = self
+            .nodes
+            .get(id)
+            .filter(|node| !node.links.is_empty() || self.unlinked.contains(id))
+        else {
+            return;
+        };
+        let layers = if node.links.is_empty() {
+            0
+        } else {
+            node.top_layer + 1
+        };
         out.extend(node.digest.to_le_bytes());
-        out.extend([if self.pending.contains(id) { NEEDS_REPAIR } else { COMPLETE }, layers]);
+        out.extend([
+            if self.pending.contains(id) {
+                NEEDS_REPAIR
+            } else {
+                COMPLETE
+            },
+            layers,
+        ]);
         for layer in 0..usize::from(layers) {
-            let neighbors = self.links(id, layer).filter(|link| self.is_in(layer, *link)).filter_map(|link| self.nodes.get(link));
-            let digests: Vec<[u8; 8]> = neighbors.map(|neighbor| neighbor.digest.to_le_bytes()).collect();
+            let neighbors = self
+                .links(id, layer)
+                .filter(|link| self.is_in(layer, *link))
+                .filter_map(|link| self.nodes.get(link));
+            let digests: Vec<[u8; 8]> = neighbors
+                .map(|neighbor| neighbor.digest.to_le_bytes())
+                .collect();
             out.extend((digests.len() as u16).to_le_bytes());
             out.extend_from_slice(digests.as_flattened());
         }
@@ -150,28 +196,40 @@ impl Vectors {
     fn restore_node(&mut self, block: &mut &[u8]) -> Option<()> {
         let (digest, [state, layers]) = (u64::from_le_bytes(take(block)?), take(block)?);
         let top = Some(usize::from(layers).saturating_sub(1)).filter(|top| *top < LAYERS_MAX)?;
-        let (mut links, mut lost, mut is_complete) = (vec![NO_LINK; self.span(top).end], 0, state == COMPLETE);
+        let (mut links, mut lost, mut is_complete) =
+            (vec![NO_LINK; self.span(top).end], 0, state == COMPLETE);
         for layer in 0..usize::from(layers) {
             let count = usize::from(u16::from_le_bytes(take(block)?));
             for link in links[self.span(layer)].get_mut(..count)? {
-                *link = self.find(u64::from_le_bytes(take(block)?)).unwrap_or(NO_LINK);
+                *link = self
+                    .find(u64::from_le_bytes(take(block)?))
+                    .unwrap_or(NO_LINK);
                 lost += u16::from(*link == NO_LINK);
                 is_complete &= *link != NO_LINK || layer == 0;
             }
         }
-        let Some(id) = self.find(digest).filter(|id| self.pending.contains(*id) && !self.is_in(0, *id)) else {
+        let Some(id) = self
+            .find(digest)
+            .filter(|id| self.pending.contains(*id) && !self.is_in(0, *id))
+        else {
             self.unsaved += u64::from(layers > 0);
             return Some(());
         };
         if layers > 0 {
-            let (old_bytes, base) = (self.link_bytes(self.nodes.get(id)?.top_layer.into()), self.span(0));
+            let (old_bytes, base) = (
+                self.link_bytes(self.nodes.get(id)?.top_layer.into()),
+                self.span(0),
+            );
             self.node_bytes = self.node_bytes + self.link_bytes(top) - old_bytes;
             self.by_top_layer[top].insert(id);
             let node = self.nodes.get_mut(id)?;
             (node.links, node.lost, node.top_layer) = (links.into(), lost, top as u8);
             is_complete &= !node.has_lost_too_many(base);
         }
-        self.restore.iter_mut().filter(|_| is_complete).for_each(|restore| _ = restore.complete.insert(id));
+        self.restore
+            .iter_mut()
+            .filter(|_| is_complete)
+            .for_each(|restore| _ = restore.complete.insert(id));
         Some(())
     }
 

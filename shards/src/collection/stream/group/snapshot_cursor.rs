@@ -1,7 +1,8 @@
-//! Incremental point-in-time serialization of a consumer group while entries are delivered and acknowledged.
+//! Incremental point-in-time serialization of a consumer group while entries are delivered and
+//! acknowledged.
 //!
-//! Consumers are emitted in name order, each followed by its pending entries in ID order. State ahead of the cursor is saved before it
-//! changes.
+//! Consumers are emitted in name order, each followed by its pending entries in ID order. State
+//! ahead of the cursor is saved before it changes.
 
 use super::{Consumer, ConsumerId, Group, Pending};
 use crate::collection::snapshot_cursor::Budget;
@@ -9,7 +10,8 @@ use crate::collection::stream::id::EntryId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Serialization progress of a group, with the original state of what has changed since the snapshot began.
+/// Serialization progress of a group, with the original state of what has changed since the
+/// snapshot began.
 #[derive(Debug)]
 pub(in crate::collection::stream) struct SavedGroup {
     last: EntryId,
@@ -50,21 +52,35 @@ struct SavedConsumer {
 const SAVED_ENTRY_BYTES: usize = 64;
 
 impl SavedGroup {
-    /// Saves a consumer's times before it is changed or removed. `times` is `None` for a consumer that was just added.
+    /// Saves a consumer's times before it is changed or removed. `times` is `None` for a consumer
+    /// that was just added.
     fn preserve_consumer(&mut self, name: &[u8], times: Option<(u64, Option<u64>)>) {
         if name >= &*self.from.0 && !self.changed.contains_key(name) {
             self.saved_bytes += SAVED_ENTRY_BYTES + name.len();
-            self.changed.insert(name.into(), SavedConsumer { times, pending: BTreeMap::new() });
+            self.changed.insert(
+                name.into(),
+                SavedConsumer {
+                    times,
+                    pending: BTreeMap::new(),
+                },
+            );
         }
     }
 
-    /// Saves a pending entry of an already saved consumer before it changes. `pending` is `None` if it was not pending.
+    /// Saves a pending entry of an already saved consumer before it changes. `pending` is `None` if
+    /// it was not pending.
     fn preserve_pending(&mut self, name: &[u8], entry: EntryId, pending: Option<(u32, u64)>) {
         if entry > self.top || (name, entry) < (&*self.from.0, self.from.1) {
             return;
         }
         // A consumer that did not exist had no pending entries.
-        let Some(consumer) = self.changed.get_mut(name).filter(|consumer| consumer.times.is_some()) else { return };
+        let Some(consumer) = self
+            .changed
+            .get_mut(name)
+            .filter(|consumer| consumer.times.is_some())
+        else {
+            return;
+        };
         consumer.pending.entry(entry).or_insert_with(|| {
             self.saved_bytes += SAVED_ENTRY_BYTES;
             pending
@@ -74,7 +90,10 @@ impl SavedGroup {
     /// Advances past the current consumer, which has been emitted.
     fn next_consumer(&mut self) {
         if let Some(consumer) = self.changed.remove(&self.from.0) {
-            debug_assert!(consumer.pending.is_empty(), "saved entries are removed as they are emitted");
+            debug_assert!(
+                consumer.pending.is_empty(),
+                "saved entries are removed as they are emitted"
+            );
             self.saved_bytes -= SAVED_ENTRY_BYTES + self.from.0.len();
         }
         // Appending a zero byte gives the next possible name.
@@ -116,7 +135,10 @@ impl Group {
             last: self.last,
             read: self.read,
             top: self.pending_last().unwrap_or_default(),
-            remaining: Remaining { consumers: self.names.len(), pending: self.pending.len() },
+            remaining: Remaining {
+                consumers: self.names.len(),
+                pending: self.pending.len(),
+            },
             from: (Box::default(), EntryId::MIN),
             changed: BTreeMap::new(),
             saved_bytes: 0,
@@ -125,17 +147,25 @@ impl Group {
 
     /// An empty group that owns only saved state, so that it can be freed incrementally.
     pub(in crate::collection::stream) fn from_saved(saved: Option<Box<SavedGroup>>) -> Group {
-        Group { saved, ..Group::default() }
+        Group {
+            saved,
+            ..Group::default()
+        }
     }
 
     /// What remains to be emitted.
     pub(in crate::collection::stream) fn remaining(&self) -> Remaining {
-        self.saved.as_ref().map_or(Remaining::default(), |saved| saved.remaining)
+        self.saved
+            .as_ref()
+            .map_or(Remaining::default(), |saved| saved.remaining)
     }
 
-    /// Emits the next consumers and their pending entries. An empty result does not imply that the snapshot is complete.
+    /// Emits the next consumers and their pending entries. An empty result does not imply that the
+    /// snapshot is complete.
     pub(in crate::collection::stream) fn emit_next(&mut self, budget: Budget) -> Group {
-        let Some(mut saved) = self.saved.take() else { return Group::default() };
+        let Some(mut saved) = self.saved.take() else {
+            return Group::default();
+        };
         let mut out = Group::new(saved.last, saved.read);
         let (mut steps, bytes_max) = (budget.len.max(1), out.bytes() + budget.bytes);
         while steps > 0 && !saved.remaining.is_over() && out.bytes() <= bytes_max {
@@ -147,15 +177,26 @@ impl Group {
 
     /// Continues with the current consumer. Returns the remaining budget.
     fn emit_consumer(&self, saved: &mut SavedGroup, mut steps: usize, out: &mut Group) -> usize {
-        let live = self.names.range::<[u8], _>((Bound::Included(&*saved.from.0), Bound::Unbounded)).next();
-        let name =
-            live.map(|(name, _)| name).into_iter().chain(saved.changed.keys().next()).min().expect("a consumer remains to be emitted");
+        let live = self
+            .names
+            .range::<[u8], _>((Bound::Included(&*saved.from.0), Bound::Unbounded))
+            .next();
+        let name = live
+            .map(|(name, _)| name)
+            .into_iter()
+            .chain(saved.changed.keys().next())
+            .min()
+            .expect("a consumer remains to be emitted");
         if *name != saved.from.0 {
             saved.from = (name.clone(), EntryId::MIN);
         }
-        let live = live.filter(|(name, _)| **name == saved.from.0).map(|(_, id)| self.consumer(*id));
+        let live = live
+            .filter(|(name, _)| **name == saved.from.0)
+            .map(|(_, id)| self.consumer(*id));
         let mut original = saved.changed.get_mut(&saved.from.0);
-        let times = original.as_ref().map_or_else(|| live.and_then(Consumer::times), |original| original.times);
+        let times = original
+            .as_ref()
+            .map_or_else(|| live.and_then(Consumer::times), |original| original.times);
         let Some((seen_ms, active_ms)) = times else {
             saved.next_consumer();
             return steps - 1;
@@ -168,12 +209,25 @@ impl Group {
         }
         let consumer = out.add(&saved.from.0, seen_ms);
         out.consumer_mut(consumer).active_ms = active_ms;
-        let mut entries =
-            live.into_iter().flat_map(|live| live.pending_from(saved.from.1)).take_while(|entry| *entry <= saved.top).peekable();
+        let mut entries = live
+            .into_iter()
+            .flat_map(|live| live.pending_from(saved.from.1))
+            .take_while(|entry| *entry <= saved.top)
+            .peekable();
         loop {
-            let changed =
-                original.as_ref().and_then(|original| original.pending.first_key_value()).map(|(entry, pending)| (*entry, *pending));
-            let Some(entry) = entries.peek().copied().into_iter().chain(changed.map(|(entry, _)| entry)).min() else { break };
+            let changed = original
+                .as_ref()
+                .and_then(|original| original.pending.first_key_value())
+                .map(|(entry, pending)| (*entry, *pending));
+            let Some(entry) = entries
+                .peek()
+                .copied()
+                .into_iter()
+                .chain(changed.map(|(entry, _)| entry))
+                .min()
+            else {
+                break;
+            };
             if steps == 0 {
                 saved.from.1 = entry;
                 return 0;
@@ -182,14 +236,25 @@ impl Group {
             entries.next_if_eq(&entry);
             let pending = match changed.filter(|(changed, _)| *changed == entry) {
                 Some((_, pending)) => {
-                    original.as_mut().and_then(|original| original.pending.pop_first());
+                    original
+                        .as_mut()
+                        .and_then(|original| original.pending.pop_first());
                     saved.saved_bytes -= SAVED_ENTRY_BYTES;
                     pending
                 }
-                None => self.pending(entry).map(|pending| (pending.count, pending.at_ms)),
+                None => self
+                    .pending(entry)
+                    .map(|pending| (pending.count, pending.at_ms)),
             };
             if let Some((count, at_ms)) = pending {
-                out.give(entry, Pending { consumer, count, at_ms });
+                out.give(
+                    entry,
+                    Pending {
+                        consumer,
+                        count,
+                        at_ms,
+                    },
+                );
                 saved.remaining.pending -= 1;
             }
         }
@@ -200,7 +265,9 @@ impl Group {
     /// Call before a consumer is changed or removed.
     #[cold]
     pub(super) fn preserve_consumer(&mut self, id: ConsumerId) {
-        if let (Some(saved), Some(Some(consumer))) = (&mut self.saved, self.consumers.get(id.0 as usize)) {
+        if let (Some(saved), Some(Some(consumer))) =
+            (&mut self.saved, self.consumers.get(id.0 as usize))
+        {
             saved.preserve_consumer(&consumer.name, consumer.times());
         }
     }
@@ -215,10 +282,21 @@ impl Group {
 
     /// Call when an entry of a consumer changes or becomes pending. `pending` is its old state.
     #[cold]
-    pub(super) fn preserve_pending(&mut self, id: ConsumerId, entry: EntryId, pending: Option<Pending>) {
+    pub(super) fn preserve_pending(
+        &mut self,
+        id: ConsumerId,
+        entry: EntryId,
+        pending: Option<Pending>,
+    ) {
         self.preserve_consumer(id);
-        if let (Some(saved), Some(Some(consumer))) = (&mut self.saved, self.consumers.get(id.0 as usize)) {
-            saved.preserve_pending(&consumer.name, entry, pending.map(|pending| (pending.count, pending.at_ms)));
+        if let (Some(saved), Some(Some(consumer))) =
+            (&mut self.saved, self.consumers.get(id.0 as usize))
+        {
+            saved.preserve_pending(
+                &consumer.name,
+                entry,
+                pending.map(|pending| (pending.count, pending.at_ms)),
+            );
         }
     }
 }

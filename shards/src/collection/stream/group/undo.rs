@@ -5,9 +5,16 @@ use super::{ConsumerId, EntryId, Group, Pending};
 /// The inverse of one change.
 #[derive(Debug)]
 pub(in crate::collection::stream) enum GroupUndo {
-    Position { last: EntryId, read: Option<u64> },
+    Position {
+        last: EntryId,
+        read: Option<u64>,
+    },
     Pending(EntryId, Option<Pending>),
-    Times { consumer: ConsumerId, seen_ms: u64, active_ms: Option<u64> },
+    Times {
+        consumer: ConsumerId,
+        seen_ms: u64,
+        active_ms: Option<u64>,
+    },
     RemoveConsumer(ConsumerId),
     AddConsumer(ConsumerId, Box<[u8]>),
 }
@@ -15,7 +22,10 @@ pub(in crate::collection::stream) enum GroupUndo {
 impl Group {
     pub(in crate::collection::stream) fn begin_undo(&mut self) {
         self.undo.set_active(true);
-        self.undo.record(|| GroupUndo::Position { last: self.last, read: self.read });
+        self.undo.record(|| GroupUndo::Position {
+            last: self.last,
+            read: self.read,
+        });
     }
 
     /// The inverse operations since [`Group::begin_undo`], newest first.
@@ -27,13 +37,23 @@ impl Group {
         match entry {
             GroupUndo::Position { last, read } => (self.last, self.read) = (last, read),
             GroupUndo::Pending(entry, Some(pending)) => self.give(entry, pending),
-            GroupUndo::Pending(entry, None) => assert!(self.acknowledge(entry), "the entry was made pending"),
-            GroupUndo::Times { consumer, seen_ms, active_ms } => {
+            GroupUndo::Pending(entry, None) => {
+                assert!(self.acknowledge(entry), "the entry was made pending")
+            }
+            GroupUndo::Times {
+                consumer,
+                seen_ms,
+                active_ms,
+            } => {
                 let consumer = self.consumer_mut(consumer);
                 (consumer.seen_ms, consumer.active_ms) = (seen_ms, active_ms);
             }
-            GroupUndo::RemoveConsumer(id) => assert_eq!(self.remove(id), 0, "its deliveries were undone first"),
-            GroupUndo::AddConsumer(id, name) => assert_eq!(self.add(&name, 0), id, "IDs are reused in LIFO order"),
+            GroupUndo::RemoveConsumer(id) => {
+                assert_eq!(self.remove(id), 0, "its deliveries were undone first")
+            }
+            GroupUndo::AddConsumer(id, name) => {
+                assert_eq!(self.add(&name, 0), id, "IDs are reused in LIFO order")
+            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! Incremental point-in-time serialization of a stream's entries, node by node.
 //!
-//! Entries are only appended, so a node is identified by its starting ID and new entries fall after the snapshot's last ID. A node is
-//! copied before an entry is deleted from it, and retained if it is trimmed.
+//! Entries are only appended, so a node is identified by its starting ID and new entries fall after
+//! the snapshot's last ID. A node is copied before an entry is deleted from it, and retained if it
+//! is trimmed.
 
 use super::{Node, Row};
 use crate::collection::stream::id::EntryId;
@@ -43,7 +44,10 @@ impl SnapshotCursor {
             return;
         }
         let start = cut.partition_point(|node| node.base() < self.from);
-        let mut new = cut.split_off(cut.partition_point(|node| node.base() <= self.last).max(start));
+        let mut new = cut.split_off(
+            cut.partition_point(|node| node.base() <= self.last)
+                .max(start),
+        );
         let mut preserved = cut.split_off(start);
         // The last node may hold entries added after the snapshot began.
         if let Some(node) = preserved.back().filter(|node| node.last_id() > self.last) {
@@ -84,7 +88,9 @@ impl Row {
 
     /// Ends the snapshot. Returns the saved nodes, to be freed later.
     pub(in crate::collection::stream) fn end_snapshot(&mut self) -> Row {
-        let Some(snapshot) = self.snapshot.take() else { return Row::default() };
+        let Some(snapshot) = self.snapshot.take() else {
+            return Row::default();
+        };
         let mut preserved = snapshot.cut;
         preserved.extend(snapshot.changed.into_values());
         Row::of(preserved)
@@ -97,16 +103,33 @@ impl Row {
 
     /// Memory saved for the snapshot.
     pub(in crate::collection::stream) fn saved_bytes(&self) -> usize {
-        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.saved_bytes)
+        self.snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.saved_bytes)
     }
 
     /// Emits the next node's entries, or nothing if all have been emitted.
     pub(in crate::collection::stream) fn emit_next(&mut self) -> Row {
-        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.left > 0) else { return Row::default() };
-        let at = self.nodes.partition_point(|node| node.base() < snapshot.from);
-        let live = self.nodes.get(at).map(Node::base).filter(|base| *base <= snapshot.last);
-        let (changed, cut) = (snapshot.changed.first_key_value().map(|(base, _)| *base), snapshot.next_cut());
-        let base = [changed, cut, live].into_iter().flatten().min().expect("a node remains to be emitted");
+        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.left > 0) else {
+            return Row::default();
+        };
+        let at = self
+            .nodes
+            .partition_point(|node| node.base() < snapshot.from);
+        let live = self
+            .nodes
+            .get(at)
+            .map(Node::base)
+            .filter(|base| *base <= snapshot.last);
+        let (changed, cut) = (
+            snapshot.changed.first_key_value().map(|(base, _)| *base),
+            snapshot.next_cut(),
+        );
+        let base = [changed, cut, live]
+            .into_iter()
+            .flatten()
+            .min()
+            .expect("a node remains to be emitted");
         let node = if changed == Some(base) {
             let node = snapshot.changed.pop_first().map(|(_, node)| node);
             snapshot.saved_bytes -= node.as_ref().map_or(0, Node::buffer_bytes);

@@ -21,12 +21,17 @@ impl Row {
     pub(super) fn save_node(&mut self, index: usize) {
         if let Some(saved) = &mut self.undo {
             let node = &self.nodes[index];
-            saved.nodes.entry(node.base()).or_insert_with(|| (node.len() > 0).then(|| node.clone()));
+            saved
+                .nodes
+                .entry(node.base())
+                .or_insert_with(|| (node.len() > 0).then(|| node.clone()));
         }
     }
 
     pub(in crate::collection::stream) fn undo(&mut self) {
-        let Some(saved) = self.undo.take() else { return };
+        let Some(saved) = self.undo.take() else {
+            return;
+        };
         // In descending order, trimmed nodes are inserted at the front in O(1).
         for (base, old) in saved.nodes.into_iter().rev() {
             let found = self.nodes.binary_search_by_key(&base, Node::base);

@@ -33,7 +33,12 @@ pub(super) enum Operand {
 }
 
 impl Filter {
-    pub(super) fn accepts(&self, current: Value<'_>, root: Value<'_>, budget: &mut Budget) -> Result<bool, Error> {
+    pub(super) fn accepts(
+        &self,
+        current: Value<'_>,
+        root: Value<'_>,
+        budget: &mut Budget,
+    ) -> Result<bool, Error> {
         budget.spend(1)?;
         match self {
             Filter::Any(filters) | Filter::All(filters) => {
@@ -47,50 +52,88 @@ impl Filter {
             }
             Filter::Not(filter) => Ok(!filter.accepts(current, root, budget)?),
             Filter::Exists(query) => Ok(!query.select(current, root, budget)?.is_empty()),
-            Filter::Equals(left, right) => match left.value(current, root, budget)?.zip(right.value(current, root, budget)?) {
+            Filter::Equals(left, right) => match left
+                .value(current, root, budget)?
+                .zip(right.value(current, root, budget)?)
+            {
                 Some((left, right)) => left.equals(right, false, budget),
                 None => Ok(false),
             },
-            Filter::Ordered(left, right, test) => match left.value(current, root, budget)?.zip(right.value(current, root, budget)?) {
+            Filter::Ordered(left, right, test) => match left
+                .value(current, root, budget)?
+                .zip(right.value(current, root, budget)?)
+            {
                 Some((left, right)) => Ok(order(left, right, budget)?.is_some_and(test)),
                 None => Ok(false),
             },
-            Filter::Matches(text, pattern) => pattern.is_found_in(text.value(current, root, budget)?, budget),
+            Filter::Matches(text, pattern) => {
+                pattern.is_found_in(text.value(current, root, budget)?, budget)
+            }
             Filter::MatchesQuery(text, pattern) => {
-                let Some(pattern) = pattern.value(current, root, budget)?.and_then(Value::as_string) else { return Ok(false) };
+                let Some(pattern) = pattern
+                    .value(current, root, budget)?
+                    .and_then(Value::as_string)
+                else {
+                    return Ok(false);
+                };
                 budget.spend(COMPILE_STEPS + pattern.len())?;
                 let text = text.value(current, root, budget)?;
                 let compiled = Pattern::compile(pattern);
-                budget.spend(COMPILE_STEPS * compiled.as_ref().map_or(SIZE_KIB_MAX, |pattern| pattern.size_kib - 1))?;
+                budget.spend(
+                    COMPILE_STEPS
+                        * compiled
+                            .as_ref()
+                            .map_or(SIZE_KIB_MAX, |pattern| pattern.size_kib - 1),
+                )?;
                 compiled.map_or(Ok(false), |pattern| pattern.is_found_in(text, budget))
             }
         }
     }
 }
 
-fn order(left: Value<'_>, right: Value<'_>, budget: &mut Budget) -> Result<Option<Ordering>, Error> {
+fn order(
+    left: Value<'_>,
+    right: Value<'_>,
+    budget: &mut Budget,
+) -> Result<Option<Ordering>, Error> {
     if let Some((left, right)) = left.as_number().zip(right.as_number()) {
         budget.spend(1 + left.parse_steps() + right.parse_steps())?;
         return Ok(Some(left.compare(right)));
     }
     budget.spend_on(left.text().len().min(right.text().len()))?;
-    Ok((left.kind() == right.kind() && !left.tag().is_container()).then(|| left.text().cmp(right.text())))
+    Ok((left.kind() == right.kind() && !left.tag().is_container())
+        .then(|| left.text().cmp(right.text())))
 }
 
 impl Query {
-    fn select<'a>(&self, current: Value<'a>, root: Value<'a>, budget: &mut Budget) -> Result<Vec<Value<'a>>, Error> {
-        select(&self.segments, if self.is_relative { current } else { root }, root, budget)
+    fn select<'a>(
+        &self,
+        current: Value<'a>,
+        root: Value<'a>,
+        budget: &mut Budget,
+    ) -> Result<Vec<Value<'a>>, Error> {
+        select(
+            &self.segments,
+            if self.is_relative { current } else { root },
+            root,
+            budget,
+        )
     }
 }
 
 impl Operand {
     /// `None` unless there is exactly one value.
-    fn value<'a>(&'a self, current: Value<'a>, root: Value<'a>, budget: &mut Budget) -> Result<Option<Value<'a>>, Error> {
+    fn value<'a>(
+        &'a self,
+        current: Value<'a>,
+        root: Value<'a>,
+        budget: &mut Budget,
+    ) -> Result<Option<Value<'a>>, Error> {
         match self {
             Operand::Literal(document) => Ok(Some(document.root())),
-            Operand::Query(query) => {
-                query.select(current, root, budget).map(|values| values.first().copied().filter(|_| values.len() == 1))
-            }
+            Operand::Query(query) => query
+                .select(current, root, budget)
+                .map(|values| values.first().copied().filter(|_| values.len() == 1)),
         }
     }
 }
@@ -111,15 +154,29 @@ pub(super) struct Pattern {
 impl Pattern {
     /// `None` if it is invalid, or exceeds a limit.
     pub(super) fn compile(text: &[u8]) -> Option<Pattern> {
-        let text = str::from_utf8(text).ok().filter(|text| text.len() <= super::parse::PATH_BYTES_MAX)?;
+        let text = str::from_utf8(text)
+            .ok()
+            .filter(|text| text.len() <= super::parse::PATH_BYTES_MAX)?;
         // The library does not report the size, but it enforces a limit.
-        let compile = |size_kib: usize| RegexBuilder::new(text).size_limit(size_kib << 10).build().ok();
-        let pattern = [1, 4, SIZE_KIB_MAX].into_iter().find_map(|size_kib| Some(Pattern { regex: compile(size_kib)?, size_kib }));
+        let compile = |size_kib: usize| {
+            RegexBuilder::new(text)
+                .size_limit(size_kib << 10)
+                .build()
+                .ok()
+        };
+        let pattern = [1, 4, SIZE_KIB_MAX].into_iter().find_map(|size_kib| {
+            Some(Pattern {
+                regex: compile(size_kib)?,
+                size_kib,
+            })
+        });
         pattern.filter(|pattern| pattern.regex.captures_len() <= 1 + GROUPS_MAX)
     }
 
     fn is_found_in(&self, value: Option<Value<'_>>, budget: &mut Budget) -> Result<bool, Error> {
-        let Some(text) = value.and_then(Value::as_string) else { return Ok(false) };
+        let Some(text) = value.and_then(Value::as_string) else {
+            return Ok(false);
+        };
         budget.spend((text.len() + 1) * self.size_kib)?;
         Ok(str::from_utf8(text).is_ok_and(|text| self.regex.is_match(text)))
     }
@@ -137,6 +194,9 @@ mod tests {
             [28, 29, 124, 125, 1020, 1021].map(|count| size(format!("a{{{count}}}"))),
             [Some(1), Some(4), Some(4), Some(32), Some(32), None]
         );
-        assert_eq!([16, 17].map(|count| size("(a)".repeat(count))), [Some(4), None]);
+        assert_eq!(
+            [16, 17].map(|count| size("(a)".repeat(count))),
+            [Some(4), None]
+        );
     }
 }

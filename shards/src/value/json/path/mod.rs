@@ -1,6 +1,7 @@
 //! JSONPath and legacy paths, in the dialect of Redis.
 //!
-//! The JSONPath crates do not fit: they follow RFC 9535, which lacks `=~` and legacy paths, and they cannot bound the cost of a query.
+//! The JSONPath crates do not fit: they follow RFC 9535, which lacks `=~` and legacy paths, and
+//! they cannot bound the cost of a query.
 
 mod filter;
 mod parse;
@@ -13,7 +14,8 @@ use std::collections::BTreeSet;
 
 const STEPS_MAX: usize = if cfg!(test) { 400_000 } else { 4_000_000 };
 
-/// The work that one command may spend on one document. A step is a value visited, or 64 bytes compared or copied.
+/// The work that one command may spend on one document. A step is a value visited, or 64 bytes
+/// compared or copied.
 pub struct Budget(usize);
 
 impl Default for Budget {
@@ -46,7 +48,13 @@ impl Budget {
     pub(crate) fn spend(&mut self, steps: usize) -> Result<(), Error> {
         let is_enough = steps <= self.0;
         self.0 = self.0.saturating_sub(steps);
-        if is_enough { Ok(()) } else { Err(Error::new("ERR the JSON path needs more than 4,000,000 steps")) }
+        if is_enough {
+            Ok(())
+        } else {
+            Err(Error::new(
+                "ERR the JSON path needs more than 4,000,000 steps",
+            ))
+        }
     }
 }
 
@@ -91,46 +99,82 @@ impl Path {
 
     /// Whether it consists of single names and indexes, and so selects at most one value.
     pub fn is_singular(&self) -> bool {
-        self.segments
-            .iter()
-            .all(|segment| !segment.is_recursive && matches!(segment.selectors[..], [Selector::Name(_) | Selector::Index(_)]))
+        self.segments.iter().all(|segment| {
+            !segment.is_recursive
+                && matches!(
+                    segment.selectors[..],
+                    [Selector::Name(_) | Selector::Index(_)]
+                )
+        })
     }
 
     /// The matching values. A value's matches come before those in its descendants.
     ///
     /// # Errors
     /// If the budget runs out.
-    pub fn select<'a>(&self, root: Value<'a>, budget: &mut Budget) -> Result<Vec<Value<'a>>, Error> {
+    pub fn select<'a>(
+        &self,
+        root: Value<'a>,
+        budget: &mut Budget,
+    ) -> Result<Vec<Value<'a>>, Error> {
         let matches = select(&self.segments, root, root, budget)?;
         // Commands allocate memory for each match.
         budget.spend(3 * matches.len()).map(|()| matches)
     }
 
     /// Like [`Path::select`], without repeats.
-    pub(crate) fn select_distinct<'a>(&self, root: Value<'a>, budget: &mut Budget) -> Result<Vec<Value<'a>>, Error> {
+    pub(crate) fn select_distinct<'a>(
+        &self,
+        root: Value<'a>,
+        budget: &mut Budget,
+    ) -> Result<Vec<Value<'a>>, Error> {
         let mut matches = self.select(root, budget)?;
-        let recursions = self.segments.iter().filter(|segment| segment.is_recursive).count();
-        if recursions > 1 || self.segments.iter().any(|segment| segment.selectors.len() > 1) {
+        let recursions = self
+            .segments
+            .iter()
+            .filter(|segment| segment.is_recursive)
+            .count();
+        if recursions > 1
+            || self
+                .segments
+                .iter()
+                .any(|segment| segment.selectors.len() > 1)
+        {
             let mut seen = BTreeSet::new();
             matches.retain(|value| seen.insert((value.place.block, value.place.offset)));
         }
         Ok(matches)
     }
 
-    /// For a path without matches, the object to which a write adds a member, and the member's name. `None` if there is no such object.
+    /// For a path without matches, the object to which a write adds a member, and the member's
+    /// name. `None` if there is no such object.
     ///
     /// # Errors
     /// If the path is not singular, or ends with an index.
-    pub(crate) fn select_parent<'a>(&self, root: Value<'a>, budget: &mut Budget) -> Result<Option<(Value<'a>, &[u8])>, Error> {
+    pub(crate) fn select_parent<'a>(
+        &self,
+        root: Value<'a>,
+        budget: &mut Budget,
+    ) -> Result<Option<(Value<'a>, &[u8])>, Error> {
         let Some((last, others)) = self.segments.split_last().filter(|_| self.is_singular()) else {
             return Err(Error::new("ERR wrong static path"));
         };
-        let Selector::Name(name) = &last.selectors[0] else { return Err(Error::new("ERR array index out of range")) };
-        Ok(select(others, root, root, budget)?.pop().filter(|parent| parent.kind() == Kind::Object).map(|parent| (parent, &name[..])))
+        let Selector::Name(name) = &last.selectors[0] else {
+            return Err(Error::new("ERR array index out of range"));
+        };
+        Ok(select(others, root, root, budget)?
+            .pop()
+            .filter(|parent| parent.kind() == Kind::Object)
+            .map(|parent| (parent, &name[..])))
     }
 }
 
-fn select<'a>(segments: &[Segment], start: Value<'a>, root: Value<'a>, budget: &mut Budget) -> Result<Vec<Value<'a>>, Error> {
+fn select<'a>(
+    segments: &[Segment],
+    start: Value<'a>,
+    root: Value<'a>,
+    budget: &mut Budget,
+) -> Result<Vec<Value<'a>>, Error> {
     let (mut current, mut next) = (vec![start], Vec::new());
     for segment in segments {
         budget.spend(1)?;
@@ -146,8 +190,15 @@ fn select<'a>(segments: &[Segment], start: Value<'a>, root: Value<'a>, budget: &
 }
 
 impl Segment {
-    /// Selects among the children of every descendant. It does not recurse, because nested filters would multiply the stack's depth.
-    fn select_deeper<'a>(&self, value: Value<'a>, root: Value<'a>, budget: &mut Budget, out: &mut Vec<Value<'a>>) -> Result<(), Error> {
+    /// Selects among the children of every descendant. It does not recurse, because nested filters
+    /// would multiply the stack's depth.
+    fn select_deeper<'a>(
+        &self,
+        value: Value<'a>,
+        root: Value<'a>,
+        budget: &mut Budget,
+        out: &mut Vec<Value<'a>>,
+    ) -> Result<(), Error> {
         let mut open = vec![value.children()];
         while let Some(children) = open.last_mut() {
             budget.spend(1)?;
@@ -163,20 +214,38 @@ impl Segment {
         Ok(())
     }
 
-    fn select_children<'a>(&self, value: Value<'a>, root: Value<'a>, budget: &mut Budget, out: &mut Vec<Value<'a>>) -> Result<(), Error> {
-        // A lookup may scan a block's children. Whether it does depends on the document's form, which the cost must not.
+    fn select_children<'a>(
+        &self,
+        value: Value<'a>,
+        root: Value<'a>,
+        budget: &mut Budget,
+        out: &mut Vec<Value<'a>>,
+    ) -> Result<(), Error> {
+        // A lookup may scan a block's children. Whether it does depends on the document's form,
+        // which the cost must not.
         let len = value.count();
         for selector in &self.selectors {
             budget.spend(if len <= INLINE_BYTES_MAX { len / 16 } else { 0 })?;
-            budget.spend_on(if let Selector::Name(name) = selector { name.len() } else { 0 })?;
+            budget.spend_on(if let Selector::Name(name) = selector {
+                name.len()
+            } else {
+                0
+            })?;
             match selector {
                 Selector::Name(name) => out.extend(value.get(name)),
                 Selector::Index(index) => out.extend(value.at(*index)),
                 Selector::Slice { start, end, step } if value.kind() == Kind::Array => {
                     let len = len as i64;
-                    let [start, end] = [*start, *end].map(|index| if index < 0 { index + len } else { index }.clamp(0, len) as usize);
+                    let [start, end] = [*start, *end].map(|index| {
+                        if index < 0 { index + len } else { index }.clamp(0, len) as usize
+                    });
                     budget.spend(end.saturating_sub(start))?;
-                    out.extend(value.elements_from(start).take(end.saturating_sub(start)).step_by(*step));
+                    out.extend(
+                        value
+                            .elements_from(start)
+                            .take(end.saturating_sub(start))
+                            .step_by(*step),
+                    );
                 }
                 Selector::Slice { .. } => {}
                 Selector::Wildcard => {

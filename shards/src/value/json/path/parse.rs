@@ -18,8 +18,18 @@ impl Path {
     /// # Errors
     /// If it is invalid or exceeds a limit. The message has the position, in bytes from 1.
     pub fn parse(text: &[u8]) -> Result<Path, Error> {
-        let mut parser = Parser { text, at: 0, nesting: 0 };
-        parser.path().map_err(|problem| format!("ERR invalid JSON path: {problem} at position {}", parser.at + 1).into())
+        let mut parser = Parser {
+            text,
+            at: 0,
+            nesting: 0,
+        };
+        parser.path().map_err(|problem| {
+            format!(
+                "ERR invalid JSON path: {problem} at position {}",
+                parser.at + 1
+            )
+            .into()
+        })
     }
 }
 
@@ -29,25 +39,35 @@ fn is_legacy(text: &[u8]) -> bool {
     !matches!(text, [b'$'] | [b'$', b'.' | b'[', ..])
 }
 
-/// Follows a path such as `$.a[1].b` or `.a` without compiling it. Returns the value and whether the path is a legacy one. `None` if the
-/// path has another form, or no match.
+/// Follows a path such as `$.a[1].b` or `.a` without compiling it. Returns the value and whether
+/// the path is a legacy one. `None` if the path has another form, or no match.
 #[inline]
 pub(crate) fn find_simple<'a>(text: &[u8], root: Value<'a>) -> Option<(Value<'a>, bool)> {
     static IS_SIMPLE: [bool; 256] = {
         let (mut table, mut byte) = ([false; 256], 0u8);
         while byte < 128 {
-            table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b':');
+            table[byte as usize] =
+                byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b':');
             byte += 1;
         }
         table
     };
     let is_legacy = is_legacy(text);
-    let (mut rest, mut value) = (Some(&text[usize::from(!is_legacy)..]).filter(|_| (1..=PATH_BYTES_MAX).contains(&text.len()))?, root);
+    let (mut rest, mut value) = (
+        Some(&text[usize::from(!is_legacy)..])
+            .filter(|_| (1..=PATH_BYTES_MAX).contains(&text.len()))?,
+        root,
+    );
     while let [opener, tail @ ..] = rest {
-        let len = tail.iter().position(|byte| !IS_SIMPLE[usize::from(*byte)]).unwrap_or(tail.len());
+        let len = tail
+            .iter()
+            .position(|byte| !IS_SIMPLE[usize::from(*byte)])
+            .unwrap_or(tail.len());
         (value, rest) = match (opener, tail.split_at(len)) {
             (b'.', (name @ [_, ..], rest)) => (value.get(name)?, rest),
-            (b'[', (index, [b']', rest @ ..])) => (value.at(crate::number::parse_i64(index)?)?, rest),
+            (b'[', (index, [b']', rest @ ..])) => {
+                (value.at(crate::number::parse_i64(index)?)?, rest)
+            }
             _ => return None,
         };
     }
@@ -74,10 +94,19 @@ impl Parser<'_> {
         if !is_legacy || self.text == b"." {
             self.at = 1;
         } else if !matches!(self.peek(), Some(b'.' | b'[')) {
-            segments.push(Segment { is_recursive: false, selectors: self.selectors_after_dot()? });
+            segments.push(Segment {
+                is_recursive: false,
+                selectors: self.selectors_after_dot()?,
+            });
         }
         self.segments(&mut segments)?;
-        self.peek().map_or(Ok(Path { segments, is_legacy }), |_| Err("expected `.` or `[`"))
+        self.peek().map_or(
+            Ok(Path {
+                segments,
+                is_legacy,
+            }),
+            |_| Err("expected `.` or `[`"),
+        )
     }
 
     fn peek(&self) -> Option<u8> {
@@ -105,7 +134,10 @@ impl Parser<'_> {
             if !is_recursive && !self.take(".") && self.peek() != Some(b'[') {
                 return Ok(());
             }
-            segments.push(Segment { is_recursive, selectors: self.selectors_after_dot()? });
+            segments.push(Segment {
+                is_recursive,
+                selectors: self.selectors_after_dot()?,
+            });
         }
     }
 
@@ -115,16 +147,30 @@ impl Parser<'_> {
         }
         if !self.take("[") {
             let operators: &[u8] = if self.nesting > 0 { b"=!<>&|" } else { b"" };
-            let is_in_name = |byte: &&u8| **byte > b' ' && !b".[]()*,'\"".contains(byte) && !operators.contains(byte);
-            let name: Vec<u8> = self.text[self.at..].iter().take_while(is_in_name).copied().collect();
+            let is_in_name = |byte: &&u8| {
+                **byte > b' ' && !b".[]()*,'\"".contains(byte) && !operators.contains(byte)
+            };
+            let name: Vec<u8> = self.text[self.at..]
+                .iter()
+                .take_while(is_in_name)
+                .copied()
+                .collect();
             self.at += name.len();
-            return if name.is_empty() { Err("expected a name") } else { Ok(vec![Selector::Name(name)]) };
+            return if name.is_empty() {
+                Err("expected a name")
+            } else {
+                Ok(vec![Selector::Name(name)])
+            };
         }
         let mut selectors = vec![self.selector()?];
         while self.take_spaced(",") {
             selectors.push(self.selector()?);
         }
-        if self.take("]") { Ok(selectors) } else { Err("expected `,` or `]`") }
+        if self.take("]") {
+            Ok(selectors)
+        } else {
+            Err("expected `,` or `]`")
+        }
     }
 
     fn selector(&mut self) -> Result<Selector, Problem> {
@@ -139,30 +185,53 @@ impl Parser<'_> {
         }
         let start = self.integer()?;
         if !self.take_spaced(":") {
-            return start.map(Selector::Index).ok_or("expected an index, a slice, a quoted name, `*` or `?`");
+            return start
+                .map(Selector::Index)
+                .ok_or("expected an index, a slice, a quoted name, `*` or `?`");
         }
         let end = self.integer()?;
-        let step = if self.take_spaced(":") { self.integer()? } else { None };
-        let step = usize::try_from(step.unwrap_or(1)).ok().filter(|step| *step > 0).ok_or("expected a positive step")?;
-        Ok(Selector::Slice { start: start.unwrap_or(0), end: end.unwrap_or(i64::MAX), step })
+        let step = if self.take_spaced(":") {
+            self.integer()?
+        } else {
+            None
+        };
+        let step = usize::try_from(step.unwrap_or(1))
+            .ok()
+            .filter(|step| *step > 0)
+            .ok_or("expected a positive step")?;
+        Ok(Selector::Slice {
+            start: start.unwrap_or(0),
+            end: end.unwrap_or(i64::MAX),
+            step,
+        })
     }
 
     fn integer(&mut self) -> Result<Option<i64>, Problem> {
         self.skip_spaces();
         let rest = &self.text[self.at..];
         let sign = usize::from(rest.starts_with(b"-"));
-        let len = sign + rest[sign..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+        let len = sign
+            + rest[sign..]
+                .iter()
+                .take_while(|byte| byte.is_ascii_digit())
+                .count();
         if len == 0 {
             return Ok(None);
         }
-        let integer = str::from_utf8(&rest[..len]).ok().and_then(|text| text.parse().ok()).ok_or("expected a 64-bit integer")?;
+        let integer = str::from_utf8(&rest[..len])
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .ok_or("expected a 64-bit integer")?;
         self.at += len;
         Ok(Some(integer))
     }
 
-    /// A string in single or double quotes, if one follows. A backslash that starts no JSON escape stands for itself, as in `'\d+'`.
+    /// A string in single or double quotes, if one follows. A backslash that starts no JSON escape
+    /// stands for itself, as in `'\d+'`.
     fn quoted(&mut self) -> Result<Option<Vec<u8>>, Problem> {
-        let Some(quote @ (b'\'' | b'"')) = self.peek() else { return Ok(None) };
+        let Some(quote @ (b'\'' | b'"')) = self.peek() else {
+            return Ok(None);
+        };
         let mut text = Vec::new();
         self.at += 1;
         loop {
@@ -183,7 +252,10 @@ impl Parser<'_> {
         }
     }
 
-    fn nested(&mut self, parse: fn(&mut Self) -> Result<Filter, Problem>) -> Result<Filter, Problem> {
+    fn nested(
+        &mut self,
+        parse: fn(&mut Self) -> Result<Filter, Problem>,
+    ) -> Result<Filter, Problem> {
         if self.nesting == NESTING_MAX {
             return Err("more than 32 levels of nesting");
         }
@@ -194,7 +266,9 @@ impl Parser<'_> {
     }
 
     fn any(&mut self) -> Result<Filter, Problem> {
-        self.joined("||", Filter::Any, |parser| parser.joined("&&", Filter::All, Parser::condition))
+        self.joined("||", Filter::Any, |parser| {
+            parser.joined("&&", Filter::All, Parser::condition)
+        })
     }
 
     fn joined(
@@ -207,7 +281,11 @@ impl Parser<'_> {
         while self.take_spaced(operator) {
             parts.push(part(self)?);
         }
-        Ok(if parts.len() == 1 { parts.remove(0) } else { join(parts) })
+        Ok(if parts.len() == 1 {
+            parts.remove(0)
+        } else {
+            join(parts)
+        })
     }
 
     fn condition(&mut self) -> Result<Filter, Problem> {
@@ -216,12 +294,22 @@ impl Parser<'_> {
         }
         if self.take("(") {
             let filter = self.nested(Parser::any)?;
-            return if self.take_spaced(")") { Ok(filter) } else { Err("expected `)`") };
+            return if self.take_spaced(")") {
+                Ok(filter)
+            } else {
+                Err("expected `)`")
+            };
         }
         let left = self.operand()?;
-        let operator = ["==", "!=", "=~", "<=", ">=", "<", ">"].into_iter().find(|operator| self.take_spaced(operator));
+        let operator = ["==", "!=", "=~", "<=", ">=", "<", ">"]
+            .into_iter()
+            .find(|operator| self.take_spaced(operator));
         let Some(operator) = operator else {
-            return if let Operand::Query(query) = left { Ok(Filter::Exists(query)) } else { Err("expected a comparison") };
+            return if let Operand::Query(query) = left {
+                Ok(Filter::Exists(query))
+            } else {
+                Err("expected a comparison")
+            };
         };
         self.skip_spaces();
         let right_at = self.at;
@@ -235,7 +323,9 @@ impl Parser<'_> {
             (_, Operand::Literal(pattern)) => {
                 let Some(pattern) = pattern.root().as_string().and_then(Pattern::compile) else {
                     self.at = right_at;
-                    return Err("expected a valid regular expression that compiles to at most 32 KiB");
+                    return Err(
+                        "expected a valid regular expression that compiles to at most 32 KiB",
+                    );
                 };
                 Filter::Matches(left, pattern)
             }
@@ -248,12 +338,17 @@ impl Parser<'_> {
         if is_relative || self.take("$") {
             let mut segments = Vec::new();
             self.segments(&mut segments)?;
-            return Ok(Operand::Query(Query { is_relative, segments }));
+            return Ok(Operand::Query(Query {
+                is_relative,
+                segments,
+            }));
         }
         match self.quoted()? {
             Some(text) => Ok(Operand::Literal(Document::of(Tag::of_string(&text), &text))),
             None => match Document::parse_at(self.text, &mut self.at)? {
-                literal if literal.packed.len() > INLINE_BYTES_MAX => Err("an array or object of more than 1 KiB ends"),
+                literal if literal.packed.len() > INLINE_BYTES_MAX => {
+                    Err("an array or object of more than 1 KiB ends")
+                }
                 literal => Ok(Operand::Literal(literal)),
             },
         }

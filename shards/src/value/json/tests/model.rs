@@ -1,4 +1,5 @@
-//! Compares random writes with a plain tree, on documents that cross every threshold of the large form.
+//! Compares random writes with a plain tree, on documents that cross every threshold of the large
+//! form.
 
 use super::*;
 use crate::command::test_support::{command_of, with_args};
@@ -14,7 +15,10 @@ struct Model {
 
 impl Model {
     fn new(text: impl Into<String>) -> Model {
-        Model { text: text.into(), children: Vec::new() }
+        Model {
+            text: text.into(),
+            children: Vec::new(),
+        }
     }
 
     /// A value of roughly `bytes`.
@@ -27,25 +31,57 @@ impl Model {
         };
         let len_max = [4, bytes / 100, bytes / 5][rng.below(3)];
         let len = rng.below(len_max + 1);
-        let name = |n: usize| if opener == "{" { format!("k{n}") } else { String::new() };
-        Model { text: opener.into(), children: (0..len).map(|n| (name(n), Model::random(rng, bytes / (len + 1)))).collect() }
+        let name = |n: usize| {
+            if opener == "{" {
+                format!("k{n}")
+            } else {
+                String::new()
+            }
+        };
+        Model {
+            text: opener.into(),
+            children: (0..len)
+                .map(|n| (name(n), Model::random(rng, bytes / (len + 1))))
+                .collect(),
+        }
     }
 
     fn json(&self) -> String {
         let children = || self.children.iter();
         match &*self.text {
-            "[" => format!("[{}]", children().map(|(_, child)| child.json()).collect::<Vec<_>>().join(",")),
-            "{" => format!("{{{}}}", children().map(|(name, child)| format!(r#""{name}":{}"#, child.json())).collect::<Vec<_>>().join(",")),
+            "[" => format!(
+                "[{}]",
+                children()
+                    .map(|(_, child)| child.json())
+                    .collect::<Vec<_>>()
+                    .join(",")
+            ),
+            "{" => format!(
+                "{{{}}}",
+                children()
+                    .map(|(name, child)| format!(r#""{name}":{}"#, child.json()))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            ),
             text => text.into(),
         }
     }
 
     fn at(&mut self, location: &[usize]) -> &mut Model {
-        location.iter().fold(self, |parent, index| &mut parent.children[*index].1)
+        location
+            .iter()
+            .fold(self, |parent, index| &mut parent.children[*index].1)
     }
 
-    /// Adds the locations of the children that pass `test`, and with `is_recursive` of such descendants.
-    fn find(&self, location: &[usize], is_recursive: bool, test: &dyn Fn(usize, &str) -> bool, found: &mut Vec<Vec<usize>>) {
+    /// Adds the locations of the children that pass `test`, and with `is_recursive` of such
+    /// descendants.
+    fn find(
+        &self,
+        location: &[usize],
+        is_recursive: bool,
+        test: &dyn Fn(usize, &str) -> bool,
+        found: &mut Vec<Vec<usize>>,
+    ) {
         for (index, (name, child)) in self.children.iter().enumerate() {
             if test(index, name) {
                 found.push([location, &[index]].concat());
@@ -56,13 +92,17 @@ impl Model {
         }
     }
 
-    /// A path with at least one match, and the locations of the matches with descendants and later siblings first.
+    /// A path with at least one match, and the locations of the matches with descendants and later
+    /// siblings first.
     fn random_path(&mut self, rng: &mut Rng) -> (String, Vec<Vec<usize>>) {
         let (mut path, mut locations) = ("$".to_owned(), vec![vec![]]);
         while rng.below(3) > 0 {
             let parent = self.at(&locations[rng.below(locations.len())]);
-            let Some(last) = parent.children.len().checked_sub(1) else { break };
-            let (index, is_recursive, form) = (rng.below(last + 1), rng.below(8) == 0, rng.below(8));
+            let Some(last) = parent.children.len().checked_sub(1) else {
+                break;
+            };
+            let (index, is_recursive, form) =
+                (rng.below(last + 1), rng.below(8) == 0, rng.below(8));
             let wanted = parent.children[index].0.clone();
             path += if is_recursive { ".." } else { "." };
             path += &match form {
@@ -71,10 +111,15 @@ impl Model {
                 1 => format!("[{index}::2]"),
                 _ => format!("[{index}]"),
             };
-            let is_index = |at: usize| at == index || (form == 1 && at > index && (at - index).is_multiple_of(2));
-            let test = |at: usize, name: &str| form == 0 || (name == wanted && (!name.is_empty() || is_index(at)));
+            let is_index = |at: usize| {
+                at == index || (form == 1 && at > index && (at - index).is_multiple_of(2))
+            };
+            let test = |at: usize, name: &str| {
+                form == 0 || (name == wanted && (!name.is_empty() || is_index(at)))
+            };
             for location in std::mem::take(&mut locations) {
-                self.at(&location).find(&location, is_recursive, &test, &mut locations);
+                self.at(&location)
+                    .find(&location, is_recursive, &test, &mut locations);
             }
         }
         locations.sort_by(|left, right| right.cmp(left));
@@ -86,35 +131,70 @@ impl Model {
     fn change(&mut self, rng: &mut Rng) -> String {
         let (path, locations) = self.random_path(rng);
         let bytes = [0, 10, 300, 2500][rng.below(4)] / locations.len();
-        let (value, name, (start, len)) = (Model::random(rng, bytes), format!("k{}", rng.below(60)), (rng.below(20), rng.below(600)));
-        let (json, is_singular) = (value.json(), Path::parse(path.as_bytes()).unwrap().is_singular());
-        let has_index = |model: &mut Model| locations.iter().all(|at| model.at(at).text != "[" || model.at(at).children.len() >= start);
+        let (value, name, (start, len)) = (
+            Model::random(rng, bytes),
+            format!("k{}", rng.below(60)),
+            (rng.below(20), rng.below(600)),
+        );
+        let (json, is_singular) = (
+            value.json(),
+            Path::parse(path.as_bytes()).unwrap().is_singular(),
+        );
+        let has_index = |model: &mut Model| {
+            locations
+                .iter()
+                .all(|at| model.at(at).text != "[" || model.at(at).children.len() >= start)
+        };
         let (line, kind, change): (_, _, &dyn Fn(&mut Model)) = match rng.below(12) {
-            0 if path != "$" => (format!("JSON.SET k {path} {json}"), "", &|old| *old = value.clone()),
+            0 if path != "$" => (format!("JSON.SET k {path} {json}"), "", &|old| {
+                *old = value.clone()
+            }),
             1 | 2 if path != "$" => {
-                for (index, parent) in locations.iter().filter_map(|location| location.split_last()) {
+                for (index, parent) in locations
+                    .iter()
+                    .filter_map(|location| location.split_last())
+                {
                     self.at(parent).children.remove(*index);
                 }
                 return format!("JSON.DEL k {path}");
             }
-            3 => (format!("JSON.STRAPPEND k {path} {}", string(bytes)), "\"", &|old| old.text.insert_str(1, &"x".repeat(bytes))),
-            4 => (format!("JSON.ARRTRIM k {path} {start} {}", start + len), "[", &|old| {
-                old.children = old.children.drain(..).skip(start).take(len + 1).collect();
-            }),
+            3 => (
+                format!("JSON.STRAPPEND k {path} {}", string(bytes)),
+                "\"",
+                &|old| old.text.insert_str(1, &"x".repeat(bytes)),
+            ),
+            4 => (
+                format!("JSON.ARRTRIM k {path} {start} {}", start + len),
+                "[",
+                &|old| {
+                    old.children = old.children.drain(..).skip(start).take(len + 1).collect();
+                },
+            ),
             5 => (format!("JSON.ARRPOP k {path} {start}"), "[", &|old| {
-                old.children.len().checked_sub(1).into_iter().for_each(|last| _ = old.children.remove(last.min(start)));
+                old.children
+                    .len()
+                    .checked_sub(1)
+                    .into_iter()
+                    .for_each(|last| _ = old.children.remove(last.min(start)));
             }),
-            6 if has_index(self) => (format!("JSON.ARRINSERT k {path} {start} {json}"), "[", &|old| {
-                old.children.insert(start, (String::new(), value.clone()));
-            }),
-            7..=9 if is_singular && self.at(&locations[0]).text == "{" => {
-                (format!("JSON.SET k {path}.{name} {json}"), "{", &|old| match old.children.iter_mut().find(|(known, _)| *known == name) {
+            6 if has_index(self) => (
+                format!("JSON.ARRINSERT k {path} {start} {json}"),
+                "[",
+                &|old| {
+                    old.children.insert(start, (String::new(), value.clone()));
+                },
+            ),
+            7..=9 if is_singular && self.at(&locations[0]).text == "{" => (
+                format!("JSON.SET k {path}.{name} {json}"),
+                "{",
+                &|old| match old.children.iter_mut().find(|(known, _)| *known == name) {
                     Some((_, member)) => *member = value.clone(),
                     None => old.children.push((name.clone(), value.clone())),
-                })
-            }
+                },
+            ),
             _ => (format!("JSON.ARRAPPEND k {path} {json} 7"), "[", &|old| {
-                old.children.extend([value.clone(), Model::new("7")].map(|value| (String::new(), value)));
+                old.children
+                    .extend([value.clone(), Model::new("7")].map(|value| (String::new(), value)));
             }),
         };
         for location in &locations {
@@ -127,8 +207,18 @@ impl Model {
 }
 
 fn random_document(rng: &mut Rng, seed: u64) -> Model {
-    let children = (0..3).map(|n| (format!("k{n}"), Model::random(rng, [100, 2000, 10_000][seed as usize % 3]))).collect();
-    Model { text: "{".into(), children }
+    let children = (0..3)
+        .map(|n| {
+            (
+                format!("k{n}"),
+                Model::random(rng, [100, 2000, 10_000][seed as usize % 3]),
+            )
+        })
+        .collect();
+    Model {
+        text: "{".into(),
+        children,
+    }
 }
 
 #[test]
@@ -140,13 +230,18 @@ fn writes_match_the_model_and_roll_back() {
         for round in 0..12 {
             let mut saved = (round % 2 == 1).then(|| (Savepoint::new(&shard), model.clone()));
             if let Some((savepoint, _)) = &mut saved {
-                with_args("DEL k", |args| savepoint.prepare(&mut shard, command_of(args), args, DB, NOW));
+                with_args("DEL k", |args| {
+                    savepoint.prepare(&mut shard, command_of(args), args, DB, NOW)
+                });
             }
             for _ in 0..8 {
                 let line = model.change(&mut rng);
                 let reply = run(&mut shard, &line);
                 shard.check();
-                assert!(run(&mut shard, "JSON.GET k") == model.json(), "seed {seed}: {line:.100}: {reply:.100}");
+                assert!(
+                    run(&mut shard, "JSON.GET k") == model.json(),
+                    "seed {seed}: {line:.100}: {reply:.100}"
+                );
             }
             match saved {
                 Some((savepoint, _)) if round % 4 == 1 => savepoint.release(&mut shard),
@@ -157,12 +252,16 @@ fn writes_match_the_model_and_roll_back() {
                 None => {}
             }
             shard.check();
-            assert!(run(&mut shard, "JSON.GET k") == model.json(), "seed {seed}, round {round}");
+            assert!(
+                run(&mut shard, "JSON.GET k") == model.json(),
+                "seed {seed}, round {round}"
+            );
         }
     }
 }
 
-/// A replica that loaded a snapshot has other blocks than its primary. That includes overlapping merges, which the model does not define.
+/// A replica that loaded a snapshot has other blocks than its primary. That includes overlapping
+/// merges, which the model does not define.
 #[test]
 fn results_do_not_depend_on_the_blocks() {
     for seed in 0..12 {
@@ -175,10 +274,22 @@ fn results_do_not_depend_on_the_blocks() {
             let line = match rng.below(5) {
                 0 if path != "$" => format!("JSON.{} k {path}", ["DEL", "CLEAR"][rng.below(2)]),
                 1 => format!("JSON.NUMINCRBY k {path} 995"),
-                _ => format!(r#"JSON.MERGE k {path} {{"k{}":null,"k1":{}}}"#, rng.below(4), Model::random(&mut rng, bytes).json()),
+                _ => format!(
+                    r#"JSON.MERGE k {path} {{"k{}":null,"k1":{}}}"#,
+                    rng.below(4),
+                    Model::random(&mut rng, bytes).json()
+                ),
             };
-            assert_eq!(execute(&mut shard, &line, NOW), execute(&mut reloaded, &line, NOW), "seed {seed}: {line:.100}");
-            assert_eq!(shard.digest(DB, NOW), reloaded.digest(DB, NOW), "seed {seed}: {line:.100}");
+            assert_eq!(
+                execute(&mut shard, &line, NOW),
+                execute(&mut reloaded, &line, NOW),
+                "seed {seed}: {line:.100}"
+            );
+            assert_eq!(
+                shard.digest(DB, NOW),
+                reloaded.digest(DB, NOW),
+                "seed {seed}: {line:.100}"
+            );
             shard.check();
         }
     }

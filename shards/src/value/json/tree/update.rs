@@ -1,7 +1,8 @@
 //! Applies edits to a tree.
 //!
-//! Edits name positions in the tree as it was before the command. Each block is therefore rewritten once, with all of its edits, and nothing
-//! is freed, split or merged until every block has been rewritten.
+//! Edits name positions in the tree as it was before the command. Each block is therefore rewritten
+//! once, with all of its edits, and nothing is freed, split or merged until every block has been
+//! rewritten.
 
 use super::{Block, FREE, NO_NODE, Node, Tree, Undo, cut, fits_block, index_names, reserve};
 use crate::value::json::edit::{Edit, Rewriter};
@@ -15,7 +16,8 @@ struct Rewritten {
 }
 
 impl Tree {
-    /// Applies sorted edits. Returns the number that were not inside a value which another replaced or removed.
+    /// Applies sorted edits. Returns the number that were not inside a value which another replaced
+    /// or removed.
     #[inline]
     pub(in crate::value::json) fn apply(&mut self, edits: &[Edit<'_>]) -> usize {
         match edits {
@@ -31,7 +33,10 @@ impl Tree {
         let (mut unlinked, mut pending, mut applied) = (Vec::new(), Vec::new(), 0);
         for block_edits in edits.chunk_by(|left, right| left.place.block == right.place.block) {
             match self.rewrite_block(block_edits, &mut unlinked) {
-                Rewritten { needs_balancing: false, .. } if edits.len() == 1 => applied = 1,
+                Rewritten {
+                    needs_balancing: false,
+                    ..
+                } if edits.len() == 1 => applied = 1,
                 rewritten => pending.push(rewritten),
             }
         }
@@ -41,8 +46,12 @@ impl Tree {
         if !pending.is_empty() {
             pending.retain(|rewritten| self.block(rewritten.block).node != FREE);
             applied = pending.iter().map(|rewritten| rewritten.applied).sum();
-            let unbalanced = pending.iter().filter(|rewritten| rewritten.needs_balancing).map(|rewritten| self.block(rewritten.block));
-            let mut unbalanced: Vec<(u32, u32)> = unbalanced.map(|block| (block.node, block.first)).collect();
+            let unbalanced = pending
+                .iter()
+                .filter(|rewritten| rewritten.needs_balancing)
+                .map(|rewritten| self.block(rewritten.block));
+            let mut unbalanced: Vec<(u32, u32)> =
+                unbalanced.map(|block| (block.node, block.first)).collect();
             unbalanced.sort_unstable();
             for blocks in unbalanced.chunk_by(|left, right| left.0 == right.0) {
                 self.balance(blocks[0].0, blocks[0].1, blocks[blocks.len() - 1].1);
@@ -59,14 +68,24 @@ impl Tree {
         let id = edits[0].place.block;
         let block = &self.blocks[id as usize];
         let (node, old_len, mut count) = (block.node, block.bytes.len(), block.count);
-        let Rewriter { mut out, applied, size_change, has_long_value, .. } = Rewriter::run(&[], &block.bytes, edits, unlinked);
+        let Rewriter {
+            mut out,
+            applied,
+            size_change,
+            has_long_value,
+            ..
+        } = Rewriter::run(&[], &block.bytes, edits, unlinked);
         self.size = self.size.strict_add_signed(size_change);
         let is_object = node != NO_NODE && self.node(node).names.is_some();
         if has_long_value {
             out = self.link_long_values(&out, is_object);
         }
-        let mut needs_balancing = node != NO_NODE && (!fits_block(count, out.len()) || out.len() < old_len / 2);
-        for edit in edits.iter().filter(|edit| edit.place.level == 0 && edit.changes_count()) {
+        let mut needs_balancing =
+            node != NO_NODE && (!fits_block(count, out.len()) || out.len() < old_len / 2);
+        for edit in edits
+            .iter()
+            .filter(|edit| edit.place.level == 0 && edit.changes_count())
+        {
             self.index(node, &edit.bytes, id);
             needs_balancing = true;
         }
@@ -75,7 +94,11 @@ impl Tree {
         }
         self.blocks[id as usize].count = count;
         self.set_block(id, out.into());
-        Rewritten { block: id, applied, needs_balancing }
+        Rewritten {
+            block: id,
+            applied,
+            needs_balancing,
+        }
     }
 
     /// Records that these members are now in `block`, if the node is an object.
@@ -104,10 +127,15 @@ impl Tree {
         self.free_blocks.push(id);
     }
 
-    /// Merges and splits a node's blocks, from the one that began with child `first` to the one that began with `last`, and their neighbors.
+    /// Merges and splits a node's blocks, from the one that began with child `first` to the one
+    /// that began with `last`, and their neighbors.
     fn balance(&mut self, id: u32, first: u32, last: u32) {
         let node = self.node(id);
-        let range = self.position(node, first as usize).saturating_sub(1)..node.blocks.len().min(self.position(node, last as usize) + 2);
+        let range = self.position(node, first as usize).saturating_sub(1)
+            ..node
+                .blocks
+                .len()
+                .min(self.position(node, last as usize) + 2);
         let (old, is_object) = (node.blocks[range.clone()].to_vec(), node.names.is_some());
         let mut new: Vec<u32> = Vec::with_capacity(old.len() + 1);
         for &block in &old {
@@ -130,14 +158,22 @@ impl Tree {
 
     fn can_merge(&self, left: u32, right: u32) -> bool {
         let (left, right) = (self.block(left), self.block(right));
-        left.count == 0 || right.count == 0 || fits_block(left.count + right.count, left.bytes.len() + right.bytes.len())
+        left.count == 0
+            || right.count == 0
+            || fits_block(
+                left.count + right.count,
+                left.bytes.len() + right.bytes.len(),
+            )
     }
 
     fn merge(&mut self, left: u32, right: u32) {
         if self.block(right).count == 0 {
             return self.free_block(right);
         }
-        let (left_len, merged) = (self.block(left).bytes.len(), [&*self.block(left).bytes, &self.block(right).bytes].concat());
+        let (left_len, merged) = (
+            self.block(left).bytes.len(),
+            [&*self.block(left).bytes, &self.block(right).bytes].concat(),
+        );
         self.index(self.block(left).node, &merged[left_len..], left);
         self.blocks[left as usize].count += self.block(right).count;
         self.set_block(left, merged.into());
@@ -146,7 +182,12 @@ impl Tree {
 
     /// Splits the last of `blocks` if it is too full, and appends the new blocks.
     fn split_last(&mut self, blocks: &mut Vec<u32>, is_object: bool) {
-        let Some(&id) = blocks.last().filter(|id| !fits_block(self.block(**id).count, self.block(**id).bytes.len())) else { return };
+        let Some(&id) = blocks
+            .last()
+            .filter(|id| !fits_block(self.block(**id).count, self.block(**id).bytes.len()))
+        else {
+            return;
+        };
         let (bytes, node) = (self.block(id).bytes.clone(), self.block(id).node);
         for (nth, (part, count)) in cut(&bytes, is_object).enumerate() {
             if nth == 0 {
@@ -160,7 +201,8 @@ impl Tree {
         }
     }
 
-    /// Whether most blocks are unused or nearly empty. Neither holds for a new tree, so rebuilding costs less than the writes that led here.
+    /// Whether most blocks are unused or nearly empty. Neither holds for a new tree, so rebuilding
+    /// costs less than the writes that led here.
     #[inline]
     fn is_sparse(&self) -> bool {
         let spare = self.blocks.len().saturating_sub(8);
@@ -172,6 +214,11 @@ impl Tree {
     #[cold]
     fn rebuild(&mut self) {
         let mut old = std::mem::replace(self, Tree::build(&self.pack(), self.seed));
-        self.undo = old.take_original().map(|original| Box::new(Undo { original: Some(original), ..Undo::default() }));
+        self.undo = old.take_original().map(|original| {
+            Box::new(Undo {
+                original: Some(original),
+                ..Undo::default()
+            })
+        });
     }
 }

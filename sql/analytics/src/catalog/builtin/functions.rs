@@ -19,7 +19,11 @@ fn key(signature: &Signature) -> String {
 
 pub(super) fn rows() -> Vec<Row> {
     let callable = signatures().filter(|signature| !is_operator(signature));
-    numbered(callable.chain(conversions()).map(|signature| (key(&signature), describe(&signature))))
+    numbered(
+        callable
+            .chain(conversions())
+            .map(|signature| (key(&signature), describe(&signature))),
+    )
 }
 
 fn describe(function: &Signature) -> Row {
@@ -42,40 +46,67 @@ fn describe(function: &Signature) -> Row {
         function.result,
         array(function.parameters.iter().copied()),
         if returns_set { 1000.0 } else { 0.0 },
-        function.parameters.last().copied().filter(|_| function.is_variadic).unwrap_or(0),
+        function
+            .parameters
+            .last()
+            .copied()
+            .filter(|_| function.is_variadic)
+            .unwrap_or(0),
         function.name,
     ]
 }
 
 /// The input and output functions that `pg_type` refers to. They cannot be called.
 fn conversions() -> Vec<Signature> {
-    let generic = [("array_", Type::AnyArray), ("range_", Type::AnyRange), ("enum_", Type::AnyEnum), ("domain_", Type::AnyElement)];
+    let generic = [
+        ("array_", Type::AnyArray),
+        ("range_", Type::AnyRange),
+        ("enum_", Type::AnyEnum),
+        ("domain_", Type::AnyElement),
+    ];
     let own = types::scalars().map(|ty| (types::conversion_prefix(ty), ty));
     let (mut seen, mut functions) = (BTreeSet::new(), Vec::new());
-    for (prefix, ty) in generic.map(|(prefix, ty)| (prefix.to_owned(), ty)).into_iter().chain(own) {
+    for (prefix, ty) in generic
+        .map(|(prefix, ty)| (prefix.to_owned(), ty))
+        .into_iter()
+        .chain(own)
+    {
         if !seen.insert(prefix.clone()) {
             continue;
         }
-        let has_parts = ty == Type::Record || (ty.is_polymorphic() && !prefix.starts_with("any") && ty != Type::AnyEnum);
+        let has_parts = ty == Type::Record
+            || (ty.is_polymorphic() && !prefix.starts_with("any") && ty != Type::AnyEnum);
         let has_typmod = has_parts || ty.decode_typmod(4).is_some();
         let extra: &[Oid] = match ty {
             _ if has_typmod => &[Type::Oid.oid(), Type::Int4.oid()],
             Type::AnyEnum if prefix == "enum_" => &[Type::Oid.oid()],
             _ => &[],
         };
-        let has_binary = ty != Type::Trigger && (!prefix.starts_with("any") || matches!(ty, Type::AnyArray | Type::AnyCompatibleArray));
-        let text = [("in", [&[CSTRING], extra].concat(), ty.oid()), ("out", vec![ty.oid()], CSTRING)];
-        let binary = [("recv", [&[INTERNAL], extra].concat(), ty.oid()), ("send", vec![ty.oid()], Type::Bytea.oid())];
-        functions.extend(text.into_iter().chain(binary.into_iter().filter(|_| has_binary)).map(|(suffix, parameters, result)| Signature {
-            // The rows are built once in a process.
-            name: format!("{prefix}{suffix}").leak(),
-            parameters,
-            is_variadic: false,
-            result,
-            kind: FunctionKind::Scalar,
-            is_strict: true,
-            volatility: Volatility::Stable,
-        }));
+        let has_binary = ty != Type::Trigger
+            && (!prefix.starts_with("any")
+                || matches!(ty, Type::AnyArray | Type::AnyCompatibleArray));
+        let text = [
+            ("in", [&[CSTRING], extra].concat(), ty.oid()),
+            ("out", vec![ty.oid()], CSTRING),
+        ];
+        let binary = [
+            ("recv", [&[INTERNAL], extra].concat(), ty.oid()),
+            ("send", vec![ty.oid()], Type::Bytea.oid()),
+        ];
+        functions.extend(
+            text.into_iter()
+                .chain(binary.into_iter().filter(|_| has_binary))
+                .map(|(suffix, parameters, result)| Signature {
+                    // The rows are built once in a process.
+                    name: format!("{prefix}{suffix}").leak(),
+                    parameters,
+                    is_variadic: false,
+                    result,
+                    kind: FunctionKind::Scalar,
+                    is_strict: true,
+                    volatility: Volatility::Stable,
+                }),
+        );
     }
     functions
 }
@@ -87,6 +118,9 @@ pub(super) fn operators() -> Vec<Row> {
             [right] => ("l", 0, right),
             _ => return None,
         };
-        Some((key(&operator), row![operator.name, kind, left, right, operator.result]))
+        Some((
+            key(&operator),
+            row![operator.name, kind, left, right, operator.result],
+        ))
     }))
 }

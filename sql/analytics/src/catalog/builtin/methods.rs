@@ -13,7 +13,8 @@ const GIN: Oid = 2742;
 const BRIN: Oid = 3580;
 const SPGIST: Oid = 4000;
 
-/// The classes other than the defaults of ordered types: the methods, the name, the indexed type, and whether it is that type's default.
+/// The classes other than the defaults of ordered types: the methods, the name, the indexed type,
+/// and whether it is that type's default.
 const CLASSES: &[(&[Oid], &str, &str, bool)] = &[
     (&[BTREE, HASH], "text_pattern_ops", "text", false),
     (&[BTREE, HASH], "varchar_ops", "text", false),
@@ -40,28 +41,52 @@ const CLASSES: &[(&[Oid], &str, &str, bool)] = &[
 ];
 
 pub(super) fn rows() -> Vec<Row> {
-    let indexes = [(BTREE, "btree"), (HASH, "hash"), (GIST, "gist"), (GIN, "gin"), (BRIN, "brin"), (SPGIST, "spgist")];
-    indexes.into_iter().map(|(oid, name)| row![oid, name, "i"]).chain([row![HEAP, "heap", "t"]]).collect()
+    let indexes = [
+        (BTREE, "btree"),
+        (HASH, "hash"),
+        (GIST, "gist"),
+        (GIN, "gin"),
+        (BRIN, "brin"),
+        (SPGIST, "spgist"),
+    ];
+    indexes
+        .into_iter()
+        .map(|(oid, name)| row![oid, name, "i"])
+        .chain([row![HEAP, "heap", "t"]])
+        .collect()
 }
 
 pub(super) fn classes() -> Vec<Row> {
-    let stored = types::scalars().filter(|ty| !ty.is_pseudo() && ty.is_ordered() && indexed_type(*ty) == *ty);
-    let ordered = stored.chain([Type::AnyArray, Type::AnyEnum, Type::AnyRange, Type::Record]).flat_map(|ty| {
-        let name = ty.name().trim_start_matches("any");
-        [(BTREE, "ops"), (HASH, "ops"), (BRIN, "minmax_ops")].map(|(method, suffix)| (method, format!("{name}_{suffix}"), ty, true))
-    });
+    let stored = types::scalars()
+        .filter(|ty| !ty.is_pseudo() && ty.is_ordered() && indexed_type(*ty) == *ty);
+    let ordered = stored
+        .chain([Type::AnyArray, Type::AnyEnum, Type::AnyRange, Type::Record])
+        .flat_map(|ty| {
+            let name = ty.name().trim_start_matches("any");
+            [(BTREE, "ops"), (HASH, "ops"), (BRIN, "minmax_ops")]
+                .map(|(method, suffix)| (method, format!("{name}_{suffix}"), ty, true))
+        });
     let scalars = types::scalars().filter(|ty| !ty.is_pseudo() && indexed_type(*ty) == *ty);
     let of_extensions = scalars.flat_map(|ty| {
         let methods = [(GIN, "gin", ""), (GIST, "gist", "gist_")].into_iter();
-        let provided =
-            methods.filter(move |(_, name, _)| OperatorClass::resolve(name, None, ty).is_ok_and(|(_, extension)| extension.is_some()));
-        provided.map(move |(method, _, prefix)| (method, format!("{prefix}{}_ops", ty.name()), ty, true))
+        let provided = methods.filter(move |(_, name, _)| {
+            OperatorClass::resolve(name, None, ty).is_ok_and(|(_, extension)| extension.is_some())
+        });
+        provided.map(move |(method, _, prefix)| {
+            (method, format!("{prefix}{}_ops", ty.name()), ty, true)
+        })
     });
     let declared = CLASSES.iter().flat_map(|&(methods, name, ty, is_default)| {
-        methods.iter().filter_map(move |method| Some((*method, name.to_owned(), Type::from_name(ty)?, is_default)))
+        methods.iter().filter_map(move |method| {
+            Some((*method, name.to_owned(), Type::from_name(ty)?, is_default))
+        })
     });
-    let describe =
-        |(method, name, ty, is_default): (Oid, String, Type, bool)| (format!("{method} {name}"), row![method, name, ty.oid(), is_default]);
+    let describe = |(method, name, ty, is_default): (Oid, String, Type, bool)| {
+        (
+            format!("{method} {name}"),
+            row![method, name, ty.oid(), is_default],
+        )
+    };
     numbered(ordered.chain(of_extensions).chain(declared).map(describe))
 }
 

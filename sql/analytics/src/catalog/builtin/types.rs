@@ -1,4 +1,5 @@
-//! The rows that describe built-in types, their ranges and their casts. Storage properties are those that PostgreSQL's types have.
+//! The rows that describe built-in types, their ranges and their casts. Storage properties are
+//! those that PostgreSQL's types have.
 
 use sql_executor::Row;
 use sql_planner::schema::Oid;
@@ -20,14 +21,18 @@ pub(super) fn rows() -> Vec<Row> {
 
 fn describe(ty: Type) -> Row {
     let (category, is_preferred) = type_category(ty);
-    let [input, output, receive, send] =
-        ["in", "out", "recv", "send"].map(|suffix| function(&(conversion_prefix(ty) + suffix), None).unwrap_or(0));
+    let [input, output, receive, send] = ["in", "out", "recv", "send"]
+        .map(|suffix| function(&(conversion_prefix(ty) + suffix), None).unwrap_or(0));
     row![
         ty.oid(),
         ty.name(),
         ty.size(),
         matches!(ty.size(), 1 | 2 | 4 | 8),
-        if ty.is_pseudo() { "p" } else { ty.subtype().map_or("b", |_| "r") },
+        if ty.is_pseudo() {
+            "p"
+        } else {
+            ty.subtype().map_or("b", |_| "r")
+        },
         category,
         is_preferred,
         ty.delimiter().to_string(),
@@ -48,13 +53,17 @@ fn describe(ty: Type) -> Row {
     ]
 }
 
-/// What the names of a type's input and output functions start with. Some drivers choose their codecs by those names.
+/// What the names of a type's input and output functions start with. Some drivers choose their
+/// codecs by those names.
 pub(super) fn conversion_prefix(ty: Type) -> String {
-    use Type::{Bool, Bytea, Char, Float4, Float8, Int2Vector, OidVector, TsQuery, TsVector, Unknown};
+    use Type::{
+        Bool, Bytea, Char, Float4, Float8, Int2Vector, OidVector, TsQuery, TsVector, Unknown,
+    };
     match ty {
         Type::Array(_) => "array_".into(),
         Type::RefCursor => "text".into(),
-        Bool | Bytea | Char | Float4 | Float8 | Int2Vector | OidVector | TsQuery | TsVector | Unknown => ty.name().into(),
+        Bool | Bytea | Char | Float4 | Float8 | Int2Vector | OidVector | TsQuery | TsVector
+        | Unknown => ty.name().into(),
         _ if ty.is_integer() || ty.is_string() || ty.is_oid() => ty.name().into(),
         _ if ty.subtype().is_some() => "range_".into(),
         _ => format!("{}_", ty.name()),
@@ -62,11 +71,16 @@ pub(super) fn conversion_prefix(ty: Type) -> String {
 }
 
 fn alignment(ty: Type) -> &'static str {
-    let part = if let Type::Array(element) = ty { Some(*element) } else { ty.subtype() };
+    let part = if let Type::Array(element) = ty {
+        Some(*element)
+    } else {
+        ty.subtype()
+    };
     match (ty, ty.size()) {
         (Type::Name | Type::Uuid | Type::Unknown, _) | (_, 1) => "c",
         (_, 2) => "s",
-        (Type::Record | Type::AnyArray | Type::AnyRange | Type::AnyCompatibleArray, _) | (_, 8..) => "d",
+        (Type::Record | Type::AnyArray | Type::AnyRange | Type::AnyCompatibleArray, _)
+        | (_, 8..) => "d",
         _ if part.is_some_and(|part| alignment(part) == "d") => "d",
         _ => "i",
     }
@@ -90,18 +104,42 @@ fn collation(ty: Type) -> Oid {
 }
 
 pub(super) fn ranges() -> Vec<Row> {
-    all().filter_map(|ty| ty.subtype().map(|bound| row![ty.oid(), bound.oid(), operator_class(BTREE, None, bound)])).collect()
+    all()
+        .filter_map(|ty| {
+            ty.subtype()
+                .map(|bound| row![ty.oid(), bound.oid(), operator_class(BTREE, None, bound)])
+        })
+        .collect()
 }
 
 /// As in PostgreSQL, the casts that every type has through its text format are not listed.
 pub(super) fn casts() -> Vec<Row> {
-    let contexts = [(CastContext::Implicit, "i"), (CastContext::Assignment, "a"), (CastContext::Explicit, "e")];
+    let contexts = [
+        (CastContext::Implicit, "i"),
+        (CastContext::Assignment, "a"),
+        (CastContext::Explicit, "e"),
+    ];
     let stored = || scalars().filter(|ty| !ty.is_pseudo());
-    let pairs = stored().flat_map(|from| stored().filter(move |to| *to != from).map(move |to| (from, to)));
+    let pairs = stored().flat_map(|from| {
+        stored()
+            .filter(move |to| *to != from)
+            .map(move |to| (from, to))
+    });
     numbered(pairs.filter_map(|(from, to)| {
-        let (_, context) = contexts.into_iter().find(|(context, _)| can_cast(from, to, *context))?;
+        let (_, context) = contexts
+            .into_iter()
+            .find(|(context, _)| can_cast(from, to, *context))?;
         let uses_text = (to.is_string() && context != "i") || (from.is_string() && context == "e");
-        let method = if cast_is_noop(from, to) && from.size() == to.size() { "b" } else { "f" };
-        (!uses_text).then(|| (format!("{} {}", from.oid(), to.oid()), row![from.oid(), to.oid(), context, method]))
+        let method = if cast_is_noop(from, to) && from.size() == to.size() {
+            "b"
+        } else {
+            "f"
+        };
+        (!uses_text).then(|| {
+            (
+                format!("{} {}", from.oid(), to.oid()),
+                row![from.oid(), to.oid(), context, method],
+            )
+        })
     }))
 }

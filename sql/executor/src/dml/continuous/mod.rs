@@ -1,8 +1,9 @@
 //! Materialized views that follow the changes of their table.
 //!
-//! A view stores a [`Position`], which is the revision of the table that it reflects, and the aggregate state of each group. The
-//! [`maintainer`] reads the keys that changed since then, subtracts their old rows, adds their new ones, and commits view rows, state and
-//! position together. Writers of the table take no part in it.
+//! A view stores a [`Position`], which is the revision of the table that it reflects, and the
+//! aggregate state of each group. The [`maintainer`] reads the keys that changed since then,
+//! subtracts their old rows, adds their new ones, and commits view rows, state and position
+//! together. Writers of the table take no part in it.
 //!
 //! | Key after the identifier | Value |
 //! | --- | --- |
@@ -47,7 +48,8 @@ struct Position {
     revision: u64,
     /// When that revision was the newest.
     time: i64,
-    /// How often the view was computed from the whole table, since it was created or last refreshed by a user.
+    /// How often the view was computed from the whole table, since it was created or last refreshed
+    /// by a user.
     recomputations: u64,
     /// Why the last attempt to advance failed.
     error: Option<String>,
@@ -66,15 +68,30 @@ fn position_key(view: &Table) -> Bytes {
 }
 
 fn is_continuous(catalog: &Catalog, view: Oid) -> bool {
-    catalog.objects().options(view).view.get(OPTION).is_some_and(|value| value == "true")
+    catalog
+        .objects()
+        .options(view)
+        .view
+        .get(OPTION)
+        .is_some_and(|value| value == "true")
 }
 
 /// The positions of all populated views.
 async fn positions(transaction: &Transaction, view: View) -> Result<Vec<Position>> {
-    let (mut scan, mut all) =
-        (transaction.scan(KeyRange::prefix(&prefix(POSITIONS)), ScanOptions { view, ..Default::default() }), Vec::new());
+    let (mut scan, mut all) = (
+        transaction.scan(
+            KeyRange::prefix(&prefix(POSITIONS)),
+            ScanOptions {
+                view,
+                ..Default::default()
+            },
+        ),
+        Vec::new(),
+    );
     while let Some(page) = scan.next_page().await? {
-        page.iter().try_for_each(|(_, value)| layout::decode_record(value).map(|position| all.push(position)))?;
+        page.iter().try_for_each(|(_, value)| {
+            layout::decode_record(value).map(|position| all.push(position))
+        })?;
     }
     Ok(all)
 }
@@ -91,11 +108,23 @@ impl Position {
             .transpose()
     }
 
-    /// The table's revision in the snapshot, and the keys that changed since this position, unless they are unknown or exceed `bytes_max`.
-    async fn changes(&self, catalog: &Catalog, transaction: &Transaction, bytes_max: usize) -> Result<(u64, Option<Vec<Bytes>>)> {
+    /// The table's revision in the snapshot, and the keys that changed since this position, unless
+    /// they are unknown or exceed `bytes_max`.
+    async fn changes(
+        &self,
+        catalog: &Catalog,
+        transaction: &Transaction,
+        bytes_max: usize,
+    ) -> Result<(u64, Option<Vec<Bytes>>)> {
         let storage = catalog.require(self.source)?.storage;
-        let since = if storage == self.source_storage { self.revision } else { 0 };
-        let (revision, keys) = transaction.changes_since(&layout::range(storage), since, bytes_max).await?;
+        let since = if storage == self.source_storage {
+            self.revision
+        } else {
+            0
+        };
+        let (revision, keys) = transaction
+            .changes_since(&layout::range(storage), since, bytes_max)
+            .await?;
         Ok((revision, keys.map(Vec::from_iter)))
     }
 }
@@ -103,7 +132,11 @@ impl Position {
 impl Context {
     /// Fails if a view is continuous and its query cannot be maintained.
     pub(crate) fn check_continuous(&self, view: Oid) -> Result<()> {
-        if is_continuous(self.catalog(), view) { Definition::new(self.catalog(), view).map(drop) } else { Ok(()) }
+        if is_continuous(self.catalog(), view) {
+            Definition::new(self.catalog(), view).map(drop)
+        } else {
+            Ok(())
+        }
     }
 
     /// Fills the empty storage of a view and returns the number of rows, if the view is continuous.
@@ -111,17 +144,45 @@ impl Context {
         if !is_continuous(self.catalog(), view) {
             return Ok(None);
         }
-        let (definition, transaction) = (Definition::new(self.catalog(), view)?, self.transaction());
+        let (definition, transaction) =
+            (Definition::new(self.catalog(), view)?, self.transaction());
         let others = positions(transaction, View::Latest).await?.len();
-        ensure!(others < VIEWS_MAX, PROGRAM_LIMIT_EXCEEDED, "a database can have at most {VIEWS_MAX} continuous materialized views");
+        ensure!(
+            others < VIEWS_MAX,
+            PROGRAM_LIMIT_EXCEEDED,
+            "a database can have at most {VIEWS_MAX} continuous materialized views"
+        );
         let (source, time) = (&definition.source, sql_types::now());
-        let (revision, _) = transaction.changes_since(&layout::range(source.storage), 0, 0).await?;
-        let revision = if transaction.has_written(&layout::range(source.storage)) { 0 } else { revision };
-        let rows = Groups::of_table(self, &definition).await?.store(true).await?;
-        let position =
-            Position { view, source: source.oid, source_storage: source.storage, revision, time, recomputations: 0, error: None };
-        transaction.put(position_key(&definition.view), layout::encode_record(&position)?)?;
-        Maintainers::start_after(self, view, transaction.pin_history(source.storage, revision));
+        let (revision, _) = transaction
+            .changes_since(&layout::range(source.storage), 0, 0)
+            .await?;
+        let revision = if transaction.has_written(&layout::range(source.storage)) {
+            0
+        } else {
+            revision
+        };
+        let rows = Groups::of_table(self, &definition)
+            .await?
+            .store(true)
+            .await?;
+        let position = Position {
+            view,
+            source: source.oid,
+            source_storage: source.storage,
+            revision,
+            time,
+            recomputations: 0,
+            error: None,
+        };
+        transaction.put(
+            position_key(&definition.view),
+            layout::encode_record(&position)?,
+        )?;
+        Maintainers::start_after(
+            self,
+            view,
+            transaction.pin_history(source.storage, revision),
+        );
         Ok(Some(rows))
     }
 
@@ -130,7 +191,8 @@ impl Context {
         if !is_continuous(self.catalog(), view.oid) {
             return Ok(());
         }
-        self.transaction().drop_range(KeyRange::prefix(&view_key(GROUPS, view)));
+        self.transaction()
+            .drop_range(KeyRange::prefix(&view_key(GROUPS, view)));
         self.transaction().delete(position_key(view))
     }
 }

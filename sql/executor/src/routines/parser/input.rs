@@ -1,4 +1,5 @@
-//! The tokens of a routine's body. A pattern is lower-case words and single punctuation characters, separated by spaces.
+//! The tokens of a routine's body. A pattern is lower-case words and single punctuation characters,
+//! separated by spaces.
 
 use std::ops::Range;
 
@@ -18,25 +19,40 @@ impl<'a> Input<'a> {
         let mut tokens: Vec<_> = sql_syntax::tokens(text).collect();
         // A doubled quote continues a string or a name.
         tokens.dedup_by(|next, previous| {
-            let continues =
-                previous.end == next.start && matches!(text.as_bytes()[previous.end - 1..=next.start], [b'\'', b'\''] | [b'"', b'"']);
+            let continues = previous.end == next.start
+                && matches!(
+                    text.as_bytes()[previous.end - 1..=next.start],
+                    [b'\'', b'\''] | [b'"', b'"']
+                );
             previous.end = if continues { next.end } else { previous.end };
             continues
         });
-        Self { text, tokens, next: 0, counted: (0, 1) }
+        Self {
+            text,
+            tokens,
+            next: 0,
+            counted: (0, 1),
+        }
     }
 
     pub(super) fn token(&self, ahead: usize) -> &'a str {
-        self.tokens.get(self.next + ahead).map_or("", |token| &self.text[token.clone()])
+        self.tokens
+            .get(self.next + ahead)
+            .map_or("", |token| &self.text[token.clone()])
     }
 
     fn offset(&self) -> usize {
-        self.tokens.get(self.next).map_or(self.text.len(), |token| token.start)
+        self.tokens
+            .get(self.next)
+            .map_or(self.text.len(), |token| token.start)
     }
 
     pub(super) fn line(&mut self) -> usize {
         let (from, line) = self.counted;
-        self.counted = (self.offset(), line + self.text[from..self.offset()].matches('\n').count());
+        self.counted = (
+            self.offset(),
+            line + self.text[from..self.offset()].matches('\n').count(),
+        );
         self.counted.1
     }
 
@@ -45,15 +61,24 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn is_at(&self, pattern: &str) -> bool {
-        pattern.split(' ').enumerate().all(|(ahead, word)| self.token(ahead).eq_ignore_ascii_case(word))
+        pattern
+            .split(' ')
+            .enumerate()
+            .all(|(ahead, word)| self.token(ahead).eq_ignore_ascii_case(word))
     }
 
     pub(super) fn eat(&mut self, pattern: &str) -> bool {
-        self.is_at(pattern).then(|| self.next += pattern.split(' ').count()).is_some()
+        self.is_at(pattern)
+            .then(|| self.next += pattern.split(' ').count())
+            .is_some()
     }
 
     pub(super) fn expect(&mut self, pattern: &str) -> Result<()> {
-        if self.eat(pattern) { Ok(()) } else { Err(self.unexpected()) }
+        if self.eat(pattern) {
+            Ok(())
+        } else {
+            Err(self.unexpected())
+        }
     }
 
     pub(super) fn unexpected(&self) -> Error {
@@ -64,11 +89,20 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn name(&mut self) -> Result<String> {
-        let is_parameter = self.token(0).strip_prefix('$').is_some_and(|number| number.parse::<u16>().is_ok());
-        let is_word =
-            self.token(0).starts_with(|first: char| first.is_alphabetic() || matches!(first, '_' | '"')) && !self.token(0).ends_with('\'');
-        let name = parse_qualified_name(self.token(0)).ok().and_then(|mut names| names.pop()).filter(|_| is_word || is_parameter);
-        name.ok_or_else(|| self.unexpected()).inspect(|_| self.next += 1)
+        let is_parameter = self
+            .token(0)
+            .strip_prefix('$')
+            .is_some_and(|number| number.parse::<u16>().is_ok());
+        let is_word = self
+            .token(0)
+            .starts_with(|first: char| first.is_alphabetic() || matches!(first, '_' | '"'))
+            && !self.token(0).ends_with('\'');
+        let name = parse_qualified_name(self.token(0))
+            .ok()
+            .and_then(|mut names| names.pop())
+            .filter(|_| is_word || is_parameter);
+        name.ok_or_else(|| self.unexpected())
+            .inspect(|_| self.next += 1)
     }
 
     /// Names joined by dots.
@@ -99,10 +133,15 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The text before the first of the patterns that is outside brackets and `CASE`. It is not empty, and has no semicolon.
+    /// The text before the first of the patterns that is outside brackets and `CASE`. It is not
+    /// empty, and has no semicolon.
     pub(super) fn until(&mut self, stops: &[&str]) -> Result<&'a str> {
         let text = self.skip_to(stops)?;
-        if text.is_empty() { Err(self.unexpected()) } else { Ok(text) }
+        if text.is_empty() {
+            Err(self.unexpected())
+        } else {
+            Ok(text)
+        }
     }
 
     pub(super) fn skip_to(&mut self, stops: &[&str]) -> Result<&'a str> {
@@ -112,12 +151,17 @@ impl<'a> Input<'a> {
                 && &self.text[self.tokens[self.next - 1].clone()] == "."
                 && self.token(0).starts_with(char::is_alphabetic);
             if depth == 0 && !follows_dot && stops.iter().any(|stop| self.is_at(stop)) {
-                return Ok(&self.text[start..if self.next == first { start } else { self.tokens[self.next - 1].end }]);
+                return Ok(&self.text[start..if self.next == first {
+                    start
+                } else {
+                    self.tokens[self.next - 1].end
+                }]);
             } else if self.is_at_end() || self.is_at(";") {
                 return Err(self.unexpected());
             } else if !follows_dot {
                 depth += i32::from(["(", "[", "case"].iter().any(|open| self.is_at(open)));
-                depth -= i32::from(depth > 0 && [")", "]", "end"].iter().any(|close| self.is_at(close)));
+                depth -=
+                    i32::from(depth > 0 && [")", "]", "end"].iter().any(|close| self.is_at(close)));
             }
             self.next += 1;
         }

@@ -1,4 +1,5 @@
-//! Decompresses the pages of a column chunk, and checks every size by which their decoder allocates.
+//! Decompresses the pages of a column chunk, and checks every size by which their decoder
+//! allocates.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,7 +45,8 @@ enum Codec {
     Zstd,
 }
 
-/// The memory of a column's pages. One row can span several, which all stay in memory until it has been read.
+/// The memory of a column's pages. One row can span several, which all stay in memory until it has
+/// been read.
 pub(super) struct Usage {
     budget: Budget,
     dictionary_bytes: usize,
@@ -56,18 +58,28 @@ pub(super) struct PageMemory(Arc<Mutex<Usage>>);
 
 impl PageMemory {
     pub(super) fn new(budget: Budget) -> Self {
-        Self(Arc::new(Mutex::new(Usage { budget, dictionary_bytes: 0, last_page_bytes: 0 })))
+        Self(Arc::new(Mutex::new(Usage {
+            budget,
+            dictionary_bytes: 0,
+            last_page_bytes: 0,
+        })))
     }
 
     pub(super) fn end_row(&self) {
         let usage = &mut *self.lock();
-        usage.budget.resize(usage.dictionary_bytes + usage.last_page_bytes);
+        usage
+            .budget
+            .resize(usage.dictionary_bytes + usage.last_page_bytes);
     }
 
     fn charge(&self, bytes: usize, is_dictionary: bool) -> Result<()> {
         let usage = &mut *self.lock();
         usage.budget.charge_bytes(bytes)?;
-        *(if is_dictionary { &mut usage.dictionary_bytes } else { &mut usage.last_page_bytes }) = bytes;
+        *(if is_dictionary {
+            &mut usage.dictionary_bytes
+        } else {
+            &mut usage.last_page_bytes
+        }) = bytes;
         Ok(())
     }
 
@@ -95,21 +107,45 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    pub(super) fn new(group: RowGroup, chunk: &Struct, descriptor: ColumnDescPtr, memory: PageMemory) -> Result<Self> {
+    pub(super) fn new(
+        group: RowGroup,
+        chunk: &Struct,
+        descriptor: ColumnDescPtr,
+        memory: PageMemory,
+    ) -> Result<Self> {
         let codec = match chunk.number::<usize>(CODEC)? {
             0 => Codec::None,
             1 => Codec::Snappy,
             6 => Codec::Zstd,
             other => {
-                let name = ["gzip", "LZO", "Brotli", "LZ4", "", "LZ4"].get(other - 2).unwrap_or(&"an unknown codec");
-                return Err(Error::unsupported(format_args!("Parquet compression with {name}")).with_hint("Use Snappy, Zstandard or none."));
+                let name = ["gzip", "LZO", "Brotli", "LZ4", "", "LZ4"]
+                    .get(other - 2)
+                    .unwrap_or(&"an unknown codec");
+                return Err(
+                    Error::unsupported(format_args!("Parquet compression with {name}"))
+                        .with_hint("Use Snappy, Zstandard or none."),
+                );
             }
         };
-        let offset: usize =
-            chunk.number(DICTIONARY_OFFSET).ok().filter(|offset| *offset > 0).map_or_else(|| chunk.number(DATA_OFFSET), Ok)?;
-        let unread = group.file.get(offset..offset.saturating_add(chunk.number(CHUNK_SIZE)?));
-        let unread = group.file.slice_ref(unread.ok_or_else(|| damaged("a column ends after the file"))?);
-        Ok(Self { group, descriptor, codec, unread, values_left: chunk.number(VALUE_COUNT)?, memory })
+        let offset: usize = chunk
+            .number(DICTIONARY_OFFSET)
+            .ok()
+            .filter(|offset| *offset > 0)
+            .map_or_else(|| chunk.number(DATA_OFFSET), Ok)?;
+        let unread = group
+            .file
+            .get(offset..offset.saturating_add(chunk.number(CHUNK_SIZE)?));
+        let unread = group
+            .file
+            .slice_ref(unread.ok_or_else(|| damaged("a column ends after the file"))?);
+        Ok(Self {
+            group,
+            descriptor,
+            codec,
+            unread,
+            values_left: chunk.number(VALUE_COUNT)?,
+            memory,
+        })
     }
 
     fn next_page(&mut self) -> Result<Option<Page>> {
@@ -120,7 +156,10 @@ impl Pages {
             let header = Struct::read(&mut input)?;
             let stored = take(&mut input, header.number(COMPRESSED_SIZE)?)?;
             self.unread = chunk.slice_ref(input);
-            if header.integer(CHECKSUM).is_some_and(|checksum| checksum as u32 != crc32fast::hash(stored)) {
+            if header
+                .integer(CHECKSUM)
+                .is_some_and(|checksum| checksum as u32 != crc32fast::hash(stored))
+            {
                 return Err(damaged("a page does not match its checksum"));
             }
             let page = match header.number(PAGE_TYPE)? {
@@ -144,20 +183,40 @@ impl Pages {
         let num_values: u32 = own.number(1)?;
         self.reserve(header, num_values as usize * size_of::<ByteArray>(), true)?;
         let buf = decompress(self.codec, stored, 0, header.number(UNCOMPRESSED_SIZE)?)?;
-        Ok(Page::DictionaryPage { buf, num_values, encoding: encoding(&own, 2)?, is_sorted: false })
+        Ok(Page::DictionaryPage {
+            buf,
+            num_values,
+            encoding: encoding(&own, 2)?,
+            is_sorted: false,
+        })
     }
 
     fn data_page(&self, header: &Struct, stored: &[u8]) -> Result<Page> {
         let own = header.child(DATA_HEADER)?;
-        let (num_values, encoding, levels) = (own.number(1)?, encoding(&own, 2)?, [encoding(&own, 4), encoding(&own, 3)]);
+        let (num_values, encoding, levels) = (
+            own.number(1)?,
+            encoding(&own, 2)?,
+            [encoding(&own, 4), encoding(&own, 3)],
+        );
         self.reserve(header, self.decoder_bytes(num_values, encoding)?, false)?;
         let buf = decompress(self.codec, stored, 0, header.number(UNCOMPRESSED_SIZE)?)?;
         let mut values = &buf[..];
-        for (level_encoding, _) in
-            levels.into_iter().zip([self.descriptor.max_rep_level(), self.descriptor.max_def_level()]).filter(|(_, max)| *max > 0)
+        for (level_encoding, _) in levels
+            .into_iter()
+            .zip([
+                self.descriptor.max_rep_level(),
+                self.descriptor.max_def_level(),
+            ])
+            .filter(|(_, max)| *max > 0)
         {
-            level_encoding.ok().filter(|own| *own == Encoding::RLE).ok_or_else(|| Error::unsupported("this Parquet encoding of levels"))?;
-            let length = take(&mut values, 4)?.iter().rev().fold(0, |length, byte| length << 8 | usize::from(*byte));
+            level_encoding
+                .ok()
+                .filter(|own| *own == Encoding::RLE)
+                .ok_or_else(|| Error::unsupported("this Parquet encoding of levels"))?;
+            let length = take(&mut values, 4)?
+                .iter()
+                .rev()
+                .fold(0, |length, byte| length << 8 | usize::from(*byte));
             take(&mut values, length)?;
         }
         check_delta_headers(values, encoding, num_values)?;
@@ -173,12 +232,22 @@ impl Pages {
 
     fn data_page_v2(&self, header: &Struct, stored: &[u8]) -> Result<Page> {
         let own = header.child(DATA_HEADER_V2)?;
-        let (num_values, num_nulls, num_rows, encoding) = (own.number(1)?, own.number(2)?, own.number(3)?, encoding(&own, 4)?);
-        let (def_levels_byte_len, rep_levels_byte_len): (u32, u32) = (own.number(5)?, own.number(6)?);
+        let (num_values, num_nulls, num_rows, encoding) = (
+            own.number(1)?,
+            own.number(2)?,
+            own.number(3)?,
+            encoding(&own, 4)?,
+        );
+        let (def_levels_byte_len, rep_levels_byte_len): (u32, u32) =
+            (own.number(5)?, own.number(6)?);
         self.reserve(header, self.decoder_bytes(num_values, encoding)?, false)?;
         let levels = def_levels_byte_len as usize + rep_levels_byte_len as usize;
         let buf = decompress(
-            if own.integer(7) == Some(0) { Codec::None } else { self.codec },
+            if own.integer(7) == Some(0) {
+                Codec::None
+            } else {
+                self.codec
+            },
             stored,
             levels,
             header.number(UNCOMPRESSED_SIZE)?,
@@ -198,18 +267,33 @@ impl Pages {
         })
     }
 
-    /// The memory that decoding a row may take besides the page. All values of a page can belong to one list.
+    /// The memory that decoding a row may take besides the page. All values of a page can belong to
+    /// one list.
     fn decoder_bytes(&self, values: u32, encoding: Encoding) -> Result<usize> {
         let bytes_per_value = match (self.descriptor.max_rep_level(), encoding) {
             // Each element could repeat most of the page.
-            (1.., Encoding::DELTA_BYTE_ARRAY) => return Err(Error::unsupported("the Parquet encoding DELTA_BYTE_ARRAY in a list")),
+            (1.., Encoding::DELTA_BYTE_ARRAY) => {
+                return Err(Error::unsupported(
+                    "the Parquet encoding DELTA_BYTE_ARRAY in a list",
+                ));
+            }
             (1.., _) => VALUE_BYTES,
-            (_, Encoding::DELTA_BYTE_ARRAY | Encoding::DELTA_LENGTH_BYTE_ARRAY) => 2 * size_of::<i32>(),
+            (_, Encoding::DELTA_BYTE_ARRAY | Encoding::DELTA_LENGTH_BYTE_ARRAY) => {
+                2 * size_of::<i32>()
+            }
             _ => 0,
         };
         // This encoding copies its values, and sizes the copy by the schema.
-        let width = if encoding == Encoding::BYTE_STREAM_SPLIT { self.descriptor.type_length().max(0) as usize } else { 0 };
-        let values_per_row = if self.descriptor.max_rep_level() > 0 { values as usize } else { 1 };
+        let width = if encoding == Encoding::BYTE_STREAM_SPLIT {
+            self.descriptor.type_length().max(0) as usize
+        } else {
+            0
+        };
+        let values_per_row = if self.descriptor.max_rep_level() > 0 {
+            values as usize
+        } else {
+            1
+        };
         Ok(values as usize * bytes_per_value + values_per_row * width)
     }
 
@@ -217,7 +301,13 @@ impl Pages {
         let size: usize = header.number(UNCOMPRESSED_SIZE)?;
         if size > PAGE_BYTES_MAX {
             return Err(too_large("page", PAGE_BYTES_MAX));
-        } else if self.group.decompressed_bytes.fetch_add(size, Ordering::Relaxed) + size > ROW_GROUP_BYTES_MAX {
+        } else if self
+            .group
+            .decompressed_bytes
+            .fetch_add(size, Ordering::Relaxed)
+            + size
+            > ROW_GROUP_BYTES_MAX
+        {
             return Err(too_large("row group", ROW_GROUP_BYTES_MAX));
         }
         self.memory.charge(size + decoder_bytes, is_dictionary)
@@ -226,21 +316,33 @@ impl Pages {
 
 fn encoding(header: &Struct, field: usize) -> Result<Encoding> {
     let code: i32 = header.number(field)?;
-    Encoding::VARIANTS.iter().copied().find(|known| *known as i32 == code).ok_or_else(|| damaged("a page has an unknown encoding"))
+    Encoding::VARIANTS
+        .iter()
+        .copied()
+        .find(|known| *known as i32 == code)
+        .ok_or_else(|| damaged("a page has an unknown encoding"))
 }
 
 /// The first `plain` bytes are not compressed.
 fn decompress(codec: Codec, mut stored: &[u8], plain: usize, size: usize) -> Result<Bytes> {
     let mut page = vec![0; size];
-    let (head, rest) = page.split_at_mut_checked(plain).ok_or_else(|| damaged("the levels of a page exceed it"))?;
+    let (head, rest) = page
+        .split_at_mut_checked(plain)
+        .ok_or_else(|| damaged("the levels of a page exceed it"))?;
     head.copy_from_slice(take(&mut stored, plain)?);
     let written = match codec {
         _ if rest.is_empty() => Some(0),
-        Codec::None => (stored.len() == rest.len()).then(|| rest.copy_from_slice(stored)).map(|()| stored.len()),
+        Codec::None => (stored.len() == rest.len())
+            .then(|| rest.copy_from_slice(stored))
+            .map(|()| stored.len()),
         Codec::Snappy => snap::raw::Decoder::new().decompress(stored, rest).ok(),
         Codec::Zstd => zstd::bulk::decompress_to_buffer(stored, rest).ok(),
     };
-    if written == Some(size - plain) { Ok(page.into()) } else { Err(damaged("a page does not decompress to its stated size")) }
+    if written == Some(size - plain) {
+        Ok(page.into())
+    } else {
+        Err(damaged("a page does not decompress to its stated size"))
+    }
 }
 
 /// Checks the counts in the delta-encoded streams at the start of a page's values.
@@ -251,16 +353,34 @@ fn check_delta_headers(mut input: &[u8], encoding: Encoding, page_values: u32) -
         _ => 0,
     };
     for later in (0..streams).rev() {
-        let (block_values, miniblocks, count, _first) =
-            (varint(&mut input)?, varint(&mut input)?, varint(&mut input)?, varint(&mut input)?);
-        if block_values > DELTA_BLOCK_VALUES_MAX || !(1..=block_values).contains(&miniblocks) || count > page_values as usize {
+        let (block_values, miniblocks, count, _first) = (
+            varint(&mut input)?,
+            varint(&mut input)?,
+            varint(&mut input)?,
+            varint(&mut input)?,
+        );
+        if block_values > DELTA_BLOCK_VALUES_MAX
+            || !(1..=block_values).contains(&miniblocks)
+            || count > page_values as usize
+        {
             return Err(damaged("a delta encoding has an invalid header"));
         }
-        let mut left = if later > 0 { count.saturating_sub(1) } else { 0 };
+        let mut left = if later > 0 {
+            count.saturating_sub(1)
+        } else {
+            0
+        };
         while left > 0 {
             let _minimum = varint(&mut input)?;
             for width in take(&mut input, miniblocks)? {
-                take(&mut input, if left > 0 { usize::from(*width) * (block_values / miniblocks) / 8 } else { 0 })?;
+                take(
+                    &mut input,
+                    if left > 0 {
+                        usize::from(*width) * (block_values / miniblocks) / 8
+                    } else {
+                        0
+                    },
+                )?;
                 left = left.saturating_sub(block_values / miniblocks);
             }
         }
@@ -278,12 +398,17 @@ impl Iterator for Pages {
 
 impl PageReader for Pages {
     fn get_next_page(&mut self) -> Result<Option<Page>, ParquetError> {
-        self.next_page().map_err(|error| ParquetError::External(Box::new(error)))
+        self.next_page()
+            .map_err(|error| ParquetError::External(Box::new(error)))
     }
 
     /// The decoder peeks only to learn whether the column has ended.
     fn peek_next_page(&mut self) -> Result<Option<PageMetadata>, ParquetError> {
-        Ok((self.values_left > 0).then_some(PageMetadata { num_rows: None, num_levels: None, is_dict: false }))
+        Ok((self.values_left > 0).then_some(PageMetadata {
+            num_rows: None,
+            num_levels: None,
+            is_dict: false,
+        }))
     }
 
     fn skip_next_page(&mut self) -> Result<(), ParquetError> {

@@ -1,4 +1,5 @@
-//! Reads the rows of a Parquet file. Its metadata comes last, so the whole file is received first, and counts toward the statement's memory.
+//! Reads the rows of a Parquet file. Its metadata comes last, so the whole file is received first,
+//! and counts toward the statement's memory.
 
 use std::sync::Arc;
 
@@ -50,20 +51,34 @@ struct File {
 
 impl File {
     fn new(bytes: Bytes, targets: &[(String, Type)], ignores_extra_columns: bool) -> Result<Self> {
-        let body = bytes.strip_prefix(MAGIC).and_then(|rest| rest.strip_suffix(MAGIC)).and_then(<[u8]>::split_last_chunk);
+        let body = bytes
+            .strip_prefix(MAGIC)
+            .and_then(|rest| rest.strip_suffix(MAGIC))
+            .and_then(<[u8]>::split_last_chunk);
         let (body, length) = body.ok_or_else(|| damaged("it is truncated, and has no footer"))?;
-        let start =
-            body.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or_else(|| damaged("its footer is longer than the file"))?;
+        let start = body
+            .len()
+            .checked_sub(u32::from_le_bytes(*length) as usize)
+            .ok_or_else(|| damaged("its footer is longer than the file"))?;
         let metadata = Struct::read(&mut &body[start..])?;
         let sources = sources(metadata.list(SCHEMA), targets, ignores_extra_columns)?;
         let rows_left = metadata.number(FILE_ROW_COUNT)?;
-        Ok(Self { sources, row_groups: bytes.slice_ref(metadata.list(ROW_GROUPS)), rows_left, bytes })
+        Ok(Self {
+            sources,
+            row_groups: bytes.slice_ref(metadata.list(ROW_GROUPS)),
+            rows_left,
+            bytes,
+        })
     }
 }
 
 impl Reader {
     pub(crate) fn new(layout: &Layout, env: Arc<dyn Env>, memory: &Memory) -> Self {
-        let targets = layout.columns.iter().map(|column| (column.name.clone(), column.ty)).collect();
+        let targets = layout
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), column.ty))
+            .collect();
         let (memory, file_memory) = (memory.clone(), memory.budget());
         Self {
             targets,
@@ -97,35 +112,63 @@ impl Reader {
     pub(crate) fn next_row(&mut self) -> Result<Option<Row>> {
         let file = match &mut self.file {
             Some(file) => file,
-            unread => unread.insert(File::new(std::mem::take(&mut self.received).into(), &self.targets, self.ignores_extra_columns)?),
+            unread => unread.insert(File::new(
+                std::mem::take(&mut self.received).into(),
+                &self.targets,
+                self.ignores_extra_columns,
+            )?),
         };
         while self.rows_left == 0 {
             self.columns.clear();
             if file.row_groups.is_empty() {
-                return if file.rows_left == 0 { Ok(None) } else { Err(damaged("it has fewer rows than its footer states")) };
+                return if file.rows_left == 0 {
+                    Ok(None)
+                } else {
+                    Err(damaged("it has fewer rows than its footer states"))
+                };
             }
             self.env.check_interrupt()?;
             let mut rest = &file.row_groups[..];
             let metadata = Struct::read(&mut rest)?;
             self.rows_left = metadata.number(ROW_COUNT)?;
-            file.rows_left =
-                file.rows_left.checked_sub(self.rows_left).ok_or_else(|| damaged("it has more rows than its footer states"))?;
+            file.rows_left = file
+                .rows_left
+                .checked_sub(self.rows_left)
+                .ok_or_else(|| damaged("it has more rows than its footer states"))?;
             if self.rows_left > 0 {
-                let group = RowGroup { file: file.bytes.clone(), decompressed_bytes: Arc::default(), env: self.env.clone() };
-                self.columns = open_columns(&group, metadata.list(CHUNKS), &file.sources, &self.memory)?;
+                let group = RowGroup {
+                    file: file.bytes.clone(),
+                    decompressed_bytes: Arc::default(),
+                    env: self.env.clone(),
+                };
+                self.columns =
+                    open_columns(&group, metadata.list(CHUNKS), &file.sources, &self.memory)?;
             }
             file.row_groups.advance(file.row_groups.len() - rest.len());
         }
         self.rows_left -= 1;
         let (mut row, mut bytes) = (Row::with_capacity(self.columns.len() + 1), 0);
-        for ((column, source), (name, _)) in self.columns.iter_mut().zip(&file.sources).zip(&self.targets) {
-            row.push(column(source, &mut bytes, &*self.env).map_err(|error| error.with_context(format!("column {name}")))?);
+        for ((column, source), (name, _)) in self
+            .columns
+            .iter_mut()
+            .zip(&file.sources)
+            .zip(&self.targets)
+        {
+            row.push(
+                column(source, &mut bytes, &*self.env)
+                    .map_err(|error| error.with_context(format!("column {name}")))?,
+            );
         }
         Ok(Some(row))
     }
 }
 
-fn open_columns(group: &RowGroup, mut chunks: &[u8], sources: &[Source], memory: &Memory) -> Result<Vec<Column>> {
+fn open_columns(
+    group: &RowGroup,
+    mut chunks: &[u8],
+    sources: &[Source],
+    memory: &Memory,
+) -> Result<Vec<Column>> {
     let mut in_file_order = Vec::from_iter(sources.iter().enumerate());
     in_file_order.sort_by_key(|(_, source)| source.position);
     let (mut columns, mut position) = (Vec::new(), 0);
@@ -136,7 +179,12 @@ fn open_columns(group: &RowGroup, mut chunks: &[u8], sources: &[Source], memory:
         if chunk.bytes(CHUNK_PATH).is_some_and(|path| !path.is_empty()) {
             return Err(Error::unsupported("a Parquet column in another file"));
         }
-        let pages = Pages::new(group.clone(), &chunk.child(CHUNK_METADATA)?, source.descriptor.clone(), memory.clone())?;
+        let pages = Pages::new(
+            group.clone(),
+            &chunk.child(CHUNK_METADATA)?,
+            source.descriptor.clone(),
+            memory.clone(),
+        )?;
         columns.push((index, column::open(source, pages, memory)));
     }
     columns.sort_by_key(|(index, _)| *index);

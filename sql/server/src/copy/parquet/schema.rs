@@ -47,14 +47,23 @@ pub(super) struct Source {
     /// For a list, the definition level of an empty one.
     pub(super) empty_level: Option<i16>,
     pub(super) meaning: Meaning,
-    /// The types of a value or list element, in the file and in the table. Strings are `unknown`, and are parsed like literals.
+    /// The types of a value or list element, in the file and in the table. Strings are `unknown`,
+    /// and are parsed like literals.
     pub(super) ty: Type,
     pub(super) target: Type,
 }
 
 /// `elements` is the schema's tree in depth-first order.
-pub(super) fn sources(mut elements: &[u8], columns: &[(String, Type)], ignores_extra: bool) -> Result<Vec<Source>> {
-    let wanted: HashMap<_, _> = columns.iter().enumerate().map(|(index, (name, _))| (name.as_bytes(), index)).collect();
+pub(super) fn sources(
+    mut elements: &[u8],
+    columns: &[(String, Type)],
+    ignores_extra: bool,
+) -> Result<Vec<Source>> {
+    let wanted: HashMap<_, _> = columns
+        .iter()
+        .enumerate()
+        .map(|(index, (name, _))| (name.as_bytes(), index))
+        .collect();
     let (mut found, mut leaves) = (Vec::from_iter(columns.iter().map(|_| None)), 0);
     let mut first_extra = None;
     Struct::read(&mut elements)?;
@@ -62,28 +71,47 @@ pub(super) fn sources(mut elements: &[u8], columns: &[(String, Type)], ignores_e
         let (position, mut path, mut pending) = (leaves, Vec::new(), 1usize);
         while pending > 0 {
             let element = Struct::read(&mut elements)?;
-            let children = element.integer(CHILDREN).map_or(Ok(0), |_| element.number::<u32>(CHILDREN))?;
+            let children = element
+                .integer(CHILDREN)
+                .map_or(Ok(0), |_| element.number::<u32>(CHILDREN))?;
             pending = pending - 1 + children as usize;
             leaves += usize::from(children == 0 && element.integer(PHYSICAL_TYPE).is_some());
             path.extend((path.len() <= LIST_DEPTH_MAX).then_some(element));
         }
-        let own_name = path[0].bytes(NAME).ok_or_else(|| damaged("a column has no name"))?;
+        let own_name = path[0]
+            .bytes(NAME)
+            .ok_or_else(|| damaged("a column has no name"))?;
         let Some(&index) = wanted.get(own_name) else {
             first_extra.get_or_insert_with(|| String::from_utf8_lossy(own_name).into_owned());
             continue;
         };
         let (name, ty) = &columns[index];
-        if found[index].replace(source(&path, position, name, *ty)?).is_some() {
-            return Err(Error::new(sqlstate::AMBIGUOUS_COLUMN, format!("the Parquet file has two columns named \"{name}\"")));
+        if found[index]
+            .replace(source(&path, position, name, *ty)?)
+            .is_some()
+        {
+            return Err(Error::new(
+                sqlstate::AMBIGUOUS_COLUMN,
+                format!("the Parquet file has two columns named \"{name}\""),
+            ));
         }
     }
     let missing = |name| {
-        Error::new(sqlstate::UNDEFINED_COLUMN, format!("the Parquet file has no column \"{name}\""))
-            .with_hint("List the columns to load after the table's name.")
+        Error::new(
+            sqlstate::UNDEFINED_COLUMN,
+            format!("the Parquet file has no column \"{name}\""),
+        )
+        .with_hint("List the columns to load after the table's name.")
     };
-    let sources = found.into_iter().zip(columns).map(|(source, (name, _))| source.ok_or_else(|| missing(name))).collect::<Result<_>>()?;
+    let sources = found
+        .into_iter()
+        .zip(columns)
+        .map(|(source, (name, _))| source.ok_or_else(|| missing(name)))
+        .collect::<Result<_>>()?;
     match first_extra {
-        Some(name) if !ignores_extra => Err(extra_data(format!("Parquet column {name:?} is not among the copied columns"))),
+        Some(name) if !ignores_extra => Err(extra_data(format!(
+            "Parquet column {name:?} is not among the copied columns"
+        ))),
         _ => Ok(sources),
     }
 }
@@ -91,32 +119,68 @@ pub(super) fn sources(mut elements: &[u8], columns: &[(String, Type)], ignores_e
 fn source(path: &[Struct], position: usize, name: &str, column: Type) -> Result<Source> {
     let is_optional = |element: &Struct| i16::from(element.integer(REPETITION) == OPTIONAL);
     let is_repeated = |element: &Struct| element.integer(REPETITION) == REPEATED;
-    let is_list =
-        path[0].integer(CONVERTED_TYPE) == Some(LIST as i64) || matches!(path[0].child(LOGICAL_TYPE)?.variant()?, Some((LIST, _)));
+    let is_list = path[0].integer(CONVERTED_TYPE) == Some(LIST as i64)
+        || matches!(path[0].child(LOGICAL_TYPE)?.variant()?, Some((LIST, _)));
     let is_list = is_list && !is_repeated(&path[0]) && path[0].integer(CHILDREN) == Some(1);
     let (leaf, empty_level) = match path {
         [leaf] => (leaf, is_repeated(leaf).then_some(0)),
         [list, leaf] if is_list && is_repeated(leaf) => (leaf, Some(is_optional(list))),
-        [list, group, leaf] if is_list && is_repeated(group) && !is_repeated(leaf) => (leaf, Some(is_optional(list))),
-        _ => return Err(Error::unsupported(format_args!("the struct, map or nested list in Parquet column \"{name}\""))),
+        [list, group, leaf] if is_list && is_repeated(group) && !is_repeated(leaf) => {
+            (leaf, Some(is_optional(list)))
+        }
+        _ => {
+            return Err(Error::unsupported(format_args!(
+                "the struct, map or nested list in Parquet column \"{name}\""
+            )));
+        }
     };
-    let physical = *Physical::VARIANTS.get(leaf.number::<usize>(PHYSICAL_TYPE)?).ok_or_else(|| damaged("a column has an unknown type"))?;
-    let length = if physical == Physical::FIXED_LEN_BYTE_ARRAY { leaf.number::<i32>(TYPE_LENGTH)? } else { -1 };
-    let node = Node::primitive_type_builder(name, physical).with_length(length).build().map_err(damaged)?;
+    let physical = *Physical::VARIANTS
+        .get(leaf.number::<usize>(PHYSICAL_TYPE)?)
+        .ok_or_else(|| damaged("a column has an unknown type"))?;
+    let length = if physical == Physical::FIXED_LEN_BYTE_ARRAY {
+        leaf.number::<i32>(TYPE_LENGTH)?
+    } else {
+        -1
+    };
+    let node = Node::primitive_type_builder(name, physical)
+        .with_length(length)
+        .build()
+        .map_err(damaged)?;
     let levels = empty_level.map_or(0, |level| level + 1) + is_optional(leaf);
-    let descriptor = ColumnDescriptor::new(Arc::new(node), levels, empty_level.is_some().into(), ColumnPath::from(name));
-    let target = if let (Type::Array(element), Some(_)) = (column, empty_level) { element.base() } else { column };
+    let descriptor = ColumnDescriptor::new(
+        Arc::new(node),
+        levels,
+        empty_level.is_some().into(),
+        ColumnPath::from(name),
+    );
+    let target = if let (Type::Array(element), Some(_)) = (column, empty_level) {
+        element.base()
+    } else {
+        column
+    };
     let typed = value_type(leaf, physical, length, target)?;
-    let (ty, meaning) = typed.ok_or_else(|| Error::unsupported(format_args!("the type of Parquet column \"{name}\"")))?;
+    let (ty, meaning) = typed
+        .ok_or_else(|| Error::unsupported(format_args!("the type of Parquet column \"{name}\"")))?;
     let is_misshapen = empty_level.is_some() && !matches!(column, Type::Array(_));
     if is_misshapen || (ty != Type::Unknown && !can_cast(ty, target, CastContext::Assignment)) {
-        let ty = format!("{}{}", if ty == Type::Unknown { Type::Text } else { ty }, if empty_level.is_some() { "[]" } else { "" });
+        let ty = format!(
+            "{}{}",
+            if ty == Type::Unknown { Type::Text } else { ty },
+            if empty_level.is_some() { "[]" } else { "" }
+        );
         return Err(Error::new(
             sqlstate::DATATYPE_MISMATCH,
             format!("column \"{name}\" is of type {column} but the Parquet column is of type {ty}"),
         ));
     }
-    Ok(Source { position, descriptor: Arc::new(descriptor), empty_level, meaning, ty, target })
+    Ok(Source {
+        position,
+        descriptor: Arc::new(descriptor),
+        empty_level,
+        meaning,
+        ty,
+        target,
+    })
 }
 
 /// A `LogicalType`, or the older `ConvertedType` that stands for it.
@@ -137,29 +201,47 @@ enum Annotation {
 }
 
 fn annotation(leaf: &Struct) -> Result<Annotation> {
-    let unit = |clock: &Struct| Result::<_>::Ok(clock.child(2)?.variant()?.map_or(0, |(unit, _)| unit));
-    Ok(match (leaf.child(LOGICAL_TYPE)?.variant()?, leaf.integer(CONVERTED_TYPE)) {
-        (Some((1 | 4 | 12, _)), _) | (None, Some(0 | 4 | 19)) => Annotation::Text,
-        (Some((5, decimal)), _) => Annotation::Decimal(decimal.number(1)?),
-        (None, Some(5)) => Annotation::Decimal(leaf.number(SCALE).unwrap_or(0)),
-        (Some((6, _)), _) | (None, Some(6)) => Annotation::Date,
-        (Some((7, time)), _) => Annotation::Time(unit(&time)?),
-        (None, Some(converted @ (7 | 8))) => Annotation::Time(converted as usize - 6),
-        (Some((8, own)), _) => {
-            Annotation::Timestamp(unit(&own)?, if own.integer(1) == Some(1) { Type::TimestampTz } else { Type::Timestamp })
-        }
-        (None, Some(converted @ (9 | 10))) => Annotation::Timestamp(converted as usize - 8, Type::TimestampTz),
-        (Some((10, integer)), _) if integer.integer(2) == Some(0) => Annotation::Unsigned,
-        (None, Some(11..=14)) => Annotation::Unsigned,
-        (Some((10, _)), _) | (None, None | Some(15..=18)) => Annotation::None,
-        (_, Some(21)) => Annotation::Interval,
-        (Some((11, _)), _) => Annotation::Null,
-        (Some((14, _)), _) => Annotation::Uuid,
-        _ => Annotation::Other,
-    })
+    let unit =
+        |clock: &Struct| Result::<_>::Ok(clock.child(2)?.variant()?.map_or(0, |(unit, _)| unit));
+    Ok(
+        match (
+            leaf.child(LOGICAL_TYPE)?.variant()?,
+            leaf.integer(CONVERTED_TYPE),
+        ) {
+            (Some((1 | 4 | 12, _)), _) | (None, Some(0 | 4 | 19)) => Annotation::Text,
+            (Some((5, decimal)), _) => Annotation::Decimal(decimal.number(1)?),
+            (None, Some(5)) => Annotation::Decimal(leaf.number(SCALE).unwrap_or(0)),
+            (Some((6, _)), _) | (None, Some(6)) => Annotation::Date,
+            (Some((7, time)), _) => Annotation::Time(unit(&time)?),
+            (None, Some(converted @ (7 | 8))) => Annotation::Time(converted as usize - 6),
+            (Some((8, own)), _) => Annotation::Timestamp(
+                unit(&own)?,
+                if own.integer(1) == Some(1) {
+                    Type::TimestampTz
+                } else {
+                    Type::Timestamp
+                },
+            ),
+            (None, Some(converted @ (9 | 10))) => {
+                Annotation::Timestamp(converted as usize - 8, Type::TimestampTz)
+            }
+            (Some((10, integer)), _) if integer.integer(2) == Some(0) => Annotation::Unsigned,
+            (None, Some(11..=14)) => Annotation::Unsigned,
+            (Some((10, _)), _) | (None, None | Some(15..=18)) => Annotation::None,
+            (_, Some(21)) => Annotation::Interval,
+            (Some((11, _)), _) => Annotation::Null,
+            (Some((14, _)), _) => Annotation::Uuid,
+            _ => Annotation::Other,
+        },
+    )
 }
 
-fn value_type(leaf: &Struct, physical: Physical, length: i32, target: Type) -> Result<Option<(Type, Meaning)>> {
+fn value_type(
+    leaf: &Struct,
+    physical: Physical,
+    length: i32,
+    target: Type,
+) -> Result<Option<(Type, Meaning)>> {
     use Physical::{BOOLEAN, BYTE_ARRAY, DOUBLE, FIXED_LEN_BYTE_ARRAY, FLOAT, INT32, INT64, INT96};
     let clock = |unit: usize| Meaning::Clock([1_000_000, 1000, 1][unit - 1]);
     Ok(Some(match (annotation(leaf)?, physical) {
@@ -168,19 +250,31 @@ fn value_type(leaf: &Struct, physical: Physical, length: i32, target: Type) -> R
         (Annotation::None, INT64) => (Type::Int8, Meaning::Plain),
         (Annotation::None, FLOAT) => (Type::Float4, Meaning::Plain),
         (Annotation::None, DOUBLE) => (Type::Float8, Meaning::Plain),
-        (Annotation::None, INT96) => (if target == Type::TimestampTz { target } else { Type::Timestamp }, Meaning::Clock(1)),
+        (Annotation::None, INT96) => (
+            if target == Type::TimestampTz {
+                target
+            } else {
+                Type::Timestamp
+            },
+            Meaning::Clock(1),
+        ),
         (Annotation::None, _) if target == Type::Bytea => (target, Meaning::Plain),
-        (Annotation::None, _) | (Annotation::Text, BYTE_ARRAY) | (Annotation::Null, _) => (Type::Unknown, Meaning::Plain),
+        (Annotation::None, _) | (Annotation::Text, BYTE_ARRAY) | (Annotation::Null, _) => {
+            (Type::Unknown, Meaning::Plain)
+        }
         (Annotation::Unsigned, INT32) => (Type::Int8, Meaning::Unsigned),
         (Annotation::Unsigned, INT64) => (Type::Numeric, Meaning::Unsigned),
-        (Annotation::Decimal(scale @ 0..=DECIMAL_DIGITS_MAX), INT32 | INT64 | BYTE_ARRAY | FIXED_LEN_BYTE_ARRAY) if length <= 16 => {
-            (Type::Numeric, Meaning::Decimal(scale as usize))
-        }
+        (
+            Annotation::Decimal(scale @ 0..=DECIMAL_DIGITS_MAX),
+            INT32 | INT64 | BYTE_ARRAY | FIXED_LEN_BYTE_ARRAY,
+        ) if length <= 16 => (Type::Numeric, Meaning::Decimal(scale as usize)),
         (Annotation::Date, INT32) => (Type::Date, Meaning::Plain),
         (Annotation::Time(unit @ 1..=3), INT32 | INT64) => (Type::Time, clock(unit)),
         (Annotation::Timestamp(unit @ 1..=3, ty), INT64) => (ty, clock(unit)),
         (Annotation::Uuid, FIXED_LEN_BYTE_ARRAY) if length == 16 => (Type::Uuid, Meaning::Plain),
-        (Annotation::Interval, FIXED_LEN_BYTE_ARRAY) if length == 12 => (Type::Interval, Meaning::Plain),
+        (Annotation::Interval, FIXED_LEN_BYTE_ARRAY) if length == 12 => {
+            (Type::Interval, Meaning::Plain)
+        }
         _ => return Ok(None),
     }))
 }

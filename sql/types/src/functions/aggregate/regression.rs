@@ -1,4 +1,5 @@
-//! Correlation, covariance and linear regression. The arguments are the dependent variable `y` and then the independent variable `x`.
+//! Correlation, covariance and linear regression. The arguments are the dependent variable `y` and
+//! then the independent variable `x`.
 
 use super::Aggregate;
 use crate::error::ensure;
@@ -7,14 +8,23 @@ use crate::functions::registry::{Body, Registry};
 use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
-    r.add("regr_count(float8, float8) int8", Body::Aggregate(Aggregate::Count));
     r.add(
-        "corr covar_pop covar_samp regr_avgx regr_avgy regr_intercept regr_r2 regr_slope regr_sxx regr_sxy regr_syy(float8, float8) float8",
-        Body::Aggregate(Aggregate::Reduce { map, combine, finish }),
+        "regr_count(float8, float8) int8",
+        Body::Aggregate(Aggregate::Count),
+    );
+    r.add(
+        "corr covar_pop covar_samp regr_avgx regr_avgy regr_intercept regr_r2 regr_slope regr_sxx \
+         regr_sxy regr_syy(float8, float8) float8",
+        Body::Aggregate(Aggregate::Reduce {
+            map,
+            combine,
+            finish,
+        }),
     );
 }
 
-/// The state of the Youngs-Cramer algorithm: the count, the sums, and the sums of products of deviations from the means.
+/// The state of the Youngs-Cramer algorithm: the count, the sums, and the sums of products of
+/// deviations from the means.
 struct Moments {
     count: f64,
     x: f64,
@@ -26,37 +36,89 @@ struct Moments {
 
 impl Moments {
     fn read(c: &Call, index: usize) -> Result<Self> {
-        let c = Call { args: c.array(index)?, ..*c };
-        Ok(Self { count: c.float(0)?, x: c.float(1)?, y: c.float(2)?, xx: c.float(3)?, yy: c.float(4)?, xy: c.float(5)? })
+        let c = Call {
+            args: c.array(index)?,
+            ..*c
+        };
+        Ok(Self {
+            count: c.float(0)?,
+            x: c.float(1)?,
+            y: c.float(2)?,
+            xx: c.float(3)?,
+            yy: c.float(4)?,
+            xy: c.float(5)?,
+        })
     }
 
     fn pack(self) -> Datum {
-        Datum::Array([self.count, self.x, self.y, self.xx, self.yy, self.xy].map(Datum::Float).into())
+        Datum::Array(
+            [self.count, self.x, self.y, self.xx, self.yy, self.xy]
+                .map(Datum::Float)
+                .into(),
+        )
     }
 }
 
 fn map(c: &Call) -> Result<Datum> {
     let (y, x) = (c.float(0)?, c.float(1)?);
     let [xx, yy] = [x, y].map(|value| if value.is_finite() { 0.0 } else { f64::NAN });
-    Ok(Moments { count: 1.0, x, y, xx, yy, xy: xx + yy }.pack())
+    Ok(Moments {
+        count: 1.0,
+        x,
+        y,
+        xx,
+        yy,
+        xy: xx + yy,
+    }
+    .pack())
 }
 
 /// When the second operand is one row, this rounds exactly as PostgreSQL does.
 fn combine(c: &Call) -> Result<Datum> {
     let (a, b) = (Moments::read(c, 0)?, Moments::read(c, 1)?);
     let (count, x, y) = (a.count + b.count, a.x + b.x, a.y + b.y);
-    let (shift_x, shift_y, scale) = (b.x * count - x * b.count, b.y * count - y * b.count, 1.0 / (count * a.count * b.count));
-    let (xx, yy) = (a.xx + b.xx + shift_x * shift_x * scale, a.yy + b.yy + shift_y * shift_y * scale);
+    let (shift_x, shift_y, scale) = (
+        b.x * count - x * b.count,
+        b.y * count - y * b.count,
+        1.0 / (count * a.count * b.count),
+    );
+    let (xx, yy) = (
+        a.xx + b.xx + shift_x * shift_x * scale,
+        a.yy + b.yy + shift_y * shift_y * scale,
+    );
     let xy = a.xy + b.xy + shift_x * shift_y * scale;
-    let overflows = |results: &[f64], inputs: &[f64]| results.iter().any(|n| n.is_infinite()) && !inputs.iter().any(|n| n.is_infinite());
-    let has_overflowed = overflows(&[x, xx], &[a.x, b.x]) || overflows(&[y, yy], &[a.y, b.y]) || overflows(&[xy], &[a.x, b.x, a.y, b.y]);
-    ensure!(!has_overflowed, NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow");
+    let overflows = |results: &[f64], inputs: &[f64]| {
+        results.iter().any(|n| n.is_infinite()) && !inputs.iter().any(|n| n.is_infinite())
+    };
+    let has_overflowed = overflows(&[x, xx], &[a.x, b.x])
+        || overflows(&[y, yy], &[a.y, b.y])
+        || overflows(&[xy], &[a.x, b.x, a.y, b.y]);
+    ensure!(
+        !has_overflowed,
+        NUMERIC_VALUE_OUT_OF_RANGE,
+        "value out of range: overflow"
+    );
     let [xx, yy, xy] = [xx, yy, xy].map(|sum| if sum.is_infinite() { f64::NAN } else { sum });
-    Ok(Moments { count, x, y, xx, yy, xy }.pack())
+    Ok(Moments {
+        count,
+        x,
+        y,
+        xx,
+        yy,
+        xy,
+    }
+    .pack())
 }
 
 fn finish(c: &Call) -> Result<Datum> {
-    let Moments { count, x, y, xx, yy, xy } = Moments::read(c, 0)?;
+    let Moments {
+        count,
+        x,
+        y,
+        xx,
+        yy,
+        xy,
+    } = Moments::read(c, 0)?;
     Ok(Datum::from(match c.function.name {
         "regr_avgx" => Some(x / count),
         "regr_avgy" => Some(y / count),

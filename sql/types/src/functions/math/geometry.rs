@@ -6,52 +6,120 @@ use crate::geometry::{EPSILON, Point, Rectangle, check_overflow, point, sum};
 use crate::{Datum, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
-    r.scalar("point(float8, float8) point", |c| Ok(point([c.float(0)?, c.float(1)?])));
-    r.scalar("point center @@(box) point", |c| Ok(point(arg(c, 0).center()?)));
-    r.scalar("box(point, point?) box", |c| Ok(Rectangle::new(arg(c, 0).low, arg(c, c.args.len() - 1).low).to_datum(Type::Box)));
-    r.scalar("array_subscript(point, int4) float8; array_subscript(box, int4) point", |c| {
-        let (Rectangle { low, high }, position) = (arg(c, 0), usize::try_from(c.int(1)?).ok().filter(|position| *position < 2));
-        Ok(position.map(|position| if c.ty(0) == Type::Box { point([high, low][position]) } else { low[position].into() }).into())
+    r.scalar("point(float8, float8) point", |c| {
+        Ok(point([c.float(0)?, c.float(1)?]))
     });
+    r.scalar("point center @@(box) point", |c| {
+        Ok(point(arg(c, 0).center()?))
+    });
+    r.scalar("box(point, point?) box", |c| {
+        Ok(Rectangle::new(arg(c, 0).low, arg(c, c.args.len() - 1).low).to_datum(Type::Box))
+    });
+    r.scalar(
+        "array_subscript(point, int4) float8; array_subscript(box, int4) point",
+        |c| {
+            let (Rectangle { low, high }, position) = (
+                arg(c, 0),
+                usize::try_from(c.int(1)?)
+                    .ok()
+                    .filter(|position| *position < 2),
+            );
+            Ok(position
+                .map(|position| {
+                    if c.ty(0) == Type::Box {
+                        point([high, low][position])
+                    } else {
+                        low[position].into()
+                    }
+                })
+                .into())
+        },
+    );
     r.scalar("area(box) float8", |c| Ok(arg(c, 0).area()?.into()));
-    r.scalar("width height(box) float8", |c| Ok(arg(c, 0).extent(usize::from(c.function.name == "height"))?.into()));
+    r.scalar("width height(box) float8", |c| {
+        Ok(arg(c, 0)
+            .extent(usize::from(c.function.name == "height"))?
+            .into())
+    });
     r.scalar("bound_box(box, box) box", |c| {
         let (a, b) = (arg(c, 0), arg(c, 1));
-        Ok(Rectangle { low: Rectangle::new(a.low, b.low).low, high: Rectangle::new(a.high, b.high).high }.to_datum(Type::Box))
+        Ok(Rectangle {
+            low: Rectangle::new(a.low, b.low).low,
+            high: Rectangle::new(a.high, b.high).high,
+        }
+        .to_datum(Type::Box))
     });
     r.scalar("#(box, box) box", |c| {
         let (a, b) = (arg(c, 0), arg(c, 1));
-        let shared = Rectangle { low: Rectangle::new(a.low, b.low).high, high: Rectangle::new(a.high, b.high).low };
+        let shared = Rectangle {
+            low: Rectangle::new(a.low, b.low).high,
+            high: Rectangle::new(a.high, b.high).low,
+        };
         Ok(overlap(a, b).then(|| shared.to_datum(Type::Box)).into())
     });
     r.scalar("+ - * /(T, point) T for point box", |c| {
         let (own, other) = (arg(c, 0), arg(c, 1).low);
-        Ok(Rectangle::new(transform(c, own.high, other)?, transform(c, own.low, other)?).to_datum(c.ret()))
+        Ok(Rectangle::new(
+            transform(c, own.high, other)?,
+            transform(c, own.low, other)?,
+        )
+        .to_datum(c.ret()))
     });
-    r.scalar("<->(T, point) float8 for point box; <->(T, box) float8 for point box", |c| Ok(distance(c)?.into()));
+    r.scalar(
+        "<->(T, point) float8 for point box; <->(T, box) float8 for point box",
+        |c| Ok(distance(c)?.into()),
+    );
     register_tests(r);
 }
 
 fn register_tests(r: &mut Registry) {
-    r.scalar("&&(box, box) bool", |c| Ok(overlap(arg(c, 0), arg(c, 1)).into()));
-    r.scalar("@>(box, T) bool for point box; <@(T, box) bool for point box", |c| {
-        let position = usize::from(c.function.name == "@>");
-        let (inner, outer, slack) = (arg(c, position), arg(c, 1 - position), if c.ty(position) == Type::Box { EPSILON } else { 0.0 });
-        Ok((0..2).all(|axis| outer.low[axis] <= inner.low[axis] + slack && inner.high[axis] <= outer.high[axis] + slack).into())
+    r.scalar("&&(box, box) bool", |c| {
+        Ok(overlap(arg(c, 0), arg(c, 1)).into())
     });
+    r.scalar(
+        "@>(box, T) bool for point box; <@(T, box) bool for point box",
+        |c| {
+            let position = usize::from(c.function.name == "@>");
+            let (inner, outer, slack) = (
+                arg(c, position),
+                arg(c, 1 - position),
+                if c.ty(position) == Type::Box {
+                    EPSILON
+                } else {
+                    0.0
+                },
+            );
+            Ok((0..2)
+                .all(|axis| {
+                    outer.low[axis] <= inner.low[axis] + slack
+                        && inner.high[axis] <= outer.high[axis] + slack
+                })
+                .into())
+        },
+    );
     r.scalar("~=(T, T) bool for point box; <>(point, point) bool", |c| {
         let (a, b) = (arg(c, 0), arg(c, 1));
-        Ok(((is_same(a.low, b.low) && is_same(a.high, b.high)) == (c.function.name == "~=")).into())
+        Ok(
+            ((is_same(a.low, b.low) && is_same(a.high, b.high)) == (c.function.name == "~="))
+                .into(),
+        )
     });
-    r.scalar("<< >> <<| |>>(T, T) bool for point box; &< &> &<| |&>(box, box) bool", |c| {
-        let (a, b, axis) = (arg(c, 0), arg(c, 1), usize::from(c.function.name.contains('|')));
-        Ok(Datum::Bool(match c.function.name.trim_matches('|') {
-            "<<" => a.high[axis] + EPSILON < b.low[axis],
-            ">>" => a.low[axis] > b.high[axis] + EPSILON,
-            "&<" => a.high[axis] <= b.high[axis] + EPSILON,
-            _ => a.low[axis] + EPSILON >= b.low[axis],
-        }))
-    });
+    r.scalar(
+        "<< >> <<| |>>(T, T) bool for point box; &< &> &<| |&>(box, box) bool",
+        |c| {
+            let (a, b, axis) = (
+                arg(c, 0),
+                arg(c, 1),
+                usize::from(c.function.name.contains('|')),
+            );
+            Ok(Datum::Bool(match c.function.name.trim_matches('|') {
+                "<<" => a.high[axis] + EPSILON < b.low[axis],
+                ">>" => a.low[axis] > b.high[axis] + EPSILON,
+                "&<" => a.high[axis] <= b.high[axis] + EPSILON,
+                _ => a.low[axis] + EPSILON >= b.low[axis],
+            }))
+        },
+    );
     r.scalar("?| ?-(point, point) bool", |c| {
         let axis = usize::from(c.function.name == "?-");
         Ok(is_near(arg(c, 0).low[axis], arg(c, 1).low[axis]).into())
@@ -79,11 +147,18 @@ fn is_near(a: f64, b: f64) -> bool {
 /// With a NaN, the other coordinates must be exactly equal.
 fn is_same(a: Point, b: Point) -> bool {
     let has_nan = a.iter().chain(&b).any(|number| number.is_nan());
-    (0..2).all(|axis| if has_nan { Datum::Float(a[axis]) == Datum::Float(b[axis]) } else { is_near(a[axis], b[axis]) })
+    (0..2).all(|axis| {
+        if has_nan {
+            Datum::Float(a[axis]) == Datum::Float(b[axis])
+        } else {
+            is_near(a[axis], b[axis])
+        }
+    })
 }
 
 fn overlap(a: Rectangle, b: Rectangle) -> bool {
-    (0..2).all(|axis| a.low[axis] <= b.high[axis] + EPSILON && b.low[axis] <= a.high[axis] + EPSILON)
+    (0..2)
+        .all(|axis| a.low[axis] <= b.high[axis] + EPSILON && b.low[axis] <= a.high[axis] + EPSILON)
 }
 
 /// Between the centers of two boxes, and otherwise between the nearest points.
@@ -98,7 +173,11 @@ fn distance(c: &Call) -> Result<f64> {
     let [x, y] = [gap(0)?, gap(1)?];
     // Scaling by the longer side rounds as PostgreSQL does, which `f64::hypot` does not.
     let (long, short) = (x.abs().max(y.abs()), x.abs().min(y.abs()));
-    let length = if short == 0.0 || !(x + y).is_finite() { x.hypot(y) } else { long * (1.0 + (short / long) * (short / long)).sqrt() };
+    let length = if short == 0.0 || !(x + y).is_finite() {
+        x.hypot(y)
+    } else {
+        long * (1.0 + (short / long) * (short / long)).sqrt()
+    };
     check_overflow(length, [x, y])
 }
 
@@ -114,7 +193,12 @@ fn transform(c: &Call, [a, b]: Point, [x, y]: Point) -> Result<Point> {
             [(a * x + b * y) / norm, (b * x - a * y) / norm]
         }
     };
-    let overflows = !result.iter().all(|number| number.is_finite()) && [a, b, x, y].iter().all(|number| number.is_finite());
-    ensure!(!overflows, NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow");
+    let overflows = !result.iter().all(|number| number.is_finite())
+        && [a, b, x, y].iter().all(|number| number.is_finite());
+    ensure!(
+        !overflows,
+        NUMERIC_VALUE_OUT_OF_RANGE,
+        "value out of range: overflow"
+    );
     Ok(result)
 }

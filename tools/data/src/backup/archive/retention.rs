@@ -1,7 +1,8 @@
-//! Limits the obsolete segments that wait for the archive, by their size and by the free space of the data volume.
+//! Limits the obsolete segments that wait for the archive, by their size and by the free space of
+//! the data volume.
 //!
-//! This has its own thread, because an upload to an unavailable store can block for minutes. All waiting segments are deleted together,
-//! since WAL after a gap is useless.
+//! This has its own thread, because an upload to an unavailable store can block for minutes. All
+//! waiting segments are deleted together, since WAL after a gap is useless.
 
 use super::gap;
 use crate::backup::collect::{Capture, Scope};
@@ -22,7 +23,8 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The WAL needs this fraction of the volume to be free, up to the maximum.
 const HEADROOM_DIVISOR: u64 = 4;
 const HEADROOM_BYTES_MAX: u64 = 1 << 30;
-/// A store that has not failed counts as unavailable once segments have waited this long on a volume that is short of space.
+/// A store that has not failed counts as unavailable once segments have waited this long on a
+/// volume that is short of space.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Retention {
@@ -46,9 +48,17 @@ impl Retention {
         match gap::read(&config.dir) {
             Ok(Some(gap)) => server.archive().set_last_gap(gap),
             Ok(None) => {}
-            Err(error) => tracing::warn!("cannot read {}: {error}", config.dir.join(gap::FILE_NAME).display()),
+            Err(error) => tracing::warn!(
+                "cannot read {}: {error}",
+                config.dir.join(gap::FILE_NAME).display()
+            ),
         }
-        Retention { dir: config.dir.clone(), kept_bytes_max: config.kept_bytes_max, server, state: Mutex::default() }
+        Retention {
+            dir: config.dir.clone(),
+            kept_bytes_max: config.kept_bytes_max,
+            server,
+            state: Mutex::default(),
+        }
     }
 
     /// Enforces the limits until the sender of `running` is dropped.
@@ -66,7 +76,10 @@ impl Retention {
     /// Lists the files to upload, and returns whether segments were lost since the last call.
     pub(super) fn capture(&self, scope: &Scope) -> Result<(Capture, bool), ToolError> {
         let mut state = self.lock();
-        Ok((Capture::of(&self.dir, scope)?, std::mem::take(&mut state.has_gap)))
+        Ok((
+            Capture::of(&self.dir, scope)?,
+            std::mem::take(&mut state.has_gap),
+        ))
     }
 
     /// Whether the waiting segments should be uploaded before the interval has passed.
@@ -78,7 +91,10 @@ impl Retention {
     pub(super) fn delete_archived(&self, archived: &BTreeSet<String>) -> Result<(), ToolError> {
         let mut state = self.lock();
         state.short_since = None;
-        self.waiting()?.iter().filter(|(name, _)| archived.contains(name)).try_for_each(|(_, path)| delete(path))
+        self.waiting()?
+            .iter()
+            .filter(|(name, _)| archived.contains(name))
+            .try_for_each(|(_, path)| delete(path))
     }
 
     pub(super) fn enforce_limits(&self) -> Result<(), ToolError> {
@@ -92,26 +108,47 @@ impl Retention {
         let has_failed = archive.stats().is_some_and(|stats| stats.failure.is_some());
         let cause = if has_failed && bytes > self.kept_bytes_max {
             "which exceeded --archive-kept-bytes"
-        } else if state.short_since.is_some_and(|since| has_failed || since.elapsed() > UPLOAD_TIMEOUT) {
+        } else if state
+            .short_since
+            .is_some_and(|since| has_failed || since.elapsed() > UPLOAD_TIMEOUT)
+        {
             "because the data volume is nearly full"
         } else {
             return Ok(());
         };
-        *state = State { has_gap: true, short_since: None };
+        *state = State {
+            has_gap: true,
+            short_since: None,
+        };
         archive.note_gap();
         // First, so that a crash cannot hide the deletion.
-        self.record(Gap { time_ms: now_ms(), is_open: true });
+        self.record(Gap {
+            time_ms: now_ms(),
+            is_open: true,
+        });
         waiting.iter().try_for_each(|(_, path)| delete(path))?;
-        tracing::error!("deleted {bytes} bytes of unarchived WAL, {cause}: the archive has a gap up to the newest snapshot");
+        tracing::error!(
+            "deleted {bytes} bytes of unarchived WAL, {cause}: the archive has a gap up to the \
+             newest snapshot"
+        );
         archive.note_kept(0);
         Ok(())
     }
 
-    /// Call when a new backup is complete. It closes the last gap, unless that is later than its capture.
+    /// Call when a new backup is complete. It closes the last gap, unless that is later than its
+    /// capture.
     pub(super) fn close_gap(&self) {
         let state = self.lock();
-        if let Some(gap) = self.server.archive().last_gap().filter(|gap| gap.is_open && !state.has_gap) {
-            self.record(Gap { is_open: false, ..gap });
+        if let Some(gap) = self
+            .server
+            .archive()
+            .last_gap()
+            .filter(|gap| gap.is_open && !state.has_gap)
+        {
+            self.record(Gap {
+                is_open: false,
+                ..gap
+            });
         }
     }
 
@@ -119,13 +156,19 @@ impl Retention {
     fn record(&self, gap: Gap) {
         self.server.archive().set_last_gap(gap);
         if let Err(error) = gap::write(&self.dir, gap) {
-            tracing::warn!("cannot write {}: {error}", self.dir.join(gap::FILE_NAME).display());
+            tracing::warn!(
+                "cannot write {}: {error}",
+                self.dir.join(gap::FILE_NAME).display()
+            );
         }
     }
 
     /// Whether the next snapshot would leave too little space for the WAL.
     fn lacks_headroom(&self) -> Result<bool, ToolError> {
-        let space = netio::disk_space(&self.dir).map_err(ToolError::step(format!("cannot measure {}", self.dir.display())))?;
+        let space = netio::disk_space(&self.dir).map_err(ToolError::step(format!(
+            "cannot measure {}",
+            self.dir.display()
+        )))?;
         let headroom_bytes = (space.total_bytes / HEADROOM_DIVISOR).min(HEADROOM_BYTES_MAX);
         Ok(space.free_bytes < headroom_bytes + self.snapshot_bytes()?)
     }
@@ -134,8 +177,16 @@ impl Retention {
     fn snapshot_bytes(&self) -> Result<u64, ToolError> {
         let snapshots = self.dir.join("snap");
         let mut largest_bytes = 0;
-        for folder in names(&snapshots)?.iter().map(|name| snapshots.join(name)).filter(|path| path.is_dir()) {
-            let bytes: u64 = names(&folder)?.iter().filter(|name| name.ends_with(".snap")).map(|name| file_bytes(&folder.join(name))).sum();
+        for folder in names(&snapshots)?
+            .iter()
+            .map(|name| snapshots.join(name))
+            .filter(|path| path.is_dir())
+        {
+            let bytes: u64 = names(&folder)?
+                .iter()
+                .filter(|name| name.ends_with(".snap"))
+                .map(|name| file_bytes(&folder.join(name)))
+                .sum();
             largest_bytes = bytes.max(largest_bytes);
         }
         Ok(largest_bytes)
@@ -143,10 +194,21 @@ impl Retention {
 
     /// The original name and current path of each waiting segment.
     fn waiting(&self) -> Result<Vec<(String, PathBuf)>, ToolError> {
-        let folder = if self.server.is_member() { replication::LOG_DIR } else { "log" };
+        let folder = if self.server.is_member() {
+            replication::LOG_DIR
+        } else {
+            "log"
+        };
         let log = self.dir.join(folder);
         let all = names(&log)?.into_iter();
-        Ok(all.filter_map(|name| Some((format!("{folder}/{}", name.strip_suffix(KEPT)?), log.join(&name)))).collect())
+        Ok(all
+            .filter_map(|name| {
+                Some((
+                    format!("{folder}/{}", name.strip_suffix(KEPT)?),
+                    log.join(&name),
+                ))
+            })
+            .collect())
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -1,4 +1,5 @@
-//! Restores the groups of a sharded cluster: to a cluster backup, or to a restore point in the first group's log.
+//! Restores the groups of a sharded cluster: to a cluster backup, or to a restore point in the
+//! first group's log.
 
 use super::member::Until;
 use super::{RestoreOptions, Target, TrialError};
@@ -19,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// How many of a node's backups are searched for a marker. A follower may have received it only after its first backup since.
+/// How many of a node's backups are searched for a marker. A follower may have received it only
+/// after its first backup since.
 const BACKUPS_PER_NODE: usize = 2;
 /// Holds the first group's log while it is searched, inside the destination.
 const SCRATCH: &str = "restore-points.tmp";
@@ -32,11 +34,22 @@ struct Part {
 }
 
 pub(super) fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
-    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|unusable| ToolError::usage(unusable.to_string()))?;
+    let keys = read_given_keys(options.encryption_key_file.as_deref())
+        .map_err(|unusable| ToolError::usage(unusable.to_string()))?;
     let parts = match &options.to_time {
-        Some(_) if options.backup.is_some() => return Err(ToolError::usage("with --cluster, give either --backup or --to-time")),
-        Some(time) => parts_at(options, &keys, timestamp::parse(time).map_err(ToolError::usage)?)?,
-        None if options.node.is_some() => return Err(ToolError::usage("with --cluster, --node needs --to-time")),
+        Some(_) if options.backup.is_some() => {
+            return Err(ToolError::usage(
+                "with --cluster, give either --backup or --to-time",
+            ));
+        }
+        Some(time) => parts_at(
+            options,
+            &keys,
+            timestamp::parse(time).map_err(ToolError::usage)?,
+        )?,
+        None if options.node.is_some() => {
+            return Err(ToolError::usage("with --cluster, --node needs --to-time"));
+        }
         None => {
             if options.backup.is_none() {
                 Manifest::require_one_timeline(&Store::open(&options.from)?)?;
@@ -44,56 +57,160 @@ pub(super) fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
             parts_of(Manifest::read(&options.from, options.backup.as_deref())?)
         }
     };
-    if let Some(wanted) = options.group.as_ref().filter(|wanted| parts.iter().all(|part| part.name != **wanted)) {
-        return Err(ToolError::usage(format!("the backup has no group '{wanted}'")));
+    if let Some(wanted) = options
+        .group
+        .as_ref()
+        .filter(|wanted| parts.iter().all(|part| part.name != **wanted))
+    {
+        return Err(ToolError::usage(format!(
+            "the backup has no group '{wanted}'"
+        )));
     }
     let mut commands = Vec::new();
-    for Part { name, backup, marker } in parts.iter().filter(|part| options.group.as_ref().is_none_or(|wanted| *wanted == part.name)) {
-        let dir = if options.group.is_some() { options.dir.clone() } else { options.dir.join(name) };
-        let join = if *name == parts[0].name { String::new() } else { format!(" --join FIRST_GROUP_PEER --group {name}") };
-        commands.push(format!("  corewheel server --dir {} --peer-listen IP:PORT{join}", dir.display()));
+    for Part {
+        name,
+        backup,
+        marker,
+    } in parts.iter().filter(|part| {
+        options
+            .group
+            .as_ref()
+            .is_none_or(|wanted| *wanted == part.name)
+    }) {
+        let dir = if options.group.is_some() {
+            options.dir.clone()
+        } else {
+            options.dir.join(name)
+        };
+        let join = if *name == parts[0].name {
+            String::new()
+        } else {
+            format!(" --join FIRST_GROUP_PEER --group {name}")
+        };
+        commands.push(format!(
+            "  corewheel server --dir {} --peer-listen IP:PORT{join}",
+            dir.display()
+        ));
         let (from, backup) = (group_store(&options.from, name), backup.clone());
-        let restored = super::restore_to(&RestoreOptions { from, dir, backup, to_time: None, ..options.clone() }, marker.as_ref());
+        let restored = super::restore_to(
+            &RestoreOptions {
+                from,
+                dir,
+                backup,
+                to_time: None,
+                ..options.clone()
+            },
+            marker.as_ref(),
+        );
         restored.map_err(|error| ToolError::new(format!("group '{name}': {error}")))?;
     }
     match parts[0].marker {
-        Some(marker) => eprintln!("restored to the cluster's restore point of {}", timestamp::show(marker.time_ms)),
-        None => eprintln!("warning: this backup has no restore point, so each group is from a slightly different moment"),
+        Some(marker) => eprintln!(
+            "restored to the cluster's restore point of {}",
+            timestamp::show(marker.time_ms)
+        ),
+        None => eprintln!(
+            "warning: this backup has no restore point, so each group is from a slightly different \
+             moment"
+        ),
     }
-    eprintln!("start one node on each directory, then add replicas with empty directories:\n{}", commands.join("\n"));
+    eprintln!(
+        "start one node on each directory, then add replicas with empty directories:\n{}",
+        commands.join("\n")
+    );
     Ok(())
 }
 
 fn parts_of(manifest: Manifest) -> Vec<Part> {
-    let marker = |name: &str| manifest.point.iter().flat_map(|point| &point.markers).find(|(of, _)| of == name).map(|(_, marker)| *marker);
-    manifest.groups.iter().map(|(name, id)| Part { name: name.clone(), backup: Some(id.clone()), marker: marker(name) }).collect()
+    let marker = |name: &str| {
+        manifest
+            .point
+            .iter()
+            .flat_map(|point| &point.markers)
+            .find(|(of, _)| of == name)
+            .map(|(_, marker)| *marker)
+    };
+    manifest
+        .groups
+        .iter()
+        .map(|(name, id)| Part {
+            name: name.clone(),
+            backup: Some(id.clone()),
+            marker: marker(name),
+        })
+        .collect()
 }
 
 /// The parts of the last restore point by `time_ms`.
-fn parts_at(options: &RestoreOptions, keys: &Keyring, time_ms: u64) -> Result<Vec<Part>, ToolError> {
+fn parts_at(
+    options: &RestoreOptions,
+    keys: &Keyring,
+    time_ms: u64,
+) -> Result<Vec<Part>, ToolError> {
     let (store, scratch) = (Store::open(&options.from)?, options.dir.join(SCRATCH));
     let candidates = match ids(&store)?.is_empty() {
         true => group_names(&store)?,
-        false => Manifest::read_unchecked(&store, None)?.groups.into_iter().take(1).map(|(name, _)| name).collect(),
+        false => Manifest::read_unchecked(&store, None)?
+            .groups
+            .into_iter()
+            .take(1)
+            .map(|(name, _)| name)
+            .collect(),
     };
-    let found = candidates
-        .iter()
-        .find_map(|name| find_point(&group_store(&options.from, name), options.node.as_deref(), keys, &scratch, time_ms).transpose());
-    let point = found.ok_or_else(|| ToolError::new(format!("{} has no restore point by {}", options.from, timestamp::show(time_ms))))??;
+    let found = candidates.iter().find_map(|name| {
+        find_point(
+            &group_store(&options.from, name),
+            options.node.as_deref(),
+            keys,
+            &scratch,
+            time_ms,
+        )
+        .transpose()
+    });
+    let point = found.ok_or_else(|| {
+        ToolError::new(format!(
+            "{} has no restore point by {}",
+            options.from,
+            timestamp::show(time_ms)
+        ))
+    })??;
     let mut ends = Vec::new();
     for (name, _) in &point.markers {
         check_name(name).map_err(ToolError::new)?;
-        let end_ms = catalogs(&Store::open(&group_store(&options.from, name))?)?.iter().map(|catalog| catalog.clock_ms).max();
-        ends.push((end_ms.ok_or_else(|| ToolError::new(format!("{} has no backup of group '{name}'", options.from)))?, name));
+        let end_ms = catalogs(&Store::open(&group_store(&options.from, name))?)?
+            .iter()
+            .map(|catalog| catalog.clock_ms)
+            .max();
+        ends.push((
+            end_ms.ok_or_else(|| {
+                ToolError::new(format!("{} has no backup of group '{name}'", options.from))
+            })?,
+            name,
+        ));
     }
-    if let Some((end_ms, name)) = ends.into_iter().min().filter(|(end_ms, _)| *end_ms < time_ms) {
+    if let Some((end_ms, name)) = ends
+        .into_iter()
+        .min()
+        .filter(|(end_ms, _)| *end_ms < time_ms)
+    {
         let [wanted, end] = [time_ms, end_ms].map(timestamp::show);
-        return Err(ToolError::new(format!("{wanted} is later than the newest backup of group '{name}', which ends at {end}")));
+        return Err(ToolError::new(format!(
+            "{wanted} is later than the newest backup of group '{name}', which ends at {end}"
+        )));
     }
-    Ok(point.markers.into_iter().map(|(name, marker)| Part { name, backup: None, marker: Some(marker) }).collect())
+    Ok(point
+        .markers
+        .into_iter()
+        .map(|(name, marker)| Part {
+            name,
+            backup: None,
+            marker: Some(marker),
+        })
+        .collect())
 }
 
-/// Searches one group's backups, or those of the `wanted` node. Only the first group's log has restore points.
+/// Searches one group's backups, or those of the `wanted` node. Only the first group's log has
+/// restore points.
 fn find_point(
     address: &str,
     wanted: Option<&str>,
@@ -105,11 +222,22 @@ fn find_point(
     let all = catalogs(&store)?;
     let nodes: BTreeSet<&str> = all.iter().map(|catalog| catalog.node.as_str()).collect();
     let mut found = Vec::new();
-    for node in nodes.into_iter().filter(|node| wanted.is_none_or(|wanted| node.starts_with(wanted))) {
-        found.extend(find_point_of(&store, &all, node, keys, scratch, time_ms)?.map(|point| (point, node)));
+    for node in nodes
+        .into_iter()
+        .filter(|node| wanted.is_none_or(|wanted| node.starts_with(wanted)))
+    {
+        found.extend(
+            find_point_of(&store, &all, node, keys, scratch, time_ms)?.map(|point| (point, node)),
+        );
     }
     found.sort_by_key(|(point, _)| point.time_ms());
-    require_one_timeline(&found.iter().map(|(point, node)| (point.forked_ms, (*node).to_owned())).collect(), "--node")?;
+    require_one_timeline(
+        &found
+            .iter()
+            .map(|(point, node)| (point.forked_ms, (*node).to_owned()))
+            .collect(),
+        "--node",
+    )?;
     Ok(found.pop().map(|(point, _)| point))
 }
 
@@ -122,22 +250,41 @@ fn find_point_of(
     scratch: &Path,
     time_ms: u64,
 ) -> Result<Option<RestorePoint>, ToolError> {
-    let mut by_time: Vec<&Catalog> = all.iter().filter(|catalog| catalog.node == node && catalog.is_of_member()).collect();
+    let mut by_time: Vec<&Catalog> = all
+        .iter()
+        .filter(|catalog| catalog.node == node && catalog.is_of_member())
+        .collect();
     by_time.sort_by_key(|catalog| catalog.clock_ms);
     by_time.truncate(by_time.partition_point(|catalog| catalog.clock_ms < time_ms) + 1);
     for base in by_time.into_iter().rev() {
-        let target =
-            Target { store, keys: keys.clone(), base, files: files(base, all), directory: DataDir::new(scratch), counters: Counters::Keep };
-        let notes = target.prepare().and_then(|()| target.notes().map_err(TrialError::into_error));
-        fs::remove_dir_all(scratch).map_err(ToolError::step(format!("cannot delete {}", scratch.display())))?;
-        if let Some(point) = notes?.iter().filter_map(|note| RestorePoint::from_note(note)).rfind(|point| point.time_ms() <= time_ms) {
+        let target = Target {
+            store,
+            keys: keys.clone(),
+            base,
+            files: files(base, all),
+            directory: DataDir::new(scratch),
+            counters: Counters::Keep,
+        };
+        let notes = target
+            .prepare()
+            .and_then(|()| target.notes().map_err(TrialError::into_error));
+        fs::remove_dir_all(scratch).map_err(ToolError::step(format!(
+            "cannot delete {}",
+            scratch.display()
+        )))?;
+        if let Some(point) = notes?
+            .iter()
+            .filter_map(|note| RestorePoint::from_note(note))
+            .rfind(|point| point.time_ms() <= time_ms)
+        {
             return Ok(Some(point));
         }
     }
     Ok(None)
 }
 
-/// Restores a group up to its marker, from the backup `id` or the first that has the marker. Returns that backup.
+/// Restores a group up to its marker, from the backup `id` or the first that has the marker.
+/// Returns that backup.
 pub(super) fn restore_to_marker<'a>(
     all: &'a [Catalog],
     id: Option<&str>,
@@ -146,8 +293,10 @@ pub(super) fn restore_to_marker<'a>(
 ) -> Result<&'a Catalog, ToolError> {
     let mut tried = BTreeMap::<&str, usize>::new();
     let mut error = ToolError::new("no backup reaches the restore point");
-    for base in all.iter().filter(|catalog| id.map_or(catalog.clock_ms >= marker.time_ms, |id| catalog.id == id) && catalog.is_of_member())
-    {
+    for base in all.iter().filter(|catalog| {
+        id.map_or(catalog.clock_ms >= marker.time_ms, |id| catalog.id == id)
+            && catalog.is_of_member()
+    }) {
         let count = tried.entry(&base.node).or_default();
         *count += 1;
         if *count <= BACKUPS_PER_NODE {

@@ -1,5 +1,5 @@
-//! Restores the backup of a replica set member as a standalone directory. A copy of the member itself would share its identity and
-//! forget its later votes.
+//! Restores the backup of a replica set member as a standalone directory. A copy of the member
+//! itself would share its identity and forget its later votes.
 
 use super::{Target, TrialError};
 use crate::ToolError;
@@ -48,28 +48,57 @@ impl Target<'_> {
     /// Restores the committed batches up to `until`. Returns the log index of the last one.
     pub(super) fn restore_member(&self, until: Until) -> Result<u64, TrialError> {
         let root = self.directory.root();
-        let io_error = |error| TrialError::Environment(ToolError::step(format!("cannot write to {}", root.display()))(error));
-        [self.directory.log(), self.directory.snapshots()].iter().try_for_each(create_private_dir).map_err(io_error)?;
+        let io_error = |error| {
+            TrialError::Environment(ToolError::step(format!(
+                "cannot write to {}",
+                root.display()
+            ))(error))
+        };
+        [self.directory.log(), self.directory.snapshots()]
+            .iter()
+            .try_for_each(create_private_dir)
+            .map_err(io_error)?;
         let (mut log, base) = self.fetch_log(until)?;
         if let Until::Marker(marker) = until
             && !log.confirm(&marker).map_err(unusable)?
         {
             return Err(unusable(format!(
-                "the log in backup {} lacks the restore point; if the group was lost by then, try an earlier time, otherwise a later one",
+                "the log in backup {} lacks the restore point; if the group was lost by then, try \
+                 an earlier time, otherwise a later one",
                 self.base.id
             )));
         }
         if let Some((snapshot, manifest)) = &base {
             let prefix = format!("{}/", snapshot.dir);
-            self.fetch_all(&self.files.values().filter(|file| file.name.starts_with(&prefix)).collect::<Vec<_>>())?;
-            fs::rename(root.join(&snapshot.dir), self.directory.snapshot(manifest.id)).map_err(io_error)?;
+            self.fetch_all(
+                &self
+                    .files
+                    .values()
+                    .filter(|file| file.name.starts_with(&prefix))
+                    .collect::<Vec<_>>(),
+            )?;
+            fs::rename(
+                root.join(&snapshot.dir),
+                self.directory.snapshot(manifest.id),
+            )
+            .map_err(io_error)?;
         }
         let (snapshot, manifest) = base.unzip();
-        let (mut node, _) = SegmentHeader::read(&self.load("node").map_err(TrialError::Backup)?).map_err(unusable)?;
-        node.node = manifest.as_ref().map_or(node.node, |manifest| manifest.node);
+        let (mut node, _) = SegmentHeader::read(&self.load("node").map_err(TrialError::Backup)?)
+            .map_err(unusable)?;
+        node.node = manifest
+            .as_ref()
+            .map_or(node.node, |manifest| manifest.node);
 
-        let mut wal = StandaloneWal::new(self.directory.clone(), self.keys.clone(), node.node, manifest);
-        let (mut index, consistent_at) = snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.start_index, snapshot.end_index));
+        let mut wal = StandaloneWal::new(
+            self.directory.clone(),
+            self.keys.clone(),
+            node.node,
+            manifest,
+        );
+        let (mut index, consistent_at) = snapshot.as_ref().map_or((0, 0), |snapshot| {
+            (snapshot.start_index, snapshot.end_index)
+        });
         let mut appended = Ok(());
         let replayed = log.replay(snapshot.as_ref(), &mut |batch| {
             if appended.is_err() || (!until.includes(&batch) && index >= consistent_at) {
@@ -78,39 +107,72 @@ impl Target<'_> {
             (appended, index) = (wal.append(&batch), batch.index);
             ControlFlow::Continue(())
         });
-        replayed.map_err(|error| unusable(format!("{error}; try a later restore point or another backup")))?;
+        replayed.map_err(|error| {
+            unusable(format!(
+                "{error}; try a later restore point or another backup"
+            ))
+        })?;
         appended.map_err(unusable)?;
         if index < consistent_at {
-            return Err(unusable("the node had not finished catching up when it was backed up; use another backup"));
+            return Err(unusable(
+                "the node had not finished catching up when it was backed up; use another backup",
+            ));
         }
         let generation_manifest = wal.finish().map_err(io_error)?;
         fs::remove_dir_all(root.join(LOG_DIR)).map_err(io_error)?;
-        self.finish_as(&generation_manifest, &node.to_bytes_at(FeatureLevel::LATEST)).map_err(TrialError::Environment)?;
+        self.finish_as(
+            &generation_manifest,
+            &node.to_bytes_at(FeatureLevel::LATEST),
+        )
+        .map_err(TrialError::Environment)?;
         Ok(index)
     }
 
     /// The notes in this backup's own log.
     pub(super) fn notes(&self) -> Result<Vec<Vec<u8>>, TrialError> {
-        self.open_log(&self.own_segments())?.notes().map_err(unusable)
+        self.open_log(&self.own_segments())?
+            .notes()
+            .map_err(unusable)
     }
 
     fn own_segments(&self) -> Vec<&Kept> {
-        self.base.files.iter().filter(|file| matches!(file.file_kind(), Some(FileKind::RaftSegment(_)))).collect()
+        self.base
+            .files
+            .iter()
+            .filter(|file| matches!(file.file_kind(), Some(FileKind::RaftSegment(_))))
+            .collect()
     }
 
     /// Adds these segments to the directory, and opens its log.
     fn open_log(&self, segments: &[&Kept]) -> Result<Log, TrialError> {
         self.fetch_all(segments)?;
-        Log::open(self.directory.root(), Arc::new(LogCodec::new(self.keys.clone(), Compression::None))).map_err(unusable)
+        Log::open(
+            self.directory.root(),
+            Arc::new(LogCodec::new(self.keys.clone(), Compression::None)),
+        )
+        .map_err(unusable)
     }
 
-    /// Fetches the log, and picks the newest snapshot before `until`. Earlier backups are read only if this one has none.
+    /// Fetches the log, and picks the newest snapshot before `until`. Earlier backups are read only
+    /// if this one has none.
     fn fetch_log(&self, until: Until) -> Result<(Log, Option<(Snapshot, Manifest)>), TrialError> {
-        let number = |file: &Kept| if let Some(FileKind::RaftSegment(number)) = file.file_kind() { Some(number) } else { None };
+        let number = |file: &Kept| {
+            if let Some(FileKind::RaftSegment(number)) = file.file_kind() {
+                Some(number)
+            } else {
+                None
+            }
+        };
         let own = self.own_segments();
         let first = own.iter().copied().filter_map(number).min().unwrap_or(0);
-        let earlier: Vec<&Kept> =
-            (0..first).rev().map_while(|wanted| self.files.values().find(|file| number(file) == Some(wanted))).collect();
+        let earlier: Vec<&Kept> = (0..first)
+            .rev()
+            .map_while(|wanted| {
+                self.files
+                    .values()
+                    .find(|file| number(file) == Some(wanted))
+            })
+            .collect();
         let open = |segments: &[&Kept]| {
             let log = self.open_log(segments)?;
             self.snapshot_before(&log, until).map(|base| (log, base))
@@ -121,12 +183,22 @@ impl Target<'_> {
         }
     }
 
-    fn snapshot_before(&self, log: &Log, until: Until) -> Result<Option<(Snapshot, Manifest)>, TrialError> {
+    fn snapshot_before(
+        &self,
+        log: &Log,
+        until: Until,
+    ) -> Result<Option<(Snapshot, Manifest)>, TrialError> {
         let first_index = log.summary().first_index;
-        for snapshot in log.snapshots().into_iter().rev().filter(|snapshot| snapshot.start_index + 1 >= first_index) {
+        for snapshot in log
+            .snapshots()
+            .into_iter()
+            .rev()
+            .filter(|snapshot| snapshot.start_index + 1 >= first_index)
+        {
             let name = format!("{}/{MANIFEST_NAME}", snapshot.dir);
             if self.files.contains_key(&name) {
-                let manifest = Manifest::read(&self.load(&name).map_err(TrialError::Backup)?).map_err(unusable)?;
+                let manifest = Manifest::read(&self.load(&name).map_err(TrialError::Backup)?)
+                    .map_err(unusable)?;
                 if until.follows(&snapshot, &manifest) {
                     return Ok(Some((snapshot, manifest)));
                 }
@@ -137,6 +209,10 @@ impl Target<'_> {
 
     fn fetch_all(&self, files: &[&Kept]) -> Result<(), TrialError> {
         let mut bar = Progress::of_bytes("restore", files.iter().map(|file| file.bytes).sum());
-        files.iter().try_for_each(|file| self.fetch(file, &mut bar)).and_then(|()| self.check_keys(files)).map_err(TrialError::Environment)
+        files
+            .iter()
+            .try_for_each(|file| self.fetch(file, &mut bar))
+            .and_then(|()| self.check_keys(files))
+            .map_err(TrialError::Environment)
     }
 }

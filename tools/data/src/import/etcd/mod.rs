@@ -1,7 +1,8 @@
 //! Imports etcd's keys and leases as versioned keys, with the same revisions.
 //!
-//! The keys are copied at one revision, and a watch then supplies every later one. All progress is in the target (see `KV.IMPORT`), so
-//! any run continues where the last one stopped. A run without `--follow` catches up, verifies, and opens the target for writes.
+//! The keys are copied at one revision, and a watch then supplies every later one. All progress is
+//! in the target (see `KV.IMPORT`), so any run continues where the last one stopped. A run without
+//! `--follow` catches up, verifies, and opens the target for writes.
 
 mod source;
 mod target;
@@ -32,25 +33,50 @@ enum Failure {
     Fatal(ToolError),
 }
 
-pub(super) fn run(options: &ImportOptions, source: &str, stop: &Stop) -> Result<Outcome, ToolError> {
+pub(super) fn run(
+    options: &ImportOptions,
+    source: &str,
+    stop: &Stop,
+) -> Result<Outcome, ToolError> {
     if options.position.is_some() || options.existing == super::Existing::Replace {
-        return Err(ToolError::usage("an import from etcd takes neither --position nor --existing; it needs an empty namespace"));
+        return Err(ToolError::usage(
+            "an import from etcd takes neither --position nor --existing; it needs an empty \
+             namespace",
+        ));
     }
-    let source = SourceAddress::parse(source, &options.tls, Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?)?;
-    if !source.uses_tls() && !options.to.starts_with("rediss://") && options.tls.resolve(false).is_err() {
-        return Err(ToolError::usage("TLS options require etcds:// or --to rediss://"));
+    let source = SourceAddress::parse(
+        source,
+        &options.tls,
+        Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?,
+    )?;
+    if !source.uses_tls()
+        && !options.to.starts_with("rediss://")
+        && options.tls.resolve(false).is_err()
+    {
+        return Err(ToolError::usage(
+            "TLS options require etcds:// or --to rediss://",
+        ));
     }
     // As for a Redis source, the TLS options are meant for the side whose URL asks for TLS.
-    let (address, tls) = match source.uses_tls() && !options.tls.tls && !options.to.starts_with("rediss://") {
-        true => (Address::parse("--to", &options.to)?, None),
-        false => Address::parse_with_tls("--to", &options.to, &options.tls)?,
-    };
+    let (address, tls) =
+        match source.uses_tls() && !options.tls.tls && !options.to.starts_with("rediss://") {
+            true => (Address::parse("--to", &options.to)?, None),
+            false => Address::parse_with_tls("--to", &options.to, &options.tls)?,
+        };
     let password = Password::find(options.to_password_file.as_deref(), TO_PASSWORD)?;
-    let mut target = TargetAddress { addresses: vec![address], tls, password, namespace: options.namespace.clone() };
+    let mut target = TargetAddress {
+        addresses: vec![address],
+        tls,
+        password,
+        namespace: options.namespace.clone(),
+    };
     let (mut discards, mut has_connected, mut retries) = (options.restart, false, 0);
     loop {
         let session = Session::open(options, &source, &mut target, discards, stop);
-        (discards, has_connected) = (discards && session.is_err(), has_connected || session.is_ok());
+        (discards, has_connected) = (
+            discards && session.is_err(),
+            has_connected || session.is_ok(),
+        );
         let why = match session.and_then(Session::run) {
             Ok(()) => return Ok(Outcome::Whole),
             Err(Failure::Fatal(error)) => return Err(error),
@@ -65,13 +91,22 @@ pub(super) fn run(options: &ImportOptions, source: &str, stop: &Stop) -> Result<
         if !has_connected || (retries > RETRIES_MAX && !options.follow) {
             return Err(ToolError::new(why));
         }
-        eprintln!("{why}; {}", if discards { "copying all keys again" } else { "retrying" });
+        eprintln!(
+            "{why}; {}",
+            if discards {
+                "copying all keys again"
+            } else {
+                "retrying"
+            }
+        );
         std::thread::sleep(RETRY_DELAY);
         if stop.is_wanted() {
             break;
         }
     }
-    eprintln!("the target stays read-only; run this again to continue, or without --follow to finish");
+    eprintln!(
+        "the target stays read-only; run this again to continue, or without --follow to finish"
+    );
     Ok(Outcome::Stopped)
 }
 
@@ -98,7 +133,14 @@ impl<'a> Session<'a> {
         let source = Source::connect(source)?;
         let name = format!("etcd cluster {:x}", source.status()?.cluster_id);
         let (mut target, revision) = Target::begin(target, &name, discards)?;
-        Ok(Session { options, stop, source, leases: target.leases()?, target, revision })
+        Ok(Session {
+            options,
+            stop,
+            source,
+            leases: target.leases()?,
+            target,
+            revision,
+        })
     }
 
     fn run(mut self) -> Result<(), Failure> {
@@ -108,30 +150,51 @@ impl<'a> Session<'a> {
         };
         let revision = self.catch_up(start)?;
         self.sync_leases()?;
-        let compared = if self.options.no_verify { String::new() } else { format!("; verified {} keys", self.verify(revision)?) };
+        let compared = if self.options.no_verify {
+            String::new()
+        } else {
+            format!("; verified {} keys", self.verify(revision)?)
+        };
         let latest = self.source.status()?.revision;
         self.target.control("END")?;
-        println!("imported revision {revision} with {} leases{compared}; the target now accepts writes", self.leases.len());
+        println!(
+            "imported revision {revision} with {} leases{compared}; the target now accepts writes",
+            self.leases.len()
+        );
         if latest > revision {
-            eprintln!("warning: the source has moved on to revision {latest}, and those changes are not in the target");
+            eprintln!(
+                "warning: the source has moved on to revision {latest}, and those changes are not \
+                 in the target"
+            );
         }
         Ok(())
     }
 
     fn check_stop(&self) -> Result<(), Failure> {
-        if self.stop.is_wanted() { Err(Failure::Interrupted) } else { Ok(()) }
+        if self.stop.is_wanted() {
+            Err(Failure::Interrupted)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the revision that it copied.
     fn copy(&mut self) -> Result<i64, Failure> {
-        let (revision, mut progress) = (self.source.status()?.revision, Progress::new("import", None, self.options.quiet));
+        let (revision, mut progress) = (
+            self.source.status()?.revision,
+            Progress::new("import", None, self.options.quiet),
+        );
         let (mut pages, mut keys, mut bytes) = (self.source.pages(revision), 0, 0);
         while let Some(page) = self.source.next_page(&mut pages)? {
             self.check_stop()?;
             self.add_leases(page.iter().map(|entry| entry.lease))?;
-            self.target.load(revision, &page.iter().map(Change::Put).collect::<Vec<_>>())?;
+            self.target
+                .load(revision, &page.iter().map(Change::Put).collect::<Vec<_>>())?;
             keys += page.len() as u64;
-            bytes += page.iter().map(|entry| (entry.key.len() + entry.value.len()) as u64).sum::<u64>();
+            bytes += page
+                .iter()
+                .map(|entry| (entry.key.len() + entry.value.len()) as u64)
+                .sum::<u64>();
             progress.set(bytes, keys);
         }
         self.target.control("LOADED")?;
@@ -140,17 +203,24 @@ impl<'a> Session<'a> {
         Ok(revision)
     }
 
-    /// Applies the revisions after `revision`, up to the source's present one or, with `--follow`, for ever. Returns the last.
+    /// Applies the revisions after `revision`, up to the source's present one or, with `--follow`,
+    /// for ever. Returns the last.
     fn catch_up(&mut self, mut revision: i64) -> Result<i64, Failure> {
         let goal = self.source.status()?.revision;
         if goal < revision {
-            return Err(Failure::Outdated(format!("the source has gone back from revision {revision} to {goal}")));
+            return Err(Failure::Outdated(format!(
+                "the source has gone back from revision {revision} to {goal}"
+            )));
         }
         let (mut watch, mut report_at) = (self.source.watch(revision + 1)?, Instant::now());
         while self.options.follow || revision < goal {
             self.check_stop()?;
             let events = self.source.next_events(&mut watch)?;
-            self.add_leases(events.iter().filter_map(|event| Some(event.kv.as_ref()?.lease)))?;
+            self.add_leases(
+                events
+                    .iter()
+                    .filter_map(|event| Some(event.kv.as_ref()?.lease)),
+            )?;
             for events in events.chunk_by(|one, next| one.revision() == next.revision()) {
                 let changes: Vec<Change<'_>> = events.iter().map(change_of).collect();
                 let previous = std::mem::replace(&mut revision, events[0].revision());
@@ -170,18 +240,23 @@ impl<'a> Session<'a> {
     }
 
     fn add_leases(&mut self, ids: impl Iterator<Item = i64>) -> Result<(), Failure> {
-        let new: BTreeSet<i64> = ids.filter(|id| *id != 0 && !self.leases.contains(id)).collect();
+        let new: BTreeSet<i64> = ids
+            .filter(|id| *id != 0 && !self.leases.contains(id))
+            .collect();
         let ids = Vec::from_iter(new);
-        self.target.set_leases(ids.iter().copied().zip(self.source.granted_ttls_ms(&ids)?))?;
+        self.target
+            .set_leases(ids.iter().copied().zip(self.source.granted_ttls_ms(&ids)?))?;
         self.leases.extend(ids);
         Ok(())
     }
 
-    /// No watch reports leases, so those without keys and those that have ended are found by listing.
+    /// No watch reports leases, so those without keys and those that have ended are found by
+    /// listing.
     fn sync_leases(&mut self) -> Result<(), Failure> {
         let current = self.source.leases()?;
         self.add_leases(current.iter().copied())?;
-        self.target.set_leases(self.leases.difference(&current).map(|id| (*id, 0)))?;
+        self.target
+            .set_leases(self.leases.difference(&current).map(|id| (*id, 0)))?;
         self.leases = self.target.leases()?;
         Ok(())
     }
@@ -199,7 +274,10 @@ impl<'a> Session<'a> {
             Ok(found.next())
         };
         let differs = |entry: &KeyValue| {
-            let why = format!("verification failed: the key {} differs; start over with --restart", entry.key.escape_ascii());
+            let why = format!(
+                "verification failed: the key {} differs; start over with --restart",
+                entry.key.escape_ascii()
+            );
             Err(Failure::Fatal(ToolError::new(why)))
         };
         while let Some(page) = self.source.next_page(&mut pages)? {
@@ -211,10 +289,16 @@ impl<'a> Session<'a> {
             }
             count += page.len();
         }
-        next_found(&mut self.target)?.as_ref().map_or(Ok(count), differs)
+        next_found(&mut self.target)?
+            .as_ref()
+            .map_or(Ok(count), differs)
     }
 }
 
 fn change_of(event: &Event) -> Change<'_> {
-    event.kv.as_ref().filter(|_| event.r#type() == EventType::Put).map_or(Change::Delete(event.key()), Change::Put)
+    event
+        .kv
+        .as_ref()
+        .filter(|_| event.r#type() == EventType::Put)
+        .map_or(Change::Delete(event.key()), Change::Put)
 }

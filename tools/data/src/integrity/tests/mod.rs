@@ -13,8 +13,9 @@ use persistence::timeline::Counters;
 use shards::key::PartitionId;
 use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};
 use shards::wal::{
-    Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, NodeId, Part, PartMode, Plan,
-    SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, Words, encode, frame_header, opening_name, segment_name,
+    Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, GenerationManifest,
+    Lsn, NodeId, Part, PartMode, Plan, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId,
+    Words, encode, frame_header, opening_name, segment_name,
 };
 use shards::wire::{Args, Span};
 use shards::{Db, Slot};
@@ -38,7 +39,10 @@ pub(super) struct Scratch(Folder);
 impl Scratch {
     pub(super) fn new() -> Scratch {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let folder = Folder::new(&format!("integrity-{}", COUNT.fetch_add(1, Ordering::Relaxed)));
+        let folder = Folder::new(&format!(
+            "integrity-{}",
+            COUNT.fetch_add(1, Ordering::Relaxed)
+        ));
         fs::create_dir_all(folder.path().join("log")).unwrap();
         fs::create_dir_all(folder.path().join("snap")).unwrap();
         Scratch(folder)
@@ -50,7 +54,10 @@ impl Scratch {
 }
 
 fn stream(generation: u64, core: u16) -> StreamId {
-    StreamId { generation: Generation(generation), core }
+    StreamId {
+        generation: Generation(generation),
+        core,
+    }
 }
 
 fn header(kind: SegmentKind, stream: StreamId, seq: u64) -> SegmentHeader {
@@ -72,11 +79,14 @@ fn header(kind: SegmentKind, stream: StreamId, seq: u64) -> SegmentHeader {
 /// One frame's entries: each key that is set and, for a cross-shard command, its number and cores.
 type Write<'a> = &'a [(&'a str, Option<(u64, &'a [u16])>)];
 
-/// Writes a WAL as a core would, with each write synced before the next. A `None` starts a new segment.
+/// Writes a WAL as a core would, with each write synced before the next. A `None` starts a new
+/// segment.
 fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Write<'_>>]) {
     let (mut seq, mut next) = (0, 1);
     let mut file = header(SegmentKind::Log, id, 0).to_bytes().to_vec();
-    let save = |seq: u64, file: &[u8]| fs::write(root.join("log").join(segment_name(id, seq)), file).unwrap();
+    let save = |seq: u64, file: &[u8]| {
+        fs::write(root.join("log").join(segment_name(id, seq)), file).unwrap()
+    };
     for write in writes {
         let Some(write) = write else {
             save(seq, &file);
@@ -89,13 +99,41 @@ fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Writ
             let command = if *key == FAILING { "INCRBY" } else { "SET" };
             let bytes = format!("{command}{key}{}", "v".repeat(200));
             let (name, len) = (command.len() as u32, key.len() as u32);
-            let spans = [Span { start: 0, len: name }, Span { start: name, len }, Span { start: name + len, len: 200 }];
+            let spans = [
+                Span {
+                    start: 0,
+                    len: name,
+                },
+                Span { start: name, len },
+                Span {
+                    start: name + len,
+                    len: 200,
+                },
+            ];
             let (mut words, mut cores) = (Vec::new(), Vec::new());
-            let part =
-                part.map(|(number, all)| Part { origin: 0, number, mode, participants: Cores::write(all.iter().copied(), &mut cores) });
-            let body = Body::Command(Words::write(Args::new(bytes.as_bytes(), &spans), &mut words));
+            let part = part.map(|(number, all)| Part {
+                origin: 0,
+                number,
+                mode,
+                participants: Cores::write(all.iter().copied(), &mut cores),
+            });
+            let body = Body::Command(Words::write(
+                Args::new(bytes.as_bytes(), &spans),
+                &mut words,
+            ));
             let partition = PartitionId::of(Slot::of(key.as_bytes())).0;
-            encode(&Entry { partition, db: Db(0), clock_ms: CLOCK_MS + next, in_group: false, part, body }, CLOCK_MS, &mut payload);
+            encode(
+                &Entry {
+                    partition,
+                    db: Db(0),
+                    clock_ms: CLOCK_MS + next,
+                    in_group: false,
+                    part,
+                    body,
+                },
+                CLOCK_MS,
+                &mut payload,
+            );
         }
         let spec = FrameSpec {
             at: file.len() as u64,
@@ -104,10 +142,18 @@ fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Writ
             clock_ms: CLOCK_MS,
             entry_count: write.len() as u32,
             raw_bytes: payload.len() as u32,
-            flags: if write.is_empty() { FrameFlags::MARK } else { FrameFlags::ENTRIES },
+            flags: if write.is_empty() {
+                FrameFlags::MARK
+            } else {
+                FrameFlags::ENTRIES
+            },
             key_number: 0,
         };
-        file.extend(frame_header(&spec, &payload, header(SegmentKind::Log, id, seq).seed()));
+        file.extend(frame_header(
+            &spec,
+            &payload,
+            header(SegmentKind::Log, id, seq).seed(),
+        ));
         file.extend(payload);
         file.resize(file.len().next_multiple_of(ALIGN_BYTES), 0);
         next += write.len() as u64;
@@ -122,17 +168,44 @@ fn write_directory(root: &Path) {
 }
 
 fn write_directory_in(root: &Path, mode: PartMode) {
-    fs::write(root.join("node"), header(SegmentKind::Node, stream(0, 0), 0).to_bytes()).unwrap();
+    fs::write(
+        root.join("node"),
+        header(SegmentKind::Node, stream(0, 0), 0).to_bytes(),
+    )
+    .unwrap();
     write_generation_manifest(root, 1, &[]);
     let both = Some((7, &[0, 1][..]));
-    let alone: [Write<'_>; 5] = [&[("a", None), ("b", None)], &[("c", None)], &[("d", both)], &[("e", None), ("f", None)], &[]];
+    let alone: [Write<'_>; 5] = [
+        &[("a", None), ("b", None)],
+        &[("c", None)],
+        &[("d", both)],
+        &[("e", None), ("f", None)],
+        &[],
+    ];
     let [first, second, shared, last, mark] = alone.map(Some);
-    write_stream(root, stream(1, 0), mode, &[first, second, None, shared, last, mark]);
-    write_stream(root, stream(1, 1), mode, &[Some(&[("g", None)]), Some(&[("h", both), ("i", None)]), Some(&[])]);
+    write_stream(
+        root,
+        stream(1, 0),
+        mode,
+        &[first, second, None, shared, last, mark],
+    );
+    write_stream(
+        root,
+        stream(1, 1),
+        mode,
+        &[
+            Some(&[("g", None)]),
+            Some(&[("h", both), ("i", None)]),
+            Some(&[]),
+        ],
+    );
 }
 
 fn write_generation_manifest(root: &Path, generation: u64, ends: &[(StreamId, Lsn)]) {
-    let plan = Plan { ends: ends.to_vec(), dropped: Vec::new() };
+    let plan = Plan {
+        ends: ends.to_vec(),
+        dropped: Vec::new(),
+    };
     let manifest = GenerationManifest {
         node: NODE,
         generation: Generation(generation),
@@ -141,21 +214,34 @@ fn write_generation_manifest(root: &Path, generation: u64, ends: &[(StreamId, Ls
         clock_ms: CLOCK_MS,
         created_ms: CLOCK_MS,
     };
-    fs::write(root.join("log").join(opening_name(Generation(generation))), manifest.to_bytes()).unwrap();
+    fs::write(
+        root.join("log").join(opening_name(Generation(generation))),
+        manifest.to_bytes(),
+    )
+    .unwrap();
 }
 
 /// The verdict and the end LSN of each WAL.
 fn verdict_and_ends(root: &Path) -> (Verdict, Vec<u64>) {
     let inventory = read(root).unwrap();
     let examined = examine(&inventory);
-    let plan = examined.view.plan(|part| inventory.history.has_dropped(part));
+    let plan = examined
+        .view
+        .plan(|part| inventory.history.has_dropped(part));
     assert!(!examined.report().is_empty());
-    (examined.verdict(), plan.ends.iter().map(|(_, end)| end.0).collect())
+    (
+        examined.verdict(),
+        plan.ends.iter().map(|(_, end)| end.0).collect(),
+    )
 }
 
 fn files(root: &Path) -> Vec<PathBuf> {
     let mut all = vec![root.join("node")];
-    all.extend(fs::read_dir(root.join("log")).unwrap().map(|entry| entry.unwrap().path()));
+    all.extend(
+        fs::read_dir(root.join("log"))
+            .unwrap()
+            .map(|entry| entry.unwrap().path()),
+    );
     all.sort();
     all
 }
@@ -174,10 +260,16 @@ fn flip(path: &Path, at: usize) {
 fn an_intact_directory_is_clean() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4]));
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Clean, vec![7, 4])
+    );
     let inventory = read(scratch.path()).unwrap();
     let refused = repair(inventory, Strategy::Truncate, Counters::Raise).unwrap_err();
-    assert_eq!(refused.0, "nothing to repair: the server can start on this directory");
+    assert_eq!(
+        refused.0,
+        "nothing to repair: the server can start on this directory"
+    );
 }
 
 #[test]
@@ -187,7 +279,10 @@ fn a_non_data_directory_is_rejected() {
     assert!(read(&scratch.path().join("missing")).is_err());
     for name in ["log/development.log", "snap/firefox", "node"] {
         fs::write(scratch.path().join(name), "another program's").unwrap();
-        assert!(read(scratch.path()).is_err_and(|why| why.0.contains("is not a data directory")), "{name}");
+        assert!(
+            read(scratch.path()).is_err_and(|why| why.0.contains("is not a data directory")),
+            "{name}"
+        );
     }
 }
 
@@ -214,15 +309,30 @@ fn a_torn_write_is_not_damage() {
     bytes[mark - 200] ^= 1;
     fs::write(&path, bytes).unwrap();
     // They included core 1's part of the cross-shard command, so core 0's part is dropped too.
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Torn, vec![7, 2]));
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Torn, vec![7, 2])
+    );
     let inventory = read(scratch.path()).unwrap();
     let examined = examine(&inventory);
-    assert!(examined.report().contains("1 parts of incomplete cross-shard commands"));
-    assert!(matches!(examined.view.scans[1].state, State::Torn { segment: 0, bytes: 512, .. }));
+    assert!(
+        examined
+            .report()
+            .contains("1 parts of incomplete cross-shard commands")
+    );
+    assert!(matches!(
+        examined.view.scans[1].state,
+        State::Torn {
+            segment: 0,
+            bytes: 512,
+            ..
+        }
+    ));
 }
 
-/// Flips a bit in, and truncates at, every block of every file. Durable data must be intact or reported as damaged, and any possible repair
-/// must leave a directory that starts with the data before the damage.
+/// Flips a bit in, and truncates at, every block of every file. Durable data must be intact or
+/// reported as damaged, and any possible repair must leave a directory that starts with the data
+/// before the damage.
 #[test]
 fn every_region_of_every_file_flipped_and_cut() {
     let whole = Scratch::new();
@@ -242,14 +352,20 @@ fn every_region_of_every_file_flipped_and_cut() {
                 } else {
                     flip(&path, at + FRAME_HEADER_BYTES / 2);
                 }
-                let what = format!("{} {} at {at}", name.display(), if is_cut { "cut" } else { "flipped" });
-                let inventory = read(scratch.path()).unwrap_or_else(|why| panic!("{what}: {}", why.0));
+                let what = format!(
+                    "{} {} at {at}",
+                    name.display(),
+                    if is_cut { "cut" } else { "flipped" }
+                );
+                let inventory =
+                    read(scratch.path()).unwrap_or_else(|why| panic!("{what}: {}", why.0));
                 let verdict = examine(&inventory).verdict();
                 *verdicts.entry((verdict, is_cut)).or_insert(0) += 1;
                 if verdict != Verdict::Damaged {
                     drop(inventory);
                     let (_, ends) = verdict_and_ends(scratch.path());
-                    // The marks declare everything durable, but truncation can remove a mark together with its entries.
+                    // The marks declare everything durable, but truncation can remove a mark
+                    // together with its entries.
                     assert!(ends == [7, 4] || is_cut, "{what}: {ends:?}");
                     continue;
                 }
@@ -257,29 +373,53 @@ fn every_region_of_every_file_flipped_and_cut() {
             }
         }
     }
-    assert!(verdicts.len() >= 4 && verdicts[&(Verdict::Damaged, false)] > 6, "{verdicts:?}");
+    assert!(
+        verdicts.len() >= 4 && verdicts[&(Verdict::Damaged, false)] > 6,
+        "{verdicts:?}"
+    );
 }
 
 /// Tries both repair strategies.
 fn check_repaired(root: &Path, inventory: Inventory, what: &str) {
-    let before: Vec<(PathBuf, Vec<u8>)> = files(root).into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect();
-    let is_unrepairable = !inventory.faults.is_empty() || !examine(&inventory).view.faults.is_empty();
+    let before: Vec<(PathBuf, Vec<u8>)> = files(root)
+        .into_iter()
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect();
+    let is_unrepairable =
+        !inventory.faults.is_empty() || !examine(&inventory).view.faults.is_empty();
     let repaired = repair(inventory, Strategy::Truncate, Counters::Raise);
     if is_unrepairable {
-        assert!(repaired.is_err_and(|why| why.0.contains("restore it from a copy")), "{what}");
-        assert!(before.iter().all(|(path, bytes)| fs::read(path).unwrap() == *bytes), "{what}: changed");
+        assert!(
+            repaired.is_err_and(|why| why.0.contains("restore it from a copy")),
+            "{what}"
+        );
+        assert!(
+            before
+                .iter()
+                .all(|(path, bytes)| fs::read(path).unwrap() == *bytes),
+            "{what}: changed"
+        );
         return;
     }
     let report = repaired.unwrap_or_else(|why| panic!("{what}: {}", why.0));
-    assert!(report.contains("The server can now start"), "{what}: {report}");
+    assert!(
+        report.contains("The server can now start"),
+        "{what}: {report}"
+    );
     let (verdict, truncated) = verdict_and_ends(root);
     assert!(verdict < Verdict::Damaged, "{what}");
-    assert!(truncated.iter().zip([7, 4]).all(|(end, all)| *end <= all) && truncated != [7, 4], "{what}: {truncated:?}");
+    assert!(
+        truncated.iter().zip([7, 4]).all(|(end, all)| *end <= all) && truncated != [7, 4],
+        "{what}: {truncated:?}"
+    );
     // Every original file still exists, possibly renamed.
     for (path, bytes) in &before {
-        let kept = files(root)
-            .into_iter()
-            .any(|other| other.to_string_lossy().starts_with(&*path.to_string_lossy()) && fs::read(other).unwrap() == *bytes);
+        let kept = files(root).into_iter().any(|other| {
+            other
+                .to_string_lossy()
+                .starts_with(&*path.to_string_lossy())
+                && fs::read(other).unwrap() == *bytes
+        });
         assert!(kept, "{what}: {} is gone", path.display());
     }
     // Restore the damage and try the other strategy.
@@ -293,7 +433,13 @@ fn check_repaired(root: &Path, inventory: Inventory, what: &str) {
         Ok(_) => {
             let (verdict, skipped) = verdict_and_ends(root);
             assert!(verdict < Verdict::Damaged, "{what}");
-            assert!(skipped.iter().zip(&truncated).all(|(skipped, truncated)| skipped >= truncated), "{what}: {skipped:?}");
+            assert!(
+                skipped
+                    .iter()
+                    .zip(&truncated)
+                    .all(|(skipped, truncated)| skipped >= truncated),
+                "{what}: {skipped:?}"
+            );
         }
         Err(why) => assert!(why.0.contains("see --truncate"), "{what}: {}", why.0),
     }
@@ -303,8 +449,16 @@ fn check_repaired(root: &Path, inventory: Inventory, what: &str) {
 fn truncate_ends_the_wal_and_reports_the_losses() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
-    flip(&log(scratch.path(), 0, 0), SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100);
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap();
+    flip(
+        &log(scratch.path(), 0, 0),
+        SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100,
+    );
+    let report = repair(
+        read(scratch.path()).unwrap(),
+        Strategy::Truncate,
+        Counters::Raise,
+    )
+    .unwrap();
     for words in [
         "entries 3 to 6 of generation 1 core 0 were durable but are unreadable: at least 4",
         "generation 1 core 0 ends with entry 2",
@@ -314,9 +468,15 @@ fn truncate_ends_the_wal_and_reports_the_losses() {
     ] {
         assert!(report.contains(words), "{words}\n{report}");
     }
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![3, 4]));
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Clean, vec![3, 4])
+    );
     let inventory = read(scratch.path()).unwrap();
-    assert_eq!(inventory.history.openings[&Generation(2)].plan.dropped, [(stream(1, 1), 0, 7), repair_marker(Generation(2))]);
+    assert_eq!(
+        inventory.history.openings[&Generation(2)].plan.dropped,
+        [(stream(1, 1), 0, 7), repair_marker(Generation(2))]
+    );
 }
 
 #[test]
@@ -325,14 +485,27 @@ fn skip_omits_only_the_damaged_frame() {
     write_directory_in(scratch.path(), PartMode::Cut);
     // The second segment's first frame is core 0's part of the cross-shard command.
     flip(&log(scratch.path(), 0, 1), SEGMENT_HEADER_BYTES + 100);
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Skip, Counters::Raise).unwrap();
-    for words in ["skipped unreadable entries 4 to 4", ".log.damaged", "discarded its part of command 7 of core 0"] {
+    let report = repair(
+        read(scratch.path()).unwrap(),
+        Strategy::Skip,
+        Counters::Raise,
+    )
+    .unwrap();
+    for words in [
+        "skipped unreadable entries 4 to 4",
+        ".log.damaged",
+        "discarded its part of command 7 of core 0",
+    ] {
         assert!(report.contains(words), "{words}\n{report}");
     }
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4]));
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Clean, vec![7, 4])
+    );
 }
 
-/// After a server is killed, its newest segment has its full preallocated size. A shorter one was truncated.
+/// After a server is killed, its newest segment has its full preallocated size. A shorter one was
+/// truncated.
 #[test]
 fn a_truncated_segment_is_damaged_until_repaired() {
     let scratch = Scratch::new();
@@ -345,12 +518,29 @@ fn a_truncated_segment_is_damaged_until_repaired() {
     let mut fresh = header.to_bytes().to_vec();
     fresh.resize(64 * 1024, 0);
     fs::write(&path, &fresh).unwrap();
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![4, 4]));
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Clean, vec![4, 4])
+    );
     fs::write(&path, &fresh[..60 * 1024]).unwrap();
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Damaged, vec![4, 4]));
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap();
-    assert!(report.contains("shorter than its preallocated 65536 bytes"), "{report}");
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![4, 4]));
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Damaged, vec![4, 4])
+    );
+    let report = repair(
+        read(scratch.path()).unwrap(),
+        Strategy::Truncate,
+        Counters::Raise,
+    )
+    .unwrap();
+    assert!(
+        report.contains("shorter than its preallocated 65536 bytes"),
+        "{report}"
+    );
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Clean, vec![4, 4])
+    );
 }
 
 /// No core writes an entry until every core has created its first segment.
@@ -361,46 +551,111 @@ fn a_wal_without_any_segment_is_reported() {
     fs::remove_file(log(scratch.path(), 1, 0)).unwrap();
     let inventory = read(scratch.path()).unwrap();
     let faults = super::check::examine(&inventory).fatal_faults();
-    assert!(faults[0].to_string().contains("every segment of this WAL is missing"), "{faults:?}");
+    assert!(
+        faults[0]
+            .to_string()
+            .contains("every segment of this WAL is missing"),
+        "{faults:?}"
+    );
 }
 
-/// The generation that repair creates overrides an earlier generation's WAL end, moving it before the damage.
+/// The generation that repair creates overrides an earlier generation's WAL end, moving it before
+/// the damage.
 #[test]
 fn repair_can_truncate_an_older_generation() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
-    write_generation_manifest(scratch.path(), 2, &[(stream(1, 0), Lsn(7)), (stream(1, 1), Lsn(4))]);
-    write_stream(scratch.path(), stream(2, 0), PartMode::Cut, &[Some(&[("j", None)]), Some(&[])]);
+    write_generation_manifest(
+        scratch.path(),
+        2,
+        &[(stream(1, 0), Lsn(7)), (stream(1, 1), Lsn(4))],
+    );
+    write_stream(
+        scratch.path(),
+        stream(2, 0),
+        PartMode::Cut,
+        &[Some(&[("j", None)]), Some(&[])],
+    );
     write_stream(scratch.path(), stream(2, 1), PartMode::Cut, &[Some(&[])]);
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4, 2, 1]));
-    flip(&log(scratch.path(), 1, 0), SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100);
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Clean, vec![7, 4, 2, 1])
+    );
+    flip(
+        &log(scratch.path(), 1, 0),
+        SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100,
+    );
     assert_eq!(verdict_and_ends(scratch.path()).0, Verdict::Damaged);
-    repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap();
-    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 2, 2, 1]));
-    assert_eq!(read(scratch.path()).unwrap().generation_next(), Generation(4));
+    repair(
+        read(scratch.path()).unwrap(),
+        Strategy::Truncate,
+        Counters::Raise,
+    )
+    .unwrap();
+    assert_eq!(
+        verdict_and_ends(scratch.path()),
+        (Verdict::Clean, vec![7, 2, 2, 1])
+    );
+    assert_eq!(
+        read(scratch.path()).unwrap().generation_next(),
+        Generation(4)
+    );
 }
 
 #[test]
 fn an_entry_that_only_replay_rejects_fails_check_repair_and_verify() {
-    let error = rejected_by_every_tool(PartitionId::of(Slot::of(b"k")).0, Db(0), Body::Store { key: b"k", record: Some(b"?") });
-    assert!(error.contains(&format!("log/{} is damaged", segment_name(stream(1, 1), 0))), "{error}");
+    let error = rejected_by_every_tool(
+        PartitionId::of(Slot::of(b"k")).0,
+        Db(0),
+        Body::Store {
+            key: b"k",
+            record: Some(b"?"),
+        },
+    );
+    assert!(
+        error.contains(&format!("log/{} is damaged", segment_name(stream(1, 1), 0))),
+        "{error}"
+    );
 }
 
 #[test]
 fn a_system_record_that_a_start_refuses_fails_check_repair_and_verify() {
-    for (name, value) in [("user/app", "\x02on"), ("user/app", "\x01+nosuchcommand"), ("policy/x", "\x01"), ("namespace/1", "\x01?")] {
-        let body = Body::Store { key: name.as_bytes(), record: Some(value.as_bytes()) };
+    for (name, value) in [
+        ("user/app", "\x02on"),
+        ("user/app", "\x01+nosuchcommand"),
+        ("policy/x", "\x01"),
+        ("namespace/1", "\x01?"),
+    ] {
+        let body = Body::Store {
+            key: name.as_bytes(),
+            record: Some(value.as_bytes()),
+        };
         let error = rejected_by_every_tool(SYSTEM_PARTITION.0, SYSTEM_DB, body);
-        assert!(error.contains(&format!("system record '{name}'")), "{error}");
+        assert!(
+            error.contains(&format!("system record '{name}'")),
+            "{error}"
+        );
     }
 }
 
-/// Asserts that `check`, `repair` and `backup verify` reject a WAL with this entry. Returns the error of `check`.
+/// Asserts that `check`, `repair` and `backup verify` reject a WAL with this entry. Returns the
+/// error of `check`.
 fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
     let (scratch, store) = (Scratch::new(), Scratch::new());
     write_directory(scratch.path());
     let (header, mut payload) = (header(SegmentKind::Log, stream(1, 1), 0), Vec::new());
-    encode(&Entry { partition, db, clock_ms: CLOCK_MS, in_group: false, part: None, body }, CLOCK_MS, &mut payload);
+    encode(
+        &Entry {
+            partition,
+            db,
+            clock_ms: CLOCK_MS,
+            in_group: false,
+            part: None,
+            body,
+        },
+        CLOCK_MS,
+        &mut payload,
+    );
     let mut file = header.to_bytes().to_vec();
     let spec = FrameSpec {
         at: file.len() as u64,
@@ -418,10 +673,19 @@ fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
     fs::write(log(scratch.path(), 1, 0), file).unwrap();
 
     let inventory = read(scratch.path()).unwrap();
-    assert_eq!(examine(&inventory).verdict(), Verdict::Clean, "every checksum is valid");
+    assert_eq!(
+        examine(&inventory).verdict(),
+        Verdict::Clean,
+        "every checksum is valid"
+    );
     let fatal_faults = examine(&inventory).replayed().unwrap().fatal_faults();
     let keys = inventory.keys.clone();
-    assert!(repair(inventory, Strategy::Skip, Counters::Raise).unwrap_err().0.contains(&fatal_faults[0].why));
+    assert!(
+        repair(inventory, Strategy::Skip, Counters::Raise)
+            .unwrap_err()
+            .0
+            .contains(&fatal_faults[0].why)
+    );
     let store = store.path().to_str().unwrap();
     crate::backup::create(scratch.path(), store, false).unwrap();
     assert!(crate::backup::verify(store, None, None, false).is_ok());
@@ -433,9 +697,34 @@ fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
 fn a_failing_entry_prevents_startup_until_repair_skips_it() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
-    write_stream(scratch.path(), stream(1, 1), PartMode::Held, &[Some(&[(FAILING, None), ("h", Some((7, &[0, 1])))]), Some(&[])]);
-    let refusal = repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap_err().0;
-    assert!(refusal.contains("entry 1: incrby failed") && refusal.contains("repair --skip"), "{refusal}");
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Skip, Counters::Raise).unwrap();
-    assert!(report.contains("1 skipped") && report.contains("The server can now start"), "{report}");
+    write_stream(
+        scratch.path(),
+        stream(1, 1),
+        PartMode::Held,
+        &[
+            Some(&[(FAILING, None), ("h", Some((7, &[0, 1])))]),
+            Some(&[]),
+        ],
+    );
+    let refusal = repair(
+        read(scratch.path()).unwrap(),
+        Strategy::Truncate,
+        Counters::Raise,
+    )
+    .unwrap_err()
+    .0;
+    assert!(
+        refusal.contains("entry 1: incrby failed") && refusal.contains("repair --skip"),
+        "{refusal}"
+    );
+    let report = repair(
+        read(scratch.path()).unwrap(),
+        Strategy::Skip,
+        Counters::Raise,
+    )
+    .unwrap();
+    assert!(
+        report.contains("1 skipped") && report.contains("The server can now start"),
+        "{report}"
+    );
 }

@@ -22,19 +22,37 @@ impl Run {
     }
 
     fn save(&mut self) {
-        assert_eq!(self.ask("SAVE").to_string(), "+OK", "seed {}", self.world.seed);
+        assert_eq!(
+            self.ask("SAVE").to_string(),
+            "+OK",
+            "seed {}",
+            self.world.seed
+        );
     }
 
     /// The segments of snapshot `id`.
     fn links(&self, id: u64) -> Vec<(PathBuf, LinkedSegment)> {
-        let files = self.world.net.disk(0).files().into_iter().filter(|(path, _)| path.starts_with(format!("/data/snap/{id:08}")));
-        files.filter_map(|(path, _)| LinkedSegment::of_name(path.file_name()?.to_str()?).map(|segment| (path, segment))).collect()
+        let files = self
+            .world
+            .net
+            .disk(0)
+            .files()
+            .into_iter()
+            .filter(|(path, _)| path.starts_with(format!("/data/snap/{id:08}")));
+        files
+            .filter_map(|(path, _)| {
+                LinkedSegment::of_name(path.file_name()?.to_str()?).map(|segment| (path, segment))
+            })
+            .collect()
     }
 
     /// Restarts with a healthy disk, on the seed's usual cores or on the other number of them.
     fn lose_power(&mut self, changes_cores: bool) {
         // Loading then lasts for several periodic ticks.
-        self.set_disk(DiskOptions { latency_ns: 1_000_000..=8_000_000, ..DiskOptions::default() });
+        self.set_disk(DiskOptions {
+            latency_ns: 1_000_000..=8_000_000,
+            ..DiskOptions::default()
+        });
         let cores = 1 + (self.world.seed as u16 + u16::from(changes_cores)) % 2;
         self.limit_memory(cores);
         self.world.power_cycle(cores);
@@ -49,7 +67,10 @@ fn restart(seed: u64) {
     run.save();
     let cold_bytes = run.count("spill_live_bytes");
     run.lose_power(false);
-    assert!(run.count("spill_spilled_bytes") < cold_bytes / 2, "cold data was rewritten; seed {seed}");
+    assert!(
+        run.count("spill_spilled_bytes") < cold_bytes / 2,
+        "cold data was rewritten; seed {seed}"
+    );
     run.read_all();
 }
 
@@ -72,8 +93,15 @@ fn adopted_segments_are_compacted_within_the_limits() {
         run.work(120);
         run.read_all();
         assert_eq!(run.refused, 0, "seed {seed}");
-        assert!(run.count("spill_compactions") > 0 && run.count("spill_snapshot_bytes") > 0, "seed {seed}");
-        assert!(run.count("spill_file_bytes") <= DISK_BYTES && run.shard_bytes() < run.room_bytes + DATA_BYTES / 4, "seed {seed}");
+        assert!(
+            run.count("spill_compactions") > 0 && run.count("spill_snapshot_bytes") > 0,
+            "seed {seed}"
+        );
+        assert!(
+            run.count("spill_file_bytes") <= DISK_BYTES
+                && run.shard_bytes() < run.room_bytes + DATA_BYTES / 4,
+            "seed {seed}"
+        );
     }
 }
 
@@ -104,7 +132,11 @@ fn a_full_or_failing_disk_commits_no_incomplete_snapshot() {
     for seed in seeds() {
         let mut run = Run::filled(seed, "none");
         for (full_one_in, sync_error_one_in) in [(0, 6), (20, 0)] {
-            run.set_disk(DiskOptions { full_one_in, sync_error_one_in, ..DiskOptions::default() });
+            run.set_disk(DiskOptions {
+                full_one_in,
+                sync_error_one_in,
+                ..DiskOptions::default()
+            });
             let is_saved = run.ask("SAVE").to_string() == "+OK";
             run.set_disk(DiskOptions::default());
             if !is_saved {
@@ -116,22 +148,36 @@ fn a_full_or_failing_disk_commits_no_incomplete_snapshot() {
     }
 }
 
-/// A snapshot that cannot sync its directory ends before the second core has heard of it. That core must not take it for the next one.
+/// A snapshot that cannot sync its directory ends before the second core has heard of it. That core
+/// must not take it for the next one.
 #[test]
 fn a_snapshot_succeeds_right_after_one_that_could_not_start() {
     for seed in seeds() {
         let mut run = Run::new(seed * 2 + 1, "none");
         run.work(10);
         for client in 0..CLIENTS {
-            run.set_disk(DiskOptions { sync_error_one_in: 1, ..DiskOptions::default() });
+            run.set_disk(DiskOptions {
+                sync_error_one_in: 1,
+                ..DiskOptions::default()
+            });
             let reply = run.world.ask(&mut run.clients[client], "SAVE").to_string();
-            assert!(reply.starts_with("-ERR snapshot failed"), "{reply}; seed {seed}");
+            assert!(
+                reply.starts_with("-ERR snapshot failed"),
+                "{reply}; seed {seed}"
+            );
             // The idle core has a periodic tick while the next directory is being created.
-            run.set_disk(DiskOptions { latency_ns: 200_000_000..=200_000_000, ..DiskOptions::default() });
+            run.set_disk(DiskOptions {
+                latency_ns: 200_000_000..=200_000_000,
+                ..DiskOptions::default()
+            });
             run.clients[client].send("SAVE");
             run.world.pass(Duration::from_millis(300));
             run.set_disk(DiskOptions::default());
-            assert_eq!(run.world.reply(&mut run.clients[client]).to_string(), "+OK", "seed {seed}");
+            assert_eq!(
+                run.world.reply(&mut run.clients[client]).to_string(),
+                "+OK",
+                "seed {seed}"
+            );
         }
         run.lose_power(false);
         run.read_all();
@@ -142,16 +188,30 @@ fn a_snapshot_succeeds_right_after_one_that_could_not_start() {
 fn failed_links(seed: u64) {
     let mut run = Run::filled(seed * 2, "none");
     run.save();
-    run.exchange(vec![(0, Request::Set(b"only in the second snapshot".to_vec()))]);
+    run.exchange(vec![(
+        0,
+        Request::Set(b"only in the second snapshot".to_vec()),
+    )]);
     run.clients[0].send("SAVE");
     let disk = run.world.net.disk(0);
-    let is_link = |(path, _): &(PathBuf, u64)| path.starts_with("/data/snap/00000002") && path.extension() == Some("spill".as_ref());
-    run.world.run_until("a link", |_| disk.files().iter().any(is_link));
-    run.set_disk(DiskOptions { full_one_in: 1, ..DiskOptions::default() });
+    let is_link = |(path, _): &(PathBuf, u64)| {
+        path.starts_with("/data/snap/00000002") && path.extension() == Some("spill".as_ref())
+    };
+    run.world
+        .run_until("a link", |_| disk.files().iter().any(is_link));
+    run.set_disk(DiskOptions {
+        full_one_in: 1,
+        ..DiskOptions::default()
+    });
     let until = disk.requests() + 4;
-    run.world.run_until("more links", |_| disk.requests() >= until);
+    run.world
+        .run_until("more links", |_| disk.requests() >= until);
     run.set_disk(DiskOptions::default());
-    assert_eq!(run.world.reply(&mut run.clients[0]).to_string(), "+OK", "seed {seed}");
+    assert_eq!(
+        run.world.reply(&mut run.clients[0]).to_string(),
+        "+OK",
+        "seed {seed}"
+    );
     assert!(run.links(2).len() < run.links(1).len(), "seed {seed}");
     run.lose_power(false);
     run.read_all();
@@ -165,11 +225,20 @@ fn values_are_copied_if_a_link_fails() {
 fn damage_before_a_snapshot(seed: u64) {
     let mut run = Run::filled(seed, "batch");
     let (path, bytes) = run.spill_files().remove(0);
-    (0..bytes).step_by(256).for_each(|at| run.world.net.disk(0).flip_bit(&path, at, 0).expect("the file exists"));
+    (0..bytes).step_by(256).for_each(|at| {
+        run.world
+            .net
+            .disk(0)
+            .flip_bit(&path, at, 0)
+            .expect("the file exists")
+    });
     let failure = failure_of(|| run.save());
     run.lose_power(false);
     run.read_all();
-    assert!(failure.is_some_and(|why| why.contains("cannot read cold data")), "seed {seed}");
+    assert!(
+        failure.is_some_and(|why| why.contains("cannot read cold data")),
+        "seed {seed}"
+    );
 }
 
 #[test]
@@ -184,10 +253,17 @@ fn truncated_segment(seed: u64, durability: &str) {
     run.save();
     run.world.cores.clear();
     run.world.net.disk(0).lose_power();
-    run.world.net.disk(0).resize(&run.links(2)[0].0, 512).expect("the file exists");
+    run.world
+        .net
+        .disk(0)
+        .resize(&run.links(2)[0].0, 512)
+        .expect("the file exists");
     run.world.restart(1 + seed as u16 % 2);
     if let Some(why) = failure_of(|| run.world.recover()) {
-        return assert!(durability == "none" && why.contains("the WAL lacks"), "{why}");
+        return assert!(
+            durability == "none" && why.contains("the WAL lacks"),
+            "{why}"
+        );
     }
     run.clients = (0..CLIENTS).map(|_| run.world.client()).collect();
     run.read_all();
@@ -204,16 +280,30 @@ fn a_truncated_segment_causes_a_fallback_or_a_refusal() {
 fn erasure(seed: u64, restarts: bool) {
     let mut run = Run::filled(seed, "batch");
     run.save();
-    let before: Vec<LinkedSegment> = run.links(1).into_iter().map(|(_, segment)| segment).collect();
+    let before: Vec<LinkedSegment> = run
+        .links(1)
+        .into_iter()
+        .map(|(_, segment)| segment)
+        .collect();
     // Half of the keys, and so some in every segment.
-    ["1", "2", "3"].iter().for_each(|prefix| run.clients[0].send(&format!("NAMESPACE ERASE 0 {prefix}")));
+    ["1", "2", "3"]
+        .iter()
+        .for_each(|prefix| run.clients[0].send(&format!("NAMESPACE ERASE 0 {prefix}")));
     (0..3).for_each(|_| _ = run.world.reply(&mut run.clients[0]));
-    run.values.retain(|key, _| !key.to_string().starts_with(['1', '2', '3']));
+    run.values
+        .retain(|key, _| !key.to_string().starts_with(['1', '2', '3']));
     if restarts {
         run.lose_power(false);
     }
     run.save();
-    assert!(!before.is_empty() && run.links(2).iter().all(|(_, segment)| !before.contains(segment)), "erased data remains; seed {seed}");
+    assert!(
+        !before.is_empty()
+            && run
+                .links(2)
+                .iter()
+                .all(|(_, segment)| !before.contains(segment)),
+        "erased data remains; seed {seed}"
+    );
     run.lose_power(false);
     run.read_all();
 }
@@ -230,10 +320,34 @@ fn the_next_snapshot_has_no_erased_data() {
 fn injected_snapshot_bugs_are_found() {
     assert_detects(SpillBug::SegmentNotSynced, restart, "bytes instead of");
     assert_detects(SpillBug::OpenSegmentLinked, restart, "bytes instead of");
-    assert_detects(SpillBug::LoadingSegmentFreed, restart, "a segment is deleted while it is loading");
-    assert_detects(SpillBug::LinkFailureIgnored, failed_links, "the file is missing");
-    assert_detects(SpillBug::SegmentNotVerified, damage_before_a_snapshot, "checksum mismatch");
-    assert_detects(SpillBug::TruncatedSegmentAdopted, |seed| truncated_segment(seed, "batch"), "the file is truncated");
-    assert_detects(SpillBug::FallbackLosesUnloggedData, |seed| truncated_segment(seed, "none"), "wrong value of key");
-    assert_detects(SpillBug::ErasedSegmentLinked, |seed| erasure(seed, true), "erased data remains");
+    assert_detects(
+        SpillBug::LoadingSegmentFreed,
+        restart,
+        "a segment is deleted while it is loading",
+    );
+    assert_detects(
+        SpillBug::LinkFailureIgnored,
+        failed_links,
+        "the file is missing",
+    );
+    assert_detects(
+        SpillBug::SegmentNotVerified,
+        damage_before_a_snapshot,
+        "checksum mismatch",
+    );
+    assert_detects(
+        SpillBug::TruncatedSegmentAdopted,
+        |seed| truncated_segment(seed, "batch"),
+        "the file is truncated",
+    );
+    assert_detects(
+        SpillBug::FallbackLosesUnloggedData,
+        |seed| truncated_segment(seed, "none"),
+        "wrong value of key",
+    );
+    assert_detects(
+        SpillBug::ErasedSegmentLinked,
+        |seed| erasure(seed, true),
+        "erased data remains",
+    );
 }

@@ -1,4 +1,5 @@
-//! Matches the input of a macro against a rule's pattern. A repetition takes as many complete iterations as it can.
+//! Matches the input of a macro against a rule's pattern. A repetition takes as many complete
+//! iterations as it can.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -31,7 +32,9 @@ fn match_prefix(pattern: &[Node<Fragment>], input: ParseStream) -> Result<Captur
         match node {
             Node::Token(token) => match_token(token, input)?,
             Node::Group(delimiter, body) => match input.parse()? {
-                TokenTree::Group(group) if group.delimiter() == *delimiter => captures.extend(match_all(body, group.stream())?),
+                TokenTree::Group(group) if group.delimiter() == *delimiter => {
+                    captures.extend(match_all(body, group.stream())?)
+                }
                 _ => return Err(input.error("expected a group")),
             },
             Node::Variable(Fragment { name, parser }) => {
@@ -53,7 +56,9 @@ fn match_repetition(repetition: &Repetition<Fragment>, input: ParseStream) -> Re
         {
             break;
         }
-        let Ok(captures) = match_prefix(&repetition.body, &attempt) else { break };
+        let Ok(captures) = match_prefix(&repetition.body, &attempt) else {
+            break;
+        };
         // An iteration that consumes nothing would repeat forever.
         if attempt.cursor() == input.cursor() {
             break;
@@ -66,7 +71,10 @@ fn match_repetition(repetition: &Repetition<Fragment>, input: ParseStream) -> Re
     }
     let mut captures = Captures::new();
     for Fragment { name, .. } in variables(&repetition.body) {
-        let values = iterations.iter().map(|iteration| iteration[name].clone()).collect();
+        let values = iterations
+            .iter()
+            .map(|iteration| iteration[name].clone())
+            .collect();
         captures.insert(name.clone(), Capture::Repeated(values));
     }
     Ok(captures)

@@ -7,7 +7,8 @@ use syn::parse::{Parse, ParseStream, Parser};
 use syn::{Lifetime, Pat, Result, Token};
 
 /// The operators that are one token to the compiler but several to `proc_macro2`.
-const OPERATORS: &str = ":: -> <- => == != <= >= && || << >> += -= *= /= %= ^= &= |= <<= >>= .. ... ..=";
+const OPERATORS: &str =
+    ":: -> <- => == != <= >= && || << >> += -= *= /= %= ^= &= |= <<= >>= .. ... ..=";
 
 pub(super) struct Rule {
     pub(super) pattern: Vec<Node<Fragment>>,
@@ -76,7 +77,9 @@ pub(super) fn variables<Variable>(nodes: &[Node<Variable>]) -> Vec<&Variable> {
         match node {
             Node::Token(_) => {}
             Node::Variable(variable) => found.push(variable),
-            Node::Group(_, body) | Node::Repetition(Repetition { body, .. }) => found.extend(variables(body)),
+            Node::Group(_, body) | Node::Repetition(Repetition { body, .. }) => {
+                found.extend(variables(body))
+            }
         }
     }
     found
@@ -90,9 +93,30 @@ impl<Variable: Parse> Parse for Repetition<Variable> {
         loop {
             let token = token_tree(input)?;
             match token.to_string().as_str() {
-                "*" => return Ok(Repetition { body, separator, count_min: 0, count_max: usize::MAX }),
-                "+" => return Ok(Repetition { body, separator, count_min: 1, count_max: usize::MAX }),
-                "?" => return Ok(Repetition { body, separator, count_min: 0, count_max: 1 }),
+                "*" => {
+                    return Ok(Repetition {
+                        body,
+                        separator,
+                        count_min: 0,
+                        count_max: usize::MAX,
+                    });
+                }
+                "+" => {
+                    return Ok(Repetition {
+                        body,
+                        separator,
+                        count_min: 1,
+                        count_max: usize::MAX,
+                    });
+                }
+                "?" => {
+                    return Ok(Repetition {
+                        body,
+                        separator,
+                        count_min: 0,
+                        count_max: 1,
+                    });
+                }
                 _ if separator.is_none() => separator = Some(token),
                 _ => return Err(input.error("expected `*`, `+` or `?`")),
             }
@@ -126,7 +150,12 @@ impl Parse for Fragment {
             "path" => |input| input.parse::<syn::Path>().map(opaque),
             "ty" => |input| input.parse::<syn::Type>().map(opaque),
             "vis" => |input| input.parse::<syn::Visibility>().map(opaque),
-            _ => return Err(syn::Error::new(kind.span(), format!("`{kind}` fragments are not supported"))),
+            _ => {
+                return Err(syn::Error::new(
+                    kind.span(),
+                    format!("`{kind}` fragments are not supported"),
+                ));
+            }
         };
         Ok(Fragment { name, parser })
     }
@@ -160,7 +189,8 @@ fn identifier(input: ParseStream) -> Result<TokenStream> {
     }
 }
 
-/// Adds invisible delimiters, so that the fragment keeps its precedence and another macro receives it as one token tree.
+/// Adds invisible delimiters, so that the fragment keeps its precedence and another macro receives
+/// it as one token tree.
 fn opaque(fragment: impl ToTokens) -> TokenStream {
     Group::new(Delimiter::None, fragment.into_token_stream()).into_token_stream()
 }

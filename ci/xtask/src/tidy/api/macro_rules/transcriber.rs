@@ -14,7 +14,11 @@ pub(crate) struct CallSite {
     pub(crate) defining_crate: TokenStream,
 }
 
-pub(super) fn transcribe(template: &[Node<Reference>], captures: &Captures, site: &CallSite) -> Result<TokenStream> {
+pub(super) fn transcribe(
+    template: &[Node<Reference>],
+    captures: &Captures,
+    site: &CallSite,
+) -> Result<TokenStream> {
     let mut output = TokenStream::new();
     for node in template {
         match node {
@@ -39,14 +43,21 @@ pub(super) fn transcribe(template: &[Node<Reference>], captures: &Captures, site
 fn substitute(name: &Ident, captures: &Captures, site: &CallSite) -> Result<TokenStream> {
     match captures.get(name) {
         Some(Capture::Single(tokens)) => Ok(tokens.clone()),
-        Some(Capture::Repeated(_)) => Err(Error::new(site.span, format!("`${name}` is used outside its repetition"))),
+        Some(Capture::Repeated(_)) => Err(Error::new(
+            site.span,
+            format!("`${name}` is used outside its repetition"),
+        )),
         None if name == "crate" => Ok(site.defining_crate.clone()),
         // The variable belongs to a macro that this one defines.
         None => Ok(quote!($#name)),
     }
 }
 
-fn repeat(repetition: &Repetition<Reference>, captures: &Captures, site: &CallSite) -> Result<TokenStream> {
+fn repeat(
+    repetition: &Repetition<Reference>,
+    captures: &Captures,
+    site: &CallSite,
+) -> Result<TokenStream> {
     let mut repeated = Vec::new();
     for Reference(name) in variables(&repetition.body) {
         if let Some(Capture::Repeated(values)) = captures.get(name) {
@@ -54,10 +65,16 @@ fn repeat(repetition: &Repetition<Reference>, captures: &Captures, site: &CallSi
         }
     }
     let Some(count) = repeated.first().map(|(_, values)| values.len()) else {
-        return Err(Error::new(site.span, "a repetition has no repeated variable"));
+        return Err(Error::new(
+            site.span,
+            "a repetition has no repeated variable",
+        ));
     };
     if repeated.iter().any(|(_, values)| values.len() != count) {
-        return Err(Error::new(site.span, "the variables of a repetition differ in length"));
+        return Err(Error::new(
+            site.span,
+            "the variables of a repetition differ in length",
+        ));
     }
     let mut output = TokenStream::new();
     let mut iteration = captures.clone();
